@@ -67,7 +67,7 @@ func (p *pool) take(ctx context.Context, env *exchange.Env, e *balance.Endpoint,
 		made := http2 && p.making[pod.Identity]
 		switch {
 		case made: // It will have room for many.
-		case options.MaxConnections <= 0 || p.open < options.MaxConnections || p.evict():
+		case options.MaxConnections <= 0 || p.open < options.MaxConnections || p.evict(pod.Identity, http2):
 			return p.add(ctx, env, e, pod, http2)
 		case !waits && options.MaxPending > 0 && p.waiting >= options.MaxPending:
 			return nil, overflow
@@ -99,10 +99,12 @@ func (p *pool) free(identity uint32, http2 bool) *backend {
 	return nil
 }
 
-// evict closes an idle connection, to make place for one of another identity. p.mu is held.
-func (p *pool) evict() bool {
+// evict closes an idle connection that the caller cannot use, to make place for
+// one that it can. One that became free since free looked stays: its signal
+// follows. p.mu is held.
+func (p *pool) evict(identity uint32, http2 bool) bool {
 	for _, b := range p.conns {
-		if b.InFlight() == 0 {
+		if b.InFlight() == 0 && (b.identity != identity || b.http2 != http2 || b.Available() == 0) {
 			p.remove(b)
 			return true
 		}
