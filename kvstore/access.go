@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
 )
 
 const (
@@ -63,13 +64,18 @@ func (a *Access) reach(ctx context.Context) error {
 		_, err := auth.UserList(ctx, &pb.AuthUserListRequest{}) // it takes more than half of the members
 		return err
 	}
+	var cause error
 	for {
 		err := ask()
 		if err == nil {
 			return nil
 		}
+		// A try that the deadline cuts short says less than one before it.
+		if cause == nil || errorCode(err) != codes.DeadlineExceeded {
+			cause = err
+		}
 		if !unavailable(err) || !sleep(ctx, 50*time.Millisecond) {
-			return a.explain("administer users", rootUser, err)
+			return a.explain("administer users", rootUser, cause)
 		}
 		a.seat.next()
 	}
@@ -326,9 +332,9 @@ func (a *Access) explain(what, name string, err error) error {
 	where := fmt.Sprintf("kvstore: %s %q at %s", what, name, a.where)
 	switch {
 	case denied(err):
-		return fmt.Errorf("%s: %w: %s: it takes a certificate of the user %s", where, ErrDenied, plainCause(err), rootUser)
+		return fmt.Errorf("%s: %w: %s: it takes a certificate of the user %s", where, ErrDenied, plainCause(err, a.timeout), rootUser)
 	case unavailable(err):
-		return fmt.Errorf("%s: %w: %s", where, ErrUnavailable, plainCause(err))
+		return fmt.Errorf("%s: %w: %s", where, ErrUnavailable, plainCause(err, a.timeout))
 	}
 	return fmt.Errorf("%s: %w", where, err)
 }

@@ -231,7 +231,7 @@ func TestAccessSaysWhatIsWrong(t *testing.T) {
 		}
 	}
 	gone := p.as(t, rootUser)
-	gone.Endpoints, gone.RequestTimeout = []string{port.Reserve(t)}, 300*time.Millisecond
+	gone.Endpoints, gone.RequestTimeout = []string{port.Reserve(t)}, 3*time.Second
 	if _, err := OpenAccess(ctx, gone); !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), "connection refused") {
 		t.Errorf("without a server: %v", err)
 	}

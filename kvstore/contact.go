@@ -144,7 +144,7 @@ func (c *contact) logFound() {
 
 // failed notes that the store could not be reached, did not answer, or does not let us read.
 func (c *contact) failed(err error) {
-	why := plainCause(err)
+	why := plainCause(err, probeTimeout)
 	if denied(err) {
 		why = c.deniedWhy(Prefix, why)
 	}
@@ -173,7 +173,7 @@ func (c *contact) deniedWhy(prefix, cause string) string {
 func (c *contact) watchDenied(w *watch, err error) {
 	why := ""
 	if err != nil && denied(err) {
-		why = c.where + ": " + c.deniedWhy(w.prefix, plainCause(err))
+		why = c.where + ": " + c.deniedWhy(w.prefix, plainCause(err, probeTimeout))
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -93,15 +93,16 @@ func (e *etcd) probeMember(ctx context.Context, member pb.KVClient) error {
 	return err
 }
 
-// plainCause strips gRPC's framing from an error: what remains is what the operating system, TLS or etcd said.
-func plainCause(err error) string {
+// plainCause strips gRPC's framing from the error of a request that had so much
+// time: what remains is what the operating system, TLS or etcd said.
+func plainCause(err error, timeout time.Duration) string {
 	s, ok := status.FromError(err)
 	if !ok {
 		return err.Error()
 	}
 	text := s.Message()
 	if s.Code() == codes.DeadlineExceeded && !strings.Contains(text, "connection error") {
-		return "no answer within " + probeTimeout.String()
+		return "no answer within " + timeout.String()
 	}
 	if _, cause, ok := strings.Cut(text, "desc = "); ok {
 		text = cause

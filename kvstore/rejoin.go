@@ -157,7 +157,7 @@ func (c *ServerConfig) replace(ctx context.Context, others []string, address str
 		if err == nil {
 			return all, nil
 		}
-		text := plainCause(err)
+		text := plainCause(err, rejoinTimeout)
 		if errors.Is(err, context.DeadlineExceeded) {
 			text = "no majority answers: more than half of all members have to run with their data"
 		}
