@@ -601,13 +601,5 @@ func TestKubernetesFaults(t *testing.T) {
 	for c, stop := range stops {
 		m.wantAllAnswered("traffic of "+c, stop(), rate, lasted)
 	}
-	for _, node := range []string{"node1", "node2"} {
-		m.step("kubelet of "+node+" started anew", fault(kill, kindKubelet, node), fault(start, kindKubelet, node))
-	}
-	m.eventually("the bed", 30*time.Second, func() string {
-		if st, err := m.bed.Status(ctx); err != nil || !st.OK {
-			return fmt.Sprintf("status %+v, %v", st, err)
-		}
-		return ""
-	})
+	m.renewKubelets("west")
 }

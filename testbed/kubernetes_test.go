@@ -296,6 +296,31 @@ func TestKubernetesControlPlaneFaults(t *testing.T) {
 	if got := east("get", "namespaces", "--ignore-not-found", "before", "after", "-o", "name"); got != "namespace/before" {
 		t.Errorf("after the restore: %q", got)
 	}
+	k.renewKubelets("east")
+}
+
+// renewKubelets leaves a cluster whose API server was away as other tests expect it.
+// A kubelet pauses for up to a minute before it watches again, and as long before
+// it lists, and starts no pod meanwhile. So kubelets are started anew, as
+// Kubernetes advises after a restore, and each shows that it starts pods.
+func (k *kube) renewKubelets(cluster string) {
+	k.Helper()
+	var pods string
+	for _, node := range []string{"node1", "node2"} {
+		v := Victim{Kind: kindKubelet, Cluster: cluster, Node: node}
+		if err := errors.Join(k.bed.Kill(k.Context(), v), k.bed.Start(k.Context(), v)); err != nil {
+			k.Fatal(err)
+		}
+		pods += strings.NewReplacer("NODE", node, "world", "recovered").Replace(worldPod)
+	}
+	k.apply(cluster, pods)
+	k.kubectl("--context", cluster, "wait", "--for=condition=Ready", "pods", "-l", "app=recovered", "--timeout=3m")
+	k.eventually("the bed", 3*time.Minute, func() string {
+		if st, err := k.bed.Status(k.Context()); err != nil || !st.OK {
+			return fmt.Sprintf("status %+v, %v", st, err)
+		}
+		return ""
+	})
 }
 
 func TestKubernetesFaultsWithoutKubernetes(t *testing.T) {
