@@ -310,7 +310,7 @@ tasks:
       CAUSEWAY_PROMISES: 1
     cmd: |
       go test -count 1 -vet=off -tags promises -parallel 1 -timeout 1h -v -run \
-        '^Test(Promises|Join|JoinAndLeaveAgainAndAgain|PeerGoneForGood|StoreAwayUnderTraffic|NothingInTheClear|L7|NarrowPathIsNoProblem|PathNarrowsUnderTransfer|KubernetesPropagation|Scenarios)$' ./testbed |
+        '^Test(Promises|Join|JoinAndLeaveAgainAndAgain|PeerGoneForGood|StoreAwayUnderTraffic|NothingInTheClear|L7|NarrowPathIsNoProblem|PathNarrowsUnderTransfer|KubernetesPropagation|SameRanges|Scenarios|ScenariosWithSameRanges)$' ./testbed |
         awk -F '\t' '
           BEGIN { form = "%-85s %-16s %-12s %s\n"; printf form, "PROMISE", "CLAIMED", "MEASURED", "" }
           /PROMISE\t/ { printf form, $2, $3, $4, $5; fflush(); next }
@@ -326,6 +326,22 @@ tasks:
       meets both. Prints each run, both medians, and the median of the rounds' ratios; fails if that is below 0.95.
 
       More rounds, or longer ones:  go tool task bench ROUNDS=21 TIME=5s
+    cmds:
+      - task: throughput
+        vars: {OURS: causeway, OURS_IS: Causeway, BESIDE: plain-vxlan, BESIDE_IS: plain VXLAN, LEAST: "0.95"}
+
+  bench:ranges:
+    desc: "Throughput between clusters that have the same ranges, beside clusters that do not (root)"
+    summary: |
+      As bench, but with local names and without. Fails below 0.97.
+
+      More rounds, or longer ones:  go tool task bench:ranges ROUNDS=21 TIME=5s
+    cmds:
+      - task: throughput
+        vars: {OURS: same-ranges, OURS_IS: One range, BESIDE: causeway, BESIDE_IS: two ranges, LEAST: "0.97"}
+
+  throughput:
+    internal: true
     vars:
       ROUNDS: '{{.ROUNDS | default 9}}'
       TIME: '{{.TIME | default "2s"}}'
@@ -347,23 +363,23 @@ tasks:
         # median COLUMN prints that of all rounds so far.
         median() { sort -n -k "$1,$1" "$WORK/all" | awk -v c="$1" '{ v[NR] = $c } END { print (v[int((NR + 1) / 2)] + v[int(NR / 2) + 1]) / 2 }'; }
 
-        echo "round   Causeway   plain VXLAN   ratio   (Gbit/s, TCP, one stream)"
+        printf 'round  %9s   %11s   ratio   (Gbit/s, TCP, one stream)\n' '{{.OURS_IS}}' '{{.BESIDE_IS}}'
         for round in $(seq {{.ROUNDS}}); do
           # Who is first changes, so that neither always meets what the other left warm.
           if [ $((round % 2)) = 1 ]; then
-            causeway=$(measure causeway)
-            plain=$(measure plain-vxlan)
+            ours=$(measure {{.OURS}})
+            beside=$(measure {{.BESIDE}})
           else
-            plain=$(measure plain-vxlan)
-            causeway=$(measure causeway)
+            beside=$(measure {{.BESIDE}})
+            ours=$(measure {{.OURS}})
           fi
-          echo "$round $causeway $plain" | awk '{ printf "%d %.2f %.2f %.3f\n", $1, $2, $3, $2 / $3 }' >>"$WORK/all"
+          echo "$round $ours $beside" | awk '{ printf "%d %.2f %.2f %.3f\n", $1, $2, $3, $2 / $3 }' >>"$WORK/all"
           tail -n 1 "$WORK/all" | awk '{ printf "%5d   %8.2f   %11.2f   %5.2f\n", $1, $2, $3, $4 }'
         done
-        awk -v causeway=$(median 2) -v plain=$(median 3) -v ratio=$(median 4) 'BEGIN {
-          printf "median  %8.2f   %11.2f   %5.2f\n", causeway, plain, ratio
-          printf "Causeway does %.2f of a plain VXLAN device (at least 0.95 is wanted)\n", ratio
-          exit ratio < 0.95
+        awk -v ours=$(median 2) -v beside=$(median 3) -v ratio=$(median 4) 'BEGIN {
+          printf "median  %8.2f   %11.2f   %5.2f\n", ours, beside, ratio
+          printf "{{.OURS_IS}} does %.2f of {{.BESIDE_IS}} (at least {{.LEAST}} is wanted)\n", ratio
+          exit ratio < {{.LEAST}}
         }'
 
   bench:wireguard:

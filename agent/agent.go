@@ -280,6 +280,7 @@ func (a *agent) setupKernel(ctx context.Context) (err error) {
 		PinDir: a.cfg.BPFFS, CgroupPath: a.cfg.Cgroup, ClusterID: a.cfg.Cluster.ID, NodeAddress: a.cfg.Node.Address, NodeOther: a.cfg.Node.OtherAddress,
 		VXLANIndex: a.device.Index, VXLANPort: a.cfg.Node.VXLANPort, PodMTU: a.device.MTU, Chained: a.cfg.Cluster.Chained, Log: a.log,
 		PodSide: self.PodSide(), PodSideOther: podSideOther, Tunnel: [identity.TunnelSlots]netip.Addr{self.TunnelAddress(0), self.TunnelAddress(1)}, UnderlayIndex: index,
+		MeshTunnel: [identity.TunnelSlots]netip.Addr{self.MeshTunnelAddress(0), self.MeshTunnelAddress(1)},
 	})
 	if err != nil {
 		return err
@@ -358,6 +359,9 @@ func (a *agent) setupSources() (err error) {
 		OtherAddress: a.cfg.Node.OtherAddress, PodCIDRs: a.cfg.Node.PodCIDRs, Instance: instance,
 		GossipKey: publicKey(a.signingKey), TunnelKeys: a.enc.Keys(), Encryption: a.cfg.Encryption.Mode, MTU: a.device.MTU, Chained: a.cfg.Cluster.Chained,
 		Version: identity.Version{Incarnation: incarnation, Sequence: 1},
+	}
+	if a.node.Aliased, err = peers.AliasedBefore(a.cfg.peersDir()); err != nil {
+		return err
 	}
 	a.claims = clustermesh.NewClaims(a.cfg.info())
 	a.local, err = clustermesh.NewOwn(clustermesh.OwnConfig{

@@ -69,10 +69,10 @@ type ClusterConfig struct {
 	// it joins has it already. An ID that is set here is never changed.
 	ID identity.ClusterID `json:"id,omitempty"`
 	// The ranges of all pods: of IPv4, of IPv6, or of both, which makes pods
-	// dual-stack. They must not overlap those of any cluster of the mesh.
+	// dual-stack. Other clusters may have the same ones.
 	PodCIDRs []netip.Prefix `json:"podCIDRs"`
-	// The ranges of service addresses, at most one of each family. They must
-	// not overlap those of any cluster of the mesh.
+	// The ranges of service addresses, at most one of each family. Other
+	// clusters may have the same ones.
 	ServiceCIDRs []netip.Prefix `json:"serviceCIDRs"`
 	// true: another CNI plugin connects the pods, and does all that stays
 	// within the cluster. Causeway does what crosses clusters, and global
@@ -246,6 +246,11 @@ type PeeringConfig struct {
 	// The URLs at which other clusters reach this cluster's etcd. Default
 	// kvstore.endpoints.
 	StoreEndpoints []string `json:"storeEndpoints,omitempty"`
+	// The ranges from which a peer's range gets its local name, if this cluster
+	// or another peer has the same addresses. Nothing that pods have to reach may
+	// lie in them. Names that are given stay when this changes. Default
+	// 100.104.0.0/13, 100.112.0.0/12, 100.64.0.0/11 and fdca:5e00::/24.
+	Aliases []netip.Prefix `json:"aliases,omitempty"`
 	// How many entries this node takes from each peer at most, and 2 KiB of
 	// memory for each of them; at least 1000. What a peer has beyond that is
 	// left out, and status says so. More lets a peer fill more of the node's

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"net/netip"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -52,9 +51,10 @@ func (a *agent) followPeers(ctx context.Context, tasks *errgroup.Group) error {
 	k := a.cfg.KVStore
 	a.peers = peers.New(ctx, peers.Config{
 		Self: a.node.NodeName(), Channels: a.channels, Tables: a.tables, Refusals: a.refusals, Claims: a.claims,
-		Dir: filepath.Join(a.cfg.StateDir, "peers"), Quota: a.cfg.Peering.Quota, MeshPort: a.cfg.Gossip.MeshPort,
+		Dir: a.cfg.peersDir(), Quota: a.cfg.Peering.Quota, MeshPort: a.cfg.Gossip.MeshPort,
 		Endpoints: k.Endpoints, CAFile: k.CAFile, CertFile: k.CertFile, KeyFile: k.KeyFile,
 		Follow: a.newFollower, Changed: a.peersChanged,
+		Aliased: func(ids []int) { a.local.SetAliased(ctx, ids) }, Networks: a.networks,
 		Gossip: a.life.gossip, Peering: a.peering, Links: a.links, Ports: a.ports, Now: a.clock.Now, Log: a.log,
 	})
 	if err := a.peers.Restore(); err != nil {

@@ -246,6 +246,9 @@ func (c *Config) checkProxy() error {
 	return proxy.CheckDir(c.proxyDir())
 }
 
+// peersDir keeps what the records of peers say.
+func (c *Config) peersDir() string { return filepath.Join(c.StateDir, "peers") }
+
 // proxyDir is where the proxy's sockets and its log are.
 func (c *Config) proxyDir() string { return filepath.Join(c.StateDir, "proxy") }
 
@@ -264,6 +267,9 @@ func (p PeeringConfig) check() error {
 		if _, _, err := net.SplitHostPort(endpoint); err != nil {
 			return fmt.Errorf("endpoints: %q: %w; want host:port", endpoint, err)
 		}
+	}
+	if err := identity.CheckAliasPool(p.Aliases); err != nil {
+		return fmt.Errorf("aliases: %w", err)
 	}
 	if p.Quota < 1000 {
 		return fmt.Errorf("quota %d: at least 1000 entries are needed for a small cluster", p.Quota)
@@ -288,7 +294,7 @@ func holds(ranges []netip.Prefix, p netip.Prefix) bool {
 }
 
 // capabilities of agents of this version, for other clusters to require.
-var capabilities = []string{"ipv4", capabilityIPv6, "vxlan", capabilityWireGuard, identity.CapabilityAsked}
+var capabilities = []string{"ipv4", capabilityIPv6, "vxlan", capabilityWireGuard, identity.CapabilityAsked, identity.CapabilityAliases}
 
 const (
 	// capabilityIPv6 is that of agents which carry IPv6 packets of pods, over either family, and translate services' IPv6 addresses.

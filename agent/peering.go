@@ -32,7 +32,7 @@ func (a *agent) setupPeering() error {
 	a.peering = peering.New(peering.Config{
 		Self: a.node.NodeName(), Mesh: c.Gossip.Mesh, Cluster: c.info, Store: a.own().Store,
 		StoreEndpoints: c.Peering.StoreEndpoints, Resolve: a.resolveEndpoints, Address: address, Endpoints: a.peeringEndpoints, Known: a.peeringEndpointsOf,
-		Administer: a.administer, Requires: c.requires(),
+		Administer: a.administer, Requires: c.requires(), Aliases: c.Peering.Aliases, Networks: a.networks,
 		Ring:  a.life.gossip.Ring,
 		Adopt: func(ctx context.Context, keys [][]byte) error { return a.life.gossip.AdoptRing(ctx, keys) },
 		Verify: func(ctx context.Context, peer peering.Peer, wait bool, report func(peering.Check)) error {
@@ -54,7 +54,7 @@ func (a *agent) setupPeering() error {
 
 // startPeering serves the API, and keeps keys and certificates young.
 func (a *agent) startPeering(ctx context.Context, tasks *errgroup.Group) {
-	a.reconcilers.Ask(a.peers.Certs.Problems, a.peering.Problems, a.ringProblems)
+	a.reconcilers.Ask(a.peers.Problems, a.peers.Certs.Problems, a.peering.Problems, a.ringProblems)
 	tasks.Go(func() error { return a.peering.Run(ctx, a.peeringListener) })
 	tasks.Go(func() error { return a.syncRing(ctx) })
 	tasks.Go(func() error { return a.peers.Certs.Run(ctx) })

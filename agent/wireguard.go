@@ -76,7 +76,7 @@ func (a *agent) wireGuardConfig(mtu tunnels.MTUs) (tunnel.WireGuardConfig, error
 	}
 	cfg.Keepalive, _ = time.ParseDuration(c.Keepalive) // checked with the configuration
 	for slot := range uint8(identity.TunnelSlots) {
-		cfg.Tunnel[slot], cfg.Ports[slot] = self.TunnelAddress(slot), c.Ports[slot]
+		cfg.Tunnel[slot], cfg.MeshTunnel[slot], cfg.Ports[slot] = self.TunnelAddress(slot), self.MeshTunnelAddress(slot), c.Ports[slot]
 	}
 	return cfg, nil
 }

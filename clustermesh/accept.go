@@ -32,6 +32,9 @@ func (f *Follower) put(txn statedb.WriteTxn, key string, value []byte) {
 	case errors.Is(err, errWaits):
 		f.wait(key, value, err)
 	default:
+		if as := f.aliases(); len(as) > 0 {
+			err = fmt.Errorf("%w (here %v)", err, as)
+		}
 		if f.Refusals.Add(f.Cluster, key, err) {
 			f.Log.Warn("entry refused", "cluster", f.Cluster, "key", key, "reason", err)
 		}
@@ -100,10 +103,16 @@ func (f *Follower) acceptCluster(txn statedb.ReadTxn, key string, value []byte) 
 	if err := f.checkNobodyLivesIn(txn, info); err != nil {
 		return err
 	}
-	if err := f.Claims.Claim(info); err != nil {
+	err = f.Claims.Claim(info)
+	f.mu.Lock()
+	f.announced, f.overlaps = &info, errors.Is(err, errOverlap)
+	f.mu.Unlock()
+	if err != nil {
 		return err
 	}
-	f.info, f.changed = &info, true
+	aliases := f.Claims.aliasesOf(f.Cluster)
+	f.renaming.Store(&aliases)
+	f.info, f.pods, f.changed = &info, aliases.LocalRanges(info.PodCIDRs), true
 	return nil
 }
 
@@ -125,7 +134,7 @@ func (f *Follower) checkNobodyLivesIn(txn statedb.ReadTxn, info identity.Cluster
 
 // channel says what this store may speak for, beside the nodes that are known already.
 func (f *Follower) channel(txn statedb.ReadTxn) identity.Channel {
-	return identity.Channel{Cluster: f.Cluster, ID: f.ID, PodCIDRs: f.info.PodCIDRs, Nodes: f.Tables.KnownNodes(txn)}
+	return identity.Channel{Cluster: f.Cluster, ID: f.ID, PodCIDRs: f.pods, Nodes: f.Tables.KnownNodes(txn)}
 }
 
 // owner returns the node that an entry hangs on; an entry that comes before its node waits.
@@ -153,8 +162,11 @@ func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) er
 	if err != nil {
 		return err
 	}
+	if node, err = f.renameNode(node); err != nil {
+		return err
+	}
 	if other, prefix, ok := f.Claims.Foreign(f.Cluster, node.Address); ok {
-		return fmt.Errorf("node entry %s: address %s lies in the range %s of cluster %s", node.NodeName(), node.Address, prefix, other)
+		return fmt.Errorf("node entry %s: address %s lies in the range %s of cluster %s: nodes' own addresses have to be unique in the mesh", node.NodeName(), node.Address, prefix, other)
 	}
 	if !f.mayHave(node.OtherAddress) {
 		node.OtherAddress = netip.Addr{}
@@ -204,6 +216,9 @@ func (f *Follower) acceptAddress(txn statedb.WriteTxn, key string, value []byte)
 	if err != nil {
 		return err
 	}
+	if err := f.renameAddress(&address); err != nil {
+		return err
+	}
 	if err := f.channel(txn).CheckAddress(address, owner); err != nil {
 		return err
 	}
@@ -231,6 +246,9 @@ func (f *Follower) acceptService(txn statedb.WriteTxn, key string, value []byte)
 		// Another cluster's own affair.
 		return table.Remove(txn, f.Tables.Services, f.Tables.Services.Key(service))
 	}
+	if err := f.renameService(&service); err != nil {
+		return err
+	}
 	_, err = table.Put(txn, f.Tables.Services, service, table.Equal)
 	return err
 }
@@ -248,6 +266,9 @@ func (f *Follower) acceptSlice(txn statedb.WriteTxn, key string, value []byte) e
 		if owner, err = f.owner(txn, slice.Node); err != nil {
 			return err
 		}
+	}
+	if err := f.renameSlice(&slice); err != nil {
+		return err
 	}
 	if err := f.channel(txn).CheckSlice(slice, owner); err != nil {
 		return err

@@ -1,6 +1,7 @@
 package clustermesh
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -10,17 +11,53 @@ import (
 )
 
 // Claims knows which cluster holds which ID and pod ranges, over all channels: the first to claim
-// holds, and this agent's own cluster always was first. Safe for concurrent use.
+// holds, and this agent's own cluster always was first. Ranges are held, and told, by
+// their local names. Safe for concurrent use.
 type Claims struct {
 	self     identity.ClusterInfo
 	mu       sync.Mutex
 	clusters map[string]identity.ClusterInfo
-	changes  int
+	// real are the clusters as they call their ranges.
+	real    map[string]identity.ClusterInfo
+	aliases map[string]identity.Aliases
+	changes int
 }
+
+// errOverlap says that a range is another cluster's too.
+var errOverlap = errors.New("it waits for a local name")
 
 // NewClaims returns claims that this agent's own cluster holds.
 func NewClaims(self identity.ClusterInfo) *Claims {
-	return &Claims{self: self, clusters: map[string]identity.ClusterInfo{self.Name: self}}
+	return &Claims{
+		self: self, clusters: map[string]identity.ClusterInfo{self.Name: self},
+		real: map[string]identity.ClusterInfo{}, aliases: map[string]identity.Aliases{},
+	}
+}
+
+// Self returns this agent's own cluster, as it is configured.
+func (c *Claims) Self() identity.ClusterInfo { return c.self }
+
+// SetAliases notes the local names of a peer's ranges. If that would rename what the
+// peer holds, it does nothing and returns false: its rows have to go first.
+func (c *Claims) SetAliases(cluster string, aliases identity.Aliases) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if slices.Equal(c.aliases[cluster], aliases) {
+		return true
+	}
+	if real, held := c.real[cluster]; held && !slices.Equal(aliases.LocalRanges(real.Ranges()), c.clusters[cluster].Ranges()) {
+		return false
+	}
+	c.aliases[cluster] = aliases
+	c.changes++
+	return true
+}
+
+// aliasesOf returns what SetAliases has noted.
+func (c *Claims) aliasesOf(cluster string) identity.Aliases {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.aliases[cluster]
 }
 
 // Claim lets a cluster have what it announces, or says which other cluster has it already. If only one of the two encrypts what goes between clusters, and
@@ -31,6 +68,13 @@ func (c *Claims) Claim(info identity.ClusterInfo) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	local := c.aliases[info.Name].LocalCluster(info)
+	ranges := local.Ranges()
+	for i := range ranges {
+		if a, b, ok := overlap(ranges[:i], ranges[i:i+1]); ok {
+			return fmt.Errorf("cluster %s: its ranges are called %s and %s here, which overlap; %w", info.Name, a, b, errOverlap)
+		}
+	}
 	for name, other := range c.clusters {
 		if name == info.Name {
 			continue
@@ -38,11 +82,11 @@ func (c *Claims) Claim(info identity.ClusterInfo) error {
 		if other.ID == info.ID {
 			return fmt.Errorf("cluster %s: ID %d is cluster %s's; give one of them another ID", info.Name, info.ID, name)
 		}
-		if a, b, ok := overlap(info.PodCIDRs, other.PodCIDRs); ok {
-			return fmt.Errorf("cluster %s: pod range %s overlaps %s of cluster %s; give one of them another range", info.Name, a, b, name)
+		if a, b, ok := overlap(ranges, other.Ranges()); ok {
+			return fmt.Errorf("cluster %s: range %s overlaps %s of cluster %s; %w", info.Name, a, b, name, errOverlap)
 		}
 	}
-	c.clusters[info.Name] = info
+	c.clusters[info.Name], c.real[info.Name] = local, info
 	c.changes++
 	return nil
 }
@@ -51,6 +95,8 @@ func (c *Claims) Claim(info identity.ClusterInfo) error {
 func (c *Claims) Release(cluster string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	delete(c.real, cluster)
+	delete(c.aliases, cluster)
 	if _, ok := c.clusters[cluster]; ok {
 		delete(c.clusters, cluster)
 		c.changes++
@@ -72,7 +118,7 @@ func (c *Claims) Foreign(cluster string, ip netip.Addr) (other string, prefix ne
 		if name == cluster {
 			continue
 		}
-		for _, p := range slices.Concat(info.PodCIDRs, info.ServiceCIDRs) {
+		for _, p := range info.Ranges() {
 			if p.Contains(ip) {
 				return name, p, true
 			}

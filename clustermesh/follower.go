@@ -12,9 +12,11 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"causeway/clustermesh/table"
@@ -65,6 +67,9 @@ type Follower struct {
 
 	// info is what the cluster says about itself; nothing else is accepted before it is known.
 	info *identity.ClusterInfo
+	// pods are its pod ranges as they are called here, by renaming, which gossip reads too.
+	pods     []netip.Prefix
+	renaming atomic.Pointer[identity.Aliases]
 	// accepted are the keys whose rows are in the tables.
 	accepted map[string]struct{}
 	// waiting are entries that were not accepted, refused or too early, with their values, so
@@ -111,6 +116,8 @@ type Follower struct {
 	ahead     time.Duration
 	cluster   *identity.ClusterInfo
 	lost      bool
+	announced *identity.ClusterInfo
+	overlaps  bool
 }
 
 // NewFollower returns a follower that does nothing until Run.
@@ -141,13 +148,20 @@ type State struct {
 	Lost bool
 	Held int
 	Info *identity.ClusterInfo
+	// Announced is the last that the cluster has said of itself. If Overlaps, it is
+	// not Info yet, since one of its ranges needs a local name.
+	Announced *identity.ClusterInfo
+	Overlaps  bool
 }
 
 // State returns the follower's state as of the last batch.
 func (f *Follower) State() State {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return State{Synced: f.synced, Accepted: f.count, Heartbeat: f.heartbeat, Ahead: f.ahead, Lost: f.lost, Held: f.held, Info: f.cluster}
+	return State{
+		Synced: f.synced, Accepted: f.count, Heartbeat: f.heartbeat, Ahead: f.ahead, Lost: f.lost, Held: f.held, Info: f.cluster,
+		Announced: f.announced, Overlaps: f.overlaps,
+	}
 }
 
 // Run follows the store until ctx ends. Losing the store loses nothing: the tables stay as they are.

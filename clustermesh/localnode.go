@@ -21,3 +21,17 @@ func (l *Own) SetTunnelKeys(ctx context.Context, keys []identity.TunnelKey) {
 		}
 	})
 }
+
+// SetAliased has all other nodes told of which clusters this one knows pods by local
+// names. It returns before that is so.
+func (l *Own) SetAliased(ctx context.Context, ids []int) {
+	l.After(ctx, func() {
+		if slices.Equal(l.Node.Aliased, ids) {
+			return
+		}
+		l.Node.Aliased, l.Node.Version = ids, l.next()
+		if err := l.putNode(); err != nil {
+			l.Log.Error("the other nodes are not told which tunnel addresses this one uses", "error", err)
+		}
+	})
+}

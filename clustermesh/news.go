@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -93,11 +92,11 @@ func (f *Follower) version(txn statedb.ReadTxn, key string) (identity.Version, b
 	if !ok {
 		return identity.Version{}, false
 	}
-	address, err := netip.ParseAddr(ip)
+	address, err := f.addressRow(ip)
 	if err != nil {
 		return identity.Version{}, false
 	}
-	row, _, ok := f.Tables.Addresses.Get(txn, f.Tables.Addresses.ByKey(f.Cluster+"/"+netip.PrefixFrom(address, address.BitLen()).String()))
+	row, _, ok := f.Tables.Addresses.Get(txn, f.Tables.Addresses.ByKey(address))
 	if !ok {
 		return identity.Version{}, false
 	}

@@ -2,7 +2,6 @@ package clustermesh
 
 import (
 	"fmt"
-	"net/netip"
 	"strings"
 
 	"github.com/cilium/statedb"
@@ -67,12 +66,11 @@ func (f *Follower) deleteNode(txn statedb.WriteTxn, node string) error {
 }
 
 func (f *Follower) deleteAddress(txn statedb.WriteTxn, text string) error {
-	ip, err := netip.ParseAddr(text)
+	key, err := f.addressRow(text)
 	if err != nil {
 		return err
 	}
-	row := identity.Address{Cluster: f.Cluster, Prefix: netip.PrefixFrom(ip, ip.BitLen())}
-	return table.Remove(txn, f.Tables.Addresses, f.Tables.Addresses.Key(row))
+	return table.Remove(txn, f.Tables.Addresses, key)
 }
 
 // ownerNode returns the node that owns a key: those of nodes, addresses, slices that are not the cluster's, and marks.
@@ -114,11 +112,11 @@ func exported(cluster, key string) bool {
 
 // addressOwner returns the node that an accepted address belongs to.
 func (f *Follower) addressOwner(text string) (string, bool) {
-	ip, err := netip.ParseAddr(text)
+	key, err := f.addressRow(text)
 	if err != nil {
 		return "", false
 	}
-	row, _, ok := f.Tables.Addresses.Get(f.Tables.DB.ReadTxn(), f.Tables.Addresses.ByKey(f.Cluster+"/"+netip.PrefixFrom(ip, ip.BitLen()).String()))
+	row, _, ok := f.Tables.Addresses.Get(f.Tables.DB.ReadTxn(), f.Tables.Addresses.ByKey(key))
 	if !ok {
 		return "", false
 	}

@@ -259,10 +259,27 @@ type bpfNode struct {
 	Remote  bpfIpAddr
 }
 
+type bpfNodeAliases struct {
+	_  structs.HostLayout
+	V4 struct {
+		_     structs.HostLayout
+		Local bpfIpAddr
+		Real  bpfIpAddr
+		Mask  bpfIpAddr
+	}
+	V6 struct {
+		_     structs.HostLayout
+		Local bpfIpAddr
+		Real  bpfIpAddr
+		Mask  bpfIpAddr
+	}
+}
+
 type bpfNodeFlag uint32
 
 const (
-	bpfNodeFlagNODE_EITHER bpfNodeFlag = 1
+	bpfNodeFlagNODE_EITHER  bpfNodeFlag = 1
+	bpfNodeFlagNODE_ALIASED bpfNodeFlag = 2
 )
 
 type bpfNodeKey struct {
@@ -354,6 +371,7 @@ type bpfUdpPeer struct {
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
 	bpfMapAddresses          = "addresses"
+	bpfMapAliases            = "aliases"
 	bpfMapBackends           = "backends"
 	bpfMapDrops              = "drops"
 	bpfMapEchoAnswers        = "echo_answers"
@@ -440,6 +458,7 @@ type bpfProgramSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type bpfMapSpecs struct {
 	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
+	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
@@ -504,6 +523,7 @@ func (o *bpfObjects) Close() error {
 // It can be passed to loadBpfObjects or ebpf.CollectionSpec.LoadAndAssign.
 type bpfMaps struct {
 	Addresses        *ebpf.Map `ebpf:"addresses"`
+	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
 	Drops            *ebpf.Map `ebpf:"drops"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
@@ -530,6 +550,7 @@ type bpfMaps struct {
 func (m *bpfMaps) Close() error {
 	return _BpfClose(
 		m.Addresses,
+		m.Aliases,
 		m.Backends,
 		m.Drops,
 		m.EchoAnswers,

@@ -17,6 +17,7 @@ import (
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
 	chainedMapAddresses       = "addresses"
+	chainedMapAliases         = "aliases"
 	chainedMapDrops           = "drops"
 	chainedMapEndpoints       = "endpoints"
 	chainedMapFlows           = "flows"
@@ -78,6 +79,7 @@ type chainedProgramSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type chainedMapSpecs struct {
 	Addresses *ebpf.MapSpec `ebpf:"addresses"`
+	Aliases   *ebpf.MapSpec `ebpf:"aliases"`
 	Drops     *ebpf.MapSpec `ebpf:"drops"`
 	Endpoints *ebpf.MapSpec `ebpf:"endpoints"`
 	Flows     *ebpf.MapSpec `ebpf:"flows"`
@@ -115,6 +117,7 @@ func (o *chainedObjects) Close() error {
 // It can be passed to loadChainedObjects or ebpf.CollectionSpec.LoadAndAssign.
 type chainedMaps struct {
 	Addresses *ebpf.Map `ebpf:"addresses"`
+	Aliases   *ebpf.Map `ebpf:"aliases"`
 	Drops     *ebpf.Map `ebpf:"drops"`
 	Endpoints *ebpf.Map `ebpf:"endpoints"`
 	Flows     *ebpf.Map `ebpf:"flows"`
@@ -124,6 +127,7 @@ type chainedMaps struct {
 func (m *chainedMaps) Close() error {
 	return _ChainedClose(
 		m.Addresses,
+		m.Aliases,
 		m.Drops,
 		m.Endpoints,
 		m.Flows,

@@ -38,6 +38,8 @@ type Config struct {
 	PodSideOther netip.Addr
 	// Tunnel are this node's tunnel addresses by slot, which VXLAN inside of WireGuard ends at; invalid ones: it has none.
 	Tunnel [identity.TunnelSlots]netip.Addr
+	// MeshTunnel are its second ones, likewise; see identity.Node.MeshTunnelAddress.
+	MeshTunnel [identity.TunnelSlots]netip.Addr
 	// UnderlayIndex is the interface index of the link to the underlay, whose guard lets no VXLAN pass that should be encrypted; 0: no guard, and no
 	// clients outside of the cluster are answered, who come by this and other links: see ServeLinks.
 	UnderlayIndex int
@@ -149,7 +151,7 @@ func (d *Datapath) load(cfg Config) error {
 	if d.balancer, err = newBalancer(d.Maps); err != nil {
 		return fmt.Errorf("taking over the services of a former agent: %w", err)
 	}
-	d.tunnels = newTunnelMap(&d.Maps.nodes, d.node, cfg.PodMTU)
+	d.tunnels = newTunnelMap(d.Maps, d.node, cfg.PodMTU)
 	d.addresses = &AddressMap{t: &d.Maps.addresses, node: d.node, owner: cfg.ClusterID}
 	d.endpoints = &EndpointMap{t: &d.Maps.endpoints, owner: cfg.ClusterID, attach: d.attachPod, detach: d.detachPod}
 	if err := d.loadPrograms(cfg, maps); err != nil {

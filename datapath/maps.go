@@ -22,6 +22,7 @@ type Maps struct {
 	addresses table[bpfAddressKey, bpfAddress]
 	endpoints table[bpfEndpointKey, bpfEndpoint]
 	nodes     table[bpfNodeKey, bpfNode]
+	aliases   table[bpfNodeKey, bpfNodeAliases]
 	frontends table[bpfFrontendKey, bpfFrontend]
 	services  table[uint32, bpfService]
 	slots     table[bpfSlotKey, uint32]
@@ -68,13 +69,13 @@ func newMaps(all *bpfMaps) *Maps {
 	m := &Maps{drops: all.Drops, l7Listeners: all.L7Listeners, l7Fallbacks: all.L7Fallbacks}
 	m.l7Addresses.m = all.L7Addresses
 	m.udpPeers = all.UdpPeers
-	m.flows.m = all.Flows
+	m.flows.m, m.aliases.m = all.Flows, all.Aliases
 	m.outsideFrontends.m, m.outsideUsed.m, m.sources.m, m.ownAddresses.m = all.OutsideFrontends, all.OutsideUsed, all.Sources, all.OwnAddresses
 	m.addresses.m, m.endpoints.m, m.nodes.m = all.Addresses, all.Endpoints, all.Nodes
 	m.frontends.m, m.services.m, m.slots.m, m.backends.m = all.Frontends, all.Services, all.Slots, all.Backends
 	m.close = []*ebpf.Map{all.Addresses, all.Endpoints, all.Nodes, all.Frontends, all.Services, all.Slots,
 		all.Backends, all.Drops, all.Flows, all.Layout, all.Translations, all.UdpPeers, all.Sessions, all.EchoAnswers,
-		all.L7Addresses, all.L7Listeners, all.L7Fallbacks, all.OutsideFrontends, all.OutsideUsed, all.Sources, all.Nat, all.OwnAddresses}
+		all.L7Addresses, all.L7Listeners, all.L7Fallbacks, all.OutsideFrontends, all.OutsideUsed, all.Sources, all.Nat, all.OwnAddresses, all.Aliases}
 	return m
 }
 

@@ -106,6 +106,8 @@ type options struct {
 	underlay6 bool
 	// chained: another CNI plugin connects the nodes' pods.
 	chained bool
+	// sameRanges: all nodes have one pod range, and local names for the others'.
+	sameRanges bool
 	// dual: nodes have an address of the other family too.
 	dual bool
 	// ranges are the address families of the nodes' pod ranges, in their order; none: IPv4.
@@ -140,6 +142,9 @@ func (o options) underlayAddress(id identity.ClusterID, i int) netip.Addr {
 
 // podRanges are those of a node, by its cluster and number.
 func (o options) podRanges(id identity.ClusterID, i int) (ranges []netip.Prefix) {
+	if o.sameRanges {
+		id, i = 1, 1
+	}
 	for _, family := range o.ranges {
 		if family == 6 {
 			ranges = append(ranges, netip.MustParsePrefix(fmt.Sprintf("fd00:10:%x:%x::/64", int(id), i)))
@@ -348,7 +353,7 @@ func (n *node) ownRoutes(other *node) identity.Tunnel {
 
 // routeIPv6 makes the other's IPv6 ranges reachable for the node's own processes.
 func (n *node) routeIPv6(other *node) {
-	for _, p := range other.row.PodCIDRs {
+	for _, p := range n.tunnelTo(other).PodCIDRs {
 		if p.Addr().Is6() && n.row.Address.Is6() {
 			must(n.mesh.t, netlink.RouteReplace(&netlink.Route{LinkIndex: n.device.Index, Dst: ipNet(p), Src: n.row.Address.AsSlice()}))
 		}
@@ -357,9 +362,11 @@ func (n *node) routeIPv6(other *node) {
 
 // tunnelTo is the row of the way to another node, on the underlay.
 func (n *node) tunnelTo(other *node) identity.Tunnel {
+	named, err := n.aliasesOf(other).LocalNode(other.row)
+	must(n.mesh.t, err)
 	return identity.Tunnel{
 		Cluster: other.row.Cluster, ClusterID: other.row.ClusterID, Node: other.row.Name, Mode: identity.TunnelPlain, Address: other.row.Address,
-		PodCIDRs: other.row.PodCIDRs, Local: n.row.Address, Remote: other.row.Address, MTU: n.mesh.options.podMTU(),
+		PodCIDRs: named.PodCIDRs, RealPodCIDRs: named.RealPodCIDRs, Local: n.row.Address, Remote: other.row.Address, MTU: n.mesh.options.podMTU(),
 	}
 }
 
@@ -431,7 +438,7 @@ func (n *node) addPod(local uint16) *pod {
 func (p *pod) tell(n *node) {
 	for _, a := range p.row.Addresses() {
 		row := p.address()
-		row.Prefix = netip.PrefixFrom(a, a.BitLen())
+		row.Prefix = netip.PrefixFrom(n.aliasesOf(p.node).Local(a), a.BitLen())
 		must(n.mesh.t, n.dp.Addresses().Update(context.Background(), row))
 	}
 }

@@ -20,6 +20,8 @@ import (
 type TunnelMap struct {
 	mu sync.Mutex
 	t  *table[bpfNodeKey, bpfNode]
+	// aliases gets a node's entry before t says that it has one.
+	aliases *table[bpfNodeKey, bpfNodeAliases]
 	// node is this node's address, mtu that of its pods.
 	node netip.Addr
 	mtu  int
@@ -29,9 +31,9 @@ type TunnelMap struct {
 	nodes map[identity.NodeName][]bpfNodeKey
 }
 
-func newTunnelMap(t *table[bpfNodeKey, bpfNode], node netip.Addr, mtu int) *TunnelMap {
+func newTunnelMap(maps *Maps, node netip.Addr, mtu int) *TunnelMap {
 	return &TunnelMap{
-		t: t, node: node, mtu: mtu,
+		t: &maps.nodes, aliases: &maps.aliases, node: node, mtu: mtu,
 		owners: make(map[bpfNodeKey]identity.NodeName), nodes: make(map[identity.NodeName][]bpfNodeKey),
 	}
 }
@@ -46,6 +48,10 @@ func (m *TunnelMap) Update(_ context.Context, t identity.Tunnel) error {
 	if err != nil {
 		return fmt.Errorf("tunnel to node %s: %w", t.NodeName(), err)
 	}
+	aliases, err := aliasesOf(t)
+	if err != nil {
+		return fmt.Errorf("tunnel to node %s: %w", t.NodeName(), err)
+	}
 	keys := tunnelKeys(t)
 	if t.Self || t.Address.Unmap() == m.node {
 		keys = nil
@@ -53,6 +59,12 @@ func (m *TunnelMap) Update(_ context.Context, t identity.Tunnel) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	name := t.NodeName()
+	if aliases != (bpfNodeAliases{}) && keys != nil {
+		value.Flags |= uint8(bpfNodeFlagNODE_ALIASED)
+		if err := m.aliases.put(bpfNodeKey{Address: value.Address}, aliases); err != nil {
+			return err
+		}
+	}
 	// The last key is that of the underlay address, by which packets are sent: before that, their answers can come.
 	for _, key := range keys {
 		if err := m.t.put(key, value); err != nil {
@@ -98,7 +110,7 @@ func (m *TunnelMap) Prune(_ context.Context, desired iter.Seq[identity.Tunnel], 
 	errs := []error{err}
 	for _, k := range stale {
 		delete(m.owners, k)
-		errs = append(errs, m.t.del(k))
+		errs = append(errs, m.del(k))
 	}
 	return errors.Join(errs...)
 }
@@ -138,12 +150,20 @@ func (m *TunnelMap) remove(key bpfNodeKey, name identity.NodeName, cluster ident
 		return err
 	}
 	if ok && value.Cluster == uint8(cluster) {
-		if err := m.t.del(key); err != nil {
+		if err := m.del(key); err != nil {
 			return err
 		}
 	}
 	delete(m.owners, key)
 	return nil
+}
+
+// del removes an entry, and then its aliases.
+func (m *TunnelMap) del(key bpfNodeKey) error {
+	if err := m.t.del(key); err != nil {
+		return err
+	}
+	return m.aliases.del(key)
 }
 
 // entry returns what the kernel shall know of the node.

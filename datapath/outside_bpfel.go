@@ -17,6 +17,7 @@ import (
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
 	outsideMapAddresses        = "addresses"
+	outsideMapAliases          = "aliases"
 	outsideMapBackends         = "backends"
 	outsideMapCutWork          = "cut_work"
 	outsideMapDrops            = "drops"
@@ -99,6 +100,7 @@ type outsideProgramSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type outsideMapSpecs struct {
 	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
+	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
 	CutWork          *ebpf.MapSpec `ebpf:"cut_work"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
@@ -155,6 +157,7 @@ func (o *outsideObjects) Close() error {
 // It can be passed to loadOutsideObjects or ebpf.CollectionSpec.LoadAndAssign.
 type outsideMaps struct {
 	Addresses        *ebpf.Map `ebpf:"addresses"`
+	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
 	CutWork          *ebpf.Map `ebpf:"cut_work"`
 	Drops            *ebpf.Map `ebpf:"drops"`
@@ -179,6 +182,7 @@ type outsideMaps struct {
 func (m *outsideMaps) Close() error {
 	return _OutsideClose(
 		m.Addresses,
+		m.Aliases,
 		m.Backends,
 		m.CutWork,
 		m.Drops,

@@ -17,6 +17,7 @@ import (
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
 	overlayMapAddresses        = "addresses"
+	overlayMapAliases          = "aliases"
 	overlayMapBackends         = "backends"
 	overlayMapCutWork          = "cut_work"
 	overlayMapDrops            = "drops"
@@ -100,6 +101,7 @@ type overlayProgramSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type overlayMapSpecs struct {
 	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
+	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
 	CutWork          *ebpf.MapSpec `ebpf:"cut_work"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
@@ -157,6 +159,7 @@ func (o *overlayObjects) Close() error {
 // It can be passed to loadOverlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type overlayMaps struct {
 	Addresses        *ebpf.Map `ebpf:"addresses"`
+	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
 	CutWork          *ebpf.Map `ebpf:"cut_work"`
 	Drops            *ebpf.Map `ebpf:"drops"`
@@ -182,6 +185,7 @@ type overlayMaps struct {
 func (m *overlayMaps) Close() error {
 	return _OverlayClose(
 		m.Addresses,
+		m.Aliases,
 		m.Backends,
 		m.CutWork,
 		m.Drops,

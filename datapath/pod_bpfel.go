@@ -17,6 +17,7 @@ import (
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
 	podMapAddresses        = "addresses"
+	podMapAliases          = "aliases"
 	podMapBackends         = "backends"
 	podMapDrops            = "drops"
 	podMapEndpoints        = "endpoints"
@@ -93,6 +94,7 @@ type podProgramSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type podMapSpecs struct {
 	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
+	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
@@ -145,6 +147,7 @@ func (o *podObjects) Close() error {
 // It can be passed to loadPodObjects or ebpf.CollectionSpec.LoadAndAssign.
 type podMaps struct {
 	Addresses        *ebpf.Map `ebpf:"addresses"`
+	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
 	Drops            *ebpf.Map `ebpf:"drops"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
@@ -167,6 +170,7 @@ type podMaps struct {
 func (m *podMaps) Close() error {
 	return _PodClose(
 		m.Addresses,
+		m.Aliases,
 		m.Backends,
 		m.Drops,
 		m.Endpoints,

@@ -30,8 +30,8 @@ func newLoader(pinDir string, maps *bpfMaps) (*loader, error) {
 		bpfMapBackends: maps.Backends, bpfMapDrops: maps.Drops, bpfMapFlows: maps.Flows, bpfMapTranslations: maps.Translations, bpfMapUdpPeers: maps.UdpPeers,
 		bpfMapSessions: maps.Sessions, bpfMapEchoAnswers: maps.EchoAnswers,
 		bpfMapOutsideFrontends: maps.OutsideFrontends, bpfMapOutsideUsed: maps.OutsideUsed, bpfMapSources: maps.Sources, bpfMapNat: maps.Nat,
-		bpfMapOwnAddresses: maps.OwnAddresses,
-		bpfMapL7Listeners:  maps.L7Listeners, bpfMapL7Addresses: maps.L7Addresses, bpfMapL7Fallbacks: maps.L7Fallbacks,
+		bpfMapOwnAddresses: maps.OwnAddresses, bpfMapAliases: maps.Aliases,
+		bpfMapL7Listeners: maps.L7Listeners, bpfMapL7Addresses: maps.L7Addresses, bpfMapL7Fallbacks: maps.L7Fallbacks,
 	}}
 	ids := map[string]ebpf.MapID{}
 	for name, m := range l.maps {

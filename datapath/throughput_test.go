@@ -43,6 +43,11 @@ func BenchmarkThroughput(b *testing.B) {
 		m := benchmarkMesh(b, newMesh(b, options{}, 1, 2), false)
 		benchmarkTCP(b, m.nodes[0].addPod(300).ns, m.nodes[1].addPod(300).ns, m.nodes[1].pods[0].addr())
 	})
+	b.Run("same-ranges", func(b *testing.B) {
+		m := benchmarkMesh(b, newMesh(b, options{sameRanges: true}, 1, 2), false)
+		from, to := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
+		benchmarkTCP(b, from.ns, to.ns, from.node.aliasesOf(to.node).Local(to.addr()))
+	})
 	b.Run("plain-vxlan", func(b *testing.B) {
 		m := benchmarkMesh(b, newMesh(b, options{bare: true}, 1, 2), true)
 		from, to := m.nodes[0].addPlainPod(m.nodes[1]), m.nodes[1].addPlainPod(m.nodes[0])
@@ -52,7 +57,7 @@ func BenchmarkThroughput(b *testing.B) {
 
 func benchmarkTCP(b *testing.B, from, to namespace, addr netip.Addr) {
 	at := netip.AddrPortFrom(addr, 7001)
-	received := to.receive(b, at)
+	received := to.receive(b, netip.AddrPortFrom(netip.IPv4Unspecified(), at.Port()))
 	conn, err := from.dial(b, "tcp4", at)
 	if err != nil {
 		b.Fatal(err)

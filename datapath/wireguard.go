@@ -18,6 +18,9 @@ func (d *Datapath) loadWireGuard(cfg Config, l *loader) error {
 		variables := map[string]any{
 			"tunnel_address": toIP(address), "wireguard_tag": wireGuardTag | uint32(slot), "vxlan_port": cfg.vxlanPort(),
 		}
+		if mesh := cfg.MeshTunnel[slot]; mesh.IsValid() {
+			variables["mesh_tunnel_address"] = toIP(mesh)
+		}
 		if err := l.load(&d.wireguard[slot], _WireguardBytes, variables); err != nil {
 			return err
 		}

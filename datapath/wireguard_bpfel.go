@@ -16,13 +16,14 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	wireguardMapDrops          = "drops"
-	wireguardMapNodes          = "nodes"
-	wireguardProgFromWireguard = "from_wireguard"
-	wireguardProgToWireguard   = "to_wireguard"
-	wireguardVarTunnelAddress  = "tunnel_address"
-	wireguardVarVxlanPort      = "vxlan_port"
-	wireguardVarWireguardTag   = "wireguard_tag"
+	wireguardMapDrops             = "drops"
+	wireguardMapNodes             = "nodes"
+	wireguardProgFromWireguard    = "from_wireguard"
+	wireguardProgToWireguard      = "to_wireguard"
+	wireguardVarMeshTunnelAddress = "mesh_tunnel_address"
+	wireguardVarTunnelAddress     = "tunnel_address"
+	wireguardVarVxlanPort         = "vxlan_port"
+	wireguardVarWireguardTag      = "wireguard_tag"
 )
 
 // loadWireguard returns the embedded CollectionSpec for wireguard.
@@ -83,9 +84,10 @@ type wireguardMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type wireguardVariableSpecs struct {
-	TunnelAddress *ebpf.VariableSpec `ebpf:"tunnel_address"`
-	VxlanPort     *ebpf.VariableSpec `ebpf:"vxlan_port"`
-	WireguardTag  *ebpf.VariableSpec `ebpf:"wireguard_tag"`
+	MeshTunnelAddress *ebpf.VariableSpec `ebpf:"mesh_tunnel_address"`
+	TunnelAddress     *ebpf.VariableSpec `ebpf:"tunnel_address"`
+	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
+	WireguardTag      *ebpf.VariableSpec `ebpf:"wireguard_tag"`
 }
 
 // wireguardObjects contains all objects after they have been loaded into the kernel.
@@ -123,9 +125,10 @@ func (m *wireguardMaps) Close() error {
 //
 // It can be passed to loadWireguardObjects or ebpf.CollectionSpec.LoadAndAssign.
 type wireguardVariables struct {
-	TunnelAddress *ebpf.Variable `ebpf:"tunnel_address"`
-	VxlanPort     *ebpf.Variable `ebpf:"vxlan_port"`
-	WireguardTag  *ebpf.Variable `ebpf:"wireguard_tag"`
+	MeshTunnelAddress *ebpf.Variable `ebpf:"mesh_tunnel_address"`
+	TunnelAddress     *ebpf.Variable `ebpf:"tunnel_address"`
+	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
+	WireguardTag      *ebpf.Variable `ebpf:"wireguard_tag"`
 }
 
 // wireguardPrograms contains all programs after they have been loaded into the kernel.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"net/netip"
 	"strings"
 
@@ -30,8 +31,9 @@ type storedNode struct {
 	TunnelKeys []TunnelKey `json:"tunnelKeys,omitempty"`
 	Chained    bool        `json:"chained,omitempty"`
 	MTU        int         `json:"mtu,omitempty"`
-	// Encryption came after version 1 of the format, too.
+	// Encryption and Aliased came after version 1 of the format, too.
 	Encryption Encryption `json:"encryption,omitempty"`
+	Aliased    []int      `json:"aliased,omitempty"`
 	Version
 }
 
@@ -54,7 +56,8 @@ type storedIdentity struct {
 func EncodeNode(n Node) []byte {
 	return encode(storedNode{
 		Cluster: n.Cluster, ClusterID: n.ClusterID, Name: n.Name, Address: n.Address, OtherAddress: n.OtherAddress,
-		PodCIDRs: n.PodCIDRs, Instance: n.Instance, GossipKey: n.GossipKey, TunnelKeys: n.TunnelKeys, MTU: n.MTU, Encryption: n.Encryption, Chained: n.Chained, Version: n.Version,
+		PodCIDRs: n.PodCIDRs, Instance: n.Instance, GossipKey: n.GossipKey, TunnelKeys: n.TunnelKeys, MTU: n.MTU, Encryption: n.Encryption, Chained: n.Chained,
+		Aliased: n.Aliased, Version: n.Version,
 	})
 }
 
@@ -79,7 +82,8 @@ func decodeNode(key string, value []byte) (Node, error) {
 	}
 	n := Node{
 		Cluster: s.Cluster, ClusterID: s.ClusterID, Name: s.Name, Address: s.Address, OtherAddress: s.OtherAddress,
-		PodCIDRs: s.PodCIDRs, Instance: s.Instance, GossipKey: s.GossipKey, TunnelKeys: s.TunnelKeys, MTU: s.MTU, Encryption: s.Encryption, Chained: s.Chained, Version: s.Version,
+		PodCIDRs: s.PodCIDRs, Instance: s.Instance, GossipKey: s.GossipKey, TunnelKeys: s.TunnelKeys, MTU: s.MTU, Encryption: s.Encryption, Chained: s.Chained,
+		Aliased: s.Aliased, Version: s.Version,
 	}
 	if err := checkNode(n); err != nil {
 		return Node{}, err
@@ -89,6 +93,9 @@ func decodeNode(key string, value []byte) (Node, error) {
 	}
 	if len(n.TunnelKeys) == 0 {
 		n.TunnelKeys = nil
+	}
+	if len(n.Aliased) == 0 {
+		n.Aliased = nil
 	}
 	if n.Cluster != parts[0] || n.Name != parts[1] {
 		return Node{}, fmt.Errorf("value is of node %s/%s, but the key of node %s/%s", n.Cluster, n.Name, parts[0], parts[1])
@@ -151,6 +158,9 @@ func checkNode(n Node) error {
 	}
 	if n.MTU != 0 && (n.MTU < MinNodeMTU || n.MTU > MaxNodeMTU) {
 		return fmt.Errorf("MTU %d is not %d to %d", n.MTU, MinNodeMTU, MaxNodeMTU)
+	}
+	if len(n.Aliased) > math.MaxUint8 {
+		return fmt.Errorf("it has local names for %d clusters, more than there can be", len(n.Aliased))
 	}
 	return n.Version.check()
 }

@@ -70,7 +70,7 @@ func (c Channel) checkRivals(n Node) error {
 			same.Address, same.Instance, n.Address, n.Instance)
 	}
 	if rival, ok := c.Nodes.ByAddress(n.Address); ok && rival.NodeName() != n.NodeName() {
-		return fmt.Errorf("address %s is node %s's already", n.Address, rival.NodeName())
+		return fmt.Errorf("address %s is node %s's already: nodes' own addresses have to be unique in the mesh, so give one of them another", n.Address, rival.NodeName())
 	}
 	for _, k := range n.TunnelKeys {
 		if rival, ok := c.Nodes.ByKey(k.Key); ok && rival.NodeName() != n.NodeName() {

@@ -60,7 +60,7 @@ func TestCheckNode(t *testing.T) {
 		{"no range is announced", func(c *Channel, _ *Node) { c.PodCIDRs = nil }, "node entry east/node1: pod CIDR 10.1.1.0/24 is outside of cluster east's []"},
 		{"another machine's name", func(c *Channel, n *Node) { n.Name = "node2"; n.PodCIDRs = prefixes("10.1.2.0/24") },
 			"node entry east/node2: the name belongs to another machine (address 172.29.1.12, instance two; this one is 172.29.1.11, instance 0b1e-42): give one of them another name"},
-		{"another node's address", func(_ *Channel, n *Node) { n.Address = netip.MustParseAddr("172.29.2.11") }, "node entry east/node1: address 172.29.2.11 is node west/node1's already"},
+		{"another node's address", func(_ *Channel, n *Node) { n.Address = netip.MustParseAddr("172.29.2.11") }, "node entry east/node1: address 172.29.2.11 is node west/node1's already: nodes' own addresses have to be unique in the mesh, so give one of them another"},
 		{"an address among pods", func(_ *Channel, n *Node) { n.Address = netip.MustParseAddr("10.1.2.2") },
 			"node entry east/node1: address 10.1.2.2 lies in the pod CIDRs of its cluster, [10.1.0.0/16]"},
 		{"keys of its own", func(_ *Channel, n *Node) { n.TunnelKeys = []TunnelKey{{0, key1, 51871}, {1, key2, 51872}} }, ""},

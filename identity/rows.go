@@ -48,8 +48,12 @@ type Node struct {
 	// Only nodes of the own cluster have it here: nothing ends there that would
 	// show whose it is, so a peer could name anybody's.
 	OtherAddress netip.Addr `json:"otherAddress,omitzero"`
-	// PodCIDRs that the node gives addresses from.
-	PodCIDRs []netip.Prefix `json:"podCIDRs"`
+	// PodCIDRs that the node gives addresses from, as they are called here.
+	// RealPodCIDRs are the same as the node calls them; nil if that is no different.
+	PodCIDRs     []netip.Prefix `json:"podCIDRs"`
+	RealPodCIDRs []netip.Prefix `json:"realPodCIDRs,omitempty"`
+	// Aliased are the IDs of the clusters whose pods the node knows by local names.
+	Aliased []int `json:"aliased,omitempty"`
 	// Instance is made once per node and kept in its state directory; a second
 	// machine that claims the same name has another one and is refused.
 	Instance string `json:"instance"`

@@ -168,8 +168,11 @@ type Tunnel struct {
 	Why string `json:"why,omitempty"`
 	// Address of the node on the underlay, by which the address table names it.
 	Address netip.Addr `json:"address"`
-	// PodCIDRs of the node.
-	PodCIDRs []netip.Prefix `json:"podCIDRs"`
+	// PodCIDRs and RealPodCIDRs of the node.
+	PodCIDRs     []netip.Prefix `json:"podCIDRs"`
+	RealPodCIDRs []netip.Prefix `json:"realPodCIDRs,omitempty"`
+	// Mesh: both ends use their mesh tunnel addresses; see Node.NeedsMeshTunnel.
+	Mesh bool `json:"mesh,omitempty"`
 	// Keys of the node; those that there are get to be WireGuard peers in mode wireguard.
 	Keys []TunnelKey `json:"keys,omitempty"`
 	// Local and Remote are the outer addresses of VXLAN packets that this node sends to that one: tunnel addresses in mode
@@ -191,9 +194,9 @@ type Tunnel struct {
 // NodeName returns the node's name in the mesh.
 func (t *Tunnel) NodeName() NodeName { return NodeName{t.Cluster, t.Node} }
 
-// TunnelAddress returns the node's tunnel address of a slot; see Node.TunnelAddress.
+// TunnelAddress returns the node's tunnel address of a slot; see Node.TunnelEnd.
 func (t *Tunnel) TunnelAddress(slot uint8) netip.Addr {
-	return (&Node{PodCIDRs: t.PodCIDRs, Chained: t.Chained}).TunnelAddress(slot)
+	return (&Node{ClusterID: t.ClusterID, PodCIDRs: t.PodCIDRs, RealPodCIDRs: t.RealPodCIDRs, Chained: t.Chained}).TunnelEnd(slot, t.Mesh)
 }
 
 // Equal tells whether two rows say the same.
@@ -201,5 +204,5 @@ func (t Tunnel) Equal(other Tunnel) bool {
 	return t.Cluster == other.Cluster && t.ClusterID == other.ClusterID && t.Node == other.Node && t.Mode == other.Mode && t.Why == other.Why &&
 		t.Address == other.Address && slices.Equal(t.PodCIDRs, other.PodCIDRs) && slices.Equal(t.Keys, other.Keys) &&
 		t.Local == other.Local && t.Remote == other.Remote && t.MTU == other.MTU && t.Either == other.Either && t.Self == other.Self &&
-		t.Chained == other.Chained && t.Unrouted == other.Unrouted
+		t.Chained == other.Chained && t.Unrouted == other.Unrouted && t.Mesh == other.Mesh && slices.Equal(t.RealPodCIDRs, other.RealPodCIDRs)
 }

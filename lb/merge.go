@@ -130,6 +130,7 @@ func (v ServiceView) targets(owner *Service, b Backend) []Target {
 			Cluster:     b.Cluster,
 			ClusterID:   b.ClusterID,
 			Node:        b.Node,
+			Real:        b.Real,
 			Local:       owner.Cluster == v.Self,
 			Terminating: b.Terminating,
 			Hinted:      v.hinted(b.Hints),

@@ -99,6 +99,8 @@ type Backend struct {
 	Node      string        `json:"node"`               // "": it is on none of the cluster's nodes
 	Endpoint  string        `json:"endpoint,omitempty"` // "namespace/name"
 	Ports     []BackendPort `json:"ports"`
+	// Real is what its own cluster calls it, if Address is a local name.
+	Real netip.Addr `json:"realAddress,omitzero"`
 	// Terminating backends still serve, but shall get no new connections while the service has others.
 	Terminating bool `json:"terminating,omitempty"`
 	// Hostname that it has below a headless service's name.
@@ -111,7 +113,7 @@ type Backend struct {
 
 // Equal compares rows in full.
 func (b Backend) Equal(c Backend) bool {
-	return b.Address == c.Address && b.Service == c.Service && b.Node == c.Node && b.Endpoint == c.Endpoint && b.Terminating == c.Terminating &&
+	return b.Address == c.Address && b.Real == c.Real && b.Service == c.Service && b.Node == c.Node && b.Endpoint == c.Endpoint && b.Terminating == c.Terminating &&
 		b.Hostname == c.Hostname && b.Slice == c.Slice && b.Cluster == c.Cluster && b.ClusterID == c.ClusterID && slices.Equal(b.Ports, c.Ports) && b.Hints.Equal(c.Hints)
 }
 
@@ -202,8 +204,9 @@ type Target struct {
 	Node      string `json:"node"`
 	// Local is true for a backend of this agent's own cluster (for affinity).
 	Local bool `json:"local"`
-	// Terminating as the backend is.
-	Terminating bool `json:"terminating,omitempty"`
+	// Real and Terminating as the backend has them.
+	Real        netip.Addr `json:"realAddress,omitzero"`
+	Terminating bool       `json:"terminating,omitempty"`
 	// Quarantined backends get no new connections while the port has any other backend; those that they have stay. Quarantined are those
 	// of nodes that are not alive, and terminating ones while the port has one that is neither.
 	Quarantined bool `json:"quarantined,omitempty"`

@@ -34,6 +34,8 @@ type Slice struct {
 type SliceBackend struct {
 	Address  netip.Addr `json:"ip"`
 	Endpoint string     `json:"endpoint,omitempty"` // "namespace/name"
+	// Real as in Backend. It is not stored: the store has real addresses alone.
+	Real netip.Addr `json:"-"`
 	// Node that it is on, in a slice that is the cluster's; "" is none. In a node's slice it is that node.
 	Node string `json:"node,omitempty"`
 	// Terminating and Hostname as in Backend.
@@ -68,6 +70,7 @@ func (s *Slice) Rows() []Backend {
 			ClusterID: s.ClusterID,
 			Service:   s.Service,
 			Address:   b.Address,
+			Real:      b.Real,
 			Node:      cmp.Or(s.Node, b.Node),
 			Endpoint:  b.Endpoint,
 			Ports:     s.Ports,

@@ -21,8 +21,8 @@ func (b *Bed) writeAgentConfig(s *State, c ClusterState, n NodeState, o *Options
 	cfg := agent.Config{
 		Cluster: agent.ClusterConfig{
 			Name: c.Name, ID: c.ID,
-			PodCIDRs:     clusterPodCIDRs(c.ID),
-			ServiceCIDRs: clusterServiceCIDRs(c.ID),
+			PodCIDRs:     clusterPodCIDRs(c.rangesID()),
+			ServiceCIDRs: clusterServiceCIDRs(c.rangesID()),
 			Chained:      c.Chained,
 		},
 		Node:    agent.NodeConfig{Name: n.Name, Address: n.Address, OtherAddress: n.OtherAddress, PodCIDRs: n.PodCIDRs},

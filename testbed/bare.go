@@ -103,7 +103,7 @@ func (b *Bed) kubeletOf(cluster, node string) (*Process, error) {
 func kubeadmConfig(c *ClusterState) (string, error) {
 	config, err := json.Marshal(map[string]any{
 		"apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "ClusterConfiguration", "clusterName": c.Name,
-		"networking": map[string]string{"dnsDomain": clusterDomain, "podSubnet": joined(clusterPodCIDRs(c.ID)), "serviceSubnet": joined(c.serviceCIDRs())},
+		"networking": map[string]string{"dnsDomain": clusterDomain, "podSubnet": joined(clusterPodCIDRs(c.rangesID())), "serviceSubnet": joined(c.serviceCIDRs())},
 	})
 	if err != nil {
 		return "", fmt.Errorf("the configuration of cluster %s: %w", c.Name, err)

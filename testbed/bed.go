@@ -32,6 +32,8 @@ type Options struct {
 	// Encryption is what all clusters encrypt; empty: everything. EncryptionOf has those that differ.
 	Encryption   identity.Encryption
 	EncryptionOf map[string]identity.Encryption
+	// SameRanges: all clusters have the pod and service ranges of the first.
+	SameRanges bool
 	// Unconnected: the clusters are not joined.
 	Unconnected bool
 	// Kubernetes: each cluster is a Kubernetes cluster, with a control plane and a kubelet on each node.

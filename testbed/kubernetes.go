@@ -87,7 +87,7 @@ func cgroupPart(cluster, part string) string {
 
 // serviceCIDRs of a cluster as Kubernetes wants them: the family of the API server's own address first.
 func (c *ClusterState) serviceCIDRs() []netip.Prefix {
-	cidrs := clusterServiceCIDRs(c.ID)
+	cidrs := clusterServiceCIDRs(c.rangesID())
 	if c.KVStore.Address.Is6() {
 		slices.Reverse(cidrs)
 	}
@@ -149,7 +149,7 @@ func (b *Bed) partCommand(c *ClusterState, part string) []string {
 			"--use-service-account-credentials", "--service-account-private-key-file="+cert(serviceAccountCert)+".key", "--root-ca-file="+cert(kubernetesCA)+".crt",
 			"--cluster-signing-cert-file="+cert(kubernetesCA)+".crt", "--cluster-signing-key-file="+cert(kubernetesCA)+".key",
 			// The bed gives each node its ranges; the kubelet says them.
-			"--allocate-node-cidrs=false", "--cluster-cidr="+joined(clusterPodCIDRs(c.ID)), "--service-cluster-ip-range="+joined(c.serviceCIDRs()))
+			"--allocate-node-cidrs=false", "--cluster-cidr="+joined(clusterPodCIDRs(c.rangesID())), "--service-cluster-ip-range="+joined(c.serviceCIDRs()))
 	case partScheduler:
 		return manager("kube-scheduler", b.schedulerKubeconfig(c.Name), schedulerPort)
 	}
@@ -475,7 +475,7 @@ func (b *Bed) bringUpKubernetes(ctx context.Context, s *State, c *ClusterState) 
 		manifest += kubeProxyManifest
 	}
 	manifest = strings.NewReplacer("{{.Domain}}", clusterDomain, "{{.DNS}}", c.dnsAddress().String(), "{{.Resolver}}", worldHosts[0].String(), "{{.APIServer}}", c.KVStore.Address.String(),
-		"{{.APIServerPort}}", fmt.Sprint(apiServerPort), "{{.Kubeadm}}", kubeadm, "{{.PodCIDRs}}", joined(clusterPodCIDRs(c.ID))).Replace(manifest)
+		"{{.APIServerPort}}", fmt.Sprint(apiServerPort), "{{.Kubeadm}}", kubeadm, "{{.PodCIDRs}}", joined(clusterPodCIDRs(c.rangesID()))).Replace(manifest)
 	if s.Bare {
 		_, manifest, _ = strings.Cut(manifest, afterAgents)
 	}

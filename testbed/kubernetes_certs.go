@@ -116,7 +116,7 @@ func (b *Bed) certifyControlPlane(c *ClusterState, authority *pki.Authority, now
 	for _, domain := range []string{"default", "default.svc", "default.svc." + clusterDomain} {
 		hosts = append(hosts, "kubernetes."+domain)
 	}
-	for _, services := range clusterServiceCIDRs(c.ID) {
+	for _, services := range clusterServiceCIDRs(c.rangesID()) {
 		hosts = append(hosts, services.Addr().Next().String()) // of the Service default/kubernetes
 	}
 	for _, cert := range []struct {

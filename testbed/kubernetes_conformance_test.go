@@ -20,7 +20,12 @@ import (
 // MCS-API's own tests of what implements it, those of what is optional too.
 func TestKubernetesConformance(t *testing.T) {
 	t.Parallel()
-	k := kubernetesBed(t)
+	kubernetesBed(t).conforms()
+}
+
+// conforms runs them in east and west, each as a test of its own.
+func (k *kube) conforms() {
+	t := k.T
 	program, err := BuildKubernetes(t.Context(), nil)
 	if err != nil {
 		t.Fatal(err)

@@ -21,7 +21,8 @@ import (
 // bareKubernetesDir is always the same, so that what a killed run left goes with the next one.
 var bareKubernetesDir = filepath.Join(os.TempDir(), "cw-bare-test")
 
-// bareBed brings up Kubernetes clusters without Causeway.
+// bareBed brings up Kubernetes clusters without Causeway. They have the same ranges,
+// as those that people make with defaults do.
 func bareBed(t *testing.T, nodes int, network Network) *kube {
 	t.Helper()
 	needRoot(t)
@@ -29,7 +30,7 @@ func bareBed(t *testing.T, nodes int, network Network) *kube {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := Up(t.Context(), Options{Dir: bareKubernetesDir, Clusters: []string{"east", "west"}, Nodes: nodes, Binary: program, Kubernetes: true, Bare: true, Network: network, Ephemeral: true})
+	b, err := Up(t.Context(), Options{Dir: bareKubernetesDir, Clusters: []string{"east", "west"}, Nodes: nodes, Binary: program, Kubernetes: true, Bare: true, SameRanges: true, Network: network, Ephemeral: true})
 	if err != nil {
 		t.Fatal(err)
 	}

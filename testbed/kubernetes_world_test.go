@@ -109,7 +109,7 @@ func (p *worldClient) netns() string {
 	}
 	for _, name := range names {
 		var all []net.Addr
-		if strings.Contains(name, "-pod-") && inNS(name, func() (err error) { all, err = net.InterfaceAddrs(); return err }) == nil &&
+		if strings.Contains(name, p.cluster+"-pod-") && inNS(name, func() (err error) { all, err = net.InterfaceAddrs(); return err }) == nil &&
 			slices.ContainsFunc(all, func(a net.Addr) bool { return strings.HasPrefix(a.String(), address+"/") }) {
 			return name
 		}

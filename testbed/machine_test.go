@@ -81,12 +81,12 @@ func TestMachine(t *testing.T) {
 	k := bareBed(t, 1, NetworkCNI)
 	state := mustState(t, k.bed)
 	c := &state.Clusters[0]
-	pods := nodePodCIDRs(c.ID, machineNumber)
+	pods := nodePodCIDRs(c.rangesID(), machineNumber)
 	node := NodeState{Name: "machine", Address: UnderlayIPv4.nodeAddress(c.ID, machineNumber), PodCIDRs: pods}
 	config := machineConfig{
 		Name: node.Name, UnderlayMAC: "52:54:00:00:00:01", PublicMAC: "52:54:00:00:00:02",
 		Underlay: onUnderlay([]netip.Addr{node.Address})[0], Public: publicAddresses(c.ID, machineNumber), Routers: worldRouters,
-		Resolver: worldHosts[0], ClusterDNS: c.dnsAddress(), ClusterDomain: clusterDomain, PodCIDRs: joined(clusterPodCIDRs(c.ID)), PauseImage: toolsImage,
+		Resolver: worldHosts[0], ClusterDNS: c.dnsAddress(), ClusterDomain: clusterDomain, PodCIDRs: joined(clusterPodCIDRs(c.rangesID())), PauseImage: toolsImage,
 	}
 	m := &machine{kube: k, began: time.Now()}
 	disk, root := machineDisk(t, k.bed, c, node, config)

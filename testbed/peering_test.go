@@ -556,7 +556,7 @@ func TestWipedStoreKeepsPeers(t *testing.T) {
 }
 
 // TestIDsAreAssigned: clusters whose configurations have no ID get one. Should two that are joined have the same, the one that joins takes another,
-// with all that is in it already.
+// with all that is in it already. Their ranges are the same too, so that until then their nodes have the same tunnel addresses of both forms.
 func TestIDsAreAssigned(t *testing.T) {
 	t.Parallel()
 	needRoot(t)
@@ -565,7 +565,7 @@ func TestIDsAreAssigned(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx := t.Context()
-	m := &mesh{T: t, bed: mustUp(t, Options{Binary: program, Clusters: []string{"west", "east"}, Nodes: 2, Unconnected: true, AssignIDs: true})}
+	m := &mesh{T: t, bed: mustUp(t, Options{Binary: program, Clusters: []string{"west", "east"}, Nodes: 2, Unconnected: true, AssignIDs: true, SameRanges: true})}
 	for _, cluster := range []string{"west", "east"} {
 		if err := m.store(cluster).Put(ctx, "causeway/private/v1/cluster-id", []byte("77")); err != nil {
 			t.Fatal(err)

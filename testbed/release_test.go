@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -27,8 +28,13 @@ type program struct {
 	path, dir string // dir is that of its test-bed
 }
 
+// releasing keeps tests that run side by side from building it twice.
+var releasing sync.Mutex
+
 // releasedProgram builds a release's program, once for a user of this machine.
 func releasedProgram(t *testing.T) string {
+	releasing.Lock()
+	defer releasing.Unlock()
 	t.Helper()
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -280,4 +286,19 @@ func TestReleasedMesh(t *testing.T) {
 			t.Error(err)
 		}
 	}
+}
+
+// startReleased puts an agent of the first release in the place of a node's.
+func (m *mesh) startReleased(cluster, node string) {
+	m.Helper()
+	v, installed := Victim{Kind: kindAgent, Cluster: cluster, Node: node}, m.bed.binary()
+	m.kill(v)
+	if err := errors.Join(os.Rename(installed, installed+".now"), copyProgram(releasedProgram(m.T), installed)); err != nil {
+		m.Fatal(err)
+	}
+	m.start(v)
+	if err := os.Rename(installed+".now", installed); err != nil {
+		m.Fatal(err)
+	}
+	m.command(cluster+"/"+node, "clustermesh", "status", "--wait", "1m")
 }

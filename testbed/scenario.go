@@ -30,6 +30,8 @@ type Setup struct {
 	Clusters string // names, with blanks between
 	Nodes    int    // per cluster
 	Service  string // with a server on every node, and a client in every cluster
+	// SameRanges as in Options. No file says it: each scenario holds with and without.
+	SameRanges bool
 }
 
 // Steps returns how many steps there are.

@@ -34,6 +34,7 @@ type bedWorld struct {
 	maps      map[identity.NodeName]*datapath.Maps
 	clients   map[identity.NodeName]*api.Client
 	addresses map[string]netip.Addr
+	names     localNames
 
 	// reading guards what was last read of the kernels, which is not changed any more.
 	reading sync.Mutex
@@ -59,6 +60,9 @@ func newBedWorld(ctx context.Context, b *Bed, setup Setup) (*bedWorld, error) {
 	err := w.deploy(ctx)
 	if err == nil {
 		err = w.open()
+	}
+	if err == nil {
+		w.names, err = b.localNames(ctx, setup.clusters()...)
 	}
 	if err == nil {
 		err = w.await(ctx, "exactly the running servers in every kernel")
@@ -237,7 +241,7 @@ func (w *bedWorld) runServer(ctx context.Context, node identity.NodeName, name s
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.servers[full] = server{name: full, node: node, address: netip.AddrPortFrom(pod.Address, backendPort), runs: !w.off[node]}
+	w.servers[full] = server{name: full, node: node, address: w.setup.distinct(node.Cluster, netip.AddrPortFrom(pod.Address, backendPort)), runs: !w.off[node]}
 	return nil
 }
 
@@ -309,10 +313,12 @@ func (w *bedWorld) lookKernels(live []identity.NodeName, again bool, s *sight) {
 
 // kernel reads the service's addresses out of a node's maps.
 func (w *bedWorld) kernel(n identity.NodeName) (list []frontend) {
+	addresses := map[string]netip.Addr{}
 	for _, c := range w.setup.clusters() {
-		list = append(list, frontend{address: w.addresses[c]})
+		addresses[c] = w.names[n.Cluster][c].Local(w.addresses[c])
+		list = append(list, frontend{address: addresses[c]})
 	}
-	entries, err := w.maps[n].FindFrontends(shopFrontends(w.addresses)...)
+	entries, err := w.maps[n].FindFrontends(shopFrontends(addresses)...)
 	for i := range list {
 		f := &list[i]
 		f.unread = err
@@ -322,7 +328,7 @@ func (w *bedWorld) kernel(n identity.NodeName) (list []frontend) {
 			}
 			f.known = true
 			for _, b := range e.Backends {
-				f.backends = append(f.backends, b.Address)
+				f.backends = append(f.backends, w.backendIn(n.Cluster, b.Address))
 			}
 		}
 	}

@@ -15,6 +15,8 @@ const ScenarioDir = "/run/causeway/scenario"
 
 // ScenarioOptions say which scenario to run, and how.
 type ScenarioOptions struct {
+	// SameRanges as in Options.
+	SameRanges bool
 	// File in the language of docs/develop/scenarios.md.
 	File string
 	// Dir of the scenario's own bed; empty: [ScenarioDir].
@@ -43,6 +45,7 @@ func RunScenario(ctx context.Context, o ScenarioOptions) error {
 	if err != nil {
 		return err
 	}
+	s.Setup.SameRanges = o.SameRanges
 	if o.Dir == "" {
 		o.Dir = ScenarioDir
 	}
@@ -51,7 +54,7 @@ func RunScenario(ctx context.Context, o ScenarioOptions) error {
 	}
 	var bed *Bed
 	err = reported(o.Report, fmt.Sprintf("bring up %s of %d nodes", s.Setup.Clusters, s.Setup.Nodes), func() (err error) {
-		bed, err = Up(ctx, Options{Dir: o.Dir, Clusters: s.Setup.clusters(), Nodes: s.Setup.Nodes, Ephemeral: !o.Keep})
+		bed, err = Up(ctx, Options{Dir: o.Dir, Clusters: s.Setup.clusters(), Nodes: s.Setup.Nodes, SameRanges: o.SameRanges, Ephemeral: !o.Keep})
 		return err
 	})
 	if err != nil {

@@ -28,7 +28,7 @@ kill node west/node2     # and neither is this
 within 2s: no backend of west/node2 in any kernel ; node west/node2 is dead or suspect in every view of east
 some node says "one; two # three"
 `, false)
-	if s.Setup != (Setup{"east west", 2, "shop"}) || len(s.steps) != 3 {
+	if s.Setup != (Setup{Clusters: "east west", Nodes: 2, Service: "shop"}) || len(s.steps) != 3 {
 		t.Fatalf("%+v", s)
 	}
 	kill, expect, said := s.steps[0], s.steps[1], s.steps[2]

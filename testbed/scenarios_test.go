@@ -3,6 +3,7 @@ package testbed
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 )
@@ -12,7 +13,20 @@ var soaking = os.Getenv("CAUSEWAY_SOAK") == "1"
 
 // TestScenarios runs the files of testdata/scenarios, each as a test of its name, with the program that users run. Those on
 // alike beds share one, as long as each leaves it as it was.
-func TestScenarios(t *testing.T) {
+func TestScenarios(t *testing.T) { runScenarios(t, scenarioFiles(t)) }
+
+// What dies is noticed as soon between clusters that have one range.
+func TestScenariosWithSameRanges(t *testing.T) {
+	files := slices.DeleteFunc(scenarioFiles(t), func(s *Scenario) bool {
+		return !slices.Contains([]string{"node-kill.txt", "cluster-kill.txt", "agent-kill.txt", "kvstore-kill.txt", "partition-two-way.txt"}, s.Name)
+	})
+	for _, s := range files {
+		s.Setup.SameRanges = true
+	}
+	runScenarios(t, files)
+}
+
+func runScenarios(t *testing.T, files []*Scenario) {
 	needRoot(t)
 	if err := takeKubernetesDown(); err != nil {
 		t.Fatal(err)
@@ -22,7 +36,7 @@ func TestScenarios(t *testing.T) {
 		t.Fatal(err)
 	}
 	beds := &sharedBeds{T: t, program: program}
-	for _, file := range scenarioFiles(t) {
+	for _, file := range files {
 		t.Run(file.Name, func(t *testing.T) {
 			// A bed that did not come back to be well is of no use to the next.
 			if !t.Run("run", func(t *testing.T) { beds.run(t, file) }) || !t.Run("restore", func(t *testing.T) { beds.restore(t, file) }) {
@@ -65,7 +79,7 @@ func (s *sharedBeds) world(t *testing.T, setup Setup) *bedWorld {
 		return w
 	}
 	// Its directory is removed when all scenarios have run.
-	bed := mustUp(s.T, Options{Dir: bedDir(s.T), Clusters: setup.clusters(), Nodes: setup.Nodes, Binary: s.program})
+	bed := mustUp(s.T, Options{Dir: bedDir(s.T), Clusters: setup.clusters(), Nodes: setup.Nodes, SameRanges: setup.SameRanges, Binary: s.program})
 	w, err := newBedWorld(t.Context(), bed, setup)
 	if err != nil {
 		t.Fatal(err)

@@ -61,6 +61,8 @@ type ClusterState struct {
 	ID      identity.ClusterID `json:"id"`
 	KVStore KVStoreState       `json:"kvstore"`
 	Nodes   []NodeState        `json:"nodes"`
+	// RangesOf is the ID of the cluster whose pod and service ranges it has too; 0: it has its own.
+	RangesOf identity.ClusterID `json:"rangesOf,omitempty"`
 	// Encryption is what its nodes encrypt, as configured.
 	Encryption identity.Encryption `json:"encryption"`
 	// Chained: the reference CNI plugins connect its pods, and Causeway's comes after them.
@@ -68,6 +70,9 @@ type ClusterState struct {
 	// Kubernetes of the cluster, if the bed was brought up with it.
 	Kubernetes *KubernetesState `json:"kubernetes,omitempty"`
 }
+
+// rangesID is the ID that the cluster's ranges follow from.
+func (c *ClusterState) rangesID() identity.ClusterID { return cmp.Or(c.RangesOf, c.ID) }
 
 // KVStoreState is a cluster's etcd.
 type KVStoreState struct {
@@ -138,9 +143,12 @@ func newState(l layout, o *Options) (*State, error) {
 		if o.Kubernetes {
 			c.Kubernetes = new(KubernetesState)
 		}
+		if o.SameRanges {
+			c.RangesOf = 1
+		}
 		c.KVStore.Address = s.Underlay.kvstoreAddress(c.ID)
 		for n := 1; n <= o.Nodes; n++ {
-			node := NodeState{Name: nodeName(n), Address: s.Underlay.nodeAddress(c.ID, n), PodCIDRs: nodePodCIDRs(c.ID, n)}
+			node := NodeState{Name: nodeName(n), Address: s.Underlay.nodeAddress(c.ID, n), PodCIDRs: nodePodCIDRs(c.rangesID(), n)}
 			if o.Kubernetes {
 				node.OtherAddress = s.Underlay.other().nodeAddress(c.ID, n)
 			}

@@ -99,7 +99,7 @@ func (b *Bed) Status(ctx context.Context) (*Status, error) {
 	g.SetLimit(parallel)
 	for i, c := range s.Clusters {
 		st.Clusters[i] = ClusterStatus{
-			Name: c.Name, ID: c.ID, PodCIDRs: clusterPodCIDRs(c.ID), ServiceCIDRs: clusterServiceCIDRs(c.ID), Encryption: c.Encryption,
+			Name: c.Name, ID: c.ID, PodCIDRs: clusterPodCIDRs(c.rangesID()), ServiceCIDRs: clusterServiceCIDRs(c.rangesID()), Encryption: c.Encryption,
 			KVStore: processStatus(c.KVStore.Process, c.KVStore.Address, b.kvstoreNS(c.Name), b.kvstoreLog(c.Name)),
 			Nodes:   make([]NodeStatus, len(c.Nodes)),
 		}

@@ -67,7 +67,7 @@ type own struct {
 }
 
 func (w *WireGuard) own() own {
-	o := own{addresses: w.cfg.Tunnel[:]}
+	o := own{addresses: slices.Concat(w.cfg.Tunnel[:], w.cfg.MeshTunnel[:])}
 	for _, s := range w.inUse() {
 		o.keys = append(o.keys, s.public)
 	}
@@ -163,6 +163,9 @@ func (p *peers) mayHave(q *peer, beside []*peer, own own) error {
 		return fmt.Errorf("node %s claims the WireGuard key %s, which is node %s's", q.node, q.key, o.node)
 	}
 	if o := p.byAddress[q.address]; o != nil && o.node != q.node {
+		if isMeshTunnel(q.address) {
+			return fmt.Errorf("nodes %s and %s have one tunnel address, %s: give one of them a pod range that differs in its second or third byte", q.node, o.node, q.address)
+		}
 		return fmt.Errorf("node %s claims the tunnel address %s, which is node %s's: their pod ranges overlap", q.node, q.address, o.node)
 	}
 	for _, o := range beside {

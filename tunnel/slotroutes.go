@@ -6,9 +6,12 @@ import (
 	"math"
 	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"causeway/identity"
 )
 
 // Policy routing of tunnel addresses: what has one as its source is routed by the slot's table, which leads into WireGuard or nowhere.
@@ -30,7 +33,7 @@ type slotRoute struct {
 
 // ensureRoutes makes the slot's address, rule and routes what they should be, and counts what it repairs.
 func (w *WireGuard) ensureRoutes(s *slot) error {
-	if err := w.ensureAddress(s); err != nil {
+	if err := w.ensureAddresses(s); err != nil {
 		return err
 	}
 	have, err := w.listRoutes(s)
@@ -56,33 +59,48 @@ func (w *WireGuard) ensureRoutes(s *slot) error {
 			}
 		}
 	}
-	// The rule is last: its table is complete by then.
-	return w.ensureRule(s)
+	// The rules are last: their table is complete by then.
+	return w.ensureRules(s)
 }
 
-func (w *WireGuard) ensureAddress(s *slot) error {
+// addresses returns this node's tunnel addresses of a slot.
+func (w *WireGuard) addresses(s *slot) []netip.Addr {
+	if mesh := w.cfg.MeshTunnel[s.number]; mesh.IsValid() {
+		return []netip.Addr{w.cfg.Tunnel[s.number], mesh}
+	}
+	return []netip.Addr{w.cfg.Tunnel[s.number]}
+}
+
+func isMeshTunnel(a netip.Addr) bool {
+	return slices.ContainsFunc(identity.MeshTunnelRanges, func(p netip.Prefix) bool { return p.Contains(a) })
+}
+
+func (w *WireGuard) ensureAddresses(s *slot) error {
 	link := &netlink.GenericLink{LinkAttrs: netlink.LinkAttrs{Index: s.index}}
-	tunnel := w.cfg.Tunnel[s.number]
-	list, err := dump(func() ([]netlink.Addr, error) { return w.links.AddrList(link, familyOf(tunnel)) })
+	missing := w.addresses(s)
+	list, err := dump(func() ([]netlink.Addr, error) { return w.links.AddrList(link, familyOf(missing[0])) })
 	if err != nil {
 		return fmt.Errorf("listing the addresses of %s: %w", s.name, err)
 	}
-	addr := tunnelAddress(tunnel)
 	for _, a := range list {
-		if ip, ok := netip.AddrFromSlice(a.IP); !ok || ip.Unmap() != tunnel {
-			continue
-		}
-		if a.Scope == addr.Scope && a.PreferedLft == 0 == tunnel.Is6() {
-			return nil
-		}
-		// One of an agent before this one, which the kernel does not change.
-		if err := w.links.AddrDel(link, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
-			return fmt.Errorf("taking the address %s from %s: %w", tunnel, s.name, err)
+		ip, _ := netip.AddrFromSlice(a.IP)
+		ip = ip.Unmap()
+		switch i := slices.Index(missing, ip); {
+		case i >= 0 && a.Scope == tunnelAddress(ip).Scope && a.PreferedLft == 0 == ip.Is6():
+			missing = slices.Delete(missing, i, i+1)
+		case i >= 0 || isMeshTunnel(ip):
+			// Of an agent before this one: with a scope that the kernel does not
+			// change, or with a cluster ID that may be a peer's by now.
+			if err := w.links.AddrDel(link, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
+				return fmt.Errorf("taking the address %s from %s: %w", ip, s.name, err)
+			}
 		}
 	}
-	w.repaired("address", s, 1)
-	if err := w.links.AddrReplace(link, addr); err != nil {
-		return fmt.Errorf("giving %s its address %s: %w", s.name, tunnel, err)
+	w.repaired("address", s, len(missing))
+	for _, ip := range missing {
+		if err := w.links.AddrReplace(link, tunnelAddress(ip)); err != nil {
+			return fmt.Errorf("giving %s its address %s: %w", s.name, ip, err)
+		}
 	}
 	return nil
 }
@@ -98,43 +116,41 @@ func tunnelAddress(a netip.Addr) *netlink.Addr {
 	return &netlink.Addr{IPNet: host(a), Flags: unix.IFA_F_NODAD, ValidLft: forever} // Nobody else can have it.
 }
 
-func (w *WireGuard) ensureRule(s *slot) error {
+func (w *WireGuard) ensureRules(s *slot) error {
 	have, err := w.listRules(s)
 	if err != nil {
 		return err
 	}
-	want := w.rule(s)
-	found := false
+	missing := w.addresses(s)
 	for _, r := range have {
-		if !found && sameNet(r.Src, want.Src) && r.Dst == nil && r.Mark == 0 {
-			found = true
+		if i := slices.IndexFunc(missing, func(a netip.Addr) bool { return sameNet(r.Src, host(a)) }); i >= 0 && r.Dst == nil && r.Mark == 0 {
+			missing = slices.Delete(missing, i, i+1)
 			continue
 		}
 		if err := w.links.RuleDel(&r); err != nil && !errors.Is(err, unix.ENOENT) {
-			return fmt.Errorf("removing a rule for table %d: %w", want.Table, err)
+			return fmt.Errorf("removing a rule for table %d: %w", r.Table, err)
 		}
 	}
-	if found {
-		return nil
-	}
-	w.repaired("rule", s, 1)
-	if err := w.links.RuleAdd(want); err != nil && !errors.Is(err, unix.EEXIST) {
-		return fmt.Errorf("adding the rule for what comes from %s: %w", w.cfg.Tunnel[s.number], err)
+	w.repaired("rule", s, len(missing))
+	for _, from := range missing {
+		if err := w.links.RuleAdd(s.rule(from)); err != nil && !errors.Is(err, unix.EEXIST) {
+			return fmt.Errorf("adding the rule for what comes from %s: %w", from, err)
+		}
 	}
 	return nil
 }
 
-func (w *WireGuard) rule(s *slot) *netlink.Rule {
+// rule leads what comes from a tunnel address to the slot's table.
+func (s *slot) rule(from netip.Addr) *netlink.Rule {
 	rule := netlink.NewRule()
 	rule.Priority, rule.Table = rulePriority, slotTable+int(s.number)
-	rule.Family = familyOf(w.cfg.Tunnel[s.number])
-	rule.Src = host(w.cfg.Tunnel[s.number])
+	rule.Family, rule.Src = familyOf(from), host(from)
 	return rule
 }
 
 // listRules returns the rules of our priority that lead to the slot's table.
 func (w *WireGuard) listRules(s *slot) ([]netlink.Rule, error) {
-	filter := w.rule(s)
+	filter := s.rule(w.cfg.Tunnel[s.number])
 	list, err := dump(func() ([]netlink.Rule, error) {
 		return w.links.RuleListFiltered(filter.Family, filter, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PRIORITY)
 	})

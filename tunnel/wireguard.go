@@ -37,6 +37,8 @@ type WireGuardConfig struct {
 	Node netip.Addr
 	// Tunnel are this node's tunnel addresses, by slot; see identity.Node.TunnelAddress.
 	Tunnel [identity.TunnelSlots]netip.Addr
+	// MeshTunnel are its second ones, of the same family; invalid: it has none.
+	MeshTunnel [identity.TunnelSlots]netip.Addr
 	// Ports by slot.
 	Ports [identity.TunnelSlots]uint16
 	// Name of the devices, less the slot's number.

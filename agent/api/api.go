@@ -101,7 +101,9 @@ type (
 	}
 	Address struct {
 		identity.Address
-		Status RowStatus `json:"status"`
+		// Real is what its own cluster calls it, if Prefix is a local name.
+		Real   netip.Prefix `json:"realPrefix,omitzero"`
+		Status RowStatus    `json:"status"`
 	}
 )
 
@@ -121,7 +123,9 @@ type Service struct {
 // Frontend of a Service.
 type Frontend struct {
 	lb.Frontend
-	Status RowStatus `json:"status"`
+	// Real is what its own cluster calls the address, if that is a local name.
+	Real   netip.Addr `json:"realAddress,omitzero"`
+	Status RowStatus  `json:"status"`
 }
 
 // Backend of a Service.

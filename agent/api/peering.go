@@ -139,6 +139,8 @@ type Peer struct {
 	Excess          int       `json:"excess"`  // how many are left out, since they are more
 	Refused         int       `json:"refused"`
 	Version         string    `json:"version"`
+	// Aliases are the local names of those of its ranges that another cluster has too.
+	Aliases identity.Aliases `json:"aliases,omitempty"`
 }
 
 // DisconnectResult is what came of a disconnect.

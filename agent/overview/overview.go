@@ -44,6 +44,8 @@ type Cluster struct {
 	Encrypted identity.Encryption `json:"encrypted,omitempty"`
 	// Links to other clusters, by their names.
 	Links map[string]Link `json:"links"`
+	// Aliases are its local names for ranges of other clusters, by their names.
+	Aliases map[string]identity.Aliases `json:"aliases,omitempty"`
 }
 
 // Link is the way of pods' packets from one cluster to another.
@@ -100,6 +102,12 @@ func (b *builder) takeOwn(s *api.Status) {
 	b.own[s.Cluster] = true
 	c := b.cluster(s.Cluster)
 	c.Version, c.Encrypted = s.Version, s.Encryption.Mode
+	c.Aliases = map[string]identity.Aliases{}
+	for _, p := range s.Peers {
+		if len(p.Aliases) > 0 {
+			c.Aliases[p.Name] = p.Aliases
+		}
+	}
 	for _, store := range s.Stores {
 		if store.Local {
 			c.Members, c.Answering = store.Members, store.Members-store.MembersAway

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"causeway/agent/api"
 	"causeway/clustermesh"
@@ -27,6 +29,10 @@ type Channel struct {
 	// when it has ended.
 	end  context.CancelFunc
 	done chan struct{}
+	// dropped: the store's record has lost its aliases. settled is when keepAliases,
+	// whose it is, last had the record mended.
+	dropped atomic.Bool
+	settled time.Time
 
 	mu     sync.Mutex
 	record peering.Peer

@@ -38,6 +38,10 @@ type Config struct {
 	Follow func(ctx context.Context, c *Channel) *clustermesh.Follower
 	// Changed is called when who is a peer has changed.
 	Changed func()
+	// Aliased is told the IDs of the peers whose pods have local names.
+	Aliased func(ids []int)
+	// Networks returns what is in use outside of the mesh, as this node sees it.
+	Networks func() ([]peering.Network, error)
 
 	Gossip  Gossip
 	Peering Peering
@@ -60,6 +64,7 @@ type Peering interface {
 	AskChecks(ctx context.Context, peer peering.Peer, report func(peering.Check)) error
 	Renew(ctx context.Context, cluster string) error
 	Restore(ctx context.Context, lost []peering.Peer) error
+	Settle(ctx context.Context, known peering.Peer, now identity.ClusterInfo) error
 	Authority(ctx context.Context) (*pki.Authority, error)
 	ServingCert() *x509.Certificate
 }

@@ -8,11 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"causeway/agent/statefile"
@@ -32,6 +35,8 @@ type Peers struct {
 	// ctx ends with the agent, and asking is what goes on in the background then.
 	ctx    context.Context
 	asking sync.WaitGroup
+	// hidden says which networks of this node lie in local names.
+	hidden atomic.Pointer[[]string]
 
 	mu      sync.Mutex
 	reports map[string]*report
@@ -53,31 +58,39 @@ const (
 
 // Restore follows the peers that are in the files.
 func (p *Peers) Restore() error {
-	dirs, err := os.ReadDir(p.cfg.Dir)
+	records, err := readKept(p.cfg.Dir, p.cfg.Log)
+	if records != nil {
+		p.apply(records)
+	}
+	return err
+}
+
+// readKept returns the records that are in the files; nil if none were ever kept.
+func readKept(dir string, log *slog.Logger) ([]peering.Peer, error) {
+	dirs, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return nil, nil
 	}
 	if err != nil {
-		return fmt.Errorf("peers: %w", err)
+		return nil, fmt.Errorf("peers: %w", err)
 	}
-	var records []peering.Peer
+	records := []peering.Peer{}
 	for _, d := range dirs {
-		data, err := os.ReadFile(filepath.Join(p.cfg.Dir, d.Name(), peerRecordFile))
+		data, err := os.ReadFile(filepath.Join(dir, d.Name(), peerRecordFile))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // it was written or removed only in part; the store has it, if it is a peer
 		}
 		if err != nil {
-			return fmt.Errorf("peers: %w", err)
+			return nil, fmt.Errorf("peers: %w", err)
 		}
 		record, err := peering.DecodePeer(peering.PeerKey(d.Name()), data)
 		if err != nil {
-			p.cfg.Log.Warn("what was kept of a peer cannot be read; the store has it, if it is one", "peer", d.Name(), "error", err)
+			log.Warn("what was kept of a peer cannot be read; the store has it, if it is one", "peer", d.Name(), "error", err)
 			continue
 		}
 		records = append(records, record)
 	}
-	p.apply(records)
-	return nil
+	return records, nil
 }
 
 // restorePause is the time between two attempts to put back what the own store
@@ -87,10 +100,11 @@ const restorePause = 2 * time.Second
 // Run follows the records until ctx ends, and then ends the channels and waits
 // for questions that are under way.
 func (p *Peers) Run(ctx context.Context) error {
-	var denied sync.WaitGroup
-	denied.Go(func() { p.watchDenied(ctx) })
+	var beside sync.WaitGroup
+	beside.Go(func() { p.watchDenied(ctx) })
+	beside.Go(func() { p.keepAliases(ctx) })
 	p.followRecords(ctx)
-	denied.Wait()
+	beside.Wait()
 	p.wait()
 	return nil
 }
@@ -132,12 +146,13 @@ func (p *Peers) apply(records []peering.Peer) {
 		if record.State == peering.Left {
 			left[record.Name()] = record
 		} else {
-			wanted[record.Name()] = record
+			wanted[record.Name()] = p.withTrustedAliases(record)
 		}
 	}
+	p.cfg.Aliased(aliased(slices.Collect(maps.Values(wanted))))
 	for _, c := range p.cfg.Channels.OfPeers() {
 		record, ok := wanted[c.Cluster]
-		if !ok || record.Cluster.ID != c.ID || anotherStore(c.Peer(), record) {
+		if !ok || record.Cluster.ID != c.ID || anotherStore(c.Peer(), record) || !p.cfg.Claims.SetAliases(c.Cluster, record.Aliases) {
 			p.forget(c)
 		}
 	}
@@ -180,6 +195,7 @@ func (p *Peers) follow(record peering.Peer) error {
 	if err := p.putRow(record); err != nil {
 		return errors.Join(err, store.Close())
 	}
+	p.cfg.Claims.SetAliases(c.Cluster, record.Aliases) // it holds nothing yet
 	c.Follower = p.cfg.Follow(p.ctx, c)
 	p.cfg.Links.Open(c.Cluster)
 	var ctx context.Context
@@ -203,7 +219,11 @@ const bytesPerEntry = 2048
 func (p *Peers) putRow(record peering.Peer) error {
 	txn := p.cfg.Tables.DB.WriteTxn(p.cfg.Tables.Peers)
 	defer txn.Abort()
-	row := table.Peer{Name: record.Name(), ID: record.Cluster.ID, Joining: record.State == peering.Joining}
+	row := table.Peer{Name: record.Name(), ID: record.Cluster.ID, Joining: record.State == peering.Joining, Aliases: record.Aliases}
+	old, _, had := p.cfg.Tables.Peers.Get(txn, p.cfg.Tables.Peers.ByKey(row.Name))
+	if len(row.Aliases) > 0 && (!had || !slices.Equal(old.Object.Aliases, row.Aliases)) {
+		p.cfg.Log.Info("a peer's ranges have local names", "peer", row.Name, "names", row.Aliases.String())
+	}
 	if _, err := table.Put(txn, p.cfg.Tables.Peers, row, table.Equal); err != nil {
 		return err
 	}

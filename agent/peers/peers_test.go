@@ -101,7 +101,7 @@ func TestPeersAreFollowedAsTheRecordsHaveThem(t *testing.T) {
 		log := slog.New(slog.DiscardHandler)
 		p := New(ctx, Config{
 			Self: identity.NodeName{Cluster: "east", Node: "node1"}, Channels: NewChannels(&Channel{Cluster: "east", ID: 1, Local: true, Store: own}),
-			Tables: tables, Refusals: refusals, Claims: claims, Dir: dir, Quota: 1000, Changed: func() {},
+			Tables: tables, Refusals: refusals, Claims: claims, Dir: dir, Quota: 1000, Changed: func() {}, Aliased: func([]int) {},
 			Follow: func(_ context.Context, c *Channel) *clustermesh.Follower {
 				return clustermesh.NewFollower(clustermesh.FollowerConfig{
 					Cluster: c.Cluster, ID: c.ID, Self: identity.NodeName{Cluster: "east", Node: "node1"}, Store: c.Store, Tables: tables,

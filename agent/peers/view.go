@@ -52,7 +52,7 @@ func (p *Peers) show(c *Channel, overview gossip.Overview, theirs bool) api.Peer
 	out := api.Peer{
 		Name: c.Cluster, ID: c.ID, Since: record.Since, Why: []string{}, StoreEndpoints: record.StoreEndpoints, Endpoints: record.Endpoints,
 		PeerCertExpires: record.UserExpires, Entries: follower.Accepted, Quota: p.cfg.Quota, Excess: store.Excess, Refused: p.cfg.Refusals.Total(c.Cluster),
-		Version: record.Cluster.Version, SyncLag: -1,
+		Version: record.Cluster.Version, SyncLag: -1, Aliases: record.Aliases,
 	}
 	if follower.Info != nil {
 		out.Version = follower.Info.Version

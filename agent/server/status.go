@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -223,8 +224,13 @@ func (s *Server) identities() ([]api.Identity, []<-chan struct{}, error) {
 }
 
 func (s *Server) addresses() ([]api.Address, []<-chan struct{}, error) {
-	return collect(s.Tables.Addresses, s.read(), func(r *table.Row[identity.Address]) api.Address {
-		return api.Address{Address: r.Object, Status: rowStatus(r.Status())}
+	txn := s.read()
+	return collect(s.Tables.Addresses, txn, func(r *table.Row[identity.Address]) api.Address {
+		a := api.Address{Address: r.Object, Status: rowStatus(r.Status())}
+		if real := s.Tables.RealAddress(txn, a.Cluster, a.Prefix.Addr()); real.IsValid() {
+			a.Real = netip.PrefixFrom(real, a.Prefix.Bits())
+		}
+		return a
 	})
 }
 
@@ -248,7 +254,8 @@ func (s *Server) services() ([]api.Service, []<-chan struct{}, error) {
 	}
 	for row := range frontends {
 		service := at(row.Object.ServicePort.Service)
-		service.Frontends = append(service.Frontends, api.Frontend{Frontend: row.Object, Status: rowStatus(row.Status())})
+		real := s.Tables.RealAddress(txn, row.Object.Cluster, row.Object.Address)
+		service.Frontends = append(service.Frontends, api.Frontend{Frontend: row.Object, Real: real, Status: rowStatus(row.Status())})
 	}
 	for row := range targets {
 		service := at(row.Object.Port.Service)

@@ -66,6 +66,11 @@ func (f *Findings) Run(ctx context.Context) error {
 func (f *Findings) look(read statedb.ReadTxn, name lb.Name, now time.Time) {
 	view := f.View(read, name)
 	resolved := lb.Resolve(view, nil) // what is wrong on some nodes alone is in their status
+	for i, r := range resolved.Refused {
+		if real := f.Tables.RealAddress(read, r.Cluster, r.Address); real.IsValid() {
+			resolved.Refused[i].Reason += fmt.Sprintf(" (%s is the local name of %s's %s)", r.Address, r.Cluster, real)
+		}
+	}
 	var problems []string
 	for _, p := range resolved.Problems {
 		if p.Cluster == view.Self {

@@ -37,6 +37,8 @@ type Deriver struct {
 	// before is how packets got to nodes when the agent began, for those that it has not seen since.
 	before map[netip.Addr]identity.TunnelMode
 	began  time.Time
+	// aliased is Node.Aliased of this node.
+	aliased []int
 
 	mu sync.Mutex
 	// paths are the largest packets of pods that get to each cluster, in bytes, as measured; changed those that are to be looked at.
@@ -64,24 +66,31 @@ func New(tables *table.Tables, enc *Encryption) *Deriver {
 		before: maps.Clone(enc.cfg.Before), began: time.Now(),
 	}
 	t.follow = table.NewFollow(tables,
-		table.When(enc.changed, func(read statedb.ReadTxn) error {
-			for row := range tables.Nodes.All(read) {
-				t.dirty[row.Object.NodeName()] = struct{}{}
-			}
-			return nil
-		}),
+		table.When(enc.changed, t.allChanged),
 		table.When(enc.sessionsChanged, func(statedb.ReadTxn) error {
 			if t.settle.IsZero() && len(t.unsettled) > 0 {
 				t.settle = time.Now().Add(sessionPause)
 			}
 			return nil
 		}),
-		table.Each(tables.Nodes, func(_ statedb.ReadTxn, n identity.Node, _ bool) error {
+		table.Each(tables.Nodes, func(read statedb.ReadTxn, n identity.Node, _ bool) error {
 			t.dirty[n.NodeName()] = struct{}{}
+			if n.Local && !slices.Equal(n.Aliased, t.aliased) {
+				t.aliased = n.Aliased
+				return t.allChanged(read)
+			}
 			return nil
 		}),
 	)
 	return t
+}
+
+// allChanged has the rows of all nodes derived anew.
+func (t *Deriver) allChanged(read statedb.ReadTxn) error {
+	for row := range t.tables.Nodes.All(read) {
+		t.dirty[row.Object.NodeName()] = struct{}{}
+	}
+	return nil
 }
 
 // SetMTU notes the largest packet of pods that gets to a cluster's nodes, in bytes; 0: not known, or as large as this node's. It never blocks.
@@ -118,6 +127,7 @@ func (t *Deriver) step(read statedb.ReadTxn) (again time.Time, err error) {
 	txn := t.tables.DB.WriteTxn(t.tables.Tunnels)
 	defer txn.Abort()
 	rules := t.enc.rules()
+	rules.self.Aliased = t.aliased
 	for name := range t.dirty {
 		row, _, there := t.tables.Nodes.Get(txn, t.tables.Nodes.ByKey(name.String()))
 		if there {
@@ -201,6 +211,6 @@ func (t *Deriver) pathsChanged(read statedb.ReadTxn) {
 
 // Moved tells whether a node's tunnel is another entry in the kernel than before, so that the old one has to be deleted.
 func Moved(old, now identity.Tunnel) bool {
-	return old.Address != now.Address || old.TunnelAddress(0) != now.TunnelAddress(0) || old.ClusterID != now.ClusterID ||
+	return old.Address != now.Address || old.Chained != now.Chained || old.ClusterID != now.ClusterID ||
 		!slices.Equal(old.PodCIDRs, now.PodCIDRs)
 }

@@ -49,6 +49,7 @@ func (r *tunnelRules) derive(n identity.Node, before *identity.Tunnel, turned ti
 		Cluster: n.Cluster, ClusterID: n.ClusterID, Node: n.Name, Mode: identity.TunnelPlain, Address: n.Address, PodCIDRs: n.PodCIDRs, Keys: n.TunnelKeys,
 		Local: r.self.Address, Remote: n.Address, MTU: r.mtu.Of(r.mode), Self: n.NodeName() == r.self.NodeName(),
 		Chained: n.Chained, Unrouted: n.Chained && n.Cluster == r.self.Cluster,
+		RealPodCIDRs: n.RealPodCIDRs, Mesh: r.self.NeedsMeshTunnel(&n),
 	}
 	if row.Self {
 		return row
@@ -70,7 +71,7 @@ func (r *tunnelRules) derive(n identity.Node, before *identity.Tunnel, turned ti
 		row.Mode, row.Local, row.Remote = identity.TunnelClosed, netip.Addr{}, netip.Addr{}
 	} else if encrypted {
 		p := choose(r.slots, slotsOf(n.TunnelKeys), r.pairOf(n, before), shaken)
-		row.Local, row.Remote = r.self.TunnelAddress(p.local), n.TunnelAddress(p.remote)
+		row.Local, row.Remote = r.self.TunnelEnd(p.local, row.Mesh), row.TunnelAddress(p.remote)
 	}
 	return row
 }
@@ -126,7 +127,7 @@ func (r *tunnelRules) pairOf(n identity.Node, row *identity.Tunnel) *pair {
 	}
 	for local := range uint8(identity.TunnelSlots) {
 		for remote := range uint8(identity.TunnelSlots) {
-			if row.Local == r.self.TunnelAddress(local) && row.Remote == n.TunnelAddress(remote) {
+			if row.Local == r.self.TunnelEnd(local, row.Mesh) && row.Remote == n.TunnelEnd(remote, row.Mesh) {
 				return &pair{local, remote}
 			}
 		}

@@ -82,7 +82,7 @@ func (e *Encryption) nodeOf(row *table.Row[identity.Tunnel], peers []tunnel.Wire
 	for _, p := range peers {
 		n.Received += p.Received
 		n.Transmitted += p.Transmitted
-		if t.Mode != identity.TunnelWireGuard || e.cfg.Node.TunnelAddress(p.Slot) != t.Local || t.TunnelAddress(p.Remote) != t.Remote {
+		if t.Mode != identity.TunnelWireGuard || e.cfg.Node.TunnelEnd(p.Slot, t.Mesh) != t.Local || t.TunnelAddress(p.Remote) != t.Remote {
 			continue
 		}
 		n.Slot, n.Remote, n.Session, n.Handshake, n.Keepalive = p.Slot, p.Remote, p.Shaken, p.Handshake, int(p.Keepalive.Seconds())

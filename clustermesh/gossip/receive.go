@@ -241,7 +241,7 @@ func (g *Gossip) receive(d Delta, via string, now time.Time) {
 		}
 		return
 	}
-	err := errors.Join(d.verify(signer.GossipKey), d.mayBeAt(signer.PodCIDRs))
+	err := errors.Join(d.verify(signer.GossipKey), d.mayBeAt(signer.OwnPodCIDRs()))
 	urgent := err == nil && g.urgent(&d)
 	if err == nil {
 		err = g.accept(d, now)

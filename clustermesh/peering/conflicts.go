@@ -62,6 +62,7 @@ func conflicts(joiner, issuer side) (all []string) {
 	all = append(all, nameConflicts(joiner, issuer)...)
 	all = append(all, idConflicts(joiner, issuer)...)
 	all = append(all, rangeConflicts(joiner, issuer)...)
+	all = append(all, nodeConflicts(joiner, issuer)...)
 	all = append(all, familyConflicts(joiner, issuer)...)
 	all = append(all, encryptionConflicts(joiner, issuer)...)
 	all = append(all, capabilityConflicts(joiner, issuer)...)
@@ -144,8 +145,39 @@ func freeID(joiner, issuer side) identity.ClusterID {
 	return 0
 }
 
-// rangeConflicts compares each cluster of the one side with each of the other, since they will all be one mesh.
+// nodesAreUnique is the rule that local names do not lift.
+const nodesAreUnique = "pod and service ranges may overlap, but nodes' own addresses have to be unique in the mesh"
+
+// nodeConflicts looks at the few nodes that both sides name. Agents refuse the others
+// when they read of them.
+func nodeConflicts(joiner, issuer side) (all []string) {
+	for _, at := range joiner.endpoints {
+		if slices.Contains(issuer.endpoints, at) {
+			return []string{fmt.Sprintf("both %s and %s have a node at %s: %s, so give the nodes of one cluster another network", joiner.info.Name, issuer.info.Name, at, nodesAreUnique)}
+		}
+	}
+	for _, pair := range [][2]side{{joiner, issuer}, {issuer, joiner}} {
+		nodes := addressesOf(pair[0].endpoints)
+		for _, r := range ranges(pair[1].info) {
+			if i := slices.IndexFunc(nodes, r.prefix.Contains); i >= 0 {
+				all = append(all, fmt.Sprintf("%s has a node at %s, in %s %s of %s: %s, so give the nodes another network",
+					pair[0].info.Name, nodes[i], r.kind, r.prefix, pair[1].info.Name, nodesAreUnique))
+			}
+		}
+	}
+	return all
+}
+
+// rangeConflicts: ranges that overlap get local names, unless one side's agents are
+// too old for that. Those compare each cluster of the one side with each of the other.
 func rangeConflicts(joiner, issuer side) (all []string) {
+	old := joiner.info
+	if slices.Contains(old.Capabilities, identity.CapabilityAliases) {
+		old = issuer.info
+	}
+	if slices.Contains(old.Capabilities, identity.CapabilityAliases) {
+		return nil
+	}
 	for _, a := range joiner.others(issuer) {
 		for _, b := range issuer.others(joiner) {
 			if a.Name == b.Name {
@@ -154,8 +186,8 @@ func rangeConflicts(joiner, issuer side) (all []string) {
 			for _, x := range ranges(a) {
 				for _, y := range ranges(b) {
 					if x.prefix.Overlaps(y.prefix) {
-						all = append(all, fmt.Sprintf("%s %s of %s and %s %s of %s overlap, so an address would be in both: give one of the clusters another range",
-							x.kind, x.prefix, a.Name, y.kind, y.prefix, b.Name))
+						all = append(all, fmt.Sprintf("%s %s of %s and %s %s of %s overlap, and the agents of %s are too old to give ranges local names: update Causeway there",
+							x.kind, x.prefix, a.Name, y.kind, y.prefix, b.Name, old.Name))
 					}
 				}
 			}

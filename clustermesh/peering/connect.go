@@ -71,6 +71,8 @@ type connect struct {
 	issuer   side
 	// request is the issuer's, for its user in the own store.
 	request []byte
+	// aliases are those that the issuer's ranges will get, if nothing changes meanwhile.
+	aliases identity.Aliases
 	peer    Peer
 	undo    undo
 }
@@ -139,6 +141,10 @@ func (c *connect) refuseLocally() error {
 	case t.Cluster == c.s.Self.Cluster:
 		return fmt.Errorf("both clusters are called %s: give one of them another cluster.name", t.Cluster)
 	}
+	// Such a node would be asked in the other cluster's place.
+	if all := nodeConflicts(c.own, side{info: identity.ClusterInfo{Name: c.token.Cluster}, endpoints: c.token.Endpoints}); len(all) > 0 {
+		return &ConflictError{Cluster: c.token.Cluster, Conflicts: all}
+	}
 	return nil
 }
 
@@ -180,6 +186,11 @@ func (c *connect) look(ctx context.Context) error {
 		return err
 	}
 	all := conflicts(c.own, c.issuer)
+	var unnamed []string
+	if c.aliases, unnamed, err = c.s.tryAliases(ctx, c.own, c.issuer); err != nil {
+		return err
+	}
+	all = append(all, unnamed...)
 	for _, conflict := range answer.GetConflicts()[:min(len(answer.GetConflicts()), 64)] {
 		if sentence := plain(conflict); !slices.Contains(all, sentence) {
 			all = append(all, sentence)
@@ -321,6 +332,7 @@ func (c *connect) reportProbes(answer *LookResponse) error {
 func (c *connect) plan() {
 	i := c.issuer.info
 	c.say(StagePlan, "%s is cluster ID %d, with pods in %s and services in %s, version %s", i.Name, i.ID, joined(i.PodCIDRs), joined(i.ServiceCIDRs), i.Version)
+	c.planAliases()
 	c.say(StagePlan, "each of %s and %s gets a user in the other's etcd, which may read what that exports and write nothing", c.own.info.Name, i.Name)
 	if string(c.own.ring) != string(c.issuer.ring) {
 		c.say(StagePlan, "%s changes to the gossip keys of %s's mesh", c.own.info.Name, i.Name)
@@ -340,6 +352,24 @@ func (c *connect) plan() {
 	}
 	if len(apart) > 0 {
 		c.say(StagePlan, "%s is connected with %s: not joined, since it is isolated", i.Name, strings.Join(apart, ", "))
+	}
+}
+
+// planAliases says which ranges get local names.
+func (c *connect) planAliases() {
+	i := c.issuer.info
+	for _, a := range c.aliases {
+		if a.Local.IsValid() {
+			c.say(StagePlan, "%s of %s overlaps another cluster's range: in %s it gets the local name %s", a.Real, i.Name, c.own.info.Name, a.Local)
+		} else {
+			c.say(StagePlan, "%s of %s overlaps another cluster's range, and is too large for a local name: clients in %s reach global services at their own cluster's addresses",
+				a.Real, i.Name, c.own.info.Name)
+		}
+	}
+	if slices.ContainsFunc(c.issuer.others(c.own), func(other identity.ClusterInfo) bool {
+		return slices.ContainsFunc(other.Ranges(), func(r netip.Prefix) bool { return overlapsAny(r, c.own.info.Ranges()) })
+	}) {
+		c.say(StagePlan, "%s chooses local names for what overlaps of %s: clustermesh peers shows them there", i.Name, c.own.info.Name)
 	}
 }
 

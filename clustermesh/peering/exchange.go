@@ -131,7 +131,7 @@ func (c *connect) trust(answer *JoinResponse, key []byte, user string) error {
 // write writes the own record, unless another command has written one meanwhile.
 func (c *connect) write(ctx context.Context, old stored, replaces bool) error {
 	key := PeerKey(c.peer.Name())
-	err := c.s.Store.Txn(ctx, []kvstore.Condition{{Key: key, Revision: old.revision}}, []kvstore.Op{{Kind: kvstore.OpPut, Key: key, Value: EncodePeer(c.peer)}})
+	err := c.s.writeNamed(ctx, &c.peer, c.issuer, []kvstore.Condition{{Key: key, Revision: old.revision}})
 	if errors.Is(err, kvstore.ErrConflict) {
 		return fmt.Errorf("peer %s is being connected or disconnected by another command at the same time; try again with a new token", c.peer.Name())
 	}

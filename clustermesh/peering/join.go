@@ -148,7 +148,11 @@ func (v *server) Look(ctx context.Context, req *LookRequest) (*LookResponse, err
 	if err != nil {
 		return nil, v.ownStoreFailed(err)
 	}
-	answer := &LookResponse{Issuer: issuer.message(), Request: request, Conflicts: conflicts(joiner, issuer), Isolated: t.Isolated}
+	_, unnamed, err := v.tryAliases(ctx, issuer, joiner)
+	if err != nil {
+		return nil, v.ownStoreFailed(err)
+	}
+	answer := &LookResponse{Issuer: issuer.message(), Request: request, Conflicts: append(conflicts(joiner, issuer), unnamed...), Isolated: t.Isolated}
 	if req.GetProbe() {
 		answer.Probes = v.probeJoiner(ctx, joiner)
 	}
@@ -184,7 +188,7 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 	p.Isolated = t.Isolated || req.GetIsolated()
 	answer := &JoinResponse{Keys: v.Ring().Keys}
 	err = v.administer(ctx, func(access Administrator) error {
-		answer.Certificate, err = v.admit(ctx, access, t, p, req.GetRequest())
+		answer.Certificate, err = v.admit(ctx, access, t, joiner, p, req.GetRequest())
 		return err
 	})
 	if err != nil {
@@ -220,7 +224,7 @@ var errBadRequest = errors.New("the request for a certificate is refused")
 
 // admit gives the joiner its user and certificate, and writes the record of it together with the token's, so that a token is used exactly if
 // there is a record. On failure nothing is left.
-func (v *server) admit(ctx context.Context, access Administrator, t presented, p Peer, request []byte) (cert []byte, err error) {
+func (v *server) admit(ctx context.Context, access Administrator, t presented, joiner side, p Peer, request []byte) (cert []byte, err error) {
 	authority, err := v.Authority(ctx)
 	if err != nil {
 		return nil, err
@@ -242,8 +246,7 @@ func (v *server) admit(ctx context.Context, access Administrator, t presented, p
 		return nil, fmt.Errorf("make user %s in the own store: %w", p.User, err)
 	}
 	used, use := t.usedBy(p.Name(), v.Now())
-	err = v.Store.Txn(ctx, []kvstore.Condition{used, {Key: PeerKey(p.Name()), Revision: old.revision}},
-		[]kvstore.Op{use, {Kind: kvstore.OpPut, Key: PeerKey(p.Name()), Value: EncodePeer(p)}})
+	err = v.writeNamed(ctx, &p, joiner, []kvstore.Condition{used, {Key: PeerKey(p.Name()), Revision: old.revision}}, use)
 	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 	defer cancel()
 	if err != nil {
@@ -262,6 +265,9 @@ func (v *server) admit(ctx context.Context, access Administrator, t presented, p
 func (v *server) joinFailed(ctx context.Context, req *JoinRequest, cluster string, err error) error {
 	if errors.Is(err, errBadRequest) {
 		return refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", plain(err.Error()))
+	}
+	if unnamed, ok := errors.AsType[noNameError](err); ok {
+		return refuse(codes.FailedPrecondition, Refusal_CONFLICT, "%s", plain(unnamed.Error()))
 	}
 	if errors.Is(err, kvstore.ErrUnsafe) {
 		v.Log.Error("Cannot let another cluster in", "cluster", cluster, "error", err)

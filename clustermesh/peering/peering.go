@@ -43,7 +43,8 @@ const (
 
 // Peer is a cluster that this one is connected with: the record that the own store keeps of it, for the own agents alone.
 type Peer struct {
-	// Cluster is what it said of itself when it was connected.
+	// Cluster is what it said of itself when it was connected, with the ranges
+	// that it has had last.
 	Cluster identity.ClusterInfo `json:"cluster"`
 	State   State                `json:"state"`
 	// Since when it is in this state.
@@ -61,6 +62,10 @@ type Peer struct {
 	UserExpires time.Time `json:"userExpires"`
 	// Isolated: one of the two does not want the other's peers as its own, so neither introduces them.
 	Isolated bool `json:"isolated,omitempty"`
+	// Aliases are the local names of those of its ranges that another cluster has
+	// too. AliasesSum shows that an agent has chosen them.
+	Aliases    identity.Aliases `json:"aliases,omitempty"`
+	AliasesSum string           `json:"aliasesSum,omitempty"`
 }
 
 // Name of the peer's cluster.
@@ -162,6 +167,10 @@ type Config struct {
 	Mesh string
 	// Cluster is what this cluster says of itself.
 	Cluster func() identity.ClusterInfo
+	// Aliases are the ranges that local names are taken from; none: DefaultAliases.
+	// Networks, if not nil, returns what they must leave alone.
+	Aliases  []netip.Prefix
+	Networks func() ([]Network, error)
 	// Requires are capabilities that a peer must have.
 	Requires []string
 	Store    kvstore.Store
@@ -213,6 +222,9 @@ type Service struct {
 func New(cfg Config) *Service {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
+	}
+	if len(cfg.Aliases) == 0 {
+		cfg.Aliases = DefaultAliases
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)

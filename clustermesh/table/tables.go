@@ -142,6 +142,8 @@ type Peer struct {
 	ID   identity.ClusterID `json:"id"`
 	// Joining: no packet has been seen to go both ways yet, so its backends get no new connections.
 	Joining bool `json:"joining,omitempty"`
+	// Aliases are the local names by which all other tables have its addresses.
+	Aliases identity.Aliases `json:"aliases,omitempty"`
 }
 
 // Publication is a row of the publications table: a key that this node keeps in its cluster's store.

@@ -44,7 +44,7 @@ type installFlags struct {
 	metrics                 uint16
 	encryption              string
 	masquerade              bool
-	unmasqueraded           []string
+	unmasqueraded, aliases  []string
 	podCIDRs, serviceCIDRs  []string
 	force, dry, wait, check bool
 	newAuthority            bool
@@ -114,6 +114,7 @@ func (i *installFlags) add(e *env, cmd *cobra.Command) {
 	flags.StringSliceVar(&i.podCIDRs, "pod-cidr", nil, "the cluster's pod `RANGES`, if the cluster does not say them")
 	flags.StringSliceVar(&i.serviceCIDRs, "service-cidr", nil, "the cluster's service `RANGES`, if the cluster does not say them")
 	flags.StringVar(&i.o.APIServer, "api-server", "", "`host:port` at which nodes reach the API server (default: the kubeconfig's, with --mode cni)")
+	flags.StringSliceVar(&i.aliases, "aliases", nil, "unused `ranges` from which a peer's ranges get local names where they overlap (default: most of 100.64.0.0/10, and fdca:5e00::/24)")
 	flags.BoolVar(&i.masquerade, "masquerade", true, "what pods send to outside of the mesh leaves with their node's address")
 	flags.StringSliceVar(&i.unmasqueraded, "masquerade-exclude", nil, "`ranges` that have routes to pods, which are seen there by their own addresses")
 	flags.StringVar(&i.encryption, "encryption", "", "what WireGuard encrypts between nodes: all, inter-cluster or off (default: all, with --mode chained inter-cluster)")
@@ -264,7 +265,10 @@ func (i *installFlags) options(cmd *cobra.Command, c *install.Cluster, upgrade b
 		name  string
 		texts []string
 		to    *[]netip.Prefix
-	}{{"pod-cidr", i.podCIDRs, &o.PodCIDRs}, {"service-cidr", i.serviceCIDRs, &o.ServiceCIDRs}, {"masquerade-exclude", i.unmasqueraded, &o.Masquerade.Exclude}} {
+	}{
+		{"pod-cidr", i.podCIDRs, &o.PodCIDRs}, {"service-cidr", i.serviceCIDRs, &o.ServiceCIDRs},
+		{"masquerade-exclude", i.unmasqueraded, &o.Masquerade.Exclude}, {"aliases", i.aliases, &o.Aliases},
+	} {
 		if !given(f.name) {
 			continue
 		}

@@ -21,7 +21,11 @@ func newNodeCommand(e *env) *cobra.Command {
 		print: func(p *printer, nodes []api.Node) {
 			t := newTable("NODE", "ADDRESS", "PODS", "HERE", "STATUS")
 			for _, n := range nodes {
-				t.add(n.Cluster+"/"+n.Name, n.Address, listed(n.PodCIDRs), yes(n.Local), rowStatus(n.Status))
+				pods := listed(n.PodCIDRs)
+				if n.RealPodCIDRs != nil {
+					pods += " (there " + listed(n.RealPodCIDRs) + ")"
+				}
+				t.add(n.Cluster+"/"+n.Name, n.Address, pods, yes(n.Local), rowStatus(n.Status))
 			}
 			p.table(t)
 		},
@@ -98,7 +102,7 @@ func newAddressCommand(e *env) *cobra.Command {
 			ip, err := netip.ParseAddr(only.name)
 			return slices.DeleteFunc(all, func(a api.Address) bool {
 				if err == nil {
-					return !a.Prefix.Contains(ip)
+					return !a.Prefix.Contains(ip) && !a.Real.Contains(ip)
 				}
 				return !only.has(a.Endpoint)
 			})
@@ -108,11 +112,20 @@ func newAddressCommand(e *env) *cobra.Command {
 		print: func(p *printer, addresses []api.Address) {
 			t := newTable("PREFIX", "IDENTITY", "NODE", "NODE ADDRESS", "ENDPOINT", "STATUS")
 			for _, a := range addresses {
-				t.add(a.Prefix, a.Identity, a.Cluster+"/"+a.Node, a.NodeAddress, a.Endpoint, rowStatus(a.Status))
+				t.add(a.Prefix.String()+there(a.Real.Addr()), a.Identity, a.Cluster+"/"+a.Node, a.NodeAddress, a.Endpoint, rowStatus(a.Status))
 			}
 			p.table(t)
 		},
 	}.command(e))
+}
+
+// there follows a local name with what its own cluster calls the address; it is
+// empty for the invalid one.
+func there(real netip.Addr) string {
+	if !real.IsValid() {
+		return ""
+	}
+	return " (there " + real.String() + ")"
 }
 
 // listed shows addresses or prefixes, "10.1.1.0/24, fd00:10:0:1::/64".

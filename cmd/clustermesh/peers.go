@@ -36,6 +36,7 @@ States of a peer:
 
 OUT is what this node sends to it, IN what it sends here, as it says itself: the last round trip, and how many of the last echoes were lost.
 MTU is the largest packet of pods that gets through ("narrowed" if packets are kept to less than pods could send), SYNC LAG how old the newest is that its store has said.
+Ranges that another cluster has too are listed with their local names.
 
 Exit codes:
   0  they are listed, however they are; see "clustermesh status" for a verdict
@@ -129,6 +130,9 @@ func printPeers(p *printer, peers []api.Peer) {
 	}
 	p.table(t)
 	for _, x := range peers {
+		for _, a := range x.Aliases {
+			p.printf("  %s: %v here\n", printable(x.Name), a)
+		}
 		if x.State == peerConnected {
 			if x.Out.NoteIsNew {
 				p.printf("  %s\n", printable(x.Name+": "+x.Out.Note))
@@ -229,6 +233,9 @@ func printPeerMore(p *printer, x *api.Peer) {
 		p.about("entries", entriesText(x))
 	}
 	p.about("nodes", fmt.Sprint(x.Nodes))
+	for _, a := range x.Aliases {
+		p.about("its range", a.String()+" here")
+	}
 	p.about("our certificate", certUntil(p, x.CertExpires))
 	p.about("its certificate", certUntil(p, x.PeerCertExpires))
 	p.about("its store", printable(strings.Join(x.StoreEndpoints, ", ")))

@@ -45,7 +45,7 @@ func serviceTable(services []api.Service) *table {
 		}
 		for _, f := range s.Frontends {
 			affinity, algorithm := balancing(s, f)
-			address := hostPort(f.Address.String(), f.Port, string(f.Protocol))
+			address := hostPort(f.Address.String(), f.Port, string(f.Protocol)) + there(f.Real)
 			if f.Outside {
 				address += " from outside" + onlyFrom(string(f.Sources))
 			}

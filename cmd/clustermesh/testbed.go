@@ -123,6 +123,7 @@ Causeway's source at first use, which takes some minutes once.`,
 	cmd.Flags().BoolVar(&o.Unconnected, "unconnected", false, "don't join the clusters: token create and connect do")
 	cmd.Flags().BoolVar(&o.Kubernetes, "kubernetes", false, "give every cluster a real Kubernetes")
 	cmd.Flags().Var(networksFlag{&o}, "network", "how pods of Kubernetes are connected, in all clusters or in one: by Causeway, or chained, by the reference CNI plugins bridge and host-local, after which Causeway's is called; may be repeated")
+	cmd.Flags().BoolVar(&o.SameRanges, "same-ranges", false, "all clusters have the same pod and service ranges, as those made with defaults do")
 	cmd.Flags().BoolVar(&o.Bare, "bare", false, "with --kubernetes: clusters without Causeway, to install it in them as people do")
 	cmd.Flags().StringVar(&o.KubernetesProgram, "kubernetes-program", "", "a `file` that testbed/kubernetes was built to, instead of building it")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", 0, "how long it may take (default 30s, and 0.5s more per node; with Kubernetes 90s more; building it does not count)")

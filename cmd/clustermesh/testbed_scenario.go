@@ -50,6 +50,7 @@ Exit codes:
 		},
 	}
 	cmd.Flags().BoolVar(&o.Soak, "soak", false, "take the longer durations, where a step has one for a soak")
+	cmd.Flags().BoolVar(&o.SameRanges, "same-ranges", false, "give all clusters the same pod and service ranges")
 	cmd.Flags().BoolVar(&o.Keep, "keep", false, "leave the test-bed up at the end")
 	cmd.Flags().BoolVar(&check, "check", false, "read the scenario, and run nothing")
 	return cmd

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -89,6 +90,7 @@ func (s *topScreen) draw(p *printer, views []overview.View, width, height int) s
 		fits = len(tables) - 1
 	}
 	q.table(tables[fits])
+	drawAliases(&q, mesh, width, height)
 	for i, problem := range mesh.Problems {
 		if height > 0 && i == max(1, height/8) {
 			q.printf("  ! and %s that may follow: clustermesh status lists them\n", strconv.Itoa(len(mesh.Problems)-i)+" more")
@@ -119,6 +121,26 @@ func drawSummary(p *printer, mesh *overview.Mesh, width int) {
 	}
 	gap := max(3, min(width, 100)-len(left)-len(right))
 	p.printf("%s%s%s\n\n", p.paint(bold, left), strings.Repeat(" ", gap), p.paint(colour, right))
+}
+
+// drawAliases has a line for each peer whose ranges have local names in a cluster.
+func drawAliases(p *printer, mesh *overview.Mesh, width, height int) {
+	var lines []string
+	for _, c := range mesh.Clusters {
+		for _, peer := range slices.Sorted(maps.Keys(c.Aliases)) {
+			lines = append(lines, fmt.Sprintf("in %s, %s's %v", c.Name, peer, c.Aliases[peer]))
+		}
+	}
+	if room := max(2, height/8); height > 0 && len(lines) > room {
+		lines = append(lines[:room-1], fmt.Sprintf("and %d more lines of local names: clustermesh peers lists them", len(lines)-room+1))
+	}
+	for _, line := range lines {
+		// Whole names alone: half of a range would read as another one.
+		for width > 0 && len(line)+2 > width && strings.Count(line, " is ") > 1 {
+			line = line[:strings.LastIndex(line, ", ")] + " …"
+		}
+		p.printf("  %s\n", p.paint(faint, printable(line)))
+	}
 }
 
 func counted(n int, what string) string {
@@ -315,7 +337,7 @@ func drawService(p *printer, views []overview.View, name string) {
 			if b.Quarantined {
 				state = "gets nothing new"
 			}
-			t.add(hostPort(b.Address.String(), b.Number, string(b.Port.Protocol)), b.Cluster, b.Node, state)
+			t.add(hostPort(b.Address.String(), b.Number, string(b.Port.Protocol))+there(b.Real), b.Cluster, b.Node, state)
 		}
 		p.table(t)
 		return

@@ -1,6 +1,7 @@
 /* All maps of a node, and no program: the Go types of their keys and values are made from this object, once. */
 #include "lib/addresses.h"
 #include "lib/affinity.h"
+#include "lib/aliases.h"
 #include "lib/drops.h"
 #include "lib/echo.h"
 #include "lib/endpoints.h"

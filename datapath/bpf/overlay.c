@@ -1,6 +1,7 @@
 /* What comes out of the tunnel, and what this node's own processes send into it: tc ingress and egress on
  * the VXLAN device. */
 #include "lib/addresses.h"
+#include "lib/aliases.h"
 #include "lib/balance.h"
 #include "lib/drops.h"
 #include "lib/echo.h"
@@ -140,7 +141,7 @@ int from_overlay(struct __sk_buff *skb)
 	/* The inner Ethernet addresses are meaningless, so the kernel took the packet for another host's. */
 	if (skb->pkt_type != PACKET_HOST)
 		bpf_skb_change_type(skb, PACKET_HOST);
-	if (!packet_parse(skb, &p))
+	if (!alias_to_local(skb, node) || !packet_parse(skb, &p))
 		return drop(skb, DROP_MALFORMED, INGRESS);
 	if (identity == IDENTITY_REMOTE_NODE && ip_addr_is(&p.dst, &pod_side_address) && !is_of_node(node, &p.src))
 		return to_this_node(skb, &p, node, true);

@@ -7,10 +7,16 @@
 #include "lib/nodes.h"
 #include "lib/wireguard.h"
 
-/* This node's tunnel address of the slot. */
+/* This node's tunnel addresses of the slot: see package identity. */
 volatile const struct ip_addr tunnel_address = {};
+volatile const struct ip_addr mesh_tunnel_address = {};
 /* What the packets get. */
 volatile const __u32 wireguard_tag = WIREGUARD_TAG;
+
+static __always_inline bool is_tunnel_address(const struct ip_addr *a)
+{
+	return ip_addr_is(a, &tunnel_address) || ip_addr_is(a, &mesh_tunnel_address);
+}
 
 /* Drops a packet that is no VXLAN. The kernel sends some over every device with IPv6, which are no sign of trouble. */
 static __always_inline int refuse(struct __sk_buff *skb, enum direction direction)
@@ -31,7 +37,7 @@ int from_wireguard(struct __sk_buff *skb)
 {
 	struct datagram d = {};
 
-	if (datagram_parse(skb, 0, &d) == DATAGRAM_OTHER || !ip_addr_is(&d.dst, &tunnel_address) || !node_lookup(&d.src))
+	if (datagram_parse(skb, 0, &d) == DATAGRAM_OTHER || !is_tunnel_address(&d.dst) || !node_lookup(&d.src))
 		return refuse(skb, INGRESS);
 	skb->priority = wireguard_tag;
 	/* For the overlay program of the release before, should it be put back. */
@@ -44,7 +50,7 @@ int to_wireguard(struct __sk_buff *skb)
 {
 	struct datagram d = {};
 
-	if (datagram_parse(skb, 0, &d) == DATAGRAM_OTHER || !ip_addr_is(&d.src, &tunnel_address) || !node_lookup(&d.dst))
+	if (datagram_parse(skb, 0, &d) == DATAGRAM_OTHER || !is_tunnel_address(&d.src) || !node_lookup(&d.dst))
 		return refuse(skb, EGRESS);
 	return PASS;
 }

@@ -30,7 +30,7 @@ func charted() (values, []replacement) {
 		clusterName: "x-clusterName-x", clusterID: "x-clusterID-x", namespace: "x-namespace-x", image: "x-image-x", mode: "x-mode-x", podCIDRs: "x-podCIDRs-x",
 		serviceCIDRs: "x-serviceCIDRs-x", apiHost: "x-apiHost-x", apiPort: "x-apiPort-x", encryption: "x-encryption-x", logLevel: "x-logLevel-x", masquerade: "x-masquerade-x", chained: "x-chained-x", members: membersStandIn,
 		initialCluster: "x-initialCluster-x", storeEndpoints: "x-storeEndpoints-x", storageClass: "x-storageClass-x", storageSize: sizeStandIn, storeToken: "x-storeToken-x",
-		metricsListen: "x-metricsListen-x", metricsPort: portStandIn,
+		peering: "x-peering-x", metricsListen: "x-metricsListen-x", metricsPort: portStandIn,
 		cniBinDir: "x-cniBinDir-x", cniConfDir: "x-cniConfDir-x", cniBinKind: "x-cniBinKind-x", cniConfKind: "x-cniConfKind-x",
 		config: "x-config-x", configHash: "x-configHash-x", onNodes: true,
 	}
@@ -48,6 +48,7 @@ func charted() (values, []replacement) {
 			"$1{{- with .Values.apiServer.host }}\n$1- name: KUBERNETES_SERVICE_HOST\n${2}value: {{ . | quote }}\n$1- name: KUBERNETES_SERVICE_PORT\n${2}value: {{ $$.Values.apiServer.port | quote }}\n$1{{- end }}\n"},
 		{regexp.MustCompile(`(?m)^ *x-config-x$`), `    {{- include "causeway.agentConfig" . | nindent 4 }}`},
 		whole("x-configHash-x", `include "causeway.agentConfig" . | sha256sum`),
+		part("x-peering-x", `with .Values.aliases }}aliases: {{ toJson . }}{{ end`),
 		part("x-masquerade-x", `default dict .Values.masquerade | toJson`),
 		{regexp.MustCompile(`"x-clusterName-x"`), "{{ " + clusterName + " | quote }}"}, {regexp.MustCompile(`"x-logLevel-x"`), "{{ .Values.logLevel | quote }}"}, {regexp.MustCompile(`"x-encryption-x"`), `{{ include "causeway.encryption" . | quote }}`},
 		whole("x-image-x", ".Values.image"), whole("x-namespace-x", ".Release.Namespace"),
@@ -170,6 +171,9 @@ encryption: ""
 # What pods send to outside of the mesh leaves with their node's address. {enabled: false} leaves pods their own, and {exclude: [192.0.2.0/24]} does so
 # for ranges that have routes to pods.
 masquerade: {}
+
+# Unused ranges from which a peer's ranges get local names where they overlap. Empty: most of 100.64.0.0/10, and fdca:5e00::/24.
+aliases: []
 
 # What agents log: debug, info, warn or error.
 logLevel: info

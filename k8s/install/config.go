@@ -41,6 +41,7 @@ func (v values) agentYAML() string {
 		"  mode: " + strconv.Quote(v.encryption),
 		"  cgroup: " + outlivingCgrp + "/wireguard",
 		"masquerade: " + v.masquerade,
+		"peering: { " + v.peering + " }",
 		"metrics:",
 		"  listen: " + strconv.Quote(v.metricsListen),
 		"proxy:",
@@ -53,3 +54,12 @@ func (v values) agentYAML() string {
 
 // AgentConfig is the configuration that all agents of an installation get.
 func (o *Options) AgentConfig() string { return o.values().config }
+
+// peeringText is what is within the braces of "peering". It names aliases only if
+// there are some: agents of earlier releases refuse the field.
+func (o *Options) peeringText() string {
+	if len(o.Aliases) == 0 {
+		return ""
+	}
+	return "aliases: " + list(texts(o.Aliases))
+}

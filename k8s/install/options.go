@@ -61,6 +61,8 @@ type Options struct {
 	Encryption identity.Encryption `json:"encryption"`
 	// LogLevel of the agents: debug, info, warn or error.
 	LogLevel string `json:"logLevel,omitempty"`
+	// Aliases are peering.aliases of the agent's configuration; none: its default.
+	Aliases []netip.Prefix `json:"aliases,omitempty"`
 	// Masquerade as in the agent's configuration.
 	Masquerade Masquerade `json:"masquerade,omitzero"`
 	// MetricsPort is where agents answer Prometheus at their nodes' addresses; 0: nowhere, missing: DefaultMetricsPort.
@@ -132,6 +134,9 @@ func (o *Options) Check() error {
 	}
 	if o.LogLevel != "" && new(slog.Level).UnmarshalText([]byte(o.LogLevel)) != nil {
 		return fmt.Errorf("--log-level %q is not one of debug, info, warn and error", o.LogLevel)
+	}
+	if err := identity.CheckAliasPool(o.Aliases); err != nil {
+		return fmt.Errorf("--aliases: %w", err)
 	}
 	if err := o.checkMasquerade(); err != nil {
 		return err

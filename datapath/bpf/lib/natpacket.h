@@ -69,8 +69,7 @@ static __always_inline bool nat_is_error(struct __sk_buff *skb, const struct pac
 	if (p->fragment || p->protocol != (p->version == 4 ? IPPROTO_ICMP : IPPROTO_ICMPV6) ||
 	    bpf_skb_load_bytes(skb, ETH_HLEN + p->header_len, &type, sizeof(type)))
 		return false;
-	/* Unreachable, time exceeded, parameter problem; of IPv6 too big as well. */
-	return p->version == 4 ? type == 3 || type == 11 || type == 12 : type >= 1 && type <= 4;
+	return icmp_is_error(p->version == 4, type);
 }
 
 /* Reads the addresses and the protocol of the packet that an ICMP error quotes, turned round. */

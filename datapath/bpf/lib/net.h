@@ -197,3 +197,10 @@ static __always_inline bool packet_is_small_talk(const struct packet *p)
 
 	return p->version == 6 && ((dst[0] == 0xff && (dst[1] & 0x0f) <= 2) || (dst[0] == 0xfe && (dst[1] & 0xc0) == 0x80));
 }
+
+/* Tells whether a type of ICMP is that of an error which quotes a packet:
+ * unreachable, time exceeded, parameter problem, and of IPv6 too big. */
+static __always_inline bool icmp_is_error(bool v4, __u8 type)
+{
+	return v4 ? type == 3 || type == 11 || type == 12 : type >= 1 && type <= 4;
+}

@@ -18,6 +18,8 @@ enum node_mode {
 enum node_flag {
 	/* The mode has just changed: what still comes the other way, encrypted or plain, is taken too. */
 	NODE_EITHER = 1,
+	/* Its pods have local names: see aliases.h. */
+	NODE_ALIASED = 2,
 };
 
 struct node_key {

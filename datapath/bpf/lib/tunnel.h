@@ -1,6 +1,7 @@
 /* The way to other nodes: one VXLAN device in external mode, whose VNI is the source's identity. */
 #pragma once
 
+#include "aliases.h"
 #include "drops.h"
 #include "net.h"
 #include "nodes.h"
@@ -55,7 +56,7 @@ static __always_inline int tunnel_prepare(struct __sk_buff *skb, const struct no
 		return DROP_UNENCRYPTED;
 	if (!tunnel_set_key(skb, node, identity, cut))
 		return DROP_NO_TUNNEL;
-	return 0;
+	return alias_to_real(skb, node) ? 0 : DROP_MALFORMED;
 }
 
 /* Reads what the VXLAN device took off the packet: the outer source and the VNI. Returns false if the packet did not come out of a tunnel. */

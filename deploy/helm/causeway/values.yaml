@@ -26,6 +26,9 @@ encryption: ""
 # for ranges that have routes to pods.
 masquerade: {}
 
+# Unused ranges from which a peer's ranges get local names where they overlap. Empty: most of 100.64.0.0/10, and fdca:5e00::/24.
+aliases: []
+
 # What agents log: debug, info, warn or error.
 logLevel: info
 

@@ -36,6 +36,15 @@ type Endpoint struct {
 // Address to connect to.
 func (e *Endpoint) Address() netip.AddrPort { return e.address }
 
+// realAddress is the same in all clusters, which local names are not. Hashes go by
+// it, so that a key has one backend wherever its client is.
+func (e *Endpoint) realAddress() netip.AddrPort {
+	if real := e.Target().Real; real.IsValid() {
+		return netip.AddrPortFrom(real, e.address.Port())
+	}
+	return e.address
+}
+
 // Target is the endpoint's row as it is now. It must not be changed.
 func (e *Endpoint) Target() *lb.Target { return e.row.Load() }
 

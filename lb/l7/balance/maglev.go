@@ -26,7 +26,7 @@ func maglev(endpoints []*Endpoint, weights []float64) []uint16 {
 	type walk struct{ at, skip uint64 }
 	walks := make([]walk, len(endpoints))
 	for i, e := range endpoints {
-		name := e.address.String()
+		name := e.realAddress().String()
 		walks[i] = walk{xxhash.Sum64String(name) % uint64(size), xxhash.Sum64String("skip "+name)%uint64(size-1) + 1}
 	}
 	const free = maxEndpoints

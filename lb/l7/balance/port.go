@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -85,7 +86,9 @@ func (p *Port) rebuild() {
 	for _, e := range p.endpoints {
 		all = append(all, e)
 	}
-	slices.SortFunc(all, func(a, b *Endpoint) int { return a.address.Compare(b.address) })
+	slices.SortFunc(all, func(a, b *Endpoint) int {
+		return cmp.Or(a.realAddress().Compare(b.realAddress()), cmp.Compare(a.Target().ClusterID, b.Target().ClusterID))
+	})
 	p.near = nearest(p.near, clustersOf(all), p.table.trips)
 	p.plan.Store(newPlan(p.current.Load(), all, p.table.node.Cluster, p.near, p.table.now()))
 }

@@ -27,6 +27,7 @@ encryption:
   mode: {{ include "causeway.encryption" . | quote }}
   cgroup: /sys/fs/cgroup/causeway/wireguard
 masquerade: {{ default dict .Values.masquerade | toJson }}
+peering: { {{ with .Values.aliases }}aliases: {{ toJson . }}{{ end }} }
 metrics:
   listen: "{{ with int .Values.metrics.port }}:{{ . }}{{ end }}"
 proxy:

@@ -1,0 +1,32 @@
+package agent
+
+import (
+	"net/netip"
+
+	"causeway/clustermesh/peering"
+	"causeway/tunnel"
+)
+
+// networks returns what no local name of a peer's range may hide: the nodes of all
+// clusters, and whatever this node is told or has a route to.
+func (a *agent) networks() (all []peering.Network, err error) {
+	routes, err := tunnel.ForeignRoutes()
+	if err != nil {
+		return nil, err
+	}
+	for _, to := range routes {
+		all = append(all, peering.Network{Range: to, Use: "node " + a.node.Name + " has a route to it"})
+	}
+	for _, to := range a.cfg.Masquerade.Exclude {
+		all = append(all, peering.Network{Range: to, Use: "masquerade.exclude names it"})
+	}
+	for row := range a.tables.Nodes.All(a.tables.DB.ReadTxn()) {
+		n := row.Object
+		for _, at := range []netip.Addr{n.Address, n.OtherAddress} {
+			if at.IsValid() {
+				all = append(all, peering.Network{Range: netip.PrefixFrom(at, at.BitLen()), Use: "node " + n.NodeName().String() + " has it"})
+			}
+		}
+	}
+	return all, nil
+}

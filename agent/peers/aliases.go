@@ -1,0 +1,129 @@
+package peers
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"causeway/clustermesh/peering"
+)
+
+const (
+	// settleEvery is about how often records are compared with the peers' ranges,
+	// which takes no I/O; settleAgain is the pause after a record was found behind.
+	settleEvery = time.Second
+	settleAgain = 10 * time.Second
+	// networksEvery is how often this node's routes are compared with local names.
+	networksEvery = 10 * time.Second
+)
+
+// AliasedBefore returns Node.Aliased as the agent's earlier life has left it in a
+// directory. A node that began without would move its tunnels to and fro.
+func AliasedBefore(dir string) ([]int, error) {
+	records, err := readKept(dir, slog.New(slog.DiscardHandler)) // Restore tells
+	return aliased(records), err
+}
+
+// aliased returns the IDs of the peers whose pods have local names, in order.
+func aliased(records []peering.Peer) (ids []int) {
+	for _, r := range records {
+		if r.State != peering.Left && r.CheckAliases() == nil && r.HasPodAliases() {
+			ids = append(ids, int(r.Cluster.ID))
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// withTrustedAliases returns a record with the aliases that are in force here in
+// the place of its own, if those were changed by hand, or were dropped by an agent
+// that does not know of aliases.
+func (p *Peers) withTrustedAliases(record peering.Peer) peering.Peer {
+	var known peering.Peer
+	c := p.cfg.Channels.Get(record.Name())
+	if c != nil && c.Peer().User == record.User {
+		known = c.Peer()
+	}
+	err := record.CheckAliases()
+	if err != nil {
+		p.cfg.Refusals.Add(p.cfg.Self.Cluster, peering.PeerKey(record.Name()), err)
+	}
+	dropped := err == nil && len(record.Aliases) == 0 && len(known.Aliases) > 0 && slices.Equal(record.Cluster.Ranges(), known.Cluster.Ranges())
+	if c != nil {
+		c.dropped.Store(dropped)
+	}
+	if err != nil || dropped {
+		record.Aliases, record.AliasesSum = known.Aliases, known.AliasesSum
+	}
+	return record
+}
+
+// keepAliases has ranges that come later get their local names, and looks for
+// networks that local names hide, until ctx ends.
+func (p *Peers) keepAliases(ctx context.Context) {
+	var looked time.Time
+	for {
+		select {
+		case <-time.After(settleEvery/2 + rand.N(settleEvery)): // not all nodes at once
+		case <-ctx.Done():
+			return
+		}
+		channels := p.cfg.Channels.OfPeers()
+		for _, c := range channels {
+			p.settle(ctx, c)
+		}
+		if time.Since(looked) >= networksEvery {
+			looked = time.Now()
+			p.hidden.Store(new(p.findHidden(channels)))
+		}
+	}
+}
+
+// settle has a peer's record brought to the ranges that the peer has now.
+func (p *Peers) settle(ctx context.Context, c *Channel) {
+	record, state := c.Peer(), c.Follower.State()
+	key := peering.PeerKey(c.Cluster) + "/aliases"
+	switch now := state.Announced; {
+	case now == nil:
+	case record.Settled(*now, p.cfg.Claims.Self()) && !state.Overlaps && !c.dropped.Load():
+		c.settled = time.Time{}
+		p.cfg.Refusals.Clear(c.Cluster, key)
+	case time.Since(c.settled) >= settleAgain && p.cfg.Channels.own.Store.Status().Connected:
+		c.settled = time.Now()
+		if err := p.cfg.Peering.Settle(ctx, record, *now); err != nil && ctx.Err() == nil && p.cfg.Refusals.Add(c.Cluster, key, err) {
+			p.cfg.Log.Warn("a peer's new ranges have no local names", "peer", c.Cluster, "error", err)
+		}
+	}
+}
+
+// findHidden says which networks of this node lie in local names. The node that
+// chose them may have other routes, and routes come later.
+func (p *Peers) findHidden(channels []*Channel) (problems []string) {
+	if !slices.ContainsFunc(channels, func(c *Channel) bool { return len(c.Peer().Aliases) > 0 }) {
+		return nil
+	}
+	networks, err := p.cfg.Networks()
+	if err != nil {
+		return []string{err.Error()}
+	}
+	for _, c := range channels {
+		for _, a := range c.Peer().Aliases {
+			if i := slices.IndexFunc(networks, func(n peering.Network) bool { return n.Range.Overlaps(a.Local) }); i >= 0 {
+				problems = append(problems, fmt.Sprintf("%s, the local name of %s's %s, hides addresses of %s from pods (%s): set peering.aliases to unused ranges, disconnect %[2]s and connect it again",
+					a.Local, c.Cluster, a.Real, networks[i].Range, networks[i].Use))
+			}
+		}
+	}
+	return problems
+}
+
+// Problems says what local names hide.
+func (p *Peers) Problems() []string {
+	if hidden := p.hidden.Load(); hidden != nil {
+		return *hidden
+	}
+	return nil
+}

@@ -1,0 +1,71 @@
+package clustermesh
+
+import (
+	"net/netip"
+	"testing"
+
+	"github.com/cilium/statedb"
+
+	"causeway/identity"
+)
+
+// aliasedMesh has a west with east's pod range, which is 100.104.0.0/16 in east.
+func aliasedMesh(t *testing.T) (*mesh, identity.Aliases) {
+	m := newMesh(t)
+	aliases := identity.Aliases{{Real: prefixes("10.1.0.0/16")[0], Local: prefixes("100.104.0.0/16")[0]}}
+	m.follower.Claims.SetAliases("west", aliases)
+	m.announce("10.1.0.0/16")
+	m.putNode(node("node1", "172.29.2.11", "10.1.1.0/24"))
+	m.putAddress(address("10.1.1.7", "node1", identity.Compose(2, 300)))
+	m.until("the pod has its local name", func(txn statedb.ReadTxn) bool { return m.hasAddress(txn, "100.104.1.7") })
+	return m, aliases
+}
+
+func (m *mesh) announce(pods ...string) {
+	m.put(identity.ClusterKey, identity.EncodeCluster(identity.ClusterInfo{
+		Name: "west", ID: 2, PodCIDRs: prefixes(pods...), ServiceCIDRs: prefixes("100.64.128.0/18"), Version: "1",
+	}))
+}
+
+func TestAddressGoesByItsLocalName(t *testing.T) {
+	m, _ := aliasedMesh(t)
+	key := identity.AddressKey("west", netip.MustParseAddr("10.1.1.7"))
+	if known, _ := m.follower.Known(key, identity.Version{Incarnation: 1, Sequence: 1}, false); !known {
+		t.Error("gossip would take the address for news")
+	}
+	if err := m.west.Delete(t.Context(), key); err != nil {
+		t.Fatal(err)
+	}
+	m.until("the pod is gone", func(txn statedb.ReadTxn) bool { return !m.hasAddress(txn, "100.104.1.7") })
+}
+
+func TestPeerCannotClaimLocalNames(t *testing.T) {
+	m, _ := aliasedMesh(t)
+	m.putAddress(address("100.104.1.8", "node1", identity.Compose(2, 300)))
+	m.refused("100.104.1.8", "it is the local name of its 10.1.1.8")
+	m.putAddress(address("10.1.2.8", "node1", identity.Compose(2, 300)))
+	m.refused("10.1.2.8", "outside of node west/node1's pod CIDRs [100.104.1.0/24] (here 10.1.0.0/16 is 100.104.0.0/16)")
+	m.putNode(node("node2", "172.29.2.12", "100.104.2.0/24"))
+	m.refused("node2", "outside of cluster west's")
+	m.putNode(node("node3", "100.104.1.7", "10.1.3.0/24"))
+	m.refused("node3", "lies in the pod CIDRs")
+	m.announce("10.1.0.0/16", "100.104.0.0/16")
+	m.refused("cluster", "waits for a local name")
+}
+
+func TestAliasesAreAddedButNotChangedUnderRows(t *testing.T) {
+	m, aliases := aliasedMesh(t)
+	m.announce("10.1.0.0/16", "100.64.64.0/20")
+	m.putNode(node("node2", "172.29.2.12", "100.64.65.0/24"))
+	m.putAddress(address("100.64.65.7", "node2", identity.Compose(2, 300)))
+	m.refused("cluster", "overlaps 100.64.64.0/18 of cluster east")
+	if m.follower.Claims.SetAliases("west", identity.Aliases{{Real: aliases[0].Real, Local: prefixes("100.106.0.0/16")[0]}}) {
+		t.Error("rows would have kept a name that is no more")
+	}
+	if !m.follower.Claims.SetAliases("west", append(aliases, identity.Alias{Real: prefixes("100.64.64.0/20")[0], Local: prefixes("100.105.0.0/20")[0]})) {
+		t.Error("a name for a new range would cut off the old one")
+	}
+	m.until("both pods are known", func(txn statedb.ReadTxn) bool {
+		return m.hasAddress(txn, "100.104.1.7") && m.hasAddress(txn, "100.105.1.7")
+	})
+}

@@ -1,0 +1,205 @@
+package peering
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"causeway/identity"
+	"causeway/kvstore"
+)
+
+// Keeping local names in the records of peers. The rules are in choose.go.
+
+// namingKey is there while local names are chosen. Whoever writes a choice deletes
+// it, on the condition that it is still the one from before the records were read.
+// So of two choices at a time one is made again, and nobody waits for a node that died.
+const namingKey = kvstore.PrivatePrefix + "naming"
+
+// setAliases gives a record its aliases, and their sum.
+func (p *Peer) setAliases(aliases identity.Aliases) {
+	p.Aliases, p.AliasesSum = aliases, aliasesSum(p.Name(), aliases)
+}
+
+func aliasesSum(cluster string, aliases identity.Aliases) string {
+	if len(aliases) == 0 {
+		return ""
+	}
+	sum := sha256.Sum256(append([]byte(cluster), encode(aliases)...))
+	return hex.EncodeToString(sum[:8])
+}
+
+// CheckAliases refuses aliases that no agent has chosen. Nothing has made sure that
+// they are free, and every connection to the peer would break.
+func (p *Peer) CheckAliases() error {
+	if p.AliasesSum != aliasesSum(p.Name(), p.Aliases) {
+		return fmt.Errorf("the local names of cluster %s were changed by hand, and are not taken: put back what %s had; for other names set peering.aliases, disconnect the cluster and connect it again",
+			p.Name(), PeerKey(p.Name()))
+	}
+	return nil
+}
+
+// HasPodAliases tells whether pods of the peer have local names.
+func (p *Peer) HasPodAliases() bool {
+	return slices.ContainsFunc(p.Aliases, func(a identity.Alias) bool { return overlapsAny(a.Real, p.Cluster.PodCIDRs) })
+}
+
+// Settled tells whether the record has been made for the ranges that the peer has
+// now, and for those of this cluster.
+func (p *Peer) Settled(now, self identity.ClusterInfo) bool {
+	return slices.Equal(p.Cluster.PodCIDRs, now.PodCIDRs) && slices.Equal(p.Cluster.ServiceCIDRs, now.ServiceCIDRs) &&
+		!slices.ContainsFunc(p.Aliases.LocalRanges(now.Ranges()), func(r netip.Prefix) bool { return overlapsAny(r, self.Ranges()) })
+}
+
+// noNameError says why a peer's ranges can get no local names.
+type noNameError struct{ error }
+
+// aliasesFor chooses the aliases of a cluster, beside the records of all others.
+func (s *Service) aliasesFor(ctx context.Context, before Peer, now side) (identity.Aliases, error) {
+	plan := addressPlan{self: s.Cluster(), pool: s.Aliases, networks: now.networks()}
+	entries, err := s.Store.List(ctx, PeersPrefix)
+	if err != nil {
+		return nil, fmt.Errorf("list the peers: %w", err)
+	}
+	for _, e := range entries {
+		p, err := DecodePeer(e.Key, e.Value)
+		if err != nil {
+			return nil, err
+		}
+		if p.Name() == now.info.Name || p.State == Left {
+			continue
+		}
+		if err := p.CheckAliases(); err != nil {
+			return nil, noNameError{err}
+		}
+		plan.others = append(plan.others, p)
+	}
+	if s.Networks != nil {
+		networks, err := s.Networks()
+		if err != nil {
+			return nil, err
+		}
+		plan.networks = append(plan.networks, networks...)
+	}
+	aliases, err := plan.choose(before, now.info)
+	if err != nil {
+		return nil, noNameError{err}
+	}
+	return aliases, nil
+}
+
+// networks returns what is known to be in use around a cluster: its machines, and
+// the ranges of its peers, which may be joined next.
+func (s side) networks() (all []Network) {
+	for _, a := range addressesOf(slices.Concat(s.store, s.endpoints)) {
+		all = append(all, Network{netip.PrefixFrom(a, a.BitLen()), "cluster " + s.info.Name + " is reached there"})
+	}
+	for _, k := range s.peers {
+		for _, r := range k.info.Ranges() {
+			all = append(all, Network{r, "cluster " + k.info.Name + " has it"})
+		}
+	}
+	return all
+}
+
+// addressesOf returns the addresses of those endpoints that are no names.
+func addressesOf(endpoints []string) (all []netip.Addr) {
+	for _, endpoint := range endpoints {
+		if at, err := netip.ParseAddrPort(strings.TrimPrefix(endpoint, "https://")); err == nil {
+			all = append(all, at.Addr())
+		}
+	}
+	return all
+}
+
+// tryAliases returns the aliases that a new peer would get, or the conflict that it
+// can get none. It writes nothing.
+func (s *Service) tryAliases(ctx context.Context, own, peer side) (aliases identity.Aliases, conflicts []string, err error) {
+	if len(rangeConflicts(own, peer)) > 0 {
+		return nil, nil, nil // which says why
+	}
+	aliases, err = s.aliasesFor(ctx, Peer{}, peer)
+	if errors.As(err, new(noNameError)) {
+		return nil, []string{err.Error()}, nil
+	}
+	return aliases, nil, err
+}
+
+// writeNamed gives a record the ranges of now with their aliases, and writes it
+// together with ops if the conditions hold.
+func (s *Service) writeNamed(ctx context.Context, p *Peer, now side, conds []kvstore.Condition, ops ...kvstore.Op) error {
+	before := *p
+	p.Cluster.PodCIDRs, p.Cluster.ServiceCIDRs = now.info.PodCIDRs, now.info.ServiceCIDRs
+	for {
+		mark, err := s.beginNaming(ctx)
+		if err != nil {
+			return err
+		}
+		aliases, err := s.aliasesFor(ctx, before, now)
+		if err == nil {
+			p.setAliases(aliases)
+			err = s.Store.Txn(ctx, append(slices.Clip(conds), mark), append(slices.Clip(ops),
+				kvstore.Op{Kind: kvstore.OpPut, Key: PeerKey(p.Name()), Value: EncodePeer(*p)}, kvstore.Op{Kind: kvstore.OpDelete, Key: namingKey}))
+		}
+		if err == nil {
+			return nil
+		}
+		if overtaken := s.endNaming(ctx, mark); !overtaken || !errors.Is(err, kvstore.ErrConflict) {
+			return err
+		}
+	}
+}
+
+// beginNaming returns the condition that nobody has chosen names from now on.
+func (s *Service) beginNaming(ctx context.Context) (kvstore.Condition, error) {
+	for {
+		if err := s.Store.Create(ctx, namingKey, []byte("{}")); err != nil && !errors.Is(err, kvstore.ErrConflict) {
+			return kvstore.Condition{}, err
+		}
+		if mark, err := s.Store.Get(ctx, namingKey); !errors.Is(err, kvstore.ErrNotFound) {
+			return kvstore.Condition{Key: namingKey, Revision: mark.Revision}, err
+		}
+	}
+}
+
+// endNaming gives up a choice, and tells whether somebody else was quicker. A key
+// that stays because the store is away goes with the next choice.
+func (s *Service) endNaming(ctx context.Context, mark kvstore.Condition) (overtaken bool) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
+	defer cancel()
+	err := s.Store.Txn(ctx, []kvstore.Condition{mark}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: namingKey}})
+	return errors.Is(err, kvstore.ErrConflict)
+}
+
+// Settle brings a peer's record to the ranges that it has now, and gives those local
+// names that need one. Every agent may do it. Known is the record that is in force
+// on this node: an agent of an earlier release drops the aliases of what it writes.
+func (s *Service) Settle(ctx context.Context, known Peer, now identity.ClusterInfo) error {
+	p, found, err := s.record(ctx, known.Name())
+	if err != nil || !found || p.User != known.User || p.State == Left {
+		return err
+	}
+	if err := p.CheckAliases(); err != nil {
+		return err
+	}
+	stored := p.Aliases
+	if len(stored) == 0 {
+		p.Aliases = known.Aliases
+	}
+	peer := side{info: now, store: p.StoreEndpoints, endpoints: p.Endpoints}
+	// Without a write first: most agents come after the one that did it.
+	aliases, err := s.aliasesFor(ctx, p.Peer, peer)
+	if err != nil || slices.Equal(aliases, stored) && p.Settled(now, s.Cluster()) {
+		return err
+	}
+	err = s.writeNamed(ctx, &p.Peer, peer, []kvstore.Condition{{Key: PeerKey(p.Name()), Revision: p.revision}})
+	if errors.Is(err, kvstore.ErrConflict) {
+		return nil // The record has changed, and is looked at again for that.
+	}
+	return err
+}

@@ -1,0 +1,206 @@
+package peering
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"causeway/identity"
+)
+
+func rangesOf(text string) (all []netip.Prefix) {
+	for _, p := range strings.Fields(text) {
+		all = append(all, netip.MustParsePrefix(p))
+	}
+	return all
+}
+
+// withRanges describes a cluster by "POD RANGES; SERVICE RANGES".
+func withRanges(name string, id identity.ClusterID, text string) identity.ClusterInfo {
+	info := sampleInfo(name, id)
+	pods, services, _ := strings.Cut(text, ";")
+	info.PodCIDRs, info.ServiceCIDRs = rangesOf(pods), rangesOf(services)
+	info.Capabilities = append(slices.Clone(info.Capabilities), identity.CapabilityAliases)
+	return info
+}
+
+const (
+	k3s     = "10.42.0.0/16; 10.43.0.0/16"
+	kubeadm = "10.244.0.0/16; 10.96.0.0/12"
+)
+
+func TestChooseAliases(t *testing.T) {
+	for name, tc := range map[string]struct {
+		history     []string // the peer's ranges, one after the other
+		pool, route string
+		want        string
+	}{
+		"different":          {history: []string{kubeadm}},
+		"the same":           {history: []string{k3s}, want: "10.42.0.0/16 is 100.104.0.0/16, 10.43.0.0/16 is 100.105.0.0/16"},
+		"services alone":     {history: []string{"10.7.0.0/16; 10.43.0.0/24"}, want: "10.43.0.0/24 is 100.104.0.0/24"},
+		"pods over both":     {history: []string{"10.40.0.0/14; 10.7.0.0/24"}, want: "10.40.0.0/14 is 100.104.0.0/14"},
+		"a third cluster's":  {history: []string{"10.3.128.0/17; 10.7.0.0/24"}, want: "10.3.128.0/17 is 100.104.0.0/17"},
+		"its own in the way": {history: []string{"10.42.0.0/16; 100.104.0.0/24"}, want: "10.42.0.0/16 is 100.105.0.0/16"},
+		"a route in the way": {history: []string{"10.42.0.0/16; 10.7.0.0/24"}, route: "100.104.9.0/24", want: "10.42.0.0/16 is 100.105.0.0/16"},
+		"grown into ours":    {history: []string{"10.40.0.0/15; 10.7.0.0/24", "10.40.0.0/14; 10.7.0.0/24"}, want: "10.42.0.0/15 is 100.104.0.0/15"},
+		"grown out of ours":  {history: []string{"10.42.0.0/15; 10.7.0.0/24", "10.40.0.0/14; 10.7.0.0/24"}, want: "10.42.0.0/15 is 100.104.0.0/15"},
+		"grown into its name": {history: []string{"10.42.0.0/16; 10.7.0.0/24", "10.42.0.0/16 100.104.0.0/16; 10.7.0.0/24"},
+			want: "10.42.0.0/16 is 100.104.0.0/16, 100.104.0.0/16 is 100.105.0.0/16"},
+		"given up": {history: []string{k3s, "10.7.0.0/16; 10.43.0.0/16"}, want: "10.43.0.0/16 is 100.105.0.0/16"},
+		"no room": {history: []string{k3s}, pool: "198.18.0.0/15", route: "198.19.0.0/24",
+			want: "east has no free /16 as the local name of west's 10.43.0.0/16: add an unused range to peering.aliases of east (clustermesh upgrade --aliases); " +
+				"it is [198.18.0.0/15], and 198.19.0.0/24 is in use (a route)"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			plan := addressPlan{self: withRanges("east", 1, k3s), others: []Peer{{Cluster: sampleInfo("north", 3)}}, pool: DefaultAliases}
+			if tc.pool != "" {
+				plan.pool = rangesOf(tc.pool)
+			}
+			for _, r := range rangesOf(tc.route) {
+				plan.networks = append(plan.networks, Network{r, "a route"})
+			}
+			var west Peer
+			var got string
+			for _, text := range tc.history {
+				now := withRanges("west", 2, text)
+				aliases, err := plan.choose(west, now)
+				if west, got = (Peer{Cluster: now, Aliases: aliases}), aliases.String(); err != nil {
+					got = err.Error()
+				}
+			}
+			if got != tc.want {
+				t.Errorf("got  %s\nwant %s", got, tc.want)
+			}
+		})
+	}
+}
+
+// The figures of docs/use/same-ranges.md.
+func TestHowManyPeersTheDefaultHolds(t *testing.T) {
+	for text, want := range map[string]int{k3s: 28, kubeadm: 24} {
+		plan := addressPlan{self: withRanges("east", 1, text), pool: DefaultAliases}
+		for range 255 {
+			info := withRanges("west", 2, text)
+			if aliases, err := plan.choose(Peer{}, info); err == nil {
+				plan.others = append(plan.others, Peer{Cluster: info, Aliases: aliases})
+			}
+		}
+		if len(plan.others) != want {
+			t.Errorf("%d peers with %s, want %d", len(plan.others), text, want)
+		}
+	}
+}
+
+// However peers' ranges change: no address means two things, and none that stays is renamed.
+func TestAliasesOfAnyHistory(t *testing.T) {
+	random := rand.New(rand.NewPCG(3, 4))
+	peers := make([]Peer, 4)
+	for step := range 2000 {
+		at := netip.AddrFrom4([4]byte{10, 42, byte(random.IntN(32)), 0})
+		if random.IntN(4) == 0 {
+			at = netip.AddrFrom4([4]byte{100, 104, byte(random.IntN(32)), 0})
+		}
+		now := withRanges("west", 2, netip.PrefixFrom(at, 19+random.IntN(5)).Masked().String()+"; 10.43.0.0/24")
+		i := random.IntN(len(peers))
+		plan := addressPlan{self: withRanges("east", 1, "10.42.0.0/22; 10.43.0.0/24"), others: slices.Concat(peers[:i], peers[i+1:]), pool: DefaultAliases}
+		before := peers[i]
+		aliases, err := plan.choose(before, now)
+		must(t, err)
+		if len(before.Cluster.PodCIDRs) > 0 && before.Cluster.PodCIDRs[0].Contains(at) && before.Aliases.Local(at) != aliases.Local(at) {
+			t.Fatalf("step %d: %s was %s, and is %s", step, at, before.Aliases.Local(at), aliases.Local(at))
+		}
+		peers[i] = Peer{Cluster: now, Aliases: aliases}
+		all := plan.self.Ranges()
+		for _, p := range peers {
+			for _, local := range p.Aliases.LocalRanges(p.Cluster.Ranges()) {
+				if overlapsAny(local, all) {
+					t.Fatalf("step %d: %s overlaps one of %v", step, local, all)
+				}
+				all = append(all, local)
+			}
+		}
+	}
+}
+
+func newK3s(t *testing.T, name string, id identity.ClusterID, change ...func(*cluster)) *cluster {
+	return newCluster(t, name, id, append(change, func(c *cluster) {
+		c.Cluster = func() identity.ClusterInfo { return withRanges(name, id, k3s) }
+	})...)
+}
+
+func (c *cluster) recordOf(peer string) Peer {
+	p, _, err := c.record(c.t.Context(), peer)
+	must(c.t, err)
+	return p.Peer
+}
+
+// South joins between hub's look at its records and its write of north's.
+func TestTwoJoinersAtOnceGetDifferentNames(t *testing.T) {
+	var meanwhile atomic.Pointer[func()]
+	hub := newK3s(t, "hub", 1, func(c *cluster) {
+		c.Networks = func() ([]Network, error) {
+			if _, err := c.Store.Get(t.Context(), namingKey); err == nil {
+				if f := meanwhile.Swap(nil); f != nil {
+					(*f)()
+				}
+			}
+			return nil, nil
+		}
+	})
+	join := func(c *cluster) func() {
+		token := hub.token(TokenOptions{Isolated: true})
+		return sync.OnceFunc(func() {
+			if _, err := c.connect(token, ConnectOptions{}); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	meanwhile.Store(new(join(newK3s(t, "south", 3))))
+	join(newK3s(t, "north", 2))()
+	for peer, want := range map[string]string{"south": "10.42.0.0/16 is 100.104.0.0/16", "north": "10.42.0.0/16 is 100.106.0.0/16"} {
+		if got := hub.recordOf(peer).Aliases.String(); !strings.HasPrefix(got, want) {
+			t.Errorf("%s: %s, want %s", peer, got, want)
+		}
+	}
+}
+
+func TestNoRoomOnEitherSideChangesNothing(t *testing.T) {
+	full := func(c *cluster) { c.Aliases = rangesOf("198.18.0.0/17") }
+	west, east := newK3s(t, "west", 2, full), newK3s(t, "east", 1, full)
+	_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
+	wantError(t, err, "east has no free /16 as the local name of west's 10.42.0.0/16", "west has no free /16")
+	east.empty()
+	west.empty()
+}
+
+func TestAliasesThatAnOlderAgentDroppedComeBack(t *testing.T) {
+	west, east := newK3s(t, "west", 2), newK3s(t, "east", 1)
+	_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
+	must(t, err)
+	known, dropped := east.recordOf("west"), east.recordOf("west")
+	known.Aliases[0].Local = rangesOf("100.110.0.0/16")[0] // not what would be chosen now
+	dropped.setAliases(nil)
+	must(t, east.Store.Put(t.Context(), PeerKey("west"), EncodePeer(dropped)))
+	must(t, east.Settle(t.Context(), known, west.Cluster()))
+	if got := east.recordOf("west"); !slices.Equal(got.Aliases, known.Aliases) || got.CheckAliases() != nil {
+		t.Errorf("got %v (%v), want %v", got.Aliases, got.CheckAliases(), known.Aliases)
+	}
+}
+
+func TestNodesHaveToBeUnique(t *testing.T) {
+	east := side{info: withRanges("east", 1, k3s), endpoints: []string{"192.0.2.1:7958"}}
+	for at, want := range map[string]string{
+		"192.0.2.2:7958": "[]",
+		"192.0.2.1:7958": "both east and west have a node at 192.0.2.1:7958: " + nodesAreUnique,
+		"10.43.0.9:7958": "west has a node at 10.43.0.9, in service CIDR 10.43.0.0/16 of east: " + nodesAreUnique,
+	} {
+		if got := fmt.Sprint(nodeConflicts(east, side{info: withRanges("west", 2, kubeadm), endpoints: []string{at}})); !strings.Contains(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}

@@ -1,0 +1,142 @@
+package peering
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"causeway/identity"
+)
+
+// Choosing local names for a peer's ranges: rules, without I/O.
+
+// DefaultAliases are the ranges that local names are taken from, in this order. Of
+// RFC 6598's 100.64.0.0/10 they leave out 100.96.0.0/13, in which Alibaba Cloud
+// and Tailscale have their name servers.
+var DefaultAliases = []netip.Prefix{
+	netip.MustParsePrefix("100.104.0.0/13"), netip.MustParsePrefix("100.112.0.0/12"), netip.MustParsePrefix("100.64.0.0/11"),
+	netip.MustParsePrefix("fdca:5e00::/24"),
+}
+
+// maxAliases of one peer, so that one whose ranges keep growing fills no record.
+const maxAliases = 64
+
+// Network is a range that is in use outside of the mesh.
+type Network struct {
+	Range netip.Prefix
+	// Use says for what: "node1 has a route to it by eth1".
+	Use string
+}
+
+// addressPlan is what addresses mean in this cluster, but for one peer's.
+type addressPlan struct {
+	self identity.ClusterInfo
+	// others are the other peers.
+	others []Peer
+	// pool has the local names, of which none may overlap one of networks.
+	pool     []netip.Prefix
+	networks []Network
+}
+
+// taken returns the ranges that are another cluster's here.
+func (p *addressPlan) taken() []netip.Prefix {
+	all := p.self.Ranges()
+	for _, other := range p.others {
+		all = append(all, other.Aliases.LocalRanges(other.Cluster.Ranges())...)
+		for _, a := range other.Aliases {
+			all = append(all, a.Local) // all of it, even if its range has shrunk
+		}
+	}
+	return all
+}
+
+// choose returns the aliases of a peer that has the ranges of now. What it had
+// before keeps its names, unless this cluster's own ranges have grown over them.
+func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases identity.Aliases, err error) {
+	taken := p.taken()
+	for _, a := range before.Aliases {
+		needsName := !a.Local.IsValid() && overlapsAny(a.Real, now.PodCIDRs)
+		if overlapsAny(a.Real, now.Ranges()) && !overlapsAny(a.Local, taken) && !needsName {
+			aliases, taken = append(aliases, a), append(taken, a.Local)
+		}
+	}
+	named := aliases.RealRanges()
+	for i, whole := range now.Ranges() {
+		for _, part := range identity.SplitRange(whole, slices.Concat(named, before.Cluster.Ranges())) {
+			if overlapsAny(part, named) || !overlapsAny(part, taken) {
+				continue
+			}
+			local, err := p.name(now, part, i < len(now.PodCIDRs), slices.Concat(taken, now.Ranges()))
+			if err != nil {
+				return nil, err
+			}
+			aliases, taken = append(aliases, identity.Alias{Real: part, Local: local}), append(taken, local)
+			if len(aliases) > maxAliases {
+				return nil, fmt.Errorf("cluster %s would need more than %d local names for its ranges: disconnect it and connect it again, which gives each range one", now.Name, maxAliases)
+			}
+		}
+	}
+	return aliases, nil
+}
+
+// wideServices is the prefix length below which a service range of IPv4 gets a name
+// only if as much room is left. kubeadm's is a /12, and a few of those would leave
+// nothing for pods, while clients reach a global service at their own cluster's
+// address anyway.
+const wideServices = 16
+
+// name returns a free range for one of a cluster.
+func (p *addressPlan) name(of identity.ClusterInfo, real netip.Prefix, pods bool, taken []netip.Prefix) (netip.Prefix, error) {
+	if pods && !slices.Contains(of.Capabilities, identity.CapabilityAliases) {
+		return netip.Prefix{}, fmt.Errorf("pod range %s of cluster %s overlaps another cluster's, and its agents are too old for local names: update Causeway in %[2]s", real, of.Name)
+	}
+	local := p.free(real, taken)
+	if !pods && real.Addr().Is4() && real.Bits() < wideServices {
+		if !p.free(real, append(taken, local)).IsValid() {
+			return netip.Prefix{}, nil
+		}
+	}
+	if !local.IsValid() {
+		return local, p.noRoom(of.Name, real)
+	}
+	return local, nil
+}
+
+// free returns the pool's first free range of the family and size of another; an
+// invalid one if there is none.
+func (p *addressPlan) free(like netip.Prefix, taken []netip.Prefix) netip.Prefix {
+	taken = slices.Concat(taken, identity.MeshTunnelRanges)
+	for _, n := range p.networks {
+		taken = append(taken, n.Range)
+	}
+	for _, pool := range p.pool {
+		if pool.Addr().Is4() != like.Addr().Is4() {
+			continue
+		}
+		for _, part := range identity.SplitRange(pool, taken) {
+			if part.Bits() <= like.Bits() && !overlapsAny(part, taken) {
+				return netip.PrefixFrom(part.Addr(), like.Bits())
+			}
+		}
+	}
+	return netip.Prefix{}
+}
+
+// noRoom says that the pool is full, and what of it is not the mesh's.
+func (p *addressPlan) noRoom(cluster string, real netip.Prefix) error {
+	pool := slices.DeleteFunc(slices.Clone(p.pool), func(q netip.Prefix) bool { return q.Addr().Is4() != real.Addr().Is4() })
+	networks := slices.DeleteFunc(slices.Clone(p.networks), func(n Network) bool { return !overlapsAny(n.Range, pool) })
+	slices.SortStableFunc(networks, func(a, b Network) int { return cmp.Compare(a.Range.Bits(), b.Range.Bits()) })
+	var uses strings.Builder
+	for _, n := range networks[:min(len(networks), 2)] {
+		fmt.Fprintf(&uses, ", and %s is in use (%s)", n.Range, n.Use)
+	}
+	return fmt.Errorf("%s has no free /%d as the local name of %s's %s: add an unused range to peering.aliases of %[1]s (clustermesh upgrade --aliases); it is %[5]v%[6]s",
+		p.self.Name, real.Bits(), cluster, real, pool, uses.String())
+}
+
+func overlapsAny(p netip.Prefix, others []netip.Prefix) bool {
+	return slices.ContainsFunc(others, p.Overlaps)
+}

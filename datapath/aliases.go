@@ -1,0 +1,29 @@
+package datapath
+
+import (
+	"fmt"
+	"net"
+
+	"causeway/identity"
+)
+
+// aliasesOf returns a node's pod ranges that have two names, as bpf/lib/aliases.h
+// has them; the zero value if there are none.
+func aliasesOf(t identity.Tunnel) (all bpfNodeAliases, err error) {
+	for i, real := range t.RealPodCIDRs {
+		local := t.PodCIDRs[i]
+		if local == real {
+			continue
+		}
+		alias := &all.V6
+		if real.Addr().Is4() {
+			alias = &all.V4
+		}
+		if alias.Mask != (bpfIpAddr{}) {
+			return all, fmt.Errorf("it has several pod ranges of one family with local names, %v: give it one of each family", t.RealPodCIDRs)
+		}
+		alias.Local, alias.Real = toIP(local.Addr()), toIP(real.Addr())
+		copy(alias.Mask.Bytes[:], net.CIDRMask(128-real.Addr().BitLen()+real.Bits(), 128))
+	}
+	return all, nil
+}

@@ -1,0 +1,136 @@
+package datapath_test
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"testing"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"causeway/datapath"
+	"causeway/identity"
+)
+
+// aliasesOf are the node's local names for another node's ranges. No two nodes have
+// the same ones, so that a wrong checksum on the way out is not made good on the way in.
+func (n *node) aliasesOf(other *node) identity.Aliases {
+	if !n.mesh.options.sameRanges || n == other {
+		return nil
+	}
+	by, of := n.row.ClusterID, other.row.ClusterID
+	return identity.Aliases{
+		{Real: netip.MustParsePrefix("10.1.0.0/20"), Local: netip.MustParsePrefix(fmt.Sprintf("100.%d.%d.0/20", 64+by, 16*of))},
+		{Real: netip.MustParsePrefix("fd00:10:1::/60"), Local: netip.MustParsePrefix(fmt.Sprintf("fdca:%d:0:%d0::/60", by, of))},
+	}
+}
+
+// calls returns what the pod's cluster calls an address of another pod.
+func (p *pod) calls(other *pod, at netip.AddrPort) netip.AddrPort {
+	return netip.AddrPortFrom(p.node.aliasesOf(other.node).Local(at.Addr()), at.Port())
+}
+
+// computeChecksums has the node's link put checksums into packets, as a real one
+// does. A veth leaves them out, and nobody looks at them then.
+func (n *node) computeChecksums() {
+	t := n.mesh.t
+	n.ns.do(t, func() {
+		socket, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM, 0)
+		must(t, err)
+		defer unix.Close(socket)
+		request := struct {
+			name  [unix.IFNAMSIZ]byte
+			value *[2]uint32
+			_     [16]byte
+		}{value: &[2]uint32{unix.ETHTOOL_STXCSUM, 0}}
+		copy(request.name[:], "eth0")
+		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(socket), unix.SIOCETHTOOL, uintptr(unsafe.Pointer(&request))); errno != 0 {
+			t.Errorf("turning off the offload of checksums: %v", errno)
+		}
+	})
+}
+
+// Two pods that have one address talk by their local names.
+func TestAliases(t *testing.T) {
+	for name, opts := range map[string]options{
+		"IPv4": {}, "IPv6": allIPv6, "IPv4 over IPv6": {underlay6: true, dual: true}, "IPv6 over IPv4": {ranges: []int{6}, dual: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			opts.sameRanges = true
+			m := newMesh(t, opts, 1, 2)
+			client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
+			if client.addr() != server.addr() {
+				t.Fatalf("the pods have %s and %s", client.addr(), server.addr())
+			}
+			at := client.calls(server, server.echo())
+			client.ns.reach(t, at)
+			for _, n := range m.nodes {
+				n.computeChecksums()
+			}
+			client.ns.reach(t, at)
+			client.node.ns.reach(t, at)
+			for _, option := range []func(socket int) error{func(int) error { return nil }, withHeaderOptions(at.Addr()), withoutChecksum} {
+				conn := dialUDPWith(t, client, at, option)
+				for _, size := range []int{1, 1000, 9000} { // the last one in fragments
+					exchange(t, conn, size)
+				}
+			}
+			// The socket hears of the error only if the quoted packet is its own.
+			closed := dialUDPWith(t, client, netip.AddrPortFrom(at.Addr(), 9), withHeaderOptions(at.Addr()))
+			_, err := closed.Write([]byte("anybody?"))
+			must(t, err)
+			if _, err := closed.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNREFUSED) {
+				t.Errorf("at a closed port: %v", err)
+			}
+			if drops := unwantedDrops(m.nodes...); len(drops) > 0 {
+				t.Errorf("dropped: %v", drops)
+			}
+		})
+	}
+}
+
+func dialUDPWith(t *testing.T, from *pod, to netip.AddrPort, option func(socket int) error) net.Conn {
+	t.Helper()
+	conn, err := from.ns.dial(t, "udp", to)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	raw, err := conn.(*net.UDPConn).SyscallConn()
+	must(t, err)
+	must(t, raw.Control(func(socket uintptr) { must(t, option(int(socket))) }))
+	return conn
+}
+
+// withHeaderOptions puts padding between IP's header and UDP's.
+func withHeaderOptions(family netip.Addr) func(int) error {
+	return func(socket int) error {
+		if family.Is4() {
+			return unix.SetsockoptString(socket, unix.IPPROTO_IP, unix.IP_OPTIONS, "\x01\x01\x01\x01")
+		}
+		return unix.SetsockoptString(socket, unix.IPPROTO_IPV6, unix.IPV6_DSTOPTS, "\x00\x00\x01\x04\x00\x00\x00\x00")
+	}
+}
+
+func withoutChecksum(socket int) error {
+	return unix.SetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_NO_CHECK, 1)
+}
+
+// A node sends from what the receiver calls a third cluster's pod.
+func TestNodeCannotSendFromAnotherLocalName(t *testing.T) {
+	t.Parallel()
+	m := newMesh(t, options{sameRanges: true}, 1, 2, 3)
+	server, third := m.nodes[0].addPod(300), m.nodes[2].addPod(300)
+	liar := m.nodes[1]
+	liar.row.PodCIDRs = server.node.aliasesOf(third.node).LocalRanges(third.node.row.PodCIDRs)
+	forged := liar.addPod(300)
+	third.tell(server.node) // Agents refuse what the liar tells.
+	at := server.echo()
+	if forged.ns.connects(t, forged.calls(server, at)) || server.node.drops(datapath.DropForeignIdentity) == 0 {
+		t.Errorf("packets from %s were taken; dropped: %v", forged.addr(), unwantedDrops(server.node))
+	}
+	third.ns.reach(t, third.calls(server, at))
+}

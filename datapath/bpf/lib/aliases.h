@@ -1,0 +1,159 @@
+/* Local names of pods whose cluster has the same range as another one. In the
+ * tunnel a packet has the real addresses of both ends. Its destination becomes
+ * the real one when it enters, and its source the local name when it leaves, so
+ * all other maps know local names alone. Nothing is remembered of connections. */
+#pragma once
+
+#include <linux/tcp.h>
+#include <linux/udp.h>
+
+#include "net.h"
+#include "nodes.h"
+
+/* A node's pod range by both of its names. */
+struct alias {
+	struct ip_addr local;
+	struct ip_addr real;
+	struct ip_addr mask; /* unset, as the others are: the range has one name */
+};
+
+struct node_aliases {
+	struct alias v4;
+	struct alias v6;
+};
+
+/* Of nodes with NODE_ALIASED, by their address on the underlay. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, NODES_MAX / 3);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct node_key);
+	__type(value, struct node_aliases);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} aliases SEC(".maps");
+
+/* More extension headers than an honest packet has: RFC 8200, section 4.1. */
+#define ALIAS_EXTENSIONS 8
+#define ALIAS_ICMP_CHECK 2
+#define ALIAS_ICMP_LEN 8
+
+/* Returns where the transport's header is, shifted by 8 bits, and its protocol; or
+ * 0 if the packet shows none, as later fragments do. It is a global function so
+ * that the verifier looks at the walk once. */
+__noinline int alias_transport(struct __sk_buff *skb)
+{
+	__u32 at = ETH_HLEN + sizeof(struct ipv6hdr);
+	__u8 head[10], next;
+
+	if (bpf_skb_load_bytes(skb, ETH_HLEN, head, sizeof(head)))
+		return 0;
+	if (skb->protocol == bpf_htons(ETH_P_IP))
+		return (head[6] & 0x1f) || head[7] ? 0 : (ETH_HLEN + (head[0] & 0x0f) * 4) << 8 | head[9];
+	next = head[__builtin_offsetof(struct ipv6hdr, nexthdr)];
+	for (int i = 0; i < ALIAS_EXTENSIONS; i++) {
+		if (next != IPPROTO_HOPOPTS && next != IPPROTO_ROUTING && next != IPPROTO_DSTOPTS && next != IPPROTO_FRAGMENT)
+			return at << 8 | next;
+		if (bpf_skb_load_bytes(skb, at, head, 4) || (next == IPPROTO_FRAGMENT && (head[2] || (head[3] & 0xf8))))
+			return 0;
+		at += next == IPPROTO_FRAGMENT ? 8 : (head[1] + 1) * 8;
+		next = head[0];
+	}
+	return 0;
+}
+
+/* Gives the source or the destination in the IP header at an offset its other
+ * name, if it has one, and mends IPv4's checksum. Returns what that adds to a sum
+ * over the address, or less than 0 if the packet is too short. */
+static __always_inline __s64 alias_rename(struct __sk_buff *skb, const struct alias *alias, bool v4, bool to_local, __u32 ip, bool source,
+					  __u64 flags)
+{
+	const __be32 *from = (const __be32 *)(to_local ? &alias->real : &alias->local);
+	const __be32 *to = (const __be32 *)(to_local ? &alias->local : &alias->real);
+	const __be32 *mask = (const __be32 *)&alias->mask;
+	const __u32 len = v4 ? 4 : 16, first = v4 ? 3 : 0;
+	const __u32 at = ip + (v4 ? __builtin_offsetof(struct iphdr, saddr) : __builtin_offsetof(struct ipv6hdr, saddr)) + (source ? 0 : len);
+	__be32 words[4];
+	__s64 sum;
+
+	if (bpf_skb_load_bytes(skb, at, words + first, len))
+		return -1;
+	for (int i = first; i < 4; i++) {
+		if ((words[i] & mask[i]) != from[i])
+			return 0;
+		words[i] ^= from[i] ^ to[i];
+	}
+	sum = bpf_csum_diff((__be32 *)from + first, len, (__be32 *)to + first, len, 0);
+	if (bpf_skb_store_bytes(skb, at, words + first, len, v4 ? 0 : flags) ||
+	    (v4 && bpf_l3_csum_replace(skb, ip + __builtin_offsetof(struct iphdr, check), 0, sum, 0)))
+		return -1;
+	return sum;
+}
+
+/* An ICMP error quotes a packet that went the other way. The quoted checksum of
+ * TCP or UDP stays as it is: nobody reads it, and it may not be there. */
+static __always_inline bool alias_quoted(struct __sk_buff *skb, const struct alias *alias, bool v4, bool to_local, __u32 icmp)
+{
+	__s64 sum;
+	__u8 type;
+
+	if (bpf_skb_load_bytes(skb, icmp, &type, sizeof(type)))
+		return false;
+	if (!icmp_is_error(v4, type))
+		return true;
+	sum = alias_rename(skb, alias, v4, to_local, icmp + ALIAS_ICMP_LEN, !to_local, 0);
+	/* IPv4's quoted checksum has made good for the address. */
+	return sum >= 0 && (v4 || !bpf_l4_csum_replace(skb, icmp + ALIAS_ICMP_CHECK, 0, sum, 0));
+}
+
+static __always_inline bool alias_packet(struct __sk_buff *skb, const struct alias *alias, bool v4, bool to_local, __u32 transport)
+{
+	/* Why the kernel's own sum is told of the address: see nat_replace_addresses. */
+	const __s64 sum = alias_rename(skb, alias, v4, to_local, ETH_HLEN, to_local, BPF_F_RECOMPUTE_CSUM);
+	const __u32 at = transport >> 8;
+
+	if (sum < 0)
+		return false;
+	/* The protocols whose checksum is over the addresses too. */
+	switch (transport & 0xff) {
+	case IPPROTO_TCP:
+		return !bpf_l4_csum_replace(skb, at + __builtin_offsetof(struct tcphdr, check), 0, sum, BPF_F_PSEUDO_HDR);
+	case IPPROTO_UDP:
+	case IPPROTO_UDPLITE:
+		return !bpf_l4_csum_replace(skb, at + __builtin_offsetof(struct udphdr, check), 0, sum, BPF_F_PSEUDO_HDR | BPF_F_MARK_MANGLED_0);
+	case IPPROTO_DCCP:
+		return !bpf_l4_csum_replace(skb, at + __builtin_offsetof(struct udphdr, check), 0, sum, BPF_F_PSEUDO_HDR);
+	case IPPROTO_ICMPV6:
+		return v4 || (!bpf_l4_csum_replace(skb, at + ALIAS_ICMP_CHECK, 0, sum, BPF_F_PSEUDO_HDR) &&
+			      alias_quoted(skb, alias, v4, to_local, at));
+	case IPPROTO_ICMP:
+		return !v4 || alias_quoted(skb, alias, v4, to_local, at);
+	default:
+		return true;
+	}
+}
+
+/* Returns 0, or another number if the packet cannot be translated. It is a global
+ * function as alias_transport is. */
+__noinline int alias_translate(struct __sk_buff *skb, const struct ip_addr *node, __u32 to_local, __u32 transport)
+{
+	const struct node_aliases *of = node ? bpf_map_lookup_elem(&aliases, node) : NULL;
+
+	if (!of)
+		return 1;
+	if (skb->protocol == bpf_htons(ETH_P_IP))
+		return !alias_packet(skb, &of->v4, true, to_local, transport);
+	return !alias_packet(skb, &of->v6, false, to_local, transport);
+}
+
+/* Gives a packet that goes to a node its real destination. Returns false if it
+ * must be dropped. Pointers into the packet are invalid afterwards. */
+static __always_inline bool alias_to_real(struct __sk_buff *skb, const struct node *node)
+{
+	return !(node->flags & NODE_ALIASED) || !alias_translate(skb, &node->address, false, alias_transport(skb));
+}
+
+/* Gives a packet that comes from a node the local name of its source, likewise. */
+static __always_inline bool alias_to_local(struct __sk_buff *skb, const struct node *node)
+{
+	return !(node->flags & NODE_ALIASED) || !alias_translate(skb, &node->address, true, alias_transport(skb));
+}

@@ -1,0 +1,156 @@
+package identity
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// CapabilityAliases is that of clusters that can be joined with clusters of the
+// same ranges.
+const CapabilityAliases = "aliases"
+
+// Alias is the local name of a peer's range that this cluster, or another peer,
+// has too. An address keeps its host bits: with 10.244.0.0/16 as 100.104.0.0/16,
+// the peer's 10.244.1.7 is 100.104.1.7 here. The peer does not know of it.
+type Alias struct {
+	Real netip.Prefix `json:"real"`
+	// Local is as large as Real. It is invalid for a service range that there was
+	// no room for: its addresses are not used here.
+	Local netip.Prefix `json:"local,omitzero"`
+}
+
+func (a Alias) String() string {
+	if !a.Local.IsValid() {
+		return a.Real.String() + " has no local name"
+	}
+	return fmt.Sprintf("%s is %s", a.Real, a.Local)
+}
+
+// Aliases are those of one peer. No two overlap, by either name.
+type Aliases []Alias
+
+func (as Aliases) String() string {
+	parts := make([]string, len(as))
+	for i, a := range as {
+		parts[i] = a.String()
+	}
+	return strings.Join(parts, ", ")
+}
+
+// Local returns what an address of the peer is called here: itself if no alias has
+// it, and the invalid address if it has no name here.
+func (as Aliases) Local(real netip.Addr) netip.Addr {
+	for _, a := range as {
+		if a.Real.Contains(real) {
+			return moveInto(a.Local, real)
+		}
+	}
+	return real
+}
+
+// Real returns what the peer calls an address, if it is a local name.
+func (as Aliases) Real(local netip.Addr) (real netip.Addr, ok bool) {
+	for _, a := range as {
+		if a.Local.Contains(local) {
+			return moveInto(a.Real, local), true
+		}
+	}
+	return netip.Addr{}, false
+}
+
+// LocalRanges returns what ranges of the peer are called here. A range of which
+// only a part has an alias becomes several.
+func (as Aliases) LocalRanges(real []netip.Prefix) (local []netip.Prefix) {
+	if len(as) == 0 {
+		return real
+	}
+	for _, p := range real {
+		for _, part := range SplitRange(p, as.RealRanges()) {
+			if first := as.Local(part.Addr()); first.IsValid() {
+				local = append(local, netip.PrefixFrom(first, part.Bits()))
+			}
+		}
+	}
+	return local
+}
+
+// RealRanges returns the ranges that have aliases.
+func (as Aliases) RealRanges() []netip.Prefix {
+	real := make([]netip.Prefix, len(as))
+	for i, a := range as {
+		real[i] = a.Real
+	}
+	return real
+}
+
+// LocalCluster returns a cluster with its ranges as they are called here.
+func (as Aliases) LocalCluster(c ClusterInfo) ClusterInfo {
+	c.PodCIDRs, c.ServiceCIDRs = as.LocalRanges(c.PodCIDRs), as.LocalRanges(c.ServiceCIDRs)
+	return c
+}
+
+// LocalNode returns a node with its pod ranges as they are called here.
+func (as Aliases) LocalNode(n Node) (Node, error) {
+	local := as.LocalRanges(n.PodCIDRs)
+	if !slices.EqualFunc(local, n.PodCIDRs, func(l, r netip.Prefix) bool { return l.Bits() == r.Bits() }) {
+		return n, fmt.Errorf("node entry %s: only a part of its pod ranges %v has a local name; disconnect the clusters and connect them again", n.NodeName(), n.PodCIDRs)
+	}
+	if !slices.Equal(local, n.PodCIDRs) {
+		n.PodCIDRs, n.RealPodCIDRs = local, n.PodCIDRs
+	}
+	return n, nil
+}
+
+// Ranges returns the cluster's pod ranges, and then its service ranges.
+func (c ClusterInfo) Ranges() []netip.Prefix { return slices.Concat(c.PodCIDRs, c.ServiceCIDRs) }
+
+// moveInto returns the address of a range that has the host bits of a.
+func moveInto(p netip.Prefix, a netip.Addr) netip.Addr {
+	if !p.IsValid() {
+		return netip.Addr{}
+	}
+	network, moved := p.Addr().AsSlice(), a.AsSlice()
+	whole := copy(moved, network[:p.Bits()/8])
+	if whole < len(moved) {
+		moved[whole] = network[whole] | moved[whole]&(0xff>>(p.Bits()%8))
+	}
+	a, _ = netip.AddrFromSlice(moved)
+	return a
+}
+
+// SplitRange cuts a range into the fewest parts of which each lies inside of, or
+// outside of, each of the other ranges. They are in order.
+func SplitRange(p netip.Prefix, by []netip.Prefix) []netip.Prefix {
+	var inside []netip.Prefix
+	for _, q := range by {
+		if q.Bits() > p.Bits() && p.Contains(q.Addr()) {
+			inside = append(inside, q)
+		}
+	}
+	if len(inside) == 0 {
+		return []netip.Prefix{p}
+	}
+	raw := p.Addr().AsSlice()
+	raw[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
+	upper, _ := netip.AddrFromSlice(raw)
+	return append(SplitRange(netip.PrefixFrom(p.Addr(), p.Bits()+1), inside), SplitRange(netip.PrefixFrom(upper, p.Bits()+1), inside)...)
+}
+
+// CheckAliasPool refuses ranges that local names cannot be taken from.
+func CheckAliasPool(pool []netip.Prefix) error {
+	for i, p := range pool {
+		first := p
+		if p.Addr().Is6() && p == p.Masked() && p.Bits() >= 8 {
+			first = netip.PrefixFrom(p.Addr(), max(p.Bits(), widestIPv6)) // a pool is wider than what it names
+		}
+		if err := checkPrefix(first); err != nil {
+			return err
+		}
+		if j := slices.IndexFunc(pool[:i], p.Overlaps); j >= 0 {
+			return fmt.Errorf("%s and %s overlap: leave one out", pool[j], p)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,52 @@
+package testbed
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"causeway/identity"
+)
+
+// localNames has the aliases of each cluster's peers: by cluster, then by peer.
+type localNames map[string]map[string]identity.Aliases
+
+// localNames asks the first node of each cluster.
+func (b *Bed) localNames(ctx context.Context, clusters ...string) (localNames, error) {
+	names := localNames{}
+	for _, c := range clusters {
+		client := b.Client(c, nodeName(1))
+		peers, err := client.Peers(ctx)
+		client.Close()
+		if err != nil {
+			return nil, fmt.Errorf("asking %s for its peers: %w", c, err)
+		}
+		names[c] = map[string]identity.Aliases{}
+		for _, p := range peers {
+			names[c][p.Name] = p.Aliases
+		}
+	}
+	return names, nil
+}
+
+// distinct returns the IPv4 address that a pod of a cluster would have if all
+// ranges differed. Scenarios know pods by it, whatever each kernel calls them.
+func (s *Setup) distinct(cluster string, pod netip.AddrPort) netip.AddrPort {
+	if !s.SameRanges {
+		return pod
+	}
+	a := pod.Addr().As4()
+	a[1] = byte(slices.Index(s.clusters(), cluster) + 1)
+	return netip.AddrPortFrom(netip.AddrFrom4(a), pod.Port())
+}
+
+// backendIn returns the distinct address of what a cluster's kernels have as a backend.
+func (w *bedWorld) backendIn(cluster string, backend netip.AddrPort) netip.AddrPort {
+	for peer, aliases := range w.names[cluster] {
+		if real, ok := aliases.Real(backend.Addr()); ok {
+			return w.setup.distinct(peer, netip.AddrPortFrom(real, backend.Port()))
+		}
+	}
+	return w.setup.distinct(cluster, backend)
+}

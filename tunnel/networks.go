@@ -1,0 +1,35 @@
+package tunnel
+
+import (
+	"fmt"
+	"net/netip"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// widestNetwork is the shortest prefix that names a network, as fc00::/7 does.
+// Shorter ones are default routes, or the halves that VPNs put in their place.
+const widestNetwork = 7
+
+// ForeignRoutes returns the ranges that this node has routes to, in any table, but
+// for Causeway's own: its networks, and those of whoever runs it.
+func ForeignRoutes() ([]netip.Prefix, error) {
+	routes, err := dump(func() ([]netlink.Route, error) {
+		return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("listing this node's routes: %w", err)
+	}
+	var all []netip.Prefix
+	for _, r := range routes {
+		if r.Dst == nil || r.Protocol == routeProtocol || r.Type != unix.RTN_UNICAST && r.Type != unix.RTN_LOCAL {
+			continue
+		}
+		addr, ok := netip.AddrFromSlice(r.Dst.IP)
+		if bits, _ := r.Dst.Mask.Size(); ok && bits >= widestNetwork {
+			all = append(all, netip.PrefixFrom(addr.Unmap(), bits))
+		}
+	}
+	return all, nil
+}
