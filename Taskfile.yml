@@ -57,7 +57,7 @@ tasks:
           HIDE=skipped part short {{.RACE}} -p 2 -short -skip '^TestReleased' $(go list ./... | grep -E "$beds")
           part beds -p 1 -parallel 3 -skip '^TestKubernetes' $(go list ./... | grep -E "$beds")
           # Kubernetes waits even longer: tests that bring up a bed of their own run beside those that share one.
-          own='^TestKubernetes(Install|InstallChained|Chained)$'
+          own='^TestKubernetes(Install|InstallChained|Chained|SameRanges)$'
           part kubernetes-own -run "$own" ./testbed &
           part kubernetes -run '^TestKubernetes' -skip "$own" ./testbed
           wait

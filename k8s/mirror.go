@@ -292,8 +292,8 @@ func mirrorSlices(service lb.Name, owner types.UID, imported string, endpoints [
 			Addresses:  []string{e.Address.String()},
 			Conditions: discoveryv1.EndpointConditions{Ready: &ready, Serving: &serving, Terminating: &terminating},
 		}
-		if e.Hostname != "" {
-			endpoint.Hostname = &e.Hostname
+		if name := hostnameOf(e.Backend); name != "" {
+			endpoint.Hostname = &name
 		}
 		if e.own { // the name of another cluster's node would be taken for one of this cluster's
 			endpoint.NodeName, endpoint.TargetRef = pointer(e.Node), podReference(e.Endpoint)
@@ -374,4 +374,18 @@ func value[T any](p *T) (v T) {
 		v = *p
 	}
 	return v
+}
+
+// hostnameOf returns a backend's name below its service's. Cluster DNS makes one of
+// the address where there is none; made of a local name it would differ from cluster
+// to cluster.
+func hostnameOf(b lb.Backend) string {
+	if b.Hostname != "" || !b.Real.IsValid() {
+		return b.Hostname
+	}
+	name := strings.NewReplacer(".", "-", ":", "-").Replace(b.Real.String())
+	if strings.HasSuffix(name, "-") {
+		name += "0"
+	}
+	return strings.TrimLeft(name, "-") // a label neither begins nor ends with one
 }

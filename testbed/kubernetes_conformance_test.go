@@ -23,12 +23,17 @@ func TestKubernetesConformance(t *testing.T) {
 	kubernetesBed(t).conforms()
 }
 
-// conforms runs them in east and west, each as a test of its own.
-func (k *kube) conforms() {
+// conforms runs them in east and west, each as a test of its own, but for those
+// whose names have one of some texts in them.
+func (k *kube) conforms(but ...string) {
 	t := k.T
 	program, err := BuildKubernetes(t.Context(), nil)
 	if err != nil {
 		t.Fatal(err)
+	}
+	var skip []string
+	for _, text := range but {
+		skip = append(skip, "--skip="+text)
 	}
 	// Specs have namespaces of their own, and wait most of the time. Those of connectivity take longest, so they begin with the others.
 	reports := make([][]specReport, 2)
@@ -37,7 +42,7 @@ func (k *kube) conforms() {
 		dir := t.TempDir()
 		g.Go(func() (err error) {
 			// The suite gives what it runs in a pod 4 s, which is little on a machine that does much else.
-			reports[i], err = runSuite(ctx, filepath.Dir(program), "conformance.test", dir, []string{"--procs=3", "--label-filter=" + labels, "--flake-attempts=3"},
+			reports[i], err = runSuite(ctx, filepath.Dir(program), "conformance.test", dir, append([]string{"--procs=3", "--label-filter=" + labels, "--flake-attempts=3"}, skip...),
 				[]string{"-kubeconfig=" + k.bed.Kubeconfig(), "-contexts=east,west"})
 			return err
 		})
@@ -53,7 +58,9 @@ func (k *kube) conforms() {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(specs)) {
-		t.Run(name, specs[name].check)
+		if !slices.ContainsFunc(but, func(text string) bool { return strings.Contains(name, text) }) {
+			t.Run(name, specs[name].check)
+		}
 	}
 }
 

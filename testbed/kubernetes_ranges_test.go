@@ -26,6 +26,10 @@ const twinServices = `
 ---
 {apiVersion: v1, kind: Service, metadata: {name: headless, annotations: {service.cilium.io/global: "true", service.cilium.io/global-sync-endpoint-slices: "true"}},
   spec: {clusterIP: None, selector: {app: twin}, ports: [{port: 8080}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: exported}, spec: {clusterIP: None, selector: {app: twin}, ports: [{port: 8080}]}}
+---
+{apiVersion: multicluster.x-k8s.io/v1beta1, kind: ServiceExport, metadata: {name: exported}}
 `
 
 // Three clusters of Kubernetes that have one range. North has another network.
@@ -74,7 +78,9 @@ func TestKubernetesSameRanges(t *testing.T) {
 		says("east", anew+" 'http://sticky/?[1-30]'", "west/twin", "north/twin")
 		says("east", "echo back | socat - UDP"+family+":sticky:80", "back")
 	}
-	says("east", "for a in $(getent ahostsv4 headless | cut -d' ' -f1); do "+ask+"http://$a:8080/; done", all)
+	for _, name := range []string{"headless", "exported.default.svc.clusterset.local"} {
+		says("east", "for a in $(getent ahostsv4 "+name+" | cut -d' ' -f1); do "+ask+"http://$a:8080/; done", all)
+	}
 
 	port := k.kubectl("--context", "east", "get", "service/l4", "-o", "jsonpath={.spec.ports[0].nodePort}")
 	outside := netip.MustParseAddrPort(mustState(t, m.bed).Clusters[0].Nodes[0].Address.String() + ":" + port)
@@ -94,5 +100,10 @@ func TestKubernetesSameRanges(t *testing.T) {
 	m.disconnect("east", "north")
 	m.disconnect("west", "north")
 	m.kill(Victim{Kind: kindCluster, Cluster: "north"})
-	t.Run("conformance", func(t *testing.T) { (&kube{T: t, bed: m.bed}).conforms() })
+	t.Run("conformance", func(t *testing.T) {
+		// This optional one wants west's DNS to answer with the addresses that pods
+		// have in east, which in west are other pods'. What the answers lead to is
+		// tried above.
+		(&kube{T: t, bed: m.bed}).conforms("should return the ready endpoint addresses of all the backing pods")
+	})
 }
