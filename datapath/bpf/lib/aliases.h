@@ -136,8 +136,13 @@ static __always_inline bool alias_packet(struct __sk_buff *skb, const struct ali
  * function as alias_transport is. */
 __noinline int alias_translate(struct __sk_buff *skb, const struct ip_addr *node, __u32 to_local, __u32 transport)
 {
-	const struct node_aliases *of = node ? bpf_map_lookup_elem(&aliases, node) : NULL;
+	const struct node_aliases *of;
+	struct node_key key;
 
+	if (!node)
+		return 1;
+	key.address = *node; /* Linux 6.1 takes no argument's memory for a key. */
+	of = bpf_map_lookup_elem(&aliases, &key);
 	if (!of)
 		return 1;
 	if (skb->protocol == bpf_htons(ETH_P_IP))
