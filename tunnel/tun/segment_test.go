@@ -60,7 +60,8 @@ func largePackets() (all []large) {
 			tcpPacket(family, 2601, 1300, tcpACK|tcpPSH|tcpFIN, nil).called(name("TCP with FIN and a byte more")),
 			tcpPacket(family, 50000, 1201, tcpACK, []byte{1, 1, 8, 10, 1, 2, 3, 4, 5, 6, 7, 8}).called(name("TCP with options and an odd size")),
 			tcpPacket(family, 1000, 1300, tcpACK, nil).called(name("TCP in one packet")),
-			tcpPacket(family, 3000, 7, tcpACK, nil).called(name("TCP of very small segments")),
+			// Linux 7.3 makes none of less than 8 bytes, which is TCP_MIN_GSO_SIZE.
+			tcpPacket(family, 3000, 9, tcpACK, nil).called(name("TCP of very small segments")),
 			udpPacket(family, 9*1200+77, 1200).called(name("UDP")),
 			udpPacket(family, 4*1001, 1001).called(name("UDP of an odd size")),
 			udpPacket(family, 900, 1200).called(name("UDP in one packet")),
