@@ -44,7 +44,8 @@ func TestFarBackendsMaySendMore(t *testing.T) {
 		first = false
 		r.WriteData(id, true, nil)
 	})
-	p := newProxy(t, nil, far(t, backend, 10*time.Millisecond))
+	// So far that the widest window is twice of what is enough.
+	p := newProxy(t, nil, far(t, backend, 25*time.Millisecond))
 	transport := &http.Transport{Protocols: new(http.Protocols),
 		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: defaultWindow, MaxReceiveBufferPerConnection: defaultWindow}}
 	transport.Protocols.SetUnencryptedHTTP2(true)
