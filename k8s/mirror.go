@@ -56,7 +56,7 @@ type MirrorConfig struct {
 // are written too, and are backends.
 func (s *Source) Mirror(ctx context.Context, cfg MirrorConfig) error {
 	t := s.cfg.Tables
-	m := &mirror{Source: s, cfg: cfg, dirty: map[lb.Name]struct{}{}}
+	m := &mirror{Source: s, cfg: cfg, dirty: map[lb.Name]struct{}{}, ownNames: map[lb.Name]map[string]bool{}}
 	follow := table.NewFollow(t,
 		table.When(func() <-chan struct{} { return cfg.Changed }, func(read statedb.ReadTxn) error {
 			m.all(read)
@@ -108,6 +108,8 @@ type mirror struct {
 	// have are the EndpointSlices that the API server has, by service and name; nil if that is not known.
 	have  map[lb.Name]map[string]mirrored
 	dirty map[lb.Name]struct{}
+	// ownNames are the hostnames that this cluster and another one both have.
+	ownNames map[lb.Name]map[string]bool
 }
 
 // mirrored is an EndpointSlice that is there.
@@ -206,6 +208,7 @@ func (m *mirror) service(ctx context.Context, read statedb.ReadTxn, name lb.Name
 	}
 	if len(m.have[name]) == 0 {
 		delete(m.have, name)
+		delete(m.ownNames, name)
 	}
 	return nil
 }
@@ -220,9 +223,12 @@ func (m *mirror) want(read statedb.ReadTxn, name lb.Name, owner types.UID) map[s
 	view, t := m.cfg.View(read, name), m.Source.cfg.Tables
 	clusters := lb.MirroredClusters(view)
 	var endpoints []mirrorEndpoint
+	var own []lb.Backend
 	if len(clusters) > 0 { // Of nearly no service, and a look at all of its backends is dear.
 		for _, b := range t.BackendsOf(read, name) {
-			if slices.Contains(clusters, b.Cluster) && m.cfg.Settled(b.Cluster) {
+			if b.Cluster == view.Self {
+				own = append(own, b)
+			} else if slices.Contains(clusters, b.Cluster) && m.cfg.Settled(b.Cluster) {
 				down := t.Quarantined(read, identity.NodeName{Cluster: b.Cluster, Node: b.Node})
 				endpoints = append(endpoints, mirrorEndpoint{Backend: b, down: down})
 			}
@@ -236,6 +242,9 @@ func (m *mirror) want(read statedb.ReadTxn, name lb.Name, owner types.UID) map[s
 				endpoints = append(endpoints, mirrorEndpoint{Backend: b, own: true})
 			}
 		}
+	}
+	if imported == "" && len(endpoints) > 0 { // Names in clusterset.local have their cluster in them.
+		m.ownNames[name] = withoutOwnNames(endpoints, own, m.ownNames[name])
 	}
 	return mirrorSlices(name, owner, imported, endpoints)
 }
@@ -292,8 +301,11 @@ func mirrorSlices(service lb.Name, owner types.UID, imported string, endpoints [
 			Addresses:  []string{e.Address.String()},
 			Conditions: discoveryv1.EndpointConditions{Ready: &ready, Serving: &serving, Terminating: &terminating},
 		}
-		if name := hostnameOf(e.Backend); name != "" {
-			endpoint.Hostname = &name
+		if imported != "" {
+			e.Hostname = importedName(e.Backend)
+		}
+		if e.Hostname != "" {
+			endpoint.Hostname = &e.Hostname
 		}
 		if e.own { // the name of another cluster's node would be taken for one of this cluster's
 			endpoint.NodeName, endpoint.TargetRef = pointer(e.Node), podReference(e.Endpoint)
@@ -374,18 +386,4 @@ func value[T any](p *T) (v T) {
 		v = *p
 	}
 	return v
-}
-
-// hostnameOf returns a backend's name below its service's. Cluster DNS makes one of
-// the address where there is none; made of a local name it would differ from cluster
-// to cluster.
-func hostnameOf(b lb.Backend) string {
-	if b.Hostname != "" || !b.Real.IsValid() {
-		return b.Hostname
-	}
-	name := strings.NewReplacer(".", "-", ":", "-").Replace(b.Real.String())
-	if strings.HasSuffix(name, "-") {
-		name += "0"
-	}
-	return strings.TrimLeft(name, "-") // a label neither begins nor ends with one
 }

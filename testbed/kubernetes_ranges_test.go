@@ -11,7 +11,7 @@ import (
 
 // twinServices lead to one pod in each cluster.
 const twinServices = `
-{apiVersion: v1, kind: Pod, metadata: {name: twin, labels: {app: twin}}, spec: {terminationGracePeriodSeconds: 0,
+{apiVersion: v1, kind: Pod, metadata: {name: twin, labels: {app: twin}}, spec: {terminationGracePeriodSeconds: 0, hostname: first, subdomain: headless,
   containers: [{name: web, image: causeway/serve, args: [--name, CLUSTER/twin], readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}}]}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: l4, annotations: {service.cilium.io/global: "true"}},
@@ -78,8 +78,9 @@ func TestKubernetesSameRanges(t *testing.T) {
 		says("east", anew+" 'http://sticky/?[1-30]'", "west/twin", "north/twin")
 		says("east", "echo back | socat - UDP"+family+":sticky:80", "back")
 	}
-	for _, name := range []string{"headless", "exported.default.svc.clusterset.local"} {
-		says("east", "for a in $(getent ahostsv4 "+name+" | cut -d' ' -f1); do "+ask+"http://$a:8080/; done", all)
+	// A replica's name stays that of the cluster's own.
+	for _, name := range [][2]string{{"headless", all}, {"first.headless", "east/twin"}, {"exported.default.svc.clusterset.local", all}} {
+		says("east", "for a in $(getent ahostsv4 "+name[0]+" | cut -d' ' -f1); do "+ask+"http://$a:8080/; done", name[1])
 	}
 
 	port := k.kubectl("--context", "east", "get", "service/l4", "-o", "jsonpath={.spec.ports[0].nodePort}")
