@@ -149,15 +149,18 @@ func follow[T object](ctx context.Context, tasks *errgroup.Group, s *Source, cli
 			o.FieldSelector = k.fields.String()
 		}
 	})
+	var load overload
 	watched := &cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 			list, err := from.ListWithContext(ctx, o)
 			s.api.noteKind(k.name, err)
+			load.pause(ctx, err)
 			return list, err
 		},
 		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
 			w, err := from.WatchWithContext(ctx, o)
 			s.api.noteKind(k.name, err)
+			load.pause(ctx, err)
 			return w, err
 		},
 	}
