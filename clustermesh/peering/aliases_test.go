@@ -194,7 +194,9 @@ func TestAliasesThatAnOlderAgentDroppedComeBack(t *testing.T) {
 
 func TestNodesHaveToBeUnique(t *testing.T) {
 	east := side{info: withRanges("east", 1, k3s), endpoints: []string{"192.0.2.1:7958"}}
+	east.peers = []known{{info: sampleInfo("green", 3), state: Connected, endpoints: []string{"192.0.2.3:7958"}}}
 	for at, want := range map[string]string{
+		"192.0.2.3:7958": "if green is gone, run in east: clustermesh disconnect green",
 		"192.0.2.2:7958": "[]",
 		"192.0.2.1:7958": "both east and west have a node at 192.0.2.1:7958: " + nodesAreUnique,
 		"10.43.0.9:7958": "west has a node at 10.43.0.9, in service CIDR 10.43.0.0/16 of east: " + nodesAreUnique,

@@ -33,6 +33,7 @@ type known struct {
 	replaceable bool
 	introduced  bool // it may be introduced
 	authority   pki.Fingerprint
+	endpoints   []string // known only on the side that has the record
 }
 
 // joiningFor is how long a peer may take to be connected; after that a record of it may be replaced.
@@ -92,6 +93,8 @@ func nameConflicts(joiner, issuer side) (all []string) {
 	here, connectedHere := joiner.peer(theirs)
 	there, connectedThere := issuer.peer(ours)
 	switch {
+	case connectedHere && !here.replaceable && here.authority != issuer.authority:
+		all = append(all, fmt.Sprintf("this cluster has another peer called %s: if that one was built anew, disconnect first, with clustermesh disconnect %[1]s", theirs))
 	case connectedHere && !here.replaceable:
 		all = append(all, alreadyConnected(here, theirs, theirs))
 	case connectedThere && !there.replaceable && there.authority != joiner.authority:
@@ -157,12 +160,26 @@ func nodeConflicts(joiner, issuer side) (all []string) {
 		}
 	}
 	for _, pair := range [][2]side{{joiner, issuer}, {issuer, joiner}} {
+		all = append(all, predecessors(pair[0], pair[1])...)
 		nodes := addressesOf(pair[0].endpoints)
 		for _, r := range ranges(pair[1].info) {
 			if i := slices.IndexFunc(nodes, r.prefix.Contains); i >= 0 {
 				all = append(all, fmt.Sprintf("%s has a node at %s, in %s %s of %s: %s, so give the nodes another network",
 					pair[0].info.Name, nodes[i], r.kind, r.prefix, pair[1].info.Name, nodesAreUnique))
 			}
+		}
+	}
+	return all
+}
+
+// predecessors names the peers of a side on whose machines a newcomer is: mostly a
+// cluster that was built anew under another name.
+func predecessors(newcomer, of side) (all []string) {
+	for _, k := range of.peers {
+		i := slices.IndexFunc(k.endpoints, func(at string) bool { return slices.Contains(newcomer.endpoints, at) })
+		if i >= 0 && k.state != Left && k.info.Name != newcomer.info.Name {
+			all = append(all, fmt.Sprintf("%s has a node at %s, where %s knows its peer %s: if %[4]s is gone, run in %[3]s: clustermesh disconnect %[4]s; otherwise %[5]s",
+				newcomer.info.Name, k.endpoints[i], of.info.Name, k.info.Name, nodesAreUnique))
 		}
 	}
 	return all

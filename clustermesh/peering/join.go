@@ -109,7 +109,7 @@ func (s *Service) side(ctx context.Context) (side, error) {
 		}
 		me.peers = append(me.peers, known{
 			info: p.Cluster, state: p.State, since: p.Since, replaceable: replaceable(p, s.Now()), authority: pki.FingerprintOf(cert),
-			introduced: p.State == Connected && !p.Isolated,
+			introduced: p.State == Connected && !p.Isolated, endpoints: p.Endpoints,
 		})
 	}
 	return me, nil
