@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -42,6 +43,9 @@ func Conflicts(view ServiceView, refused []Refusal) []string {
 	}
 	declared := byID(view.takingPart())
 	var conflicts []string
+	if differ := PortsDiffer(view.Declared); differ != "" {
+		conflicts = append(conflicts, differ)
+	}
 	type declaration struct {
 		cluster string
 		port    ServicePort
@@ -94,4 +98,37 @@ func unmerged(a, b ServicePort) string {
 		return ", so neither has the other's backends"
 	}
 	return ""
+}
+
+// PortsDiffer finds a port that two clusters name differently: they don't share
+// its backends then, since ports are matched by their names.
+func PortsDiffer(declared []Service) string {
+	type port struct {
+		protocol Protocol
+		number   uint16
+	}
+	type namedIn struct{ name, cluster string }
+	names := map[port]namedIn{}
+	for _, d := range declared {
+		if !d.Global {
+			continue
+		}
+		for _, p := range d.Ports {
+			at := port{p.Protocol, p.Port}
+			if before, ok := names[at]; !ok {
+				names[at] = namedIn{p.Name, d.Cluster}
+			} else if before.name != p.Name && before.cluster != d.Cluster {
+				return fmt.Sprintf("port %d %s in %s and %s in %s, so they don't share its backends: give it the same name in both",
+					p.Port, nameClause(before.name), before.cluster, nameClause(p.Name), d.Cluster)
+			}
+		}
+	}
+	return ""
+}
+
+func nameClause(name string) string {
+	if name == "" {
+		return "has no name"
+	}
+	return "is named " + strconv.Quote(name)
 }

@@ -102,11 +102,14 @@ func (b *builder) takeOwn(s *api.Status) {
 	b.own[s.Cluster] = true
 	c := b.cluster(s.Cluster)
 	c.Version, c.Encrypted = s.Version, s.Encryption.Mode
-	c.Aliases = map[string]identity.Aliases{}
 	for _, p := range s.Peers {
-		if len(p.Aliases) > 0 {
-			c.Aliases[p.Name] = p.Aliases
+		if len(p.Aliases) == 0 {
+			continue
 		}
+		if c.Aliases == nil {
+			c.Aliases = map[string]identity.Aliases{}
+		}
+		c.Aliases[p.Name] = p.Aliases
 	}
 	for _, store := range s.Stores {
 		if store.Local {

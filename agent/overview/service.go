@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 
 	"causeway/agent/api"
@@ -84,7 +83,7 @@ func backendsOf(s *api.Service) map[string]Backends {
 // Diagnose says what keeps a global service from being served everywhere, the
 // first thing first, and what mends it; empty if nothing does.
 func Diagnose(s *api.Service) string {
-	if p := portsDiffer(s.Declared); p != "" {
+	if p := lb.PortsDiffer(s.Declared); p != "" {
 		return p
 	}
 	for _, f := range s.Frontends {
@@ -113,37 +112,4 @@ func Diagnose(s *api.Service) string {
 
 func hasPorts(declared []lb.Service) bool {
 	return slices.ContainsFunc(declared, func(d lb.Service) bool { return len(d.Ports) > 0 })
-}
-
-// portsDiffer finds a port that two clusters name differently: they don't share
-// its backends then, since ports are matched by their names.
-func portsDiffer(declared []lb.Service) string {
-	type port struct {
-		protocol lb.Protocol
-		number   uint16
-	}
-	type namedIn struct{ name, cluster string }
-	names := map[port]namedIn{}
-	for _, d := range declared {
-		if !d.Global {
-			continue
-		}
-		for _, p := range d.Ports {
-			at := port{p.Protocol, p.Port}
-			if before, ok := names[at]; !ok {
-				names[at] = namedIn{p.Name, d.Cluster}
-			} else if before.name != p.Name && before.cluster != d.Cluster {
-				return fmt.Sprintf("port %d %s in %s and %s in %s, so they don't share its backends: give it the same name in both",
-					p.Port, named(before.name), before.cluster, named(p.Name), d.Cluster)
-			}
-		}
-	}
-	return ""
-}
-
-func named(name string) string {
-	if name == "" {
-		return "has no name"
-	}
-	return "is named " + strconv.Quote(name)
 }

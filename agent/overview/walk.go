@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"causeway/agent/api"
+	"causeway/lb"
 )
 
 // Step is a part of the way to a service that was looked at.
@@ -38,7 +39,7 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 		steps = append(steps, Step{"global", true, "nowhere: it is for its own cluster alone"})
 	}
 	problem := "" // that is not the ports'
-	if differ := portsDiffer(s.Declared); differ != "" {
+	if differ := lb.PortsDiffer(s.Declared); differ != "" {
 		steps = append(steps, Step{"ports", false, differ})
 	} else {
 		steps = append(steps, Step{"ports", true, "match"})
