@@ -48,6 +48,9 @@ func (e *env) connectContexts(cmd *cobra.Command, k kubeConnect, args []string, 
 		return err
 	}
 	defer to.Close()
+	for _, name := range []string{k.context, k.to} {
+		e.warnOfPolicies(cmd.Context(), kubeFlags{kubeconfig: k.kubeconfig, context: name})
+	}
 	if err := e.joinClusters(cmd.Context(), from, to, isolated, timeout, f); err != nil {
 		return err
 	}

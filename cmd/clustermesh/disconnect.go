@@ -26,7 +26,12 @@ Exit codes:
   2  wrong usage, or no agent there`,
 		Example: `  clustermesh disconnect west
   clustermesh disconnect west --force --node east/node1`,
-		Args:              cobra.ExactArgs(1),
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return usageError("name the one cluster to disconnect: clustermesh peers lists them")
+			}
+			return nil
+		},
 		ValidArgsFunction: e.completePeers(),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := e.client(cmd)

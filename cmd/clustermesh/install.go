@@ -193,6 +193,7 @@ func (e *env) install(cmd *cobra.Command, i *installFlags, upgrade bool) error {
 			return err
 		}
 	}
+	e.warnOfPolicies(cmd.Context(), i.kube)
 	created, say := false, e.reportSteps(i.f, i.dry)
 	report := func(s install.Step) {
 		created = created || s.Did == install.Created
@@ -219,6 +220,15 @@ func (e *env) install(cmd *cobra.Command, i *installFlags, upgrade bool) error {
 	}
 	e.next(i.f, nextOfInstall(i.kube.context)...)
 	return nil
+}
+
+// warnOfPolicies tells of NetworkPolicies in a cluster, as far as the user may see them.
+func (e *env) warnOfPolicies(ctx context.Context, k kubeFlags) {
+	if c, err := k.open(); err == nil {
+		if warning := c.PolicyWarning(ctx); warning != "" {
+			fmt.Fprintf(e.err, "warning: in %s %s\n", printable(cmp.Or(k.context, "this cluster")), printable(warning))
+		}
+	}
 }
 
 // options are those of the installation that there is, or new ones, with what the flags say and what the cluster does.

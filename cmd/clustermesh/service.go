@@ -17,9 +17,11 @@ import (
 )
 
 func newServiceCommand(e *env) *cobra.Command {
-	return family("service", "The services of the mesh", `  clustermesh service list
+	cmd := family("service", "The services of the mesh", `  clustermesh service list
   clustermesh service apply -f shop.yaml`,
 		newServiceListCommand(e), newServiceApplyCommand(e), newServiceDeleteCommand(e))
+	cmd.Aliases = []string{"services", "svc"}
+	return cmd
 }
 
 func newServiceListCommand(e *env) *cobra.Command {
@@ -78,17 +80,23 @@ func declarers(s api.Service) string {
 	return strings.Join(parts, ", ")
 }
 
-// backendCounts counts the backends of one port by cluster, "east 2, west 2".
+// backendCounts counts the backends of one port by cluster, and those that get
+// new connections if not all do: "east 0 of 2, west 2".
 func backendCounts(backends []api.Backend, port lb.PortKey) string {
-	count := map[string]int{}
+	count, serving := map[string]int{}, map[string]int{}
 	for _, b := range backends {
 		if b.Port == port {
 			count[b.Cluster]++
+			serving[b.Cluster] += b2i(!b.Quarantined)
 		}
 	}
 	var parts []string
 	for _, cluster := range slices.Sorted(maps.Keys(count)) {
-		parts = append(parts, fmt.Sprintf("%s %d", cluster, count[cluster]))
+		text := fmt.Sprintf("%s %d", cluster, serving[cluster])
+		if serving[cluster] < count[cluster] {
+			text += fmt.Sprintf(" of %d", count[cluster])
+		}
+		parts = append(parts, text)
 	}
 	if len(parts) == 0 {
 		return "none"

@@ -154,7 +154,7 @@ func counted(n int, what string) string {
 func clusterTables(mesh *overview.Mesh) []*table {
 	var tables []*table
 	for narrow := range 4 {
-		header := []string{"CLUSTER", "NODES", "STORE"}
+		header := []string{"CLUSTER", "NODES", "STORE", "MTU"}
 		if narrow < 2 {
 			header = append(header, "ENCRYPTED")
 		}
@@ -170,7 +170,7 @@ func clusterTables(mesh *overview.Mesh) []*table {
 		}
 		t := newTable(header...)
 		for _, c := range mesh.Clusters {
-			cells := []any{c.Name, outOf(c.Alive, c.Nodes), "-"}
+			cells := []any{c.Name, outOf(c.Alive, c.Nodes), "-", mtuText(&c)}
 			if c.Members > 0 {
 				cells[2] = outOf(c.Answering, c.Members)
 			}
@@ -201,6 +201,21 @@ func outOf(n, of int) string {
 		return fmt.Sprintf("%d/%d !", n, of)
 	}
 	return fmt.Sprintf("%d/%d", n, of)
+}
+
+// mtuText is the MTU of a cluster's links: one number, or one for each link in the
+// order of their columns if they differ.
+func mtuText(c *overview.Cluster) string {
+	var all []string
+	for _, to := range slices.Sorted(maps.Keys(c.Links)) {
+		if mtu := c.Links[to].MTU; mtu > 0 {
+			all = append(all, strconv.Itoa(mtu))
+		}
+	}
+	if len(slices.Compact(slices.Clone(all))) == 1 {
+		return all[0]
+	}
+	return strings.Join(all, "/")
 }
 
 // lossy is from how much loss on a link is worth a look, in percent.

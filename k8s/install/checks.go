@@ -110,7 +110,11 @@ func within(address string, ranges []string) bool {
 // checkStore looks for places for the members of a new store. One that is there
 // has its own, and lives on when nodes or StorageClasses go.
 func (c *Cluster) checkStore(ctx context.Context, o Options) error {
-	if _, err := c.Installed(ctx, o.Namespace); !errors.Is(err, ErrNotInstalled) {
+	has, err := c.Installed(ctx, o.Namespace)
+	if err == nil {
+		return c.checkStoreChange(ctx, *has, o)
+	}
+	if !errors.Is(err, ErrNotInstalled) {
 		return err
 	}
 	return errors.Join(c.checkStorage(ctx, o), c.checkNodes(ctx, o))

@@ -64,6 +64,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	if err := o.Check(); err != nil {
 		return err
 	}
+	moved := -1
 	has, err := c.Installed(ctx, o.Namespace)
 	switch {
 	case errors.Is(err, ErrNotInstalled):
@@ -73,6 +74,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 		if err := has.CheckChange(&o); err != nil {
 			return err
 		}
+		moved, _ = has.movedMember(&o) // checked above
 	}
 	objects, err := Objects(o)
 	if err != nil {
@@ -88,8 +90,13 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	}
 	// The namespace first, what says what is installed next, then the authority, and last what uses it.
 	first, rest := slices.Concat(all[:2], types), all[2:]
-	all = slices.Concat(first, rest)
+	// The volume of a member that moves is made anew, so no change of it is tried.
+	moves := func(e entry) bool { return e.GetKind() == "PersistentVolume" && e.GetName() == memberName(moved) }
+	all, volume := slices.DeleteFunc(slices.Concat(first, rest), moves), slices.IndexFunc(rest, moves)
 	if s.DryRun {
+		if volume >= 0 {
+			s.Report(Step{Object: rest[volume].String(), Did: Configured, Text: "made anew on " + o.StoreNodes[moved]})
+		}
 		if err := c.apply(ctx, all, s.ForceConflicts, true, s.Report); err != nil {
 			return err
 		}
@@ -97,6 +104,11 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	}
 	if err := c.apply(ctx, all, s.ForceConflicts, true, func(Step) {}); err != nil {
 		return err
+	}
+	if volume >= 0 {
+		if err := c.vacate(ctx, o.Namespace, rest[volume], s.Report); err != nil {
+			return err
+		}
 	}
 	if err := c.apply(ctx, first, s.ForceConflicts, false, s.Report); err != nil {
 		return err

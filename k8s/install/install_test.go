@@ -218,6 +218,19 @@ func TestOnARealAPIServer(t *testing.T) {
 			t.Errorf("another name: %v", err)
 		}
 	})
+	t.Run("a member moves to another node", func(t *testing.T) { testMove(t, c, o) })
+	t.Run("NetworkPolicies are warned of", func(t *testing.T) {
+		policy := ofKind("networking.k8s.io/v1", "NetworkPolicy")
+		policy.SetNamespace("default")
+		policy.SetName("closed")
+		before := c.PolicyWarning(ctx)
+		if _, err := c.of(policy).Create(ctx, policy.Unstructured, metav1.CreateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		if after := c.PolicyWarning(ctx); before != "" || !strings.Contains(after, "default/closed") {
+			t.Errorf("without one: %q; with one: %q", before, after)
+		}
+	})
 	t.Run("fields of others are not taken by the way", func(t *testing.T) {
 		patch, _ := json.Marshal(map[string]any{"rules": []rbacv1.PolicyRule{{APIGroups: []string{""}, Resources: []string{"pods"}, Verbs: []string{"get"}}}})
 		if _, err := c.RbacV1().ClusterRoles().Patch(ctx, AgentName, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: "somebody"}); err != nil {

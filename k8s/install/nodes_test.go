@@ -79,6 +79,8 @@ func TestStoreThatHasItsPlaces(t *testing.T) {
 			switch {
 			case strings.HasSuffix(r.URL.Path, "/nodes"):
 				answer = map[string]any{"kind": "NodeList", "apiVersion": "v1", "items": []corev1.Node{testClusterNode("a", ""), testClusterNode("b", "")}}
+			case strings.HasSuffix(r.URL.Path, "/pods"):
+				answer = map[string]any{"kind": "PodList", "apiVersion": "v1", "items": []any{}}
 			case strings.HasSuffix(r.URL.Path, "/storageclasses"):
 				answer = map[string]any{"kind": "StorageClassList", "apiVersion": "storage.k8s.io/v1", "items": []any{}}
 			case installed && strings.HasSuffix(r.URL.Path, "/"+OptionsName):

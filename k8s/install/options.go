@@ -186,12 +186,12 @@ func (o *Options) CheckChange(wanted *Options) error {
 		{"--mode", o.Mode, wanted.Mode, "the pods that run are connected in that way"},
 		{"--etcd-members", fmt.Sprint(o.Members), fmt.Sprint(wanted.Members), "members are added to a store one by one, and not by its manifest"},
 		{"--etcd-storage-class", o.StorageClass, wanted.StorageClass, "the volumes are made"},
-		{"--etcd-nodes", strings.Join(o.StoreNodes, ","), strings.Join(wanted.StoreNodes, ","), "the data is where it is"},
 		{"--etcd-storage-size", o.StorageSize, wanted.StorageSize, "the volumes are made: make the claims larger themselves"},
 	} {
 		if f.has != f.wants {
 			return fmt.Errorf("%s: installed is %q, and it cannot become %q: %s; uninstall it with --purge first, which ends its connections with other clusters", f.flag, f.has, f.wants, f.why)
 		}
 	}
-	return nil
+	_, err := o.movedMember(wanted)
+	return err
 }

@@ -1,0 +1,114 @@
+package install
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// Changing a store that runs, without taking its majority.
+
+// movedMember returns the member that is to go to another node, or -1. It gets its
+// data from the others, so there have to be some, and only one may go at a time.
+func (o *Options) movedMember(wanted *Options) (int, error) {
+	if slices.Equal(o.StoreNodes, wanted.StoreNodes) {
+		return -1, nil
+	}
+	refuse := func(why string) (int, error) {
+		return -1, fmt.Errorf("--etcd-nodes: installed is %q, and it cannot become %q: %s", strings.Join(o.StoreNodes, ","), strings.Join(wanted.StoreNodes, ","), why)
+	}
+	if len(o.StoreNodes) < 2 {
+		return refuse("the data is where it is; uninstall it with --purge first, which ends its connections with other clusters")
+	}
+	for i := range min(len(o.StoreNodes), len(wanted.StoreNodes)) {
+		if slices.Equal(o.StoreNodes[:i], wanted.StoreNodes[:i]) && slices.Equal(o.StoreNodes[i+1:], wanted.StoreNodes[i+1:]) {
+			return i, nil
+		}
+	}
+	return refuse("one member moves at a time: put another node in the place of one, and leave the rest as they are")
+}
+
+func memberName(i int) string { return StoreName + "-" + strconv.Itoa(i) }
+
+// checkStoreChange refuses what would stop a member that the store's majority needs.
+// Kubernetes replaces the members of a StatefulSet like ours without a look at the others.
+func (c *Cluster) checkStoreChange(ctx context.Context, has, o Options) error {
+	moved, err := has.movedMember(&o)
+	if err != nil {
+		return err
+	}
+	if moved >= 0 {
+		nodes, err := listObjects[corev1.Node](ctx, c, "", metav1.ListOptions{})
+		if err != nil {
+			return fmt.Errorf("the API server %s: list Nodes: %w", c.host, err)
+		}
+		if err := checkStoreNodes(nodes, Options{StoreNodes: o.StoreNodes[moved : moved+1]}); err != nil {
+			return err
+		}
+	}
+	pods, err := listObjects[corev1.Pod](ctx, c, o.Namespace, metav1.ListOptions{LabelSelector: labelComponent + "=" + storeComponent})
+	if err != nil {
+		return fmt.Errorf("the API server %s: list the store's Pods: %w", c.host, err)
+	}
+	return keepsMajority(has, o, moved, pods)
+}
+
+// keepsMajority is checkStoreChange's rule.
+func keepsMajority(has, o Options, moved int, pods []corev1.Pod) error {
+	var away []string
+	restarts := false // a member that is ready; none is when a failed upgrade is taken back
+	for i := range o.Members {
+		j := slices.IndexFunc(pods, func(p corev1.Pod) bool { return p.Name == memberName(i) && isReady(&p) })
+		if j < 0 || i == moved {
+			away = append(away, memberName(i))
+		} else if pods[j].Spec.Containers[0].Image != o.Image {
+			restarts = true
+		}
+	}
+	has.Image = o.Image
+	restarts = restarts || !reflect.DeepEqual(has.values().store().Spec.Template, o.values().store().Spec.Template)
+	switch left, majority := o.Members-len(away), o.Members/2+1; {
+	case moved >= 0 && left < majority:
+		return fmt.Errorf("without %s the store has no majority, from which the member that moves would get its data: bring the others back first", strings.Join(away, " and "))
+	case restarts && len(away) > 0 && left == majority:
+		return fmt.Errorf("the store would lose its majority while members are replaced, since it has to do without %s: bring that back first, "+
+			"or move it by --etcd-nodes and change nothing else; --check=false goes on all the same", strings.Join(away, " and "))
+	}
+	return nil
+}
+
+func isReady(p *corev1.Pod) bool {
+	return p.DeletionTimestamp == nil && slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	})
+}
+
+// vacateTimeout bounds the wait for a member to end: its node may not answer.
+const vacateTimeout = 2 * time.Minute
+
+// vacate deletes a member's volume, whose node cannot be changed, with its claim and
+// its pod. The StatefulSet makes those two anew.
+func (c *Cluster) vacate(ctx context.Context, namespace string, volume entry, report func(Step)) error {
+	ctx, cancel := context.WithTimeout(ctx, vacateTimeout)
+	defer cancel()
+	for _, object := range [][2]string{{"PersistentVolumeClaim", "data-" + volume.GetName()}, {"Pod", volume.GetName()}} {
+		e := ofKind("v1", object[0])
+		e.SetNamespace(namespace)
+		e.SetName(object[1])
+		if err := c.of(e).Delete(ctx, e.GetName(), metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
+			return c.explain(e, err)
+		}
+	}
+	if err := c.delete(ctx, volume, report); err != nil {
+		return fmt.Errorf("the member %s does not leave its node: if that is gone, delete its Node, and try again: %w", volume.GetName(), err)
+	}
+	return nil
+}
