@@ -487,8 +487,8 @@ tasks:
       More rounds, longer ones, fewer idle connections (0: none):  go tool task bench:l7 ROUNDS=21 TIME=5s IDLE=1000
       One more proxy of HTTP/1.1, which must listen on 127.0.0.1:18085 (see testbed/l7bench):  go tool task bench:l7 PROXY='COMMAND'
     vars:
-      ROUNDS: '{{.ROUNDS | default 5}}'
-      TIME: '{{.TIME | default "2s"}}'
+      ROUNDS: '{{.ROUNDS | default 15}}'
+      TIME: '{{.TIME | default "600ms"}}'
       IDLE: '{{.IDLE | default 10000}}'
       PROXY: '{{.PROXY | default ""}}'
     env:
@@ -517,7 +517,7 @@ tasks:
         echo "A connection to an L4 service, µs"
         echo " round   alone   beside 1000 at L7   ratio"
         row() { awk '{ printf "%6s %7.1f %19.1f %7.2f\n", $1, $2, $3, $4 }'; }
-        for round in $(seq $((3 * {{.ROUNDS}}))); do
+        for round in $(seq {{.ROUNDS}}); do
           # Who is first changes, so that neither always meets what the other left warm.
           if [ $((round % 2)) = 1 ]; then
             alone=$(measure 0)

@@ -127,6 +127,10 @@ func TestCleanWithoutRecords(t *testing.T) {
 		"state missing":  func(t *testing.T, b *Bed) { os.Remove(b.stateFile()) },
 		"state damaged":  func(t *testing.T, b *Bed) { os.WriteFile(b.stateFile(), []byte("{"), 0o600) },
 		"marker missing": func(t *testing.T, b *Bed) { os.Remove(b.marker()) },
+		"marker unfinished": func(t *testing.T, b *Bed) {
+			os.Remove(b.stateFile())
+			os.Rename(b.marker(), b.marker()+unfinished)
+		},
 		"agents killed": func(t *testing.T, b *Bed) {
 			if err := killCgroup(t.Context(), mustState(t, b).CgroupRoot); err != nil {
 				t.Fatal(err)

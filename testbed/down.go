@@ -85,7 +85,8 @@ func (l layout) ownsDir() bool {
 	if _, err := os.Stat(l.dir); err != nil {
 		return false
 	}
-	if _, err := os.Stat(l.marker()); err == nil || l.isDefault() {
+	// A bed that was killed at its very beginning has not finished its marker.
+	if fileExists(l.marker()) || fileExists(l.marker()+unfinished) || l.isDefault() {
 		return true
 	}
 	_, err := l.readState()

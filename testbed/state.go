@@ -202,9 +202,12 @@ func (l layout) writeState(s *State) error {
 	return writeFile(l.stateFile(), append(b, '\n'), 0o600)
 }
 
+// unfinished ends the name of a file while it is written.
+const unfinished = ".new"
+
 // writeFile replaces path at once: a reader sees the old or the new content.
 func writeFile(path string, content []byte, mode os.FileMode) error {
-	tmp := path + ".new"
+	tmp := path + unfinished
 	if err := os.WriteFile(tmp, content, mode); err != nil {
 		return err
 	}

@@ -87,9 +87,17 @@ func measureLoads(ctx context.Context, dir string, o options, loads []load) (mis
 
 // compare prints each proxy's processor time beside the better of haproxy and nginx. It fails if ours is too much.
 func compare(l load, proxies []proxy, all map[string][]sample) (missed error) {
-	best := min(median(all["haproxy"]).CPU, median(all["nginx"]).CPU)
+	best := all["haproxy"]
+	if median(all["nginx"]).CPU < median(best).CPU {
+		best = all["nginx"]
+	}
 	for _, p := range proxies {
-		ratio := median(all[p.name]).CPU / best
+		// Round by round: a virtual machine's speed may double within seconds.
+		ratios := make([]sample, len(best))
+		for round, s := range all[p.name] {
+			ratios[round].CPU = s.CPU / best[round].CPU
+		}
+		ratio := median(ratios).CPU
 		fmt.Printf("%s takes %.2f of the processor time of the better of haproxy and nginx\n", p.name, ratio)
 		if p.name == "ours" && l.maxRatio > 0 && ratio > l.maxRatio {
 			missed = fmt.Errorf("%s, %s: ours takes %.2f of the processor time of the better one, at most %.1f is wanted", l.protocol, l.title, ratio, l.maxRatio)

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -77,7 +78,8 @@ func start(ctx context.Context, dir string, o options) (proxies []proxy, stop fu
 		{proxy{"net/http", netHTTPHTTP1, "", 0}, []string{self, "-role", "net-http"}},
 	}
 	if o.program != "" {
-		all = append(all, wanted{proxy{"ours", oursHTTP1, oursGRPC, 0}, []string{o.program, "proxy", "--standalone", ours, "--log-level", "warn"}})
+		// Between those that it is compared with, so that their turns are near to its own.
+		all = slices.Insert(all, 1, wanted{proxy{"ours", oursHTTP1, oursGRPC, 0}, []string{o.program, "proxy", "--standalone", ours, "--log-level", "warn"}})
 	}
 	if o.command != "" {
 		all = append(all, wanted{proxy{"other", otherHTTP1, "", 0}, strings.Fields(o.command)})

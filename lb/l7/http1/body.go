@@ -60,8 +60,12 @@ func (x *transfer) pass(e *balance.Endpoint, u *upstream) balance.Outcome {
 	x.record.Status = x.ans.status
 	x.answering()
 	x.armBody(boundBoth)
+	var large []byte // is not worth copying
+	if len(part) > smallBuffer/2 {
+		part, large = nil, part
+	}
 	x.writeAnswer(part)
-	if _, err := c.write(x.out.bytes()); err != nil {
+	if err := c.writeBoth(x.out.bytes(), large); err != nil {
 		return x.broken(u, errClientGone)
 	}
 	if !x.bodyDone() {

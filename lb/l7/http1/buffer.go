@@ -4,9 +4,11 @@ import "sync"
 
 // Buffers are of a few sizes, and shared by all connections: an idle one holds none.
 const (
-	smallBuffer   = 8 << 10
-	answerBuffer  = 16 << 10
-	bodyBuffer    = 64 << 10
+	// Each has an eighth more than a power of two: room for a head before such a body.
+	smallBuffer = 9 << 10
+	bodyBuffer  = 64 << 10
+	// answerBuffer takes most answers at once, so that they leave by one write.
+	answerBuffer  = smallBuffer << 3
 	bufferClasses = 8
 )
 

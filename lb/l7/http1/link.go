@@ -5,6 +5,8 @@ import (
 	"net"
 	"os"
 	"syscall"
+
+	"causeway/lb/l7/exchange"
 )
 
 // link is a connection that is waited for without holding a buffer.
@@ -44,7 +46,7 @@ func (l *link) tryRead(fd uintptr, p []byte) (int, error) {
 		return l.conn.Read(p)
 	}
 	for {
-		n, err := receive(fd, p, syscall.MSG_DONTWAIT)
+		n, err := exchange.Receive(fd, p, syscall.MSG_DONTWAIT)
 		switch {
 		case n > 0:
 			return n, nil
@@ -65,7 +67,7 @@ func quiet(fd uintptr) bool {
 	}
 	var one [1]byte
 	for {
-		_, err := receive(fd, one[:], syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
+		_, err := exchange.Receive(fd, one[:], syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
 		if err != syscall.EINTR {
 			return err == syscall.EAGAIN
 		}
@@ -76,8 +78,8 @@ func quiet(fd uintptr) bool {
 func (l *link) writeAt(fd uintptr, p []byte) (int, error) {
 	sent := 0
 	if fd != noFD {
-		sent = max(send(fd, p), 0)
-		if sent == len(p) {
+		n, _ := exchange.Send(fd, p)
+		if sent = max(n, 0); sent == len(p) {
 			return sent, nil
 		}
 	}

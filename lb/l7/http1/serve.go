@@ -118,6 +118,23 @@ func (c *conn) write(p []byte) (int, error) {
 	return c.writeAt(fd, p)
 }
 
+// writeBoth writes a head and a part of its body to the client.
+func (c *conn) writeBoth(head, body []byte) error {
+	if len(body) > 0 && c.fd != noFD && !c.timedOut() && !c.ended.Load() {
+		n, _ := exchange.SendBoth(c.fd, head, body)
+		head, body = head[min(max(n, 0), len(head)):], body[max(n-len(head), 0):]
+	}
+	for _, rest := range [][]byte{head, body} {
+		if len(rest) == 0 {
+			continue
+		}
+		if _, err := c.write(rest); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // await the client's next bytes, with a deadline and, between requests, without a buffer. It returns true if they are not to be waited for here.
 func (c *conn) await() bool {
 	limits := &c.env.Limits

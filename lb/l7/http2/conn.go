@@ -3,6 +3,7 @@ package http2
 import (
 	"io"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -89,7 +90,7 @@ type conn struct {
 	writeErr  error
 	dead      bool
 	closing   bool // the writing side is shut when all is written
-	enc       *hpack.Encoder
+	enc       *encoder
 	tableSize uint32 // how much enc may refer to, in bytes
 	window    int64  // of the whole connection, for what is sent
 	initial   int64  // the peer's for new streams
@@ -136,7 +137,7 @@ func (c *conn) init(conn net.Conn, e end, limits *exchange.Limits) {
 	c.available = connWindow
 	c.window, c.initial, c.frameSize, c.most = defaultWindow, defaultWindow, maxFrame, firstStreams
 	c.streams = map[uint32]*stream{}
-	c.enc, c.tableSize = hpack.NewEncoder(&c.out), mostTable
+	c.enc, c.tableSize = newEncoder(&c.out), mostTable
 	c.dec = hpack.NewDecoder(mostTable, c.emit)
 	c.began = time.Now()
 	c.since, c.quiet = c.began, c.began
@@ -161,6 +162,11 @@ func (c *conn) run() error {
 		f := c.consume(&b)
 		if c.pinged && !c.spoken {
 			b.touch(c)
+		}
+		if len(b.conns) > 1 {
+			// Many calls are under way. Readers that are ready now add theirs to the same
+			// writes, which are half of what a call costs.
+			runtime.Gosched()
 		}
 		b.flush()
 		if f != nil {
@@ -237,14 +243,14 @@ func (c *conn) releaseBuffer() {
 func (c *conn) readReady(fd uintptr) bool {
 	c.needBuffer()
 	for {
-		n, err := syscall.Read(int(fd), c.buf[c.w:])
+		n, err := exchange.Receive(fd, c.buf[c.w:], syscall.MSG_DONTWAIT)
 		switch {
 		case err == syscall.EINTR:
 			continue
 		case err == syscall.EAGAIN:
 			c.releaseBuffer()
 			return false
-		case err != nil:
+		case err != 0:
 			c.readErr = err
 		case n == 0:
 			c.readErr = io.EOF
@@ -367,12 +373,12 @@ func (c *conn) writeSome(p []byte) (int, error) {
 
 func (c *conn) writeReady(fd uintptr) bool {
 	for {
-		n, err := syscall.Write(int(fd), c.writing)
+		n, err := exchange.Send(fd, c.writing)
 		switch {
 		case err == syscall.EINTR:
 			continue
 		case err == syscall.EAGAIN:
-		case err != nil:
+		case err != 0:
 			c.writeErr = err
 		default:
 			c.wrote = n
@@ -468,7 +474,7 @@ func (c *conn) sendHeaders(id uint32, fields []hpack.HeaderField, last bool) {
 	}
 	c.out.buf = appendHead(c.out.buf, 0, frameHeaders, flags, id)
 	for i := range fields {
-		c.enc.WriteField(fields[i]) //nolint:errcheck // It is a buffer.
+		c.enc.write(&fields[i])
 	}
 	n := len(c.out.buf) - start - frameHead
 	if n <= c.frameSize {

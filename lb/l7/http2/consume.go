@@ -288,7 +288,7 @@ func (c *conn) set(b *batch, name uint16, v uint32, first bool) *fault {
 	switch name {
 	case settingTableSize:
 		c.tableSize = min(v, mostTable)
-		c.enc.SetMaxDynamicTableSizeLimit(c.tableSize)
+		c.enc.limit(c.tableSize)
 	case settingPush:
 		if v > 1 {
 			c.mu.Unlock()

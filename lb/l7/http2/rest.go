@@ -5,8 +5,6 @@ import (
 	"os"
 	"time"
 
-	"golang.org/x/net/http2/hpack"
-
 	"causeway/lb/l7/exchange"
 )
 
@@ -71,11 +69,8 @@ func (c *client) wake(x *exchange.Client) {
 		c.turned = time.Now()
 	}
 	c.streams = map[uint32]*stream{}
-	// The client is told to forget the fields that answers have referred to.
-	c.enc = hpack.NewEncoder(&c.out)
-	c.enc.SetMaxDynamicTableSizeLimit(c.tableSize)
-	c.enc.SetMaxDynamicTableSize(0)
-	c.enc.SetMaxDynamicTableSize(c.tableSize)
+	c.enc = newEncoder(&c.out)
+	c.enc.restart(c.tableSize)
 }
 
 // End cleans up if it has not.
