@@ -20,13 +20,9 @@ func Send(fd uintptr, p []byte) (int, syscall.Errno) {
 	return int(n), err
 }
 
-// SendBoth is Send of one part behind another, without putting them together first.
-func SendBoth(fd uintptr, first, second []byte) (int, syscall.Errno) {
-	parts := [2]syscall.Iovec{{Base: unsafe.SliceData(first)}, {Base: unsafe.SliceData(second)}}
-	parts[0].SetLen(len(first))
-	parts[1].SetLen(len(second))
-	message := syscall.Msghdr{Iov: &parts[0], Iovlen: 2}
-	n, _, err := syscall.RawSyscall(syscall.SYS_SENDMSG, fd, uintptr(unsafe.Pointer(&message)), sendFlags)
+// SendPart is Send of what is followed by more at once, and shares a packet with that.
+func SendPart(fd uintptr, p []byte) (int, syscall.Errno) {
+	n, _, err := syscall.RawSyscall6(syscall.SYS_SENDTO, fd, uintptr(unsafe.Pointer(unsafe.SliceData(p))), uintptr(len(p)), sendFlags|syscall.MSG_MORE, 0, 0)
 	return int(n), err
 }
 

@@ -60,12 +60,10 @@ func (x *transfer) pass(e *balance.Endpoint, u *upstream) balance.Outcome {
 	x.record.Status = x.ans.status
 	x.answering()
 	x.armBody(boundBoth)
-	var large []byte // is not worth copying
-	if len(part) > smallBuffer/2 {
-		part, large = nil, part
-	}
 	x.writeAnswer(part)
-	if err := c.writeBoth(x.out.bytes(), large); err != nil {
+	if x.splices(u) {
+		x.unsent = x.out.bytes()
+	} else if _, err := c.write(x.out.bytes()); err != nil {
 		return x.broken(u, errClientGone)
 	}
 	if !x.bodyDone() {
@@ -184,6 +182,20 @@ func (u *upstream) copyBody(fd uintptr) bool {
 	}
 	if !x.ans.chunked && !x.toEnd {
 		size = int(min(int64(size), x.left))
+	}
+	for x.unsent != nil || x.splices(u) {
+		n, err := x.spliceBody(fd, x.unsent, size)
+		x.unsent = nil
+		if err != nil {
+			u.err = errClientGone
+			return true
+		}
+		if n == 0 {
+			break
+		}
+		if x.touch(); x.bodyDone() {
+			return true
+		}
 	}
 	b := takeBuffer(size)
 	defer b.release()

@@ -4,11 +4,9 @@ import "sync"
 
 // Buffers are of a few sizes, and shared by all connections: an idle one holds none.
 const (
-	// Each has an eighth more than a power of two: room for a head before such a body.
-	smallBuffer = 9 << 10
-	bodyBuffer  = 64 << 10
-	// answerBuffer takes most answers at once, so that they leave by one write.
-	answerBuffer  = smallBuffer << 3
+	smallBuffer   = 8 << 10
+	answerBuffer  = 8 << 10
+	bodyBuffer    = 64 << 10
 	bufferClasses = 8
 )
 

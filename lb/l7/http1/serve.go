@@ -120,10 +120,6 @@ func (c *conn) write(p []byte) (int, error) {
 
 // writeBoth writes a head and a part of its body to the client.
 func (c *conn) writeBoth(head, body []byte) error {
-	if len(body) > 0 && c.fd != noFD && !c.timedOut() && !c.ended.Load() {
-		n, _ := exchange.SendBoth(c.fd, head, body)
-		head, body = head[min(max(n, 0), len(head)):], body[max(n-len(head), 0):]
-	}
 	for _, rest := range [][]byte{head, body} {
 		if len(rest) == 0 {
 			continue

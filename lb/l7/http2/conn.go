@@ -163,9 +163,9 @@ func (c *conn) run() error {
 		if c.pinged && !c.spoken {
 			b.touch(c)
 		}
-		if len(b.conns) > 1 {
-			// Many calls are under way. Readers that are ready now add theirs to the same
-			// writes, which are half of what a call costs.
+		if b.crowded() {
+			// Readers that are ready now add their frames to the same writes, which are
+			// half of what a call costs.
 			runtime.Gosched()
 		}
 		b.flush()
@@ -274,6 +274,17 @@ func (b *batch) touch(c *conn) {
 		}
 	}
 	b.conns = append(b.conns, c)
+}
+
+// crowded tells whether other calls are under way where the batch writes.
+func (b *batch) crowded() bool {
+	if len(b.conns) != 1 {
+		return len(b.conns) > 1
+	}
+	c := b.conns[0]
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.streams) > 1
 }
 
 func (b *batch) flush() {
