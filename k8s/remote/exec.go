@@ -11,12 +11,14 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/remotecommand"
 	"k8s.io/client-go/util/exec"
+	"k8s.io/klog/v2"
 	"k8s.io/streaming/pkg/httpstream"
 
 	"causeway/k8s"
@@ -141,6 +143,8 @@ func (a *agent) exec(ctx context.Context, pod types.NamespacedName, args []strin
 	if err != nil {
 		return err
 	}
+	// client-go would print an error of its own when whoever asked has read enough.
+	ctx = klog.NewContext(ctx, logr.Discard())
 	err = executor.StreamWithContext(ctx, remotecommand.StreamOptions{Stdin: stdin, Stdout: stdout, Stderr: stderr})
 	var exit exec.CodeExitError
 	if errors.As(err, &exit) {
