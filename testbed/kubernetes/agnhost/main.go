@@ -51,5 +51,6 @@ func main() {
 		tcpreset.CmdTCPReset,
 		webserver.CmdTestWebserver,
 	)
+	standInForSCTP(porter.CmdPorter, connect.CmdConnect)
 	os.Exit(cli.Run(root))
 }
