@@ -52,7 +52,7 @@ Keys: up and down choose a service, enter shows it, / filters by name, s sorts, 
 		},
 	}
 	e.outputFlag(cmd, &f)
-	cmd.Flags().DurationVar(&every, "every", 2*time.Second, "ask the agents so often")
+	cmd.Flags().DurationVar(&every, "every", 1500*time.Millisecond, "ask the agents so often")
 	return cmd
 }
 
