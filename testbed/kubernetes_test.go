@@ -104,7 +104,8 @@ func (k *kube) try(input string, args ...string) (string, error) {
 	k.Helper()
 	// Also when the test is over, and cleans up.
 	cmd := exec.CommandContext(context.WithoutCancel(k.Context()), filepath.Join(k.bed.BinDir(), "kubectl"), args...)
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+k.bed.Kubeconfig(), "HOME="+k.TempDir())
+	// With one home it asks the API server only once for what kinds there are.
+	cmd.Env = append(os.Environ(), "KUBECONFIG="+k.bed.Kubeconfig(), "HOME="+k.bed.path("home"))
 	cmd.Stdin = strings.NewReader(input)
 	var out, problems bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &problems
