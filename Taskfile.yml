@@ -53,22 +53,19 @@ tasks:
           long='causeway/datapath causeway/kvstore causeway/tunnel causeway/k8s causeway/clustermesh/gossip'
           # These bring up test-beds. Their other tests run with the race detector, and -short leaves out the beds.
           beds='^causeway/(testbed|cmd/clustermesh)$'
-          # These bring up a Kubernetes of their own, and the others share one.
-          own='^TestKubernetes(Install|InstallChained|Chained|SameRanges)$'
-          # Tests wait half of the time, so they run in two rows. In beds, memory is cheaper than collecting it.
-          (
-            part beside {{.RACE}} -p 2 $long $(go list ./... | grep -vxF "$(printf '%s\n' $long)" | grep -vE "$beds")
-            HIDE=skipped part short {{.RACE}} -p 2 -short -skip '^TestReleased' $(go list ./... | grep -E "$beds")
-            export GOGC=400
-            part kubernetes-own -run "$own" ./testbed
-          ) &
+          part beside {{.RACE}} -p 2 $long $(go list ./... | grep -vxF "$(printf '%s\n' $long)" | grep -vE "$beds")
+          HIDE=skipped part short {{.RACE}} -p 2 -short -skip '^TestReleased' $(go list ./... | grep -E "$beds")
+          # In beds, memory is cheaper than collecting it.
           export GOGC=400
           part beds -p 1 -parallel 3 -skip '^TestKubernetes' $(go list ./... | grep -E "$beds")
+          # Kubernetes waits even longer: tests that bring up a bed of their own run beside those that share one.
+          own='^TestKubernetes(Install|InstallChained|Chained|SameRanges)$'
+          part kubernetes-own -run "$own" ./testbed &
           part kubernetes -parallel 3 -run '^TestKubernetes' -skip "$own" ./testbed
+          wait
           # Modules of their own; the first with the flags that it is built with: most of what it needs is compiled already.
           (cd testbed/kubernetes && CGO_ENABLED=0 go test -vet=off -trimpath -count 1 -p 1 ./...) || touch "$RESULTS/failed"
           (cd deploy/package && go test -vet=off -count 1 .) || touch "$RESULTS/failed"
-          wait
         {{- end}}
         [ ! -e "$RESULTS/failed" ]
       - |
