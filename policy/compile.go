@@ -1,0 +1,149 @@
+package policy
+
+import (
+	"net/netip"
+
+	"causeway/identity"
+)
+
+// Receivers says what other pods call their ports.
+type Receivers interface {
+	// PortValues returns, in order, all values that pods have for a label of a port.
+	PortValues(label string) []string
+	// AddressesWith returns, in order, the addresses of the pods that have one of them.
+	AddressesWith(label, value string) []netip.Addr
+}
+
+// Compile returns what resolved policies say of a pod; nil if that is nothing.
+func Compile(policies []*Policy, subject *End, others Receivers) *Set {
+	c := compiler{subject: subject, others: others, Set: Set{Names: map[ID]Pattern{}, Peers: map[ID]Peer{}}}
+	for _, d := range []Direction{Egress, Ingress} {
+		rules, isolating := rulesOf(policies, subject, d)
+		if len(isolating) > 0 {
+			c.add(Match{Direction: d, Effect: Effect{Flags: flagIsolated}}, Peer{Any: true})
+		}
+		for place, r := range rules {
+			c.rule(r, Match{Direction: d, Effect: effectOf(r, place), L7: r.L7})
+		}
+	}
+	if c.watchDNS {
+		c.add(Match{Direction: Egress, Effect: Effect{Flags: flagDNS}, Ports: dnsPorts}, resolvers(subject.Cluster)...)
+	}
+	if len(c.Matches) == 0 {
+		return nil
+	}
+	set := c.Set
+	set.ID = max(hash(marshal(set.Matches)), ClosedSet+1)
+	return &set
+}
+
+type compiler struct {
+	Set
+	subject *End
+	others  Receivers
+	// watchDNS: there are names in a kind of policy that has no rules for DNS.
+	watchDNS bool
+}
+
+var dnsPorts = []Port{{Protocol: UDP, First: 53, Last: 53}, {Protocol: TCP, First: 53, Last: 53}}
+
+// resolvers are believed what names stand for, where no rule says who is. Whoever runs
+// a pod must not get past the cluster's administrator by a name server of their own.
+func resolvers(cluster string) []Peer {
+	system := Requirement{Key: identity.NamespaceLabel, Values: []string{"kube-system", "openshift-dns"}}
+	return []Peer{
+		{Kind: Pod, Pods: Selector{system, Is(ClusterLabel, cluster)}},
+		{Kind: Host},
+		{Block: netip.MustParsePrefix("169.254.0.0/16")}, // NodeLocal DNSCache
+	}
+}
+
+func effectOf(r Cited, place int) (e Effect) {
+	switch {
+	case r.Policy.Tier == Admin:
+		e.Admin = ranked(place, r.Action)
+	case r.Policy.Tier == Baseline:
+		e.Baseline = ranked(place, r.Action)
+	case r.Action == Deny:
+		e.Flags = flagDeny
+	case r.L7 == nil:
+		e.Flags = flagAllow
+	case len(r.L7.DNS) > 0:
+		e.Flags = flagNarrow | flagDNS
+	default:
+		e.Flags = flagNarrow
+	}
+	if r.Authenticated {
+		e.Flags |= flagAuthenticated
+	}
+	return e
+}
+
+// rule adds matches that are like m.
+func (c *compiler) rule(r Cited, m Match) {
+	var peers []Peer
+	for _, p := range r.Peers {
+		if peers = append(peers, p); p.Kind == Pod && r.Action == Deny {
+			peers = append(peers, Peer{Kind: Stranger})
+		}
+		c.watchDNS = c.watchDNS || p.Name != "" && r.Policy.Tier != Network
+	}
+	for _, port := range r.Ports {
+		if port.Name != "" && r.Direction == Egress {
+			c.othersPort(m, port, r.Peers)
+		} else {
+			m.Ports = append(m.Ports, port.at(c.subject)...)
+		}
+	}
+	if len(m.Ports) > 0 || len(r.Ports) == 0 {
+		c.add(m, peers...)
+	}
+}
+
+// othersPort adds a match for each number that pods have for a port's name.
+func (c *compiler) othersPort(m Match, port Port, peers []Peer) {
+	label := PortLabels + port.Name
+	for _, value := range c.others.PortValues(label) {
+		if m.Ports = port.numbered(value); len(m.Ports) == 0 {
+			continue
+		}
+		var having []Peer
+		for _, p := range peers {
+			switch {
+			case p.Any, p.Kind == Pod:
+				having = append(having, Peer{Kind: Pod, Pods: p.Pods.And(Is(label, value))})
+			case p.Block.IsValid() && !p.Outside:
+				for _, a := range c.others.AddressesWith(label, value) {
+					if one := netip.PrefixFrom(a, a.BitLen()); p.covers(one) {
+						having = append(having, Peer{Block: one})
+					}
+				}
+			}
+		}
+		c.add(m, having...)
+	}
+}
+
+func (c *compiler) add(m Match, peers ...Peer) {
+	for _, p := range peers {
+		id := p.id()
+		m.Peers, c.Peers[id] = append(m.Peers, id), p
+		if p.Name != "" {
+			c.Names[id] = p.Name
+		}
+	}
+	if len(m.Peers) > 0 {
+		c.Matches = append(c.Matches, m)
+	}
+}
+
+func (p Peer) id() ID {
+	if p.Any {
+		return Anybody
+	}
+	id := max(hash(marshal(p))&^Outside, 2)
+	if p.Outside {
+		id |= Outside
+	}
+	return id
+}

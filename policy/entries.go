@@ -1,0 +1,72 @@
+package policy
+
+import (
+	"fmt"
+	"math/bits"
+)
+
+// MaxEntries bounds those of one set: a rule takes one for each peer and port, and up
+// to 30 for a range of ports.
+const MaxEntries = 1 << 18
+
+// Entry is what the kernel finds an effect by: the longest prefix of a protocol and a
+// port, for one peer.
+type Entry struct {
+	Peer      ID
+	Direction Direction
+	Bits      uint8 // 0, or 8 of the protocol and up to 16 of the port
+	Protocol  Protocol
+	Port      uint16
+}
+
+const protocolBits, portBits = 8, 16
+
+// Entries returns the set as the kernel has it. Each has the effects of those that cover
+// it too. There is one for anybody at any port in each direction: by that the kernel
+// knows that it has the set.
+func (s *Set) Entries() (map[Entry]Effect, error) {
+	entries := map[Entry]Effect{{Direction: Egress}: {}, {Direction: Ingress}: {}}
+	for _, m := range s.Matches {
+		for _, e := range prefixes(m.Ports) {
+			for _, peer := range m.Peers {
+				e.Peer, e.Direction = peer, m.Direction
+				entries[e] = entries[e].add(m.Effect)
+			}
+			if len(entries) > MaxEntries {
+				return nil, fmt.Errorf("its policies have more than %d pairs of a peer and a port", MaxEntries)
+			}
+		}
+	}
+	for e, effect := range entries {
+		for wider := e; wider.Bits > 0; {
+			wider = wider.parent()
+			effect = effect.add(entries[wider])
+		}
+		entries[e] = effect
+	}
+	return entries, nil
+}
+
+func (e Entry) parent() Entry {
+	if e.Bits == protocolBits {
+		return Entry{Peer: e.Peer, Direction: e.Direction}
+	}
+	e.Port &^= 1 << (protocolBits + portBits - e.Bits)
+	e.Bits--
+	return e
+}
+
+// prefixes cuts ranges of ports into the fewest that there can be.
+func prefixes(ports []Port) (all []Entry) {
+	if len(ports) == 0 {
+		return []Entry{{}}
+	}
+	for _, p := range ports {
+		for at := uint(p.First); at <= uint(p.Last); {
+			free := min(bits.TrailingZeros(at), bits.Len(uint(p.Last)-at+1)-1)
+			all = append(all, Entry{Bits: uint8(protocolBits + portBits - free), Protocol: p.Protocol, Port: uint16(at)})
+			at += 1 << free
+		}
+	}
+	return all
+}

@@ -1,0 +1,108 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Miss is a rule that nearly allows a connection.
+type Miss struct {
+	Cited
+	Why      string
+	distance int
+}
+
+// mostNamed things are listed in a sentence.
+const mostNamed = 3
+
+// nearest returns the allowing rules of which the peer matches or the port.
+func nearest(rules []Cited, peer *End, c *Connection) (near []Miss) {
+	for _, r := range rules {
+		switch {
+		case r.Action != Allow || r.Policy.Tier != Network || len(r.Peers) == 0:
+		case r.hasPeer(peer):
+			why := fmt.Sprintf("it allows port %s, and this is %d/%s", listed(r.Ports), c.Port, c.Protocol)
+			near = append(near, Miss{Cited: r, Why: why})
+		case r.hasPort(c):
+			near = append(near, missedPeer(r, peer))
+		}
+	}
+	slices.SortStableFunc(near, func(a, b Miss) int { return a.distance - b.distance })
+	return near[:min(len(near), mostNamed)]
+}
+
+// missedPeer says what an end lacks for the peer of a rule that it is most like.
+func missedPeer(r Cited, e *End) Miss {
+	const far = 100
+	miss := Miss{Cited: r, Why: "it allows " + listed(r.Peers), distance: far}
+	for _, p := range r.Peers {
+		if p.Kind != Pod || e.Kind != Pod {
+			continue
+		}
+		lacks := slices.DeleteFunc(slices.Clone(p.Pods), func(want Requirement) bool { return want.matches(e.Label) })
+		if len(lacks) >= miss.distance {
+			continue
+		}
+		miss.distance, miss.Why = len(lacks), "it wants "+lacks.String()
+		if lacks.Names(ClusterLabel) {
+			miss.Why += fmt.Sprintf(", and this pod is in %s: selectors mean the own cluster unless they name others", e.Cluster)
+		}
+	}
+	return miss
+}
+
+func listed[T any](all []T) string {
+	var texts []string
+	for _, one := range all[:min(len(all), mostNamed)] {
+		texts = append(texts, fmt.Sprint(one))
+	}
+	if more := len(all) - mostNamed; more > 0 {
+		texts = append(texts, fmt.Sprintf("%d more", more))
+	}
+	return strings.Join(texts, " and ")
+}
+
+func (p *Policy) String() string {
+	if p.Guest {
+		return p.Ref.String() + " of cluster " + p.Ref.Cluster
+	}
+	return p.Ref.String()
+}
+
+func (c Cited) String() string { return c.Name + " of " + c.Policy.String() }
+
+func (m Miss) String() string { return m.Cited.String() + ": " + m.Why }
+
+// Narrowed tells whether only some things may be said on the connection.
+func (v Verdict) Narrowed() bool { return v.Allowed && v.Reason == ByRule && v.By[0].L7 != nil }
+
+// String says why.
+func (v Verdict) String() string {
+	switch {
+	case v.Reason == NoPod:
+		return "policies are about pods, and this is none"
+	case v.Reason == OwnNode:
+		return "a node always reaches its own pods"
+	case v.Reason == Open:
+		return "no policy isolates the pod, and no rule denies it"
+	case v.Reason == Isolated:
+		return fmt.Sprintf("the pod is isolated by %s, and no rule allows it", listed(v.Isolating))
+	case v.Reason == Unauthenticated:
+		return fmt.Sprintf("%s requires authentication, which takes two pods with WireGuard between their nodes", v.By[0])
+	case v.Reason == NotSaid || v.Narrowed():
+		var each []string
+		for _, r := range v.By {
+			each = append(each, fmt.Sprintf("%s allows only %s", r, r.L7))
+		}
+		return listed(each)
+	case v.Allowed:
+		return v.By[0].String() + " allows it"
+	}
+	return v.By[0].String() + " denies it"
+}
+
+// ByName tells whether the rule would allow an address that has the right name.
+func (m Miss) ByName() bool {
+	return slices.ContainsFunc(m.Peers, func(p Peer) bool { return p.Name != "" })
+}

@@ -1,0 +1,114 @@
+package policy
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"causeway/identity"
+)
+
+// Index says which of many peers an identity or an address is, without asking each.
+type Index struct {
+	peers map[ID]Peer
+	// byLabel has selectors under the values of one key that they want; rest has the
+	// other peers that go by identity.
+	byLabel map[string]map[string][]ID
+	rest    []ID
+	blocks  map[netip.Prefix][]ID
+}
+
+// NewIndex returns an index of peers, which must not be changed afterwards.
+func NewIndex(peers map[ID]Peer) *Index {
+	x := &Index{peers: peers, byLabel: map[string]map[string][]ID{}, blocks: map[netip.Prefix][]ID{}}
+	for id, p := range peers {
+		switch anchor := rarest(p.Pods); {
+		case p.Block.IsValid():
+			x.blocks[p.Block] = append(x.blocks[p.Block], id)
+		case anchor != nil:
+			if x.byLabel[anchor.Key] == nil {
+				x.byLabel[anchor.Key] = map[string][]ID{}
+			}
+			for _, value := range anchor.Values {
+				x.byLabel[anchor.Key][value] = append(x.byLabel[anchor.Key][value], id)
+			}
+		case p.Kind != "":
+			x.rest = append(x.rest, id)
+		}
+	}
+	return x
+}
+
+// rarest returns the requirement for some values that the fewest pods are likely to meet.
+func rarest(s Selector) (best *Requirement) {
+	breadth := func(key string) int {
+		switch {
+		case key == ClusterLabel:
+			return 2
+		case key == identity.NamespaceLabel, strings.HasPrefix(key, NamespaceLabels):
+			return 1
+		}
+		return 0
+	}
+	for i, r := range s {
+		if !r.Not && len(r.Values) > 0 && (best == nil || breadth(r.Key) < breadth(best.Key)) {
+			best = &s[i]
+		}
+	}
+	return best
+}
+
+// Has tells whether a peer is among its own.
+func (x *Index) Has(id ID) bool {
+	_, ok := x.peers[id]
+	return ok
+}
+
+// Of returns the peers that an end is by its identity, in order.
+func (x *Index) Of(e *End) (ids []ID) {
+	try := func(candidates []ID) {
+		for _, id := range candidates {
+			if p := x.peers[id]; p.Matches(e) {
+				ids = append(ids, id)
+			}
+		}
+	}
+	try(x.rest)
+	try(x.byLabel[ClusterLabel][e.Cluster])
+	try(x.byLabel[NamespaceLabels+NameLabel][e.Labels[identity.NamespaceLabel]])
+	for key, value := range e.Labels {
+		try(x.byLabel[key][value])
+	}
+	for key, value := range e.Namespace {
+		try(x.byLabel[NamespaceLabels+key][value])
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// Prefixes returns those that tell addresses apart: an address is the peers that the
+// longest of them is. Some may come twice.
+func (x *Index) Prefixes() []netip.Prefix {
+	// The kernel has IPv4 as a part of IPv6, and ::/0 does not mean that part.
+	all := []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}
+	for block, ids := range x.blocks {
+		all = append(all, block)
+		for _, id := range ids {
+			all = append(all, x.peers[id].Except...)
+		}
+	}
+	return all
+}
+
+// At returns the peers that a prefix is in, in order.
+func (x *Index) At(prefix netip.Prefix) (ids []ID) {
+	for length := range prefix.Bits() + 1 {
+		for _, id := range x.blocks[netip.PrefixFrom(prefix.Addr(), length).Masked()] {
+			if p := x.peers[id]; p.covers(prefix) {
+				ids = append(ids, id)
+			}
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}

@@ -1,0 +1,144 @@
+package policy
+
+import (
+	"bytes"
+	"fmt"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// L7 is what may be said on a connection. One of its lists is set, and one entry of
+// that has to match.
+type L7 struct {
+	HTTP        []HTTP    `json:"http,omitempty"`
+	DNS         []Pattern `json:"dns,omitempty"`
+	ServerNames []Pattern `json:"serverNames,omitempty"`
+}
+
+// Said is something that is said on a connection: one of its fields, or none if it is
+// of no protocol that rules know.
+type Said struct {
+	Request    Request
+	Query      string
+	ServerName string
+}
+
+// Request of HTTP.
+type Request interface {
+	Method() []byte
+	Host() []byte
+	// Path with its query.
+	Path() []byte
+	// Field returns the value of a header field whose name is in lower case, or nil.
+	Field(name string) []byte
+}
+
+// Allows tells whether something may be said.
+func (l *L7) Allows(said *Said) bool {
+	if said.Request != nil {
+		return slices.ContainsFunc(l.HTTP, func(h HTTP) bool { return h.matches(said.Request) })
+	}
+	patterns, name := l.DNS, said.Query
+	if name == "" {
+		patterns, name = l.ServerNames, said.ServerName
+	}
+	return name != "" && slices.ContainsFunc(patterns, func(p Pattern) bool { return p.Matches(name) })
+}
+
+func (l *L7) String() string {
+	switch {
+	case len(l.DNS) > 0:
+		return fmt.Sprint("DNS queries for ", l.DNS)
+	case len(l.ServerNames) > 0:
+		return fmt.Sprint("TLS to ", l.ServerNames)
+	}
+	return fmt.Sprint("HTTP requests like ", l.HTTP)
+}
+
+// HTTP is what a request has to be like. What is not set may be anything.
+type HTTP struct {
+	Method  *Expression `json:"method,omitempty"`
+	Host    *Expression `json:"host,omitempty"`
+	Path    *Expression `json:"path,omitempty"`
+	Headers []Header    `json:"headers,omitempty"`
+}
+
+// Header is a field that a request has to have, with any value if Value is empty.
+type Header struct {
+	Name  string `json:"name"`
+	Value string `json:"value,omitempty"`
+}
+
+func (h HTTP) matches(r Request) bool {
+	for _, want := range h.Headers {
+		if got := r.Field(want.Name); got == nil || want.Value != "" && want.Value != string(got) {
+			return false
+		}
+	}
+	return h.Method.matches(r.Method()) && h.Host.matches(r.Host()) && h.Path.matches(r.Path()) && (h.Path == nil || !climbs(r.Path()))
+}
+
+// climbs tells whether some server would find a segment ".." in a path. Servers differ
+// in where that leads, and clients resolve it before they ask (RFC 3986, 5.2.4).
+func climbs(target []byte) bool {
+	path, _, _ := bytes.Cut(target, []byte("?"))
+	if bytes.IndexByte(path, '%') < 0 && !bytes.Contains(path, []byte("..")) {
+		return false
+	}
+	plain, err := url.PathUnescape(string(path))
+	segments := strings.FieldsFunc(plain, func(c rune) bool { return strings.ContainsRune(`/\;#`, c) })
+	return err != nil || slices.Contains(segments, "..")
+}
+
+// String leaves out the values of fields, which may be secrets.
+func (h HTTP) String() string {
+	var parts []string
+	for _, e := range []*Expression{h.Method, h.Host, h.Path} {
+		if e != nil {
+			parts = append(parts, e.text)
+		}
+	}
+	for _, f := range h.Headers {
+		parts = append(parts, "with "+f.Name)
+	}
+	return "{" + strings.Join(parts, " ") + "}"
+}
+
+// Expression is one of RE2 that has to match all of a value.
+type Expression struct {
+	text  string
+	whole *regexp.Regexp
+	// Most are a text, or a text and ".*", and need no machine.
+	prefix      []byte
+	exact, open bool
+}
+
+// MarshalText implements encoding.TextMarshaler.
+func (e *Expression) MarshalText() ([]byte, error) { return []byte(e.text), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (e *Expression) UnmarshalText(text []byte) (err error) {
+	e.text = string(text)
+	if _, err = regexp.Compile(e.text); err != nil { // by itself, or "a)|(b" would do
+		return err
+	}
+	if head, open := strings.CutSuffix(e.text, ".*"); regexp.QuoteMeta(head) == head {
+		e.prefix, e.exact, e.open = []byte(head), !open, open
+	}
+	e.whole, err = regexp.Compile(`^(?s:` + e.text + `)$`)
+	return err
+}
+
+func (e *Expression) matches(value []byte) bool {
+	switch {
+	case e == nil:
+		return true
+	case e.exact:
+		return bytes.Equal(value, e.prefix)
+	case e.open:
+		return bytes.HasPrefix(value, e.prefix)
+	}
+	return e.whole.Match(value)
+}

@@ -1,0 +1,187 @@
+package manifest
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"causeway/identity"
+	"causeway/policy"
+)
+
+type ciliumTo struct {
+	Endpoints []labelSelector `json:"toEndpoints"`
+	Entities  []string        `json:"toEntities"`
+	CIDR      []string        `json:"toCIDR"`
+	CIDRSet   []ciliumCIDR    `json:"toCIDRSet"`
+	Nodes     []labelSelector `json:"toNodes"`
+	Services  []ciliumService `json:"toServices"`
+	FQDNs     []ciliumName    `json:"toFQDNs"`
+}
+
+// ciliumFrom is the same by other names.
+type ciliumFrom struct {
+	Endpoints []labelSelector `json:"fromEndpoints"`
+	Entities  []string        `json:"fromEntities"`
+	CIDR      []string        `json:"fromCIDR"`
+	CIDRSet   []ciliumCIDR    `json:"fromCIDRSet"`
+	Nodes     []labelSelector `json:"fromNodes"`
+	Services  []ciliumService `json:"-"`
+	FQDNs     []ciliumName    `json:"-"`
+}
+
+// any tells whether there is a list of peers: an empty one stands for nobody.
+func (p *ciliumTo) any() bool {
+	return p.Endpoints != nil || p.Entities != nil || p.CIDR != nil || p.CIDRSet != nil || p.Nodes != nil || p.Services != nil || p.FQDNs != nil
+}
+
+type ciliumCIDR struct {
+	CIDR          string        `json:"cidr"`
+	GroupRef      string        `json:"cidrGroupRef"`
+	GroupSelector labelSelector `json:"cidrGroupSelector"`
+	Except        []string      `json:"except"`
+}
+
+type ciliumService struct {
+	ByName *struct {
+		Name      string `json:"serviceName"`
+		Namespace string `json:"namespace"`
+	} `json:"k8sService"`
+	ByLabels *struct {
+		Selector  labelSelector `json:"selector"`
+		Namespace string        `json:"namespace"`
+	} `json:"k8sServiceSelector"`
+}
+
+type ciliumName struct {
+	Name    string `json:"matchName"`
+	Pattern string `json:"matchPattern"`
+}
+
+var (
+	host, remoteNode = policy.Peer{Kind: policy.Host}, policy.Peer{Kind: policy.RemoteNode}
+	// APIServer is the Service whose endpoints are Kubernetes' API servers.
+	APIServer = &policy.Reference{Kind: policy.KindService, Select: policy.Selector{policy.Is(policy.NameLabel, "kubernetes"), policy.Is(identity.NamespaceLabel, "default")}}
+
+	entities = map[string][]policy.Peer{
+		"all":            anybody,
+		"world":          {{Kind: policy.World}},
+		"world-ipv4":     {{Block: netip.MustParsePrefix("0.0.0.0/0"), Outside: true}},
+		"world-ipv6":     {{Block: netip.MustParsePrefix("::/0"), Outside: true}},
+		"host":           {host},
+		"remote-node":    {remoteNode},
+		"kube-apiserver": {{Of: APIServer}},
+		"cluster":        {host, remoteNode, {Of: APIServer}, {Kind: policy.Pod}},
+		"cluster-mesh":   {host, remoteNode, {Of: APIServer}, {Kind: policy.Pod, Pods: policy.Selector{{Key: policy.ClusterLabel}}}},
+		// Cilium has such endpoints, and Causeway none.
+		"ingress": nil, "init": nil, "health": nil, "unmanaged": nil, "none": nil,
+	}
+)
+
+func (r *reader) ciliumPeers(at string, p ciliumTo) (peers []policy.Peer) {
+	for i, text := range p.Endpoints {
+		peers = append(peers, r.endpoints(item(at+"Endpoints", i), text)...)
+	}
+	for i, name := range p.Entities {
+		peers = append(peers, r.entity(item(at+"Entities", i), name)...)
+	}
+	for _, block := range r.prefixes(at+"CIDR", p.CIDR) {
+		peers = append(peers, policy.Peer{Block: block, Outside: true})
+	}
+	for i, set := range p.CIDRSet {
+		peers = append(peers, r.cidrSet(item(at+"CIDRSet", i), set))
+	}
+	for i, text := range p.Nodes {
+		peers = append(peers, policy.Peer{Of: r.reference(item(at+"Nodes", i), policy.KindNode, text)})
+	}
+	for i, service := range p.Services {
+		peers = append(peers, r.service(item(at+"Services", i), service))
+	}
+	for _, name := range r.names(at+"FQDNs", p.FQDNs) {
+		peers = append(peers, policy.Peer{Name: name, Outside: true})
+	}
+	return peers
+}
+
+func (r *reader) entity(at, name string) []policy.Peer {
+	peers, known := entities[name]
+	if !known {
+		r.refuse(at, "%.80q is no entity; there are all, world, cluster, cluster-mesh, host, remote-node and kube-apiserver, among others", name)
+	}
+	return peers
+}
+
+func (r *reader) endpoints(at string, text labelSelector) []policy.Peer {
+	s := r.selector(at, text)
+	if len(s) == 1 && !s[0].Not {
+		if name, reserved := strings.CutPrefix(s[0].Key, "reserved:"); reserved {
+			return r.entity(at, name)
+		}
+	}
+	s = r.withoutSources(at, s)
+	byLabels := slices.ContainsFunc(s, func(q policy.Requirement) bool { return strings.HasPrefix(q.Key, policy.NamespaceLabels) })
+	if !byLabels && !s.Names(identity.NamespaceLabel) {
+		s = r.here(s)
+	}
+	return []policy.Peer{{Kind: policy.Pod, Pods: s}}
+}
+
+// withoutSources takes from keys what says where Cilium has a label from. No pod has a
+// reserved label, so those keys may stay where a selector excludes them.
+func (r *reader) withoutSources(at string, s policy.Selector) policy.Selector {
+	for i := range s {
+		switch source, key, has := strings.Cut(s[i].Key, ":"); {
+		case !has, source == "reserved" && s[i].Not:
+		case source == "k8s", source == "any", source == "node":
+			s[i].Key = key
+		default:
+			r.refuse(at, "label %.80q is none of Kubernetes'; what is no pod is an entity", s[i].Key)
+		}
+	}
+	return s
+}
+
+func (r *reader) reference(at, kind string, text labelSelector) *policy.Reference {
+	return &policy.Reference{Kind: kind, Select: r.withoutSources(at, r.selector(at, text))}
+}
+
+func (r *reader) cidrSet(at string, set ciliumCIDR) policy.Peer {
+	r.one(at, "cidr, cidrGroupRef and cidrGroupSelector", set.CIDR != "", set.GroupRef != "", given(set.GroupSelector))
+	p := policy.Peer{Except: r.prefixes(at+".except", set.Except), Outside: true}
+	switch {
+	case set.CIDR != "":
+		p.Block = r.prefix(at+".cidr", set.CIDR)
+	case set.GroupRef != "":
+		p.Of = &policy.Reference{Kind: policy.KindCIDRGroup, Select: policy.Selector{policy.Is(policy.NameLabel, set.GroupRef)}}
+	default:
+		p.Of = r.reference(at+".cidrGroupSelector", policy.KindCIDRGroup, set.GroupSelector)
+	}
+	return p
+}
+
+func (r *reader) service(at string, s ciliumService) policy.Peer {
+	r.one(at, "k8sService and k8sServiceSelector", s.ByName != nil, s.ByLabels != nil)
+	of, namespace := &policy.Reference{Kind: policy.KindService}, ""
+	switch {
+	case s.ByName != nil:
+		of.Select, namespace = policy.Selector{policy.Is(policy.NameLabel, s.ByName.Name)}, s.ByName.Namespace
+	case s.ByLabels != nil:
+		of, namespace = r.reference(at+".k8sServiceSelector.selector", policy.KindService, s.ByLabels.Selector), s.ByLabels.Namespace
+	}
+	if namespace != "" { // else those of all namespaces are meant
+		of.Select = of.Select.And(policy.Is(identity.NamespaceLabel, namespace))
+	}
+	return policy.Peer{Of: of}
+}
+
+func (r *reader) names(at string, names []ciliumName) (patterns []policy.Pattern) {
+	for i, n := range names {
+		r.one(item(at, i), "matchName and matchPattern", n.Name != "", n.Pattern != "")
+		if strings.Contains(n.Name, "*") {
+			r.refuse(item(at, i)+".matchName", `"*" is for matchPattern`)
+		}
+		patterns = append(patterns, r.pattern(item(at, i), cmp.Or(n.Name, n.Pattern)))
+	}
+	return patterns
+}

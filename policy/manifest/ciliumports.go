@@ -1,0 +1,150 @@
+package manifest
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"causeway/policy"
+)
+
+type ciliumPorts struct {
+	Ports       []portField `json:"ports"`
+	ServerNames []string    `json:"serverNames"`
+	Rules       struct {
+		HTTP []ciliumHTTP `json:"http"`
+		DNS  []ciliumName `json:"dns"`
+	} `json:"rules"`
+}
+
+type ciliumHTTP struct {
+	Method        string          `json:"method"`
+	Host          string          `json:"host"`
+	Path          string          `json:"path"`
+	Headers       []string        `json:"headers"`
+	HeaderMatches []policy.Header `json:"headerMatches"`
+}
+
+type ciliumICMP struct {
+	Fields []struct {
+		Family string       `json:"family"`
+		Type   numberOrName `json:"type"`
+	} `json:"fields"`
+}
+
+func (r *reader) ciliumPorts(at string, rule policy.Rule, written ciliumPorts) policy.Rule {
+	spoken := withPorts // the protocols by which what is allowed can be said
+	if rule.L7 = r.l7(at, written); rule.L7 != nil {
+		if spoken = []string{"TCP"}; len(rule.L7.DNS) > 0 {
+			spoken = []string{"TCP", "UDP"}
+		}
+		switch {
+		case rule.Action == policy.Deny:
+			r.refuse(at+".rules", "a rule that denies goes by ports alone")
+		case len(written.Ports) == 0:
+			r.refuse(at+".ports", "rules and serverNames need some")
+		case len(rule.L7.DNS) > 0 && rule.Direction == policy.Ingress:
+			r.refuse(at+".rules.dns", "it is for egress")
+		}
+	}
+	for i, f := range written.Ports {
+		if f.Port == "0" {
+			f.Port = ""
+		}
+		protocols := []string{strings.ToUpper(f.Protocol)}
+		switch {
+		case protocols[0] == "" || protocols[0] == "ANY":
+			protocols = spoken
+		case !slices.Contains(spoken, protocols[0]):
+			r.refuse(item(at+".ports", i)+".protocol", "%.80q is none of %s and ANY", f.Protocol, strings.Join(spoken, ", "))
+			continue
+		}
+		f.Protocol = protocols[0]
+		port := r.port(item(at+".ports", i), f)
+		for _, protocol := range protocols {
+			port.Protocol = policy.Protocols[protocol]
+			rule.Ports = append(rule.Ports, port)
+		}
+	}
+	return rule
+}
+
+func (r *reader) l7(at string, written ciliumPorts) *policy.L7 {
+	l7 := &policy.L7{DNS: r.names(at+".rules.dns", written.Rules.DNS)}
+	for i, h := range written.Rules.HTTP {
+		l7.HTTP = append(l7.HTTP, r.http(item(at+".rules.http", i), h))
+	}
+	for i, name := range written.ServerNames {
+		l7.ServerNames = append(l7.ServerNames, r.pattern(item(at+".serverNames", i), name))
+	}
+	kinds := []bool{l7.HTTP != nil, l7.DNS != nil, l7.ServerNames != nil}
+	if count(kinds...) == 0 {
+		return nil
+	}
+	r.one(at, "rules.http, rules.dns and serverNames", kinds...)
+	return l7
+}
+
+func (r *reader) http(at string, h ciliumHTTP) policy.HTTP {
+	rule := policy.HTTP{
+		Method: r.expression(at+".method", h.Method), Host: r.expression(at+".host", h.Host), Path: r.expression(at+".path", h.Path),
+		Headers: h.HeaderMatches,
+	}
+	for _, line := range h.Headers {
+		name, value := line, ""
+		if i := strings.IndexAny(line, ": "); i >= 0 {
+			name, value = line[:i], strings.TrimSpace(line[i+1:])
+		}
+		rule.Headers = append(rule.Headers, policy.Header{Name: name, Value: value})
+	}
+	for i, f := range rule.Headers {
+		if rule.Headers[i].Name = strings.ToLower(f.Name); f.Name == "" || f.Name[0] == ':' {
+			r.refuse(at+".headers", "a field needs a name; for those of HTTP/2 there are method, host and path")
+		}
+	}
+	return rule
+}
+
+func (r *reader) expression(at, text string) *policy.Expression {
+	if text == "" {
+		return nil
+	}
+	e := new(policy.Expression)
+	if err := e.UnmarshalText([]byte(text)); err != nil {
+		r.refuse(at, "%.200s", err)
+	}
+	return e
+}
+
+// icmpTypes by the names that IANA has for them, without blanks.
+var icmpTypes = map[policy.Protocol]map[numberOrName]uint64{
+	policy.ICMP: {
+		"EchoReply": 0, "DestinationUnreachable": 3, "Redirect": 5, "Echo": 8, "EchoRequest": 8, "RouterAdvertisement": 9, "RouterSelection": 10,
+		"TimeExceeded": 11, "ParameterProblem": 12, "Timestamp": 13, "TimestampReply": 14, "Photuris": 40, "ExtendedEchoRequest": 42, "ExtendedEchoReply": 43,
+	},
+	policy.ICMPv6: {
+		"DestinationUnreachable": 1, "PacketTooBig": 2, "TimeExceeded": 3, "ParameterProblem": 4, "EchoRequest": 128, "EchoReply": 129,
+		"MulticastListenerQuery": 130, "MulticastListenerReport": 131, "MulticastListenerDone": 132, "RouterSolicitation": 133, "RouterAdvertisement": 134,
+		"NeighborSolicitation": 135, "NeighborAdvertisement": 136, "RedirectMessage": 137, "ExtendedEchoRequest": 160, "ExtendedEchoReply": 161,
+	},
+}
+
+func (r *reader) icmps(at string, list []ciliumICMP) (ports []policy.Port) {
+	for i, icmp := range list {
+		if len(icmp.Fields) == 0 {
+			r.refuse(item(at, i)+".fields", "it is missing")
+		}
+		for j, f := range icmp.Fields {
+			protocol, family := map[string]policy.Protocol{"": policy.ICMP, "IPv4": policy.ICMP, "IPv6": policy.ICMPv6}[f.Family]
+			number, err := strconv.ParseUint(string(f.Type), 10, 8)
+			if named, ok := icmpTypes[protocol][f.Type]; ok {
+				number, err = named, nil
+			}
+			if err != nil || !family {
+				r.refuse(item(item(at, i)+".fields", j), "want a type like EchoRequest or 0 to 255, and the family IPv4 or IPv6")
+			}
+			ports = append(ports, policy.Port{Protocol: protocol, First: uint16(number), Last: uint16(number)})
+		}
+	}
+	return ports
+}

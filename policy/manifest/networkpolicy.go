@@ -1,0 +1,90 @@
+package manifest
+
+import (
+	"cmp"
+	"encoding/json"
+
+	"causeway/policy"
+)
+
+type networkPeer struct {
+	PodSelector       labelSelector `json:"podSelector"`
+	NamespaceSelector labelSelector `json:"namespaceSelector"`
+	IPBlock           *struct {
+		CIDR   string   `json:"cidr"`
+		Except []string `json:"except"`
+	} `json:"ipBlock"`
+}
+
+type networkIngress struct {
+	From  []networkPeer `json:"from"`
+	Ports []portField   `json:"ports"`
+}
+
+type networkEgress struct {
+	To    []networkPeer `json:"to"`
+	Ports []portField   `json:"ports"`
+}
+
+func (r *reader) networkPolicy(p *policy.Policy, body json.RawMessage) {
+	var o struct {
+		Spec struct {
+			PodSelector labelSelector     `json:"podSelector"`
+			PolicyTypes []string          `json:"policyTypes"`
+			Ingress     []json.RawMessage `json:"ingress"`
+			Egress      []json.RawMessage `json:"egress"`
+		} `json:"spec"`
+	}
+	r.decode("", body, &o)
+	spec := policy.Spec{Subject: r.here(r.selector("spec.podSelector", o.Spec.PodSelector))}
+	if len(o.Spec.PolicyTypes) == 0 {
+		spec.Isolates[policy.Ingress], spec.Isolates[policy.Egress] = true, len(o.Spec.Egress) > 0
+	}
+	for i, t := range o.Spec.PolicyTypes {
+		switch t {
+		case "Ingress":
+			spec.Isolates[policy.Ingress] = true
+		case "Egress":
+			spec.Isolates[policy.Egress] = true
+		default:
+			r.refuse(item("spec.policyTypes", i), "%.80q is neither Ingress nor Egress", t)
+		}
+	}
+	if spec.Isolates[policy.Ingress] {
+		spec.Rules = rules(r, "spec.ingress", policy.Ingress, o.Spec.Ingress, func(rule *policy.Rule, in *networkIngress) []policy.Rule {
+			return r.networkRule(*rule, ".from", in.From, in.Ports)
+		})
+	}
+	if spec.Isolates[policy.Egress] {
+		spec.Rules = append(spec.Rules, rules(r, "spec.egress", policy.Egress, o.Spec.Egress, func(rule *policy.Rule, out *networkEgress) []policy.Rule {
+			return r.networkRule(*rule, ".to", out.To, out.Ports)
+		})...)
+	}
+	p.Specs = []policy.Spec{spec}
+}
+
+func (r *reader) networkRule(rule policy.Rule, field string, peers []networkPeer, ports []portField) []policy.Rule {
+	if len(peers) == 0 {
+		rule.Peers = anybody
+	}
+	for i, peer := range peers {
+		rule.Peers = append(rule.Peers, r.networkPeer(item(rule.Name+field, i), peer))
+	}
+	for i, port := range ports {
+		port.Protocol = cmp.Or(port.Protocol, "TCP")
+		rule.Ports = append(rule.Ports, r.port(item(rule.Name+".ports", i), port))
+	}
+	return []policy.Rule{rule}
+}
+
+func (r *reader) networkPeer(at string, p networkPeer) policy.Peer {
+	r.one(at, "ipBlock and selectors", p.IPBlock != nil, given(p.PodSelector) || given(p.NamespaceSelector))
+	if p.IPBlock != nil {
+		return policy.Peer{Block: r.prefix(at+".ipBlock.cidr", p.IPBlock.CIDR), Except: r.prefixes(at+".ipBlock.except", p.IPBlock.Except)}
+	}
+	pods := r.selector(at+".podSelector", p.PodSelector)
+	if !given(p.NamespaceSelector) {
+		return policy.Peer{Kind: policy.Pod, Pods: r.here(pods)}
+	}
+	return policy.Peer{Kind: policy.Pod, Pods: pods.And(r.namespaces(at+".namespaceSelector", p.NamespaceSelector)...)}
+}

@@ -1,0 +1,159 @@
+package manifest
+
+import (
+	"encoding/json"
+	"math"
+	"net/netip"
+	"strconv"
+	"strings"
+
+	"causeway/identity"
+	"causeway/policy"
+)
+
+// labelSelector is read by itself, so that a subject with a fault is told from one that
+// selects all.
+type labelSelector = json.RawMessage
+
+func given(s labelSelector) bool { return len(s) > 0 && string(s) != "null" }
+
+func (r *reader) selector(at string, text labelSelector) policy.Selector {
+	if !given(text) {
+		return nil
+	}
+	var written struct {
+		MatchLabels      map[string]string `json:"matchLabels"`
+		MatchExpressions []struct {
+			Key      string   `json:"key"`
+			Operator string   `json:"operator"`
+			Values   []string `json:"values"`
+		} `json:"matchExpressions"`
+	}
+	before := len(r.refused)
+	r.decode(at, text, &written)
+	s := policy.Equals(written.MatchLabels)
+	for i, e := range written.MatchExpressions {
+		withValues, known := map[string]bool{"In": true, "NotIn": true, "Exists": false, "DoesNotExist": false}[e.Operator]
+		if !known || withValues != (len(e.Values) > 0) {
+			r.refuse(item(at+".matchExpressions", i), "want In or NotIn with values, or Exists or DoesNotExist without")
+		}
+		s = append(s, policy.Requirement{Key: e.Key, Values: e.Values, Not: strings.Contains(e.Operator, "Not")})
+	}
+	if len(r.refused) > before {
+		return nobody()
+	}
+	return s
+}
+
+// nobody is a selector that no pod matches.
+func nobody() policy.Selector { return policy.Selector{{Key: policy.ClusterLabel, Not: true}} }
+
+// namespaces selects the pods of namespaces.
+func (r *reader) namespaces(at string, text labelSelector) policy.Selector {
+	s := r.selector(at, text)
+	for i := range s {
+		if s[i].Key != policy.ClusterLabel {
+			s[i].Key = policy.NamespaceLabels + s[i].Key
+		}
+	}
+	return s
+}
+
+// here narrows a selector to the policy's namespace, if it has one.
+func (r *reader) here(s policy.Selector) policy.Selector {
+	if r.namespace == "" {
+		return s
+	}
+	return s.And(policy.Is(identity.NamespaceLabel, r.namespace))
+}
+
+func (r *reader) prefix(at, text string) netip.Prefix {
+	p, err := netip.ParsePrefix(text)
+	if a, e := netip.ParseAddr(text); e == nil {
+		p, err = netip.PrefixFrom(a, a.BitLen()), nil
+	}
+	if err != nil || p.Addr().Is4In6() {
+		r.refuse(at, "%.80q is no range like 192.0.2.0/24 or 2001:db8::/32", text)
+		return netip.Prefix{}
+	}
+	return p.Masked()
+}
+
+func (r *reader) prefixes(at string, texts []string) (all []netip.Prefix) {
+	for i, text := range texts {
+		if p := r.prefix(item(at, i), text); p.IsValid() {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+func (r *reader) pattern(at, text string) policy.Pattern {
+	p, err := policy.ParsePattern(text)
+	if err != nil {
+		r.refuse(at, "%v", err)
+	}
+	return p
+}
+
+// numberOrName is a number, also in quotes, or a name.
+type numberOrName string
+
+func (n *numberOrName) UnmarshalJSON(text []byte) error {
+	if string(text) != "null" {
+		*n = numberOrName(strings.Trim(string(text), `"`))
+	}
+	return nil
+}
+
+// portField is a port as NetworkPolicy and Cilium write it.
+type portField struct {
+	Protocol string       `json:"protocol"`
+	Port     numberOrName `json:"port"`
+	EndPort  int          `json:"endPort"`
+}
+
+// withPorts are the protocols that have some.
+var withPorts = []string{"TCP", "UDP", "SCTP"}
+
+func (r *reader) port(at string, f portField) policy.Port {
+	p := policy.Port{Protocol: policy.Protocols[f.Protocol]}
+	if p.Protocol != policy.TCP && p.Protocol != policy.UDP && p.Protocol != policy.SCTP {
+		r.refuse(at+".protocol", "%.80q is none of TCP, UDP and SCTP", f.Protocol)
+	}
+	first, err := strconv.Atoi(string(f.Port))
+	switch {
+	case err != nil && f.EndPort != 0:
+		r.refuse(at+".endPort", "it needs a port that is a number")
+	case f.Port == "":
+		p.Last = math.MaxUint16
+	case err != nil:
+		p.Name = strings.ToLower(string(f.Port))
+		if len(p.Name) > 15 || strings.Trim(p.Name, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" || strings.Trim(p.Name, "0123456789-") == "" {
+			r.refuse(at+".port", "%.80q is neither a number nor a port's name; a range ends with endPort", f.Port)
+		}
+	case first < 1 || first > math.MaxUint16:
+		r.refuse(at+".port", "%d is not 1 to 65535", first)
+	case f.EndPort != 0 && (f.EndPort < first || f.EndPort > math.MaxUint16):
+		r.refuse(at+".endPort", "%d is not %d to 65535", f.EndPort, first)
+	default:
+		p.First, p.Last = uint16(first), uint16(max(first, f.EndPort))
+	}
+	return p
+}
+
+// one refuses unless exactly one of some fields is set.
+func (r *reader) one(at, fields string, set ...bool) {
+	if count(set...) != 1 {
+		r.refuse(at, "want exactly one of %s", fields)
+	}
+}
+
+func count(set ...bool) (n int) {
+	for _, is := range set {
+		if is {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,46 @@
+package policy
+
+import (
+	"fmt"
+	"path"
+	"strings"
+)
+
+// Pattern of names in DNS. "*" stands for any characters of one label, "**." in front
+// for one label or more, and "*" alone for every name.
+type Pattern string
+
+// ParsePattern returns a pattern in lower case, without a dot at its end.
+func ParsePattern(text string) (Pattern, error) {
+	p := canonical(text)
+	for label := range strings.SplitSeq(p, ".") {
+		if label == "" || len(p) > 255 || strings.Trim(label, "abcdefghijklmnopqrstuvwxyz0123456789-_*") != "" {
+			return "", fmt.Errorf(`%.80q is no name: want up to 255 letters, digits, "-", "_" and "*", with dots between labels`, text)
+		}
+	}
+	return Pattern(p), nil
+}
+
+func canonical(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
+
+// Matches tells whether a name is like the pattern.
+func (p Pattern) Matches(name string) bool {
+	if p == "*" || p == "**" {
+		return true
+	}
+	name = canonical(name)
+	if strings.ContainsAny(name, `\/`) {
+		return false // An escaped dot ends no label, so the name is in another zone than it seems.
+	}
+	rest, deep := strings.CutPrefix(string(p), "**.")
+	for {
+		i, j := strings.LastIndexByte(rest, '.'), strings.LastIndexByte(name, '.')
+		if like, _ := path.Match(rest[i+1:], name[j+1:]); !like {
+			return false
+		}
+		if i < 0 || j < 0 {
+			return i < 0 && deep == (j >= 0)
+		}
+		rest, name = rest[:i], name[:j]
+	}
+}

@@ -1,0 +1,90 @@
+package policy
+
+import (
+	"iter"
+	"maps"
+	"slices"
+
+	"causeway/identity"
+)
+
+// Reference stands for the pods or addresses of the objects of a kind that it selects.
+// Their names and namespaces are the labels NameLabel and identity.NamespaceLabel.
+type Reference struct {
+	Kind   string
+	Select Selector
+}
+
+// Selects tells whether a document is meant.
+func (r *Reference) Selects(d *Document) bool {
+	return r.Select.Matches(func(key string) (string, bool) {
+		switch key {
+		case NameLabel:
+			return d.Name, true
+		case identity.NamespaceLabel:
+			return d.Namespace, true
+		}
+		value, ok := d.Labels[key]
+		return value, ok
+	})
+}
+
+// Peers goes over the peers of all rules.
+func (p *Policy) Peers() iter.Seq[*Peer] {
+	return func(yield func(*Peer) bool) {
+		for _, spec := range p.Specs {
+			for _, rule := range spec.Rules {
+				for i := range rule.Peers {
+					if !yield(&rule.Peers[i]) {
+						return
+					}
+				}
+			}
+		}
+	}
+}
+
+// Resolve returns the policy as it holds in a cluster: selectors that name no cluster
+// mean that one, and references are replaced by what find has for them.
+func (p *Policy) Resolve(cluster string, find func(*Reference) []Document) *Policy {
+	here := *p
+	here.Guest, here.Specs = p.Ref.Cluster != cluster, slices.Clone(p.Specs)
+	for i := range here.Specs {
+		rules := slices.Clone(here.Specs[i].Rules)
+		for j, rule := range rules {
+			rules[j].Peers = nil
+			for _, peer := range rule.Peers {
+				rules[j].Peers = append(rules[j].Peers, peer.resolve(cluster, find)...)
+			}
+		}
+		here.Specs[i].Rules = rules
+	}
+	return &here
+}
+
+func (p Peer) resolve(cluster string, find func(*Reference) []Document) (peers []Peer) {
+	if p.Kind == Pod && !p.Pods.Names(ClusterLabel) {
+		p.Pods = p.Pods.And(Is(ClusterLabel, cluster))
+	}
+	if p.Of == nil {
+		return []Peer{p}
+	}
+	for _, d := range find(p.Of) {
+		if len(d.Selector) > 0 {
+			pods := Equals(d.Selector).And(Is(identity.NamespaceLabel, d.Namespace), Is(ClusterLabel, cluster))
+			peers = append(peers, Peer{Kind: Pod, Pods: pods})
+		}
+		for _, block := range d.Addresses {
+			peers = append(peers, Peer{Block: block, Except: p.Except, Outside: p.Outside})
+		}
+	}
+	return peers
+}
+
+// Equals wants all of some labels.
+func Equals(labels map[string]string) (s Selector) {
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		s = append(s, Is(key, labels[key]))
+	}
+	return s
+}
