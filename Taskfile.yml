@@ -201,6 +201,16 @@ tasks:
       set -- {{.CLI_ARGS}}
       CAUSEWAY_SPECS="$*" go test -count 1 -timeout 3h -run '^TestKubernetesNetwork$'
 
+  test:policy:
+    desc: "Kubernetes' own tests of NetworkPolicy, and the conformance tests of ClusterNetworkPolicy (root)"
+    summary: |
+      Runs both at once, each in a cluster of its own, in about 25 minutes. Where the kernel has no SCTP, pods send its first two packets by raw
+      sockets, and no association follows.
+
+      One of the two:  go tool task test:policy -- OfKubernetes
+    dir: testbed
+    cmd: go test -count 1 -vet=off -tags promises -parallel 2 -timeout 3h -v -run '^TestPolicySuite{{.CLI_ARGS}}'
+
   test:clients:
     desc: "What real clients see of real servers through the L7 proxy, beside what they see without it"
     summary: |
@@ -312,7 +322,7 @@ tasks:
       CAUSEWAY_PROMISES: 1
     cmd: |
       go test -count 1 -vet=off -tags promises -parallel 1 -timeout 1h -v -run \
-        '^Test(Promises|Join|JoinAndLeaveAgainAndAgain|PeerGoneForGood|StoreAwayUnderTraffic|NothingInTheClear|L7|NarrowPathIsNoProblem|PathNarrowsUnderTransfer|KubernetesPropagation|SameRanges|Scenarios|ScenariosWithSameRanges)$' ./testbed |
+        '^Test(Promises|Join|JoinAndLeaveAgainAndAgain|PeerGoneForGood|StoreAwayUnderTraffic|NothingInTheClear|L7|NarrowPathIsNoProblem|PathNarrowsUnderTransfer|KubernetesPropagation|SameRanges|Scenarios|ScenariosWithSameRanges|PolicyPropagation|PolicyCostOfRequests|PoliciesOfNames|PoliciesOfNewPods)$' ./testbed |
         awk -F '\t' '
           BEGIN { form = "%-85s %-16s %-12s %s\n"; printf form, "PROMISE", "CLAIMED", "MEASURED", "" }
           /PROMISE\t/ { printf form, $2, $3, $4, $5; fflush(); next }
@@ -341,6 +351,16 @@ tasks:
     cmds:
       - task: throughput
         vars: {OURS: same-ranges, OURS_IS: One range, BESIDE: causeway, BESIDE_IS: two ranges, LEAST: "0.97"}
+
+  bench:policy:
+    desc: "Throughput between pods that have 1,000 rules each, beside pods without a policy (root)"
+    summary: |
+      As bench. Fails below 0.95.
+
+      More rounds, or longer ones:  go tool task bench:policy ROUNDS=21 TIME=5s
+    cmds:
+      - task: throughput
+        vars: {OURS: policy, OURS_IS: A policy, BESIDE: causeway, BESIDE_IS: no policy, LEAST: "0.95"}
 
   throughput:
     internal: true

@@ -25,6 +25,7 @@ import (
 	"causeway/agent/links"
 	"causeway/agent/peers"
 	"causeway/agent/pods"
+	"causeway/agent/policies"
 	"causeway/agent/proxy"
 	"causeway/agent/reconcile"
 	"causeway/agent/server"
@@ -78,6 +79,7 @@ type agent struct {
 	local    *clustermesh.Own
 	alloc    *identity.Allocator
 	pods     *pods.Pods
+	policies *policies.Policies
 	balancer *services.Deriver
 	node     identity.Node
 	// kubernetes is where this cluster's services come from; nil if they are declared by the local API.
@@ -165,6 +167,9 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	if err := a.setupKubernetes(); err != nil {
 		return err
 	}
+	if err := a.setupPolicies(); err != nil {
+		return err
+	}
 	if err := a.setupPods(); err != nil {
 		return err
 	}
@@ -200,6 +205,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	tasks.Go(func() error { return a.watchClusterID(ctx) })
 	tasks.Go(func() error { return a.local.Run(ctx) })
 	tasks.Go(func() error { return a.pods.Run(ctx) })
+	tasks.Go(func() error { return a.policies.Run(ctx) })
 	tasks.Go(func() error { return a.balancer.Run(ctx) })
 	tasks.Go(func() error { return a.followLinks(ctx) })
 	tasks.Go(func() error { return a.tunnels.Run(ctx) })
@@ -380,7 +386,7 @@ func (a *agent) setupSources() (err error) {
 func (a *agent) setupPods() error {
 	own := a.own().Store
 	cfg := pods.Config{
-		Tables: a.tables, Identities: a.alloc, Node: a.node, File: filepath.Join(a.cfg.StateDir, "endpoints.json"),
+		Tables: a.tables, Identities: a.alloc, Node: a.node, File: filepath.Join(a.cfg.StateDir, "endpoints.json"), Admit: a.policies.Admit,
 		Away: func() bool { return !own.Status().Connected }, Encrypted: a.cfg.Encryption.Mode != identity.EncryptOff, Log: a.log,
 	}
 	if a.kubernetes != nil {
@@ -464,7 +470,7 @@ func (a *agent) api() *server.Server {
 			Tables: a.tables, Store: a.own().Store, Cluster: a.cfg.info(), Guard: services.Guard(a.cfg.Cluster.Name, a.tables, a.claims, a.channels.StoreAt),
 			Refusals: a.refusals, Kubernetes: a.kubernetes != nil,
 		},
-		Drain:  a.life.drain,
+		Drain: a.life.drain, Policies: a.policies,
 		Forget: a.forgetNode, Store: backups{a}, RecentLog: func() []byte { return recent(a.log) },
 		Kubernetes: func() *api.Kubernetes { return kubernetesStatus(a.kubernetes) }, Exporter: func() *api.Exporter { return exporterStatus(a.exporter) },
 		Repairs: a.upkeep.Repairs, ConntrackDrops: a.firewall.ConntrackDrops, ProxyMetrics: a.proxies.Metrics,

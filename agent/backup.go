@@ -9,10 +9,12 @@ import (
 	"strings"
 
 	"causeway/agent/api"
+	"causeway/agent/policies"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/policy"
 )
 
 // backups are made of the own store, and written into it.
@@ -22,7 +24,7 @@ type backups struct{ *agent }
 func (b backups) kept() []string {
 	cluster := b.cfg.Cluster.Name
 	return []string{
-		peering.AuthorityKey, peering.RingKey, clusterIDKey, peering.PeersPrefix,
+		peering.AuthorityKey, peering.RingKey, clusterIDKey, peering.PeersPrefix, policy.ExportPrefix(cluster), policies.DeclaredPrefix,
 		lb.ServicesPrefix(cluster), kvstore.Prefix + "clusterips/" + cluster + "/", identity.IDsPrefix(cluster), identity.LabelsPrefix(cluster),
 	}
 }

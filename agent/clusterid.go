@@ -16,6 +16,7 @@ import (
 	"causeway/identity"
 	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/policy"
 )
 
 // clusterIDKey keeps the ID of a cluster whose configuration has none: a number from 1 to 255, as text.
@@ -164,7 +165,9 @@ func (a *agent) renumber(ctx context.Context, id identity.ClusterID) error {
 		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: e.Key, Value: lb.EncodeService(service)})
 	}
 	for _, e := range identities {
-		ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: e.Key})
+		if !strings.HasPrefix(e.Key, policy.ExportPrefix(name)) {
+			ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: e.Key})
+		}
 	}
 	// This agent too ends as soon as it sees the ID, maybe before it has heard that it was written.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), renumberTimeout)

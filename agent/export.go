@@ -35,6 +35,7 @@ func (a *agent) leading(ctx context.Context) {
 	tasks, ctx := errgroup.WithContext(ctx)
 	f := &services.Findings{Tables: a.tables, View: a.balancer.View, Tell: a.kubernetes.Event, Grace: services.FindingGrace}
 	tasks.Go(func() error { return f.Run(ctx) })
+	tasks.Go(func() error { return a.policies.Lead(ctx) })
 	tasks.Go(func() error { return a.forgetDeparted(ctx) })
 	tasks.Go(func() error {
 		return a.kubernetes.Mirror(ctx, k8s.MirrorConfig{View: a.balancer.View, Settled: a.channels.Settled, Changed: a.settledChanged[0]})

@@ -33,6 +33,11 @@ func (a *agent) setupProxies() (err error) {
 		for range routes {
 			return true, changed
 		}
+		for row := range a.tables.Sets.All(a.tables.DB.ReadTxn()) { // looked at with each tick
+			if row.Object.NeedsProxy() {
+				return true, changed
+			}
+		}
 		return false, changed
 	}, a.log)
 	return err
@@ -52,8 +57,10 @@ func (a *agent) l7View() *proxy.View {
 
 // Feed returns what tells proxies the state.
 func (a *agent) l7Feed(started time.Time) *proxy.Feed {
+	self := proxy.SelfOf(a.node)
+	self.Maps = a.cfg.BPFFS
 	return &proxy.Feed{
-		Tables: a.tables, Self: proxy.SelfOf(a.node), RTTs: a.roundTrips,
+		Tables: a.tables, Self: self, RTTs: a.roundTrips,
 		Ready: func(knows bool) bool {
 			for _, c := range a.channels.All() {
 				whole := c.Follower.State().Synced
@@ -64,7 +71,7 @@ func (a *agent) l7Feed(started time.Time) *proxy.Feed {
 					return false
 				}
 			}
-			return true
+			return a.policies.Whole()
 		},
 	}
 }

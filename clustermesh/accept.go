@@ -14,6 +14,7 @@ import (
 	"causeway/identity"
 	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/policy"
 )
 
 // put judges an entry and writes its rows, or says why not.
@@ -193,6 +194,9 @@ func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) er
 }
 
 func (f *Follower) acceptIdentity(txn statedb.WriteTxn, key string, value []byte) error {
+	if path, ok := strings.CutPrefix(key, policy.ExportPrefix(f.Cluster)); ok {
+		return f.acceptDocument(txn, path, value)
+	}
 	if !strings.HasPrefix(key, identity.IDsPrefix(f.Cluster)) {
 		return nil // the allocator's own bookkeeping: labels and references
 	}
@@ -329,5 +333,5 @@ func (f *Follower) withoutUnknown(txn statedb.ReadTxn, slice *lb.Slice) (early e
 
 func (f *Follower) write() statedb.WriteTxn {
 	t := f.Tables
-	return t.DB.WriteTxn(t.Nodes, t.Identities, t.Addresses, t.Services, t.Backends)
+	return t.DB.WriteTxn(t.Nodes, t.Identities, t.Addresses, t.Services, t.Backends, t.Documents)
 }

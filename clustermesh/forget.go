@@ -6,11 +6,12 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/policy"
 )
 
 // Forget removes all rows of a cluster that is followed no more. Its follower must have ended.
 func Forget(t *table.Tables, cluster string) error {
-	txn := t.DB.WriteTxn(t.Nodes, t.Identities, t.Addresses, t.Services, t.Backends, t.Peers)
+	txn := t.DB.WriteTxn(t.Nodes, t.Identities, t.Addresses, t.Services, t.Backends, t.Documents, t.Peers)
 	defer txn.Abort()
 	for _, forget := range []func() error{
 		func() error {
@@ -27,6 +28,9 @@ func Forget(t *table.Tables, cluster string) error {
 		},
 		func() error {
 			return forgetRows(txn, t.Nodes, func(n identity.Node) bool { return n.Cluster == cluster })
+		},
+		func() error {
+			return forgetRows(txn, t.Documents, func(d policy.Document) bool { return d.Cluster == cluster })
 		},
 		func() error { return forgetRows(txn, t.Peers, func(p table.Peer) bool { return p.Name == cluster }) },
 	} {

@@ -113,7 +113,8 @@ const (
 	bpfDropReasonDROP_NO_CONNECTION    bpfDropReason = 20
 	bpfDropReasonDROP_FRAGMENT         bpfDropReason = 21
 	bpfDropReasonDROP_SOURCE           bpfDropReason = 22
-	bpfDropReasonDROP_REASON_MAX       bpfDropReason = 23
+	bpfDropReasonDROP_POLICY           bpfDropReason = 23
+	bpfDropReasonDROP_REASON_MAX       bpfDropReason = 24
 )
 
 type bpfEchoAnswer struct {
@@ -155,8 +156,15 @@ type bpfEndpoint struct {
 	Mac      [6]uint8
 	HostMac  [6]uint8
 	Owner    uint8
-	Pad      [3]uint8
+	Flags    uint8
+	Pad      [2]uint8
 }
+
+type bpfEndpointFlag uint32
+
+const (
+	bpfEndpointFlagENDPOINT_POLICY bpfEndpointFlag = 1
+)
 
 type bpfEndpointKey struct {
 	_       structs.HostLayout
@@ -300,6 +308,15 @@ type bpfOwnAddress struct {
 	Address bpfIpAddr
 }
 
+type bpfPolicyProgram uint32
+
+const (
+	bpfPolicyProgramPROGRAM_EGRESS  bpfPolicyProgram = 0
+	bpfPolicyProgramPROGRAM_INGRESS bpfPolicyProgram = 1
+	bpfPolicyProgramPROGRAM_POD     bpfPolicyProgram = 2
+	bpfPolicyProgramPROGRAMS        bpfPolicyProgram = 3
+)
+
 type bpfService struct {
 	_           structs.HostLayout
 	PortId      uint64
@@ -323,6 +340,18 @@ type bpfSessionKey struct {
 	Kind    uint8
 	Cluster uint8
 	Pad     [2]uint8
+}
+
+type bpfSightingKey struct {
+	_            structs.HostLayout
+	Pod          bpfIpAddr
+	Peer         bpfIpAddr
+	PodIdentity  uint32
+	PeerIdentity uint32
+	Port         uint16
+	Protocol     uint8
+	Direction    uint8
+	Denial       uint32
 }
 
 type bpfSlotKey struct {
@@ -370,43 +399,47 @@ type bpfUdpPeer struct {
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	bpfMapAddresses          = "addresses"
-	bpfMapAliases            = "aliases"
-	bpfMapBackends           = "backends"
-	bpfMapDrops              = "drops"
-	bpfMapEchoAnswers        = "echo_answers"
-	bpfMapEndpoints          = "endpoints"
-	bpfMapFlows              = "flows"
-	bpfMapFrontends          = "frontends"
-	bpfMapL7Addresses        = "l7_addresses"
-	bpfMapL7Fallbacks        = "l7_fallbacks"
-	bpfMapL7Listeners        = "l7_listeners"
-	bpfMapLayout             = "layout"
-	bpfMapNat                = "nat"
-	bpfMapNodes              = "nodes"
-	bpfMapOutsideFrontends   = "outside_frontends"
-	bpfMapOutsideUsed        = "outside_used"
-	bpfMapOwnAddresses       = "own_addresses"
-	bpfMapServices           = "services"
-	bpfMapSessions           = "sessions"
-	bpfMapSlots              = "slots"
-	bpfMapSources            = "sources"
-	bpfMapTranslations       = "translations"
-	bpfMapUdpPeers           = "udp_peers"
-	bpfVarUnusedAddressKind  = "unused_address_kind"
-	bpfVarUnusedAffinity     = "unused_affinity"
-	bpfVarUnusedBackendGroup = "unused_backend_group"
-	bpfVarUnusedBackendState = "unused_backend_state"
-	bpfVarUnusedDirection    = "unused_direction"
-	bpfVarUnusedDropReason   = "unused_drop_reason"
-	bpfVarUnusedEchoAnswer   = "unused_echo_answer"
-	bpfVarUnusedEchoMessage  = "unused_echo_message"
-	bpfVarUnusedEchoPort     = "unused_echo_port"
-	bpfVarUnusedEchoType     = "unused_echo_type"
-	bpfVarUnusedFrontendFlag = "unused_frontend_flag"
-	bpfVarUnusedL7Family     = "unused_l7_family"
-	bpfVarUnusedNodeFlag     = "unused_node_flag"
-	bpfVarUnusedNodeMode     = "unused_node_mode"
+	bpfMapAddresses           = "addresses"
+	bpfMapAliases             = "aliases"
+	bpfMapBackends            = "backends"
+	bpfMapDrops               = "drops"
+	bpfMapEchoAnswers         = "echo_answers"
+	bpfMapEndpoints           = "endpoints"
+	bpfMapFlows               = "flows"
+	bpfMapFrontends           = "frontends"
+	bpfMapL7Addresses         = "l7_addresses"
+	bpfMapL7Fallbacks         = "l7_fallbacks"
+	bpfMapL7Listeners         = "l7_listeners"
+	bpfMapLayout              = "layout"
+	bpfMapNat                 = "nat"
+	bpfMapNodes               = "nodes"
+	bpfMapOutsideFrontends    = "outside_frontends"
+	bpfMapOutsideUsed         = "outside_used"
+	bpfMapOwnAddresses        = "own_addresses"
+	bpfMapPolicyPrograms      = "policy_programs"
+	bpfMapServices            = "services"
+	bpfMapSessions            = "sessions"
+	bpfMapSightings           = "sightings"
+	bpfMapSlots               = "slots"
+	bpfMapSources             = "sources"
+	bpfMapTranslations        = "translations"
+	bpfMapUdpPeers            = "udp_peers"
+	bpfVarUnusedAddressKind   = "unused_address_kind"
+	bpfVarUnusedAffinity      = "unused_affinity"
+	bpfVarUnusedBackendGroup  = "unused_backend_group"
+	bpfVarUnusedBackendState  = "unused_backend_state"
+	bpfVarUnusedDirection     = "unused_direction"
+	bpfVarUnusedDropReason    = "unused_drop_reason"
+	bpfVarUnusedEchoAnswer    = "unused_echo_answer"
+	bpfVarUnusedEchoMessage   = "unused_echo_message"
+	bpfVarUnusedEchoPort      = "unused_echo_port"
+	bpfVarUnusedEchoType      = "unused_echo_type"
+	bpfVarUnusedEndpointFlag  = "unused_endpoint_flag"
+	bpfVarUnusedFrontendFlag  = "unused_frontend_flag"
+	bpfVarUnusedL7Family      = "unused_l7_family"
+	bpfVarUnusedNodeFlag      = "unused_node_flag"
+	bpfVarUnusedNodeMode      = "unused_node_mode"
+	bpfVarUnusedPolicyProgram = "unused_policy_program"
 )
 
 // loadBpf returns the embedded CollectionSpec for bpf.
@@ -474,8 +507,10 @@ type bpfMapSpecs struct {
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
+	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Sources          *ebpf.MapSpec `ebpf:"sources"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
@@ -486,20 +521,22 @@ type bpfMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type bpfVariableSpecs struct {
-	UnusedAddressKind  *ebpf.VariableSpec `ebpf:"unused_address_kind"`
-	UnusedAffinity     *ebpf.VariableSpec `ebpf:"unused_affinity"`
-	UnusedBackendGroup *ebpf.VariableSpec `ebpf:"unused_backend_group"`
-	UnusedBackendState *ebpf.VariableSpec `ebpf:"unused_backend_state"`
-	UnusedDirection    *ebpf.VariableSpec `ebpf:"unused_direction"`
-	UnusedDropReason   *ebpf.VariableSpec `ebpf:"unused_drop_reason"`
-	UnusedEchoAnswer   *ebpf.VariableSpec `ebpf:"unused_echo_answer"`
-	UnusedEchoMessage  *ebpf.VariableSpec `ebpf:"unused_echo_message"`
-	UnusedEchoPort     *ebpf.VariableSpec `ebpf:"unused_echo_port"`
-	UnusedEchoType     *ebpf.VariableSpec `ebpf:"unused_echo_type"`
-	UnusedFrontendFlag *ebpf.VariableSpec `ebpf:"unused_frontend_flag"`
-	UnusedL7Family     *ebpf.VariableSpec `ebpf:"unused_l7_family"`
-	UnusedNodeFlag     *ebpf.VariableSpec `ebpf:"unused_node_flag"`
-	UnusedNodeMode     *ebpf.VariableSpec `ebpf:"unused_node_mode"`
+	UnusedAddressKind   *ebpf.VariableSpec `ebpf:"unused_address_kind"`
+	UnusedAffinity      *ebpf.VariableSpec `ebpf:"unused_affinity"`
+	UnusedBackendGroup  *ebpf.VariableSpec `ebpf:"unused_backend_group"`
+	UnusedBackendState  *ebpf.VariableSpec `ebpf:"unused_backend_state"`
+	UnusedDirection     *ebpf.VariableSpec `ebpf:"unused_direction"`
+	UnusedDropReason    *ebpf.VariableSpec `ebpf:"unused_drop_reason"`
+	UnusedEchoAnswer    *ebpf.VariableSpec `ebpf:"unused_echo_answer"`
+	UnusedEchoMessage   *ebpf.VariableSpec `ebpf:"unused_echo_message"`
+	UnusedEchoPort      *ebpf.VariableSpec `ebpf:"unused_echo_port"`
+	UnusedEchoType      *ebpf.VariableSpec `ebpf:"unused_echo_type"`
+	UnusedEndpointFlag  *ebpf.VariableSpec `ebpf:"unused_endpoint_flag"`
+	UnusedFrontendFlag  *ebpf.VariableSpec `ebpf:"unused_frontend_flag"`
+	UnusedL7Family      *ebpf.VariableSpec `ebpf:"unused_l7_family"`
+	UnusedNodeFlag      *ebpf.VariableSpec `ebpf:"unused_node_flag"`
+	UnusedNodeMode      *ebpf.VariableSpec `ebpf:"unused_node_mode"`
+	UnusedPolicyProgram *ebpf.VariableSpec `ebpf:"unused_policy_program"`
 }
 
 // bpfObjects contains all objects after they have been loaded into the kernel.
@@ -539,8 +576,10 @@ type bpfMaps struct {
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	Services         *ebpf.Map `ebpf:"services"`
 	Sessions         *ebpf.Map `ebpf:"sessions"`
+	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Sources          *ebpf.Map `ebpf:"sources"`
 	Translations     *ebpf.Map `ebpf:"translations"`
@@ -566,8 +605,10 @@ func (m *bpfMaps) Close() error {
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
+		m.PolicyPrograms,
 		m.Services,
 		m.Sessions,
+		m.Sightings,
 		m.Slots,
 		m.Sources,
 		m.Translations,
@@ -579,20 +620,22 @@ func (m *bpfMaps) Close() error {
 //
 // It can be passed to loadBpfObjects or ebpf.CollectionSpec.LoadAndAssign.
 type bpfVariables struct {
-	UnusedAddressKind  *ebpf.Variable `ebpf:"unused_address_kind"`
-	UnusedAffinity     *ebpf.Variable `ebpf:"unused_affinity"`
-	UnusedBackendGroup *ebpf.Variable `ebpf:"unused_backend_group"`
-	UnusedBackendState *ebpf.Variable `ebpf:"unused_backend_state"`
-	UnusedDirection    *ebpf.Variable `ebpf:"unused_direction"`
-	UnusedDropReason   *ebpf.Variable `ebpf:"unused_drop_reason"`
-	UnusedEchoAnswer   *ebpf.Variable `ebpf:"unused_echo_answer"`
-	UnusedEchoMessage  *ebpf.Variable `ebpf:"unused_echo_message"`
-	UnusedEchoPort     *ebpf.Variable `ebpf:"unused_echo_port"`
-	UnusedEchoType     *ebpf.Variable `ebpf:"unused_echo_type"`
-	UnusedFrontendFlag *ebpf.Variable `ebpf:"unused_frontend_flag"`
-	UnusedL7Family     *ebpf.Variable `ebpf:"unused_l7_family"`
-	UnusedNodeFlag     *ebpf.Variable `ebpf:"unused_node_flag"`
-	UnusedNodeMode     *ebpf.Variable `ebpf:"unused_node_mode"`
+	UnusedAddressKind   *ebpf.Variable `ebpf:"unused_address_kind"`
+	UnusedAffinity      *ebpf.Variable `ebpf:"unused_affinity"`
+	UnusedBackendGroup  *ebpf.Variable `ebpf:"unused_backend_group"`
+	UnusedBackendState  *ebpf.Variable `ebpf:"unused_backend_state"`
+	UnusedDirection     *ebpf.Variable `ebpf:"unused_direction"`
+	UnusedDropReason    *ebpf.Variable `ebpf:"unused_drop_reason"`
+	UnusedEchoAnswer    *ebpf.Variable `ebpf:"unused_echo_answer"`
+	UnusedEchoMessage   *ebpf.Variable `ebpf:"unused_echo_message"`
+	UnusedEchoPort      *ebpf.Variable `ebpf:"unused_echo_port"`
+	UnusedEchoType      *ebpf.Variable `ebpf:"unused_echo_type"`
+	UnusedEndpointFlag  *ebpf.Variable `ebpf:"unused_endpoint_flag"`
+	UnusedFrontendFlag  *ebpf.Variable `ebpf:"unused_frontend_flag"`
+	UnusedL7Family      *ebpf.Variable `ebpf:"unused_l7_family"`
+	UnusedNodeFlag      *ebpf.Variable `ebpf:"unused_node_flag"`
+	UnusedNodeMode      *ebpf.Variable `ebpf:"unused_node_mode"`
+	UnusedPolicyProgram *ebpf.Variable `ebpf:"unused_policy_program"`
 }
 
 // bpfPrograms contains all programs after they have been loaded into the kernel.

@@ -22,6 +22,8 @@ const (
 	chainedMapEndpoints       = "endpoints"
 	chainedMapFlows           = "flows"
 	chainedMapNodes           = "nodes"
+	chainedMapPolicyPrograms  = "policy_programs"
+	chainedMapSightings       = "sightings"
 	chainedProgFromChainedPod = "from_chained_pod"
 	chainedVarNodeAddress     = "node_address"
 	chainedVarNodeOther       = "node_other"
@@ -78,12 +80,14 @@ type chainedProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type chainedMapSpecs struct {
-	Addresses *ebpf.MapSpec `ebpf:"addresses"`
-	Aliases   *ebpf.MapSpec `ebpf:"aliases"`
-	Drops     *ebpf.MapSpec `ebpf:"drops"`
-	Endpoints *ebpf.MapSpec `ebpf:"endpoints"`
-	Flows     *ebpf.MapSpec `ebpf:"flows"`
-	Nodes     *ebpf.MapSpec `ebpf:"nodes"`
+	Addresses      *ebpf.MapSpec `ebpf:"addresses"`
+	Aliases        *ebpf.MapSpec `ebpf:"aliases"`
+	Drops          *ebpf.MapSpec `ebpf:"drops"`
+	Endpoints      *ebpf.MapSpec `ebpf:"endpoints"`
+	Flows          *ebpf.MapSpec `ebpf:"flows"`
+	Nodes          *ebpf.MapSpec `ebpf:"nodes"`
+	PolicyPrograms *ebpf.MapSpec `ebpf:"policy_programs"`
+	Sightings      *ebpf.MapSpec `ebpf:"sightings"`
 }
 
 // chainedVariableSpecs contains global variables before they are loaded into the kernel.
@@ -116,12 +120,14 @@ func (o *chainedObjects) Close() error {
 //
 // It can be passed to loadChainedObjects or ebpf.CollectionSpec.LoadAndAssign.
 type chainedMaps struct {
-	Addresses *ebpf.Map `ebpf:"addresses"`
-	Aliases   *ebpf.Map `ebpf:"aliases"`
-	Drops     *ebpf.Map `ebpf:"drops"`
-	Endpoints *ebpf.Map `ebpf:"endpoints"`
-	Flows     *ebpf.Map `ebpf:"flows"`
-	Nodes     *ebpf.Map `ebpf:"nodes"`
+	Addresses      *ebpf.Map `ebpf:"addresses"`
+	Aliases        *ebpf.Map `ebpf:"aliases"`
+	Drops          *ebpf.Map `ebpf:"drops"`
+	Endpoints      *ebpf.Map `ebpf:"endpoints"`
+	Flows          *ebpf.Map `ebpf:"flows"`
+	Nodes          *ebpf.Map `ebpf:"nodes"`
+	PolicyPrograms *ebpf.Map `ebpf:"policy_programs"`
+	Sightings      *ebpf.Map `ebpf:"sightings"`
 }
 
 func (m *chainedMaps) Close() error {
@@ -132,6 +138,8 @@ func (m *chainedMaps) Close() error {
 		m.Endpoints,
 		m.Flows,
 		m.Nodes,
+		m.PolicyPrograms,
+		m.Sightings,
 	)
 }
 

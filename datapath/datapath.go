@@ -91,6 +91,7 @@ type Datapath struct {
 	addresses *AddressMap
 	endpoints *EndpointMap
 	balancer  *balancer
+	policies  *Policies
 }
 
 // Load loads the programs, with the pinned maps if there are any, and attaches them. Programs that a former
@@ -105,6 +106,7 @@ func Load(cfg Config) (*Datapath, error) {
 		mode = AttachClsact
 	}
 	d := &Datapath{log: cfg.Log, attacher: newAttacher(filepath.Join(cfg.PinDir, "links"), mode)}
+	d.policies = &Policies{d: d, pinDir: cfg.PinDir}
 	if d.log == nil {
 		d.log = slog.New(slog.DiscardHandler)
 	}
@@ -153,7 +155,7 @@ func (d *Datapath) load(cfg Config) error {
 	}
 	d.tunnels = newTunnelMap(d.Maps, d.node, cfg.PodMTU)
 	d.addresses = &AddressMap{t: &d.Maps.addresses, node: d.node, owner: cfg.ClusterID}
-	d.endpoints = &EndpointMap{t: &d.Maps.endpoints, owner: cfg.ClusterID, attach: d.attachPod, detach: d.detachPod}
+	d.endpoints = &EndpointMap{t: &d.Maps.endpoints, owner: cfg.ClusterID, attach: d.attachPod, detach: d.detachPod, judged: d.policies.judges}
 	if err := d.loadPrograms(cfg, maps); err != nil {
 		return err
 	}
@@ -225,8 +227,10 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 	if err != nil {
 		return err
 	}
+	d.policies.loader, d.policies.variables, d.policies.calls = l, variables, maps.PolicyPrograms
 	pod := func() error { return l.load(&d.pod, _PodBytes, variables) }
 	if cfg.Chained {
+		variables["chained_cluster"] = uint8(cfg.ClusterID)
 		pod = func() error { return l.load(&d.chained, _ChainedBytes, variables) }
 	}
 	for _, load := range []func() error{
@@ -237,6 +241,7 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 		func() error { return l.load(&d.overlay, _OverlayBytes, variables) },
 		func() error { return l.load(&d.socket, _SocketBytes, variables) },
 		func() error { return l.load(&d.proxy, _ProxyBytes, variables) },
+		d.policies.resume,
 	} {
 		if err := load(); err != nil {
 			return err
@@ -275,7 +280,7 @@ func (d *Datapath) attachAll(cfg Config) error {
 		}
 	}
 	// The pods' program undoes what the one on the underlay's link does.
-	return errors.Join(d.reattachPods(), d.attachOutside(cfg))
+	return errors.Join(d.reattachPods(), d.policies.reattach(), d.attachOutside(cfg))
 }
 
 // AttachTunnel attaches the programs of the tunnel's device. It is to be called
@@ -289,7 +294,7 @@ func (d *Datapath) AttachTunnel() error {
 
 // Close lets go of everything; what is pinned stays and goes on forwarding.
 func (d *Datapath) Close() error {
-	var errs []error
+	errs := []error{d.policies.close()}
 	for _, c := range []interface{ Close() error }{&d.pod, &d.chained, &d.overlay, &d.socket, &d.guard, &d.proxy, &d.outside, &d.wireguard[0], &d.wireguard[1]} {
 		errs = append(errs, c.Close())
 	}

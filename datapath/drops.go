@@ -39,6 +39,7 @@ const (
 	DropNoConnection    = "of no connection from outside"
 	DropFragment        = "fragment without the first one of its packet"
 	DropSource          = "not in the service's source ranges"
+	DropPolicy          = "denied by policy"
 )
 
 var dropReasons = map[bpfDropReason]string{
@@ -64,6 +65,7 @@ var dropReasons = map[bpfDropReason]string{
 	bpfDropReasonDROP_NO_CONNECTION:    DropNoConnection,
 	bpfDropReasonDROP_FRAGMENT:         DropFragment,
 	bpfDropReasonDROP_SOURCE:           DropSource,
+	bpfDropReasonDROP_POLICY:           DropPolicy,
 }
 
 var directions = map[bpfDirection]string{bpfDirectionEGRESS: "egress", bpfDirectionINGRESS: "ingress"}

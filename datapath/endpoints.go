@@ -20,6 +20,7 @@ type EndpointMap struct {
 	owner  identity.ClusterID
 	attach func(ifindex int) error
 	detach func(ifindex int) error
+	judged func(ifindex uint32) (bool, error)
 }
 
 // Update connects the endpoint, at each of its addresses. The program is attached first: an
@@ -38,7 +39,7 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 	for _, key := range endpointKeys(ep) {
 		old, existed, err := m.t.get(key)
 		if err == nil {
-			err = m.t.put(key, value)
+			err = m.put(key, value)
 		}
 		if err != nil {
 			return err
@@ -48,6 +49,34 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 		}
 	}
 	return m.detachAll(replaced)
+}
+
+// put writes an entry, with the flag of a pod that has a policy. Needs mu.
+func (m *EndpointMap) put(key bpfEndpointKey, value bpfEndpoint) error {
+	judged, err := m.judged(value.Ifindex)
+	if err != nil {
+		return err
+	}
+	if value.Flags = 0; judged {
+		value.Flags = uint8(bpfEndpointFlagENDPOINT_POLICY)
+	}
+	return m.t.put(key, value)
+}
+
+// flag brings that flag up to date, if the pod is connected yet.
+func (m *EndpointMap) flag(ep identity.Endpoint) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, key := range endpointKeys(ep) {
+		value, ok, err := m.t.get(key)
+		if ok {
+			err = m.put(key, value)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Delete disconnects the endpoint. Its veth stays, and nothing passes it any more. If

@@ -1,10 +1,7 @@
 package datapath
 
 import (
-	"fmt"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"causeway/identity"
 	"causeway/lb"
@@ -23,11 +20,7 @@ type Flow struct {
 // Flows returns who has talked to this node's pods, in no order. If there are too many,
 // those that were talked of least are forgotten.
 func (m *Maps) Flows() (all []Flow, err error) {
-	var up unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &up); err != nil {
-		return nil, fmt.Errorf("reading the clock: %w", err)
-	}
-	start := time.Now().Add(-time.Duration(up.Nano()))
+	start := time.Now().Add(-uptime())
 	for k, v := range m.flows.all(&err) {
 		all = append(all, Flow{
 			From: identity.Number(k.From), To: identity.Number(k.To), Protocol: fromProtocol(k.Protocol), Port: toBE16(k.Port),

@@ -30,6 +30,7 @@ type Maps struct {
 	udpPeers  *ebpf.Map
 	drops     *ebpf.Map
 	flows     table[bpfFlowKey, bpfFlow]
+	sightings table[bpfSightingKey, bpfFlow]
 	// Of clients outside of the cluster: see bpf/lib/outside.h.
 	outsideFrontends table[bpfFrontendKey, bpfFrontend]
 	outsideUsed      table[uint32, uint32]
@@ -69,13 +70,14 @@ func newMaps(all *bpfMaps) *Maps {
 	m := &Maps{drops: all.Drops, l7Listeners: all.L7Listeners, l7Fallbacks: all.L7Fallbacks}
 	m.l7Addresses.m = all.L7Addresses
 	m.udpPeers = all.UdpPeers
-	m.flows.m, m.aliases.m = all.Flows, all.Aliases
+	m.flows.m, m.sightings.m, m.aliases.m = all.Flows, all.Sightings, all.Aliases
 	m.outsideFrontends.m, m.outsideUsed.m, m.sources.m, m.ownAddresses.m = all.OutsideFrontends, all.OutsideUsed, all.Sources, all.OwnAddresses
 	m.addresses.m, m.endpoints.m, m.nodes.m = all.Addresses, all.Endpoints, all.Nodes
 	m.frontends.m, m.services.m, m.slots.m, m.backends.m = all.Frontends, all.Services, all.Slots, all.Backends
 	m.close = []*ebpf.Map{all.Addresses, all.Endpoints, all.Nodes, all.Frontends, all.Services, all.Slots,
 		all.Backends, all.Drops, all.Flows, all.Layout, all.Translations, all.UdpPeers, all.Sessions, all.EchoAnswers,
-		all.L7Addresses, all.L7Listeners, all.L7Fallbacks, all.OutsideFrontends, all.OutsideUsed, all.Sources, all.Nat, all.OwnAddresses, all.Aliases}
+		all.L7Addresses, all.L7Listeners, all.L7Fallbacks, all.OutsideFrontends, all.OutsideUsed, all.Sources, all.Nat, all.OwnAddresses, all.Aliases,
+		all.Sightings, all.PolicyPrograms}
 	return m
 }
 

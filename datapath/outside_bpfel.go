@@ -33,8 +33,10 @@ const (
 	outsideMapOutsideFrontends = "outside_frontends"
 	outsideMapOutsideUsed      = "outside_used"
 	outsideMapOwnAddresses     = "own_addresses"
+	outsideMapPolicyPrograms   = "policy_programs"
 	outsideMapServices         = "services"
 	outsideMapSessions         = "sessions"
+	outsideMapSightings        = "sightings"
 	outsideMapSlots            = "slots"
 	outsideMapSources          = "sources"
 	outsideProgFromOutside     = "from_outside"
@@ -43,6 +45,7 @@ const (
 	outsideVarNatPorts         = "nat_ports"
 	outsideVarNodeAddress      = "node_address"
 	outsideVarNodeOther        = "node_other"
+	outsideVarOwnCluster       = "own_cluster"
 	outsideVarPodSideAddress   = "pod_side_address"
 	outsideVarPodSideOther     = "pod_side_other"
 	outsideVarTunnelIfindex    = "tunnel_ifindex"
@@ -116,8 +119,10 @@ type outsideMapSpecs struct {
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
+	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Sources          *ebpf.MapSpec `ebpf:"sources"`
 }
@@ -130,6 +135,7 @@ type outsideVariableSpecs struct {
 	NatPorts        *ebpf.VariableSpec `ebpf:"nat_ports"`
 	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther       *ebpf.VariableSpec `ebpf:"node_other"`
+	OwnCluster      *ebpf.VariableSpec `ebpf:"own_cluster"`
 	PodSideAddress  *ebpf.VariableSpec `ebpf:"pod_side_address"`
 	PodSideOther    *ebpf.VariableSpec `ebpf:"pod_side_other"`
 	TunnelIfindex   *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
@@ -173,8 +179,10 @@ type outsideMaps struct {
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	Services         *ebpf.Map `ebpf:"services"`
 	Sessions         *ebpf.Map `ebpf:"sessions"`
+	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Sources          *ebpf.Map `ebpf:"sources"`
 }
@@ -198,8 +206,10 @@ func (m *outsideMaps) Close() error {
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
+		m.PolicyPrograms,
 		m.Services,
 		m.Sessions,
+		m.Sightings,
 		m.Slots,
 		m.Sources,
 	)
@@ -213,6 +223,7 @@ type outsideVariables struct {
 	NatPorts        *ebpf.Variable `ebpf:"nat_ports"`
 	NodeAddress     *ebpf.Variable `ebpf:"node_address"`
 	NodeOther       *ebpf.Variable `ebpf:"node_other"`
+	OwnCluster      *ebpf.Variable `ebpf:"own_cluster"`
 	PodSideAddress  *ebpf.Variable `ebpf:"pod_side_address"`
 	PodSideOther    *ebpf.Variable `ebpf:"pod_side_other"`
 	TunnelIfindex   *ebpf.Variable `ebpf:"tunnel_ifindex"`

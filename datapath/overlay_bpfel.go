@@ -34,8 +34,10 @@ const (
 	overlayMapOutsideFrontends = "outside_frontends"
 	overlayMapOutsideUsed      = "outside_used"
 	overlayMapOwnAddresses     = "own_addresses"
+	overlayMapPolicyPrograms   = "policy_programs"
 	overlayMapServices         = "services"
 	overlayMapSessions         = "sessions"
+	overlayMapSightings        = "sightings"
 	overlayMapSlots            = "slots"
 	overlayMapSources          = "sources"
 	overlayProgFromOverlay     = "from_overlay"
@@ -44,6 +46,7 @@ const (
 	overlayVarNatPorts         = "nat_ports"
 	overlayVarNodeAddress      = "node_address"
 	overlayVarNodeOther        = "node_other"
+	overlayVarOwnCluster       = "own_cluster"
 	overlayVarPodSideAddress   = "pod_side_address"
 	overlayVarPodSideOther     = "pod_side_other"
 	overlayVarTunnelIfindex    = "tunnel_ifindex"
@@ -118,8 +121,10 @@ type overlayMapSpecs struct {
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
+	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Sources          *ebpf.MapSpec `ebpf:"sources"`
 }
@@ -132,6 +137,7 @@ type overlayVariableSpecs struct {
 	NatPorts        *ebpf.VariableSpec `ebpf:"nat_ports"`
 	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther       *ebpf.VariableSpec `ebpf:"node_other"`
+	OwnCluster      *ebpf.VariableSpec `ebpf:"own_cluster"`
 	PodSideAddress  *ebpf.VariableSpec `ebpf:"pod_side_address"`
 	PodSideOther    *ebpf.VariableSpec `ebpf:"pod_side_other"`
 	TunnelIfindex   *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
@@ -176,8 +182,10 @@ type overlayMaps struct {
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	Services         *ebpf.Map `ebpf:"services"`
 	Sessions         *ebpf.Map `ebpf:"sessions"`
+	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Sources          *ebpf.Map `ebpf:"sources"`
 }
@@ -202,8 +210,10 @@ func (m *overlayMaps) Close() error {
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
+		m.PolicyPrograms,
 		m.Services,
 		m.Sessions,
+		m.Sightings,
 		m.Slots,
 		m.Sources,
 	)
@@ -217,6 +227,7 @@ type overlayVariables struct {
 	NatPorts        *ebpf.Variable `ebpf:"nat_ports"`
 	NodeAddress     *ebpf.Variable `ebpf:"node_address"`
 	NodeOther       *ebpf.Variable `ebpf:"node_other"`
+	OwnCluster      *ebpf.Variable `ebpf:"own_cluster"`
 	PodSideAddress  *ebpf.Variable `ebpf:"pod_side_address"`
 	PodSideOther    *ebpf.Variable `ebpf:"pod_side_other"`
 	TunnelIfindex   *ebpf.Variable `ebpf:"tunnel_ifindex"`

@@ -33,11 +33,14 @@ const (
 	podMapOutsideFrontends = "outside_frontends"
 	podMapOutsideUsed      = "outside_used"
 	podMapOwnAddresses     = "own_addresses"
+	podMapPolicyPrograms   = "policy_programs"
 	podMapServices         = "services"
+	podMapSightings        = "sightings"
 	podMapSlots            = "slots"
 	podProgFromPod         = "from_pod"
 	podVarNodeAddress      = "node_address"
 	podVarNodeOther        = "node_other"
+	podVarOwnCluster       = "own_cluster"
 	podVarPodSideAddress   = "pod_side_address"
 	podVarPodSideOther     = "pod_side_other"
 	podVarTunnelIfindex    = "tunnel_ifindex"
@@ -110,7 +113,9 @@ type podMapSpecs struct {
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
+	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 }
 
@@ -120,6 +125,7 @@ type podMapSpecs struct {
 type podVariableSpecs struct {
 	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther       *ebpf.VariableSpec `ebpf:"node_other"`
+	OwnCluster      *ebpf.VariableSpec `ebpf:"own_cluster"`
 	PodSideAddress  *ebpf.VariableSpec `ebpf:"pod_side_address"`
 	PodSideOther    *ebpf.VariableSpec `ebpf:"pod_side_other"`
 	TunnelIfindex   *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
@@ -163,7 +169,9 @@ type podMaps struct {
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	Services         *ebpf.Map `ebpf:"services"`
+	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 }
 
@@ -186,7 +194,9 @@ func (m *podMaps) Close() error {
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
+		m.PolicyPrograms,
 		m.Services,
+		m.Sightings,
 		m.Slots,
 	)
 }
@@ -197,6 +207,7 @@ func (m *podMaps) Close() error {
 type podVariables struct {
 	NodeAddress     *ebpf.Variable `ebpf:"node_address"`
 	NodeOther       *ebpf.Variable `ebpf:"node_other"`
+	OwnCluster      *ebpf.Variable `ebpf:"own_cluster"`
 	PodSideAddress  *ebpf.Variable `ebpf:"pod_side_address"`
 	PodSideOther    *ebpf.Variable `ebpf:"pod_side_other"`
 	TunnelIfindex   *ebpf.Variable `ebpf:"tunnel_ifindex"`

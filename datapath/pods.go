@@ -1,11 +1,13 @@
 package datapath
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 
+	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -15,12 +17,10 @@ const podLinkPrefix = "pod-"
 
 func podLinkName(ifindex int) string { return podLinkPrefix + strconv.Itoa(ifindex) }
 
+func (d *Datapath) podProgram() *ebpf.Program { return cmp.Or(d.chained.FromChainedPod, d.pod.FromPod) }
+
 func (d *Datapath) attachPod(ifindex int) error {
-	program := d.pod.FromPod
-	if d.chained.FromChainedPod != nil {
-		program = d.chained.FromChainedPod
-	}
-	return d.attacher.device(podLinkName(ifindex), ifindex, ingress, program)
+	return d.attacher.device(podLinkName(ifindex), ifindex, ingress, d.podProgram())
 }
 
 // detachPod takes the pod program off a device, after setting the device down: what the pod
@@ -31,7 +31,10 @@ func (d *Datapath) detachPod(ifindex int) error {
 			return fmt.Errorf("setting %s down: %w", l.Attrs().Name, err)
 		}
 	}
-	return errors.Join(d.attacher.remove(podLinkName(ifindex)), d.attacher.removeFilter(podLinkName(ifindex), ifindex, ingress))
+	return errors.Join(
+		d.attacher.remove(podLinkName(ifindex)), d.attacher.removeFilter(podLinkName(ifindex), ifindex, ingress),
+		d.attacher.remove(toPodName(ifindex)), d.attacher.removeFilter(toPodName(ifindex), ifindex, egress),
+	)
 }
 
 // reattachPods gives the pods that a former agent connected this version's program.

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 
@@ -30,9 +31,16 @@ func newLoader(pinDir string, maps *bpfMaps) (*loader, error) {
 		bpfMapBackends: maps.Backends, bpfMapDrops: maps.Drops, bpfMapFlows: maps.Flows, bpfMapTranslations: maps.Translations, bpfMapUdpPeers: maps.UdpPeers,
 		bpfMapSessions: maps.Sessions, bpfMapEchoAnswers: maps.EchoAnswers,
 		bpfMapOutsideFrontends: maps.OutsideFrontends, bpfMapOutsideUsed: maps.OutsideUsed, bpfMapSources: maps.Sources, bpfMapNat: maps.Nat,
-		bpfMapOwnAddresses: maps.OwnAddresses, bpfMapAliases: maps.Aliases,
+		bpfMapOwnAddresses: maps.OwnAddresses, bpfMapAliases: maps.Aliases, bpfMapSightings: maps.Sightings, bpfMapPolicyPrograms: maps.PolicyPrograms,
 		bpfMapL7Listeners: maps.L7Listeners, bpfMapL7Addresses: maps.L7Addresses, bpfMapL7Fallbacks: maps.L7Fallbacks,
 	}}
+	return l.with(nil)
+}
+
+// with returns a loader that has more maps.
+func (l loader) with(more map[string]*ebpf.Map) (*loader, error) {
+	l.maps = maps.Clone(l.maps)
+	maps.Copy(l.maps, more)
 	ids := map[string]ebpf.MapID{}
 	for name, m := range l.maps {
 		info, err := m.Info()
@@ -49,7 +57,7 @@ func newLoader(pinDir string, maps *bpfMaps) (*loader, error) {
 	if err := os.MkdirAll(l.dir, 0o700); err != nil {
 		return nil, fmt.Errorf("making the directory for pinned programs: %w", err)
 	}
-	return l, nil
+	return &l, nil
 }
 
 // load fills programs, a pointer to a struct of an object file's, with those of the variables that the file has.

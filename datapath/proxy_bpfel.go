@@ -16,15 +16,19 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	proxyMapBackends    = "backends"
-	proxyMapFrontends   = "frontends"
-	proxyMapL7Addresses = "l7_addresses"
-	proxyMapL7Fallbacks = "l7_fallbacks"
-	proxyMapL7Listeners = "l7_listeners"
-	proxyMapServices    = "services"
-	proxyMapSlots       = "slots"
-	proxyProgToProxy    = "to_proxy"
-	proxyVarNodeAddress = "node_address"
+	proxyMapBackends       = "backends"
+	proxyMapDrops          = "drops"
+	proxyMapFrontends      = "frontends"
+	proxyMapL7Addresses    = "l7_addresses"
+	proxyMapL7Fallbacks    = "l7_fallbacks"
+	proxyMapL7Listeners    = "l7_listeners"
+	proxyMapPolicyPrograms = "policy_programs"
+	proxyMapServices       = "services"
+	proxyMapSlots          = "slots"
+	proxyProgToProxy       = "to_proxy"
+	proxyVarNodeAddress    = "node_address"
+	proxyVarPodSideAddress = "pod_side_address"
+	proxyVarPodSideOther   = "pod_side_other"
 )
 
 // loadProxy returns the embedded CollectionSpec for proxy.
@@ -76,20 +80,24 @@ type proxyProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type proxyMapSpecs struct {
-	Backends    *ebpf.MapSpec `ebpf:"backends"`
-	Frontends   *ebpf.MapSpec `ebpf:"frontends"`
-	L7Addresses *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Fallbacks *ebpf.MapSpec `ebpf:"l7_fallbacks"`
-	L7Listeners *ebpf.MapSpec `ebpf:"l7_listeners"`
-	Services    *ebpf.MapSpec `ebpf:"services"`
-	Slots       *ebpf.MapSpec `ebpf:"slots"`
+	Backends       *ebpf.MapSpec `ebpf:"backends"`
+	Drops          *ebpf.MapSpec `ebpf:"drops"`
+	Frontends      *ebpf.MapSpec `ebpf:"frontends"`
+	L7Addresses    *ebpf.MapSpec `ebpf:"l7_addresses"`
+	L7Fallbacks    *ebpf.MapSpec `ebpf:"l7_fallbacks"`
+	L7Listeners    *ebpf.MapSpec `ebpf:"l7_listeners"`
+	PolicyPrograms *ebpf.MapSpec `ebpf:"policy_programs"`
+	Services       *ebpf.MapSpec `ebpf:"services"`
+	Slots          *ebpf.MapSpec `ebpf:"slots"`
 }
 
 // proxyVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type proxyVariableSpecs struct {
-	NodeAddress *ebpf.VariableSpec `ebpf:"node_address"`
+	NodeAddress    *ebpf.VariableSpec `ebpf:"node_address"`
+	PodSideAddress *ebpf.VariableSpec `ebpf:"pod_side_address"`
+	PodSideOther   *ebpf.VariableSpec `ebpf:"pod_side_other"`
 }
 
 // proxyObjects contains all objects after they have been loaded into the kernel.
@@ -112,22 +120,26 @@ func (o *proxyObjects) Close() error {
 //
 // It can be passed to loadProxyObjects or ebpf.CollectionSpec.LoadAndAssign.
 type proxyMaps struct {
-	Backends    *ebpf.Map `ebpf:"backends"`
-	Frontends   *ebpf.Map `ebpf:"frontends"`
-	L7Addresses *ebpf.Map `ebpf:"l7_addresses"`
-	L7Fallbacks *ebpf.Map `ebpf:"l7_fallbacks"`
-	L7Listeners *ebpf.Map `ebpf:"l7_listeners"`
-	Services    *ebpf.Map `ebpf:"services"`
-	Slots       *ebpf.Map `ebpf:"slots"`
+	Backends       *ebpf.Map `ebpf:"backends"`
+	Drops          *ebpf.Map `ebpf:"drops"`
+	Frontends      *ebpf.Map `ebpf:"frontends"`
+	L7Addresses    *ebpf.Map `ebpf:"l7_addresses"`
+	L7Fallbacks    *ebpf.Map `ebpf:"l7_fallbacks"`
+	L7Listeners    *ebpf.Map `ebpf:"l7_listeners"`
+	PolicyPrograms *ebpf.Map `ebpf:"policy_programs"`
+	Services       *ebpf.Map `ebpf:"services"`
+	Slots          *ebpf.Map `ebpf:"slots"`
 }
 
 func (m *proxyMaps) Close() error {
 	return _ProxyClose(
 		m.Backends,
+		m.Drops,
 		m.Frontends,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
+		m.PolicyPrograms,
 		m.Services,
 		m.Slots,
 	)
@@ -137,7 +149,9 @@ func (m *proxyMaps) Close() error {
 //
 // It can be passed to loadProxyObjects or ebpf.CollectionSpec.LoadAndAssign.
 type proxyVariables struct {
-	NodeAddress *ebpf.Variable `ebpf:"node_address"`
+	NodeAddress    *ebpf.Variable `ebpf:"node_address"`
+	PodSideAddress *ebpf.Variable `ebpf:"pod_side_address"`
+	PodSideOther   *ebpf.Variable `ebpf:"pod_side_other"`
 }
 
 // proxyPrograms contains all programs after they have been loaded into the kernel.

@@ -49,6 +49,11 @@ func (t *table[K, V]) put(key K, value V) error {
 	if ok && old == value {
 		return nil
 	}
+	return t.write(key, value)
+}
+
+// write is put without a look, which in a map of prefixes may find a wider one.
+func (t *table[K, V]) write(key K, value V) error {
 	if err := t.m.Put(&key, &value); err != nil {
 		if errors.Is(err, unix.E2BIG) || errors.Is(err, unix.ENOSPC) {
 			err = fmt.Errorf("it is full with %d entries: %w", t.m.MaxEntries(), err)

@@ -48,6 +48,13 @@ func BenchmarkThroughput(b *testing.B) {
 		from, to := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
 		benchmarkTCP(b, from.ns, to.ns, from.node.aliasesOf(to.node).Local(to.addr()))
 	})
+	b.Run("policy", func(b *testing.B) {
+		m := benchmarkMesh(b, newMesh(b, options{}, 1, 2), false)
+		from, to := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
+		from.restrict(b, to, 1000)
+		to.restrict(b, from, 1000)
+		benchmarkTCP(b, from.ns, to.ns, to.addr())
+	})
 	b.Run("plain-vxlan", func(b *testing.B) {
 		m := benchmarkMesh(b, newMesh(b, options{bare: true}, 1, 2), true)
 		from, to := m.nodes[0].addPlainPod(m.nodes[1]), m.nodes[1].addPlainPod(m.nodes[0])

@@ -22,6 +22,7 @@ const (
 	underlayProgFromUnderlay = "from_underlay"
 	underlayProgToUnderlay   = "to_underlay"
 	underlayVarLinkHeaderLen = "link_header_len"
+	underlayVarOwnCluster    = "own_cluster"
 	underlayVarVxlanPort     = "vxlan_port"
 )
 
@@ -85,6 +86,7 @@ type underlayMapSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type underlayVariableSpecs struct {
 	LinkHeaderLen *ebpf.VariableSpec `ebpf:"link_header_len"`
+	OwnCluster    *ebpf.VariableSpec `ebpf:"own_cluster"`
 	VxlanPort     *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
@@ -126,6 +128,7 @@ func (m *underlayMaps) Close() error {
 // It can be passed to loadUnderlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type underlayVariables struct {
 	LinkHeaderLen *ebpf.Variable `ebpf:"link_header_len"`
+	OwnCluster    *ebpf.Variable `ebpf:"own_cluster"`
 	VxlanPort     *ebpf.Variable `ebpf:"vxlan_port"`
 }
 

@@ -17,7 +17,7 @@ func TestProgramsLoad(t *testing.T) {
 	}
 	const most = 250_000
 	for name, load := range map[string]func() (*ebpf.CollectionSpec, error){
-		"chained": loadChained, "outside": loadOutside, "overlay": loadOverlay, "pod": loadPod,
+		"chained": loadChained, "policy": loadJudge, "outside": loadOutside, "overlay": loadOverlay, "pod": loadPod,
 		"proxy": loadProxy, "socket": loadSocket, "underlay": loadUnderlay, "wireguard": loadWireguard,
 	} {
 		t.Run(name, func(t *testing.T) {

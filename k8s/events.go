@@ -1,6 +1,7 @@
 package k8s
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"hash/fnv"
@@ -87,7 +88,7 @@ func (r *recorder) record(of corev1.ObjectReference, kind EventKind, reason, mes
 		message = strings.ToValidUTF8(message[:maxEventMessage-len("…")], "") + "…"
 	}
 	e := &corev1.Event{
-		ObjectMeta:     metav1.ObjectMeta{Namespace: of.Namespace, Name: eventName(of, reason, message)},
+		ObjectMeta:     metav1.ObjectMeta{Namespace: cmp.Or(of.Namespace, metav1.NamespaceDefault), Name: eventName(of, reason, message)},
 		InvolvedObject: of,
 		Type:           string(kind), Reason: reason, Message: message,
 		Source:         corev1.EventSource{Component: "causeway", Host: r.s.cfg.Node},

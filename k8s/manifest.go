@@ -34,11 +34,6 @@ func ParseServices(data []byte) ([]Declaration, error) {
 	if len(data) > MaxManifest {
 		return nil, fmt.Errorf("the file has %d bytes, at most %d are allowed", len(data), MaxManifest)
 	}
-	// A file's first bytes say whether it is UTF-16, as Windows PowerShell writes it.
-	data, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
-	if err != nil {
-		return nil, fmt.Errorf("the file is not the text that its first bytes announce: %w", err)
-	}
 	documents, err := split(data)
 	if err != nil {
 		return nil, err
@@ -81,7 +76,13 @@ func checkUnique(services []Declaration) error {
 
 // split returns the documents of a file as JSON, without empty ones.
 func split(data []byte) ([][]byte, error) {
-	if bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) {
+	// A file's first bytes say whether it is UTF-16, as Windows PowerShell writes it.
+	data, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
+	if err != nil {
+		return nil, fmt.Errorf("the file is not the text that its first bytes announce: %w", err)
+	}
+	// YAML may begin with a brace too, but hardly with a quoted key.
+	if rest, ok := bytes.CutPrefix(bytes.TrimSpace(data), []byte("{")); ok && bytes.HasPrefix(bytes.TrimSpace(rest), []byte(`"`)) && !bytes.Contains(data, []byte("\n---")) {
 		return splitJSON(data)
 	}
 	var documents [][]byte

@@ -18,35 +18,6 @@ import (
 	"causeway/lb"
 )
 
-// passing are labels that differ between pods of one workload, or change with each of its revisions: an identity is of the workload. What they are is
-// in https://kubernetes.io/docs/reference/labels-annotations-taints/.
-var passing = map[string]bool{
-	"pod-template-hash":                        true,
-	"controller-revision-hash":                 true,
-	"pod-template-generation":                  true,
-	"statefulset.kubernetes.io/pod-name":       true,
-	"apps.kubernetes.io/pod-index":             true,
-	"batch.kubernetes.io/job-completion-index": true,
-	"batch.kubernetes.io/job-name":             true,
-	"batch.kubernetes.io/controller-uid":       true,
-	"job-name":                                 true,
-	"controller-uid":                           true,
-}
-
-// podLabels returns the labels that a pod's identity is of. The error is a sentence for the pod's author.
-func podLabels(pod *corev1.Pod) (identity.Labels, error) {
-	labels := identity.Labels{identity.NamespaceLabel: pod.Namespace}
-	for key, value := range pod.Labels {
-		if key == identity.NamespaceLabel && value != pod.Namespace {
-			return nil, fmt.Errorf("label %s is %q, but the pod's namespace is %s; remove the label", key, value, pod.Namespace)
-		}
-		if !passing[key] {
-			labels[key] = value
-		}
-	}
-	return labels, identity.CheckLabels(labels)
-}
-
 // runningAddresses returns a pod's addresses while it runs in a network of its own.
 func runningAddresses(pod *corev1.Pod) (addresses []netip.Addr) {
 	if pod.Status.Phase != corev1.PodRunning || pod.Spec.HostNetwork {
@@ -69,9 +40,13 @@ type pods struct {
 	told    func(namespace, name string, labels identity.Labels)
 	// listed is closed when all pods of the node are known.
 	listed chan struct{}
+	// used are the passing labels that policies ask for; held: that is not known yet.
+	used map[string]bool
+	held bool
 }
 
 type knownPod struct {
+	object *corev1.Pod // slim
 	uid    types.UID
 	labels identity.Labels
 	err    error // why there are no labels
@@ -121,9 +96,10 @@ func (s *Source) PodLabels(ctx context.Context, namespace, name, uid string) (id
 	for {
 		s.mu.Lock()
 		pod, ok := s.pods.known[key]
-		changed := s.pods.changed
+		changed, held := s.pods.changed, s.pods.held
 		s.mu.Unlock()
 		switch {
+		case held:
 		case ok && uid != "" && string(pod.uid) != uid: // an earlier one of this name, or a later one
 		case ok && pod.err != nil:
 			return nil, fmt.Errorf("pod %s: %w", key, pod.err)
@@ -133,6 +109,9 @@ func (s *Source) PodLabels(ctx context.Context, namespace, name, uid string) (id
 		select {
 		case <-changed:
 		case <-ctx.Done():
+			if ok && held {
+				return nil, fmt.Errorf("network policies have not been read yet: %w", ctx.Err())
+			}
 			return nil, s.unknownPod(key, uid, ok, ctx.Err())
 		}
 	}
@@ -186,15 +165,16 @@ func (p *pods) tellChanged() {
 
 func (p *pods) put(_ statedb.WriteTxn, object *corev1.Pod) error {
 	key := types.NamespacedName{Namespace: object.Namespace, Name: object.Name}
-	labels, err := podLabels(object)
+	slimPod(object)
+	labels, err := podLabels(object, p.used)
 	ports, left := hostPorts(object)
-	now := knownPod{uid: object.UID, labels: labels, err: err, addresses: runningAddresses(object), ending: object.DeletionTimestamp != nil, hostPorts: ports}
+	now := knownPod{object: object, uid: object.UID, labels: labels, err: err, addresses: runningAddresses(object), ending: object.DeletionTimestamp != nil, hostPorts: ports}
 	old, had := p.known[key]
 	same := had && old.uid == object.UID && old.err == nil && err == nil && maps.Equal(old.labels, labels)
+	p.known[key] = now
 	if same && slices.Equal(old.addresses, now.addresses) && old.ending == now.ending {
 		return nil
 	}
-	p.known[key] = now
 	p.tellChanged()
 	if !had || old.uid != object.UID {
 		of := corev1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: object.Namespace, Name: object.Name, UID: object.UID}
@@ -205,7 +185,7 @@ func (p *pods) put(_ statedb.WriteTxn, object *corev1.Pod) error {
 		}
 	}
 	switch {
-	case same:
+	case same, p.held:
 	case err != nil:
 		p.cfg.Log.Warn("a pod's labels cannot be an identity's", "pod", key, "reason", err)
 	case p.told != nil:

@@ -161,13 +161,16 @@ func TestPodLabels(t *testing.T) {
 		pod := newPod("shop", "node1", maps.Clone(base))
 		pod.Namespace, pod.Labels[key] = "web", "x"
 		want := identity.Labels{"app": "shop", "example.org/tier": "front", identity.NamespaceLabel: "web"}
-		if got, err := podLabels(pod); err != nil || !reflect.DeepEqual(got, want) {
+		if got, err := podLabels(pod, nil); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("with %s: %v, %v", key, got, err)
+		}
+		if got, _ := podLabels(pod, map[string]bool{key: true}); got[key] != "x" {
+			t.Errorf("a policy asks for %s: %v", key, got)
 		}
 	}
 	pod := newPod("shop", "node1", map[string]string{identity.NamespaceLabel: "kube-system"})
 	pod.Namespace = "web"
-	if _, err := podLabels(pod); err == nil {
+	if _, err := podLabels(pod, nil); err == nil {
 		t.Error("a pod may call another namespace its own")
 	}
 }

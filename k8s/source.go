@@ -41,6 +41,7 @@ type Source struct {
 	mcs, leading rest.Interface
 	api          contact
 	events       *recorder
+	policies     *Policies // nil unless they are followed
 
 	synced chan struct{}
 
@@ -108,6 +109,9 @@ func (s *Source) Run(ctx context.Context) error {
 		drop:   func(statedb.WriteTxn, *corev1.Node) error { s.sawNode(nil); return nil },
 		tables: true, // What rows mean to this node depends on its zone.
 	})
+	if s.policies != nil {
+		s.policies.run(ctx, tasks)
+	}
 	tasks.Go(func() error { return s.api.watch(ctx, s.core, s.cfg.Log) })
 	tasks.Go(func() error { return s.events.run(ctx) })
 	return tasks.Wait()
@@ -339,7 +343,10 @@ func slimPod(p *corev1.Pod) {
 	deleted := p.DeletionTimestamp
 	slimMeta(&p.ObjectMeta)
 	p.DeletionTimestamp = deleted
-	spec := corev1.PodSpec{HostNetwork: p.Spec.HostNetwork}
+	spec := corev1.PodSpec{HostNetwork: p.Spec.HostNetwork, ServiceAccountName: p.Spec.ServiceAccountName}
+	for _, c := range p.Spec.InitContainers { // Sidecars are among them.
+		spec.InitContainers = append(spec.InitContainers, corev1.Container{Ports: c.Ports})
+	}
 	for _, c := range p.Spec.Containers {
 		spec.Containers = append(spec.Containers, corev1.Container{Ports: c.Ports})
 	}

@@ -70,6 +70,21 @@ func TestKubernetesChained(t *testing.T) {
 			}
 		}
 	})
+	part("policies hold between clusters", func(m *kubeMesh) {
+		here, there := "http://"+address(m, "east", m.pods("east")[0])+":8080/", "http://"+address(m, "west", m.pods("west")[0])+":8080/"
+		const rules = `[{toPorts: [{ports: [{port: "8080"}], rules: {http: [{path: /hostname}]}}]}]`
+		m.enforce("east", written("CiliumNetworkPolicy", "all", "endpointSelector: {}, ingress: [{}], egress: [{}]"))
+		m.gets("west", here, "000")
+		m.gets("east", there, "000")
+		m.gets("east", here, "200") // which is the other plugin's to judge
+		m.enforce("east", written("CiliumNetworkPolicy", "all", "endpointSelector: {}, ingress: "+rules+", egress: "+rules))
+		for cluster, url := range map[string]string{"west": here, "east": there} {
+			m.gets(cluster, url+"hostname", "200")
+			m.gets(cluster, url, "403")
+		}
+		m.in("east", "delete", "cnp/all")
+		m.gets("west", here, "200")
+	})
 	part("large transfers", func(m *kubeMesh) {
 		const size = 5 << 20
 		for _, way := range [][2]string{{"east", "west"}, {"west", "east"}} {

@@ -183,6 +183,7 @@ func TestKubernetesInstall(t *testing.T) {
 	})
 	t.Run("every right is used", func(t *testing.T) {
 		m := &kubeMesh{kube: &kube{T: t, bed: k.bed}, namespace: m.namespace}
+		m.applyEachKind("east")
 		m.apply("east", askForAll)
 		m.apply("west", askForAll)
 		mirrored := func() string {

@@ -17,7 +17,7 @@ var pickedSpecs, pickSpecs = os.LookupEnv("CAUSEWAY_SPECS")
 
 // leftOutSpecs do not run when all are asked for. Names are regular expressions, and the first that matches gives the reason.
 var leftOutSpecs = []struct{ names, reason string }{
-	{`\[Feature:NetworkPolicy\]`, "Causeway has no network policies"},
+	{`\[Feature:NetworkPolicy\]`, "go tool task test:policy runs them"},
 	{`\[Feature:Ingress\]`, "they are about an Ingress controller, which Causeway is not"},
 	{`SCTP|sctp`, "Causeway balances TCP and UDP"},
 	{`\[Feature:LoadBalancer\]|Type LoadBalancer|Provider:GCE`, "they want a cloud with load balancers"},
@@ -31,10 +31,6 @@ var leftOutSpecs = []struct{ names, reason string }{
 // Kubernetes' own tests of a cluster's network, those of its group sig-network.
 func TestKubernetesNetwork(t *testing.T) {
 	needRoot(t)
-	program, err := BuildKubernetes(t.Context(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
 	var options []string
 	var bed *Bed
 	if pickSpecs {
@@ -45,18 +41,33 @@ func TestKubernetesNetwork(t *testing.T) {
 	} else {
 		options, bed = []string{"--label-filter=sig-network && Conformance"}, kubernetesBed(t).bed
 	}
+	passed, left := runNetworkSpecs(t, bed, append(options, "--flake-attempts=2")...)
+	fmt.Printf("%d specs passed\n", passed)
+	if pickSpecs {
+		for i, l := range leftOutSpecs {
+			fmt.Printf("%d left out: %s\n", left[i], l.reason)
+		}
+	}
+}
+
+// runNetworkSpecs returns how many have passed, and how many were left out for each of leftOutSpecs.
+func runNetworkSpecs(t *testing.T, bed *Bed, options ...string) (passed int, left []int) {
+	program, err := BuildKubernetes(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
 	progress, printed, err := toStdout()
 	if err != nil {
 		t.Fatal(err)
 	}
 	// Specs have namespaces of their own, and wait most of the time.
-	specs, err := runSuite(t.Context(), filepath.Dir(program), networkSuite, t.TempDir(), append(options, "--procs=4", "--flake-attempts=2"),
+	specs, err := runSuite(t.Context(), filepath.Dir(program), networkSuite, t.TempDir(), append(options, "--procs=4"),
 		[]string{"-kubeconfig=" + bed.Kubeconfig(), "-context=east", "-progress=" + progress, "-kubectl-path=" + filepath.Join(bed.BinDir(), "kubectl")})
 	printed()
 	if err != nil {
 		t.Fatal(err)
 	}
-	passed, left := 0, make([]int, len(leftOutSpecs))
+	left = make([]int, len(leftOutSpecs))
 	for _, s := range specs {
 		if s.State == "skipped" && s.Failure.Message == "" { // not by the spec itself, as for want of nodes
 			if i := slices.IndexFunc(leftOutSpecs, func(l struct{ names, reason string }) bool { return regexp.MustCompile(l.names).MatchString(s.name()) }); i >= 0 {
@@ -71,12 +82,7 @@ func TestKubernetesNetwork(t *testing.T) {
 	if passed == 0 {
 		t.Errorf("no spec has passed; is there one that matches %q?", pickedSpecs)
 	}
-	fmt.Printf("%d specs passed\n", passed)
-	if pickSpecs {
-		for i, l := range leftOutSpecs {
-			fmt.Printf("%d left out: %s\n", left[i], l.reason)
-		}
-	}
+	return passed, left
 }
 
 // wideBed is a cluster of two nodes in each of three zones, which some specs need. Its directory is always the same, so that what a killed run left goes with the next one.

@@ -294,4 +294,6 @@ type BPFDrop struct {
 	Direction string `json:"direction"`
 	Packets   uint64 `json:"packets"`
 	Bytes     uint64 `json:"bytes"`
+	// Denied are the latest of those that policies have dropped.
+	Denied []PolicyFlow `json:"denied,omitempty"`
 }

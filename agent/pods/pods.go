@@ -48,6 +48,8 @@ type Config struct {
 	File string
 	// Kubernetes knows the node's pods; nil: the node is in no Kubernetes cluster.
 	Kubernetes kubernetes
+	// Admit returns when a new pod's policies are in force; it may be nil.
+	Admit func(context.Context, identity.Endpoint) error
 	// Away tells that the store of identities is known not to answer; it may be nil.
 	Away func() bool
 	// Encrypted: the node has tunnels, whose ends are addresses of its first pod range.
@@ -127,7 +129,7 @@ func (p *Pods) connect(ctx context.Context, ep identity.Endpoint, at place) (_ i
 		p.release(ctx, ep.Labels)
 		return ep, err
 	}
-	if err := p.waitReconciled(ctx, ep); err != nil {
+	if err := p.waitReady(ctx, ep); err != nil {
 		return ep, errors.Join(err, p.undo(ctx, ep))
 	}
 	return ep, nil
@@ -308,6 +310,14 @@ func (p *Pods) remove(ep identity.Endpoint) error {
 	err := table.Remove(txn, t.Endpoints, ep.ID())
 	txn.Commit()
 	return err
+}
+
+// waitReady returns when the pod's first process may run.
+func (p *Pods) waitReady(ctx context.Context, ep identity.Endpoint) error {
+	if err := p.waitReconciled(ctx, ep); err != nil || p.cfg.Admit == nil {
+		return err
+	}
+	return p.cfg.Admit(ctx, ep)
 }
 
 // waitReconciled returns when the kernel has the endpoint, or says why not.

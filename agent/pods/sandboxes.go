@@ -171,7 +171,7 @@ func (p *Pods) addAgain(ctx context.Context, old, ep identity.Endpoint) (identit
 	if err != nil {
 		return ep, err
 	}
-	return ep, p.waitReconciled(ctx, ep)
+	return ep, p.waitReady(ctx, ep)
 }
 
 func (p *Pods) connectAgain(old identity.Endpoint) (identity.Endpoint, error) {

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/netip"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/cilium/statedb"
@@ -15,6 +16,7 @@ import (
 	"causeway/identity"
 	"causeway/lb"
 	"causeway/lb/l7/state"
+	"causeway/policy"
 )
 
 const (
@@ -45,6 +47,7 @@ type Feed struct {
 // SelfOf is what proxies are told of a node.
 func SelfOf(n identity.Node) state.Self {
 	self := state.Self{Cluster: n.Cluster, Node: n.Name, Priority: identity.ProxyTag, Mark: identity.ProxyTag, HostIdentity: uint32(identity.Host)}
+	self.WorldIdentity, self.Pods = uint32(identity.World), n.PodCIDRs
 	for _, p := range n.PodCIDRs {
 		one := identity.Node{PodCIDRs: []netip.Prefix{p}}
 		if a := one.PodSide(); a.IsValid() {
@@ -63,6 +66,9 @@ func (f *Feed) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	err := f.run(r.Context(), r.URL.Query().Has(state.Knows), func(updates []state.Update) error {
 		for len(updates) > 0 {
 			n := min(len(updates), feedLine)
+			if i := slices.IndexFunc(updates[:n], func(u state.Update) bool { return u.Set != nil }); i >= 0 {
+				n = i + 1 // One may have megabytes.
+			}
 			line, err := json.Marshal(updates[:n])
 			if err != nil {
 				return err
@@ -141,6 +147,14 @@ func (c *l7Changes) follow(updates *[]state.Update) *table.Follow {
 	t := c.feed.Tables
 	tell := func(u state.Update) { *updates = append(*updates, u) }
 	return table.NewFollow(t,
+		table.Each(t.Sets, func(_ statedb.ReadTxn, s *policy.Set, gone bool) error {
+			if gone {
+				tell(state.Update{SetGone: &s.ID})
+			} else {
+				tell(state.Update{Set: s})
+			}
+			return nil
+		}),
 		table.Each(t.Routes, func(read statedb.ReadTxn, r lb.Route, gone bool) error { c.route(read, r, gone, tell); return nil }),
 		table.Each(t.Targets, func(_ statedb.ReadTxn, t lb.Target, gone bool) error { c.target(t, gone, tell); return nil }),
 		table.Each(t.Frontends, func(_ statedb.ReadTxn, f lb.Frontend, gone bool) error { c.frontend(f, gone, tell); return nil }),

@@ -155,6 +155,16 @@ func (p *Proxies) Run(ctx context.Context) error {
 	}
 }
 
+// Await returns when a proxy serves, which has just become wanted, or has failed to start.
+func (p *Proxies) Await() {
+	p.nudge()
+	for until := time.Now().Add(proxySyncWithin); time.Now().Before(until); time.Sleep(proxyAskFirst) {
+		if v := p.snapshot(); v.current != nil || v.next == nil && len(v.problems) > 0 {
+			return
+		}
+	}
+}
+
 // Upgrade replaces the proxy by a new one, of the program that is on disk now, and returns when that serves.
 func (p *Proxies) Upgrade(ctx context.Context) error {
 	answer := make(chan error, 1)

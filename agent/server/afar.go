@@ -38,6 +38,8 @@ func looks(r *http.Request) bool {
 	switch {
 	case r.Method == http.MethodGet, r.URL.Path == api.PathTroubleshoot, strings.HasPrefix(r.URL.Path, api.PathServices+"/") && strings.HasSuffix(r.URL.Path, "/try"):
 		return true
+	case r.URL.Path == api.PathPolicyExplain, r.URL.Path == api.PathPolicyTry:
+		return true
 	case r.URL.Path == api.PathKeyring:
 		body, err := io.ReadAll(io.LimitReader(r.Body, api.MaxBody))
 		r.Body = io.NopCloser(bytes.NewReader(body))

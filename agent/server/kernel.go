@@ -94,6 +94,24 @@ const (
 
 // bpfDrops shows the drop counters that have counted, and those of the kernel's
 // conntrack, which knows no bytes.
+// explainedDrops are the drops, with the latest that policies have denied.
+func (s *Server) explainedDrops() ([]api.BPFDrop, []<-chan struct{}, error) {
+	const most = 20
+	drops, _, err := s.bpfDrops()
+	if err != nil || s.Policies == nil {
+		return drops, nil, err
+	}
+	denied, err := s.Policies.Drops()
+	for i, d := range drops {
+		for _, f := range denied {
+			if d.Reason == datapath.DropPolicy && f.Effect == api.EffectDropped && f.Direction == d.Direction && len(drops[i].Denied) < most {
+				drops[i].Denied = append(drops[i].Denied, f)
+			}
+		}
+	}
+	return drops, nil, err
+}
+
 func (s *Server) bpfDrops() ([]api.BPFDrop, []<-chan struct{}, error) {
 	drops, err := s.Datapath.Drops()
 	out := make([]api.BPFDrop, 0, len(drops))

@@ -42,6 +42,11 @@ type Rooms struct {
 	Pods       Pods
 	Services   Services
 	L7         L7
+	// Policies may be nil.
+	Policies interface {
+		Handle(*http.ServeMux)
+		Drops() ([]api.PolicyFlow, error)
+	}
 
 	// Drain takes this node's backends out of service everywhere, or back, and
 	// returns how many nodes were told.

@@ -55,7 +55,7 @@ func (s *Server) handler() http.Handler {
 	list(mux, api.PathServices, s.services)
 	list(mux, api.PathBPFLB, s.bpfLB)
 	list(mux, api.PathBPFAddr, s.bpfAddresses)
-	list(mux, api.PathBPFDrops, s.bpfDrops)
+	list(mux, api.PathBPFDrops, s.explainedDrops)
 	list(mux, api.PathMembers, s.members)
 	list(mux, api.PathEncryption, s.encryption)
 	list(mux, api.PathFlows, s.flows)
@@ -72,6 +72,9 @@ func (s *Server) handler() http.Handler {
 	mux.HandleFunc("DELETE "+api.PathDrain, s.drain(false))
 	mux.HandleFunc("POST "+api.PathKeyring, s.keyring)
 	s.Pods.Handle(mux)
+	if s.Policies != nil {
+		s.Policies.Handle(mux)
+	}
 	mux.HandleFunc("POST "+api.PathServices, s.applyServices)
 	mux.HandleFunc("DELETE "+api.PathServices+"/{namespace}/{name}", s.deleteService)
 	mux.HandleFunc("POST "+api.PathServices+"/{namespace}/{name}/try", s.tryService)

@@ -193,6 +193,8 @@ type Config struct {
 	Verify func(ctx context.Context, peer Peer, wait bool, report func(Check)) error
 	// Report says how this node sees the link to a peer, from what it knows already.
 	Report func(peer string) Report
+	// AnswerPolicy answers a peer's question about network policies.
+	AnswerPolicy func(ctx context.Context, peer string, question []byte) ([]byte, error)
 	// Forgotten waits until nothing of a cluster that was disconnected is in force on this node.
 	Forgotten func(ctx context.Context, cluster string) error
 	// Renumber assigns the own cluster an ID that is free in the mesh that it joins. Nil: its ID is configured, and stays.

@@ -1517,6 +1517,51 @@ func (x *Refusal) GetReason() Refusal_Reason {
 	return Refusal_UNKNOWN
 }
 
+// PolicyMessage is a question or its answer, in the JSON of the local API.
+type PolicyMessage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Json          []byte                 `protobuf:"bytes,1,opt,name=json,proto3" json:"json,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PolicyMessage) Reset() {
+	*x = PolicyMessage{}
+	mi := &file_peering_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PolicyMessage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PolicyMessage) ProtoMessage() {}
+
+func (x *PolicyMessage) ProtoReflect() protoreflect.Message {
+	mi := &file_peering_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PolicyMessage.ProtoReflect.Descriptor instead.
+func (*PolicyMessage) Descriptor() ([]byte, []int) {
+	return file_peering_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *PolicyMessage) GetJson() []byte {
+	if x != nil {
+		return x.Json
+	}
+	return nil
+}
+
 var File_peering_proto protoreflect.FileDescriptor
 
 const file_peering_proto_rawDesc = "" +
@@ -1626,7 +1671,9 @@ const file_peering_proto_rawDesc = "" +
 	"\n" +
 	"LOOK_AGAIN\x10\x02\x12\t\n" +
 	"\x05TOKEN\x10\x03\x12\f\n" +
-	"\bCONFLICT\x10\x042\xed\x05\n" +
+	"\bCONFLICT\x10\x04\"#\n" +
+	"\rPolicyMessage\x12\x12\n" +
+	"\x04json\x18\x01 \x01(\fR\x04json2\xbf\x06\n" +
 	"\aPeering\x12K\n" +
 	"\x04Look\x12 .causeway.peering.v1.LookRequest\x1a!.causeway.peering.v1.LookResponse\x12K\n" +
 	"\x04Join\x12 .causeway.peering.v1.JoinRequest\x1a!.causeway.peering.v1.JoinResponse\x12P\n" +
@@ -1636,7 +1683,8 @@ const file_peering_proto_rawDesc = "" +
 	"\x05Renew\x12!.causeway.peering.v1.RenewRequest\x1a\".causeway.peering.v1.RenewResponse\x12N\n" +
 	"\x05Leave\x12!.causeway.peering.v1.LeaveRequest\x1a\".causeway.peering.v1.LeaveResponse\x12Z\n" +
 	"\tIntroduce\x12%.causeway.peering.v1.IntroduceRequest\x1a&.causeway.peering.v1.IntroduceResponse\x12Q\n" +
-	"\x06Invite\x12\".causeway.peering.v1.InviteRequest\x1a#.causeway.peering.v1.InviteResponseB\x1eZ\x1ccauseway/clustermesh/peeringb\x06proto3"
+	"\x06Invite\x12\".causeway.peering.v1.InviteRequest\x1a#.causeway.peering.v1.InviteResponse\x12P\n" +
+	"\x06Policy\x12\".causeway.peering.v1.PolicyMessage\x1a\".causeway.peering.v1.PolicyMessageB\x1eZ\x1ccauseway/clustermesh/peeringb\x06proto3"
 
 var (
 	file_peering_proto_rawDescOnce sync.Once
@@ -1651,7 +1699,7 @@ func file_peering_proto_rawDescGZIP() []byte {
 }
 
 var file_peering_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peering_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_peering_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_peering_proto_goTypes = []any{
 	(Refusal_Reason)(0),       // 0: causeway.peering.v1.Refusal.Reason
 	(*Cluster)(nil),           // 1: causeway.peering.v1.Cluster
@@ -1678,6 +1726,7 @@ var file_peering_proto_goTypes = []any{
 	(*InviteRequest)(nil),     // 22: causeway.peering.v1.InviteRequest
 	(*InviteResponse)(nil),    // 23: causeway.peering.v1.InviteResponse
 	(*Refusal)(nil),           // 24: causeway.peering.v1.Refusal
+	(*PolicyMessage)(nil),     // 25: causeway.peering.v1.PolicyMessage
 }
 var file_peering_proto_depIdxs = []int32{
 	1,  // 0: causeway.peering.v1.Known.cluster:type_name -> causeway.peering.v1.Cluster
@@ -1700,17 +1749,19 @@ var file_peering_proto_depIdxs = []int32{
 	18, // 17: causeway.peering.v1.Peering.Leave:input_type -> causeway.peering.v1.LeaveRequest
 	20, // 18: causeway.peering.v1.Peering.Introduce:input_type -> causeway.peering.v1.IntroduceRequest
 	22, // 19: causeway.peering.v1.Peering.Invite:input_type -> causeway.peering.v1.InviteRequest
-	6,  // 20: causeway.peering.v1.Peering.Look:output_type -> causeway.peering.v1.LookResponse
-	8,  // 21: causeway.peering.v1.Peering.Join:output_type -> causeway.peering.v1.JoinResponse
-	11, // 22: causeway.peering.v1.Peering.Verify:output_type -> causeway.peering.v1.VerifyEvent
-	13, // 23: causeway.peering.v1.Peering.Confirm:output_type -> causeway.peering.v1.ConfirmResponse
-	15, // 24: causeway.peering.v1.Peering.Report:output_type -> causeway.peering.v1.ReportResponse
-	17, // 25: causeway.peering.v1.Peering.Renew:output_type -> causeway.peering.v1.RenewResponse
-	19, // 26: causeway.peering.v1.Peering.Leave:output_type -> causeway.peering.v1.LeaveResponse
-	21, // 27: causeway.peering.v1.Peering.Introduce:output_type -> causeway.peering.v1.IntroduceResponse
-	23, // 28: causeway.peering.v1.Peering.Invite:output_type -> causeway.peering.v1.InviteResponse
-	20, // [20:29] is the sub-list for method output_type
-	11, // [11:20] is the sub-list for method input_type
+	25, // 20: causeway.peering.v1.Peering.Policy:input_type -> causeway.peering.v1.PolicyMessage
+	6,  // 21: causeway.peering.v1.Peering.Look:output_type -> causeway.peering.v1.LookResponse
+	8,  // 22: causeway.peering.v1.Peering.Join:output_type -> causeway.peering.v1.JoinResponse
+	11, // 23: causeway.peering.v1.Peering.Verify:output_type -> causeway.peering.v1.VerifyEvent
+	13, // 24: causeway.peering.v1.Peering.Confirm:output_type -> causeway.peering.v1.ConfirmResponse
+	15, // 25: causeway.peering.v1.Peering.Report:output_type -> causeway.peering.v1.ReportResponse
+	17, // 26: causeway.peering.v1.Peering.Renew:output_type -> causeway.peering.v1.RenewResponse
+	19, // 27: causeway.peering.v1.Peering.Leave:output_type -> causeway.peering.v1.LeaveResponse
+	21, // 28: causeway.peering.v1.Peering.Introduce:output_type -> causeway.peering.v1.IntroduceResponse
+	23, // 29: causeway.peering.v1.Peering.Invite:output_type -> causeway.peering.v1.InviteResponse
+	25, // 30: causeway.peering.v1.Peering.Policy:output_type -> causeway.peering.v1.PolicyMessage
+	21, // [21:31] is the sub-list for method output_type
+	11, // [11:21] is the sub-list for method input_type
 	11, // [11:11] is the sub-list for extension type_name
 	11, // [11:11] is the sub-list for extension extendee
 	0,  // [0:11] is the sub-list for field type_name
@@ -1727,7 +1778,7 @@ func file_peering_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peering_proto_rawDesc), len(file_peering_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

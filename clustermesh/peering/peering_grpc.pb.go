@@ -31,6 +31,7 @@ const (
 	Peering_Leave_FullMethodName     = "/causeway.peering.v1.Peering/Leave"
 	Peering_Introduce_FullMethodName = "/causeway.peering.v1.Peering/Introduce"
 	Peering_Invite_FullMethodName    = "/causeway.peering.v1.Peering/Invite"
+	Peering_Policy_FullMethodName    = "/causeway.peering.v1.Peering/Policy"
 )
 
 // PeeringClient is the client API for Peering service.
@@ -54,6 +55,8 @@ type PeeringClient interface {
 	// Introduce gets the caller a token of another peer, by Invite there.
 	Introduce(ctx context.Context, in *IntroduceRequest, opts ...grpc.CallOption) (*IntroduceResponse, error)
 	Invite(ctx context.Context, in *InviteRequest, opts ...grpc.CallOption) (*InviteResponse, error)
+	// Policy answers a question about network policies.
+	Policy(ctx context.Context, in *PolicyMessage, opts ...grpc.CallOption) (*PolicyMessage, error)
 }
 
 type peeringClient struct {
@@ -163,6 +166,16 @@ func (c *peeringClient) Invite(ctx context.Context, in *InviteRequest, opts ...g
 	return out, nil
 }
 
+func (c *peeringClient) Policy(ctx context.Context, in *PolicyMessage, opts ...grpc.CallOption) (*PolicyMessage, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PolicyMessage)
+	err := c.cc.Invoke(ctx, Peering_Policy_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // PeeringServer is the server API for Peering service.
 // All implementations must embed UnimplementedPeeringServer
 // for forward compatibility.
@@ -184,6 +197,8 @@ type PeeringServer interface {
 	// Introduce gets the caller a token of another peer, by Invite there.
 	Introduce(context.Context, *IntroduceRequest) (*IntroduceResponse, error)
 	Invite(context.Context, *InviteRequest) (*InviteResponse, error)
+	// Policy answers a question about network policies.
+	Policy(context.Context, *PolicyMessage) (*PolicyMessage, error)
 	mustEmbedUnimplementedPeeringServer()
 }
 
@@ -220,6 +235,9 @@ func (UnimplementedPeeringServer) Introduce(context.Context, *IntroduceRequest) 
 }
 func (UnimplementedPeeringServer) Invite(context.Context, *InviteRequest) (*InviteResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Invite not implemented")
+}
+func (UnimplementedPeeringServer) Policy(context.Context, *PolicyMessage) (*PolicyMessage, error) {
+	return nil, status.Error(codes.Unimplemented, "method Policy not implemented")
 }
 func (UnimplementedPeeringServer) mustEmbedUnimplementedPeeringServer() {}
 func (UnimplementedPeeringServer) testEmbeddedByValue()                 {}
@@ -397,6 +415,24 @@ func _Peering_Invite_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Peering_Policy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PolicyMessage)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PeeringServer).Policy(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Peering_Policy_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PeeringServer).Policy(ctx, req.(*PolicyMessage))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Peering_ServiceDesc is the grpc.ServiceDesc for Peering service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -435,6 +471,10 @@ var Peering_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Invite",
 			Handler:    _Peering_Invite_Handler,
+		},
+		{
+			MethodName: "Policy",
+			Handler:    _Peering_Policy_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -19,6 +19,7 @@ import (
 
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/policy"
 )
 
 // Row of a table: what a source wrote, which is replaced and never changed, and how far that has got. The latter is no change of the table, and wakes nobody
@@ -124,6 +125,9 @@ type Tables struct {
 	Publications Table[Publication]
 	// Peers are the other clusters that this one is connected with.
 	Peers Table[Peer]
+	// Documents are network policies and what they refer to, and Sets what they say of this node's pods.
+	Documents Table[policy.Document]
+	Sets      Table[*policy.Set]
 
 	identitiesByLabels statedb.Index[*Row[identity.Identity], string]
 	nodesByAddress     statedb.Index[*Row[identity.Node], string]
@@ -192,6 +196,8 @@ func NewTables() (*Tables, error) {
 	add(newTable(t.DB, &t.Tunnels, "tunnels", func(x identity.Tunnel) string { return x.Cluster + "/" + x.Node }))
 	add(newTable(t.DB, &t.Peers, "peers", func(p Peer) string { return p.Name }))
 	add(newTable(t.DB, &t.Publications, "publications", func(p Publication) string { return p.Key }))
+	add(newTable(t.DB, &t.Documents, "documents", policy.Document.Key))
+	add(newTable(t.DB, &t.Sets, "sets", func(s *policy.Set) string { return fmt.Sprintf("%016x", s.ID) }))
 	return t, err
 }
 

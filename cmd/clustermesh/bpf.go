@@ -108,6 +108,12 @@ func newBPFDropsCommand(e *env) *cobra.Command {
 				t.add(d.Reason, d.Direction, d.Packets, d.Bytes)
 			}
 			p.table(t)
+			for _, d := range drops {
+				if len(d.Denied) > 0 {
+					p.printf("\n")
+					printPolicyFlows(p, d.Denied)
+				}
+			}
 		},
 	}.command(e)
 }

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/policy"
 
 	"github.com/spf13/cobra"
 )
@@ -120,7 +122,16 @@ func flowEnd(e api.FlowEnd) string {
 	case e.Cluster == "":
 		return fmt.Sprintf("identity %d, gone", e.Identity)
 	}
-	return e.Cluster + ": " + cmp.Or(workload(e.Labels), e.Labels.String())
+	return e.Cluster + ": " + cmp.Or(workload(e.Labels), unnamed(e.Labels))
+}
+
+// unnamed is for pods without such a label: their namespace, and the labels that people gave them.
+func unnamed(l identity.Labels) string {
+	own := maps.Clone(l)
+	maps.DeleteFunc(own, func(key, _ string) bool {
+		return key == identity.NamespaceLabel || key == policy.ServiceAccountLabel || strings.HasPrefix(key, policy.PortLabels)
+	})
+	return l[identity.NamespaceLabel] + "/{" + own.String() + "}"
 }
 
 // workload is what people call pods with these labels, "NAMESPACE/NAME"; empty if none of them is a name.

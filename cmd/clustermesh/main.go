@@ -160,7 +160,7 @@ and a service can have its backends in all of them.`,
 		newTokenCommand(e), newConnectCommand(e), newPeersCommand(e), newDisconnectCommand(e), newCertsCommand(e), newTroubleshootCommand(e), newBundleCommand(e))
 	addGroup(root, "ask", "Ask and change a node:",
 		newTopCommand(e), newStatusCommand(e), newMembersCommand(e), newDrainCommand(e), newEncryptionCommand(e), newKeyringCommand(e), newNodeCommand(e), newEndpointCommand(e), newIdentityCommand(e),
-		newAddressCommand(e), newServiceCommand(e), newFlowsCommand(e), newL7Command(e), newBPFCommand(e), newMetricsCommand(e))
+		newAddressCommand(e), newServiceCommand(e), newFlowsCommand(e), newPolicyCommand(e), newL7Command(e), newBPFCommand(e), newMetricsCommand(e))
 	addGroup(root, "install", "Kubernetes:", newInstallCommand(e), newUpgradeCommand(e), newUninstallCommand(e), newCRDsCommand(e))
 	addGroup(root, "run", "Run on a node:", newAgentCommand(), newProxyCommand(), newKVStoreCommand(e), newPrepareNodeCommand(e))
 	root.AddCommand(newVersionCommand(e), newWireGuardCommand(e), newCNICommand(), newHandOnCommand(e))

@@ -6,8 +6,10 @@ import (
 	"net"
 	"os"
 
+	"causeway/datapath"
 	"causeway/lb/l7"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/gate"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
@@ -19,6 +21,7 @@ const firstInherited = 3
 // newProxyCommand is what an agent starts; by hand it runs without one.
 func newProxyCommand() *cobra.Command {
 	cfg := l7.Config{Limits: exchange.DefaultLimits()}
+	cfg.OpenMaps = func(dir string) (gate.Kernel, error) { return datapath.OpenPolicyView(dir) }
 	var standalone, level string
 	var listeners int
 	c := &cobra.Command{

@@ -6,16 +6,16 @@
 #include "lib/net.h"
 #include "lib/send.h"
 
-/* ID of this node's cluster. */
-volatile const __u8 own_cluster = 0;
-
 SEC("tc")
 int from_chained_pod(struct __sk_buff *skb)
 {
+	const __u32 mark = subject_take_mark(skb);
 	const struct address *address;
 	const struct endpoint *src;
 	struct packet p;
 
+	if (mark == MARK_FOR_PROXY)
+		return subject_to_proxy(skb);
 	if (packet_is_vlans(skb) || !packet_is_ip(skb) || !packet_parse(skb, &p))
 		return PASS;
 	address = address_lookup(&p.dst);
@@ -29,6 +29,8 @@ int from_chained_pod(struct __sk_buff *skb)
 		return drop(skb, DROP_SPOOFED_MAC, EGRESS);
 	if (address->kind != ADDRESS_REMOTE)
 		return drop(skb, DROP_UNUSED_ADDRESS, EGRESS);
+	if ((src->flags & ENDPOINT_POLICY) && mark != MARK_JUDGED)
+		return subject_judge(skb, EGRESS, src->identity);
 	return send_from_pod(skb, &p, src, address);
 }
 

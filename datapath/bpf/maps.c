@@ -30,6 +30,8 @@ struct {
 const enum drop_reason unused_drop_reason __attribute__((unused));
 const enum direction unused_direction __attribute__((unused));
 const enum address_kind unused_address_kind __attribute__((unused));
+const enum endpoint_flag unused_endpoint_flag __attribute__((unused));
+const enum policy_program unused_policy_program __attribute__((unused));
 const enum frontend_flag unused_frontend_flag __attribute__((unused));
 const enum l7_family unused_l7_family __attribute__((unused));
 const enum affinity unused_affinity __attribute__((unused));

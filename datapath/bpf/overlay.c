@@ -170,7 +170,7 @@ static __always_inline __u32 sender_identity(struct __sk_buff *skb, const struct
 {
 	const __u32 identity = is_pod_side(&p->src) ? identity_take_tag(skb) : 0;
 
-	return identity_is_reserved(identity) ? IDENTITY_REMOTE_NODE : identity;
+	return identity_is_reserved(identity) && identity != IDENTITY_WORLD ? IDENTITY_REMOTE_NODE : identity;
 }
 
 /* Packets that a pod's program has sent here know where to go already; others are from this node's own

@@ -9,14 +9,23 @@
 #include "lib/podside.h"
 #include "lib/send.h"
 
+static __always_inline int to_stack(struct __sk_buff *skb, const struct packet *p, const struct endpoint *src, __u32 peer)
+{
+	flow_note(skb, p, EGRESS, src->identity, peer);
+	return forwarded(skb, EGRESS, PASS);
+}
+
 SEC("tc")
 int from_pod(struct __sk_buff *skb)
 {
+	const __u32 mark = subject_take_mark(skb);
 	const struct endpoint *src, *dst;
 	const struct address *address;
 	struct packet p;
 	int verdict;
 
+	if (mark == MARK_FOR_PROXY)
+		return subject_to_proxy(skb);
 	if (skb->protocol == bpf_htons(ETH_P_ARP))
 		return PASS;
 	if (!packet_is_ip(skb))
@@ -34,11 +43,13 @@ int from_pod(struct __sk_buff *skb)
 	/* The pod knows the node's end by the address that it had at first. If somebody has changed it since, the kernel takes the packet for another host's. */
 	if (skb->pkt_type == PACKET_OTHERHOST)
 		bpf_skb_change_type(skb, PACKET_HOST);
+	if ((src->flags & ENDPOINT_POLICY) && mark != MARK_JUDGED)
+		return subject_judge(skb, EGRESS, src->identity);
 
 	if (outside_is_used() && nat_answer(skb, &p, EGRESS, &verdict))
 		return verdict;
 	if (ip_addr_is(&p.dst, &node_address) || ip_addr_is(&p.dst, &node_other))
-		return forwarded(skb, EGRESS, PASS);
+		return to_stack(skb, &p, src, IDENTITY_HOST);
 	dst = endpoint_lookup(&p.dst);
 	if (dst)
 		return endpoint_deliver(skb, &p, dst, src->identity, EGRESS);
@@ -47,7 +58,7 @@ int from_pod(struct __sk_buff *skb)
 
 	address = address_lookup(&p.dst);
 	if (!address)
-		return forwarded(skb, EGRESS, PASS); /* The world outside of the mesh is the stack's. */
+		return to_stack(skb, &p, src, IDENTITY_WORLD); /* The world outside of the mesh is the stack's. */
 	switch (address->kind) {
 	case ADDRESS_REMOTE:
 		return send_from_pod(skb, &p, src, address);

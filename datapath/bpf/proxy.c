@@ -2,7 +2,9 @@
  * It sees what comes to local addresses, from pods and from the node's own processes, once a connection. */
 #include "lib/l7.h"
 #include "lib/net.h"
+#include "lib/podside.h"
 #include "lib/services.h"
+#include "lib/subject.h"
 
 /* This node's address on the underlay, which no service has. */
 volatile const struct ip_addr node_address = {};
@@ -28,16 +30,28 @@ static __always_inline struct ip_addr local_address(const struct bpf_sk_lookup *
 	return a;
 }
 
-/* Gives a connection to an L7 frontend to the proxy. Whatever else is sent to the frontend's address is refused: the address is local, but
+static __always_inline int assign(struct bpf_sk_lookup *ctx, const struct ip_addr *address)
+{
+	void *listener = l7_listener(address);
+	long failed;
+
+	if (!listener)
+		return SK_DROP;
+	failed = bpf_sk_assign(ctx, listener, 0);
+	bpf_sk_release(listener);
+	return failed ? SK_DROP : SK_PASS;
+}
+
+/* Gives the proxy what a policy leads there, and connections to L7 frontends. Whatever else is sent to the frontend's address is refused: the address is local, but
  * the node's own listeners are not the service's. */
 SEC("sk_lookup")
 int to_proxy(struct bpf_sk_lookup *ctx)
 {
 	const struct ip_addr address = local_address(ctx);
 	const struct frontend *frontend;
-	void *listener;
-	long failed;
 
+	if (ctx->local_port == DETOUR_PORT && ctx->protocol == IPPROTO_TCP && is_pod_side(&address))
+		return assign(ctx, &address);
 	if (ip_addr_is(&address, &node_address) || !l7_has_address(&address))
 		return SK_PASS;
 	if (ctx->protocol != IPPROTO_TCP)
@@ -45,12 +59,7 @@ int to_proxy(struct bpf_sk_lookup *ctx)
 	frontend = frontend_lookup(&address, bpf_htons(ctx->local_port), IPPROTO_TCP);
 	if (!frontend || !frontend_is_l7(frontend, IPPROTO_TCP))
 		return SK_DROP;
-	listener = l7_listener(&address);
-	if (!listener)
-		return SK_DROP;
-	failed = bpf_sk_assign(ctx, listener, 0);
-	bpf_sk_release(listener);
-	return failed ? SK_DROP : SK_PASS;
+	return assign(ctx, &address);
 }
 
 char _license[] SEC("license") = "Dual MIT/GPL";

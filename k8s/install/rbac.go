@@ -42,6 +42,12 @@ func AgentRules() []rbacv1.PolicyRule {
 		{APIGroups: []string{v1beta1.GroupName}, Resources: []string{v1beta1.ServiceImportPluralName}, Verbs: []string{"list", "watch", "create", "patch", "delete"}},
 		{APIGroups: []string{v1beta1.GroupName}, Resources: []string{v1beta1.ServiceExportPluralName + "/status", v1beta1.ServiceImportPluralName + "/status"}, Verbs: []string{"patch"}},
 		{APIGroups: []string{""}, Resources: []string{"services"}, Verbs: []string{"create", "patch", "delete"}},
+		// k8s.Policies: all agents put them in force, and the one that publishes says what it refuses of them.
+		{APIGroups: []string{"networking.k8s.io"}, Resources: []string{"networkpolicies"}, Verbs: []string{"list", "watch"}},
+		{APIGroups: []string{"policy.networking.k8s.io"}, Resources: []string{"clusternetworkpolicies"}, Verbs: []string{"list", "watch"}},
+		{APIGroups: []string{"policy.networking.k8s.io"}, Resources: []string{"clusternetworkpolicies/status"}, Verbs: []string{"patch"}},
+		{APIGroups: []string{"cilium.io"}, Resources: []string{"ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies", "ciliumcidrgroups"}, Verbs: []string{"list", "watch"}},
+		{APIGroups: []string{"cilium.io"}, Resources: []string{"ciliumnetworkpolicies/status", "ciliumclusterwidenetworkpolicies/status"}, Verbs: []string{"patch"}},
 		// relay.Server: what people who may not exec ask agents.
 		{APIGroups: []string{relay.Group}, Resources: []string{string(relay.Queries), string(relay.Commands)}, Verbs: []string{"list", "watch", "delete"}},
 		{APIGroups: []string{relay.Group}, Resources: []string{string(relay.Queries) + "/status", string(relay.Commands) + "/status"}, Verbs: []string{"update", "patch"}},

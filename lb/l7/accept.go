@@ -6,9 +6,9 @@ import (
 	"net"
 	"net/netip"
 	"runtime/debug"
+	"slices"
 	"time"
 
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 )
 
@@ -126,6 +126,9 @@ func (p *proxy) end(c *connection) {
 	if c.client.Idle != nil {
 		c.client.Idle.End()
 	}
+	if c.client.Server != nil {
+		c.client.Server.Remove()
+	}
 	p.count.Add(-1)
 	if c.slot {
 		<-p.slots
@@ -142,32 +145,63 @@ func (p *proxy) speaks(c *connection) {
 // serveNew serves a connection that was just accepted.
 func (p *proxy) serveNew(client *exchange.Client) rest {
 	client.Frontend, client.Address = addrPort(client.Conn.LocalAddr()), addrPort(client.Conn.RemoteAddr())
-	port, known := p.frontend(client.Frontend)
+	if p.isDetour(client.Frontend) {
+		return p.serveDetour(client)
+	}
+	known := p.await(func() (ok bool) {
+		client.Port, ok = p.table.Frontend(client.Frontend)
+		return ok
+	})
 	if !known {
 		p.observer.Unknown()
 		reset(client.Conn)
 		return ended
 	}
-	client.Port, client.Pod = port, p.table.Client(client.Address.Addr())
+	p.identify(client)
+	client.Guard = p.gate.Service(client.Address)
 	return p.serveClient(client)
 }
 
-// frontend finds the port behind an address, which may become known only now.
-func (p *proxy) frontend(a netip.AddrPort) (*balance.Port, bool) {
-	if port, ok := p.table.Frontend(a); ok {
-		return port, true
+// identify finds out who a client is. Nobody else may pass for the node, which reaches
+// its pods whatever their policies say.
+func (p *proxy) identify(client *exchange.Client) {
+	self, a := p.table.Self(), client.Address.Addr()
+	isPod := func() bool { client.Now = p.table.Pod(a); return client.Now != nil }
+	stranger := !isPod() && self.WorldIdentity != 0 && a != client.Frontend.Addr() && !slices.Contains(self.Sources, a) && !isLocal(a)
+	if stranger && slices.ContainsFunc(self.Pods, func(pods netip.Prefix) bool { return pods.Contains(a) }) {
+		stranger = !p.await(isPod)
+	}
+	if client.Pod = p.table.Client(a); stranger {
+		client.Pod.Identity = self.WorldIdentity
+	}
+}
+
+// isLocal tells whether the node has an address: what it sends there comes from there.
+func isLocal(a netip.Addr) bool {
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 9))) // Nothing is sent.
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap() == a
+}
+
+// await waits for the table to have something, which the kernel may know before.
+func (p *proxy) await(there func() bool) bool {
+	if there() {
+		return true
 	}
 	ctx, cancel := context.WithTimeout(p.life, frontendWait)
 	defer cancel()
 	for {
 		changed := p.table.Changed()
-		if port, ok := p.table.Frontend(a); ok {
-			return port, true
+		if there() {
+			return true
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, false
+			return false
 		}
 	}
 }

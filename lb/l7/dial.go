@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -15,23 +16,32 @@ import (
 
 // dial connects to a backend in the name of a pod: from the node's address for that, with the pod's identity in the connection's tag.
 func (p *proxy) dial(ctx context.Context, e *balance.Endpoint, pod state.Client) (net.Conn, error) {
-	self := p.table.Self()
-	dialer := net.Dialer{Timeout: p.cfg.Limits.ConnectTimeout}
-	source, found := sourceFor(self.Sources, e.Address().Addr())
-	if found {
+	if e.Port() == p.detours {
+		return p.dialOnward(ctx, "tcp", e.Address())
+	}
+	return dialFrom(ctx, "tcp", e.Address(), p.table.Self(), pod.Identity, p.cfg.Limits.ConnectTimeout)
+}
+
+func dialFrom(ctx context.Context, network string, to netip.AddrPort, self state.Self, identity uint32, timeout time.Duration) (net.Conn, error) {
+	dialer := net.Dialer{Timeout: timeout}
+	source, found := sourceFor(self.Sources, to.Addr())
+	switch {
+	case found && network == "udp":
+		dialer.LocalAddr = net.UDPAddrFromAddrPort(netip.AddrPortFrom(source, 0))
+	case found:
 		dialer.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0))
 	}
 	if found || self.Priority != 0 || self.Mark != 0 {
 		dialer.Control = func(_, _ string, raw syscall.RawConn) error {
 			var err error
-			controlErr := raw.Control(func(fd uintptr) { err = prepare(int(fd), source, self, pod.Identity) })
+			controlErr := raw.Control(func(fd uintptr) { err = prepare(int(fd), source, self, identity) })
 			if controlErr != nil {
 				return controlErr
 			}
 			return err
 		}
 	}
-	return dialer.DialContext(ctx, "tcp", e.Address().String())
+	return dialer.DialContext(ctx, network, to.String())
 }
 
 // sourceFor returns the source of the same family as a backend's address.

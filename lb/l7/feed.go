@@ -30,9 +30,10 @@ const (
 
 // feed brings the desired state to the table, and keeps what of it the table doesn't tell: the frontends of each port.
 type feed struct {
-	table  *balance.Table
-	log    *slog.Logger
-	synced chan struct{} // closed when a whole state was read for the first time
+	table    *balance.Table
+	policies func([]state.Update) error
+	log      *slog.Logger
+	synced   chan struct{} // closed when a whole state was read for the first time
 
 	mu        sync.Mutex
 	once      bool
@@ -42,8 +43,8 @@ type feed struct {
 	changed   chan struct{}
 }
 
-func newFeed(table *balance.Table, log *slog.Logger) *feed {
-	return &feed{table: table, log: log, synced: make(chan struct{}), frontends: map[netip.AddrPort]lb.PortKey{}, changed: make(chan struct{})}
+func newFeed(table *balance.Table, policies func([]state.Update) error, log *slog.Logger) *feed {
+	return &feed{table: table, policies: policies, log: log, synced: make(chan struct{}), frontends: map[netip.AddrPort]lb.PortKey{}, changed: make(chan struct{})}
 }
 
 // follow reads the agent's state until ctx ends. With no agent the table stays as it is.
@@ -129,6 +130,9 @@ func (f *feed) read(r io.Reader) (read bool, err error) {
 
 func (f *feed) apply(updates []state.Update) {
 	f.table.Apply(updates)
+	if err := f.policies(updates); err != nil {
+		defer f.report(err.Error())
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := range updates {

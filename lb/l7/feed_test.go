@@ -10,11 +10,12 @@ import (
 
 	"causeway/lb"
 	"causeway/lb/l7/balance"
+	"causeway/lb/l7/state"
 )
 
 // TestResetReplacesFrontends also with a stream that is cut before it is whole, which changes nothing.
 func TestResetReplacesFrontends(t *testing.T) {
-	f := newFeed(balance.NewTable(), slog.New(slog.DiscardHandler))
+	f := newFeed(balance.NewTable(), func([]state.Update) error { return nil }, slog.New(slog.DiscardHandler))
 	has := func() string {
 		byPort, _ := f.all()
 		if len(byPort[webKey]) != 1 {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/gate"
 )
 
 // Config of a proxy.
@@ -31,6 +32,8 @@ type Config struct {
 	OTLP string
 	// TracePercent of the requests that come without a traceparent get a span; of those with one its flag decides.
 	TracePercent float64
+	// OpenMaps opens those of the kernel that policies are judged by; nil: there are none.
+	OpenMaps func(dir string) (gate.Kernel, error)
 	// Version is that of the program, for ProxyStatus.
 	Version string
 	Log     *slog.Logger

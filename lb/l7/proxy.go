@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"causeway/lb/l7/balance"
+	"causeway/lb/l7/dns"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/gate"
 	"causeway/lb/l7/health"
 	"causeway/lb/l7/http1"
 	"causeway/lb/l7/http2"
@@ -32,6 +34,9 @@ type proxy struct {
 	engines  engines
 	table    *balance.Table
 	feed     *feed
+	gate     *gate.Gate
+	dns      *dns.Proxy
+	detours  *balance.Port
 	env      *exchange.Env
 	observer *observe.Observer
 	started  time.Time
@@ -72,7 +77,9 @@ func newProxy(cfg Config) (*proxy, error) {
 		listeners: map[net.Listener]struct{}{}, conns: map[net.Conn]struct{}{},
 	}
 	p.life, p.cut = context.WithCancel(context.Background())
-	p.feed = newFeed(p.table, cfg.Log)
+	p.gate, p.detours = gate.New(cfg.OpenMaps, cfg.Log), p.table.Unbalanced(detours)
+	p.dns = &dns.Proxy{Gate: p.gate, Dial: p.dialOnward, Log: cfg.Log}
+	p.feed = newFeed(p.table, p.applyPolicies, cfg.Log)
 	p.env = &exchange.Env{Dial: p.dial, Observer: observer, Limits: cfg.Limits, Draining: p.draining, Log: cfg.Log}
 	if cfg.Limits.Connections > 0 {
 		p.slots = make(chan struct{}, cfg.Limits.Connections)
@@ -145,6 +152,7 @@ func (p *proxy) finish(left time.Duration) error {
 	p.stopAccepting()
 	done := make(chan struct{})
 	go func() {
+		p.dns.Close()
 		p.serving.Wait()
 		close(done)
 	}()
@@ -215,6 +223,7 @@ func (p *proxy) keepTime(ctx context.Context) {
 		select {
 		case now := <-ticker.C:
 			p.table.Tick(now)
+			p.gate.Tick()
 			for _, c := range p.idle.expired(now, p.cfg.Limits.IdleTimeout) {
 				p.end(c)
 			}

@@ -77,7 +77,10 @@ const (
 
 // serveClient finds out what a client speaks, and has it served so.
 func (p *proxy) serveClient(client *exchange.Client) rest {
-	app := client.Port.Route().App
+	app, judged := client.Port.Route().App, narrowed(client)
+	if judged {
+		app = lb.AppHTTP // The client has to speak first.
+	}
 	switch app {
 	case lb.AppTCP:
 		p.passOn(client, nil)
@@ -88,6 +91,9 @@ func (p *proxy) serveClient(client *exchange.Client) rest {
 		setDeadline(client.Conn, serverFirstWait)
 	}
 	switch err := p.readMore(client); {
+	case err == nil && judged && client.Read[0] == tlsHandshake:
+		p.serveTLS(client)
+		return ended
 	case err == nil:
 		return p.serveSpeaker(client, nil)
 	case !errors.Is(err, os.ErrDeadlineExceeded):

@@ -28,14 +28,14 @@ func (s *server) abandon() {
 func (p *proxy) connect(client *exchange.Client) (*server, error) {
 	port := client.Port
 	port.Arrived()
-	var query balance.Query
+	query := client.Query(nil)
 	for {
 		endpoint, err := port.Pick(&query)
 		if err != nil {
 			return nil, err
 		}
 		endpoint.Begin()
-		conn, err := p.env.Dial(p.life, endpoint, client.Pod)
+		conn, err := p.env.Dial(p.life, endpoint, client.Who())
 		if err == nil {
 			return &server{conn: conn, endpoint: endpoint}, nil
 		}
@@ -49,9 +49,17 @@ func (p *proxy) connect(client *exchange.Client) (*server, error) {
 
 // refuse resets a client that no backend can be found for.
 func (p *proxy) refuse(client *exchange.Client, err error) {
+	why := "no backend"
+	if err == balance.ErrForbidden {
+		why = err.Error()
+	}
 	p.observer.Begin(client.Port, exchange.TCP)
-	p.observer.End(&exchange.Record{Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(), Local: "no backend"})
+	p.observer.End(&exchange.Record{Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(), Local: why})
 	p.cfg.Log.Debug("a connection was reset, as no backend could be connected to", "port", client.Port.Key(), "client", client.Address, "error", err)
+	if err == balance.ErrForbidden && len(client.Read) > 0 && client.Read[0] == tlsHandshake {
+		client.Conn.Write(unrecognizedName)
+		return
+	}
 	reset(client.Conn)
 }
 

@@ -25,7 +25,8 @@ static __always_inline int leave(struct __sk_buff *skb, const struct packet *p, 
 
 /* Pods need no answer to a packet that is too big: theirs are no larger than what gets to this node, and connections begin with segments that
  * get on from here. */
-static __always_inline int to_other_node(struct __sk_buff *skb, const struct packet *p, const struct nat_packet *n, bool tunneled, const struct nat_tuple *to)
+static __always_inline int to_other_node(struct __sk_buff *skb, const struct packet *p, const struct nat_packet *n, bool tunneled, __u32 sender,
+					 const struct nat_tuple *to)
 {
 	const struct address *address = address_lookup(&to->dst);
 	const struct node *node;
@@ -48,7 +49,8 @@ static __always_inline int to_other_node(struct __sk_buff *skb, const struct pac
 	}
 	if (nat_translate(skb, n, to) || (tunneled && !nat_turn_back(skb)))
 		return drop(skb, DROP_MALFORMED, INGRESS);
-	return send_to_node(skb, p, node, IDENTITY_WORLD, fit, INGRESS);
+	/* A node may speak for the pods of its own cluster alone. */
+	return send_to_node(skb, p, node, identity_cluster(sender) == own_cluster && is_pod_side(&to->src) ? sender : IDENTITY_WORLD, fit, INGRESS);
 }
 
 static __always_inline int to_backend(struct __sk_buff *skb, const struct packet *p, const struct nat_packet *n, bool tunneled, __u32 sender,
@@ -57,7 +59,7 @@ static __always_inline int to_backend(struct __sk_buff *skb, const struct packet
 	const struct endpoint *ep = endpoint_lookup(&to->dst);
 
 	if (!ep && !is_own_address(&to->dst))
-		return to_other_node(skb, p, n, tunneled, to);
+		return to_other_node(skb, p, n, tunneled, sender, to);
 	if (nat_translate(skb, n, to))
 		return drop(skb, DROP_MALFORMED, INGRESS);
 	return ep ? endpoint_deliver(skb, p, ep, sender, INGRESS) : forwarded(skb, INGRESS, PASS);

@@ -3,6 +3,7 @@
 
 #include <linux/tcp.h>
 
+#include "drops.h"
 #include "net.h"
 
 #define FLOWS_MAX 16384
@@ -29,6 +30,27 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } flows SEC(".maps");
 
+/* A connection of a pod of this node, with all that a policy can go by. */
+struct sighting_key {
+	struct ip_addr pod;
+	struct ip_addr peer;
+	__u32 pod_identity;
+	__u32 peer_identity;
+	__u16 port;
+	__u8 protocol;
+	__u8 direction;
+	__u32 denial; /* see connections.h */
+};
+
+/* What policies are tried on: what pods are asked, and what they ask beyond the cluster's pods. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, FLOWS_MAX);
+	__type(key, struct sighting_key);
+	__type(value, struct flow);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} sightings SEC(".maps");
+
 /* No SYN is longer, unless it brings data along. */
 #define SYN_MAX 160
 
@@ -41,16 +63,37 @@ struct ports {
 	__be16 dest;
 };
 
-/* Counts a packet whose transport header is at an offset, if it begins something. Answers are told by their ports, which
- * UDP's clients have from the upper half. Returns 0. It is a global function so that the verifier looks at it once. */
-__noinline int flow_count(struct __sk_buff *skb, __u32 at, __u32 protocol, __u32 from, __u32 to)
+static __always_inline void flow_add(void *map, const void *key)
 {
-	struct flow_key key = {
-		.from = from,
-		.to = to,
-		.protocol = protocol,
-	};
-	struct flow first = {}, *known;
+	const struct flow first = { .count = 1, .last = bpf_ktime_get_coarse_ns() };
+	struct flow *known = bpf_map_lookup_elem(map, key);
+
+	if (!known) {
+		bpf_map_update_elem(map, key, &first, BPF_NOEXIST);
+		return;
+	}
+	__sync_fetch_and_add(&known->count, 1);
+	known->last = first.last;
+}
+
+/* Reads an address as it is now: the packet may have been translated since it was parsed. */
+static __always_inline void flow_address(struct __sk_buff *skb, __u8 version, bool source, struct ip_addr *a)
+{
+	if (version == 6) {
+		bpf_skb_load_bytes(skb, ETH_HLEN + __builtin_offsetof(struct ipv6hdr, saddr) + (source ? 0 : 16), a, 16);
+		return;
+	}
+	a->bytes[10] = a->bytes[11] = 0xff;
+	bpf_skb_load_bytes(skb, ETH_HLEN + __builtin_offsetof(struct iphdr, saddr) + (source ? 0 : 4), &a->bytes[12], 4);
+}
+
+/* Counts a packet between a pod's identity and a peer's, if it begins something. Answers are told by their ports, which
+ * UDP's clients have from the upper half. Returns 0. It is a global function so that the verifier looks at it once. */
+__noinline int flow_count(struct __sk_buff *skb, __u32 header, __u32 direction, __u32 pod, __u32 peer)
+{
+	const __u8 at = header, protocol = header >> 8, version = header >> 16;
+	struct sighting_key seen = { .pod_identity = pod, .peer_identity = peer, .protocol = protocol, .direction = direction };
+	struct flow_key key = { .from = peer, .to = pod, .protocol = protocol };
 	struct ports ports;
 	__u8 flags;
 
@@ -63,23 +106,21 @@ __noinline int flow_count(struct __sk_buff *skb, __u32 at, __u32 protocol, __u32
 		return 0;
 	}
 	key.port = ports.dest;
-	known = bpf_map_lookup_elem(&flows, &key);
-	if (known) {
-		__sync_fetch_and_add(&known->count, 1);
-		known->last = bpf_ktime_get_ns();
-		return 0;
-	}
-	first.count = 1;
-	first.last = bpf_ktime_get_ns();
-	bpf_map_update_elem(&flows, &key, &first, BPF_NOEXIST);
+	if (direction == INGRESS)
+		flow_add(&flows, &key);
+	seen.port = bpf_ntohs(ports.dest);
+	flow_address(skb, version, direction == EGRESS, &seen.pod);
+	flow_address(skb, version, direction == INGRESS, &seen.peer);
+	flow_add(&sightings, &seen);
 	return 0;
 }
 
-/* Notes what a pod is sent. Pointers into the packet are invalid afterwards. */
-static __always_inline void flow_note(struct __sk_buff *skb, const struct packet *p, __u32 from, __u32 to)
+/* Notes what a pod is sent, or sends. Pointers into the packet are invalid afterwards. */
+static __always_inline void flow_note(struct __sk_buff *skb, const struct packet *p, enum direction direction, __u32 pod, __u32 peer)
 {
 	if (p->fragment)
 		return;
+	/* A function has five arguments at most. */
 	if (p->protocol == IPPROTO_UDP || (p->protocol == IPPROTO_TCP && p->len <= SYN_MAX))
-		flow_count(skb, ETH_HLEN + p->header_len, p->protocol, from, to);
+		flow_count(skb, p->version << 16 | p->protocol << 8 | (ETH_HLEN + p->header_len), direction, pod, peer);
 }

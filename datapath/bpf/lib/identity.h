@@ -8,6 +8,9 @@
 #define IDENTITY_REMOTE_NODE 6
 #define IDENTITY_RESERVED_MAX 255
 
+/* ID of this node's cluster. */
+volatile const __u8 own_cluster = 0;
+
 static __always_inline __u8 identity_cluster(__u32 identity)
 {
 	return (identity >> 16) & 0xff;

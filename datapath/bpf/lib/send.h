@@ -4,6 +4,7 @@
 #include "addresses.h"
 #include "drops.h"
 #include "endpoints.h"
+#include "identity.h"
 #include "mss.h"
 #include "net.h"
 #include "nodes.h"
@@ -34,6 +35,8 @@ static __always_inline int send_from_pod(struct __sk_buff *skb, const struct pac
 		return drop(skb, DROP_NO_NODE, EGRESS);
 	fit = packet_fit(skb, p, node);
 	if (fit == FIT_NOT)
-		return too_big(skb, p, node);
+		return too_big(skb, p, node, src->flags & ENDPOINT_POLICY);
+	if (dst->owner != src->owner || dst->identity == IDENTITY_REMOTE_NODE)
+		flow_note(skb, p, EGRESS, src->identity, dst->identity);
 	return send_to_node(skb, p, node, src->identity, fit, EGRESS);
 }

@@ -184,9 +184,12 @@ static __always_inline bool too_big_answer(struct __sk_buff *skb, const struct p
 	return p->version == 4 ? answer4(skb, p, &from, mtu) : answer6(skb, p, &from, mtu);
 }
 
-/* Counts a packet to a node as too big, and answers its sender, a pod, on whose device it is. Returns what is to become of it. */
-static __always_inline int too_big(struct __sk_buff *skb, const struct packet *p, const struct node *node)
+/* Counts a packet to a node as too big, and answers its sender, a pod, on whose device it is. Returns what is to become of it.
+ * If the pod has a policy, the answer passes the program that knows whether the proxy has sent in its name. */
+static __always_inline int too_big(struct __sk_buff *skb, const struct packet *p, const struct node *node, bool has_policy)
 {
 	count_drop(DROP_TOO_BIG, EGRESS, skb->len);
-	return too_big_answer(skb, p, node) ? bpf_redirect_peer(skb->ifindex, 0) : TC_ACT_SHOT;
+	if (!too_big_answer(skb, p, node))
+		return TC_ACT_SHOT;
+	return has_policy ? bpf_redirect(skb->ifindex, 0) : bpf_redirect_peer(skb->ifindex, 0);
 }

@@ -9,7 +9,11 @@
 // not ejected for failing again and again (eject.go). If none is well anywhere, all get requests.
 package balance
 
-import "errors"
+import (
+	"errors"
+
+	"causeway/policy"
+)
 
 // ErrNoBackend: the port has none at all, or all were tried.
 var ErrNoBackend = errors.New("no backend")
@@ -21,6 +25,11 @@ type Query struct {
 	Hashed bool
 	// Tried are the endpoints that this request was sent to in vain; others are preferred, and with none left it is ErrNoBackend.
 	Tried []*Endpoint
+	// Guard says which of them may get the Request; nil: all.
+	Guard   Guard
+	Request policy.Request
+	// Only is the one server of a connection to an Unbalanced port.
+	Only *Endpoint
 }
 
 // Outcome of a try, for passive ejection.

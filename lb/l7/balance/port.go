@@ -139,8 +139,11 @@ func (p *Port) HashKey() (header, cookie string) {
 // Hash of a header's or cookie's value, for Query.
 func Hash(value []byte) uint64 { return xxhash.Sum64(value) }
 
-// Pick chooses a backend for one request (or one connection, of what is not HTTP). The caller owes the endpoint one Begin and End.
-func (p *Port) Pick(q *Query) (*Endpoint, error) {
+// pick chooses whatever policies say.
+func (p *Port) pick(q *Query) (*Endpoint, error) {
+	if q.Only != nil && !slices.Contains(q.Tried, q.Only) {
+		return q.Only, nil
+	}
 	plan := p.plan.Load()
 	if len(plan.sequence) == 0 {
 		return nil, ErrNoBackend

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"causeway/lb"
@@ -19,7 +20,7 @@ type Table struct {
 	node      state.Self
 	frontends map[netip.AddrPort]held[lb.Frontend]
 	services  map[lb.PortKey]*service
-	clients   map[netip.Addr]held[state.Client]
+	clients   map[netip.Addr]held[*Pod]
 	// trips are the clusters' round trips.
 	trips map[string]held[time.Duration]
 	// generation counts the whole states that have begun; what is of an older one goes when one is complete.
@@ -46,7 +47,7 @@ func NewTable() *Table {
 	return &Table{
 		now:       time.Now,
 		frontends: map[netip.AddrPort]held[lb.Frontend]{}, services: map[lb.PortKey]*service{},
-		clients: map[netip.Addr]held[state.Client]{}, trips: map[string]held[time.Duration]{},
+		clients: map[netip.Addr]held[*Pod]{}, trips: map[string]held[time.Duration]{},
 		change: make(chan struct{}),
 	}
 }
@@ -90,7 +91,12 @@ func (t *Table) take(u *state.Update, touched map[*Port]struct{}) {
 	case u.TargetGone != nil:
 		t.dropTarget(*u.TargetGone, touched)
 	case u.Client != nil:
-		t.clients[u.Client.Address] = held[state.Client]{*u.Client, t.generation}
+		pod := t.clients[u.Client.Address].it
+		if pod == nil || pod.Load().Endpoint != u.Client.Endpoint {
+			pod = new(Pod)
+		}
+		pod.Store(u.Client)
+		t.clients[u.Client.Address] = held[*Pod]{pod, t.generation}
 	case u.ClientGone != nil:
 		delete(t.clients, *u.ClientGone)
 	case u.Cluster != nil:
@@ -269,7 +275,17 @@ func (t *Table) Client(a netip.Addr) state.Client {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if c, ok := t.clients[a]; ok {
-		return c.it
+		return *c.it.Load()
 	}
 	return state.Client{Address: a, Identity: t.node.HostIdentity}
+}
+
+// Pod is one of this node as it is now: its identity changes with its labels.
+type Pod = atomic.Pointer[state.Client]
+
+// Pod returns the one with an address, or nil.
+func (t *Table) Pod(a netip.Addr) *Pod {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.clients[a].it
 }

@@ -11,6 +11,7 @@ import (
 
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/state"
+	"causeway/policy"
 )
 
 // Client is a client's connection, on which some bytes may have been read already to see what it speaks.
@@ -25,9 +26,15 @@ type Client struct {
 	Choose func(Request) *balance.Port
 	// Frontend is the service's address that the client has connected to.
 	Frontend netip.AddrPort
-	// Address is the client's, Pod who that is.
+	// Address is the client's, Pod who that was at first; see Who.
 	Address netip.AddrPort
 	Pod     state.Client
+	Now     *balance.Pod
+	// Guard says what policies allow it; nil: everything.
+	Guard balance.Guard
+	// Server is set if a policy has led the connection here. That sees the client's own
+	// address, so no field says it.
+	Server *balance.Endpoint
 	// Busy: its requests come less than a Pause after each other. A goroutine waits for the next one, which takes less time than to begin anew, and more memory.
 	Busy bool
 	// Idle is what an engine has left for when an idle client speaks again. If it does not, End cleans up.
@@ -35,12 +42,19 @@ type Client struct {
 }
 
 // Request is what the choice of its port can go by. The bytes are only good during the call.
-type Request interface {
-	Host() []byte
-	// Path with its query.
-	Path() []byte
-	// Field returns a value of the header field with that name, which is in lower case; nil: there is none.
-	Field(name string) []byte
+type Request = policy.Request
+
+// Who returns in whose name a request is passed on.
+func (c *Client) Who() state.Client {
+	if c.Now == nil {
+		return c.Pod
+	}
+	return *c.Now.Load()
+}
+
+// Query returns what the choice of a request's backend begins with.
+func (c *Client) Query(r Request) balance.Query {
+	return balance.Query{Guard: c.Guard, Request: r, Only: c.Server}
 }
 
 // PortOf a request: its backends, and how it is to be served.

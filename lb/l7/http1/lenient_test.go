@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -81,15 +82,15 @@ func TestTakenAnswers(t *testing.T) {
 					io.WriteString(c, test.answer)
 					return
 				}
-				for i := range test.answer {
-					io.WriteString(c, test.answer[i:i+1])
+				for piece := range slices.Chunk([]byte(test.answer), 1+len(test.answer)/1000) {
+					c.Write(piece)
 				}
 			}))
 			c := p.dial(t)
 			io.WriteString(c, "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
 			got, err := io.ReadAll(c)
 			if got := strings.Replace(string(got), "Connection: close\r\n", "", 1); got != test.want || err != nil {
-				t.Errorf("%s, in pieces %v: %q, %v instead of %q", test.name, inPieces, got, err, test.want)
+				t.Errorf("%s, in pieces %v: %.200q, %v instead of %.200q", test.name, inPieces, got, err, test.want)
 			}
 		}
 	}

@@ -294,6 +294,7 @@ type failure struct {
 
 var (
 	noBackend     = &failure{http.StatusServiceUnavailable, "no backend"}
+	forbidden     = &failure{http.StatusForbidden, "denied by policy"}
 	overflow      = &failure{http.StatusServiceUnavailable, "overflow"}
 	connectFailed = &failure{http.StatusServiceUnavailable, "connect failed"}
 	closedEarly   = &failure{http.StatusBadGateway, "backend closed early"}

@@ -85,10 +85,12 @@ func (x *transfer) fill() {
 	r.Protocol, r.Client, r.GRPC = exchange.HTTP1, x.c.client, -1
 	r.Method, r.Path, r.Host, r.TraceParent = h.method, h.target, h.host, h.trace
 	r.Port = x.c.client.PortOf(x)
+	x.query = x.c.client.Query(x)
 	x.query.Tried = x.tried[:0]
 }
 
 // What the choice of a port goes by: exchange.Request.
+func (x *transfer) Method() []byte           { return x.req.method }
 func (x *transfer) Host() []byte             { return x.req.host }
 func (x *transfer) Path() []byte             { return x.req.target }
 func (x *transfer) Field(name string) []byte { return x.req.find(name) }
@@ -121,6 +123,9 @@ func (x *transfer) run() {
 		if e == nil {
 			var err error
 			if e, err = port.Pick(&x.query); err != nil {
+				if err == balance.ErrForbidden {
+					x.failed = forbidden
+				}
 				x.giveUp()
 				return
 			}

@@ -51,7 +51,7 @@ func poolOf(e *balance.Endpoint) *pool { return e.Keep(balance.KeepHTTP1, newPoo
 
 // connect returns a connection to an endpoint: a kept one, unless a fresh one is asked for, or a new one. Until bounds the wait; zero: nothing does.
 func (c *conn) connect(e *balance.Endpoint, fresh bool, until time.Time) (*upstream, error) {
-	p, identity := poolOf(e), c.client.Pod.Identity
+	p, identity := poolOf(e), c.client.Who().Identity
 	options := &e.Port().Route().Options
 	p.mu.Lock()
 	if list := p.idle[identity]; len(list) > 0 && !fresh {
@@ -98,7 +98,7 @@ func (c *conn) wait(p *pool, turn chan *upstream, until time.Time) (*upstream, e
 	}
 	select {
 	case u := <-turn:
-		if u != nil && u.identity != c.client.Pod.Identity {
+		if u != nil && u.identity != c.client.Who().Identity {
 			u.conn.Close()
 			u = nil
 		}
@@ -126,14 +126,15 @@ func (c *conn) dial(p *pool, e *balance.Endpoint, until time.Time) (*upstream, e
 		ctx, cancel = context.WithDeadline(ctx, limit)
 		defer cancel()
 	}
-	socket, err := c.env.Dial(ctx, e, c.client.Pod)
+	who := c.client.Who()
+	socket, err := c.env.Dial(ctx, e, who)
 	if err != nil {
 		p.mu.Lock()
 		p.passOn()
 		p.mu.Unlock()
 		return nil, err
 	}
-	u := &upstream{link: newLink(socket), pool: p, identity: c.client.Pod.Identity}
+	u := &upstream{link: newLink(socket), pool: p, identity: who.Identity}
 	u.step = u.readable
 	return u, nil
 }

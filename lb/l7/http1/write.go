@@ -19,11 +19,26 @@ func (x *transfer) writeRequest() {
 	if h.authority != nil {
 		out = out.addString("Host: ").add(h.authority).addString("\r\n")
 	}
-	proto := false
+	proto, forwards := false, x.c.client.Server == nil
 	out = h.addFields(out, func(f *field) bool {
 		proto = proto || f.kind == forwardedProto && !f.drop
-		return f.drop || f.kind == forwardedFor || f.kind == hostField && h.authority != nil
+		return f.drop || f.kind == forwardedFor && forwards || f.kind == hostField && h.authority != nil
 	})
+	if forwards {
+		out = x.addForwarded(out, proto)
+	}
+	switch {
+	case x.asksUpgrade():
+		out = out.addString("Connection: Upgrade\r\nUpgrade: ").add(h.upgrade).addString("\r\n")
+	case h.minor == 0 && h.keepAlive:
+		out = out.addString("Connection: keep-alive\r\n")
+	}
+	x.out = out.addString("\r\n").add(body)
+}
+
+// addForwarded adds who the client is, and what it speaks unless that is said.
+func (x *transfer) addForwarded(out *buffer, proto bool) *buffer {
+	h := &x.req
 	out = out.addString("X-Forwarded-For: ")
 	if h.forwarded {
 		for i := range h.fields {
@@ -37,13 +52,7 @@ func (x *transfer) writeRequest() {
 	if !proto {
 		out = out.addString("X-Forwarded-Proto: http\r\n")
 	}
-	switch {
-	case x.asksUpgrade():
-		out = out.addString("Connection: Upgrade\r\nUpgrade: ").add(h.upgrade).addString("\r\n")
-	case h.minor == 0 && h.keepAlive:
-		out = out.addString("Connection: keep-alive\r\n")
-	}
-	x.out = out.addString("\r\n").add(body)
+	return out
 }
 
 // asksUpgrade: to HTTP/2 nobody is let: what it would carry could not be seen.

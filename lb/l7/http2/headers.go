@@ -138,7 +138,8 @@ func (s *stream) hash() {
 }
 
 // What the choice of a port goes by: exchange.Request.
-func (s *stream) Path() []byte { return bytesOf(s.path) }
+func (s *stream) Method() []byte { return bytesOf(s.method) }
+func (s *stream) Path() []byte   { return bytesOf(s.path) }
 func (s *stream) Host() []byte {
 	if s.authority == "" {
 		return bytesOf(s.host)
@@ -156,6 +157,9 @@ func (s *stream) Field(name string) []byte {
 
 // forward adds what a proxy has to say.
 func (s *stream) forward() {
+	if s.c.x.Server != nil {
+		return
+	}
 	if i := s.forwarded; i >= 0 {
 		s.fields[i].Value += ", " + s.c.address
 	} else {

@@ -86,6 +86,7 @@ type failure struct {
 var (
 	noBackend     = &failure{503, 14, "no backend", codeInternal}
 	connectFailed = &failure{503, 14, "connect failed", codeInternal}
+	forbidden     = &failure{403, 7, "denied by policy", codeInternal}
 	overflow      = &failure{503, 14, "overflow", codeInternal}
 	refused       = &failure{503, 14, "backend refused", codeInternal}
 	nodeLost      = &failure{502, 14, "backend's node lost", codeInternal}
@@ -122,6 +123,7 @@ func (s *stream) begin(b *batch, tooLarge bool) {
 	*r = exchange.Record{Protocol: s.protocol(), Client: c.x, Port: c.x.PortOf(s), GRPC: -1, Began: time.Now()}
 	c.env.Observer.Begin(r.Port, r.Protocol)
 	r.Port.Arrived()
+	s.query = c.x.Query(s)
 	s.hash()
 	s.body, s.kept = s.someBody[:0], true
 	s.outcome = balance.Neutral
@@ -161,6 +163,9 @@ func (s *stream) dispatch(b *batch) {
 				continue
 			}
 			f := s.failed
+			if err == balance.ErrForbidden {
+				f = forbidden
+			}
 			if f == nil {
 				f = noBackend
 			}
@@ -175,7 +180,7 @@ func (s *stream) dispatch(b *batch) {
 		if options.TryTimeout > 0 {
 			s.tryUntil = time.Now().Add(options.TryTimeout)
 		}
-		if poolOf(e, s.c.x.Pod, s.c.env).acquire(b, s) {
+		if poolOf(e, s.c.x.Who(), s.c.env).acquire(b, s) {
 			return
 		}
 		s.leave(b, balance.Neutral)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/lb"
+	"causeway/policy"
 )
 
 // Knows is the query parameter of a proxy that has read a whole state before.
@@ -34,6 +35,9 @@ type Update struct {
 	ClientGone *netip.Addr `json:"clientGone,omitempty"`
 
 	Cluster *Cluster `json:"cluster,omitempty"`
+
+	Set     *policy.Set `json:"set,omitempty"`
+	SetGone *policy.ID  `json:"setGone,omitempty"`
 }
 
 // Self is the node that the proxy is on.
@@ -46,8 +50,14 @@ type Self struct {
 	Priority uint32 `json:"priority,omitempty"`
 	// Mark is the SO_MARK instead, for proxies and agents of the release before; 0: connections are not marked.
 	Mark uint32 `json:"mark,omitempty"`
-	// HostIdentity is that of clients which are no pods of this node.
-	HostIdentity uint32 `json:"hostIdentity,omitempty"`
+	// HostIdentity is that of clients which are no pods of this node. If WorldIdentity is set, it is for
+	// those among them that are not the node either.
+	HostIdentity  uint32 `json:"hostIdentity,omitempty"`
+	WorldIdentity uint32 `json:"worldIdentity,omitempty"`
+	// Pods are the ranges of this node's pods.
+	Pods []netip.Prefix `json:"pods,omitempty"`
+	// Maps is the directory of the kernel's pinned maps.
+	Maps string `json:"maps,omitempty"`
 }
 
 // Client is a pod of this node.

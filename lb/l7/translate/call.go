@@ -42,8 +42,9 @@ type call struct {
 }
 
 // What the choice of a port goes by: exchange.Request.
-func (c *call) Host() []byte { return []byte(c.r.Host) }
-func (c *call) Path() []byte { return []byte(target(c.r, "").RequestURI()) }
+func (c *call) Method() []byte { return []byte(c.r.Method) }
+func (c *call) Host() []byte   { return []byte(c.r.Host) }
+func (c *call) Path() []byte   { return []byte(target(c.r, "").RequestURI()) }
 func (c *call) Field(name string) []byte {
 	if values := c.r.Header.Values(name); len(values) > 0 {
 		return []byte(values[0])
@@ -53,6 +54,7 @@ func (c *call) Field(name string) []byte {
 
 func (c *call) serve() {
 	port := c.client.PortOf(c)
+	c.query = c.client.Query(c)
 	c.http2 = speaksHTTP2(port.Route().App, c.r)
 	c.grpc = c.r.ProtoMajor == 2 && isGRPC(c.r.Header.Get("Content-Type"))
 	c.record = exchange.Record{
@@ -157,6 +159,9 @@ func (c *call) run(ctx context.Context) {
 	var failed *failure
 	for {
 		e, err := c.record.Port.Pick(&c.query)
+		if err == balance.ErrForbidden {
+			failed = forbidden
+		}
 		if err != nil {
 			c.fail(cmp.Or(failed, noBackend))
 			return
@@ -255,7 +260,7 @@ func (c *call) boundTry(e *balance.Endpoint, cancel context.CancelCauseFunc) (st
 
 // ask sends the request and waits for the head of the answer.
 func (c *call) ask(ctx context.Context, e *balance.Endpoint) (*http.Response, error) {
-	backend, err := poolOf(e).take(ctx, c.env, e, c.client.Pod, c.http2)
+	backend, err := poolOf(e).take(ctx, c.env, e, c.client.Who(), c.http2)
 	if err != nil {
 		return nil, err
 	}

@@ -27,6 +27,7 @@ func (f *failure) Error() string {
 
 // gRPC's statuses are those of https://github.com/grpc/grpc/blob/master/doc/statuscodes.md.
 var (
+	forbidden     = &failure{status: http.StatusForbidden, grpc: 7, text: "denied by policy"}
 	noBackend     = &failure{status: http.StatusServiceUnavailable, grpc: 14, text: "no backend"}
 	overflow      = &failure{status: http.StatusServiceUnavailable, grpc: 14, text: "overflow"}
 	refused       = &failure{status: http.StatusServiceUnavailable, grpc: 14, text: "backend refused"}

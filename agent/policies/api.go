@@ -1,0 +1,101 @@
+package policies
+
+import (
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+
+	"causeway/agent/api"
+	"causeway/k8s"
+	"causeway/policy"
+)
+
+// Handle adds the calls of the local API that are about policies.
+func (p *Policies) Handle(mux *http.ServeMux) {
+	for route, call := range map[string]func(*http.Request) (any, error){
+		"GET " + api.PathPolicies:                        func(r *http.Request) (any, error) { return p.status(r.Context()) },
+		"GET " + api.PathPolicyDrops:                     func(*http.Request) (any, error) { return p.Drops() },
+		"POST " + api.PathPolicies:                       p.post,
+		"DELETE " + api.PathPolicies:                     p.del,
+		"POST " + api.PathPolicyExplain:                  p.postExplain,
+		"POST " + api.PathPolicyTry:                      p.postTry,
+		"PUT " + api.PathPolicyConsent + "/{cluster}":    p.consent,
+		"DELETE " + api.PathPolicyConsent + "/{cluster}": p.consent,
+	} {
+		mux.HandleFunc(route, func(w http.ResponseWriter, r *http.Request) {
+			body, err := call(r)
+			api.Answer(w, body, err)
+		})
+	}
+}
+
+var errKubernetes = api.Conflict("this cluster's policies are Kubernetes': use kubectl")
+
+func (p *Policies) readFile(r *http.Request) ([]policy.Document, error) {
+	data, err := io.ReadAll(io.LimitReader(r.Body, api.MaxBody+1))
+	if err != nil || len(data) > api.MaxBody {
+		return nil, api.Invalid("the file has more than %d bytes, or has not come whole", api.MaxBody)
+	}
+	documents, err := k8s.ParsePolicies(p.cfg.Node.Cluster, data)
+	if err != nil {
+		return nil, api.Invalid("%w", err)
+	}
+	return documents, nil
+}
+
+func (p *Policies) post(r *http.Request) (any, error) {
+	if p.cfg.Kubernetes != nil {
+		return nil, errKubernetes
+	}
+	documents, err := p.readFile(r)
+	if err != nil {
+		return nil, err
+	}
+	return p.declared.apply(r.Context(), documents...)
+}
+
+func (p *Policies) del(r *http.Request) (any, error) {
+	if p.cfg.Kubernetes != nil {
+		return nil, errKubernetes
+	}
+	if name := r.URL.Query().Get("name"); name != "" {
+		return p.declared.delete(r.Context(), name)
+	}
+	documents, err := p.readFile(r)
+	if err != nil {
+		return nil, err
+	}
+	var names []string
+	for _, d := range documents {
+		names = append(names, namesOf(d.Ref)[0])
+	}
+	return p.declared.delete(r.Context(), names...)
+}
+
+func (p *Policies) postExplain(r *http.Request) (any, error) {
+	var q api.PolicyQuestion
+	if err := api.Decode(r, &q); err != nil {
+		return nil, err
+	}
+	return p.explain(r.Context(), q)
+}
+
+func (p *Policies) postTry(r *http.Request) (any, error) {
+	documents, err := p.readFile(r)
+	if err != nil {
+		return nil, err
+	}
+	return p.try(r.Context(), documents)
+}
+
+func (p *Policies) consent(r *http.Request) (any, error) {
+	ref := policy.Ref{Cluster: p.cfg.Node.Cluster, Kind: policy.KindConsent, Name: r.PathValue("cluster")}
+	if r.Method == http.MethodDelete {
+		return p.declared.delete(r.Context(), namesOf(ref)[0])
+	}
+	if peers := p.cfg.Mesh.Names(); !slices.Contains(peers, ref.Name) {
+		return nil, api.Missing("cluster %s is not connected with %.100q; its peers are: %s", ref.Cluster, ref.Name, strings.Join(peers, ", "))
+	}
+	return p.declared.apply(r.Context(), policy.Document{Ref: ref})
+}

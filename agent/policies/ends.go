@@ -1,0 +1,150 @@
+package policies
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"causeway/agent/api"
+	"causeway/identity"
+	"causeway/lb"
+	"causeway/policy"
+)
+
+// place is an end that people have named.
+type place struct {
+	policy.End
+	// name is the same in all clusters, which an address need not be.
+	name     string
+	node     identity.NodeName
+	identity identity.Number
+}
+
+func (v view) placeOf(a *identity.Address) place {
+	p := place{End: v.end(a.Identity, a.Prefix.Addr()), node: identity.NodeName{Cluster: a.Cluster, Node: a.Node}, identity: a.Identity}
+	if p.name = a.Cluster + "/" + a.Endpoint; a.Endpoint == "" {
+		p.name, p.Kind = "node/"+p.node.String(), policy.RemoteNode
+	}
+	return p
+}
+
+// at returns who has an address.
+func (v view) at(a netip.Addr) place {
+	clusters := []string{v.cluster}
+	for peer := range below(v, v.Peers, "") {
+		clusters = append(clusters, peer.Name)
+	}
+	for _, cluster := range clusters {
+		if row, ok := get(v, v.Addresses, identity.Address{Cluster: cluster, Prefix: whole(a)}); ok {
+			return v.placeOf(&row)
+		}
+	}
+	return place{End: policy.End{Kind: policy.World, Address: a}, name: a.String()}
+}
+
+// locate finds an end by what people call it, at its address of a family if it has one.
+func (v view) locate(text string, ipv6 bool) (place, error) {
+	if a, err := netip.ParseAddr(text); err == nil {
+		return v.at(a.Unmap()), nil
+	}
+	name := strings.TrimPrefix(text, "pod/")
+	first, rest, _ := strings.Cut(name, "/")
+	meant := []string{name, v.cluster + "/" + name, v.cluster + "/default/" + name, first + "/default/" + rest, first + "/" + v.cluster + "/" + rest}
+	var best *identity.Address
+	rank := 2 * len(meant)
+	for a := range below(v, v.Addresses, "") {
+		called := a.Cluster + "/" + a.Endpoint
+		if a.Endpoint == "" {
+			called = "node/" + a.Cluster + "/" + a.Node
+		}
+		r := 2 * slices.Index(meant, called)
+		if a.Prefix.Addr().Is6() != ipv6 {
+			r++
+		}
+		if r >= 0 && r < rank && a.Prefix.IsSingleIP() {
+			best, rank = a, r
+		}
+	}
+	switch _, err := policy.ParsePattern(text); {
+	case best != nil:
+		return v.placeOf(best), nil
+	case err == nil && strings.Contains(text, "."):
+		return place{End: policy.End{Kind: policy.World, Names: []string{text}}, name: text}, nil
+	}
+	return place{}, api.Missing("cluster %s knows no %.300q: want [CLUSTER/]NAMESPACE/POD, node/[CLUSTER/]NAME, service/NAMESPACE/NAME, an address or a name of DNS", v.cluster, text)
+}
+
+// destination is where a connection arrives.
+type destination struct {
+	place
+	port    uint16
+	proxied bool
+}
+
+// mostBackends of a service are explained.
+const mostBackends = 16
+
+// destinations returns where a connection may arrive: of a service, at one backend of each kind.
+func (v view) destinations(q api.PolicyQuestion) (all []destination, err error) {
+	f, err := v.frontend(q)
+	if err != nil {
+		return nil, err
+	}
+	if f == nil {
+		to, err := v.locate(q.To, q.IPv6)
+		return []destination{{place: to, port: q.Port}}, err
+	}
+	for t := range v.EachTargetOf(v.read, f.ServicePort.Service) {
+		if t.Port != f.ServicePort || len(all) == mostBackends {
+			continue
+		}
+		d := destination{v.at(t.Address), t.Number, f.L7}
+		if !slices.ContainsFunc(all, func(had destination) bool {
+			return d.Kind == policy.Pod && had.identity == d.identity && had.port == d.port
+		}) {
+			all = append(all, d)
+		}
+	}
+	if len(all) == 0 {
+		return nil, api.Missing("service %[1]s has no backend; see clustermesh troubleshoot service/%[1]s", f.ServicePort.Service)
+	}
+	return all, nil
+}
+
+// frontend returns the service's that a question is about, or nil if it is about none.
+func (v view) frontend(q api.PolicyQuestion) (found *lb.Frontend, err error) {
+	if a, err := netip.ParseAddr(q.To); err == nil {
+		if f, ok := get(v, v.Frontends, lb.Frontend{FrontendKey: lb.FrontendKey{Address: a, Port: q.Port, Protocol: lb.Protocol(q.Protocol)}}); ok {
+			return &f, nil
+		}
+	}
+	kind, name, qualified := strings.Cut(q.To, "/")
+	if !qualified || kind != "service" && kind != "svc" {
+		return nil, nil
+	}
+	service := lb.Name{Namespace: "default", Name: name}
+	if namespace, rest, ok := strings.Cut(name, "/"); ok {
+		service = lb.Name{Namespace: namespace, Name: rest}
+	}
+	for _, row := range v.FrontendsOf(v.read, service) {
+		if f := &row.Object; !f.Outside && f.Port == q.Port && string(f.Protocol) == q.Protocol {
+			if found = cmp.Or(found, f); f.Address.Is6() == q.IPv6 {
+				return f, nil
+			}
+		}
+	}
+	if found == nil {
+		return nil, api.Missing("there is no service %.300q with port %d/%s; clustermesh service list shows those there are", service.String(), q.Port, q.Protocol)
+	}
+	return found, nil
+}
+
+// authenticated tells whether two are pods with nothing but WireGuard between them.
+func (v view) authenticated(a, b *place) bool {
+	wants := func(p *place) bool {
+		n, _ := get(v, v.Nodes, identity.Node{Cluster: p.node.Cluster, Name: p.node.Node})
+		return n.Encryption == identity.EncryptAll || len(n.TunnelKeys) > 0 && n.Encryption != identity.EncryptOff && a.node.Cluster != b.node.Cluster
+	}
+	return a.Kind == policy.Pod && b.Kind == policy.Pod && (a.node == b.node || wants(a) || wants(b))
+}

@@ -1,0 +1,155 @@
+package policies
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"strings"
+
+	"causeway/agent/api"
+	"causeway/identity"
+	"causeway/policy"
+)
+
+// sideQuestion is about the policies of one end.
+type sideQuestion struct {
+	api.PolicyQuestion
+	Direction policy.Direction `json:"direction"`
+	// Proxied: it comes from the proxy of the client's node.
+	Proxied bool `json:"proxied,omitempty"`
+}
+
+// explain has each side judged by the cluster that it is in.
+func (p *Policies) explain(ctx context.Context, q api.PolicyQuestion) (answers []api.PolicyAnswer, err error) {
+	if _, ok := policy.Protocols[q.Protocol]; !ok {
+		return nil, api.Invalid("protocol %.20q is none of TCP, UDP, SCTP, ICMP and ICMPV6", q.Protocol)
+	}
+	now, err := p.current(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, end := range []string{q.From, q.To} {
+		if a, err := netip.ParseAddr(end); err == nil {
+			q.IPv6 = a.Is6()
+		}
+	}
+	v := p.cfg.view()
+	from, err := v.locate(q.From, q.IPv6)
+	if err != nil {
+		return nil, err
+	}
+	all, err := v.destinations(q)
+	for _, to := range all {
+		q.From, q.To, q.Port = from.name, to.name, to.port
+		a := api.PolicyAnswer{From: q.From, To: q.To, Port: q.Port, Protocol: q.Protocol}
+		if err == nil {
+			a.Egress, err = p.side(ctx, now, from, sideQuestion{q, policy.Egress, to.proxied})
+		}
+		if err == nil {
+			a.Ingress, err = p.side(ctx, now, to.place, sideQuestion{q, policy.Ingress, to.proxied})
+		}
+		a.Allowed = a.Egress.Allowed && a.Ingress.Allowed
+		answers = append(answers, a)
+	}
+	return answers, err
+}
+
+func (p *Policies) side(ctx context.Context, now *inForce, subject place, q sideQuestion) (api.PolicySide, error) {
+	if subject.Kind != policy.Pod || subject.Cluster == p.cfg.Node.Cluster {
+		return p.judge(now, q)
+	}
+	a, err := p.ask(ctx, subject.Cluster, question{Side: &q})
+	switch {
+	case errors.Is(err, errors.ErrUnsupported):
+		return api.PolicySide{Allowed: true, Why: err.Error()}, nil
+	case err != nil:
+		return a.Side, api.Unavailable("asking cluster %s for the policies of %s: %w", subject.Cluster, subject.name, err)
+	}
+	return a.Side, nil
+}
+
+// judge answers by this cluster's policies.
+func (p *Policies) judge(now *inForce, q sideQuestion) (s api.PolicySide, err error) {
+	v := p.cfg.view()
+	from, errFrom := v.locate(q.From, q.IPv6)
+	to, errTo := v.locate(q.To, q.IPv6)
+	if err := errors.Join(errFrom, errTo); err != nil {
+		return s, err
+	}
+	d, subject, peer := policy.Egress, &from, &to
+	if q.Direction == policy.Ingress {
+		d, subject, peer = policy.Ingress, &to, &from
+	}
+	if subject.Kind == policy.Pod {
+		s.Node = subject.node.String()
+		switch {
+		case from.name == to.name && !q.Proxied:
+			return api.PolicySide{Allowed: true, Why: "a pod always reaches itself"}, nil
+		case p.leftToPlugin(peer) && (d == policy.Ingress || !q.Proxied):
+			return api.PolicySide{Allowed: true, Why: "in mode chained the other CNI plugin judges this"}, nil
+		case peer.Kind == policy.RemoteNode && peer.node == subject.node:
+			peer.Kind = policy.Host
+		}
+	}
+	if node, ok := get(v, v.Nodes, identity.Node{Cluster: from.node.Cluster, Name: from.node.Node}); ok && q.Proxied {
+		for _, a := range node.PodSides() {
+			if a.Is6() == to.Address.Is6() {
+				from.Address = a
+			}
+		}
+	}
+	c := &policy.Connection{From: from.End, To: to.End, Protocol: policy.Protocols[q.Protocol], Port: q.Port, Authenticated: v.authenticated(&from, &to), Said: said(q.PolicyQuestion)}
+	describe(&s, policy.Decide(policy.Enforced(now.policies), d, c))
+	if audited := policy.Decide(now.policies, d, c); s.Allowed && !audited.Allowed {
+		s.Audit = audited.String()
+	}
+	return s, nil
+}
+
+// leftToPlugin tells whether another CNI plugin judges connections with a peer.
+func (p *Policies) leftToPlugin(peer *place) bool {
+	cluster := peer.node.Cluster
+	return p.cfg.Node.Chained && (peer.Kind == policy.World || cluster == p.cfg.Node.Cluster)
+}
+
+func describe(s *api.PolicySide, v policy.Verdict) {
+	s.Allowed, s.Why = v.Allowed, v.String()
+	if len(v.By) > 0 {
+		s.Policy, s.Rule = v.By[0].Policy.String(), v.By[0].Name
+	} else if len(v.Isolating) > 0 {
+		s.Policy = v.Isolating[0].String()
+	}
+	for _, miss := range v.Near {
+		s.Nearly = append(s.Nearly, miss.String())
+	}
+}
+
+func said(q api.PolicyQuestion) *policy.Said {
+	switch {
+	case q.Request != "":
+		method, path, _ := strings.Cut(q.Request, " ")
+		return &policy.Said{Request: request{method, path, q.Headers}}
+	case q.Query != "" || q.ServerName != "":
+		return &policy.Said{Query: q.Query, ServerName: q.ServerName}
+	}
+	return nil
+}
+
+// request is one that people ask about.
+type request struct {
+	method, path string
+	headers      []string
+}
+
+func (r request) Method() []byte { return []byte(r.method) }
+func (r request) Path() []byte   { return []byte(r.path) }
+func (r request) Host() []byte   { return r.Field("host") }
+
+func (r request) Field(name string) []byte {
+	for _, line := range r.headers {
+		if called, value, _ := strings.Cut(line, ":"); strings.EqualFold(called, name) {
+			return []byte(strings.TrimSpace(value))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,279 @@
+package policies
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"causeway/clustermesh/table"
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/policy"
+)
+
+// kernel writes sets in the order that leaves each pod with its old policies or its new
+// ones: rules and peers are added, then pods are moved, and later what is left is removed.
+type kernel struct {
+	cfg   Config
+	sets  map[policy.ID]*policy.Set
+	index *policy.Index // of the peers of all sets; nil: the kernel has not got them
+	pods  map[int]placed
+	// told: the table has had all sets. Others read it.
+	told atomic.Bool
+
+	// problems are by the pod that they concern, or "".
+	problems map[string]string
+	unjudged map[string]error
+
+	untidy, peersUntidy bool
+	written, tidied     time.Time
+}
+
+type wanted struct {
+	identity.Endpoint
+	enforced, audited *policy.Set
+}
+
+// placed is what the kernel has of a pod.
+type placed struct {
+	identity     identity.Number
+	set, audited policy.ID
+}
+
+func newKernel(cfg Config) kernel {
+	return kernel{cfg: cfg, problems: map[string]string{}, unjudged: map[string]error{}}
+}
+
+// apply gives all pods their sets. One whose set finds no room is closed.
+func (k *kernel) apply(v view, pods []wanted) {
+	if k.problems[""] != "" {
+		k.index = nil
+	}
+	clear(k.problems)
+	clear(k.unjudged)
+	sets := map[policy.ID]*policy.Set{}
+	for _, p := range pods {
+		for _, s := range []*policy.Set{p.enforced, p.audited} {
+			if s != nil {
+				sets[s.ID] = s
+			}
+		}
+	}
+	if len(sets) == 0 && k.cfg.Kernel.View() == nil {
+		return
+	}
+	if err := k.cfg.Kernel.Open(); err != nil {
+		for _, p := range pods {
+			if p.enforced != nil {
+				k.leaveOpen(p.ID(), err)
+			}
+		}
+		return
+	}
+	k.move(v, pods, k.putSets(v, sets))
+	k.untidy, k.written = true, time.Now()
+}
+
+func (k *kernel) leaveOpen(pod string, err error) {
+	k.unjudged[pod] = fmt.Errorf("the policies of pod %s are not in force: %w", pod, err)
+	k.problems[pod] = k.unjudged[pod].Error()
+}
+
+// putSets returns why some are not there.
+func (k *kernel) putSets(v view, sets map[policy.ID]*policy.Set) (failed map[policy.ID]error) {
+	failed = map[policy.ID]error{}
+	txn := v.DB.WriteTxn(v.Sets)
+	for id, s := range sets {
+		failed[id] = k.cfg.Kernel.PutSet(s)
+		if _, told := get(v, v.Sets, s); !told && failed[id] == nil {
+			_, _, failed[id] = v.Sets.Insert(txn, table.NewRow(s))
+		}
+	}
+	txn.Commit()
+	k.told.Store(true)
+	maps.DeleteFunc(sets, func(id policy.ID, _ *policy.Set) bool { return failed[id] != nil })
+	if err := k.putPeers(v, sets); err != nil {
+		k.problems[""] = "policies name more peers than there is room for: " + err.Error()
+		for id := range sets {
+			if k.sets[id] == nil {
+				failed[id] = err
+				delete(sets, id)
+			}
+		}
+	}
+	k.sets = sets
+	return failed
+}
+
+// putPeers tells the kernel who the peers of sets are, if some are new to it.
+func (k *kernel) putPeers(v view, sets map[policy.ID]*policy.Set) error {
+	before := k.index
+	if before != nil && maps.EqualFunc(sets, k.sets, func(_, _ *policy.Set) bool { return true }) {
+		return nil
+	}
+	peers, news := map[policy.ID]policy.Peer{}, before == nil
+	for _, s := range sets {
+		for id, peer := range s.Peers {
+			peers[id], news = peer, news || !before.Has(id)
+		}
+	}
+	k.index, k.peersUntidy = policy.NewIndex(peers), true
+	if !news {
+		return nil
+	}
+	return k.putAll(v, k.stays)
+}
+
+// stays tells whether a peer is of sets that pods are leaving.
+func (k *kernel) stays(id policy.ID) bool { return !k.index.Has(id) }
+
+func (k *kernel) putAll(v view, stays func(policy.ID) bool) error {
+	err := k.cfg.Kernel.PutRanges(k.index, stays)
+	for n, kind := range reserved {
+		err = cmp.Or(err, k.cfg.Kernel.PutIdentity(n, k.index.Of(&policy.End{Kind: kind}), stays))
+	}
+	for ep := range below(v, v.Endpoints, "") { // They are known without the store.
+		k.putIdentity(v, identity.Identity{Cluster: v.cluster, Number: ep.Identity, Labels: ep.Labels}, stays)
+	}
+	for id := range below(v, v.Identities, "") {
+		k.putIdentity(v, *id, stays)
+	}
+	return err
+}
+
+func (k *kernel) putIdentity(v view, id identity.Identity, stays func(policy.ID) bool) {
+	end := v.pod(id.Cluster, id.Labels)
+	if err := k.cfg.Kernel.PutIdentity(id.Number, k.index.Of(&end), stays); err != nil {
+		k.problems[""] = "no selector allows the pods of some identities: " + err.Error()
+	}
+}
+
+func (k *kernel) move(v view, pods []wanted, failed map[policy.ID]error) {
+	before := k.pods
+	k.pods = map[int]placed{}
+	var moved []wanted
+	awaitProxy := sync.OnceFunc(k.cfg.AwaitProxy)
+	for _, p := range pods {
+		s := k.subject(p, failed)
+		now := placed{p.Identity, s.Set, s.Audited}
+		if before[p.IfIndex] != now {
+			k.putIdentity(v, identity.Identity{Cluster: v.cluster, Number: p.Identity, Labels: p.Labels}, k.stays)
+			if s.Proxied {
+				awaitProxy() // The first such rule has it started.
+			}
+			if err := k.cfg.Kernel.Move(s); err != nil {
+				k.leaveOpen(p.ID(), err)
+				continue
+			}
+			moved = append(moved, p)
+		}
+		k.pods[p.IfIndex] = now
+	}
+	for _, p := range moved {
+		if err := k.cfg.Kernel.Attach(p.IfIndex); err != nil {
+			k.leaveOpen(p.ID(), err)
+			delete(k.pods, p.IfIndex)
+		}
+	}
+}
+
+func (k *kernel) subject(p wanted, failed map[policy.ID]error) datapath.Subject {
+	s := datapath.Subject{Endpoint: p.Endpoint}
+	if set := p.audited; set != nil && failed[set.ID] != nil {
+		k.problems[p.ID()] = fmt.Sprintf("pod %s is not audited: %v", p.ID(), failed[set.ID])
+	} else if set != nil {
+		s.Audited, s.Proxied = set.ID, set.NeedsProxy()
+	}
+	if set := p.enforced; set != nil && failed[set.ID] != nil {
+		s.Set = policy.ClosedSet
+		k.problems[p.ID()] = fmt.Sprintf("pod %s is cut off until there are fewer rules: %v", p.ID(), failed[set.ID])
+	} else if set != nil {
+		s.Set, s.Proxied = set.ID, s.Proxied || set.NeedsProxy()
+	}
+	return s
+}
+
+// identify tells the kernel of identities that have changed, or whose namespaces have.
+func (k *kernel) identify(v view, numbers map[identity.Number]bool, namespaces map[policy.Ref]bool) {
+	if k.index == nil {
+		return
+	}
+	if len(namespaces) > 0 {
+		for id := range below(v, v.Identities, "") {
+			if namespaces[namespaceOf(id.Cluster, id.Labels)] {
+				numbers[id.Number] = true
+			}
+		}
+	}
+	for n := range numbers {
+		if id, ok := get(v, v.Identities, identity.Identity{Number: n}); ok {
+			k.putIdentity(v, id, k.stays)
+			k.written = time.Now()
+		} else {
+			k.untidy = true
+		}
+	}
+}
+
+const (
+	// tidyEvery bounds how often all that the kernel has is gone over.
+	tidyEvery = time.Second
+	// inFlight is longer than the kernel takes for a packet.
+	inFlight = 5 * time.Millisecond
+)
+
+// tidy removes what is not needed any more, and returns when it wants to be called again.
+func (k *kernel) tidy(v view) time.Time {
+	if !k.untidy || k.index == nil {
+		return time.Time{}
+	}
+	if k.tidied.IsZero() {
+		k.tidied = time.Now()
+	}
+	if due := k.tidied.Add(tidyEvery); time.Now().Before(due) {
+		return due
+	}
+	time.Sleep(time.Until(k.written.Add(inFlight)))
+	err := errors.Join(k.pruneIdentities(v), k.pruneSets(v))
+	// That leaves classes, for the next time.
+	if k.untidy = k.peersUntidy; k.peersUntidy {
+		k.peersUntidy, err = false, errors.Join(err, k.putAll(v, nil))
+	}
+	if err != nil {
+		k.cfg.Log.Warn("what policies no longer need stays in the kernel", "error", err)
+	}
+	k.tidied = time.Time{}
+	return k.tidy(v)
+}
+
+func (k *kernel) pruneIdentities(v view) error {
+	synced := map[identity.ClusterID]bool{}
+	for id := range 256 { // before the look at the tables, which have all of these then
+		synced[identity.ClusterID(id)] = id != 0 && k.cfg.Mesh.IsSynced(identity.ClusterID(id))
+	}
+	v.read = v.DB.ReadTxn()
+	there := map[identity.Number]bool{}
+	for id := range below(v, v.Identities, "") {
+		there[id.Number] = true
+	}
+	for _, p := range k.pods {
+		there[p.identity] = true
+	}
+	return k.cfg.Kernel.PruneIdentities(func(n identity.Number) bool { return synced[n.Cluster()] && !there[n] })
+}
+
+func (k *kernel) pruneSets(v view) error {
+	err := k.cfg.Kernel.Prune(func(ifindex int) bool { _, is := k.pods[ifindex]; return is })
+	txn := v.DB.WriteTxn(v.Sets)
+	defer txn.Commit()
+	for s := range below(v, v.Sets, "") {
+		if k.sets[(*s).ID] == nil {
+			err = errors.Join(err, table.Remove(txn, v.Sets, v.Sets.Key(*s)))
+		}
+	}
+	return err
+}

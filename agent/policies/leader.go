@@ -1,0 +1,115 @@
+package policies
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"maps"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"causeway/agent/api"
+	"causeway/k8s"
+	"causeway/kvstore"
+	"causeway/policy"
+)
+
+// Lead does what one agent of a cluster of Kubernetes does for all, until ctx ends.
+func (p *Policies) Lead(ctx context.Context) error {
+	for !p.cfg.Kubernetes.Listed() {
+		if !pause(ctx, 10*lookAgain) {
+			return nil
+		}
+	}
+	var tasks errgroup.Group
+	tasks.Go(func() error { p.export(ctx); return nil })
+	tasks.Go(func() error { p.tellConditions(ctx); return nil })
+	return tasks.Wait()
+}
+
+// export keeps in the store what other clusters need: the labels of namespaces, and the
+// policies that are shared.
+func (p *Policies) export(ctx context.Context) {
+	t, prefix := p.cfg.Tables, policy.ExportPrefix(p.cfg.Node.Cluster)
+	watch, stored := p.cfg.Store.Watch(ctx, prefix), map[string][]byte{}
+	var changed <-chan struct{}
+	var again <-chan time.Time
+	for {
+		select {
+		case batch, ok := <-watch:
+			if !ok {
+				return
+			}
+			for _, e := range batch.Events {
+				if stored[e.Key] = e.Value; e.Kind == kvstore.EventDelete {
+					delete(stored, e.Key)
+				}
+			}
+		case <-changed:
+		case <-again:
+		}
+		v := p.cfg.view()
+		_, changed = t.Documents.AllWatch(v.read)
+		if err := commit(ctx, p.cfg.Store, nil, exportOps(v, prefix, stored)); err != nil {
+			p.cfg.Log.Debug("namespaces and shared policies are not published yet", "error", err)
+			again = time.After(time.Second)
+		}
+	}
+}
+
+func exportOps(v view, prefix string, stored map[string][]byte) (ops []kvstore.Op) {
+	left := maps.Clone(stored)
+	for d := range below(v, v.Documents, v.cluster+"/") {
+		if !d.Exported() {
+			continue
+		}
+		key, value := prefix+d.Path(), d.Encode()
+		if delete(left, key); !bytes.Equal(stored[key], value) && len(value) <= mostBytes {
+			ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value})
+		}
+	}
+	for key := range left {
+		ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: key})
+	}
+	return ops
+}
+
+// Conditions are looked at soon after a change, and then ever more rarely.
+const conditionsFirst, conditionsLast = 250 * time.Millisecond, 10 * time.Second
+
+// tellConditions says at each policy what has become of it.
+func (p *Policies) tellConditions(ctx context.Context) {
+	for wait := conditionsFirst; pause(ctx, conditionsFirst); {
+		now := p.now.Load()
+		all := now.list(p.cfg.view())
+		p.addShares(ctx, now, all)
+		for _, one := range all {
+			if err := p.cfg.Kubernetes.Tell(ctx, one.Ref, conditionsOf(one)); err != nil {
+				p.cfg.Log.Debug("a policy's status is not written yet", "policy", one.Ref, "error", err)
+			}
+		}
+		select {
+		case <-now.replaced:
+			wait = conditionsFirst
+		case <-time.After(wait):
+			wait = min(2*wait, conditionsLast)
+		case <-ctx.Done():
+		}
+	}
+}
+
+func conditionsOf(p api.Policy) []k8s.Condition {
+	valid := k8s.Condition{Type: "Valid", True: true, Reason: "Accepted", Message: cmp.Or(p.Warning, "all of it is honoured"), Warn: p.Warning != ""}
+	if p.Refused != "" {
+		valid = k8s.Condition{Type: "Valid", Reason: "Refused", Message: p.Refused, Warn: true}
+	}
+	all := []k8s.Condition{valid}
+	for _, s := range p.Shared {
+		all = append(all, k8s.Condition{
+			Type: k8s.SharedCondition + s.Cluster, True: s.State == api.ShareInForce, Reason: s.State,
+			Message: "in " + s.Cluster + ": " + cmp.Or(s.Why, "all nodes have it"), Warn: s.State == api.ShareNotAccepted || s.State == api.ShareFailed,
+		})
+	}
+	return all
+}

@@ -1,0 +1,178 @@
+// Package policies puts network policies in force on this node, and explains them. It owns
+// the sets of rules, and the documents that are declared by the local API. It reads
+// documents, identities and endpoints. What a policy means is for package policy to say.
+package policies
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/table"
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/k8s"
+	"causeway/kvstore"
+	"causeway/policy"
+)
+
+// Config says whose policies these are, and what they are put in force with.
+type Config struct {
+	Tables *table.Tables
+	Node   identity.Node
+	Kernel *datapath.Policies
+	// Sightings returns the latest connections of this node's pods.
+	Sightings func() ([]policy.Seen, error)
+	Store     kvstore.Store
+	// Kubernetes has the cluster's policies; nil: they are declared by the local API.
+	Kubernetes *k8s.Policies
+	// File keeps what stores have said, for a start at which they are away.
+	File string
+	Mesh Mesh
+	// AwaitProxy returns when the node's proxy serves, or is not worth waiting for.
+	AwaitProxy func()
+	// Ask has another cluster's Policies answer.
+	Ask func(ctx context.Context, cluster string, question []byte) ([]byte, error)
+	Log *slog.Logger
+}
+
+// Mesh says which other clusters there are, and of which the tables have everything.
+type Mesh interface {
+	Names() []string
+	Settled(cluster string) bool
+	IsSynced(identity.ClusterID) bool
+}
+
+// Policies are those of a node.
+type Policies struct {
+	cfg      Config
+	declared *declared
+	enforcer *enforcer
+	now      atomic.Pointer[inForce]
+}
+
+// inForce is what the kernel was given last. It is replaced, and never changed.
+type inForce struct {
+	// entries is nil until policies have been read.
+	entries  map[string]*entry
+	policies []*policy.Policy
+	digest   policy.ID
+	// problems are by the pod that they concern, and unjudged the pods that are open for them.
+	problems map[string]string
+	unjudged map[string]error
+	replaced chan struct{}
+}
+
+// New returns policies that leave the kernel as it is until Run has read them.
+func New(cfg Config) (*Policies, error) {
+	p := &Policies{cfg: cfg}
+	p.now.Store(&inForce{replaced: make(chan struct{})})
+	kept, err := restore(cfg)
+	if err != nil {
+		return nil, err
+	}
+	p.declared = &declared{cfg: cfg, listed: make(chan struct{})}
+	p.enforcer = newEnforcer(cfg, kept, p.declared.listed, func(now *inForce) { close(p.now.Swap(now).replaced) })
+	return p, nil
+}
+
+// Run keeps them in force until ctx ends.
+func (p *Policies) Run(ctx context.Context) error {
+	tasks, ctx := errgroup.WithContext(ctx)
+	tasks.Go(func() error { return p.declared.follow(ctx) })
+	tasks.Go(func() error { return p.enforcer.follow.Run(ctx, p.enforcer.step) })
+	tasks.Go(func() error { p.report(ctx); return nil })
+	if p.cfg.Kubernetes != nil {
+		tasks.Go(func() error { p.tellPods(ctx); return nil })
+	}
+	return tasks.Wait()
+}
+
+// Settle is to be called when the tables may have all of one more cluster.
+func (p *Policies) Settle() {
+	p.enforcer.settling.Store(true)
+	p.enforcer.follow.Again()
+}
+
+// Whole tells whether the table of sets has all that the kernel uses.
+func (p *Policies) Whole() bool { return p.enforcer.kernel.told.Load() || p.cfg.Kernel.View() == nil }
+
+// Problems says what is not in force as it was written.
+func (p *Policies) Problems() []string { return p.now.Load().listProblems() }
+
+func (f *inForce) listProblems() []string {
+	const most = 5
+	all := slices.Sorted(maps.Values(f.problems))
+	return all[:min(len(all), most)]
+}
+
+const (
+	// admitPatience is how long a pod waits for policies. A CNI plugin asks again.
+	admitPatience = 10 * time.Second
+	// spreading is given to a new identity to get to all nodes, which drop its packets before.
+	spreading = 100 * time.Millisecond
+)
+
+// Admit returns when a new pod's policies are in force.
+func (p *Policies) Admit(ctx context.Context, ep identity.Endpoint) error {
+	ctx, cancel := context.WithTimeout(ctx, admitPatience)
+	defer cancel()
+	if k := p.cfg.Kubernetes; k != nil {
+		err := k.Await(ctx, ep.Namespace, ep.Sandbox != "")
+		if errors.Is(err, k8s.ErrForbidden) && p.cfg.Kernel.View() == nil {
+			return nil // The agent has the rights of a release without policies, which status says.
+		}
+		if err != nil {
+			return api.Unavailable("pod %s waits for its network policies: %w", ep.ID(), err)
+		}
+	}
+	now, err := p.current(ctx)
+	if err != nil {
+		return err
+	}
+	if len(now.policies) > 0 {
+		wait, t := spreading, p.cfg.Tables
+		if row, _, ok := t.Identities.Get(t.DB.ReadTxn(), t.Identities.ByKey(t.Identities.Key(identity.Identity{Number: ep.Identity}))); ok {
+			wait -= max(0, time.Since(row.Status().At))
+		}
+		pause(ctx, wait)
+	}
+	return now.unjudged[ep.ID()]
+}
+
+// current returns what is in force once all that the tables have now is.
+func (p *Policies) current(ctx context.Context) (*inForce, error) {
+	ctx, cancel := context.WithTimeout(ctx, admitPatience)
+	defer cancel()
+	if now := p.now.Load(); now.entries == nil {
+		select {
+		case <-now.replaced:
+		case <-ctx.Done():
+		}
+	}
+	done := make(chan struct{})
+	p.enforcer.follow.After(ctx, func() { close(done) })
+	select {
+	case <-done:
+		return p.now.Load(), nil
+	case <-ctx.Done():
+		return nil, api.Unavailable("the agent has not read the network policies yet; clustermesh status says who is away")
+	}
+}
+
+// pause tells whether the time has passed before ctx ended.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

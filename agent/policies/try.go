@@ -1,0 +1,103 @@
+package policies
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/policy"
+)
+
+// try says what documents would change of what this node has seen lately.
+func (p *Policies) try(ctx context.Context, documents []policy.Document) ([]api.PolicyFlow, error) {
+	now, err := p.current(ctx)
+	if err != nil {
+		return nil, err
+	}
+	tried := map[policy.Ref]policy.Document{}
+	for _, d := range documents {
+		d.Audit = "" // What it would do is what is asked.
+		tried[d.Ref] = d
+	}
+	then, err := p.with(ctx, now, tried)
+	since := time.Now().Add(-recent)
+	seen, errSeen := p.cfg.Sightings()
+	denied, errDenied := p.denials(since)
+	v, before, changes := p.cfg.view(), policy.Enforced(now.policies), []api.PolicyFlow{}
+	for _, s := range slices.Concat(seen, denied) {
+		if s.Last.Before(since) || s.Denial > policy.Dropped || ctx.Err() != nil {
+			continue
+		}
+		f := v.seen(s)
+		was, _, _ := p.effect(before, f)
+		for _, end := range []*policy.End{&f.From, &f.To} {
+			if namespace, ok := tried[namespaceOf(end.Cluster, end.Labels)]; ok {
+				end.Namespace = namespace.Labels
+			}
+		}
+		if would, d, verdict := p.effect(then, f); would != was && f.From.Kind != policy.Stranger && f.To.Kind != policy.Stranger {
+			changes = append(changes, f.show(d, would, verdict))
+		}
+	}
+	return changes, errors.Join(err, errSeen, errDenied, ctx.Err())
+}
+
+// with returns the policies that there would be with some documents.
+func (p *Policies) with(ctx context.Context, now *inForce, tried map[policy.Ref]policy.Document) (all []*policy.Policy, err error) {
+	entries := maps.Clone(now.entries)
+	for ref, d := range tried {
+		if !ref.IsPolicy() {
+			continue
+		}
+		entries[ref.Key()] = newEntry(d, true)
+		for k := p.cfg.Kubernetes; k != nil && !k.Follow(entries[ref.Key()].kinds); {
+			if !pause(ctx, lookAgain) {
+				return nil, ctx.Err()
+			}
+		}
+	}
+	v := p.cfg.view()
+	find := func(r *policy.Reference) []policy.Document {
+		found := slices.DeleteFunc(v.find(r), func(d policy.Document) bool { _, replaced := tried[d.Ref]; return replaced })
+		for _, d := range tried {
+			if d.Kind == r.Kind && r.Selects(&d) {
+				found = append(found, d)
+			}
+		}
+		return found
+	}
+	for _, e := range entries {
+		if e.written != nil && !e.written.Audit {
+			all = append(all, e.written.Resolve(v.cluster, find))
+		}
+	}
+	return all, nil
+}
+
+// effect judges the sides of a connection that are this cluster's, and returns the worse.
+func (p *Policies) effect(policies []*policy.Policy, f *seenFlow) (effect string, side policy.Direction, why string) {
+	effect = api.EffectOpened
+	for _, d := range []policy.Direction{f.Direction, 1 - f.Direction} {
+		subject, peer := &f.from, &f.to
+		if d == policy.Ingress {
+			subject, peer = peer, subject
+		}
+		if subject.Cluster != p.cfg.Node.Cluster || p.leftToPlugin(peer) {
+			continue
+		}
+		switch v := policy.Decide(policies, d, &f.Connection); {
+		case !v.Allowed && peer.Kind == policy.World && slices.ContainsFunc(v.Near, policy.Miss.ByName):
+			effect, side, why = api.EffectNarrowed, d, v.Near[slices.IndexFunc(v.Near, policy.Miss.ByName)].String()
+		case !v.Allowed:
+			return api.EffectCut, d, v.String()
+		case v.Narrowed():
+			effect, side, why = api.EffectNarrowed, d, v.String()
+		case why == "":
+			side, why = d, v.String()
+		}
+	}
+	return effect, side, why
+}

@@ -1,0 +1,36 @@
+package peering
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// Policy passes a peer's question about network policies on to who has them.
+func (v *server) Policy(ctx context.Context, req *PolicyMessage) (*PolicyMessage, error) {
+	p, err := v.caller(ctx)
+	if err != nil {
+		return nil, err
+	}
+	answer, err := v.AnswerPolicy(ctx, p.Name(), req.GetJson())
+	return &PolicyMessage{Json: answer}, err
+}
+
+// AskPolicy asks a peer such a question. errors.ErrUnsupported says that it knows no policies.
+func (s *Service) AskPolicy(ctx context.Context, peer Peer, question []byte) (answer []byte, err error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	older := false
+	err = s.ask(ctx, peer, func(l *link) error {
+		m, err := l.Policy(ctx, &PolicyMessage{Json: question})
+		answer, older = m.GetJson(), status.Code(err) == codes.Unimplemented
+		return err
+	})
+	if older {
+		err = fmt.Errorf("cluster %s runs a release without policies: %w", peer.Name(), errors.ErrUnsupported)
+	}
+	return answer, err
+}

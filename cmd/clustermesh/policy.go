@@ -1,0 +1,112 @@
+package main
+
+import (
+	"fmt"
+
+	"causeway/agent/api"
+
+	"github.com/spf13/cobra"
+)
+
+func newPolicyCommand(e *env) *cobra.Command {
+	cmd := family("policy", "Network policies: what is in force, what it allows and drops, and what a change would do",
+		"  clustermesh policy status --wait\n  clustermesh policy explain web/frontend shop/cart:8080",
+		newPolicyStatusCommand(e), newPolicyExplainCommand(e), newPolicyDropsCommand(e), newPolicyTryCommand(e),
+		newPolicyApplyCommand(e), newPolicyDeleteCommand(e), newPolicyAcceptCommand(e))
+	cmd.Aliases = []string{"policies"}
+	return cmd
+}
+
+// asking returns a command's RunE that has a client.
+func (e *env) asking(run func(cmd *cobra.Command, c *api.Client, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		c, err := e.client(cmd)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		return run(cmd, c, args)
+	}
+}
+
+func fileFlag(cmd *cobra.Command, file *string) {
+	cmd.Flags().StringVarP(file, "filename", "f", "", "the `FILE` to read; - is stdin")
+}
+
+func newPolicyApplyCommand(e *env) *cobra.Command {
+	var file string
+	cmd := &cobra.Command{
+		Use:   "apply -f FILE",
+		Short: "Declare the policies of a file in a cluster without Kubernetes",
+		Long: `Declare the policies of a file in a cluster without Kubernetes: all, or none if one is refused.
+
+It takes NetworkPolicy, ClusterNetworkPolicy, CiliumNetworkPolicy, CiliumClusterwideNetworkPolicy
+and CiliumCIDRGroup, and Namespace for its labels.`,
+		Example: "  clustermesh policy apply -f closed.yaml",
+		Args:    cobra.NoArgs,
+		RunE: e.asking(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			manifests, err := e.readFile(file)
+			if err != nil {
+				return err
+			}
+			return e.printPolicyResults(c.ApplyPolicies(cmd.Context(), manifests))
+		}),
+	}
+	fileFlag(cmd, &file)
+	return cmd
+}
+
+func newPolicyDeleteCommand(e *env) *cobra.Command {
+	var file string
+	cmd := &cobra.Command{
+		Use:     "delete (-f FILE | [KIND/][NAMESPACE/]NAME)",
+		Short:   "Delete policies in a cluster without Kubernetes",
+		Example: "  clustermesh policy delete -f closed.yaml\n  clustermesh policy delete shop/closed",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: e.asking(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			if (len(args) == 0) == (file == "") {
+				return usageError("name a policy or a file, and not both")
+			}
+			if file == "" {
+				return e.printPolicyResults(c.DeletePolicies(cmd.Context(), nil, args[0]))
+			}
+			manifests, err := e.readFile(file)
+			if err != nil {
+				return err
+			}
+			return e.printPolicyResults(c.DeletePolicies(cmd.Context(), manifests, ""))
+		}),
+	}
+	fileFlag(cmd, &file)
+	return cmd
+}
+
+func (e *env) printPolicyResults(results []api.PolicyResult, err error) error {
+	for _, r := range results {
+		fmt.Fprintln(e.out, printable(r.Ref.String()), r.Action)
+	}
+	return err
+}
+
+func newPolicyAcceptCommand(e *env) *cobra.Command {
+	var undo bool
+	cmd := &cobra.Command{
+		Use:   "accept CLUSTER",
+		Short: "Let the policies count here that another cluster shares",
+		Long: `Let the policies count here that another cluster shares by the annotation causeway.io/share.
+
+Whoever may write such a policy there can then open and close the same pods here. This cluster's
+own ClusterNetworkPolicies of tier Admin come first.`,
+		Example: "  clustermesh policy accept east --context west\n  clustermesh policy accept east --undo",
+		Args:    cobra.ExactArgs(1),
+		RunE: e.asking(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			if err := c.AcceptPolicies(cmd.Context(), args[0], !undo); err != nil {
+				return err
+			}
+			fmt.Fprintf(e.out, "the policies that %s shares %s\n", args[0], map[bool]string{false: "count here", true: "count here no more"}[undo])
+			return nil
+		}),
+	}
+	cmd.Flags().BoolVar(&undo, "undo", false, "let them count no more")
+	return cmd
+}

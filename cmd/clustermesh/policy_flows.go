@@ -1,0 +1,108 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"causeway/agent/api"
+
+	"github.com/spf13/cobra"
+)
+
+func newPolicyDropsCommand(e *env) *cobra.Command {
+	f := formatTable
+	cmd := &cobra.Command{
+		Use:     "drops",
+		Short:   "What policies have denied in the last hour, or would have if they were not audited",
+		Example: "  clustermesh policy drops --context east",
+		Args:    cobra.NoArgs,
+		RunE: e.asking(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			_, err := e.showPolicyFlows(cmd, c, f, (*api.Client).PolicyDrops, "nothing was denied in the last hour")
+			return err
+		}),
+	}
+	e.outputFlag(cmd, &f)
+	return cmd
+}
+
+func newPolicyTryCommand(e *env) *cobra.Command {
+	f, file := formatTable, ""
+	cmd := &cobra.Command{
+		Use:   "try -f FILE",
+		Short: "Say what policies would cut or open of the last hour's connections, and change nothing",
+		Long: `Say what the policies of a file would cut or open of the connections that began in the last
+hour, and change nothing. "narrowed" ones would depend on names, or on what is said on them.
+It is about TCP and UDP on all nodes of the cluster; --node asks one of them.
+
+Exit codes:
+  0  nothing would be cut
+  1  something would, the file is refused, or a node could not be asked`,
+		Example: "  clustermesh policy try -f closed.yaml --context east",
+		Args:    cobra.NoArgs,
+		RunE: e.asking(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			manifests, err := e.readFile(file)
+			if err != nil {
+				return err
+			}
+			try := func(c *api.Client, ctx context.Context) ([]api.PolicyFlow, error) {
+				return c.TryPolicies(ctx, manifests)
+			}
+			if _, err := try(c, cmd.Context()); err != nil { // A refusal is said once, and not by each node.
+				return err
+			}
+			all, err := e.showPolicyFlows(cmd, c, f, try, "it would change no connection of the last hour")
+			if err == nil && slices.ContainsFunc(all, func(f api.PolicyFlow) bool { return f.Effect == api.EffectCut }) {
+				return &exitError{code: exitFailed}
+			}
+			return err
+		}),
+	}
+	fileFlag(cmd, &file)
+	e.outputFlag(cmd, &f)
+	return cmd
+}
+
+// showPolicyFlows prints what all nodes say, or else a sentence.
+func (e *env) showPolicyFlows(cmd *cobra.Command, c *api.Client, f format, ask func(*api.Client, context.Context) ([]api.PolicyFlow, error), none string) ([]api.PolicyFlow, error) {
+	all := []api.PolicyFlow{}
+	var mu sync.Mutex
+	failed, err := e.onEachNode(cmd, c, func(ctx context.Context, _ string, c *api.Client) error {
+		flows, err := ask(c, ctx)
+		mu.Lock()
+		defer mu.Unlock()
+		all = append(all, flows...)
+		return err
+	})
+	switch {
+	case err != nil:
+	case f != formatTable:
+		err = encode(e.out, f, all, false)
+	case len(all) == 0:
+		fmt.Fprintln(e.out, none)
+	default:
+		printPolicyFlows(e.printer(), all)
+	}
+	return all, cmp.Or(err, e.sayFailed(failed))
+}
+
+// printPolicyFlows has a table for each reason, which is too long for a column.
+func printPolicyFlows(p *printer, all []api.PolicyFlow) {
+	reason := func(f api.PolicyFlow) string { return fmt.Sprintf("%s at %s: %s", f.Effect, f.Direction, f.Why) }
+	slices.SortFunc(all, func(a, b api.PolicyFlow) int {
+		return cmp.Or(strings.Compare(reason(a), reason(b)), strings.Compare(a.From, b.From), strings.Compare(a.To, b.To))
+	})
+	for len(all) > 0 {
+		t, why := newTable("FROM", "TO", "PORT", "COUNT", "LAST"), reason(all[0])
+		for ; len(all) > 0 && reason(all[0]) == why; all = all[1:] {
+			t.add(all[0].From, all[0].To, fmt.Sprintf("%d/%s", all[0].Port, all[0].Protocol), all[0].Count, p.age(all[0].Last)+" ago")
+		}
+		p.printf("%s\n", printable(why))
+		if p.table(t); len(all) > 0 {
+			p.printf("\n")
+		}
+	}
+}

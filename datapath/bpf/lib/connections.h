@@ -1,0 +1,298 @@
+/* The connections of pods that have a policy. Each is judged as its first packet was, by
+ * the policies of now: so answers need no rule, and end when the permission does. */
+#pragma once
+
+#include "flows.h"
+#include "l7.h"
+#include "own.h"
+#include "podside.h"
+#include "rules.h"
+#include "services.h"
+#include "transport.h"
+#include "tunnel.h"
+
+#define CONNECTIONS_MAX (128 * 1024)
+
+/* A verdict holds for so long, unless the pod gets another set: labels change too. */
+#define VERDICT_FOR (SECOND / 10)
+/* After so long what comes is no answer any more. TCP knows that by itself. */
+#define CONNECTION_IDLE (180 * SECOND)
+
+/* Two pods of a node may have the same connection. */
+struct link_tuple {
+	struct nat_tuple tuple;
+	__u32 link;
+};
+
+struct connection {
+	struct question question;
+	__u64 set; /* that it was judged by, */
+	__u64 judged; /* and when, in ns since the node started */
+	__u64 allowed; /* when it last was */
+	__u32 verdict;
+	__u32 pad;
+};
+
+/* By the tuple of the packets that the pod sends. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, CONNECTIONS_MAX);
+	__type(key, struct link_tuple);
+	__type(value, struct connection);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_conns SEC(".maps");
+
+enum denial {
+	DENIAL_DROPPED = 1,
+	DENIAL_AUDITED,
+	DENIAL_SAID, /* by the proxy */
+	DENIAL_SAID_AUDITED,
+};
+
+/* What was denied. The agent finds out by which policy when somebody asks. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, FLOWS_MAX / 4);
+	__type(key, struct sighting_key);
+	__type(value, struct flow);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_denials SEC(".maps");
+
+/* What the programs know while they have one packet, as the stack has no room for it. */
+struct trial {
+	struct subject subject;
+	struct connection fresh; /* of a packet that has none yet */
+	__u64 now;
+	struct transport packet;
+	struct ip_addr pod;
+	__u32 link;
+	__u32 direction; /* of the packet */
+	__u32 sender; /* of one that goes to the pod */
+};
+
+/* Returns who has an address: 0 for a pod that is not known. */
+__noinline int identity_at(const struct ip_addr *a)
+{
+	const struct address *address;
+	const struct endpoint *ep;
+
+	if (!a)
+		return 0;
+	if (ip_addr_is(a, &node_address) || ip_addr_is(a, &node_other) || is_pod_side(a) || own_has(a))
+		return IDENTITY_HOST;
+	ep = endpoint_lookup(a);
+	if (ep)
+		return ep->identity;
+	address = address_lookup(a);
+	return address ? address->identity : IDENTITY_WORLD;
+}
+
+/* Of a service with more backends in a group, the proxy alone says that none is allowed. */
+#define BACKENDS_JUDGED 32
+
+/* Judges the backend in a slot; below 0: there is none. */
+__noinline int slot_judge(__u64 set, struct question *q, const struct slot_key *at)
+{
+	const struct backend *backend;
+	struct slot_key slot;
+	const __u32 *number;
+
+	if (!q || !at)
+		return -1;
+	slot = *at;
+	number = bpf_map_lookup_elem(&slots, &slot);
+	backend = number ? bpf_map_lookup_elem(&backends, number) : NULL;
+	if (!backend)
+		return -1;
+	q->peer.address = backend->address;
+	q->identity = identity_at(&q->peer.address);
+	q->port = bpf_ntohs(backend->port);
+	return set_judge(set, q);
+}
+
+/* As set_judge. A service that is balanced at L7 is allowed if one of its backends is, and
+ * the proxy chooses among those. If none is, q is left to be about one of them. */
+__noinline int question_judge(__u64 set, struct question *q)
+{
+	const struct frontend *frontend = NULL;
+	struct slot_key slot = {};
+	bool any = false;
+
+	if (!q)
+		return VERDICT_DENY;
+	if (q->direction == EGRESS && l7_has_address(&q->peer.address))
+		frontend = frontend_lookup(&q->peer.address, bpf_htons(q->port), q->protocol);
+	if (!frontend || !frontend_is_l7(frontend, q->protocol))
+		return set_judge(set, q);
+	slot.service = frontend->service;
+	for (int i = 0; i < BACKENDS_JUDGED; i++) {
+		const int verdict = slot_judge(set, q, &slot);
+
+		if (verdict > VERDICT_DENY)
+			break;
+		slot.index++;
+		if (verdict == VERDICT_DENY) {
+			any = true;
+			continue;
+		}
+		slot.index = 0;
+		if (++slot.group == GROUPS)
+			return any ? VERDICT_DENY : VERDICT_ALLOW;
+	}
+	return VERDICT_ALLOW;
+}
+
+__noinline int denial_note(const struct trial *t, const struct question *q, __u32 denial)
+{
+	struct sighting_key key = {};
+
+	if (!t || !q)
+		return 0;
+	key.pod = t->pod;
+	key.pod_identity = t->subject.identity;
+	key.peer = q->peer.address;
+	key.peer_identity = q->identity;
+	key.port = q->port;
+	key.protocol = q->protocol;
+	key.direction = q->direction;
+	key.denial = denial;
+	flow_add(&policy_denials, &key);
+	return 0;
+}
+
+/* Returns a connection's verdict. The sender is its peer's identity if the packet says that, else 0. */
+__noinline int connection_verdict(const struct trial *t, struct connection *c, __u32 sender)
+{
+	struct question q;
+	int verdict;
+
+	if (!t || !c)
+		return VERDICT_DENY;
+	/* Nodes answer for services, and pass the world's answers on. */
+	if (t->packet.n.quoted || (c->question.direction == EGRESS && identity_is_reserved(sender)))
+		sender = 0;
+	if (c->verdict != VERDICT_DENY && c->set == t->subject.set && t->now - c->judged < VERDICT_FOR && (!sender || sender == c->question.identity))
+		return c->verdict;
+	if (sender)
+		c->question.identity = sender;
+	else if (c->question.direction == EGRESS)
+		c->question.identity = identity_at(&c->question.peer.address);
+	q = c->question;
+	verdict = question_judge(t->subject.set, &q);
+	c->verdict = verdict;
+	c->set = t->subject.set;
+	c->judged = t->now;
+	if (verdict == VERDICT_DENY) {
+		denial_note(t, &q, DENIAL_DROPPED);
+		return verdict;
+	}
+	c->allowed = t->now;
+	if (t->subject.audited == NO_SET)
+		return verdict;
+	q = c->question;
+	switch (question_judge(t->subject.audited, &q)) {
+	case VERDICT_DENY:
+		denial_note(t, &q, DENIAL_AUDITED);
+		break;
+	case VERDICT_PROXY:
+		/* The proxy counts too, but a connection that is open would be cut for it. */
+		if (t->packet.begins || q.protocol == IPPROTO_UDP)
+			return VERDICT_PROXY;
+	}
+	return verdict;
+}
+
+/* Returns the state of the pod's socket that gets packets with a tuple, from any port
+ * unless exact; 0: it has none. */
+__noinline int socket_state(struct __sk_buff *skb, const struct nat_tuple *out, int netns, int exact)
+{
+	struct bpf_sock_tuple tuple = {};
+	__u32 size = sizeof(tuple.ipv6);
+	struct bpf_sock *socket;
+	int state;
+
+	if (!out || netns < 0)
+		return 0;
+	if (ip_addr_is_v4(&out->src)) {
+		size = sizeof(tuple.ipv4);
+		tuple.ipv4.saddr = ip_addr_to_v4(&out->dst);
+		tuple.ipv4.daddr = ip_addr_to_v4(&out->src);
+		tuple.ipv4.sport = exact ? out->dport : 0;
+		tuple.ipv4.dport = out->sport;
+	} else {
+		__builtin_memcpy(tuple.ipv6.saddr, &out->dst, sizeof(out->dst));
+		__builtin_memcpy(tuple.ipv6.daddr, &out->src, sizeof(out->src));
+		tuple.ipv6.sport = exact ? out->dport : 0;
+		tuple.ipv6.dport = out->sport;
+	}
+	if (out->protocol == IPPROTO_TCP) {
+		socket = bpf_skc_lookup_tcp(skb, &tuple, size, netns, 0);
+		if (!socket)
+			return 0;
+		state = socket->state;
+		bpf_sk_release(socket);
+		/* Keeps the compiler from using one load for both kinds of sockets, which the verifier refuses. */
+		asm volatile("%0 &= 0xff" : "+r"(state));
+		return state;
+	}
+	socket = bpf_sk_lookup_udp(skb, &tuple, size, netns, 0);
+	if (!socket)
+		return 0;
+	state = socket->state;
+	bpf_sk_release(socket);
+	return state;
+}
+
+#define FIRST_EPHEMERAL_PORT 32768
+
+/* Returns who has begun a connection that is not known, since it is older than the pod's
+ * first policy or was pushed out of the map. The pod's own sockets say it. */
+static __always_inline enum direction connection_origin(struct __sk_buff *skb, struct trial *t, const struct nat_tuple *out)
+{
+	const bool tcp = out->protocol == IPPROTO_TCP;
+	const __u16 own = bpf_ntohs(out->sport);
+	int state;
+
+	if (t->packet.begins || t->packet.alone || (!tcp && (out->protocol != IPPROTO_UDP || t->direction == EGRESS)))
+		return t->direction;
+	state = socket_state(skb, out, t->subject.netns, true);
+	if (!state || state == BPF_TCP_LISTEN || state == BPF_TCP_CLOSE) {
+		t->packet.alone = tcp;
+		return t->direction;
+	}
+	if (state == BPF_TCP_SYN_SENT)
+		return EGRESS;
+	if (socket_state(skb, out, t->subject.netns, false))
+		return INGRESS;
+	return own >= FIRST_EPHEMERAL_PORT || own > bpf_ntohs(out->dport) ? EGRESS : INGRESS;
+}
+
+/* Returns the verdict on a packet. If it is to go through the proxy, t->fresh is its connection. */
+static __always_inline enum verdict connection_follow(struct __sk_buff *skb, struct trial *t, struct link_tuple *key)
+{
+	const struct nat_packet *n = &t->packet.n;
+	struct question *q = &t->fresh.question;
+	struct connection *c;
+	enum verdict verdict;
+
+	key->tuple = t->direction == EGRESS ? n->tuple : nat_turn_round(&n->tuple);
+	c = t->packet.begins ? NULL : bpf_map_lookup_elem(&policy_conns, key);
+	if (c && (key->tuple.protocol == IPPROTO_TCP || t->now < c->allowed + CONNECTION_IDLE)) {
+		verdict = connection_verdict(t, c, t->sender);
+		if (verdict == VERDICT_PROXY)
+			t->fresh = *c;
+		return verdict;
+	}
+	t->fresh.verdict = VERDICT_DENY;
+	q->direction = connection_origin(skb, t, &key->tuple);
+	q->peer.link = t->link;
+	q->peer.address = t->direction == EGRESS ? n->own.dst : n->own.src;
+	q->identity = t->direction == INGRESS ? t->sender : identity_at(&q->peer.address);
+	q->began = t->now / SECOND;
+	q->protocol = t->packet.protocol;
+	q->port = is_icmp(q->protocol) ? t->packet.type : bpf_ntohs(q->direction == EGRESS ? key->tuple.dport : key->tuple.sport);
+	verdict = connection_verdict(t, &t->fresh, t->sender);
+	if (verdict == VERDICT_ALLOW && !t->packet.alone)
+		bpf_map_update_elem(&policy_conns, key, &t->fresh, BPF_ANY);
+	return verdict;
+}

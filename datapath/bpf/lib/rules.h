@@ -1,0 +1,270 @@
+/* What policies allow. Package policy makes the rules, and has the same sums in set.go.
+ *
+ * A pod has a set of rules. The other end is some peers, by its identity, its address and
+ * the names that the pod has asked for. Each peer is looked up in the set, and the
+ * effects are added. */
+#pragma once
+
+#include "addresses.h"
+#include "drops.h"
+#include "endpoints.h"
+#include "identity.h"
+#include "net.h"
+#include "nodes.h"
+
+#define RULES_MAX (1024 * 1024)
+#define PEERS_MAX (1024 * 1024)
+#define RANGES_MAX (256 * 1024)
+#define CLASS_MAX (1024 * 1024)
+#define NAMED_MAX (32 * 1024)
+#define NAMES_OF_ADDRESS 16
+
+#define NO_SET 0
+#define PEER_ANYBODY 0
+#define PEER_OUTSIDE 1 /* a bit of peers that count for the world alone */
+
+struct subject {
+	__u64 set;
+	__u64 audited; /* the set with the policies that are audited, if there are some */
+	__u32 identity;
+	__s32 netns; /* the node's number for the pod's network namespace; below 0: none */
+	__u32 detours; /* not 0: connections of the pod go through the proxy, or have */
+	__u32 pad;
+};
+
+/* By the index of the pod's link, so that one write moves all of its addresses. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, ENDPOINTS_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, __u32);
+	__type(value, struct subject);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_subjects SEC(".maps");
+
+struct rule_key {
+	__u32 prefix_len;
+	__u32 direction;
+	__u64 set;
+	__u64 peer;
+	__u8 protocol;
+	__u8 port[2]; /* the high byte first */
+	__u8 pad[5];
+};
+
+#define RULE_FULL_PREFIX (32 + 64 + 64 + 8 + 16)
+
+enum action {
+	ACTION_ALLOW,
+	ACTION_DENY,
+	ACTION_PASS,
+};
+
+enum effect_flag {
+	EFFECT_ISOLATED = 1,
+	EFFECT_ALLOW = 2,
+	EFFECT_DENY = 4,
+	EFFECT_NARROW = 8,
+	EFFECT_DNS = 16,
+	EFFECT_AUTHENTICATED = 32,
+};
+
+struct effect {
+	__u32 admin;
+	__u32 baseline;
+	__u32 flags;
+};
+
+struct {
+	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
+	__uint(max_entries, RULES_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct rule_key);
+	__type(value, struct effect);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_rules SEC(".maps");
+
+/* A class is a list of peers, which many identities or ranges have in common. */
+struct class_key {
+	__u64 id;
+	__u64 index;
+};
+
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, CLASS_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct class_key);
+	__type(value, __u64);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_classes SEC(".maps");
+
+/* Each identity's class. That of 0 is for identities that are not known. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, PEERS_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, __u32);
+	__type(value, __u64);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_peers SEC(".maps");
+
+/* The classes of addresses. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
+	__uint(max_entries, RANGES_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct address_key);
+	__type(value, __u64);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_ranges SEC(".maps");
+
+struct named_key {
+	__u32 link;
+	struct ip_addr address;
+};
+
+/* The peers that an address is for one pod, by what DNS has answered it. */
+struct named {
+	__u64 peers[NAMES_OF_ADDRESS];
+	__u32 until[NAMES_OF_ADDRESS]; /* in seconds since the node started */
+};
+
+/* The proxy writes it, before it passes an answer on. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, NAMED_MAX);
+	__type(key, struct named_key);
+	__type(value, struct named);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_named SEC(".maps");
+
+/* Who is at the other end of a pod's connection, and what the connection is to. */
+struct question {
+	struct named_key peer;
+	__u32 identity;
+	__u32 began; /* in seconds since the node started: names count that held then */
+	__u16 port; /* or ICMP's type */
+	__u8 protocol;
+	__u8 direction;
+};
+
+enum verdict {
+	VERDICT_DENY = 0,
+	VERDICT_ALLOW,
+	VERDICT_PROXY,
+};
+
+struct sum {
+	struct rule_key key;
+	struct effect effect;
+	__u32 identity;
+	__u64 class;
+};
+
+/* Adds a peer's effect; returns 1 if it has one. Global functions are verified once. */
+__noinline int sum_add(struct sum *sum, __u64 peer)
+{
+	const struct effect *more;
+
+	if (!sum || ((peer & PEER_OUTSIDE) && sum->identity != IDENTITY_WORLD))
+		return 0;
+	sum->key.peer = peer;
+	more = bpf_map_lookup_elem(&policy_rules, &sum->key);
+	if (!more)
+		return 0;
+	if (more->admin > sum->effect.admin)
+		sum->effect.admin = more->admin;
+	if (more->baseline > sum->effect.baseline)
+		sum->effect.baseline = more->baseline;
+	sum->effect.flags |= more->flags;
+	return 1;
+}
+
+static long sum_add_member(__u32 index, struct sum *sum)
+{
+	const struct class_key key = { .id = sum->class, .index = index };
+	const __u64 *peer = bpf_map_lookup_elem(&policy_classes, &key);
+
+	if (!peer)
+		return 1;
+	sum_add(sum, *peer);
+	return 0;
+}
+
+static __always_inline void sum_add_class(struct sum *sum, const __u64 *class)
+{
+	if (!class || !*class)
+		return;
+	sum->class = *class;
+	bpf_loop(CLASS_MAX, sum_add_member, sum, 0);
+}
+
+/* Tells whether nobody else can be taken for a peer: see came_by_its_way in overlay.c. */
+static __always_inline bool is_authenticated(const struct question *q)
+{
+	const struct address *address = address_lookup(&q->peer.address);
+	const struct node *node;
+
+	if (!address || identity_is_reserved(q->identity))
+		return false;
+	if (address->kind == ADDRESS_LOCAL)
+		return true;
+	node = node_lookup(&address->tunnel);
+	return node && node->mode == NODE_WIREGUARD && !(node->flags & NODE_EITHER);
+}
+
+static __always_inline bool tier_decides(__u32 first)
+{
+	return first && (first & 3) != ACTION_PASS;
+}
+
+static __always_inline enum verdict effect_verdict(const struct effect *e, const struct question *q)
+{
+	const enum verdict allow = e->flags & EFFECT_DNS ? VERDICT_PROXY : VERDICT_ALLOW;
+
+	if (tier_decides(e->admin))
+		return (e->admin & 3) == ACTION_ALLOW ? allow : VERDICT_DENY;
+	if ((e->flags & EFFECT_DENY) || ((e->flags & EFFECT_AUTHENTICATED) && !is_authenticated(q)))
+		return VERDICT_DENY;
+	if (e->flags & EFFECT_ALLOW)
+		return allow;
+	if (e->flags & EFFECT_NARROW)
+		return e->flags & EFFECT_ISOLATED ? VERDICT_PROXY : allow;
+	if (e->flags & EFFECT_ISOLATED)
+		return VERDICT_DENY;
+	return (e->baseline & 3) == ACTION_DENY ? VERDICT_DENY : allow;
+}
+
+/* Returns an enum verdict. A set that is not there allows nothing. */
+__noinline int set_judge(__u64 set, const struct question *q)
+{
+	struct address_key range = { .prefix_len = ADDRESS_FULL_PREFIX };
+	struct sum sum = { .key = { .prefix_len = RULE_FULL_PREFIX, .set = set } };
+	const struct named *named;
+	const __u32 stranger = 0;
+	struct named_key peer;
+	const __u64 *class;
+
+	if (!q)
+		return VERDICT_DENY;
+	if (set == NO_SET || (q->direction == INGRESS && q->identity == IDENTITY_HOST))
+		return VERDICT_ALLOW;
+	sum.identity = q->identity;
+	sum.key.direction = q->direction;
+	sum.key.protocol = q->protocol;
+	sum.key.port[0] = q->port >> 8;
+	sum.key.port[1] = q->port;
+	if (!sum_add(&sum, PEER_ANYBODY))
+		return VERDICT_DENY;
+	class = bpf_map_lookup_elem(&policy_peers, &sum.identity);
+	sum_add_class(&sum, class ? class : bpf_map_lookup_elem(&policy_peers, &stranger));
+	range.address = q->peer.address;
+	sum_add_class(&sum, bpf_map_lookup_elem(&policy_ranges, &range));
+	peer = q->peer;
+	named = bpf_map_lookup_elem(&policy_named, &peer);
+	for (int i = 0; named && i < NAMES_OF_ADDRESS; i++)
+		if (named->until[i] > q->began)
+			sum_add(&sum, named->peers[i]);
+	return effect_verdict(&sum.effect, q);
+}

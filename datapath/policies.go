@@ -1,0 +1,226 @@
+package datapath
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync/atomic"
+
+	"github.com/cilium/ebpf"
+	"github.com/vishvananda/netlink"
+
+	"causeway/identity"
+	"causeway/policy"
+)
+
+// Policies has the kernel judge the packets of pods. Its maps take 50 MiB, so they and the
+// programs are loaded when a pod first has a policy. But for View, its methods are for one
+// goroutine, and need Open.
+type Policies struct {
+	d         *Datapath
+	pinDir    string
+	loader    *loader
+	variables map[string]any
+	calls     *ebpf.Map
+	programs  judgePrograms
+	view      atomic.Pointer[PolicyView]
+
+	// What the kernel has:
+	subjects map[uint32]judgeSubject
+	sets     map[policy.ID]*ruleSet
+	classes
+}
+
+// Policies returns what judges the packets of pods.
+func (d *Datapath) Policies() *Policies { return d.policies }
+
+// View returns the maps, or nil if no pod has had a policy since the node started.
+func (p *Policies) View() *PolicyView { return p.view.Load() }
+
+// resume takes over what an earlier agent has put in force.
+func (p *Policies) resume() error {
+	if _, err := os.Stat(filepath.Join(p.pinDir, judgeMapPolicySubjects)); err != nil {
+		return nil
+	}
+	return p.Open()
+}
+
+// Open loads the maps and programs, unless that is done.
+func (p *Policies) Open() error {
+	if p.View() != nil {
+		return nil
+	}
+	if err := pinPolicyMaps(p.pinDir); err != nil {
+		return err
+	}
+	v, err := OpenPolicyView(p.pinDir)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(p.read(v), p.load(v)); err != nil {
+		return errors.Join(err, p.programs.Close(), v.Close())
+	}
+	p.view.Store(v)
+	return nil
+}
+
+func pinPolicyMaps(pinDir string) error {
+	spec, err := loadJudge()
+	if err != nil {
+		return err
+	}
+	var all judgeMaps
+	err = spec.LoadAndAssign(&all, &ebpf.CollectionOptions{Maps: ebpf.MapOptions{PinPath: pinDir}})
+	if errors.Is(err, ebpf.ErrMapIncompatible) {
+		return errIncompatible(pinDir, err)
+	}
+	if err != nil {
+		return fmt.Errorf("making the maps of policies in %s: %w", pinDir, err)
+	}
+	return all.Close()
+}
+
+func (p *Policies) read(v *PolicyView) (err error) {
+	p.subjects, p.sets = maps.Collect(v.subjects.all(&err)), map[policy.ID]*ruleSet{}
+	for key := range v.rules.all(&err) {
+		set := p.set(policy.ID(key.Set))
+		set.keys = append(set.keys, key)
+	}
+	return errors.Join(err, p.classes.read(v))
+}
+
+func (p *Policies) load(v *PolicyView) error {
+	l, err := p.loader.with(v.all)
+	if err != nil {
+		return err
+	}
+	if err := l.load(&p.programs, _JudgeBytes, p.variables); err != nil {
+		return err
+	}
+	for slot, program := range map[bpfPolicyProgram]*ebpf.Program{
+		bpfPolicyProgramPROGRAM_EGRESS: p.programs.JudgeEgress, bpfPolicyProgramPROGRAM_INGRESS: p.programs.JudgeIngress,
+		bpfPolicyProgramPROGRAM_POD: p.d.podProgram(),
+	} {
+		if err := p.calls.Put(uint32(slot), program); err != nil {
+			return fmt.Errorf("handing packets to the programs of policies: %w", err)
+		}
+	}
+	return nil
+}
+
+func (p *Policies) close() error {
+	if v := p.View(); v != nil {
+		return errors.Join(p.programs.Close(), v.Close())
+	}
+	return nil
+}
+
+// judges tells whether the packets of a link are to be judged.
+func (p *Policies) judges(link uint32) (bool, error) {
+	v := p.View()
+	if v == nil {
+		return false, nil
+	}
+	_, ok, err := v.subjects.get(link)
+	return ok, err
+}
+
+// Subject is a pod with its sets, which the kernel has to have.
+type Subject struct {
+	identity.Endpoint
+	Set, Audited policy.ID
+	// Proxied: one of them leads connections through the proxy.
+	Proxied bool
+}
+
+// Move gives a pod its sets, by one write. It is followed by Attach.
+func (p *Policies) Move(s Subject) error {
+	link := uint32(s.IfIndex)
+	now, had := p.subjects[link]
+	now.Set, now.Audited, now.Identity = uint64(s.Set), uint64(s.Audited), uint32(s.Identity)
+	if s.Proxied {
+		now.Detours = 1 // for good: connections that go through the proxy outlive the rule
+	}
+	if s.Set == policy.NoSet && s.Audited == policy.NoSet && now.Detours == 0 {
+		return errors.Join(p.forget(link), p.d.endpoints.flag(s.Endpoint))
+	}
+	if !had {
+		now.Netns = -1
+		if l, err := netlink.LinkByIndex(s.IfIndex); err == nil {
+			now.Netns = int32(l.Attrs().NetNsID)
+		}
+	}
+	if err := p.View().subjects.put(link, now); err != nil {
+		return err
+	}
+	p.subjects[link] = now
+	return p.d.endpoints.flag(s.Endpoint)
+}
+
+func (p *Policies) forget(link uint32) error {
+	delete(p.subjects, link)
+	return p.View().subjects.del(link)
+}
+
+const toPodPrefix = "to-pod-"
+
+func toPodName(ifindex int) string { return toPodPrefix + strconv.Itoa(ifindex) }
+
+// Attach has what the node's stack sends to a pod judged too. The first time it takes the
+// kernel milliseconds, so all pods are moved before. The program stays while the pod does.
+func (p *Policies) Attach(ifindex int) error {
+	if _, ok := p.subjects[uint32(ifindex)]; !ok {
+		return nil
+	}
+	err := p.d.attacher.device(toPodName(ifindex), ifindex, egress, p.programs.ToPod)
+	if err != nil {
+		if _, gone := netlink.LinkByIndex(ifindex); isLinkNotFound(gone) {
+			return nil
+		}
+	}
+	return err
+}
+
+// reattach gives pods this version's program, and removes the pins of those that are gone.
+func (p *Policies) reattach() error {
+	names, err := p.d.attacher.names(toPodPrefix)
+	errs := []error{err}
+	for _, name := range names {
+		if !p.d.attached(name) {
+			errs = append(errs, p.d.attacher.remove(name))
+		}
+	}
+	for link := range p.subjects {
+		errs = append(errs, p.Attach(int(link)))
+	}
+	return errors.Join(errs...)
+}
+
+// Prune removes the subjects whose endpoints are gone, and the sets and classes that
+// nothing leads to. A packet may still be judged by what was replaced a moment ago.
+func (p *Policies) Prune(isPod func(ifindex int) bool) (err error) {
+	connected := map[uint32]bool{}
+	for _, ep := range p.View().endpoints.all(&err) {
+		connected[ep.Ifindex] = true
+	}
+	if err != nil {
+		return err
+	}
+	used := map[policy.ID]bool{}
+	for link, s := range p.subjects {
+		if connected[link] || isPod(int(link)) {
+			used[policy.ID(s.Set)], used[policy.ID(s.Audited)] = true, true
+		} else {
+			err = errors.Join(err, p.forget(link))
+		}
+	}
+	for id := range p.sets {
+		if !used[id] {
+			err = errors.Join(err, p.removeSet(id))
+		}
+	}
+	return errors.Join(err, p.classes.prune())
+}

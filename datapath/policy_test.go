@@ -1,0 +1,68 @@
+package datapath_test
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/policy"
+)
+
+// restrict lets a pod talk to another alone, beside rules that are about others.
+func (p *pod) restrict(t testing.TB, to *pod, rules int) {
+	spec := policy.Spec{Isolates: [2]bool{true, true}}
+	for i := range rules {
+		spec.Rules = append(spec.Rules, policy.Rule{
+			Direction: policy.Direction(i % 2), Peers: []policy.Peer{{Kind: policy.Pod, Pods: policy.Selector{policy.Is("app", fmt.Sprint(i/2))}}},
+			Ports: []policy.Port{{Protocol: policy.TCP, First: 7001, Last: uint16(7001 + i)}},
+		})
+	}
+	end := &policy.End{Kind: policy.Pod, Labels: map[string]string{"app": "0"}}
+	set, kernel := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}}, end, nil), p.node.dp.Policies()
+	p.node.ns.do(t, func() {
+		must(t, kernel.Open())
+		must(t, kernel.PutSet(set))
+		must(t, kernel.PutIdentity(to.row.Identity, policy.NewIndex(set.Peers).Of(end), nil))
+		must(t, kernel.Move(datapath.Subject{Endpoint: p.row, Set: set.ID}))
+		must(t, kernel.Attach(p.row.IfIndex))
+	})
+}
+
+// The test-bed has all about policies. This is for the kernels that it does not run on.
+func TestPolicyIsJudged(t *testing.T) {
+	m := newMesh(t, options{}, 1, 2)
+	client, other, server := m.nodes[0].addPod(300), m.nodes[0].addPod(301), m.nodes[1].addPod(300)
+	client.restrict(t, server, 2)
+	server.restrict(t, client, 2)
+	at := netip.AddrPortFrom(server.addr(), 7001)
+	server.ns.receive(t, at)
+	for from, allowed := range map[*pod]bool{client: true, other: false} {
+		conn, err := from.ns.dial(t, "tcp4", at)
+		if (err == nil) != allowed {
+			t.Errorf("from %s: %v", from.addr(), err)
+		}
+		if err == nil {
+			conn.Close()
+		}
+	}
+	if denied, err := server.node.dp.Policies().View().Denials(); len(denied) != 1 || denied[0].PeerIdentity != other.row.Identity || denied[0].Port != at.Port() {
+		t.Errorf("denied: %+v, %v", denied, err)
+	}
+}
+
+func TestFullMapOfIdentitiesIsTold(t *testing.T) {
+	kernel := newMesh(t, options{}, 1).nodes[0].dp.Policies()
+	err := kernel.Open()
+	n := identity.Compose(1, 256)
+	for ; err == nil; n++ {
+		err = kernel.PutIdentity(n, []policy.ID{2}, nil)
+	}
+	if !strings.Contains(err.Error(), "policy_peers: it is full with 262144 entries") {
+		t.Fatal(err)
+	}
+	must(t, kernel.PruneIdentities(func(n identity.Number) bool { return n%1000 == 0 }))
+	must(t, kernel.PutIdentity(n, nil, nil))
+}

@@ -1,0 +1,163 @@
+package datapath
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"causeway/identity"
+	"causeway/policy"
+)
+
+// classes says in the kernel which peers an identity or an address is.
+//
+// While pods move from sets to others, an end has to be the peers of both. So writers say
+// by "stays" which peers are to be left as the kernel has them: those of sets that are on
+// their way out, and that a new agent knows nothing of. With nil none is.
+type classes struct {
+	v          *PolicyView
+	members    map[uint64][]policy.ID
+	identities map[uint32]uint64
+	ranges     map[netip.Prefix]uint64
+}
+
+func (c *classes) read(v *PolicyView) (err error) {
+	*c = classes{v: v, members: map[uint64][]policy.ID{}, ranges: map[netip.Prefix]uint64{}}
+	c.identities = maps.Collect(v.peers.all(&err))
+	for key, peer := range v.classes.all(&err) {
+		c.members[key.Id] = append(c.members[key.Id], policy.ID(peer))
+	}
+	for key, class := range v.ranges.all(&err) {
+		c.ranges[key.prefix()] = class
+	}
+	return err
+}
+
+// class returns the number of a list of peers, with those that stay of a former class.
+func (c *classes) class(peers []policy.ID, former uint64, stays func(policy.ID) bool) (uint64, error) {
+	for _, id := range c.members[former] {
+		if stays != nil && stays(id) {
+			peers = append(peers, id)
+		}
+	}
+	if len(peers) == 0 {
+		return 0, nil
+	}
+	if slices.Sort(peers); slices.Equal(peers, c.members[former]) {
+		return former, nil
+	}
+	var all []byte
+	for _, id := range peers {
+		all = binary.BigEndian.AppendUint64(all, uint64(id))
+	}
+	sum := sha256.Sum256(all)
+	class := binary.BigEndian.Uint64(sum[:]) | 1
+	for i := len(c.members[class]); i < len(peers); i++ {
+		if err := c.v.classes.write(judgeClassKey{Id: class, Index: uint64(i)}, uint64(peers[i])); err != nil {
+			return 0, err
+		}
+		c.members[class] = peers[:i+1]
+	}
+	return class, nil
+}
+
+// PutIdentity says which peers an identity is; identity.Unknown stands for all that the
+// kernel has not. One for which there is no room becomes such a one.
+func (c *classes) PutIdentity(n identity.Number, peers []policy.ID, stays func(policy.ID) bool) error {
+	former, had := c.identities[uint32(n)]
+	class, err := c.class(peers, former, stays)
+	if err == nil && (!had || class != former) {
+		err = c.v.peers.write(uint32(n), class)
+	}
+	switch {
+	case err == nil:
+		c.identities[uint32(n)] = class
+	case !n.Reserved():
+		err = errors.Join(err, c.deleteIdentity(uint32(n)))
+	}
+	return err
+}
+
+// PruneIdentities removes those that are gone.
+func (c *classes) PruneIdentities(gone func(identity.Number) bool) (err error) {
+	for n := range c.identities {
+		if gone(identity.Number(n)) {
+			err = errors.Join(err, c.deleteIdentity(n))
+		}
+	}
+	return err
+}
+
+func (c *classes) deleteIdentity(n uint32) error {
+	delete(c.identities, n)
+	return c.v.peers.del(n)
+}
+
+// PutRanges says which peers of an index addresses are.
+func (c *classes) PutRanges(index *policy.Index, stays func(policy.ID) bool) error {
+	needed := map[netip.Prefix]bool{}
+	for prefix := range c.ranges {
+		needed[prefix] = stays != nil
+	}
+	for _, prefix := range index.Prefixes() {
+		needed[prefix] = true
+	}
+	for prefix, is := range needed {
+		if is {
+			if err := c.putRange(prefix, index.At(prefix), stays); err != nil {
+				return err
+			}
+		}
+	}
+	for prefix, is := range needed {
+		if !is {
+			if err := c.v.ranges.del(toPrefixKey(prefix)); err != nil {
+				return err
+			}
+			delete(c.ranges, prefix)
+		}
+	}
+	return nil
+}
+
+func (c *classes) putRange(prefix netip.Prefix, peers []policy.ID, stays func(policy.ID) bool) (err error) {
+	former, had := c.ranges[prefix]
+	if !had { // Its addresses were of the longest prefix around it.
+		if former, _, err = c.v.ranges.get(toPrefixKey(prefix)); err != nil {
+			return err
+		}
+	}
+	class, err := c.class(peers, former, stays)
+	if err != nil || had && class == former {
+		return err
+	}
+	if err := c.v.ranges.write(toPrefixKey(prefix), class); err != nil {
+		return err
+	}
+	c.ranges[prefix] = class
+	return nil
+}
+
+func (c *classes) prune() error {
+	unused := maps.Clone(c.members)
+	for _, class := range c.identities {
+		delete(unused, class)
+	}
+	for _, class := range c.ranges {
+		delete(unused, class)
+	}
+	for class, members := range unused {
+		// From the end, so that what a crash leaves is a beginning, which class goes on with.
+		for i := range slices.Backward(members) {
+			if err := c.v.classes.del(judgeClassKey{Id: class, Index: uint64(i)}); err != nil {
+				return err
+			}
+			c.members[class] = members[:i]
+		}
+		delete(c.members, class)
+	}
+	return nil
+}

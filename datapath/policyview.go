@@ -1,0 +1,225 @@
+package datapath
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+
+	"causeway/identity"
+	"causeway/policy"
+)
+
+// PolicyView is the maps of policies, as the node's proxy uses them: it judges by what the
+// kernel does, and needs no agent for it. It is safe for concurrent use.
+type PolicyView struct {
+	all       map[string]*ebpf.Map
+	endpoints table[bpfEndpointKey, bpfEndpoint]
+	addresses table[bpfAddressKey, bpfAddress]
+	nodes     table[bpfNodeKey, bpfNode]
+	subjects  table[uint32, judgeSubject]
+	rules     table[judgeRuleKey, judgeEffect]
+	classes   table[judgeClassKey, uint64]
+	peers     table[uint32, uint64]
+	ranges    table[bpfAddressKey, uint64]
+	named     table[judgeNamedKey, judgeNamed]
+	detours   table[judgeLinkTuple, judgeDetour]
+	denials   table[bpfSightingKey, bpfFlow]
+
+	writing sync.Mutex
+}
+
+// OpenPolicyView opens the maps that an agent has pinned.
+func OpenPolicyView(pinDir string) (*PolicyView, error) {
+	v := &PolicyView{all: map[string]*ebpf.Map{}}
+	for name, into := range map[string]*kernelMap{
+		bpfMapEndpoints: &v.endpoints.m, bpfMapAddresses: &v.addresses.m, bpfMapNodes: &v.nodes.m,
+		judgeMapPolicySubjects: &v.subjects.m, judgeMapPolicyRules: &v.rules.m, judgeMapPolicyClasses: &v.classes.m,
+		judgeMapPolicyPeers: &v.peers.m, judgeMapPolicyRanges: &v.ranges.m, judgeMapPolicyNamed: &v.named.m,
+		judgeMapPolicyDetours: &v.detours.m, judgeMapPolicyDenials: &v.denials.m, judgeMapPolicyConns: new(kernelMap),
+	} {
+		m, err := ebpf.LoadPinnedMap(filepath.Join(pinDir, name), nil)
+		if err != nil {
+			return nil, errors.Join(fmt.Errorf("opening map %s in %s: %w", name, pinDir, err), v.Close())
+		}
+		v.all[name], *into = m, m
+	}
+	return v, nil
+}
+
+// Close lets go of the maps; the kernel keeps them.
+func (v *PolicyView) Close() (err error) {
+	for _, m := range v.all {
+		err = errors.Join(err, m.Close())
+	}
+	return err
+}
+
+func (v *PolicyView) endpoint(a netip.Addr) (bpfEndpoint, bool, error) {
+	return v.endpoints.get(bpfEndpointKey{Address: toIP(a), Cluster: addressSpace})
+}
+
+// Detour returns the connection that comes to the proxy from an address, at one of the
+// node's on the pods' side.
+func (v *PolicyView) Detour(from netip.AddrPort, at netip.Addr, protocol policy.Protocol) (s policy.Sighting, err error) {
+	ep, _, err := v.endpoint(from.Addr())
+	if err != nil {
+		return s, err
+	}
+	answers := judgeNatTuple{Src: toIP(at), Sport: toBE16(policy.DetourPort), Dst: toIP(from.Addr()), Dport: toBE16(from.Port()), Protocol: uint8(protocol)}
+	d, ok, err := v.detours.get(judgeLinkTuple{Tuple: answers, Link: ep.Ifindex})
+	if !ok {
+		return s, cmp.Or(err, fmt.Errorf("no policy has led %s here", from))
+	}
+	q := d.Connection.Question
+	return policy.Sighting{
+		Direction: policy.Direction(q.Direction), Pod: from.Addr(), Peer: bpfIpAddr(q.Peer.Address).addr(),
+		PeerIdentity: identity.Number(q.Identity), Protocol: protocol, Port: q.Port, Began: q.Began,
+	}, nil
+}
+
+// Standing returns what a connection is judged by, as set_judge in bpf/lib/rules.h finds
+// it. It fills in the identities that the sighting has not.
+func (v *PolicyView) Standing(s *policy.Sighting) (st policy.Standing, err error) {
+	ep, ok, err := v.endpoint(s.Pod)
+	if !ok {
+		return st, err
+	}
+	subject, ok, err := v.subjects.get(ep.Ifindex)
+	if !ok {
+		return st, err
+	}
+	st.Set, st.Audited, s.PodIdentity = policy.ID(subject.Set), policy.ID(subject.Audited), identity.Number(ep.Identity)
+	if st.Authenticated, err = v.locate(s); err != nil {
+		return st, err
+	}
+	if st.Peers, err = v.peersOf(s, ep.Ifindex); s.PeerIdentity != identity.World {
+		st.Peers = slices.DeleteFunc(st.Peers, func(id policy.ID) bool { return id&policy.Outside != 0 })
+	}
+	return st, err
+}
+
+func wholeAddress(a netip.Addr) bpfAddressKey { return toPrefixKey(netip.PrefixFrom(a, a.BitLen())) }
+
+// locate finds out who a peer is, and whether nobody else can be taken for it.
+func (v *PolicyView) locate(s *policy.Sighting) (authenticated bool, err error) {
+	address, inMesh, err := v.addresses.get(wholeAddress(s.Peer))
+	if !inMesh {
+		s.PeerIdentity = cmp.Or(s.PeerIdentity, identity.World)
+		return false, err
+	}
+	s.PeerIdentity = cmp.Or(s.PeerIdentity, identity.Number(address.Identity))
+	node, _, err := v.nodes.get(bpfNodeKey{Address: address.Tunnel})
+	encrypted := node.Mode == uint8(bpfNodeModeNODE_WIREGUARD) && node.Flags&uint8(bpfNodeFlagNODE_EITHER) == 0
+	return !s.PeerIdentity.Reserved() && (encrypted || address.Kind == uint8(bpfAddressKindADDRESS_LOCAL)), err
+}
+
+func (v *PolicyView) peersOf(s *policy.Sighting, link uint32) (peers []policy.ID, err error) {
+	byIdentity, known, err := v.peers.get(uint32(s.PeerIdentity))
+	if !known && err == nil {
+		byIdentity, _, err = v.peers.get(uint32(identity.Unknown))
+	}
+	byAddress, _, errAddress := v.ranges.get(wholeAddress(s.Peer))
+	names, _, errNames := v.named.get(judgeNamedKey{Link: link, Address: toIP(s.Peer)})
+	if err := errors.Join(err, errAddress, errNames); err != nil {
+		return nil, err
+	}
+	for _, class := range []uint64{byIdentity, byAddress} {
+		for key := (judgeClassKey{Id: class}); class != 0; key.Index++ {
+			peer, more, err := v.classes.get(key)
+			if err != nil {
+				return nil, err
+			}
+			if !more {
+				break
+			}
+			peers = append(peers, policy.ID(peer))
+		}
+	}
+	began := cmp.Or(s.Began, uint32(uptime().Seconds()))
+	for i, until := range names.Until {
+		if until > began {
+			peers = append(peers, policy.ID(names.Peers[i]))
+		}
+	}
+	return peers, nil
+}
+
+// Admit makes an address some peers for a pod, for a time. If it is too many, those make
+// room that end first.
+func (v *PolicyView) Admit(pod, address netip.Addr, peers []policy.ID, lasting time.Duration) error {
+	ep, ok, err := v.endpoint(pod)
+	if !ok {
+		return err
+	}
+	key := judgeNamedKey{Link: ep.Ifindex, Address: toIP(address)}
+	v.writing.Lock()
+	defer v.writing.Unlock()
+	names, _, err := v.named.get(key)
+	if err != nil {
+		return err
+	}
+	before, until := names, uint32((uptime() + lasting).Seconds())
+	for _, id := range peers {
+		i := slices.Index(names.Peers[:], uint64(id))
+		if i < 0 {
+			i = slices.Index(names.Until[:], slices.Min(names.Until[:]))
+			names.Until[i] = 0
+		}
+		names.Peers[i], names.Until[i] = uint64(id), max(until, names.Until[i])
+	}
+	if names == before {
+		return nil
+	}
+	return v.named.write(key, names)
+}
+
+// Deny counts a denial beside the kernel's.
+func (v *PolicyView) Deny(s policy.Sighting, how policy.Denial) error {
+	key := bpfSightingKey{
+		Pod: toIP(s.Pod), Peer: toIP(s.Peer), PodIdentity: uint32(s.PodIdentity), PeerIdentity: uint32(s.PeerIdentity),
+		Port: s.Port, Protocol: uint8(s.Protocol), Direction: uint8(s.Direction), Denial: uint32(how),
+	}
+	v.writing.Lock()
+	defer v.writing.Unlock()
+	before, _, err := v.denials.get(key)
+	if err != nil {
+		return err
+	}
+	return v.denials.write(key, bpfFlow{Count: before.Count + 1, Last: uint64(uptime())})
+}
+
+// Denials returns the latest, in no order.
+func (v *PolicyView) Denials() ([]policy.Seen, error) { return listSeen(&v.denials) }
+
+// Sightings returns the latest connections to this node's pods, and from them to others
+// than the cluster's pods, in no order.
+func (m *Maps) Sightings() ([]policy.Seen, error) { return listSeen(&m.sightings) }
+
+func listSeen(t *table[bpfSightingKey, bpfFlow]) (all []policy.Seen, err error) {
+	start := time.Now().Add(-uptime())
+	for k, v := range t.all(&err) {
+		all = append(all, policy.Seen{Denial: policy.Denial(k.Denial), Count: v.Count, Last: start.Add(time.Duration(v.Last)), Sighting: policy.Sighting{
+			Direction: policy.Direction(k.Direction), Pod: k.Pod.addr(), Peer: k.Peer.addr(), PodIdentity: identity.Number(k.PodIdentity),
+			PeerIdentity: identity.Number(k.PeerIdentity), Protocol: policy.Protocol(k.Protocol), Port: k.Port,
+		}})
+	}
+	if errors.Is(err, ebpf.ErrIterationAborted) {
+		err = nil // Entries come and go faster than they are read.
+	}
+	return all, err
+}
+
+// uptime is the programs' clock, which nobody sets.
+func uptime() time.Duration {
+	var up unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &up) // Every kernel has it.
+	return time.Duration(up.Nano())
+}

@@ -1,0 +1,69 @@
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: ciliumnetworkpolicies.cilium.io
+spec:
+  group: cilium.io
+  scope: Namespaced
+  names: {kind: CiliumNetworkPolicy, singular: ciliumnetworkpolicy, plural: ciliumnetworkpolicies, shortNames: [cnp]}
+  versions:
+  - name: v2
+    served: true
+    storage: true
+    subresources: {status: {}}
+    additionalPrinterColumns:
+    - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+    - {name: Valid, type: string, jsonPath: '.status.conditions[?(@.type=="Valid")].status'}
+    schema:
+      openAPIV3Schema:
+        description: As written for Cilium. No field is pruned, so that Causeway can name what it refuses.
+        type: object
+        x-kubernetes-preserve-unknown-fields: true
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: ciliumclusterwidenetworkpolicies.cilium.io
+spec:
+  group: cilium.io
+  scope: Cluster
+  names: {kind: CiliumClusterwideNetworkPolicy, singular: ciliumclusterwidenetworkpolicy, plural: ciliumclusterwidenetworkpolicies, shortNames: [ccnp]}
+  versions:
+  - name: v2
+    served: true
+    storage: true
+    subresources: {status: {}}
+    additionalPrinterColumns:
+    - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+    - {name: Valid, type: string, jsonPath: '.status.conditions[?(@.type=="Valid")].status'}
+    schema:
+      openAPIV3Schema:
+        description: As written for Cilium. No field is pruned, so that Causeway can name what it refuses.
+        type: object
+        x-kubernetes-preserve-unknown-fields: true
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: ciliumcidrgroups.cilium.io
+spec:
+  group: cilium.io
+  scope: Cluster
+  names: {kind: CiliumCIDRGroup, singular: ciliumcidrgroup, plural: ciliumcidrgroups, shortNames: [ccg]}
+  versions:
+  - name: v2
+    served: true
+    storage: true
+    schema:
+      openAPIV3Schema:
+        description: As written for Cilium. No field is pruned, so that Causeway can name what it refuses.
+        type: object
+        x-kubernetes-preserve-unknown-fields: true
+  - name: v2alpha1
+    served: true
+    storage: false
+    schema:
+      openAPIV3Schema:
+        description: As written for Cilium. No field is pruned, so that Causeway can name what it refuses.
+        type: object
+        x-kubernetes-preserve-unknown-fields: true

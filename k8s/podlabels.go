@@ -1,0 +1,77 @@
+package k8s
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"causeway/identity"
+	"causeway/policy"
+)
+
+// passing are labels that differ between pods of one workload, or change with each of its revisions: an identity is of the workload. What they are is
+// in https://kubernetes.io/docs/reference/labels-annotations-taints/.
+var passing = map[string]bool{
+	"pod-template-hash":                        true,
+	"controller-revision-hash":                 true,
+	"pod-template-generation":                  true,
+	"statefulset.kubernetes.io/pod-name":       true,
+	"apps.kubernetes.io/pod-index":             true,
+	"batch.kubernetes.io/job-completion-index": true,
+	"batch.kubernetes.io/job-name":             true,
+	"batch.kubernetes.io/controller-uid":       true,
+	"job-name":                                 true,
+	"controller-uid":                           true,
+}
+
+// podLabels returns the labels that a pod's identity is of, with those passing ones that
+// are used. The error is a sentence for the pod's author.
+func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
+	labels := identity.Labels{identity.NamespaceLabel: pod.Namespace}
+	for key, value := range pod.Labels {
+		if key == identity.NamespaceLabel && value != pod.Namespace {
+			return nil, fmt.Errorf("label %s is %q, but the pod's namespace is %s; remove the label", key, value, pod.Namespace)
+		}
+		ours := key == policy.ServiceAccountLabel || strings.HasPrefix(key, policy.PortLabels)
+		if !ours && (!passing[key] || used[key]) {
+			labels[key] = value
+		}
+	}
+	// What policies go by besides. A pod that has no room for it is connected all the same.
+	add := func(key, value string) {
+		if value != "" && len(labels) < identity.MaxLabels && identity.CheckLabels(identity.Labels{key: value}) == nil {
+			labels[key] = value
+		}
+	}
+	add(policy.ServiceAccountLabel, pod.Spec.ServiceAccountName)
+	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
+		for _, p := range c.Ports {
+			key, value := policy.PortLabels+p.Name, policy.PortValue(string(cmp.Or(p.Protocol, corev1.ProtocolTCP)), int(p.ContainerPort))
+			add(key, strings.TrimPrefix(labels[key]+"_"+value, "_"))
+		}
+	}
+	return labels, identity.CheckLabels(labels)
+}
+
+// UseLabels says which keys policies ask for. Pods that have passing ones of them get
+// identities with these.
+func (p *Policies) UseLabels(keys map[string]bool) {
+	used := maps.Clone(passing)
+	maps.DeleteFunc(used, func(key string, _ bool) bool { return !keys[key] })
+	p.s.mu.Lock()
+	defer p.s.mu.Unlock()
+	pods := p.s.pods
+	if !pods.held && maps.Equal(used, pods.used) {
+		return
+	}
+	pods.held, pods.used = false, used
+	for key, pod := range pods.known {
+		pod.labels = nil // so that they are told
+		pods.known[key] = pod
+		_ = pods.put(nil, pod.object) // It never fails.
+	}
+}

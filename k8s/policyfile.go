@@ -1,0 +1,66 @@
+package k8s
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"causeway/policy"
+	"causeway/policy/manifest"
+)
+
+// ParsePolicies reads a file of network policies, Namespaces and CiliumCIDRGroups, as
+// ParseServices does one of Services: it refuses all if it cannot honour all.
+func ParsePolicies(cluster string, data []byte) (all []policy.Document, err error) {
+	texts, err := split(data)
+	if err != nil {
+		return nil, err
+	}
+	seen := map[policy.Ref]bool{}
+	for i, text := range texts {
+		var l list
+		if json.Unmarshal(text, &l) != nil || !strings.HasSuffix(l.Kind, "List") {
+			l.Items = []json.RawMessage{text}
+		}
+		for _, item := range l.Items {
+			d, err := parsePolicy(cluster, item)
+			if err != nil {
+				return nil, fmt.Errorf("document %d: %w", i+1, err)
+			}
+			if seen[d.Ref] {
+				return nil, fmt.Errorf("the file has %s twice", d.Ref)
+			}
+			all, seen[d.Ref] = append(all, d), true
+		}
+	}
+	if len(all) == 0 {
+		return nil, errors.New("the file has no policy")
+	}
+	return all, nil
+}
+
+func parsePolicy(cluster string, text []byte) (policy.Document, error) {
+	d, err := manifest.Read(cluster, text)
+	if err != nil {
+		return d, err
+	}
+	if len(validation.IsDNS1123Subdomain(d.Name)) > 0 {
+		return d, fmt.Errorf(`metadata.name %.80q: want lower-case letters, digits, "-" and "."`, d.Name)
+	}
+	if slices.ContainsFunc(manifest.Types, func(t manifest.Type) bool { return t.Kind == d.Kind && t.Namespaced }) {
+		if d.Namespace = cmp.Or(d.Namespace, "default"); len(validation.IsDNS1123Label(d.Namespace)) > 0 {
+			return d, fmt.Errorf(`metadata.namespace %.80q: want lower-case letters, digits and "-"`, d.Namespace)
+		}
+	}
+	if d.IsPolicy() {
+		if _, err := manifest.Parse(&d); err != nil {
+			return d, fmt.Errorf("%s: %w", d.Ref, err)
+		}
+	}
+	return d, nil
+}

@@ -1,0 +1,185 @@
+package k8s
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/tools/cache"
+
+	"causeway/clustermesh/table"
+	"causeway/policy"
+	"causeway/policy/manifest"
+)
+
+// policyKind follows one kind of objects into documents, as JSON: so fields are seen that
+// this version does not know. It is its reflector's store.
+type policyKind struct {
+	manifest.Type
+	p       *Policies
+	wanted  chan struct{}
+	want    func()
+	listed  atomic.Bool
+	version atomic.Int32 // of Versions: the one that is served
+	failed  atomic.Pointer[error]
+}
+
+func newPolicyKind(p *Policies, t manifest.Type) *policyKind {
+	k := &policyKind{Type: t, p: p, wanted: make(chan struct{})}
+	k.want = sync.OnceFunc(func() { close(k.wanted) })
+	k.failed.Store(new(errors.New("the API server has not answered")))
+	return k
+}
+
+func (k *policyKind) failure() error { return *k.failed.Load() }
+
+func (k *policyKind) in(version int) dynamic.NamespaceableResourceInterface {
+	return k.p.client.Resource(schema.GroupVersionResource{Group: k.Group, Version: k.Versions[version], Resource: k.Resource})
+}
+
+func (k *policyKind) served() dynamic.NamespaceableResourceInterface {
+	return k.in(int(k.version.Load()))
+}
+
+func (k *policyKind) list(ctx context.Context, o metav1.ListOptions) (list *unstructured.UnstructuredList, err error) {
+	for i := range k.Versions {
+		if list, err = k.in(i).List(ctx, o); !apierrors.IsNotFound(err) {
+			k.version.Store(int32(i))
+			break
+		}
+	}
+	return list, err
+}
+
+func (k *policyKind) run(ctx context.Context) {
+	select {
+	case <-k.wanted:
+	case <-ctx.Done():
+		return
+	}
+	var load overload
+	note := func(err error) {
+		k.p.s.api.noteKind(k.Resource, err)
+		switch {
+		case apierrors.IsNotFound(err):
+			err = nil
+		case apierrors.IsForbidden(err) && !k.listed.Load():
+			k.p.UseLabels(nil) // Pods would wait for ever.
+		}
+		k.failed.Store(&err)
+		load.pause(ctx, err)
+	}
+	from := &cache.ListWatch{
+		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+			list, err := k.list(ctx, o)
+			// The kind is not installed. An API server that is starting says 503 instead.
+			if apierrors.IsNotFound(err) {
+				err = errors.Join(err, k.Replace(nil, ""))
+			}
+			note(err)
+			return list, err
+		},
+		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+			w, err := k.served().Watch(ctx, o)
+			note(err)
+			return w, err
+		},
+	}
+	cache.NewReflectorWithOptions(from, &unstructured.Unstructured{}, k, cache.ReflectorOptions{
+		Name: k.Resource, Backoff: &wait.Backoff{Duration: retryFirst, Cap: retryMost, Steps: 10, Factor: 2, Jitter: 1},
+	}).RunWithContext(ctx)
+}
+
+func (k *policyKind) ref(o *unstructured.Unstructured) policy.Ref {
+	return policy.Ref{Cluster: k.p.s.cfg.Cluster, Kind: k.Kind, Namespace: o.GetNamespace(), Name: o.GetName()}
+}
+
+// document returns an object's, and what of it is left out.
+func (k *policyKind) document(o *unstructured.Unstructured) (d policy.Document, err error) {
+	switch k.Kind {
+	case policy.KindNode:
+		d.Labels, d.Addresses = o.GetLabels(), allAddresses(o)
+	case policy.KindService:
+		d.Labels = o.GetLabels()
+		d.Selector, _, err = unstructured.NestedStringMap(o.Object, "spec", "selector")
+	default:
+		var text []byte
+		if text, err = o.MarshalJSON(); err == nil {
+			d, err = manifest.Read(k.p.s.cfg.Cluster, text)
+		}
+	}
+	d.Ref = k.ref(o)
+	return d, err
+}
+
+func allAddresses(node *unstructured.Unstructured) (all []netip.Prefix) {
+	list, _, _ := unstructured.NestedSlice(node.Object, "status", "addresses")
+	for _, item := range list {
+		fields, _ := item.(map[string]any)
+		text, _ := fields["address"].(string)
+		if a, err := netip.ParseAddr(text); err == nil {
+			all = append(all, netip.PrefixFrom(a, a.BitLen()))
+		}
+	}
+	return all
+}
+
+func (k *policyKind) rows() (all []*policy.Document) {
+	t := k.p.s.cfg.Tables
+	for row := range t.Documents.Prefix(t.DB.ReadTxn(), t.Documents.ByKey(k.p.s.cfg.Cluster+"/"+k.Kind+"/")) {
+		all = append(all, &row.Object)
+	}
+	return all
+}
+
+func (k *policyKind) Add(o any) error    { return k.write([]any{o}, nil) }
+func (k *policyKind) Update(o any) error { return k.Add(o) }
+func (k *policyKind) Resync() error      { return nil }
+
+func (k *policyKind) Delete(o any) error {
+	return k.write(nil, []*policy.Document{{Ref: k.ref(o.(*unstructured.Unstructured))}})
+}
+
+func (k *policyKind) Replace(objects []any, _ string) error {
+	there := map[policy.Ref]bool{}
+	for _, o := range objects {
+		there[k.ref(o.(*unstructured.Unstructured))] = true
+	}
+	defer k.listed.Store(true)
+	return k.write(objects, slices.DeleteFunc(k.rows(), func(d *policy.Document) bool { return there[d.Ref] }))
+}
+
+func (k *policyKind) write(objects []any, gone []*policy.Document) (err error) {
+	var documents []policy.Document
+	for _, item := range objects {
+		o := item.(*unstructured.Unstructured)
+		d, left := k.document(o)
+		if documents = append(documents, d); left != nil {
+			k.p.warn(referenceTo(o), "Refused", left.Error())
+		}
+		k.p.remember(d.Ref, o)
+	}
+	t := k.p.s.cfg.Tables
+	txn := t.DB.WriteTxn(t.Documents)
+	defer txn.Commit()
+	for _, d := range documents {
+		_, failed := table.Put(txn, t.Documents, d, table.Equal)
+		err = errors.Join(err, failed)
+	}
+	for _, d := range gone {
+		k.p.remember(d.Ref, nil)
+		err = errors.Join(err, table.Remove(txn, t.Documents, d.Key()))
+	}
+	return err
+}

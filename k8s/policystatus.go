@@ -1,0 +1,104 @@
+package k8s
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+
+	"causeway/policy"
+)
+
+// SharedCondition and a cluster's name are the type of the condition that says how a policy is there.
+const SharedCondition = "shared.causeway.io/"
+
+// Condition is something to be said of a policy; with Warn by an Event too.
+type Condition struct {
+	Type, Reason, Message string
+	True, Warn            bool
+}
+
+type knownPolicy struct {
+	of      corev1.ObjectReference
+	version string
+	status  policyStatus
+}
+
+type policyStatus struct {
+	Conditions []metav1.Condition `json:"conditions"`
+}
+
+func referenceTo(o *unstructured.Unstructured) corev1.ObjectReference {
+	return corev1.ObjectReference{APIVersion: o.GetAPIVersion(), Kind: o.GetKind(), Namespace: o.GetNamespace(), Name: o.GetName(), UID: o.GetUID()}
+}
+
+// remember notes a policy's object; nil: it is gone.
+func (p *Policies) remember(ref policy.Ref, o *unstructured.Unstructured) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if o == nil || !ref.IsPolicy() {
+		delete(p.known, ref)
+		return
+	}
+	known := knownPolicy{of: referenceTo(o), version: o.GetResourceVersion()}
+	if status, ok := o.Object["status"].(map[string]any); ok {
+		_ = runtime.DefaultUnstructuredConverter.FromUnstructured(status, &known.status) // What is no condition is replaced.
+	}
+	p.known[ref] = known
+}
+
+// Tell says conditions of a policy of this cluster, beside those that others have said.
+// A NetworkPolicy has no status, and gets the Events alone.
+func (p *Policies) Tell(ctx context.Context, ref policy.Ref, conditions []Condition) error {
+	p.mu.Lock()
+	known, ok := p.known[ref]
+	p.mu.Unlock()
+	if !ok {
+		return nil
+	}
+	all := slices.DeleteFunc(slices.Clone(known.status.Conditions), func(had metav1.Condition) bool {
+		return strings.HasPrefix(had.Type, SharedCondition) && !slices.ContainsFunc(conditions, func(c Condition) bool { return c.Type == had.Type })
+	})
+	changed := len(all) < len(known.status.Conditions)
+	for _, c := range conditions {
+		now := metav1.Condition{Type: c.Type, Status: metav1.ConditionFalse, Reason: c.Reason, Message: c.Message}
+		if c.True {
+			now.Status = metav1.ConditionTrue
+		}
+		if changed = meta.SetStatusCondition(&all, now) || changed; c.Warn {
+			p.warn(known.of, c.Reason, c.Message)
+		}
+	}
+	if !changed || ref.Kind == policy.KindNetworkPolicy {
+		return nil
+	}
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]string{"resourceVersion": known.version}, "status": policyStatus{all}})
+	if err == nil {
+		_, err = p.kinds[ref.Kind].served().Namespace(ref.Namespace).Patch(ctx, ref.Name, types.MergePatchType, patch, metav1.PatchOptions{}, "status")
+	}
+	return err
+}
+
+// TellPod writes an Event at a pod of this node.
+func (p *Policies) TellPod(namespace, name, reason, message string) {
+	p.s.mu.Lock()
+	pod, ok := p.s.pods.known[types.NamespacedName{Namespace: namespace, Name: name}]
+	p.s.mu.Unlock()
+	if ok {
+		p.warn(corev1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: namespace, Name: name, UID: pod.uid}, reason, message)
+	}
+}
+
+func (p *Policies) warn(of corev1.ObjectReference, reason, message string) {
+	p.s.mu.Lock()
+	defer p.s.mu.Unlock()
+	p.s.events.record(of, EventWarning, reason, message, time.Now())
+}

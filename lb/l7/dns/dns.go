@@ -1,0 +1,125 @@
+// Package dns stands between pods and their name servers where a policy says so. It refuses
+// what may not be asked, and admits the addresses of an answer before the pod has it. It
+// keeps nothing, and chooses no server.
+package dns
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"causeway/lb/l7/gate"
+	"causeway/policy"
+)
+
+const (
+	// Grace is how long an address stays admitted beyond its time to live: many clients
+	// keep it for longer.
+	Grace = time.Hour
+	// longestTTL is what resolvers take at most (RFC 8767, 4).
+	longestTTL = 7 * 24 * time.Hour
+	// patience for an answer. Clients have asked again by then.
+	patience = 10 * time.Second
+)
+
+// Proxy is a node's.
+type Proxy struct {
+	Gate *gate.Gate
+	// Dial connects to the server that a client has meant.
+	Dial func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error)
+	Log  *slog.Logger
+
+	working sync.WaitGroup
+	mu      sync.Mutex
+	sockets map[netip.Addr]*net.UDPConn
+	waiting map[netip.Addr]int // queries, by pod
+	closed  bool
+}
+
+// verdict is what is needed of gate.Verdict.
+type verdict interface {
+	Allows(*policy.Said) bool
+	Refused()
+	HasServerNames() bool
+	Admit(name string, addresses []netip.Addr, lasting time.Duration) error
+}
+
+// judge tells whether a query may be passed on. If not, it returns the answer, if it has one.
+func judge(v verdict, query []byte) (allowed bool, refusal []byte) {
+	var m dns.Msg
+	var said policy.Said
+	readable := m.Unpack(query) == nil && !m.Response
+	if readable && m.Opcode == dns.OpcodeQuery && len(m.Question) == 1 {
+		said.Query = m.Question[0].Name
+	}
+	if v.Allows(&said) {
+		return true, nil
+	}
+	if v.Refused(); readable {
+		refusal, _ = new(dns.Msg).SetRcode(&m, dns.RcodeRefused).Pack() // Without one the client waits.
+	}
+	return false, refusal
+}
+
+// learn admits the addresses of an answer, and returns it as the client is to get it.
+func (p *Proxy) learn(v verdict, answer []byte) []byte {
+	var m dns.Msg
+	if m.Unpack(answer) != nil || !m.Response || len(m.Question) != 1 {
+		return answer
+	}
+	var addresses []netip.Addr
+	var ttl time.Duration
+	for _, record := range m.Answer {
+		for _, ip := range addressesOf(record) {
+			if a, ok := netip.AddrFromSlice(ip); ok {
+				addresses, ttl = append(addresses, a.Unmap()), max(ttl, time.Duration(record.Header().Ttl)*time.Second)
+			}
+		}
+	}
+	if err := v.Admit(m.Question[0].Name, addresses, min(ttl, longestTTL)+Grace); err != nil {
+		p.Log.Warn("the addresses of a name are not admitted", "name", m.Question[0].Name, "error", err)
+	}
+	if m.Compress = true; withoutECH(&m) && v.HasServerNames() {
+		if packed, err := m.Pack(); err == nil {
+			return packed
+		}
+	}
+	return answer
+}
+
+func addressesOf(record dns.RR) (all []net.IP) {
+	switch r := record.(type) {
+	case *dns.A:
+		return []net.IP{r.A}
+	case *dns.AAAA:
+		return []net.IP{r.AAAA}
+	case *dns.HTTPS:
+		for _, value := range r.Value {
+			switch hint := value.(type) {
+			case *dns.SVCBIPv4Hint:
+				all = append(all, hint.Hint...)
+			case *dns.SVCBIPv6Hint:
+				all = append(all, hint.Hint...)
+			}
+		}
+	}
+	return all
+}
+
+// withoutECH takes out the keys with which a client would hide the server's name (RFC 9460).
+func withoutECH(m *dns.Msg) (changed bool) {
+	for _, record := range m.Answer {
+		if r, ok := record.(*dns.HTTPS); ok {
+			before := len(r.Value)
+			r.Value = slices.DeleteFunc(r.Value, func(v dns.SVCBKeyValue) bool { return v.Key() == dns.SVCB_ECHCONFIG })
+			changed = changed || len(r.Value) < before
+		}
+	}
+	return changed
+}

@@ -1,0 +1,74 @@
+package dns
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"causeway/policy"
+)
+
+// onlyGood allows names in one zone, and notes what is admitted.
+type onlyGood struct{ admitted string }
+
+func (*onlyGood) Refused()             {}
+func (*onlyGood) HasServerNames() bool { return true }
+
+func (*onlyGood) Allows(said *policy.Said) bool {
+	return (&policy.L7{DNS: []policy.Pattern{"**.good.example"}}).Allows(said)
+}
+
+func (v *onlyGood) Admit(name string, addresses []netip.Addr, lasting time.Duration) error {
+	v.admitted = fmt.Sprint(name, addresses, lasting)
+	return nil
+}
+
+func packed(t testing.TB, names []string, records ...string) []byte {
+	var m dns.Msg
+	for _, name := range names {
+		m.Question = append(m.Question, dns.Question{Name: name, Qtype: dns.TypeA, Qclass: dns.ClassINET})
+	}
+	for _, text := range records {
+		record, err := dns.NewRR(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.Response, m.Answer = true, append(m.Answer, record)
+	}
+	wire, err := m.Pack()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return wire
+}
+
+func TestAnswersAreAdmitted(t *testing.T) {
+	var v onlyGood
+	var got dns.Msg
+	answer := packed(t, []string{"a.good.example."}, "cdn. 60 AAAA 2001:db8::1", "cdn. 5 HTTPS 1 . alpn=h2 ipv4hint=192.0.2.1 ech=AAAA")
+	if err := got.Unpack(new(Proxy).learn(&v, answer)); err != nil || strings.Contains(got.String(), "ech") || !strings.Contains(got.String(), "alpn") {
+		t.Errorf("the client gets %v, %v", &got, err)
+	}
+	if want := "a.good.example.[2001:db8::1 192.0.2.1] 1h1m0s"; v.admitted != want {
+		t.Errorf("admitted: %s, want %s", v.admitted, want)
+	}
+}
+
+// No message gets to a server that asks it about another zone.
+func FuzzMessages(f *testing.F) {
+	for _, names := range [][]string{{"a.good.example."}, {"a.bad.example."}, {"a.good.example.", "a.bad.example."}, {`a\.good.example.`}, nil} {
+		f.Add(packed(f, names))
+		f.Add(packed(f, names, "a. 5 A 192.0.2.1"))
+	}
+	f.Fuzz(func(t *testing.T, message []byte) {
+		new(Proxy).learn(new(onlyGood), message)
+		var m dns.Msg
+		if allowed, _ := judge(new(onlyGood), message); allowed && (m.Unpack(message) != nil || len(m.Question) != 1 || !dns.IsSubDomain("good.example.", m.Question[0].Name)) {
+			t.Errorf("this is passed on: %v", &m)
+		}
+	})
+}

@@ -1,0 +1,53 @@
+package dns
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"causeway/lb/l7/gate"
+)
+
+// ServeTCP serves a client's connection until one side ends it. Queries need not wait for
+// each other's answers (RFC 7766, 6.2.1.1).
+func (p *Proxy) ServeTCP(ctx context.Context, conn net.Conn, from netip.AddrPort, pass *gate.Pass) {
+	onward, err := p.Dial(ctx, "tcp", from)
+	if err != nil {
+		return
+	}
+	defer onward.Close()
+	client, server := &dns.Conn{Conn: conn}, &dns.Conn{Conn: onward}
+	answered := make(chan struct{})
+	go func() {
+		defer close(answered)
+		defer conn.Close()
+		for {
+			answer, err := server.ReadMsgHeader(nil)
+			if err == nil {
+				_, err = client.Write(p.learn(pass.Verdict(from), answer))
+			}
+			if err != nil {
+				return
+			}
+		}
+	}()
+	for err == nil {
+		var query []byte
+		if query, err = client.ReadMsgHeader(nil); err != nil {
+			break
+		}
+		if allowed, refusal := judge(pass.Verdict(from), query); allowed {
+			_, err = server.Write(query)
+		} else if refusal != nil {
+			_, err = client.Write(refusal)
+		}
+	}
+	if half, ok := onward.(*net.TCPConn); ok {
+		half.CloseWrite()
+	}
+	onward.SetReadDeadline(time.Now().Add(patience))
+	<-answered
+}

@@ -1,0 +1,141 @@
+package dns
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/miekg/dns"
+	"golang.org/x/sys/unix"
+
+	"causeway/policy"
+)
+
+const (
+	// mostWaiting queries of one pod; more get lost, as at any server.
+	mostWaiting = 256
+	// lastQueries is how long a proxy that ends reads what has come already.
+	lastQueries = 200 * time.Millisecond
+)
+
+// Listen takes queries at the node's addresses on the pods' side, unless it does already.
+// The proxy before this one may be there too.
+func (p *Proxy) Listen(ctx context.Context, addresses []netip.Addr) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.sockets == nil {
+		p.sockets, p.waiting = map[netip.Addr]*net.UDPConn{}, map[netip.Addr]int{}
+	}
+	for _, a := range addresses {
+		if p.sockets[a] != nil || p.closed {
+			continue
+		}
+		config := net.ListenConfig{Control: shareAndFreeBind}
+		conn, err := config.ListenPacket(ctx, "udp", netip.AddrPortFrom(a, policy.DetourPort).String())
+		if err != nil {
+			return fmt.Errorf("pods with rules for DNS get no answers: %w; stop who has that port", err)
+		}
+		socket := conn.(*net.UDPConn)
+		p.sockets[a] = socket
+		p.working.Go(func() { p.read(ctx, socket, a) })
+	}
+	return nil
+}
+
+// shareAndFreeBind: the address is the node's by a route alone.
+func shareAndFreeBind(_, _ string, raw syscall.RawConn) (err error) {
+	failed := raw.Control(func(fd uintptr) {
+		err = errors.Join(unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1), unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1))
+		_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 4<<20) // All pods share it.
+	})
+	return errors.Join(failed, err)
+}
+
+func (p *Proxy) read(ctx context.Context, socket *net.UDPConn, at netip.Addr) {
+	for buffer := make([]byte, dns.MaxMsgSize); ; {
+		n, from, err := socket.ReadFromUDPAddrPort(buffer)
+		if errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, net.ErrClosed) {
+			return
+		}
+		if err != nil || !p.count(from.Addr(), 1) {
+			continue
+		}
+		query := bytes.Clone(buffer[:n])
+		p.working.Go(func() {
+			defer p.count(from.Addr(), -1)
+			p.serve(ctx, query, from, at, func(answer []byte) { _, _ = socket.WriteToUDPAddrPort(answer, from) })
+		})
+	}
+}
+
+// count changes how many queries of a pod wait, unless that would be too many.
+func (p *Proxy) count(pod netip.Addr, more int) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.waiting[pod]+more > mostWaiting {
+		return false
+	}
+	if p.waiting[pod] += more; p.waiting[pod] == 0 {
+		delete(p.waiting, pod)
+	}
+	return true
+}
+
+var buffers = sync.Pool{New: func() any { return new([dns.MaxMsgSize]byte) }}
+
+// serve answers one query. If the server does not, neither does it.
+func (p *Proxy) serve(ctx context.Context, query []byte, from netip.AddrPort, at netip.Addr, answer func([]byte)) {
+	v := p.Gate.Detour(from, at, policy.UDP).Verdict(from)
+	if allowed, refusal := judge(v, query); !allowed {
+		if refusal != nil {
+			answer(refusal)
+		}
+		return
+	}
+	server, err := p.Dial(ctx, "udp", from)
+	if err != nil {
+		p.Log.Debug("a query is not passed on", "client", from, "error", err)
+		return
+	}
+	defer server.Close()
+	server.SetDeadline(time.Now().Add(patience))
+	buffer := buffers.Get().(*[dns.MaxMsgSize]byte)
+	defer buffers.Put(buffer)
+	for _, err = server.Write(query); err == nil; {
+		var n int
+		if n, err = server.Read(buffer[:]); err == nil {
+			if sameID := n >= 2 && bytes.HasPrefix(query, buffer[:2]); sameID {
+				answer(p.learn(v, buffer[:n]))
+				return
+			}
+			answer(buffer[:n]) // The client knows what to think of it.
+		}
+	}
+}
+
+// Close leaves new queries to the next proxy, and returns when all others are answered.
+func (p *Proxy) Close() {
+	p.mu.Lock()
+	p.closed = true
+	p.mu.Unlock()
+	for _, socket := range p.sockets {
+		// To close it would lose what waits in it. Connected to itself it gets nothing more.
+		if raw, err := socket.SyscallConn(); err == nil {
+			_ = raw.Control(func(fd uintptr) {
+				if self, err := unix.Getsockname(int(fd)); err == nil {
+					_ = unix.Connect(int(fd), self)
+				}
+			})
+		}
+		socket.SetReadDeadline(time.Now().Add(lastQueries))
+		defer socket.Close()
+	}
+	p.working.Wait()
+}

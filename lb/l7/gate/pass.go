@@ -1,0 +1,157 @@
+package gate
+
+import (
+	"errors"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"causeway/policy"
+)
+
+// Pass judges what one connection asks for. It is safe for concurrent use.
+type Pass struct {
+	gate *Gate
+	// from is where the connection comes from. If a policy has led it here, at is where to.
+	from     netip.AddrPort
+	at       netip.Addr
+	protocol policy.Protocol
+	// ServerName is what its TLS names. It is set before anything else is asked.
+	ServerName string
+
+	mu       sync.Mutex
+	era      uint64
+	verdicts map[netip.AddrPort]*Verdict
+}
+
+// Service returns the pass of a client of a service, which may go to some of its backends.
+func (g *Gate) Service(client netip.AddrPort) *Pass {
+	return &Pass{gate: g, from: client, protocol: policy.TCP}
+}
+
+// Detour returns the pass of a connection that a policy has led here. It has one server,
+// whichever backend it is asked about.
+func (g *Gate) Detour(from netip.AddrPort, at netip.Addr, protocol policy.Protocol) *Pass {
+	return &Pass{gate: g, from: from, at: at, protocol: protocol}
+}
+
+// Verdict is what policies allow on a connection for now.
+type Verdict struct {
+	policy.Sighting
+	enforced, audited policy.Permit
+	sets              []*policy.Set
+	kernel            Kernel
+}
+
+var open = &Verdict{enforced: policy.Permit{Allowed: true}, audited: policy.Permit{Allowed: true}}
+
+// Verdict returns that on the connection to a backend. What cannot be judged is denied.
+func (p *Pass) Verdict(backend netip.AddrPort) *Verdict {
+	if !p.gate.InUse() && !p.at.IsValid() {
+		return open
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if era := p.gate.era.Load(); era != p.era || p.verdicts == nil {
+		p.era, p.verdicts = era, map[netip.AddrPort]*Verdict{}
+	}
+	v := p.verdicts[backend]
+	if v == nil {
+		var err error
+		if v, err = p.judge(backend); err != nil {
+			p.gate.log.Debug("a connection is denied, as it cannot be judged", "client", p.from, "error", err)
+			v = &Verdict{}
+		}
+		p.verdicts[backend] = v
+	}
+	return v
+}
+
+func (p *Pass) judge(backend netip.AddrPort) (v *Verdict, err error) {
+	v = &Verdict{Sighting: policy.Sighting{Direction: policy.Egress, Pod: p.from.Addr(), Peer: backend.Addr(), Protocol: p.protocol, Port: backend.Port()}}
+	if v.kernel, err = p.gate.maps(); err != nil {
+		return nil, err
+	}
+	if p.at.IsValid() {
+		if v.Sighting, err = v.kernel.Detour(p.from, p.at, p.protocol); err != nil {
+			return nil, err
+		}
+	}
+	s, err := v.kernel.Standing(&v.Sighting)
+	if err != nil {
+		return nil, err
+	}
+	enforced, err := p.gate.set(s.Set)
+	if err != nil {
+		return nil, err
+	}
+	audited, err := p.gate.set(s.Audited)
+	if err != nil {
+		audited = noRules // It must change nothing.
+	}
+	v.sets = []*policy.Set{enforced, audited}
+	v.enforced = enforced.Judge(v.Direction, s.Peers, v.Protocol, v.Port, s.Authenticated)
+	v.audited = audited.Judge(v.Direction, s.Peers, v.Protocol, v.Port, s.Authenticated)
+	return v, nil
+}
+
+// Allows tells whether a request may go to a backend; without one, whether the connection may.
+func (p *Pass) Allows(backend netip.AddrPort, r policy.Request) bool {
+	v := p.Verdict(backend)
+	return v == open || v.Allows(&policy.Said{Request: r, ServerName: p.ServerName})
+}
+
+// Refused counts that something went nowhere which was meant for a backend.
+func (p *Pass) Refused(backend netip.AddrPort) { p.Verdict(backend).Refused() }
+
+// Allows tells whether something may be said, and counts what an audited policy would refuse.
+func (v *Verdict) Allows(said *policy.Said) bool {
+	allowed := v.enforced.Allows(said)
+	if allowed && !v.audited.Allows(said) {
+		v.count(policy.WouldRefuse)
+	}
+	return allowed
+}
+
+// Refused counts that something was.
+func (v *Verdict) Refused() { v.count(policy.Refused) }
+
+func (v *Verdict) count(how policy.Denial) {
+	if v.kernel != nil {
+		_ = v.kernel.Deny(v.Sighting, how) // It is only a count.
+	}
+}
+
+// DNS tells whether the connection is to a name server.
+func (v *Verdict) DNS() bool { return v.enforced.DNS || v.audited.DNS }
+
+// Narrowed tells whether it matters what the client says.
+func (v *Verdict) Narrowed() bool { return len(v.enforced.Only)+len(v.audited.Only) > 0 }
+
+// HasServerNames tells whether any rule of the pod goes by those.
+func (v *Verdict) HasServerNames() bool {
+	return slices.ContainsFunc(v.sets, func(s *policy.Set) bool {
+		return slices.ContainsFunc(s.Matches, func(m policy.Match) bool { return m.L7 != nil && len(m.L7.ServerNames) > 0 })
+	})
+}
+
+// Admit lets the pod reach addresses for a time, as far as its rules allow their name.
+func (v *Verdict) Admit(name string, addresses []netip.Addr, lasting time.Duration) (err error) {
+	var peers []policy.ID
+	for _, set := range v.sets {
+		for id, pattern := range set.Names {
+			// What an audited rule alone lets be seen opens nothing.
+			if pattern.Matches(name) && (v.enforced.DNS || v.sets[0].Names[id] == "") {
+				peers = append(peers, id)
+			}
+		}
+	}
+	if len(peers) == 0 {
+		return nil
+	}
+	for _, a := range addresses {
+		err = errors.Join(err, v.kernel.Admit(v.Pod, a, peers, lasting))
+	}
+	return err
+}

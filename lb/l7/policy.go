@@ -1,0 +1,114 @@
+package l7
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"causeway/lb"
+	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/gate"
+	"causeway/lb/l7/state"
+	"causeway/policy"
+)
+
+// detours is what connections are counted and logged under that a policy has led here.
+var detours = lb.PortKey{Service: lb.Name{Namespace: "causeway", Name: "policy"}, Protocol: lb.TCP}
+
+// onwardTimeout bounds connecting to their servers, which may be anywhere in the world.
+const onwardTimeout = 30 * time.Second
+
+// applyPolicies is called with updates before the proxy says that it has them: the one
+// before it stops answering DNS then.
+func (p *proxy) applyPolicies(updates []state.Update) error {
+	p.gate.Apply(updates)
+	if self := p.table.Self(); self.Maps != "" {
+		if err := p.dns.Listen(p.life, self.Sources); err != nil && p.gate.InUse() {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *proxy) isDetour(to netip.AddrPort) bool {
+	return to.Port() == policy.DetourPort && slices.Contains(p.table.Self().Sources, to.Addr())
+}
+
+// serveDetour serves a new connection that a policy has led here. The kernel leads on to
+// its server what is sent to where it comes from.
+func (p *proxy) serveDetour(client *exchange.Client) rest {
+	pass := p.gate.Detour(client.Address, client.Frontend.Addr(), policy.TCP)
+	verdict := pass.Verdict(client.Address)
+	if verdict.DNS() {
+		p.dns.ServeTCP(p.life, client.Conn, client.Address, pass)
+		return ended
+	}
+	client.Guard, client.Port, client.Server = pass, p.detours, p.detours.Server(client.Address)
+	if verdict.Direction == policy.Ingress {
+		client.Address = netip.AddrPortFrom(verdict.Peer, 0)
+	}
+	client.Pod = p.table.Client(client.Address.Addr())
+	return p.serveClient(client)
+}
+
+// dialOnward connects to the server of a connection that a policy has led here.
+func (p *proxy) dialOnward(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
+	self := state.Self{Sources: p.table.Self().Sources, Priority: policy.OnwardTag}
+	return dialFrom(ctx, network, client, self, 0, onwardTimeout)
+}
+
+// narrowed tells whether policies go by what a client says.
+func narrowed(client *exchange.Client) bool {
+	pass, server := client.Guard.(*gate.Pass), client.Server
+	if all := client.Port.Endpoints(); server == nil && len(all) > 0 {
+		server = all[0]
+	}
+	return server != nil && pass.Verdict(server.Address()).Narrowed()
+}
+
+// Of TLS (RFC 8446, 5.1 and 6): what a client's first record begins with, and a record
+// with the fatal alert unrecognized_name.
+const tlsHandshake = 22
+
+var unrecognizedName = []byte{21, 3, 3, 0, 2, 2, 112}
+
+// serveTLS passes a connection on if policies allow the name of its server.
+func (p *proxy) serveTLS(client *exchange.Client) {
+	setDeadline(client.Conn, p.cfg.Limits.HeaderTimeout)
+	client.Guard.(*gate.Pass).ServerName, client.Read = serverName(client.Conn, client.Read)
+	setDeadline(client.Conn, 0)
+	p.passOn(client, nil)
+}
+
+// longestHello bounds what is read for a ClientHello, in bytes.
+const longestHello = 128 << 10
+
+// serverName has crypto/tls read a ClientHello, in however many packets, and returns with
+// its name all that was read.
+func serverName(conn net.Conn, begin []byte) (name string, read []byte) {
+	var all bytes.Buffer
+	hello := io.TeeReader(io.MultiReader(bytes.NewReader(begin), io.LimitReader(conn, longestHello)), &all)
+	_ = tls.Server(listening{conn, hello}, &tls.Config{GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
+		name = h.ServerName
+		return nil, errors.ErrUnsupported
+	}}).Handshake() // It is meant to fail.
+	if all.Len() < len(begin) {
+		return name, begin
+	}
+	return name, all.Bytes()
+}
+
+// listening is a connection on which nothing is said.
+type listening struct {
+	net.Conn
+	from io.Reader
+}
+
+func (l listening) Read(p []byte) (int, error)  { return l.from.Read(p) }
+func (l listening) Write(p []byte) (int, error) { return len(p), nil }
