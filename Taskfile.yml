@@ -366,7 +366,7 @@ tasks:
     internal: true
     vars:
       ROUNDS: '{{.ROUNDS | default 9}}'
-      TIME: '{{.TIME | default "2s"}}'
+      TIME: '{{.TIME | default "4s"}}'
     env:
       WORK:
         sh: mktemp -d -t causeway-bench.XXXXXX
@@ -374,28 +374,21 @@ tasks:
       - defer: rm -rf "$WORK"
       - go test -c -o "$WORK/datapath.test" ./datapath
       - |
-        # measure PATH prints Gbit/s.
+        # measure prints the Gbit/s of both.
         measure() {
-          "$WORK/datapath.test" -test.run '^$' -test.bench "Throughput/$1\$" -test.benchtime {{.TIME}} >"$WORK/out" || {
+          "$WORK/datapath.test" -test.run '^$' -test.bench '^BenchmarkThroughput$/{{.OURS}}' -test.benchtime {{.TIME}} >"$WORK/out" || {
             cat "$WORK/out" >&2
             exit 1
           }
-          awk '/MB\/s/ { printf "%.2f\n", $(NF-1) * 8 / 1000 }' "$WORK/out"
+          awk '/ns\/op/ { for (i = 2; i <= NF; i++) of[$i] = $(i - 1); print of["{{.OURS}}"], of["{{.BESIDE}}"] }' "$WORK/out"
         }
         # median COLUMN prints that of all rounds so far.
         median() { sort -n -k "$1,$1" "$WORK/all" | awk -v c="$1" '{ v[NR] = $c } END { print (v[int((NR + 1) / 2)] + v[int(NR / 2) + 1]) / 2 }'; }
 
         printf 'round  %9s   %11s   ratio   (Gbit/s, TCP, one stream)\n' '{{.OURS_IS}}' '{{.BESIDE_IS}}'
         for round in $(seq {{.ROUNDS}}); do
-          # Who is first changes, so that neither always meets what the other left warm.
-          if [ $((round % 2)) = 1 ]; then
-            ours=$(measure {{.OURS}})
-            beside=$(measure {{.BESIDE}})
-          else
-            beside=$(measure {{.BESIDE}})
-            ours=$(measure {{.OURS}})
-          fi
-          echo "$round $ours $beside" | awk '{ printf "%d %.2f %.2f %.3f\n", $1, $2, $3, $2 / $3 }' >>"$WORK/all"
+          both=$(measure)
+          echo "$round $both" | awk '{ printf "%d %.2f %.2f %.3f\n", $1, $2, $3, $2 / $3 }' >>"$WORK/all"
           tail -n 1 "$WORK/all" | awk '{ printf "%5d   %8.2f   %11.2f   %5.2f\n", $1, $2, $3, $4 }'
         done
         awk -v ours=$(median 2) -v beside=$(median 3) -v ratio=$(median 4) 'BEGIN {

@@ -36,53 +36,73 @@ func benchmarkMesh(b *testing.B, m *mesh, bare bool) *mesh {
 	return m
 }
 
-// BenchmarkThroughput sends TCP from pod to pod across nodes for b.Loop's time: through Causeway, and over the same
-// underlay through a plain VXLAN device with the kernel's routing. One iteration is one MiB.
-func BenchmarkThroughput(b *testing.B) {
-	b.Run("causeway", func(b *testing.B) {
-		m := benchmarkMesh(b, newMesh(b, options{}, 1, 2), false)
-		benchmarkTCP(b, m.nodes[0].addPod(300).ns, m.nodes[1].addPod(300).ns, m.nodes[1].pods[0].addr())
-	})
-	b.Run("same-ranges", func(b *testing.B) {
-		m := benchmarkMesh(b, newMesh(b, options{sameRanges: true}, 1, 2), false)
-		from, to := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
-		benchmarkTCP(b, from.ns, to.ns, from.node.aliasesOf(to.node).Local(to.addr()))
-	})
-	b.Run("policy", func(b *testing.B) {
-		m := benchmarkMesh(b, newMesh(b, options{}, 1, 2), false)
-		from, to := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
-		from.restrict(b, to, 1000)
-		to.restrict(b, from, 1000)
-		benchmarkTCP(b, from.ns, to.ns, to.addr())
-	})
-	b.Run("plain-vxlan", func(b *testing.B) {
-		m := benchmarkMesh(b, newMesh(b, options{bare: true}, 1, 2), true)
-		from, to := m.nodes[0].addPlainPod(m.nodes[1]), m.nodes[1].addPlainPod(m.nodes[0])
-		benchmarkTCP(b, from, to, m.nodes[1].plainAddr())
-	})
+// course is where TCP is sent.
+type course struct {
+	from, to namespace
+	addr     netip.Addr
 }
 
-func benchmarkTCP(b *testing.B, from, to namespace, addr netip.Addr) {
-	at := netip.AddrPortFrom(addr, 7001)
-	received := to.receive(b, netip.AddrPortFrom(netip.IPv4Unspecified(), at.Port()))
-	conn, err := from.dial(b, "tcp4", at)
+// newCourse sets up a way from pod to pod across nodes: one of Causeway's, or over the same
+// underlay a plain VXLAN device with the kernel's routing.
+func newCourse(b *testing.B, way string) course {
+	o := options{bare: way == "plain-vxlan", sameRanges: way == "same-ranges"}
+	m := benchmarkMesh(b, newMesh(b, o, 1, 2), o.bare)
+	if o.bare {
+		return course{m.nodes[0].addPlainPod(m.nodes[1]), m.nodes[1].addPlainPod(m.nodes[0]), m.nodes[1].plainAddr()}
+	}
+	from, to := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
+	if o.sameRanges {
+		return course{from.ns, to.ns, from.node.aliasesOf(to.node).Local(to.addr())}
+	}
+	if way == "policy" {
+		from.restrict(b, to, 1000)
+		to.restrict(b, from, 1000)
+	}
+	return course{from.ns, to.ns, to.addr()}
+}
+
+// turnMiB are sent in a turn: few enough for both ways to meet the same machine.
+const turnMiB = 64
+
+// BenchmarkThroughput sends TCP by two ways in turns, and reports the Gbit/s of each.
+func BenchmarkThroughput(b *testing.B) {
+	for _, ways := range [][2]string{{"causeway", "plain-vxlan"}, {"same-ranges", "causeway"}, {"policy", "causeway"}} {
+		b.Run(ways[0], func(b *testing.B) {
+			courses, took := [2]course{newCourse(b, ways[0]), newCourse(b, ways[1])}, [2]time.Duration{}
+			for b.Loop() {
+				for _, i := range []int{0, 1, 1, 0} {
+					took[i] += courses[i].turn(b)
+				}
+			}
+			for i, way := range ways {
+				b.ReportMetric(float64(2*b.N*turnMiB<<20*8)/float64(took[i]), way)
+			}
+		})
+	}
+}
+
+var chunk = make([]byte, 1<<20)
+
+// turn returns how long it has taken until all had arrived.
+func (s course) turn(b *testing.B) time.Duration {
+	at := netip.AddrPortFrom(s.addr, 7001)
+	received := s.to.receive(b, netip.AddrPortFrom(netip.IPv4Unspecified(), at.Port()))
+	conn, err := s.from.dial(b, "tcp4", at)
 	if err != nil {
 		b.Fatal(err)
 	}
 	must(b, conn.SetDeadline(time.Time{}))
-	chunk := make([]byte, 1<<20)
-	b.SetBytes(int64(len(chunk)))
-	sent := int64(0)
-	for b.Loop() {
-		n, err := conn.Write(chunk)
-		if sent += int64(n); err != nil {
+	began := time.Now()
+	for range turnMiB {
+		if _, err := conn.Write(chunk); err != nil {
 			b.Fatal(err)
 		}
 	}
 	conn.Close()
-	if got := <-received; got != sent {
-		b.Errorf("%d of %d bytes arrived", got, sent)
+	if got := <-received; got != turnMiB<<20 {
+		b.Errorf("%d bytes of %d MiB arrived", got, turnMiB)
 	}
+	return time.Since(began)
 }
 
 // receive takes one connection, and tells how many bytes it has brought when it ends.
@@ -100,6 +120,7 @@ func (n namespace) receive(t testing.TB, at netip.AddrPort) <-chan int64 {
 	received := make(chan int64, 1)
 	go func() {
 		conn, err := listener.Accept()
+		listener.Close()
 		if err != nil {
 			return
 		}

@@ -149,3 +149,25 @@ func benchmarkRoundTrips(b *testing.B, on path) {
 	b.ReportMetric(float64(took[len(took)/2].Nanoseconds())/1000, "p50-µs")
 	b.ReportMetric(float64(took[len(took)*99/100].Nanoseconds())/1000, "p99-µs")
 }
+
+func benchmarkTCP(b *testing.B, from, to namespace, addr netip.Addr) {
+	at := netip.AddrPortFrom(addr, 7001)
+	received := to.receive(b, netip.AddrPortFrom(netip.IPv4Unspecified(), at.Port()))
+	conn, err := from.dial(b, "tcp4", at)
+	if err != nil {
+		b.Fatal(err)
+	}
+	must(b, conn.SetDeadline(time.Time{}))
+	b.SetBytes(int64(len(chunk)))
+	sent := int64(0)
+	for b.Loop() {
+		n, err := conn.Write(chunk)
+		if sent += int64(n); err != nil {
+			b.Fatal(err)
+		}
+	}
+	conn.Close()
+	if got := <-received; got != sent {
+		b.Errorf("%d of %d bytes arrived", got, sent)
+	}
+}
