@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"strconv"
+	"strings"
 
 	"causeway/agent/policies"
 )
@@ -13,6 +15,8 @@ func (a *agent) setupPolicies() (err error) {
 	cfg := policies.Config{
 		Tables: a.tables, Node: a.node, Kernel: a.datapath.Policies(), Sightings: a.datapath.Sightings, Store: a.own().Store,
 		File: filepath.Join(a.cfg.StateDir, "policies.json"), Mesh: a.channels, Log: a.log,
+		MeshPorts:  append([]uint16{a.cfg.Gossip.Port, a.cfg.Gossip.MeshPort, a.cfg.Peering.Port}, a.cfg.Encryption.Ports...),
+		StorePorts: storePorts(a.cfg.KVStore.Endpoints),
 		AwaitProxy: func() { a.proxies.Await() },
 		Ask: func(ctx context.Context, cluster string, question []byte) ([]byte, error) {
 			c := a.channels.Get(cluster)
@@ -33,4 +37,16 @@ func (a *agent) setupPolicies() (err error) {
 	a.reconcilers.Ask(a.policies.Problems)
 	a.reconcilers.OnPrune(a.policies.Settle)
 	return nil
+}
+
+// storePorts returns the ports of the own etcd, and those that others have by default:
+// etcd's, and those of "clustermesh install", each for clients and for members.
+func storePorts(endpoints []string) []uint16 {
+	ports := []uint16{2379, 2380, 7961, 7962}
+	for _, e := range endpoints {
+		if port, err := strconv.ParseUint(strings.TrimSuffix(e[strings.LastIndex(e, ":")+1:], "/"), 10, 16); err == nil {
+			ports = append(ports, uint16(port))
+		}
+	}
+	return ports
 }

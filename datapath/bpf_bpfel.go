@@ -311,10 +311,12 @@ type bpfOwnAddress struct {
 type bpfPolicyProgram uint32
 
 const (
-	bpfPolicyProgramPROGRAM_EGRESS  bpfPolicyProgram = 0
-	bpfPolicyProgramPROGRAM_INGRESS bpfPolicyProgram = 1
-	bpfPolicyProgramPROGRAM_POD     bpfPolicyProgram = 2
-	bpfPolicyProgramPROGRAMS        bpfPolicyProgram = 3
+	bpfPolicyProgramPROGRAM_EGRESS    bpfPolicyProgram = 0
+	bpfPolicyProgramPROGRAM_INGRESS   bpfPolicyProgram = 1
+	bpfPolicyProgramPROGRAM_POD       bpfPolicyProgram = 2
+	bpfPolicyProgramPROGRAM_FROM_NODE bpfPolicyProgram = 3
+	bpfPolicyProgramPROGRAM_TO_NODE   bpfPolicyProgram = 4
+	bpfPolicyProgramPROGRAMS          bpfPolicyProgram = 5
 )
 
 type bpfService struct {

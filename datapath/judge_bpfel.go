@@ -39,11 +39,11 @@ type judgeDetour struct {
 			Protocol  uint8
 			Direction uint8
 		}
-		Set     uint64
-		Judged  uint64
-		Allowed uint64
-		Verdict uint32
-		Pad     uint32
+		Set         uint64
+		Judged      uint64
+		Allowed     uint64
+		Verdict     uint32
+		Masqueraded uint32
 	}
 }
 
@@ -121,6 +121,7 @@ const (
 	judgeMapAliases        = "aliases"
 	judgeMapBackends       = "backends"
 	judgeMapDrops          = "drops"
+	judgeMapEchoAnswers    = "echo_answers"
 	judgeMapEndpoints      = "endpoints"
 	judgeMapFlows          = "flows"
 	judgeMapFragmented     = "fragmented"
@@ -146,8 +147,10 @@ const (
 	judgeMapServices       = "services"
 	judgeMapSightings      = "sightings"
 	judgeMapSlots          = "slots"
+	judgeProgFromNode      = "from_node"
 	judgeProgJudgeEgress   = "judge_egress"
 	judgeProgJudgeIngress  = "judge_ingress"
+	judgeProgToNode        = "to_node"
 	judgeProgToPod         = "to_pod"
 	judgeVarChainedCluster = "chained_cluster"
 	judgeVarNodeAddress    = "node_address"
@@ -201,8 +204,10 @@ type judgeSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type judgeProgramSpecs struct {
+	FromNode     *ebpf.ProgramSpec `ebpf:"from_node"`
 	JudgeEgress  *ebpf.ProgramSpec `ebpf:"judge_egress"`
 	JudgeIngress *ebpf.ProgramSpec `ebpf:"judge_ingress"`
+	ToNode       *ebpf.ProgramSpec `ebpf:"to_node"`
 	ToPod        *ebpf.ProgramSpec `ebpf:"to_pod"`
 }
 
@@ -214,6 +219,7 @@ type judgeMapSpecs struct {
 	Aliases        *ebpf.MapSpec `ebpf:"aliases"`
 	Backends       *ebpf.MapSpec `ebpf:"backends"`
 	Drops          *ebpf.MapSpec `ebpf:"drops"`
+	EchoAnswers    *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints      *ebpf.MapSpec `ebpf:"endpoints"`
 	Flows          *ebpf.MapSpec `ebpf:"flows"`
 	Fragmented     *ebpf.MapSpec `ebpf:"fragmented"`
@@ -279,6 +285,7 @@ type judgeMaps struct {
 	Aliases        *ebpf.Map `ebpf:"aliases"`
 	Backends       *ebpf.Map `ebpf:"backends"`
 	Drops          *ebpf.Map `ebpf:"drops"`
+	EchoAnswers    *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints      *ebpf.Map `ebpf:"endpoints"`
 	Flows          *ebpf.Map `ebpf:"flows"`
 	Fragmented     *ebpf.Map `ebpf:"fragmented"`
@@ -312,6 +319,7 @@ func (m *judgeMaps) Close() error {
 		m.Aliases,
 		m.Backends,
 		m.Drops,
+		m.EchoAnswers,
 		m.Endpoints,
 		m.Flows,
 		m.Fragmented,
@@ -358,15 +366,19 @@ type judgeVariables struct {
 //
 // It can be passed to loadJudgeObjects or ebpf.CollectionSpec.LoadAndAssign.
 type judgePrograms struct {
+	FromNode     *ebpf.Program `ebpf:"from_node"`
 	JudgeEgress  *ebpf.Program `ebpf:"judge_egress"`
 	JudgeIngress *ebpf.Program `ebpf:"judge_ingress"`
+	ToNode       *ebpf.Program `ebpf:"to_node"`
 	ToPod        *ebpf.Program `ebpf:"to_pod"`
 }
 
 func (p *judgePrograms) Close() error {
 	return _JudgeClose(
+		p.FromNode,
 		p.JudgeEgress,
 		p.JudgeIngress,
+		p.ToNode,
 		p.ToPod,
 	)
 }

@@ -108,7 +108,7 @@ func (p *Policies) load(v *PolicyView) error {
 			return fmt.Errorf("handing packets to the programs of policies: %w", err)
 		}
 	}
-	return nil
+	return p.callForNode()
 }
 
 func (p *Policies) close() error {
@@ -128,7 +128,7 @@ func (p *Policies) judges(link uint32) (bool, error) {
 	return ok, err
 }
 
-// Subject is a pod with its sets, which the kernel has to have.
+// Subject is a pod, or the node, with its sets, which the kernel has to have.
 type Subject struct {
 	identity.Endpoint
 	Set, Audited policy.ID
@@ -145,11 +145,12 @@ func (p *Policies) Move(s Subject) error {
 		now.Detours = 1 // for good: connections that go through the proxy outlive the rule
 	}
 	if s.Set == policy.NoSet && s.Audited == policy.NoSet && now.Detours == 0 {
-		return errors.Join(p.forget(link), p.d.endpoints.flag(s.Endpoint))
+		return errors.Join(p.forget(link), p.lead(s))
 	}
 	if !had {
-		now.Netns = -1
-		if l, err := netlink.LinkByIndex(s.IfIndex); err == nil {
+		if now.Netns = noNetns; link == NodeLink {
+			now.Netns = ownNetns
+		} else if l, err := netlink.LinkByIndex(s.IfIndex); err == nil {
 			now.Netns = int32(l.Attrs().NetNsID)
 		}
 	}
@@ -157,6 +158,14 @@ func (p *Policies) Move(s Subject) error {
 		return err
 	}
 	p.subjects[link] = now
+	return p.lead(s)
+}
+
+// lead has a subject's packets judged, or no longer.
+func (p *Policies) lead(s Subject) error {
+	if s.IfIndex == NodeLink {
+		return p.callForNode()
+	}
 	return p.d.endpoints.flag(s.Endpoint)
 }
 
@@ -172,9 +181,16 @@ func toPodName(ifindex int) string { return toPodPrefix + strconv.Itoa(ifindex) 
 // Attach has what the node's stack sends to a pod judged too. The first time it takes the
 // kernel milliseconds, so all pods are moved before. The program stays while the pod does.
 func (p *Policies) Attach(ifindex int) error {
-	if _, ok := p.subjects[uint32(ifindex)]; !ok {
+	if _, ok := p.subjects[uint32(ifindex)]; !ok && !p.judgesNode() {
 		return nil
 	}
+	if ifindex == NodeLink {
+		return p.attachNode()
+	}
+	return p.attachPod(ifindex)
+}
+
+func (p *Policies) attachPod(ifindex int) error {
 	err := p.d.attacher.device(toPodName(ifindex), ifindex, egress, p.programs.ToPod)
 	if err != nil {
 		if _, gone := netlink.LinkByIndex(ifindex); isLinkNotFound(gone) {
@@ -194,7 +210,9 @@ func (p *Policies) reattach() error {
 		}
 	}
 	for link := range p.subjects {
-		errs = append(errs, p.Attach(int(link)))
+		if link != NodeLink { // Its turn is when it is moved.
+			errs = append(errs, p.attachPod(int(link)))
+		}
 	}
 	return errors.Join(errs...)
 }

@@ -28,7 +28,7 @@ func (c *Connection) ends(d Direction) (subject, peer *End) {
 type Reason uint8
 
 const (
-	NoPod           Reason = iota // policies are about pods
+	NoPod           Reason = iota // policies are about pods and nodes
 	OwnNode                       // a node always reaches its pods
 	Open                          // nothing says otherwise
 	ByRule                        // see Verdict.By
@@ -48,6 +48,7 @@ type Verdict struct {
 	// allow the connection; both of the Reason Isolated.
 	Isolating []*Policy
 	Near      []Miss
+	ofNode    bool
 }
 
 // Cited is a rule of a policy.
@@ -58,10 +59,11 @@ type Cited struct {
 
 // Decide judges one side of a connection by resolved policies, audited or not. It is
 // what everything else has to agree with, so it is plain and not fast.
-func Decide(policies []*Policy, d Direction, c *Connection) Verdict {
+func Decide(policies []*Policy, d Direction, c *Connection) (v Verdict) {
 	subject, peer := c.ends(d)
+	defer func() { v.ofNode = subject.Kind == Host }()
 	switch {
-	case subject.Kind != Pod:
+	case subject.Kind != Pod && subject.Kind != Host:
 		return Verdict{Allowed: true, Reason: NoPod}
 	case d == Ingress && peer.Kind == Host:
 		return Verdict{Allowed: true, Reason: OwnNode}
@@ -122,7 +124,7 @@ func rulesOf(policies []*Policy, subject *End, d Direction) (rules []Cited, isol
 	for _, p := range Selecting(policies, subject) {
 		isolates := false
 		for _, spec := range p.Specs {
-			if !spec.Subject.Matches(subject.Label) {
+			if !spec.About(subject) {
 				continue
 			}
 			isolates = isolates || spec.Isolates[d]
@@ -142,7 +144,7 @@ func rulesOf(policies []*Policy, subject *End, d Direction) (rules []Cited, isol
 // Selecting returns the policies that are about a pod, in the order in which they count.
 func Selecting(policies []*Policy, subject *End) (about []*Policy) {
 	for _, p := range policies {
-		if slices.ContainsFunc(p.Specs, func(s Spec) bool { return s.Subject.Matches(subject.Label) }) {
+		if slices.ContainsFunc(p.Specs, func(s Spec) bool { return s.About(subject) }) {
 			about = append(about, p)
 		}
 	}

@@ -71,6 +71,11 @@ type End struct {
 	Labels, Namespace map[string]string
 }
 
+// Node returns a node as its own policies see it.
+func Node(cluster, name string, a netip.Addr) End {
+	return End{Kind: Host, Address: a, Cluster: cluster, Labels: map[string]string{NameLabel: name}}
+}
+
 // Label returns what a selector sees under a key. No label of a pod's own can stand
 // in for its cluster or for its namespace's.
 func (e *End) Label(key string) (value string, ok bool) {

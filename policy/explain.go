@@ -79,15 +79,19 @@ func (v Verdict) Narrowed() bool { return v.Allowed && v.Reason == ByRule && v.B
 
 // String says why.
 func (v Verdict) String() string {
+	subject := "the pod"
+	if v.ofNode {
+		subject = "the node"
+	}
 	switch {
 	case v.Reason == NoPod:
-		return "policies are about pods, and this is none"
+		return "policies are about pods and nodes, and this is neither"
 	case v.Reason == OwnNode:
 		return "a node always reaches its own pods"
 	case v.Reason == Open:
-		return "no policy isolates the pod, and no rule denies it"
+		return "no policy isolates " + subject + ", and no rule denies it"
 	case v.Reason == Isolated:
-		return fmt.Sprintf("the pod is isolated by %s, and no rule allows it", listed(v.Isolating))
+		return fmt.Sprintf("%s is isolated by %s, and no rule allows it", subject, listed(v.Isolating))
 	case v.Reason == Unauthenticated:
 		return fmt.Sprintf("%s requires authentication, which takes two pods with WireGuard between their nodes", v.By[0])
 	case v.Reason == NotSaid || v.Narrowed():

@@ -53,12 +53,19 @@ type Policy struct {
 	Specs []Spec
 }
 
-// Spec is what a policy says of some pods.
+// Spec is what a policy says of some pods, or of some nodes.
 type Spec struct {
 	Subject Selector
+	// Nodes: it is about these and no pod. Resolve makes a Subject of it.
+	Nodes *Reference
 	// Isolates, by direction: what no rule allows is dropped.
 	Isolates [2]bool
 	Rules    []Rule
+}
+
+// About tells whether it says anything of an end.
+func (s *Spec) About(e *End) bool {
+	return (s.Nodes == nil) == (e.Kind == Pod) && s.Subject.Matches(e.Label)
 }
 
 // Rule matches a connection if one of its peers does, and one of its ports.

@@ -50,6 +50,13 @@ func (p *Policy) Resolve(cluster string, find func(*Reference) []Document) *Poli
 	here := *p
 	here.Guest, here.Specs = p.Ref.Cluster != cluster, slices.Clone(p.Specs)
 	for i := range here.Specs {
+		if nodes := here.Specs[i].Nodes; nodes != nil {
+			named := Is(NameLabel, "") // No values would mean any.
+			for _, d := range find(nodes) {
+				named.Values = append(named.Values, d.Name)
+			}
+			here.Specs[i].Subject = Selector{named}
+		}
 		rules := slices.Clone(here.Specs[i].Rules)
 		for j, rule := range rules {
 			rules[j].Peers = nil

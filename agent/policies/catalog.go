@@ -18,6 +18,7 @@ type entry struct {
 	refused           error
 	// What it asks for: the kinds of objects, and the keys of labels.
 	kinds, keys map[string]bool
+	ofNodes     bool
 }
 
 func newEntry(d policy.Document, accepted bool) *entry {
@@ -32,7 +33,9 @@ func newEntry(d policy.Document, accepted bool) *entry {
 		}
 	}
 	for _, spec := range e.written.Specs {
-		note(spec.Subject)
+		if note(spec.Subject); spec.Nodes != nil {
+			e.kinds[policy.KindNode], e.ofNodes = true, true
+		}
 	}
 	for peer := range e.written.Peers() {
 		if note(peer.Pods); peer.Of != nil {
@@ -50,6 +53,8 @@ type catalog struct {
 	// which have no selector.
 	found     map[string][]policy.Document
 	byAddress map[lb.Name]bool
+	// lifelines are resolved while a policy is about nodes.
+	lifelines entry
 }
 
 // read takes documents that have changed.
@@ -100,7 +105,11 @@ func (c *catalog) resolve(v view, isWhole bool) {
 		c.found[key] = found
 		return found
 	}
+	c.lifelines.resolved = nil
 	for key, e := range c.entries {
+		if e.ofNodes && c.lifelines.resolved == nil {
+			c.lifelines.resolved = c.lifelines.written.Resolve(v.cluster, find)
+		}
 		if e.written == nil || e.resolved != nil && len(e.kinds) == 0 {
 			continue
 		}
@@ -118,6 +127,9 @@ func (c *catalog) counting(v view) (all []*policy.Policy, digest policy.ID) {
 		if e.resolved != nil {
 			all, digest = append(all, e.resolved), digest+e.version
 		}
+	}
+	if c.lifelines.resolved != nil {
+		all = append(all, c.lifelines.resolved)
 	}
 	for group := range v.own(policy.KindCIDRGroup) {
 		digest += group.Version()

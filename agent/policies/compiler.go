@@ -42,8 +42,7 @@ func (c *compiler) begin(v view, portsChanged bool) {
 }
 
 // setsOf returns a pod's set, and that with the audited policies if there are some. Either may be nil.
-func (c *compiler) setsOf(policies []*policy.Policy, labels identity.Labels) (enforced, audited *policy.Set) {
-	subject := c.v.pod(c.v.cluster, labels)
+func (c *compiler) setsOf(policies []*policy.Policy, subject policy.End) (enforced, audited *policy.Set) {
 	all := policy.Selecting(policies, &subject)
 	counting := policy.Enforced(all)
 	if len(counting) < len(all) {
@@ -61,7 +60,7 @@ func (c *compiler) set(policies []*policy.Policy, subject *policy.End) *policy.S
 	key := []byte(identity.Labels(ports).String())
 	for _, p := range policies {
 		for i := range p.Specs {
-			if p.Specs[i].Subject.Matches(subject.Label) {
+			if p.Specs[i].About(subject) {
 				key = fmt.Appendf(key, " %p", &p.Specs[i])
 			}
 		}

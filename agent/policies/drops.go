@@ -125,7 +125,7 @@ func (p *Policies) tellPods(ctx context.Context) {
 
 func (p *Policies) tellPod(v view, s policy.Seen) bool {
 	pod, ok := get(v, v.Addresses, identity.Address{Cluster: v.cluster, Prefix: whole(s.Pod)})
-	if !ok || pod.Identity != s.PodIdentity {
+	if !ok || pod.Endpoint == "" || pod.Identity != s.PodIdentity {
 		return false
 	}
 	f, still := p.now.Load().why(v.seen(s))

@@ -9,9 +9,11 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/lb"
 	"causeway/policy"
+	"causeway/policy/manifest"
 )
 
 const (
@@ -56,6 +58,7 @@ func noChanges() changes {
 func newEnforcer(cfg Config, kept *kept, listed <-chan struct{}, publish func(*inForce)) *enforcer {
 	e := &enforcer{cfg: cfg, kept: kept, listed: listed, publish: publish, started: time.Now(), changed: noChanges(), kernel: newKernel(cfg)}
 	e.catalog = catalog{entries: map[string]*entry{}, found: kept.Found}
+	e.catalog.lifelines.written = manifest.Lifelines(cfg.Node.Cluster, cfg.MeshPorts, cfg.StorePorts)
 	e.compiler.held, e.changed.catalog = kept.Ports, true
 	t, c := cfg.Tables, &e.changed
 	e.follow = table.NewFollow(t,
@@ -174,11 +177,16 @@ func (e *enforcer) readCatalog(v view, isWhole bool) bool {
 	return true
 }
 
-// wanted returns all pods of the node with their sets.
+// wanted returns the node and all its pods with their sets.
 func (e *enforcer) wanted(v view) (all []wanted) {
+	node, end := wanted{Endpoint: identity.Endpoint{IfIndex: datapath.NodeLink, Identity: identity.Host}}, policy.Node(v.cluster, v.node, e.cfg.Node.Address)
+	if slices.ContainsFunc(policy.Selecting(e.now.policies, &end), func(p *policy.Policy) bool { return p != e.catalog.lifelines.resolved }) {
+		node.enforced, node.audited = e.compiler.setsOf(e.now.policies, end)
+	}
+	all = append(all, node)
 	for ep := range below(v, v.Endpoints, "") {
 		w := wanted{Endpoint: *ep}
-		w.enforced, w.audited = e.compiler.setsOf(e.now.policies, ep.Labels)
+		w.enforced, w.audited = e.compiler.setsOf(e.now.policies, v.pod(v.cluster, ep.Labels))
 		all = append(all, w)
 	}
 	return all

@@ -55,7 +55,10 @@ func (p *Policies) explain(ctx context.Context, q api.PolicyQuestion) (answers [
 }
 
 func (p *Policies) side(ctx context.Context, now *inForce, subject place, q sideQuestion) (api.PolicySide, error) {
-	if subject.Kind != policy.Pod || subject.Cluster == p.cfg.Node.Cluster {
+	if subject.Kind == policy.RemoteNode {
+		subject.Cluster = subject.node.Cluster
+	}
+	if subject.Cluster == "" || subject.Cluster == p.cfg.Node.Cluster {
 		return p.judge(now, q)
 	}
 	a, err := p.ask(ctx, subject.Cluster, question{Side: &q})
@@ -80,11 +83,14 @@ func (p *Policies) judge(now *inForce, q sideQuestion) (s api.PolicySide, err er
 	if q.Direction == policy.Ingress {
 		d, subject, peer = policy.Ingress, &to, &from
 	}
-	if subject.Kind == policy.Pod {
+	if subject.Kind == policy.RemoteNode {
+		subject.End = policy.Node(subject.node.Cluster, subject.node.Node, subject.Address)
+	}
+	if subject.Kind == policy.Pod || subject.Kind == policy.Host {
 		s.Node = subject.node.String()
 		switch {
 		case from.name == to.name && !q.Proxied:
-			return api.PolicySide{Allowed: true, Why: "a pod always reaches itself"}, nil
+			return api.PolicySide{Allowed: true, Why: "it always reaches itself"}, nil
 		case p.leftToPlugin(peer) && (d == policy.Ingress || !q.Proxied):
 			return api.PolicySide{Allowed: true, Why: "in mode chained the other CNI plugin judges this"}, nil
 		case peer.Kind == policy.RemoteNode && peer.node == subject.node:

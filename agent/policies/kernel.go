@@ -38,6 +38,15 @@ type wanted struct {
 	enforced, audited *policy.Set
 }
 
+func (w wanted) isNode() bool { return w.IfIndex == datapath.NodeLink }
+
+func (w wanted) String() string {
+	if w.isNode() {
+		return "the node"
+	}
+	return "pod " + w.ID()
+}
+
 // placed is what the kernel has of a pod.
 type placed struct {
 	identity     identity.Number
@@ -69,7 +78,7 @@ func (k *kernel) apply(v view, pods []wanted) {
 	if err := k.cfg.Kernel.Open(); err != nil {
 		for _, p := range pods {
 			if p.enforced != nil {
-				k.leaveOpen(p.ID(), err)
+				k.leaveOpen(p, err)
 			}
 		}
 		return
@@ -78,9 +87,9 @@ func (k *kernel) apply(v view, pods []wanted) {
 	k.untidy, k.written = true, time.Now()
 }
 
-func (k *kernel) leaveOpen(pod string, err error) {
-	k.unjudged[pod] = fmt.Errorf("the policies of pod %s are not in force: %w", pod, err)
-	k.problems[pod] = k.unjudged[pod].Error()
+func (k *kernel) leaveOpen(p wanted, err error) {
+	err = fmt.Errorf("the policies of %s are not in force: %w", p, err)
+	k.unjudged[p.ID()], k.problems[p.ID()] = err, err.Error()
 }
 
 // putSets returns why some are not there.
@@ -161,12 +170,14 @@ func (k *kernel) move(v view, pods []wanted, failed map[policy.ID]error) {
 		s := k.subject(p, failed)
 		now := placed{p.Identity, s.Set, s.Audited}
 		if before[p.IfIndex] != now {
-			k.putIdentity(v, identity.Identity{Cluster: v.cluster, Number: p.Identity, Labels: p.Labels}, k.stays)
+			if !p.isNode() {
+				k.putIdentity(v, identity.Identity{Cluster: v.cluster, Number: p.Identity, Labels: p.Labels}, k.stays)
+			}
 			if s.Proxied {
 				awaitProxy() // The first such rule has it started.
 			}
 			if err := k.cfg.Kernel.Move(s); err != nil {
-				k.leaveOpen(p.ID(), err)
+				k.leaveOpen(p, err)
 				continue
 			}
 			moved = append(moved, p)
@@ -175,7 +186,7 @@ func (k *kernel) move(v view, pods []wanted, failed map[policy.ID]error) {
 	}
 	for _, p := range moved {
 		if err := k.cfg.Kernel.Attach(p.IfIndex); err != nil {
-			k.leaveOpen(p.ID(), err)
+			k.leaveOpen(p, err)
 			delete(k.pods, p.IfIndex)
 		}
 	}
@@ -184,11 +195,13 @@ func (k *kernel) move(v view, pods []wanted, failed map[policy.ID]error) {
 func (k *kernel) subject(p wanted, failed map[policy.ID]error) datapath.Subject {
 	s := datapath.Subject{Endpoint: p.Endpoint}
 	if set := p.audited; set != nil && failed[set.ID] != nil {
-		k.problems[p.ID()] = fmt.Sprintf("pod %s is not audited: %v", p.ID(), failed[set.ID])
+		k.problems[p.ID()] = fmt.Sprintf("%s is not audited: %v", p, failed[set.ID])
 	} else if set != nil {
 		s.Audited, s.Proxied = set.ID, set.NeedsProxy()
 	}
-	if set := p.enforced; set != nil && failed[set.ID] != nil {
+	if set := p.enforced; set != nil && failed[set.ID] != nil && p.isNode() {
+		k.leaveOpen(p, failed[set.ID]) // Closed, it would never hear of fewer rules.
+	} else if set != nil && failed[set.ID] != nil {
 		s.Set = policy.ClosedSet
 		k.problems[p.ID()] = fmt.Sprintf("pod %s is cut off until there are fewer rules: %v", p.ID(), failed[set.ID])
 	} else if set != nil {

@@ -36,6 +36,8 @@ type Config struct {
 	// File keeps what stores have said, for a start at which they are away.
 	File string
 	Mesh Mesh
+	// MeshPorts and StorePorts are those that no policy of a node closes.
+	MeshPorts, StorePorts []uint16
 	// AwaitProxy returns when the node's proxy serves, or is not worth waiting for.
 	AwaitProxy func()
 	// Ask has another cluster's Policies answer.

@@ -17,13 +17,13 @@ import (
 // view is the tables at one moment, in the words of package policy.
 type view struct {
 	*table.Tables
-	read       statedb.ReadTxn
-	cluster    string
-	kubernetes bool
+	read          statedb.ReadTxn
+	cluster, node string
+	kubernetes    bool
 }
 
 func (cfg *Config) view() view {
-	return view{cfg.Tables, cfg.Tables.DB.ReadTxn(), cfg.Node.Cluster, cfg.Kubernetes != nil}
+	return view{cfg.Tables, cfg.Tables.DB.ReadTxn(), cfg.Node.Cluster, cfg.Node.Name, cfg.Kubernetes != nil}
 }
 
 func (v view) document(ref policy.Ref) (policy.Document, bool) {
@@ -76,6 +76,9 @@ var reserved = map[identity.Number]policy.Kind{
 }
 
 func (v view) end(n identity.Number, a netip.Addr) policy.End {
+	if n == identity.Host {
+		return policy.Node(v.cluster, v.node, a)
+	}
 	e := policy.End{Kind: policy.Stranger}
 	if kind, ok := reserved[n]; ok {
 		e.Kind = kind

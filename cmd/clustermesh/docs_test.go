@@ -74,7 +74,10 @@ func TestCommandsInDocsAreValid(t *testing.T) {
 	n := 0
 	for where, text := range texts {
 		for _, m := range commandLine.FindAllStringSubmatch(continued.ReplaceAllString(text, " "), -1) {
-			args := strings.Fields(strings.ReplaceAll(explanation.ReplaceAllString(m[1], ""), "'", ""))
+			args := shellWord.FindAllString(explanation.ReplaceAllString(m[1], ""), -1)
+			for i := range args {
+				args[i] = strings.ReplaceAll(args[i], "'", "")
+			}
 			if err := accept(args); err != nil {
 				t.Errorf("%s: clustermesh %s: %v", where, strings.Join(args, " "), err)
 			}
@@ -132,3 +135,6 @@ func accept(args []string) error {
 	}
 	return cmd.ValidateArgs(cmd.Flags().Args())
 }
+
+// shellWord may have spaces in single quotes.
+var shellWord = regexp.MustCompile(`(?:'[^']*'|\S)+`)

@@ -1,5 +1,5 @@
 /* What comes from outside of the cluster to a node port or an external IP: tc ingress and egress on each link that such
- * packets come by, on the underlay's beside the guard. Other packets pass. */
+ * packets come by, on the underlay's beside the guard. Other packets pass, if the node's policies let them. */
 #include "lib/balance.h"
 #include "lib/identity.h"
 #include "lib/natanswer.h"
@@ -14,14 +14,15 @@ int from_outside(struct __sk_buff *skb)
 
 	/* What is another machine's comes along where a switch does not know whose it is. */
 	if (!outside_is_used() || skb->pkt_type != PACKET_HOST || packet_is_vlans(skb) || !packet_is_ip(skb) || !packet_parse(skb, &p))
-		return PASS;
-	return balance(skb, &p, false, IDENTITY_WORLD, &verdict) ? verdict : PASS;
+		return node_judge(skb, INGRESS, IDENTITY_WORLD);
+	return balance(skb, &p, false, IDENTITY_WORLD, &verdict) ? verdict : node_judge(skb, INGRESS, IDENTITY_WORLD);
 }
 
 /* Answers of backends that are this node itself; those of pods are translated already. */
 SEC("tc")
 int to_outside(struct __sk_buff *skb)
 {
+	bool answer = false;
 	struct packet p;
 	__u32 link;
 
@@ -30,9 +31,11 @@ int to_outside(struct __sk_buff *skb)
 		return PASS;
 	}
 	if (!outside_is_used() || packet_is_vlans(skb) || !packet_is_ip(skb) || !packet_parse(skb, &p))
-		return PASS;
-	if (!nat_own_answer(skb, &p, &link))
+		return node_judge(skb, EGRESS, 0);
+	if (!nat_own_answer(skb, &p, &link, &answer))
 		return drop(skb, DROP_MALFORMED, EGRESS);
+	if (!answer)
+		return node_judge(skb, EGRESS, 0);
 	return link && link != skb->ifindex ? bpf_redirect_neigh(link, NULL, 0, 0) : PASS;
 }
 

@@ -110,7 +110,7 @@ static __always_inline int to_this_node(struct __sk_buff *skb, const struct pack
 		echo_answered(sender, &echo);
 		return TC_ACT_SHOT; /* It has arrived, so it counts as no drop. */
 	default:
-		return pod_side ? drop(skb, DROP_NO_ENDPOINT, INGRESS) : forwarded(skb, INGRESS, PASS);
+		return pod_side ? drop(skb, DROP_NO_ENDPOINT, INGRESS) : forwarded(skb, INGRESS, node_judge(skb, INGRESS, IDENTITY_REMOTE_NODE));
 	}
 }
 
@@ -162,7 +162,7 @@ int from_overlay(struct __sk_buff *skb)
 	/* Only a node as itself: what a pod sends is never taken for an echo. */
 	if (identity == IDENTITY_REMOTE_NODE)
 		return to_this_node(skb, &p, node, false);
-	return outside_is_used() && balance(skb, &p, true, identity, &verdict) ? verdict : forwarded(skb, INGRESS, PASS);
+	return outside_is_used() && balance(skb, &p, true, identity, &verdict) ? verdict : forwarded(skb, INGRESS, node_judge(skb, INGRESS, identity));
 }
 
 /* Returns who has sent a packet that does not come from a pod's program: this node, or in whose name its proxy has. */
@@ -183,6 +183,7 @@ int to_overlay(struct __sk_buff *skb)
 	struct ip_addr remote;
 	struct packet p;
 	__u32 identity, link;
+	bool answer = false;
 	int reason;
 
 	if (tunnel_get_key(skb, &remote, &identity))
@@ -196,7 +197,7 @@ int to_overlay(struct __sk_buff *skb)
 	dst = address_lookup(&p.dst);
 	if (!dst || dst->kind != ADDRESS_REMOTE)
 		return drop(skb, DROP_UNUSED_ADDRESS, EGRESS);
-	if (outside_is_used() && !nat_own_answer(skb, &p, &link))
+	if (outside_is_used() && !nat_own_answer(skb, &p, &link, &answer))
 		return drop(skb, DROP_MALFORMED, EGRESS);
 	node = node_lookup(&dst->tunnel);
 	identity = sender_identity(skb, &p);
@@ -204,7 +205,7 @@ int to_overlay(struct __sk_buff *skb)
 	if (reason)
 		return drop(skb, reason, EGRESS);
 	mss_clamp(skb, &p, node->mtu);
-	return forwarded(skb, EGRESS, PASS);
+	return forwarded(skb, EGRESS, answer ? PASS : node_judge(skb, EGRESS, 0));
 }
 
 char _license[] SEC("license") = "Dual MIT/GPL";

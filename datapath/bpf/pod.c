@@ -12,7 +12,7 @@
 static __always_inline int to_stack(struct __sk_buff *skb, const struct packet *p, const struct endpoint *src, __u32 peer)
 {
 	flow_note(skb, p, EGRESS, src->identity, peer);
-	return forwarded(skb, EGRESS, PASS);
+	return forwarded(skb, EGRESS, node_judge(skb, INGRESS, src->identity));
 }
 
 SEC("tc")

@@ -1,6 +1,7 @@
-/* What pods with a policy send and get. Two programs are called by the others, see
- * lib/subject.h. The third has what the node's stack sends: tc egress on the pod's link. */
+/* What pods and nodes with a policy send and get. The programs are called by the others, see
+ * lib/subject.h, but for to_pod, which has what the node's stack sends: tc egress on a pod's link. */
 #include "lib/detours.h"
+#include "lib/firewall.h"
 #include "lib/subject.h"
 
 /* Not 0 where another CNI plugin connects the pods: the ID of this cluster, within which
@@ -57,6 +58,8 @@ __noinline int judge(struct __sk_buff *skb, __u32 link, __u32 direction, __u32 s
 	t->link = w->key.link = link;
 	t->direction = direction;
 	t->sender = sender;
+	if (link == NODE_LINK && node_exempts(skb, t, &w->key))
+		return WAY_ON;
 	way = t->subject.detours ? detour_follow(skb, t, &w->key, &w->detour) : WAY_ON;
 	if (way != WAY_ON || !is_ours_to_judge(direction == EGRESS ? &w->packet.dst : &w->packet.src))
 		return way;
@@ -130,6 +133,34 @@ int judge_ingress(struct __sk_buff *skb)
 	return drop(skb, DROP_POLICY, INGRESS);
 }
 
+static __always_inline int judge_node(struct __sk_buff *skb, enum direction direction, __u32 sender)
+{
+	struct work *w = work_of_cpu();
+
+	if (!w || packet_is_vlans(skb) || !packet_is_ip(skb))
+		return PASS;
+	if (!packet_parse(skb, &w->packet))
+		return drop(skb, DROP_MALFORMED, direction);
+	if (!is_nodes(skb, &w->packet, direction))
+		return PASS;
+	/* Outside of the tunnel an address can be a node's, and is never believed to be a pod's. */
+	if (sender == IDENTITY_HOST || (sender == IDENTITY_WORLD && identity_at(&w->packet.src) == IDENTITY_REMOTE_NODE))
+		sender = IDENTITY_REMOTE_NODE;
+	return judge(skb, NODE_LINK, direction, sender) == WAY_ON ? PASS : drop(skb, DROP_POLICY, direction);
+}
+
+SEC("tc")
+int to_node(struct __sk_buff *skb)
+{
+	return judge_node(skb, INGRESS, skb->cb[0]);
+}
+
+SEC("tc")
+int from_node(struct __sk_buff *skb)
+{
+	return judge_node(skb, EGRESS, 0);
+}
+
 /* Returns who has sent what the stack has routed. An address counts only if the packet
  * has come by a link at which it was checked. */
 static __always_inline __u32 routed_sender(struct __sk_buff *skb, const struct packet *p)
@@ -157,6 +188,8 @@ int to_pod(struct __sk_buff *skb)
 
 	if (!w || !packet_is_ip(skb) || !packet_parse(skb, &w->packet))
 		return PASS;
+	if (is_nodes(skb, &w->packet, EGRESS) && judge(skb, NODE_LINK, EGRESS, 0) != WAY_ON)
+		return drop(skb, DROP_POLICY, EGRESS);
 	/* An agent that knows no policies takes the flag away, and leaves this program. */
 	ep = endpoint_lookup(&w->packet.dst);
 	if (!ep || ep->ifindex != skb->ifindex || !(ep->flags & ENDPOINT_POLICY))

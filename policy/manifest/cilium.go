@@ -9,6 +9,7 @@ import (
 
 type ciliumSpec struct {
 	EndpointSelector  labelSelector     `json:"endpointSelector"`
+	NodeSelector      labelSelector     `json:"nodeSelector"`
 	Ingress           []json.RawMessage `json:"ingress"`
 	IngressDeny       []json.RawMessage `json:"ingressDeny"`
 	Egress            []json.RawMessage `json:"egress"`
@@ -59,13 +60,24 @@ func (r *reader) cilium(p *policy.Policy, body json.RawMessage) {
 func (r *reader) ciliumSpec(at string, text json.RawMessage) (spec policy.Spec) {
 	var s ciliumSpec
 	before := len(r.refused)
-	if r.decode(at, text, &s); !given(s.EndpointSelector) {
+	if r.decode(at, text, &s); !given(s.EndpointSelector) && !given(s.NodeSelector) {
 		if len(r.refused) == before {
 			r.refuse(at+".endpointSelector", "it is missing; {} selects all pods")
 		}
 		return policy.Spec{Subject: nobody()}
 	}
-	spec.Subject = r.here(r.withoutSources(at+".endpointSelector", r.selector(at+".endpointSelector", s.EndpointSelector)))
+	if given(s.NodeSelector) {
+		spec = r.nodes(at, s)
+	}
+	if given(s.EndpointSelector) {
+		spec.Subject = r.here(r.withoutSources(at+".endpointSelector", r.selector(at+".endpointSelector", s.EndpointSelector)))
+	}
+	checked := func(rules []policy.Rule) []policy.Rule {
+		if spec.Nodes != nil {
+			r.ofNode(rules)
+		}
+		return rules
+	}
 	isolates := func(said *bool, rules int) bool { return said == nil && rules > 0 || said != nil && *said }
 	in, out := len(s.Ingress)+len(s.IngressDeny), len(s.Egress)+len(s.EgressDeny)
 	spec.Isolates[policy.Ingress], spec.Isolates[policy.Egress] = isolates(s.EnableDefaultDeny.Ingress, in), isolates(s.EnableDefaultDeny.Egress, out)
@@ -75,13 +87,13 @@ func (r *reader) ciliumSpec(at string, text json.RawMessage) (spec policy.Spec) 
 	ingress := func(field string, list []json.RawMessage, action policy.Action) []policy.Rule {
 		return rules(r, at+field, policy.Ingress, list, func(rule *policy.Rule, in *ciliumIngress) []policy.Rule {
 			rule.Action = action
-			return r.ciliumRule(*rule, in.ciliumRule, ".from", ciliumTo(in.ciliumFrom))
+			return checked(r.ciliumRule(*rule, in.ciliumRule, ".from", ciliumTo(in.ciliumFrom)))
 		})
 	}
 	egress := func(field string, list []json.RawMessage, action policy.Action) []policy.Rule {
 		return rules(r, at+field, policy.Egress, list, func(rule *policy.Rule, out *ciliumEgress) []policy.Rule {
 			rule.Action = action
-			return r.ciliumRule(*rule, out.ciliumRule, ".to", out.ciliumTo)
+			return checked(r.ciliumRule(*rule, out.ciliumRule, ".to", out.ciliumTo))
 		})
 	}
 	spec.Rules = slices.Concat(

@@ -138,7 +138,6 @@ func (r *reader) err() error {
 
 // whyNot says of fields that the kinds have why they are refused.
 var whyNot = map[string]string{
-	"nodeSelector":   "policies are about pods, and nodes have no firewall by them",
 	"kafka":          "Kafka is not understood; allow its port",
 	"l7proto":        "only HTTP, DNS and server names are understood",
 	"l7":             "only HTTP, DNS and server names are understood",

@@ -18,9 +18,9 @@
 #include "toobig.h"
 
 /* What is not to be balanced: this node's stack answers that nobody listens. To an address that is not its own it says nothing. */
-static __always_inline int leave(struct __sk_buff *skb, const struct packet *p, enum drop_reason reason)
+static __always_inline int leave(struct __sk_buff *skb, const struct packet *p, __u32 sender, enum drop_reason reason)
 {
-	return is_own_address(&p->dst) ? PASS : drop(skb, reason, INGRESS);
+	return is_own_address(&p->dst) ? node_judge(skb, INGRESS, sender) : drop(skb, reason, INGRESS);
 }
 
 /* Pods need no answer to a packet that is too big: theirs are no larger than what gets to this node, and connections begin with segments that
@@ -118,7 +118,7 @@ static __always_inline bool balance(struct __sk_buff *skb, const struct packet *
 	else
 		reason = nat_begin(frontend, tunneled);
 	if (reason == DROP_NO_CONNECTION || reason == DROP_NO_BACKEND)
-		*verdict = leave(skb, p, reason);
+		*verdict = leave(skb, p, sender, reason);
 	else if (reason)
 		*verdict = drop(skb, reason, INGRESS);
 	else

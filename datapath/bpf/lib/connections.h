@@ -30,7 +30,7 @@ struct connection {
 	__u64 judged; /* and when, in ns since the node started */
 	__u64 allowed; /* when it last was */
 	__u32 verdict;
-	__u32 pad;
+	__u32 masqueraded; /* not 0: it only seems to be the node's */
 };
 
 /* By the tuple of the packets that the pod sends. */
@@ -168,6 +168,10 @@ __noinline int connection_verdict(const struct trial *t, struct connection *c, _
 
 	if (!t || !c)
 		return VERDICT_DENY;
+	if (c->masqueraded) {
+		c->allowed = t->now;
+		return VERDICT_ALLOW;
+	}
 	/* Nodes answer for services, and pass the world's answers on. */
 	if (t->packet.n.quoted || (c->question.direction == EGRESS && identity_is_reserved(sender)))
 		sender = 0;
@@ -211,7 +215,7 @@ __noinline int socket_state(struct __sk_buff *skb, const struct nat_tuple *out, 
 	struct bpf_sock *socket;
 	int state;
 
-	if (!out || netns < 0)
+	if (!out || netns == NO_NETNS)
 		return 0;
 	if (ip_addr_is_v4(&out->src)) {
 		size = sizeof(tuple.ipv4);

@@ -154,7 +154,7 @@ static __always_inline void nat_note_own(struct nat_work *work)
 
 /* Translates a packet if it is an answer that this node itself has sent, which the stack has routed already. Returns false if it could not be. If the client's packets come
  * by another link than the one that the stack has chosen, *link is that one, else 0. */
-static __always_inline bool nat_own_answer(struct __sk_buff *skb, const struct packet *p, __u32 *link)
+static __always_inline bool nat_own_answer(struct __sk_buff *skb, const struct packet *p, __u32 *link, bool *is_answer)
 {
 	struct nat_work *work = nat_work_of_cpu();
 	struct nat *answers;
@@ -168,6 +168,7 @@ static __always_inline bool nat_own_answer(struct __sk_buff *skb, const struct p
 		nat_note_own(work);
 		return true;
 	}
+	*is_answer = true;
 	nat_touch(answers, &work->packet, false);
 	came_by = answers->state & NAT_TUNNELED ? 0 : answers->backend;
 	work->to = answers->to;

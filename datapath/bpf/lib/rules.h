@@ -20,6 +20,7 @@
 #define NAMES_OF_ADDRESS 16
 
 #define NO_SET 0
+#define NO_NETNS (-1)
 #define PEER_ANYBODY 0
 #define PEER_OUTSIDE 1 /* a bit of peers that count for the world alone */
 
@@ -27,7 +28,7 @@ struct subject {
 	__u64 set;
 	__u64 audited; /* the set with the policies that are audited, if there are some */
 	__u32 identity;
-	__s32 netns; /* the node's number for the pod's network namespace; below 0: none */
+	__s32 netns; /* the node's number for the pod's network namespace; or NO_NETNS; below that: its own */
 	__u32 detours; /* not 0: connections of the pod go through the proxy, or have */
 	__u32 pad;
 };

@@ -9,6 +9,8 @@ enum policy_program {
 	PROGRAM_EGRESS = EGRESS,
 	PROGRAM_INGRESS = INGRESS,
 	PROGRAM_POD, /* the pods' own, which gets back what may be sent */
+	PROGRAM_FROM_NODE, /* These two are there while the node has a policy. */
+	PROGRAM_TO_NODE,
 	PROGRAMS,
 };
 
@@ -53,4 +55,12 @@ static __always_inline int subject_judge(struct __sk_buff *skb, enum direction d
 	skb->cb[0] = sender;
 	bpf_tail_call(skb, &policy_programs, direction);
 	return drop(skb, DROP_POLICY, direction);
+}
+
+/* Lets a packet pass that may be to or from the node itself, if its policies admit it. */
+static __always_inline int node_judge(struct __sk_buff *skb, enum direction direction, __u32 sender)
+{
+	skb->cb[0] = sender;
+	bpf_tail_call(skb, &policy_programs, direction == EGRESS ? PROGRAM_FROM_NODE : PROGRAM_TO_NODE);
+	return PASS;
 }

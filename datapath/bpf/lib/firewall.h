@@ -1,0 +1,59 @@
+/* The node as a subject of policies. It is judged as a pod is, under the index of its
+ * loopback. What is different is to tell its own packets from those that it passes on. */
+#pragma once
+
+#include "connections.h"
+#include "echo.h"
+
+#define NODE_LINK 1
+
+/* What a link of IPv6 needs, as one of IPv4 needs ARP: MLD and neighbor discovery. */
+static __always_inline bool is_of_link(const struct transport *t)
+{
+	return t->protocol == IPPROTO_ICMPV6 && ((t->type >= 130 && t->type <= 137) || t->type == 143);
+}
+
+/* The tunnel has its own guard, and takes a source port for each connection in it. */
+static __always_inline bool is_of_tunnel(struct __sk_buff *skb, const struct transport *t, __u32 direction)
+{
+	const __u16 port = bpf_ntohs(t->n.tuple.dport);
+
+	return t->protocol == IPPROTO_UDP && (port == vxlan_port || (port == ECHO_PORT && direction == EGRESS && skb->ifindex == tunnel_ifindex));
+}
+
+/* Tells whether a packet is from or to the node's own sockets, by its addresses. Those on
+ * the pods' side are the proxy's, which speaks for pods. */
+static __always_inline bool is_nodes(struct __sk_buff *skb, const struct packet *p, __u32 direction)
+{
+	const struct ip_addr *own = direction == EGRESS ? &p->src : &p->dst;
+
+	/* What is for many is for it too. */
+	if (direction == INGRESS && (skb->pkt_type == PACKET_BROADCAST || (p->version == 4 ? own->bytes[12] >= 224 : own->bytes[0] == 0xff)))
+		return true;
+	return packet_is_small_talk(p) || (!is_pod_side(own) && identity_at(own) == IDENTITY_HOST);
+}
+
+/* Returns 1 for a packet that needs no verdict. What the node masquerades has its address,
+ * and was judged as a pod's. It is noted, so that the answers pass. */
+__noinline int node_exempts(struct __sk_buff *skb, struct trial *t, struct link_tuple *key)
+{
+	struct connection *c;
+
+	if (!t || !key)
+		return 0;
+	if (is_of_link(&t->packet) || is_of_tunnel(skb, &t->packet, t->direction))
+		return 1;
+	if (t->direction == INGRESS || !skb->ingress_ifindex)
+		return 0;
+	key->tuple = t->packet.n.tuple;
+	c = t->packet.begins ? NULL : bpf_map_lookup_elem(&policy_conns, key);
+	if (c) {
+		c->allowed = t->now;
+	} else if (!t->packet.alone) {
+		t->fresh.allowed = t->now;
+		t->fresh.masqueraded = true;
+		bpf_map_update_elem(&policy_conns, key, &t->fresh, BPF_ANY);
+		t->fresh.masqueraded = false;
+	}
+	return 1;
+}

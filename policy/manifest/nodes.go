@@ -1,0 +1,57 @@
+package manifest
+
+import (
+	"slices"
+
+	"causeway/policy"
+)
+
+// nodes returns a spec that is about nodes, without its rules.
+func (r *reader) nodes(at string, s ciliumSpec) policy.Spec {
+	switch {
+	case r.namespace != "":
+		r.refuse(at+".nodeSelector", "it is for a CiliumClusterwideNetworkPolicy")
+	case given(s.EndpointSelector):
+		r.refuse(at+".nodeSelector", "it cannot stand beside endpointSelector; give each a spec of its own")
+	default:
+		return policy.Spec{Nodes: r.reference(at+".nodeSelector", policy.KindNode, s.NodeSelector)}
+	}
+	return policy.Spec{Subject: nobody()}
+}
+
+// ofNode refuses what takes the proxy, or two pods.
+func (r *reader) ofNode(rules []policy.Rule) {
+	const why = "the rules of a node go by peers and ports alone"
+	for _, rule := range rules {
+		if rule.L7 != nil {
+			r.refuse(rule.Name+".toPorts", "rules and serverNames are for pods; "+why)
+		}
+		if rule.Authenticated {
+			r.refuse(rule.Name+".authentication", why)
+		}
+		if slices.ContainsFunc(rule.Peers, func(p policy.Peer) bool { return p.Name != "" }) {
+			r.refuse(rule.Name+".toFQDNs", why)
+		}
+	}
+}
+
+// Lifelines returns what a node is allowed whatever its policies say, so that they can be
+// taken back. Mesh has the ports that nodes talk to each other at, stores those of etcds.
+func Lifelines(cluster string, mesh, stores []uint16) *policy.Policy {
+	ports := func(protocol policy.Protocol, numbers ...uint16) (all []policy.Port) {
+		for _, n := range numbers {
+			all = append(all, policy.Port{Protocol: protocol, First: n, Last: n})
+		}
+		return all
+	}
+	nodes, store := []policy.Peer{{Kind: policy.RemoteNode}}, ports(policy.TCP, stores...)
+	between := slices.Concat(ports(policy.TCP, mesh...), ports(policy.UDP, mesh...), store, ports(policy.TCP, 6443))
+	return &policy.Policy{Ref: policy.Ref{Cluster: cluster, Kind: "Causeway's", Name: "lifelines"}, Tier: policy.Admin, Specs: []policy.Spec{{Nodes: &policy.Reference{Kind: policy.KindNode}, Rules: []policy.Rule{
+		{Name: "rule mesh", Direction: policy.Ingress, Peers: nodes, Ports: between},
+		{Name: "rule mesh", Direction: policy.Egress, Peers: nodes, Ports: between},
+		{Name: "rule etcd", Direction: policy.Egress, Peers: anybody, Ports: store},
+		{Name: "rule kube-apiserver", Direction: policy.Egress, Peers: []policy.Peer{{Of: APIServer}}, Ports: ports(policy.TCP, 443, 6443)},
+		{Name: "rule DHCP", Direction: policy.Ingress, Peers: anybody, Ports: ports(policy.UDP, 68, 546)},
+		{Name: "rule DHCP", Direction: policy.Egress, Peers: anybody, Ports: ports(policy.UDP, 67, 547)},
+	}}}}
+}
