@@ -97,7 +97,9 @@ func (r policyDice) policies() []string {
 			return "{" + side + peers + r.of("", ", toPorts: [{ports: "+r.some(1, r.port)+"}]") + "}"
 		})
 	}
-	group := func() string { return "{pods: {podSelector: " + r.pods() + ", namespaceSelector: " + r.namespaces() + "}}" }
+	group := func() string {
+		return "{pods: {podSelector: " + r.pods() + ", namespaceSelector: " + r.namespaces() + "}}"
+	}
 	cluster := func(peers func() string) string {
 		return r.some(0, func() string {
 			protocols := r.of("", "{tcp: {destinationPort: {number: 7001}}}", "{udp: {destinationPort: {range: {start: 7002, end: 7003}}}}", "{destinationNamedPort: api}")

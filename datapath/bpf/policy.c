@@ -1,5 +1,7 @@
 /* What pods and nodes with a policy send and get. The programs are called by the others, see
- * lib/subject.h, but for to_pod, which has what the node's stack sends: tc egress on a pod's link. */
+ * lib/subject.h, but for to_pod, which has what the node's stack sends: tc egress on a pod's link.
+ *
+ * Their deepest calls take all 8 frames and 512 bytes of stack that Linux 6.1 allows. */
 #include "lib/detours.h"
 #include "lib/firewall.h"
 #include "lib/subject.h"
@@ -29,7 +31,7 @@ static __always_inline struct work *work_of_cpu(void)
 	return bpf_map_lookup_elem(&policy_work, &only);
 }
 
-static __always_inline bool is_ours_to_judge(const struct ip_addr *peer)
+static __noinline bool is_ours_to_judge(const struct ip_addr *peer)
 {
 	const struct address *address;
 
@@ -163,7 +165,7 @@ int from_node(struct __sk_buff *skb)
 
 /* Returns who has sent what the stack has routed. An address counts only if the packet
  * has come by a link at which it was checked. */
-static __always_inline __u32 routed_sender(struct __sk_buff *skb, const struct packet *p)
+static __noinline __u32 routed_sender(struct __sk_buff *skb, const struct packet *p)
 {
 	const __u32 came_by = skb->ingress_ifindex;
 	const struct endpoint *src;

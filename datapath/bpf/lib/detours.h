@@ -56,12 +56,14 @@ struct {
 static __u32 next_port;
 
 /* Returns the entry of a leg's answers, or NULL if half of the leg is gone or another's. */
-static __always_inline struct detour *detour_leg(struct detour *d, const struct trial *t)
+static __always_inline struct detour *detour_leg(struct detour *d, const struct trial *t, struct link_tuple *key)
 {
-	const struct link_tuple key = { .tuple = nat_turn_round(&d->to), .link = t->link };
-	struct detour *twin = bpf_map_lookup_elem(&policy_detours, &key);
 	const struct nat_tuple *own = &t->packet.n.tuple;
+	struct detour *twin;
 
+	key->tuple = nat_turn_round(&d->to);
+	twin = bpf_map_lookup_elem(&policy_detours, key);
+	key->tuple = *own;
 	if (!twin || twin->to.sport != own->dport || twin->to.dport != own->sport || !ip_addr_equal(&twin->to.src, &own->dst) ||
 	    !ip_addr_equal(&twin->to.dst, &own->src))
 		return NULL;
@@ -70,7 +72,7 @@ static __always_inline struct detour *detour_leg(struct detour *d, const struct 
 
 /* Makes a leg for the packet, which is to become d->to but for the source port, and to go
  * d->way; answers go the way back. Returns the packet's way. */
-__noinline int detour_make(struct __sk_buff *skb, const struct trial *t, struct detour *d, __u32 back)
+__noinline int detour_enter(const struct trial *t, struct detour *d, __u32 back)
 {
 	struct link_tuple key;
 	const struct detour *old;
@@ -95,11 +97,18 @@ __noinline int detour_make(struct __sk_buff *skb, const struct trial *t, struct 
 		    bpf_map_update_elem(&policy_detours, &key, &answers, old ? BPF_EXIST : BPF_NOEXIST))
 			continue;
 		key.tuple = t->packet.n.tuple;
-		if (bpf_map_update_elem(&policy_detours, &key, d, BPF_ANY) || nat_translate(skb, &t->packet.n, &d->to))
+		answers = *d; /* Linux 6.1 takes no argument of a function for a key or a value. */
+		if (bpf_map_update_elem(&policy_detours, &key, &answers, BPF_ANY))
 			break;
 		return d->way;
 	}
 	return WAY_DROP;
+}
+
+/* The same, and translates the packet. The stack has no room for one within the other. */
+static __always_inline enum way detour_make(struct __sk_buff *skb, const struct trial *t, struct detour *d, __u32 back)
+{
+	return detour_enter(t, d, back) == WAY_DROP || nat_translate(skb, &t->packet.n, &d->to) ? WAY_DROP : d->way;
 }
 
 /* Leads a packet to the proxy that the client of t->fresh has sent. */
@@ -143,7 +152,7 @@ static __always_inline enum way detour_follow(struct __sk_buff *skb, const struc
 	if (of_node && skb->priority == ONWARD_TAG && (t->packet.begins || (udp && !t->packet.later)))
 		return detour_far(skb, t, key, spare);
 	d = bpf_map_lookup_elem(&policy_detours, key);
-	leg = d ? detour_leg(d, t) : NULL;
+	leg = d ? detour_leg(d, t, key) : NULL;
 	if (!leg || (d->way != WAY_PROXY && !of_node) || (udp && t->now > leg->seen + DETOUR_IDLE))
 		return WAY_ON;
 	if (t->packet.begins && (d->far || leg->done)) {

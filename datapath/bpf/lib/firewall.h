@@ -33,18 +33,16 @@ static __always_inline bool is_nodes(struct __sk_buff *skb, const struct packet 
 	return packet_is_small_talk(p) || (!is_pod_side(own) && identity_at(own) == IDENTITY_HOST);
 }
 
-/* Returns 1 for a packet that needs no verdict. What the node masquerades has its address,
+/* Tells whether a packet needs no verdict. What the node masquerades has its address,
  * and was judged as a pod's. It is noted, so that the answers pass. */
-__noinline int node_exempts(struct __sk_buff *skb, struct trial *t, struct link_tuple *key)
+static __always_inline bool node_exempts(struct __sk_buff *skb, struct trial *t, struct link_tuple *key)
 {
 	struct connection *c;
 
-	if (!t || !key)
-		return 0;
 	if (is_of_link(&t->packet) || is_of_tunnel(skb, &t->packet, t->direction))
-		return 1;
+		return true;
 	if (t->direction == INGRESS || !skb->ingress_ifindex)
-		return 0;
+		return false;
 	key->tuple = t->packet.n.tuple;
 	c = t->packet.begins ? NULL : bpf_map_lookup_elem(&policy_conns, key);
 	if (c) {
@@ -55,5 +53,5 @@ __noinline int node_exempts(struct __sk_buff *skb, struct trial *t, struct link_
 		bpf_map_update_elem(&policy_conns, key, &t->fresh, BPF_ANY);
 		t->fresh.masqueraded = false;
 	}
-	return 1;
+	return true;
 }

@@ -167,11 +167,13 @@ struct sum {
 __noinline int sum_add(struct sum *sum, __u64 peer)
 {
 	const struct effect *more;
+	struct rule_key key;
 
 	if (!sum || ((peer & PEER_OUTSIDE) && sum->identity != IDENTITY_WORLD))
 		return 0;
-	sum->key.peer = peer;
-	more = bpf_map_lookup_elem(&policy_rules, &sum->key);
+	key = sum->key;
+	key.peer = peer;
+	more = bpf_map_lookup_elem(&policy_rules, &key);
 	if (!more)
 		return 0;
 	if (more->admin > sum->effect.admin)
