@@ -19,7 +19,9 @@ func (p *proxy) dial(ctx context.Context, e *balance.Endpoint, pod state.Client)
 	if e.Port() == p.detours {
 		return p.dialOnward(ctx, "tcp", e.Address())
 	}
-	return dialFrom(ctx, "tcp", e.Address(), p.table.Self(), pod.Identity, p.cfg.Limits.ConnectTimeout)
+	return e.Connect(func() (net.Conn, error) {
+		return dialFrom(ctx, "tcp", e.Address(), p.table.Self(), pod.Identity, p.cfg.Limits.ConnectTimeout)
+	})
 }
 
 func dialFrom(ctx context.Context, network string, to netip.AddrPort, self state.Self, identity uint32, timeout time.Duration) (net.Conn, error) {

@@ -39,7 +39,7 @@ func (p *proxy) connect(client *exchange.Client) (*server, error) {
 		if err == nil {
 			return &server{conn: conn, endpoint: endpoint}, nil
 		}
-		endpoint.End(balance.Failure)
+		endpoint.End(balance.OutcomeOf(err))
 		query.Tried = append(query.Tried, endpoint)
 		if p.life.Err() != nil || !port.Retry(len(query.Tried)) {
 			return nil, err

@@ -1,6 +1,10 @@
 package balance
 
-import "time"
+import (
+	"errors"
+	"net"
+	"time"
+)
 
 // longestEjection bounds an ejection, however often there was one before.
 const longestEjection = 5 * time.Minute
@@ -39,4 +43,28 @@ func (p *Port) takeOut(e *Endpoint) bool {
 	e.ejections.Add(1)
 	p.ejected++
 	return true
+}
+
+// unwelcome is the error of a connection that got no answer while others did.
+type unwelcome struct{ error }
+
+func (u unwelcome) Unwrap() error { return u.error }
+
+// Connect returns what dial does, with an error that OutcomeOf can judge.
+func (e *Endpoint) Connect(dial func() (net.Conn, error)) (net.Conn, error) {
+	before := e.successes.Load()
+	conn, err := dial()
+	if late := net.Error(nil); errors.As(err, &late) && late.Timeout() && e.successes.Load() != before {
+		err = unwelcome{err}
+	}
+	return conn, err
+}
+
+// OutcomeOf a try that has failed. A client that a backend's policy keeps out must not
+// have it ejected for those that it serves.
+func OutcomeOf(err error) Outcome {
+	if errors.As(err, new(unwelcome)) {
+		return Neutral
+	}
+	return Failure
 }

@@ -19,6 +19,7 @@ type Endpoint struct {
 	active    atomic.Int64
 	requests  atomic.Uint64
 	failures  atomic.Uint64
+	successes atomic.Uint64
 	inARow    atomic.Int32 // failures since the last success
 	sick      atomic.Pointer[string]
 	ejections atomic.Uint64
@@ -71,6 +72,7 @@ func (e *Endpoint) End(r Outcome) {
 	e.active.Add(-1)
 	switch r {
 	case Success:
+		e.successes.Add(1)
 		if e.inARow.Load() != 0 {
 			e.inARow.Store(0)
 		}

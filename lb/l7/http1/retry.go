@@ -31,7 +31,7 @@ func (x *transfer) connectAgainOrAnswer(e *balance.Endpoint, err error) bool {
 		return false
 	}
 	x.failed = connectFailed
-	outcome := balance.Failure
+	outcome := balance.OutcomeOf(err)
 	if errors.Is(err, errOverflow) {
 		x.failed, outcome = overflow, balance.Neutral
 	}

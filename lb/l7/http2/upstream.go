@@ -136,7 +136,7 @@ func (p *pool) dial() {
 			s.mu.Lock()
 			if s.waiting == p && !s.done {
 				s.waiting = nil
-				s.again(&b, balance.Failure, connectFailed, false)
+				s.again(&b, balance.OutcomeOf(err), connectFailed, false)
 			}
 			s.mu.Unlock()
 		}

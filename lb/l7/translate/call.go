@@ -191,7 +191,7 @@ func (c *call) try(overall context.Context, e *balance.Endpoint) *failure {
 	}
 	if err != nil {
 		why, unseen := c.judge(ctx, err)
-		if why == clientGone || why == bodyTooLate || why == overflow || why == refused {
+		if outcome = balance.OutcomeOf(err); why == clientGone || why == bodyTooLate || why == overflow || why == refused {
 			outcome = balance.Neutral
 		}
 		if overall.Err() == nil && c.mayRepeat(why, unseen) {
