@@ -133,6 +133,7 @@ func TestFeed(t *testing.T) {
 	f := feed(t, tables, true)
 	self := &state.Self{
 		Cluster: "east", Node: "node1", Sources: []netip.Addr{netip.MustParseAddr("10.1.1.1"), netip.MustParseAddr("fd00:10:1:1::1")}, Priority: 0xcb000000, Mark: 0xcb000000, HostIdentity: 1,
+		WorldIdentity: 2, Pods: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24"), netip.MustParsePrefix("fd00:10:1:1::/64")},
 	}
 
 	first := f.line(t)

@@ -13,7 +13,7 @@
 #include "nodes.h"
 
 #define RULES_MAX (1024 * 1024)
-#define PEERS_MAX (1024 * 1024)
+#define PEERS_MAX (256 * 1024)
 #define RANGES_MAX (256 * 1024)
 #define CLASS_MAX (1024 * 1024)
 #define NAMED_MAX (32 * 1024)
