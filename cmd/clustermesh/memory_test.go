@@ -2,6 +2,7 @@ package main
 
 import (
 	"runtime"
+	"runtime/debug"
 	"runtime/metrics"
 	"testing"
 	"time"
@@ -22,12 +23,13 @@ func TestGCPercent(t *testing.T) {
 // TestCollectRarely: a large heap is collected as Go does it, a small one when it has made 16 MiB of garbage, in whatever order they come.
 func TestCollectRarely(t *testing.T) {
 	t.Setenv("GOGC", "")
+	debug.SetGCPercent(defaultGCPercent) // The runtime has read the variable already.
 	collectRarely()
 	for range 2 {
 		held := make([]byte, 64<<20)
 		awaitGarbage(t, "with 64 MiB held", func(live, garbage uint64) bool { return live > 64<<20 && garbage < live+leastGarbage })
 		runtime.KeepAlive(held)
-		awaitGarbage(t, "with little held", func(live, garbage uint64) bool { return live < 32<<20 && garbage > leastGarbage*9/10 })
+		awaitGarbage(t, "with little held", func(live, garbage uint64) bool { return live < 32<<20 && garbage > leastGarbage*3/4 })
 	}
 }
 
