@@ -152,9 +152,9 @@ func (c *contact) noteKind(kind string, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case err == nil:
+	case err == nil, apierrors.IsNotFound(err):
 		delete(c.refused, kind)
-	case errors.Is(err, context.Canceled), apierrors.IsResourceExpired(err), apierrors.IsGone(err), apierrors.IsNotFound(err):
+	case errors.Is(err, context.Canceled), apierrors.IsResourceExpired(err), apierrors.IsGone(err):
 	case c.refused == nil:
 		c.refused = map[string]error{kind: err}
 	default:
