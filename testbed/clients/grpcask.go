@@ -82,7 +82,11 @@ func call(cc *grpc.ClientConn, r request) answer {
 		if header, err := stream.Header(); err == nil {
 			a.Fields = pairs(map[string][]string(header))
 		}
-		a.Trailers = pairs(map[string][]string(stream.Trailer()))
+		trailers := stream.Trailer()
+		if status.Code(err) == codes.DeadlineExceeded {
+			delete(trailers, "content-type") // It is there if the other end's timer was sooner.
+		}
+		a.Trailers = pairs(map[string][]string(trailers))
 	}
 	return a
 }
