@@ -134,6 +134,9 @@ func (d *Device) Read(bufs [][]byte, sizes []int, offset int) (int, error) {
 func (d *Device) load() error {
 	n, err := d.file.Read(d.read.buffer[:])
 	if err != nil {
+		if d.detached() {
+			return os.ErrClosed
+		}
 		return d.failure(err)
 	}
 	if n < headerSize {
@@ -245,4 +248,14 @@ func (d *Device) failure(err error) error {
 		return os.ErrClosed
 	}
 	return err
+}
+
+// detached asks the kernel whether the interface is gone. While it goes, a read
+// fails with EFAULT, or with "not pollable" if Go's poller heard of it first.
+// The ioctl takes the lock that the removal holds, and so waits for its end.
+func (d *Device) detached() (gone bool) {
+	err := d.raw.Control(func(fd uintptr) {
+		gone = errors.Is(unix.IoctlIfreq(int(fd), unix.TUNGETIFF, new(unix.Ifreq)), unix.EBADFD)
+	})
+	return gone || err != nil
 }
