@@ -238,6 +238,11 @@ tasks:
       - go vet -tags machine,promises ./testbed
       - go tool staticcheck ./...
       - go test -count=1 .
+      - |
+        if grep -rn --include='*_test.go' 'synctest\.Test(' .; then
+          echo "call bubble.Test instead: testbed/bubble says why"
+          exit 1
+        fi
       # A module of its own; with the flags that it is built with, so that nothing is compiled again.
       - cd testbed/kubernetes && CGO_ENABLED=0 go vet -trimpath ./...
       - cd deploy/package && go vet .

@@ -100,6 +100,7 @@ var layers = []layer{
 	{folder: "testbed", may: []string{"...", "datapath/fault"}, why: "it runs agents as a user would; agents don't know of it"},
 	{folder: "testbed/neighbours", why: "it is what other software does to a node, which knows nothing of Causeway"},
 	{folder: "testbed/port", why: "it only asks the kernel for ports, for the tests of any layer"},
+	{folder: "testbed/bubble", why: "it only gives a fake clock to the tests of any layer"},
 	{folder: "testbed/vm", why: "it boots a kernel for a test binary, whatever that tests"},
 	{folder: "testbed/l7bench", why: "it measures proxies as programs, by their commands"},
 	{folder: "testbed/clients", may: []string{"lb", "lb/l7", "lb/l7/exchange", "lb/l7/state", "testbed/port"}, why: "it runs the proxy alone, with its services in a file"},
@@ -192,7 +193,7 @@ func refuseOurs(f goFile, imported string) string {
 		}
 		above := imported == "testbed" || imported == "datapath/fault" || under(imported, "cmd")
 		everything := slices.Contains(l.may, "...") && !above
-		forTest := f.test() && slices.Contains(l.tests, imported)
+		forTest := f.test() && (slices.Contains(l.tests, imported) || imported == "testbed/bubble")
 		if imported == l.folder || everything || forTest || slices.Contains(l.may, imported) {
 			return ""
 		}

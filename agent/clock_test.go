@@ -3,14 +3,15 @@ package agent
 import (
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"causeway/testbed/bubble"
 )
 
 func TestClock(t *testing.T) {
 	for text, want := range map[string]time.Duration{"": 0, "0": 0, "5m": 5 * time.Minute, "+5m": 5 * time.Minute, "-1h": -time.Hour, "-1h0m0s": -time.Hour} {
 		t.Setenv(ClockOffsetEnv, text)
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			c, err := newClock()
 			if err != nil {
 				t.Fatal(err)

@@ -18,6 +18,7 @@ import (
 	"causeway/identity"
 	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/testbed/bubble"
 )
 
 // patience bounds every wait; a wait that needs it has failed.
@@ -325,7 +326,7 @@ func TestANodeTakesOnlyItsOwnEntriesForItsOwn(t *testing.T) {
 }
 
 func TestOnlyWhatANodeDidNotPublishAgainGoesAfterALoss(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := newMesh(t)
 		node1, node2 := node("node1", "172.29.2.11", "10.2.1.0/24"), node("node2", "172.29.2.12", "10.2.2.0/24")
 		m.putCluster()

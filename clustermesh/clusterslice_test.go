@@ -14,6 +14,7 @@ import (
 	"causeway/identity"
 	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/testbed/bubble"
 )
 
 // ofWest is a slice that is cluster west's, with backends written as ADDRESS@NODE.
@@ -131,7 +132,7 @@ func TestAClustersSliceIsNoNodes(t *testing.T) {
 
 // TestTheClustersMarkEndsWhatItDidNotPublishAgain after its store was wiped: of services and slices that are the cluster's, not of nodes.
 func TestTheClustersMarkEndsWhatItDidNotPublishAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := newMesh(t)
 		service := shop(true, true)
 		service.Cluster, service.ClusterID = "west", 2

@@ -20,6 +20,7 @@ import (
 	"causeway/identity"
 	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/testbed/bubble"
 )
 
 // kube is an agent of cluster "east", which is one of Kubernetes, with the part of it that publishes.
@@ -215,7 +216,7 @@ func TestWhatIsForOthersIsPublished(t *testing.T) {
 		"another cluster's are not its own": {[]any{shop(true, true), inWest(shopPod(1, 5, "shop-a")), inWest(shop(true, true))}, map[string]string{shopKey: "service"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				store := newEast(t)
 				k := newKube(t, "node1", store.Client()).start()
 				close(k.synced)
@@ -281,7 +282,7 @@ func TestWhatOthersWouldRefuseIsLeftOut(t *testing.T) {
 		"a service that nobody can read":    {nobody, "service web/nobody cannot be told to other clusters: 0 ports"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				store := newEast(t)
 				k := newKube(t, "node1", store.Client()).start()
 				k.apply(shop(true, true), shopPod(1, 5, "shop-a"), c.row)
@@ -309,7 +310,7 @@ func TestWhatOthersWouldRefuseIsLeftOut(t *testing.T) {
 
 // TestNothingIsTakenForGoneBeforeKubernetesHasSaidAll: and then what is left over goes, slices first.
 func TestNothingIsTakenForGoneBeforeKubernetesHasSaidAll(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
 		old := newKube(t, "node1", store.Client()).start()
 		old.apply(shop(true, true), shopPod(1, 5, "shop-a"), shopPod(1, 6, "shop-b"))
@@ -332,7 +333,7 @@ func TestNothingIsTakenForGoneBeforeKubernetesHasSaidAll(t *testing.T) {
 
 // TestAForeignStoreIsNotWrittenTo: a configuration that names another cluster's store does no harm there.
 func TestAForeignStoreIsNotWrittenTo(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store := kvstore.NewMemory()
 		defer store.Close()
 		west := eastInfo
@@ -368,7 +369,7 @@ func TestWhatSomebodyElseHasChangedIsPutRight(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				store := newEast(t)
 				k := newKube(t, "node1", store.Client()).start()
 				k.apply(shop(true, true), shopPod(1, 5, "shop-a"))
@@ -390,7 +391,7 @@ func TestWhatSomebodyElseHasChangedIsPutRight(t *testing.T) {
 
 // TestNodesSlicesAreLeftAlone: they are others', also where nothing else is known of them.
 func TestNodesSlicesAreLeftAlone(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
 		key := lb.SlicesPrefix("east") + "web/shop/node1"
 		if err := store.Put(t.Context(), key, []byte("{}")); err != nil {
@@ -405,7 +406,7 @@ func TestNodesSlicesAreLeftAlone(t *testing.T) {
 
 // TestAWipedOrRestoredStoreIsWrittenAnew: all of it, with versions that are newer than all before, and the mark last.
 func TestAWipedOrRestoredStoreIsWrittenAnew(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
 		k := newKube(t, "node1", store.Client()).start()
 		k.apply(shop(true, true), shopPod(1, 5, "shop-a"))
@@ -453,7 +454,7 @@ func sliceIn(t testing.TB, s kvstore.Store, key string) lb.Slice {
 
 // TestWhatChangedWhileTheStoreWasAwayIsWrittenThen: and nothing that did not.
 func TestWhatChangedWhileTheStoreWasAwayIsWrittenThen(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
 		client := store.Client()
 		k := newKube(t, "node1", client).start()
@@ -481,7 +482,7 @@ func TestWhatChangedWhileTheStoreWasAwayIsWrittenThen(t *testing.T) {
 
 // TestOneIsElected: of several agents one publishes, and when it ends, another does at once.
 func TestOneIsElected(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
 		agents := map[string]*kube{}
 		var busy sync.Map
@@ -546,7 +547,7 @@ func TestGossipsWordReplacesTheLeader(t *testing.T) {
 		identity.NodeDead: "node2", identity.NodeAgentDown: "node2", identity.NodeLeft: "node2", identity.NodeSuspect: "node1", identity.NodeAlive: "node1",
 	} {
 		t.Run(string(state), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				store := newEast(t)
 				// node1 was elected, and hangs: its key is there, and it does nothing.
 				hung := leadership{Node: "node1", Term: 1, Since: time.Now()}
@@ -571,7 +572,7 @@ func TestGossipsWordReplacesTheLeader(t *testing.T) {
 
 // TestAnEarlierLifesKeyIsNotWaitedFor: an agent that was killed while it published goes on when it is back.
 func TestAnEarlierLifesKeyIsNotWaitedFor(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
 		before := leadership{Node: "node1", Term: uint64(time.Now().Add(time.Hour).UnixNano()), Since: time.Now()}
 		for _, key := range []string{leaderKey, termKey} {
@@ -594,7 +595,7 @@ func TestAnEarlierLifesKeyIsNotWaitedFor(t *testing.T) {
 
 // TestNobodyCanBlockTheElectionWithNonsense: nor for longer than until it is seen.
 func TestNobodyCanBlockTheElectionWithNonsense(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
 		if err := store.Put(t.Context(), leaderKey, []byte("me")); err != nil {
 			t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"causeway/identity"
 	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/testbed/bubble"
 )
 
 // publishing has an agent that publishes one service with two slices.
@@ -57,7 +58,7 @@ func (k *kube) wantHeard(when string, want ...string) (last identity.Version) {
 
 // TestGossipIsToldWhileTheStoreIsAway: what changes, once, and the store gets a newer version of it when it is back.
 func TestGossipIsToldWhileTheStoreIsAway(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
 		client := store.Client()
 		k := publishing(t, client)
@@ -108,7 +109,7 @@ func (u *uncertain) Hold(ctx context.Context, key string, value []byte, ttl time
 
 // TestGossipIsToldForAsLongAsTheStoreIsAway: also when the leader's lease has ended, since nobody else can be elected. When the store is back somebody is.
 func TestGossipIsToldForAsLongAsTheStoreIsAway(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
 		client := store.Client()
 		u := &uncertain{Store: client}
@@ -139,7 +140,7 @@ func TestGossipIsToldForAsLongAsTheStoreIsAway(t *testing.T) {
 func TestAnotherAgentsNewsAreOverwritten(t *testing.T) {
 	for name, heardFirst := range map[string]bool{"while this agent publishes": false, "before this agent was elected": true} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				store := newEast(t)
 				// What the other one has published in the store is as it should be, and need not be written again.
 				if err := store.Put(t.Context(), sliceOne, inTermOne(5, shopPod(1, 5, "shop-a"))); err != nil {
@@ -184,7 +185,7 @@ func inTermOne(sequence uint64, backends ...lb.Backend) []byte {
 
 // TestServicesAreNotTold: gossip carries slices, and the store has services when it is back.
 func TestServicesAreNotTold(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
 		client := store.Client()
 		k := publishing(t, client)

@@ -18,6 +18,7 @@ import (
 	"causeway/identity"
 	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/testbed/bubble"
 )
 
 // stopped returns a mesh whose follower does not run: batches are handed to it one by one.
@@ -107,7 +108,7 @@ func TestARangeWithAnotherClustersNodeInItIsRefused(t *testing.T) {
 }
 
 func TestWhatAnotherClusterStoodAgainstIsJudgedAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := newMesh(t)
 		north := identity.ClusterInfo{Name: "north", ID: 3, PodCIDRs: prefixes("10.2.0.0/16")}
 		if err := m.follower.Claims.Claim(north); err != nil {
@@ -212,7 +213,7 @@ func TestAnAddressWithoutAnEndpointSurvivesItsNodesNextWord(t *testing.T) {
 }
 
 func TestNothingIsPrunedForAStoreThatHasJustBegun(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := stopped(t)
 		var synced atomic.Bool
 		m.west = kvstore.NewMemory()

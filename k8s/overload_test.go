@@ -3,14 +3,15 @@ package k8s
 import (
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"causeway/testbed/bubble"
 )
 
 func TestOverloadedServerIsSpared(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var o overload
 		requests := func(err error, during time.Duration) (n int) {
 			for began := time.Now(); time.Since(began) < during; n++ {

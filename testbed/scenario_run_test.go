@@ -9,11 +9,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/testbed/bubble"
 )
 
 // fakeWorld is two clusters of two nodes whose agents learn of a dead node after a while. It can be told to fail.
@@ -165,7 +165,7 @@ func play(t *testing.T, w *fakeWorld, steps string) (events []ScenarioEvent, too
 }
 
 func TestScenarioRuns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newFakeWorld()
 		w.startTakes = 3 * time.Second
 		events, took, err := play(t, w, `traffic 50/s from every cluster
@@ -202,7 +202,7 @@ no request failed
 }
 
 func TestScenarioFaults(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newFakeWorld()
 		events, _, err := play(t, w, "mtu east west/node1 1400\nclock east +5m\nclock west/node2 -1h\nclock east 0\nheal\n")
 		if err != nil || len(events) < 5 {
@@ -258,7 +258,7 @@ func TestScenarioFails(t *testing.T) {
 		{"traffic twice", "traffic 5/s from east\ntraffic 5/s from every cluster", nil, "there is traffic from east already"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := newFakeWorld()
 				if tc.world != nil {
 					tc.world(w)
@@ -275,7 +275,7 @@ func TestScenarioFails(t *testing.T) {
 
 // A map that is read while it is written may lack an entry in one look; that is no withdrawal.
 func TestOneLookIsNoProof(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newFakeWorld()
 		w.flicker = 3
 		if _, _, err := play(t, w, "for 1s: 4 backends in every kernel"); err != nil || w.looked < int(time.Second/kernelInterval) {
@@ -286,7 +286,7 @@ func TestOneLookIsNoProof(t *testing.T) {
 
 // An agent that is being started says nothing of others.
 func TestSilenceIsNoNews(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newFakeWorld()
 		w.deaf = "east/node2"
 		if _, _, err := play(t, w, "from here on: every node is alive in every view\nwait 1s"); err != nil {
@@ -296,7 +296,7 @@ func TestSilenceIsNoNews(t *testing.T) {
 }
 
 func TestChurn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newFakeWorld()
 		_, _, err := play(t, w, "churn servers in west every 100ms\nwait 250ms\nstop churn\n4 backends in every kernel")
 		if err != nil || strings.Join(w.done, ", ") != "run west/node1 churn-1, delete west/churn-1, run west/node1 churn-2, delete west/churn-2, run west/node1 churn-3, delete west/churn-3" {
@@ -307,7 +307,7 @@ func TestChurn(t *testing.T) {
 
 // Whatever a scenario has begun is ended with it, also when it is interrupted.
 func TestScenarioIsInterrupted(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newFakeWorld()
 		s := mustParse(t, "traffic 5/s from east\nfrom here on: all is well\nchurn servers in west every 1h\nflap west/node1 down 1s up 1s for 1h\n", false)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -323,7 +323,7 @@ func TestScenarioIsInterrupted(t *testing.T) {
 
 // TestScenarioHasPatience: a machine that does much else gets more time for the same.
 func TestScenarioHasPatience(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		for patience, enough := range map[int]bool{0: false, 5: true} {
 			s := mustParse(t, "kill node west/node2\nwithin 300ms: no backend of west/node2 in any kernel\n", false)
 			s.patience = patience

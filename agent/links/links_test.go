@@ -4,7 +4,6 @@ import (
 	"net/netip"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/cilium/statedb"
@@ -13,6 +12,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/testbed/bubble"
 )
 
 // fakePath is a data path that loses what is larger than it carries.
@@ -90,7 +90,7 @@ func westNode(n int) identity.Node {
 func TestLinkSaysWhatThePathDoes(t *testing.T) {
 	tables := tabletest.New(t)
 	tabletest.Put(t, tables, tables.Nodes, westNode(1), westNode(2), westNode(3))
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		path := &fakePath{}
 		ls, l, _ := watched(tables, path)
 		defer ls.Close("west")

@@ -6,10 +6,10 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"causeway/clustermesh/table/tabletest"
+	"causeway/testbed/bubble"
 )
 
 // TestNarrowPathIsMeasuredAtOnce: within 1.2 s of a smaller MTU on the way packets are kept to it, to the byte, at any moment and at any
@@ -19,7 +19,7 @@ func TestNarrowPathIsMeasuredAtOnce(t *testing.T) {
 	tabletest.Put(t, tables, tables.Nodes, westNode(1), westNode(2))
 	for _, rtt := range []time.Duration{50 * time.Microsecond, 3 * time.Millisecond, 40 * time.Millisecond, 80 * time.Millisecond} {
 		for _, mtu := range []int{576, 577, 1000, 1290, 1388, 1389} {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				path := &fakePath{rtt: rtt}
 				ls, l, told := watched(tables, path)
 				defer ls.Close("west")
@@ -55,7 +55,7 @@ func TestNarrowPathIsMeasuredAtOnce(t *testing.T) {
 func TestPathsChangeAgain(t *testing.T) {
 	tables := tabletest.New(t)
 	tabletest.Put(t, tables, tables.Nodes, westNode(1))
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		path := &fakePath{}
 		ls, _, told := watched(tables, path)
 		for _, step := range []struct{ carries, within int }{{1300, 2}, {1200, 2}, {1350, 45}, {700, 2}} {
@@ -76,7 +76,7 @@ func TestPathsChangeAgain(t *testing.T) {
 func TestNarrowFromTheBeginning(t *testing.T) {
 	tables := tabletest.New(t)
 	tabletest.Put(t, tables, tables.Nodes, westNode(1))
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		path := &fakePath{lose: func(_ netip.Addr, size int) bool { return size > 1100 }}
 		ls, l, told := watched(tables, path)
 		defer ls.Close("west")
@@ -93,7 +93,7 @@ func TestNodesLinksAreTheirOwn(t *testing.T) {
 	small := westNode(2)
 	small.MTU = 1200
 	tabletest.Put(t, tables, tables.Nodes, westNode(1), small)
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		path := &fakePath{lose: func(to netip.Addr, size int) bool { return to == small.PodSide() && size > 1200 }}
 		ls, l, told := watched(tables, path)
 		defer ls.Close("west")
@@ -108,7 +108,7 @@ func TestNodesLinksAreTheirOwn(t *testing.T) {
 func TestLossIsNoNarrowPath(t *testing.T) {
 	tables := tabletest.New(t)
 	tabletest.Put(t, tables, tables.Nodes, westNode(1), westNode(2))
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		chance := rand.New(rand.NewPCG(1, 2))
 		path := &fakePath{lose: func(netip.Addr, int) bool { return chance.IntN(100) < 5 }}
 		ls, l, told := watched(tables, path)

@@ -12,11 +12,12 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/k8s"
 	"causeway/lb"
+	"causeway/testbed/bubble"
 )
 
 // TestAuthorsAreToldWhatIsWrongAcrossClusters: once each time, not of what passes, and by who leads alone.
 func TestAuthorsAreToldWhatIsWrongAcrossClusters(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		tables := tabletest.New(t)
 		b, _ := startBalance(t, tables, nil)
 		var told []string

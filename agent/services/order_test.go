@@ -13,6 +13,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/testbed/bubble"
 )
 
 // TestFrontendsWaitForTargets: an address is balanced when the first of its own backends can be chosen, and at once if there is none.
@@ -21,7 +22,7 @@ func TestFrontendsWaitForTargets(t *testing.T) {
 	port := func(number uint16) lb.PortKey {
 		return lb.PortKey{Service: shop, Port: fmt.Sprint(number), Protocol: lb.TCP, Family: lb.IPv4}
 	}
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		tables, err := table.NewTables()
 		if err != nil {
 			t.Fatal(err)

@@ -9,13 +9,14 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/testbed/bubble"
 )
 
 // TestWireGuardForOthers: a node that wants nothing encrypted has WireGuard for as long as
 // another node does, and a little longer.
 func TestWireGuardForOthers(t *testing.T) {
 	tables := tabletest.New(t)
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		published, removed := 0, 0
 		e := NewEncryption(Config{
 			Tables: tables, Node: tunnelNode("east", 1), Mode: identity.EncryptOff, MTU: testMTUs, Log: slog.New(slog.DiscardHandler),

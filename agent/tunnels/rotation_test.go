@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/testbed/bubble"
 )
 
 // keyLife is one life of an agent, as far as keys are concerned: the tunnels table with its reconciler, and what changes the key. WireGuard
@@ -91,7 +92,7 @@ var (
 )
 
 func TestAKeyChangesWithoutLoss(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		wg := newFakeWireGuard(0)
 		wg.shake(west1, true, oldPair)
 		wg.shake(west2, true, oldPair)
@@ -138,7 +139,7 @@ func TestAKeyChangesWithoutLoss(t *testing.T) {
 
 // TestAKeyChangesOverRestarts begins the agent anew at every step.
 func TestAKeyChangesOverRestarts(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		wg := newFakeWireGuard(0)
 		wg.shake(west1, true, oldPair)
 		nodes := []identity.Node{tunnelNode("west", 1, 0)}
@@ -184,7 +185,7 @@ func TestAKeyChangesOverRestarts(t *testing.T) {
 // TestAKeyChangesThoughNobodyWasTold has the agent die after each call that changes keys, before it has said so.
 func TestAKeyChangesThoughNobodyWasTold(t *testing.T) {
 	for _, calls := range [][]string{{"begin"}, {"begin", "prefer"}, {"begin", "prefer", "end"}} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			wg := newFakeWireGuard(0)
 			wg.shake(west1, true, oldPair, newPair)
 			time.Sleep(time.Hour)
@@ -240,7 +241,7 @@ func TestWhoHoldsUpAChangeOfTheKey(t *testing.T) {
 		}, "begin", "no memory"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				wg := newFakeWireGuard(0)
 				wg.shake(west1, true, oldPair)
 				l := startLife(t, wg, 0, tunnelNode("west", 1, 0))
@@ -272,7 +273,7 @@ func TestWhoHoldsUpAChangeOfTheKey(t *testing.T) {
 }
 
 func TestTheKeyChangesWhenItIsTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const every = 100 * time.Hour
 		wg := newFakeWireGuard(0)
 		wg.shake(west1, true, oldPair, newPair)
@@ -292,7 +293,7 @@ func TestTheKeyChangesWhenItIsTime(t *testing.T) {
 }
 
 func TestAFailedChangeIsToldAndTriedAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		wg := newFakeWireGuard(0)
 		wg.shake(west1, true, oldPair, newPair)
 		l := startLife(t, wg, 0, tunnelNode("west", 1, 0))

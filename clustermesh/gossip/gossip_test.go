@@ -13,12 +13,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 
 	"causeway/identity"
+	"causeway/testbed/bubble"
 )
 
 // patience bounds every wait, in fake time; a wait that needs it has failed.
@@ -26,7 +26,7 @@ const patience = 30 * time.Second
 
 // inFakeTime runs a test whose time passes when nothing else is left to do.
 func inFakeTime(t *testing.T, test func(*testing.T)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		// What memberlist leaves behind ends with its timers. This runs last.
 		t.Cleanup(func() { time.Sleep(time.Minute) })
 		test(t)

@@ -7,12 +7,12 @@ import (
 	"os"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"pgregory.net/rapid"
 
 	"causeway/identity"
+	"causeway/testbed/bubble"
 )
 
 // A dozen random histories a run; more with -rapid.checks.
@@ -67,7 +67,7 @@ func TestModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		history := steps(rt)
 		problem := ""
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			t.Cleanup(func() { time.Sleep(time.Minute) })
 			m := newModel(t)
 			for _, s := range history {

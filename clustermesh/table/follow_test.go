@@ -13,6 +13,7 @@ import (
 
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/testbed/bubble"
 )
 
 func newTestTables(t *testing.T) *Tables {
@@ -90,7 +91,7 @@ func TestNothingIsMissedBetweenTwoInputs(t *testing.T) {
 }
 
 func TestInputsAreReadInOrderAsAtOneMoment(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		tables := newTestTables(t)
 		var seen []string
 		start(t, NewFollow(tables,
@@ -128,7 +129,7 @@ func TestInputsAreReadInOrderAsAtOneMoment(t *testing.T) {
 
 // TestAfterWaitsForAWholeRound asks in the middle of a round, which has read its inputs already.
 func TestAfterWaitsForAWholeRound(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		tables := newTestTables(t)
 		var f *Follow
 		var seen []string
@@ -158,7 +159,7 @@ func TestAfterWaitsForAWholeRound(t *testing.T) {
 
 // TestNothingIsMissedWhileALookIsTaken has what is looked at change during the look.
 func TestNothingIsMissedWhileALookIsTaken(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var value int
 		changed := make(chan struct{})
 		change := func() {

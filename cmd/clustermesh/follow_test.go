@@ -6,12 +6,13 @@ import (
 	"fmt"
 	"iter"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"causeway/testbed/bubble"
 )
 
 func TestFollowTellsWhenNothingComes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var account []string
 		err := follow(t.Context(), func(context.Context) iter.Seq2[int, error] {
 			return func(yield func(int, error) bool) {

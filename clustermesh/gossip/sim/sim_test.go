@@ -8,10 +8,11 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
+
+	"causeway/testbed/bubble"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -30,7 +31,7 @@ func TestModelAgreesWithRealMembers(t *testing.T) {
 	o := Defaults()
 	o.Trials = 1000
 	model := o.modelOf(20, 0.05)
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		real, err := experiment{members: 20, pools: 2, deaths: 5, loss: 0.05, rtt: o.RTT, idle: 8 * time.Second, profile: o.Cluster}.run(t.Context())
 		if err != nil {
 			t.Fatal(err)

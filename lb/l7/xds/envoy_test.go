@@ -8,7 +8,6 @@ import (
 	"net/http/httptest"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	cluster "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -23,6 +22,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"causeway/lb"
+	"causeway/testbed/bubble"
 )
 
 // envoy speaks state of the world as Envoy does.
@@ -110,7 +110,7 @@ func TestWarmingClustersGetTheirEndpoints(t *testing.T) {
 // TestEnvoyMayPing: a client that asks every 30 s whether the connection is alive, as
 // Envoy's documentation proposes, keeps it.
 func TestEnvoyMayPing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		listener := bufconn.Listen(1 << 20)
 		m := newMeshAt(t, listener)
 		m.set(lb.DefaultL7Options())
