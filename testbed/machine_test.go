@@ -244,7 +244,7 @@ systemctl enable --now causeway-agent`)
 		t.Errorf("the node has not joined:\n%s\n%s", said, m.inMachine("journalctl -u causeway-agent --no-pager | tail -n 30"))
 	}
 	m.inMachine("dpkg --purge causeway")
-	if left := m.inMachine("timeout 60 sh -c 'while systemctl -q is-active causeway-agent; do sleep 1; done'; systemctl is-active causeway-agent || true; ls /usr/bin/clustermesh 2>/dev/null || true"); left != "inactive" {
+	if left := m.inMachine("systemctl is-active causeway-agent || true; ls /usr/bin/clustermesh 2>/dev/null || true"); left != "inactive" {
 		t.Errorf("after its removal: %s", left)
 	}
 }
@@ -268,10 +268,11 @@ func (m *machine) step(what string) {
 }
 
 // inMachine runs a shell's command as root outside of all containers, and returns what it printed.
+// The shell is named by its path: else it is the pod's busybox, which has a dpkg of its own.
 func (m *machine) inMachine(command string) string {
 	m.Helper()
 	return m.kubectl("--context", "east", "exec", "daemonset/root", "--", "nsenter", "-t", "1", "-m", "-n", "-p", "--",
-		"sh", "-c", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin; "+command)
+		"/bin/sh", "-c", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin; "+command)
 }
 
 // traces are what software leaves on a machine: devices, addresses, routes, rules, settings,
