@@ -450,3 +450,10 @@ func TestWorstStatusOfAFrontend(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
+
+func TestVersionAsCommandAndAsFlag(t *testing.T) {
+	command, flag := cli(t, nil, "version"), cli(t, nil, "--version")
+	if flag != command || !strings.HasPrefix(flag.out, "clustermesh ") {
+		t.Errorf("version says %+v, and --version %+v", command, flag)
+	}
+}

@@ -150,6 +150,9 @@ and a service can have its backends in all of them.`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
+	root.Version = versionLine()
+	root.SetVersionTemplate("{{.Version}}\n")
+	root.Flags().Bool("version", false, "print the version")
 	root.SetIn(e.in)
 	root.SetOut(e.out)
 	root.SetErr(e.err)
