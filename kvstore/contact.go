@@ -13,7 +13,7 @@ import (
 // contact keeps what is known about the connection: whether it works, which store is at the
 // other end and how far it has come. Every answer and every failure is told to it.
 type contact struct {
-	where string
+	where func() string
 	user  func() string // that of the certificate we show, for messages
 	log   *slog.Logger
 	// restored is called (without locks held) when contact was found again, or with another store.
@@ -56,7 +56,7 @@ type position struct {
 	generation int
 }
 
-func newContact(where string, user func() string, log *slog.Logger, restored func()) *contact {
+func newContact(where, user func() string, log *slog.Logger, restored func()) *contact {
 	return &contact{
 		where: where, user: user, log: log, restored: restored, lostAt: time.Now(), err: "not reached yet",
 		generation: make(chan struct{}), admitted: make(chan struct{}), watches: make(map[*watch]watchNote),
@@ -106,7 +106,7 @@ func (c *contact) note(now position, before *position) {
 		close(c.generation)
 		c.generation = make(chan struct{})
 		c.log.Warn("the store was wiped, restored or replaced; listing everything anew",
-			"endpoint", c.where, "revision", now.revision, "revisionBefore", c.position.revision)
+			"endpoint", c.where(), "revision", now.revision, "revisionBefore", c.position.revision)
 	}
 	if other || c.position.clusterID == 0 {
 		c.position = now
@@ -135,11 +135,11 @@ func (c *contact) note(now position, before *position) {
 
 func (c *contact) logFound() {
 	if !c.ever {
-		c.log.Info("connected to the store", "endpoint", c.where)
+		c.log.Info("connected to the store", "endpoint", c.where())
 		return
 	}
 	c.reconnects++
-	c.log.Info("the store is back", "endpoint", c.where, "away", time.Since(c.lostAt).Round(time.Millisecond))
+	c.log.Info("the store is back", "endpoint", c.where(), "away", time.Since(c.lostAt).Round(time.Millisecond))
 }
 
 // failed notes that the store could not be reached, did not answer, or does not let us read.
@@ -150,7 +150,7 @@ func (c *contact) failed(err error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.err = c.where + ": " + why
+	c.err = c.where() + ": " + why
 	wasDenied := c.denied
 	c.denied = denied(err)
 	if !c.connected && wasDenied == c.denied {
@@ -160,7 +160,7 @@ func (c *contact) failed(err error) {
 		c.lostAt = time.Now()
 	}
 	c.connected = false
-	c.log.Warn("lost the store; going on with what is known", "endpoint", c.where, "err", why)
+	c.log.Warn("lost the store; going on with what is known", "endpoint", c.where(), "err", why)
 }
 
 // deniedWhy says what it means that the store denies us to read: etcd does not tell a user that it doesn't know from one that lacks the right.
@@ -173,7 +173,7 @@ func (c *contact) deniedWhy(prefix, cause string) string {
 func (c *contact) watchDenied(w *watch, err error) {
 	why := ""
 	if err != nil && denied(err) {
-		why = c.where + ": " + c.deniedWhy(w.prefix, plainCause(err, probeTimeout))
+		why = c.where() + ": " + c.deniedWhy(w.prefix, plainCause(err, probeTimeout))
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -227,7 +227,7 @@ func (c *contact) noteDisk(finding string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if finding != "" && c.disk == "" {
-		c.log.Warn("something is to be done about the store", "endpoint", c.where, "what", finding)
+		c.log.Warn("something is to be done about the store", "endpoint", c.where(), "what", finding)
 	}
 	c.disk = finding
 }

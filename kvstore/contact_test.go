@@ -10,7 +10,7 @@ import (
 // Several requests are under way when a store is wiped; the first answer of the new one tells, and those after it must not tell again.
 func TestWipeIsNoticedOnce(t *testing.T) {
 	restored := 0
-	c := newContact("etcd", func() string { return "user" }, slog.New(slog.DiscardHandler), func() { restored++ })
+	c := newContact(func() string { return "etcd" }, func() string { return "user" }, slog.New(slog.DiscardHandler), func() { restored++ })
 	c.linearized(c.before(), &pb.ResponseHeader{ClusterId: 1, RaftTerm: 2, Revision: 22})
 	first, second := c.before(), c.before()
 	old := c.current()

@@ -15,7 +15,7 @@ import (
 // requestError explains a failed request in terms of the Store's contract: what was tried, on
 // which key, at which endpoint, and why it failed.
 func (e *etcd) requestError(what, key string, err error) error {
-	where := fmt.Sprintf("kvstore: %s %q at %s", what, key, e.where)
+	where := fmt.Sprintf("kvstore: %s %q at %s", what, key, e.where())
 	switch {
 	case errors.Is(err, ErrConflict), errors.Is(err, ErrNotFound):
 		return fmt.Errorf("%s: %w", where, err)

@@ -7,6 +7,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -43,7 +44,6 @@ type etcd struct {
 	probeKV pb.KVClient
 	timeout time.Duration
 	quota   Quota
-	where   string // the endpoints, for messages
 	contact *contact
 	session *session
 	// doubt makes the health check ask at once.
@@ -57,7 +57,7 @@ type etcd struct {
 	closed bool
 	wg     sync.WaitGroup
 
-	endpoints []string
+	endpoints atomic.Pointer[[]string]
 }
 
 // Dial returns a Store on the etcd that cfg names. It doesn't wait for the server, nor does it fail
@@ -72,14 +72,13 @@ func Dial(ctx context.Context, cfg Config) (Store, error) {
 		return nil, err
 	}
 	e := &etcd{
-		client:    client,
-		probeKV:   pb.NewKVClient(client.ActiveConnection()),
-		timeout:   cfg.RequestTimeout,
-		quota:     cfg.Quota,
-		where:     strings.Join(cfg.Endpoints, ", "),
-		endpoints: cfg.Endpoints,
-		doubt:     make(chan struct{}, 1),
+		client:  client,
+		probeKV: pb.NewKVClient(client.ActiveConnection()),
+		timeout: cfg.RequestTimeout,
+		quota:   cfg.Quota,
+		doubt:   make(chan struct{}, 1),
 	}
+	e.endpoints.Store(&cfg.Endpoints)
 	e.ctx, e.cancel = context.WithCancel(ctx)
 	e.seat = newSeat(client, e.ask)
 	e.session = newSession(client, e.seat, cfg)
@@ -143,14 +142,33 @@ func (e *etcd) Close() error {
 		return nil
 	}
 	if err := e.client.Close(); err != nil && !errors.Is(err, context.Canceled) {
-		return fmt.Errorf("kvstore: close connection to %s: %w", e.where, err)
+		return fmt.Errorf("kvstore: close connection to %s: %w", e.where(), err)
 	}
+	return nil
+}
+
+// where names the store in messages.
+func (e *etcd) where() string { return strings.Join(*e.endpoints.Load(), ", ") }
+
+// Move implements Store.
+func (e *etcd) Move(endpoints []string) error {
+	to := Config{Endpoints: endpoints}
+	secure, err := to.normalizeEndpoints()
+	if err != nil {
+		return err
+	}
+	if secure != strings.HasPrefix(e.where(), "https://") {
+		return fmt.Errorf("kvstore: %s cannot move to %s: use https for both", e.where(), to.Endpoints[0])
+	}
+	e.endpoints.Store(&to.Endpoints)
+	e.seat.move(to.Endpoints)
+	e.ask()
 	return nil
 }
 
 // Status implements Store.
 func (e *etcd) Status() Status {
-	s := Status{Endpoints: e.endpoints}
+	s := Status{Endpoints: *e.endpoints.Load()}
 	e.contact.fill(&s)
 	if id := e.session.leaseID(); id != clientv3.NoLease {
 		s.Lease = fmt.Sprintf("%x", int64(id))

@@ -117,14 +117,15 @@ func checkVersions(all []member) error {
 func (e *etcd) inspect(ctx context.Context) {
 	var silent []string
 	for pause := time.Duration(0); sleep(ctx, pause); {
-		all, err := members(ctx, e.client, e.endpoints)
+		endpoints := *e.endpoints.Load()
+		all, err := members(ctx, e.client, endpoints)
 		if err != nil {
 			pause = inspectAgain
 			continue
 		}
 		findings, before := e.findings(ctx, all), silent
-		silent = silentOf(e.endpoints, all)
-		e.contact.inspected(findings, stillSilent(e.endpoints, silent, before), len(e.endpoints), len(silent))
+		silent = silentOf(endpoints, all)
+		e.contact.inspected(findings, stillSilent(endpoints, silent, before), len(endpoints), len(silent))
 		pause = inspectInterval + rand.N(inspectInterval/5) // not all agents at once
 		if len(silent) > 0 {
 			pause = inspectSilent + rand.N(inspectSilent/5)

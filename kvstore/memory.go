@@ -445,3 +445,6 @@ func (s *memoryStore) recoverClients() {
 	}
 	s.announce()
 }
+
+// Move implements Store. This one is nowhere.
+func (m *Memory) Move([]string) error { return nil }

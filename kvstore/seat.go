@@ -19,27 +19,40 @@ const slowRequest = time.Second
 // member that has lost the others, or whose disk hangs, can answer none.
 type seat struct {
 	client *clientv3.Client
-	all    []string // in an order of our own, so that clients spread over the members
-	doubt  func()   // has the health check ask the member now
-
-	at int // in all; only who looks for members reads and writes it
+	doubt  func() // has the health check ask the member now
 
 	mu    sync.Mutex
+	all   []string        // in an order of our own, so that clients spread over the members
+	at    string          // one of all
 	here  context.Context // until another member is taken
 	leave context.CancelFunc
 }
 
 func newSeat(client *clientv3.Client, doubt func()) *seat {
-	s := &seat{client: client, all: slices.Clone(client.Endpoints()), doubt: doubt}
-	rand.Shuffle(len(s.all), func(i, j int) { s.all[i], s.all[j] = s.all[j], s.all[i] })
+	s := &seat{client: client, all: shuffled(client.Endpoints()), doubt: doubt}
+	s.at = s.all[0]
 	s.here, s.leave = context.WithCancel(context.Background())
 	if s.several() {
-		client.SetEndpoints(s.all[0])
+		client.SetEndpoints(s.at)
 	}
 	return s
 }
 
-func (s *seat) several() bool { return len(s.all) > 1 }
+func shuffled(endpoints []string) []string {
+	all := slices.Compact(slices.Sorted(slices.Values(endpoints)))
+	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	return all
+}
+
+// others returns the members but the one that is taken, the next one first.
+func (s *seat) others() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.Index(s.all, s.at)
+	return slices.Concat(s.all[i+1:], s.all[:i])
+}
+
+func (s *seat) several() bool { return len(s.others()) > 0 }
 
 // current returns a context that ends when another member is taken.
 func (s *seat) current() context.Context {
@@ -49,19 +62,34 @@ func (s *seat) current() context.Context {
 }
 
 // take makes another member the one that requests go to. What waits for a connection goes there too.
-func (s *seat) take(at int) {
-	s.at = at
-	s.client.SetEndpoints(s.all[at])
+func (s *seat) take(endpoint string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if slices.Contains(s.all, endpoint) { // else the store has moved meanwhile
+		s.sit(endpoint)
+	}
+}
+
+func (s *seat) sit(endpoint string) {
+	s.at = endpoint
+	s.client.SetEndpoints(endpoint)
 	s.leave()
 	s.here, s.leave = context.WithCancel(context.Background())
 }
 
+// move names the members anew. The one that is taken stays so, if it is one.
+func (s *seat) move(endpoints []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.all = shuffled(endpoints); !slices.Contains(s.all, s.at) {
+		s.sit(s.all[0])
+	}
+}
+
 // next takes the next member, if there are several.
 func (s *seat) next() {
-	if s.several() {
-		s.take((s.at + 1) % len(s.all))
+	if others := s.others(); len(others) > 0 {
+		s.take(others[0])
 	}
 }
 
@@ -72,11 +100,9 @@ func (s *seat) search(ctx context.Context, ask func(context.Context, pb.KVClient
 	var asked sync.WaitGroup
 	defer asked.Wait()
 	defer cancel()
-	answers := make(chan int, len(s.all))
-	for at, endpoint := range s.all {
-		if at == s.at {
-			continue
-		}
+	others := s.others()
+	answers := make(chan int, len(others))
+	for at, endpoint := range others {
 		asked.Go(func() {
 			conn, err := s.client.Dial(endpoint)
 			if err == nil {
@@ -89,9 +115,9 @@ func (s *seat) search(ctx context.Context, ask func(context.Context, pb.KVClient
 			answers <- at
 		})
 	}
-	for range len(s.all) - 1 {
+	for range others {
 		if at := <-answers; at >= 0 {
-			s.take(at)
+			s.take(others[at])
 			return true
 		}
 	}

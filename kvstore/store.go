@@ -153,6 +153,9 @@ type Store interface {
 	// the revision may differ from the one delivered, so after ErrConflict Get the key anew.
 	// The channel is unbuffered; a slow reader slows only itself.
 	Watch(ctx context.Context, prefix string) <-chan Batch
+	// Move says that the members of the same store are at other endpoints now.
+	// Watches and the lease go on there.
+	Move(endpoints []string) error
 	// Status says how the connection is.
 	Status() Status
 	// Close ends watches and revokes nothing: leased keys stay until their

@@ -63,6 +63,7 @@ type Peering interface {
 	Ask(ctx context.Context, peer peering.Peer) (peering.Report, error)
 	AskChecks(ctx context.Context, peer peering.Peer, report func(peering.Check)) error
 	Renew(ctx context.Context, cluster string) error
+	Relocate(ctx context.Context, name string) error
 	Restore(ctx context.Context, lost []peering.Peer) error
 	Settle(ctx context.Context, known peering.Peer, now identity.ClusterInfo) error
 	Authority(ctx context.Context) (*pki.Authority, error)

@@ -167,10 +167,9 @@ func (p *Peers) apply(records []peering.Peer) {
 	p.cfg.Changed()
 }
 
-// anotherStore tells whether a peer's store is reached in another way now, or
-// is another one.
+// anotherStore tells whether a peer was connected anew.
 func anotherStore(old, now peering.Peer) bool {
-	return !slices.Equal(old.StoreEndpoints, now.StoreEndpoints) || old.Authority != now.Authority || old.User != now.User
+	return old.Authority != now.Authority || old.User != now.User
 }
 
 // follow begins to follow a peer, or takes over what has changed in its record.
@@ -180,6 +179,12 @@ func (p *Peers) follow(record peering.Peer) error {
 		return err
 	}
 	if c := p.cfg.Channels.Get(record.Name()); c != nil {
+		if !slices.Equal(c.Peer().StoreEndpoints, record.StoreEndpoints) {
+			if err := c.Store.Move(record.StoreEndpoints); err != nil {
+				return err
+			}
+			p.cfg.Channels.put(c) // which notes the addresses
+		}
 		c.setPeer(record)
 		return p.putRow(record)
 	}
@@ -203,6 +208,9 @@ func (p *Peers) follow(record peering.Peer) error {
 	p.cfg.Channels.put(c)
 	go func() {
 		defer close(c.done)
+		var beside sync.WaitGroup
+		defer beside.Wait()
+		beside.Go(func() { p.followMoves(ctx, c) })
 		if err := c.Follower.Run(ctx); err != nil {
 			p.cfg.Log.Error("a peer's store is not followed any more", "peer", c.Cluster, "error", err)
 		}

@@ -200,6 +200,7 @@ func TestStrangersGetNothing(t *testing.T) {
 	calls := map[string]func(*link) error{
 		"confirm":   func(l *link) error { return second(l.Confirm(ctx, &ConfirmRequest{})) },
 		"report":    func(l *link) error { return second(l.Report(ctx, &ReportRequest{})) },
+		"locate":    func(l *link) error { return second(l.Locate(ctx, &LocateRequest{})) },
 		"renew":     func(l *link) error { return second(l.Renew(ctx, &RenewRequest{})) },
 		"leave":     func(l *link) error { return second(l.Leave(ctx, &LeaveRequest{})) },
 		"introduce": func(l *link) error { return second(l.Introduce(ctx, &IntroduceRequest{To: "north"})) },

@@ -1562,6 +1562,94 @@ func (x *PolicyMessage) GetJson() []byte {
 	return nil
 }
 
+type LocateRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LocateRequest) Reset() {
+	*x = LocateRequest{}
+	mi := &file_peering_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LocateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LocateRequest) ProtoMessage() {}
+
+func (x *LocateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peering_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LocateRequest.ProtoReflect.Descriptor instead.
+func (*LocateRequest) Descriptor() ([]byte, []int) {
+	return file_peering_proto_rawDescGZIP(), []int{25}
+}
+
+type LocateResponse struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	StoreEndpoints []string               `protobuf:"bytes,1,rep,name=store_endpoints,json=storeEndpoints,proto3" json:"store_endpoints,omitempty"`
+	Endpoints      []string               `protobuf:"bytes,2,rep,name=endpoints,proto3" json:"endpoints,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *LocateResponse) Reset() {
+	*x = LocateResponse{}
+	mi := &file_peering_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LocateResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LocateResponse) ProtoMessage() {}
+
+func (x *LocateResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peering_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LocateResponse.ProtoReflect.Descriptor instead.
+func (*LocateResponse) Descriptor() ([]byte, []int) {
+	return file_peering_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *LocateResponse) GetStoreEndpoints() []string {
+	if x != nil {
+		return x.StoreEndpoints
+	}
+	return nil
+}
+
+func (x *LocateResponse) GetEndpoints() []string {
+	if x != nil {
+		return x.Endpoints
+	}
+	return nil
+}
+
 var File_peering_proto protoreflect.FileDescriptor
 
 const file_peering_proto_rawDesc = "" +
@@ -1673,7 +1761,11 @@ const file_peering_proto_rawDesc = "" +
 	"\x05TOKEN\x10\x03\x12\f\n" +
 	"\bCONFLICT\x10\x04\"#\n" +
 	"\rPolicyMessage\x12\x12\n" +
-	"\x04json\x18\x01 \x01(\fR\x04json2\xbf\x06\n" +
+	"\x04json\x18\x01 \x01(\fR\x04json\"\x0f\n" +
+	"\rLocateRequest\"W\n" +
+	"\x0eLocateResponse\x12'\n" +
+	"\x0fstore_endpoints\x18\x01 \x03(\tR\x0estoreEndpoints\x12\x1c\n" +
+	"\tendpoints\x18\x02 \x03(\tR\tendpoints2\x92\a\n" +
 	"\aPeering\x12K\n" +
 	"\x04Look\x12 .causeway.peering.v1.LookRequest\x1a!.causeway.peering.v1.LookResponse\x12K\n" +
 	"\x04Join\x12 .causeway.peering.v1.JoinRequest\x1a!.causeway.peering.v1.JoinResponse\x12P\n" +
@@ -1684,7 +1776,8 @@ const file_peering_proto_rawDesc = "" +
 	"\x05Leave\x12!.causeway.peering.v1.LeaveRequest\x1a\".causeway.peering.v1.LeaveResponse\x12Z\n" +
 	"\tIntroduce\x12%.causeway.peering.v1.IntroduceRequest\x1a&.causeway.peering.v1.IntroduceResponse\x12Q\n" +
 	"\x06Invite\x12\".causeway.peering.v1.InviteRequest\x1a#.causeway.peering.v1.InviteResponse\x12P\n" +
-	"\x06Policy\x12\".causeway.peering.v1.PolicyMessage\x1a\".causeway.peering.v1.PolicyMessageB\x1eZ\x1ccauseway/clustermesh/peeringb\x06proto3"
+	"\x06Policy\x12\".causeway.peering.v1.PolicyMessage\x1a\".causeway.peering.v1.PolicyMessage\x12Q\n" +
+	"\x06Locate\x12\".causeway.peering.v1.LocateRequest\x1a#.causeway.peering.v1.LocateResponseB\x1eZ\x1ccauseway/clustermesh/peeringb\x06proto3"
 
 var (
 	file_peering_proto_rawDescOnce sync.Once
@@ -1699,7 +1792,7 @@ func file_peering_proto_rawDescGZIP() []byte {
 }
 
 var file_peering_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peering_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_peering_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_peering_proto_goTypes = []any{
 	(Refusal_Reason)(0),       // 0: causeway.peering.v1.Refusal.Reason
 	(*Cluster)(nil),           // 1: causeway.peering.v1.Cluster
@@ -1727,6 +1820,8 @@ var file_peering_proto_goTypes = []any{
 	(*InviteResponse)(nil),    // 23: causeway.peering.v1.InviteResponse
 	(*Refusal)(nil),           // 24: causeway.peering.v1.Refusal
 	(*PolicyMessage)(nil),     // 25: causeway.peering.v1.PolicyMessage
+	(*LocateRequest)(nil),     // 26: causeway.peering.v1.LocateRequest
+	(*LocateResponse)(nil),    // 27: causeway.peering.v1.LocateResponse
 }
 var file_peering_proto_depIdxs = []int32{
 	1,  // 0: causeway.peering.v1.Known.cluster:type_name -> causeway.peering.v1.Cluster
@@ -1750,18 +1845,20 @@ var file_peering_proto_depIdxs = []int32{
 	20, // 18: causeway.peering.v1.Peering.Introduce:input_type -> causeway.peering.v1.IntroduceRequest
 	22, // 19: causeway.peering.v1.Peering.Invite:input_type -> causeway.peering.v1.InviteRequest
 	25, // 20: causeway.peering.v1.Peering.Policy:input_type -> causeway.peering.v1.PolicyMessage
-	6,  // 21: causeway.peering.v1.Peering.Look:output_type -> causeway.peering.v1.LookResponse
-	8,  // 22: causeway.peering.v1.Peering.Join:output_type -> causeway.peering.v1.JoinResponse
-	11, // 23: causeway.peering.v1.Peering.Verify:output_type -> causeway.peering.v1.VerifyEvent
-	13, // 24: causeway.peering.v1.Peering.Confirm:output_type -> causeway.peering.v1.ConfirmResponse
-	15, // 25: causeway.peering.v1.Peering.Report:output_type -> causeway.peering.v1.ReportResponse
-	17, // 26: causeway.peering.v1.Peering.Renew:output_type -> causeway.peering.v1.RenewResponse
-	19, // 27: causeway.peering.v1.Peering.Leave:output_type -> causeway.peering.v1.LeaveResponse
-	21, // 28: causeway.peering.v1.Peering.Introduce:output_type -> causeway.peering.v1.IntroduceResponse
-	23, // 29: causeway.peering.v1.Peering.Invite:output_type -> causeway.peering.v1.InviteResponse
-	25, // 30: causeway.peering.v1.Peering.Policy:output_type -> causeway.peering.v1.PolicyMessage
-	21, // [21:31] is the sub-list for method output_type
-	11, // [11:21] is the sub-list for method input_type
+	26, // 21: causeway.peering.v1.Peering.Locate:input_type -> causeway.peering.v1.LocateRequest
+	6,  // 22: causeway.peering.v1.Peering.Look:output_type -> causeway.peering.v1.LookResponse
+	8,  // 23: causeway.peering.v1.Peering.Join:output_type -> causeway.peering.v1.JoinResponse
+	11, // 24: causeway.peering.v1.Peering.Verify:output_type -> causeway.peering.v1.VerifyEvent
+	13, // 25: causeway.peering.v1.Peering.Confirm:output_type -> causeway.peering.v1.ConfirmResponse
+	15, // 26: causeway.peering.v1.Peering.Report:output_type -> causeway.peering.v1.ReportResponse
+	17, // 27: causeway.peering.v1.Peering.Renew:output_type -> causeway.peering.v1.RenewResponse
+	19, // 28: causeway.peering.v1.Peering.Leave:output_type -> causeway.peering.v1.LeaveResponse
+	21, // 29: causeway.peering.v1.Peering.Introduce:output_type -> causeway.peering.v1.IntroduceResponse
+	23, // 30: causeway.peering.v1.Peering.Invite:output_type -> causeway.peering.v1.InviteResponse
+	25, // 31: causeway.peering.v1.Peering.Policy:output_type -> causeway.peering.v1.PolicyMessage
+	27, // 32: causeway.peering.v1.Peering.Locate:output_type -> causeway.peering.v1.LocateResponse
+	22, // [22:33] is the sub-list for method output_type
+	11, // [11:22] is the sub-list for method input_type
 	11, // [11:11] is the sub-list for extension type_name
 	11, // [11:11] is the sub-list for extension extendee
 	0,  // [0:11] is the sub-list for field type_name
@@ -1778,7 +1875,7 @@ func file_peering_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peering_proto_rawDesc), len(file_peering_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   25,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

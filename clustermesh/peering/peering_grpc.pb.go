@@ -32,6 +32,7 @@ const (
 	Peering_Introduce_FullMethodName = "/causeway.peering.v1.Peering/Introduce"
 	Peering_Invite_FullMethodName    = "/causeway.peering.v1.Peering/Invite"
 	Peering_Policy_FullMethodName    = "/causeway.peering.v1.Peering/Policy"
+	Peering_Locate_FullMethodName    = "/causeway.peering.v1.Peering/Locate"
 )
 
 // PeeringClient is the client API for Peering service.
@@ -57,6 +58,8 @@ type PeeringClient interface {
 	Invite(ctx context.Context, in *InviteRequest, opts ...grpc.CallOption) (*InviteResponse, error)
 	// Policy answers a question about network policies.
 	Policy(ctx context.Context, in *PolicyMessage, opts ...grpc.CallOption) (*PolicyMessage, error)
+	// Locate says where the cluster's store and this API are now.
+	Locate(ctx context.Context, in *LocateRequest, opts ...grpc.CallOption) (*LocateResponse, error)
 }
 
 type peeringClient struct {
@@ -176,6 +179,16 @@ func (c *peeringClient) Policy(ctx context.Context, in *PolicyMessage, opts ...g
 	return out, nil
 }
 
+func (c *peeringClient) Locate(ctx context.Context, in *LocateRequest, opts ...grpc.CallOption) (*LocateResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LocateResponse)
+	err := c.cc.Invoke(ctx, Peering_Locate_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // PeeringServer is the server API for Peering service.
 // All implementations must embed UnimplementedPeeringServer
 // for forward compatibility.
@@ -199,6 +212,8 @@ type PeeringServer interface {
 	Invite(context.Context, *InviteRequest) (*InviteResponse, error)
 	// Policy answers a question about network policies.
 	Policy(context.Context, *PolicyMessage) (*PolicyMessage, error)
+	// Locate says where the cluster's store and this API are now.
+	Locate(context.Context, *LocateRequest) (*LocateResponse, error)
 	mustEmbedUnimplementedPeeringServer()
 }
 
@@ -238,6 +253,9 @@ func (UnimplementedPeeringServer) Invite(context.Context, *InviteRequest) (*Invi
 }
 func (UnimplementedPeeringServer) Policy(context.Context, *PolicyMessage) (*PolicyMessage, error) {
 	return nil, status.Error(codes.Unimplemented, "method Policy not implemented")
+}
+func (UnimplementedPeeringServer) Locate(context.Context, *LocateRequest) (*LocateResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Locate not implemented")
 }
 func (UnimplementedPeeringServer) mustEmbedUnimplementedPeeringServer() {}
 func (UnimplementedPeeringServer) testEmbeddedByValue()                 {}
@@ -433,6 +451,24 @@ func _Peering_Policy_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Peering_Locate_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LocateRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PeeringServer).Locate(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Peering_Locate_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PeeringServer).Locate(ctx, req.(*LocateRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Peering_ServiceDesc is the grpc.ServiceDesc for Peering service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -475,6 +511,10 @@ var Peering_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Policy",
 			Handler:    _Peering_Policy_Handler,
+		},
+		{
+			MethodName: "Locate",
+			Handler:    _Peering_Locate_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -1,0 +1,41 @@
+package peers
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+)
+
+const (
+	// locateEvery is how often a peer whose store answers is asked where it is:
+	// members that move one by one are known before the last has gone.
+	locateEvery = 5 * time.Minute
+	// One whose store is away is asked after locateSoon, and then ever more
+	// rarely, since all nodes ask.
+	locateSoon   = 2 * time.Second
+	locateRarely = 30 * time.Second
+)
+
+// followMoves keeps a peer's record at the addresses that it has, until ctx ends.
+func (p *Peers) followMoves(ctx context.Context, c *Channel) {
+	asked, whileAway := time.Now(), locateSoon
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(locateSoon + rand.N(locateSoon)):
+		}
+		due := whileAway
+		if c.Store.Status().Connected {
+			due, whileAway = locateEvery, locateSoon
+		}
+		if time.Since(asked) < due {
+			continue
+		}
+		if err := p.cfg.Peering.Relocate(ctx, c.Cluster); err != nil {
+			// Status tells of a peer that does not answer.
+			p.cfg.Log.Debug("a peer does not say where it is", "peer", c.Cluster, "error", err)
+		}
+		asked, whileAway = time.Now(), min(2*whileAway, locateRarely)
+	}
+}

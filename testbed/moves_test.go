@@ -1,0 +1,68 @@
+package testbed
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/vishvananda/netlink"
+
+	"causeway/agent"
+	"causeway/identity"
+)
+
+// A peer's store gets another address, as when the nodes of its members are replaced.
+func TestStoreMoves(t *testing.T) {
+	t.Parallel()
+	m := newMeshOf(t, Options{Nodes: 1})
+	before := m.kernel("east", "node1")
+	var url string
+	r := m.during("east", 100, func() {
+		url = m.moveStore("west")
+		m.eventually("east finds the store", func() string {
+			if p := m.peerOf("east", "west"); !slices.Equal(p.StoreEndpoints, []string{url}) {
+				return fmt.Sprint(p.StoreEndpoints)
+			}
+			return ""
+		})
+		m.wantConnected("east", "west")
+	})
+	m.wantAll(r, nil, "east", "west")
+	if after := m.kernel("east", "node1"); !slices.Equal(after, before) {
+		t.Errorf("the backends were %q, and are %q", before, after)
+	}
+	m.server("west", "node1", "later")
+	m.waitBackends(3)
+}
+
+// moveStore starts a cluster's store at the next address, and tells its agents.
+func (m *mesh) moveStore(cluster string) (url string) {
+	m.Helper()
+	store := Victim{Kind: kindKVStore, Cluster: cluster}
+	m.kill(store)
+	err := m.bed.update(m.Context(), func(s *State) error {
+		c, err := s.cluster(cluster)
+		if err != nil {
+			return err
+		}
+		c.KVStore.Address = c.KVStore.Address.Next()
+		url = "https://" + kvstoreEndpoint(c.KVStore.Address)
+		return withHandle(m.bed.kvstoreNS(cluster), func(h *netlink.Handle) error {
+			link, err := h.LinkByName("eth0")
+			if err != nil {
+				return err
+			}
+			return h.AddrAdd(link, &netlink.Addr{IPNet: netlink.NewIPNet(c.KVStore.Address.AsSlice())})
+		})
+	})
+	if err != nil {
+		m.Fatal(err)
+	}
+	m.start(store)
+	for _, node := range m.nodesOf(cluster) {
+		m.configure(identity.NodeName{Cluster: cluster, Node: node}, func(c *agent.Config) {
+			c.KVStore.Endpoints, c.Peering.StoreEndpoints = []string{url}, nil
+		})
+	}
+	return url
+}
