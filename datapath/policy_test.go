@@ -39,14 +39,13 @@ func TestPolicyIsJudged(t *testing.T) {
 	server.restrict(t, client, 2)
 	at := netip.AddrPortFrom(server.addr(), 7001)
 	server.ns.receive(t, at)
-	for from, allowed := range map[*pod]bool{client: true, other: false} {
-		conn, err := from.ns.dial(t, "tcp4", at)
-		if (err == nil) != allowed {
-			t.Errorf("from %s: %v", from.addr(), err)
-		}
-		if err == nil {
-			conn.Close()
-		}
+	conn, err := client.ns.dial(t, "tcp4", at)
+	if err != nil {
+		t.Fatalf("the client that is allowed: %v", err)
+	}
+	conn.Close()
+	if other.ns.connects(t, at) {
+		t.Error("another pod connects too")
 	}
 	if denied, err := server.node.dp.Policies().View().Denials(); len(denied) != 1 || denied[0].PeerIdentity != other.row.Identity || denied[0].Port != at.Port() {
 		t.Errorf("denied: %+v, %v", denied, err)

@@ -266,7 +266,7 @@ func (b *Bed) startPart(ctx context.Context, s *State, c *ClusterState, part str
 	if part == partControllerManager && (!s.Bare || c.Chained) {
 		argv = append(argv, "--enable-hostpath-provisioner") // elsewhere, what makes volumes is pods, which have no network yet
 	}
-	sp := spec{argv: argv, env: b.environ(""), netns: b.kvstoreNS(c.Name), cgroup: cgroup, log: b.partLog(c.Name, part)}
+	sp := spec{argv: argv, env: sharing(b.environ("")), lax: true, netns: b.kvstoreNS(c.Name), cgroup: cgroup, log: b.partLog(c.Name, part)}
 	if part == partControllerManager {
 		sp.mounts = func() error { return b.mountVolumes(c.Name) }
 	}

@@ -133,12 +133,12 @@ func (k *kube) eventually(what string, timeout time.Duration, problem func() str
 	k.Helper()
 	ctx, cancel := context.WithTimeout(k.Context(), timeout)
 	defer cancel()
-	for {
+	for wait := newPatience(); ; {
 		p := problem()
 		if p == "" {
 			return
 		}
-		if pause(ctx, 20*time.Millisecond) != nil {
+		if wait.pause(ctx) != nil {
 			k.Fatalf("%s: %s", what, p)
 		}
 	}

@@ -166,7 +166,7 @@ func (b *Bed) startKubelet(ctx context.Context, s *State, c *ClusterState, n *No
 			"--cni-conf-dir=" + b.cni(c.Name, n.Name, "conf"), "--cni-bin-dir=" + b.cni(c.Name, n.Name, "bin"),
 			"--cluster-dns=" + c.dnsAddress().String(), "--cluster-domain=" + clusterDomain, "--images=" + b.imagesFile(),
 			"--server-cert=" + cert + ".crt", "--server-key=" + cert + ".key", "--netns-prefix=" + b.id + "-" + c.Name, "--client-ca=" + b.kubernetesPKI(c.Name, kubernetesCA) + ".crt"}, b.hostPaths(s, c.Name, n.Name)...),
-		env: b.environ(b.socket(c.Name, n.Name)), netns: b.nodeNS(c.Name, n.Name), cgroup: cgroup, log: b.kubeletLog(c.Name, n.Name), binDir: b.binDir(),
+		env: sharing(b.environ(b.socket(c.Name, n.Name))), netns: b.nodeNS(c.Name, n.Name), cgroup: cgroup, log: b.kubeletLog(c.Name, n.Name), binDir: b.binDir(),
 	})
 	if err != nil {
 		return err

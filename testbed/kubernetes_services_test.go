@@ -316,7 +316,7 @@ func (k *kube) answered(a serviceAsk) {
 	defer cancel()
 	want := those(a.want)
 	var seen []string
-	for {
+	for wait := newPatience(); ; {
 		answers := k.answers(ctx, a)
 		now := slices.Compact(slices.Sorted(slices.Values(answers)))
 		right := len(now) > 0 && !slices.ContainsFunc(now, func(answer string) bool { return !slices.Contains(want, answer) })
@@ -331,7 +331,7 @@ func (k *kube) answered(a serviceAsk) {
 		default:
 			seen = nil
 		}
-		if pause(ctx, 50*time.Millisecond) != nil {
+		if wait.pause(ctx) != nil {
 			k.Errorf("asked %s from %s it answers as %q, want %q (one alone: %v)", a.url, a.from, answers, want, a.one)
 			return
 		}
@@ -394,14 +394,14 @@ func (k *kube) hasEvent(service, begins string) {
 	k.Helper()
 	ctx, cancel := context.WithTimeout(k.Context(), time.Minute)
 	defer cancel()
-	for {
+	for wait := newPatience(); ; {
 		got := k.services("east", "get", "events", "--field-selector", "involvedObject.kind=Service,involvedObject.name="+service, "-o", `jsonpath={range .items[*]}{.reason}: {.message}{"\n"}{end}`)
 		for line := range strings.Lines(got) {
 			if strings.HasPrefix(line, begins) {
 				return
 			}
 		}
-		if pause(ctx, 50*time.Millisecond) != nil {
+		if wait.pause(ctx) != nil {
 			k.Errorf("the Service's Events are %q, want one that begins %q", got, begins)
 			return
 		}

@@ -105,7 +105,7 @@ func (k *kube) try(input string, args ...string) (string, error) {
 	// Also when the test is over, and cleans up.
 	cmd := exec.CommandContext(context.WithoutCancel(k.Context()), filepath.Join(k.bed.BinDir(), "kubectl"), args...)
 	// With one home it asks the API server only once for what kinds there are.
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+k.bed.Kubeconfig(), "HOME="+k.bed.path("home"))
+	cmd.Env = append(sharing(os.Environ()), "KUBECONFIG="+k.bed.Kubeconfig(), "HOME="+k.bed.path("home"))
 	cmd.Stdin = strings.NewReader(input)
 	var out, problems bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &problems
@@ -122,11 +122,7 @@ func (k *kube) apply(cluster, manifest string) {
 		k.Fatal(err)
 	}
 	k.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		cmd := exec.CommandContext(ctx, filepath.Join(k.bed.BinDir(), "kubectl"), "--kubeconfig", k.bed.Kubeconfig(), "--context", cluster, "delete", "--ignore-not-found", "-f", "-")
-		cmd.Stdin = strings.NewReader(manifest)
-		if out, err := cmd.CombinedOutput(); err != nil {
+		if out, err := k.try(manifest, "--context", cluster, "delete", "--ignore-not-found", "--timeout=3m", "-f", "-"); err != nil {
 			k.Errorf("deleting what the test applied: %v\n%s", err, out)
 		}
 	})

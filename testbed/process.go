@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -111,6 +112,9 @@ type spec struct {
 	files  []*os.File // inherited, from descriptor 3 on
 	// mounts, if set, mounts what the process has besides the machine's mounts.
 	mounts func() error
+	// lax: its timers may be a millisecond late. Go's runtime sleeps for 20 µs at a
+	// time, which is a tenth of what a control plane costs on a virtual machine.
+	lax bool
 }
 
 // spawn starts a process in a session of its own. The caller should reap it if it stays around; otherwise init does.
@@ -135,9 +139,13 @@ func spawn(s spec) (*Process, error) {
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = logFile, logFile, s.files
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, UseCgroupFD: true, CgroupFD: int(cg.Fd())}
 	start := cmd.Start
-	// The child inherits the namespaces of the thread that forks it.
+	// The child inherits the timer slack and the namespaces of the thread that forks it.
+	if s.lax {
+		start = func() error { return withTimerSlack(time.Millisecond, cmd.Start) }
+	}
 	if s.netns != "" {
-		start = func() error { return inNS(s.netns, cmd.Start) }
+		inside := start
+		start = func() error { return inNS(s.netns, inside) }
 	}
 	if s.mounts != nil {
 		inside := start
@@ -148,6 +156,21 @@ func spawn(s spec) (*Process, error) {
 	}
 	defer cmd.Process.Release()
 	return processOf(cmd.Process.Pid)
+}
+
+func withTimerSlack(slack time.Duration, f func() error) error {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	if err := unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(slack), 0, 0, 0); err != nil {
+		return err
+	}
+	return errors.Join(f(), unix.Prctl(unix.PR_SET_TIMERSLACK, 0, 0, 0, 0)) // 0 is the thread's default
+}
+
+// sharing gives a program of Go half of the processors, unless its environment
+// says how many. A bed has dozens, and each wakes threads for all that it has.
+func sharing(env []string) []string {
+	return append([]string{fmt.Sprint("GOMAXPROCS=", max(1, runtime.NumCPU()/2))}, env...)
 }
 
 // lookPath finds a program in binDir first, then in PATH.
