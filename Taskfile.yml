@@ -47,25 +47,36 @@ tasks:
         {{if .CLI_ARGS -}}
           part some {{.RACE}} -p 1 {{.CLI_ARGS}}
         {{- else -}}
-          # Everything is compiled first on all processors, since -p 1 below is for compilers too.
-          go build {{.RACE}} ./...
-          # The longest begin first, so that no processor is without work in the end.
-          long='causeway/datapath causeway/kvstore causeway/tunnel causeway/k8s causeway/clustermesh/gossip'
           # These bring up test-beds. Their other tests run with the race detector, and -short leaves out the beds.
-          beds='^causeway/(testbed|cmd/clustermesh)$'
-          part beside {{.RACE}} -p 2 $long $(go list ./... | grep -vxF "$(printf '%s\n' $long)" | grep -vE "$beds")
-          HIDE=skipped part short {{.RACE}} -p 2 -short -skip '^TestReleased' $(go list ./... | grep -E "$beds")
-          # In beds, memory is cheaper than collecting it.
-          export GOGC=400
-          part beds -p 1 -parallel 3 -skip '^TestKubernetes' $(go list ./... | grep -E "$beds")
-          # Kubernetes waits even longer: tests that bring up a bed of their own run beside those that share one.
+          beds='causeway/testbed causeway/cmd/clustermesh'
+          # These run one goroutine at a time: the race detector would triple their cost, and have nothing to watch.
+          serial='causeway/datapath causeway causeway/clustermesh/gossip/sim'
+          concurrent='^Test(EchoOnTheWire|AnswersThatNobodyReads|SlowReaderLosesAnswers|EchoOutlivesItsDatapath|RestartKeepsTraffic|GuardIsReplacedWithoutGap|ModelAgreesWithRealMembers)$'
+          # These are about sizes; other tests have the same code watched.
+          large='^Test(SlicesLikeModel|LargeValuesAreListedInSmallPages|PeerComesBack)$'
+          # The longest begin first, so that no processor is without work in the end.
+          long='causeway/kvstore causeway/k8s causeway/clustermesh/gossip'
+          waiting='causeway/k8s/install causeway/tunnel causeway/testbed/clients'
           own='^TestKubernetes(Install|InstallChained|Chained|SameRanges)$'
-          part kubernetes-own -run "$own" ./testbed &
-          part kubernetes -parallel 3 -run '^TestKubernetes' -skip "$own" ./testbed
-          wait
+          # Beds wait most of the time, so there are three rows. In beds, memory is cheaper than collecting it.
+          (
+            export GOGC=400
+            part beds -p 1 -parallel 3 -skip '^TestKubernetes' $beds
+            part kubernetes -parallel 3 -run '^TestKubernetes' -skip "$own" ./testbed
+          ) &
+          (
+            part serial -p 1 $serial
+            part concurrent {{.RACE}} -p 1 -run "$concurrent" $serial
+            part large -p 1 -run "$large" $long
+            export GOGC=400
+            part kubernetes-own -run "$own" ./testbed
+          ) &
+          part units {{.RACE}} -p 2 -skip "$large" $waiting $long $(go list ./... | grep -vxF "$(printf '%s\n' $waiting $long $serial $beds)")
+          HIDE=skipped part short {{.RACE}} -p 1 -short -skip '^TestReleased' $beds
           # Modules of their own; the first with the flags that it is built with: most of what it needs is compiled already.
           (cd testbed/kubernetes && CGO_ENABLED=0 go test -vet=off -trimpath -count 1 -p 1 ./...) || touch "$RESULTS/failed"
           (cd deploy/package && go test -vet=off -count 1 .) || touch "$RESULTS/failed"
+          wait
         {{- end}}
         [ ! -e "$RESULTS/failed" ]
       - |
