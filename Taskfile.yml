@@ -22,7 +22,7 @@ tasks:
     desc: "Every unit, kernel and end-to-end test (root, or it says what it left out)"
     summary: |
       Runs every test there is, with the race detector if a C compiler is there for it. End-to-end tests run without: they test other
-      processes than their own. Those of TestStatusNeverLies have it.
+      processes than their own. Those of TestStatusNeverLies have it. Tests with one goroutine, and three that are about sizes, run without too.
 
       Some need root: they make network namespaces and load BPF programs. As another user they are left
       out, and listed at the end. With CI=true, leaving out any test is a failure.
