@@ -144,3 +144,17 @@ func TestKubernetesPoliciesWithoutAPIServer(t *testing.T) {
 	bed.start(server)
 	m.gets("west", shop, "200")
 }
+
+// A policy of nodes follows the labels of the Node.
+func TestKubernetesPoliciesOfNodes(t *testing.T) {
+	k := kubernetesBed(t)
+	b := policyBed{&mesh{T: t, bed: k.bed}}
+	node1, node2, world := b.node("east", 0), b.node("east", 1), b.outsider("east")
+	k.apply("east", written("CiliumClusterwideNetworkPolicy", "firewall", `nodeSelector: {matchLabels: {guarded: "yes"}},
+		enableDefaultDeny: {ingress: false}, ingressDeny: [{fromEntities: [world], toPorts: [{ports: [{port: "7001"}]}]}]`))
+	k.kubectl("--context", "east", "label", "node/node1", "guarded=yes")
+	b.eventually("the port is closed", attempt{world, node1, "7001", false}.otherwise)
+	b.want(attempt{world, node1, "7002", true}, attempt{world, node2, "7001", true}, attempt{node2, node1, "7001", true})
+	k.kubectl("--context", "east", "label", "node/node1", "guarded-")
+	b.happen(attempt{world, node1, "7001", true})
+}

@@ -26,6 +26,14 @@ type party struct {
 	v4, v6      netip.Addr
 }
 
+// partyAt is one with a single address.
+func partyAt(name, netns string, a netip.Addr) *party {
+	if a.Is6() {
+		return &party{name: name, netns: netns, v6: a}
+	}
+	return &party{name: name, netns: netns, v4: a}
+}
+
 // policyBed is clusters without Kubernetes, with parties.
 type policyBed struct{ *mesh }
 
@@ -74,7 +82,7 @@ func (b policyBed) party(name, node string, labels ...string) *party {
 func (b policyBed) node(cluster string, i int) *party {
 	c, err := mustState(b.T, b.bed).cluster(cluster)
 	b.must(err)
-	return b.echoing(&party{name: "node/" + cluster + "/" + c.Nodes[i].Name, netns: b.bed.nodeNS(cluster, c.Nodes[i].Name), v4: c.Nodes[i].Address})
+	return b.echoing(partyAt("node/"+cluster+"/"+c.Nodes[i].Name, b.bed.nodeNS(cluster, c.Nodes[i].Name), c.Nodes[i].Address))
 }
 
 // outsider is the machine of a cluster's store, which is neither pod nor node.
@@ -83,7 +91,7 @@ func (b policyBed) outsider(cluster string) *party {
 	c, err := s.cluster(cluster)
 	b.must(err)
 	a := s.Underlay.kvstoreAddress(c.ID)
-	return b.echoing(&party{name: a.String(), netns: b.bed.kvstoreNS(cluster), v4: a})
+	return b.echoing(partyAt(a.String(), b.bed.kvstoreNS(cluster), a))
 }
 
 func (b policyBed) must(err error) {

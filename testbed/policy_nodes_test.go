@@ -67,3 +67,19 @@ func TestPoliciesOfNodes(t *testing.T) {
 		}
 	})
 }
+
+// A node of IPv6 that is closed has to go on answering neighbor discovery.
+func TestPoliciesOfNodesOfIPv6(t *testing.T) {
+	t.Parallel()
+	b := newPolicyBed(t, Options{Clusters: []string{"east"}, Underlay: UnderlayIPv6})
+	near, far := b.party("east/default/near", "node1"), b.party("east/default/far", "node2")
+	node1, node2, world := b.node("east", 0), b.node("east", 1), b.outsider("east")
+	b.apply("east", written("CiliumClusterwideNetworkPolicy", "firewall", fmt.Sprintf(`nodeSelector: {matchLabels: {kubernetes.io/hostname: node1}}, egress: [{}],
+  ingress: [{fromCIDR: ["%s/128"], toPorts: [{ports: [{port: "7001"}]}]}, {fromEntities: [remote-node], toPorts: [{ports: [{port: "7002"}]}]}]`, world.v6)))
+	for _, machine := range []string{"east/node1", "east/node2", "east/kvstore"} {
+		b.command(machine, "ip", "-6", "neighbour", "flush", "dev", "eth0")
+	}
+	b.want(attempt{world, node1, "7001/tcp6", true}, attempt{world, node1, "7001/udp6", true}, attempt{world, node1, "7002/tcp6", false},
+		attempt{node2, node1, "7002/tcp6", true}, attempt{node2, node1, "7001/udp6", false}, attempt{node1, world, "7001/tcp6", false},
+		attempt{near, node1, "7001/tcp6", false}, attempt{far, near, "7001/tcp6", true}, attempt{near, world, "7001/tcp6", true})
+}

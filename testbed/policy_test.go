@@ -58,6 +58,34 @@ func TestPolicies(t *testing.T) {
 			b.Error("the connection does not go on without the policy")
 		}
 	})
+	b.part("so does one that an earlier policy allowed", func(b policyBed) {
+		b.apply("east", about("bank", "ingress: [{ports: [{port: 7001}]}]"))
+		conn, err := visitor.dial("tcp", netip.AddrPortFrom(bank.v4, 7001), mayTake)
+		b.must(err)
+		defer conn.Close()
+		b.must(echo(conn, 1, mayTake))
+		b.apply("east", about("bank", "ingress: [{ports: [{port: 7002}]}]"))
+		if echo(conn, 1, silence) == nil {
+			b.Error("the connection goes on")
+		}
+	})
+	b.part("a rule means the pod's port, not the service's", func(b policyBed) {
+		const manifest = `{apiVersion: v1, kind: Service, metadata: {name: counter}, spec: {selector: {app: bank}, ports: [{port: 80, targetPort: 7001}]}}`
+		counter := partyAt("service/counter", "", addr(b.declare(manifest, "east")[0]))
+		b.eventually("the service answers", func() string {
+			conn, err := teller.dial("tcp", netip.AddrPortFrom(counter.v4, 80), silence)
+			if err != nil {
+				return err.Error()
+			}
+			conn.Close()
+			return ""
+		})
+		b.apply("east", about("teller", "egress: [{to: [{podSelector: {}}], ports: [{port: 80}]}]"))
+		b.want(attempt{teller, counter, "80", false})
+		b.waitSaid("east/node1", "it allows port 80/TCP, and this is 7001/TCP", "policy", "explain", "teller", "service/counter:80")
+		b.apply("east", about("teller", "egress: [{to: [{podSelector: {}}], ports: [{port: 7001}]}]"))
+		b.want(attempt{teller, counter, "80", true})
+	})
 	b.part("pods by their range", func(b policyBed) {
 		b.apply("east", about("bank", "ingress: [{from: [{ipBlock: {cidr: 10.1.1.0/24}}, {ipBlock: {cidr: '::/0'}}]}]"))
 		b.want(attempt{teller, bank, "7001", true}, attempt{visitor, bank, "7001", false}, attempt{visitor, bank, "7001/udp6", true})
