@@ -26,6 +26,19 @@ func (d *Datapath) GuardPrograms() [2]*ebpf.Program {
 	return [2]*ebpf.Program{d.guard.ToUnderlay, d.guard.FromUnderlay}
 }
 
+// EditSightings changes when connections were last seen, in nanoseconds since boot.
+// It forgets those that edit returns false for.
+func (d *Datapath) EditSightings(edit func(last *uint64) (keep bool)) (err error) {
+	for key, flow := range maps.Collect(d.sightings.all(&err)) {
+		if edit(&flow.Last) {
+			err = errors.Join(err, d.sightings.put(key, flow))
+		} else {
+			err = errors.Join(err, d.sightings.del(key))
+		}
+	}
+	return err
+}
+
 // EditSessions changes what a node remembers of its clients: when each last connected, in nanoseconds since boot, and the number of its backend. It
 // forgets those that edit returns false for.
 func EditSessions(pinDir string, edit func(used *uint64, backend *uint32) (keep bool)) (n int, err error) {

@@ -199,10 +199,6 @@ func (v *PolicyView) Deny(s policy.Sighting, how policy.Denial) error {
 // Denials returns the latest, in no order.
 func (v *PolicyView) Denials() ([]policy.Seen, error) { return listSeen(&v.denials) }
 
-// Sightings returns the latest connections to this node's pods, and from them to others
-// than the cluster's pods, in no order.
-func (m *Maps) Sightings() ([]policy.Seen, error) { return listSeen(&m.sightings) }
-
 func listSeen(t *table[bpfSightingKey, bpfFlow]) (all []policy.Seen, err error) {
 	start := time.Now().Add(-uptime())
 	for k, v := range t.all(&err) {

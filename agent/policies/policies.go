@@ -28,8 +28,9 @@ type Config struct {
 	Tables *table.Tables
 	Node   identity.Node
 	Kernel *datapath.Policies
-	// Sightings returns the latest connections of this node's pods.
-	Sightings func() ([]policy.Seen, error)
+	// Sightings returns the latest connections of this node's pods, and those that
+	// the given ones have open.
+	Sightings func([]identity.Endpoint) ([]policy.Seen, error)
 	Store     kvstore.Store
 	// Kubernetes has the cluster's policies; nil: they are declared by the local API.
 	Kubernetes *k8s.Policies

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/identity"
 	"causeway/policy"
 )
 
@@ -27,7 +28,11 @@ func (p *Policies) try(ctx context.Context, documents []policy.Document) ([]api.
 	}
 	then, err := p.with(ctx, now, tried)
 	since := time.Now().Add(-recent)
-	seen, errSeen := p.cfg.Sightings()
+	var pods []identity.Endpoint
+	for ep := range below(p.cfg.view(), p.cfg.Tables.Endpoints, "") {
+		pods = append(pods, *ep)
+	}
+	seen, errSeen := p.cfg.Sightings(pods)
 	denied, errDenied := p.denials(since)
 	v, before, changes := p.cfg.view(), policy.Enforced(now.policies), []api.PolicyFlow{}
 	for _, s := range slices.Concat(seen, denied) {

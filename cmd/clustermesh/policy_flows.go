@@ -34,9 +34,9 @@ func newPolicyTryCommand(e *env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "try -f FILE",
 		Short: "Say what policies would cut or open of the last hour's connections, and change nothing",
-		Long: `Say what the policies of a file would cut or open of the connections that began in the last
-hour, and change nothing. "narrowed" ones would depend on names, or on what is said on them.
-It is about TCP and UDP on all nodes of the cluster; --node asks one of them.
+		Long: `Say what the policies of a file would cut or open of the connections that are open
+or began in the last hour, and change nothing. "narrowed" ones would depend on names, or on what
+is said on them. It is about TCP and UDP on all nodes of the cluster; --node asks one of them.
 
 Exit codes:
   0  nothing would be cut

@@ -1,0 +1,112 @@
+package datapath
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
+
+	"causeway/identity"
+	"causeway/policy"
+)
+
+// Sightings returns the latest connections to this node's pods, and from them to
+// others than the cluster's pods, in no order.
+//
+// The programs note a connection of TCP when it begins, and that to a database may
+// have begun weeks ago. So those that the pods have open count as seen just now.
+func (m *Maps) Sightings(pods []identity.Endpoint) ([]policy.Seen, error) {
+	all, err := listSeen(&m.sightings)
+	open := map[policy.Sighting]uint64{}
+	for _, pod := range pods {
+		err = errors.Join(err, countOpen(pod, open))
+	}
+	now, noted := time.Now(), map[policy.Sighting]bool{}
+	for i, seen := range all {
+		noted[seen.Sighting] = true
+		// Only the programs know for whom a proxy has connected.
+		if seen.PeerIdentity = 0; open[seen.Sighting] > 0 {
+			all[i].Last = now
+		}
+	}
+	for s, count := range open {
+		var failed error
+		s.PeerIdentity, failed = m.identityAt(s.Peer)
+		err = errors.Join(err, failed)
+		peersToNote := s.Direction == policy.Egress && s.PeerIdentity.Cluster() == s.PodIdentity.Cluster()
+		if !noted[s] && !peersToNote && s.PeerIdentity != identity.Unknown {
+			all = append(all, policy.Seen{Sighting: s, Count: count, Last: now})
+		}
+	}
+	return all, err
+}
+
+// identityAt returns who has an address, as identity_at in bpf/lib/connections.h does.
+func (m *Maps) identityAt(a netip.Addr) (identity.Number, error) {
+	if _, own, err := m.ownAddresses.get(bpfOwnAddress{Address: toIP(a)}); own || err != nil {
+		return identity.Host, err
+	}
+	address, inMesh, err := m.addresses.get(wholeAddress(a))
+	if !inMesh {
+		return identity.World, err
+	}
+	return identity.Number(address.Identity), nil
+}
+
+// firstEphemeralPort is Linux's default, as in bpf/lib/connections.h.
+const firstEphemeralPort = 32768
+
+// countOpen adds a pod's connections of TCP, without their peers' identities.
+func countOpen(pod identity.Endpoint, open map[policy.Sighting]uint64) error {
+	sockets, err := tcpSockets(pod.NetNS)
+	if err != nil {
+		return fmt.Errorf("listing the connections of pod %s: %w", pod.ID(), err)
+	}
+	listens := map[uint16]bool{}
+	for _, s := range sockets {
+		listens[s.ID.SourcePort] = listens[s.ID.SourcePort] || s.State == netlink.TCP_LISTEN
+	}
+	for _, s := range sockets {
+		own, _ := netip.AddrFromSlice(s.ID.Source)
+		peer, _ := netip.AddrFromSlice(s.ID.Destination)
+		if own, peer = own.Unmap(), peer.Unmap(); s.State != netlink.TCP_ESTABLISHED || own == peer || own != pod.Address && own != pod.Address6 {
+			continue
+		}
+		c := policy.Sighting{Direction: policy.Egress, Pod: own, Peer: peer, PodIdentity: pod.Identity, Protocol: policy.TCP, Port: s.ID.DestinationPort}
+		if port := s.ID.SourcePort; listens[port] || port < firstEphemeralPort && port <= c.Port {
+			c.Direction, c.Port = policy.Ingress, port
+		}
+		open[c]++
+	}
+	return nil
+}
+
+// tcpSockets returns those of a network namespace; none if that is gone.
+func tcpSockets(path string) (all []*netlink.Socket, err error) {
+	ns, err := netns.GetFromPath(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	defer ns.Close()
+	err = inNamespace(ns, func() error {
+		for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
+			sockets, err := netlink.SocketDiagTCP(family)
+			if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+				return fmt.Errorf("the kernel needs CONFIG_INET_DIAG for that: %w", err)
+			}
+			all = append(all, sockets...)
+		}
+		return nil
+	})
+	if errors.Is(err, unix.EINVAL) {
+		return nil, nil // A runtime has unmounted it, and is about to remove its file.
+	}
+	return all, err
+}
