@@ -1,6 +1,10 @@
 package policy
 
-import "testing"
+import (
+	"net/netip"
+	"strings"
+	"testing"
+)
 
 func TestTiers(t *testing.T) {
 	of := func(name string, tier Tier, priority int, actions ...Action) *Policy {
@@ -25,6 +29,33 @@ func TestTiers(t *testing.T) {
 	} {
 		if got := Decide(test.policies, Ingress, &Connection{From: End{Kind: test.from}, To: End{Kind: Pod}}); got.String() != test.want {
 			t.Errorf("%v: %s; want: %s", test.policies, got, test.want)
+		}
+	}
+}
+
+// People ask about a server by its name or by its address, and rules have either.
+func TestServerOutsideByNameOrAddress(t *testing.T) {
+	block := func(cidr string, except ...netip.Prefix) Peer {
+		return Peer{Block: netip.MustParsePrefix(cidr), Except: except}
+	}
+	name, address := Named("api.example", false), End{Kind: World, Address: netip.MustParseAddr("192.0.2.1")}
+	for _, test := range []struct {
+		rule    Peer
+		to      End
+		allowed bool
+		nearly  string
+	}{
+		{block("0.0.0.0/0", netip.MustParsePrefix("0.0.0.0/8")), name, true, ""},
+		{block("::/0"), Named("api.example", true), true, ""},
+		{block("::/0"), name, false, "it allows ::/0"},
+		{block("0.0.0.0/1"), name, false, "it allows 0.0.0.0/1"},
+		{Peer{Name: "*.example"}, name, true, ""},
+		{Peer{Name: "*.example"}, address, false, "while DNS has given it to the pod"},
+	} {
+		spec := Spec{Isolates: [2]bool{Egress: true}, Rules: []Rule{{Peers: []Peer{test.rule}}}}
+		v := Decide([]*Policy{{Tier: Network, Specs: []Spec{spec}}}, Egress, &Connection{From: End{Kind: Pod}, To: test.to})
+		if v.Allowed != test.allowed || !v.Allowed && !strings.Contains(v.Near[0].Why, test.nearly) {
+			t.Errorf("%s, to %v: %s; nearly: %v", test.rule, test.to, v, v.Near)
 		}
 	}
 }

@@ -76,6 +76,16 @@ func Node(cluster, name string, a netip.Addr) End {
 	return End{Kind: Host, Address: a, Cluster: cluster, Labels: map[string]string{NameLabel: name}}
 }
 
+// Named returns an end outside of the mesh of which only a name is known. Its address
+// is in no range but that of its whole family.
+func Named(name string, ipv6 bool) End {
+	e := End{Kind: World, Address: netip.IPv4Unspecified(), Names: []string{name}}
+	if ipv6 {
+		e.Address = netip.IPv6Unspecified()
+	}
+	return e
+}
+
 // Label returns what a selector sees under a key. No label of a pod's own can stand
 // in for its cluster or for its namespace's.
 func (e *End) Label(key string) (value string, ok bool) {

@@ -36,6 +36,9 @@ func nearest(rules []Cited, peer *End, c *Connection) (near []Miss) {
 func missedPeer(r Cited, e *End) Miss {
 	const far = 100
 	miss := Miss{Cited: r, Why: "it allows " + listed(r.Peers), distance: far}
+	if miss.ByName() && e.Kind == World && len(e.Names) == 0 {
+		miss.Why += "; it allows this address too while DNS has given it to the pod for such a name"
+	}
 	for _, p := range r.Peers {
 		if p.Kind != Pod || e.Kind != Pod {
 			continue

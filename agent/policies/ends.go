@@ -70,7 +70,7 @@ func (v view) locate(text string, ipv6 bool) (place, error) {
 	case best != nil:
 		return v.placeOf(best), nil
 	case err == nil && strings.Contains(text, "."):
-		return place{End: policy.End{Kind: policy.World, Names: []string{text}}, name: text}, nil
+		return place{End: policy.Named(text, ipv6), name: text}, nil
 	}
 	return place{}, api.Missing("cluster %s knows no %.300q: want [CLUSTER/]NAMESPACE/POD, node/[CLUSTER/]NAME, service/NAMESPACE/NAME, an address or a name of DNS", v.cluster, text)
 }

@@ -25,6 +25,7 @@ which nearly matched. Nothing is sent. The ends may be in any connected clusters
   192.0.2.7    [2001:db8::7]    api.example.com
 
 The protocol is TCP, or UDP, SCTP, ICMP or ICMPv6, whose type is in place of the port.
+A name is not resolved: rules for that name match it, and those for all addresses.
 
 Exit codes:
   0  it is allowed; of a service, to all of its backends
