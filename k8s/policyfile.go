@@ -15,8 +15,9 @@ import (
 )
 
 // ParsePolicies reads a file of network policies, Namespaces and CiliumCIDRGroups, as
-// ParseServices does one of Services: it refuses all if it cannot honour all.
-func ParsePolicies(cluster string, data []byte) (all []policy.Document, err error) {
+// ParseServices does one of Services: it refuses all if it cannot honour all. The
+// namespace is as kubectl's --namespace, and may be empty.
+func ParsePolicies(cluster, namespace string, data []byte) (all []policy.Document, err error) {
 	texts, err := split(data)
 	if err != nil {
 		return nil, err
@@ -28,7 +29,7 @@ func ParsePolicies(cluster string, data []byte) (all []policy.Document, err erro
 			l.Items = []json.RawMessage{text}
 		}
 		for _, item := range l.Items {
-			d, err := parsePolicy(cluster, item)
+			d, err := parsePolicy(cluster, namespace, item)
 			if err != nil {
 				return nil, fmt.Errorf("document %d: %w", i+1, err)
 			}
@@ -44,7 +45,7 @@ func ParsePolicies(cluster string, data []byte) (all []policy.Document, err erro
 	return all, nil
 }
 
-func parsePolicy(cluster string, text []byte) (policy.Document, error) {
+func parsePolicy(cluster, namespace string, text []byte) (policy.Document, error) {
 	d, err := manifest.Read(cluster, text)
 	if err != nil {
 		return d, err
@@ -53,8 +54,11 @@ func parsePolicy(cluster string, text []byte) (policy.Document, error) {
 		return d, fmt.Errorf(`metadata.name %.80q: want lower-case letters, digits, "-" and "."`, d.Name)
 	}
 	if slices.ContainsFunc(manifest.Types, func(t manifest.Type) bool { return t.Kind == d.Kind && t.Namespaced }) {
-		if d.Namespace = cmp.Or(d.Namespace, "default"); len(validation.IsDNS1123Label(d.Namespace)) > 0 {
+		if d.Namespace = cmp.Or(d.Namespace, namespace, "default"); len(validation.IsDNS1123Label(d.Namespace)) > 0 {
 			return d, fmt.Errorf(`metadata.namespace %.80q: want lower-case letters, digits and "-"`, d.Namespace)
+		}
+		if namespace != "" && d.Namespace != namespace {
+			return d, fmt.Errorf("%s is not in namespace %.80q: leave --namespace out", d.Ref, namespace)
 		}
 	}
 	if d.IsPolicy() {

@@ -147,7 +147,7 @@ func (b policyBed) agent(cluster string) *api.Client {
 // apply declares policies, and waits for all kernels of the cluster.
 func (b policyBed) apply(cluster string, manifests ...string) {
 	b.Helper()
-	_, err := b.agent(cluster).ApplyPolicies(b.Context(), []byte(strings.Join(manifests, "\n---\n")))
+	_, err := b.agent(cluster).ApplyPolicies(b.Context(), api.PolicyFile{Manifests: []byte(strings.Join(manifests, "\n---\n"))})
 	b.must(err)
 	b.await(cluster)
 }
@@ -169,7 +169,7 @@ func (b policyBed) deleteAll() {
 	for _, c := range mustState(b.T, b.bed).Clusters {
 		for _, p := range b.await(c.Name).Policies {
 			if p.Cluster == c.Name {
-				_, err := b.agent(c.Name).DeletePolicies(b.Context(), nil, strings.ReplaceAll(p.Path(), "//", "/"))
+				_, err := b.agent(c.Name).DeletePolicy(b.Context(), strings.ReplaceAll(p.Path(), "//", "/"))
 				b.must(err)
 			}
 		}

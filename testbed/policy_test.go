@@ -179,6 +179,20 @@ func TestPolicies(t *testing.T) {
 		said, _ = b.typed(about("bank", "ingress: [{}]"), "try", "-f", "-")
 		b.wantSaid(said, "opened at ingress")
 	})
+	b.part("a namespace on the command line", func(b policyBed) {
+		closed := about("bank", closedBothWays)
+		for _, step := range [][2]string{
+			{"try -f - -n shop", "it would change no connection"},
+			{"apply -f - -n shop", "NetworkPolicy shop/bank created"},
+			{"delete bank", `there is no "bank"`},
+			{"delete networkpolicy/bank -n shop", "NetworkPolicy shop/bank deleted"},
+		} {
+			said, _ := b.typed(closed, append(strings.Fields(step[0]), "--node", "east/node1", "--dir", b.bed.dir)...)
+			b.wantSaid(said, step[1])
+		}
+		said, _ := b.typed(written("NetworkPolicy", "bank, namespace: web", "podSelector: {}"), "apply", "-f", "-", "-n", "shop")
+		b.wantSaid(said, `NetworkPolicy web/bank is not in namespace "shop"`)
+	})
 	b.part("rules that find no room close the pod", func(b policyBed) {
 		var peers, ports []string
 		for i := range 600 {

@@ -135,15 +135,31 @@ func (c *Client) PolicyStatus(ctx context.Context) (PolicyStatus, error) {
 	return get[PolicyStatus](ctx, c, PathPolicies)
 }
 
+// PolicyFile has manifests, and the namespace of those that name none.
+type PolicyFile struct {
+	Manifests []byte
+	Namespace string
+}
+
+func (c *Client) sendPolicies(ctx context.Context, method, path string, f PolicyFile, answer any) error {
+	return c.do(ctx, method, path+"?namespace="+url.QueryEscape(f.Namespace), "application/yaml", f.Manifests, answer)
+}
+
 // ApplyPolicies declares those of a file: all, or none if one is refused.
-func (c *Client) ApplyPolicies(ctx context.Context, manifests []byte) (results []PolicyResult, err error) {
-	err = c.do(ctx, http.MethodPost, PathPolicies, "application/yaml", manifests, &results)
+func (c *Client) ApplyPolicies(ctx context.Context, f PolicyFile) (results []PolicyResult, err error) {
+	err = c.sendPolicies(ctx, http.MethodPost, PathPolicies, f, &results)
 	return results, err
 }
 
-// DeletePolicies deletes those of a file, or else the one of a name.
-func (c *Client) DeletePolicies(ctx context.Context, manifests []byte, name string) (results []PolicyResult, err error) {
-	err = c.do(ctx, http.MethodDelete, PathPolicies+"?name="+url.QueryEscape(name), "application/yaml", manifests, &results)
+// DeletePolicies deletes those of a file.
+func (c *Client) DeletePolicies(ctx context.Context, f PolicyFile) (results []PolicyResult, err error) {
+	err = c.sendPolicies(ctx, http.MethodDelete, PathPolicies, f, &results)
+	return results, err
+}
+
+// DeletePolicy deletes the one that is called [KIND/][NAMESPACE/]NAME.
+func (c *Client) DeletePolicy(ctx context.Context, name string) (results []PolicyResult, err error) {
+	err = c.do(ctx, http.MethodDelete, PathPolicies+"?name="+url.QueryEscape(name), "", nil, &results)
 	return results, err
 }
 
@@ -163,8 +179,8 @@ func (c *Client) ExplainPolicy(ctx context.Context, q PolicyQuestion) (answers [
 }
 
 // TryPolicies returns what those of a file would change of the node's last hour.
-func (c *Client) TryPolicies(ctx context.Context, manifests []byte) (changes []PolicyFlow, err error) {
-	err = c.do(ctx, http.MethodPost, PathPolicyTry, "application/yaml", manifests, &changes)
+func (c *Client) TryPolicies(ctx context.Context, f PolicyFile) (changes []PolicyFlow, err error) {
+	err = c.sendPolicies(ctx, http.MethodPost, PathPolicyTry, f, &changes)
 	return changes, err
 }
 

@@ -37,7 +37,7 @@ func (p *Policies) readFile(r *http.Request) ([]policy.Document, error) {
 	if err != nil || len(data) > api.MaxBody {
 		return nil, api.Invalid("the file has more than %d bytes, or has not come whole", api.MaxBody)
 	}
-	documents, err := k8s.ParsePolicies(p.cfg.Node.Cluster, data)
+	documents, err := k8s.ParsePolicies(p.cfg.Node.Cluster, r.URL.Query().Get("namespace"), data)
 	if err != nil {
 		return nil, api.Invalid("%w", err)
 	}

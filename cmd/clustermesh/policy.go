@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"path"
 
 	"causeway/agent/api"
 
@@ -29,12 +30,21 @@ func (e *env) asking(run func(cmd *cobra.Command, c *api.Client, args []string) 
 	}
 }
 
-func fileFlag(cmd *cobra.Command, file *string) {
-	cmd.Flags().StringVarP(file, "filename", "f", "", "the `FILE` to read; - is stdin")
+// policyFile is what -f and -n say.
+type policyFile struct{ name, namespace string }
+
+func (f *policyFile) flags(cmd *cobra.Command) {
+	cmd.Flags().StringVarP(&f.name, "filename", "f", "", "the `FILE` to read; - is stdin")
+	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "", "the `NAMESPACE` of policies that name none (default \"default\")")
+}
+
+func (f *policyFile) read(e *env) (api.PolicyFile, error) {
+	manifests, err := e.readFile(f.name)
+	return api.PolicyFile{Manifests: manifests, Namespace: f.namespace}, err
 }
 
 func newPolicyApplyCommand(e *env) *cobra.Command {
-	var file string
+	var file policyFile
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE",
 		Short: "Declare the policies of a file in a cluster without Kubernetes",
@@ -45,39 +55,40 @@ and CiliumCIDRGroup, and Namespace for its labels.`,
 		Example: "  clustermesh policy apply -f closed.yaml",
 		Args:    cobra.NoArgs,
 		RunE: e.asking(func(cmd *cobra.Command, c *api.Client, _ []string) error {
-			manifests, err := e.readFile(file)
+			manifests, err := file.read(e)
 			if err != nil {
 				return err
 			}
 			return e.printPolicyResults(c.ApplyPolicies(cmd.Context(), manifests))
 		}),
 	}
-	fileFlag(cmd, &file)
+	file.flags(cmd)
 	return cmd
 }
 
 func newPolicyDeleteCommand(e *env) *cobra.Command {
-	var file string
+	var file policyFile
 	cmd := &cobra.Command{
 		Use:     "delete (-f FILE | [KIND/][NAMESPACE/]NAME)",
 		Short:   "Delete policies in a cluster without Kubernetes",
 		Example: "  clustermesh policy delete -f closed.yaml\n  clustermesh policy delete shop/closed",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: e.asking(func(cmd *cobra.Command, c *api.Client, args []string) error {
-			if (len(args) == 0) == (file == "") {
+			if (len(args) == 0) == (file.name == "") {
 				return usageError("name a policy or a file, and not both")
 			}
-			if file == "" {
-				return e.printPolicyResults(c.DeletePolicies(cmd.Context(), nil, args[0]))
+			if file.name == "" {
+				kind, name := path.Split(args[0])
+				return e.printPolicyResults(c.DeletePolicy(cmd.Context(), path.Join(kind, file.namespace, name)))
 			}
-			manifests, err := e.readFile(file)
+			manifests, err := file.read(e)
 			if err != nil {
 				return err
 			}
-			return e.printPolicyResults(c.DeletePolicies(cmd.Context(), manifests, ""))
+			return e.printPolicyResults(c.DeletePolicies(cmd.Context(), manifests))
 		}),
 	}
-	fileFlag(cmd, &file)
+	file.flags(cmd)
 	return cmd
 }
 

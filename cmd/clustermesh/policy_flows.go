@@ -30,7 +30,7 @@ func newPolicyDropsCommand(e *env) *cobra.Command {
 }
 
 func newPolicyTryCommand(e *env) *cobra.Command {
-	f, file := formatTable, ""
+	f, file := formatTable, policyFile{}
 	cmd := &cobra.Command{
 		Use:   "try -f FILE",
 		Short: "Say what policies would cut or open of the last hour's connections, and change nothing",
@@ -41,10 +41,10 @@ is said on them. It is about TCP and UDP on all nodes of the cluster; --node ask
 Exit codes:
   0  nothing would be cut
   1  something would, the file is refused, or a node could not be asked`,
-		Example: "  clustermesh policy try -f closed.yaml --context east",
+		Example: "  clustermesh policy try -f closed.yaml -n shop --context east",
 		Args:    cobra.NoArgs,
 		RunE: e.asking(func(cmd *cobra.Command, c *api.Client, _ []string) error {
-			manifests, err := e.readFile(file)
+			manifests, err := file.read(e)
 			if err != nil {
 				return err
 			}
@@ -61,7 +61,7 @@ Exit codes:
 			return err
 		}),
 	}
-	fileFlag(cmd, &file)
+	file.flags(cmd)
 	e.outputFlag(cmd, &f)
 	return cmd
 }
