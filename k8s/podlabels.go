@@ -28,6 +28,9 @@ var passing = map[string]bool{
 	"controller-uid":                           true,
 }
 
+// IsPassing tells whether a label is in identities only while a policy asks for it.
+func IsPassing(key string) bool { return passing[key] }
+
 // podLabels returns the labels that a pod's identity is of, with those passing ones that
 // are used. The error is a sentence for the pod's author.
 func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {

@@ -140,16 +140,10 @@ func (f *inForce) list(v view) []api.Policy {
 		if e.refused != nil {
 			one.Refused = e.refused.Error()
 		}
-		if plain != "" && e.written != nil && authenticates(e.written) {
-			one.Warning = "it requires authentication, and packets of some nodes, such as " + plain + ", are not encrypted: those are dropped"
+		if e.written != nil {
+			one.Warning = strings.Join(warnings(e.written, v.cluster, plain), "; ")
 		}
 		all = append(all, one)
 	}
 	return all
-}
-
-func authenticates(p *policy.Policy) bool {
-	return slices.ContainsFunc(p.Specs, func(s policy.Spec) bool {
-		return slices.ContainsFunc(s.Rules, func(r policy.Rule) bool { return r.Authenticated })
-	})
 }

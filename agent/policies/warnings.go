@@ -1,0 +1,45 @@
+package policies
+
+import (
+	"slices"
+
+	"causeway/k8s"
+	"causeway/policy"
+)
+
+// warnings say why a policy may do less in a cluster than it seems to. plain is a
+// node whose packets are not encrypted, if there is one.
+func warnings(p *policy.Policy, cluster, plain string) (all []string) {
+	if plain != "" && authenticates(p) {
+		all = append(all, "it requires authentication, and packets of some nodes, such as "+plain+", are not encrypted: those are dropped")
+	}
+	if key := passingElsewhere(p, cluster); key != "" {
+		all = append(all, "it selects pods of other clusters by "+key+", which a cluster tells only while one of its own policies names that label: select by another")
+	}
+	return all
+}
+
+func authenticates(p *policy.Policy) bool {
+	return slices.ContainsFunc(p.Specs, func(s policy.Spec) bool {
+		return slices.ContainsFunc(s.Rules, func(r policy.Rule) bool { return r.Authenticated })
+	})
+}
+
+// passingElsewhere returns a label that a peer in other clusters is selected by,
+// and that their identities lack by default.
+func passingElsewhere(p *policy.Policy, cluster string) string {
+	onlyHere := func(r policy.Requirement) bool {
+		return r.Key == policy.ClusterLabel && !r.Not && slices.Equal(r.Values, []string{cluster})
+	}
+	for peer := range p.Peers() {
+		if !peer.Pods.Names(policy.ClusterLabel) || slices.ContainsFunc(peer.Pods, onlyHere) {
+			continue
+		}
+		for _, r := range peer.Pods {
+			if k8s.IsPassing(r.Key) {
+				return r.Key
+			}
+		}
+	}
+	return ""
+}

@@ -1,0 +1,27 @@
+package policies
+
+import (
+	"strings"
+	"testing"
+
+	"causeway/k8s"
+)
+
+func TestLabelsThatOtherClustersDoNotTell(t *testing.T) {
+	for labels, warned := range map[string]bool{
+		"job-name: nightly": false,
+		"job-name: nightly, io.cilium.k8s.policy.cluster: east": false,
+		"job-name: nightly, io.cilium.k8s.policy.cluster: west": true,
+		"app: nightly, io.cilium.k8s.policy.cluster: west":      false,
+	} {
+		documents, err := k8s.ParsePolicies("east", "", []byte(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: jobs},
+  spec: {ingress: [{from: [{podSelector: {matchLabels: {`+labels+`}}}]}]}}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		said := strings.Join(warnings(newEntry(documents[0], true).written, "east", ""), "")
+		if strings.Contains(said, "other clusters by job-name") != warned || !warned && said != "" {
+			t.Errorf("%s: it says %q", labels, said)
+		}
+	}
+}
