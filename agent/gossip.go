@@ -75,7 +75,7 @@ func (a *agent) setupGossip() error {
 		SigningKey: a.signingKey, Incarnation: a.node.Incarnation, Draining: drained,
 		Echo: echo.Send, Deliver: l.deliver, Settled: l.settled, Known: l.known, Changed: l.changed,
 		RingChanged: func(gossip.Ring) { wakeUp(a.ringChanged) }, Dialer: kvstore.NewDialer(),
-		Refused: func(cluster, key string, reason error) { a.refusals.Add(cluster, key, reason) }, Log: a.log.With("from", "gossip"),
+		Refused: a.refusals.AddMessage, Log: a.log.With("from", "gossip"),
 	})
 	a.life = l
 	return err

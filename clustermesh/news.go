@@ -116,7 +116,7 @@ func (f *Follower) applyNews(now time.Time) {
 	defer txn.Abort()
 	for _, n := range offered {
 		if err := f.applyOne(txn, n, now); err != nil {
-			f.Refusals.Add(f.Cluster, n.Key, fmt.Errorf("by gossip: %w", err))
+			f.Refusals.AddMessage(f.Cluster, n.Key, fmt.Errorf("by gossip: %w", err))
 		}
 	}
 	f.judgeAgain(txn)

@@ -2,6 +2,7 @@ package table
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +17,10 @@ const maxRefusals = 1000
 // less than 300.
 const maxRefusalText = 600
 
+// messageShown is how long a refused message is. It stands nowhere, so nothing
+// would end its refusal, and it may only have overtaken its sender's new entry.
+const messageShown = 20 * time.Second
+
 // Refusal is an entry that was refused, and why.
 type Refusal struct {
 	Cluster string // the channel that brought it
@@ -23,9 +28,13 @@ type Refusal struct {
 	Reason  string
 	Count   int // how many different refusals of the key there were in a row
 	Last    time.Time
+	message bool
 }
 
-// Refusals is what was refused and still stands in some store. Safe for concurrent use.
+func (r Refusal) isOver() bool { return r.message && time.Since(r.Last) > messageShown }
+
+// Refusals is what was refused and still stands in some store, and the latest
+// messages that were. Safe for concurrent use.
 type Refusals struct {
 	mu    sync.Mutex
 	byKey map[string]map[string]Refusal
@@ -40,6 +49,15 @@ func NewRefusals() *Refusals {
 // Add records that the channel's key was refused. It tells whether that is news: the same refusal again, when
 // something else has changed, is not.
 func (r *Refusals) Add(cluster, key string, reason error) bool {
+	return r.add(cluster, key, reason, false)
+}
+
+// AddMessage is Add for what gossip has brought. It is forgotten unless it comes again.
+func (r *Refusals) AddMessage(cluster, key string, reason error) {
+	r.add(cluster, key, reason, true)
+}
+
+func (r *Refusals) add(cluster, key string, reason error, message bool) bool {
 	key, text := shorten(key), shorten(reason.Error())
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -50,15 +68,15 @@ func (r *Refusals) Add(cluster, key string, reason error) bool {
 	}
 	old, known := keys[key]
 	if known && old.Reason == text {
-		old.Last = time.Now()
+		old.Last, old.message = time.Now(), old.message && message
 		keys[key] = old
 		return false
 	}
 	r.total[cluster]++
-	if !known && len(keys) >= maxRefusals {
+	if !known && len(keys) >= maxRefusals || known && message && !old.message {
 		return true
 	}
-	keys[key] = Refusal{Cluster: cluster, Key: key, Reason: text, Count: old.Count + 1, Last: time.Now()}
+	keys[key] = Refusal{Cluster: cluster, Key: key, Reason: text, Count: old.Count + 1, Last: time.Now(), message: message}
 	return true
 }
 
@@ -97,6 +115,7 @@ func (r *Refusals) List() []Refusal {
 	defer r.mu.Unlock()
 	var out []Refusal
 	for _, keys := range r.byKey {
+		maps.DeleteFunc(keys, func(_ string, refusal Refusal) bool { return refusal.isOver() })
 		for _, refusal := range keys {
 			out = append(out, refusal)
 		}
