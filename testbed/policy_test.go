@@ -71,20 +71,22 @@ func TestPolicies(t *testing.T) {
 	})
 	b.part("a rule means the pod's port, not the service's", func(b policyBed) {
 		const manifest = `{apiVersion: v1, kind: Service, metadata: {name: counter}, spec: {selector: {app: bank}, ports: [{port: 80, targetPort: 7001}]}}`
-		counter := partyAt("service/counter", "", addr(b.declare(manifest, "east")[0]))
-		b.eventually("the service answers", func() string {
-			conn, err := teller.dial("tcp", netip.AddrPortFrom(counter.v4, 80), silence)
-			if err != nil {
-				return err.Error()
-			}
-			conn.Close()
-			return ""
-		})
+		counter := b.declare(manifest, "east")[0]
+		// The test's own sockets are in no pod's cgroup, where services are translated.
+		connects := func(within time.Duration) bool {
+			_, code := run(b.T, b.bed, "east/pod:teller", "timeout", fmt.Sprint(within.Seconds()), "bash", "-c", "echo >/dev/tcp/"+counter+"/80")
+			return code == 0
+		}
+		b.eventually("the service answers", func() string { return map[bool]string{false: "it does not"}[connects(mayTake)] })
 		b.apply("east", about("teller", "egress: [{to: [{podSelector: {}}], ports: [{port: 80}]}]"))
-		b.want(attempt{teller, counter, "80", false})
+		if connects(2 * silence) {
+			b.Error("the service's port allows it")
+		}
 		b.waitSaid("east/node1", "it allows port 80/TCP, and this is 7001/TCP", "policy", "explain", "teller", "service/counter:80")
 		b.apply("east", about("teller", "egress: [{to: [{podSelector: {}}], ports: [{port: 7001}]}]"))
-		b.want(attempt{teller, counter, "80", true})
+		if !connects(mayTake) {
+			b.Error("the pod's port does not allow it")
+		}
 	})
 	b.part("pods by their range", func(b policyBed) {
 		b.apply("east", about("bank", "ingress: [{from: [{ipBlock: {cidr: 10.1.1.0/24}}, {ipBlock: {cidr: '::/0'}}]}]"))
