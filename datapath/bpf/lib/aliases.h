@@ -132,17 +132,22 @@ static __always_inline bool alias_packet(struct __sk_buff *skb, const struct ali
 	}
 }
 
+static __always_inline const struct node_aliases *aliases_of(const struct ip_addr *node)
+{
+	struct node_key key;
+
+	if (!node)
+		return NULL;
+	key.address = *node; /* Linux 6.1 takes no argument's memory for a key. */
+	return bpf_map_lookup_elem(&aliases, &key);
+}
+
 /* Returns 0, or another number if the packet cannot be translated. It is a global
  * function as alias_transport is. */
 __noinline int alias_translate(struct __sk_buff *skb, const struct ip_addr *node, __u32 to_local, __u32 transport)
 {
-	const struct node_aliases *of;
-	struct node_key key;
+	const struct node_aliases *of = aliases_of(node);
 
-	if (!node)
-		return 1;
-	key.address = *node; /* Linux 6.1 takes no argument's memory for a key. */
-	of = bpf_map_lookup_elem(&aliases, &key);
 	if (!of)
 		return 1;
 	if (skb->protocol == bpf_htons(ETH_P_IP))
@@ -150,15 +155,60 @@ __noinline int alias_translate(struct __sk_buff *skb, const struct ip_addr *node
 	return !alias_packet(skb, &of->v6, false, to_local, transport);
 }
 
+#define ALIAS_OFFSET 0x1fff /* of a fragment */
+
+/* The same for what carries most bytes, TCP in IPv4 without options, by two calls of
+ * the kernel instead of eight. Returns less than 0 for other packets, and leaves them. */
+__noinline int alias_translate_tcp4(struct __sk_buff *skb, const struct ip_addr *node, __u32 to_local)
+{
+	struct iphdr *ip = (void *)(long)skb->data + ETH_HLEN;
+	const struct node_aliases *of;
+	__be32 from, to, old, new;
+	__u32 sum;
+
+	if (skb->protocol != bpf_htons(ETH_P_IP) || (void *)(ip + 1) > (void *)(long)skb->data_end)
+		return -1;
+	if (ip->ihl != sizeof(*ip) / 4 || ip->protocol != IPPROTO_TCP || (ip->frag_off & bpf_htons(ALIAS_OFFSET)))
+		return -1;
+	of = aliases_of(node);
+	if (!of)
+		return 1;
+	from = ip_addr_to_v4(to_local ? &of->v4.real : &of->v4.local);
+	to = ip_addr_to_v4(to_local ? &of->v4.local : &of->v4.real);
+	old = to_local ? ip->saddr : ip->daddr;
+	if ((old & ip_addr_to_v4(&of->v4.mask)) != from)
+		return 0;
+	new = old ^ from ^ to;
+	if (to_local)
+		ip->saddr = new;
+	else
+		ip->daddr = new;
+	/* RFC 1624, equation 3. The header's sum stays, and so does the kernel's of the packet. */
+	sum = (__u16)~ip->check + (~old >> 16) + (__u16)~old + (new >> 16) + (__u16)new;
+	sum = (__u16)sum + (sum >> 16);
+	ip->check = ~(sum + (sum >> 16));
+	return bpf_l4_csum_replace(skb, ETH_HLEN + sizeof(*ip) + __builtin_offsetof(struct tcphdr, check), old, new, BPF_F_PSEUDO_HDR | sizeof(new)) != 0;
+}
+
+static __always_inline bool alias_of_node(struct __sk_buff *skb, const struct node *node, bool to_local)
+{
+	int failed;
+
+	if (!(node->flags & NODE_ALIASED))
+		return true;
+	failed = alias_translate_tcp4(skb, &node->address, to_local);
+	return !(failed < 0 ? alias_translate(skb, &node->address, to_local, alias_transport(skb)) : failed);
+}
+
 /* Gives a packet that goes to a node its real destination. Returns false if it
  * must be dropped. Pointers into the packet are invalid afterwards. */
 static __always_inline bool alias_to_real(struct __sk_buff *skb, const struct node *node)
 {
-	return !(node->flags & NODE_ALIASED) || !alias_translate(skb, &node->address, false, alias_transport(skb));
+	return alias_of_node(skb, node, false);
 }
 
 /* Gives a packet that comes from a node the local name of its source, likewise. */
 static __always_inline bool alias_to_local(struct __sk_buff *skb, const struct node *node)
 {
-	return !(node->flags & NODE_ALIASED) || !alias_translate(skb, &node->address, true, alias_transport(skb));
+	return alias_of_node(skb, node, true);
 }
