@@ -88,7 +88,11 @@ func (u *upstream) readAnswer(fd uintptr) bool {
 		if x.answer == nil {
 			x.answer = takeBuffer(answerBuffer)
 		}
-		n, err := u.tryRead(fd, x.answer.space())
+		into := x.answer.space()
+		if u.spliced && x.answer.len() == 0 {
+			into = into[:min(len(into), usualHead)]
+		}
+		n, err := u.tryRead(fd, into)
 		if err == errAgain {
 			if x.answer.len() == 0 {
 				x.answer.release()

@@ -61,7 +61,7 @@ func (x *transfer) pass(e *balance.Endpoint, u *upstream) balance.Outcome {
 	x.answering()
 	x.armBody(boundBoth)
 	x.writeAnswer(part)
-	if x.splices(u) {
+	if u.spliced = x.splices(u); u.spliced {
 		x.unsent = x.out.bytes()
 	} else if _, err := c.write(x.out.bytes()); err != nil {
 		return x.broken(u, errClientGone)

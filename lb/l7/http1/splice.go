@@ -15,6 +15,10 @@ import (
 // leastSplice is from how many bytes on two more calls cost less than two copies.
 const leastSplice = 24 << 10
 
+// usualHead is what is read first of a backend whose last answer was large, in
+// bytes. What is read with the head is copied twice, and the rest is not.
+const usualHead = 1 << 10
+
 // pipe is the two ends of one.
 type pipe [2]int
 

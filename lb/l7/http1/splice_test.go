@@ -1,0 +1,43 @@
+package http1
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// A large answer changes how the next one on its connection is read.
+func TestAnswersAfterALargeOne(t *testing.T) {
+	data := make([]byte, 300<<10)
+	rand.NewChaCha8([32]byte{}).Read(data)
+	p := start(t, nil, web(t, func(w http.ResponseWriter, r *http.Request) {
+		var head, body int
+		fmt.Sscanf(r.URL.Path, "/%d/%d", &head, &body)
+		w.Header().Set("Filler", strings.Repeat("x", head))
+		w.Header().Set("Content-Length", strconv.Itoa(body))
+		w.Write(data[:body])
+	}))
+	c := client(t)
+	ask := func(head, body int) {
+		answer, err := c.Get(p.url(fmt.Sprintf("/%d/%d", head, body)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer answer.Body.Close()
+		got, err := io.ReadAll(answer.Body)
+		if filler := answer.Header.Get("Filler"); err != nil || len(filler) != head || !bytes.Equal(got, data[:body]) {
+			t.Errorf("a field of %d bytes and a body of %d: got %d and %d, %v", head, body, len(filler), len(got), err)
+		}
+	}
+	for _, head := range []int{0, usualHead, 3 * answerBuffer} {
+		for _, body := range []int{0, 13, usualHead, leastSplice, leastSplice + usualHead, len(data)} {
+			ask(0, 64<<10)
+			ask(head, body)
+		}
+	}
+}
