@@ -12,8 +12,12 @@ import (
 	"time"
 )
 
-// pickedSpecs is a regular expression. Where it is set, all specs run that apply here and whose name matches, instead of those of Conformance.
+// pickedSpecs is a regular expression. Where it is set, all specs run that apply here and whose name matches, instead of usualSpecs.
 var pickedSpecs, pickSpecs = os.LookupEnv("CAUSEWAY_SPECS")
+
+// usualSpecs are those of Conformance, and two of NetworkPolicy. Each of these takes
+// most of a minute, so the other 45 are left to "go tool task test:policy".
+const usualSpecs = `\[Conformance\]|Netpol .*('default-deny-all' policy|ingress access from namespace on one named port)`
 
 // leftOutSpecs do not run when all are asked for. Names are regular expressions, and the first that matches gives the reason.
 var leftOutSpecs = []struct{ names, reason string }{
@@ -39,7 +43,7 @@ func TestKubernetesNetwork(t *testing.T) {
 			options = append(options, "--skip="+left.names)
 		}
 	} else {
-		options, bed = []string{"--label-filter=sig-network && Conformance"}, kubernetesBed(t).bed
+		options, bed = []string{"--label-filter=sig-network", "--focus=" + usualSpecs}, kubernetesBed(t).bed
 	}
 	passed, left := runNetworkSpecs(t, bed, append(options, "--flake-attempts=2")...)
 	fmt.Printf("%d specs passed\n", passed)
