@@ -2,10 +2,13 @@ package k8s
 
 import (
 	"errors"
+	"log/slog"
+	"strings"
 	"testing"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/klog/v2"
 )
 
 // An API server that is starting forbids everything, until it has read the roles.
@@ -16,5 +19,18 @@ func TestKindThatIsNotInstalledIsNoProblem(t *testing.T) {
 	}
 	if s.api.noteKind(kind.Resource, apierrors.NewNotFound(kind, "")); s.Status().LastError != "" {
 		t.Errorf("it is told still: %s", s.Status().LastError)
+	}
+}
+
+// A kind that is not installed is an error to client-go, every few seconds.
+func TestErrorsOfClientGoAreForDebugging(t *testing.T) {
+	for level, want := range map[slog.Level]int{slog.LevelInfo: 0, slog.LevelDebug: 1} {
+		var log strings.Builder
+		s := new(Source)
+		s.cfg.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: level}))
+		klog.FromContext(s.quietly(t.Context())).Error(errors.New("not found"), "Failed to watch")
+		if strings.Count(log.String(), "Failed to watch") != want {
+			t.Errorf("at level %s the log has %q", level, &log)
+		}
 	}
 }
