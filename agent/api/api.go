@@ -162,6 +162,8 @@ type Store struct {
 	MembersAway int `json:"membersAway,omitempty"`
 	// Degraded says which of them, and what to do; empty: none.
 	Degraded string `json:"degraded,omitempty"`
+	// Findings are what has to be done about it although it works, a sentence each.
+	Findings []string `json:"findings,omitempty"`
 }
 
 // Refusal is an entry that was refused, and why.

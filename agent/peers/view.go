@@ -152,10 +152,11 @@ func expired(cert *x509.Certificate, now time.Time) string {
 	return ""
 }
 
-// storeProblem says what is wrong with reading a peer's store.
+// storeProblem says what is wrong with reading a peer's store. One whose disk fills
+// up is read all the same.
 func (p *Peers) storeProblem(c *Channel) string {
-	_, problems := c.State(p.cfg.Refusals, c.Peer().Since)
-	return strings.Join(problems, "; ")
+	store, problems := c.State(p.cfg.Refusals, c.Peer().Since)
+	return strings.Join(problems[len(store.Findings):], "; ")
 }
 
 // gossipPlane says how gossip with a peer is. A node that is no speaker knows
@@ -247,7 +248,8 @@ func overviewNodes(o gossip.Overview, cluster string) (nodes []string) {
 // connected channel is called stale.
 const staleHeartbeat = 20 * time.Second
 
-// State says how a channel is, and in sentences what is wrong with it.
+// State says how a channel is, and in sentences what is wrong with it: first the
+// store's findings.
 func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store, []string) {
 	store, follower := c.Store.Status(), c.Follower.State()
 	s := api.Store{
@@ -259,10 +261,10 @@ func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store,
 	if !follower.Heartbeat.IsZero() {
 		s.HeartbeatAge = time.Since(follower.Heartbeat).Milliseconds()
 	}
-	var problems []string
 	for _, finding := range store.Findings {
-		problems = append(problems, fmt.Sprintf("store of cluster %s: %s", c.Cluster, finding))
+		s.Findings = append(s.Findings, fmt.Sprintf("store of cluster %s: %s", c.Cluster, finding))
 	}
+	problems := slices.Clone(s.Findings)
 	switch {
 	case !store.Connected:
 		problems = append(problems, fmt.Sprintf("store of cluster %s: %s; what was known of it stays in force", c.Cluster, cmp.Or(store.LastError, "not reached yet")))

@@ -49,9 +49,10 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	for _, c := range s.Channels.All() {
 		state, problems := c.State(s.Refusals, s.started)
 		out.Stores = append(out.Stores, state)
-		if c.Local {
-			out.Problems = append(out.Problems, problems...)
+		if !c.Local {
+			problems = state.Findings // The others are said of the peer.
 		}
+		out.Problems = append(out.Problems, problems...)
 	}
 	out.Peers = s.Peers.List()
 	for _, p := range out.Peers {
