@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"runtime/metrics"
 	"strconv"
 	"time"
 
@@ -23,21 +24,35 @@ const (
 // well as a child, has that of the thread which starts it. So it is set until no thread is left that has another.
 func setTimerSlack(slack time.Duration) error {
 	wanted := strconv.FormatInt(slack.Nanoseconds(), 10)
-	for changed := true; changed; {
-		changed = false
+	until := time.Now().Add(threadPatience)
+	for again := true; again; {
 		threads, err := os.ReadDir("/proc/self/task")
 		if err != nil {
 			return err
 		}
+		// One that is being made has copied its parent's already, and is not listed yet.
+		again = len(threads) < threadsBegun() && time.Now().Before(until)
 		for _, thread := range threads {
 			did, err := setThreadTimerSlack(thread.Name(), wanted)
 			if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ESRCH) { // It may have ended meanwhile.
 				return fmt.Errorf("timer slack of %v: %w", slack, err)
 			}
-			changed = changed || did
+			again = again || did
 		}
 	}
 	return nil
+}
+
+// threadPatience bounds the wait for threads that are being made.
+const threadPatience = time.Second
+
+// threadsBegun counts the runtime's threads, with those that the kernel has yet to make.
+func threadsBegun() int {
+	count := []metrics.Sample{{Name: "/sched/threads/total:threads"}}
+	if metrics.Read(count); count[0].Value.Kind() != metrics.KindUint64 {
+		return 0
+	}
+	return int(count[0].Value.Uint64())
 }
 
 // setThreadTimerSlack tells whether the thread had another.
