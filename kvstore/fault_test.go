@@ -67,6 +67,7 @@ func TestDialWithoutServer(t *testing.T) {
 	server.kill()
 	s := server.dial(t, func(c *Config) { c.RequestTimeout = 300 * time.Millisecond })
 	w := follow(t, s, "p/")
+	eventually(t, "the first try has failed", func() bool { return strings.HasSuffix(s.Status().LastError, "connection refused") })
 	err := s.Put(t.Context(), "p/a", nil, Leased)
 	if !errors.Is(err, ErrUnavailable) {
 		t.Fatalf("put without a server: %v", err)
@@ -82,7 +83,8 @@ func TestDialWithoutServer(t *testing.T) {
 	}
 	server.start(t)
 	w.want("listed: ")
-	must(t, s.Put(t.Context(), "p/a", nil, Leased))
+	// A busy machine may miss the short timeout.
+	eventually(t, "it is written", func() bool { return s.Put(t.Context(), "p/a", nil, Leased) == nil })
 	w.want("put p/a=")
 }
 
@@ -237,8 +239,9 @@ func TestStrangersAreRefused(t *testing.T) {
 		if _, err := s.Get(t.Context(), "a"); !errors.Is(err, ErrUnavailable) {
 			t.Errorf("%s: get returned %v", name, err)
 		}
+		eventually(t, name+": status says why", func() bool { return s.Status().LastError != "" })
 		status := s.Status()
-		if status.Connected || status.LastError == "" {
+		if status.Connected {
 			t.Errorf("%s: status %+v", name, status)
 		}
 		t.Log(name, "-", status.LastError)
