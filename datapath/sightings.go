@@ -38,8 +38,8 @@ func (m *Maps) Sightings(pods []identity.Endpoint) ([]policy.Seen, error) {
 		var failed error
 		s.PeerIdentity, failed = m.identityAt(s.Peer)
 		err = errors.Join(err, failed)
-		peersToNote := s.Direction == policy.Egress && s.PeerIdentity.Cluster() == s.PodIdentity.Cluster()
-		if !noted[s] && !peersToNote && s.PeerIdentity != identity.Unknown {
+		notedByPeer := s.Direction == policy.Egress && s.PeerIdentity.Cluster() == s.PodIdentity.Cluster()
+		if !noted[s] && !notedByPeer && s.PeerIdentity != identity.Unknown {
 			all = append(all, policy.Seen{Sighting: s, Count: count, Last: now})
 		}
 	}
