@@ -58,24 +58,24 @@ tasks:
           long='causeway/kvstore causeway/k8s causeway/clustermesh/gossip'
           waiting='causeway/k8s/install causeway/tunnel causeway/testbed/clients'
           own='^TestKubernetes(Install|InstallChained|Chained|SameRanges)$'
-          # Beds wait most of the time, so there are three rows. In beds, memory is cheaper than collecting it.
-          (
-            export GOGC=400
-            part beds -p 1 -parallel 3 -skip '^TestKubernetes' $beds
-            part kubernetes -parallel 3 -run '^TestKubernetes' -skip "$own" ./testbed
-          ) &
+          # One kind after the other. The processors are the limit, so more at once saves little time, and starves tests until they fail.
           (
             part serial -p 1 $serial
             part concurrent {{.RACE}} -p 1 -run "$concurrent" $serial
             part large -p 1 -run "$large" $long
-            export GOGC=400
-            part kubernetes-own -run "$own" ./testbed
+            HIDE=skipped part short {{.RACE}} -p 1 -short -skip '^TestReleased' $beds
+            # Modules of their own; the first with the flags that it is built with: most of what it needs is compiled already.
+            (cd testbed/kubernetes && CGO_ENABLED=0 go test -vet=off -trimpath -count 1 -p 1 ./...) || touch "$RESULTS/failed"
+            (cd deploy/package && go test -vet=off -count 1 .) || touch "$RESULTS/failed"
           ) &
           part units {{.RACE}} -p 2 -skip "$large" $waiting $long $(go list ./... | grep -vxF "$(printf '%s\n' $waiting $long $serial $beds)")
-          HIDE=skipped part short {{.RACE}} -p 1 -short -skip '^TestReleased' $beds
-          # Modules of their own; the first with the flags that it is built with: most of what it needs is compiled already.
-          (cd testbed/kubernetes && CGO_ENABLED=0 go test -vet=off -trimpath -count 1 -p 1 ./...) || touch "$RESULTS/failed"
-          (cd deploy/package && go test -vet=off -count 1 .) || touch "$RESULTS/failed"
+          wait
+          # In beds, memory is cheaper than collecting it.
+          export GOGC=400
+          part beds -p 1 -parallel 3 -skip '^TestKubernetes' $beds
+          # Kubernetes waits even longer: tests that bring up a bed of their own run beside those that share one.
+          part kubernetes-own -run "$own" ./testbed &
+          part kubernetes -parallel 3 -run '^TestKubernetes' -skip "$own" ./testbed
           wait
         {{- end}}
         [ ! -e "$RESULTS/failed" ]
