@@ -8,7 +8,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -233,9 +232,9 @@ func removeOldBuilds(cache string, keep int) error {
 	return errors.Join(errs...)
 }
 
-// installKubernetes copies the program into the bed, and gives it the names that it is called by. The other programs come along if they are beside it, where agnhost has to be.
+// installKubernetes puts the program into the bed, and gives it the names that it is called by. The other programs come along if they are beside it, where agnhost has to be.
 func (b *Bed) installKubernetes(program string) error {
-	if err := copyProgram(program, filepath.Join(b.binDir(), kubernetesProgram)); err != nil {
+	if err := placeProgram(program, filepath.Join(b.binDir(), kubernetesProgram)); err != nil {
 		return err
 	}
 	for _, name := range kubernetesNames {
@@ -243,11 +242,11 @@ func (b *Bed) installKubernetes(program string) error {
 			return err
 		}
 	}
-	if err := copyProgram(filepath.Join(filepath.Dir(program), agnhostProgram), filepath.Join(b.binDir(), agnhostProgram)); err != nil {
+	if err := placeProgram(filepath.Join(filepath.Dir(program), agnhostProgram), filepath.Join(b.binDir(), agnhostProgram)); err != nil {
 		return fmt.Errorf("%s belongs beside %s, as both are built: %w", agnhostProgram, program, err)
 	}
 	for _, name := range append([]string{echoProgram, conntrackProgram}, referencePlugins...) {
-		err := copyProgram(filepath.Join(filepath.Dir(program), name), filepath.Join(b.binDir(), name))
+		err := placeProgram(filepath.Join(filepath.Dir(program), name), filepath.Join(b.binDir(), name))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -255,20 +254,3 @@ func (b *Bed) installKubernetes(program string) error {
 	return nil
 }
 
-// copyProgram copies a file that is run from where it is copied to.
-func copyProgram(from, to string) error {
-	src, err := os.Open(from)
-	if err != nil {
-		return fmt.Errorf("opening the program to run: %w", err)
-	}
-	defer src.Close()
-	dst, err := os.OpenFile(to, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o755)
-	if err != nil {
-		return err
-	}
-	if _, err := io.Copy(dst, src); err != nil {
-		dst.Close()
-		return fmt.Errorf("copying the program to run: %w", err)
-	}
-	return dst.Close()
-}

@@ -55,7 +55,7 @@ func releasedProgram(t *testing.T) string {
 	if out, err := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-c", build, "build", release, source, part).CombinedOutput(); err != nil {
 		t.Fatalf("building the release %s, which takes a clone with its history: %v\n%s", release, err, out)
 	}
-	if err := copyProgram(part, built+".part"); err != nil {
+	if err := placeProgram(part, built+".part"); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Rename(built+".part", built); err != nil {
@@ -249,7 +249,7 @@ func TestReleasedMesh(t *testing.T) {
 	}
 	replaceBy := func(path string) {
 		installed := filepath.Join(old.dir, "bin", "clustermesh")
-		if err := errors.Join(copyProgram(path, installed+".new"), os.Rename(installed+".new", installed)); err != nil {
+		if err := errors.Join(placeProgram(path, installed+".new"), os.Rename(installed+".new", installed)); err != nil {
 			t.Fatal(err)
 		}
 		for _, part := range [][]string{{"agent", "east/node1"}, {"kvstore", "east"}, {"agent", "east/node2"}} {
@@ -293,7 +293,7 @@ func (m *mesh) startReleased(cluster, node string) {
 	m.Helper()
 	v, installed := Victim{Kind: kindAgent, Cluster: cluster, Node: node}, m.bed.binary()
 	m.kill(v)
-	if err := errors.Join(os.Rename(installed, installed+".now"), copyProgram(releasedProgram(m.T), installed)); err != nil {
+	if err := errors.Join(os.Rename(installed, installed+".now"), placeProgram(releasedProgram(m.T), installed)); err != nil {
 		m.Fatal(err)
 	}
 	m.start(v)

@@ -328,7 +328,7 @@ func (b *Bed) installBinary(from string) error {
 	if err := os.MkdirAll(b.binDir(), 0o700); err != nil {
 		return err
 	}
-	return copyProgram(from, b.binary())
+	return placeProgram(from, b.binary())
 }
 
 // makeNetwork makes the underlay and the namespace of every store and node.
