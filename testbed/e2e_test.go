@@ -122,12 +122,15 @@ func (m *mesh) eventually(what string, problem func() string) {
 	m.Helper()
 	ctx, cancel := context.WithTimeout(m.Context(), time.Minute)
 	defer cancel()
-	for {
+	for wait := newPatience(); ; {
 		p := problem()
 		if p == "" {
 			return
 		}
-		if pause(ctx, 20*time.Millisecond) != nil {
+		if holdPromises {
+			wait = newPatience() // how long it took is measured
+		}
+		if pause(ctx, min(wait.next(), 200*time.Millisecond)) != nil {
 			m.Fatalf("%s: %s", what, p)
 		}
 	}

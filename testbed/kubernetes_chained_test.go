@@ -103,14 +103,12 @@ func TestKubernetesChained(t *testing.T) {
 		m.waitAnswers("west", slices.Concat(east, west)...)
 		port := m.in("east", "get", "service", "own", "-o", "jsonpath={.spec.ports[0].nodePort}")
 		for what, url := range map[string]string{"by its name": "http://own/hostname", "at its node port": "http://172.29.1.11:" + port + "/hostname"} {
-			by := map[string]bool{}
-			for range 20 {
-				by[ask(m, "east", url)] = true
+			by, own := m.answersAt("east", url, 20), 0
+			for _, name := range east {
+				own += by[name]
 			}
-			for name := range by {
-				if !slices.Contains(east, name) {
-					m.Errorf("the ordinary service is answered %s by %q, want one of %q", what, name, east)
-				}
+			if own != 20 {
+				m.Errorf("20 requests to the ordinary service %s are answered by %v, want all by %q", what, by, east)
 			}
 		}
 		for _, row := range mustFrontends(m.kube, "east") {

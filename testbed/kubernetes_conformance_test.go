@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,32 +16,46 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
+// A selection of specs is what ginkgo is told for each of some runs side by side.
+type selection [][]string
+
+var (
+	// Specs have namespaces of their own, and wait most of the time. Those of
+	// connectivity take longest, so they begin with the others.
+	allSpecs = selection{{"--label-filter=Connectivity"}, {"--label-filter=!Connectivity"}}
+	// addressSpecs look at pods' addresses, or send to them. The others are about
+	// which objects and ports there are.
+	addressSpecs = selection{
+		{"--label-filter=Connectivity", "--focus=accessible through DNS"},
+		{"--label-filter=!Connectivity && (DNS || EndpointSlice)"},
+	}
+)
+
 // MCS-API's own tests of what implements it, those of what is optional too.
 func TestKubernetesConformance(t *testing.T) {
 	t.Parallel()
-	kubernetesBed(t).conforms()
+	kubernetesBed(t).conforms(allSpecs)
 }
 
-// conforms runs them in east and west, each as a test of its own, but for those
-// whose names have one of some texts in them.
-func (k *kube) conforms(but ...string) {
+// conforms runs some of them in east and west, each as a test of its own, but
+// for those whose names have one of some texts in them.
+func (k *kube) conforms(picked selection, but ...string) {
 	t := k.T
 	program, err := BuildKubernetes(t.Context(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var skip []string
+	// The suite gives what it runs in a pod 4 s, which is little on a machine that does much else.
+	options := []string{"--flake-attempts=3", "--procs=3"}
 	for _, text := range but {
-		skip = append(skip, "--skip="+text)
+		options = append(options, "--skip="+text)
 	}
-	// Specs have namespaces of their own, and wait most of the time. Those of connectivity take longest, so they begin with the others.
-	reports := make([][]specReport, 2)
+	reports := make([][]specReport, len(picked))
 	g, ctx := errgroup.WithContext(t.Context())
-	for i, labels := range []string{"Connectivity", "!Connectivity"} {
+	for i, pick := range picked {
 		dir := t.TempDir()
 		g.Go(func() (err error) {
-			// The suite gives what it runs in a pod 4 s, which is little on a machine that does much else.
-			reports[i], err = runSuite(ctx, filepath.Dir(program), "conformance.test", dir, append([]string{"--procs=3", "--label-filter=" + labels, "--flake-attempts=3"}, skip...),
+			reports[i], err = runSuite(ctx, filepath.Dir(program), "conformance.test", dir, slices.Concat(options, pick),
 				[]string{"-kubeconfig=" + k.bed.Kubeconfig(), "-contexts=east,west"})
 			return err
 		})
@@ -50,16 +63,12 @@ func (k *kube) conforms(but ...string) {
 	if err := g.Wait(); err != nil {
 		t.Fatal(err)
 	}
-	specs := map[string]specReport{}
-	for _, s := range slices.Concat(reports...) {
-		// Each run skips what the other one does.
-		if known, there := specs[s.name()]; !there || known.State == "skipped" {
-			specs[s.name()] = s
+	for i, specs := range reports {
+		if specs = slices.DeleteFunc(specs, specReport.notPicked); len(specs) == 0 {
+			t.Errorf("%q picks no spec", picked[i])
 		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(specs)) {
-		if !slices.ContainsFunc(but, func(text string) bool { return strings.Contains(name, text) }) {
-			t.Run(name, specs[name].check)
+		for _, s := range specs {
+			t.Run(s.name(), s.check)
 		}
 	}
 }
@@ -101,6 +110,9 @@ func (s specReport) name() string {
 	return strings.Join(strings.Fields(strings.Join(append(slices.Clone(s.ContainerHierarchyTexts), s.LeafNodeText), " ")), " ")
 }
 
+// notPicked tells whether ginkgo has skipped it, and not the spec itself, as for want of nodes.
+func (s specReport) notPicked() bool { return s.State == "skipped" && s.Failure.Message == "" }
+
 // check fails the test as the spec did, and says its steps.
 func (s specReport) check(t *testing.T) {
 	t.Logf("%s after %.1f s, at attempt %d", s.State, s.RunTime.Seconds(), s.NumAttempts)
@@ -127,8 +139,9 @@ apiVersion: multicluster.x-k8s.io/v1beta1
 kind: ServiceExport
 metadata: {name: shop, namespace: exported}
 `)
+	const url = "http://shop.exported.svc.clusterset.local/hostname"
 	ask := func(c string) string {
-		out, err := m.try("", "--context", c, "-n", "exported", "exec", "client", "--", "curl", "-sS", "--max-time", "2", "http://shop.exported.svc.clusterset.local/hostname")
+		out, err := m.try("", "--context", c, "-n", "exported", "exec", "client", "--", "curl", "-sS", "--max-time", "2", url)
 		if err != nil {
 			return err.Error()
 		}
@@ -142,10 +155,8 @@ metadata: {name: shop, namespace: exported}
 			}
 			return ""
 		})
-		for range 10 {
-			if got := ask(c); got != server {
-				t.Errorf("asked in %s: %s, which does not export it; want %s", c, got, server)
-			}
+		if by := m.answersAt(c, url, 10); by[server] != 10 {
+			t.Errorf("10 requests in %s are answered by %v, want all by %s, whose cluster exports it", c, by, server)
 		}
 	}
 	m.in("west", "delete", "serviceexport", "shop")

@@ -107,7 +107,14 @@ func (m *kubeMesh) pods(cluster string) []string {
 // answers says who of shop answered a client how often, of n requests of curl.
 func (m *kubeMesh) answers(cluster string, n int) map[string]int {
 	m.Helper()
-	script := fmt.Sprintf("for i in $(seq %d); do curl -sS --max-time 5 http://shop/hostname; echo; done", n)
+	return m.answersAt(cluster, "http://shop/hostname", n)
+}
+
+// answersAt is answers at any URL. Each request has a connection of its own, and
+// one that fails is not counted.
+func (m *kubeMesh) answersAt(cluster, url string, n int) map[string]int {
+	m.Helper()
+	script := fmt.Sprintf(`curl -sS --max-time 5 -H 'Connection: close' -w '\n' '%s?[1-%d]'; true`, url, n)
 	by := map[string]int{}
 	for _, name := range strings.Fields(m.in(cluster, "exec", "client", "--", "sh", "-c", script)) {
 		by[name]++

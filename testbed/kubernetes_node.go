@@ -69,6 +69,12 @@ func (b *Bed) images() []image {
 	for i := range images {
 		// The bed's programs are found in containers as on nodes.
 		images[i].Env = map[string]string{"PATH": b.binDir() + ":/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
+		// What the bed's other processes are told of their share of the machine.
+		for _, name := range []string{"GOMAXPROCS", "GOGC"} {
+			if value, set := os.LookupEnv(name); set {
+				images[i].Env[name] = value
+			}
+		}
 	}
 	return images
 }

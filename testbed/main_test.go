@@ -51,6 +51,7 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	binaryDir = dir
+	beThrifty()
 	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
 		if err := takeKubernetesDown(); err != nil {
 			code = max(code, report(err))
