@@ -28,14 +28,16 @@ tasks:
       out, and listed at the end. With CI=true, leaving out any test is a failure.
 
       More arguments go to go test:  go tool task test -- -run TestStore ./kvstore
+      Keep what each test printed and took, as go test -json says it:  KEEP=DIRECTORY go tool task test
     vars:
       RACE:
         sh: if [ "$(go env CGO_ENABLED)" = 1 ] && command -v "$(go env CC)" >/dev/null; then echo -race; fi
     env:
+      RAPID_SEED: 1 # Property tests try the same each time; soak tries what is new.
       RESULTS:
         sh: mktemp -d -t causeway-test.XXXXXX
     cmds:
-      - defer: rm -rf "$RESULTS"
+      - defer: 'if [ -n "${KEEP:-}" ]; then cp -rT "$RESULTS" "$KEEP"; fi; rm -rf "$RESULTS"'
       - defer: 'echo "the slowest tests:"; cat "$RESULTS"/*.json | go tool gotestsum tool slowest --threshold 15s'
       - |
         # part NAME ARGUMENTS… runs some of the tests, and notes whether they failed. Lint vets all of it, so nothing is vetted here.
@@ -58,8 +60,12 @@ tasks:
           long='causeway/kvstore causeway/k8s causeway/clustermesh/gossip'
           waiting='causeway/k8s/install causeway/tunnel causeway/testbed/clients'
           own='^TestKubernetes(Install|InstallChained|Chained|SameRanges)$'
-          # One kind after the other. The processors are the limit, so more at once saves little time, and starves tests until they fail.
-          (
+          # Memory is cheaper than collecting it, and the race detector need not wait a second at each end.
+          export GOGC=400 GORACE=atexit_sleep_ms=0 CAUSEWAY_AMONG_ALL=1
+          # The processors are the limit: more at once than this saves no time, and starves tests until they fail. So beds
+          # without Kubernetes, which wait most of the time, come two at a time beside all the rest.
+          part beds -p 1 -parallel 2 -skip '^TestKubernetes' $beds &
+          serial() (
             part serial -p 1 $serial
             part concurrent {{.RACE}} -p 1 -run "$concurrent" $serial
             part large -p 1 -run "$large" $long
@@ -67,12 +73,12 @@ tasks:
             # Modules of their own; the first with the flags that it is built with: most of what it needs is compiled already.
             (cd testbed/kubernetes && CGO_ENABLED=0 go test -vet=off -trimpath -count 1 -p 1 ./...) || touch "$RESULTS/failed"
             (cd deploy/package && go test -vet=off -count 1 .) || touch "$RESULTS/failed"
-          ) &
-          part units {{.RACE}} -p 2 -skip "$large" $waiting $long $(go list ./... | grep -vxF "$(printf '%s\n' $waiting $long $serial $beds)")
-          wait
-          # In beds, memory is cheaper than collecting it.
-          export GOGC=400
-          part beds -p 1 -parallel 3 -skip '^TestKubernetes' $beds
+          )
+          (
+            serial &
+            part units {{.RACE}} -p 2 -skip "$large" $waiting $long $(go list ./... | grep -vxF "$(printf '%s\n' $waiting $long $serial $beds)")
+            wait
+          )
           # Kubernetes waits even longer: tests that bring up a bed of their own run beside those that share one.
           part kubernetes-own -run "$own" ./testbed &
           part kubernetes -parallel 3 -run '^TestKubernetes' -skip "$own" ./testbed
@@ -104,6 +110,8 @@ tasks:
     vars:
       BASE:
         sh: echo '{{.BASE}}' | grep . || git rev-parse -q --verify --symbolic-full-name origin/main || echo main
+    env:
+      RAPID_SEED: 1
     cmd: |
       # Each changed file belongs to the nearest folder above it that has a package.
       changed=$({ git diff --name-only "$(git merge-base HEAD {{.BASE}})"; git ls-files --others --exclude-standard; } | while read -r file; do
@@ -568,7 +576,7 @@ tasks:
   soak:
     desc: "What takes longer than CI may: long scenarios, faults under traffic, and the fuzzers (root)"
     summary: |
-      Runs the scenarios for as long as they say "in a soak", as 10 minutes at 5 % loss on all links; gives each fuzz target some time; and
+      Runs the scenarios for as long as they say "in a soak", as 10 minutes at 5 % loss on all links; gives each fuzz target some time and property tests new seeds; and
       repeats the end-to-end tests of faults under traffic. An hour by default:
 
         go tool task soak ROUNDS=100 FUZZ=10m
@@ -586,4 +594,5 @@ tasks:
             go test -run '^$' -fuzz "^$target\$" -fuzztime {{.FUZZ}} $package
           done
         done
+      - go test -count {{.ROUNDS}} -timeout 24h ./clustermesh/gossip ./lb/l7/balance
       - go test -count {{.ROUNDS}} -timeout 24h ./testbed ./cmd/clustermesh ./kvstore
