@@ -21,6 +21,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/kvstore"
 )
@@ -623,12 +624,33 @@ func TestBadEntriesAreRefusedAndShown(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	m.eventually("what is gone is shown no more", func() string {
+	none := func() string {
 		if shown := refused(); len(shown) > 0 {
 			return fmt.Sprint(shown)
 		}
 		return ""
+	}
+	m.eventually("what is gone is shown no more", none)
+
+	// So are the own cluster's records of peers: of one that is followed, and of one that never was.
+	own, followed, unknown := m.store("east"), peering.PeerKey("west"), peering.PeerKey("south")
+	record, err := own.Get(t.Context(), followed)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(own.Put(t.Context(), followed, []byte("{}")), own.Put(t.Context(), unknown, []byte("{}"))); err != nil {
+		t.Fatal(err)
+	}
+	m.eventually("damaged records in status", func() string {
+		if shown := refused(); len(shown) != 2 {
+			return fmt.Sprint(shown)
+		}
+		return ""
 	})
+	if err := errors.Join(own.Put(t.Context(), followed, record.Value), own.Delete(t.Context(), unknown)); err != nil {
+		t.Fatal(err)
+	}
+	m.eventually("what is mended or gone is shown no more", none)
 }
 
 // store opens a cluster's store with its own agents' certificate.

@@ -60,7 +60,7 @@ const (
 func (p *Peers) Restore() error {
 	records, err := readKept(p.cfg.Dir, p.cfg.Log)
 	if records != nil {
-		p.apply(records)
+		p.apply(peering.Peers{List: records})
 	}
 	return err
 }
@@ -110,11 +110,11 @@ func (p *Peers) Run(ctx context.Context) error {
 }
 
 func (p *Peers) followRecords(ctx context.Context) {
-	warn := func(key string, err error) { p.cfg.Refusals.Add(p.cfg.Self.Cluster, key, err) }
-	lists := peering.WatchPeers(ctx, p.cfg.Channels.own.Store, warn)
+	lists := peering.WatchPeers(ctx, p.cfg.Channels.own.Store)
 	again := time.NewTimer(0)
 	<-again.C
 	var lost []peering.Peer // what the store has to get back
+	var damaged map[string]error
 	for open := true; open; {
 		select {
 		case records, more := <-lists:
@@ -125,7 +125,9 @@ func (p *Peers) followRecords(ctx context.Context) {
 				lost = records.List
 				again.Reset(0)
 			}
-			p.apply(records.List)
+			p.showDamaged(damaged, records.Damaged)
+			damaged = records.Damaged
+			p.apply(records)
 		case <-again.C:
 			if err := p.cfg.Peering.Restore(ctx, lost); err != nil {
 				p.cfg.Log.Warn("the own store was emptied, and does not have the peers again yet", "error", err)
@@ -138,11 +140,25 @@ func (p *Peers) followRecords(ctx context.Context) {
 	}
 }
 
+// showDamaged has status list the records that cannot be read now, and no others.
+func (p *Peers) showDamaged(before, now map[string]error) {
+	for key := range before {
+		if now[key] == nil {
+			p.cfg.Refusals.Clear(p.cfg.Self.Cluster, key)
+		}
+	}
+	for key, err := range now {
+		p.cfg.Refusals.Add(p.cfg.Self.Cluster, key, err)
+	}
+}
+
 // apply brings the channels to what the records say.
-func (p *Peers) apply(records []peering.Peer) {
+func (p *Peers) apply(records peering.Peers) {
 	wanted, left := map[string]peering.Peer{}, map[string]peering.Peer{}
-	for _, record := range records {
-		p.cfg.Refusals.Clear(p.cfg.Self.Cluster, peering.PeerKey(record.Name()))
+	for _, record := range records.List {
+		if key := peering.PeerKey(record.Name()); records.Damaged[key] == nil {
+			p.cfg.Refusals.Clear(p.cfg.Self.Cluster, key)
+		}
 		if record.State == peering.Left {
 			left[record.Name()] = record
 		} else {

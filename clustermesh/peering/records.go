@@ -153,15 +153,17 @@ type Peers struct {
 	// Lost: the store was emptied, or restored from an older copy. What is missing in it is in the list all the same, since nobody has
 	// withdrawn it: Restore puts it back.
 	Lost bool
+	// Damaged says why records cannot be read, by their keys. What was read there before is in the list.
+	Damaged map[string]error
 }
 
-// WatchPeers delivers all records of peers, at once and whenever one has changed, until ctx ends. A record that cannot be read is told, and
-// leaves what was read before. A slow reader gets the newest list only. Lists are the reader's.
-func WatchPeers(ctx context.Context, store kvstore.Store, warn func(key string, err error)) <-chan Peers {
+// WatchPeers delivers all records of peers, at once and whenever one has changed, until ctx ends.
+// A slow reader gets the newest list only. Lists are the reader's.
+func WatchPeers(ctx context.Context, store kvstore.Store) <-chan Peers {
 	lists := make(chan Peers)
 	go func() {
 		defer close(lists)
-		w := peersWatch{peers: map[string]Peer{}, warn: warn}
+		w := peersWatch{peers: map[string]Peer{}, damaged: map[string]error{}}
 		changes := store.Watch(ctx, PeersPrefix)
 		var out chan<- Peers // nil until there is something new to deliver
 		listed := false
@@ -192,12 +194,12 @@ type peersWatch struct {
 	peers    map[string]Peer
 	revision int64
 	lost     bool
-	warn     func(key string, err error)
+	damaged  map[string]error
 }
 
 func (w *peersWatch) all() Peers {
 	list := slices.SortedFunc(maps.Values(w.peers), func(a, b Peer) int { return strings.Compare(a.Name(), b.Name()) })
-	return Peers{List: list, Lost: w.lost}
+	return Peers{List: list, Lost: w.lost, Damaged: maps.Clone(w.damaged)}
 }
 
 func (w *peersWatch) apply(batch kvstore.Batch) {
@@ -206,6 +208,7 @@ func (w *peersWatch) apply(batch kvstore.Batch) {
 	w.revision = batch.Revision
 	w.lost = w.lost || lost
 	for _, e := range batch.Events {
+		delete(w.damaged, e.Key)
 		if e.Kind == kvstore.EventDelete {
 			if !lost {
 				delete(w.peers, e.Key)
@@ -214,7 +217,7 @@ func (w *peersWatch) apply(batch kvstore.Batch) {
 		}
 		p, err := DecodePeer(e.Key, e.Value)
 		if err != nil {
-			w.warn(e.Key, err)
+			w.damaged[e.Key] = err
 			continue
 		}
 		w.peers[e.Key] = p

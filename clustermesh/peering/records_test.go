@@ -69,8 +69,7 @@ func TestWatchPeers(t *testing.T) {
 	store := kvstore.NewMemory()
 	defer store.Close()
 	ctx, cancel := context.WithCancel(t.Context())
-	warned := make(chan string, 8)
-	lists := WatchPeers(ctx, store, func(key string, err error) { warned <- key })
+	lists := WatchPeers(ctx, store)
 	names := func(list Peers) (all string) {
 		for _, p := range list.List {
 			all += p.Name() + "=" + string(p.State) + " "
@@ -88,17 +87,17 @@ func TestWatchPeers(t *testing.T) {
 	put(north)
 	west.State = Left
 	put(west)
-	must(t, store.Put(ctx, PeerKey("bad"), []byte("{}")))
-	if key := <-warned; key != PeerKey("bad") { // by then the reader is three lists behind
-		t.Errorf("warned of %s", key)
+	must(t, store.Put(ctx, PeerKey("north"), []byte("{}")))
+	list := <-lists
+	for len(list.Damaged) == 0 {
+		list = <-lists
 	}
-	want := "north=connected west=left "
-	if got := names(<-lists); got != want {
-		t.Errorf("got %q, want %q", got, want)
+	if got, want := names(list), "north=connected west=left "; got != want || list.Damaged[PeerKey("north")] == nil {
+		t.Errorf("got %q of which %v is damaged; want %q, and north", got, list.Damaged, want)
 	}
 	must(t, store.Delete(ctx, PeerKey("north")))
-	if got := names(<-lists); got != "west=left " {
-		t.Errorf("got %q", got)
+	if list := <-lists; names(list) != "west=left " || len(list.Damaged) > 0 {
+		t.Errorf("got %q, of which %v is damaged", names(list), list.Damaged)
 	}
 	cancel()
 	for range lists { // it ends
@@ -135,7 +134,7 @@ func FuzzTokenRecord(f *testing.F) {
 // TestWatchPeersOutlivesItsStore: a store that was emptied has withdrawn nobody, and gets back what it has lost.
 func TestWatchPeersOutlivesItsStore(t *testing.T) {
 	west := samplePeer(t)
-	w := peersWatch{peers: map[string]Peer{}, warn: func(key string, err error) { t.Errorf("%s: %v", key, err) }}
+	w := peersWatch{peers: map[string]Peer{}, damaged: map[string]error{}}
 	key := PeerKey(west.Name())
 	put := kvstore.Event{Kind: kvstore.EventPut, Entry: kvstore.Entry{Key: key, Value: EncodePeer(west), Revision: 40}}
 	gone := kvstore.Event{Kind: kvstore.EventDelete, Entry: kvstore.Entry{Key: key}}
