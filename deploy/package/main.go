@@ -88,7 +88,8 @@ func run(output, source, version string, architectures []string) error {
 
 // build compiles the program, so that it needs nothing of the machine that it runs on.
 func build(source, arch, file string) error {
-	cmd := exec.Command("go", "build", "-trimpath", "-ldflags", "-s -w", "-o", file, source)
+	// The tag leaves out the validators of Envoy's messages, which only tests call.
+	cmd := exec.Command("go", "build", "-trimpath", "-tags", "disable_pgv", "-ldflags", "-s -w", "-o", file, source)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux", "GOARCH="+arch)
 	cmd.Stderr = os.Stderr
 	if err := cmd.Run(); err != nil {
