@@ -65,7 +65,7 @@ tasks:
           # The processors are the limit: more at once than this saves no time, and starves tests until they fail. So beds
           # without Kubernetes, which wait most of the time, come two at a time beside all the rest.
           part beds -p 1 -parallel 2 -skip '^TestKubernetes' $beds &
-          serial() (
+          one_by_one() (
             part serial -p 1 $serial
             part concurrent {{.RACE}} -p 1 -run "$concurrent" $serial
             part large -p 1 -run "$large" $long
@@ -74,14 +74,10 @@ tasks:
             (cd testbed/kubernetes && CGO_ENABLED=0 go test -vet=off -trimpath -count 1 -p 1 ./...) || touch "$RESULTS/failed"
             (cd deploy/package && go test -vet=off -count 1 .) || touch "$RESULTS/failed"
           )
-          (
-            serial &
-            part units {{.RACE}} -p 2 -skip "$large" $waiting $long $(go list ./... | grep -vxF "$(printf '%s\n' $waiting $long $serial $beds)")
-            wait
-          )
-          # Kubernetes waits even longer: tests that bring up a bed of their own run beside those that share one.
-          part kubernetes-own -run "$own" ./testbed &
-          part kubernetes -parallel 3 -run '^TestKubernetes' -skip "$own" ./testbed
+          # Kubernetes takes the place of who is done: tests that bring up a bed of their own, and those that share one.
+          (one_by_one; part kubernetes-own -run "$own" ./testbed) &
+          part units {{.RACE}} -p 2 -skip "$large" $waiting $long $(go list ./... | grep -vxF "$(printf '%s\n' $waiting $long $serial $beds)")
+          part kubernetes -parallel 4 -run '^TestKubernetes' -skip "$own" ./testbed
           wait
         {{- end}}
         [ ! -e "$RESULTS/failed" ]
@@ -426,55 +422,13 @@ tasks:
     summary: |
       Sends TCP, and small packets there and back, from a pod of one cluster to a pod of another in VXLAN in WireGuard, all set up as an agent
       does it; and over a WireGuard tunnel of the same kind, in user space with the TUN device that comes with it and a process for each node
-      too, between the same nodes without anything of Causeway. The runs alternate, so that what else the machine does meets both. Prints each round, the medians, the median of the rounds' ratios of throughput, and
-      round trips (the medians of the rounds' median and 99th percentile); fails if the ratio is below 0.95.
+      too, between the same nodes without anything of Causeway. Prints the round trips of both, then throughput as bench does; fails below 0.95.
 
       More rounds, or longer ones:  go tool task bench:wireguard ROUNDS=21 TIME=5s
-    vars:
-      ROUNDS: '{{.ROUNDS | default 9}}'
-      TIME: '{{.TIME | default "2s"}}'
-    env:
-      WORK:
-        sh: mktemp -d -t causeway-bench.XXXXXX
     cmds:
-      - defer: rm -rf "$WORK"
-      - go test -c -o "$WORK/datapath.test" ./datapath
-      - |
-        # measure PATH prints Gbit/s, and the median and 99th percentile of round trips in µs.
-        measure() {
-          "$WORK/datapath.test" -test.run '^$' -test.bench "WireGuard/.*/$1\$" -test.benchtime {{.TIME}} >"$WORK/out" 2>&1 || {
-            cat "$WORK/out" >&2
-            exit 1
-          }
-          awk '
-            /MB\/s/ { gbit = $(NF-1) * 8 / 1000 }
-            /p50-µs/ { for (i = 1; i < NF; i++) { if ($(i+1) == "p50-µs") p50 = $i; if ($(i+1) == "p99-µs") p99 = $i } }
-            END { printf "%.3f %.1f %.1f\n", gbit, p50, p99 }' "$WORK/out"
-        }
-        # median COLUMN prints that of all rounds so far.
-        median() { sort -n -k "$1,$1" "$WORK/all" | awk -v c="$1" '{ v[NR] = $c } END { print (v[int((NR + 1) / 2)] + v[int(NR / 2) + 1]) / 2 }'; }
-        # row shows a line of WORK/all.
-        row() { awk '{ printf "%6s   %8.2f   %11.2f   %5.2f   %8.0f %6.0f   %11.0f %6.0f\n", $1, $2, $5, $8, $3, $4, $6, $7 }'; }
-
-        echo "         Gbit/s, TCP, one stream          round trip, µs: p50 and p99"
-        echo " round   Causeway   bare tunnel   ratio     Causeway           bare tunnel"
-        for round in $(seq {{.ROUNDS}}); do
-          # Who is first changes, so that neither always meets what the other left warm.
-          if [ $((round % 2)) = 1 ]; then
-            causeway=$(measure causeway)
-            bare=$(measure bare)
-          else
-            bare=$(measure bare)
-            causeway=$(measure causeway)
-          fi
-          echo "$round $causeway $bare" | awk '{ print $0, $2 / $5 }' >>"$WORK/all"
-          tail -n 1 "$WORK/all" | row
-        done
-        echo "median $(median 2) $(median 3) $(median 4) $(median 5) $(median 6) $(median 7) $(median 8)" | row
-        awk -v ratio=$(median 8) 'BEGIN {
-          printf "Causeway does %.2f of a bare WireGuard tunnel (at least 0.95 is wanted)\n", ratio
-          exit ratio < 0.95
-        }'
+      - go test -vet=off -run '^$' -bench '^BenchmarkWireGuard$' -count 3 ./datapath
+      - task: throughput
+        vars: {OURS: encrypted, OURS_IS: Causeway, BESIDE: bare-wireguard, BESIDE_IS: a bare WireGuard tunnel, LEAST: "0.95"}
 
   bench:peers:
     desc: "What 10,000 WireGuard peers cost (root)"

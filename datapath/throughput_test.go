@@ -43,8 +43,14 @@ type course struct {
 }
 
 // newCourse sets up a way from pod to pod across nodes: one of Causeway's, or over the same
-// underlay a plain VXLAN device with the kernel's routing.
+// underlay a plain VXLAN device with the kernel's routing, or a bare WireGuard tunnel.
 func newCourse(b *testing.B, way string) course {
+	switch way {
+	case "encrypted":
+		return encryptedPods(b)
+	case "bare-wireguard":
+		return bareTunnel(b)
+	}
 	o := options{bare: way == "plain-vxlan", sameRanges: way == "same-ranges"}
 	m := benchmarkMesh(b, newMesh(b, o, 1, 2), o.bare)
 	if o.bare {
@@ -66,7 +72,7 @@ const turnMiB = 64
 
 // BenchmarkThroughput sends TCP by two ways in turns, and reports the Gbit/s of each.
 func BenchmarkThroughput(b *testing.B) {
-	for _, ways := range [][2]string{{"causeway", "plain-vxlan"}, {"same-ranges", "causeway"}, {"policy", "causeway"}} {
+	for _, ways := range [][2]string{{"causeway", "plain-vxlan"}, {"same-ranges", "causeway"}, {"policy", "causeway"}, {"encrypted", "bare-wireguard"}} {
 		b.Run(ways[0], func(b *testing.B) {
 			courses, took := [2]course{newCourse(b, ways[0]), newCourse(b, ways[1])}, [2]time.Duration{}
 			for b.Loop() {

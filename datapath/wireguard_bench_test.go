@@ -19,41 +19,25 @@ import (
 // wireGuardMTU is what an underlay of IPv4 leaves to packets in WireGuard, in bytes: the same as Causeway's devices have.
 const wireGuardMTU = 1440
 
-// BenchmarkWireGuard measures from pod to pod by Causeway's programs, VXLAN in WireGuard, and beside it from node to node through a WireGuard tunnel of
-// the same kind with the TUN device that comes with it, and nothing of Causeway. One iteration of Throughput is one MiB, and one of Latency is
-// a round trip of a small packet.
+// BenchmarkWireGuard measures round trips of a small packet: from pod to pod by
+// Causeway's programs, VXLAN in WireGuard, and from node to node through a WireGuard
+// tunnel of the same kind with the TUN device that comes with it, and nothing of
+// Causeway. BenchmarkThroughput has both too.
 func BenchmarkWireGuard(b *testing.B) {
-	paths := []struct {
-		name string
-		make func(b *testing.B) path
-	}{{"causeway", encryptedPods}, {"bare", bareTunnel}}
-	for _, p := range paths {
-		b.Run("Throughput/"+p.name, func(b *testing.B) {
-			on := p.make(b)
-			benchmarkTCP(b, on.from, on.to, on.addr)
-		})
-		b.Run("Latency/"+p.name, func(b *testing.B) {
-			benchmarkRoundTrips(b, p.make(b))
-		})
-	}
-}
-
-// path is what a benchmark sends over.
-type path struct {
-	from, to namespace
-	addr     netip.Addr // of to
+	b.Run("causeway", func(b *testing.B) { benchmarkRoundTrips(b, encryptedPods(b)) })
+	b.Run("bare", func(b *testing.B) { benchmarkRoundTrips(b, bareTunnel(b)) })
 }
 
 // encryptedPods are pods of two nodes that are set up as agents do it that encrypt all.
-func encryptedPods(b *testing.B) path {
+func encryptedPods(b *testing.B) course {
 	m := newEncryptedMesh(b, 1, 2)
 	benchmarkMesh(b, m, false)
 	from, to := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
-	return path{from.ns, to.ns, to.addr()}
+	return course{from.ns, to.ns, to.addr()}
 }
 
 // bareTunnel is WireGuard between two nodes, in a process for each as Causeway's.
-func bareTunnel(b *testing.B) path {
+func bareTunnel(b *testing.B) course {
 	m := benchmarkMesh(b, newMesh(b, options{bare: true}, 1, 2), true)
 	keys := map[*node]*ecdh.PrivateKey{}
 	for _, n := range m.nodes {
@@ -79,7 +63,7 @@ func bareTunnel(b *testing.B) path {
 	if b.Failed() {
 		b.FailNow()
 	}
-	return path{m.nodes[0].ns, m.nodes[1].ns, m.nodes[1].plainAddr()}
+	return course{m.nodes[0].ns, m.nodes[1].ns, m.nodes[1].plainAddr()}
 }
 
 // awaitTunnel waits until an address is reached through WireGuard, where nobody listens.
@@ -101,7 +85,7 @@ func addAddr(b *testing.B, name string, addr netip.Prefix) {
 }
 
 // benchmarkRoundTrips sends a small packet of UDP there and back, one after the other, and reports the median and the 99th percentile.
-func benchmarkRoundTrips(b *testing.B, on path) {
+func benchmarkRoundTrips(b *testing.B, on course) {
 	at := netip.AddrPortFrom(on.addr, 7002)
 	var server *net.UDPConn
 	on.to.do(b, func() {
@@ -148,26 +132,4 @@ func benchmarkRoundTrips(b *testing.B, on path) {
 	slices.Sort(took)
 	b.ReportMetric(float64(took[len(took)/2].Nanoseconds())/1000, "p50-µs")
 	b.ReportMetric(float64(took[len(took)*99/100].Nanoseconds())/1000, "p99-µs")
-}
-
-func benchmarkTCP(b *testing.B, from, to namespace, addr netip.Addr) {
-	at := netip.AddrPortFrom(addr, 7001)
-	received := to.receive(b, netip.AddrPortFrom(netip.IPv4Unspecified(), at.Port()))
-	conn, err := from.dial(b, "tcp4", at)
-	if err != nil {
-		b.Fatal(err)
-	}
-	must(b, conn.SetDeadline(time.Time{}))
-	b.SetBytes(int64(len(chunk)))
-	sent := int64(0)
-	for b.Loop() {
-		n, err := conn.Write(chunk)
-		if sent += int64(n); err != nil {
-			b.Fatal(err)
-		}
-	}
-	conn.Close()
-	if got := <-received; got != sent {
-		b.Errorf("%d of %d bytes arrived", got, sent)
-	}
 }

@@ -253,4 +253,3 @@ func (b *Bed) installKubernetes(program string) error {
 	}
 	return nil
 }
-
