@@ -120,7 +120,7 @@ func machineDisk(t *testing.T, b *Bed, c *ClusterState, n NodeState, config mach
 		b.kubeletKubeconfig(c.Name, n.Name): "etc/kubernetes/kubelet.kubeconfig",
 		b.adminKubeconfig(c.Name):           "etc/kubernetes/admin.kubeconfig",
 	} {
-		if err := copyProgram(from, filepath.Join(root, to)); err != nil {
+		if err := placeProgram(from, filepath.Join(root, to)); err != nil {
 			t.Fatal(err)
 		}
 	}
