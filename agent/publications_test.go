@@ -15,9 +15,14 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/kvstore"
+	"causeway/testbed/bubble"
 )
 
 func TestABacklogOfPublicationsIsWrittenSoonAfterAnOutage(t *testing.T) {
+	bubble.Test(t, testBacklog)
+}
+
+func testBacklog(t *testing.T) {
 	const backlog = 500
 	tables, store := tabletest.New(t), kvstore.NewMemory()
 	node := identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), Instance: "instance-0123456789",

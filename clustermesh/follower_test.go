@@ -330,6 +330,10 @@ func TestAnEndpointThatCameBackElsewhereLeavesNothingBehind(t *testing.T) {
 }
 
 func TestThePublisherDoesNotWaitForAStoreThatIsAway(t *testing.T) {
+	bubble.Test(t, testPublisherDoesNotWait)
+}
+
+func testPublisherDoesNotWait(t *testing.T) {
 	store := kvstore.NewMemory()
 	p := publisher(&silent{store}, "instance-one-0123456789")
 	store.Disconnect()

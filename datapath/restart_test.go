@@ -93,7 +93,7 @@ func startPings(t *testing.T, from namespace, to netip.AddrPort) (stop func() (s
 	wg.Go(func() {
 		buf := make([]byte, 16)
 		for ; ctx.Err() == nil; sent++ {
-			conn.SetDeadline(time.Now().Add(200 * time.Millisecond))
+			conn.SetDeadline(time.Now().Add(patience))
 			conn.Write([]byte("ping"))
 			if _, err := conn.Read(buf); err != nil {
 				lost++

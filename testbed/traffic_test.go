@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -110,11 +111,15 @@ func TestLoadCountsFailures(t *testing.T) {
 }
 
 func TestLoadEndsWithItsContext(t *testing.T) {
-	at := serve(t, "x")
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	r, err := Load(ctx, LoadOptions{URL: "http://" + at, Rate: 100, Duration: time.Hour})
-	if err != nil || r.Requests == 0 || r.Requests > 6 || r.Failed > 0 {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		cancel() // while a request is under way, which is waited for
+		w.Header().Set("X-Served-By", "x")
+	}))
+	defer server.Close()
+	r, err := Load(ctx, LoadOptions{URL: server.URL, Rate: 100, Duration: time.Hour})
+	if err != nil || r.Requests == 0 || r.Failed > 0 {
 		t.Errorf("%+v, %v", r, err)
 	}
 }

@@ -35,7 +35,7 @@ func TestAFileIsAppliedInFullOrNotAtAll(t *testing.T) {
 	store := kvstore.NewMemory()
 	s := newServices(t, store)
 	const ip = ", clusterIP: 192.0.2.7"
-	if _, err := s.Apply(brief(t), file(named("a", ip), named("b", ip))); err == nil || !strings.Contains(err.Error(), "is service default/a's") {
+	if _, err := s.Apply(t.Context(), file(named("a", ip), named("b", ip))); err == nil || !strings.Contains(err.Error(), "is service default/a's") {
 		t.Errorf("two services of a file have one address: %v", err)
 	}
 	if n := stored(t, store); n != 0 {
@@ -46,13 +46,13 @@ func TestAFileIsAppliedInFullOrNotAtAll(t *testing.T) {
 	for i := range 9 {
 		many = append(many, named(fmt.Sprintf("s%d", i), ""))
 	}
-	if _, err := s.Apply(brief(t), file(many...)); err == nil {
+	if _, err := s.Apply(t.Context(), file(many...)); err == nil {
 		t.Error("nine services have found an address in a /29")
 	}
 	if n := stored(t, store); n != 0 {
 		t.Errorf("%d entries are there after the addresses ran out, want none", n)
 	}
-	results, err := s.Apply(brief(t), file(named("a", ""), named("b", "")))
+	results, err := s.Apply(t.Context(), file(named("a", ""), named("b", "")))
 	if err != nil || len(results) != 2 || stored(t, store) != 4 {
 		t.Errorf("two services: %+v, %v, %d entries", results, err, stored(t, store))
 	}
@@ -62,7 +62,7 @@ func TestAServiceThatCannotBeReadIsWrittenOver(t *testing.T) {
 	store := kvstore.NewMemory()
 	s := newServices(t, store)
 	const ip = ", clusterIP: 192.0.2.7"
-	if _, err := s.Apply(brief(t), manifest(ip)); err != nil {
+	if _, err := s.Apply(t.Context(), manifest(ip)); err != nil {
 		t.Fatal(err)
 	}
 	key := lb.ServiceKey("east", lb.Name{Namespace: "default", Name: "shop"})
@@ -72,7 +72,7 @@ func TestAServiceThatCannotBeReadIsWrittenOver(t *testing.T) {
 		}
 	}
 	spoil()
-	if _, err := s.Apply(brief(t), manifest(ip)); err != nil {
+	if _, err := s.Apply(t.Context(), manifest(ip)); err != nil {
 		t.Errorf("a service does not get the address that is reserved for it: %v", err)
 	}
 	spoil()
@@ -83,13 +83,13 @@ func TestAServiceThatCannotBeReadIsWrittenOver(t *testing.T) {
 
 func TestAnAddressThatAServiceIsKnownByIsNotGivenAway(t *testing.T) {
 	s := newServices(t, kvstore.NewMemory())
-	results, err := s.Apply(brief(t), manifest(""))
+	results, err := s.Apply(t.Context(), manifest(""))
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.Store = kvstore.NewMemory() // it lost everything, but the service is held
 	tabletest.Put(t, s.Tables, s.Tables.Services, tabletest.Shop("east", 1, results[0].ClusterIPs[0], func(s *lb.Service) { s.Name.Name = "held" }))
-	results2, err := s.Apply(brief(t), manifest(""))
+	results2, err := s.Apply(t.Context(), manifest(""))
 	if err != nil || results2[0].ClusterIPs[0] == results[0].ClusterIPs[0] {
 		t.Errorf("the address of a service that is held from memory was given away: %+v %v", results2, err)
 	}
@@ -119,7 +119,7 @@ func TestADeletionThatLostARaceIsTriedAgain(t *testing.T) {
 	store := kvstore.NewMemory()
 	s := newServices(t, store)
 	name := lb.Name{Namespace: "default", Name: "shop"}
-	if _, err := s.Apply(brief(t), manifest("")); err != nil {
+	if _, err := s.Apply(t.Context(), manifest("")); err != nil {
 		t.Fatal(err)
 	}
 	s.Store = &rushed{store, 1000}
@@ -172,7 +172,7 @@ func TestAServiceHasAnAddressOfEachFamilyThatItAsksFor(t *testing.T) {
 		{", clusterIP: 'fd00:1::8', ipFamilyPolicy: PreferDualStack", "configured", "fd00:1::8 =4"},
 		{", clusterIP: 192.0.2.9", "configured", "192.0.2.9"},
 	} {
-		results, err := s.Apply(brief(t), manifest(test.extra))
+		results, err := s.Apply(t.Context(), manifest(test.extra))
 		if err != nil {
 			t.Fatalf("%q: %v", test.extra, err)
 		}
@@ -208,7 +208,7 @@ func TestAServiceHasAnAddressOfEachFamilyThatItAsksFor(t *testing.T) {
 func TestAServiceThatAsksForAFamilyInVain(t *testing.T) {
 	store := kvstore.NewMemory()
 	single, both := newServices(t, store), newDualStackServices(t, store)
-	if _, err := both.Apply(brief(t), named("other", ", clusterIPs: [192.0.2.7, 'fd00:1::7']")); err != nil {
+	if _, err := both.Apply(t.Context(), named("other", ", clusterIPs: [192.0.2.7, 'fd00:1::7']")); err != nil {
 		t.Fatal(err)
 	}
 	before := stored(t, store)
@@ -222,7 +222,7 @@ func TestAServiceThatAsksForAFamilyInVain(t *testing.T) {
 		{single, ", clusterIPs: [192.0.2.8, 'fd00:1::9']", "IPv6 is asked for"},
 		{both, ", clusterIPs: [192.0.2.8, 'fd00:1::7']", "clusterIP fd00:1::7 is service default/other's"},
 	} {
-		_, err := test.s.Apply(brief(t), manifest(test.extra))
+		_, err := test.s.Apply(t.Context(), manifest(test.extra))
 		if err == nil || !strings.Contains(err.Error(), test.want) || api.StatusOf(err) >= http.StatusInternalServerError {
 			t.Errorf("%s: %v, want %q", test.extra, err, test.want)
 		}
@@ -230,7 +230,7 @@ func TestAServiceThatAsksForAFamilyInVain(t *testing.T) {
 			t.Errorf("%s: refused, and yet %d entries became %d", test.extra, before, now)
 		}
 	}
-	if results, err := single.Apply(brief(t), manifest(", ipFamilyPolicy: PreferDualStack")); err != nil || len(results[0].ClusterIPs) != 1 {
+	if results, err := single.Apply(t.Context(), manifest(", ipFamilyPolicy: PreferDualStack")); err != nil || len(results[0].ClusterIPs) != 1 {
 		t.Errorf("both families are preferred in a cluster of one: %+v, %v", results, err)
 	}
 }

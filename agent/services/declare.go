@@ -23,7 +23,7 @@ const applyAttempts = 8
 const maxApplyOps = 128
 
 // programmed is how long an apply waits for this node's own kernel before it answers.
-const programmed = 2 * time.Second
+var programmed = 2 * time.Second
 
 // Declarer changes what this cluster declares. A service is the cluster's, not a node's: it is written
 // to the store, and comes to every node, this one too, by following the store.

@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
-	"time"
 
 	"causeway/agent/api"
 
@@ -109,6 +108,9 @@ func manifest(extra string) []byte {
 }
 
 func newServices(t *testing.T, store kvstore.Store) *Declarer {
+	before := programmed
+	programmed = 0 // there is no kernel to wait for
+	t.Cleanup(func() { programmed = before })
 	return &Declarer{
 		Tables: tabletest.New(t), Store: store, Guard: func(string, netip.Addr) string { return "" }, Refusals: table.NewRefusals(),
 		Cluster: identity.ClusterInfo{Name: "east", ID: 1, ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/29")}},
@@ -120,7 +122,7 @@ func TestApplyAllocatesHonoursAndKeepsAddresses(t *testing.T) {
 	s := newServices(t, store)
 	apply := func(extra, action, ip string) {
 		t.Helper()
-		results, err := s.Apply(brief(t), manifest(extra))
+		results, err := s.Apply(t.Context(), manifest(extra))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -144,22 +146,15 @@ func TestApplyAllocatesHonoursAndKeepsAddresses(t *testing.T) {
 	}
 
 	stranger := strings.Replace(string(manifest(", clusterIP: 192.0.2.7")), "name: shop", "name: other", 1)
-	if _, err := s.Apply(brief(t), []byte(stranger)); err == nil || !strings.Contains(err.Error(), "is service default/shop's") {
+	if _, err := s.Apply(t.Context(), []byte(stranger)); err == nil || !strings.Contains(err.Error(), "is service default/shop's") {
 		t.Errorf("another service's address was given away: %v", err)
 	}
 	if err := s.Delete(context.Background(), lb.Name{Namespace: "default", Name: "shop"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Apply(brief(t), []byte(stranger)); err != nil {
+	if _, err := s.Apply(t.Context(), []byte(stranger)); err != nil {
 		t.Errorf("the address of a deleted service is not free: %v", err)
 	}
-}
-
-// brief is a context that keeps Apply from waiting long for a kernel that isn't there.
-func brief(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
-	t.Cleanup(cancel)
-	return ctx
 }
 
 func TestRefusedManifestsChangeNothing(t *testing.T) {
@@ -181,8 +176,8 @@ func TestServicesOfKubernetesAreDeclaredThereAlone(t *testing.T) {
 	store := kvstore.NewMemory()
 	s := newServices(t, store)
 	s.Kubernetes = true
-	_, applied := s.Apply(brief(t), manifest(""))
-	for what, err := range map[string]error{"apply": applied, "delete": s.Delete(brief(t), lb.Name{Namespace: "default", Name: "shop"})} {
+	_, applied := s.Apply(t.Context(), manifest(""))
+	for what, err := range map[string]error{"apply": applied, "delete": s.Delete(t.Context(), lb.Name{Namespace: "default", Name: "shop"})} {
 		if err == nil || api.StatusOf(err) != http.StatusConflict || !strings.Contains(err.Error(), "kubectl") {
 			t.Errorf("%s: %v", what, err)
 		}

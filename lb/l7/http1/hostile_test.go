@@ -293,14 +293,13 @@ func TestSurplusLater(t *testing.T) {
 
 // TestSlowHead: a head that does not end is answered by 408, one that does not begin by nothing.
 func TestSlowHead(t *testing.T) {
-	p := start(t, func(s *settings) {
-		s.limits.HeaderTimeout, s.limits.IdleTimeout = 100*time.Millisecond, 100*time.Millisecond
-	}, web(t, echo))
+	p := start(t, func(s *settings) { s.limits.HeaderTimeout = 100 * time.Millisecond }, web(t, echo))
 	c := p.dial(t)
 	io.WriteString(c, "GET / HTTP/1.1\r\nHost:")
 	if answers, end := readAnswers(c); len(answers) != 1 || !strings.HasPrefix(answers[0], "408") || end != io.EOF {
 		t.Errorf("%q, %v", answers, end)
 	}
+	p = start(t, func(s *settings) { s.limits.IdleTimeout = 100 * time.Millisecond }, web(t, echo))
 	if answers, end := readAnswers(p.dial(t)); len(answers) != 0 || end != io.EOF {
 		t.Errorf("%q, %v", answers, end)
 	}

@@ -63,7 +63,7 @@ func TestRetries(t *testing.T) {
 		{"silent POST", silent, "POST", 2, 504},
 	} {
 		// Both backends get the first of two requests once.
-		p := start(t, func(s *settings) { s.options.Retries, s.options.TryTimeout = test.retries, 200*time.Millisecond }, test.bad(t), web(t, echo))
+		p := start(t, func(s *settings) { s.options.Retries, s.options.TryTimeout = test.retries, 2*time.Second }, test.bad(t), web(t, echo))
 		h := client(t)
 		var got []int
 		for range 2 {

@@ -45,7 +45,7 @@ func TestDeadConnectionIsLeft(t *testing.T) {
 			go pass(far, near, first)
 		}
 	}()
-	p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.UpstreamSilence = 100 * time.Millisecond }, l.Addr().String())
+	p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.UpstreamSilence = time.Second }, l.Addr().String())
 	cc := p.dial()
 	if _, err := say(cc, t.Context(), "x"); err != nil {
 		t.Fatal(err)

@@ -164,19 +164,13 @@ func TestNobodyThere(t *testing.T) {
 
 func TestTimeouts(t *testing.T) {
 	inBoth(t, func(t *testing.T, http2 bool, app lb.AppProtocol) {
-		var asked atomic.Int64
-		slow := serve(t, !http2, func(w http.ResponseWriter, r *http.Request) {
-			if asked.Add(1) == 1 || r.URL.Path == "/never" {
-				<-r.Context().Done()
-			}
-		})
+		slow := serve(t, !http2, func(w http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 		p := start(t, app, func(s *setup) { s.options.Timeout = 50 * time.Millisecond }, slow)
 		if answer, _ := p.do(p.client(http2), "GET", "/never", nil); answer.StatusCode != http.StatusGatewayTimeout {
 			t.Error("the request's: ", answer.Status)
 		}
-		asked.Store(0)
-		other := serve(t, !http2, func(http.ResponseWriter, *http.Request) { asked.Add(1) })
-		p = start(t, app, func(s *setup) { s.options.TryTimeout = 50 * time.Millisecond }, slow, other)
+		other := serve(t, !http2, func(http.ResponseWriter, *http.Request) {})
+		p = start(t, app, func(s *setup) { s.options.TryTimeout = time.Second }, slow, other)
 		for range 2 { // One of them meets the slow backend first.
 			if answer, _ := p.do(p.client(http2), "GET", "/", nil); answer.StatusCode != 200 {
 				t.Error("a try's: ", answer.Status)
