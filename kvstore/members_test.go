@@ -113,8 +113,7 @@ func TestMembersRevoke(t *testing.T) {
 func TestMembersAreNoUsers(t *testing.T) {
 	t.Parallel()
 	m := startMembers(t, 1)[0]
-	get := func(name string) error {
-		cert, key := m.ca.issue(t, name)
+	get := func(cert, key string) error {
 		pair, err := tls.LoadX509KeyPair(cert, key)
 		must(t, err)
 		pem, err := os.ReadFile(m.ca.file)
@@ -131,8 +130,8 @@ func TestMembersAreNoUsers(t *testing.T) {
 		_, err = io.Copy(io.Discard, resp.Body)
 		return err
 	}
-	must(t, get("server"))
-	if err := get("peer-west-abcdefgh"); err == nil {
+	must(t, get(m.config.CertFile, m.config.KeyFile))
+	if err := get(m.ca.issue(t, "peer-west-abcdefgh")); err == nil {
 		t.Error("a peer's certificate was taken for a member's")
 	}
 }
