@@ -29,7 +29,8 @@ func TestStart(t *testing.T) {
 	if sid, err := unix.Getsid(pid); err != nil || sid != pid {
 		t.Errorf("it is in session %d, %v, want its own: a hangup would end it with the agent", sid, err)
 	}
-	for Command(pid) == nil || Command(pid)[0] != "sleep" { // sh has written by then
+	// sh has written by then. In the midst of exec a process has no command.
+	for got := Command(pid); got == nil || got[0] != "sleep"; got = Command(pid) {
 		time.Sleep(time.Millisecond)
 	}
 	if got := Command(pid); !slices.Equal(got, []string{"sleep", "60"}) {
