@@ -61,7 +61,7 @@ tasks:
           waiting='causeway/k8s/install causeway/tunnel causeway/testbed/clients'
           own='^TestKubernetes(Install|InstallChained|Chained|SameRanges)$'
           # Memory is cheaper than collecting it, and the race detector need not wait a second at each end.
-          export GOGC=400 GORACE=atexit_sleep_ms=0 CAUSEWAY_AMONG_ALL=1
+          export GOGC=400 GORACE=atexit_sleep_ms=0
           # The processors are the limit: more at once than this saves no time, and starves tests until they fail. So beds
           # without Kubernetes, which wait most of the time, come two at a time beside all the rest.
           part beds -p 1 -parallel 2 -skip '^TestKubernetes' $beds &

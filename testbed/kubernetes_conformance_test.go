@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,46 +17,32 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// A selection of specs is what ginkgo is told for each of some runs side by side.
-type selection [][]string
-
-var (
-	// Specs have namespaces of their own, and wait most of the time. Those of
-	// connectivity take longest, so they begin with the others.
-	allSpecs = selection{{"--label-filter=Connectivity"}, {"--label-filter=!Connectivity"}}
-	// addressSpecs look at pods' addresses, or send to them. The others are about
-	// which objects and ports there are.
-	addressSpecs = selection{
-		{"--label-filter=Connectivity", "--focus=accessible through DNS"},
-		{"--label-filter=!Connectivity && (DNS || EndpointSlice)"},
-	}
-)
-
 // MCS-API's own tests of what implements it, those of what is optional too.
 func TestKubernetesConformance(t *testing.T) {
 	t.Parallel()
-	kubernetesBed(t).conforms(allSpecs)
+	kubernetesBed(t).conforms()
 }
 
-// conforms runs some of them in east and west, each as a test of its own, but
-// for those whose names have one of some texts in them.
-func (k *kube) conforms(picked selection, but ...string) {
+// conforms runs them in east and west, each as a test of its own, but for those
+// whose names have one of some texts in them.
+func (k *kube) conforms(but ...string) {
 	t := k.T
 	program, err := BuildKubernetes(t.Context(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The suite gives what it runs in a pod 4 s, which is little on a machine that does much else.
-	options := []string{"--flake-attempts=3", "--procs=3"}
+	var skip []string
 	for _, text := range but {
-		options = append(options, "--skip="+text)
+		skip = append(skip, "--skip="+text)
 	}
-	reports := make([][]specReport, len(picked))
+	// Specs have namespaces of their own, and wait most of the time. Those of connectivity take longest, so they begin with the others.
+	reports := make([][]specReport, 2)
 	g, ctx := errgroup.WithContext(t.Context())
-	for i, pick := range picked {
+	for i, labels := range []string{"Connectivity", "!Connectivity"} {
 		dir := t.TempDir()
 		g.Go(func() (err error) {
-			reports[i], err = runSuite(ctx, filepath.Dir(program), "conformance.test", dir, slices.Concat(options, pick),
+			// The suite gives what it runs in a pod 4 s, which is little on a machine that does much else.
+			reports[i], err = runSuite(ctx, filepath.Dir(program), "conformance.test", dir, append([]string{"--procs=3", "--label-filter=" + labels, "--flake-attempts=3"}, skip...),
 				[]string{"-kubeconfig=" + k.bed.Kubeconfig(), "-contexts=east,west"})
 			return err
 		})
@@ -63,12 +50,16 @@ func (k *kube) conforms(picked selection, but ...string) {
 	if err := g.Wait(); err != nil {
 		t.Fatal(err)
 	}
-	for i, specs := range reports {
-		if specs = slices.DeleteFunc(specs, specReport.notPicked); len(specs) == 0 {
-			t.Errorf("%q picks no spec", picked[i])
+	specs := map[string]specReport{}
+	for _, s := range slices.Concat(reports...) {
+		// Each run skips what the other one does.
+		if known, there := specs[s.name()]; !there || known.State == "skipped" {
+			specs[s.name()] = s
 		}
-		for _, s := range specs {
-			t.Run(s.name(), s.check)
+	}
+	for _, name := range slices.Sorted(maps.Keys(specs)) {
+		if !slices.ContainsFunc(but, func(text string) bool { return strings.Contains(name, text) }) {
+			t.Run(name, specs[name].check)
 		}
 	}
 }
@@ -109,9 +100,6 @@ type specReport struct {
 func (s specReport) name() string {
 	return strings.Join(strings.Fields(strings.Join(append(slices.Clone(s.ContainerHierarchyTexts), s.LeafNodeText), " ")), " ")
 }
-
-// notPicked tells whether ginkgo has skipped it, and not the spec itself, as for want of nodes.
-func (s specReport) notPicked() bool { return s.State == "skipped" && s.Failure.Message == "" }
 
 // check fails the test as the spec did, and says its steps.
 func (s specReport) check(t *testing.T) {

@@ -73,7 +73,7 @@ func runNetworkSpecs(t *testing.T, bed *Bed, options ...string) (passed int, lef
 	}
 	left = make([]int, len(leftOutSpecs))
 	for _, s := range specs {
-		if s.notPicked() {
+		if s.State == "skipped" && s.Failure.Message == "" { // not by the spec itself, as for want of nodes
 			if i := slices.IndexFunc(leftOutSpecs, func(l struct{ names, reason string }) bool { return regexp.MustCompile(l.names).MatchString(s.name()) }); i >= 0 {
 				left[i]++
 			}

@@ -102,13 +102,9 @@ func TestKubernetesSameRanges(t *testing.T) {
 	m.disconnect("west", "north")
 	m.kill(Victim{Kind: kindCluster, Cluster: "north"})
 	t.Run("conformance", func(t *testing.T) {
-		picked := allSpecs
-		if amongAll {
-			picked = addressSpecs // TestKubernetesConformance has the others
-		}
 		// This optional one wants west's DNS to answer with the addresses that pods
 		// have in east, which in west are other pods'. What the answers lead to is
 		// tried above.
-		(&kube{T: t, bed: m.bed}).conforms(picked, "should return the ready endpoint addresses of all the backing pods")
+		(&kube{T: t, bed: m.bed}).conforms("should return the ready endpoint addresses of all the backing pods")
 	})
 }

@@ -6,10 +6,6 @@ import (
 	"runtime"
 )
 
-// amongAll is set by "go tool task test": a test may leave out what another one
-// shows. Asked for by name, or in a soak, it does all.
-var amongAll = os.Getenv("CAUSEWAY_AMONG_ALL") == "1"
-
 // beThrifty has all that tests start take less of the machine, unless times are
 // measured. They are dozens of programs of Go at once. Each wakes a thread for
 // every processor, and its runtime sleeps for 20 µs at a time: on a virtual

@@ -135,6 +135,11 @@ func FuzzTokenRecord(f *testing.F) {
 func TestWatchPeersOutlivesItsStore(t *testing.T) {
 	west := samplePeer(t)
 	w := peersWatch{peers: map[string]Peer{}, damaged: map[string]error{}}
+	defer func() {
+		if len(w.damaged) > 0 {
+			t.Errorf("records are taken for damaged: %v", w.damaged)
+		}
+	}()
 	key := PeerKey(west.Name())
 	put := kvstore.Event{Kind: kvstore.EventPut, Entry: kvstore.Entry{Key: key, Value: EncodePeer(west), Revision: 40}}
 	gone := kvstore.Event{Kind: kvstore.EventDelete, Entry: kvstore.Entry{Key: key}}
