@@ -43,7 +43,8 @@ func (c *conn) Read(p []byte) (int, error) {
 		c.read = c.read[n:]
 		return n, nil
 	}
-	if c.over.Load() {
+	// A server that was told of the end may ask again, but answers nothing more.
+	if c.over.Load() || c.resting {
 		return 0, io.EOF
 	}
 	if c.idle.Load() {
