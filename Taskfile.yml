@@ -59,25 +59,28 @@ tasks:
           # The longest begin first, so that no processor is without work in the end.
           long='causeway/kvstore causeway/k8s causeway/clustermesh/gossip'
           waiting='causeway/k8s/install causeway/tunnel causeway/testbed/clients'
+          # These bring up a Kubernetes of their own; the others share one.
           own='^TestKubernetes(Install|InstallChained|Chained|SameRanges)$'
           # Memory is cheaper than collecting it, and the race detector need not wait a second at each end.
           export GOGC=400 GORACE=atexit_sleep_ms=0
-          # The processors are the limit: more at once than this saves no time, and starves tests until they fail. So beds
-          # without Kubernetes, which wait most of the time, come two at a time beside all the rest.
-          part beds -p 1 -parallel 2 -skip '^TestKubernetes' $beds &
-          one_by_one() (
-            part serial -p 1 $serial
+          # The processors are the limit: more at once saves no time, and starves tests until they fail. So there are three
+          # rows of about the same length, and Kubernetes is in two of them.
+          (
+            # Beds without Kubernetes wait most of the time.
+            part beds -p 1 -parallel 2 -skip '^TestKubernetes' $beds
             part concurrent {{.RACE}} -p 1 -run "$concurrent" $serial
             part large -p 1 -run "$large" $long
             HIDE=skipped part short {{.RACE}} -p 1 -short -skip '^TestReleased' $beds
             # Modules of their own; the first with the flags that it is built with: most of what it needs is compiled already.
             (cd testbed/kubernetes && CGO_ENABLED=0 go test -vet=off -trimpath -count 1 -p 1 ./...) || touch "$RESULTS/failed"
             (cd deploy/package && go test -vet=off -count 1 .) || touch "$RESULTS/failed"
-          )
-          # Kubernetes takes the place of who is done: tests that bring up a bed of their own, and those that share one.
-          (one_by_one; part kubernetes-own -run "$own" ./testbed) &
+          ) &
+          (
+            part serial -p 1 $serial
+            part kubernetes -parallel 4 -run '^TestKubernetes' -skip "$own" ./testbed
+          ) &
           part units {{.RACE}} -p 2 -skip "$large" $waiting $long $(go list ./... | grep -vxF "$(printf '%s\n' $waiting $long $serial $beds)")
-          part kubernetes -parallel 4 -run '^TestKubernetes' -skip "$own" ./testbed
+          part kubernetes-own -run "$own" ./testbed
           wait
         {{- end}}
         [ ! -e "$RESULTS/failed" ]
