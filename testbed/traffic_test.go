@@ -118,8 +118,9 @@ func TestLoadEndsWithItsContext(t *testing.T) {
 		w.Header().Set("X-Served-By", "x")
 	}))
 	defer server.Close()
-	r, err := Load(ctx, LoadOptions{URL: server.URL, Rate: 100, Duration: time.Hour})
-	if err != nil || r.Requests == 0 || r.Failed > 0 {
+	// The second request would be due after a quarter of an hour.
+	r, err := Load(ctx, LoadOptions{URL: server.URL, Rate: 0.001, Duration: time.Hour})
+	if err != nil || r.Requests != 1 || r.Failed > 0 {
 		t.Errorf("%+v, %v", r, err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"causeway/identity/pki"
@@ -65,7 +66,9 @@ func TestPeerIsRefused(t *testing.T) {
 	wantError(t, err, "does not begin with")
 }
 
-func TestWatchPeers(t *testing.T) {
+func TestWatchPeers(t *testing.T) { synctest.Test(t, testWatchPeers) }
+
+func testWatchPeers(t *testing.T) {
 	store := kvstore.NewMemory()
 	defer store.Close()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -88,10 +91,8 @@ func TestWatchPeers(t *testing.T) {
 	west.State = Left
 	put(west)
 	must(t, store.Put(ctx, PeerKey("north"), []byte("{}")))
+	synctest.Wait() // The reader is four lists behind now, and gets the newest alone.
 	list := <-lists
-	for len(list.Damaged) == 0 {
-		list = <-lists
-	}
 	if got, want := names(list), "north=connected west=left "; got != want || list.Damaged[PeerKey("north")] == nil {
 		t.Errorf("got %q of which %v is damaged; want %q, and north", got, list.Damaged, want)
 	}
