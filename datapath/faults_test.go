@@ -3,6 +3,7 @@ package datapath_test
 import (
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 
@@ -47,22 +48,22 @@ func TestFaults(t *testing.T) {
 	}
 
 	must(t, faults.SetLoss(there, 30))
-	if lost := lostOf(t, a.ns, at, 500); lost < 50 || lost > 300 {
+	if lost := lostOf(t, a.ns, at, 500, time.Second/2); lost < 50 || lost > 300 {
 		t.Errorf("%d of 500 were lost at 30%%", lost)
 	}
 	must(t, faults.Clear())
-	if lost := lostOf(t, a.ns, at, 500); lost != 0 {
+	if lost := lostOf(t, a.ns, at, 500, patience); lost != 0 {
 		t.Errorf("%d of 500 were lost after clearing", lost)
 	}
 
 	// Everywhere, in each direction.
 	must(t, faults.SetLoss(fault.Flow{}, 20))
-	if lost := lostOf(t, a.ns, at, 500); lost < 100 || lost > 280 {
+	if lost := lostOf(t, a.ns, at, 500, time.Second/2); lost < 100 || lost > 280 {
 		t.Errorf("%d of 500 were lost at 20%% each way", lost)
 	}
 	// The worst counts, and it alone.
 	must(t, faults.SetLoss(there, 100))
-	if lost := lostOf(t, a.ns, at, 20); lost != 20 {
+	if lost := lostOf(t, a.ns, at, 20, time.Second/2); lost != 20 {
 		t.Errorf("%d of 20 were lost where all should be", lost)
 	}
 	must(t, faults.Clear())
@@ -70,7 +71,7 @@ func TestFaults(t *testing.T) {
 	// One port of one protocol, whichever side has it.
 	back := fault.Flow{From: b.row.Address, To: a.row.Address, Protocol: lb.UDP, Port: at.Port()}
 	must(t, faults.SetLoss(back, 100))
-	if lost := lostOf(t, a.ns, at, 20); lost != 20 {
+	if lost := lostOf(t, a.ns, at, 20, time.Second/2); lost != 20 {
 		t.Errorf("%d of 20 answers from a blocked port were lost", lost)
 	}
 	if conn, err := a.ns.dial(t, "tcp", at); err != nil {
@@ -84,7 +85,7 @@ func TestFaults(t *testing.T) {
 	if a.ns.connects(t, at) {
 		t.Error("connected to a blocked port")
 	}
-	if lost := lostOf(t, a.ns, at, 20); lost != 0 {
+	if lost := lostOf(t, a.ns, at, 20, patience); lost != 0 {
 		t.Errorf("%d of 20 were lost over UDP with TCP blocked", lost)
 	}
 	if list, err = faults.List(); err != nil || len(list) != 1 || list[0].Flow != towards {

@@ -213,8 +213,9 @@ func unwantedDrops(nodes ...*node) map[string]uint64 {
 	return unwanted
 }
 
-// lostOf sends n datagrams, one after the other, and counts the answers that don't come. On a slow machine they come late.
-func lostOf(t *testing.T, from namespace, to netip.AddrPort, n int) int {
+// lostOf sends n datagrams, one after the other, and counts the answers that don't come. On a slow machine they come
+// late, and are waited for so long.
+func lostOf(t *testing.T, from namespace, to netip.AddrPort, n int, wait time.Duration) int {
 	t.Helper()
 	conn, err := from.dial(t, "udp", to)
 	if err != nil {
@@ -229,7 +230,7 @@ func lostOf(t *testing.T, from namespace, to netip.AddrPort, n int) int {
 			answers++
 		}
 	}
-	conn.SetDeadline(time.Now().Add(300 * time.Millisecond))
+	conn.SetDeadline(time.Now().Add(wait))
 	for answers < n {
 		if _, err := conn.Read(buf); errors.Is(err, os.ErrDeadlineExceeded) {
 			break

@@ -35,16 +35,16 @@ func (m *mesh) openFaults() *fault.Faults {
 	return faults
 }
 
-// answered tells whether a datagram of so many bytes comes back.
-func answered(t *testing.T, from namespace, to netip.AddrPort, size int) bool {
+// answered tells whether a datagram of so many bytes comes back. It is sent three times, and the last is waited for so long.
+func answered(t *testing.T, from namespace, to netip.AddrPort, size int, last time.Duration) bool {
 	t.Helper()
 	conn, err := from.dial(t, "udp", to)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	for range 3 {
-		conn.SetDeadline(time.Now().Add(100 * time.Millisecond))
+	for _, wait := range []time.Duration{100 * time.Millisecond, 100 * time.Millisecond, last} {
+		conn.SetDeadline(time.Now().Add(wait))
 		conn.Write(make([]byte, size))
 		if n, err := conn.Read(make([]byte, 65536)); err == nil {
 			return n == size
@@ -95,10 +95,10 @@ func TestPathMTU(t *testing.T) {
 		{"back", b.row.Address, a.row.Address},
 	} {
 		must(t, faults.SetMTU(c.from, c.to, 1400))
-		if !answered(t, a.ns, at, 1400-headers) {
+		if !answered(t, a.ns, at, 1400-headers, patience) {
 			t.Errorf("%s: what fits is lost", c.name)
 		}
-		if answered(t, a.ns, at, 1400-headers+1) {
+		if answered(t, a.ns, at, 1400-headers+1, 100*time.Millisecond) {
 			t.Errorf("%s: what is too large is carried", c.name)
 		}
 		// TCP hands the kernel more than a segment at once.
@@ -113,7 +113,7 @@ func TestPathMTU(t *testing.T) {
 			t.Errorf("%s: the list is %+v, %v", c.name, list, err)
 		}
 		must(t, faults.SetMTU(c.from, c.to, 0))
-		if !answered(t, a.ns, at, 1500-headers) {
+		if !answered(t, a.ns, at, 1500-headers, patience) {
 			t.Errorf("%s: still lost", c.name)
 		}
 	}

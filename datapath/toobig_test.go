@@ -165,7 +165,7 @@ func TestPodLearnsThePathMTU(t *testing.T) {
 				t.Errorf("%d packets were too big", got)
 			}
 			// A socket that has no such wish has its pieces fit. So has the other side, once it knows.
-			if !answered(t, client.ns, at, 4000) {
+			if !answered(t, client.ns, at, 4000, patience) {
 				t.Error("a datagram in pieces is lost")
 			}
 		})

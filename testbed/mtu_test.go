@@ -46,7 +46,8 @@ func TestMTUs(t *testing.T) {
 }
 
 // passes tells whether an IP packet of so many bytes gets from a node to an address: nobody listens there, and a small packet says so.
-func passes(t *testing.T, b *Bed, from, to string, size int) bool {
+// An answer that is expected is waited for as long as a busy machine may take.
+func passes(t *testing.T, b *Bed, from, to string, size int, expected bool) bool {
 	t.Helper()
 	node, err := ParseNode(from)
 	if err != nil {
@@ -67,7 +68,11 @@ func passes(t *testing.T, b *Bed, from, to string, size int) bool {
 	if _, err := conn.Write(make([]byte, size-headers)); err != nil {
 		t.Fatal(err)
 	}
-	conn.SetDeadline(time.Now().Add(500 * time.Millisecond))
+	wait := 500 * time.Millisecond
+	if expected {
+		wait = readyTimeout
+	}
+	conn.SetDeadline(time.Now().Add(wait))
 	_, err = conn.Read(make([]byte, 1))
 	if !errors.Is(err, unix.ECONNREFUSED) && !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatalf("from %s to %s: %v", from, to, err)
@@ -80,7 +85,7 @@ func TestSetMTU(t *testing.T) {
 	b := mustUp(t, Options{})
 	wantPass := func(from, to string, size int, want bool) {
 		t.Helper()
-		if got := passes(t, b, from, to, size); got != want {
+		if got := passes(t, b, from, to, size, want); got != want {
 			t.Errorf("%d bytes from %s to %s pass: %v, want %v", size, from, to, got, want)
 		}
 	}

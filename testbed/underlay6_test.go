@@ -59,14 +59,14 @@ func TestIPv6Underlay(t *testing.T) {
 			t.Fatal(err)
 		}
 		for size, want := range map[int]bool{1400: true, 1401: false} {
-			if got := passes(t, b, "east/node1", "fd00:172:29:2::11", size); got != want {
+			if got := passes(t, b, "east/node1", "fd00:172:29:2::11", size, want); got != want {
 				t.Errorf("%d bytes pass: %v, want %v", size, got, want)
 			}
 		}
 		if err := b.HealAll(ctx); err != nil {
 			t.Fatal(err)
 		}
-		if !passes(t, b, "east/node1", "fd00:172:29:2::11", 1500) {
+		if !passes(t, b, "east/node1", "fd00:172:29:2::11", 1500, true) {
 			t.Error("1500 bytes do not pass after healing")
 		}
 	})
