@@ -12,6 +12,7 @@ import (
 	"causeway/identity/pki"
 	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/testbed/bubble"
 )
 
 // samplePeer is west, as it is in east's store.
@@ -66,7 +67,7 @@ func TestPeerIsRefused(t *testing.T) {
 	wantError(t, err, "does not begin with")
 }
 
-func TestWatchPeers(t *testing.T) { synctest.Test(t, testWatchPeers) }
+func TestWatchPeers(t *testing.T) { bubble.Test(t, testWatchPeers) }
 
 func testWatchPeers(t *testing.T) {
 	store := kvstore.NewMemory()
