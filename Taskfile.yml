@@ -61,6 +61,8 @@ tasks:
           waiting='causeway/k8s/install causeway/tunnel causeway/testbed/clients'
           # These bring up a Kubernetes of their own; the others share one.
           own='^TestKubernetes(Install|InstallChained|Chained|SameRanges)$'
+          # One of them evens out the rows.
+          last='^TestKubernetesInstallChained$'
           # Memory is cheaper than collecting it, and the race detector need not wait a second at each end.
           export GOGC=400 GORACE=atexit_sleep_ms=0
           # The processors are the limit: more at once saves no time, and starves tests until they fail. So there are three
@@ -78,9 +80,10 @@ tasks:
           (
             part serial -p 1 $serial
             part kubernetes -parallel 4 -run '^TestKubernetes' -skip "$own" ./testbed
+            part kubernetes-last -run "$last" ./testbed
           ) &
           part units {{.RACE}} -p 2 -skip "$large" $waiting $long $(go list ./... | grep -vxF "$(printf '%s\n' $waiting $long $serial $beds)")
-          part kubernetes-own -run "$own" ./testbed
+          part kubernetes-own -run "$own" -skip "$last" ./testbed
           wait
         {{- end}}
         [ ! -e "$RESULTS/failed" ]
