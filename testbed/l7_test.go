@@ -55,7 +55,7 @@ func (m *mesh) apply(manifest string) {
 		return ""
 	})
 	m.eventually("connections to the proxy", func() string {
-		r, err := m.shopLoad("east", "http1", "--requests", "1", "--rate", "10")
+		r, err := m.shopLoad("east", "http1", "--requests", "1", "--rate", "10", "--timeout", "5s") // It is tried again.
 		if err != nil || r.Failed > 0 {
 			return fmt.Sprintf("%v, %s", err, brief(r))
 		}
@@ -75,8 +75,9 @@ func (m *mesh) cli(args ...string) (string, error) {
 }
 
 // shopLoad sends requests from a cluster's client over few, lasting connections.
+// It sends faster than a busy machine answers, so a request may wait for long.
 func (m *mesh) shopLoad(cluster, protocol string, args ...string) (*LoadResult, error) {
-	return m.loadIn(m.Context(), cluster, append([]string{"--url", m.shop, "--protocol", protocol}, args...))
+	return m.loadIn(m.Context(), cluster, append([]string{"--url", m.shop, "--protocol", protocol, "--timeout", mayTake.String()}, args...))
 }
 
 func (m *mesh) loadIn(ctx context.Context, cluster string, args []string) (*LoadResult, error) {
@@ -97,7 +98,7 @@ func brief(r *LoadResult) string {
 	if r == nil {
 		return "no result"
 	}
-	return fmt.Sprintf("%d requests, %d failed %v, by %v", r.Requests, r.Failed, r.Errors, r.Servers)
+	return fmt.Sprintf("%d requests, %d failed %v, by %v, the slowest answer after %.0f ms", r.Requests, r.Failed, r.Errors, r.Servers, r.Latency.Max)
 }
 
 // wantShare checks that part of all is within percent points of what it should be.
@@ -247,7 +248,7 @@ func TestL7(t *testing.T) {
 		if err := m.bed.Kill(ctx, Victim{Kind: "proxy", Cluster: "east", Node: "node1"}); err != nil {
 			t.Fatal(err)
 		}
-		r, err := m.shopLoad("east", "http1", "--requests", "1", "--rate", "1", "--timeout", "20s")
+		r, err := m.shopLoad("east", "http1", "--requests", "1", "--rate", "1")
 		if err != nil || r.Failed > 0 {
 			t.Fatalf("%v, %s", err, brief(r))
 		}
