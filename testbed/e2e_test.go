@@ -31,7 +31,8 @@ var realBinary = sync.OnceValues(func() (string, error) { return buildProgram("c
 
 func buildProgram(name string, flags ...string) (string, error) {
 	path := filepath.Join(binaryDir, name)
-	args := append(append([]string{"build", "-o", path}, flags...), "causeway/cmd/clustermesh")
+	// Tables for debuggers are half of the linker's work, and stack traces need none.
+	args := append(append([]string{"build", "-ldflags=-w", "-o", path}, flags...), "causeway/cmd/clustermesh")
 	if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building clustermesh: %w\n%s", err, out)
 	}
