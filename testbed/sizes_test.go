@@ -22,7 +22,7 @@ const (
 	// sizesBeyond the MTU are cut into fragments by the pod that sends them.
 	sizesBeyond = 200
 	// sizeTimeout is how long one answer may take.
-	sizeTimeout = 5 * time.Second
+	sizeTimeout = mayTake
 )
 
 // pattern is n bytes that differ from those of other sizes.
