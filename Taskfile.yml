@@ -22,7 +22,7 @@ tasks:
     desc: "Every unit, kernel and end-to-end test (root, or it says what it left out)"
     summary: |
       Runs every test there is, with the race detector if a C compiler is there for it. End-to-end tests run without: they test other
-      processes than their own. Those of TestStatusNeverLies have it. Tests with one goroutine, and three that are about sizes, run without too.
+      processes than their own. Those of TestStatusNeverLies have it. Tests with one goroutine, and five that are about sizes, run without too.
 
       Some need root: they make network namespaces and load BPF programs. As another user they are left
       out, and listed at the end. With CI=true, leaving out any test is a failure.
@@ -55,14 +55,14 @@ tasks:
           serial='causeway/datapath causeway causeway/clustermesh/gossip/sim'
           concurrent='^Test(EchoOnTheWire|AnswersThatNobodyReads|SlowReaderLosesAnswers|EchoOutlivesItsDatapath|RestartKeepsTraffic|GuardIsReplacedWithoutGap|ModelAgreesWithRealMembers)$'
           # These are about sizes; other tests have the same code watched.
-          large='^Test(SlicesLikeModel|LargeValuesAreListedInSmallPages|PeerComesBack)$'
+          large='^Test(SlicesLikeModel|LargeValuesAreListedInSmallPages|PeerComesBack|Model|Transfer)$'
           # The longest begin first, so that no processor is without work in the end.
           long='causeway/kvstore causeway/k8s causeway/clustermesh/gossip'
           waiting='causeway/k8s/install causeway/tunnel causeway/testbed/clients'
           # These bring up a Kubernetes of their own; the others share one.
           own='^TestKubernetes(Install|InstallChained|Chained|SameRanges)$'
-          # One of them evens out the rows.
-          last='^TestKubernetesInstallChained$'
+          # One of them evens out the rows. Those that install cannot: their beds have one folder.
+          last='^TestKubernetesChained$'
           # Memory is cheaper than collecting it, and the race detector need not wait a second at each end.
           export GOGC=400 GORACE=atexit_sleep_ms=0
           # The processors are the limit: more at once saves no time, and starves tests until they fail. So there are three
@@ -71,7 +71,7 @@ tasks:
             # Beds without Kubernetes wait most of the time.
             part beds -p 1 -parallel 2 -skip '^TestKubernetes' $beds
             part concurrent {{.RACE}} -p 1 -run "$concurrent" $serial
-            part large -p 1 -run "$large" $long
+            part large -p 1 -run "$large" $long causeway/tunnel/tun
             HIDE=skipped part short {{.RACE}} -p 1 -short -skip '^TestReleased' $beds
             # Modules of their own; the first with the flags that it is built with: most of what it needs is compiled already.
             (cd testbed/kubernetes && CGO_ENABLED=0 go test -vet=off -trimpath -count 1 -p 1 ./...) || touch "$RESULTS/failed"
