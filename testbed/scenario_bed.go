@@ -30,6 +30,8 @@ const (
 type bedWorld struct {
 	bed   *Bed
 	setup Setup
+	// patience is that of the scenario which runs: its requests may take as many times longer.
+	patience int
 	// maps and clients by node, addresses of the service by cluster.
 	maps      map[identity.NodeName]*datapath.Maps
 	clients   map[identity.NodeName]*api.Client

@@ -93,6 +93,7 @@ func (s *sharedBeds) world(t *testing.T, setup Setup) *bedWorld {
 
 func (s *sharedBeds) run(t *testing.T, scenario *Scenario) {
 	w, began := s.world(t, scenario.Setup), time.Now()
+	w.patience = scenario.patience
 	err := scenario.run(t.Context(), w, func(e ScenarioEvent) {
 		if e.Done {
 			t.Logf("%3d  %-80s %6.2fs  %s", e.Line, e.Step, e.Took.Seconds(), e.Detail)
