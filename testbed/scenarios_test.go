@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -91,16 +92,36 @@ func (s *sharedBeds) world(t *testing.T, setup Setup) *bedWorld {
 	return w
 }
 
+// briefFaults are the scenarios that are about a fault which ends in time, with
+// the longest that it may last from its first step to "heal".
+var briefFaults = map[string]time.Duration{"partition-short.txt": 1500 * time.Millisecond}
+
 func (s *sharedBeds) run(t *testing.T, scenario *Scenario) {
-	w, began := s.world(t, scenario.Setup), time.Now()
-	w.patience = scenario.patience
-	err := scenario.run(t.Context(), w, func(e ScenarioEvent) {
-		if e.Done {
+	for try := 1; ; try++ {
+		w, began := s.world(t, scenario.Setup), time.Now()
+		w.patience = scenario.patience
+		var fault time.Duration
+		var inFault bool
+		err := scenario.run(t.Context(), w, func(e ScenarioEvent) {
+			if !e.Done {
+				return
+			}
 			t.Logf("%3d  %-80s %6.2fs  %s", e.Line, e.Step, e.Took.Seconds(), e.Detail)
+			if inFault = inFault || strings.HasPrefix(e.Step, "partition"); inFault && !strings.HasPrefix(e.Step, "from here on") {
+				fault += e.Took
+				inFault = e.Step != "heal"
+			}
+		})
+		if err == nil {
+			return
 		}
-	})
-	if err != nil {
-		t.Error(w.explain(err, began))
+		// A machine that stalls makes a long fault of a brief one, which agents are right to notice.
+		if longest, brief := briefFaults[scenario.Name]; !brief || fault <= longest || try == 3 {
+			t.Error(w.explain(err, began))
+			return
+		}
+		t.Logf("the fault has lasted %v, so this says nothing and is run again: %v", fault, err)
+		s.drop(scenario.Setup)
 	}
 }
 
