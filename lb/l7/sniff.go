@@ -188,6 +188,12 @@ func (p *proxy) serveSilent(client *exchange.Client) rest {
 	client.Conn.SetReadDeadline(time.Time{})
 	server.said = said
 	serverEnded := len(said) == 0 && serverErr != nil && !errors.Is(serverErr, os.ErrDeadlineExceeded)
+	if serverEnded && errors.Is(clientErr, os.ErrDeadlineExceeded) {
+		// A request may be on its way, and so may the news that this backend leaves.
+		setDeadline(client.Conn, serverFirstWait)
+		clientErr = p.readMore(client)
+		client.Conn.SetReadDeadline(time.Time{})
+	}
 	switch {
 	case serverEnded && len(client.Read) > 0:
 		server.abandon()
