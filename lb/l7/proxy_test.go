@@ -256,7 +256,10 @@ func TestSilentClientOutlivesARollout(t *testing.T) {
 	// When it asks for a second client, the proxy is sure to wait for the first.
 	dial(t, at)
 	<-asked
-	p.table.Apply(updates(addr(t, at), lb.AppUnknown, next))
+	rollout := updates(addr(t, at), lb.AppUnknown, old, next)
+	leaving := rollout[len(rollout)-3].Target
+	leaving.Terminating, leaving.Quarantined = true, true
+	p.table.Apply(rollout)
 	first.Close()
 	select {
 	case second := <-asked:

@@ -30,7 +30,7 @@ func (s *server) leaves() bool {
 	case <-s.endpoint.Removed():
 		return true
 	default:
-		return false
+		return s.endpoint.Target().Terminating
 	}
 }
 

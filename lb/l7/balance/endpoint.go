@@ -52,7 +52,7 @@ func (e *Endpoint) Target() *lb.Target { return e.row.Load() }
 // Port that it is an endpoint of.
 func (e *Endpoint) Port() *Port { return e.of }
 
-// Removed is closed when the backend is gone or terminating: what is under way goes on, nothing new is sent there, idle connections end.
+// Removed is closed when the backend is gone: what is under way goes on, nothing new is sent there, idle connections end.
 func (e *Endpoint) Removed() <-chan struct{} { return e.removed }
 
 // InFlight is the number of tries under way.
