@@ -238,40 +238,6 @@ func TestLateHTTPIsServedAtL7(t *testing.T) {
 	}
 }
 
-// TestSilentClientOutlivesARollout: the end of a backend that is replaced is not
-// passed on to a client that has said nothing yet. That of one that stays is.
-func TestSilentClientOutlivesARollout(t *testing.T) {
-	asked := make(chan *net.TCPConn)
-	hold := func(c *net.TCPConn) {
-		asked <- c
-		io.Copy(io.Discard, c)
-	}
-	old, next := backend(t, hold), backend(t, hold)
-	p, at := serve(t, lb.AppUnknown, nil, old)
-	c := dial(t, at)
-	c.SetDeadline(time.Now().Add(time.Minute))
-	ended := make(chan error, 1)
-	go func() { _, err := c.Read(make([]byte, 1)); ended <- err }()
-	first := <-asked
-	// When it asks for a second client, the proxy is sure to wait for the first.
-	dial(t, at)
-	<-asked
-	rollout := updates(addr(t, at), lb.AppUnknown, old, next)
-	leaving := rollout[len(rollout)-3].Target
-	leaving.Terminating, leaving.Quarantined = true, true
-	p.table.Apply(rollout)
-	first.Close()
-	select {
-	case second := <-asked:
-		second.Close()
-	case err := <-ended:
-		t.Fatalf("the client's connection has ended with its backend: %v", err)
-	}
-	if err := <-ended; err != io.EOF {
-		t.Errorf("the end of a backend that stays: %v", err)
-	}
-}
-
 func TestUnreachableBackendIsPassedOver(t *testing.T) {
 	dead := listen(t)
 	deadAt := addr(t, dead.Addr().String())

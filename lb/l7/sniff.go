@@ -170,7 +170,6 @@ func (p *proxy) serveSilent(client *exchange.Client) rest {
 		p.refuse(client, err)
 		return ended
 	}
-	wasLeaving := server.leaves()
 	var said []byte
 	var serverErr error
 	waited := make(chan struct{})
@@ -187,23 +186,9 @@ func (p *proxy) serveSilent(client *exchange.Client) rest {
 	server.conn.SetReadDeadline(time.Time{})
 	client.Conn.SetReadDeadline(time.Time{})
 	server.said = said
-	serverEnded := len(said) == 0 && serverErr != nil && !errors.Is(serverErr, os.ErrDeadlineExceeded)
-	if serverEnded && errors.Is(clientErr, os.ErrDeadlineExceeded) {
-		// A request may be on its way, and so may the news that this backend leaves.
-		setDeadline(client.Conn, serverFirstWait)
-		clientErr = p.readMore(client)
-		client.Conn.SetReadDeadline(time.Time{})
-	}
+	serverSpoke := len(said) > 0 || serverErr != nil && !errors.Is(serverErr, os.ErrDeadlineExceeded)
 	switch {
-	case serverEnded && len(client.Read) > 0:
-		server.abandon()
-		return p.serveSpeaker(client, nil)
-	case serverEnded && server.leaves() && !wasLeaving:
-		// Pools of HTTP clients keep connections that they have not used yet. A rollout
-		// must not end those: nothing has tied them to this backend.
-		server.abandon()
-		return p.serveClient(client)
-	case serverEnded, len(said) > 0, clientErr != nil && len(client.Read) == 0:
+	case serverSpoke, clientErr != nil && len(client.Read) == 0:
 		// An end is passed on as well, by whichever side it came from.
 		p.passOn(client, server)
 		return ended

@@ -24,16 +24,6 @@ func (s *server) abandon() {
 	}
 }
 
-// leaves tells whether the backend is terminating or gone.
-func (s *server) leaves() bool {
-	select {
-	case <-s.endpoint.Removed():
-		return true
-	default:
-		return s.endpoint.Target().Terminating
-	}
-}
-
 // connect to a backend of the client's port, to another one if it can't be reached. What the connection is for ends with the endpoint's End.
 func (p *proxy) connect(client *exchange.Client) (*server, error) {
 	port := client.Port
