@@ -48,7 +48,7 @@ func Serve(ctx context.Context, name, listen string, ready func(net.Addr)) error
 	returning.Go(func() { sendBack(packets) })
 	defer returning.Wait()
 	defer packets.Close()
-	server := &http.Server{Handler: (&pod{name: name}).handler(), ReadHeaderTimeout: time.Minute, Protocols: new(http.Protocols)}
+	server := &http.Server{Handler: (&pod{name: name}).handler(), ReadHeaderTimeout: 10 * time.Second, Protocols: new(http.Protocols)}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
 	ended := make(chan error, 1)
