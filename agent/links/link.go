@@ -54,7 +54,9 @@ type linkState struct {
 	rtt         time.Duration
 	node        identity.Node
 	// window are the outcomes of the last small echoes, the newest last.
-	window   []echoed
+	window []echoed
+	// heard are those of the nodes that are asked which have answered once.
+	heard    []identity.NodeName
 	interval time.Duration
 
 	// mtu is the largest packet that is known to get through, in bytes; 0 if that is not known.
@@ -85,6 +87,10 @@ func (s linkState) loss() float64 {
 		if !e.ok {
 			lost++
 		}
+	}
+	if lost == 1 && len(s.window) > 1 {
+		// Any packet may be lost. One must not weigh more because a link is new.
+		return 100.0 / echoWindow
 	}
 	return 100 * float64(lost) / float64(len(s.window))
 }
@@ -174,10 +180,14 @@ func (l *link) note(node identity.Node, begun time.Time, interval time.Duration,
 	defer l.mu.Unlock()
 	s := &l.state
 	s.tried, s.node, s.interval = begun, node, interval
-	if v.heard() && s.last.IsZero() {
-		s.window = nil // what was sent before the other side knew of this one was not lost on the way
+	name := node.NodeName()
+	if v.heard() && !slices.Contains(s.heard, name) {
+		// What was sent before a node knew of this one was not lost on the way, and
+		// each node learns it by itself.
+		s.window = slices.DeleteFunc(s.window, func(e echoed) bool { return e.node == name || s.last.IsZero() })
+		s.heard = append(s.heard, name)
 	}
-	s.window = appendWindow(s.window, echoed{node.NodeName(), v.err == nil})
+	s.window = appendWindow(s.window, echoed{name, v.err == nil})
 	if v.err == nil {
 		s.rtt = v.rtt
 	}
@@ -191,9 +201,11 @@ func (l *link) note(node identity.Node, begun time.Time, interval time.Duration,
 func (l *link) askOnly(nodes []identity.Node) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.state.window = slices.DeleteFunc(slices.Clone(l.state.window), func(e echoed) bool {
-		return !slices.ContainsFunc(nodes, func(n identity.Node) bool { return n.NodeName() == e.node })
-	})
+	other := func(name identity.NodeName) bool {
+		return !slices.ContainsFunc(nodes, func(n identity.Node) bool { return n.NodeName() == name })
+	}
+	l.state.window = slices.DeleteFunc(slices.Clone(l.state.window), func(e echoed) bool { return other(e.node) })
+	l.state.heard = slices.DeleteFunc(slices.Clone(l.state.heard), other)
 }
 
 func appendWindow(window []echoed, e echoed) []echoed {

@@ -2,6 +2,7 @@ package links
 
 import (
 	"net/netip"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -137,5 +138,42 @@ func TestLinkAsksWhoIsAlive(t *testing.T) {
 		if n.Name == asked[0].Name {
 			t.Errorf("the dead %s is asked, and two others live", n.Name)
 		}
+	}
+}
+
+// TestJoiningLosesNothing: a peer's nodes learn of this one at different times, and
+// until then they do not answer. Status would call a new peering degraded for it.
+func TestJoiningLosesNothing(t *testing.T) {
+	tables := tabletest.New(t)
+	tabletest.Put(t, tables, tables.Nodes, westNode(1), westNode(2))
+	bubble.Test(t, func(t *testing.T) {
+		late, knows := westNode(2), time.Now().Add(3*time.Second)
+		path := &fakePath{lose: func(to netip.Addr, _ int) bool { return to == late.PodSide() && time.Now().Before(knows) }}
+		ls, _, _ := watched(tables, path)
+		defer ls.Close("west")
+		time.Sleep(6 * time.Second)
+		if got := ls.Path("west", true).Loss; got != 0 {
+			t.Errorf("after a node's first answer %.1f %% count as lost", got)
+		}
+
+		path.mu.Lock()
+		knows = time.Now().Add(4 * time.Second)
+		path.mu.Unlock()
+		time.Sleep(7 * time.Second)
+		if got := ls.Path("west", true).Loss; got < 2 {
+			t.Errorf("a node that had answered was silent for a while, and %.1f %% count as lost", got)
+		}
+	})
+}
+
+func TestOneLostEchoWeighsTheSameOnANewLink(t *testing.T) {
+	loss := func(lost, answered int) float64 {
+		return linkState{window: append(make([]echoed, lost), slices.Repeat([]echoed{{ok: true}}, answered)...)}.loss()
+	}
+	if young, old := loss(1, 9), loss(1, echoWindow-1); young != old || old == 0 {
+		t.Errorf("%.1f %% among 10, %.1f %% among %d", young, old, echoWindow)
+	}
+	if got := loss(2, 8); got != 20 {
+		t.Errorf("2 of 10 are %.1f %%", got)
 	}
 }

@@ -1,6 +1,7 @@
 package links
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -83,7 +84,7 @@ func TestNarrowedPathIsNews(t *testing.T) {
 // to its cluster.
 func TestWhoHasDiedLosesNothing(t *testing.T) {
 	nodes := []identity.Node{{Cluster: "west", Name: "node1"}, {Cluster: "west", Name: "node2"}}
-	l := &link{state: linkState{window: []echoed{{nodes[0].NodeName(), true}, {nodes[1].NodeName(), false}}}}
+	l := &link{state: linkState{window: slices.Repeat([]echoed{{nodes[0].NodeName(), true}, {nodes[1].NodeName(), false}}, 2)}}
 	if l.askOnly(nodes); l.snapshot().loss() != 50 {
 		t.Errorf("with both: %v %%", l.snapshot().loss())
 	}
