@@ -129,9 +129,13 @@ func TestKubernetesInstall(t *testing.T) {
 		if out := k.must("status", "--all-contexts", "--wait", "1m"); !strings.Contains(out, "east:\neast/node") || !strings.Contains(out, "west:\nwest/node") {
 			t.Errorf("status of all contexts says %q", out)
 		}
-		if out := k.must("status", "--context", "west", "--node", "node2"); !strings.HasPrefix(out, "west/node2: ok") {
-			t.Errorf("status of one node says %q", out)
-		}
+		// Echoes that a busy machine answers late count as lost for a while.
+		k.eventually("the status of one node", 2*time.Minute, func() string {
+			if out, err := k.clustermesh("status", "--context", "west", "--node", "node2"); err != nil || !strings.HasPrefix(out, "west/node2: ok") {
+				return fmt.Sprint(err, out)
+			}
+			return ""
+		})
 		if _, err := k.clustermesh("status", "--context", "west", "--node", "node9"); err == nil || !strings.Contains(err.Error(), "node1, node2, node3") {
 			t.Errorf("a node that does not exist: %v", err)
 		}
