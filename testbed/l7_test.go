@@ -233,9 +233,6 @@ func TestL7(t *testing.T) {
 		m.apply(l7Shop(""))
 	})
 	t.Run("all backends are replaced one by one", func(t *testing.T) {
-		// Without it, a connection that its client has not used yet may end with a backend.
-		m.apply(strings.Replace(l7Shop(""), "port: 80,", "port: 80, appProtocol: http,", 1))
-		defer m.apply(l7Shop(""))
 		m.under(func() {
 			for _, c := range []string{"east", "west"} {
 				for _, was := range []struct{ pod, node string }{{"shop-node1", "node1"}, {"shop-node2", "node2"}, {"shop-more", "node2"}} {

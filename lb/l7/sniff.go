@@ -162,41 +162,6 @@ func (e *engines) between(speaks speech, app lb.AppProtocol) engine {
 	return nil
 }
 
-// serveSilent serves a client that has said nothing: with a backend at the other end it is seen who speaks first.
-func (p *proxy) serveSilent(client *exchange.Client) rest {
-	client.Conn.SetReadDeadline(time.Time{})
-	server, err := p.connect(client)
-	if err != nil {
-		p.refuse(client, err)
-		return ended
-	}
-	var said []byte
-	var serverErr error
-	waited := make(chan struct{})
-	go func() {
-		defer close(waited)
-		said, serverErr = firstBytes(server.conn)
-		if !errors.Is(serverErr, os.ErrDeadlineExceeded) {
-			client.Conn.SetReadDeadline(time.Unix(1, 0)) // The client need not be waited for any more.
-		}
-	}()
-	clientErr := p.readMore(client)
-	server.conn.SetReadDeadline(time.Unix(1, 0))
-	<-waited
-	server.conn.SetReadDeadline(time.Time{})
-	client.Conn.SetReadDeadline(time.Time{})
-	server.said = said
-	serverSpoke := len(said) > 0 || serverErr != nil && !errors.Is(serverErr, os.ErrDeadlineExceeded)
-	switch {
-	case serverSpoke, clientErr != nil && len(client.Read) == 0:
-		// An end is passed on as well, by whichever side it came from.
-		p.passOn(client, server)
-		return ended
-	default:
-		return p.serveSpeaker(client, server)
-	}
-}
-
 // readMore waits for the client's next bytes and appends them to those that were read.
 func (p *proxy) readMore(client *exchange.Client) error {
 	read, err := firstBytes(client.Conn)
