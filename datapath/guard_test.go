@@ -496,7 +496,7 @@ func (n *node) tun(name string, address, route netip.Addr) tun {
 		must(t, unix.IoctlIfreq(d.fd, unix.TUNSETIFF, req))
 		link, err := netlink.LinkByName(name)
 		must(t, err)
-		must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(address, address.BitLen()))}))
+		must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(address, address.BitLen())), Flags: unix.IFA_F_NODAD}))
 		must(t, netlink.LinkSetUp(link))
 		must(t, netlink.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: ipNet(netip.PrefixFrom(route, route.BitLen()))}))
 	})
