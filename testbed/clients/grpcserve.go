@@ -120,7 +120,10 @@ func say1(_ any, stream grpc.ServerStream) error {
 		stream.SetTrailer(metadata.Pairs("shop-detail", "1"))
 		return status.Error(codes.Code(code), strings.Repeat("x", n))
 	case len(words) == 2 && words[0] == "slow":
-		wait(stream.Context(), n)
+		if !wait(stream.Context(), n) {
+			// An answer could still reach a client whose own timer is late.
+			return status.FromContextError(stream.Context().Err()).Err()
+		}
 	}
 	if err := stream.SendHeader(metadata.Pairs("shop-name", "corner")); err != nil {
 		return err

@@ -166,7 +166,7 @@ var calls = []row{
 	{always: true, name: "a call that fails with a long text", ask: "CALL Say/error/3/100000", clients: grpcGo, servers: grpcGo},
 	{always: true, name: "calls beside one that fails with a long text", ask: "beside", clients: grpcGo, servers: quietGRPC},
 	{always: true, name: "a call that is cancelled", ask: "CALL Say/slow/20000 leave", clients: grpcGo, servers: grpcGo},
-	{always: true, name: "a call that is late", ask: "CALL Say/slow/20000 field=timeout:1s", clients: grpcGo, servers: grpcGo},
+	{always: true, name: "a call that is late", ask: "CALL Say/slow/20000 field=timeout:5s", clients: grpcGo, servers: grpcGo},
 	{always: true, name: "more calls than the server takes at once", ask: "CALL Say/slow/20 times=180 parallel=60", clients: grpcGo, servers: []string{"grpc-go streams=10"}},
 	{name: "a server that ends connections of some age", ask: "CALL Say/slow/5 times=1000 parallel=8", clients: grpcGo, servers: []string{"grpc-go age=300"}},
 	{name: "watches that are cancelled beside a long one", ask: "watches 300", clients: grpcGo, servers: quietGRPC},
