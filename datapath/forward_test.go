@@ -110,6 +110,14 @@ func (n namespace) reach(t testing.TB, to netip.AddrPort) {
 			t.Fatal(err)
 		}
 		exchange(t, conn, size)
+		if tcp, ok := conn.(*net.TCPConn); ok {
+			// Both ends are done before the test goes on: a late FIN would be counted
+			// among the drops of whatever it turns on next.
+			must(t, tcp.CloseWrite())
+			if _, err := tcp.Read(make([]byte, 1)); err != io.EOF {
+				t.Errorf("%s has not ended the connection: %v", to, err)
+			}
+		}
 		conn.Close()
 	}
 }
