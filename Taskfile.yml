@@ -106,7 +106,7 @@ tasks:
     desc: "The tests for the change at hand, without test-beds, in a minute or a few"
     summary: |
       Tests the packages in which something is not committed or differs from main, and those that import them. What brings up a test-bed is
-      left out, and so is the race detector: "go tool task test" has both.
+      left out, and so are the race detector and, on kernels with tcx, the data path's second run by clsact: "go tool task test" has them all.
 
       Against another branch than origin/main:  go tool task test:quick BASE=release
     vars:

@@ -128,9 +128,14 @@ func hasTCX() bool {
 	return err == nil && version >= 6<<16|6<<8
 }
 
+// eachAttachment runs a test for each that the kernel has; with -short for the one that
+// agents take, as most of a test's time goes into loading the programs.
 func eachAttachment(t *testing.T, test func(t *testing.T, opts options)) {
 	if hasTCX() {
 		t.Run("tcx", func(t *testing.T) { test(t, options{}) })
+		if testing.Short() {
+			return
+		}
 	}
 	t.Run("clsact", func(t *testing.T) { test(t, options{clsact: true}) })
 }
