@@ -129,7 +129,9 @@ tasks:
         echo "nothing has changed since {{.BASE}}"
         exit 0
       fi
-      go tool gotestsum --format pkgname --hide-summary skipped -- -short -vet=off -p 2 $packages
+      # The data path's tests are the longest, so they begin first.
+      first=$(echo "$packages" | grep -x causeway/datapath || true)
+      go tool gotestsum --format pkgname --hide-summary skipped -- -short -vet=off -p 2 $first $packages
 
   test:kernels:
     desc: "The tests of the data path and the tunnel on the oldest kernel and a newer one, in virtual machines (amd64 with Debian's packages)"
