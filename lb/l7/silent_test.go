@@ -55,6 +55,16 @@ func (s *silentClient) nextBackend() *net.TCPConn {
 	}
 }
 
+// wantServed has the client speak at last, and wants its request served as HTTP.
+func (s *silentClient) wantServed() {
+	s.Helper()
+	const request = "GET / HTTP/1.1\r\n\r\n"
+	io.WriteString(s.conn, request)
+	if got, want := <-s.got, "http1:"+request; got != want {
+		s.Errorf("got %q, want %q", got, want)
+	}
+}
+
 // TestSilentClientOutlivesARollout: its backends end one after the other, and each time
 // the proxy hears only afterwards that the backend is leaving.
 func TestSilentClientOutlivesARollout(t *testing.T) {
@@ -68,22 +78,16 @@ func TestSilentClientOutlivesARollout(t *testing.T) {
 		key := lb.TargetKey{Port: webKey, Address: was.Addr(), Number: was.Port()}
 		s.proxy.table.Apply([]state.Update{{Target: &lb.Target{TargetKey: key, Cluster: "east", Terminating: true, Quarantined: true}}})
 	}
-	io.WriteString(s.conn, "GET / HTTP/1.1\r\n\r\n")
-	if got, want := <-s.got, "http1:GET / HTTP/1.1\r\n\r\n"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
+	s.wantServed()
 }
 
 func TestSilentClientSpeaksAsItsBackendEnds(t *testing.T) {
 	t.Parallel()
-	s := newSilentClient(t, 1)
+	s := newSilentClient(t, 2) // The reset may come while the proxy still connects.
 	c := s.nextBackend()
 	c.SetLinger(0)
 	c.Close()
-	io.WriteString(s.conn, "GET / HTTP/1.1\r\n\r\n")
-	if got, want := <-s.got, "http1:GET / HTTP/1.1\r\n\r\n"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
+	s.wantServed()
 }
 
 // TestServiceThatEndsSilentClients: one that does so and stays has its way.
