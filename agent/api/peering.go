@@ -90,7 +90,7 @@ type Path struct {
 	Last int64 `json:"lastMs"`
 	// RTT of the last echo, from a pod-side address to one of the peer's and back, in milliseconds.
 	RTT float64 `json:"rttMs"`
-	// Loss of the last echoes, in percent.
+	// Loss of the last echoes, in percent. A single lost one counts as one of 60.
 	Loss float64 `json:"loss"`
 	// MTU is the largest packet of pods that gets through, in bytes; 0: not measured.
 	MTU int `json:"mtu"`
