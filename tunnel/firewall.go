@@ -40,6 +40,7 @@ type FirewallConfig struct {
 // each protocol's connections last, and goes on while no agent runs. Its methods act on the network namespace of the thread that called NewFirewall.
 type Firewall struct {
 	chains   []chain
+	mark     []byte // see markOf
 	podLinks string
 	space    *namespace
 }
@@ -61,7 +62,8 @@ func NewFirewall(cfg FirewallConfig) (*Firewall, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Firewall{chains: chains(cfg), podLinks: cfg.PodLinks, space: space}, nil
+	all := chains(cfg)
+	return &Firewall{chains: all, mark: markOf(all), podLinks: cfg.PodLinks, space: space}, nil
 }
 
 // Close leaves the table where it is.
@@ -99,7 +101,7 @@ func (f *Firewall) Ensure() error {
 	for _, c := range f.chains {
 		change.addChain(firewallTable, c)
 		for _, r := range c.rules {
-			change.addRule(firewallTable, c.name, r, f.mark())
+			change.addRule(firewallTable, c.name, r, f.mark)
 		}
 	}
 	if err := change.commit(f.space); err != nil {
@@ -154,17 +156,18 @@ func (f *Firewall) complete(conn *nftables.Conn) (bool, error) {
 		if err != nil {
 			return false, fmt.Errorf("listing the rules of %s: %w", c.name, err)
 		}
-		if len(rules) != len(c.rules) || slices.ContainsFunc(rules, func(r *nftables.Rule) bool { return string(r.UserData) != string(f.mark()) }) {
+		if len(rules) != len(c.rules) || slices.ContainsFunc(rules, func(r *nftables.Rule) bool { return string(r.UserData) != string(f.mark) }) {
 			return false, nil
 		}
 	}
 	return true, nil
 }
 
-// mark is the comment of each rule. It tells rules of this configuration from those of another one.
-func (f *Firewall) mark() []byte {
+// markOf returns the comment of each rule. It tells rules of this configuration from
+// those of another one.
+func markOf(chains []chain) []byte {
 	sum := fnv.New32a()
-	for _, c := range f.chains {
+	for _, c := range chains {
 		fmt.Fprint(sum, c.name, c.kind, *c.hook, c.priority)
 		for _, r := range c.rules {
 			for _, e := range r {

@@ -370,3 +370,25 @@ func reuse(_, _ string, c syscall.RawConn) error {
 	err := c.Control(func(fd uintptr) { failed = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) })
 	return errors.Join(err, failed)
 }
+
+// The upkeep looks at the table whenever a link changes, so with each pod. What a
+// look allocates stands for its work: a busy machine does not change that.
+func TestFirewallLookGrowsWithItsRules(t *testing.T) {
+	work := func(ranges int) (allocations float64) {
+		cfg := FirewallConfig{VXLANPort: 4789, PodLinks: "cw"}
+		for i := range ranges {
+			cfg.Exclude = append(cfg.Exclude, netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 9, byte(i), 0}), 24))
+		}
+		in(t, newSpace(t), func() {
+			f, err := NewFirewall(cfg)
+			must(t, err)
+			defer f.Close()
+			// The run that is not counted makes the table.
+			allocations = testing.AllocsPerRun(1, func() { must(t, f.Ensure()) })
+		})
+		return allocations
+	}
+	if few, many := work(25), work(200); many > 2*8*few {
+		t.Errorf("a look at 8 times as many ranges allocates %.0f times as often (%.0f and %.0f)", many/few, few, many)
+	}
+}
