@@ -62,9 +62,10 @@ func (l loader) with(more map[string]*ebpf.Map) (*loader, error) {
 
 // load fills programs, a pointer to a struct of an object file's, with those of the variables that the file has.
 func (l *loader) load(programs any, object []byte, variables map[string]any) error {
-	// Printed maps are sorted by their keys.
-	sum := sha256.Sum256(fmt.Appendf(bytes.Clone(object), "%v %s", variables, l.identity))
-	name := hex.EncodeToString(sum[:16])
+	sum := sha256.New()
+	sum.Write(object)
+	fmt.Fprintf(sum, "%v %s", variables, l.identity) // Printed maps are sorted by their keys.
+	name := hex.EncodeToString(sum.Sum(nil)[:16])
 	l.used[name] = true
 	if l.takeOver(programs, name) {
 		return nil
