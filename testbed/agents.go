@@ -159,10 +159,15 @@ func (b *Bed) waitAgentAnswers(ctx context.Context, cluster, node string, p *Pro
 func (b *Bed) pollAgent(ctx context.Context, cluster, node string, p *Process, problemOf func(context.Context, *api.Client) string) error {
 	client := b.Client(cluster, node)
 	defer client.Close()
+	var problem string
 	for {
-		problem := problemOf(ctx, client)
-		if problem == "" {
+		now := problemOf(ctx, client)
+		if now == "" {
 			return nil
+		}
+		// A question that the end of ctx cuts off says nothing of the agent.
+		if ctx.Err() == nil || problem == "" {
+			problem = now
 		}
 		if !p.alive() {
 			return withLog(fmt.Errorf("the agent of %s/%s ended right after its start", cluster, node), b.agentLog(cluster, node))
