@@ -508,6 +508,27 @@ func TestNodeReturns(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.waitBackends(3)
+
+	// The kernel removes a pod's link some time after its namespace was let go of,
+	// which on a busy machine is after the next agent has found the link.
+	m.server("west", "node2", "lingers")
+	m.waitBackends(4)
+	space, err := os.Open(netnsPath(m.bed.podNS("west", "lingers")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer space.Close()
+	if err := m.bed.Kill(ctx, agent); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := m.bed.DeletePod(ctx, "west", "lingers", 0); err != nil {
+		t.Fatal(err)
+	}
+	if err := m.bed.Start(ctx, agent); err != nil {
+		t.Fatal(err)
+	}
+	space.Close()
+	m.waitBackends(3)
 	m.wantTimerSlack(cgroupAgent("west", "node2"), "500000\n")
 	m.wantTimerSlack(cgroupWireGuard("west", "node2"), "50000\n")
 }

@@ -79,8 +79,8 @@ func (p *Pods) withinRanges(ep identity.Endpoint) identity.Endpoint {
 // restore brings back one endpoint; false if its link is gone. An error says that
 // this is not known, so that nothing may be forgotten.
 func (p *Pods) restore(ep identity.Endpoint) (bool, error) {
-	link, ok, err := p.links.Find(ep.HostLink)
-	if err != nil || !ok || ep.Chained && isAnother(link, ep) {
+	link, ok, err := p.findLink(ep)
+	if err != nil || !ok {
 		return false, err
 	}
 	ep.IfIndex = link.IfIndex // the pod's MAC is only seen from inside of it
@@ -92,6 +92,7 @@ func (p *Pods) restore(ep identity.Endpoint) (bool, error) {
 	}
 	p.byID[ep.ID()] = ep
 	p.pools.take(ep.Addresses())
+	p.doubt(ep)
 	number, err := p.readopt(ep)
 	if err != nil {
 		p.cfg.Log.Warn("endpoint keeps its identity unconfirmed", "endpoint", ep.ID(), "error", err)

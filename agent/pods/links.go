@@ -23,11 +23,22 @@ type podLinks interface {
 type Repair = func(kind, thing string, repair func() error) bool
 
 // KeepLinks puts the node's ends of pods' links back as they were made. No pod is
-// connected or disconnected meanwhile.
+// connected or disconnected meanwhile. Pods that have gone are left to Run, since
+// giving their identities back waits for the store.
 func (p *Pods) KeepLinks(repair Repair) error {
+	select {
+	case p.linksChanged <- struct{}{}:
+	default:
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.links.Keep(slices.Collect(maps.Values(p.byID)), repair)
+}
+
+// findLink returns the link that a pod was connected by; false if it is there no more.
+func (p *Pods) findLink(ep identity.Endpoint) (datapath.PodLink, bool, error) {
+	link, ok, err := p.links.Find(ep.HostLink)
+	return link, ok && !(ep.Chained && isAnother(link, ep)), err
 }
 
 type kernelLinks struct{}

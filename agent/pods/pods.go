@@ -71,17 +71,21 @@ type Pods struct {
 	relabels relabels
 	// hostPorts is nil without Kubernetes.
 	hostPorts *hostPorts
+	// linksChanged gets a token when a pod's link may have gone.
+	linksChanged chan struct{}
 
 	mu sync.Mutex
 	// byID are the endpoints that exist, pools have their addresses.
 	byID  map[string]identity.Endpoint
 	pools addressPools
+	// doubted are those that had no namespace any more when they were restored.
+	doubted []identity.Endpoint
 }
 
 // New returns the pods of a node, of which there are none before Restore.
 func New(cfg Config) *Pods {
 	p := &Pods{
-		cfg: cfg, links: kernelLinks{}, relabels: newRelabels(),
+		cfg: cfg, links: kernelLinks{}, relabels: newRelabels(), linksChanged: make(chan struct{}, 1),
 		byID: map[string]identity.Endpoint{}, pools: newAddressPools(cfg.Node.PodCIDRs),
 	}
 	if cfg.Node.Chained {
@@ -93,11 +97,12 @@ func New(cfg Config) *Pods {
 	return p
 }
 
-// Run keeps to what Kubernetes says of the node's pods, until ctx ends.
+// Run keeps to what Kubernetes and the kernel say of the node's pods, until ctx ends.
 func (p *Pods) Run(ctx context.Context) error {
 	tasks, ctx := errgroup.WithContext(ctx)
 	tasks.Go(func() error { return p.followLabels(ctx) })
 	tasks.Go(func() error { return p.connectFound(ctx) })
+	tasks.Go(func() error { return p.followDoubted(ctx) })
 	if p.hostPorts != nil {
 		tasks.Go(func() error { return p.hostPorts.Run(ctx) })
 	}

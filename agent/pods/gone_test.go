@@ -1,0 +1,53 @@
+package pods
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/table/tabletest"
+	"causeway/identity"
+)
+
+func TestPodWhoseLinkGoesAfterTheStart(t *testing.T) {
+	n := startDualStackNode(t)
+	pods := []struct {
+		name string
+		// What is left of it: the namespace at the start, the link a little later.
+		namespace, link bool
+		ep              identity.Endpoint
+	}{{name: "whole", namespace: true, link: true}, {name: "unseen", link: true}, {name: "unplugged", namespace: true}, {name: "gone"}}
+	for i, pod := range pods {
+		path := filepath.Join(t.TempDir(), "netns")
+		err := os.WriteFile(path, nil, 0o600)
+		if err == nil {
+			pods[i].ep, err = n.pods.add(t.Context(), api.EndpointRequest{Name: pod.name, NetNS: path, Labels: map[string]string{"app": "shop"}})
+		}
+		if err == nil && !pod.namespace {
+			err = os.Remove(path)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	cfg := n.pods.cfg
+	cfg.Tables = tabletest.New(t)
+	next := newWithLinks(cfg, n.links)
+	if err := next.Restore(); err != nil {
+		t.Fatal(err)
+	}
+	for _, pod := range pods {
+		if !pod.link {
+			delete(n.links.made, pod.ep.HostLink)
+		}
+	}
+	next.disconnectGone(t.Context())
+	for _, pod := range pods {
+		_, _, has := cfg.Tables.Endpoints.Get(cfg.Tables.DB.ReadTxn(), cfg.Tables.Endpoints.ByKey(pod.ep.ID()))
+		if want := pod.namespace || pod.link; has != want {
+			t.Errorf("pod %s has an endpoint: %t, want %t", pod.name, has, want)
+		}
+	}
+}
