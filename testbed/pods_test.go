@@ -135,7 +135,11 @@ func TestListens(t *testing.T) {
 		expect(port, true)
 		expect(client.LocalAddr().(*net.TCPAddr).Port, false)
 		l.Close()
-		expect(port, false)
+		// A process that another test starts has a copy of the socket until its exec.
+		waitFor(t, "a listener that was closed is still found", func() bool {
+			found, err := listens(ns, uint16(port))
+			return err == nil && !found
+		})
 		client.Close()
 	}
 }
