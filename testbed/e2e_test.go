@@ -510,7 +510,7 @@ func TestNodeReturns(t *testing.T) {
 	m.waitBackends(3)
 
 	// The kernel removes a pod's link some time after its namespace was let go of,
-	// which on a busy machine is after the next agent has found the link.
+	// which on a busy machine may be after the next agent has found the link.
 	m.server("west", "node2", "lingers")
 	m.waitBackends(4)
 	space, err := os.Open(netnsPath(m.bed.podNS("west", "lingers")))

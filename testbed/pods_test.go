@@ -138,7 +138,10 @@ func TestListens(t *testing.T) {
 		// A process that another test starts has a copy of the socket until its exec.
 		waitFor(t, "a listener that was closed is still found", func() bool {
 			found, err := listens(ns, uint16(port))
-			return err == nil && !found
+			if err != nil {
+				t.Fatal(err)
+			}
+			return !found
 		})
 		client.Close()
 	}

@@ -50,4 +50,17 @@ func TestPodWhoseLinkGoesAfterTheStart(t *testing.T) {
 			t.Errorf("pod %s has an endpoint: %t, want %t", pod.name, has, want)
 		}
 	}
+
+	// A new pod of the same name is not in doubt, even if somebody removes its link.
+	again := pods[3].ep
+	again.NetNS = pods[0].ep.NetNS
+	again, err := next.enter(again, next.makeLink)
+	if err != nil {
+		t.Fatal(err)
+	}
+	delete(n.links.made, again.HostLink)
+	next.disconnectGone(t.Context())
+	if _, has := next.get(again.ID()); !has {
+		t.Error("a new pod is forgotten for the one that had its name")
+	}
 }
