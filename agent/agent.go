@@ -282,6 +282,8 @@ func (a *agent) setupKernel(ctx context.Context) (err error) {
 	if a.device, err = tunnel.EnsureVXLAN(device); err != nil {
 		return err
 	}
+	prepared := a.prepareEncryption(ctx, mtu)
+	defer prepared()
 	a.datapath, err = datapath.Load(datapath.Config{
 		PinDir: a.cfg.BPFFS, CgroupPath: a.cfg.Cgroup, ClusterID: a.cfg.Cluster.ID, NodeAddress: a.cfg.Node.Address, NodeOther: a.cfg.Node.OtherAddress,
 		VXLANIndex: a.device.Index, VXLANPort: a.cfg.Node.VXLANPort, PodMTU: a.device.MTU, Chained: a.cfg.Cluster.Chained, Log: a.log,
@@ -301,6 +303,7 @@ func (a *agent) setupKernel(ctx context.Context) (err error) {
 	if err := a.setupFirewall(); err != nil {
 		return errors.Join(err, a.locals.Close(), a.kernelRoutes.Close(), a.datapath.Close())
 	}
+	prepared()
 	if err := a.setupEncryption(ctx, mtu); err != nil {
 		return errors.Join(err, a.firewall.Close(), a.locals.Close(), a.kernelRoutes.Close(), a.datapath.Close())
 	}

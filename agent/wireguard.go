@@ -15,6 +15,15 @@ import (
 	"causeway/tunnel"
 )
 
+// prepareEncryption has WireGuard's devices made, without keys, while the programs are loaded. Wait returns when that is over.
+func (a *agent) prepareEncryption(ctx context.Context, mtu tunnels.MTUs) (wait func()) {
+	cfg, err := a.wireGuardConfig(mtu)
+	if err != nil || a.cfg.Encryption.Mode == identity.EncryptOff {
+		return func() {} // setupEncryption tells of the error
+	}
+	return tunnel.PrepareWireGuard(ctx, cfg)
+}
+
 // setupEncryption makes WireGuard, before any store is read, so that sessions are there before it is known whom they are for. If this node wants nothing
 // encrypted, it takes over what an earlier life of it has left: other nodes may want it.
 func (a *agent) setupEncryption(ctx context.Context, mtu tunnels.MTUs) error {
@@ -22,6 +31,7 @@ func (a *agent) setupEncryption(ctx context.Context, mtu tunnels.MTUs) error {
 	if err != nil {
 		return err
 	}
+	cfg.OnDevice = a.datapath.AttachWireGuard
 	before, err := a.tunnelsBefore()
 	if err != nil {
 		return err
@@ -72,7 +82,7 @@ func (a *agent) wireGuardConfig(mtu tunnels.MTUs) (tunnel.WireGuardConfig, error
 	}
 	cfg := tunnel.WireGuardConfig{
 		StateDir: filepath.Join(a.cfg.StateDir, "wireguard"), Node: a.cfg.Node.Address, Name: c.DeviceName, Kind: c.Kind, Cgroup: c.Cgroup,
-		Command: []string{program, "wireguard"}, MTU: tunnel.WireGuardMTU(mtu.Underlay, a.cfg.Node.Address), VXLANPort: a.cfg.Node.VXLANPort, Log: a.log, OnDevice: a.datapath.AttachWireGuard,
+		Command: []string{program, "wireguard"}, MTU: tunnel.WireGuardMTU(mtu.Underlay, a.cfg.Node.Address), VXLANPort: a.cfg.Node.VXLANPort, Log: a.log,
 	}
 	cfg.Keepalive, _ = time.ParseDuration(c.Keepalive) // checked with the configuration
 	for slot := range uint8(identity.TunnelSlots) {

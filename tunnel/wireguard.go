@@ -151,14 +151,8 @@ func (cfg *WireGuardConfig) deviceName(slot uint8) string { return fmt.Sprint(cf
 // (a port that is taken, a process that does not start), is no error: it is among Status's problems, and tried again by Run,
 // which is to be called at once.
 func OpenWireGuard(ctx context.Context, cfg WireGuardConfig) (_ *WireGuard, err error) {
-	if err := cfg.check(); err != nil {
-		return nil, err
-	}
-	w := &WireGuard{
-		cfg: cfg, log: cfg.Log, kick: make(chan struct{}, 1), peers: newPeers(), repairs: map[string]uint64{},
-		view: view{shaken: map[pair]bool{}, changed: make(chan struct{})},
-	}
-	if w.space, err = currentNamespace(); err != nil {
+	w, err := newWireGuard(cfg)
+	if err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -166,9 +160,6 @@ func OpenWireGuard(ctx context.Context, cfg WireGuardConfig) (_ *WireGuard, err 
 			w.letGo()
 		}
 	}()
-	if w.links, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
-		return nil, fmt.Errorf("opening a netlink socket: %w", err)
-	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err := w.loadSlots(); err != nil {
@@ -181,6 +172,25 @@ func OpenWireGuard(ctx context.Context, cfg WireGuardConfig) (_ *WireGuard, err 
 		}
 	}
 	w.step(ctx, time.Now())
+	return w, nil
+}
+
+// newWireGuard returns one without slots, for the calling thread's network namespace.
+func newWireGuard(cfg WireGuardConfig) (_ *WireGuard, err error) {
+	if err := cfg.check(); err != nil {
+		return nil, err
+	}
+	w := &WireGuard{
+		cfg: cfg, log: cfg.Log, kick: make(chan struct{}, 1), peers: newPeers(), repairs: map[string]uint64{},
+		view: view{shaken: map[pair]bool{}, changed: make(chan struct{})},
+	}
+	if w.space, err = currentNamespace(); err != nil {
+		return nil, err
+	}
+	if w.links, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
+		w.space.close()
+		return nil, fmt.Errorf("opening a netlink socket: %w", err)
+	}
 	return w, nil
 }
 
