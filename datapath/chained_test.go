@@ -56,6 +56,7 @@ func (n *node) addChainedPod(local uint16) *pod {
 			must(t, netlink.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Gw: n.row.PodSides()[i].AsSlice()}))
 		}
 	})
+	settled(t, p.ns, n.ns)
 	n.ns.do(t, func() {
 		var err error
 		p.link, err = datapath.FindChainedLink(p.ns.path(), "eth0")

@@ -504,6 +504,7 @@ func (n *node) tun(name string, address, route netip.Addr) tun {
 		t.FailNow()
 	}
 	t.Cleanup(func() { unix.Close(d.fd) })
+	settled(t, n.ns)
 	return d
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/testbed/settle"
 	"causeway/tunnel"
 )
 
@@ -212,10 +213,19 @@ func newMesh(t testing.TB, opts options, clusters ...identity.ClusterID) *mesh {
 		m.addNode(i, id)
 	}
 	for _, n := range m.nodes {
+		settled(t, n.ns) // for the address of the other family, which is not asked for
 		n.awaitUnderlay()
 		n.learn()
 	}
 	return m
+}
+
+// settled waits until what was just set up in the namespaces takes packets.
+func settled(t testing.TB, spaces ...namespace) {
+	t.Helper()
+	for _, ns := range spaces {
+		ns.do(t, func() { settle.Links(t) })
+	}
 }
 
 // awaitUnderlay waits until the bridge forwards for the node, which takes up to a second after its link came up.

@@ -40,6 +40,7 @@ func (m *mesh) tunnelAddresses() {
 				}
 			}
 		})
+		settled(m.t, n.ns)
 	}
 }
 

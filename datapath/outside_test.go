@@ -743,6 +743,7 @@ func TestSecondFamilyFromOutside(t *testing.T) {
 			must(t, err)
 			must(t, netlink.AddrAdd(eth0, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(a, 64)), Flags: unix.IFA_F_NODAD}))
 		})
+		settled(t, ns)
 	}
 	for _, c := range []struct {
 		pod  *pod

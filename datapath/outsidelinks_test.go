@@ -50,6 +50,7 @@ func (n *node) publicLink(t *testing.T, near, far netip.Addr) stranger {
 		link := address("eth0", gateway, bits)
 		must(t, netlink.RouteAdd(&netlink.Route{LinkIndex: link, Dst: everything, Gw: near.AsSlice(), Src: far.AsSlice()}))
 	})
+	settled(t, client.ns, n.ns)
 	return client
 }
 

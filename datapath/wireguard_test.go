@@ -193,6 +193,7 @@ func TestWireGuardLetsOut(t *testing.T) {
 				must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: host(n.row.TunnelAddress(1)), Flags: unix.IFA_F_NODAD}))
 				must(t, netlink.RouteAdd(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: host(nobody)}))
 			})
+			settled(t, n.ns)
 			for _, c := range []struct {
 				name     string
 				from, to netip.Addr

@@ -18,6 +18,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"causeway/testbed/settle"
 )
 
 // street is a pod behind a node, and a machine outside that knows the node alone.
@@ -69,6 +71,9 @@ func newStreet(t *testing.T) *street {
 		must(t, setSysctl("ipv4/ip_forward", "1"))
 		must(t, forwardIPv6())
 	})
+	for _, space := range []netns.NsHandle{s.pod, s.node, s.outside} {
+		in(t, space, func() { settle.Links(t) })
+	}
 	return s
 }
 
