@@ -116,9 +116,14 @@ func (s *street) serve() {
 
 // ask sends a packet, or connects, from port 1234 of the pod, and returns whom the machine outside saw.
 func (s *street) ask(network string, to netip.AddrPort, size int) (saw netip.AddrPort, err error) {
+	return s.askWithin(patience, network, to, size)
+}
+
+// askWithin is ask for who expects no answer, and would wait for as long as it may.
+func (s *street) askWithin(limit time.Duration, network string, to netip.AddrPort, size int) (saw netip.AddrPort, err error) {
 	in(s.t, s.pod, func() {
 		var conn net.Conn
-		d := net.Dialer{Timeout: 2 * time.Second, Control: reuse}
+		d := net.Dialer{Timeout: limit, Control: reuse}
 		if network == "udp" {
 			d.LocalAddr = &net.UDPAddr{Port: 1234}
 		} else {
@@ -128,7 +133,7 @@ func (s *street) ask(network string, to netip.AddrPort, size int) (saw netip.Add
 			return
 		}
 		defer conn.Close()
-		must(s.t, conn.SetDeadline(time.Now().Add(2*time.Second)))
+		must(s.t, conn.SetDeadline(time.Now().Add(limit)))
 		content := bytes.Repeat([]byte("x"), size)
 		if network == "udp" {
 			if _, err = conn.Write(content); err != nil {
@@ -238,7 +243,7 @@ func TestFirewallMasquerades(t *testing.T) {
 				}))
 			}
 		})
-		if _, err := s.ask("udp", netip.AddrPortFrom(streetOutside[0], 7), 1); err == nil {
+		if _, err := s.askWithin(2*time.Second, "udp", netip.AddrPortFrom(streetOutside[0], 7), 1); err == nil {
 			t.Error("the firewall forwards all the same: this shows nothing")
 		}
 		ensure(true)

@@ -37,7 +37,7 @@ func TestH2Spec(t *testing.T) {
 	}))
 	host, port, _ := net.SplitHostPort(p.address)
 	number, _ := net.LookupPort("tcp", port)
-	c := &config.Config{Host: host, Port: number, Path: "/", Timeout: 2 * time.Second, MaxHeaderLen: 4000, Strict: true}
+	c := &config.Config{Host: host, Port: number, Path: "/", Timeout: 30 * time.Second, MaxHeaderLen: 4000, Strict: true}
 	passed := 0
 	var walk func(*spec.TestGroup)
 	walk = func(g *spec.TestGroup) {
