@@ -62,7 +62,7 @@ var layers = []layer{
 	{folder: "clustermesh/gossip/sim", may: []string{"identity", "clustermesh/gossip"}, why: "it only asks how gossip behaves"},
 	{folder: "companion", why: "it keeps processes, whatever they do"},
 	{folder: "tunnel", may: []string{"companion", "identity", "lb", "tunnel/tun"}, why: "it only reads rows: it must not care which channel brought them",
-		tests: []string{"testbed/settle"}},
+		tests: []string{"testbed/port", "testbed/settle"}},
 	{folder: "tunnel/tun", why: "it is a device: what it carries for whom is for others"},
 	{folder: "datapath", may: []string{"identity", "lb", "policy"}, why: "it only reads rows: it must not care which channel brought them",
 		tests: []string{"datapath/fault", "tunnel", "tunnel/tun", "testbed/neighbours", "testbed/settle"}},

@@ -43,7 +43,11 @@ func (l *link) cut() {
 func (l *link) heal() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	listener, err := net.Listen("tcp", l.address)
+	var listener net.Listener
+	err := port.Again(func() (err error) {
+		listener, err = net.Listen("tcp", l.address)
+		return err
+	})
 	if err != nil {
 		panic(err)
 	}

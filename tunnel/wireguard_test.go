@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/identity"
+	"causeway/testbed/port"
 )
 
 // serveArgument makes the test's program be WireGuard's process in user space.
@@ -297,8 +298,10 @@ func (m *machine) awaitSession(other *machine, local, remote uint8) {
 func (m *machine) socketAt(a netip.Addr) *net.UDPConn {
 	m.t.Helper()
 	var conn *net.UDPConn
-	var err error
-	m.in(func() { conn, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 4789))) })
+	err := port.Again(func() (err error) {
+		m.in(func() { conn, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 4789))) })
+		return err
+	})
 	if err != nil {
 		m.t.Fatal(err)
 	}

@@ -3,10 +3,12 @@
 package port
 
 import (
+	"errors"
 	"net/netip"
 	"os"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // Reserve returns an address, "127.0.0.1:PORT", that is the test's until it
@@ -48,4 +50,15 @@ func Hold() (address string, release func(), err error) {
 	}
 	at := name.(*syscall.SockaddrInet4)
 	return netip.AddrPortFrom(netip.AddrFrom4(at.Addr), uint16(at.Port)).String(), release, nil
+}
+
+// Again calls listen until its port is not in use, for half a minute at most. It
+// is for a port that the test has closed: a process that a parallel test is
+// starting has a copy of every socket until its exec.
+func Again(listen func() error) error {
+	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(time.Millisecond) {
+		if err := listen(); !errors.Is(err, syscall.EADDRINUSE) || time.Now().After(deadline) {
+			return err
+		}
+	}
 }

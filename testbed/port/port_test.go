@@ -29,3 +29,29 @@ func TestReserve(t *testing.T) {
 		_ = l.Close()
 	}
 }
+
+func TestAgainWaitsOnlyForAPortInUse(t *testing.T) {
+	address := Reserve(t)
+	held, err := net.Listen("tcp", address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	tries := 0
+	err = Again(func() error {
+		if tries++; tries == 3 {
+			held.Close()
+		}
+		l, err := net.Listen("tcp", address)
+		if err == nil {
+			l.Close()
+		}
+		return err
+	})
+	if err != nil || tries != 3 {
+		t.Errorf("after %d tries: %v, want it to listen at the third", tries, err)
+	}
+	tries = 0
+	if err := Again(func() error { tries++; return syscall.EACCES }); !errors.Is(err, syscall.EACCES) || tries != 1 {
+		t.Errorf("after %d tries: %v, want another error at once", tries, err)
+	}
+}
