@@ -160,10 +160,15 @@ func TestSlowReaderHoldsLittleAndHarmsNobody(t *testing.T) {
 		})
 		good.WriteRSTStream(id, http2.ErrCodeCancel)
 	}
+	// On a busy machine the backend answers late, so it counts as a distant one and
+	// may send more. TestWindowsStayWithinTheirBounds says how much.
+	wide := wideNow.Load()
 	runtime.GC()
+	runtime.GC() // What lies in a pool outlives one collection.
 	runtime.ReadMemStats(&after)
-	if grown := int64(after.HeapAlloc) - int64(before.HeapAlloc); grown > 32<<20 {
-		t.Errorf("%d MiB are held", grown>>20)
+	wide = max(wide, wideNow.Load())
+	if grown := int64(after.HeapAlloc) - int64(before.HeapAlloc); grown > 32<<20+wide {
+		t.Errorf("%d MiB are held, with windows widened by %d MiB", grown>>20, wide>>20)
 	}
 	// What waited is there when they go on.
 	shut.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20})
