@@ -15,7 +15,8 @@ import (
 	"causeway/tunnel"
 )
 
-// prepareEncryption has WireGuard's devices made, without keys, while the programs are loaded. Wait returns when that is over.
+// prepareEncryption has WireGuard's devices made, without keys, while the
+// programs are loaded. What it returns waits for that, and may be called again.
 func (a *agent) prepareEncryption(ctx context.Context, mtu tunnels.MTUs) (wait func()) {
 	cfg, err := a.wireGuardConfig(mtu)
 	if err != nil || a.cfg.Encryption.Mode == identity.EncryptOff {

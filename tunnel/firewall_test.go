@@ -119,7 +119,7 @@ func (s *street) ask(network string, to netip.AddrPort, size int) (saw netip.Add
 	return s.askWithin(patience, network, to, size)
 }
 
-// askWithin is ask for who expects no answer, and would wait for as long as it may.
+// askWithin is ask with a limit: a short one where no answer is expected.
 func (s *street) askWithin(limit time.Duration, network string, to netip.AddrPort, size int) (saw netip.AddrPort, err error) {
 	in(s.t, s.pod, func() {
 		var conn net.Conn

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 
 	"causeway/identity"
 )
@@ -143,22 +142,14 @@ func HasWireGuard(cfg WireGuardConfig) bool {
 
 // RemoveWireGuard removes the node's devices, rules and routes and ends their processes, keys in the state directory too: for nodes that do not encrypt (any more).
 func RemoveWireGuard(ctx context.Context, cfg WireGuardConfig) error {
-	if err := cfg.check(); err != nil {
-		return err
-	}
-	space, err := currentNamespace()
+	w, err := newWireGuard(cfg)
 	if err != nil {
 		return err
 	}
-	defer space.close()
-	w := &WireGuard{cfg: cfg, log: cfg.Log, space: space}
-	if w.links, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
-		return fmt.Errorf("opening a netlink socket: %w", err)
-	}
-	defer w.links.Close()
+	defer w.letGo()
 	var errs []error
 	for number := range uint8(identity.TunnelSlots) {
-		errs = append(errs, w.removeSlot(ctx, &slot{number: number, name: cfg.deviceName(number)}))
+		errs = append(errs, w.removeSlot(ctx, &slot{number: number, name: w.cfg.deviceName(number)}))
 	}
 	for _, name := range []string{slotsName, peersName} {
 		if err := os.Remove(filepath.Join(cfg.StateDir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -139,6 +139,7 @@ func TestSlowReaderHoldsLittleAndHarmsNobody(t *testing.T) {
 	slow := newRaw(p, http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1<<31 - 1})
 	slow.WriteWindowUpdate(0, 1<<31-1-65535)
 	runtime.GC()
+	runtime.GC() // Or what earlier tests left in pools would go later, and hide as much.
 	runtime.ReadMemStats(&before)
 	shut := newRaw(p, http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0})
 	for id := uint32(1); id < 40; id += 2 {
