@@ -480,7 +480,7 @@ tasks:
       Then sends requests through clustermesh's proxy, haproxy, nginx and a proxy of Go's standard library, each with one worker, in interleaved
       rounds, so that what else the machine does meets all: HTTP/1.1 with answers of 13 bytes and of 64 KiB, and unary calls of gRPC (not
       through the standard library's). Prints requests a second, latency and processor time a request of each round, the medians, and each
-      proxy's processor time beside the better of haproxy and nginx. Last comes the memory of each with 10,000 idle connections, which takes
+      proxy's processor time and rate beside the better of haproxy and nginx. Last comes the memory of each with 10,000 idle connections, which takes
       10,500 open files (ulimit -Hn); with fewer it takes fewer connections, and says so.
 
       Fails if ours takes above 1.3 of the better one's processor time for small answers of HTTP/1.1, or above 1.5 for gRPC.

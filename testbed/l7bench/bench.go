@@ -86,6 +86,7 @@ func measureLoads(ctx context.Context, dir string, o options, loads []load) (mis
 }
 
 // compare prints each proxy's processor time beside the better of haproxy and nginx. It fails if ours is too much.
+// The rate is beside it, since a proxy can save time by leaving work to its client and backend.
 func compare(l load, proxies []proxy, all map[string][]sample) (missed error) {
 	best := all["haproxy"]
 	if median(all["nginx"]).CPU < median(best).CPU {
@@ -95,10 +96,10 @@ func compare(l load, proxies []proxy, all map[string][]sample) (missed error) {
 		// Round by round: a virtual machine's speed may double within seconds.
 		ratios := make([]sample, len(best))
 		for round, s := range all[p.name] {
-			ratios[round].CPU = s.CPU / best[round].CPU
+			ratios[round] = sample{Rate: s.Rate / best[round].Rate, CPU: s.CPU / best[round].CPU}
 		}
 		ratio := median(ratios).CPU
-		fmt.Printf("%s takes %.2f of the processor time of the better of haproxy and nginx\n", p.name, ratio)
+		fmt.Printf("%s takes %.2f of the processor time of the better of haproxy and nginx, at %.2f of its rate\n", p.name, ratio, median(ratios).Rate)
 		if p.name == "ours" && l.maxRatio > 0 && ratio > l.maxRatio {
 			missed = fmt.Errorf("%s, %s: ours takes %.2f of the processor time of the better one, at most %.1f is wanted", l.protocol, l.title, ratio, l.maxRatio)
 		}
