@@ -20,10 +20,4 @@ func Send(fd uintptr, p []byte) (int, syscall.Errno) {
 	return int(n), err
 }
 
-// SendPart is Send of what is followed by more at once, and shares a packet with that.
-func SendPart(fd uintptr, p []byte) (int, syscall.Errno) {
-	n, _, err := syscall.RawSyscall6(syscall.SYS_SENDTO, fd, uintptr(unsafe.Pointer(unsafe.SliceData(p))), uintptr(len(p)), sendFlags|syscall.MSG_MORE, 0, 0)
-	return int(n), err
-}
-
 const sendFlags = syscall.MSG_DONTWAIT | syscall.MSG_NOSIGNAL

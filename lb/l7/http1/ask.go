@@ -88,11 +88,7 @@ func (u *upstream) readAnswer(fd uintptr) bool {
 		if x.answer == nil {
 			x.answer = takeBuffer(answerBuffer)
 		}
-		into := x.answer.space()
-		if u.spliced && x.answer.len() == 0 {
-			into = into[:min(len(into), usualHead)]
-		}
-		n, err := u.tryRead(fd, into)
+		n, err := u.tryRead(fd, x.answer.space())
 		if err == errAgain {
 			if x.answer.len() == 0 {
 				x.answer.release()

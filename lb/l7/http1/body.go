@@ -61,9 +61,7 @@ func (x *transfer) pass(e *balance.Endpoint, u *upstream) balance.Outcome {
 	x.answering()
 	x.armBody(boundBoth)
 	x.writeAnswer(part)
-	if u.spliced = x.splices(u); u.spliced {
-		x.unsent = x.out.bytes()
-	} else if _, err := c.write(x.out.bytes()); err != nil {
+	if _, err := c.write(x.out.bytes()); err != nil {
 		return x.broken(u, errClientGone)
 	}
 	if !x.bodyDone() {
@@ -173,6 +171,7 @@ func (x *transfer) countOut() {
 }
 
 // copyBody passes on what there is of the answer's body, and returns whether that was all.
+// It does not splice: that saves the proxy less than it costs the client and the backend.
 func (u *upstream) copyBody(fd uintptr) bool {
 	x := u.x
 	c := x.c
@@ -182,20 +181,6 @@ func (u *upstream) copyBody(fd uintptr) bool {
 	}
 	if !x.ans.chunked && !x.toEnd {
 		size = int(min(int64(size), x.left))
-	}
-	for x.unsent != nil || x.splices(u) {
-		n, err := x.spliceBody(fd, x.unsent, size)
-		x.unsent = nil
-		if err != nil {
-			u.err = errClientGone
-			return true
-		}
-		if n == 0 {
-			break
-		}
-		if x.touch(); x.bodyDone() {
-			return true
-		}
 	}
 	b := takeBuffer(size)
 	defer b.release()

@@ -118,19 +118,6 @@ func (c *conn) write(p []byte) (int, error) {
 	return c.writeAt(fd, p)
 }
 
-// writeBoth writes a head and a part of its body to the client.
-func (c *conn) writeBoth(head, body []byte) error {
-	for _, rest := range [][]byte{head, body} {
-		if len(rest) == 0 {
-			continue
-		}
-		if _, err := c.write(rest); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // await the client's next bytes, with a deadline and, between requests, without a buffer. It returns true if they are not to be waited for here.
 func (c *conn) await() bool {
 	limits := &c.env.Limits

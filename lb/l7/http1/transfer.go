@@ -28,7 +28,6 @@ type transfer struct {
 	toEnd   bool
 	strip   bool
 	surplus bool
-	unsent  []byte // the head, while it waits for the body's next part
 
 	tunnelled int64 // bytes from the client after a switch of protocols
 

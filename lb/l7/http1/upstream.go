@@ -23,7 +23,6 @@ type upstream struct {
 	since    time.Time     // it is idle
 	idle     time.Duration // how long it may be, by what is known of the backend; 0: nothing is
 	used     bool          // it has answered a request before
-	spliced  bool          // its last answer was large
 	step     func(uintptr) bool
 
 	// Of the request under way:

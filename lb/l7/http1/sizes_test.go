@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// A large answer changes how the next one on its connection is read.
-func TestAnswersAfterALargeOne(t *testing.T) {
+// Answers of any size follow each other on one connection, wherever the buffers end.
+func TestAnswersOfAllSizes(t *testing.T) {
 	data := make([]byte, 300<<10)
 	rand.NewChaCha8([32]byte{}).Read(data)
 	p := start(t, nil, web(t, func(w http.ResponseWriter, r *http.Request) {
@@ -34,8 +34,8 @@ func TestAnswersAfterALargeOne(t *testing.T) {
 			t.Errorf("a field of %d bytes and a body of %d: got %d and %d, %v", head, body, len(filler), len(got), err)
 		}
 	}
-	for _, head := range []int{0, usualHead, 3 * answerBuffer} {
-		for _, body := range []int{0, 13, usualHead, leastSplice, leastSplice + usualHead, len(data)} {
+	for _, head := range []int{0, answerBuffer / 2, 3 * answerBuffer} {
+		for _, body := range []int{0, 13, answerBuffer, bodyBuffer, answerBuffer + bodyBuffer, len(data)} {
 			ask(0, 64<<10)
 			ask(head, body)
 		}
