@@ -56,7 +56,6 @@ func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
 			defer serving.Wait()
 			serving.Go(func() {
 				conn, err := l.Accept()
-				l.Close() // A second connection would be refused.
 				if err != nil {
 					return
 				}
@@ -68,7 +67,14 @@ func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
 				}})
 			})
 
-			transport := &http.Transport{Protocols: speaking(tc.http2)}
+			// A Transport may dial again: it uses a new connection of HTTP/2 before
+			// that is in its pool.
+			client, err := (&http.Transport{Protocols: speaking(tc.http2)}).NewClientConn(t.Context(), "http", l.Addr().String())
+			if err != nil {
+				l.Close()
+				t.Fatal(err)
+			}
+			defer client.Close()
 			for _, host := range []string{"tea.example", "books.example", "tea.example"} {
 				request, err := http.NewRequest(http.MethodGet, "http://"+l.Addr().String()+"/menu?of=today", nil)
 				if err != nil {
@@ -76,7 +82,7 @@ func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
 				}
 				request.Host = host
 				request.Header.Set("X-Guest", "yes")
-				answer, err := transport.RoundTrip(request)
+				answer, err := client.RoundTrip(request)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -86,7 +92,7 @@ func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
 				}
 				answer.Body.Close()
 			}
-			transport.CloseIdleConnections()
+			client.Close()
 			serving.Wait()
 			if n, m := observer.Stats(books).Requests, observer.Stats(tea).Requests; n != 1 || m != 2 {
 				t.Errorf("%d requests are counted for books, %d for tea", n, m)
