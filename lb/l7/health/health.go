@@ -35,9 +35,7 @@ func Run(ctx context.Context, table *balance.Table, dial Dial, log *slog.Logger)
 	for {
 		changed := table.Changed()
 		for _, p := range table.Ports() {
-			if p.Route().Options.Health.Kind != lb.HealthNone {
-				r.begin(ctx, p)
-			}
+			r.begin(ctx, p)
 		}
 		select {
 		case <-changed:
@@ -57,8 +55,11 @@ type runner struct {
 	checked map[*balance.Endpoint]struct{}
 }
 
-// begin has those endpoints of a port checked that are not yet.
+// begin has those endpoints of a port checked that are not yet, if its route wants it.
 func (r *runner) begin(ctx context.Context, p *balance.Port) {
+	if p.Route().Options.Health.Kind == lb.HealthNone {
+		return
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, e := range p.Endpoints() {
@@ -67,29 +68,33 @@ func (r *runner) begin(ctx context.Context, p *balance.Port) {
 		}
 		r.checked[e] = struct{}{}
 		r.tasks.Go(func() {
-			r.watch(ctx, e)
+			unwanted := r.watch(ctx, e)
 			r.mu.Lock()
 			delete(r.checked, e)
 			r.mu.Unlock()
+			if unwanted {
+				// If checks are wanted again by now, Run has taken e for checked.
+				r.begin(ctx, p)
+			}
 		})
 	}
 }
 
 // watch checks one endpoint until it is removed or its route does not want it any more.
-func (r *runner) watch(ctx context.Context, e *balance.Endpoint) {
+func (r *runner) watch(ctx context.Context, e *balance.Endpoint) (unwanted bool) {
 	failures, ever := 0, false
 	for first := true; ; first = false {
 		check := e.Port().Route().Options.Health
 		if check.Kind == lb.HealthNone {
 			e.SetHealthy(true, "")
-			return
+			return true
 		}
 		if !first && !wait(ctx, e, pause(check.Interval, e.Target().Quarantined)) {
-			return
+			return false
 		}
 		err := r.check(ctx, e, check)
 		if ctx.Err() != nil {
-			return
+			return false
 		}
 		if err == nil {
 			if failures > 0 && e.Health().Unhealthy {

@@ -104,6 +104,30 @@ func TestHTTP(t *testing.T) {
 	<-e.Removed()
 }
 
+// TestChecksAreWantedAgainAsTheyEnd holds a check between its end and its clean-up.
+func TestChecksAreWantedAgainAsTheyEnd(t *testing.T) {
+	check := route(lb.HealthCheck{Kind: lb.HealthTCP})
+	table := balance.NewTable()
+	table.Apply([]state.Update{check, {Target: target("127.0.0.1:80")}})
+	port := table.Ports()[0]
+	sick := func() bool { return port.Endpoints()[0].Health().Unhealthy }
+	r := &runner{
+		dial: func(context.Context, *balance.Endpoint) (net.Conn, error) { return nil, net.ErrClosed },
+		log:  slog.New(slog.DiscardHandler), slots: make(chan struct{}, 1), checked: map[*balance.Endpoint]struct{}{},
+	}
+	t.Cleanup(r.tasks.Wait)
+	r.begin(t.Context(), port)
+	until(t, "a sick backend", sick)
+	func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		table.Apply([]state.Update{route(lb.HealthCheck{})})
+		until(t, "the end of checks", func() bool { return !sick() })
+		table.Apply([]state.Update{check})
+	}()
+	until(t, "a sick backend again", sick)
+}
+
 // TestHTTPOfHTTP2Alone: its port's appProtocol says that clients have to speak HTTP/2.
 func TestHTTPOfHTTP2Alone(t *testing.T) {
 	var status atomic.Int64
