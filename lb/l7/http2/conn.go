@@ -315,7 +315,7 @@ func (c *conn) flush() (resume bool) {
 		return false
 	}
 	c.flushing = true
-	for len(c.out.buf) > 0 && !c.dead {
+	for c.unwritten() {
 		taken := c.takeOutput()
 		c.mu.Unlock()
 		n, err := c.writeSome(taken)
@@ -340,6 +340,10 @@ func (c *conn) flush() (resume bool) {
 	c.mu.Unlock()
 	return resume
 }
+
+// unwritten tells whether the writer has more to do. A GOAWAY may have been left to it
+// by a reader that has cleaned up since. mu is held.
+func (c *conn) unwritten() bool { return len(c.out.buf) > 0 && (!c.dead || c.closing) }
 
 // takeOutput returns what is to be written next. mu is held.
 func (c *conn) takeOutput() []byte {
@@ -421,7 +425,7 @@ func (c *conn) writeRest(taken []byte, n int) {
 		// This connection is still being written by us; others are flushed.
 		b.flush()
 		c.mu.Lock()
-		if len(c.out.buf) == 0 || c.dead {
+		if !c.unwritten() {
 			c.written()
 			c.mu.Unlock()
 			return
