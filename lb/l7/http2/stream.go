@@ -437,11 +437,15 @@ func (s *stream) clientGone(b *batch, why string) {
 		return
 	}
 	s.drop(b, codeCancel)
-	s.record.Local = why
+	if s.halved && s.record.Local == "" {
+		// Its backend was lost first, and another stream of that has hung up.
+		s.record.Local, s.record.GRPC, s.outcome = lost.text, lost.grpc, balance.Failure
+	} else {
+		s.record.Local, s.outcome = why, balance.Neutral
+	}
 	if !s.committed {
 		s.record.Status = 0
 	}
-	s.outcome = balance.Neutral
 	s.finish(b)
 }
 
