@@ -109,7 +109,8 @@ var layers = []layer{
 	{folder: "deploy/chart", may: []string{"k8s/install"}, why: "it writes down what the installation is made of"},
 	{folder: "deploy/reference", why: "it reads the source as a text, so that it can tell what comments say"},
 	{folder: "deploy/image", why: "it packs a program, whatever that does"},
-	{folder: "cmd/clustermesh", may: []string{"...", "testbed"}, why: "it turns flags into one call of the others"},
+	{folder: "cmd/clustermesh/heap", why: "it has to be set up before the packages whose garbage it is about"},
+	{folder: "cmd/clustermesh", may: []string{"...", "testbed", "cmd/clustermesh/heap"}, why: "it turns flags into one call of the others"},
 }
 
 // outside lists modules that belong to one layer.

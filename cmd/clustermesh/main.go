@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	_ "causeway/cmd/clustermesh/heap" // no collection while the program starts
 	"causeway/k8s/cni"
 
 	"github.com/spf13/cobra"
@@ -74,7 +75,6 @@ func main() {
 	if filepath.Base(os.Args[0]) == cni.Name {
 		os.Exit(cniPlugin().Run()) // its arguments are in the environment
 	}
-	collectRarely()
 	os.Exit(run(contextOfSignals(), &env{
 		in:          os.Stdin,
 		out:         os.Stdout,

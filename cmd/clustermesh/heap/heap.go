@@ -1,4 +1,10 @@
-package main
+// Package heap has a small heap collected rarely, in whatever program imports it.
+//
+// Setting up the program's libraries makes enough garbage for a collection,
+// which is a seventh of what a start costs, so main would be too late. Go sets
+// packages up in the order of their paths as far as imports allow: this one is
+// early as long as it imports no more than the standard library.
+package heap
 
 import (
 	"os"
@@ -13,6 +19,8 @@ const leastGarbage = 16 << 20
 
 // defaultGCPercent is Go's, which large heaps keep.
 const defaultGCPercent = 100
+
+func init() { collectRarely() }
 
 // collectRarely has small heaps collected when there are leastGarbage of garbage. GOGC counts more, where people have set it; the runtime keeps to GOMEMLIMIT
 // in any case.
