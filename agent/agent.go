@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -256,6 +257,13 @@ func (a *agent) watchCarrier(ctx context.Context) error {
 // setupKernel makes the tunnel's devices and loads the programs, or takes over those that are there. The programs come first: their guard
 // lets nothing leave in the clear that should be encrypted.
 func (a *agent) setupKernel(ctx context.Context) (err error) {
+	mtu, index, err := a.underlay()
+	if err != nil {
+		return cmp.Or(datapath.Check(), err) // an unfit machine is the first thing to know
+	}
+	// WireGuard's process takes longer to start than the programs to load.
+	prepared := a.prepareEncryption(ctx, mtu)
+	defer prepared()
 	if err := datapath.Check(); err != nil {
 		return err
 	}
@@ -263,10 +271,6 @@ func (a *agent) setupKernel(ctx context.Context) (err error) {
 		if a.cfg.Cgroup, err = datapath.CgroupRoot(); err != nil {
 			return err
 		}
-	}
-	mtu, index, err := a.underlay()
-	if err != nil {
-		return err
 	}
 	self := a.self()
 	var podSideOther netip.Addr
@@ -282,8 +286,6 @@ func (a *agent) setupKernel(ctx context.Context) (err error) {
 	if a.device, err = tunnel.EnsureVXLAN(device); err != nil {
 		return err
 	}
-	prepared := a.prepareEncryption(ctx, mtu)
-	defer prepared()
 	a.datapath, err = datapath.Load(datapath.Config{
 		PinDir: a.cfg.BPFFS, CgroupPath: a.cfg.Cgroup, ClusterID: a.cfg.Cluster.ID, NodeAddress: a.cfg.Node.Address, NodeOther: a.cfg.Node.OtherAddress,
 		VXLANIndex: a.device.Index, VXLANPort: a.cfg.Node.VXLANPort, PodMTU: a.device.MTU, Chained: a.cfg.Cluster.Chained, Log: a.log,

@@ -160,7 +160,7 @@ func (w *WireGuard) awaitProcess(ctx context.Context, s *slot, logFrom int64) (n
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
-		case <-time.After(5 * time.Millisecond):
+		case <-time.After(time.Millisecond): // the node is out of service meanwhile
 		}
 	}
 }

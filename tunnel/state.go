@@ -1,6 +1,7 @@
 package tunnel
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -76,7 +77,11 @@ func (s slotState) save(dir string) error {
 	if err != nil {
 		return err
 	}
-	if err := writeState(filepath.Join(dir, slotsName), data); err != nil {
+	path := filepath.Join(dir, slotsName)
+	if had, err := os.ReadFile(path); err == nil && bytes.Equal(had, data) {
+		return nil // so that a start does not wait for the disk
+	}
+	if err := writeState(path, data); err != nil {
 		return fmt.Errorf("writing which WireGuard keys are in use: %w", err)
 	}
 	return nil

@@ -1,6 +1,8 @@
 package tunnel
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -140,6 +142,23 @@ func TestBothComeBack(t *testing.T) {
 		// WireGuard alone asks again after 5 s, and both may ask at once again.
 		if quickest > 5*time.Second {
 			t.Errorf("there was never a session before %s", quickest)
+		}
+	})
+}
+
+// A node is out of service while its agent starts, and a disk may be slow.
+func TestStartLeavesUnchangedSlotsAlone(t *testing.T) {
+	eachKind(t, func(t *testing.T, kind string) {
+		a, _ := two(t, kind)
+		a.close()
+		path := filepath.Join(a.cfg.StateDir, slotsName)
+		before, err := os.Stat(path)
+		must(t, err)
+		a.open()
+		after, err := os.Stat(path)
+		must(t, err)
+		if !os.SameFile(before, after) {
+			t.Errorf("%s is written again with what it had", slotsName)
 		}
 	})
 }
