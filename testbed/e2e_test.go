@@ -2,10 +2,8 @@ package testbed
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -173,18 +171,15 @@ func (m *mesh) waitBackends(n int) {
 	}
 }
 
+// mayBeLost is how long a packet may go unacknowledged. A request has longer: a
+// client on a busy machine falls seconds behind, which is no fault of the network.
+const mayBeLost = 5 * time.Second
+
 // load runs traffic in a client pod until the context ends or d is over.
 func (m *mesh) load(ctx context.Context, cluster string, rate int, d time.Duration) (*LoadResult, error) {
-	var out, errOut bytes.Buffer
-	argv := []string{"clustermesh", "testbed", "load", "--url", m.shop, "--rate", fmt.Sprint(rate), "--duration", d.String(), "-o", "json"}
-	if _, err := m.bed.Exec(ctx, Target{Cluster: cluster, Pod: "client"}, argv, Stdio{Out: &out, Err: &errOut}); err != nil {
-		return nil, err
-	}
-	r := new(LoadResult)
-	if err := json.Unmarshal(out.Bytes(), r); err != nil {
-		return nil, fmt.Errorf("%w in %q, %q", err, out.String(), errOut.String())
-	}
-	return r, nil
+	return m.loadIn(ctx, cluster, []string{
+		"--url", m.shop, "--rate", fmt.Sprint(rate), "--duration", d.String(), "--timeout", mayTake.String(), "--ack-timeout", mayBeLost.String(),
+	})
 }
 
 // wantAll checks that every request was answered, by servers of exactly these clusters.
@@ -387,14 +382,14 @@ func (m *mesh) keepConnection(cluster, pod string, server netip.Addr) (end func(
 	m.Helper()
 	var conn net.Conn
 	if err := inNS(m.bed.podNS(cluster, pod), func() (err error) {
-		conn, err = new(net.Dialer).DialContext(m.Context(), "tcp", netip.AddrPortFrom(server, 8080).String())
+		conn, err = (&LoadOptions{AckTimeout: mayBeLost}).dialer().DialContext(m.Context(), "tcp", netip.AddrPortFrom(server, 8080).String())
 		return err
 	}); err != nil {
 		m.Fatal(err)
 	}
 	answers := bufio.NewReader(conn)
 	ask := func() error {
-		if err := conn.SetDeadline(time.Now().Add(5 * time.Second)); err != nil {
+		if err := conn.SetDeadline(time.Now().Add(mayTake)); err != nil {
 			return err
 		}
 		if _, err := fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\n\r\n", server); err != nil {

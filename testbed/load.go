@@ -14,6 +14,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -42,6 +44,10 @@ type LoadOptions struct {
 	Connections int
 	// Timeout of one request; zero: 5 s.
 	Timeout time.Duration
+	// AckTimeout is how long what was sent may go unacknowledged; zero: as long as
+	// Timeout allows. Kernels see to that, so it tells a network that loses
+	// packets from a client or server that gets no processor.
+	AckTimeout time.Duration
 }
 
 // LoadResult is what came back.
@@ -125,6 +131,9 @@ func (o *LoadOptions) validate() error {
 	if o.Connections < 0 {
 		return errors.New("the number of connections can't be below 0")
 	}
+	if o.AckTimeout != 0 && (o.AckTimeout < time.Millisecond || o.AckTimeout > time.Hour) {
+		return fmt.Errorf("%v is no time to wait for an acknowledgement: want 1ms to 1h", o.AckTimeout)
+	}
 	o.Connections = max(o.Connections, 1)
 	if o.Timeout == 0 {
 		o.Timeout = defaultLoadTimeout
@@ -147,8 +156,23 @@ func (o *LoadOptions) due(ctx context.Context, began time.Time, i int) bool {
 	return ctx.Err() == nil
 }
 
+// dialer makes connections that keep to AckTimeout. Linux does so from the first
+// SYN on, although tcp(7) speaks of established connections only.
+func (o *LoadOptions) dialer() *net.Dialer {
+	return &net.Dialer{Timeout: o.Timeout, Control: func(_, _ string, c syscall.RawConn) error {
+		if o.AckTimeout == 0 {
+			return nil
+		}
+		var err error
+		reached := c.Control(func(fd uintptr) {
+			err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(o.AckTimeout.Milliseconds()))
+		})
+		return errors.Join(reached, err)
+	}}
+}
+
 func (o *LoadOptions) client() (*http.Client, func()) {
-	dialer := &net.Dialer{Timeout: o.Timeout}
+	dialer := o.dialer()
 	t := &http.Transport{
 		DisableKeepAlives:   o.NewConnections,
 		MaxIdleConnsPerHost: maxInFlight,

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // serve runs Serve on a free port until the test ends, and returns its address.
@@ -103,10 +105,45 @@ func TestLoadCountsFailures(t *testing.T) {
 	if err != nil || r.Errors["timeout"] != 2 {
 		t.Errorf("%+v, %v", r, err)
 	}
-	for _, o := range []LoadOptions{{URL: "nonsense", Rate: 1, Requests: 1}, {URL: "http://x", Requests: 1}, {URL: "http://x", Rate: 1}} {
+	for _, o := range []LoadOptions{{URL: "nonsense", Rate: 1, Requests: 1}, {URL: "http://x", Requests: 1}, {URL: "http://x", Rate: 1}, {URL: "http://x", Rate: 1, Requests: 1, AckTimeout: -1}} {
 		if _, err := Load(t.Context(), o); err == nil {
 			t.Errorf("%+v was accepted", o)
 		}
+	}
+}
+
+func TestLoadTellsLossFromSlowness(t *testing.T) {
+	t.Parallel()
+	o := LoadOptions{Rate: 1, Requests: 1, Timeout: time.Minute, AckTimeout: time.Second}
+
+	slow := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { time.Sleep(2 * o.AckTimeout) }))
+	defer slow.Close()
+	o.URL = slow.URL
+	if r, err := Load(t.Context(), o); err != nil || r.Requests != 1 || r.Failed > 0 {
+		t.Errorf("of a slow server: %+v, %v", r, err)
+	}
+
+	var plain net.ListenConfig
+	plain.SetMultipathTCP(false) // such a socket takes no filter
+	deaf, err := plain.Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer deaf.Close()
+	raw, err := deaf.(*net.TCPListener).SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
+	reached := raw.Control(func(fd uintptr) {
+		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll)
+	})
+	if reached != nil || err != nil {
+		t.Fatal(reached, err)
+	}
+	o.URL = "http://" + deaf.Addr().String()
+	if r, err := Load(t.Context(), o); err != nil || r.Errors[unix.ETIMEDOUT.Error()] != 1 {
+		t.Errorf("of a server that no packet reaches: %+v, %v", r, err)
 	}
 }
 

@@ -62,6 +62,7 @@ Exit codes:
 	cmd.Flags().StringVar(&o.Protocol, "protocol", testbed.ProtocolHTTP1, "`protocol` to ask by: http1, http2, or grpc (unary calls on connections that last)")
 	cmd.Flags().IntVar(&o.Connections, "connections", 1, "how `many` connections gRPC's calls are spread over")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", 5*time.Second, "how long a request may take")
+	cmd.Flags().DurationVar(&o.AckTimeout, "ack-timeout", 0, "how long a packet may go unacknowledged, which tells a lost network from a slow program (default: as long as --timeout allows)")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if o.Requests > 0 && !cmd.Flags().Changed("duration") {
 			o.Duration = 0
