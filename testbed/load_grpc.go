@@ -37,13 +37,15 @@ func (o *LoadOptions) asker() (ask1 func(i int) (string, error), closeAll func()
 			c.Close()
 		}
 	}
-	dial := func(ctx context.Context, address string) (net.Conn, error) {
-		return o.dialer().DialContext(ctx, "tcp", address)
+	// What the client would repeat by itself, or be told to by DNS, is to be seen here as a failure.
+	options := []grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDisableRetry(), grpc.WithDisableServiceConfig()}
+	if o.AckTimeout != 0 { // only then: with a dialer of ours gRPC ignores HTTPS_PROXY
+		options = append(options, grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+			return o.dialer().DialContext(ctx, "tcp", address)
+		}))
 	}
 	for range o.Connections {
-		// What the client would repeat by itself, or be told to by DNS, is to be seen here as a failure.
-		c, err := grpc.NewClient("passthrough:///"+net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "80")), grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithContextDialer(dial), grpc.WithDisableRetry(), grpc.WithDisableServiceConfig())
+		c, err := grpc.NewClient("passthrough:///"+net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "80")), options...)
 		if err != nil {
 			closeAll()
 			return nil, nil, fmt.Errorf("a gRPC client of %s: %w", u.Host, err)
