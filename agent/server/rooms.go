@@ -39,9 +39,10 @@ type Rooms struct {
 	Peers      Peers
 	Certs      Certs
 	Peering    Peering
-	Pods       Pods
 	Services   Services
 	L7         L7
+	// Pods answers requests about this node's pods itself.
+	Pods interface{ Handle(*http.ServeMux) }
 	// Policies may be nil.
 	Policies interface {
 		Handle(*http.ServeMux)
@@ -111,9 +112,6 @@ type Peering interface {
 	Disconnect(ctx context.Context, name string, force bool) (peering.Disconnected, error)
 	Authority(ctx context.Context) (*pki.Authority, error)
 }
-
-// Pods answers requests about this node's pods itself.
-type Pods interface{ Handle(mux *http.ServeMux) }
 
 // Store is this cluster's, as a whole.
 type Store interface {
