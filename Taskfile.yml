@@ -28,7 +28,7 @@ tasks:
       out, and listed at the end. With CI=true, leaving out any test is a failure.
 
       More arguments go to go test:  go tool task test -- -run TestStore ./kvstore
-      Keep what each test printed and took, as go test -json says it:  KEEP=DIRECTORY go tool task test
+      Keep what each test printed and took, as go test -json says it, and the logs of test-beds that failed:  KEEP=DIRECTORY go tool task test
     vars:
       RACE:
         sh: if [ "$(go env CGO_ENABLED)" = 1 ] && command -v "$(go env CC)" >/dev/null; then echo -race; fi

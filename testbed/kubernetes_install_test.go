@@ -48,6 +48,7 @@ func bareBed(t *testing.T, nodes int, network Network) *kube {
 			t.Errorf("left of the bed: %v, %v", left, err)
 		}
 	})
+	keepLogs(t, b.Dir())
 	return &kube{T: t, bed: b}
 }
 

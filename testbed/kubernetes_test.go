@@ -60,6 +60,7 @@ func kubernetesBed(t *testing.T) *kube {
 		}
 		t.Fatal(err)
 	}
+	keepLogs(t, b.Dir())
 	return &kube{T: t, bed: b}
 }
 

@@ -211,6 +211,7 @@ func mustUp(t *testing.T, o Options) *Bed {
 	if err != nil {
 		t.Fatal(err)
 	}
+	keepLogs(t, b.Dir())
 	return b
 }
 

@@ -216,6 +216,7 @@ func TestReleasedMesh(t *testing.T) {
 		}
 		os.RemoveAll(dir)
 	})
+	keepLogs(t, old.dir)
 	old.run("testbed", "up", "--clusters", "east,west", "--nodes", "2")
 	manifest := filepath.Join(dir, "shop.yaml")
 	writeTestFile(t, manifest, releasedService)
