@@ -20,6 +20,9 @@ var (
 
 	testFunction = regexp.MustCompile(`(?m)^func (Test\w+)\(t \*testing\.T\)`)
 	testName     = regexp.MustCompile("`(Test[A-Z][^`]*)`")
+
+	taskDeclared = regexp.MustCompile(`(?m)^  ([a-z][a-z0-9:-]*):$`)
+	taskCalled   = regexp.MustCompile(`go\s+tool\s+task\s+([a-z][a-z0-9-]*(?::[a-z0-9-]+)*)`)
 )
 
 // pages returns the text of each page of the documentation, by its file.
@@ -117,6 +120,29 @@ func TestTestsInDocsExist(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// TestTasksInDocsExist looks in the Taskfile for each "go tool task NAME" of the documentation.
+func TestTasksInDocsExist(t *testing.T) {
+	taskfile, err := os.ReadFile("Taskfile.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	tasks := map[string]bool{}
+	for _, m := range taskDeclared.FindAllStringSubmatch(string(taskfile), -1) {
+		tasks[m[1]] = true
+	}
+	n := 0
+	for page, text := range pages(t) {
+		for _, m := range taskCalled.FindAllStringSubmatch(text, -1) {
+			if n++; !tasks[m[1]] {
+				t.Errorf("%s: there is no task %s", page, m[1])
+			}
+		}
+	}
+	if n < 20 {
+		t.Errorf("found only %d calls of tasks", n)
 	}
 }
 
