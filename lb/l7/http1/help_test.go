@@ -239,6 +239,7 @@ func (p *proxy) dial(t testing.TB) *net.TCPConn {
 func (p *proxy) url(path string) string { return "http://" + p.at + path }
 
 // answers that a raw connection gives to what is sent, until it is closed: "STATUS BODY" each, and how it ended.
+// It is half-closed after sending. A sweep may pass that on, which ends the backend's connection.
 func (p *proxy) raw(t testing.TB, send string, methods ...string) (answers []string, end error) {
 	t.Helper()
 	c := p.dial(t)

@@ -150,8 +150,15 @@ func TestConnectionsAreKept(t *testing.T) {
 		}
 	}))
 	for i := range 10 {
-		p.raw(t, "GET / HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\r\nHost: a\r\n\r\n")
+		c := p.dial(t)
+		io.WriteString(c, "GET / HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\r\nHost: a\r\n\r\n")
+		if answers, _ := readSome(c, 2); fmt.Sprint(answers) != "[200  200 ]" {
+			t.Fatalf("%q", answers)
+		}
+		// The client stays until its requests have ended: an end before that is
+		// passed on to the backend, whose connection then cannot be kept.
 		p.records.wait(t, 2*i+2)
+		c.Close()
 	}
 	if n := connections.Load(); n != 1 {
 		t.Errorf("%d connections", n)
