@@ -475,6 +475,27 @@ func TestCNIAddAgainIsTheSameAlsoAfterARestart(t *testing.T) {
 	refused(t, "a second interface", err, types.ErrInternal, "a pod has one interface")
 }
 
+// impatiently has the plugin give up soon in a call that is to fail. If a busy
+// machine lets the time end before the first try has, the call gets more.
+func impatiently(t *testing.T, call func() error) error {
+	defer t.Setenv(pluginPatience, tabletest.Patience.String())
+	for patience := 100 * time.Millisecond; ; patience *= 4 {
+		t.Setenv(pluginPatience, patience.String())
+		err := call()
+		if patience >= tabletest.Patience || !strings.Contains(fmt.Sprint(err), "has not answered in time") {
+			return err
+		}
+	}
+}
+
+// addInVain returns why the plugin gives up an ADD that it tries again and again.
+func (n *cniNode) addInVain(t *testing.T, s *libcni.RuntimeConf) error {
+	return impatiently(t, func() error {
+		_, err := n.tryAdd(t, s)
+		return err
+	})
+}
+
 func TestCNIAnotherSandboxTakesThePlace(t *testing.T) {
 	n := newCNINode(t)
 	n.start(t)
@@ -495,8 +516,7 @@ func TestCNIAnotherSandboxTakesThePlace(t *testing.T) {
 	if err := n.check(t, two); err != nil || n.sandboxes() != "default/shop-1=two" {
 		t.Errorf("after DEL of the former sandbox the agent has %s, CHECK says %v", n.sandboxes(), err)
 	}
-	t.Setenv(pluginPatience, "100ms")
-	_, err := n.tryAdd(t, one) // comes even later, when its pod is gone
+	err := n.addInVain(t, one) // comes even later, when its pod is gone
 	refused(t, "ADD of the former sandbox", err, types.ErrTryAgainLater, "told of no such pod")
 	if err := os.Remove(one.NetNS); err != nil {
 		t.Fatal(err)
@@ -634,10 +654,10 @@ func TestCNIWithoutAnAgent(t *testing.T) {
 	if len(n.links.(fileLinks).names()) != 1 {
 		t.Errorf("links are %q, want that of the pod that stays", n.links.(fileLinks).names())
 	}
-	t.Setenv(pluginPatience, "100ms")
-	_, err = n.tryAdd(t, sandbox(t, "new", "default/shop-1", "uid-1"))
+	err = n.addInVain(t, sandbox(t, "new", "default/shop-1", "uid-1"))
 	refused(t, "ADD", err, types.ErrTryAgainLater, "no agent is running at "+n.socket)
-	refused(t, "CHECK", n.check(t, stays), types.ErrTryAgainLater, "no agent is running")
+	err = impatiently(t, func() error { return n.check(t, stays) })
+	refused(t, "CHECK", err, types.ErrTryAgainLater, "no agent is running")
 	n.start(t)
 	if got := n.sandboxes(); got != "default/shop-1=stays" {
 		t.Errorf("the next agent has %s", got)
@@ -657,8 +677,7 @@ func TestCNIWaitsForAPodThatIsNotKnownYet(t *testing.T) {
 	if tries.Load() < 3 {
 		t.Errorf("it was there after %d tries", tries.Load())
 	}
-	t.Setenv(pluginPatience, "300ms")
-	_, err := n.tryAdd(t, sandbox(t, "two", "default/late", "uid-10"))
+	err := n.addInVain(t, sandbox(t, "two", "default/late", "uid-10"))
 	refused(t, "a pod of another UID", err, types.ErrTryAgainLater, "pod default/late cannot be connected yet: the API server has told of no such pod")
 }
 
