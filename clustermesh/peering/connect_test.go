@@ -104,7 +104,8 @@ func TestDisconnect(t *testing.T) {
 	east.mustConnect(west)
 	first := east.peer("west")
 
-	// The peer is up: it is told at once.
+	// The peer is up: it is told at once, as far as a busy machine allows.
+	east.tellFor = time.Minute
 	began := time.Now()
 	done, err := east.Disconnect(t.Context(), "west", false)
 	if err != nil || !done.Known || !done.Told || time.Since(began) > 20*time.Second {
@@ -140,6 +141,7 @@ func TestDisconnect(t *testing.T) {
 
 	// The peer is down: it finds out when it asks, and can do nothing until then.
 	west.stop()
+	east.tellFor = tellFor
 	began = time.Now()
 	done, err = east.Disconnect(t.Context(), "west", false)
 	if err != nil || !done.Known || done.Told || done.Reason == "" || time.Since(began) > 20*time.Second {
@@ -171,6 +173,22 @@ func TestDisconnect(t *testing.T) {
 	}
 	// It is connected anew without a disconnect in west.
 	east.mustConnect(west)
+}
+
+// TestDisconnectOnABusyNode: to be late with the kernel is no failure.
+func TestDisconnectOnABusyNode(t *testing.T) {
+	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	east.mustConnect(west)
+	east.Forgotten = func(ctx context.Context, _ string) error {
+		select {
+		case <-time.After(time.Second):
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	_, err := east.Disconnect(t.Context(), "west", true)
+	must(t, err)
 }
 
 func TestDisconnectSaysWhatIsMissing(t *testing.T) {

@@ -10,8 +10,10 @@ import (
 const (
 	// tellFor is how long a peer has to acknowledge that it is disconnected.
 	tellFor = 400 * time.Millisecond
-	// forgetFor bounds waiting until nothing of the peer is in force. It goes on in the background whatever comes of it.
-	forgetFor = 500 * time.Millisecond
+	// forgetFor bounds waiting until nothing of the peer is in force. It goes on in
+	// the background whatever comes of it. A node that is only busy is to be done
+	// within it, or a disconnect that has worked would be reported as failed.
+	forgetFor = 5 * time.Second
 )
 
 // Disconnected is what came of a Disconnect.
@@ -80,7 +82,7 @@ func (s *Service) tellDisconnected(ctx context.Context, p Peer, force bool) erro
 	if p.State == Left {
 		return nil // it has left first, and knows
 	}
-	ctx, cancel := context.WithTimeout(ctx, tellFor)
+	ctx, cancel := context.WithTimeout(ctx, s.tellFor)
 	defer cancel()
 	return s.tellLeave(ctx, p, false)
 }

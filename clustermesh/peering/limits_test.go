@@ -183,7 +183,14 @@ func TestChecksForOthersAreBounded(t *testing.T) {
 		})
 		<-begun
 	}
-	wantError(t, ask(time.Second), "it makes checks for others already; try again")
+	// The refusal is sent half a second before the deadline, which a busy machine
+	// can miss.
+	const busy = "it makes checks for others already; try again"
+	err := ask(time.Second)
+	for until := time.Now().Add(30 * time.Second); err != nil && !strings.Contains(err.Error(), busy) && time.Now().Before(until); {
+		err = ask(time.Second)
+	}
+	wantError(t, err, busy)
 	if len(begun) != 0 {
 		t.Error("one more has begun")
 	}

@@ -218,6 +218,8 @@ type Service struct {
 	verifying chan struct{}
 	// dialer opens connections to peers; tests of what others send have none.
 	dialer func(ctx context.Context, network, address string) (net.Conn, error)
+	// tellFor is as the constant; a test that needs the peer's answer has more.
+	tellFor time.Duration
 }
 
 // New returns a service that serves nothing until Run.
@@ -231,7 +233,7 @@ func New(cfg Config) *Service {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Service{Config: cfg, verifying: make(chan struct{}, maxVerifying), dialer: kvstore.NewDialer().DialContext}
+	return &Service{Config: cfg, verifying: make(chan struct{}, maxVerifying), dialer: kvstore.NewDialer().DialContext, tellFor: tellFor}
 }
 
 // Run serves the API on the listener, and renews the certificates of this cluster's peers, until ctx ends. While the own store has not been read there is no certificate to

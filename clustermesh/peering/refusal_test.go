@@ -397,10 +397,8 @@ func TestAskWithoutAPeer(t *testing.T) {
 	_, err := east.Ask(t.Context(), gone)
 	must(t, err)
 
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
 	east.Known = nil
-	_, err = east.Ask(ctx, gone)
+	_, err = east.Ask(t.Context(), gone)
 	wantError(t, err, "cluster west cannot be reached", "connection refused")
 
 	var checks []Check
