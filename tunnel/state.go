@@ -110,12 +110,17 @@ type peersFile struct {
 	took time.Duration
 }
 
-// saveAfter is how long changes are gathered at least. Large files are written more seldom.
-const saveAfter = 200 * time.Millisecond
+const (
+	// saveAfter is how long changes are gathered at least. Large files are written more seldom.
+	saveAfter = 200 * time.Millisecond
+	// saveWithin bounds that: a write may also have been slow because the disk or
+	// the machine stood still once.
+	saveWithin = 10 * time.Second
+)
 
 func (f *peersFile) change(now time.Time) {
 	if f.due.IsZero() {
-		f.due = now.Add(max(saveAfter, 20*f.took))
+		f.due = now.Add(min(max(saveAfter, 20*f.took), saveWithin))
 	}
 }
 

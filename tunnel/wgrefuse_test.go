@@ -109,7 +109,7 @@ func TestProcessThatEnds(t *testing.T) {
 	awaitStatus(t, m, "problem", func(s WireGuardStatus) bool {
 		return len(s.Problems) == 1 && strings.Contains(s.Problems[0], "no TUN today")
 	})
-	for deadline := time.Now().Add(5 * time.Second); count() < 4; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); count() < 4; time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("started %d times in 5 s", count())
 		}

@@ -359,13 +359,28 @@ func TestWireGuardHandshake(t *testing.T) {
 func (m *machine) awaitSaved(right func(peersState) bool) {
 	m.t.Helper()
 	path := filepath.Join(m.cfg.StateDir, peersName)
-	for deadline := time.Now().Add(5 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(saveWithin + 30*time.Second); ; time.Sleep(5 * time.Millisecond) {
 		data, err := os.ReadFile(path)
 		if state, e := decodePeers(data); err == nil && e == nil && right(state) {
 			return
 		}
 		if time.Now().After(deadline) {
 			m.t.Fatalf("the peers are not in %s: %v", path, err)
+		}
+	}
+}
+
+// TestPeersAreSavedSoonAfterASlowWrite: a restart finds the peers of seconds ago,
+// also if the disk has stood still before.
+func TestPeersAreSavedSoonAfterASlowWrite(t *testing.T) {
+	for took, want := range map[time.Duration]time.Duration{
+		time.Millisecond:      200 * time.Millisecond,
+		50 * time.Millisecond: time.Second,
+		30 * time.Second:      10 * time.Second,
+	} {
+		file, now := &peersFile{took: took}, time.Now()
+		if file.change(now); file.due.Sub(now) != want {
+			t.Errorf("after a write of %s the next waits for %s, want %s", took, file.due.Sub(now), want)
 		}
 	}
 }
