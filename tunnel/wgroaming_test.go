@@ -117,6 +117,9 @@ func TestBehindNAT(t *testing.T) {
 		seen.Address = hub.row.Address
 		must(t, b.wg.Update(t.Context(), hidden))
 		must(t, a.wg.Update(t.Context(), seen))
+		// If the handshake is late, b may add its peer anew in the midst of it. Then
+		// only a can make another, and it does for packets that get no answer.
+		awaitPacket(t, a, b, 0, 0)
 		b.awaitSession(a, 0, 0)
 		awaitPacket(t, b, a, 0, 0)
 		atRelay := func(s WireGuardStatus) bool {
