@@ -105,11 +105,20 @@ tasks:
   test:quick:
     desc: "The tests for the change at hand, without test-beds, in a minute or a few"
     summary: |
-      Tests the packages in which something is not committed or differs from main, and those that import them. What brings up a test-bed is
-      left out, and so are the race detector and, on kernels with tcx, the data path's second run by clsact: "go tool task test" has them all.
+      Tests the packages in which something is not committed or differs from main, and those that import them. What brings up a test-bed or
+      an API server is left out, and so are the race detector and, on kernels with tcx, the data path's second run by clsact: "go tool task test"
+      has them all.
 
+      More than six importers are named and left out as well: after a change to lb or identity, compiling them takes three minutes.
+
+      With all importers, in up to six minutes:  go tool task test:quick IMPORTERS=all
       Against another branch than origin/main:  go tool task test:quick BASE=release
+    requires:
+      vars:
+        - name: IMPORTERS
+          enum: [few, all]
     vars:
+      IMPORTERS: '{{.IMPORTERS | default "few"}}'
       BASE:
         sh: echo '{{.BASE}}' | grep . || git rev-parse -q --verify --symbolic-full-name origin/main || echo main
     env:
@@ -121,17 +130,38 @@ tasks:
         while [ "$folder" != . ] && ! ls "$folder"/*.go >/dev/null 2>&1; do folder=$(dirname "$folder"); done
         echo "$folder"
       done | sort -u)
-      packages=$(go list -f '{{`{{.ImportPath}} {{join .Imports " "}} {{join .TestImports " "}} {{join .XTestImports " "}}`}}' ./... |
+      found=$(go list -f '{{`{{.ImportPath}} {{join .Imports " "}} {{join .TestImports " "}} {{join .XTestImports " "}}`}}' ./... |
         awk -v changed="$changed" '
           BEGIN { n = split(changed, folders, "\n"); for (i = 1; i <= n; i++) is["causeway" (folders[i] == "." ? "" : "/" folders[i])] = 1 }
-          { for (i = 1; i <= NF; i++) if ($i in is) { print $1; next } }')
-      if [ -z "$packages" ]; then
+          { for (i = 1; i <= NF; i++) if ($i in is) { print (i == 1 ? "changed" : "importer"), $1; next } }')
+      if [ -z "$found" ]; then
         echo "nothing has changed since {{.BASE}}"
         exit 0
       fi
-      # The data path's tests are the longest, so they begin first.
-      first=$(echo "$packages" | grep -x causeway/datapath || true)
-      go tool gotestsum --format pkgname --hide-summary skipped -- -short -vet=off -p 2 $first $packages
+      packages=$(echo "$found" | awk '$1 == "changed" { print $2 }')
+      importers=$(echo "$found" | awk '$1 == "importer" { print $2 }')
+      if [ {{.IMPORTERS}} = all ] || [ "$(echo "$importers" | wc -l)" -le 6 ]; then
+        packages=$(printf '%s\n' $packages $importers)
+        importers=
+      fi
+      quick() { go tool gotestsum --format pkgname --hide-summary skipped -- -short -vet=off "$@"; }
+      # The data path's tests take nearly three minutes one after the other, so they run in two halves beside the rest.
+      jobs=
+      if echo "$packages" | grep -qx causeway/datapath; then
+        for half in -run -skip; do
+          quick $half '^Test[A-N]' causeway/datapath &
+          jobs="$jobs $!"
+        done
+      fi
+      failed=0
+      if others=$(echo "$packages" | grep -vx causeway/datapath); then
+        quick -p 3 $others || failed=1
+      fi
+      for job in $jobs; do wait "$job" || failed=1; done
+      if [ -n "$importers" ]; then
+        echo "LEFT OUT: the packages that import the change, which IMPORTERS=all tests too:" $importers
+      fi
+      exit $failed
 
   test:kernels:
     desc: "The tests of the data path and the tunnel on the oldest kernel and a newer one, in virtual machines (amd64 with Debian's packages)"

@@ -77,6 +77,9 @@ func openTest(cfg *rest.Config) (*testClient, error) {
 
 func startControlPlane(t *testing.T) *controlPlane {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("it runs a real control plane")
+	}
 	program, dir := kubernetesProgram(t), t.TempDir()
 	file := func(name string) string { return filepath.Join(dir, name) }
 	storeAddress, serverAddress, managerAddress := port.Reserve(t), port.Reserve(t), port.Reserve(t)
