@@ -33,6 +33,10 @@ type Served struct {
 // Serve answers HTTP/1.1, HTTP/2 with prior knowledge, and gRPC on listen with who it is and what it saw, and sends back what comes to the same port over UDP, until ctx
 // ends; then it takes no more and finishes those that it has. ready, if set, is told the address.
 func Serve(ctx context.Context, name, listen string, ready func(net.Addr)) error {
+	return serveAndDrain(ctx, name, listen, drainTime, ready)
+}
+
+func serveAndDrain(ctx context.Context, name, listen string, drainTime time.Duration, ready func(net.Addr)) error {
 	ln, err := new(net.ListenConfig).Listen(ctx, "tcp", listen)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return fmt.Errorf("port %s is taken by another program here: choose another with --listen, or end that program (%w)", listen, err)
@@ -51,6 +55,7 @@ func Serve(ctx context.Context, name, listen string, ready func(net.Addr)) error
 	server := &http.Server{Handler: (&pod{name: name}).handler(), ReadHeaderTimeout: 10 * time.Second, Protocols: new(http.Protocols)}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
+	newcomers := watchNewcomers(server)
 	ended := make(chan error, 1)
 	go func() { ended <- server.Serve(ln) }()
 	if ready != nil {
@@ -63,11 +68,14 @@ func Serve(ctx context.Context, name, listen string, ready func(net.Addr)) error
 	}
 	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTime)
 	defer cancel()
+	waitWhile(drain, func() bool { return hasBacklog(ln.(*net.TCPListener)) })
+	ln.Close()
+	<-ended
+	waitWhile(drain, newcomers.left)
 	err = server.Shutdown(drain)
 	if err != nil {
 		server.Close() // requests that take longer than drainTime
 	}
-	<-ended
 	return err
 }
 

@@ -1,0 +1,60 @@
+package testbed
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"testing"
+	"time"
+)
+
+// On a busy machine a request may come, or be read, long after its connection.
+func TestServeAnswersWhoConnectedBeforeItsEnd(t *testing.T) {
+	ctx, end := context.WithCancel(t.Context())
+	defer end()
+	clients, ended := make(chan net.Conn, 50), make(chan error, 1)
+	var at string
+	go func() {
+		ended <- serveAndDrain(ctx, "east/shop", "127.0.0.1:0", time.Minute, func(a net.Addr) {
+			defer close(clients)
+			at = a.String()
+			for range cap(clients) {
+				if conn, err := net.Dial("tcp", at); err == nil {
+					clients <- conn
+				}
+			}
+			end()
+		})
+	}()
+	var waiting []net.Conn
+	for conn := range clients {
+		t.Cleanup(func() { conn.Close() })
+		waiting = append(waiting, conn)
+	}
+	if len(waiting) != cap(clients) {
+		t.Fatalf("%d of %d clients have connected", len(waiting), cap(clients))
+	}
+	// The requests go once it takes no more connections.
+	for began := time.Now(); ; time.Sleep(time.Millisecond) {
+		conn, err := net.Dial("tcp", at)
+		if err != nil {
+			break
+		}
+		conn.Close()
+		if time.Since(began) > time.Minute {
+			t.Fatal("it still takes connections")
+		}
+	}
+	for i, conn := range waiting {
+		fmt.Fprint(conn, "GET / HTTP/1.1\r\nHost: shop\r\n\r\n")
+		answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		if err != nil || answer.Header.Get(ServedByHeader) != "east/shop" {
+			t.Fatalf("client %d got %v, %v", i, answer, err)
+		}
+	}
+	if err := <-ended; err != nil {
+		t.Error(err)
+	}
+}
