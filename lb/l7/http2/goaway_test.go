@@ -2,7 +2,6 @@ package http2
 
 import (
 	"io"
-	"log/slog"
 	"net"
 	"testing"
 	"time"
@@ -20,11 +19,11 @@ func (timeless) SetReadDeadline(time.Time) error { return nil }
 // A client learns why it is cut also if an earlier write to it is under way.
 func TestGoAwayFollowsWhatIsBeingWritten(t *testing.T) {
 	near, far := net.Pipe()
-	env := &exchange.Env{Observer: exchange.Unobserved{}, Limits: exchange.DefaultLimits(), Draining: make(chan struct{}), Log: slog.New(slog.DiscardHandler)}
+	p := newProxy(t, nil)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		Serve(t.Context(), env, &exchange.Client{Conn: timeless{far}})
+		Serve(t.Context(), p.env, &exchange.Client{Conn: timeless{far}, Port: p.table.Ports()[0]})
 	}()
 	defer func() { near.Close(); <-done }()
 	r := &raw{Conn: near, Framer: http2.NewFramer(near, near), t: t}

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
@@ -19,10 +20,11 @@ import (
 func TestLargeFieldsEndTheirStreamAlone(t *testing.T) {
 	large := strings.Repeat("~", 100<<10) // HPACK makes it no shorter.
 	t.Run("of a backend", func(t *testing.T) {
-		first := uint32(0)
+		first, open := uint32(0), make(chan struct{})
 		p := newProxy(t, nil, liar(t, func(r *raw, id uint32) {
 			if first == 0 {
 				first = id
+				close(open)
 				return
 			}
 			r.head(id, ":status", "200", "content-type", "application/grpc", "grpc-status", "3", "grpc-message", strings.Repeat(large, 15))
@@ -30,6 +32,12 @@ func TestLargeFieldsEndTheirStreamAlone(t *testing.T) {
 		}))
 		r := newRaw(p)
 		r.ask(1, true)
+		// Streams keep no order: one that waits for the connection may be overtaken.
+		select {
+		case <-open:
+		case <-time.After(time.Minute):
+			t.Fatal("the first request does not reach the backend")
+		}
 		r.ask(3, true, "content-type", "application/grpc")
 		got := map[uint32]string{}
 		r.until("two answers", func(f http2.Frame) bool {
