@@ -3,21 +3,17 @@ package datapath
 import (
 	"errors"
 	"fmt"
-	"runtime"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
 // checkDevices makes the kinds of device that Causeway uses in a network namespace of their
-// own, which goes with its thread.
+// own, which goes when its thread has left it.
 func checkDevices() error {
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread() // Never unlocked: the runtime ends the thread, and the kernel the namespace.
+	return awayAndBack(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			done <- fmt.Errorf("making a network namespace: use a kernel with CONFIG_NET_NS=y, outside of a container without CAP_SYS_ADMIN: %w", err)
-			return
+			return fmt.Errorf("making a network namespace: use a kernel with CONFIG_NET_NS=y, outside of a container without CAP_SYS_ADMIN: %w", err)
 		}
 		var errs []error
 		for _, link := range []netlink.Link{
@@ -28,9 +24,8 @@ func checkDevices() error {
 				errs = append(errs, fmt.Errorf("the kernel can't make %s devices: load the module %s: %w", link.Type(), link.Type(), err))
 			}
 		}
-		done <- errors.Join(errs...)
-	}()
-	return <-done
+		return errors.Join(errs...)
+	})
 }
 
 func checkAttrs(name string) netlink.LinkAttrs {

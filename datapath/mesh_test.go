@@ -26,6 +26,7 @@ import (
 
 func TestMain(m *testing.M) {
 	serveIfAsked()
+	checkIfAsked()
 	if os.Getuid() != 0 {
 		fmt.Fprintln(os.Stderr, "LEFT OUT: every test of the data path in the kernel, because they need root.")
 		if os.Getenv("CI") == "true" {

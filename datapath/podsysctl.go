@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"runtime"
 	"strings"
 
 	"github.com/vishvananda/netns"
@@ -58,34 +57,6 @@ func InPod(path string, do func() error) error {
 	}
 	defer ns.Close()
 	return inNamespace(ns, do)
-}
-
-// inNamespace runs do on a thread that is in the network namespace meanwhile. The thread is brought back: the process's first one does not end with its goroutine, and would keep
-// the pod's namespace alive, and be what /proc/PID/ns/net shows.
-func inNamespace(ns netns.NsHandle, do func() error) error {
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread()
-		own, err := netns.Get()
-		if err != nil {
-			runtime.UnlockOSThread()
-			done <- fmt.Errorf("opening the node's network namespace: %w", err)
-			return
-		}
-		defer own.Close()
-		if err = netns.Set(ns); err != nil {
-			err = fmt.Errorf("entering the network namespace: %w", err)
-		} else {
-			err = do()
-		}
-		if back := netns.Set(own); back != nil {
-			done <- errors.Join(err, fmt.Errorf("returning from the network namespace: %w", back))
-			return // still locked, so nothing else gets to run on the thread
-		}
-		runtime.UnlockOSThread()
-		done <- err
-	}()
-	return <-done
 }
 
 func setSysctls(all [][2]string) error {

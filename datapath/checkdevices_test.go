@@ -1,0 +1,44 @@
+package datapath_test
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"testing"
+
+	"causeway/datapath"
+)
+
+const envCheck = "CAUSEWAY_TEST_CHECK"
+
+// checkIfAsked does what an agent does at its start, and prints where it is then.
+func checkIfAsked() {
+	if os.Getenv(envCheck) == "" {
+		return
+	}
+	for range 5 { // which thread does it is a matter of luck
+		if err := datapath.Check(); err != nil {
+			fmt.Println(err)
+		}
+	}
+	ns, _ := os.Readlink("/proc/self/ns/net")
+	fmt.Print(ns)
+	os.Exit(0)
+}
+
+// TestCheckLeavesTheProcessWhereItWas: nsenter and /proc/PID/net go by the
+// namespace of its first thread, which does not end with its goroutine.
+func TestCheckLeavesTheProcessWhereItWas(t *testing.T) {
+	needRoot(t)
+	newNamespace(t).do(t, func() {
+		want, err := os.Readlink("/proc/thread-self/ns/net")
+		must(t, err)
+		for range 5 {
+			cmd := exec.Command(os.Args[0])
+			cmd.Env = append(os.Environ(), envCheck+"=1")
+			if got, err := cmd.Output(); err != nil || string(got) != want {
+				t.Errorf("it was started in %s, and says %s (%v)", want, got, err)
+			}
+		}
+	})
+}
