@@ -17,6 +17,10 @@ import (
 	"causeway/identity"
 )
 
+// The process counts as being where its first thread is, so that one is kept
+// from the tests, which take theirs into other namespaces.
+func init() { runtime.LockOSThread() }
+
 func TestMain(m *testing.M) {
 	endIfAsked()
 	serveIfAsked()

@@ -38,7 +38,7 @@ func TestAgentRestartLosesNothing(t *testing.T) {
 				s.next(100)
 			}
 		}
-		if sent, lost, _ := s.end(); lost > 0 {
+		if sent, lost, _ := s.end(patience); lost > 0 {
 			t.Errorf("%d of %d packets were lost", lost, sent)
 		}
 		after, err := a.wg.Status()
@@ -69,7 +69,7 @@ func TestProcessKilled(t *testing.T) {
 		quickest = min(quickest, time.Since(killed))
 		s.next(100)
 	}
-	_, _, gap := s.end()
+	_, _, gap := s.end(time.Second)
 	t.Logf("packets arrive again after %s, the longest gap was %s", quickest, gap)
 	if quickest > 5*time.Second { // after which WireGuard alone asks again
 		t.Errorf("after each kill nothing arrived for %s or longer", quickest)

@@ -52,7 +52,7 @@ func TestRotationLosesNothing(t *testing.T) {
 			old = key.Slot
 		}
 		s.next(50)
-		if sent, lost, gap := s.end(); lost > 0 {
+		if sent, lost, gap := s.end(patience); lost > 0 {
 			t.Errorf("%d of %d packets were lost, the longest pause took %s", lost, sent, gap)
 		}
 		if status, err := b.wg.Status(); err != nil || len(status.Peers) != 1 {

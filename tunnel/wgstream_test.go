@@ -115,10 +115,11 @@ func (s *stream) next(n int) {
 }
 
 // end stops sending, and returns how many packets were sent and how many were lost, and the longest time without any arriving.
-func (s *stream) end() (sent uint32, lost int, gap time.Duration) {
+// Those that are late are waited for so long.
+func (s *stream) end(wait time.Duration) (sent uint32, lost int, gap time.Duration) {
 	close(s.stopping)
 	s.sending.Wait()
-	for deadline := time.Now().Add(time.Second); time.Now().Before(deadline); time.Sleep(2 * time.Millisecond) {
+	for deadline := time.Now().Add(wait); time.Now().Before(deadline); time.Sleep(2 * time.Millisecond) {
 		if sent, arrived := s.count(); arrived == int(sent) {
 			break
 		}
