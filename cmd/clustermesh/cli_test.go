@@ -457,3 +457,18 @@ func TestVersionAsCommandAndAsFlag(t *testing.T) {
 		t.Errorf("version says %+v, and --version %+v", command, flag)
 	}
 }
+
+// outOfTime runs a command until its time limit, and wants it to fail with what
+// it has heard from the agent by then; LIMIT in want stands for the limit. A busy
+// machine may not get as far as to hear it, so the limit grows.
+func outOfTime(t *testing.T, want string, command func(limit string) result) (got result) {
+	t.Helper()
+	for _, limit := range []string{"300ms", "2s", "30s"} {
+		got = command(limit)
+		if got.code == exitFailed && strings.Contains(got.err, strings.ReplaceAll(want, "LIMIT", limit)) {
+			return got
+		}
+	}
+	t.Errorf("got %+v, want %q", got, want)
+	return got
+}

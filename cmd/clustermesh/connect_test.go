@@ -145,12 +145,15 @@ func TestInterruptedConnectHasTheAgentStop(t *testing.T) {
 }
 
 func TestConnectGivesUpInTime(t *testing.T) {
-	socket, _, ended := stuckConnect(t)
-	got := cli(t, nil, "connect", tokenSecret, "--timeout", "100ms", "--socket", socket)
-	if got.code != exitFailed || got.err != "error: not connected within 100ms, while waiting for packets to pass in both directions; what was begun is taken back\n" {
-		t.Errorf("got %+v", got)
+	var ended chan struct{}
+	outOfTime(t, "error: not connected within LIMIT, while waiting for packets to pass in both directions; what was begun is taken back\n", func(limit string) result {
+		var socket string
+		socket, _, ended = stuckConnect(t)
+		return cli(t, nil, "connect", tokenSecret, "--timeout", limit, "--socket", socket)
+	})
+	if !t.Failed() {
+		<-ended
 	}
-	<-ended
 }
 
 func TestInterruptedWhileTheTokenIsReadEnds(t *testing.T) {

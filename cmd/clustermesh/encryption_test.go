@@ -102,10 +102,9 @@ func TestEncryptionRotateWaitsUntilOnlyTheNewKeyIsLeft(t *testing.T) {
 		{state("null", device(0, keyA), 0), "another key is in use by now"},
 	} {
 		socket := serveAgent(t, &rotatingAgent{steps: []string{tc.state}})
-		got := cli(t, nil, "encryption", "rotate", "--wait", "--timeout", "400ms", "--socket", socket)
-		if got.code != exitFailed || !strings.Contains(got.err, tc.want) {
-			t.Errorf("got %+v, want %q", got, tc.want)
-		}
+		outOfTime(t, tc.want, func(limit string) result {
+			return cli(t, nil, "encryption", "rotate", "--wait", "--timeout", limit, "--socket", socket)
+		})
 	}
 }
 

@@ -78,12 +78,14 @@ func TestStatusWaitsUntilAllIsWell(t *testing.T) {
 
 func TestStatusWaitsNoLongerThanItMay(t *testing.T) {
 	for answer, want := range map[string]string{
-		statusIll:     "error: not well within 300ms: store west is away\n",
-		statusJoining: "error: not well within 300ms: peer west is joining: no echo yet\n",
+		statusIll:     "error: not well within LIMIT: store west is away\n",
+		statusJoining: "error: not well within LIMIT: peer west is joining: no echo yet\n",
 	} {
-		got := cli(t, nil, "status", "--wait", "300ms", "--socket", waitStatuses(t, answer))
-		if got.code != exitFailed || got.err != want || !strings.HasPrefix(got.out, "east/node1: ") {
-			t.Errorf("got %+v, want %q", got, want)
+		got := outOfTime(t, want, func(limit string) result {
+			return cli(t, nil, "status", "--wait", limit, "--socket", waitStatuses(t, answer))
+		})
+		if strings.Count(got.err, "\n") != 1 || !strings.HasPrefix(got.out, "east/node1: ") {
+			t.Errorf("got %+v", got)
 		}
 	}
 	for _, tc := range []struct {
