@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"testing"
 	"time"
+
+	"causeway/testbed/port"
 )
 
 // On a busy machine a request may come, or be read, long after its connection.
@@ -15,11 +17,10 @@ func TestServeAnswersWhoConnectedBeforeItsEnd(t *testing.T) {
 	ctx, end := context.WithCancel(t.Context())
 	defer end()
 	clients, ended := make(chan net.Conn, 50), make(chan error, 1)
-	var at string
+	at := port.Reserve(t) // or another test might listen there once it is closed
 	go func() {
-		ended <- serveAndDrain(ctx, "east/shop", "127.0.0.1:0", time.Minute, func(a net.Addr) {
+		ended <- serveAndDrain(ctx, "east/shop", at, time.Minute, func(net.Addr) {
 			defer close(clients)
-			at = a.String()
 			for range cap(clients) {
 				if conn, err := net.Dial("tcp", at); err == nil {
 					clients <- conn
