@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -99,6 +100,9 @@ func playKVStore(f map[string]string) error {
 	})
 }
 
+// playedServices, after the name of its socket, is a file with what a played agent lists.
+const playedServices = ".services"
+
 // playAgent answers on the socket like an agent that is well. A label "refuse" makes it refuse an endpoint.
 func playAgent(config string) error {
 	b, err := os.ReadFile(config)
@@ -126,6 +130,10 @@ func playAgent(config string) error {
 	mux.HandleFunc(api.PathEndpoints+"/", func(w http.ResponseWriter, r *http.Request) {
 		fmt.Println(r.Method, r.URL.Path)
 		answer(w, 200, api.Endpoint{})
+	})
+	mux.HandleFunc("GET "+api.PathServices, func(w http.ResponseWriter, r *http.Request) {
+		services, _ := os.ReadFile(cfg.Socket + playedServices)
+		answer(w, 200, json.RawMessage(cmp.Or(string(services), "[]")))
 	})
 	ln, err := net.Listen("unix", cfg.Socket)
 	if err != nil {

@@ -19,9 +19,6 @@ const (
 	readyTimeout = 10 * time.Second
 	// earlyExit is how long a new pod's command is watched for failing at once.
 	earlyExit = 100 * time.Millisecond
-	// withdrawTime is left between the withdrawal of a pod as a backend and its end: longer than
-	// the news takes to reach every node.
-	withdrawTime = 300 * time.Millisecond
 	// DefaultGrace is what a pod gets between SIGTERM and SIGKILL.
 	DefaultGrace = 5 * time.Second
 )
@@ -230,7 +227,7 @@ func (b *Bed) podEnded(s *State, pod *PodState, p *Process) error {
 }
 
 // DeletePod withdraws a pod as a backend, ends its processes (SIGTERM, then SIGKILL after grace), and removes it. If its node's
-// agent does not run the pod is removed all the same, and warning says so.
+// agent does not run, or a node does not hear of it, the pod is removed all the same, and warning says so.
 func (b *Bed) DeletePod(ctx context.Context, cluster, name string, grace time.Duration) (warning string, err error) {
 	err = b.within(ctx, func(s *State) error {
 		pod, err := s.pod(cluster, name)
@@ -246,7 +243,7 @@ func (b *Bed) DeletePod(ctx context.Context, cluster, name string, grace time.Du
 		case err != nil && !isNotFound(err):
 			return fmt.Errorf("withdrawing pod %s/%s: %w", cluster, name, err)
 		case err == nil:
-			if err := pause(ctx, withdrawTime); err != nil {
+			if warning, err = b.waitWithdrawn(ctx, s, pod); err != nil {
 				return err
 			}
 		}
