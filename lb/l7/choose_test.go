@@ -67,9 +67,7 @@ func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
 				}})
 			})
 
-			// A Transport may dial again: it uses a new connection of HTTP/2 before
-			// that is in its pool.
-			client, err := (&http.Transport{Protocols: speaking(tc.http2)}).NewClientConn(t.Context(), "http", l.Addr().String())
+			client, err := dialOnce(t.Context(), l.Addr().String(), tc.http2)
 			if err != nil {
 				l.Close()
 				t.Fatal(err)
@@ -160,8 +158,19 @@ func TestAppProtocolChanges(t *testing.T) {
 			server.Start()
 			defer server.Close()
 			p, at := serveWith(t, theEngines, tc.was, nil, addr(t, server.Listener.Addr().String()))
-			transport := &http.Transport{Protocols: speaking(tc.http2)}
-			defer transport.CloseIdleConnections()
+			var transport http.RoundTripper
+			if tc.http2 { // It is told to go away, and comes anew.
+				again := &http.Transport{Protocols: speaking(true)}
+				defer again.CloseIdleConnections()
+				transport = again
+			} else {
+				once, err := dialOnce(t.Context(), at, false)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer once.Close()
+				transport = once
+			}
 			get := func() string {
 				answer, err := (&http.Client{Transport: transport, Timeout: 10 * time.Second}).Get("http://" + at)
 				if err != nil {

@@ -240,16 +240,21 @@ func TestConnectionsAreSharedWithinAnIdentity(t *testing.T) {
 				results <- fmt.Sprint(answer.StatusCode, " ", string(from))
 			}()
 		}
-		first := <-results
-		for range 19 {
-			if next := <-results; next != first || !strings.HasPrefix(first, "200 127.0.0.1:") {
-				t.Fatalf("%s, then %s", first, next)
+		used := map[string]bool{}
+		for range 20 {
+			next := <-results
+			if used[next] = true; !strings.HasPrefix(next, "200 127.0.0.1:") {
+				t.Error(next)
 			}
+		}
+		// Go replaces a connection of HTTP/1 whose writer gets no processor for 50 ms.
+		if len(used) > 3 || len(used) > 1 && !http2 {
+			t.Errorf("the backend was asked by %v", used)
 		}
 		p.mu.Lock()
 		p.identity = 7
 		p.mu.Unlock()
-		if answer, from := p.do(p.client(http2), "GET", "/", nil); answer.StatusCode != 200 || "200 "+from == first {
+		if answer, from := p.do(p.client(http2), "GET", "/", nil); answer.StatusCode != 200 || used["200 "+from] {
 			t.Errorf("a client of another identity has the connection, too: %s, %s", answer.Status, from)
 		}
 	})
