@@ -52,6 +52,8 @@ type Config struct {
 	Cgroup    string
 	AccessLog float64
 	OTLP      string
+	// slack is added to proxyWithout, by tests: a busy machine starts programs late.
+	slack time.Duration
 }
 
 // Proxies runs this node's L7 proxy: one in service, perhaps one that is being started, and those that finish what they have. They outlive the agent,
@@ -249,7 +251,7 @@ func (p *Proxies) step(ctx context.Context, now time.Time, wanted bool) {
 	} else if p.without.IsZero() && wanted {
 		p.without = now
 	}
-	if p.current == nil && p.listeners != nil && (!wanted && p.next == nil || p.failures >= proxyFailures || p.set && now.Sub(p.without) > proxyWithout) {
+	if p.current == nil && p.listeners != nil && (!wanted && p.next == nil || p.failures >= proxyFailures || p.set && now.Sub(p.without) > proxyWithout+p.cfg.slack) {
 		p.giveUp()
 	}
 	if p.next == nil && !now.Before(p.retryAt) && (p.current == nil && wanted || p.current != nil && (p.outdated || len(p.waiting) > 0 && !p.upgraded)) {

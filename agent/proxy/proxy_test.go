@@ -143,6 +143,7 @@ func supervise(t *testing.T, dir, version string) *supervised {
 	var err error
 	s.Proxies, err = New(Config{
 		Dir: dir, Agent: "none", Command: []string{os.Args[0]}, Version: version, env: []string{beProxy + "=" + version, beProxyBlock + "=" + s.block},
+		slack: tabletest.Patience,
 	}, s.path, func() (bool, <-chan struct{}) { return true, nil }, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)

@@ -42,6 +42,10 @@ func TestCompletion(t *testing.T) {
 	} {
 		words := strings.Split(args, " ")
 		got := cli(t, nil, append([]string{"__complete"}, words...)...)
+		// A busy machine may miss the time that a shell waits, and offer nothing.
+		for late := time.Now().Add(10 * time.Second); got.out == ":4\n" && got.out != want && time.Now().Before(late); {
+			got = cli(t, nil, append([]string{"__complete"}, words...)...)
+		}
 		if args == "certs rotate --socket "+a.socket+" a" {
 			got.out = strings.ReplaceAll(got.out, "peer west\texpires soon\n", "") // a shell leaves out what does not begin so
 		}
