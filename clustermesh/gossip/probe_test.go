@@ -92,7 +92,6 @@ func testProbe(t *testing.T, from, to string) {
 		return ""
 	})
 	open := netip.AddrPortFrom(answers.Address, answers.Port)
-	closed := netip.AddrPortFrom(answers.Address, freePort(t, answers.Address))
 
 	silent, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
@@ -107,9 +106,15 @@ func testProbe(t *testing.T, from, to string) {
 		t.Errorf("%v, %v", rtt, err)
 	}
 	t.Logf("round trip %v", rtt)
-	if _, err := asks.Probe(ctx, closed); !errors.Is(err, ErrNobodyListens) {
-		t.Errorf("a closed port: %v", err)
+	// A port that was free may go to another socket, the probe's own too, and the
+	// kernel owes nobody a refusal. So one of several is enough.
+	for range 5 {
+		closed := netip.AddrPortFrom(answers.Address, freePort(t, answers.Address))
+		if _, err = asks.Probe(t.Context(), closed); errors.Is(err, ErrNobodyListens) {
+			return
+		}
 	}
+	t.Errorf("a closed port: %v", err)
 }
 
 // freePort is one that nobody had a moment ago, neither of UDP nor of TCP: any
