@@ -275,11 +275,11 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 		s.gaveUp, last = true, false
 	}
 	switch {
+	case s.clientEnd: // also if the answer has ended just now
+		bad = codeClosed
 	case s.done:
 		s.mu.Unlock()
 		return nil
-	case s.clientEnd:
-		bad = codeClosed
 	case s.upOutstanding+len(data)+padding > streamWindow(c.limits):
 		bad = codeFlow
 	case s.length >= 0 && (s.got > s.length || last && s.got != s.length):
