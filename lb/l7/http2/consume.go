@@ -2,6 +2,8 @@ package http2
 
 import (
 	"encoding/binary"
+	"maps"
+	"slices"
 	"time"
 )
 
@@ -264,11 +266,16 @@ func (c *conn) onSettings(b *batch, flags byte, id uint32, p []byte) *fault {
 	}
 	first, most := !c.greeted, defaultStreams
 	c.greeted = true
+	window := c.initial // Only the reader changes it.
 	for ; len(p) > 0; p = p[6:] {
-		if binary.BigEndian.Uint16(p) == settingStreams {
+		name, v := binary.BigEndian.Uint16(p), binary.BigEndian.Uint32(p[2:])
+		switch name {
+		case settingStreams:
 			most = 0
+		case settingWindow:
+			window = int64(v)
 		}
-		if f := c.set(b, binary.BigEndian.Uint16(p), binary.BigEndian.Uint32(p[2:]), first); f != nil {
+		if f := c.set(name, v); f != nil {
 			return f
 		}
 	}
@@ -277,50 +284,61 @@ func (c *conn) onSettings(b *batch, flags byte, id uint32, p []byte) *fault {
 		c.most = most
 	}
 	c.mu.Unlock()
+	// Others send meanwhile, and the peer may go by its old window until it has the
+	// acknowledgement. So a narrower one holds before that, and a wider one after.
+	if f := c.setInitial(b, min(window, c.initial)); f != nil {
+		return f
+	}
 	c.say(b, func(o []byte) []byte { return appendHead(o, 0, frameSettings, flagAck, 0) })
-	c.resume(b) // Data that a wider window lets through comes behind the acknowledgement.
+	if f := c.setInitial(b, window); f != nil {
+		return f
+	}
+	c.resume(b)
 	c.end.settled(b)
 	return c.chat()
 }
 
-func (c *conn) set(b *batch, name uint16, v uint32, first bool) *fault {
+// set checks a setting, and puts it in force unless it is the window.
+func (c *conn) set(name uint16, v uint32) *fault {
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	switch name {
 	case settingTableSize:
 		c.tableSize = min(v, mostTable)
 		c.enc.limit(c.tableSize)
 	case settingPush:
 		if v > 1 {
-			c.mu.Unlock()
 			return &fault{codeProtocol, "ENABLE_PUSH is neither 0 nor 1"}
 		}
 	case settingStreams:
 		c.most = int(min(v, 1<<20))
 	case settingFrameSize:
 		if v < maxFrame || v > 1<<24-1 {
-			c.mu.Unlock()
 			return &fault{codeProtocol, "MAX_FRAME_SIZE out of its range"}
 		}
 	case settingWindow:
 		if v > maxWindow {
-			c.mu.Unlock()
 			return &fault{codeFlow, "INITIAL_WINDOW_SIZE out of its range"}
 		}
-		more := int64(v) - c.initial
-		c.initial = int64(v)
-		all := make([]*stream, 0, len(c.streams))
-		for _, s := range c.streams {
-			all = append(all, s)
-		}
-		c.mu.Unlock()
-		for _, s := range all {
-			if f := c.widen(b, s, more, nil); f != nil {
-				return f
-			}
-		}
+	}
+	return nil
+}
+
+// setInitial changes the window of new streams, and those of open ones by as much.
+func (c *conn) setInitial(b *batch, window int64) *fault {
+	more := window - c.initial
+	if more == 0 {
 		return nil
 	}
+	c.mu.Lock()
+	c.initial = window
+	all := slices.Collect(maps.Values(c.streams))
 	c.mu.Unlock()
+	for _, s := range all {
+		if f := c.widen(b, s, more, nil); f != nil {
+			return f
+		}
+	}
 	return nil
 }
 
