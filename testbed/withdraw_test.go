@@ -10,7 +10,7 @@ import (
 	"causeway/lb"
 )
 
-func TestPodOutlivesItsWithdrawal(t *testing.T) {
+func TestDeleteWarnsOfANodeThatHasNotHeard(t *testing.T) {
 	t.Parallel()
 	b := mustUp(t, Options{Nodes: 1})
 	pod, err := b.RunPod(t.Context(), PodSpec{Cluster: "east", Node: "node1", Name: "web", Command: []string{"sleep", "600"}})

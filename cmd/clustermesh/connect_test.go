@@ -146,11 +146,14 @@ func TestInterruptedConnectHasTheAgentStop(t *testing.T) {
 
 func TestConnectGivesUpInTime(t *testing.T) {
 	var ended chan struct{}
-	outOfTime(t, "error: not connected within LIMIT, while waiting for packets to pass in both directions; what was begun is taken back\n", func(limit string) result {
+	got := outOfTime(t, "error: not connected within LIMIT, while waiting for packets to pass in both directions; what was begun is taken back\n", func(limit string) result {
 		var socket string
 		socket, _, ended = stuckConnect(t)
 		return cli(t, nil, "connect", tokenSecret, "--timeout", limit, "--socket", socket)
 	})
+	if !strings.HasPrefix(got.err, "error: not connected") || strings.Count(got.err, "\n") != 1 {
+		t.Errorf("got %+v", got)
+	}
 	if !t.Failed() {
 		<-ended
 	}

@@ -84,7 +84,7 @@ func TestStatusWaitsNoLongerThanItMay(t *testing.T) {
 		got := outOfTime(t, want, func(limit string) result {
 			return cli(t, nil, "status", "--wait", limit, "--socket", waitStatuses(t, answer))
 		})
-		if strings.Count(got.err, "\n") != 1 || !strings.HasPrefix(got.out, "east/node1: ") {
+		if !strings.HasPrefix(got.err, "error: not well") || strings.Count(got.err, "\n") != 1 || !strings.HasPrefix(got.out, "east/node1: ") {
 			t.Errorf("got %+v", got)
 		}
 	}

@@ -68,6 +68,7 @@ func newPodDeleteCommand() *cobra.Command {
 		Short: "Withdraw a pod from its services, end it, and remove it",
 		Long: `Delete a pod so that no request is lost: it is first withdrawn as a backend. When every node has
 heard of that, or after 5 seconds with a warning, it gets SIGTERM, and after --grace SIGKILL.
+While there is a partition, no node is waited for.
 It works without the node's agent too, which then notices when it starts.`,
 		Example: "  clustermesh testbed pod delete east/shop-1\n  clustermesh testbed pod delete east/shop-1 --grace 0s",
 		Args:    cobra.ExactArgs(1),
