@@ -29,8 +29,9 @@ var realBinary = sync.OnceValues(func() (string, error) { return buildProgram("c
 
 func buildProgram(name string, flags ...string) (string, error) {
 	path := filepath.Join(binaryDir, name)
-	// Tables for debuggers are half of the linker's work, and stack traces need none.
-	args := append(append([]string{"build", "-ldflags=-w", "-o", path}, flags...), "causeway/cmd/clustermesh")
+	// "go run" keeps what it has linked in Go's cache, and "go build" does not:
+	// that is ten seconds for each process of tests. cp gets the program to copy.
+	args := slices.Concat([]string{"run", "-exec", "cp"}, flags, []string{"causeway/cmd/clustermesh", path})
 	if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building clustermesh: %w\n%s", err, out)
 	}
