@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/vishvananda/netlink"
 )
@@ -40,14 +39,14 @@ func TestKubernetesChained(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := mustUp(t, Options{Binary: program, Kubernetes: true, NetworkOf: map[string]Network{"east": NetworkChained}, Ephemeral: true})
-	m := (&kube{T: t, bed: b}).mesh("chained", 2, 1)
+	m := (&kube{T: t, bed: b}).mesh("chained", 2, podDrain)
 	part := func(name string, check func(m *kubeMesh)) {
 		t.Run(name, func(t *testing.T) { check(&kubeMesh{kube: &kube{T: t, bed: b}, namespace: m.namespace}) })
 	}
 	m.apply("east", chainedOrdinary)
 	for _, c := range []string{"east", "west"} {
 		m.apply(c, chainedServers)
-		m.in(c, "wait", "--for=condition=Ready", "pod", "--all", "--timeout=60s")
+		m.in(c, "wait", "--for=condition=Ready", "pod", "--all", inTime)
 	}
 	address := func(m *kubeMesh, cluster, pod string) string {
 		m.Helper()
@@ -124,7 +123,7 @@ func TestKubernetesChained(t *testing.T) {
 		for range 5 {
 			for _, global := range []bool{false, true} {
 				m.in("east", "annotate", "--overwrite", "service", "shop", fmt.Sprintf("service.cilium.io/global=%v", global))
-				m.eventually("who balances the Service", 10*time.Second, func() string {
+				m.eventually("who balances the Service", func() string {
 					if balanced := slices.Contains(mustFrontends(m.kube, "east"), address); balanced != global {
 						return fmt.Sprintf("Causeway does: %v, want %v", balanced, global)
 					}
@@ -148,8 +147,8 @@ func TestKubernetesChained(t *testing.T) {
 		m.wantAllAnswered("while agents were killed and started", stop(), 50, 0)
 	})
 	part("pods that go leave nothing", func(m *kubeMesh) {
-		m.in("east", "delete", "pod,deployment", "--all", "--timeout=60s")
-		m.eventually("what is left of pods", time.Minute, func() string {
+		m.in("east", "delete", "pod,deployment", "--all", inTime)
+		m.eventually("what is left of pods", func() string {
 			for _, node := range []string{"node1", "node2"} {
 				client := b.Client("east", node)
 				all, err := client.Endpoints(m.Context())

@@ -137,7 +137,7 @@ metadata: {name: shop, namespace: exported}
 	}
 	server := m.pods("west")[0]
 	for _, c := range []string{"east", "west"} {
-		m.eventually("a name in clusterset.local, asked in "+c, time.Minute, func() string {
+		m.eventually("a name in clusterset.local, asked in "+c, func() string {
 			if got := ask(c); got != server {
 				return fmt.Sprintf("%s, want %s", got, server)
 			}
@@ -148,7 +148,7 @@ metadata: {name: shop, namespace: exported}
 		}
 	}
 	m.in("west", "delete", "serviceexport", "shop")
-	m.eventually("the name of what is not exported any more", time.Minute, func() string {
+	m.eventually("the name of what is not exported any more", func() string {
 		if got := ask("east"); !strings.Contains(got, "Could not resolve host") {
 			return got
 		}

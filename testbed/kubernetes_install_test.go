@@ -120,7 +120,7 @@ func TestKubernetesInstall(t *testing.T) {
 	if out := k.person("causeway-operator", "east", "west").must("connect", "--context", "east", "--to", "west"); !strings.Contains(out, "connected") {
 		t.Errorf("connect says %q", out)
 	}
-	m := k.mesh("installed", 2, 2)
+	m := k.mesh("installed", 2, podDrain)
 	all := slices.Concat(m.pods("east"), m.pods("west"))
 	m.waitAnswers("east", all...)
 	m.waitAnswers("west", all...)
@@ -131,7 +131,7 @@ func TestKubernetesInstall(t *testing.T) {
 			t.Errorf("status of all contexts says %q", out)
 		}
 		// Echoes that a busy machine answers late count as lost for a while.
-		k.eventually("the status of one node", 2*time.Minute, func() string {
+		k.eventually("the status of one node", func() string {
 			if out, err := k.clustermesh("status", "--context", "west", "--node", "node2"); err != nil || !strings.HasPrefix(out, "west/node2: ok") {
 				return fmt.Sprint(err, out)
 			}
@@ -194,16 +194,16 @@ func TestKubernetesInstall(t *testing.T) {
 		mirrored := func() string {
 			return m.in("east", "get", "endpointslices", "-l", "kubernetes.io/service-name=mirrored,multicluster.kubernetes.io/source-cluster=west", "-o", "name")
 		}
-		m.eventually("west's endpoints as an EndpointSlice in east", time.Minute, func() string {
+		m.eventually("west's endpoints as an EndpointSlice in east", func() string {
 			if mirrored() == "" {
 				return "there is none"
 			}
 			return ""
 		})
 		m.in("east", "annotate", "service", "mirrored", "service.cilium.io/global-sync-endpoint-slices-")
-		m.eventually("its end", time.Minute, mirrored)
+		m.eventually("its end", mirrored)
 		imported := func() string { return m.in("east", "get", "serviceimports", "-o", "name") }
-		m.eventually("the import of what is exported", time.Minute, func() string {
+		m.eventually("the import of what is exported", func() string {
 			if imported() == "" {
 				return "there is none"
 			}
@@ -212,8 +212,8 @@ func TestKubernetesInstall(t *testing.T) {
 		for _, c := range []string{"east", "west"} {
 			m.in(c, "delete", "serviceexport", "shop")
 		}
-		m.eventually("its end", time.Minute, imported)
-		m.eventually("all rights are used", time.Minute, func() string { return strings.Join(m.unusedRights("east"), ", ") })
+		m.eventually("its end", imported)
+		m.eventually("all rights are used", func() string { return strings.Join(m.unusedRights("east"), ", ") })
 	})
 	t.Run("uninstalled, and installed again as the same cluster", func(t *testing.T) {
 		k := &kube{T: t, bed: k.bed}
@@ -237,14 +237,14 @@ func TestKubernetesInstall(t *testing.T) {
 		}
 		k.kubectl("--context", "east", "-n", m.namespace, "scale", "deployment/shop", "--replicas=3")
 		m := &kubeMesh{kube: k, namespace: m.namespace}
-		m.eventually("why a new pod does not start", time.Minute, func() string {
+		m.eventually("why a new pod does not start", func() string {
 			if events := m.in("east", "get", "events", "--field-selector", "reason=FailedCreatePodSandBox", "-o", "jsonpath={.items[*].message}"); !strings.Contains(events, "agent") {
 				return fmt.Sprintf("Events %q", events)
 			}
 			return ""
 		})
 		k.must("install", "--context", "east")
-		m.in("east", "rollout", "status", "deployment/shop", "--timeout=60s")
+		m.in("east", "rollout", "status", "deployment/shop", inTime)
 		m.waitAnswers("west", slices.Concat(m.pods("east"), m.pods("west"))...)
 	})
 }
@@ -252,7 +252,7 @@ func TestKubernetesInstall(t *testing.T) {
 // Clusters that have a network and kube-proxy get Causeway beside them, and lose it again. What ran before is served throughout, and need not be started anew.
 func TestKubernetesInstallChained(t *testing.T) {
 	k := bareBed(t, 2, NetworkChained)
-	m := k.mesh("before", 2, 1)
+	m := k.mesh("before", 2, podDrain)
 	old := map[string][]string{"east": m.pods("east"), "west": m.pods("west")}
 	for c, pods := range old {
 		m.waitAnswers(c, pods...)
@@ -285,12 +285,12 @@ func TestKubernetesInstallChained(t *testing.T) {
 	// The runtime says of these that they are gone, although it never asked to connect them.
 	replace := func(cluster string) {
 		m.in(cluster, "rollout", "restart", "deployment/shop")
-		m.in(cluster, "rollout", "status", "deployment/shop", "--timeout=60s")
-		m.in(cluster, append([]string{"wait", "--for=delete", "--timeout=60s", "pod"}, old[cluster]...)...)
+		m.in(cluster, "rollout", "status", "deployment/shop", inTime)
+		m.in(cluster, append([]string{"wait", "--for=delete", inTime, "pod"}, old[cluster]...)...)
 	}
 	replace("west")
 	m.waitAnswers("east", slices.Concat(old["east"], m.pods("west"))...)
-	m.eventually("what agents of west have of pods", time.Minute, func() string {
+	m.eventually("what agents of west have of pods", func() string {
 		var has []string
 		for _, n := range []string{"node1", "node2"} {
 			client := k.bed.Client("west", n)

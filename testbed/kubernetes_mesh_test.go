@@ -40,7 +40,7 @@ spec:
       - name: web
         image: e2e-test-images/agnhost:2.53
         args: [netexec]
-        readinessProbe: {httpGet: {path: /healthz, port: 8080}, periodSeconds: 1}
+        readinessProbe: {httpGet: {path: /healthz, port: 8080}, periodSeconds: 1, timeoutSeconds: 10}
         lifecycle: {preStop: {sleep: {seconds: DRAIN}}}
 ---
 apiVersion: v1
@@ -60,6 +60,10 @@ spec:
   terminationGracePeriodSeconds: 1
   containers: [{name: client, image: "e2e-test-images/agnhost:2.53"}]
 `
+
+// podDrain is how many seconds a server goes on that ends under traffic. The
+// news of its end passes two stores and four programs on a busy machine.
+const podDrain = 5
 
 // kubeMesh is a namespace of its own in both clusters, with the service shop and a client.
 type kubeMesh struct {
@@ -86,8 +90,8 @@ func (k *kube) mesh(namespace string, replicas, drain int) *kubeMesh {
 		}
 	})
 	for _, c := range []string{"east", "west"} {
-		m.in(c, "rollout", "status", "deployment/shop", "--timeout=60s")
-		m.in(c, "wait", "--for=condition=Ready", "pod/client", "--timeout=60s")
+		m.in(c, "rollout", "status", "deployment/shop", inTime)
+		m.in(c, "wait", "--for=condition=Ready", "pod/client", inTime)
 	}
 	return m
 }
@@ -126,7 +130,7 @@ func (m *kubeMesh) answersAt(cluster, url string, n int) map[string]int {
 func (m *kubeMesh) waitAnswers(cluster string, names ...string) {
 	m.Helper()
 	slices.Sort(names)
-	m.eventually("who answers in "+cluster, time.Minute, func() string {
+	m.eventually("who answers in "+cluster, func() string {
 		// That one of six is not asked in 90 requests would happen once in 10 million times.
 		if got := slices.Sorted(maps.Keys(m.answers(cluster, 90))); !slices.Equal(got, names) {
 			return fmt.Sprintf("%q, want %q", got, names)
@@ -136,7 +140,13 @@ func (m *kubeMesh) waitAnswers(cluster string, names ...string) {
 }
 
 // eventually waits until problem returns "".
-func (k *kube) eventually(what string, timeout time.Duration, problem func() string) {
+func (k *kube) eventually(what string, problem func() string) {
+	k.Helper()
+	k.within(kubernetesWait, what, problem)
+}
+
+// within is eventually with another bound.
+func (k *kube) within(timeout time.Duration, what string, problem func() string) {
 	k.Helper()
 	ctx, cancel := context.WithTimeout(k.Context(), timeout)
 	defer cancel()
@@ -168,12 +178,12 @@ spec:
     image: causeway/clustermesh
     args: [testbed, load, --url, %q, --rate, "%d", --duration, 1h, -o, json]
 `, m.namespace, url, rate))
-	m.in(cluster, "wait", "--for=condition=Ready", "pod/traffic", "--timeout=60s")
+	m.in(cluster, "wait", "--for=condition=Ready", "pod/traffic", inTime)
 	return func() *LoadResult {
 		m.Helper()
 		// The shell may be killed with its container; whether that has ended is waited for.
 		_, _ = m.try("", "--context", cluster, "-n", m.namespace, "exec", "traffic", "--", "sh", "-c", "kill -TERM 1")
-		m.in(cluster, "wait", "--for=condition=Ready=false", "pod/traffic", "--timeout=60s")
+		m.in(cluster, "wait", "--for=condition=Ready=false", "pod/traffic", inTime)
 		r, log := new(LoadResult), m.in(cluster, "logs", "traffic")
 		if err := json.NewDecoder(strings.NewReader(log)).Decode(r); err != nil {
 			m.Fatalf("the traffic of %s: %v in %q", cluster, err, log)
@@ -198,7 +208,7 @@ func (k *kube) wantAllAnswered(what string, r *LoadResult, rate int, d time.Dura
 // A service of both clusters, applied with plain kubectl: answered by all, then by west alone, then by all, and nothing fails in between.
 func TestKubernetesGlobalService(t *testing.T) {
 	t.Parallel()
-	m := newKubeMesh(t, "global-service", 3, 2)
+	m := newKubeMesh(t, "global-service", 3, podDrain)
 	east, west := m.pods("east"), m.pods("west")
 	if len(east) != 3 || len(west) != 3 {
 		t.Fatalf("servers %q and %q", east, west)
@@ -210,11 +220,11 @@ func TestKubernetesGlobalService(t *testing.T) {
 	stop := m.send("east", "http://shop/hostname", rate)
 	began := time.Now()
 	m.in("east", "scale", "deployment/shop", "--replicas=0")
-	m.in("east", "wait", "--for=delete", "pod", "-l", "app=shop", "--timeout=60s")
+	m.in("east", "wait", "--for=delete", "pod", "-l", "app=shop", inTime)
 	m.waitAnswers("east", west...)
 	t.Logf("with no server left in east: %v", m.answers("east", 90))
 	m.in("east", "scale", "deployment/shop", "--replicas=3")
-	m.in("east", "rollout", "status", "deployment/shop", "--timeout=60s")
+	m.in("east", "rollout", "status", "deployment/shop", inTime)
 	m.waitAnswers("east", slices.Concat(m.pods("east"), west)...)
 	lasted := time.Since(began)
 	m.wantAllAnswered("while east went and came back", stop(), rate, lasted)
@@ -338,7 +348,7 @@ func TestKubernetesPropagation(t *testing.T) {
 		kube: k, api: k.api("west"), path: "/apis/discovery.k8s.io/v1/namespaces/propagation/endpointslices", watched: make(chan sliceSeen, changes),
 		kernels: k.kernels(), node: identity.NodeName{Cluster: "east", Node: "node1"}, frontend: netip.AddrPortFrom(address, 80),
 	}
-	k.eventually("the endpoint that there is from the start", time.Minute, func() string {
+	k.eventually("the endpoint that there is from the start", func() string {
 		if got, _, err := p.kernels.backends(p.node, p.frontend); len(got) != 1 || err != nil {
 			return fmt.Sprintf("%v, %v", got, err)
 		}
@@ -522,7 +532,7 @@ func (m *kubeMesh) serving(cluster string) (addresses []netip.AddrPort) {
 // waitAsAPISays waits until every kernel has what both APIs say, a number of backends.
 func (g *guard) waitAsAPISays(n int) {
 	g.m.Helper()
-	g.m.eventually("kernels as the APIs say", 60*time.Second, func() string {
+	g.m.eventually("kernels as the APIs say", func() string {
 		want := slices.Concat(g.m.serving("east"), g.m.serving("west"))
 		slices.SortFunc(want, netip.AddrPort.Compare)
 		if len(want) != n {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 )
 
 // clusterPolicies stands in for the definition that network-policy-api releases, at its older version.
@@ -33,7 +32,7 @@ func (k *kube) applyEachKind(cluster string) {
 		written("CiliumNetworkPolicy", "idle", "ingress: [{}], endpointSelector: "+nobody),
 		written("CiliumClusterwideNetworkPolicy", "idle", "ingress: [{}], endpointSelector: "+nobody),
 	}, "\n---\n"))
-	k.kubectl("--context", cluster, "wait", "--for=condition=Valid", "--timeout=2m", "clusternetworkpolicy/idle", "ciliumnetworkpolicy/idle", "ciliumclusterwidenetworkpolicy/idle")
+	k.kubectl("--context", cluster, "wait", "--for=condition=Valid", inTime, "clusternetworkpolicy/idle", "ciliumnetworkpolicy/idle", "ciliumclusterwidenetworkpolicy/idle")
 }
 
 // enforce applies a policy in the mesh's namespace, and waits for all kernels as a user does.
@@ -50,7 +49,7 @@ func (m *kubeMesh) enforce(cluster, manifest string) {
 // gets waits until a cluster's client gets a status at a URL; 000 is none.
 func (m *kubeMesh) gets(cluster, url, status string) {
 	m.Helper()
-	m.eventually(cluster+" gets "+status+" at "+url, time.Minute, func() string {
+	m.eventually(cluster+" gets "+status+" at "+url, func() string {
 		got := m.in(cluster, "exec", "client", "--", "sh", "-c", `curl -skg -m 2 -o /dev/null -w '%{http_code}' "$0"; true`, url)
 		return strings.TrimPrefix(got, status)
 	})
@@ -58,7 +57,7 @@ func (m *kubeMesh) gets(cluster, url, status string) {
 
 func (m *kubeMesh) says(cluster, part string, args ...string) {
 	m.Helper()
-	m.eventually(fmt.Sprintf("%v says %q", args, part), 2*time.Minute, func() string {
+	m.eventually(fmt.Sprintf("%v says %q", args, part), func() string {
 		if said := m.in(cluster, args...); !strings.Contains(said, part) {
 			return "it says " + said
 		}
@@ -75,7 +74,7 @@ spec:
   nodeName: NODE
   initContainers: [{name: first, image: agnhost, command: [sh, -c, "! curl -s -m 1 http://198.51.100.10/"]}]
   containers:
-  - {name: web, image: agnhost, args: [netexec], ports: [{name: web, containerPort: 8080}], readinessProbe: {httpGet: {path: /healthz, port: web}, periodSeconds: 1}}
+  - {name: web, image: agnhost, args: [netexec], ports: [{name: web, containerPort: 8080}], readinessProbe: {httpGet: {path: /healthz, port: web}, periodSeconds: 1, timeoutSeconds: 10}}
   restartPolicy: Never
 ---
 {apiVersion: v1, kind: Service, metadata: {name: guarded, namespace: policies}, spec: {type: NodePort, selector: {app: guarded}, ports: [{port: 80, targetPort: web}]}}
@@ -91,7 +90,7 @@ func TestKubernetesPolicies(t *testing.T) {
 	m.enforce("east", guard(""))
 	node := m.in("east", "get", "pod/client", "-o", "jsonpath={.spec.nodeName}")
 	m.apply("east", strings.Replace(guardedPod, "NODE", node, 1))
-	m.in("east", "wait", "--for=condition=Ready", "pod/guarded", "--timeout=2m")
+	m.in("east", "wait", "--for=condition=Ready", "pod/guarded", inTime)
 	pod := "http://" + m.in("east", "get", "pod/guarded", "-o", "jsonpath={.status.podIP}") + ":8080/"
 	m.gets("west", pod, "000")
 	m.says("east", "ingress from west/policies/client to east/policies/guarded, 8080/TCP, was dropped: the pod is isolated by NetworkPolicy policies/guard", "events", "--for", "pod/guarded")
@@ -124,7 +123,7 @@ func TestKubernetesPolicies(t *testing.T) {
 	m.says("east", "NotAccepted", "get", "cnp/way-out", "-o", "jsonpath={.status.conditions[*].reason}")
 	run(t, m.bed, "west/node1", "clustermesh", "policy", "accept", "east")
 	defer run(t, m.bed, "west/node1", "clustermesh", "policy", "accept", "east", "--undo")
-	m.in("east", "wait", "--for=condition=shared.causeway.io/west", "cnp/way-out", "--timeout=2m")
+	m.in("east", "wait", "--for=condition=shared.causeway.io/west", "cnp/way-out", inTime)
 	m.gets("west", pod, "000")
 }
 

@@ -12,7 +12,7 @@ import (
 // twinServices lead to one pod in each cluster.
 const twinServices = `
 {apiVersion: v1, kind: Pod, metadata: {name: twin, labels: {app: twin}}, spec: {terminationGracePeriodSeconds: 0, hostname: first, subdomain: headless,
-  containers: [{name: web, image: causeway/serve, args: [--name, CLUSTER/twin], readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}}]}}
+  containers: [{name: web, image: causeway/serve, args: [--name, CLUSTER/twin], readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1, timeoutSeconds: 10}}]}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: l4, annotations: {service.cilium.io/global: "true"}},
   spec: {type: NodePort, ipFamilyPolicy: RequireDualStack, selector: {app: twin}, ports: [{port: 80, targetPort: 8080}]}}
@@ -46,7 +46,7 @@ func TestKubernetesSameRanges(t *testing.T) {
 	}
 	pods := map[string]*PodStatus{}
 	for _, c := range clusters {
-		k.kubectl("--context", c, "wait", "--for=condition=Ready", "pod/twin", "--timeout=3m")
+		k.kubectl("--context", c, "wait", "--for=condition=Ready", "pod/twin", inTime)
 		ips := strings.Fields(k.kubectl("--context", c, "get", "pod/twin", "-o", "jsonpath={.status.podIPs[*].ip}"))
 		pods[c] = &PodStatus{Cluster: c, Name: "twin", Address: addr(ips[0]), Address6: addr(ips[1])}
 	}
@@ -61,7 +61,7 @@ func TestKubernetesSameRanges(t *testing.T) {
 	// says waits until a script in a cluster's pod prints one of some sets of words.
 	says := func(cluster, script string, want ...string) {
 		t.Helper()
-		k.eventually(cluster+": "+script, 2*time.Minute, func() string {
+		k.eventually(cluster+": "+script, func() string {
 			out, err := k.try("", "--context", cluster, "exec", "twin", "--", "sh", "-c", script)
 			if got := strings.Join(slices.Compact(slices.Sorted(slices.Values(strings.Fields(out)))), " "); err != nil || !slices.Contains(want, got) {
 				return fmt.Sprintf("%q, %v; want one of %q", got, err, want)
@@ -86,7 +86,7 @@ func TestKubernetesSameRanges(t *testing.T) {
 	port := k.kubectl("--context", "east", "get", "service/l4", "-o", "jsonpath={.spec.ports[0].nodePort}")
 	outside := netip.MustParseAddrPort(mustState(t, m.bed).Clusters[0].Nodes[0].Address.String() + ":" + port)
 	seen := map[string]bool{}
-	k.eventually("all clusters answer at a node port", time.Minute, func() string {
+	k.eventually("all clusters answer at a node port", func() string {
 		served, err := fetch(m.bed.kvstoreNS("east"), outside.String())
 		if err == nil {
 			seen[served.ServedBy] = true

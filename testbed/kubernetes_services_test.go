@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 )
 
 // servicesNamespace is that of TestKubernetesServices in both clusters.
@@ -25,18 +24,18 @@ metadata: {name: services-test}
 {apiVersion: v1, kind: Pod, metadata: {name: CLUSTER-node1, namespace: services-test, labels: {app: web, on: node1}}, spec: {
   nodeName: node1, terminationGracePeriodSeconds: 0, containers: [
     {name: web, image: agnhost, args: [netexec], ports: [{name: web, containerPort: 8080, hostPort: 18080}, {name: udp, containerPort: 8081, protocol: UDP, hostPort: 18081}],
-      readinessProbe: {httpGet: {path: /healthz, port: web}, periodSeconds: 1}},
+      readinessProbe: {httpGet: {path: /healthz, port: web}, periodSeconds: 1, timeoutSeconds: 10}},
     {name: odd, image: agnhost, args: [netexec, --http-port=9001, --udp-port=-1], ports: [{name: odd, containerPort: 9001}]}]}}
 ---
 {apiVersion: v1, kind: Pod, metadata: {name: CLUSTER-node2, namespace: services-test, labels: {app: web, on: node2}}, spec: {
   nodeName: node2, terminationGracePeriodSeconds: 0, containers: [
     {name: web, image: agnhost, args: [netexec], ports: [{name: web, containerPort: 8080}, {name: udp, containerPort: 8081, protocol: UDP}],
-      readinessProbe: {httpGet: {path: /healthz, port: web}, periodSeconds: 1}},
+      readinessProbe: {httpGet: {path: /healthz, port: web}, periodSeconds: 1, timeoutSeconds: 10}},
     {name: odd, image: agnhost, args: [netexec, --http-port=9002, --udp-port=-1], ports: [{name: odd, containerPort: 9002}]}]}}
 ---
 {apiVersion: v1, kind: Pod, metadata: {name: CLUSTER-unready, namespace: services-test, labels: {app: unready}}, spec: {
   nodeName: node2, terminationGracePeriodSeconds: 0, containers: [
-    {name: web, image: agnhost, args: [netexec], readinessProbe: {tcpSocket: {port: 1}, periodSeconds: 1}}]}}
+    {name: web, image: agnhost, args: [netexec], readinessProbe: {tcpSocket: {port: 1}, periodSeconds: 1, timeoutSeconds: 10}}]}}
 ---
 {apiVersion: v1, kind: Pod, metadata: {name: client1, namespace: services-test, labels: {app: client}}, spec: {
   nodeName: node1, terminationGracePeriodSeconds: 0, containers: [{name: client, image: agnhost}]}}
@@ -192,9 +191,9 @@ func TestKubernetesServices(t *testing.T) {
 		k.apply(cluster, strings.ReplaceAll(servicesPods, "CLUSTER", cluster))
 	}
 	for _, cluster := range []string{"east", "west"} {
-		k.services(cluster, "wait", "--for=condition=Ready", "pods", "-l", "app in (web, client)", "--timeout=60s")
+		k.services(cluster, "wait", "--for=condition=Ready", "pods", "-l", "app in (web, client)", inTime)
 	}
-	k.services("east", "wait", "--for=jsonpath={.status.podIP}", "pod/east-unready", "--timeout=60s")
+	k.services("east", "wait", "--for=jsonpath={.status.podIP}", "pod/east-unready", inTime)
 	pods := strings.Fields(k.services("east", "get", "pods", "east-node1", "east-node2", "-o", "jsonpath={.items[*].status.podIP}"))
 	var east, west strings.Builder
 	for _, tc := range servicesCases {
@@ -312,7 +311,7 @@ func those(want string) []string {
 // answered asks until all who should have answered, and nobody else in between: what was applied takes a moment to be everywhere.
 func (k *kube) answered(a serviceAsk) {
 	k.Helper()
-	ctx, cancel := context.WithTimeout(k.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(k.Context(), kubernetesWait)
 	defer cancel()
 	want := those(a.want)
 	var seen []string
@@ -392,7 +391,7 @@ func (k *kube) answers(ctx context.Context, a serviceAsk) []string {
 // hasEvent waits for an Event of a Service of east that begins so.
 func (k *kube) hasEvent(service, begins string) {
 	k.Helper()
-	ctx, cancel := context.WithTimeout(k.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(k.Context(), kubernetesWait)
 	defer cancel()
 	for wait := newPatience(); ; {
 		got := k.services("east", "get", "events", "--field-selector", "involvedObject.kind=Service,involvedObject.name="+service, "-o", `jsonpath={range .items[*]}{.reason}: {.message}{"\n"}{end}`)

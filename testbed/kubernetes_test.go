@@ -42,6 +42,15 @@ var (
 	sharedKubernetes func() (*Bed, error)
 )
 
+// kubernetesWait bounds all that waits for Kubernetes. Once an API server has
+// been away, in this test or one before, each of its clients pauses for up to a
+// minute before it watches again and as long before it lists, and a pod's way
+// leads through several of them.
+const kubernetesWait = 5 * time.Minute
+
+// inTime is that bound as a flag of kubectl.
+var inTime = "--timeout=" + kubernetesWait.String()
+
 // kube is the bed with Kubernetes in a test, which must leave it as it found it.
 type kube struct {
 	*testing.T
@@ -123,7 +132,7 @@ func (k *kube) apply(cluster, manifest string) {
 		k.Fatal(err)
 	}
 	k.Cleanup(func() {
-		if out, err := k.try(manifest, "--context", cluster, "delete", "--ignore-not-found", "--timeout=3m", "-f", "-"); err != nil {
+		if out, err := k.try(manifest, "--context", cluster, "delete", "--ignore-not-found", inTime, "-f", "-"); err != nil {
 			k.Errorf("deleting what the test applied: %v\n%s", err, out)
 		}
 	})
@@ -158,7 +167,7 @@ func TestKubernetesNodes(t *testing.T) {
 		}
 	}
 	// The tests beside this one have services that are a problem for a while.
-	k.eventually("all is well", 5*time.Minute, func() string {
+	k.eventually("all is well", func() string {
 		if st, err := k.bed.Status(t.Context()); err != nil || !st.OK {
 			return fmt.Sprintf("status %+v, %v", st, err)
 		}
@@ -231,9 +240,9 @@ spec:
       - name: web
         image: e2e-test-images/agnhost:2.53
         args: [netexec]
-        readinessProbe: {httpGet: {path: /healthz, port: 8080}, periodSeconds: 1}
+        readinessProbe: {httpGet: {path: /healthz, port: 8080}, periodSeconds: 1, timeoutSeconds: 10}
 `)
-	k.kubectl("--context", "west", "rollout", "status", "deployment/pods-test", "--timeout=60s")
+	k.kubectl("--context", "west", "rollout", "status", "deployment/pods-test", inTime)
 	pods := strings.Fields(k.kubectl("--context", "west", "get", "pods", "-l", "app=pods-test", "-o", "jsonpath={.items[*].metadata.name}"))
 	if len(pods) != 3 {
 		t.Fatalf("pods %q", pods)
@@ -312,8 +321,8 @@ func (k *kube) renewKubelets(cluster string) {
 		pods += strings.NewReplacer("NODE", node, "world", "recovered").Replace(worldPod)
 	}
 	k.apply(cluster, pods)
-	k.kubectl("--context", cluster, "wait", "--for=condition=Ready", "pods", "-l", "app=recovered", "--timeout=3m")
-	k.eventually("the bed", 3*time.Minute, func() string {
+	k.kubectl("--context", cluster, "wait", "--for=condition=Ready", "pods", "-l", "app=recovered", inTime)
+	k.eventually("the bed", func() string {
 		if st, err := k.bed.Status(k.Context()); err != nil || !st.OK {
 			return fmt.Sprintf("status %+v, %v", st, err)
 		}

@@ -30,7 +30,7 @@ func TestKubernetesWorld(t *testing.T) {
 		k.apply(c, strings.ReplaceAll(worldPod, "NODE", "node1")+strings.ReplaceAll(worldPod, "NODE", "node2"))
 	}
 	for _, c := range mustState(t, k.bed).Clusters {
-		k.kubectl("--context", c.Name, "wait", "--for=condition=Ready", "pods", "-l", "app=world", "--timeout=60s")
+		k.kubectl("--context", c.Name, "wait", "--for=condition=Ready", "pods", "-l", "app=world", inTime)
 		for i, n := range c.Nodes {
 			t.Run(c.Name+"/"+n.Name, func(t *testing.T) {
 				p := &worldClient{kube: &kube{T: t, bed: k.bed}, cluster: c.Name, pod: "world-" + n.Name}
@@ -182,8 +182,8 @@ func icmpFrom(ctx context.Context, b *Bed, netns string, to netip.Addr) error {
 func TestKubernetesPodProxy(t *testing.T) {
 	k := kubernetesBed(t)
 	k.apply("east", `{apiVersion: v1, kind: Pod, metadata: {name: proxied}, spec: {terminationGracePeriodSeconds: 0, containers: [
-  {name: web, image: agnhost, args: [netexec], readinessProbe: {httpGet: {path: /healthz, port: 8080}, periodSeconds: 1}}]}}`)
-	k.kubectl("--context", "east", "wait", "--for=condition=Ready", "pod/proxied", "--timeout=60s")
+  {name: web, image: agnhost, args: [netexec], readinessProbe: {httpGet: {path: /healthz, port: 8080}, periodSeconds: 1, timeoutSeconds: 10}}]}}`)
+	k.kubectl("--context", "east", "wait", "--for=condition=Ready", "pod/proxied", inTime)
 	if got := k.kubectl("--context", "east", "get", "--raw", "/api/v1/namespaces/default/pods/proxied:8080/proxy/hostname"); got != "proxied" {
 		t.Errorf("by the API server's proxy: %q", got)
 	}

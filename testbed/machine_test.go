@@ -93,7 +93,7 @@ func TestMachine(t *testing.T) {
 	m.step("its disk is made")
 	k.apply("east", strings.NewReplacer("PODCIDRS", fmt.Sprintf("%q, %q", pods[0], pods[1]), "PODCIDR", pods[0].String()).Replace(machineManifest))
 	m.console = bootMachine(t, k.bed, c, disk, root, config)
-	k.eventually("the machine is a node, on which a pod runs", 15*time.Minute, func() string {
+	k.within(15*time.Minute, "the machine is a node, on which a pod runs", func() string {
 		phase, err := k.try("", "--context", "east", "get", "pods", "-l", "app=root", "-o", "jsonpath={.items[*].status.phase}")
 		if err != nil || phase != "Running" {
 			return fmt.Sprintf("its pod is %q, %v", phase, err)
@@ -153,7 +153,7 @@ func TestMachine(t *testing.T) {
 				command = []string{"curl", "-s", "http://shop/hostname"}
 			}
 			var seen []string
-			k.eventually("all pods answer "+from, 2*time.Minute, func() string {
+			k.eventually("all pods answer "+from, func() string {
 				name := k.kubectl(append([]string{"--context", from, "exec", names[from][0], "--"}, command...)...)
 				if !slices.Contains(seen, name) {
 					seen = append(seen, name)
@@ -189,7 +189,7 @@ func TestMachine(t *testing.T) {
 	for _, cluster := range []string{"east", "west"} {
 		k.kubectl("--context", cluster, "delete", "deployment,service", "shop", "--wait")
 	}
-	k.eventually("pods are gone", 5*time.Minute, func() string {
+	k.eventually("pods are gone", func() string {
 		return k.kubectl("--context", "east", "get", "pods", "-l", "app=shop", "-o", "name")
 	})
 	k.must("uninstall", "--context", "east", "--yes")
