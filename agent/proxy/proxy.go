@@ -246,12 +246,14 @@ func (p *Proxies) adopt(ctx context.Context) {
 // step brings what is closer to what should be.
 func (p *Proxies) step(ctx context.Context, now time.Time, wanted bool) {
 	p.lookAfter(ctx, now)
-	if p.current != nil {
+	if p.current != nil || !wanted && p.next == nil {
 		p.without = time.Time{}
-	} else if p.without.IsZero() && wanted {
+	} else if p.without.IsZero() {
 		p.without = now
 	}
-	if p.current == nil && p.listeners != nil && (!wanted && p.next == nil || p.failures >= proxyFailures || p.set && now.Sub(p.without) > proxyWithout+p.cfg.slack) {
+	noneComes := p.next == nil && (!wanted || p.failures >= proxyFailures)
+	late := p.set && now.Sub(p.without) > proxyWithout+p.cfg.slack
+	if p.current == nil && p.listeners != nil && (noneComes || late) {
 		p.giveUp()
 	}
 	if p.next == nil && !now.Before(p.retryAt) && (p.current == nil && wanted || p.current != nil && (p.outdated || len(p.waiting) > 0 && !p.upgraded)) {
@@ -398,7 +400,6 @@ func (p *Proxies) giveUp() {
 	}
 	closeAll(p.listeners)
 	p.listeners = nil
-	p.failures = min(p.failures, proxyFailures-1) // The next listeners are given up after one more failure.
 }
 
 // retire has a process finish what it has.

@@ -37,8 +37,15 @@ const (
 	beProxyBlock = "CAUSEWAY_TEST_PROXY_BLOCKED" // while there is this file, it fails to start
 )
 
+// neverReady is the version of a proxy that starts and says nothing.
+const neverReady = "never ready"
+
 // runTestProxy is the real proxy with one service, behind whatever it listens on. Its backend says the process's number.
 func runTestProxy(version string) error {
+	if version == neverReady {
+		time.Sleep(10 * time.Minute) // Its test kills it.
+		return errors.New("nobody has ended this proxy")
+	}
 	if _, err := os.Stat(os.Getenv(beProxyBlock)); err == nil {
 		return errors.New("there is no room")
 	}
