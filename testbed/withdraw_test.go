@@ -5,6 +5,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"causeway/agent/api"
 	"causeway/lb"
@@ -22,8 +23,21 @@ func TestDeleteWarnsOfANodeThatHasNotHeard(t *testing.T) {
 	if err := os.WriteFile(b.Client("west", "node1").Socket()+playedServices, late, 0o600); err != nil {
 		t.Fatal(err)
 	}
+	process, err := processOf(pod.PID)
+	if err != nil {
+		t.Fatal(err)
+	}
+	began, lived := time.Now(), make(chan time.Duration, 1)
+	go func() {
+		for process.alive() && pause(t.Context(), pollInterval) == nil {
+		}
+		lived <- time.Since(began)
+	}()
 	if warning, err := b.DeletePod(t.Context(), "east", "web", DefaultGrace); err != nil || !strings.Contains(warning, "west/node1 has not confirmed") {
-		t.Errorf("%q, %v", warning, err)
+		t.Fatalf("%q, %v", warning, err)
+	}
+	if d := <-lived; d < withdrawTimeout {
+		t.Errorf("the pod ended after %v, while west still sent to it", d)
 	}
 	if fileExists(netnsPath(b.podNS("east", "web"))) {
 		t.Error("its namespace stays")
