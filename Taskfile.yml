@@ -60,7 +60,7 @@ tasks:
           long='causeway/kvstore causeway/k8s causeway/clustermesh/gossip'
           waiting='causeway/k8s/install causeway/tunnel causeway/testbed/clients'
           # These bring up a Kubernetes of their own; the others share one.
-          own='^TestKubernetes(Install|InstallChained|Chained|SameRanges)$'
+          own='^TestKubernetes(Install|InstallChained|Chained|SameRanges|Tutorial)$'
           # One of them evens out the rows. Those that install cannot: their beds have one folder.
           last='^TestKubernetesChained$'
           # Memory is cheaper than collecting it, and the race detector need not wait a second at each end.
