@@ -336,6 +336,8 @@ func TestKubernetesPropagation(t *testing.T) {
 		changes = 80
 		all     = 500 * time.Millisecond // from the write on
 		ours    = 200 * time.Millisecond // from when the API server tells of it
+
+		annotated = 2 * time.Second // with what kubectl takes
 	)
 	k := kubernetesBed(t)
 	k.apply("east", probeService)
@@ -364,6 +366,32 @@ func TestKubernetesPropagation(t *testing.T) {
 		changes, percentile(fromWrite, 50), percentile(fromWrite, 99), percentile(fromWatch, 50), percentile(fromWatch, 99))
 	promiseWithin(t, "from a write to one API server until another cluster's kernel has it, p99", percentileOf(fromWrite, 99), all)
 	promiseWithin(t, "from when the API server tells of it, p99", percentileOf(fromWatch, 99), ours)
+
+	// Other tests wait for these as long as for Kubernetes, which a slow agent would pass.
+	annotate := func(annotation, what string, done func() bool) {
+		began := time.Now()
+		k.kubectl("--context", "east", "-n", "propagation", "annotate", "--overwrite", "service", "probe", annotation)
+		k.eventually(what, func() string {
+			if !done() {
+				return "not yet"
+			}
+			return ""
+		})
+		promiseWithin(t, "from kubectl annotate until "+what, time.Since(began), annotated)
+	}
+	mirrored := func() bool {
+		return k.kubectl("--context", "east", "-n", "propagation", "get", "endpointslices", "-l", "multicluster.kubernetes.io/source-cluster=west", "-o", "name") != ""
+	}
+	backends := func(n int) func() bool {
+		return func() bool {
+			got, _, err := p.kernels.backends(p.node, p.frontend)
+			return err == nil && len(got) == n
+		}
+	}
+	annotate("service.cilium.io/global-sync-endpoint-slices=true", "another cluster's endpoints are an EndpointSlice", mirrored)
+	annotate("service.cilium.io/global-sync-endpoint-slices-", "that EndpointSlice is gone", func() bool { return !mirrored() })
+	annotate("service.cilium.io/global=false", "the kernel has no backend of another cluster", backends(0))
+	annotate("service.cilium.io/global=true", "it has them again", backends(1))
 }
 
 func percentileOf(samples []time.Duration, p int) time.Duration {
