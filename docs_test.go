@@ -23,6 +23,8 @@ var (
 
 	taskDeclared = regexp.MustCompile(`(?m)^  ([a-z][a-z0-9:-]*):$`)
 	taskCalled   = regexp.MustCompile(`go\s+tool\s+task\s+([a-z][a-z0-9-]*(?::[a-z0-9-]+)*)`)
+
+	goCalled = regexp.MustCompile(`\bgo (?:build|run|test)(?: -(?:run|bench) (\w+)| -o \S+)? (\./[\w/]+)`)
 )
 
 // pages returns the text of each page of the documentation, by its file.
@@ -143,6 +145,28 @@ func TestTasksInDocsExist(t *testing.T) {
 	}
 	if n < 20 {
 		t.Errorf("found only %d calls of tasks", n)
+	}
+}
+
+// TestGoCommandsInDocs looks for the packages that "go build", "go run" and
+// "go test" are given, and for what the last is to run: it passes if there is none.
+func TestGoCommandsInDocs(t *testing.T) {
+	n := 0
+	for page, text := range pages(t) {
+		for _, m := range goCalled.FindAllStringSubmatch(text, -1) {
+			n++
+			files, _ := filepath.Glob(filepath.Join(m[2], "*.go"))
+			function := regexp.MustCompile(`(?m)^func \w*` + m[1])
+			if !slices.ContainsFunc(files, func(file string) bool {
+				source, _ := os.ReadFile(file)
+				return function.Match(source)
+			}) {
+				t.Errorf("%s: %s finds nothing", page, m[0])
+			}
+		}
+	}
+	if n < 4 {
+		t.Errorf("found only %d calls of go", n)
 	}
 }
 

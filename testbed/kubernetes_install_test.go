@@ -215,6 +215,7 @@ func TestKubernetesInstall(t *testing.T) {
 		m.eventually("its end", imported)
 		m.eventually("all rights are used", func() string { return strings.Join(m.unusedRights("east"), ", ") })
 	})
+	t.Run("each kubectl of the manual", func(t *testing.T) { (&kube{T: t, bed: k.bed}).tryKubectlOfPages() })
 	t.Run("uninstalled, and installed again as the same cluster", func(t *testing.T) {
 		k := &kube{T: t, bed: k.bed}
 		out := k.must("uninstall", "--context", "east", "--yes")

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -40,6 +41,13 @@ func TestKubernetesWorld(t *testing.T) {
 			})
 		}
 	}
+	t.Run("the manual's nft shows the rules", func(t *testing.T) {
+		command := regexp.MustCompile("nft list [^`]+").FindString(readPage(t, "../docs/use/cni.md"))
+		out, err := k.clustermesh(append([]string{"testbed", "exec", "--dir", k.bed.Dir(), "east/node1", "--"}, strings.Fields(command)...)...)
+		if err != nil || !strings.Contains(out, "masquerade") {
+			t.Errorf("%q: %v\n%s", command, err, out)
+		}
+	})
 	t.Run("while an agent is killed and started", func(t *testing.T) {
 		const rate = 100
 		m := &kubeMesh{kube: &kube{T: t, bed: k.bed}, namespace: "default"}

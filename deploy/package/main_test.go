@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -54,6 +55,7 @@ func TestPackages(t *testing.T) {
 	if info := command("dpkg-deb", "-f", deb, "Package", "Version", "Architecture"); info != "Package: causeway\nVersion: 1.2.0~rc1\nArchitecture: amd64\n" {
 		t.Errorf("the package says %q", info)
 	}
+	wantAsInManual(t, filepath.Base(deb), root)
 	control := filepath.Join(dir, "control")
 	command("dpkg-deb", "-e", deb, control)
 	if kept, err := os.ReadFile(filepath.Join(control, "conffiles")); err != nil || string(kept) != "/etc/causeway/agent.yaml\n/etc/causeway/kvstore.env\n" {
@@ -61,5 +63,26 @@ func TestPackages(t *testing.T) {
 	}
 	if list := command("tar", "-tzf", filepath.Join(dir, "causeway_1.2.0~rc1_linux_arm64.tar.gz")); !strings.Contains(list, "/clustermesh\n") || !strings.Contains(list, "/completions/zsh\n") {
 		t.Errorf("the archive has %s", list)
+	}
+}
+
+// wantAsInManual checks that the manual's commands name the package's file, and a
+// unit that can be enabled. TestMachine has them run on a whole machine.
+func wantAsInManual(t *testing.T, deb, root string) {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/use/install-nodes.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if install := "apt install ./" + strings.Replace(deb, "1.2.0~rc1", "VERSION", 1) + "\n"; !bytes.Contains(page, []byte(install)) {
+		t.Errorf("the manual does not say %q", install)
+	}
+	enable := regexp.MustCompile(`systemctl enable --now (\S+)`).FindSubmatch(page)
+	if enable == nil {
+		t.Fatal("the manual enables no unit")
+	}
+	unit, err := os.ReadFile(filepath.Join(root, "usr/lib/systemd/system", string(enable[1])+".service"))
+	if err != nil || !bytes.Contains(unit, []byte("\nWantedBy=")) {
+		t.Errorf("%s: %v, %q", enable[0], err, unit)
 	}
 }

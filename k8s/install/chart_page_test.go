@@ -1,0 +1,62 @@
+package install
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"helm.sh/helm/v3/pkg/chart/loader"
+	"helm.sh/helm/v3/pkg/chartutil"
+	"helm.sh/helm/v3/pkg/engine"
+	"helm.sh/helm/v3/pkg/strvals"
+)
+
+var (
+	helmInstall = regexp.MustCompile(`(?m)^helm install (\S+) (\S+) -n (\S+)((?:[ \\\n]+--set \S+)+)$`)
+	helmSet     = regexp.MustCompile(`--set '?([^'\s]+)`)
+)
+
+// Helm takes the manual's command, and each value of it reaches an object.
+func TestHelmInstallOfTheManual(t *testing.T) {
+	page, err := os.ReadFile("../../docs/use/install-kubernetes.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	command := helmInstall.FindStringSubmatch(string(page))
+	if command == nil {
+		t.Fatalf("the page has no command like %s", helmInstall)
+	}
+	chart, err := loader.Load("../../" + command[2])
+	if err != nil {
+		t.Fatal(err)
+	}
+	given, sets := map[string]any{}, helmSet.FindAllStringSubmatch(command[4], -1)
+	for _, set := range sets {
+		if err := strvals.ParseInto(set[1], given); err != nil {
+			t.Fatalf("%s: %v", set[0], err)
+		}
+	}
+	values, err := chartutil.ToRenderValues(chart, given, chartutil.ReleaseOptions{Name: command[1], Namespace: command[3]}, chartutil.DefaultCapabilities)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rendered, err := engine.Engine{Strict: true}.Render(chart, values)
+	if err != nil {
+		t.Fatal(err)
+	}
+	objects := ""
+	for name, text := range rendered {
+		if strings.HasSuffix(name, ".yaml") {
+			objects += text
+		}
+	}
+	for _, set := range sets {
+		_, list, _ := strings.Cut(set[1], "=")
+		for value := range strings.SplitSeq(strings.Trim(list, "{}"), ",") {
+			if !strings.Contains(objects, value) {
+				t.Errorf("--set %s: no object has %s", set[1], value)
+			}
+		}
+	}
+}
