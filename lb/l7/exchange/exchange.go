@@ -94,6 +94,9 @@ type Limits struct {
 	// Bodies and streams may rest as long as both sides want: what is held of them is bounded, and TCP's keepalive ends those of the dead.
 	HeaderTimeout, IdleTimeout time.Duration
 	ConnectTimeout             time.Duration
+	// UpstreamGreeting is how long an HTTP/2 backend has for its SETTINGS on a new
+	// connection: as long as gRPC's clients give it.
+	UpstreamGreeting time.Duration
 	// UpstreamIdle is how long a connection to a backend is kept without a request.
 	UpstreamIdle time.Duration
 	// UpstreamSilence is how long nothing may come of an HTTP/2 backend that has requests before it is sent a PING.
@@ -114,7 +117,7 @@ func DefaultLimits() Limits {
 		HeaderBytes: 64 << 10, HeaderFields: 200,
 		AnswerHeaderBytes: 1 << 20, AnswerHeaderFields: 2000,
 		HeaderTimeout: 15 * time.Second, IdleTimeout: 10 * time.Minute, ConnectTimeout: 2 * time.Second,
-		UpstreamIdle: 60 * time.Second, UpstreamSilence: 5 * time.Second,
+		UpstreamGreeting: 20 * time.Second, UpstreamIdle: 60 * time.Second, UpstreamSilence: 5 * time.Second,
 		Connections: 50_000,
 		Streams:     250, Resets: 200,
 		Buffer: 64 << 10,

@@ -67,6 +67,7 @@ var behaviours = []struct {
 	{"NobodyThere", testNobodyThere},
 	{"Deadlines", testDeadlines},
 	{"ReplacedBackends", testReplacedBackends},
+	{"Ungreeted", testUngreeted},
 	{"Drain", testDrain},
 	{"HTTP", testHTTP},
 	{"ReadAlready", testReadAlready},

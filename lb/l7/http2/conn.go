@@ -135,7 +135,7 @@ func (c *conn) init(conn net.Conn, e end, limits *exchange.Limits) {
 	}
 	c.readFunc, c.writeFunc = c.readReady, c.writeReady
 	c.available = connWindow
-	c.window, c.initial, c.frameSize, c.most = defaultWindow, defaultWindow, maxFrame, firstStreams
+	c.window, c.initial, c.frameSize, c.most = defaultWindow, defaultWindow, maxFrame, defaultStreams
 	c.streams = map[uint32]*stream{}
 	c.enc, c.tableSize = newEncoder(&c.out), mostTable
 	c.dec = hpack.NewDecoder(mostTable, c.emit)

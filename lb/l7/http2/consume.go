@@ -264,26 +264,17 @@ func (c *conn) onSettings(b *batch, flags byte, id uint32, p []byte) *fault {
 		}
 		return c.chat()
 	}
-	first, most := !c.greeted, defaultStreams
 	c.greeted = true
 	window := c.initial // Only the reader changes it.
 	for ; len(p) > 0; p = p[6:] {
 		name, v := binary.BigEndian.Uint16(p), binary.BigEndian.Uint32(p[2:])
-		switch name {
-		case settingStreams:
-			most = 0
-		case settingWindow:
+		if name == settingWindow {
 			window = int64(v)
 		}
 		if f := c.set(name, v); f != nil {
 			return f
 		}
 	}
-	c.mu.Lock()
-	if first && most > 0 {
-		c.most = most
-	}
-	c.mu.Unlock()
 	// Others send meanwhile, and the peer may go by its old window until it has the
 	// acknowledgement. So a narrower one holds before that, and a wider one after.
 	if f := c.setInitial(b, min(window, c.initial)); f != nil {

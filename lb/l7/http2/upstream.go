@@ -15,14 +15,9 @@ import (
 	"causeway/lb/l7/state"
 )
 
-const (
-	// firstStreams are begun before a backend has said how many it takes; it may
-	// refuse what is beyond that.
-	firstStreams = 8
-	// defaultStreams are those of a backend that does not say it, and mostStreams
-	// of one that takes more.
-	defaultStreams, mostStreams = 100, 1000
-)
+// defaultStreams are those of a backend that does not say how many it takes, and
+// mostStreams of one that takes more.
+const defaultStreams, mostStreams = 100, 1000
 
 // upstream is a connection to a backend.
 type upstream struct {
@@ -31,7 +26,7 @@ type upstream struct {
 	next uint32 // under conn.mu
 	gone bool   // no new streams; under conn.mu
 	high uint32 // the last that was begun, for the reader; under conn.mu
-	met  bool   // it is not among pool.fresh; under pool.mu
+	met  bool   // it has joined the pool; the reader's
 
 	spoke atomic.Bool // HEADERS or DATA have come since the last PING
 	pulse pulse
@@ -46,8 +41,7 @@ type pool struct {
 	waiters atomic.Int32
 	mu      sync.Mutex
 	conns   []*upstream
-	dialing int
-	fresh   int // of conns: those that may take more streams when SETTINGS come
+	dialing int // connections that are being made, or wait for their backend's SETTINGS
 	streams int // that the backend allows on a connection; 0: it is not known yet
 	pending []*stream
 }
@@ -84,7 +78,7 @@ func (p *pool) acquire(b *batch, s *stream) bool {
 	p.pending = append(p.pending, s)
 	p.waiters.Add(1)
 	room := options.MaxConnections <= 0 || len(p.conns)+p.dialing < options.MaxConnections
-	if room && len(p.pending) > (p.dialing+p.fresh)*cmp.Or(p.streams, defaultStreams) {
+	if room && len(p.pending) > p.dialing*cmp.Or(p.streams, defaultStreams) {
 		p.dialing++
 		go p.dial()
 	}
@@ -122,27 +116,16 @@ func (p *pool) serve(b *batch) {
 	}
 }
 
+// dial makes a connection, and is its reader. No stream is begun before the backend's
+// SETTINGS have come: a server that stops drops the connections that it has not
+// greeted, and nobody could tell whether it has worked on what was sent on them.
 func (p *pool) dial() {
 	conn, err := p.env.Dial(context.Background(), p.e, p.pod)
-	var b batch
 	if err != nil {
-		p.mu.Lock()
-		p.dialing--
-		list := p.pending
-		p.pending = nil
-		p.waiters.Add(-int32(len(list)))
-		p.mu.Unlock()
-		for _, s := range list {
-			s.mu.Lock()
-			if s.waiting == p && !s.done {
-				s.waiting = nil
-				s.again(&b, balance.OutcomeOf(err), connectFailed, false)
-			}
-			s.mu.Unlock()
-		}
-		b.flush()
+		p.unreached(err)
 		return
 	}
+	defer conn.Close()
 	u := &upstream{pool: p, next: 1}
 	u.init(conn, u, &p.env.Limits)
 	u.out.buf = append(u.out.buf, Preface...)
@@ -154,23 +137,40 @@ func (p *pool) dial() {
 	u.out.buf = appendSettings(u.out.buf, settings...)
 	u.available = backendWindow
 	u.out.buf = appendWindow(u.out.buf, 0, backendWindow-defaultWindow)
+	if limit := u.limits.UpstreamGreeting; limit > 0 {
+		_ = conn.SetReadDeadline(time.Now().Add(limit)) // It fails only if the read does.
+	}
+	var b batch
+	b.touch(&u.conn)
+	b.flush()
+	err = u.run()
+	if !u.met {
+		u.die()
+		p.unreached(err)
+		return
+	}
+	u.ended()
+	sweeping.removeUpstream(u)
+}
+
+// unreached sends those who wait elsewhere, as a connection could not be made.
+func (p *pool) unreached(err error) {
 	p.mu.Lock()
 	p.dialing--
-	if p.streams > 0 {
-		u.most, u.met = p.streams, true
-	} else {
-		p.fresh++
-	}
-	p.conns = append(p.conns, u)
+	list := p.pending
+	p.pending = nil
+	p.waiters.Add(-int32(len(list)))
 	p.mu.Unlock()
-	sweeping.addUpstream(u)
-	defer sweeping.removeUpstream(u)
-	defer conn.Close()
-	b.touch(&u.conn)
-	p.serve(&b)
+	var b batch
+	for _, s := range list {
+		s.mu.Lock()
+		if s.waiting == p && !s.done {
+			s.waiting = nil
+			s.again(&b, balance.OutcomeOf(err), connectFailed, false)
+		}
+		s.mu.Unlock()
+	}
 	b.flush()
-	u.run() //nolint:errcheck // Whatever it was, the streams that it had are seen to.
-	u.ended()
 }
 
 // begin opens a stream for s, whose lock is held.
@@ -218,7 +218,6 @@ func (u *upstream) retire(b *batch) {
 		u.closing = true
 	}
 	u.mu.Unlock()
-	u.meet()
 	u.pool.without(u)
 	b.touch(&u.conn)
 	if u.pool.waiters.Load() > 0 {
@@ -237,32 +236,34 @@ func (p *pool) without(u *upstream) {
 	}
 }
 
-// meet takes u out of the pool's fresh connections.
-func (u *upstream) meet() {
-	u.pool.mu.Lock()
-	defer u.pool.mu.Unlock()
-	if !u.met {
-		u.met = true
-		u.pool.fresh--
-	}
-}
-
-// settled: the backend may take more streams now.
+// settled: the backend may take more streams now. A new connection joins the pool
+// when it takes any.
 func (u *upstream) settled(b *batch) {
 	u.mu.Lock()
-	streams := min(u.most, mostStreams)
+	streams, gone := min(u.most, mostStreams), u.gone
 	u.mu.Unlock()
-	u.meet()
-	u.pool.mu.Lock()
-	u.pool.streams = streams
-	u.pool.mu.Unlock()
-	if u.pool.waiters.Load() > 0 {
-		b.pools = append(b.pools, u.pool)
+	if streams == 0 || gone {
+		return
 	}
+	p := u.pool
+	p.mu.Lock()
+	p.streams = streams
+	if !u.met {
+		p.dialing--
+		p.conns = append(p.conns, u)
+	}
+	p.mu.Unlock()
+	if !u.met {
+		u.met = true
+		_ = u.socket.SetReadDeadline(time.Time{}) // It fails only if the read does.
+		sweeping.addUpstream(u)
+	}
+	// Before the next frame: a GOAWAY is to count against those who wait, or they would
+	// dial a backend that always says so without end.
+	p.serve(b)
 }
 
 func (u *upstream) ended() {
-	u.meet()
 	u.pool.without(u)
 	var b batch
 	streams := u.die()

@@ -143,8 +143,15 @@ func (p *pool) add(ctx context.Context, env *exchange.Env, e *balance.Endpoint, 
 }
 
 func (p *pool) dial(ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, http2 bool) (*backend, error) {
+	socket, err := env.Dial(ctx, e, pod)
+	if err != nil {
+		return nil, err
+	}
+	if http2 {
+		socket = newGreeter(socket)
+	}
 	transport := &http.Transport{
-		DialContext:            func(ctx context.Context, _, _ string) (net.Conn, error) { return env.Dial(ctx, e, pod) },
+		DialContext:            func(context.Context, string, string) (net.Conn, error) { return socket, nil },
 		Protocols:              new(http.Protocols),
 		DisableCompression:     true,
 		MaxResponseHeaderBytes: int64(env.Limits.AnswerHeaderBytes),
@@ -155,9 +162,14 @@ func (p *pool) dial(ctx context.Context, env *exchange.Env, e *balance.Endpoint,
 	transport.Protocols.SetUnencryptedHTTP2(http2)
 	conn, err := transport.NewClientConn(ctx, "http", e.Address().String())
 	if err != nil {
+		socket.Close()
 		return nil, err
 	}
-	if err := conn.Reserve(); err != nil {
+	err = conn.Reserve()
+	if g, ok := socket.(*greeter); ok && err == nil {
+		err = g.wait(ctx, env.Limits.UpstreamGreeting)
+	}
+	if err != nil {
 		conn.Close()
 		return nil, err
 	}
