@@ -19,7 +19,7 @@ import (
 )
 
 // greeter is a backend that leaves each connection to f, once its preface is read.
-func greeter(t *testing.T, f func(net.Conn)) string {
+func greeter(t testing.TB, f func(net.Conn)) string {
 	l := listen(t)
 	go func() {
 		for {

@@ -216,32 +216,20 @@ func TestMalformedRequestsAreResetAlone(t *testing.T) {
 
 // liar is a backend that does what f says with each connection's first request.
 func liar(t testing.TB, f func(*raw, uint32)) string {
-	l := listen(t)
-	go func() {
+	return greeter(t, func(conn net.Conn) {
+		r := &raw{Conn: conn, Framer: http2.NewFramer(conn, conn), t: t}
+		r.enc = hpack.NewEncoder(&r.buf)
+		r.WriteSettings()
 		for {
-			conn, err := l.Accept()
+			x, err := r.ReadFrame()
 			if err != nil {
 				return
 			}
-			go func() {
-				defer conn.Close()
-				io.ReadFull(conn, make([]byte, len(Preface)))
-				r := &raw{Conn: conn, Framer: http2.NewFramer(conn, conn), t: t}
-				r.enc = hpack.NewEncoder(&r.buf)
-				r.WriteSettings()
-				for {
-					x, err := r.ReadFrame()
-					if err != nil {
-						return
-					}
-					if h, ok := x.(*http2.HeadersFrame); ok {
-						f(r, h.StreamID)
-					}
-				}
-			}()
+			if h, ok := x.(*http2.HeadersFrame); ok {
+				f(r, h.StreamID)
+			}
 		}
-	}()
-	return l.Addr().String()
+	})
 }
 
 func (r *raw) answer(id uint32, last bool, fields ...string) {
