@@ -1,6 +1,9 @@
 package services
 
 import (
+	"maps"
+	"slices"
+
 	"github.com/cilium/statedb"
 
 	"causeway/lb"
@@ -47,16 +50,26 @@ func (b *Deriver) countHints(t lb.Target, n int) {
 	b.turned[t.Port.Service] = struct{}{}
 }
 
-// turn leads the clients of services to the part of their targets that is to be used now. The parts are there already, but for other clusters' backends.
+// turn leads the clients of services to the part of their targets that is to be
+// used now. The parts are there already, but for other clusters' backends.
+//
+// Writing those may turn the service once more, as txn can have backends of which
+// this step was not told. No later step would notice: it finds their targets
+// written. After one pass all of txn's are counted, so a second is enough.
 func (b *Deriver) turn(txn statedb.WriteTxn) error {
-	for name := range b.turned {
-		view := b.nearView(txn, name)
-		bring := b.lead
-		if len(view.Declared) > 1 {
-			bring = func(txn statedb.WriteTxn, name lb.Name, _ lb.ServiceView) error { return b.service(txn, name) }
-		}
-		if err := bring(txn, name, view); err != nil {
-			return err
+	for range 2 {
+		names := slices.Collect(maps.Keys(b.turned))
+		clear(b.turned)
+		for _, name := range names {
+			var err error
+			if view := b.nearView(txn, name); len(view.Declared) > 1 {
+				err = b.service(txn, name)
+			} else {
+				err = b.lead(txn, name, view)
+			}
+			if err != nil {
+				return err
+			}
 		}
 	}
 	clear(b.turned)
