@@ -86,6 +86,26 @@ func (n namespace) connects(t testing.TB, to netip.AddrPort) (connected bool) {
 	return connected
 }
 
+// dropsSYN expects the node to drop a connection's first packet for the reason. On
+// a busy machine a dial can run out of time before it has sent any, so it dials
+// until a drop is counted.
+func (n *node) dropsSYN(t *testing.T, what string, from namespace, to netip.AddrPort, reason string) {
+	t.Helper()
+	before, connected := n.drops(reason), false
+	eventually(t, what+": a drop is counted as "+reason, func() bool {
+		from.do(t, func() {
+			if conn, err := net.DialTimeout("tcp", to.String(), 200*time.Millisecond); err == nil {
+				conn.Close()
+				connected = true
+			}
+		})
+		return connected || n.drops(reason) > before
+	})
+	if connected {
+		t.Errorf("%s: %s is reached", what, to)
+	}
+}
+
 // exchange sends size random bytes and expects them back.
 func exchange(t testing.TB, conn net.Conn, size int) {
 	t.Helper()
@@ -235,15 +255,19 @@ func lostOf(t *testing.T, from namespace, to netip.AddrPort, n int, wait time.Du
 		t.Fatal(err)
 	}
 	defer conn.Close()
+	// A datagram that is not sent for a deadline would count as lost.
+	must(t, conn.SetWriteDeadline(time.Time{}))
 	answers, buf := 0, make([]byte, 8)
 	for range n {
-		conn.SetDeadline(time.Now().Add(10 * time.Millisecond))
-		conn.Write([]byte("ping"))
+		if _, err := conn.Write([]byte("ping")); err != nil {
+			t.Fatal(err)
+		}
+		conn.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
 		if _, err := conn.Read(buf); err == nil {
 			answers++
 		}
 	}
-	conn.SetDeadline(time.Now().Add(wait))
+	conn.SetReadDeadline(time.Now().Add(wait))
 	for answers < n {
 		if _, err := conn.Read(buf); errors.Is(err, os.ErrDeadlineExceeded) {
 			break

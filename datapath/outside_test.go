@@ -322,15 +322,7 @@ func TestExternalIP(t *testing.T) {
 		}
 		n.deleteOutsideTarget(here)
 		n.deleteOutsideTarget(there)
-		client.ns.do(t, func() {
-			if conn, err := net.DialTimeout("tcp", at.String(), 100*time.Millisecond); err == nil {
-				conn.Close()
-				t.Error("it answers without a backend")
-			}
-		})
-		if n.drops(datapath.DropNoBackend) == 0 {
-			t.Error("no drop is counted for want of a backend")
-		}
+		n.dropsSYN(t, "without a backend", client.ns, at, datapath.DropNoBackend)
 	})
 }
 

@@ -44,8 +44,8 @@ func answered(t *testing.T, from namespace, to netip.AddrPort, size int, last ti
 	}
 	defer conn.Close()
 	for _, wait := range []time.Duration{100 * time.Millisecond, 100 * time.Millisecond, last} {
-		conn.SetDeadline(time.Now().Add(wait))
 		conn.Write(make([]byte, size))
+		conn.SetReadDeadline(time.Now().Add(wait))
 		if n, err := conn.Read(make([]byte, 65536)); err == nil {
 			return n == size
 		} else if !errors.Is(err, os.ErrDeadlineExceeded) {

@@ -394,17 +394,7 @@ func TestNodeIsNotReachableOnThePodsSide(t *testing.T) {
 		near, far := a.addPod(300), b.addPod(301)
 		a.ns.do(t, func() { serveEcho(t, netip.MustParseAddrPort("[::]:7000")) })
 		for who, p := range map[string]*pod{"a pod of the node": near, "a pod of another one": far} {
-			before := a.drops(datapath.DropNoEndpoint)
-			p.ns.do(t, func() {
-				conn, err := net.DialTimeout("tcp", netip.AddrPortFrom(a.podSide(), 7000).String(), 200*time.Millisecond)
-				if err == nil {
-					conn.Close()
-					t.Errorf("%s reaches the node", who)
-				}
-			})
-			if a.drops(datapath.DropNoEndpoint) == before {
-				t.Errorf("the SYN of %s is not counted as dropped", who)
-			}
+			a.dropsSYN(t, who, p.ns, netip.AddrPortFrom(a.podSide(), 7000), datapath.DropNoEndpoint)
 		}
 	})
 }

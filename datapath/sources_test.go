@@ -1,10 +1,8 @@
 package datapath_test
 
 import (
-	"net"
 	"net/netip"
 	"testing"
-	"time"
 
 	"causeway/datapath"
 	"causeway/lb"
@@ -35,16 +33,7 @@ func TestSourceRanges(t *testing.T) {
 		}
 		refused := func(why string) {
 			t.Helper()
-			before := n.drops(datapath.DropSource)
-			client.ns.do(t, func() {
-				if conn, err := net.DialTimeout("tcp", n.nodePort().String(), 100*time.Millisecond); err == nil {
-					conn.Close()
-					t.Errorf("%s: it is let in", why)
-				}
-			})
-			if n.drops(datapath.DropSource) == before {
-				t.Errorf("%s: no drop is counted", why)
-			}
+			n.dropsSYN(t, why, client.ns, n.nodePort(), datapath.DropSource)
 		}
 		answered := func(why string) {
 			t.Helper()

@@ -275,7 +275,7 @@ func TestLimitOfConnections(t *testing.T) {
 		t.Error("a connection over the limit was served")
 	}
 	first.Close()
-	second.SetReadDeadline(time.Now().Add(5 * time.Second))
+	second.SetReadDeadline(time.Now().Add(time.Minute))
 	if _, err := second.Read(make([]byte, 1)); err != nil {
 		t.Errorf("the next connection was not served when there was room: %v", err)
 	}
