@@ -603,11 +603,11 @@ func TestKubernetesFaults(t *testing.T) {
 	g.waitAsAPISays(4)
 
 	const rate = 50
-	began := time.Now()
 	stops := map[string]func() *LoadResult{}
 	for _, c := range []string{"east", "west"} {
 		stops[c] = m.send(c, fmt.Sprintf("http://%v/hostname", g.frontends[c]), rate)
 	}
+	began := time.Now() // Nothing is sent while the pods start, however long that takes.
 	end := sync.OnceFunc(g.watch())
 	defer end()
 	fault := func(do func(context.Context, Victim) error, kind, node string) func() error {
