@@ -607,7 +607,7 @@ func TestKubernetesFaults(t *testing.T) {
 	for _, c := range []string{"east", "west"} {
 		stops[c] = m.send(c, fmt.Sprintf("http://%v/hostname", g.frontends[c]), rate)
 	}
-	began := time.Now() // Nothing is sent while the pods start, however long that takes.
+	began := time.Now() // Only from here on do both clients run.
 	end := sync.OnceFunc(g.watch())
 	defer end()
 	fault := func(do func(context.Context, Victim) error, kind, node string) func() error {
