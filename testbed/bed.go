@@ -38,6 +38,9 @@ type Options struct {
 	Unconnected bool
 	// Kubernetes: each cluster is a Kubernetes cluster, with a control plane and a kubelet on each node.
 	Kubernetes bool
+	// NodeGrace is how long Kubernetes goes without news of a node before the
+	// node and its pods are not ready; zero: its own 50 s.
+	NodeGrace time.Duration
 	// Network is how pods of Kubernetes are connected in all clusters; empty: by Causeway. NetworkOf has those that differ.
 	Network   Network
 	NetworkOf map[string]Network

@@ -12,8 +12,8 @@ import (
 )
 
 // startTimeout bounds the wait for something that was started again. One that ends meanwhile is told
-// of at once, and on a busy machine an API server takes more than half a minute.
-const startTimeout = 2 * time.Minute
+// of at once, and on a busy machine an API server takes more than a minute.
+const startTimeout = 5 * time.Minute
 
 // Kinds of what can be killed and started.
 const (

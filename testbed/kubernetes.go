@@ -64,6 +64,8 @@ var controlPlane = []string{partEtcd, partAPIServer, partControllerManager, part
 type KubernetesState struct {
 	// Port at 127.0.0.1 of the machine at which the API server is reached.
 	Port uint16 `json:"port"`
+	// NodeGrace is [Options.NodeGrace], for a controller-manager that starts again.
+	NodeGrace time.Duration `json:"nodeGrace,omitempty"`
 	// Processes by part: etcd, apiserver, controller-manager, scheduler, forward.
 	Processes map[string]*Process `json:"processes,omitempty"`
 }
@@ -145,11 +147,15 @@ func (b *Bed) partCommand(c *ClusterState, part string) []string {
 			"--audit-policy-file="+b.kubernetes(c.Name, "audit-policy.yaml"), "--audit-log-path="+b.AuditLog(c.Name), "--audit-log-maxbackup=1",
 			"--egress-selector-config-file="+b.kubernetes(c.Name, "egress.yaml"), "--profiling=false")
 	case partControllerManager:
-		return manager("kube-controller-manager", b.managerKubeconfig(c.Name), controllerManagerPort,
+		command := manager("kube-controller-manager", b.managerKubeconfig(c.Name), controllerManagerPort,
 			"--use-service-account-credentials", "--service-account-private-key-file="+cert(serviceAccountCert)+".key", "--root-ca-file="+cert(kubernetesCA)+".crt",
 			"--cluster-signing-cert-file="+cert(kubernetesCA)+".crt", "--cluster-signing-key-file="+cert(kubernetesCA)+".key",
 			// The bed gives each node its ranges; the kubelet says them.
 			"--allocate-node-cidrs=false", "--cluster-cidr="+joined(clusterPodCIDRs(c.rangesID())), "--service-cluster-ip-range="+joined(c.serviceCIDRs()))
+		if grace := c.Kubernetes.NodeGrace; grace > 0 {
+			command = append(command, "--node-monitor-grace-period="+grace.String())
+		}
+		return command
 	case partScheduler:
 		return manager("kube-scheduler", b.schedulerKubeconfig(c.Name), schedulerPort)
 	}

@@ -152,9 +152,11 @@ spec:
         livenessProbe:
           httpGet: {path: /health, port: 8080}
           initialDelaySeconds: 60
+          timeoutSeconds: 10 # the default of 1 is too little on a busy machine
         readinessProbe:
           httpGet: {path: /ready, port: 8181}
           periodSeconds: 1
+          timeoutSeconds: 10
         volumeMounts:
         - {name: config, mountPath: /etc/coredns, readOnly: true}
       volumes:

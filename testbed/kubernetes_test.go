@@ -30,7 +30,13 @@ func kubernetesUp() (bed *Bed, err error) {
 	}
 	program, err := realBinary()
 	if err == nil {
-		bed, err = Up(context.Background(), Options{Dir: kubernetesDir, Clusters: []string{"east", "west"}, Nodes: 2, Binary: program, Kubernetes: true, Ephemeral: true})
+		bed, err = Up(context.Background(), Options{
+			Dir: kubernetesDir, Clusters: []string{"east", "west"}, Nodes: 2, Binary: program, Kubernetes: true, Ephemeral: true,
+			// Tests kill API servers, and a busy machine can take a minute to start
+			// one. No heartbeat arrives meanwhile, and Kubernetes would call
+			// healthy pods not ready.
+			NodeGrace: time.Hour,
+		})
 	}
 	sharedKubernetes = func() (*Bed, error) { return bed, err } // a second try would take as long, and fail likewise
 	return bed, err
