@@ -66,7 +66,7 @@ func TestFlap(t *testing.T) {
 // waitFor polls until holds does.
 func waitFor(t *testing.T, problem string, holds func() bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), mayTake)
 	defer cancel()
 	for !holds() {
 		if pause(ctx, 5*time.Millisecond) != nil {

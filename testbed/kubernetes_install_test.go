@@ -30,7 +30,7 @@ func bareBed(t *testing.T, nodes int, network Network) *kube {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := Up(t.Context(), Options{Dir: bareKubernetesDir, Clusters: []string{"east", "west"}, Nodes: nodes, Binary: program, Kubernetes: true, Bare: true, SameRanges: true, Network: network, Ephemeral: true})
+	b, err := Up(t.Context(), Options{Dir: bareKubernetesDir, Clusters: []string{"east", "west"}, Nodes: nodes, Binary: program, Kubernetes: true, Bare: true, SameRanges: true, Network: network, Ephemeral: true, Timeout: kubernetesUpWait})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -440,7 +440,7 @@ func (p *propagation) watch() (stop func()) {
 // change adds an endpoint or removes it, and returns how long it took until the kernel had that: from before the write, and from when the watch delivered it.
 func (p *propagation) change(add bool, address string) (fromWrite, fromWatch time.Duration) {
 	p.Helper()
-	ctx, cancel := context.WithTimeout(p.Context(), sampleTimeout)
+	ctx, cancel := context.WithTimeout(p.Context(), kubernetesWait)
 	defer cancel()
 	endpoints := []map[string]any{probeEndpoint("10.2.1.200")}
 	if add {

@@ -103,7 +103,7 @@ func wideBed(t *testing.T) *Bed {
 			t.Errorf("cleaning up: %v", err)
 		}
 	})
-	return mustUp(t, Options{Dir: dir, Clusters: []string{"east"}, Nodes: 6, Binary: binary, Kubernetes: true, Ephemeral: true, Timeout: 10 * time.Minute})
+	return mustUp(t, Options{Dir: dir, Clusters: []string{"east"}, Nodes: 6, Binary: binary, Kubernetes: true, Ephemeral: true})
 }
 
 // toStdout returns a file whose lines are printed at once, by whichever process they are written, and what waits for the last one.

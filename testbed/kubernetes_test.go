@@ -31,7 +31,7 @@ func kubernetesUp() (bed *Bed, err error) {
 	program, err := realBinary()
 	if err == nil {
 		bed, err = Up(context.Background(), Options{
-			Dir: kubernetesDir, Clusters: []string{"east", "west"}, Nodes: 2, Binary: program, Kubernetes: true, Ephemeral: true,
+			Dir: kubernetesDir, Clusters: []string{"east", "west"}, Nodes: 2, Binary: program, Kubernetes: true, Ephemeral: true, Timeout: kubernetesUpWait,
 			// Tests kill API servers, and a busy machine can take a minute to start
 			// one. No heartbeat arrives meanwhile, and Kubernetes would call
 			// healthy pods not ready.
@@ -54,7 +54,11 @@ var (
 // leads through several of them.
 const kubernetesWait = 5 * time.Minute
 
-// inTime is that bound as a flag of kubectl.
+// kubernetesUpWait bounds the coming up of a bed with Kubernetes, which shares
+// the processors with other tests' beds.
+const kubernetesUpWait = 10 * time.Minute
+
+// inTime is kubernetesWait as a flag of kubectl.
 var inTime = "--timeout=" + kubernetesWait.String()
 
 // kube is the bed with Kubernetes in a test, which must leave it as it found it.

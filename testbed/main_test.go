@@ -213,6 +213,9 @@ func mustUp(t *testing.T, o Options) *Bed {
 	if o.Nodes == 0 {
 		o.Nodes = 2
 	}
+	if o.Kubernetes && o.Timeout == 0 {
+		o.Timeout = kubernetesUpWait
+	}
 	// A played agent cannot be joined with others.
 	o.Unconnected = o.Unconnected || o.Binary == ""
 	b, err := Up(t.Context(), o)

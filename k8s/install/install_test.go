@@ -55,7 +55,9 @@ func (d did) of(what string) string {
 
 func TestOnARealAPIServer(t *testing.T) {
 	cp := startControlPlane(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	// Only against a hang: all the parts together take over five minutes on a
+	// busy machine.
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
 	c, err := openTest(cp.admin)
 	if err != nil {
