@@ -108,6 +108,7 @@ var layers = []layer{
 	{folder: "testbed/internal/kubeapi", why: "it is an HTTP client"},
 	{folder: "testbed/internal/bedtest", why: "the tests of package testbed import it"},
 	{folder: "internal/atomicfile", why: "every layer writes its files through it"},
+	{folder: "internal/routing", may: []string{"lb"}, why: "every layer passes its rows on"},
 	{folder: "internal/apicheck", why: "it loads packages as data"},
 	{folder: "internal/cmd/runtests", may: []string{"internal/testenv"}, why: "it must build even when the product does not"},
 	{folder: "internal/hedge", why: "it only schedules attempts"},
@@ -212,7 +213,7 @@ func refuseOurs(f goFile, imported string) string {
 		above := imported == "testbed" || imported == "datapath/fault" || under(imported, "cmd")
 		everything := slices.Contains(l.may, "...") && !above
 		forTest := f.test() && (slices.Contains(l.tests, imported) || imported == "testbed/bubble" || imported == "internal/testenv")
-		if imported == l.folder || imported == "internal/atomicfile" || everything || forTest || slices.Contains(l.may, imported) {
+		if imported == l.folder || imported == "internal/atomicfile" || imported == "internal/routing" || everything || forTest || slices.Contains(l.may, imported) {
 			return ""
 		}
 		return fmt.Sprintf("%s may import %s: %s", l.folder, orNobody(l.may), l.why)

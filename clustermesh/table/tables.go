@@ -19,6 +19,7 @@ import (
 	"github.com/cilium/statedb/index"
 
 	"causeway/identity"
+	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -139,6 +140,12 @@ type Tables struct {
 	// holds the resulting rules for this node's pods.
 	Documents Table[policy.Document]
 	Sets      Table[*policy.Set]
+	// These hold the gateway rows from the cluster's etcd, keyed by their ID's
+	// String. Certificates are kept out of tables, which bundles include.
+	Gateways         Table[*routing.Gateway]
+	GatewayListeners Table[*routing.Listeners]
+	GatewayRoutes    Table[*routing.Route]
+	Announcements    Table[*routing.Announcement]
 
 	identitiesByLabels statedb.Index[*Row[identity.Identity], string]
 	nodesByAddress     statedb.Index[*Row[identity.Node], string]
@@ -213,6 +220,10 @@ func NewTables() (*Tables, error) {
 	add(newTable(t.DB, &t.Publications, "publications", func(p Publication) string { return p.Key }))
 	add(newTable(t.DB, &t.Documents, "documents", policy.Document.Key))
 	add(newTable(t.DB, &t.Sets, "sets", func(s *policy.Set) string { return fmt.Sprintf("%016x", s.ID) }))
+	add(newTable(t.DB, &t.Gateways, "gateways", func(g *routing.Gateway) string { return g.ID.String() }))
+	add(newTable(t.DB, &t.GatewayListeners, "gateway-listeners", func(l *routing.Listeners) string { return l.ID.String() }))
+	add(newTable(t.DB, &t.GatewayRoutes, "gateway-routes", func(r *routing.Route) string { return r.ID.String() }))
+	add(newTable(t.DB, &t.Announcements, "announcements", func(a *routing.Announcement) string { return a.ID.String() }))
 	return t, err
 }
 

@@ -26,6 +26,9 @@ type Client struct {
 	// the hot path. Use the translate engine unless all their backends support
 	// the client's protocol.
 	Choose func(Request) *balance.Port
+	// Router, if set, decides about each request in place of Port and Choose.
+	// Port is then only the one under which requests without a backend count.
+	Router Router
 	// Frontend is the service's address that the client has connected to.
 	Frontend netip.AddrPort
 	// Address is the client's address, and Pod its state at connect time; see
@@ -184,6 +187,8 @@ type Record struct {
 	// constant like "no backend". It is "" if the backend's response was
 	// forwarded.
 	Local string
+	// Route is the request's Plan.Route, or nil.
+	Route any
 }
 
 // Observer is notified of requests. It is called on the hot path, from any

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"time"
 
+	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -40,6 +41,11 @@ type Update struct {
 
 	Set     *policy.Set `json:"set,omitempty"`
 	SetGone *policy.ID  `json:"setGone,omitempty"`
+
+	// Routing changes a gateway row. The gateway proxy gets all but
+	// announcements. The pods' proxy gets the routes that have a Service as a
+	// parent. The ports that a route names are sent before it.
+	Routing *routing.Change `json:"routing,omitempty"`
 }
 
 // Self is the node that the proxy is on.

@@ -1,0 +1,135 @@
+package exchange
+
+import (
+	"crypto/tls"
+	"iter"
+	"time"
+
+	"causeway/lb"
+	"causeway/lb/l7/balance"
+)
+
+// Router is the filter step that all engines share. It decides what happens to
+// each request of one client connection, and the engine carries that out.
+type Router interface {
+	// Route fills in plan, which is zero but for the capacity of its slices. It
+	// may be called concurrently. It blocks only if HTTP2Only is false.
+	Route(r Message, plan *Plan)
+	// Backend returns the protocol that Route would put in Plan.App if that is
+	// not the client's own, without side effects. The HTTP/1 engine calls it
+	// first, to hand requests for HTTP/2 backends to the translate engine.
+	Backend(r Message) lb.AppProtocol
+	// HTTP2Only reports whether every request that an HTTP/2 client could send
+	// now would go to an HTTP/2 backend, or get a local response. If it becomes
+	// false, the HTTP/2 engine asks the client to reconnect.
+	HTTP2Only() bool
+}
+
+// Message is a request whose headers have been read. Its byte slices are valid
+// until the engine's next read.
+type Message interface {
+	Request
+	// Fields yields the end-to-end headers in order, without Host and without
+	// pseudo-headers. Names may be in any case.
+	Fields() iter.Seq2[[]byte, []byte]
+	// Protocol is HTTP1, HTTP2 or GRPC.
+	Protocol() Protocol
+}
+
+// Plan is a router's decision for one request. With a router, engines add no
+// X-Forwarded headers of their own: those are in Request.
+type Plan struct {
+	// Status is nonzero if the proxy responds itself, with the headers that
+	// Response adds. Reason is a short constant for Record.Local. It is also the
+	// body if Status is 400 or more, unless Body is set. A gRPC client gets the
+	// matching gRPC status instead.
+	Status int
+	Reason string
+	Body   []byte
+
+	// Port is the destination if Status is 0.
+	Port *balance.Port
+	// App is the backend's protocol: AppHTTP1, AppHTTP2, or the client's own
+	// for any other value. It overrides the port's.
+	App lb.AppProtocol
+	// TLS, if set, is used for the backend connection. Connections are shared
+	// only between plans with the same pointer. Its NextProtos match App.
+	TLS *tls.Config
+
+	// Host and Path (with the query) replace the request's if they are not empty.
+	Host, Path []byte
+	// Request and Response are applied in order. Response also applies to the
+	// proxy's own responses, but not to 1xx other than 101, nor to trailers.
+	Request, Response []Edit
+
+	// Hash selects the backend by consistent hashing if Hashed is set, whatever
+	// the port's algorithm is.
+	Hash   uint64
+	Hashed bool
+	// Limits overrides the port's options. It may be nil.
+	Limits *RouteLimits
+	// Mirrors get a copy of the request body.
+	Mirrors []Mirror
+	// Route is passed on to Record.Route.
+	Route any
+}
+
+// Edit changes a header. Names are valid, in lower case, and never those of
+// hop-by-hop or framing headers or Host. Values are valid.
+type Edit struct {
+	Op          EditOp
+	Name, Value string
+}
+
+// EditOp is what an [Edit] does.
+type EditOp uint8
+
+const (
+	// Add appends a header line, and keeps others of that name.
+	Add EditOp = iota
+	// Set is Remove followed by Add.
+	Set
+	// Remove deletes all lines of that name, including those of earlier edits.
+	Remove
+)
+
+// RouteLimits holds a rule's timeouts, retries and body limit. It is immutable.
+type RouteLimits struct {
+	// Timeout limits the request and AttemptTimeout each attempt, response body
+	// included. Either results in 504. Nil keeps the port's, and 0 disables it.
+	Timeout, AttemptTimeout *time.Duration
+	// IdleTimeout, if not 0, limits the wait for the response and any pause.
+	IdleTimeout time.Duration
+	// Retry, if set, replaces the port's retry rules.
+	Retry *RetryRule
+	// MaxBody, if not 0, results in 413 for a longer request body.
+	MaxBody int64
+}
+
+// RetryRule retries a request of any method whose body can be replayed, after
+// a connection error, an attempt's timeout or one of Codes. The backend that
+// failed is used again if there is no other. The retry budget does not apply.
+type RetryRule struct {
+	// Attempts is the number of retries after the first attempt.
+	Attempts int
+	Codes    []int
+	// Backoff is the least time between attempts.
+	Backoff time.Duration
+}
+
+// Mirror receives a copy of a request's body. Its methods never block.
+type Mirror interface {
+	// Body gets the next bytes, without chunked framing, and each only once
+	// however often the request is retried. It does not retain p.
+	Body(p []byte)
+	// End is called once. complete is false if the body was cut short.
+	End(complete bool)
+}
+
+// Reset makes p ready for another request.
+func (p *Plan) Reset() {
+	clear(p.Request)
+	clear(p.Response)
+	clear(p.Mirrors)
+	*p = Plan{Host: p.Host[:0], Path: p.Path[:0], Request: p.Request[:0], Response: p.Response[:0], Mirrors: p.Mirrors[:0]}
+}
