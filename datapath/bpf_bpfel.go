@@ -410,6 +410,7 @@ const (
 	bpfMapEndpoints           = "endpoints"
 	bpfMapFlows               = "flows"
 	bpfMapFrontends           = "frontends"
+	bpfMapGatewayListeners    = "gateway_listeners"
 	bpfMapL7Addresses         = "l7_addresses"
 	bpfMapL7Fallbacks         = "l7_fallbacks"
 	bpfMapL7Listeners         = "l7_listeners"
@@ -502,6 +503,7 @@ type bpfMapSpecs struct {
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
+	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
@@ -572,6 +574,7 @@ type bpfMaps struct {
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	Flows            *ebpf.Map `ebpf:"flows"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
+	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
@@ -602,6 +605,7 @@ func (m *bpfMaps) Close() error {
 		m.Endpoints,
 		m.Flows,
 		m.Frontends,
+		m.GatewayListeners,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,

@@ -39,7 +39,9 @@ type Maps struct {
 	l7Addresses table[bpfL7AddressKey, uint8]
 	l7Listeners *ebpf.Map
 	l7Fallbacks *ebpf.Map
-	close       []*ebpf.Map
+	// See bpf/lib/gateway.h.
+	gatewayListeners *ebpf.Map
+	close            []*ebpf.Map
 }
 
 // OpenMaps opens the maps that an agent pinned in pinDir, read-only. The error wraps
@@ -68,6 +70,7 @@ func OpenMaps(pinDir string) (*Maps, error) {
 func newMaps(all *bpfMaps) *Maps {
 	m := &Maps{drops: all.Drops, l7Listeners: all.L7Listeners, l7Fallbacks: all.L7Fallbacks}
 	m.l7Addresses.m = all.L7Addresses
+	m.gatewayListeners = all.GatewayListeners
 	m.udpPeers = all.UdpPeers
 	m.flows.m, m.sightings.m, m.aliases.m = all.Flows, all.Sightings, all.Aliases
 	m.outsideFrontends.m, m.outsideUsed.m, m.sources.m, m.ownAddresses.m = all.OutsideFrontends, all.OutsideUsed, all.Sources, all.OwnAddresses
@@ -76,7 +79,7 @@ func newMaps(all *bpfMaps) *Maps {
 	m.close = []*ebpf.Map{all.Addresses, all.Endpoints, all.Nodes, all.Frontends, all.Services, all.Slots,
 		all.Backends, all.Drops, all.Flows, all.Layout, all.Translations, all.UdpPeers, all.Sessions, all.EchoAnswers,
 		all.L7Addresses, all.L7Listeners, all.L7Fallbacks, all.OutsideFrontends, all.OutsideUsed, all.Sources, all.Nat, all.OwnAddresses, all.Aliases,
-		all.Sightings, all.PolicyPrograms}
+		all.Sightings, all.PolicyPrograms, all.GatewayListeners}
 	return m
 }
 

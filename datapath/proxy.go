@@ -21,14 +21,24 @@ func (d *Datapath) Proxy() *Proxy { return &Proxy{d} }
 // which net.Listen enables by default. A family falls back to L4 balancing if
 // it has no listener, or once every process has closed it.
 func (p *Proxy) Set(listeners []*net.TCPListener) error {
+	return listenerMap{p.d.Maps.l7Listeners, "the L7 proxy"}.set(listeners)
+}
+
+// listenerMap is a sockmap that holds a proxy's listener for each family.
+type listenerMap struct {
+	m     *ebpf.Map
+	proxy string // names the proxy in errors
+}
+
+func (p listenerMap) set(listeners []*net.TCPListener) error {
 	var files [bpfL7FamilyL7FAMILIES]*net.TCPListener
 	for _, l := range listeners {
-		family, err := listenerFamily(l)
+		family, err := p.family(l)
 		if err != nil {
 			return err
 		}
 		if files[family] != nil {
-			return fmt.Errorf("listeners %s and %s of the L7 proxy are of the same address family", files[family].Addr(), l.Addr())
+			return fmt.Errorf("listeners %s and %s of %s are of the same address family", files[family].Addr(), l.Addr(), p.proxy)
 		}
 		files[family] = l
 	}
@@ -59,24 +69,24 @@ func (p *Proxy) Fallbacks() (sum uint64, err error) {
 	return sum, nil
 }
 
-func (p *Proxy) put(family bpfL7Family, l *net.TCPListener) error {
-	err := control(l, func(fd int) error { return p.d.Maps.l7Listeners.Put(uint32(family), uint64(fd)) })
+func (p listenerMap) put(family bpfL7Family, l *net.TCPListener) error {
+	err := control(l, func(fd int) error { return p.m.Put(uint32(family), uint64(fd)) })
 	if err != nil {
-		return fmt.Errorf("handing connections to the L7 proxy's listener %s: %w", l.Addr(), err)
+		return fmt.Errorf("handing connections to %s's listener %s: %w", p.proxy, l.Addr(), err)
 	}
 	return nil
 }
 
-func (p *Proxy) remove(family bpfL7Family) error {
-	err := p.d.Maps.l7Listeners.Delete(uint32(family))
+func (p listenerMap) remove(family bpfL7Family) error {
+	err := p.m.Delete(uint32(family))
 	// The kernel has no better word for an empty place in such a map.
 	if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) && !errors.Is(err, unix.EINVAL) {
-		return fmt.Errorf("taking the L7 proxy's listener away: %w", err)
+		return fmt.Errorf("taking %s's listener away: %w", p.proxy, err)
 	}
 	return nil
 }
 
-func listenerFamily(l *net.TCPListener) (family bpfL7Family, err error) {
+func (p listenerMap) family(l *net.TCPListener) (family bpfL7Family, err error) {
 	err = control(l, func(fd int) error {
 		if protocol, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL); err == nil && protocol == unix.IPPROTO_MPTCP {
 			return errors.New("it is of Multipath TCP, which can't be handed connections: open it with net.ListenConfig.SetMultipathTCP(false)")
@@ -88,7 +98,7 @@ func listenerFamily(l *net.TCPListener) (family bpfL7Family, err error) {
 		return err
 	})
 	if err != nil {
-		return 0, fmt.Errorf("looking at the L7 proxy's listener %s: %w", l.Addr(), err)
+		return 0, fmt.Errorf("looking at %s's listener %s: %w", p.proxy, l.Addr(), err)
 	}
 	return family, nil
 }

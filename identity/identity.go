@@ -27,6 +27,7 @@ const (
 	Health     Number = 4
 	Init       Number = 5 // an endpoint whose labels are not known yet
 	RemoteNode Number = 6 // another node of the mesh
+	Ingress    Number = 8 // a gateway proxy, on any node of the mesh
 
 	// MaxReserved is the last reserved number.
 	MaxReserved Number = 255
@@ -39,6 +40,7 @@ const (
 
 var reservedNames = map[Number]string{
 	Unknown: "unknown", Host: "host", World: "world", Health: "health", Init: "init", RemoteNode: "remote-node",
+	Ingress: "ingress",
 }
 
 // Compose returns the identity of a cluster with the given lower 16 bits.

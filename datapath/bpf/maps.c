@@ -6,6 +6,7 @@
 #include "lib/echo.h"
 #include "lib/endpoints.h"
 #include "lib/flows.h"
+#include "lib/gateway.h"
 #include "lib/l7.h"
 #include "lib/nat.h"
 #include "lib/nodes.h"
