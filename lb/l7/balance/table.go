@@ -243,6 +243,17 @@ func (t *Table) Frontend(a netip.AddrPort) (*Port, bool) {
 	return s.live, true
 }
 
+// Port returns the port with the given key.
+func (t *Table) Port(key lb.PortKey) (*Port, bool) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	s := t.services[key]
+	if s == nil || s.live == nil {
+		return nil, false
+	}
+	return s.live, true
+}
+
 // Ports returns all ports, sorted by name.
 func (t *Table) Ports() []*Port {
 	t.mu.RLock()

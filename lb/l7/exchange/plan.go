@@ -1,6 +1,7 @@
 package exchange
 
 import (
+	"context"
 	"crypto/tls"
 	"iter"
 	"time"
@@ -13,16 +14,8 @@ import (
 // each request of one client connection, and the engine carries that out.
 type Router interface {
 	// Route fills in plan, which is zero but for the capacity of its slices. It
-	// may be called concurrently. It blocks only if HTTP2Only is false.
+	// may be called concurrently, and must not block: see Plan.Await.
 	Route(r Message, plan *Plan)
-	// Backend returns the protocol that Route would put in Plan.App if that is
-	// not the client's own, without side effects. The HTTP/1 engine calls it
-	// first, to hand requests for HTTP/2 backends to the translate engine.
-	Backend(r Message) lb.AppProtocol
-	// HTTP2Only reports whether every request that an HTTP/2 client could send
-	// now would go to an HTTP/2 backend, or get a local response. If it becomes
-	// false, the HTTP/2 engine asks the client to reconnect.
-	HTTP2Only() bool
 }
 
 // Message is a request whose headers have been read. Its byte slices are valid
@@ -39,6 +32,11 @@ type Message interface {
 // Plan is a router's decision for one request. With a router, engines add no
 // X-Forwarded headers of their own: those are in Request.
 type Plan struct {
+	// Await, if set, completes the plan and may block, for example to ask an
+	// authorization server. It is called once, before anything else in the plan
+	// is used, and has to return when ctx ends.
+	Await func(ctx context.Context, r Message, plan *Plan)
+
 	// Status is nonzero if the proxy responds itself, with the headers that
 	// Response adds. Reason is a short constant for Record.Local. It is also the
 	// body if Status is 400 or more, unless Body is set. A gRPC client gets the
