@@ -84,6 +84,8 @@ var layers = []layer{
 		tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/proxy", may: []string{"agent/api", "clustermesh/table", "companion", "identity", "identity/pki", "lb", "lb/l7/state", "lb/l7/xds", "policy"}, why: "it only reads rows: which channel brought them is for others",
 		tests: []string{"clustermesh/table/tabletest", "lb/l7"}},
+	{folder: "agent/internal/gatewayrows", may: []string{"agent/statefile", "clustermesh/table", "kvstore", "lb"}, why: "it only copies rows from etcd",
+		tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/statefile", why: "it writes files, whatever is in them"},
 	{folder: "agent/health", may: []string{"agent/statefile", "clustermesh/table", "identity", "k8s", "lb"}, why: "it only reads rows, and answers",
 		tests: []string{"clustermesh/table/tabletest"}},

@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/agent/api"
+	"causeway/agent/internal/gatewayrows"
 	"causeway/agent/links"
 	"causeway/agent/peers"
 	"causeway/agent/pods"
@@ -104,6 +105,8 @@ type agent struct {
 	settledChanged [2]chan struct{}
 	// ports knows by which ports packets get to nodes.
 	ports *tunnels.Ports
+	// gatewayRows is the source of the gateway tables.
+	gatewayRows *gatewayrows.Rows
 
 	reconcilers reconcile.Group
 
@@ -169,6 +172,9 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	if err := a.setupSources(); err != nil {
 		return err
 	}
+	if err := a.setupGateway(); err != nil {
+		return err
+	}
 	if err := a.setupKubernetes(); err != nil {
 		return err
 	}
@@ -216,6 +222,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	tasks.Go(func() error { return a.tunnels.Run(ctx) })
 	tasks.Go(func() error { return a.proxies.Run(ctx) })
 	tasks.Go(func() error { return a.followUDPSockets(ctx) })
+	a.startGateway(ctx, tasks)
 	a.startGossip(ctx, tasks)
 	a.startPeering(ctx, tasks)
 	tasks.Go(func() error { return a.watchCarrier(ctx) })

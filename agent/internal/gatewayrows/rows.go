@@ -1,0 +1,191 @@
+// Package gatewayrows copies the gateway rows from the cluster's etcd into the
+// agent's tables. Certificates stay in this package, because bundles include
+// tables.
+//
+// It must not interpret the rows.
+package gatewayrows
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/cilium/statedb"
+
+	"causeway/clustermesh/table"
+	"causeway/internal/routing"
+	"causeway/kvstore"
+)
+
+// shownProblems is the number of rejected rows that status names.
+const shownProblems = 5
+
+// Config configures [Rows].
+type Config struct {
+	Tables *table.Tables
+	Store  kvstore.Store
+	// Changed is called after Listed or Complete has changed. It may be nil.
+	Changed func()
+	Log     *slog.Logger
+}
+
+// Rows is the source of the gateway tables.
+type Rows struct {
+	cfg          Config
+	certificates Certificates
+
+	mu     sync.Mutex
+	listed bool
+	synced bool // etcd has routing.SyncedKey
+	// missing holds the rows that are in use although etcd no longer has them.
+	// They are deleted when routing.SyncedKey exists.
+	missing  map[routing.Key]struct{}
+	rejected map[string]error // by etcd key
+}
+
+// New returns a source that has read nothing yet.
+func New(cfg Config) *Rows {
+	return &Rows{cfg: cfg, missing: map[routing.Key]struct{}{}, rejected: map[string]error{}}
+}
+
+// Certificates returns the key pairs that the rows refer to.
+func (r *Rows) Certificates() *Certificates { return &r.certificates }
+
+// Listed reports whether etcd has been read once. The tables then hold all that
+// etcd has, which is not everything if it has lost its data.
+func (r *Rows) Listed() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.listed
+}
+
+// Complete reports whether the tables hold every row, so that what has no row
+// may be deleted from the kernel and from a running proxy. It is never true in
+// a cluster that has had no gateway controller.
+func (r *Rows) Complete() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.listed && r.synced
+}
+
+// Run keeps the tables in sync with etcd until ctx is done.
+func (r *Rows) Run(ctx context.Context) error {
+	for batch := range r.cfg.Store.Watch(ctx, routing.RowsPrefix) {
+		changed, err := r.apply(batch)
+		if err != nil {
+			return fmt.Errorf("writing gateway rows: %w", err)
+		}
+		if changed && r.cfg.Changed != nil {
+			r.cfg.Changed()
+		}
+	}
+	return nil
+}
+
+// apply writes a batch in one transaction, and reports whether Listed or
+// Complete has changed.
+func (r *Rows) apply(batch kvstore.Batch) (changed bool, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	t := r.cfg.Tables
+	txn := t.DB.WriteTxn(t.Gateways, t.GatewayListeners, t.GatewayRoutes, t.Announcements)
+	defer txn.Abort()
+	listed, synced := r.listed || batch.Listed, r.synced
+	for _, e := range batch.Events {
+		if e.Key == routing.SyncedKey {
+			synced = e.Kind == kvstore.EventPut
+		} else if err := r.event(txn, e); err != nil {
+			return false, err
+		}
+	}
+	var gone []routing.Key
+	if listed && synced {
+		gone, r.missing = slices.Collect(maps.Keys(r.missing)), map[routing.Key]struct{}{}
+	}
+	for _, key := range gone {
+		if err := r.remove(txn, key); err != nil {
+			return false, err
+		}
+	}
+	txn.Commit()
+	// A certificate outlives the rows that refer to it.
+	for _, key := range gone {
+		if key.Table == routing.Certificates {
+			r.certificates.set(key.ID, nil)
+		}
+	}
+	changed = listed != r.listed || synced != r.synced
+	r.listed, r.synced = listed, synced
+	return changed, nil
+}
+
+func (r *Rows) event(txn statedb.WriteTxn, e kvstore.Event) error {
+	delete(r.rejected, e.Key)
+	key, keyErr := routing.ParseKey(e.Key)
+	if e.Kind == kvstore.EventDelete {
+		if keyErr == nil {
+			r.missing[key] = struct{}{}
+		}
+		return nil
+	}
+	delete(r.missing, key)
+	change, err := routing.Decode(e.Key, e.Value)
+	if err != nil {
+		r.cfg.Log.Warn("gateway row rejected", "reason", err)
+		r.rejected[e.Key] = err
+		return nil
+	}
+	return r.put(txn, change)
+}
+
+func (r *Rows) put(txn statedb.WriteTxn, c routing.Change) (err error) {
+	t := r.cfg.Tables
+	switch c.Key().Table {
+	case routing.Gateways:
+		_, err = table.Put(txn, t.Gateways, c.Gateway, table.Equal)
+	case routing.ListenerLists:
+		_, err = table.Put(txn, t.GatewayListeners, c.Listeners, table.Equal)
+	case routing.Routes:
+		_, err = table.Put(txn, t.GatewayRoutes, c.Route, table.Equal)
+	case routing.Announcements:
+		_, err = table.Put(txn, t.Announcements, c.Announcement, table.Equal)
+	case routing.Certificates:
+		r.certificates.set(c.Certificate.ID, c.Certificate)
+	}
+	return err
+}
+
+func (r *Rows) remove(txn statedb.WriteTxn, key routing.Key) error {
+	t, id := r.cfg.Tables, key.ID.String()
+	switch key.Table {
+	case routing.Gateways:
+		return table.Remove(txn, t.Gateways, id)
+	case routing.ListenerLists:
+		return table.Remove(txn, t.GatewayListeners, id)
+	case routing.Routes:
+		return table.Remove(txn, t.GatewayRoutes, id)
+	case routing.Announcements:
+		return table.Remove(txn, t.Announcements, id)
+	}
+	return nil
+}
+
+// Problems describes the rows that are rejected, or that etcd has lost.
+func (r *Rows) Problems() (problems []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	keys := slices.Sorted(maps.Keys(r.rejected))
+	for _, key := range keys[:min(len(keys), shownProblems)] {
+		problems = append(problems, fmt.Sprintf("a gateway row is ignored, and its previous version, if any, stays in use: %.600s; check that the controller and the agents run the same release", r.rejected[key]))
+	}
+	if more := len(keys) - shownProblems; more > 0 {
+		problems = append(problems, fmt.Sprintf("%d more gateway rows are ignored", more))
+	}
+	if r.listed && len(r.missing) > 0 {
+		problems = append(problems, fmt.Sprintf("etcd has lost %d gateway rows, which stay in use until the gateway's configuration is written again; check that the controller runs or, outside Kubernetes, repeat \"clustermesh gateway apply\"", len(r.missing)))
+	}
+	return problems
+}
