@@ -1,0 +1,183 @@
+package match
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+
+	"causeway/internal/routing"
+)
+
+// Headers gives access to a request's headers.
+type Headers interface {
+	// Field returns the first value of a header, or nil. name is in lower case.
+	Field(name string) []byte
+}
+
+// Request is a parsed request.
+type Request struct {
+	Method []byte
+	// Authority is the Host header as it was sent, and Host the name in it.
+	Authority, Host []byte
+	// Path is normalized. Query has no "?", and is nil if there was none.
+	Path, Query []byte
+	// Normalized is set if Path differs from the path that was sent.
+	Normalized bool
+	Headers    Headers
+
+	// skip lists rules that Explain has found already.
+	skip []*Rule
+}
+
+var errBadHost = errors.New("malformed host")
+
+// Parse returns the request with the given method, Host and target. Its errors
+// are short constants.
+func Parse(method, authority, target []byte, headers Headers) (r Request, err error) {
+	r = Request{Method: method, Authority: authority, Headers: headers}
+	var ok bool
+	if r.Host, ok = Hostname(authority); !ok {
+		return r, errBadHost
+	}
+	sent, query, _ := bytes.Cut(target, []byte("?"))
+	r.Path, err = Normalize(sent)
+	r.Query, r.Normalized = query, !bytes.Equal(r.Path, sent)
+	return r, err
+}
+
+// Result is the entry that serves a request, or nil, and the canary that may
+// take the request from it.
+type Result struct {
+	Entry  *Entry
+	Canary *Rule
+}
+
+// Find returns the rule of a listener that serves a request. It fails if a
+// backend could read the path as that of another rule, which might have
+// stricter access controls.
+func (x *Index) Find(l *Listener, r *Request) (Result, error) {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return x.tables[scope{listener: l.Key}].findUnambiguous(r)
+}
+
+// FindInMesh is Find for a Service port and a client's namespace. It reports
+// false if no route applies to that client.
+func (x *Index) FindInMesh(p routing.ServicePort, namespace string, r *Request) (found Result, routed bool, err error) {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	t := x.meshTable(p, namespace)
+	found, err = t.findUnambiguous(r)
+	return found, t != nil, err
+}
+
+// AppliesInMesh reports whether a Service port has routes for a namespace.
+func (x *Index) AppliesInMesh(p routing.ServicePort, namespace string) bool {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return x.meshTable(p, namespace) != nil
+}
+
+func (x *Index) meshTable(p routing.ServicePort, namespace string) *table {
+	if len(x.tables) == 0 {
+		return nil
+	}
+	if t := x.tables[scope{service: p, clients: namespace}]; t != nil {
+		return t
+	}
+	return x.tables[scope{service: p}]
+}
+
+// FindStream returns the rule that serves a TLS or TCP connection, or nil.
+func (x *Index) FindStream(l *Listener, serverName []byte) *Rule {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	if found := x.tables[scope{listener: l.Key}].find(&Request{Host: serverName, Path: []byte("/"), Headers: noHeaders{}}); found.Entry != nil {
+		return found.Entry.Rule
+	}
+	return nil
+}
+
+type noHeaders struct{}
+
+func (noHeaders) Field(string) []byte { return nil }
+
+func (t *table) findUnambiguous(r *Request) (Result, error) {
+	found := t.find(r)
+	if found.Entry == nil {
+		return found, nil
+	}
+	loose, err := looseReading(r.Path)
+	if loose == nil {
+		return found, err
+	}
+	other := *r
+	other.Path = loose
+	if second := t.find(&other); second.Entry != nil && second.Entry.Rule != found.Entry.Rule && !second.Entry.Rule.Default {
+		return found, errAmbiguous
+	}
+	return found, nil
+}
+
+// find tries the hosts from the most specific to the least, and then their
+// default backends.
+func (t *table) find(r *Request) (fallback Result) {
+	if t == nil {
+		return Result{}
+	}
+	for key, labels := range hostKeys(r.Host) {
+		h := t.hosts[string(key)]
+		if h == nil {
+			continue
+		}
+		if found := h.find(r, labels); found.Entry != nil {
+			return found
+		}
+		if fallback.Entry == nil {
+			fallback = first(h.defaults, r, labels)
+		}
+	}
+	return fallback
+}
+
+func (h *host) find(r *Request, labels int) Result {
+	if found := first(h.paths[string(r.Path)], r, labels); found.Entry != nil {
+		return found
+	}
+	var prefixed Result
+	for end := min(len(r.Path), h.longest); end >= 0 && prefixed.Entry == nil; end-- {
+		if end == len(r.Path) || r.Path[end] == '/' {
+			prefixed = first(h.prefixes[string(r.Path[:end])], r, labels)
+		}
+	}
+	if found := first(h.patterns, r, labels); found.Entry != nil && (prefixed.Entry == nil || found.Entry.weight >= len(prefixed.Entry.path)) {
+		return found
+	}
+	return prefixed
+}
+
+// first returns the first entry of a list that accepts a request. labels is how
+// many labels of the request's host a wildcard stands for.
+func first(list []*Entry, r *Request, labels int) Result {
+	for _, e := range list {
+		rule := e.Rule
+		if rule.Canary != nil || labels > 1 && rule.Host != "" || !e.accepts(r) || e.pattern != nil && !e.pattern.Match(r.Path) || slices.Contains(r.skip, rule) {
+			continue
+		}
+		if rule.Route.ID.Kind != routing.KindIngress {
+			return Result{Entry: e}
+		}
+		return Result{Entry: e, Canary: canaryOf(e, list)}
+	}
+	return Result{}
+}
+
+// canaryOf ignores other namespaces, which must not be able to divert requests.
+func canaryOf(main *Entry, list []*Entry) *Rule {
+	for _, e := range list {
+		if e.Rule.Canary != nil && e.Rule.Route.ID.Namespace == main.Rule.Route.ID.Namespace && (e.pattern == nil || e.Match.Path == main.Match.Path) {
+			return e.Rule
+		}
+	}
+	return nil
+}

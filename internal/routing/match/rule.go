@@ -1,0 +1,235 @@
+package match
+
+import (
+	"bytes"
+	"cmp"
+	"math"
+	"net/url"
+	"regexp"
+	"strings"
+	"sync/atomic"
+
+	"causeway/internal/routing"
+)
+
+// Route is a route in an index. A change of its row replaces it.
+type Route struct {
+	*routing.Route
+	entries []*Entry
+}
+
+// Rule is a rule of a [Route].
+type Rule struct {
+	*routing.Rule
+	Route *Route
+	// Index is the rule's position in the route's row.
+	Index int
+	// Prepared is for what the index's user derives from the rule.
+	Prepared atomic.Value
+}
+
+// Entry is one match of a rule.
+type Entry struct {
+	Rule  *Rule
+	Match *routing.Match
+	kind  pathKind
+	// path is an exact path, or a prefix without its final slash.
+	path    string
+	pattern *regexp.Regexp
+	// weight makes a pattern win over prefixes up to this length.
+	weight int
+	// fields has the patterns of Match.Headers and then Match.Query, with nil
+	// for those that are compared exactly.
+	fields []*regexp.Regexp
+}
+
+type pathKind uint8
+
+const (
+	byPrefix pathKind = iota
+	byPath
+	byPattern
+)
+
+var everything = []routing.Match{{}}
+
+// never stands in for an expression that does not compile, which the
+// translator would have rejected.
+var never = regexp.MustCompile(`^\b\B`)
+
+func expression(text string) *regexp.Regexp {
+	if re, err := regexp.Compile(text); err == nil {
+		return re
+	}
+	return never
+}
+
+func whole(text string) *regexp.Regexp { return expression(`^(?:` + text + `)$`) }
+
+func compile(row *routing.Route) *Route {
+	route := &Route{Route: row}
+	for i := range row.Rules {
+		rule := &Rule{Rule: &row.Rules[i], Route: route, Index: i}
+		matches := rule.Matches
+		if len(matches) == 0 {
+			matches = everything
+		}
+		for j := range matches {
+			route.entries = append(route.entries, newEntry(rule, &matches[j]))
+		}
+	}
+	return route
+}
+
+func newEntry(rule *Rule, m *routing.Match) *Entry {
+	e := &Entry{Rule: rule, Match: m}
+	switch {
+	case m.GRPC != nil:
+		e.setGRPC(m.GRPC)
+	case m.PathType == routing.Exact:
+		e.kind, e.path = byPath, normal(m.Path)
+	case m.PathType == routing.Regex:
+		e.kind, e.pattern, e.weight = byPattern, whole(m.Path), math.MaxInt
+	case m.PathType == routing.RegexPrefix:
+		// ingress-nginx orders all of a host's paths by their length.
+		e.kind, e.pattern, e.weight = byPattern, expression(`(?i)^(?:`+m.Path+`)`), len(strings.TrimSuffix(m.Path, "/"))
+	default:
+		e.path = strings.TrimSuffix(normal(m.Path), "/")
+	}
+	for _, list := range [...][]routing.FieldMatch{m.Headers, m.Query} {
+		for _, f := range list {
+			var re *regexp.Regexp
+			if f.Regex {
+				re = whole(f.Value)
+			}
+			e.fields = append(e.fields, re)
+		}
+	}
+	return e
+}
+
+func normal(path string) string {
+	if n, err := Normalize([]byte(path)); err == nil && string(n) != path {
+		return string(n)
+	}
+	return path
+}
+
+// setGRPC ranks by the length of the service's name, and then the method's.
+func (e *Entry) setGRPC(m *routing.GRPCMatch) {
+	switch {
+	case m.Service == "" && m.Method == "":
+	case m.Regex || m.Service == "":
+		service, method := strings.Trim(m.Service, "^$"), strings.Trim(m.Method, "^$")
+		if !m.Regex {
+			method = regexp.QuoteMeta(method)
+		}
+		e.kind, e.weight = byPattern, len(m.Service)+1
+		e.pattern = whole(`/(?:` + cmp.Or(service, `[^/]+`) + `)/(?:` + cmp.Or(method, `[^/]+`) + `)`)
+	case m.Method == "":
+		e.path = "/" + m.Service
+	default:
+		e.kind, e.path = byPath, "/"+m.Service+"/"+m.Method
+	}
+}
+
+// PrefixLength is the length of the part of a path that a prefix match selects.
+func (e *Entry) PrefixLength() int { return len(e.path) }
+
+// Captures returns a regular expression's groups in path, or nil.
+func (e *Entry) Captures(path []byte) [][]byte {
+	if e.pattern == nil {
+		return nil
+	}
+	return e.pattern.FindSubmatch(path)
+}
+
+// compareEntries orders the entries of one path, or a host's patterns.
+func compareEntries(a, b *Entry) int {
+	return cmp.Or(
+		cmp.Compare(b.weight, a.weight),
+		cmp.Compare(b.patternLength(), a.patternLength()),
+		cmp.Compare(min(len(b.Match.Method), 1), min(len(a.Match.Method), 1)),
+		cmp.Compare(len(b.Match.Headers), len(a.Match.Headers)),
+		cmp.Compare(len(b.Match.Query), len(a.Match.Query)),
+		compareRoutes(a.Rule.Route, b.Rule.Route),
+		cmp.Compare(a.Rule.Index, b.Rule.Index),
+	)
+}
+
+func (e *Entry) patternLength() int {
+	switch {
+	case e.kind != byPattern:
+		return 0
+	case e.Match.GRPC != nil:
+		return len(e.Match.GRPC.Method)
+	}
+	return len(e.Match.Path)
+}
+
+func compareRoutes(a, b *Route) int {
+	if c := cmp.Compare(a.Created, b.Created); c != 0 {
+		return c
+	}
+	return compareIDs(a.ID, b.ID)
+}
+
+// compareIDs orders by the text "NAMESPACE/NAME", as Gateway API specifies.
+func compareIDs(a, b routing.ID) int {
+	return cmp.Or(cmp.Compare(a.Namespace+"/"+a.Name, b.Namespace+"/"+b.Name), cmp.Compare(a.Kind, b.Kind))
+}
+
+// accepts checks everything but the host and the path.
+func (e *Entry) accepts(r *Request) bool {
+	m := e.Match
+	if m.Method != "" && m.Method != string(r.Method) {
+		return false
+	}
+	for i, h := range m.Headers {
+		value := r.Authority
+		if h.Name != "host" {
+			value = r.Headers.Field(h.Name)
+		}
+		if !equals(value, h.Value, e.fields[i]) {
+			return false
+		}
+	}
+	for i, q := range m.Query {
+		if !equals(parameter(r.Query, q.Name), q.Value, e.fields[len(m.Headers)+i]) {
+			return false
+		}
+	}
+	return true
+}
+
+func equals(value []byte, want string, pattern *regexp.Regexp) bool {
+	if pattern != nil {
+		return value != nil && pattern.Match(value)
+	}
+	return value != nil && string(value) == want
+}
+
+// parameter returns the decoded value of a query's first parameter of that
+// name, or nil.
+func parameter(query []byte, name string) []byte {
+	for pair := range bytes.SplitSeq(query, []byte("&")) {
+		key, value, has := bytes.Cut(pair, []byte("="))
+		if string(unescapeQuery(key)) != name {
+			continue
+		}
+		if !has {
+			return []byte{}
+		}
+		return unescapeQuery(value)
+	}
+	return nil
+}
+
+func unescapeQuery(text []byte) []byte {
+	if bytes.ContainsAny(text, "%+") {
+		if decoded, err := url.QueryUnescape(string(text)); err == nil {
+			return []byte(decoded)
+		}
+	}
+	return text
+}
