@@ -258,7 +258,7 @@ tasks:
       - |
         tar --exclude=./.git --exclude=./.task -cf - . | tar -xf - -C "$COPY"
         (cd "$COPY" && go generate ./...)
-        for dir in datapath clustermesh/peering deploy/helm docs/use; do
+        for dir in datapath clustermesh/peering deploy/helm k8s/install docs/use; do
           diff -rq "$dir" "$COPY/$dir" || {
             echo "generated files are not current: run go tool task gen and commit the result"
             exit 1

@@ -75,7 +75,7 @@ var layers = []layer{
 		tests: []string{"kvstore", "identity/pki", "testbed/port"}}, // A real API server has an etcd, and certificates.
 	{folder: "k8s/internal/crdwatch", why: "it only waits for a CRD"},
 	{folder: "k8s/relay", may: []string{"k8s/internal/crdwatch"}, why: "it carries bytes; whose they are is for others"},
-	{folder: "k8s/install", may: []string{"identity", "identity/pki", "lb", "agent/api", "clustermesh/peering", "k8s", "k8s/relay"}, why: "it makes Kubernetes' objects, of what agents and stores are told by flags and files",
+	{folder: "k8s/install", may: []string{"identity", "identity/pki", "lb", "agent/api", "clustermesh/peering", "k8s", "k8s/relay", "gateway", "controller/pool"}, why: "it makes Kubernetes' objects, of what agents and stores are told by flags and files",
 		tests: []string{"clustermesh/table", "kvstore", "testbed/port"}}, // An API server has an etcd.
 	{folder: "k8s/remote", may: []string{"k8s", "k8s/install", "k8s/relay"}, why: "it finds a way to agents; what is asked there is for others"},
 	{folder: "k8s/cni", may: []string{"identity", "agent/api"}, why: "it turns what the CNI specification says into requests to the agent, and its answers back"},
@@ -128,6 +128,7 @@ var layers = []layer{
 	{folder: "testbed/l7bench", why: "it measures proxies as programs, by their commands"},
 	{folder: "testbed/clients", may: []string{"lb", "lb/l7", "lb/l7/exchange", "lb/l7/state", "testbed/port"}, why: "it runs the proxy alone, with its services in a file"},
 	{folder: "deploy/chart", may: []string{"k8s/install"}, why: "it writes down what the installation is made of"},
+	{folder: "deploy/gatewaycrds", why: "it only copies files from a module"},
 	{folder: "deploy/reference", why: "it reads the source as a text, so that it can tell what comments say"},
 	{folder: "deploy/image", why: "it packs a program, whatever that does"},
 	{folder: "cmd/clustermesh/heap", why: "it has to be set up before the packages whose garbage it is about"},

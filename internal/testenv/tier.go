@@ -55,12 +55,13 @@ const (
 	ControlPlane Area = "controlplane" // tests that kill API servers
 	Install      Area = "install"
 	Conformance  Area = "conformance"
+	Gateway      Area = "gateway"
 )
 
 // Areas lists the areas in the order in which a release run takes them.
 var Areas = []Area{
 	Store, Mesh, Datapath, L7, Policy, Scenarios, Compat, Testbed, Large,
-	Kubernetes, ControlPlane, Install, Conformance,
+	Kubernetes, ControlPlane, Install, Conformance, Gateway,
 }
 
 // Default puts a test in the default tier. [Root] and [Tools] imply it.

@@ -25,6 +25,7 @@ var watched = map[string][]string{
 	"controlplane": {"k8s"},
 	"install":      {"k8s/install", "k8s/relay", "k8s/remote", "deploy"},
 	"conformance":  {"k8s", "agent/services"},
+	"gateway":      {"gateway", "controller", "internal/routing", "lb/l7", "agent/internal/gatewayrows", "testbed/gatewaysuite"},
 	"modules":      {"testbed/kubernetes", "deploy/package"},
 }
 
