@@ -115,6 +115,8 @@ var layers = []layer{
 	{folder: "internal/atomicfile", why: "every layer writes its files through it"},
 	{folder: "internal/routing", may: []string{"lb"}, why: "every layer passes its rows on"},
 	{folder: "internal/routing/match", why: "it only finds rules: proxies and the CLI must agree"},
+	{folder: "internal/routing/publish", may: []string{"kvstore"}, why: "it stores rows, wherever they come from"},
+	{folder: "controller/pool", why: "it is pure: Services in, addresses out"},
 	{folder: "internal/apicheck", why: "it loads packages as data"},
 	{folder: "internal/cmd/runtests", may: []string{"internal/testenv"}, why: "it must build even when the product does not"},
 	{folder: "internal/hedge", why: "it only schedules attempts"},
