@@ -39,6 +39,9 @@ const (
 	AnnotationTrustedHops = "causeway.io/trusted-hops"
 	// AnnotationSourceRanges lists the CIDRs that may connect.
 	AnnotationSourceRanges = "causeway.io/source-ranges"
+	// AnnotationLoadBalancerClass is the Service's loadBalancerClass. Changing
+	// it replaces the Service.
+	AnnotationLoadBalancerClass = "causeway.io/load-balancer-class"
 )
 
 // The Service of a Gateway has this label and value, so that kube-proxy and the

@@ -1,0 +1,4 @@
+package gateway
+
+// ingressJobs translates Ingress and IngressClass objects.
+func ingressJobs() []job { return nil }

@@ -1,0 +1,4 @@
+package gateway
+
+// gatewayJobs translates Gateway API objects.
+func gatewayJobs() []job { return nil }
