@@ -113,6 +113,7 @@ var layers = []layer{
 	{folder: "testbed/internal/kubeapi", why: "it is an HTTP client"},
 	{folder: "testbed/internal/bedtest", why: "the tests of package testbed import it"},
 	{folder: "internal/atomicfile", why: "every layer writes its files through it"},
+	{folder: "gateway", may: []string{"lb", "gateway/internal/ingress"}, why: "it is pure: objects in, rows and statuses out"},
 	{folder: "internal/routing", may: []string{"lb"}, why: "every layer passes its rows on"},
 	{folder: "internal/routing/match", why: "it only finds rules: proxies and the CLI must agree"},
 	{folder: "internal/routing/publish", may: []string{"kvstore"}, why: "it stores rows, wherever they come from"},
