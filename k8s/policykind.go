@@ -13,13 +13,12 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/util/wait"
-	"k8s.io/apimachinery/pkg/watch"
+	apiwatch "k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/tools/cache"
 
 	"causeway/clustermesh/table"
-	"causeway/k8s/internal/crdwatch"
+	"causeway/k8s/internal/watch"
 	"causeway/policy"
 	"causeway/policy/manifest"
 )
@@ -53,14 +52,8 @@ func (k *policyKind) served() dynamic.NamespaceableResourceInterface {
 	return k.in(int(k.version.Load()))
 }
 
-func (k *policyKind) list(ctx context.Context, o metav1.ListOptions) (list *unstructured.UnstructuredList, err error) {
-	for i := range k.Versions {
-		if list, err = k.in(i).List(ctx, o); !apierrors.IsNotFound(err) {
-			k.version.Store(int32(i))
-			break
-		}
-	}
-	return list, err
+func (k *policyKind) list(ctx context.Context, o metav1.ListOptions) (*unstructured.UnstructuredList, error) {
+	return watch.FirstServed(&k.version, len(k.Versions), func(i int) (*unstructured.UnstructuredList, error) { return k.in(i).List(ctx, o) })
 }
 
 func (k *policyKind) run(ctx context.Context) {
@@ -69,40 +62,28 @@ func (k *policyKind) run(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
-	var load overload
-	note := func(err error) {
-		k.p.s.api.noteKind(k.Resource, err)
-		switch {
-		case apierrors.IsNotFound(err):
-			err = nil
-		case apierrors.IsForbidden(err) && !k.listed.Load():
-			k.p.UseLabels(nil) // Pods would wait for ever.
-		}
-		k.failed.Store(&err)
-		load.pause(ctx, err)
-	}
 	from := &cache.ListWatch{
-		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-			list := func() (runtime.Object, error) {
-				list, err := k.list(ctx, o)
-				// The CRD is not installed. A starting API server returns 503 instead.
-				if apierrors.IsNotFound(err) {
-					err = errors.Join(err, k.Replace(nil, ""))
-				}
-				note(err)
-				return list, err
-			}
-			return crdwatch.Retry(ctx, k.p.s.core, k.Resource+"."+k.Group, list)
-		},
-		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-			w, err := k.served().Watch(ctx, o)
-			note(err)
-			return w, err
+		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return k.list(ctx, o) },
+		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (apiwatch.Interface, error) {
+			return k.served().Watch(ctx, o)
 		},
 	}
-	cache.NewReflectorWithOptions(from, &unstructured.Unstructured{}, k, cache.ReflectorOptions{
-		Name: k.Resource, Backoff: &wait.Backoff{Duration: retryFirst, Cap: retryMost, Steps: 10, Factor: 2, Jitter: 1},
-	}).RunWithContext(ctx)
+	watch.Run(ctx, watch.Kind{
+		Name: k.Resource, Example: &unstructured.Unstructured{}, From: from,
+		CRD: k.Resource + "." + k.Group, CRDClient: k.p.s.core, EmptyIfAbsent: true, Listed: k.note, Watched: k.note,
+	}, k)
+}
+
+// note records the outcome of a request.
+func (k *policyKind) note(err error) {
+	k.p.s.api.noteKind(k.Resource, err)
+	switch {
+	case apierrors.IsNotFound(err):
+		err = nil
+	case apierrors.IsForbidden(err) && !k.listed.Load():
+		k.p.UseLabels(nil) // Pods would wait for ever.
+	}
+	k.failed.Store(&err)
 }
 
 func (k *policyKind) ref(o *unstructured.Unstructured) policy.Ref {

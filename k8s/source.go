@@ -16,12 +16,10 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/wait"
-	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
-	"causeway/k8s/internal/crdwatch"
+	"causeway/k8s/internal/watch"
 	"causeway/lb"
 )
 
@@ -146,47 +144,21 @@ type kind[T object] struct {
 	tables bool
 }
 
-// How long a reflector waits before it tries again: twice as long each time, up to the most, and up to twice that at random, so that not all nodes come
-// at once when the API server is back.
-const (
-	retryFirst = 200 * time.Millisecond
-	retryMost  = 3 * time.Second
-)
-
-// follow starts the reflector of a kind.
+// follow starts watching a kind.
 func follow[T object](ctx context.Context, tasks *errgroup.Group, s *Source, client rest.Interface, k kind[T]) {
-	from := cache.NewFilteredListWatchFromClient(client, k.name, metav1.NamespaceAll, func(o *metav1.ListOptions) {
-		o.LabelSelector = k.labels
-		if k.fields != nil {
-			o.FieldSelector = k.fields.String()
-		}
-	})
-	var load overload
-	watched := &cache.ListWatch{
-		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-			list := func() (runtime.Object, error) {
-				list, err := from.ListWithContext(ctx, o)
-				s.api.noteKind(k.name, err)
-				load.pause(ctx, err)
-				return list, err
-			}
-			if k.crd == "" {
-				return list()
-			}
-			return crdwatch.Retry(ctx, s.core, k.crd, list)
-		},
-		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-			w, err := from.WatchWithContext(ctx, o)
-			s.api.noteKind(k.name, err)
-			load.pause(ctx, err)
-			return w, err
-		},
+	var example T
+	var selected string
+	if k.fields != nil {
+		selected = k.fields.String()
 	}
-	var expected T
-	r := cache.NewReflectorWithOptions(watched, expected, &store[T]{s: s, kind: k, ctx: ctx}, cache.ReflectorOptions{
-		Name: k.name, Backoff: &wait.Backoff{Duration: retryFirst, Cap: retryMost, Steps: 10, Factor: 2, Jitter: 1},
+	note := func(err error) { s.api.noteKind(k.name, err) }
+	tasks.Go(func() error {
+		watch.Run(ctx, watch.Kind{
+			Name: k.name, Example: example, From: watch.From(client, k.name, k.labels, selected),
+			CRD: k.crd, CRDClient: s.core, Listed: note, Watched: note,
+		}, &store[T]{s: s, kind: k, ctx: ctx})
+		return nil
 	})
-	tasks.Go(func() error { r.RunWithContext(ctx); return nil })
 }
 
 // store is where a reflector puts what it gets.

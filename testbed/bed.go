@@ -41,6 +41,9 @@ type Options struct {
 	Unconnected bool
 	// Kubernetes runs a control plane in each cluster and a kubelet on each node.
 	Kubernetes bool
+	// Gateway installs Gateway API and runs a controller with an address pool in
+	// each cluster. It requires Kubernetes, and excludes Bare.
+	Gateway bool
 	// NodeGrace is how long Kubernetes waits for a heartbeat before marking a
 	// node and its pods not ready. Zero keeps its default of 50 s.
 	NodeGrace time.Duration

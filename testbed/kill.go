@@ -32,11 +32,12 @@ const (
 	kindAPIServer         = partAPIServer
 	kindControllerManager = partControllerManager
 	kindScheduler         = partScheduler
+	kindController        = partController
 )
 
 // Victim identifies a component for [Bed.Kill] and [Bed.Start].
 type Victim struct {
-	Kind    string // "agent", "kvstore", "node", "cluster", "wireguard", "proxy", "kubelet", "apiserver", "controller-manager" or "scheduler"
+	Kind    string // "agent", "kvstore", "node", "cluster", "wireguard", "proxy", "controller", "kubelet", "apiserver", "controller-manager" or "scheduler"
 	Cluster string
 	Node    string // empty for cluster-wide components
 }
@@ -45,7 +46,7 @@ type Victim struct {
 // depending on the kind.
 func ParseVictim(kind, where string) (Victim, error) {
 	switch kind {
-	case kindKVStore, kindCluster, kindAPIServer, kindControllerManager, kindScheduler:
+	case kindKVStore, kindCluster, kindAPIServer, kindControllerManager, kindScheduler, kindController:
 		if err := validateCluster(where); err != nil {
 			return Victim{}, fmt.Errorf("name the cluster that is meant: %w", err)
 		}
@@ -54,7 +55,7 @@ func ParseVictim(kind, where string) (Victim, error) {
 		n, err := ParseNode(where)
 		return Victim{Kind: kind, Cluster: n.Cluster, Node: n.Node}, err
 	}
-	return Victim{}, fmt.Errorf("%q is nothing that can be killed and started: write agent, kvstore, node, cluster, wireguard, proxy, kubelet, apiserver, controller-manager or scheduler", kind)
+	return Victim{}, fmt.Errorf("%q is nothing that can be killed and started: write agent, kvstore, node, cluster, wireguard, proxy, controller, kubelet, apiserver, controller-manager or scheduler", kind)
 }
 
 func (v Victim) String() string {
@@ -103,7 +104,7 @@ func (b *Bed) killAt(ctx context.Context, v Victim) (at time.Time, err error) {
 				return errNoKubernetes
 			}
 			return b.killProcess(ctx, s.cgroup(cgroupKubelet(v.Cluster, v.Node)), n.Kubelet, v)
-		case kindAPIServer, kindControllerManager, kindScheduler:
+		case kindAPIServer, kindControllerManager, kindScheduler, kindController:
 			return b.killPart(ctx, s, c, v)
 		}
 		m, err := s.machines(v, false)
@@ -206,7 +207,7 @@ func (m machines) processes() (ps []*Process) {
 	if m.store {
 		ps = append(ps, m.cluster.KVStore.Process)
 		if k := m.cluster.Kubernetes; k != nil {
-			for _, part := range controlPlane {
+			for _, part := range k.parts() {
 				ps = append(ps, k.Processes[part])
 			}
 		}
@@ -255,7 +256,7 @@ func (b *Bed) startAt(ctx context.Context, v Victim, begun func(time.Time)) erro
 			return b.startCluster(ctx, s, v, begun)
 		case kindKVStore:
 			return b.restartKVStore(ctx, s, c, v, begun)
-		case kindAPIServer, kindControllerManager, kindScheduler:
+		case kindAPIServer, kindControllerManager, kindScheduler, kindController:
 			return b.restartPart(ctx, s, c, v, begun)
 		case kindWireGuard, kindProxy:
 			return fmt.Errorf("%v is started by the node's agent, as soon as that runs", v)

@@ -68,8 +68,10 @@ type KubernetesState struct {
 	Port uint16 `json:"port"`
 	// NodeGrace saves [Options.NodeGrace] for controller-manager restarts.
 	NodeGrace time.Duration `json:"nodeGrace,omitempty"`
+	// Gateway means that the cluster has a controller, as in [Options.Gateway].
+	Gateway bool `json:"gateway,omitempty"`
 	// Processes is keyed by component: etcd, apiserver, controller-manager,
-	// scheduler, forward.
+	// scheduler, controller, forward.
 	Processes map[string]*Process `json:"processes,omitempty"`
 }
 
@@ -162,6 +164,8 @@ func (b *Bed) partCommand(c *ClusterState, part string) []string {
 		return command
 	case partScheduler:
 		return manager("kube-scheduler", b.schedulerKubeconfig(c.Name), schedulerPort)
+	case partController:
+		return b.controllerCommand(c)
 	}
 	panic("no part of a control plane: " + part)
 }
@@ -190,7 +194,7 @@ kind: Policy
 omitStages: [RequestReceived]
 rules:
 - level: Metadata
-  userGroups: ["causeway:agents", "system:serviceaccounts:causeway-system"]
+  userGroups: ["causeway:agents", "causeway:controllers", "system:serviceaccounts:causeway-system"]
 `
 
 // AuditLog returns the path of the API server's audit log of agent requests,
@@ -304,6 +308,9 @@ func (b *Bed) recordPart(ctx context.Context, cluster, part string, p *Process) 
 
 // waitPart asks a part for its health until it is well.
 func (b *Bed) waitPart(ctx context.Context, c *ClusterState, part string, p *Process) error {
+	if part == partController {
+		return b.waitController(ctx, c.Name, p)
+	}
 	client, err := b.kubernetesHTTP(c)
 	if err != nil {
 		return err
@@ -380,7 +387,8 @@ type KubernetesStatus struct {
 	Server string `json:"server"`
 	// Version is the API server's version, or empty if it does not respond.
 	Version string `json:"version,omitempty"`
-	// Parts is keyed by component: etcd, apiserver, controller-manager, scheduler.
+	// Parts is keyed by component: etcd, apiserver, controller-manager, scheduler
+	// and, with a gateway, controller.
 	Parts map[string]ProcessStatus `json:"parts"`
 	// Problems of the control plane and its nodes.
 	Problems []string `json:"problems"`
@@ -389,7 +397,7 @@ type KubernetesStatus struct {
 // kubernetesStatus asks a cluster's API server how it and its nodes are.
 func (b *Bed) kubernetesStatus(ctx context.Context, c *ClusterState) *KubernetesStatus {
 	st := &KubernetesStatus{Server: apiServerURL(loopback, c.Kubernetes.Port), Parts: map[string]ProcessStatus{}, Problems: []string{}}
-	for _, part := range controlPlane {
+	for _, part := range c.Kubernetes.parts() {
 		st.Parts[part] = processStatus(c.Kubernetes.Processes[part], c.KVStore.Address, b.kvstoreNS(c.Name), b.partLog(c.Name, part))
 	}
 	for _, part := range slices.Sorted(maps.Keys(st.Parts)) {

@@ -141,6 +141,7 @@ func (b *Bed) certifyControlPlane(c *ClusterState, authority *pki.Authority, now
 	}
 	for file, user := range map[string]pki.Request{
 		b.managerKubeconfig(c.Name): userControllerManager, b.schedulerKubeconfig(c.Name): userScheduler,
+		b.controllerKubeconfig(c.Name): userController,
 	} {
 		if err := b.writeKubeconfig(file, c, authority, user, now); err != nil {
 			return err

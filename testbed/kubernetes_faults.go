@@ -27,6 +27,9 @@ func (b *Bed) killPart(ctx context.Context, s *State, c *ClusterState, v Victim)
 	if c.Kubernetes == nil {
 		return errNoKubernetes
 	}
+	if v.Kind == kindController && !c.Kubernetes.Gateway {
+		return errNoController
+	}
 	return b.killProcess(ctx, s.cgroup(cgroupPart(c.Name, v.Kind)), c.Kubernetes.Processes[v.Kind], v)
 }
 
@@ -35,6 +38,8 @@ func (b *Bed) restartPart(ctx context.Context, s *State, c *ClusterState, v Vict
 	switch {
 	case c.Kubernetes == nil:
 		return errNoKubernetes
+	case v.Kind == kindController && !c.Kubernetes.Gateway:
+		return errNoController
 	case c.KVStore.Down:
 		return fmt.Errorf("the machine of %v is down; start it with: clustermesh testbed start cluster %s", v, c.Name)
 	case c.Kubernetes.Processes[v.Kind].alive():
@@ -59,7 +64,10 @@ func (b *Bed) restartKubernetes(ctx context.Context, s *State, c *ClusterState) 
 			return err
 		}
 	}
-	return b.startControlPlane(ctx, s, c)
+	if err := b.startControlPlane(ctx, s, c); err != nil || !c.Kubernetes.Gateway {
+		return err
+	}
+	return b.startParts(ctx, s, c, partController)
 }
 
 // stopped returns the parts of a cluster's Kubernetes that do not run.
@@ -67,7 +75,7 @@ func (k *KubernetesState) stopped() (parts []string) {
 	if k == nil {
 		return nil
 	}
-	for _, part := range append(slices.Clone(controlPlane), partForward) {
+	for _, part := range append(slices.Clone(k.parts()), partForward) {
 		if !k.Processes[part].alive() {
 			parts = append(parts, part)
 		}
@@ -79,7 +87,7 @@ func (k *KubernetesState) stopped() (parts []string) {
 func (s *State) storeCgroups(c *ClusterState) []string {
 	cgroups := []string{s.cgroup(plan.CgroupKVStore(c.Name))}
 	if c.Kubernetes != nil {
-		for _, part := range controlPlane {
+		for _, part := range c.Kubernetes.parts() {
 			cgroups = append(cgroups, s.cgroup(cgroupPart(c.Name, part)))
 		}
 	}

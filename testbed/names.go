@@ -220,6 +220,9 @@ func (o *Options) validate(l layout) error {
 	if o.Bare && !o.Kubernetes {
 		return errors.New("a bare test-bed is one of Kubernetes clusters: add --kubernetes")
 	}
+	if o.Gateway && (!o.Kubernetes || o.Bare) {
+		return errors.New("--gateway needs --kubernetes and excludes --bare; in a bare test-bed, use clustermesh install --gateway")
+	}
 	if o.KubernetesProgram != "" && !o.Kubernetes {
 		return errors.New("a program for Kubernetes is named, and no Kubernetes is asked for: add --kubernetes")
 	}

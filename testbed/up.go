@@ -159,6 +159,12 @@ func (b *Bed) up(ctx context.Context, o *Options) error {
 	if err := b.startClusters(ctx, s, tell); err != nil {
 		return err
 	}
+	if o.Gateway {
+		if err := b.eachCluster(ctx, s, b.bringUpGateway); err != nil {
+			return err
+		}
+		tell("Gateway API is installed, and %s ready", count(len(s.Clusters), "controller")+verb(len(s.Clusters), " is", " are"))
+	}
 	if err := b.startNodes(ctx, s, o, nodes, tell); err != nil {
 		return err
 	}

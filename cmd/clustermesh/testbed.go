@@ -91,7 +91,8 @@ removes leftovers from a killed run, and cleans up if it fails or is interrupted
 
 With --kubernetes, each cluster also runs a real API server, controller manager and
 scheduler. Each node runs a kubelet whose containers are plain processes. These are
-built from source on first use, which takes a few minutes.`,
+built from source on first use, which takes a few minutes. --gateway adds Gateway API,
+Ingress and an address pool that the external host ("testbed exec world") can reach.`,
 		Example: `  clustermesh testbed up
   clustermesh testbed up --clusters north,south,far --nodes 3
   clustermesh testbed up --unconnected
@@ -104,6 +105,9 @@ built from source on first use, which takes a few minutes.`,
   # Run Kubernetes, optionally with another CNI plugin in west
   clustermesh testbed up --kubernetes
   clustermesh testbed up --kubernetes --network west=chained
+
+  # Add Gateway API, Ingress and LoadBalancer Services
+  clustermesh testbed up --kubernetes --gateway
 
   # Run Kubernetes without Causeway, to try the installer
   clustermesh testbed up --kubernetes --bare --nodes 3
@@ -129,6 +133,7 @@ built from source on first use, which takes a few minutes.`,
 	cmd.Flags().Var(encryptionsFlag{&o}, "encryption", "encryption as `[CLUSTER=]MODE`: all, inter-cluster or off (repeatable)")
 	cmd.Flags().BoolVar(&o.Unconnected, "unconnected", false, "do not connect the clusters")
 	cmd.Flags().BoolVar(&o.Kubernetes, "kubernetes", false, "run Kubernetes in every cluster")
+	cmd.Flags().BoolVar(&o.Gateway, "gateway", false, "with --kubernetes, install Gateway API and run a controller with an address pool")
 	cmd.Flags().Var(networksFlag{&o}, "network", "Kubernetes pod network as `[CLUSTER=]MODE`: cni, or chained after the bridge and host-local plugins (repeatable)")
 	cmd.Flags().BoolVar(&o.SameRanges, "same-ranges", false, "use the same pod and Service CIDRs in all clusters")
 	cmd.Flags().BoolVar(&o.Bare, "bare", false, "with --kubernetes, do not install Causeway")

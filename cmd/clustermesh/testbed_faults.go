@@ -25,7 +25,7 @@ func newTestbedKillCommand() *cobra.Command {
   proxy      a node's L7 proxy; the agent restarts it
 
 With Kubernetes, it can also be kubelet, apiserver, controller-manager or scheduler.
-Containers survive their kubelet.`,
+Containers survive their kubelet. With --gateway, it can also be controller.`,
 		Example: `  clustermesh testbed kill agent east/node1
   clustermesh testbed kill kvstore west
   clustermesh testbed kill node west/node2
@@ -49,7 +49,7 @@ func newTestbedStartCommand() *cobra.Command {
 		Use:   "start COMPONENT CLUSTER[/NODE]",
 		Short: "Restart a killed process, node or cluster",
 		Long: `Start a component and wait until it is healthy. COMPONENT is agent, kvstore, node,
-cluster, kubelet, apiserver, controller-manager or scheduler.
+cluster, controller, kubelet, apiserver, controller-manager or scheduler.
 
 A node restarts with its pods. For a cluster, every stopped component is started. An
 agent that cannot reach etcd only needs to respond.`,

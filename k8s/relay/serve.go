@@ -73,7 +73,7 @@ func (s *Server) Run(ctx context.Context) error {
 	defer running.Wait()
 	for _, kind := range []Kind{Queries, Commands} {
 		running.Go(func() {
-			follow(ctx, unansweredOf(s.client, kind, s.listener(kind).installed.Store), kind,
+			follow(ctx, unansweredOf(s.client, kind, s.listener(kind).installed.Store),
 				func(o *session) { s.ring(ctx, &running, kind, o) }, s.drop)
 		})
 	}

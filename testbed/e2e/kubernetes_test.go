@@ -36,7 +36,7 @@ func kubernetesUp() (bed *testbed.Bed, err error) {
 	program, err := realBinary()
 	if err == nil {
 		bed, err = testbed.Up(context.Background(), testbed.Options{
-			Dir: kubernetesDir, Clusters: []string{"east", "west"}, Nodes: 2, Binary: program, Kubernetes: true, Ephemeral: true, Timeout: kubernetesUpWait,
+			Dir: kubernetesDir, Clusters: []string{"east", "west"}, Nodes: 2, Binary: program, Kubernetes: true, Gateway: true, Ephemeral: true, Timeout: kubernetesUpWait,
 			// Tests kill API servers, and a busy machine can take a minute to start
 			// one. No heartbeat arrives meanwhile, and Kubernetes would call
 			// healthy pods not ready.

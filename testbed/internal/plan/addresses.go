@@ -76,6 +76,17 @@ func PublicAddresses(c identity.ClusterID, n int) []netip.Prefix {
 	}
 }
 
+// PoolSize is the number of load balancer IPs per cluster and IP family.
+const PoolSize = 64
+
+// PoolAddresses returns a cluster's load balancer IPs 198.19.C.N and
+// 2001:db8:C:1::N.
+func PoolAddresses(c identity.ClusterID, n int) []netip.Addr {
+	six := PublicAddresses(c, 0)[1].Addr().As16()
+	six[7], six[15] = 1, byte(n)
+	return []netip.Addr{netip.AddrFrom4([4]byte{198, 19, byte(c), byte(n)}), netip.AddrFrom16(six)}
+}
+
 const KVStorePort = 2379
 
 func KVStoreEndpoint(a netip.Addr) string { return netip.AddrPortFrom(a, KVStorePort).String() }

@@ -1,4 +1,4 @@
-package k8s
+package watch
 
 import (
 	"syscall"
@@ -16,7 +16,7 @@ func TestOverloadedServerIsSpared(t *testing.T) {
 		requests := func(err error, during time.Duration) (n int) {
 			for began := time.Now(); time.Since(began) < during; n++ {
 				o.pause(t.Context(), err)
-				time.Sleep(retryMost)
+				time.Sleep(lastRetry)
 			}
 			return n
 		}

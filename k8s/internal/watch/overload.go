@@ -1,4 +1,4 @@
-package k8s
+package watch
 
 import (
 	"context"
@@ -11,18 +11,18 @@ import (
 )
 
 const (
-	// overloadAfter is how long an API server may fail before it is spared: one that
-	// starts does so for some seconds.
+	// overloadAfter is how long an API server may fail before retries slow down.
+	// One that is starting fails for some seconds.
 	overloadAfter = 15 * time.Second
-	// overloadMost is the longest pause, which is client-go's own; up to twice that at random.
+	// overloadMost is the longest pause, as in client-go. Jitter can double it.
 	overloadMost = 30 * time.Second
 )
 
-// overload spares an API server that answers and cannot serve. One that is away is
-// asked again soon, which costs it nothing. It belongs to one reflector.
+// overload slows one reflector's retries while the API server responds with 429
+// or 5xx. Retrying an unreachable server costs it nothing, so that stays fast.
 type overload struct{ since time.Time }
 
-// pause takes what came of a request, and returns when the next one may follow.
+// pause records the outcome of a request, and waits until the next is allowed.
 func (o *overload) pause(ctx context.Context, err error) {
 	var answer apierrors.APIStatus
 	if !errors.As(err, &answer) || answer.Status().Code != http.StatusTooManyRequests && answer.Status().Code < http.StatusInternalServerError {

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"fmt"
+
+	"causeway/controller"
+	"causeway/controller/pool"
+	"causeway/gateway"
+	"causeway/k8s/install"
+
+	"github.com/spf13/cobra"
+)
+
+type controllerFlags struct {
+	controller.Config
+	gateway                     gateway.Config
+	enabled, remove             bool
+	pool                        []string
+	addresses, ingress, logging string
+}
+
+func newControllerCommand() *cobra.Command {
+	var f controllerFlags
+	cmd := &cobra.Command{
+		Use:   "controller",
+		Short: "Run the cluster's controller",
+		Long: `Run the controller until SIGINT or SIGTERM. "clustermesh install" deploys it.
+
+With --gateway it implements Gateway API and Ingress. With --address-pool it assigns
+addresses to LoadBalancer Services. Replicas elect a leader in the cluster's etcd, and
+agents keep serving while no replica runs.`,
+		Example: `  clustermesh controller --kubeconfig controller.kubeconfig --gateway \
+    --etcd-endpoints https://172.29.1.2:2379 --ca ca.crt --ca-key ca.key \
+    --address-pool 192.0.2.64/27`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg, err := f.config()
+			switch {
+			case err != nil:
+				return err
+			case f.remove:
+				return controller.Remove(cmd.Context(), cfg)
+			}
+			return controller.Run(cmd.Context(), cfg)
+		},
+	}
+	flags := cmd.Flags()
+	flags.BoolVar(&f.enabled, "gateway", false, "implement Gateway API and Ingress")
+	flags.StringSliceVar(&f.pool, "address-pool", nil, "`ADDRESSES` for LoadBalancer Services, as CIDR or FIRST-LAST (repeatable)")
+	flags.StringVar(&f.addresses, "gateway-addresses", string(gateway.LoadBalancer), "default address `MODE` of gateways: loadbalancer or nodes")
+	flags.StringVar(&f.ingress, "ingress-mode", "shared", "default load balancer `MODE` of Ingresses: shared or dedicated")
+	flags.BoolVar(&f.gateway.Chained, "chained", false, "the agents run in chained mode")
+	flags.StringVar(&f.gateway.Namespace, "namespace", install.DefaultNamespace, "`NAMESPACE` of the Service that Ingresses share")
+	flags.StringSliceVar(&f.Etcd.Endpoints, "etcd-endpoints", nil, "`URLS` of the cluster's etcd (required)")
+	flags.StringVar(&f.Etcd.CAFile, "ca", "", "the cluster's CA certificate `FILE` (required)")
+	flags.StringVar(&f.Etcd.CAKeyFile, "ca-key", "", "CA key `FILE`, to issue the etcd client certificate in memory")
+	flags.StringVar(&f.Etcd.CertFile, "cert", "", "etcd client certificate `FILE`, instead of --ca-key")
+	flags.StringVar(&f.Etcd.KeyFile, "key", "", "etcd client key `FILE`, with --cert")
+	flags.StringVar(&f.Kubeconfig, "kubeconfig", "", "kubeconfig `FILE` (default: the pod's service account)")
+	flags.StringVar(&f.Context, "context", "", "kubeconfig context `NAME`")
+	flags.StringVar(&f.HealthSocket, "health-socket", "", "Unix socket `PATH` for \"controller ready\"")
+	flags.StringVar(&f.logging, "log-level", "info", "log `LEVEL`: debug, info, warn or error")
+	flags.BoolVar(&f.remove, "remove", false, "delete all gateway configuration and generated Services, release the pool's addresses, and exit")
+	require(cmd, "etcd-endpoints", "ca")
+	cmd.MarkFlagsRequiredTogether("cert", "key")
+	cmd.MarkFlagsMutuallyExclusive("ca-key", "cert")
+	cmd.MarkFlagsOneRequired("ca-key", "cert")
+	cmd.AddCommand(newControllerReadyCommand())
+	return cmd
+}
+
+func (f *controllerFlags) config() (cfg controller.Config, err error) {
+	cfg = f.Config
+	if cfg.Pool, err = pool.Parse(f.pool); err != nil {
+		return cfg, usageError("--address-pool: %v", err)
+	}
+	f.gateway.Addresses, f.gateway.DedicatedIngress = gateway.AddressMode(f.addresses), f.ingress == "dedicated"
+	switch {
+	case f.gateway.Addresses != gateway.LoadBalancer && f.gateway.Addresses != gateway.Nodes:
+		return cfg, usageError("--gateway-addresses %q: must be loadbalancer or nodes", f.addresses)
+	case f.ingress != "shared" && f.ingress != "dedicated":
+		return cfg, usageError("--ingress-mode %q: must be shared or dedicated", f.ingress)
+	case f.enabled:
+		cfg.Gateway = &f.gateway
+	}
+	cfg.Log, err = newLogger(f.logging)
+	return cfg, err
+}
+
+func newControllerReadyCommand() *cobra.Command {
+	var socket string
+	cmd := &cobra.Command{
+		Use:   "ready",
+		Short: "Check whether a controller is ready",
+		Long: `Exit with 0 if the controller has listed all objects and can reach etcd, whether it is
+the leader or on standby. Otherwise print the reason. This is the readiness probe.`,
+		Example: "  clustermesh controller ready --health-socket /run/controller/health.sock",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := controller.Ready(cmd.Context(), socket); err != nil {
+				return err
+			}
+			_, err := fmt.Fprintln(cmd.OutOrStdout(), "ready")
+			return err
+		},
+	}
+	cmd.Flags().StringVar(&socket, "health-socket", "", "the controller's health socket `PATH` (required)")
+	require(cmd, "health-socket")
+	return cmd
+}

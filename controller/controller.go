@@ -1,0 +1,159 @@
+// Package controller does the work that happens once per Kubernetes cluster and
+// needs more privileges than agents have.
+//
+// Every replica caches the objects. The one that is elected in the cluster's
+// etcd translates Gateway API and Ingress objects, and assigns load balancer
+// IPs. Agents keep serving the stored rows while no controller runs.
+package controller
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"causeway/controller/pool"
+	"causeway/gateway"
+	"causeway/internal/routing/publish"
+	"causeway/k8s"
+	"causeway/k8s/objects"
+	"causeway/kvstore"
+)
+
+// Config configures a controller.
+type Config struct {
+	// Kubeconfig and Context select the API server. If both are empty, the pod's
+	// service account is used.
+	Kubeconfig, Context string
+	Etcd                Etcd
+	// Gateway enables Gateway API and Ingress. Its InPool is set from Pool.
+	Gateway *gateway.Config
+	// Pool holds the addresses for LoadBalancer Services. It may be empty.
+	Pool pool.Pool
+	// HealthSocket is the Unix socket that [Ready] queries, or empty for none.
+	HealthSocket string
+	Log          *slog.Logger
+}
+
+const (
+	// pollInterval is how often the state of the watches is checked.
+	pollInterval = 100 * time.Millisecond
+	// maxStale is how long a leader stays while it cannot watch the API server.
+	maxStale = 5 * time.Second
+)
+
+type controller struct {
+	Config
+	instance string
+	api      *objects.Client
+	store    kvstore.Store
+}
+
+// Run runs a controller until ctx ends. It fails only for a bad configuration,
+// and otherwise waits for the API server and etcd.
+func Run(ctx context.Context, cfg Config) error {
+	c, err := connect(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	defer c.store.Close()
+	tasks, ctx := errgroup.WithContext(ctx)
+	if cfg.HealthSocket != "" {
+		tasks.Go(func() error { return serveHealth(ctx, cfg.HealthSocket, c.problem) })
+	}
+	tasks.Go(func() error { c.api.Run(ctx); return nil })
+	tasks.Go(func() error { return c.campaign(ctx) })
+	return tasks.Wait()
+}
+
+func connect(ctx context.Context, cfg Config) (*controller, error) {
+	rest, err := k8s.RESTConfig(cfg.Kubeconfig, cfg.Context, cfg.Kubeconfig == "" && cfg.Context == "")
+	if err != nil {
+		return nil, err
+	}
+	host, _ := os.Hostname() // It only labels the leader key and Events.
+	c := &controller{Config: cfg, instance: fmt.Sprintf("%s-%d", host, os.Getpid())}
+	if c.api, err = objects.New(objects.Config{REST: rest, Gateway: cfg.Gateway != nil, Instance: c.instance, Log: cfg.Log}); err != nil {
+		return nil, err
+	}
+	store, err := cfg.Etcd.config(cfg.Log)
+	if err != nil {
+		return nil, err
+	}
+	if store.Dial, err = k8s.PodDialer(rest, cfg.Etcd.Endpoints); err != nil {
+		return nil, err
+	}
+	// The connection outlives ctx, so that a shutdown can release the leader key.
+	c.store, err = kvstore.Dial(context.WithoutCancel(ctx), store)
+	return c, err
+}
+
+// problem returns why this replica could not lead now.
+func (c *controller) problem() error {
+	if err := c.api.Problem(); err != nil {
+		return fmt.Errorf("kubernetes: %w", err)
+	}
+	if status := c.store.Status(); !status.Connected || status.Denied {
+		return fmt.Errorf("etcd at %v is unavailable: %s", status.Endpoints, status.LastError)
+	}
+	return nil
+}
+
+// campaign takes part in the election while the cache is current. A leader with
+// an incomplete or stale cache would delete or revert rows.
+func (c *controller) campaign(ctx context.Context) error {
+	for c.awaitCache(ctx) == nil {
+		c.Log.Info("synced with the API server; waiting for leadership")
+		current, cancel := context.WithCancel(ctx)
+		go func() {
+			defer cancel()
+			c.awaitStale(current)
+		}()
+		err := publish.Lead(current, c.store, publish.Config{Holder: c.instance, Log: c.Log}, c.lead)
+		cancel()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitCache returns nil once the cache is current.
+func (c *controller) awaitCache(ctx context.Context) error {
+	warnAt := time.Now().Add(maxStale)
+	for ctx.Err() == nil {
+		problem := c.api.Problem()
+		if problem == nil {
+			return nil
+		}
+		if time.Now().After(warnAt) {
+			warnAt = time.Now().Add(time.Minute)
+			c.Log.Warn("waiting for the API server; the stored configuration stays in effect", "error", problem)
+		}
+		sleep(ctx, pollInterval)
+	}
+	return errors.Join(c.api.Problem(), ctx.Err())
+}
+
+// awaitStale returns when the watches have failed for maxStale, or ctx ends.
+func (c *controller) awaitStale(ctx context.Context) {
+	for healthy := time.Now(); ctx.Err() == nil; sleep(ctx, time.Second) {
+		if problem := c.api.Problem(); problem == nil {
+			healthy = time.Now()
+		} else if time.Since(healthy) > maxStale {
+			c.Log.Warn("leaving the election until the API server is available", "error", problem)
+			return
+		}
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}

@@ -1,0 +1,67 @@
+package controller
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"log/slog"
+	"os"
+	"time"
+
+	"causeway/identity/pki"
+	"causeway/kvstore"
+)
+
+// Etcd describes the connection to the cluster's etcd.
+type Etcd struct {
+	Endpoints []string
+	CAFile    string
+	// With CAKeyFile, the controller issues its own client certificate in memory.
+	// Otherwise it uses CertFile and KeyFile.
+	CAKeyFile, CertFile, KeyFile string
+}
+
+func (e Etcd) config(log *slog.Logger) (kvstore.Config, error) {
+	cfg := kvstore.Config{Endpoints: e.Endpoints, Log: log}
+	if e.CAKeyFile == "" {
+		cfg.CAFile, cfg.CertFile, cfg.KeyFile = e.CAFile, e.CertFile, e.KeyFile
+		return cfg, nil
+	}
+	ca, err := e.authority()
+	if err != nil {
+		return cfg, err
+	}
+	roots := x509.NewCertPool()
+	roots.AddCert(ca.Cert)
+	cfg.TLS = &tls.Config{
+		RootCAs: roots, MinVersion: tls.VersionTLS12,
+		// A certificate for each connection never needs renewal.
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			pair, err := ca.Issue(pki.Request{User: pki.UserAgent}, time.Now())
+			if err != nil {
+				return nil, err
+			}
+			cert, err := pair.TLS()
+			return &cert, err
+		},
+	}
+	return cfg, nil
+}
+
+// authority accepts any file mode, because a non-root pod reads a Secret volume
+// through its group.
+func (e Etcd) authority() (*pki.Authority, error) {
+	cert, err := os.ReadFile(e.CAFile)
+	if err != nil {
+		return nil, fmt.Errorf("read the CA certificate: %w", err)
+	}
+	key, err := os.ReadFile(e.CAKeyFile)
+	if err != nil {
+		return nil, fmt.Errorf("read the CA key: %w", err)
+	}
+	ca, err := pki.ParseAuthority(cert, key)
+	if err != nil {
+		return nil, fmt.Errorf("CA %s with key %s: %w", e.CAFile, e.CAKeyFile, err)
+	}
+	return ca, nil
+}

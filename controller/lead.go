@@ -1,0 +1,67 @@
+package controller
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"causeway/internal/routing"
+	"causeway/internal/routing/publish"
+	"causeway/k8s/objects"
+)
+
+// reminderInterval is how often the Events of Services without an address are
+// repeated, because Kubernetes retains Events for only an hour.
+const reminderInterval = 10 * time.Minute
+
+// task derives rows and API writes from objects. It lives for one term.
+type task interface {
+	// update takes changed objects, with nil for deleted ones. The first call has
+	// every object, and returns every row. It queues nothing: the returned
+	// function does, after the rows have been queued.
+	update(changed map[routing.ID]objects.Object) (rows []routing.Change, write func(*objects.Writer))
+}
+
+// lead runs the tasks for one term. Rows go to etcd without delay. Writes to the
+// API server wait for them, so a status never reports what is not stored.
+func (c *controller) lead(ctx context.Context, term *publish.Term) error {
+	if err := c.api.Problem(); err != nil {
+		return err
+	}
+	feed, writer := c.api.Follow(), c.api.NewWriter()
+	defer feed.Close()
+	var writing sync.WaitGroup
+	defer writing.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	writing.Go(func() { writer.Run(ctx, term.Wait) })
+
+	// Without a pool, this task only takes back what an earlier pool assigned.
+	addresses := newAddresses(c.Pool)
+	tasks := []task{addresses}
+	if c.Gateway != nil {
+		tasks = append(tasks, newGateways(*c.Gateway, c.Pool))
+	}
+	reminder := time.NewTicker(reminderInterval)
+	defer reminder.Stop()
+	for {
+		changed := feed.Take()
+		var rows []routing.Change
+		var writes []func(*objects.Writer)
+		for _, t := range tasks {
+			more, write := t.update(changed)
+			rows, writes = append(rows, more...), append(writes, write)
+		}
+		term.Write(rows)
+		for _, write := range writes {
+			write(writer)
+		}
+		select {
+		case <-feed.Ready():
+		case <-reminder.C:
+			addresses.warn(writer, addresses.allocator.Waiting())
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}

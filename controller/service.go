@@ -1,0 +1,121 @@
+package controller
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/controller/pool"
+	"causeway/gateway"
+)
+
+const (
+	// PoolClass is the spec.loadBalancerClass that selects the address pool.
+	PoolClass = "causeway.io/pool"
+	// conditionAssigned marks a Service whose addresses are from the pool. Its
+	// message lists them, which reveals if another controller has replaced them.
+	conditionAssigned = "causeway.io/AddressAssigned"
+)
+
+// requestAnnotations list requested addresses, in order of precedence.
+var requestAnnotations = []string{gateway.AnnotationRequestedIPs, "lbipam.cilium.io/ips", "io.cilium/lb-ipam-ips"}
+
+// relevant reports whether a Service may need or have a load balancer IP.
+func relevant(s *corev1.Service) bool {
+	return s != nil && (s.Spec.Type == corev1.ServiceTypeLoadBalancer || meta.FindStatusCondition(s.Status.Conditions, conditionAssigned) != nil)
+}
+
+func assignedMessage(ingress []corev1.LoadBalancerIngress) string {
+	var names []string
+	for _, in := range ingress {
+		names = append(names, cmp.Or(in.IP, in.Hostname))
+	}
+	return "Assigned from the address pool: " + strings.Join(names, ", ")
+}
+
+// assignedByOther reports whether another controller wrote a Service's addresses.
+func assignedByOther(s *corev1.Service) bool {
+	ingress := s.Status.LoadBalancer.Ingress
+	if class := s.Spec.LoadBalancerClass; len(ingress) == 0 || class != nil && *class == PoolClass {
+		return false
+	}
+	marker := meta.FindStatusCondition(s.Status.Conditions, conditionAssigned)
+	return marker == nil || marker.Message != assignedMessage(ingress)
+}
+
+// requestOf describes a Service to the allocator.
+func requestOf(s *corev1.Service, p pool.Pool) (pool.Service, []pool.Problem) {
+	class := s.Spec.LoadBalancerClass
+	request := pool.Service{
+		Name: s.Namespace + "/" + s.Name, Created: s.CreationTimestamp.Time,
+		Wanted: s.Spec.Type == corev1.ServiceTypeLoadBalancer && !p.Empty() && (class == nil || *class == PoolClass) && !assignedByOther(s),
+	}
+	request.Required = s.Spec.IPFamilyPolicy != nil && *s.Spec.IPFamilyPolicy == corev1.IPFamilyPolicyRequireDualStack
+	for _, family := range s.Spec.IPFamilies {
+		request.Families = append(request.Families, pool.Family(family))
+	}
+	for _, in := range s.Status.LoadBalancer.Ingress {
+		if ip, err := netip.ParseAddr(in.IP); err == nil {
+			request.Status = append(request.Status, ip)
+		}
+	}
+	if p.Empty() && class != nil && *class == PoolClass {
+		return request, []pool.Problem{{Reason: pool.ReasonUnavailable, Message: "There is no address pool: configure one with --address-pool"}}
+	}
+	var err error
+	if request.Requested, err = requestedIPs(s); err != nil && request.Wanted {
+		request.Frozen = true
+		return request, []pool.Problem{{Reason: "InvalidAddressRequest", Message: err.Error()}}
+	}
+	return request, nil
+}
+
+func requestedIPs(s *corev1.Service) (ips []netip.Addr, err error) {
+	source, text := "spec.loadBalancerIP", s.Spec.LoadBalancerIP
+	if i := slices.IndexFunc(requestAnnotations, func(name string) bool { return s.Annotations[name] != "" }); i >= 0 {
+		source, text = "annotation "+requestAnnotations[i], s.Annotations[requestAnnotations[i]]
+	}
+	if text == "" {
+		return nil, nil
+	}
+	const most = 16
+	for field := range strings.SplitSeq(text, ",") {
+		ip, err := netip.ParseAddr(strings.TrimSpace(field))
+		if err != nil || len(ips) == most {
+			return nil, fmt.Errorf("%s is %.200q: expected up to %d IP addresses, separated by commas", source, text, most)
+		}
+		ips = append(ips, ip.Unmap())
+	}
+	return ips, nil
+}
+
+// withAddresses returns a copy of a Service whose status has the pool's
+// addresses, or nil if it needs no change. It keeps another controller's.
+func withAddresses(s *corev1.Service, ips []netip.Addr, now time.Time) *corev1.Service {
+	var ingress []corev1.LoadBalancerIngress
+	for _, ip := range ips {
+		ingress = append(ingress, corev1.LoadBalancerIngress{IP: ip.String(), IPMode: new(corev1.LoadBalancerIPModeVIP)})
+	}
+	marker, message := meta.FindStatusCondition(s.Status.Conditions, conditionAssigned), assignedMessage(ingress)
+	if len(ips) == 0 && marker == nil || len(ips) > 0 && marker != nil && marker.Message == message && assignedMessage(s.Status.LoadBalancer.Ingress) == message {
+		return nil
+	}
+	updated := s.DeepCopy()
+	if !assignedByOther(s) {
+		updated.Status.LoadBalancer.Ingress = ingress
+	}
+	meta.RemoveStatusCondition(&updated.Status.Conditions, conditionAssigned)
+	if len(ips) > 0 {
+		updated.Status.Conditions = append(updated.Status.Conditions, metav1.Condition{
+			Type: conditionAssigned, Status: metav1.ConditionTrue, Reason: "Assigned", Message: message, LastTransitionTime: metav1.NewTime(now),
+		})
+	}
+	return updated
+}

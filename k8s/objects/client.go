@@ -1,0 +1,173 @@
+// Package objects is the controller's access to the API server. A [Client]
+// caches the objects that gateways and the address pool depend on, a [Feed]
+// reports their changes, and a [Writer] queues statuses, Services and Events.
+package objects
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/go-logr/logr"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/serializer"
+	apiwatch "k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/rest"
+	"k8s.io/klog/v2"
+
+	"causeway/internal/routing"
+	"causeway/k8s/internal/watch"
+)
+
+// Config configures a Client.
+type Config struct {
+	REST *rest.Config
+	// Gateway adds the kinds of Gateway API and Ingress, and those that they
+	// refer to. Services and Nodes are always watched.
+	Gateway bool
+	// Instance names this process in Events.
+	Instance string
+	Log      *slog.Logger
+}
+
+// Client caches objects without the fields that the controller does not read.
+// Cached objects must not be modified. It is safe for concurrent use.
+type Client struct {
+	cfg       Config
+	resources map[string]*resource // by kind
+
+	mu   sync.Mutex
+	feed *Feed
+}
+
+// resource is one kind's cache, and its reflector's store.
+type resource struct {
+	kind
+	c       *Client
+	clients []rest.Interface // by version
+	served  atomic.Int32     // index of the version in use
+
+	// Guarded by c.mu.
+	objects        map[routing.ID]Object
+	listed, absent bool
+	failure        error
+}
+
+// New returns a client that is idle until Run is called.
+func New(cfg Config) (*Client, error) {
+	c := &Client{cfg: cfg, resources: map[string]*resource{}}
+	all := kinds(cfg.Gateway)
+	rc := rest.CopyConfig(cfg.REST)
+	rc.QPS, rc.WarningHandler = -1, rest.NoWarnings{} // The Writer's queues limit the rate.
+	rc.UserAgent, rc.NegotiatedSerializer = FieldManager, serializer.NewCodecFactory(newScheme(all)).WithoutConversion()
+	shared, err := rest.HTTPClientFor(rc)
+	if err != nil {
+		return nil, fmt.Errorf("kubernetes: %w", err)
+	}
+	for _, k := range all {
+		r := &resource{kind: k, c: c, objects: map[routing.ID]Object{}}
+		rc.APIPath, rc.AcceptContentTypes = "/apis", runtime.ContentTypeProtobuf+","+runtime.ContentTypeJSON
+		if k.group == "" {
+			rc.APIPath = "/api"
+		}
+		if k.custom() {
+			rc.AcceptContentTypes = runtime.ContentTypeJSON
+		}
+		for _, version := range k.versions {
+			rc.GroupVersion = new(k.in(version))
+			client, err := rest.RESTClientForConfigAndClient(rc, shared)
+			if err != nil {
+				return nil, fmt.Errorf("kubernetes: %w", err)
+			}
+			r.clients = append(r.clients, client)
+		}
+		c.resources[k.name()] = r
+	}
+	return c, nil
+}
+
+// Run watches the API server until ctx ends. A kind whose CRD is not installed
+// has no objects until it is.
+func (c *Client) Run(ctx context.Context) {
+	ctx = klog.NewContext(ctx, logr.Discard()) // Problem reports failures.
+	var tasks sync.WaitGroup
+	for _, r := range c.resources {
+		k := watch.Kind{Name: r.resource, Example: r.example, From: r, Listed: r.noteList, Watched: r.note}
+		if r.custom() {
+			k.CRD, k.CRDClient, k.EmptyIfAbsent = r.resource+"."+r.group, r.clients[0], true
+		}
+		tasks.Go(func() { watch.Run(ctx, k, r) })
+	}
+	tasks.Wait()
+}
+
+// Problem returns why the cache is incomplete or may be stale, or nil.
+func (c *Client) Problem() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var waiting error
+	for _, name := range slices.Sorted(maps.Keys(c.resources)) {
+		switch r := c.resources[name]; {
+		case r.failure != nil:
+			return fmt.Errorf("cannot watch %s: %w", r.resource, r.failure)
+		case !r.listed:
+			waiting = fmt.Errorf("%s have not been listed yet", r.resource)
+		}
+	}
+	return waiting
+}
+
+// Get returns a cached object, or nil.
+func (c *Client) Get(id routing.ID) Object {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r := c.resources[id.Kind]; r != nil {
+		return r.objects[id]
+	}
+	return nil
+}
+
+func (r *resource) client() rest.Interface { return r.clients[r.served.Load()] }
+
+func (r *resource) ListWithContext(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+	return watch.FirstServed(&r.served, len(r.clients), func(i int) (runtime.Object, error) {
+		return watch.From(r.clients[i], r.resource, "", r.fields).ListWithContext(ctx, o)
+	})
+}
+
+func (r *resource) WatchWithContext(ctx context.Context, o metav1.ListOptions) (apiwatch.Interface, error) {
+	return watch.From(r.client(), r.resource, "", r.fields).WatchWithContext(ctx, o)
+}
+
+func (r *resource) note(err error) {
+	r.c.mu.Lock()
+	defer r.c.mu.Unlock()
+	switch {
+	case errors.Is(err, context.Canceled), apierrors.IsResourceExpired(err), apierrors.IsGone(err):
+	case r.custom() && apierrors.IsNotFound(err):
+		r.failure = nil
+	default:
+		r.failure = err
+	}
+}
+
+func (r *resource) noteList(err error) {
+	r.note(err)
+	r.c.mu.Lock()
+	defer r.c.mu.Unlock()
+	switch log := r.c.cfg.Log; {
+	case apierrors.IsNotFound(err) && !r.absent:
+		r.absent = true
+		log.Warn("a CRD is not installed or serves no supported version; waiting for it", "crd", r.resource+"."+r.group, "versions", r.versions)
+	case err == nil && r.absent:
+		r.absent = false
+		log.Info("a CRD is now served", "crd", r.resource+"."+r.group, "version", r.versions[r.served.Load()])
+	}
+}

@@ -1,0 +1,127 @@
+package testbed
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"causeway/controller"
+	"causeway/identity/pki"
+	"causeway/k8s/install"
+	"causeway/testbed/internal/plan"
+)
+
+// partController is Causeway's controller. It runs next to the control plane.
+const partController = "controller"
+
+var errNoController = errors.New("this test-bed has no controller: start it with clustermesh testbed up --kubernetes --gateway")
+
+// userController has only the RBAC rules of an installed controller.
+var userController = pki.Request{User: install.ControllerName, Groups: []string{"causeway:controllers"}}
+
+// AddressRange is an inclusive range of IP addresses.
+type AddressRange struct{ First, Last netip.Addr }
+
+func (r AddressRange) String() string { return r.First.String() + "-" + r.Last.String() }
+
+// AddressPool returns the IPv4 and the IPv6 range that the cluster's controller
+// assigns to LoadBalancer Services. They are on the external host's link.
+func (c *ClusterState) AddressPool() (ranges []AddressRange) {
+	last := plan.PoolAddresses(c.ID, plan.PoolSize)
+	for i, first := range plan.PoolAddresses(c.ID, 1) {
+		ranges = append(ranges, AddressRange{first, last[i]})
+	}
+	return ranges
+}
+
+// ControllerLog returns the path of the log of a cluster's controller.
+func (b *Bed) ControllerLog(cluster string) string { return b.partLog(cluster, partController) }
+
+func (l layout) controllerKubeconfig(cluster string) string {
+	return l.kubernetes(cluster, "controller.kubeconfig")
+}
+
+func (l layout) controllerSocket(cluster string) string { return l.path(cluster, "controller.sock") }
+
+// parts lists the processes on the control plane's machine, other than the
+// cluster's own etcd.
+func (k *KubernetesState) parts() []string {
+	if k.Gateway {
+		return append(controlPlane[:len(controlPlane):len(controlPlane)], partController)
+	}
+	return controlPlane
+}
+
+func (b *Bed) controllerCommand(c *ClusterState) []string {
+	ca := filepath.Join(b.pki(c.Name), caFile)
+	return []string{
+		b.binary(), "controller", "--gateway", "--address-pool=" + joined(c.AddressPool()), fmt.Sprintf("--chained=%t", c.Chained),
+		"--etcd-endpoints=https://" + plan.KVStoreEndpoint(c.KVStore.Address), "--ca=" + ca + ".crt", "--ca-key=" + ca + ".key",
+		"--kubeconfig=" + b.controllerKubeconfig(c.Name), "--health-socket=" + b.controllerSocket(c.Name),
+	}
+}
+
+// waitController waits until the controller is ready or, if it cannot be because
+// etcd or the API server is down, only until it responds.
+func (b *Bed) waitController(ctx context.Context, cluster string, p *Process) error {
+	s, err := b.readState()
+	if err != nil {
+		return err
+	}
+	c, err := s.cluster(cluster)
+	if err != nil {
+		return err
+	}
+	socket, degraded := b.controllerSocket(cluster), s.withoutAPIServer(cluster) || !c.KVStore.Process.alive()
+	return waitWell(ctx, "controller of cluster "+cluster, b.ControllerLog(cluster), p, func(ctx context.Context) error {
+		if err := controller.Ready(ctx, socket); !degraded || !errors.Is(err, controller.ErrNotReady) {
+			return err
+		}
+		return nil
+	})
+}
+
+// bringUpGateway installs Gateway API and starts a cluster's controller.
+func (b *Bed) bringUpGateway(ctx context.Context, s *State, c *ClusterState) error {
+	rules, err := json.Marshal(install.ControllerRules(true))
+	if err != nil {
+		return err
+	}
+	apply := func(manifest string) error {
+		return b.runTool(ctx, c.Name, manifest, "kubectl", "apply", "--server-side", "--validate=false", "--field-manager=testbed", "-f", "-")
+	}
+	if err := apply(string(install.GatewayCRDs()) + fmt.Sprintf(controllerManifest, install.ControllerName, rules, install.DefaultNamespace)); err != nil {
+		return fmt.Errorf("install Gateway API in cluster %s: %w", c.Name, err)
+	}
+	// The GatewayClass is rejected until its CRD is established.
+	for err = apply(string(install.GatewayClasses())); err != nil; err = apply(string(install.GatewayClasses())) {
+		if ctx.Err() != nil || !strings.Contains(err.Error(), "no matches for kind") && !strings.Contains(err.Error(), "could not find") {
+			return fmt.Errorf("create the gateway classes in cluster %s: %w", c.Name, err)
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+	return b.startParts(ctx, s, c, partController)
+}
+
+const controllerManifest = `
+---
+apiVersion: v1
+kind: Namespace
+metadata: {name: %[3]s}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: %[1]s}
+rules: %[2]s
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: %[1]s}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: %[1]s}
+subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: %[1]s}]
+`
