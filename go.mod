@@ -64,6 +64,7 @@ require (
 
 require (
 	github.com/pires/go-proxyproto v0.8.1 // indirect
+	golang.org/x/crypto/x509roots/fallback v0.0.0-20261030153154-30a33513ff6d // indirect
 	sigs.k8s.io/gateway-api v1.6.3 // indirect
 )
 

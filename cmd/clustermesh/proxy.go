@@ -32,7 +32,10 @@ proxy when it is needed and restarts it if it fails.
 
 With --agent, the proxy gets its configuration from the agent and inherits its
 listeners. For tests and benchmarks, --standalone reads the same newline-delimited JSON
-from a file and listens on the Service addresses.`,
+from a file and listens on the Service addresses.
+
+With --gateway, it serves Gateways and Ingresses instead of Services. With --agent it
+then drops root privileges before it accepts a connection.`,
 		Example: `  clustermesh proxy --standalone services.ndjson --admin /tmp/proxy.sock
   curl --unix-socket /tmp/proxy.sock http://proxy/v1/ports`,
 		Args: cobra.NoArgs,
@@ -46,6 +49,11 @@ from a file and listens on the Service addresses.`,
 				return usageError("--listeners: want the number of listening sockets that are inherited, 1 or more")
 			}
 			cfg.File, cfg.Standalone = standalone, standalone != ""
+			if cfg.Gateway && !cfg.Standalone {
+				if err := confineGateway(&cfg); err != nil {
+					return err
+				}
+			}
 			if cfg.Log, err = newLogger(level); err != nil {
 				return err
 			}
@@ -68,6 +76,7 @@ from a file and listens on the Service addresses.`,
 	}
 	f := c.Flags()
 	f.StringVar(&cfg.Agent, "agent", "", "agent `SOCKET` to read configuration from")
+	f.BoolVar(&cfg.Gateway, "gateway", false, "serve Gateways and Ingresses instead of Services")
 	f.StringVar(&cfg.Admin, "admin", "", "`SOCKET` for the admin API")
 	f.IntVar(&listeners, "listeners", 0, "number of inherited listeners, starting at file descriptor 3")
 	f.StringVar(&standalone, "standalone", "", "read Services from `FILE` and listen on their addresses")

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/transport"
 )
 
 const (
@@ -113,6 +114,8 @@ func (p *proxy) serveConn(c *connection) {
 		next = p.serveHTTP(&c.client, p.engines.between(speaksHTTP1, c.client.Port.Route().App))
 	case idleHTTP2:
 		next = p.serveHTTP(&c.client, p.engines.http2)
+	case routedHTTP1, routedHTTP2:
+		next = p.serveRouted(&c.client, c.rest == routedHTTP2)
 	case silent:
 		next = p.serveClient(&c.client)
 	default:
@@ -145,6 +148,9 @@ func (p *proxy) speaks(c *connection) {
 // serveNew serves a connection that was just accepted.
 func (p *proxy) serveNew(client *exchange.Client) rest {
 	client.Frontend, client.Address = addrPort(client.Conn.LocalAddr()), addrPort(client.Conn.RemoteAddr())
+	if p.cfg.Gateway {
+		return p.serveGateway(client)
+	}
 	if p.isDetour(client.Frontend) {
 		return p.serveDetour(client)
 	}
@@ -160,7 +166,7 @@ func (p *proxy) serveNew(client *exchange.Client) rest {
 	if !p.cfg.Standalone {
 		// The datapath refuses connections to a port without backends, so it has
 		// learned of the first one before this proxy.
-		p.await(func() bool { return len(client.Port.Endpoints()) > 0 })
+		p.await(func() bool { return len(client.Port.Endpoints()) > 0 || p.filters.HasRoutes(client.Port) })
 	}
 	p.identify(client)
 	client.Guard = p.gate.Service(client.Address)
@@ -199,7 +205,7 @@ func (p *proxy) await(there func() bool) bool {
 	ctx, cancel := context.WithTimeout(p.life, frontendWait)
 	defer cancel()
 	for {
-		changed := p.table.Changed()
+		changed := p.feed.next()
 		if there() {
 			return true
 		}
@@ -223,8 +229,6 @@ func addrPort(a net.Addr) netip.AddrPort {
 
 // reset closes a connection so that its client sees that nobody has served it.
 func reset(conn net.Conn) {
-	if tcp, ok := conn.(*net.TCPConn); ok {
-		tcp.SetLinger(0)
-	}
+	transport.Abort(conn)
 	conn.Close()
 }

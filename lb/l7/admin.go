@@ -76,8 +76,11 @@ func listenUnix(path string) (net.Listener, error) {
 
 func (p *proxy) adminCalls() http.Handler {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(p.observer, prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "causeway_l7_connections", Help: "Open client connections."},
-		func() float64 { return float64(p.count.Load()) }))
+	connections := prometheus.GaugeOpts{Name: "causeway_l7_connections", Help: "Open client connections."}
+	if p.cfg.Gateway {
+		connections = prometheus.GaugeOpts{Name: "causeway_gateway_connections", Help: "Open client connections."}
+	}
+	registry.MustRegister(p.observer, prometheus.NewGaugeFunc(connections, func() float64 { return float64(p.count.Load()) }))
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/proxy", func(w http.ResponseWriter, _ *http.Request) { answer(w, p.status()) })
 	mux.HandleFunc("GET /v1/ports", func(w http.ResponseWriter, _ *http.Request) { answer(w, p.portStatus()) })

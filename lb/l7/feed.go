@@ -167,6 +167,13 @@ func (f *feed) keep(u *state.Update) {
 	}
 }
 
+// next returns a channel that is closed when more updates have been applied.
+func (f *feed) next() <-chan struct{} {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.changed
+}
+
 func (f *feed) report(problem string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

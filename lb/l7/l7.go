@@ -25,6 +25,11 @@ type Config struct {
 	// Standalone listens on each frontend's address and port, for use without an
 	// agent that passes in listeners.
 	Standalone bool
+	// Gateway serves Gateways and Ingresses instead of Services.
+	Gateway bool
+	// Confine, if set, drops privileges. It is called once the admin sockets are
+	// open, before any state or connection is read.
+	Confine func() error
 	// Admin is the Unix socket of the admin API (admin.go). Empty disables it.
 	Admin  string
 	Limits exchange.Limits

@@ -2,6 +2,7 @@ package l7
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
 	"sync"
@@ -15,6 +16,7 @@ import (
 	"causeway/lb/l7/health"
 	"causeway/lb/l7/http1"
 	"causeway/lb/l7/http2"
+	"causeway/lb/l7/internal/filter"
 	"causeway/lb/l7/observe"
 	"causeway/lb/l7/state"
 	"causeway/lb/l7/translate"
@@ -30,16 +32,20 @@ var theEngines = engines{http1.Serve, http2.Serve, translate.Serve}
 
 // proxy is one run.
 type proxy struct {
-	cfg      Config
-	engines  engines
-	table    *balance.Table
-	feed     *feed
-	gate     *gate.Gate
-	dns      *dns.Proxy
-	detours  *balance.Port
-	env      *exchange.Env
-	observer *observe.Observer
-	started  time.Time
+	cfg     Config
+	engines engines
+	table   *balance.Table
+	feed    *feed
+	gate    *gate.Gate
+	dns     *dns.Proxy
+	detours *balance.Port
+	filters *filter.Filters
+	// unrouted and serverTLS are for a gateway's connections.
+	unrouted  *balance.Port
+	serverTLS *tls.Config
+	env       *exchange.Env
+	observer  *observe.Observer
+	started   time.Time
 
 	draining  chan struct{}
 	drainOnce sync.Once
@@ -62,7 +68,7 @@ type proxy struct {
 }
 
 func newProxy(cfg Config) (*proxy, error) {
-	observer, err := observe.New(observe.Config{Log: cfg.Log, AccessLog: cfg.AccessLog, OTLP: cfg.OTLP, TracePercent: cfg.TracePercent, Version: cfg.Version})
+	observer, err := observe.New(observe.Config{Log: cfg.Log, AccessLog: cfg.AccessLog, OTLP: cfg.OTLP, TracePercent: cfg.TracePercent, Version: cfg.Version, Gateway: cfg.Gateway})
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +85,9 @@ func newProxy(cfg Config) (*proxy, error) {
 	p.life, p.cut = context.WithCancel(context.Background())
 	p.gate, p.detours = gate.New(cfg.OpenMaps, cfg.Log), p.table.Unbalanced(detours)
 	p.dns = &dns.Proxy{Gate: p.gate, Dial: p.dialOnward, Log: cfg.Log}
-	p.feed = newFeed(p.table, p.applyPolicies, cfg.Log)
+	p.filters = filter.New(p.life, filter.Config{Table: p.table, Observer: observer, Dial: p.dial, Log: cfg.Log})
+	p.unrouted, p.serverTLS = p.table.Unbalanced(unrouted), p.filters.ServerConfig()
+	p.feed = newFeed(p.table, p.applyRules, cfg.Log)
 	p.env = &exchange.Env{Dial: p.dial, Observer: observer, Limits: cfg.Limits, Draining: p.draining, Log: cfg.Log}
 	if cfg.Limits.Connections > 0 {
 		p.slots = make(chan struct{}, cfg.Limits.Connections)
@@ -99,6 +107,11 @@ func (p *proxy) run(ctx context.Context) error {
 		return err
 	}
 	defer admin.close()
+	if p.cfg.Confine != nil {
+		if err := p.cfg.Confine(); err != nil {
+			return err
+		}
+	}
 
 	var work sync.WaitGroup
 	defer work.Wait()
@@ -236,6 +249,12 @@ func (p *proxy) keepTime(ctx context.Context) {
 // dialAsNode connects to a backend in this node's own name.
 func (p *proxy) dialAsNode(ctx context.Context, e *balance.Endpoint) (net.Conn, error) {
 	return p.dial(ctx, e, state.Client{Identity: p.table.Self().HostIdentity})
+}
+
+// applyRules applies the updates that are not about ports and backends.
+func (p *proxy) applyRules(updates []state.Update) error {
+	p.filters.Apply(updates)
+	return p.applyPolicies(updates)
 }
 
 func (p *proxy) readState(ctx context.Context) error {

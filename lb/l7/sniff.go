@@ -94,6 +94,9 @@ const (
 	silent         // its client has said nothing yet
 	idleHTTP1      // its client speaks HTTP/1, and has no request
 	idleHTTP2      // its client speaks HTTP/2, and has none
+	// routedHTTP1 and routedHTTP2 are the same for a client that has a router.
+	routedHTTP1
+	routedHTTP2
 )
 
 // serveClient finds out what a client speaks, and has it served so.
@@ -161,6 +164,10 @@ func (p *proxy) serveSpeaker(client *exchange.Client, server *server) rest {
 	}
 	if serve := p.engines.between(speaks, app); serve != nil {
 		server.abandon()
+		if router := p.filters.Service(client); router != nil {
+			client.Router = router
+			return p.serveRouted(client, speaks == speaksHTTP2)
+		}
 		return p.serveHTTP(client, serve)
 	}
 	p.passOn(client, server)

@@ -18,6 +18,11 @@ func (p *proxy) listenToFrontends(ctx context.Context) {
 				wanted[a] = true
 			}
 		}
+		if p.cfg.Gateway {
+			for _, a := range p.filters.Index.Addresses() {
+				wanted[a] = true
+			}
+		}
 		for a, l := range open {
 			if !wanted[a] {
 				p.removeListener(l)

@@ -2,19 +2,26 @@ package l7
 
 import (
 	"cmp"
+	"context"
+	"crypto/tls"
 	"io"
 	"net"
 	"time"
 
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/transport"
 )
+
+// backendHandshake limits a TLS handshake with the backend of a TCP or TLS route.
+const backendHandshake = 10 * time.Second
 
 // server is an open connection to a backend, for one client.
 type server struct {
 	conn     net.Conn
 	endpoint *balance.Endpoint
 	said     []byte // what was read of it already
+	route    any    // for the record
 }
 
 // abandon closes a connection to a backend that nothing was said on.
@@ -51,6 +58,19 @@ func (p *proxy) connect(client *exchange.Client) (*server, error) {
 			return nil, err
 		}
 	}
+}
+
+// encrypt starts TLS on a new backend connection, or abandons it.
+func (p *proxy) encrypt(s *server, cfg *tls.Config) error {
+	ctx, cancel := context.WithTimeout(p.life, backendHandshake)
+	defer cancel()
+	conn := transport.Client(s.conn.(*net.TCPConn), cfg)
+	s.conn = conn
+	err := conn.HandshakeContext(ctx)
+	if err != nil {
+		s.abandon()
+	}
+	return err
 }
 
 // refuse resets a client that no backend can be found for.
@@ -93,7 +113,7 @@ func (p *proxy) passOn(client *exchange.Client, s *server) {
 		return
 	}
 
-	record := exchange.Record{Protocol: exchange.TCP, Client: client, Port: client.Port, Endpoint: s.endpoint, GRPC: -1, Began: time.Now()}
+	record := exchange.Record{Protocol: exchange.TCP, Client: client, Port: client.Port, Endpoint: s.endpoint, GRPC: -1, Began: time.Now(), Route: s.route}
 	p.observer.Begin(client.Port, exchange.TCP)
 	done := make(chan struct{})
 	go func() {

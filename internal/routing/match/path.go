@@ -125,3 +125,11 @@ func looseReading(path []byte) ([]byte, error) {
 	}
 	return resolveDots(loose), nil
 }
+
+// Climbs reports whether any server could find a ".." segment in a path whose
+// escapes are normalized.
+func Climbs(path []byte) bool {
+	whole := append(append([]byte("/"), path...), '/')
+	_, err := looseReading(whole)
+	return err != nil || bytes.Contains(whole, []byte("/../"))
+}

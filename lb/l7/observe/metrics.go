@@ -29,6 +29,10 @@ var (
 
 // Describe implements prometheus.Collector.
 func (o *Observer) Describe(to chan<- *prometheus.Desc) {
+	r := o.routeDescs()
+	for _, d := range []*prometheus.Desc{r.requests, r.duration, r.retries, r.in, r.out, r.unmirrored, rejectedDesc} {
+		to <- d
+	}
 	for _, d := range []*prometheus.Desc{requestsDesc, inFlightDesc, durationDesc, retriesDesc, ejectionsDesc, inDesc, outDesc, tcpDesc, tcpOpenDesc, localDesc, unknownDesc} {
 		to <- d
 	}
@@ -37,6 +41,9 @@ func (o *Observer) Describe(to chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector. It sums a port's IPv4 and IPv6
 // counters, since users see them as one port.
 func (o *Observer) Collect(to chan<- prometheus.Metric) {
+	if o.collectRoutes(to); o.cfg.Gateway {
+		return
+	}
 	to <- prometheus.MustNewConstMetric(unknownDesc, prometheus.CounterValue, float64(o.unknown.Load()))
 	s := sums{values: map[sumKey]float64{}, took: map[[3]string]*tookSum{}}
 	for _, p := range o.livePorts() {

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"causeway/internal/routing"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 )
@@ -26,6 +27,9 @@ type Config struct {
 	OTLP         string
 	TracePercent float64
 	Version      string
+	// Gateway counts by route only. Counters by port would take more memory than
+	// everything else that a gateway keeps for a route.
+	Gateway bool
 }
 
 // Observer implements exchange.Observer.
@@ -37,6 +41,11 @@ type Observer struct {
 	mu    sync.Mutex
 	ports map[*balance.Port]*portCounters
 
+	routes     routeSet
+	inFlight   atomic.Int64 // of a gateway
+	unmirrored atomic.Uint64
+	rejected   sync.Map // reason → *atomic.Uint64
+
 	tapMu sync.Mutex
 	taps  atomic.Pointer[[]*Tap] // nil: none
 }
@@ -46,6 +55,7 @@ var _ exchange.Observer = (*Observer)(nil)
 // New returns an Observer. The caller must close it.
 func New(cfg Config) (*Observer, error) {
 	o := &Observer{cfg: cfg, ports: map[*balance.Port]*portCounters{}}
+	o.routes.byRoute = map[routing.ID]map[ruleKey]*Route{}
 	if cfg.OTLP != "" {
 		var err error
 		if o.tracing, err = newTracing(cfg); err != nil {
@@ -78,14 +88,27 @@ func (o *Observer) Unknown() { o.unknown.Add(1) }
 
 // Begin counts a request or TCP connection as in flight.
 func (o *Observer) Begin(port *balance.Port, protocol exchange.Protocol) {
+	if o.cfg.Gateway {
+		o.inFlight.Add(1)
+		return
+	}
 	o.port(port).underWay(protocol).Add(1)
 }
 
 // End counts a finished request, and passes it to the access log, taps and tracer.
 func (o *Observer) End(r *exchange.Record) {
-	port := o.port(r.Port)
-	port.underWay(r.Protocol).Add(-1)
-	port.count(r)
+	if o.cfg.Gateway {
+		o.inFlight.Add(-1)
+	} else {
+		port := o.port(r.Port)
+		port.underWay(r.Protocol).Add(-1)
+		port.count(r)
+	}
+	if route, _ := routeOf(r); route != nil {
+		route.count(r)
+	} else if o.cfg.Gateway {
+		o.Route(routing.ID{}, routing.ID{}, "").count(r) // It could not be parsed.
+	}
 	if o.cfg.AccessLog > 0 && rand.Float64()*100 < o.cfg.AccessLog {
 		o.log(r)
 	}
@@ -99,6 +122,7 @@ func (o *Observer) End(r *exchange.Record) {
 
 // InFlight returns the number of requests in progress.
 func (o *Observer) InFlight() (n int) {
+	n = int(o.inFlight.Load())
 	for _, p := range o.livePorts() {
 		n += int(p.requests.Load())
 	}

@@ -78,6 +78,12 @@ func record(r *exchange.Record) state.TapRecord {
 	if t.Client == "" {
 		t.Client = r.Client.Address.String()
 	}
+	if route, client := routeOf(r); route != nil {
+		t.Parent, t.Route, t.Rule = label(route.parent), label(route.route), route.rule
+		if client.IsValid() {
+			t.Client = client.String()
+		}
+	}
 	if r.GRPC >= 0 {
 		t.GRPC = new(r.GRPC)
 	}
@@ -97,6 +103,9 @@ func path(p []byte) string {
 func (o *Observer) log(r *exchange.Record) {
 	t := record(r)
 	attrs := []any{"service", t.Service, "protocol", t.Protocol, "client", t.Client, "method", t.Method, "host", t.Host, "path", t.Path, "status", t.Status}
+	if t.Parent != "" {
+		attrs = append(attrs, "parent", t.Parent, "route", t.Route, "rule", t.Rule)
+	}
 	if t.GRPC != nil {
 		attrs = append(attrs, "grpc", *t.GRPC)
 	}

@@ -86,6 +86,9 @@ func attributes(r *exchange.Record) []attribute.KeyValue {
 	if r.Endpoint != nil {
 		list = append(list, attribute.String("network.peer.address", r.Endpoint.Address().String()), attribute.String("causeway.cluster", r.Endpoint.Target().Cluster))
 	}
+	if route, _ := routeOf(r); route != nil {
+		list = append(list, attribute.String("causeway.route", label(route.route)), attribute.String("causeway.rule", route.rule))
+	}
 	if r.Local != "" {
 		list = append(list, attribute.String("causeway.local", r.Local))
 	}

@@ -92,4 +92,9 @@ type TapRecord struct {
 	Out      int64     `json:"bytesOut"`
 	Took     float64   `json:"tookMs"`
 	Trace    string    `json:"trace,omitempty"` // the trace's ID
+	// Parent (a Gateway or Service) and Route are KIND/NAMESPACE/NAME. Route and
+	// Rule are empty if no rule matched.
+	Parent string `json:"parent,omitempty"`
+	Route  string `json:"route,omitempty"`
+	Rule   string `json:"rule,omitempty"`
 }

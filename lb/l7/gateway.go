@@ -1,0 +1,149 @@
+package l7
+
+import (
+	"context"
+	"errors"
+	"net"
+	"time"
+
+	"causeway/internal/routing"
+	"causeway/internal/routing/match"
+	"causeway/lb"
+	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/filter"
+	"causeway/lb/l7/internal/routed"
+	"causeway/lb/l7/internal/transport"
+	"causeway/lb/l7/state"
+)
+
+// unrouted is the port under which a gateway counts requests without a backend.
+var unrouted = lb.PortKey{Service: lb.Name{Namespace: "causeway", Name: "gateway"}, Protocol: lb.TCP}
+
+// serveGateway serves a new connection to a Gateway. The PROXY header, the TLS
+// handshake and the first bytes of HTTP share one deadline.
+func (p *proxy) serveGateway(client *exchange.Client) rest {
+	var at match.Frontend
+	var protocol routing.Protocol
+	var passthrough bool
+	known := p.await(func() (ok bool) {
+		if at, ok = p.filters.Index.Frontend(client.Frontend); ok {
+			protocol, passthrough = p.filters.Index.Accepts(at.Port)
+		}
+		return protocol != ""
+	})
+	if !known {
+		return p.reject(client, "no listener")
+	}
+	setDeadline(client.Conn, p.cfg.Limits.HeaderTimeout)
+	if expectsProxyHeader(at, client.Address.Addr()) {
+		if err := readProxyHeader(client); err != nil {
+			return p.reject(client, "bad PROXY header")
+		}
+	}
+	router := p.filters.Gateway(client, at)
+	if !router.Admits(at.Gateway) {
+		return p.reject(client, "source not allowed")
+	}
+	client.Port, client.Router = p.unrouted, router
+	client.Pod = state.Client{Identity: p.table.Self().HostIdentity}
+	switch protocol {
+	case routing.HTTP:
+		return p.servePlain(client)
+	case routing.TCP:
+		if l, _ := router.ListenerFor(""); l != nil {
+			return p.serveStream(client, router.Stream(l, nil))
+		}
+		return p.reject(client, "no listener")
+	}
+	if passthrough {
+		var sni string
+		sni, client.Read = serverName(client.Conn, client.Read)
+		if l, name := router.ListenerFor(sni); l != nil && l.Passthrough {
+			return p.serveStream(client, router.Stream(l, name))
+		}
+	}
+	return p.terminate(client, router)
+}
+
+func (p *proxy) reject(client *exchange.Client, reason string) rest {
+	p.observer.Rejected(reason)
+	p.cfg.Log.Debug("connection rejected", "client", client.Address, "address", client.Frontend, "reason", reason)
+	reset(client.Conn)
+	return ended
+}
+
+// servePlain tells HTTP/1 from HTTP/2 with prior knowledge.
+func (p *proxy) servePlain(client *exchange.Client) rest {
+	for sniff(client.Read) == unclear {
+		if p.readMore(client) != nil {
+			return ended // as load balancers' health checks do
+		}
+	}
+	setDeadline(client.Conn, 0)
+	return p.serveRouted(client, sniff(client.Read) == speaksHTTP2)
+}
+
+// serveRouted serves a client that has a router.
+func (p *proxy) serveRouted(client *exchange.Client, http2 bool) rest {
+	switch {
+	case !routed.Serve(p.life, p.env, client, http2):
+		return ended
+	case http2:
+		return routedHTTP2
+	default:
+		return routedHTTP1
+	}
+}
+
+// terminate completes a TLS handshake and serves what is inside.
+func (p *proxy) terminate(client *exchange.Client, router *filter.Conn) rest {
+	tcp, ok := client.Conn.(*net.TCPConn)
+	if !ok {
+		return ended
+	}
+	conn := transport.Server(tcp, client.Read, p.serverTLS)
+	if timeout := p.cfg.Limits.HeaderTimeout; timeout > 0 {
+		conn.SetWriteDeadline(time.Now().Add(timeout))
+	}
+	// Without a context that ends, crypto/tls needs no goroutine to watch it.
+	if err := conn.HandshakeContext(router.HandshakeContext(context.Background())); err != nil {
+		reason := "TLS handshake failed"
+		if late := net.Error(nil); errors.As(err, &late) && late.Timeout() {
+			reason = "TLS handshake timeout"
+		}
+		p.observer.Rejected(reason)
+		p.cfg.Log.Debug(reason, "client", client.Address, "address", client.Frontend, "error", err)
+		return ended
+	}
+	conn.SetDeadline(time.Time{})
+	client.Conn, client.Read = conn, nil
+	session := conn.ConnectionState()
+	l := router.Established(session)
+	if l.Protocol == routing.TLS {
+		_, name := router.ListenerFor(session.ServerName)
+		return p.serveStream(client, router.Stream(l, name))
+	}
+	return p.serveRouted(client, session.NegotiatedProtocol == "h2")
+}
+
+// serveStream forwards a connection of a TCP or TLS route.
+func (p *proxy) serveStream(client *exchange.Client, to filter.Stream) rest {
+	setDeadline(client.Conn, 0)
+	if to.Port != nil {
+		client.Port = to.Port
+		s, err := p.connect(client)
+		if err == nil && to.TLS != nil {
+			err = p.encrypt(s, to.TLS)
+		}
+		if err == nil {
+			s.route = to.Route
+			p.passOn(client, s)
+			return ended
+		}
+		p.cfg.Log.Debug("failed to connect to a backend", "port", to.Port.Key(), "error", err)
+	}
+	p.observer.Begin(client.Port, exchange.TCP)
+	p.observer.End(&exchange.Record{Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(), Local: to.Reason, Route: to.Route})
+	reset(client.Conn)
+	return ended
+}

@@ -1,0 +1,132 @@
+package filter
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"causeway/internal/routing"
+	"causeway/lb/l7/exchange"
+)
+
+// authTimeout limits a request to an authorization server.
+const authTimeout = 10 * time.Second
+
+// externalServers reaches authorization servers that are not Services.
+var externalServers = sync.OnceValue(func() *http.Transport {
+	dialer := net.Dialer{Timeout: authTimeout, Control: rejectNodeLocal}
+	return &http.Transport{
+		DialContext: dialer.DialContext, TLSClientConfig: &tls.Config{RootCAs: systemCAs()}, TLSHandshakeTimeout: authTimeout,
+		DisableCompression: true, MaxIdleConnsPerHost: 64, IdleConnTimeout: sideIdle, MaxResponseHeaderBytes: maxSideHeaders,
+	}
+})
+
+// awsMetadata6 is the one metadata address in common use that is not link-local.
+var awsMetadata6 = netip.MustParseAddr("fd00:ec2::254")
+
+// rejectNodeLocal keeps a route's author from using the proxy, which runs in the
+// node's network namespace, to reach what only the node may.
+func rejectNodeLocal(_, address string, _ syscall.RawConn) error {
+	to, err := netip.ParseAddrPort(address)
+	if a := to.Addr().Unmap(); err != nil || !a.IsGlobalUnicast() || a == awsMetadata6 {
+		return fmt.Errorf("an authorization server cannot be at %s, which is local to the node: use a Service", address)
+	}
+	return nil
+}
+
+func (r *request) authorize(a *routing.Auth, b *backend) {
+	ctx, cancel := context.WithTimeout(r.ctx, authTimeout)
+	defer cancel()
+	response, err := r.ask(ctx, a, b)
+	if err != nil {
+		// The URL may have the request's query in it.
+		if u := (*url.Error)(nil); errors.As(err, &u) {
+			err = u.Err
+		}
+		r.conn.f.warn("authorization request failed", "route", r.entry.Rule.Route.ID, "error", err)
+		r.respond(http.StatusInternalServerError, "authorization failed")
+		return
+	}
+	defer discard(response)
+	pass := func(name string) {
+		for _, value := range response.Header.Values(name) {
+			r.editResponse(exchange.Add, name, value)
+		}
+	}
+	switch status := response.StatusCode; {
+	case status/100 == 2:
+		r.adopt(a.ResponseHeaders, response.Header)
+		pass("set-cookie")
+	case status == http.StatusUnauthorized && a.SignIn != "":
+		pass("set-cookie")
+		r.editResponse(exchange.Set, "location", r.substitute(a.SignIn))
+		r.respond(http.StatusFound, "sign-in required")
+	case status == http.StatusUnauthorized || status == http.StatusForbidden:
+		pass("www-authenticate")
+		r.respond(status, "not authorized")
+	default:
+		r.conn.f.warn("authorization server sent an unexpected status", "route", r.entry.Rule.Route.ID, "status", status)
+		r.respond(http.StatusInternalServerError, "authorization failed")
+	}
+}
+
+// adopt replaces request headers by the authorization server's. The client's own
+// go even if the server sent none, also with underscores, which CGI equates.
+func (r *request) adopt(names []string, from http.Header) {
+	for _, name := range names {
+		name = strings.ToLower(name)
+		r.removeHeader(name)
+		r.removeHeader(strings.ReplaceAll(name, "-", "_"))
+		for _, value := range from.Values(name) {
+			r.plan.Request = append(r.plan.Request, exchange.Edit{Op: exchange.Add, Name: name, Value: value})
+		}
+	}
+}
+
+func (r *request) ask(ctx context.Context, a *routing.Auth, b *backend) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(ctx, cmp.Or(a.Method, http.MethodGet), r.substitute(a.URL), nil)
+	if err != nil {
+		return nil, err
+	}
+	h := editedHeaders(r.message, r.plan.Request)
+	// ingress-nginx's names, and those that servers written for Traefik read.
+	h.Set("X-Original-URL", r.scheme()+"://"+string(r.Authority)+r.uri())
+	h.Set("X-Original-Method", string(r.Method))
+	h.Set("X-Auth-Request-Redirect", r.uri())
+	h.Set("X-Original-URI", r.uri())
+	h.Set("X-Forwarded-Uri", r.uri())
+	h.Set("X-Forwarded-Method", string(r.Method))
+	h.Set("X-Forwarded-Host", string(r.Authority))
+	request.Header = h
+	if b == nil {
+		return externalServers().RoundTrip(request)
+	}
+	to, ok := r.destination(b, exchange.HTTP1)
+	if !ok {
+		return nil, fmt.Errorf("the Service port %s does not exist", b.ServicePort)
+	}
+	return r.conn.f.side.send(to, request)
+}
+
+// uri is the normalized path with the query, which is what the backend gets.
+func (r *request) uri() string { return string(r.withQuery(append([]byte{}, r.Path...))) }
+
+func (r *request) substitute(text string) string {
+	if !strings.Contains(text, "$") {
+		return text
+	}
+	return strings.NewReplacer(
+		"$scheme", r.scheme(), "$host", string(r.Host), "$http_host", string(r.Authority),
+		"$request_uri", r.uri(), "$escaped_request_uri", url.QueryEscape(r.uri()),
+	).Replace(text)
+}

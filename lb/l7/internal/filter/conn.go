@@ -1,0 +1,204 @@
+package filter
+
+import (
+	"context"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"causeway/internal/routing"
+	"causeway/internal/routing/match"
+	"causeway/lb"
+	"causeway/lb/l7/balance"
+	"causeway/lb/l7/exchange"
+)
+
+// Conn is the [exchange.Router] of one client connection.
+type Conn struct {
+	f      *Filters
+	client *exchange.Client
+	// address is the client's IP as text.
+	address string
+
+	// Of a connection to a Gateway:
+	port     match.Port
+	internal bool
+	tls      *session // nil in plain text
+
+	// Of a connection to a Service:
+	service   routing.ServicePort
+	namespace string
+}
+
+// Gateway returns the router of a connection to a Gateway.
+func (f *Filters) Gateway(client *exchange.Client, at match.Frontend) *Conn {
+	return &Conn{f: f, client: client, address: client.Address.Addr().String(), port: at.Port, internal: at.Internal}
+}
+
+// Service returns the router of a connection to a Service, or nil if its port
+// has no routes.
+func (f *Filters) Service(client *exchange.Client) *Conn {
+	if !f.HasRoutes(client.Port) {
+		return nil
+	}
+	namespace, _, _ := strings.Cut(client.Pod.Endpoint, "/")
+	return &Conn{f: f, client: client, address: client.Address.Addr().String(), service: servicePort(client.Port), namespace: namespace}
+}
+
+// HasRoutes reports whether any route has a port as its parent.
+func (f *Filters) HasRoutes(p *balance.Port) bool { return f.Index.IsParent(servicePort(p)) }
+
+func servicePort(p *balance.Port) routing.ServicePort {
+	return routing.ServicePort{Service: p.Key().Service, Port: p.Key().Port}
+}
+
+func (c *Conn) inMesh() bool { return c.service.Port != "" }
+
+// Admits reports whether a Gateway's source ranges include the client.
+func (c *Conn) Admits(g *routing.Gateway) bool {
+	return c.internal || len(g.SourceRanges) == 0 || contains(g.SourceRanges, c.client.Address.Addr())
+}
+
+func contains(cidrs []netip.Prefix, a netip.Addr) bool {
+	return slices.ContainsFunc(cidrs, func(p netip.Prefix) bool { return p.Contains(a) })
+}
+
+// request is the state of one call of Route. It must stay on the stack.
+type request struct {
+	match.Request
+	conn    *Conn
+	message exchange.Message
+	plan    *exchange.Plan
+	ctx     context.Context
+
+	gateway *routing.Gateway // nil in the mesh
+	parent  routing.ID
+	entry   *match.Entry
+	// from and https describe the original client, as trusted hops report it.
+	from  netip.Addr
+	https bool
+}
+
+// Route implements [exchange.Router].
+func (c *Conn) Route(m exchange.Message, plan *exchange.Plan) { c.route(c.f.life, false, m, plan) }
+
+func (c *Conn) await(ctx context.Context, m exchange.Message, plan *exchange.Plan) {
+	c.route(ctx, true, m, plan)
+}
+
+func (c *Conn) route(ctx context.Context, mayBlock bool, m exchange.Message, plan *exchange.Plan) {
+	r := request{conn: c, message: m, plan: plan, ctx: ctx, from: c.client.Address.Addr(), https: c.tls != nil}
+	var found match.Result
+	if c.inMesh() {
+		found = r.findInMesh()
+	} else {
+		found = r.findInGateway()
+	}
+	if found.Entry == nil {
+		if plan.Status != 0 {
+			plan.Route = c.f.cfg.Observer.Route(r.parent, routing.ID{}, "")
+		}
+		return
+	}
+	rule := prepared(found.Entry.Rule)
+	if rule.blocks && !mayBlock {
+		// Nothing has had an effect yet, so start again where waiting is allowed.
+		plan.Await = c.await
+		return
+	}
+	r.entry = found.Entry
+	r.serve(rule, found.Canary)
+}
+
+func (r *request) respond(status int, reason string) { r.plan.Status, r.plan.Reason = status, reason }
+
+func (r *request) parse() bool {
+	var err error
+	if r.Request, err = match.Parse(r.message.Method(), r.message.Host(), r.message.Path(), r.message); err != nil {
+		r.respond(http.StatusBadRequest, err.Error())
+	}
+	return err == nil
+}
+
+func (r *request) settle(found match.Result, err error) match.Result {
+	switch {
+	case err != nil:
+		r.respond(http.StatusBadRequest, err.Error())
+	case found.Entry == nil:
+		r.respond(http.StatusNotFound, "no route")
+	default:
+		return found
+	}
+	return match.Result{}
+}
+
+func (r *request) findInGateway() (none match.Result) {
+	c, index := r.conn, r.conn.f.Index
+	r.parent = c.port.Gateway
+	if r.gateway = index.Gateway(c.port.Gateway); r.gateway == nil {
+		r.parent = routing.ID{}
+		return r.settle(none, nil)
+	}
+	if !c.Admits(r.gateway) {
+		r.respond(http.StatusForbidden, "source not allowed")
+		return none
+	}
+	if !r.parse() {
+		return none
+	}
+	l := index.Listener(c.port, r.Host)
+	if l == nil {
+		return r.settle(none, nil)
+	}
+	if !c.serves(l) {
+		r.respond(http.StatusMisdirectedRequest, "misdirected request")
+		return none
+	}
+	return r.settle(index.Find(l, &r.Request))
+}
+
+// serves reports whether the connection was set up for a listener. A client may
+// reuse it for another host, whose listener may require a client certificate.
+func (c *Conn) serves(l *match.Listener) bool {
+	if c.tls == nil {
+		return l.Protocol == routing.HTTP
+	}
+	return l.Protocol == routing.HTTPS && c.tls.validFor(c.f, l)
+}
+
+func (r *request) findInMesh() (none match.Result) {
+	c, index := r.conn, r.conn.f.Index
+	r.parent = routing.ID{Kind: routing.KindService, Namespace: c.service.Service.Namespace, Name: c.service.Service.Name}
+	if !index.AppliesInMesh(c.service, c.namespace) {
+		r.toService()
+		return none
+	}
+	if !r.parse() {
+		return none
+	}
+	found, routed, err := index.FindInMesh(c.service, c.namespace, &r.Request)
+	if !routed {
+		r.toService()
+		return none
+	}
+	return r.settle(found, err)
+}
+
+// toService forwards a request that no route applies to, as if there were none.
+func (r *request) toService() {
+	port := r.conn.client.Port
+	if current, ok := r.conn.f.cfg.Table.Port(port.Key()); ok {
+		port = current
+	}
+	r.plan.Port, r.plan.App = port, port.Route().App
+	r.forwardInMesh()
+}
+
+// family is the IP family of the backends that the connection prefers.
+func (c *Conn) family() lb.Family {
+	if c.inMesh() {
+		return c.client.Port.Key().Family
+	}
+	return lb.IPv4
+}

@@ -1,0 +1,131 @@
+// Package filter is the filter step of all engines: it turns a request into an
+// [exchange.Plan] by the rule that matches it.
+//
+// It holds a proxy's gateway rows and certificates. It sends requests of its own
+// only to mirrors and authorization servers, and never reads or writes a client
+// connection.
+package filter
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"slices"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"causeway/internal/routing"
+	"causeway/internal/routing/match"
+	"causeway/lb"
+	"causeway/lb/l7/balance"
+	"causeway/lb/l7/observe"
+	"causeway/lb/l7/state"
+)
+
+// Config holds the dependencies of [Filters].
+type Config struct {
+	Table    *balance.Table
+	Observer *observe.Observer
+	// Dial connects to a backend on behalf of a client.
+	Dial func(context.Context, *balance.Endpoint, state.Client) (net.Conn, error)
+	Log  *slog.Logger
+}
+
+// Filters is a proxy's routing state. Only Apply is not safe for concurrent use
+// with itself.
+type Filters struct {
+	// Index is for lookups only.
+	Index *match.Index
+
+	cfg          Config
+	life         context.Context
+	certificates certificates
+	backendTLS   backendConfigs
+	limiter      limiter
+	side         sideClient
+	warnings     rate.Sometimes
+
+	// rows maps each row to the number of Resets before it was last sent.
+	rows       map[routing.Key]int
+	generation int
+}
+
+// New returns empty state. Mirrored requests end with ctx.
+func New(ctx context.Context, cfg Config) *Filters {
+	f := &Filters{Index: match.NewIndex(), cfg: cfg, life: ctx, rows: map[routing.Key]int{}}
+	f.side.dial, f.warnings.Interval = cfg.Dial, time.Second
+	context.AfterFunc(ctx, f.side.close)
+	return f
+}
+
+// Apply applies the routing updates and ignores the rest. Rows from before a
+// Reset keep serving until Synced.
+func (f *Filters) Apply(updates []state.Update) {
+	for i := range updates {
+		switch u := &updates[i]; {
+		case u.Reset:
+			f.generation++
+		case u.Synced:
+			for key, generation := range f.rows {
+				if generation != f.generation {
+					f.apply(routing.Change{Gone: &key})
+				}
+			}
+		case u.Routing != nil:
+			f.apply(*u.Routing)
+		}
+	}
+}
+
+func (f *Filters) apply(c routing.Change) {
+	key := c.Key()
+	if f.rows[key] = f.generation; c.Gone != nil {
+		delete(f.rows, key)
+	}
+	if key.Table == routing.Certificates {
+		f.certificates.set(key.ID, c.Certificate)
+		return
+	}
+	adopted := f.newParents(c.Route)
+	f.Index.Apply(c)
+	for _, p := range adopted {
+		f.reconnect(p)
+	}
+	if key.Table == routing.Routes {
+		f.cfg.Observer.KeepRules(key.ID, func(name string) bool {
+			return c.Route != nil && slices.ContainsFunc(c.Route.Rules, func(r routing.Rule) bool { return r.Name == name })
+		})
+	}
+	if key.Table == routing.Gateways && c.Gone != nil {
+		f.cfg.Observer.ForgetParent(key.ID)
+	}
+}
+
+// newParents returns the Service ports of which r is the first route.
+func (f *Filters) newParents(r *routing.Route) (ports []routing.ServicePort) {
+	if r == nil {
+		return nil
+	}
+	for _, p := range r.Parents {
+		if p.Service != (routing.ServicePort{}) && !f.Index.IsParent(p.Service) {
+			ports = append(ports, p.Service)
+		}
+	}
+	return ports
+}
+
+// reconnect makes a port's clients reconnect gracefully, by replacing the port.
+// Their connections have no router, and a gRPC channel would never get one.
+func (f *Filters) reconnect(p routing.ServicePort) {
+	for _, port := range f.cfg.Table.Ports() {
+		if key := port.Key(); key.Service == p.Service && key.Port == p.Port && key.Protocol == lb.TCP {
+			f.cfg.Table.Apply([]state.Update{{RouteGone: &key}, {Route: port.Route()}})
+		}
+	}
+}
+
+// warn logs at most once a second, since clients decide how often it is called.
+func (f *Filters) warn(message string, args ...any) {
+	f.warnings.Do(func() { f.cfg.Log.Warn(message, args...) })
+}

@@ -1,0 +1,130 @@
+package filter
+
+import (
+	"bytes"
+	"cmp"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"causeway/internal/routing"
+	"causeway/internal/routing/match"
+	"causeway/lb/l7/exchange"
+)
+
+// setPath makes the backend see path, with the request's query.
+func (r *request) setPath(path []byte) { r.plan.Path = r.withQuery(append(r.plan.Path[:0], path...)) }
+
+func (r *request) withQuery(target []byte) []byte {
+	switch {
+	case r.Query == nil:
+		return target
+	case bytes.IndexByte(target, '?') >= 0:
+		target = append(target, '&')
+	default:
+		target = append(target, '?')
+	}
+	return append(target, r.Query...)
+}
+
+func (r *request) rewrite(w *routing.Rewrite) {
+	if w.Hostname != "" {
+		r.plan.Host = append(r.plan.Host[:0], w.Hostname...)
+		r.setHeader(forwardedHost, string(r.Authority))
+	}
+	if w.Path != nil {
+		if path, ok := r.editPath(r.plan.Path[:0], w.Path); ok {
+			r.plan.Path = r.withQuery(path)
+		}
+	}
+}
+
+// editPath appends the edited path to an empty buffer, or responds with 400.
+func (r *request) editPath(out []byte, e *routing.PathEdit) ([]byte, bool) {
+	switch {
+	case e.Prefix:
+		out = append(append(out, strings.TrimSuffix(e.Value, "/")...), r.Path[r.entry.PrefixLength():]...)
+	case e.Captures:
+		var ok bool
+		if out, ok = expand(out, e.Value, r.entry.Captures(r.Path)); !ok {
+			r.respond(http.StatusBadRequest, "ambiguous path")
+			return nil, false
+		}
+	default:
+		out = append(out, e.Value...)
+	}
+	if len(out) == 0 || out[0] != '/' {
+		out = append([]byte{'/'}, out...)
+	}
+	return out, true
+}
+
+// expand replaces $1 to $9. It reports false if a group forms a ".." segment, as
+// "/app../x" does under "/app(.*)" and "/static/$1".
+func expand(out []byte, template string, groups [][]byte) ([]byte, bool) {
+	for i := 0; i < len(template); i++ {
+		if template[i] != '$' || i+1 == len(template) || template[i+1] < '0' || template[i+1] > '9' {
+			out = append(out, template[i])
+			continue
+		}
+		i++
+		if n := int(template[i] - '0'); n < len(groups) {
+			group := groups[n]
+			if bytes.HasSuffix(out, []byte("/")) {
+				group = bytes.TrimPrefix(group, []byte("/"))
+			}
+			out = append(out, group...)
+		}
+	}
+	path, _, _ := bytes.Cut(out, []byte("?"))
+	return out, !match.Climbs(path)
+}
+
+func (r *request) redirect(d *routing.Redirect) {
+	if d.IfPlain && r.https {
+		return
+	}
+	location := d.URL
+	if location == "" {
+		path, ok := bytes.Clone(r.Path), true
+		if d.Path != nil {
+			if path, ok = r.editPath(nil, d.Path); !ok {
+				return
+			}
+		}
+		host := cmp.Or(d.Hostname, string(r.Host))
+		if host == "" {
+			r.respond(http.StatusBadRequest, "malformed host")
+			return
+		}
+		scheme := cmp.Or(d.Scheme, r.scheme())
+		if port := r.redirectPort(d); port != "" && port != usualPorts[scheme] {
+			host += ":" + port
+		}
+		location = scheme + "://" + host + string(r.withQuery(path))
+	}
+	r.editResponse(exchange.Set, "location", location)
+	r.respond(cmp.Or(d.Status, http.StatusFound), "redirect")
+}
+
+var usualPorts = map[string]string{"http": "80", "https": "443"}
+
+// redirectPort returns the Location's port, or "" for the scheme's own.
+func (r *request) redirectPort(d *routing.Redirect) string {
+	c := r.conn
+	switch {
+	case d.Port != 0:
+		return strconv.Itoa(int(d.Port))
+	case d.Scheme != "":
+		return ""
+	case c.inMesh():
+		return strconv.Itoa(int(c.client.Frontend.Port()))
+	case r.https != (c.tls != nil) || r.entry.Rule.Route.ID.Kind == routing.KindIngress:
+		// The listener's port is not the one that the client has used.
+		if i := bytes.LastIndexByte(r.Authority, ':'); i >= len(r.Host) {
+			return string(r.Authority[i+1:])
+		}
+		return ""
+	}
+	return strconv.Itoa(int(c.port.Number))
+}

@@ -1,0 +1,185 @@
+package filter
+
+import (
+	"math/bits"
+	"math/rand/v2"
+	"regexp"
+	"strings"
+	"sync/atomic"
+
+	"causeway/internal/routing"
+	"causeway/internal/routing/match"
+	"causeway/lb"
+	"causeway/lb/l7/balance"
+	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/observe"
+)
+
+// rule is a rule in the form that requests use. It is made on first use, so
+// routes without traffic take little memory.
+type rule struct {
+	*match.Rule
+	limits   *exchange.RouteLimits
+	steps    []step
+	backends []backend
+	total    uint64 // of the weights
+	// blocks is set if a step waits for another server.
+	blocks  bool
+	pattern *regexp.Regexp // of a canary's header
+
+	turn     atomic.Uint64
+	counters atomic.Pointer[observe.Route] // under the parent that used it last
+}
+
+// step is a filter with its constant parts prepared.
+type step struct {
+	*routing.Filter
+	edits []exchange.Edit
+	cors  *cors
+	// backend receives a mirror's or an authorization request.
+	backend *backend
+}
+
+type backend struct {
+	*routing.Backend
+	steps []step
+	ports [2]atomic.Pointer[balance.Port] // IPv4, IPv6
+	tls   atomic.Pointer[boundConfig]
+}
+
+func prepared(m *match.Rule) *rule {
+	if r, ok := m.Prepared.Load().(*rule); ok {
+		return r
+	}
+	r := &rule{Rule: m, limits: limitsOf(m.Rule), backends: make([]backend, len(m.Backends))}
+	r.turn.Store(rand.Uint64())
+	r.steps = r.prepareSteps(m.Filters)
+	for i := range m.Backends {
+		b := &r.backends[i]
+		b.Backend, b.steps = &m.Backends[i], r.prepareSteps(m.Backends[i].Filters)
+		r.total += uint64(max(b.Weight, 0))
+	}
+	if m.Canary != nil && m.Canary.HeaderPattern != "" {
+		r.pattern, _ = regexp.Compile(m.Canary.HeaderPattern) // One that is invalid selects nothing.
+	}
+	m.Prepared.CompareAndSwap(nil, r)
+	return m.Prepared.Load().(*rule)
+}
+
+// prepareSteps puts response header edits first, so that they also apply to a
+// redirect that is listed before them.
+func (r *rule) prepareSteps(filters []routing.Filter) []step {
+	var first, rest []step
+	for i := range filters {
+		s := step{Filter: &filters[i]}
+		switch {
+		case s.ResponseHeaders != nil:
+			s.edits = editsOf(s.ResponseHeaders)
+			first = append(first, s)
+			continue
+		case s.RequestHeaders != nil:
+			s.edits = editsOf(s.RequestHeaders)
+		case s.CORS != nil:
+			s.cors = newCORS(s.CORS)
+		case s.Mirror != nil:
+			s.backend = &backend{Backend: &s.Mirror.Backend}
+		case s.Auth != nil:
+			if r.blocks = true; s.Auth.Backend != nil {
+				s.backend = &backend{Backend: s.Auth.Backend}
+			}
+		}
+		rest = append(rest, s)
+	}
+	return append(first, rest...)
+}
+
+func editsOf(h *routing.HeaderEdit) (edits []exchange.Edit) {
+	for _, name := range h.Remove {
+		edits = append(edits, exchange.Edit{Op: exchange.Remove, Name: strings.ToLower(name)})
+	}
+	for _, s := range h.Set {
+		edits = append(edits, exchange.Edit{Op: exchange.Set, Name: strings.ToLower(s.Name), Value: s.Value})
+	}
+	for _, a := range h.Add {
+		edits = append(edits, exchange.Edit{Op: exchange.Add, Name: strings.ToLower(a.Name), Value: a.Value})
+	}
+	return edits
+}
+
+func limitsOf(r *routing.Rule) *exchange.RouteLimits {
+	l := exchange.RouteLimits{Timeout: r.Timeout, AttemptTimeout: r.BackendTimeout, IdleTimeout: r.IdleTimeout, MaxBody: r.MaxBody}
+	if r.Retry != nil {
+		l.Retry = &exchange.RetryRule{Attempts: r.Retry.Attempts, Codes: r.Retry.Codes, Backoff: r.Retry.Backoff}
+	}
+	if l == (exchange.RouteLimits{}) {
+		return nil
+	}
+	return &l
+}
+
+// golden is 2^64 divided by the golden ratio. Its multiples spread evenly, so
+// even a short run of requests is split close to the weights.
+const golden = 0x9E3779B97F4A7C15
+
+// next returns the backend whose turn it is, or nil if none has any weight.
+func (r *rule) next() *backend {
+	if len(r.backends) < 2 {
+		return r.at(0)
+	}
+	return r.at(r.turn.Add(golden))
+}
+
+// at returns the backend whose share of all 64-bit numbers contains point.
+func (r *rule) at(point uint64) *backend {
+	left, _ := bits.Mul64(point, r.total)
+	for i := range r.backends {
+		weight := uint64(max(r.backends[i].Weight, 0))
+		if left < weight {
+			return &r.backends[i]
+		}
+		left -= weight
+	}
+	return nil
+}
+
+func (r *rule) countersUnder(o *observe.Observer, parent routing.ID) *observe.Route {
+	c := r.counters.Load()
+	if c == nil || !c.Counts(parent) {
+		c = o.Route(parent, r.Route.ID, r.Name)
+		r.counters.Store(c)
+	}
+	return c
+}
+
+var families = [2]lb.Family{lb.IPv4, lb.IPv6}
+
+// port returns the backend's port in the preferred family, or in the other if
+// only that has endpoints. It returns nil if the agent has sent neither.
+func (b *backend) port(table *balance.Table, prefer lb.Family) (found *balance.Port) {
+	for i := range families {
+		if prefer == lb.IPv6 {
+			i = 1 - i
+		}
+		p := b.ports[i].Load()
+		if p == nil || isGone(p) {
+			p, _ = table.Port(b.Key(lb.TCP, families[i]))
+			b.ports[i].Store(p)
+		}
+		if p != nil && len(p.Endpoints()) > 0 {
+			return p
+		}
+		if found == nil {
+			found = p
+		}
+	}
+	return found
+}
+
+func isGone(p *balance.Port) bool {
+	select {
+	case <-p.Gone():
+		return true
+	default:
+		return false
+	}
+}

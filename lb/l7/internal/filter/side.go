@@ -1,0 +1,171 @@
+package filter
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"causeway/lb"
+	"causeway/lb/l7/balance"
+	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/state"
+)
+
+const (
+	// maxSidePools bounds the connection pools for the proxy's own requests.
+	maxSidePools = 256
+	// maxSideHeaders limits their responses' headers, in bytes.
+	maxSideHeaders = 64 << 10
+	sideIdle       = time.Minute
+)
+
+// sideClient sends the proxy's own requests, to mirrors and authorization
+// servers. They use net/http, because they are not on most routes' path.
+type sideClient struct {
+	dial func(context.Context, *balance.Endpoint, state.Client) (net.Conn, error)
+	// mirrored is the memory that copies of requests hold, in bytes.
+	mirrored atomic.Int64
+
+	mu    sync.Mutex
+	pools map[poolKey]*http.Transport
+}
+
+// poolKey separates connections that must not be shared.
+type poolKey struct {
+	identity uint32
+	http2    bool
+	tls      *tls.Config
+}
+
+// destination is the backend of one of the proxy's own requests.
+type destination struct {
+	poolKey
+	port   *balance.Port
+	client state.Client
+	guard  balance.Guard
+}
+
+type dialTo struct {
+	endpoint *balance.Endpoint
+	client   state.Client
+}
+
+type dialKey struct{}
+
+// destination returns where a request of the given protocol goes, or false if
+// b is invalid or unknown.
+func (r *request) destination(b *backend, sent exchange.Protocol) (d destination, ok bool) {
+	c := r.conn
+	if d.port = b.port(c.f.cfg.Table, c.family()); d.port == nil || b.Invalid != "" {
+		return d, false
+	}
+	protocol := r.protocolOf(b, d.port, sent)
+	d.client, d.guard = c.client.Who(), c.client.Guard
+	d.identity, d.http2 = d.client.Identity, protocol == lb.AppHTTP2
+	if b.TLS != nil {
+		d.tls = c.f.tlsFor(b, r.clientCertificate(), protocol)
+	}
+	return d, true
+}
+
+func (s *sideClient) pool(key poolKey) *http.Transport {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if t := s.pools[key]; t != nil {
+		return t
+	}
+	if s.pools == nil || len(s.pools) >= maxSidePools {
+		s.pools = map[poolKey]*http.Transport{} // The old ones' connections time out.
+	}
+	t := &http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			to := ctx.Value(dialKey{}).(dialTo)
+			return s.dial(ctx, to.endpoint, to.client)
+		},
+		TLSClientConfig: key.tls.Clone(), TLSHandshakeTimeout: authTimeout, Protocols: new(http.Protocols), DisableCompression: true,
+		MaxIdleConnsPerHost: 64, IdleConnTimeout: sideIdle, MaxResponseHeaderBytes: maxSideHeaders,
+	}
+	t.Protocols.SetHTTP1(!key.http2)
+	t.Protocols.SetHTTP2(key.http2)
+	t.Protocols.SetUnencryptedHTTP2(key.http2)
+	s.pools[key] = t
+	return t
+}
+
+func (s *sideClient) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, t := range s.pools {
+		t.CloseIdleConnections()
+	}
+}
+
+// send sends a request to one of a port's endpoints that policy allows. One
+// without a body moves on to the next endpoint after a failure.
+func (s *sideClient) send(d destination, request *http.Request) (*http.Response, error) {
+	query := balance.Query{Guard: d.guard, Request: policyView{request}, Identity: d.identity}
+	var failed error
+	for {
+		e, err := d.port.Pick(&query)
+		if err != nil {
+			return nil, errors.Join(failed, err)
+		}
+		attempt := request.Clone(context.WithValue(request.Context(), dialKey{}, dialTo{e, d.client}))
+		if attempt.URL.Scheme, attempt.URL.Host = "http", e.Address().String(); d.tls != nil {
+			attempt.URL.Scheme = "https"
+		}
+		e.Begin()
+		response, err := s.pool(d.poolKey).RoundTrip(attempt)
+		e.End(balance.Neutral) // Side requests eject nothing that routes use.
+		if err == nil || request.Body != nil || request.Context().Err() != nil || len(query.Tried) == 2 {
+			return response, err
+		}
+		failed, query.Tried = err, append(query.Tried, e)
+	}
+}
+
+// policyView shows a request to the client's policy.
+type policyView struct{ r *http.Request }
+
+func (v policyView) Method() []byte { return []byte(v.r.Method) }
+func (v policyView) Host() []byte   { return []byte(v.r.Host) }
+func (v policyView) Path() []byte   { return []byte(v.r.URL.RequestURI()) }
+func (v policyView) Field(name string) []byte {
+	if values := v.r.Header.Values(name); len(values) > 0 {
+		return append([]byte{}, values[0]...)
+	}
+	return nil
+}
+
+// editedHeaders returns a request's headers as the backend would see them,
+// without those about its body's framing.
+func editedHeaders(m exchange.Message, edits []exchange.Edit) http.Header {
+	h := http.Header{}
+	for name, value := range m.Fields() {
+		h.Add(string(name), string(value))
+	}
+	if cookies := h["Cookie"]; len(cookies) > 1 {
+		h.Set("Cookie", strings.Join(cookies, "; "))
+	}
+	for _, e := range edits {
+		if e.Op != exchange.Add {
+			h.Del(e.Name)
+		}
+		if e.Op != exchange.Remove {
+			h.Add(e.Name, e.Value)
+		}
+	}
+	for _, name := range [...]string{"Content-Length", "Transfer-Encoding", "Expect", "Trailer", "Upgrade", "Connection"} {
+		delete(h, name)
+	}
+	if h["User-Agent"] == nil {
+		h["User-Agent"] = []string{""} // Otherwise net/http adds its own.
+	}
+	return h
+}

@@ -1,0 +1,58 @@
+package filter
+
+import (
+	"crypto/tls"
+
+	"causeway/internal/routing"
+	"causeway/internal/routing/match"
+	"causeway/lb"
+	"causeway/lb/l7/balance"
+	"causeway/lb/l7/observe"
+)
+
+// Stream is where a connection to a TCP or TLS listener goes.
+type Stream struct {
+	// Port is nil if the connection is to be reset, for Reason.
+	Port   *balance.Port
+	Reason string
+	// TLS is set if the proxy encrypts the backend connection.
+	TLS   *tls.Config
+	Route *observe.Route
+}
+
+// Stream chooses the backend of a connection to a TCP or TLS listener.
+func (c *Conn) Stream(l *match.Listener, serverName []byte) Stream {
+	f := c.f
+	found, g := f.Index.FindStream(l, serverName), f.Index.Gateway(c.port.Gateway)
+	if found == nil || g == nil {
+		return Stream{Reason: "no route", Route: f.cfg.Observer.Route(c.port.Gateway, routing.ID{}, "")}
+	}
+	rule := prepared(found)
+	s := Stream{Route: rule.countersUnder(f.cfg.Observer, g.ID)}
+	b := rule.next()
+	switch {
+	case rule.Closed != nil:
+		s.Reason = "route is invalid"
+	case !c.passes(rule.steps):
+		s.Reason = "source not allowed"
+	case b == nil || b.Invalid != "":
+		s.Reason = "invalid backend"
+	default:
+		s.Port, s.Reason = b.port(f.cfg.Table, c.family()), "no backend"
+		if b.TLS != nil && !l.Passthrough {
+			s.TLS = f.tlsFor(b, g.ClientCertificate, lb.AppTCP)
+		}
+	}
+	return s
+}
+
+// passes applies source ranges. No other access control can be enforced without
+// requests, so those reject the connection.
+func (c *Conn) passes(steps []step) bool {
+	for _, s := range steps {
+		if s.Auth != nil || s.Sources != nil && !admits(s.Sources, c.client.Address.Addr()) {
+			return false
+		}
+	}
+	return true
+}
