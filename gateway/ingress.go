@@ -1,4 +1,214 @@
 package gateway
 
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"causeway/gateway/internal/ingress"
+	"causeway/internal/routing"
+	"causeway/lb"
+)
+
+// reasonNotServed is the reason of Events about an Ingress's load balancer.
+const reasonNotServed = "NotServed"
+
 // ingressJobs translates Ingress and IngressClass objects.
-func ingressJobs() []job { return nil }
+func ingressJobs() []job {
+	return []job{
+		{stage: stageInputs, kind: routing.KindIngressClass, do: publishDefaultIngressClass},
+		{stage: stageRequests, kind: routing.KindIngress, do: acceptIngress},
+		{stage: stageRequests, kind: routing.KindService, only: isSharedService, do: keepShared},
+		{stage: stageShared, topic: sharedUsers, do: requestShared},
+		{stage: stageListeners, topic: ingressBalancers, do: publishSharedListeners},
+		{stage: stageRoutes, topic: acceptedIngresses, do: attachIngress},
+	}
+}
+
+// acceptedIngress is an Ingress of one of our classes.
+type acceptedIngress struct {
+	// balancer is the ID of its [routing.Gateway].
+	balancer routing.ID
+	ingress.Result
+}
+
+var (
+	acceptedIngresses = newTopic[acceptedIngress]("accepted Ingresses")
+	// hostUsers has the Ingresses of a load balancer that use a host, the part.
+	hostUsers = newTopic[age]("users of hosts")
+)
+
+func acceptIngress(r *run, id routing.ID) {
+	ing := get[*networkingv1.Ingress](r, id.Namespace, id.Name)
+	named := r.ingressClassName(ing)
+	class := r.servingClass(named)
+	if class == "" {
+		return
+	}
+	if err := checkIngressHosts(ing); err != nil {
+		r.warn(ing, ingress.ReasonRule, "the Ingress is not served: %v", err)
+		r.ingressStatus(ing, balancer{})
+		return
+	}
+	accepted := acceptedIngress{balancer: id, Result: ingress.Translate(ing, ingress.Options{
+		Resolver: ingressResolver{r}, CheckRegex: checkRegex, CiliumClass: r.isCiliumClass(named), Dedicated: r.cfg.DedicatedIngress,
+	})}
+	for _, w := range accepted.Warnings {
+		r.warn(ing, w.Reason, "%s", w.Message)
+	}
+	if accepted.LoadBalancer.Dedicated {
+		r.requestDedicated(ing, class, accepted.Result)
+	} else {
+		accepted.balancer = routing.ID{Kind: routing.KindIngressClass, Name: class}
+		sharedUsers.publish(r, accepted.balancer, "", ageOf(ing).created)
+	}
+	for _, rule := range slices.Concat(accepted.Rules, accepted.Passthrough) {
+		hostUsers.publish(r, accepted.balancer, rule.Host, ageOf(ing))
+	}
+	acceptedIngresses.publish(r, id, "", accepted)
+}
+
+// checkIngressHosts repeats the API server's checks, for other sources.
+func checkIngressHosts(ing *networkingv1.Ingress) error {
+	if len(ing.Spec.Rules) == 0 && ing.Spec.DefaultBackend == nil {
+		return errors.New("it has neither rules nor a defaultBackend")
+	}
+	var hosts []string
+	for _, rule := range ing.Spec.Rules {
+		if rule.Host != "" {
+			hosts = append(hosts, rule.Host)
+		}
+	}
+	for _, entry := range ing.Spec.TLS {
+		hosts = append(hosts, entry.Hosts...)
+	}
+	for _, host := range hosts {
+		if err := checkHostname(host, true); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// attachIngress publishes an Ingress's rows and status.
+func attachIngress(r *run, id routing.ID) {
+	ing := get[*networkingv1.Ingress](r, id.Namespace, id.Name)
+	accepted, _ := acceptedIngresses.one(r, id, "")
+	listeners, problems := r.ingressListeners(accepted.balancer)
+	got, _ := balancers.one(r, accepted.balancer, "")
+	// Every new load balancer waits for an address, and has Events of its own.
+	if p := got.problem; p != nil && p.reason != string(gatewayv1.GatewayReasonAddressNotAssigned) {
+		problems = append(problems, p.message)
+	}
+	served := len(listeners) > 0
+	for _, row := range r.ingressRows(ing, accepted, listeners) {
+		if err := r.row(row); err != nil {
+			problems, served = append(problems, err.Error()), false
+		}
+	}
+	for _, problem := range problems {
+		r.warn(ing, reasonNotServed, "%s", problem)
+	}
+	if !served {
+		got = balancer{}
+	}
+	r.ingressStatus(ing, got)
+}
+
+func (r *run) ingressRows(ing *networkingv1.Ingress, accepted acceptedIngress, listeners []routing.Listener) (changes []routing.Change) {
+	id, created := idOf(ing), ageOf(ing).created
+	own := &routing.Listeners{ID: id, Gateway: accepted.balancer}
+	if accepted.balancer == id {
+		own.Listeners = slices.Clone(listeners)
+	}
+	web := &routing.Route{ID: id, Created: created, Rules: accepted.Rules, Certificates: accepted.Certificates}
+	streams := &routing.Route{ID: id, Created: created}
+	if len(accepted.Passthrough) > 0 {
+		// A route's rules apply to all of its listeners, so the redirects from
+		// plain HTTP need a row of their own. No object's name has a slash.
+		web.ID.Name += "/redirect"
+	}
+	for _, l := range listeners {
+		if l.Protocol == routing.HTTP || len(accepted.Passthrough) == 0 {
+			web.Parents = append(web.Parents, routing.Parent{Listener: routing.ListenerKey{Of: accepted.balancer, Name: l.Name}})
+			continue
+		}
+		for _, rule := range accepted.Passthrough {
+			if err := r.mayPassThrough(ing, accepted.balancer, rule.Host); err != nil {
+				r.warn(ing, reasonNotServed, "TLS for %s is not passed through: %v", rule.Host, err)
+				continue
+			}
+			name := "tls-" + rule.Host
+			own.Listeners = append(own.Listeners, routing.Listener{Name: name, Protocol: routing.TLS, Port: l.Port, Hostname: rule.Host, Passthrough: true})
+			streams.Parents = append(streams.Parents, routing.Parent{Listener: routing.ListenerKey{Of: id, Name: name}})
+			streams.Rules = append(streams.Rules, rule)
+		}
+	}
+	if len(own.Listeners) > 0 {
+		changes = append(changes, routing.Change{Listeners: own})
+	}
+	for _, route := range []*routing.Route{web, streams} {
+		if len(route.Parents) > 0 && len(route.Rules)+len(route.Certificates) > 0 {
+			changes = append(changes, routing.Change{Route: route})
+		}
+	}
+	return changes
+}
+
+// mayPassThrough protects the other users of a shared load balancer: a
+// passthrough listener takes all TLS connections for its host.
+func (r *run) mayPassThrough(ing *networkingv1.Ingress, balancer routing.ID, host string) error {
+	if balancer.Kind == routing.KindIngressClass && strings.HasPrefix(host, "*") {
+		return errors.New("a wildcard needs a dedicated load balancer")
+	}
+	if first := slices.MinFunc(append(hostUsers.all(r, balancer, host), ageOf(ing)), age.compare); first.id.Namespace != ing.Namespace {
+		return fmt.Errorf("%s uses that host, and is older", first.id)
+	}
+	return nil
+}
+
+// ingressResolver makes an Ingress's task depend on what it refers to.
+type ingressResolver struct{ *run }
+
+func (r ingressResolver) Backend(service lb.Name, port networkingv1.ServiceBackendPort) routing.Backend {
+	wanted := intstr.FromInt32(port.Number)
+	if port.Name != "" {
+		wanted = intstr.FromString(port.Name)
+	}
+	return r.resolve(routing.ID{Kind: routing.KindService, Namespace: service.Namespace, Name: service.Name}, wanted)
+}
+
+func (r ingressResolver) Import(name lb.Name) routing.Backend {
+	id := routing.ID{Kind: kindServiceImport, Namespace: name.Namespace, Name: name.Name}
+	s, exists := r.service(id)
+	switch {
+	case !exists:
+		return routing.Backend{Invalid: id.String() + " does not exist"}
+	case len(s.ports) != 1:
+		return routing.Backend{Invalid: id.String() + " must have exactly one port, because a resource backend cannot name one"}
+	}
+	return r.resolve(id, intstr.FromInt32(s.ports[0].number))
+}
+
+func (r ingressResolver) resolve(id routing.ID, wanted intstr.IntOrString) routing.Backend {
+	port, p := r.servicePort(id, wanted, lb.TCP)
+	if p != nil {
+		return routing.Backend{ServicePort: routing.ServicePort{Service: lb.Name{Namespace: id.Namespace, Name: id.Name}, Port: wanted.String()}, Invalid: p.message}
+	}
+	return routing.Backend{ServicePort: port.ref, HTTP2: lb.ParseAppProtocol(port.appProtocol) == lb.AppHTTP2}
+}
+
+func (r ingressResolver) HasService(name lb.Name) bool {
+	_, exists := services.get(r.run, name.Namespace, name.Name)
+	return exists
+}
+
+func (r ingressResolver) Certificate(secret routing.ID) error {
+	_, _, err := r.keyPair(secret.Namespace, secret.Name)
+	return err
+}

@@ -1,0 +1,187 @@
+package ingress
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Prefixes of annotations.
+const (
+	nginx     = "nginx.ingress.kubernetes.io/"
+	cilium    = "ingress.cilium.io/"
+	ciliumOld = "io.cilium.ingress/"
+)
+
+// annotation is a value with the key that it was found under. The key is empty
+// if the Ingress does not have it.
+type annotation struct{ key, value string }
+
+func (a annotation) set() bool { return a.key != "" }
+
+// get returns the first of some synonyms that the Ingress has.
+func (t *translation) get(keys ...string) (found annotation) {
+	for _, key := range keys {
+		if value, ok := t.Annotations[key]; ok {
+			t.read[key] = true
+			if !found.set() {
+				found = annotation{key, strings.TrimSpace(value)}
+			}
+		}
+	}
+	return found
+}
+
+func (t *translation) getCilium(name string) annotation { return t.get(cilium+name, ciliumOld+name) }
+
+func (t *translation) hasPrefix(prefixes ...string) bool {
+	for key := range t.Annotations {
+		if hasAnyPrefix(key, prefixes...) {
+			return true
+		}
+	}
+	return false
+}
+
+func hasAnyPrefix(s string, prefixes ...string) bool {
+	return slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(s, p) })
+}
+
+// mustBe words the problem of a malformed value.
+func (a annotation) mustBe(what string) string {
+	return fmt.Sprintf("is %.100q, but must be %s", a.value, what)
+}
+
+func (t *translation) invalid(a annotation, what string) {
+	t.warn(ReasonInvalid, "annotation %s %s. It is ignored", a.key, a.mustBe(what))
+}
+
+func parseBool(value string) (on, ok bool) {
+	switch strings.ToLower(value) {
+	case "enabled", "on":
+		return true, true
+	case "disabled", "off":
+		return false, true
+	}
+	on, err := strconv.ParseBool(value)
+	return on, err == nil
+}
+
+// flag returns a Boolean annotation, or unset if there is none. A malformed one
+// counts as malformed, which callers set to the safer choice.
+func (t *translation) flag(a annotation, unset, malformed bool) bool {
+	if !a.set() {
+		return unset
+	}
+	on, ok := parseBool(a.value)
+	if !ok {
+		t.warn(ReasonInvalid, "annotation %s %s. It is treated as %t", a.key, a.mustBe("true or false"), malformed)
+		return malformed
+	}
+	return on
+}
+
+// number returns an integer annotation, or otherwise if it is unset or invalid.
+func (t *translation) number(a annotation, least, most, otherwise int) int {
+	if !a.set() {
+		return otherwise
+	}
+	n, err := strconv.Atoi(a.value)
+	if err != nil || n < least || n > most {
+		t.invalid(a, fmt.Sprintf("a number from %d to %d", least, most))
+		return otherwise
+	}
+	return n
+}
+
+// oneOf returns the choice that an annotation names, ignoring case, or "".
+func (t *translation) oneOf(a annotation, choices ...string) string {
+	for _, choice := range choices {
+		if strings.EqualFold(a.value, choice) {
+			return choice
+		}
+	}
+	if a.set() {
+		t.invalid(a, "one of "+strings.Join(choices, ", "))
+	}
+	return ""
+}
+
+// size parses nginx's notation of a number of bytes.
+func (t *translation) size(a annotation) int64 {
+	if !a.set() {
+		return 0
+	}
+	digits, shift := strings.ToLower(a.value), 0
+	for i, unit := range []string{"k", "m", "g"} {
+		if rest, ok := strings.CutSuffix(digits, unit); ok {
+			digits, shift = rest, 10*(i+1)
+			break
+		}
+	}
+	n, err := strconv.ParseInt(digits, 10, 64)
+	if err != nil || n < 0 || n > math.MaxInt64>>shift {
+		t.invalid(a, "a size such as 1024, 512k, 8m or 1g")
+		return 0
+	}
+	return n << shift
+}
+
+// list splits a value at commas, and drops empty items.
+func list(value string) (items []string) {
+	for item := range strings.SplitSeq(value, ",") {
+		if item = strings.TrimSpace(item); item != "" {
+			items = append(items, item)
+		}
+	}
+	return items
+}
+
+// otherControllers are the annotation prefixes of other Ingress controllers.
+var otherControllers = []string{
+	"ingress.kubernetes.io/", "traefik.ingress.kubernetes.io/", "alb.ingress.kubernetes.io/", "nginx.org/", "nginx.com/",
+	"haproxy.org/", "haproxy-ingress.github.io/", "konghq.com/",
+}
+
+// Words in the name of an annotation that may restrict access, and the names
+// that contain one but only tune a control that another annotation sets.
+var (
+	restricting = []string{
+		"auth", "jwt", "snippet", "satisfy", "modsecurity", "owasp", "waf", "middlewares", "plugins", "cidrs", "source-range",
+		"whitelist", "allowlist", "allow-list", "blacklist", "denylist", "deny-list", "proxy-ssl-verify",
+	}
+	tuning = []string{
+		"auth-cache-", "auth-keepalive", "auth-realm", "auth-secret-type", "auth-always-set-cookie", "auth-request-redirect",
+		"modsecurity-transaction-id", "proxy-ssl-verify-depth", "global-rate-limit",
+	}
+)
+
+// restricts reports whether ignoring an annotation could admit requests that
+// its author meant to reject.
+func (t *translation) restricts(key string) bool {
+	_, name, _ := strings.Cut(key, "/")
+	value := strings.TrimSpace(t.Annotations[key])
+	if strings.HasPrefix(name, "auth-tls-") && t.Annotations[nginx+"auth-tls-verify-client"] == "off" {
+		return false
+	}
+	if on, ok := parseBool(value); ok && !on && (strings.HasPrefix(name, "enable-") || name == "proxy-ssl-verify") {
+		return false
+	}
+	return value != "" && !hasAnyPrefix(name, tuning...) && slices.ContainsFunc(restricting, func(word string) bool { return strings.Contains(name, word) })
+}
+
+// reportUnread reports the controllers' annotations that nothing has read.
+func (t *translation) reportUnread() {
+	for _, key := range slices.Sorted(maps.Keys(t.Annotations)) {
+		switch {
+		case t.read[key] || !hasAnyPrefix(key, nginx, cilium, ciliumOld) && !hasAnyPrefix(key, otherControllers...):
+		case t.restricts(key):
+			t.close(key, "is not supported")
+		default:
+			t.warn(ReasonUnsupported, "annotation %s is not supported and has no effect", key)
+		}
+	}
+}

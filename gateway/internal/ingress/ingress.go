@@ -1,0 +1,157 @@
+// Package ingress translates one Ingress, with the annotations of Cilium and
+// ingress-nginx, to rules and load balancer settings.
+//
+// An annotation that cannot be honored yields a [Warning]. If it restricts
+// access, the Ingress's rules are also closed. The package does no I/O and
+// keeps no state.
+package ingress
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"causeway/internal/routing"
+	"causeway/lb"
+)
+
+// Reasons of warnings.
+const (
+	ReasonUnsupported = "UnsupportedAnnotation"
+	ReasonInvalid     = "InvalidAnnotation"
+	ReasonClosed      = "RouteClosed"
+	ReasonRule        = "InvalidRule"
+	ReasonBackend     = "InvalidBackend"
+	ReasonCertificate = "InvalidCertificate"
+)
+
+// Warning is a problem that the Ingress's author should hear of.
+type Warning struct{ Reason, Message string }
+
+// Resolver looks up the objects that an Ingress refers to.
+type Resolver interface {
+	// Backend returns a TCP port of a Service, with Invalid set if there is none.
+	Backend(service lb.Name, port networkingv1.ServiceBackendPort) routing.Backend
+	// Import is Backend for a ServiceImport's only port.
+	Import(name lb.Name) routing.Backend
+	// HasService reports whether a Service exists.
+	HasService(lb.Name) bool
+	// Certificate returns why a Secret cannot be used for TLS, or nil.
+	Certificate(secret routing.ID) error
+}
+
+// Options is what an Ingress's translation depends on.
+type Options struct {
+	Resolver Resolver
+	// CheckRegex returns why a proxy cannot use an expression, or nil.
+	CheckRegex func(string) error
+	// CiliumClass is set if the Ingress's class is Cilium's.
+	CiliumClass bool
+	// Dedicated is the default of [LoadBalancer.Dedicated].
+	Dedicated bool
+}
+
+// Result is what an Ingress asks for.
+type Result struct {
+	// Rules serve HTTP and HTTPS, or only HTTP if Passthrough is not empty.
+	Rules        []routing.Rule
+	Certificates []routing.HostCertificate
+	// Passthrough has one rule per host whose TLS connections are forwarded.
+	Passthrough  []routing.Rule
+	LoadBalancer LoadBalancer
+	Warnings     []Warning
+}
+
+// translation is the state of one call of Translate.
+type translation struct {
+	*networkingv1.Ingress
+	Options
+	// cilium is set if ImplementationSpecific paths have Cilium's meaning.
+	cilium bool
+	// read holds the annotations that something has looked at.
+	read map[string]bool
+	// closed is set once an access control has turned out to be unenforceable.
+	closed *routing.Closed
+	Result
+}
+
+// Translate returns the rules and settings of an Ingress.
+func Translate(ing *networkingv1.Ingress, options Options) Result {
+	t := &translation{Ingress: ing, Options: options, read: map[string]bool{}}
+	t.cilium = t.CiliumClass || t.hasPrefix(cilium, ciliumOld) && !t.hasPrefix(nginx)
+	t.LoadBalancer = t.loadBalancer()
+	s := t.settings()
+	t.reportUnread()
+	if s.passthrough {
+		t.passthrough(s)
+	} else {
+		t.certificates()
+		t.rules(s)
+	}
+	return t.Result
+}
+
+func (t *translation) warn(reason, format string, args ...any) {
+	if w := (Warning{reason, fmt.Sprintf(format, args...)}); !slices.Contains(t.Warnings, w) {
+		t.Warnings = append(t.Warnings, w)
+	}
+}
+
+// closing warns of an access control that cannot be enforced, and returns the
+// response of the rules that it should have protected.
+func (t *translation) closing(annotation, problem string) *routing.Closed {
+	t.warn(ReasonClosed, "annotation %s %s. Ignoring it could expose the backends, so requests get 503 until it is fixed or removed", annotation, problem)
+	return &routing.Closed{Status: http.StatusServiceUnavailable, Reason: "annotation " + annotation + " cannot be enforced"}
+}
+
+// close closes all rules.
+func (t *translation) close(annotation, problem string) {
+	if closed := t.closing(annotation, problem); t.closed == nil {
+		t.closed = closed
+	}
+}
+
+// certificates resolves spec.tls. Redirects to HTTPS do not depend on the
+// outcome, so a missing Secret never exposes a host over plain HTTP.
+func (t *translation) certificates() {
+	for i, entry := range t.Spec.TLS {
+		id := routing.ID{Kind: routing.KindSecret, Namespace: t.Namespace, Name: entry.SecretName}
+		if id.Name == "" {
+			t.warn(ReasonCertificate, "spec.tls[%d] has no secretName, so HTTPS works only if another Ingress provides a certificate for its hosts", i)
+		} else if err := t.Resolver.Certificate(id); err != nil {
+			t.warn(ReasonCertificate, "spec.tls[%d]: %v. Its hosts have no certificate until that is fixed", i, err)
+		} else {
+			t.Certificates = append(t.Certificates, routing.HostCertificate{Hosts: entry.Hosts, Certificate: id})
+		}
+	}
+}
+
+// backend resolves a backend, and applies backend-protocol to it.
+func (t *translation) backend(ref networkingv1.IngressBackend, s *settings) []routing.Backend {
+	var b routing.Backend
+	switch r := ref.Resource; {
+	case ref.Service != nil:
+		b = t.Resolver.Backend(lb.Name{Namespace: t.Namespace, Name: ref.Service.Name}, ref.Service.Port)
+	case r != nil && r.Kind == "ServiceImport" && r.APIGroup != nil && *r.APIGroup == "multicluster.x-k8s.io":
+		b = t.Resolver.Import(lb.Name{Namespace: t.Namespace, Name: r.Name})
+	default:
+		b.Invalid = "a backend must be a Service or a ServiceImport"
+	}
+	b.Weight = 1
+	if b.Invalid != "" {
+		t.warn(ReasonBackend, "%s. Its requests fail until that is fixed", b.Invalid)
+		return []routing.Backend{b}
+	}
+	switch s.protocol {
+	case "HTTP", "HTTPS":
+		b.HTTP2 = false
+	case "GRPC", "GRPCS":
+		b.HTTP2 = true
+	}
+	if (s.protocol == "HTTPS" || s.protocol == "GRPCS") && b.TLS == nil {
+		b.TLS = &routing.BackendTLS{Unverified: true}
+	}
+	return []routing.Backend{b}
+}

@@ -1,0 +1,78 @@
+package ingress
+
+import (
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// LoadBalancer holds an Ingress's settings for its load balancer. The fields
+// other than Dedicated apply only to a dedicated one, and are zero if unset.
+type LoadBalancer struct {
+	Dedicated     bool
+	Class         string
+	Type          corev1.ServiceType
+	TrafficPolicy corev1.ServiceExternalTrafficPolicy
+	// HTTPNodePort and HTTPSNodePort are the Service's node ports.
+	HTTPNodePort, HTTPSNodePort uint16
+	// HostPort is the only port to serve, on the nodes' own addresses.
+	HostPort uint16
+}
+
+// copiedPrefixes select what Cilium copies from an Ingress to its Service.
+var copiedPrefixes = []string{"lbipam.cilium.io/", "nodeipam.cilium.io/", "service.beta.kubernetes.io/", "service.kubernetes.io/", "cloud.google.com/"}
+
+// ownSettings are Causeway's annotations of a load balancer.
+var ownSettings = []string{
+	"causeway.io/addresses", "causeway.io/load-balancer-class", "causeway.io/load-balancer-ips", "causeway.io/proxy-protocol",
+	"causeway.io/source-ranges", "causeway.io/trusted-hops", "causeway.io/trusted-proxies",
+}
+
+// ForService returns the labels or annotations that are copied to the Service
+// of a load balancer.
+func ForService(from map[string]string) map[string]string {
+	to := maps.Clone(from)
+	maps.DeleteFunc(to, func(key, _ string) bool { return !hasAnyPrefix(key, copiedPrefixes...) })
+	return to
+}
+
+func (t *translation) loadBalancer() (l LoadBalancer) {
+	// keys lists the annotations that configure a load balancer.
+	var keys []string
+	for key := range t.Annotations {
+		if hasAnyPrefix(key, copiedPrefixes...) || slices.Contains(ownSettings, key) {
+			keys = append(keys, key)
+		}
+	}
+	slices.Sort(keys)
+	get := func(name string) annotation {
+		a := t.getCilium(name)
+		if a.set() {
+			keys = append(keys, a.key)
+		}
+		return a
+	}
+	port := func(name string) uint16 { return uint16(t.number(get(name), 1, math.MaxUint16, 0)) }
+	l.Class = get("loadbalancer-class").value
+	l.Type = corev1.ServiceType(t.oneOf(get("service-type"), "LoadBalancer", "NodePort", "ClusterIP"))
+	l.TrafficPolicy = corev1.ServiceExternalTrafficPolicy(t.oneOf(get("service-external-traffic-policy"), "Cluster", "Local"))
+	l.HTTPNodePort, l.HTTPSNodePort, l.HostPort = port("insecure-node-port"), port("secure-node-port"), port("host-listener-port")
+
+	// Cilium's default is dedicated, so its manifests set these without a mode.
+	// They may ask for an internal address, which the shared one would not be.
+	mode := t.oneOf(t.getCilium("loadbalancer-mode"), "shared", "dedicated")
+	if l.Dedicated = mode == "dedicated" || mode == "" && (t.Dedicated || len(keys) > 0); l.Dedicated {
+		return l
+	}
+	for _, key := range keys {
+		if strings.HasSuffix(key, "source-ranges") {
+			t.close(key, "applies only to a dedicated load balancer")
+		} else {
+			t.warn(ReasonUnsupported, "annotation %s has no effect, because it applies only to a dedicated load balancer", key)
+		}
+	}
+	return LoadBalancer{}
+}

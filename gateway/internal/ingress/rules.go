@@ -1,0 +1,264 @@
+package ingress
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"causeway/internal/routing"
+)
+
+// site is the paths of one host. The host is empty for rules without one.
+type site struct {
+	host  string
+	paths []path
+}
+
+type path struct {
+	networkingv1.HTTPIngressPath
+	// name is the path's position in spec.rules, as "RULE.PATH".
+	name string
+}
+
+// sites groups the paths by host. A host that is only in spec.tls gets the
+// paths without a host, so that it can be redirected to HTTPS.
+func (t *translation) sites() (sites []site) {
+	index := map[string]int{}
+	for i, rule := range t.Spec.Rules {
+		if _, known := index[rule.Host]; !known {
+			index[rule.Host], sites = len(sites), append(sites, site{host: rule.Host})
+		}
+		if rule.HTTP == nil {
+			continue
+		}
+		s := &sites[index[rule.Host]]
+		for j, p := range rule.HTTP.Paths {
+			s.paths = append(s.paths, path{p, fmt.Sprintf("%d.%d", i, j)})
+		}
+	}
+	if _, known := index[""]; !known {
+		index[""], sites = len(sites), append(sites, site{})
+	}
+	for _, entry := range t.Spec.TLS {
+		for _, host := range entry.Hosts {
+			if _, known := index[host]; !known {
+				index[host], sites = len(sites), append(sites, site{host, sites[index[""]].paths})
+			}
+		}
+	}
+	return sites
+}
+
+// hasTLS reports whether spec.tls covers a rule's host.
+func (t *translation) hasTLS(host string) bool {
+	_, parent, _ := strings.Cut(host, ".")
+	return slices.ContainsFunc(t.Spec.TLS, func(entry networkingv1.IngressTLS) bool {
+		return len(entry.Hosts) == 0 || slices.Contains(entry.Hosts, host) || slices.Contains(entry.Hosts, "*."+parent)
+	})
+}
+
+func (t *translation) rules(s *settings) {
+	for _, site := range t.sites() {
+		if s.appRoot != "" && s.canary == nil && (len(site.paths) > 0 || t.Spec.DefaultBackend != nil) {
+			root := routing.Rule{Name: "app-root", Host: site.host, Matches: []routing.Match{{Path: "/", PathType: routing.Exact}}, Closed: t.closed}
+			root.Filters = append(t.httpsFilter(s, site.host), routing.Filter{Redirect: &routing.Redirect{Status: http.StatusFound, Path: &routing.PathEdit{Value: s.appRoot}}})
+			t.Rules = append(t.Rules, root)
+		}
+		for _, p := range site.paths {
+			rule := routing.Rule{Name: p.name, Host: site.host}
+			if m, ok := t.match(p, s); ok {
+				rule.Matches = []routing.Match{m}
+				t.add(rule, p.Backend, s)
+			} else if s.guarded() || t.closed != nil {
+				// Its requests would fall through to a rule without the controls.
+				rule.Matches = []routing.Match{{Path: literalStart(p.Path), PathType: routing.RegexPrefix}}
+				rule.Closed = &routing.Closed{Status: http.StatusServiceUnavailable, Reason: "a path with access controls is invalid"}
+				t.Rules = append(t.Rules, rule)
+			}
+		}
+		if t.Spec.DefaultBackend != nil {
+			t.add(routing.Rule{Name: "default", Host: site.host, Default: true}, *t.Spec.DefaultBackend, s)
+		}
+	}
+}
+
+// challenge matches the literal paths of ACME's HTTP-01 challenges.
+var challenge = regexp.MustCompile(`^/\.well-known/acme-challenge(/[a-zA-Z0-9_-]*)?$`)
+
+// expressionSyntax is what gives an expression away. Dots are common in paths.
+const expressionSyntax = `\+*?()|[]{}^$`
+
+// match returns a path's match, or false after a warning.
+func (t *translation) match(p path, s *settings) (routing.Match, bool) {
+	m := routing.Match{Path: cmp.Or(p.Path, "/"), PathType: routing.Prefix}
+	specific := p.PathType == nil || *p.PathType == networkingv1.PathTypeImplementationSpecific
+	switch isChallenge := challenge.MatchString(p.Path); {
+	case s.regex && !isChallenge, specific && !t.cilium && strings.ContainsAny(p.Path, expressionSyntax):
+		m.PathType = routing.RegexPrefix
+	case specific && t.cilium && p.Path != "":
+		m.PathType = routing.Regex
+	case !specific && *p.PathType == networkingv1.PathTypeExact:
+		m.PathType = routing.Exact
+	}
+	if m.PathType == routing.Regex || m.PathType == routing.RegexPrefix {
+		if err := t.CheckRegex(m.Path); err != nil {
+			t.warn(ReasonRule, "a path is not served: %v", err)
+			return m, false
+		}
+	} else if m.Path[0] != '/' {
+		t.warn(ReasonRule, "path %.100q is not served, because it does not start with /", p.Path)
+		return m, false
+	}
+	return m, true
+}
+
+// literalStart returns an expression for the start of every path that a
+// malformed one could have been meant to match.
+func literalStart(expression string) string {
+	depth := 0
+	for _, c := range expression {
+		switch {
+		case c == '(':
+			depth++
+		case c == ')':
+			depth--
+		case c == '|' && depth <= 0:
+			return "/"
+		}
+	}
+	start := strings.TrimPrefix(expression, "^")
+	if end := strings.IndexAny(start, expressionSyntax+"."); end > 0 && strings.Contains("*?{", start[end:end+1]) {
+		start = start[:end-1]
+	} else if end >= 0 {
+		start = start[:end]
+	}
+	return "/" + strings.ToValidUTF8(strings.TrimPrefix(start, "/"), "")
+}
+
+// add completes a rule that has its host and match.
+func (t *translation) add(rule routing.Rule, backend networkingv1.IngressBackend, s *settings) {
+	var m routing.Match
+	if !rule.Default {
+		m = rule.Matches[0]
+	}
+	switch {
+	case s.canary != nil && t.closed != nil:
+		return
+	case s.canary != nil:
+		// The main Ingress's annotations may have made the path an expression.
+		if (m.PathType == routing.Prefix || m.PathType == routing.Exact) && t.CheckRegex(m.Path) == nil {
+			rule.Matches = append(rule.Matches, routing.Match{Path: m.Path, PathType: routing.RegexPrefix})
+		}
+		rule.Canary, rule.Backends = s.canary, t.backend(backend, s)
+	case t.closed != nil:
+		rule.Closed = t.closed
+	default:
+		if rule.Filters, rule.Closed = t.filters(s, rule.Host, m); rule.Closed != nil {
+			break
+		}
+		// A rule that only redirects often names a Service that does not exist.
+		if s.redirect == nil || challenge.MatchString(m.Path) {
+			rule.Backends = t.backend(backend, s)
+		}
+		rule.Timeout, rule.IdleTimeout, rule.MaxBody, rule.Session = s.timeout, s.idle, s.maxBody, sessionAt(s.session, m)
+	}
+	t.Rules = append(t.Rules, rule)
+}
+
+// sessionAt gives a cookie without a path that of its rule.
+func sessionAt(session *routing.Session, m routing.Match) *routing.Session {
+	if session == nil || session.Path != "" {
+		return session
+	}
+	s := *session
+	if s.Path = "/"; (m.PathType == routing.Prefix || m.PathType == routing.Exact) && validCookiePath(m.Path) {
+		s.Path = m.Path
+	}
+	return &s
+}
+
+func (t *translation) httpsFilter(s *settings, host string) []routing.Filter {
+	if s.redirectAll || s.redirectTLS && t.hasTLS(host) {
+		return []routing.Filter{toHTTPS}
+	}
+	return nil
+}
+
+// filters returns a rule's filters, or why it is closed.
+func (t *translation) filters(s *settings, host string, m routing.Match) (filters []routing.Filter, closed *routing.Closed) {
+	add := func(wanted bool, f routing.Filter) {
+		if wanted {
+			filters = append(filters, f)
+		}
+	}
+	// A CA fetches challenges over HTTP, before the certificate exists, and
+	// cannot sign in.
+	ordinary := !challenge.MatchString(m.Path)
+	if ordinary {
+		filters = t.httpsFilter(s, host)
+	}
+	add(s.sources != nil, routing.Filter{Sources: s.sources})
+	for _, limit := range s.limits {
+		add(true, routing.Filter{RateLimit: limit})
+	}
+	if !ordinary {
+		return filters, nil
+	}
+	add(s.cors != nil, routing.Filter{CORS: s.cors})
+	if s.redirect != nil {
+		return append(filters, routing.Filter{Redirect: s.redirect}), nil
+	}
+	if s.auth != nil {
+		auth, closed := t.authFor(s.auth, host)
+		if closed != nil {
+			return nil, closed
+		}
+		add(true, routing.Filter{Auth: auth})
+	}
+	rewrite := routing.Rewrite{Hostname: s.vhost}
+	// ingress-nginx does not rewrite a path that equals the target.
+	if s.target != nil && m.Path != "" && m.Path != s.target.Value {
+		rewrite.Path = s.target
+	}
+	add(rewrite != routing.Rewrite{}, routing.Filter{Rewrite: &rewrite})
+	add(s.prefix != "", routing.Filter{RequestHeaders: &routing.HeaderEdit{Set: []routing.Header{{Name: "X-Forwarded-Prefix", Value: s.prefix}}}})
+	return filters, nil
+}
+
+// passthrough forwards each host's TLS connections to the backend of its path
+// "/", and redirects its plain HTTP.
+func (t *translation) passthrough(s *settings) {
+	if s.guarded() || len(s.limits) > 0 {
+		t.close("for TLS passthrough", "cannot be combined with source ranges, rate limits or auth-url")
+	}
+	for _, site := range t.sites() {
+		backend := t.Spec.DefaultBackend
+		for _, p := range site.paths {
+			switch {
+			case site.host == "":
+				t.warn(ReasonRule, "a rule without a host is not served, because TLS passthrough selects by host")
+			case p.Path == "" || p.Path == "/":
+				backend = &p.Backend
+			default:
+				t.warn(ReasonRule, "path %.100q is not served, because TLS passthrough supports only the path /", p.Path)
+			}
+		}
+		if site.host == "" || backend == nil {
+			continue
+		}
+		rule := routing.Rule{Host: site.host, Closed: t.closed}
+		if t.closed == nil {
+			rule.Backends = t.backend(*backend, &settings{})
+			rule.Backends[0].HTTP2, rule.Backends[0].TLS = false, nil
+		}
+		t.Passthrough = append(t.Passthrough, rule)
+		if s.redirectTLS || s.redirectAll {
+			t.Rules = append(t.Rules, routing.Rule{Name: "redirect", Host: site.host, Filters: []routing.Filter{toHTTPS}})
+		}
+	}
+}

@@ -1,0 +1,210 @@
+package ingress
+
+import (
+	"cmp"
+	"math"
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/net/http/httpguts"
+
+	"causeway/internal/routing"
+)
+
+// settings are the annotations that apply to each of an Ingress's rules.
+type settings struct {
+	passthrough bool
+	// redirectTLS redirects the hosts in spec.tls to HTTPS, and redirectAll all.
+	redirectTLS, redirectAll bool
+	// regex makes every path an expression.
+	regex    bool
+	protocol string
+
+	sources *routing.Sources
+	limits  []*routing.RateLimit
+	cors    *routing.CORS
+	auth    *routing.Auth
+
+	redirect *routing.Redirect
+	appRoot  string
+	// target replaces the path, and vhost the Host header.
+	target *routing.PathEdit
+	vhost  string
+	prefix string
+
+	timeout *time.Duration
+	idle    time.Duration
+	maxBody int64
+	session *routing.Session
+	canary  *routing.Canary
+}
+
+// guarded reports whether the Ingress admits only some clients.
+func (s *settings) guarded() bool { return s.sources != nil || s.auth != nil }
+
+func (t *translation) settings() *settings {
+	s := &settings{
+		passthrough: t.flag(t.get(cilium+"tls-passthrough", ciliumOld+"tls-passthrough", nginx+"ssl-passthrough"), false, true),
+		redirectTLS: t.flag(t.get(cilium+"force-https", ciliumOld+"force-https", nginx+"ssl-redirect"), true, true),
+		redirectAll: t.flag(t.get(nginx+"force-ssl-redirect"), false, true),
+		regex:       t.flag(t.get(nginx+"use-regex"), false, false),
+		maxBody:     t.size(t.get(nginx + "proxy-body-size")),
+		protocol:    t.protocol(),
+		sources:     t.sources(), limits: t.limits(), cors: t.cors(), auth: t.auth(),
+		session: t.session(), canary: t.canary(),
+	}
+	if a := t.getCilium("force-https"); a.set() && s.redirectTLS && len(t.Spec.TLS) == 0 && !s.passthrough {
+		t.warn(ReasonInvalid, "annotation %s applies only to the hosts in spec.tls, and there are none. To redirect anyway, set %sforce-ssl-redirect", a.key, nginx)
+	}
+	if a := t.get(nginx + "satisfy"); a.set() && a.value != "all" {
+		t.close(a.key, a.mustBe("all"))
+	}
+	t.timeouts(s)
+	t.redirects(s)
+	t.rewrites(s)
+	// A canary has the main Ingress's settings: see [translation.add].
+	s.regex = s.regex && s.canary == nil
+	return s
+}
+
+func (t *translation) protocol() string {
+	a := t.get(nginx + "backend-protocol")
+	protocol := strings.ToUpper(a.value)
+	if a.set() && !slices.Contains([]string{"HTTP", "HTTPS", "GRPC", "GRPCS"}, protocol) {
+		// A misspelled HTTPS must not send requests in plain text.
+		t.close(a.key, a.mustBe("HTTP, HTTPS, GRPC or GRPCS"))
+	}
+	return protocol
+}
+
+// nginxTimeout is ingress-nginx's default read and send timeout, in seconds.
+const nginxTimeout = 60
+
+func (t *translation) timeouts(s *settings) {
+	seconds := func(a annotation, otherwise int) time.Duration {
+		a.value = strings.TrimSuffix(a.value, "s")
+		return time.Duration(t.number(a, 1, math.MaxInt32, otherwise)) * time.Second
+	}
+	if a := t.get(nginx + "proxy-connect-timeout"); a.set() {
+		t.warn(ReasonUnsupported, "annotation %s has no effect: a connection attempt times out after 2s, and another endpoint is tried", a.key)
+	}
+	// One timer covers both directions, so the longer timeout applies.
+	switch read, send := t.get(nginx+"proxy-read-timeout"), t.get(nginx+"proxy-send-timeout"); {
+	case send.set():
+		s.idle = max(seconds(read, nginxTimeout), seconds(send, nginxTimeout))
+	case read.set():
+		s.idle = seconds(read, nginxTimeout)
+	}
+	a := t.getCilium("request-timeout")
+	if !a.set() {
+		return
+	}
+	text := a.value
+	if _, err := strconv.Atoi(text); err == nil {
+		text += "s"
+	}
+	if d, err := time.ParseDuration(text); err == nil && d >= 0 {
+		s.timeout = &d
+	} else {
+		t.invalid(a, "a duration such as 30s, or 0s for none")
+	}
+}
+
+func (t *translation) session() *routing.Session {
+	name, path := t.get(nginx+"session-cookie-name"), t.get(nginx+"session-cookie-path")
+	age := t.number(t.get(nginx+"session-cookie-max-age", nginx+"session-cookie-expires"), 0, math.MaxInt32, 0)
+	sameSite := t.oneOf(t.get(nginx+"session-cookie-samesite"), "None", "Lax", "Strict")
+	t.oneOf(t.get(nginx+"affinity-mode"), "balanced")
+	if t.oneOf(t.get(nginx+"affinity"), "cookie") == "" {
+		return nil
+	}
+	s := &routing.Session{Cookie: "INGRESSCOOKIE", MaxAge: time.Duration(age) * time.Second, SameSite: sameSite}
+	if httpguts.ValidHeaderFieldName(name.value) {
+		s.Cookie = name.value
+	} else if name.set() {
+		t.invalid(name, "a cookie name")
+	}
+	if validCookiePath(path.value) {
+		s.Path = path.value
+	} else if path.set() {
+		t.invalid(path, "a path")
+	}
+	return s
+}
+
+func validCookiePath(path string) bool { return validPath(path) && !strings.Contains(path, ";") }
+
+func (t *translation) canary() *routing.Canary {
+	header, pattern := t.get(nginx+"canary-by-header"), t.get(nginx+"canary-by-header-pattern")
+	c := &routing.Canary{
+		Header: strings.ToLower(header.value), HeaderValue: t.get(nginx + "canary-by-header-value").value,
+		Cookie: t.get(nginx + "canary-by-cookie").value, Total: t.number(t.get(nginx+"canary-weight-total"), 1, math.MaxInt32, 100),
+	}
+	c.Weight = min(t.number(t.get(nginx+"canary-weight"), 0, math.MaxInt32, 0), c.Total)
+	if !t.flag(t.get(nginx+"canary"), false, true) {
+		return nil
+	}
+	if c.Header != "" && !httpguts.ValidHeaderFieldName(c.Header) {
+		t.invalid(header, "a header name")
+		c.Header = ""
+	}
+	if t.CheckRegex(pattern.value) != nil && c.HeaderValue == "" {
+		t.invalid(pattern, "a regular expression in RE2 syntax")
+		c.Header = ""
+	} else if c.HeaderValue == "" {
+		c.HeaderPattern = pattern.value
+	}
+	return c
+}
+
+// ingress-nginx's defaults for CORS.
+const (
+	corsMethods = "GET, PUT, POST, DELETE, PATCH, OPTIONS"
+	corsHeaders = "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,Authorization"
+	corsMaxAge  = 1728000
+)
+
+var validOrigin = regexp.MustCompile(`^(\*|[a-z][a-z0-9+.-]*://(\*\.)?[a-z0-9.-]+(:[0-9]+)?)$`)
+
+func (t *translation) cors() *routing.CORS {
+	tokens := func(name, otherwise string) []string {
+		a := t.get(nginx + name)
+		items := list(cmp.Or(a.value, otherwise))
+		if slices.ContainsFunc(items, func(item string) bool { return !httpguts.ValidHeaderFieldName(item) }) {
+			t.invalid(a, "a comma-separated list of names")
+			return list(otherwise)
+		}
+		return items
+	}
+	origins := t.get(nginx + "cors-allow-origin")
+	c := &routing.CORS{
+		Methods: tokens("cors-allow-methods", corsMethods), Headers: tokens("cors-allow-headers", corsHeaders), Expose: tokens("cors-expose-headers", ""),
+		Credentials: t.flag(t.get(nginx+"cors-allow-credentials"), true, false),
+		MaxAge:      t.number(t.get(nginx+"cors-max-age"), 0, math.MaxInt32, corsMaxAge),
+	}
+	if !t.flag(t.get(nginx+"enable-cors"), false, false) {
+		return nil
+	}
+	for _, origin := range list(strings.ToLower(cmp.Or(origins.value, "*"))) {
+		if validOrigin.MatchString(origin) {
+			c.Origins = append(c.Origins, origin)
+		} else {
+			t.warn(ReasonInvalid, "annotation %s lists %.100q, which is not of the form SCHEME://HOST[:PORT]. That origin is not allowed", origins.key, origin)
+		}
+	}
+	// ingress-nginx responds with a literal "*", for which browsers reject
+	// credentials. The filter would echo the origin, and so allow any site to
+	// read responses with the user's cookies.
+	c.Credentials = c.Credentials && !slices.Contains(c.Origins, "*")
+	if len(c.Origins) == 0 {
+		return nil
+	}
+	return c
+}
+
+// toHTTPS is the filter that redirects plain HTTP.
+var toHTTPS = routing.Filter{Redirect: &routing.Redirect{Status: http.StatusPermanentRedirect, Scheme: "https", IfPlain: true}}
