@@ -201,7 +201,10 @@ func publishNode(r *run, id routing.ID) {
 	if addresses == nil {
 		addresses = byType[corev1.NodeInternalIP]
 	}
-	if _, excluded := node.Labels[corev1.LabelNodeExcludeBalancers]; excluded {
+	_, excluded := node.Labels[corev1.LabelNodeExcludeBalancers]
+	if excluded || slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue
+	}) {
 		nodeAddresses.publish(r, routing.ID{}, "excluded", addresses)
 	} else if addresses != nil {
 		nodeAddresses.publish(r, routing.ID{}, "", addresses)
@@ -210,7 +213,8 @@ func publishNode(r *run, id routing.ID) {
 
 func (r *run) addressesOnNodes(b *balancerRequest) ([]netip.Addr, *problem) {
 	addresses := slices.Concat(nodeAddresses.all(r, routing.ID{}, "")...)
-	// A single-node cluster's only node usually has the exclusion label.
+	// Nodes that are excluded or not ready are better than none. The only node of
+	// a cluster usually has the exclusion label.
 	if len(addresses) == 0 || len(b.addresses) > 0 {
 		addresses = append(addresses, slices.Concat(nodeAddresses.all(r, routing.ID{}, "excluded")...)...)
 	}

@@ -74,7 +74,7 @@ type Config struct {
 	Addresses AddressMode
 	// DedicatedIngress gives an Ingress its own load balancer by default.
 	DedicatedIngress bool
-	// Chained rejects routes whose parent is a Service.
+	// Chained rejects UDP listeners, and routes whose parent is a Service.
 	Chained bool
 	// InPool reports whether the address pool contains an address. It is nil
 	// if there is no pool.
@@ -82,6 +82,8 @@ type Config struct {
 	// Standalone is set outside Kubernetes. No Services are generated. A Gateway
 	// is served at its spec.addresses, which are announced, or else on the nodes.
 	Standalone bool
+	// BundleVersion is the version of the installed Gateway API CRDs, if known.
+	BundleVersion string
 }
 
 // Object is a pointer to one of these types, which the translator never modifies:

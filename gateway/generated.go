@@ -117,6 +117,7 @@ func (r *run) assignment(b *balancerRequest) assignment {
 // generateService asks for the Service to be applied if it is missing or differs.
 func (r *run) generateService(b *balancerRequest) *problem {
 	if len(b.ports) == 0 {
+		r.keepService(b)
 		return problemf(gatewayv1.GatewayReasonInvalid, "there is no valid listener")
 	}
 	id, want := b.serviceID(), b.service()
@@ -138,6 +139,14 @@ func (r *run) generateService(b *balancerRequest) *problem {
 		r.effects.services = append(r.effects.services, want)
 	}
 	return nil
+}
+
+// keepService leaves the Service of a load balancer that is not served as it is,
+// so that a mistake in a manifest does not release its address.
+func (r *run) keepService(b *balancerRequest) {
+	if r.assignment(b).owner != "" {
+		wantedServices.publish(r, b.serviceID(), "", struct{}{})
+	}
 }
 
 // collectService deletes a generated Service that nothing wants.

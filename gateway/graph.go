@@ -26,6 +26,7 @@ const (
 	stageBalancers              // addresses, ports and Services
 	stageListeners
 	stageRoutes
+	stageSummaries // what statuses need to know of all routes
 	stageStatuses
 	stages
 )

@@ -1,0 +1,199 @@
+package gateway
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"causeway/internal/routing"
+	"causeway/lb"
+)
+
+// listener is a listener of a Gateway or ListenerSet. Each stage adds to a copy.
+type listener struct {
+	routing.Listener
+	// kinds and namespaces select the routes that may attach.
+	kinds      []string
+	namespaces namespaces
+	// certificateNames are the DNS names of its certificates.
+	certificateNames []string
+	// hasPort is set if it is well-formed and not in conflict. It then keeps its
+	// port and hostname even while it lacks a certificate.
+	hasPort bool
+
+	rejected, conflict, unresolved, overlap *problem
+}
+
+var routeKinds = map[routing.Protocol][]string{
+	routing.HTTP:  {routing.KindHTTPRoute, routing.KindGRPCRoute},
+	routing.HTTPS: {routing.KindHTTPRoute, routing.KindGRPCRoute},
+	routing.TLS:   {routing.KindTLSRoute},
+	routing.TCP:   {routing.KindTCPRoute},
+	routing.UDP:   {routing.KindUDPRoute},
+}
+
+func (l *listener) transport() lb.Protocol {
+	if l.Protocol == routing.UDP {
+		return lb.UDP
+	}
+	return lb.TCP
+}
+
+func (l *listener) port() routing.Port { return routing.Port{Protocol: l.transport(), Number: l.Port} }
+
+func (l *listener) usesTLS() bool { return l.Protocol == routing.HTTPS || l.Protocol == routing.TLS }
+
+// unusable returns why the listener is not served, or nil.
+func (l *listener) unusable() *problem {
+	switch {
+	case l.conflict != nil:
+		return l.conflict
+	case l.rejected != nil:
+		return problemf(gatewayv1.ListenerReasonInvalid, "%s", l.rejected.message)
+	case len(l.kinds) == 0 || l.usesTLS() && !l.Passthrough && len(l.Certificates) == 0:
+		return problemf(gatewayv1.ListenerReasonInvalid, "%s", l.unresolved.message)
+	}
+	return nil
+}
+
+// resolveListeners validates the listeners of o, each by itself.
+func (r *run) resolveListeners(o Object, specs []gatewayv1.Listener) []listener {
+	out := make([]listener, len(specs))
+	names := map[gatewayv1.SectionName]int{}
+	for _, spec := range specs {
+		names[spec.Name]++
+	}
+	for i, spec := range specs {
+		l := &out[i]
+		l.Listener = routing.Listener{
+			Name: string(spec.Name), Protocol: routing.Protocol(spec.Protocol),
+			Port: uint16(spec.Port), Hostname: string(valueOr(spec.Hostname, "")),
+		}
+		if spec.Name == "" || names[spec.Name] > 1 {
+			l.rejected = problemf(gatewayv1.ListenerReasonUnsupportedValue, "each listener needs a name of its own")
+			continue
+		}
+		if routeKinds[l.Protocol] == nil {
+			l.rejected = problemf(gatewayv1.ListenerReasonUnsupportedProtocol, "protocol %.64q is not HTTP, HTTPS, TLS, TCP or UDP", l.Protocol)
+			continue
+		}
+		invalid := l.allowRoutes(valueOr(spec.AllowedRoutes, gatewayv1.AllowedRoutes{}))
+		if l.rejected = cmp.Or(l.check(spec, r.cfg), invalid); l.rejected == nil && l.usesTLS() {
+			r.resolveTLS(o, l, spec.TLS)
+		}
+		l.hasPort = l.rejected == nil
+	}
+	return out
+}
+
+func (l *listener) check(spec gatewayv1.Listener, cfg *Config) *problem {
+	const invalid = gatewayv1.ListenerReasonUnsupportedValue
+	switch {
+	case l.Protocol == routing.UDP && cfg.Chained:
+		return problemf(gatewayv1.ListenerReasonUnsupportedProtocol, "UDP listeners are not available in chained mode")
+	case spec.Port < 1 || spec.Port > 65535:
+		return problemf(gatewayv1.ListenerReasonPortUnavailable, "port %d is not from 1 to 65535", spec.Port)
+	case l.usesTLS() && spec.TLS == nil:
+		return problemf(invalid, "protocol %s needs tls", l.Protocol)
+	case !l.usesTLS() && spec.TLS != nil:
+		return problemf(invalid, "protocol %s cannot have tls", l.Protocol)
+	case l.Hostname == "":
+		return nil
+	case l.Protocol == routing.TCP || l.Protocol == routing.UDP:
+		return problemf(invalid, "protocol %s cannot have a hostname", l.Protocol)
+	}
+	if err := checkHostname(l.Hostname, true); err != nil {
+		return problemf(invalid, "%v", err)
+	}
+	return nil
+}
+
+func (l *listener) allowRoutes(allowed gatewayv1.AllowedRoutes) *problem {
+	if len(allowed.Kinds) == 0 {
+		l.kinds = routeKinds[l.Protocol]
+	}
+	for _, k := range allowed.Kinds {
+		kind := string(k.Kind)
+		if valueOr(k.Group, gatewayv1.GroupName) != gatewayv1.GroupName || !slices.Contains(routeKinds[l.Protocol], kind) {
+			l.unresolved = problemf(gatewayv1.ListenerReasonInvalidRouteKinds, "protocol %s does not support routes of kind %.64s", l.Protocol, kind)
+		} else if !slices.Contains(l.kinds, kind) {
+			l.kinds = append(l.kinds, kind)
+		}
+	}
+	from := valueOr(allowed.Namespaces, gatewayv1.RouteNamespaces{})
+	var err error
+	if l.namespaces, err = parseNamespaces(valueOr(from.From, gatewayv1.NamespacesFromSame), from.Selector); err != nil {
+		return problemf(gatewayv1.ListenerReasonUnsupportedValue, "allowedRoutes.%v", err)
+	}
+	return nil
+}
+
+func (r *run) resolveTLS(o Object, l *listener, tls *gatewayv1.ListenerTLSConfig) {
+	r.warnOfOptions(o, tls.Options)
+	switch mode := valueOr(tls.Mode, gatewayv1.TLSModeTerminate); {
+	case mode == gatewayv1.TLSModePassthrough && l.Protocol == routing.TLS:
+		l.Passthrough = true
+		return
+	case mode != gatewayv1.TLSModeTerminate:
+		l.rejected = problemf(gatewayv1.ListenerReasonUnsupportedValue, "protocol %s does not support TLS mode %.32q", l.Protocol, mode)
+		return
+	}
+	var first *problem
+	if len(tls.CertificateRefs) == 0 {
+		first = problemf(gatewayv1.ListenerReasonInvalidCertificateRef, "terminating TLS needs tls.certificateRefs")
+	}
+	for _, ref := range tls.CertificateRefs {
+		id, names, p := r.certificate(idOf(o), ref, string(gatewayv1.ListenerReasonInvalidCertificateRef))
+		if first = cmp.Or(first, p); p == nil && !slices.Contains(l.Certificates, id) {
+			l.Certificates, l.certificateNames = append(l.Certificates, id), append(l.certificateNames, names...)
+		}
+	}
+	l.unresolved = cmp.Or(first, l.unresolved)
+}
+
+// warnOfOptions reports TLS options, all of which belong to other implementations.
+func (r *run) warnOfOptions(o Object, options map[gatewayv1.AnnotationKey]gatewayv1.AnnotationValue) {
+	for _, key := range slices.Sorted(maps.Keys(options)) {
+		r.warn(o, "UnsupportedOption", "TLS option %.256s is not supported and has no effect", key)
+	}
+}
+
+// clientValidation is how HTTPS listeners check their clients' certificates.
+type clientValidation struct {
+	cas      string
+	fallback bool
+	problem  *problem
+}
+
+// resolveValidation returns nil if clients need no certificate.
+func (r *run) resolveValidation(gateway routing.ID, spec *gatewayv1.FrontendTLSValidation) *clientValidation {
+	if spec == nil {
+		return nil
+	}
+	var refs []reference
+	for _, ref := range spec.CACertificateRefs {
+		refs = append(refs, refer(&ref.Group, &ref.Kind, ref.Namespace, ref.Name, coreKind("", gateway.Namespace)))
+	}
+	v := &clientValidation{fallback: spec.Mode == gatewayv1.AllowInsecureFallback}
+	switch {
+	case len(refs) == 0:
+		v.problem = problemf(gatewayv1.ListenerReasonInvalidCACertificateRef, "client certificate validation needs caCertificateRefs")
+	case spec.Mode != "" && spec.Mode != gatewayv1.AllowValidOnly && !v.fallback:
+		v.problem = problemf(gatewayv1.ListenerReasonUnsupportedValue, "client certificate validation mode %.32q is unknown", spec.Mode)
+	default:
+		v.cas, v.problem = r.trust(gateway, refs, string(gatewayv1.ListenerReasonInvalidCACertificateKind))
+	}
+	return v
+}
+
+func (l *listener) validateClients(v *clientValidation) {
+	if v == nil || l.Protocol != routing.HTTPS || l.rejected != nil {
+		return
+	}
+	l.ClientCAs, l.InsecureFallback, l.unresolved = v.cas, v.fallback, cmp.Or(v.problem, l.unresolved)
+	if v.cas == "" {
+		l.rejected = problemf(gatewayv1.ListenerReasonNoValidCACertificate, "%s", v.problem.message)
+	}
+}
