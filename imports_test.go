@@ -86,7 +86,7 @@ var layers = []layer{
 	{folder: "agent/api", may: []string{"identity", "lb", "lb/l7/state", "policy"}, why: "clients of the agent must not link what the agent is made of"},
 	{folder: "agent/reconcile", may: []string{"identity", "clustermesh/table"}, why: "it makes any target agree with any table: what is in them is for others",
 		tests: []string{"clustermesh/table/tabletest"}},
-	{folder: "agent/proxy", may: []string{"agent/api", "clustermesh/table", "companion", "identity", "identity/pki", "lb", "lb/l7/state", "lb/l7/xds", "policy"}, why: "it only reads rows: which channel brought them is for others",
+	{folder: "agent/proxy", may: []string{"agent/api", "agent/internal/gatewayrows", "clustermesh/table", "companion", "identity", "identity/pki", "lb", "lb/l7/state", "lb/l7/xds", "policy"}, why: "it only reads rows: which channel brought them is for others",
 		tests: []string{"clustermesh/table/tabletest", "lb/l7"}},
 	{folder: "agent/internal/gatewayrows", may: []string{"agent/statefile", "clustermesh/table", "kvstore", "lb"}, why: "it only copies rows from etcd",
 		tests: []string{"clustermesh/table/tabletest"}},

@@ -106,7 +106,8 @@ type agent struct {
 	// ports knows by which ports packets get to nodes.
 	ports *tunnels.Ports
 	// gatewayRows is the source of the gateway tables.
-	gatewayRows *gatewayrows.Rows
+	gatewayRows    *gatewayrows.Rows
+	gatewayProxies *proxy.Proxies
 
 	reconcilers reconcile.Group
 
@@ -489,7 +490,8 @@ func (a *agent) api() *server.Server {
 		Drain: a.life.drain, Policies: a.policies,
 		Forget: a.forgetNode, Store: backups{a}, RecentLog: func() []byte { return recent(a.log) },
 		Kubernetes: func() *api.Kubernetes { return kubernetesStatus(a.kubernetes) }, Exporter: func() *api.Exporter { return exporterStatus(a.exporter) },
-		Repairs: a.upkeep.Repairs, ConntrackDrops: a.firewall.ConntrackDrops, ProxyMetrics: a.proxies.Metrics,
+		Repairs: a.upkeep.Repairs, ConntrackDrops: a.firewall.ConntrackDrops, ProxyMetrics: a.proxyMetrics,
+		ProxyLogs: map[string]string{"gateway-log.txt": a.gatewayProxies.LogFile()},
 	})
 }
 

@@ -14,7 +14,7 @@ import (
 // keep this cluster's requests waiting.
 const peersGrace = 15 * time.Second
 
-// setupProxies makes what runs this node's L7 proxy.
+// setupProxies creates the supervisors of this node's L7 proxy and gateway proxy.
 func (a *agent) setupProxies() (err error) {
 	program, err := os.Executable()
 	if err != nil {
@@ -25,10 +25,14 @@ func (a *agent) setupProxies() (err error) {
 		return err
 	}
 	c := a.cfg.Proxy
-	a.proxies, err = proxy.New(proxy.Config{
+	cfg := proxy.Config{
 		Dir: a.cfg.proxyDir(), Agent: a.cfg.Socket, Command: []string{program, "proxy"}, Version: version,
 		Cgroup: c.Cgroup, AccessLog: c.AccessLog, OTLP: c.OTLPEndpoint,
-	}, a.datapath.Proxy(), func() (bool, <-chan struct{}) {
+	}
+	if err := a.setupGatewayProxy(cfg); err != nil {
+		return err
+	}
+	a.proxies, err = proxy.New(cfg, a.datapath.Proxy(), func() (bool, <-chan struct{}) {
 		routes, changed := a.tables.Routes.AllWatch(a.tables.DB.ReadTxn())
 		for range routes {
 			return true, changed
@@ -45,7 +49,8 @@ func (a *agent) setupProxies() (err error) {
 
 func (a *agent) l7View() *proxy.View {
 	return &proxy.View{
-		Proxies: a.proxies, Fallbacks: a.datapath.Proxy().Fallbacks, Feed: a.l7Feed(time.Now()),
+		Proxies: a.proxies, Fallbacks: a.datapath.Proxy().Fallbacks, Feed: a.l7Feed(time.Now()), Gateway: a.gatewayProxies,
+		Routed: func(name lb.Name) bool { return len(a.tables.RoutedPortsOf(a.tables.DB.ReadTxn(), name)) > 0 },
 		Routes: func() (routes []lb.Route) {
 			for row := range a.tables.Routes.All(a.tables.DB.ReadTxn()) {
 				routes = append(routes, row.Object)
@@ -60,20 +65,26 @@ func (a *agent) l7Feed(started time.Time) *proxy.Feed {
 	self := proxy.SelfOf(a.node)
 	self.Maps = a.cfg.BPFFS
 	return &proxy.Feed{
-		Tables: a.tables, Self: self, RTTs: a.roundTrips,
+		Tables: a.tables, Self: self, RTTs: a.roundTrips, Derived: a.balancer.After,
 		Ready: func(knows bool) bool {
-			for _, c := range a.channels.All() {
-				whole := c.Follower.State().Synced
-				if knows {
-					whole = a.channels.IsSynced(c.ID)
-				}
-				if !whole && (c.Local || time.Since(started) < peersGrace) {
-					return false
-				}
-			}
-			return a.policies.Whole()
+			return a.storesRead(knows, started) && a.policies.Whole() && a.gatewayRows.Listed()
 		},
 	}
+}
+
+// storesRead reports whether the clusters' etcds have been read well enough for
+// a proxy. See proxy.Feed.Ready.
+func (a *agent) storesRead(knows bool, started time.Time) bool {
+	for _, c := range a.channels.All() {
+		whole := c.Follower.State().Synced
+		if knows {
+			whole = a.channels.IsSynced(c.ID)
+		}
+		if !whole && (c.Local || time.Since(started) < peersGrace) {
+			return false
+		}
+	}
+	return true
 }
 
 // roundTrips to other clusters: on the way of pods' packets if that was measured, else that of gossip.

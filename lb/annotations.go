@@ -69,14 +69,10 @@ func ParseAnnotations(annotations map[string]string) (Options, error) {
 	return options.withL7(annotations)
 }
 
-// withL7 adds what a service says of balancing at L7. Where that is switched off for a while, options of it are held to the same
-// rules, so that switching it on brings no surprise, but have no effect.
+// withL7 adds the L7 options. They are validated even without AnnotationL7,
+// because routes use them too.
 func (o Options) withL7(annotations map[string]string) (Options, error) {
 	o.L7 = annotations[AnnotationL7] == "enabled"
-	if o.Affinity == AffinityNearest && !o.L7 {
-		return Options{}, fmt.Errorf("annotation %s has the value %s, which is allowed with %s: enabled only; without it allowed are none, local, remote",
-			AnnotationAffinity, quote(string(o.Affinity)), AnnotationL7)
-	}
 	route, err := parseL7(annotations, o.Affinity)
 	if err != nil {
 		return Options{}, err

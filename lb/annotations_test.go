@@ -31,7 +31,7 @@ func TestParseAnnotations(t *testing.T) {
 		{name: "mirrored value", annotations: map[string]string{AnnotationGlobal: "true", AnnotationSyncSlices: "yes"}, err: `has the value "yes", allowed are true, false`},
 		{name: "L7 value", annotations: map[string]string{AnnotationL7: "true"}, err: `has the value "true", allowed are enabled, disabled`},
 		{name: "algorithm", annotations: map[string]string{AnnotationL7Algorithm: "fastest"}, err: "round_robin, least_request, random"},
-		{name: "affinity value", annotations: map[string]string{AnnotationAffinity: "nearest"}, err: `service.cilium.io/affinity has the value "nearest", which is allowed with service.cilium.io/lb-l7: enabled only`},
+		{name: "affinity value", annotations: map[string]string{AnnotationAffinity: "near"}, err: `service.cilium.io/affinity has the value "near", allowed are none, local, remote, nearest`},
 		{name: "affinity empty", annotations: map[string]string{AnnotationAffinity: ""}, err: "allowed are none, local, remote, nearest"},
 		{name: "boolean", annotations: map[string]string{AnnotationGlobal: "yes"}, err: `has the value "yes", allowed are true, false`},
 		{name: "boolean case", annotations: map[string]string{AnnotationGlobal: "True"}, err: "allowed are true, false"},

@@ -28,12 +28,12 @@ type claims struct {
 // Node ports and external IPs are the own declaration's alone; see publish. A
 // headless declaration has nothing to connect to.
 func (v ServiceView) claims(l7 bool, guard Guard) []claim {
-	declared := v.takingPart()
-	slices.SortFunc(declared, func(a, b *Service) int {
-		return compareOwners(v.Self, a.ClusterID, a.Cluster, b.ClusterID, b.Cluster)
-	})
+	declared := v.byPrecedence()
 	c := claims{view: v, l7: l7}
 	for _, owner := range declared {
+		if v.GlobalOnly && !owner.Global && !v.PolicyFrontends {
+			continue // Only routes use it.
+		}
 		for _, ip := range owner.ClusterIPs {
 			c.clusterIP(owner, ip, declared, v.objection(guard, owner, ip))
 		}
@@ -42,6 +42,16 @@ func (v ServiceView) claims(l7 bool, guard Guard) []claim {
 		}
 	}
 	return c.list
+}
+
+// byPrecedence returns the declarations that take part: the own cluster's, then
+// the others by ID.
+func (v ServiceView) byPrecedence() []*Service {
+	declared := v.takingPart()
+	slices.SortFunc(declared, func(a, b *Service) int {
+		return compareOwners(v.Self, a.ClusterID, a.Cluster, b.ClusterID, b.Cluster)
+	})
+	return declared
 }
 
 // objection is what the guard has against a cluster IP; "" if nothing. It isn't
@@ -77,7 +87,8 @@ func (c *claims) clusterIP(owner *Service, ip netip.Addr, declared []*Service, o
 				key.NodeLocal, key.Near = true, Anywhere
 			}
 			f := c.frontend(owner, FrontendKey{Address: ip, Port: p.Port, Protocol: p.Protocol}, key)
-			f.L7 = c.l7 && p.Protocol == TCP
+			f.Routed = c.view.isParent(p)
+			f.L7 = c.l7 && p.Protocol == TCP || f.Routed
 			f.PolicyOnly = c.view.GlobalOnly && !owner.Global
 			c.list = append(c.list, claim{Frontend: f, objection: objection})
 		}

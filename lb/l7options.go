@@ -37,7 +37,8 @@ const (
 // l7Annotation reads one annotation into options. An error says what is allowed, for "…, allowed is …".
 type l7Annotation func(o *L7Options, value string) error
 
-// l7Annotations are ours, which have no effect without AnnotationL7.
+// l7Annotations apply to requests that a proxy balances: with AnnotationL7, or
+// by a route.
 var l7Annotations = map[string]l7Annotation{
 	AnnotationClusters:  parseWeights,
 	AnnotationFailover:  parseFailover,
@@ -63,14 +64,11 @@ var l7Annotations = map[string]l7Annotation{
 	AnnotationL7SlowStart:       duration(time.Millisecond, time.Hour, true, func(o *L7Options) *time.Duration { return &o.SlowStart }),
 }
 
-// checkL7Annotation holds one of ours to its values, and to there being an AnnotationL7.
+// checkL7Annotation validates the value of one of l7Annotations.
 func checkL7Annotation(annotations map[string]string, key string) error {
 	var o L7Options
 	if err := l7Annotations[key](&o, annotations[key]); err != nil {
 		return fmt.Errorf("annotation %s has the value %s, allowed is %w", key, quote(annotations[key]), err)
-	}
-	if _, ok := annotations[AnnotationL7]; !ok {
-		return fmt.Errorf("annotation %s: %s has no effect without %s: enabled; write that too, or remove this one", key, quote(annotations[key]), AnnotationL7)
 	}
 	return nil
 }

@@ -123,7 +123,7 @@ func TestL7AnnotationsAreRefused(t *testing.T) {
 	}
 }
 
-func TestL7AnnotationsWithoutEffectAreRefused(t *testing.T) {
+func TestL7AnnotationsAloneDoNotEnableL7(t *testing.T) {
 	for _, key := range slices.Sorted(maps.Keys(l7Annotations)) {
 		values := map[string]string{AnnotationClusters: "east=1", AnnotationFailover: "east", AnnotationL7Hash: "cookie:sid", AnnotationL7Health: "tcp", AnnotationL7RetryOn: "unavailable",
 			AnnotationL7RetryBudget: "1%", AnnotationL7MaxEjected: "1%", AnnotationL7Retries: "1", AnnotationL7MaxConnections: "1", AnnotationL7MaxPending: "1", AnnotationL7OutlierFailures: "1"}
@@ -132,13 +132,13 @@ func TestL7AnnotationsWithoutEffectAreRefused(t *testing.T) {
 			value = "1s"
 		}
 		annotations := map[string]string{key: value}
-		if _, err := ParseAnnotations(annotations); err == nil || !strings.Contains(err.Error(), "has no effect without service.cilium.io/lb-l7: enabled") {
-			t.Errorf("%s without lb-l7: %v", key, err)
-		}
-		annotations[AnnotationL7] = "disabled"
 		if strings.HasPrefix(key, AnnotationL7Health) {
 			annotations[AnnotationL7Health] = "tcp"
 		}
+		if got, err := ParseAnnotations(annotations); err != nil || got.L7 {
+			t.Errorf("%s without lb-l7: %+v, %v", key, got, err)
+		}
+		annotations[AnnotationL7] = "disabled"
 		if got, err := ParseAnnotations(annotations); err != nil || got.L7 || !reflect.DeepEqual(got.Route, L7Options{}) {
 			t.Errorf("%s, switched off for a while: %+v, %v", key, got, err)
 		}

@@ -28,6 +28,9 @@ type ServiceView struct {
 	// PolicyFrontends, with GlobalOnly, gives the cluster IPs of the other services
 	// frontends too, marked PolicyOnly.
 	PolicyFrontends bool
+	// Uses holds the roles that routes give to ports, by [PortKey.Port]. A service
+	// with any has targets even with GlobalOnly.
+	Uses map[string]Use
 	// Declared by each cluster, at most once, in any order.
 	Declared []Service
 }
@@ -58,7 +61,7 @@ func (v ServiceView) Of(cluster string) *Service {
 // merged tells whether s takes part in the service on this cluster's nodes. A service that isn't
 // global is its cluster's alone: a local one shuts the others out, a remote one stays out.
 func (v ServiceView) merged(s *Service) bool {
-	if v.GlobalOnly && !s.Global && !v.PolicyFrontends {
+	if v.GlobalOnly && !s.Global && !v.PolicyFrontends && len(v.Uses) == 0 {
 		return false
 	}
 	if s.Cluster == v.Self {

@@ -15,6 +15,8 @@ type Resolution struct {
 	// by port. It is empty for L4 services. Frontends that the guard rejects have
 	// routes too, because client-side load balancing needs no service IP.
 	Routes []Route
+	// Routed holds the TCP ports that are backends of routes.
+	Routed []RoutedPort
 	// Problems lists the settings that cannot be applied.
 	Problems []Problem
 }
@@ -26,7 +28,14 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 	claims := view.claims(on, guard)
 	r := Resolution{Problems: view.problems(on, problem)}
 	r.Frontends, r.Refused = settle(claims, true)
-	if on {
+	if len(view.Uses) > 0 {
+		var invalid *Problem
+		if options, invalid = view.routedOptions(); invalid != nil && problem == nil {
+			r.Problems = append(r.Problems, *invalid)
+		}
+		r.Routed = view.routedPorts(options)
+	}
+	if on || len(view.Uses) > 0 {
 		unguarded, _ := settle(claims, false)
 		r.Routes = view.routes(unguarded, options)
 	}

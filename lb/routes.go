@@ -91,7 +91,7 @@ func (v ServiceView) app(key PortKey) AppProtocol {
 		if !v.merged(s) || says != nil && compareOwners(v.Self, s.ClusterID, s.Cluster, says.ClusterID, says.Cluster) > 0 {
 			continue
 		}
-		for _, p := range s.Ports {
+		for _, p := range s.portsWithProtocols() {
 			if p.key() != key.Port || p.Protocol != key.Protocol {
 				continue
 			}
@@ -101,6 +101,20 @@ func (v ServiceView) app(key PortKey) AppProtocol {
 		}
 	}
 	return app
+}
+
+// portsWithProtocols returns the ports with their appProtocol, which a derived
+// Service has only in its export.
+func (s *Service) portsWithProtocols() []ServicePort {
+	export, exported := s.Export()
+	if !exported {
+		return s.Ports
+	}
+	ports := make([]ServicePort, len(export.Ports))
+	for i, p := range export.Ports {
+		ports[i] = ServicePort{Name: p.Name, Protocol: p.Protocol, Port: p.Port, AppProtocol: p.AppProtocol}
+	}
+	return ports
 }
 
 // l4Affinity is what a frontend has of an affinity: the nearest cluster is known at L7 only.

@@ -197,6 +197,9 @@ type Frontend struct {
 	Affinity  Affinity `json:"affinity"`
 	// L7 redirects connections to the L7 proxy while one is running.
 	L7 bool `json:"l7,omitempty"`
+	// Routed marks an L7 frontend whose port is the parent of a route. The proxy
+	// gets its connections even if the port has no backends.
+	Routed bool `json:"routed,omitempty"`
 	// PolicyOnly limits it to pods whose network policy must see the backend. In
 	// chained mode, kube-proxy serves all other clients.
 	PolicyOnly bool `json:"policyOnly,omitempty"`
@@ -230,6 +233,9 @@ type Target struct {
 	Quarantined bool `json:"quarantined,omitempty"`
 	// NodeDown tells the two causes apart for a terminating backend.
 	NodeDown bool `json:"nodeDown,omitempty"`
+	// Copies is the number of slots that the target has in the datapath, which
+	// weights it. 0 means 1.
+	Copies uint16 `json:"copies,omitempty"`
 	// Hinted describes how the backend's hints apply to this node.
 	Hinted Hinted `json:"-"`
 }

@@ -30,6 +30,8 @@ type L7 struct {
 	Routes []lb.Route `json:"routes"`
 	// Proxies lists this node's active proxy, followed by any draining ones.
 	Proxies []L7Proxy `json:"proxies"`
+	// GatewayProxies lists the gateway proxies in the same order.
+	GatewayProxies []L7Proxy `json:"gatewayProxies,omitempty"`
 	// Fallbacks counts connections that were balanced at L4 because there was no proxy.
 	Fallbacks uint64 `json:"fallbacks"`
 }
@@ -51,6 +53,9 @@ type L7Summary struct {
 	PID       int    `json:"pid,omitempty"`
 	Draining  int    `json:"draining,omitempty"`
 	Fallbacks uint64 `json:"fallbacks,omitempty"`
+	// GatewayPID and GatewayDraining are the same for the gateway proxy.
+	GatewayPID      int `json:"gatewayPID,omitempty"`
+	GatewayDraining int `json:"gatewayDraining,omitempty"`
 }
 
 // L7Upgraded identifies the active proxy after an upgrade.
@@ -59,6 +64,9 @@ type L7Upgraded struct {
 	// Before is the PID of the previous proxy, now draining, or 0 if there was
 	// none.
 	Before int `json:"before"`
+	// GatewayPID and GatewayBefore are the same for the gateway proxy.
+	GatewayPID    int `json:"gatewayPID,omitempty"`
+	GatewayBefore int `json:"gatewayBefore,omitempty"`
 }
 
 // L7 returns the node's L7 load balancing state.

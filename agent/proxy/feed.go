@@ -7,11 +7,11 @@ import (
 	"net/http"
 	"net/netip"
 	"reflect"
-	"slices"
 	"time"
 
 	"github.com/cilium/statedb"
 
+	"causeway/agent/internal/gatewayrows"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/lb"
@@ -20,8 +20,9 @@ import (
 )
 
 const (
-	// feedLine is how many updates a line has at most, so that its reader can bound what it reads.
-	feedLine = 1000
+	// A line ends after feedLine updates or feedLineBytes, so that its reader can
+	// bound what it reads. One update may have megabytes.
+	feedLine, feedLineBytes = 1000, 256 << 10
 	// feedPatience is how long a proxy may take to read a line before it is cut off: it comes again, and gets the whole state.
 	feedPatience = 10 * time.Second
 	// feedReadyPause is the time between two looks whether the tables are whole, rttInterval between two looks at round trips.
@@ -44,6 +45,13 @@ type Feed struct {
 	Ready func(knows bool) bool
 	// RTTs returns the known RTTs to other clusters.
 	RTTs func() map[string]time.Duration
+	// Derived calls done once the derived tables reflect the current gateway
+	// routes. It may be nil.
+	Derived func(ctx context.Context, done func())
+	// Gateway selects the gateway proxy's state, which has listeners and
+	// Certificates instead of frontends, pods and policies.
+	Gateway      bool
+	Certificates *gatewayrows.Certificates
 }
 
 // SelfOf returns the description of a node that is sent to proxies.
@@ -67,18 +75,14 @@ func (f *Feed) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer context.AfterFunc(r.Context(), func() { _ = out.SetWriteDeadline(time.Now()) })()
 	err := f.run(r.Context(), r.URL.Query().Has(state.Knows), func(updates []state.Update) error {
 		for len(updates) > 0 {
-			n := min(len(updates), feedLine)
-			if i := slices.IndexFunc(updates[:n], func(u state.Update) bool { return u.Set != nil }); i >= 0 {
-				n = i + 1 // One may have megabytes.
-			}
-			line, err := json.Marshal(updates[:n])
+			line, n, err := encodeLine(updates)
 			if err != nil {
 				return err
 			}
 			if err := out.SetWriteDeadline(time.Now().Add(feedPatience)); err != nil {
 				return err
 			}
-			if _, err := w.Write(append(line, '\n')); err != nil {
+			if _, err := w.Write(line); err != nil {
 				return err
 			}
 			updates = updates[n:]
@@ -88,6 +92,19 @@ func (f *Feed) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err != nil && r.Context().Err() == nil {
 		panic(http.ErrAbortHandler) // so that the reader does not take it for an end
 	}
+}
+
+// encodeLine returns a line with the first n updates.
+func encodeLine(updates []state.Update) (line []byte, n int, err error) {
+	line = append(line, '[')
+	for ; n < min(len(updates), feedLine) && len(line) < feedLineBytes; n++ {
+		update, err := json.Marshal(&updates[n])
+		if err != nil {
+			return nil, 0, err
+		}
+		line = append(append(line, update...), ',')
+	}
+	return append(line[:len(line)-1], "]\n"...), n, nil
 }
 
 // run sends the whole state and then what changes, until ctx ends or send fails.
@@ -106,23 +123,36 @@ func (f *Feed) run(ctx context.Context, knows bool, send func([]state.Update) er
 			return ctx.Err()
 		}
 	}
-	c := f.changes()
-	updates, synced := first, false
+	return f.follow(ctx, first, send)
+}
+
+// follow sends updates, the tables' contents and then their changes.
+func (f *Feed) follow(ctx context.Context, updates []state.Update, send func([]state.Update) error) error {
+	c, rows := f.changes(), f.routingChanges()
+	defer rows.close()
 	var look time.Time // when round trips are looked at next
-	return c.follow(&updates).Run(ctx, func(statedb.ReadTxn) (time.Time, error) {
-		if now := time.Now(); !now.Before(look) {
+	round, synced := 0, false
+	return table.NewFollow(f.Tables, append(c.inputs(&updates), rows.inputs()...)...).Run(ctx, func(statedb.ReadTxn) (time.Time, error) {
+		now := time.Now()
+		if !now.Before(look) {
 			updates = append(updates, c.clusters(f.RTTs())...)
 			look = now.Add(rttInterval)
 		}
-		if !synced {
+		updates = append(updates, rows.take()...)
+		if round++; !synced && (round > 1 || !rows.held()) {
 			updates, synced = append(updates, state.Update{Synced: true}), true
 		}
-		if len(updates) == 0 {
+		if len(updates) > 0 {
+			if err := send(updates); err != nil {
+				return look, err
+			}
+			updates = nil
+		}
+		if !rows.held() {
 			return look, nil
 		}
-		err := send(updates)
-		updates = nil
-		return look, err
+		rows.settle(ctx)
+		return now, nil
 	})
 }
 
@@ -144,11 +174,16 @@ func (f *Feed) changes() *l7Changes {
 	}
 }
 
-// follow adds to updates what changes.
-func (c *l7Changes) follow(updates *[]state.Update) *table.Follow {
+// inputs add what changes to updates.
+func (c *l7Changes) inputs(updates *[]state.Update) []table.Input {
 	t := c.feed.Tables
 	tell := func(u state.Update) { *updates = append(*updates, u) }
-	return table.NewFollow(t,
+	routed := table.Each(t.RoutedPorts, func(read statedb.ReadTxn, r lb.RoutedPort, _ bool) error { c.port(read, r.Port, tell); return nil })
+	targets := table.Each(t.Targets, func(_ statedb.ReadTxn, t lb.Target, gone bool) error { c.target(t, gone, tell); return nil })
+	if c.feed.Gateway {
+		return []table.Input{routed, targets}
+	}
+	return []table.Input{
 		table.Each(t.Sets, func(_ statedb.ReadTxn, s *policy.Set, gone bool) error {
 			if gone {
 				tell(state.Update{SetGone: &s.ID})
@@ -157,11 +192,29 @@ func (c *l7Changes) follow(updates *[]state.Update) *table.Follow {
 			}
 			return nil
 		}),
-		table.Each(t.Routes, func(read statedb.ReadTxn, r lb.Route, gone bool) error { c.route(read, r, gone, tell); return nil }),
-		table.Each(t.Targets, func(_ statedb.ReadTxn, t lb.Target, gone bool) error { c.target(t, gone, tell); return nil }),
+		table.Each(t.Routes, func(read statedb.ReadTxn, r lb.Route, _ bool) error { c.port(read, r.Port, tell); return nil }),
+		routed,
+		targets,
 		table.Each(t.Frontends, func(_ statedb.ReadTxn, f lb.Frontend, gone bool) error { c.frontend(f, gone, tell); return nil }),
 		table.Each(t.Endpoints, func(_ statedb.ReadTxn, e identity.Endpoint, gone bool) error { c.endpoint(e, gone, tell); return nil }),
-	)
+	}
+}
+
+// port sends a port's configuration, if the reader needs it for an L7 frontend
+// or for a route.
+func (c *l7Changes) port(txn statedb.ReadTxn, key lb.PortKey, tell func(state.Update)) {
+	t, use := c.feed.Tables, lb.MeshBackend
+	if c.feed.Gateway {
+		use = lb.GatewayBackend
+	} else if row, _, ok := t.Routes.Get(txn, t.Routes.ByKey(key.String())); ok {
+		c.route(txn, row.Object, false, tell)
+		return
+	}
+	if row, _, ok := t.RoutedPorts.Get(txn, t.RoutedPorts.ByKey(key.String())); ok && row.Object.Use&use != 0 {
+		c.route(txn, row.Object.Route, false, tell)
+		return
+	}
+	c.route(txn, lb.Route{Port: key}, true, tell)
 }
 
 // route tells of a route; with a new one come the port's targets, which were of no interest before.

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -10,12 +11,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
+	"google.golang.org/protobuf/encoding/protodelim"
 )
 
 // proxyMetricsTimeout bounds the question for a proxy's metrics: one that does not answer costs its own metrics, and not the agent's.
-const proxyMetricsTimeout = 500 * time.Millisecond
+const proxyMetricsTimeout = 2 * time.Second
 
 // Metrics returns metrics aggregated over all of the node's proxies.
 func (p *Proxies) Metrics() []*dto.MetricFamily {
@@ -27,6 +30,9 @@ func (p *Proxies) Metrics() []*dto.MetricFamily {
 			continue
 		}
 		for _, f := range got {
+			if !strings.HasPrefix(f.GetName(), p.role.metrics) {
+				continue
+			}
 			if known := families[f.GetName()]; known != nil {
 				addMetrics(known, f)
 			} else {
@@ -37,6 +43,12 @@ func (p *Proxies) Metrics() []*dto.MetricFamily {
 	var all []*dto.MetricFamily
 	for _, f := range families {
 		all = append(all, f)
+	}
+	// One inconsistent metric would fail the agent's whole response. Gather
+	// returns the others.
+	all, err := prometheus.Gatherers{prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return all, nil })}.Gather()
+	if err != nil {
+		p.log.Debug("some of a proxy's metrics are invalid", "error", sanitize(err.Error()))
 	}
 	return all
 }
@@ -58,9 +70,10 @@ func (a admin) metrics() (families []*dto.MetricFamily, err error) {
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("the proxy answers %s", resp.Status)
 	}
-	for decoder := expfmt.NewDecoder(resp.Body, expfmt.ResponseFormat(resp.Header)); ; {
+	// expfmt's decoder would allocate whatever size a message claims.
+	for body := bufio.NewReader(io.LimitReader(resp.Body, maxReportBytes)); ; {
 		f := new(dto.MetricFamily)
-		switch err := decoder.Decode(f); {
+		switch err := (protodelim.UnmarshalOptions{MaxSize: maxReportBytes}).UnmarshalFrom(body, f); {
 		case errors.Is(err, io.EOF):
 			return families, nil
 		case err != nil:
@@ -82,10 +95,10 @@ func addMetrics(to, from *dto.MetricFamily) {
 			to.Metric = append(to.Metric, m)
 			continue
 		}
-		if c := known.Counter; c != nil && m.Counter != nil {
+		if c := known.Counter; c != nil && c.Value != nil {
 			*c.Value += m.Counter.GetValue()
 		}
-		if g := known.Gauge; g != nil && m.Gauge != nil {
+		if g := known.Gauge; g != nil && g.Value != nil {
 			*g.Value += m.Gauge.GetValue()
 		}
 		if h := known.Histogram; h != nil && m.Histogram != nil {

@@ -44,6 +44,9 @@ type process struct {
 // arguments that the process with a number has after its command.
 func (p *Proxies) arguments(n int, listeners int) []string {
 	args := []string{"--agent", p.cfg.Agent, "--admin", p.sockets.path(n), "--listeners", strconv.Itoa(listeners)}
+	if p.cfg.Gateway {
+		args = slices.Insert(args, 0, "--gateway")
+	}
 	if p.cfg.AccessLog > 0 {
 		args = append(args, "--access-log", strconv.FormatFloat(p.cfg.AccessLog, 'f', -1, 64))
 	}

@@ -1,8 +1,8 @@
-// Package proxy supervises this node's L7 proxy and supplies load balancing
-// configuration to it and to xDS clients.
+// Package proxy supervises this node's L7 proxy and gateway proxy, and supplies
+// load balancing configuration to them and to xDS clients.
 //
-// It owns the proxy processes and their sockets, and reads the route, target,
-// frontend and endpoint tables. It must not write to tables or access etcd.
+// It owns the proxy processes and their sockets, and reads tables. It must not
+// write to tables or access etcd.
 package proxy
 
 import (
@@ -37,6 +37,8 @@ const (
 // proxyBackoff has the pauses between starts that fail.
 var proxyBackoff = companion.Backoff{First: 100 * time.Millisecond, Longest: 10 * time.Second}
 
+var errUnwanted = api.Conflict("no service is balanced at L7 and no Gateway has a TCP port, so no proxy runs that could be replaced")
+
 // Path redirects connections to the proxy. See datapath.Proxy.
 type Path interface {
 	Set(listeners []*net.TCPListener) error
@@ -54,6 +56,8 @@ type Config struct {
 	Cgroup    string
 	AccessLog float64
 	OTLP      string
+	// Gateway selects the gateway proxy instead of the pods' proxy.
+	Gateway bool
 	// slack is added to proxyWithout, by tests: a busy machine starts programs late.
 	slack time.Duration
 }
@@ -64,9 +68,11 @@ type Config struct {
 //
 // The agent holds duplicates of the listeners, so during a brief proxy outage
 // connections wait in the backlog. After a longer outage it closes the
-// duplicates. Queued connections are then reset and new ones are balanced at L4.
+// duplicates. Queued connections are then reset and new ones are balanced at L4
+// or, for a gateway, fail.
 type Proxies struct {
 	cfg     Config
+	role    role
 	sockets sockets
 	path    Path
 	// wanted tells whether anything is balanced at L7, with a channel that closes when that may have changed.
@@ -109,7 +115,10 @@ type proxiesView struct {
 // New returns a supervisor that runs a proxy while wanted returns true. wanted
 // also returns a channel that is closed when its result may have changed.
 func New(cfg Config, path Path, wanted func() (bool, <-chan struct{}), log *slog.Logger) (*Proxies, error) {
-	p := &Proxies{cfg: cfg, sockets: sockets{cfg.Dir}, path: path, wanted: wanted, log: log, wake: make(chan struct{}, 1), asked: make(chan chan error)}
+	p := &Proxies{cfg: cfg, role: podsRole, sockets: sockets{cfg.Dir}, path: path, wanted: wanted, log: log, wake: make(chan struct{}, 1), asked: make(chan chan error)}
+	if cfg.Gateway {
+		p.role, p.log = gatewayRole, log.With("proxy", "gateway")
+	}
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("making the directory of the proxy's sockets: %w", err)
 	}
@@ -120,6 +129,12 @@ func New(cfg Config, path Path, wanted func() (bool, <-chan struct{}), log *slog
 func (p *Proxies) words() companion.Log {
 	return companion.Log{Path: filepath.Join(p.cfg.Dir, "proxy.log"), Largest: largestProxyLog}
 }
+
+// LogFile returns the path of the proxies' log.
+func (p *Proxies) LogFile() string { return p.words().Path }
+
+// Serving reports whether a proxy takes connections.
+func (p *Proxies) Serving() bool { return p.snapshot().current != nil }
 
 func (p *Proxies) nudge() {
 	select {
@@ -258,7 +273,7 @@ func (p *Proxies) step(ctx context.Context, now time.Time, wanted bool) {
 		p.without = now
 	}
 	noneComes := p.next == nil && (!wanted || p.failures >= proxyFailures)
-	late := p.set && now.Sub(p.without) > proxyWithout+p.cfg.slack
+	late := p.set && now.Sub(p.without) > p.role.wait+p.cfg.slack
 	if p.current == nil && p.listeners != nil && (noneComes || late) {
 		p.giveUp()
 	}
@@ -266,7 +281,7 @@ func (p *Proxies) step(ctx context.Context, now time.Time, wanted bool) {
 		p.startNext(ctx)
 	}
 	if p.current == nil && p.next == nil && !wanted {
-		p.answerUpgrades(api.Conflict("no service is balanced at L7, so no proxy runs that could be replaced"))
+		p.answerUpgrades(errUnwanted)
 	}
 	p.handOver()
 }
@@ -275,7 +290,7 @@ func (p *Proxies) step(ctx context.Context, now time.Time, wanted bool) {
 func (p *Proxies) lookAfter(ctx context.Context, now time.Time) {
 	if c := p.current; c != nil {
 		if why := p.gone(c); why != "" {
-			p.log.Warn("the L7 proxy is gone, and another one is started", "pid", c.pid, "why", why)
+			p.log.Warn("the "+p.role.name+" is gone, and another one is started", "pid", c.pid, "why", why)
 			p.current, p.outdated, p.without = nil, false, now
 			p.failed(c, why, now)
 		} else if p.failures > 0 && now.Sub(c.started) > proxySteady && p.next == nil && !p.outdated {
@@ -294,10 +309,10 @@ func (p *Proxies) lookAfter(ctx context.Context, now time.Time) {
 			}
 			p.current, p.next, p.failure = n, nil, ""
 			p.upgraded = true
-			p.log.Info("the L7 proxy serves", "pid", n.pid)
-		} else if now.Sub(n.started) > proxySyncWithin {
-			why := fmt.Sprintf("it had not read the services after %s, and was killed", proxySyncWithin)
-			p.log.Warn("the L7 proxy does not get ready, and another one is started", "pid", n.pid, "why", why)
+			p.log.Info("the "+p.role.name+" serves", "pid", n.pid)
+		} else if now.Sub(n.started) > p.role.syncWithin {
+			why := fmt.Sprintf("it had not read the services after %s, and was killed", p.role.syncWithin)
+			p.log.Warn("the "+p.role.name+" does not get ready, and another one is started", "pid", n.pid, "why", why)
 			if err := p.kill(n); err != nil {
 				p.log.Error("a proxy that does not get ready can't be ended", "error", err)
 			}
@@ -322,12 +337,12 @@ func (p *Proxies) lookAfter(ctx context.Context, now time.Time) {
 // gone says why a process is of no use any more, and ends it if it has not ended; empty: it is well.
 func (p *Proxies) gone(proc *process) string {
 	if proc.hasExited() {
-		return "it ended: " + p.words().LastWords(proc.logFrom)
+		return "it ended: " + sanitize(p.words().LastWords(proc.logFrom))
 	}
-	patience := proxySilence
+	patience := p.role.silence
 	proc.mu.Lock()
 	if !proc.spoken {
-		patience = proxyFirstWord
+		patience = max(patience, proxyFirstWord)
 	}
 	proc.mu.Unlock()
 	if proc.silence() < patience {
@@ -369,7 +384,7 @@ func (p *Proxies) startNext(ctx context.Context) {
 	}
 	next, err := p.start(ctx, p.listeners)
 	if err != nil {
-		p.log.Error("the L7 proxy can't be started", "error", err)
+		p.log.Error("the "+p.role.name+" can't be started", "error", err)
 		p.failure = err.Error()
 		p.fail(time.Now())
 		p.answerUpgrades(err)
@@ -389,10 +404,10 @@ func (p *Proxies) handOver() {
 	}
 }
 
-// giveUp has connections balanced at L4. Who waits in the backlog is reset.
+// giveUp stops sending connections to the listeners, and resets their backlog.
 func (p *Proxies) giveUp() {
 	if p.set {
-		p.log.Warn("there is no L7 proxy: connections to L7 services are balanced at L4", "why", p.failure)
+		p.log.Warn("there is no "+p.role.name+": "+p.role.without, "why", p.failure)
 	}
 	if p.pathErr = p.path.Clear(); p.pathErr == nil {
 		p.set = false
@@ -426,18 +441,18 @@ func (p *Proxies) publish(wanted bool) {
 	problem := func(format string, args ...any) { v.problems = append(v.problems, fmt.Sprintf(format, args...)) }
 	switch {
 	case p.current == nil && wanted && p.failure != "":
-		problem("the L7 proxy does not run (%s); until it does, L7 services are balanced by connection, at L4; see %s", p.failure, p.words().Path)
+		problem("the %s does not run (%s); until it does, %s; see %s", p.role.name, p.failure, p.role.without, p.words().Path)
 	case p.current == nil && wanted && time.Since(p.without) > proxyWithout:
-		problem("the L7 proxy is not ready yet; until it is, L7 services are balanced by connection, at L4; see %s", p.words().Path)
+		problem("the %s is not ready yet; until it is, %s; see %s", p.role.name, p.role.without, p.words().Path)
 	case p.current != nil && p.failure != "" && p.failures > 0:
-		problem("the L7 proxy could not be replaced, or has failed before (%s); see %s", p.failure, p.words().Path)
+		problem("the %s could not be replaced, or has failed before (%s); see %s", p.role.name, p.failure, p.words().Path)
 	}
 	if p.pathErr != nil {
-		problem("connections can't be handed to the L7 proxy, and are balanced at L4: %v", p.pathErr)
+		problem("connections can't be handed to the %s, so %s: %v", p.role.name, p.role.without, p.pathErr)
 	}
 	if p.current != nil {
 		for _, s := range p.current.snapshot().Problems {
-			problem("L7 proxy: %s", s)
+			problem("%s: %s", p.role.name, s)
 		}
 	}
 	p.mu.Lock()
@@ -458,4 +473,12 @@ func (v proxiesView) all() []*process {
 		all = append(all, v.current)
 	}
 	return append(all, v.retiring...)
+}
+
+// pid returns the current process's ID, or 0.
+func (v proxiesView) pid() int {
+	if v.current == nil {
+		return 0
+	}
+	return v.current.pid
 }

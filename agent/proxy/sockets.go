@@ -15,14 +15,34 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"golang.org/x/sys/unix"
 
 	"causeway/lb/l7/state"
 )
 
-// adminTimeout bounds a question to a proxy's admin socket.
-const adminTimeout = time.Second
+// adminTimeout limits a request to a proxy's admin socket, and reportTimeout the
+// one for all of its ports.
+const adminTimeout, reportTimeout = time.Second, 3 * time.Second
+
+// Limits on what is read from a proxy. The gateway proxy faces the internet, so
+// it is not trusted.
+const (
+	maxStatusBytes, maxReportBytes = 1 << 20, 32 << 20
+	maxPorts                       = 1 << 16
+	maxProblems, maxTextBytes      = 20, 1000
+)
+
+// sanitize makes a proxy's text fit on one line of a terminal.
+func sanitize(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return ' '
+		}
+		return r
+	}, text[:min(len(text), maxTextBytes)])
+}
 
 // maxListeners that a proxy hands on; it has one of each family.
 const maxListeners = 16
@@ -73,7 +93,7 @@ type admin struct{ socket string }
 func (a admin) client() *http.Client {
 	dialer := net.Dialer{Timeout: adminTimeout}
 	return &http.Client{Transport: &http.Transport{
-		DisableKeepAlives: true,
+		DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: 16 << 10,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return dialer.DialContext(ctx, "unix", a.socket)
 		},
@@ -93,7 +113,7 @@ func (a admin) open(ctx context.Context, method, path string) (io.ReadCloser, er
 	if resp.StatusCode/100 != 2 {
 		defer resp.Body.Close()
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4096))
-		return nil, fmt.Errorf("the proxy at %s answers %s: %s", a.socket, resp.Status, bytes.TrimSpace(text))
+		return nil, fmt.Errorf("the proxy at %s answers %s: %s", a.socket, sanitize(resp.Status), sanitize(string(bytes.TrimSpace(text))))
 	}
 	return resp.Body, nil
 }
@@ -106,18 +126,42 @@ func (a admin) ask(ctx context.Context, method, path string, into any) error {
 		return err
 	}
 	defer body.Close()
-	if err := json.NewDecoder(body).Decode(into); err != nil {
+	if err := json.NewDecoder(io.LimitReader(body, maxStatusBytes)).Decode(into); err != nil {
 		return fmt.Errorf("reading the answer of the proxy at %s to %s: %w", a.socket, path, err)
 	}
 	return nil
 }
 
 func (a admin) status(ctx context.Context) (s state.ProxyStatus, err error) {
-	return s, a.ask(ctx, http.MethodGet, "/v1/proxy", &s)
+	err = a.ask(ctx, http.MethodGet, "/v1/proxy", &s)
+	if more := len(s.Problems) - maxProblems; more > 0 {
+		s.Problems = append(s.Problems[:maxProblems:maxProblems], fmt.Sprintf("%d more problems", more))
+	}
+	for i := range s.Problems {
+		s.Problems[i] = sanitize(s.Problems[i])
+	}
+	s.Version = sanitize(s.Version)
+	return s, err
 }
 
 func (a admin) ports(ctx context.Context) (ports []state.PortStatus, err error) {
-	return ports, a.ask(ctx, http.MethodGet, "/v1/ports", &ports)
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	body, err := a.open(ctx, http.MethodGet, "/v1/ports")
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close()
+	// One at a time, because "{}," would take a hundred times its size.
+	list := json.NewDecoder(io.LimitReader(body, maxReportBytes))
+	for _, err = list.Token(); err == nil && list.More() && len(ports) < maxPorts; {
+		ports = append(ports, state.PortStatus{})
+		err = list.Decode(&ports[len(ports)-1])
+	}
+	if err != nil {
+		return nil, fmt.Errorf("reading the ports of the proxy at %s: %w", a.socket, err)
+	}
+	return ports, nil
 }
 
 func (a admin) drain(ctx context.Context) error {

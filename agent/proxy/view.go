@@ -1,9 +1,13 @@
 package proxy
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -15,7 +19,7 @@ import (
 )
 
 // upgradePatience bounds an upgrade by hand.
-const upgradePatience = 20 * time.Second
+const upgradePatience = 30 * time.Second
 
 // View implements the L7 part of the local API.
 type View struct {
@@ -23,6 +27,18 @@ type View struct {
 	Routes    func() []lb.Route
 	Fallbacks func() (uint64, error)
 	Feed      *Feed
+	// Gateway supervises the gateway proxy, and Routed reports whether a route
+	// sends requests to a service. Both may be nil.
+	Gateway *Proxies
+	Routed  func(lb.Name) bool
+}
+
+// gateway returns the gateway proxy's processes.
+func (v *View) gateway() proxiesView {
+	if v.Gateway == nil {
+		return proxiesView{}
+	}
+	return v.Gateway.snapshot()
 }
 
 // Summary returns the L7 status summary and any problems.
@@ -31,12 +47,9 @@ func (v *View) Summary() (api.L7Summary, []string) {
 	for _, r := range v.Routes() {
 		services[r.Port.Service] = struct{}{}
 	}
-	now := v.Proxies.snapshot()
-	s := api.L7Summary{Services: len(services), Draining: len(now.retiring)}
-	if now.current != nil {
-		s.PID = now.current.pid
-	}
-	problems := now.problems
+	pods, gateway := v.Proxies.snapshot(), v.gateway()
+	s := api.L7Summary{Services: len(services), PID: pods.pid(), Draining: len(pods.retiring), GatewayPID: gateway.pid(), GatewayDraining: len(gateway.retiring)}
+	problems := slices.Concat(pods.problems, gateway.problems)
 	var err error
 	if s.Fallbacks, err = v.Fallbacks(); err != nil {
 		problems = append(problems, "connections that were balanced at L4 for want of an L7 proxy can't be counted: "+err.Error())
@@ -49,12 +62,17 @@ func (v *View) show(ctx context.Context) (out api.L7, err error) {
 	if out.Routes = v.Routes(); out.Routes == nil {
 		out.Routes = []lb.Route{}
 	}
-	all := v.Proxies.snapshot().all()
-	out.Proxies = make([]api.L7Proxy, len(all))
+	out.Proxies, out.GatewayProxies = describe(ctx, v.Proxies.snapshot().all()), describe(ctx, v.gateway().all())
+	out.Fallbacks, err = v.Fallbacks()
+	return out, err
+}
+
+func describe(ctx context.Context, all []*process) []api.L7Proxy {
+	out := make([]api.L7Proxy, len(all))
 	var asking sync.WaitGroup
 	for i, proc := range all {
 		asking.Go(func() {
-			p := &out.Proxies[i]
+			p := &out[i]
 			p.ProxyStatus = proc.snapshot()
 			ports, err := proc.admin.ports(ctx)
 			if p.Ports = ports; err != nil {
@@ -66,8 +84,7 @@ func (v *View) show(ctx context.Context) (out api.L7, err error) {
 		})
 	}
 	asking.Wait()
-	out.Fallbacks, err = v.Fallbacks()
-	return out, err
+	return out
 }
 
 // Handle registers the local API's L7 handlers.
@@ -84,14 +101,16 @@ func (v *View) Handle(mux *http.ServeMux) {
 func (v *View) upgrade(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), upgradePatience)
 	defer cancel()
-	var done api.L7Upgraded
-	if c := v.Proxies.snapshot().current; c != nil {
-		done.Before = c.pid
-	}
+	done := api.L7Upgraded{Before: v.Proxies.snapshot().pid(), GatewayBefore: v.gateway().pid()}
 	err := v.Proxies.Upgrade(ctx)
-	if c := v.Proxies.snapshot().current; c != nil {
-		done.PID = c.pid
+	if v.Gateway != nil && (err == nil || errors.Is(err, errUnwanted)) {
+		if gatewayErr := v.Gateway.Upgrade(ctx); gatewayErr == nil {
+			err = nil
+		} else if !errors.Is(gatewayErr, errUnwanted) {
+			err = fmt.Errorf("replacing the gateway proxy: %w", gatewayErr)
+		}
 	}
+	done.PID, done.GatewayPID = v.Proxies.snapshot().pid(), v.gateway().pid()
 	api.Answer(w, done, err)
 }
 
@@ -107,7 +126,7 @@ func (v *View) tap(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, api.Invalid("want service=NAMESPACE/NAME, and sample as a percentage above 0 and up to 100"))
 		return
 	}
-	known := false
+	known := v.Routed != nil && v.Routed(lb.Name{Namespace: namespace, Name: name})
 	for _, route := range v.Routes() {
 		known = known || route.Port.Service.String() == service
 	}
@@ -136,15 +155,15 @@ func (v *View) follow(ctx context.Context, path string, got func(*state.TapRecor
 	defer readers.Wait()
 	defer cancel()
 	records := make(chan *state.TapRecord)
-	followed := map[int]bool{}
+	followed := map[*process]bool{}
 	look := time.NewTicker(proxyAsk)
 	defer look.Stop()
 	for {
-		for _, proc := range v.Proxies.snapshot().all() {
-			if followed[proc.number] {
+		for _, proc := range append(v.Proxies.snapshot().all(), v.gateway().all()...) {
+			if followed[proc] {
 				continue
 			}
-			followed[proc.number] = true
+			followed[proc] = true
 			readers.Go(func() { proc.records(ctx, path, records) })
 		}
 		select {
@@ -165,9 +184,10 @@ func (proc *process) records(ctx context.Context, path string, to chan<- *state.
 		return
 	}
 	defer body.Close()
-	for lines := json.NewDecoder(body); ; {
+	lines := bufio.NewScanner(body)
+	for lines.Buffer(nil, maxStatusBytes); lines.Scan(); {
 		var r state.TapRecord
-		if lines.Decode(&r) != nil {
+		if json.Unmarshal(lines.Bytes(), &r) != nil {
 			return
 		}
 		select {

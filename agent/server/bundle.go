@@ -4,8 +4,10 @@ import (
 	"archive/tar"
 	"compress/gzip"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -94,6 +96,11 @@ func (s *Server) fill(b *bundle) {
 	b.addJSON("metrics", s.metrics(), nil)
 	b.add("goroutines.txt", goroutines(), nil)
 	s.addLog(b)
+	for name, path := range s.ProxyLogs {
+		if data, err := tailOf(path, maxBundleLog); !errors.Is(err, fs.ErrNotExist) {
+			b.add(name, secrets().ReplaceAll(data, []byte("[removed]")), err)
+		}
+	}
 }
 
 const bundleReadme = `What a node's agent knows, for a bug report. No key, token or certificate's private part is in it; names, labels and
@@ -105,6 +112,7 @@ tables/         the desired state, with how far each row has got
 maps/           what is in the kernel
 metrics.json    the agent's own memory and goroutines
 log.txt         the end of its log, if it knows where that goes
+gateway-log.txt the end of the gateway proxy's log, if one has run; an access log has clients' addresses, hosts and paths
 `
 
 // publications lists what this node keeps in the store by key: values are in

@@ -66,6 +66,8 @@ type Rooms struct {
 	ConntrackDrops func() (tunnel.ConntrackDrops, error)
 	// ProxyMetrics returns the L7 proxies' metrics.
 	ProxyMetrics func() []*dto.MetricFamily
+	// ProxyLogs maps names in a bundle to log files, which need not exist.
+	ProxyLogs map[string]string
 }
 
 // Datapath reads datapath state from the kernel.

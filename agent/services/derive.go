@@ -1,8 +1,8 @@
 // Package services derives this node's load balancing state from the services
 // and backends of all clusters.
 //
-// It owns the frontend, route and target tables and reads their source tables.
-// It must not modify kernel state.
+// It owns the frontend, route, routed-port and target tables and reads their
+// source tables. It must not modify kernel state.
 package services
 
 import (
@@ -55,6 +55,10 @@ type Deriver struct {
 
 	policyFrontends atomic.Bool
 
+	// uses and udp hold what gateway rows ask of services.
+	uses *uses
+	udp  *udpGateways
+
 	follow *table.Follow
 	// recheck gets a token when all services are to be judged again.
 	recheck chan struct{}
@@ -74,7 +78,7 @@ func New(tables *table.Tables, node identity.Node, guard lb.Guard, refusals *tab
 		tables: tables, node: node, guard: guard, refusals: refusals,
 		claims: map[lb.FrontendKey]map[lb.Name]lb.Frontend{}, claimed: map[lb.Name][]lb.FrontendKey{}, refused: map[lb.Name]map[refusedKey]struct{}{},
 		standings: map[lb.PortKey]*standing{}, hints: map[lb.PortKey]*lb.HintCount{}, near: map[lb.PortKey]lb.Near{}, turned: map[lb.Name]struct{}{}, recheck: make(chan struct{}, 1),
-		dirty: map[lb.Name]struct{}{},
+		dirty: map[lb.Name]struct{}{}, uses: newUses(), udp: newUDPGateways(),
 	}
 	b.addresses.Store(&[]netip.Addr{node.Address})
 	b.follow = b.inputs()
@@ -117,8 +121,12 @@ func (b *Deriver) inputs() *table.Follow {
 			for row := range t.Services.All(read) {
 				b.dirty[row.Object.Name] = struct{}{}
 			}
+			b.udp.all()
 			return nil
 		}),
+		table.Each(t.Gateways, b.udp.gateway),
+		table.Each(t.GatewayListeners, b.udp.listenerList),
+		table.Each(t.GatewayRoutes, b.gatewayRoute),
 		table.Each(t.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error {
 			b.dirty[s.Name] = struct{}{}
 			return nil
@@ -149,11 +157,16 @@ func (b *Deriver) Run(ctx context.Context) error { return b.follow.Run(ctx, b.st
 
 // step writes what follows from what has changed.
 func (b *Deriver) step(statedb.ReadTxn) (again time.Time, err error) {
-	if len(b.dirty) == 0 && len(b.moved) == 0 && len(b.lives) == 0 {
+	now := time.Now()
+	again = b.uses.expire(now, b.dirty)
+	if next := b.udp.expire(now); again.IsZero() || !next.IsZero() && next.Before(again) {
+		again = next
+	}
+	if len(b.dirty) == 0 && len(b.moved) == 0 && len(b.lives) == 0 && len(b.udp.dirty) == 0 {
 		return again, nil
 	}
 	t := b.tables
-	txn := t.DB.WriteTxn(t.Frontends, t.Routes, t.Targets)
+	txn := t.DB.WriteTxn(t.Frontends, t.Routes, t.RoutedPorts, t.Targets)
 	defer txn.Abort()
 	for name := range b.dirty {
 		if err := b.service(txn, name); err != nil {
@@ -173,8 +186,14 @@ func (b *Deriver) step(statedb.ReadTxn) (again time.Time, err error) {
 	if err := b.turn(txn); err != nil {
 		return again, err
 	}
+	for id := range b.udp.dirty {
+		if err := b.udpGateway(txn, id); err != nil {
+			return again, err
+		}
+	}
 	txn.Commit()
 	clear(b.dirty)
+	clear(b.udp.dirty)
 	b.moved, b.lives = nil, nil
 	return again, nil
 }
@@ -195,6 +214,9 @@ func (b *Deriver) nodesOf(read statedb.ReadTxn, cluster string, nodes []identity
 func (b *Deriver) quarantine(txn statedb.WriteTxn, node identity.NodeName) error {
 	down := b.tables.Quarantined(txn, node)
 	for _, row := range b.tables.TargetsAt(txn, node) {
+		if isUDPGateway(row.Object.Port.Service) {
+			continue
+		}
 		if err := b.putTarget(txn, row.Object, down); err != nil {
 			return err
 		}
@@ -265,6 +287,9 @@ func (b *Deriver) service(txn statedb.WriteTxn, name lb.Name) error {
 func (b *Deriver) lead(txn statedb.WriteTxn, name lb.Name, view lb.ServiceView) error {
 	resolved := lb.Resolve(view, b.guard)
 	if err := b.frontends(txn, name, resolved); err != nil {
+		return err
+	}
+	if err := b.routedPorts(txn, name, resolved.Routed); err != nil {
 		return err
 	}
 	return b.routes(txn, name, resolved)

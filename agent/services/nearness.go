@@ -17,10 +17,10 @@ func (b *Deriver) SetZone(zone string) {
 	}
 }
 
-// nearView is view with what this node makes of backends' hints. Only Run's goroutine may ask.
+// nearView is view with what this node makes of backends' hints, and with the roles that routes give. Only Run's goroutine may ask.
 func (b *Deriver) nearView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	view := b.View(txn, name)
-	view.Near = b.near
+	view.Near, view.Uses = b.near, b.uses.of(name)
 	if zone := b.zone.Load(); zone != nil {
 		view.Zone = *zone
 	}

@@ -18,6 +18,7 @@ type standing struct {
 
 // putTarget writes a target whose node is down, or not, and what follows for its port's others.
 func (b *Deriver) putTarget(txn statedb.WriteTxn, target lb.Target, down bool) error {
+	b.udp.target(target.Port)
 	s := b.standings[target.Port]
 	if s == nil {
 		s = &standing{leaving: map[lb.TargetKey]lb.Target{}}
@@ -58,6 +59,7 @@ func (b *Deriver) putTarget(txn statedb.WriteTxn, target lb.Target, down bool) e
 
 // dropTarget deletes a target, and writes what follows for its port's others.
 func (b *Deriver) dropTarget(txn statedb.WriteTxn, row *table.Row[lb.Target]) error {
+	b.udp.target(row.Object.Port)
 	if s := b.standings[row.Object.Port]; s != nil {
 		defer b.tidy(row.Object.Port)
 		delete(s.leaving, row.Object.TargetKey)

@@ -125,6 +125,9 @@ type Tables struct {
 	// Routes is derived from services. It configures the ports that are
 	// load-balanced at L7.
 	Routes Table[lb.Route]
+	// RoutedPorts is derived from services and gateway routes. It configures the
+	// ports that routes send requests to.
+	RoutedPorts Table[lb.RoutedPort]
 	// Liveness holds node liveness, and Reaches holds cluster reachability.
 	Liveness Table[identity.Liveness]
 	Reaches  Table[identity.Reach]
@@ -213,6 +216,7 @@ func NewTables() (*Tables, error) {
 	add(newTable(t.DB, &t.Frontends, "frontends", FrontendKey, t.frontendsByService))
 	add(newTable(t.DB, &t.Targets, "targets", TargetKey, t.targetsByNode))
 	add(newTable(t.DB, &t.Routes, "routes", func(r lb.Route) string { return r.Port.String() }, t.routesByService))
+	add(newTable(t.DB, &t.RoutedPorts, "routed-ports", func(r lb.RoutedPort) string { return r.Port.String() }))
 	add(newTable(t.DB, &t.Liveness, "liveness", func(l identity.Liveness) string { return l.Cluster + "/" + l.Node }))
 	add(newTable(t.DB, &t.Reaches, "reaches", func(r identity.Reach) string { return r.Cluster }))
 	add(newTable(t.DB, &t.Tunnels, "tunnels", func(x identity.Tunnel) string { return x.Cluster + "/" + x.Node }))
@@ -325,6 +329,11 @@ func (t *Tables) FrontendsOf(txn statedb.ReadTxn, name lb.Name) []*Row[lb.Fronte
 // RoutesOf lists the routes of a service.
 func (t *Tables) RoutesOf(txn statedb.ReadTxn, name lb.Name) []*Row[lb.Route] {
 	return rows(t.Routes.List(txn, t.routesByService.Query(name.String())))
+}
+
+// RoutedPortsOf lists the routed ports of a service.
+func (t *Tables) RoutedPortsOf(txn statedb.ReadTxn, name lb.Name) []lb.RoutedPort {
+	return objects(t.RoutedPorts.Prefix(txn, t.RoutedPorts.ByKey(name.String()+":")))
 }
 
 // TargetsOf lists the targets of a service.

@@ -172,8 +172,8 @@ func serviceName(s string) (lb.Name, error) {
 
 func printL7Stats(e *env, l *api.L7, only lb.Name, f format) error {
 	ports := []state.PortStatus{}
-	for i := range l.Proxies {
-		for _, p := range l.Proxies[i].Ports {
+	for _, proxy := range slices.Concat(l.Proxies, l.GatewayProxies) {
+		for _, p := range proxy.Ports {
 			if only == (lb.Name{}) || p.Route.Port.Service == only {
 				ports = append(ports, p)
 			}
@@ -319,7 +319,7 @@ func newL7UpgradeCommand(e *env) *cobra.Command {
 		Short: "Replace this node's L7 proxy without dropping requests",
 		Long: `Start a new L7 proxy from the binary on disk. It takes over new connections once it has
 synced, while the old proxy finishes its requests and streams. An upgraded agent does
-this automatically.`,
+this automatically. The gateway proxy, if there is one, is replaced too.`,
 		Example: "  clustermesh l7 upgrade --node east/node1",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -337,16 +337,36 @@ this automatically.`,
 			if f != formatTable {
 				return encode(e.out, f, done, false)
 			}
-			if done.Before == 0 { // it had just ended
-				e.printer().printf("process %d serves; there was none before\n", done.PID)
-				return nil
-			}
-			e.printer().printf("process %d serves; process %d finishes what it has\n", done.PID, done.Before)
+			printUpgraded(e.printer(), "", done.PID, done.Before)
+			printUpgraded(e.printer(), "gateway: ", done.GatewayPID, done.GatewayBefore)
 			return nil
 		},
 	}
 	e.outputFlag(cmd, &f)
 	return cmd
+}
+
+func printUpgraded(p *printer, prefix string, pid, before int) {
+	switch {
+	case pid == 0:
+	case before == 0: // it had just ended
+		p.printf("%sprocess %d serves; there was none before\n", prefix, pid)
+	default:
+		p.printf("%sprocess %d serves; process %d finishes what it has\n", prefix, pid, before)
+	}
+}
+
+// gatewayProxyText summarizes the gateway proxy for status. It is empty if none
+// runs.
+func gatewayProxyText(s api.L7Summary) string {
+	if s.GatewayPID == 0 {
+		return ""
+	}
+	text := fmt.Sprintf("Gateway: proxy is process %d", s.GatewayPID)
+	if s.GatewayDraining > 0 {
+		text += fmt.Sprintf(", %d draining", s.GatewayDraining)
+	}
+	return text
 }
 
 // l7Text is L7 in short, for status; empty if nothing is balanced at L7.

@@ -82,6 +82,9 @@ func printStatus(p *printer, s *api.Status) {
 	if text := l7Text(s.L7); text != "" {
 		p.printf("  %s\n", text)
 	}
+	if text := gatewayProxyText(s.L7); text != "" {
+		p.printf("  %s\n", text)
+	}
 	if s.Kubernetes != nil {
 		p.printf("  %s\n", kubernetesText(s.Kubernetes))
 	}

@@ -27,6 +27,8 @@ const shownProblems = 5
 type Config struct {
 	Tables *table.Tables
 	Store  kvstore.Store
+	// File is where Keep saves rows for Restore.
+	File string
 	// Changed is called after Listed or Complete has changed. It may be nil.
 	Changed func()
 	Log     *slog.Logger
@@ -40,6 +42,7 @@ type Rows struct {
 	mu     sync.Mutex
 	listed bool
 	synced bool // etcd has routing.SyncedKey
+	whole  bool // listed and synced have both been true
 	// missing holds the rows that are in use although etcd no longer has them.
 	// They are deleted when routing.SyncedKey exists.
 	missing  map[routing.Key]struct{}
@@ -69,6 +72,14 @@ func (r *Rows) Complete() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.listed && r.synced
+}
+
+// Whole reports whether the rows have ever been complete. They may be outdated
+// since, but none is missing.
+func (r *Rows) Whole() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.whole
 }
 
 // Run keeps the tables in sync with etcd until ctx is done.
@@ -118,7 +129,7 @@ func (r *Rows) apply(batch kvstore.Batch) (changed bool, err error) {
 		}
 	}
 	changed = listed != r.listed || synced != r.synced
-	r.listed, r.synced = listed, synced
+	r.listed, r.synced, r.whole = listed, synced, r.whole || listed && synced
 	return changed, nil
 }
 

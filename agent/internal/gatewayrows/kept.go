@@ -1,0 +1,120 @@
+package gatewayrows
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"time"
+
+	"github.com/cilium/statedb"
+
+	"causeway/agent/statefile"
+	"causeway/clustermesh/table"
+	"causeway/internal/routing"
+	"causeway/lb"
+)
+
+// keepPause is the least time between two writes of the file.
+const keepPause = time.Second
+
+// isKept reports whether a row shapes the load balancer's frontends: routes in
+// the mesh, and everything about UDP. Without these, an agent that restarts
+// while etcd is down would undo them. The gateway proxy retains the other rows.
+func isKept(c routing.Change) bool {
+	return c.Gateway != nil && c.Gateway.Serves(lb.UDP) || c.Listeners != nil && c.Listeners.Serves(routing.UDP) ||
+		c.Route != nil && (c.Route.InMesh() || c.Route.Protocol() == lb.UDP)
+}
+
+// Restore puts the rows that the previous agent saved into the tables. They are
+// deleted once etcd is known not to have them. Call it before Run.
+func (r *Rows) Restore() error {
+	var rows []routing.Change
+	data, err := os.ReadFile(r.cfg.File)
+	if err == nil {
+		err = json.Unmarshal(data, &rows)
+	}
+	if err != nil {
+		if !errors.Is(err, fs.ErrNotExist) {
+			r.cfg.Log.Warn("the saved gateway rows are ignored; etcd will replace them", "file", r.cfg.File, "error", err)
+		}
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	t := r.cfg.Tables
+	txn := t.DB.WriteTxn(t.Gateways, t.GatewayListeners, t.GatewayRoutes, t.Announcements)
+	defer txn.Abort()
+	for _, row := range rows {
+		if !isKept(row) {
+			continue
+		}
+		if err := r.put(txn, row); err != nil {
+			return err
+		}
+		r.missing[row.Key()] = struct{}{}
+	}
+	txn.Commit()
+	return nil
+}
+
+// Keep saves the rows that Restore needs, until ctx is done. It does not delay
+// their use.
+func (r *Rows) Keep(ctx context.Context) error {
+	t, kept := r.cfg.Tables, map[routing.Key]routing.Change{}
+	_, err := os.Stat(r.cfg.File)
+	dirty := err == nil
+	note := func(row routing.Change, gone bool) error {
+		if _, was := kept[row.Key()]; !gone && isKept(row) {
+			kept[row.Key()], dirty = row, true
+		} else if was {
+			delete(kept, row.Key())
+			dirty = true
+		}
+		return nil
+	}
+	save := func() {
+		if !dirty {
+			return
+		}
+		if err := r.save(kept); err != nil {
+			r.cfg.Log.Warn("the gateway rows are not saved, so a restart without etcd may revert UDP and mesh routes", "file", r.cfg.File, "error", err)
+		}
+		dirty = false
+	}
+	defer save()
+	var next time.Time
+	return table.NewFollow(t,
+		table.Each(t.Gateways, func(_ statedb.ReadTxn, g *routing.Gateway, gone bool) error {
+			return note(routing.Change{Gateway: g}, gone)
+		}),
+		table.Each(t.GatewayListeners, func(_ statedb.ReadTxn, l *routing.Listeners, gone bool) error {
+			return note(routing.Change{Listeners: l}, gone)
+		}),
+		table.Each(t.GatewayRoutes, func(_ statedb.ReadTxn, route *routing.Route, gone bool) error {
+			return note(routing.Change{Route: route}, gone)
+		}),
+	).Run(ctx, func(statedb.ReadTxn) (time.Time, error) {
+		if dirty && time.Now().Before(next) {
+			return next, nil
+		}
+		if dirty {
+			next = time.Now().Add(keepPause)
+		}
+		save()
+		return time.Time{}, nil
+	})
+}
+
+func (r *Rows) save(kept map[routing.Key]routing.Change) error {
+	rows := make([]routing.Change, 0, len(kept))
+	for _, row := range kept {
+		rows = append(rows, row)
+	}
+	data, err := json.Marshal(rows)
+	if err != nil {
+		return err
+	}
+	return statefile.Write(r.cfg.File, data)
+}

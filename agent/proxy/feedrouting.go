@@ -1,0 +1,134 @@
+package proxy
+
+import (
+	"context"
+	"slices"
+
+	"github.com/cilium/statedb"
+
+	"causeway/agent/internal/gatewayrows"
+	"causeway/clustermesh/table"
+	"causeway/internal/routing"
+	"causeway/lb"
+	"causeway/lb/l7/state"
+)
+
+// routingChanges holds gateway rows back for one round of the feed. In between,
+// the ports that they name are derived, so that the reader gets those first.
+type routingChanges struct {
+	feed         *Feed
+	certificates *gatewayrows.Watch // nil for the pods' proxy
+	toldRoutes   map[routing.ID]struct{}
+	// puts and deletes are this round's rows, and due are the last round's.
+	puts, deletes, due []routing.Change
+	// expired holds deleted certificates for one more round: the tables may have
+	// been read just before the last reference to one was removed.
+	expired map[routing.Key]struct{}
+}
+
+func (f *Feed) routingChanges() *routingChanges {
+	c := &routingChanges{feed: f, toldRoutes: map[routing.ID]struct{}{}}
+	if f.Gateway {
+		c.certificates = f.Certificates.Watch()
+	}
+	return c
+}
+
+func (c *routingChanges) close() {
+	if c.certificates != nil {
+		c.certificates.Close()
+	}
+}
+
+func (c *routingChanges) inputs() []table.Input {
+	t := c.feed.Tables
+	routes := table.Each(t.GatewayRoutes, c.route)
+	if !c.feed.Gateway {
+		return []table.Input{routes}
+	}
+	return []table.Input{
+		table.When(c.certificates.Changed, func(statedb.ReadTxn) error { return nil }),
+		table.Each(t.Gateways, func(_ statedb.ReadTxn, g *routing.Gateway, gone bool) error {
+			c.note(routing.Change{Gateway: g}, gone)
+			return nil
+		}),
+		table.Each(t.GatewayListeners, func(_ statedb.ReadTxn, l *routing.Listeners, gone bool) error {
+			c.note(routing.Change{Listeners: l}, gone)
+			return nil
+		}),
+		routes,
+	}
+}
+
+// route notes a route if the reader serves it, or did.
+func (c *routingChanges) route(_ statedb.ReadTxn, r *routing.Route, gone bool) error {
+	served := r.InMesh()
+	if c.feed.Gateway {
+		served = r.OnListener()
+	}
+	if !gone && served && r.Protocol() == lb.TCP {
+		c.toldRoutes[r.ID] = struct{}{}
+		c.note(routing.Change{Route: r}, false)
+	} else if _, told := c.toldRoutes[r.ID]; told {
+		delete(c.toldRoutes, r.ID)
+		c.note(routing.Change{Route: r}, true)
+	}
+	return nil
+}
+
+func (c *routingChanges) note(row routing.Change, gone bool) {
+	if !gone {
+		c.puts = append(c.puts, row)
+		return
+	}
+	key := row.Key()
+	c.deletes = append(c.deletes, routing.Change{Gone: &key})
+}
+
+// take ends a round and returns the last round's rows.
+func (c *routingChanges) take() (updates []state.Update) {
+	for i := range c.due {
+		updates = append(updates, state.Update{Routing: &c.due[i]})
+	}
+	renewed, expired := c.certificateChanges()
+	// Routes go before their listeners, and listeners before their Gateway.
+	slices.Reverse(c.deletes)
+	c.due, c.puts, c.deletes = slices.Concat(renewed, c.puts, c.deletes, expired), nil, nil
+	return updates
+}
+
+func (c *routingChanges) certificateChanges() (renewed, expired []routing.Change) {
+	if c.certificates == nil {
+		return nil, nil
+	}
+	next := map[routing.Key]struct{}{}
+	for _, change := range c.certificates.Next() {
+		delete(c.expired, change.Key())
+		if change.Gone != nil {
+			next[*change.Gone] = struct{}{}
+		} else {
+			renewed = append(renewed, change)
+		}
+	}
+	for key := range c.expired {
+		expired = append(expired, routing.Change{Gone: &key})
+	}
+	c.expired = next
+	return renewed, expired
+}
+
+// held reports whether rows are waiting for another round.
+func (c *routingChanges) held() bool { return len(c.due) > 0 || len(c.expired) > 0 }
+
+// settle waits until the ports of the held routes are in the tables.
+func (c *routingChanges) settle(ctx context.Context) {
+	if c.feed.Derived == nil || !slices.ContainsFunc(c.due, func(c routing.Change) bool { return c.Route != nil }) {
+		return
+	}
+	done := make(chan struct{})
+	c.feed.Derived(ctx, func() { close(done) })
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+}

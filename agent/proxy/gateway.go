@@ -1,0 +1,101 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/net/netutil"
+
+	"causeway/agent/api"
+	"causeway/identity"
+	"causeway/internal/routing"
+	"causeway/lb/l7/state"
+)
+
+// maxGatewayFeeds limits the connections to the gateway's feed. Each active or
+// draining process has one.
+const maxGatewayFeeds = 32
+
+// role is what differs between the supervision of the two proxies.
+type role struct {
+	name string
+	// without says what happens to connections while no proxy serves.
+	without string
+	// silence is how long a proxy may not respond before it is killed, syncWithin
+	// how long it may take to start, and wait how long connections wait for it.
+	silence, syncWithin, wait time.Duration
+	// metrics is the prefix of the metrics that it may export.
+	metrics string
+}
+
+var (
+	podsRole = role{
+		name: "L7 proxy", without: "L7 services are balanced by connection, at L4",
+		silence: proxySilence, syncWithin: proxySyncWithin, wait: proxyWithout,
+	}
+	// The gateway has no fallback, so its supervision is more patient: a flood of
+	// requests must not get it killed.
+	gatewayRole = role{
+		name: "gateway proxy", without: "connections to Gateways and Ingresses on this node fail",
+		silence: 10 * time.Second, syncWithin: 15 * time.Second, wait: 15 * time.Second, metrics: "causeway_gateway_",
+	}
+)
+
+// GatewaySelf returns the description of a node that is sent to the gateway
+// proxy. It has no socket tags, because the datapath tags that proxy's sockets.
+func GatewaySelf(n identity.Node) state.Self {
+	return state.Self{Cluster: n.Cluster, Node: n.Name, Sources: SelfOf(n).Sources, HostIdentity: uint32(identity.Ingress)}
+}
+
+// GatewayFeedSocket returns the socket of the gateway proxy's feed, given the
+// supervisor's directory.
+func GatewayFeedSocket(dir string) string { return filepath.Join(dir, "feed", "sock") }
+
+// ListenGatewayFeed opens a socket that only root and the gateway proxy can
+// connect to. Its directory is the proxy's working directory, so it is never
+// replaced.
+func ListenGatewayFeed(socket string) (_ net.Listener, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("opening the gateway proxy's socket: %w", err)
+		}
+	}()
+	dir := filepath.Dir(socket)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	if err := os.Remove(socket); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	listener, err := net.Listen("unix", socket)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(os.Chown(socket, -1, routing.ProxyUID), os.Chmod(socket, 0o660), os.Chown(dir, -1, routing.ProxyUID), os.Chmod(dir, 0o710)); err != nil {
+		listener.Close()
+		return nil, err
+	}
+	return listener, nil
+}
+
+// Serve serves the feed, and nothing else, until ctx is done.
+func (f *Feed) Serve(ctx context.Context, listener net.Listener) error {
+	mux := http.NewServeMux()
+	mux.Handle("GET "+api.PathL7Updates, f)
+	server := &http.Server{
+		Handler: mux, ReadHeaderTimeout: feedPatience, IdleTimeout: feedPatience, MaxHeaderBytes: 4 << 10,
+		BaseContext: func(net.Listener) context.Context { return ctx },
+	}
+	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
+	if err := server.Serve(netutil.LimitListener(listener, maxGatewayFeeds)); ctx.Err() == nil {
+		return fmt.Errorf("serving the gateway proxy's feed: %w", err)
+	}
+	return nil
+}

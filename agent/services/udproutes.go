@@ -1,0 +1,262 @@
+package services
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cilium/statedb"
+
+	"causeway/clustermesh/table"
+	"causeway/internal/routing"
+	"causeway/lb"
+)
+
+const (
+	// udpPrefix starts the name of the synthetic service that serves a Gateway's
+	// UDP listeners. No Service can have such a name.
+	udpPrefix = "gateway:"
+	// udpStartup is how long after the agent's start a backend without targets
+	// may just not have been read yet, so that its share is not rejected.
+	udpStartup = 15 * time.Second
+)
+
+// udpGateways tracks what the UDP listeners of Gateways depend on.
+type udpGateways struct {
+	listeners map[routing.ID]*routing.Listeners // those with a UDP listener
+	routes    map[routing.ID]*routing.Route
+	// backends holds the services that each Gateway with a UDP port uses.
+	backends map[routing.ID][]lb.Name
+	users    map[lb.Name]map[routing.ID]struct{} // the inverse
+	dirty    map[routing.ID]struct{}
+	// starting is the end of udpStartup, and zero afterwards.
+	starting time.Time
+}
+
+func newUDPGateways() *udpGateways {
+	return &udpGateways{
+		listeners: map[routing.ID]*routing.Listeners{}, routes: map[routing.ID]*routing.Route{}, backends: map[routing.ID][]lb.Name{},
+		users: map[lb.Name]map[routing.ID]struct{}{}, dirty: map[routing.ID]struct{}{}, starting: time.Now().Add(udpStartup),
+	}
+}
+
+func (u *udpGateways) gateway(_ statedb.ReadTxn, g *routing.Gateway, _ bool) error {
+	if _, known := u.backends[g.ID]; known || g.Serves(lb.UDP) {
+		u.dirty[g.ID] = struct{}{}
+	}
+	return nil
+}
+
+func (u *udpGateways) listenerList(_ statedb.ReadTxn, l *routing.Listeners, gone bool) error {
+	if old := u.listeners[l.ID]; old != nil {
+		u.dirty[old.Gateway] = struct{}{}
+		delete(u.listeners, l.ID)
+	}
+	if !gone && l.Serves(routing.UDP) {
+		u.listeners[l.ID], u.dirty[l.Gateway] = l, struct{}{}
+	}
+	return nil
+}
+
+func (u *udpGateways) route(r *routing.Route, gone bool) {
+	if r.Protocol() != lb.UDP {
+		return
+	}
+	for _, version := range []*routing.Route{cmp.Or(u.routes[r.ID], r), r} {
+		for _, p := range version.Parents {
+			if l := u.listeners[p.Listener.Of]; l != nil {
+				u.dirty[l.Gateway] = struct{}{}
+			}
+		}
+	}
+	if u.routes[r.ID] = r; gone {
+		delete(u.routes, r.ID)
+	}
+}
+
+// target notes a change to one of a port's targets.
+func (u *udpGateways) target(port lb.PortKey) {
+	if port.Protocol != lb.UDP {
+		return
+	}
+	for id := range u.users[port.Service] {
+		u.dirty[id] = struct{}{}
+	}
+}
+
+// all marks every Gateway with a UDP port.
+func (u *udpGateways) all() {
+	for id := range u.backends {
+		u.dirty[id] = struct{}{}
+	}
+}
+
+// expire ends udpStartup. It returns when to call it again, or the zero time.
+func (u *udpGateways) expire(now time.Time) time.Time {
+	if !u.starting.IsZero() && !u.starting.After(now) {
+		u.starting = time.Time{}
+		u.all()
+	}
+	return u.starting
+}
+
+// use replaces the services that a Gateway uses. Nil forgets the Gateway.
+func (u *udpGateways) use(id routing.ID, services []lb.Name) {
+	for _, name := range u.backends[id] {
+		if delete(u.users[name], id); len(u.users[name]) == 0 {
+			delete(u.users, name)
+		}
+	}
+	if u.backends[id] = services; services == nil {
+		delete(u.backends, id)
+	}
+	for _, name := range services {
+		if u.users[name] == nil {
+			u.users[name] = map[routing.ID]struct{}{}
+		}
+		u.users[name][id] = struct{}{}
+	}
+}
+
+// backendsAt returns the backends of the oldest route on a Gateway's port.
+func (u *udpGateways) backendsAt(gateway routing.ID, port uint16) []routing.Backend {
+	attached := func(p routing.Parent) bool {
+		list := u.listeners[p.Listener.Of]
+		return list != nil && list.Gateway == gateway && slices.ContainsFunc(list.Listeners, func(l routing.Listener) bool {
+			return l.Name == p.Listener.Name && l.Protocol == routing.UDP && l.Port == port
+		})
+	}
+	var oldest *routing.Route
+	for _, r := range u.routes {
+		if slices.ContainsFunc(r.Parents, attached) &&
+			(oldest == nil || cmp.Or(cmp.Compare(r.Created, oldest.Created), cmp.Compare(r.ID.String(), oldest.ID.String())) < 0) {
+			oldest = r
+		}
+	}
+	if oldest == nil || len(oldest.Rules) == 0 || oldest.Rules[0].Closed != nil {
+		return nil
+	}
+	return oldest.Rules[0].Backends
+}
+
+func isUDPGateway(service lb.Name) bool { return strings.HasPrefix(service.Name, udpPrefix) }
+
+// udpGateway writes the frontends and targets of a Gateway's UDP ports. It
+// costs as much as their backends have targets.
+func (b *Deriver) udpGateway(txn statedb.WriteTxn, id routing.ID) error {
+	t, name := b.tables, lb.Name{Namespace: id.Namespace, Name: udpPrefix + id.Name}
+	var resolved lb.Resolution
+	var targets []lb.Target
+	var used []lb.Name
+	row, _, exists := t.Gateways.Get(txn, t.Gateways.ByKey(id.String()))
+	if exists && row.Object.Serves(lb.UDP) {
+		used = []lb.Name{}
+	}
+	if used != nil && !b.node.Chained {
+		resolved.Frontends = b.udpFrontends(row.Object, name)
+	}
+	done := map[lb.PortKey]bool{}
+	for _, f := range resolved.Frontends {
+		if done[f.ServicePort] {
+			continue
+		}
+		done[f.ServicePort] = true
+		number, _ := strconv.ParseUint(f.ServicePort.Port, 10, 16)
+		backends := b.udp.backendsAt(id, uint16(number))
+		for _, backend := range backends {
+			used = append(used, backend.Service)
+		}
+		targets = append(targets, lb.WeightedTargets(f.ServicePort, b.udpShares(txn, backends, f.ServicePort.Family))...)
+	}
+	b.udp.use(id, used)
+	if err := b.frontends(txn, name, resolved); err != nil {
+		return err
+	}
+	if used != nil && b.node.Chained {
+		b.remember(name, b.node.Cluster, fmt.Sprintf("UDP listeners of %s", id), "they are not available in chained mode; use a Service of type LoadBalancer instead")
+	}
+	return b.udpTargets(txn, name, targets)
+}
+
+// udpFrontends returns the frontends of a Gateway's UDP ports.
+func (b *Deriver) udpFrontends(g *routing.Gateway, name lb.Name) (frontends []lb.Frontend) {
+	add := func(ip netip.Addr, number uint16, p routing.Port) {
+		f := lb.Frontend{
+			FrontendKey: lb.FrontendKey{Address: ip, Port: number, Protocol: lb.UDP},
+			ServicePort: lb.PortKey{Service: name, Port: strconv.Itoa(int(p.Number)), Protocol: lb.UDP, Family: lb.FamilyOf(ip)},
+			Cluster:     b.node.Cluster, ClusterID: uint8(b.node.ClusterID), Affinity: lb.AffinityNone,
+		}
+		if number == 0 || lb.CheckAddress(ip) != nil {
+			return
+		}
+		if frontends = append(frontends, f); slices.Contains(g.ClusterIPs, ip) {
+			return
+		}
+		if f.Outside = true; len(g.SourceRanges) > 0 {
+			f.Sources = lb.NewSources(slices.DeleteFunc(slices.Clone(g.SourceRanges), func(r netip.Prefix) bool { return r.Addr().Is4() != ip.Is4() }))
+		}
+		frontends = append(frontends, f)
+	}
+	for _, p := range g.Ports {
+		if p.Protocol != lb.UDP {
+			continue
+		}
+		for _, ip := range g.Addresses {
+			add(ip, p.Number, p)
+		}
+		for _, ip := range *b.addresses.Load() {
+			if add(ip, p.NodePort, p); g.OnNodes {
+				add(ip, p.Number, p)
+			}
+		}
+	}
+	return frontends
+}
+
+// udpShares returns the backends' weights with their targets of one family.
+func (b *Deriver) udpShares(txn statedb.ReadTxn, backends []routing.Backend, family lb.Family) (shares []lb.Share) {
+	for _, backend := range backends {
+		share := lb.Share{Weight: backend.Weight}
+		if backend.Invalid == "" {
+			share.Affinity = b.View(txn, backend.Service).RoutedAffinity()
+			for target := range b.tables.EachTargetOf(txn, backend.Service) {
+				if target.Port == backend.Key(lb.UDP, family) {
+					share.Targets = append(share.Targets, target)
+				}
+			}
+		}
+		if len(share.Targets) == 0 && backend.Invalid == "" && !b.udp.starting.IsZero() {
+			continue
+		}
+		shares = append(shares, share)
+	}
+	return shares
+}
+
+// udpTargets replaces a synthetic service's targets. Their quarantine follows
+// from their sources', so they bypass putTarget.
+func (b *Deriver) udpTargets(txn statedb.WriteTxn, name lb.Name, targets []lb.Target) error {
+	t, want := b.tables, map[lb.TargetKey]bool{}
+	for _, target := range targets {
+		if target.Cluster == "" {
+			target.Cluster, target.ClusterID = b.node.Cluster, uint8(b.node.ClusterID)
+		}
+		want[target.TargetKey] = true
+		if _, err := table.Put(txn, t.Targets, target, same); err != nil {
+			return err
+		}
+	}
+	for _, row := range t.TargetsOf(txn, name) {
+		if want[row.Object.TargetKey] {
+			continue
+		}
+		if _, _, err := t.Targets.Delete(txn, row); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,112 @@
+package lb
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Use is the set of roles that a service port has in Gateway API routes and
+// Ingresses.
+type Use uint8
+
+const (
+	// GatewayBackend is a TCP port that the gateway proxy connects to.
+	GatewayBackend Use = 1 << iota
+	// MeshBackend is a TCP port that the pods' proxy connects to, for a route
+	// whose parent is a Service.
+	MeshBackend
+	// MeshParent is the parent of such a route.
+	MeshParent
+	// UDPBackend is a backend of a UDPRoute.
+	UDPBackend
+)
+
+// RoutedPort is a row of the routed-ports table: a TCP port that routes send
+// requests to. Unlike a row of the routes table, it needs no L7 frontend.
+type RoutedPort struct {
+	Route
+	// Use is GatewayBackend, MeshBackend or both.
+	Use Use `json:"use"`
+}
+
+// isParent reports whether routes govern pods' requests to a port.
+func (v ServiceView) isParent(p ServicePort) bool {
+	return v.Uses[p.key()]&MeshParent != 0 && p.Protocol == TCP && !v.GlobalOnly
+}
+
+// routedPorts returns the TCP ports that are backends of routes, in each family
+// that the service has.
+func (v ServiceView) routedPorts(options L7Options) (ports []RoutedPort) {
+	for _, s := range v.byPrecedence() {
+		for _, p := range s.Ports {
+			use := v.Uses[p.key()] & (GatewayBackend | MeshBackend)
+			if use == 0 || p.Protocol != TCP {
+				continue
+			}
+			for _, family := range s.families() {
+				key := PortKey{Service: s.Name, Port: p.key(), Protocol: TCP, Family: family}
+				if !slices.ContainsFunc(ports, func(r RoutedPort) bool { return r.Port == key }) {
+					ports = append(ports, RoutedPort{Route{Port: key, Number: p.Port, App: v.app(key), Options: options}, use})
+				}
+			}
+		}
+	}
+	return ports
+}
+
+// routedOptions returns how routes' requests are balanced, which does not
+// depend on AnnotationL7. Invalid annotations result in the defaults.
+func (v ServiceView) routedOptions() (L7Options, *Problem) {
+	s := v.governing()
+	if s == nil {
+		return DefaultL7Options(), nil
+	}
+	annotations, source := v.routedAnnotations(s)
+	parsed, err := ParseAnnotations(annotations)
+	if err == nil {
+		parsed.Route, err = parseL7(annotations, parsed.Affinity)
+	}
+	if err != nil {
+		return DefaultL7Options(), &Problem{s.Cluster, "routes", fmt.Sprintf("routes use the default load balancing, because %s are invalid: %v", source, err)}
+	}
+	return parsed.Route, nil
+}
+
+// routedAnnotations returns the annotations that apply to routes, and describes
+// their source. A multi-cluster service has those of its ServiceImport, which
+// are the oldest ServiceExport's exportedAnnotations.
+func (v ServiceView) routedAnnotations(governing *Service) (annotations map[string]string, source string) {
+	name, derived := governing.DerivedOf()
+	if !derived {
+		return governing.Annotations, "the annotations in cluster " + governing.Cluster
+	}
+	exports := map[string]Export{}
+	for _, s := range v.takingPart() {
+		if e, ok := s.Export(); ok {
+			exports[s.Cluster] = e
+		}
+	}
+	if len(exports) > 0 {
+		annotations = MergeExports(exports).Annotations
+	}
+	maps.DeleteFunc(annotations, func(key, _ string) bool {
+		return key != AnnotationAffinity && key != AnnotationL7Algorithm && !strings.HasPrefix(key, "causeway.io/")
+	})
+	return annotations, "the exportedAnnotations of ServiceExport " + name.String()
+}
+
+// RoutedAffinity returns the cluster affinity of a UDPRoute's packets to the
+// service: none, local or remote.
+func (v ServiceView) RoutedAffinity() Affinity {
+	s := v.local()
+	if s == nil {
+		return AffinityNone
+	}
+	if _, derived := s.DerivedOf(); !derived {
+		return v.affinity()
+	}
+	options, _ := v.routedOptions()
+	return l4Affinity(options.Affinity)
+}
