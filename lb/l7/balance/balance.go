@@ -30,6 +30,8 @@ type Query struct {
 	// Without it, a hashing port picks at random.
 	Hash   uint64
 	Hashed bool
+	// Sticky applies Hash whatever the port's algorithm is.
+	Sticky bool
 	// Tried lists the endpoints on which this request has failed. Pick avoids
 	// them, and returns ErrNoBackend if no other is left.
 	Tried []*Endpoint

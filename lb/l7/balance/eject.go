@@ -75,3 +75,6 @@ func OutcomeOf(err error) Outcome {
 	}
 	return Failure
 }
+
+// Excuse marks an error as no fault of the backend, for [OutcomeOf].
+func Excuse(err error) error { return unwelcome{err} }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	"causeway/lb"
@@ -16,8 +17,9 @@ type plan struct {
 	all, preferred, fallback []*Endpoint
 	// sequence has each preferred endpoint as often as its share, evenly spread: round_robin walks along it, the others choose a place by chance.
 	sequence []uint16
-	// maglev is the table that hashes are looked up in; nil if the port does not hash.
-	maglev []uint16
+	// maglev returns the table that hashes are looked up in. Unless the port hashes,
+	// it is built on first use.
+	maglev func() []uint16
 	// starting: some endpoint does not have its whole share yet.
 	starting bool
 	// condition is that of the preferred endpoints.
@@ -49,8 +51,9 @@ func newPlan(r *lb.Route, all []*Endpoint, own string, near []string, now time.T
 	// Those that are well come first when all that were preferred have been tried.
 	slices.SortStableFunc(p.fallback, func(a, b *Endpoint) int { return cmp.Compare(a.condition(), b.condition()) })
 	p.sequence = interleave(weights)
+	p.maglev = sync.OnceValue(func() []uint16 { return maglev(p.preferred, weights) })
 	if r.Options.Algorithm == lb.Hashed {
-		p.maglev = maglev(p.preferred, weights)
+		p.maglev()
 	}
 	return p
 }
@@ -75,10 +78,11 @@ func fittest(all []*Endpoint) (usable []bool, best condition) {
 func (p *plan) at(n uint64) *Endpoint { return p.preferred[p.sequence[n%uint64(len(p.sequence))]] }
 
 func (p *plan) hashed(q *Query) (*Endpoint, error) {
-	start := q.Hash % uint64(len(p.maglev))
+	table := p.maglev()
+	start := q.Hash % uint64(len(table))
 	// Somebody else's turn is found within a few entries, as they are spread at random.
-	for i := range uint64(min(len(p.maglev), 64)) {
-		e := p.preferred[p.maglev[(start+i)%uint64(len(p.maglev))]]
+	for i := range uint64(min(len(table), 64)) {
+		e := p.preferred[table[(start+i)%uint64(len(table))]]
 		if !slices.Contains(q.Tried, e) {
 			return e, nil
 		}

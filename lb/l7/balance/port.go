@@ -152,7 +152,7 @@ func (p *Port) pick(q *Query) (*Endpoint, error) {
 	}
 	var e *Endpoint
 	switch {
-	case q.Hashed && plan.maglev != nil:
+	case q.Hashed && (q.Sticky || plan.algorithm == lb.Hashed):
 		return plan.hashed(q)
 	case plan.algorithm == lb.RoundRobin:
 		e = plan.at(p.next.Add(1))

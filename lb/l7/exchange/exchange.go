@@ -17,7 +17,7 @@ import (
 
 // Client is a client connection. Protocol detection may already have read from it.
 type Client struct {
-	Conn net.Conn // a *net.TCPConn, except in tests
+	Conn net.Conn // a *net.TCPConn or *transport.Conn, except in tests
 	// Read holds the bytes already read from Conn.
 	Read []byte
 	// Port is the destination. It serves all requests unless Choose is set.
@@ -27,7 +27,8 @@ type Client struct {
 	// the client's protocol.
 	Choose func(Request) *balance.Port
 	// Router, if set, decides about each request in place of Port and Choose.
-	// Port is then only the one under which requests without a backend count.
+	// Port is then only the one under which requests without a backend count, and
+	// changes to it do not affect the connection. The translate engine ignores it.
 	Router Router
 	// Frontend is the service's address that the client has connected to.
 	Frontend netip.AddrPort
@@ -96,7 +97,7 @@ type Env struct {
 }
 
 // Limits keeps one client or backend from harming others. Zero means unlimited;
-// [DefaultLimits] sets every field.
+// [GatewayLimits] sets every field.
 type Limits struct {
 	// HeaderBytes and HeaderFields limit the size and header count of a request's
 	// header block.
@@ -131,6 +132,9 @@ type Limits struct {
 	Resets  int
 	// Buffer is the body buffer size per direction in bytes, excluding socket buffers.
 	Buffer int
+	// HTTP2Memory limits the bytes held for all HTTP/2 clients together. Above it,
+	// the connections that hold the most are closed.
+	HTTP2Memory int
 }
 
 // DefaultLimits returns the limits that the proxy uses.
@@ -144,6 +148,14 @@ func DefaultLimits() Limits {
 		Streams:     16_000, Resets: 1000,
 		Buffer: 64 << 10,
 	}
+}
+
+// GatewayLimits returns the limits for clients from outside the cluster, which
+// may be many and hostile.
+func GatewayLimits() Limits {
+	l := DefaultLimits()
+	l.Streams, l.HTTP2Memory = 256, 512<<20
+	return l
 }
 
 // Protocol is the protocol of a request.

@@ -76,6 +76,17 @@ func (p *Pin) Conns(e *balance.Endpoint, identity uint32, create func() PrivateC
 	return p.conns
 }
 
+// PinnedConns is [Pin.Conns] for connections of type T. It first ends those of
+// another type, which remain after the backend's protocol has changed.
+func PinnedConns[T PrivateConns](p *Pin, e *balance.Endpoint, identity uint32, create func() PrivateConns) T {
+	for {
+		if conns, ok := p.Conns(e, identity, create).(T); ok {
+			return conns
+		}
+		p.End()
+	}
+}
+
 // End closes the private connections. It may be called more than once.
 func (p *Pin) End() {
 	p.mu.Lock()

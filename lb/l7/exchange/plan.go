@@ -23,7 +23,8 @@ type Router interface {
 type Message interface {
 	Request
 	// Fields yields the end-to-end headers in order, without Host and without
-	// pseudo-headers. Names may be in any case.
+	// pseudo-headers. Names may be in any case. HTTP/2 clients may send several
+	// Cookie headers.
 	Fields() iter.Seq2[[]byte, []byte]
 	// Protocol is HTTP1, HTTP2 or GRPC.
 	Protocol() Protocol
@@ -70,6 +71,8 @@ type Plan struct {
 	Mirrors []Mirror
 	// Route is passed on to Record.Route.
 	Route any
+
+	forwarded forwarded
 }
 
 // Edit changes a header. Names are valid, in lower case, and never those of

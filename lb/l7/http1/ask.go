@@ -50,7 +50,7 @@ func (u *upstream) run() error {
 func (u *upstream) readable(fd uintptr) bool {
 	switch u.phase {
 	case phaseSend:
-		if u.used && !quiet(fd) {
+		if u.used && !u.quiet(fd) {
 			u.err = errStale
 			return true
 		}
@@ -61,6 +61,8 @@ func (u *upstream) readable(fd uintptr) bool {
 				return true
 			}
 			// It may have answered before it closed.
+		} else if u.x.afterSend != nil {
+			u.x.afterSend()
 		} else if u.x.uploads() {
 			u.x.startUpload(u)
 		} else if u.x.whole {

@@ -35,9 +35,7 @@ func (x *transfer) passInforming(u *upstream) error {
 				return errClientGone
 			}
 		}
-		if x.answer.r += x.ans.size; x.answer.len() == 0 {
-			x.answer.r, x.answer.w = 0, 0
-		}
+		x.skipInforming()
 		if err := u.next(); err != nil {
 			return err
 		}
@@ -46,6 +44,19 @@ func (x *transfer) passInforming(u *upstream) error {
 		return badSwitch
 	}
 	return nil
+}
+
+// skipInforming discards the 1xx response that has been parsed.
+func (x *transfer) skipInforming() {
+	if x.answer.r += x.ans.size; x.answer.len() == 0 {
+		x.answer.r, x.answer.w = 0, 0
+	}
+}
+
+// lastOn reports whether the response is the last on its connection. An HTTP/1.0
+// connection is reused only where a login depends on it.
+func (x *transfer) lastOn(u *upstream) bool {
+	return x.ans.closing || x.ans.minor == 0 && (u.owner == nil || !x.ans.keepAlive || x.ans.chunked)
 }
 
 // pass the answer on whose head is there, and say what it was.
@@ -66,8 +77,7 @@ func (x *transfer) pass(e *balance.Endpoint, u *upstream) balance.Outcome {
 	if x.req.closing || x.req.minor == 0 && !x.req.keepAlive || x.toEnd || x.ans.blankName || x.uploading() || c.leaving() {
 		c.closing = true
 	}
-	// An HTTP/1.0 connection is reused only where a login depends on it.
-	last := x.ans.closing || x.ans.minor == 0 && (u.owner == nil || !x.ans.keepAlive || x.ans.chunked)
+	last := x.lastOn(u)
 	if last && u.owner != nil {
 		c.closing = true // The client learns that it has to log in again.
 	}
@@ -94,10 +104,7 @@ func (x *transfer) pass(e *balance.Endpoint, u *upstream) balance.Outcome {
 	} else {
 		u.keep(e, time.Now(), c.env.Limits.UpstreamIdle)
 	}
-	if unavailable(x.ans.status) {
-		return balance.Failure
-	}
-	return balance.Success
+	return x.ans.outcome()
 }
 
 // broken ends an answer that has begun and can't be completed.
@@ -240,9 +247,9 @@ func (x *transfer) armBody(b bound) {
 
 func (x *transfer) bodyLimit() time.Time {
 	if x.quiet > 0 {
-		return sooner(x.limit, time.Now().Add(x.quiet))
+		return sooner(x.deadline(), time.Now().Add(x.quiet))
 	}
-	return x.limit
+	return x.deadline()
 }
 
 // touch: something has moved. It does not bring back a deadline that has passed.

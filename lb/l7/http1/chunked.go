@@ -1,6 +1,10 @@
 package http1
 
-import "net/http"
+import (
+	"net/http"
+
+	"causeway/lb/l7/exchange"
+)
 
 // The chunked transfer coding (RFC 9112, 7.1) is checked byte by byte and passed on as it is.
 
@@ -42,6 +46,8 @@ type chunked struct {
 	// strip leaves out all but the data. What is left of what feed is given is moved to its beginning; kept is how much that is.
 	strip bool
 	kept  int
+	// mirror, if set, gets the data.
+	mirror *exchange.Plan
 }
 
 func (c *chunked) done() bool { return c.state == chunkDone }
@@ -52,6 +58,7 @@ func (c *chunked) feed(p []byte) (n int, err *problem) {
 	for n < len(p) && c.state != chunkDone {
 		if c.state == chunkData {
 			part := int(min(c.left, int64(len(p)-n)))
+			c.mirror.Mirror(p[n : n+part])
 			if c.kept < n {
 				copy(p[c.kept:], p[n:n+part])
 			}

@@ -501,14 +501,7 @@ func (h *head) checkTarget() *problem {
 	return nil
 }
 
-func validHost(host []byte) bool {
-	for _, c := range host {
-		if !isHost[c] {
-			return false
-		}
-	}
-	return true
-}
+func validHost(host []byte) bool { return all(host, &isHost) }
 
 var rootTarget = []byte("/")
 var starTarget = []byte("*")
@@ -538,6 +531,18 @@ func (h *head) find(name string) []byte {
 	for i := range h.fields {
 		f := &h.fields[i]
 		if equalFold(h.raw[f.start:f.nameEnd], name) {
+			return h.raw[f.value:f.valueEnd]
+		}
+	}
+	return nil
+}
+
+// findKept is like find, but ignores an end-to-end header that Connection names.
+// A route must not match on what its backend will not see.
+func (h *head) findKept(name string) []byte {
+	for i := range h.fields {
+		f := &h.fields[i]
+		if equalFold(h.raw[f.start:f.nameEnd], name) && (!f.drop || f.kind == upgradeField || f.kind == connectionField) {
 			return h.raw[f.value:f.valueEnd]
 		}
 	}

@@ -76,7 +76,7 @@ func TestSilentKeepAliveTimeout(t *testing.T) {
 	age := func(d time.Duration) {
 		pool.mu.Lock()
 		defer pool.mu.Unlock()
-		for _, u := range pool.idle[0] {
+		for _, u := range pool.idle[poolKey{}] {
 			u.since = u.since.Add(-d)
 		}
 	}

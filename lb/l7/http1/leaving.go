@@ -1,6 +1,10 @@
 package http1
 
-import "golang.org/x/sys/unix"
+import (
+	"io"
+
+	"golang.org/x/sys/unix"
+)
 
 // mostAsked is how many clients are looked at in one sweep. It takes a system call
 // for each, and a proxy can have tens of thousands that wait.
@@ -29,39 +33,45 @@ func (x *transfer) watchClient(u *upstream) {
 // half-closed connection is half-closed there, too: the backend sees what it would
 // see without a proxy, and decides whether it still answers.
 func (c *conn) tellOfEnd(u *upstream) {
-	if c.raw == nil {
+	if c.Raw == nil {
+		return
+	}
+	// On TLS, looking means reading. The lock keeps the connection's goroutine from
+	// concluding meanwhile that nothing is buffered.
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.served.Load() != u {
 		return
 	}
 	left := present
-	c.raw.Control(func(fd uintptr) { left = leftBy(fd) })
-	if left == present {
-		return
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.served.Load() != u || u.left >= left {
+	c.Raw.Control(func(fd uintptr) { left = c.departure(fd) })
+	if u.left >= left {
 		return
 	}
 	u.left = left
-	half, ok := u.conn.(interface{ CloseWrite() error })
-	if left == departed || !ok || half.CloseWrite() != nil {
+	if left == departed || !u.closeWrite() {
 		u.conn.SetDeadline(longAgo) // Closing would wait for whoever reads from it.
 	}
 }
 
-// leftBy says how far the other side of a socket has gone.
-func leftBy(fd uintptr) departure {
+// departure says how far the other side has gone.
+func (l *link) departure(fd uintptr) departure {
 	p := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
-	if n, err := unix.Poll(p, 0); err != nil || n == 0 {
+	if l.Encrypted() {
+		p[0].Events |= unix.POLLIN // close_notify may come without a FIN.
+	}
+	if n, err := unix.Poll(p, 0); (err != nil || n == 0) && !l.Buffered() {
 		return present
 	}
 	if p[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0 {
 		return departed
 	}
 	// Requests that nobody has read yet may stand before its end.
-	var one [1]byte
-	if n, _, err := unix.Recvfrom(int(fd), one[:], unix.MSG_PEEK|unix.MSG_DONTWAIT); err != nil || n > 0 {
+	switch l.Peek(fd) {
+	case nil, errAgain:
 		return present
+	case io.EOF:
+		return halfClosed
 	}
-	return halfClosed
+	return departed
 }

@@ -1,27 +1,19 @@
 package http1
 
 import (
-	"io"
 	"net"
-	"os"
-	"syscall"
 
-	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/transport"
 )
 
 // link is a connection that is waited for without holding a buffer.
 type link struct {
 	conn net.Conn
-	raw  syscall.RawConn // nil: it is no socket, as in tests, and reads block
+	// Raw is nil if conn is not a socket. Reads block then.
+	transport.Socket
 }
 
-func newLink(c net.Conn) link {
-	l := link{conn: c}
-	if s, ok := c.(syscall.Conn); ok {
-		l.raw, _ = s.SyscallConn()
-	}
-	return l
-}
+func newLink(c net.Conn) link { return link{c, transport.SocketOf(c)} }
 
 const noFD = ^uintptr(0)
 
@@ -29,8 +21,8 @@ const noFD = ^uintptr(0)
 // when a read has found nothing, or before anything can have come. After a read that has found less than it could take it may, too, if somebody
 // looks again before long: the poller tells of a connection's end once only, maybe together with the data before it.
 func (l *link) loop(f func(fd uintptr) bool) error {
-	if l.raw != nil {
-		return l.raw.Read(f)
+	if l.Raw != nil {
+		return l.Raw.Read(f)
 	}
 	for !f(noFD) {
 	}
@@ -38,49 +30,26 @@ func (l *link) loop(f func(fd uintptr) bool) error {
 }
 
 // errAgain: there is nothing to read now.
-var errAgain error = syscall.EAGAIN
+var errAgain = transport.ErrAgain
 
 // tryRead reads what is there, in loop's f.
 func (l *link) tryRead(fd uintptr, p []byte) (int, error) {
 	if fd == noFD {
 		return l.conn.Read(p)
 	}
-	for {
-		n, err := exchange.Receive(fd, p, syscall.MSG_DONTWAIT)
-		switch {
-		case n > 0:
-			return n, nil
-		case err == 0:
-			return 0, io.EOF
-		case err == syscall.EAGAIN:
-			return 0, errAgain
-		case err != syscall.EINTR:
-			return 0, os.NewSyscallError("recv", err)
-		}
-	}
+	return l.Receive(fd, p)
 }
 
 // quiet: the other side has neither sent anything nor closed, as far as that can be seen without waiting.
-func quiet(fd uintptr) bool {
-	if fd == noFD {
-		return true
-	}
-	var one [1]byte
-	for {
-		_, err := exchange.Receive(fd, one[:], syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
-		if err != syscall.EINTR {
-			return err == syscall.EAGAIN
-		}
-	}
-}
+func (l *link) quiet(fd uintptr) bool { return fd == noFD || l.Peek(fd) == errAgain }
 
 // writeAt writes all of p. With a descriptor, which is only good in a loop's f, it is tried without Go's poller first.
 func (l *link) writeAt(fd uintptr, p []byte) (int, error) {
 	sent := 0
 	if fd != noFD {
-		n, _ := exchange.Send(fd, p)
-		if sent = max(n, 0); sent == len(p) {
-			return sent, nil
+		var err error
+		if sent, err = l.Send(fd, p); err != errAgain {
+			return sent, err
 		}
 	}
 	n, err := l.conn.Write(p[sent:]) // It waits for room, and says what is wrong.
@@ -88,8 +57,10 @@ func (l *link) writeAt(fd uintptr, p []byte) (int, error) {
 }
 
 // hard makes the connection end by a reset when it is closed, so that the other side can't take what it has got for the whole.
-func (l *link) hard() {
-	if c, ok := l.conn.(*net.TCPConn); ok {
-		c.SetLinger(0)
-	}
+func (l *link) hard() { transport.Abort(l.conn) }
+
+// closeWrite half-closes the connection, and reports whether it could.
+func (l *link) closeWrite() bool {
+	half, ok := l.conn.(interface{ CloseWrite() error })
+	return ok && half.CloseWrite() == nil
 }

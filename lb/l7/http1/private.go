@@ -1,22 +1,62 @@
 package http1
 
 import (
+	"crypto/tls"
+	"slices"
+	"sync"
 	"time"
 
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 )
 
-// private holds a pinned client's backend connection between its requests.
-type private struct{ idle *upstream }
+// private holds a pinned client's backend connections between its requests. Only
+// an HTTP/2 client needs more than one.
+type private struct {
+	mu    sync.Mutex
+	idle  []*upstream
+	first *upstream // preferred, because it has the login
+	ended bool
+}
 
 func newPrivate() exchange.PrivateConns { return new(private) }
 
 func (p *private) End() {
-	if p.idle != nil {
-		p.idle.close()
-		p.idle = nil
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, u := range p.idle {
+		u.close()
 	}
+	p.idle, p.first, p.ended = nil, nil, true
+}
+
+// take returns an idle connection, or nil.
+func (p *private) take(cfg *tls.Config) *upstream {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for len(p.idle) > 0 {
+		i := max(slices.Index(p.idle, p.first), 0)
+		u := p.idle[i]
+		p.idle = slices.Delete(p.idle, i, i+1)
+		if u.key.tls == cfg {
+			return u
+		}
+		u.close()
+	}
+	return nil
+}
+
+func (p *private) put(u *upstream) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.ended {
+		u.close()
+		return
+	}
+	if p.first == nil {
+		p.first = u
+	}
+	p.idle = append(p.idle, u)
 }
 
 // pin keeps a client on one backend from its first connection-bound credentials
@@ -31,23 +71,16 @@ func (x *transfer) pin() {
 	}
 }
 
-// acquire is like connect, but gives a pinned client its private connection.
-func (c *conn) acquire(e *balance.Endpoint, fresh bool, until time.Time) (*upstream, error) {
-	pin := c.client.Pin()
+// acquire is like connect, but gives a pinned client a private connection.
+func (d *dialer) acquire(e *balance.Endpoint, pin *exchange.Pin, fresh bool, until time.Time) (*upstream, error) {
 	if pin == nil {
-		return c.connect(e, fresh, until)
+		return d.connect(e, fresh, until)
 	}
-	identity := c.client.Who().Identity
-	own, ok := pin.Conns(e, identity, newPrivate).(*private)
-	if !ok { // Another engine served the client before appProtocol changed.
-		pin.End()
-		own = pin.Conns(e, identity, newPrivate).(*private)
-	}
-	if u := own.idle; u != nil {
-		own.idle = nil
+	own := exchange.PinnedConns[*private](pin, e, d.client.Who().Identity, newPrivate)
+	if u := own.take(d.tls); u != nil {
 		return u, nil
 	}
-	u, err := c.connect(e, fresh, until)
+	u, err := d.connect(e, fresh, until)
 	if err == nil {
 		u.leavePool()
 		u.owner = own

@@ -7,13 +7,15 @@ import (
 
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/translate"
 )
 
-// safe to repeat: the method is idempotent (RFC 9110, 9.2.2) and the body is there to be sent again.
-func (x *transfer) safe() bool {
-	if !x.replayable() {
-		return false
-	}
+// safe to repeat: the body is there to be sent again, and the method is idempotent
+// or the route asks for retries.
+func (x *transfer) safe() bool { return x.replayable() && (x.idempotent() || x.plan.Retry() != nil) }
+
+// idempotent: RFC 9110, 9.2.2.
+func (x *transfer) idempotent() bool {
 	switch string(x.req.method) {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:
 		return true
@@ -34,12 +36,20 @@ func (x *transfer) connectAgainOrAnswer(e *balance.Endpoint, err error) bool {
 	x.failed = connectFailed
 	x.redial.Failed(e, err)
 	outcome := balance.OutcomeOf(err)
-	if errors.Is(err, errOverflow) {
+	switch rule := x.plan.Retry(); {
+	case errors.Is(err, ErrOverflow):
 		x.failed, outcome = overflow, balance.Neutral
+	case errors.Is(err, exchange.ErrHandshake):
+		x.failed = tlsFailed
+	case rule != nil:
+		x.redial.Retry(rule, x.limit) // Without it, only other backends are tried.
+	}
+	if passed(x.attemptLimit) {
+		x.failed = tooLate
 	}
 	e.End(outcome)
 	x.query.Tried = append(x.query.Tried, e)
-	if !x.limit.IsZero() && time.Now().After(x.limit) {
+	if passed(x.limit) {
 		x.failed = tooLate
 		x.giveUp()
 		return false
@@ -84,17 +94,18 @@ func (x *transfer) askAgainOrAnswer(e *balance.Endpoint, u *upstream, err error)
 		e.End(balance.Neutral)
 		return true, true
 	}
-	e.End(balance.Failure)
-	x.failed = failureOf(err)
-	stalled := false // The client is to blame, so a retry would not help.
-	if late {
-		x.failed = tooLate
-		if stalled = x.uploading() && !exchange.NodeDown(e); stalled {
-			x.failed = &failure{http.StatusRequestTimeout, "body timeout"}
+	if errors.Is(err, translate.ErrUnprocessed) {
+		e.End(balance.Neutral)
+		if x.refusals++; x.refusals <= maxRefusals && x.claimBody() {
+			return true, false
 		}
+		x.local(streamRefused.status, streamRefused.text)
+		return false, false
 	}
-	inTime := x.limit.IsZero() || time.Now().Before(x.limit)
-	if !began && x.failed != malformed && inTime && !stalled && x.safe() && x.mayRepeat() && x.claimBody() {
+	outcome := x.judge(e, u, err, late, began)
+	e.End(outcome)
+	// A retry would not help a client that is too slow.
+	if !began && x.failed != malformed && x.failed != bodyTooLate && !passed(x.limit) && x.safe() && x.mayRepeat() && x.claimBody() {
 		x.query.Tried = append(x.query.Tried, e)
 		return true, false
 	}
@@ -102,25 +113,61 @@ func (x *transfer) askAgainOrAnswer(e *balance.Endpoint, u *upstream, err error)
 	return false, false
 }
 
-// dropForBetter drops an answer if another backend may have a better one, and says
+// maxRefusals limits the retries after an HTTP/2 backend has refused a stream.
+const maxRefusals = 5
+
+// judge sets x.failed for an attempt without a response, and returns what that
+// says about the backend.
+func (x *transfer) judge(e *balance.Endpoint, u *upstream, err error, late, began bool) balance.Outcome {
+	switch {
+	case late && x.uploading() && !exchange.NodeDown(e):
+		x.failed = bodyTooLate
+		if x.plan == nil {
+			return balance.Failure
+		}
+		if passed(x.deadline()) {
+			x.failed = tooLate
+		}
+		return balance.Neutral // Clients from outside must not get a backend ejected.
+	case late:
+		x.failed = tooLate
+	case u.Encrypted() && !u.used && !began:
+		// That is how a TLS 1.3 server rejects the client's certificate.
+		x.failed = closedEarly
+		return balance.Neutral
+	default:
+		x.failed = failureOf(err)
+	}
+	return balance.Failure
+}
+
+// dropForBetter drops an answer if another attempt may have a better one, and says
 // whether it has. If not, the client is still to get it.
 func (x *transfer) dropForBetter(e *balance.Endpoint, u *upstream) bool {
-	c, port := x.c, x.record.Port
+	c, rule := x.c, x.plan.Retry()
+	wanted := unavailable(x.ans.status)
+	if rule != nil {
+		wanted = rule.Covers(x.ans.status)
+	}
 	// A pinned client is not logged in at any other backend.
-	if !unavailable(x.ans.status) || u.owner != nil || !x.safe() || !x.mayRepeat() {
+	if !wanted || c.client.Pin() != nil || !x.safe() || !x.mayRepeat() {
 		return false
 	}
 	x.query.Tried = append(x.query.Tried, e)
-	next, err := port.Pick(&x.query)
-	if err != nil || !x.claimBody() {
-		return false // This is the best answer that there is.
+	if rule == nil {
+		var err error
+		if x.next, err = x.record.Port.Pick(&x.query); err != nil {
+			return false // This is the best answer that there is.
+		}
 	}
-	x.next = next
+	if !x.claimBody() {
+		return false
+	}
 	x.failed = nil
 	c.arm(time.Time{}, boundTry)
 	c.use(nil)
 	u.close()
-	e.End(balance.Failure)
+	e.End(x.ans.outcome())
 	x.answer.release()
 	x.answer = nil
 	return true
@@ -130,20 +177,31 @@ func (x *transfer) dropForBetter(e *balance.Endpoint, u *upstream) bool {
 // backend closed it as idle, so the budget is not charged. But the backend may have
 // executed the request, so the limit per request applies.
 func (x *transfer) mayResend() bool {
-	if !x.safe() || x.again >= x.record.Port.Route().Options.Retries || !x.claimBody() {
+	if !x.safe() || !x.idempotent() || x.again >= x.record.Port.Route().Options.Retries || !x.claimBody() {
 		return false
 	}
 	x.again++
 	return true
 }
 
-// mayRepeat takes one more try from the port's budget.
+// mayRepeat takes one more try from the route's rule, or else the port's budget.
 func (x *transfer) mayRepeat() bool {
+	if rule := x.plan.Retry(); rule != nil {
+		return x.redial.Retry(rule, x.limit)
+	}
 	if !x.record.Port.Retry(x.again + 1) {
 		return false
 	}
 	x.again++
 	return true
+}
+
+// outcome is what a response says about its backend.
+func (h *head) outcome() balance.Outcome {
+	if unavailable(h.status) {
+		return balance.Failure
+	}
+	return balance.Success
 }
 
 func unavailable(status int) bool {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"net"
 	"net/http"
 	"time"
 
@@ -84,7 +83,7 @@ func (c *conn) readable(fd uintptr) bool {
 			if c.closing || c.partial {
 				return true
 			}
-			if dry && c.x.in.len() == 0 && !c.x.waited {
+			if dry && c.x.in.len() == 0 && !c.x.waited && !c.Buffered() {
 				return c.await() // Whoever waits looks again after a Pause.
 			}
 			continue
@@ -131,7 +130,7 @@ func (c *conn) await() bool {
 	c.x.release()
 	c.x = nil
 	wait := limits.IdleTimeout
-	if c.raw != nil && (wait <= 0 || wait > exchange.Pause) {
+	if c.Raw != nil && (wait <= 0 || wait > exchange.Pause) {
 		c.idle = true
 		if !c.client.Busy {
 			return true
@@ -220,6 +219,12 @@ func (c *conn) leaving() bool {
 	select {
 	case <-c.env.Draining:
 		return true
+	default:
+	}
+	if c.client.Router != nil {
+		return c.ended.Load()
+	}
+	select {
 	case <-c.client.Port.Gone():
 		return true
 	default:
@@ -238,8 +243,7 @@ const (
 
 // linger until the client has closed, too. What it still sends is thrown away.
 func (c *conn) linger() {
-	half, ok := c.conn.(*net.TCPConn)
-	if !ok || c.ended.Load() || half.CloseWrite() != nil {
+	if c.Raw == nil || c.ended.Load() || !c.closeWrite() {
 		return
 	}
 	c.deadline.Store(unbounded)
@@ -287,8 +291,11 @@ var (
 	forbidden     = &failure{http.StatusForbidden, "denied by policy"}
 	overflow      = &failure{http.StatusServiceUnavailable, "overflow"}
 	connectFailed = &failure{http.StatusServiceUnavailable, "connect failed"}
+	tlsFailed     = &failure{http.StatusServiceUnavailable, exchange.ErrHandshake.Error()}
+	streamRefused = &failure{http.StatusServiceUnavailable, "backend refused"}
 	closedEarly   = &failure{http.StatusBadGateway, "backend closed early"}
 	malformed     = &failure{http.StatusBadGateway, "malformed answer"}
+	bodyTooLate   = &failure{http.StatusRequestTimeout, "body timeout"}
 	tooLate       = &failure{http.StatusGatewayTimeout, "timeout"}
 )
 

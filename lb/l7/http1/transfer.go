@@ -1,6 +1,8 @@
 package http1
 
 import (
+	"cmp"
+	"iter"
 	"sync"
 	"time"
 
@@ -35,15 +37,24 @@ type transfer struct {
 
 	tunnelled int64 // bytes from the client after a switch of protocols
 
-	limit  time.Time     // of the request as a whole
-	quiet  time.Duration // how long nothing may move; 0: for ever
-	query  balance.Query
-	tried  [4]*balance.Endpoint
-	next   *balance.Endpoint // picked already
-	again  int               // retries taken from the port's budget
-	redial exchange.Redial
-	failed *failure
-	record exchange.Record
+	plan   *exchange.Plan // nil without a router
+	spare  *exchange.Plan // kept for later requests, like fields
+	fields iter.Seq2[[]byte, []byte]
+	// afterSend, if set, is called in place of starting the upload.
+	afterSend func()
+
+	limit        time.Time     // of the request as a whole
+	attemptLimit time.Time     // of this attempt, including the response body
+	try          time.Duration // how long an attempt may wait for the response
+	refusals     int           // attempts that an HTTP/2 backend has not processed
+	quiet        time.Duration // how long nothing may move; 0: for ever
+	query        balance.Query
+	tried        [4]*balance.Endpoint
+	next         *balance.Endpoint // picked already
+	again        int               // retries taken from the port's budget
+	redial       exchange.Redial
+	failed       *failure
+	record       exchange.Record
 }
 
 var transfers = sync.Pool{New: func() any { return new(transfer) }}
@@ -60,8 +71,11 @@ func (x *transfer) clear() {
 	x.answer.release()
 	x.req.reset(nil)
 	x.ans.reset(nil)
+	if x.plan != nil {
+		x.plan.Reset()
+	}
 	req, ans := x.req, x.ans
-	*x = transfer{c: x.c, in: x.in, req: req, ans: ans}
+	*x = transfer{c: x.c, in: x.in, req: req, ans: ans, spare: x.spare, fields: x.fields}
 }
 
 func (x *transfer) release() {
@@ -76,11 +90,13 @@ func (c *conn) exchange() {
 	x := c.x
 	x.fill()
 	c.env.Observer.Begin(x.record.Port, exchange.HTTP1)
-	x.hash()
-	x.pin()
-	x.writeRequest()
-	x.record.Port.Arrived()
-	x.run()
+	if !x.respondLocally() {
+		x.hash()
+		x.pin()
+		x.writeRequest()
+		x.record.Port.Arrived()
+		x.run()
+	}
 	x.end()
 }
 
@@ -89,22 +105,32 @@ func (x *transfer) fill() {
 	r, h := &x.record, &x.req
 	r.Protocol, r.Client, r.GRPC = exchange.HTTP1, x.c.client, -1
 	r.Method, r.Path, r.Host, r.TraceParent = h.method, h.target, h.host, h.trace
-	r.Port = x.c.client.PortOf(x)
-	x.query = x.c.client.Query(x)
+	if x.c.client.Router != nil {
+		x.route()
+	} else {
+		r.Port = x.c.client.PortOf(x)
+		x.query = x.c.client.Query(x)
+	}
 	x.query.Tried = x.tried[:0]
 }
 
 // Method implements [exchange.Request].
-func (x *transfer) Method() []byte           { return x.req.method }
-func (x *transfer) Host() []byte             { return x.req.host }
-func (x *transfer) Path() []byte             { return x.req.target }
-func (x *transfer) Field(name string) []byte { return x.req.find(name) }
+func (x *transfer) Method() []byte { return x.req.method }
+func (x *transfer) Host() []byte   { return x.req.host }
+func (x *transfer) Path() []byte   { return x.req.target }
+func (x *transfer) Field(name string) []byte {
+	if x.plan != nil && x.req.named {
+		return x.req.findKept(name)
+	}
+	return x.req.find(name)
+}
 
 // hash what the route has hashed.
 func (x *transfer) hash() {
 	name, cookie := x.record.Port.HashKey()
 	var value []byte
 	switch {
+	case x.query.Sticky:
 	case name != "":
 		value = x.req.find(name)
 	case cookie != "":
@@ -119,13 +145,18 @@ func (x *transfer) hash() {
 func (x *transfer) run() {
 	c, port := x.c, x.record.Port
 	options := &port.Route().Options
-	x.limit = after(x.record.Began, options.Timeout)
-	x.quiet = options.IdleTimeout
+	timeouts := x.plan.Timeouts(options)
+	x.limit = after(x.record.Began, timeouts.Request)
+	x.try, x.quiet = cmp.Or(timeouts.Idle, timeouts.Try), cmp.Or(timeouts.Idle, options.IdleTimeout)
 	fresh := false
 	for tries := 0; ; tries++ {
 		if p := x.rewind(); p != nil {
 			x.local(p.status, p.text)
 			return
+		}
+		x.backOff()
+		if timeouts.Attempt > 0 {
+			x.attemptLimit = time.Now().Add(timeouts.Attempt)
 		}
 		e := x.next
 		x.next = nil
@@ -142,7 +173,7 @@ func (x *transfer) run() {
 		x.record.Endpoint = e
 		x.record.Retries = tries
 		e.Begin()
-		u, err := c.acquire(e, fresh, x.waitLimit(options.TryTimeout))
+		u, err := x.acquire(e, fresh, x.waitLimit(x.try))
 		if err != nil {
 			if !x.connectAgainOrAnswer(e, err) {
 				return
@@ -150,7 +181,7 @@ func (x *transfer) run() {
 			continue
 		}
 		c.use(u)
-		x.armTry(options.TryTimeout)
+		x.armTry(x.try)
 		if x.safe() && !exchange.NodeDown(e) {
 			c.asked.Store(e)
 		}
@@ -183,6 +214,12 @@ func (x *transfer) giveUp() {
 	x.local(f.status, f.text)
 }
 
+// deadline is when the request or its current attempt times out, or zero.
+func (x *transfer) deadline() time.Time { return sooner(x.limit, x.attemptLimit) }
+
+// passed reports whether a deadline, which may be zero, has passed.
+func passed(deadline time.Time) bool { return !deadline.IsZero() && !time.Now().Before(deadline) }
+
 // longestWait is for a connection to a backend that has all that it may have.
 const longestWait = 5 * time.Minute
 
@@ -190,7 +227,7 @@ func (x *transfer) waitLimit(try time.Duration) time.Time {
 	if try <= 0 {
 		try = longestWait
 	}
-	return sooner(x.limit, time.Now().Add(try))
+	return sooner(x.deadline(), time.Now().Add(try))
 }
 
 // armTry bounds the wait for an answer. While the request's body is under way, it is bounded only to move.
@@ -199,7 +236,7 @@ func (x *transfer) armTry(try time.Duration) {
 		x.armBody(boundBoth)
 		return
 	}
-	at := x.limit
+	at := x.deadline()
 	if try > 0 {
 		at = sooner(at, time.Now().Add(try))
 	}
@@ -210,6 +247,7 @@ func (x *transfer) armTry(try time.Duration) {
 func (x *transfer) end() {
 	c := x.c
 	rest := x.stopUpload()
+	x.plan.EndMirrors(false)
 	x.countIn()
 	c.observe(&x.record)
 	x.in.r += x.taken

@@ -2,7 +2,6 @@ package http1
 
 import (
 	"io"
-	"net"
 	"sync/atomic"
 	"time"
 
@@ -18,7 +17,7 @@ func (x *transfer) tunnel(u *upstream) balance.Outcome {
 	c.closing, c.cutting = true, true // When it is over, both sides have closed or are to see a reset.
 	x.record.Status = x.ans.status
 	first := x.answer.bytes()[x.ans.size:]
-	x.limit = time.Time{} // It is not one request any more.
+	x.limit, x.attemptLimit = time.Time{}, time.Time{} // It is not one request any more.
 	x.armBody(boundBoth)
 	x.writeAnswer(first)
 	before := x.in.bytes()[x.taken:]
@@ -60,8 +59,7 @@ func (x *transfer) copyTunnel(to, from *link, u *upstream, count *atomic.Int64) 
 				return false
 			}
 			if err != nil {
-				half, ok := to.conn.(*net.TCPConn)
-				if err != io.EOF || !ok || half.CloseWrite() != nil {
+				if err != io.EOF || !to.closeWrite() {
 					x.cutTunnel(u)
 				}
 				return true

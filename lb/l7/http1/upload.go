@@ -80,8 +80,13 @@ func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 			if taken, up.problem = x.coding.feed(into[:n]); up.problem != nil {
 				return true
 			}
+			if x.plan.Exceeds(x.coding.data) {
+				up.problem = bodyTooLarge
+				return true
+			}
 			up.complete = x.coding.done()
 		} else {
+			x.plan.Mirror(into[:n])
 			up.left -= int64(n)
 			up.complete = up.left == 0
 		}
@@ -90,6 +95,7 @@ func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 		}
 		if up.complete {
 			up.last.Store(true)
+			x.plan.EndMirrors(true)
 		}
 		if up.replay.record(into[:taken]) {
 			c.asked.Store(nil) // No other backend can take over now.
@@ -116,9 +122,9 @@ func (x *transfer) uploadedAll() {
 	if x.up.answering {
 		return
 	}
-	at := x.limit
-	if try := x.record.Port.Route().Options.TryTimeout; try > 0 {
-		at = sooner(at, time.Now().Add(try))
+	at := x.deadline()
+	if x.try > 0 {
+		at = sooner(at, time.Now().Add(x.try))
 	}
 	d, to := c.deadline.Load(), unbounded
 	if !at.IsZero() {

@@ -3,6 +3,7 @@ package http1
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"slices"
 	"strconv"
@@ -10,21 +11,22 @@ import (
 	"time"
 
 	"causeway/lb/l7/balance"
+	"causeway/lb/l7/exchange"
 )
 
-// errOverflow: the endpoint has all connections that it may, and as many requests as may wait for one.
-var errOverflow = errors.New("overflow")
+// ErrOverflow means that a backend's connections and its queue are at their limits.
+var ErrOverflow = errors.New("overflow")
 
 // upstream is a connection to a backend.
 type upstream struct {
 	link
-	pool     *pool    // nil once it belongs to one client
-	owner    *private // set if that client is pinned
-	identity uint32
-	since    time.Time     // it is idle
-	idle     time.Duration // how long it may be, by what is known of the backend; 0: nothing is
-	used     bool          // it has answered a request before
-	step     func(uintptr) bool
+	pool  *pool    // nil once it belongs to one client
+	owner *private // set if that client is pinned
+	key   poolKey
+	since time.Time     // it is idle
+	idle  time.Duration // how long it may be, by what is known of the backend; 0: nothing is
+	used  bool          // it has answered a request before
+	step  func(uintptr) bool
 
 	// Of the request under way:
 	x       *transfer
@@ -38,32 +40,56 @@ type upstream struct {
 // pool has an endpoint's connections. The latest one that became idle is used first, so that no more are kept than are needed.
 type pool struct {
 	mu      sync.Mutex
-	idle    map[uint32][]*upstream // by the client's identity
-	spare   int                    // idle ones in all
+	idle    map[poolKey][]*upstream
+	spare   int // idle ones in all
 	open    int
 	waiting []chan *upstream // each gets a connection, or nil: it may open one
 	minded  bool
 	closes  time.Duration // after which the backend was seen to close an idle connection; 0: never
 }
 
-func newPool() any { return &pool{idle: map[uint32][]*upstream{}} }
+func newPool() any { return &pool{idle: map[poolKey][]*upstream{}} }
 
 func poolOf(e *balance.Endpoint) *pool { return e.Keep(balance.KeepHTTP1, newPool).(*pool) }
 
+// poolKey is what requests must have in common to share a connection.
+type poolKey struct {
+	identity uint32
+	tls      *tls.Config
+}
+
+// dialer gets backend connections for one request.
+type dialer struct {
+	ctx    context.Context
+	env    *exchange.Env
+	client *exchange.Client
+	tls    *tls.Config
+}
+
+func (d *dialer) key() poolKey { return poolKey{d.client.Who().Identity, d.tls} }
+
+// within returns a context that ends at until, unless that is zero.
+func (d *dialer) within(until time.Time) (context.Context, context.CancelFunc) {
+	if until.IsZero() {
+		return d.ctx, func() {}
+	}
+	return context.WithDeadline(d.ctx, until)
+}
+
 // connect returns a connection to an endpoint: a kept one, unless a fresh one is asked for, or a new one. Until bounds the wait; zero: nothing does.
-func (c *conn) connect(e *balance.Endpoint, fresh bool, until time.Time) (*upstream, error) {
-	p, identity := poolOf(e), c.client.Who().Identity
+func (d *dialer) connect(e *balance.Endpoint, fresh bool, until time.Time) (*upstream, error) {
+	p, key := poolOf(e), d.key()
 	options := &e.Port().Route().Options
 	p.mu.Lock()
-	if list := p.idle[identity]; len(list) > 0 && !fresh {
+	if list := p.idle[key]; len(list) > 0 && !fresh {
 		u := list[len(list)-1]
 		list[len(list)-1] = nil
-		p.idle[identity] = list[:len(list)-1]
+		p.idle[key] = list[:len(list)-1]
 		p.spare--
 		p.mu.Unlock()
 		if u.idle > 0 && time.Since(u.since) >= u.idle {
 			u.conn.Close()
-			return c.dial(p, e, until) // Its place is taken.
+			return d.dial(p, e, until) // Its place is taken.
 		}
 		return u, nil
 	}
@@ -74,32 +100,28 @@ func (c *conn) connect(e *balance.Endpoint, fresh bool, until time.Time) (*upstr
 		p.evict() // Its place is taken.
 	case len(p.waiting) >= options.MaxPending:
 		p.mu.Unlock()
-		return nil, errOverflow
+		return nil, ErrOverflow
 	default:
 		turn := make(chan *upstream, 1)
 		p.waiting = append(p.waiting, turn)
 		p.mu.Unlock()
-		u, err := c.wait(p, turn, until)
+		u, err := d.wait(p, turn, until)
 		if u != nil || err != nil {
 			return u, err
 		}
-		return c.dial(p, e, until)
+		return d.dial(p, e, until)
 	}
 	p.mu.Unlock()
-	return c.dial(p, e, until)
+	return d.dial(p, e, until)
 }
 
 // wait for one's turn.
-func (c *conn) wait(p *pool, turn chan *upstream, until time.Time) (*upstream, error) {
-	ctx := c.ctx
-	if !until.IsZero() {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, until)
-		defer cancel()
-	}
+func (d *dialer) wait(p *pool, turn chan *upstream, until time.Time) (*upstream, error) {
+	ctx, cancel := d.within(until)
+	defer cancel()
 	select {
 	case u := <-turn:
-		if u != nil && u.identity != c.client.Who().Identity {
+		if u != nil && u.key != d.key() {
 			u.conn.Close()
 			u = nil
 		}
@@ -110,32 +132,30 @@ func (c *conn) wait(p *pool, turn chan *upstream, until time.Time) (*upstream, e
 	defer p.mu.Unlock()
 	if i := slices.Index(p.waiting, turn); i >= 0 {
 		p.waiting = slices.Delete(p.waiting, i, i+1)
-		return nil, errOverflow
+		return nil, ErrOverflow
 	}
 	if u := <-turn; u != nil {
 		u.conn.Close()
 	}
 	p.passOn()
-	return nil, errOverflow
+	return nil, ErrOverflow
 }
 
-func (c *conn) dial(p *pool, e *balance.Endpoint, until time.Time) (*upstream, error) {
-	ctx := c.ctx
-	limit := sooner(until, after(time.Now(), c.env.Limits.ConnectTimeout))
-	if !limit.IsZero() {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, limit)
-		defer cancel()
+func (d *dialer) dial(p *pool, e *balance.Endpoint, until time.Time) (*upstream, error) {
+	if d.tls == nil { // A handshake has a timeout of its own.
+		until = sooner(until, after(time.Now(), d.env.Limits.ConnectTimeout))
 	}
-	who := c.client.Who()
-	socket, err := c.env.Dial(ctx, e, who)
+	ctx, cancel := d.within(until)
+	defer cancel()
+	who := d.client.Who()
+	socket, err := d.env.Connect(ctx, e, who, d.tls)
 	if err != nil {
 		p.mu.Lock()
 		p.passOn()
 		p.mu.Unlock()
 		return nil, err
 	}
-	u := &upstream{link: newLink(socket), pool: p, identity: who.Identity}
+	u := &upstream{link: newLink(socket), pool: p, key: poolKey{who.Identity, d.tls}}
 	u.step = u.readable
 	return u, nil
 }
@@ -153,10 +173,10 @@ func (p *pool) passOn() {
 
 // evict closes an idle connection. p.mu is held, and its place is the caller's.
 func (p *pool) evict() {
-	for identity, list := range p.idle {
+	for key, list := range p.idle {
 		if len(list) > 0 {
 			list[0].conn.Close()
-			p.idle[identity] = slices.Delete(list, 0, 1)
+			p.idle[key] = slices.Delete(list, 0, 1)
 			p.spare--
 			return
 		}
@@ -196,7 +216,7 @@ func (u *upstream) keep(e *balance.Endpoint, now time.Time, idle time.Duration) 
 	default:
 	}
 	if u.owner != nil {
-		u.owner.idle = u
+		u.owner.put(u)
 		return
 	}
 	p := u.pool
@@ -211,7 +231,7 @@ func (u *upstream) keep(e *balance.Endpoint, now time.Time, idle time.Duration) 
 	if u.idle == 0 {
 		u.idle = p.closes
 	}
-	p.idle[u.identity] = append(p.idle[u.identity], u)
+	p.idle[u.key] = append(p.idle[u.key], u)
 	p.spare++
 	if !p.minded {
 		p.minded = true
@@ -235,7 +255,7 @@ func (p *pool) mind(e *balance.Endpoint, idle time.Duration) {
 		case now = <-tick.C:
 		}
 		p.mu.Lock()
-		for identity, list := range p.idle {
+		for key, list := range p.idle {
 			list = slices.DeleteFunc(list, func(u *upstream) bool {
 				age := now.Sub(u.since)
 				if !removed && (idle <= 0 || age < idle) && (u.idle == 0 || age < u.idle) {
@@ -250,9 +270,9 @@ func (p *pool) mind(e *balance.Endpoint, idle time.Duration) {
 				return true
 			})
 			if len(list) == 0 {
-				delete(p.idle, identity)
+				delete(p.idle, key)
 			} else {
-				p.idle[identity] = list
+				p.idle[key] = list
 			}
 		}
 		if p.spare == 0 {
@@ -299,10 +319,10 @@ func (p *pool) closedAfter(age time.Duration) {
 
 // gone: the backend has closed an idle connection, or says what nobody has asked for.
 func (u *upstream) gone() bool {
-	if u.raw == nil {
+	if u.Raw == nil {
 		return false
 	}
 	gone := true
-	u.raw.Control(func(fd uintptr) { gone = !quiet(fd) })
+	u.Raw.Control(func(fd uintptr) { gone = !u.quiet(fd) })
 	return gone
 }

@@ -3,10 +3,18 @@ package http1
 import (
 	"net/http"
 	"strconv"
+	"time"
+
+	"causeway/lb"
+	"causeway/lb/l7/exchange"
 )
 
 // writeRequest writes into out what a backend is sent: the head without what is for this hop only, with who the client is, and what is there of the body.
 func (x *transfer) writeRequest() {
+	if x.plan != nil {
+		x.writeRouted()
+		return
+	}
 	h := &x.req
 	body := x.in.bytes()[len(h.raw):x.taken]
 	out := takeBuffer(len(h.raw) + len(body) + 256)
@@ -27,13 +35,19 @@ func (x *transfer) writeRequest() {
 	if forwards {
 		out = x.addForwarded(out, proto)
 	}
-	switch {
+	x.out = x.addConnection(out).addString("\r\n").add(body)
+}
+
+// addConnection adds the request's headers for the hop to the backend.
+func (x *transfer) addConnection(out *buffer) *buffer {
+	switch h := &x.req; {
+	case x.plan.Speaks(lb.AppHTTP2):
 	case x.asksUpgrade():
 		out = out.addString("Connection: Upgrade\r\nUpgrade: ").add(h.upgrade).addString("\r\n")
 	case h.minor == 0 && h.keepAlive:
 		out = out.addString("Connection: keep-alive\r\n")
 	}
-	x.out = out.addString("\r\n").add(body)
+	return out
 }
 
 // addForwarded adds who the client is, and what it speaks unless that is said.
@@ -90,9 +104,15 @@ func (x *transfer) writeAnswer(part []byte) {
 	out = out.addString("HTTP/1.1").add(h.raw[len("HTTP/1.1"):h.lineEnd])
 	informs := h.status < 200
 	unframed := informs || h.status == http.StatusNoContent
+	edits := x.plan.ResponseEdits()
+	if informs && h.status != http.StatusSwitchingProtocols {
+		edits = nil
+	}
 	out = h.addFields(out, func(f *field) bool {
-		return f.drop || unframed && (f.kind == lengthField || f.kind == encodingField) || x.strip && f.kind == encodingField
+		return f.drop || unframed && (f.kind == lengthField || f.kind == encodingField) || x.strip && f.kind == encodingField ||
+			len(edits) > 0 && exchange.RemovesBytes(edits, h.raw[f.start:f.nameEnd])
 	})
+	out = addEdits(out, edits)
 	switch {
 	case h.status == http.StatusSwitchingProtocols:
 		out = out.addString("Connection: Upgrade\r\nUpgrade: ").add(h.upgrade).addString("\r\n")
@@ -106,7 +126,10 @@ func (x *transfer) writeAnswer(part []byte) {
 }
 
 // local answers by the proxy itself. The reason is what the client is told, and a constant for the record.
-func (x *transfer) local(status int, reason string) {
+func (x *transfer) local(status int, reason string) { x.respond(status, reason, []byte(reason+"\n")) }
+
+// respond sends a response of the proxy's own.
+func (x *transfer) respond(status int, reason string, body []byte) {
 	c := x.c
 	x.record.Status, x.record.Local = status, reason
 	if !x.whole || x.req.closing || x.req.minor == 0 || c.leaving() {
@@ -116,20 +139,33 @@ func (x *transfer) local(status int, reason string) {
 	x.out = nil
 	out := takeBuffer(smallBuffer)
 	out = out.addString("HTTP/1.1 ").addString(strconv.Itoa(status)).addString(" ").addString(http.StatusText(status))
-	out = out.addString("\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: ").addString(strconv.Itoa(len(reason) + 1)).addString("\r\n")
-	if status == http.StatusMethodNotAllowed {
+	out = out.addString("\r\n")
+	edits := x.plan.ResponseEdits()
+	if len(body) > 0 && !exchange.Removes(edits, "content-type") {
+		out = out.addString("Content-Type: text/plain; charset=utf-8\r\n")
+	}
+	if exchange.HasBody(status) {
+		out = out.addString("Content-Length: ").addString(strconv.Itoa(len(body))).addString("\r\n")
+	}
+	if status == http.StatusMethodNotAllowed && x.plan == nil {
 		out = out.addString("Allow: GET, HEAD, POST, PUT, DELETE, OPTIONS\r\n")
 	}
+	out = addEdits(out, edits)
 	if c.closing {
 		out = out.addString("Connection: close\r\n")
 	}
 	out = out.addString("\r\n")
 	if string(x.req.method) != http.MethodHead {
-		out = out.addString(reason).addString("\n")
-		x.record.Out = int64(len(reason) + 1)
+		out = out.add(body)
+		x.record.Out = int64(len(body))
 	}
 	x.out = out
-	x.armBody(boundBoth)
+	if x.plan == nil {
+		x.armBody(boundBoth)
+	} else {
+		// The response may be about a route's deadline, so it needs one of its own.
+		c.arm(after(time.Now(), c.env.Limits.HeaderTimeout), boundBoth)
+	}
 	if _, err := c.write(out.bytes()); err != nil {
 		x.record.Status = 0
 		c.cutOff()

@@ -1,6 +1,12 @@
 package http2
 
-import "time"
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"causeway/lb/l7/exchange"
+)
 
 // A gRPC channel is one connection, and queues every call beyond the stream
 // limit, so a low limit lets watches block it. A high limit lets bulk transfers
@@ -39,7 +45,11 @@ func (c *client) acknowledged() {
 
 // memory is what the stream holds of its request and response, in bytes.
 func (s *stream) memory() int {
-	return s.headerSize + cap(s.body) + len(s.down.blocks)*maxFrame
+	size := s.headerSize + cap(s.body) + len(s.down.blocks)*maxFrame
+	if s.relay != nil {
+		size += relayMemory
+	}
+	return size
 }
 
 // trim frees the request buffer of a stream that has gone quiet.
@@ -63,6 +73,28 @@ func (c *client) shed(b *batch, streams []*stream, memory int) {
 			s.clientGone(b, overflow.text)
 		}
 		s.mu.Unlock()
+	}
+}
+
+// relieve closes the connections that hold the most, until all together are within
+// Limits.HTTP2Memory. It reorders clients.
+func relieve(clients []*client) {
+	totals, exceeded := map[*exchange.Limits]int{}, false
+	for _, c := range clients {
+		if c.memory > 0 && c.limits.HTTP2Memory > 0 {
+			totals[c.limits] += c.memory
+			exceeded = exceeded || totals[c.limits] > c.limits.HTTP2Memory
+		}
+	}
+	if !exceeded {
+		return
+	}
+	slices.SortFunc(clients, func(a, b *client) int { return cmp.Compare(b.memory, a.memory) })
+	for _, c := range clients {
+		if totals[c.limits] > c.limits.HTTP2Memory {
+			totals[c.limits] -= c.memory
+			c.cut()
+		}
 	}
 }
 

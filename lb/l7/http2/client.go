@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/net/http2/hpack"
@@ -21,8 +22,9 @@ type client struct {
 	x       *exchange.Client
 	address string // for x-forwarded-for
 
+	pin atomic.Pointer[exchange.Pin] // set once, before the first private stream
+
 	// Of the reader.
-	pin       *exchange.Pin // set once, before the first private stream
 	last      uint32
 	resets    float64 // the level of countReset's bucket
 	lastReset time.Time
@@ -30,7 +32,9 @@ type client struct {
 	cutAt     int
 	cutUpTo   uint32 // the highest stream that no longer fits in cutOff
 
-	advertised int // the stream limit last sent; the sweeper's
+	// Of the sweeper.
+	advertised int // the stream limit last sent
+	memory     int // bytes held for it at the last sweep
 
 	// Under conn.mu.
 	allowed int       // the highest stream limit acknowledged, which is enforced; 0: none
@@ -74,6 +78,9 @@ func newClient(ctx context.Context, env *exchange.Env, x *exchange.Client) *clie
 	c.init(x.Conn, c, &env.Limits)
 	c.allowed = min(env.Limits.Streams, streamStep)
 	c.advertised = c.allowed
+	if env.Limits.HTTP2Memory > 0 {
+		c.blockBytes = 2 * env.Limits.HeaderBytes
+	}
 	c.first, x.Read = x.Read, nil
 	return c
 }
@@ -236,6 +243,7 @@ func (c *client) trailers(b *batch, id uint32, last bool, fields []hpack.HeaderF
 	if !ended && last && validTrailers(fields) && (s.length < 0 || s.got == s.length) {
 		s.clientEnd = true
 		s.trailers = append([]hpack.HeaderField(nil), fields...)
+		s.mirror(nil)
 		s.pumpUp(b)
 		s.mu.Unlock()
 		return nil
@@ -281,6 +289,12 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 	s.record.In += int64(len(data))
 	s.upOutstanding += len(data) + padding
 	s.clientEnd = last
+	if s.plan().Exceeds(s.got) {
+		s.rejectBody(b)
+		s.mu.Unlock()
+		return nil
+	}
+	s.mirror(data)
 	s.takeBody(data)
 	s.giveBackUp(b, padding)
 	s.pumpUp(b)
@@ -330,8 +344,8 @@ func (c *client) ended(err error) {
 		s.mu.Unlock()
 	}
 	b.flush()
-	if c.pin != nil {
-		c.pin.End()
+	if pin := c.pin.Load(); pin != nil {
+		pin.End()
 	}
 	var f *fault
 	if errors.As(err, &f) {

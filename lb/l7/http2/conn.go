@@ -1,17 +1,16 @@
 package http2
 
 import (
-	"io"
 	"net"
 	"runtime"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"golang.org/x/net/http2/hpack"
 
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/transport"
 )
 
 const (
@@ -47,7 +46,7 @@ type end interface {
 // conn is an HTTP/2 connection, of a client or to a backend. Locks are taken in the order stream, pool, connection; two of the same kind are never held at once.
 type conn struct {
 	socket net.Conn
-	raw    syscall.RawConn
+	io     transport.Socket
 	end    end
 	limits *exchange.Limits
 
@@ -63,6 +62,7 @@ type conn struct {
 	listSize int
 	// What a header block may have, and how many frames it may be in.
 	headerBytes, headerFields, blockFrames int
+	blockBytes                             int // the most that a block may have before it is decoded; 0: any
 	tooLarge                               bool
 	block                                  []byte // a header block that is not whole
 	blockID                                uint32
@@ -133,11 +133,7 @@ var readPool = sync.Pool{New: func() any { return new([readBytes]byte) }}
 func (c *conn) init(conn net.Conn, e end, limits *exchange.Limits) {
 	c.socket, c.end, c.limits = conn, e, limits
 	c.headerBytes, c.headerFields, c.blockFrames = limits.HeaderBytes, limits.HeaderFields, requestFrames
-	if sys, ok := conn.(syscall.Conn); ok {
-		if raw, err := sys.SyscallConn(); err == nil {
-			c.raw = raw
-		}
-	}
+	c.io = transport.SocketOf(conn)
 	c.readFunc, c.writeFunc = c.readReady, c.writeReady
 	c.available = connWindow
 	c.window, c.initial, c.frameSize, c.most = defaultWindow, defaultWindow, maxFrame, defaultStreams
@@ -215,7 +211,7 @@ func (c *conn) fill() error {
 		}
 		return nil
 	}
-	if c.raw == nil {
+	if c.io.Raw == nil {
 		c.needBuffer()
 		n, err := c.socket.Read(c.buf[c.w:])
 		c.w += n
@@ -225,7 +221,7 @@ func (c *conn) fill() error {
 		return err
 	}
 	c.readErr = nil
-	if err := c.raw.Read(c.readFunc); err != nil {
+	if err := c.io.Raw.Read(c.readFunc); err != nil {
 		return err
 	}
 	return c.readErr
@@ -247,23 +243,13 @@ func (c *conn) releaseBuffer() {
 
 func (c *conn) readReady(fd uintptr) bool {
 	c.needBuffer()
-	for {
-		n, err := exchange.Receive(fd, c.buf[c.w:], syscall.MSG_DONTWAIT)
-		switch {
-		case err == syscall.EINTR:
-			continue
-		case err == syscall.EAGAIN:
-			c.releaseBuffer()
-			return false
-		case err != 0:
-			c.readErr = err
-		case n == 0:
-			c.readErr = io.EOF
-		default:
-			c.w += n
-		}
-		return true
+	n, err := c.io.Receive(fd, c.buf[c.w:])
+	if err == transport.ErrAgain {
+		c.releaseBuffer()
+		return false
 	}
+	c.w, c.readErr = c.w+n, err
+	return true
 }
 
 // batch is what a goroutine has to do when it holds no lock any more: write what it has put into output buffers, and give free places to streams that wait.
@@ -325,15 +311,16 @@ func (c *conn) flush() (resume bool) {
 		c.mu.Unlock()
 		n, err := c.writeSome(taken)
 		c.mu.Lock()
-		if err != nil || n < len(taken) {
-			if err == nil {
+		if err != nil {
+			full := err == transport.ErrAgain
+			if full {
 				go c.writeRest(taken, n)
 			} else {
 				c.flushing = false
 				c.given -= int64(len(taken) - n)
 			}
 			c.mu.Unlock()
-			if err != nil {
+			if !full {
 				c.cut()
 			}
 			return false
@@ -380,31 +367,21 @@ func (c *conn) written() {
 	}
 }
 
+// writeSome returns transport.ErrAgain if the socket has not taken all of p.
 func (c *conn) writeSome(p []byte) (int, error) {
-	if c.raw == nil {
-		return 0, nil
+	if c.io.Raw == nil {
+		return 0, transport.ErrAgain
 	}
 	c.writing, c.wrote, c.writeErr = p, 0, nil
-	if err := c.raw.Write(c.writeFunc); err != nil {
+	if err := c.io.Raw.Write(c.writeFunc); err != nil {
 		return c.wrote, err
 	}
 	return c.wrote, c.writeErr
 }
 
 func (c *conn) writeReady(fd uintptr) bool {
-	for {
-		n, err := exchange.Send(fd, c.writing)
-		switch {
-		case err == syscall.EINTR:
-			continue
-		case err == syscall.EAGAIN:
-		case err != 0:
-			c.writeErr = err
-		default:
-			c.wrote = n
-		}
-		return true
-	}
+	c.wrote, c.writeErr = c.io.Send(fd, c.writing)
+	return true
 }
 
 // writeRest waits for the socket to take what it did not at once, and lets streams go on that waited for room.

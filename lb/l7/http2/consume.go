@@ -210,7 +210,7 @@ const requestFrames, answerFrames = 64, 256
 
 // addBlock takes a part of a header block, and when it is whole, what it says.
 func (c *conn) addBlock(b *batch, p []byte, whole bool) *fault {
-	if c.frames++; c.frames > c.blockFrames {
+	if c.frames++; c.frames > c.blockFrames || c.blockBytes > 0 && len(c.block) > c.blockBytes {
 		return &fault{codeCalm, "a header block that is too long"}
 	}
 	// The decoder keeps what it has read last: with a part of the buffer that a read

@@ -126,7 +126,7 @@ func (s *stream) parse() bool {
 // hash what the route has hashed.
 func (s *stream) hash() {
 	header, cookie := s.record.Port.HashKey()
-	if header == "" && cookie == "" {
+	if header == "" && cookie == "" || s.query.Sticky {
 		return
 	}
 	for i := range s.fields {

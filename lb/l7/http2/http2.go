@@ -5,6 +5,8 @@
 // connections have none. The reader handles all frames from one read, appends
 // the output to the affected connections' buffers, and flushes them with
 // non-blocking writes. Another goroutine takes over only if a socket is full.
+//
+// A router may send a stream to an HTTP/1 backend: see relay.go.
 package http2
 
 import (

@@ -9,23 +9,29 @@ import (
 // schemes authenticate the connection, so it must not be shared from then on.
 func (s *stream) pin() {
 	c := s.c
-	if s.private && c.pin == nil {
-		c.pin = new(exchange.Pin)
+	if s.private && c.pin.Load() == nil {
+		c.pin.CompareAndSwap(nil, new(exchange.Pin))
 	}
-	if s.private = c.pin != nil; s.private {
-		c.pin.Prefer(&s.query, s.record.Port)
+	pin := c.pin.Load()
+	if s.private = pin != nil; s.private {
+		pin.Prefer(&s.query, s.record.Port)
 	}
 }
 
 // poolFor returns the connections to e that the stream may use.
 func (s *stream) poolFor(e *balance.Endpoint) *pool {
-	pod, env := s.c.x.Who(), s.c.env
+	pod, env, cfg := s.c.x.Who(), s.c.env, s.plan().BackendTLS()
 	if !s.private {
-		return poolOf(e, pod, env)
+		return poolOf(e, pod, env, cfg)
 	}
-	return s.c.pin.Conns(e, pod.Identity, func() exchange.PrivateConns {
-		return &pool{e: e, pod: pod, env: env, private: true}
-	}).(*pool)
+	for pin := s.c.pin.Load(); ; pin.End() {
+		p := exchange.PinnedConns[*pool](pin, e, pod.Identity, func() exchange.PrivateConns {
+			return &pool{e: e, pod: pod, env: env, tls: cfg, private: true}
+		})
+		if p.tls == cfg {
+			return p
+		}
+	}
 }
 
 // End has the sweeper retire the connections of a private pool.

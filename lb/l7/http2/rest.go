@@ -18,7 +18,7 @@ func (c *client) sweepRest(now time.Time) {
 	if c.turned.After(since) {
 		since = c.turned
 	}
-	if c.raw == nil || c.resting || c.leaving != 0 || len(c.streams) > 0 || now.Sub(since) < restAfter {
+	if c.io.Raw == nil || c.resting || c.leaving != 0 || len(c.streams) > 0 || now.Sub(since) < restAfter {
 		return
 	}
 	c.resting = true
@@ -45,7 +45,7 @@ func (c *client) rest(err error) afterRun {
 		return goesOn // with the deadline that it has for that
 	}
 	c.socket.SetReadDeadline(time.Time{})
-	if c.leaving != 0 || c.flushing || len(c.out.buf) > 0 || len(c.streams) > 0 || c.r < c.w || c.blockID != 0 {
+	if c.leaving != 0 || c.flushing || len(c.out.buf) > 0 || len(c.streams) > 0 || c.r < c.w || c.blockID != 0 || c.io.Buffered() {
 		c.resting = false
 		if c.leaving == 0 {
 			c.turned = time.Now()

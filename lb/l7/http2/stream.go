@@ -1,6 +1,7 @@
 package http2
 
 import (
+	"context"
 	"strconv"
 	"sync"
 	"time"
@@ -8,6 +9,7 @@ import (
 
 	"golang.org/x/net/http2/hpack"
 
+	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 )
@@ -42,6 +44,9 @@ type stream struct {
 	endpoint *balance.Endpoint
 	sure     bool // gossip held the endpoint's node for alive when it was chosen
 
+	route    *route             // nil without a router, and until its plan is complete
+	awaiting context.CancelFunc // set while the plan is incomplete
+
 	// The way to the backend.
 	clientEnd     bool // the client has sent all
 	gaveUp        bool // it will send no more, and has not sent all
@@ -58,6 +63,7 @@ type stream struct {
 	upWindow      int64
 	upEnd         bool
 	waiting       *pool
+	relay         *relay // in place of up, to an HTTP/1 backend
 
 	// The way to the client.
 	committed       bool // the answer's head was passed on
@@ -123,26 +129,41 @@ func (s *stream) protocol() exchange.Protocol {
 func (s *stream) begin(b *batch, tooLarge bool) {
 	c := s.c
 	r := &s.record
-	*r = exchange.Record{Protocol: s.protocol(), Client: c.x, Port: c.x.PortOf(s), GRPC: -1, Began: time.Now()}
-	c.env.Observer.Begin(r.Port, r.Protocol)
-	r.Port.Arrived()
-	s.query = c.x.Query(s)
-	s.hash()
-	s.pin()
+	*r = exchange.Record{Protocol: s.protocol(), Client: c.x, Port: c.x.Port, GRPC: -1, Began: time.Now()}
 	s.body, s.kept = s.someBody[:0], true
 	s.outcome = balance.Neutral
-	options := &r.Port.Route().Options
-	if d := shorter(s.timeout, options.Timeout); d > 0 {
-		s.deadline = r.Began.Add(d)
-	}
+	var refusal *failure
 	switch {
 	case tooLarge:
-		s.local(b, headTooLarge)
+		refusal = headTooLarge
 	case s.method == "CONNECT":
-		s.local(b, noConnect)
+		refusal = noConnect
+	case c.x.Router == nil:
+	case s.routable():
+		s.beginRouted(b)
+		return
 	default:
-		s.forward()
-		s.dispatch(b)
+		refusal = badRequest
+	}
+	r.Port = c.x.PortOf(s)
+	c.env.Observer.Begin(r.Port, r.Protocol)
+	s.query = c.x.Query(s)
+	s.prepare(r.Port.Route().Options.Timeout)
+	if refusal != nil {
+		s.local(b, refusal)
+		return
+	}
+	s.forward()
+	s.dispatch(b)
+}
+
+// prepare completes the query, and sets the deadline.
+func (s *stream) prepare(timeout time.Duration) {
+	s.record.Port.Arrived()
+	s.hash()
+	s.pin()
+	if d := shorter(s.timeout, timeout); d > 0 {
+		s.deadline = s.record.Began.Add(d)
 	}
 }
 
@@ -179,10 +200,10 @@ func (s *stream) dispatch(b *batch) {
 		s.endpoint, s.record.Endpoint = e, e
 		s.sure = !e.Target().Quarantined
 		e.Begin()
-		options := &s.record.Port.Route().Options
-		s.tryUntil = time.Time{}
-		if options.TryTimeout > 0 {
-			s.tryUntil = time.Now().Add(options.TryTimeout)
+		s.beginAttempt()
+		if s.plan().Speaks(lb.AppHTTP1) {
+			s.startRelay(e)
+			return
 		}
 		if s.poolFor(e).acquire(b, s) {
 			return
@@ -209,44 +230,11 @@ func (s *stream) leave(b *batch, o balance.Outcome) {
 	s.record.GRPC = -1
 }
 
-// again sends the request to another backend if it is all there. mayCount: it costs a retry.
-func (s *stream) again(b *batch, o balance.Outcome, why *failure, counts bool) {
-	s.failed = why
-	if s.committed || !s.kept || counts && !s.record.Port.Retry(s.attempts+1) {
-		s.outcome = o
-		s.local(b, why)
-		return
-	}
-	if counts {
-		s.attempts++
-	}
-	s.leave(b, o)
-	s.record.Retries++
-	s.dispatch(b)
-}
-
-// mostForgiven refusals of a request do not keep it from the same backends. The
-// client hears of those that follow.
-const mostForgiven = 5
-
-// unprocessed sends a request again that the backend says it has not begun. Another
-// is asked first, but the same may take it as well, on a new connection for example
-// (RFC 9113, 8.7).
-func (s *stream) unprocessed(b *batch) {
-	s.refusals++
-	s.again(b, balance.Neutral, refused, false)
-}
-
-func (s *stream) idempotent() bool {
-	switch s.method {
-	case "GET", "HEAD", "OPTIONS", "TRACE", "PUT", "DELETE":
-		return true
-	}
-	return false
-}
-
 // drop ends the backend's stream, if there is one.
 func (s *stream) drop(b *batch, why code) {
+	if s.relay != nil {
+		s.relay.stop()
+	}
 	if s.waiting != nil {
 		s.waiting.forget(s)
 		s.waiting = nil
@@ -282,6 +270,10 @@ func (s *stream) forgetSent() {
 
 // pumpUp sends the backend what it may be sent.
 func (s *stream) pumpUp(b *batch) {
+	if s.relay != nil {
+		s.relay.moved.Broadcast()
+		return
+	}
 	u := s.up
 	if u == nil || s.upID == 0 || s.upEnd {
 		return
@@ -387,6 +379,9 @@ func (s *stream) pumpDown(b *batch, data []byte) {
 }
 
 func (s *stream) giveBackDown(b *batch, n int) {
+	if s.relay != nil {
+		s.relay.moved.Broadcast()
+	}
 	if s.downEnd || s.up == nil || s.upID == 0 {
 		return
 	}
@@ -428,11 +423,19 @@ func (s *stream) finish(b *batch) {
 		s.endpoint.End(s.outcome)
 	}
 	r := &s.record
+	if s.awaiting != nil {
+		s.awaiting()
+		c.env.Observer.Begin(r.Port, r.Protocol)
+	}
 	r.Took = time.Since(r.Began)
 	r.Method, r.Path, r.Host, r.TraceParent = bytesOf(s.method), bytesOf(s.path), s.Host(), bytesOf(s.trace)
 	c.env.Observer.End(r)
 	s.down.clear()
 	s.body, s.fields = nil, nil
+	if s.route != nil {
+		s.route.release()
+		s.route, s.query.Request = nil, nil
+	}
 }
 
 // clientGone ends a stream whose client wants no more of it.
@@ -454,7 +457,10 @@ func (s *stream) clientGone(b *batch, why string) {
 }
 
 // local answers in the backend's stead, or cuts an answer that has begun.
-func (s *stream) local(b *batch, f *failure) {
+func (s *stream) local(b *batch, f *failure) { s.respond(b, f, []byte(f.text+"\n")) }
+
+// respond is local with a given body.
+func (s *stream) respond(b *batch, f *failure, body []byte) {
 	if s.done {
 		return
 	}
@@ -477,32 +483,25 @@ func (s *stream) local(b *batch, f *failure) {
 		c.cutStream(b, s.id, f.reset)
 		s.finish(b)
 		return
-	case s.grpc:
+	}
+	fields := s.localFields(f, body)
+	s.record.Status = f.status
+	if s.grpc {
 		s.record.Status, s.record.GRPC = 200, f.grpc
-		c.mu.Lock()
-		c.sendHeaders(s.id, []hpack.HeaderField{{Name: ":status", Value: "200"}, {Name: "content-type", Value: "application/grpc"},
-			{Name: "grpc-status", Value: strconv.Itoa(f.grpc)}, {Name: "grpc-message", Value: f.text}}, true)
+	}
+	s.down.clear()
+	s.committed, s.downEnd, s.downTrailers = true, true, nil
+	last := s.grpc || s.method == "HEAD" || len(body) == 0
+	c.mu.Lock()
+	c.sendHeaders(s.id, fields, last)
+	if last {
 		c.over(s)
-		c.mu.Unlock()
-		b.touch(&c.conn)
+	}
+	c.mu.Unlock()
+	b.touch(&c.conn)
+	if last {
 		s.answered(b)
-	default:
-		s.record.Status = f.status
-		s.down.clear()
-		s.committed, s.downEnd, s.downTrailers = true, true, nil
-		text := f.text + "\n"
-		c.mu.Lock()
-		c.sendHeaders(s.id, []hpack.HeaderField{{Name: ":status", Value: strconv.Itoa(f.status)}, {Name: "content-type", Value: "text/plain"},
-			{Name: "content-length", Value: strconv.Itoa(len(text))}}, s.method == "HEAD")
-		if s.method == "HEAD" {
-			c.over(s)
-		}
-		c.mu.Unlock()
-		b.touch(&c.conn)
-		if s.method == "HEAD" {
-			s.answered(b)
-		} else {
-			s.pumpDown(b, []byte(text))
-		}
+	} else {
+		s.pumpDown(b, body)
 	}
 }

@@ -80,6 +80,7 @@ func (w *sweeper) run() {
 		for _, c := range clients {
 			c.sweep(&b, now)
 		}
+		relieve(clients)
 		for _, u := range upstreams {
 			u.sweep(&b, now)
 		}
@@ -130,8 +131,10 @@ func (c *client) sweep(b *batch, now time.Time) {
 	backends := len(c.x.Port.Endpoints()) > 0
 	c.served = c.served || backends
 	emptied := c.served && !backends && c.x.Choose == nil
+	unserved := c.x.Router == nil && (emptied || other || closed(c.x.Port.Gone()))
+	unread := len(c.out.buf)
 	switch {
-	case c.leaving == 0 && (idle || emptied || other || closed(c.env.Draining) || closed(c.x.Port.Gone())):
+	case c.leaving == 0 && (idle || unserved || closed(c.env.Draining)):
 		c.leaving, c.turned = 1, now
 		c.out.buf = appendPing(appendGoAway(c.out.buf, lastStreamID, codeNone, ""), false, drainPing[:])
 		b.touch(&c.conn)
@@ -157,6 +160,7 @@ func (c *client) sweep(b *batch, now time.Time) {
 		}
 		s.mu.Unlock()
 	}
+	c.memory = memory + unread
 	c.admit(b, len(list), memory)
 	c.shed(b, list, memory)
 }
@@ -185,14 +189,17 @@ func (s *stream) sweep(b *batch, now time.Time) {
 		s.outcome = s.timeoutOutcome()
 		s.local(b, tooLate)
 	case s.committed:
+		if s.overdue(now) {
+			s.local(b, tooLate)
+		}
 	case s.retryAt > 0 && now.Sub(s.record.Began) >= s.retryAt:
 		s.retryAt = 0
 		s.dispatch(b)
-	case !s.tryUntil.IsZero() && now.After(s.tryUntil):
-		unsent, outcome := s.waiting != nil, s.timeoutOutcome()
+	case !s.tryUntil.IsZero() && now.After(s.tryUntil), s.overdue(now):
+		unsent, outcome := s.unsent(), s.timeoutOutcome()
 		s.tryUntil = time.Time{}
 		s.drop(b, codeCancel)
-		if unsent || s.idempotent() {
+		if unsent || s.repeatable() {
 			s.again(b, outcome, tooLate, true)
 		} else {
 			s.outcome = outcome
@@ -202,18 +209,26 @@ func (s *stream) sweep(b *batch, now time.Time) {
 		// The node is dead, or only drained. A request that cannot move to
 		// another backend stays, and the liveness probe decides.
 		s.sure = false
-		if s.waiting != nil || s.idempotent() && s.kept && s.takeRetry() {
+		if s.unsent() || s.repeatable() && s.kept && s.takeRetry() {
 			s.drop(b, codeCancel)
 			s.again(b, balance.Failure, nodeLost, false)
 		}
 	}
 }
 
+// unsent reports whether the attempt still waits for a connection.
+func (s *stream) unsent() bool { return s.waiting != nil || s.relay != nil && s.relay.conn == nil }
+
 // timeoutOutcome is what an expired deadline says about the backend. It says
 // nothing if the backend has responded, as to a watch with a deadline, or if no
 // connection exists yet, which may be the doing of a network policy.
 func (s *stream) timeoutOutcome() balance.Outcome {
-	if s.committed || s.waiting != nil && s.waiting.greeting.Load() == 0 {
+	if s.committed || s.unsent() && (s.waiting == nil || s.waiting.greeting.Load() == 0) {
+		return balance.Neutral
+	}
+	// Clients from outside must not get a backend ejected by a short deadline or a
+	// slow upload.
+	if s.route != nil && (s.timeout > 0 || !s.clientEnd) {
 		return balance.Neutral
 	}
 	return balance.Failure

@@ -3,6 +3,7 @@ package http2
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -37,6 +38,7 @@ type pool struct {
 	e   *balance.Endpoint
 	pod state.Client
 	env *exchange.Env
+	tls *tls.Config // nil: plaintext
 	// A private pool belongs to one client connection, until that abandons it.
 	private   bool
 	abandoned atomic.Bool
@@ -53,16 +55,30 @@ type pool struct {
 type poolKey struct {
 	identity uint32
 	env      *exchange.Env
+	tls      *tls.Config
 }
 
-func poolOf(e *balance.Endpoint, pod state.Client, env *exchange.Env) *pool {
-	all := e.Keep(balance.KeepHTTP2, func() any { return &sync.Map{} }).(*sync.Map)
-	key := poolKey{pod.Identity, env}
+func poolsOf(e *balance.Endpoint) *sync.Map {
+	return e.Keep(balance.KeepHTTP2, func() any { return &sync.Map{} }).(*sync.Map)
+}
+
+func poolOf(e *balance.Endpoint, pod state.Client, env *exchange.Env, cfg *tls.Config) *pool {
+	all, key := poolsOf(e), poolKey{pod.Identity, env, cfg}
 	if p, ok := all.Load(key); ok {
 		return p.(*pool)
 	}
-	p, _ := all.LoadOrStore(key, &pool{e: e, pod: pod, env: env})
+	p, _ := all.LoadOrStore(key, &pool{e: e, pod: pod, env: env, tls: cfg})
 	return p.(*pool)
+}
+
+// tidy forgets an unused TLS pool, because its configuration may have been
+// replaced. A stream that has just looked it up can still use it.
+func (p *pool) tidy() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.tls != nil && len(p.conns)+p.dialing+len(p.pending) == 0 {
+		poolsOf(p.e).CompareAndDelete(poolKey{p.pod.Identity, p.env, p.tls}, p)
+	}
 }
 
 // acquire begins a stream at the backend, or has it wait for a connection. False: too many wait. The stream's lock is held.
@@ -127,7 +143,8 @@ func (p *pool) serve(b *batch) {
 // SETTINGS have come: a server that stops drops the connections that it has not
 // greeted, and nobody could tell whether it has worked on what was sent on them.
 func (p *pool) dial() {
-	conn, err := p.env.Dial(context.Background(), p.e, p.pod)
+	defer p.tidy()
+	conn, err := p.env.Connect(context.Background(), p.e, p.pod, p.tls)
 	if err != nil {
 		p.unreached(err, true)
 		return
@@ -155,7 +172,7 @@ func (p *pool) dial() {
 	if !u.met {
 		p.greeting.Add(-1)
 		u.die()
-		p.unreached(err, false)
+		p.unreached(exchange.GreetingError(err, p.tls), false)
 		return
 	}
 	u.ended()
@@ -176,10 +193,10 @@ func (p *pool) unreached(err error, dialing bool) {
 		s.mu.Lock()
 		if s.waiting == p && !s.done {
 			s.waiting = nil
-			if dialing {
+			if dialing || p.tls != nil {
 				s.redial.Failed(p.e, err)
 			}
-			s.again(&b, balance.OutcomeOf(err), connectFailed, false)
+			s.unconnected(&b, err)
 		}
 		s.mu.Unlock()
 	}
@@ -301,7 +318,7 @@ func (u *upstream) ended() {
 		s.mu.Lock()
 		if s.up == u && s.upID != 0 && !s.done {
 			s.upID = 0
-			if unsent := s.upAt >= given; unsent || s.idempotent() {
+			if unsent := s.upAt >= given; unsent || s.repeatable() {
 				// Only a request that a backend may have seen costs a retry.
 				s.again(&b, balance.Failure, lost, !unsent)
 			} else {
@@ -367,155 +384,12 @@ func (u *upstream) headers(b *batch, id uint32, last bool, fields []hpack.Header
 		return nil
 	}
 	defer s.mu.Unlock()
-	if tooLarge || u.listSize > longHead && !s.holdLong(u.listSize) {
-		s.drop(b, codeCancel)
+	if tooLarge {
 		s.local(b, answerTooLarge)
-		return nil
-	}
-	if s.downEnd {
-		s.broken(b)
-		return nil
-	}
-	if s.committed {
-		s.answerTrailers(b, last, fields)
-		return nil
-	}
-	status, length, grpc := parseAnswer(fields)
-	switch {
-	case status == 0, status == 101, status < 200 && last:
-		s.broken(b)
-		return nil
-	case status < 200:
-		s.c.mu.Lock()
-		s.c.sendHeaders(s.id, fields, false)
-		s.c.mu.Unlock()
-		b.touch(&s.c.conn)
-		return nil
-	}
-	failed := status >= 502 && status <= 504 || last && grpc == 14
-	s.outcome = balance.Success
-	if failed {
-		s.outcome = balance.Failure
-	}
-	if failed && s.clientEnd && s.upEnd && s.kept && s.retryAnswer(b, fields, last && grpc == 14) {
-		return nil
-	}
-	bodyless := s.method == "HEAD" || status == 204 || status == 304
-	if bodyless {
-		length = 0
-	}
-	if last && length > 0 {
-		s.broken(b)
-		return nil
-	}
-	s.answerLength = length
-	s.tryUntil = time.Time{}
-	s.record.Status, s.record.GRPC = status, grpc
-	if !last {
-		s.record.GRPC = -1
-	}
-	s.committed, s.kept = true, false
-	s.forgetSent()
-	if s.long {
-		s.downHead, s.downEnd = slices.Clone(fields), last
-		if last {
-			s.ofBackendEnded(b)
-		}
-		s.pumpDown(b, nil)
-		return nil
-	}
-	s.c.mu.Lock()
-	s.c.sendHeaders(s.id, fields, last)
-	if last {
-		s.c.over(s)
-	}
-	s.c.mu.Unlock()
-	b.touch(&s.c.conn)
-	if last {
-		s.downEnd = true
-		s.ofBackendEnded(b)
-		s.answered(b)
+	} else {
+		s.answerHead(b, fields, u.listSize, last)
 	}
 	return nil
-}
-
-// ofBackendEnded gives the backend's place back when both directions have ended.
-func (s *stream) ofBackendEnded(b *batch) {
-	if s.upEnd {
-		s.release(b)
-	}
-}
-
-// retryAnswer asks another backend instead of passing a failure on, if that is allowed and there is one.
-func (s *stream) retryAnswer(b *batch, fields []hpack.HeaderField, unavailable bool) bool {
-	optedIn := unavailable && s.record.Port.Route().Options.RetryUnavailable
-	if s.private || !optedIn && !s.idempotent() {
-		return false
-	}
-	var pushback []string
-	for _, f := range fields {
-		if f.Name == exchange.PushbackHeader {
-			pushback = append(pushback, f.Value)
-		}
-	}
-	delay, retry := exchange.Pushback(pushback, s.deadline)
-	if !retry {
-		return false
-	}
-	if !s.takeRetry() {
-		return false
-	}
-	s.drop(b, codeCancel)
-	s.leave(b, balance.Failure)
-	s.record.Retries++
-	s.failed = refused
-	if delay > 0 {
-		s.retryAt, s.tryUntil = time.Since(s.record.Began)+delay, time.Time{}
-	} else {
-		s.dispatch(b)
-	}
-	return true
-}
-
-// takeRetry charges a retry if there is another live backend and the limits allow it.
-func (s *stream) takeRetry() bool {
-	q := s.query
-	q.Tried = append(q.Tried[:len(q.Tried):len(q.Tried)], s.endpoint)
-	if e, err := s.record.Port.Pick(&q); err != nil || exchange.NodeDown(e) || !s.record.Port.Retry(s.attempts+1) {
-		return false
-	}
-	s.attempts++
-	return true
-}
-
-func (s *stream) answerTrailers(b *batch, last bool, fields []hpack.HeaderField) {
-	if !last || !validTrailers(fields) || s.answerLength >= 0 && s.answerGot != s.answerLength {
-		s.broken(b)
-		return
-	}
-	for i := range fields {
-		if fields[i].Name == "grpc-status" {
-			s.record.GRPC = grpcStatus(fields[i].Value)
-		}
-	}
-	if s.record.GRPC == 14 {
-		s.outcome = balance.Failure
-	}
-	s.downEnd = true
-	if s.down.size == 0 && !s.long {
-		s.downTrailers = fields // It is sent at once.
-	} else {
-		s.downTrailers = slices.Clone(fields)
-	}
-	s.ofBackendEnded(b)
-	s.pumpDown(b, nil)
-}
-
-// broken ends a try whose backend does not keep to the protocol.
-func (s *stream) broken(b *batch) {
-	s.drop(b, codeProtocol)
-	s.outcome = balance.Failure
-	s.local(b, broken)
 }
 
 func (u *upstream) data(b *batch, id uint32, last bool, data []byte, padding int) *fault {
@@ -570,6 +444,10 @@ func (u *upstream) reset(b *batch, id uint32, c code) *fault {
 		// A gRPC server knows the deadline too, and cancels the stream then. To the client that is its deadline, whoever is first to see it.
 		s.outcome = s.timeoutOutcome()
 		s.local(b, tooLate)
+		return nil
+	}
+	if s.plan().Retry() != nil {
+		s.again(b, balance.Failure, resetBy(c), true)
 		return nil
 	}
 	s.local(b, resetBy(c))

@@ -303,7 +303,8 @@ func (c *call) boundTry(e *balance.Endpoint, cancel context.CancelCauseFunc) (st
 
 // ask sends the request and waits for the head of the answer.
 func (c *call) ask(ctx context.Context, e *balance.Endpoint) (*http.Response, error) {
-	backend, err := c.pool(e).take(ctx, c.env, e, c.client.Who(), c.protocol())
+	pod := c.client.Who()
+	backend, err := c.pool(e).take(ctx, c.env, e, pod, connKind{identity: pod.Identity, protocol: c.protocol()})
 	if err != nil {
 		return nil, err
 	}

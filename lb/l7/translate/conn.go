@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/transport"
 )
 
 const (
@@ -88,6 +89,9 @@ func (c *conn) begin(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if errors.Is(err, os.ErrDeadlineExceeded) && !c.over.Load() {
 		c.Conn.SetReadDeadline(time.Time{})
+		if transport.SocketOf(c.Conn).Buffered() {
+			return c.begin(p)
+		}
 		c.resting = true
 		return 0, io.EOF
 	}
@@ -119,9 +123,7 @@ func (c *conn) Close() error {
 		return nil
 	}
 	if c.hard.Load() {
-		if tcp, ok := c.Conn.(*net.TCPConn); ok {
-			tcp.SetLinger(0)
-		}
+		transport.Abort(c.Conn)
 		return c.Conn.Close()
 	}
 	half, ok := c.Conn.(interface{ CloseWrite() error })

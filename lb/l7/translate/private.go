@@ -28,12 +28,7 @@ func (c *call) pool(e *balance.Endpoint) *pool {
 	if c.pin == nil {
 		return poolOf(e)
 	}
-	identity := c.client.Who().Identity
-	if p, ok := c.pin.Conns(e, identity, newPrivatePool).(*pool); ok {
-		return p
-	}
-	c.pin.End() // Another engine served the client before appProtocol changed.
-	return c.pin.Conns(e, identity, newPrivatePool).(*pool)
+	return exchange.PinnedConns[*pool](c.pin, e, c.client.Who().Identity, newPrivatePool)
 }
 
 func newPrivatePool() exchange.PrivateConns {

@@ -2,7 +2,8 @@
 //
 // It is built on net/http, and needs several times the CPU of the http1 and http2
 // engines. It also works between equal versions, which http2's tests use as a
-// reference.
+// reference. For routed connections it only supplies the HTTP/1 engine with
+// streams to HTTP/2 backends: see [Open].
 package translate
 
 import (

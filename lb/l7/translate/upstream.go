@@ -2,6 +2,7 @@ package translate
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
 	"net/http"
@@ -45,31 +46,37 @@ type pool struct {
 
 	mu      sync.Mutex
 	conns   []*backend
-	open    int             // of conns, and those that are being made
-	making  map[uint32]bool // one of HTTP/2 for the identity
-	waiting int             // requests, for one of them
+	open    int               // of conns, and those that are being made
+	making  map[connKind]bool // an HTTP/2 connection is being opened
+	waiting int               // requests, for one of them
 
 	// freed is closed when a connection may have become free. Its lock is the innermost.
 	freeing sync.Mutex
 	freed   chan struct{}
 }
 
-// backend is a connection. Clients of different identities share none.
-type backend struct {
-	*http.ClientConn
+// connKind is what requests must have in common to share a connection.
+type connKind struct {
 	identity uint32
 	protocol exchange.Protocol
-	idle     *time.Timer // closes it
+	tls      *tls.Config
 }
 
-func newPool() any { return &pool{making: map[uint32]bool{}, freed: make(chan struct{})} }
+// backend is a connection.
+type backend struct {
+	*http.ClientConn
+	connKind
+	idle *time.Timer // closes it
+}
+
+func newPool() any { return &pool{making: map[connKind]bool{}, freed: make(chan struct{})} }
 
 func poolOf(e *balance.Endpoint) *pool {
 	return e.Keep(balance.KeepTranslated, newPool).(*pool)
 }
 
 // take returns a connection to e on which the caller has a place for one request.
-func (p *pool) take(ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, protocol exchange.Protocol) (*backend, error) {
+func (p *pool) take(ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, kind connKind) (*backend, error) {
 	options := &e.Port().Route().Options
 	limit := options.MaxConnections
 	if p.private {
@@ -80,14 +87,14 @@ func (p *pool) take(ctx context.Context, env *exchange.Env, e *balance.Endpoint,
 	defer p.mu.Unlock()
 	for {
 		freed := p.nextFreed()
-		if b := p.free(pod.Identity, protocol); b != nil {
+		if b := p.free(kind); b != nil {
 			return b, nil
 		}
-		made := protocol != exchange.HTTP1 && p.making[pod.Identity]
+		made := kind.protocol != exchange.HTTP1 && p.making[kind]
 		switch {
 		case made: // It will have room for many.
-		case limit <= 0 || p.open < limit || p.evict(pod.Identity, protocol):
-			return p.add(ctx, env, e, pod, protocol)
+		case limit <= 0 || p.open < limit || p.evict(kind):
+			return p.add(ctx, env, e, pod, kind)
 		case !waits && p.waiting >= options.MaxPending:
 			return nil, overflow
 		case !waits:
@@ -109,12 +116,12 @@ func (p *pool) take(ctx context.Context, env *exchange.Env, e *balance.Endpoint,
 
 // free finds a connection with a place, and takes that. The latest comes first, so
 // that no more are kept than are needed. p.mu is held.
-func (p *pool) free(identity uint32, protocol exchange.Protocol) *backend {
+func (p *pool) free(kind connKind) *backend {
 	for i, b := range slices.Backward(p.conns) {
 		if p.private {
 			b = p.conns[len(p.conns)-1-i] // The oldest has the login.
 		}
-		if b.identity == identity && b.protocol == protocol && b.Reserve() == nil {
+		if b.connKind == kind && b.Reserve() == nil {
 			return b
 		}
 	}
@@ -124,9 +131,9 @@ func (p *pool) free(identity uint32, protocol exchange.Protocol) *backend {
 // evict closes an idle connection that the caller cannot use, to make place for
 // one that it can. One that became free since free looked stays: its signal
 // follows. p.mu is held.
-func (p *pool) evict(identity uint32, protocol exchange.Protocol) bool {
+func (p *pool) evict(kind connKind) bool {
 	for _, b := range p.conns {
-		if b.InFlight() == 0 && (b.identity != identity || b.protocol != protocol || b.Available() == 0) {
+		if b.InFlight() == 0 && (b.connKind != kind || b.Available() == 0) {
 			p.remove(b)
 			return true
 		}
@@ -144,17 +151,17 @@ func (p *pool) remove(b *backend) {
 }
 
 // add makes a connection. p.mu is held, but not meanwhile.
-func (p *pool) add(ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, protocol exchange.Protocol) (*backend, error) {
-	http2 := protocol != exchange.HTTP1
+func (p *pool) add(ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, kind connKind) (*backend, error) {
+	http2 := kind.protocol != exchange.HTTP1
 	p.open++
 	if http2 {
-		p.making[pod.Identity] = true
+		p.making[kind] = true
 	}
 	p.mu.Unlock()
-	b, err := p.dial(ctx, env, e, pod, protocol)
+	b, err := p.dial(ctx, env, e, pod, kind)
 	p.mu.Lock()
 	if http2 {
-		delete(p.making, pod.Identity)
+		delete(p.making, kind)
 	}
 	defer p.signal()
 	if err != nil {
@@ -165,13 +172,13 @@ func (p *pool) add(ctx context.Context, env *exchange.Env, e *balance.Endpoint, 
 	return b, nil
 }
 
-func (p *pool) dial(ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, protocol exchange.Protocol) (*backend, error) {
-	socket, err := env.Dial(ctx, e, pod)
+func (p *pool) dial(ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, kind connKind) (*backend, error) {
+	socket, err := env.Connect(ctx, e, pod, kind.tls)
 	if err != nil {
 		return nil, dialError{err}
 	}
-	http2, silence := protocol != exchange.HTTP1, env.Limits.UpstreamSilence
-	if protocol == exchange.GRPC {
+	http2, silence := kind.protocol != exchange.HTTP1, env.Limits.UpstreamSilence
+	if kind.protocol == exchange.GRPC {
 		silence = grpcPingInterval
 	}
 	if http2 {
@@ -190,7 +197,7 @@ func (p *pool) dial(ctx context.Context, env *exchange.Env, e *balance.Endpoint,
 	conn, err := transport.NewClientConn(ctx, "http", e.Address().String())
 	if err != nil {
 		socket.Close()
-		return nil, err
+		return nil, exchange.GreetingError(err, kind.tls)
 	}
 	err = conn.Reserve()
 	if g, ok := socket.(*greeter); ok && err == nil {
@@ -198,9 +205,9 @@ func (p *pool) dial(ctx context.Context, env *exchange.Env, e *balance.Endpoint,
 	}
 	if err != nil {
 		conn.Close()
-		return nil, err
+		return nil, exchange.GreetingError(err, kind.tls)
 	}
-	b := &backend{ClientConn: conn, identity: pod.Identity, protocol: protocol}
+	b := &backend{ClientConn: conn, connKind: kind}
 	b.idle = time.AfterFunc(time.Hour, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()

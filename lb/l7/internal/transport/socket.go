@@ -77,14 +77,11 @@ func Abort(conn net.Conn) {
 	}
 }
 
-// The raw system calls take a third less time than read(2) and write(2) through
-// Go's runtime, which prepares for a call that blocks.
-
 func receive(fd uintptr, p []byte) (int, error) { return recv(fd, p, 0) }
 
 func recv(fd uintptr, p []byte, flags uintptr) (int, error) {
 	for {
-		n, _, err := syscall.RawSyscall6(syscall.SYS_RECVFROM, fd, uintptr(unsafe.Pointer(unsafe.SliceData(p))), uintptr(len(p)), flags|syscall.MSG_DONTWAIT, 0, 0)
+		n, err := Recvfrom(fd, p, flags|syscall.MSG_DONTWAIT)
 		switch {
 		case err == syscall.EINTR:
 		case err == syscall.EAGAIN:
@@ -94,17 +91,17 @@ func recv(fd uintptr, p []byte, flags uintptr) (int, error) {
 		case n == 0:
 			return 0, io.EOF
 		default:
-			return int(n), nil
+			return n, nil
 		}
 	}
 }
 
 func send(fd uintptr, p []byte) (int, error) {
 	for {
-		n, _, err := syscall.RawSyscall6(syscall.SYS_SENDTO, fd, uintptr(unsafe.Pointer(unsafe.SliceData(p))), uintptr(len(p)), syscall.MSG_DONTWAIT|syscall.MSG_NOSIGNAL, 0, 0)
+		n, err := Sendto(fd, p)
 		switch err {
 		case 0:
-			return int(n), nil
+			return n, nil
 		case syscall.EINTR:
 		case syscall.EAGAIN:
 			return 0, ErrAgain
@@ -112,4 +109,18 @@ func send(fd uintptr, p []byte) (int, error) {
 			return 0, os.NewSyscallError("send", err)
 		}
 	}
+}
+
+// Recvfrom is the system call, for a non-blocking socket. It takes a third less
+// time than read(2) through Go's runtime, which prepares for a call that blocks.
+func Recvfrom(fd uintptr, p []byte, flags uintptr) (int, syscall.Errno) {
+	n, _, err := syscall.RawSyscall6(syscall.SYS_RECVFROM, fd, uintptr(unsafe.Pointer(unsafe.SliceData(p))), uintptr(len(p)), flags, 0, 0)
+	return int(n), err
+}
+
+// Sendto is the counterpart of [Recvfrom].
+func Sendto(fd uintptr, p []byte) (int, syscall.Errno) {
+	const flags = syscall.MSG_DONTWAIT | syscall.MSG_NOSIGNAL
+	n, _, err := syscall.RawSyscall6(syscall.SYS_SENDTO, fd, uintptr(unsafe.Pointer(unsafe.SliceData(p))), uintptr(len(p)), flags, 0, 0)
+	return int(n), err
 }

@@ -31,7 +31,7 @@ type Conn struct {
 	reading sync.Mutex // never held while waiting, except in the handshake
 	in      input
 
-	writing sync.Mutex // held while waiting for the socket; taken before queuing
+	writing sync.Mutex // never held while waiting; taken before queuing
 	sending *records   // under writing
 	queuing sync.Mutex
 	queued  *records // under queuing
@@ -100,7 +100,8 @@ func (c *Conn) SetLinger(sec int) error {
 
 // Close sends close_notify if that needs no waiting, and closes the connection.
 func (c *Conn) Close() error {
-	if c.established.Load() && !c.aborted.Load() && c.writing.TryLock() {
+	if c.established.Load() && !c.aborted.Load() {
+		c.writing.Lock()
 		// After an interrupted write the stream is incomplete.
 		if c.sending == nil {
 			_ = c.tls.CloseWrite() // The connection is closed in any case.

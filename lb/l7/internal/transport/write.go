@@ -106,11 +106,9 @@ func (c *Conn) Write(p []byte) (n int, err error) {
 	if err := c.HandshakeContext(context.Background()); err != nil {
 		return 0, err
 	}
-	c.writing.Lock()
-	defer c.writing.Unlock()
 	if failed := c.raw.Write(func(fd uintptr) bool {
 		var more int
-		more, err = c.encrypt(fd, p[n:])
+		more, err = c.send(fd, p[n:])
 		n += more
 		return err != ErrAgain
 	}); failed != nil {
@@ -125,12 +123,9 @@ func (c *Conn) CloseWrite() error {
 	if err := c.tls.CloseWrite(); err != nil {
 		return err
 	}
-	err := ErrAgain
-	if c.writing.TryLock() {
-		if failed := c.raw.Control(func(fd uintptr) { _, err = c.flush(fd) }); failed != nil {
-			err = failed
-		}
-		c.writing.Unlock()
+	var err error
+	if failed := c.raw.Control(func(fd uintptr) { err = c.sendQueued(fd) }); failed != nil {
+		return failed
 	}
 	switch err {
 	case nil:
@@ -143,14 +138,16 @@ func (c *Conn) CloseWrite() error {
 }
 
 func (c *Conn) finishCloseWrite() {
+	// An error shows in the next read.
+	_ = c.raw.Write(func(fd uintptr) bool { return c.sendQueued(fd) != ErrAgain })
+	_ = c.tcp.CloseWrite()
+}
+
+func (c *Conn) sendQueued(fd uintptr) error {
 	c.writing.Lock()
 	defer c.writing.Unlock()
-	// An error shows in the next read.
-	_ = c.raw.Write(func(fd uintptr) bool {
-		_, err := c.flush(fd)
-		return err != ErrAgain
-	})
-	_ = c.tcp.CloseWrite()
+	_, err := c.flush(fd)
+	return err
 }
 
 // CloseRead is that of [net.TCPConn].

@@ -1,0 +1,230 @@
+package exchange
+
+import (
+	"context"
+	"crypto/tls"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+	"unsafe"
+
+	"causeway/lb"
+	"causeway/lb/l7/balance"
+)
+
+// This file holds what the engines share in carrying out a plan. Methods that
+// say so accept a nil plan, which stands for a connection without a router.
+
+// Complete calls Await, if that is set.
+func (p *Plan) Complete(ctx context.Context, r Message) {
+	if await := p.Await; await != nil {
+		p.Await = nil
+		await(ctx, r, p)
+	}
+}
+
+// Admit turns a plan that cannot be carried out into a local response, and
+// returns the port under which the request counts. length is the size of the
+// body, or as much as is known of it.
+func (p *Plan) Admit(c *Client, length int64) *balance.Port {
+	switch {
+	case p.Status != 0:
+	case p.Port == nil:
+		p.Status, p.Reason, p.Body = http.StatusServiceUnavailable, "no backend", nil
+	case p.Exceeds(length):
+		p.Status, p.Reason, p.Body = http.StatusRequestEntityTooLarge, BodyTooLarge, nil
+	}
+	if p.Port == nil {
+		return c.Port
+	}
+	return p.Port
+}
+
+// BodyTooLarge is the reason of the response to a body that exceeds MaxBody.
+const BodyTooLarge = "body too large"
+
+// Exceeds reports whether a request body of n bytes is too long. p may be nil.
+func (p *Plan) Exceeds(n int64) bool {
+	return p != nil && p.Limits != nil && p.Limits.MaxBody > 0 && n > p.Limits.MaxBody
+}
+
+// LocalBody returns the body of the plan's local response.
+func (p *Plan) LocalBody() []byte {
+	switch {
+	case !HasBody(p.Status):
+		return nil
+	case p.Body != nil || p.Status < http.StatusBadRequest:
+		return p.Body
+	}
+	return []byte(p.Reason + "\n")
+}
+
+// HasBody reports whether a final response with this status may have a body.
+func HasBody(status int) bool {
+	return status != http.StatusNoContent && status != http.StatusNotModified
+}
+
+// GRPCStatus returns the gRPC status that stands for a local response.
+func GRPCStatus(status int) int {
+	switch status {
+	case http.StatusBadRequest:
+		return 13 // INTERNAL
+	case http.StatusUnauthorized:
+		return 16 // UNAUTHENTICATED
+	case http.StatusForbidden:
+		return 7 // PERMISSION_DENIED
+	case http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusNotImplemented:
+		return 12 // UNIMPLEMENTED
+	case http.StatusRequestEntityTooLarge, http.StatusRequestHeaderFieldsTooLarge:
+		return 8 // RESOURCE_EXHAUSTED
+	case http.StatusRequestTimeout, http.StatusGatewayTimeout:
+		return 4 // DEADLINE_EXCEEDED
+	case http.StatusMisdirectedRequest, http.StatusTooManyRequests,
+		http.StatusInternalServerError, http.StatusBadGateway, http.StatusServiceUnavailable:
+		return 14 // UNAVAILABLE
+	}
+	return 2 // UNKNOWN
+}
+
+// Query returns the initial balancer query for r. Its guard sees the request as
+// it is forwarded.
+func (p *Plan) Query(c *Client, r Request) balance.Query {
+	p.forwarded = forwarded{r, p}
+	q := c.Query(&p.forwarded)
+	q.Hash, q.Hashed, q.Sticky = p.Hash, p.Hashed, p.Hashed
+	return q
+}
+
+// forwarded is a request with a plan's rewrites and edits applied.
+type forwarded struct {
+	Request
+	plan *Plan
+}
+
+func (f *forwarded) Host() []byte {
+	if len(f.plan.Host) > 0 {
+		return f.plan.Host
+	}
+	return f.Request.Host()
+}
+
+func (f *forwarded) Path() []byte {
+	if len(f.plan.Path) > 0 {
+		return f.plan.Path
+	}
+	return f.Request.Path()
+}
+
+func (f *forwarded) Field(name string) []byte {
+	edits := f.plan.Request
+	if name == "host" {
+		return f.Host()
+	}
+	if value := f.Request.Field(name); value != nil && !Removes(edits, name) {
+		return value
+	}
+	for i := range edits {
+		if edits[i].Name == name && Adds(edits, i) {
+			return []byte(edits[i].Value)
+		}
+	}
+	return nil
+}
+
+// Removes reports whether edits delete a message's own headers of the given
+// name, which may be in any case.
+func Removes(edits []Edit, name string) bool {
+	for i := range edits {
+		if e := &edits[i]; e.Op != Add && len(e.Name) == len(name) && strings.EqualFold(e.Name, name) {
+			return true
+		}
+	}
+	return false
+}
+
+// RemovesBytes is [Removes] for a name in a buffer.
+func RemovesBytes(edits []Edit, name []byte) bool {
+	return Removes(edits, unsafe.String(unsafe.SliceData(name), len(name)))
+}
+
+// Adds reports whether edit i adds a header that no later edit removes.
+func Adds(edits []Edit, i int) bool {
+	return edits[i].Op != Remove && !Removes(edits[i+1:], edits[i].Name)
+}
+
+// ResponseEdits returns Response. p may be nil.
+func (p *Plan) ResponseEdits() []Edit {
+	if p == nil {
+		return nil
+	}
+	return p.Response
+}
+
+// BackendTLS returns TLS. p may be nil.
+func (p *Plan) BackendTLS() *tls.Config {
+	if p == nil {
+		return nil
+	}
+	return p.TLS
+}
+
+// Speaks reports whether the plan names app as the backend's protocol. p may be nil.
+func (p *Plan) Speaks(app lb.AppProtocol) bool { return p != nil && p.App == app }
+
+// Timeouts are those in force for a request. 0 is no limit.
+type Timeouts struct {
+	// Request, Attempt and Idle are as in [RouteLimits].
+	Request, Attempt, Idle time.Duration
+	// Try is the port's limit on an attempt's wait for the response headers.
+	Try time.Duration
+}
+
+// Timeouts combines the plan's limits with a port's. p may be nil.
+func (p *Plan) Timeouts(port *lb.L7Options) Timeouts {
+	t := Timeouts{Request: port.Timeout, Try: port.TryTimeout}
+	if p == nil || p.Limits == nil {
+		return t
+	}
+	if d := p.Limits.Timeout; d != nil {
+		t.Request = *d
+	}
+	if d := p.Limits.AttemptTimeout; d != nil {
+		t.Attempt, t.Try = *d, 0
+	}
+	t.Idle = p.Limits.IdleTimeout
+	return t
+}
+
+// Retry returns the plan's retry rule, or nil. p may be nil.
+func (p *Plan) Retry() *RetryRule {
+	if p == nil || p.Limits == nil {
+		return nil
+	}
+	return p.Limits.Retry
+}
+
+// Covers reports whether the rule retries a response with this status.
+func (r *RetryRule) Covers(status int) bool { return slices.Contains(r.Codes, status) }
+
+// Mirror passes the next bytes of the body to the mirrors. p may be nil.
+func (p *Plan) Mirror(body []byte) {
+	if p == nil || len(body) == 0 {
+		return
+	}
+	for _, m := range p.Mirrors {
+		m.Body(body)
+	}
+}
+
+// EndMirrors ends and forgets the mirrors. p may be nil.
+func (p *Plan) EndMirrors(complete bool) {
+	if p == nil {
+		return
+	}
+	for _, m := range p.Mirrors {
+		m.End(complete)
+	}
+	clear(p.Mirrors)
+	p.Mirrors = p.Mirrors[:0]
+}

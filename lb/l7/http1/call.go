@@ -1,0 +1,248 @@
+package http1
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"causeway/lb/l7/balance"
+	"causeway/lb/l7/exchange"
+)
+
+// Call is one request to an HTTP/1 backend on behalf of the HTTP/2 engine. It uses
+// this engine's pools and parser. The caller enforces timeouts, by setting a
+// deadline on Conn. One goroutine calls the methods, and Close last.
+type Call struct {
+	c conn // only what a transfer needs of it
+	x transfer
+	u *upstream
+	e *balance.Endpoint
+
+	informed time.Time // when the current second of 1xx responses began
+	informs  int
+
+	part    []byte // of the body, not yet returned
+	body    *buffer
+	readErr error
+	read    func(uintptr) bool
+}
+
+var calls = sync.Pool{New: func() any {
+	c := new(Call)
+	c.read = c.readBody
+	return c
+}}
+
+// Destination is where a [Call] goes.
+type Destination struct {
+	Endpoint *balance.Endpoint
+	TLS      *tls.Config   // nil: plaintext
+	Pin      *exchange.Pin // nil: a shared connection
+	Fresh    bool          // a new connection
+}
+
+// Connect takes a pooled connection, or opens one.
+func Connect(ctx context.Context, env *exchange.Env, client *exchange.Client, to Destination) (*Call, error) {
+	d := dialer{ctx: ctx, env: env, client: client, tls: to.TLS}
+	u, err := d.acquire(to.Endpoint, to.Pin, to.Fresh, time.Now().Add(longestWait))
+	if err != nil {
+		return nil, err
+	}
+	c := calls.Get().(*Call)
+	c.c.env, c.x.c, c.u, c.e = env, &c.c, u, to.Endpoint
+	return c, nil
+}
+
+// Conn returns the connection, for writing the rest of the request.
+func (c *Call) Conn() net.Conn { return c.u.conn }
+
+// Ask sends the start of a request, calls sent, and reads the first response's
+// headers. head tells whether the method is HEAD.
+func (c *Call) Ask(request []byte, head bool, sent func()) error {
+	// The request counts as HTTP/1.0, which has the chunked framing removed.
+	if c.x.afterSend = sent; head {
+		c.x.req.method = []byte(http.MethodHead)
+	}
+	return c.begin(c.u.ask(&c.x, request))
+}
+
+// Next reads the headers of the response that follows a 1xx.
+func (c *Call) Next() error {
+	if now := time.Now(); now.Sub(c.informed) >= time.Second {
+		c.informed, c.informs = now, 0
+	}
+	if c.informs++; c.informs == maxInforming {
+		return badStatus
+	}
+	c.x.skipInforming()
+	return c.begin(c.u.next())
+}
+
+func (c *Call) begin(err error) error {
+	if err != nil || c.x.ans.status < http.StatusOK {
+		return err
+	}
+	part, p := c.x.beginBody()
+	if p != nil {
+		return p
+	}
+	c.part = part
+	return nil
+}
+
+// Status returns the status of the current response.
+func (c *Call) Status() int { return c.x.ans.status }
+
+// Fields yields the response's end-to-end headers.
+func (c *Call) Fields(yield func(name, value []byte) bool) {
+	h := &c.x.ans
+	h.each(h.status >= http.StatusOK && h.status != http.StatusNoContent, yield)
+}
+
+// Trailers yields the trailers of a complete response.
+func (c *Call) Trailers(yield func(name, value []byte) bool) {
+	if t := c.x.down.trailer; len(t) > len("\r\n") {
+		var h head
+		h.reset(t)
+		h.parseFields(0) // They have been checked.
+		h.each(false, yield)
+	}
+}
+
+func (h *head) each(length bool, yield func(name, value []byte) bool) {
+	for i := range h.fields {
+		f := &h.fields[i]
+		if f.drop || f.kind == encodingField || f.kind == lengthField && !length {
+			continue
+		}
+		if !yield(h.raw[f.start:f.nameEnd], h.raw[f.value:f.valueEnd]) {
+			return
+		}
+	}
+}
+
+// Body returns the bytes of the body that the last read has brought, and whether
+// they complete the response. They are valid until Release.
+func (c *Call) Body() (part []byte, done bool) { return c.part, c.readErr == io.EOF || c.x.bodyDone() }
+
+// Release frees the buffers that hold the headers and the body read so far.
+func (c *Call) Release() {
+	c.x.answer.release()
+	c.body.release()
+	c.x.answer, c.body, c.part = nil, nil, nil
+}
+
+// Read waits for more of the body. Release has been called.
+func (c *Call) Read() error {
+	if err := c.u.loop(c.read); err != nil {
+		return err
+	}
+	if c.readErr != io.EOF {
+		return c.readErr
+	}
+	return nil
+}
+
+func (c *Call) readBody(fd uintptr) bool {
+	x := &c.x
+	c.body = takeBuffer(bodyBuffer)
+	n, err := c.u.tryRead(fd, c.body.b)
+	switch {
+	case err == errAgain:
+		c.Release()
+		return false
+	case err == io.EOF && (!x.toEnd || x.ans.chunked):
+		err = errEarly
+	case err == nil:
+		taken, kept, p := x.take(c.body.b[:n])
+		if c.part, x.surplus = c.body.b[:kept], taken < n; p != nil {
+			err = p
+		}
+	}
+	c.readErr = err
+	return true
+}
+
+// Fault classifies the error of a call.
+type Fault uint8
+
+const (
+	// Unsent: a pooled connection turned out to be closed before anything was sent.
+	Unsent Fault = iota
+	// Stale: a pooled connection broke without a response. Usually the backend had
+	// closed it as idle, but it may have executed the request.
+	Stale
+	// Rejected: a new TLS connection broke without a response. That is how a TLS 1.3
+	// server rejects the client's certificate.
+	Rejected
+	// Lost: the connection broke otherwise.
+	Lost
+	// Malformed: the response was invalid.
+	Malformed
+)
+
+// Fault classifies an error of Ask, Next or Read.
+func (c *Call) Fault(err error) Fault {
+	u := c.u
+	began := c.x.ans.status != 0 || c.x.answer != nil && c.x.answer.len() > 0
+	switch {
+	case failureOf(err) == malformed:
+		return Malformed
+	case errors.Is(err, errStale), u.used && u.sent == 0:
+		return Unsent
+	case u.used && !began:
+		return Stale
+	case u.Encrypted() && !began:
+		return Rejected
+	}
+	return Lost
+}
+
+// Close ends the call. The connection returns to its pool if the response is
+// complete and reuse is set, which requires that the whole request was written
+// and that no deadline was set.
+func (c *Call) Close(reuse bool) {
+	x, u := &c.x, c.u
+	if reuse && x.ans.status >= http.StatusOK && x.bodyDone() && !x.surplus && !x.lastOn(u) && u.sent == len(u.request) {
+		u.keep(c.e, time.Now(), c.c.env.Limits.UpstreamIdle)
+	} else {
+		u.close()
+	}
+	c.Release()
+	x.clear()
+	c.c.env, c.u, c.e, c.readErr, c.informed = nil, nil, nil, nil, time.Time{}
+	calls.Put(c)
+}
+
+// ValidRequestLine reports whether these parts of an HTTP/2 request can be written
+// as HTTP/1 without changing their meaning.
+func ValidRequestLine(method, target, host []byte) bool {
+	return all(method, &isToken) && all(target, &isTarget) && all(host, &isHost)
+}
+
+// AppendName appends a lower-case header name in its usual HTTP/1 form.
+func AppendName(out []byte, name string) []byte {
+	out = append(out, name...)
+	capitalize(out[len(out)-len(name):])
+	return out
+}
+
+// AllowedTrailer reports whether a header may be sent as a trailer.
+func AllowedTrailer(name []byte) bool {
+	k := kindOf(name)
+	return k == endToEnd || k == traceParent
+}
+
+func all(b []byte, valid *[256]bool) bool {
+	for _, c := range b {
+		if !valid[c] {
+			return false
+		}
+	}
+	return true
+}

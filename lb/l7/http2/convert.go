@@ -1,0 +1,161 @@
+package http2
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/net/http2/hpack"
+
+	"causeway/lb/l7/http1"
+)
+
+// This file converts a request to HTTP/1, and its response back (RFC 9113, 8.3.1).
+
+// scratch is the working memory of a relay's goroutine.
+type scratch struct {
+	batch   batch
+	request []byte
+	fields  []hpack.HeaderField
+	// last holds the headers of an earlier response. Most of them recur, so their
+	// strings need not be allocated again.
+	last []hpack.HeaderField
+}
+
+var scratches = sync.Pool{New: func() any { return new(scratch) }}
+
+func (w *scratch) release() { scratches.Put(w) }
+
+// appendHead appends the request line and headers. The stream's lock is held.
+func (r *relay) appendHead(out []byte) []byte {
+	s := r.s
+	forwarded := s.query.Request
+	out = append(append(append(out, s.method...), ' '), forwarded.Path()...)
+	out = append(append(append(out, " HTTP/1.1\r\nHost: "...), forwarded.Host()...), "\r\n"...)
+	cookies, announced := false, false
+	for i := range s.fields {
+		switch f := &s.fields[i]; {
+		case f.Name[0] == ':', f.Name == "content-length":
+		case f.Name == "cookie":
+			if !cookies {
+				out, cookies = appendCookies(out, s.fields[i:]), true
+			}
+		case f.Name == "te":
+			out = append(out, "TE: trailers\r\nConnection: TE\r\n"...)
+		default:
+			announced = announced || f.Name == "trailer"
+			out = appendField(out, f)
+		}
+	}
+	length := s.length
+	if length < 0 && s.clientEnd && (s.got > 0 || s.method == "POST" || s.method == "PUT" || s.method == "PATCH") {
+		length = s.got
+	}
+	// HTTP/1 has trailers only after chunks.
+	r.chunked = s.trailers != nil || !s.clientEnd && (length < 0 || announced)
+	switch {
+	case r.chunked:
+		out = append(out, "Transfer-Encoding: chunked\r\n"...)
+	case length >= 0:
+		out = append(strconv.AppendInt(append(out, "Content-Length: "...), length, 10), "\r\n"...)
+	}
+	return append(out, "\r\n"...)
+}
+
+func appendField(out []byte, f *hpack.HeaderField) []byte {
+	out = http1.AppendName(out, f.Name)
+	return append(append(append(out, ": "...), f.Value...), "\r\n"...)
+}
+
+// appendCookies joins the cookies, which HTTP/2 lets a client split (RFC 9113, 8.2.3).
+func appendCookies(out []byte, fields []hpack.HeaderField) []byte {
+	before := "Cookie: "
+	for i := range fields {
+		if fields[i].Name == "cookie" {
+			out, before = append(append(out, before...), fields[i].Value...), "; "
+		}
+	}
+	return append(out, "\r\n"...)
+}
+
+// appendBody appends what has arrived of the body and was not sent in this attempt.
+// The stream's lock is held.
+func (r *relay) appendBody(b *batch, out []byte) []byte {
+	s := r.s
+	if part := s.body[s.upOff:]; len(part) > 0 {
+		if r.chunked {
+			out = append(strconv.AppendInt(out, int64(len(part)), 16), "\r\n"...)
+			out = append(append(out, part...), "\r\n"...)
+		} else {
+			out = append(out, part...)
+		}
+		s.moved, s.upOff = time.Now(), len(s.body)
+		if !s.kept {
+			s.forgetSent()
+		}
+		s.giveBackUp(b, len(part))
+	}
+	if s.upEnd = s.clientEnd; s.upEnd && r.chunked {
+		out = append(out, "0\r\n"...)
+		for i := range s.trailers {
+			if f := &s.trailers[i]; http1.AllowedTrailer(bytesOf(f.Name)) {
+				out = appendField(out, f)
+			}
+		}
+		out = append(out, "\r\n"...)
+	}
+	return out
+}
+
+// mostRemembered is the size of the largest response whose headers a scratch keeps.
+const mostRemembered = 4 << 10
+
+// responseFields converts the response's headers, and returns their size.
+func (w *scratch) responseFields(call *http1.Call) (fields []hpack.HeaderField, size int) {
+	fields = append(w.fields[:0], hpack.HeaderField{Name: ":status", Value: "200"})
+	if status := call.Status(); status != 200 {
+		fields[0].Value = strconv.Itoa(status)
+	}
+	for name, value := range call.Fields {
+		var f hpack.HeaderField
+		if len(fields) < len(w.last) {
+			f = w.last[len(fields)]
+		}
+		if f = convertField(f, name, value); f.Name != "" {
+			fields, size = append(fields, f), size+int(f.Size())
+		}
+	}
+	if size <= mostRemembered {
+		// The spare capacity is for the plan's edits.
+		w.fields, w.last = slices.Grow(fields, 8), append(w.last[:0], fields...)
+		fields = w.fields
+	}
+	return fields, size
+}
+
+// convertField reuses the strings of like where they are equal. The result has no
+// name if HTTP/2 cannot carry the header.
+func convertField(like hpack.HeaderField, name, value []byte) hpack.HeaderField {
+	if len(like.Name) != len(name) || !strings.EqualFold(like.Name, string(name)) {
+		if slices.Contains(name, ' ') {
+			return hpack.HeaderField{}
+		}
+		like.Name = strings.ToLower(string(name))
+	}
+	if like.Value != string(value) {
+		like.Value = string(value)
+	}
+	return like
+}
+
+// trailersOf returns the trailers of a response that is done, or nil.
+func trailersOf(call *http1.Call, done bool) (fields []hpack.HeaderField) {
+	if done {
+		for name, value := range call.Trailers {
+			fields = append(fields, convertField(hpack.HeaderField{}, name, value))
+		}
+	}
+	return fields
+}

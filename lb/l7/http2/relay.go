@@ -1,0 +1,283 @@
+package http2
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"runtime"
+	"sync"
+	"time"
+
+	"causeway/lb/l7/balance"
+	"causeway/lb/l7/http1"
+)
+
+// relay is a routed stream's attempt on an HTTP/1 backend. One goroutine sends the
+// request and reads the response. A second one sends a body that arrives later.
+// Both stop when they are no longer the stream's relay.
+type relay struct {
+	s      *stream
+	to     http1.Destination
+	cancel context.CancelFunc // ends connecting
+
+	// Under the stream's lock.
+	moved    sync.Cond // a body's bytes have come or gone, or the relay has stopped
+	conn     net.Conn  // nil before the request is sent, and after the response
+	chunked  bool
+	uploaded chan bool // tells whether the second goroutine has sent all; nil without one
+}
+
+// relayMemory is about what a relay's goroutine and buffers take, in bytes.
+const relayMemory = 24 << 10
+
+func (s *stream) startRelay(e *balance.Endpoint) {
+	r := &relay{s: s, to: http1.Destination{Endpoint: e, TLS: s.route.plan.TLS, Fresh: s.route.fresh}}
+	if s.private {
+		r.to.Pin = s.c.pin.Load()
+	}
+	r.moved.L = &s.mu
+	var ctx context.Context
+	ctx, r.cancel = context.WithCancel(context.Background())
+	s.relay, s.answerLength = r, -1
+	go r.run(ctx)
+}
+
+// stop detaches the relay and interrupts it. The stream's lock is held.
+func (r *relay) stop() {
+	r.s.relay = nil
+	r.cancel()
+	if r.conn != nil {
+		r.conn.SetDeadline(longAgo) // Closing would wait for the reader.
+	}
+	r.moved.Broadcast()
+}
+
+// lock locks the stream, unless the relay has been stopped.
+func (r *relay) lock() bool {
+	r.s.mu.Lock()
+	if r.s.relay != r {
+		r.s.mu.Unlock()
+		return false
+	}
+	return true
+}
+
+func (r *relay) run(ctx context.Context) {
+	s, w := r.s, scratches.Get().(*scratch)
+	defer w.release()
+	call, err := http1.Connect(ctx, s.c.env, s.c.x, r.to)
+	if err == nil {
+		// The connection is back in its pool before the client can ask again.
+		call.Close(r.exchange(w, call))
+	} else if r.lock() {
+		r.stop()
+		s.redial.Failed(r.to.Endpoint, err)
+		s.unconnected(&w.batch, err)
+		s.mu.Unlock()
+	}
+	if w.batch.crowded() {
+		runtime.Gosched() // Other responses may join the same write.
+	}
+	w.batch.flush()
+}
+
+// exchange sends the request and passes the response on. It reports whether the
+// connection may be used again.
+func (r *relay) exchange(w *scratch, call *http1.Call) (reuse bool) {
+	s, b := r.s, &w.batch
+	if !r.lock() {
+		return false
+	}
+	r.conn = call.Conn()
+	w.request = r.appendBody(b, r.appendHead(w.request[:0]))
+	sent := nothing
+	if !s.upEnd {
+		sent = r.uploader(call.Conn())
+	}
+	s.mu.Unlock()
+	b.flush()
+	err := call.Ask(w.request, s.method == http.MethodHead, sent)
+	for err == nil && call.Status() < http.StatusOK {
+		if !r.inform(w, call) {
+			return false
+		}
+		err = call.Next()
+	}
+	for first := true; err == nil; first = false {
+		done, going := r.pass(w, call, first)
+		if done || !going {
+			return done && r.sentAll()
+		}
+		call.Release()
+		b.flush()
+		if !r.awaitClient() {
+			return false
+		}
+		err = call.Read()
+	}
+	r.fail(b, call.Fault(err))
+	return false
+}
+
+func nothing() {}
+
+// inform passes a 1xx on, and reports whether the attempt continues.
+func (r *relay) inform(w *scratch, call *http1.Call) bool {
+	fields, size := w.responseFields(call)
+	if !r.lock() {
+		return false
+	}
+	s := r.s
+	s.answerHead(&w.batch, fields, size, false)
+	going := s.relay == r
+	s.mu.Unlock()
+	w.batch.flush()
+	return going
+}
+
+// pass gives the client what has been read of the response, which includes the
+// headers the first time. done: that was all. going: the attempt continues.
+func (r *relay) pass(w *scratch, call *http1.Call, first bool) (done, going bool) {
+	s, b := r.s, &w.batch
+	part, done := call.Body()
+	trailers := trailersOf(call, done)
+	fields, size := w.fields, 0
+	if first {
+		fields, size = w.responseFields(call)
+	}
+	if !r.lock() {
+		return false, false
+	}
+	defer s.mu.Unlock()
+	if done {
+		r.conn = nil // Stopping must not spoil it for the next request.
+		if !s.upEnd {
+			r.uploaded = incomplete
+		}
+	}
+	if first {
+		if s.answerHead(b, fields, size, done && len(part) == 0 && trailers == nil); s.relay != r {
+			return done, false
+		}
+	}
+	if done {
+		r.stop()
+		if s.downEnd { // The headers were all, and wait for the client.
+			return true, false
+		}
+	}
+	s.answerGot += int64(len(part))
+	s.downEnd, s.downTrailers = done, trailers
+	if len(part) > 0 || done {
+		s.pumpDown(b, part)
+	}
+	return done, s.relay == r
+}
+
+// awaitClient waits until the client has taken what was read. It reports whether
+// the attempt continues.
+func (r *relay) awaitClient() bool {
+	s := r.s
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for s.relay == r && s.down.size > 0 {
+		r.moved.Wait()
+	}
+	return s.relay == r
+}
+
+// fail retries the request or gives it up.
+func (r *relay) fail(b *batch, fault http1.Fault) {
+	if !r.lock() {
+		return
+	}
+	s := r.s
+	defer s.mu.Unlock()
+	r.stop()
+	// A backend that has closed an idle connection is not to blame, and the budget
+	// is not charged. But it may have executed the request, unless that was unsent.
+	stale := fault == http1.Stale && s.idempotent() && s.attempts < s.record.Port.Route().Options.Retries
+	if s.kept && (stale || fault == http1.Unsent) {
+		if stale {
+			s.attempts++
+		}
+		s.route.fresh = true
+		s.leave(b, balance.Neutral)
+		s.query.Tried = s.query.Tried[:len(s.query.Tried)-1]
+		s.retry(b, 0)
+		return
+	}
+	s.outcome = balance.Failure
+	if fault == http1.Rejected {
+		s.outcome = balance.Neutral
+	}
+	switch {
+	case fault == http1.Malformed:
+		s.local(b, broken)
+	case s.repeatable():
+		s.again(b, s.outcome, lost, true)
+	default:
+		s.local(b, lost)
+	}
+}
+
+// uploader returns a function that starts sending the rest of the body. The
+// stream's lock is held.
+func (r *relay) uploader(conn net.Conn) func() {
+	uploaded := make(chan bool, 1)
+	r.uploaded = uploaded
+	return func() {
+		go func() { uploaded <- r.upload(conn) }()
+	}
+}
+
+// upload sends the body as it arrives, and reports whether it has sent all.
+func (r *relay) upload(conn net.Conn) bool {
+	s := r.s
+	for end := false; !end; {
+		s.mu.Lock()
+		for s.relay == r && s.upOff == len(s.body) && !s.clientEnd {
+			r.moved.Wait()
+		}
+		if s.relay != r {
+			s.mu.Unlock()
+			return false
+		}
+		w := scratches.Get().(*scratch)
+		w.request = r.appendBody(&w.batch, w.request[:0])
+		end = s.upEnd
+		s.mu.Unlock()
+		w.batch.flush()
+		var err error
+		if len(w.request) > 0 {
+			_, err = conn.Write(w.request)
+		}
+		if w.release(); err != nil {
+			return false // The backend wants no more; it may have responded.
+		}
+	}
+	return true
+}
+
+// incomplete stands for an upload that the response has overtaken.
+var incomplete = func() chan bool {
+	c := make(chan bool)
+	close(c)
+	return c
+}()
+
+// lastWait is how long a response waits for the request's last write to return.
+const lastWait = 10 * time.Millisecond
+
+// sentAll reports whether the backend has the whole request.
+func (r *relay) sentAll() bool {
+	if r.uploaded == nil {
+		return true
+	}
+	select {
+	case complete := <-r.uploaded:
+		return complete
+	case <-time.After(lastWait):
+		return false
+	}
+}

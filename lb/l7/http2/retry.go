@@ -1,0 +1,129 @@
+package http2
+
+import (
+	"errors"
+	"time"
+
+	"golang.org/x/net/http2/hpack"
+
+	"causeway/lb/l7/balance"
+	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/http1"
+)
+
+// again sends the request to another backend if it is all there. counts: it costs a retry.
+func (s *stream) again(b *batch, o balance.Outcome, why *failure, counts bool) {
+	s.failed = why
+	if s.committed || !s.kept || counts && !s.charge() {
+		s.outcome = o
+		s.local(b, why)
+		return
+	}
+	s.leave(b, o)
+	s.retry(b, 0)
+}
+
+// charge takes a retry from the route's rule, or else from the port's budget.
+func (s *stream) charge() bool {
+	if rule := s.plan().Retry(); rule != nil {
+		return s.redial.Retry(rule, s.deadline)
+	}
+	if !s.record.Port.Retry(s.attempts + 1) {
+		return false
+	}
+	s.attempts++
+	return true
+}
+
+// retry begins the next attempt after delay, or the backoff if that is longer.
+func (s *stream) retry(b *batch, delay time.Duration) {
+	s.record.Retries++
+	if delay = max(delay, s.redial.Backoff()); delay > 0 {
+		s.retryAt, s.tryUntil = time.Since(s.record.Began)+delay, time.Time{}
+	} else {
+		s.dispatch(b)
+	}
+}
+
+// unconnected sends a request elsewhere that got no connection.
+func (s *stream) unconnected(b *batch, err error) {
+	why, outcome := connectFailed, balance.OutcomeOf(err)
+	switch rule := s.plan().Retry(); {
+	case errors.Is(err, http1.ErrOverflow):
+		why, outcome = overflow, balance.Neutral
+	case errors.Is(err, exchange.ErrHandshake):
+		why = tlsFailed
+	case rule != nil:
+		s.redial.Retry(rule, s.deadline) // Without it, only other backends are tried.
+	}
+	s.again(b, outcome, why, false)
+}
+
+// mostForgiven refusals of a request do not keep it from the same backends. The
+// client hears of those that follow.
+const mostForgiven = 5
+
+// unprocessed sends a request again that the backend says it has not begun. Another
+// is asked first, but the same may take it as well, on a new connection for example
+// (RFC 9113, 8.7).
+func (s *stream) unprocessed(b *batch) {
+	s.refusals++
+	s.again(b, balance.Neutral, refused, false)
+}
+
+func (s *stream) idempotent() bool {
+	switch s.method {
+	case "GET", "HEAD", "OPTIONS", "TRACE", "PUT", "DELETE":
+		return true
+	}
+	return false
+}
+
+// repeatable reports whether a request that may have been executed can be retried.
+func (s *stream) repeatable() bool { return s.idempotent() || s.plan().Retry() != nil }
+
+// retryAnswer begins another attempt instead of passing a response on, if that is
+// wanted and possible. unavailable tells whether it is gRPC's UNAVAILABLE.
+func (s *stream) retryAnswer(b *batch, fields []hpack.HeaderField, status int, unavailable bool) bool {
+	rule := s.plan().Retry()
+	switch {
+	case s.private || !s.kept:
+		return false
+	case rule != nil:
+		if !rule.Covers(status) {
+			return false
+		}
+	case s.outcome != balance.Failure || !s.clientEnd || !s.upEnd:
+		return false
+	case !s.idempotent() && !(unavailable && s.record.Port.Route().Options.RetryUnavailable):
+		return false
+	}
+	var pushback []string
+	for _, f := range fields {
+		if f.Name == exchange.PushbackHeader {
+			pushback = append(pushback, f.Value)
+		}
+	}
+	delay, retry := exchange.Pushback(pushback, s.deadline)
+	if !retry || !s.takeRetry() {
+		return false
+	}
+	s.drop(b, codeCancel)
+	s.leave(b, s.outcome)
+	s.failed = refused
+	s.retry(b, delay)
+	return true
+}
+
+// takeRetry charges a retry if the limits allow it. Unless the route has a rule,
+// there must be another live backend.
+func (s *stream) takeRetry() bool {
+	if s.plan().Retry() == nil {
+		q := s.query
+		q.Tried = append(q.Tried[:len(q.Tried):len(q.Tried)], s.endpoint)
+		if e, err := s.record.Port.Pick(&q); err != nil || exchange.NodeDown(e) {
+			return false
+		}
+	}
+	return s.charge()
+}

@@ -1,0 +1,219 @@
+package translate
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"net/textproto"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"causeway/lb/l7/balance"
+	"causeway/lb/l7/exchange"
+)
+
+var (
+	// ErrOverflow means that the backend has no room for another request.
+	ErrOverflow error = overflow
+	// ErrUnprocessed means that the backend has not begun to work on a request.
+	ErrUnprocessed error = refused
+)
+
+// Open reserves a stream to an HTTP/2 backend, and presents it as an HTTP/1
+// connection for one request. That lets the HTTP/1 engine keep a routed client,
+// with one implementation of filters, timeouts and retries for both kinds of
+// backend. The first Write must hold all headers. ctx limits only the opening.
+func Open(ctx context.Context, env *exchange.Env, client *exchange.Client, e *balance.Endpoint, cfg *tls.Config, r exchange.Request) (net.Conn, error) {
+	pod, p := client.Who(), poolOf(e)
+	kind := connKind{identity: pod.Identity, protocol: exchange.HTTP2, tls: cfg}
+	if pin := client.Pin(); pin != nil {
+		p = exchange.PinnedConns[*pool](pin, e, pod.Identity, newPrivatePool)
+	} else if bytes.HasPrefix(r.Field("content-type"), []byte("application/grpc")) {
+		kind.protocol = exchange.GRPC
+	}
+	backend, err := p.take(ctx, env, e, pod, kind)
+	if err != nil {
+		return nil, err
+	}
+	b := &bridge{backend: backend, client: client, address: e.Address().String()}
+	b.Conn, b.far = net.Pipe()
+	return b, nil
+}
+
+// bridge is the engine's end of a pipe. A goroutine serves the far end.
+type bridge struct {
+	net.Conn
+	far     net.Conn
+	backend *backend
+	client  *exchange.Client
+	address string
+
+	cancel      context.CancelFunc // set by the first Write
+	unprocessed atomic.Bool
+}
+
+// Write does not block the first time, because the engine reads only after that,
+// and a backend may respond without reading the body.
+func (b *bridge) Write(p []byte) (int, error) {
+	if b.cancel != nil {
+		n, err := b.Conn.Write(p)
+		return n, b.explain(err)
+	}
+	var ctx context.Context
+	ctx, b.cancel = context.WithCancel(context.Background())
+	go b.serve(ctx, bytes.Clone(p))
+	return len(p), nil
+}
+
+func (b *bridge) Read(p []byte) (int, error) {
+	n, err := b.Conn.Read(p)
+	return n, b.explain(err)
+}
+
+// explain returns the errors that a socket would.
+func (b *bridge) explain(err error) error {
+	switch {
+	case err == io.EOF && b.unprocessed.Load():
+		return ErrUnprocessed
+	case err == io.ErrClosedPipe:
+		return net.ErrClosed
+	}
+	return err
+}
+
+func (b *bridge) Close() error {
+	if b.cancel == nil {
+		b.backend.Release()
+		b.cancel = func() {}
+	}
+	b.cancel()
+	return b.Conn.Close()
+}
+
+func (b *bridge) serve(ctx context.Context, start []byte) {
+	defer b.far.Close()
+	r, err := http.ReadRequest(bufio.NewReader(io.MultiReader(bytes.NewReader(start), b.far)))
+	if err != nil {
+		// net/http is stricter than the engine, for example about escapes in the path.
+		b.backend.Release()
+		_, _ = io.WriteString(b.far, "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
+		return
+	}
+	var sent atomic.Bool
+	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }, Got1xxResponse: b.inform}
+	response, err := b.backend.RoundTrip(b.outgoing(r).WithContext(httptrace.WithClientTrace(ctx, trace)))
+	if err != nil {
+		b.unprocessed.Store(!sent.Load() || unprocessed(err))
+		return
+	}
+	defer response.Body.Close()
+	_ = b.respond(r.Method, response) // The engine sees that the response is incomplete.
+}
+
+// outgoing turns the request that the engine wrote into the backend's.
+func (b *bridge) outgoing(in *http.Request) *http.Request {
+	out := &http.Request{
+		Method: in.Method, URL: target(in, b.address), Host: in.Host, Header: endToEnd(in.Header),
+		ContentLength: in.ContentLength, Trailer: in.Trailer,
+	}
+	if b.backend.tls != nil {
+		out.URL.Scheme = "https"
+	}
+	if out.Host == "" && b.client.Frontend.IsValid() {
+		out.Host = b.client.Frontend.String()
+	}
+	if _, ok := out.Header["User-Agent"]; !ok {
+		out.Header["User-Agent"] = nil // The transport would add its own.
+	}
+	if te := in.Header["Te"]; te != nil {
+		out.Header["Te"] = te
+	}
+	if in.ContentLength != 0 {
+		out.Body = pipedBody{in.Body, b.far}
+	}
+	return out
+}
+
+// pipedBody is a request body whose Close interrupts a Read, as the transport
+// requires, instead of reading the rest.
+type pipedBody struct {
+	io.Reader
+	pipe net.Conn
+}
+
+func (p pipedBody) Close() error { return p.pipe.SetReadDeadline(longAgo) }
+
+func (b *bridge) inform(status int, header textproto.MIMEHeader) error {
+	_, err := b.far.Write(responseHead(status, endToEnd(http.Header(header))))
+	return err
+}
+
+func responseHead(status int, header http.Header) []byte {
+	var out bytes.Buffer
+	fmt.Fprintf(&out, "HTTP/1.1 %03d %s\r\n", status, http.StatusText(status))
+	_ = header.Write(&out) // It is a buffer.
+	out.WriteString("\r\n")
+	return out.Bytes()
+}
+
+// respond writes a response as HTTP/1.1.
+func (b *bridge) respond(method string, r *http.Response) error {
+	header := endToEnd(r.Header)
+	header["Connection"] = []string{"close"}
+	bodyless := method == http.MethodHead || !exchange.HasBody(r.StatusCode)
+	chunked := !bodyless && (r.ContentLength < 0 || len(r.Trailer) > 0)
+	switch {
+	case chunked:
+		delete(header, "Content-Length")
+		header["Transfer-Encoding"] = []string{"chunked"}
+		for name := range r.Trailer {
+			header.Add("Trailer", name)
+		}
+	case !bodyless:
+		header["Content-Length"] = []string{strconv.FormatInt(r.ContentLength, 10)}
+	}
+	if _, err := b.far.Write(responseHead(r.StatusCode, header)); err != nil || bodyless {
+		return err
+	}
+	if err := b.copyBody(r.Body, chunked); err != nil || !chunked {
+		return err
+	}
+	var end strings.Builder
+	_ = endToEnd(r.Trailer).Write(&end) // It is a buffer.
+	_, err := io.WriteString(b.far, "0\r\n"+end.String()+"\r\n")
+	return err
+}
+
+// copyBody writes each chunk in one piece, which is one write to the client.
+func (b *bridge) copyBody(body io.Reader, chunked bool) error {
+	buffer := copyBuffers.Get().(*[copySize]byte)
+	defer copyBuffers.Put(buffer)
+	const room = len("7fff\r\n")
+	for {
+		n, err := body.Read(buffer[room : copySize-len("\r\n")])
+		part := buffer[room : room+n]
+		if chunked && n > 0 {
+			size := strconv.FormatInt(int64(n), 16) + "\r\n"
+			part = append(buffer[room-len(size):room+n], "\r\n"...)
+			copy(part, size)
+		}
+		if n > 0 {
+			if _, err := b.far.Write(part); err != nil {
+				return err
+			}
+		}
+		if errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+}
