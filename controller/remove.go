@@ -16,8 +16,8 @@ import (
 const removeTimeout = time.Minute
 
 // Remove undoes the work of controllers that no longer run. It deletes every
-// row and generated Service, and takes back the addresses that a pool assigned.
-// It ignores cfg.Gateway and cfg.Pool, and can be repeated.
+// row and generated Service. Unless cfg.Pool names a pool that stays in use, it
+// also takes back the addresses that a pool assigned. It can be repeated.
 func Remove(ctx context.Context, cfg Config) error {
 	cfg.Gateway = nil
 	c, err := connect(ctx, cfg)
@@ -68,7 +68,7 @@ func (c *controller) removeServices(ctx context.Context) error {
 		for _, o := range feed.Take() {
 			if s, ok := o.(*corev1.Service); ok && generated(s) {
 				failures = errors.Join(failures, c.api.DeleteService(ctx, s))
-			} else if ok {
+			} else if ok && c.Pool.Empty() {
 				if updated := withAddresses(s, nil, time.Now()); updated != nil {
 					failures = errors.Join(failures, c.api.PatchStatus(ctx, updated))
 				}

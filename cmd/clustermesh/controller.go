@@ -60,7 +60,7 @@ agents keep serving while no replica runs.`,
 	flags.StringVar(&f.Context, "context", "", "kubeconfig context `NAME`")
 	flags.StringVar(&f.HealthSocket, "health-socket", "", "Unix socket `PATH` for \"controller ready\"")
 	flags.StringVar(&f.logging, "log-level", "info", "log `LEVEL`: debug, info, warn or error")
-	flags.BoolVar(&f.remove, "remove", false, "delete all gateway configuration and generated Services, release the pool's addresses, and exit")
+	flags.BoolVar(&f.remove, "remove", false, "delete all gateway configuration and generated Services, and exit; without --address-pool, also release assigned addresses")
 	require(cmd, "etcd-endpoints", "ca")
 	cmd.MarkFlagsRequiredTogether("cert", "key")
 	cmd.MarkFlagsMutuallyExclusive("ca-key", "cert")

@@ -62,7 +62,8 @@ func newInstallCommand(e *env) *cobra.Command {
 		Short: "Install Causeway in a Kubernetes cluster",
 		Long: `Install Causeway in a Kubernetes cluster with server-side apply: an agent on every node, a dedicated
 etcd, CRDs and RBAC rules. The command reports each object and waits until all pods are ready.
-Running it again applies only the differences.
+Running it again applies only the differences. --gateway adds the controller for Gateway API and
+Ingress, the classes named causeway, and Gateway API's CRDs if they are missing.
 
 Settings are detected from the cluster where possible. Before anything changes, preflight checks
 cover the Kubernetes version, your permissions, an existing CNI plugin and its UDP ports, storage
@@ -81,6 +82,7 @@ Exit codes:
   clustermesh install --context east --mode chained --vxlan-port 4799
   clustermesh install --context east --image registry.example.com/causeway/clustermesh:v1
   clustermesh install --context east --etcd-members 1
+  clustermesh install --context east --gateway --address-pool 192.0.2.64/28
   clustermesh install --context east --dry-run
   clustermesh install --context east --dry-run -o yaml >causeway.yaml`,
 		Args: cobra.NoArgs,
@@ -105,6 +107,7 @@ forwarding traffic while its agent restarts.
 Use --new-authority if the CA's private key is compromised.`,
 		Example: `  clustermesh upgrade --context east
   clustermesh upgrade --context east --image registry.example.com/causeway/clustermesh:v2
+  clustermesh upgrade --context east --gateway
   clustermesh upgrade --context east --new-authority`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return e.install(cmd, i, true) },
@@ -135,6 +138,10 @@ func (i *installFlags) add(e *env, cmd *cobra.Command) {
 	flags.StringVar(&i.o.LogLevel, "log-level", "info", "agent log `LEVEL`: debug, info, warn or error")
 	flags.Uint16Var(&i.metrics, "metrics-port", install.DefaultMetricsPort, "Prometheus `PORT` on each node; 0 disables it")
 	flags.Uint16Var(&i.o.VXLANPort, "vxlan-port", install.DefaultVXLANPort, "UDP `PORT` for VXLAN, the same mesh-wide")
+	flags.BoolVar(&i.o.Gateway.Enabled, "gateway", false, "serve Gateway API and Ingress; --gateway=false removes the gateway")
+	flags.StringVar((*string)(&i.o.Gateway.Addresses), "gateway-addresses", "loadbalancer", "how clients reach Gateways, `MODE` loadbalancer or nodes")
+	flags.StringVar(&i.o.Gateway.IngressMode, "ingress-mode", install.IngressShared, "load balancer `MODE` of Ingresses: shared or dedicated")
+	flags.StringSliceVar(&i.o.AddressPool, "address-pool", nil, "`ADDRESSES` for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST")
 	flags.IntVar(&i.o.Members, "etcd-members", install.DefaultMembers, "etcd members, on separate nodes: 1, 3 or 5")
 	flags.StringSliceVar(&i.o.StoreNodes, "etcd-nodes", nil, "`NODES` that store etcd data on disk, one per member (default: chosen in cni mode; chained mode uses volumes)")
 	flags.StringVar(&i.o.StorageClass, "etcd-storage-class", "", "StorageClass `NAME` for etcd volumes (default in chained mode: the cluster's default)")
@@ -276,6 +283,14 @@ func (i *installFlags) options(cmd *cobra.Command, c *install.Cluster, upgrade b
 		{"log-level", func() { o.LogLevel = i.o.LogLevel }},
 		{"metrics-port", func() { o.MetricsPort = &i.metrics }},
 		{"vxlan-port", func() { o.VXLANPort = i.o.VXLANPort }},
+		{"gateway", func() {
+			if o.Gateway.Enabled = i.o.Gateway.Enabled; !o.Gateway.Enabled {
+				o.Gateway = install.Gateway{}
+			}
+		}},
+		{"gateway-addresses", func() { o.Gateway.Addresses = i.o.Gateway.Addresses }},
+		{"ingress-mode", func() { o.Gateway.IngressMode = i.o.Gateway.IngressMode }},
+		{"address-pool", func() { o.AddressPool = i.o.AddressPool }},
 		{"etcd-nodes", func() { o.StoreNodes = i.o.StoreNodes }},
 		{"etcd-members", func() { o.Members = i.o.Members }},
 		{"etcd-storage-class", func() { o.StorageClass = i.o.StorageClass }},
@@ -321,7 +336,7 @@ func (i *installFlags) options(cmd *cobra.Command, c *install.Cluster, upgrade b
 }
 
 // conditional is what a dry run says of an object.
-var conditional = map[string]string{install.Created: "would create", install.Configured: "would change"}
+var conditional = map[string]string{install.Created: "would create", install.Configured: "would change", install.Deleted: "would delete"}
 
 // reportSteps prints what becomes of each object, or with dry would become.
 func (e *env) reportSteps(f format, dry bool) func(install.Step) {
@@ -357,8 +372,8 @@ func newUninstallCommand(e *env) *cobra.Command {
 		Short: "Remove Causeway from a Kubernetes cluster",
 		Long: `Remove Causeway from a Kubernetes cluster, and list the objects that remain. Without --purge, the
 etcd volumes, the CA and the options are kept, so that peers recognize a later installation. So are
-the MCS-API CRDs, and policy CRDs that have objects. To remove a cluster permanently, disconnect it
-from its peers first.
+the MCS-API and Gateway API CRDs, and policy CRDs that have objects. To remove a cluster
+permanently, disconnect it from its peers first.
 
 On nodes that have another CNI plugin, Causeway's BPF programs, interfaces and routes are removed.
 Restart the pods there that used Causeway's network. On other nodes, running pods keep their network

@@ -43,12 +43,18 @@ func isAdmission(e entry) bool { return e.GetAPIVersion() == admissionAPI }
 // supported removes the admission policy if the cluster is known to be too old
 // for it, and reports that.
 func (c *Cluster) supported(ctx context.Context, all []entry, report func(Step)) []entry {
-	server, _ := c.version(ctx) // If in doubt, keep the policy.
-	if v, err := version.ParseGeneric(server); err != nil || v.AtLeast(version.MustParseGeneric(admissionSince)) {
+	if !c.olderThan(ctx, admissionSince) {
 		return all
 	}
 	report(Step{Object: "ValidatingAdmissionPolicy " + ReaderName, Did: Left, Text: fmt.Sprintf(
 		"warning: not installed, as it requires Kubernetes %s; without it, users with the ClusterRole %s can disrupt each other and fill the cluster's etcd",
 		admissionSince, ReaderName)})
 	return slices.DeleteFunc(all, isAdmission)
+}
+
+// olderThan reports whether the API server is known to predate a version.
+func (c *Cluster) olderThan(ctx context.Context, since string) bool {
+	server, _ := c.version(ctx)
+	v, err := version.ParseGeneric(server)
+	return err == nil && v.LessThan(version.MustParseGeneric(since))
 }

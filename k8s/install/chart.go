@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"sigs.k8s.io/yaml"
 )
 
@@ -33,8 +32,9 @@ func charted() (values, []replacement) {
 		peering: "x-peering-x", node: "x-node-x", metricsListen: "x-metricsListen-x", metricsPort: portStandIn,
 		cniBinDir: "x-cniBinDir-x", cniConfDir: "x-cniConfDir-x", cniBinKind: "x-cniBinKind-x", cniConfKind: "x-cniConfKind-x",
 		config: "x-config-x", configHash: "x-configHash-x", onNodes: true,
+		storeURLs: "x-storeURLs-x", controllerArgs: []string{"x-controllerArgs-x"},
 	}
-	return v, []replacement{
+	return v, slices.Concat([]replacement{
 		// What is there only if there is a value for it.
 		{regexp.MustCompile(`(?m)^( *)storageClassName: x-storageClass-x\n`), "$1{{- if or .Values.etcd.storageClass .Values.etcd.nodes }}\n${1}storageClassName: {{ .Values.etcd.storageClass | quote }}\n$1{{- end }}\n"},
 		{regexp.MustCompile(`(?m)^( *)seLinuxOptions:\n *type: spc_t\n`), "$1{{- if .Values.etcd.nodes }}\n${1}seLinuxOptions:\n$1  type: spc_t\n$1{{- end }}\n"},
@@ -61,7 +61,7 @@ func charted() (values, []replacement) {
 		part("77777Gi", ".Values.etcd.storageSize"), part("77777", "int .Values.etcd.members"),
 		part("x-initialCluster-x", `include "causeway.initialCluster" .`), part("x-storeEndpoints-x", `include "causeway.storeEndpoints" .`),
 		part("x-storeToken-x", "default .Release.Name .Values.etcd.token"),
-	}
+	}, controllerReplacements())
 }
 
 type replacement struct {
@@ -87,37 +87,48 @@ func Chart() (map[string][]byte, error) {
 		return nil, err
 	}
 	files := map[string][]byte{
-		"Chart.yaml": []byte(chartHead), "values.yaml": []byte(chartValues), "templates/_helpers.tpl": []byte(chartHelpers(config)), "templates/NOTES.txt": []byte(chartNotes),
+		"Chart.yaml": []byte(chartHead), "values.yaml": []byte(chartValues + gatewayValues), "templates/_helpers.tpl": []byte(chartHelpers(config) + gatewayHelpers), "templates/NOTES.txt": []byte(chartNotes),
 	}
 	for name, text := range monitoring() {
 		files["templates/"+name] = append([]byte(generated), text...)
 	}
-	for _, object := range append(v.objects(), v.storeVolume("x-storeIndex-x", "x-storeNode-x")) {
-		setKind(object)
-		all, err := entries([]runtime.Object{object})
+	always := chartPart{objects: append(v.objects(), v.storeVolume("x-storeIndex-x", "x-storeNode-x"))}
+	for _, p := range append(v.controllerParts(), always) {
+		all, err := entries(withKinds(p.objects))
 		if err != nil {
 			return nil, err
 		}
-		e := all[0]
-		text, err := yaml.Marshal(e.Object)
-		if err != nil {
-			return nil, fmt.Errorf("chart: %s: %w", e, err)
+		for _, e := range all {
+			name, text, err := template(e, p.condition, replacements)
+			if err != nil {
+				return nil, err
+			}
+			files["templates/"+name] = append([]byte(generated), text...)
 		}
-		if text, err = templated(e.String(), text, replacements); err != nil {
-			return nil, err
-		}
-		name := strings.ToLower(e.GetKind()) + "-" + strings.TrimPrefix(e.GetName(), "causeway-") + ".yaml"
-		if isAdmission(e) {
-			tooOld := fmt.Sprintf(`semverCompare ">=%s-0 <%s-0" .Capabilities.KubeVersion.Version`, minimumVersion, admissionSince)
-			text = fmt.Appendf(nil, "{{- if not (%s) }}\n%s{{- end }}\n", tooOld, text)
-		}
-		if e.GetKind() == "PersistentVolume" { // one for each node
-			name = "persistentvolumes-etcd.yaml"
-			text = slices.Concat([]byte("{{- range $i, $node := .Values.etcd.nodes }}{{ with $ }}\n---\n"), text, []byte("{{- end }}{{ end }}\n"))
-		}
-		files["templates/"+name] = append([]byte(generated), text...)
 	}
 	return files, nil
+}
+
+// template returns an object's file name and template. An empty condition always holds.
+func template(e entry, condition string, replacements []replacement) (name string, text []byte, err error) {
+	if text, err = yaml.Marshal(e.Object); err != nil {
+		return "", nil, fmt.Errorf("chart: %s: %w", e, err)
+	}
+	if text, err = templated(e.String(), text, replacements); err != nil {
+		return "", nil, err
+	}
+	name = strings.ToLower(e.GetKind()) + "-" + strings.TrimPrefix(e.GetName(), "causeway-") + ".yaml"
+	if isAdmission(e) {
+		condition = fmt.Sprintf(`not (semverCompare ">=%s-0 <%s-0" .Capabilities.KubeVersion.Version)`, minimumVersion, admissionSince)
+	}
+	if condition != "" {
+		text = fmt.Appendf(nil, "{{- if %s }}\n%s{{- end }}\n", condition, text)
+	}
+	if e.GetKind() == "PersistentVolume" { // one for each node
+		name = "persistentvolumes-etcd.yaml"
+		text = slices.Concat([]byte("{{- range $i, $node := .Values.etcd.nodes }}{{ with $ }}\n---\n"), text, []byte("{{- end }}{{ end }}\n"))
+	}
+	return name, text, nil
 }
 
 // cniKindAction is [Options.cniKind] as an action.
@@ -157,7 +168,7 @@ const chartValues = `# Generated from k8s/install by go generate. Change it ther
 clusterName: ""
 clusterID: 0
 
-# Image for agents and etcd.
+# Image for agents, etcd and the controller.
 image: ` + DefaultImage + `
 
 # cni: Causeway is the CNI plugin. chained: it runs after the cluster's existing plugin.

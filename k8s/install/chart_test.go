@@ -60,7 +60,14 @@ func TestChartIsTheInstallation(t *testing.T) {
 		"of a distribution": func(o *Options) {
 			o.CNIBinDir, o.CNIConfDir = "/home/kubernetes/bin", "/var/lib/rancher/k3s/agent/etc/cni/net.d"
 		},
-		"on nodes' disks":  func(o *Options) { o.StoreNodes = []string{"node1", "node2", "0x3"} },
+		"on nodes' disks": func(o *Options) { o.StoreNodes = []string{"node1", "node2", "0x3"} },
+		"gateway":         func(o *Options) { o.Gateway.Enabled = true },
+		"pool":            func(o *Options) { o.AddressPool = []string{"192.0.2.64/28"} },
+		"gateway and pool": func(o *Options) {
+			o.Gateway = Gateway{Enabled: true, Addresses: "nodes", IngressMode: IngressDedicated}
+			o.AddressPool, o.LogLevel = []string{"192.0.2.64/28", "2001:db8::10-2001:db8::20"}, "debug"
+			o.Mode, o.Encryption = ModeChained, "off"
+		},
 		"API server by v6": func(o *Options) { o.APIServer = "[2001:db8::1]:6443" },
 	} {
 		o := testOptions()
@@ -81,6 +88,15 @@ func TestChartIsTheInstallation(t *testing.T) {
 			want[e.String()] = plain(t, e.Object)
 		}
 		got := render(t, o)
+		if o.Gateway.Enabled { // A hook creates the GatewayClass.
+			delete(want, gatewayClass().String())
+			for _, hook := range []string{"ClusterRole ", "ClusterRoleBinding ", "Job " + o.Namespace + "/"} {
+				if got[hook+setupName] == nil {
+					t.Errorf("%s: the chart has no %s%s", name, hook, setupName)
+				}
+				delete(got, hook+setupName)
+			}
+		}
 		for what := range want {
 			if !reflect.DeepEqual(got[what], want[what]) {
 				t.Errorf("%s: %s:\nchart   %v\ninstall %v", name, what, got[what], want[what])
@@ -124,6 +140,7 @@ func render(t *testing.T, o Options) map[string]any {
 		"clusterName": o.ClusterName, "clusterID": float64(o.ClusterID), "image": o.Image, "mode": o.Mode, "vxlanPort": float64(o.VXLANPort),
 		"podCIDRs": texts(o.PodCIDRs), "serviceCIDRs": texts(o.ServiceCIDRs), "encryption": string(o.Encryption),
 		"apiServer": map[string]any{"host": host, "port": port}, "masquerade": plain(t, o.Masquerade),
+		"gateway": plain(t, o.Gateway), "addressPool": o.AddressPool, "logLevel": cmp.Or(o.LogLevel, "info"),
 		"cni":  map[string]any{"binDir": cmp.Or(o.CNIBinDir, DefaultCNIBinDir), "confDir": cmp.Or(o.CNIConfDir, DefaultCNIConfDir)},
 		"etcd": map[string]any{"nodes": o.StoreNodes, "members": float64(o.Members), "storageClass": o.StorageClass, "storageSize": o.StorageSize, "token": o.StoreToken},
 	}, chartutil.ReleaseOptions{Name: "causeway", Namespace: o.Namespace}, chartutil.DefaultCapabilities)

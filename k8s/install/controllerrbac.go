@@ -5,11 +5,6 @@ import (
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 )
 
-// ControllerName names the controller's ServiceAccount, roles and Deployment.
-const ControllerName = "causeway-controller"
-
-const controllerComponent = "controller"
-
 // ControllerRules returns the controller's cluster-wide RBAC rules. Without the
 // gateway it only runs the address pool, and reads no Secret.
 func ControllerRules(gateway bool) []rbacv1.PolicyRule {
@@ -24,21 +19,25 @@ func ControllerRules(gateway bool) []rbacv1.PolicyRule {
 	return rules
 }
 
-func gatewayRules() []rbacv1.PolicyRule {
-	kinds := []string{
-		"gatewayclasses", "gateways", "listenersets", "httproutes", "grpcroutes", "tlsroutes", "tcproutes", "udproutes",
-		"backendtlspolicies", "referencegrants",
+var gatewayResources = []string{
+	"gatewayclasses", "gateways", "listenersets", "httproutes", "grpcroutes", "tlsroutes", "tcproutes", "udproutes",
+	"backendtlspolicies", "referencegrants",
+}
+
+func gatewayCRDNames() (names []string) {
+	for _, resource := range gatewayResources {
+		names = append(names, resource+"."+gatewayGroup)
 	}
-	// The controller waits for these CRDs while they are not installed.
-	crds := rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch")
+	return names
+}
+
+func gatewayRules() []rbacv1.PolicyRule {
 	var statuses []string
-	for _, kind := range kinds {
-		crds.ResourceNames = append(crds.ResourceNames, kind+"."+gatewayGroup)
-		if kind != "referencegrants" {
-			statuses = append(statuses, kind+"/status")
+	for _, resource := range gatewayResources {
+		if resource != "referencegrants" {
+			statuses = append(statuses, resource+"/status")
 		}
 	}
-	crds.ResourceNames = append(crds.ResourceNames, v1beta1.ServiceImportPluralName+"."+v1beta1.GroupName)
 	return []rbacv1.PolicyRule{
 		// Certificates, CA bundles, and the labels that allowedRoutes selects.
 		rule("", []string{"secrets", "configmaps", "namespaces"}, "list", "watch"),
@@ -46,13 +45,42 @@ func gatewayRules() []rbacv1.PolicyRule {
 		rule("", []string{"services"}, "create", "patch", "delete"),
 		rule("networking.k8s.io", []string{"ingresses", "ingressclasses"}, "list", "watch"),
 		rule("networking.k8s.io", []string{"ingresses/status"}, "update"),
-		rule(gatewayGroup, kinds, "list", "watch"),
+		rule(gatewayGroup, gatewayResources, "list", "watch"),
 		rule(gatewayGroup, statuses, "update"),
 		rule(v1beta1.GroupName, []string{v1beta1.ServiceImportPluralName}, "list", "watch"),
-		crds,
+		// The controller waits for these CRDs while they are not installed.
+		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"),
+			append(gatewayCRDNames(), v1beta1.ServiceImportPluralName+"."+v1beta1.GroupName)...),
 	}
 }
 
 func rule(group string, resources []string, verbs ...string) rbacv1.PolicyRule {
 	return rbacv1.PolicyRule{APIGroups: []string{group}, Resources: resources, Verbs: verbs}
+}
+
+// named restricts a rule to the objects with these names.
+func named(r rbacv1.PolicyRule, names ...string) rbacv1.PolicyRule {
+	r.ResourceNames = names
+	return r
+}
+
+func (v values) controllerClusterRole(name string, rules []rbacv1.PolicyRule) *rbacv1.ClusterRole {
+	return &rbacv1.ClusterRole{ObjectMeta: v.clusterMeta(name, controllerComponent), Rules: rules}
+}
+
+func (v values) controllerClusterRoleBinding(name string) *rbacv1.ClusterRoleBinding {
+	return &rbacv1.ClusterRoleBinding{
+		ObjectMeta: v.clusterMeta(name, controllerComponent),
+		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: name},
+		Subjects:   []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Name: ControllerName, Namespace: v.namespace}},
+	}
+}
+
+// controllerRoleBinding lets the controller resolve etcd's members.
+func (v values) controllerRoleBinding() *rbacv1.RoleBinding {
+	return &rbacv1.RoleBinding{
+		ObjectMeta: v.meta(ControllerName, controllerComponent),
+		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: ControllerName},
+		Subjects:   []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Name: ControllerName, Namespace: v.namespace}},
+	}
 }

@@ -2,6 +2,7 @@ package install
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -20,11 +21,13 @@ import (
 )
 
 // definitions returns what CRDs has, one by one.
-func definitions() (all []entry, err error) {
-	for _, text := range bytes.Split(CRDs(), []byte("\n---\n")) {
+func definitions() ([]entry, error) { return parseDefinitions(CRDs()) }
+
+func parseDefinitions(documents []byte) (all []entry, err error) {
+	for _, text := range bytes.Split(documents, []byte("\n---\n")) {
 		object := map[string]any{}
 		if err := yaml.Unmarshal(text, &object); err != nil {
-			return nil, fmt.Errorf("install: definitions of MCS-API: %w", err)
+			return nil, fmt.Errorf("install: parsing CRDs: %w", err)
 		}
 		all = append(all, entry{&unstructured.Unstructured{Object: object}})
 	}
@@ -49,11 +52,15 @@ func (c *Cluster) CRDs(ctx context.Context, report func(Step)) ([]byte, error) {
 // definitionsToApply returns the CRDs to create or update, and reports the rest.
 // Those outside Causeway's own API group are shared with other software, so an
 // existing one is only updated if ours accepts it.
-func (c *Cluster) definitionsToApply(ctx context.Context, report func(Step), ours func(*unstructured.Unstructured) bool) (apply []entry, err error) {
+func (c *Cluster) definitionsToApply(ctx context.Context, report func(Step), ours func(*unstructured.Unstructured) bool) ([]entry, error) {
 	all, err := definitions()
 	if err != nil {
 		return nil, err
 	}
+	return c.applicable(ctx, all, report, ours)
+}
+
+func (c *Cluster) applicable(ctx context.Context, all []entry, report func(Step), ours func(*unstructured.Unstructured) bool) (apply []entry, err error) {
 	for _, e := range all {
 		has, err := c.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 		switch {
@@ -80,6 +87,13 @@ func (c *Cluster) removeDefinitions(ctx context.Context, purge bool, report func
 	if err != nil {
 		return err
 	}
+	if err := c.removeEach(ctx, all, purge, report); err != nil {
+		return err
+	}
+	return c.removeGatewayDefinitions(ctx, purge, report)
+}
+
+func (c *Cluster) removeEach(ctx context.Context, all []entry, purge bool, report func(Step)) error {
 	for _, e := range all {
 		has, err := c.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 		switch {
@@ -157,10 +171,11 @@ func onlyOurs(o *unstructured.Unstructured) bool {
 	return !slices.ContainsFunc(o.GetManagedFields(), func(f metav1.ManagedFieldsEntry) bool { return f.Manager != FieldManager && f.Subresource == "" })
 }
 
-// newer tells whether a definition is of a later release of MCS-API than another.
+// newer reports whether CRD a is from a later release of MCS-API or Gateway API
+// than b.
 func newer(a, b *unstructured.Unstructured) bool {
 	release := func(o *unstructured.Unstructured) *version.Version {
-		v, err := version.ParseGeneric(o.GetLabels()[crd.ReleaseVersionLabel])
+		v, err := version.ParseGeneric(cmp.Or(o.GetLabels()[crd.ReleaseVersionLabel], o.GetAnnotations()[bundleVersionAnnotation]))
 		if err != nil {
 			return version.MustParseGeneric("0.0")
 		}

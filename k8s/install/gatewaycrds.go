@@ -3,10 +3,20 @@ package install
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	_ "embed"
+	"errors"
+	"fmt"
 	"io"
+	"slices"
+	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
+
+	"causeway/gateway"
 )
 
 //go:generate go run causeway/deploy/gatewaycrds gatewaycrds.yaml.gz
@@ -27,4 +37,88 @@ func GatewayCRDs() []byte {
 	text, err := io.ReadAll(r)
 	utilruntime.Must(err)
 	return text
+}
+
+const bundleVersionAnnotation = gatewayGroup + "/bundle-version"
+
+// TLSRoute's validation rules call isIP, which older API servers lack.
+const (
+	tlsRouteCRD   = "tlsroutes." + gatewayGroup
+	tlsRouteSince = "1.31.0"
+)
+
+// gatewayDefinitionsToApply is definitionsToApply for Gateway API's CRDs.
+func (c *Cluster) gatewayDefinitionsToApply(ctx context.Context, report func(Step)) ([]entry, error) {
+	all, err := parseDefinitions(GatewayCRDs())
+	if err != nil {
+		return nil, err
+	}
+	if c.olderThan(ctx, tlsRouteSince) {
+		report(Step{Object: "CustomResourceDefinition " + tlsRouteCRD, Did: Left, Text: "warning: not installed, as it requires Kubernetes " + tlsRouteSince})
+		all = slices.DeleteFunc(all, func(e entry) bool { return e.GetName() == tlsRouteCRD })
+	}
+	return c.applicable(ctx, all, report, installedByUs)
+}
+
+// waitForGatewayClassCRD returns when GatewayClasses can be created.
+func (c *Cluster) waitForGatewayClassCRD(ctx context.Context) error {
+	crd := ofKind("apiextensions.k8s.io/v1", "CustomResourceDefinition")
+	crd.SetName("gatewayclasses." + gatewayGroup)
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	err := c.watch(ctx, crd, func(has *unstructured.Unstructured) (bool, error) {
+		if has == nil {
+			return false, errors.New("it was deleted")
+		}
+		versions, _, _ := unstructured.NestedSlice(has.Object, "spec", "versions")
+		if !slices.ContainsFunc(versions, func(v any) bool {
+			fields, _ := v.(map[string]any)
+			return fields["name"] == "v1" && fields["served"] == true
+		}) {
+			return false, errors.New("it does not serve v1: upgrade Gateway API to v1.0 or later")
+		}
+		_, established := condition(has, "Established")
+		return established, nil
+	})
+	if err != nil {
+		return fmt.Errorf("waiting for %s: %w", crd, err)
+	}
+	return nil
+}
+
+// otherGatewayClass returns the name of a GatewayClass of another controller, or
+// "". That controller depends on the CRDs, whoever installed them.
+func (c *Cluster) otherGatewayClass(ctx context.Context) (string, error) {
+	classes, err := c.of(gatewayClass()).List(ctx, metav1.ListOptions{})
+	if apierrors.IsNotFound(err) {
+		return "", nil
+	}
+	if err != nil {
+		return "", fmt.Errorf("listing GatewayClasses at %s: %w", c.host, err)
+	}
+	for _, class := range classes.Items {
+		if name, _, _ := unstructured.NestedString(class.Object, "spec", "controllerName"); name != gateway.ControllerName {
+			return class.GetName(), nil
+		}
+	}
+	return "", nil
+}
+
+// removeGatewayDefinitions deletes, with purge, the CRDs that only Causeway uses.
+func (c *Cluster) removeGatewayDefinitions(ctx context.Context, purge bool, report func(Step)) error {
+	all, err := parseDefinitions(GatewayCRDs())
+	if err != nil {
+		return err
+	}
+	other, err := c.otherGatewayClass(ctx)
+	if err != nil {
+		return err
+	}
+	if other == "" {
+		return c.removeEach(ctx, all, purge, report)
+	}
+	return c.removeEach(ctx, all, false, func(s Step) {
+		s.Text = "GatewayClass " + other + " of another controller uses it"
+		report(s)
+	})
 }

@@ -91,6 +91,13 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	if err != nil {
 		return err
 	}
+	if o.Gateway.Enabled {
+		crds, err := c.gatewayDefinitionsToApply(ctx, s.Report)
+		if err != nil {
+			return err
+		}
+		types = append(types, crds...)
+	}
 	// The namespace first, what says what is installed next, then the authority, and last what uses it.
 	first, rest := slices.Concat(all[:2], types), all[2:]
 	// The volume of a member that moves is made anew, so no change of it is tried.
@@ -103,9 +110,15 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 		if err := c.apply(ctx, all, s.ForceConflicts, true, s.Report); err != nil {
 			return err
 		}
+		if err := c.retire(ctx, has, o, s); err != nil {
+			return err
+		}
 		return c.ensureAuthority(ctx, o, true, s.Report)
 	}
 	if err := c.apply(ctx, all, s.ForceConflicts, true, func(Step) {}); err != nil {
+		return err
+	}
+	if err := c.retire(ctx, has, o, s); err != nil {
 		return err
 	}
 	if volume >= 0 {
@@ -118,6 +131,11 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	}
 	if err := c.ensureAuthority(ctx, o, false, s.Report); err != nil {
 		return err
+	}
+	if o.Gateway.Enabled {
+		if err := c.waitForGatewayClassCRD(ctx); err != nil {
+			return err
+		}
 	}
 	return c.apply(ctx, rest, s.ForceConflicts, false, s.Report)
 }

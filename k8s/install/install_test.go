@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -173,7 +174,7 @@ func TestOnARealAPIServer(t *testing.T) {
 		})
 		must(install(o, Settings{})).all(t, Unchanged)
 		must(install(o, Settings{DryRun: true})).all(t, Unchanged)
-		if got, err := c.Installed(ctx, o.Namespace); err != nil || got.values() != o.values() {
+		if got, err := c.Installed(ctx, o.Namespace); err != nil || !reflect.DeepEqual(got.values(), o.values()) {
 			t.Errorf("options are %+v, %v", got, err)
 		}
 	})

@@ -84,6 +84,8 @@ type values struct {
 	members                                        int32
 	initialCluster                                 string
 	storeEndpoints                                 string // JSON
+	storeURLs                                      string // separated by commas
+	controllerArgs                                 []string
 	storageClass, storageSize, storeToken          string
 	onNodes                                        bool // the store's data is on nodes' disks
 	cniBinDir, cniConfDir                          string
@@ -118,6 +120,7 @@ func (o *Options) values() values {
 		endpoints = append(endpoints, fmt.Sprintf("https://%s:%d", host, StoreClientPort))
 	}
 	v.initialCluster, v.storeEndpoints = strings.Join(initial, ","), list(endpoints)
+	v.storeURLs, v.controllerArgs = strings.Join(endpoints, ","), o.controllerArgs()
 	v.onNodes, v.cniBinDir, v.cniConfDir = len(o.StoreNodes) > 0, cmp.Or(o.CNIBinDir, DefaultCNIBinDir), cmp.Or(o.CNIConfDir, DefaultCNIConfDir)
 	v.cniBinKind, v.cniConfKind = o.cniKind(v.cniBinDir, DefaultCNIBinDir), o.cniKind(v.cniConfDir, DefaultCNIConfDir)
 	v.config = v.agentYAML()
@@ -164,10 +167,7 @@ func Objects(o Options) ([]runtime.Object, error) {
 	for i, node := range o.StoreNodes {
 		all = append(all, v.storeVolume(strconv.Itoa(i), node))
 	}
-	for _, object := range all {
-		setKind(object)
-	}
-	return all, nil
+	return withKinds(append(all, o.controllerObjects()...)), nil
 }
 
 // objects are those that a chart has too: it leaves the namespace and the options to Helm.

@@ -1,9 +1,10 @@
 // Package install installs Causeway in a Kubernetes cluster and uninstalls it.
 //
-// options.go defines the options. objects.go, rbac.go, node.go and store.go are
-// the only source of the Kubernetes objects, from which chart.go also generates
-// the Helm chart. apply.go, wait.go and remove.go manage the objects in a
-// cluster. detect.go and checks.go inspect the cluster beforehand.
+// options.go defines the options. objects.go, rbac.go, node.go, store.go and
+// controller.go are the only source of the Kubernetes objects, from which
+// chart.go also generates the Helm chart. apply.go, wait.go and remove.go manage
+// the objects in a cluster. detect.go and checks.go inspect the cluster
+// beforehand.
 package install
 
 import (
@@ -80,6 +81,11 @@ type Options struct {
 	MetricsPort *uint16 `json:"metricsPort,omitempty"`
 	// VXLANPort is the agents' UDP port for VXLAN; 0 means DefaultVXLANPort.
 	VXLANPort uint16 `json:"vxlanPort,omitempty"`
+	// Gateway configures Gateway API and Ingress.
+	Gateway Gateway `json:"gateway,omitzero"`
+	// AddressPool holds the addresses for LoadBalancer Services, each entry a
+	// CIDR or FIRST-LAST.
+	AddressPool []string `json:"addressPool,omitempty"`
 	// Members is the number of etcd members: 1, 3 or 5.
 	Members int `json:"members"`
 	// StorageClass and StorageSize of each member's volume. An empty class is the
@@ -158,6 +164,9 @@ func (o *Options) Check() error {
 		return fmt.Errorf("--aliases: %w", err)
 	}
 	if err := o.checkMasquerade(); err != nil {
+		return err
+	}
+	if err := o.checkGateway(); err != nil {
 		return err
 	}
 	if o.Mode == ModeChained && o.Encryption == identity.EncryptAll {

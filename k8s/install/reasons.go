@@ -36,6 +36,10 @@ func (c *Cluster) warningsOf(ctx context.Context, namespace string) (warnings, e
 		if slices.Contains([]string{"FailedCreate", "FailedMount", "FailedCreatePodSandBox"}, e.Reason) {
 			w[e.InvolvedObject.Kind+"/"+e.InvolvedObject.Name] = tail(e.Message) + flagFor(e.Message)
 		}
+		// The controller's readiness probe prints what it is waiting for.
+		if e.Reason == "Unhealthy" && strings.HasPrefix(e.InvolvedObject.Name, ControllerName) {
+			w["Probe/"+e.InvolvedObject.Name] = tail(strings.TrimSpace(e.Message))
+		}
 	}
 	return w, nil
 }
@@ -55,7 +59,11 @@ func flagFor(message string) string {
 func reasons(pods []corev1.Pod, w warnings) string {
 	var all []string
 	for i := range pods {
-		if why := reason(&pods[i], w["Pod/"+pods[i].Name]); why != "" {
+		why := reason(&pods[i], w["Pod/"+pods[i].Name])
+		if why == "" && slices.ContainsFunc(pods[i].Status.ContainerStatuses, func(s corev1.ContainerStatus) bool { return !s.Ready }) {
+			why = w["Probe/"+pods[i].Name]
+		}
+		if why != "" {
 			all = append(all, cmp.Or(pods[i].Spec.NodeName, pods[i].Name)+": "+why)
 		}
 	}

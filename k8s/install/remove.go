@@ -35,6 +35,11 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 	if err != nil {
 		return err
 	}
+	if o.hasController() { // while etcd and the agents still run
+		if err := c.uninstallController(ctx, v, report); err != nil {
+			return err
+		}
+	}
 	if back {
 		// First: without agents, no pod could start as long as nodes call their plugin.
 		undo, err := c.giveNodesBack(ctx, v, purge && v.onNodes, report)
@@ -97,7 +102,7 @@ func (c *Cluster) kept(ctx context.Context, o *Options) (out []entry, err error)
 // delete deletes an object with what belongs to it, and returns when it is gone.
 func (c *Cluster) delete(ctx context.Context, e entry, report func(Step)) error {
 	how := metav1.DeletePropagationBackground
-	if kind := e.GetKind(); kind == "DaemonSet" || kind == "StatefulSet" {
+	if slices.Contains([]string{"DaemonSet", "StatefulSet", "Deployment", "Job"}, e.GetKind()) {
 		how = metav1.DeletePropagationForeground // it goes when its pods have gone
 	}
 	err := c.of(e).Delete(ctx, e.GetName(), metav1.DeleteOptions{PropagationPolicy: &how})

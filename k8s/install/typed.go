@@ -49,6 +49,13 @@ func setKind(object runtime.Object) {
 	object.GetObjectKind().SetGroupVersionKind(kinds[0])
 }
 
+func withKinds(objects []runtime.Object) []runtime.Object {
+	for _, object := range objects {
+		setKind(object)
+	}
+	return objects
+}
+
 // asEntry returns an object as it is sent.
 func asEntry(object runtime.Object) (entry, error) {
 	setKind(object)

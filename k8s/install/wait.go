@@ -20,7 +20,11 @@ import (
 func (c *Cluster) Wait(ctx context.Context, o Options, report func(Step)) error {
 	v := o.values()
 	// The store first: no agent gets ready without it.
-	for _, object := range []runtime.Object{v.store(), v.agent()} {
+	objects := []runtime.Object{v.store(), v.agent()}
+	if o.hasController() {
+		objects = append(objects, v.controller())
+	}
+	for _, object := range objects {
 		setKind(object)
 		all, err := entries([]runtime.Object{object})
 		if err != nil {
@@ -86,13 +90,16 @@ func (c *Cluster) look(ctx context.Context, e entry, component string) (text str
 	if len(pods) == 0 {
 		why = w[e.GetKind()+"/"+e.GetName()]
 	}
+	if message, failed := condition(object, "ReplicaFailure"); failed {
+		why = tail(message)
+	}
 	if why != "" {
 		text += ": " + why
 	}
 	return text, false, nil
 }
 
-// progress tells how many pods of a DaemonSet or StatefulSet are as they should be.
+// progress reports how many of a workload's pods are up to date and ready.
 func progress(object *unstructured.Unstructured) (text string, done bool, err error) {
 	var want, updated, ready int32
 	var seen bool
@@ -104,6 +111,16 @@ func progress(object *unstructured.Unstructured) (text string, done bool, err er
 		}
 		s := d.Status
 		want, updated, ready, seen = s.DesiredNumberScheduled, s.UpdatedNumberScheduled, s.NumberReady, s.ObservedGeneration >= d.Generation
+	case "Job":
+		return jobProgress(object)
+	case "Deployment":
+		var d appsv1.Deployment
+		if err := runtime.DefaultUnstructuredConverter.FromUnstructured(object.Object, &d); err != nil {
+			return "", false, err
+		}
+		s := d.Status
+		want, updated, seen = *d.Spec.Replicas, s.UpdatedReplicas, s.ObservedGeneration >= d.Generation
+		ready = max(0, s.ReadyReplicas-(s.Replicas-s.UpdatedReplicas)) // Old pods do not count.
 	case "StatefulSet":
 		var d appsv1.StatefulSet
 		if err := runtime.DefaultUnstructuredConverter.FromUnstructured(object.Object, &d); err != nil {

@@ -5,7 +5,7 @@
 clusterName: ""
 clusterID: 0
 
-# Image for agents and etcd.
+# Image for agents, etcd and the controller.
 image: causeway/clustermesh
 
 # cni: Causeway is the CNI plugin. chained: it runs after the cluster's existing plugin.
@@ -61,3 +61,15 @@ etcd:
   storageSize: 2Gi
   # Identifies a set of volumes; change it after deleting them. Default: the release name.
   token: ""
+
+# Gateway API and Ingress; see docs/use/gateway.md. A hook installs the CRDs if they are missing.
+gateway:
+  enabled: false
+  # How clients reach a Gateway by default: loadbalancer, or nodes for the nodes' own addresses.
+  addresses: loadbalancer
+  # Whether Ingresses use one load balancer by default: shared or dedicated.
+  ingressMode: shared
+
+# Addresses for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST. Nodes announce them
+# with ARP and NDP.
+addressPool: []

@@ -38,3 +38,31 @@ logLevel: {{ .Values.logLevel | quote }}
 socket: /run/causeway/agent.sock
 stateDir: /var/lib/causeway
 {{- end -}}
+{{- define "causeway.controllerArgs" -}}
+{{- if (.Values.gateway).enabled -}}
+{{- $addresses := default "loadbalancer" .Values.gateway.addresses -}}
+{{- $mode := default "shared" .Values.gateway.ingressMode -}}
+{{- if not (has $addresses (list "loadbalancer" "nodes")) }}{{ fail "gateway.addresses must be loadbalancer or nodes" }}{{ end -}}
+{{- if not (has $mode (list "shared" "dedicated")) }}{{ fail "gateway.ingressMode must be shared or dedicated" }}{{ end -}}
+--gateway --gateway-addresses={{ $addresses }} --ingress-mode={{ $mode }}
+{{- end }}{{ range .Values.addressPool }} --address-pool={{ nospace . }}{{ end -}}
+{{- end -}}
+{{- /* The arguments of the controller that is installed now. */ -}}
+{{- define "causeway.installedArgs" -}}
+{{- with lookup "apps/v1" "Deployment" .Release.Namespace "causeway-controller" }}{{ (first .spec.template.spec.containers).args | join " " }}{{ end -}}
+{{- end -}}
+{{- /*
+When the cleanup hook runs. It is not rendered without a cluster: in the output of helm template it
+would be an ordinary Job, which would remove the gateway at once.
+*/ -}}
+{{- define "causeway.cleanupEvent" -}}
+{{- $installed := include "causeway.installedArgs" . | splitList " " | compact -}}
+{{- if and (not (.Values.gateway).enabled) (or (has "--gateway" $installed) (and $installed (not .Values.addressPool))) -}}
+pre-upgrade{{ if .Values.addressPool }},pre-delete{{ end }}
+{{- else if and (or (.Values.gateway).enabled .Values.addressPool) (lookup "v1" "Namespace" "" "kube-system") -}}
+pre-delete
+{{- end -}}
+{{- end -}}
+{{- define "causeway.keptPool" -}}
+{{- if ne (include "causeway.cleanupEvent" .) "pre-delete" }}{{ range .Values.addressPool }} --address-pool={{ nospace . }}{{ end }}{{ end -}}
+{{- end -}}

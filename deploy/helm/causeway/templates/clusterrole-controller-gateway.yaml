@@ -1,0 +1,98 @@
+{{- /* Generated from k8s/install by go generate. Change it there. */ -}}
+{{- if (.Values.gateway).enabled }}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/name: causeway
+    app.kubernetes.io/part-of: causeway
+  name: causeway-controller-gateway
+rules:
+- apiGroups:
+  - ""
+  resources:
+  - secrets
+  - configmaps
+  - namespaces
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - ""
+  resources:
+  - services
+  verbs:
+  - create
+  - patch
+  - delete
+- apiGroups:
+  - networking.k8s.io
+  resources:
+  - ingresses
+  - ingressclasses
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - networking.k8s.io
+  resources:
+  - ingresses/status
+  verbs:
+  - update
+- apiGroups:
+  - gateway.networking.k8s.io
+  resources:
+  - gatewayclasses
+  - gateways
+  - listenersets
+  - httproutes
+  - grpcroutes
+  - tlsroutes
+  - tcproutes
+  - udproutes
+  - backendtlspolicies
+  - referencegrants
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - gateway.networking.k8s.io
+  resources:
+  - gatewayclasses/status
+  - gateways/status
+  - listenersets/status
+  - httproutes/status
+  - grpcroutes/status
+  - tlsroutes/status
+  - tcproutes/status
+  - udproutes/status
+  - backendtlspolicies/status
+  verbs:
+  - update
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceimports
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - apiextensions.k8s.io
+  resourceNames:
+  - gatewayclasses.gateway.networking.k8s.io
+  - gateways.gateway.networking.k8s.io
+  - listenersets.gateway.networking.k8s.io
+  - httproutes.gateway.networking.k8s.io
+  - grpcroutes.gateway.networking.k8s.io
+  - tlsroutes.gateway.networking.k8s.io
+  - tcproutes.gateway.networking.k8s.io
+  - udproutes.gateway.networking.k8s.io
+  - backendtlspolicies.gateway.networking.k8s.io
+  - referencegrants.gateway.networking.k8s.io
+  - serviceimports.multicluster.x-k8s.io
+  resources:
+  - customresourcedefinitions
+  verbs:
+  - watch
+{{- end }}

@@ -1,0 +1,23 @@
+{{- /* Generated from k8s/install by go generate. Change it there. */ -}}
+{{- if include "causeway.cleanupEvent" . }}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  annotations:
+    helm.sh/hook: {{ include "causeway.cleanupEvent" . | quote }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-weight: "1"
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/name: causeway
+    app.kubernetes.io/part-of: causeway
+  name: causeway-controller-cleanup
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: causeway-controller-cleanup
+subjects:
+- kind: ServiceAccount
+  name: causeway-controller
+  namespace: {{ .Release.Namespace | quote }}
+{{- end }}

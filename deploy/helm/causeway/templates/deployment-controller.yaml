@@ -1,0 +1,121 @@
+{{- /* Generated from k8s/install by go generate. Change it there. */ -}}
+{{- if or (.Values.gateway).enabled .Values.addressPool }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/name: causeway
+    app.kubernetes.io/part-of: causeway
+  name: causeway-controller
+  namespace: {{ .Release.Namespace | quote }}
+spec:
+  replicas: 2
+  selector:
+    matchLabels:
+      app.kubernetes.io/component: controller
+      app.kubernetes.io/name: causeway
+  strategy:
+    type: RollingUpdate
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/component: controller
+        app.kubernetes.io/name: causeway
+        app.kubernetes.io/part-of: causeway
+    spec:
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: controller
+                  app.kubernetes.io/name: causeway
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+      containers:
+      - args:
+        - controller
+        - --namespace={{ .Release.Namespace }}
+        - --etcd-endpoints={{ include "causeway.storeEndpoints" . | fromJsonArray | join "," }}
+        - --log-level={{ .Values.logLevel }}
+        - --ca=/authority/ca.crt
+        - --ca-key=/authority/ca.key
+        - --health-socket=/run/controller/health.sock
+        - --chained={{ eq .Values.mode "chained" }}
+        {{- range include "causeway.controllerArgs" . | splitList " " | compact }}
+        - {{ quote . }}
+        {{- end }}
+        command:
+        - /clustermesh
+        env:
+        {{- with .Values.apiServer.host }}
+        - name: KUBERNETES_SERVICE_HOST
+          value: {{ . | quote }}
+        - name: KUBERNETES_SERVICE_PORT
+          value: {{ $.Values.apiServer.port | quote }}
+        {{- end }}
+        image: {{ .Values.image | quote }}
+        name: controller
+        readinessProbe:
+          exec:
+            command:
+            - /clustermesh
+            - controller
+            - ready
+            - --health-socket=/run/controller/health.sock
+          periodSeconds: 10
+          timeoutSeconds: 10
+        resources:
+          requests:
+            cpu: 20m
+            memory: 64Mi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+        terminationMessagePolicy: FallbackToLogsOnError
+        volumeMounts:
+        - mountPath: /authority
+          name: authority
+          readOnly: true
+        - mountPath: /run/controller
+          name: health
+      dnsPolicy: Default
+      enableServiceLinks: false
+      hostNetwork: true
+      nodeSelector:
+        kubernetes.io/os: linux
+      priorityClassName: system-cluster-critical
+      securityContext:
+        fsGroup: 65532
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: causeway-controller
+      tolerations:
+      - effect: NoSchedule
+        key: node.kubernetes.io/not-ready
+        operator: Exists
+      - effect: NoSchedule
+        key: node.kubernetes.io/network-unavailable
+        operator: Exists
+      - effect: NoSchedule
+        key: node.cloudprovider.kubernetes.io/uninitialized
+        operator: Exists
+      - effect: NoSchedule
+        key: node-role.kubernetes.io/control-plane
+        operator: Exists
+      volumes:
+      - name: authority
+        secret:
+          defaultMode: 288
+          secretName: causeway-authority
+      - emptyDir: {}
+        name: health
+{{- end }}

@@ -1,0 +1,122 @@
+package install
+
+import (
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+)
+
+// ControllerName names the controller's ServiceAccount, roles and Deployment.
+const ControllerName = "causeway-controller"
+
+const (
+	controllerComponent = "controller"
+	// gatewayRoleName names the ClusterRole and binding that the gateway adds.
+	gatewayRoleName = "causeway-controller-gateway"
+	// controllerUID differs from the gateway proxy's, which faces the internet.
+	controllerUID = 65532
+	healthDir     = "/run/controller"
+	healthFlag    = "--health-socket=" + healthDir + "/health.sock"
+)
+
+// controllerAccess is what the controller needs even if it only runs the pool.
+// The RoleBinding comes last: if it exists, so does the rest.
+func (v values) controllerAccess() []runtime.Object {
+	role := v.storeRole()
+	role.ObjectMeta = v.meta(ControllerName, controllerComponent)
+	return []runtime.Object{
+		v.serviceAccount(ControllerName, controllerComponent),
+		v.controllerClusterRole(ControllerName, ControllerRules(false)), v.controllerClusterRoleBinding(ControllerName),
+		role, v.controllerRoleBinding(),
+	}
+}
+
+// gatewayObjects omits the GatewayClass, which a chart cannot create before its
+// CRD exists.
+func (v values) gatewayObjects() []runtime.Object {
+	return []runtime.Object{
+		v.controllerClusterRole(gatewayRoleName, gatewayRules()), v.controllerClusterRoleBinding(gatewayRoleName),
+		ingressClass().Unstructured,
+	}
+}
+
+// controllerObjects returns the objects that the gateway and the pool add.
+func (o *Options) controllerObjects() []runtime.Object {
+	if !o.hasController() {
+		return nil
+	}
+	v := o.values()
+	all := v.controllerAccess()
+	if o.Gateway.Enabled {
+		all = append(append(all, v.gatewayObjects()...), gatewayClass().Unstructured)
+	}
+	return append(all, v.controller())
+}
+
+// controller binds no port, so its replicas can share a node.
+func (v values) controller() *appsv1.Deployment {
+	pod := v.controllerPod(append([]string{healthFlag, "--chained=" + v.chained}, v.controllerArgs...))
+	pod.PriorityClassName = clusterCritical
+	pod.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{
+		PreferredDuringSchedulingIgnoredDuringExecution: []corev1.WeightedPodAffinityTerm{{Weight: 100, PodAffinityTerm: corev1.PodAffinityTerm{
+			LabelSelector: &metav1.LabelSelector{MatchLabels: selector(controllerComponent)}, TopologyKey: corev1.LabelHostname,
+		}}},
+	}}
+	pod.Volumes = append(pod.Volumes, corev1.Volume{Name: "health", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}})
+	c := &pod.Containers[0]
+	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "health", MountPath: healthDir})
+	c.ReadinessProbe = &corev1.Probe{
+		ProbeHandler:  corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{Program, "controller", "ready", healthFlag}}},
+		PeriodSeconds: 10, TimeoutSeconds: 10,
+	}
+	return &appsv1.Deployment{
+		ObjectMeta: v.meta(ControllerName, controllerComponent),
+		Spec: appsv1.DeploymentSpec{
+			Replicas: new(int32(2)),
+			Selector: &metav1.LabelSelector{MatchLabels: selector(controllerComponent)},
+			Strategy: appsv1.DeploymentStrategy{Type: appsv1.RollingUpdateDeploymentStrategyType},
+			Template: corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labels(controllerComponent)}, Spec: pod},
+		},
+	}
+}
+
+// controllerPod runs "clustermesh controller" with access to etcd.
+func (v values) controllerPod(args []string) corev1.PodSpec {
+	pod := v.unprivilegedPod("controller", append([]string{
+		"controller", "--namespace=" + v.namespace, "--etcd-endpoints=" + v.storeURLs, "--log-level=" + v.logLevel,
+		"--ca=" + authorityDir + "/" + authorityCert, "--ca-key=" + authorityDir + "/" + authorityKey,
+	}, args...))
+	pod.Volumes = []corev1.Volume{{Name: "authority", VolumeSource: corev1.VolumeSource{
+		Secret: &corev1.SecretVolumeSource{SecretName: AuthorityName, DefaultMode: new(int32(0o440))},
+	}}}
+	// Without subPath, a replaced CA reaches the running pod.
+	pod.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "authority", MountPath: authorityDir, ReadOnly: true}}
+	return pod
+}
+
+// unprivilegedPod runs a command with the controller's ServiceAccount. It uses
+// the host network, so that it depends on neither agents nor network policy.
+func (v values) unprivilegedPod(name string, args []string) corev1.PodSpec {
+	id := new(int64(controllerUID))
+	return corev1.PodSpec{
+		ServiceAccountName: ControllerName, HostNetwork: true, DNSPolicy: corev1.DNSDefault, EnableServiceLinks: new(false),
+		Tolerations: storeTolerations, NodeSelector: map[string]string{corev1.LabelOSStable: "linux"},
+		SecurityContext: &corev1.PodSecurityContext{
+			RunAsNonRoot: new(true), RunAsUser: id, RunAsGroup: id, FSGroup: id,
+			SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
+		},
+		Containers: []corev1.Container{{
+			Name: name, Image: v.image, Command: []string{Program}, Args: args, Env: v.apiEnv(),
+			SecurityContext: &corev1.SecurityContext{
+				AllowPrivilegeEscalation: new(false), ReadOnlyRootFilesystem: new(true),
+				Capabilities: &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}},
+			},
+			Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{
+				corev1.ResourceCPU: resource.MustParse("20m"), corev1.ResourceMemory: resource.MustParse("64Mi"),
+			}},
+			TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
+		}},
+	}
+}

@@ -1,0 +1,184 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
+
+	"causeway/gateway"
+)
+
+// Agents keep serving routes while the controller is down. To turn the gateway
+// off, a Job therefore has to delete what the controller wrote.
+const (
+	cleanupName      = "causeway-controller-cleanup"
+	cleanupComponent = "cleanup"
+	// jobSeconds bounds a Job, including the time to pull its image.
+	jobSeconds = 240
+)
+
+// errCleanup means that the cleanup Job ran out of attempts or time.
+var errCleanup = errors.New("the controller's routes and addresses could not be removed")
+
+// cleanupJob deletes the routes and generated Services. It also releases the
+// pool's addresses, unless args name a pool that stays in use.
+func (v values) cleanupJob(args []string, init ...corev1.Container) entry {
+	pod := v.controllerPod(append([]string{"--remove"}, args...))
+	pod.InitContainers = init
+	return v.job(cleanupName, cleanupComponent, pod)
+}
+
+func (v values) job(name, component string, pod corev1.PodSpec) entry {
+	pod.RestartPolicy = corev1.RestartPolicyNever
+	template, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&corev1.PodTemplateSpec{
+		ObjectMeta: metav1.ObjectMeta{Labels: labels(component)}, Spec: pod,
+	})
+	utilruntime.Must(err) // It converts Kubernetes' own type.
+	job := ofKind("batch/v1", "Job")
+	job.SetNamespace(v.namespace)
+	job.SetName(name)
+	job.SetLabels(labels(component))
+	job.Object["spec"] = map[string]any{
+		"template": template, "backoffLimit": int64(2), "activeDeadlineSeconds": int64(jobSeconds), "ttlSecondsAfterFinished": int64(600),
+	}
+	return job
+}
+
+// retire removes the gateway or the whole controller if the installed options
+// have it and the wanted ones do not. It runs before the new options are stored,
+// so that a repeated command finishes an interrupted one.
+func (c *Cluster) retire(ctx context.Context, has *Options, wanted Options, s Settings) error {
+	if has == nil {
+		return nil
+	}
+	gone, err := surplus(*has, wanted)
+	if err != nil || len(gone) == 0 {
+		return err
+	}
+	if s.DryRun {
+		for _, e := range gone {
+			s.Report(Step{Object: e.String(), Did: Deleted})
+		}
+		return nil
+	}
+	if err := c.cleanUp(ctx, has.values(), wanted.AddressPool, s.Report); err != nil {
+		return fmt.Errorf("%w; the controller is stopped: fix the cause and repeat this command", err)
+	}
+	for _, e := range gone {
+		if err := c.delete(ctx, e, s.Report); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// surplus returns the controller's objects that are no longer wanted, in the
+// order of deletion.
+func surplus(has, wanted Options) ([]entry, error) {
+	old, err := entries(withKinds(has.controllerObjects()))
+	if err != nil {
+		return nil, err
+	}
+	kept, err := entries(withKinds(wanted.controllerObjects()))
+	slices.Reverse(old)
+	return slices.DeleteFunc(old, func(e entry) bool {
+		return slices.ContainsFunc(kept, func(k entry) bool { return k.String() == e.String() })
+	}), err
+}
+
+// cleanUp stops the controller and runs the cleanup Job. It does nothing if the
+// controller's permissions are already gone.
+func (c *Cluster) cleanUp(ctx context.Context, v values, keptPool []string, report func(Step)) error {
+	all, err := entries(withKinds([]runtime.Object{v.controllerRoleBinding(), v.controller(), v.cleanupJob(poolArgs(keptPool)).Unstructured}))
+	if err != nil {
+		return err
+	}
+	binding, controller, job := all[0], all[1], all[2]
+	if _, err := c.of(binding).Get(ctx, binding.GetName(), metav1.GetOptions{}); apierrors.IsNotFound(err) {
+		return nil
+	} else if err != nil {
+		return c.explain(binding, err)
+	}
+	for _, e := range []entry{controller, job} { // An earlier attempt may have left its Job.
+		if err := c.delete(ctx, e, report); err != nil {
+			return err
+		}
+	}
+	if err := c.apply(ctx, []entry{job}, true, false, report); err != nil {
+		return err
+	}
+	return errors.Join(c.waitForJob(ctx, job, report), c.delete(ctx, job, report))
+}
+
+// waitForJob returns errCleanup, with the last known cause, if the Job fails.
+func (c *Cluster) waitForJob(ctx context.Context, job entry, report func(Step)) error {
+	// A Job that runs out of time deletes its pods, and the cause with them.
+	cause := ""
+	err := c.waitFor(ctx, job, func(s Step) {
+		if s.Did == Waiting {
+			cause = s.Text
+		}
+		report(s)
+	})
+	if errors.Is(err, errCleanup) && cause != "" {
+		return fmt.Errorf("%w (%s)", err, cause)
+	}
+	return err
+}
+
+func jobProgress(job *unstructured.Unstructured) (text string, done bool, err error) {
+	if _, complete := condition(job, "Complete"); complete {
+		return "completed", true, nil
+	}
+	if message, failed := condition(job, "Failed"); failed {
+		return "", false, fmt.Errorf("%w: %s: %s", errCleanup, entry{job}, cmp.Or(message, "failed"))
+	}
+	return "not completed", false, nil
+}
+
+// condition reports whether a status condition is true, and its message.
+func condition(object *unstructured.Unstructured, kind string) (message string, holds bool) {
+	conditions, _, _ := unstructured.NestedSlice(object.Object, "status", "conditions")
+	for _, c := range conditions {
+		if fields, _ := c.(map[string]any); fields["type"] == kind {
+			message, _ = fields["message"].(string)
+			return message, fields["status"] == "True"
+		}
+	}
+	return "", false
+}
+
+// uninstallController cleans up after the controller. A broken installation
+// must remain removable, so a failed Job is only a warning.
+func (c *Cluster) uninstallController(ctx context.Context, v values, report func(Step)) error {
+	err := c.cleanUp(ctx, v, nil, report)
+	if !errors.Is(err, errCleanup) {
+		return err
+	}
+	report(Step{Object: "routes", Did: Left, Text: "warning: " + err.Error()})
+	services, err := listObjects[corev1.Service](ctx, c, metav1.NamespaceAll, metav1.ListOptions{
+		LabelSelector: gateway.LabelServiceProxy + "=" + gateway.ServiceProxyName,
+	})
+	if err != nil {
+		return fmt.Errorf("listing generated Services at %s: %w", c.host, err)
+	}
+	for i := range services {
+		e, err := asEntry(&services[i])
+		if err == nil {
+			err = c.delete(ctx, e, report)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

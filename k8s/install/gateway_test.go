@@ -1,0 +1,159 @@
+package install
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"causeway/internal/testenv"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+)
+
+func TestGatewayOptionsAreValidated(t *testing.T) {
+	for _, c := range []struct {
+		gateway Gateway
+		pool    []string
+		want    string
+	}{
+		{gateway: Gateway{Enabled: true, Addresses: "nodes", IngressMode: "dedicated"}, pool: []string{"192.0.2.10-192.0.2.20"}},
+		{pool: []string{"2001:db8::/120"}},
+		{gateway: Gateway{Enabled: true, Addresses: "node"}, want: `--gateway-addresses "node"`},
+		{gateway: Gateway{Enabled: true, IngressMode: "own"}, want: `--ingress-mode "own"`},
+		{gateway: Gateway{IngressMode: "shared"}, want: "require --gateway"},
+		{pool: []string{"192.0.2.20-192.0.2.10"}, want: "--address-pool: "},
+		{pool: []string{"10.1.2.0/24"}, want: "overlaps the cluster's CIDR 10.1.0.0/16"},
+		{pool: []string{"10.95.255.0-10.97.0.0"}, want: "overlaps the cluster's CIDR 10.96.0.0/16"},
+	} {
+		o := testOptions()
+		o.Gateway, o.AddressPool = c.gateway, c.pool
+		if err := o.Check(); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+// The previous release's CLI rejects stored options that it does not know.
+func TestUnusedGatewayIsNotStored(t *testing.T) {
+	o := testOptions()
+	o.AddressPool = []string{}
+	objects, err := Objects(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	stored := objects[1].(*corev1.ConfigMap).Data[optionsKey]
+	if stored == "" || strings.Contains(stored, "gateway") || strings.Contains(stored, "addressPool") {
+		t.Errorf("stored options:\n%s", stored)
+	}
+}
+
+func TestOnlyTheGatewayReadsSecrets(t *testing.T) {
+	for _, rule := range slices.Concat(AgentRules(), ControllerRules(false)) {
+		if slices.Contains(rule.Resources, "secrets") || slices.Contains(rule.Resources, "*") {
+			t.Errorf("%v", rule)
+		}
+	}
+}
+
+func TestRulesNameTheEmbeddedCRDs(t *testing.T) {
+	all, err := parseDefinitions(GatewayCRDs())
+	if err != nil {
+		t.Fatal(err)
+	}
+	var names []string
+	for _, e := range all {
+		names = append(names, e.GetName())
+	}
+	if want := slices.Sorted(slices.Values(gatewayCRDNames())); !slices.Equal(names, want) {
+		t.Errorf("embedded %q, want %q", names, want)
+	}
+}
+
+func TestControllerProgress(t *testing.T) {
+	for _, c := range []struct {
+		replicas, updated, ready int64
+		done                     bool
+	}{{2, 2, 2, true}, {2, 2, 1, false}, {3, 2, 2, false}, {3, 1, 3, false}} {
+		_, done, err := progress(&unstructured.Unstructured{Object: map[string]any{
+			"kind": "Deployment", "spec": map[string]any{"replicas": int64(2)},
+			"status": map[string]any{"replicas": c.replicas, "updatedReplicas": c.updated, "readyReplicas": c.ready},
+		}})
+		if done != c.done || err != nil {
+			t.Errorf("%+v: %t, %v", c, done, err)
+		}
+	}
+}
+
+func TestGatewayCRDOwnership(t *testing.T) {
+	testenv.Release(t, testenv.Install)
+	c, err := openTest(startControlPlane(t).admin)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx := t.Context()
+	crds, err := parseDefinitions(GatewayCRDs())
+	if err != nil {
+		t.Fatal(err)
+	}
+	crd := func(resource string) entry {
+		return crds[slices.IndexFunc(crds, func(e entry) bool { return e.GetName() == resource+"."+gatewayGroup })]
+	}
+	var steps did
+	report := func(s Step) { steps = append(steps, s) }
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	version := func(e entry) string {
+		t.Helper()
+		has, err := c.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
+		if apierrors.IsNotFound(err) {
+			return "missing"
+		}
+		must(nil, err)
+		return has.GetAnnotations()[bundleVersionAnnotation]
+	}
+	current := crd("gateways").GetAnnotations()[bundleVersionAnnotation]
+	for _, before := range []struct{ resource, manager, version string }{
+		{"referencegrants", "istio", "v1.2.0"}, {"tcproutes", FieldManager, "v1.99.0"}, {"udproutes", FieldManager, "v1.5.0"},
+	} {
+		e := entry{crd(before.resource).DeepCopy()}
+		annotations := e.GetAnnotations()
+		annotations[bundleVersionAnnotation] = before.version
+		e.SetAnnotations(annotations)
+		must(c.of(e).Apply(ctx, e.GetName(), e.Unstructured, metav1.ApplyOptions{FieldManager: before.manager}))
+	}
+	want := func(when string, versions map[string]string) {
+		t.Helper()
+		for resource, want := range versions {
+			if got := version(crd(resource)); got != want {
+				t.Errorf("%s: %s is %s, want %s", when, resource, got, want)
+			}
+		}
+	}
+
+	o := testOptions()
+	o.Gateway.Enabled = true
+	must(nil, c.Install(ctx, o, Settings{Report: report, DryRun: true}))
+	want("after a dry run", map[string]string{"gateways": "missing", "udproutes": "v1.5.0"})
+	must(nil, c.Install(ctx, o, Settings{Report: report}))
+	want("installed", map[string]string{"gateways": current, "referencegrants": "v1.2.0", "tcproutes": "v1.99.0", "udproutes": current})
+	must(c.of(gatewayClass()).Get(ctx, "causeway", metav1.GetOptions{}))
+
+	other := gatewayClass()
+	other.SetName("other")
+	other.Object["spec"] = map[string]any{"controllerName": "example.com/gateway"}
+	must(c.of(other).Create(ctx, other.Unstructured, metav1.CreateOptions{}))
+	must(nil, c.removeDefinitions(ctx, true, report))
+	want("purged while another controller uses them", map[string]string{"gateways": current, "gatewayclasses": current})
+	must(nil, errors.Join(c.delete(ctx, other, report), c.removeDefinitions(ctx, false, report)))
+	want("uninstalled", map[string]string{"gateways": current})
+	must(nil, c.removeDefinitions(ctx, true, report))
+	want("purged", map[string]string{"gateways": "missing", "referencegrants": "v1.2.0"})
+}

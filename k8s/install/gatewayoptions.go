@@ -1,0 +1,74 @@
+package install
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"causeway/controller/pool"
+	"causeway/gateway"
+)
+
+// Values of [Gateway.IngressMode].
+const (
+	IngressShared    = "shared"
+	IngressDedicated = "dedicated"
+)
+
+// Gateway configures Gateway API and Ingress. The zero value disables them and
+// is not stored, because older CLIs reject options that they do not know.
+type Gateway struct {
+	Enabled bool `json:"enabled,omitempty"`
+	// Addresses is how clients reach a Gateway by default. Empty means
+	// [gateway.LoadBalancer].
+	Addresses gateway.AddressMode `json:"addresses,omitempty"`
+	// IngressMode is whether Ingresses share a load balancer by default. Empty
+	// means IngressShared.
+	IngressMode string `json:"ingressMode,omitempty"`
+}
+
+// hasController reports whether the installation needs the controller.
+func (o *Options) hasController() bool { return o.Gateway.Enabled || len(o.AddressPool) > 0 }
+
+func (o *Options) checkGateway() error {
+	g := o.Gateway
+	switch {
+	case !slices.Contains([]gateway.AddressMode{"", gateway.LoadBalancer, gateway.Nodes}, g.Addresses):
+		return fmt.Errorf("--gateway-addresses %q: want %s or %s", g.Addresses, gateway.LoadBalancer, gateway.Nodes)
+	case !slices.Contains([]string{"", IngressShared, IngressDedicated}, g.IngressMode):
+		return fmt.Errorf("--ingress-mode %q: want %s or %s", g.IngressMode, IngressShared, IngressDedicated)
+	case !g.Enabled && g != Gateway{}:
+		return errors.New("--gateway-addresses and --ingress-mode require --gateway")
+	}
+	if _, err := pool.Parse(o.AddressPool); err != nil {
+		return fmt.Errorf("--address-pool: %w", err)
+	}
+	for _, cidr := range texts(slices.Concat(o.PodCIDRs, o.ServiceCIDRs)) {
+		// Parse rejects overlapping entries.
+		_, alone := pool.Parse([]string{cidr})
+		if _, err := pool.Parse(append(slices.Clone(o.AddressPool), cidr)); err != nil && alone == nil {
+			return fmt.Errorf("--address-pool overlaps the cluster's CIDR %s: use free addresses of the nodes' network", cidr)
+		}
+	}
+	return nil
+}
+
+// controllerArgs returns the controller's flags for the gateway and the pool.
+func (o *Options) controllerArgs() (args []string) {
+	if o.Gateway.Enabled {
+		g := o.Gateway
+		setDefault(&g.Addresses, gateway.LoadBalancer)
+		setDefault(&g.IngressMode, IngressShared)
+		args = []string{"--gateway", "--gateway-addresses=" + string(g.Addresses), "--ingress-mode=" + g.IngressMode}
+	}
+	return append(args, poolArgs(o.AddressPool)...)
+}
+
+const poolFlag = "--address-pool="
+
+func poolArgs(entries []string) (args []string) {
+	for _, entry := range entries {
+		args = append(args, poolFlag+entry)
+	}
+	return args
+}
