@@ -162,6 +162,18 @@ tasks:
     dir: testbed/e2e
     cmd: go test -count 1 -vet=off -tags promises -parallel 2 -timeout 3h -v -run '^TestPolicySuite{{.CLI_ARGS}}'
 
+  test:gateway:
+    desc: "The Gateway API conformance suite: all profiles and features, from a host outside the cluster (root)"
+    summary: |
+      Prints the results of each profile, the number of extended HTTP features, and the end of each
+      failed test's log.
+
+      By name, a regular expression:  go tool task test:gateway -- 'HTTPRouteRetry|^Mesh'
+    dir: testbed/e2e
+    cmd: |
+      set -- {{.CLI_ARGS}}
+      CAUSEWAY_SPECS="$*" go test -count 1 -timeout 2h -v -run '^TestKubernetesGatewayConformance$'
+
   test:clients:
     desc: "What real clients see of real servers through the L7 proxy, beside what they see without it"
     summary: |
@@ -196,6 +208,7 @@ tasks:
       # A module of its own; with the flags that it is built with, so that nothing is compiled again.
       - cd testbed/kubernetes && CGO_ENABLED=0 go vet -trimpath ./...
       - cd deploy/package && go vet .
+      - cd testbed/gatewaysuite && go vet ./...
 
   gen:
     desc: Compile the BPF programs, the Go types of their maps, and the API between clusters, and write the Helm chart and the references in docs/use
@@ -255,6 +268,7 @@ tasks:
       - go mod tidy -diff
       - cd testbed/kubernetes && go mod tidy -diff
       - cd deploy/package && go mod tidy -diff
+      - cd testbed/gatewaysuite && go mod tidy -diff
       - |
         tar --exclude=./.git --exclude=./.task -cf - . | tar -xf - -C "$COPY"
         (cd "$COPY" && go generate ./...)

@@ -30,12 +30,19 @@ var bareKubernetesDir = filepath.Join(os.TempDir(), "cw-bare-test")
 // as those that people make with defaults do.
 func bareBed(t *testing.T, nodes int, network testbed.Network) *kube {
 	t.Helper()
+	return ownKubernetes(t, testbed.Options{Dir: bareKubernetesDir, Clusters: []string{"east", "west"}, Nodes: nodes, Bare: true, SameRanges: true, Network: network})
+}
+
+// ownKubernetes brings up a Kubernetes test-bed for one test.
+func ownKubernetes(t *testing.T, o testbed.Options) *kube {
+	t.Helper()
 	needKubernetes(t)
 	program, err := realBinary()
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := testbed.Up(t.Context(), testbed.Options{Dir: bareKubernetesDir, Clusters: []string{"east", "west"}, Nodes: nodes, Binary: program, Kubernetes: true, Bare: true, SameRanges: true, Network: network, Ephemeral: true, Timeout: kubernetesUpWait})
+	o.Binary, o.Kubernetes, o.Ephemeral, o.Timeout = program, true, true, kubernetesUpWait
+	b, err := testbed.Up(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,12 +51,12 @@ func bareBed(t *testing.T, nodes int, network testbed.Network) *kube {
 		defer cancel()
 		s, err := b.State()
 		if err == nil {
-			err = host.KillCgroup(ctx, s.CgroupRoot) // nobody says goodbye
+			err = host.KillCgroup(ctx, s.CgroupRoot) // faster than a graceful shutdown
 		}
 		if err := errors.Join(err, b.Down(ctx)); err != nil {
 			t.Error(err)
 		}
-		if left, err := testbed.Leftovers(bareKubernetesDir); len(left) > 0 || err != nil {
+		if left, err := testbed.Leftovers(o.Dir); len(left) > 0 || err != nil {
 			t.Errorf("left of the bed: %v, %v", left, err)
 		}
 	})
@@ -369,8 +376,9 @@ type auditEvent struct {
 	ResponseStatus struct{ Code int }
 }
 
-// unusedRights returns what an installation's ServiceAccounts may and have never done. What they were denied fails the test.
-func (k *kube) unusedRights(cluster string) (unused []string) {
+// auditedRights returns the permissions that an installation's ServiceAccounts
+// have used. A denied request fails the test.
+func (k *kube) auditedRights(cluster string) map[string]bool {
 	k.Helper()
 	used := map[string]bool{}
 	log, err := os.Open(k.bed.AuditLog(cluster))
@@ -403,6 +411,13 @@ func (k *kube) unusedRights(cluster string) (unused []string) {
 	if err := lines.Err(); err != nil {
 		k.Fatal(err)
 	}
+	return used
+}
+
+// unusedRights returns the permissions that they have never used.
+func (k *kube) unusedRights(cluster string) (unused []string) {
+	k.Helper()
+	used := k.auditedRights(cluster)
 	var roles struct {
 		Items []struct {
 			Metadata struct{ Name string }

@@ -22,13 +22,16 @@ type test struct {
 	area   testenv.Area
 }
 
+// gatewaySuite's test is a program that tests in testbed/e2e run.
+const gatewaySuite = "testbed/gatewaysuite"
+
 // inventory finds the tests of all modules, whatever their build tags.
 func inventory(root fs.FS) (tests []test, err error) {
 	err = fs.WalkDir(root, ".", func(name string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && name != "." && (d.Name()[0] == '.' || d.Name() == "testdata"):
+		case d.IsDir() && name != "." && (d.Name()[0] == '.' || d.Name() == "testdata" || name == gatewaySuite):
 			return fs.SkipDir
 		case !strings.HasSuffix(name, "_test.go"):
 			return nil
