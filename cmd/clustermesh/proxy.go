@@ -49,6 +49,9 @@ then drops root privileges before it accepts a connection.`,
 				return usageError("--listeners: want the number of listening sockets that are inherited, 1 or more")
 			}
 			cfg.File, cfg.Standalone = standalone, standalone != ""
+			if cfg.Gateway {
+				cfg.Limits = exchange.GatewayLimits()
+			}
 			if cfg.Gateway && !cfg.Standalone {
 				if err := confineGateway(&cfg); err != nil {
 					return err
