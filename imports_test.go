@@ -77,7 +77,7 @@ var layers = []layer{
 		tests: []string{"kvstore", "identity/pki", "testbed/port"}}, // A real API server has an etcd, and certificates.
 	{folder: "k8s/internal/crdwatch", why: "it only waits for a CRD"},
 	{folder: "k8s/internal/watch", may: []string{"k8s/internal/crdwatch"}, why: "it only lists and watches"},
-	{folder: "k8s/objects", may: []string{"k8s/internal/watch"}, why: "it caches and writes objects, whatever they mean"},
+	{folder: "k8s/objects", may: []string{"k8s/internal/crdwatch", "k8s/internal/watch"}, why: "it caches and writes objects, whatever they mean"},
 	{folder: "k8s/relay", may: []string{"k8s/internal/watch"}, why: "it carries bytes; whose they are is for others"},
 	{folder: "k8s/install", may: []string{"identity", "identity/pki", "lb", "agent/api", "clustermesh/peering", "k8s", "k8s/relay", "gateway", "controller/pool"}, why: "it makes Kubernetes' objects, of what agents and stores are told by flags and files",
 		tests: []string{"clustermesh/table", "kvstore", "testbed/port"}}, // An API server has an etcd.

@@ -30,7 +30,8 @@ type Config struct {
 	// service account is used.
 	Kubeconfig, Context string
 	Etcd                Etcd
-	// Gateway enables Gateway API and Ingress. Its InPool is set from Pool.
+	// Gateway enables Gateway API and Ingress. The controller sets its InPool
+	// and BundleVersion.
 	Gateway *gateway.Config
 	// Pool holds the addresses for LoadBalancer Services. It may be empty.
 	Pool pool.Pool

@@ -22,7 +22,8 @@ type gateways struct {
 	placeholders map[routing.ID]types.UID
 }
 
-func newGateways(cfg gateway.Config, p pool.Pool) *gateways {
+func newGateways(cfg gateway.Config, p pool.Pool, bundle string) *gateways {
+	cfg.BundleVersion = bundle
 	if !p.Empty() {
 		cfg.InPool = p.Contains
 	}

@@ -39,12 +39,14 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	// Without a pool, this task only takes back what an earlier pool assigned.
 	addresses := newAddresses(c.Pool)
 	tasks := []task{addresses}
+	bundle := c.api.BundleVersion()
 	if c.Gateway != nil {
-		tasks = append(tasks, newGateways(*c.Gateway, c.Pool))
+		tasks = append(tasks, newGateways(*c.Gateway, c.Pool, bundle))
 	}
 	reminder := time.NewTicker(reminderInterval)
 	defer reminder.Stop()
-	for {
+	// Upgraded CRDs need a new translator, and so a new term.
+	for bundle == c.api.BundleVersion() {
 		changed := feed.Take()
 		var rows []routing.Change
 		var writes []func(*objects.Writer)
@@ -64,4 +66,5 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 			return nil
 		}
 	}
+	return nil
 }

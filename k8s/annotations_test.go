@@ -25,7 +25,7 @@ func TestUnimplementedCiliumAnnotations(t *testing.T) {
 		"service.cilium.io/forwarding-mode": "dsr", "service.cilium.io/lb-algorithm": "maglev",
 		"service.cilium.io/node": "edge", "service.cilium.io/node-selector": "role=edge",
 		"service.cilium.io/proxy-delegation": "none", "service.cilium.io/src-ranges-policy": "deny",
-		"service.cilium.io/type": "LoadBalancer", "lbipam.cilium.io/ips": "192.0.2.1",
+		"service.cilium.io/type": "LoadBalancer", "lbipam.cilium.io/sharing-key": "edge",
 	} {
 		s := annotatedService(others)
 		s.Annotations[key] = value
@@ -36,6 +36,14 @@ func TestUnimplementedCiliumAnnotations(t *testing.T) {
 		if d, err := convert(s); err != nil || !d.Global || !maps.Equal(d.Annotations, others) || len(d.Warnings) != 1 {
 			t.Errorf("%s in a manifest: %+v, %v", key, d, err)
 		}
+	}
+}
+
+func TestPoolAnnotationsAreAccepted(t *testing.T) {
+	s := annotatedService(map[string]string{lb.AnnotationGlobal: "true", "causeway.io/load-balancer-ips": "192.0.2.1", "lbipam.cilium.io/ips": "192.0.2.1"})
+	slimService(s)
+	if row, remarks, _ := serviceRow(s, nil); !row.Global || len(row.Annotations) != 1 || remarks != nil {
+		t.Errorf("%+v, %v", row, remarks)
 	}
 }
 

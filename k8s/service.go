@@ -212,10 +212,16 @@ func annotate(row *lb.Service, annotations map[string]string, former *lb.Service
 	return remarks
 }
 
+// poolAnnotations request addresses from the pool. Only the controller reads them.
+var poolAnnotations = []string{"causeway.io/load-balancer-ips", "lbipam.cilium.io/ips", "io.cilium/lb-ipam-ips"}
+
 // ourAnnotations are those that mean something to Causeway, or are meant to.
 func ourAnnotations(annotations map[string]string) map[string]string {
 	var ours map[string]string
 	for key, value := range annotations {
+		if slices.Contains(poolAnnotations, key) {
+			continue
+		}
 		if strings.HasPrefix(key, "service.cilium.io/") || strings.HasPrefix(key, "io.cilium/") || strings.HasPrefix(key, "causeway.io/") ||
 			strings.HasPrefix(key, "lbipam.cilium.io/") {
 			if ours == nil {

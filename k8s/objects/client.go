@@ -21,8 +21,10 @@ import (
 	apiwatch "k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/rest"
 	"k8s.io/klog/v2"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"causeway/internal/routing"
+	"causeway/k8s/internal/crdwatch"
 	"causeway/k8s/internal/watch"
 )
 
@@ -43,8 +45,9 @@ type Client struct {
 	cfg       Config
 	resources map[string]*resource // by kind
 
-	mu   sync.Mutex
-	feed *Feed
+	mu     sync.Mutex
+	feed   *Feed
+	bundle string
 }
 
 // resource is one kind's cache, and its reflector's store.
@@ -105,7 +108,26 @@ func (c *Client) Run(ctx context.Context) {
 		}
 		tasks.Go(func() { watch.Run(ctx, k, r) })
 	}
+	if c.cfg.Gateway {
+		tasks.Go(func() { crdwatch.Follow(ctx, c.core(), "gatewayclasses."+gatewayv1.GroupName, c.noteBundle, func() {}) })
+	}
 	tasks.Wait()
+}
+
+// BundleVersion returns the Gateway API release that the GatewayClass CRD is
+// from, or "" if that is unknown. A change makes the feed ready.
+func (c *Client) BundleVersion() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.bundle
+}
+
+func (c *Client) noteBundle(crd *metav1.ObjectMeta) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.bundle = crd.Annotations[gatewayv1.GroupName+"/bundle-version"]; c.feed != nil {
+		c.feed.signal()
+	}
 }
 
 // Problem returns why the cache is incomplete or may be stale, or nil.

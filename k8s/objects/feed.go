@@ -63,10 +63,14 @@ func (r *resource) set(id routing.ID, o Object) {
 	}
 	if f := r.c.feed; f != nil {
 		f.changed[id] = o
-		select {
-		case f.ready <- struct{}{}:
-		default:
-		}
+		f.signal()
+	}
+}
+
+func (f *Feed) signal() {
+	select {
+	case f.ready <- struct{}{}:
+	default:
 	}
 }
 

@@ -40,7 +40,7 @@ func Retry[T any](ctx context.Context, client rest.Interface, name string, try f
 	changed, interrupted, done := make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{})
 	go func() {
 		defer close(done)
-		keepWatching(ctx, client, name, changed, interrupted)
+		Follow(ctx, client, name, func(*metav1.ObjectMeta) { signal(changed) }, func() { signal(interrupted) })
 	}()
 	defer func() { cancel(); <-done }()
 
@@ -64,18 +64,19 @@ func Retry[T any](ctx context.Context, client rest.Interface, name string, try f
 	return result, err
 }
 
-// keepWatching signals each new version of the CRD, and each end of the watch.
-func keepWatching(ctx context.Context, client rest.Interface, name string, changed, interrupted chan<- struct{}) {
+// Follow calls changed for each new version of the CRD, and interrupted at each
+// end of the watch, until ctx ends.
+func Follow(ctx context.Context, client rest.Interface, name string, changed func(*metav1.ObjectMeta), interrupted func()) {
 	version, delay := "", firstRetry
 	for {
 		start := time.Now()
-		err := watchOnce(ctx, client, name, func(v string) {
-			if v != version {
-				version = v
-				signal(changed)
+		err := watchOnce(ctx, client, name, func(crd *metav1.ObjectMeta) {
+			if crd.ResourceVersion != version {
+				version = crd.ResourceVersion
+				changed(crd)
 			}
 		})
-		signal(interrupted)
+		interrupted()
 		switch {
 		case apierrors.IsForbidden(err), apierrors.IsNotFound(err):
 			delay = max(delay, lastRetry/8)
@@ -91,8 +92,8 @@ func keepWatching(ctx context.Context, client rest.Interface, name string, chang
 	}
 }
 
-// watchOnce reports the CRD's resource versions, starting with the current one.
-func watchOnce(ctx context.Context, client rest.Interface, name string, seen func(version string)) error {
+// watchOnce reports the CRD's versions, starting with the current one.
+func watchOnce(ctx context.Context, client rest.Interface, name string, seen func(*metav1.ObjectMeta)) error {
 	body, err := client.Get().AbsPath("/apis/apiextensions.k8s.io/v1/customresourcedefinitions").
 		Param("watch", "true").Param("resourceVersion", "0").Param("fieldSelector", "metadata.name="+name).
 		SetHeader("Accept", metadataOnly).Stream(ctx)
@@ -110,7 +111,7 @@ func watchOnce(ctx context.Context, client rest.Interface, name string, seen fun
 		}
 		switch event.Type {
 		case watch.Added, watch.Modified:
-			seen(event.Object.ResourceVersion)
+			seen(&event.Object.ObjectMeta)
 		case watch.Error:
 			return errors.New("the API server ended the watch")
 		}
