@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -58,8 +59,6 @@ var (
 	// portClaims has the requests for a port, which is the part, on an address,
 	// which is the ID's name, or on the nodes.
 	portClaims = newTopic[age]("port claims")
-	// nodeAddresses has each node's addresses, under the zero ID.
-	nodeAddresses = newTopic[[]netip.Addr]("node addresses")
 )
 
 func portName(protocol lb.Protocol, number uint16) string {
@@ -84,17 +83,26 @@ func (r *run) onNodes(b *balancerRequest) bool {
 	return b.settings.mode == Nodes
 }
 
+var theNodes = routing.ID{Kind: "the nodes"}
+
 // places returns where a load balancer's ports may conflict with another's.
 func (r *run) places(b *balancerRequest) (places []routing.ID) {
 	if r.onNodes(b) {
-		return []routing.ID{{Kind: "the nodes"}}
+		return []routing.ID{theNodes}
 	}
 	addresses := b.addresses
 	if !r.cfg.Standalone {
 		addresses = r.assignment(b).addresses
 	}
 	for _, a := range addresses {
-		places = append(places, routing.ID{Kind: "address ", Name: a.String()})
+		place := routing.ID{Kind: "address ", Name: a.String()}
+		// Some load balancers, such as that of k3s, assign the nodes' own addresses.
+		if r.isNodeAddress(a) {
+			place = theNodes
+		}
+		if !slices.Contains(places, place) {
+			places = append(places, place)
+		}
 	}
 	return places
 }
@@ -106,44 +114,24 @@ func provideBalancer(r *run, id routing.ID) {
 		ProxyProtocol: b.settings.proxyProtocol, TrustedProxies: b.settings.trustedProxies,
 		TrustedHops: b.settings.trustedHops, SourceRanges: b.settings.sourceRanges,
 	}
-	var out balancer
 	var assigned assignment
 	if !r.cfg.Standalone {
 		assigned = r.assignment(&b)
 	}
+	out := r.provideAddresses(&b, assigned, row)
 	places := r.places(&b)
+	out.unavailable = map[string]string{}
 	for _, p := range b.ports {
 		name := portName(p.Protocol, p.Number)
 		if why := r.portConflict(&b, places, p); why != "" {
-			if out.unavailable == nil {
-				out.unavailable = map[string]string{}
-			}
 			out.unavailable[name] = why
 			continue
 		}
 		p.NodePort = assigned.nodePorts[name]
 		row.Ports = append(row.Ports, p)
 	}
-	switch {
-	case row.OnNodes:
-		out.addresses, out.problem = r.addressesOnNodes(&b)
-	case r.cfg.Standalone:
-		row.Addresses, out.addresses = b.addresses, b.addresses
-		rows.publish(r, id, string(routing.Announcements), routing.Change{Announcement: &routing.Announcement{ID: id, Addresses: b.addresses}})
-	case b.serviceType == corev1.ServiceTypeNodePort:
-		out.addresses, out.problem = r.addressesOnNodes(&b)
-	case b.serviceType == corev1.ServiceTypeClusterIP:
-		out.addresses = assigned.clusterIPs
-	default:
-		// Only what a load balancer assigned is served, whatever was requested.
-		row.Addresses = assigned.delivered
-		out.addresses, out.hostnames, out.problem = r.assignedAddresses(&b, assigned)
-	}
 	if !r.cfg.Standalone {
-		row.Addresses, row.ClusterIPs = slices.Concat(row.Addresses, assigned.clusterIPs), assigned.clusterIPs
-		if p := r.generateService(&b); p != nil {
-			out.problem = p
-		}
+		out.problem = cmp.Or(r.generateService(&b), out.problem)
 	}
 	if err := r.row(routing.Change{Gateway: row}); err != nil {
 		out.problem = problemf(gatewayv1.GatewayReasonInvalid, "%v", err)
@@ -151,10 +139,36 @@ func provideBalancer(r *run, id routing.ID) {
 	balancers.publish(r, id, "", out)
 }
 
+// provideAddresses sets the row's addresses, and returns those of the status.
+func (r *run) provideAddresses(b *balancerRequest, assigned assignment, row *routing.Gateway) (out balancer) {
+	switch {
+	case r.cfg.Standalone && !row.OnNodes:
+		row.Addresses, out.addresses = b.addresses, b.addresses
+		if virtual := slices.DeleteFunc(slices.Clone(b.addresses), r.isNodeAddress); len(virtual) > 0 {
+			rows.publish(r, row.ID, string(routing.Announcements), routing.Change{Announcement: &routing.Announcement{ID: row.ID, Addresses: virtual}})
+		}
+	case row.OnNodes || b.serviceType == corev1.ServiceTypeNodePort:
+		out.addresses, out.problem = r.addressesOnNodes(b)
+	case b.serviceType == corev1.ServiceTypeClusterIP:
+		out.addresses = assigned.clusterIPs
+	default:
+		// Only what a load balancer assigned is served, whatever was requested.
+		row.Addresses = assigned.delivered
+		out.addresses, out.hostnames, out.problem = r.assignedAddresses(b, assigned)
+	}
+	for _, a := range row.Addresses {
+		if r.isNodeAddress(a) {
+			row.NodeIPs = append(row.NodeIPs, a)
+		}
+	}
+	row.Addresses, row.ClusterIPs = slices.Concat(row.Addresses, assigned.clusterIPs), assigned.clusterIPs
+	return out
+}
+
 // portConflict returns why a port cannot be served, or "".
 func (r *run) portConflict(b *balancerRequest, places []routing.ID, p routing.Port) string {
 	name := portName(p.Protocol, p.Number)
-	if user := reservedPort(p, r.cfg.Standalone); user != "" && r.onNodes(b) {
+	if user := reservedPort(p, r.cfg.Standalone); user != "" && slices.Contains(places, theNodes) {
 		return fmt.Sprintf("port %s on the nodes is reserved for %s: choose another", name, user)
 	}
 	for _, place := range places {
@@ -163,75 +177,6 @@ func (r *run) portConflict(b *balancerRequest, places []routing.ID, p routing.Po
 		}
 	}
 	return ""
-}
-
-// reservedPort returns what uses a port on nodes by default, or "". A listener
-// would take that traffic away, and could cut the node off.
-func reservedPort(p routing.Port, standalone bool) string {
-	n, tcp := p.Number, p.Protocol == lb.TCP
-	switch {
-	case tcp && n == 22:
-		return "SSH"
-	case tcp && (n == 2379 || n == 2380):
-		return "etcd"
-	case n >= 7956 && n <= 7965, !tcp && (n == 4789 || n == 8473 || n == 51871 || n == 51872):
-		return "Causeway"
-	case standalone:
-		return ""
-	case tcp && (n == 6443 || n >= 10248 && n <= 10259):
-		return "Kubernetes"
-	case tcp && (n == 179 || n == 5473), !tcp && (n == 6081 || n == 8472 || n == 51820 || n == 51821):
-		return "CNI plugins"
-	case n >= 30000 && n <= 32767:
-		return "node ports"
-	}
-	return ""
-}
-
-// publishNode prefers external addresses, because clients are outside.
-func publishNode(r *run, id routing.ID) {
-	node := get[*corev1.Node](r, "", id.Name)
-	byType := map[corev1.NodeAddressType][]netip.Addr{}
-	for _, a := range node.Status.Addresses {
-		if ip, err := parseAddress(a.Address); err == nil {
-			byType[a.Type] = append(byType[a.Type], ip)
-		}
-	}
-	addresses := byType[corev1.NodeExternalIP]
-	if addresses == nil {
-		addresses = byType[corev1.NodeInternalIP]
-	}
-	_, excluded := node.Labels[corev1.LabelNodeExcludeBalancers]
-	if excluded || slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue
-	}) {
-		nodeAddresses.publish(r, routing.ID{}, "excluded", addresses)
-	} else if addresses != nil {
-		nodeAddresses.publish(r, routing.ID{}, "", addresses)
-	}
-}
-
-func (r *run) addressesOnNodes(b *balancerRequest) ([]netip.Addr, *problem) {
-	addresses := slices.Concat(nodeAddresses.all(r, routing.ID{}, "")...)
-	// Nodes that are excluded or not ready are better than none. The only node of
-	// a cluster usually has the exclusion label.
-	if len(addresses) == 0 || len(b.addresses) > 0 {
-		addresses = append(addresses, slices.Concat(nodeAddresses.all(r, routing.ID{}, "excluded")...)...)
-	}
-	for _, a := range b.addresses {
-		if !slices.Contains(addresses, a) {
-			return nil, problemf(gatewayv1.GatewayReasonAddressNotUsable, "%s is not a node's address: remove it, or set %s to %s", a, AnnotationAddresses, LoadBalancer)
-		}
-	}
-	if len(b.addresses) > 0 {
-		return b.addresses, nil
-	}
-	if len(addresses) == 0 && !r.cfg.Standalone {
-		return nil, problemf(gatewayv1.GatewayReasonAddressNotAssigned, "no node has an address")
-	}
-	slices.SortFunc(addresses, netip.Addr.Compare)
-	addresses = slices.Compact(addresses)
-	return addresses[:min(len(addresses), maxAddresses)], nil
 }
 
 // assignedAddresses compares what a load balancer assigned with the request.

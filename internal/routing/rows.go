@@ -55,6 +55,9 @@ type Gateway struct {
 	// ClusterIPs are those of Addresses that only local pods and nodes use.
 	// ProxyProtocol and SourceRanges do not apply to them.
 	ClusterIPs []netip.Addr `json:"clusterIPs,omitempty"`
+	// NodeIPs are those of Addresses that belong to a node. Only that node
+	// serves them, and its other ports are unaffected.
+	NodeIPs []netip.Addr `json:"nodeIPs,omitempty"`
 	// OnNodes also serves Ports on the nodes' own addresses.
 	OnNodes bool   `json:"onNodes,omitempty"`
 	Ports   []Port `json:"ports,omitempty"`
