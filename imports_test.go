@@ -90,6 +90,7 @@ var layers = []layer{
 		tests: []string{"clustermesh/table/tabletest", "lb/l7"}},
 	{folder: "agent/internal/gatewayrows", may: []string{"agent/statefile", "clustermesh/table", "kvstore", "lb"}, why: "it only copies rows from etcd",
 		tests: []string{"clustermesh/table/tabletest"}},
+	{folder: "agent/internal/gatewaypath", may: []string{"agent/api", "clustermesh/gossip", "clustermesh/table", "datapath", "identity", "lb", "tunnel"}, why: "it only applies rows to the kernel"},
 	{folder: "agent/statefile", why: "it writes files, whatever is in them"},
 	{folder: "agent/health", may: []string{"agent/statefile", "clustermesh/table", "identity", "k8s", "lb"}, why: "it only reads rows, and answers",
 		tests: []string{"clustermesh/table/tabletest"}},

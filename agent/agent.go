@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/agent/api"
+	"causeway/agent/internal/gatewaypath"
 	"causeway/agent/internal/gatewayrows"
 	"causeway/agent/links"
 	"causeway/agent/peers"
@@ -103,6 +104,8 @@ type agent struct {
 	ringChanged chan struct{}
 	// settledChanged each get a token when settled may say something else of a cluster; nil without Kubernetes.
 	settledChanged [2]chan struct{}
+	// gatewayPath leads connections to the gateway proxy.
+	gatewayPath *gatewaypath.Path
 	// ports knows by which ports packets get to nodes.
 	ports *tunnels.Ports
 	// gatewayRows is the source of the gateway tables.
@@ -176,6 +179,11 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	if err := a.setupGateway(); err != nil {
 		return err
 	}
+	gatewayRules, err := a.setupGatewayPath()
+	if err != nil {
+		return err
+	}
+	defer gatewayRules.Close()
 	if err := a.setupKubernetes(); err != nil {
 		return err
 	}
@@ -224,6 +232,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	tasks.Go(func() error { return a.proxies.Run(ctx) })
 	tasks.Go(func() error { return a.followUDPSockets(ctx) })
 	a.startGateway(ctx, tasks)
+	tasks.Go(func() error { return a.gatewayPath.Run(ctx) })
 	a.startGossip(ctx, tasks)
 	a.startPeering(ctx, tasks)
 	tasks.Go(func() error { return a.watchCarrier(ctx) })
@@ -381,6 +390,7 @@ func (a *agent) setupSources() (err error) {
 		Cluster: a.cfg.Cluster.Name, ClusterID: a.cfg.Cluster.ID, Name: a.cfg.Node.Name, Address: a.cfg.Node.Address,
 		OtherAddress: a.cfg.Node.OtherAddress, PodCIDRs: a.cfg.Node.PodCIDRs, Instance: instance,
 		GossipKey: publicKey(a.signingKey), TunnelKeys: a.enc.Keys(), Encryption: a.cfg.Encryption.Mode, MTU: a.device.MTU, Chained: a.cfg.Cluster.Chained,
+		Gateways: true, Subnets: a.datapath.Gateway().Attachment().Subnets(),
 		Version: identity.Version{Incarnation: incarnation, Sequence: 1},
 	}
 	if a.node.Aliased, err = peers.AliasedBefore(a.cfg.peersDir()); err != nil {
@@ -491,7 +501,8 @@ func (a *agent) api() *server.Server {
 		Forget: a.forgetNode, Store: backups{a}, RecentLog: func() []byte { return recent(a.log) },
 		Kubernetes: func() *api.Kubernetes { return kubernetesStatus(a.kubernetes) }, Exporter: func() *api.Exporter { return exporterStatus(a.exporter) },
 		Repairs: a.upkeep.Repairs, ConntrackDrops: a.firewall.ConntrackDrops, ProxyMetrics: a.proxyMetrics,
-		ProxyLogs: map[string]string{"gateway-log.txt": a.gatewayProxies.LogFile()},
+		ProxyLogs:     map[string]string{"gateway-log.txt": a.gatewayProxies.LogFile()},
+		Announcements: a.gatewayPath.Announcements,
 	})
 }
 

@@ -32,6 +32,7 @@ func (a *agent) followLinks(ctx context.Context) error {
 		if !a.serveLinks() {
 			again = time.After(linksAgain)
 		}
+		a.gatewayPath.Again()
 		select {
 		case <-time.After(linksPause):
 		case <-ctx.Done():

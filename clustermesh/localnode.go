@@ -2,6 +2,7 @@ package clustermesh
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 
 	"causeway/identity"
@@ -33,6 +34,20 @@ func (l *Own) SetAliased(ctx context.Context, ids []int) {
 		l.Node.Aliased, l.Node.Version = ids, l.next()
 		if err := l.putNode(); err != nil {
 			l.Log.Error("the other nodes are not told which tunnel addresses this one uses", "error", err)
+		}
+	})
+}
+
+// SetSubnets asynchronously publishes the networks that this node's external
+// interfaces are on.
+func (l *Own) SetSubnets(ctx context.Context, subnets []netip.Prefix) {
+	l.After(ctx, func() {
+		if slices.Equal(l.Node.Subnets, subnets) {
+			return
+		}
+		l.Node.Subnets, l.Node.Version = subnets, l.next()
+		if err := l.putNode(); err != nil {
+			l.Log.Error("cannot publish this node's subnets", "error", err)
 		}
 	})
 }

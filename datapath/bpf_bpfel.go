@@ -47,6 +47,17 @@ const (
 	bpfAffinityAFFINITY_REMOTE bpfAffinity = 2
 )
 
+type bpfAnnounced struct {
+	_   structs.HostLayout
+	Mac [6]uint8
+}
+
+type bpfAnnouncedKey struct {
+	_       structs.HostLayout
+	Address bpfIpAddr
+	Ifindex uint32
+}
+
 type bpfBackend struct {
 	_        structs.HostLayout
 	Address  bpfIpAddr
@@ -55,8 +66,7 @@ type bpfBackend struct {
 	Cluster  uint8
 	Owner    uint8
 	State    uint8
-	Flags    uint8
-	Pad      [1]uint8
+	Copy     uint16
 	Service  uint32
 }
 
@@ -206,6 +216,7 @@ const (
 	bpfFrontendFlagFRONTEND_L7          bpfFrontendFlag = 1
 	bpfFrontendFlagFRONTEND_SOURCES     bpfFrontendFlag = 2
 	bpfFrontendFlagFRONTEND_POLICY_ONLY bpfFrontendFlag = 4
+	bpfFrontendFlagFRONTEND_ROUTED      bpfFrontendFlag = 8
 )
 
 type bpfFrontendKey struct {
@@ -214,6 +225,20 @@ type bpfFrontendKey struct {
 	Port     uint16
 	Protocol uint8
 	Cluster  uint8
+}
+
+type bpfGatewayKind uint32
+
+const (
+	bpfGatewayKindGATEWAY_VIRTUAL bpfGatewayKind = 1
+	bpfGatewayKindGATEWAY_NODE    bpfGatewayKind = 2
+	bpfGatewayKindGATEWAY_SOURCE  bpfGatewayKind = 3
+)
+
+type bpfGatewayPort struct {
+	_       structs.HostLayout
+	Address bpfIpAddr
+	Port    uint32
 }
 
 type bpfIpAddr struct {
@@ -287,8 +312,9 @@ type bpfNodeAliases struct {
 type bpfNodeFlag uint32
 
 const (
-	bpfNodeFlagNODE_EITHER  bpfNodeFlag = 1
-	bpfNodeFlagNODE_ALIASED bpfNodeFlag = 2
+	bpfNodeFlagNODE_EITHER   bpfNodeFlag = 1
+	bpfNodeFlagNODE_ALIASED  bpfNodeFlag = 2
+	bpfNodeFlagNODE_GATEWAYS bpfNodeFlag = 4
 )
 
 type bpfNodeKey struct {
@@ -410,7 +436,11 @@ const (
 	bpfMapEndpoints           = "endpoints"
 	bpfMapFlows               = "flows"
 	bpfMapFrontends           = "frontends"
+	bpfMapGatewayAnnounced    = "gateway_announced"
+	bpfMapGatewayIps          = "gateway_ips"
 	bpfMapGatewayListeners    = "gateway_listeners"
+	bpfMapGatewayPorts        = "gateway_ports"
+	bpfMapGatewayUsed         = "gateway_used"
 	bpfMapL7Addresses         = "l7_addresses"
 	bpfMapL7Fallbacks         = "l7_fallbacks"
 	bpfMapL7Listeners         = "l7_listeners"
@@ -429,6 +459,10 @@ const (
 	bpfMapSources             = "sources"
 	bpfMapTranslations        = "translations"
 	bpfMapUdpPeers            = "udp_peers"
+	bpfVarGatewayUid          = "gateway_uid"
+	bpfVarNodeAddress         = "node_address"
+	bpfVarNodeOther           = "node_other"
+	bpfVarTunnelIfindex       = "tunnel_ifindex"
 	bpfVarUnusedAddressKind   = "unused_address_kind"
 	bpfVarUnusedAffinity      = "unused_affinity"
 	bpfVarUnusedBackendGroup  = "unused_backend_group"
@@ -441,6 +475,7 @@ const (
 	bpfVarUnusedEchoType      = "unused_echo_type"
 	bpfVarUnusedEndpointFlag  = "unused_endpoint_flag"
 	bpfVarUnusedFrontendFlag  = "unused_frontend_flag"
+	bpfVarUnusedGatewayKind   = "unused_gateway_kind"
 	bpfVarUnusedL7Family      = "unused_l7_family"
 	bpfVarUnusedNodeFlag      = "unused_node_flag"
 	bpfVarUnusedNodeMode      = "unused_node_mode"
@@ -503,7 +538,11 @@ type bpfMapSpecs struct {
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
+	GatewayAnnounced *ebpf.MapSpec `ebpf:"gateway_announced"`
+	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.MapSpec `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
@@ -528,6 +567,10 @@ type bpfMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type bpfVariableSpecs struct {
+	GatewayUid          *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	NodeAddress         *ebpf.VariableSpec `ebpf:"node_address"`
+	NodeOther           *ebpf.VariableSpec `ebpf:"node_other"`
+	TunnelIfindex       *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
 	UnusedAddressKind   *ebpf.VariableSpec `ebpf:"unused_address_kind"`
 	UnusedAffinity      *ebpf.VariableSpec `ebpf:"unused_affinity"`
 	UnusedBackendGroup  *ebpf.VariableSpec `ebpf:"unused_backend_group"`
@@ -540,6 +583,7 @@ type bpfVariableSpecs struct {
 	UnusedEchoType      *ebpf.VariableSpec `ebpf:"unused_echo_type"`
 	UnusedEndpointFlag  *ebpf.VariableSpec `ebpf:"unused_endpoint_flag"`
 	UnusedFrontendFlag  *ebpf.VariableSpec `ebpf:"unused_frontend_flag"`
+	UnusedGatewayKind   *ebpf.VariableSpec `ebpf:"unused_gateway_kind"`
 	UnusedL7Family      *ebpf.VariableSpec `ebpf:"unused_l7_family"`
 	UnusedNodeFlag      *ebpf.VariableSpec `ebpf:"unused_node_flag"`
 	UnusedNodeMode      *ebpf.VariableSpec `ebpf:"unused_node_mode"`
@@ -574,7 +618,11 @@ type bpfMaps struct {
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	Flows            *ebpf.Map `ebpf:"flows"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
+	GatewayAnnounced *ebpf.Map `ebpf:"gateway_announced"`
+	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.Map `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
@@ -605,7 +653,11 @@ func (m *bpfMaps) Close() error {
 		m.Endpoints,
 		m.Flows,
 		m.Frontends,
+		m.GatewayAnnounced,
+		m.GatewayIps,
 		m.GatewayListeners,
+		m.GatewayPorts,
+		m.GatewayUsed,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
@@ -631,6 +683,10 @@ func (m *bpfMaps) Close() error {
 //
 // It can be passed to loadBpfObjects or ebpf.CollectionSpec.LoadAndAssign.
 type bpfVariables struct {
+	GatewayUid          *ebpf.Variable `ebpf:"gateway_uid"`
+	NodeAddress         *ebpf.Variable `ebpf:"node_address"`
+	NodeOther           *ebpf.Variable `ebpf:"node_other"`
+	TunnelIfindex       *ebpf.Variable `ebpf:"tunnel_ifindex"`
 	UnusedAddressKind   *ebpf.Variable `ebpf:"unused_address_kind"`
 	UnusedAffinity      *ebpf.Variable `ebpf:"unused_affinity"`
 	UnusedBackendGroup  *ebpf.Variable `ebpf:"unused_backend_group"`
@@ -643,6 +699,7 @@ type bpfVariables struct {
 	UnusedEchoType      *ebpf.Variable `ebpf:"unused_echo_type"`
 	UnusedEndpointFlag  *ebpf.Variable `ebpf:"unused_endpoint_flag"`
 	UnusedFrontendFlag  *ebpf.Variable `ebpf:"unused_frontend_flag"`
+	UnusedGatewayKind   *ebpf.Variable `ebpf:"unused_gateway_kind"`
 	UnusedL7Family      *ebpf.Variable `ebpf:"unused_l7_family"`
 	UnusedNodeFlag      *ebpf.Variable `ebpf:"unused_node_flag"`
 	UnusedNodeMode      *ebpf.Variable `ebpf:"unused_node_mode"`

@@ -16,19 +16,31 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	chainedMapAddresses       = "addresses"
-	chainedMapAliases         = "aliases"
-	chainedMapDrops           = "drops"
-	chainedMapEndpoints       = "endpoints"
-	chainedMapFlows           = "flows"
-	chainedMapNodes           = "nodes"
-	chainedMapPolicyPrograms  = "policy_programs"
-	chainedMapSightings       = "sightings"
-	chainedProgFromChainedPod = "from_chained_pod"
-	chainedVarNodeAddress     = "node_address"
-	chainedVarNodeOther       = "node_other"
-	chainedVarOwnCluster      = "own_cluster"
-	chainedVarTunnelIfindex   = "tunnel_ifindex"
+	chainedMapAddresses        = "addresses"
+	chainedMapAliases          = "aliases"
+	chainedMapBackends         = "backends"
+	chainedMapDrops            = "drops"
+	chainedMapEndpoints        = "endpoints"
+	chainedMapFlows            = "flows"
+	chainedMapFrontends        = "frontends"
+	chainedMapGatewayIps       = "gateway_ips"
+	chainedMapGatewayListeners = "gateway_listeners"
+	chainedMapGatewayPorts     = "gateway_ports"
+	chainedMapGatewayUsed      = "gateway_used"
+	chainedMapL7Addresses      = "l7_addresses"
+	chainedMapL7Fallbacks      = "l7_fallbacks"
+	chainedMapL7Listeners      = "l7_listeners"
+	chainedMapNodes            = "nodes"
+	chainedMapPolicyPrograms   = "policy_programs"
+	chainedMapServices         = "services"
+	chainedMapSightings        = "sightings"
+	chainedMapSlots            = "slots"
+	chainedProgFromChainedPod  = "from_chained_pod"
+	chainedVarGatewayUid       = "gateway_uid"
+	chainedVarNodeAddress      = "node_address"
+	chainedVarNodeOther        = "node_other"
+	chainedVarOwnCluster       = "own_cluster"
+	chainedVarTunnelIfindex    = "tunnel_ifindex"
 )
 
 // loadChained returns the embedded CollectionSpec for chained.
@@ -80,20 +92,32 @@ type chainedProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type chainedMapSpecs struct {
-	Addresses      *ebpf.MapSpec `ebpf:"addresses"`
-	Aliases        *ebpf.MapSpec `ebpf:"aliases"`
-	Drops          *ebpf.MapSpec `ebpf:"drops"`
-	Endpoints      *ebpf.MapSpec `ebpf:"endpoints"`
-	Flows          *ebpf.MapSpec `ebpf:"flows"`
-	Nodes          *ebpf.MapSpec `ebpf:"nodes"`
-	PolicyPrograms *ebpf.MapSpec `ebpf:"policy_programs"`
-	Sightings      *ebpf.MapSpec `ebpf:"sightings"`
+	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
+	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
+	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
+	Flows            *ebpf.MapSpec `ebpf:"flows"`
+	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
+	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.MapSpec `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
+	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
+	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
+	Services         *ebpf.MapSpec `ebpf:"services"`
+	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
+	Slots            *ebpf.MapSpec `ebpf:"slots"`
 }
 
 // chainedVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type chainedVariableSpecs struct {
+	GatewayUid    *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	NodeAddress   *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther     *ebpf.VariableSpec `ebpf:"node_other"`
 	OwnCluster    *ebpf.VariableSpec `ebpf:"own_cluster"`
@@ -120,26 +144,48 @@ func (o *chainedObjects) Close() error {
 //
 // It can be passed to loadChainedObjects or ebpf.CollectionSpec.LoadAndAssign.
 type chainedMaps struct {
-	Addresses      *ebpf.Map `ebpf:"addresses"`
-	Aliases        *ebpf.Map `ebpf:"aliases"`
-	Drops          *ebpf.Map `ebpf:"drops"`
-	Endpoints      *ebpf.Map `ebpf:"endpoints"`
-	Flows          *ebpf.Map `ebpf:"flows"`
-	Nodes          *ebpf.Map `ebpf:"nodes"`
-	PolicyPrograms *ebpf.Map `ebpf:"policy_programs"`
-	Sightings      *ebpf.Map `ebpf:"sightings"`
+	Addresses        *ebpf.Map `ebpf:"addresses"`
+	Aliases          *ebpf.Map `ebpf:"aliases"`
+	Backends         *ebpf.Map `ebpf:"backends"`
+	Drops            *ebpf.Map `ebpf:"drops"`
+	Endpoints        *ebpf.Map `ebpf:"endpoints"`
+	Flows            *ebpf.Map `ebpf:"flows"`
+	Frontends        *ebpf.Map `ebpf:"frontends"`
+	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.Map `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
+	Nodes            *ebpf.Map `ebpf:"nodes"`
+	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
+	Services         *ebpf.Map `ebpf:"services"`
+	Sightings        *ebpf.Map `ebpf:"sightings"`
+	Slots            *ebpf.Map `ebpf:"slots"`
 }
 
 func (m *chainedMaps) Close() error {
 	return _ChainedClose(
 		m.Addresses,
 		m.Aliases,
+		m.Backends,
 		m.Drops,
 		m.Endpoints,
 		m.Flows,
+		m.Frontends,
+		m.GatewayIps,
+		m.GatewayListeners,
+		m.GatewayPorts,
+		m.GatewayUsed,
+		m.L7Addresses,
+		m.L7Fallbacks,
+		m.L7Listeners,
 		m.Nodes,
 		m.PolicyPrograms,
+		m.Services,
 		m.Sightings,
+		m.Slots,
 	)
 }
 
@@ -147,6 +193,7 @@ func (m *chainedMaps) Close() error {
 //
 // It can be passed to loadChainedObjects or ebpf.CollectionSpec.LoadAndAssign.
 type chainedVariables struct {
+	GatewayUid    *ebpf.Variable `ebpf:"gateway_uid"`
 	NodeAddress   *ebpf.Variable `ebpf:"node_address"`
 	NodeOther     *ebpf.Variable `ebpf:"node_other"`
 	OwnCluster    *ebpf.Variable `ebpf:"own_cluster"`

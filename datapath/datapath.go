@@ -9,11 +9,13 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
 	"causeway/identity"
+	"causeway/internal/routing"
 )
 
 // layoutVersion counts up when a map changes in a way that its sizes don't
@@ -88,6 +90,8 @@ type Datapath struct {
 	underlay int
 	// serving are the interface indexes of other links where they are; nil: not known yet.
 	serving []int
+	// attachment is what ServeLinks last found.
+	attachment atomic.Pointer[Attachment]
 	// isChained: another CNI plugin connects the pods.
 	isChained   bool
 	podMTU      int
@@ -217,6 +221,7 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 	}
 	variables := map[string]any{
 		"node_namespace": namespace,
+		"gateway_uid":    uint32(routing.ProxyUID),
 		"node_address":   cfg.NodeAddress.As16(),
 		"tunnel_ifindex": uint32(cfg.VXLANIndex), "underlay_ifindex": uint32(cfg.UnderlayIndex),
 		"nat_first_port": ports.first, "nat_ports": ports.count, "own_cluster": uint8(cfg.ClusterID),

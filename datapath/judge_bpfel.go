@@ -117,50 +117,55 @@ type judgeSubject struct {
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	judgeMapAddresses      = "addresses"
-	judgeMapAliases        = "aliases"
-	judgeMapBackends       = "backends"
-	judgeMapDrops          = "drops"
-	judgeMapEchoAnswers    = "echo_answers"
-	judgeMapEndpoints      = "endpoints"
-	judgeMapFlows          = "flows"
-	judgeMapFragmented     = "fragmented"
-	judgeMapFrontends      = "frontends"
-	judgeMapL7Addresses    = "l7_addresses"
-	judgeMapL7Fallbacks    = "l7_fallbacks"
-	judgeMapL7Listeners    = "l7_listeners"
-	judgeMapNat            = "nat"
-	judgeMapNatWork        = "nat_work"
-	judgeMapNodes          = "nodes"
-	judgeMapOwnAddresses   = "own_addresses"
-	judgeMapPolicyClasses  = "policy_classes"
-	judgeMapPolicyConns    = "policy_conns"
-	judgeMapPolicyDenials  = "policy_denials"
-	judgeMapPolicyDetours  = "policy_detours"
-	judgeMapPolicyNamed    = "policy_named"
-	judgeMapPolicyNodes    = "policy_nodes"
-	judgeMapPolicyPeers    = "policy_peers"
-	judgeMapPolicyPrograms = "policy_programs"
-	judgeMapPolicyRanges   = "policy_ranges"
-	judgeMapPolicyRules    = "policy_rules"
-	judgeMapPolicySubjects = "policy_subjects"
-	judgeMapPolicyWork     = "policy_work"
-	judgeMapServices       = "services"
-	judgeMapSightings      = "sightings"
-	judgeMapSlots          = "slots"
-	judgeProgFromNode      = "from_node"
-	judgeProgJudgeEgress   = "judge_egress"
-	judgeProgJudgeIngress  = "judge_ingress"
-	judgeProgToNode        = "to_node"
-	judgeProgToPod         = "to_pod"
-	judgeVarChainedCluster = "chained_cluster"
-	judgeVarNodeAddress    = "node_address"
-	judgeVarNodeOther      = "node_other"
-	judgeVarOwnCluster     = "own_cluster"
-	judgeVarPodSideAddress = "pod_side_address"
-	judgeVarPodSideOther   = "pod_side_other"
-	judgeVarTunnelIfindex  = "tunnel_ifindex"
-	judgeVarVxlanPort      = "vxlan_port"
+	judgeMapAddresses        = "addresses"
+	judgeMapAliases          = "aliases"
+	judgeMapBackends         = "backends"
+	judgeMapDrops            = "drops"
+	judgeMapEchoAnswers      = "echo_answers"
+	judgeMapEndpoints        = "endpoints"
+	judgeMapFlows            = "flows"
+	judgeMapFragmented       = "fragmented"
+	judgeMapFrontends        = "frontends"
+	judgeMapGatewayIps       = "gateway_ips"
+	judgeMapGatewayListeners = "gateway_listeners"
+	judgeMapGatewayPorts     = "gateway_ports"
+	judgeMapGatewayUsed      = "gateway_used"
+	judgeMapL7Addresses      = "l7_addresses"
+	judgeMapL7Fallbacks      = "l7_fallbacks"
+	judgeMapL7Listeners      = "l7_listeners"
+	judgeMapNat              = "nat"
+	judgeMapNatWork          = "nat_work"
+	judgeMapNodes            = "nodes"
+	judgeMapOwnAddresses     = "own_addresses"
+	judgeMapPolicyClasses    = "policy_classes"
+	judgeMapPolicyConns      = "policy_conns"
+	judgeMapPolicyDenials    = "policy_denials"
+	judgeMapPolicyDetours    = "policy_detours"
+	judgeMapPolicyNamed      = "policy_named"
+	judgeMapPolicyNodes      = "policy_nodes"
+	judgeMapPolicyPeers      = "policy_peers"
+	judgeMapPolicyPrograms   = "policy_programs"
+	judgeMapPolicyRanges     = "policy_ranges"
+	judgeMapPolicyRules      = "policy_rules"
+	judgeMapPolicySubjects   = "policy_subjects"
+	judgeMapPolicyWork       = "policy_work"
+	judgeMapServices         = "services"
+	judgeMapSightings        = "sightings"
+	judgeMapSlots            = "slots"
+	judgeProgFromNode        = "from_node"
+	judgeProgJudgeEgress     = "judge_egress"
+	judgeProgJudgeIngress    = "judge_ingress"
+	judgeProgToNode          = "to_node"
+	judgeProgToPod           = "to_pod"
+	judgeVarChainedCluster   = "chained_cluster"
+	judgeVarGatewayUid       = "gateway_uid"
+	judgeVarNodeAddress      = "node_address"
+	judgeVarNodeOther        = "node_other"
+	judgeVarOwnCluster       = "own_cluster"
+	judgeVarPodSideAddress   = "pod_side_address"
+	judgeVarPodSideOther     = "pod_side_other"
+	judgeVarTunnelIfindex    = "tunnel_ifindex"
+	judgeVarVxlanPort        = "vxlan_port"
 )
 
 // loadJudge returns the embedded CollectionSpec for judge.
@@ -216,37 +221,41 @@ type judgeProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type judgeMapSpecs struct {
-	Addresses      *ebpf.MapSpec `ebpf:"addresses"`
-	Aliases        *ebpf.MapSpec `ebpf:"aliases"`
-	Backends       *ebpf.MapSpec `ebpf:"backends"`
-	Drops          *ebpf.MapSpec `ebpf:"drops"`
-	EchoAnswers    *ebpf.MapSpec `ebpf:"echo_answers"`
-	Endpoints      *ebpf.MapSpec `ebpf:"endpoints"`
-	Flows          *ebpf.MapSpec `ebpf:"flows"`
-	Fragmented     *ebpf.MapSpec `ebpf:"fragmented"`
-	Frontends      *ebpf.MapSpec `ebpf:"frontends"`
-	L7Addresses    *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Fallbacks    *ebpf.MapSpec `ebpf:"l7_fallbacks"`
-	L7Listeners    *ebpf.MapSpec `ebpf:"l7_listeners"`
-	Nat            *ebpf.MapSpec `ebpf:"nat"`
-	NatWork        *ebpf.MapSpec `ebpf:"nat_work"`
-	Nodes          *ebpf.MapSpec `ebpf:"nodes"`
-	OwnAddresses   *ebpf.MapSpec `ebpf:"own_addresses"`
-	PolicyClasses  *ebpf.MapSpec `ebpf:"policy_classes"`
-	PolicyConns    *ebpf.MapSpec `ebpf:"policy_conns"`
-	PolicyDenials  *ebpf.MapSpec `ebpf:"policy_denials"`
-	PolicyDetours  *ebpf.MapSpec `ebpf:"policy_detours"`
-	PolicyNamed    *ebpf.MapSpec `ebpf:"policy_named"`
-	PolicyNodes    *ebpf.MapSpec `ebpf:"policy_nodes"`
-	PolicyPeers    *ebpf.MapSpec `ebpf:"policy_peers"`
-	PolicyPrograms *ebpf.MapSpec `ebpf:"policy_programs"`
-	PolicyRanges   *ebpf.MapSpec `ebpf:"policy_ranges"`
-	PolicyRules    *ebpf.MapSpec `ebpf:"policy_rules"`
-	PolicySubjects *ebpf.MapSpec `ebpf:"policy_subjects"`
-	PolicyWork     *ebpf.MapSpec `ebpf:"policy_work"`
-	Services       *ebpf.MapSpec `ebpf:"services"`
-	Sightings      *ebpf.MapSpec `ebpf:"sightings"`
-	Slots          *ebpf.MapSpec `ebpf:"slots"`
+	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
+	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
+	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
+	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
+	Flows            *ebpf.MapSpec `ebpf:"flows"`
+	Fragmented       *ebpf.MapSpec `ebpf:"fragmented"`
+	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
+	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.MapSpec `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
+	Nat              *ebpf.MapSpec `ebpf:"nat"`
+	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
+	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
+	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PolicyClasses    *ebpf.MapSpec `ebpf:"policy_classes"`
+	PolicyConns      *ebpf.MapSpec `ebpf:"policy_conns"`
+	PolicyDenials    *ebpf.MapSpec `ebpf:"policy_denials"`
+	PolicyDetours    *ebpf.MapSpec `ebpf:"policy_detours"`
+	PolicyNamed      *ebpf.MapSpec `ebpf:"policy_named"`
+	PolicyNodes      *ebpf.MapSpec `ebpf:"policy_nodes"`
+	PolicyPeers      *ebpf.MapSpec `ebpf:"policy_peers"`
+	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
+	PolicyRanges     *ebpf.MapSpec `ebpf:"policy_ranges"`
+	PolicyRules      *ebpf.MapSpec `ebpf:"policy_rules"`
+	PolicySubjects   *ebpf.MapSpec `ebpf:"policy_subjects"`
+	PolicyWork       *ebpf.MapSpec `ebpf:"policy_work"`
+	Services         *ebpf.MapSpec `ebpf:"services"`
+	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
+	Slots            *ebpf.MapSpec `ebpf:"slots"`
 }
 
 // judgeVariableSpecs contains global variables before they are loaded into the kernel.
@@ -254,6 +263,7 @@ type judgeMapSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type judgeVariableSpecs struct {
 	ChainedCluster *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	GatewayUid     *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	NodeAddress    *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther      *ebpf.VariableSpec `ebpf:"node_other"`
 	OwnCluster     *ebpf.VariableSpec `ebpf:"own_cluster"`
@@ -283,37 +293,41 @@ func (o *judgeObjects) Close() error {
 //
 // It can be passed to loadJudgeObjects or ebpf.CollectionSpec.LoadAndAssign.
 type judgeMaps struct {
-	Addresses      *ebpf.Map `ebpf:"addresses"`
-	Aliases        *ebpf.Map `ebpf:"aliases"`
-	Backends       *ebpf.Map `ebpf:"backends"`
-	Drops          *ebpf.Map `ebpf:"drops"`
-	EchoAnswers    *ebpf.Map `ebpf:"echo_answers"`
-	Endpoints      *ebpf.Map `ebpf:"endpoints"`
-	Flows          *ebpf.Map `ebpf:"flows"`
-	Fragmented     *ebpf.Map `ebpf:"fragmented"`
-	Frontends      *ebpf.Map `ebpf:"frontends"`
-	L7Addresses    *ebpf.Map `ebpf:"l7_addresses"`
-	L7Fallbacks    *ebpf.Map `ebpf:"l7_fallbacks"`
-	L7Listeners    *ebpf.Map `ebpf:"l7_listeners"`
-	Nat            *ebpf.Map `ebpf:"nat"`
-	NatWork        *ebpf.Map `ebpf:"nat_work"`
-	Nodes          *ebpf.Map `ebpf:"nodes"`
-	OwnAddresses   *ebpf.Map `ebpf:"own_addresses"`
-	PolicyClasses  *ebpf.Map `ebpf:"policy_classes"`
-	PolicyConns    *ebpf.Map `ebpf:"policy_conns"`
-	PolicyDenials  *ebpf.Map `ebpf:"policy_denials"`
-	PolicyDetours  *ebpf.Map `ebpf:"policy_detours"`
-	PolicyNamed    *ebpf.Map `ebpf:"policy_named"`
-	PolicyNodes    *ebpf.Map `ebpf:"policy_nodes"`
-	PolicyPeers    *ebpf.Map `ebpf:"policy_peers"`
-	PolicyPrograms *ebpf.Map `ebpf:"policy_programs"`
-	PolicyRanges   *ebpf.Map `ebpf:"policy_ranges"`
-	PolicyRules    *ebpf.Map `ebpf:"policy_rules"`
-	PolicySubjects *ebpf.Map `ebpf:"policy_subjects"`
-	PolicyWork     *ebpf.Map `ebpf:"policy_work"`
-	Services       *ebpf.Map `ebpf:"services"`
-	Sightings      *ebpf.Map `ebpf:"sightings"`
-	Slots          *ebpf.Map `ebpf:"slots"`
+	Addresses        *ebpf.Map `ebpf:"addresses"`
+	Aliases          *ebpf.Map `ebpf:"aliases"`
+	Backends         *ebpf.Map `ebpf:"backends"`
+	Drops            *ebpf.Map `ebpf:"drops"`
+	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
+	Endpoints        *ebpf.Map `ebpf:"endpoints"`
+	Flows            *ebpf.Map `ebpf:"flows"`
+	Fragmented       *ebpf.Map `ebpf:"fragmented"`
+	Frontends        *ebpf.Map `ebpf:"frontends"`
+	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.Map `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
+	Nat              *ebpf.Map `ebpf:"nat"`
+	NatWork          *ebpf.Map `ebpf:"nat_work"`
+	Nodes            *ebpf.Map `ebpf:"nodes"`
+	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PolicyClasses    *ebpf.Map `ebpf:"policy_classes"`
+	PolicyConns      *ebpf.Map `ebpf:"policy_conns"`
+	PolicyDenials    *ebpf.Map `ebpf:"policy_denials"`
+	PolicyDetours    *ebpf.Map `ebpf:"policy_detours"`
+	PolicyNamed      *ebpf.Map `ebpf:"policy_named"`
+	PolicyNodes      *ebpf.Map `ebpf:"policy_nodes"`
+	PolicyPeers      *ebpf.Map `ebpf:"policy_peers"`
+	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
+	PolicyRanges     *ebpf.Map `ebpf:"policy_ranges"`
+	PolicyRules      *ebpf.Map `ebpf:"policy_rules"`
+	PolicySubjects   *ebpf.Map `ebpf:"policy_subjects"`
+	PolicyWork       *ebpf.Map `ebpf:"policy_work"`
+	Services         *ebpf.Map `ebpf:"services"`
+	Sightings        *ebpf.Map `ebpf:"sightings"`
+	Slots            *ebpf.Map `ebpf:"slots"`
 }
 
 func (m *judgeMaps) Close() error {
@@ -327,6 +341,10 @@ func (m *judgeMaps) Close() error {
 		m.Flows,
 		m.Fragmented,
 		m.Frontends,
+		m.GatewayIps,
+		m.GatewayListeners,
+		m.GatewayPorts,
+		m.GatewayUsed,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
@@ -357,6 +375,7 @@ func (m *judgeMaps) Close() error {
 // It can be passed to loadJudgeObjects or ebpf.CollectionSpec.LoadAndAssign.
 type judgeVariables struct {
 	ChainedCluster *ebpf.Variable `ebpf:"chained_cluster"`
+	GatewayUid     *ebpf.Variable `ebpf:"gateway_uid"`
 	NodeAddress    *ebpf.Variable `ebpf:"node_address"`
 	NodeOther      *ebpf.Variable `ebpf:"node_other"`
 	OwnCluster     *ebpf.Variable `ebpf:"own_cluster"`

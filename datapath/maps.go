@@ -41,6 +41,10 @@ type Maps struct {
 	l7Fallbacks *ebpf.Map
 	// See bpf/lib/gateway.h.
 	gatewayListeners *ebpf.Map
+	gatewayUsed      table[uint32, uint32]
+	gatewayIPs       table[bpfIpAddr, uint8]
+	gatewayPorts     table[bpfGatewayPort, uint8]
+	announced        table[bpfAnnouncedKey, bpfAnnounced]
 	close            []*ebpf.Map
 }
 
@@ -71,6 +75,7 @@ func newMaps(all *bpfMaps) *Maps {
 	m := &Maps{drops: all.Drops, l7Listeners: all.L7Listeners, l7Fallbacks: all.L7Fallbacks}
 	m.l7Addresses.m = all.L7Addresses
 	m.gatewayListeners = all.GatewayListeners
+	m.gatewayUsed.m, m.gatewayIPs.m, m.gatewayPorts.m, m.announced.m = all.GatewayUsed, all.GatewayIps, all.GatewayPorts, all.GatewayAnnounced
 	m.udpPeers = all.UdpPeers
 	m.flows.m, m.sightings.m, m.aliases.m = all.Flows, all.Sightings, all.Aliases
 	m.outsideFrontends.m, m.outsideUsed.m, m.sources.m, m.ownAddresses.m = all.OutsideFrontends, all.OutsideUsed, all.Sources, all.OwnAddresses
@@ -79,7 +84,7 @@ func newMaps(all *bpfMaps) *Maps {
 	m.close = []*ebpf.Map{all.Addresses, all.Endpoints, all.Nodes, all.Frontends, all.Services, all.Slots,
 		all.Backends, all.Drops, all.Flows, all.Layout, all.Translations, all.UdpPeers, all.Sessions, all.EchoAnswers,
 		all.L7Addresses, all.L7Listeners, all.L7Fallbacks, all.OutsideFrontends, all.OutsideUsed, all.Sources, all.Nat, all.OwnAddresses, all.Aliases,
-		all.Sightings, all.PolicyPrograms, all.GatewayListeners}
+		all.Sightings, all.PolicyPrograms, all.GatewayListeners, all.GatewayUsed, all.GatewayIps, all.GatewayPorts, all.GatewayAnnounced}
 	return m
 }
 

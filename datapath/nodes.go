@@ -180,6 +180,9 @@ func (m *TunnelMap) entry(t identity.Tunnel) (bpfNode, error) {
 	if t.Either {
 		value.Flags = uint8(bpfNodeFlagNODE_EITHER)
 	}
+	if t.Gateways {
+		value.Flags |= uint8(bpfNodeFlagNODE_GATEWAYS)
+	}
 	if t.MTU != 0 {
 		value.Mtu = uint16(min(t.MTU, m.mtu))
 	}

@@ -76,6 +76,7 @@ func (d *Datapath) ServeLinks() ([]netip.Addr, error) {
 			addresses = append(addresses, d.node)
 		}
 	}
+	d.attachment.Store(attachmentOf(links, append([]int{d.underlay}, serve...), addresses))
 	// Addresses first: what is sent to one that is not known is taken for another machine's.
 	return addresses, errors.Join(d.setOwnAddresses(addresses), d.serveOnly(serve))
 }

@@ -27,6 +27,14 @@ const (
 	outsideMapFlows            = "flows"
 	outsideMapFragmented       = "fragmented"
 	outsideMapFrontends        = "frontends"
+	outsideMapGatewayAnnounced = "gateway_announced"
+	outsideMapGatewayIps       = "gateway_ips"
+	outsideMapGatewayListeners = "gateway_listeners"
+	outsideMapGatewayPorts     = "gateway_ports"
+	outsideMapGatewayUsed      = "gateway_used"
+	outsideMapL7Addresses      = "l7_addresses"
+	outsideMapL7Fallbacks      = "l7_fallbacks"
+	outsideMapL7Listeners      = "l7_listeners"
 	outsideMapNat              = "nat"
 	outsideMapNatWork          = "nat_work"
 	outsideMapNodes            = "nodes"
@@ -41,6 +49,7 @@ const (
 	outsideMapSources          = "sources"
 	outsideProgFromOutside     = "from_outside"
 	outsideProgToOutside       = "to_outside"
+	outsideVarGatewayUid       = "gateway_uid"
 	outsideVarNatFirstPort     = "nat_first_port"
 	outsideVarNatPorts         = "nat_ports"
 	outsideVarNodeAddress      = "node_address"
@@ -113,6 +122,14 @@ type outsideMapSpecs struct {
 	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Fragmented       *ebpf.MapSpec `ebpf:"fragmented"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
+	GatewayAnnounced *ebpf.MapSpec `ebpf:"gateway_announced"`
+	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.MapSpec `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
@@ -131,6 +148,7 @@ type outsideMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type outsideVariableSpecs struct {
+	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	NatFirstPort    *ebpf.VariableSpec `ebpf:"nat_first_port"`
 	NatPorts        *ebpf.VariableSpec `ebpf:"nat_ports"`
 	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
@@ -173,6 +191,14 @@ type outsideMaps struct {
 	Flows            *ebpf.Map `ebpf:"flows"`
 	Fragmented       *ebpf.Map `ebpf:"fragmented"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
+	GatewayAnnounced *ebpf.Map `ebpf:"gateway_announced"`
+	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.Map `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
@@ -200,6 +226,14 @@ func (m *outsideMaps) Close() error {
 		m.Flows,
 		m.Fragmented,
 		m.Frontends,
+		m.GatewayAnnounced,
+		m.GatewayIps,
+		m.GatewayListeners,
+		m.GatewayPorts,
+		m.GatewayUsed,
+		m.L7Addresses,
+		m.L7Fallbacks,
+		m.L7Listeners,
 		m.Nat,
 		m.NatWork,
 		m.Nodes,
@@ -219,6 +253,7 @@ func (m *outsideMaps) Close() error {
 //
 // It can be passed to loadOutsideObjects or ebpf.CollectionSpec.LoadAndAssign.
 type outsideVariables struct {
+	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
 	NatFirstPort    *ebpf.Variable `ebpf:"nat_first_port"`
 	NatPorts        *ebpf.Variable `ebpf:"nat_ports"`
 	NodeAddress     *ebpf.Variable `ebpf:"node_address"`

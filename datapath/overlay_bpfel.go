@@ -28,6 +28,13 @@ const (
 	overlayMapFlows            = "flows"
 	overlayMapFragmented       = "fragmented"
 	overlayMapFrontends        = "frontends"
+	overlayMapGatewayIps       = "gateway_ips"
+	overlayMapGatewayListeners = "gateway_listeners"
+	overlayMapGatewayPorts     = "gateway_ports"
+	overlayMapGatewayUsed      = "gateway_used"
+	overlayMapL7Addresses      = "l7_addresses"
+	overlayMapL7Fallbacks      = "l7_fallbacks"
+	overlayMapL7Listeners      = "l7_listeners"
 	overlayMapNat              = "nat"
 	overlayMapNatWork          = "nat_work"
 	overlayMapNodes            = "nodes"
@@ -42,6 +49,7 @@ const (
 	overlayMapSources          = "sources"
 	overlayProgFromOverlay     = "from_overlay"
 	overlayProgToOverlay       = "to_overlay"
+	overlayVarGatewayUid       = "gateway_uid"
 	overlayVarNatFirstPort     = "nat_first_port"
 	overlayVarNatPorts         = "nat_ports"
 	overlayVarNodeAddress      = "node_address"
@@ -115,6 +123,13 @@ type overlayMapSpecs struct {
 	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Fragmented       *ebpf.MapSpec `ebpf:"fragmented"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
+	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.MapSpec `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
@@ -133,6 +148,7 @@ type overlayMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type overlayVariableSpecs struct {
+	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	NatFirstPort    *ebpf.VariableSpec `ebpf:"nat_first_port"`
 	NatPorts        *ebpf.VariableSpec `ebpf:"nat_ports"`
 	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
@@ -176,6 +192,13 @@ type overlayMaps struct {
 	Flows            *ebpf.Map `ebpf:"flows"`
 	Fragmented       *ebpf.Map `ebpf:"fragmented"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
+	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.Map `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
@@ -204,6 +227,13 @@ func (m *overlayMaps) Close() error {
 		m.Flows,
 		m.Fragmented,
 		m.Frontends,
+		m.GatewayIps,
+		m.GatewayListeners,
+		m.GatewayPorts,
+		m.GatewayUsed,
+		m.L7Addresses,
+		m.L7Fallbacks,
+		m.L7Listeners,
 		m.Nat,
 		m.NatWork,
 		m.Nodes,
@@ -223,6 +253,7 @@ func (m *overlayMaps) Close() error {
 //
 // It can be passed to loadOverlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type overlayVariables struct {
+	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
 	NatFirstPort    *ebpf.Variable `ebpf:"nat_first_port"`
 	NatPorts        *ebpf.Variable `ebpf:"nat_ports"`
 	NodeAddress     *ebpf.Variable `ebpf:"node_address"`

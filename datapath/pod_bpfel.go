@@ -24,6 +24,10 @@ const (
 	podMapFlows            = "flows"
 	podMapFragmented       = "fragmented"
 	podMapFrontends        = "frontends"
+	podMapGatewayIps       = "gateway_ips"
+	podMapGatewayListeners = "gateway_listeners"
+	podMapGatewayPorts     = "gateway_ports"
+	podMapGatewayUsed      = "gateway_used"
 	podMapL7Addresses      = "l7_addresses"
 	podMapL7Fallbacks      = "l7_fallbacks"
 	podMapL7Listeners      = "l7_listeners"
@@ -38,6 +42,7 @@ const (
 	podMapSightings        = "sightings"
 	podMapSlots            = "slots"
 	podProgFromPod         = "from_pod"
+	podVarGatewayUid       = "gateway_uid"
 	podVarNodeAddress      = "node_address"
 	podVarNodeOther        = "node_other"
 	podVarOwnCluster       = "own_cluster"
@@ -104,6 +109,10 @@ type podMapSpecs struct {
 	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Fragmented       *ebpf.MapSpec `ebpf:"fragmented"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
+	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.MapSpec `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
@@ -123,6 +132,7 @@ type podMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type podVariableSpecs struct {
+	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther       *ebpf.VariableSpec `ebpf:"node_other"`
 	OwnCluster      *ebpf.VariableSpec `ebpf:"own_cluster"`
@@ -160,6 +170,10 @@ type podMaps struct {
 	Flows            *ebpf.Map `ebpf:"flows"`
 	Fragmented       *ebpf.Map `ebpf:"fragmented"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
+	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.Map `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
@@ -185,6 +199,10 @@ func (m *podMaps) Close() error {
 		m.Flows,
 		m.Fragmented,
 		m.Frontends,
+		m.GatewayIps,
+		m.GatewayListeners,
+		m.GatewayPorts,
+		m.GatewayUsed,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
@@ -205,6 +223,7 @@ func (m *podMaps) Close() error {
 //
 // It can be passed to loadPodObjects or ebpf.CollectionSpec.LoadAndAssign.
 type podVariables struct {
+	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
 	NodeAddress     *ebpf.Variable `ebpf:"node_address"`
 	NodeOther       *ebpf.Variable `ebpf:"node_other"`
 	OwnCluster      *ebpf.Variable `ebpf:"own_cluster"`

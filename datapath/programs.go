@@ -33,7 +33,8 @@ func newLoader(pinDir string, maps *bpfMaps) (*loader, error) {
 		bpfMapOutsideFrontends: maps.OutsideFrontends, bpfMapOutsideUsed: maps.OutsideUsed, bpfMapSources: maps.Sources, bpfMapNat: maps.Nat,
 		bpfMapOwnAddresses: maps.OwnAddresses, bpfMapAliases: maps.Aliases, bpfMapSightings: maps.Sightings, bpfMapPolicyPrograms: maps.PolicyPrograms,
 		bpfMapL7Listeners: maps.L7Listeners, bpfMapL7Addresses: maps.L7Addresses, bpfMapL7Fallbacks: maps.L7Fallbacks, bpfMapPolicySockets: maps.PolicySockets,
-		bpfMapGatewayListeners: maps.GatewayListeners,
+		bpfMapGatewayListeners: maps.GatewayListeners, bpfMapGatewayUsed: maps.GatewayUsed, bpfMapGatewayIps: maps.GatewayIps,
+		bpfMapGatewayPorts: maps.GatewayPorts, bpfMapGatewayAnnounced: maps.GatewayAnnounced,
 	}}
 	return l.with(nil)
 }

@@ -16,19 +16,26 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	proxyMapBackends       = "backends"
-	proxyMapDrops          = "drops"
-	proxyMapFrontends      = "frontends"
-	proxyMapL7Addresses    = "l7_addresses"
-	proxyMapL7Fallbacks    = "l7_fallbacks"
-	proxyMapL7Listeners    = "l7_listeners"
-	proxyMapPolicyPrograms = "policy_programs"
-	proxyMapServices       = "services"
-	proxyMapSlots          = "slots"
-	proxyProgToProxy       = "to_proxy"
-	proxyVarNodeAddress    = "node_address"
-	proxyVarPodSideAddress = "pod_side_address"
-	proxyVarPodSideOther   = "pod_side_other"
+	proxyMapBackends         = "backends"
+	proxyMapDrops            = "drops"
+	proxyMapFrontends        = "frontends"
+	proxyMapGatewayIps       = "gateway_ips"
+	proxyMapGatewayListeners = "gateway_listeners"
+	proxyMapGatewayPorts     = "gateway_ports"
+	proxyMapGatewayUsed      = "gateway_used"
+	proxyMapL7Addresses      = "l7_addresses"
+	proxyMapL7Fallbacks      = "l7_fallbacks"
+	proxyMapL7Listeners      = "l7_listeners"
+	proxyMapOwnAddresses     = "own_addresses"
+	proxyMapPolicyPrograms   = "policy_programs"
+	proxyMapServices         = "services"
+	proxyMapSlots            = "slots"
+	proxyProgToProxy         = "to_proxy"
+	proxyVarGatewayUid       = "gateway_uid"
+	proxyVarNodeAddress      = "node_address"
+	proxyVarNodeOther        = "node_other"
+	proxyVarPodSideAddress   = "pod_side_address"
+	proxyVarPodSideOther     = "pod_side_other"
 )
 
 // loadProxy returns the embedded CollectionSpec for proxy.
@@ -80,22 +87,29 @@ type proxyProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type proxyMapSpecs struct {
-	Backends       *ebpf.MapSpec `ebpf:"backends"`
-	Drops          *ebpf.MapSpec `ebpf:"drops"`
-	Frontends      *ebpf.MapSpec `ebpf:"frontends"`
-	L7Addresses    *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Fallbacks    *ebpf.MapSpec `ebpf:"l7_fallbacks"`
-	L7Listeners    *ebpf.MapSpec `ebpf:"l7_listeners"`
-	PolicyPrograms *ebpf.MapSpec `ebpf:"policy_programs"`
-	Services       *ebpf.MapSpec `ebpf:"services"`
-	Slots          *ebpf.MapSpec `ebpf:"slots"`
+	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
+	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.MapSpec `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
+	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
+	Services         *ebpf.MapSpec `ebpf:"services"`
+	Slots            *ebpf.MapSpec `ebpf:"slots"`
 }
 
 // proxyVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type proxyVariableSpecs struct {
+	GatewayUid     *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	NodeAddress    *ebpf.VariableSpec `ebpf:"node_address"`
+	NodeOther      *ebpf.VariableSpec `ebpf:"node_other"`
 	PodSideAddress *ebpf.VariableSpec `ebpf:"pod_side_address"`
 	PodSideOther   *ebpf.VariableSpec `ebpf:"pod_side_other"`
 }
@@ -120,15 +134,20 @@ func (o *proxyObjects) Close() error {
 //
 // It can be passed to loadProxyObjects or ebpf.CollectionSpec.LoadAndAssign.
 type proxyMaps struct {
-	Backends       *ebpf.Map `ebpf:"backends"`
-	Drops          *ebpf.Map `ebpf:"drops"`
-	Frontends      *ebpf.Map `ebpf:"frontends"`
-	L7Addresses    *ebpf.Map `ebpf:"l7_addresses"`
-	L7Fallbacks    *ebpf.Map `ebpf:"l7_fallbacks"`
-	L7Listeners    *ebpf.Map `ebpf:"l7_listeners"`
-	PolicyPrograms *ebpf.Map `ebpf:"policy_programs"`
-	Services       *ebpf.Map `ebpf:"services"`
-	Slots          *ebpf.Map `ebpf:"slots"`
+	Backends         *ebpf.Map `ebpf:"backends"`
+	Drops            *ebpf.Map `ebpf:"drops"`
+	Frontends        *ebpf.Map `ebpf:"frontends"`
+	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.Map `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
+	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
+	Services         *ebpf.Map `ebpf:"services"`
+	Slots            *ebpf.Map `ebpf:"slots"`
 }
 
 func (m *proxyMaps) Close() error {
@@ -136,9 +155,14 @@ func (m *proxyMaps) Close() error {
 		m.Backends,
 		m.Drops,
 		m.Frontends,
+		m.GatewayIps,
+		m.GatewayListeners,
+		m.GatewayPorts,
+		m.GatewayUsed,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
+		m.OwnAddresses,
 		m.PolicyPrograms,
 		m.Services,
 		m.Slots,
@@ -149,7 +173,9 @@ func (m *proxyMaps) Close() error {
 //
 // It can be passed to loadProxyObjects or ebpf.CollectionSpec.LoadAndAssign.
 type proxyVariables struct {
+	GatewayUid     *ebpf.Variable `ebpf:"gateway_uid"`
 	NodeAddress    *ebpf.Variable `ebpf:"node_address"`
+	NodeOther      *ebpf.Variable `ebpf:"node_other"`
 	PodSideAddress *ebpf.Variable `ebpf:"pod_side_address"`
 	PodSideOther   *ebpf.Variable `ebpf:"pod_side_other"`
 }

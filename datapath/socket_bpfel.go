@@ -16,28 +16,33 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	socketMapBackends      = "backends"
-	socketMapDrops         = "drops"
-	socketMapFrontends     = "frontends"
-	socketMapL7Addresses   = "l7_addresses"
-	socketMapL7Fallbacks   = "l7_fallbacks"
-	socketMapL7Listeners   = "l7_listeners"
-	socketMapPolicySockets = "policy_sockets"
-	socketMapServices      = "services"
-	socketMapSessions      = "sessions"
-	socketMapSlots         = "slots"
-	socketMapTranslations  = "translations"
-	socketMapUdpPeers      = "udp_peers"
-	socketProgConnect4     = "connect4"
-	socketProgConnect6     = "connect6"
-	socketProgGetpeername4 = "getpeername4"
-	socketProgGetpeername6 = "getpeername6"
-	socketProgRecvmsg4     = "recvmsg4"
-	socketProgRecvmsg6     = "recvmsg6"
-	socketProgSendmsg4     = "sendmsg4"
-	socketProgSendmsg6     = "sendmsg6"
-	socketProgSockRelease  = "sock_release"
-	socketVarNodeNamespace = "node_namespace"
+	socketMapBackends         = "backends"
+	socketMapDrops            = "drops"
+	socketMapFrontends        = "frontends"
+	socketMapGatewayIps       = "gateway_ips"
+	socketMapGatewayListeners = "gateway_listeners"
+	socketMapGatewayPorts     = "gateway_ports"
+	socketMapGatewayUsed      = "gateway_used"
+	socketMapL7Addresses      = "l7_addresses"
+	socketMapL7Fallbacks      = "l7_fallbacks"
+	socketMapL7Listeners      = "l7_listeners"
+	socketMapPolicySockets    = "policy_sockets"
+	socketMapServices         = "services"
+	socketMapSessions         = "sessions"
+	socketMapSlots            = "slots"
+	socketMapTranslations     = "translations"
+	socketMapUdpPeers         = "udp_peers"
+	socketProgConnect4        = "connect4"
+	socketProgConnect6        = "connect6"
+	socketProgGetpeername4    = "getpeername4"
+	socketProgGetpeername6    = "getpeername6"
+	socketProgRecvmsg4        = "recvmsg4"
+	socketProgRecvmsg6        = "recvmsg6"
+	socketProgSendmsg4        = "sendmsg4"
+	socketProgSendmsg6        = "sendmsg6"
+	socketProgSockRelease     = "sock_release"
+	socketVarGatewayUid       = "gateway_uid"
+	socketVarNodeNamespace    = "node_namespace"
 )
 
 // loadSocket returns the embedded CollectionSpec for socket.
@@ -97,24 +102,29 @@ type socketProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type socketMapSpecs struct {
-	Backends      *ebpf.MapSpec `ebpf:"backends"`
-	Drops         *ebpf.MapSpec `ebpf:"drops"`
-	Frontends     *ebpf.MapSpec `ebpf:"frontends"`
-	L7Addresses   *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Fallbacks   *ebpf.MapSpec `ebpf:"l7_fallbacks"`
-	L7Listeners   *ebpf.MapSpec `ebpf:"l7_listeners"`
-	PolicySockets *ebpf.MapSpec `ebpf:"policy_sockets"`
-	Services      *ebpf.MapSpec `ebpf:"services"`
-	Sessions      *ebpf.MapSpec `ebpf:"sessions"`
-	Slots         *ebpf.MapSpec `ebpf:"slots"`
-	Translations  *ebpf.MapSpec `ebpf:"translations"`
-	UdpPeers      *ebpf.MapSpec `ebpf:"udp_peers"`
+	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
+	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.MapSpec `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
+	PolicySockets    *ebpf.MapSpec `ebpf:"policy_sockets"`
+	Services         *ebpf.MapSpec `ebpf:"services"`
+	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
+	Slots            *ebpf.MapSpec `ebpf:"slots"`
+	Translations     *ebpf.MapSpec `ebpf:"translations"`
+	UdpPeers         *ebpf.MapSpec `ebpf:"udp_peers"`
 }
 
 // socketVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type socketVariableSpecs struct {
+	GatewayUid    *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	NodeNamespace *ebpf.VariableSpec `ebpf:"node_namespace"`
 }
 
@@ -138,18 +148,22 @@ func (o *socketObjects) Close() error {
 //
 // It can be passed to loadSocketObjects or ebpf.CollectionSpec.LoadAndAssign.
 type socketMaps struct {
-	Backends      *ebpf.Map `ebpf:"backends"`
-	Drops         *ebpf.Map `ebpf:"drops"`
-	Frontends     *ebpf.Map `ebpf:"frontends"`
-	L7Addresses   *ebpf.Map `ebpf:"l7_addresses"`
-	L7Fallbacks   *ebpf.Map `ebpf:"l7_fallbacks"`
-	L7Listeners   *ebpf.Map `ebpf:"l7_listeners"`
-	PolicySockets *ebpf.Map `ebpf:"policy_sockets"`
-	Services      *ebpf.Map `ebpf:"services"`
-	Sessions      *ebpf.Map `ebpf:"sessions"`
-	Slots         *ebpf.Map `ebpf:"slots"`
-	Translations  *ebpf.Map `ebpf:"translations"`
-	UdpPeers      *ebpf.Map `ebpf:"udp_peers"`
+	Backends         *ebpf.Map `ebpf:"backends"`
+	Drops            *ebpf.Map `ebpf:"drops"`
+	Frontends        *ebpf.Map `ebpf:"frontends"`
+	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.Map `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
+	PolicySockets    *ebpf.Map `ebpf:"policy_sockets"`
+	Services         *ebpf.Map `ebpf:"services"`
+	Sessions         *ebpf.Map `ebpf:"sessions"`
+	Slots            *ebpf.Map `ebpf:"slots"`
+	Translations     *ebpf.Map `ebpf:"translations"`
+	UdpPeers         *ebpf.Map `ebpf:"udp_peers"`
 }
 
 func (m *socketMaps) Close() error {
@@ -157,6 +171,10 @@ func (m *socketMaps) Close() error {
 		m.Backends,
 		m.Drops,
 		m.Frontends,
+		m.GatewayIps,
+		m.GatewayListeners,
+		m.GatewayPorts,
+		m.GatewayUsed,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
@@ -173,6 +191,7 @@ func (m *socketMaps) Close() error {
 //
 // It can be passed to loadSocketObjects or ebpf.CollectionSpec.LoadAndAssign.
 type socketVariables struct {
+	GatewayUid    *ebpf.Variable `ebpf:"gateway_uid"`
 	NodeNamespace *ebpf.Variable `ebpf:"node_namespace"`
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"causeway/internal/routing"
 	"causeway/internal/testenv"
 
 	"github.com/cilium/ebpf"
@@ -31,6 +32,11 @@ func TestProgramsLoad(t *testing.T) {
 			spec, err := load()
 			if err != nil {
 				t.Fatal(err)
+			}
+			if uid := spec.Variables["gateway_uid"]; uid != nil {
+				if err := uid.Set(uint32(routing.ProxyUID)); err != nil {
+					t.Fatal(err)
+				}
 			}
 			for _, m := range spec.Maps {
 				m.Pinning = ebpf.PinNone

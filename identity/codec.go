@@ -35,6 +35,9 @@ type storedNode struct {
 	// Encryption and Aliased were also added after version 1 of the format.
 	Encryption Encryption `json:"encryption,omitempty"`
 	Aliased    []int      `json:"aliased,omitempty"`
+	// So were Gateways and Subnets.
+	Gateways bool           `json:"gateways,omitempty"`
+	Subnets  []netip.Prefix `json:"subnets,omitempty"`
 	Version
 }
 
@@ -58,7 +61,7 @@ func EncodeNode(n Node) []byte {
 	return encode(storedNode{
 		Cluster: n.Cluster, ClusterID: n.ClusterID, Name: n.Name, Address: n.Address, OtherAddress: n.OtherAddress,
 		PodCIDRs: n.PodCIDRs, Instance: n.Instance, GossipKey: n.GossipKey, TunnelKeys: n.TunnelKeys, MTU: n.MTU, Encryption: n.Encryption, Chained: n.Chained,
-		Aliased: n.Aliased, Version: n.Version,
+		Aliased: n.Aliased, Gateways: n.Gateways, Subnets: n.Subnets, Version: n.Version,
 	})
 }
 
@@ -86,7 +89,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 	n := Node{
 		Cluster: s.Cluster, ClusterID: s.ClusterID, Name: s.Name, Address: s.Address, OtherAddress: s.OtherAddress,
 		PodCIDRs: s.PodCIDRs, Instance: s.Instance, GossipKey: s.GossipKey, TunnelKeys: s.TunnelKeys, MTU: s.MTU, Encryption: s.Encryption, Chained: s.Chained,
-		Aliased: s.Aliased, Version: s.Version,
+		Aliased: s.Aliased, Gateways: s.Gateways, Subnets: s.Subnets, Version: s.Version,
 	}
 	if err := checkNode(n); err != nil {
 		return Node{}, err
@@ -99,6 +102,9 @@ func decodeNode(key string, value []byte) (Node, error) {
 	}
 	if len(n.Aliased) == 0 {
 		n.Aliased = nil
+	}
+	if len(n.Subnets) == 0 {
+		n.Subnets = nil
 	}
 	if n.Cluster != parts[0] || n.Name != parts[1] {
 		return Node{}, fmt.Errorf("value is of node %s/%s, but the key of node %s/%s", n.Cluster, n.Name, parts[0], parts[1])
@@ -165,6 +171,9 @@ func checkNode(n Node) error {
 	}
 	if len(n.Aliased) > math.MaxUint8 {
 		return fmt.Errorf("it has local names for %d clusters, more than there can be", len(n.Aliased))
+	}
+	if len(n.Subnets) > MaxSubnets {
+		return fmt.Errorf("it lists %d subnets; the limit is %d", len(n.Subnets), MaxSubnets)
 	}
 	return n.Version.check()
 }

@@ -75,10 +75,19 @@ type Node struct {
 	// Chained is true if another CNI plugin assigns the node's pod IPs. That
 	// plugin may use any address in the CIDR except the first two.
 	Chained bool `json:"chained,omitempty"`
+	// Gateways is true if the node accepts the identity Ingress and announces
+	// load balancer addresses. Earlier releases do neither.
+	Gateways bool `json:"gateways,omitempty"`
+	// Subnets lists up to MaxSubnets networks that the node's external
+	// interfaces are on, which determine the addresses that it can announce.
+	Subnets []netip.Prefix `json:"subnets,omitempty"`
 	Version
 	// Local is true for the node that the agent runs on.
 	Local bool `json:"local,omitempty"`
 }
+
+// MaxSubnets is the limit of Node.Subnets.
+const MaxSubnets = 32
 
 // Identity is a row of the identities table.
 type Identity struct {

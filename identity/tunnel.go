@@ -205,6 +205,8 @@ type Tunnel struct {
 	Self bool `json:"self,omitempty"`
 	// Chained is copied from the Node.
 	Chained bool `json:"chained,omitempty"`
+	// Gateways is copied from the Node.
+	Gateways bool `json:"gateways,omitempty"`
 	// Unrouted is true if another CNI plugin routes traffic to the node's pods.
 	Unrouted bool `json:"unrouted,omitempty"`
 }
@@ -222,5 +224,5 @@ func (t Tunnel) Equal(other Tunnel) bool {
 	return t.Cluster == other.Cluster && t.ClusterID == other.ClusterID && t.Node == other.Node && t.Mode == other.Mode && t.Why == other.Why &&
 		t.Address == other.Address && slices.Equal(t.PodCIDRs, other.PodCIDRs) && slices.Equal(t.Keys, other.Keys) &&
 		t.Local == other.Local && t.Remote == other.Remote && t.MTU == other.MTU && t.Either == other.Either && t.Self == other.Self &&
-		t.Chained == other.Chained && t.Unrouted == other.Unrouted && t.Mesh == other.Mesh && slices.Equal(t.RealPodCIDRs, other.RealPodCIDRs)
+		t.Chained == other.Chained && t.Gateways == other.Gateways && t.Unrouted == other.Unrouted && t.Mesh == other.Mesh && slices.Equal(t.RealPodCIDRs, other.RealPodCIDRs)
 }

@@ -20,6 +20,10 @@ const (
 	NameLabel = "kubernetes.io/metadata.name"
 )
 
+// EntityLabel, with the value "ingress" and as the only requirement of a peer's
+// namespace selector, stands for gateways in policy kinds without entities.
+const EntityLabel = "causeway.io/entity"
+
 // PortLabels is the prefix of the identity labels for named ports. Values have
 // the form "TCP-8080"; several are joined by "_".
 const PortLabels = "port.causeway.io/"
@@ -55,6 +59,9 @@ const (
 	Host       Kind = "host"
 	RemoteNode Kind = "remote-node"
 	World      Kind = "world"
+	// Gateway is the gateway proxy of any node in the mesh or, as a destination,
+	// a Gateway's virtual IP.
+	Gateway Kind = "ingress"
 	// Stranger is a pod whose labels are not known yet. It matches every pod
 	// selector in a deny rule.
 	Stranger Kind = "unknown pod"

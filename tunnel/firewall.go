@@ -51,6 +51,7 @@ type FirewallConfig struct {
 // timeouts, and works without the agent. Its methods act on the network
 // namespace of the thread that called NewFirewall.
 type Firewall struct {
+	table    string
 	chains   []chain
 	mark     []byte // see markOf
 	podLinks string
@@ -75,7 +76,7 @@ func NewFirewall(cfg FirewallConfig) (*Firewall, error) {
 		return nil, err
 	}
 	all := chains(cfg)
-	return &Firewall{chains: all, mark: markOf(all), podLinks: cfg.PodLinks, space: space}, nil
+	return &Firewall{table: firewallTable, chains: all, mark: markOf(all), podLinks: cfg.PodLinks, space: space}, nil
 }
 
 // Close releases the namespace handle. The table remains.
@@ -94,7 +95,7 @@ func (f *Firewall) Keep(r *Repairs) error {
 	if right, err := f.right(conn); right && err == nil {
 		return nil
 	}
-	r.Do("firewall", "the table inet "+firewallTable+" of nftables, or what iptables' chain FORWARD has for pods,", f.Ensure)
+	r.Do("firewall", "the table inet "+f.table+" of nftables, or what iptables' chain FORWARD has for pods,", f.Ensure)
 	return nil
 }
 
@@ -109,17 +110,17 @@ func (f *Firewall) Ensure() error {
 		return err
 	}
 	var change transaction
-	change.addTable(firewallTable) // so that there is one to remove
-	change.deleteTable(firewallTable)
-	change.addTable(firewallTable)
+	change.addTable(f.table) // so that there is one to remove
+	change.deleteTable(f.table)
+	change.addTable(f.table)
 	for _, c := range f.chains {
-		change.addChain(firewallTable, c)
+		change.addChain(f.table, c)
 		for _, r := range c.rules {
-			change.addRule(firewallTable, c.name, r, f.mark)
+			change.addRule(f.table, c.name, r, f.mark)
 		}
 	}
 	if err := change.commit(f.space); err != nil {
-		return fmt.Errorf("writing the table inet %s of nftables: %w", firewallTable, explainNftables(err))
+		return fmt.Errorf("writing the table inet %s of nftables: %w", f.table, explainNftables(err))
 	}
 	return f.allowForwarding(conn)
 }
@@ -154,7 +155,7 @@ func (f *Firewall) complete(conn *nftables.Conn) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("listing nftables' chains: %w", explainNftables(err))
 	}
-	there = slices.DeleteFunc(there, func(c *nftables.Chain) bool { return c.Table.Name != firewallTable })
+	there = slices.DeleteFunc(there, func(c *nftables.Chain) bool { return c.Table.Name != f.table })
 	if len(there) != len(f.chains) {
 		return false, nil
 	}
@@ -264,12 +265,17 @@ func removeFirewall() error {
 	if err := removeForwarding(conn); err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == firewallTable }) {
+	return errors.Join(removeTable(conn, tables, firewallTable), removeTable(conn, tables, gatewayTable))
+}
+
+// removeTable removes one of our tables if it is among those listed.
+func removeTable(conn *nftables.Conn, listed []*nftables.Table, name string) error {
+	if !slices.ContainsFunc(listed, func(t *nftables.Table) bool { return t.Name == name }) {
 		return nil
 	}
-	conn.DelTable(&nftables.Table{Name: firewallTable, Family: nftables.TableFamilyINet})
+	conn.DelTable(&nftables.Table{Name: name, Family: nftables.TableFamilyINet})
 	if err := conn.Flush(); err != nil && !errors.Is(err, unix.ENOENT) {
-		return fmt.Errorf("removing the table inet %s of nftables: %w", firewallTable, err)
+		return fmt.Errorf("removing the table inet %s of nftables: %w", name, err)
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 
 	"github.com/vishvananda/netlink"
@@ -219,8 +220,26 @@ func (l *LocalAddresses) remove(key routeKey) error {
 
 // list returns our routes as they are in the kernel; those of pod-side addresses are of no cluster.
 func (l *LocalAddresses) list() (map[routeKey]netlink.Route, error) {
-	filter := &netlink.Route{LinkIndex: l.loopback, Protocol: routeProtocol, Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL}
+	routes, err := l.routes()
+	if err != nil {
+		return nil, err
+	}
 	have := make(map[routeKey]netlink.Route)
+	for _, route := range routes {
+		owner := route.Priority - routeMetric
+		if owner < 0 || owner > 255 {
+			continue
+		}
+		addr, _ := netip.AddrFromSlice(route.Dst.IP)
+		addr = addr.Unmap()
+		have[routeKey{prefix: netip.PrefixFrom(addr, addr.BitLen()), owner: identity.ClusterID(owner)}] = route
+	}
+	return have, nil
+}
+
+// routes returns all of this package's local routes.
+func (l *LocalAddresses) routes() (all []netlink.Route, err error) {
+	filter := &netlink.Route{LinkIndex: l.loopback, Protocol: routeProtocol, Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL}
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 		routes, err := dump(func() ([]netlink.Route, error) {
 			return l.handle.RouteListFiltered(family, filter, netlink.RT_FILTER_OIF|netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE)
@@ -231,17 +250,9 @@ func (l *LocalAddresses) list() (map[routeKey]netlink.Route, error) {
 		if err != nil {
 			return nil, fmt.Errorf("listing local routes: %w", err)
 		}
-		for _, route := range routes {
-			owner := route.Priority - routeMetric
-			if route.Dst == nil || owner < 0 || owner > 255 {
-				continue
-			}
-			addr, _ := netip.AddrFromSlice(route.Dst.IP)
-			addr = addr.Unmap()
-			have[routeKey{prefix: netip.PrefixFrom(addr, addr.BitLen()), owner: identity.ClusterID(owner)}] = route
-		}
+		all = append(all, routes...)
 	}
-	return have, nil
+	return slices.DeleteFunc(all, func(r netlink.Route) bool { return r.Dst == nil }), nil
 }
 
 // route has a source for what the node itself sends to the address: otherwise that would be the address itself. Of IPv6 the kernel chooses none that is on no device.

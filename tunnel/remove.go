@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Remove deletes this package's devices, routes, rules and nftables table from
+// Remove deletes this package's devices, routes, rules and nftables tables from
 // the calling thread's network namespace, to uninstall a node. Userspace
 // WireGuard exits when its device is deleted.
 func Remove() error {
@@ -28,7 +28,7 @@ func Remove() error {
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 		errs = append(errs, removeRouting(family))
 	}
-	return errors.Join(append(errs, removeFirewall())...)
+	return errors.Join(append(errs, removeFirewall(), removeSolicited())...)
 }
 
 func removeRouting(family int) error {

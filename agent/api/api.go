@@ -216,6 +216,18 @@ type Status struct {
 	Peers    []Peer           `json:"peers"`
 	Tables   map[string]Table `json:"tables"`
 	Refusals []Refusal        `json:"refusals"`
+	// Announcements lists the cluster's load balancer addresses that are
+	// announced by ARP or NDP.
+	Announcements []Announcement `json:"announcements,omitempty"`
+}
+
+// Announcement names the node that responds to ARP or NDP for an address.
+type Announcement struct {
+	Address netip.Addr `json:"address"`
+	// For is the Service or Gateway that has the address.
+	For string `json:"for"`
+	// Node is empty if no live node can serve the address.
+	Node string `json:"node"`
 }
 
 // Kubernetes is the state of the connection with this cluster's API server.

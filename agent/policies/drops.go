@@ -39,6 +39,9 @@ func (v view) was(n identity.Number, a netip.Addr) place {
 	if p.End = v.end(n, a); p.Kind == policy.Pod && p.identity != n {
 		p.name, p.node.Cluster = fmt.Sprintf("%s/%s/(identity %d)", p.Cluster, p.Labels[identity.NamespaceLabel], n), p.Cluster
 	}
+	if p.Kind == policy.Gateway {
+		p.name = fmt.Sprintf("%s (%s)", policy.Gateway, a)
+	}
 	return p
 }
 

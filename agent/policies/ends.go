@@ -55,6 +55,12 @@ func (v view) locate(text string, ipv6 bool) (place, error) {
 	if a, ok := podAddressIn(text); ok {
 		return v.at(a), nil
 	}
+	if cluster, ok := strings.CutPrefix(text, gatewayName+"/"); ok || text == gatewayName {
+		if !ok {
+			cluster = v.cluster
+		}
+		return v.gateway(cluster, ipv6), nil
+	}
 	name := strings.TrimPrefix(text, "pod/")
 	first, rest, _ := strings.Cut(name, "/")
 	meant := []string{name, v.cluster + "/" + name, v.cluster + "/default/" + name, first + "/default/" + rest, first + "/" + v.cluster + "/" + rest}
@@ -76,10 +82,12 @@ func (v view) locate(text string, ipv6 bool) (place, error) {
 	switch _, err := policy.ParsePattern(text); {
 	case best != nil:
 		return v.placeOf(best), nil
+	case text == string(policy.Gateway):
+		return v.gateway(v.cluster, ipv6), nil
 	case err == nil && strings.Contains(text, "."):
 		return place{End: policy.Named(text, ipv6), name: text}, nil
 	}
-	return place{}, api.Missing("cluster %s knows no %.300q: want [CLUSTER/]NAMESPACE/POD, node/[CLUSTER/]NAME, service/NAMESPACE/NAME, an address or a name of DNS", v.cluster, text)
+	return place{}, api.Missing("cluster %s knows no %.300q: want [CLUSTER/]NAMESPACE/POD, node/[CLUSTER/]NAME, service/NAMESPACE/NAME, ingress, an address or a name of DNS", v.cluster, text)
 }
 
 // destination is where a connection arrives.

@@ -83,6 +83,9 @@ func (p *Policies) judge(ctx context.Context, now *inForce, q sideQuestion) (s a
 	if q.Direction == policy.Ingress {
 		d, subject, peer = policy.Ingress, &to, &from
 	}
+	if to.Kind == policy.World && v.isGatewayPort(to.Address, q.Protocol, q.Port) {
+		to.Kind, to.node.Cluster = policy.Gateway, v.cluster
+	}
 	p.resolveHostAddress(ctx, subject, subject)
 	p.resolveHostAddress(ctx, peer, subject)
 	if d == policy.Ingress && p.isMasqueraded(&from, &to) {

@@ -73,6 +73,7 @@ func (v view) pod(cluster string, labels identity.Labels) policy.End {
 // reserved are the identities that are no known pod's.
 var reserved = map[identity.Number]policy.Kind{
 	identity.Unknown: policy.Stranger, identity.Host: policy.Host, identity.World: policy.World, identity.RemoteNode: policy.RemoteNode,
+	identity.Ingress: policy.Gateway,
 }
 
 func (v view) end(n identity.Number, a netip.Addr) policy.End {

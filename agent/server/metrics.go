@@ -39,11 +39,12 @@ var (
 	metricFallbacks    = describe("l7_fallbacks_total", "Connections to L7 Services balanced at L4 because no proxy was available.")
 	metricRepairs      = describe("wireguard_repairs_total", "Repairs of externally modified WireGuard state.", "what")
 	metricKept         = describe("repairs_total", "Repairs of externally modified network state, excluding WireGuard.", "what")
+	metricAnnounced    = describe("address_announced", "1 if this node responds to ARP or NDP for a load balancer address, otherwise 0.", "address")
 	tunnelModes        = []identity.TunnelMode{identity.TunnelWireGuard, identity.TunnelPlain, identity.TunnelClosed}
 	metricDescriptions = []*prometheus.Desc{
 		metricInfo, metricProblems, metricDrops, metricDropBytes, metricRows, metricAlive, metricPeers, metricPathMTU, metricTunnels, metricTunnelMTU,
 		metricHandshake, metricSession, metricReceived, metricTransmitted, metricDevices, metricDeviceDrops, metricKeyAge, metricRotations, metricRotating,
-		metricRepairs, metricKept, metricFallbacks,
+		metricRepairs, metricKept, metricFallbacks, metricAnnounced,
 		metricRoundTrip, metricLost, metricLag, metricStores, metricMembers, metricCerts, metricBackends,
 	}
 )
@@ -118,6 +119,9 @@ func (e emitter) agent(s snapshot) {
 		e.gauge(metricRows, float64(t.Errors), name, "error")
 	}
 	e.counter(metricFallbacks, s.status.L7.Fallbacks)
+	for _, a := range s.status.Announcements {
+		e.flag(metricAnnounced, a.Node == s.status.Node, a.Address.String())
+	}
 	states := map[[2]string]int{}
 	for _, n := range s.status.Gossip.Nodes {
 		states[[2]string{n.Cluster, string(n.State)}]++

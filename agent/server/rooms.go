@@ -61,6 +61,8 @@ type Rooms struct {
 	// local API.
 	Kubernetes func() *api.Kubernetes
 	Exporter   func() *api.Exporter
+	// Announcements may be nil.
+	Announcements func() []api.Announcement
 	// Repairs counts objects restored after external removal.
 	Repairs        func() map[string]uint64
 	ConntrackDrops func() (tunnel.ConntrackDrops, error)

@@ -37,6 +37,9 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 		Tables:   map[string]api.Table{},
 	}
 	out.Kubernetes, out.Exporter = s.Kubernetes(), s.Exporter()
+	if s.Announcements != nil {
+		out.Announcements = s.Announcements()
+	}
 	drops, err := s.Datapath.Drops()
 	if err != nil {
 		out.Problems = append(out.Problems, "drop counters cannot be read: "+err.Error())

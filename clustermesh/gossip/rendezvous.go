@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -42,4 +43,10 @@ func speakersOf(live []identity.NodeName) []identity.NodeName {
 // watchersOf chooses who watches a node that does not answer, among the live nodes of its cluster.
 func watchersOf(subject identity.NodeName, live []identity.NodeName) []identity.NodeName {
 	return choose("watcher of "+subject.String(), live, 2)
+}
+
+// AnnouncerOf chooses the node that responds to ARP or NDP for an address. There
+// must be at least one candidate.
+func AnnouncerOf(address netip.Addr, candidates []identity.NodeName) identity.NodeName {
+	return choose("announcer of "+address.String(), candidates, 1)[0]
 }

@@ -3,6 +3,7 @@
 #include "lib/addresses.h"
 #include "lib/drops.h"
 #include "lib/endpoints.h"
+#include "lib/gateway.h"
 #include "lib/net.h"
 #include "lib/send.h"
 
@@ -44,6 +45,8 @@ int from_chained_pod(struct __sk_buff *skb)
 		return PASS;
 	}
 	address = address_lookup(&p.dst);
+	if ((!address || address->kind == ADDRESS_BLACKHOLE) && gateway_is_virtual(&p.dst))
+		return to_plugin(skb, &p, IDENTITY_INGRESS, mark);
 	if (!address || address->owner == own_cluster || packet_is_vlans(skb))
 		return to_plugin(skb, &p, address ? address->identity : IDENTITY_WORLD, mark);
 

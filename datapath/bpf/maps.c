@@ -2,6 +2,7 @@
 #include "lib/addresses.h"
 #include "lib/affinity.h"
 #include "lib/aliases.h"
+#include "lib/announce.h"
 #include "lib/drops.h"
 #include "lib/echo.h"
 #include "lib/endpoints.h"
@@ -36,6 +37,7 @@ const enum endpoint_flag unused_endpoint_flag __attribute__((unused));
 const enum policy_program unused_policy_program __attribute__((unused));
 const enum frontend_flag unused_frontend_flag __attribute__((unused));
 const enum l7_family unused_l7_family __attribute__((unused));
+const enum gateway_kind unused_gateway_kind __attribute__((unused));
 const enum affinity unused_affinity __attribute__((unused));
 const enum backend_group unused_backend_group __attribute__((unused));
 const enum backend_state unused_backend_state __attribute__((unused));

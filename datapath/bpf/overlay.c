@@ -6,6 +6,7 @@
 #include "lib/drops.h"
 #include "lib/echo.h"
 #include "lib/endpoints.h"
+#include "lib/gateway.h"
 #include "lib/identity.h"
 #include "lib/mss.h"
 #include "lib/natanswer.h"
@@ -73,6 +74,8 @@ static __always_inline bool may_send_as(const struct node *node, __u32 identity,
 	if (identity == IDENTITY_HOST || identity == IDENTITY_REMOTE_NODE)
 		return is_of_node(node, &p->src) ||
 		       (identity == IDENTITY_REMOTE_NODE && p->protocol == IPPROTO_TCP && is_own_pod_side(node, &p->src));
+	if (identity == IDENTITY_INGRESS)
+		return is_of_node(node, &p->src) || is_own_pod_side(node, &p->src);
 	if (identity == IDENTITY_WORLD)
 		return is_own_pod_side(node, &p->src);
 	return identity_cluster(identity) == node->cluster && !identity_is_reserved(identity & 0xffff) && in_pod_range(node, &p->src);
@@ -165,6 +168,16 @@ int from_overlay(struct __sk_buff *skb)
 	return outside_is_used() && balance(skb, &p, true, identity, &verdict) ? verdict : forwarded(skb, INGRESS, node_judge(skb, INGRESS, identity));
 }
 
+/* Returns the identity of the gateway proxy's packets to a node. An earlier release
+ * gets the least privileged one that it accepts: world, or this node for responses
+ * from one of its addresses. */
+static __always_inline __u32 gateway_identity(struct __sk_buff *skb, const struct packet *p, const struct node *to)
+{
+	if (to && (to->flags & NODE_GATEWAYS))
+		return IDENTITY_INGRESS;
+	return !is_pod_side(&p->src) && is_answer(skb, p) ? IDENTITY_REMOTE_NODE : IDENTITY_WORLD;
+}
+
 /* Returns who has sent a packet that does not come from a pod's program: this node, or in whose name its proxy has. */
 static __always_inline __u32 sender_identity(struct __sk_buff *skb, const struct packet *p)
 {
@@ -200,7 +213,7 @@ int to_overlay(struct __sk_buff *skb)
 	if (outside_is_used() && !nat_own_answer(skb, &p, &link, &answer))
 		return drop(skb, DROP_MALFORMED, EGRESS);
 	node = node_lookup(&dst->tunnel);
-	identity = sender_identity(skb, &p);
+	identity = is_from_gateway(skb) ? gateway_identity(skb, &p, node) : sender_identity(skb, &p);
 	reason = tunnel_prepare(skb, node, identity, node && packet_fit(skb, &p, node) == FIT_IN_FRAGMENTS);
 	if (reason)
 		return drop(skb, reason, EGRESS);

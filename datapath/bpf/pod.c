@@ -2,6 +2,7 @@
 #include "lib/addresses.h"
 #include "lib/drops.h"
 #include "lib/endpoints.h"
+#include "lib/gateway.h"
 #include "lib/l7.h"
 #include "lib/natanswer.h"
 #include "lib/net.h"
@@ -57,6 +58,8 @@ int from_pod(struct __sk_buff *skb)
 		return is_answer(skb, &p) ? forwarded(skb, EGRESS, PASS) : drop(skb, DROP_NO_ENDPOINT, EGRESS);
 
 	address = address_lookup(&p.dst);
+	if ((!address || address->kind == ADDRESS_BLACKHOLE) && gateway_is_virtual(&p.dst))
+		return to_stack(skb, &p, src, IDENTITY_INGRESS);
 	if (!address)
 		return to_stack(skb, &p, src, IDENTITY_WORLD); /* The world outside of the mesh is the stack's. */
 	switch (address->kind) {

@@ -177,6 +177,8 @@ static __noinline __u32 chained_sender(const struct ip_addr *src)
 {
 	const __u32 identity = identity_at(src);
 
+	if (gateway_kind_of(src) == GATEWAY_SOURCE)
+		return IDENTITY_INGRESS;
 	return identity == IDENTITY_HOST || in_scope(0, src) ? IDENTITY_WORLD : identity;
 }
 
@@ -218,6 +220,8 @@ static __noinline __u32 routed_sender(struct __sk_buff *skb, const struct packet
 	const struct endpoint *src;
 	__u32 identity;
 
+	if (is_from_gateway(skb))
+		return IDENTITY_INGRESS;
 	if (!came_by) {
 		identity = is_pod_side(&p->src) ? identity_take_tag(skb) : 0;
 		return identity ? identity : IDENTITY_HOST;

@@ -1,13 +1,17 @@
-/* New connections to services that are balanced at L7, on their way into this node's stack: sk_lookup, on the node's network namespace.
+/* New connections to Gateways and to services that are balanced at L7, on their way into this node's stack: sk_lookup, on the node's network namespace.
  * It sees what comes to local addresses, from pods and from the node's own processes, once a connection. */
+#include "lib/gateway.h"
 #include "lib/l7.h"
 #include "lib/net.h"
+#include "lib/own.h"
 #include "lib/podside.h"
 #include "lib/services.h"
 #include "lib/subject.h"
 
 /* This node's address on the underlay, which no service has. */
 volatile const struct ip_addr node_address = {};
+/* Its address in the other family; unset: it has none. */
+volatile const struct ip_addr node_other = {};
 
 #define AF_INET 2
 
@@ -30,9 +34,8 @@ static __always_inline struct ip_addr local_address(const struct bpf_sk_lookup *
 	return a;
 }
 
-static __always_inline int assign(struct bpf_sk_lookup *ctx, const struct ip_addr *address)
+static __always_inline int assign(struct bpf_sk_lookup *ctx, void *listener)
 {
-	void *listener = l7_listener(address);
 	long failed;
 
 	if (!listener)
@@ -42,24 +45,38 @@ static __always_inline int assign(struct bpf_sk_lookup *ctx, const struct ip_add
 	return failed ? SK_DROP : SK_PASS;
 }
 
+static __always_inline bool is_gateway_port(const struct ip_addr *a, __u32 port)
+{
+	const struct ip_addr any = {};
+
+	if (gateway_port_kind(a, port))
+		return true;
+	return gateway_port_kind(&any, port) && (ip_addr_is(a, &node_address) || ip_addr_is(a, &node_other) || own_has(a));
+}
+
 /* Gives the proxy what a policy leads there, and connections to L7 frontends. Whatever else is sent to the frontend's address is refused: the address is local, but
  * the node's own listeners are not the service's. */
 SEC("sk_lookup")
 int to_proxy(struct bpf_sk_lookup *ctx)
 {
 	const struct ip_addr address = local_address(ctx);
+	const __u32 protocol = ctx->protocol, port = ctx->local_port;
 	const struct frontend *frontend;
 
-	if (ctx->local_port == DETOUR_PORT && ctx->protocol == IPPROTO_TCP && is_pod_side(&address))
-		return assign(ctx, &address);
-	if (ip_addr_is(&address, &node_address) || !l7_has_address(&address))
+	if (port == DETOUR_PORT && protocol == IPPROTO_TCP && is_pod_side(&address))
+		return assign(ctx, l7_listener(&address));
+	if (protocol == IPPROTO_TCP && gateway_is_used() && is_gateway_port(&address, port))
+		return assign(ctx, gateway_listener(&address));
+	if (ip_addr_is(&address, &node_address))
 		return SK_PASS;
-	if (ctx->protocol != IPPROTO_TCP)
+	if (!l7_has_address(&address))
+		return gateway_is_virtual(&address) ? SK_DROP : SK_PASS;
+	if (protocol != IPPROTO_TCP)
 		return SK_DROP;
-	frontend = frontend_lookup(&address, bpf_htons(ctx->local_port), IPPROTO_TCP);
+	frontend = frontend_lookup(&address, bpf_htons(port), IPPROTO_TCP);
 	if (!frontend || !frontend_is_l7(frontend, IPPROTO_TCP))
 		return SK_DROP;
-	return assign(ctx, &address);
+	return assign(ctx, l7_listener(&address));
 }
 
 char _license[] SEC("license") = "Dual MIT/GPL";

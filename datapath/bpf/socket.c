@@ -6,6 +6,7 @@
  * address fields of one family only, so each reads and writes its own; what happens in between is the same. */
 #include "lib/affinity.h"
 #include "lib/drops.h"
+#include "lib/gateway.h"
 #include "lib/l7.h"
 #include "lib/net.h"
 #include "lib/policysockets.h"
@@ -116,6 +117,13 @@ static __always_inline bool proxy_listens(const struct ip_addr *a)
 	return true;
 }
 
+/* Reports whether the caller is the gateway proxy. Its connections bypass the pods'
+ * proxy, which would forward them with the node's identity. */
+static __always_inline bool is_gateway(struct bpf_sock_addr *ctx)
+{
+	return gateway_uid && (__u32)bpf_get_current_uid_gid() == gateway_uid && bpf_get_netns_cookie(ctx) == node_namespace;
+}
+
 /* Quarantined backends count: they are used when there are no others. */
 static __always_inline bool has_backends(const struct frontend *f)
 {
@@ -144,7 +152,7 @@ static __always_inline int to_backend(struct bpf_sock_addr *ctx, struct peer *pe
 	if ((frontend->flags & FRONTEND_POLICY_ONLY) && !policy_needs_backend(bpf_get_netns_cookie(ctx)))
 		return ALLOW;
 	/* Without backends the port must look closed, as it does at L4. */
-	if (frontend_is_l7(frontend, protocol) && has_backends(frontend)) {
+	if (frontend_is_l7(frontend, protocol) && ((frontend->flags & FRONTEND_ROUTED) || has_backends(frontend)) && !is_gateway(ctx)) {
 		if (proxy_listens(&peer->address))
 			return ALLOW;
 		count_l7_fallback();

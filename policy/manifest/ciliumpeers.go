@@ -63,6 +63,7 @@ type ciliumName struct {
 
 var (
 	host, remoteNode = policy.Peer{Kind: policy.Host}, policy.Peer{Kind: policy.RemoteNode}
+	gateway          = policy.Peer{Kind: policy.Gateway}
 	// APIServer is the Service whose endpoints are Kubernetes' API servers.
 	APIServer = &policy.Reference{Kind: policy.KindService, Select: policy.Selector{policy.Is(policy.NameLabel, "kubernetes"), policy.Is(identity.NamespaceLabel, "default")}}
 
@@ -73,11 +74,12 @@ var (
 		"world-ipv6":     {{Block: netip.MustParsePrefix("::/0"), Outside: true}},
 		"host":           {host},
 		"remote-node":    {remoteNode},
+		"ingress":        {gateway},
 		"kube-apiserver": {{Of: APIServer}},
-		"cluster":        {host, remoteNode, {Of: APIServer}, {Kind: policy.Pod}},
-		"cluster-mesh":   {host, remoteNode, {Of: APIServer}, {Kind: policy.Pod, Pods: policy.Selector{{Key: policy.ClusterLabel}}}},
+		"cluster":        {host, remoteNode, gateway, {Of: APIServer}, {Kind: policy.Pod}},
+		"cluster-mesh":   {host, remoteNode, gateway, {Of: APIServer}, {Kind: policy.Pod, Pods: policy.Selector{{Key: policy.ClusterLabel}}}},
 		// Cilium has such endpoints, and Causeway none.
-		"ingress": nil, "init": nil, "health": nil, "unmanaged": nil, "none": nil,
+		"init": nil, "health": nil, "unmanaged": nil, "none": nil,
 	}
 )
 
@@ -112,7 +114,7 @@ func (r *reader) ciliumPeers(at string, p ciliumTo) (peers []policy.Peer) {
 func (r *reader) entity(at, name string) []policy.Peer {
 	peers, known := entities[name]
 	if !known {
-		r.refuse(at, "%.80q is not an entity; there are all, world, cluster, cluster-mesh, host, remote-node and kube-apiserver, among others", name)
+		r.refuse(at, "%.80q is not an entity; there are all, world, cluster, cluster-mesh, host, remote-node, ingress and kube-apiserver, among others", name)
 	}
 	return peers
 }

@@ -15,7 +15,9 @@ func (r *reader) ciliumSubject(at string, text labelSelector) policy.Selector {
 	for _, q := range s {
 		name, reserved := strings.CutPrefix(q.Key, "reserved:")
 		if peers, known := entities[name]; reserved && known && !q.Not {
-			if peers != nil {
+			if name == string(policy.Gateway) {
+				r.warn(at, "%s selects nothing, so the policy does not restrict gateways; use the Gateway's source ranges and the backends' policies", q.Key)
+			} else if peers != nil {
 				r.warn(at, "%s selects no pod; use nodeSelector for nodes", q.Key)
 			}
 			return nobody()

@@ -84,7 +84,7 @@ func (r *reader) clusterPolicy(p *policy.Policy, body json.RawMessage) {
 	}
 	ingress := rules(r, "spec.ingress", policy.Ingress, s.Ingress, func(rule *policy.Rule, in *clusterIngress) []policy.Rule {
 		for i, from := range in.From {
-			rule.Peers = append(rule.Peers, policy.Peer{Kind: policy.Pod, Pods: r.clusterPods(item(rule.Name+".from", i), from)})
+			rule.Peers = append(rule.Peers, podsOrGateway(r.clusterPods(item(rule.Name+".from", i), from)))
 		}
 		return r.clusterRule(rule, in.clusterRule)
 	})
@@ -113,7 +113,7 @@ func (r *reader) clusterPeer(at string, p clusterPeer, action string) (peers []p
 	r.one(at, "namespaces, pods, nodes, networks and domainNames", pods, given(p.Nodes), len(p.Networks) > 0, len(p.DomainNames) > 0)
 	switch {
 	case pods:
-		return []policy.Peer{{Kind: policy.Pod, Pods: r.clusterPods(at, p.clusterPods)}}
+		return []policy.Peer{podsOrGateway(r.clusterPods(at, p.clusterPods))}
 	case given(p.Nodes):
 		return []policy.Peer{{Of: &policy.Reference{Kind: policy.KindNode, Select: r.selector(at+".nodes", p.Nodes)}}}
 	case len(p.DomainNames) > 0 && action != "Accept":

@@ -3,6 +3,7 @@ package manifest
 import (
 	"cmp"
 	"encoding/json"
+	"slices"
 
 	"causeway/policy"
 )
@@ -90,5 +91,14 @@ func (r *reader) networkPeer(at string, p networkPeer) policy.Peer {
 	if !given(p.NamespaceSelector) {
 		return policy.Peer{Kind: policy.Pod, Pods: r.here(pods)}
 	}
-	return policy.Peer{Kind: policy.Pod, Pods: pods.And(r.namespaces(at+".namespaceSelector", p.NamespaceSelector)...)}
+	return podsOrGateway(pods.And(r.namespaces(at+".namespaceSelector", p.NamespaceSelector)...))
+}
+
+// podsOrGateway returns the peer that a selector stands for. A namespace that
+// really has policy.EntityLabel gains nothing by it.
+func podsOrGateway(s policy.Selector) policy.Peer {
+	if len(s) == 1 && !s[0].Not && s[0].Key == policy.NamespaceLabels+policy.EntityLabel && slices.Equal(s[0].Values, []string{string(policy.Gateway)}) {
+		return gateway
+	}
+	return policy.Peer{Kind: policy.Pod, Pods: s}
 }

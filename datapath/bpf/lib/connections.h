@@ -3,6 +3,7 @@
 #pragma once
 
 #include "flows.h"
+#include "gateway.h"
 #include "l7.h"
 #include "own.h"
 #include "podside.h"
@@ -112,6 +113,17 @@ __noinline int identity_at(const struct ip_addr *a)
 	if (node)
 		return *node;
 	return address ? 0 : IDENTITY_WORLD;
+}
+
+/* Returns the identity that an outgoing connection leads to. A Gateway's virtual IP
+ * has one only as a destination, since anybody can send from it. */
+__noinline int destination_identity(const struct question *q)
+{
+	if (!q)
+		return 0;
+	if (q->protocol == IPPROTO_TCP && gateway_is_used() && gateway_port_kind(&q->peer.address, q->port) == GATEWAY_VIRTUAL)
+		return IDENTITY_INGRESS;
+	return identity_at(&q->peer.address);
 }
 
 /* Of a service with more backends in a group, the proxy alone says that none is allowed. */
@@ -235,12 +247,16 @@ __noinline int connection_verdict(const struct trial *t, struct connection *c, _
 	/* Nodes answer for services, and pass the world's answers on. */
 	if (t->packet.n.quoted || (c->question.direction == EGRESS && identity_is_reserved(sender)))
 		sender = 0;
+	/* The kernel sends the last packets of a closed socket, which has no owner by then. */
+	if (c->question.identity == IDENTITY_INGRESS && c->question.protocol == IPPROTO_TCP && !t->packet.begins &&
+	    (sender == IDENTITY_HOST || sender == IDENTITY_REMOTE_NODE))
+		sender = 0;
 	if (c->verdict != VERDICT_DENY && c->set == t->subject.set && t->now - c->judged < VERDICT_FOR && (!sender || sender == c->question.identity))
 		return c->verdict;
 	if (sender)
 		c->question.identity = sender;
 	else if (c->question.direction == EGRESS)
-		c->question.identity = identity_at(&c->question.peer.address);
+		c->question.identity = destination_identity(&c->question);
 	q = c->question;
 	verdict = scoped_judge(t->subject.set, t->subject.scope & SCOPE_ENFORCED(q.direction), &q);
 	c->verdict = verdict;

@@ -31,18 +31,19 @@ static __always_inline bool is_nodes(struct __sk_buff *skb, const struct packet 
 	/* What is for many is for it too. */
 	if (direction == INGRESS && (skb->pkt_type == PACKET_BROADCAST || (p->version == 4 ? own->bytes[12] >= 224 : own->bytes[0] == 0xff)))
 		return true;
-	return packet_is_small_talk(p) || ((chained_cluster || !is_pod_side(own)) && identity_at(own) == IDENTITY_HOST);
+	return packet_is_small_talk(p) || gateway_is_virtual(own) || ((chained_cluster || !is_pod_side(own)) && identity_at(own) == IDENTITY_HOST);
 }
 
 /* Tells whether a packet needs no verdict. What the node masquerades has its address,
- * and was judged as a pod's. It is noted, so that the answers pass. */
+ * and was judged as a pod's. The gateway proxy's connections to backends are not the
+ * node's either. Both are noted, so that the answers pass. */
 static __always_inline bool node_exempts(struct __sk_buff *skb, struct trial *t, struct link_tuple *key)
 {
 	struct connection *c;
 
 	if (is_of_link(&t->packet) || is_of_tunnel(skb, &t->packet, t->direction))
 		return true;
-	if (t->direction == INGRESS || !skb->ingress_ifindex)
+	if (t->direction == INGRESS || !(skb->ingress_ifindex || (is_pod_side(&t->pod) && is_from_gateway(skb))))
 		return false;
 	key->tuple = t->packet.n.tuple;
 	c = t->packet.begins ? NULL : bpf_map_lookup_elem(&policy_conns, key);

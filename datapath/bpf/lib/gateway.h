@@ -1,7 +1,17 @@
-/* Gateways: the gateway proxy's listening sockets. */
+/* Gateways: the addresses and ports that lead to the gateway proxy, and the
+ * identity of what it sends.
+ *
+ * A virtual IP is local on every node, by a route of package tunnel. proxy.c
+ * assigns its connections to the listener, so no packet is modified. */
 #pragma once
 
 #include "l7.h"
+
+#define GATEWAY_ADDRESSES_MAX (64 * 1024)
+#define GATEWAY_PORTS_MAX (256 * 1024)
+
+/* The gateway proxy's user: routing.ProxyUID. */
+volatile const __u32 gateway_uid = 0;
 
 /* As l7_listeners, for the gateway proxy. */
 struct {
@@ -11,3 +21,90 @@ struct {
 	__uint(value_size, sizeof(__u64));
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } gateway_listeners SEC(".maps");
+
+/* Not 0 while the maps below or gateway_announced have entries. Other nodes
+ * skip their lookups. */
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, 1);
+	__type(key, __u32);
+	__type(value, __u32);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} gateway_used SEC(".maps");
+
+enum gateway_kind {
+	GATEWAY_VIRTUAL = 1, /* belongs to Gateways, and to no node */
+	GATEWAY_NODE, /* belongs to this node */
+	GATEWAY_SOURCE, /* chained mode: another node's gateway proxy connects from it */
+};
+
+/* Address to GATEWAY_VIRTUAL or GATEWAY_SOURCE. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, GATEWAY_ADDRESSES_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct ip_addr);
+	__type(value, __u8);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} gateway_ips SEC(".maps");
+
+struct gateway_port {
+	struct ip_addr address; /* all zeros for every address of this node */
+	__u32 port; /* TCP, in host byte order */
+};
+
+/* Port to GATEWAY_VIRTUAL or GATEWAY_NODE. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, GATEWAY_PORTS_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct gateway_port);
+	__type(value, __u8);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} gateway_ports SEC(".maps");
+
+static __always_inline bool gateway_is_used(void)
+{
+	const __u32 only = 0;
+	const __u32 *used = bpf_map_lookup_elem(&gateway_used, &only);
+
+	return used && *used;
+}
+
+/* Returns an address's enum gateway_kind, or 0. */
+static __always_inline __u8 gateway_kind_of(const struct ip_addr *a)
+{
+	const __u8 *kind = gateway_is_used() ? bpf_map_lookup_elem(&gateway_ips, a) : NULL;
+
+	return kind ? *kind : 0;
+}
+
+static __always_inline bool gateway_is_virtual(const struct ip_addr *a)
+{
+	return gateway_kind_of(a) == GATEWAY_VIRTUAL;
+}
+
+/* Returns a TCP port's enum gateway_kind, or 0. */
+static __always_inline __u8 gateway_port_kind(const struct ip_addr *a, __u32 port)
+{
+	const struct gateway_port key = { .address = *a, .port = port };
+	const __u8 *kind = bpf_map_lookup_elem(&gateway_ports, &key);
+
+	return kind ? *kind : 0;
+}
+
+/* As l7_listener. */
+static __always_inline void *gateway_listener(const struct ip_addr *a)
+{
+	const __u32 family = ip_addr_is_v4(a) ? L7_IPV4 : L7_IPV6;
+
+	return bpf_map_lookup_elem(&gateway_listeners, &family);
+}
+
+/* Reports whether the gateway proxy sent a packet. Unlike a priority or a source
+ * address, a socket's owner is nothing that the proxy can change. A bridged
+ * packet still refers to its pod's socket, which may have any owner. */
+static __always_inline bool is_from_gateway(struct __sk_buff *skb)
+{
+	return gateway_uid && !skb->ingress_ifindex && bpf_get_socket_uid(skb) == gateway_uid;
+}

@@ -6,6 +6,7 @@
 #define IDENTITY_HOST 1
 #define IDENTITY_WORLD 2
 #define IDENTITY_REMOTE_NODE 6
+#define IDENTITY_INGRESS 8
 #define IDENTITY_RESERVED_MAX 255
 
 /* ID of this node's cluster. */

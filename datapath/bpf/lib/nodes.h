@@ -20,6 +20,8 @@ enum node_flag {
 	NODE_EITHER = 1,
 	/* Its pods have local names: see aliases.h. */
 	NODE_ALIASED = 2,
+	/* It accepts the identity ingress, which earlier releases drop. */
+	NODE_GATEWAYS = 4,
 };
 
 struct node_key {

@@ -27,6 +27,7 @@ enum frontend_flag {
 	FRONTEND_L7 = 1, /* connections are this node's proxy's, as long as it listens: see l7.h */
 	FRONTEND_SOURCES = 2, /* for some clients alone: see sources.h */
 	FRONTEND_POLICY_ONLY = 4, /* left to kube-proxy for most pods: see policysockets.h */
+	FRONTEND_ROUTED = 8, /* has mesh routes, so the proxy serves it even without backends */
 };
 
 enum backend_group {
@@ -83,8 +84,7 @@ struct backend {
 	__u8 cluster; /* address space of address */
 	__u8 owner; /* ID of the cluster that the backend is of */
 	__u8 state; /* enum backend_state */
-	__u8 flags;
-	__u8 pad[1];
+	__u16 copy; /* tells apart the entries of a weighted backend */
 	__u32 service; /* whose backend it is */
 };
 

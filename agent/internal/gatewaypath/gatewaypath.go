@@ -1,0 +1,262 @@
+// Package gatewaypath programs the kernel so that connections to Gateways reach
+// the gateway proxy, and elects the node that responds to ARP and NDP for each
+// load balancer address.
+//
+// It reads only tables. It must not depend on the proxy or on where rows come
+// from.
+package gatewaypath
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cilium/statedb"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/table"
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/internal/routing"
+	"causeway/lb"
+	"causeway/tunnel"
+)
+
+// recheck is the interval for retrying failures and for polling the node's
+// listeners, which no event reports.
+const recheck = 2 * time.Second
+
+// Config holds a Path's dependencies.
+type Config struct {
+	Tables    *table.Tables
+	Node      identity.Node
+	Gateway   *datapath.Gateway
+	Routes    *tunnel.VirtualIPs
+	Rules     *tunnel.GatewayRules
+	Solicited *tunnel.Solicited
+	// Synced reports whether the tables have the cluster's nodes, and Complete
+	// whether they have all gateway rows. Call Path.Again when either changes.
+	Synced, Complete func() bool
+	// Guard rejects addresses that are in use, such as pods' and etcd's.
+	Guard lb.Guard
+	// SetSubnets publishes the node's subnets.
+	SetSubnets func(context.Context, []netip.Prefix)
+	Log        *slog.Logger
+}
+
+// Path keeps the kernel in sync with the tables Gateways and Announcements.
+type Path struct {
+	cfg    Config
+	follow *table.Follow
+	// applied is the plan in the kernel, and pruned whether stale entries were
+	// removed with it.
+	applied    *plan
+	pruned     bool
+	attachment *datapath.Attachment
+	announcer  announcer
+
+	mu            sync.Mutex
+	problems      []string
+	announcements []api.Announcement
+}
+
+// New returns a Path that changes nothing until Run is called.
+func New(cfg Config) *Path {
+	p := &Path{cfg: cfg, announcer: announcer{cfg: cfg}}
+	t, a := cfg.Tables, &p.announcer
+	p.follow = table.NewFollow(t,
+		table.Each(t.Gateways, markStale[*routing.Gateway](a)),
+		table.Each(t.Announcements, markStale[*routing.Announcement](a)),
+		table.Each(t.Nodes, markStale[identity.Node](a)),
+		table.Each(t.Liveness, markStale[identity.Liveness](a)),
+		table.Each(t.Backends, func(_ statedb.ReadTxn, b lb.Backend, _ bool) error {
+			a.stale = a.stale || a.local[b.Service]
+			return nil
+		}),
+	)
+	return p
+}
+
+func markStale[T any](a *announcer) func(statedb.ReadTxn, T, bool) error {
+	return func(statedb.ReadTxn, T, bool) error {
+		a.stale = true
+		return nil
+	}
+}
+
+// Again makes Run reevaluate what is not in the tables. It never blocks.
+func (p *Path) Again() { p.follow.Again() }
+
+// Problems describes what is not served or not announced.
+func (p *Path) Problems() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.problems
+}
+
+// Announcements returns each address's announcer as this node sees it.
+func (p *Path) Announcements() []api.Announcement {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.announcements
+}
+
+// Run reconciles until ctx is done. The kernel keeps its state afterwards.
+func (p *Path) Run(ctx context.Context) error {
+	var due time.Time
+	wasComplete := false
+	return p.follow.Run(ctx, func(statedb.ReadTxn) (time.Time, error) {
+		if now := p.cfg.Gateway.Attachment(); !reflect.DeepEqual(now, p.attachment) {
+			p.attachment, p.announcer.stale = now, true
+			p.cfg.SetSubnets(ctx, now.Subnets())
+		}
+		// Asked before the tables are read, so that they have what this promises.
+		synced, complete := p.cfg.Synced(), p.cfg.Complete()
+		if !synced {
+			return time.Time{}, nil
+		}
+		if complete != wasComplete {
+			p.announcer.stale, wasComplete = true, complete
+		}
+		if p.announcer.stale || !due.IsZero() && !time.Now().Before(due) {
+			due = p.step(p.cfg.Tables.DB.ReadTxn(), complete)
+		}
+		return due, nil
+	})
+}
+
+// step returns when it must run again even if nothing changes.
+func (p *Path) step(read statedb.ReadTxn, complete bool) (again time.Time) {
+	now := time.Now()
+	want, n := p.plan(read)
+	servingErr := p.apply(want, complete)
+	again, announcingErr := p.announcer.step(read, want, n, complete, now)
+	answer(read, p.cfg.Tables.Gateways, servingErr)
+	answer(read, p.cfg.Tables.Announcements, announcingErr)
+
+	problems := slices.Concat(want.problems, p.announcer.problems)
+	if err := errors.Join(servingErr, announcingErr); err != nil {
+		problems = append(problems, "some Gateway or load balancer addresses may be unreachable on this node: "+err.Error())
+	}
+	if want.contested || servingErr != nil || announcingErr != nil {
+		again = earliest(again, now.Add(recheck))
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, problem := range problems {
+		if !slices.Contains(p.problems, problem) {
+			p.cfg.Log.Warn(problem)
+		}
+	}
+	p.problems, p.announcements = problems, p.announcer.shown
+	return again
+}
+
+func (p *Path) plan(read statedb.ReadTxn) (plan, node) {
+	t := p.cfg.Tables
+	var gateways []*routing.Gateway
+	for row := range t.Gateways.All(read) {
+		gateways = append(gateways, row.Object)
+	}
+	nodeIPs := sync.OnceValue(func() map[netip.Addr]bool {
+		all := map[netip.Addr]bool{}
+		for row := range t.Nodes.All(read) {
+			all[row.Object.Address], all[row.Object.OtherAddress] = true, true
+		}
+		return all
+	})
+	n := node{addresses: p.attachment.Addresses, isNode: func(a netip.Addr) bool { return nodeIPs()[a] }, reject: p.reject}
+	want := newPlan(gateways, n)
+	if want.contested {
+		var err error
+		n.listening, err = datapath.ListeningPorts()
+		if want = newPlan(gateways, n); err != nil {
+			want.problems = append(want.problems, "Gateways may take over ports of this node's processes: "+err.Error())
+		}
+	}
+	if p.cfg.Node.Chained && len(gateways) > 0 {
+		want.Sources = p.sources(read)
+	}
+	return want, n
+}
+
+func (p *Path) reject(a netip.Addr) string {
+	if !a.IsGlobalUnicast() || a.Is4In6() || a.Zone() != "" {
+		return "it is not a global unicast address"
+	}
+	return p.cfg.Guard(p.cfg.Node.Cluster, a)
+}
+
+// sources returns the addresses that this cluster's other gateway proxies
+// connect from.
+func (p *Path) sources(read statedb.ReadTxn) map[netip.Addr]bool {
+	all, nodes := map[netip.Addr]bool{}, p.cfg.Tables.Nodes
+	for row := range nodes.Prefix(read, nodes.ByKey(p.cfg.Node.Cluster+"/")) {
+		if n := &row.Object; n.Gateways && !n.Local {
+			for _, a := range n.PodSides() {
+				all[a] = true
+			}
+		}
+	}
+	return all
+}
+
+// apply writes a plan. An address is in the BPF maps for as long as it has a
+// route. Nothing is removed unless the rows are complete.
+func (p *Path) apply(want plan, complete bool) error {
+	if p.applied != nil && p.pruned == complete && reflect.DeepEqual(*p.applied, want) {
+		return nil
+	}
+	p.applied = nil
+	if err := p.cfg.Gateway.Add(want.GatewayPaths); err != nil {
+		return err
+	}
+	err := p.cfg.Routes.Add(want.Virtual)
+	if want.gateways > 0 {
+		err = errors.Join(err, p.cfg.Rules.Set(want.clusterIPs))
+	}
+	if complete {
+		err = errors.Join(err, p.prune(want))
+	}
+	if err == nil {
+		p.applied, p.pruned = &want, complete
+	}
+	return err
+}
+
+func (p *Path) prune(want plan) error {
+	if err := p.cfg.Routes.Retain(want.Virtual); err != nil {
+		return err
+	}
+	if err := p.cfg.Gateway.Retain(want.GatewayPaths); err != nil || want.gateways > 0 {
+		return err
+	}
+	return p.cfg.Rules.Clear()
+}
+
+// answer sets the status of a table's rows, which are applied together.
+func answer[T any](read statedb.ReadTxn, rows table.Table[T], err error) {
+	status := &table.Status{Kind: table.Done, At: time.Now()}
+	if err != nil {
+		status.Kind, status.Error = table.Failed, err.Error()
+	}
+	for row := range rows.All(read) {
+		if old := row.Status(); old.Kind != status.Kind || old.Error != status.Error {
+			row.Answer(status)
+		}
+	}
+	rows.Answered()
+}
+
+// earliest ignores zero times.
+func earliest(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}

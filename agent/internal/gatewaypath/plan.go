@@ -1,0 +1,91 @@
+package gatewaypath
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"causeway/datapath"
+	"causeway/internal/routing"
+	"causeway/lb"
+)
+
+// node is what a plan needs to know besides the Gateways.
+type node struct {
+	addresses []netip.Addr
+	// listening holds the TCP ports of the node's own processes.
+	listening map[uint16]bool
+	// isNode reports whether an address belongs to any node of the mesh.
+	isNode func(netip.Addr) bool
+	// reject returns why an address cannot be a virtual IP, or "".
+	reject func(netip.Addr) string
+}
+
+// plan is the kernel state that serves the Gateways on one node.
+type plan struct {
+	datapath.GatewayPaths
+	clusterIPs []netip.Addr // sorted
+	gateways   int
+	// contested is true if the node's listeners could change the plan.
+	contested bool
+	problems  []string
+}
+
+func newPlan(gateways []*routing.Gateway, n node) plan {
+	p := plan{gateways: len(gateways), GatewayPaths: datapath.GatewayPaths{Virtual: map[netip.Addr]bool{}, Ports: map[netip.AddrPort]bool{}}}
+	for _, g := range gateways {
+		p.add(g, n)
+	}
+	slices.SortFunc(p.clusterIPs, netip.Addr.Compare)
+	p.clusterIPs, p.problems = slices.Compact(p.clusterIPs), slices.Compact(p.problems)
+	return p
+}
+
+func (p *plan) add(g *routing.Gateway, n node) {
+	virtual, own := p.classify(g, n)
+	if g.OnNodes {
+		own = append(own, netip.Addr{})
+	}
+	for _, port := range g.Ports {
+		if port.Protocol != lb.TCP {
+			continue
+		}
+		for _, a := range virtual {
+			p.Ports[netip.AddrPortFrom(a, port.Number)] = true
+		}
+		if port.NodePort != 0 {
+			p.Ports[netip.AddrPortFrom(netip.Addr{}, port.NodePort)] = true
+		}
+		// Otherwise anybody who may create a Gateway could take over SSH or the kubelet's port.
+		for _, a := range own {
+			if p.contested = true; n.listening[port.Number] {
+				p.problems = append(p.problems, fmt.Sprintf(
+					"%s does not serve port %d on this node's addresses, because another process listens there; stop it or use another port", g.ID, port.Number))
+			} else {
+				p.Ports[netip.AddrPortFrom(a, port.Number)] = true
+			}
+		}
+	}
+}
+
+// classify returns the addresses that this node serves.
+func (p *plan) classify(g *routing.Gateway, n node) (virtual, own []netip.Addr) {
+	for _, a := range g.Addresses {
+		if slices.Contains(n.addresses, a) {
+			own = append(own, a)
+			continue
+		}
+		if slices.Contains(g.NodeIPs, a) || n.isNode(a) {
+			continue // A local route would cut this node off from that one.
+		}
+		if why := n.reject(a); why != "" {
+			p.problems = append(p.problems, fmt.Sprintf("%s is not served at %s: %s; give it another address", g.ID, a, why))
+			continue
+		}
+		virtual, p.Virtual[a] = append(virtual, a), true
+		if slices.Contains(g.ClusterIPs, a) {
+			p.clusterIPs = append(p.clusterIPs, a)
+		}
+	}
+	return virtual, own
+}
