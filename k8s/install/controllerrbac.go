@@ -43,10 +43,12 @@ func gatewayRules() []rbacv1.PolicyRule {
 		rule("", []string{"secrets", "configmaps", "namespaces"}, "list", "watch"),
 		// Each Gateway has a generated Service.
 		rule("", []string{"services"}, "create", "patch", "delete"),
+		// Its placeholder EndpointSlice, which is deleted with it.
+		rule("discovery.k8s.io", []string{"endpointslices"}, "create", "patch"),
 		rule("networking.k8s.io", []string{"ingresses", "ingressclasses"}, "list", "watch"),
-		rule("networking.k8s.io", []string{"ingresses/status"}, "update"),
+		rule("networking.k8s.io", []string{"ingresses/status"}, "patch"),
 		rule(gatewayGroup, gatewayResources, "list", "watch"),
-		rule(gatewayGroup, statuses, "update"),
+		rule(gatewayGroup, statuses, "patch"),
 		rule(v1beta1.GroupName, []string{v1beta1.ServiceImportPluralName}, "list", "watch"),
 		// The controller waits for these CRDs while they are not installed.
 		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"),

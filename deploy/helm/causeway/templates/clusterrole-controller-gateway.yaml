@@ -27,6 +27,13 @@ rules:
   - patch
   - delete
 - apiGroups:
+  - discovery.k8s.io
+  resources:
+  - endpointslices
+  verbs:
+  - create
+  - patch
+- apiGroups:
   - networking.k8s.io
   resources:
   - ingresses
@@ -39,7 +46,7 @@ rules:
   resources:
   - ingresses/status
   verbs:
-  - update
+  - patch
 - apiGroups:
   - gateway.networking.k8s.io
   resources:
@@ -69,7 +76,7 @@ rules:
   - udproutes/status
   - backendtlspolicies/status
   verbs:
-  - update
+  - patch
 - apiGroups:
   - multicluster.x-k8s.io
   resources:
