@@ -87,7 +87,7 @@ var layers = []layer{
 	{folder: "agent/reconcile", may: []string{"identity", "clustermesh/table"}, why: "it makes any target agree with any table: what is in them is for others",
 		tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/proxy", may: []string{"agent/api", "agent/internal/gatewayrows", "clustermesh/table", "companion", "identity", "identity/pki", "lb", "lb/l7/state", "lb/l7/xds", "policy"}, why: "it only reads rows: which channel brought them is for others",
-		tests: []string{"clustermesh/table/tabletest", "lb/l7"}},
+		tests: []string{"agent/services", "clustermesh/table/tabletest", "kvstore", "lb/l7"}},
 	{folder: "agent/internal/gatewayrows", may: []string{"agent/statefile", "clustermesh/table", "kvstore", "lb"}, why: "it only copies rows from etcd",
 		tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/internal/gatewaypath", may: []string{"agent/api", "clustermesh/gossip", "clustermesh/table", "datapath", "identity", "lb", "tunnel"}, why: "it only applies rows to the kernel"},
