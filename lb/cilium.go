@@ -36,7 +36,7 @@ func NormalizeAnnotations(annotations map[string]string) (normalized map[string]
 		}
 		instead := unimplemented[key]
 		if strings.HasPrefix(key, "lbipam.cilium.io/") || strings.HasPrefix(key, "io.cilium/lb-ipam-") {
-			instead = "another controller has to allocate load balancer IPs"
+			instead = "the address pool does not share addresses between Services"
 		}
 		if instead != "" {
 			delete(normalized, key)

@@ -108,6 +108,7 @@ func TestInvalidRowAffectsOnlyItself(t *testing.T) {
 		n := start(t, kvstore.NewMemory(), "")
 		a := route("a", routing.Parent{})
 		n.write(a)
+		n.expect("at first", false, "a", "")
 		n.put(a.Key().String(), "{")
 		n.put(certificate.Key().String(), `{"certificate":{"key":"`+privateKey+`"}}`)
 		n.write(route("b", routing.Parent{}))
