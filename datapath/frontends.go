@@ -32,6 +32,9 @@ func (m *FrontendMap) Update(_ context.Context, f lb.Frontend) error {
 	if f.L7 && f.Protocol == lb.TCP && !f.Outside {
 		policy.Flags |= uint8(bpfFrontendFlagFRONTEND_L7)
 	}
+	if f.Routed {
+		policy.Flags |= uint8(bpfFrontendFlagFRONTEND_ROUTED)
+	}
 	if f.PolicyOnly {
 		policy.Flags |= uint8(bpfFrontendFlagFRONTEND_POLICY_ONLY)
 	}

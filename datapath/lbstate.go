@@ -68,6 +68,8 @@ type service struct {
 type backendKey struct {
 	address netip.Addr
 	port    uint16
+	// copy counts the slots of a weighted target from 0, without gaps.
+	copy uint16
 }
 
 // backend is a target in a slot.
@@ -86,7 +88,7 @@ type target struct {
 }
 
 func (b bpfBackend) key() backendKey {
-	return backendKey{address: b.Address.addr(), port: toBE16(b.Port)}
+	return backendKey{address: b.Address.addr(), port: toBE16(b.Port), copy: b.Copy}
 }
 
 // setFrontend makes the frontend choose among the targets of port.
@@ -239,6 +241,26 @@ func (b *balancer) deleteTarget(port portID, key backendKey) error {
 		return nil
 	}
 	return b.change(svc, func() error { return b.remove(svc, svc.backends[key]) })
+}
+
+// deleteCopies deletes a target's copies from first on. It starts with the last,
+// so that a failure leaves no gap.
+func (b *balancer) deleteCopies(port portID, first backendKey) error {
+	exists := func(key backendKey) bool {
+		_, wanted := b.wanted[port][key]
+		return wanted || b.services[port] != nil && b.services[port].backends[key] != nil
+	}
+	key := first
+	for exists(key) {
+		key.copy++
+	}
+	for key != first {
+		key.copy--
+		if err := b.deleteTarget(port, key); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (b *balancer) newServiceID() uint32 {

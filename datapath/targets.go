@@ -14,7 +14,8 @@ import (
 // is safe for concurrent use.
 type TargetMap struct{ b *balancer }
 
-// Update makes the target available to new connections.
+// Update makes the target available to new connections, with one slot for each
+// of its copies.
 func (m *TargetMap) Update(_ context.Context, t lb.Target) error {
 	want, err := newTarget(t)
 	if err != nil {
@@ -22,14 +23,20 @@ func (m *TargetMap) Update(_ context.Context, t lb.Target) error {
 	}
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
-	return m.b.setTarget(newPortID(t.Port), want)
+	port := newPortID(t.Port)
+	for ; want.value.Copy < max(1, t.Copies); want.value.Copy++ {
+		if err := m.b.setTarget(port, want); err != nil {
+			return err
+		}
+	}
+	return m.b.deleteCopies(port, want.value.key())
 }
 
 // Delete stops new connections to the target. Existing ones are unaffected.
 func (m *TargetMap) Delete(_ context.Context, t lb.Target) error {
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
-	return m.b.deleteTarget(newPortID(t.Port), targetKey(t))
+	return m.b.deleteCopies(newPortID(t.Port), targetKey(t))
 }
 
 // Prune deletes stale targets of synced clusters.
@@ -40,7 +47,9 @@ func (m *TargetMap) Prune(_ context.Context, desired iter.Seq[lb.Target], synced
 		if keep[port] == nil {
 			keep[port] = make(map[backendKey]bool)
 		}
-		keep[port][targetKey(t)] = true
+		for key := targetKey(t); key.copy < max(1, t.Copies); key.copy++ {
+			keep[port][key] = true
+		}
 	}
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
