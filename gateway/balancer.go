@@ -194,7 +194,7 @@ func (r *run) assignedAddresses(b *balancerRequest, got assignment) (addresses [
 	for _, a := range b.addresses {
 		switch {
 		case slices.Contains(got.addresses, a):
-		case r.cfg.InPool != nil && b.settings.class == "" && !r.cfg.InPool(a):
+		case r.cfg.InPool != nil && (b.settings.class == "" || b.settings.class == PoolClass) && !r.cfg.InPool(a):
 			return addresses, hostnames, problemf(gatewayv1.GatewayReasonAddressNotUsable, "%s is not in the address pool", a)
 		case len(got.addresses)+len(got.hostnames) > 0:
 			p = problemf(gatewayv1.GatewayReasonAddressNotUsable, "the load balancer did not assign %s to %s: see that Service's events", a, name)

@@ -55,6 +55,9 @@ const (
 // requests from the pool, separated by commas.
 const AnnotationRequestedIPs = "causeway.io/load-balancer-ips"
 
+// PoolClass is the loadBalancerClass that selects the pool.
+const PoolClass = "causeway.io/pool"
+
 // AddressMode is how clients reach a Gateway.
 type AddressMode string
 

@@ -183,3 +183,20 @@ func BenchmarkTranslator(b *testing.B) {
 		}
 	})
 }
+
+// A ListenerSet's change is checked for conflicts against all the others.
+func BenchmarkListenerSets(b *testing.B) {
+	c := newCluster(b, standalone, gatewayWith(httpListener, "allowedListeners: {namespaces: {from: All}}"))
+	var last Object
+	for i := range 2500 {
+		last = manifest(b, setWith("s"+strconv.Itoa(i), fmt.Sprintf("{name: http, port: 80, protocol: HTTP, hostname: h%d.com}", i)))
+		c.translator.Put(last)
+	}
+	c.translator.Flush(c.now)
+	for b.Loop() {
+		c.translator.Delete(idOf(last))
+		c.translator.Flush(c.now)
+		c.translator.Put(last)
+		c.translator.Flush(c.now)
+	}
+}
