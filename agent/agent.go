@@ -209,8 +209,8 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 		Cluster: cfg.Cluster.Name, Links: a.links, Ports: a.ports, Gossip: cfg.Gossip.Port,
 		Alive: func() []identity.Node { return a.nodesOf(cfg.Cluster.Name) }, Dropped: peers.Dropped,
 	}
-	a.reconcilers.Ask(own.Problems)
-	a.reconcilers.Ask(metrics.Problems)
+	a.reconcilers.AskAs(api.ProblemBlocked, own.Problems)
+	a.reconcilers.AskAs(api.ProblemListen, metrics.Problems)
 
 	tasks, ctx := errgroup.WithContext(ctx)
 	// Before all else: the others have sessions with this node's earlier life, and hear of this one when it asks them.
@@ -316,7 +316,7 @@ func (a *agent) setupKernel(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	a.reconcilers.Ask(a.datapath.Problems)
+	a.reconcilers.AskAs(api.ProblemDatapath, a.datapath.Problems)
 	if a.kernelRoutes, err = tunnel.NewRoutes(a.device, a.cfg.Node.Address, a.cfg.Node.OtherAddress); err != nil {
 		return errors.Join(err, a.datapath.Close())
 	}
@@ -420,9 +420,9 @@ func (a *agent) setupPods() error {
 		cfg.Kubernetes = a.kubernetes
 	}
 	a.pods = pods.New(cfg)
-	a.reconcilers.Ask(a.pods.Problems)
+	a.reconcilers.AskAs(api.ProblemPodNetwork, a.pods.Problems)
 	if a.kubernetes != nil {
-		a.reconcilers.Ask(a.kubernetes.Problems)
+		a.reconcilers.AskAs(api.ProblemKubernetes, a.kubernetes.Problems)
 		a.kubernetes.OnPodLabels(a.pods.Relabel)
 	}
 	return a.pods.Restore()
@@ -475,7 +475,7 @@ func start[T any](ctx context.Context, tasks *errgroup.Group, a *agent, name str
 	r.Moved = moved
 	r.Prune()
 	a.reconcilers.OnPrune(r.Prune)
-	a.reconcilers.Ask(r.Problems)
+	a.reconcilers.AskAs(api.ProblemNotApplied, r.Problems)
 	tasks.Go(func() error { return r.Run(ctx) })
 }
 
@@ -491,7 +491,7 @@ func wakeUp(tokens chan struct{}) {
 func (a *agent) api() *server.Server {
 	return server.New(server.Rooms{
 		Node: a.node, Version: Version, Config: a.cfg, Now: a.clock.Now,
-		Tables: a.tables, Refusals: a.refusals, Channels: a.channels, Problems: a.reconcilers.Problems,
+		Tables: a.tables, Refusals: a.refusals, Channels: a.channels, ProblemsByID: a.reconcilers.ProblemsByID,
 		Datapath: a.datapath, Encryption: a.enc, Gossip: a.life.gossip, Peers: a.peers, Certs: a.peers.Certs, Peering: a.peering, Pods: a.pods, L7: a.l7View(),
 		Services: &services.Declarer{
 			Tables: a.tables, Store: a.own().Store, Cluster: a.cfg.info(), Guard: services.Guard(a.cfg.Cluster.Name, a.tables, a.claims, a.channels.StoreAt),

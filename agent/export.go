@@ -27,7 +27,7 @@ func (a *agent) setupExporter() {
 		Tell:      func(n clustermesh.News) { a.life.tell(n) },
 		Meanwhile: a.leading,
 	})
-	a.reconcilers.Ask(func() []string { return exporterProblems(a.exporter.State()) })
+	a.reconcilers.AskAs(api.ProblemExport, func() []string { return exporterProblems(a.exporter.State()) })
 }
 
 // leading is what one agent of a cluster does besides publishing, until ctx ends.

@@ -17,6 +17,7 @@ import (
 	"github.com/cilium/statedb"
 	"golang.org/x/sync/errgroup"
 
+	"causeway/agent/api"
 	"causeway/agent/links"
 	"causeway/agent/statefile"
 	"causeway/clustermesh"
@@ -83,7 +84,7 @@ func (a *agent) setupGossip() error {
 
 // startGossip runs this node's part in gossip.
 func (a *agent) startGossip(ctx context.Context, tasks *errgroup.Group) {
-	a.reconcilers.Ask(a.life.problems)
+	a.reconcilers.AskAs(api.ProblemGossip, a.life.problems)
 	tasks.Go(func() error { return a.life.gossip.Run(ctx) })
 	tasks.Go(func() error { return a.life.follow(ctx) })
 	tasks.Go(func() error { return a.runEchoes(ctx) })

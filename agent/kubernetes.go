@@ -41,7 +41,7 @@ func (a *agent) followKubernetes(ctx context.Context, tasks *errgroup.Group) {
 	}
 	last := health.ReadAnswers(a.cfg.Socket, a.log)
 	checks, health := health.New(a.tables, a.node.NodeName(), a.kubernetes.Synced(), last, a.log), health.NewNode(a.cfg.Kubernetes.Healthz, a.tables, a.kubernetes, last, a.log)
-	a.reconcilers.Ask(checks.Problems, health.Problems)
+	a.reconcilers.AskAs(api.ProblemListen, checks.Problems, health.Problems)
 	tasks.Go(func() error { return checks.Run(ctx) })
 	tasks.Go(func() error { return health.Run(ctx) })
 }

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/identity/pki"
@@ -54,7 +55,9 @@ func (a *agent) setupPeering() error {
 
 // startPeering serves the API, and keeps keys and certificates young.
 func (a *agent) startPeering(ctx context.Context, tasks *errgroup.Group) {
-	a.reconcilers.Ask(a.peers.Problems, a.peers.Certs.Problems, a.peering.Problems, a.ringProblems)
+	a.reconcilers.AskAs(api.ProblemAliasConflict, a.peers.Problems)
+	a.reconcilers.AskAs(api.ProblemCertificate, a.peers.Certs.Problems, a.peering.Problems)
+	a.reconcilers.AskAs(api.ProblemGossip, a.ringProblems)
 	tasks.Go(func() error { return a.peering.Run(ctx, a.peeringListener) })
 	tasks.Go(func() error { return a.syncRing(ctx) })
 	tasks.Go(func() error { return a.peers.Certs.Run(ctx) })

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"causeway/agent/api"
 	"causeway/agent/policies"
 )
 
@@ -41,7 +42,7 @@ func (a *agent) setupPolicies() (err error) {
 	if a.policies, err = policies.New(cfg); err != nil {
 		return err
 	}
-	a.reconcilers.Ask(a.policies.Problems)
+	a.reconcilers.AskAs(api.ProblemPolicy, a.policies.Problems)
 	a.reconcilers.OnPrune(a.policies.Settle)
 	return nil
 }

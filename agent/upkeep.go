@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"causeway/agent/api"
 	"causeway/tunnel"
 )
 
@@ -39,7 +40,7 @@ func (a *agent) setupUpkeep(device tunnel.Config, underlay, index int) (err erro
 	a.upkeep.Add(a.kernelRoutes.Keep)
 	a.upkeep.Add(a.locals.Keep)
 	a.upkeep.Add(a.firewall.Keep)
-	a.reconcilers.Ask(a.upkeep.Problems)
+	a.reconcilers.AskAs(api.ProblemDatapath, a.upkeep.Problems)
 	return nil
 }
 

@@ -34,10 +34,10 @@ func (f *Follower) put(txn statedb.WriteTxn, key string, value []byte) {
 		f.wait(key, value, err)
 	default:
 		if as := f.aliases(); len(as) > 0 {
-			err = fmt.Errorf("%w (here %v)", err, as)
+			err = fmt.Errorf("%w (locally %v)", err, as)
 		}
 		if f.Refusals.Add(f.Cluster, key, err) {
-			f.Log.Warn("entry refused", "cluster", f.Cluster, "key", key, "reason", err)
+			f.Log.Warn("entry rejected", "cluster", f.Cluster, "key", key, "reason", err)
 		}
 		// What stood there before was the owner's word; a bad newer one does not remove it.
 		f.wait(key, value, nil)
@@ -68,7 +68,7 @@ func (f *Follower) accept(txn statedb.WriteTxn, key string, value []byte) error 
 		return f.acceptHeartbeat(key, value)
 	case "nodes", "identities", "addresses", "services", "slices":
 		if f.info == nil {
-			return fmt.Errorf("%w: what cluster %s says of itself, key %s", errWaits, f.Cluster, identity.ClusterKey)
+			return fmt.Errorf("%w: the cluster entry of %s, key %s", errWaits, f.Cluster, identity.ClusterKey)
 		}
 	}
 	switch kind {
@@ -90,7 +90,7 @@ func (f *Follower) accept(txn statedb.WriteTxn, key string, value []byte) error 
 	case "clusterips":
 		return nil // the reservations of this cluster's own service addresses: agent/services/declare.go
 	}
-	return fmt.Errorf("unknown kind of entry %q: written by a newer version, or by hand", kind)
+	return fmt.Errorf("unknown entry kind %q: written by a newer version, or manually", kind)
 }
 
 func (f *Follower) acceptCluster(txn statedb.ReadTxn, key string, value []byte) error {
@@ -99,7 +99,7 @@ func (f *Follower) acceptCluster(txn statedb.ReadTxn, key string, value []byte) 
 		return err
 	}
 	if err := (identity.Channel{Cluster: f.Cluster, ID: f.ID}).CheckCluster(info); err != nil {
-		return fmt.Errorf("%w; check which store the configuration names for cluster %s", err, f.Cluster)
+		return fmt.Errorf("%w; check the etcd endpoints configured for cluster %s", err, f.Cluster)
 	}
 	if err := f.checkNobodyLivesIn(txn, info); err != nil {
 		return err
@@ -126,7 +126,7 @@ func (f *Follower) checkNobodyLivesIn(txn statedb.ReadTxn, info identity.Cluster
 		}
 		for _, p := range slices.Concat(info.PodCIDRs, info.ServiceCIDRs) {
 			if p.Contains(node.Address) {
-				return fmt.Errorf("cluster %s: range %s has the address %s of node %s in it; give the cluster another range", info.Name, p, node.Address, node.NodeName())
+				return fmt.Errorf("cluster %s: CIDR %s contains the address %s of node %s; give the cluster a different CIDR", info.Name, p, node.Address, node.NodeName())
 			}
 		}
 	}
@@ -142,7 +142,7 @@ func (f *Follower) channel(txn statedb.ReadTxn) identity.Channel {
 func (f *Follower) owner(txn statedb.ReadTxn, node string) (identity.Node, error) {
 	row, _, ok := f.Tables.Nodes.Get(txn, f.Tables.Nodes.ByKey(f.Cluster+"/"+node))
 	if !ok {
-		return identity.Node{}, fmt.Errorf("%w: that of node %s/%s, which it names", errWaits, f.Cluster, node)
+		return identity.Node{}, fmt.Errorf("%w: the entry of its node %s/%s", errWaits, f.Cluster, node)
 	}
 	return row.Object, nil
 }
@@ -167,7 +167,7 @@ func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) er
 		return err
 	}
 	if other, prefix, ok := f.Claims.Foreign(f.Cluster, node.Address); ok {
-		return fmt.Errorf("node entry %s: address %s lies in the range %s of cluster %s: nodes' own addresses have to be unique in the mesh", node.NodeName(), node.Address, prefix, other)
+		return fmt.Errorf("node entry %s: address %s is in CIDR %s of cluster %s: node addresses must be unique in the mesh", node.NodeName(), node.Address, prefix, other)
 	}
 	if !f.mayHave(node.OtherAddress) {
 		node.OtherAddress = netip.Addr{}
@@ -294,7 +294,7 @@ func (f *Follower) acceptSlice(txn statedb.WriteTxn, key string, value []byte) e
 func (f *Follower) acceptVersion(key string, value []byte) error {
 	version, ok := identity.VersionOf(value)
 	if !ok {
-		return fmt.Errorf("slice entry %s has no version that can be read", key)
+		return fmt.Errorf("slice entry %s has no valid version", key)
 	}
 	f.noteVersion(key, version)
 	return nil

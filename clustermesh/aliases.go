@@ -25,7 +25,7 @@ func (f *Follower) localName(real netip.Addr) (netip.Addr, error) {
 	as := f.aliases()
 	local := as.Local(real)
 	if of, taken := as.Real(real); taken && local == real {
-		return local, fmt.Errorf("address %s is not cluster %s's: it is the local name of its %s", real, f.Cluster, of)
+		return local, fmt.Errorf("address %s does not belong to cluster %s: it is the alias of that cluster's %s", real, f.Cluster, of)
 	}
 	return local, nil
 }

@@ -42,15 +42,15 @@ func TestAddressGoesByItsLocalName(t *testing.T) {
 func TestPeerCannotClaimLocalNames(t *testing.T) {
 	m, _ := aliasedMesh(t)
 	m.putAddress(address("100.104.1.8", "node1", identity.Compose(2, 300)))
-	m.refused("100.104.1.8", "it is the local name of its 10.1.1.8")
+	m.refused("100.104.1.8", "it is the alias of that cluster's 10.1.1.8")
 	m.putAddress(address("10.1.2.8", "node1", identity.Compose(2, 300)))
-	m.refused("10.1.2.8", "outside of node west/node1's pod CIDRs [100.104.1.0/24] (here 10.1.0.0/16 is 100.104.0.0/16)")
+	m.refused("10.1.2.8", "outside of node west/node1's pod CIDRs [100.104.1.0/24] (locally 10.1.0.0/16 is 100.104.0.0/16)")
 	m.putNode(node("node2", "172.29.2.12", "100.104.2.0/24"))
 	m.refused("node2", "outside of cluster west's")
 	m.putNode(node("node3", "100.104.1.7", "10.1.3.0/24"))
 	m.refused("node3", "lies in the pod CIDRs")
 	m.announce("10.1.0.0/16", "100.104.0.0/16")
-	m.refused("cluster", "waits for a local name")
+	m.refused("cluster", "waiting for an alias")
 }
 
 func TestAliasesAreAddedButNotChangedUnderRows(t *testing.T) {

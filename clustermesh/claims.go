@@ -25,7 +25,7 @@ type Claims struct {
 }
 
 // errOverlap says that a range is another cluster's too.
-var errOverlap = errors.New("it waits for a local name")
+var errOverlap = errors.New("waiting for an alias")
 
 // NewClaims returns a Claims that contains only the local cluster.
 func NewClaims(self identity.ClusterInfo) *Claims {
@@ -68,7 +68,7 @@ func (c *Claims) aliasesOf(cluster string) identity.Aliases {
 // where the other requires encryption.
 func (c *Claims) Claim(info identity.ClusterInfo) error {
 	if ours, theirs := c.self.EncryptionMode(), info.EncryptionMode(); info.Name != c.self.Name && !c.self.Agrees(info) {
-		return fmt.Errorf("cluster %s: its encryption.mode is %s and that of cluster %s is %s; give both all or inter-cluster, or both off", info.Name, theirs, c.self.Name, ours)
+		return fmt.Errorf("cluster %s: its encryption.mode is %s, but cluster %s uses %s; set both to all or inter-cluster, or both to off", info.Name, theirs, c.self.Name, ours)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -76,7 +76,7 @@ func (c *Claims) Claim(info identity.ClusterInfo) error {
 	ranges := local.Ranges()
 	for i := range ranges {
 		if a, b, ok := overlap(ranges[:i], ranges[i:i+1]); ok {
-			return fmt.Errorf("cluster %s: its ranges are called %s and %s here, which overlap; %w", info.Name, a, b, errOverlap)
+			return fmt.Errorf("cluster %s: its CIDRs map to %s and %s here, which overlap; %w", info.Name, a, b, errOverlap)
 		}
 	}
 	for name, other := range c.clusters {
@@ -84,10 +84,10 @@ func (c *Claims) Claim(info identity.ClusterInfo) error {
 			continue
 		}
 		if other.ID == info.ID {
-			return fmt.Errorf("cluster %s: ID %d is cluster %s's; give one of them another ID", info.Name, info.ID, name)
+			return fmt.Errorf("cluster %s: ID %d is already used by cluster %s; change the ID of one of them", info.Name, info.ID, name)
 		}
 		if a, b, ok := overlap(ranges, other.Ranges()); ok {
-			return fmt.Errorf("cluster %s: range %s overlaps %s of cluster %s; %w", info.Name, a, b, name, errOverlap)
+			return fmt.Errorf("cluster %s: CIDR %s overlaps %s of cluster %s; %w", info.Name, a, b, name, errOverlap)
 		}
 	}
 	c.clusters[info.Name], c.real[info.Name] = local, info

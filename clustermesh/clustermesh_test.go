@@ -169,7 +169,7 @@ func TestWhatWaitsForLongIsShown(t *testing.T) {
 	m := newMesh(t)
 	m.putCluster()
 	m.putAddress(address("10.2.7.5", "node7", identity.Compose(2, 300)))
-	m.refused("addresses/west/10.2.7.5", "has not come: that of node west/node7")
+	m.refused("addresses/west/10.2.7.5", "missing entry: the entry of its node west/node7")
 	m.putNode(node("node7", "172.29.2.17", "10.2.7.0/24"))
 	m.until("it is accepted when its node comes", func(txn statedb.ReadTxn) bool {
 		return m.hasAddress(txn, "10.2.7.5") && len(m.refusals.List()) == 0
@@ -216,7 +216,7 @@ func TestRefusals(t *testing.T) {
 		{"address outside of its node", "addresses/west/10.2.9.5", "outside of node west/node1's", identity.EncodeAddress(address("10.2.9.5", "node1", identity.Compose(2, 300)))},
 		{"another cluster's pod as backend", "slices/west/default/shop/node1", "outside of node west/node1's", lb.EncodeSlice(slice)},
 		{"not JSON", "nodes/west/node4", "node entry", []byte("}{")},
-		{"unknown kind", "planets/west/mars", "unknown kind", []byte("{}")},
+		{"unknown entry kind", "planets/west/mars", "unknown entry kind", []byte("{}")},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			m := newMesh(t)
@@ -274,7 +274,7 @@ func TestMixedEncryptionIsRefused(t *testing.T) {
 	}
 	m.put(identity.ClusterKey, identity.EncodeCluster(info))
 	m.putNode(node("node1", "172.29.2.11", "10.2.1.0/24"))
-	m.refused("cluster", "cluster west: its encryption.mode is all and that of cluster east is off; give both all or inter-cluster, or both off")
+	m.refused("cluster", "cluster west: its encryption.mode is all, but cluster east uses off; set both to all or inter-cluster, or both to off")
 	if m.tables.Nodes.NumObjects(m.tables.DB.ReadTxn()) != 0 {
 		t.Error("its node was accepted")
 	}

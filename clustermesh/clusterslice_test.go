@@ -103,7 +103,7 @@ func TestOneNodeThatIsNotKnownHoldsUpNobodyElse(t *testing.T) {
 		t.Errorf("before it has come the backends are %v", got)
 	}
 	m.follower.showWaiting(time.Now().Add(waitPatience))
-	if list := m.refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "that of node west/node3, which it names, for its backend 10.2.3.7") {
+	if list := m.refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "the entry of its node west/node3, for its backend 10.2.3.7") {
 		t.Errorf("it is not said what is waited for: %+v", list)
 	}
 	m.apply(10, false, wroteNode(node("node3", "172.29.2.13", "10.2.3.0/24")))

@@ -35,7 +35,7 @@ const (
 )
 
 // errElectionEnded says that the store was closed.
-var errElectionEnded = fmt.Errorf("following the election of who publishes the cluster's services: %w", kvstore.ErrClosed)
+var errElectionEnded = fmt.Errorf("watch the exporter election: %w", kvstore.ErrClosed)
 
 // leadership is the value of leaderKey, and of termKey.
 type leadership struct {
@@ -192,7 +192,7 @@ func (e *Exporter) campaign(ctx context.Context) (held *kvstore.Held, term uint6
 		if err != nil {
 			return nil, 0, err
 		}
-		e.Log.Info("who published the cluster's services can do so no more", "node", old.Node)
+		e.Log.Info("the previous service exporter is unavailable", "node", old.Node)
 	}
 	last, err := e.Store.Get(ctx, termKey)
 	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
@@ -216,7 +216,7 @@ func (e *Exporter) campaign(ctx context.Context) (held *kvstore.Held, term uint6
 // serve publishes for as long as this agent is who does, and lets somebody else do so then.
 func (e *Exporter) serve(ctx context.Context, held *kvstore.Held, term uint64, elections <-chan kvstore.Batch) error {
 	e.setState(ExporterState{Leader: e.Node, Self: true, Since: e.election.leader.Since})
-	e.Log.Info("this agent publishes the cluster's services", "term", term)
+	e.Log.Info("this agent is now the service exporter", "term", term)
 	leading, end := context.WithCancel(ctx)
 	var besides sync.WaitGroup
 	if e.Meanwhile != nil {
@@ -226,14 +226,14 @@ func (e *Exporter) serve(ctx context.Context, held *kvstore.Held, term uint64, e
 	end()
 	besides.Wait()
 	e.setState(ExporterState{})
-	e.Log.Info("this agent publishes the cluster's services no more", "reason", err)
+	e.Log.Info("this agent is no longer the service exporter", "reason", err)
 	if e.election.leader.revision == held.Revision {
 		e.election.leader = leadership{}
 	}
 	release, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	if err := held.Release(release); err != nil {
-		e.Log.Debug("who publishes next has to wait for this agent's lease to end", "error", err)
+		e.Log.Debug("failed to resign; the next exporter must wait for this agent's lease to expire", "error", err)
 	}
 	if errors.Is(err, errDeposed) {
 		return nil

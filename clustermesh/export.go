@@ -244,7 +244,7 @@ func (x *export) see(s sighting) {
 	}
 	x.dirty[s.item] = struct{}{}
 	if x.compared {
-		x.Log.Warn("somebody else has changed what this agent publishes; it is put right", "key", s.key(x.Cluster.Name))
+		x.Log.Warn("an exported entry was modified externally; restoring it", "key", s.key(x.Cluster.Name))
 	}
 }
 
@@ -410,7 +410,7 @@ func (x *export) build(read statedb.ReadTxn, it item) (value []byte, content uin
 	row, _, _ := t.Services.Get(read, t.Services.ByKey(x.Cluster.Name+"/"+it.service.String()))
 	service := row.Object.Exported()
 	if err := lb.CheckService(service); err != nil {
-		return nil, absent, fmt.Errorf("service %s cannot be told to other clusters: %w", it.service, err)
+		return nil, absent, fmt.Errorf("cannot export service %s: %w", it.service, err)
 	}
 	value = lb.EncodeService(service)
 	return value, sightOf(true, value), nil
@@ -426,7 +426,7 @@ func (x *export) buildSlice(read statedb.ReadTxn, it item) (value []byte, conten
 			continue
 		}
 		if err := channel.CheckBackend(b); err != nil {
-			left = fmt.Errorf("a backend of service %s is not told to other clusters: %w", it.service, err)
+			left = fmt.Errorf("cannot export a backend of service %s: %w", it.service, err)
 			continue
 		}
 		backends = append(backends, b)
@@ -442,7 +442,7 @@ func (x *export) buildSlice(read statedb.ReadTxn, it item) (value []byte, conten
 		err = lb.CheckSlice(slice)
 	}
 	if err != nil {
-		return nil, absent, fmt.Errorf("backends of service %s are not told to other clusters: %w", it.service, err)
+		return nil, absent, fmt.Errorf("cannot export the backends of service %s: %w", it.service, err)
 	}
 	return lb.EncodeSlice(slice), content, left
 }
@@ -497,5 +497,5 @@ func (x *export) problem() error {
 	if len(x.problems) == 1 {
 		return x.problems[first]
 	}
-	return fmt.Errorf("%w (and %d more like that)", x.problems[first], len(x.problems)-1)
+	return fmt.Errorf("%w (and %d more)", x.problems[first], len(x.problems)-1)
 }

@@ -178,7 +178,7 @@ func (e *Exporter) setError(err error) {
 }
 
 // errDeposed says that another agent publishes now, or may.
-var errDeposed = errors.New("the store says that this node's agent does not publish the cluster's services any more")
+var errDeposed = errors.New("this agent is no longer the service exporter according to etcd")
 
 // What the tables and the store's watch tell is looked at when they do. Beside that, what could not be published is tried again every problemInterval, since
 // the reason may be a node's, and everything is compared every compareInterval: with 100,000 endpoints that takes a processor for more than a second.
@@ -240,7 +240,7 @@ func (e *Exporter) lead(ctx context.Context, held *kvstore.Held, term uint64, el
 			}
 		case <-lost:
 			if available(e.Store) == nil {
-				return fmt.Errorf("%w: its lease is lost", errDeposed)
+				return fmt.Errorf("%w: its lease expired", errDeposed)
 			}
 			lost = nil // nobody else can be elected where the store is away for all, and who was is who tells gossip
 		case <-ctx.Done():

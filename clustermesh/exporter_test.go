@@ -279,7 +279,7 @@ func TestWhatOthersWouldRefuseIsLeftOut(t *testing.T) {
 	}{
 		"an address outside of the cluster": {external, "203.0.113.9 is outside of cluster east's pod CIDRs"},
 		"another node's address":            {elsewhere, "10.1.2.8 is outside of node east/node1's pod CIDRs"},
-		"a service that nobody can read":    {nobody, "service web/nobody cannot be told to other clusters: 0 ports"},
+		"a service that nobody can read":    {nobody, "cannot export service web/nobody: 0 ports"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {

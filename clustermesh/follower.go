@@ -187,7 +187,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		case batch, ok := <-watch:
 			if !ok {
 				if ctx.Err() == nil {
-					return fmt.Errorf("following the store of cluster %s: %w", f.Cluster, kvstore.ErrClosed)
+					return fmt.Errorf("watch the etcd of cluster %s: %w", f.Cluster, kvstore.ErrClosed)
 				}
 				return nil
 			}
@@ -263,7 +263,7 @@ func (f *Follower) noteLoss(batch kvstore.Batch) bool {
 		}
 	}
 	if lost {
-		f.Log.Warn("the store was emptied or restored; what is missing in it is held until its owners publish again", "cluster", f.Cluster, "entries", len(f.accepted))
+		f.Log.Warn("etcd was wiped or restored; keeping missing entries until their owners republish them", "cluster", f.Cluster, "entries", len(f.accepted))
 		clear(f.marks)
 	}
 	return lost

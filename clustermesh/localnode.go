@@ -19,7 +19,7 @@ func (l *Own) SetTunnelKeys(ctx context.Context, keys []identity.TunnelKey) {
 		}
 		l.Node.TunnelKeys, l.Node.Version = keys, l.next()
 		if err := l.putNode(); err != nil {
-			l.Log.Error("the other nodes are not told of this node's new keys", "error", err)
+			l.Log.Error("failed to publish this node's new keys", "error", err)
 		}
 	})
 }
@@ -33,7 +33,7 @@ func (l *Own) SetAliased(ctx context.Context, ids []int) {
 		}
 		l.Node.Aliased, l.Node.Version = ids, l.next()
 		if err := l.putNode(); err != nil {
-			l.Log.Error("the other nodes are not told which tunnel addresses this one uses", "error", err)
+			l.Log.Error("failed to publish this node's tunnel addresses", "error", err)
 		}
 	})
 }

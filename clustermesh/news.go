@@ -122,7 +122,7 @@ func (f *Follower) applyNews(now time.Time) {
 	defer txn.Abort()
 	for _, n := range offered {
 		if err := f.applyOne(txn, n, now); err != nil {
-			f.Refusals.AddMessage(f.Cluster, n.Key, fmt.Errorf("by gossip: %w", err))
+			f.Refusals.AddMessage(f.Cluster, n.Key, fmt.Errorf("via gossip: %w", err))
 		}
 	}
 	f.judgeAgain(txn)
@@ -139,7 +139,7 @@ func (f *Follower) applyOne(txn statedb.WriteTxn, n News, now time.Time) error {
 	}
 	if n.Withdrawn {
 		if owner, ok := f.ownerNode(n.Key); ok && owner != n.Node {
-			return fmt.Errorf("node %s withdraws what is node %s's", n.Node, owner)
+			return fmt.Errorf("node %s tried to withdraw an entry owned by node %s", n.Node, owner)
 		}
 		held := f.holds(n.Key)
 		f.delete(txn, n.Key)
@@ -191,7 +191,7 @@ func (n News) check() error {
 		node, v = cmp.Or(s.Node, n.Node), identity.Version{Incarnation: s.Incarnation, Sequence: s.Sequence}
 	}
 	if node != n.Node || v != n.Version {
-		return errors.New("the entry is another node's, or of another version, than the message says")
+		return errors.New("the entry's node or version does not match the message")
 	}
 	return nil
 }

@@ -127,7 +127,7 @@ func TestNewsOfOthersAreRefused(t *testing.T) {
 	if !ok || row.Object.Sequence != 1 {
 		t.Errorf("a liar's word counted: %v %+v", ok, row)
 	}
-	if list := m.refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "by gossip") {
+	if list := m.refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "via gossip") {
 		t.Errorf("refusals %+v", list)
 	}
 }

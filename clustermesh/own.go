@@ -87,7 +87,7 @@ func (l *Own) putNode() error {
 func (l *Own) Own(ctx context.Context, keys []string, complete bool) {
 	l.After(ctx, func() {
 		if err := l.repair(keys, complete); err != nil {
-			l.Log.Error("this node's entries in the store are not compared with what they should be", "error", err)
+			l.Log.Error("failed to check this node's entries in etcd", "error", err)
 		}
 	})
 }
@@ -98,7 +98,7 @@ func (l *Own) Own(ctx context.Context, keys []string, complete bool) {
 func (l *Own) Disputed(ctx context.Context, keys []string) {
 	l.After(ctx, func() {
 		if err := l.publishAgain(keys); err != nil {
-			l.Log.Error("this node's entries in the store are not as they should be", "keys", keys, "error", err)
+			l.Log.Error("failed to repair this node's entries in etcd", "keys", keys, "error", err)
 		}
 	})
 }
@@ -321,7 +321,7 @@ func (l *Own) repair(keys []string, complete bool) error {
 		clear(stored)
 	}
 	for _, key := range slices.Sorted(maps.Keys(stored)) {
-		l.Log.Info("an entry of this node's earlier life is removed", "key", key)
+		l.Log.Info("removed a stale entry from this node's previous run", "key", key)
 		// Inserted and deleted at once, so that the table's reconciler sees the deletion and retries it.
 		if _, err := table.Put(txn, t.Publications, table.Publication{Key: key}, table.Equal); err != nil {
 			return err

@@ -290,7 +290,7 @@ func TestANodeDoesNotWriteIntoAnotherClustersStore(t *testing.T) {
 	}
 	p := publisher(store, "instance-one-0123456789")
 	err := p.Update(ctx, table.Publication{Key: identity.ClusterKey, Value: "{}"})
-	if err == nil || !strings.Contains(err.Error(), "the store is that of cluster west (ID 2)") {
+	if err == nil || !strings.Contains(err.Error(), "this etcd belongs to cluster west (ID 2)") {
 		t.Errorf("the error is %v", err)
 	}
 	if entry, err := store.Get(ctx, identity.ClusterKey); err != nil || !strings.Contains(string(entry.Value), "west") {

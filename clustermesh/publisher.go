@@ -15,7 +15,7 @@ import (
 var ErrNameTaken = errors.New("node name is taken")
 
 // errUnclaimed holds other entries back until the node's name is known to be this machine's.
-var errUnclaimed = errors.New("waits until this node has its name in the store")
+var errUnclaimed = errors.New("waiting for this node to claim its name in etcd")
 
 // Publisher is the reconciler target that writes the publications table to the
 // cluster's etcd.
@@ -80,7 +80,7 @@ func (p *Publisher) claim(ctx context.Context, pub table.Publication) error {
 		other, decodeErr := identity.DecodeNode(pub.Key, held.Value)
 		if decodeErr == nil && other.Instance != p.Node.Instance {
 			p.claimed = false
-			return fmt.Errorf("%w: %s/%s belongs to another machine at %s; give this one another node.name (if that machine is gone for good, its name is free once its lease has run out)",
+			return fmt.Errorf("%w: %s/%s belongs to another machine at %s; change node.name on this one (if that machine was removed, the name is released when its lease expires)",
 				ErrNameTaken, p.Node.Cluster, p.Node.Name, other.Address)
 		}
 		err = p.Store.CompareAndSwap(ctx, pub.Key, held.Revision, []byte(pub.Value), kvstore.Leased)
@@ -109,7 +109,7 @@ func (p *Publisher) updateCluster(ctx context.Context, pub table.Publication) er
 		info.ID = p.Node.ClusterID
 	}
 	if err == nil && (info.Name != p.Node.Cluster || info.ID != p.Node.ClusterID) {
-		return fmt.Errorf("the store is that of cluster %s (ID %d), but this node is configured for %s (ID %d); check kvstore.endpoints and cluster",
+		return fmt.Errorf("this etcd belongs to cluster %s (ID %d), but this node is configured for %s (ID %d); check kvstore.endpoints and cluster",
 			info.Name, info.ID, p.Node.Cluster, p.Node.ClusterID)
 	}
 	return p.Store.CompareAndSwap(ctx, pub.Key, held.Revision, []byte(pub.Value))

@@ -19,7 +19,7 @@ const maxWaiting = 16 << 20
 const waitPatience = 2 * time.Second
 
 // errWaits says that an entry cannot be judged yet: what it depends on has not been seen.
-var errWaits = errors.New("waits for an entry that has not come")
+var errWaits = errors.New("waiting for a missing entry")
 
 // waitingEntry is an entry that was not accepted.
 type waitingEntry struct {
@@ -32,7 +32,7 @@ type waitingEntry struct {
 // wait keeps an entry that was not accepted, to be judged again.
 func (f *Follower) wait(key string, value []byte, reason error) {
 	if f.waitingBytes+len(key)+len(value) > maxWaiting {
-		f.Refusals.Add(f.Cluster, key, fmt.Errorf("more than %d MiB of entries of this channel are refused or wait; this one is judged again when it changes", maxWaiting>>20))
+		f.Refusals.Add(f.Cluster, key, fmt.Errorf("more than %d MiB of this cluster's entries are rejected or waiting; this one is re-evaluated when it changes", maxWaiting>>20))
 		return
 	}
 	f.waiting[key] = waitingEntry{value: value, reason: reason, since: time.Now()}

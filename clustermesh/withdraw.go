@@ -49,7 +49,7 @@ func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 		delete(f.marks, parts[2])
 	}
 	if err != nil {
-		f.Log.Error("rows of a withdrawn entry remain", "cluster", f.Cluster, "key", key, "error", err)
+		f.Log.Error("failed to remove the rows of a deleted entry", "cluster", f.Cluster, "key", key, "error", err)
 	}
 }
 

@@ -96,7 +96,7 @@ func (a *Access) Close() error {
 func (a *Access) safe(ctx context.Context) error {
 	all, err := members(ctx, a.client, a.seat.all)
 	if err != nil {
-		return a.explain("ask for the version of the store, as", rootUser, err)
+		return a.explain("query the etcd version as", rootUser, err)
 	}
 	if err := checkVersions(all); err != nil {
 		return fmt.Errorf("kvstore: %w", err)
@@ -115,7 +115,7 @@ func (a *Access) Prepare(ctx context.Context, agent string) error {
 		return err
 	}
 	var enabled bool
-	err := a.do(ctx, "ask for the state of authentication for", agent, nil, func(ctx context.Context) error {
+	err := a.do(ctx, "query the authentication state for", agent, nil, func(ctx context.Context) error {
 		resp, err := a.client.AuthStatus(ctx)
 		enabled = err == nil && resp.Enabled
 		return err
@@ -141,7 +141,7 @@ func (a *Access) Prepare(ctx context.Context, agent string) error {
 	if enabled {
 		return nil
 	}
-	return a.do(ctx, "enable authentication, with the user", agent, nil, func(ctx context.Context) error {
+	return a.do(ctx, "enable authentication with user", agent, nil, func(ctx context.Context) error {
 		_, err := a.client.AuthEnable(ctx)
 		return err
 	})
@@ -155,7 +155,7 @@ func (a *Access) GrantRead(ctx context.Context, user, prefix string) error {
 		return err
 	}
 	if prefix == "" {
-		return fmt.Errorf("kvstore: let user %q read: the prefix is empty, which would be everything", user)
+		return fmt.Errorf("kvstore: grant user %q read access: an empty prefix would expose all keys", user)
 	}
 	if err := a.safe(ctx); err != nil {
 		return err
@@ -237,7 +237,7 @@ func (a *Access) allow(ctx context.Context, user, prefix string, kind authpb.Per
 		if role == user {
 			continue
 		}
-		err := a.do(ctx, "take role "+role+" from user", user, rpctypes.ErrRoleNotGranted, func(ctx context.Context) error {
+		err := a.do(ctx, "revoke role "+role+" from user", user, rpctypes.ErrRoleNotGranted, func(ctx context.Context) error {
 			_, err := a.client.UserRevokeRole(ctx, user, role)
 			return err
 		})
@@ -261,7 +261,7 @@ func (a *Access) setPermission(ctx context.Context, role, prefix string, kind au
 			granted = p.PermType == kind
 			continue // granting another kind replaces it
 		}
-		err := a.do(ctx, "take a permission from role", role, rpctypes.ErrPermissionNotGranted, func(ctx context.Context) error {
+		err := a.do(ctx, "revoke a permission from role", role, rpctypes.ErrPermissionNotGranted, func(ctx context.Context) error {
 			_, err := a.client.RoleRevokePermission(ctx, role, string(p.Key), string(p.RangeEnd))
 			return err
 		})
@@ -272,7 +272,7 @@ func (a *Access) setPermission(ctx context.Context, role, prefix string, kind au
 	if granted {
 		return nil
 	}
-	return a.do(ctx, "give a permission to role", role, nil, func(ctx context.Context) error {
+	return a.do(ctx, "grant a permission to role", role, nil, func(ctx context.Context) error {
 		_, err := a.client.RoleGrantPermission(ctx, role, prefix, end, clientv3.PermissionType(kind))
 		return err
 	})
@@ -295,7 +295,7 @@ func (a *Access) addRole(ctx context.Context, role string) error {
 
 // giveRole gives a user the role of its own name.
 func (a *Access) giveRole(ctx context.Context, user string) error {
-	return a.do(ctx, "give its role to user", user, nil, func(ctx context.Context) error {
+	return a.do(ctx, "grant its role to user", user, nil, func(ctx context.Context) error {
 		_, err := a.client.UserGrantRole(ctx, user, user)
 		return err
 	})
@@ -303,7 +303,7 @@ func (a *Access) giveRole(ctx context.Context, user string) error {
 
 // roles of a user, none if there is no such user.
 func (a *Access) roles(ctx context.Context, user string) (roles []string, err error) {
-	err = a.do(ctx, "ask for user", user, rpctypes.ErrUserNotFound, func(ctx context.Context) error {
+	err = a.do(ctx, "get user", user, rpctypes.ErrUserNotFound, func(ctx context.Context) error {
 		resp, err := a.client.UserGet(ctx, user)
 		if err == nil {
 			roles = resp.Roles
@@ -315,7 +315,7 @@ func (a *Access) roles(ctx context.Context, user string) (roles []string, err er
 
 // permissions of a role, none if there is no such role.
 func (a *Access) permissions(ctx context.Context, role string) (permissions []*authpb.Permission, err error) {
-	err = a.do(ctx, "ask for role", role, rpctypes.ErrRoleNotFound, func(ctx context.Context) error {
+	err = a.do(ctx, "get role", role, rpctypes.ErrRoleNotFound, func(ctx context.Context) error {
 		resp, err := a.client.RoleGet(ctx, role)
 		if err == nil {
 			permissions = resp.Perm
@@ -340,7 +340,7 @@ func (a *Access) explain(what, name string, err error) error {
 	where := fmt.Sprintf("kvstore: %s %q at %s", what, name, a.where)
 	switch {
 	case denied(err):
-		return fmt.Errorf("%s: %w: %s: it takes a certificate of the user %s", where, ErrDenied, plainCause(err, a.timeout), rootUser)
+		return fmt.Errorf("%s: %w: %s: this requires a certificate for user %s", where, ErrDenied, plainCause(err, a.timeout), rootUser)
 	case unavailable(err):
 		return fmt.Errorf("%s: %w: %s", where, ErrUnavailable, plainCause(err, a.timeout))
 	}
@@ -351,9 +351,9 @@ func (a *Access) explain(what, name string, err error) error {
 func checkUser(user string) error {
 	switch user {
 	case "":
-		return errors.New("kvstore: a user needs a name: that of its certificate")
+		return errors.New("kvstore: a user name is required and must match its certificate")
 	case rootUser:
-		return fmt.Errorf("kvstore: the user %s administers the store: choose another name", rootUser)
+		return fmt.Errorf("kvstore: user %s is the etcd administrator: choose another name", rootUser)
 	}
 	return nil
 }

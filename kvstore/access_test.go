@@ -219,10 +219,10 @@ func TestAccessSaysWhatIsWrong(t *testing.T) {
 		is   error
 		want string
 	}{
-		{second(OpenAccess(ctx, p.as(t, "peer-west"))), ErrDenied, "takes a certificate of the user root"},
+		{second(OpenAccess(ctx, p.as(t, "peer-west"))), ErrDenied, "requires a certificate for user root"},
 		{a.GrantRead(ctx, "root", Prefix), nil, "choose another name"},
-		{a.GrantRead(ctx, "", Prefix), nil, "needs a name"},
-		{a.GrantRead(ctx, "peer-west", ""), nil, "prefix is empty"},
+		{a.GrantRead(ctx, "", Prefix), nil, "a user name is required"},
+		{a.GrantRead(ctx, "peer-west", ""), nil, "an empty prefix"},
 		{a.Revoke(ctx, "root"), nil, "choose another name"},
 		{a.Prepare(ctx, "root"), nil, "choose another name"},
 	} {

@@ -94,7 +94,7 @@ func (c *Config) complete() error {
 // normalizeEndpoints gives every endpoint a scheme and tells whether it is https.
 func (c *Config) normalizeEndpoints() (secure bool, err error) {
 	if len(c.Endpoints) == 0 {
-		return false, errors.New("kvstore: no endpoints: name at least one, such as https://172.29.1.2:2379")
+		return false, errors.New("kvstore: no endpoints: specify at least one, such as https://172.29.1.2:2379")
 	}
 	normal := make([]string, len(c.Endpoints))
 	https := 0
@@ -129,16 +129,16 @@ func (c *Config) loadTLS() (*tls.Config, error) {
 	}
 	pem, err := os.ReadFile(c.CAFile)
 	if err != nil {
-		return nil, fmt.Errorf("kvstore: read CA certificate: %w: give the PEM file of the authority that signed the store's certificate", err)
+		return nil, fmt.Errorf("kvstore: read CA certificate: %w: specify the PEM file of the CA that signed etcd's certificate", err)
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("kvstore: CA file %s holds no PEM certificate: give the one of the authority that signed the store's certificate", c.CAFile)
+		return nil, fmt.Errorf("kvstore: CA file %s contains no PEM certificate: specify the CA that signed etcd's certificate", c.CAFile)
 	}
 	load := func() (*tls.Certificate, error) {
 		cert, err := tls.LoadX509KeyPair(c.CertFile, c.KeyFile)
 		if err != nil {
-			return nil, fmt.Errorf("kvstore: client certificate %s with key %s: %w: give a PEM certificate and the key that belongs to it", c.CertFile, c.KeyFile, err)
+			return nil, fmt.Errorf("kvstore: client certificate %s with key %s: %w: specify a PEM certificate and its matching key", c.CertFile, c.KeyFile, err)
 		}
 		return &cert, nil
 	}

@@ -105,7 +105,7 @@ func (c *contact) note(now position, before *position) {
 		now.generation++
 		close(c.generation)
 		c.generation = make(chan struct{})
-		c.log.Warn("the store was wiped, restored or replaced; listing everything anew",
+		c.log.Warn("etcd was wiped, restored or replaced; relisting all keys",
 			"endpoint", c.where(), "revision", now.revision, "revisionBefore", c.position.revision)
 	}
 	if other || c.position.clusterID == 0 {
@@ -135,11 +135,11 @@ func (c *contact) note(now position, before *position) {
 
 func (c *contact) logFound() {
 	if !c.ever {
-		c.log.Info("connected to the store", "endpoint", c.where())
+		c.log.Info("connected to etcd", "endpoint", c.where())
 		return
 	}
 	c.reconnects++
-	c.log.Info("the store is back", "endpoint", c.where(), "away", time.Since(c.lostAt).Round(time.Millisecond))
+	c.log.Info("reconnected to etcd", "endpoint", c.where(), "away", time.Since(c.lostAt).Round(time.Millisecond))
 }
 
 // failed notes that the store could not be reached, did not answer, or does not let us read.
@@ -160,12 +160,12 @@ func (c *contact) failed(err error) {
 		c.lostAt = time.Now()
 	}
 	c.connected = false
-	c.log.Warn("lost the store; going on with what is known", "endpoint", c.where(), "err", why)
+	c.log.Warn("lost the connection to etcd; using the last known state", "endpoint", c.where(), "err", why)
 }
 
 // deniedWhy says what it means that the store denies us to read: etcd does not tell a user that it doesn't know from one that lacks the right.
 func (c *contact) deniedWhy(prefix, cause string) string {
-	return fmt.Sprintf("the store knows no user for our certificate of %q, or does not let it read %s: if it is another cluster's store, this cluster was disconnected there (%s)",
+	return fmt.Sprintf("etcd has no user for our certificate %q, or denies it read access to %s: if this is a peer's etcd, the peer has disconnected this cluster (%s)",
 		c.user(), prefix, cause)
 }
 
@@ -227,7 +227,7 @@ func (c *contact) noteDisk(finding string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if finding != "" && c.disk == "" {
-		c.log.Warn("something is to be done about the store", "endpoint", c.where(), "what", finding)
+		c.log.Warn("etcd needs attention", "endpoint", c.where(), "what", finding)
 	}
 	c.disk = finding
 }
@@ -238,7 +238,7 @@ func (c *contact) inspected(findings []string, degraded string, members, silent 
 	defer c.mu.Unlock()
 	for _, finding := range append(slices.Clip(findings), degraded) {
 		if finding != "" && finding != c.degraded && !slices.Contains(c.findings, finding) {
-			c.log.Warn("something is to be done about the store", "what", finding)
+			c.log.Warn("etcd needs attention", "what", finding)
 		}
 	}
 	c.findings, c.degraded, c.members, c.silent = findings, degraded, members, silent

@@ -37,7 +37,7 @@ func (d disk) call(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle
 func diskFinding(answer metadata.MD) string {
 	for _, text := range answer.Get(diskHeader) {
 		if left, err := strconv.ParseUint(text, 10, 64); err == nil {
-			return fmt.Sprintf("the disk of the store has %d MB left, and it ends when there is none: make room, or give it a larger one", left>>20)
+			return fmt.Sprintf("etcd's disk has %d MB free, and etcd exits when it is full: free up space or enlarge the disk", left>>20)
 		}
 	}
 	return ""

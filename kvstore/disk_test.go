@@ -25,7 +25,7 @@ func TestDiskFillsUp(t *testing.T) {
 	p.start(t)
 	s := p.dial(t, nil)
 	said := func() bool {
-		return slices.ContainsFunc(s.Status().Findings, func(f string) bool { return strings.Contains(f, "MB left") })
+		return slices.ContainsFunc(s.Status().Findings, func(f string) bool { return strings.Contains(f, "MB free") })
 	}
 	eventually(t, "the store answers", func() bool { return s.Status().Connected })
 	if said() {

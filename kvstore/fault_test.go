@@ -97,7 +97,7 @@ func TestHungServerIsNoticed(t *testing.T) {
 	w.want("listed: ")
 	server.signal(t, syscall.SIGSTOP)
 	eventually(t, "the silence is noticed", func() bool { return !s.Status().Connected })
-	if status := s.Status(); !strings.Contains(status.LastError, "no answer within") || !strings.Contains(status.LastError, server.config.ListenClient) {
+	if status := s.Status(); !strings.Contains(status.LastError, "no response within") || !strings.Contains(status.LastError, server.config.ListenClient) {
 		t.Errorf("last error %q", status.LastError)
 	}
 	server.signal(t, syscall.SIGCONT)
@@ -288,15 +288,15 @@ func TestServerExplainsWhyItCannotStart(t *testing.T) {
 		change func(*ServerConfig)
 		want   []string
 	}{
-		"port taken":       {func(c *ServerConfig) { c.ListenClient = server.config.ListenClient }, []string{server.config.ListenClient, "taken by another process", "--listen-client"}},
-		"no such address":  {func(c *ServerConfig) { c.ListenClient = "192.0.2.1:2379" }, []string{"192.0.2.1:2379", "no address of this machine", "--listen-client"}},
+		"port taken":       {func(c *ServerConfig) { c.ListenClient = server.config.ListenClient }, []string{server.config.ListenClient, "in use by another process", "--listen-client"}},
+		"no such address":  {func(c *ServerConfig) { c.ListenClient = "192.0.2.1:2379" }, []string{"192.0.2.1:2379", "not an address of this machine", "--listen-client"}},
 		"no port":          {func(c *ServerConfig) { c.ListenClient = "127.0.0.1" }, []string{"127.0.0.1", "--listen-client"}},
 		"data in use":      {func(c *ServerConfig) { c.DataDir = server.config.DataDir }, []string{server.config.DataDir, "in use by another process", "--data-dir"}},
 		"no data dir":      {func(c *ServerConfig) { c.DataDir = "" }, []string{"--data-dir"}},
-		"no CA":            {func(c *ServerConfig) { c.CAFile = missing }, []string{missing, "authority"}},
+		"no CA":            {func(c *ServerConfig) { c.CAFile = missing }, []string{missing, "the CA that"}},
 		"no certificate":   {func(c *ServerConfig) { c.CertFile = missing }, []string{missing, "PEM"}},
 		"key as a CA":      {func(c *ServerConfig) { c.CAFile = c.KeyFile }, []string{server.config.KeyFile, "no PEM certificate"}},
-		"foreign key":      {func(c *ServerConfig) { c.KeyFile = server.client.KeyFile }, []string{server.client.KeyFile, "belongs to it"}},
+		"foreign key":      {func(c *ServerConfig) { c.KeyFile = server.client.KeyFile }, []string{server.client.KeyFile, "its matching key"}},
 		"no key":           {func(c *ServerConfig) { c.KeyFile = "" }, []string{"key file"}},
 		"unknown loglevel": {func(c *ServerConfig) { c.LogLevel = "loud" }, []string{"loud", "debug"}},
 	} {

@@ -102,7 +102,7 @@ func plainCause(err error, timeout time.Duration) string {
 	}
 	text := s.Message()
 	if s.Code() == codes.DeadlineExceeded && !strings.Contains(text, "connection error") {
-		return "no answer within " + timeout.String()
+		return "no response within " + timeout.String()
 	}
 	if _, cause, ok := strings.Cut(text, "desc = "); ok {
 		text = cause

@@ -150,7 +150,7 @@ func stillSilent(endpoints, silent, before []string) string {
 	if len(still) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%d of %d members of the store answer, and not %s: start them again, as the store is lost when most are gone",
+	return fmt.Sprintf("%d of %d etcd members respond, but not %s: restart the missing members before etcd loses quorum",
 		len(endpoints)-len(still), len(endpoints), strings.Join(still, ", "))
 }
 
@@ -169,7 +169,7 @@ func (e *etcd) findings(ctx context.Context, all []member) (findings []string) {
 		}
 	}
 	if revision := all[0].status.GetHeader().GetRevision(); revision > uncompacted && e.neverCompacted(ctx) {
-		findings = append(findings, fmt.Sprintf("nobody has compacted the store in %d revisions, so it fills up until it refuses all writes: start its members with --auto-compaction-retention=1h", revision))
+		findings = append(findings, fmt.Sprintf("etcd has not been compacted for %d revisions and will reject all writes once it is full: start its members with --auto-compaction-retention=1h", revision))
 	}
 	return findings
 }
@@ -183,9 +183,9 @@ func (m member) room() string {
 		"or restart the members with a larger volume or --quota-backend-bytes. For an external etcd, run etcdctl compact, defrag and alarm disarm"
 	switch {
 	case m.alarm(pb.AlarmType_NOSPACE) != "":
-		return fmt.Sprintf("%s is full, with %d MB in use, and refuses all writes: %s", m.endpoint, used>>20, remedy)
+		return fmt.Sprintf("%s is full, with %d MB in use, and rejects all writes: %s", m.endpoint, used>>20, remedy)
 	case quota > 0 && size > quota/100*fullFrom: // etcd 3.5 does not tell its quota
-		return fmt.Sprintf("%s uses %d MB of the %d MB that its quota allows: %s", m.endpoint, size>>20, quota>>20, remedy)
+		return fmt.Sprintf("%s uses %d MB of its %d MB quota: %s", m.endpoint, size>>20, quota>>20, remedy)
 	}
 	return ""
 }

@@ -100,9 +100,9 @@ func TestUnsafeStoreGivesNoRights(t *testing.T) {
 func TestRoom(t *testing.T) {
 	for want, status := range map[string]*pb.StatusResponse{
 		"":                            {DbSizeInUse: 1 << 30, DbSizeQuota: 2 << 30},
-		"uses 1843 MB of the 2048 MB": {DbSizeInUse: 1843 << 20, DbSizeQuota: 2 << 30},
+		"uses 1843 MB of its 2048 MB": {DbSizeInUse: 1843 << 20, DbSizeQuota: 2 << 30},
 		"uses 1900 MB":                {DbSize: 1900 << 20, DbSizeInUse: 1, DbSizeQuota: 2 << 30},
-		"refuses all writes":          {DbSizeInUse: 1, Errors: []string{"memberID:1 alarm:NOSPACE "}},
+		"rejects all writes":          {DbSizeInUse: 1, Errors: []string{"memberID:1 alarm:NOSPACE "}},
 	} {
 		if got := (member{"x", status}).room(); !strings.Contains(got, want) || (got == "") != (want == "") {
 			t.Errorf("got %q, want %q", got, want)
@@ -124,7 +124,7 @@ func TestSilentMember(t *testing.T) {
 	if got := stillSilent(endpoints, silent, nil); got != "" {
 		t.Errorf("at once: %q", got)
 	}
-	if got := stillSilent(endpoints, silent, silent); !strings.HasPrefix(got, "2 of 3 members of the store answer, and not "+endpoints[1]+":") {
+	if got := stillSilent(endpoints, silent, silent); !strings.HasPrefix(got, "2 of 3 etcd members respond, but not "+endpoints[1]+":") {
 		t.Errorf("the second time: %q", got)
 	}
 	if got := stillSilent(endpoints, nil, silent); got != "" {

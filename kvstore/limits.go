@@ -94,7 +94,7 @@ func (l *limits) enter(c caller) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.calls[c.connection] >= limitedCalls {
-		return status.Errorf(codes.ResourceExhausted, "the user %q may make %d requests at a time on one connection: wait for some to end", c.user, limitedCalls)
+		return status.Errorf(codes.ResourceExhausted, "user %q is limited to %d concurrent requests per connection: wait for some to finish", c.user, limitedCalls)
 	}
 	l.calls[c.connection]++
 	return nil
@@ -132,15 +132,15 @@ func (s *limitedStream) RecvMsg(m any) error {
 		return keyTooLong()
 	}
 	if s.watches++; s.watches > limitedWatches {
-		return status.Errorf(codes.ResourceExhausted, "%d watches were begun on one stream, which is what this user may: begin another stream", limitedWatches)
+		return status.Errorf(codes.ResourceExhausted, "this user is limited to %d watches per stream: open another stream", limitedWatches)
 	}
 	return nil
 }
 
 func notFor(user, method string) error {
-	return status.Errorf(codes.PermissionDenied, "etcdserver: permission denied: the user %q may read and watch, and not call %s", user, method)
+	return status.Errorf(codes.PermissionDenied, "etcdserver: permission denied: user %q may only read and watch, not call %s", user, method)
 }
 
 func keyTooLong() error {
-	return status.Errorf(codes.InvalidArgument, "the key has more than %d bytes, which no key has that this user may read", limitedKey)
+	return status.Errorf(codes.InvalidArgument, "the key exceeds %d bytes, the limit for this user", limitedKey)
 }

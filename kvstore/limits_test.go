@@ -59,7 +59,7 @@ func TestRevokedUserIsCutOff(t *testing.T) {
 		return status.Denied && !status.Connected
 	})
 	t.Logf("denied after %s", time.Since(began).Round(time.Millisecond))
-	if !strings.Contains(status.LastError, `no user for our certificate of "peer-west"`) || !strings.Contains(status.LastError, "was disconnected there") {
+	if !strings.Contains(status.LastError, `no user for our certificate "peer-west"`) || !strings.Contains(status.LastError, "has disconnected this cluster") {
 		t.Errorf("status %+v", status)
 	}
 	watch.wantNothing(300 * time.Millisecond)
@@ -184,7 +184,7 @@ func TestLimitedUser(t *testing.T) {
 			if what == "long key" {
 				wantCode = codes.InvalidArgument
 			}
-			if errorCode(err) != wantCode || what != "long key" && !strings.Contains(err.Error(), `the user "peer-west" may read and watch, and not call`) {
+			if errorCode(err) != wantCode || what != "long key" && !strings.Contains(err.Error(), `user "peer-west" may only read and watch, not call`) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}

@@ -86,7 +86,7 @@ func entriesOf(resp *clientv3.GetResponse, from, prefix string) (page []Entry, s
 	for _, kv := range resp.Kvs {
 		key := string(kv.Key)
 		if !strings.HasPrefix(key, prefix) || key < from || key <= last {
-			return nil, 0, fmt.Errorf("the server answers with the key %.200q, which was not asked for", key)
+			return nil, 0, fmt.Errorf("the server returned the unrequested key %.200q", key)
 		}
 		last = key
 		size += len(key) + len(kv.Value)

@@ -57,7 +57,7 @@ func ParseMembers(text string) (map[string]string, error) {
 			return nil, fmt.Errorf("kvstore: member %s at %q: %w: want NAME=host:port", name, address, err)
 		}
 		if members[name] != "" {
-			return nil, fmt.Errorf("kvstore: member %s is named twice", name)
+			return nil, fmt.Errorf("kvstore: member %s is listed twice", name)
 		}
 		members[name] = address
 	}
@@ -70,19 +70,19 @@ func (m MembersConfig) several() bool { return len(m.Initial) > 0 }
 func (m MembersConfig) check(name string) error {
 	if !m.several() {
 		if m.ListenPeer != "" || m.Token != "" {
-			return errors.New("kvstore: there is an address or a token for other members and none is named: give --initial-cluster too")
+			return errors.New("kvstore: a peer address or cluster token is set, but no members are listed: set --initial-cluster too")
 		}
 		return nil
 	}
 	if _, ok := m.Initial[name]; !ok {
-		return fmt.Errorf("kvstore: this member's name %q is not among the members %s: give --name one of them",
+		return fmt.Errorf("kvstore: this member's name %q is not among the members %s: set --name to one of them",
 			name, strings.Join(slices.Sorted(maps.Keys(m.Initial)), ", "))
 	}
 	if m.Token == "" {
-		return errors.New("kvstore: members need a token that all of them have: give --initial-cluster-token")
+		return errors.New("kvstore: all members need a shared token: set --initial-cluster-token")
 	}
 	if _, _, err := net.SplitHostPort(m.ListenPeer); err != nil {
-		return fmt.Errorf("kvstore: listen address for members %q: %w: give --listen-peer host:port", m.ListenPeer, err)
+		return fmt.Errorf("kvstore: peer listen address %q: %w: set --listen-peer to host:port", m.ListenPeer, err)
 	}
 	return nil
 }
@@ -122,14 +122,14 @@ func commonName(file string) (string, error) {
 	}
 	block, _ := pem.Decode(text)
 	if block == nil {
-		return "", fmt.Errorf("kvstore: %s holds no PEM certificate", file)
+		return "", fmt.Errorf("kvstore: %s contains no PEM certificate", file)
 	}
 	cert, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
 		return "", fmt.Errorf("kvstore: %s: %w", file, err)
 	}
 	if cert.Subject.CommonName == "" {
-		return "", fmt.Errorf("kvstore: the certificate in %s has no common name, by which members know each other", file)
+		return "", fmt.Errorf("kvstore: the certificate in %s has no common name, which members use to authenticate each other", file)
 	}
 	return cert.Subject.CommonName, nil
 }

@@ -154,7 +154,7 @@ func TestMembersAreNoUsers(t *testing.T) {
 func TestMembersConfig(t *testing.T) {
 	good := map[string]string{"a": "h:1"}
 	for want, m := range map[string]MembersConfig{
-		"none is named":         {ListenPeer: "127.0.0.1:1"},
+		"no members are listed": {ListenPeer: "127.0.0.1:1"},
 		"is not among":          {Initial: map[string]string{"b": "h:1"}, Token: "t", ListenPeer: "127.0.0.1:1"},
 		"--initial-cluster-tok": {Initial: good, ListenPeer: "127.0.0.1:1"},
 		"--listen-peer":         {Initial: good, Token: "t", ListenPeer: "127.0.0.1"},

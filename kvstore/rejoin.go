@@ -38,7 +38,7 @@ func (c *ServerConfig) hasData() bool { return wal.Exist(filepath.Join(c.DataDir
 // a quorum has committed.
 func (c *ServerConfig) rejoin(ctx context.Context, ec *embed.Config, s *survey, log *zap.Logger) error {
 	if _, err := s.members(ctx, s.self); err == nil {
-		return fmt.Errorf("kvstore: %s is empty, and the member %s runs at %s already: stop that one, or give --data-dir its directory", c.DataDir, c.Name, s.self)
+		return fmt.Errorf("kvstore: %s is empty, and member %s is already running at %s: stop it, or set --data-dir to its directory", c.DataDir, c.Name, s.self)
 	}
 	stop, err := s.announceEmpty(ec)
 	if err != nil {
@@ -152,7 +152,7 @@ func (a *admission) addedManually(running []view) (id types.ID, err error) {
 			continue
 		}
 		if hasServed(m) {
-			return 0, fmt.Errorf("kvstore: the data of the member %s is gone from %s, and the other members know it: remove it with etcdctl member remove %s, %s", c.Name, c.DataDir, m.ID, add)
+			return 0, fmt.Errorf("kvstore: the data of member %s is missing from %s, but it is still registered: remove it with etcdctl member remove %s, %s", c.Name, c.DataDir, m.ID, add)
 		}
 		id = m.ID
 	}

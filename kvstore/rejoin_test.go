@@ -66,7 +66,7 @@ func TestMemberThatRuns(t *testing.T) {
 	second.begin(t)
 	defer second.kill()
 	said, _ := second.stdout.ReadString('\n')
-	if !strings.Contains(said, "runs at") || !strings.Contains(said, "--data-dir") {
+	if !strings.Contains(said, "already running at") || !strings.Contains(said, "--data-dir") {
 		t.Errorf("a second one says %q", said)
 	}
 	must(t, m[2].dial(t, nil).Put(t.Context(), Prefix+"a", nil))

@@ -79,7 +79,7 @@ func TestMemberWithoutTheStore(t *testing.T) {
 		must(t, s.Put(ctx, key, nil, Leased))
 		w.want("put " + key + "=")
 	}
-	if status := s.Status(); !status.Connected || strings.Contains(log.String(), "lost the store") {
+	if status := s.Status(); !status.Connected || strings.Contains(log.String(), "lost the connection to etcd") {
 		t.Errorf("status %+v, log:\n%s", status, log.String())
 	}
 	m[silent].signal(t, syscall.SIGCONT)

@@ -145,9 +145,9 @@ func Serve(ctx context.Context, cfg ServerConfig) error {
 	case <-server.Server.ReadyNotify():
 	case <-started.C:
 		if cfg.Members.several() {
-			return fmt.Errorf("kvstore: etcd did not get ready within %s: more than half of its members have to be reached, see its log", timeout)
+			return fmt.Errorf("kvstore: etcd was not ready within %s: a quorum of members must be reachable, see its log", timeout)
 		}
-		return fmt.Errorf("kvstore: etcd did not get ready within %s: see its log, and try an empty --data-dir instead of %s", timeout, cfg.DataDir)
+		return fmt.Errorf("kvstore: etcd was not ready within %s: see its log, and try an empty --data-dir instead of %s", timeout, cfg.DataDir)
 	case err := <-server.Err():
 		return cmp.Or(cfg.replaced(ctx, others, server.Server.MemberID()), cfg.explain(err))
 	case <-ctx.Done():
@@ -163,7 +163,7 @@ func Serve(ctx context.Context, cfg ServerConfig) error {
 	case err := <-server.Err():
 		return cmp.Or(cfg.replaced(ctx, others, server.Server.MemberID()), cfg.explain(err))
 	case <-server.Server.StopNotify():
-		return cmp.Or(cfg.replaced(ctx, others, server.Server.MemberID()), errors.New("kvstore: etcd stopped by itself: see its log for the reason"))
+		return cmp.Or(cfg.replaced(ctx, others, server.Server.MemberID()), errors.New("kvstore: etcd stopped unexpectedly: see its log for the reason"))
 	}
 }
 
@@ -185,20 +185,20 @@ func (c *ServerConfig) complete() error {
 		c.LogOutput = os.Stderr
 	}
 	if c.QuotaBytes != 0 && c.QuotaBytes < minQuota {
-		return fmt.Errorf("kvstore: --quota-backend-bytes %d is too small: give at least %d, or 0 for the default", c.QuotaBytes, minQuota)
+		return fmt.Errorf("kvstore: --quota-backend-bytes %d is too small: use at least %d, or 0 for the default", c.QuotaBytes, minQuota)
 	}
 	if c.DataDir == "" {
-		return errors.New("kvstore: no data directory: give --data-dir")
+		return errors.New("kvstore: no data directory: set --data-dir")
 	}
 	if _, _, err := net.SplitHostPort(c.ListenClient); err != nil {
-		return fmt.Errorf("kvstore: listen address %q: %w: give --listen-client host:port", c.ListenClient, err)
+		return fmt.Errorf("kvstore: listen address %q: %w: set --listen-client to host:port", c.ListenClient, err)
 	}
 	if err := c.Members.check(c.Name); err != nil {
 		return err
 	}
 	if c.ListenHealth != "" {
 		if _, _, err := net.SplitHostPort(c.ListenHealth); err != nil {
-			return fmt.Errorf("kvstore: listen address for health %q: %w: give --listen-health host:port", c.ListenHealth, err)
+			return fmt.Errorf("kvstore: health listen address %q: %w: set --listen-health to host:port", c.ListenHealth, err)
 		}
 	}
 	// The files are what a client needs too, so check them in the same way.
@@ -218,7 +218,7 @@ func lockDataDir(dir string) (unlock func(), err error) {
 	}
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		f.Close()
-		return nil, fmt.Errorf("kvstore: data directory %s is in use by another process (%w): stop that, or choose another --data-dir", dir, err)
+		return nil, fmt.Errorf("kvstore: data directory %s is in use by another process (%w): stop it, or choose another --data-dir", dir, err)
 	}
 	return func() { f.Close() }, nil
 }
@@ -329,9 +329,9 @@ func (c *ServerConfig) explain(err error) error {
 		return fmt.Errorf("kvstore: the data in %s differs from another member's (%w): the log names the members that differ; "+
 			"empty the data directory of the one that disagrees with the majority, and start it again", c.DataDir, err)
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("kvstore: %s is taken by another process (%w): stop that, or choose --listen-client host:port with a free port", c.ListenClient, err)
+		return fmt.Errorf("kvstore: %s is in use by another process (%w): stop it, or set --listen-client to a free port", c.ListenClient, err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("kvstore: %s is no address of this machine (%w): choose --listen-client host:port with one that it has", c.ListenClient, err)
+		return fmt.Errorf("kvstore: %s is not an address of this machine (%w): set --listen-client to a local address", c.ListenClient, err)
 	}
 	return fmt.Errorf("kvstore: etcd in %s: %w", c.DataDir, err)
 }

@@ -185,7 +185,7 @@ func (s *session) renew(ctx context.Context, old clientv3.LeaseID) error {
 		return err
 	}
 	s.markStale()
-	s.log.Warn("the store has lost our lease; taking a new one and writing our keys again", "lease", fmt.Sprintf("%x", int64(old)))
+	s.log.Warn("etcd lease lost; acquiring a new one and rewriting the keys", "lease", fmt.Sprintf("%x", int64(old)))
 	return s.rewrite(ctx)
 }
 
@@ -312,7 +312,7 @@ func (s *session) rewriteBatch(ctx context.Context, lease clientv3.LeaseID, keys
 		outcome := resp.Responses[i].GetResponseTxn()
 		if s.owned[key].claimed && !outcome.Succeeded && !outcome.Responses[0].GetResponseTxn().Succeeded {
 			delete(s.owned, key)
-			s.log.Warn("a leased key was taken by another writer while our lease was lost; leaving it to them", "key", key)
+			s.log.Warn("another writer took a leased key while the lease was lost; not overwriting it", "key", key)
 		}
 	}
 	return nil

@@ -28,15 +28,15 @@ var (
 	// ErrConflict means that a conditional write failed: the key already exists
 	// (Create), has changed (CompareAndSwap), or a Txn condition is false.
 	// Nothing was written.
-	ErrConflict = errors.New("key conflicts with what is stored")
+	ErrConflict = errors.New("key conflicts with the stored value")
 	// ErrUnavailable means that etcd could not be reached in time. A write may
 	// or may not have been applied.
 	ErrUnavailable error = away{}
 	// ErrDenied means that the client's etcd user does not exist or lacks the
 	// required permission.
-	ErrDenied = errors.New("the store denies it")
+	ErrDenied = errors.New("etcd denied access")
 	// ErrClosed means that the Store has been closed.
-	ErrClosed = errors.New("store closed")
+	ErrClosed = errors.New("etcd client closed")
 )
 
 // Entry is a key with its value as of Revision.
@@ -235,5 +235,5 @@ type Status struct {
 // away is an error that also tells those who do not know this package what it means.
 type away struct{}
 
-func (away) Error() string     { return "store unavailable" }
+func (away) Error() string     { return "etcd unavailable" }
 func (away) Unavailable() bool { return true }

@@ -71,9 +71,9 @@ func canceled(resp *pb.WatchResponse) error {
 	case resp.CompactRevision != 0:
 		return rpctypes.ErrCompacted
 	case resp.CancelReason != "":
-		return fmt.Errorf("the store ended the watch: %s", resp.CancelReason)
+		return fmt.Errorf("etcd canceled the watch: %s", resp.CancelReason)
 	}
-	return errors.New("the store ended the watch")
+	return errors.New("etcd closed the watch")
 }
 
 // split separates the events of revisions that are complete from those of the last one, if that may go on in another message.
@@ -87,7 +87,7 @@ func split(events []*mvccpb.Event, more bool) (complete, held []*mvccpb.Event, e
 		size += len(events[at].Kv.Key) + len(events[at].Kv.Value)
 	}
 	if size > maxAnswer {
-		return nil, nil, fmt.Errorf("the store sends more than %d bytes as one change", maxAnswer)
+		return nil, nil, fmt.Errorf("etcd sent more than %d bytes in one change", maxAnswer)
 	}
 	return events[:at], events[at:], nil
 }

@@ -34,10 +34,10 @@ type openStream struct {
 func (s *openStream) Context() context.Context { return s.ctx }
 
 // errRevoked is what a client is told whose stream was ended.
-var errRevoked = status.Error(codes.PermissionDenied, "etcdserver: permission denied: the rights of the certificate's user have changed")
+var errRevoked = status.Error(codes.PermissionDenied, "etcdserver: permission denied: the permissions of the certificate's user have changed")
 
 // errRightsChanged is what a client is told that may still have its rights: it comes again, and is let in or not.
-var errRightsChanged = status.Error(codes.Unavailable, "etcdserver: rights of users have changed at another member: try again")
+var errRightsChanged = status.Error(codes.Unavailable, "etcdserver: user permissions changed on another member: try again")
 
 func newStreams() *streams {
 	ctx, end := context.WithCancel(context.Background())

@@ -25,7 +25,7 @@ func checkTxn(conds []Condition, ops []Op) error {
 		case c.Key == "":
 			return errors.New("condition on an empty key")
 		case c.Prefix && c.Revision != 0:
-			return fmt.Errorf("condition on prefix %q with revision %d: a prefix can only be compared with 0, which is no key", c.Key, c.Revision)
+			return fmt.Errorf("condition on prefix %q with revision %d: a prefix can only be compared with 0, meaning that no key exists", c.Key, c.Revision)
 		}
 	}
 	written := make(map[string]bool, len(ops))

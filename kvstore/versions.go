@@ -9,7 +9,7 @@ import (
 
 // ErrUnsafe means that the etcd version cannot restrict peers to their
 // permitted keys, or lacks features needed to manage users.
-var ErrUnsafe = errors.New("the store is of a version that must not be used")
+var ErrUnsafe = errors.New("unsupported etcd version")
 
 // firstSafe is the first good patch release of each minor one of etcd 3. Those
 // before let any user read and write everything, by transactions inside of
@@ -17,7 +17,7 @@ var ErrUnsafe = errors.New("the store is of a version that must not be used")
 // Those before 3.5 do not tell the state of authentication, and have no place here.
 var firstSafe = map[int]int{5: 28, 6: 9}
 
-const goodVersions = "3.5.28, 3.6.9, 3.7.0 and newer ones"
+const goodVersions = "3.5.28, 3.6.9, 3.7.0 or later"
 
 // etcdVersion reads a version as etcd says it. What vendors add, such as
 // "-k3s1" or "+dfsg", makes it no older; a preview of a release is older than it.
@@ -30,7 +30,7 @@ var (
 func checkVersion(version string) error {
 	parts := etcdVersion.FindStringSubmatch(version)
 	if parts == nil {
-		return fmt.Errorf("%w: it says %.40q, which is none of etcd's: use one of %s", ErrUnsafe, version, goodVersions)
+		return fmt.Errorf("%w: %.40q is not an etcd version: use %s", ErrUnsafe, version, goodVersions)
 	}
 	var number [3]int
 	for i := range number {
@@ -45,8 +45,8 @@ func checkVersion(version string) error {
 		return nil
 	}
 	if major < 3 || minor < 5 {
-		return fmt.Errorf("%w: etcd %s is too old: update all members to one of %s", ErrUnsafe, version, goodVersions)
+		return fmt.Errorf("%w: etcd %s is too old: upgrade all members to %s", ErrUnsafe, version, goodVersions)
 	}
-	return fmt.Errorf("%w: etcd %s lets whoever may read a part of it read everything (CVE-2026-33343): update all members to one of %s",
+	return fmt.Errorf("%w: etcd %s lets any user with read access read all keys (CVE-2026-33343): upgrade all members to %s",
 		ErrUnsafe, version, goodVersions)
 }

@@ -224,7 +224,7 @@ func TestUpReportsAProcessThatDies(t *testing.T) {
 	dir := dirs.New(t)
 	_, err := Up(t.Context(), Options{Dir: dir, Clusters: []string{"east"}, Nodes: 1, Binary: "/bin/false"})
 	var failed *ProcessError
-	if !errors.As(err, &failed) || !strings.Contains(err.Error(), "store of cluster east") {
+	if !errors.As(err, &failed) || !strings.Contains(err.Error(), "etcd of cluster east") {
 		t.Errorf("error %v", err)
 	}
 	dirs.WantNothing(t, dir)

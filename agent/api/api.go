@@ -193,7 +193,10 @@ type Status struct {
 	OK       bool     `json:"ok"`
 	Problems []string `json:"problems"` // one sentence each; empty if OK
 	// Degraded lists impairments that do not affect OK, one sentence each.
-	Degraded  []string           `json:"degraded,omitempty"`
+	Degraded []string `json:"degraded,omitempty"`
+	// ProblemDetails repeats Problems and then Degraded, each with a stable ID.
+	ProblemDetails []Problem `json:"problemDetails,omitempty"`
+
 	Version   string             `json:"version"`
 	Cluster   string             `json:"cluster"`
 	ClusterID identity.ClusterID `json:"clusterID"`

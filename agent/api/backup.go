@@ -71,7 +71,7 @@ func (c *Client) patiently(ctx context.Context, path string, in, out any) error 
 		return c.cutOff(ctx, err, "answering")
 	}
 	if err := json.Unmarshal(data, out); err != nil {
-		return fmt.Errorf("reading the answer of the agent at %s to %s: %w", c.socket, path, err)
+		return fmt.Errorf("read the response from the agent at %s to %s: %w", c.socket, path, err)
 	}
 	return nil
 }

@@ -271,7 +271,7 @@ func (c *Client) streamError(ctx context.Context, err error) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case hungUp(err):
-		return fmt.Errorf("the agent at %s ended the watch: it was stopped or restarted; ask again", c.socket)
+		return fmt.Errorf("the agent at %s closed the watch because it stopped or restarted: try again", c.socket)
 	}
 	return fmt.Errorf("reading from the agent at %s: %w", c.socket, err)
 }
@@ -292,7 +292,7 @@ func (c *Client) do(ctx context.Context, method, path, contentType string, body 
 		return nil
 	}
 	if err := json.NewDecoder(resp.Body).Decode(out); err != nil {
-		return fmt.Errorf("reading the answer of the agent at %s to %s %s: %w", c.socket, method, path, err)
+		return fmt.Errorf("read the response from the agent at %s to %s %s: %w", c.socket, method, path, err)
 	}
 	return nil
 }
@@ -328,17 +328,17 @@ func (c *Client) sendError(ctx context.Context, err error) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case errors.Is(err, os.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Errorf("%w at %s: start it, or name the socket of one that is", ErrNoAgent, c.socket)
+		return fmt.Errorf("%w at %s: start it, or specify the socket of a running agent", ErrNoAgent, c.socket)
 	case hungUp(err):
-		return fmt.Errorf("the agent at %s ended before it answered: it was stopped or killed; ask again", c.socket)
+		return fmt.Errorf("the agent at %s stopped before it responded: try again", c.socket)
 	case errors.Is(err, os.ErrPermission):
-		return fmt.Errorf("may not open the agent's socket %s: run as root: %w", c.socket, syscall.EACCES)
+		return fmt.Errorf("cannot open the agent socket %s: run as root: %w", c.socket, syscall.EACCES)
 	}
 	var urlErr *url.Error // its text repeats method and made-up host
 	if errors.As(err, &urlErr) {
 		err = urlErr.Err
 	}
-	return fmt.Errorf("asking the agent at %s: %w", c.socket, err)
+	return fmt.Errorf("query the agent at %s: %w", c.socket, err)
 }
 
 // refusal reads the *Error out of an answer that isn't 2xx.

@@ -9,6 +9,7 @@ import (
 	"iter"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 )
 
@@ -24,9 +25,15 @@ func (c *Client) Tokens(ctx context.Context) ([]TokenInfo, error) {
 	return get[[]TokenInfo](ctx, c, PathTokens)
 }
 
-// DeleteToken revokes a token.
+// DeleteToken revokes a token. The error matches [ErrNotFound] if the token does
+// not exist.
 func (c *Client) DeleteToken(ctx context.Context, id string) error {
-	return c.do(ctx, http.MethodDelete, named(PathTokens, id), "", nil, nil)
+	err := c.do(ctx, http.MethodDelete, named(PathTokens, id), "", nil, nil)
+	// Older agents respond with status 500 and this text instead of 404.
+	if e := (*Error)(nil); errors.As(err, &e) && strings.HasPrefix(e.Message, "there is no token ") {
+		e.Status = http.StatusNotFound
+	}
+	return err
 }
 
 // Connect joins the cluster that issued the token and yields progress events.
@@ -53,7 +60,7 @@ func (c *Client) Connect(ctx context.Context, req ConnectRequest) iter.Seq2[Conn
 				}
 			}
 			if again.IsZero() || !renumbered.IsZero() {
-				yield(ConnectEvent{}, fmt.Errorf("the agent at %s stopped in the middle of connecting: look at what has become of it in its peers, and connect again", c.socket))
+				yield(ConnectEvent{}, fmt.Errorf("the agent at %s stopped in the middle of connecting: check clustermesh peers, then connect again", c.socket))
 				return
 			}
 			if err := c.waitAnew(ctx, again); err != nil {
@@ -73,7 +80,7 @@ const (
 
 // waitAnew waits until the agent has begun anew after a time, and is in step with its store.
 func (c *Client) waitAnew(ctx context.Context, after time.Time) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, anewTimeout, fmt.Errorf("the agent at %s was to begin anew with another cluster ID, and was not ready within %s; see its log, and connect again", c.socket, anewTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, anewTimeout, fmt.Errorf("the agent at %s was restarting with a new cluster ID and was not ready within %s: check its log, then connect again", c.socket, anewTimeout))
 	defer cancel()
 	for {
 		status, err := c.Status(ctx)
@@ -217,7 +224,7 @@ func (c *Client) cutOff(ctx context.Context, err error, doing string) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case hungUp(err):
-		return fmt.Errorf("the agent at %s ended while it was %s: it was stopped or killed; ask again", c.socket, doing)
+		return fmt.Errorf("the agent at %s stopped while %s: try again", c.socket, doing)
 	}
 	return fmt.Errorf("reading from the agent at %s: %w", c.socket, err)
 }

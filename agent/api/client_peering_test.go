@@ -147,10 +147,10 @@ func TestStreamsThatAreCutOffSaySo(t *testing.T) {
 		err  error
 		want string
 	}{
-		"connect, killed":        {last(half(`{"stage":"join"}`+"\n", true).Connect(t.Context(), req)), "ended while it was answering"},
+		"connect, killed":        {last(half(`{"stage":"join"}`+"\n", true).Connect(t.Context(), req)), "stopped while answering"},
 		"connect, no last event": {last(half(`{"stage":"join"}`+"\n", false).Connect(t.Context(), req)), "stopped in the middle of connecting"},
-		"connect, half an event": {last(half(`{"stage":"jo`, false).Connect(t.Context(), req)), "ended while it was answering"},
-		"bundle":                 {half("half a tar", true).Bundle(t.Context(), io.Discard), "ended while it was sending the bundle"},
+		"connect, half an event": {last(half(`{"stage":"jo`, false).Connect(t.Context(), req)), "stopped while answering"},
+		"bundle":                 {half("half a tar", true).Bundle(t.Context(), io.Discard), "stopped while sending the bundle"},
 		"bundle, disk full":      {half("a tar", false).Bundle(t.Context(), fullDisk{}), "writing the bundle: no space"},
 	} {
 		if tc.err == nil || !strings.Contains(tc.err.Error(), tc.want) || strings.Contains(tc.err.Error(), "secret") {

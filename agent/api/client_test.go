@@ -145,7 +145,7 @@ func TestWatchYieldsWholeListsUntilTheAgentEnds(t *testing.T) {
 	if fmt.Sprint(sizes) != "[0 1 2]" {
 		t.Errorf("got lists of %v nodes", sizes)
 	}
-	if last == nil || !strings.Contains(last.Error(), "ended the watch") {
+	if last == nil || !strings.Contains(last.Error(), "closed the watch") {
 		t.Errorf("got error %v", last)
 	}
 }
@@ -205,7 +205,7 @@ func TestNoAgentSaysWhere(t *testing.T) {
 func TestAgentThatEndsBeforeItAnswers(t *testing.T) {
 	c := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { panic(http.ErrAbortHandler) }))
 	_, err := c.AddEndpoint(t.Context(), EndpointRequest{Name: "shop-1"})
-	if err == nil || errors.Is(err, ErrNoAgent) || !strings.Contains(err.Error(), "ended before it answered") {
+	if err == nil || errors.Is(err, ErrNoAgent) || !strings.Contains(err.Error(), "stopped before it responded") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -6,6 +6,14 @@ import (
 	"net/http"
 )
 
+// ErrNotFound matches an [Error] with status 404.
+var ErrNotFound = errors.New("not found")
+
+// Is reports whether e matches target, for [errors.Is].
+func (e *Error) Is(target error) bool {
+	return target == ErrNotFound && e.Status == http.StatusNotFound
+}
+
 // failure is an error that says what kind of answer it is to the one who asked.
 type failure struct {
 	status int

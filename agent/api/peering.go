@@ -82,6 +82,8 @@ type ConnectEvent struct {
 	Text  string  `json:"text,omitempty"`
 	At    float64 `json:"atMs"` // time since the start
 	Error string  `json:"error,omitempty"`
+	// Notice marks a Text that even a summary should show.
+	Notice bool `json:"notice,omitempty"`
 }
 
 // Path is one direction of the data path to a peer: the packets that one side

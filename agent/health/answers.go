@@ -42,7 +42,7 @@ func ReadAnswers(socket string, log *slog.Logger) *Answers {
 		err = json.Unmarshal(data, &l.said)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		log.Warn("load balancers get no answer from this node until Kubernetes has been read", "file", l.file, "error", err)
+		log.Warn("load balancer health checks are not served until Kubernetes has synced", "file", l.file, "error", err)
 	}
 	if l.said == nil { // the file says null
 		l.said = map[string]lastAnswer{}
@@ -88,6 +88,6 @@ func (l *Answers) write() {
 		err = statefile.Write(l.file, data)
 	}
 	if err != nil {
-		l.log.Warn("after a restart of the agent load balancers may get no answer from this node for a while", "file", l.file, "error", err)
+		l.log.Warn("failed to save health check state; checks may fail briefly after an agent restart", "file", l.file, "error", err)
 	}
 }

@@ -150,7 +150,7 @@ func (h *Checks) step() bool {
 		}
 		listener, err := h.listen(port)
 		if err != nil {
-			failed[port] = fmt.Sprintf("load balancers can't ask whether this node has backends of service %s, and will send it no clients: free port %d: %v", name, port, err)
+			failed[port] = fmt.Sprintf("cannot serve health checks for service %s, so load balancers will not send it traffic through this node: free port %d: %v", name, port, err)
 			continue
 		}
 		h.serve(name, port, listener)
@@ -181,7 +181,7 @@ func (h *Checks) serve(name lb.Name, port uint16, listener net.Listener) {
 	h.open[name] = check
 	h.served.Go(func() {
 		if err := check.server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-			h.log.Error("load balancers get no answer any more to whether this node has backends of a service: restart the agent", "service", name, "port", port, "error", err)
+			h.log.Error("service health check server stopped; restart the agent", "service", name, "port", port, "error", err)
 		}
 	})
 }

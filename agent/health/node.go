@@ -57,7 +57,7 @@ func CheckAddress(address string) error {
 		_, err = netip.ParseAddr(host)
 	}
 	if number, err2 := strconv.ParseUint(port, 10, 16); err != nil || err2 != nil || number == 0 {
-		return fmt.Errorf("kubernetes.healthz %q: want an address and a port, like 172.29.1.11:10256, a port alone, like %s, or %s", address, DefaultAddress, healthzOff)
+		return fmt.Errorf("kubernetes.healthz %q: want an address and port such as 172.29.1.11:10256, only a port such as %s, or %s", address, DefaultAddress, healthzOff)
 	}
 	return nil
 }
@@ -85,7 +85,7 @@ func (p *Node) serve(ctx context.Context, listener net.Listener) error {
 	server := &http.Server{Handler: p.handler(), ReadTimeout: healthCheckTimeout, WriteTimeout: healthCheckTimeout}
 	defer context.AfterFunc(ctx, func() { server.Close() })()
 	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-		return fmt.Errorf("answering load balancers at %s: %w", p.address, err)
+		return fmt.Errorf("serve load balancer health checks on %s: %w", p.address, err)
 	}
 	return nil
 }
@@ -98,8 +98,8 @@ func (p *Node) fail(err error) {
 	if p.failed = ""; err == nil {
 		return
 	}
-	p.failed = fmt.Sprintf("load balancers that ask at %s whether this node takes clients get no answer of Causeway's: %v; if kube-proxy still runs here, remove it, "+
-		"else free the port, or set kubernetes.healthz to another address or to %s", p.address, err, healthzOff)
+	p.failed = fmt.Sprintf("cannot serve load balancer health checks on %s: %v; remove kube-proxy if it still runs on this node, "+
+		"free the port, or set kubernetes.healthz to another address or to %s", p.address, err, healthzOff)
 	if p.failed != was {
 		p.log.Error(p.failed)
 	}

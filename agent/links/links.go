@@ -144,7 +144,7 @@ var errNoAnswer error = noAnswer{}
 
 type noAnswer struct{}
 
-func (noAnswer) Error() string { return "no answer" }
+func (noAnswer) Error() string { return "no response" }
 
 // Is matches os.ErrDeadlineExceeded, so that callers can distinguish a timeout
 // from a send error.

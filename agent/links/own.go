@@ -135,11 +135,11 @@ func (o *Own) Problems() (list []string) {
 	now := time.Now()
 	for _, p := range paths {
 		if now.Sub(p.heard) > ownPatience {
-			list = append(list, fmt.Sprintf("data path: no packet comes back through the tunnel from %s (the last one %s ago); %s must be open between all nodes, in both directions",
+			list = append(list, fmt.Sprintf("data path: no reply through the tunnel from %s (last reply %s ago); %s must be open between all nodes, in both directions",
 				p.node.NodeName(), now.Sub(p.heard).Round(100*time.Millisecond), o.Ports.Closed(p.node, p.heard)))
 		}
 		if p.closed >= ownTries {
-			list = append(list, fmt.Sprintf("gossip: %s does not answer at TCP port %d, which must be open between all nodes of the cluster", p.node.NodeName(), o.Gossip))
+			list = append(list, fmt.Sprintf("gossip: %s does not respond on TCP port %d, which must be open between all nodes of the cluster", p.node.NodeName(), o.Gossip))
 		}
 	}
 	slices.Sort(list)

@@ -26,15 +26,15 @@ func (ls *Links) Path(cluster string, gossips bool) api.Path {
 	}
 	switch {
 	case s.tried.IsZero() && s.silent(now):
-		path.Problem = "data path: no node of the peer is known that could be asked"
+		path.Problem = "data path: no known node of the peer can be probed"
 	case s.silent(now):
-		path.Problem = fmt.Sprintf("data path: no packet comes back through the tunnel from %s (%s); %s must be open between the nodes of both clusters, in both directions",
+		path.Problem = fmt.Sprintf("data path: no reply through the tunnel from %s (%s); %s must be open between the nodes of both clusters, in both directions",
 			s.node.NodeName(), sinceText(s.last, now), ls.cfg.Closed(s.node, s.last))
 		if gossips {
-			path.Problem += ", and something drops it: other packets get through"
+			path.Problem += "; other traffic gets through, so it is being filtered"
 		}
 	case s.tooNarrow:
-		path.Problem = fmt.Sprintf("path MTU: packets of %d bytes do not get through to %s, small ones do; raise the MTU of the way between the clusters", smallestMTU, s.node.NodeName())
+		path.Problem = fmt.Sprintf("path MTU: %d-byte packets do not reach %s, but small ones do; raise the MTU between the clusters", smallestMTU, s.node.NodeName())
 	default:
 		path.OK = path.Known
 	}
@@ -52,23 +52,23 @@ const minMTUIPv6 = 1280
 func narrowNote(s linkState, full int) string {
 	switch {
 	case s.limit > 0:
-		note := fmt.Sprintf("path MTU: packets toward the peer are kept to %d bytes, as larger ones, of up to %d, do not get through (until %s: %d)",
+		note := fmt.Sprintf("path MTU: reduced to %d bytes for this peer because larger packets, up to %d, are dropped (before %s: %d)",
 			s.limit, full, s.changed.UTC().Format(time.TimeOnly), s.before)
 		if s.limit < minMTUIPv6 {
 			note += fmt.Sprintf("; IPv6 needs %d", minMTUIPv6)
 		}
 		return note
 	case !s.changed.IsZero() && time.Since(s.changed) < newsTime:
-		return fmt.Sprintf("path MTU: packets of full size, %d bytes, get through again (until %s: %d)", full, s.changed.UTC().Format(time.TimeOnly), s.before)
+		return fmt.Sprintf("path MTU: restored to the full %d bytes (before %s: %d)", full, s.changed.UTC().Format(time.TimeOnly), s.before)
 	}
 	return ""
 }
 
 func sinceText(t, now time.Time) string {
 	if t.IsZero() {
-		return "none ever did"
+		return "none so far"
 	}
-	return "the last one " + now.Sub(t).Round(100*time.Millisecond).String() + " ago"
+	return "last reply " + now.Sub(t).Round(100*time.Millisecond).String() + " ago"
 }
 
 // RoundTrips returns the latest RTT to each peer.

@@ -29,10 +29,10 @@ func TestPathSaysWhatIsBroken(t *testing.T) {
 	}{
 		{"well", linkState{opened: old, tried: now, last: now, mtu: 1450}, true, ""},
 		{"silent", linkState{opened: old, tried: now, last: now.Add(-10 * time.Second)}, false, "UDP port 4789 must be open"},
-		{"dropped", linkState{opened: old, tried: now}, true, "something drops it: other packets get through"},
+		{"dropped", linkState{opened: old, tried: now}, true, "other traffic gets through, so it is being filtered"},
 		{"narrow", linkState{opened: old, tried: now, last: now, limit: 1350, mtu: 1350}, true, ""},
-		{"too narrow", linkState{opened: old, tried: now, last: now, tooNarrow: true}, true, "packets of 576 bytes do not get through"},
-		{"nobody", linkState{opened: old}, false, "no node of the peer is known"},
+		{"too narrow", linkState{opened: old, tried: now, last: now, tooNarrow: true}, true, "576-byte packets do not reach"},
+		{"nobody", linkState{opened: old}, false, "no known node of the peer"},
 	} {
 		path := linkTo(1450, test.state).Path("west", test.gossips)
 		if path.OK != (test.want == "") || !strings.Contains(path.Problem, test.want) || (test.want == "") != (path.Problem == "") {
@@ -63,10 +63,10 @@ func TestNarrowedPathIsNews(t *testing.T) {
 		note  string
 		isNew bool
 	}{
-		{"just now", narrow, time.Second, "kept to 1250 bytes, as larger ones, of up to 1390, do not get through", true},
+		{"just now", narrow, time.Second, "reduced to 1250 bytes for this peer because larger packets, up to 1390, are dropped", true},
 		{"and IPv6 has to know", narrow, time.Second, "IPv6 needs 1280", true},
-		{"long ago", narrow, time.Hour, "kept to 1250 bytes", false},
-		{"well again", linkState{opened: well.opened, tried: now, last: now, mtu: 1390, before: 1250}, time.Minute, "packets of full size, 1390 bytes, get through again", true},
+		{"long ago", narrow, time.Hour, "reduced to 1250 bytes", false},
+		{"well again", linkState{opened: well.opened, tried: now, last: now, mtu: 1390, before: 1250}, time.Minute, "restored to the full 1390 bytes", true},
 		{"well again long ago", linkState{opened: well.opened, tried: now, last: now, mtu: 1390, before: 1250}, time.Hour, "", false},
 	} {
 		test.state.changed = now.Add(-test.ago)

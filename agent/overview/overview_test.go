@@ -111,7 +111,7 @@ func TestWalk(t *testing.T) {
 	}
 	own := s
 	own.Declared = []lb.Service{declared("east", "http", true), declared("west", "http", false)}
-	if got := broken(own); !strings.HasPrefix(got, "global: in east, and west has it for itself alone") {
+	if got := broken(own); !strings.HasPrefix(got, "global: in east, but not in west") {
 		t.Errorf("global in one cluster: %s", got)
 	}
 	s.Backends = nil

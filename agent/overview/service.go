@@ -112,7 +112,7 @@ func Diagnose(s *api.Service) string {
 	}
 	for _, f := range s.Frontends {
 		if f.Status.Error != "" {
-			return fmt.Sprintf("%s is not in force: %s", netip.AddrPortFrom(f.Address, f.Port), f.Status.Error)
+			return fmt.Sprintf("%s could not be applied: %s", netip.AddrPortFrom(f.Address, f.Port), f.Status.Error)
 		}
 	}
 	serving := 0
@@ -129,9 +129,9 @@ func Diagnose(s *api.Service) string {
 		}
 	}
 	if len(offered) == 0 {
-		return "no cluster shares its backends: remove the annotation that says so in one of them"
+		return "no cluster shares its backends: remove the shared: \"false\" annotation in at least one cluster"
 	}
-	return fmt.Sprintf("no backend is ready in %s: look at the pods that its selector finds there", listed(offered))
+	return fmt.Sprintf("no backend is ready in %s: check the pods that match its selector", listed(offered))
 }
 
 func hasPorts(declared []lb.Service) bool {

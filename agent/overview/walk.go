@@ -32,11 +32,11 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 	steps := []Step{{"declared", len(in) > 0, "in " + listed(in)}}
 	switch {
 	case len(global) > 0 && len(own) > 0:
-		steps = append(steps, Step{"global", false, fmt.Sprintf("in %s, and %s has it for itself alone: annotate it there too, with service.cilium.io/global: \"true\"", listed(global), listed(own))})
+		steps = append(steps, Step{"global", false, fmt.Sprintf("in %s, but not in %s: add the annotation service.cilium.io/global: \"true\" there too", listed(global), listed(own))})
 	case len(global) > 0:
 		steps = append(steps, Step{"global", true, "in " + listed(global)})
 	default:
-		steps = append(steps, Step{"global", true, "nowhere: it is for its own cluster alone"})
+		steps = append(steps, Step{"global", true, "no: the service is local to its cluster"})
 	}
 	problem := "" // that is not the ports'
 	if differ := lb.PortsDiffer(s.Declared); differ != "" {
@@ -60,7 +60,7 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 	for _, t := range tries {
 		step := Step{"connection", t.Error == "", fmt.Sprintf("to %s in %s in %.1f ms", t.Address, t.Cluster, t.Took)}
 		if !step.OK {
-			step.Detail = fmt.Sprintf("%s in %s: %s: does the pod listen at that port, as the service's targetPort says?", t.Address, t.Cluster, t.Error)
+			step.Detail = fmt.Sprintf("%s in %s: %s: check that the pod listens on the service's targetPort", t.Address, t.Cluster, t.Error)
 		}
 		steps = append(steps, step)
 	}

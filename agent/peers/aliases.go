@@ -94,7 +94,7 @@ func (p *Peers) settle(ctx context.Context, c *Channel) {
 	case time.Since(c.settled) >= settleAgain && p.cfg.Channels.own.Store.Status().Connected:
 		c.settled = time.Now()
 		if err := p.cfg.Peering.Settle(ctx, record, *now); err != nil && ctx.Err() == nil && p.cfg.Refusals.Add(c.Cluster, key, err) {
-			p.cfg.Log.Warn("a peer's new ranges have no local names", "peer", c.Cluster, "error", err)
+			p.cfg.Log.Warn("failed to assign aliases to a peer's new CIDRs", "peer", c.Cluster, "error", err)
 		}
 	}
 }
@@ -112,7 +112,7 @@ func (p *Peers) findHidden(channels []*Channel) (problems []string) {
 	for _, c := range channels {
 		for _, a := range c.Peer().Aliases {
 			if i := slices.IndexFunc(networks, func(n peering.Network) bool { return n.Range.Overlaps(a.Local) }); i >= 0 {
-				problems = append(problems, fmt.Sprintf("%s, the local name of %s's %s, hides addresses of %s from pods (%s): set peering.aliases to unused ranges, disconnect %[2]s and connect it again",
+				problems = append(problems, fmt.Sprintf("%s, the alias of %s's %s, hides addresses in %s from pods (%s): set peering.aliases to unused CIDRs, then disconnect and reconnect %[2]s",
 					a.Local, c.Cluster, a.Real, networks[i].Range, networks[i].Use))
 			}
 		}

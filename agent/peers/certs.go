@@ -42,7 +42,7 @@ func (c *Certs) Run(ctx context.Context) error {
 	defer tick.Stop()
 	for {
 		if err := c.renewOwn(ctx, false); err != nil && ctx.Err() == nil {
-			c.cfg.Log.Warn("this node's certificate for the own store was not renewed", "error", err)
+			c.cfg.Log.Warn("failed to renew this node's etcd client certificate", "error", err)
 		}
 		select {
 		case <-tick.C:
@@ -61,7 +61,7 @@ func (c *Certs) renewOwn(ctx context.Context, now bool) (err error) {
 		defer c.mu.Unlock()
 		c.problem = ""
 		if err != nil && ctx.Err() == nil {
-			c.problem = "this node's certificate for the own store cannot be renewed: " + err.Error()
+			c.problem = "cannot renew this node's etcd client certificate: " + err.Error()
 		}
 	}()
 	leaf, err := readCert(c.cfg.CertFile)
@@ -76,7 +76,7 @@ func (c *Certs) renewOwn(ctx context.Context, now bool) (err error) {
 		return err
 	}
 	if err := leaf.CheckSignatureFrom(authority.Cert); err != nil {
-		return fmt.Errorf("%s was not signed by the cluster's authority, so somebody else has to renew it: %w", c.cfg.CertFile, err)
+		return fmt.Errorf("%s was not issued by the cluster's CA and must be renewed externally: %w", c.cfg.CertFile, err)
 	}
 	pair, err := authority.Issue(pki.Request{User: leaf.Subject.CommonName}, c.cfg.Now())
 	if err != nil {
@@ -85,7 +85,7 @@ func (c *Certs) renewOwn(ctx context.Context, now bool) (err error) {
 	if err := pki.WriteFiles(c.cfg.CertFile, c.cfg.KeyFile, pair); err != nil {
 		return err
 	}
-	c.cfg.Log.Info("this node's certificate for the own store was renewed", "file", c.cfg.CertFile)
+	c.cfg.Log.Info("renewed this node's etcd client certificate", "file", c.cfg.CertFile)
 	return nil
 }
 
@@ -195,7 +195,7 @@ func (c *Certs) Rotate(ctx context.Context, name string) error {
 	if !found {
 		names := append([]string{certAgent}, c.cfg.Channels.Names()...)
 		slices.Sort(names)
-		return api.Missing("there is no certificate %q that could be renewed; there are: %s", name, strings.Join(names, ", "))
+		return api.Missing("no renewable certificate is named %q; choose from: %s", name, strings.Join(names, ", "))
 	}
 	return errors.Join(errs...)
 }

@@ -45,7 +45,7 @@ func TestAChannelSaysWhenItsStoreNeverHadAHeartbeat(t *testing.T) {
 	if _, problems := c.State(refusals, time.Now()); len(problems) != 0 {
 		t.Errorf("an agent that has just started complains: %q", problems)
 	}
-	if _, problems := c.State(refusals, time.Now().Add(-time.Hour)); len(problems) != 1 || !strings.Contains(problems[0], "no heartbeat ever came") {
+	if _, problems := c.State(refusals, time.Now().Add(-time.Hour)); len(problems) != 1 || !strings.Contains(problems[0], "no heartbeat has arrived") {
 		t.Errorf("the problems are %q", problems)
 	}
 }

@@ -49,7 +49,7 @@ func (p *Peers) Verify(ctx context.Context, peer peering.Peer, wait bool, report
 	for _, c := range linkChecks(p.cfg, peer) {
 		check := peering.Check{Name: c.name, From: p.cfg.Self.Cluster, To: peer.Name(), Outcome: peering.Skipped}
 		if lacking := slices.IndexFunc(c.needs, func(n string) bool { return failed[n] }); lacking >= 0 {
-			check.Detail = "not tried, since this failed: " + c.needs[lacking]
+			check.Detail = "skipped because an earlier check failed: " + c.needs[lacking]
 			failed[c.name] = true
 			report(check)
 			continue

@@ -34,7 +34,7 @@ func (p *Peers) followMoves(ctx context.Context, c *Channel) {
 		}
 		if err := p.cfg.Peering.Relocate(ctx, c.Cluster); err != nil {
 			// Status tells of a peer that does not answer.
-			p.cfg.Log.Debug("a peer does not say where it is", "peer", c.Cluster, "error", err)
+			p.cfg.Log.Debug("failed to query a peer's endpoints", "peer", c.Cluster, "error", err)
 		}
 		asked, whileAway = time.Now(), min(2*whileAway, locateRarely)
 	}

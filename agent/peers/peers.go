@@ -87,7 +87,7 @@ func readKept(dir string, log *slog.Logger) ([]peering.Peer, error) {
 		}
 		record, err := peering.DecodePeer(peering.PeerKey(d.Name()), data)
 		if err != nil {
-			log.Warn("what was kept of a peer cannot be read; the store has it, if it is one", "peer", d.Name(), "error", err)
+			log.Warn("cannot read a peer's saved state; it will be reloaded from etcd if it is still a peer", "peer", d.Name(), "error", err)
 			continue
 		}
 		records = append(records, record)
@@ -132,7 +132,7 @@ func (p *Peers) followRecords(ctx context.Context) {
 			p.apply(records)
 		case <-again.C:
 			if err := p.cfg.Peering.Restore(ctx, lost); err != nil {
-				p.cfg.Log.Warn("the own store was emptied, and does not have the peers again yet", "error", err)
+				p.cfg.Log.Warn("the local etcd lost its data, and the peers have not been restored yet", "error", err)
 				again.Reset(restorePause)
 			}
 		}
@@ -176,7 +176,7 @@ func (p *Peers) apply(records peering.Peers) {
 	}
 	for name, record := range wanted {
 		if err := p.follow(record); err != nil {
-			p.cfg.Refusals.Add(name, peering.PeerKey(name), fmt.Errorf("the peer cannot be followed: %w", err))
+			p.cfg.Refusals.Add(name, peering.PeerKey(name), fmt.Errorf("cannot watch the peer: %w", err))
 		}
 	}
 	p.removeFiles(wanted)
@@ -230,7 +230,7 @@ func (p *Peers) follow(record peering.Peer) error {
 		defer beside.Wait()
 		beside.Go(func() { p.followMoves(ctx, c) })
 		if err := c.Follower.Run(ctx); err != nil {
-			p.cfg.Log.Error("a peer's store is not followed any more", "peer", c.Cluster, "error", err)
+			p.cfg.Log.Error("stopped watching a peer's etcd", "peer", c.Cluster, "error", err)
 		}
 	}()
 	p.cfg.Refusals.Clear(record.Name(), peering.PeerKey(record.Name()))
@@ -248,7 +248,7 @@ func (p *Peers) putRow(record peering.Peer) error {
 	row := table.Peer{Name: record.Name(), ID: record.Cluster.ID, Joining: record.State == peering.Joining, Aliases: record.Aliases}
 	old, _, had := p.cfg.Tables.Peers.Get(txn, p.cfg.Tables.Peers.ByKey(row.Name))
 	if len(row.Aliases) > 0 && (!had || !slices.Equal(old.Object.Aliases, row.Aliases)) {
-		p.cfg.Log.Info("a peer's ranges have local names", "peer", row.Name, "names", row.Aliases.String())
+		p.cfg.Log.Info("using alias CIDRs for a peer", "peer", row.Name, "names", row.Aliases.String())
 	}
 	if _, err := table.Put(txn, p.cfg.Tables.Peers, row, table.Equal); err != nil {
 		return err
@@ -263,7 +263,7 @@ func (p *Peers) stop(c *Channel) {
 	<-c.done
 	p.cfg.Links.Close(c.Cluster)
 	if err := c.Store.Close(); err != nil {
-		p.cfg.Log.Debug("a peer's store was not closed cleanly", "peer", c.Cluster, "error", err)
+		p.cfg.Log.Debug("failed to close a peer's etcd client", "peer", c.Cluster, "error", err)
 	}
 }
 
@@ -274,12 +274,12 @@ func (p *Peers) forget(c *Channel) {
 	p.cfg.Channels.remove(c.Cluster)
 	p.cfg.Gossip.SetPeers(p.cfg.Channels.Names()) // first, so that nobody mourns the nodes that go now
 	if err := clustermesh.Forget(p.cfg.Tables, c.Cluster); err != nil {
-		p.cfg.Log.Error("what is of a peer that is none any more stays in the tables", "peer", c.Cluster, "error", err)
+		p.cfg.Log.Error("failed to remove a former peer's entries from the tables", "peer", c.Cluster, "error", err)
 	}
 	p.cfg.Claims.Release(c.Cluster)
 	p.cfg.Refusals.Forget(c.Cluster)
 	p.cfg.Channels.forgetSynced(c.ID)
-	p.cfg.Log.Info("a cluster is followed no more", "cluster", c.Cluster)
+	p.cfg.Log.Info("stopped watching a cluster", "cluster", c.Cluster)
 }
 
 // file returns where something of a peer is kept.
@@ -315,7 +315,7 @@ func (p *Peers) removeFiles(keep map[string]peering.Peer) {
 			continue
 		}
 		if err := os.RemoveAll(filepath.Join(p.cfg.Dir, d.Name())); err != nil {
-			p.cfg.Log.Warn("the certificate of a cluster that is no peer any more stays on disk", "cluster", d.Name(), "error", err)
+			p.cfg.Log.Warn("failed to delete a former peer's certificate", "cluster", d.Name(), "error", err)
 		}
 	}
 }

@@ -45,7 +45,7 @@ func (l *linkProbe) names(ctx context.Context) tried {
 	for _, e := range append(l.stores(), l.peer.Endpoints...) {
 		host, _, err := net.SplitHostPort(e)
 		if err != nil {
-			return tried{target: e, err: err, cause: "the peer has named an endpoint that is none: give it peering.storeEndpoints or peering.endpoints, and join again"}
+			return tried{target: e, err: err, cause: "the peer advertises an invalid endpoint: set peering.storeEndpoints or peering.endpoints there, then reconnect"}
 		}
 		if _, err := netip.ParseAddr(host); err == nil {
 			continue
@@ -54,12 +54,12 @@ func (l *linkProbe) names(ctx context.Context) tried {
 		defer cancel()
 		addresses, err := net.DefaultResolver.LookupHost(ctx, host)
 		if err != nil {
-			return tried{target: host, err: err, cause: "DNS does not know the name here, or cannot be asked: see /etc/resolv.conf"}
+			return tried{target: host, err: err, cause: "the name does not resolve on this node, or DNS is unreachable: check /etc/resolv.conf"}
 		}
 		t.target, t.detail = host, strings.Join(addresses, ", ")
 	}
 	if t.target == "" {
-		t.skipped, t.detail = true, "addresses need none"
+		t.skipped, t.detail = true, "not needed for IP addresses"
 	}
 	return t
 }
@@ -94,17 +94,17 @@ func dialTCP(ctx context.Context, address string) tried {
 	t.err = err
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
-		t.cause = "the way is open and nothing listens there: it was stopped, or listens at another address"
+		t.cause = "the port is reachable but nothing is listening: the server is stopped or listens on another address"
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
-		t.cause = "there is no way to that address from here: routing, or the machine is down"
+		t.cause = "there is no route to that address, or the machine is down"
 	default:
-		t.err, t.cause = fmt.Errorf("%w within %s", errDropped, checkTimeout), "a firewall drops it, or the machine is down: open this port between the clusters"
+		t.err, t.cause = fmt.Errorf("%w within %s", errDropped, checkTimeout), "a firewall drops the traffic, or the machine is down: open this port between the clusters"
 	}
 	return t
 }
 
 // errDropped says that a TCP port has not answered at all.
-var errDropped = errors.New("no answer")
+var errDropped = errors.New("no response")
 
 // tls shakes hands with the peer's etcd, with this cluster's certificate there.
 func (l *linkProbe) tls(ctx context.Context) tried {
@@ -115,7 +115,7 @@ func (l *linkProbe) handshake(ctx context.Context, endpoint string) tried {
 	t := tried{target: endpoint}
 	cert, err := pki.Pair{Cert: []byte(l.peer.Cert), Key: []byte(l.peer.Key)}.TLS()
 	if err != nil {
-		return tried{target: endpoint, err: err, cause: "this cluster's certificate for it is damaged: join again with a token"}
+		return tried{target: endpoint, err: err, cause: "this cluster's certificate for the peer is corrupt: reconnect with a new token"}
 	}
 	leaf, err := pki.ParseCert([]byte(l.peer.Cert))
 	if err != nil {
@@ -123,7 +123,7 @@ func (l *linkProbe) handshake(ctx context.Context, endpoint string) tried {
 	}
 	if problem := expired(leaf, l.cfg.Now()); problem != "" {
 		return tried{target: endpoint, err: fmt.Errorf("this cluster's certificate for %s %s", l.peer.Name(), problem),
-			cause: "it was not renewed in time, or a clock is wrong; join again with a token of " + l.peer.Name()}
+			cause: "it was not renewed in time, or a clock is wrong: reconnect with a new token from " + l.peer.Name()}
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(l.peer.Authority))
@@ -137,7 +137,7 @@ func (l *linkProbe) handshake(ctx context.Context, endpoint string) tried {
 	}
 	defer conn.Close()
 	state := conn.(*tls.Conn).ConnectionState()
-	t.detail = fmt.Sprintf("%s, server's certificate valid until %s", tls.VersionName(state.Version), state.PeerCertificates[0].NotAfter.UTC().Format(time.DateOnly))
+	t.detail = fmt.Sprintf("%s, server certificate valid until %s", tls.VersionName(state.Version), state.PeerCertificates[0].NotAfter.UTC().Format(time.DateOnly))
 	return t
 }
 
@@ -147,13 +147,13 @@ func tlsCause(err error) string {
 	var name x509.HostnameError
 	switch {
 	case errors.As(err, &unknown):
-		return "it shows a certificate of another authority than the one that was joined: somebody is in between, or the cluster has a new authority; join again"
+		return "the server's certificate is not from the CA seen at connect time: the connection is intercepted, or the peer has a new CA and must be reconnected"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return "its server's certificate has expired, or a clock is wrong: renew it there (clustermesh kvstore does it by itself)"
+		return "the server certificate has expired, or a clock is wrong: renew it in the peer (clustermesh kvstore does so automatically)"
 	case errors.As(err, &name):
-		return "its server's certificate is for other names: issue one for the address that peers use"
+		return "the server certificate does not cover this name: issue one for the address that peers use"
 	case errors.Is(err, context.DeadlineExceeded):
-		return "TCP is open and nothing answers: the process hangs, or packets of full size are lost (path MTU)"
+		return "TCP connects but the server does not respond: the process hangs, or full-size packets are dropped (path MTU)"
 	}
 	return ""
 }
@@ -163,7 +163,7 @@ func (l *linkProbe) store(ctx context.Context) tried {
 	t := tried{target: strings.Join(l.stores(), ",")}
 	c := l.cfg.Channels.Get(l.peer.Name())
 	if c == nil || c.Local {
-		t.err, t.cause = errors.New("this node does not follow it yet"), "the record of the peer has not reached this node: see the agent's log"
+		t.err, t.cause = errors.New("this node is not watching the peer yet"), "the peer's record has not reached this node: check the agent's log"
 		return t
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
@@ -172,15 +172,15 @@ func (l *linkProbe) store(ctx context.Context) tried {
 	if _, err := c.Store.Get(ctx, identity.HeartbeatKey); err != nil {
 		t.err = errors.New(cmp.Or(c.Store.Status().LastError, err.Error()))
 		if c.Store.Status().Denied {
-			t.cause = fmt.Sprintf("cluster %s has disconnected this one, or revoked its user: join again with a token", l.peer.Name())
+			t.cause = fmt.Sprintf("cluster %s has disconnected this cluster or revoked its etcd user: reconnect with a new token", l.peer.Name())
 		} else {
-			t.cause = "its etcd is stopped, overloaded or has no leader: look there"
+			t.cause = "the peer's etcd is stopped, overloaded or has no leader: check it in that cluster"
 		}
 		return t
 	}
 	state, store := c.Follower.State(), c.Store.Status()
 	if !state.Synced || state.Info == nil {
-		t.err, t.cause, t.going = errors.New("it answers, but has not been read in full yet"), "many entries, or a slow way", store.Connected && !store.Denied
+		t.err, t.cause, t.going = errors.New("it responds but has not finished syncing"), "a large number of entries, or a slow network", store.Connected && !store.Denied
 		return t
 	}
 	t.detail = fmt.Sprintf("%d entries, read in %s", state.Accepted, time.Since(begun).Round(10*time.Microsecond))
@@ -197,15 +197,15 @@ func (l *linkProbe) api(ctx context.Context) tried {
 	took := l.cfg.Now().Sub(begun)
 	switch {
 	case errors.Is(err, peering.ErrLeft):
-		t.err, t.cause = err, fmt.Sprintf("cluster %s has disconnected this one; forget it with: clustermesh disconnect %s", l.peer.Name(), l.peer.Name())
+		t.err, t.cause = err, fmt.Sprintf("cluster %s has disconnected this cluster; remove it with: clustermesh disconnect %s", l.peer.Name(), l.peer.Name())
 	case err != nil:
-		t.err, t.cause = err, "no agent of it can be reached at these TCP ports, or a certificate is not valid"
+		t.err, t.cause = err, "none of the peer's agents is reachable on these TCP ports, or a certificate is invalid"
 		if Dropped(context.WithoutCancel(ctx), l.peer.Endpoints) {
-			t.cause = "a firewall drops it, or the machines are down: open this TCP port between the clusters"
+			t.cause = "a firewall drops the traffic, or the machines are down: open this TCP port between the clusters"
 		}
 	default:
 		l.ahead = word.At.Sub(begun.Add(took / 2))
-		t.detail = "answer after " + took.Round(10*time.Microsecond).String()
+		t.detail = "responded in " + took.Round(10*time.Microsecond).String()
 	}
 	return t
 }
@@ -214,7 +214,7 @@ func (l *linkProbe) api(ctx context.Context) tried {
 func (l *linkProbe) clock(context.Context) tried {
 	skew := l.ahead.Abs()
 	if skew > maxSkew {
-		return tried{err: fmt.Errorf("the clocks differ by %s", skew.Round(time.Second)), cause: "one of them is wrong: set it, for instance by NTP; certificates and tokens are judged by it"}
+		return tried{err: fmt.Errorf("the clocks differ by %s", skew.Round(time.Second)), cause: "one clock is wrong: synchronize them, for example with NTP, because certificates and tokens depend on the time"}
 	}
 	return tried{detail: "differs by " + skew.Round(time.Millisecond).String()}
 }
@@ -237,9 +237,9 @@ func (l *linkProbe) speakers() (nodes []identity.Node) {
 // nodes of the peer that are known, those first that this node asks anyway.
 func (l *linkProbe) nodes() []identity.Node { return l.cfg.Links.NodesToAsk(l.peer.Name()) }
 
-var errNoNode = errors.New("no node of it is known")
+var errNoNode = errors.New("no node of the peer is known")
 
-const causeNoNode = "its store has not been read, or none of its agents has ever written to it"
+const causeNoNode = "the peer's etcd has not synced, or none of its agents has registered yet"
 
 func (l *linkProbe) gossipTCP(ctx context.Context) tried {
 	nodes := l.speakers()
@@ -262,9 +262,9 @@ func (l *linkProbe) gossipUDP(ctx context.Context) tried {
 		to := netip.AddrPortFrom(n.Address, l.cfg.MeshPort)
 		t := tried{target: to.String() + "/udp"}
 		if rtt, err := l.cfg.Gossip.Probe(ctx, to); err != nil {
-			t.err, t.cause = err, fmt.Sprintf("UDP port %d is dropped between the clusters, or the agent there does not run", l.cfg.MeshPort)
+			t.err, t.cause = err, fmt.Sprintf("UDP port %d is dropped between the clusters, or the remote agent is not running", l.cfg.MeshPort)
 		} else {
-			t.detail = "round trip " + rtt.Round(10*time.Microsecond).String()
+			t.detail = "RTT " + rtt.Round(10*time.Microsecond).String()
 		}
 		return t
 	})

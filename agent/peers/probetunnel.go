@@ -34,14 +34,14 @@ func (l *linkProbe) wireGuard(ctx context.Context) tried {
 	}
 	port := l.cfg.Ports.VXLAN
 	t.target = netip.AddrPortFrom(t.node.Address, port).String() + "/udp"
-	t.cause = fmt.Sprintf("WireGuard's packets pass, and UDP port %d (VXLAN), as which they come out of it, is dropped by a node's own firewall, here or there: open it for incoming packets on all nodes, and check that both clusters have the same node.vxlanPort", port)
+	t.cause = fmt.Sprintf("WireGuard works, but a host firewall on either node drops the decrypted traffic to UDP port %d (VXLAN): allow it inbound on all nodes, and check that both clusters have the same node.vxlanPort", port)
 	return t
 }
 
 // pods sends echoes from a pod-side address to another.
 func (l *linkProbe) pods(ctx context.Context) tried {
 	return l.echoes(ctx, l.cfg.Links.AskPods, func(identity.Node) string {
-		return "the tunnel carries packets of nodes and none of pods: their ranges may not be in force yet; see clustermesh bpf drops on both sides"
+		return "the tunnel carries node traffic but not pod traffic: the pod CIDRs may not be applied yet; check clustermesh bpf drops on both sides"
 	})
 }
 
@@ -59,10 +59,10 @@ func (l *linkProbe) echoes(ctx context.Context, ask func(context.Context, identi
 		t = tried{target: l.cfg.Ports.Target(n)}
 		rtt, err := ask(ctx, n, checkTimeout/tunnelTries)
 		if err == nil {
-			t.detail = fmt.Sprintf("echo of %s after %s", n.NodeName(), rtt.Round(10*time.Microsecond))
+			t.detail = fmt.Sprintf("%s replied in %s", n.NodeName(), rtt.Round(10*time.Microsecond))
 			return t
 		}
-		t.err, t.cause, t.node = fmt.Errorf("echo of %s: %w", n.NodeName(), err), cause(n), &n
+		t.err, t.cause, t.node = fmt.Errorf("probe to %s: %w", n.NodeName(), err), cause(n), &n
 	}
 	return t
 }
@@ -78,12 +78,12 @@ func (l *linkProbe) mtu(ctx context.Context) tried {
 	through, lost, err := l.cfg.Links.Measure(ctx, nodes, checkTimeout/tunnelTries)
 	switch {
 	case err != nil:
-		t.err, t.cause = err, "packets are lost on the way, whatever their size"
+		t.err, t.cause = err, "packets of all sizes are being lost"
 	case through == 0:
-		t.err = fmt.Errorf("packets of %d bytes do not get through, and small ones do", lost)
-		t.cause = "a link between the clusters has too small an MTU, or drops what is not small: raise it"
+		t.err = fmt.Errorf("%d-byte packets are dropped, but small ones get through", lost)
+		t.cause = "a link between the clusters has a low MTU or drops large packets: raise its MTU"
 	case lost > 0:
-		t.detail = fmt.Sprintf("%d bytes for pods, and up to %d with a larger MTU between the clusters; packets toward %s are kept to that", through, lost, l.peer.Name())
+		t.detail = fmt.Sprintf("%d bytes for pods (up to %d with a larger MTU between the clusters); packets to %s are limited to that size", through, lost, l.peer.Name())
 	default:
 		t.detail = fmt.Sprintf("%d bytes for pods", through)
 	}

@@ -37,7 +37,7 @@ func (p *Peers) Troubleshoot(ctx context.Context, c *Channel, send func(peering.
 	both.Wait()
 	verdict = firstBroken(append(checks[p.cfg.Self.Cluster], checks[c.Cluster]...))
 	if verdict == "" && back != nil {
-		verdict = "the way back is not known, since no agent of " + c.Cluster + " could be asked for it: " + back.Error()
+		verdict = "the return path is unknown because no agent of " + c.Cluster + " could be queried: " + back.Error()
 	}
 	if verdict == "" {
 		// What checks do not see, such as entries that are refused.
@@ -51,9 +51,9 @@ func (p *Peers) Troubleshoot(ctx context.Context, c *Channel, send func(peering.
 // checkOwn looks at what everything else needs: the own store.
 func (p *Peers) checkOwn() peering.Check {
 	name := p.cfg.Self.Cluster
-	check := peering.Check{Name: peering.CheckStore, From: name, To: name, Target: strings.Join(p.cfg.Endpoints, ","), Outcome: peering.OK, Detail: "the own store answers"}
+	check := peering.Check{Name: peering.CheckStore, From: name, To: name, Target: strings.Join(p.cfg.Endpoints, ","), Outcome: peering.OK, Detail: "the local etcd responds"}
 	if _, problems := p.cfg.Channels.own.State(p.cfg.Refusals, time.Time{}); len(problems) > 0 {
-		check.Outcome, check.Detail, check.Cause = peering.Failed, strings.Join(problems, "; "), "look at the etcd of this cluster first"
+		check.Outcome, check.Detail, check.Cause = peering.Failed, strings.Join(problems, "; "), "fix this cluster's etcd first"
 	}
 	return check
 }

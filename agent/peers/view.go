@@ -40,7 +40,7 @@ func (p *Peers) List() []api.Peer {
 func leftPeer(p peering.Peer) api.Peer {
 	return api.Peer{
 		Name: p.Name(), ID: p.Cluster.ID, State: string(peering.Left), Since: p.Since, StoreEndpoints: p.StoreEndpoints, Endpoints: p.Endpoints,
-		Why:     []string{fmt.Sprintf("peer left: cluster %s has disconnected this one; forget it with: clustermesh disconnect %s", p.Name(), p.Name())},
+		Why:     []string{fmt.Sprintf("peer left: cluster %s has disconnected this cluster; remove it with: clustermesh disconnect %s", p.Name(), p.Name())},
 		SyncLag: -1, Out: api.Path{Last: -1}, In: api.Path{Last: -1}, Version: p.Cluster.Version,
 	}
 }
@@ -75,12 +75,12 @@ func (p *Peers) show(c *Channel, overview gossip.Overview, theirs bool) api.Peer
 	cert := p.certProblem(record, &out)
 	problem(cert)
 	control := cmp.Or(cert, p.storeProblem(c))
-	out.Control = api.Plane{OK: control == "", Detail: cmp.Or(control, fmt.Sprintf("store in step at revision %d", store.Revision))}
+	out.Control = api.Plane{OK: control == "", Detail: cmp.Or(control, fmt.Sprintf("etcd synced at revision %d", store.Revision))}
 	if cert == "" {
 		problem(control)
 	}
 	if store.Excess > 0 {
-		problem(fmt.Sprintf("its store has %d entries more than the quota of %d that this node accepts; they are left out: raise peering.quota, or ask there what fills it", store.Excess, p.cfg.Quota))
+		problem(fmt.Sprintf("its etcd has %d entries over this node's quota of %d, which are ignored: raise peering.quota, or find out why the peer has so many", store.Excess, p.cfg.Quota))
 	}
 	problem(p.cfg.vxlanMismatch(c.Cluster))
 	out.Gossip = p.gossipPlane(c.Cluster, overview)
@@ -91,7 +91,7 @@ func (p *Peers) show(c *Channel, overview gossip.Overview, theirs bool) api.Peer
 	}
 	for _, port := range slices.Sorted(maps.Keys(last.closed)) {
 		if last.closed[port] >= closedTries {
-			problem(port + " must be open between all nodes of both clusters, in both directions, and none of " + c.Cluster + " answers there")
+			problem(port + " must be open between all nodes of both clusters, in both directions, but no node of " + c.Cluster + " responds on it")
 		}
 	}
 	if theirs {
@@ -103,7 +103,7 @@ func (p *Peers) show(c *Channel, overview gossip.Overview, theirs bool) api.Peer
 	case record.State == peering.Joining:
 		out.State = string(peering.Joining)
 		if len(out.Why) == 0 {
-			problem("it is being joined: packets have not been seen to go both ways yet")
+			problem("connecting: traffic has not been verified in both directions yet")
 		}
 	case len(out.Why) > 0:
 		out.State = "not connected"
@@ -121,7 +121,7 @@ func (p *Peers) clockProblem(cluster string, skew time.Duration) string {
 	if skew < 0 {
 		which = "behind"
 	}
-	return fmt.Sprintf("clock: that of cluster %s is %s %s this node's; one of them is wrong: set it, for instance by NTP", cluster, skew.Abs().Round(time.Second), which)
+	return fmt.Sprintf("clock: cluster %s is %s %s this node; synchronize the clocks, for example with NTP", cluster, skew.Abs().Round(time.Second), which)
 }
 
 // certProblem says what is wrong with this cluster's certificate at a peer, or
@@ -129,15 +129,15 @@ func (p *Peers) clockProblem(cluster string, skew time.Duration) string {
 func (p *Peers) certProblem(record peering.Peer, out *api.Peer) string {
 	cert, err := pki.ParseCert([]byte(record.Cert))
 	if err != nil {
-		return "the certificate for its store cannot be read: " + err.Error()
+		return "cannot read the certificate for its etcd: " + err.Error()
 	}
 	out.CertExpires = cert.NotAfter
 	now := p.cfg.Now()
 	if problem := expired(cert, now); problem != "" {
-		return fmt.Sprintf("certificate: this cluster's for cluster %s %s; join again with a token of it", record.Name(), problem)
+		return fmt.Sprintf("certificate: this cluster's certificate for cluster %s %s; reconnect with a new token from that cluster", record.Name(), problem)
 	}
 	if !record.UserExpires.IsZero() && now.After(record.UserExpires) {
-		return fmt.Sprintf("certificate: cluster %s's for this cluster expired %s ago, and it has not asked for another one; join again with a token", record.Name(), now.Sub(record.UserExpires).Round(time.Second))
+		return fmt.Sprintf("certificate: cluster %s's certificate for this cluster expired %s ago and was not renewed; reconnect with a new token", record.Name(), now.Sub(record.UserExpires).Round(time.Second))
 	}
 	return ""
 }
@@ -148,7 +148,7 @@ func expired(cert *x509.Certificate, now time.Time) string {
 	case now.After(cert.NotAfter):
 		return fmt.Sprintf("expired %s ago", now.Sub(cert.NotAfter).Round(time.Second))
 	case now.Before(cert.NotBefore):
-		return fmt.Sprintf("is not valid before %s; by this node's clock it is %s", cert.NotBefore.Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+		return fmt.Sprintf("is not valid before %s, and this node's clock reads %s", cert.NotBefore.Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
 	return ""
 }
@@ -188,17 +188,17 @@ func (p *Peers) gossipPlane(cluster string, o gossip.Overview) api.Plane {
 	}
 	switch {
 	case reach.State == identity.Unreachable || reach.State == identity.ReachControlPlaneDown:
-		return api.Plane{Detail: fmt.Sprintf("gossip: %s is %s: %s", cluster, reach.State, cmp.Or(reach.Reason, "nothing of it answers"))}
+		return api.Plane{Detail: fmt.Sprintf("gossip: %s is %s: %s", cluster, reach.State, cmp.Or(reach.Reason, "none of its nodes responds"))}
 	case speaker && len(members) == 0:
-		return api.Plane{Detail: fmt.Sprintf("gossip: no node of %s is in the mesh's pool; is port %d open between the clusters, UDP and TCP?", cluster, p.cfg.MeshPort)}
+		return api.Plane{Detail: fmt.Sprintf("gossip: no node of %s is in the mesh pool; check that port %d is open between the clusters for UDP and TCP", cluster, p.cfg.MeshPort)}
 	case len(members) > 0 && len(blocked) == len(members):
-		return api.Plane{Detail: fmt.Sprintf("gossip: the nodes of %s answer over TCP alone; UDP port %d is blocked between the clusters", cluster, p.cfg.MeshPort)}
+		return api.Plane{Detail: fmt.Sprintf("gossip: the nodes of %s respond only over TCP; UDP port %d is blocked between the clusters", cluster, p.cfg.MeshPort)}
 	case speaker:
-		return api.Plane{OK: true, Detail: fmt.Sprintf("%d speakers, round trip %s", len(members), rtt.Round(10*time.Microsecond))}
+		return api.Plane{OK: true, Detail: fmt.Sprintf("%d speakers, RTT %s", len(members), rtt.Round(10*time.Microsecond))}
 	case reach.State == identity.Reachable:
-		return api.Plane{OK: true, Detail: fmt.Sprintf("%d speakers, as this cluster's say", len(speakers))}
+		return api.Plane{OK: true, Detail: fmt.Sprintf("%d speakers, according to this cluster's speakers", len(speakers))}
 	}
-	return api.Plane{OK: true, Detail: "not looked at yet"}
+	return api.Plane{OK: true, Detail: "not checked yet"}
 }
 
 // closedTries is how often in a row a TCP port has to be silent to be called
@@ -214,10 +214,10 @@ func (p *Peers) in(c *Channel, last report) api.Path {
 		// response of a distant peer may still be on its way.
 		return path
 	case last.stale() && errors.Is(last.err, peering.ErrLeft):
-		path.Problem = fmt.Sprintf("peer left: cluster %s has disconnected this one", c.Cluster)
+		path.Problem = fmt.Sprintf("peer left: cluster %s has disconnected this cluster", c.Cluster)
 		return path
 	case last.stale() && last.err != nil:
-		path.Problem = fmt.Sprintf("control plane: no agent of %s answers on its peering API (%v), so how it sees the link is not known", c.Cluster, last.err)
+		path.Problem = fmt.Sprintf("control plane: no agent of %s responds on its peering API (%v), so its view of the connection is unknown", c.Cluster, last.err)
 		return path
 	}
 	w := last.word
@@ -230,7 +230,7 @@ func (p *Peers) in(c *Channel, last report) api.Path {
 	}
 	path.OK = len(w.Problems) == 0
 	if !path.OK {
-		path.Problem = fmt.Sprintf("as %s says: %s", w.Node, w.Problems[0])
+		path.Problem = fmt.Sprintf("reported by %s: %s", w.Node, w.Problems[0])
 	}
 	return path
 }
@@ -261,24 +261,24 @@ func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store,
 		s.HeartbeatAge = time.Since(follower.Heartbeat).Milliseconds()
 	}
 	for _, finding := range store.Findings {
-		s.Findings = append(s.Findings, fmt.Sprintf("store of cluster %s: %s", c.Cluster, finding))
+		s.Findings = append(s.Findings, fmt.Sprintf("etcd of cluster %s: %s", c.Cluster, finding))
 	}
 	problems := slices.Clone(s.Findings)
 	switch {
 	case !store.Connected:
-		problems = append(problems, fmt.Sprintf("store of cluster %s: %s; what was known of it stays in force", c.Cluster, cmp.Or(store.LastError, "not reached yet")))
+		problems = append(problems, fmt.Sprintf("etcd of cluster %s: %s; using the last known state", c.Cluster, cmp.Or(store.LastError, "not reached yet")))
 	case follower.Lost:
-		problems = append(problems, fmt.Sprintf("store of cluster %s was emptied: %d entries are held from memory until their owners publish again", c.Cluster, follower.Held))
+		problems = append(problems, fmt.Sprintf("etcd of cluster %s lost its data: %d entries are kept in memory until their owners republish them", c.Cluster, follower.Held))
 	case !s.Synced:
-		problems = append(problems, fmt.Sprintf("store of cluster %s: connected, but not read in full yet", c.Cluster))
+		problems = append(problems, fmt.Sprintf("etcd of cluster %s: connected, but not synced yet", c.Cluster))
 	case s.HeartbeatAge > staleHeartbeat.Milliseconds():
-		problems = append(problems, fmt.Sprintf("store of cluster %s: connected, but the last heartbeat came %s ago; it may not be taking writes",
+		problems = append(problems, fmt.Sprintf("etcd of cluster %s: connected, but the last heartbeat was %s ago; it may not be accepting writes",
 			c.Cluster, time.Since(follower.Heartbeat).Round(time.Second)))
 	case s.HeartbeatAge < 0 && time.Since(started) > staleHeartbeat:
-		problems = append(problems, fmt.Sprintf("store of cluster %s: connected, but no heartbeat ever came; it may not be taking writes", c.Cluster))
+		problems = append(problems, fmt.Sprintf("etcd of cluster %s: connected, but no heartbeat has arrived; it may not be accepting writes", c.Cluster))
 	}
 	if follower.Held > 0 && !follower.Lost {
-		problems = append(problems, fmt.Sprintf("store of cluster %s has lost %d entries that nobody withdrew, and that are held from memory: those of nodes come again with their agents, and Kubernetes' services by themselves; others have to be applied again",
+		problems = append(problems, fmt.Sprintf("etcd of cluster %s lost %d entries that were never deleted, so they are kept in memory: agents republish node entries and Kubernetes Services automatically; apply any others again",
 			c.Cluster, follower.Held))
 	}
 	return s, problems

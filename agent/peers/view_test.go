@@ -27,8 +27,8 @@ func TestInIsThePeersWord(t *testing.T) {
 		{"not asked yet", report{}, false, ""},
 		{"it has no echo yet", report{heard: now, word: peering.Report{Node: node, Last: -1, Loss: 100}}, false, ""},
 		{"well", report{heard: now, word: peering.Report{Node: node, RTT: time.Millisecond}}, true, ""},
-		{"it sees nothing", report{heard: now, word: peering.Report{Node: node, Last: -1, Problems: []string{"data path: no packet"}}}, false, "as west/node2 says: data path: no packet"},
-		{"silent", report{heard: now.Add(-time.Minute), err: errors.New("no route")}, false, "no agent of west answers"},
+		{"it sees nothing", report{heard: now, word: peering.Report{Node: node, Last: -1, Problems: []string{"data path: no packet"}}}, false, "reported by west/node2: data path: no packet"},
+		{"silent", report{heard: now.Add(-time.Minute), err: errors.New("no route")}, false, "no agent of west responds"},
 		{"left", report{heard: now.Add(-time.Minute), err: peering.ErrLeft}, false, "peer left"},
 	} {
 		path := p.in(c, test.last)
@@ -59,8 +59,8 @@ func TestGossipPlane(t *testing.T) {
 		{"well", gossip.Overview{Pools: pool(member(false)), Clusters: reach(identity.Reachable)}, true, "1 speakers"},
 		{"UDP blocked", gossip.Overview{Pools: pool(member(true)), Clusters: reach(identity.Reachable)}, false, "UDP port 7957 is blocked"},
 		{"one of two blocked", gossip.Overview{Pools: pool(member(true), member(false)), Clusters: reach(identity.Reachable)}, true, "2 speakers"},
-		{"nobody there", gossip.Overview{Pools: pool()}, false, "port 7957 open between the clusters, UDP and TCP?"},
-		{"no speaker itself", gossip.Overview{Pools: []gossip.PoolView{{Name: "cluster"}}, Clusters: reach(identity.Reachable)}, true, "as this cluster's say"},
+		{"nobody there", gossip.Overview{Pools: pool()}, false, "port 7957 is open between the clusters for UDP and TCP"},
+		{"no speaker itself", gossip.Overview{Pools: []gossip.PoolView{{Name: "cluster"}}, Clusters: reach(identity.Reachable)}, true, "according to this cluster's speakers"},
 		{"unreachable", gossip.Overview{Pools: pool(member(false)), Clusters: reach(identity.Unreachable)}, false, "west is unreachable"},
 	} {
 		plane := p.gossipPlane("west", test.o)
@@ -88,7 +88,7 @@ func TestCertificatesEnd(t *testing.T) {
 		want  string
 	}{
 		{0, ""},
-		{90 * time.Minute, "this cluster's for cluster west expired 30m"},
+		{90 * time.Minute, "this cluster's certificate for cluster west expired 30m"},
 		{-3 * time.Hour, "is not valid before"},
 	} {
 		p := &Peers{cfg: Config{Now: func() time.Time { return now.Add(test.after) }}}
@@ -98,7 +98,7 @@ func TestCertificatesEnd(t *testing.T) {
 	}
 	record.UserExpires = now.Add(-time.Minute)
 	p := &Peers{cfg: Config{Now: func() time.Time { return now }}}
-	if got := p.certProblem(record, &api.Peer{}); !strings.Contains(got, "cluster west's for this cluster expired 1m0s ago") {
+	if got := p.certProblem(record, &api.Peer{}); !strings.Contains(got, "cluster west's certificate for this cluster expired 1m0s ago") {
 		t.Errorf("the peer's certificate has ended: %q", got)
 	}
 	if got := p.clockProblem("west", 5*time.Minute); !strings.Contains(got, "5m0s ahead of") {

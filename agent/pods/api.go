@@ -79,7 +79,7 @@ func (p *Pods) add(ctx context.Context, req api.EndpointRequest) (identity.Endpo
 // addDeclared connects a network namespace as a pod whose labels the request says.
 func (p *Pods) addDeclared(ctx context.Context, ep identity.Endpoint) (identity.Endpoint, error) {
 	if old, ok := p.get(ep.ID()); ok {
-		return ep, api.Conflict("endpoint %s exists already, with address %s", ep.ID(), listed(old.Addresses()))
+		return ep, api.Conflict("endpoint %s already exists, with address %s", ep.ID(), listed(old.Addresses()))
 	}
 	return p.connect(ctx, ep, p.makeLink)
 }
@@ -96,7 +96,7 @@ func (p *Pods) setState(id string, state identity.EndpointState) (identity.Endpo
 		return ep, api.Missing("endpoint %s does not exist on this node", id)
 	}
 	if ep.Sandbox != "" {
-		return ep, api.Conflict("endpoint %s is a pod of Kubernetes: its EndpointSlices say whether it is a backend, by its readiness", id)
+		return ep, api.Conflict("endpoint %s is a Kubernetes pod: its readiness comes from EndpointSlices", id)
 	}
 	ep.State = state
 	return ep, p.put(ep)
@@ -137,10 +137,10 @@ func checkEndpoint(req api.EndpointRequest) (identity.Endpoint, error) {
 		return ep, checkSandbox(req)
 	}
 	if ep.Chained {
-		return ep, api.Invalid("addresses without a sandbox: only a container runtime's CNI plugin has given a pod some")
+		return ep, api.Invalid("addresses require a sandbox: only pods set up by another CNI plugin have their own")
 	}
 	if req.UID != "" {
-		return ep, api.Invalid("uid %q without a sandbox: only pods of Kubernetes have one", req.UID)
+		return ep, api.Invalid("uid %q requires a sandbox: only Kubernetes pods have a UID", req.UID)
 	}
 	maps.Copy(ep.Labels, req.Labels)
 	ep.Labels[identity.NamespaceLabel] = ep.Namespace

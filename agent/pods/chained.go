@@ -74,7 +74,7 @@ func withLink(ep identity.Endpoint, link datapath.PodLink) identity.Endpoint {
 func setGiven(ep *identity.Endpoint, given []netip.Addr) error {
 	given = slices.SortedFunc(slices.Values(given), netip.Addr.Compare) // IPv4 before IPv6
 	if len(given) > 2 || len(given) == 2 && given[0].Is4() == given[1].Is4() {
-		return api.Invalid("addresses %s: want one, or one of IPv4 and one of IPv6", listed(given))
+		return api.Invalid("addresses %s: want one address, or one IPv4 and one IPv6 address", listed(given))
 	}
 	ep.Chained, ep.Address = true, given[0]
 	if len(given) == 2 {
@@ -87,15 +87,15 @@ func setGiven(ep *identity.Endpoint, given []netip.Addr) error {
 func (p *Pods) checkChained(ep identity.Endpoint) error {
 	switch {
 	case p.cfg.Node.Chained && !ep.Chained:
-		return api.Unsupported("another CNI plugin connects the pods of this cluster (cluster.chained in the agent's configuration), so Causeway makes none a link: " +
-			"its plugin comes after the other one, with \"chained\": true")
+		return api.Unsupported("this cluster is in chained mode (cluster.chained in the agent configuration), so Causeway does not create pod interfaces: " +
+			"list its plugin after the primary CNI plugin, with \"chained\": true")
 	case !p.cfg.Node.Chained && ep.Chained:
-		return api.Unsupported("pods of this cluster are connected by Causeway itself, and none is taken over from another CNI plugin: set cluster.chained in the configuration of its agents, " +
-			"or remove \"chained\" from the plugin's")
+		return api.Unsupported("this cluster is in CNI mode, so Causeway does not adopt pods from another CNI plugin: set cluster.chained in the agent configuration, " +
+			"or remove \"chained\" from the plugin configuration")
 	}
 	for _, a := range ep.Addresses() {
 		if ep.Chained && p.pools.of(a) == nil {
-			return api.Invalid("pod %s has the address %s, which is in none of this node's pod ranges, so other clusters would not find it: have the other CNI plugin give addresses from those (node.podCIDRs, by default of the Node)", ep.ID(), a)
+			return api.Invalid("pod %s has address %s, which is outside this node's pod CIDRs and unreachable from other clusters: configure the primary CNI plugin to allocate from node.podCIDRs (by default, the Node's CIDRs)", ep.ID(), a)
 		}
 	}
 	return nil
@@ -112,7 +112,7 @@ func (p *Pods) replaceOwners(ctx context.Context, ep identity.Endpoint) error {
 		if other.ID() == ep.ID() {
 			continue
 		}
-		p.cfg.Log.Info("pod is gone, its address is another's", "endpoint", other.ID(), "now", ep.ID())
+		p.cfg.Log.Info("removed a stale pod whose address was reassigned", "endpoint", other.ID(), "now", ep.ID())
 		errs = append(errs, p.deleteSandbox(ctx, other.ID(), other.Sandbox))
 	}
 	return errors.Join(errs...)

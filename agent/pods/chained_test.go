@@ -106,14 +106,14 @@ func testCNIChained(t *testing.T) {
 
 	give("10.9.9.9")
 	_, err := n.tryAdd(t, two)
-	refused(t, "an address of nobody's range", err, types.ErrInvalidEnvironmentVariables, "in none of this node's pod ranges")
+	refused(t, "an address of nobody's range", err, types.ErrInvalidEnvironmentVariables, "outside this node's pod CIDRs")
 	n.del(t, two)
 	n.before = ""
 	_, err = n.tryAdd(t, two)
-	refused(t, "after no other plugin", err, types.ErrInvalidNetworkConfig, "there is no prevResult")
+	refused(t, "after no other plugin", err, types.ErrInvalidNetworkConfig, "prevResult is missing")
 	n.conf = ""
 	_, err = n.tryAdd(t, two)
-	refused(t, "a plugin that is not chained", err, types.ErrInvalidNetworkConfig, "another CNI plugin connects the pods")
+	refused(t, "a plugin that is not chained", err, types.ErrInvalidNetworkConfig, "this cluster is in chained mode")
 }
 
 // TestFoundPods connects pods that ran before the agent came, for which no runtime will ever ask.

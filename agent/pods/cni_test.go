@@ -472,7 +472,7 @@ func TestCNIAddAgainIsTheSameAlsoAfterARestart(t *testing.T) {
 	other := *s
 	other.IfName = "net1"
 	_, err := n.tryAdd(t, &other)
-	refused(t, "a second interface", err, types.ErrInternal, "a pod has one interface")
+	refused(t, "a second interface", err, types.ErrInternal, "a pod can have only one Causeway interface")
 }
 
 // impatiently has the plugin give up soon in a call that is to fail. If a busy
@@ -482,7 +482,7 @@ func impatiently(t *testing.T, call func() error) error {
 	for patience := 100 * time.Millisecond; ; patience *= 4 {
 		t.Setenv(pluginPatience, patience.String())
 		err := call()
-		if patience >= tabletest.Patience || !strings.Contains(fmt.Sprint(err), "has not answered in time") {
+		if patience >= tabletest.Patience || !strings.Contains(fmt.Sprint(err), "did not respond in time") {
 			return err
 		}
 	}
@@ -549,7 +549,7 @@ func TestCNICheckSeesWhatIsNotAsItWas(t *testing.T) {
 			i.Addresses, i.Gateways = append(i.Addresses, netip.MustParseAddr("192.0.2.7")), []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("fd00::1")}
 		}, ""},
 		{func(i *cni.Interface) { i.MAC = "02:00:00:00:00:09" }, "has the MAC 02:00:00:00:00:09, want 02:00:00:00:00:02"},
-		{func(i *cni.Interface) { i.MTU = 1500 }, "MTU of 1500 bytes, the mesh carries 1390"},
+		{func(i *cni.Interface) { i.MTU = 1500 }, "MTU of 1500 bytes, but the mesh MTU is 1390"},
 		{func(i *cni.Interface) { i.Up = false }, "is not up"},
 		{func(i *cni.Interface) { i.Addresses = i.Addresses[:1] }, "has lost the address fd00:10:0:1::2"},
 		{func(i *cni.Interface) { i.Gateways = i.Gateways[1:] }, "has lost the default route for 10.1.1.4"},
@@ -575,11 +575,11 @@ func TestCNICheckSeesWhatIsNotAsItWas(t *testing.T) {
 	if err := n.pods.delete(t.Context(), "default/shop-1"); err != nil {
 		t.Fatal(err)
 	}
-	refused(t, "without its endpoint", n.check(t, s), types.ErrUnknownContainer, "no pod of sandbox one")
+	refused(t, "without its endpoint", n.check(t, s), types.ErrUnknownContainer, "no pod with sandbox one")
 	if _, err := n.pods.add(t.Context(), api.EndpointRequest{Name: "shop-1", Sandbox: "one", NetNS: s.NetNS}); err != nil {
 		t.Fatal(err)
 	}
-	refused(t, "with another address", n.check(t, s), types.ErrInternal, "its address 10.1.1.5 is not what the runtime was told")
+	refused(t, "with another address", n.check(t, s), types.ErrInternal, "its address 10.1.1.5 does not match prevResult")
 }
 
 func TestCNIGarbageIsCollected(t *testing.T) {
@@ -622,10 +622,10 @@ func TestCNIStatus(t *testing.T) {
 		n.source.set("default/"+name, "", identity.Labels{"app": name})
 		n.add(t, sandbox(t, name, "default/"+name, ""))
 	}
-	refused(t, "without addresses", status(), types.ErrPluginNotAvailable, "all addresses of this node's pod range 10.1.1.0/29 are taken")
+	refused(t, "without addresses", status(), types.ErrPluginNotAvailable, "this node's pod CIDR 10.1.1.0/29 has no free addresses")
 	n.source = nil
 	n.restart(t)
-	refused(t, "without Kubernetes", status(), types.ErrPluginNotAvailable, "in no Kubernetes cluster")
+	refused(t, "without Kubernetes", status(), types.ErrPluginNotAvailable, "not connected to Kubernetes")
 	_, err := n.tryAdd(t, sandbox(t, "one", "default/shop-1", "uid-1"))
 	refused(t, "ADD without Kubernetes", err, types.ErrInvalidNetworkConfig, "set kubernetes.kubeconfig")
 }
@@ -693,7 +693,7 @@ func TestCNIAddsOnceTheAgentRuns(t *testing.T) {
 		added <- err
 	}()
 	<-began
-	waitLog(t, n, "will be tried again", "no agent is running")
+	waitLog(t, n, "retrying", "no agent is running")
 	n.start(t)
 	if err := <-added; err != nil {
 		t.Error(err)
@@ -740,14 +740,14 @@ func TestCNIRefusesWithAReason(t *testing.T) {
 	}{
 		{"an unknown key", `,"sokket":"/x"`, nil, types.ErrInvalidNetworkConfig, `unknown key "sokket"`},
 		{"a relative socket", `,"logFile":"log"`, nil, types.ErrInvalidNetworkConfig, `logFile "log": want an absolute path`},
-		{"another plugin's addresses", `,"ipam":{"type":"host-local"}`, nil, types.ErrInvalidNetworkConfig, `ipam "host-local": addresses are the agent's to give`},
+		{"another plugin's addresses", `,"ipam":{"type":"host-local"}`, nil, types.ErrInvalidNetworkConfig, `ipam "host-local": the agent assigns addresses`},
 		{"host ports", `,"capabilities":{"portMappings":true}`, nil, types.ErrInvalidNetworkConfig, `capability "portMappings"`},
-		{"a chain", `,"prevResult":{"cniVersion":"1.1.0","ips":[{"address":"192.0.2.7/24"}]}`, nil, types.ErrInvalidNetworkConfig, "put it first in the list of plugins"},
-		{"no pod", "", func(s *libcni.RuntimeConf) { s.Args = nil }, types.ErrInvalidEnvironmentVariables, "K8S_POD_NAMESPACE and K8S_POD_NAME are missing"},
+		{"a chain", `,"prevResult":{"cniVersion":"1.1.0","ips":[{"address":"192.0.2.7/24"}]}`, nil, types.ErrInvalidNetworkConfig, "list it first"},
+		{"do not identify a pod", "", func(s *libcni.RuntimeConf) { s.Args = nil }, types.ErrInvalidEnvironmentVariables, "K8S_POD_NAMESPACE and K8S_POD_NAME are missing"},
 		{"an unknown argument", "", func(s *libcni.RuntimeConf) { s.Args = append(s.Args[1:], [2]string{"COLOUR", "red"}) }, types.ErrInvalidEnvironmentVariables, "COLOUR"},
 		{"a name that is no pod's", "", func(s *libcni.RuntimeConf) { s.Args[2][1] = "Shop_1" }, types.ErrInvalidEnvironmentVariables, "is not a DNS subdomain"},
 		{"an interface that is there", "", func(s *libcni.RuntimeConf) { s.IfName = "lo" }, types.ErrInvalidEnvironmentVariables, `interface name "lo"`},
-		{"a pod that was added by hand", "", func(s *libcni.RuntimeConf) { s.Args[2][1], s.Args[4][1] = "by-hand", "" }, types.ErrInternal, "is no pod of Kubernetes"},
+		{"a pod that was added by hand", "", func(s *libcni.RuntimeConf) { s.Args[2][1], s.Args[4][1] = "by-hand", "" }, types.ErrInternal, "is not a Kubernetes pod"},
 	} {
 		n.conf = test.conf
 		s := sandbox(t, "one", "default/shop-1", "uid-1")
@@ -816,7 +816,7 @@ func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond) // nothing tells of it
 	}
-	if p := n.pods.Problems()[0]; !strings.Contains(p, "endpoint default/shop-1 keeps the identity of its former labels for now") {
+	if p := n.pods.Problems()[0]; !strings.Contains(p, "endpoint default/shop-1 still has the identity of its old labels") {
 		t.Errorf("the problem is %q", p)
 	}
 	n.store.Reconnect()

@@ -231,7 +231,7 @@ func TestPodsOfAnEarlierLife(t *testing.T) {
 		{"the node has lost a range", ip("10.1.1.9"), ip("fd00:10:0:1::9"), "10.1.1.0/24", true, "10.1.1.9", ""},
 		{"the node has another range", ip("10.1.1.9"), netip.Addr{}, "10.1.2.0/24", true, "", ""},
 		{"it has a tunnel address", ip("10.1.1.2"), netip.Addr{}, "10.1.1.0/24", true, "10.1.1.2",
-			"endpoint default/a has the address 10.1.1.2, which is this node's own"},
+			"endpoint default/a uses 10.1.1.2, this node's tunnel address"},
 		{"it has a tunnel address without tunnels", ip("10.1.1.3"), netip.Addr{}, "10.1.1.0/24", false, "10.1.1.3", ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {

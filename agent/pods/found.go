@@ -45,7 +45,7 @@ func (f *foundPods) problems() (problems []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(f.failed)) {
-		problems = append(problems, fmt.Sprintf("pod %s is not connected to other clusters: it ran before this agent, and %v", id, f.failed[id]))
+		problems = append(problems, fmt.Sprintf("pod %s is not connected to other clusters: it started before this agent, and %v", id, f.failed[id]))
 	}
 	return problems
 }
@@ -60,7 +60,7 @@ func (p *Pods) connectFound(ctx context.Context) error {
 	for {
 		running, changed := p.cfg.Kubernetes.RunningPods()
 		if err := p.forgetFound(ctx); err != nil {
-			p.cfg.Log.Warn("pods that are gone are not forgotten yet", "error", err)
+			p.cfg.Log.Warn("failed to remove deleted pods; will retry", "error", err)
 		}
 		missing := p.notConnected(running)
 		failed := p.connectAll(ctx, slices.DeleteFunc(slices.Clone(missing), func(pod k8s.RunningPod) bool { return !before[pod.UID] }))
@@ -119,7 +119,7 @@ func (p *Pods) connectAll(ctx context.Context, pods []k8s.RunningPod) map[string
 		case err != nil:
 			failed[id] = err
 		case !found:
-			failed[id] = fmt.Errorf("no veth leads to its address %s; start it anew", pod.Addresses[0])
+			failed[id] = fmt.Errorf("no veth leads to its address %s; recreate the pod", pod.Addresses[0])
 		default:
 			if err := p.addFound(ctx, pod, place); err != nil && ctx.Err() == nil {
 				failed[id] = err
@@ -147,7 +147,7 @@ func (p *Pods) addFound(ctx context.Context, pod k8s.RunningPod, at datapath.Pod
 	if ep, err = p.connectLabelled(ctx, ep, p.linkFound); err != nil {
 		return err
 	}
-	p.cfg.Log.Info("a pod that ran before this agent is connected", "endpoint", ep.ID(), "addresses", listed(ep.Addresses()))
+	p.cfg.Log.Info("connected a pod that started before this agent", "endpoint", ep.ID(), "addresses", listed(ep.Addresses()))
 	return nil
 }
 
@@ -155,7 +155,7 @@ func (p *Pods) addFound(ctx context.Context, pod k8s.RunningPod, at datapath.Pod
 // address of it: a container runtime knows better whose that is.
 func (p *Pods) linkFound(ep identity.Endpoint) (identity.Endpoint, error) {
 	if len(p.holders(ep.Addresses())) > 0 {
-		return ep, api.Conflict("an address of %s is another endpoint's", ep.ID())
+		return ep, api.Conflict("an address of %s belongs to another endpoint", ep.ID())
 	}
 	return p.link(ep)
 }

@@ -47,10 +47,10 @@ func (p *Pods) disconnectGone(ctx context.Context) {
 			return err == nil && !there
 		})
 		if was {
-			p.cfg.Log.Info("endpoint went away while the agent was down", "endpoint", ep.ID(), "address", ep.Address)
+			p.cfg.Log.Info("endpoint was deleted while the agent was down", "endpoint", ep.ID(), "address", ep.Address)
 		}
 		if err != nil {
-			p.cfg.Log.Warn("something of an endpoint that went away is left", "endpoint", ep.ID(), "error", err)
+			p.cfg.Log.Warn("failed to clean up a deleted endpoint", "endpoint", ep.ID(), "error", err)
 		}
 	}
 }

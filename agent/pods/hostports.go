@@ -46,7 +46,7 @@ func (h *hostPorts) Run(ctx context.Context) error {
 	for {
 		running, changed := h.source.RunningPods()
 		if err := h.step(running); err != nil {
-			return fmt.Errorf("host ports of pods: %w", err)
+			return fmt.Errorf("pod host ports: %w", err)
 		}
 		if all {
 			close(h.complete)

@@ -43,7 +43,7 @@ func (p *addressPool) next() (netip.Addr, error) {
 			return candidate, nil
 		}
 	}
-	return netip.Addr{}, api.Conflict("all addresses of this node's pod range %s are taken; delete endpoints or give the node a larger one in node.podCIDRs", p.cidr)
+	return netip.Addr{}, api.Conflict("this node's pod CIDR %s has no free addresses: delete endpoints, or set a larger CIDR in node.podCIDRs", p.cidr)
 }
 
 func (p *addressPool) take(a netip.Addr) { p.used[a], p.last = true, a }

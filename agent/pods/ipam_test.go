@@ -25,7 +25,7 @@ func TestNodesRunOutOfAddresses(t *testing.T) {
 		for {
 			a, err := pool.next()
 			if err != nil {
-				if !strings.Contains(err.Error(), test.cidr+" are taken") {
+				if !strings.Contains(err.Error(), test.cidr+" has no free addresses") {
 					t.Errorf("the error does not name the range %s: %v", test.cidr, err)
 				}
 				break

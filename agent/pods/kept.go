@@ -31,21 +31,21 @@ func (p *Pods) Restore() error {
 	}
 	var kept []identity.Endpoint
 	if err := json.Unmarshal(data, &kept); err != nil {
-		return fmt.Errorf("%s is damaged: %w; remove it to start without the endpoints it holds", p.cfg.File, err)
+		return fmt.Errorf("%s is corrupt: %w; remove it to start without its endpoints", p.cfg.File, err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, ep := range kept {
 		if p.pools.of(ep.Address) == nil {
-			p.cfg.Log.Warn("endpoint is forgotten, since its address is in none of this node's pod ranges any more; add the pod anew", "endpoint", ep.ID(), "address", ep.Address)
+			p.cfg.Log.Warn("removed an endpoint whose address is no longer in this node's pod CIDRs; recreate the pod", "endpoint", ep.ID(), "address", ep.Address)
 			continue
 		}
 		back, err := p.restore(p.withinRanges(ep))
 		if err != nil {
-			return fmt.Errorf("bringing back endpoint %s: %w", ep.ID(), err)
+			return fmt.Errorf("restore endpoint %s: %w", ep.ID(), err)
 		}
 		if !back {
-			p.cfg.Log.Info("endpoint went away while the agent was down", "endpoint", ep.ID(), "address", ep.Address)
+			p.cfg.Log.Info("endpoint was deleted while the agent was down", "endpoint", ep.ID(), "address", ep.Address)
 		}
 	}
 	return p.save()
@@ -67,11 +67,11 @@ func (p *Pods) readopt(ep identity.Endpoint) (identity.Number, error) {
 // other range, stays as it is: its pod is not changed while it runs.
 func (p *Pods) withinRanges(ep identity.Endpoint) identity.Endpoint {
 	if ep.Address6.IsValid() && p.pools.of(ep.Address6) == nil {
-		p.cfg.Log.Warn("endpoint loses an address that is in none of this node's pod ranges any more", "endpoint", ep.ID(), "address", ep.Address6)
+		p.cfg.Log.Warn("removed an endpoint address that is no longer in this node's pod CIDRs", "endpoint", ep.ID(), "address", ep.Address6)
 		ep.Address6 = netip.Addr{}
 	}
 	if len(ep.Addresses()) < len(p.pools) {
-		p.cfg.Log.Info("endpoint has an address of one family only, add the pod anew to give it both", "endpoint", ep.ID(), "address", ep.Address)
+		p.cfg.Log.Info("endpoint has only one IP family; recreate the pod to make it dual-stack", "endpoint", ep.ID(), "address", ep.Address)
 	}
 	return ep
 }
@@ -88,14 +88,14 @@ func (p *Pods) restore(ep identity.Endpoint) (bool, error) {
 		ep.HostMAC = link.HostMAC // what another plugin's link has is its own affair
 	}
 	if err := p.links.Repair(ep); err != nil {
-		p.cfg.Log.Warn("endpoint's link is not repaired", "endpoint", ep.ID(), "error", err)
+		p.cfg.Log.Warn("failed to repair an endpoint's interface", "endpoint", ep.ID(), "error", err)
 	}
 	p.byID[ep.ID()] = ep
 	p.pools.take(ep.Addresses())
 	p.doubt(ep)
 	number, err := p.readopt(ep)
 	if err != nil {
-		p.cfg.Log.Warn("endpoint keeps its identity unconfirmed", "endpoint", ep.ID(), "error", err)
+		p.cfg.Log.Warn("failed to confirm an endpoint's identity; keeping it", "endpoint", ep.ID(), "error", err)
 		number = ep.Identity
 	}
 	ep.Identity = number
@@ -120,7 +120,7 @@ func (p *Pods) tunnelAddresses() (problems []string) {
 		ep := p.byID[id]
 		for _, a := range ep.Addresses() {
 			if pool := p.pools.of(a); pool != nil && pool.reserves(a) {
-				problems = append(problems, fmt.Sprintf("endpoint %s has the address %s, which is this node's own in its tunnels: pods reach it, the node does not; delete the pod and add it anew", id, a))
+				problems = append(problems, fmt.Sprintf("endpoint %s uses %s, this node's tunnel address, so pods can reach it but the node cannot; recreate the pod", id, a))
 			}
 		}
 	}

@@ -76,7 +76,7 @@ func (kernelLinks) Keep(pods []identity.Endpoint, repair Repair) error {
 	}
 	wrong, err := datapath.WrongPodLinks(links)
 	for _, i := range wrong {
-		repair("link", "the link "+pods[i].HostLink+" of pod "+pods[i].ID(), func() error { return kernelLinks{}.Repair(pods[i]) })
+		repair("link", "interface "+pods[i].HostLink+" of pod "+pods[i].ID(), func() error { return kernelLinks{}.Repair(pods[i]) })
 	}
 	return err
 }

@@ -149,7 +149,7 @@ func (p *Pods) enter(ep identity.Endpoint, at place) (_ identity.Endpoint, err e
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if _, ok := p.byID[ep.ID()]; ok {
-		return ep, api.Conflict("endpoint %s exists already", ep.ID())
+		return ep, api.Conflict("endpoint %s already exists", ep.ID())
 	}
 	ep.Created = time.Now()
 	if ep, err = at(ep); err != nil {
@@ -204,7 +204,7 @@ func listed(addresses []netip.Addr) string {
 
 func checkNetNS(path string) error {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		return api.Invalid("netns %s does not exist; is the pod gone already?", path)
+		return api.Invalid("netns %s does not exist: the pod may have been deleted", path)
 	}
 	return nil
 }
@@ -270,7 +270,7 @@ func (p *Pods) allocate(ctx context.Context, labels identity.Labels) (identity.N
 	if isKnown {
 		return p.cfg.Identities.Adopt(ctx, labels, known)
 	}
-	return 0, fmt.Errorf("no identity for labels %q: %w (labels that are in use already would work without the store)", labels, err)
+	return 0, fmt.Errorf("cannot allocate an identity for labels %q: %w (only label sets already in use work without etcd)", labels, err)
 }
 
 // Renumber moves endpoints to the new identity of their labels.
@@ -337,7 +337,7 @@ func (p *Pods) waitReconciled(ctx context.Context, ep identity.Endpoint) error {
 		row, _, changed, ok := t.Endpoints.GetWatch(t.DB.ReadTxn(), t.Endpoints.ByKey(id))
 		switch {
 		case !ok || row.Object.Address != ep.Address: // or added again since
-			return api.Missing("endpoint %s was deleted meanwhile", id)
+			return api.Missing("endpoint %s was deleted concurrently", id)
 		case row.Status().Kind == table.Done:
 			return nil
 		case row.Status().Kind == table.Failed:

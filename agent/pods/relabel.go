@@ -45,7 +45,7 @@ func (p *Pods) relabelAll(ctx context.Context) bool {
 		if err := p.relabel(ctx, id, labels); err != nil && ctx.Err() == nil {
 			all = false
 			if p.relabels.fail(id, labels, err) {
-				p.cfg.Log.Warn("pod keeps the identity of its former labels for now, will be retried", "endpoint", id, "error", err)
+				p.cfg.Log.Warn("failed to update a pod's identity after a label change; will retry", "endpoint", id, "error", err)
 			}
 		}
 	}
@@ -77,14 +77,14 @@ func (p *Pods) switchIdentity(ctx context.Context, old identity.Endpoint, labels
 		return nil
 	}
 	former := ep.Labels
-	p.cfg.Log.Info("pod's labels have changed", "endpoint", ep.ID(), "labels", labels.String(), "identity", number, "before", ep.Identity)
+	p.cfg.Log.Info("pod labels changed", "endpoint", ep.ID(), "labels", labels.String(), "identity", number, "before", ep.Identity)
 	ep.Labels, ep.Identity = labels, number
 	p.byID[ep.ID()] = ep
 	p.relabels.done(ep.ID(), labels) // before anybody sees the row
 	err := p.insert(ep)
 	if failed := p.save(); failed != nil {
 		// After a restart the source says again which labels it has.
-		p.cfg.Log.Error("pod's labels have changed, and that will not survive a restart", "endpoint", ep.ID(), "error", failed)
+		p.cfg.Log.Error("failed to save a pod's new labels; they will be lost on restart", "endpoint", ep.ID(), "error", failed)
 	}
 	p.mu.Unlock()
 	p.release(ctx, former)
@@ -164,7 +164,7 @@ func (r *relabels) problems() (problems []string) {
 	defer r.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(r.wanted)) {
 		if failed := r.wanted[id].err; failed != nil {
-			problems = append(problems, fmt.Sprintf("endpoint %s keeps the identity of its former labels for now: %v", id, failed))
+			problems = append(problems, fmt.Sprintf("endpoint %s still has the identity of its old labels: %v", id, failed))
 		}
 	}
 	return problems

@@ -37,17 +37,17 @@ var containerID = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompi
 func checkSandbox(req api.EndpointRequest) error {
 	switch {
 	case !containerID().MatchString(req.Sandbox):
-		return api.Invalid("sandbox %q: want a container ID, 1 to 256 of letters, digits, \"-\", \"_\" and \".\"", req.Sandbox)
+		return api.Invalid("sandbox %q: want a container ID of 1 to 256 letters, digits, \"-\", \"_\" or \".\"", req.Sandbox)
 	case len(req.Labels) > 0:
-		return api.Invalid("endpoint %s/%s has both labels and a sandbox: the labels of a pod of Kubernetes are known to its API server", req.Namespace, req.Name)
+		return api.Invalid("endpoint %s/%s has both labels and a sandbox: a Kubernetes pod's labels come from the API server", req.Namespace, req.Name)
 	case req.State != "" && req.State != identity.EndpointReady:
-		return api.Invalid("state %q with a sandbox: EndpointSlices say whether a pod of Kubernetes is a backend", req.State)
+		return api.Invalid("state %q cannot be set with a sandbox: a Kubernetes pod's readiness comes from EndpointSlices", req.State)
 	}
 	return nil
 }
 
 // noKubernetes says why there are no pods of Kubernetes.
-const noKubernetes = "this node's agent is in no Kubernetes cluster, so nobody knows a pod's labels; set kubernetes.kubeconfig or kubernetes.inCluster in its configuration"
+const noKubernetes = "this node's agent is not connected to Kubernetes and cannot look up pod labels; set kubernetes.kubeconfig or kubernetes.inCluster in its configuration"
 
 // whyNoSandboxes says why no pod of Kubernetes could be added now; empty if one could.
 func (p *Pods) whyNoSandboxes() string {
@@ -90,7 +90,7 @@ func (p *Pods) former(ep identity.Endpoint) (identity.Endpoint, error) {
 	}
 	old, had := p.get(ep.ID())
 	if had && old.Sandbox == "" {
-		return ep, api.Conflict("endpoint %s exists already and is no pod of Kubernetes: somebody has added it at this agent, and has to delete it first", ep.ID())
+		return ep, api.Conflict("endpoint %s already exists and is not a Kubernetes pod: it was added through the agent API and must be deleted first", ep.ID())
 	}
 	return old, nil
 }
@@ -106,9 +106,9 @@ func (p *Pods) succeed(ctx context.Context, old, ep identity.Endpoint) (identity
 		return ep, err
 	}
 	if old.Sandbox != "" {
-		p.cfg.Log.Info("pod's sandbox is replaced", "endpoint", ep.ID(), "before", old.Sandbox, "now", ep.Sandbox)
+		p.cfg.Log.Info("replaced a pod's sandbox", "endpoint", ep.ID(), "before", old.Sandbox, "now", ep.Sandbox)
 		if err := p.deleteSandbox(ctx, old.ID(), old.Sandbox); err != nil {
-			return ep, fmt.Errorf("removing what was left of %s, sandbox %s: %w", old.ID(), old.Sandbox, err)
+			return ep, fmt.Errorf("clean up %s, sandbox %s: %w", old.ID(), old.Sandbox, err)
 		}
 	}
 	ep.Labels = labels
@@ -165,7 +165,7 @@ func withNamespace(labels identity.Labels, namespace string) identity.Labels {
 // again if somebody has removed it.
 func (p *Pods) addAgain(ctx context.Context, old, ep identity.Endpoint) (identity.Endpoint, error) {
 	if old.NetNS != ep.NetNS || old.Interface != ep.Interface {
-		return ep, api.Conflict("sandbox %s of pod %s is connected already, as %s in %s: a pod has one interface of Causeway's", ep.Sandbox, ep.ID(), old.Interface, old.NetNS)
+		return ep, api.Conflict("sandbox %s of pod %s is already connected, as %s in %s: a pod can have only one Causeway interface", ep.Sandbox, ep.ID(), old.Interface, old.NetNS)
 	}
 	ep, err := p.connectAgain(old)
 	if err != nil {
@@ -179,7 +179,7 @@ func (p *Pods) connectAgain(old identity.Endpoint) (identity.Endpoint, error) {
 	defer p.mu.Unlock()
 	ep, ok := p.byID[old.ID()]
 	if !ok || ep.Sandbox != old.Sandbox {
-		return ep, api.Unavailable("endpoint %s was deleted meanwhile", old.ID())
+		return ep, api.Unavailable("endpoint %s was deleted concurrently", old.ID())
 	}
 	link, err := p.links.Create(ep)
 	if err != nil {

@@ -11,7 +11,13 @@ import (
 type Group struct {
 	mu       sync.Mutex
 	prunes   []func()
-	problems []func() []string
+	problems []source
+}
+
+// source is a function that reports problems, and their ID.
+type source struct {
+	id     string
+	report func() []string
 }
 
 // OnPrune registers prune to be called whenever stale entries may be removed.
@@ -31,21 +37,38 @@ func (g *Group) Prune() {
 	}
 }
 
-// Ask registers functions for Problems to call.
-func (g *Group) Ask(problems ...func() []string) {
+// Ask is AskAs without an ID.
+func (g *Group) Ask(problems ...func() []string) { g.AskAs("", problems...) }
+
+// AskAs registers functions that report problems with the given ID, which is one
+// of the agent API's Problem constants.
+func (g *Group) AskAs(id string, problems ...func() []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.problems = append(g.problems, problems...)
+	for _, report := range problems {
+		g.problems = append(g.problems, source{id, report})
+	}
 }
 
 // Problems returns the problems from all registered functions, in registration
 // order.
 func (g *Group) Problems() (all []string) {
-	g.mu.Lock()
-	problems := slices.Clone(g.problems)
-	g.mu.Unlock()
-	for _, f := range problems {
-		all = append(all, f()...)
+	for _, message := range g.ProblemsByID {
+		all = append(all, message)
 	}
 	return all
+}
+
+// ProblemsByID yields the same problems as Problems, each with its ID.
+func (g *Group) ProblemsByID(yield func(id, message string) bool) {
+	g.mu.Lock()
+	sources := slices.Clone(g.problems)
+	g.mu.Unlock()
+	for _, s := range sources {
+		for _, message := range s.report() {
+			if !yield(s.id, message) {
+				return
+			}
+		}
+	}
 }

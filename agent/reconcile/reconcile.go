@@ -194,7 +194,7 @@ func (r *Reconciler[T]) fail(key string, object T, deleted bool, err error) {
 	if f == nil {
 		f = &failure[T]{pause: firstRetry}
 		r.failed[key] = f
-		r.log.Warn("not reconciled, will be retried", "key", key, "error", err)
+		r.log.Warn("reconciliation failed; will retry", "key", key, "error", err)
 	}
 	f.object, f.deleted = object, deleted
 	f.next = time.Now().Add(f.pause)
@@ -212,7 +212,7 @@ func (r *Reconciler[T]) noteUndone() {
 	}
 	text := ""
 	if count > 0 {
-		text = fmt.Sprintf("%d %s are gone but could not be removed yet, among them %s", count, r.name, first)
+		text = fmt.Sprintf("%d deleted %s could not be removed yet, including %s", count, r.name, first)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -305,7 +305,7 @@ func (r *Reconciler[T]) runPrune(ctx context.Context) {
 	}
 	err, text := r.target.Prune(ctx, desired, synced), ""
 	if err != nil {
-		r.log.Warn("stale entries remain, will be retried", "error", err)
+		r.log.Warn("failed to remove stale entries; will retry", "error", err)
 		text = fmt.Sprintf("stale %s remain: %v", r.name, err)
 		time.AfterFunc(LongestRetry, r.Prune)
 	}

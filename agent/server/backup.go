@@ -18,7 +18,7 @@ func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
 func (s *Server) restore(w http.ResponseWriter, r *http.Request) {
 	var b api.Backup
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBackup)).Decode(&b); err != nil {
-		api.Answer(w, nil, api.Invalid("this is no backup: %w", err))
+		api.Answer(w, nil, api.Invalid("invalid backup: %w", err))
 		return
 	}
 	done, err := s.Store.Restore(r.Context(), b, r.URL.Query().Get("overwrite") == "true")

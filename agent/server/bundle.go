@@ -103,16 +103,20 @@ func (s *Server) fill(b *bundle) {
 	}
 }
 
-const bundleReadme = `What a node's agent knows, for a bug report. No key, token or certificate's private part is in it; names, labels and
-addresses of pods are.
+const bundleReadme = `The state of one node's agent, for a bug report. It contains pod names, labels and addresses, but no private keys
+or tokens.
 
-config.json     the agent's configuration as it is in force
-status.json     its account of itself, peers.json of each peer, members.json of who is alive, encryption.json of tunnels (public keys only), certs.json of certificates
-tables/         the desired state, with how far each row has got
-maps/           what is in the kernel
-metrics.json    the agent's own memory and goroutines
-log.txt         the end of its log, if it knows where that goes
-gateway-log.txt the end of the gateway proxy's log, if one has run; an access log has clients' addresses, hosts and paths
+config.json      the agent's effective configuration
+status.json      the agent's status
+peers.json       the state of each peer
+members.json     node liveness
+encryption.json  tunnels (public keys only)
+certs.json       certificates
+tables/          the desired state, with each row's status
+maps/            the BPF maps
+metrics.json     the agent's memory use and goroutines
+log.txt          the end of the agent's log, if available
+gateway-log.txt  the end of the gateway proxy's log, if one has run; an access log has client IPs, hosts and paths
 `
 
 // publications lists what this node keeps in the store by key: values are in
@@ -181,7 +185,7 @@ func tailOf(path string, most int64) ([]byte, error) {
 		return nil, err
 	}
 	if !info.Mode().IsRegular() {
-		return []byte("the agent's log does not go to a file: see journalctl, or kubectl logs\n"), nil
+		return []byte("the agent does not log to a file: use journalctl or kubectl logs\n"), nil
 	}
 	if size := info.Size(); size > most {
 		if _, err := f.Seek(size-most, io.SeekStart); err != nil {

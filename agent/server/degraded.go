@@ -11,11 +11,11 @@ import (
 // lossy is from how much loss on the way to a peer is worth a look, in percent.
 const lossy = 2
 
-// degraded says what works less well than it could, though nothing is broken.
-func degraded(s *api.Status) (list []string) {
+// addDegraded adds the impairments that do not count as problems.
+func addDegraded(s *api.Status) {
 	for _, store := range s.Stores {
 		if store.Degraded != "" {
-			list = append(list, fmt.Sprintf("store of cluster %s: %s", store.Cluster, store.Degraded))
+			s.AddDegraded(api.ProblemEtcdMember, fmt.Sprintf("etcd of cluster %s: %s", store.Cluster, store.Degraded))
 		}
 	}
 	for i := range s.Peers {
@@ -24,13 +24,13 @@ func degraded(s *api.Status) (list []string) {
 			continue // which is a problem, or wanted
 		}
 		if p.Out.Loss >= lossy {
-			list = append(list, fmt.Sprintf("%.0f %% of the packets to cluster %s are lost: look at the network between the two", p.Out.Loss, p.Name))
+			s.AddDegraded(api.ProblemPacketLoss, fmt.Sprintf("%.0f%% packet loss to cluster %s: check the network between the clusters", p.Out.Loss, p.Name))
 		}
 		if p.In.Loss >= lossy {
-			list = append(list, fmt.Sprintf("%.0f %% of the packets from cluster %s are lost: look at the network between the two", p.In.Loss, p.Name))
+			s.AddDegraded(api.ProblemPacketLoss, fmt.Sprintf("%.0f%% packet loss from cluster %s: check the network between the clusters", p.In.Loss, p.Name))
 		}
 		if p.Out.Narrowed {
-			list = append(list, fmt.Sprintf("packets to cluster %s are kept to %d bytes, as the way there loses larger ones", p.Name, p.Out.MTU))
+			s.AddDegraded(api.ProblemPathMTU, fmt.Sprintf("the MTU to cluster %s is reduced to %d bytes because the path drops larger packets", p.Name, p.Out.MTU))
 		}
 	}
 	var drained []string
@@ -41,11 +41,10 @@ func degraded(s *api.Status) (list []string) {
 	}
 	slices.Sort(drained)
 	for _, node := range drained {
-		text := fmt.Sprintf("%s is drained: its backends get no new connections until: clustermesh drain --undo", node)
+		text := fmt.Sprintf("%s is drained: its backends get no new connections until you run clustermesh drain --undo", node)
 		if node == s.Node {
-			text = "this node is drained: its backends get no new connections until: clustermesh drain --undo"
+			text = "this node is drained: its backends get no new connections until you run clustermesh drain --undo"
 		}
-		list = append(list, text)
+		s.AddDegraded(api.ProblemDrained, text)
 	}
-	return list
 }

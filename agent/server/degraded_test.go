@@ -13,6 +13,16 @@ func TestDegradedIsWhatWorksLessWell(t *testing.T) {
 	node := func(cluster, name string, draining bool) api.NodeLiveness {
 		return api.NodeLiveness{Liveness: identity.Liveness{Cluster: cluster, Node: name, State: identity.NodeAlive, Draining: draining}}
 	}
+	degraded := func(s *api.Status) (list []string) {
+		addDegraded(s)
+		for i, p := range s.ProblemDetails {
+			if !p.Degraded || p.Message != s.Degraded[i] {
+				t.Errorf("%q has the details %+v", s.Degraded[i], p)
+			}
+			list = append(list, p.ID+" "+p.Message)
+		}
+		return list
+	}
 	got := degraded(&api.Status{
 		Cluster: "east", Node: "node1",
 		Stores: []api.Store{{Cluster: "east", Degraded: "2 of 3 members answer"}, {Cluster: "west"}},
@@ -22,7 +32,10 @@ func TestDegradedIsWhatWorksLessWell(t *testing.T) {
 		},
 		Gossip: api.Members{Nodes: []api.NodeLiveness{node("east", "node1", true), node("east", "node2", true), node("west", "node1", true), node("east", "node3", false)}},
 	})
-	want := []string{"store of cluster east: 2 of 3", "12 % of the packets to cluster west", "packets to cluster west are kept to 1390 bytes", "this node is drained", "node2 is drained"}
+	want := []string{
+		"etcd-member-down etcd of cluster east: 2 of 3", "packet-loss 12% packet loss to cluster west",
+		"path-mtu-reduced the MTU to cluster west is reduced to 1390 bytes", "node-drained this node is drained", "node-drained node2 is drained",
+	}
 	if !slices.EqualFunc(got, want, strings.HasPrefix) {
 		t.Errorf("got %q", got)
 	}

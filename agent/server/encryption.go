@@ -17,7 +17,7 @@ func (s *Server) encryption() (api.Encryption, []<-chan struct{}, error) {
 	drops, err := s.Datapath.Drops()
 	out := s.Encryption.State(s.read())
 	if err != nil {
-		out.Problems = append(out.Problems, "drop counters cannot be read: "+err.Error())
+		out.Problems = append(out.Problems, "cannot read the drop counters: "+err.Error())
 	}
 	for _, d := range drops {
 		if slices.Contains(encryptionDrops, d.Reason) {

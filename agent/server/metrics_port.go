@@ -43,7 +43,7 @@ func OpenMetrics(address string) (*MetricsPort, error) {
 
 func (p *MetricsPort) open() (err error) {
 	if p.listener, err = net.Listen("tcp", p.address); err != nil {
-		err = fmt.Errorf("metrics.listen: %w: give it another port, or stop who listens there", err)
+		err = fmt.Errorf("metrics.listen: %w: choose another port, or stop the process that uses it", err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -61,7 +61,11 @@ func (s *Server) tokens(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) deleteToken(w http.ResponseWriter, r *http.Request) {
-	api.Answer(w, struct{}{}, s.Peering.DeleteToken(r.Context(), r.PathValue("id")))
+	err := s.Peering.DeleteToken(r.Context(), r.PathValue("id"))
+	if errors.Is(err, peering.ErrNoToken) {
+		err = api.Missing("%w", err)
+	}
+	api.Answer(w, struct{}{}, err)
 }
 
 // events writes JSON documents one a line as they come, from several goroutines.
@@ -93,7 +97,7 @@ func (s *Server) connect(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if _, problems := s.Channels.Own().State(s.Refusals, s.started); len(problems) > 0 {
-		api.Answer(w, nil, api.Conflict("this cluster has to be well itself before it is joined with another: %s", strings.Join(problems, "; ")))
+		api.Answer(w, nil, api.Conflict("this cluster must be healthy before it can connect to another: %s", strings.Join(problems, "; ")))
 		return
 	}
 	out, begun := newEvents(w), time.Now()
@@ -106,7 +110,7 @@ func (s *Server) connect(w http.ResponseWriter, r *http.Request) {
 			out.send(held)
 			held = nil
 		}
-		event := api.ConnectEvent{Stage: string(ev.Stage), Peer: ev.Peer, Text: ev.Text, At: api.Milliseconds(ev.At)}
+		event := api.ConnectEvent{Stage: string(ev.Stage), Peer: ev.Peer, Text: ev.Text, Notice: ev.Notice, At: api.Milliseconds(ev.At)}
 		if ev.Check != nil {
 			event.Check = apiCheck(*ev.Check)
 		}

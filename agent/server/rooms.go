@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"iter"
 	"net/http"
 	"time"
 
@@ -30,8 +31,10 @@ type Rooms struct {
 	Tables   *table.Tables
 	Refusals *table.Refusals
 	Channels *peers.Channels
-	// Problems returns problems that no row status reflects.
-	Problems func() []string
+	// ProblemsByID yields the ID and message of each problem that no row status
+	// reflects. Problems returns more of them, without IDs. Either may be nil.
+	ProblemsByID iter.Seq2[string, string]
+	Problems     func() []string
 
 	Datapath   Datapath
 	Encryption Encryption

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"io"
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
@@ -68,7 +69,8 @@ func quietServer(t *testing.T) *Server {
 	return New(Rooms{
 		Node: node, Version: "1", Config: map[string]string{"socket": "here"}, Now: time.Now,
 		Tables: tables, Refusals: refusals, Channels: peers.NewChannels(own), Problems: func() []string { return []string{"the roof leaks"} },
-		Datapath: quiet{}, Encryption: quiet{}, Gossip: quiet{}, Peers: noPeers{}, Certs: noCerts{}, Pods: quiet{}, Services: quiet{}, L7: quiet{},
+		ProblemsByID: maps.All(map[string]string{api.ProblemListen: "the port is taken", "": "no ID"}),
+		Datapath:     quiet{}, Encryption: quiet{}, Gossip: quiet{}, Peers: noPeers{}, Certs: noCerts{}, Pods: quiet{}, Services: quiet{}, L7: quiet{},
 		Kubernetes: func() *api.Kubernetes { return nil }, Exporter: func() *api.Exporter { return nil },
 		Repairs:        func() map[string]uint64 { return nil },
 		ConntrackDrops: func() (tunnel.ConntrackDrops, error) { return tunnel.ConntrackDrops{Full: 3}, nil },
@@ -92,8 +94,18 @@ func TestStatusSaysWhatEachRoomSays(t *testing.T) {
 		t.Fatalf("%v: %s", err, body)
 	}
 	if status.OK || status.Cluster != "east" || status.Datapath.Attach != "tcx" || !slices.Contains(status.Problems, "the roof leaks") ||
-		!strings.Contains(strings.Join(status.Problems, "\n"), "store of cluster east: connected, but not read in full yet") {
+		!strings.Contains(strings.Join(status.Problems, "\n"), "etcd of cluster east: connected, but not synced yet") {
 		t.Errorf("the status is %s", body)
+	}
+	ids := map[string]string{}
+	for i, p := range status.ProblemDetails {
+		if ids[p.Message] = p.ID; p.Message != status.Problems[i] {
+			t.Errorf("problem %d is %q, but its details are %+v", i, status.Problems[i], p)
+		}
+	}
+	if len(ids) != len(status.Problems) || ids[status.Problems[0]] != api.ProblemEtcd || ids["the port is taken"] != api.ProblemListen ||
+		ids["no ID"] != api.ProblemOther || ids["the roof leaks"] != api.ProblemOther {
+		t.Errorf("the IDs are %q", ids)
 	}
 	// Lists are lists, for programs that go through them, also where there is
 	// nothing.
@@ -110,7 +122,7 @@ func TestStatusSaysWhatEachRoomSays(t *testing.T) {
 	if code, body := get(t, h, "DELETE", api.PathServices+"/default/shop"); code != http.StatusNotFound || !strings.Contains(string(body), "no such service") {
 		t.Errorf("a service that is not there: %d %s", code, body)
 	}
-	if code, body := get(t, h, "GET", "/v9/moon"); code != http.StatusNotFound || !strings.Contains(string(body), "is the command of the same version?") {
+	if code, body := get(t, h, "GET", "/v9/moon"); code != http.StatusNotFound || !strings.Contains(string(body), "check that the CLI and agent versions match") {
 		t.Errorf("a call that does not exist: %d %s", code, body)
 	}
 }
@@ -139,7 +151,7 @@ func TestABundleHasItAll(t *testing.T) {
 		files[name] = string(text)
 	}
 	for name, want := range map[string]string{
-		"README": "No key", "config.json": `"socket": "here"`, "status.json": "the roof leaks", "peers.json": "[]", "certs.json": "[]", "members.json": "{",
+		"README": "no private keys", "config.json": `"socket": "here"`, "status.json": "the roof leaks", "peers.json": "[]", "certs.json": "[]", "members.json": "{",
 		"encryption.json": "{", "tables/services.json": "[]", "tables/publications.json": "{}", "maps/lb.json": "[]", "maps/drops.json": "conntrack",
 		"maps/summary.json": "tcx", "metrics.json": "goroutines", "goroutines.txt": "goroutine profile", "log.txt": "",
 	} {

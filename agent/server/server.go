@@ -82,7 +82,7 @@ func (s *Server) handler() http.Handler {
 	mux.HandleFunc("DELETE "+api.PathServices+"/{namespace}/{name}", s.deleteService)
 	mux.HandleFunc("POST "+api.PathServices+"/{namespace}/{name}/try", s.tryService)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		api.Answer(w, nil, api.Missing("%s %s: this agent has no such call; is the command of the same version?", r.Method, r.URL.Path))
+		api.Answer(w, nil, api.Missing("%s %s: not supported by this agent; check that the CLI and agent versions match", r.Method, r.URL.Path))
 	})
 	return mux
 }
@@ -210,7 +210,7 @@ func Listen(socket string) (net.Listener, error) {
 	}
 	if conn, err := net.DialTimeout("unix", socket, time.Second); err == nil {
 		conn.Close()
-		return nil, fmt.Errorf("%s: another agent answers there; stop it first, or give this one another socket", socket)
+		return nil, fmt.Errorf("%s: another agent is using this socket; stop it, or configure a different socket", socket)
 	}
 	if err := os.Remove(socket); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -228,7 +228,7 @@ func Listen(socket string) (net.Listener, error) {
 
 func tooLong(socket string) string {
 	if len(socket) > 107 {
-		return "; a unix socket's path holds at most 107 bytes, this one has " + fmt.Sprint(len(strings.TrimSpace(socket)))
+		return "; a Unix socket path is limited to 107 bytes, and this one has " + fmt.Sprint(len(strings.TrimSpace(socket)))
 	}
 	return ""
 }

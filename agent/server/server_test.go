@@ -18,7 +18,7 @@ func TestServeEndsAfterItsRequests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Listen(socket); err == nil || !strings.Contains(err.Error(), "another agent answers") {
+	if _, err := Listen(socket); err == nil || !strings.Contains(err.Error(), "another agent is using this socket") {
 		t.Errorf("a second agent took over the socket of a live one: %v", err)
 	}
 	begun, ended := make(chan struct{}), make(chan struct{})

@@ -42,7 +42,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	}
 	drops, err := s.Datapath.Drops()
 	if err != nil {
-		out.Problems = append(out.Problems, "drop counters cannot be read: "+err.Error())
+		out.AddProblems(api.ProblemDatapath, "cannot read the drop counters: "+err.Error())
 	}
 	for _, d := range drops {
 		if d.Reason != datapath.DropIPv6LinkLocal { // every kernel's small talk when a link comes up
@@ -55,7 +55,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 		if !c.Local {
 			problems = state.Findings // The others are said of the peer.
 		}
-		out.Problems = append(out.Problems, problems...)
+		out.AddProblems(api.ProblemEtcd, problems...)
 	}
 	out.Peers = s.Peers.List()
 	for _, p := range out.Peers {
@@ -63,10 +63,10 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 			continue // shown, and nothing that is wanted is missing: it is for people to take note of, by disconnecting it too
 		}
 		for _, why := range p.Why {
-			out.Problems = append(out.Problems, fmt.Sprintf("peer %s is %s: %s", p.Name, p.State, why))
+			out.AddProblems(api.ProblemPeer, fmt.Sprintf("peer %s is %s: %s", p.Name, p.State, why))
 		}
 	}
-	out.Problems = append(out.Problems, s.count(txn, out.Tables)...)
+	out.AddProblems(api.ProblemNotApplied, s.count(txn, out.Tables)...)
 	encryption := s.Encryption.State(txn)
 	out.Encryption = api.EncryptionSummary{Mode: encryption.Mode, Nodes: map[identity.TunnelMode]int{}, Rotating: encryption.Rotation != nil}
 	for _, d := range encryption.Devices {
@@ -75,13 +75,13 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	for _, n := range encryption.Nodes {
 		out.Encryption.Nodes[n.Mode]++
 	}
-	out.Problems = append(out.Problems, encryption.Problems...)
+	out.AddProblems(api.ProblemEncryption, encryption.Problems...)
 	var l7Problems []string
 	out.L7, l7Problems = s.L7.Summary()
-	out.Problems = append(out.Problems, l7Problems...)
-	out.Problems = append(out.Problems, s.Problems()...)
-	out.Problems = append(out.Problems, failOpen(txn, s.Tables)...)
-	out.Problems = append(out.Problems, oneFamily(txn, s.Tables, s.Node.Cluster)...)
+	out.AddProblems(api.ProblemL7Proxy, l7Problems...)
+	s.componentProblems(&out)
+	out.AddProblems(api.ProblemFailOpen, failOpen(txn, s.Tables)...)
+	out.AddProblems(api.ProblemIPFamily, oneFamily(txn, s.Tables, s.Node.Cluster)...)
 	entries := 0
 	for _, r := range s.Refusals.List() {
 		out.Refusals = append(out.Refusals, api.Refusal{Cluster: r.Cluster, Key: r.Key, Reason: r.Reason, Count: r.Count, Last: r.Last})
@@ -90,10 +90,23 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 		}
 	}
 	if entries > 0 {
-		out.Problems = append(out.Problems, fmt.Sprintf("%d entries are refused, see refusals", entries))
+		out.AddProblems(api.ProblemRejected, fmt.Sprintf("%d entries were rejected: see clustermesh status --verbose", entries))
 	}
-	out.OK, out.Degraded = len(out.Problems) == 0, degraded(&out)
+	out.OK = len(out.Problems) == 0
+	addDegraded(&out)
 	return out, nil, nil
+}
+
+// componentProblems adds the problems that components have registered.
+func (s *Server) componentProblems(out *api.Status) {
+	if s.ProblemsByID != nil {
+		for id, message := range s.ProblemsByID {
+			out.AddProblems(cmp.Or(id, api.ProblemOther), message)
+		}
+	}
+	if s.Problems != nil {
+		out.AddProblems(api.ProblemOther, s.Problems()...)
+	}
 }
 
 // count counts the tables' rows, and says which have not got where they should.
@@ -143,12 +156,12 @@ func countRows[T any](txn statedb.ReadTxn, rows table.Table[T], into map[string]
 	into[rows.Name()] = count
 	var problems []string
 	if stuck != "" {
-		problems = append(problems, fmt.Sprintf("%d of %d %s wait to be put into force, %s for longer than %s", count.Pending, count.Rows, rows.Name(), stuck, stuckPending))
+		problems = append(problems, fmt.Sprintf("%d of %d %s are waiting to be applied, %s for more than %s", count.Pending, count.Rows, rows.Name(), stuck, stuckPending))
 	}
 	if count.Errors == 0 {
 		return problems
 	}
-	return append(problems, fmt.Sprintf("%d of %d %s are not in force, first %s", count.Errors, count.Rows, rows.Name(), first))
+	return append(problems, fmt.Sprintf("%d of %d %s could not be applied, including %s", count.Errors, count.Rows, rows.Name(), first))
 }
 
 // failOpen says of which services all backends would be quarantined, so that
@@ -163,7 +176,7 @@ func failOpen(txn statedb.ReadTxn, tables *table.Tables) (problems []string) {
 	}
 	for port, n := range out {
 		if n == all[port] {
-			problems = append(problems, fmt.Sprintf("service %s: all of its %d backends are on nodes that do not answer or are drained, so none is taken out of service", port, n))
+			problems = append(problems, fmt.Sprintf("service %s: all %d backends are on unresponsive or drained nodes, so all of them stay in service", port, n))
 		}
 	}
 	slices.Sort(problems)
@@ -185,7 +198,7 @@ func oneFamily(txn statedb.ReadTxn, tables *table.Tables, cluster string) (probl
 			other.Family = lb.IPv6
 		}
 		if f.Cluster == cluster && !f.Outside && backends[f.ServicePort] == 0 && backends[other] > 0 {
-			problems = append(problems, fmt.Sprintf("service %s: connections to %s are refused, since none of its %d backends has an %s address",
+			problems = append(problems, fmt.Sprintf("service %s: connections to %s are refused because none of its %d backends has an %s address",
 				f.ServicePort.Service, f.FrontendKey, backends[other], f.ServicePort.Family))
 		}
 	}

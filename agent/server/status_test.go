@@ -65,7 +65,7 @@ func TestQuarantineFollowsLiveness(t *testing.T) {
 	}
 	tabletest.Put(t, tables, tables.Liveness, tabletest.Dead("west", "node2", true), tabletest.Dead("east", "node1", true))
 	quarantined("10.1.1.2 10.2.1.2 10.2.1.3 10.2.2.2")
-	if problems := failOpen(tables.DB.ReadTxn(), tables); len(problems) != 1 || !strings.Contains(problems[0], "all of its 4 backends") {
+	if problems := failOpen(tables.DB.ReadTxn(), tables); len(problems) != 1 || !strings.Contains(problems[0], "all 4 backends") {
 		t.Errorf("all are out of service, and status says %q", problems)
 	}
 	tabletest.Put(t, tables, tables.Liveness, tabletest.Dead("west", "node1", false))
@@ -87,8 +87,8 @@ func TestStatusSaysWhichAddressHasNoBackendOfItsFamily(t *testing.T) {
 		return strings.Contains(tabletest.Keys(txn, tables.Targets), "10.2.1.6")
 	})
 	want := []string{ // each address once, though an external one is two frontends
-		"service default/shop: connections to [2001:db8::7]:80/TCP are refused, since none of its 2 backends has an IPv6 address",
-		"service default/shop: connections to [fd00:1::2]:80/TCP are refused, since none of its 2 backends has an IPv6 address",
+		"service default/shop: connections to [2001:db8::7]:80/TCP are refused because none of its 2 backends has an IPv6 address",
+		"service default/shop: connections to [fd00:1::2]:80/TCP are refused because none of its 2 backends has an IPv6 address",
 	}
 	if problems := oneFamily(tables.DB.ReadTxn(), tables, "east"); !slices.Equal(problems, want) {
 		t.Errorf("problems are %q, want %q", problems, want)

@@ -29,7 +29,7 @@ func (s *Server) troubleshoot(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if req.Peer != "" && len(walk) == 0 {
-		api.Answer(w, nil, api.Missing("there is no peer %s; see: clustermesh peers", req.Peer))
+		api.Answer(w, nil, api.Missing("unknown peer %s: see clustermesh peers", req.Peer))
 		return
 	}
 	out := newEvents(w)

@@ -65,7 +65,7 @@ func (s *Server) tryFrom(ctx context.Context, name lb.Name, pod string) ([]api.T
 		}
 	}
 	if at == nil {
-		return nil, api.Missing("no pod %s is on node %s", pod, s.Node.Name)
+		return nil, api.Missing("pod %s not found on node %s", pod, s.Node.Name)
 	}
 	tries := []api.Try{}
 	for row := range s.Tables.Frontends.All(txn) {

@@ -95,7 +95,7 @@ func NewEncryption(cfg Config) *Encryption {
 	return &Encryption{cfg: cfg, missing: errNotOpened, changes: make(chan struct{}), asked: cfg.Mode != identity.EncryptOff, turned: make(chan struct{})}
 }
 
-var errNotOpened = errors.New("it has not been made yet")
+var errNotOpened = errors.New("not created yet")
 
 // Open makes the first attempt to open WireGuard. Failure is not fatal: Run
 // retries, and traffic that requires encryption is dropped meanwhile.
@@ -105,7 +105,7 @@ func (e *Encryption) Open(ctx context.Context) {
 	defer e.mu.Unlock()
 	if err != nil {
 		if e.missing.Error() != err.Error() {
-			e.cfg.Log.Error("WireGuard cannot be opened: what must be encrypted is dropped until it can", "error", err)
+			e.cfg.Log.Error("failed to set up WireGuard; traffic that must be encrypted is dropped until it succeeds", "error", err)
 		}
 		e.missing = err
 		return
@@ -274,7 +274,7 @@ func (e *Encryption) end(ctx context.Context, wg WireGuard) {
 	e.mu.Unlock()
 	e.cfg.Publish(ctx, nil)
 	if err := errors.Join(wg.Close(), e.cfg.Remove(ctx)); err != nil {
-		e.cfg.Log.Error("what WireGuard has left, which nobody needs, cannot be removed", "error", err)
+		e.cfg.Log.Error("failed to remove leftover WireGuard state", "error", err)
 	}
 }
 
@@ -287,7 +287,7 @@ func (e *Encryption) upkeep(ctx context.Context, wg WireGuard, rotator *rotator)
 	}()
 	for ctx.Err() == nil {
 		if err := wg.Run(ctx); err != nil && ctx.Err() == nil {
-			e.cfg.Log.Error("WireGuard is not looked after, will be tried again", "error", err)
+			e.cfg.Log.Error("failed to reconcile WireGuard; will retry", "error", err)
 		}
 		waitToReopen(ctx)
 	}
@@ -367,7 +367,7 @@ func (e *Encryption) WireGuardStatus() (tunnel.WireGuardStatus, error) {
 }
 
 // errOff says that there is no key to change.
-var errOff = errors.New("this cluster does not encrypt (encryption.mode is off), so there is no key to change")
+var errOff = errors.New("there is no key to rotate: encryption.mode is off in this cluster")
 
 // Rotate starts rotating this node's key, or joins a rotation in progress.
 func (e *Encryption) Rotate(ctx context.Context) (identity.TunnelKey, bool, error) {
@@ -376,7 +376,7 @@ func (e *Encryption) Rotate(ctx context.Context) (identity.TunnelKey, bool, erro
 		return identity.TunnelKey{}, false, api.Conflict("%w", errOff)
 	}
 	if rotator == nil {
-		return identity.TunnelKey{}, false, api.Conflict("this node's WireGuard device is not there, so its key cannot be changed: %w", missing)
+		return identity.TunnelKey{}, false, api.Conflict("cannot rotate the key because this node's WireGuard device is missing: %w", missing)
 	}
 	return rotator.Rotate(ctx)
 }

@@ -79,7 +79,7 @@ func (p *Ports) Target(n identity.Node) string {
 // WireGuard port.
 func (p *Ports) Closed(n identity.Node, heard time.Time) string {
 	if p.passWireGuard(n, heard) {
-		return fmt.Sprintf("UDP port %d (VXLAN, as which packets come out of WireGuard)", p.VXLAN)
+		return fmt.Sprintf("UDP port %d (VXLAN inside WireGuard)", p.VXLAN)
 	}
 	return p.Of(n)
 }
@@ -117,7 +117,7 @@ func (p *Ports) WhyNoSession(n identity.Node) string {
 		return row.Object.Why
 	}
 	if len(n.TunnelKeys) == 0 {
-		return fmt.Sprintf("node %s has published no key: its agent cannot set WireGuard up, see there: clustermesh encryption status", n.NodeName())
+		return fmt.Sprintf("node %s has not published a key because its agent cannot set up WireGuard: run clustermesh encryption status there", n.NodeName())
 	}
 	are, open := " is dropped", "open it between all nodes, in both directions"
 	if len(n.TunnelKeys) > 1 {
@@ -164,7 +164,7 @@ func (s session) text(node identity.NodeName, dropped, open string) string {
 	case !s.known || !s.last.IsZero():
 		return fmt.Sprintf("%s between the clusters: %s", dropped, open)
 	case s.heard:
-		return fmt.Sprintf("%s on the way to %s: packets of it get here, and no session comes of them; %s", dropped, node, open)
+		return fmt.Sprintf("%s on the path to %s: its packets arrive here, but the handshake does not complete; %s", dropped, node, open)
 	}
-	return fmt.Sprintf("%s between the clusters, since nothing of %s gets here: %s", dropped, node, open)
+	return fmt.Sprintf("%s between the clusters: no packets arrive from %s; %s", dropped, node, open)
 }

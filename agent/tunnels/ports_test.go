@@ -69,9 +69,9 @@ func TestWhyThereIsNoSession(t *testing.T) {
 	why("UDP port 51871 (WireGuard) is dropped between the clusters: open it between all nodes, in both directions")
 	p.Status = func() (tunnel.WireGuardStatus, error) { return status, nil }
 	status.Peers = []tunnel.WireGuardPeer{{Node: node.NodeName()}, {Node: other, Received: 100, Handshake: time.Now()}}
-	why("since nothing of west/node1 gets here")
+	why("no packets arrive from west/node1")
 	status.Peers[0].Received = 148
-	why("is dropped on the way to west/node1: packets of it get here")
+	why("is dropped on the path to west/node1: its packets arrive here")
 	status.Peers[0].Handshake = time.Now()
 	why("UDP port 51871 (WireGuard) is dropped between the clusters: open it")
 	node = tunnelNode("west", 1, 0, 1)
@@ -79,7 +79,7 @@ func TestWhyThereIsNoSession(t *testing.T) {
 	status.Problems = []string{"UDP port 51871 is another process's"}
 	why("is another process's")
 	node.TunnelKeys = nil
-	why("west/node1 has published no key")
+	why("west/node1 has not published a key")
 	tabletest.Put(t, tables, tables.Tunnels, identity.Tunnel{Cluster: "west", Node: "node1", Mode: identity.TunnelClosed, Why: "this node has no key yet"})
 	why("this node has no key yet")
 

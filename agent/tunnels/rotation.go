@@ -145,13 +145,13 @@ func (r *rotator) Rotate(ctx context.Context) (key identity.TunnelKey, joined bo
 func (r *rotator) begin(ctx context.Context) (identity.TunnelKey, error) {
 	key, err := r.wg.Begin(ctx)
 	if err != nil {
-		return key, fmt.Errorf("making a new key beside the one in use: %w", err)
+		return key, fmt.Errorf("create a second WireGuard key: %w", err)
 	}
 	r.mu.Lock()
 	r.wanted = key.Slot
 	r.state = rotationState{step: stepMoving, since: time.Now(), waiting: map[identity.NodeName]waiting{}, done: r.state.done}
 	r.mu.Unlock()
-	r.enc.cfg.Log.Info("the WireGuard key is being changed", "slot", key.Slot, "key", key.Key)
+	r.enc.cfg.Log.Info("WireGuard key rotation started", "slot", key.Slot, "key", key.Key)
 	r.enc.keysChanged(ctx)
 	return key, nil
 }
@@ -194,8 +194,8 @@ func (r *rotator) note(err error) {
 	defer r.mu.Unlock()
 	r.state.problem, r.state.retry = "", time.Time{}
 	if err != nil {
-		r.enc.cfg.Log.Error("the change of the WireGuard key does not go on, will be tried again", "error", err)
-		r.state.problem, r.state.retry = "changing the WireGuard key: "+err.Error(), time.Now().Add(rotationRetry)
+		r.enc.cfg.Log.Error("WireGuard key rotation failed; will retry", "error", err)
+		r.state.problem, r.state.retry = "WireGuard key rotation: "+err.Error(), time.Now().Add(rotationRetry)
 	}
 }
 
@@ -218,7 +218,7 @@ func (r *rotator) goOn(ctx context.Context, keys []identity.TunnelKey) (rows <-c
 	}
 	if keys[0].Slot != wanted {
 		if err := r.wg.Prefer(wanted); err != nil {
-			return nil, 0, fmt.Errorf("preferring the new key: %w", err)
+			return nil, 0, fmt.Errorf("switch to the new key: %w", err)
 		}
 		r.enc.keysChanged(ctx)
 	}
@@ -226,12 +226,12 @@ func (r *rotator) goOn(ctx context.Context, keys []identity.TunnelKey) (rows <-c
 		return rows, rotationLook, nil
 	}
 	if err := r.wg.End(ctx, old); err != nil {
-		return nil, 0, fmt.Errorf("ending the old key: %w", err)
+		return nil, 0, fmt.Errorf("remove the old key: %w", err)
 	}
 	r.mu.Lock()
 	r.state = rotationState{done: r.state.done + 1}
 	r.mu.Unlock()
-	r.enc.cfg.Log.Info("the WireGuard key has been changed", "slot", wanted)
+	r.enc.cfg.Log.Info("WireGuard key rotation finished", "slot", wanted)
 	r.enc.keysChanged(ctx)
 	return nil, rotationLook, nil
 }
@@ -249,7 +249,7 @@ func (r *rotator) lagging(old uint8) (map[identity.NodeName]string, <-chan struc
 	}
 	for _, p := range status.Peers {
 		if _, _, known := t.Tunnels.Get(txn, t.Tunnels.ByKey(p.Node.String())); !known && p.Slot == old && p.Shaken {
-			lag[p.Node] = "its cluster's store has not been read yet"
+			lag[p.Node] = "its cluster's etcd has not synced yet"
 		}
 	}
 	for row := range t.Tunnels.All(txn) {
@@ -263,11 +263,11 @@ func (r *rotator) lagging(old uint8) (map[identity.NodeName]string, <-chan struc
 		case moved && row.Status().Kind == table.Done:
 		case r.dead(name, o.Keys, old):
 		case moved && row.Status().Kind == table.Failed:
-			lag[name] = "the tunnel by the new key is not in force: " + row.Status().Error
+			lag[name] = "the tunnel for the new key could not be applied: " + row.Status().Error
 		case moved:
-			lag[name] = "the tunnel by the new key is not in force yet"
+			lag[name] = "the tunnel for the new key is not applied yet"
 		default:
-			lag[name] = "there is no session by the new key yet: its agent has to learn of it from this cluster's store, and the UDP port of the key's slot has to be open"
+			lag[name] = "no session with the new key yet: its agent must read the key from this cluster's etcd, and the key slot's UDP port must be open"
 		}
 	}
 	return lag, answers, nil
@@ -290,7 +290,7 @@ func (r *rotator) quiet(old uint8) bool {
 	for row := range t.Liveness.All(t.DB.ReadTxn()) {
 		name := identity.NodeName{Cluster: row.Object.Cluster, Node: row.Object.Node}
 		if _, _, ok := t.Tunnels.Get(t.DB.ReadTxn(), t.Tunnels.ByKey(name.String())); ok && row.Object.State == identity.NodeAgentDown {
-			lag[name] = "its agent is down, so it would go on with the old key"
+			lag[name] = "its agent is down, so it would keep using the old key"
 		}
 	}
 	received, err := r.wg.Received(old)
@@ -304,7 +304,7 @@ func (r *rotator) quiet(old uint8) bool {
 	r.mu.Unlock()
 	if calm < rotationQuiet {
 		for name := range r.senders(old) {
-			lag[name] = cmp.Or(lag[name], "it still sends by the old key")
+			lag[name] = cmp.Or(lag[name], "it still sends with the old key")
 		}
 	}
 	r.wait(stepQuieting, lag, store)
@@ -387,7 +387,7 @@ func (r *rotator) status() (rotation *api.Rotation, done uint64, problems []stri
 	})
 	if len(rotation.Waiting) > 0 && time.Since(rotation.Waiting[0].Since) > rotationPatience {
 		w := rotation.Waiting[0]
-		problems = append(problems, fmt.Sprintf("the change of this node's WireGuard key waits for %d nodes, for %s/%s since %s: %s",
+		problems = append(problems, fmt.Sprintf("this node's WireGuard key rotation is waiting for %d nodes, including %s/%s for %s: %s",
 			len(rotation.Waiting), w.Cluster, w.Node, w.Since.UTC().Format(time.RFC3339), w.Why))
 	}
 	return rotation, s.done, problems

@@ -227,12 +227,12 @@ func TestWhoHoldsUpAChangeOfTheKey(t *testing.T) {
 		{"a dead node, as gossip says", func(l *keyLife, _ *fakeWireGuard) {
 			tabletest.Put(t, l.tables, l.tables.Liveness, live(identity.NodeDead))
 		}, "begin prefer end", ""},
-		{"a live one that gets no session", func(*keyLife, *fakeWireGuard) {}, "begin", "no session by the new key"},
+		{"a live one that gets no session", func(*keyLife, *fakeWireGuard) {}, "begin", "no session with the new key"},
 		{"a node whose agent is down", func(l *keyLife, wg *fakeWireGuard) {
 			wg.shake(west1, true, newPair)
 			tabletest.Put(t, l.tables, l.tables.Liveness, live(identity.NodeAgentDown))
 		}, "begin prefer", "its agent is down"},
-		{"the store", func(l *keyLife, wg *fakeWireGuard) { wg.shake(west1, true, newPair); l.noStore.Store(true) }, "begin", "store"},
+		{"etcd", func(l *keyLife, wg *fakeWireGuard) { wg.shake(west1, true, newPair); l.noStore.Store(true) }, "begin", "store"},
 		{"a target that fails", func(_ *keyLife, wg *fakeWireGuard) {
 			wg.shake(west1, true, newPair)
 			wg.mu.Lock()

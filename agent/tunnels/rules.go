@@ -108,15 +108,15 @@ func (r *tunnelRules) encrypts(n identity.Node) bool {
 func (r *tunnelRules) closed(n identity.Node, encrypted bool) string {
 	switch {
 	case !encrypted && n.Address.Is4() != r.self.Address.Is4():
-		return fmt.Sprintf("node %s is at %s and this one at %s, of another address family: give all nodes a node.address of the same one", n.NodeName(), n.Address, r.self.Address)
+		return fmt.Sprintf("node %s has address %s and this node has %s: node.address must be in the same IP family on all nodes", n.NodeName(), n.Address, r.self.Address)
 	case !encrypted:
 		return ""
 	case len(r.slots) == 0:
-		return "this node's WireGuard device is not there: " + r.missing
+		return "this node's WireGuard device is missing: " + r.missing
 	case len(n.TunnelKeys) == 0:
-		return fmt.Sprintf("node %s has published no WireGuard key: its encryption.mode is another, or its agent is older", n.NodeName())
+		return fmt.Sprintf("node %s has not published a WireGuard key: its encryption.mode differs, or its agent is too old", n.NodeName())
 	case !n.TunnelAddress(0).IsValid() || n.TunnelAddress(0).Is4() != r.self.TunnelAddress(0).Is4():
-		return fmt.Sprintf("the first pod range of node %s is of another address family than this node's: list both clusters' podCIDRs in the same order", n.NodeName())
+		return fmt.Sprintf("the first pod CIDR of node %s is in a different IP family than this node's: list podCIDRs in the same order in both clusters", n.NodeName())
 	}
 	return ""
 }

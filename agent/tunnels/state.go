@@ -28,11 +28,11 @@ func (e *Encryption) State(txn statedb.ReadTxn) api.Encryption {
 	switch {
 	case e.cfg.Mode == identity.EncryptOff && wg == nil:
 	case wg == nil:
-		s.Problems = append(s.Problems, "this node's WireGuard device is not there, so what must be encrypted is dropped: "+missing.Error())
+		s.Problems = append(s.Problems, "this node's WireGuard device is missing, so traffic that must be encrypted is dropped: "+missing.Error())
 	default:
 		var err error
 		if status, err = wg.Status(); err != nil {
-			s.Problems = append(s.Problems, "WireGuard cannot be read back: "+err.Error())
+			s.Problems = append(s.Problems, "cannot read the WireGuard state: "+err.Error())
 		}
 		s.Problems = append(s.Problems, status.Problems...)
 		s.Devices = devicesOf(status, wg.Keys())
@@ -109,7 +109,7 @@ func (e *Encryption) nodeProblems(txn statedb.ReadTxn, nodes []api.EncryptionNod
 		problems = append(problems, fmt.Sprintf("packets to %s are dropped: %s", namedNodes(closed), closed[0].Why))
 	}
 	if len(silent) > 0 {
-		problems = append(problems, fmt.Sprintf("packets to %s are dropped, as there is no WireGuard session, though it is alive: are the UDP ports of encryption.ports open between the nodes, in both directions? (endpoint %s)",
+		problems = append(problems, fmt.Sprintf("packets to %s are dropped: the node is alive but has no WireGuard session; open the UDP ports in encryption.ports between the nodes, in both directions (endpoint %s)",
 			namedNodes(silent), cmp.Or(silent[0].Endpoint, "unknown")))
 	}
 	return problems

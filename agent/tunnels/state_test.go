@@ -58,8 +58,8 @@ func TestEncryptionAsItIsShown(t *testing.T) {
 	if len(s.Devices) != 1 || !s.Devices[0].Preferred || s.Repairs["route"] != 2 {
 		t.Errorf("devices %+v, repairs %v", s.Devices, s.Repairs)
 	}
-	for _, want := range []string{"UDP port 51872 is taken", "packets to west/node3 and another node are dropped: node west/node3 has published no WireGuard key",
-		"packets to west/node1 are dropped, as there is no WireGuard session"} {
+	for _, want := range []string{"UDP port 51872 is taken", "packets to west/node3 and another node are dropped: node west/node3 has not published a WireGuard key",
+		"packets to west/node1 are dropped: the node is alive but has no WireGuard session"} {
 		if !slices.ContainsFunc(s.Problems, func(p string) bool { return strings.Contains(p, want) }) {
 			t.Errorf("%q is not among the problems %q", want, s.Problems)
 		}

@@ -104,7 +104,7 @@ func (d *Delta) signed() []byte {
 func (d *Delta) sign(key ed25519.PrivateKey) { d.Signature = ed25519.Sign(key, d.signed()) }
 
 // ErrForged means that a message was not signed by its claimed sender.
-var ErrForged = errors.New("signature is not the node's")
+var ErrForged = errors.New("signature does not match the node's key")
 
 func (d *Delta) verify(key ed25519.PublicKey) error {
 	if len(key) != ed25519.PublicKeySize || !ed25519.Verify(key, d.signed(), d.Signature) {
@@ -122,7 +122,7 @@ func (d *Delta) may() error {
 		return nil
 	}
 	if d.about() != d.Cluster {
-		return fmt.Errorf("%s: node %s may not speak for another cluster", d.Key, d.Signer())
+		return fmt.Errorf("%s: node %s may not publish for another cluster", d.Key, d.Signer())
 	}
 	switch d.kind() {
 	case kindAddress:
@@ -132,12 +132,12 @@ func (d *Delta) may() error {
 	case kindVerdict:
 		_, ok := d.subject()
 		if !ok {
-			return fmt.Errorf("%.60q: no node's", d.Key)
+			return fmt.Errorf("%.60q: does not belong to a node", d.Key)
 		}
 		return nil
 	case kindFacts:
 		if s, ok := d.subject(); !ok || s != d.Signer() {
-			return fmt.Errorf("%s: node %s may only speak for itself", d.Key, d.Signer())
+			return fmt.Errorf("%s: node %s may only publish its own entries", d.Key, d.Signer())
 		}
 		return nil
 	}
@@ -151,7 +151,7 @@ func (d *Delta) mayBeAt(ranges []netip.Prefix) error {
 	}
 	ip, err := netip.ParseAddr(d.Key[strings.LastIndex(d.Key, "/")+1:])
 	if err != nil || !slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(ip) }) {
-		return fmt.Errorf("%.100s: outside of node %s's pod ranges %v", d.Key, d.Signer(), ranges)
+		return fmt.Errorf("%.100s: outside node %s's pod CIDRs %v", d.Key, d.Signer(), ranges)
 	}
 	return nil
 }
@@ -167,7 +167,7 @@ func (d *Delta) maySlice() error {
 	}
 	name := d.Key[strings.LastIndex(d.Key, "/")+1:]
 	if node, _, _ := strings.Cut(name, "."); node != d.Node {
-		return fmt.Errorf("%s: node %s may only speak for itself", d.Key, d.Signer())
+		return fmt.Errorf("%s: node %s may only publish its own entries", d.Key, d.Signer())
 	}
 	return nil
 }

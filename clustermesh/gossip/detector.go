@@ -500,7 +500,7 @@ func (d *detector) suspicion(name identity.NodeName, now time.Time) string {
 		return ""
 	}
 	if t.answers(d.timing, now) {
-		return fmt.Sprintf("not in the pool for %.1f s; echoes come back", now.Sub(t.missing).Seconds())
+		return fmt.Sprintf("not in the pool for %.1f s; its datapath responds", now.Sub(t.missing).Seconds())
 	}
-	return fmt.Sprintf("not in the pool for %.1f s; the last %d echoes of this node's have not come back", now.Sub(t.missing).Seconds(), t.echoes)
+	return fmt.Sprintf("not in the pool for %.1f s; no reply to this node's last %d probes", now.Sub(t.missing).Seconds(), t.echoes)
 }

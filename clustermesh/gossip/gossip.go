@@ -276,11 +276,11 @@ func (g *Gossip) listen(at netip.AddrPort, log *stdlog.Logger) (memberlist.Trans
 func (g *Gossip) admit(pool string) func(identity.NodeName, netip.Addr) error {
 	return func(name identity.NodeName, address netip.Addr) error {
 		if pool == clusterPool && name.Cluster != g.Self.Cluster {
-			return fmt.Errorf("node %s is of another cluster", name)
+			return fmt.Errorf("node %s belongs to another cluster", name)
 		}
 		known, ok := g.admitted.Load().nodes[name]
 		if !ok {
-			return fmt.Errorf("node %s is not known from its cluster's store, or its cluster is no peer", name)
+			return fmt.Errorf("node %s is not in its cluster's etcd, or its cluster is not a peer", name)
 		}
 		if known != address {
 			return fmt.Errorf("node %s is at %s, not at %s", name, known, address)

@@ -377,7 +377,7 @@ func TestAgentStops(t *testing.T) {
 		m := threeByThree(t)
 		m.nodes["west/n2"].end()
 		m.all("west/n2", identity.NodeAgentDown, "west/n2")
-		if life := m.nodes["east/n1"].life("west/n2"); !strings.Contains(life.Reason, "announced") || life.Quarantined {
+		if life := m.nodes["east/n1"].life("west/n2"); !strings.Contains(life.Reason, "shut down cleanly") || life.Quarantined {
 			t.Errorf("%+v", life)
 		}
 	})
@@ -557,7 +557,7 @@ func TestEntries(t *testing.T) {
 			n := m.nodes["west/n3"]
 			n.mu.Lock()
 			defer n.mu.Unlock()
-			for _, reason := range []string{"only speak for itself", "outside of node west/n2's pod ranges"} {
+			for _, reason := range []string{"only publish its own entries", "outside node west/n2's pod CIDRs"} {
 				if !slices.ContainsFunc(n.refused, func(s string) bool { return strings.Contains(s, reason) }) {
 					return fmt.Sprint(n.refused)
 				}
@@ -661,10 +661,10 @@ func TestKeyFile(t *testing.T) {
 		name, content, want string
 		mode                os.FileMode
 	}{
-		{"none", "", "there is none", 0o600},
-		{"short", "YWJj", "base64 of 32 bytes", 0o600},
-		{"no base64", "***", "base64 of 32 bytes", 0o600},
-		{"twice", good + "\n" + good, "is there twice", 0o600},
+		{"none", "", "none found", 0o600},
+		{"short", "YWJj", "32 bytes in base64", 0o600},
+		{"no base64", "***", "32 bytes in base64", 0o600},
+		{"twice", good + "\n" + good, "is a duplicate", 0o600},
 		{"open to others", good, "chmod 600", 0o644},
 		{"good", "# ours\n\n" + good + "\n", "", 0o600},
 	} {

@@ -109,9 +109,9 @@ func judgeAgent(f findings, t Timing) (identity.LivenessState, string) {
 		return f.Now, ""
 	}
 	if f.Announced {
-		return identity.NodeAgentDown, "its agent was stopped as announced; its data path answers"
+		return identity.NodeAgentDown, "its agent was shut down cleanly; its datapath responds"
 	}
-	return identity.NodeAgentDown, "its agent does not answer; its data path does"
+	return identity.NodeAgentDown, "its agent does not respond, but its datapath does"
 }
 
 // confirmed tells whether the silence is not this node's alone: another node gets no answer either, and none does get one.
@@ -129,11 +129,11 @@ func (f findings) confirmed(t Timing) bool {
 }
 
 func (f findings) silence() string {
-	others := "nobody else is there to ask"
+	others := "no other node could check"
 	if f.Available > 0 {
-		others = fmt.Sprintf("%d more got no answer either", len(f.Others))
+		others = fmt.Sprintf("%d more got no response either", len(f.Others))
 	}
-	return fmt.Sprintf("neither its agent nor its data path has answered for %.1f s; %s", f.Silence.Seconds(), others)
+	return fmt.Sprintf("no response from its agent or datapath for %.1f s; %s", f.Silence.Seconds(), others)
 }
 
 // reachability is all that a speaker's vote on a cluster depends on.

@@ -44,7 +44,7 @@ func Fingerprint(key []byte) string {
 func ParseKey(text string) ([]byte, error) {
 	key, err := base64.StdEncoding.DecodeString(strings.TrimSpace(text))
 	if err != nil || len(key) != keySize {
-		return nil, fmt.Errorf("a gossip key is base64 of %d bytes, as of: head -c %d /dev/urandom | base64", keySize, keySize)
+		return nil, fmt.Errorf("a gossip key must be %d bytes in base64; generate one with: head -c %d /dev/urandom | base64", keySize, keySize)
 	}
 	return key, nil
 }
@@ -58,7 +58,7 @@ func (f keyFile) read() (ring Ring, err error) {
 		return ring, fmt.Errorf("gossip keys: %w", err)
 	}
 	if info.Mode().Perm()&0o077 != 0 {
-		return ring, fmt.Errorf("gossip keys: others can read %s (mode %04o); chmod 600 it", f, info.Mode().Perm())
+		return ring, fmt.Errorf("gossip keys: %s is readable by other users (mode %04o); run chmod 600 on it", f, info.Mode().Perm())
 	}
 	data, err := os.ReadFile(string(f))
 	if err != nil {
@@ -117,17 +117,17 @@ func (f keyFile) write(ring Ring) error {
 
 func checkKeys(keys [][]byte) error {
 	if len(keys) == 0 {
-		return errors.New("gossip keys: there is none")
+		return errors.New("gossip keys: none found")
 	}
 	if len(keys) > maxKeys {
-		return fmt.Errorf("gossip keys: %d, at most %d are possible; remove old ones", len(keys), maxKeys)
+		return fmt.Errorf("gossip keys: found %d, but the maximum is %d; remove old ones", len(keys), maxKeys)
 	}
 	for i, key := range keys {
 		if len(key) != keySize {
-			return fmt.Errorf("gossip keys: one of %d bytes; they have %d", len(key), keySize)
+			return fmt.Errorf("gossip keys: a key has %d bytes instead of %d", len(key), keySize)
 		}
 		if slices.ContainsFunc(keys[:i], func(other []byte) bool { return bytes.Equal(other, key) }) {
-			return fmt.Errorf("gossip keys: %s is there twice", Fingerprint(key))
+			return fmt.Errorf("gossip keys: %s is a duplicate", Fingerprint(key))
 		}
 	}
 	return nil

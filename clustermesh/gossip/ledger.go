@@ -51,7 +51,7 @@ func (l *ledger) put(d Delta, now time.Time) error {
 	signer := d.Signer()
 	old := l.entries[d.Key]
 	if (old == nil || old.Signer() != signer) && l.count[signer] >= maxEntries {
-		return fmt.Errorf("%s: node %s has %d entries that no store has taken yet, and more are not kept", d.Key, signer, maxEntries)
+		return fmt.Errorf("%s: node %s has reached the limit of %d entries that are not in etcd yet", d.Key, signer, maxEntries)
 	}
 	l.drop(d.Key)
 	l.count[signer]++

@@ -36,7 +36,7 @@ func (g *Gossip) act(action any, now time.Time) {
 	case sendEcho:
 		g.later(func() {
 			if err := g.Echo(a.to, a.nonce); err != nil {
-				g.Log.Debug("echo not sent", "to", a.to, "error", err)
+				g.Log.Debug("failed to send a probe", "to", a.to, "error", err)
 			}
 		})
 	case askFor:

@@ -341,7 +341,7 @@ func TestBlockedPeer(t *testing.T) {
 			m.eventually("blocked", func() string {
 				for name, n := range m.nodes {
 					o := n.Overview()
-					told := slices.ContainsFunc(o.Problems, func(p string) bool { return strings.Contains(p, "over UDP does not pass") })
+					told := slices.ContainsFunc(o.Problems, func(p string) bool { return strings.Contains(p, "works only over TCP") })
 					if n.row.Cluster == "east" && (len(o.Blocked["west"]) != want || told != (want > 0)) {
 						return fmt.Sprintf("%s: by %v; %v", name, o.Blocked, o.Problems)
 					}

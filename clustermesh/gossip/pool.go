@@ -161,7 +161,7 @@ func openPool(cfg poolConfig) (*pool, error) {
 func (p *pool) close(announce bool) error {
 	if announce && p.size() > 1 {
 		if err := p.list.Leave(time.Second); err != nil {
-			p.log.Debug("took no leave", "pool", p.name, "error", err)
+			p.log.Debug("failed to leave the pool", "pool", p.name, "error", err)
 		}
 	}
 	return p.list.Shutdown()
@@ -238,7 +238,7 @@ func (p *pool) join(address netip.Addr, port uint16) {
 		}()
 		// The name is not checked by the network's transport; memberlist only wants one.
 		if _, err := p.list.Join([]string{at + "/" + at}); err != nil {
-			p.log.Debug("no way into the pool through this node", "pool", p.name, "node", at, "error", err)
+			p.log.Debug("failed to join the pool through a node", "pool", p.name, "node", at, "error", err)
 		}
 	})
 }
@@ -291,7 +291,7 @@ func (p *pool) some(k int) (addresses []string) {
 // send sends one packet, which may get lost.
 func (p *pool) send(address string, msg []byte) {
 	if err := p.list.SendToAddress(memberlist.Address{Addr: address, Name: address}, msg); err != nil {
-		p.log.Debug("not sent", "pool", p.name, "to", address, "error", err)
+		p.log.Debug("failed to send a message", "pool", p.name, "to", address, "error", err)
 	}
 }
 
@@ -306,7 +306,7 @@ func (p *pool) reliable(address string, msg []byte) bool {
 		return false
 	}
 	if err := p.list.SendReliable(&memberlist.Node{Name: address, Addr: net.ParseIP(host), Port: uint16(number)}, msg); err != nil {
-		p.log.Debug("not sent", "pool", p.name, "to", address, "error", err)
+		p.log.Debug("failed to send a message", "pool", p.name, "to", address, "error", err)
 		return false
 	}
 	return true
@@ -426,7 +426,7 @@ func (p *pool) NotifyAlive(n *memberlist.Node) error {
 
 // NotifyConflict logs that two nodes have the same name.
 func (p *pool) NotifyConflict(existing, other *memberlist.Node) {
-	p.log.Warn("two nodes have one name in gossip; give one of them another", "pool", p.name, "name", existing.Name, "address", existing.Address(), "other", other.Address())
+	p.log.Warn("two gossip nodes have the same name; rename one of them", "pool", p.name, "name", existing.Name, "address", existing.Address(), "other", other.Address())
 }
 
 // AckPayload returns the payload to piggyback on probe responses.

@@ -26,7 +26,7 @@ const (
 
 // ErrNobodyListens means that a probed node is reachable, but no agent is
 // listening on the port.
-var ErrNobodyListens = errors.New("nobody listens there, but the way is open")
+var ErrNobodyListens = errors.New("the port is reachable but nothing is listening")
 
 // How often a probe is sent, and how long an answer to the last is waited for at most.
 const (
@@ -64,12 +64,12 @@ func (g *Gossip) Probe(ctx context.Context, to netip.AddrPort) (time.Duration, e
 		case err == nil && int(answered) <= n:
 			return max(at.Sub(sent[answered]), 1), nil
 		case ctx.Err() != nil:
-			return 0, fmt.Errorf("gossip probe of %s: none of %d packets was answered: %w; UDP does not get there or back, or no store tells that node of %s", to, n+1, ctx.Err(), g.Address)
+			return 0, fmt.Errorf("gossip probe of %s: no response to %d packets: %w; UDP is blocked in at least one direction, or that node has not learned of %s from etcd", to, n+1, ctx.Err(), g.Address)
 		case err != nil && !errors.Is(err, os.ErrDeadlineExceeded):
 			return 0, probeFailed(to, err)
 		}
 	}
-	return 0, fmt.Errorf("gossip probe of %s: none of %d packets was answered; UDP does not get there or back, or no store tells that node of %s", to, len(sent), g.Address)
+	return 0, fmt.Errorf("gossip probe of %s: no response to %d packets; UDP is blocked in at least one direction, or that node has not learned of %s from etcd", to, len(sent), g.Address)
 }
 
 func probePacket(kind, attempt byte, nonce []byte) []byte {

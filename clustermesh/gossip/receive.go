@@ -28,7 +28,7 @@ func (g *Gossip) handle(e event) {
 	case evState:
 		var s state
 		if err := decode(e.payload, &s); err != nil {
-			g.Log.Debug("exchange not understood", "error", err)
+			g.Log.Debug("invalid state exchange", "error", err)
 			return
 		}
 		lacking := slices.DeleteFunc(g.ledger.lacking(s.Digests, g.share(e.pool)), func(n identity.NodeName) bool { return !g.ours(n.Cluster) })
@@ -90,7 +90,7 @@ func (g *Gossip) acked(e event) {
 		return
 	}
 	if _, err := g.coord.Update(e.node.String(), c.coordinate(), max(e.rtt, time.Microsecond)); err != nil {
-		g.Log.Debug("coordinate refused", "node", e.node, "error", err)
+		g.Log.Debug("coordinate rejected", "node", e.node, "error", err)
 		return
 	}
 	g.setAck()
@@ -153,7 +153,7 @@ func (g *Gossip) message(e event) {
 		}
 	}
 	if err != nil {
-		g.Log.Debug("message not understood", "pool", e.pool, "error", err)
+		g.Log.Debug("invalid message", "pool", e.pool, "error", err)
 	}
 }
 

@@ -73,7 +73,7 @@ func decodeFacts(d *Delta) (f facts, err error) {
 		return f, fmt.Errorf("%s: %w", d.Key, err)
 	}
 	if len(f.Votes) > 255 || len(f.Silent) > 255 || len(f.RTTs) > 255 || len(f.Blocked) > 255 || len(f.Keys) > maxKeys || len(f.ClusterKeys) > maxKeys {
-		return f, fmt.Errorf("%s: more than a mesh can have", d.Key)
+		return f, fmt.Errorf("%s: exceeds the limits of a mesh", d.Key)
 	}
 	return f, nil
 }
@@ -83,7 +83,7 @@ func decodeVerdict(d *Delta) (v verdict, err error) {
 		return v, fmt.Errorf("%s: %w", d.Key, err)
 	}
 	if s, known := severity[v.State]; !known || s != d.Sequence || d.Withdrawn {
-		return v, fmt.Errorf("%s: state %.20q of severity %d makes no sense", d.Key, v.State, d.Sequence)
+		return v, fmt.Errorf("%s: invalid state %.20q with severity %d", d.Key, v.State, d.Sequence)
 	}
 	if len(v.Reason) > maxReason {
 		return v, fmt.Errorf("%s: reason of %d bytes", d.Key, len(v.Reason))

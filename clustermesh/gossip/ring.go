@@ -29,7 +29,7 @@ const maxRingAt = 253402300799999
 
 func (r Ring) check() error {
 	if r.At > maxRingAt {
-		return fmt.Errorf("gossip keys: they were changed at %d, which is no time in milliseconds since 1970", r.At)
+		return fmt.Errorf("gossip keys: change time %d is not a valid Unix time in milliseconds", r.At)
 	}
 	return checkKeys(r.Keys)
 }
@@ -105,7 +105,7 @@ func (g *Gossip) AdoptRing(ctx context.Context, keys [][]byte) error {
 // takeBack undoes a change of keys that failed.
 func (g *Gossip) takeBack(reason error, change func([][]byte) ([][]byte, error)) error {
 	if err := g.changeKeys(change); err != nil {
-		return fmt.Errorf("%w; and the own keys could not be put back: %w", reason, err)
+		return fmt.Errorf("%w; restoring the previous keys also failed: %w", reason, err)
 	}
 	return reason
 }
@@ -142,7 +142,7 @@ func (g *Gossip) changeKeysWhen(ctx context.Context, what string, lacking func()
 		select {
 		case <-news:
 		case <-ctx.Done():
-			return fmt.Errorf("gossip keys: node %s does not %s: %w; see there: clustermesh status", who, what, ctx.Err())
+			return fmt.Errorf("gossip keys: node %s does not %s: %w; run clustermesh status there", who, what, ctx.Err())
 		}
 	}
 }

@@ -78,7 +78,7 @@ func (g *Gossip) openMesh(now time.Time) {
 // a member but to call it dead, which it would tell everybody, the others' peers too. Nothing is announced: others
 // have lost a few packets when this node is back, long before they miss it. The members that are left out are refused from now on.
 func (g *Gossip) renewMesh(p *pool) {
-	g.Log.Info("the mesh's gossip pool is opened anew, since a cluster has left")
+	g.Log.Info("reopening the mesh gossip pool because a cluster left")
 	g.closePool(p, false)
 }
 
@@ -103,7 +103,7 @@ func (g *Gossip) closePool(p *pool, announce bool) {
 	g.later(func() {
 		g.closers.Go(func() {
 			if err := p.close(announce); err != nil {
-				g.Log.Warn("a gossip pool was not closed cleanly", "pool", p.name, "error", err)
+				g.Log.Warn("failed to close a gossip pool", "pool", p.name, "error", err)
 			}
 			g.closed(p.name)
 			p.busy.Wait()
@@ -131,7 +131,7 @@ func (g *Gossip) adaptMesh(p *pool, now time.Time) {
 	if now.Sub(g.measured) < 10*time.Second {
 		return
 	}
-	g.Log.Info("the mesh's round trips have changed", "probeTimeout", wanted.ProbeTimeout, "before", p.profile.ProbeTimeout)
+	g.Log.Info("adjusted the probe timeout to the mesh's RTT", "probeTimeout", wanted.ProbeTimeout, "before", p.profile.ProbeTimeout)
 	g.measured = now
 	g.closePool(p, true) // the chores open it again
 }

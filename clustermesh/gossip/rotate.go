@@ -61,7 +61,7 @@ func (g *Gossip) RemoveKey(fingerprint string) error {
 			return nil, err
 		}
 		if i == 0 {
-			return nil, fmt.Errorf("key %s encrypts; use another one first", fingerprint)
+			return nil, fmt.Errorf("key %s is in use for encryption; switch to another key first", fingerprint)
 		}
 		first := Fingerprint(keys[0])
 		if using := g.without(func(held []string) bool { return len(held) > 0 && held[0] == first }); using != "" {

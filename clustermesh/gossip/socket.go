@@ -130,7 +130,7 @@ func (s *socket) untilClosed(what string, step func() error) {
 			continue
 		}
 		pause = min(max(2*pause, firstPause), longestPause)
-		s.log.Printf("[ERR] %s at %s failed, and is tried again after %v: %v", what, s.at, pause, err)
+		s.log.Printf("[ERR] %s at %s failed, retrying in %v: %v", what, s.at, pause, err)
 		select {
 		case <-time.After(pause):
 		case <-s.done:

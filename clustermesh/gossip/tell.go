@@ -15,7 +15,7 @@ func (g *Gossip) tell(d Delta, urgent bool, now time.Time) {
 		return
 	}
 	if err := g.ledger.put(d, now); err != nil {
-		g.Log.Warn("not told by gossip", "error", err)
+		g.Log.Warn("failed to publish through gossip", "error", err)
 		return
 	}
 	g.spread(d, "", urgent)

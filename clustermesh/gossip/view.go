@@ -129,7 +129,7 @@ func (g *Gossip) reach(cluster string, votes []identity.ReachState, quarantined 
 	case cluster == g.Self.Cluster:
 		r.State = identity.ReachSelf
 	case r.State == identity.ReachControlPlaneDown:
-		r.Reason = "none of its agents is in the mesh's pool; its data path answers"
+		r.Reason = "none of its agents is in the mesh pool, but its datapath responds"
 	}
 	if old := g.reaches[cluster]; r.State == identity.ReachUnknown && old.State == identity.Reachable {
 		r.State = g.hold(cluster, now)
@@ -253,7 +253,7 @@ func (g *Gossip) Overview() Overview {
 	for _, cluster := range slices.Sorted(maps.Keys(o.Blocked)) {
 		// A speaker says itself which members do not answer it.
 		if others := slices.DeleteFunc(slices.Clone(o.Blocked[cluster]), func(n string) bool { return n == g.Self.Node }); len(others) > 0 {
-			o.Problems = append(o.Problems, fmt.Sprintf("gossip with cluster %s over UDP does not pass, says %s, only TCP does: let UDP port %d through, both ways",
+			o.Problems = append(o.Problems, fmt.Sprintf("gossip with cluster %s works only over TCP, according to %s: allow UDP port %d in both directions",
 				cluster, strings.Join(others, ", "), g.MeshPort))
 		}
 	}
@@ -271,7 +271,7 @@ func (p *pool) view(now time.Time) (PoolView, []string) {
 		is := slices.Contains(blocked, name)
 		v.Members = append(v.Members, MemberView{Node: name, Address: m.address, RTT: m.rtt, LastAck: m.lastAck, UDPBlocked: is})
 		if is {
-			problems = append(problems, fmt.Sprintf("gossip with %s over UDP does not pass, only TCP does: let UDP through to %s, and back", name, m.address))
+			problems = append(problems, fmt.Sprintf("gossip with %s works only over TCP: allow UDP to and from %s", name, m.address))
 		}
 	}
 	return v, problems

@@ -39,7 +39,7 @@ func aliasesSum(cluster string, aliases identity.Aliases) string {
 // every connection to the peer.
 func (p *Peer) CheckAliases() error {
 	if p.AliasesSum != aliasesSum(p.Name(), p.Aliases) {
-		return fmt.Errorf("the local names of cluster %s were changed by hand, and are not taken: put back what %s had; for other names set peering.aliases, disconnect the cluster and connect it again",
+		return fmt.Errorf("the aliases of cluster %s were edited manually and are rejected: restore the previous value of %s; to change aliases, set peering.aliases, then disconnect and reconnect the cluster",
 			p.Name(), PeerKey(p.Name()))
 	}
 	return nil
@@ -98,11 +98,11 @@ func (s *Service) aliasesFor(ctx context.Context, before Peer, now side) (identi
 // the ranges of its peers, which may be joined next.
 func (s side) networks() (all []Network) {
 	for _, a := range addressesOf(slices.Concat(s.store, s.endpoints)) {
-		all = append(all, Network{netip.PrefixFrom(a, a.BitLen()), "cluster " + s.info.Name + " is reached there"})
+		all = append(all, Network{netip.PrefixFrom(a, a.BitLen()), "cluster " + s.info.Name + " is reachable at this address"})
 	}
 	for _, k := range s.peers {
 		for _, r := range k.info.Ranges() {
-			all = append(all, Network{r, "cluster " + k.info.Name + " has it"})
+			all = append(all, Network{r, "cluster " + k.info.Name + " uses it"})
 		}
 	}
 	return all

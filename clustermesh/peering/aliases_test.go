@@ -53,8 +53,8 @@ func TestChooseAliases(t *testing.T) {
 			want: "10.42.0.0/16 is 100.104.0.0/16, 100.104.0.0/16 is 100.105.0.0/16"},
 		"given up": {history: []string{k3s, "10.7.0.0/16; 10.43.0.0/16"}, want: "10.43.0.0/16 is 100.105.0.0/16"},
 		"no room": {history: []string{k3s}, pool: "198.18.0.0/15", route: "198.19.0.0/24",
-			want: "east has no free /16 as the local name of west's 10.43.0.0/16: add an unused range to peering.aliases of east (clustermesh upgrade --aliases); " +
-				"it is [198.18.0.0/15], and 198.19.0.0/24 is in use (a route)"},
+			want: "east has no free /16 for the alias of west's 10.43.0.0/16: add an unused CIDR to peering.aliases of east (clustermesh upgrade --aliases); " +
+				"the pool is [198.18.0.0/15], and 198.19.0.0/24 is in use (a route)"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			plan := addressPlan{self: withRanges("east", 1, k3s), others: []Peer{{Cluster: sampleInfo("north", 3)}}, pool: DefaultAliases}
@@ -173,7 +173,7 @@ func TestNoRoomOnEitherSideChangesNothing(t *testing.T) {
 	full := func(c *cluster) { c.Aliases = rangesOf("198.18.0.0/17") }
 	west, east := newK3s(t, "west", 2, full), newK3s(t, "east", 1, full)
 	_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
-	wantError(t, err, "east has no free /16 as the local name of west's 10.42.0.0/16", "west has no free /16")
+	wantError(t, err, "east has no free /16 for the alias of west's 10.42.0.0/16", "west has no free /16")
 	east.empty()
 	west.empty()
 }

@@ -46,7 +46,7 @@ func DecodeAuthority(value []byte) (*pki.Authority, error) {
 }
 
 // ErrOtherAuthority means that etcd already holds a different CA.
-var ErrOtherAuthority = errors.New("the store has another certificate authority")
+var ErrOtherAuthority = errors.New("etcd holds a different CA")
 
 // StoreAuthority writes the cluster's CA to its etcd, so that agents can issue
 // certificates. It does nothing if the CA is already stored, and returns
@@ -74,11 +74,11 @@ func checkAuthority(ctx context.Context, store kvstore.Store, a *pki.Authority) 
 	}
 	has, err := DecodeAuthority(entry.Value)
 	if err != nil {
-		return false, fmt.Errorf("the authority in the store cannot be read: %w", err)
+		return false, fmt.Errorf("cannot read the CA in etcd: %w", err)
 	}
 	if has.Fingerprint() != a.Fingerprint() {
-		return false, fmt.Errorf("%w: %.16s… and not %.16s…, which the files have. If the store is right, bring the files of its authority back. "+
-			"If the files are right, delete the key %s with etcdctl and a certificate of the user %s; all peers have to be connected anew then",
+		return false, fmt.Errorf("%w: %.16s…, but the files have %.16s…. If etcd is correct, restore that CA's files. "+
+			"If the files are correct, delete the key %s with etcdctl and a certificate for user %s, then reconnect all peers",
 			ErrOtherAuthority, has.Fingerprint(), a.Fingerprint(), AuthorityKey, pki.UserRoot)
 	}
 	return true, nil

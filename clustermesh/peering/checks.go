@@ -71,7 +71,7 @@ func (p probe) skip(names ...string) {
 
 func (p probe) resolve(ctx context.Context, host string) (addresses []string, err error) {
 	if net.ParseIP(host) != nil {
-		p.report(Check{Name: CheckName, From: p.from, To: p.to, Target: p.endpoint + "/tcp", Outcome: Skipped, Detail: "it is an address"})
+		p.report(Check{Name: CheckName, From: p.from, To: p.to, Target: p.endpoint + "/tcp", Outcome: Skipped, Detail: "already an IP address"})
 		return []string{host}, nil
 	}
 	err = p.step(ctx, CheckName, func(ctx context.Context) (string, error) {
@@ -208,25 +208,25 @@ func causeOf(check string, err error) string {
 	var notTLS tls.RecordHeaderError
 	switch {
 	case check == CheckName:
-		return "the name is not known here: use an address, or a name that this node's DNS resolves"
+		return "the name does not resolve: use an IP address, or a name that this node's DNS resolves"
 	case errors.Is(err, errOther):
-		return "compare the fingerprint with clustermesh certs in that cluster; if its authority is new, use a new token"
+		return "compare the fingerprint with clustermesh certs in that cluster; if it has a new CA, use a new token"
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return "nothing listens there: check that it runs, and on this port"
+		return "nothing is listening: check that the server is running on this port"
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
-		return "there is no route to it from this node"
+		return "this node has no route to it"
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
-		return "a firewall or security group drops the packets, or the address is nobody's: allow this port between the clusters' nodes"
+		return "a firewall or security group drops the packets, or no host has this address: allow this port between the clusters' nodes"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return "the certificate has ended, or one of the clocks is wrong: compare them with date, and set them, e.g. with NTP"
+		return "the certificate has expired, or a clock is wrong: compare the clocks with date, and synchronize them with NTP"
 	case errors.As(err, &unknown):
-		return "the server shows a certificate that the cluster's authority has not signed: check which one it is started with"
+		return "the server's certificate is not signed by the cluster's CA: check which certificate the server was started with"
 	case errors.As(err, &hosts):
-		return "the server's certificate is not for this name or address: add it to the certificate, or use another in peering.storeEndpoints"
+		return "the server's certificate does not cover this name or address: add it to the certificate, or use another in peering.storeEndpoints"
 	case errors.As(err, &notTLS):
-		return "what listens there speaks no TLS: check the port"
+		return "the server does not speak TLS: check the port"
 	case errors.Is(err, syscall.ECONNRESET), check == CheckTLS:
-		return "the server, or something in between, ended the connection: see the agent's log there"
+		return "the server or a middlebox closed the connection: check the remote agent's log"
 	}
 	return ""
 }

@@ -75,7 +75,7 @@ func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases ide
 			}
 			aliases, taken = append(aliases, identity.Alias{Real: part, Local: local}), append(taken, local)
 			if len(aliases) > maxAliases {
-				return nil, fmt.Errorf("cluster %s would need more than %d local names for its ranges: disconnect it and connect it again, which gives each range one", now.Name, maxAliases)
+				return nil, fmt.Errorf("cluster %s would need more than %d aliases: disconnect and reconnect it to get one alias per CIDR", now.Name, maxAliases)
 			}
 		}
 	}
@@ -91,7 +91,7 @@ const wideServices = 16
 // name returns a free range for one of a cluster.
 func (p *addressPlan) name(of identity.ClusterInfo, real netip.Prefix, pods bool, taken []netip.Prefix) (netip.Prefix, error) {
 	if pods && !slices.Contains(of.Capabilities, identity.CapabilityAliases) {
-		return netip.Prefix{}, fmt.Errorf("pod range %s of cluster %s overlaps another cluster's, and its agents are too old for local names: update Causeway in %[2]s", real, of.Name)
+		return netip.Prefix{}, fmt.Errorf("pod CIDR %s of cluster %s overlaps another cluster's, and its agents are too old to support aliases: upgrade Causeway in %[2]s", real, of.Name)
 	}
 	local := p.free(real, taken)
 	if !pods && real.Addr().Is4() && real.Bits() < wideServices {
@@ -134,7 +134,7 @@ func (p *addressPlan) noRoom(cluster string, real netip.Prefix) error {
 	for _, n := range networks[:min(len(networks), 2)] {
 		fmt.Fprintf(&uses, ", and %s is in use (%s)", n.Range, n.Use)
 	}
-	return fmt.Errorf("%s has no free /%d as the local name of %s's %s: add an unused range to peering.aliases of %[1]s (clustermesh upgrade --aliases); it is %[5]v%[6]s",
+	return fmt.Errorf("%s has no free /%d for the alias of %s's %s: add an unused CIDR to peering.aliases of %[1]s (clustermesh upgrade --aliases); the pool is %[5]v%[6]s",
 		p.self.Name, real.Bits(), cluster, real, pool, uses.String())
 }
 

@@ -42,7 +42,7 @@ func over(secured *tls.Conn, cluster string) (*link, error) {
 			taken := net.Conn(nil)
 			once.Do(func() { taken = secured })
 			if taken == nil {
-				return nil, errors.New("the connection has ended")
+				return nil, errors.New("the connection is closed")
 			}
 			return taken, nil
 		}),
@@ -161,7 +161,7 @@ func (s *Service) call(ctx context.Context, p Peer, ask func(*link) error) error
 	}
 	if end := who.cert.Leaf.NotAfter; s.Now().After(end) {
 		// The peer would only end the connection.
-		return fmt.Errorf("this cluster's certificate at cluster %s has expired at %s: connect anew with a token of %s", p.Name(), stamp(end), p.Name())
+		return fmt.Errorf("this cluster's certificate for cluster %s expired at %s: reconnect with a new token from %s", p.Name(), stamp(end), p.Name())
 	}
 	l, err := s.reach(ctx, who, s.endpointsOf(p))
 	if err != nil {
@@ -187,7 +187,7 @@ func (s *Service) peerLeft(ctx context.Context, p Peer) {
 		return // it is of another connection by now
 	}
 	if err := s.left(ctx, now); err != nil {
-		s.Log.Warn("A peer has disconnected this cluster, but could not be marked so", "cluster", p.Name(), "error", err)
+		s.Log.Warn("failed to record that a peer disconnected this cluster", "cluster", p.Name(), "error", err)
 	}
 }
 

@@ -48,7 +48,12 @@ func replaceable(p Peer, now time.Time) bool {
 	return err != nil || now.After(cert.NotAfter)
 }
 
-// conflicts returns what is in the way of joining, a sentence each, for people at the joiner: all at once, so that nobody has to try again and again.
+// conflicts returns every obstacle to joining, one sentence each, for the user
+// at the joiner.
+//
+// The wording is part of the protocol. The joiner compares its sentences with
+// the issuer's, which may run another release, to drop duplicates and to decide
+// whether a new cluster ID resolves all of them.
 func conflicts(joiner, issuer side) (all []string) {
 	ours, theirs := joiner.info.Name, issuer.info.Name
 	if joiner.protocol != issuer.protocol {

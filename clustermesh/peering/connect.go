@@ -109,6 +109,11 @@ func (c *connect) say(stage Stage, format string, args ...any) {
 	c.report(Event{Stage: stage, Peer: c.token.Cluster, Text: fmt.Sprintf(format, args...)})
 }
 
+// notice reports a consequence of connecting that the user may not expect.
+func (c *connect) notice(stage Stage, format string, args ...any) {
+	c.report(Event{Stage: stage, Peer: c.token.Cluster, Text: fmt.Sprintf(format, args...), Notice: true})
+}
+
 func (c *connect) checked(stage Stage) func(Check) {
 	return func(check Check) { c.report(Event{Stage: stage, Peer: c.token.Cluster, Check: &check}) }
 }
@@ -123,7 +128,7 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 	}
 	if now := c.s.Now(); now.After(c.token.Expires) {
 		// The issuer's clock decides. If it says otherwise, the clock check does too.
-		c.say(StagePreflight, "by this node's clock the token has expired %s ago", now.Sub(c.token.Expires).Round(time.Second))
+		c.notice(StagePreflight, "the token expired %s ago according to this node's clock", now.Sub(c.token.Expires).Round(time.Second))
 	}
 	if err := c.dial(ctx); err != nil {
 		return err
@@ -140,9 +145,9 @@ func (c *connect) refuseLocally() error {
 	case t.Authority == c.own.authority:
 		return errors.New(sameAuthority(c.s.Self.Cluster, t.Cluster))
 	case t.Mesh != c.s.Mesh:
-		return fmt.Errorf("the token is of mesh %s, and this cluster is of mesh %s: give both the same gossip.mesh", t.Mesh, c.s.Mesh)
+		return fmt.Errorf("the token is for mesh %s, but this cluster is in mesh %s: set the same gossip.mesh in both", t.Mesh, c.s.Mesh)
 	case t.Cluster == c.s.Self.Cluster:
-		return fmt.Errorf("both clusters are called %s: give one of them another cluster.name", t.Cluster)
+		return fmt.Errorf("both clusters are named %s: change cluster.name in one of them", t.Cluster)
 	}
 	// Such a node would be asked in the other cluster's place.
 	if all := nodeConflicts(c.own, side{info: identity.ClusterInfo{Name: c.token.Cluster}, endpoints: c.token.Endpoints}); len(all) > 0 {
@@ -211,7 +216,7 @@ func (c *connect) look(ctx context.Context) error {
 // ErrRenumbered means that the local cluster is switching to a new ID because
 // its current one is taken. Retry with the same token after the agents have
 // restarted.
-var ErrRenumbered = errors.New("the cluster takes another ID, so its agents begin anew; connect again with the same token")
+var ErrRenumbered = errors.New("the cluster is changing its ID and its agents are restarting; connect again with the same token")
 
 // otherID returns the ID that the own cluster can take if its ID is all that is in the way, and was assigned; otherwise 0.
 func (c *connect) otherID(all []string) identity.ClusterID {
@@ -232,7 +237,7 @@ func (c *connect) otherID(all []string) identity.ClusterID {
 }
 
 func (c *connect) renumber(ctx context.Context, id identity.ClusterID) error {
-	c.say(StageRenumber, "cluster ID %d of %s is taken in the mesh of %s: it takes %d, and its agents begin anew with it", c.own.info.ID, c.own.info.Name, c.token.Cluster, id)
+	c.say(StageRenumber, "cluster ID %d of %s is already used in the mesh of %s: switching to ID %d and restarting the agents", c.own.info.ID, c.own.info.Name, c.token.Cluster, id)
 	if err := c.s.Renumber(ctx, id); err != nil {
 		return err
 	}
@@ -264,10 +269,10 @@ func (c *connect) readIssuer(answer *LookResponse) (side, error) {
 	}
 	issuer, err := parseSide(answer.GetIssuer())
 	if err != nil {
-		return side{}, fmt.Errorf("cluster %s says of itself what is refused: %w", c.token.Cluster, err)
+		return side{}, fmt.Errorf("cluster %s sent invalid cluster information: %w", c.token.Cluster, err)
 	}
 	if issuer.info.Name != c.token.Cluster || issuer.authority != c.token.Authority {
-		return side{}, fmt.Errorf("the token is of cluster %s, but cluster %s has answered at %s", c.token.Cluster, issuer.info.Name, c.endpoint)
+		return side{}, fmt.Errorf("the token is from cluster %s, but cluster %s responded at %s", c.token.Cluster, issuer.info.Name, c.endpoint)
 	}
 	return issuer, nil
 }
@@ -283,7 +288,7 @@ func (c *connect) checkClock(theirs time.Time, rtt time.Duration) error {
 		Detail: fmt.Sprintf("%s's clock is %s %s this node's", c.token.Cluster, skew.Round(time.Millisecond), ahead),
 	}
 	if skew > maxSkew {
-		check.Outcome, check.Cause = Failed, fmt.Sprintf("certificates and tokens need clocks that agree within %s: set the clocks, e.g. with NTP", maxSkew)
+		check.Outcome, check.Cause = Failed, fmt.Sprintf("certificates and tokens require clocks within %s of each other: synchronize them, for example with NTP", maxSkew)
 	}
 	c.checked(StagePreflight)(check)
 	if check.Outcome != OK {
@@ -328,7 +333,7 @@ func (c *connect) reportProbes(answer *LookResponse) error {
 	case reached:
 		return nil
 	case failed == nil:
-		return fmt.Errorf("cluster %s could not say within %s whether it reaches this cluster's etcd at %s", c.token.Cluster, probing, strings.Join(c.own.store, ", "))
+		return fmt.Errorf("cluster %s did not report within %s whether it can reach this cluster's etcd at %s", c.token.Cluster, probing, strings.Join(c.own.store, ", "))
 	}
 	return fmt.Errorf("cluster %s cannot reach this cluster's etcd: %w", c.token.Cluster, failed)
 }
@@ -336,11 +341,11 @@ func (c *connect) reportProbes(answer *LookResponse) error {
 // plan says what will be done.
 func (c *connect) plan() {
 	i := c.issuer.info
-	c.say(StagePlan, "%s is cluster ID %d, with pods in %s and services in %s, version %s", i.Name, i.ID, joined(i.PodCIDRs), joined(i.ServiceCIDRs), i.Version)
+	c.say(StagePlan, "%s has cluster ID %d, pod CIDR %s, service CIDR %s, version %s", i.Name, i.ID, joined(i.PodCIDRs), joined(i.ServiceCIDRs), i.Version)
 	c.planAliases()
-	c.say(StagePlan, "each of %s and %s gets a user in the other's etcd, which may read what that exports and write nothing", c.own.info.Name, i.Name)
+	c.say(StagePlan, "%s and %s each get a user in the other's etcd, with read-only access to its exports", c.own.info.Name, i.Name)
 	if string(c.own.ring) != string(c.issuer.ring) {
-		c.say(StagePlan, "%s changes to the gossip keys of %s's mesh", c.own.info.Name, i.Name)
+		c.say(StagePlan, "%s will switch to the gossip keys of %s's mesh", c.own.info.Name, i.Name)
 	}
 	var joined, apart []string
 	for _, k := range c.issuer.peers {
@@ -353,10 +358,10 @@ func (c *connect) plan() {
 		}
 	}
 	if len(joined) > 0 {
-		c.say(StagePlan, "%s is connected with %s: joined after it", i.Name, strings.Join(joined, ", "))
+		c.say(StagePlan, "peers of %s that will be connected next: %s", i.Name, strings.Join(joined, ", "))
 	}
 	if len(apart) > 0 {
-		c.say(StagePlan, "%s is connected with %s: not joined, since it is isolated", i.Name, strings.Join(apart, ", "))
+		c.notice(StagePlan, "peers of %s that will not be connected because of isolation: %s", i.Name, strings.Join(apart, ", "))
 	}
 }
 
@@ -365,16 +370,16 @@ func (c *connect) planAliases() {
 	i := c.issuer.info
 	for _, a := range c.aliases {
 		if a.Local.IsValid() {
-			c.say(StagePlan, "%s of %s overlaps another cluster's range: in %s it gets the local name %s", a.Real, i.Name, c.own.info.Name, a.Local)
+			c.notice(StagePlan, "%s of %s overlaps another cluster's CIDR: %s will use the alias %s", a.Real, i.Name, c.own.info.Name, a.Local)
 		} else {
-			c.say(StagePlan, "%s of %s overlaps another cluster's range, and is too large for a local name: clients in %s reach global services at their own cluster's addresses",
+			c.notice(StagePlan, "%s of %s overlaps another cluster's CIDR and is too large for an alias: clients in %s reach global services through their own cluster's IPs",
 				a.Real, i.Name, c.own.info.Name)
 		}
 	}
 	if slices.ContainsFunc(c.issuer.others(c.own), func(other identity.ClusterInfo) bool {
 		return slices.ContainsFunc(other.Ranges(), func(r netip.Prefix) bool { return overlapsAny(r, c.own.info.Ranges()) })
 	}) {
-		c.say(StagePlan, "%s chooses local names for what overlaps of %s: clustermesh peers shows them there", i.Name, c.own.info.Name)
+		c.notice(StagePlan, "%s will assign aliases to the overlapping CIDRs of %s: see clustermesh peers there", i.Name, c.own.info.Name)
 	}
 }
 
@@ -396,7 +401,7 @@ func (c *connect) verify(ctx context.Context) error {
 		theirs = nil
 	}
 	if err := errors.Join(here, theirs); err != nil {
-		return fmt.Errorf("trust is exchanged with cluster %s, but it cannot be used: %w", c.peer.Name(), err)
+		return fmt.Errorf("exchanged certificates with cluster %s, but the connection does not work: %w", c.peer.Name(), err)
 	}
 	return nil
 }
@@ -417,7 +422,7 @@ func (c *connect) confirm(ctx context.Context) error {
 	case err != nil:
 		return err
 	case !found || p.User != c.peer.User:
-		return fmt.Errorf("peer %s was disconnected by somebody else meanwhile", c.peer.Name())
+		return fmt.Errorf("peer %s was disconnected by another command", c.peer.Name())
 	}
 	return c.s.connected(ctx, p)
 }

@@ -24,9 +24,9 @@ func TestConnect(t *testing.T) {
 		"preflight west: TCP east→west " + west.endpoint + "/tcp ok",
 		"preflight west: TLS and chain east→west " + west.endpoint + "/tcp ok TLS 1.3",
 		"preflight west: clock east→west",
-		"plan west: west is cluster ID 2, with pods in 10.2.0.0/16",
+		"plan west: west has cluster ID 2, pod CIDR 10.2.0.0/16",
 		"join west: exchanged certificates",
-		"join west: changed to the gossip keys of west's mesh",
+		"join west: switched to the gossip keys of west's mesh",
 		"done west: connected with west (ID 2) in ",
 	} {
 		found := strings.Index(e.String()[at:], line)
@@ -81,7 +81,7 @@ func TestConnect(t *testing.T) {
 		}
 	}
 	_, err = east.connect(text, ConnectOptions{})
-	wantError(t, err, "the token was used by cluster east at", "create a new one")
+	wantError(t, err, "the token was already used by cluster east at", "create a new one")
 	_, err = east.connect(west.token(TokenOptions{}), ConnectOptions{})
 	wantError(t, err, "already connected with west since", "disconnect first")
 }
@@ -199,14 +199,14 @@ func TestDisconnectSaysWhatIsMissing(t *testing.T) {
 	}
 	east.noAdmin = errors.New("no way")
 	_, err := east.Disconnect(t.Context(), "west", true)
-	wantError(t, err, "the record stays, try again", "no way")
+	wantError(t, err, "the peer record remains, try again", "no way")
 	if east.state("west") != Connected {
 		t.Error("the record is gone though the user is not")
 	}
 	east.noAdmin = nil
 	east.Store.(*kvstore.Memory).Disconnect()
 	_, err = east.Disconnect(t.Context(), "west", true)
-	wantError(t, err, "the own store must be there for that, nothing has been changed")
+	wantError(t, err, "the local etcd is required, so nothing was changed")
 	east.Store.(*kvstore.Memory).Reconnect()
 	done, err := east.Disconnect(t.Context(), "west", true)
 	if err != nil || done.Told || west.state("east") != Connected {
@@ -239,7 +239,7 @@ func TestNothingIsLeftOfAFailedConnect(t *testing.T) {
 		"silence here":              {here: silent, want: "as seen from cluster east: no echo came back"},
 		"silence there":             {there: silent, want: "as seen from cluster west: no echo came back"},
 		"here, while there hangs":   {here: silent, there: hangs, want: "as seen from cluster east: no echo came back"},
-		"a mesh that is not joined": {adopt: errSilent, want: "change to the gossip keys of west's mesh: no echo came back"},
+		"a mesh that is not joined": {adopt: errSilent, want: "switch to the gossip keys of west's mesh: no echo came back"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			east.setVerify(tc.here)
@@ -250,13 +250,13 @@ func TestNothingIsLeftOfAFailedConnect(t *testing.T) {
 			text := west.token(TokenOptions{})
 			e, err := east.connect(text, ConnectOptions{})
 			wantError(t, err, tc.want)
-			if !strings.Contains(e.String(), "undo west: it failed") {
+			if !strings.Contains(e.String(), "undo west: rolling back") {
 				t.Errorf("no word of it in\n%s", e)
 			}
 			east.empty()
 			west.empty()
 			_, err = east.connect(text, ConnectOptions{})
-			wantError(t, err, "the token was used by cluster east")
+			wantError(t, err, "the token was already used by cluster east")
 		})
 	}
 }
@@ -276,7 +276,7 @@ func TestOneConnectAtATime(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	east.setVerify(func(context.Context, Peer) error {
 		_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
-		wantError(t, err, "node node1 runs a connect already, since ")
+		wantError(t, err, "node node1 has been running a connect for ")
 		return nil
 	})
 	east.mustConnect(west)

@@ -37,7 +37,7 @@ func (s *Service) Disconnect(ctx context.Context, name string, force bool) (Disc
 	}
 	p, found, err := s.record(ctx, name)
 	if err != nil {
-		return done, fmt.Errorf("disconnect %s: the own store must be there for that, nothing has been changed: %w", name, err)
+		return done, fmt.Errorf("disconnect %s: the local etcd is required, so nothing was changed: %w", name, err)
 	}
 	if !found {
 		return done, nil
@@ -61,7 +61,7 @@ func (s *Service) Disconnect(ctx context.Context, name string, force bool) (Disc
 	forget, cancel := context.WithTimeout(ctx, forgetFor)
 	defer cancel()
 	if err := s.Forgotten(forget, name); err != nil {
-		return done, fmt.Errorf("peer %s is disconnected, but not all of it is gone from this node yet: %w", name, err)
+		return done, fmt.Errorf("peer %s is disconnected, but this node has not finished cleaning up: %w", name, err)
 	}
 	return done, nil
 }
@@ -69,17 +69,17 @@ func (s *Service) Disconnect(ctx context.Context, name string, force bool) (Disc
 // remove takes the peer's rights first, so that a failure leaves a record to try again with.
 func (s *Service) remove(ctx context.Context, p Peer) error {
 	if err := s.revoke(ctx, p.User); err != nil {
-		return fmt.Errorf("disconnect %s: the record stays, try again: %w", p.Name(), err)
+		return fmt.Errorf("disconnect %s: the peer record remains, try again: %w", p.Name(), err)
 	}
 	if err := s.deleteRecord(ctx, p); err != nil {
-		return fmt.Errorf("disconnect %s: its user is revoked, but the record could not be deleted, try again: %w", p.Name(), err)
+		return fmt.Errorf("disconnect %s: its etcd user was revoked, but the peer record could not be deleted, try again: %w", p.Name(), err)
 	}
 	return nil
 }
 
 func (s *Service) tellDisconnected(ctx context.Context, p Peer, force bool) error {
 	if force {
-		return errors.New("not asked to tell it")
+		return errors.New("notification was skipped")
 	}
 	if p.State == Left {
 		return nil // it has left first, and knows

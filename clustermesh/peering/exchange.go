@@ -23,12 +23,12 @@ func (c *connect) takeBack(ctx context.Context, why error) {
 	if len(c.undo) == 0 {
 		return
 	}
-	c.say(StageUndo, "it failed (%s), so what was written is taken back", plain(why.Error()))
+	c.say(StageUndo, "rolling back after a failure: %s", plain(why.Error()))
 	for i := len(c.undo) - 1; i >= 0; i-- {
 		// Each has time of its own: that the peer does not answer must not keep the own store from being cleaned.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 		if err := c.undo[i](ctx); err != nil {
-			c.s.Log.Warn("Could not take back all of a connect that failed", "cluster", c.token.Cluster, "error", err)
+			c.s.Log.Warn("failed to fully roll back a failed connect", "cluster", c.token.Cluster, "error", err)
 			c.say(StageUndo, "%s", plain(err.Error()))
 		}
 		cancel()
@@ -52,9 +52,9 @@ func (c *connect) join(ctx context.Context) error {
 		return access.GrantRead(ctx, user, kvstore.Prefix)
 	})
 	if err != nil {
-		return fmt.Errorf("make user %s in the own store: %w", user, err)
+		return fmt.Errorf("create user %s in the local etcd: %w", user, err)
 	}
-	c.say(StageJoin, "%s has a user here, which may read and nothing else", c.issuer.info.Name)
+	c.say(StageJoin, "created a read-only etcd user for %s", c.issuer.info.Name)
 	answer, key, err := c.exchange(ctx, authority, user)
 	if err != nil {
 		return err
@@ -112,11 +112,11 @@ func (c *connect) trust(answer *JoinResponse, key []byte, user string) error {
 	}
 	leaf, err := checkSigned(answer.GetCertificate(), authority, c.s.Self.Cluster, c.s.Now())
 	if err != nil {
-		return fmt.Errorf("the certificate that cluster %s has made for this one is refused: %w", c.token.Cluster, err)
+		return fmt.Errorf("the certificate issued by cluster %s is invalid: %w", c.token.Cluster, err)
 	}
 	pair := pki.Pair{Cert: certPEM(leaf.Raw), Key: key}
 	if _, err := pair.TLS(); err != nil {
-		return fmt.Errorf("the certificate that cluster %s has made is for another key", c.token.Cluster)
+		return fmt.Errorf("the certificate issued by cluster %s is for a different key", c.token.Cluster)
 	}
 	if err := checkKeys(answer.GetKeys()); err != nil {
 		return fmt.Errorf("cluster %s: %w", c.token.Cluster, err)
@@ -133,7 +133,7 @@ func (c *connect) write(ctx context.Context, old stored, replaces bool) error {
 	key := PeerKey(c.peer.Name())
 	err := c.s.writeNamed(ctx, &c.peer, c.issuer, []kvstore.Condition{{Key: key, Revision: old.revision}})
 	if errors.Is(err, kvstore.ErrConflict) {
-		return fmt.Errorf("peer %s is being connected or disconnected by another command at the same time; try again with a new token", c.peer.Name())
+		return fmt.Errorf("another command is connecting or disconnecting peer %s; try again with a new token", c.peer.Name())
 	}
 	c.undo.add(func(ctx context.Context) error { return c.s.deleteRecord(ctx, c.peer) })
 	if err != nil {
@@ -166,9 +166,9 @@ func (c *connect) adopt(ctx context.Context, keys [][]byte) error {
 		return nil
 	}
 	if err := c.s.Adopt(ctx, keys); err != nil {
-		return fmt.Errorf("change to the gossip keys of %s's mesh: %w", c.peer.Name(), err)
+		return fmt.Errorf("switch to the gossip keys of %s's mesh: %w", c.peer.Name(), err)
 	}
-	c.say(StageJoin, "changed to the gossip keys of %s's mesh", c.peer.Name())
+	c.say(StageJoin, "switched to the gossip keys of %s's mesh", c.peer.Name())
 	return nil
 }
 

@@ -37,7 +37,7 @@ func (s *Service) connectPeersOf(ctx context.Context, c *connect, lock *connectL
 		}
 	}
 	if len(errs) > 0 {
-		return fmt.Errorf("connected with %s, but not with %w; try again with a token of %s: clustermesh connect", c.peer.Name(), errors.Join(errs...), strings.Join(failed, " and of "))
+		return fmt.Errorf("connected with %s, but not with %w; run clustermesh connect again with a token from %s", c.peer.Name(), errors.Join(errs...), strings.Join(failed, " and from "))
 	}
 	return nil
 }
@@ -56,10 +56,10 @@ func (s *Service) connectIntroduced(ctx context.Context, by *connect, name strin
 	}
 	t, err := ParseToken(text)
 	if err != nil {
-		return fmt.Errorf("the token that cluster %s has got: %w", by.peer.Name(), err)
+		return fmt.Errorf("the token obtained by cluster %s: %w", by.peer.Name(), err)
 	}
 	if t.Cluster != name {
-		return fmt.Errorf("cluster %s has got a token of cluster %s instead", by.peer.Name(), t.Cluster)
+		return fmt.Errorf("cluster %s obtained a token from cluster %s instead", by.peer.Name(), t.Cluster)
 	}
 	c := &connect{s: s, token: t, report: by.report, began: by.began}
 	return c.run(ctx)
@@ -79,11 +79,11 @@ func (v *server) Introduce(ctx context.Context, req *IntroduceRequest) (*Introdu
 		return nil, v.ownStoreFailed(err)
 	}
 	if !found || to.Name() == caller.Name() || to.State != Connected || to.Isolated || caller.State != Connected || caller.Isolated {
-		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "cluster %s is not one that it can introduce", req.GetTo())
+		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "cannot introduce cluster %s", req.GetTo())
 	}
 	text, err := v.invitation(ctx, to.Peer, caller.Name())
 	if err != nil {
-		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "it has no token of cluster %s: %s", to.Name(), err)
+		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "failed to get a token from cluster %s: %s", to.Name(), err)
 	}
 	return &IntroduceResponse{Token: text}, nil
 }
@@ -109,7 +109,7 @@ func (s *Service) invitation(ctx context.Context, to Peer, cluster string) (text
 		return "", err
 	}
 	if t.Cluster != to.Name() || t.Authority != pki.FingerprintOf(authority) {
-		return "", fmt.Errorf("its token is of cluster %s, or of another authority", t.Cluster)
+		return "", fmt.Errorf("its token is from cluster %s, or from a different CA", t.Cluster)
 	}
 	return text, nil
 }
@@ -124,12 +124,12 @@ func (v *server) Invite(ctx context.Context, req *InviteRequest) (*InviteRespons
 		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
 	}
 	if caller.State != Connected || caller.Isolated || req.GetCluster() == v.Self.Cluster || req.GetCluster() == caller.Name() {
-		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "it does not let cluster %s introduce cluster %s", caller.Name(), req.GetCluster())
+		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "cluster %s is not allowed to introduce cluster %s", caller.Name(), req.GetCluster())
 	}
 	t, err := v.makeToken(ctx, TokenOptions{TTL: introductionTTL}, req.GetCluster())
 	if err != nil {
 		return nil, v.ownStoreFailed(err)
 	}
-	v.Log.Info("A peer introduces a cluster", "peer", caller.Name(), "cluster", req.GetCluster(), "token", t)
+	v.Log.Info("a peer is introducing a cluster", "peer", caller.Name(), "cluster", req.GetCluster(), "token", t)
 	return &InviteResponse{Token: t.String()}, nil
 }

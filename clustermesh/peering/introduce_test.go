@@ -14,7 +14,7 @@ func TestThirdClusterIsIntroduced(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, e)
 	}
-	for _, line := range []string{"plan west: west is connected with east: joined after it", "done west: connected with west", "done east: connected with east (ID 1)"} {
+	for _, line := range []string{"plan west: peers of west that will be connected next: east", "done west: connected with west", "done east: connected with east (ID 1)"} {
 		if !strings.Contains(e.String(), line) {
 			t.Errorf("no %q in\n%s", line, e)
 		}
@@ -54,12 +54,12 @@ func TestIsolated(t *testing.T) {
 			if north.state("east") != "" || east.state("north") != "" {
 				t.Error("joined with west's peer")
 			}
-			if !strings.Contains(e.String(), "west is connected with east: not joined, since it is isolated") {
+			if !strings.Contains(e.String(), "peers of west that will not be connected because of isolation: east") {
 				t.Errorf("not told:\n%s", e)
 			}
 			// Nor is it introduced if it asks, or to who comes later.
 			err = north.call(t.Context(), north.peer("west"), func(l *link) error { return second(l.Introduce(t.Context(), &IntroduceRequest{To: "east"})) })
-			wantError(t, err, "cluster east is not one that it can introduce")
+			wantError(t, err, "cannot introduce cluster east")
 			south := newCluster(t, "south", 4)
 			south.mustConnect(west)
 			if south.state("north") != "" || south.state("east") != Connected {
@@ -79,7 +79,7 @@ func TestFailedIntroductionUndoesNothingElse(t *testing.T) {
 		return nil
 	})
 	_, err := north.connect(west.token(TokenOptions{}), ConnectOptions{})
-	wantError(t, err, "connected with west, but not with east: ", "no echo came back", "try again with a token of east")
+	wantError(t, err, "connected with west, but not with east: ", "no echo came back", "again with a token from east")
 	if north.state("west") != Connected || north.state("east") != "" || east.state("north") != "" {
 		t.Errorf("north says west is %q and east %q, east says north is %q", north.state("west"), north.state("east"), east.state("north"))
 	}
@@ -111,7 +111,7 @@ func TestIntroductionsAreForPeers(t *testing.T) {
 		return err
 	}))
 	_, err := north.connect(text, ConnectOptions{})
-	wantError(t, err, "the token is for cluster south alone")
+	wantError(t, err, "the token is only valid for cluster south")
 	if errors.Is(err, ErrLeft) || north.state("west") != "" {
 		t.Error("north is connected")
 	}

@@ -72,7 +72,7 @@ func (p *pending) drop(id string) {
 }
 
 // errNoRing says that this node has only begun: the gossip keys that it made for itself must not reach others.
-var errNoRing = errors.New("this node has not learnt from its cluster's store yet which gossip keys its nodes agree on; try again")
+var errNoRing = errors.New("this node has not read the cluster's gossip keys from etcd yet; try again")
 
 // side says what this cluster is, and what it knows.
 func (s *Service) side(ctx context.Context) (side, error) {
@@ -123,7 +123,7 @@ func (v *server) greet(ctx context.Context, c *Credential, m *Side) (t presented
 		return t, joiner, issuer, err
 	}
 	if joiner, err = parseSide(m); err != nil {
-		return t, joiner, issuer, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "what the cluster says of itself is refused: %s", plain(err.Error()))
+		return t, joiner, issuer, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster information: %s", plain(err.Error()))
 	}
 	if issuer, err = v.side(ctx); err != nil {
 		return t, joiner, issuer, v.ownStoreFailed(err)
@@ -178,11 +178,11 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 	}
 	key, ok := v.pending.key(t.ID)
 	if !ok {
-		return nil, refuse(codes.FailedPrecondition, Refusal_LOOK_AGAIN, "node %s has not seen this token before: another one has answered until now", v.Self.Node)
+		return nil, refuse(codes.FailedPrecondition, Refusal_LOOK_AGAIN, "node %s has not seen this token: another node handled the earlier requests", v.Self.Node)
 	}
 	p, err := v.trusted(joiner, req.GetCertificate(), key)
 	if err != nil {
-		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "the certificate that was made for cluster %s is refused: %s", v.Self.Cluster, plain(err.Error()))
+		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "the certificate issued for cluster %s is invalid: %s", v.Self.Cluster, plain(err.Error()))
 	}
 	p.Isolated = t.Isolated || req.GetIsolated()
 	answer := &JoinResponse{Keys: v.Ring().Keys}
@@ -194,7 +194,7 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 		return nil, v.joinFailed(ctx, req, joiner.info.Name, err)
 	}
 	v.pending.drop(t.ID)
-	v.Log.Info("A cluster joins", "cluster", joiner.info.Name, "token", t.ID, "from", remoteAddr(ctx))
+	v.Log.Info("a cluster is joining", "cluster", joiner.info.Name, "token", t.ID, "from", remoteAddr(ctx))
 	return answer, nil
 }
 
@@ -210,7 +210,7 @@ func (v *server) trusted(joiner side, cert, key []byte) (Peer, error) {
 	}
 	pair := pki.Pair{Cert: certPEM(leaf.Raw), Key: key}
 	if _, err := pair.TLS(); err != nil {
-		return Peer{}, errors.New("it is for another key than the one that was asked for")
+		return Peer{}, errors.New("it does not match the requested key")
 	}
 	return Peer{
 		Cluster: joiner.info, State: Joining, Since: v.Now(), StoreEndpoints: joiner.store, Endpoints: joiner.endpoints,
@@ -219,7 +219,7 @@ func (v *server) trusted(joiner side, cert, key []byte) (Peer, error) {
 }
 
 // errBadRequest says that a joiner's request for a certificate was refused.
-var errBadRequest = errors.New("the request for a certificate is refused")
+var errBadRequest = errors.New("the CSR was rejected")
 
 // admit gives the joiner its user and certificate, and writes the record of it together with the token's, so that a token is used exactly if
 // there is a record. On failure nothing is left.
@@ -242,7 +242,7 @@ func (v *server) admit(ctx context.Context, access Administrator, t presented, j
 		return nil, err
 	}
 	if err := access.GrantRead(ctx, p.User, kvstore.Prefix); err != nil {
-		return nil, fmt.Errorf("make user %s in the own store: %w", p.User, err)
+		return nil, fmt.Errorf("create user %s in the local etcd: %w", p.User, err)
 	}
 	used, use := t.usedBy(p.Name(), v.Now())
 	err = v.writeNamed(ctx, &p, joiner, []kvstore.Condition{used, {Key: PeerKey(p.Name()), Revision: old.revision}}, use)
@@ -254,7 +254,7 @@ func (v *server) admit(ctx context.Context, access Administrator, t presented, j
 	v.forgetUsedBy(after, p.Name(), t.ID)
 	if replaces {
 		if err := access.Revoke(after, old.User); err != nil {
-			v.Log.Error("A user of an earlier connection is left in the own store; remove it with etcdctl", "user", old.User, "error", err)
+			v.Log.Error("failed to remove the etcd user of an earlier connection; remove it with etcdctl", "user", old.User, "error", err)
 		}
 	}
 	return cert, nil
@@ -269,8 +269,8 @@ func (v *server) joinFailed(ctx context.Context, req *JoinRequest, cluster strin
 		return refuse(codes.FailedPrecondition, Refusal_CONFLICT, "%s", plain(unnamed.Error()))
 	}
 	if errors.Is(err, kvstore.ErrUnsafe) {
-		v.Log.Error("Cannot let another cluster in", "cluster", cluster, "error", err)
-		return refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "it can let nobody in before its etcd is updated: %s", plain(err.Error()))
+		v.Log.Error("cannot admit another cluster", "cluster", cluster, "error", err)
+		return refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "it cannot accept peers until its etcd is upgraded: %s", plain(err.Error()))
 	}
 	if !errors.Is(err, kvstore.ErrConflict) {
 		return v.ownStoreFailed(err)
@@ -278,5 +278,5 @@ func (v *server) joinFailed(ctx context.Context, req *JoinRequest, cluster strin
 	if _, err := v.present(ctx, req.GetToken(), cluster); err != nil {
 		return err
 	}
-	return refuse(codes.Aborted, Refusal_CONFLICT, "cluster %s is connected by another command at the same time; try again", cluster)
+	return refuse(codes.Aborted, Refusal_CONFLICT, "another command is connecting cluster %s; try again", cluster)
 }

@@ -180,7 +180,7 @@ type attempts struct {
 	failed map[netip.Prefix][]time.Time
 }
 
-var errTooMany = errors.New("too many tokens were refused that came from this address: wait a minute")
+var errTooMany = errors.New("too many rejected tokens from this address: wait a minute")
 
 // allowed returns errTooMany for a source that has failed too often.
 func (a *attempts) allowed(source netip.Prefix, now time.Time) error {

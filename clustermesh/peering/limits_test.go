@@ -147,11 +147,11 @@ func TestGuessing(t *testing.T) {
 	for range maxFailures {
 		c.token.Secret = newToken().Secret
 		_, err := c.ask(t.Context(), false)
-		wantError(t, err, "the token is not known here")
+		wantError(t, err, "unknown token")
 	}
 	c.token = right
 	_, err := c.ask(t.Context(), false)
-	wantError(t, err, "too many tokens were refused that came from this address: wait a minute")
+	wantError(t, err, "too many rejected tokens from this address: wait a minute")
 	west.clock.set(failuresWithin + time.Second)
 	if _, err := c.ask(t.Context(), false); err != nil {
 		t.Errorf("a minute later: %v", err)
@@ -185,7 +185,7 @@ func TestChecksForOthersAreBounded(t *testing.T) {
 	}
 	// The refusal is sent half a second before the deadline, which a busy machine
 	// can miss.
-	const busy = "it makes checks for others already; try again"
+	const busy = "it is busy running checks for other peers; try again"
 	err := ask(time.Second)
 	for until := time.Now().Add(30 * time.Second); err != nil && !strings.Contains(err.Error(), busy) && time.Now().Before(until); {
 		err = ask(time.Second)

@@ -53,7 +53,7 @@ func (s *Service) Relocate(ctx context.Context, name string) error {
 		return err
 	}
 	if err := errors.Join(checkStoreEndpoints(told.GetStoreEndpoints()), checkEndpoints(told.GetEndpoints())); err != nil {
-		return fmt.Errorf("where cluster %s says it is, is refused: %w", name, err)
+		return fmt.Errorf("cluster %s advertises invalid endpoints: %w", name, err)
 	}
 	who, err := pinOf(p.Peer)
 	if err != nil {
@@ -85,7 +85,7 @@ func (s *Service) Relocate(ctx context.Context, name string) error {
 	} else if err != nil {
 		return err
 	}
-	s.Log.Info("A peer has moved", "peer", name, "store", store, "api", api)
+	s.Log.Info("a peer's endpoints changed", "peer", name, "store", store, "api", api)
 	return nil
 }
 

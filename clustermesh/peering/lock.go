@@ -33,14 +33,14 @@ func (s *Service) lockConnecting(ctx context.Context) (*connectLock, error) {
 			return nil, busy(other, s.Now())
 		}
 	} else if !errors.Is(err, kvstore.ErrNotFound) {
-		return nil, fmt.Errorf("the own store cannot be read: %w", err)
+		return nil, fmt.Errorf("cannot read the local etcd: %w", err)
 	}
 	l := &connectLock{s, entry.Revision}
 	return l, l.refresh(ctx)
 }
 
 func busy(other connecting, now time.Time) error {
-	return fmt.Errorf("node %s runs a connect already, since %s: wait until it has ended", plain(other.Node), now.Sub(other.At).Abs().Round(time.Second))
+	return fmt.Errorf("node %s has been running a connect for %s: wait for it to finish", plain(other.Node), now.Sub(other.At).Abs().Round(time.Second))
 }
 
 // refresh takes the lock, or says that it is still needed.
@@ -48,17 +48,17 @@ func (l *connectLock) refresh(ctx context.Context) error {
 	value := encode(connecting{l.s.Self.Node, l.s.Now().UTC()})
 	err := l.s.Store.Txn(ctx, []kvstore.Condition{{Key: connectingKey, Revision: l.revision}}, []kvstore.Op{{Kind: kvstore.OpPut, Key: connectingKey, Value: value}})
 	if errors.Is(err, kvstore.ErrConflict) {
-		return errors.New("another connect has begun at the same time: wait until it has ended")
+		return errors.New("another connect started at the same time: wait for it to finish")
 	}
 	if err != nil {
-		return fmt.Errorf("the own store cannot be written: %w", err)
+		return fmt.Errorf("cannot write to the local etcd: %w", err)
 	}
 	entry, err := l.s.Store.Get(ctx, connectingKey)
 	if err != nil {
-		return fmt.Errorf("the own store cannot be read: %w", err)
+		return fmt.Errorf("cannot read the local etcd: %w", err)
 	}
 	if string(entry.Value) != string(value) {
-		return errors.New("another connect has begun at the same time: wait until it has ended")
+		return errors.New("another connect started at the same time: wait for it to finish")
 	}
 	l.revision = entry.Revision
 	return nil
@@ -69,6 +69,6 @@ func (l *connectLock) release(ctx context.Context) {
 	defer cancel()
 	err := l.s.Store.Txn(ctx, []kvstore.Condition{{Key: connectingKey, Revision: l.revision}}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: connectingKey}})
 	if err != nil && !errors.Is(err, kvstore.ErrConflict) {
-		l.s.Log.Warn("Could not say that a connect has ended; others have to wait", "for", joiningFor, "error", err)
+		l.s.Log.Warn("failed to release the connect lock; other connects must wait for it to expire", "for", joiningFor, "error", err)
 	}
 }

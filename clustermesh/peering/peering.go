@@ -147,6 +147,8 @@ type Event struct {
 	Check *Check        `json:"check,omitempty"`
 	Text  string        `json:"text,omitempty"`
 	At    time.Duration `json:"at"` // time since Connect started
+	// Notice marks a Text that even a summary should show.
+	Notice bool `json:"notice,omitempty"`
 }
 
 // Report is an agent's view of a peer connection, sent to the peer for display.

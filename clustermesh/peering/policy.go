@@ -31,7 +31,7 @@ func (s *Service) AskPolicy(ctx context.Context, peer Peer, question []byte) (an
 		return err
 	})
 	if older {
-		err = fmt.Errorf("cluster %s runs a release without policies: %w", peer.Name(), errors.ErrUnsupported)
+		err = fmt.Errorf("cluster %s runs a release without policy support: %w", peer.Name(), errors.ErrUnsupported)
 	}
 	return answer, err
 }

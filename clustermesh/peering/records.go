@@ -47,7 +47,7 @@ func DecodePeer(key string, value []byte) (Peer, error) {
 		err = checkPeer(p)
 	}
 	if err == nil && p.Name() != name {
-		err = fmt.Errorf("value is of cluster %s, but the key of another", p.Name())
+		err = fmt.Errorf("the value is for cluster %s, which does not match the key", p.Name())
 	}
 	if err != nil {
 		return Peer{}, fmt.Errorf("peer record %.100q: %w", name, err)
@@ -62,22 +62,22 @@ func checkPeer(p Peer) error {
 	switch p.State {
 	case Joining, Connected, Left:
 	default:
-		return fmt.Errorf("state %.40q is none of joining, connected and left", p.State)
+		return fmt.Errorf("state %.40q is not joining, connected or left", p.State)
 	}
 	if err := checkStoreEndpoints(p.StoreEndpoints); err != nil {
-		return fmt.Errorf("store: %w", err)
+		return fmt.Errorf("etcd: %w", err)
 	}
 	if err := checkEndpoints(p.Endpoints); err != nil {
 		return fmt.Errorf("API: %w", err)
 	}
 	if _, err := pki.ParseCert([]byte(p.Authority)); err != nil {
-		return fmt.Errorf("authority: %w", err)
+		return fmt.Errorf("CA: %w", err)
 	}
 	if _, err := (pki.Pair{Cert: []byte(p.Cert), Key: []byte(p.Key)}).TLS(); err != nil {
 		return fmt.Errorf("certificate: %w", err)
 	}
 	if cluster, ok := pki.ClusterOf(p.User); !ok || cluster != p.Name() {
-		return fmt.Errorf("user %.100q is not one of cluster %s", p.User, p.Name())
+		return fmt.Errorf("user %.100q does not belong to cluster %s", p.User, p.Name())
 	}
 	if p.Since.IsZero() || p.UserExpires.IsZero() {
 		return errors.New("since or userExpires is missing")
@@ -131,7 +131,7 @@ func decodeTokenRecord(key string, value []byte) (TokenRecord, error) {
 	switch {
 	case err != nil:
 	case key != tokenKey(r.ID) || checkID(r.ID) != nil:
-		err = errors.New("value is of another token than the key")
+		err = errors.New("the value's token does not match the key")
 	case len(r.Secret) != sha256.Size:
 		err = errors.New("the secret's hash is not SHA-256")
 	}

@@ -43,16 +43,16 @@ func TestPeerIsRefused(t *testing.T) {
 		want   string
 		change func(*Peer)
 	}{
-		{"of cluster north, but the key of another", func(p *Peer) { p.Cluster.Name = "north"; p.User = "peer-north-aaaaaaaa" }},
+		{"for cluster north, which does not match the key", func(p *Peer) { p.Cluster.Name = "north"; p.User = "peer-north-aaaaaaaa" }},
 		{"cluster ID is missing", func(p *Peer) { p.Cluster.ID = 0 }},
-		{"none of joining, connected and left", func(p *Peer) { p.State = "happy" }},
-		{"store: 0 endpoints", func(p *Peer) { p.StoreEndpoints = nil }},
-		{"store: endpoint", func(p *Peer) { p.StoreEndpoints = []string{"http://172.29.2.2:2379"} }},
+		{"not joining, connected or left", func(p *Peer) { p.State = "happy" }},
+		{"etcd: 0 endpoints", func(p *Peer) { p.StoreEndpoints = nil }},
+		{"etcd: endpoint", func(p *Peer) { p.StoreEndpoints = []string{"http://172.29.2.2:2379"} }},
 		{"API: endpoint", func(p *Peer) { p.Endpoints = []string{"https://172.29.2.2:7958"} }},
-		{"authority", func(p *Peer) { p.Authority = "" }},
+		{"CA: ", func(p *Peer) { p.Authority = "" }},
 		{"certificate", func(p *Peer) { p.Key = samplePeer(t).Key }},
-		{"is not one of cluster west", func(p *Peer) { p.User = "agent" }},
-		{"is not one of cluster west", func(p *Peer) { p.User = "peer-north-aaaaaaaa" }},
+		{"does not belong to cluster west", func(p *Peer) { p.User = "agent" }},
+		{"does not belong to cluster west", func(p *Peer) { p.User = "peer-north-aaaaaaaa" }},
 		{"since or userExpires is missing", func(p *Peer) { p.Since = time.Time{} }},
 	} {
 		p := samplePeer(t)

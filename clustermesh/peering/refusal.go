@@ -40,9 +40,9 @@ type remoteError struct {
 func (e *remoteError) Error() string {
 	switch e.code {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled:
-		return fmt.Sprintf("cluster %s does not answer: %s", e.cluster, e.message)
+		return fmt.Sprintf("cluster %s is not responding: %s", e.cluster, e.message)
 	case codes.Unimplemented:
-		return fmt.Sprintf("cluster %s does not know the request, its Causeway is older or newer: %s", e.cluster, e.message)
+		return fmt.Sprintf("cluster %s runs a Causeway version that does not support this request: %s", e.cluster, e.message)
 	}
 	return fmt.Sprintf("cluster %s: %s", e.cluster, e.message)
 }

@@ -44,12 +44,12 @@ func TestConnectRefused(t *testing.T) {
 		want        []string
 	}{
 		{"malformed", "hello", []string{"not a token"}},
-		{"cut", deleted[:len(deleted)-3], []string{"cut or mistyped"}},
+		{"cut", deleted[:len(deleted)-3], []string{"truncated or mistyped"}},
 		{"of this cluster", east.token(TokenOptions{}), []string{"the token is of this very cluster, east"}},
-		{"of another mesh", prod.token(TokenOptions{}), []string{"mesh prod", "this cluster is of mesh causeway"}},
-		{"of a namesake", namesake.token(TokenOptions{}), []string{"both clusters are called east"}},
-		{"deleted", deleted, []string{"the token is not known here", "create a new one"}},
-		{"with another secret", wrong.String(), []string{"the token is not known here"}},
+		{"of another mesh", prod.token(TokenOptions{}), []string{"mesh prod", "this cluster is in mesh causeway"}},
+		{"of a namesake", namesake.token(TokenOptions{}), []string{"both clusters are named east"}},
+		{"deleted", deleted, []string{"unknown token", "create a new one"}},
+		{"with another secret", wrong.String(), []string{"unknown token"}},
 		{"of a cluster that is not there", elsewhere.String(), []string{"cluster north cannot be reached", "certificate"}},
 	} {
 		e, err := east.connect(tc.token, ConnectOptions{})
@@ -61,7 +61,7 @@ func TestConnectRefused(t *testing.T) {
 	for _, c := range []*cluster{east, west, prod, namesake} {
 		c.empty()
 	}
-	if log := west.logged(); strings.Count(log, "Refused a token") != 2 || !strings.Contains(log, wrong.ID) {
+	if log := west.logged(); strings.Count(log, "rejected a token") != 2 || !strings.Contains(log, wrong.ID) {
 		t.Errorf("refused tokens are logged as\n%s", log)
 	}
 }
@@ -75,15 +75,15 @@ func TestExpiredToken(t *testing.T) {
 	}
 	both(2 * time.Minute)
 	e, err := east.connect(text, ConnectOptions{})
-	wantError(t, err, "the token has expired 1m", "create a new one")
-	if !strings.Contains(e.String(), "by this node's clock the token has expired 1m") {
+	wantError(t, err, "the token expired 1m", "create a new one")
+	if !strings.Contains(e.String(), "ago according to this node's clock") {
 		t.Errorf("not told beforehand:\n%s", e)
 	}
 	// By the issuer's clock it is good, so the joiner's is wrong.
 	west.clock.set(0)
 	e, err = east.connect(text, ConnectOptions{})
-	wantError(t, err, "clock", "behind this node's", "set the clocks, e.g. with NTP")
-	if !strings.Contains(e.String(), "by this node's clock the token has expired") {
+	wantError(t, err, "clock", "behind this node's", "synchronize them, for example with NTP")
+	if !strings.Contains(e.String(), "ago according to this node's clock") {
 		t.Errorf("not told beforehand:\n%s", e)
 	}
 	both(0)
@@ -97,9 +97,9 @@ func TestCreateTokenRefuses(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	for _, ttl := range []time.Duration{time.Second, 25 * time.Hour, -time.Minute} {
 		_, err := west.CreateToken(t.Context(), TokenOptions{TTL: ttl})
-		wantError(t, err, "choose a time from 10s to 24h")
+		wantError(t, err, "must be between 10s and 24h")
 	}
-	wantError(t, west.DeleteToken(t.Context(), "nothing"), "no token's ID")
+	wantError(t, west.DeleteToken(t.Context(), "nothing"), "not a token ID")
 	wantError(t, west.DeleteToken(t.Context(), newToken().ID), "there is no token")
 	west.Endpoints = func() []string { return nil }
 	_, err := west.CreateToken(t.Context(), TokenOptions{})
@@ -156,8 +156,8 @@ func TestManInTheMiddle(t *testing.T) {
 	must(t, err)
 	token.Endpoints = []string{listener.Addr().String()}
 	e, err := east.connect(token.String(), ConnectOptions{})
-	wantError(t, err, "the authority at "+listener.Addr().String()+" has fingerprint "+mallory.Fingerprint().String(),
-		"the token names "+west.authority.Fingerprint().String(), "somebody is in between, or cluster west has got a new authority since; nothing was sent")
+	wantError(t, err, "the CA at "+listener.Addr().String()+" has fingerprint "+mallory.Fingerprint().String(),
+		"the token specifies "+west.authority.Fingerprint().String(), "the connection is intercepted, or cluster west has a new CA; nothing was sent")
 	if !strings.Contains(e.String(), "TLS and chain east→west "+listener.Addr().String()+"/tcp failed") {
 		t.Errorf("the check is not shown:\n%s", e)
 	}
@@ -211,7 +211,7 @@ func TestReplay(t *testing.T) {
 	must(t, err)
 	users := west.readers()
 	_, err = c.link.Join(t.Context(), req)
-	if status.Code(err) != codes.PermissionDenied || !strings.Contains(status.Convert(err).Message(), "the token was used by cluster east at ") {
+	if status.Code(err) != codes.PermissionDenied || !strings.Contains(status.Convert(err).Message(), "the token was already used by cluster east at ") {
 		t.Errorf("the same request again: %v", err)
 	}
 	if !slices.Equal(west.readers(), users) {
@@ -265,19 +265,19 @@ func TestJoinRefuses(t *testing.T) {
 		change func(*JoinRequest)
 		want   string
 	}{
-		"signed by another authority": {func(r *JoinRequest) { r.Certificate = sign(stranger, c.request, pki.PeerUser("west")) }, "not signed by the authority that came with it"},
-		"for another key":             {func(r *JoinRequest) { r.Certificate = sign(east.authority, other, pki.PeerUser("west")) }, "another key than the one that was asked for"},
-		"for another user":            {func(r *JoinRequest) { r.Certificate = sign(east.authority, c.request, pki.PeerUser("north")) }, "no user of cluster west"},
-		"no certificate":              {func(r *JoinRequest) { r.Certificate = []byte("x") }, "is refused"},
-		"no request":                  {func(r *JoinRequest) { r.Request = []byte("x") }, "request for a certificate is refused"},
-		"a leaf as the authority":     {func(r *JoinRequest) { r.Joiner.Authority = r.Certificate }, "is not an authority's"},
+		"signed by another authority": {func(r *JoinRequest) { r.Certificate = sign(stranger, c.request, pki.PeerUser("west")) }, "not signed by the accompanying CA"},
+		"for another key":             {func(r *JoinRequest) { r.Certificate = sign(east.authority, other, pki.PeerUser("west")) }, "does not match the requested key"},
+		"for another user":            {func(r *JoinRequest) { r.Certificate = sign(east.authority, c.request, pki.PeerUser("north")) }, "not a user of cluster west"},
+		"no certificate":              {func(r *JoinRequest) { r.Certificate = []byte("x") }, "is invalid"},
+		"no request":                  {func(r *JoinRequest) { r.Request = []byte("x") }, "CSR was rejected"},
+		"a leaf as the authority":     {func(r *JoinRequest) { r.Joiner.Authority = r.Certificate }, "is not a CA certificate"},
 		"another mesh":                {func(r *JoinRequest) { r.Joiner.Mesh = "prod" }, "of mesh prod"},
 		"west's ranges":               {func(r *JoinRequest) { r.Joiner.Cluster.PodCidrs = []string{"10.2.0.0/16"} }, "overlap"},
 		"another protocol":            {func(r *JoinRequest) { r.Joiner.Protocol = 2 }, "update Causeway in west"},
 		"no name":                     {func(r *JoinRequest) { r.Joiner.Cluster.Name = "../x" }, "DNS label"},
 		"no endpoints":                {func(r *JoinRequest) { r.Joiner.Endpoints = nil }, "0 endpoints"},
 		"no side":                     {func(r *JoinRequest) { r.Joiner = nil }, "version 0"},
-		"no token":                    {func(r *JoinRequest) { r.Token = nil }, "token is not known"},
+		"no token":                    {func(r *JoinRequest) { r.Token = nil }, "unknown token"},
 	} {
 		req := &JoinRequest{Token: good.Token, Joiner: c.own.message(), Certificate: good.Certificate, Request: good.Request}
 		tc.change(req)
@@ -314,7 +314,7 @@ func TestKeysThatNobodyAgreedOnStay(t *testing.T) {
 	for _, begun := range []*cluster{west, east} {
 		begun.ringAt = 0
 		_, err := east.connect(token, ConnectOptions{})
-		wantError(t, err, "has not learnt from its cluster's store yet which gossip keys")
+		wantError(t, err, "has not read the cluster's gossip keys from etcd yet")
 		begun.ringAt = 1
 	}
 	east.empty()
@@ -360,7 +360,7 @@ func TestStoreMustBeReachable(t *testing.T) {
 			}
 			continue
 		}
-		wantError(t, err, tc.want, "nothing listens there")
+		wantError(t, err, tc.want, "nothing is listening")
 		if text := e.String(); !strings.Contains(text, "/tcp failed") || !regexp.MustCompile("TLS and chain .* skipped").MatchString(text) {
 			t.Errorf("no check has failed, or none was skipped, in\n%s", text)
 		}
@@ -374,11 +374,11 @@ func TestOwnStoreAway(t *testing.T) {
 	text := west.token(TokenOptions{})
 	west.Store.(*kvstore.Memory).Disconnect()
 	_, err := east.connect(text, ConnectOptions{})
-	wantError(t, err, "cluster west does not answer: its own store does not answer; try again")
+	wantError(t, err, "cluster west is not responding: its etcd is unavailable; try again")
 	west.Store.(*kvstore.Memory).Reconnect()
 	east.Store.(*kvstore.Memory).Disconnect()
 	_, err = east.connect(text, ConnectOptions{})
-	wantError(t, err, "own store")
+	wantError(t, err, "local etcd")
 	east.Store.(*kvstore.Memory).Reconnect()
 	if _, err := east.connect(text, ConnectOptions{}); err != nil {
 		t.Fatal(err)
@@ -424,7 +424,7 @@ func TestNamesAreResolved(t *testing.T) {
 		t.Fatalf("%v\n%s", err, e)
 	}
 	for _, line := range []string{
-		"name resolution east→west no-such-host.invalid:7958/tcp failed", "the name is not known here",
+		"name resolution east→west no-such-host.invalid:7958/tcp failed", "the name does not resolve",
 		"TCP east→west no-such-host.invalid:7958/tcp skipped", "name resolution east→west localhost:" + port + "/tcp ok",
 	} {
 		if !strings.Contains(e.String(), line) {
@@ -438,9 +438,9 @@ func TestUnsafeStoreLetsNobodyIn(t *testing.T) {
 	unsafe := func(c *cluster) { c.noAdmin = fmt.Errorf("https://store: %w: update it", kvstore.ErrUnsafe) }
 	west, east := newCluster(t, "west", 2, unsafe), newCluster(t, "east", 1)
 	_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
-	wantError(t, err, "before its etcd is updated", "https://store", "update it")
+	wantError(t, err, "until its etcd is upgraded", "https://store", "update it")
 	_, err = west.connect(east.token(TokenOptions{}), ConnectOptions{})
-	wantError(t, err, "own store", "https://store", "update it")
+	wantError(t, err, "local etcd", "https://store", "update it")
 	east.empty()
 	west.empty()
 }

@@ -79,7 +79,7 @@ func (s *Service) renewDue(ctx context.Context) {
 		}
 		if cert, err := pki.ParseCert([]byte(p.Cert)); err == nil && pki.Due(cert, s.Now()) {
 			if err := s.Renew(ctx, p.Name()); err != nil {
-				s.Log.Warn("Could not renew this cluster's certificate at a peer", "peer", p.Name(), "until", cert.NotAfter, "error", err)
+				s.Log.Warn("failed to renew this cluster's certificate for a peer", "peer", p.Name(), "until", cert.NotAfter, "error", err)
 			}
 		}
 	}
@@ -104,7 +104,7 @@ func (s *Service) renew(ctx context.Context, name string) error {
 		return err
 	}
 	if !found {
-		return fmt.Errorf("there is no peer %s: clustermesh peers shows those that there are", name)
+		return fmt.Errorf("unknown peer %s: see clustermesh peers", name)
 	}
 	request, key, err := pki.NewRequest()
 	if err != nil {
@@ -120,7 +120,7 @@ func (s *Service) renew(ctx context.Context, name string) error {
 	}
 	pair, err := p.renewed(answer.GetCertificate(), key, s.Self.Cluster, s.Now())
 	if err != nil {
-		return fmt.Errorf("the new certificate of cluster %s is refused: %w", name, err)
+		return fmt.Errorf("the new certificate from cluster %s is invalid: %w", name, err)
 	}
 	p.Cert, p.Key = string(pair.Cert), string(pair.Key)
 	if err := s.swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
@@ -128,7 +128,7 @@ func (s *Service) renew(ctx context.Context, name string) error {
 	} else if err != nil {
 		return err
 	}
-	s.Log.Info("Renewed this cluster's certificate at a peer", "peer", name)
+	s.Log.Info("renewed this cluster's certificate for a peer", "peer", name)
 	return nil
 }
 

@@ -45,7 +45,7 @@ func TestRenew(t *testing.T) {
 	if problems := east.Problems(); len(problems) != 1 || !strings.HasPrefix(problems[0], "peer west: ") {
 		t.Errorf("problems %q", problems)
 	}
-	wantError(t, east.Renew(t.Context(), "north"), "there is no peer north")
+	wantError(t, east.Renew(t.Context(), "north"), "unknown peer north")
 	west.comeBack()
 	must(t, east.Renew(t.Context(), "west"))
 	if problems := east.Problems(); len(problems) != 1 { // north's
@@ -88,7 +88,7 @@ func TestServingCertificate(t *testing.T) {
 		return err == nil && got.Fingerprint() == authority.Fingerprint()
 	})
 	_, err = east.Ask(t.Context(), east.peer("west"))
-	wantError(t, err, "has fingerprint "+authority.Fingerprint().String(), "the record names ", "cluster west has got a new authority since")
+	wantError(t, err, "has fingerprint "+authority.Fingerprint().String(), "the record specifies ", "cluster west has a new CA")
 	if errors.Is(err, ErrLeft) {
 		t.Error("taken for a peer that has left")
 	}
@@ -107,11 +107,11 @@ func TestRenewedIsChecked(t *testing.T) {
 	must(t, err)
 	stranger := mustGet[*pki.Authority](t)(pki.NewAuthority("west", time.Now()))
 	for want, cert := range map[string][]byte{
-		"instead of " + user:          issue(authority, "peer-east-bbbbbbbb").Cert,
-		"no user of cluster east":     issue(authority, "peer-north-aaaaaaaa").Cert,
-		"not signed by the authority": issue(stranger, user).Cert,
-		"does not match":              first.Cert,
-		"certificate":                 nil,
+		"instead of " + user:                issue(authority, "peer-east-bbbbbbbb").Cert,
+		"not a user of cluster east":        issue(authority, "peer-north-aaaaaaaa").Cert,
+		"not signed by the accompanying CA": issue(stranger, user).Cert,
+		"does not match":                    first.Cert,
+		"certificate":                       nil,
 	} {
 		_, err := p.renewed(cert, good.Key, "east", time.Now())
 		wantError(t, err, want)

@@ -15,11 +15,11 @@ func (s *Service) Restore(ctx context.Context, peers []Peer) error {
 		for _, p := range peers {
 			if p.State != Left {
 				if err := access.GrantRead(ctx, p.User, kvstore.Prefix); err != nil {
-					return fmt.Errorf("make user %s again in the own store: %w", p.User, err)
+					return fmt.Errorf("recreate user %s in the local etcd: %w", p.User, err)
 				}
 			}
 			if err := s.Store.Create(ctx, PeerKey(p.Name()), EncodePeer(p)); err != nil && !errors.Is(err, kvstore.ErrConflict) {
-				return fmt.Errorf("write the record of peer %s again: %w", p.Name(), err)
+				return fmt.Errorf("restore the record of peer %s: %w", p.Name(), err)
 			}
 		}
 		return nil

@@ -50,14 +50,14 @@ func remoteAddr(ctx context.Context) net.Addr {
 
 // ownStoreFailed is for requests that this cluster cannot answer, whoever asks. What is in the store is not the peer's business.
 func (s *Service) ownStoreFailed(err error) error {
-	s.Log.Warn("Could not answer a peer", "error", err)
+	s.Log.Warn("failed to handle a peer's request", "error", err)
 	if errors.Is(err, errNoRing) {
 		return refuse(codes.Unavailable, Refusal_UNKNOWN, "%s", errNoRing)
 	}
 	if errors.Is(err, kvstore.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
-		return refuse(codes.Unavailable, Refusal_UNKNOWN, "its own store does not answer; try again")
+		return refuse(codes.Unavailable, Refusal_UNKNOWN, "its etcd is unavailable; try again")
 	}
-	return refuse(codes.Internal, Refusal_UNKNOWN, "it could not do that; its agent's log has the reason")
+	return refuse(codes.Internal, Refusal_UNKNOWN, "internal error; see its agent's log")
 }
 
 // stored is a record with its revision, for compare-and-swap.
@@ -98,9 +98,9 @@ func (v *server) caller(ctx context.Context) (stored, error) {
 		}
 	}
 	if user == "" {
-		return stored{}, refuse(codes.Unauthenticated, Refusal_UNKNOWN, "the request needs a certificate that cluster %s has signed", v.Self.Cluster)
+		return stored{}, refuse(codes.Unauthenticated, Refusal_UNKNOWN, "the request requires a certificate signed by cluster %s", v.Self.Cluster)
 	}
-	left := refuse(codes.PermissionDenied, Refusal_LEFT, "it is not connected with this cluster any more: disconnect it here too, or connect it anew with a token")
+	left := refuse(codes.PermissionDenied, Refusal_LEFT, "it is no longer connected to this cluster: disconnect it here too, or reconnect with a new token")
 	cluster, ok := pki.ClusterOf(user)
 	if !ok {
 		return stored{}, left
@@ -118,7 +118,7 @@ func (v *server) caller(ctx context.Context) (stored, error) {
 		return stored{}, v.ownStoreFailed(err)
 	}
 	if !found && v.Follows != nil && v.Follows(cluster, user) {
-		return stored{}, refuse(codes.Unavailable, Refusal_UNKNOWN, "its own store has no record of this cluster at the moment; try again")
+		return stored{}, refuse(codes.Unavailable, Refusal_UNKNOWN, "its etcd currently has no record of this cluster; try again")
 	}
 	if !found || p.User != user || p.State == Left {
 		return stored{}, left
@@ -167,7 +167,7 @@ func (v *server) Verify(req *VerifyRequest, stream grpc.ServerStreamingServer[Ve
 	case v.verifying <- struct{}{}:
 		defer func() { <-v.verifying }()
 	case <-ctx.Done():
-		return refuse(codes.ResourceExhausted, Refusal_UNKNOWN, "it makes checks for others already; try again")
+		return refuse(codes.ResourceExhausted, Refusal_UNKNOWN, "it is busy running checks for other peers; try again")
 	}
 	var sending sync.Mutex // a stream takes one message at a time
 	failed := v.Service.Verify(ctx, p.Peer, req.GetWait(), func(c Check) {
@@ -209,7 +209,7 @@ func (v *server) Renew(ctx context.Context, req *RenewRequest) (*RenewResponse, 
 	}
 	cert, err := authority.Sign(req.GetRequest(), pki.Request{User: p.User}, v.Now())
 	if err != nil {
-		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "the request for a certificate is refused: %s", err)
+		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "the CSR was rejected: %s", err)
 	}
 	leaf, err := pki.ParseCert(cert)
 	if err != nil {
@@ -243,7 +243,7 @@ func (s *Service) left(ctx context.Context, p stored) error {
 	if err := s.revoke(ctx, p.User); err != nil {
 		return err
 	}
-	s.Log.Info("A peer has left", "cluster", p.Name())
+	s.Log.Info("a peer disconnected", "cluster", p.Name())
 	if p.State == Joining {
 		key := PeerKey(p.Name())
 		return s.Store.Txn(ctx, []kvstore.Condition{{Key: key, Revision: p.revision}}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: key}})
@@ -260,7 +260,7 @@ func (s *Service) administer(ctx context.Context, do func(Administrator) error) 
 	}
 	access, err := s.Administer(ctx, authority)
 	if err != nil {
-		return fmt.Errorf("administer the own store: %w", err)
+		return fmt.Errorf("administer the local etcd: %w", err)
 	}
 	defer access.Close()
 	return do(access)
@@ -269,7 +269,7 @@ func (s *Service) administer(ctx context.Context, do func(Administrator) error) 
 func (s *Service) revoke(ctx context.Context, user string) error {
 	return s.administer(ctx, func(a Administrator) error {
 		if err := a.Revoke(ctx, user); err != nil {
-			return fmt.Errorf("revoke user %s in the own store: %w", user, err)
+			return fmt.Errorf("revoke user %s in the local etcd: %w", user, err)
 		}
 		return nil
 	})

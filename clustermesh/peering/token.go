@@ -79,7 +79,7 @@ var idEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadd
 func checkID(id string) error {
 	raw, err := idEncoding.DecodeString(id)
 	if err != nil || len(raw) != idSize || idEncoding.EncodeToString(raw) != id {
-		return fmt.Errorf("%.40q is no token's ID: clustermesh token list shows them", id)
+		return fmt.Errorf("%.40q is not a token ID: see clustermesh token list", id)
 	}
 	return nil
 }
@@ -105,10 +105,10 @@ func (t Token) LogValue() slog.Value {
 
 // Errors of ParseToken; none shows any part of the text.
 var (
-	errNoToken  = fmt.Errorf("this is not a token: one is a single line that begins with %q, as clustermesh token create prints it", TokenPrefix)
-	errNewToken = errors.New("the token is of a newer version than this program: update Causeway here, or create a token with the version that runs here")
-	errBroken   = errors.New("the token is cut or mistyped, its checksum does not match: copy the whole line again")
-	errWrapped  = errors.New("the token is broken up by white space: paste it as one line")
+	errNoToken  = fmt.Errorf("not a token: expected a single line that begins with %q, as printed by clustermesh token create", TokenPrefix)
+	errNewToken = errors.New("the token is from a newer Causeway version: upgrade this cluster, or create a token with this version")
+	errBroken   = errors.New("the token is truncated or mistyped (checksum mismatch): copy the whole line again")
+	errWrapped  = errors.New("the token contains whitespace: paste it as one line")
 )
 
 var tokenVersion = regexp.MustCompile(`^cm[0-9]{1,3}\.`)
@@ -123,7 +123,7 @@ func ParseToken(text string) (Token, error) {
 	case !ours:
 		return Token{}, errNoToken
 	case len(text) > maxToken:
-		return Token{}, fmt.Errorf("the token has %d characters, more than the %d that one has at most: copy the line of clustermesh token create, and nothing else", len(text), maxToken)
+		return Token{}, fmt.Errorf("the token has %d characters, but the maximum is %d: copy only the line printed by clustermesh token create", len(text), maxToken)
 	case strings.ContainsAny(payload, " \t\r\n\v\f"):
 		return Token{}, errWrapped
 	}
@@ -137,10 +137,10 @@ func ParseToken(text string) (Token, error) {
 	}
 	t, err := decodeToken(body)
 	if err != nil {
-		return Token{}, fmt.Errorf("the token was not made by Causeway: %w", err)
+		return Token{}, fmt.Errorf("the token was not created by Causeway: %w", err)
 	}
 	if t.String() != text {
-		return Token{}, errors.New("the token was not made by Causeway: it is encoded in another way")
+		return Token{}, errors.New("the token was not created by Causeway: non-canonical encoding")
 	}
 	return t, nil
 }
@@ -148,10 +148,10 @@ func ParseToken(text string) (Token, error) {
 func decodeToken(body []byte) (Token, error) {
 	var e encodedToken
 	if err := tokenDecoding.Unmarshal(body, &e); err != nil {
-		return Token{}, errors.New("it does not hold what a token does") // CBOR's own errors may quote
+		return Token{}, errors.New("invalid contents") // CBOR's own errors may quote
 	}
 	if len(e.ID) != idSize || len(e.Secret) != secretSize || len(e.Authority) != len(pki.Fingerprint{}) {
-		return Token{}, errors.New("its ID, secret or fingerprint has a wrong length")
+		return Token{}, errors.New("its ID, secret or fingerprint has the wrong length")
 	}
 	if err := lb.CheckName("cluster", e.Cluster); err != nil {
 		return Token{}, err
@@ -167,7 +167,7 @@ func decodeToken(body []byte) (Token, error) {
 		Authority: pki.Fingerprint(e.Authority), Expires: time.Unix(e.Expires, 0).UTC(),
 	}
 	if year := t.Expires.Year(); year < 2000 || year >= 3000 {
-		return Token{}, errors.New("the time that it expires at is not plausible")
+		return Token{}, errors.New("its expiry time is invalid")
 	}
 	return t, nil
 }

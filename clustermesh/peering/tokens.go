@@ -40,7 +40,7 @@ func (s *Service) CreateToken(ctx context.Context, o TokenOptions) (Token, error
 		o.TTL = DefaultTTL
 	}
 	if o.TTL < minTTL || o.TTL > maxTTL {
-		return Token{}, fmt.Errorf("a token for %s: choose a time from %s to %s", o.TTL, minTTL, maxTTL)
+		return Token{}, fmt.Errorf("invalid token TTL %s: must be between %s and %s", o.TTL, minTTL, maxTTL)
 	}
 	return s.makeToken(ctx, o, "")
 }
@@ -59,14 +59,14 @@ func (s *Service) makeToken(ctx context.Context, o TokenOptions, only string) (T
 	t.Expires = now.Add(o.TTL).Truncate(time.Second).UTC()
 	t.Endpoints = s.ownEndpoints()
 	if _, err := ParseToken(t.String()); err != nil {
-		return Token{}, fmt.Errorf("make a token: %w: set peering.endpoints to where other clusters reach this one", err)
+		return Token{}, fmt.Errorf("create a token: %w: set peering.endpoints to addresses that other clusters can reach", err)
 	}
 	record := recordOf(t)
 	record.Created, record.Node, record.Isolated, record.For = now.UTC(), s.Self.Node, o.Isolated, only
 	if err := s.Store.Create(ctx, tokenKey(t.ID), encodeTokenRecord(record)); err != nil {
 		return Token{}, fmt.Errorf("write the token's record: %w", err)
 	}
-	s.Log.Info("Made a token", "token", t, "expires", t.Expires, "for", only)
+	s.Log.Info("created a token", "token", t, "expires", t.Expires, "for", only)
 	return t, nil
 }
 
@@ -90,14 +90,14 @@ func (s *Service) forgetTokens(ctx context.Context) error {
 			continue
 		}
 		if err != nil {
-			s.Log.Warn("Deleted a token's record that cannot be read", "key", e.Key, "error", err)
+			s.Log.Warn("deleted an unreadable token record", "key", e.Key, "error", err)
 		}
 		if err := s.Store.Delete(ctx, e.Key); err != nil {
 			return fmt.Errorf("delete an old token: %w", err)
 		}
 	}
 	if left >= maxTokens {
-		return fmt.Errorf("there are %d tokens already: delete some with clustermesh token delete, or wait until they expire", left)
+		return fmt.Errorf("there are already %d tokens: delete some with clustermesh token delete, or wait for them to expire", left)
 	}
 	return nil
 }
@@ -112,7 +112,7 @@ func (s *Service) forgetUsedBy(ctx context.Context, cluster, newest string) {
 		}
 	}
 	if err != nil {
-		s.Log.Debug("Records of old tokens stay until they expire", "cluster", cluster, "error", err)
+		s.Log.Debug("failed to delete old token records; they will expire", "cluster", cluster, "error", err)
 	}
 }
 
@@ -134,7 +134,7 @@ func (s *Service) Tokens(ctx context.Context) (records []TokenRecord, err error)
 	for _, e := range entries {
 		r, err := decodeTokenRecord(e.Key, e.Value)
 		if err != nil {
-			s.Log.Warn("A token's record cannot be read", "key", e.Key, "error", err)
+			s.Log.Warn("cannot read a token record", "key", e.Key, "error", err)
 			continue
 		}
 		if s.Now().Before(r.forgotten()) {
@@ -145,14 +145,17 @@ func (s *Service) Tokens(ctx context.Context) (records []TokenRecord, err error)
 	return records, nil
 }
 
-// DeleteToken revokes a token.
+// ErrNoToken means that the token does not exist. Older CLIs match on its text.
+var ErrNoToken = errors.New("there is no token")
+
+// DeleteToken revokes a token, or returns [ErrNoToken].
 func (s *Service) DeleteToken(ctx context.Context, id string) error {
 	if err := checkID(id); err != nil {
 		return err
 	}
 	_, err := s.Store.Get(ctx, tokenKey(id))
 	if errors.Is(err, kvstore.ErrNotFound) {
-		return fmt.Errorf("there is no token %s: clustermesh token list shows those that there are", id)
+		return fmt.Errorf("%w %s: see clustermesh token list", ErrNoToken, id)
 	}
 	if err == nil {
 		err = s.Store.Delete(ctx, tokenKey(id))
@@ -181,19 +184,19 @@ func (s *Service) present(ctx context.Context, c *Credential, cluster string) (p
 		return presented{}, s.ownStoreFailed(err)
 	}
 	if wrong == "" && p.For != "" && p.For != cluster {
-		wrong = fmt.Sprintf("the token is for cluster %s alone", p.For)
+		wrong = fmt.Sprintf("the token is only valid for cluster %s", p.For)
 	}
 	if wrong == "" {
 		return p, nil
 	}
 	s.attempts.fail(source, s.Now())
-	s.Log.Warn("Refused a token", "id", plain(c.GetId()), "from", source, "why", wrong)
+	s.Log.Warn("rejected a token", "id", plain(c.GetId()), "from", source, "why", wrong)
 	return presented{}, refuse(codes.PermissionDenied, Refusal_TOKEN, "%s", wrong)
 }
 
 // findToken returns the record of a token, or what is wrong with it. The error is the own store's.
 func (s *Service) findToken(ctx context.Context, c *Credential) (p presented, wrong string, err error) {
-	const unknown = "the token is not known here: it was deleted, or another cluster has made it; create a new one"
+	const unknown = "unknown token: it was deleted, or created by another cluster; create a new one"
 	if checkID(c.GetId()) != nil || len(c.GetSecret()) != secretSize {
 		return p, unknown, nil
 	}
@@ -213,9 +216,9 @@ func (s *Service) findToken(ctx context.Context, c *Credential) (p presented, wr
 	case subtle.ConstantTimeCompare(sum[:], r.Secret) != 1:
 		return p, unknown, nil // who guesses IDs must not learn that he has found one
 	case r.UsedBy != "":
-		return p, fmt.Sprintf("the token was used by cluster %s at %s: it works only once, so create a new one", r.UsedBy, stamp(r.UsedAt)), nil
+		return p, fmt.Sprintf("the token was already used by cluster %s at %s: tokens are single-use, so create a new one", r.UsedBy, stamp(r.UsedAt)), nil
 	case !now.Before(r.Expires):
-		return p, fmt.Sprintf("the token has expired %s ago, at %s: create a new one", now.Sub(r.Expires).Round(time.Second), stamp(r.Expires)), nil
+		return p, fmt.Sprintf("the token expired %s ago, at %s: create a new one", now.Sub(r.Expires).Round(time.Second), stamp(r.Expires)), nil
 	}
 	return presented{r, entry.Revision}, "", nil
 }

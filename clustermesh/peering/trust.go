@@ -38,10 +38,10 @@ func (s *Service) Authority(ctx context.Context) (*pki.Authority, error) {
 	}
 	entry, err := s.Store.Get(ctx, AuthorityKey)
 	if errors.Is(err, kvstore.ErrNotFound) {
-		return nil, errors.New("the certificate authority is not in the own store: whoever starts the store brings it there, see clustermesh kvstore --help")
+		return nil, errors.New("the local etcd has no CA: it is stored when etcd is initialized, see clustermesh kvstore --help")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the certificate authority from the own store: %w", err)
+		return nil, fmt.Errorf("read the CA from the local etcd: %w", err)
 	}
 	return DecodeAuthority(entry.Value)
 }
@@ -55,7 +55,7 @@ func (s *Service) watchAuthority(ctx context.Context) error {
 			}
 			authority, err := DecodeAuthority(e.Value)
 			if err != nil {
-				s.Log.Error("The certificate authority in the own store cannot be read; the last one stays in use", "error", err)
+				s.Log.Error("cannot read the CA in the local etcd; using the previous one", "error", err)
 				continue
 			}
 			s.trust.mu.Lock()
@@ -72,7 +72,7 @@ func (s *Service) serverTLS(*tls.ClientHelloInfo) (*tls.Config, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.authority == nil {
-		return nil, errors.New("the own store has not been read yet, so there is no certificate to serve with")
+		return nil, errors.New("no server certificate yet: the local etcd has not synced")
 	}
 	if t.serving != nil && !pki.Due(t.leaf, s.Now()) {
 		return t.serving, nil
@@ -80,7 +80,7 @@ func (s *Service) serverTLS(*tls.ClientHelloInfo) (*tls.Config, error) {
 	name := serverName(s.Self.Cluster)
 	pair, err := t.authority.Issue(pki.Request{User: name, Server: true, Hosts: []string{name}, Validity: servingValidity}, s.Now())
 	if err != nil {
-		return nil, fmt.Errorf("make a certificate to serve the API with: %w", err)
+		return nil, fmt.Errorf("issue the peering API's server certificate: %w", err)
 	}
 	cert, err := pair.TLS()
 	if err != nil {
@@ -134,21 +134,21 @@ func (p pinned) tls(endpoint string, now func() time.Time) *tls.Config {
 }
 
 // errOther says that a server's authority is not the one that was named.
-var errOther = errors.New("another authority")
+var errOther = errors.New("CA mismatch")
 
 func (p pinned) verify(endpoint string, chain []*x509.Certificate, now time.Time) error {
 	if len(chain) < 2 {
-		return fmt.Errorf("%s showed no certificate with its authority: something else listens there, nothing was sent", endpoint)
+		return fmt.Errorf("%s did not present a certificate chain with a CA: another server is listening there; nothing was sent", endpoint)
 	}
 	authority := chain[len(chain)-1]
 	if got := pki.FingerprintOf(authority); got != p.authority {
-		return fmt.Errorf("%w: the authority at %s has fingerprint %s and the %s names %s: somebody is in between, or cluster %s has got a new authority since; nothing was sent",
+		return fmt.Errorf("%w: the CA at %s has fingerprint %s, but the %s specifies %s: the connection is intercepted, or cluster %s has a new CA; nothing was sent",
 			errOther, endpoint, got, p.by, p.authority, p.cluster)
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(authority)
 	if _, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, DNSName: serverName(p.cluster), CurrentTime: now}); err != nil {
-		return fmt.Errorf("the certificate at %s is signed by cluster %s, but not good: %w", endpoint, p.cluster, err)
+		return fmt.Errorf("the certificate at %s is signed by cluster %s but is invalid: %w", endpoint, p.cluster, err)
 	}
 	return nil
 }
@@ -157,7 +157,7 @@ func (p pinned) verify(endpoint string, chain []*x509.Certificate, now time.Time
 func pinOf(p Peer) (pinned, error) {
 	authority, err := pki.ParseCert([]byte(p.Authority))
 	if err != nil {
-		return pinned{}, fmt.Errorf("authority of peer %s: %w", p.Name(), err)
+		return pinned{}, fmt.Errorf("CA of peer %s: %w", p.Name(), err)
 	}
 	cert, err := pki.Pair{Cert: []byte(p.Cert), Key: []byte(p.Key)}.TLS()
 	if err != nil {
@@ -175,10 +175,10 @@ func checkSigned(cert []byte, authority *x509.Certificate, cluster string, now t
 	roots := x509.NewCertPool()
 	roots.AddCert(authority)
 	if _, err := leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}); err != nil {
-		return nil, fmt.Errorf("it is not signed by the authority that came with it: %w", err)
+		return nil, fmt.Errorf("it is not signed by the accompanying CA: %w", err)
 	}
 	if of, ok := pki.ClusterOf(leaf.Subject.CommonName); !ok || of != cluster {
-		return nil, fmt.Errorf("it is for %.80q, which is no user of cluster %s", leaf.Subject.CommonName, cluster)
+		return nil, fmt.Errorf("it is for %.80q, which is not a user of cluster %s", leaf.Subject.CommonName, cluster)
 	}
 	return leaf, nil
 }

@@ -42,14 +42,14 @@ func (m *Cluster) info() (c identity.ClusterInfo, err error) {
 	for _, text := range m.GetServiceCidrs() {
 		p, err := netip.ParsePrefix(text)
 		if err != nil {
-			return c, errors.New("a service CIDR is none")
+			return c, errors.New("invalid service CIDR")
 		}
 		c.ServiceCIDRs = append(c.ServiceCIDRs, p)
 	}
 	for _, text := range m.GetPodCidrs() {
 		p, err := netip.ParsePrefix(text)
 		if err != nil {
-			return c, errors.New("a pod CIDR is none")
+			return c, errors.New("invalid pod CIDR")
 		}
 		c.PodCIDRs = append(c.PodCIDRs, p)
 	}
@@ -67,7 +67,7 @@ func (m *Known) known() (k known, err error) {
 		return k, err
 	}
 	if len(m.GetAuthority()) != len(k.authority) {
-		return k, errors.New("the fingerprint of a peer's authority has a wrong length")
+		return k, errors.New("a peer's CA fingerprint has the wrong length")
 	}
 	copy(k.authority[:], m.GetAuthority())
 	switch k.state = State(m.GetState()); k.state {
@@ -102,18 +102,18 @@ func parseSide(m *Side) (s side, err error) {
 		return s, err
 	}
 	if err := checkStoreEndpoints(s.store); err != nil {
-		return s, fmt.Errorf("its store: %w", err)
+		return s, fmt.Errorf("its etcd: %w", err)
 	}
 	if err := checkEndpoints(s.endpoints); err != nil {
 		return s, fmt.Errorf("its API: %w", err)
 	}
 	authority, err := pki.ParseAuthorityCert(m.GetAuthority())
 	if err != nil {
-		return s, fmt.Errorf("its authority: %w", err)
+		return s, fmt.Errorf("its CA: %w", err)
 	}
 	s.authority, s.pem = pki.FingerprintOf(authority), certPEM(authority.Raw)
 	if len(m.GetPeers()) > maxPeers || len(s.requires) > identity.MaxCapabilities {
-		return s, errors.New("it has more peers or requirements than there can be")
+		return s, errors.New("it lists too many peers or requirements")
 	}
 	for i, capability := range s.requires {
 		s.requires[i] = plain(capability)
@@ -140,11 +140,11 @@ func ringOf(r gossip.Ring) []byte {
 // checkKeys refuses what are no gossip keys.
 func checkKeys(keys [][]byte) error {
 	if len(keys) == 0 || len(keys) > 8 {
-		return fmt.Errorf("it has sent %d gossip keys instead of 1 to 8", len(keys))
+		return fmt.Errorf("it sent %d gossip keys instead of 1 to 8", len(keys))
 	}
 	for _, key := range keys {
 		if len(key) != 32 || bytes.Count(key, []byte{0}) == len(key) {
-			return errors.New("a gossip key that it has sent is none")
+			return errors.New("it sent an invalid gossip key")
 		}
 	}
 	return nil

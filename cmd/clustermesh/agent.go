@@ -24,7 +24,7 @@ agent exits.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file == "" {
-				return usageError("no configuration given: name a file with --config FILE")
+				return usageError("no configuration file: specify one with --config FILE")
 			}
 			cfg, err := agent.LoadConfig(file)
 			if err != nil {
@@ -38,11 +38,11 @@ agent exits.`,
 				if err := cfg.CheckFiles(); err != nil {
 					return fmt.Errorf("%s: %w", file, err)
 				}
-				_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s: an agent can start with it, as node %s of cluster %s\n", file, cfg.Node.Name, cfg.Cluster.Name)
+				_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s: valid configuration for node %s of cluster %s\n", file, cfg.Node.Name, cfg.Cluster.Name)
 				return err
 			}
 			if err := setTimerSlack(agentTimerSlack); err != nil {
-				log.Warn("the agent takes more of a processor than it has to", "error", err)
+				log.Warn("failed to set timer slack; the agent will use more CPU", "error", err)
 			}
 			go followLoad(cmd.Context())
 			if cfg.Cluster.Chained && confDir != "" {

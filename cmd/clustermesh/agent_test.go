@@ -26,7 +26,7 @@ kvstore: {endpoints: ["https://172.29.1.2:2379"], caFile: DIR/ca, certFile: DIR/
 	for _, name := range []string{"ca", "cert", "key"} {
 		write(filepath.Join(dir, name), "")
 	}
-	if got := cli(t, nil, "agent", "--config", file, "--check"); got.code != exitOK || got.out != file+": an agent can start with it, as node node1 of cluster east\n" {
+	if got := cli(t, nil, "agent", "--config", file, "--check"); got.code != exitOK || got.out != file+": valid configuration for node node1 of cluster east\n" {
 		t.Errorf("got %+v", got)
 	}
 	write(file, strings.Replace(text, "10.1.1.0/24", "10.9.1.0/24", 1))

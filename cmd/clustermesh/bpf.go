@@ -71,7 +71,7 @@ func onlyFrom(sources string) string {
 	case "":
 		return ""
 	case lb.NewSources(nil):
-		return " (nobody)"
+		return " (none)"
 	}
 	first, more, several := strings.Cut(sources, ",")
 	if several {

@@ -46,7 +46,7 @@ Exit codes:
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file == "-" && e.terminal {
-				return usageError("--output - would write a compressed tar on the terminal: pipe it somewhere, or name a file")
+				return usageError("refusing to write a compressed archive to the terminal: pipe the output, or pass a file name to --output")
 			}
 			c, err := e.client(cmd)
 			if err != nil {
@@ -76,11 +76,11 @@ Exit codes:
 // bundleAll writes a file for each node of the cluster into a folder.
 func (e *env) bundleAll(cmd *cobra.Command, c *api.Client, folder string, force bool) error {
 	if folder == "-" {
-		return usageError("--all-nodes writes several files: name a folder with --output")
+		return usageError("--all-nodes writes several files: specify a directory with --output")
 	}
 	if folder != "" {
 		if err := os.MkdirAll(folder, 0o700); err != nil {
-			return fmt.Errorf("making the folder for the bundles: %w", err)
+			return fmt.Errorf("create the bundle directory: %w", err)
 		}
 	}
 	var saying sync.Mutex
@@ -135,9 +135,9 @@ func (e *env) bundle(ctx context.Context, c *api.Client, file string, force bool
 	})
 	switch {
 	case err != nil && ctx.Err() != nil:
-		return &exitError{exitInterrupted, errors.New("interrupted; no part of the bundle is left")}
+		return &exitError{exitInterrupted, errors.New("interrupted; the partial bundle was removed")}
 	case err != nil && count.w == nil:
-		return fmt.Errorf("making the file for the bundle: %w", err)
+		return fmt.Errorf("create the bundle file: %w", err)
 	case err != nil:
 		return err
 	}
@@ -152,11 +152,11 @@ func mayWrite(file string, force bool) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:
-		return fmt.Errorf("looking for the bundle's file: %w", err)
+		return fmt.Errorf("check the bundle file: %w", err)
 	case !there.Mode().IsRegular():
-		return fmt.Errorf("%s is there already and no file: name another one", file)
+		return fmt.Errorf("%s exists and is not a regular file: choose another name", file)
 	case !force:
-		return fmt.Errorf("%s is there already: name another file with --output, or overwrite it with --force", file)
+		return fmt.Errorf("%s already exists: choose another name with --output, or overwrite it with --force", file)
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ func TestBundleIsAPrivateFile(t *testing.T) {
 		t.Fatalf("got %v, %v", there, err)
 	}
 	onlyFiles(t, ".", name)
-	if got = cli(t, nil, "bundle", "--socket", a.socket); got.code != exitFailed || !strings.Contains(got.err, name+" is there already") {
+	if got = cli(t, nil, "bundle", "--socket", a.socket); got.code != exitFailed || !strings.Contains(got.err, name+" already exists") {
 		t.Errorf("got %+v", got)
 	}
 	a.answers["GET /v1/bundle"] = "another"
@@ -67,7 +67,7 @@ func TestBundleToStandardOutput(t *testing.T) {
 	var out, errs bytes.Buffer
 	e := testEnv(&out, &errs, nil)
 	e.terminal = true
-	if code := run(t.Context(), e, []string{"bundle", "--output", "-", "--socket", a.socket}); code != exitNotAsked || out.Len() > 0 || !strings.Contains(errs.String(), "on the terminal") {
+	if code := run(t.Context(), e, []string{"bundle", "--output", "-", "--socket", a.socket}); code != exitNotAsked || out.Len() > 0 || !strings.Contains(errs.String(), "to the terminal") {
 		t.Errorf("got code %d, stdout %q, stderr %q", code, out.String(), errs.String())
 	}
 }
@@ -83,7 +83,7 @@ func TestBundleThatFailsLeavesNothing(t *testing.T) {
 	}))
 	dir := t.TempDir()
 	file := filepath.Join(dir, "b.tar.gz")
-	if got := cli(t, nil, "bundle", "--output", file, "--socket", socket); got.code != exitFailed || !strings.Contains(got.err, "ended while it was sending the bundle") {
+	if got := cli(t, nil, "bundle", "--output", file, "--socket", socket); got.code != exitFailed || !strings.Contains(got.err, "stopped while sending the bundle") {
 		t.Errorf("got %+v", got)
 	}
 	onlyFiles(t, dir)
@@ -102,7 +102,7 @@ func TestBundleThatFailsLeavesNothing(t *testing.T) {
 		t.Errorf("got %q", text)
 	}
 	onlyFiles(t, dir, "b.tar.gz")
-	if got := cli(t, nil, "bundle", "--output", dir, "--force", "--socket", socket); got.code != exitFailed || !strings.Contains(got.err, "no file") {
+	if got := cli(t, nil, "bundle", "--output", dir, "--force", "--socket", socket); got.code != exitFailed || !strings.Contains(got.err, "not a regular file") {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -30,7 +30,7 @@ a --pki directory, or "clustermesh kvstore init".`,
 			cert, key := filepath.Join(dir, pki.FileAuthority+".crt"), filepath.Join(dir, pki.FileAuthority+".key")
 			for _, name := range []string{cert, key} {
 				if _, err := os.Lstat(name); !errors.Is(err, fs.ErrNotExist) {
-					return fmt.Errorf("%s is there already: name another directory with --out, or remove it if no cluster has it", name)
+					return fmt.Errorf("%s already exists: choose another directory with --out, or remove it if no cluster uses it", name)
 				}
 			}
 			authority, err := pki.NewAuthority(cluster, e.now())
@@ -43,7 +43,7 @@ a --pki directory, or "clustermesh kvstore init".`,
 			if err := pki.WriteFiles(cert, key, pki.Pair{Cert: authority.CertPEM(), Key: authority.KeyPEM()}); err != nil {
 				return err
 			}
-			e.printer().printf("ca.crt and ca.key of cluster %s are in %s, valid until %s\n", cluster, dir, minute(authority.Cert.NotAfter))
+			e.printer().printf("wrote ca.crt and ca.key for cluster %s to %s, valid until %s\n", cluster, dir, minute(authority.Cert.NotAfter))
 			return nil
 		},
 	}

@@ -23,7 +23,7 @@ func TestCertsAuthority(t *testing.T) {
 	if _, err := pki.ReadAuthority(filepath.Join(dir, "ca.crt"), filepath.Join(dir, "ca.key")); err != nil {
 		t.Error(err)
 	}
-	if code := run(t.Context(), e, args); code != exitFailed || !strings.Contains(errs.String(), "ca.crt is there already") {
+	if code := run(t.Context(), e, args); code != exitFailed || !strings.Contains(errs.String(), "ca.crt already exists") {
 		t.Errorf("again: exit code %d: %s", code, errs.String())
 	}
 }

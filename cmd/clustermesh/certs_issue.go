@@ -46,9 +46,9 @@ leaves this machine. Run the command again before the certificate expires.`,
 				return err
 			}
 			if err := atomicfile.Write(filepath.Join(dir, "ca.crt"), []byte(signed.CA), 0o644); err != nil {
-				return fmt.Errorf("writing the authority's certificate: %w", err)
+				return fmt.Errorf("write the CA certificate: %w", err)
 			}
-			e.printer().printf("client.crt, client.key and ca.crt are in %s, valid until %s\n", dir, minute(cert.NotAfter))
+			e.printer().printf("wrote client.crt, client.key and ca.crt to %s, valid until %s\n", dir, minute(cert.NotAfter))
 			return nil
 		},
 	}

@@ -70,6 +70,9 @@ func (a *fakeAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		io.WriteString(w, `{"error":"there is no such thing"}`)
 		return
 	}
+	if strings.HasPrefix(answer, `{"error":`) {
+		w.WriteHeader(http.StatusInternalServerError)
+	}
 	io.WriteString(w, answer)
 }
 
@@ -120,21 +123,21 @@ func TestStatus(t *testing.T) {
 	a := newFakeAgent(t, map[string]string{"GET /v1/status": statusOK})
 	got := cli(t, nil, "status", "--socket", a.socket)
 	want := `east/node1: ok
-  cluster ID 1, address 172.29.1.11, pods 10.1.1.0/24
-  data path tcx on causeway0, pod MTU 1450, 3 packets dropped
+  cluster ID 1, address 172.29.1.11, pod CIDR 10.1.1.0/24
+  datapath tcx on causeway0, pod MTU 1450, 3 packets dropped
   Kubernetes v1.34.10 at https://172.29.1.2:6443, connected
   version v1, up 3m
 
-STORE       ENDPOINTS                ENTRIES  REFUSED  RECONNECTS  HEARTBEAT  STATUS
-east (own)  https://172.29.1.2:2379  12       0        0           400ms ago  synced
-west        https://172.29.2.2:2379  0        1        2           none       away: dial tcp: refused
+ETCD          ENDPOINTS                ENTRIES  REJECTED  RECONNECTS  HEARTBEAT  STATUS
+east (local)  https://172.29.1.2:2379  12       0         0           400ms ago  synced
+west          https://172.29.2.2:2379  0        1         2           none       unavailable: dial tcp: refused
 
 TABLE      ROWS  PENDING  ERRORS
 addresses  20    1        0
 nodes      4     0        0
 
-REFUSED FROM  TIMES  LAST    KEY                      REASON
-west          1      1m ago  addresses/east/10.1.1.1  not west's\x1b[31m to say
+REJECTED FROM  TIMES  LAST    KEY                      REASON
+west           1      1m ago  addresses/east/10.1.1.1  not west's\x1b[31m to say
 `
 	if got.code != exitOK || got.err != "" || got.out != want {
 		t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, want)
@@ -268,8 +271,8 @@ func TestServiceListTellsClientsFromOutsideApart(t *testing.T) {
 	got := cli(t, nil, "service", "list", "--socket", a.socket)
 	want := `SERVICE       FRONTEND                            OWNER  DECLARED BY  AFFINITY  L7 BACKENDS  STATUS
 default/shop  172.29.1.11:30080/TCP               east   east         none      -  east 2    done
-default/shop  172.29.1.11:30080/TCP from outside  east   east         none      -  east 1    done
-default/shop  192.0.2.7:80/TCP from outside (only 10.0.0.0/8 +1)  east   east         none      -  east 1    done
+default/shop  172.29.1.11:30080/TCP external  east   east         none      -  east 1    done
+default/shop  192.0.2.7:80/TCP external (only 10.0.0.0/8 +1)  east   east         none      -  east 1    done
 `
 	if got.code != exitOK || fields(got.out) != fields(want) {
 		t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, want)
@@ -279,12 +282,12 @@ default/shop  192.0.2.7:80/TCP from outside (only 10.0.0.0/8 +1)  east   east   
 func TestBPFLBShowsWhoGetsConnections(t *testing.T) {
 	a := newFakeAgent(t, map[string]string{"GET /v1/bpf/lb": bpfLBAnswer})
 	got := cli(t, nil, "bpf", "lb", "list", "--socket", a.socket)
-	want := `FRONTEND                           SERVICE       LEVEL  AFFINITY  GROUP   SLOT  BACKEND            STATE               NODE        ENDPOINT
-100.64.64.1:80/TCP                 default/shop  L4     none      local   0     10.1.1.5:8080/TCP  active              east/node1  default/shop-1
-100.64.64.1:80/TCP                 default/shop  L4     none      remote  0     10.2.1.5:8080/TCP  quarantined         west/node1  default/shop-1
-100.64.64.2:80/TCP                 default/cart  L7     none      remote  0     10.2.1.6:8080/TCP  active (fail open)  west/node1  -
-100.64.64.3:80/TCP                 default/till  L4     none      -       -     none               -                   -           -
-192.0.2.7:80/TCP/outside (nobody)  default/till  L4     none      -       -     none               -                   -           -
+	want := `FRONTEND                         SERVICE       LEVEL  AFFINITY  GROUP   SLOT  BACKEND            STATE               NODE        ENDPOINT
+100.64.64.1:80/TCP               default/shop  L4     none      local   0     10.1.1.5:8080/TCP  active              east/node1  default/shop-1
+100.64.64.1:80/TCP               default/shop  L4     none      remote  0     10.2.1.5:8080/TCP  quarantined         west/node1  default/shop-1
+100.64.64.2:80/TCP               default/cart  L7     none      remote  0     10.2.1.6:8080/TCP  active (fail open)  west/node1  -
+100.64.64.3:80/TCP               default/till  L4     none      -       -     none               -                   -           -
+192.0.2.7:80/TCP/outside (none)  default/till  L4     none      -       -     none               -                   -           -
 `
 	if got.code != exitOK || got.out != want {
 		t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, want)
@@ -330,7 +333,7 @@ func TestWatchPrintsEachState(t *testing.T) {
 		t.Errorf("got %q, want %q", got.out, want)
 	}
 	// That the agent goes away ends it, with the reason.
-	if got.code != exitFailed || !strings.Contains(got.err, "ended the watch") {
+	if got.code != exitFailed || !strings.Contains(got.err, "closed the watch") {
 		t.Errorf("got code %d, stderr %q", got.code, got.err)
 	}
 	got = cli(t, nil, "identity", "list", "--watch", "--socket", a.socket)
@@ -395,7 +398,7 @@ func TestErrorsAreOneLineWithTheirCode(t *testing.T) {
 		{"service delete", exitNotAsked, "accepts 1 arg"},
 		{"service apply", exitNotAsked, "-f FILE"},
 		{"service apply -f /does/not/exist", exitFailed, "no such file"},
-		{"node list --socket x --node east/node1", exitNotAsked, "give one of them"},
+		{"node list --socket x --node east/node1", exitNotAsked, "mutually exclusive"},
 		{"node list --socket /does/not/exist", exitNotAsked, "no agent is running at /does/not/exist"},
 		{"node list --node east/node1 --dir /does/not", exitNotAsked, "no agent is running at /does/not/agent.sock"},
 		{"node list --node west/node1", exitNotAsked, `no node "west/node1"`},

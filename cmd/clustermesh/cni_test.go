@@ -39,7 +39,7 @@ func TestCNIPlugin(t *testing.T) {
 		if err == nil || !strings.Contains(out, `"code": 50`) || !strings.Contains(out, "it is the test's") || strings.Contains(out, "error:") {
 			t.Errorf("%s STATUS: %v\n%s", name, err, out)
 		}
-		if out, err := call(name, "", args...); err != nil || !strings.Contains(out, "connects pods to Causeway") {
+		if out, err := call(name, "", args...); err != nil || !strings.Contains(out, "is Causeway's CNI plugin") {
 			t.Errorf("%s: %v\n%s", name, err, out)
 		}
 	}

@@ -61,7 +61,7 @@ Exit codes:
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if timeout <= 0 {
-				return usageError("--timeout %s: it takes a few seconds, such as 60s", timeout)
+				return usageError("--timeout %s: must be positive, such as 60s", timeout)
 			}
 			if kube.wanted() {
 				return e.connectContexts(cmd, kube, args, req.Isolated, timeout, f)
@@ -78,6 +78,7 @@ Exit codes:
 		},
 	}
 	e.outputFlag(cmd, &f)
+	e.verboseFlag(cmd, "show every check")
 	kube.add(cmd)
 	cmd.Flags().BoolVar(&req.Isolated, "isolated", false, "connect only to that cluster, not to its peers")
 	cmd.Flags().DurationVar(&timeout, "timeout", time.Minute, "time to wait before rolling back")
@@ -91,7 +92,7 @@ func (e *env) tokenArgument(ctx context.Context, args []string) (string, error) 
 	}
 	if e.terminalIn {
 		if len(args) == 0 {
-			return "", usageError("no token given: make one in the other cluster with clustermesh token create, and give it as the argument or, after -, by standard input")
+			return "", usageError("no token specified: run clustermesh token create in the other cluster, then pass the token as an argument, or pass - to read it from stdin")
 		}
 		fmt.Fprint(e.err, "token: ")
 	}
@@ -106,15 +107,15 @@ func (e *env) tokenArgument(ctx context.Context, args []string) (string, error) 
 	}()
 	select {
 	case <-ctx.Done():
-		return "", &exitError{exitInterrupted, errors.New("interrupted; nothing was begun")}
+		return "", &exitError{exitInterrupted, errors.New("interrupted; nothing was changed")}
 	case l := <-read:
 		switch {
 		case l.text != "":
 			return l.text, nil
 		case l.err != nil && l.err != io.EOF:
-			return "", fmt.Errorf("reading the token from standard input: %w", l.err)
+			return "", fmt.Errorf("read the token from stdin: %w", l.err)
 		}
-		return "", usageError("no token on standard input: its first line has to be one, as clustermesh token create prints it")
+		return "", usageError("no token on stdin: the first line must be the output of clustermesh token create")
 	}
 }
 
@@ -123,20 +124,26 @@ func (e *env) join(ctx context.Context, c *api.Client, req api.ConnectRequest, t
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	v := &connectView{p: e.printer(), out: e.out, f: f, token: req.Token, live: e.terminal && f == formatTable}
-	err := follow(bounded, func(ctx context.Context) iter.Seq2[api.ConnectEvent, error] { return c.Connect(ctx, req) }, v.event, v.waiting)
+	event, waiting := v.event, v.waiting
+	if v.live && e.summarize() {
+		phases := &phaseView{connectView: v}
+		defer phases.clearProgress()
+		event, waiting = phases.event, phases.waiting
+	}
+	err := follow(bounded, func(ctx context.Context) iter.Seq2[api.ConnectEvent, error] { return c.Connect(ctx, req) }, event, waiting)
 	switch {
 	case errors.Is(err, api.ErrNoAgent):
 		return err
 	case err != nil && ctx.Err() != nil:
-		return &exitError{exitInterrupted, errors.New("interrupted; what was begun is taken back")}
+		return &exitError{exitInterrupted, errors.New("interrupted; changes are rolled back")}
 	case err != nil && bounded.Err() != nil:
-		return fmt.Errorf("not connected within %s, while %s; what was begun is taken back", duration(timeout), v.doing())
+		return fmt.Errorf("not connected within %s, while %s; changes are rolled back", duration(timeout), v.doing())
 	case err != nil:
 		return v.hidden(err)
 	case v.last.Error != "":
 		return v.hidden(errors.New(v.last.Error))
 	case v.last.Stage != api.StageDone:
-		return errors.New("the agent did not say whether it has connected: look at its peers")
+		return errors.New("the agent did not report a result: check clustermesh peers")
 	}
 	return nil
 }
@@ -189,21 +196,25 @@ func (v *connectView) at(ms float64) string { return fmt.Sprintf("%7.2fs", ms/10
 
 func (v *connectView) waiting(since time.Duration) {
 	if v.live {
-		v.p.printf("%s\n", v.p.paint(faint, fmt.Sprintf("%s  %s  %s", v.at(float64(since.Milliseconds())), pad("waiting", checkWidth), v.doing())))
+		v.p.printf("%s\n", v.waitingText(since))
 	}
+}
+
+func (v *connectView) waitingText(since time.Duration) string {
+	return v.p.paint(faint, fmt.Sprintf("%s  %s  %s", v.at(float64(since.Milliseconds())), pad("waiting", checkWidth), v.doing()))
 }
 
 // doing says what is being waited for.
 func (v *connectView) doing() string {
 	switch v.last.Stage {
 	case "":
-		return "asking the other cluster"
+		return "contacting the other cluster"
 	case "preflight":
 		return "checking both directions"
 	case "verify":
 		return "waiting for packets to pass in both directions"
 	case "undo":
-		return "taking back what was begun"
+		return "rolling back"
 	}
-	return "exchanging trust"
+	return "exchanging certificates"
 }

@@ -2,8 +2,8 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"causeway/agent/api"
@@ -32,11 +32,11 @@ const tokenMargin = time.Minute
 func (e *env) connectContexts(cmd *cobra.Command, k kubeConnect, args []string, isolated bool, timeout time.Duration, f format) error {
 	switch {
 	case len(args) > 0:
-		return usageError("a token and --context or --to: give one of them; with both contexts a token is made")
+		return usageError("a token cannot be combined with --context or --to, which create their own token")
 	case k.context == "" || k.to == "":
-		return usageError("two clusters of Kubernetes are joined with both --context and --to, contexts of the kubeconfig")
+		return usageError("connecting two Kubernetes clusters requires both --context and --to, each a kubeconfig context")
 	case k.context == k.to:
-		return usageError("--context and --to are both %q: a cluster is not joined with itself", k.to)
+		return usageError("--context and --to are both %q: a cluster cannot connect to itself", k.to)
 	}
 	from, err := reach(k.kubeconfig, k.context, remote.Place{Cluster: k.context, Namespace: k.namespace})
 	if err != nil {
@@ -66,7 +66,7 @@ const tidyTimeout = 10 * time.Second
 func (e *env) joinClusters(ctx context.Context, from, to *api.Client, isolated bool, timeout time.Duration, f format) error {
 	token, err := to.CreateToken(ctx, api.TokenRequest{TTL: int64((timeout + tokenMargin) / time.Second)})
 	if err != nil {
-		return fmt.Errorf("making a token at %s: %w", to.Socket(), err)
+		return fmt.Errorf("create a token at %s: %w", to.Socket(), err)
 	}
 	err = e.join(ctx, from, api.ConnectRequest{Token: token.Text, Isolated: isolated}, timeout, f)
 	if err == nil {
@@ -74,8 +74,8 @@ func (e *env) joinClusters(ctx context.Context, from, to *api.Client, isolated b
 	}
 	tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), tidyTimeout)
 	defer cancel()
-	if forget := to.DeleteToken(tidy, token.ID); forget != nil && !strings.Contains(forget.Error(), "there is no token") {
-		fmt.Fprintf(e.err, "the token %s at %s was not deleted, and holds for %s at most: %s\n", printable(token.ID), printable(to.Socket()), duration(timeout+tokenMargin), clean(forget.Error()))
+	if forget := to.DeleteToken(tidy, token.ID); forget != nil && !errors.Is(forget, api.ErrNotFound) {
+		fmt.Fprintf(e.err, "failed to delete token %s at %s, which expires within %s: %s\n", printable(token.ID), printable(to.Socket()), duration(timeout+tokenMargin), clean(forget.Error()))
 	}
 	return err
 }

@@ -22,7 +22,9 @@ func TestJoinClusters(t *testing.T) {
 	}{
 		{"well", connectOK, "{}", exitOK, "[POST /v1/tokens]", "connected with west"},
 		{"a connect that fails", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, "{}", exitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", ""},
-		{"and a token that stays", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, "", exitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", "the token tid at west was not deleted, and holds for 2m at most"},
+		{"and a token that is gone", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, "", exitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", ""},
+		{"and one that is gone at an older agent", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, `{"error":"there is no token tid: look"}`, exitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", ""},
+		{"and a token that stays", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, `{"error":"etcd is down"}`, exitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", "failed to delete token tid at west, which expires within 2m"},
 	} {
 		from := newFakeAgent(t, map[string]string{"POST /v1/connect": c.connected})
 		answers := map[string]string{"POST /v1/tokens": madeToken}
@@ -38,6 +40,9 @@ func TestJoinClusters(t *testing.T) {
 		err := e.joinClusters(t.Context(), at("east", from), at("west", to), true, time.Minute, formatTable)
 		if code := exitCode(t.Context(), err, true); code != c.code || !strings.Contains(out.String()+errs.String(), c.said) {
 			t.Errorf("%s: code %d, %v, said %q and %q", c.name, code, err, out.String(), errs.String())
+		}
+		if c.said == "" && errs.Len() > 0 {
+			t.Errorf("%s: unexpected warning %q", c.name, errs.String())
 		}
 		if strings.Contains(out.String()+errs.String()+fmt.Sprint(err), tokenSecret) {
 			t.Errorf("%s: the token is shown: %q %q %v", c.name, out.String(), errs.String(), err)

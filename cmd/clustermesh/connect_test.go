@@ -88,9 +88,9 @@ func TestConnectReadsTheTokenFromStandardInput(t *testing.T) {
 		{nil, "  " + tokenSecret, false, exitOK, ""},
 		{[]string{"-"}, tokenSecret + "\r\nand more\n", false, exitOK, ""},
 		{[]string{"-"}, tokenSecret + "\n", true, exitOK, "token: "},
-		{nil, tokenSecret + "\n", true, exitNotAsked, "error: no token given: make one in the other cluster"},
-		{nil, "", false, exitNotAsked, "error: no token on standard input"},
-		{[]string{"-"}, "\n" + tokenSecret, false, exitNotAsked, "error: no token on standard input"},
+		{nil, tokenSecret + "\n", true, exitNotAsked, "error: no token specified: run clustermesh token create in the other cluster"},
+		{nil, "", false, exitNotAsked, "error: no token on stdin"},
+		{[]string{"-"}, "\n" + tokenSecret, false, exitNotAsked, "error: no token on stdin"},
 	} {
 		a := newFakeAgent(t, map[string]string{"POST /v1/connect": connectOK})
 		var out, errs bytes.Buffer
@@ -138,7 +138,7 @@ func TestInterruptedConnectHasTheAgentStop(t *testing.T) {
 	go func() { <-begun; cancel() }()
 	var out, errs bytes.Buffer
 	code := run(ctx, testEnv(&out, &errs, nil), []string{"connect", tokenSecret, "--socket", socket})
-	if code != exitInterrupted || errs.String() != "error: interrupted; what was begun is taken back\n" {
+	if code != exitInterrupted || errs.String() != "error: interrupted; changes are rolled back\n" {
 		t.Errorf("got code %d, stderr %q", code, errs.String())
 	}
 	<-ended
@@ -146,7 +146,7 @@ func TestInterruptedConnectHasTheAgentStop(t *testing.T) {
 
 func TestConnectGivesUpInTime(t *testing.T) {
 	var ended chan struct{}
-	got := outOfTime(t, "error: not connected within LIMIT, while waiting for packets to pass in both directions; what was begun is taken back\n", func(limit string) result {
+	got := outOfTime(t, "error: not connected within LIMIT, while waiting for packets to pass in both directions; changes are rolled back\n", func(limit string) result {
 		var socket string
 		socket, _, ended = stuckConnect(t)
 		return cli(t, nil, "connect", tokenSecret, "--timeout", limit, "--socket", socket)
@@ -177,7 +177,7 @@ func TestConnectSaysWhatItWaitsForOnATerminal(t *testing.T) {
 	var out bytes.Buffer
 	v := &connectView{p: &printer{w: &out}, live: true, token: tokenSecret, last: api.ConnectEvent{Stage: "join"}}
 	v.waiting(1500 * time.Millisecond)
-	if want := "   1.50s  waiting    exchanging trust\n"; out.String() != want {
+	if want := "   1.50s  waiting    exchanging certificates\n"; out.String() != want {
 		t.Errorf("got %q, want %q", out.String(), want)
 	}
 	out.Reset()

@@ -49,15 +49,15 @@ func (e *env) contexts(cmd *cobra.Command) ([]string, error) {
 	node, _ := cmd.Flags().GetString("node")
 	switch {
 	case all && len(names) > 0:
-		return nil, usageError("--context and --all-contexts: give one of them")
+		return nil, usageError("--context and --all-contexts are mutually exclusive")
 	case socket != "" && (all || len(names) > 0):
-		return nil, usageError("--socket names an agent of this machine, and a context one of a cluster: give one of them")
+		return nil, usageError("--socket selects a local agent and cannot be combined with a context")
 	case all:
 		e.allContexts = true
 		kubeconfig, _ := cmd.Flags().GetString("kubeconfig")
 		names, err := k8s.Clusters(kubeconfig)
 		if err == nil && len(names) == 0 {
-			err = errors.New("the kubeconfig has no contexts: name a file with --kubeconfig")
+			err = errors.New("the kubeconfig has no contexts: specify another file with --kubeconfig")
 		}
 		if err != nil {
 			return nil, usageError("%v", err)
@@ -105,7 +105,7 @@ func (e *env) eachContext(inner func(*cobra.Command, []string) error) func(*cobr
 			return inner(cmd, args)
 		}
 		if watching, _ := cmd.Flags().GetBool("watch"); watching {
-			return usageError("--watch follows one cluster: give one --context")
+			return usageError("--watch supports only one cluster: specify a single --context")
 		}
 		if flag := cmd.Flags().Lookup("output"); flag != nil {
 			if w, ok := flag.Value.(tableWidth); ok && *w.format != formatTable {
@@ -122,7 +122,7 @@ func noContext(inner func(*cobra.Command, []string) error) func(*cobra.Command, 
 	return func(cmd *cobra.Command, args []string) error {
 		for _, name := range []string{"context", "all-contexts"} {
 			if flag := cmd.Flags().Lookup(name); flag != nil && flag.Changed && (name != "context" || flag.Value.Type() == contextsType) {
-				return usageError("%s asks no cluster: leave --%s out", cmd.CommandPath(), name)
+				return usageError("%s does not query a cluster: remove --%s", cmd.CommandPath(), name)
 			}
 		}
 		return inner(cmd, args)
@@ -175,7 +175,7 @@ func (e *env) inContext(name string, run func() error) error {
 	case err == nil, errors.Is(err, context.Canceled), errors.As(err, &exit) && exit.err == nil:
 		return err
 	case e.allContexts && errors.Is(err, remote.ErrNotInstalled):
-		fmt.Fprintf(e.err, "%s has no Causeway, and is left out\n", printable(name))
+		fmt.Fprintf(e.err, "skipping %s: Causeway is not installed\n", printable(name))
 		return nil
 	}
 	fmt.Fprintf(e.err, "error: %s: %s\n", printable(name), clean(hideTokens(err.Error())))

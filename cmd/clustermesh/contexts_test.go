@@ -77,7 +77,7 @@ func TestContextsAreAskedThroughTheirPods(t *testing.T) {
 	if err := json.Unmarshal([]byte(got.out), &all); err != nil || len(all) != 1 || all["east"].Node != "node1" {
 		t.Errorf("as JSON: %v\n%s", err, got.out)
 	}
-	if got.code != exitFailed || got.err != "error: north: there is no agent in north\n" {
+	if got.code != exitFailed || got.err != "error: north: no agent found in north\n" {
 		t.Errorf("with one that has no agent: code %d, %q", got.code, got.err)
 	}
 }
@@ -91,7 +91,7 @@ func TestAllContextsAreThoseWithCauseway(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := inClusters(t, []podOf{{name: "east-too", socket: agent.socket}}, "status", "--all-contexts", "--kubeconfig", kubeconfig)
-	if got.code != exitOK || got.err != "north has no Causeway, and is left out\n" || strings.Count(got.out, "east/node1: ok") != 1 {
+	if got.code != exitOK || got.err != "skipping north: Causeway is not installed\n" || strings.Count(got.out, "east/node1: ok") != 1 {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -119,13 +119,13 @@ func TestContextsThatCannotBeAsked(t *testing.T) {
 		code int
 		want string
 	}{
-		{podOf{name: "east", version: "old"}, "status --context east", exitFailed, "older than this program"},
+		{podOf{name: "east", version: "old"}, "status --context east", exitFailed, "too old for remote queries"},
 		{podOf{name: "east", socket: "/nowhere"}, "status --context east", exitFailed, "/nowhere"},
-		{podOf{name: "east"}, "status --context east --socket /run/x", exitNotAsked, "give one of them"},
-		{podOf{name: "east"}, "status --context east --all-contexts", exitNotAsked, "give one of them"},
-		{podOf{name: "east"}, "status --watch --context east --context west", exitNotAsked, "one --context"},
-		{podOf{name: "east"}, "version --context east", exitNotAsked, "asks no cluster"},
-		{podOf{name: "east"}, "testbed status --all-contexts", exitNotAsked, "asks no cluster"},
+		{podOf{name: "east"}, "status --context east --socket /run/x", exitNotAsked, "cannot be combined"},
+		{podOf{name: "east"}, "status --context east --all-contexts", exitNotAsked, "mutually exclusive"},
+		{podOf{name: "east"}, "status --watch --context east --context west", exitNotAsked, "a single --context"},
+		{podOf{name: "east"}, "version --context east", exitNotAsked, "does not query a cluster"},
+		{podOf{name: "east"}, "testbed status --all-contexts", exitNotAsked, "does not query a cluster"},
 	} {
 		got := inClusters(t, []podOf{c.pod}, strings.Fields(c.args)...)
 		if got.code != c.code || !strings.Contains(got.err, c.want) || got.out != "" {

@@ -69,17 +69,17 @@ func (a *account) interrupted() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.clear()
-	a.p.printf("%10sinterrupted: everything is taken down\n", "")
+	a.p.printf("%10sinterrupted: the test-bed was removed\n", "")
 }
 
 // summary says at the end what was shown.
 func (a *account) summary(r testbed.DemoResult, took time.Duration) {
-	a.p.printf("\nWho answered whom:\n\n")
+	a.p.printf("\nResponses by cluster:\n\n")
 	a.p.table(trafficTable(r.Traffic))
-	a.p.printf("\nShown in %.0f s: %d pods on %d nodes of %d clusters as one network, one service with servers in both.\n",
+	a.p.printf("\nFinished in %.0f s: %d pods on %d nodes in %d clusters shared one network and one service with backends in both.\n",
 		took.Seconds(), r.Pods, r.Nodes, r.Clusters)
-	a.p.printf("It answered %.1f s after the start, and every request of every phase after that.\n", float64(r.SetupMS)/1000)
-	a.p.printf("A new endpoint of west was in east's kernel within %.1f ms (p50), %.1f ms (p99).\n", r.Propagation.P50, r.Propagation.P99)
+	a.p.printf("The service first responded %.1f s after the start, and no request failed after that.\n", float64(r.SetupMS)/1000)
+	a.p.printf("A new endpoint in west reached east's datapath in %.1f ms (p50), %.1f ms (p99).\n", r.Propagation.P50, r.Propagation.P99)
 }
 
 func trafficTable(traffic []testbed.DemoTraffic) *table {

@@ -28,7 +28,7 @@ Exit codes:
   clustermesh disconnect west --force --node east/node1`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return usageError("name the one cluster to disconnect: clustermesh peers lists them")
+				return usageError("specify exactly one cluster to disconnect: see clustermesh peers")
 			}
 			return nil
 		},
@@ -58,14 +58,14 @@ Exit codes:
 // disconnectText says what came of it.
 func disconnectText(name string, r *api.DisconnectResult) string {
 	if !r.Known {
-		return fmt.Sprintf("there is no peer %s: nothing to do", name)
+		return fmt.Sprintf("%s is not a peer: nothing to do", name)
 	}
 	text := fmt.Sprintf("disconnected from %s in %.2fs; ", name, r.Took/1000)
 	switch {
 	case r.Told:
-		return text + "it has been told"
+		return text + "the peer was notified"
 	case r.Reason != "":
-		return text + fmt.Sprintf("it could not be told (%s): it finds out when it asks next", r.Reason)
+		return text + fmt.Sprintf("the peer could not be notified (%s) and will find out on its next request", r.Reason)
 	}
-	return text + "it was not told: it finds out when it asks next"
+	return text + "the peer was not notified and will find out on its next request"
 }

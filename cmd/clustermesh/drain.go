@@ -37,9 +37,9 @@ Upgrading an agent does not require a drain.`,
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(e.out, "%d backends of this node are %s; %d nodes have acknowledged it in %.2fs, the others get it by gossip\n", r.Backends, done, r.Told, time.Since(began).Seconds())
+			fmt.Fprintf(e.out, "%d backends on this node are %s; %d nodes acknowledged in %.2fs, and gossip will update the rest\n", r.Backends, done, r.Told, time.Since(began).Seconds())
 			if !undo {
-				fmt.Fprintln(e.out, "connections that exist stay; take the node back with: clustermesh drain --undo")
+				fmt.Fprintln(e.out, "existing connections are kept; to undrain the node, run: clustermesh drain --undo")
 			}
 			return nil
 		},

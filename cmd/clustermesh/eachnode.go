@@ -70,7 +70,7 @@ func (e *env) clientAt(cmd *cobra.Command, cluster, node string) (*api.Client, e
 	}
 	dir, _ := cmd.Flags().GetString("dir")
 	if !slices.Contains(e.testbed.Nodes(dir), cluster+"/"+node) {
-		return nil, fmt.Errorf("it can't be asked from here: type the same on that node")
+		return nil, fmt.Errorf("unreachable from here: run the same command on that node")
 	}
 	socket, err := e.testbed.SocketOf(dir, cluster+"/"+node)
 	if err != nil {
@@ -84,6 +84,6 @@ func (e *env) sayFailed(failed []string) error {
 	if len(failed) == 0 {
 		return nil
 	}
-	fmt.Fprintf(e.err, "not asked:\n  %s\n", strings.Join(failed, "\n  "))
+	fmt.Fprintf(e.err, "not queried:\n  %s\n", strings.Join(failed, "\n  "))
 	return &exitError{code: exitFailed}
 }

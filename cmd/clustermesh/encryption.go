@@ -76,7 +76,7 @@ func printEncryption(p *printer, s *api.Encryption) {
 		for _, what := range slices.Sorted(maps.Keys(s.Repairs)) {
 			repairs = append(repairs, fmt.Sprintf("%d × %s", s.Repairs[what], printable(what)))
 		}
-		p.printf("\nput back after somebody else had removed it: %s\n", strings.Join(repairs, ", "))
+		p.printf("\nrestored after external removal: %s\n", strings.Join(repairs, ", "))
 	}
 }
 
@@ -94,19 +94,19 @@ func preferredText(s *api.Encryption, d api.WireGuardDevice) string {
 	case d.Preferred:
 		return ", preferred"
 	}
-	return ", beside it"
+	return ", secondary"
 }
 
 func nextRotation(p *printer, s *api.Encryption) string {
 	switch {
 	case s.Rotation != nil:
-		return fmt.Sprintf("the key is being changed, %s, for %s", stepText(s.Rotation), p.age(s.Rotation.Since))
+		return fmt.Sprintf("key rotation in progress: %s, for %s", stepText(s.Rotation), p.age(s.Rotation.Since))
 	case s.RotateEvery == 0:
-		return "the key is changed by hand only (encryption.rotateEvery is 0)"
+		return "automatic key rotation is off (encryption.rotateEvery is 0)"
 	case s.Next.IsZero():
-		return "when the key is changed next is not known"
+		return "next key rotation: unknown"
 	}
-	return "the key is changed " + p.until(s.Next)
+	return "next key rotation: " + p.until(s.Next)
 }
 
 // encryptionText says in a line how packets to the other nodes go; empty if the agent does not say.
@@ -116,7 +116,7 @@ func encryptionText(s api.EncryptionSummary) string {
 	}
 	text := "encryption " + string(s.Mode)
 	if s.Kind != "" {
-		text += " by WireGuard (" + s.Kind + ")"
+		text += " with WireGuard (" + s.Kind + ")"
 	}
 	for _, mode := range []identity.TunnelMode{identity.TunnelWireGuard, identity.TunnelPlain, identity.TunnelClosed} {
 		if n := s.Nodes[mode]; n > 0 {
@@ -124,7 +124,7 @@ func encryptionText(s api.EncryptionSummary) string {
 		}
 	}
 	if s.Rotating {
-		text += ", the key is being changed"
+		text += ", key rotation in progress"
 	}
 	return text
 }
@@ -133,11 +133,11 @@ func encryptionText(s api.EncryptionSummary) string {
 func stepText(r *api.Rotation) string {
 	switch {
 	case r.Store:
-		return "waiting for this cluster's store"
+		return "waiting for this cluster's etcd"
 	case r.Step == "moving":
-		return "moving this node's tunnels to the new one"
+		return "moving this node's tunnels to the new key"
 	}
-	return "waiting until nothing comes in by the old one"
+	return "waiting for traffic on the old key to stop"
 }
 
 func printRotation(p *printer, r *api.Rotation) {
@@ -145,7 +145,7 @@ func printRotation(p *printer, r *api.Rotation) {
 		return
 	}
 	for _, w := range r.Waiting {
-		p.printf("    waits for %s, %s so far: %s\n", printable(w.Cluster+"/"+w.Node), p.age(w.Since), printable(w.Why))
+		p.printf("    waiting for %s, %s so far: %s\n", printable(w.Cluster+"/"+w.Node), p.age(w.Since), printable(w.Why))
 	}
 }
 
@@ -231,7 +231,7 @@ func (e *env) rotate(ctx context.Context, c *api.Client, wait bool, timeout time
 	}
 	p := e.printer()
 	if begun.Joined {
-		p.printf("a change of the key is going on already; the new one is %s\n", begun.Key)
+		p.printf("a key rotation is already in progress; the new key is %s\n", begun.Key)
 	} else {
 		p.printf("the new key is %s\n", begun.Key)
 	}
@@ -241,7 +241,7 @@ func (e *env) rotate(ctx context.Context, c *api.Client, wait bool, timeout time
 	if err := e.waitRotated(ctx, c, begun.Key, timeout); err != nil {
 		return err
 	}
-	p.printf("all packets go by it, and the old one has ended\n")
+	p.printf("all traffic uses the new key, and the old key was removed\n")
 	return nil
 }
 
@@ -249,7 +249,7 @@ func (e *env) rotate(ctx context.Context, c *api.Client, wait bool, timeout time
 func (e *env) waitRotated(ctx context.Context, c *api.Client, key identity.WireGuardKey, timeout time.Duration) error {
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	last := "the agent did not answer"
+	last := "the agent did not respond"
 	for {
 		s, err := c.Encryption(bounded)
 		switch {
@@ -265,9 +265,9 @@ func (e *env) waitRotated(ctx context.Context, c *api.Client, key identity.WireG
 		case <-time.After(rotatePause):
 		case <-bounded.Done():
 			if ctx.Err() != nil {
-				return &exitError{exitInterrupted, errors.New("interrupted while waiting; the change of the key goes on")}
+				return &exitError{exitInterrupted, errors.New("interrupted while waiting; the key rotation continues")}
 			}
-			return fmt.Errorf("not done within %s: %s; the change goes on", duration(timeout), last)
+			return fmt.Errorf("not finished within %s: %s; the rotation continues", duration(timeout), last)
 		}
 	}
 }
@@ -281,9 +281,9 @@ func rotationLacks(s *api.Encryption, key identity.WireGuardKey) string {
 	case s.Rotation != nil:
 		return stepText(s.Rotation)
 	case len(s.Devices) != 1:
-		return cmp.Or(strings.Join(s.Problems, "; "), fmt.Sprintf("there are %d devices", len(s.Devices)))
+		return cmp.Or(strings.Join(s.Problems, "; "), fmt.Sprintf("%d devices still exist", len(s.Devices)))
 	case s.Devices[0].Key != key:
-		return "another key is in use by now: " + s.Devices[0].Key.String()
+		return "a different key is now in use: " + s.Devices[0].Key.String()
 	}
 	for _, n := range s.Nodes {
 		if n.Mode == identity.TunnelWireGuard && n.Slot != s.Devices[0].Slot {

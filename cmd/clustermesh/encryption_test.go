@@ -31,7 +31,7 @@ func TestEncryptionStatus(t *testing.T) {
   - packets to west/node1 are dropped: node west/node1 has published no WireGuard key
   device causeway-wg0 (userspace, process 4242), port 51871/udp, tunnel address 10.1.1.2, MTU 1440
     key ` + keyA + `, 10d old
-  the key is changed in 20d
+  next key rotation: in 20d
 
 NODE        MTU   HANDSHAKE  IN           OUT      ENDPOINT           KEEPALIVE  MODE
 east/node2  1390  1m ago     20 KiB       5 bytes  172.29.1.12:51871  off        wireguard
@@ -42,7 +42,7 @@ DROPPED                  DIRECTION  PACKETS
 came without encryption  ingress    3
 by device causeway-wg0   egress     5
 
-put back after somebody else had removed it: 1 × device, 2 × route
+restored after external removal: 1 × device, 2 × route
 `
 	if got.code != exitFailed || got.err != "" || fields(got.out) != fields(want) {
 		t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, want)
@@ -57,8 +57,8 @@ func TestEncryptionStatusOfAChangeThatWaits(t *testing.T) {
 {"slot":1,"name":"causeway-wg1","kind":"kernel","key":"` + keyB + `","made":"2025-06-01T11:59:00Z"}],"rotation":{"step":"moving","since":"2025-06-01T11:59:00Z",
 "waiting":[{"cluster":"west","node":"node2","why":"there is no session by the new key yet","since":"2025-06-01T11:59:30Z"}]},"nodes":[],"drops":[],"repairs":{},"problems":[]}`})
 	got := cli(t, nil, "encryption", "status", "--socket", a.socket)
-	for _, want := range []string{"1h0m old, preferred\n", "1m old, beside it\n", "the key is being changed, moving this node's tunnels to the new one, for 1m\n",
-		"waits for west/node2, 30s so far: there is no session by the new key yet\n"} {
+	for _, want := range []string{"1h0m old, preferred\n", "1m old, secondary\n", "key rotation in progress: moving this node's tunnels to the new key, for 1m\n",
+		"waiting for west/node2, 30s so far: there is no session by the new key yet\n"} {
 		if !strings.Contains(got.out, want) {
 			t.Errorf("%q is missing in\n%s", want, got.out)
 		}
@@ -94,12 +94,12 @@ func TestEncryptionRotateWaitsUntilOnlyTheNewKeyIsLeft(t *testing.T) {
 		state(waits, device(0, keyA)+","+device(1, keyB), 0), state("null", device(1, keyB), 0), ended,
 	}})
 	got := cli(t, nil, "encryption", "rotate", "--wait", "--socket", socket)
-	if want := "the new key is " + keyB + "\nall packets go by it, and the old one has ended\n"; got.code != exitOK || got.out != want {
+	if want := "the new key is " + keyB + "\nall traffic uses the new key, and the old key was removed\n"; got.code != exitOK || got.out != want {
 		t.Errorf("got %+v", got)
 	}
 	for _, tc := range []struct{ state, want string }{
-		{state(waits, device(0, keyA), 0), "waiting for west/node1: there is no session by the new key yet; the change goes on"},
-		{state("null", device(0, keyA), 0), "another key is in use by now"},
+		{state(waits, device(0, keyA), 0), "waiting for west/node1: there is no session by the new key yet; the rotation continues"},
+		{state("null", device(0, keyA), 0), "a different key is now in use"},
 	} {
 		socket := serveAgent(t, &rotatingAgent{steps: []string{tc.state}})
 		outOfTime(t, tc.want, func(limit string) result {
@@ -121,7 +121,7 @@ func TestEncryptionRotateIsRefusedWithTheReason(t *testing.T) {
 
 func TestStatusSaysWhatIsEncrypted(t *testing.T) {
 	got := encryptionText(api.EncryptionSummary{Mode: identity.EncryptAll, Kind: "kernel", Nodes: map[identity.TunnelMode]int{identity.TunnelWireGuard: 3, identity.TunnelClosed: 1}})
-	if want := "encryption all by WireGuard (kernel), 3 nodes wireguard, 1 nodes closed"; got != want {
+	if want := "encryption all with WireGuard (kernel), 3 nodes wireguard, 1 nodes closed"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -121,7 +121,7 @@ func flowEnd(e api.FlowEnd) string {
 	case e.Identity.Reserved():
 		return e.Identity.String()
 	case e.Cluster == "":
-		return fmt.Sprintf("identity %d, gone", e.Identity)
+		return fmt.Sprintf("identity %d (deleted)", e.Identity)
 	}
 	return e.Cluster + ": " + cmp.Or(workload(e.Labels), unnamed(e.Labels))
 }

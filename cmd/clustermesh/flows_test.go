@@ -38,7 +38,7 @@ world           west: pay/api  8080/TCP  2      30s ago
 		t.Errorf("of a namespace: %+v", got)
 	}
 	got = cli(t, nil, "flows", "--socket", agent.socket)
-	if got.code != exitFailed || !strings.Contains(got.out, "shop/web") || !strings.Contains(got.err, "node2: it can't be asked from here") {
+	if got.code != exitFailed || !strings.Contains(got.out, "shop/web") || !strings.Contains(got.err, "node2: unreachable from here") {
 		t.Errorf("on a machine: %+v", got)
 	}
 }

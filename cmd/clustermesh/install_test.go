@@ -170,7 +170,7 @@ func TestInstallRefuses(t *testing.T) {
 		{"connect --context east --to east", exitNotAsked, "itself"},
 		{"connect --context east --to north", exitNotAsked, "it has east, west"},
 		{"connect --context east --to west", exitFailed, "at west"},
-		{"connect --context east --to west - ", exitNotAsked, "give one of them"},
+		{"connect --context east --to west - ", exitNotAsked, "cannot be combined"},
 	} {
 		got := cli(t, nil, append(strings.Fields(tc.args), "--kubeconfig", kubeconfig)...)
 		if got.code != tc.code || got.out != "" || !strings.Contains(got.err, tc.want) {

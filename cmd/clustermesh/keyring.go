@@ -53,7 +53,7 @@ pass --stdin.`,
 		req := api.KeyringRequest{Action: "add"}
 		if given {
 			if _, err := fmt.Fscan(e.in, &req.Key); err != nil {
-				return req, fmt.Errorf("reading the key from standard input: %w", err)
+				return req, fmt.Errorf("read the key from stdin: %w", err)
 			}
 		}
 		return req, nil

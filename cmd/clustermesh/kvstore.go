@@ -190,7 +190,7 @@ common name "agent".`,
 			if err := peering.PrepareStore(ctx, root, authority); err != nil {
 				return err
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "kvstore: ready for agents with certificates of the user %q, signed by the authority %.16s…\n", pki.UserAgent, authority.Fingerprint())
+			fmt.Fprintf(cmd.OutOrStdout(), "kvstore: ready for agents with certificates for user %q, signed by CA %.16s…\n", pki.UserAgent, authority.Fingerprint())
 			return nil
 		},
 	}

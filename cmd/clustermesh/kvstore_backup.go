@@ -28,7 +28,7 @@ and later releases can read it.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] == "-" && e.terminal {
-				return usageError("that would show the cluster's secrets on the terminal: pipe it somewhere, or name a file")
+				return usageError("refusing to print the cluster's secrets to the terminal: pipe the output, or specify a file")
 			}
 			if args[0] != "-" {
 				if err := mayWrite(args[0], force); err != nil {
@@ -55,7 +55,7 @@ and later releases can read it.`,
 			if err := atomicfile.Write(args[0], append(text, '\n'), 0o600); err != nil {
 				return fmt.Errorf("writing the backup: %w", err)
 			}
-			fmt.Fprintf(e.out, "%s: %d entries of cluster %s. Whoever has it can control the cluster\n", printable(args[0]), len(b.Entries), printable(b.Cluster))
+			fmt.Fprintf(e.out, "%s: backed up %d entries of cluster %s. Keep it secret: it grants full control of the cluster\n", printable(args[0]), len(b.Entries), printable(b.Cluster))
 			return nil
 		},
 	}
@@ -94,7 +94,7 @@ CA is rejected: reinstall with the CA from --extract-ca first.`,
 			}
 			var b api.Backup
 			if err := json.Unmarshal(text, &b); err != nil || b.Version == 0 {
-				return usageError("%s is no backup of a store: clustermesh kvstore backup makes one", printable(args[0]))
+				return usageError("%s is not a Causeway etcd backup: create one with clustermesh kvstore backup", printable(args[0]))
 			}
 			if cmd.Flags().Changed("extract-ca") {
 				return e.extractCA(&b, caDir)
@@ -121,9 +121,9 @@ CA is rejected: reinstall with the CA from --extract-ca first.`,
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(e.out, "%d entries are restored, %d were there\n", done.Written, done.Same)
+			fmt.Fprintf(e.out, "restored %d entries; %d were already present\n", done.Written, done.Same)
 			if len(done.Other) > 0 {
-				fmt.Fprintf(e.out, "%d are there with other values, and were left; --overwrite takes the backup's:\n  %s\n", len(done.Other), printable(strings.Join(done.Other, "\n  ")))
+				fmt.Fprintf(e.out, "skipped %d entries that exist with different values; use --overwrite to replace them:\n  %s\n", len(done.Other), printable(strings.Join(done.Other, "\n  ")))
 			}
 			return nil
 		},

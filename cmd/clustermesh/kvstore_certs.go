@@ -82,7 +82,7 @@ func ignoreEnd(ctx context.Context, err error) error {
 // prepare gives the store its users and the authority.
 func (c *storeCerts) prepare(ctx context.Context, addr net.Addr, authority *pki.Authority) error {
 	if authority == nil {
-		fmt.Fprintf(c.log, "kvstore: %s is not in %s, so the store was not given its users: see clustermesh kvstore init\n", pki.FileAuthority+".key", c.dir)
+		fmt.Fprintf(c.log, "kvstore: %s is missing from %s, so the etcd users were not created: see clustermesh kvstore init\n", pki.FileAuthority+".key", c.dir)
 		return nil
 	}
 	endpoint, err := local(addr)

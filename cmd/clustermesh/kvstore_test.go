@@ -120,7 +120,7 @@ func TestKVStoreWithItsOwnCertificates(t *testing.T) {
 	if err := os.Remove(s.file("ca.key")); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.run(agentReads); err != nil || !strings.Contains(s.log.String(), "ca.key is not in") {
+	if err := s.run(agentReads); err != nil || !strings.Contains(s.log.String(), "ca.key is missing from") {
 		t.Errorf("without the authority's key: %v, %s", err, s.log.String())
 	}
 	// Somebody else's files.
@@ -169,7 +169,7 @@ func TestKVStoreInit(t *testing.T) {
 	}
 	for range 2 {
 		got := cli(t, nil, "kvstore", "init", "--endpoints", "https://"+s.address, "--ca", s.file("ca.crt"), "--ca-key", s.file("ca.key"))
-		if got.code != exitOK || !strings.Contains(got.out, `certificates of the user "agent"`) {
+		if got.code != exitOK || !strings.Contains(got.out, `certificates for user "agent"`) {
 			t.Fatalf("%d %s%s", got.code, got.out, got.err)
 		}
 	}

@@ -42,7 +42,7 @@ func newL7ListCommand(e *env) *cobra.Command {
 				case port != nil:
 					status = "done"
 				}
-				t.add(routeName(r.Port), "IPv"+familyDigit(r.Port.Family), frontendsOf(port), cmp.Or(string(r.App), "found out"), algorithmText(r.Options), preference(r.Options), backendsText(port), status)
+				t.add(routeName(r.Port), "IPv"+familyDigit(r.Port.Family), frontendsOf(port), cmp.Or(string(r.App), "auto"), algorithmText(r.Options), preference(r.Options), backendsText(port), status)
 			}
 			p.table(t)
 		},
@@ -165,7 +165,7 @@ L7 port since the proxy started. Name a Service to see its backends too.`,
 func serviceName(s string) (lb.Name, error) {
 	namespace, name, ok := strings.Cut(s, "/")
 	if !ok || namespace == "" || name == "" || strings.Contains(name, "/") {
-		return lb.Name{}, usageError("%q is not a service's name: write NAMESPACE/NAME, such as default/%s", s, strings.Trim(s, "/"))
+		return lb.Name{}, usageError("invalid service name %q: use NAMESPACE/NAME, such as default/%s", s, strings.Trim(s, "/"))
 	}
 	return lb.Name{Namespace: namespace, Name: name}, nil
 }
@@ -180,7 +180,7 @@ func printL7Stats(e *env, l *api.L7, only lb.Name, f format) error {
 		}
 	}
 	if only != (lb.Name{}) && len(ports) == 0 {
-		return fmt.Errorf("service %s is not balanced at L7 on this node, or no proxy runs: see clustermesh l7 list", only)
+		return fmt.Errorf("service %s does not use L7 load balancing on this node, or the proxy is not running: see clustermesh l7 list", only)
 	}
 	if f != formatTable {
 		return encode(e.out, f, ports, false)
@@ -296,7 +296,7 @@ func tapText(r *state.TapRecord) string {
 		result = "cut"
 	}
 	if r.Protocol == "tcp" {
-		result = "passed on"
+		result = "forwarded"
 	}
 	words := []string{r.Time.Local().Format("15:04:05.000"), r.Service, r.Protocol, r.Client}
 	if r.Method != "" {
@@ -350,9 +350,9 @@ func printUpgraded(p *printer, prefix string, pid, before int) {
 	switch {
 	case pid == 0:
 	case before == 0: // it had just ended
-		p.printf("%sprocess %d serves; there was none before\n", prefix, pid)
+		p.printf("%sstarted proxy process %d; none was running before\n", prefix, pid)
 	default:
-		p.printf("%sprocess %d serves; process %d finishes what it has\n", prefix, pid, before)
+		p.printf("%sstarted proxy process %d; process %d is draining its connections\n", prefix, pid, before)
 	}
 }
 
@@ -376,10 +376,10 @@ func l7Text(s api.L7Summary) string {
 	}
 	text := fmt.Sprintf("L7: %d services, no proxy", s.Services)
 	if s.PID != 0 {
-		text = fmt.Sprintf("L7: %d services, proxy is process %d", s.Services, s.PID)
+		text = fmt.Sprintf("L7: %d services, proxy PID %d", s.Services, s.PID)
 	}
 	if s.Draining > 0 {
-		text += fmt.Sprintf(", %d finish what they have", s.Draining)
+		text += fmt.Sprintf(", %d draining", s.Draining)
 	}
-	return text + fmt.Sprintf(", %d connections balanced at L4 instead", s.Fallbacks)
+	return text + fmt.Sprintf(", %d connections fell back to L4", s.Fallbacks)
 }

@@ -19,9 +19,9 @@ const l7Answer = `{"fallbacks":3,"routes":[
 func TestL7List(t *testing.T) {
 	a := newFakeAgent(t, map[string]string{"GET /v1/l7": l7Answer})
 	got := cli(t, nil, "l7", "list", "--socket", a.socket)
-	want := `SERVICE            FAMILY  FRONTENDS       PROTOCOL   ALGORITHM              CLUSTERS         BACKENDS            STATUS
-default/shop:http  IPv4    100.64.64.1:80  http       round_robin            east=90,west=10  east 1/1, west 0/2  done
-default/till:80    IPv6    -               found out  hash of header x-user  nearest          -                   pending
+	want := `SERVICE            FAMILY  FRONTENDS       PROTOCOL  ALGORITHM              CLUSTERS         BACKENDS            STATUS
+default/shop:http  IPv4    100.64.64.1:80  http      round_robin            east=90,west=10  east 1/1, west 0/2  done
+default/till:80    IPv6    -               auto      hash of header x-user  nearest          -                   pending
 `
 	if got.code != exitOK || got.out != want {
 		t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, want)
@@ -46,7 +46,7 @@ default/shop:http  10.2.1.6:8080/TCP  west/node1  0         0          0        
 	if got.code != exitOK || strings.Join(strings.Fields(got.out), " ") != strings.Join(strings.Fields(want), " ") {
 		t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, want)
 	}
-	if got := cli(t, nil, "l7", "stats", "default/cart", "--socket", a.socket); got.code != exitFailed || !strings.Contains(got.err, "default/cart is not balanced at L7") {
+	if got := cli(t, nil, "l7", "stats", "default/cart", "--socket", a.socket); got.code != exitFailed || !strings.Contains(got.err, "default/cart does not use L7 load balancing") {
 		t.Errorf("of another service: %+v", got)
 	}
 	if got := cli(t, nil, "l7", "stats", "-o", "json", "--socket", a.socket); got.code != exitOK || !strings.Contains(got.out, `"requests": 100`) {
@@ -63,14 +63,14 @@ func TestL7TapAndUpgrade(t *testing.T) {
 	if want := "default/shop:http  http/1.1  default/client  GET  shop/cart  →  east 10.1.1.5:8080  200  1.5 ms  after 1 retries"; !strings.Contains(got.out, want) {
 		t.Errorf("got %q, want %q", got.out, want)
 	}
-	if got.code != exitFailed || !strings.Contains(got.err, "the agent at "+a.socket+" ended the watch") {
+	if got.code != exitFailed || !strings.Contains(got.err, "the agent at "+a.socket+" closed the watch") {
 		t.Errorf("when the agent ends: code %d, %s", got.code, got.err)
 	}
-	if got := cli(t, nil, "l7", "upgrade", "--socket", a.socket); got.code != exitOK || got.out != "process 43 serves; process 42 finishes what it has\n" {
+	if got := cli(t, nil, "l7", "upgrade", "--socket", a.socket); got.code != exitOK || got.out != "started proxy process 43; process 42 is draining its connections\n" {
 		t.Errorf("upgrade: %+v", got)
 	}
 	killed := newFakeAgent(t, map[string]string{"POST /v1/l7/upgrade": `{"pid":43,"before":0}`})
-	if got := cli(t, nil, "l7", "upgrade", "--socket", killed.socket); got.code != exitOK || got.out != "process 43 serves; there was none before\n" {
+	if got := cli(t, nil, "l7", "upgrade", "--socket", killed.socket); got.code != exitOK || got.out != "started proxy process 43; none was running before\n" {
 		t.Errorf("upgrade of a proxy that was killed: %+v", got)
 	}
 	for args, want := range map[string]string{
@@ -91,7 +91,7 @@ func TestL7TapAndUpgrade(t *testing.T) {
 func TestStatusShowsL7(t *testing.T) {
 	a := newFakeAgent(t, map[string]string{"GET /v1/status": strings.Replace(statusOK, `"tables"`, `"l7":{"services":2,"pid":42,"draining":1,"fallbacks":3},"tables"`, 1)})
 	got := cli(t, nil, "status", "--socket", a.socket)
-	if want := "  L7: 2 services, proxy is process 42, 1 finish what they have, 3 connections balanced at L4 instead\n"; !strings.Contains(got.out, want) {
+	if want := "  L7: 2 services, proxy PID 42, 1 draining, 3 connections fell back to L4\n"; !strings.Contains(got.out, want) {
 		t.Errorf("got\n%s\nwant the line\n%s", got.out, want)
 	}
 }

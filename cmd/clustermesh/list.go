@@ -23,7 +23,7 @@ func newNodeCommand(e *env) *cobra.Command {
 			for _, n := range nodes {
 				pods := listed(n.PodCIDRs)
 				if n.RealPodCIDRs != nil {
-					pods += " (there " + listed(n.RealPodCIDRs) + ")"
+					pods += " (real: " + listed(n.RealPodCIDRs) + ")"
 				}
 				t.add(n.Cluster+"/"+n.Name, n.Address, pods, yes(n.Local), rowStatus(n.Status))
 			}
@@ -50,7 +50,7 @@ as a problem for 15 minutes. Nodes deleted from Kubernetes are removed automatic
 			if err := c.ForgetNode(cmd.Context(), name); err != nil {
 				return err
 			}
-			fmt.Fprintf(e.out, "node %s is forgotten\n", printable(name))
+			fmt.Fprintf(e.out, "removed node %s\n", printable(name))
 			return nil
 		},
 	}
@@ -125,7 +125,7 @@ func there(real netip.Addr) string {
 	if !real.IsValid() {
 		return ""
 	}
-	return " (there " + real.String() + ")"
+	return " (real: " + real.String() + ")"
 }
 
 // listed shows addresses or prefixes, "10.1.1.0/24, fd00:10:0:1::/64".

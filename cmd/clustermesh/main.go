@@ -47,8 +47,10 @@ type env struct {
 	context   string
 	inCluster func(cmd *cobra.Command, context, node string) (*api.Client, error)
 	// wide: tables are as wide as they take, and not as width says that the terminal is.
-	wide  bool
-	width func() int
+	wide bool
+	// verbose: a terminal gets the full output, as pipes always do.
+	verbose bool
+	width   func() int
 	// allContexts: whoever asks does not know which of them have Causeway.
 	allContexts bool
 }

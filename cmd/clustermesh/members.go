@@ -41,7 +41,7 @@ Cluster states:
 
 func printMembers(p *printer, m *api.Members) {
 	if !m.Enabled {
-		p.printf("gossip is off: this node has no gossip.keyFile\n")
+		p.printf("gossip is disabled: gossip.keyFile is not set on this node\n")
 		return
 	}
 	p.table(poolTable(m.Pools))
@@ -66,7 +66,7 @@ func poolTable(pools []api.Pool) *table {
 				udp = "blocked to " + member.Node
 			}
 		}
-		t.add(pool.Name, len(pool.Members), fmt.Sprintf("every %d ms, for %d ms", pool.ProbeInterval, pool.ProbeTimeout), pool.Health, udp)
+		t.add(pool.Name, len(pool.Members), fmt.Sprintf("every %d ms, timeout %d ms", pool.ProbeInterval, pool.ProbeTimeout), pool.Health, udp)
 	}
 	return t
 }
@@ -77,7 +77,7 @@ func lifeTable(p *printer, m *api.Members) *table {
 		role := ""
 		switch {
 		case n.Speaker && n.Here:
-			role = "speaker, here"
+			role = "speaker (this node)"
 		case n.Speaker:
 			role = "speaker"
 		case n.Here:

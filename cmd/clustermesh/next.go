@@ -30,15 +30,15 @@ func typed(context string) string {
 // nextOfInstall is what to type once a cluster has Causeway.
 func nextOfInstall(context string) []string {
 	return []string{
-		"clustermesh install --context OTHER   gives another cluster Causeway, if it has none",
-		fmt.Sprintf("clustermesh connect --context %s --to OTHER   joins the two", typed(context)),
+		"clustermesh install --context OTHER   # install Causeway in another cluster",
+		fmt.Sprintf("clustermesh connect --context %s --to OTHER   # connect the two clusters", typed(context)),
 	}
 }
 
 // nextOfConnect is what to type once clusters are joined.
 func nextOfConnect(context string) []string {
 	return []string{
-		"kubectl annotate service NAME service.cilium.io/global=true   in both clusters makes it one service",
-		fmt.Sprintf("clustermesh top --context %s   shows the clusters, the links between them and what is wrong", typed(context)),
+		"kubectl annotate service NAME service.cilium.io/global=true   # in both clusters, to make a Service global",
+		fmt.Sprintf("clustermesh top --context %s   # watch clusters, connections and problems", typed(context)),
 	}
 }

@@ -46,6 +46,14 @@ func formatFlag(cmd *cobra.Command, f *format, isWide *bool) {
 		[]string{string(formatTable), wide, string(formatJSON), string(formatYAML)}, cobra.ShellCompDirectiveNoFileComp))
 }
 
+// verboseFlag gives a command -v.
+func (e *env) verboseFlag(cmd *cobra.Command, usage string) {
+	cmd.Flags().BoolVarP(&e.verbose, "verbose", "v", false, usage+" (the default unless on a terminal)")
+}
+
+// summarize reports whether to print a summary instead of the full output.
+func (e *env) summarize() bool { return e.terminal && !e.verbose && !e.wide }
+
 // wide is a table as wide as it takes.
 const wide = "wide"
 
@@ -205,7 +213,7 @@ func padded(cells []string, widths []int) []string {
 // colourOf returns the colour of a status word.
 func colourOf(status string) string {
 	switch word, _, _ := strings.Cut(status, ":"); word {
-	case "error", "closed", "away", "dead", "suspect", "unreachable", peerNotConnected, certExpired, certNotYet:
+	case "error", "closed", "unavailable", "dead", "suspect", "unreachable", peerNotConnected, certExpired, certNotYet:
 		return red
 	case "pending", "syncing", "agent-down", "control-plane-down", peerJoining, peerLeft, certExpiresSoon:
 		return yellow

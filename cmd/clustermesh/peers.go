@@ -111,15 +111,15 @@ func findPeer(peers []api.Peer, name string) (*api.Peer, error) {
 		names = append(names, peers[i].Name)
 	}
 	if len(names) == 0 {
-		return nil, fmt.Errorf("there is no peer %s: this cluster is connected with none", name)
+		return nil, fmt.Errorf("unknown peer %s: this cluster has no peers", name)
 	}
-	return nil, fmt.Errorf("there is no peer %s: there are %s", name, strings.Join(names, ", "))
+	return nil, fmt.Errorf("unknown peer %s: the peers are %s", name, strings.Join(names, ", "))
 }
 
 // printPeers prints a row for each, and below why one is not connected.
 func printPeers(p *printer, peers []api.Peer) {
 	if len(peers) == 0 {
-		p.printf("no peers; to join another cluster, type there: clustermesh token create, and here: clustermesh connect TOKEN\n")
+		p.printf("no peers; to add one, run clustermesh token create in the other cluster, then clustermesh connect TOKEN in this one\n")
 		return
 	}
 	t := newTable("PEER", "ID", "STATE", "CONTROL", "GOSSIP", "OUT", "IN", "MTU", "SYNC LAG", "SINCE")
@@ -134,7 +134,7 @@ func printPeers(p *printer, peers []api.Peer) {
 	p.table(t)
 	for _, x := range peers {
 		for _, a := range x.Aliases {
-			p.printf("  %s: %v here\n", printable(x.Name), a)
+			p.printf("  %s: %v (alias)\n", printable(x.Name), a)
 		}
 		if x.State == peerConnected {
 			if x.Out.NoteIsNew {
@@ -193,7 +193,7 @@ func mtuCell(x api.Peer) string {
 
 func lag(ms int64) string {
 	if ms < 0 {
-		return "nothing yet"
+		return "no data yet"
 	}
 	return short(ms)
 }
@@ -211,7 +211,7 @@ func printPeer(p *printer, x *api.Peer) {
 	if x.State == peerLeft {
 		p.printf("%s (ID %d): %s %s ago\n", printable(x.Name), x.ID, p.paint(yellow, peerLeft), p.age(x.Since))
 	} else {
-		p.printf("%s (ID %d): %s, joined %s ago\n", printable(x.Name), x.ID, p.paint(colourOf(x.State), printable(x.State)), p.age(x.Since))
+		p.printf("%s (ID %d): %s, added %s ago\n", printable(x.Name), x.ID, p.paint(colourOf(x.State), printable(x.State)), p.age(x.Since))
 	}
 	for _, why := range x.Why {
 		p.printf("  - %s\n", p.paint(colourOf(x.State), printable(why)))
@@ -237,13 +237,13 @@ func printPeerMore(p *printer, x *api.Peer) {
 	}
 	p.about("nodes", fmt.Sprint(x.Nodes))
 	for _, a := range x.Aliases {
-		p.about("its range", a.String()+" here")
+		p.about("CIDR", a.String()+" (alias)")
 	}
 	p.about("our certificate", certUntil(p, x.CertExpires))
 	p.about("its certificate", certUntil(p, x.PeerCertExpires))
-	p.about("its store", printable(strings.Join(x.StoreEndpoints, ", ")))
-	p.about("its peering API", printable(strings.Join(x.Endpoints, ", ")))
-	p.about("its version", printable(x.Version))
+	p.about("etcd", printable(strings.Join(x.StoreEndpoints, ", ")))
+	p.about("peering API", printable(strings.Join(x.Endpoints, ", ")))
+	p.about("version", printable(x.Version))
 }
 
 // about prints one line of what is known of a peer.
@@ -276,10 +276,10 @@ func pathText(p *printer, path api.Path) string {
 		if path.RTT > 0 {
 			parts = append(parts, fmt.Sprintf("RTT %.2f ms", path.RTT))
 		}
-		parts = append(parts, fmt.Sprintf("%.3g%% lost", path.Loss), "last round trip "+short(path.Last)+" ago")
+		parts = append(parts, fmt.Sprintf("%.3g%% lost", path.Loss), "last probe reply "+short(path.Last)+" ago")
 	}
 	if path.Known && path.Last < 0 {
-		parts = append(parts, "no round trip yet")
+		parts = append(parts, "no probe reply yet")
 	}
 	if path.MTU > 0 {
 		parts = append(parts, fmt.Sprintf("pod MTU %d", path.MTU)+narrowed(path))
@@ -316,16 +316,16 @@ func skew(ms int64) string {
 	case ms < 0:
 		return d + " behind"
 	}
-	return "the same"
+	return "in sync"
 }
 
 func entriesText(x *api.Peer) string {
-	text := fmt.Sprintf("%d accepted, of at most %d", x.Entries, x.Quota)
+	text := fmt.Sprintf("%d accepted (quota %d)", x.Entries, x.Quota)
 	if x.Excess > 0 {
-		text += fmt.Sprintf("; %d more are left out", x.Excess)
+		text += fmt.Sprintf("; %d ignored over quota", x.Excess)
 	}
 	if x.Refused > 0 {
-		text += fmt.Sprintf("; %d refused", x.Refused)
+		text += fmt.Sprintf("; %d rejected", x.Refused)
 	}
 	return text
 }

@@ -24,7 +24,7 @@ func TestPeers(t *testing.T) {
 	got := cli(t, nil, "peers", "--socket", a.socket)
 	want := `PEER  ID  STATE          CONTROL  GOSSIP  OUT           IN               MTU   SYNC LAG     SINCE
 west  2   connected      ok       ok      0.42 ms / 0%  0.50 ms / 12.5%  1450  400ms        3m ago
-far   3   not connected  broken   ok      broken        unknown          -     nothing yet  1h0m ago
+far   3   not connected  broken   ok      broken        unknown          -     no data yet  1h0m ago
 gone  4   left           -        -       -             -                -     -            10m ago
   far: nothing answers at UDP 4789 of far/node1
   far: no pod can be reached\x1b[31m
@@ -34,7 +34,7 @@ gone  4   left           -        -       -             -                -     -
 		t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, want)
 	}
 	empty := newFakeAgent(t, map[string]string{"GET /v1/peers": "[]"})
-	if got := cli(t, nil, "peers", "--socket", empty.socket); got.code != exitOK || !strings.HasPrefix(got.out, "no peers; to join another cluster") {
+	if got := cli(t, nil, "peers", "--socket", empty.socket); got.code != exitOK || !strings.HasPrefix(got.out, "no peers; to add one") {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -42,37 +42,37 @@ gone  4   left           -        -       -             -                -     -
 func TestOnePeerInDetail(t *testing.T) {
 	a := newFakeAgent(t, map[string]string{"GET /v1/peers": peersAnswer})
 	for name, want := range map[string]string{
-		"west": `west (ID 2): connected, joined 3m ago
+		"west": `west (ID 2): connected, added 3m ago
   control plane    ok: etcd answers
   gossip           ok: 2 of 2 speakers
-  data path out    ok: RTT 0.42 ms, 0% lost, last round trip 300ms ago, pod MTU 1450, as east/node1 measures it
-  data path in     ok: RTT 0.50 ms, 12.5% lost, last round trip 400ms ago, pod MTU 1450, as west/node1 measures it
+  data path out    ok: RTT 0.42 ms, 0% lost, last probe reply 300ms ago, pod MTU 1450, as east/node1 measures it
+  data path in     ok: RTT 0.50 ms, 12.5% lost, last probe reply 400ms ago, pod MTU 1450, as west/node1 measures it
   sync lag         400ms
   clock            12ms ahead
-  entries          12 accepted, of at most 250000
+  entries          12 accepted (quota 250000)
   nodes            2
   our certificate  until 2025-08-30 12:00 UTC (in 90d)
   its certificate  until 2025-08-29 12:00 UTC (in 89d)
-  its store        https://172.29.2.2:2379
-  its peering API  172.29.2.11:7958, 172.29.2.12:7958
-  its version      v1
+  etcd             https://172.29.2.2:2379
+  peering API      172.29.2.11:7958, 172.29.2.12:7958
+  version          v1
 `,
-		"far": `far (ID 3): not connected, joined 1h0m ago
+		"far": `far (ID 3): not connected, added 1h0m ago
   - nothing answers at UDP 4789 of far/node1
   - no pod can be reached\x1b[31m
   control plane    broken: etcd is away
   gossip           ok: 1 of 1
-  data path out    broken: no echo, no round trip yet
+  data path out    broken: no echo, no probe reply yet
   data path in     unknown
-  sync lag         nothing yet
+  sync lag         no data yet
   clock            5m behind
-  entries          250000 accepted, of at most 250000; 7 more are left out; 2 refused
+  entries          250000 accepted (quota 250000); 7 ignored over quota; 2 rejected
   nodes            0
   our certificate  until 2025-08-30 12:00 UTC (in 90d)
   its certificate  none
-  its store        -
-  its peering API  -
-  its version      -
+  etcd             -
+  peering API      -
+  version          -
 `,
 		"gone": "gone (ID 4): left 10m ago\n  - gone has disconnected this cluster\n",
 	} {
@@ -81,7 +81,7 @@ func TestOnePeerInDetail(t *testing.T) {
 		}
 	}
 	for _, args := range [][]string{{"peers", "north"}, {"peers", "north", "--watch"}} {
-		if got := cli(t, nil, append(args, "--socket", a.socket)...); got != (result{exitFailed, "", "error: there is no peer north: there are west, far, gone\n"}) {
+		if got := cli(t, nil, append(args, "--socket", a.socket)...); got != (result{exitFailed, "", "error: unknown peer north: the peers are west, far, gone\n"}) {
 			t.Errorf("got %+v", got)
 		}
 	}
@@ -146,10 +146,10 @@ func TestNarrowedPathIsNoProblem(t *testing.T) {
 
 func TestDisconnect(t *testing.T) {
 	for answer, want := range map[string]string{
-		`{"cluster":"west","known":true,"told":true,"tookMs":312}`:                                "disconnected from west in 0.31s; it has been told\n",
-		`{"cluster":"west","known":true,"reason":"no answer from 172.29.2.11:7958","tookMs":900}`: "disconnected from west in 0.90s; it could not be told (no answer from 172.29.2.11:7958): it finds out when it asks next\n",
-		`{"cluster":"west","known":true,"tookMs":20}`:                                             "disconnected from west in 0.02s; it was not told: it finds out when it asks next\n",
-		`{"cluster":"west"}`: "there is no peer west: nothing to do\n",
+		`{"cluster":"west","known":true,"told":true,"tookMs":312}`:                                "disconnected from west in 0.31s; the peer was notified\n",
+		`{"cluster":"west","known":true,"reason":"no answer from 172.29.2.11:7958","tookMs":900}`: "disconnected from west in 0.90s; the peer could not be notified (no answer from 172.29.2.11:7958) and will find out on its next request\n",
+		`{"cluster":"west","known":true,"tookMs":20}`:                                             "disconnected from west in 0.02s; the peer was not notified and will find out on its next request\n",
+		`{"cluster":"west"}`: "west is not a peer: nothing to do\n",
 	} {
 		a := newFakeAgent(t, map[string]string{"DELETE /v1/peers/west": answer})
 		if got := cli(t, nil, "disconnect", "west", "--force", "--socket", a.socket); got != (result{exitOK, want, ""}) || a.asked[0] != "DELETE /v1/peers/west?force=true " {

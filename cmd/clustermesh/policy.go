@@ -76,7 +76,7 @@ func newPolicyDeleteCommand(e *env) *cobra.Command {
 		Args:    cobra.MaximumNArgs(1),
 		RunE: e.asking(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if (len(args) == 0) == (file.name == "") {
-				return usageError("name a policy or a file, and not both")
+				return usageError("specify either a policy name or a file")
 			}
 			if file.name == "" {
 				kind, name := path.Split(args[0])
@@ -115,7 +115,7 @@ matching pods here. Local Admin-tier ClusterNetworkPolicies take precedence.`,
 			if err := c.AcceptPolicies(cmd.Context(), args[0], !undo); err != nil {
 				return err
 			}
-			fmt.Fprintf(e.out, "the policies that %s shares %s\n", args[0], map[bool]string{false: "count here", true: "count here no more"}[undo])
+			fmt.Fprintf(e.out, "policies shared by %s %s\n", args[0], map[bool]string{false: "are now accepted", true: "are no longer accepted"}[undo])
 			return nil
 		}),
 	}

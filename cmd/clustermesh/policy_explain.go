@@ -55,7 +55,7 @@ Exit codes:
 }
 
 func parseEnds(q *api.PolicyQuestion, args []string) error {
-	wrong := usageError("want two ends and a port, as in: clustermesh policy explain web/frontend shop/cart:8080")
+	wrong := usageError("specify a source, a destination and a port, such as: clustermesh policy explain web/frontend shop/cart:8080")
 	if len(args) != 2 {
 		return wrong
 	}
@@ -80,10 +80,10 @@ func printPolicyAnswers(p *printer, all []api.PolicyAnswer) {
 			}
 			p.printf("  %-8s %s%s: %s\n", []string{"egress", "ingress"}[i], word[s.Allowed], printable(where), printable(s.Why))
 			for _, miss := range s.Nearly {
-				p.printf("           nearly: %s\n", printable(miss))
+				p.printf("           near miss: %s\n", printable(miss))
 			}
 			if s.Audit != "" {
-				p.printf("           with audited policies it would be denied: %s\n", printable(s.Audit))
+				p.printf("           would be denied if audited policies were enforced: %s\n", printable(s.Audit))
 			}
 		}
 	}

@@ -55,7 +55,7 @@ Exit codes:
 			if _, err := try(c, cmd.Context()); err != nil { // A refusal is said once, and not by each node.
 				return err
 			}
-			all, err := e.showPolicyFlows(cmd, c, f, try, "it would change no connection of the last hour")
+			all, err := e.showPolicyFlows(cmd, c, f, try, "no connection from the last hour would be affected")
 			if err == nil && slices.ContainsFunc(all, func(f api.PolicyFlow) bool { return f.Effect == api.EffectCut }) {
 				return &exitError{code: exitFailed}
 			}

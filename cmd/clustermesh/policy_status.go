@@ -98,7 +98,7 @@ func policyState(p api.Policy) string {
 	case p.Offered:
 		return "not accepted"
 	case p.Refused != "":
-		return "refused in part"
+		return "partly rejected"
 	case p.Audit:
 		return "audited"
 	case p.BetweenClusters:

@@ -31,7 +31,7 @@ datapath, which disconnects pods networked by Causeway.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if (stay || ifOther || dataPath || storeData != "") && !undo {
-				return usageError("--stay, --if-other, --data-path and --store-data are about --undo: add it")
+				return usageError("--stay, --if-other, --data-path and --store-data require --undo")
 			}
 			if stay {
 				<-cmd.Context().Done()
@@ -44,14 +44,14 @@ datapath, which disconnects pods networked by Causeway.`,
 				return err
 			}
 			if f.Authority == "" {
-				return usageError("no authority given: name its directory with --authority DIRECTORY")
+				return usageError("no CA specified: pass its directory with --authority DIRECTORY")
 			}
 			if f.Mode != install.ModeCNI && f.Mode != install.ModeChained {
-				return usageError("--mode %q is not one of %s and %s", f.Mode, install.ModeCNI, install.ModeChained)
+				return usageError("invalid --mode %q: must be %s or %s", f.Mode, install.ModeCNI, install.ModeChained)
 			}
 			var err error
 			if f.Program, err = os.Executable(); err != nil {
-				return fmt.Errorf("this program's own file: %w", err)
+				return fmt.Errorf("locate this binary: %w", err)
 			}
 			return install.PrepareNode(f, e.now())
 		},

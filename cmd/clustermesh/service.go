@@ -50,7 +50,7 @@ func serviceTable(services []api.Service) *table {
 			affinity, algorithm := balancing(s, f)
 			address := hostPort(f.Address.String(), f.Port, string(f.Protocol)) + there(f.Real)
 			if f.Outside {
-				address += " from outside" + onlyFrom(string(f.Sources))
+				address += " external" + onlyFrom(string(f.Sources))
 			}
 			t.add(s.Name, address, f.Cluster, declarers(s), affinity, algorithm,
 				backendCounts(s.Backends, f.ServicePort), rowStatus(worst(f, s.Backends)))
@@ -170,7 +170,7 @@ Common annotations (see docs/use/annotations.md):
 func (e *env) readFile(name string) ([]byte, error) {
 	switch name {
 	case "":
-		return nil, usageError("no manifest given: name a file with -f FILE, or -f - for stdin")
+		return nil, usageError("no manifest specified: use -f FILE, or -f - for stdin")
 	case "-":
 		b, err := io.ReadAll(e.in)
 		if err != nil {
@@ -198,7 +198,7 @@ func newServiceDeleteCommand(e *env) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			namespace, name, ok := strings.Cut(args[0], "/")
 			if !ok || namespace == "" || name == "" || strings.Contains(name, "/") {
-				return usageError("%q is not a service's name: write NAMESPACE/NAME, such as default/%s", args[0], args[0])
+				return usageError("invalid service name %q: use NAMESPACE/NAME, such as default/%s", args[0], args[0])
 			}
 			c, err := e.client(cmd)
 			if err != nil {

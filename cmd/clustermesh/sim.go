@@ -73,7 +73,7 @@ Exit codes:
 		// More than half of the interval is for the indirect probes; memberlist does not look whether that is left.
 		o.Cluster.ProbeTimeout = min(o.Cluster.ProbeTimeout, o.Cluster.ProbeInterval*2/5)
 		if most < 0 || most > sim.MaxReal {
-			return usageError("--real %d: it must be 0 to %d", most, sim.MaxReal)
+			return usageError("--real %d: must be between 0 and %d", most, sim.MaxReal)
 		}
 		if err := o.Check(); err != nil {
 			return usageError("%w", err)

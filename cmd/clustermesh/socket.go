@@ -50,7 +50,7 @@ func (e *env) socket(cmd *cobra.Command) (string, error) {
 	socket, _ := cmd.Flags().GetString("socket")
 	switch {
 	case node != "" && socket != "":
-		return "", usageError("--node and --socket both name an agent: give one of them")
+		return "", usageError("--node and --socket are mutually exclusive")
 	case socket != "":
 		return socket, nil
 	case node != "":
@@ -69,7 +69,7 @@ func (e *env) socket(cmd *cobra.Command) (string, error) {
 	if socket, ok := e.testbed.SocketHere(); ok {
 		return socket, nil
 	}
-	return "", usageError("no agent is running on this machine: name a cluster of Kubernetes with --context NAME, a socket with --socket PATH, or a test-bed's node with --node CLUSTER/NODE")
+	return "", usageError("no agent is running on this machine: select a Kubernetes cluster with --context NAME, a socket with --socket PATH, or a test-bed node with --node CLUSTER/NODE")
 }
 
 // localTestbed finds the agents of test-beds on this machine.

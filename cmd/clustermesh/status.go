@@ -18,14 +18,15 @@ func newStatusCommand(e *env) *cobra.Command {
 	cmd := query[*api.Status]{
 		use:   "status",
 		short: "Show the health of a node and its peers",
-		long: `Show a node's etcd connections, peers, tables, datapath, recent membership changes and
-rejected entries. The result is ok, degraded (working but impaired, for example by
-packet loss) or problems.
+		long: `Show a node's health: ok, degraded (working but impaired, for example by packet loss)
+or problems. On a terminal, a summary follows. With --verbose, or in a pipe, the output
+has the node's etcd connections, peers, tables, datapath, recent membership changes and
+rejected entries.
 
 With --wait, poll until the node is healthy and all peers are connected, or until the
 timeout. Peers that have left are ignored.
 
-See docs/use/troubleshooting.md for common problems.
+Each problem ends with an [ID], which is a heading in docs/use/troubleshooting.md.
 
 Exit codes:
   0    ok or degraded
@@ -33,6 +34,7 @@ Exit codes:
   2    usage error, or no agent found
   130  interrupted while waiting`,
 		example: `  clustermesh status
+  clustermesh status --verbose
   clustermesh status --wait 30s
   clustermesh status --node east/node1 --watch
   clustermesh status -o json | jq .stores`,
@@ -43,11 +45,17 @@ Exit codes:
 			return c.Status(ctx)
 		},
 		watch: (*api.Client).WatchStatus,
-		print: printStatus,
+		print: func(p *printer, s *api.Status) {
+			if e.summarize() {
+				printStatusSummary(p, s)
+			} else {
+				printStatus(p, s)
+			}
+		},
 		verdict: func(s *api.Status) error {
 			switch lacking := lacks(s); {
 			case wait > 0 && len(lacking) > 0:
-				return fmt.Errorf("not well within %s: %s", duration(wait), strings.Join(lacking, "; "))
+				return fmt.Errorf("not healthy within %s: %s", duration(wait), strings.Join(lacking, "; "))
 			case !s.OK:
 				return &exitError{code: exitFailed}
 			}
@@ -55,11 +63,13 @@ Exit codes:
 		},
 	}.command(e)
 	cmd.Flags().DurationVar(&wait, "wait", 0, "wait up to this long for a healthy node and connected peers")
+	e.verboseFlag(cmd, "show all details")
 	cmd.MarkFlagsMutuallyExclusive("wait", "watch")
 	return cmd
 }
 
-func printStatus(p *printer, s *api.Status) {
+// printVerdict prints the overall result and each problem with its ID.
+func printVerdict(p *printer, s *api.Status) {
 	verdict := p.paint(green, "ok")
 	switch {
 	case !s.OK:
@@ -68,14 +78,22 @@ func printStatus(p *printer, s *api.Status) {
 		verdict = p.paint(yellow, "degraded")
 	}
 	p.printf("%s: %s\n", printable(s.Cluster+"/"+s.Node), verdict)
-	for _, problem := range s.Problems {
-		p.printf("  - %s\n", p.paint(red, printable(problem)))
+	for _, problem := range s.AllProblems() {
+		colour, id := red, ""
+		if problem.Degraded {
+			colour = yellow
+		}
+		if problem.ID != "" {
+			id = " [" + printable(problem.ID) + "]"
+		}
+		p.printf("  - %s%s\n", p.paint(colour, printable(problem.Message)), id)
 	}
-	for _, text := range s.Degraded {
-		p.printf("  - %s\n", p.paint(yellow, printable(text)))
-	}
-	p.printf("  cluster ID %d, address %s, pods %s\n", s.ClusterID, s.Address, s.PodCIDR)
-	p.printf("  data path %s on %s, pod MTU %d, %d packets dropped\n", s.Datapath.Attach, s.Datapath.Device, s.Datapath.PodMTU, s.Datapath.Drops)
+}
+
+func printStatus(p *printer, s *api.Status) {
+	printVerdict(p, s)
+	p.printf("  cluster ID %d, address %s, pod CIDR %s\n", s.ClusterID, s.Address, s.PodCIDR)
+	p.printf("  datapath %s on %s, pod MTU %d, %d packets dropped\n", s.Datapath.Attach, s.Datapath.Device, s.Datapath.PodMTU, s.Datapath.Drops)
 	if text := encryptionText(s.Encryption); text != "" {
 		p.printf("  %s\n", text)
 	}
@@ -112,14 +130,17 @@ func printStatus(p *printer, s *api.Status) {
 
 // kubernetesText says in a line how the node stands with Kubernetes.
 func kubernetesText(k *api.Kubernetes) string {
-	state := "connected"
+	return printable(strings.TrimSpace("Kubernetes "+k.Version) + " at " + k.Server + ", " + kubernetesState(k))
+}
+
+func kubernetesState(k *api.Kubernetes) string {
 	switch {
 	case !k.Connected:
-		state = strings.TrimSuffix("away: "+k.LastError, ": ")
+		return strings.TrimSuffix("unavailable: "+k.LastError, ": ")
 	case !k.Synced:
-		state = "not read in full yet"
+		return "syncing"
 	}
-	return printable(strings.TrimSpace("Kubernetes "+k.Version) + " at " + k.Server + ", " + state)
+	return "connected"
 }
 
 // exporterText says who publishes what a cluster of Kubernetes has for others; empty without Kubernetes.
@@ -128,19 +149,19 @@ func exporterText(p *printer, e *api.Exporter) string {
 	case e == nil:
 		return ""
 	case e.Leader == "":
-		return "services for other clusters: no node publishes them"
+		return "service exporter: none"
 	case e.Self:
-		return fmt.Sprintf("services for other clusters: this node publishes them, for %s now, in %d entries", p.age(e.Since), e.Keys)
+		return fmt.Sprintf("service exporter: this node, for %s, %d entries", p.age(e.Since), e.Keys)
 	}
-	return fmt.Sprintf("services for other clusters: %s publishes them, for %s now", printable(e.Leader), p.age(e.Since))
+	return fmt.Sprintf("service exporter: %s, for %s", printable(e.Leader), p.age(e.Since))
 }
 
 func storeTable(stores []api.Store) *table {
-	t := newTable("STORE", "ENDPOINTS", "ENTRIES", "REFUSED", "RECONNECTS", "HEARTBEAT", "STATUS")
+	t := newTable("ETCD", "ENDPOINTS", "ENTRIES", "REJECTED", "RECONNECTS", "HEARTBEAT", "STATUS")
 	for _, s := range stores {
 		name := s.Cluster
 		if s.Local {
-			name += " (own)"
+			name += " (local)"
 		}
 		t.add(name, strings.Join(s.Endpoints, ","), s.Entries, s.Refused, s.Reconnects, heartbeat(s), storeStatus(s))
 	}
@@ -157,7 +178,7 @@ func heartbeat(s api.Store) string {
 func storeStatus(s api.Store) string {
 	switch {
 	case !s.Connected:
-		return strings.TrimSuffix("away: "+s.LastError, ": ")
+		return strings.TrimSuffix("unavailable: "+s.LastError, ": ")
 	case !s.Synced:
 		return "syncing"
 	}
@@ -173,7 +194,7 @@ func countTable(tables map[string]api.Table) *table {
 }
 
 func refusalTable(p *printer, refusals []api.Refusal) *table {
-	t := newTable("REFUSED FROM", "TIMES", "LAST", "KEY", "REASON")
+	t := newTable("REJECTED FROM", "TIMES", "LAST", "KEY", "REASON")
 	for _, r := range refusals {
 		t.add(r.Cluster, r.Count, p.age(r.Last)+" ago", r.Key, r.Reason)
 	}

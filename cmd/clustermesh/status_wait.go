@@ -22,7 +22,7 @@ func (e *env) waitWell(ctx context.Context, c *api.Client, wait time.Duration) (
 	bounded, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	var last *api.Status
-	lastErr := fmt.Errorf("the agent at %s did not answer within %s", c.Socket(), duration(wait))
+	lastErr := fmt.Errorf("the agent at %s did not respond within %s", c.Socket(), duration(wait))
 	told := ""
 	for {
 		s, err := c.Status(bounded)
@@ -43,7 +43,7 @@ func (e *env) waitWell(ctx context.Context, c *api.Client, wait time.Duration) (
 		}
 		if e.terminalErr && lacking != told {
 			told = lacking
-			fmt.Fprintf(e.err, "%6.1fs  not well yet: %s\n", time.Since(began).Seconds(), printable(lacking))
+			fmt.Fprintf(e.err, "%6.1fs  not healthy yet: %s\n", time.Since(began).Seconds(), printable(lacking))
 		}
 		select {
 		case <-bounded.Done():

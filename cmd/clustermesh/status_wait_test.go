@@ -13,26 +13,26 @@ import (
 func TestStatusShowsPeers(t *testing.T) {
 	a := newFakeAgent(t, map[string]string{"GET /v1/status": strings.TrimSuffix(statusOK, "}") + `,"peers":` + peersAnswer + "}"})
 	got := cli(t, nil, "status", "--socket", a.socket)
-	want := `west        https://172.29.2.2:2379  0        1        2           none       away: dial tcp: refused
+	want := `west          https://172.29.2.2:2379  0        1         2           none       unavailable: dial tcp: refused
 
-peer west (ID 2): connected, joined 3m ago
+peer west (ID 2): connected, added 3m ago
   control plane    ok: etcd answers
   gossip           ok: 2 of 2 speakers
-  data path out    ok: RTT 0.42 ms, 0% lost, last round trip 300ms ago, pod MTU 1450, as east/node1 measures it
-  data path in     ok: RTT 0.50 ms, 12.5% lost, last round trip 400ms ago, pod MTU 1450, as west/node1 measures it
+  data path out    ok: RTT 0.42 ms, 0% lost, last probe reply 300ms ago, pod MTU 1450, as east/node1 measures it
+  data path in     ok: RTT 0.50 ms, 12.5% lost, last probe reply 400ms ago, pod MTU 1450, as west/node1 measures it
   sync lag         400ms
   clock            12ms ahead
 
-peer far (ID 3): not connected, joined 1h0m ago
+peer far (ID 3): not connected, added 1h0m ago
   - nothing answers at UDP 4789 of far/node1
   - no pod can be reached\x1b[31m
   control plane    broken: etcd is away
   gossip           ok: 1 of 1
-  data path out    broken: no echo, no round trip yet
+  data path out    broken: no echo, no probe reply yet
   data path in     unknown
-  sync lag         nothing yet
+  sync lag         no data yet
   clock            5m behind
-  entries          250000 accepted, of at most 250000; 7 more are left out; 2 refused
+  entries          250000 accepted (quota 250000); 7 ignored over quota; 2 rejected
 
 peer gone (ID 4): left 10m ago
   - gone has disconnected this cluster
@@ -68,7 +68,7 @@ func TestStatusWaitsUntilAllIsWell(t *testing.T) {
 		t.Errorf("got code %d, stdout\n%s", code, out.String())
 	}
 	lines := strings.Split(errs.String(), "\n")
-	if len(lines) != 3 || !strings.HasSuffix(lines[0], "s  not well yet: store west is away") || !strings.HasSuffix(lines[1], "s  not well yet: peer west is joining: no echo yet") {
+	if len(lines) != 3 || !strings.HasSuffix(lines[0], "s  not healthy yet: store west is away") || !strings.HasSuffix(lines[1], "s  not healthy yet: peer west is joining: no echo yet") {
 		t.Errorf("got stderr\n%s", errs.String())
 	}
 	if got := cli(t, nil, "status", "--wait", "30s", "--socket", waitStatuses(t, statusJoining, statusWell)); got.code != exitOK || got.err != "" {
@@ -78,13 +78,13 @@ func TestStatusWaitsUntilAllIsWell(t *testing.T) {
 
 func TestStatusWaitsNoLongerThanItMay(t *testing.T) {
 	for answer, want := range map[string]string{
-		statusIll:     "error: not well within LIMIT: store west is away\n",
-		statusJoining: "error: not well within LIMIT: peer west is joining: no echo yet\n",
+		statusIll:     "error: not healthy within LIMIT: store west is away\n",
+		statusJoining: "error: not healthy within LIMIT: peer west is joining: no echo yet\n",
 	} {
 		got := outOfTime(t, want, func(limit string) result {
 			return cli(t, nil, "status", "--wait", limit, "--socket", waitStatuses(t, answer))
 		})
-		if !strings.HasPrefix(got.err, "error: not well") || strings.Count(got.err, "\n") != 1 || !strings.HasPrefix(got.out, "east/node1: ") {
+		if !strings.HasPrefix(got.err, "error: not healthy") || strings.Count(got.err, "\n") != 1 || !strings.HasPrefix(got.out, "east/node1: ") {
 			t.Errorf("got %+v", got)
 		}
 	}

@@ -46,7 +46,7 @@ Exit codes:
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if ttl < time.Second {
-				return usageError("--ttl %s is too short: such as 15m", ttl)
+				return usageError("--ttl %s is too short: use a duration such as 15m", ttl)
 			}
 			c, err := e.client(cmd)
 			if err != nil {
@@ -73,7 +73,7 @@ func (e *env) showToken(f format, t *api.Token) error {
 	}
 	if e.terminalErr {
 		left := duration(t.Expires.Sub(e.now()).Round(time.Second))
-		fmt.Fprintf(e.err, "To join %s, type in the other cluster, with the line below for TOKEN:\n  clustermesh connect TOKEN\nIt can be used once, until %s (%s from now).\n",
+		fmt.Fprintf(e.err, "To connect to %s, run this in the other cluster, with the line below as TOKEN:\n  clustermesh connect TOKEN\nThe token can be used once, and expires at %s (in %s).\n",
 			printable(t.Cluster), t.Expires.Local().Format(time.TimeOnly), left)
 	}
 	_, err := fmt.Fprintln(e.out, printable(t.Text))
@@ -127,7 +127,7 @@ func newTokenDeleteCommand(e *env) *cobra.Command {
 		ValidArgsFunction: e.completeTokens(),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if tokenText.MatchString(args[0]) {
-				return usageError("that is a token's text: name it by its ID, which token list shows")
+				return usageError("expected a token ID, not the token itself: see clustermesh token list")
 			}
 			c, err := e.client(cmd)
 			if err != nil {
@@ -137,7 +137,7 @@ func newTokenDeleteCommand(e *env) *cobra.Command {
 			if err := c.DeleteToken(cmd.Context(), args[0]); err != nil {
 				return err
 			}
-			fmt.Fprintf(e.out, "token %s deleted: nobody can join with it any more\n", printable(args[0]))
+			fmt.Fprintf(e.out, "token %s deleted: it can no longer be used to connect\n", printable(args[0]))
 			return nil
 		},
 	}

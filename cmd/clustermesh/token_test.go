@@ -34,7 +34,7 @@ func TestTokenCreateTellsAPersonWhatToDoWithIt(t *testing.T) {
 	e.terminalErr = true
 	code := run(t.Context(), e, []string{"token", "create", "--socket", a.socket})
 	until := time.Date(2025, 6, 1, 12, 15, 0, 0, time.UTC).Local().Format(time.TimeOnly)
-	want := "To join west, type in the other cluster, with the line below for TOKEN:\n  clustermesh connect TOKEN\nIt can be used once, until " + until + " (15m from now).\n"
+	want := "To connect to west, run this in the other cluster, with the line below as TOKEN:\n  clustermesh connect TOKEN\nThe token can be used once, and expires at " + until + " (in 15m).\n"
 	if code != exitOK || out.String() != tokenSecret+"\n" || errs.String() != want {
 		t.Errorf("got code %d, stdout %q, stderr\n%s\nwant\n%s", code, out.String(), errs.String(), want)
 	}
@@ -65,7 +65,7 @@ func TestTokenListAndDelete(t *testing.T) {
 		t.Errorf("got %+v\n%s\nwant\n%s", got, got.out, want)
 	}
 	got = cli(t, nil, "token", "delete", "5f0c9a17", "--socket", a.socket)
-	if got != (result{exitOK, "token 5f0c9a17 deleted: nobody can join with it any more\n", ""}) || len(a.asked) != 1 {
+	if got != (result{exitOK, "token 5f0c9a17 deleted: it can no longer be used to connect\n", ""}) || len(a.asked) != 1 {
 		t.Errorf("got %+v, asked %q", got, a.asked)
 	}
 	if got = cli(t, nil, "token", "delete", "other", "--socket", a.socket); got != (result{exitFailed, "", "error: there is no such thing\n"}) {

@@ -155,7 +155,7 @@ func (s sources) delay(every time.Duration) time.Duration {
 func (e *env) liveTop(ctx context.Context, ask sources, every time.Duration) error {
 	in, ok := e.in.(*os.File)
 	if !ok {
-		return usageError("top needs a terminal to read keys from")
+		return usageError("top requires a terminal on stdin")
 	}
 	before, err := term.MakeRaw(int(in.Fd()))
 	if err != nil {

@@ -93,7 +93,7 @@ func (s *topScreen) draw(p *printer, views []overview.View, width, height int) s
 	drawAliases(&q, mesh, width, height)
 	for i, problem := range mesh.Problems {
 		if height > 0 && i == max(1, height/8) {
-			q.printf("  ! and %s that may follow: clustermesh status lists them\n", strconv.Itoa(len(mesh.Problems)-i)+" more")
+			q.printf("  ! and %s, possibly related: see clustermesh status\n", strconv.Itoa(len(mesh.Problems)-i)+" more")
 			break
 		}
 		q.printf("%s\n", wrap(printable(problem), width, q, red))
@@ -115,7 +115,7 @@ func drawSummary(p *printer, mesh *overview.Mesh, width int) {
 		}
 	}
 	left := fmt.Sprintf("MESH  %s, %s, %s", counted(len(mesh.Clusters), "cluster"), counted(nodes, "node"), counted(len(mesh.Services), "global service"))
-	right, colour := "all is well", green
+	right, colour := "healthy", green
 	if problems > 0 {
 		right, colour = counted(problems, "problem"), red
 	}
@@ -132,7 +132,7 @@ func drawAliases(p *printer, mesh *overview.Mesh, width, height int) {
 		}
 	}
 	if room := max(2, height/8); height > 0 && len(lines) > room {
-		lines = append(lines[:room-1], fmt.Sprintf("and %d more lines of local names: clustermesh peers lists them", len(lines)-room+1))
+		lines = append(lines[:room-1], fmt.Sprintf("and %d more lines of alias CIDRs: see clustermesh peers", len(lines)-room+1))
 	}
 	for _, line := range lines {
 		// Whole names alone: half of a range would read as another one.
@@ -166,7 +166,7 @@ func clusterTables(mesh *overview.Mesh) []*table {
 				header = append(header, "→ "+printable(to.Name))
 			}
 		} else {
-			header = append(header, "WORST WAY")
+			header = append(header, "WORST PATH")
 		}
 		t := newTable(header...)
 		for _, c := range mesh.Clusters {
@@ -350,7 +350,7 @@ func drawService(p *printer, views []overview.View, name string) {
 		for _, b := range s.Backends {
 			state := b.Status.Kind
 			if b.Quarantined {
-				state = "gets nothing new"
+				state = "out of service"
 			}
 			t.add(hostPort(b.Address.String(), b.Number, string(b.Port.Protocol))+there(b.Real), b.Cluster, b.Node, state)
 		}

@@ -54,7 +54,7 @@ Exit codes:
 				return e.troubleshootService(cmd, c, name, from, f)
 			}
 			if from != "" {
-				return usageError("--from is for a service: clustermesh troubleshoot service/NAMESPACE/NAME --from pod/NAMESPACE/NAME")
+				return usageError("--from requires a service: clustermesh troubleshoot service/NAMESPACE/NAME --from pod/NAMESPACE/NAME")
 			}
 			return e.troubleshoot(cmd.Context(), c, what, f)
 		},
@@ -75,7 +75,7 @@ func (e *env) troubleshoot(ctx context.Context, c *api.Client, peer string, f fo
 	case err != nil:
 		return err
 	case len(v.verdicts)+len(v.open) == 0 && f == formatTable:
-		v.p.printf("no peers: nothing to look at\n")
+		v.p.printf("no peers to check\n")
 	}
 	return v.result()
 }
@@ -142,7 +142,7 @@ func (v *walkView) note(e api.TroubleshootEvent) {
 
 func (v *walkView) result() error {
 	if len(v.open) > 0 {
-		return fmt.Errorf("there is no verdict on %s: the agent ended too early; ask again", strings.Join(v.open, ", "))
+		return fmt.Errorf("no result for %s: the agent stopped early; try again", strings.Join(v.open, ", "))
 	}
 	if slices.Contains(slices.Collect(maps.Values(v.verdicts)), false) {
 		return &exitError{code: exitFailed}
@@ -156,7 +156,7 @@ func (v *walkView) waiting(since time.Duration) {
 	}
 	text := "for the first check"
 	if v.last != "" {
-		text = "for what comes after " + printable(v.last)
+		text = "for the check after " + printable(v.last)
 	}
 	v.p.printf("  %s\n", v.p.paint(faint, fmt.Sprintf("%s  %s, %.1fs so far", pad("waiting", checkWidth), text, since.Seconds())))
 }

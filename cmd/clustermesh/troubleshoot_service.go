@@ -37,7 +37,7 @@ func (e *env) troubleshootService(cmd *cobra.Command, c *api.Client, text, from 
 	}
 	i := slices.IndexFunc(services, func(s api.Service) bool { return s.Name == of })
 	if i < 0 {
-		return fmt.Errorf("no cluster that this one knows has a service %s: is its namespace %s?", of, namespace)
+		return fmt.Errorf("service %s was not found in any connected cluster: check that its namespace is %s", of, namespace)
 	}
 	tries, err := c.TryService(ctx, of)
 	if err != nil {
@@ -81,12 +81,12 @@ func (e *env) tryFrom(cmd *cobra.Command, c *api.Client, of lb.Name, from string
 	}
 	i := slices.IndexFunc(addresses, func(a api.Address) bool { return a.Endpoint == pod && a.Cluster == status.Cluster })
 	if i < 0 {
-		return nil, fmt.Errorf("cluster %s has no pod %s in its network: ask the cluster that it is in", status.Cluster, pod)
+		return nil, fmt.Errorf("cluster %s has no pod %s in its pod network: run this command in the pod's cluster", status.Cluster, pod)
 	}
 	at := c
 	if node := addresses[i].Node; node != status.Node {
 		if at, err = e.clientAt(cmd, status.Cluster, node); err != nil {
-			return nil, fmt.Errorf("node %s, which the pod is on: %w", node, err)
+			return nil, fmt.Errorf("the pod's node %s: %w", node, err)
 		}
 		defer at.Close()
 	}
@@ -95,9 +95,9 @@ func (e *env) tryFrom(cmd *cobra.Command, c *api.Client, of lb.Name, from string
 		return nil, err
 	}
 	for _, t := range tries {
-		step := overview.Step{What: "from pod", OK: t.Error == "", Detail: fmt.Sprintf("%s connects to %s in %.1f ms", pod, t.Address, t.Took)}
+		step := overview.Step{What: "from pod", OK: t.Error == "", Detail: fmt.Sprintf("%s connected to %s in %.1f ms", pod, t.Address, t.Took)}
 		if t.Error != "" {
-			step.Detail = fmt.Sprintf("%s does not reach %s: %s", pod, t.Address, t.Error)
+			step.Detail = fmt.Sprintf("%s cannot reach %s: %s", pod, t.Address, t.Error)
 		}
 		steps = append(steps, step)
 	}

@@ -49,9 +49,9 @@ far: ok
 func TestTroubleshootExitCodes(t *testing.T) {
 	for answer, want := range map[string]result{
 		`{"peer":"west","verdict":"all is well","ok":true}`: {exitOK, "west: all is well\n", ""},
-		``: {exitOK, "no peers: nothing to look at\n", ""},
+		``: {exitOK, "no peers to check\n", ""},
 		`{"peer":"west","check":{"name":"TCP","from":"east","to":"west","outcome":"ok"}}`: {exitFailed,
-			"east → west\n  ok         TCP                                          0.0 ms\n", "error: there is no verdict on west: the agent ended too early; ask again\n"},
+			"east → west\n  ok         TCP                                          0.0 ms\n", "error: no result for west: the agent stopped early; try again\n"},
 	} {
 		a := newFakeAgent(t, map[string]string{"POST /v1/troubleshoot": answer})
 		if got := cli(t, nil, "troubleshoot", "--socket", a.socket); got != want {
@@ -82,7 +82,7 @@ func TestTroubleshootSaysWhatItWaitsFor(t *testing.T) {
 	v.waiting(time.Second)
 	v.last = "TCP (east → west)"
 	v.waiting(6 * time.Second)
-	if want := "  waiting    for the first check, 1.0s so far\n  waiting    for what comes after TCP (east → west), 6.0s so far\n"; out.String() != want {
+	if want := "  waiting    for the first check, 1.0s so far\n  waiting    for the check after TCP (east → west), 6.0s so far\n"; out.String() != want {
 		t.Errorf("got %q, want %q", out.String(), want)
 	}
 }
@@ -96,7 +96,7 @@ func TestTroubleshootService(t *testing.T) {
 	if got.code != exitFailed || got.err != "" || !strings.Contains(got.out, `shop/cart: port 80 is named "a" in east and has no name in west`) {
 		t.Errorf("got %+v", got)
 	}
-	if got := cli(t, nil, "troubleshoot", "service/cart", "--socket", agent.socket); got.code != exitFailed || !strings.Contains(got.err, "no cluster that this one knows has a service default/cart") {
+	if got := cli(t, nil, "troubleshoot", "service/cart", "--socket", agent.socket); got.code != exitFailed || !strings.Contains(got.err, "service default/cart was not found in any connected cluster") {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -35,14 +35,14 @@ func newWireGuardCommand(e *env) *cobra.Command {
 
 func wireGuardArguments(args []string) (mtu int, port uint16, err error) {
 	if len(args) != 3 {
-		return 0, 0, usageError("want the device's name, its MTU, and the UDP port of VXLAN")
+		return 0, 0, usageError("expected a device name, an MTU and a VXLAN port")
 	}
 	if mtu, err = strconv.Atoi(args[1]); err != nil || mtu < 576 || mtu > 65535 {
 		return 0, 0, usageError("MTU %q: want 576 to 65535 bytes", args[1])
 	}
 	n, err := strconv.ParseUint(args[2], 10, 16)
 	if err != nil || n == 0 {
-		return 0, 0, usageError("VXLAN's port %q: want 1 to 65535", args[2])
+		return 0, 0, usageError("VXLAN port %q: want 1 to 65535", args[2])
 	}
 	return mtu, uint16(n), nil
 }

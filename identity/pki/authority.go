@@ -73,10 +73,10 @@ func ParseAuthority(cert, key []byte) (*Authority, error) {
 	}
 	signer, err := parseKey(key)
 	if err != nil {
-		return nil, fmt.Errorf("authority: %w", err)
+		return nil, fmt.Errorf("CA: %w", err)
 	}
 	if !sameKey(parsed.PublicKey, signer.Public()) {
-		return nil, fmt.Errorf("pki: authority: the private key does not belong to the certificate of %q", parsed.Subject)
+		return nil, fmt.Errorf("pki: CA: the private key does not match the certificate of %q", parsed.Subject)
 	}
 	return &Authority{parsed, signer}, nil
 }
@@ -88,11 +88,11 @@ func ParseAuthorityCert(text []byte) (*x509.Certificate, error) {
 	cert, err := ParseCert(text)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("authority: %w", err)
+		return nil, fmt.Errorf("CA: %w", err)
 	case !cert.BasicConstraintsValid || !cert.IsCA:
-		return nil, fmt.Errorf("pki: authority: the certificate of %q is not an authority's: it may not sign others", cert.Subject)
+		return nil, fmt.Errorf("pki: CA: the certificate of %q is not a CA certificate", cert.Subject)
 	case cert.KeyUsage != 0 && cert.KeyUsage&x509.KeyUsageCertSign == 0:
-		return nil, fmt.Errorf("pki: authority: the certificate of %q lacks the key usage to sign certificates", cert.Subject)
+		return nil, fmt.Errorf("pki: CA: the certificate of %q lacks the key usage to sign certificates", cert.Subject)
 	}
 	return cert, nil
 }
@@ -114,7 +114,7 @@ func (a *Authority) Try(serverName string, now time.Time) error {
 	for _, usage := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
 		_, err := cert.Verify(x509.VerifyOptions{Roots: roots, DNSName: serverName, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage}})
 		if err != nil {
-			return fmt.Errorf("pki: authority: what %q signs would be refused by others: %w: make one without limits on names and usages", a.Cert.Subject, err)
+			return fmt.Errorf("pki: CA: certificates signed by %q would be rejected: %w: use a CA without name or usage constraints", a.Cert.Subject, err)
 		}
 	}
 	return nil
@@ -148,7 +148,7 @@ func (a *Authority) Issue(r Request, now time.Time) (Pair, error) {
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		return Pair{}, errors.New("pki: a new private key cannot be written")
+		return Pair{}, errors.New("pki: cannot encode a new private key")
 	}
 	return Pair{Cert: cert, Key: encode(pemKey, der)}, nil
 }
@@ -159,7 +159,7 @@ func (a *Authority) issue(key crypto.PublicKey, r Request, now time.Time) ([]byt
 		return nil, err
 	}
 	if !now.Before(a.Cert.NotAfter) {
-		return nil, fmt.Errorf("pki: certificate for %q: the authority itself has expired on %s: make a new one", r.User, a.Cert.NotAfter.Format(time.RFC3339))
+		return nil, fmt.Errorf("pki: certificate for %q: the CA expired on %s: create a new one", r.User, a.Cert.NotAfter.Format(time.RFC3339))
 	}
 	if r.Validity == 0 {
 		r.Validity = LeafValidity
@@ -199,13 +199,13 @@ func (r Request) check() error {
 	case r.Validity < 0:
 		return fmt.Errorf("pki: certificate for %q: the validity %s is negative", r.User, r.Validity)
 	case r.Server && len(r.Hosts) == 0:
-		return fmt.Errorf("pki: certificate for the server %q: no host: name at least one name or address that it is reached at", r.User)
+		return fmt.Errorf("pki: certificate for the server %q: no host: specify at least one DNS name or IP address", r.User)
 	case !r.Server && len(r.Hosts) > 0:
-		return fmt.Errorf("pki: certificate for %q: hosts are for servers, and this one is a client's", r.User)
+		return fmt.Errorf("pki: certificate for %q: a client certificate cannot have hosts", r.User)
 	}
 	for _, host := range r.Hosts {
 		if _, err := netip.ParseAddr(host); err != nil && !hostName().MatchString(host) {
-			return fmt.Errorf("pki: certificate for %q: host %.255q is neither an address nor a name", r.User, host)
+			return fmt.Errorf("pki: certificate for %q: host %.255q is neither an IP address nor a DNS name", r.User, host)
 		}
 	}
 	return nil
@@ -247,7 +247,7 @@ func create(template, parent *x509.Certificate, public crypto.PublicKey, signer 
 	}
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
-		return nil, fmt.Errorf("pki: the certificate of %q that was signed: %w", template.Subject.CommonName, err)
+		return nil, fmt.Errorf("pki: parse the signed certificate of %q: %w", template.Subject.CommonName, err)
 	}
 	return cert, nil
 }
@@ -255,7 +255,7 @@ func create(template, parent *x509.Certificate, public crypto.PublicKey, signer 
 func newKey() (*ecdsa.PrivateKey, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("pki: make a private key: %w", err)
+		return nil, fmt.Errorf("pki: generate a private key: %w", err)
 	}
 	return key, nil
 }
@@ -270,7 +270,7 @@ func parseKey(text []byte) (crypto.Signer, error) {
 		if signer, ok := key.(crypto.Signer); ok {
 			return signer, nil
 		}
-		return nil, errors.New("pki: private key: of a kind that cannot sign")
+		return nil, errors.New("pki: private key: this key type cannot sign")
 	}
 	if key, err := x509.ParseECPrivateKey(der); err == nil {
 		return key, nil
@@ -278,7 +278,7 @@ func parseKey(text []byte) (crypto.Signer, error) {
 	if key, err := x509.ParsePKCS1PrivateKey(der); err == nil {
 		return key, nil
 	}
-	return nil, errors.New("pki: private key: damaged, encrypted or of an unknown kind: want PKCS #8 without a password")
+	return nil, errors.New("pki: private key: corrupt, encrypted or of an unknown type: want PKCS #8 without a password")
 }
 
 // sameKey compares public keys, which all of crypto's know how to.

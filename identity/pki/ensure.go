@@ -93,7 +93,7 @@ func ensureAuthority(dir, cluster string, now time.Time) (*Authority, error) {
 	case p.Key == nil && p.Cert != nil:
 		return nil, nil
 	case p.Key != nil && p.Cert == nil:
-		return nil, fmt.Errorf("pki: there is %s and no %s: bring the certificate back, or remove the key for a new authority", f.key, f.cert)
+		return nil, fmt.Errorf("pki: %s exists but %s does not: restore the certificate, or remove the key to create a new CA", f.key, f.cert)
 	case p.Key != nil:
 		return f.authority(p)
 	}
@@ -117,7 +117,7 @@ func ReadAuthority(certFile, keyFile string) (*Authority, error) {
 	}
 	for file, content := range map[string][]byte{f.cert: p.Cert, f.key: p.Key} {
 		if content == nil {
-			return nil, fmt.Errorf("pki: %s: no such file: give the PEM files of the cluster's authority and its key", file)
+			return nil, fmt.Errorf("pki: %s: no such file: specify the PEM files of the cluster's CA certificate and key", file)
 		}
 	}
 	return f.authority(p)
@@ -140,7 +140,7 @@ func checkSecret(file string) error {
 	case err != nil:
 		return fmt.Errorf("pki: %w", err)
 	case info.Mode().Perm()&0o077 != 0:
-		return fmt.Errorf("pki: %s has mode %04o, so others can read it: chmod 600 %s, and make a new authority if somebody may have", file, info.Mode().Perm(), file)
+		return fmt.Errorf("pki: %s has mode %04o, so others can read it: run chmod 600 %s, and create a new CA if the key may have leaked", file, info.Mode().Perm(), file)
 	}
 	return nil
 }
@@ -205,7 +205,7 @@ func (f files) mustBeThere(dir string) error {
 		return err
 	}
 	if p.Cert == nil || p.Key == nil {
-		return fmt.Errorf("pki: %s has %s.crt without its key, so nothing can be signed here, and %s or %s is missing: have the authority's owner make them, or bring its key",
+		return fmt.Errorf("pki: %s has %s.crt but not its key, so it cannot sign, and %s or %s is missing: have the CA's owner issue them, or provide the CA key",
 			dir, FileAuthority, filepath.Base(f.cert), filepath.Base(f.key))
 	}
 	if _, err := p.TLS(); err != nil {

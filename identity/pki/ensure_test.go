@@ -162,7 +162,7 @@ func TestEnsureRefuses(t *testing.T) {
 	lonely := newDirectory(t)
 	lonely.ensure(start)
 	os.Remove(lonely.file("ca.crt"))
-	lonely.refused("bring the certificate back")
+	lonely.refused("restore the certificate")
 
 	mixed := newDirectory(t)
 	mixed.ensure(start)
@@ -170,7 +170,7 @@ func TestEnsureRefuses(t *testing.T) {
 	if err := os.WriteFile(mixed.file("ca.key"), other.KeyPEM(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	mixed.refused("does not belong")
+	mixed.refused("does not match")
 
 	if _, err := Ensure(t.TempDir(), "East_1", nil, start); err == nil || !strings.Contains(err.Error(), "lower case") {
 		t.Errorf("bad cluster name: %v", err)

@@ -38,9 +38,9 @@ func TestAuthorityOfOpenSSL(t *testing.T) {
 		{"EC with the key usage", append(ec, "-addext", "keyUsage=critical,keyCertSign,cRLSign"), ""},
 		{"RSA with the key usage", append(rsa, "-addext", "keyUsage=keyCertSign"), ""},
 		{"the key usage of a leaf", append(ec, "-addext", "keyUsage=digitalSignature"), "lacks the key usage"},
-		{"no authority", append(ec, "-addext", "basicConstraints=critical,CA:FALSE"), "is not an authority's"},
-		{"for other names", append(ec, "-addext", "nameConstraints=critical,permitted;DNS:corp.example"), "without limits on names"},
-		{"for servers only", append(ec, "-addext", "extendedKeyUsage=serverAuth"), "without limits on names and usages"},
+		{"no authority", append(ec, "-addext", "basicConstraints=critical,CA:FALSE"), "is not a CA certificate"},
+		{"for other names", append(ec, "-addext", "nameConstraints=critical,permitted;DNS:corp.example"), "without name or usage constraints"},
+		{"for servers only", append(ec, "-addext", "extendedKeyUsage=serverAuth"), "without name or usage constraints"},
 	} {
 		cert, key := openssl(t, tc.args...)
 		a, err := ParseAuthority(cert, key)
@@ -51,7 +51,7 @@ func TestAuthorityOfOpenSSL(t *testing.T) {
 			t.Errorf("%s: got %v, want %q", tc.name, err, tc.want)
 		}
 		if tc.want == "" && err == nil {
-			if err := a.Try("peering.east.causeway", a.Cert.NotAfter.Add(time.Second)); err == nil || !strings.Contains(err.Error(), "has expired") {
+			if err := a.Try("peering.east.causeway", a.Cert.NotAfter.Add(time.Second)); err == nil || !strings.Contains(err.Error(), "the CA expired") {
 				t.Errorf("%s, expired: %v", tc.name, err)
 			}
 		}

@@ -95,7 +95,7 @@ func Due(cert *x509.Certificate, now time.Time) bool {
 // block returns the DER of the first block of one of the types in a PEM text. Its errors tell nothing of what is in the text.
 func block(text []byte, what string, types ...string) ([]byte, error) {
 	if len(text) > maxPEM {
-		return nil, fmt.Errorf("pki: %s: %d bytes are too many: want at most %d", what, len(text), maxPEM)
+		return nil, fmt.Errorf("pki: %s: %d bytes is too large: want at most %d", what, len(text), maxPEM)
 	}
 	for rest := text; ; {
 		var found *pem.Block

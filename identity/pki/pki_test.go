@@ -97,7 +97,7 @@ func TestAuthorityOnlySignsLeaves(t *testing.T) {
 	}
 	// Whoever has a leaf can sign nothing with it.
 	leaf := must(a.Issue(Request{User: "x"}, start))(t)
-	if _, err := ParseAuthority(leaf.Cert, leaf.Key); err == nil || !strings.Contains(err.Error(), "not an authority's") {
+	if _, err := ParseAuthority(leaf.Cert, leaf.Key); err == nil || !strings.Contains(err.Error(), "not a CA certificate") {
 		t.Errorf("leaf as authority: %v", err)
 	}
 	client := must(ParseCert(leaf.Cert))(t)
@@ -116,7 +116,7 @@ func TestLeafEndsWithItsAuthority(t *testing.T) {
 	if !leaf.NotAfter.Equal(a.Cert.NotAfter) {
 		t.Errorf("ends %s, the authority %s", leaf.NotAfter, a.Cert.NotAfter)
 	}
-	if _, err := a.Issue(Request{User: "x"}, a.Cert.NotAfter.Add(time.Second)); err == nil || !strings.Contains(err.Error(), "has expired") {
+	if _, err := a.Issue(Request{User: "x"}, a.Cert.NotAfter.Add(time.Second)); err == nil || !strings.Contains(err.Error(), "the CA expired") {
 		t.Errorf("issue by an expired authority: %v", err)
 	}
 }
@@ -132,12 +132,12 @@ func TestParseAuthority(t *testing.T) {
 	}
 	secret := strings.Split(string(a.KeyPEM()), "\n")[1]
 	for _, tc := range []struct{ name, cert, key, want string }{
-		{"another's key", string(b.CertPEM()), string(a.KeyPEM()), "does not belong"},
+		{"another's key", string(b.CertPEM()), string(a.KeyPEM()), "does not match"},
 		{"no certificate", "", string(a.KeyPEM()), "certificate: no PEM block"},
 		{"no key", string(a.CertPEM()), "", "private key: no PEM block"},
 		{"exchanged", string(a.KeyPEM()), string(a.CertPEM()), "certificate: no PEM block"},
-		{"half a key", string(a.CertPEM()), string(pem.EncodeToMemory(&pem.Block{Type: pemKey, Bytes: []byte(secret)})), "private key: damaged"},
-		{"too long", string(a.CertPEM()), strings.Repeat(" ", maxPEM+1), "too many"},
+		{"half a key", string(a.CertPEM()), string(pem.EncodeToMemory(&pem.Block{Type: pemKey, Bytes: []byte(secret)})), "private key: corrupt"},
+		{"too long", string(a.CertPEM()), strings.Repeat(" ", maxPEM+1), "too large"},
 	} {
 		_, err := ParseAuthority([]byte(tc.cert), []byte(tc.key))
 		if err == nil || !strings.Contains(err.Error(), tc.want) {
@@ -201,15 +201,15 @@ func TestBadRequestsAreRefused(t *testing.T) {
 	}{
 		{"empty", nil, ok, "no PEM block"},
 		{"no request", a.CertPEM(), ok, "no PEM block of type CERTIFICATE REQUEST"},
-		{"damaged", encode(pemRequest, []byte("x")), ok, "request for a certificate: "},
-		{"signature of another key", encode(pemRequest, forged), ok, "does not have the key"},
+		{"damaged", encode(pemRequest, []byte("x")), ok, "CSR: "},
+		{"signature of another key", encode(pemRequest, forged), ok, "signature does not match"},
 		{"RSA", encode(pemRequest, weak), ok, "want an ECDSA key on P-256"},
-		{"too long", make([]byte, maxPEM+1), ok, "too many"},
+		{"too long", make([]byte, maxPEM+1), ok, "too large"},
 		{"no user", good, Request{}, `user ""`},
 		{"a user with a line break", good, Request{User: "a\nb"}, "letters, digits"},
-		{"hosts of a client", good, Request{User: "a", Hosts: []string{"b"}}, "hosts are for servers"},
+		{"hosts of a client", good, Request{User: "a", Hosts: []string{"b"}}, "cannot have hosts"},
 		{"a server without hosts", good, Request{User: "a", Server: true}, "no host"},
-		{"a host with a space", good, Request{User: "a", Server: true, Hosts: []string{"a b"}}, "neither an address nor a name"},
+		{"a host with a space", good, Request{User: "a", Server: true, Hosts: []string{"a b"}}, "neither an IP address nor a DNS name"},
 		{"negative validity", good, Request{User: "a", Validity: -1}, "negative"},
 	} {
 		if _, err := a.Sign(tc.request, tc.r, start); err == nil || !strings.Contains(err.Error(), tc.want) {

@@ -18,7 +18,7 @@ func (p *Plugin) add(ctx context.Context, c *call) error {
 		return c.addChained(ctx)
 	}
 	if c.conf.RawPrevResult != nil {
-		return badConfig("prevResult is set: %s makes the pod's interface itself; put it first in the list of plugins, or set \"chained\": true to have it follow one that makes the interface", Name)
+		return badConfig("prevResult is set, but %s creates the pod's interface itself: list it first, or set \"chained\": true to run it after the plugin that creates the interface", Name)
 	}
 	pod, err := podOf(c.Args)
 	if err != nil {
@@ -94,5 +94,5 @@ func (c *call) endpoint(endpoints []api.Endpoint) (*api.Endpoint, error) {
 			return &ep, nil
 		}
 	}
-	return nil, types.NewError(types.ErrUnknownContainer, fmt.Sprintf("the agent has no pod of sandbox %s with an interface %s", c.ContainerID, c.IfName), "")
+	return nil, types.NewError(types.ErrUnknownContainer, fmt.Sprintf("the agent has no pod with sandbox %s and interface %s", c.ContainerID, c.IfName), "")
 }

@@ -15,7 +15,7 @@ import (
 // addChained has the agent take over a pod's interface as the plugins before this one have made it. Their result is given back as it is.
 func (c *call) addChained(ctx context.Context) error {
 	if c.conf.RawPrevResult == nil {
-		return badConfig("chained is set, and there is no prevResult: put %s after the plugin that makes the pod's interface", Name)
+		return badConfig("chained is set, but prevResult is missing: list %s after the plugin that creates the pod's interface", Name)
 	}
 	got, err := c.previous()
 	if err != nil {
@@ -27,7 +27,7 @@ func (c *call) addChained(ctx context.Context) error {
 	}
 	given := addressesOn(got, c.IfName)
 	if len(given) == 0 {
-		return badConfig("chained is set, and the plugins before %s have given %s no address", Name, c.IfName)
+		return badConfig("chained is set, but the plugins before %s assigned no address to %s", Name, c.IfName)
 	}
 	if _, err := c.attach(ctx, pod, given); err != nil {
 		return err
@@ -55,7 +55,7 @@ func chainedDifferences(got *types100.Result, ep *api.Endpoint) (all []string) {
 	told := addressesOn(got, ep.Interface)
 	for _, a := range ep.Addresses() {
 		if !slices.Contains(told, a) {
-			all = append(all, fmt.Sprintf("its address %s is not what the runtime was told", a))
+			all = append(all, fmt.Sprintf("its address %s does not match prevResult", a))
 		}
 	}
 	return all

@@ -15,7 +15,7 @@ import (
 )
 
 // anew says what to do about a pod that is not as it was made: nobody repairs it while it runs.
-const anew = "delete the pod to have it made anew"
+const anew = "delete the pod to recreate it"
 
 // check compares what a pod got with what the agent and the kernel have of it. Others of a chain may have added to it.
 func (p *Plugin) check(ctx context.Context, c *call) error {
@@ -84,13 +84,13 @@ func differences(got *types100.Result, ep *api.Endpoint) (all []string) {
 	for _, w := range want.Interfaces {
 		same := func(i *types100.Interface) bool { return i.Name == w.Name && i.Sandbox == w.Sandbox && i.Mac == w.Mac }
 		if !slices.ContainsFunc(got.Interfaces, same) {
-			all = append(all, fmt.Sprintf("its interface %s (%s) is not what the runtime was told", w.Name, w.Mac))
+			all = append(all, fmt.Sprintf("its interface %s (%s) does not match prevResult", w.Name, w.Mac))
 		}
 	}
 	for _, w := range want.IPs {
 		same := func(ip *types100.IPConfig) bool { return ip.Address.String() == w.Address.String() }
 		if !slices.ContainsFunc(got.IPs, same) {
-			all = append(all, fmt.Sprintf("its address %s is not what the runtime was told", w.Address.IP))
+			all = append(all, fmt.Sprintf("its address %s does not match prevResult", w.Address.IP))
 		}
 	}
 	return all
@@ -105,7 +105,7 @@ func faults(there Interface, ep *api.Endpoint) (all []string) {
 		all = append(all, fmt.Sprintf("has the MAC %s, want %s", there.MAC, ep.MAC))
 	}
 	if there.MTU > ep.MTU {
-		all = append(all, fmt.Sprintf("has an MTU of %d bytes, the mesh carries %d", there.MTU, ep.MTU))
+		all = append(all, fmt.Sprintf("has an MTU of %d bytes, but the mesh MTU is %d", there.MTU, ep.MTU))
 	}
 	for _, a := range ep.Addresses() {
 		if !slices.Contains(there.Addresses, a) {

@@ -64,7 +64,7 @@ type Plugin struct {
 // writes the result to stdout and returns the exit code. Without a command, it
 // prints a description of the plugin to stderr.
 func (p *Plugin) Run() int {
-	about := fmt.Sprintf("%s %s connects pods to Causeway. Container runtimes call it, as the CNI specification says; docs/use/cni.md has its configuration.", Name, p.Version)
+	about := fmt.Sprintf("%s %s is Causeway's CNI plugin. It is run by container runtimes; see docs/use/cni.md for its configuration.", Name, p.Version)
 	refusal := skel.PluginMainFuncsWithError(skel.CNIFuncs{
 		Add:    func(args *skel.CmdArgs) error { return p.answer("ADD", args, p.add) },
 		Del:    func(args *skel.CmdArgs) error { return p.answer("DEL", args, p.del) },
@@ -122,7 +122,7 @@ func openLog(conf *Config) (*slog.Logger, io.Closer) {
 	}
 	file, err := os.OpenFile(conf.LogFile, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "%s: nothing is logged: %v\n", Name, err)
+		fmt.Fprintf(os.Stderr, "%s: logging is disabled: %v\n", Name, err)
 		return slog.New(slog.DiscardHandler), discard
 	}
 	return slog.New(slog.NewTextHandler(file, &slog.HandlerOptions{Level: conf.level})), file
@@ -138,7 +138,7 @@ func (c *call) persist(ctx context.Context, do func() error) error {
 		}
 		if why == nil || ctx.Err() == nil {
 			if why == nil || why.Error() != err.Error() {
-				c.log.Info("will be tried again", "error", err)
+				c.log.Info("retrying", "error", err)
 			}
 			why = err
 		}
@@ -173,7 +173,7 @@ func refusal(err error) *types.Error {
 	case errors.Is(err, fs.ErrPermission):
 		return types.NewError(types.ErrIOFailure, err.Error(), "")
 	case errors.Is(err, context.DeadlineExceeded):
-		return types.NewError(types.ErrTryAgainLater, "the agent has not answered in time", "see whether it is well: clustermesh status")
+		return types.NewError(types.ErrTryAgainLater, "the agent did not respond in time", "check the agent with clustermesh status")
 	}
 	return types.NewError(types.ErrTryAgainLater, err.Error(), "")
 }

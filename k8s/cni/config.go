@@ -49,7 +49,7 @@ func decodeConfig(data []byte) (*Config, error) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		if !slices.Contains(ours, key) && !strings.HasPrefix(key, "cni.dev/") {
-			return nil, badConfig("unknown key %q: %s knows chained, socket, logFile, logLevel, and the keys of the CNI specification", key, Name)
+			return nil, badConfig("unknown key %q: %s supports chained, socket, logFile, logLevel and the standard CNI keys", key, Name)
 		}
 	}
 	conf := new(Config)
@@ -75,14 +75,14 @@ func (c *Config) settle() error {
 	}
 	for _, capability := range slices.Sorted(maps.Keys(c.Capabilities)) {
 		if c.Capabilities[capability] {
-			return badConfig("capability %q: %s has none", capability, Name)
+			return badConfig("capability %q: %s supports no capabilities", capability, Name)
 		}
 	}
 	switch {
 	case !c.IPAM.IsEmpty() && c.Chained:
-		return badConfig("ipam %q: addresses are given by the plugin before %s, since chained is set", c.IPAM.Type, Name)
+		return badConfig("ipam %q: in chained mode, the plugin before %s assigns addresses", c.IPAM.Type, Name)
 	case !c.IPAM.IsEmpty():
-		return badConfig("ipam %q: addresses are the agent's to give, from the node's pod ranges", c.IPAM.Type)
+		return badConfig("ipam %q: the agent assigns addresses from the node's pod CIDRs", c.IPAM.Type)
 	case c.IPMasq:
 		return badConfig("ipMasq: %s does not masquerade", Name)
 	}
@@ -110,7 +110,7 @@ func podOf(args string) (*pod, error) {
 	}
 	if p.K8S_POD_NAMESPACE == "" || p.K8S_POD_NAME == "" {
 		return nil, types.NewError(types.ErrInvalidEnvironmentVariables,
-			fmt.Sprintf("CNI_ARGS %q name no pod", args), "K8S_POD_NAMESPACE and K8S_POD_NAME are missing: only pods of Kubernetes are connected")
+			fmt.Sprintf("CNI_ARGS %q do not identify a pod", args), "K8S_POD_NAMESPACE and K8S_POD_NAME are missing: only Kubernetes pods are supported")
 	}
 	return p, nil
 }

@@ -94,7 +94,7 @@ func TestAnAgentThatDoesNotAnswer(t *testing.T) {
 	for verb, do := range map[string]func(context.Context, *call) error{"ADD": p.add, "DEL": p.del, "STATUS": p.status} {
 		args := &skel.CmdArgs{ContainerID: "one", Netns: "/run/netns/one", IfName: "eth0", Args: "K8S_POD_NAMESPACE=default;K8S_POD_NAME=shop-1", StdinData: conf}
 		var refusal *types.Error
-		if err := p.answer(verb, args, do); !errors.As(err, &refusal) || !strings.Contains(refusal.Error(), "has not answered in time") {
+		if err := p.answer(verb, args, do); !errors.As(err, &refusal) || !strings.Contains(refusal.Error(), "did not respond in time") {
 			t.Errorf("%s: %#v", verb, err)
 		}
 	}

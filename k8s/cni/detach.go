@@ -28,12 +28,12 @@ func (p *Plugin) del(ctx context.Context, c *call) error {
 	}
 	if c.Netns != "" && !c.conf.Chained { // else it is the other plugin's to remove
 		if err := p.Remove(c.Netns, c.IfName); err != nil {
-			return types.NewError(types.ErrTryAgainLater, "there is no agent, and the pod's interface cannot be removed without one: "+err.Error(), "")
+			return types.NewError(types.ErrTryAgainLater, "the agent is not running, and removing the pod's interface without it failed: "+err.Error(), "")
 		}
 	}
 	// An agent that has started meanwhile may have seen the link. One that starts from now on will not: it opens its socket before it looks.
 	if err = removeEndpoints(ctx, c, ours); errors.Is(err, api.ErrNoAgent) {
-		c.log.Info("there is no agent: the pod's interface is removed, and the next agent forgets the pod", "netns", c.Netns)
+		c.log.Info("the agent is not running; removed the pod's interface, and the agent will clean up when it starts", "netns", c.Netns)
 		return nil
 	}
 	return err
@@ -59,7 +59,7 @@ func removeEndpoints(ctx context.Context, c *call, gone func(api.Endpoint) bool)
 		if ep.Sandbox == "" || !gone(ep) {
 			continue
 		}
-		c.log.Info("pod is disconnected", "pod", ep.ID(), "sandbox", ep.Sandbox)
+		c.log.Info("disconnected pod", "pod", ep.ID(), "sandbox", ep.Sandbox)
 		failed = errors.Join(failed, c.client.DeleteSandbox(ctx, ep.Namespace, ep.Name, ep.Sandbox))
 	}
 	return failed

@@ -37,7 +37,7 @@ func Dial(ctx context.Context, cfg *rest.Config, kind Kind, node string) (net.Co
 	mine := half{Node: node, Key: keys.public[:]}
 	object, err := create(ctx, client, kind, mine)
 	if apierrors.IsNotFound(err) {
-		return nil, fmt.Errorf("the cluster does not know %s.%s, which came with a later release of Causeway: clustermesh upgrade, or clustermesh crds after a helm upgrade: %w", kind, Group, err)
+		return nil, fmt.Errorf("the cluster lacks the CRD %s.%s from a later Causeway release: run clustermesh upgrade, or clustermesh crds after a helm upgrade: %w", kind, Group, err)
 	} else if err != nil {
 		return nil, err
 	}
@@ -106,13 +106,13 @@ func (e *end) answer(ctx context.Context, node string) (half, error) {
 		case <-ctx.Done():
 			return half{}, ctx.Err()
 		case <-late:
-			whose := "no agent answers"
+			whose := "no agent responded"
 			if node != "" {
-				whose = fmt.Sprintf("the agent of node %q does not answer: is there one", node)
+				whose = fmt.Sprintf("node %q has no agent, or it did not respond", node)
 			}
-			return half{}, fmt.Errorf("%s within %s: see whether agents are ready, with kubectl get pods -A -l app.kubernetes.io/name=causeway", whose, answerTimeout)
+			return half{}, fmt.Errorf("%s within %s: check that the agents are ready with kubectl get pods -A -l app.kubernetes.io/name=causeway", whose, answerTimeout)
 		case <-e.over:
-			return half{}, errors.New("somebody has deleted the connection's object")
+			return half{}, errors.New("the connection's object was deleted")
 		case h := <-e.theirs:
 			if h.Key != nil {
 				return h, nil

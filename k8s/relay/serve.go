@@ -210,7 +210,7 @@ func (s *Server) sweep(ctx context.Context, left map[types.UID]string) map[types
 		}
 		var all sessionList
 		if err := s.client.Get().Resource(string(kind)).Do(ctx).Into(&all); err != nil {
-			s.log.Debug("objects of connections that are no more are not looked for", "error", err)
+			s.log.Debug("failed to list stale connection objects", "error", err)
 			continue
 		}
 		for _, o := range all.Items {

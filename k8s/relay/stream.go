@@ -40,7 +40,7 @@ func newKeys(asks bool) (*keys, error) {
 // meet the other end, which has this public key.
 func (k *keys) meet(other []byte) error {
 	if len(other) != 32 {
-		return errors.New("the other end has no key")
+		return errors.New("the remote end sent no key")
 	}
 	box.Precompute(&k.shared, (*[32]byte)(other), k.private)
 	return nil
@@ -150,7 +150,7 @@ func (e *end) carry(ctx context.Context, local net.Conn) error {
 			write = true
 		case now := <-beat.C:
 			if now.Sub(heard) > goneAfter {
-				return errors.New("the other end is gone")
+				return errors.New("the remote end has disconnected")
 			}
 			write = true
 		}

@@ -54,11 +54,11 @@ func refusal(a Agent, err error, said string) error {
 	var exit *ExitError
 	switch {
 	case strings.Contains(said, "unknown command"):
-		return fmt.Errorf("%s is older than this program, and can't be asked from here: clustermesh upgrade, or ask it in its pod", a)
+		return fmt.Errorf("%s is too old for remote queries from this CLI: run clustermesh upgrade, or run the command in its pod", a)
 	case errors.As(err, &exit) && said != "":
 		return fmt.Errorf("%s: %s", a, said)
 	case err == nil:
-		err = errors.New("it did not connect to the agent's socket")
+		err = errors.New("failed to connect to the agent's socket")
 	}
 	return fmt.Errorf("%s: %w", a, err)
 }

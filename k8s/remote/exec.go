@@ -43,7 +43,7 @@ type Place struct {
 }
 
 // ErrNotInstalled means that the cluster has no agent.
-var ErrNotInstalled = errors.New("there is no agent")
+var ErrNotInstalled = errors.New("no agent found")
 
 // FindAgent returns an agent whose pod is ready.
 func FindAgent(ctx context.Context, cfg *rest.Config, at Place) (Agent, error) {
@@ -59,7 +59,7 @@ func FindAgent(ctx context.Context, cfg *rest.Config, at Place) (Agent, error) {
 		return nil, fmt.Errorf("agents of %s at %s: %w", at.Cluster, cfg.Host, err)
 	}
 	if len(pods) == 0 {
-		return nil, fmt.Errorf("%w in %s: install it first, with clustermesh install, or name another --namespace", ErrNotInstalled, at.Cluster)
+		return nil, fmt.Errorf("%w in %s: run clustermesh install, or specify another --namespace", ErrNotInstalled, at.Cluster)
 	}
 	a := &agent{rest: cfg, core: core, cluster: at.Cluster}
 	var nodes []string
@@ -74,9 +74,9 @@ func FindAgent(ctx context.Context, cfg *rest.Config, at Place) (Agent, error) {
 		return a, nil
 	case at.Node != "" && !slices.Contains(nodes, at.Node):
 		slices.Sort(nodes)
-		return nil, fmt.Errorf("%w on a node %q of %s; there are some on %s", ErrNotInstalled, at.Node, at.Cluster, strings.Join(nodes, ", "))
+		return nil, fmt.Errorf("%w on node %q of %s; agents run on %s", ErrNotInstalled, at.Node, at.Cluster, strings.Join(nodes, ", "))
 	}
-	return nil, fmt.Errorf("none of the %d agents of %s is ready: see why with kubectl -n %s get pods", len(pods), at.Cluster, pods[0].Namespace)
+	return nil, fmt.Errorf("none of the %d agents of %s is ready: check kubectl -n %s get pods", len(pods), at.Cluster, pods[0].Namespace)
 }
 
 func podsOf(ctx context.Context, core rest.Interface, namespace string) ([]corev1.Pod, error) {

@@ -44,7 +44,7 @@ func Reach(ctx context.Context, cfg *rest.Config, at Place) (net.Conn, error) {
 		}
 		return conn, nil
 	}
-	return nil, fmt.Errorf("%s: you may not ask its agents: somebody who may has to give you the ClusterRole %s, or %s to change things too: kubectl create clusterrolebinding NAME --clusterrole %s --user YOU",
+	return nil, fmt.Errorf("%s: you are not allowed to query its agents: ask an administrator for the ClusterRole %s, or %s to also make changes: kubectl create clusterrolebinding NAME --clusterrole %s --user YOU",
 		at.Cluster, install.ReaderName, install.OperatorName, install.ReaderName)
 }
 
@@ -61,7 +61,7 @@ func may(ctx context.Context, core rest.Interface, what authorizationv1.Resource
 	}
 	var answer authorizationv1.SelfSubjectAccessReview
 	if err := json.Unmarshal(text, &answer); err != nil {
-		return false, fmt.Errorf("the API server does not say what you may do: %w", err)
+		return false, fmt.Errorf("check your RBAC permissions: %w", err)
 	}
 	return answer.Status.Allowed, nil
 }

@@ -77,7 +77,7 @@ func TestStoreIsRestored(t *testing.T) {
 		}
 		return ""
 	})
-	if out, err := m.cli("kvstore", "restore", file); err != nil || !strings.HasPrefix(out, "0 entries are restored") {
+	if out, err := m.cli("kvstore", "restore", file); err != nil || !strings.HasPrefix(out, "restored 0 entries") {
 		t.Errorf("restored again: %q, %v", out, err)
 	}
 }

@@ -29,7 +29,7 @@ func TestDeadClusterLeavesOtherPeersConnected(t *testing.T) {
 			`causeway_peer_connected{cluster="west"} 1`, `causeway_peer_connected{cluster="north"} 0`)
 	}
 	out, _ := run(t, m.bed, "east/node1", "clustermesh", "status")
-	if regexp.MustCompile(`north/node.*alive|\d\d % of the packets to cluster west`).MatchString(out) {
+	if regexp.MustCompile(`north/node.*alive|\d\d% packet loss to cluster west`).MatchString(out) {
 		t.Errorf("status reports a dead node as alive, or as packet loss:\n%s", out)
 	}
 	m.command("east/node2", "clustermesh", "troubleshoot", "west")

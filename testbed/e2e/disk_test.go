@@ -37,7 +37,7 @@ func TestStoreDiskFillsUp(t *testing.T) {
 	defer other.Close()
 	must(unix.Fallocate(int(other.Fd()), 0, 0, int64(disk.Bavail)*disk.Bsize-50<<20))
 	for _, node := range []string{"east/node1", "west/node1"} {
-		m.waitSaid(node, "store of cluster east: the disk of the store has", "status")
+		m.waitSaid(node, "etcd of cluster east: etcd's disk has", "status")
 	}
 	m.wantConnected("west", "east")
 	m.wantConnected("east", "west")

@@ -239,7 +239,7 @@ func TestStatusNeverLies(t *testing.T) {
 		{"tunnel's port dropped one way", drop(true), heal, "UDP port 51871 (WireGuard)", "WireGuard UDP"},
 		{"too narrow a path", func() error { return m.bed.SetMTU(ctx, "east", "west", 600) }, heal, "path MTU", "path MTU"},
 		{"stopped etcd", func() error { return m.bed.Kill(ctx, testbed.Victim{Kind: "kvstore", Cluster: "west"}) },
-			func() error { return m.bed.Start(ctx, testbed.Victim{Kind: "kvstore", Cluster: "west"}) }, "store of cluster west", "TCP from east to west (172.29.1.2:2379/tcp)"},
+			func() error { return m.bed.Start(ctx, testbed.Victim{Kind: "kvstore", Cluster: "west"}) }, "etcd of cluster west", "TCP from east to west (172.29.1.2:2379/tcp)"},
 		{"wrong clock", func() error { return m.bed.SetClock(ctx, "west", 5*time.Minute) }, func() error { return m.bed.SetClock(ctx, "west", 0) }, "clock", "the clocks differ by 5m0s"},
 	} {
 		t.Run(fault.name, func(t *testing.T) {

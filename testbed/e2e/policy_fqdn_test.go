@@ -40,7 +40,7 @@ func TestConnectionsSurviveFQDNChanges(t *testing.T) {
 	defer conn.Close()
 	survives := func(rule string) {
 		t.Helper()
-		try(rule, "it would change no connection")
+		try(rule, "no connection from the last hour would be affected")
 		b.apply("east", allow(rule))
 		b.must(echo(conn, 100, mayTake))
 		b.happen(attempt{app, api, "7001", true})

@@ -124,7 +124,7 @@ func TestPolicies(t *testing.T) {
 		liar := b.party("west/default/liar", "node2", "io.cilium.k8s.policy.cluster=east")
 		b.want(attempt{visitor, bank, "7001", true}, attempt{twin, bank, "7001", false})
 		said, _ := b.typed("", "explain", "west/default/visitor", "bank:7001")
-		b.wantSaid(said, "denied at east/node1", "nearly: spec.ingress[0] of NetworkPolicy default/bank", "this pod is in west")
+		b.wantSaid(said, "denied at east/node1", "near miss: spec.ingress[0] of NetworkPolicy default/bank", "this pod is in west")
 		b.apply("east", about("bank", "ingress: [{from: [{podSelector: {}}]}]"))
 		b.want(attempt{liar, bank, "7001", false})
 		b.apply("east", about("bank", "ingress: [{from: [{namespaceSelector: {matchLabels: {team: a, io.cilium.k8s.policy.cluster: west}}}]}]"))
@@ -188,7 +188,7 @@ func TestPolicies(t *testing.T) {
 	b.part("a namespace on the command line", func(b policyBed) {
 		closed := about("bank", closedBothWays)
 		for _, step := range [][2]string{
-			{"try -f - -n shop", "it would change no connection"},
+			{"try -f - -n shop", "no connection from the last hour would be affected"},
 			{"apply -f - -n shop", "NetworkPolicy shop/bank created"},
 			{"delete bank", `there is no "bank"`},
 			{"delete networkpolicy/bank -n shop", "NetworkPolicy shop/bank deleted"},

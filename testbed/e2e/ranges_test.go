@@ -146,7 +146,7 @@ func TestSameRanges(t *testing.T) {
 	began := time.Now()
 	said, _ := m.join("east", "west")
 	promiseWithin(t, "joining two clusters that have the same ranges", time.Since(began), 5*time.Second)
-	m.wantSaid(said, "10.1.0.0/16 of east overlaps another cluster's range: in west it gets the local name 100.104.0.0/16", "connected with east")
+	m.wantSaid(said, "10.1.0.0/16 of east overlaps another cluster's CIDR: west will use the alias 100.104.0.0/16", "connected with east")
 	m.connect("east", "north")
 	m.allTalk(pods...)
 
@@ -166,9 +166,9 @@ func TestSameRanges(t *testing.T) {
 			})
 		}
 	}
-	m.waitSaid("east/node1", "west: 10.1.0.0/16 is 100.104.0.0/16 here", "peers")
-	m.waitSaid("east/node1", "100.104.1.4/32 (there 10.1.1.4)", "address", "list", "10.1.1.4")
-	m.waitSaid("east/node1", "(there "+service.String()+")", "service", "list")
+	m.waitSaid("east/node1", "west: 10.1.0.0/16 is 100.104.0.0/16 (alias)", "peers")
+	m.waitSaid("east/node1", "100.104.1.4/32 (real: 10.1.1.4)", "address", "list", "10.1.1.4")
+	m.waitSaid("east/node1", "(real: "+service.String()+")", "service", "list")
 	m.waitSaid("east/node1", "in east, west's 10.1.0.0/16 is 100.104.0.0/16", "top")
 
 	// Without its store a cluster tells of a new pod by gossip.
@@ -203,7 +203,7 @@ func TestRangesOfAThirdCluster(t *testing.T) {
 	east, west, north := m.server("east", "node1", "a"), m.server("west", "node1", "a"), m.server("north", "node1", "a")
 	m.connect("east", "west")
 	said, _ := m.join("east", "north", "--isolated")
-	m.wantSaid(said, "east chooses local names for what overlaps of north", "connected with east")
+	m.wantSaid(said, "east will assign aliases to the overlapping CIDRs of north", "connected with east")
 	m.allTalk(east, west)
 	m.allTalk(east, north)
 	m.disconnect("north", "east")
@@ -251,7 +251,7 @@ func TestLocalNamesAreGuarded(t *testing.T) {
 	east, west := m.server("east", "node1", "a"), m.server("west", "node1", "a")
 	m.command("east/node1", "ip", "route", "add", "100.64.0.0/10", "dev", "eth0", "table", "52")
 	said, code := m.join("east", "west")
-	m.wantSaid(said, "add an unused range to peering.aliases of east", "100.64.0.0/10 is in use (node node1 has a route to it)")
+	m.wantSaid(said, "add an unused CIDR to peering.aliases of east", "100.64.0.0/10 is in use (node node1 has a route to it)")
 	if code != 1 || m.peerOf("west", "east") != nil {
 		t.Fatalf("connect ended with %d", code)
 	}
@@ -276,8 +276,8 @@ func TestLocalNamesAreGuarded(t *testing.T) {
 	if _, err := m.bed.Internals().LaunchAgent(t.Context(), mustState(t, m.bed), node.Cluster, node.Node); err != nil {
 		t.Fatal(err)
 	}
-	m.waitSaid("east/node1", "the local names of cluster west were changed by hand", "status")
-	m.waitSaid("east/node1", "10.200.0.0/16, the local name of west's 10.1.0.0/16, hides addresses of 10.200.9.0/24", "status")
+	m.waitSaid("east/node1", "the aliases of cluster west were edited manually", "status")
+	m.waitSaid("east/node1", "10.200.0.0/16, the alias of west's 10.1.0.0/16, hides addresses in 10.200.9.0/24", "status")
 	m.allTalk(east, west)
 }
 

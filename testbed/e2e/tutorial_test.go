@@ -23,7 +23,7 @@ func TestTutorial(t *testing.T) {
 		{command: "--protocol grpc --requests 1000", prints: `(?s) 0 failed.*\neast .*\nwest `},
 		{command: "l7 list --node east/node2", prints: `east 1/1, west 1/1`},
 		{command: "l7 stats default/shop --node east/node2", prints: `east: \d+, west: \d+`},
-		{command: "l7 upgrade --node east/node2", prints: `process \d+ serves`},
+		{command: "l7 upgrade --node east/node2", prints: `started proxy process \d+`},
 		{command: "udp portrange 51871-51872", prints: `\.5187[12]: UDP`},
 		{command: "udp port 4789", prints: `VXLAN.* vni 6\n`},
 		{command: "identity list --node east/node1", prints: `east +app=client`},

@@ -1,0 +1,72 @@
+package api
+
+// Problem is an entry of Status.Problems or Status.Degraded with its ID.
+type Problem struct {
+	// ID is one of the Problem constants. Unlike Message, it stays the same
+	// across releases. Later releases may add IDs.
+	ID      string `json:"id"`
+	Message string `json:"message"`
+	// Degraded is true for an impairment that does not affect Status.OK.
+	Degraded bool `json:"degraded,omitempty"`
+}
+
+// IDs of problems. Each is a heading in docs/use/troubleshooting.md.
+const (
+	ProblemAliasConflict = "alias-conflict"
+	ProblemCertificate   = "certificate-renewal"
+	ProblemDatapath      = "datapath-error"
+	ProblemEncryption    = "encryption-failing"
+	ProblemEtcd          = "etcd-unhealthy"
+	ProblemExport        = "export-incomplete"
+	ProblemGossip        = "gossip-unhealthy"
+	ProblemKubernetes    = "kubernetes-api"
+	ProblemL7Proxy       = "l7-proxy"
+	ProblemListen        = "listen-failed"
+	ProblemBlocked       = "node-to-node-blocked"
+	ProblemNotApplied    = "not-applied"
+	ProblemPeer          = "peer-disconnected"
+	ProblemPodNetwork    = "pod-network"
+	ProblemPolicy        = "policy-not-enforced"
+	ProblemRejected      = "entries-rejected"
+	ProblemFailOpen      = "service-fail-open"
+	ProblemIPFamily      = "service-ip-family"
+	// ProblemOther is the ID of a problem whose source declares none.
+	ProblemOther = "other"
+
+	// The following only degrade a node.
+
+	ProblemEtcdMember = "etcd-member-down"
+	ProblemDrained    = "node-drained"
+	ProblemPacketLoss = "packet-loss"
+	ProblemPathMTU    = "path-mtu-reduced"
+)
+
+// AddProblems appends messages to Problems and, with id, to ProblemDetails.
+func (s *Status) AddProblems(id string, messages ...string) {
+	for _, message := range messages {
+		s.Problems = append(s.Problems, message)
+		s.ProblemDetails = append(s.ProblemDetails, Problem{ID: id, Message: message})
+	}
+}
+
+// AddDegraded appends message to Degraded and, with id, to ProblemDetails.
+func (s *Status) AddDegraded(id, message string) {
+	s.Degraded = append(s.Degraded, message)
+	s.ProblemDetails = append(s.ProblemDetails, Problem{ID: id, Message: message, Degraded: true})
+}
+
+// AllProblems returns ProblemDetails. If the agent is too old to report them, it
+// returns Problems and Degraded without IDs.
+func (s *Status) AllProblems() []Problem {
+	if len(s.ProblemDetails) > 0 {
+		return s.ProblemDetails
+	}
+	var all []Problem
+	for _, message := range s.Problems {
+		all = append(all, Problem{Message: message})
+	}
+	for _, message := range s.Degraded {
+		all = append(all, Problem{Message: message, Degraded: true})
+	}
+	return all
+}

@@ -1,0 +1,106 @@
+package main
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+	"time"
+)
+
+// onTerminal runs a command whose stdout is a terminal without colors.
+func onTerminal(t *testing.T, args ...string) result {
+	t.Helper()
+	var out, errs bytes.Buffer
+	e := testEnv(&out, &errs, map[string]string{"NO_COLOR": "1"})
+	e.terminal = true
+	code := run(t.Context(), e, args)
+	return result{code, withoutProgress(out.String()), errs.String()}
+}
+
+// withoutProgress drops the progress lines that a terminal would have erased.
+func withoutProgress(out string) (shown string) {
+	for line := range strings.Lines(out) {
+		parts := strings.Split(line, "\r\x1b[K")
+		shown += parts[len(parts)-1]
+	}
+	return shown
+}
+
+const connectPreflight = `{"stage":"preflight","peer":"west","check":{"name":"TCP","from":"east","to":"west","outcome":"ok"},"atMs":10}
+{"stage":"preflight","peer":"west","check":{"name":"TLS","from":"east","to":"west","outcome":"ok"},"atMs":20}
+{"stage":"preflight","peer":"west","check":{"name":"name","from":"east","to":"west","outcome":"skipped"},"atMs":30}
+{"stage":"plan","peer":"west","text":"west has ID 2","atMs":40}
+{"stage":"plan","peer":"west","text":"10.1.0.0/16 gets an alias","notice":true,"atMs":40}
+{"stage":"plan","peer":"west","text":"each gets an etcd user","atMs":40}
+{"stage":"join","peer":"west","text":"created a user","atMs":50}
+`
+
+func TestConnectPrintsOneLinePerPhase(t *testing.T) {
+	const start = `   0.03s  preflight  west is reachable and compatible (2 checks passed, 1 skipped)
+   0.04s  plan       west has ID 2
+   0.04s  plan       10.1.0.0/16 gets an alias
+   0.05s  join       exchanged certificates with west
+`
+	a := newFakeAgent(t, map[string]string{"POST /v1/connect": connectPreflight +
+		`{"stage":"verify","peer":"west","check":{"name":"tunnel UDP","from":"east","to":"west","outcome":"ok"},"atMs":900}
+{"stage":"done","peer":"west","atMs":1000}`})
+	want := start + "   0.90s  verify     traffic flows to and from west (1 check passed)\nconnected with west in 1.0s\n"
+	if got := onTerminal(t, "connect", tokenSecret, "--socket", a.socket); got != (result{exitOK, want, ""}) {
+		t.Errorf("got %+v, want\n%s", got, want)
+	}
+	if got := onTerminal(t, "connect", tokenSecret, "-v", "--socket", a.socket); !strings.Contains(got.out, "TLS") || !strings.Contains(got.out, "created a user") {
+		t.Errorf("--verbose omits events:\n%s", got.out)
+	}
+
+	a = newFakeAgent(t, map[string]string{"POST /v1/connect": connectPreflight +
+		`{"stage":"verify","peer":"west","check":{"name":"tunnel UDP","from":"east","to":"west","outcome":"failed","cause":"open the port"},"atMs":900}
+{"stage":"undo","peer":"west","text":"rolling back","atMs":910}
+{"stage":"undo","error":"not connected","atMs":920}`})
+	got := onTerminal(t, "connect", tokenSecret, "--socket", a.socket)
+	rest, ok := strings.CutPrefix(got.out, start+"   0.90s  FAILED ")
+	if !ok || got.code != exitFailed || !strings.HasSuffix(rest, "likely cause: open the port\n   0.91s  undo       rolling back\n") {
+		t.Errorf("a failure is shown as %+v", got)
+	}
+}
+
+func TestConnectErasesItsProgressLine(t *testing.T) {
+	var out bytes.Buffer
+	v := &phaseView{connectView: &connectView{p: &printer{w: &out}}}
+	v.waiting(time.Second)
+	v.waiting(6 * time.Second)
+	shown := withoutProgress(out.String())
+	if v.clearProgress(); !strings.HasPrefix(shown, "   6.00s  waiting") || withoutProgress(out.String()) != "" {
+		t.Errorf("got %q", out.String())
+	}
+}
+
+func TestStatusSummaryAndProblemIDs(t *testing.T) {
+	const rest = `"problems":["west is down"],"degraded":["node2 is drained"],"cluster":"east","clusterID":1,"node":"node1","version":"2",
+"encryption":{"mode":"all"},"stores":[{"cluster":"east","local":true,"connected":true,"synced":true}],"tables":{"nodes":{"rows":4}},
+"peers":[{"name":"north","state":"connected"},{"name":"west","state":"not connected"}]}`
+	const verdict = "east/node1: problems\n  - west is down [peer-disconnected]\n  - node2 is drained [node-drained]\n"
+	a := newFakeAgent(t, map[string]string{"GET /v1/status": `{"problemDetails":[{"id":"peer-disconnected","message":"west is down"},
+{"id":"node-drained","message":"node2 is drained","degraded":true}],` + rest})
+	want := verdict + `
+  Agent       version 2, up never, cluster ID 1
+  etcd        synced
+  Encryption  all
+  Mesh        4 nodes
+  Peers       north connected, west not connected
+
+Each [ID] has a section in docs/use/troubleshooting.md.
+Add --verbose for details.
+`
+	if got := onTerminal(t, "status", "--socket", a.socket); got != (result{exitFailed, want, ""}) {
+		t.Errorf("got %+v, want\n%s", got, want)
+	}
+	piped := cli(t, nil, "status", "--socket", a.socket)
+	if !strings.HasPrefix(piped.out, verdict) || !strings.Contains(piped.out, "PENDING") || onTerminal(t, "status", "--verbose", "--socket", a.socket) != piped {
+		t.Errorf("a pipe and --verbose must both get the details:\n%s", piped.out)
+	}
+
+	older := newFakeAgent(t, map[string]string{"GET /v1/status": "{" + rest})
+	if got := onTerminal(t, "status", "--socket", older.socket); !strings.HasPrefix(got.out, "east/node1: problems\n  - west is down\n  - node2 is drained\n") {
+		t.Errorf("an agent without IDs is shown as\n%s", got.out)
+	}
+}
