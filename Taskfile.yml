@@ -405,6 +405,35 @@ tasks:
       - go run ./internal/cmd/bench -rounds {{.ROUNDS}} -time 200ms connect
       - "\"$WORK/l7bench\" -clustermesh \"$WORK/clustermesh\" -rounds {{.ROUNDS}} -time {{.TIME}} -idle {{.IDLE}} -proxy '{{.PROXY}}'"
 
+  bench:gateway:
+    desc: "HTTPS requests through the gateway beside haproxy and nginx, and the propagation of routes (root, two CPUs)"
+    summary: |
+      Runs the gateway proxy, haproxy and nginx with one worker each and the same configuration: a TLS listener, and 1 and then 5,000 host
+      routes, each with its own Service. HTTP/1.1 and HTTP/2 clients send requests on kept-alive connections, in interleaved rounds.
+      Prints the rate, latency and CPU time per request, and each proxy's memory. Fails if ours needs more CPU time than the better of
+      haproxy and nginx, or more than 60 MB.
+
+      Then measures how long a new route takes to be served on a Kubernetes test-bed. PROPAGATION=0 skips that.
+
+      More or longer rounds, or another number of routes:  go tool task bench:gateway ROUNDS=15 TIME=3s ROUTES=100
+    vars:
+      ROUNDS: '{{.ROUNDS | default 7}}'
+      TIME: '{{.TIME | default "1500ms"}}'
+      ROUTES: '{{.ROUTES | default 5000}}'
+      PROPAGATION: '{{.PROPAGATION | default "1"}}'
+    env:
+      WORK:
+        sh: mktemp -d -t causeway-bench.XXXXXX
+    preconditions:
+      - sh: command -v haproxy && command -v nginx
+        msg: "haproxy or nginx is missing: apt-get install --no-install-recommends haproxy nginx-light"
+    cmds:
+      - defer: rm -rf "$WORK"
+      - go build -o "$WORK/clustermesh" ./cmd/clustermesh
+      - go build -o "$WORK/l7bench" ./testbed/l7bench
+      - "\"$WORK/l7bench\" -clustermesh \"$WORK/clustermesh\" -rounds {{.ROUNDS}} -time {{.TIME}} -routes {{.ROUTES}}"
+      - "[ '{{.PROPAGATION}}' = 0 ] || CAUSEWAY_PROMISES=1 go test -count=1 -timeout 20m -v -run '^TestGatewayPropagation$' ./testbed/e2e"
+
   soak:
     desc: "What takes longer than CI may: long scenarios, faults under traffic, and the fuzzers (root)"
     summary: |

@@ -11,6 +11,7 @@ import (
 
 type options struct {
 	rounds, conns, idle int
+	routes              int // 0: no gateway
 	length              time.Duration
 	program, command    string
 }
@@ -35,13 +36,18 @@ func bench(ctx context.Context, o options) error {
 	}
 	defer os.RemoveAll(dir)
 	loads := []load{
-		{"HTTP/1.1", fmt.Sprintf("13 bytes, %d connections", o.conns), "http1-client", "/small", byHTTP1, probeHTTP1, 1.3},
-		{"HTTP/1.1", fmt.Sprintf("64 KiB, %d connections", o.conns), "http1-client", "/large", byHTTP1, probeHTTP1, 0},
+		{"HTTP/1.1", fmt.Sprintf("13 bytes, %d connections", o.conns), "http1-client", "/small", byHTTP1, opener(sites(0).http1).probe, 1.3},
+		{"HTTP/1.1", fmt.Sprintf("64 KiB, %d connections", o.conns), "http1-client", "/large", byHTTP1, opener(sites(0).http1).probe, 0},
 		{"HTTP/2", fmt.Sprintf("unary calls of gRPC, %d connections with %d streams each", grpcConns, grpcStreams), "grpc-client", grpcMethod, byGRPC, probeGRPC, 1.5},
 	}
 	var missed error
 	if o.rounds > 0 {
-		missed, err = measureLoads(ctx, dir, o, loads)
+		var proxies []proxy
+		var stop func()
+		if proxies, stop, err = start(ctx, dir, o); err == nil {
+			missed, err = measureLoads(ctx, o, proxies, loads)
+		}
+		stop()
 	}
 	if err == nil && o.idle > 0 {
 		err = measureIdle(ctx, dir, o)
@@ -50,12 +56,7 @@ func bench(ctx context.Context, o options) error {
 }
 
 // measureLoads runs each load through all proxies. missed says which of our ratios are too high.
-func measureLoads(ctx context.Context, dir string, o options, loads []load) (missed, err error) {
-	proxies, stop, err := start(ctx, dir, o)
-	defer stop()
-	if err != nil {
-		return nil, err
-	}
+func measureLoads(ctx context.Context, o options, proxies []proxy, loads []load) (missed, err error) {
 	for _, l := range loads {
 		able, err := speaking(l, proxies)
 		if err != nil {

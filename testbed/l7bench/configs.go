@@ -15,7 +15,10 @@ const (
 	otherHTTP1                = "127.0.0.1:18085"
 )
 
-const haproxyConf = `global
+// The proxies' configuration files.
+const haproxyFile, nginxFile, oursFile = "haproxy.cfg", "nginx.conf", "ours.ndjson"
+
+const haproxyDefaults = `global
   # It wants two descriptors for each connection that it may have, which may be above the hard limit here.
   no strict-limits
   nbthread 1
@@ -26,7 +29,9 @@ defaults
   timeout client 60s
   timeout server 60s
   http-reuse always
-frontend http1
+`
+
+const haproxyConf = haproxyDefaults + `frontend http1
   bind 127.0.0.1:18081
   default_backend http1
 backend http1
@@ -42,7 +47,7 @@ backend grpc
   server b 127.0.0.12:18090 proto h2
 `
 
-const nginxConf = `daemon off;
+const nginxDefaults = `daemon off;
 master_process off;
 worker_processes 1;
 pid DIR/nginx.pid;
@@ -53,7 +58,9 @@ http {
   client_body_temp_path DIR/body;
   proxy_temp_path DIR/temp;
   keepalive_requests 1000000000;
-  upstream http1 { server 127.0.0.11:18080; server 127.0.0.12:18080; keepalive 128; keepalive_requests 1000000000; }
+`
+
+const nginxConf = nginxDefaults + `  upstream http1 { server 127.0.0.11:18080; server 127.0.0.12:18080; keepalive 128; keepalive_requests 1000000000; }
   upstream grpc { server 127.0.0.11:18090; server 127.0.0.12:18090; keepalive 128; keepalive_requests 1000000000; }
   server {
     listen 127.0.0.1:18082;
@@ -66,25 +73,36 @@ http {
 }
 `
 
+const (
+	oursBegin = `[{"reset":true},{"self":{"cluster":"east","node":"node1"}}`
+	oursEnd   = `,{"synced":true}]` + "\n"
+)
+
 // oursConf are the services that "clustermesh proxy --standalone" reads: lines of JSON, as an agent tells them.
 func oursConf() string {
 	var out strings.Builder
-	out.WriteString(`[{"reset":true},{"self":{"cluster":"east","node":"node1"}}`)
+	out.WriteString(oursBegin)
 	service := func(name, address, app string, backends []string) {
-		number := port(address)
-		key := fmt.Sprintf(`{"service":{"namespace":"bench","name":%q},"port":"main","protocol":"TCP","family":4}`, name)
-		fmt.Fprintf(&out, `,{"frontend":{"address":"127.0.0.1","port":%s,"protocol":"TCP","target":%s,"cluster":"east","clusterID":1,"affinity":"none","l7":true}}`, number, key)
-		fmt.Fprintf(&out, `,{"route":{"port":%s,"number":%s,"options":{"appProtocol":%q,"algorithm":"round_robin","affinity":"none","retries":2,"retryBudget":20,`+
-			`"maxConnections":1024,"maxPending":1024,"outlierFailures":5,"ejectFor":10000000000,"maxEjected":50}}}`, key, number, app)
-		for _, b := range backends {
-			host, _, _ := net.SplitHostPort(b)
-			fmt.Fprintf(&out, `,{"target":{"port":%s,"address":%q,"number":%s,"cluster":"east","clusterID":1,"node":"node1","local":true}}`, key, host, port(b))
-		}
+		fmt.Fprintf(&out, `,{"frontend":{"address":"127.0.0.1","port":%s,"protocol":"TCP","target":%s,"cluster":"east","clusterID":1,"affinity":"none","l7":true}}`, port(address), portKey(name))
+		writeService(&out, name, port(address), app, backends)
 	}
 	service("http1", oursHTTP1, "http", http1Backends)
 	service("grpc", oursGRPC, "h2c", grpcBackends)
-	out.WriteString(`,{"synced":true}]` + "\n")
-	return out.String()
+	return out.String() + oursEnd
+}
+
+func portKey(service string) string {
+	return fmt.Sprintf(`{"service":{"namespace":"bench","name":%q},"port":"main","protocol":"TCP","family":4}`, service)
+}
+
+func writeService(out *strings.Builder, name, number, app string, backends []string) {
+	key := portKey(name)
+	fmt.Fprintf(out, `,{"route":{"port":%s,"number":%s,"options":{"appProtocol":%q,"algorithm":"round_robin","affinity":"none","retries":2,"retryBudget":20,`+
+		`"maxConnections":1024,"maxPending":1024,"outlierFailures":5,"ejectFor":10000000000,"maxEjected":50}}}`, key, number, app)
+	for _, b := range backends {
+		host, _, _ := net.SplitHostPort(b)
+		fmt.Fprintf(out, `,{"target":{"port":%s,"address":%q,"number":%s,"cluster":"east","clusterID":1,"node":"node1","local":true}}`, key, host, port(b))
+	}
 }
 
 func port(address string) string {

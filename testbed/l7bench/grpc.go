@@ -60,7 +60,7 @@ func serveGRPC(c net.Conn) error {
 // grpcClient calls as fast as answers come, on each of grpcConns connections with grpcStreams calls at a time.
 func grpcClient(target, path string, length time.Duration) error {
 	until := time.Now().Add(length)
-	return together(target+path, grpcConns, func() ([]time.Duration, error) { return calls(target, path, grpcStreams, until) })
+	return together(target+path, grpcConns, new(int64), func() ([]time.Duration, error) { return calls(target, path, grpcStreams, until) })
 }
 
 // probeGRPC makes one call on a connection of its own.

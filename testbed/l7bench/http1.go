@@ -41,47 +41,30 @@ func serveHTTP1(c net.Conn) error {
 	}
 }
 
-// http1Client asks as fast as answers come, one request at a time on each of conns connections.
-func http1Client(target, path string, conns int, length time.Duration) error {
-	request, until := http1Request(path), time.Now().Add(length)
-	return together(target+path, conns, func() (took []time.Duration, err error) {
-		c, err := net.Dial("tcp", target)
-		if err != nil {
-			return nil, err
-		}
-		defer c.Close()
-		if err := c.SetDeadline(until.Add(patience)); err != nil {
-			return nil, err
-		}
-		r := bufio.NewReaderSize(c, 32<<10)
-		for sent := time.Now(); sent.Before(until); sent = time.Now() {
+// http1 opens a connection that has one request at a time.
+func (s sites) http1(target, path string) (net.Conn, session, error) {
+	c, host, err := s.dial(target, "http/1.1")
+	if err != nil {
+		return nil, nil, err
+	}
+	request, r := http1Request(host, path), bufio.NewReaderSize(c, 32<<10)
+	return c, func(until time.Time) (took []time.Duration, err error) {
+		for sent := time.Now(); took == nil || sent.Before(until); sent = time.Now() {
 			if err := ask(c, r, request); err != nil {
 				return took, err
 			}
 			took = append(took, time.Since(sent))
 		}
 		return took, nil
-	})
+	}, nil
 }
 
 // patience is how long a client waits for answers when its time is over.
 const patience = 5 * time.Second
 
-// probeHTTP1 makes one request on a connection of its own.
-func probeHTTP1(target, path string) error {
-	c, err := net.DialTimeout("tcp", target, patience)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
-		return err
-	}
-	return ask(c, bufio.NewReader(c), http1Request(path))
-}
-
 // together runs a client's connections at once, and reports what all their requests took.
-func together(what string, conns int, one func() ([]time.Duration, error)) error {
+// By then *cpu is the proxy's CPU time at the start, or 0 for that of the process.
+func together(what string, conns int, cpu *int64, one func() ([]time.Duration, error)) error {
 	var mu sync.Mutex
 	var took []time.Duration
 	var failed error
@@ -104,11 +87,11 @@ func together(what string, conns int, one func() ([]time.Duration, error)) error
 	if failed != nil {
 		return fmt.Errorf("asking %s: %w", what, failed)
 	}
-	return report(took)
+	return report(took, *cpu)
 }
 
-func http1Request(path string) []byte {
-	return fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: bench\r\nUser-Agent: bench\r\nAccept: */*\r\n\r\n", path)
+func http1Request(host, path string) []byte {
+	return fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: bench\r\nAccept: */*\r\n\r\n", path, host)
 }
 
 // ask sends a request and reads its answer, which must be 200.

@@ -113,7 +113,7 @@ func memory(pid int) (own, files float64, err error) {
 
 // idleClient opens n connections, asks once on each, says that it is ready, and keeps them until its standard input ends.
 func idleClient(target string, n int) error {
-	request := http1Request("/small")
+	request := http1Request("bench", "/small")
 	conns := make(chan net.Conn, n)
 	errs := make(chan error, n)
 	var todo sync.WaitGroup

@@ -11,6 +11,9 @@
 // balance over 127.0.0.11:18080 and 127.0.0.12:18080, which return 13 bytes for
 // /small and 64 KiB for /large. Proxies run on the first CPU, those in Go with
 // GOMAXPROCS=1. The client and backends run on the second.
+//
+// With -routes N it compares them as HTTPS gateways instead, with 1 and with N
+// host routes, for HTTP/1.1 and HTTP/2 clients and HTTP/1.1 backends.
 package main
 
 import (
@@ -30,11 +33,13 @@ func main() {
 	flag.DurationVar(&o.length, "time", 2*time.Second, "of one measurement")
 	flag.IntVar(&o.conns, "connections", 64, "of the HTTP/1.1 client, each with one request at a time")
 	flag.IntVar(&o.idle, "idle", 10000, "connections that wait while memory is looked at; 0: don't look")
+	flag.IntVar(&o.routes, "routes", 0, "compare HTTPS gateways with 1 and with `N` routes")
 	flag.StringVar(&o.program, "clustermesh", "", "the `PROGRAM` whose proxy is measured as \"ours\"")
 	flag.StringVar(&o.command, "proxy", "", "`COMMAND` of one more proxy, which listens on 127.0.0.1:18085")
-	role := flag.String("role", "", "of a child process: backend, net-http, http1-client, grpc-client or idle-client")
+	role := flag.String("role", "", "of a child process: backend, net-http, http1-client, http2-client, grpc-client or idle-client")
 	target := flag.String("target", "", "address of the client's proxy")
 	path := flag.String("path", "/small", "that the client asks for")
+	pid := flag.Int("pid", 0, "of the client's proxy")
 	flag.Parse()
 	var err error
 	switch *role {
@@ -43,7 +48,9 @@ func main() {
 	case "net-http":
 		err = netHTTP()
 	case "http1-client":
-		err = http1Client(*target, *path, o.conns, o.length)
+		err = keptAlive(sites(o.routes).http1, *target, *path, o.conns, *pid, o.length)
+	case "http2-client":
+		err = keptAlive(sites(o.routes).http2, *target, *path, grpcConns, *pid, o.length)
 	case "grpc-client":
 		err = grpcClient(*target, *path, o.length)
 	case "idle-client":
@@ -52,9 +59,13 @@ func main() {
 		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 		defer stop()
 		runtime.LockOSThread() // for endWithUs
-		err = bench(ctx, o)
+		if o.routes > 0 {
+			err = benchGateway(ctx, o)
+		} else {
+			err = bench(ctx, o)
+		}
 	default:
-		err = fmt.Errorf("-role %s is none of backend, net-http, http1-client, grpc-client and idle-client", *role)
+		err = fmt.Errorf("-role %s is none of backend, net-http, http1-client, http2-client, grpc-client and idle-client", *role)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

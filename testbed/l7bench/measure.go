@@ -18,13 +18,15 @@ import (
 type result struct {
 	Requests int
 	P50, P99 float64
+	// CPU is the proxy's CPU time in nanoseconds when the warm-up ended, or 0.
+	CPU int64
 }
 
 // report prints a result for the process that started the client.
-func report(took []time.Duration) error {
+func report(took []time.Duration, cpu int64) error {
 	slices.Sort(took)
 	at := func(q float64) float64 { return float64(took[int(q*float64(len(took)-1))].Nanoseconds()) / 1000 }
-	return json.NewEncoder(os.Stdout).Encode(result{len(took), at(0.5), at(0.99)})
+	return json.NewEncoder(os.Stdout).Encode(result{len(took), at(0.5), at(0.99), cpu})
 }
 
 // speaking returns the proxies that a load can be sent through. It says so of ours if it is not among them.
@@ -34,7 +36,7 @@ func speaking(l load, proxies []proxy) (able []proxy, err error) {
 			continue
 		}
 		if err := l.probe(l.address(p), l.path); err != nil {
-			if p.name != "ours" {
+			if p.name != "ours" || l.address(p) == p.http1 {
 				return nil, fmt.Errorf("%s: %w", p.name, err)
 			}
 			fmt.Printf("ours: no %s: %v\n", l.protocol, err)
@@ -58,7 +60,7 @@ func child(ctx context.Context, args ...string) (*exec.Cmd, error) {
 
 // measure runs a client against a proxy.
 func measure(ctx context.Context, l load, p proxy, o options) (sample, error) {
-	c, err := child(ctx, "-role", l.role, "-target", l.address(p), "-path", l.path, "-connections", strconv.Itoa(o.conns), "-time", o.length.String())
+	c, err := child(ctx, "-role", l.role, "-target", l.address(p), "-path", l.path, "-connections", strconv.Itoa(o.conns), "-time", o.length.String(), "-pid", strconv.Itoa(p.pid), "-routes", strconv.Itoa(o.routes))
 	if err != nil {
 		return sample{}, err
 	}
@@ -78,7 +80,7 @@ func measure(ctx context.Context, l load, p proxy, o options) (sample, error) {
 	if err := json.Unmarshal(out, &r); err != nil {
 		return sample{}, fmt.Errorf("the client printed %q: %w", out, err)
 	}
-	return sample{float64(r.Requests) / o.length.Seconds(), r.P50, r.P99, float64(after-before) / 1000 / float64(r.Requests)}, nil
+	return sample{float64(r.Requests) / o.length.Seconds(), r.P50, r.P99, float64(after-max(before, r.CPU)) / 1000 / float64(r.Requests)}, nil
 }
 
 // cpu is the processor time of a process, all its threads, in nanoseconds: the first field of each schedstat.

@@ -27,8 +27,38 @@ type proxy struct {
 // endWithUs has the kernel end a child when the thread that started it does, which is main's: also when we are killed.
 var endWithUs = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 
-// start runs the backends and the proxies; stop ends and reaps them, and is to be called after an error too.
+// command is how a proxy is started.
+type command struct {
+	proxy
+	args []string
+}
+
+// start launches the proxies that are compared without TLS and routes.
 func start(ctx context.Context, dir string, o options) (proxies []proxy, stop func(), err error) {
+	haproxy, nginx, ours := filepath.Join(dir, haproxyFile), filepath.Join(dir, nginxFile), filepath.Join(dir, oursFile)
+	self, err := os.Executable()
+	err = errors.Join(err, os.WriteFile(haproxy, []byte(haproxyConf), 0o600),
+		os.WriteFile(nginx, []byte(strings.ReplaceAll(nginxConf, "DIR", dir)), 0o600), os.WriteFile(ours, []byte(oursConf()), 0o600))
+	if err != nil {
+		return nil, func() {}, err
+	}
+	all := []command{
+		{proxy{"haproxy", haproxyHTTP1, haproxyGRPC, 0}, []string{"haproxy", "-q", "-db", "-f", haproxy}},
+		{proxy{"nginx", nginxHTTP1, nginxGRPC, 0}, []string{"nginx", "-c", nginx}},
+		{proxy{"net/http", netHTTPHTTP1, "", 0}, []string{self, "-role", "net-http"}},
+	}
+	if o.program != "" {
+		// Between those that it is compared with, so that their turns are near to its own.
+		all = slices.Insert(all, 1, command{proxy{"ours", oursHTTP1, oursGRPC, 0}, []string{o.program, "proxy", "--standalone", ours, "--log-level", "warn"}})
+	}
+	if o.command != "" {
+		all = append(all, command{proxy{"other", otherHTTP1, "", 0}, strings.Fields(o.command)})
+	}
+	return launch(ctx, dir, all)
+}
+
+// launch runs the backends and the proxies; stop ends and reaps them, and is to be called after an error too.
+func launch(ctx context.Context, dir string, all []command) (proxies []proxy, stop func(), err error) {
 	var running []*exec.Cmd
 	stop = func() {
 		for _, c := range running {
@@ -56,33 +86,11 @@ func start(ctx context.Context, dir string, o options) (proxies []proxy, stop fu
 	if err != nil {
 		return nil, stop, err
 	}
-	haproxy, nginx, ours := filepath.Join(dir, "haproxy.cfg"), filepath.Join(dir, "nginx.conf"), filepath.Join(dir, "ours.ndjson")
-	err = errors.Join(os.WriteFile(haproxy, []byte(haproxyConf), 0o600),
-		os.WriteFile(nginx, []byte(strings.ReplaceAll(nginxConf, "DIR", dir)), 0o600), os.WriteFile(ours, []byte(oursConf()), 0o600))
-	if err != nil {
-		return nil, stop, err
-	}
-	if said, err := exec.CommandContext(ctx, "haproxy", "-c", "-f", haproxy).CombinedOutput(); err != nil { // it is started with -q, and would say nothing
+	if said, err := exec.CommandContext(ctx, "haproxy", "-c", "-f", filepath.Join(dir, haproxyFile)).CombinedOutput(); err != nil { // it is started with -q, and would say nothing
 		return nil, stop, fmt.Errorf("haproxy -c: %w\n%s", err, said)
 	}
 	if _, err := run("1", self, "-role", "backend"); err != nil {
 		return nil, stop, err
-	}
-	type wanted struct {
-		proxy
-		args []string
-	}
-	all := []wanted{
-		{proxy{"haproxy", haproxyHTTP1, haproxyGRPC, 0}, []string{"haproxy", "-q", "-db", "-f", haproxy}},
-		{proxy{"nginx", nginxHTTP1, nginxGRPC, 0}, []string{"nginx", "-c", nginx}},
-		{proxy{"net/http", netHTTPHTTP1, "", 0}, []string{self, "-role", "net-http"}},
-	}
-	if o.program != "" {
-		// Between those that it is compared with, so that their turns are near to its own.
-		all = slices.Insert(all, 1, wanted{proxy{"ours", oursHTTP1, oursGRPC, 0}, []string{o.program, "proxy", "--standalone", ours, "--log-level", "warn"}})
-	}
-	if o.command != "" {
-		all = append(all, wanted{proxy{"other", otherHTTP1, "", 0}, strings.Fields(o.command)})
 	}
 	ends := []string{http1Backends[1], grpcBackends[1]}
 	for _, w := range all {
@@ -104,7 +112,7 @@ func start(ctx context.Context, dir string, o options) (proxies []proxy, stop fu
 
 // listening waits until address takes connections.
 func listening(ctx context.Context, address string) error {
-	for until := time.Now().Add(10 * time.Second); ; {
+	for until := time.Now().Add(time.Minute); ; {
 		c, err := net.DialTimeout("tcp", address, time.Second)
 		if err == nil {
 			return c.Close()

@@ -151,9 +151,17 @@ func (s *stream) Host() []byte {
 	return bytesOf(s.authority)
 }
 func (s *stream) Field(name string) []byte {
+	routed := s.c.x.Router != nil
+	if routed && name == "host" {
+		return s.Host()
+	}
 	for i := range s.fields {
-		if s.fields[i].Name == name {
-			return bytesOf(s.fields[i].Value)
+		switch f := &s.fields[i]; {
+		case f.Name != name:
+		case f.Value == "" && routed:
+			return []byte{} // An empty header must not hide a second one from a filter.
+		default:
+			return bytesOf(f.Value)
 		}
 	}
 	return nil

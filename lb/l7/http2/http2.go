@@ -30,6 +30,7 @@ func Serve(ctx context.Context, env *exchange.Env, x *exchange.Client) (idle boo
 		}
 		c = newClient(ctx, env, x)
 		c.served = len(x.Port.Endpoints()) > 0
+		c.greet() // before the sweeper may send GOAWAY
 		sweeping.add(c)
 	}
 	defer func() {
@@ -40,8 +41,6 @@ func Serve(ctx context.Context, env *exchange.Env, x *exchange.Client) (idle boo
 	}()
 	if rested {
 		c.wake(x)
-	} else {
-		c.greet()
 	}
 	for {
 		err := c.run()

@@ -96,10 +96,12 @@ func forPairs(t *testing.T, only func(pair) bool, test func(*rig)) {
 
 var web = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
 
-// rig is a client, the engines and backends. Set its fields before the first request.
+// rig is a client, the engines and backends. Set its fields before the first
+// request, and guard and env under mu.
 type rig struct {
 	*testing.T
 	pair
+	mu         sync.Mutex
 	guard      balance.Guard
 	backendTLS *tls.Config
 	env        *exchange.Env
@@ -156,7 +158,9 @@ func (r *rig) dial(ctx context.Context, e *balance.Endpoint, _ state.Client) (ne
 // serve does what the proxy does with a connection: it resumes an idle one only
 // when its socket is readable.
 func (r *rig) serve(ctx context.Context, tcp *net.TCPConn) {
+	r.mu.Lock()
 	client := &exchange.Client{Conn: tcp, Port: r.port, Router: r, Guard: r.guard, Address: netip.MustParseAddrPort(tcp.RemoteAddr().String())}
+	r.mu.Unlock()
 	defer func() { client.Conn.Close() }()
 	if r.client.tls {
 		secure := transport.Server(tcp, nil, r.client.config())

@@ -49,13 +49,13 @@ func TestRewritesAndEdits(t *testing.T) {
 					set = append(set, string(value))
 				}
 			}
-			seen <- fmt.Sprintf("%s %s %s %s %s", m.Method(), m.Host(), m.Path(), m.Field("x-keep"), set)
+			seen <- fmt.Sprintf("%s %s %s %s %s %t", m.Method(), m.Host(), m.Path(), m.Field("x-keep"), set, m.Field("x-empty") != nil)
 			p.Host, p.Path = append(p.Host, "inner.test"...), append(p.Path, "/new%2F?q=2"...)
 			p.Request, p.Response, p.Route = append(p.Request, edits...), append(p.Response, edits...), "the route"
 		})
 		for range 2 {
-			got := r.get("/old?q=1", append(unedited[:len(unedited):len(unedited)], "Cookie", "a=1; b=2")...)
-			r.equal("the router's view", <-seen, "GET shop.test /old?q=1 old [old older]")
+			got := r.get("/old?q=1", append(unedited[:len(unedited):len(unedited)], "Cookie", "a=1; b=2", "X-Empty", "")...)
+			r.equal("the router's view", <-seen, "GET shop.test /old?q=1 old [old older] true")
 			r.equal("the backend's view", got, fmt.Sprintln(200, r.backend.http2, r.backend.tls, "inner.test /new%2F?q=2", edited, "[] [a=1; b=2]"))
 			r.equal("response headers", editable(got.Header), edited)
 			record := r.record()
@@ -113,7 +113,9 @@ func (g guard) Allows(_ netip.AddrPort, r policy.Request) bool {
 
 func TestPolicySeesTheForwardedRequest(t *testing.T) {
 	forPairs(t, func(p pair) bool { return !p.client.tls && !p.backend.tls }, func(r *rig) {
+		r.mu.Lock()
 		r.guard = guard("inner.test/public old,new,")
+		r.mu.Unlock()
 		r.addBackend(say("hello"))
 		for path, want := range map[string]string{"/public": "200 hello", "/secret": "403 denied by policy\n"} {
 			r.plan(func(p *exchange.Plan) {

@@ -259,7 +259,9 @@ func endless(w http.ResponseWriter, _ *http.Request) {
 
 func TestClientsThatHoldMemoryAreClosed(t *testing.T) {
 	forPairs(t, func(p pair) bool { return p.client == hop{true, true} && !p.backend.tls }, func(r *rig) {
+		r.mu.Lock()
 		r.env.Limits.HTTP2Memory = 100 << 10
+		r.mu.Unlock()
 		r.addBackend(endless)
 		frames := r.rawHTTP2("/", "/", "/", "/", "/", "/") // It never opens its windows.
 		var err error

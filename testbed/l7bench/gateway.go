@@ -1,0 +1,68 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+)
+
+// maxGatewayMiB limits our proxy's memory, without pages of the program's file.
+const maxGatewayMiB = 60e6 / (1 << 20)
+
+// benchGateway compares the proxies as HTTPS gateways, with one route and with many.
+func benchGateway(ctx context.Context, o options) (missed error) {
+	if o.program == "" {
+		return errors.New("-routes needs -clustermesh")
+	}
+	for _, o.routes = range slices.Compact([]int{1, o.routes}) {
+		tooMuch, err := measureGateways(ctx, o)
+		if missed = errors.Join(missed, tooMuch, err); err != nil {
+			break
+		}
+	}
+	return missed
+}
+
+func measureGateways(ctx context.Context, o options) (missed, err error) {
+	dir, err := os.MkdirTemp("", "causeway-l7bench.")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	if err := writeGatewayConfigs(dir, o.routes); err != nil {
+		return nil, err
+	}
+	proxies, stop, err := launch(ctx, dir, []command{
+		{proxy{name: "haproxy", http1: haproxyHTTP1}, []string{"haproxy", "-q", "-db", "-f", filepath.Join(dir, haproxyFile)}},
+		{proxy{name: "ours", http1: oursHTTP1}, []string{o.program, "proxy", "--gateway", "--standalone", filepath.Join(dir, oursFile), "--log-level", "warn"}},
+		{proxy{name: "nginx", http1: nginxHTTP1}, []string{"nginx", "-c", filepath.Join(dir, nginxFile)}},
+	})
+	defer stop()
+	if err != nil {
+		return nil, err
+	}
+	site := sites(o.routes)
+	missed, err = measureLoads(ctx, o, proxies, []load{
+		{"HTTP/1.1 over TLS", fmt.Sprintf("%d routes, %d connections", o.routes, o.conns), "http1-client", "/small", byHTTP1, opener(site.http1).probe, 1},
+		{"HTTP/2 over TLS", fmt.Sprintf("%d routes, %d connections with %d streams each", o.routes, grpcConns, grpcStreams), "http2-client", "/small", byHTTP1, opener(site.http2).probe, 1},
+	})
+	if err != nil {
+		return missed, err
+	}
+	fmt.Printf("Memory after the load with %d routes\n%-10s %8s %10s\n", o.routes, "proxy", "own MiB", "files MiB")
+	for _, p := range proxies {
+		own, files, err := memory(p.pid)
+		if err != nil {
+			return missed, fmt.Errorf("%s: %w", p.name, err)
+		}
+		fmt.Printf("%-10s %8.1f %10.1f\n", p.name, own/1024, files/1024)
+		if p.name == "ours" && own/1024 > maxGatewayMiB {
+			missed = errors.Join(missed, fmt.Errorf("%d routes: ours takes %.1f MiB, and the limit is %.1f", o.routes, own/1024, maxGatewayMiB))
+		}
+	}
+	fmt.Println()
+	return missed, nil
+}
