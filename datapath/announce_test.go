@@ -1,0 +1,106 @@
+package datapath_test
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"causeway/datapath"
+	"causeway/tunnel"
+)
+
+// announce makes the node respond for an address, or for none if it is zero.
+func (n *node) announce(a netip.Addr) (all []datapath.Announcement) {
+	t, link := n.mesh.t, n.dp.Gateway().Attachment().Links[0]
+	groups := map[tunnel.LinkAddress]bool{}
+	if a.IsValid() {
+		all = append(all, datapath.Announcement{Address: a, Link: link.Index, MAC: link.MAC})
+	}
+	if a.Is6() {
+		groups[tunnel.LinkAddress{Address: a, Link: link.Index}] = true
+	}
+	n.ns.do(t, func() { must(t, errors.Join(n.dp.Gateway().Announce(all), new(tunnel.Solicited).Set(groups))) })
+	return all
+}
+
+func (n *node) mac() string {
+	return net.HardwareAddr(n.dp.Gateway().Attachment().Links[0].MAC[:]).String()
+}
+
+// neighbor returns the MAC that the client has learned for an address, or "".
+func (c stranger) neighbor(t *testing.T, a netip.Addr, forget bool) (mac string) {
+	c.ns.do(t, func() {
+		all, err := netlink.NeighList(0, netlink.FAMILY_ALL)
+		must(t, err)
+		for _, entry := range all {
+			if entry.IP.Equal(a.AsSlice()) {
+				if mac = entry.HardwareAddr.String(); forget {
+					must(t, netlink.NeighDel(&entry))
+				}
+			}
+		}
+	})
+	return mac
+}
+
+func TestOneNodeRespondsForAnAddress(t *testing.T) {
+	eachWay(t, func(t *testing.T, opts options) {
+		t.Parallel()
+		m := newOutsideMesh(t, opts, 1, 1)
+		first, second, vip, client := m.nodes[0], m.nodes[1], m.virtualIP(), newClient(t, m)
+		for _, n := range m.nodes {
+			n.serveGateway()
+			must(t, n.dp.Gateway().Set(n.listenL7()))
+		}
+		client.ns.do(t, func() {
+			if conn, err := net.DialTimeout("tcp", vip.String(), 200*time.Millisecond); err == nil {
+				conn.Close()
+				t.Error("a node responds for an address that none announces")
+			}
+		})
+		client.neighbor(t, vip.Addr(), true)
+
+		first.announce(vip.Addr())
+		first.restart()
+		seen(t, client.ns.ask(t, vip))
+		if got := client.neighbor(t, vip.Addr(), false); got != first.mac() {
+			t.Fatalf("the client resolved the address to %q, want the announcer's %s", got, first.mac())
+		}
+
+		first.announce(netip.Addr{})
+		all := second.announce(vip.Addr())
+		second.ns.do(t, func() { must(t, second.dp.Gateway().Advertise(all)) })
+		eventually(t, "the client learns the successor's MAC", func() bool { return client.neighbor(t, vip.Addr(), false) == second.mac() })
+
+		// The first node still serves what is routed to it, and must resolve the
+		// client without claiming the address.
+		client.route(t, vip.Addr(), first.row.Address)
+		client.ns.do(t, func() { sysctl(t, "net/ipv4/neigh/eth0/locktime", "0") })
+		stranger{ns: first.ns}.neighbor(t, client.addr, true)
+		seen(t, client.ns.ask(t, vip))
+		if got := client.neighbor(t, vip.Addr(), false); got != second.mac() {
+			t.Errorf("a response from another node changed the client's entry to %q, want %s", got, second.mac())
+		}
+	})
+}
+
+// A plain Service's address has no local route.
+func TestServiceAddressIsAnnounced(t *testing.T) {
+	eachFamily(t, func(t *testing.T, opts options) {
+		t.Parallel()
+		m := newOutsideMesh(t, opts, 1)
+		n, vip, client := m.nodes[0], m.virtualIP(), newClient(t, m)
+		backend := n.addPod(300).tells()
+		n.openOutside(vip, false, backend)
+		n.announce(vip.Addr())
+		got, conn := client.ask(t, "tcp", vip)
+		defer conn.Close()
+		if got.by != backend.addr() || got.from.Addr() != client.addr {
+			t.Errorf("%s serves %s, want %s to serve %s", got.by, got.from, backend.addr(), client.addr)
+		}
+	})
+}

@@ -1,0 +1,334 @@
+package datapath_test
+
+import (
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/internal/routing"
+	"causeway/lb"
+	"causeway/policy"
+	"causeway/tunnel"
+)
+
+const gatewayNodePort = 30443
+
+// virtualIP is on the underlay's subnet, and belongs to no machine.
+func (m *mesh) virtualIP() netip.AddrPort {
+	return netip.AddrPortFrom(m.options.underlayAddress(200, 1), 80)
+}
+
+// serveGateway sets up a Gateway as an agent does, without a listener. It has
+// virtualIP, a cluster IP and a node port.
+func (n *node) serveGateway() (clusterIP netip.AddrPort, routes *tunnel.VirtualIPs) {
+	t, vip := n.mesh.t, n.mesh.virtualIP()
+	t.Helper()
+	clusterIP = netip.AddrPortFrom(n.shop().Addr().Next(), 80)
+	paths := datapath.GatewayPaths{
+		Virtual: map[netip.Addr]bool{vip.Addr(): true, clusterIP.Addr(): true},
+		Ports:   map[netip.AddrPort]bool{vip: true, clusterIP: true, netip.AddrPortFrom(netip.Addr{}, gatewayNodePort): true},
+	}
+	routes, err := tunnel.NewVirtualIPs(n.proxied())
+	must(t, errors.Join(err, n.dp.Gateway().Add(paths), routes.Add(paths.Virtual)))
+	return clusterIP, routes
+}
+
+func (n namespace) refuses(t *testing.T, what string, to netip.AddrPort) {
+	t.Helper()
+	conn, err := n.dial(t, "tcp", to)
+	if err == nil {
+		conn.Close()
+	}
+	if !errors.Is(err, unix.ECONNREFUSED) {
+		t.Errorf("%s: connecting to %s gave %v, want it refused", what, to, err)
+	}
+}
+
+func TestGatewaySeesDestinationAndClient(t *testing.T) {
+	eachFamily(t, func(t *testing.T, opts options) {
+		t.Parallel()
+		m := newOutsideMesh(t, opts, 1, 1)
+		n, vip := m.nodes[0], m.virtualIP()
+		client, local, remote := newClient(t, m), n.addPod(300), m.nodes[1].addPod(301)
+		client.route(t, vip.Addr(), n.row.Address)
+		clusterIP, routes := n.serveGateway()
+		nodePort := netip.AddrPortFrom(n.row.Address, gatewayNodePort)
+		for _, port := range []uint16{22, 80} {
+			n.ns.do(t, func() { serveEcho(t, netip.AddrPortFrom(netip.IPv6Unspecified(), port)) })
+		}
+		client.ns.refuses(t, "without a listener", vip)
+		if n.dp.Gateway().Listening() {
+			t.Error("Listening is true before Set")
+		}
+
+		must(t, n.dp.Gateway().Set(n.listenL7()))
+		n.restart()
+		if !n.dp.Gateway().Listening() {
+			t.Error("Listening is false after Set")
+		}
+		for _, c := range []struct {
+			from namespace
+			addr netip.Addr
+			to   []netip.AddrPort
+		}{
+			{client.ns, client.addr, []netip.AddrPort{vip, nodePort}},
+			{local.ns, local.addr(), []netip.AddrPort{vip, nodePort, clusterIP}},
+			{remote.ns, remote.addr(), []netip.AddrPort{nodePort}},
+			{n.ns, n.row.Address, []netip.AddrPort{vip, nodePort, clusterIP}},
+		} {
+			for _, to := range c.to {
+				if at, from := seen(t, c.from.ask(t, to)); at != to || from.Addr() != c.addr {
+					t.Errorf("%s connects to %s, but the gateway sees %s connect to %s", c.addr, to, from, at)
+				}
+			}
+			if c.from != remote.ns {
+				c.from.refuses(t, "the node's own port at a virtual IP", netip.AddrPortFrom(vip.Addr(), 22))
+			}
+		}
+		client.ns.reach(t, netip.AddrPortFrom(n.row.Address, 80))
+		client.ns.refuses(t, "a node port at a virtual IP", netip.AddrPortFrom(vip.Addr(), gatewayNodePort))
+
+		n.openOutside(vip, false, local.tells())
+		must(t, n.dp.Frontends().Delete(t.Context(), n.outsideFrontend(vip, lb.TCP, false)))
+		if got, _ := client.ask(t, "udp", vip); got.by != local.addr() {
+			t.Errorf("UDP on the Gateway's address and port is served by %s, want %s", got.by, local.addr())
+		}
+		seen(t, client.ns.ask(t, vip))
+
+		must(t, errors.Join(routes.Retain(nil), n.dp.Gateway().Retain(datapath.GatewayPaths{})))
+		client.ns.refuses(t, "a removed Gateway", nodePort)
+	})
+}
+
+// dialAsGateway connects from source as the gateway proxy's user. It also tries
+// to shed the identity by the one tag that it may change.
+func (n *node) dialAsGateway(t *testing.T, source netip.Addr, to netip.AddrPort, timeout time.Duration) (conn net.Conn, err error) {
+	d := net.Dialer{Timeout: timeout, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0))}
+	d.Control = func(_, _ string, raw syscall.RawConn) error {
+		return raw.Control(func(fd uintptr) {
+			must(t, unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1))
+			must(t, unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PRIORITY, 0))
+		})
+	}
+	n.ns.do(t, func() {
+		// The raw system call changes only this thread.
+		if _, _, errno := unix.RawSyscall(unix.SYS_SETRESUID, routing.ProxyUID, routing.ProxyUID, 0); errno != 0 {
+			err = errno
+			return
+		}
+		defer unix.RawSyscall(unix.SYS_SETRESUID, 0, 0, 0)
+		if conn, err = d.Dial("tcp", to.String()); err == nil {
+			conn.SetDeadline(time.Now().Add(patience))
+		}
+	})
+	return conn, err
+}
+
+// admit isolates a subject except for one kind of peer.
+func (n *node) admit(subject identity.Endpoint, kind policy.Kind) {
+	peers := []policy.Peer{{Kind: kind}}
+	spec := policy.Spec{Isolates: [2]bool{true, true}, Rules: []policy.Rule{{Direction: policy.Egress, Peers: peers}, {Direction: policy.Ingress, Peers: peers}}}
+	set := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}}, &policy.End{Kind: policy.Pod}, nil)
+	t, kernel, index := n.mesh.t, n.dp.Policies(), policy.NewIndex(set.Peers)
+	n.ns.do(t, func() {
+		must(t, kernel.Open())
+		must(t, kernel.PutSet(set))
+		for number, kind := range map[identity.Number]policy.Kind{identity.Ingress: policy.Gateway, identity.World: policy.World, identity.RemoteNode: policy.RemoteNode} {
+			must(t, kernel.PutIdentity(number, index.Of(&policy.End{Kind: kind}), nil))
+		}
+		must(t, kernel.Move(datapath.Subject{Endpoint: subject, Set: set.ID, Scope: everywhere}))
+		must(t, kernel.Attach(subject.IfIndex))
+	})
+}
+
+// awaitClosed waits until the pod has received the last ACK of each connection,
+// which the kernel sends after the client has closed its socket.
+func (p *pod) awaitClosed(t *testing.T, port uint16) {
+	t.Helper()
+	eventually(t, "the backend's connections end", func() (done bool) {
+		p.ns.do(t, func() { done = connectionsAt(t, port) == 0 })
+		return done
+	})
+}
+
+func TestGatewayConnectsAsIngress(t *testing.T) {
+	for name, opts := range map[string]options{
+		"IPv4 with aliases": {sameRanges: true}, "IPv6": allIPv6, "chained": {chained: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := newMesh(t, opts, 1, 2)
+			n, other, add := m.nodes[0], m.nodes[1], (*node).addPod
+			if opts.chained {
+				add = (*node).addChainedPod
+			}
+			local, remote := add(n, 300), add(other, 300)
+			n.routeFromPodSide(other)
+			other.routeFromPodSide(n)
+			for _, backend := range []*pod{local, remote} {
+				at := netip.AddrPortFrom(backend.addr(), 7080)
+				backend.ns.do(t, func() { serveEcho(t, at) })
+				to := local.calls(backend, at)
+				backend.node.admit(backend.row, policy.Gateway)
+				for _, source := range []netip.Addr{n.row.PodSide(), n.row.Address} {
+					conn, err := n.dialAsGateway(t, source, to, patience)
+					if err != nil {
+						t.Fatalf("from %s to a backend that admits ingress: %v", source, err)
+					}
+					exchange(t, conn, 100_000)
+					conn.Close()
+				}
+				backend.awaitClosed(t, at.Port())
+				if denied := backend.node.drops(datapath.DropPolicy); denied != 0 {
+					t.Errorf("%d packets of allowed connections to %s were denied", denied, to)
+				}
+
+				// A node always reaches its own pods, so local shows that the gateway is not host.
+				backend.node.admit(backend.row, policy.RemoteNode)
+				eventually(t, "the gateway is denied", func() bool {
+					if conn, err := n.dialAsGateway(t, n.row.Address, to, 50*time.Millisecond); err == nil {
+						conn.Close()
+						t.Fatalf("the gateway reaches %s, which admits only nodes", to)
+					}
+					return backend.node.drops(datapath.DropPolicy) > 0
+				})
+			}
+
+			// The previous release drops the identity.
+			must(t, n.dp.Tunnels().Update(t.Context(), n.tunnelTo(other)))
+			other.admit(remote.row, policy.World)
+			conn, err := n.dialAsGateway(t, n.row.PodSide(), local.calls(remote, netip.AddrPortFrom(remote.addr(), 7080)), patience)
+			if err != nil {
+				t.Fatalf("a node that does not accept ingress must see world: %v", err)
+			}
+			conn.Close()
+		})
+	}
+}
+
+// routeFromPodSide connects the node's pod-side address with a node that accepts
+// the identity ingress.
+func (n *node) routeFromPodSide(other *node) {
+	t, row := n.mesh.t, n.tunnelTo(other)
+	row.Gateways = true
+	must(t, n.dp.Tunnels().Update(t.Context(), row))
+	must(t, n.routes.Update(t.Context(), row))
+	pods := other.podRange()
+	pods.Prefix = row.PodCIDRs[0]
+	must(t, n.dp.Addresses().Update(t.Context(), pods))
+	n.ns.do(t, func() {
+		locals, err := tunnel.NewLocalAddresses(n.row.Address, n.row.PodSides())
+		if must(t, err); err == nil {
+			locals.Close()
+		}
+	})
+}
+
+// The pods' proxy would forward the gateway's connections as the node's.
+func TestGatewayBypassesThePodsProxy(t *testing.T) {
+	n, _, backend, _ := newShop(t)
+	locals := n.proxied()
+	n.openShop(lb.AffinityNone, backend)
+	n.setFrontend(locals, n.l7Shop())
+	must(t, n.dp.Proxy().Set(n.listenL7()))
+	proxied := n.ns.ask(t, n.shop())
+	seen(t, proxied)
+	conn, err := n.dialAsGateway(t, n.row.PodSide(), n.shop(), patience)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	if got, _ := io.ReadAll(conn); string(got) != backend.row.Address.String() {
+		t.Errorf("the gateway's connection got %q, want the backend's response", got)
+	}
+}
+
+func TestPoliciesCoverGatewayAddresses(t *testing.T) {
+	t.Parallel()
+	m := newOutsideMesh(t, options{}, 1)
+	n, vip := m.nodes[0], m.virtualIP()
+	client, pod := newClient(t, m), n.addPod(300)
+	client.route(t, vip.Addr(), n.row.Address)
+	clusterIP, _ := n.serveGateway()
+	must(t, n.dp.Gateway().Set(n.listenL7()))
+
+	n.admit(pod.row, policy.World)
+	n.dropsSYN(t, "egress to world", pod.ns, vip, datapath.DropPolicy)
+	n.admit(pod.row, policy.Gateway)
+	seen(t, pod.ns.ask(t, vip))
+	seen(t, pod.ns.ask(t, clusterIP))
+
+	host := identity.Endpoint{IfIndex: datapath.NodeLink, Identity: identity.Host}
+	n.admit(host, policy.RemoteNode)
+	n.dropsSYN(t, "host firewall", client.ns, vip, datapath.DropPolicy)
+	n.dropsSYN(t, "host firewall", client.ns, netip.AddrPortFrom(n.row.Address, gatewayNodePort), datapath.DropPolicy)
+	n.admit(host, policy.World)
+	seen(t, client.ns.ask(t, vip))
+}
+
+// In chained mode the primary plugin carries packets between the cluster's nodes.
+func TestChainedGatewayOfAnotherNodeIsIngress(t *testing.T) {
+	t.Parallel()
+	m := newMesh(t, options{chained: true}, 1, 1)
+	n, other := m.nodes[0], m.nodes[1]
+	n.addChainedPod(300)
+	backend := other.addChainedPod(301)
+	m.learnRanges()
+	for from, to := range map[*node]*node{n: other, other: n} {
+		from.ns.do(t, func() { routeOnUnderlay(t, to.row.PodCIDRs[0], to.row.Address) })
+	}
+	at := netip.AddrPortFrom(backend.addr(), 7080)
+	backend.ns.do(t, func() { serveEcho(t, at) })
+	must(t, other.dp.Gateway().Add(datapath.GatewayPaths{Sources: map[netip.Addr]bool{n.row.PodSide(): true}}))
+	other.admit(backend.row, policy.Gateway)
+	conn, err := n.dialAsGateway(t, n.row.PodSide(), at, patience)
+	if err != nil {
+		t.Fatal(err)
+	}
+	exchange(t, conn, 100_000)
+	conn.Close()
+	other.dropsSYN(t, "another process of the gateway's node", n.ns, at, datapath.DropPolicy)
+}
+
+func TestListeningPorts(t *testing.T) {
+	n := newMesh(t, options{bare: true}, 1).nodes[0]
+	n.ns.do(t, func() {
+		for _, at := range []string{"0.0.0.0:22", "[::]:80", n.row.Address.String() + ":443", "127.0.0.1:8080", "[::1]:8081"} {
+			l, err := net.Listen("tcp", at)
+			if must(t, err); err == nil {
+				defer l.Close()
+			}
+		}
+		if ports, err := datapath.ListeningPorts(); err != nil || len(ports) != 3 || !ports[22] || !ports[80] || !ports[443] {
+			t.Errorf("got %v, %v; want 22, 80 and 443", ports, err)
+		}
+	})
+}
+
+func routeOnUnderlay(t *testing.T, to netip.Prefix, via netip.Addr) {
+	must(t, netlink.RouteAdd(&netlink.Route{Dst: ipNet(to), Gw: via.AsSlice()}))
+}
+
+// connectionsAt counts the calling thread's TCP sockets at a port that are still
+// exchanging packets.
+func connectionsAt(t *testing.T, port uint16) (count int) {
+	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
+		sockets, err := netlink.SocketDiagTCP(family)
+		must(t, err)
+		for _, s := range sockets {
+			if s.ID.SourcePort == port && s.State != netlink.TCP_LISTEN && s.State != netlink.TCP_TIME_WAIT {
+				count++
+			}
+		}
+	}
+	return count
+}
