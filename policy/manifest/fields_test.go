@@ -186,3 +186,18 @@ func TestDifferencesFromCilium(t *testing.T) {
 		}
 	}
 }
+
+func TestEntityLabelSelectsGateways(t *testing.T) {
+	const label = "{matchLabels: {causeway.io/entity: ingress}}"
+	for peer, want := range map[string]string{
+		"{namespaceSelector: " + label + "}":                                     "ingress",
+		"{namespaceSelector: " + label + ", podSelector: {}}":                    "ingress",
+		"{namespaceSelector: " + label + ", podSelector: {matchLabels: {a: b}}}": "pods with a=b,ns.causeway.io/entity=ingress",
+		"{podSelector: " + label + "}":                                           "pods with causeway.io/entity=ingress,ns=shop",
+	} {
+		wantRules(t, np, "podSelector: {}, ingress: [{from: ["+peer+"]}]", "allow ingress "+want)
+	}
+	wantRules(t, policy.KindClusterNetworkPolicy, "tier: Admin, priority: 1, subject: {namespaces: {}}, "+
+		"ingress: [{action: Deny, from: [{namespaces: "+label+"}]}], egress: [{action: Accept, to: [{namespaces: "+label+"}]}]",
+		"deny ingress ingress allow egress ingress")
+}
