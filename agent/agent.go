@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/agent/api"
+	"causeway/agent/internal/gatewayobjects"
 	"causeway/agent/internal/gatewaypath"
 	"causeway/agent/internal/gatewayrows"
 	"causeway/agent/links"
@@ -111,6 +112,8 @@ type agent struct {
 	// gatewayRows is the source of the gateway tables.
 	gatewayRows    *gatewayrows.Rows
 	gatewayProxies *proxy.Proxies
+	// gatewayObjects holds what "clustermesh gateway apply" stored.
+	gatewayObjects *gatewayobjects.Objects
 
 	reconcilers reconcile.Group
 
@@ -194,6 +197,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 		return err
 	}
 	a.setupExporter()
+	a.setupGatewayObjects()
 	if err := a.setupGossip(); err != nil {
 		return err
 	}
@@ -233,6 +237,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	tasks.Go(func() error { return a.followUDPSockets(ctx) })
 	a.startGateway(ctx, tasks)
 	tasks.Go(func() error { return a.gatewayPath.Run(ctx) })
+	tasks.Go(func() error { return a.gatewayObjects.Run(ctx) })
 	a.startGossip(ctx, tasks)
 	a.startPeering(ctx, tasks)
 	tasks.Go(func() error { return a.watchCarrier(ctx) })
@@ -497,7 +502,7 @@ func (a *agent) api() *server.Server {
 			Tables: a.tables, Store: a.own().Store, Cluster: a.cfg.info(), Guard: services.Guard(a.cfg.Cluster.Name, a.tables, a.claims, a.channels.StoreAt),
 			Refusals: a.refusals, Kubernetes: a.kubernetes != nil,
 		},
-		Drain: a.life.drain, Policies: a.policies,
+		Drain: a.life.drain, Policies: a.policies, Gateways: a.gatewayAPI(),
 		Forget: a.forgetNode, Store: backups{a}, RecentLog: func() []byte { return recent(a.log) },
 		Kubernetes: func() *api.Kubernetes { return kubernetesStatus(a.kubernetes) }, Exporter: func() *api.Exporter { return exporterStatus(a.exporter) },
 		Repairs: a.upkeep.Repairs, ConntrackDrops: a.firewall.ConntrackDrops, ProxyMetrics: a.proxyMetrics,

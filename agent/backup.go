@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"causeway/agent/api"
+	"causeway/agent/internal/gatewayobjects"
 	"causeway/agent/policies"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
@@ -26,7 +27,7 @@ type backups struct{ *agent }
 func (b backups) kept() []string {
 	cluster := b.cfg.Cluster.Name
 	return []string{
-		peering.AuthorityKey, peering.RingKey, clusterIDKey, peering.PeersPrefix, policy.ExportPrefix(cluster), policies.DeclaredPrefix,
+		peering.AuthorityKey, peering.RingKey, clusterIDKey, peering.PeersPrefix, policy.ExportPrefix(cluster), policies.DeclaredPrefix, gatewayobjects.Prefix,
 		lb.ServicesPrefix(cluster), kvstore.Prefix + "clusterips/" + cluster + "/", identity.IDsPrefix(cluster), identity.LabelsPrefix(cluster),
 	}
 }

@@ -36,6 +36,8 @@ var readerRoutes = []string{
 	"GET " + api.PathL7,
 	"GET " + api.PathPolicies,
 	"GET " + api.PathPolicyDrops,
+	"GET " + api.PathGateways,
+	"POST " + api.PathGatewayExplain,
 	"POST " + api.PathPolicyExplain,
 	"POST " + api.PathPolicyTry,
 	"POST " + api.PathTroubleshoot,

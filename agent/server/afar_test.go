@@ -15,12 +15,13 @@ func TestRemoteAccess(t *testing.T) {
 	}{
 		{true, true, []string{
 			"GET /v1/status", "GET /v1/services?watch=true", "GET /v1/services/summary", "GET /v1/flows", "GET /v1/policies", "GET /v1/l7",
+			"GET /v1/gateways", "POST /v1/gateways/explain {}",
 			"POST /v1/services/shop/cart/try", "POST /v1/troubleshoot {}", "POST /v1/policies/explain {}", `POST /v1/keyring {"action":"list"}`,
 		}},
 		{false, true, []string{
 			"GET /v1/l7/tap", "GET /v1/l7/updates", "GET /v1/bundle", "HEAD /v1/bundle", "GET /v1/tokens", "GET /v1/added-later",
 			"GET /v1/status/../bundle", "DELETE /v1/services/shop/try", "DELETE /v1/services/shop/cart%2Ftry", "DELETE /v1/policies/try",
-			"POST /v1/services", "POST /v1/policies", "POST /v1/drain", "POST /v1/store/backup",
+			"POST /v1/services", "POST /v1/policies", "POST /v1/gateways/objects", "DELETE /v1/gateways/objects", "POST /v1/drain", "POST /v1/store/backup",
 			`POST /v1/keyring {"action":"remove"}`, `POST /v1/keyring {"action":"list"}{}`, `DELETE /v1/keyring {"action":"list"}`,
 		}},
 		{false, false, []string{"POST /v1/endpoints", "DELETE /v1/endpoints/shop/cart"}},

@@ -46,6 +46,8 @@ type Rooms struct {
 	L7         L7
 	// Pods registers its own handlers for this node's pods.
 	Pods interface{ Handle(*http.ServeMux) }
+	// Gateways register the handlers of "clustermesh gateway".
+	Gateways []interface{ Handle(*http.ServeMux) }
 	// Policies may be nil.
 	Policies interface {
 		Handle(*http.ServeMux)

@@ -75,6 +75,9 @@ func (s *Server) handler() http.Handler {
 	mux.HandleFunc("DELETE "+api.PathDrain, s.drain(false))
 	mux.HandleFunc("POST "+api.PathKeyring, s.keyring)
 	s.Pods.Handle(mux)
+	for _, g := range s.Gateways {
+		g.Handle(mux)
+	}
 	if s.Policies != nil {
 		s.Policies.Handle(mux)
 	}

@@ -18,8 +18,8 @@ func newKVStoreBackupCommand(e *env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "backup FILE",
 		Short: "Back up the cluster's etcd",
-		Long: `Back up the data that agents cannot recreate: the CA, gossip keys, peers, and Services
-and policies applied with the CLI.
+		Long: `Back up the data that agents cannot recreate: the CA, gossip keys, peers, and the Services,
+policies and gateways applied with the CLI.
 
 The file grants full control of the cluster, so only its owner can read it. It is JSON,
 and later releases can read it.`,

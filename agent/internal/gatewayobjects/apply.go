@@ -1,0 +1,183 @@
+package gatewayobjects
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/agent/api"
+	"causeway/gateway"
+	"causeway/internal/routing"
+	"causeway/kvstore"
+)
+
+// maxObject is the size limit of a stored object, in bytes.
+const maxObject = 1 << 20
+
+var errKubernetes = api.Conflict("this cluster's gateways are Kubernetes objects: use kubectl apply or kubectl delete")
+
+// Handle registers the local API's routes that change objects.
+func (o *Objects) Handle(mux *http.ServeMux) {
+	for method, call := range map[string]func(*http.Request) ([]api.GatewayObject, error){http.MethodPost: o.post, http.MethodDelete: o.del} {
+		mux.HandleFunc(method+" "+api.PathGatewayObjects, func(w http.ResponseWriter, r *http.Request) {
+			if o.cfg.Kubernetes {
+				api.Answer(w, nil, errKubernetes)
+				return
+			}
+			results, err := call(r)
+			api.Answer(w, results, err)
+		})
+	}
+}
+
+func readFile(r *http.Request) ([]gateway.Object, error) {
+	data, err := io.ReadAll(io.LimitReader(r.Body, api.MaxBody+1))
+	if err != nil {
+		return nil, api.Invalid("reading the file: %w", err)
+	}
+	if len(data) > api.MaxBody {
+		return nil, api.Invalid("the file has more than %d bytes: split it", api.MaxBody)
+	}
+	objects, err := parse(data, r.URL.Query().Get("namespace"))
+	if err != nil {
+		return nil, api.Invalid("%w; nothing was changed", err)
+	}
+	return objects, nil
+}
+
+// list returns what etcd has now, which the watch may not have delivered yet.
+func (o *Objects) list(ctx context.Context) (map[routing.ID][]byte, error) {
+	entries, err := o.cfg.Store.List(ctx, Prefix)
+	if err != nil {
+		return nil, err
+	}
+	stored, marked := map[routing.ID][]byte{}, false
+	for _, e := range entries {
+		if id, ok := parseKey(Prefix, e.Key); ok {
+			stored[id] = e.Value
+		}
+		marked = marked || e.Key == markKey
+	}
+	if known, _ := o.current(); !marked && len(known) > 0 {
+		return nil, api.Unavailable("etcd has lost the gateway objects, and the agents are restoring them: try again in a moment")
+	}
+	return stored, nil
+}
+
+func (o *Objects) post(r *http.Request) (results []api.GatewayObject, err error) {
+	objects, err := readFile(r)
+	if err != nil {
+		return nil, err
+	}
+	stored, err := o.list(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	var ops []kvstore.Op
+	now := metav1.Now()
+	for _, object := range objects {
+		id := idOf(object)
+		value, action, err := encode(object, stored[id], now)
+		if err != nil {
+			return nil, api.Invalid("%s %w; nothing was changed", id, err)
+		}
+		if stored[id] = value; action != "unchanged" {
+			ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: keyOf(Prefix, id), Value: value})
+		}
+		results = append(results, api.GatewayObject{ObjectRef: api.ObjectRef(id), Action: action})
+	}
+	if err := commit(r.Context(), o.cfg.Store, nil, append(ops, putMark)); err != nil {
+		return nil, fmt.Errorf("storing the objects: %w; some may be stored, so apply the file again", err)
+	}
+	o.awaitStatuses(r.Context(), stored, results)
+	return results, nil
+}
+
+// encode returns the value to store in place of old, which may be nil. Like an
+// API server, it keeps the creation time, which decides conflicts.
+func encode(object gateway.Object, old []byte, now metav1.Time) (value []byte, action string, err error) {
+	action = "created"
+	if before, err := decode(idOf(object), old); err == nil {
+		action, now = "configured", before.GetCreationTimestamp()
+	}
+	object.SetCreationTimestamp(now)
+	if value, err = json.Marshal(object); err != nil {
+		return nil, "", fmt.Errorf("cannot be encoded: %w", err)
+	}
+	if len(value) > maxObject {
+		return nil, "", fmt.Errorf("has %d bytes, and the limit is %d", len(value), maxObject)
+	}
+	if bytes.Equal(value, old) {
+		action = "unchanged"
+	}
+	return value, action, nil
+}
+
+// statusWait is how long an apply waits for the elected agent.
+const statusWait = 3 * time.Second
+
+// awaitStatuses fills in the problems of the stored objects.
+func (o *Objects) awaitStatuses(ctx context.Context, stored map[routing.ID][]byte, results []api.GatewayObject) {
+	ctx, cancel := context.WithTimeout(ctx, statusWait)
+	defer cancel()
+	waiting := map[string]*api.GatewayObject{}
+	for i := range results {
+		results[i].Problems = []string{notTranslated}
+		waiting[keyOf(statusPrefix, routing.ID(results[i].ObjectRef))] = &results[i]
+	}
+	for batch := range o.cfg.Store.Watch(ctx, statusPrefix) {
+		for _, e := range batch.Events {
+			if result := waiting[e.Key]; result != nil {
+				if problems, current := problemsIn(e.Value, stored[routing.ID(result.ObjectRef)]); current {
+					result.Problems = problems
+					delete(waiting, e.Key)
+				}
+			}
+		}
+		if len(waiting) == 0 {
+			return
+		}
+	}
+}
+
+func (o *Objects) del(r *http.Request) (results []api.GatewayObject, err error) {
+	ids, err := named(r)
+	if err != nil {
+		return nil, err
+	}
+	stored, err := o.list(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	var ops []kvstore.Op
+	for _, id := range ids {
+		if stored[id] == nil {
+			return nil, api.Missing("%s does not exist; nothing was deleted", id)
+		}
+		ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: keyOf(Prefix, id)})
+		results = append(results, api.GatewayObject{ObjectRef: api.ObjectRef(id), Action: "deleted"})
+	}
+	return results, commit(r.Context(), o.cfg.Store, nil, ops)
+}
+
+// named returns the objects that a request names, by a parameter or in a file.
+func named(r *http.Request) (ids []routing.ID, err error) {
+	if query := r.URL.Query(); query.Has("name") {
+		id, err := parseName(query.Get("name"), query.Get("namespace"))
+		if err != nil {
+			return nil, api.Invalid("%w", err)
+		}
+		return []routing.ID{id}, nil
+	}
+	objects, err := readFile(r)
+	for _, object := range objects {
+		ids = append(ids, idOf(object))
+	}
+	return ids, err
+}

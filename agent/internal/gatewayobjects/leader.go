@@ -1,0 +1,169 @@
+package gatewayobjects
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/cilium/statedb"
+
+	"causeway/clustermesh/table"
+	"causeway/gateway"
+	"causeway/identity"
+	"causeway/internal/routing"
+	"causeway/internal/routing/publish"
+	"causeway/kvstore"
+	"causeway/lb"
+)
+
+// leader is the state of one term.
+type leader struct {
+	*Objects
+	term       *publish.Term
+	translator *gateway.Translator
+	applied    map[routing.ID]*applied
+	// routes holds the IDs that have a route row, and namespaces those that the
+	// translator knows.
+	routes     map[routing.ID]bool
+	namespaces map[string]bool
+	// written is the statuses in etcd.
+	written map[string][]byte
+}
+
+// applied is an object that the translator has.
+type applied struct {
+	value    []byte
+	digest   string
+	problems []string
+}
+
+// lead translates the objects until the term ends.
+func (o *Objects) lead(ctx context.Context, term *publish.Term) (err error) {
+	l := &leader{
+		Objects: o, term: term, translator: gateway.New(gateway.Config{Standalone: true, Chained: o.cfg.Chained}),
+		applied: map[routing.ID]*applied{}, routes: map[routing.ID]bool{}, namespaces: map[string]bool{},
+	}
+	if l.written, err = o.statuses(ctx); err != nil {
+		return err
+	}
+	for _, id := range builtinClasses {
+		l.translator.Put(builtin(id))
+	}
+	tables := o.cfg.Tables
+	return table.NewFollow(tables,
+		table.Each(tables.Services, func(read statedb.ReadTxn, s lb.Service, _ bool) error {
+			l.needNamespace(s.Name.Namespace)
+			if merged := service(s.Name, o.cfg.Cluster, tables.ServicesNamed(read, s.Name)); merged != nil {
+				l.translator.Put(merged)
+			} else {
+				l.translator.Delete(routing.ID{Kind: routing.KindService, Namespace: s.Name.Namespace, Name: s.Name.Name})
+			}
+			return nil
+		}),
+		table.Each(tables.Nodes, func(_ statedb.ReadTxn, n identity.Node, gone bool) error {
+			if n.Cluster == o.cfg.Cluster && gone {
+				l.translator.Delete(routing.ID{Kind: "Node", Name: n.Name})
+			} else if n.Cluster == o.cfg.Cluster {
+				l.translator.Put(node(n))
+			}
+			return nil
+		}),
+		table.When(func() <-chan struct{} { _, changed := o.current(); return changed }, func(statedb.ReadTxn) error { return nil }),
+	).Run(ctx, func(statedb.ReadTxn) (time.Time, error) { return time.Time{}, l.step(ctx) })
+}
+
+// step writes the rows, and then the statuses that report them.
+func (l *leader) step(ctx context.Context) error {
+	l.takeObjects()
+	changes := l.translator.Flush(time.Now())
+	l.term.Write(changes.Rows)
+	for _, c := range changes.Rows {
+		if key := c.Key(); c.Route != nil {
+			l.routes[key.ID] = true
+		} else if key.Table == routing.Routes {
+			delete(l.routes, key.ID)
+		}
+	}
+	for _, updated := range changes.Statuses {
+		// The translator reports a status only if it differs from the object's.
+		l.translator.Put(updated)
+		if a := l.applied[idOf(updated)]; a != nil {
+			a.problems = conditionProblems(updated)
+		}
+	}
+	if err := l.term.Wait(ctx); err != nil {
+		return err
+	}
+	return l.writeStatuses(ctx)
+}
+
+// takeObjects gives the translator the objects that have changed.
+func (l *leader) takeObjects() {
+	known, _ := l.current()
+	for id := range l.applied {
+		if known[id] == nil {
+			delete(l.applied, id)
+			l.remove(id)
+		}
+	}
+	for id, value := range known {
+		if a := l.applied[id]; a != nil && bytes.Equal(a.value, value) {
+			continue
+		}
+		a := &applied{value: value, digest: digestOf(value)}
+		l.applied[id] = a
+		object, err := decode(id, value)
+		if err != nil {
+			a.problems = []string{err.Error()}
+			l.remove(id)
+			continue
+		}
+		a.problems = conditionProblems(object)
+		if id.Kind == kindNamespace {
+			object = namespace(id.Name, object.GetLabels())
+		}
+		l.needNamespace(id.Namespace)
+		l.translator.Put(object)
+	}
+}
+
+// remove deletes an object, or reverts it to the built-in one of its name.
+func (l *leader) remove(id routing.ID) {
+	if object := builtin(id); object != nil {
+		l.translator.Put(object)
+	} else {
+		l.translator.Delete(id)
+	}
+}
+
+// needNamespace creates a Namespace, so that selectors can match it by name.
+func (l *leader) needNamespace(name string) {
+	if id := (routing.ID{Kind: kindNamespace, Name: name}); name != "" && !l.namespaces[name] && l.applied[id] == nil {
+		l.namespaces[name] = true
+		l.translator.Put(builtin(id))
+	}
+}
+
+func (l *leader) writeStatuses(ctx context.Context) error {
+	warnings, wanted := l.translator.Warnings(), make(map[string][]byte, len(l.applied))
+	var ops []kvstore.Op
+	for id, a := range l.applied {
+		problems := slices.Concat(a.problems, warnings[id])
+		if id.Kind == routing.KindIngress && len(problems) == 0 && !l.routes[id] {
+			problems = []string{fmt.Sprintf("it has no paths, or its class is not Causeway's: set ingressClassName to %s", gateway.ClassName)}
+		}
+		key, value := keyOf(statusPrefix, id), encodeStatus(a.digest, problems)
+		if wanted[key] = value; !bytes.Equal(value, l.written[key]) {
+			ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value})
+		}
+	}
+	for key := range l.written {
+		if wanted[key] == nil {
+			ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: key})
+		}
+	}
+	l.written = wanted // a failure ends the term
+	return commit(ctx, l.cfg.Store, nil, ops)
+}

@@ -1,0 +1,133 @@
+package gatewayview
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"causeway/internal/routing"
+)
+
+// phrases collects the parts of a description.
+type phrases []string
+
+func (p *phrases) add(wanted bool, format string, args ...any) {
+	if wanted {
+		*p = append(*p, fmt.Sprintf(format, args...))
+	}
+}
+
+func (p phrases) String() string { return strings.Join(p, ", ") }
+
+func cidrs(prefixes []netip.Prefix) string { return strings.Trim(fmt.Sprint(prefixes), "[]") }
+
+// withoutQuery drops the part of a URL that may hold a token.
+func withoutQuery(url string) string {
+	url, _, _ = strings.Cut(url, "?")
+	return url
+}
+
+func describeGateway(g *routing.Gateway) (p phrases) {
+	p.add(g.ProxyProtocol, "the gateway requires the PROXY protocol")
+	p.add(len(g.SourceRanges) > 0, "the gateway admits only %s", cidrs(g.SourceRanges))
+	return p
+}
+
+func describeFilters(filters []routing.Filter) (p phrases) {
+	for _, f := range filters {
+		switch {
+		case f.RequestHeaders != nil:
+			p.add(true, "request headers: %s", describeEdit(f.RequestHeaders))
+		case f.ResponseHeaders != nil:
+			p.add(true, "response headers: %s", describeEdit(f.ResponseHeaders))
+		case f.Redirect != nil:
+			p = append(p, describeRedirect(f.Redirect))
+		case f.Rewrite != nil:
+			p.add(true, "rewrite to %s", describeTarget(f.Rewrite.Hostname, f.Rewrite.Path))
+		case f.Mirror != nil:
+			p.add(true, "mirror %d of %d requests to %s", f.Mirror.Numerator, f.Mirror.Denominator, f.Mirror.Backend.ServicePort)
+		case f.CORS != nil:
+			p.add(true, "CORS for %s", strings.Join(f.CORS.Origins, " "))
+		case f.Sources != nil:
+			p.add(len(f.Sources.Deny) > 0, "deny clients in %s", cidrs(f.Sources.Deny))
+			p.add(len(f.Sources.Allow) > 0, "allow only clients in %s", cidrs(f.Sources.Allow))
+		case f.RateLimit != nil:
+			p.add(true, "limit each client to %d requests per %s, with a burst of %d", f.RateLimit.Requests, f.RateLimit.Per, f.RateLimit.Burst)
+		case f.Auth != nil:
+			p.add(true, "authorize with %s", withoutQuery(f.Auth.URL))
+		}
+	}
+	return p
+}
+
+func describeEdit(e *routing.HeaderEdit) (p phrases) {
+	for _, h := range e.Set {
+		p.add(true, "set %s", h.Name)
+	}
+	for _, h := range e.Add {
+		p.add(true, "add %s", h.Name)
+	}
+	for _, name := range e.Remove {
+		p.add(true, "remove %s", name)
+	}
+	return p
+}
+
+func describeTarget(host string, path *routing.PathEdit) (p phrases) {
+	p.add(host != "", "host %s", host)
+	if path != nil {
+		p.add(path.Prefix, "path prefix %s", cmp.Or(path.Value, "/"))
+		p.add(!path.Prefix, "path %s", withoutQuery(path.Value))
+	}
+	return p
+}
+
+func describeRedirect(r *routing.Redirect) string {
+	var to phrases
+	to.add(r.URL != "", "%s", r.URL)
+	to.add(r.Scheme != "", "scheme %s", r.Scheme)
+	to.add(r.Port != 0, "port %d", r.Port)
+	to = append(to, describeTarget(r.Hostname, r.Path)...)
+	what := "redirect"
+	if r.IfPlain {
+		what += " plain HTTP"
+	}
+	return fmt.Sprintf("%s with %d to %s", what, r.Status, cmp.Or(to.String(), "the same URL"))
+}
+
+func describeLimits(r *routing.Rule) (p phrases) {
+	if r.Timeout != nil {
+		p.add(*r.Timeout != 0, "request timeout %s", *r.Timeout)
+	}
+	if r.BackendTimeout != nil {
+		p.add(*r.BackendTimeout != 0, "timeout %s per attempt", *r.BackendTimeout)
+	}
+	p.add(r.IdleTimeout != 0, "idle timeout %s", r.IdleTimeout)
+	if r.Retry != nil {
+		p.add(true, "up to %d retries", r.Retry.Attempts)
+	}
+	if r.Session != nil {
+		p.add(true, "session affinity by cookie %s", r.Session.Cookie)
+	}
+	p.add(r.MaxBody != 0, "request body up to %d bytes", r.MaxBody)
+	return p
+}
+
+func describeBackend(b routing.Backend) phrases {
+	p := describeFilters(b.Filters)
+	p.add(b.HTTP2, "HTTP/2")
+	if b.TLS != nil {
+		p.add(b.TLS.Unverified, "TLS without verification")
+		p.add(!b.TLS.Unverified, "TLS to %s", b.TLS.Hostname)
+	}
+	return p
+}
+
+func describeCanary(c *routing.Canary) string {
+	var p phrases
+	p.add(c.Header != "", "by header %s", c.Header)
+	p.add(c.Cookie != "", "by cookie %s", c.Cookie)
+	p.add(c.Weight > 0 || len(p) == 0, "%d of %d requests", c.Weight, c.Total)
+	return p.String()
+}

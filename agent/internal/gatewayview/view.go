@@ -1,0 +1,118 @@
+// Package gatewayview lists a node's gateways and explains how they would serve
+// a request, from the agent's tables.
+//
+// Readers may use it, so it must not return key material, or the values of
+// headers that a route adds, which may be credentials.
+package gatewayview
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/cilium/statedb"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/table"
+	"causeway/internal/routing"
+	"causeway/lb"
+)
+
+// View serves the local API's read-only gateway routes.
+type View struct {
+	Tables *table.Tables
+	// Listed reports whether the tables have been filled from etcd.
+	Listed func() bool
+	// Announcements returns the cluster's announced addresses.
+	Announcements func() []api.Announcement
+	// Problems returns the applied objects whose status is not OK.
+	Problems func(context.Context) ([]api.GatewayObject, error)
+}
+
+// Handle registers the routes.
+func (v View) Handle(mux *http.ServeMux) {
+	mux.HandleFunc("GET "+api.PathGateways, func(w http.ResponseWriter, r *http.Request) {
+		api.Answer(w, v.list(r.Context()), nil)
+	})
+	mux.HandleFunc("POST "+api.PathGatewayExplain, func(w http.ResponseWriter, r *http.Request) {
+		var q api.GatewayQuestion
+		if err := api.Decode(r, &q); err != nil {
+			api.Answer(w, nil, err)
+			return
+		}
+		answers, err := v.explain(q)
+		api.Answer(w, answers, err)
+	})
+}
+
+const notListed = "the agent has not read the gateway configuration from etcd yet"
+
+func (v View) list(ctx context.Context) api.GatewayList {
+	read := v.Tables.DB.ReadTxn()
+	out := api.GatewayList{Gateways: []api.Gateway{}}
+	attached := map[routing.ListenerKey][]api.ObjectRef{}
+	for row := range v.Tables.GatewayRoutes.All(read) {
+		for _, p := range row.Object.Parents {
+			if ref := routeRef(row.Object.ID); p.Service == (routing.ServicePort{}) {
+				attached[p.Listener] = append(attached[p.Listener], ref)
+			} else {
+				out.ServiceRoutes = append(out.ServiceRoutes, api.ServiceRoute{Service: p.Service.String(), Route: ref, Clients: p.Clients})
+			}
+		}
+	}
+	listeners, announced := v.listeners(read), v.Announcements()
+	for row := range v.Tables.Gateways.All(read) {
+		g := row.Object
+		shown := api.Gateway{ObjectRef: api.ObjectRef(g.ID), ClusterIPs: g.ClusterIPs, OnNodes: g.OnNodes, Listeners: []api.GatewayListener{}}
+		shown.Addresses = slices.DeleteFunc(slices.Clone(g.Addresses), func(a netip.Addr) bool { return slices.Contains(g.ClusterIPs, a) })
+		shown.Announcements = slices.DeleteFunc(slices.Clone(announced), func(a api.Announcement) bool { return !slices.Contains(shown.Addresses, a.Address) })
+		for _, list := range listeners[g.ID] {
+			for _, l := range list.Listeners {
+				one := listenerOf(g, list.ID, l)
+				one.Routes = slices.Compact(attached[routing.ListenerKey{Of: list.ID, Name: l.Name}])
+				shown.Listeners = append(shown.Listeners, one)
+			}
+		}
+		slices.SortStableFunc(shown.Listeners, func(a, b api.GatewayListener) int { return cmp.Compare(a.Port, b.Port) })
+		out.Gateways = append(out.Gateways, shown)
+	}
+	var err error
+	if out.Problems, err = v.Problems(ctx); err != nil {
+		out.Incomplete = "the objects' statuses cannot be read: " + err.Error()
+	}
+	if !v.Listed() {
+		out.Incomplete = notListed
+	}
+	return out
+}
+
+// listeners returns the rows of listeners by their Gateway.
+func (v View) listeners(read statedb.ReadTxn) map[routing.ID][]*routing.Listeners {
+	all := map[routing.ID][]*routing.Listeners{}
+	for row := range v.Tables.GatewayListeners.All(read) {
+		all[row.Object.Gateway] = append(all[row.Object.Gateway], row.Object)
+	}
+	return all
+}
+
+func listenerOf(g *routing.Gateway, from routing.ID, l routing.Listener) api.GatewayListener {
+	out := api.GatewayListener{Name: l.Name, Protocol: string(l.Protocol), Port: l.Port, Hostname: l.Hostname}
+	if from != g.ID {
+		out.From = api.ObjectRef(from)
+	}
+	for _, p := range g.Ports {
+		if p.Number == l.Port && (p.Protocol == lb.UDP) == (l.Protocol == routing.UDP) {
+			out.NodePort = p.NodePort
+		}
+	}
+	return out
+}
+
+// routeRef names a row's object. An Ingress's second row has a suffix.
+func routeRef(id routing.ID) api.ObjectRef {
+	id.Name, _, _ = strings.Cut(id.Name, "/")
+	return api.ObjectRef(id)
+}

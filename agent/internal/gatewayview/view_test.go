@@ -1,0 +1,104 @@
+package gatewayview
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/table/tabletest"
+	"causeway/internal/routing"
+	"causeway/lb"
+)
+
+func testView(t *testing.T) View {
+	tables := tabletest.New(t)
+	id := routing.ID{Kind: routing.KindGateway, Namespace: "infra", Name: "web"}
+	public, internal := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("10.96.0.1")
+	tabletest.Put(t, tables, tables.Gateways, &routing.Gateway{
+		ID: id, Addresses: []netip.Addr{public, internal}, ClusterIPs: []netip.Addr{internal},
+		Ports: []routing.Port{{Protocol: lb.TCP, Number: 80, NodePort: 30080}, {Protocol: lb.TCP, Number: 443}},
+	})
+	tabletest.Put(t, tables, tables.GatewayListeners, &routing.Listeners{ID: id, Gateway: id, Listeners: []routing.Listener{
+		{Name: "https", Protocol: routing.HTTPS, Port: 443}, {Name: "http", Protocol: routing.HTTP, Port: 80},
+	}})
+	backend := func(name string, weight int32) routing.Backend {
+		return routing.Backend{ServicePort: routing.ServicePort{Service: lb.Name{Namespace: "shop", Name: name}, Port: "http"}, Weight: weight}
+	}
+	route := func(name string, created int64, rules ...routing.Rule) *routing.Route {
+		return &routing.Route{
+			ID: routing.ID{Kind: routing.KindHTTPRoute, Namespace: "shop", Name: name}, Created: created, Rules: rules,
+			Parents: []routing.Parent{{Listener: routing.ListenerKey{Of: id, Name: "http"}, Hostnames: []string{"shop"}}},
+		}
+	}
+	at := func(path string) []routing.Match { return []routing.Match{{Path: path, PathType: routing.Prefix}} }
+	tabletest.Put(t, tables, tables.GatewayRoutes, route("young", 2, routing.Rule{Matches: at("/")}), route("old", 1,
+		routing.Rule{Matches: at("/"), Backends: []routing.Backend{backend("a", 3), backend("empty", 1)}, Filters: []routing.Filter{
+			{RequestHeaders: &routing.HeaderEdit{Set: []routing.Header{{Name: "Authorization", Value: "SECRET"}}}},
+			{Auth: &routing.Auth{URL: "https://sso/check?key=SECRET"}},
+		}},
+		routing.Rule{Matches: at("/empty"), Backends: []routing.Backend{backend("empty", 1)}},
+		routing.Rule{Matches: at("/closed"), Closed: &routing.Closed{Status: 503, Reason: "a reason"}},
+		routing.Rule{Matches: []routing.Match{{Path: "/v", Method: "POST", Headers: []routing.FieldMatch{{Name: "v", Value: "2"}}}}, Filters: []routing.Filter{{Redirect: &routing.Redirect{Status: 302}}}},
+	))
+	target := func(cluster, address string, quarantined bool) lb.Target {
+		return lb.Target{TargetKey: lb.TargetKey{Port: backend("a", 0).Key(lb.TCP, lb.IPv4), Address: netip.MustParseAddr(address), Number: 8080}, Cluster: cluster, Quarantined: quarantined}
+	}
+	tabletest.Put(t, tables, tables.Targets, target("east", "10.1.0.1", true), target("west", "10.2.0.1", false))
+	return View{
+		Tables: tables, Announcements: func() []api.Announcement {
+			return []api.Announcement{{Address: public, Node: "node1"}, {Address: internal}}
+		},
+		Listed: func() bool { return true }, Problems: func(context.Context) ([]api.GatewayObject, error) { return nil, errors.New("etcd is down") },
+	}
+}
+
+// expectJSON checks that v's JSON has each part, written with ' for ".
+func expectJSON(t *testing.T, v any, parts ...string) {
+	t.Helper()
+	text, _ := json.Marshal(v)
+	for _, part := range parts {
+		if !strings.Contains(string(text), strings.ReplaceAll(part, "'", `"`)) {
+			t.Errorf("want %s in %s", part, text)
+		}
+	}
+	if strings.Contains(string(text), "SECRET") {
+		t.Errorf("a credential is in %s", text)
+	}
+}
+
+func TestList(t *testing.T) {
+	expectJSON(t, testView(t).list(t.Context()), `'addresses':['192.0.2.1'],'clusterIPs':['10.96.0.1']`, "etcd is down", `'node':'node1'}],`,
+		`'listeners':[{'name':'http','protocol':'HTTP','port':80,'nodePort':30080,'routes':[{'kind':'HTTPRoute','namespace':'shop','name':'old'},`)
+}
+
+func TestExplain(t *testing.T) {
+	v := testView(t)
+	for _, tc := range []struct {
+		q    api.GatewayQuestion
+		want []string
+	}{
+		{api.GatewayQuestion{URL: "shop/x/../y"}, []string{
+			`'path':'/y'`, "is the oldest", `'outranked':[{'route':{'kind':'HTTPRoute','namespace':'shop','name':'young'}`, "set Authorization", "25% fail",
+			`'weight':3,'clusters':[{'cluster':'east','quarantined':['10.1.0.1:8080']},{'cluster':'west','ready':['10.2.0.1:8080']}]`,
+		}},
+		{api.GatewayQuestion{URL: "http://shop/empty", Gateway: "infra/web"}, []string{`'served':false,'status':503`, "more specific"}},
+		{api.GatewayQuestion{URL: "http://shop:30080/closed"}, []string{`'served':false,'status':503`, "a reason"}},
+		{api.GatewayQuestion{URL: "http://192.0.2.1/v", Method: "post", Headers: []string{"Host: shop", "V: 2"}}, []string{`'served':true,'status':302`}},
+		{api.GatewayQuestion{URL: "http://other/"}, []string{`'served':false,'status':404`, "no route attached"}},
+		{api.GatewayQuestion{URL: "https://shop/"}, []string{"no certificate for shop"}},
+		{api.GatewayQuestion{URL: "http://shop:81/"}, []string{"no gateway listens"}},
+		{api.GatewayQuestion{URL: "http://shop/", Gateway: "nope"}, []string{"no gateway named"}},
+		{api.GatewayQuestion{URL: "ftp://shop/"}, []string{"is not a URL that a gateway serves"}},
+		{api.GatewayQuestion{URL: "http://shop/", Headers: []string{"V"}}, []string{"Name: value"}},
+	} {
+		if answers, err := v.explain(tc.q); err != nil {
+			expectJSON(t, err.Error(), tc.want...)
+		} else {
+			expectJSON(t, answers, tc.want...)
+		}
+	}
+}

@@ -1,0 +1,173 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"causeway/agent/api"
+
+	"github.com/spf13/cobra"
+)
+
+func newGatewayCommand(e *env) *cobra.Command {
+	cmd := family("gateway", "Inspect and manage Gateways and Ingresses",
+		"  clustermesh gateway list\n  clustermesh gateway explain https://shop.example.com/cart",
+		newGatewayListCommand(e), newGatewayExplainCommand(e), newGatewayApplyCommand(e), newGatewayDeleteCommand(e))
+	cmd.Aliases = []string{"gateways"}
+	return cmd
+}
+
+func newGatewayListCommand(e *env) *cobra.Command {
+	return query[api.GatewayList]{
+		use:   "list",
+		short: "List gateways with their listeners and routes",
+		long: `List the Gateways and Ingress load balancers that a node serves, and the routes that are
+attached to Services. An address is followed by the node that announces it, if any.
+
+In a cluster without Kubernetes, also list the objects that have problems. On Kubernetes,
+kubectl describe shows those.`,
+		example: "  clustermesh gateway list --context east\n  clustermesh gateway list -o json",
+		get:     (*api.Client).Gateways,
+		print:   printGateways,
+	}.command(e)
+}
+
+// shownRoutes is the number of a listener's routes that a table names.
+const shownRoutes = 3
+
+func printGateways(p *printer, list api.GatewayList) {
+	t := newTable("GATEWAY", "ADDRESSES", "LISTENER", "PORT", "HOSTNAME", "ROUTES")
+	for _, g := range list.Gateways {
+		if len(g.Listeners) == 0 {
+			t.add(g.ObjectRef, gatewayAddresses(g), "", "", "", "")
+		}
+		for _, l := range g.Listeners {
+			t.add(g.ObjectRef, gatewayAddresses(g), l.Name, listenerPort(l), l.Hostname, routeNames(l.Routes))
+		}
+	}
+	p.table(t)
+	if len(list.ServiceRoutes) > 0 {
+		t := newTable("SERVICE", "CLIENTS", "ROUTE")
+		for _, r := range list.ServiceRoutes {
+			t.add(r.Service, r.Clients, r.Route)
+		}
+		p.printf("\n")
+		p.table(t)
+	}
+	if len(list.Problems) > 0 {
+		p.printf("\n%s\n", p.paint(bold, "Problems:"))
+	}
+	for _, o := range list.Problems {
+		for _, problem := range o.Problems {
+			p.printf("  %s: %s\n", printable(o.String()), printable(problem))
+		}
+	}
+	if list.Incomplete != "" {
+		p.printf("\n%s %s\n", p.paint(yellow, "Incomplete:"), printable(list.Incomplete))
+	}
+}
+
+func gatewayAddresses(g api.Gateway) string {
+	var all []string
+	for _, a := range g.Addresses {
+		text := a.String()
+		if i := slices.IndexFunc(g.Announcements, func(x api.Announcement) bool { return x.Address == a }); i >= 0 {
+			text += " (" + cmp.Or(g.Announcements[i].Node, "no node") + ")"
+		}
+		all = append(all, text)
+	}
+	if g.OnNodes {
+		all = append(all, "nodes")
+	}
+	return strings.Join(all, ",")
+}
+
+// listenerPort has the form of kubectl's, as in "80:30080/HTTP".
+func listenerPort(l api.GatewayListener) string {
+	if l.NodePort != 0 {
+		return fmt.Sprintf("%d:%d/%s", l.Port, l.NodePort, l.Protocol)
+	}
+	return fmt.Sprintf("%d/%s", l.Port, l.Protocol)
+}
+
+func routeNames(routes []api.ObjectRef) string {
+	var names []string
+	for _, r := range routes[:min(len(routes), shownRoutes)] {
+		names = append(names, r.Namespace+"/"+r.Name)
+	}
+	if more := len(routes) - len(names); more > 0 {
+		names = append(names, fmt.Sprintf("+%d more", more))
+	}
+	return strings.Join(names, ",")
+}
+
+// gatewayFile holds the values of -f and -n.
+type gatewayFile struct{ name, namespace string }
+
+func (f *gatewayFile) flags(cmd *cobra.Command) {
+	cmd.Flags().StringVarP(&f.name, "filename", "f", "", "manifest `FILE`, or - for stdin")
+	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "", "`NAMESPACE` for objects that specify none (default \"default\")")
+}
+
+func newGatewayApplyCommand(e *env) *cobra.Command {
+	var file gatewayFile
+	cmd := &cobra.Command{
+		Use:   "apply -f FILE",
+		Short: "Apply Gateways, routes and Ingresses in a cluster without Kubernetes",
+		Long: `Apply Gateways, routes and Ingresses in a cluster without Kubernetes. If the file has an
+unknown kind or field, nothing is applied. Other problems, such as a missing backend, are
+printed as warnings, and "gateway list" shows them until they are fixed.
+
+Supported kinds: Gateway, ListenerSet, HTTPRoute, GRPCRoute, TLSRoute, TCPRoute, UDPRoute,
+BackendTLSPolicy, ReferenceGrant, GatewayClass, Ingress, IngressClass, Secret, ConfigMap,
+and Namespace (for its labels). The classes named causeway are built in.`,
+		Example: "  clustermesh gateway apply -f shop.yaml --node east/node1",
+		Args:    cobra.NoArgs,
+		RunE: e.asking(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			manifests, err := e.readFile(file.name)
+			if err != nil {
+				return err
+			}
+			return e.printGatewayResults(c.ApplyGatewayObjects(cmd.Context(), manifests, file.namespace))
+		}),
+	}
+	file.flags(cmd)
+	return cmd
+}
+
+func newGatewayDeleteCommand(e *env) *cobra.Command {
+	var file gatewayFile
+	cmd := &cobra.Command{
+		Use:     "delete (-f FILE | KIND/[NAMESPACE/]NAME)",
+		Short:   "Delete Gateways, routes and Ingresses in a cluster without Kubernetes",
+		Example: "  clustermesh gateway delete -f shop.yaml\n  clustermesh gateway delete httproute/shop/cart",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: e.asking(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			if (len(args) == 0) == (file.name == "") {
+				return usageError("name an object or a file, but not both")
+			}
+			if file.name == "" {
+				return e.printGatewayResults(c.DeleteGatewayObject(cmd.Context(), args[0], file.namespace))
+			}
+			manifests, err := e.readFile(file.name)
+			if err != nil {
+				return err
+			}
+			return e.printGatewayResults(c.DeleteGatewayObjects(cmd.Context(), manifests, file.namespace))
+		}),
+	}
+	file.flags(cmd)
+	return cmd
+}
+
+func (e *env) printGatewayResults(results []api.GatewayObject, err error) error {
+	for _, r := range results {
+		fmt.Fprintln(e.out, printable(r.String()), printable(r.Action))
+		for _, problem := range r.Problems {
+			fmt.Fprintf(e.err, "warning: %s: %s\n", printable(r.String()), printable(problem))
+		}
+	}
+	return err
+}
