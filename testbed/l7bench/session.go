@@ -62,4 +62,3 @@ func (open opener) probe(target, path string) error {
 	_, err = run(time.Now())
 	return err
 }
-

@@ -58,5 +58,9 @@ func (p *Port) Arrived() { p.budget.arrived(p.Route().Options.RetryBudget) }
 // Retry reports whether the route's Retries and the retry budget allow retry
 // number attempt, counted from 1. If so, it charges the budget.
 func (p *Port) Retry(attempt int) bool {
-	return attempt <= p.Route().Options.Retries && p.budget.take()
+	if attempt > p.Route().Options.Retries || !p.budget.take() {
+		return false
+	}
+	p.needTicks()
+	return true
 }

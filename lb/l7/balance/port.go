@@ -25,9 +25,10 @@ type Port struct {
 	plan    atomic.Pointer[plan]
 	next    atomic.Uint64 // the place in the plan's sequence
 	budget  budget
+	ticking atomic.Bool // it is in Table.ticking
 
 	mu        sync.Mutex
-	endpoints map[lb.TargetKey]*Endpoint
+	endpoints map[netip.AddrPort]*Endpoint
 	ejected   int
 	// near is the order of clusters by round trips that is in use.
 	near []string
@@ -38,7 +39,7 @@ type Port struct {
 }
 
 func newPort(t *Table, r *lb.Route) *Port {
-	p := &Port{table: t, key: r.Port, gone: make(chan struct{}), endpoints: map[lb.TargetKey]*Endpoint{}}
+	p := &Port{table: t, key: r.Port, gone: make(chan struct{}), endpoints: map[netip.AddrPort]*Endpoint{}}
 	p.current.Store(r)
 	p.plan.Store(&plan{})
 	// Proxies that begin together do not all begin with the same backend.
@@ -47,17 +48,21 @@ func newPort(t *Table, r *lb.Route) *Port {
 	return p
 }
 
+// addressOf identifies a target within its port. As a map key it takes a third of
+// the memory of the whole key.
+func addressOf(key lb.TargetKey) netip.AddrPort { return netip.AddrPortFrom(key.Address, key.Number) }
+
 // put takes a target. first tells that it belongs to the first state that this proxy reads, so that nobody knows how old the backend is.
 func (p *Port) put(target *lb.Target, first bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	e := p.endpoints[target.TargetKey]
+	e := p.endpoints[addressOf(target.TargetKey)]
 	if e == nil {
-		e = &Endpoint{of: p, address: netip.AddrPortFrom(target.Address, target.Number), removed: make(chan struct{}), reach: new(reachability)}
+		e = &Endpoint{of: p, address: addressOf(target.TargetKey), removed: make(chan struct{}), reach: new(reachability)}
 		if !first {
 			e.since = p.table.now()
 		}
-		p.endpoints[target.TargetKey] = e
+		p.endpoints[addressOf(target.TargetKey)] = e
 	} else if was := e.row.Load(); was.Quarantined && !target.Quarantined {
 		e.since = p.table.now()
 	}
@@ -67,11 +72,11 @@ func (p *Port) put(target *lb.Target, first bool) {
 func (p *Port) drop(key lb.TargetKey) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	e := p.endpoints[key]
+	e := p.endpoints[addressOf(key)]
 	if e == nil {
 		return
 	}
-	delete(p.endpoints, key)
+	delete(p.endpoints, addressOf(key))
 	if e.ejectedUntil.Load() != 0 {
 		p.ejected--
 	}
@@ -91,6 +96,31 @@ func (p *Port) rebuild() {
 	})
 	p.near = nearest(p.near, clustersOf(all), p.table.trips)
 	p.plan.Store(newPlan(p.current.Load(), all, p.table.node.Cluster, p.near, p.table.now()))
+	if p.ejected > 0 || p.plan.Load().starting {
+		p.needTicks()
+	}
+}
+
+// needTicks has [Table.Tick] visit the port until it has settled. Visiting
+// thousands of quiet ports would cost a percent of a CPU.
+func (p *Port) needTicks() {
+	if p.ticking.Load() {
+		return
+	}
+	t := p.table
+	t.tickMu.Lock()
+	defer t.tickMu.Unlock()
+	if !p.ticking.Swap(true) {
+		p.budget.last.Store(t.now().UnixNano())
+		t.ticking = append(t.ticking, p)
+	}
+}
+
+// settled reports whether time no longer changes anything.
+func (p *Port) settled() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.ejected == 0 && !p.plan.Load().starting && p.budget.tokens.Load() >= leastRetries*token
 }
 
 // tick tells whether the plan has to be made anew.

@@ -27,6 +27,9 @@ type Table struct {
 	generation int
 	synced     bool
 	change     chan struct{}
+
+	tickMu  sync.Mutex // the innermost lock
+	ticking []*Port
 }
 
 // held is something of the state, and the whole state that has named it last.
@@ -38,7 +41,7 @@ type held[T any] struct {
 // service is a port's route and targets, whichever came first.
 type service struct {
 	route   *held[*lb.Route]
-	targets map[lb.TargetKey]held[*lb.Target]
+	targets map[netip.AddrPort]held[*lb.Target]
 	live    *Port // as long as there is a route
 }
 
@@ -108,7 +111,7 @@ func (t *Table) take(u *state.Update, touched map[*Port]struct{}) {
 func (t *Table) service(key lb.PortKey) *service {
 	s := t.services[key]
 	if s == nil {
-		s = &service{targets: map[lb.TargetKey]held[*lb.Target]{}}
+		s = &service{targets: map[netip.AddrPort]held[*lb.Target]{}}
 		t.services[key] = s
 	}
 	return s
@@ -140,7 +143,7 @@ func (t *Table) dropRoute(key lb.PortKey) {
 
 func (t *Table) putTarget(target *lb.Target, touched map[*Port]struct{}) {
 	s := t.service(target.Port)
-	s.targets[target.TargetKey] = held[*lb.Target]{target, t.generation}
+	s.targets[addressOf(target.TargetKey)] = held[*lb.Target]{target, t.generation}
 	if s.live != nil {
 		s.live.put(target, !t.synced)
 		touched[s.live] = struct{}{}
@@ -152,7 +155,7 @@ func (t *Table) dropTarget(key lb.TargetKey, touched map[*Port]struct{}) {
 	if s == nil {
 		return
 	}
-	delete(s.targets, key)
+	delete(s.targets, addressOf(key))
 	if s.live != nil {
 		s.live.drop(key)
 		touched[s.live] = struct{}{}
@@ -169,9 +172,9 @@ func (t *Table) tidy(key lb.PortKey, s *service) {
 // forget removes what the whole state that is complete now has not named.
 func (t *Table) forget(touched map[*Port]struct{}) {
 	for key, s := range t.services {
-		for k, target := range s.targets {
+		for _, target := range s.targets {
 			if target.generation != t.generation {
-				t.dropTarget(k, touched)
+				t.dropTarget(target.it.TargetKey, touched)
 			}
 		}
 		if s.route != nil && s.route.generation != t.generation {
@@ -211,19 +214,19 @@ func (t *Table) touchNearest(touched map[*Port]struct{}) {
 // Tick expires ejections, advances slow start and refills retry budgets. Call
 // it about ten times per second.
 func (t *Table) Tick(now time.Time) {
-	t.mu.RLock()
-	ports := make([]*Port, 0, len(t.services))
-	for _, s := range t.services {
-		if s.live != nil {
-			ports = append(ports, s.live)
-		}
-	}
-	t.mu.RUnlock()
+	t.tickMu.Lock()
+	ports := t.ticking
+	t.ticking = nil
+	t.tickMu.Unlock()
 	for _, p := range ports {
 		if p.tick(now) {
 			t.mu.RLock()
 			p.rebuild()
 			t.mu.RUnlock()
+		}
+		// Cleared first, so that a change during the check adds the port again.
+		if p.ticking.Store(false); !p.settled() {
+			p.needTicks()
 		}
 	}
 }
@@ -255,12 +258,19 @@ func (t *Table) Port(key lb.PortKey) (*Port, bool) {
 }
 
 // Ports returns all ports, sorted by name.
-func (t *Table) Ports() []*Port {
+func (t *Table) Ports() []*Port { return t.portsWith(func(*lb.Route) bool { return true }) }
+
+// CheckedPorts returns the ports that have an active health check, sorted by name.
+func (t *Table) CheckedPorts() []*Port {
+	return t.portsWith(func(r *lb.Route) bool { return r.Options.Health.Kind != lb.HealthNone })
+}
+
+func (t *Table) portsWith(wanted func(*lb.Route) bool) []*Port {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	var list []*Port
 	for _, s := range t.services {
-		if s.live != nil {
+		if s.live != nil && wanted(s.route.it) {
 			list = append(list, s.live)
 		}
 	}

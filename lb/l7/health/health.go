@@ -44,7 +44,7 @@ func Run(ctx context.Context, table *balance.Table, dial Dial, log *slog.Logger)
 	defer r.tasks.Wait()
 	for {
 		changed := table.Changed()
-		for _, p := range table.Ports() {
+		for _, p := range table.CheckedPorts() {
 			r.begin(ctx, p)
 		}
 		select {

@@ -53,9 +53,33 @@ func Connect(ctx context.Context, env *exchange.Env, client *exchange.Client, to
 	if err != nil {
 		return nil, err
 	}
+	return newCall(env, to.Endpoint, u), nil
+}
+
+// Reuse is the part of Connect that needs no context. It returns nil unless a
+// shared connection is idle.
+func Reuse(env *exchange.Env, client *exchange.Client, to Destination) *Call {
+	if to.Fresh || to.Pin != nil {
+		return nil
+	}
+	p := poolOf(to.Endpoint)
+	p.mu.Lock()
+	u := p.takeIdle(poolKey{client.Who().Identity, to.TLS})
+	p.mu.Unlock()
+	switch {
+	case u == nil:
+		return nil
+	case u.expired():
+		u.close()
+		return nil
+	}
+	return newCall(env, to.Endpoint, u)
+}
+
+func newCall(env *exchange.Env, e *balance.Endpoint, u *upstream) *Call {
 	c := calls.Get().(*Call)
-	c.c.env, c.x.c, c.u, c.e = env, &c.c, u, to.Endpoint
-	return c, nil
+	c.c.env, c.x.c, c.u, c.e = env, &c.c, u, e
+	return c
 }
 
 // Conn returns the connection, for writing the rest of the request.
@@ -203,12 +227,17 @@ func (c *Call) Fault(err error) Fault {
 	return Lost
 }
 
-// Close ends the call. The connection returns to its pool if the response is
-// complete and reuse is set, which requires that the whole request was written
-// and that no deadline was set.
+// Close ends the call. The connection returns to its pool if reuse is set and it
+// is unused or the response is complete. reuse requires that no deadline was set,
+// and that the request was written completely or not at all.
 func (c *Call) Close(reuse bool) {
 	x, u := &c.x, c.u
-	if reuse && x.ans.status >= http.StatusOK && x.bodyDone() && !x.surplus && !x.lastOn(u) && u.sent == len(u.request) {
+	if unused := u.x == nil; unused {
+		u.x = x
+	} else {
+		reuse = reuse && x.ans.status >= http.StatusOK && x.bodyDone() && !x.surplus && !x.lastOn(u) && u.sent == len(u.request)
+	}
+	if reuse {
 		u.keep(c.e, time.Now(), c.c.env.Limits.UpstreamIdle)
 	} else {
 		u.close()

@@ -81,13 +81,13 @@ func (d *dialer) connect(e *balance.Endpoint, fresh bool, until time.Time) (*ups
 	p, key := poolOf(e), d.key()
 	options := &e.Port().Route().Options
 	p.mu.Lock()
-	if list := p.idle[key]; len(list) > 0 && !fresh {
-		u := list[len(list)-1]
-		list[len(list)-1] = nil
-		p.idle[key] = list[:len(list)-1]
-		p.spare--
+	var u *upstream
+	if !fresh {
+		u = p.takeIdle(key)
+	}
+	if u != nil {
 		p.mu.Unlock()
-		if u.idle > 0 && time.Since(u.since) >= u.idle {
+		if u.expired() {
 			u.conn.Close()
 			return d.dial(p, e, until) // Its place is taken.
 		}
@@ -114,6 +114,22 @@ func (d *dialer) connect(e *balance.Endpoint, fresh bool, until time.Time) (*ups
 	p.mu.Unlock()
 	return d.dial(p, e, until)
 }
+
+// takeIdle returns the connection that became idle last, or nil. p.mu is held.
+func (p *pool) takeIdle(key poolKey) *upstream {
+	list := p.idle[key]
+	if len(list) == 0 {
+		return nil
+	}
+	u := list[len(list)-1]
+	list[len(list)-1] = nil
+	p.idle[key] = list[:len(list)-1]
+	p.spare--
+	return u
+}
+
+// expired reports whether the backend may be about to close an idle connection.
+func (u *upstream) expired() bool { return u.idle > 0 && time.Since(u.since) >= u.idle }
 
 // wait for one's turn.
 func (d *dialer) wait(p *pool, turn chan *upstream, until time.Time) (*upstream, error) {

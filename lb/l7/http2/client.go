@@ -143,8 +143,8 @@ func (c *client) headers(b *batch, id uint32, last bool, fields []hpack.HeaderFi
 	if full {
 		return c.refuse(b, id, codeRefused)
 	}
-	s := &stream{c: c, id: id, clientEnd: last, headerSize: c.listSize}
-	s.take(fields)
+	s, route := c.newStream(fields)
+	s.id, s.clientEnd, s.headerSize = id, last, c.listSize
 	if !s.parse() && !tooLarge {
 		return c.refuse(b, id, codeProtocol)
 	}
@@ -163,7 +163,7 @@ func (c *client) headers(b *batch, id uint32, last bool, fields []hpack.HeaderFi
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.begin(b, tooLarge)
+	s.begin(b, route, tooLarge)
 	return nil
 }
 

@@ -14,7 +14,7 @@ import (
 
 // This file converts a request to HTTP/1, and its response back (RFC 9113, 8.3.1).
 
-// scratch is the working memory of a relay's goroutine.
+// scratch is the working memory of a goroutine of a relay.
 type scratch struct {
 	batch   batch
 	request []byte
@@ -24,6 +24,7 @@ type scratch struct {
 	last []hpack.HeaderField
 }
 
+// scratches are borrowed for each part of an upload.
 var scratches = sync.Pool{New: func() any { return new(scratch) }}
 
 func (w *scratch) release() { scratches.Put(w) }

@@ -16,13 +16,13 @@ import (
 // request and reads the response. A second one sends a body that arrives later.
 // Both stop when they are no longer the stream's relay.
 type relay struct {
-	s      *stream
-	to     http1.Destination
-	cancel context.CancelFunc // ends connecting
+	s  *stream
+	to http1.Destination
 
 	// Under the stream's lock.
-	moved    sync.Cond // a body's bytes have come or gone, or the relay has stopped
-	conn     net.Conn  // nil before the request is sent, and after the response
+	moved    sync.Cond          // a body's bytes have come or gone, or the relay has stopped
+	cancel   context.CancelFunc // ends connecting, if that was necessary
+	conn     net.Conn           // nil before the request is sent, and after the response
 	chunked  bool
 	uploaded chan bool // tells whether the second goroutine has sent all; nil without one
 }
@@ -36,16 +36,16 @@ func (s *stream) startRelay(e *balance.Endpoint) {
 		r.to.Pin = s.c.pin.Load()
 	}
 	r.moved.L = &s.mu
-	var ctx context.Context
-	ctx, r.cancel = context.WithCancel(context.Background())
 	s.relay, s.answerLength = r, -1
-	go r.run(ctx)
+	workers.run(r)
 }
 
 // stop detaches the relay and interrupts it. The stream's lock is held.
 func (r *relay) stop() {
 	r.s.relay = nil
-	r.cancel()
+	if r.cancel != nil {
+		r.cancel()
+	}
 	if r.conn != nil {
 		r.conn.SetDeadline(longAgo) // Closing would wait for the reader.
 	}
@@ -62,10 +62,25 @@ func (r *relay) lock() bool {
 	return true
 }
 
-func (r *relay) run(ctx context.Context) {
-	s, w := r.s, scratches.Get().(*scratch)
-	defer w.release()
-	call, err := http1.Connect(ctx, s.c.env, s.c.x, r.to)
+// connect takes a pooled connection, or else opens one.
+func (r *relay) connect() (*http1.Call, error) {
+	c := r.s.c
+	if call := http1.Reuse(c.env, c.x, r.to); call != nil {
+		return call, nil
+	}
+	if !r.lock() {
+		return nil, context.Canceled
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	r.cancel = cancel
+	r.s.mu.Unlock()
+	return http1.Connect(ctx, c.env, c.x, r.to)
+}
+
+func (r *relay) run(w *scratch) {
+	s := r.s
+	call, err := r.connect()
 	if err == nil {
 		// The connection is back in its pool before the client can ask again.
 		call.Close(r.exchange(w, call))
@@ -86,7 +101,7 @@ func (r *relay) run(ctx context.Context) {
 func (r *relay) exchange(w *scratch, call *http1.Call) (reuse bool) {
 	s, b := r.s, &w.batch
 	if !r.lock() {
-		return false
+		return true // Nothing was sent.
 	}
 	r.conn = call.Conn()
 	w.request = r.appendBody(b, r.appendHead(w.request[:0]))

@@ -32,6 +32,8 @@ type route struct {
 	attemptLimit time.Time
 	// fresh is set once a pooled HTTP/1 connection has turned out to be closed.
 	fresh bool
+	// fields is room for the stream's headers.
+	fields [24]hpack.HeaderField
 }
 
 var routes = sync.Pool{New: func() any { return new(route) }}
@@ -40,6 +42,7 @@ func (r *route) release() {
 	r.plan.EndMirrors(false)
 	r.plan.Reset()
 	r.timeouts, r.attemptLimit, r.fresh = exchange.Timeouts{}, time.Time{}, false
+	clear(r.fields[:])
 	routes.Put(r)
 }
 
@@ -67,8 +70,7 @@ func (s *stream) Fields() iter.Seq2[[]byte, []byte] {
 }
 
 // beginRouted asks the router what to do with a well-formed request.
-func (s *stream) beginRouted(b *batch) {
-	r := routes.Get().(*route)
+func (s *stream) beginRouted(b *batch, r *route) {
 	s.c.x.Router.Route(s, &r.plan)
 	if r.plan.Await == nil {
 		s.follow(b, r)

@@ -28,7 +28,6 @@ type stream struct {
 	timeout                                      time.Duration
 	fields                                       []hpack.HeaderField
 	headerSize                                   int
-	someFields                                   [14]hpack.HeaderField
 
 	record   exchange.Record
 	query    balance.Query
@@ -108,7 +107,20 @@ var (
 	noConnect      = &failure{405, 12, "CONNECT refused", codeInternal}
 )
 
-func (s *stream) take(fields []hpack.HeaderField) { s.fields = append(s.someFields[:0], fields...) }
+// newStream returns a stream with a copy of fields and, if the client has a router,
+// an empty route. That is pooled and holds the copy, which halves the garbage.
+func (c *client) newStream(fields []hpack.HeaderField) (*stream, *route) {
+	if c.x.Router != nil {
+		r := routes.Get().(*route)
+		return &stream{c: c, fields: append(r.fields[:0], fields...)}, r
+	}
+	both := new(struct {
+		stream
+		some [14]hpack.HeaderField
+	})
+	both.c, both.fields = c, append(both.some[:0], fields...)
+	return &both.stream, nil
+}
 
 // bytesOf is a string's bytes, which must not be changed.
 func bytesOf(v string) []byte {
@@ -126,7 +138,7 @@ func (s *stream) protocol() exchange.Protocol {
 }
 
 // begin sends a new request on its way. mu is held, as in all that follows.
-func (s *stream) begin(b *batch, tooLarge bool) {
+func (s *stream) begin(b *batch, route *route, tooLarge bool) {
 	c := s.c
 	r := &s.record
 	*r = exchange.Record{Protocol: s.protocol(), Client: c.x, Port: c.x.Port, GRPC: -1, Began: time.Now()}
@@ -138,9 +150,9 @@ func (s *stream) begin(b *batch, tooLarge bool) {
 		refusal = headTooLarge
 	case s.method == "CONNECT":
 		refusal = noConnect
-	case c.x.Router == nil:
+	case route == nil:
 	case s.routable():
-		s.beginRouted(b)
+		s.beginRouted(b, route)
 		return
 	default:
 		refusal = badRequest

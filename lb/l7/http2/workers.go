@@ -1,0 +1,68 @@
+package http2
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+// worker is a goroutine that runs one relay after another. Starting one for each
+// and growing its stack would add an eighth to the cost of a request.
+type worker struct {
+	next  chan *relay
+	round int // of crew.rounds, when it became idle
+	scratch
+}
+
+// crew holds the idle workers. The one that ran last is used first.
+type crew struct {
+	mu     sync.Mutex
+	idle   []*worker
+	rounds int
+}
+
+var workers crew
+
+// workerIdle is how often the workers that have been idle all the time are ended.
+const workerIdle = 100 * time.Millisecond
+
+func (c *crew) run(r *relay) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if n := len(c.idle); n > 0 {
+		w := c.idle[n-1]
+		c.idle[n-1], c.idle = nil, c.idle[:n-1]
+		w.next <- r
+		return
+	}
+	go c.work(&worker{next: make(chan *relay, 1)}, r)
+}
+
+func (c *crew) work(w *worker, r *relay) {
+	for ; r != nil; r = <-w.next {
+		r.run(&w.scratch)
+		c.mu.Lock()
+		if c.idle == nil {
+			time.AfterFunc(workerIdle, c.dismiss)
+		}
+		w.round, c.idle = c.rounds, append(c.idle, w)
+		c.mu.Unlock()
+	}
+}
+
+// dismiss runs regularly for as long as c.idle is not nil.
+func (c *crew) dismiss() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.idle = slices.DeleteFunc(c.idle, func(w *worker) bool {
+		if w.round < c.rounds {
+			close(w.next)
+		}
+		return w.round < c.rounds
+	})
+	if c.rounds++; len(c.idle) == 0 {
+		c.idle = nil
+	} else {
+		time.AfterFunc(workerIdle, c.dismiss)
+	}
+}
