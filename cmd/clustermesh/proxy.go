@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 
+	"causeway/cmd/clustermesh/heap"
 	"causeway/datapath"
 	"causeway/lb/l7"
 	"causeway/lb/l7/exchange"
@@ -51,6 +52,7 @@ then drops root privileges before it accepts a connection.`,
 			cfg.File, cfg.Standalone = standalone, standalone != ""
 			if cfg.Gateway {
 				cfg.Limits = exchange.GatewayLimits()
+				heap.Frugal()
 			}
 			if cfg.Gateway && !cfg.Standalone {
 				if err := confineGateway(&cfg); err != nil {

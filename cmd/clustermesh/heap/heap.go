@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync/atomic"
 )
 
 // leastGarbage is what a process may make before it is collected, in bytes, however little it holds. Go's own rule is as much as the process holds,
@@ -20,6 +21,15 @@ const leastGarbage = 16 << 20
 
 // defaultGCPercent is Go's, which large heaps keep.
 const defaultGCPercent = 100
+
+// frugalGCPercent replaces it after [Frugal].
+const frugalGCPercent = 50
+
+var frugal atomic.Bool
+
+// Frugal halves the garbage that a large heap may accumulate. It suits a process
+// that holds much and allocates little, as a gateway with many routes does.
+func Frugal() { frugal.Store(true) }
 
 func init() { collectRarely() }
 
@@ -48,5 +58,9 @@ func (c *collector) adapt() {
 // gcPercent is how much garbage a heap may make, in percent of what it holds (live, in bytes).
 func gcPercent(live uint64) int {
 	const leastHeap = 4 << 20 // bytes; what Go takes a smaller heap to be
-	return int(max(leastGarbage*defaultGCPercent/max(live, leastHeap), defaultGCPercent))
+	least := uint64(defaultGCPercent)
+	if frugal.Load() {
+		least = frugalGCPercent
+	}
+	return int(max(leastGarbage*defaultGCPercent/max(live, leastHeap), least))
 }

@@ -63,6 +63,8 @@ func (w *sweeper) run() {
 	var upstreams []*upstream
 	var b batch
 	for now := range ticker.C {
+		clear(clients)
+		clear(upstreams)
 		clients, upstreams = clients[:0], upstreams[:0]
 		w.mu.Lock()
 		if len(w.clients)+len(w.upstreams) == 0 {

@@ -170,11 +170,13 @@ func (r *rig) serve(ctx context.Context, tcp *net.TCPConn) {
 	}
 	for Serve(ctx, r.env, client, r.client.http2) {
 		r.parked.Add(1)
+		since := time.Now()
 		stop := context.AfterFunc(ctx, func() { tcp.Close() })
 		err := must(tcp.SyscallConn()).Read(func(fd uintptr) bool {
 			n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
 			return n != 0
 		})
+		client.Busy = time.Since(since) < exchange.Pause
 		if stop(); err != nil {
 			if client.Idle != nil {
 				client.Idle.End()
@@ -300,7 +302,12 @@ func (r *rig) equal(what string, got any, want string) {
 
 func (r *rig) eventually(what string, holds func() bool) {
 	r.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
+	r.eventuallyEvery(5*time.Millisecond, what, holds)
+}
+
+func (r *rig) eventuallyEvery(interval time.Duration, what string, holds func() bool) {
+	r.Helper()
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for end := time.Now().Add(patience); !holds(); <-tick.C {
 		if time.Now().After(end) {

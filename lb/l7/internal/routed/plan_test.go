@@ -7,9 +7,11 @@ import (
 	"io"
 	"net/http"
 	"net/netip"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
+	"weak"
 
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
@@ -279,5 +281,29 @@ func TestBackendTLSFailures(t *testing.T) {
 		}
 		_, failures := r.port.Endpoints()[0].Counts()
 		r.equal("failures held against the backend", failures, "0")
+	})
+}
+
+func TestReplacedTLSConfigurationIsReleased(t *testing.T) {
+	forPairs(t, func(p pair) bool { return p.backend.tls && !p.client.tls }, func(r *rig) {
+		r.mu.Lock()
+		r.env.Limits.UpstreamIdle = short
+		r.mu.Unlock()
+		r.addBackend(say("hello"))
+		var used weak.Pointer[tls.Config]
+		r.plan(func(p *exchange.Plan) {
+			p.TLS = r.backend.config()
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			used = weak.Make(p.TLS)
+		})
+		r.equal("response", r.get("/"), "200 hello")
+		r.record()
+		r.eventuallyEvery(25*short, "nothing refers to the configuration", func() bool {
+			runtime.GC()
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			return used.Value() == nil
+		})
 	})
 }

@@ -1,0 +1,38 @@
+//go:build !race
+
+package routed
+
+import (
+	"io"
+	"net"
+	"testing"
+
+	"causeway/lb/l7/exchange"
+)
+
+// The race detector makes sync.Pool drop objects, hence the build constraint.
+func TestHTTP1RequestsDoNotAllocate(t *testing.T) {
+	r := newRig(t, pair{})
+	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	defer l.Close()
+	r.addTarget(web, l.Addr().String())
+	r.plan(func(p *exchange.Plan) {
+		p.Path, p.Request, p.Response = append(p.Path, "/new"...), append(p.Request, edits[0]), append(p.Response, edits[0])
+	})
+	request, response := []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), []byte("HTTP/1.1 204 No Content\r\n\r\n")
+	client, buffer := r.connect(), make([]byte, 1000)
+	var backend net.Conn
+	// The average is rounded down, which hides the connection's own allocations.
+	allocations := testing.AllocsPerRun(500, func() {
+		must(client.Write(request))
+		if backend == nil {
+			backend = must(l.Accept())
+			t.Cleanup(func() { backend.Close() })
+		}
+		must(backend.Read(buffer))
+		must(backend.Write(response))
+		must(io.ReadAtLeast(client, buffer, len(response)))
+		<-r.records
+	})
+	r.equal("allocations per request", allocations, "0")
+}
