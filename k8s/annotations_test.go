@@ -41,7 +41,6 @@ func TestUnimplementedCiliumAnnotations(t *testing.T) {
 
 func TestPoolAnnotationsAreAccepted(t *testing.T) {
 	s := annotatedService(map[string]string{lb.AnnotationGlobal: "true", "causeway.io/load-balancer-ips": "192.0.2.1", "lbipam.cilium.io/ips": "192.0.2.1"})
-	slimService(s)
 	if row, remarks, _ := serviceRow(s, nil); !row.Global || len(row.Annotations) != 1 || remarks != nil {
 		t.Errorf("%+v, %v", row, remarks)
 	}

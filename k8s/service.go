@@ -186,7 +186,7 @@ func annotate(row *lb.Service, annotations map[string]string, former *lb.Service
 	if strings.EqualFold(annotations["service.cilium.io/src-ranges-policy"], "deny") {
 		row.SourceRanges = nil
 	}
-	annotations, warnings := lb.NormalizeAnnotations(annotations)
+	annotations, warnings := lb.NormalizeAnnotations(ourAnnotations(annotations))
 	for _, warning := range warnings {
 		remarks = append(remarks, remark{ReasonUnsupported, warning})
 	}
