@@ -58,7 +58,10 @@ func (p *proxy) serveGateway(client *exchange.Client) rest {
 	if passthrough {
 		var sni string
 		sni, client.Read = serverName(client.Conn, client.Read)
-		if l, name := router.ListenerFor(sni); l != nil && l.Passthrough {
+		switch l, name := router.ListenerFor(sni); {
+		case l == nil: // Gateway API expects a closed connection, not a TLS alert.
+			return p.reject(client, "no listener")
+		case l.Passthrough:
 			return p.serveStream(client, router.Stream(l, name))
 		}
 	}

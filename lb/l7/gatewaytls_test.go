@@ -46,7 +46,7 @@ func TestGatewayTerminatesTLS(t *testing.T) {
 		want(t, "another listener's name", send(t, c, "GET https://a.test/", "Host: x.b.test").StatusCode, 421)
 		want(t, "a passthrough name", send(t, c, "GET https://a.test/", "Host: inner.test").StatusCode, 421)
 		want(t, "nobody's name", send(t, c, "GET https://a.test/", "Host: c.test").StatusCode, 404)
-		fails(t, "an unknown server name", c, "https://c.test/", "unrecognized name")
+		fails(t, "an unknown server name on a port with passthrough", c, "https://c.test/", "connection reset")
 		want(t, "passthrough", send(t, clientOf(t, e.address, false, trusting(inner)), "GET https://inner.test/").seen.Backend, "inner")
 
 		// c does not trust the new certificate, so it succeeds only on its open connection.

@@ -71,6 +71,12 @@ func selectTests(t *testing.T) []suite.ConformanceTest {
 	if len(selected) == 0 {
 		t.Fatalf("no test's name matches %q", pattern)
 	}
+	for i := range selected {
+		// The pool may give the usable address to a test that runs in parallel.
+		if selected[i].ShortName == tests.GatewayStaticAddresses.ShortName {
+			selected[i].Parallel = false
+		}
+	}
 	return selected
 }
 
