@@ -48,8 +48,9 @@ func (c stranger) neighbor(t *testing.T, a netip.Addr, forget bool) (mac string)
 }
 
 func TestOneNodeRespondsForAnAddress(t *testing.T) {
-	eachWay(t, func(t *testing.T, opts options) {
+	eachFamily(t, func(t *testing.T, opts options) {
 		t.Parallel()
+		opts.clsact = opts.underlay6 // Each attachment gets one family.
 		m := newOutsideMesh(t, opts, 1, 1)
 		first, second, vip, client := m.nodes[0], m.nodes[1], m.virtualIP(), newClient(t, m)
 		for _, n := range m.nodes {

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -150,14 +151,29 @@ func (n *node) admit(subject identity.Endpoint, kind policy.Kind) {
 	})
 }
 
-// awaitClosed waits until the pod has received the last ACK of each connection,
-// which the kernel sends after the client has closed its socket.
-func (p *pod) awaitClosed(t *testing.T, port uint16) {
+// closeBeforeBackend has the gateway close a connection first, and the backend
+// only once the gateway's socket is gone. The last ACK then has no owner.
+func (n *node) closeBeforeBackend(t *testing.T, backend *pod, to netip.AddrPort) {
 	t.Helper()
-	eventually(t, "the backend's connections end", func() (done bool) {
-		p.ns.do(t, func() { done = connectionsAt(t, port) == 0 })
-		return done
-	})
+	var l net.Listener
+	var err error
+	backend.ns.do(t, func() { l, err = net.Listen("tcp", netip.AddrPortFrom(backend.addr(), to.Port()).String()) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	client, err := n.dialAsGateway(t, n.row.PodSide(), to, patience)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	client.Close()
+	eventually(t, "the gateway's FIN is acknowledged", func() bool { return n.ns.hasSocket(t, netlink.TCP_FIN_WAIT2) })
+	server.Close()
+	eventually(t, "the backend's FIN is acknowledged", func() bool { return !backend.ns.hasSocket(t, netlink.TCP_LAST_ACK) })
 }
 
 func TestGatewayConnectsAsIngress(t *testing.T) {
@@ -187,7 +203,7 @@ func TestGatewayConnectsAsIngress(t *testing.T) {
 					exchange(t, conn, 100_000)
 					conn.Close()
 				}
-				backend.awaitClosed(t, at.Port())
+				n.closeBeforeBackend(t, backend, netip.AddrPortFrom(to.Addr(), 7081))
 				if denied := backend.node.drops(datapath.DropPolicy); denied != 0 {
 					t.Errorf("%d packets of allowed connections to %s were denied", denied, to)
 				}
@@ -318,17 +334,14 @@ func routeOnUnderlay(t *testing.T, to netip.Prefix, via netip.Addr) {
 	must(t, netlink.RouteAdd(&netlink.Route{Dst: ipNet(to), Gw: via.AsSlice()}))
 }
 
-// connectionsAt counts the calling thread's TCP sockets at a port that are still
-// exchanging packets.
-func connectionsAt(t *testing.T, port uint16) (count int) {
-	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
-		sockets, err := netlink.SocketDiagTCP(family)
-		must(t, err)
-		for _, s := range sockets {
-			if s.ID.SourcePort == port && s.State != netlink.TCP_LISTEN && s.State != netlink.TCP_TIME_WAIT {
-				count++
-			}
+// hasSocket reports whether a TCP socket is in a state.
+func (n namespace) hasSocket(t *testing.T, state uint8) (found bool) {
+	n.do(t, func() {
+		for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
+			sockets, err := netlink.SocketDiagTCP(family)
+			must(t, err)
+			found = found || slices.ContainsFunc(sockets, func(s *netlink.Socket) bool { return s.State == state })
 		}
-	}
-	return count
+	})
+	return found
 }
