@@ -173,8 +173,11 @@ func (b announceBed) without(node string) []string {
 func (b announceBed) statusOf(node string) api.Status {
 	client := b.bed.Client("east", node)
 	defer client.Close()
-	status, _ := client.Status(b.Context()) // Callers retry.
-	return status
+	status, err := client.Status(b.Context())
+	if err != nil {
+		return api.Status{} // Callers retry.
+	}
+	return *status
 }
 
 // announcer waits until the nodes agree on who announces an address.

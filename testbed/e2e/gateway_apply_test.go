@@ -15,7 +15,6 @@ import (
 	"causeway/internal/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/bedtest"
-	"causeway/testbed/internal/plan"
 )
 
 // appliedGateway takes the Gateway's address, and a certificate and its key.
@@ -59,7 +58,7 @@ type applyBed struct {
 }
 
 // A cluster without Kubernetes serves a Gateway at an announced address, and an
-// Ingress on its nodes, to the external host.
+// Ingress on its nodes, to an external host: the machine that runs its etcd.
 func TestGatewayApply(t *testing.T) {
 	b := newApplyBed(t)
 	ca, err := pki.NewAuthority("sites", time.Now())
@@ -72,12 +71,15 @@ func TestGatewayApply(t *testing.T) {
 	}
 	bedtest.WriteFile(t, b.caFile, string(ca.CertPEM()))
 	east, _ := clusterOf(mustState(t, b.bed), "east")
-	vip, node := plan.PoolAddresses(east.ID, 1)[0], plan.PublicAddresses(east.ID, 2)[0].Addr()
+	node := east.Nodes[1].Address
+	unused := node.As4()
+	unused[3] = 200
+	vip := netip.AddrFrom4(unused)
 	manifest := fmt.Sprintf(appliedGateway, vip, pair.Cert, pair.Key)
 	b.gateway(manifest, "apply", "-f", "-")
 
 	b.await(vip, "http://shop.example/", "200 1.1", `"servedBy":"west"`)
-	b.await(vip, "https://shop.example/", "200 2", `"servedBy":"east"`, plan.WorldHosts[0].String())
+	b.await(vip, "https://shop.example/", "200 2", `"servedBy":"east"`, `"X-Forwarded-For":["`+east.KVStore.Address.String())
 	b.await(vip, "http://other.example/", "404")
 	b.await(node, "https://blog.example/blog/post", "200 2", `"servedBy":"west"`, `"path":"/post"`)
 	b.await(node, "http://blog.example/blog/post", "308 1.1 https://blog.example/blog/post")
@@ -153,7 +155,7 @@ func (b applyBed) gateway(stdin string, args ...string) string {
 // host gets from an address.
 func (b applyBed) curl(at netip.Addr, url string) string {
 	b.Helper()
-	out, _ := run(b.T, b.bed, "world", "curl", "-sS", "--noproxy", "*", "--max-time", "10", "--connect-timeout", "1", "--cacert", b.caFile,
+	out, _ := run(b.T, b.bed, "east/kvstore", "curl", "-sS", "--noproxy", "*", "--max-time", "10", "--connect-timeout", "1", "--cacert", b.caFile,
 		"--connect-to", "::"+at.String()+":", "-w", ` %{http_code} %{http_version} %{redirect_url}\n`, url)
 	return out
 }
