@@ -136,9 +136,10 @@ type GatewayBackend struct {
 	Clusters []GatewayEndpoints `json:"clusters,omitempty"`
 }
 
-// GatewayEndpoints is a backend's endpoints in one cluster.
+// GatewayEndpoints is a backend's endpoints in one cluster and IP family.
 type GatewayEndpoints struct {
 	Cluster string           `json:"cluster"`
+	Family  string           `json:"family"`
 	Ready   []netip.AddrPort `json:"ready,omitempty"`
 	// Quarantined endpoints are terminating or on a node that is down.
 	Quarantined []netip.AddrPort `json:"quarantined,omitempty"`

@@ -106,12 +106,14 @@ func endpointLines(b api.GatewayBackend) (lines []string) {
 		return []string{"no endpoints"}
 	}
 	for _, c := range b.Clusters {
-		text := fmt.Sprintf("%s: %d ready", c.Cluster, len(c.Ready))
+		text := fmt.Sprintf("%s %s: %d ready", c.Cluster, c.Family, len(c.Ready))
 		if len(c.Quarantined) > 0 {
 			text += fmt.Sprintf(", %d quarantined", len(c.Quarantined))
 		}
-		if len(c.Ready) > 0 && len(c.Ready) <= shownEndpoints {
-			text += fmt.Sprint(" ", c.Ready)
+		if len(c.Ready) <= shownEndpoints {
+			for _, address := range c.Ready {
+				text += " " + address.String()
+			}
 		}
 		lines = append(lines, text)
 	}

@@ -96,10 +96,9 @@ func TestGatewayApply(t *testing.T) {
 		return ""
 	})
 	explained := b.gateway("", "explain", "https://shop.example/cart")
-	if !containsEach(explained, "forwarded to a backend", "Secret/default/tls", "HTTPRoute/default/shop", "default/east:http, weight 3", "west: 1 ready") {
+	if !containsEach(explained, "forwarded to a backend", "Secret/default/tls", "HTTPRoute/default/shop", "default/east:http, weight 3", "west IPv4: 1 ready") {
 		t.Errorf("gateway explain:\n%s", explained)
 	}
-	t.Logf("%s\n%s", b.gateway("", "list"), explained)
 	var backup api.Backup
 	text, err := b.cli("kvstore", "backup", "-")
 	if err != nil || json.Unmarshal([]byte(text), &backup) != nil {

@@ -213,14 +213,17 @@ func (v View) backend(read statedb.ReadTxn, b routing.Backend) api.GatewayBacken
 		if t.Port != b.Key(lb.TCP, t.Port.Family) {
 			continue
 		}
-		c, address := clusters[t.Cluster], netip.AddrPortFrom(t.Address, t.Number)
-		if c.Cluster = t.Cluster; t.Quarantined {
+		key := t.Cluster + " " + t.Port.Family.String()
+		c, address := clusters[key], netip.AddrPortFrom(t.Address, t.Number)
+		if c.Cluster, c.Family = t.Cluster, t.Port.Family.String(); t.Quarantined {
 			c.Quarantined = append(c.Quarantined, address)
 		} else {
 			c.Ready = append(c.Ready, address)
 		}
-		clusters[t.Cluster] = c
+		clusters[key] = c
 	}
-	out.Clusters = slices.SortedFunc(maps.Values(clusters), func(a, b api.GatewayEndpoints) int { return cmp.Compare(a.Cluster, b.Cluster) })
+	for _, key := range slices.Sorted(maps.Keys(clusters)) {
+		out.Clusters = append(out.Clusters, clusters[key])
+	}
 	return out
 }

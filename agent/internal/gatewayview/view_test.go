@@ -83,7 +83,7 @@ func TestExplain(t *testing.T) {
 	}{
 		{api.GatewayQuestion{URL: "shop/x/../y"}, []string{
 			`'path':'/y'`, "is the oldest", `'outranked':[{'route':{'kind':'HTTPRoute','namespace':'shop','name':'young'}`, "set Authorization", "25% fail",
-			`'weight':3,'clusters':[{'cluster':'east','quarantined':['10.1.0.1:8080']},{'cluster':'west','ready':['10.2.0.1:8080']}]`,
+			`'weight':3,'clusters':[{'cluster':'east','family':'IPv4','quarantined':['10.1.0.1:8080']},{'cluster':'west','family':'IPv4','ready':['10.2.0.1:8080']}]`,
 		}},
 		{api.GatewayQuestion{URL: "http://shop/empty", Gateway: "infra/web"}, []string{`'served':false,'status':503`, "more specific"}},
 		{api.GatewayQuestion{URL: "http://shop:30080/closed"}, []string{`'served':false,'status':503`, "a reason"}},
