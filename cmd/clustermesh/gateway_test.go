@@ -27,8 +27,8 @@ func TestGatewayCommands(t *testing.T) {
 		},
 		{args: "apply -f - -n shop", out: "HTTPRoute/shop/cart created", err: "warning: HTTPRoute/shop/cart: no backend", sent: "?namespace=shop from stdin"},
 		{args: "delete httproute/cart", out: "HTTPRoute/shop/cart deleted", sent: "name=httproute%2Fcart"},
-		{args: "delete", code: exitUsage, err: "name an object or a file"},
-		{args: "explain", code: exitUsage, err: "give one URL"},
+		{args: "delete", code: exitNotAsked, err: "name an object or a file"},
+		{args: "explain", code: exitNotAsked, err: "give one URL"},
 	} {
 		a.asked = nil
 		got := cli(t, nil, append(strings.Fields("gateway "+tc.args), "--socket", a.socket)...)
