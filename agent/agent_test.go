@@ -46,26 +46,26 @@ kvstore: {endpoints: ["https://172.29.1.2:2379"], caFile: ca, certFile: cert, ke
 		{"", "", ""},
 		{"id: 1,", "", ""}, // it takes one that is free
 		{"name: node1", "name: Node_1", "node.name"},
-		{"10.1.1.0/24", "10.2.1.0/24", "want a range within"},
+		{"10.1.1.0/24", "10.2.1.0/24", "want a CIDR within"},
 		{"10.1.1.0/24", "10.1.1.0/30", "too small"},
-		{"10.1.1.0/24", "10.1.1.0/24, 10.1.2.0/24", "of the same address family"},
+		{"10.1.1.0/24", "10.1.1.0/24, 10.1.2.0/24", "in the same IP family"},
 		{"10.1.1.0/24", "10.1.1.1/24", "host bits, write 10.1.1.0/24"},
-		{"10.1.1.0/24", "\"fd00:10:1::/64\"", "want a range within"},
+		{"10.1.1.0/24", "\"fd00:10:1::/64\"", "want a CIDR within"},
 		{"172.29.1.11", "\"2001:db8::11\"", ""},
 		{"172.29.1.11", "\"::1\"", "loopback"},
 		{"172.29.1.11", "\"fe80::1\"", "link-local"},
 		{"172.29.1.11", "\"::ffff:172.29.1.11\"", "write 172.29.1.11"},
-		{"172.29.1.11", "10.1.2.3", "lies in the cluster's own range 10.1.0.0/16"},
-		{"[100.64.64.0/18]", "[100.64.64.0/18, 100.65.0.0/18]", "of the same address family"},
+		{"172.29.1.11", "10.1.2.3", "is inside the cluster's CIDR 10.1.0.0/16"},
+		{"[100.64.64.0/18]", "[100.64.64.0/18, 100.65.0.0/18]", "in the same IP family"},
 		{"node:", "metrics: {listen: \"127.0.0.1:9464\"}\nnode:", ""},
 		{"node:", "metrics: {listen: \"9464\"}\nnode:", "metrics.listen"},
 		{"node:", "xds: {listen: \"7960\"}\nnode:", "xds.listen"},
 		{"node:", "encryption: {mode: most}\nnode:", "encryption mode"},
 		{"node:", "encryption: {kind: hardware}\nnode:", "auto, kernel and userspace"},
-		{"node:", "encryption: {ports: [51871]}\nnode:", "want 2 different ones"},
+		{"node:", "encryption: {ports: [51871]}\nnode:", "want 2 distinct ports"},
 		{"node:", "encryption: {keepalive: 25s}\nnode:", ""},
 		{"node:", "encryption: {keepalive: 5ms}\nnode:", "want 1s to 1h"},
-		{"node:", "encryption: {rotateEvery: 30d}\nnode:", "is no duration"},
+		{"node:", "encryption: {rotateEvery: 30d}\nnode:", "is not a duration"},
 		{"node:", "encryption: {rotateEvery: 5s}\nnode:", "at least a minute"},
 		{"node:", "masquerade: {exclude: [192.0.2.0/24, \"2001:db8::/32\"]}\nnode:", ""},
 		{"node:", "masquerade: {enabled: false}\nnode:", ""},
@@ -73,7 +73,7 @@ kvstore: {endpoints: ["https://172.29.1.2:2379"], caFile: ca, certFile: cert, ke
 		{"node:", "masquerade: {exclude: [192.0.2.1/24]}\nnode:", "host bits, write 192.0.2.0/24"},
 		{"node:", "masquerade: {exclude: [192.0.2.0]}\nnode:", "192.0.2.0"},
 		{"}\nnode:", ", chained: true}\nkubernetes: {inCluster: true}\nmasquerade: {enabled: false}\nnode:", ""},
-		{"}\nnode:", ", chained: true}\nkubernetes: {inCluster: true}\nmasquerade: {enabled: true}\nnode:", "another CNI plugin"},
+		{"}\nnode:", ", chained: true}\nkubernetes: {inCluster: true}\nmasquerade: {enabled: true}\nnode:", "primary CNI plugin"},
 		{"node:", "peers: [{name: west}]\nnode:", "peers"},
 		{"[10.1.0.0/16], serviceCIDRs: [100.64.64.0/18]}\nnode: {name: node1, address: 172.29.1.11, podCIDRs: [10.1.1.0/24]}",
 			"[10.1.0.0/16, \"fd00:10::/48\"], serviceCIDRs: [100.64.64.0/18, \"fd00:1::/112\"]}\nnode: {name: node1, address: 172.29.1.11, podCIDRs: [10.1.1.0/24, \"fd00:10:0:1::/64\"]}", ""},
@@ -89,7 +89,7 @@ kvstore: {endpoints: ["https://172.29.1.2:2379"], caFile: ca, certFile: cert, ke
 		{"node:", "kubernetes: {context: east}\nnode:", "without kubeconfig"},
 		{"node:", "nodes: 1\nnode:", "nodes"},
 		{"node:", "gossip: {mesh: Our Mesh}\nnode:", "gossip: mesh"},
-		{"node:", "gossip: {port: 7957}\nnode:", "each pool needs one of its own"},
+		{"node:", "gossip: {port: 7957}\nnode:", "they must differ"},
 	} {
 		path := filepath.Join(t.TempDir(), "agent.yaml")
 		text := good
@@ -140,8 +140,8 @@ func TestChainedConfig(t *testing.T) {
 		want   string
 	}{
 		{func(*Config) {}, ""},
-		{func(c *Config) { c.Encryption.Mode = identity.EncryptAll }, "between the cluster's own nodes"},
-		{func(c *Config) { c.Kubernetes = KubernetesConfig{} }, "takes a Kubernetes cluster"},
+		{func(c *Config) { c.Encryption.Mode = identity.EncryptAll }, "within the cluster"},
+		{func(c *Config) { c.Kubernetes = KubernetesConfig{} }, "requires Kubernetes"},
 	} {
 		cfg := Config{
 			Cluster: ClusterConfig{Chained: true}, Node: NodeConfig{PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24")}}, Kubernetes: KubernetesConfig{InCluster: true},

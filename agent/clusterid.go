@@ -24,7 +24,7 @@ const clusterIDKey = kvstore.PrivatePrefix + "cluster-id"
 
 // ErrRenumbered means that the cluster was assigned a new ID. The caller must
 // restart the agent by calling Run again.
-var ErrRenumbered = errors.New("the cluster has another ID now")
+var ErrRenumbered = errors.New("the cluster ID has changed")
 
 const (
 	// idPause is the time between two questions to a store that does not say the cluster's ID, idPatience how long one that this
@@ -55,7 +55,7 @@ func (a *agent) findClusterID(ctx context.Context) error {
 		case known:
 			return a.setClusterID(string(remembered))
 		case !told:
-			a.log.Warn("the configuration has no cluster.id, and the store that keeps it does not answer yet", "error", err)
+			a.log.Warn("cluster.id is not configured, and etcd, which stores it, is not responding yet", "error", err)
 		}
 		select {
 		case <-time.After(idPause):
@@ -70,7 +70,7 @@ func (a *agent) clusterIDFile() string { return filepath.Join(a.cfg.StateDir, "c
 func parseClusterID(text string) (identity.ClusterID, error) {
 	n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 8)
 	if err != nil || n == 0 {
-		return 0, fmt.Errorf("the cluster's ID is kept as %.20q, which is none: want 1 to 255", strings.TrimSpace(text))
+		return 0, fmt.Errorf("the stored cluster ID %.20q is invalid: want 1 to 255", strings.TrimSpace(text))
 	}
 	return identity.ClusterID(n), nil
 }
@@ -123,11 +123,11 @@ func (a *agent) watchClusterID(ctx context.Context) error {
 			}
 			id, err := parseClusterID(string(ev.Value))
 			if err != nil {
-				a.log.Error("the cluster's ID stays as it is", "error", err)
+				a.log.Error("keeping the current cluster ID", "error", err)
 				continue
 			}
 			if id != a.cfg.Cluster.ID {
-				a.log.Warn("the cluster has another ID now: beginning anew with it", "before", a.cfg.Cluster.ID, "now", id)
+				a.log.Warn("the cluster ID has changed; restarting", "before", a.cfg.Cluster.ID, "now", id)
 				return errors.Join(statefile.Write(a.clusterIDFile(), ev.Value), ErrRenumbered)
 			}
 		}
@@ -145,7 +145,7 @@ const (
 // anew here: services; identities get other numbers when they are needed next.
 func (a *agent) renumber(ctx context.Context, id identity.ClusterID) error {
 	if peers := a.channels.Names(); len(peers) > 0 {
-		return fmt.Errorf("cluster ID %d cannot become %d while the cluster is connected with %s, which know it by that", a.cfg.Cluster.ID, id, strings.Join(peers, ", "))
+		return fmt.Errorf("cannot change cluster ID %d to %d while the cluster is connected with %s", a.cfg.Cluster.ID, id, strings.Join(peers, ", "))
 	}
 	store, name := a.own().Store, a.cfg.Cluster.Name
 	services, err := store.List(ctx, kvstore.Prefix+"services/"+name+"/")

@@ -28,7 +28,7 @@ func (a *agent) forgetDeparted(ctx context.Context) error {
 				continue
 			}
 			if err := a.forgetNode(ctx, n.Name); err == nil {
-				a.log.Info("a node that Kubernetes has no more is forgotten", "node", n.Name)
+				a.log.Info("removed a node whose Node object was deleted", "node", n.Name)
 			}
 		}
 	}
@@ -57,13 +57,13 @@ func (a *agent) answers(n identity.NodeName) bool {
 func (a *agent) forgetNode(ctx context.Context, name string) error {
 	of := identity.NodeName{Cluster: a.cfg.Cluster.Name, Node: name}
 	if _, _, known := a.tables.Nodes.Get(a.tables.DB.ReadTxn(), a.tables.Nodes.ByKey(of.String())); !known {
-		return api.Missing("cluster %s has no node %q: clustermesh node list shows those that there are", of.Cluster, name)
+		return api.Missing("cluster %s has no node %q: see clustermesh node list", of.Cluster, name)
 	}
 	if name == a.cfg.Node.Name || a.answers(of) {
-		return api.Conflict("node %s is there, and would be known again at once: stop its agent first", name)
+		return api.Conflict("node %s is running and would re-register immediately: stop its agent first", name)
 	}
 	if err := a.own().Store.Evict(ctx, identity.NodeKey(of.Cluster, name)); err != nil {
-		return fmt.Errorf("forgetting node %s: %w", name, err)
+		return fmt.Errorf("remove node %s: %w", name, err)
 	}
 	return nil
 }

@@ -44,7 +44,7 @@ func (a *agent) leading(ctx context.Context) {
 		return a.kubernetes.Multicluster(ctx, k8s.MirrorConfig{View: a.balancer.View, Settled: a.channels.Settled, Changed: a.settledChanged[1]})
 	})
 	if err := tasks.Wait(); err != nil {
-		a.log.Error("what is to be said in Kubernetes of other clusters is not", "error", err)
+		a.log.Error("failed to publish other clusters' state to Kubernetes", "error", err)
 	}
 }
 
@@ -60,7 +60,7 @@ func exporterProblems(s clustermesh.ExporterState) []string {
 	if s.LastError == "" {
 		return nil
 	}
-	return []string{"what this cluster has for others is not all published: " + s.LastError}
+	return []string{"some services could not be exported: " + s.LastError}
 }
 
 // exporterStatus is nil without Kubernetes.

@@ -15,21 +15,21 @@ func (m MasqueradeConfig) enabled() bool { return m.Enabled == nil || *m.Enabled
 func (c *Config) checkMasquerade() error {
 	m := c.Masquerade
 	if c.Cluster.Chained && (m.Enabled != nil && *m.Enabled || len(m.Exclude) > 0) {
-		return errors.New("with cluster.chained another CNI plugin connects the pods, and translates what they send: configure it there, and remove this")
+		return errors.New("in chained mode the primary CNI plugin masquerades pod traffic: configure it there, and remove this section")
 	}
 	if !m.enabled() && len(m.Exclude) > 0 {
-		return errors.New("exclude has no effect without masquerading: remove it, or enabled: false")
+		return errors.New("exclude has no effect without masquerading: remove either exclude or enabled: false")
 	}
 	for i, p := range m.Exclude {
 		switch {
 		case !p.IsValid():
-			return errors.New("exclude: an empty range; want ranges like 192.0.2.0/24")
+			return errors.New("exclude: empty entry; want CIDRs such as 192.0.2.0/24")
 		case p != p.Masked():
 			return fmt.Errorf("exclude %s: has host bits, write %s", p, p.Masked())
 		case p.Addr().Is4In6():
 			return fmt.Errorf("exclude %s: write it as IPv4", p)
 		case slices.Contains(m.Exclude[:i], p):
-			return fmt.Errorf("exclude %s: is there twice", p)
+			return fmt.Errorf("exclude %s: is listed twice", p)
 		}
 	}
 	return nil
@@ -47,7 +47,7 @@ func (a *agent) setupFirewall() (err error) {
 		return err
 	}
 	if err := a.firewall.Ensure(); err != nil {
-		a.log.Error("pods may not reach what is outside of the mesh", "error", err)
+		a.log.Error("failed to update the firewall; pods may not reach addresses outside the mesh", "error", err)
 	}
 	return nil
 }

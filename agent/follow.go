@@ -105,13 +105,13 @@ func (a *agent) rangesChanged() {
 	if slices.ContainsFunc(a.channels.All(), func(c *peers.Channel) bool { return c.Follower.State().Info == nil }) {
 		entries, err := a.datapath.ListAddresses()
 		if err != nil {
-			a.log.Error("packets to nobody may leave by the default route", "error", err)
+			a.log.Error("failed to update routes; packets to unassigned mesh addresses may follow the default route", "error", err)
 			return
 		}
 		ranges = withBlackholes(ranges, entries)
 	}
 	if err := a.datapath.SetBlackholes(ranges); err != nil {
-		a.log.Error("packets to nobody may leave by the default route", "error", err)
+		a.log.Error("failed to update routes; packets to unassigned mesh addresses may follow the default route", "error", err)
 	}
 }
 

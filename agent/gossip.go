@@ -103,10 +103,10 @@ func loadSigningKey(file string) (ed25519.PrivateKey, error) {
 		err = statefile.Write(file, seed)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the key that this node signs with: %w", err)
+		return nil, fmt.Errorf("gossip signing key: %w", err)
 	}
 	if len(seed) != ed25519.SeedSize {
-		return nil, fmt.Errorf("%s is damaged: it has %d bytes, not %d; remove it to have another one made", file, len(seed), ed25519.SeedSize)
+		return nil, fmt.Errorf("%s is damaged: it has %d bytes, not %d; remove it to generate a new key", file, len(seed), ed25519.SeedSize)
 	}
 	return ed25519.NewKeyFromSeed(seed), nil
 }
@@ -122,7 +122,7 @@ func (a *agent) runEchoes(ctx context.Context) error {
 		a.life.gossip.Answered(answer.Node, answer.Nonce, answer.At)
 	}
 	if ctx.Err() == nil {
-		return errors.New("echoes of the data path cannot be read any more")
+		return errors.New("can no longer read datapath probe replies")
 	}
 	return nil
 }
@@ -230,7 +230,7 @@ func (l *gossiper) changed(nodes []identity.Liveness, clusters []identity.Reach)
 	defer l.mu.Unlock()
 	l.problem = ""
 	if err != nil {
-		l.problem = "who is alive is not in force: " + err.Error()
+		l.problem = "failed to apply node liveness: " + err.Error()
 	}
 }
 

@@ -20,10 +20,10 @@ const defaultBPFFS = "/sys/fs/bpf/causeway"
 func LeaveNode() error {
 	if conn, err := net.Dial("unix", api.DefaultSocket); err == nil {
 		_ = conn.Close()
-		return errors.New("an agent runs on this node: end it first, as it would miss what is taken away")
+		return errors.New("an agent is running on this node: stop it first, because it depends on the state to be removed")
 	}
 	if err := errors.Join(datapath.Remove(defaultBPFFS), tunnel.Remove()); err != nil {
-		return fmt.Errorf("taking Causeway out of the kernel: %w", err)
+		return fmt.Errorf("remove Causeway's kernel state: %w", err)
 	}
 	return nil
 }

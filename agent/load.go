@@ -126,14 +126,14 @@ func (c *Config) check() error {
 			_, err = strconv.ParseUint(port, 10, 16)
 		}
 		if err != nil {
-			return fmt.Errorf("metrics.listen %q: want an address and a port, like 127.0.0.1:9464, or a port alone, like :9464, for all of the node's addresses", listen)
+			return fmt.Errorf("metrics.listen %q: want an address and port such as 127.0.0.1:9464, or only a port such as :9464 to listen on all addresses", listen)
 		}
 	}
 	if c.Kubernetes.InCluster && c.Kubernetes.Kubeconfig != "" {
-		return errors.New("kubernetes: both inCluster and kubeconfig are given; remove one")
+		return errors.New("kubernetes: both inCluster and kubeconfig are set; remove one")
 	}
 	if c.Kubernetes.Context != "" && c.Kubernetes.Kubeconfig == "" {
-		return errors.New("kubernetes.context is given without kubeconfig; give the file that has it")
+		return errors.New("kubernetes.context is set without kubeconfig; specify the file that defines it")
 	}
 	if err := health.CheckAddress(c.Kubernetes.Healthz); err != nil {
 		return err
@@ -143,7 +143,7 @@ func (c *Config) check() error {
 	}
 	if listen := c.XDS.Listen; listen != "" {
 		if _, err := netip.ParseAddrPort(listen); err != nil {
-			return fmt.Errorf("xds.listen %q: want an address and a port, like 172.29.1.11:7960", listen)
+			return fmt.Errorf("xds.listen %q: want an address and port such as 172.29.1.11:7960", listen)
 		}
 	}
 	if err := c.KVStore.check(); err != nil {
@@ -163,9 +163,9 @@ func (c *Config) checkChained() error {
 	switch pods := c.Node.PodCIDRs[0]; {
 	case !c.Cluster.Chained:
 	case c.Encryption.Mode == identity.EncryptAll:
-		return fmt.Errorf("encryption.mode %s cannot be kept, as the other CNI plugin carries packets between the cluster's own nodes: want %s or %s", identity.EncryptAll, identity.EncryptInterCluster, identity.EncryptOff)
+		return fmt.Errorf("encryption.mode %s is not supported because the primary CNI plugin carries traffic within the cluster: want %s or %s", identity.EncryptAll, identity.EncryptInterCluster, identity.EncryptOff)
 	case !c.Kubernetes.Enabled():
-		return errors.New("takes a Kubernetes cluster: set kubernetes.kubeconfig or kubernetes.inCluster")
+		return errors.New("requires Kubernetes: set kubernetes.kubeconfig or kubernetes.inCluster")
 	case pods.Addr().Is4() && pods.Bits() > identity.MinChainedIPv4:
 		return fmt.Errorf("node.podCIDRs %s is too small, want a /%d or larger", pods, identity.MinChainedIPv4)
 	}
@@ -179,15 +179,15 @@ func (c *Config) checkAddress() error {
 	}
 	if c.Node.OtherAddress.IsValid() {
 		if err := identity.CheckOtherAddress(c.Node.OtherAddress, c.Node.Address); err != nil {
-			return fmt.Errorf("node.otherAddress: %w; want this node's address of the family that node.address is not of, or none", err)
+			return fmt.Errorf("node.otherAddress: %w; want this node's address in the other IP family than node.address, or none", err)
 		}
 	}
 	for _, p := range slices.Concat(c.Cluster.PodCIDRs, c.Cluster.ServiceCIDRs) {
 		if p.Contains(c.Node.Address) {
-			return fmt.Errorf("node.address %s lies in the cluster's own range %s; want this node's address on the underlay", c.Node.Address, p)
+			return fmt.Errorf("node.address %s is inside the cluster's CIDR %s; want this node's address on the underlay", c.Node.Address, p)
 		}
 		if c.Node.OtherAddress.IsValid() && p.Contains(c.Node.OtherAddress) {
-			return fmt.Errorf("node.otherAddress %s lies in the cluster's own range %s; want this node's own address", c.Node.OtherAddress, p)
+			return fmt.Errorf("node.otherAddress %s is inside the cluster's CIDR %s; want this node's own address", c.Node.OtherAddress, p)
 		}
 	}
 	return nil
@@ -196,11 +196,11 @@ func (c *Config) checkAddress() error {
 // checkPodCIDRs wants one range, or one of each family, in the cluster's.
 func (c *Config) checkPodCIDRs() error {
 	if len(c.Node.PodCIDRs) == 0 || len(c.Node.PodCIDRs) > 2 {
-		return fmt.Errorf("node.podCIDRs: %d ranges, want one, or one of IPv4 and one of IPv6", len(c.Node.PodCIDRs))
+		return fmt.Errorf("node.podCIDRs: %d CIDRs, want one, or one IPv4 and one IPv6", len(c.Node.PodCIDRs))
 	}
 	for i, p := range c.Node.PodCIDRs {
 		if !holds(c.Cluster.PodCIDRs, p) {
-			return fmt.Errorf("node.podCIDRs %s: want a range within cluster.podCIDRs %v", p, c.Cluster.PodCIDRs)
+			return fmt.Errorf("node.podCIDRs %s: want a CIDR within cluster.podCIDRs %v", p, c.Cluster.PodCIDRs)
 		}
 		if p != p.Masked() {
 			return fmt.Errorf("node.podCIDRs %s: has host bits, write %s", p, p.Masked())
@@ -209,7 +209,7 @@ func (c *Config) checkPodCIDRs() error {
 			return fmt.Errorf("node.podCIDRs %s: too small, want 8 addresses or more", p)
 		}
 		if i == 1 && p.Addr().Is4() == c.Node.PodCIDRs[0].Addr().Is4() {
-			return fmt.Errorf("node.podCIDRs %s and %s are of the same address family", c.Node.PodCIDRs[0], p)
+			return fmt.Errorf("node.podCIDRs %s and %s are in the same IP family", c.Node.PodCIDRs[0], p)
 		}
 	}
 	return nil
@@ -225,14 +225,14 @@ func (e EncryptionConfig) check() error {
 		return fmt.Errorf("kind %q is not one of auto, kernel and userspace", e.Kind)
 	}
 	if len(e.Ports) != identity.TunnelSlots || e.Ports[0] == e.Ports[1] || e.Ports[0] == 0 || e.Ports[1] == 0 {
-		return fmt.Errorf("ports %v: want %d different ones", e.Ports, identity.TunnelSlots)
+		return fmt.Errorf("ports %v: want %d distinct ports", e.Ports, identity.TunnelSlots)
 	}
 	if d, err := time.ParseDuration(e.Keepalive); err != nil || d != 0 && (d < time.Second || d > time.Hour) {
 		return fmt.Errorf("keepalive %q: want 1s to 1h, or 0 for none", e.Keepalive)
 	}
 	every, err := time.ParseDuration(e.RotateEvery)
 	if err != nil {
-		return fmt.Errorf("rotateEvery %q is no duration, write one like 720h", e.RotateEvery)
+		return fmt.Errorf("rotateEvery %q is not a duration, such as 720h", e.RotateEvery)
 	}
 	if every != 0 && every < time.Minute {
 		return fmt.Errorf("rotateEvery %s: want at least a minute, or 0 for never", every)
@@ -258,7 +258,7 @@ func (g GossipConfig) check() error {
 		return err
 	}
 	if g.Port == g.MeshPort {
-		return fmt.Errorf("port and meshPort are both %d; each pool needs one of its own", g.Port)
+		return fmt.Errorf("port and meshPort are both %d; they must differ", g.Port)
 	}
 	return nil
 }
@@ -332,7 +332,7 @@ func (c *Config) CheckFiles() error {
 	for _, f := range []struct{ what, path string }{{"caFile", c.KVStore.CAFile}, {"certFile", c.KVStore.CertFile}, {"keyFile", c.KVStore.KeyFile}} {
 		file, err := os.Open(f.path)
 		if err != nil {
-			return fmt.Errorf("kvstore.%s: %w: the cluster's etcd has made it, or whoever runs its authority", f.what, err)
+			return fmt.Errorf("kvstore.%s: %w: get the file from the cluster's etcd, or from whoever runs its CA", f.what, err)
 		}
 		_ = file.Close()
 	}

@@ -27,7 +27,7 @@ func (a *agent) setupPeering() error {
 	address := netip.AddrPortFrom(c.Node.Address, c.Peering.Port)
 	listener, err := net.Listen("tcp", address.String())
 	if err != nil {
-		return fmt.Errorf("the API between clusters: %w; give it another peering.port, or stop who has it", err)
+		return fmt.Errorf("peering API: %w; choose another peering.port, or stop the process that uses it", err)
 	}
 	a.peeringListener = listener
 	a.peering = peering.New(peering.Config{
@@ -115,7 +115,7 @@ func (a *agent) administer(ctx context.Context, authority *pki.Authority) (peeri
 	root.Log, root.Dial = a.log, a.storeDialer()
 	access, err := kvstore.OpenAccess(ctx, root)
 	if err != nil {
-		return nil, fmt.Errorf("the own store's users: %w", err)
+		return nil, fmt.Errorf("users of the local etcd: %w", err)
 	}
 	return access, nil
 }
@@ -133,7 +133,7 @@ func (a *agent) forgotten(ctx context.Context, cluster string) error {
 		select {
 		case <-time.After(forgottenPause):
 		case <-ctx.Done():
-			return fmt.Errorf("on this node %s are still in force: %w", left, ctx.Err())
+			return fmt.Errorf("this node has not removed %s yet: %w", left, ctx.Err())
 		}
 	}
 }
@@ -141,7 +141,7 @@ func (a *agent) forgotten(ctx context.Context, cluster string) error {
 // leftOf says what of a cluster is still there.
 func (a *agent) leftOf(cluster string) (string, error) {
 	if a.channels.Get(cluster) != nil {
-		return "its channel", nil
+		return "its etcd connection", nil
 	}
 	txn := a.tables.DB.ReadTxn()
 	for row := range a.tables.Nodes.All(txn) {

@@ -55,7 +55,7 @@ func (a *agent) followRing(ctx context.Context, batch kvstore.Batch) {
 			continue
 		}
 		if err := a.learnRing(ev.Value); err != nil {
-			a.log.Error("the mesh's gossip keys are not as the store has them", "error", err)
+			a.log.Error("failed to sync the mesh's gossip keys from etcd", "error", err)
 		}
 	}
 }
@@ -65,7 +65,7 @@ func (a *agent) ringProblems() []string {
 	if a.life.gossip.Ring().At > 0 {
 		return nil
 	}
-	return []string{"gossip: this node has not learnt the mesh's keys from its cluster's store yet"}
+	return []string{"gossip: this node has not read the mesh's keys from etcd yet"}
 }
 
 func (a *agent) learnRing(value []byte) error {
@@ -87,7 +87,7 @@ func (a *agent) offerRing(ctx context.Context) {
 		err = a.own().Store.Create(ctx, peering.RingKey, value)
 	}
 	if err != nil && !errors.Is(err, kvstore.ErrConflict) && ctx.Err() == nil {
-		a.log.Warn("the mesh's gossip keys are not in the store", "error", err)
+		a.log.Warn("failed to write the mesh's gossip keys to etcd", "error", err)
 	}
 	// It comes back by the watch.
 }
@@ -106,7 +106,7 @@ func (a *agent) storeRing(ctx context.Context, ring gossip.Ring) {
 		}
 	}
 	if err != nil && ctx.Err() == nil {
-		a.log.Warn("the changed gossip keys are not in the store: nodes that are away now will not find them there", "error", err)
+		a.log.Warn("failed to write the changed gossip keys to etcd; nodes that are down now will not get them from there", "error", err)
 	}
 }
 

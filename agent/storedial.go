@@ -78,12 +78,12 @@ func (a *agent) resolveEndpoints(ctx context.Context, endpoints []string) (out [
 		}
 		_, port, err := net.SplitHostPort(strings.TrimPrefix(endpoint, "https://"))
 		if err != nil {
-			return nil, fmt.Errorf("the store's endpoint %q: %w; want https://host:port", endpoint, err)
+			return nil, fmt.Errorf("etcd endpoint %q: %w; want https://host:port", endpoint, err)
 		}
 		out = append(out, "https://"+net.JoinHostPort(addresses[0], port))
 	}
 	if len(out) == 0 {
-		return nil, fmt.Errorf("where other clusters reach this cluster's store is not known: %w", lost)
+		return nil, fmt.Errorf("cannot determine where other clusters reach this cluster's etcd: %w", lost)
 	}
 	return out, nil
 }

@@ -26,7 +26,7 @@ func (a *agent) followUDPSockets(ctx context.Context) error {
 	for {
 		lost, err := sockets.Lost()
 		if err != nil {
-			a.log.Error("connected UDP sockets may stay with backends that are gone", "error", err)
+			a.log.Error("connected UDP sockets may keep using removed backends", "error", err)
 		}
 		var again <-chan time.Time
 		left := slices.DeleteFunc(slices.Clone(lost), a.stillServed)
@@ -35,9 +35,9 @@ func (a *agent) followUDPSockets(ctx context.Context) error {
 		}
 		if len(left) > 0 {
 			if err := sockets.Reconnect(left); err != nil {
-				a.log.Warn("programs may have to connect UDP sockets anew, as backends of theirs are gone", "sockets", len(left), "error", err)
+				a.log.Warn("failed to move UDP sockets off removed backends; applications may have to reconnect", "sockets", len(left), "error", err)
 			} else {
-				a.log.Info("connected UDP sockets have got another backend", "sockets", len(left), "service", left[0].Service, "before", left[0].Backend)
+				a.log.Info("moved connected UDP sockets to another backend", "sockets", len(left), "service", left[0].Service, "before", left[0].Backend)
 			}
 		}
 		select {

@@ -18,7 +18,7 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 		if !errors.Is(err, tunnel.ErrMoved) {
 			return err
 		}
-		log.Warn("the agent begins anew, and pods go on meanwhile", "reason", err)
+		log.Warn("restarting the agent; pod traffic is not affected", "reason", err)
 		if err := tunnel.AwaitAddress(ctx, cfg.Node.Address); err != nil {
 			return err
 		}
@@ -52,7 +52,7 @@ func (a *agent) keepUp(ctx context.Context) error {
 		if err == nil || errors.Is(err, tunnel.ErrMoved) {
 			return err
 		}
-		a.log.Warn("what other programs remove is not put back for a moment", "error", err)
+		a.log.Warn("repair of externally removed state was interrupted; will retry", "error", err)
 		pause(ctx, carrierPause)
 		if ctx.Err() != nil {
 			return nil

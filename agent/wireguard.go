@@ -63,7 +63,7 @@ func (a *agent) setupEncryption(ctx context.Context, mtu tunnels.MTUs) error {
 func (a *agent) tunnelsBefore() (map[netip.Addr]identity.TunnelMode, error) {
 	entries, err := a.datapath.ListNodes()
 	if err != nil {
-		return nil, fmt.Errorf("reading how packets get to nodes: %w", err)
+		return nil, fmt.Errorf("read the routes to nodes: %w", err)
 	}
 	before := map[netip.Addr]identity.TunnelMode{}
 	for _, e := range entries {
@@ -79,7 +79,7 @@ func (a *agent) wireGuardConfig(mtu tunnels.MTUs) (tunnel.WireGuardConfig, error
 	c, self := a.cfg.Encryption, a.self()
 	program, err := os.Executable()
 	if err != nil {
-		return tunnel.WireGuardConfig{}, fmt.Errorf("finding this program, which runs WireGuard in user space: %w", err)
+		return tunnel.WireGuardConfig{}, fmt.Errorf("locate this binary to run userspace WireGuard: %w", err)
 	}
 	cfg := tunnel.WireGuardConfig{
 		StateDir: filepath.Join(a.cfg.StateDir, "wireguard"), Node: a.cfg.Node.Address, Name: c.DeviceName, Kind: c.Kind, Cgroup: c.Cgroup,

@@ -48,7 +48,7 @@ func TestPeerCannotClaimLocalNames(t *testing.T) {
 	m.putNode(node("node2", "172.29.2.12", "100.104.2.0/24"))
 	m.refused("node2", "outside of cluster west's")
 	m.putNode(node("node3", "100.104.1.7", "10.1.3.0/24"))
-	m.refused("node3", "lies in the pod CIDRs")
+	m.refused("node3", "is inside its cluster's pod CIDRs")
 	m.announce("10.1.0.0/16", "100.104.0.0/16")
 	m.refused("cluster", "waiting for an alias")
 }

@@ -209,7 +209,7 @@ func TestRefusals(t *testing.T) {
 		value             []byte
 	}{
 		{"pod range of another cluster", "nodes/west/node9", "outside of cluster west's", identity.EncodeNode(foreign)},
-		{"address of another node", "nodes/west/node2", "is node west/node1's already", identity.EncodeNode(twin)},
+		{"address of another node", "nodes/west/node2", "is already used by node west/node1", identity.EncodeNode(twin)},
 		{"pod range of another node", "nodes/west/node3", "overlaps node west/node1's", identity.EncodeNode(greedy)},
 		{"another cluster's node", "nodes/east/node1", "came from cluster west", identity.EncodeNode(other)},
 		{"another cluster's identity", "addresses/west/10.2.1.5", "belongs to cluster 1", identity.EncodeAddress(address("10.2.1.5", "node1", identity.Compose(1, 300)))},

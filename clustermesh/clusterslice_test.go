@@ -66,7 +66,7 @@ func TestAClustersSliceIsJudgedByItsBackendsNodes(t *testing.T) {
 		"a machine in the world":            {ofWest(1, "203.0.113.9@"), "only its pods can be backends"},
 		"one bad backend among good ones":   {ofWest(1, "10.2.1.5@node1", "100.64.64.10@"), "only its pods can be backends"},
 		"another cluster's ID":              {otherID, "cluster west has ID 2 here, not 1"},
-		"a slice that is another cluster's": {otherCluster, "it is of cluster east, but came from cluster west"},
+		"a slice that is another cluster's": {otherCluster, "it belongs to cluster east, but came from cluster west"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := withNews(t)

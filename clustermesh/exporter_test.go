@@ -345,7 +345,7 @@ func TestAForeignStoreIsNotWrittenTo(t *testing.T) {
 		k.apply(shop(true, true))
 		close(k.synced)
 		soon()
-		if state := k.exporter.State(); state.Self || !strings.Contains(state.LastError, "it is of cluster west") {
+		if state := k.exporter.State(); state.Self || !strings.Contains(state.LastError, "it belongs to cluster west") {
 			t.Errorf("state %+v", state)
 		}
 		wantPublished(t, store, "of another cluster", map[string]string{})

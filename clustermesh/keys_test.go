@@ -54,9 +54,9 @@ func TestAnotherNodesKeyIsRefused(t *testing.T) {
 	m.putNode(withKeys(node1, 1, 20))
 	m.until("a key of its own is taken", func(txn statedb.ReadTxn) bool { return string(m.keysOf(txn, "node1")) == "\x14" })
 	m.putNode(withKeys(node2, 1, 30, 20))
-	m.refused("nodes/west/node2", "is node west/node1's already")
+	m.refused("nodes/west/node2", "is already used by node west/node1")
 	m.putNode(withKeys(node1, 2, 21, 11))
-	m.refused("nodes/west/node1", "is node east/node1's already")
+	m.refused("nodes/west/node1", "is already used by node east/node1")
 	if keys := m.keysOf(m.tables.DB.ReadTxn(), "node1"); string(keys) != "\x14" {
 		t.Errorf("a bad entry took the place of a good one: the keys are %v", keys)
 	}
@@ -69,7 +69,7 @@ func TestAnotherNodesKeyIsRefused(t *testing.T) {
 
 	// The owner goes.
 	m.putNode(withKeys(node1, 3, 20))
-	m.refused("nodes/west/node1", "is node west/node2's already")
+	m.refused("nodes/west/node1", "is already used by node west/node2")
 	if err := m.west.Delete(context.Background(), identity.NodeKey("west", "node2")); err != nil {
 		t.Fatal(err)
 	}

@@ -20,7 +20,7 @@ func aliasesOf(t identity.Tunnel) (all bpfNodeAliases, err error) {
 			alias = &all.V4
 		}
 		if alias.Mask != (bpfIpAddr{}) {
-			return all, fmt.Errorf("it has several pod ranges of one family with local names, %v: give it one of each family", t.RealPodCIDRs)
+			return all, fmt.Errorf("it has several aliased pod CIDRs of one family, %v: at most one per family is supported", t.RealPodCIDRs)
 		}
 		alias.Local, alias.Real = toIP(local.Addr()), toIP(real.Addr())
 		copy(alias.Mask.Bytes[:], net.CIDRMask(128-real.Addr().BitLen()+real.Bits(), 128))

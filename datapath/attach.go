@@ -140,7 +140,7 @@ func (a *attacher) namespace(name string, prog *ebpf.Program) error {
 	defer ns.Close()
 	var st syscall.Stat_t
 	if err := syscall.Fstat(int(ns.Fd()), &st); err != nil {
-		return fmt.Errorf("looking at the network namespace: %w", err)
+		return fmt.Errorf("stat the network namespace: %w", err)
 	}
 	replaced, err := a.replace(name, prog, func(info *link.Info) bool {
 		return info.NetNs() != nil && uint64(info.NetNs().NetnsInode) == st.Ino

@@ -70,7 +70,7 @@ func TestBesideCilium(t *testing.T) {
 	defer n.keepFilters()()
 	eventually(t, "the neighbour is named", func() bool {
 		p := n.dp.Problems()
-		return len(p) == 1 && strings.Contains(p[0], "on link "+client.link.Name+", a filter of kind u32 and priority 1 comes before Causeway's program")
+		return len(p) == 1 && strings.Contains(p[0], "on interface "+client.link.Name+", a filter of kind u32 and priority 1 runs before Causeway's BPF program")
 	})
 }
 

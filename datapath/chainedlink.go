@@ -21,7 +21,7 @@ func FindChainedLink(path, name string) (PodLink, error) {
 	}
 	defer pod.Close()
 	if inner.Type() != "veth" {
-		return PodLink{}, fmt.Errorf("%s in %s is a %s and not a veth: Causeway sees what pods send only behind CNI plugins that make such", name, path, inner.Type())
+		return PodLink{}, fmt.Errorf("%s in %s is a %s and not a veth: chained mode requires a CNI plugin that creates veth pairs", name, path, inner.Type())
 	}
 	host, err := netlink.LinkByIndex(inner.Attrs().ParentIndex)
 	if err != nil || host.Type() != "veth" || host.Attrs().ParentIndex != inner.Attrs().Index || !leadsTo(host, path) {

@@ -61,7 +61,7 @@ func checkCapabilities() error {
 
 func checkBTF() error {
 	if _, err := os.Stat("/sys/kernel/btf/vmlinux"); err != nil {
-		return fmt.Errorf("the kernel has no type information: use one built with CONFIG_DEBUG_INFO_BTF=y, as distributions' are: %w", err)
+		return fmt.Errorf("the kernel has no BTF: use one built with CONFIG_DEBUG_INFO_BTF=y, as distribution kernels are: %w", err)
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 func checkDevices() error {
 	return awayAndBack(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			return fmt.Errorf("making a network namespace: use a kernel with CONFIG_NET_NS=y, outside of a container without CAP_SYS_ADMIN: %w", err)
+			return fmt.Errorf("create a network namespace: this requires CONFIG_NET_NS=y and, in a container, CAP_SYS_ADMIN: %w", err)
 		}
 		var errs []error
 		for _, link := range []netlink.Link{
@@ -21,7 +21,7 @@ func checkDevices() error {
 			&netlink.Veth{LinkAttrs: checkAttrs("chk-veth"), PeerName: "chk-peer"},
 		} {
 			if err := netlink.LinkAdd(link); err != nil {
-				errs = append(errs, fmt.Errorf("the kernel can't make %s devices: load the module %s: %w", link.Type(), link.Type(), err))
+				errs = append(errs, fmt.Errorf("the kernel cannot create %s devices: load the module %s: %w", link.Type(), link.Type(), err))
 			}
 		}
 		return errors.Join(errs...)

@@ -67,7 +67,7 @@ func toAffinity(a lb.Affinity) (uint8, error) {
 	case lb.AffinityRemote:
 		return uint8(bpfAffinityAFFINITY_REMOTE), nil
 	}
-	return 0, fmt.Errorf("affinity %q is none of none, local, remote", a)
+	return 0, fmt.Errorf("affinity %q must be none, local or remote", a)
 }
 
 func fromAffinity(a uint8) lb.Affinity {

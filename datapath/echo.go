@@ -50,7 +50,7 @@ type Echo struct {
 func (d *Datapath) OpenEcho() (*Echo, error) {
 	e := &Echo{podMTU: d.podMTU, answers: make(chan EchoAnswer, answersBuffered), done: make(chan struct{}), log: d.log}
 	if err := e.open(d); err != nil {
-		return nil, errors.Join(fmt.Errorf("preparing to ask other nodes' data paths: %w", err), e.release())
+		return nil, errors.Join(fmt.Errorf("set up datapath probes: %w", err), e.release())
 	}
 	go e.read()
 	return e, nil
@@ -66,7 +66,7 @@ func (e *Echo) open(d *Datapath) (err error) {
 	}
 	if d.podSide.IsValid() {
 		if e.pods, err = openEchoSocket(d.podSide, d.tunnel); err != nil {
-			return fmt.Errorf("from the pod-side address: %w", err)
+			return fmt.Errorf("from the pod network address: %w", err)
 		}
 	}
 	// A map of its own: the data path may be closed first.
@@ -89,7 +89,7 @@ func (e *Echo) forget() error {
 			break
 		}
 		if err != nil {
-			return fmt.Errorf("emptying the ring of answers: %w", err)
+			return fmt.Errorf("drain the probe reply buffer: %w", err)
 		}
 	}
 	e.reader.SetDeadline(time.Time{})
@@ -103,10 +103,10 @@ func (e *Echo) forget() error {
 func (e *Echo) Send(node netip.Addr, nonce uint64) error {
 	node = node.Unmap()
 	if err := e.nodes.mayAsk(node); err != nil {
-		return fmt.Errorf("asking the data path of %q: %w", node, err)
+		return fmt.Errorf("probe the datapath of %q: %w", node, err)
 	}
 	if err := e.nodes.send(node, nonce, e.nodes.smallest()); err != nil {
-		return fmt.Errorf("asking the data path of %s: %w", node, err)
+		return fmt.Errorf("probe the datapath of %s: %w", node, err)
 	}
 	return nil
 }
@@ -125,20 +125,20 @@ func (e *Echo) SendPods(podSide netip.Addr, nonce uint64, size int) error {
 		size = e.pods.smallest()
 	}
 	if err := e.maySendPods(podSide, size); err != nil {
-		return fmt.Errorf("asking the data path behind pod-side address %q: %w", podSide, err)
+		return fmt.Errorf("probe the datapath at pod network address %q: %w", podSide, err)
 	}
 	if err := e.pods.send(podSide, nonce, size); err != nil {
-		return fmt.Errorf("asking the data path behind pod-side address %s with %d bytes: %w", podSide, size, err)
+		return fmt.Errorf("probe the datapath at pod network address %s with %d bytes: %w", podSide, size, err)
 	}
 	return nil
 }
 
 func (e *Echo) maySendPods(podSide netip.Addr, size int) error {
 	if e.pods == nil {
-		return errors.New("this node has no pod-side address to ask from: the data path was loaded without one")
+		return errors.New("this node has no pod network address to probe from: the datapath was loaded without one")
 	}
 	if smallest := e.pods.smallest(); size < smallest || size > e.podMTU {
-		return fmt.Errorf("a packet of %d bytes is not possible: give 0, or %d to %d, the pods' MTU", size, smallest, e.podMTU)
+		return fmt.Errorf("invalid probe size %d: want 0, or %d to the pod MTU of %d", size, smallest, e.podMTU)
 	}
 	return e.pods.mayAsk(podSide)
 }
@@ -170,7 +170,7 @@ func (e *Echo) read() {
 	for {
 		if err := e.reader.ReadInto(&record); err != nil {
 			if !errors.Is(err, ringbuf.ErrClosed) {
-				e.log.Error("answers of other nodes' data paths can't be read any more", "error", err)
+				e.log.Error("can no longer read datapath probe replies", "error", err)
 			}
 			return
 		}

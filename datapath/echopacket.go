@@ -35,7 +35,7 @@ func echoFamily(a netip.Addr) family {
 func echoRequest(from netip.AddrPort, to netip.Addr, nonce uint64, size int) ([]byte, error) {
 	f := echoFamily(to)
 	if size < f.headers+echoMessageSize || size > math.MaxUint16 {
-		return nil, fmt.Errorf("an echo of %d bytes is not possible", size)
+		return nil, fmt.Errorf("invalid probe size %d", size)
 	}
 	packet := echoHeader(from.Addr(), to, size)
 	udp := len(packet)

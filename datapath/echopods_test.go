@@ -307,8 +307,8 @@ func TestPodsEchoRefuses(t *testing.T) {
 			{other.podSide(), smallest - 1, sizes},
 			{other.podSide(), -1, sizes},
 			{n.podSide(), 0, "this node"},
-			{netip.Addr{}, 0, "it is no IP"},
-			{otherFamily, 0, "it is no IP"},
+			{netip.Addr{}, 0, "it is not an IP"},
+			{otherFamily, 0, "it is not an IP"},
 		} {
 			if err := e.SendPods(c.to, 1, c.size); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("asking %q with %d bytes: %v, want an error with %q", c.to, c.size, err, c.want)

@@ -32,12 +32,12 @@ func (d *Datapath) loadGuard(cfg Config, l *loader) error {
 	}
 	link, err := netlink.LinkByIndex(cfg.UnderlayIndex)
 	if err != nil {
-		return fmt.Errorf("finding the underlay's link, device %d: %w", cfg.UnderlayIndex, err)
+		return fmt.Errorf("find the underlay interface, device %d: %w", cfg.UnderlayIndex, err)
 	}
 	header, ok := linkHeaders[link.Attrs().EncapType]
 	if !ok {
-		return fmt.Errorf("the underlay's link %s is of the kind %s, whose packets the guard against unencrypted ones can't read: "+
-			"put the node's address on another link, or switch encryption off", link.Attrs().Name, link.Attrs().EncapType)
+		return fmt.Errorf("the underlay interface %s has type %s, on which unencrypted packets cannot be filtered: "+
+			"put the node's address on another interface, or turn encryption off", link.Attrs().Name, link.Attrs().EncapType)
 	}
 	return l.load(&d.guard, _UnderlayBytes, map[string]any{"link_header_len": header, "vxlan_port": cfg.vxlanPort()})
 }

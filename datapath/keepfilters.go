@@ -30,7 +30,7 @@ type filter struct {
 func (d *Datapath) KeepFilters(ctx context.Context) error {
 	for {
 		d.attacher.keep(func(link, neighbour string) {
-			d.log.Warn("Somebody has removed a program from a link, or come before it; it is back, as the first", "link", link, "neighbour", neighbour)
+			d.log.Warn("reattached a BPF program that another program removed or displaced", "link", link, "neighbour", neighbour)
 		})
 		select {
 		case <-time.After(keepPause):
@@ -109,9 +109,9 @@ func (a *attacher) keepOne(name string, told func(link, neighbour string)) {
 	}
 	switch {
 	case err != nil:
-		a.problems[name] = fmt.Sprintf("Causeway's program on link %d may be missing or not the first: %v", f.ifindex, err)
+		a.problems[name] = fmt.Sprintf("Causeway's BPF program on interface %d may be missing or not first: %v", f.ifindex, err)
 	case before != nil:
-		a.problems[name] = fmt.Sprintf("on link %s, %s comes before Causeway's program, which does not see what that one decides about: give it a priority of 2 or more",
+		a.problems[name] = fmt.Sprintf("on interface %s, %s runs before Causeway's BPF program and can hide packets from it: give it a priority of 2 or more",
 			link.Attrs().Name, filterOwner(before))
 	default:
 		delete(a.problems, name)

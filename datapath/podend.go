@@ -72,7 +72,7 @@ func DeletePodEnd(path, name string) error {
 	}
 	defer pod.Close()
 	if link.Type() != "veth" {
-		return fmt.Errorf("%s in %s is a %s and not a veth: it is left alone", name, path, link.Type())
+		return fmt.Errorf("%s in %s is a %s and not a veth, so it was not removed", name, path, link.Type())
 	}
 	if err := pod.LinkDel(link); err != nil && !errors.Is(err, unix.ENODEV) {
 		return fmt.Errorf("removing %s in %s: %w", name, path, err)

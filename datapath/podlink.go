@@ -87,9 +87,9 @@ func (cfg *PodLinkConfig) alias() string {
 func (cfg *PodLinkConfig) validate() error {
 	switch {
 	case !cfg.Address.IsValid() || cfg.Address.Is4In6():
-		return fmt.Errorf("%q is no IPv4 or IPv6 address", cfg.Address)
+		return fmt.Errorf("%q is not an IPv4 or IPv6 address", cfg.Address)
 	case cfg.Address6.IsValid() && (!cfg.Address.Is4() || !cfg.Address6.Is6() || cfg.Address6.Is4In6()):
-		return fmt.Errorf("%s beside %s: a pod has one address of each family", cfg.Address6, cfg.Address)
+		return fmt.Errorf("%s and %s: a pod can have only one address per family", cfg.Address6, cfg.Address)
 	case cfg.hasIPv6() && cfg.MTU < minIPv6MTU:
 		return fmt.Errorf("an MTU of %d bytes is below the %d that IPv6 needs", cfg.MTU, minIPv6MTU)
 	case len(cfg.HostLink) == 0 || len(cfg.HostLink) >= unix.IFNAMSIZ:
@@ -103,7 +103,7 @@ func (cfg *PodLinkConfig) validate() error {
 func CheckInterfaceName(name string) error {
 	reserved := name == "." || name == ".." || name == "lo" || name == "all" || name == "default"
 	if reserved || len(name) == 0 || len(name) >= unix.IFNAMSIZ || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' || r == '/' || r == ':' || r == '%' }) {
-		return fmt.Errorf("interface name %q: want 1 to %d ASCII characters without blanks, \"/\", \":\" and \"%%\", and not lo, all or default, which are the kernel's", name, unix.IFNAMSIZ-1)
+		return fmt.Errorf("interface name %q: want 1 to %d ASCII characters without spaces, \"/\", \":\" and \"%%\", and not the reserved names lo, all or default", name, unix.IFNAMSIZ-1)
 	}
 	return nil
 }
@@ -251,7 +251,7 @@ func ensureVeth(cfg PodLinkConfig, ns netns.NsHandle, pod *netlink.Handle) (netl
 		return nil, fmt.Errorf("finding link %s: %w", cfg.HostLink, err)
 	}
 	if _, err := pod.LinkByName(cfg.podInterface()); err == nil {
-		return nil, fmt.Errorf("the pod has an interface %s already that is not Causeway's", cfg.podInterface())
+		return nil, fmt.Errorf("the pod already has an interface %s that is not Causeway's", cfg.podInterface())
 	}
 	return addVeth(cfg, ns)
 }
@@ -379,7 +379,7 @@ func DeletePodLink(hostLink string) error {
 		return fmt.Errorf("finding link %s: %w", hostLink, err)
 	}
 	if !isPodLink(link) {
-		return fmt.Errorf("link %s is not Causeway's; it is left alone", hostLink)
+		return fmt.Errorf("link %s is not Causeway's, so it was not removed", hostLink)
 	}
 	if err := netlink.LinkDel(link); err != nil && !errors.Is(err, unix.ENODEV) {
 		return fmt.Errorf("removing link %s: %w", hostLink, err)
@@ -417,7 +417,7 @@ func RepairPodLink(cfg PodLinkConfig, podMAC string) error {
 		return fmt.Errorf("finding link %s: %w", cfg.HostLink, err)
 	}
 	if !isPodLink(link) {
-		return fmt.Errorf("link %s is not Causeway's; it is left alone", cfg.HostLink)
+		return fmt.Errorf("link %s is not Causeway's, so it was not removed", cfg.HostLink)
 	}
 	return configureHostEnd(link, mac, cfg)
 }

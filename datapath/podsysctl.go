@@ -63,7 +63,7 @@ func setSysctls(all [][2]string) error {
 	for _, s := range all {
 		if err := setSysctl(s[0], s[1]); err != nil {
 			if errors.Is(err, fs.ErrNotExist) {
-				return fmt.Errorf("the kernel has no IPv6: boot it without ipv6.disable=1, or give the node no IPv6 pod range: %w", err)
+				return fmt.Errorf("the kernel has no IPv6: boot it without ipv6.disable=1, or remove the node's IPv6 pod CIDR: %w", err)
 			}
 			return err
 		}

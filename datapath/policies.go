@@ -81,7 +81,7 @@ func pinPolicyMaps(pinDir string) error {
 		return errIncompatible(pinDir, err)
 	}
 	if err != nil {
-		return fmt.Errorf("making the maps of policies in %s: %w", pinDir, err)
+		return fmt.Errorf("create the policy maps in %s: %w", pinDir, err)
 	}
 	return all.Close()
 }
@@ -112,7 +112,7 @@ func (p *Policies) load(v *PolicyView) error {
 		bpfPolicyProgramPROGRAM_POD: p.d.podProgram(),
 	} {
 		if err := p.calls.Put(uint32(slot), program); err != nil {
-			return fmt.Errorf("handing packets to the programs of policies: %w", err)
+			return fmt.Errorf("enable the policy programs: %w", err)
 		}
 	}
 	return p.callForNode()

@@ -36,7 +36,7 @@ func (p *Policies) callForNode() error {
 			err = p.calls.Delete(uint32(slot))
 		}
 		if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
-			return fmt.Errorf("handing the node's packets to the programs of policies: %w", err)
+			return fmt.Errorf("enable the policy programs for the node: %w", err)
 		}
 	}
 	return nil
@@ -46,7 +46,7 @@ func (p *Policies) callForNode() error {
 func (p *Policies) attachNode() (err error) {
 	var errs []error
 	if p.d.underlay == 0 {
-		errs = append(errs, errors.New("the link with its address is no Ethernet, so what comes by it is not judged"))
+		errs = append(errs, errors.New("the interface with its address is not Ethernet, so policies are not enforced on its traffic"))
 	}
 	for _, ep := range p.View().endpoints.all(&err) {
 		errs = append(errs, p.attachPod(int(ep.Ifindex)))

@@ -89,7 +89,7 @@ func (v *PolicyView) Detour(from netip.AddrPort, at netip.Addr, protocol policy.
 	answers := judgeNatTuple{Src: toIP(at), Sport: toBE16(policy.DetourPort), Dst: toIP(from.Addr()), Dport: toBE16(from.Port()), Protocol: uint8(protocol)}
 	d, ok, err := v.detours.get(judgeLinkTuple{Tuple: answers, Link: ep.Ifindex})
 	if !ok {
-		return s, cmp.Or(err, fmt.Errorf("no policy has led %s here", from))
+		return s, cmp.Or(err, fmt.Errorf("no policy redirected %s to the proxy", from))
 	}
 	q := d.Connection.Question
 	return policy.Sighting{

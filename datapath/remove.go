@@ -24,7 +24,7 @@ func Remove(pinDir string) error {
 		errs = append(errs, os.Remove(filepath.Join(links, e.Name())))
 	}
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("taking programs off their devices: %w", err)
+		return fmt.Errorf("detach programs from their devices: %w", err)
 	}
 	if err := os.RemoveAll(pinDir); err != nil {
 		return fmt.Errorf("removing pinned maps: %w", err)

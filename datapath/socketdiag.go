@@ -68,7 +68,7 @@ func (s foundSocket) end() error {
 		req := nl.NewNetlinkRequest(nl.SOCK_DESTROY, unix.NLM_F_ACK)
 		req.AddData(s)
 		if _, err := req.Execute(unix.NETLINK_INET_DIAG, 0); err != nil && !errors.Is(err, unix.ENOENT) {
-			return fmt.Errorf("ending it; the kernel needs CONFIG_INET_DIAG_DESTROY for that: %w", err)
+			return fmt.Errorf("close it; the kernel needs CONFIG_INET_DIAG_DESTROY for that: %w", err)
 		}
 		return nil
 	})

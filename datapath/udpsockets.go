@@ -157,7 +157,7 @@ func (s *UDPSockets) search(left map[uint64]LostSocket, errs []error) error {
 		}
 		delete(left, cookie)
 		if err := s.peers.Delete(cookie); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
-			errs = append(errs, fmt.Errorf("forgetting a closed UDP socket: %w", err))
+			errs = append(errs, fmt.Errorf("remove a closed UDP socket's entry: %w", err))
 		}
 	}
 	for _, process := range processes {
@@ -167,7 +167,7 @@ func (s *UDPSockets) search(left map[uint64]LostSocket, errs []error) error {
 		errs = append(errs, reconnectOf(process, inodes, left))
 	}
 	for cookie, l := range left {
-		errs = append(errs, fmt.Errorf("a UDP socket of process %d that is connected to %s was ended, as its backend %s is gone and it could not be given another", l.process, l.Service, l.Backend), found[cookie].end())
+		errs = append(errs, fmt.Errorf("closed a UDP socket of process %d connected to %s because its backend %s is gone and it could not be moved to another", l.process, l.Service, l.Backend), found[cookie].end())
 	}
 	return errors.Join(errs...)
 }
@@ -176,7 +176,7 @@ func (s *UDPSockets) search(left map[uint64]LostSocket, errs []error) error {
 func connectAgain(fd int) error {
 	family, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
 	if err != nil {
-		return fmt.Errorf("asking for the socket's family: %w", err)
+		return fmt.Errorf("get the socket's family: %w", err)
 	}
 	again := netip.AddrFrom4([4]byte{192, 0, 0, 8})
 	var to unix.Sockaddr = &unix.SockaddrInet4{Addr: again.As4()}
@@ -188,7 +188,7 @@ func connectAgain(fd int) error {
 		return nil // The program has connected it elsewhere meanwhile, or the last backend is gone.
 	}
 	if err != nil {
-		return fmt.Errorf("connecting it again: %w", err)
+		return fmt.Errorf("reconnect it: %w", err)
 	}
 	// What the former backend's node has refused since is of no interest any more.
 	_, err = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ERROR)

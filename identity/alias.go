@@ -25,7 +25,7 @@ type Alias struct {
 
 func (a Alias) String() string {
 	if !a.Local.IsValid() {
-		return a.Real.String() + " has no local name"
+		return a.Real.String() + " has no alias"
 	}
 	return fmt.Sprintf("%s is %s", a.Real, a.Local)
 }
@@ -101,7 +101,7 @@ func (as Aliases) LocalCluster(c ClusterInfo) ClusterInfo {
 func (as Aliases) LocalNode(n Node) (Node, error) {
 	local := as.LocalRanges(n.PodCIDRs)
 	if !slices.EqualFunc(local, n.PodCIDRs, func(l, r netip.Prefix) bool { return l.Bits() == r.Bits() }) {
-		return n, fmt.Errorf("node entry %s: only a part of its pod ranges %v has a local name; disconnect the clusters and connect them again", n.NodeName(), n.PodCIDRs)
+		return n, fmt.Errorf("node entry %s: only some of its pod CIDRs %v have an alias; disconnect and reconnect the clusters", n.NodeName(), n.PodCIDRs)
 	}
 	if !slices.Equal(local, n.PodCIDRs) {
 		n.PodCIDRs, n.RealPodCIDRs = local, n.PodCIDRs
@@ -155,7 +155,7 @@ func CheckAliasPool(pool []netip.Prefix) error {
 			return err
 		}
 		if j := slices.IndexFunc(pool[:i], p.Overlaps); j >= 0 {
-			return fmt.Errorf("%s and %s overlap: leave one out", pool[j], p)
+			return fmt.Errorf("%s and %s overlap: remove one", pool[j], p)
 		}
 	}
 	return nil

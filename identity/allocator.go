@@ -78,7 +78,7 @@ func (a *Allocator) Allocate(ctx context.Context, labels Labels) (Number, error)
 // differs from n if this node already uses another one for the labels.
 func (a *Allocator) Adopt(ctx context.Context, labels Labels, n Number) (Number, error) {
 	if !n.Valid() || n.Cluster() != a.registry.id {
-		return 0, fmt.Errorf("adopting identity %d for %s: it is not one of cluster %d", uint32(n), labels, a.registry.id)
+		return 0, fmt.Errorf("adopting identity %d for %s: it does not belong to cluster %d", uint32(n), labels, a.registry.id)
 	}
 	u, err := a.take(ctx, labels)
 	if err != nil {
@@ -120,7 +120,7 @@ func (a *Allocator) giveBack(ctx context.Context, u *use) error {
 	n := u.number
 	u.number, u.stored = 0, false
 	if err := a.registry.collect(ctx, u.labels, n); err != nil {
-		a.log.Debug("identity without references is left to a sweep", "identity", n, "error", err)
+		a.log.Debug("failed to delete an unreferenced identity; a later sweep will collect it", "identity", n, "error", err)
 	}
 	return nil
 }
@@ -187,7 +187,7 @@ func (a *Allocator) reconcile(ctx context.Context, labels Labels) (*Renumbered, 
 	}
 	a.log.Warn("identity has changed", "labels", labels, "old", old, "new", n)
 	if err := a.registry.unref(ctx, old); err != nil {
-		a.log.Debug("reference to the former identity is left to its lease", "identity", old, "error", err)
+		a.log.Debug("failed to delete the reference to the old identity; it expires with its lease", "identity", old, "error", err)
 	}
 	return &Renumbered{Labels: labels, Old: old, New: n}, nil
 }

@@ -34,10 +34,10 @@ func CheckLabels(labels Labels) error {
 	}
 	for key, value := range labels {
 		if !labelKey().MatchString(key) {
-			return fmt.Errorf("label key %s is not of Kubernetes' form [PREFIX/]NAME", quote(key))
+			return fmt.Errorf("label key %s does not have the Kubernetes format [PREFIX/]NAME", quote(key))
 		}
 		if !labelValue().MatchString(value) {
-			return fmt.Errorf("label %s has the value %s, which is not of Kubernetes' form (at most 63 of letters, digits, \"-\", \"_\" and \".\")", key, quote(value))
+			return fmt.Errorf("label %s has the value %s, which is not a valid Kubernetes label value (at most 63 letters, digits, \"-\", \"_\" and \".\")", key, quote(value))
 		}
 	}
 	return nil

@@ -104,14 +104,14 @@ func CheckCluster(c ClusterInfo) error {
 // checkServiceCIDRs wants one or two ranges, of different families, that overlap no pod CIDR.
 func checkServiceCIDRs(c ClusterInfo) error {
 	if len(c.ServiceCIDRs) == 0 || len(c.ServiceCIDRs) > 2 {
-		return fmt.Errorf("%d service CIDRs, one or two (of IPv4 and IPv6) are allowed", len(c.ServiceCIDRs))
+		return fmt.Errorf("%d service CIDRs; want one, or one IPv4 and one IPv6", len(c.ServiceCIDRs))
 	}
 	for i, s := range c.ServiceCIDRs {
 		if err := checkPrefix(s); err != nil {
 			return fmt.Errorf("service CIDR: %w", err)
 		}
 		if i == 1 && s.Addr().Is4() == c.ServiceCIDRs[0].Addr().Is4() {
-			return fmt.Errorf("service CIDRs %s and %s are of the same address family", c.ServiceCIDRs[0], s)
+			return fmt.Errorf("service CIDRs %s and %s are in the same IP family", c.ServiceCIDRs[0], s)
 		}
 		for _, p := range c.PodCIDRs {
 			if p.Overlaps(s) {
@@ -172,7 +172,7 @@ func decodeSynced(key string, value []byte) (Heartbeat, error) {
 		return Heartbeat{}, err
 	}
 	if h.Node != parts[1] && parts[1] != ServicesMark {
-		return Heartbeat{}, fmt.Errorf("value is of node %s, but the key of %s", h.Node, quote(parts[1]))
+		return Heartbeat{}, fmt.Errorf("the value is for node %s, but the key is for %s", h.Node, quote(parts[1]))
 	}
 	return h, nil
 }

@@ -225,7 +225,7 @@ func TestDecodeIdentityRefuses(t *testing.T) {
 		edit{`65792`, `-1`, "JSON"},
 		edit{`"app":"shop"`, `"app":"shop","app":"cart"`, "duplicate field"},
 		edit{`"app":"shop"`, `"app":"a,b=c"`, `label app has the value "a,b=c"`},
-		edit{`"app":"shop"`, `"a=b":"shop"`, `label key "a=b" is not of Kubernetes' form`},
+		edit{`"app":"shop"`, `"a=b":"shop"`, `label key "a=b" does not have the Kubernetes format`},
 		edit{`"app":"shop"`, `"app":7`, "JSON"},
 		edit{`"app":"shop"`, `"app":"` + strings.Repeat("v", 64) + `"`, "label app has the value"},
 		edit{`{"app":"shop","io.kubernetes.pod.namespace":"web"}`, `{}`, "0 labels, 1 to 64 are allowed"},
@@ -247,7 +247,7 @@ func TestDecodeClusterRefuses(t *testing.T) {
 		edit{`"100.64.64.0/18"`, `""`, "service CIDR: prefix is missing"},
 		edit{`"100.64.64.0/18"`, `"100.64.64.1/18"`, "service CIDR: prefix 100.64.64.1/18 has host bits"},
 		edit{`"100.64.64.0/18"`, `"10.0.0.0/8"`, "pod CIDR 10.1.0.0/16 and service CIDR 10.0.0.0/8 overlap"},
-		edit{`"100.64.64.0/18"`, `"fd00:1::/112","fd00:2::/112"`, "service CIDRs fd00:1::/112 and fd00:2::/112 are of the same address family"},
+		edit{`"100.64.64.0/18"`, `"fd00:1::/112","fd00:2::/112"`, "service CIDRs fd00:1::/112 and fd00:2::/112 are in the same IP family"},
 		edit{`"100.64.64.0/18"`, `"100.64.64.0/18","fd00:1::/112","100.65.0.0/18"`, "3 service CIDRs"},
 		edit{`"100.64.64.0/18"`, `"fd00:1::/128"`, "service CIDR: prefix fd00:1::/128 is narrower than /125"},
 		edit{`"v0.1.0"`, `"v0.1.0\n"`, "version"},
@@ -270,7 +270,7 @@ func TestDecodeHeartbeatRefuses(t *testing.T) {
 	}
 	refusesAll(t, beatValue, func(v string) error { _, err := DecodeHeartbeat(HeartbeatKey, []byte(v)); return err }, edits...)
 	refusesAll(t, beatValue, func(v string) error { _, err := DecodeSynced(syncedKey, []byte(v)); return err },
-		append(edits, edit{`"node1"`, `"node2"`, `synced entry east/node1: value is of node node2, but the key of "node1"`})...)
+		append(edits, edit{`"node1"`, `"node2"`, `synced entry east/node1: the value is for node node2, but the key is for "node1"`})...)
 	if _, err := DecodeHeartbeat(syncedKey, []byte(beatValue)); err == nil {
 		t.Error("a heartbeat is accepted under a synced key")
 	}

@@ -30,9 +30,9 @@ func (k WireGuardKey) Check() error {
 	case k == WireGuardKey{}:
 		return errors.New("WireGuard key is all zeros")
 	case slices.Contains(lowOrder, k):
-		return fmt.Errorf("WireGuard key %s is a point of low order, which encrypts for everybody", k)
+		return fmt.Errorf("WireGuard key %s is a point of low order and provides no confidentiality", k)
 	case bytes.Compare(reversed(k), fieldPrime) >= 0:
-		return fmt.Errorf("WireGuard key %s is not in canonical form, so it is no device's", k)
+		return fmt.Errorf("WireGuard key %s is not in canonical form, so no device can have it", k)
 	}
 	return nil
 }

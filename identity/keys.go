@@ -81,7 +81,7 @@ func splitKey(key, prefix string, n int) ([]string, error) {
 	rest, found := strings.CutPrefix(key, prefix)
 	parts := strings.Split(rest, "/")
 	if !found || len(parts) != n {
-		return nil, fmt.Errorf("key %s is not that of an entry under %s", quote(key), prefix)
+		return nil, fmt.Errorf("key %s is not a valid entry key under %s", quote(key), prefix)
 	}
 	return parts, nil
 }

@@ -57,7 +57,7 @@ func (c Channel) CheckNode(n Node) error {
 		}
 	}
 	if containsAddr(c.PodCIDRs, n.Address) {
-		return fmt.Errorf("%s: address %s lies in the pod CIDRs of its cluster, %v", what, n.Address, c.PodCIDRs)
+		return fmt.Errorf("%s: address %s is inside its cluster's pod CIDRs %v", what, n.Address, c.PodCIDRs)
 	}
 	if c.Nodes == nil {
 		return nil
@@ -71,15 +71,15 @@ func (c Channel) CheckNode(n Node) error {
 // checkRivals looks for other nodes that have what n claims.
 func (c Channel) checkRivals(n Node) error {
 	if same, ok := c.Nodes.ByName(n.NodeName()); ok && same.Instance != n.Instance {
-		return fmt.Errorf("the name belongs to another machine (address %s, instance %s; this one is %s, instance %s): give one of them another name",
+		return fmt.Errorf("the name belongs to another machine (address %s, instance %s; this one is %s, instance %s): rename one of them",
 			same.Address, same.Instance, n.Address, n.Instance)
 	}
 	if rival, ok := c.Nodes.ByAddress(n.Address); ok && rival.NodeName() != n.NodeName() {
-		return fmt.Errorf("address %s is node %s's already: nodes' own addresses have to be unique in the mesh, so give one of them another", n.Address, rival.NodeName())
+		return fmt.Errorf("address %s is already used by node %s: node addresses must be unique in the mesh, so change one of them", n.Address, rival.NodeName())
 	}
 	for _, k := range n.TunnelKeys {
 		if rival, ok := c.Nodes.ByKey(k.Key); ok && rival.NodeName() != n.NodeName() {
-			return fmt.Errorf("tunnel key %s is node %s's already; a node that was made from a copy of another's state directory needs an empty one", k.Key, rival.NodeName())
+			return fmt.Errorf("tunnel key %s is already used by node %s; a cloned node must start with an empty state directory", k.Key, rival.NodeName())
 		}
 	}
 	for _, p := range n.PodCIDRs {
@@ -170,7 +170,7 @@ func (c Channel) CheckBackend(b lb.Backend) error {
 // owns checks that an entry's cluster is the channel's, by name and by ID.
 func (c Channel) owns(what, cluster string, id ClusterID) error {
 	if cluster != c.Cluster {
-		return fmt.Errorf("%s: it is of cluster %s, but came from cluster %s", what, cluster, c.Cluster)
+		return fmt.Errorf("%s: it belongs to cluster %s, but came from cluster %s", what, cluster, c.Cluster)
 	}
 	if id != c.ID {
 		return fmt.Errorf("%s: cluster %s has ID %d here, not %d", what, cluster, c.ID, id)

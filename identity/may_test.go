@@ -49,7 +49,7 @@ func TestCheckNode(t *testing.T) {
 			c.Nodes = append(c.Nodes.(NodeList), *n)
 			n.Address = netip.MustParseAddr("172.29.1.99")
 		}, ""},
-		{"of another cluster", func(_ *Channel, n *Node) { n.Cluster = "west" }, "node entry west/node1: it is of cluster west, but came from cluster east"},
+		{"of another cluster", func(_ *Channel, n *Node) { n.Cluster = "west" }, "node entry west/node1: it belongs to cluster west, but came from cluster east"},
 		{"with another cluster's ID", func(_ *Channel, n *Node) { n.ClusterID = 2 }, "node entry east/node1: cluster east has ID 1 here, not 2"},
 		{"outside of the cluster's range", func(_ *Channel, n *Node) { n.PodCIDRs = prefixes("10.2.7.0/24") },
 			"node entry east/node1: pod CIDR 10.2.7.0/24 is outside of cluster east's [10.1.0.0/16]"},
@@ -59,10 +59,10 @@ func TestCheckNode(t *testing.T) {
 			"node entry east/node1: pod CIDR 10.3.0.0/24 is outside of cluster east's [10.1.0.0/16]"},
 		{"no range is announced", func(c *Channel, _ *Node) { c.PodCIDRs = nil }, "node entry east/node1: pod CIDR 10.1.1.0/24 is outside of cluster east's []"},
 		{"another machine's name", func(c *Channel, n *Node) { n.Name = "node2"; n.PodCIDRs = prefixes("10.1.2.0/24") },
-			"node entry east/node2: the name belongs to another machine (address 172.29.1.12, instance two; this one is 172.29.1.11, instance 0b1e-42): give one of them another name"},
-		{"another node's address", func(_ *Channel, n *Node) { n.Address = netip.MustParseAddr("172.29.2.11") }, "node entry east/node1: address 172.29.2.11 is node west/node1's already: nodes' own addresses have to be unique in the mesh, so give one of them another"},
+			"node entry east/node2: the name belongs to another machine (address 172.29.1.12, instance two; this one is 172.29.1.11, instance 0b1e-42): rename one of them"},
+		{"another node's address", func(_ *Channel, n *Node) { n.Address = netip.MustParseAddr("172.29.2.11") }, "node entry east/node1: address 172.29.2.11 is already used by node west/node1: node addresses must be unique in the mesh, so change one of them"},
 		{"an address among pods", func(_ *Channel, n *Node) { n.Address = netip.MustParseAddr("10.1.2.2") },
-			"node entry east/node1: address 10.1.2.2 lies in the pod CIDRs of its cluster, [10.1.0.0/16]"},
+			"node entry east/node1: address 10.1.2.2 is inside its cluster's pod CIDRs [10.1.0.0/16]"},
 		{"keys of its own", func(_ *Channel, n *Node) { n.TunnelKeys = []TunnelKey{{0, key1, 51871}, {1, key2, 51872}} }, ""},
 		{"its own keys again", func(c *Channel, n *Node) {
 			n.TunnelKeys = []TunnelKey{{0, key1, 51871}}
@@ -70,11 +70,11 @@ func TestCheckNode(t *testing.T) {
 			n.TunnelKeys = []TunnelKey{{1, key2, 51872}, {0, key1, 51871}}
 		}, ""},
 		{"another node's key", func(_ *Channel, n *Node) { n.TunnelKeys = []TunnelKey{{1, WireGuardKey{0: 7}, 51872}} },
-			"node entry east/node1: tunnel key " + WireGuardKey{0: 7}.String() + " is node east/node2's already; a node that was made from a copy of another's state directory needs an empty one"},
+			"node entry east/node1: tunnel key " + WireGuardKey{0: 7}.String() + " is already used by node east/node2; a cloned node must start with an empty state directory"},
 		{"another cluster's node's second key, as its second", func(_ *Channel, n *Node) {
 			n.TunnelKeys = []TunnelKey{{1, key1, 51872}, {0, WireGuardKey{0: 9}, 51871}}
 		},
-			"node entry east/node1: tunnel key " + WireGuardKey{0: 9}.String() + " is node west/node1's already; a node that was made from a copy of another's state directory needs an empty one"},
+			"node entry east/node1: tunnel key " + WireGuardKey{0: 9}.String() + " is already used by node west/node1; a cloned node must start with an empty state directory"},
 		{"another node's pods", func(_ *Channel, n *Node) { n.PodCIDRs = prefixes("10.1.2.128/25") }, "node entry east/node1: pod CIDR 10.1.2.128/25 overlaps node east/node2's [10.1.2.0/24]"},
 		{"another cluster's pods", func(_ *Channel, n *Node) { n.PodCIDRs = prefixes("10.1.8.0/21") }, "node entry east/node1: pod CIDR 10.1.8.0/21 overlaps node west/node1's [10.2.1.0/24 10.1.9.0/24]"},
 	} {
@@ -92,7 +92,7 @@ func TestCheckAddress(t *testing.T) {
 		want   string
 	}{
 		{"its own", func(*Address, *Node) {}, ""},
-		{"another cluster's", func(a *Address, _ *Node) { a.Cluster = "west" }, "address entry 10.1.1.5: it is of cluster west, but came from cluster east"},
+		{"another cluster's", func(a *Address, _ *Node) { a.Cluster = "west" }, "address entry 10.1.1.5: it belongs to cluster west, but came from cluster east"},
 		{"with another cluster's identity", func(a *Address, _ *Node) { a.Identity = Compose(2, 256) }, "address entry 10.1.1.5: identity 131328 belongs to cluster 2, not 1"},
 		{"with a reserved identity", func(a *Address, _ *Node) { a.Identity = Host }, "address entry 10.1.1.5: identity 1 belongs to cluster 0, not 1"},
 		{"with another cluster's ID", func(a *Address, _ *Node) { a.ClusterID = 2 }, "address entry 10.1.1.5: cluster ID is 2, not 1"},
@@ -119,15 +119,15 @@ func TestCheckOtherEntries(t *testing.T) {
 	far.Backends = append(slices.Clone(slice.Backends), lb.SliceBackend{Address: netip.MustParseAddr("10.2.1.5")})
 
 	refusal(t, "cluster", c.CheckCluster(east), "")
-	refusal(t, "cluster name", c.CheckCluster(ClusterInfo{Name: "west", ID: 2}), "cluster entry: it is of cluster west, but came from cluster east")
+	refusal(t, "cluster name", c.CheckCluster(ClusterInfo{Name: "west", ID: 2}), "cluster entry: it belongs to cluster west, but came from cluster east")
 	refusal(t, "cluster ID", c.CheckCluster(ClusterInfo{Name: "east", ID: 2}), "cluster entry: cluster east has ID 1 here, not 2")
 	refusal(t, "identity", c.CheckIdentity(shopIdentity), "")
 	refusal(t, "identity of another", c.CheckIdentity(Identity{"east", Compose(2, 300), shopLabels}), "identity entry 131372: identity 131372 belongs to cluster 2, not 1")
-	refusal(t, "identity in another", c.CheckIdentity(Identity{"west", 65792, shopLabels}), "identity entry 65792: it is of cluster west, but came from cluster east")
+	refusal(t, "identity in another", c.CheckIdentity(Identity{"west", 65792, shopLabels}), "identity entry 65792: it belongs to cluster west, but came from cluster east")
 	refusal(t, "service", c.CheckService(service), "")
 	refusal(t, "service of another", c.CheckService(west), "service entry web/shop: cluster east has ID 1 here, not 2")
 	refusal(t, "slice", c.CheckSlice(slice, node1), "")
-	refusal(t, "slice of another", c.CheckSlice(westSlice, westNode), "slice entry web/shop/node1: it is of cluster west, but came from cluster east")
+	refusal(t, "slice of another", c.CheckSlice(westSlice, westNode), "slice entry web/shop/node1: it belongs to cluster west, but came from cluster east")
 	refusal(t, "slice of an unknown node", c.CheckSlice(slice, Node{}), "slice entry web/shop/node1: its node east/node1 is not known")
 	refusal(t, "slice with another's backend", c.CheckSlice(far, node1), "slice entry web/shop/node1: address 10.2.1.5 is outside of node east/node1's pod CIDRs [10.1.1.0/24]")
 }

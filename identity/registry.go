@@ -15,7 +15,7 @@ import (
 )
 
 // ErrExhausted means that all of a cluster's identities are in use.
-var ErrExhausted = errors.New("no identity is free: all 65280 of the cluster are in use; use fewer distinct sets of labels")
+var ErrExhausted = errors.New("no identity is free: all 65280 of the cluster are in use; use fewer distinct label sets")
 
 // maxAttempts bounds how often a write is tried again because somebody else was faster. Each lost race
 // means that another node got its number, so that this many in a row mean something else.
@@ -65,7 +65,7 @@ func (r registry) settle(ctx context.Context, labels Labels, preferred Number) (
 		}
 		taken = true // or the labels got a number meanwhile, then join will do
 	}
-	return 0, fmt.Errorf("gave up after %d conflicts in the store", maxAttempts)
+	return 0, fmt.Errorf("gave up after %d conflicts in etcd", maxAttempts)
 }
 
 // join adds the node's reference to the number that the labels have: ErrNotFound if they have none, ErrConflict
@@ -92,7 +92,7 @@ func (r registry) lookup(ctx context.Context, labels Labels) (kvstore.Entry, Ide
 	case err != nil:
 		return entry, found, err
 	case !maps.Equal(found.Labels, labels):
-		return entry, found, fmt.Errorf("key %s holds other labels (%s): two labels with one hash, or somebody wrote there", entry.Key, found.Labels)
+		return entry, found, fmt.Errorf("key %s holds different labels (%s): a hash collision, or a manual edit", entry.Key, found.Labels)
 	case found.Number.Cluster() != r.id:
 		return entry, found, fmt.Errorf("key %s: identity %d belongs to cluster %d, not %d", entry.Key, uint32(found.Number), found.Number.Cluster(), r.id)
 	}

@@ -224,7 +224,7 @@ func TestAway(t *testing.T) {
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
-		if got := h.Problems()[0]; !strings.Contains(got, "does not answer since") || !strings.Contains(got, "stays in force") {
+		if got := h.Problems()[0]; !strings.Contains(got, "has not responded since") || !strings.Contains(got, "using the last known state") {
 			t.Errorf("the problem is %q", got)
 		}
 		api.start(t)

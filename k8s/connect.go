@@ -118,10 +118,10 @@ func (s *Source) REST() *rest.Config { return rest.CopyConfig(s.rest) }
 func restConfig(cfg Config) (rc *rest.Config, err error) {
 	switch {
 	case cfg.InCluster && cfg.Kubeconfig != "":
-		return nil, errors.New("kubernetes: both inCluster and kubeconfig are given; remove one")
+		return nil, errors.New("kubernetes: both inCluster and kubeconfig are set; remove one")
 	case cfg.InCluster:
 		if rc, err = rest.InClusterConfig(); err != nil {
-			return nil, fmt.Errorf("kubernetes.inCluster: %w; give a kubeconfig where the agent is no pod", err)
+			return nil, fmt.Errorf("kubernetes.inCluster: %w; set kubeconfig if the agent does not run in a pod", err)
 		}
 	default:
 		if rc, err = fromKubeconfig(cfg.Kubeconfig, cfg.Context); err != nil {
@@ -142,7 +142,7 @@ func fromKubeconfig(file, name string) (*rest.Config, error) {
 	}
 	loaded, err := (&clientcmd.ClientConfigLoadingRules{ExplicitPath: file}).Load()
 	if err != nil { // What the parser says may quote the file.
-		return nil, fmt.Errorf("kubernetes.kubeconfig %s is not a kubeconfig; kubectl --kubeconfig %s config view says what is wrong with it", file, file)
+		return nil, fmt.Errorf("kubernetes.kubeconfig %s is not a kubeconfig; run kubectl --kubeconfig %s config view for details", file, file)
 	}
 	rc, err := clientcmd.NewDefaultClientConfig(*loaded, &clientcmd.ConfigOverrides{CurrentContext: name}).ClientConfig()
 	if err != nil {

@@ -82,7 +82,7 @@ func (s *Source) Problems() (problems []string) {
 	case since.IsZero():
 		return nil // Run has not begun
 	case !status.Connected && time.Since(since) > awayAfter:
-		return []string{fmt.Sprintf("Kubernetes: the API server %s does not answer since %s: %s; what was known stays in force",
+		return []string{fmt.Sprintf("Kubernetes: the API server %s has not responded since %s: %s; using the last known state",
 			status.Server, since.UTC().Format(time.RFC3339), cmp.Or(status.LastError, "it has not been reached yet"))}
 	case !status.Connected:
 		return nil
@@ -94,7 +94,7 @@ func (s *Source) Problems() (problems []string) {
 	node, known := s.node, s.nodesListed
 	s.mu.Unlock()
 	if known && !node {
-		problems = append(problems, fmt.Sprintf("Kubernetes has no Node %s: node.name must be that of this machine's Node, or its pods are not known", s.cfg.Node))
+		problems = append(problems, fmt.Sprintf("Kubernetes has no Node %s: node.name must match this machine's Node, or its pods cannot be found", s.cfg.Node))
 	}
 	return problems
 }
@@ -183,9 +183,9 @@ func (c *contact) watch(ctx context.Context, client rest.Interface, log *slog.Lo
 		c.mu.Unlock()
 		if away != (failed != nil) && ctx.Err() == nil {
 			if away = failed != nil; away {
-				log.Warn("the Kubernetes API server does not answer; what was known stays in force", "error", failed)
+				log.Warn("the Kubernetes API server is not responding; using the last known state", "error", failed)
 			} else {
-				log.Info("the Kubernetes API server answers again")
+				log.Info("the Kubernetes API server is responding again")
 			}
 		}
 		select {

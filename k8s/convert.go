@@ -72,7 +72,7 @@ var longAddress = netip.MustParseAddr("fdff:ffff:ffff:ffff:ffff:ffff:ffff:ffff")
 
 func serviceName(s *corev1.Service) (lb.Name, error) {
 	if s.Name == "" && s.GenerateName != "" {
-		return lb.Name{}, errors.New("metadata.generateName is not supported: give it a metadata.name")
+		return lb.Name{}, errors.New("metadata.generateName is not supported: set metadata.name")
 	}
 	if problems := validation.IsDNS1035Label(s.Name); len(problems) > 0 {
 		return lb.Name{}, fmt.Errorf("metadata.name %.80q: %s", s.Name, strings.Join(problems, ", "))
@@ -140,7 +140,7 @@ func checkType(spec *corev1.ServiceSpec) error {
 
 func checkSelector(selector map[string]string) error {
 	if len(selector) == 0 {
-		return errors.New("spec.selector is missing: backends are the endpoints that it selects, EndpointSlices written by hand are not read in this version")
+		return errors.New("spec.selector is missing: it selects the backends, and manually created EndpointSlices are not supported here")
 	}
 	if len(selector) > lb.MaxSelector {
 		return fmt.Errorf("spec.selector has %d labels, at most %d are allowed", len(selector), lb.MaxSelector)
@@ -188,7 +188,7 @@ func convertPort(p corev1.ServicePort) (lb.ServicePort, error) {
 	switch zero := (intstr.IntOrString{}); {
 	case p.TargetPort == zero: // the same as port
 	case p.TargetPort.Type == intstr.String:
-		return lb.ServicePort{}, fmt.Errorf("targetPort %.80q is a name: write the number, there are no containers to look it up in", p.TargetPort.StrVal)
+		return lb.ServicePort{}, fmt.Errorf("targetPort %.80q is a name: use the number, because there is no container spec to resolve it", p.TargetPort.StrVal)
 	default:
 		if target, err = portNumber("targetPort", p.TargetPort.IntVal); err != nil {
 			return lb.ServicePort{}, err

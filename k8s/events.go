@@ -108,7 +108,7 @@ func (r *recorder) record(of corev1.ObjectReference, kind EventKind, reason, mes
 	case r.waiting <- e:
 		r.sent[key] = now
 	default:
-		r.s.cfg.Log.Warn("too many Events, this one is left out", "kind", of.Kind, "namespace", of.Namespace, "name", of.Name, "reason", reason, "message", message)
+		r.s.cfg.Log.Warn("too many Events; dropping this one", "kind", of.Kind, "namespace", of.Namespace, "name", of.Name, "reason", reason, "message", message)
 	}
 }
 
@@ -147,6 +147,6 @@ func (r *recorder) write(ctx context.Context, e *corev1.Event) bool {
 	case apierrors.ReasonForError(err) == metav1.StatusReasonUnknown, apierrors.IsTooManyRequests(err), apierrors.IsInternalError(err), apierrors.IsServiceUnavailable(err), apierrors.IsTimeout(err), apierrors.IsServerTimeout(err):
 		return ctx.Err() != nil
 	}
-	r.s.cfg.Log.Warn("an Event is not taken", "service", e.InvolvedObject.Namespace+"/"+e.InvolvedObject.Name, "reason", e.Reason, "message", e.Message, "error", err)
+	r.s.cfg.Log.Warn("failed to create an Event", "service", e.InvolvedObject.Namespace+"/"+e.InvolvedObject.Name, "reason", e.Reason, "message", e.Message, "error", err)
 	return true
 }

@@ -18,7 +18,7 @@ func clusterIPs(spec *corev1.ServiceSpec) ([]netip.Addr, error) {
 	wanted := spec.ClusterIPs
 	switch {
 	case len(wanted) > maxFamilies:
-		return nil, fmt.Errorf("spec.clusterIPs has %d addresses, at most one of IPv4 and one of IPv6 are allowed", len(wanted))
+		return nil, fmt.Errorf("spec.clusterIPs has %d addresses, at most one IPv4 and one IPv6 address are allowed", len(wanted))
 	case len(wanted) == 0 && spec.ClusterIP != "":
 		wanted = []string{spec.ClusterIP}
 	case len(wanted) > 0 && spec.ClusterIP != "" && wanted[0] != spec.ClusterIP:
@@ -29,7 +29,7 @@ func clusterIPs(spec *corev1.ServiceSpec) ([]netip.Addr, error) {
 		switch text {
 		case "":
 			if len(wanted) > 1 {
-				return nil, errors.New("spec.clusterIPs has an empty address; leave it out to get a free one")
+				return nil, errors.New("spec.clusterIPs has an empty address; omit it to get a free one")
 			}
 			return nil, nil
 		case corev1.ClusterIPNone:
@@ -45,7 +45,7 @@ func clusterIPs(spec *corev1.ServiceSpec) ([]netip.Addr, error) {
 		ips = append(ips, ip)
 	}
 	if len(ips) == maxFamilies && lb.FamilyOf(ips[0]) == lb.FamilyOf(ips[1]) {
-		return nil, fmt.Errorf("spec.clusterIPs has two addresses of %s; a Service has at most one of each family", lb.FamilyOf(ips[0]))
+		return nil, fmt.Errorf("spec.clusterIPs has two %s addresses; a Service has at most one per family", lb.FamilyOf(ips[0]))
 	}
 	return ips, nil
 }
@@ -79,7 +79,7 @@ func convertFamilies(spec *corev1.ServiceSpec, ips []netip.Addr) (lb.FamilyReque
 		return lb.FamilyRequest{}, fmt.Errorf("spec.ipFamilyPolicy %.80q is not one of SingleStack, PreferDualStack and RequireDualStack", *p)
 	}
 	if request.Policy == lb.SingleStack && len(families) == maxFamilies {
-		return lb.FamilyRequest{}, errors.New("spec.ipFamilyPolicy SingleStack: spec.ipFamilies or spec.clusterIPs name two families; write PreferDualStack or RequireDualStack, or name one")
+		return lb.FamilyRequest{}, errors.New("spec.ipFamilyPolicy SingleStack: spec.ipFamilies or spec.clusterIPs list two families; use PreferDualStack or RequireDualStack, or list only one")
 	}
 	return request, nil
 }

@@ -83,7 +83,7 @@ func split(data []byte) ([][]byte, error) {
 	// A file's first bytes say whether it is UTF-16, as Windows PowerShell writes it.
 	data, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
 	if err != nil {
-		return nil, fmt.Errorf("the file is not the text that its first bytes announce: %w", err)
+		return nil, fmt.Errorf("the file's encoding does not match its byte order mark: %w", err)
 	}
 	// YAML may begin with a brace too, but hardly with a quoted key.
 	if rest, ok := bytes.CutPrefix(bytes.TrimSpace(data), []byte("{")); ok && bytes.HasPrefix(bytes.TrimSpace(rest), []byte(`"`)) && !bytes.Contains(data, []byte("\n---")) {
@@ -141,7 +141,7 @@ func parseDocument(document []byte) ([]Declaration, error) {
 	case kind.APIVersion == "v1" && (kind.Kind == "List" || kind.Kind == "ServiceList"):
 		return parseList(document)
 	}
-	return nil, fmt.Errorf("kind %q of apiVersion %q is not known here, only Service and List of apiVersion v1 are: leave it to Kubernetes", kind.Kind, kind.APIVersion)
+	return nil, fmt.Errorf("kind %q of apiVersion %q is not supported, only Service and List of apiVersion v1 are: apply it with kubectl", kind.Kind, kind.APIVersion)
 }
 
 // list is a List whose items keep their own kinds.
@@ -164,7 +164,7 @@ func parseList(document []byte) ([]Declaration, error) {
 		}
 		itemless := l.Kind == "ServiceList" && kind.Kind == "" && kind.APIVersion == ""
 		if !itemless && (kind.Kind != "Service" || kind.APIVersion != "v1") {
-			return nil, fmt.Errorf("item %d: kind %q of apiVersion %q is not known here, only Service of apiVersion v1 is", i+1, kind.Kind, kind.APIVersion)
+			return nil, fmt.Errorf("item %d: kind %q of apiVersion %q is not supported, only Service of apiVersion v1 is", i+1, kind.Kind, kind.APIVersion)
 		}
 		s, err := parseService(item)
 		if err != nil {

@@ -91,7 +91,7 @@ func (s *Source) Mirror(ctx context.Context, cfg MirrorConfig) error {
 			m.have, compare = nil, now.Add(mirrorCompare)
 		}
 		if err := m.step(ctx, read); err != nil && ctx.Err() == nil {
-			s.cfg.Log.Warn("other clusters' endpoints are not all mirrored, will be retried", "error", err)
+			s.cfg.Log.Warn("failed to mirror some endpoints of other clusters; will retry", "error", err)
 			return retry.next(), nil
 		}
 		retry = backoff{}

@@ -264,7 +264,7 @@ func (m *multicluster) run(ctx context.Context) error {
 		case errors.Is(err, errNotServed):
 			return again, err
 		case err != nil && ctx.Err() == nil:
-			m.Source.cfg.Log.Warn("ServiceExports and ServiceImports are not all as they should be, will be retried", "error", err)
+			m.Source.cfg.Log.Warn("failed to reconcile some ServiceExports and ServiceImports; will retry", "error", err)
 			return retry.next(), nil
 		}
 		retry = backoff{}

@@ -62,7 +62,7 @@ func nodeAddresses(node *corev1.Node) (out NodeAddresses, err error) {
 		}
 	}
 	if !out.Address.IsValid() {
-		return out, fmt.Errorf("kubernetes: node %s has no InternalIP in its status: give node.address in the agent's configuration, or the kubelet --node-ip", node.Name)
+		return out, fmt.Errorf("kubernetes: node %s has no InternalIP in its status: set node.address in the agent's configuration, or the kubelet's --node-ip", node.Name)
 	}
 	ranges := node.Spec.PodCIDRs
 	if len(ranges) == 0 && node.Spec.PodCIDR != "" {
@@ -76,7 +76,7 @@ func nodeAddresses(node *corev1.Node) (out NodeAddresses, err error) {
 		out.PodCIDRs = append(out.PodCIDRs, prefix)
 	}
 	if len(out.PodCIDRs) == 0 {
-		return out, fmt.Errorf("kubernetes: node %s has no spec.podCIDRs yet: run kube-controller-manager with --allocate-node-cidrs and --cluster-cidr, or give node.podCIDRs in the agent's configuration", node.Name)
+		return out, fmt.Errorf("kubernetes: node %s has no spec.podCIDRs yet: run kube-controller-manager with --allocate-node-cidrs and --cluster-cidr, or set node.podCIDRs in the agent's configuration", node.Name)
 	}
 	return out, nil
 }

@@ -128,10 +128,10 @@ func (s *Source) unknownPod(key types.NamespacedName, uid string, other bool, er
 		why = append(why, "UID "+uid)
 	}
 	if other {
-		why = append(why, "another pod of that name is known")
+		why = append(why, "another pod with that name exists")
 	}
 	if status := s.Status(); !status.Connected {
-		why = append(why, "the API server does not answer: "+status.LastError)
+		why = append(why, "the API server is not responding: "+status.LastError)
 	}
 	text := ""
 	if len(why) > 0 {
@@ -191,7 +191,7 @@ func (p *pods) put(_ statedb.WriteTxn, object *corev1.Pod) error {
 	switch {
 	case same, p.held:
 	case err != nil:
-		p.cfg.Log.Warn("a pod's labels cannot be an identity's", "pod", key, "reason", err)
+		p.cfg.Log.Warn("a pod's labels are not valid for an identity", "pod", key, "reason", err)
 	case p.told != nil:
 		p.told(key.Namespace, key.Name, maps.Clone(labels))
 	}
@@ -219,7 +219,7 @@ func hostPorts(pod *corev1.Pod) (ports []HostPort, left []string) {
 			}
 			port, err := convertHostPort(p)
 			if err != nil {
-				left = append(left, fmt.Sprintf("hostPort %d is not answered: %v", p.HostPort, err))
+				left = append(left, fmt.Sprintf("hostPort %d is not served: %v", p.HostPort, err))
 				continue
 			}
 			ports = append(ports, port)

@@ -92,7 +92,7 @@ func testPods(t *testing.T, shared *harness) {
 	short, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err = h.PodLabels(short, namespace, "shop", "another")
-	if err == nil || !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "another pod of that name is known") {
+	if err == nil || !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "another pod with that name exists") {
 		t.Errorf("got %v", err)
 	}
 	if _, err = h.PodLabels(short, namespace, "elsewhere", ""); err == nil || !strings.Contains(err.Error(), "is not known to be on node node1") {
@@ -128,7 +128,7 @@ func testPods(t *testing.T, shared *harness) {
 	}
 	deaf = create(deaf)
 	for port := range 2 {
-		h.waitEvent(t, "Pod", deaf, fmt.Sprintf("Unsupported: hostPort %d is not answered: protocol SCTP is not available", 81+port))
+		h.waitEvent(t, "Pod", deaf, fmt.Sprintf("Unsupported: hostPort %d is not served: protocol SCTP is not available", 81+port))
 	}
 
 	// Labels that no identity can have.

@@ -86,7 +86,7 @@ func (p *Policies) Follow(kinds map[string]bool) (listed bool) {
 }
 
 // ErrForbidden means that the agent lacks RBAC permission to read policies.
-var ErrForbidden = errors.New("the agent may not list them: clustermesh upgrade gives it the right")
+var ErrForbidden = errors.New("the agent lacks the RBAC permission to list them: run clustermesh upgrade")
 
 // Await blocks until policy can be evaluated for a new pod. A pod may be seen
 // before its namespace or, after an API server outage, before the policies
@@ -103,7 +103,7 @@ func (p *Policies) Await(ctx context.Context, namespace string, exists bool) err
 			case apierrors.IsForbidden(err):
 				return ErrForbidden
 			case err != nil && p.s.Status().Connected:
-				why = fmt.Errorf("%s are not followed yet: %w", kind.Resource, err)
+				why = fmt.Errorf("%s are not being watched yet: %w", kind.Resource, err)
 			}
 		}
 		if why == nil {

@@ -58,7 +58,7 @@ func parsePolicy(cluster, namespace string, text []byte) (policy.Document, error
 			return d, fmt.Errorf(`metadata.namespace %.80q: want lower-case letters, digits and "-"`, d.Namespace)
 		}
 		if namespace != "" && d.Namespace != namespace {
-			return d, fmt.Errorf("%s is not in namespace %.80q: leave --namespace out", d.Ref, namespace)
+			return d, fmt.Errorf("%s is not in namespace %.80q: omit --namespace", d.Ref, namespace)
 		}
 	}
 	if d.IsPolicy() {

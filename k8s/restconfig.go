@@ -18,7 +18,7 @@ func RESTConfig(kubeconfig, context string, inCluster bool) (*rest.Config, error
 	if inCluster {
 		cfg, err := rest.InClusterConfig()
 		if err != nil {
-			return nil, fmt.Errorf("kubernetes: this is no pod with a service account: %w", err)
+			return nil, fmt.Errorf("kubernetes: not running in a pod with a service account: %w", err)
 		}
 		return cfg, nil
 	}
@@ -30,7 +30,7 @@ func RESTConfig(kubeconfig, context string, inCluster bool) (*rest.Config, error
 	if names, _ := Contexts(kubeconfig); context != "" && len(names) > 0 && !slices.Contains(names, context) {
 		return nil, fmt.Errorf("kubernetes: there is no context %q in the kubeconfig; it has %s", context, strings.Join(names, ", "))
 	}
-	return nil, fmt.Errorf("kubernetes: %w: name a file with --kubeconfig, and one of its contexts with --context", err)
+	return nil, fmt.Errorf("kubernetes: %w: specify a file with --kubeconfig, and one of its contexts with --context", err)
 }
 
 func rulesOf(kubeconfig string) *clientcmd.ClientConfigLoadingRules {
@@ -44,7 +44,7 @@ func rulesOf(kubeconfig string) *clientcmd.ClientConfigLoadingRules {
 func Contexts(kubeconfig string) ([]string, error) {
 	loaded, err := rulesOf(kubeconfig).Load()
 	if err != nil {
-		return nil, fmt.Errorf("kubernetes: %w: name a file with --kubeconfig", err)
+		return nil, fmt.Errorf("kubernetes: %w: specify a file with --kubeconfig", err)
 	}
 	return slices.Sorted(maps.Keys(loaded.Contexts)), nil
 }
@@ -54,7 +54,7 @@ func Contexts(kubeconfig string) ([]string, error) {
 func Clusters(kubeconfig string) (names []string, err error) {
 	loaded, err := rulesOf(kubeconfig).Load()
 	if err != nil {
-		return nil, fmt.Errorf("kubernetes: %w: name a file with --kubeconfig", err)
+		return nil, fmt.Errorf("kubernetes: %w: specify a file with --kubeconfig", err)
 	}
 	servers := map[string]bool{}
 	take := func(name string) {

@@ -224,7 +224,7 @@ func importStatus(imported *v1beta1.ServiceImport, merged lb.Import, err error) 
 }
 
 // errNoFamily says that a cluster cannot have a multi-cluster service.
-var errNoFamily = errors.New("the API server gives no cluster IP of the families that the service has")
+var errNoFamily = errors.New("the API server assigned no cluster IP in the service's IP families")
 
 // derive has the derived Service be there, and returns it.
 func (m *multicluster) derive(ctx context.Context, name lb.Name, state exportState, owner types.UID) (*corev1.Service, error) {

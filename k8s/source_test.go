@@ -210,7 +210,7 @@ func TestConnectRefuses(t *testing.T) {
 		"not one":      {Config{Kubeconfig: write("bad", "users: [{user: {token: [hidden]}}]")}, "is not a kubeconfig"},
 		"context":      {Config{Kubeconfig: write("good", good), Context: "west"}, `context "west" does not exist; it has the contexts east`},
 		"both":         {Config{Kubeconfig: dir + "/good", InCluster: true}, "remove one"},
-		"in a cluster": {Config{InCluster: true}, "give a kubeconfig"},
+		"in a cluster": {Config{InCluster: true}, "set kubeconfig"},
 	} {
 		_, err := Connect(tc.cfg)
 		switch {

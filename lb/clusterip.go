@@ -22,7 +22,7 @@ const maxTries = 1 << 16
 // [ErrNoClusterIP] if no other is free.
 func AllocateClusterIP(cidr netip.Prefix, service Name, used func(netip.Addr) bool) (netip.Addr, error) {
 	if !cidr.IsValid() || cidr.Addr().Is4In6() || hostBits(cidr) < 2 {
-		return netip.Addr{}, fmt.Errorf("service CIDR %s is neither IPv4 of at most /30 nor IPv6 of at most /126", cidr)
+		return netip.Addr{}, fmt.Errorf("service CIDR %s must be at least a /30 for IPv4 or a /126 for IPv6", cidr)
 	}
 	// Of an IPv6 range of more than 2^63 addresses those count whose upper host bits are 0.
 	size := uint64(1)<<min(63, hostBits(cidr)) - 2
@@ -35,7 +35,7 @@ func AllocateClusterIP(cidr netip.Prefix, service Name, used func(netip.Addr) bo
 			return a, nil
 		}
 	}
-	return netip.Addr{}, fmt.Errorf("%w in %s: %d were looked at, and all are in use", ErrNoClusterIP, cidr, tries)
+	return netip.Addr{}, fmt.Errorf("%w in %s: all %d addresses tried are in use", ErrNoClusterIP, cidr, tries)
 }
 
 func hostBits(p netip.Prefix) int { return p.Addr().BitLen() - p.Bits() }

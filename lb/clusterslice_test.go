@@ -49,18 +49,18 @@ func TestDecodeClusterSlice(t *testing.T) {
 func TestDecodeClusterSliceRefuses(t *testing.T) {
 	long := "_" + strings.Repeat("x", 254)
 	for _, e := range []edit{
-		{`"slice":"_shop-x7k2p.1"`, `"slice":"_shop-x7k2p"`, "of slice _shop-x7k2p of web/shop"},
-		{`"slice":"_shop-x7k2p.1"`, `"slice":"shop-x7k2p.1"`, `slice name "shop-x7k2p.1" of no node's is not "_" and a DNS subdomain`},
-		{`"slice":"_shop-x7k2p.1"`, `"slice":"_"`, "is not"},
-		{`"slice":"_shop-x7k2p.1"`, `"slice":"__shop"`, "is not"},
-		{`"slice":"_shop-x7k2p.1"`, `"slice":"_a/b"`, "is not"},
-		{`"slice":"_shop-x7k2p.1"`, `"slice":"` + long + `"`, "is not"},
+		{`"slice":"_shop-x7k2p.1"`, `"slice":"_shop-x7k2p"`, "for slice _shop-x7k2p of web/shop"},
+		{`"slice":"_shop-x7k2p.1"`, `"slice":"shop-x7k2p.1"`, `the name "shop-x7k2p.1" of a slice without a node must be "_" followed by a DNS subdomain`},
+		{`"slice":"_shop-x7k2p.1"`, `"slice":"_"`, "DNS subdomain"},
+		{`"slice":"_shop-x7k2p.1"`, `"slice":"__shop"`, "DNS subdomain"},
+		{`"slice":"_shop-x7k2p.1"`, `"slice":"_a/b"`, "DNS subdomain"},
+		{`"slice":"_shop-x7k2p.1"`, `"slice":"` + long + `"`, "DNS subdomain"},
 		{`"slice":"_shop-x7k2p.1",`, `"slice":"_shop-x7k2p.1","node":"node1",`, "neither node1 nor node1.NUMBER"},
 		{`"node":"node1"`, `"node":"node/1"`, `backend 10.1.1.5: node "node/1" is not a DNS label`},
 		{`"hostname":"shop-1"`, `"hostname":"shop.1"`, `backend 10.1.1.5: hostname "shop.1" is not a DNS label`},
 		{`"incarnation":1790000000000000001`, `"incarnation":0`, "incarnation is missing"},
 		{`"10.1.9.6"`, `"169.254.169.254"`, "is link-local"},
-		{`"10.1.9.6"`, `"10.1.1.5"`, "given twice"},
+		{`"10.1.9.6"`, `"10.1.1.5"`, "listed twice"},
 	} {
 		refuses(t, e, clusterSliceValue, func(v string) error {
 			if _, err := DecodeSlice(clusterSliceKey, []byte(v)); err != nil {
@@ -71,7 +71,7 @@ func TestDecodeClusterSliceRefuses(t *testing.T) {
 		})
 	}
 	onNode2 := strings.Replace(sliceValue, `"ip":"10.1.1.6"`, `"ip":"10.1.1.6","node":"node2"`, 1)
-	if _, err := DecodeSlice(sliceKey, []byte(onNode2)); err == nil || !strings.Contains(err.Error(), `on node "node2", in a slice of node node1's`) {
+	if _, err := DecodeSlice(sliceKey, []byte(onNode2)); err == nil || !strings.Contains(err.Error(), `on node "node2", but the slice belongs to node node1`) {
 		t.Errorf("a node's slice with another node's backend: %v", err)
 	}
 }

@@ -49,7 +49,7 @@ func decodeService(key string, value []byte) (Service, error) {
 		return Service{}, err
 	}
 	if want := (Name{parts[1], parts[2]}); s.Cluster != parts[0] || s.Name != want {
-		return Service{}, fmt.Errorf("value is of %s in cluster %s, but the key of %s in cluster %s", s.Name, s.Cluster, want, parts[0])
+		return Service{}, fmt.Errorf("the value is for %s in cluster %s, but the key is for %s in cluster %s", s.Name, s.Cluster, want, parts[0])
 	}
 	return s, nil
 }
@@ -85,7 +85,7 @@ func CheckService(s Service) error {
 		}
 	}
 	if size := len(encode(s)); size > MaxValue {
-		return fmt.Errorf("it takes %d bytes, at most %d are allowed: shorten its annotations", size, MaxValue)
+		return fmt.Errorf("it is %d bytes, at most %d are allowed: shorten its annotations", size, MaxValue)
 	}
 	return nil
 }
@@ -116,7 +116,7 @@ func checkReached(s Service) error {
 	}
 	for _, p := range s.Ports {
 		if p.Protocol == TCP && p.NodePort != 0 && p.NodePort == s.HealthCheckNodePort {
-			return fmt.Errorf("node port %d of port %d/%s is that of the health check too", p.NodePort, p.Port, p.Protocol)
+			return fmt.Errorf("node port %d of port %d/%s is also the health check node port", p.NodePort, p.Port, p.Protocol)
 		}
 	}
 	return nil
@@ -130,7 +130,7 @@ func checkAddresses(what string, ips []netip.Addr) error {
 			return fmt.Errorf("%s: %w", what, err)
 		}
 		if seen[ip] {
-			return fmt.Errorf("%s %s is given twice", what, ip)
+			return fmt.Errorf("%s %s is listed twice", what, ip)
 		}
 		seen[ip] = true
 	}
@@ -236,7 +236,7 @@ func decodeSlice(key string, value []byte) (Slice, error) {
 		return Slice{}, err
 	}
 	if s.Key() != key {
-		return Slice{}, fmt.Errorf("value is of slice %s of %s in cluster %s, but the key of %s of %s/%s in cluster %s",
+		return Slice{}, fmt.Errorf("the value is for slice %s of %s in cluster %s, but the key is for %s of %s/%s in cluster %s",
 			s.Slice, s.Service, s.Cluster, parts[3], parts[1], parts[2], parts[0])
 	}
 	return s, nil
@@ -264,7 +264,7 @@ func checkSliceName(s Slice) error {
 	if s.OfCluster() {
 		name, marked := strings.CutPrefix(s.Slice, clusterSliceMark)
 		if !marked || !isSubdomain(name) {
-			return fmt.Errorf("slice name %s of no node's is not \"_\" and a DNS subdomain (1 to 253 of a-z, 0-9, \"-\" and \".\")", quote(s.Slice))
+			return fmt.Errorf("the name %s of a slice without a node must be \"_\" followed by a DNS subdomain (1 to 253 of a-z, 0-9, \"-\" and \".\")", quote(s.Slice))
 		}
 		return nil
 	}
@@ -304,7 +304,7 @@ func checkBackends(s Slice) error {
 			return fmt.Errorf("backend: %w", err)
 		}
 		if seen[b.Address] {
-			return fmt.Errorf("backend %s is given twice", b.Address)
+			return fmt.Errorf("backend %s is listed twice", b.Address)
 		}
 		seen[b.Address] = true
 		if err := checkBackend(s, b); err != nil {
@@ -329,7 +329,7 @@ func checkBackend(s Slice, b SliceBackend) error {
 	case b.Node == "" || b.Node == s.Node:
 		return nil
 	case !s.OfCluster():
-		return fmt.Errorf("it is said to be on node %s, in a slice of node %s's", quote(b.Node), s.Node)
+		return fmt.Errorf("it claims to be on node %s, but the slice belongs to node %s", quote(b.Node), s.Node)
 	}
 	return CheckName("node", b.Node)
 }

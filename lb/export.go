@@ -113,9 +113,9 @@ func (e *Export) Check() error {
 	case !slices.Contains([]string{"", "Cluster", "Local"}, e.InternalTrafficPolicy):
 		return fmt.Errorf("internal traffic policy %s is not Cluster or Local", quote(e.InternalTrafficPolicy))
 	case e.TrafficDistribution != "" && !labelName().MatchString(e.TrafficDistribution):
-		return fmt.Errorf("traffic distribution %s is not one", quote(e.TrafficDistribution))
+		return fmt.Errorf("traffic distribution %s is invalid", quote(e.TrafficDistribution))
 	case len(e.Families) > 2 || len(e.Families) == 2 && e.Families[0] == e.Families[1]:
-		return fmt.Errorf("its families %.80q are not one or two", e.Families)
+		return fmt.Errorf("it must have one or two IP families, not %.80q", e.Families)
 	case slices.ContainsFunc(e.Families, func(f string) bool { return f != IPv4.String() && f != IPv6.String() }):
 		return fmt.Errorf("its families %.80q are not all IPv4 or IPv6", e.Families)
 	}
@@ -138,7 +138,7 @@ func checkExportPorts(ports []ExportPort) error {
 			return fmt.Errorf("port %s: appProtocol has %d bytes, at most %d are allowed", p, len(p.AppProtocol), MaxAppProtocol)
 		}
 		if slices.ContainsFunc(ports[:i], p.clashes) {
-			return fmt.Errorf("port %s is there beside another of its name or number", p)
+			return fmt.Errorf("port %s has the same name or number as another port", p)
 		}
 	}
 	return nil
@@ -158,16 +158,16 @@ func (e *Export) checkMetadata() error {
 	}
 	for key, value := range e.Labels {
 		if !isMetadataKey(key) || value != "" && !labelName().MatchString(value) {
-			return fmt.Errorf("exported label %s: %s is none in Kubernetes", quote(key), quote(value))
+			return fmt.Errorf("exported label %s: %s is not a valid Kubernetes label", quote(key), quote(value))
 		}
 	}
 	for key := range e.Annotations {
 		if !isMetadataKey(key) {
-			return fmt.Errorf("exported annotation %s is none in Kubernetes", quote(key))
+			return fmt.Errorf("exported annotation %s is not a valid Kubernetes annotation", quote(key))
 		}
 	}
 	if size := len(encode(e)); size > maxExportSize {
-		return fmt.Errorf("it takes %d bytes, at most %d are allowed: export fewer or shorter labels and annotations", size, maxExportSize)
+		return fmt.Errorf("it is %d bytes, at most %d are allowed: export fewer or shorter labels and annotations", size, maxExportSize)
 	}
 	return nil
 }

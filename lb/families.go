@@ -55,15 +55,15 @@ func (r FamilyRequest) Resolve(ranges []netip.Prefix) ([]Family, error) {
 		has = append(has, FamilyOf(p.Addr()))
 	}
 	if len(has) == 0 {
-		return nil, errors.New("the cluster has no service range")
+		return nil, errors.New("the cluster has no service CIDR")
 	}
 	for _, f := range r.Families {
 		if !slices.Contains(has, f) {
-			return nil, fmt.Errorf("%s is asked for, but the cluster's service ranges %s have none; add one to cluster.serviceCIDRs, or ask for %s", f, ranges, has[0])
+			return nil, fmt.Errorf("%s was requested, but the cluster's service CIDRs %s do not include that family; add one to cluster.serviceCIDRs, or request %s", f, ranges, has[0])
 		}
 	}
 	if r.Policy == RequireDualStack && len(has) < 2 {
-		return nil, fmt.Errorf("ipFamilyPolicy RequireDualStack: the cluster has only %s service addresses (%s); write PreferDualStack, or add a range of the other family to cluster.serviceCIDRs",
+		return nil, fmt.Errorf("ipFamilyPolicy RequireDualStack: the cluster has only %s service addresses (%s); use PreferDualStack, or add a CIDR of the other family to cluster.serviceCIDRs",
 			has[0], ranges[0])
 	}
 	families := slices.Clone(r.Families)

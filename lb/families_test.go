@@ -28,9 +28,9 @@ func TestFamiliesOfAService(t *testing.T) {
 		{"both preferred, beginning with", both, FamilyRequest{Policy: PreferDualStack, Families: []Family{IPv6}}, []Family{IPv6, IPv4}, ""},
 		{"both required", both, FamilyRequest{Policy: RequireDualStack}, []Family{IPv4, IPv6}, ""},
 		{"both required where there is one", four, FamilyRequest{Policy: RequireDualStack}, nil, "the cluster has only IPv4 service addresses (100.64.64.0/18)"},
-		{"a family that is not there", four, FamilyRequest{Families: []Family{IPv6}}, nil, "IPv6 is asked for"},
-		{"both named, though only preferred", four, FamilyRequest{Policy: PreferDualStack, Families: []Family{IPv4, IPv6}}, nil, "IPv6 is asked for"},
-		{"no range", nil, FamilyRequest{}, nil, "no service range"},
+		{"a family that is not there", four, FamilyRequest{Families: []Family{IPv6}}, nil, "IPv6 was requested"},
+		{"both named, though only preferred", four, FamilyRequest{Policy: PreferDualStack, Families: []Family{IPv4, IPv6}}, nil, "IPv6 was requested"},
+		{"no range", nil, FamilyRequest{}, nil, "no service CIDR"},
 	} {
 		var ranges []netip.Prefix
 		for _, r := range test.ranges {

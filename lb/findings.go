@@ -91,7 +91,7 @@ func (v ServiceView) takingPart() []*Service {
 
 func portTitle(p ServicePort) string {
 	if p.Name == "" {
-		return "the port without a name"
+		return "the unnamed port"
 	}
 	return "port " + p.Name
 }
@@ -99,7 +99,7 @@ func portTitle(p ServicePort) string {
 // unmerged says what comes of two ports not being one to Targets.
 func unmerged(a, b ServicePort) string {
 	if a.Protocol != b.Protocol || a.Name == "" {
-		return ", so neither has the other's backends"
+		return ", so they do not share backends"
 	}
 	return ""
 }

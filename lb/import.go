@@ -51,7 +51,7 @@ func MergeExports(exports map[string]Export) Import {
 		want := property.of(exports[first])
 		for _, cluster := range clusters[1:] {
 			if has := property.of(exports[cluster]); has != want && has != "" && want != "" {
-				conflict(property.reason, fmt.Sprintf("%s: cluster %s has %s, cluster %s %s; the older export counts, which is %s's", property.name, cluster, has, first, want, first))
+				conflict(property.reason, fmt.Sprintf("%s: cluster %s has %s, but cluster %s has %s; the older export, from %s, takes precedence", property.name, cluster, has, first, want, first))
 				break // one example is enough
 			}
 		}
@@ -65,15 +65,15 @@ func (i *Import) addPorts(cluster string, ports, first []ExportPort) (conflicts 
 		at := slices.IndexFunc(i.Ports, p.clashes)
 		switch {
 		case at >= 0 && i.Ports[at].serves(p) && i.Ports[at].AppProtocol != p.AppProtocol:
-			conflicts = append(conflicts, fmt.Sprintf("appProtocol %q of port %s in cluster %s does not count, as an older export has %q", p.AppProtocol, p, cluster, i.Ports[at].AppProtocol))
+			conflicts = append(conflicts, fmt.Sprintf("appProtocol %q of port %s in cluster %s is ignored because an older export has %q", p.AppProtocol, p, cluster, i.Ports[at].AppProtocol))
 		case at >= 0 && i.Ports[at].serves(p):
 		case at >= 0:
-			conflicts = append(conflicts, fmt.Sprintf("port %s of cluster %s is not served, as an older export has %s", p, cluster, i.Ports[at]))
+			conflicts = append(conflicts, fmt.Sprintf("port %s of cluster %s is not served because an older export has %s", p, cluster, i.Ports[at]))
 		case len(i.Ports) == MaxPorts:
-			conflicts = append(conflicts, fmt.Sprintf("port %s of cluster %s is not served, as there are %d", p, cluster, MaxPorts))
+			conflicts = append(conflicts, fmt.Sprintf("port %s of cluster %s is not served because the limit is %d ports", p, cluster, MaxPorts))
 		default:
 			if i.Ports = append(i.Ports, p); !slices.Contains(first, p) {
-				conflicts = append(conflicts, fmt.Sprintf("port %s is not served by all clusters, but by %s", p, cluster))
+				conflicts = append(conflicts, fmt.Sprintf("port %s is served by %s but not by all clusters", p, cluster))
 			}
 		}
 	}
@@ -107,7 +107,7 @@ var exportProperties = []struct {
 		}
 		return "ClientIP"
 	}},
-	{"SessionAffinityConfigConflict", "session affinity's timeout", func(e Export) string {
+	{"SessionAffinityConfigConflict", "session affinity timeout", func(e Export) string {
 		if e.SessionAffinity == 0 {
 			return ""
 		}

@@ -23,19 +23,19 @@ func TestMergeExports(t *testing.T) {
 		{"one", map[string]Export{"east": hello()}, "[tcp 42/TCP udp 42/UDP]", "", ""},
 		{"alike", map[string]Export{"east": hello(), "west": younger()}, "[tcp 42/TCP udp 42/UDP]", "", ""},
 		{"more there", map[string]Export{"east": hello(), "west": younger(ports(tcp, ExportPort{Name: "stcp", Protocol: SCTP, Port: 142}))}, "[tcp 42/TCP udp 42/UDP stcp 142/SCTP]", "PortConflict",
-			"port stcp 142/SCTP is not served by all clusters, but by west; port udp 42/UDP is not served by cluster west"},
+			"port stcp 142/SCTP is served by west but not by all clusters; port udp 42/UDP is not served by cluster west"},
 		{"another number", map[string]Export{"east": younger(ports(ExportPort{Name: "tcp", Protocol: TCP, Port: 43})), "west": hello(ports(tcp))}, "[tcp 42/TCP]", "PortConflict",
-			"port tcp 43/TCP of cluster east is not served, as an older export has tcp 42/TCP"},
+			"port tcp 43/TCP of cluster east is not served because an older export has tcp 42/TCP"},
 		{"another name", map[string]Export{"east": hello(ports(tcp)), "west": younger(ports(ExportPort{Name: "web", Protocol: TCP, Port: 42}))}, "[tcp 42/TCP]", "PortConflict", "port web 42/TCP of cluster west is not served"},
-		{"no name", map[string]Export{"east": hello(ports(ExportPort{Protocol: TCP, Port: 80})), "west": younger(ports(tcp))}, "[80/TCP]", "PortConflict", "port tcp 42/TCP of cluster west is not served, as an older export has 80/TCP"},
-		{"protocol above", map[string]Export{"east": hello(ports(tcp)), "west": younger(ports(ExportPort{Name: "tcp", Protocol: TCP, Port: 42, AppProtocol: "http"}))}, "[tcp 42/TCP]", "PortConflict", `appProtocol "http" of port tcp 42/TCP in cluster west does not count`},
+		{"no name", map[string]Export{"east": hello(ports(ExportPort{Protocol: TCP, Port: 80})), "west": younger(ports(tcp))}, "[80/TCP]", "PortConflict", "port tcp 42/TCP of cluster west is not served because an older export has 80/TCP"},
+		{"protocol above", map[string]Export{"east": hello(ports(tcp)), "west": younger(ports(ExportPort{Name: "tcp", Protocol: TCP, Port: 42, AppProtocol: "http"}))}, "[tcp 42/TCP]", "PortConflict", `appProtocol "http" of port tcp 42/TCP in cluster west is ignored`},
 		{"of one second", map[string]Export{"west": hello(ports(udp)), "east": hello(ports(ExportPort{Name: "udp", Protocol: UDP, Port: 43}))}, "[udp 43/UDP]", "PortConflict", "port udp 42/UDP of cluster west is not served"},
 		{"all else", map[string]Export{"east": hello(), "west": younger(func(e *Export) {
 			e.Headless, e.SessionAffinity, e.InternalTrafficPolicy, e.TrafficDistribution = true, 0, "Local", "PreferClose"
 			e.Families, e.Labels, e.Annotations = []string{"IPv6"}, map[string]string{"a": "b"}, map[string]string{"a": "b"}
 		})}, "[tcp 42/TCP udp 42/UDP]", "TypeConflict,SessionAffinityConflict,InternalTrafficPolicyConflict,TrafficDistributionConflict,IPFamilyConflict,LabelsConflict,AnnotationsConflict",
-			"session affinity: cluster west has None, cluster east ClientIP; the older export counts, which is east's"},
-		{"a timeout", map[string]Export{"east": hello(), "west": younger(func(e *Export) { e.SessionAffinity = 20 })}, "[tcp 42/TCP udp 42/UDP]", "SessionAffinityConfigConflict", "cluster west has 20 s, cluster east 10 s"},
+			"session affinity: cluster west has None, but cluster east has ClientIP; the older export, from east, takes precedence"},
+		{"a timeout", map[string]Export{"east": hello(), "west": younger(func(e *Export) { e.SessionAffinity = 20 })}, "[tcp 42/TCP udp 42/UDP]", "SessionAffinityConfigConflict", "cluster west has 20 s, but cluster east has 10 s"},
 		{"families in another order", map[string]Export{"east": hello(), "west": younger(func(e *Export) { e.Families = []string{"IPv6", "IPv4"} })}, "[tcp 42/TCP udp 42/UDP]", "", ""},
 	} {
 		got := MergeExports(test.exports)

@@ -32,7 +32,7 @@ func number(lowest, highest uint64, unit string, field func(*L7Options) *int) l7
 		digits, ok := strings.CutSuffix(value, unit)
 		n, err := strconv.ParseUint(digits, 10, 32)
 		if !ok || err != nil || n < lowest || n > highest {
-			return fmt.Errorf("a whole number from %d%s to %d%s", lowest, unit, highest, unit)
+			return fmt.Errorf("an integer from %d%s to %d%s", lowest, unit, highest, unit)
 		}
 		*field(o) = int(n)
 		return nil
@@ -108,7 +108,7 @@ func parseFailover(o *L7Options, value string) error {
 func parseHash(o *L7Options, value string) error {
 	kind, name, _ := strings.Cut(value, ":")
 	if kind != "header" && kind != "cookie" || !token().MatchString(name) {
-		return errors.New("header:NAME or cookie:NAME, with a name of at most 128 letters, digits and signs that HTTP allows in it")
+		return errors.New("header:NAME or cookie:NAME, where NAME is an HTTP token of at most 128 characters")
 	}
 	o.Algorithm = Hashed
 	if kind == "cookie" {
@@ -141,7 +141,7 @@ func parseHealth(o *L7Options, value string) error {
 	case kind == "tcp" && !more:
 		o.Health.Kind = HealthTCP
 	default:
-		return fmt.Errorf("http:/PATH, with a path as it stands in a request, of at most %d bytes, grpc, grpc:SERVICE or tcp", maxHealthPath)
+		return fmt.Errorf("http:/PATH with a URL-encoded path of at most %d bytes, grpc, grpc:SERVICE or tcp", maxHealthPath)
 	}
 	return nil
 }

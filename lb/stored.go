@@ -25,10 +25,10 @@ func Unmarshal(value []byte, v any) error {
 	}
 	strict, err := json.UnmarshalStrict(value, v, json.DisallowDuplicateFields)
 	if err != nil {
-		return fmt.Errorf("value is not the JSON expected: %w", err)
+		return fmt.Errorf("value is not the expected JSON: %w", err)
 	}
 	if len(strict) > 0 {
-		return fmt.Errorf("value is not the JSON expected: %w", errors.Join(strict...))
+		return fmt.Errorf("value is not the expected JSON: %w", errors.Join(strict...))
 	}
 	return nil
 }

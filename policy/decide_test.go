@@ -50,7 +50,7 @@ func TestServerOutsideByNameOrAddress(t *testing.T) {
 		{block("::/0"), name, false, "it allows ::/0"},
 		{block("0.0.0.0/1"), name, false, "it allows 0.0.0.0/1"},
 		{Peer{Name: "*.example"}, name, true, ""},
-		{Peer{Name: "*.example"}, address, false, "while DNS has given it to the pod"},
+		{Peer{Name: "*.example"}, address, false, "once the pod has resolved a matching name"},
 	} {
 		spec := Spec{Isolates: [2]bool{Egress: true}, Rules: []Rule{{Peers: []Peer{test.rule}}}}
 		v := Decide([]*Policy{{Tier: Network, Specs: []Spec{spec}}}, Egress, &Connection{From: End{Kind: Pod}, To: test.to})

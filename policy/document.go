@@ -96,7 +96,7 @@ func DecodeDocument(cluster, path string, value []byte) (d Document, err error) 
 		return d, fmt.Errorf("policy entry %.200q: %w", path, err)
 	}
 	if d.Cluster != cluster || d.Path() != path || strings.Count(path, "/") != 2 {
-		return d, fmt.Errorf("policy entry %.200q of cluster %s has the value of %.200q", path, cluster, d.Key())
+		return d, fmt.Errorf("policy entry %.200q of cluster %s contains the value for %.200q", path, cluster, d.Key())
 	}
 	return d, nil
 }

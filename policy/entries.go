@@ -33,7 +33,7 @@ func (s *Set) Entries() (map[Entry]Effect, error) {
 				entries[e] = entries[e].add(m.Effect)
 			}
 			if len(entries) > MaxEntries {
-				return nil, fmt.Errorf("its policies have more than %d pairs of a peer and a port", MaxEntries)
+				return nil, fmt.Errorf("its policies have more than %d peer and port combinations", MaxEntries)
 			}
 		}
 	}

@@ -37,7 +37,7 @@ func missedPeer(r Cited, e *End) Miss {
 	const far = 100
 	miss := Miss{Cited: r, Why: "it allows " + listed(r.Peers), distance: far}
 	if miss.ByName() && e.Kind == World && len(e.Names) == 0 {
-		miss.Why += "; it allows this address too while DNS has given it to the pod for such a name"
+		miss.Why += "; it also allows this address once the pod has resolved a matching name to it"
 	}
 	for _, p := range r.Peers {
 		if p.Kind != Pod || e.Kind != Pod {
@@ -47,9 +47,9 @@ func missedPeer(r Cited, e *End) Miss {
 		if len(lacks) >= miss.distance {
 			continue
 		}
-		miss.distance, miss.Why = len(lacks), "it wants "+lacks.String()
+		miss.distance, miss.Why = len(lacks), "it requires "+lacks.String()
 		if lacks.Names(ClusterLabel) {
-			miss.Why += fmt.Sprintf(", and this pod is in %s: selectors mean the own cluster unless they name others", e.Cluster)
+			miss.Why += fmt.Sprintf(", and this pod is in %s: selectors match only the local cluster unless they name others", e.Cluster)
 		}
 	}
 	return miss
@@ -88,7 +88,7 @@ func (v Verdict) String() string {
 	}
 	switch {
 	case v.Reason == NoPod:
-		return "policies are about pods and nodes, and this is neither"
+		return "policies apply to pods and nodes, and this is neither"
 	case v.Reason == OwnNode:
 		return "a node always reaches its own pods"
 	case v.Reason == Open:
@@ -96,7 +96,7 @@ func (v Verdict) String() string {
 	case v.Reason == Isolated:
 		return fmt.Sprintf("%s is isolated by %s, and no rule allows it", subject, listed(v.Isolating))
 	case v.Reason == Unauthenticated:
-		return fmt.Sprintf("%s requires authentication, which takes two pods with WireGuard between their nodes", v.By[0])
+		return fmt.Sprintf("%s requires authentication, which needs two pods with WireGuard between their nodes", v.By[0])
 	case v.Reason == NotSaid || v.Narrowed():
 		var each []string
 		for _, r := range v.By {

@@ -17,7 +17,7 @@ func ParsePattern(text string) (Pattern, error) {
 	p := canonical(text)
 	for label := range strings.SplitSeq(p, ".") {
 		if label == "" || len(p) > 255 || strings.Trim(label, "abcdefghijklmnopqrstuvwxyz0123456789-_*") != "" {
-			return "", fmt.Errorf(`%.80q is no name: want up to 255 letters, digits, "-", "_" and "*", with dots between labels`, text)
+			return "", fmt.Errorf(`%.80q is not a DNS name: want up to 255 letters, digits, "-", "_" and "*", with dots between labels`, text)
 		}
 	}
 	return Pattern(p), nil

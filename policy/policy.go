@@ -190,7 +190,7 @@ func (p Peer) String() string {
 		text += fmt.Sprint(" except ", p.Except)
 	}
 	if p.Outside {
-		text += " outside of the mesh"
+		text += " outside the mesh"
 	}
 	return text
 }

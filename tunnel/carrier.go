@@ -31,7 +31,7 @@ func WatchCarrier(ctx context.Context, node netip.Addr) error {
 		}
 	}})
 	if err != nil {
-		return fmt.Errorf("watching the link %s: %w", link.Attrs().Name, err)
+		return fmt.Errorf("watch interface %s: %w", link.Attrs().Name, err)
 	}
 	defer func() {
 		close(done)
@@ -42,7 +42,7 @@ func WatchCarrier(ctx context.Context, node netip.Addr) error {
 		select {
 		case u, ok := <-updates:
 			if !ok {
-				return errors.Join(fmt.Errorf("the link %s is watched no more", link.Attrs().Name), first(failed))
+				return errors.Join(fmt.Errorf("the watch on interface %s ended", link.Attrs().Name), first(failed))
 			}
 			if u.Attrs().Index == link.Attrs().Index && u.Attrs().RawFlags&unix.IFF_LOWER_UP != 0 {
 				if err := forgetUnanswered(link.Attrs().Index); err != nil {
@@ -75,7 +75,7 @@ func forgetUnanswered(link int) error {
 			continue
 		}
 		if err := netlink.NeighDel(&n); err != nil && !errors.Is(err, unix.ENOENT) {
-			return fmt.Errorf("forgetting neighbour %s: %w", n.IP, err)
+			return fmt.Errorf("delete neighbor %s: %w", n.IP, err)
 		}
 	}
 	return nil

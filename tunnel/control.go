@@ -32,7 +32,7 @@ const (
 )
 
 // errNoAnswer is of questions that a process in user space has not answered in time.
-var errNoAnswer = errors.New("no answer")
+var errNoAnswer = errors.New("no response")
 
 // silence marks an error as one of a process that does not answer; its text stays.
 type silence struct{ error }
@@ -85,11 +85,11 @@ func (s *slot) call(peers int, f func() error) error {
 	if s.process.silent.IsZero() {
 		s.process.silent = start
 	}
-	why := "does not answer"
+	why := "is not responding"
 	if stopped(s.process.pid) {
-		why = "does not answer, since it is stopped"
+		why = "is not responding because it is stopped"
 	}
-	return silence{fmt.Errorf("WireGuard's process %d of %s %s; if that goes on, it is killed and started again", s.process.pid, s.name, why)}
+	return silence{fmt.Errorf("WireGuard process %d of %s %s; if this persists, it will be killed and restarted", s.process.pid, s.name, why)}
 }
 
 // stuck tells whether the slot's process has not answered for so long that it is not worth waiting for.

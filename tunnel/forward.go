@@ -63,7 +63,7 @@ func (f *Firewall) allowForwarding(conn *nftables.Conn) error {
 		}
 	}
 	if err := conn.Flush(); err != nil {
-		return fmt.Errorf("accepting pods' packets in the chain %s of iptables, whose policy drops them: %w", iptablesForward, err)
+		return fmt.Errorf("accept pod traffic in iptables chain %s, whose policy drops it: %w", iptablesForward, err)
 	}
 	return nil
 }
@@ -72,7 +72,7 @@ func (f *Firewall) allowForwarding(conn *nftables.Conn) error {
 func forwardRules(conn *nftables.Conn, family nftables.TableFamily) (chain *nftables.Chain, ours []*nftables.Rule, err error) {
 	chains, err := conn.ListChainsOfTableFamily(family)
 	if err != nil {
-		return nil, nil, fmt.Errorf("listing nftables' chains: %w", explainNftables(err))
+		return nil, nil, fmt.Errorf("list nftables chains: %w", explainNftables(err))
 	}
 	for _, c := range chains {
 		if c.Table.Name == iptablesTable && c.Name == iptablesForward {
@@ -111,7 +111,7 @@ func removeForwarding(conn *nftables.Conn) error {
 		}
 	}
 	if err := conn.Flush(); err != nil && !errors.Is(err, unix.ENOENT) {
-		return fmt.Errorf("removing what accepts pods' packets in the chain %s of iptables: %w", iptablesForward, err)
+		return fmt.Errorf("remove the pod rules from iptables chain %s: %w", iptablesForward, err)
 	}
 	return nil
 }

@@ -31,7 +31,7 @@ func loadKey(path string) (wgtypes.Key, error) {
 		return wgtypes.Key{}, fmt.Errorf("reading WireGuard's private key: %w", err)
 	}
 	if info.Mode().Perm()&0o077 != 0 {
-		return wgtypes.Key{}, fmt.Errorf("WireGuard's private key %s may be read by others (mode %04o): if nobody has, chmod 600 it, otherwise remove it and get a new one", path, info.Mode().Perm())
+		return wgtypes.Key{}, fmt.Errorf("WireGuard's private key %s is readable by other users (mode %04o): run chmod 600 on it, or remove it to get a new key if it may have leaked", path, info.Mode().Perm())
 	}
 	text, err := io.ReadAll(io.LimitReader(file, 256))
 	if err != nil {
@@ -62,7 +62,7 @@ func parsePrivateKey(text []byte) (wgtypes.Key, error) {
 func makeKey(path string) (wgtypes.Key, error) {
 	key, err := wgtypes.GeneratePrivateKey()
 	if err != nil {
-		return wgtypes.Key{}, fmt.Errorf("making a WireGuard key: %w", err)
+		return wgtypes.Key{}, fmt.Errorf("generate a WireGuard key: %w", err)
 	}
 	if err := writeState(path, []byte(key.String()+"\n")); err != nil {
 		return wgtypes.Key{}, fmt.Errorf("writing WireGuard's private key: %w", err)

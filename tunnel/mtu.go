@@ -64,11 +64,11 @@ func underlayLink(node netip.Addr) (netlink.Link, error) {
 		return nil, err
 	}
 	if len(indexes) == 0 {
-		return nil, fmt.Errorf("no link has the node's address %s: check the node's address in the configuration", node)
+		return nil, fmt.Errorf("no interface has the node's address %s: check node.address in the configuration", node)
 	}
 	link, err := netlink.LinkByIndex(indexes[0])
 	if err != nil {
-		return nil, fmt.Errorf("finding the link with the node's address %s: %w", node, err)
+		return nil, fmt.Errorf("find the interface with the node's address %s: %w", node, err)
 	}
 	return link, nil
 }

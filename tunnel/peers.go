@@ -151,22 +151,22 @@ func (p *peers) wanted(t identity.Tunnel, own own) (list []*peer, err error) {
 func (p *peers) mayHave(q *peer, beside []*peer, own own) error {
 	switch {
 	case !q.address.IsValid():
-		return fmt.Errorf("node %s has no tunnel address for slot %d: its first pod range is missing or too small", q.node, q.remote)
+		return fmt.Errorf("node %s has no tunnel address for slot %d: its first pod CIDR is missing or too small", q.node, q.remote)
 	case q.key == identity.WireGuardKey{}:
-		return fmt.Errorf("node %s has a WireGuard key of zeros in slot %d", q.node, q.remote)
+		return fmt.Errorf("node %s has an all-zero WireGuard key in slot %d", q.node, q.remote)
 	case slices.Contains(own.keys, q.key):
 		return fmt.Errorf("node %s claims this node's WireGuard key %s", q.node, q.key)
 	case slices.Contains(own.addresses, q.address):
-		return fmt.Errorf("node %s claims this node's tunnel address %s: their pod ranges overlap", q.node, q.address)
+		return fmt.Errorf("node %s claims this node's tunnel address %s: their pod CIDRs overlap", q.node, q.address)
 	}
 	if o := p.byKey[q.key]; o != nil && o.node != q.node {
-		return fmt.Errorf("node %s claims the WireGuard key %s, which is node %s's", q.node, q.key, o.node)
+		return fmt.Errorf("node %s claims the WireGuard key %s, which belongs to node %s", q.node, q.key, o.node)
 	}
 	if o := p.byAddress[q.address]; o != nil && o.node != q.node {
 		if isMeshTunnel(q.address) {
-			return fmt.Errorf("nodes %s and %s have one tunnel address, %s: give one of them a pod range that differs in its second or third byte", q.node, o.node, q.address)
+			return fmt.Errorf("nodes %s and %s have the same tunnel address, %s: give one of them a pod CIDR that differs in its second or third byte", q.node, o.node, q.address)
 		}
-		return fmt.Errorf("node %s claims the tunnel address %s, which is node %s's: their pod ranges overlap", q.node, q.address, o.node)
+		return fmt.Errorf("node %s claims the tunnel address %s, which belongs to node %s: their pod CIDRs overlap", q.node, q.address, o.node)
 	}
 	for _, o := range beside {
 		if o.key == q.key || o.address == q.address {

@@ -50,7 +50,7 @@ func (w *WireGuard) ensureProcess(ctx context.Context, s *slot, link netlink.Lin
 	}
 	stuck := pid != 0 && s.stuck(now)
 	if stuck {
-		w.log.Warn("WireGuard's process does not answer, and is killed.", "device", s.name, "pid", pid)
+		w.log.Warn("killing the unresponsive WireGuard process", "device", s.name, "pid", pid)
 	}
 	if pid != 0 && link != nil && !stuck {
 		s.process.pid = pid
@@ -75,7 +75,7 @@ func (w *WireGuard) findProcess(s *slot) (int, error) {
 	path := socketPath(s.name)
 	pid, err := companion.Serving(path)
 	if err != nil {
-		return 0, fmt.Errorf("asking who serves %s, the socket of WireGuard's process: %w", path, err)
+		return 0, fmt.Errorf("identify the process that serves the WireGuard socket %s: %w", path, err)
 	}
 	if pid == 0 {
 		return 0, nil
@@ -84,10 +84,10 @@ func (w *WireGuard) findProcess(s *slot) (int, error) {
 		if _, err := os.Stat(fmt.Sprintf("/proc/%d", pid)); errors.Is(err, fs.ErrNotExist) {
 			return 0, nil // It has ended just now.
 		}
-		return 0, hopeless{fmt.Errorf("the socket %s is served by process %d, in another network namespace: configure another encryption.deviceName, sockets of all namespaces are in one directory", path, pid)}
+		return 0, hopeless{fmt.Errorf("the socket %s is served by process %d in another network namespace: configure another encryption.deviceName, because all namespaces share the socket directory", path, pid)}
 	}
 	if !w.isOurs(s, pid) {
-		return 0, hopeless{fmt.Errorf("the socket %s is served by process %d, which Causeway has not started: stop it, or configure another encryption.deviceName", path, pid)}
+		return 0, hopeless{fmt.Errorf("the socket %s is served by process %d, which Causeway did not start: stop it, or configure another encryption.deviceName", path, pid)}
 	}
 	return pid, nil
 }
@@ -108,7 +108,7 @@ func (w *WireGuard) isOurs(s *slot, pid int) bool {
 // startProcess starts a process and returns its device when it is there. It is a session of its own and outlives the agent.
 func (w *WireGuard) startProcess(ctx context.Context, s *slot, now time.Time) (netlink.Link, error) {
 	if now.Before(s.process.next) {
-		return nil, fmt.Errorf("WireGuard's process in user space has ended %d times soon after its start, and waits for the next one: %s", s.process.failures, w.words(s).LastWords(0))
+		return nil, fmt.Errorf("the userspace WireGuard process exited %d times right after starting; waiting before the next restart: %s", s.process.failures, w.words(s).LastWords(0))
 	}
 	if s.process.pid != 0 && now.Sub(s.process.started) > steadyAfter {
 		s.process.failures = 0
@@ -124,7 +124,7 @@ func (w *WireGuard) startProcess(ctx context.Context, s *slot, now time.Time) (n
 
 func (w *WireGuard) tryStart(ctx context.Context, s *slot) (netlink.Link, error) {
 	if len(w.cfg.Command) == 0 {
-		return nil, hopeless{errors.New("WireGuard in user space needs a command that runs it, and none is configured")}
+		return nil, hopeless{errors.New("no command is configured to run userspace WireGuard")}
 	}
 	cmd := exec.Command(w.cfg.Command[0], append(slices.Clone(w.cfg.Command[1:]), w.arguments(s)...)...)
 	var from int64
@@ -133,7 +133,7 @@ func (w *WireGuard) tryStart(ctx context.Context, s *slot) (netlink.Link, error)
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("starting WireGuard in user space: %w", err)
+		return nil, fmt.Errorf("start userspace WireGuard: %w", err)
 	}
 	s.process.pid = cmd.Process.Pid
 	defer cmd.Process.Release()
@@ -145,7 +145,7 @@ func (w *WireGuard) awaitProcess(ctx context.Context, s *slot, logFrom int64) (n
 	deadline := time.Now().Add(startWithin)
 	for {
 		if !alive(s.process.pid) {
-			return nil, fmt.Errorf("WireGuard's process in user space ended at once: %s", w.words(s).LastWords(logFrom))
+			return nil, fmt.Errorf("the userspace WireGuard process exited immediately: %s", w.words(s).LastWords(logFrom))
 		}
 		if pid, err := w.findProcess(s); err != nil {
 			return nil, err
@@ -155,7 +155,7 @@ func (w *WireGuard) awaitProcess(ctx context.Context, s *slot, logFrom int64) (n
 			}
 		}
 		if time.Now().After(deadline) {
-			return nil, errors.Join(fmt.Errorf("WireGuard's process in user space has no device %s after %s: see %s", s.name, startWithin, w.words(s).Path), w.endProcess(ctx, s))
+			return nil, errors.Join(fmt.Errorf("the userspace WireGuard process did not create device %s within %s: see %s", s.name, startWithin, w.words(s).Path), w.endProcess(ctx, s))
 		}
 		select {
 		case <-ctx.Done():
@@ -185,7 +185,7 @@ func (w *WireGuard) endProcess(ctx context.Context, s *slot) error {
 	s.process.silent = time.Time{}
 	for _, signal := range signals {
 		if err := unix.Kill(pid, signal); err != nil && !errors.Is(err, unix.ESRCH) {
-			return fmt.Errorf("ending WireGuard's process %d: %w", pid, err)
+			return fmt.Errorf("stop WireGuard process %d: %w", pid, err)
 		}
 		for deadline := time.Now().Add(endWithin); time.Now().Before(deadline); time.Sleep(2 * time.Millisecond) {
 			if !alive(pid) {
@@ -193,7 +193,7 @@ func (w *WireGuard) endProcess(ctx context.Context, s *slot) error {
 			}
 		}
 	}
-	return fmt.Errorf("WireGuard's process %d does not end", pid)
+	return fmt.Errorf("WireGuard process %d did not exit", pid)
 }
 
 func removeSocket(device string) error {

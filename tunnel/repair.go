@@ -70,7 +70,7 @@ func (w *WireGuard) Run(ctx context.Context) error {
 		case l := <-watcher.losses:
 			w.suspect(l)
 		case <-watcher.ended:
-			return errors.New("links, addresses, routes and rules are watched no more")
+			return errors.New("the watch on interfaces, addresses, routes and rules ended")
 		case <-w.kick:
 		case <-timer.C:
 		}
@@ -117,7 +117,7 @@ func (w *WireGuard) step(ctx context.Context, now time.Time) (next time.Time) {
 	}
 	if !w.saved.due.After(now) {
 		if err := w.saved.flush(w.peers); err != nil {
-			w.log.Error("A restart will not know the peers before the stores are read.", "error", err)
+			w.log.Error("failed to save the WireGuard peers; after a restart they are unknown until etcd has synced", "error", err)
 		}
 	}
 	if at := w.saved.due; !at.IsZero() && at.Before(next) {
@@ -202,7 +202,7 @@ func (w *WireGuard) look(s *slot, now time.Time) error {
 
 // fail notes that the slot isn't what it should be. It is brought there again at once.
 func (w *WireGuard) fail(s *slot, err error, now time.Time) {
-	w.log.Warn("WireGuard's device is looked at anew.", "device", s.name, "error", err)
+	w.log.Warn("rechecking the WireGuard device", "device", s.name, "error", err)
 	s.ready, s.problem = false, err
 	s.retry = later(now, s.truce)
 	w.wake()

@@ -61,7 +61,7 @@ func (d *damage) fought() bool { return d.times >= manyTimes }
 
 // fight says what to do about it, after the thing's name.
 func (d *damage) fight() string {
-	return fmt.Sprintf("is removed or changed again and again by another program, and put back at most every %s: %s", d.truce, findOut(d.kind))
+	return fmt.Sprintf("is repeatedly removed or changed by another program, and is restored at most every %s: %s", d.truce, findOut(d.kind))
 }
 
 // over tells whether it has been left alone for long enough.
@@ -105,9 +105,9 @@ func (r *Repairs) Do(kind, thing string, repair func() error) bool {
 	d.note(err, now)
 	switch {
 	case err != nil && (before == nil || before.Error() != err.Error()):
-		r.log.Error("Something that Causeway needs is missing and cannot be put back; it is tried again.", "what", thing, "error", err)
+		r.log.Error("failed to restore required network state; will retry", "what", thing, "error", err)
 	case err == nil && d.fought() && !fought:
-		r.log.Warn("Somebody removes or changes the same thing again and again; it is put back more seldom now.", "what", thing, "times", d.times)
+		r.log.Warn("another program keeps removing or changing required network state; restoring it less often", "what", thing, "times", d.times)
 	case err == nil && !fought:
 		r.round[kind] = append(r.round[kind], thing)
 	}
@@ -133,7 +133,7 @@ func (r *Repairs) settle() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for kind, things := range r.round {
-		r.log.Warn("Somebody has removed or changed what Causeway needs; it is as it was.", "what", kind, "number", len(things), "first", things[0])
+		r.log.Warn("restored network state that another program removed or changed", "what", kind, "number", len(things), "first", things[0])
 	}
 	clear(r.round)
 	now := r.now()
@@ -164,7 +164,7 @@ func (r *Repairs) problems() (list []string) {
 		t := trouble{kind: d.kind}
 		switch {
 		case d.err != nil:
-			t.text = fmt.Sprintf("is missing and cannot be put back: %v", d.err)
+			t.text = fmt.Sprintf("is missing and cannot be restored: %v", d.err)
 		case d.fought() && !d.over(r.now()):
 			t.text = d.fight()
 		default:
@@ -190,11 +190,11 @@ func (r *Repairs) problems() (list []string) {
 func findOut(kind string) string {
 	switch kind {
 	case "sysctl":
-		return "look for the setting in /etc/sysctl.conf and /etc/sysctl.d, and for tools that apply one of their own"
+		return "look for the setting in /etc/sysctl.conf and /etc/sysctl.d, and for tools that override it"
 	case "firewall":
-		return "\"nft monitor\" shows when"
+		return "\"nft monitor\" shows when it happens"
 	case "link", "device", "address":
-		return "\"ip monitor link address\" shows when; have systemd-networkd, NetworkManager or other network tools leave it alone"
+		return "\"ip monitor link address\" shows when it happens; configure systemd-networkd, NetworkManager or other network tools to ignore it"
 	}
-	return "\"ip monitor route rule\" shows when; have systemd-networkd, NetworkManager or other network tools leave it alone"
+	return "\"ip monitor route rule\" shows when it happens; configure systemd-networkd, NetworkManager or other network tools to ignore it"
 }

@@ -25,7 +25,7 @@ func (w *WireGuard) Begin(ctx context.Context) (identity.TunnelKey, error) {
 			return w.begin(ctx, number)
 		}
 	}
-	return identity.TunnelKey{}, errors.New("the node has a new WireGuard key already; the old one is to end before there is another")
+	return identity.TunnelKey{}, errors.New("the node already has a new WireGuard key; the old one must be removed before another is created")
 }
 
 func (w *WireGuard) begin(ctx context.Context, number uint8) (identity.TunnelKey, error) {
@@ -42,7 +42,7 @@ func (w *WireGuard) begin(ctx context.Context, number uint8) (identity.TunnelKey
 		err = w.keepSlots()
 	}
 	if err != nil {
-		return identity.TunnelKey{}, errors.Join(fmt.Errorf("beginning a new WireGuard key: %w", err), w.end(ctx, s))
+		return identity.TunnelKey{}, errors.Join(fmt.Errorf("create a new WireGuard key: %w", err), w.end(ctx, s))
 	}
 	// Others hear of the key only now, however long its device took: they get their time to go first from here on.
 	for peerKey, x := range s.sessions {
@@ -79,7 +79,7 @@ func (w *WireGuard) End(ctx context.Context, slot uint8) error {
 		return nil
 	}
 	if slot == w.preferred {
-		return fmt.Errorf("the WireGuard key in slot %d is the one in use: prefer another first", slot)
+		return fmt.Errorf("the WireGuard key in slot %d is in use: switch to the other key first", slot)
 	}
 	return w.end(ctx, w.slots[slot])
 }
@@ -132,7 +132,7 @@ func (w *WireGuard) Received(slot uint8) (uint64, error) {
 		return 0, fmt.Errorf("finding device %s: %w", w.slots[slot].name, err)
 	}
 	if link.Attrs().Statistics == nil {
-		return 0, fmt.Errorf("the kernel counts nothing for device %s", w.slots[slot].name)
+		return 0, fmt.Errorf("the kernel has no statistics for device %s", w.slots[slot].name)
 	}
 	return link.Attrs().Statistics.RxBytes, nil
 }

@@ -141,7 +141,7 @@ func (r *Routes) Keep(repairs *Repairs) error {
 		if h, ok := have[key]; ok && h.MTU == want.MTU && h.Src.Equal(want.Src) {
 			continue
 		}
-		repairs.Do("route", "the route to the pods "+key.prefix.String(), func() error { return r.handle.RouteReplace(want) })
+		repairs.Do("route", "the route to pod CIDR "+key.prefix.String(), func() error { return r.handle.RouteReplace(want) })
 	}
 	return nil
 }

@@ -25,10 +25,10 @@ import (
 func ServeWireGuard(ctx context.Context, name string, mtu int, vxlanPort uint16, log io.Writer) error {
 	link, err := openTUN(name, mtu, vxlanPort)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ENXIO) {
-		return fmt.Errorf("the kernel has no TUN devices: load the module tun, and see that /dev/net/tun is there: %w", err)
+		return fmt.Errorf("the kernel has no TUN support: load the module tun, and check that /dev/net/tun exists: %w", err)
 	}
 	if err != nil {
-		return fmt.Errorf("making the TUN device %s: %w", name, err)
+		return fmt.Errorf("create TUN device %s: %w", name, err)
 	}
 	socket, err := openSocket(name)
 	if err != nil {
@@ -90,7 +90,7 @@ func openSocket(name string) (*net.UnixListener, error) {
 	}
 	socket, ok := listener.(*net.UnixListener)
 	if !ok {
-		return nil, errors.Join(fmt.Errorf("listening at %s: it is no unix socket", socketPath(name)), listener.Close())
+		return nil, errors.Join(fmt.Errorf("listen on %s: not a Unix socket", socketPath(name)), listener.Close())
 	}
 	socket.SetUnlinkOnClose(true)
 	return socket, nil

@@ -19,7 +19,7 @@ import (
 const wireGuardAlias = "causeway wireguard"
 
 // errHopeless is of errors that do not pass by waiting.
-var errHopeless = errors.New("it will not go away")
+var errHopeless = errors.New("permanent error")
 
 // hopeless marks an error as one that does not pass by waiting; its text stays.
 type hopeless struct{ error }
@@ -79,10 +79,10 @@ const retryAfter = 2 * time.Second
 func (w *WireGuard) bring(ctx context.Context, s *slot, now time.Time) error {
 	err := w.ensure(ctx, s, now)
 	if err != nil && ctx.Err() == nil && (s.problem == nil || s.problem.Error() != err.Error()) {
-		w.log.Error("WireGuard does not work; what needs it is dropped until it does.", "device", s.name, "error", err)
+		w.log.Error("WireGuard is not working; traffic that must be encrypted is dropped until it recovers", "device", s.name, "error", err)
 	}
 	if err == nil && s.problem != nil {
-		w.log.Info("WireGuard works again.", "device", s.name)
+		w.log.Info("WireGuard has recovered", "device", s.name)
 	}
 	s.ready, s.problem = err == nil, err
 	if err == nil {
@@ -141,7 +141,7 @@ func (w *WireGuard) take(s *slot, link netlink.Link) error {
 	// Without an address of its own the link says nothing by itself: no router solicitations, no multicast reports.
 	err := w.links.LinkSetIP6AddrGenMode(link, nl.IN6_ADDR_GEN_MODE_NONE)
 	if err != nil && !errors.Is(err, unix.EAFNOSUPPORT) && !errors.Is(err, unix.EOPNOTSUPP) && !errors.Is(err, unix.EINVAL) {
-		return fmt.Errorf("switching IPv6's own addresses off on %s: %w", s.name, err)
+		return fmt.Errorf("disable IPv6 address generation on %s: %w", s.name, err)
 	}
 	if w.cfg.OnDevice != nil {
 		if err := w.cfg.OnDevice(s.number, link.Attrs().Index); err != nil {
@@ -155,7 +155,7 @@ func (w *WireGuard) take(s *slot, link netlink.Link) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("opening WireGuard's control: %w", err)
+		return fmt.Errorf("open the WireGuard control interface: %w", err)
 	}
 	s.index = link.Attrs().Index
 	return nil
@@ -176,7 +176,7 @@ func (w *WireGuard) repaired(what string, s *slot, n int) {
 	d.note(nil, now)
 	s.truce = later(s.truce, now.Add(d.truce))
 	if !fought {
-		w.log.Warn("Somebody has changed WireGuard; it is as it was.", "device", s.name, "what", what, "number", n)
+		w.log.Warn("restored WireGuard settings that another program changed", "device", s.name, "what", what, "number", n)
 	}
 }
 
@@ -242,10 +242,10 @@ func (w *WireGuard) addKernelDevice(s *slot) (netlink.Link, error) {
 		return nil, nil
 	}
 	if errors.Is(err, unix.EOPNOTSUPP) {
-		return nil, hopeless{errors.New("the kernel has no WireGuard: load the module wireguard, or configure the kind auto or userspace")}
+		return nil, hopeless{errors.New("the kernel has no WireGuard: load the module wireguard, or set encryption.kind to auto or userspace")}
 	}
 	if errors.Is(err, unix.EPERM) {
-		return nil, hopeless{fmt.Errorf("adding WireGuard device %s: no right to, it needs CAP_NET_ADMIN: run as root: %w", s.name, err)}
+		return nil, hopeless{fmt.Errorf("adding WireGuard device %s requires CAP_NET_ADMIN: run as root: %w", s.name, err)}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("adding WireGuard device %s: %w", s.name, err)
@@ -279,7 +279,7 @@ func (w *WireGuard) removeDevice(ctx context.Context, s *slot, link netlink.Link
 
 func (w *WireGuard) portTaken(s *slot) error {
 	port := w.cfg.Ports[s.number]
-	return fmt.Errorf("UDP port %d of %s is taken: stop what uses it (\"ss -lunp sport = :%d\"), or configure others in encryption.ports", port, s.name, port)
+	return fmt.Errorf("UDP port %d of %s is in use: stop the process that uses it (\"ss -lunp sport = :%d\"), or change encryption.ports", port, s.name, port)
 }
 
 func later(a, b time.Time) time.Time {

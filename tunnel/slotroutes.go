@@ -92,14 +92,14 @@ func (w *WireGuard) ensureAddresses(s *slot) error {
 			// Of an agent before this one: with a scope that the kernel does not
 			// change, or with a cluster ID that may be a peer's by now.
 			if err := w.links.AddrDel(link, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
-				return fmt.Errorf("taking the address %s from %s: %w", ip, s.name, err)
+				return fmt.Errorf("remove address %s from %s: %w", ip, s.name, err)
 			}
 		}
 	}
 	w.repaired("address", s, len(missing))
 	for _, ip := range missing {
 		if err := w.links.AddrReplace(link, tunnelAddress(ip)); err != nil {
-			return fmt.Errorf("giving %s its address %s: %w", s.name, ip, err)
+			return fmt.Errorf("configure %s with address %s: %w", s.name, ip, err)
 		}
 	}
 	return nil
@@ -134,7 +134,7 @@ func (w *WireGuard) ensureRules(s *slot) error {
 	w.repaired("rule", s, len(missing))
 	for _, from := range missing {
 		if err := w.links.RuleAdd(s.rule(from)); err != nil && !errors.Is(err, unix.EEXIST) {
-			return fmt.Errorf("adding the rule for what comes from %s: %w", from, err)
+			return fmt.Errorf("add the rule for traffic from %s: %w", from, err)
 		}
 	}
 	return nil
@@ -254,7 +254,7 @@ func (w *WireGuard) removeRouting(s *slot) error {
 	var errs []error
 	for _, r := range rules {
 		if err := w.links.RuleDel(&r); err != nil && !errors.Is(err, unix.ENOENT) {
-			errs = append(errs, fmt.Errorf("removing the rule for what comes from %s: %w", r.Src, err))
+			errs = append(errs, fmt.Errorf("remove the rule for traffic from %s: %w", r.Src, err))
 		}
 	}
 	for _, r := range routes {

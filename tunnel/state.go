@@ -40,10 +40,10 @@ func loadSlotState(dir string, log *slog.Logger) (slotState, error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
-		return slotState{}, fmt.Errorf("reading which WireGuard keys are in use: %w", err)
+		return slotState{}, fmt.Errorf("read the WireGuard slot state: %w", err)
 	default:
 		if err := json.Unmarshal(data, &told); err != nil {
-			log.Warn("The file of WireGuard's slots is damaged; the keys that are there are used.", "file", filepath.Join(dir, slotsName), "error", err)
+			log.Warn("the WireGuard slot file is corrupt; using the existing keys", "file", filepath.Join(dir, slotsName), "error", err)
 			told = slotState{}
 		}
 	}
@@ -82,7 +82,7 @@ func (s slotState) save(dir string) error {
 		return nil // so that a start does not wait for the disk
 	}
 	if err := writeState(path, data); err != nil {
-		return fmt.Errorf("writing which WireGuard keys are in use: %w", err)
+		return fmt.Errorf("write the WireGuard slot state: %w", err)
 	}
 	return nil
 }
@@ -155,12 +155,12 @@ func (w *WireGuard) loadPeers() {
 		state, err = decodePeers(data)
 	}
 	if err != nil {
-		w.log.Warn("The file of WireGuard's peers can't be read; they come back when the stores are read.", "file", w.saved.path, "error", err)
+		w.log.Warn("cannot read the saved WireGuard peers; they will be restored from etcd", "file", w.saved.path, "error", err)
 		return
 	}
 	for _, t := range state.Nodes {
 		if _, err := w.peers.set(t, w.own()); err != nil {
-			w.log.Warn("A peer in the file of WireGuard's peers is refused.", "node", t.NodeName(), "error", err)
+			w.log.Warn("rejected a saved WireGuard peer", "node", t.NodeName(), "error", err)
 		}
 	}
 	for key, endpoint := range state.Endpoints {

@@ -70,7 +70,7 @@ func (w *WireGuard) apply(d difference, now time.Time) error {
 			}
 		}
 		if !s.ready {
-			errs = append(errs, fmt.Errorf("device %s is not there yet: %w", s.name, s.problem))
+			errs = append(errs, fmt.Errorf("device %s does not exist yet: %w", s.name, s.problem))
 		}
 	}
 	if !d.empty() {

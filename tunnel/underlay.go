@@ -23,19 +23,19 @@ func KeepUnderlay(node netip.Addr, index, mtu int) func(*Repairs) error {
 		}
 		if len(indexes) == 0 {
 			r.Do("address", "the node's address "+node.String(), func() error {
-				return fmt.Errorf("no link has it, so this node is cut off: see \"ip address\", and what configures this node's network")
+				return fmt.Errorf("no interface has it, so this node is unreachable: check \"ip address\" and the node's network configuration")
 			})
 			return errRestWaits
 		}
 		if !slices.Contains(indexes, index) {
-			return fmt.Errorf("%w: the node's address %s is on another link, of index %d instead of %d", ErrMoved, node, indexes[0], index)
+			return fmt.Errorf("%w: the node's address %s moved to another interface, with index %d instead of %d", ErrMoved, node, indexes[0], index)
 		}
 		link, err := netlink.LinkByIndex(index)
 		if err != nil {
-			return fmt.Errorf("finding the link with the node's address %s: %w", node, err)
+			return fmt.Errorf("find the interface with the node's address %s: %w", node, err)
 		}
 		if link.Attrs().MTU != mtu {
-			return fmt.Errorf("%w: the link %s with the node's address carries %d bytes instead of %d", ErrMoved, link.Attrs().Name, link.Attrs().MTU, mtu)
+			return fmt.Errorf("%w: interface %s with the node's address has MTU %d instead of %d", ErrMoved, link.Attrs().Name, link.Attrs().MTU, mtu)
 		}
 		return nil
 	}

@@ -12,11 +12,11 @@ import (
 
 // ErrMoved means that the network the datapath was configured for has changed,
 // so it must be set up again.
-var ErrMoved = errors.New("the network below has changed")
+var ErrMoved = errors.New("the underlay network has changed")
 
 // errRestWaits ends a look at everything early: what comes after needs what is
 // missing.
-var errRestWaits = errors.New("the rest needs it")
+var errRestWaits = errors.New("other repairs depend on it")
 
 // Upkeep restores the agent's kernel configuration after external changes. It
 // watches netlink events and also reconciles periodically, because the kernel
@@ -85,7 +85,7 @@ func (u *Upkeep) run(ctx context.Context, watcher *watcher) error {
 				timer.Reset(time.Until(due))
 			}
 		case <-watcher.ended:
-			return errors.New("links, addresses, routes and rules are watched no more")
+			return errors.New("the watch on interfaces, addresses, routes and rules ended")
 		case <-timer.C:
 			start := time.Now()
 			if err := u.look(); err != nil {
@@ -111,7 +111,7 @@ func (u *Upkeep) look() error {
 			return nil
 		}
 		if err != nil {
-			u.log.Warn("It is not known whether everything in the kernel is as it should be; it is looked at again.", "error", err)
+			u.log.Warn("failed to check the kernel's network state; will retry", "error", err)
 		}
 	}
 	return nil

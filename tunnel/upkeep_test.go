@@ -217,7 +217,7 @@ func TestFight(t *testing.T) {
 		})
 		r.settle()
 		problems := r.problems()
-		if named := len(problems) == 1 && strings.Contains(problems[0], "the route to 10.1.2.0/24 is removed or changed again and again"); named != (times >= manyTimes) {
+		if named := len(problems) == 1 && strings.Contains(problems[0], "the route to 10.1.2.0/24 is repeatedly removed or changed"); named != (times >= manyTimes) {
 			t.Fatalf("after %d times the problems are %q", times, problems)
 		}
 		now = now.Add(50 * time.Millisecond)

@@ -145,7 +145,7 @@ func configure(link netlink.Link, cfg Config) error {
 	}
 	// The tunnel's other ends are known to the data path by IP address alone.
 	if err := netlink.LinkSetARPOff(link); err != nil {
-		return fmt.Errorf("switching ARP off on %s: %w", cfg.Name, err)
+		return fmt.Errorf("disable ARP on %s: %w", cfg.Name, err)
 	}
 	if err := setSysctls(cfg.Name, cfg.IPv6); err != nil {
 		return err

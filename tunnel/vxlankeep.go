@@ -41,7 +41,7 @@ func (k *VXLANKeeper) Keep(r *Repairs) error {
 		r.Do("device", thing, k.makeAnew)
 	case link.Attrs().Alias != deviceAlias:
 		r.Do("device", thing, func() error {
-			return fmt.Errorf("another device (%s) has its name: rename or remove that", link.Type())
+			return fmt.Errorf("another device (%s) has its name: rename or remove that device", link.Type())
 		})
 	case link.Attrs().Index != k.device.Index:
 		return fmt.Errorf("%w: device %s has another index", ErrMoved, k.cfg.Name)

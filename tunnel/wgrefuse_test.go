@@ -55,12 +55,12 @@ func TestOpenWireGuardRefuses(t *testing.T) {
 	}{
 		"a name that is too long": {func(t *testing.T, m *machine) { m.cfg.Name = "causeway-wireguard" }, "15"},
 		"no tunnel address":       {func(t *testing.T, m *machine) { m.cfg.Tunnel[0] = netip.Addr{} }, "no tunnel address"},
-		"one port for both":       {func(t *testing.T, m *machine) { m.cfg.Ports[1] = m.cfg.Ports[0] }, "two different ones"},
+		"one port for both":       {func(t *testing.T, m *machine) { m.cfg.Ports[1] = m.cfg.Ports[0] }, "two distinct ports"},
 		"an unknown kind":         {func(t *testing.T, m *machine) { m.cfg.Kind = "magic" }, "magic"},
 		"a key that others read": {func(t *testing.T, m *machine) {
 			must(t, os.WriteFile(keyFile(m.cfg.StateDir, 0), []byte("x"), 0o644))
 			must(t, os.Chmod(keyFile(m.cfg.StateDir, 0), 0o644))
-		}, "may be read by others"},
+		}, "readable by other users"},
 		"a key that is short": {func(t *testing.T, m *machine) {
 			must(t, os.WriteFile(keyFile(m.cfg.StateDir, 0), []byte("c2hvcnQ="), 0o600))
 		}, "5 bytes, want 32"},

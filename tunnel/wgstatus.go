@@ -76,7 +76,7 @@ func (w *WireGuard) Status() (WireGuardStatus, error) {
 		}
 		device, err := s.device()
 		if errors.Is(err, fs.ErrNotExist) {
-			status.Problems = append(status.Problems, fmt.Sprintf("device %s is gone; it is made anew", s.name))
+			status.Problems = append(status.Problems, fmt.Sprintf("device %s is missing and is being recreated", s.name))
 			continue
 		}
 		if errors.Is(err, errNoAnswer) {

@@ -132,14 +132,14 @@ func (cfg *WireGuardConfig) check() error {
 		return fmt.Errorf("keepalive of %s: want 1s to 65535s, or 0 for none", cfg.Keepalive)
 	}
 	if cfg.Ports[0] == 0 || cfg.Ports[1] == 0 || cfg.Ports[0] == cfg.Ports[1] {
-		return fmt.Errorf("WireGuard's UDP ports are %v: want two different ones", cfg.Ports)
+		return fmt.Errorf("WireGuard's UDP ports are %v: want two distinct ports", cfg.Ports)
 	}
 	if cfg.MTU < minMTU || cfg.MTU > 65535 {
-		return fmt.Errorf("MTU of %d bytes for WireGuard devices: want %d to 65535; see the MTU of the underlay's link", cfg.MTU, minMTU)
+		return fmt.Errorf("MTU of %d bytes for WireGuard devices: want %d to 65535; check the MTU of the underlay interface", cfg.MTU, minMTU)
 	}
 	for i, a := range cfg.Tunnel {
 		if !a.IsValid() {
-			return errors.New("the node has no tunnel address: its first pod range is missing or too small")
+			return errors.New("the node has no tunnel address: its first pod CIDR is missing or too small")
 		}
 		cfg.Tunnel[i] = a.Unmap()
 	}

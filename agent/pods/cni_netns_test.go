@@ -209,7 +209,7 @@ func testCNIOnNode(t *testing.T) {
 
 	shell(t, two.NetNS, "ip link add net1.5 type bridge")
 	_, err := n.tryAdd(t, two)
-	refused(t, "an interface that is there", err, types.ErrInternal, "an interface net1.5 already that is not Causeway's")
+	refused(t, "an interface that is there", err, types.ErrInternal, "already has an interface net1.5 that is not Causeway's")
 	_, err = n.tryAdd(t, sandboxAt("/proc/self/ns/net", "three", "default/shop-1", "uid-1"))
 	refused(t, "the node's own network namespace", err, types.ErrInternal, "the network namespace of the node itself")
 	if got := n.sandboxes(); got != "" {

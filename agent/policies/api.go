@@ -30,12 +30,12 @@ func (p *Policies) Handle(mux *http.ServeMux) {
 	}
 }
 
-var errKubernetes = api.Conflict("this cluster's policies are Kubernetes': use kubectl")
+var errKubernetes = api.Conflict("this cluster's policies come from Kubernetes: use kubectl")
 
 func (p *Policies) readFile(r *http.Request) ([]policy.Document, error) {
 	data, err := io.ReadAll(io.LimitReader(r.Body, api.MaxBody+1))
 	if err != nil || len(data) > api.MaxBody {
-		return nil, api.Invalid("the file has more than %d bytes, or has not come whole", api.MaxBody)
+		return nil, api.Invalid("the file exceeds %d bytes or was truncated", api.MaxBody)
 	}
 	documents, err := k8s.ParsePolicies(p.cfg.Node.Cluster, r.URL.Query().Get("namespace"), data)
 	if err != nil {

@@ -74,7 +74,7 @@ func (s *declared) take(batch kvstore.Batch, stored map[string]bool) error {
 		}
 		d, err := policy.DecodeDocument(v.cluster, strings.TrimPrefix(e.Key, DeclaredPrefix), e.Value)
 		if err != nil || !v.isDeclared(d.Ref) {
-			s.cfg.Log.Warn("entry refused", "key", e.Key, "reason", err)
+			s.cfg.Log.Warn("entry rejected", "key", e.Key, "reason", err)
 		} else if _, err := table.Put(txn, v.Documents, d, table.Equal); err != nil {
 			return err
 		}
@@ -156,7 +156,7 @@ func (s *declared) list(ctx context.Context) (map[policy.Ref]policy.Document, er
 		}
 	}
 	if !marked && len(s.cfg.view().declared()) > 0 {
-		return nil, api.Unavailable("the store has lost the policies, and is being given them again: try again in a moment")
+		return nil, api.Unavailable("etcd lost the policies and they are being restored: try again in a moment")
 	}
 	return all, nil
 }
@@ -169,7 +169,7 @@ func (s *declared) apply(ctx context.Context, documents ...policy.Document) (res
 	var ops []kvstore.Op
 	for _, d := range documents {
 		if size := len(d.Encode()); size > mostBytes {
-			return nil, api.Invalid("%s has %d bytes, and the store takes %d: make several of it", d.Ref, size, mostBytes)
+			return nil, api.Invalid("%s has %d bytes, but the limit is %d: split it into several policies", d.Ref, size, mostBytes)
 		}
 		action := "created"
 		if old, ok := there[d.Ref]; ok && old.Version() == d.Version() {
@@ -198,11 +198,11 @@ func (s *declared) delete(ctx context.Context, names ...string) (results []api.P
 	for _, name := range names {
 		switch refs := meant[strings.ToLower(name)]; len(refs) {
 		case 0:
-			return nil, api.Missing("there is no %.300q; clustermesh policy status lists what there is", name)
+			return nil, api.Missing("%.300q not found; see clustermesh policy status", name)
 		case 1:
 			ops, results = append(ops, deletes(refs[0])...), append(results, api.PolicyResult{Ref: refs[0], Action: "deleted"})
 		default:
-			return nil, api.Conflict("%s may be %s or %s: say which", name, namesOf(refs[0])[0], namesOf(refs[1])[0])
+			return nil, api.Conflict("%s is ambiguous: specify %s or %s", name, namesOf(refs[0])[0], namesOf(refs[1])[0])
 		}
 	}
 	return results, commit(ctx, s.cfg.Store, nil, ops)

@@ -39,7 +39,7 @@ func restore(cfg Config) (*kept, error) {
 	}
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
-			cfg.Log.Warn("the policies that were kept cannot be read, so the store is waited for", "file", cfg.File, "error", err)
+			cfg.Log.Warn("cannot read the saved policies; waiting for etcd", "file", cfg.File, "error", err)
 		}
 		return &kept{cfg: cfg}, nil
 	}
@@ -90,7 +90,7 @@ func (k *kept) save(v view, found map[string][]policy.Document, ports map[string
 	}
 	if err != nil {
 		// Older policies must not come back.
-		k.cfg.Log.Warn("the policies are not kept, so the next start will wait for the store", "error", errors.Join(err, os.RemoveAll(k.cfg.File)))
+		k.cfg.Log.Warn("failed to save the policies; the next start will wait for etcd", "error", errors.Join(err, os.RemoveAll(k.cfg.File)))
 		return
 	}
 	k.keptFile = now

@@ -101,7 +101,7 @@ func (k *kernel) putNodes(v view) {
 	}
 	k.nodes = nodes
 	if err := k.maps.PutNodeAddresses(nodes); err != nil {
-		k.nodes, k.problems[""] = nil, "some node addresses count as world: "+err.Error()
+		k.nodes, k.problems[""] = nil, "some node addresses are treated as world: "+err.Error()
 	}
 }
 
@@ -112,7 +112,7 @@ func (k *kernel) requestFrontends() {
 }
 
 func (k *kernel) leaveOpen(p wanted, err error) {
-	err = fmt.Errorf("the policies of %s are not in force: %w", p, err)
+	err = fmt.Errorf("the policies of %s are not enforced: %w", p, err)
 	k.unjudged[p.ID()], k.problems[p.ID()] = err, err.Error()
 }
 
@@ -130,7 +130,7 @@ func (k *kernel) putSets(v view, sets map[policy.ID]*policy.Set) (failed map[pol
 	k.told.Store(true)
 	maps.DeleteFunc(sets, func(id policy.ID, _ *policy.Set) bool { return failed[id] != nil })
 	if err := k.putPeers(v, sets); err != nil {
-		k.problems[""] = "policies name more peers than there is room for: " + err.Error()
+		k.problems[""] = "policies select more peers than the BPF maps can hold: " + err.Error()
 		for id := range sets {
 			if k.sets[id] == nil {
 				failed[id] = err
@@ -230,7 +230,7 @@ func (k *kernel) subject(p wanted, failed map[policy.ID]error) datapath.Subject 
 		k.leaveOpen(p, failed[set.ID]) // Closed, it would never hear of fewer rules.
 	} else if set != nil && failed[set.ID] != nil {
 		s.Set = policy.ClosedSet
-		k.problems[p.ID()] = fmt.Sprintf("pod %s is cut off until there are fewer rules: %v", p.ID(), failed[set.ID])
+		k.problems[p.ID()] = fmt.Sprintf("pod %s is cut off until it has fewer rules: %v", p.ID(), failed[set.ID])
 	} else if set != nil {
 		s.Set, s.Proxied = set.ID, s.Proxied || set.NeedsProxy()
 	}
@@ -285,7 +285,7 @@ func (k *kernel) tidy(v view) time.Time {
 		k.peersUntidy, err = false, errors.Join(err, k.putAll(v, nil))
 	}
 	if err != nil {
-		k.cfg.Log.Warn("what policies no longer need stays in the kernel", "error", err)
+		k.cfg.Log.Warn("failed to remove unused policy state from the kernel", "error", err)
 	}
 	k.tidied = time.Time{}
 	return k.tidy(v)

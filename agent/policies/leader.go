@@ -53,7 +53,7 @@ func (p *Policies) export(ctx context.Context) {
 		v := p.cfg.view()
 		_, changed = t.Documents.AllWatch(v.read)
 		if err := commit(ctx, p.cfg.Store, nil, exportOps(v, prefix, stored)); err != nil {
-			p.cfg.Log.Debug("namespaces and shared policies are not published yet", "error", err)
+			p.cfg.Log.Debug("failed to publish namespaces and shared policies; will retry", "error", err)
 			again = time.After(time.Second)
 		}
 	}
@@ -87,7 +87,7 @@ func (p *Policies) tellConditions(ctx context.Context) {
 		p.addShares(ctx, now, all)
 		for _, one := range all {
 			if err := p.cfg.Kubernetes.Tell(ctx, one.Ref, conditionsOf(one)); err != nil {
-				p.cfg.Log.Debug("a policy's status is not written yet", "policy", one.Ref, "error", err)
+				p.cfg.Log.Debug("failed to write a policy's status; will retry", "policy", one.Ref, "error", err)
 			}
 		}
 		select {
@@ -101,7 +101,7 @@ func (p *Policies) tellConditions(ctx context.Context) {
 }
 
 func conditionsOf(p api.Policy) []k8s.Condition {
-	valid := k8s.Condition{Type: "Valid", True: true, Reason: "Accepted", Message: cmp.Or(p.Warning, "all of it is honoured"), Warn: p.Warning != ""}
+	valid := k8s.Condition{Type: "Valid", True: true, Reason: "Accepted", Message: cmp.Or(p.Warning, "the policy is fully supported"), Warn: p.Warning != ""}
 	if p.Refused != "" {
 		valid = k8s.Condition{Type: "Valid", Reason: "Refused", Message: p.Refused, Warn: true}
 	}
@@ -109,7 +109,7 @@ func conditionsOf(p api.Policy) []k8s.Condition {
 	for _, s := range p.Shared {
 		all = append(all, k8s.Condition{
 			Type: k8s.SharedCondition + s.Cluster, True: s.State == api.ShareInForce, Reason: s.State,
-			Message: "in " + s.Cluster + ": " + cmp.Or(s.Why, "all nodes have it"), Warn: s.State == api.ShareNotAccepted || s.State == api.ShareFailed,
+			Message: "in " + s.Cluster + ": " + cmp.Or(s.Why, "enforced on all nodes"), Warn: s.State == api.ShareNotAccepted || s.State == api.ShareFailed,
 		})
 	}
 	return all

@@ -105,7 +105,7 @@ func shareOf(ours *api.Policy, ask func() (answer, error)) (state, why string) {
 	case i < 0:
 		return api.SharePending, "it has not arrived yet"
 	case there.Policies[i].Offered:
-		return api.ShareNotAccepted, "that cluster has to agree: clustermesh policy accept " + ours.Cluster
+		return api.ShareNotAccepted, "that cluster must accept it: clustermesh policy accept " + ours.Cluster
 	case there.Policies[i].Refused != "":
 		return api.ShareFailed, there.Policies[i].Refused
 	case len(there.Problems) > 0:

@@ -149,7 +149,7 @@ func (p *Policies) Admit(ctx context.Context, ep identity.Endpoint) error {
 			return nil // The agent has the rights of a release without policies, which status says.
 		}
 		if err != nil {
-			return api.Unavailable("pod %s waits for its network policies: %w", ep.ID(), err)
+			return api.Unavailable("pod %s is waiting for its network policies: %w", ep.ID(), err)
 		}
 	}
 	now, err := p.current(ctx)
@@ -182,7 +182,7 @@ func (p *Policies) current(ctx context.Context) (*inForce, error) {
 	case <-done:
 		return p.now.Load(), nil
 	case <-ctx.Done():
-		return nil, api.Unavailable("the agent has not read the network policies yet; clustermesh status says who is away")
+		return nil, api.Unavailable("the agent has not read the network policies yet; see clustermesh status for the cause")
 	}
 }
 

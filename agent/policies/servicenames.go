@@ -64,7 +64,7 @@ func (v view) directTargets(name lb.Name, host string, q api.PolicyQuestion) (al
 	s, _ := get(v, v.Services, lb.Service{Cluster: v.cluster, Name: name})
 	i := slices.IndexFunc(s.Ports, func(p lb.ServicePort) bool { return p.Port == q.Port && string(p.Protocol) == q.Protocol })
 	if i < 0 && !s.Headless && host == "" {
-		return nil, api.Missing("there is no service %.300q with port %d/%s; clustermesh service list shows those there are", name.String(), q.Port, q.Protocol)
+		return nil, api.Missing("service %.300q with port %d/%s not found; see clustermesh service list", name.String(), q.Port, q.Protocol)
 	}
 	clusters := append(v.sharing(name), v.cluster)
 	address, _ := dashedAddress(host)

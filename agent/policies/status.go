@@ -67,7 +67,7 @@ func (p *Policies) status(ctx context.Context) (api.PolicyStatus, error) {
 	}
 	s, err := p.statusOf(ctx, now)
 	if behind {
-		s.Waiting = append(s.Waiting, "the latest change has not come yet")
+		s.Waiting = append(s.Waiting, "the latest change has not arrived yet")
 	}
 	p.addShares(ctx, now, s.Policies)
 	for _, one := range s.Policies {
@@ -119,9 +119,9 @@ func (p *Policies) statusOf(ctx context.Context, now *inForce) (api.PolicyStatus
 				s.Problems = append(s.Problems, "node "+n.Name+": "+problem)
 			}
 		case ok:
-			s.Waiting = append(s.Waiting, "node "+n.Name+" has other policies")
+			s.Waiting = append(s.Waiting, "node "+n.Name+" has different policies")
 		default:
-			s.Waiting = append(s.Waiting, "node "+n.Name+" has none: its agent is starting, or of a release without policies")
+			s.Waiting = append(s.Waiting, "node "+n.Name+" has no policies: its agent is starting, or its release does not support them")
 		}
 	}
 	return s, err

@@ -23,7 +23,7 @@ func (p *Policies) try(ctx context.Context, documents []policy.Document) ([]api.
 	tried := map[policy.Ref]policy.Document{}
 	for _, d := range documents {
 		if d.IsPolicy() && newEntry(d, true).ofNodes {
-			return nil, api.Invalid(`%s is about nodes, whose connections are not recorded; apply it with causeway.io/audit: "true", and see clustermesh policy drops`, d.Ref)
+			return nil, api.Invalid(`%s selects nodes, whose connections are not recorded; apply it with causeway.io/audit: "true", and see clustermesh policy drops`, d.Ref)
 		}
 		d.Audit = "" // What it would do is what is asked.
 		tried[d.Ref] = d

@@ -14,10 +14,10 @@ import (
 func warnings(p *policy.Policy, cluster, plain string) (all []string) {
 	all = slices.Clone(p.Warnings)
 	if plain != "" && authenticates(p) {
-		all = append(all, "it requires authentication, and packets of some nodes, such as "+plain+", are not encrypted: those are dropped")
+		all = append(all, "it requires authentication, but packets of some nodes, such as "+plain+", are not encrypted and will be dropped")
 	}
 	if key := passingElsewhere(p, cluster); key != "" {
-		all = append(all, "it selects pods of other clusters by "+key+", which a cluster tells only while one of its own policies names that label: select by another")
+		all = append(all, "it selects pods of other clusters by "+key+", which a cluster publishes only while one of its own policies uses that label: select by another label")
 	}
 	return all
 }

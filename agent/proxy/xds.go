@@ -146,7 +146,7 @@ func ListenXDS(address string) (net.Listener, error) {
 	}
 	l, err := net.Listen("tcp", address)
 	if err != nil {
-		return nil, fmt.Errorf("xds.listen: %w: give it another port, or stop who listens there", err)
+		return nil, fmt.Errorf("xds.listen: %w: choose another port, or stop the process that uses it", err)
 	}
 	return l, nil
 }
@@ -159,5 +159,5 @@ func xdsMay(state tls.ConnectionState) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("the certificate is not one of %s: make one with \"clustermesh certs issue\"", pki.UserXDS)
+	return fmt.Errorf("the certificate is not for user %s: create one with \"clustermesh certs issue\"", pki.UserXDS)
 }

@@ -35,7 +35,7 @@ func TestAFileIsAppliedInFullOrNotAtAll(t *testing.T) {
 	store := kvstore.NewMemory()
 	s := newServices(t, store)
 	const ip = ", clusterIP: 192.0.2.7"
-	if _, err := s.Apply(t.Context(), file(named("a", ip), named("b", ip))); err == nil || !strings.Contains(err.Error(), "is service default/a's") {
+	if _, err := s.Apply(t.Context(), file(named("a", ip), named("b", ip))); err == nil || !strings.Contains(err.Error(), "is used by service default/a") {
 		t.Errorf("two services of a file have one address: %v", err)
 	}
 	if n := stored(t, store); n != 0 {
@@ -217,10 +217,10 @@ func TestAServiceThatAsksForAFamilyInVain(t *testing.T) {
 		extra, want string
 	}{
 		{single, ", ipFamilyPolicy: RequireDualStack", "service default/shop: ipFamilyPolicy RequireDualStack: the cluster has only IPv4"},
-		{single, ", ipFamilies: [IPv6]", "IPv6 is asked for"},
-		{single, ", clusterIP: 'fd00:1::9'", "IPv6 is asked for"},
-		{single, ", clusterIPs: [192.0.2.8, 'fd00:1::9']", "IPv6 is asked for"},
-		{both, ", clusterIPs: [192.0.2.8, 'fd00:1::7']", "clusterIP fd00:1::7 is service default/other's"},
+		{single, ", ipFamilies: [IPv6]", "IPv6 was requested"},
+		{single, ", clusterIP: 'fd00:1::9'", "IPv6 was requested"},
+		{single, ", clusterIPs: [192.0.2.8, 'fd00:1::9']", "IPv6 was requested"},
+		{both, ", clusterIPs: [192.0.2.8, 'fd00:1::7']", "clusterIP fd00:1::7 is used by service default/other"},
 	} {
 		_, err := test.s.Apply(t.Context(), manifest(test.extra))
 		if err == nil || !strings.Contains(err.Error(), test.want) || api.StatusOf(err) >= http.StatusInternalServerError {

@@ -78,7 +78,7 @@ func (s *Declarer) applyAll(ctx context.Context, manifests []byte) ([]api.Servic
 			return nil, err
 		}
 	}
-	return nil, api.Conflict("others kept changing these services or their addresses at the same time: %w", err)
+	return nil, api.Conflict("too many concurrent changes to these services or their addresses: %w", err)
 }
 
 // tryApply writes the services together with the reservations of their addresses, if none has changed meanwhile.
@@ -91,7 +91,7 @@ func (s *Declarer) tryApply(ctx context.Context, wanted []k8s.Declaration) ([]ap
 	}
 	switch {
 	case len(p.ops) > maxApplyOps:
-		return nil, api.Invalid("%d services need %d writes, at most %d are done at once; apply them in several files", len(wanted), len(p.ops), maxApplyOps)
+		return nil, api.Invalid("%d services need %d writes, but a transaction is limited to %d; split them into several files", len(wanted), len(p.ops), maxApplyOps)
 	case len(p.ops) == 0:
 		return p.results, nil
 	}
@@ -110,7 +110,7 @@ func (s *Declarer) Delete(ctx context.Context, name lb.Name) error {
 			return err
 		}
 	}
-	return api.Conflict("service %s: others kept changing it at the same time: %w", name, err)
+	return api.Conflict("service %s: too many concurrent changes: %w", name, err)
 }
 
 func (s *Declarer) tryDelete(ctx context.Context, name lb.Name) error {

@@ -89,7 +89,7 @@ func TestRemoteServicesMayNotHavePodsAddresses(t *testing.T) {
 	tabletest.Until(t, tables, tables.Frontends, "the good one is there alone", func(txn statedb.ReadTxn) bool {
 		return tabletest.Keys(txn, tables.Frontends) == "100.64.128.9:80/TCP"
 	})
-	if list := refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "pod range 10.1.0.0/16 of cluster east") {
+	if list := refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "pod CIDR 10.1.0.0/16 of cluster east") {
 		t.Errorf("refusals are %+v", list)
 	}
 
@@ -146,7 +146,7 @@ func TestApplyAllocatesHonoursAndKeepsAddresses(t *testing.T) {
 	}
 
 	stranger := strings.Replace(string(manifest(", clusterIP: 192.0.2.7")), "name: shop", "name: other", 1)
-	if _, err := s.Apply(t.Context(), []byte(stranger)); err == nil || !strings.Contains(err.Error(), "is service default/shop's") {
+	if _, err := s.Apply(t.Context(), []byte(stranger)); err == nil || !strings.Contains(err.Error(), "is used by service default/shop") {
 		t.Errorf("another service's address was given away: %v", err)
 	}
 	if err := s.Delete(context.Background(), lb.Name{Namespace: "default", Name: "shop"}); err != nil {

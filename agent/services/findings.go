@@ -71,7 +71,7 @@ func (f *Findings) look(read statedb.ReadTxn, name lb.Name, now time.Time) {
 	resolved := lb.Resolve(view, nil) // what is wrong on some nodes alone is in their status
 	for i, r := range resolved.Refused {
 		if real := f.Tables.RealAddress(read, r.Cluster, r.Address); real.IsValid() {
-			resolved.Refused[i].Reason += fmt.Sprintf(" (%s is the local name of %s's %s)", r.Address, r.Cluster, real)
+			resolved.Refused[i].Reason += fmt.Sprintf(" (%s is the alias of %s's %s)", r.Address, r.Cluster, real)
 		}
 	}
 	var problems []string
@@ -117,7 +117,7 @@ func (f *Findings) over(name lb.Name, old *finding, declared bool) {
 		delete(f.standing, name)
 	}
 	if old.told && old.reason == k8s.ReasonNoHealthyBackend && declared {
-		f.Tell(name, k8s.EventNormal, k8s.ReasonHealthyBackend, "there is a healthy backend again; there was none from "+moment(old.since))
+		f.Tell(name, k8s.EventNormal, k8s.ReasonHealthyBackend, "a healthy backend is available again; there had been none since "+moment(old.since))
 	}
 }
 

@@ -83,7 +83,7 @@ func TestAuthorsAreToldWhatIsWrongAcrossClusters(t *testing.T) {
 		want("another leads", "shop Warning NoHealthyBackend: cluster east has no healthy backend")
 		tabletest.Put(t, tables, tables.Services, tabletest.Shop("west", 2, "100.64.64.9", func(s *lb.Service) { s.Ports[0].Port = 81 }))
 		time.Sleep(FindingGrace)
-		want("the ports differ", none, conflict+"the port without a name is 80/TCP in cluster east and 81/TCP in cluster west")
+		want("the ports differ", none, conflict+"the unnamed port is 80/TCP in cluster east and 81/TCP in cluster west")
 		tabletest.Remove(t, tables, tables.Services, "east/default/shop")
 		tabletest.Remove(t, tables, tables.Services, "west/default/shop")
 		time.Sleep(time.Minute)

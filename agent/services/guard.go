@@ -19,22 +19,22 @@ var sharedRange = netip.MustParsePrefix("100.64.0.0/10")
 func Guard(self string, tables *table.Tables, claims *clustermesh.Claims, storeAt func(netip.Addr) (cluster string, ok bool)) lb.Guard {
 	return func(cluster string, ip netip.Addr) string {
 		if owner, prefix, ok := claims.PodRange(ip); ok {
-			return fmt.Sprintf("it lies in the pod range %s of cluster %s", prefix, owner)
+			return fmt.Sprintf("it is inside the pod CIDR %s of cluster %s", prefix, owner)
 		}
 		if node, ok := tables.NodeAt(tables.DB.ReadTxn(), ip); ok {
 			return "it is the address of node " + node.String()
 		}
 		if owner, ok := storeAt(ip); ok {
-			return "it is the address of cluster " + owner + "'s store"
+			return "it is the address of cluster " + owner + "'s etcd"
 		}
 		if cluster == self {
 			return "" // whoever may declare services here may choose
 		}
 		if other, prefix, ok := claims.Foreign(cluster, ip); ok {
-			return fmt.Sprintf("it lies in the range %s of cluster %s", prefix, other)
+			return fmt.Sprintf("it is inside the CIDR %s of cluster %s", prefix, other)
 		}
 		if !claims.Own(cluster, ip) && !ip.IsPrivate() && !sharedRange.Contains(ip) {
-			return fmt.Sprintf("it is a public address outside of cluster %s's service range", cluster)
+			return fmt.Sprintf("it is a public address outside cluster %s's service CIDR", cluster)
 		}
 		return ""
 	}

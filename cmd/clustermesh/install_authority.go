@@ -22,7 +22,7 @@ func (k *kubeFlags) agent() (*api.Client, error) {
 // checkAlone refuses a new authority while other clusters are connected, whose certificates would end with the old one.
 func (i *installFlags) checkAlone(ctx context.Context) error {
 	if i.dry {
-		return usageError("--new-authority cannot be tried with --dry-run")
+		return usageError("--new-authority cannot be combined with --dry-run")
 	}
 	c, err := i.kube.agent()
 	if err != nil {
@@ -31,14 +31,14 @@ func (i *installFlags) checkAlone(ctx context.Context) error {
 	defer c.Close()
 	peers, err := c.Peers(ctx)
 	if err != nil {
-		return fmt.Errorf("asking which clusters are connected: %w", err)
+		return fmt.Errorf("list the connected clusters: %w", err)
 	}
 	var steps []string
 	for _, p := range peers {
 		steps = append(steps, fmt.Sprintf("clustermesh disconnect %s --context %s", printable(p.Name), typed(i.kube.context)))
 	}
 	if len(steps) > 0 {
-		return errors.New("other clusters are connected with certificates of the old authority. Disconnect them first, and connect them anew afterwards:\n  " + strings.Join(steps, "\n  "))
+		return errors.New("other clusters are connected with certificates from the old CA. Disconnect them first, and reconnect them afterwards:\n" + strings.Join(steps, "\n  "))
 	}
 	return nil
 }
@@ -56,7 +56,7 @@ func (i *installFlags) replaceAuthority(ctx context.Context, c *install.Cluster,
 	defer agent.Close()
 	entry := api.BackupEntry{Key: peering.AuthorityKey, Value: peering.EncodeAuthority(a)}
 	if _, err := agent.Restore(ctx, &api.Backup{Version: api.BackupVersion, Cluster: o.ClusterName, Entries: []api.BackupEntry{entry}}, true); err != nil {
-		return fmt.Errorf("giving the store the new authority: %w", err)
+		return fmt.Errorf("write the new CA to etcd: %w", err)
 	}
 	return c.ReplaceAuthority(ctx, o, a, report)
 }

@@ -205,16 +205,16 @@ func (c *Cluster) explain(e entry, err error) error {
 		var owners []string
 		for _, cause := range status.Status().Details.Causes {
 			if cause.Type == metav1.CauseTypeFieldManagerConflict {
-				owners = append(owners, strings.TrimPrefix(cause.Message, "conflict with ")+" has "+cause.Field)
+				owners = append(owners, strings.TrimPrefix(cause.Message, "conflict with ")+" manages "+cause.Field)
 			}
 		}
 		if len(owners) > 0 {
-			return fmt.Errorf("%s: others have set fields that an installation sets: %s; have them give up the fields, or take them over with --force-conflicts", e, strings.Join(owners, ", "))
+			return fmt.Errorf("%s: other field managers own fields that the installation sets: %s; release those fields, or take them over with --force-conflicts", e, strings.Join(owners, ", "))
 		}
 	case apierrors.IsForbidden(err):
-		return fmt.Errorf("%s: %w: it takes a user who may, such as one with the ClusterRole cluster-admin", e, err)
+		return fmt.Errorf("%s: %w: this requires more permissions, such as the ClusterRole cluster-admin", e, err)
 	case apierrors.IsInvalid(err):
-		return fmt.Errorf("%s: the API server refuses it: %w", e, err)
+		return fmt.Errorf("%s: rejected by the API server: %w", e, err)
 	}
 	return fmt.Errorf("%s at %s: %w", e, c.host, err)
 }

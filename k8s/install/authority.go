@@ -31,7 +31,7 @@ func (c *Cluster) ensureAuthority(ctx context.Context, o Options, dry bool, repo
 		return fmt.Errorf("%s: %w", name, err)
 	default:
 		if _, err := pki.ParseAuthority(has.Data[authorityCert], has.Data[authorityKey]); err != nil {
-			return fmt.Errorf("%s: its %s and %s are no authority: %w: bring them back, or delete the Secret for a new authority, with which all peers have to be connected anew",
+			return fmt.Errorf("%s: its %s and %s are not a valid CA: %w: restore them, or delete the Secret to create a new CA, after which all peers must be reconnected",
 				name, authorityCert, authorityKey, err)
 		}
 		report(Step{Object: name, Did: Unchanged})
@@ -71,7 +71,7 @@ func (c *Cluster) ReplaceAuthority(ctx context.Context, o Options, a *pki.Author
 	report(Step{Object: "Secret " + o.Namespace + "/" + AuthorityName, Did: Configured})
 	members, err := listObjects[corev1.Pod](ctx, c, o.Namespace, metav1.ListOptions{LabelSelector: labelComponent + "=" + storeComponent})
 	if err != nil {
-		return fmt.Errorf("the store's pods: %w", err)
+		return fmt.Errorf("the etcd pods: %w", err)
 	}
 	for i := range members {
 		e, err := asEntry(&members[i])

@@ -28,7 +28,7 @@ func (c *Cluster) CheckCluster(ctx context.Context, o Options) error {
 		return fmt.Errorf("the API server %s: %w", c.host, err)
 	}
 	if v, err := version.ParseGeneric(server); err != nil || v.LessThan(version.MustParseGeneric(minimumVersion)) {
-		return fmt.Errorf("the API server %s has version %s: at least %s is needed", c.host, server, minimumVersion)
+		return fmt.Errorf("the API server %s has version %s: at least %s is required", c.host, server, minimumVersion)
 	}
 	return errors.Join(c.checkPermissions(ctx, o), c.checkNetwork(ctx, o), c.checkAddresses(ctx, o), c.checkPorts(ctx, o), c.checkStore(ctx, o))
 }
@@ -59,14 +59,14 @@ func (c *Cluster) checkPermissions(ctx context.Context, o Options) error {
 		review.Object["spec"] = map[string]any{"resourceAttributes": map[string]any{"verb": r.verb, "group": r.group, "resource": r.resource, "namespace": r.namespace}}
 		answer, err := c.of(review).Create(ctx, review.Unstructured, metav1.CreateOptions{})
 		if err != nil {
-			return fmt.Errorf("the API server %s does not say what we may do: %w", c.host, err)
+			return fmt.Errorf("the API server %s: check RBAC permissions: %w", c.host, err)
 		}
 		if allowed, _, err := unstructured.NestedBool(answer.Object, "status", "allowed"); err != nil || !allowed {
 			missing = append(missing, r.verb+" "+r.resource)
 		}
 	}
 	if len(missing) > 0 {
-		return fmt.Errorf("we may not %s at %s: it takes a user who may, such as one with the ClusterRole cluster-admin", strings.Join(missing, ", "), c.host)
+		return fmt.Errorf("you are not allowed to %s at %s: this requires more permissions, such as the ClusterRole cluster-admin", strings.Join(missing, ", "), c.host)
 	}
 	return nil
 }
@@ -87,12 +87,12 @@ func (c *Cluster) checkAddresses(ctx context.Context, o Options) error {
 	const some = 500 // say enough of what the plugin does
 	pods, err := listObjects[corev1.Pod](ctx, c, metav1.NamespaceAll, metav1.ListOptions{FieldSelector: "status.phase=Running", Limit: some})
 	if err != nil {
-		return fmt.Errorf("the API server %s: list Pods, to see which addresses they have: %w", c.host, err)
+		return fmt.Errorf("the API server %s: list Pods to check their addresses: %w", c.host, err)
 	}
 	for _, p := range pods {
 		if !p.Spec.HostNetwork && p.Status.PodIP != "" && !within(p.Status.PodIP, ranges[p.Spec.NodeName]) {
-			return fmt.Errorf("pod %s/%s has the address %s, which is not in the pod ranges of its node %s (%s): the cluster's CNI plugin gives addresses by rules of its own, "+
-				"and Causeway finds pods by their nodes' ranges; have it take these, as Calico does with \"ipam\": {\"type\": \"host-local\", \"subnet\": \"usePodCidr\"}",
+			return fmt.Errorf("pod %s/%s has the address %s, which is outside the pod CIDRs of its node %s (%s): the cluster's CNI plugin uses its own IPAM, "+
+				"but Causeway routes by node CIDR; configure the plugin to use those, for Calico with \"ipam\": {\"type\": \"host-local\", \"subnet\": \"usePodCidr\"}",
 				p.Namespace, p.Name, p.Status.PodIP, p.Spec.NodeName, strings.Join(ranges[p.Spec.NodeName], ", "))
 		}
 	}
@@ -138,9 +138,9 @@ func (c *Cluster) checkStorage(ctx context.Context, o Options) error {
 		names = append(names, class.GetName())
 	}
 	if o.StorageClass != "" {
-		return fmt.Errorf("there is no StorageClass %s for the store's volumes: pass --etcd-storage-class with one of %s", o.StorageClass, orNone(names))
+		return fmt.Errorf("there is no StorageClass %s for the etcd volumes: pass --etcd-storage-class with one of %s", o.StorageClass, orNone(names))
 	}
-	return fmt.Errorf("no StorageClass is the default for the store's volumes: pass --etcd-storage-class with one of %s", orNone(names))
+	return fmt.Errorf("there is no default StorageClass for the etcd volumes: pass --etcd-storage-class with one of %s", orNone(names))
 }
 
 // checkNodes refuses more members than there are nodes, each of which takes one.
@@ -150,14 +150,14 @@ func (c *Cluster) checkNodes(ctx context.Context, o Options) error {
 		return fmt.Errorf("the API server %s: list Nodes: %w", c.host, err)
 	}
 	if n := len(nodes); n < o.Members {
-		return fmt.Errorf("the cluster has %d nodes, and the store's %d members need one each: pass --etcd-members 1", n, o.Members)
+		return fmt.Errorf("the cluster has %d nodes, but the %d etcd members need one each: pass --etcd-members 1", n, o.Members)
 	}
 	return checkStoreNodes(nodes, o)
 }
 
 func orNone(names []string) string {
 	if len(names) == 0 {
-		return "(there is none; --etcd-nodes has the data on nodes' own disks)"
+		return "(there is none; --etcd-nodes stores the data on the nodes' disks)"
 	}
 	return strings.Join(names, ", ")
 }

@@ -56,7 +56,7 @@ func (c *Cluster) Detect(ctx context.Context, o *Options) error {
 }
 
 // errLoopback says that a kubeconfig's address means another machine on each.
-var errLoopback = errors.New("is this machine's own loopback: pass --api-server host:port, as nodes reach it")
+var errLoopback = errors.New("is a loopback address: pass --api-server host:port, as nodes reach it")
 
 // advertised returns the address that an API server says it has, where the kubeconfig has none for others: its endpoint of the Service "kubernetes". Of several the first is taken only if
 // it is alone, since agents have to reach the API server when one of its machines is gone; otherwise the error is why.
@@ -121,7 +121,7 @@ func apiServer(host string) (string, error) {
 		return "", fmt.Errorf("the API server's URL %q has no host: pass --api-server host:port, as nodes reach it", host)
 	}
 	if strings.Trim(u.Path, "/") != "" {
-		return "", fmt.Errorf("the kubeconfig's API server is at %s, behind a proxy that knows it by its path, which agents do not: pass --api-server host:port, as nodes reach the API server itself", host)
+		return "", fmt.Errorf("the kubeconfig's API server is at %s, behind a path-based proxy that agents cannot use: pass --api-server host:port, as nodes reach the API server directly", host)
 	}
 	name, port := u.Hostname(), u.Port()
 	if port == "" {
@@ -131,7 +131,7 @@ func apiServer(host string) (string, error) {
 		return "", fmt.Errorf("the kubeconfig's API server is at %s, which %w", host, errLoopback)
 	}
 	if slices.Contains([]string{"", "0.0.0.0"}, name) {
-		return "", fmt.Errorf("the kubeconfig's API server %s is no address to connect to: pass --api-server host:port", host)
+		return "", fmt.Errorf("the kubeconfig's API server %s is not a usable address: pass --api-server host:port", host)
 	}
 	if strings.Contains(name, ":") {
 		name = "[" + name + "]"

@@ -105,7 +105,7 @@ func TestOnARealAPIServer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := nobody.CheckCluster(ctx, o); err == nil || !strings.Contains(err.Error(), "we may not") || !strings.Contains(err.Error(), "patch daemonsets") {
+		if err := nobody.CheckCluster(ctx, o); err == nil || !strings.Contains(err.Error(), "you are not allowed to") || !strings.Contains(err.Error(), "patch daemonsets") {
 			t.Errorf("a user who may nothing: %v", err)
 		}
 	})
@@ -151,7 +151,7 @@ func TestOnARealAPIServer(t *testing.T) {
 			}
 		}
 		check("10.1.9.7", "")
-		check("192.168.3.7", "pod default/web has the address 192.168.3.7, which is not in the pod ranges of its node own-addresses (10.1.9.0/24)")
+		check("192.168.3.7", "pod default/web has the address 192.168.3.7, which is outside the pod CIDRs of its node own-addresses (10.1.9.0/24)")
 		now := metav1.DeleteOptions{GracePeriodSeconds: new(int64)}
 		if err := errors.Join(pods.Delete(ctx, "web", now), c.CoreV1().Nodes().Delete(ctx, node.Name, now)); err != nil {
 			t.Fatal(err)
@@ -341,7 +341,7 @@ func TestOptionsSayWhatIsWrong(t *testing.T) {
 		"--mode":             func(o *Options) { o.Mode = "other" },
 		"--encryption":       func(o *Options) { o.Encryption = "some" },
 		"write 192.0.2.0/24": func(o *Options) { o.Masquerade.Exclude = []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")} },
-		"the other CNI plugin translates": func(o *Options) {
+		"the primary CNI plugin masquerades": func(o *Options) {
 			o.Mode, o.Encryption, o.Masquerade.Enabled = ModeChained, "off", new(true)
 		},
 		"--masquerade=false": func(o *Options) {

@@ -28,9 +28,9 @@ func FollowConfig(ctx context.Context, confDir string, log *slog.Logger) {
 		switch {
 		case err != nil && err.Error() != said:
 			said = err.Error()
-			log.Warn("the network configuration does not follow the other CNI plugin's for now", "error", err)
+			log.Warn("failed to update the CNI configuration from the primary plugin's; will retry", "error", err)
 		case changed:
-			log.Info("the network configuration follows a change of the other CNI plugin's")
+			log.Info("updated the CNI configuration after the primary plugin's changed")
 		}
 		select {
 		case <-time.After(followPause):
@@ -69,7 +69,7 @@ func (f NodeFiles) config() ([]byte, error) {
 		return nil, err
 	}
 	if len(others) == 0 {
-		return nil, fmt.Errorf("prepare node: there is no network configuration in %s to be chained behind: wait for the other CNI plugin's, name its directory with --cni-conf-dir, or install with --mode %s", f.ConfDir, ModeCNI)
+		return nil, fmt.Errorf("prepare node: there is no CNI configuration in %s to chain to: wait for the primary CNI plugin, specify its directory with --cni-conf-dir, or install with --mode %s", f.ConfDir, ModeCNI)
 	}
 	own, err := readNetConfig(filepath.Join(f.ConfDir, configName))
 	if err != nil {
@@ -157,7 +157,7 @@ func readNetConfig(name string) (*netConfig, error) {
 	}
 	c := &netConfig{name: name, text: text}
 	if err := json.Unmarshal(text, &c.fields); err != nil {
-		return nil, fmt.Errorf("%s is no network configuration: %w", name, err)
+		return nil, fmt.Errorf("%s is not a CNI configuration: %w", name, err)
 	}
 	isList := false
 	if c.plugins, isList = c.fields["plugins"].([]any); !isList {

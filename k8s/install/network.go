@@ -26,7 +26,7 @@ func (c *Cluster) checkNetwork(ctx context.Context, o Options) error {
 	}
 	all, err := listObjects[appsv1.DaemonSet](ctx, c, metav1.NamespaceAll, metav1.ListOptions{})
 	if err != nil {
-		return fmt.Errorf("the API server %s: list DaemonSets, to see whether there is another CNI plugin: %w", c.host, err)
+		return fmt.Errorf("the API server %s: list DaemonSets to detect another CNI plugin: %w", c.host, err)
 	}
 	ours := false
 	for _, d := range all {
@@ -35,7 +35,7 @@ func (c *Cluster) checkNetwork(ctx context.Context, o Options) error {
 			continue
 		}
 		if name, ok := networks[d.Name]; ok {
-			return anotherNetwork(fmt.Sprintf("pods of this cluster have their network from %s (DaemonSet %s/%s)", name, d.Namespace, d.Name))
+			return anotherNetwork(fmt.Sprintf("this cluster already uses %s (DaemonSet %s/%s)", name, d.Namespace, d.Name))
 		}
 	}
 	if _, err := c.Installed(ctx, o.Namespace); ours || err == nil {
@@ -47,7 +47,7 @@ func (c *Cluster) checkNetwork(ctx context.Context, o Options) error {
 }
 
 func anotherNetwork(how string) error {
-	return fmt.Errorf("%s, and Causeway cannot be another one: pass --mode %s, with which pods keep theirs", how, ModeChained)
+	return fmt.Errorf("%s, and Causeway cannot be a second CNI plugin: pass --mode %s to keep the existing pod network", how, ModeChained)
 }
 
 // checkUnused refuses a cluster in which anybody but a former installation has
@@ -62,11 +62,11 @@ func (c *Cluster) checkUnused(ctx context.Context) error {
 	const some = 500 // are enough to find one
 	pods, err := listObjects[corev1.Pod](ctx, c, metav1.NamespaceAll, metav1.ListOptions{FieldSelector: "status.phase=Running", Limit: some})
 	if err != nil {
-		return fmt.Errorf("the API server %s: list Pods, to see whether they have a network: %w", c.host, err)
+		return fmt.Errorf("the API server %s: list Pods to detect another CNI plugin: %w", c.host, err)
 	}
 	for _, p := range pods {
 		if !p.Spec.HostNetwork && p.Status.PodIP != "" && former.Before(p.CreationTimestamp.Time) {
-			return anotherNetwork(fmt.Sprintf("pods of this cluster have a network already, such as %s/%s with the address %s", p.Namespace, p.Name, p.Status.PodIP))
+			return anotherNetwork(fmt.Sprintf("this cluster already has a pod network (%s/%s has the address %s)", p.Namespace, p.Name, p.Status.PodIP))
 		}
 	}
 	if !former.IsZero() {
@@ -79,7 +79,7 @@ func (c *Cluster) checkUnused(ctx context.Context) error {
 	for _, n := range nodes {
 		for _, condition := range n.Status.Conditions {
 			if condition.Type == corev1.NodeReady && condition.Status == corev1.ConditionTrue {
-				return anotherNetwork(fmt.Sprintf("node %s is ready, which it is only with a CNI plugin's network configuration", n.Name))
+				return anotherNetwork(fmt.Sprintf("node %s is ready, so it already has a CNI configuration", n.Name))
 			}
 		}
 	}
@@ -102,7 +102,7 @@ func (c *Cluster) purgedAt(ctx context.Context) (at time.Time, err error) {
 	}
 	if text := system.Annotations[annotationPurged]; text != "" {
 		if at, err = time.Parse(time.RFC3339, text); err != nil {
-			return at, fmt.Errorf("the annotation %s of the Namespace %s is no time: remove it: %w", annotationPurged, metav1.NamespaceSystem, err)
+			return at, fmt.Errorf("the annotation %s of the Namespace %s is not a timestamp: remove it: %w", annotationPurged, metav1.NamespaceSystem, err)
 		}
 	}
 	return at, nil

@@ -61,7 +61,7 @@ func PrepareNode(f NodeFiles, now time.Time) error {
 	name := filepath.Join(f.ConfDir, configName)
 	if has, err := os.ReadFile(name); err != nil || !bytes.Equal(has, config) { // whoever watches the directory has work with each change
 		if err := place(name, bytes.NewReader(config), 0o644); err != nil {
-			return fmt.Errorf("prepare node: the network configuration: %w", err)
+			return fmt.Errorf("prepare node: the CNI configuration: %w", err)
 		}
 	}
 	return remove(filepath.Join(f.ConfDir, lastConfigName))
@@ -118,7 +118,7 @@ func readAuthority(dir string) (*pki.Authority, error) {
 	for i, name := range []string{authorityCert, authorityKey} {
 		content, err := os.ReadFile(filepath.Join(dir, name))
 		if err != nil {
-			return nil, fmt.Errorf("prepare node: the cluster's authority: %w: the Secret %s must have %s and %s", err, AuthorityName, authorityCert, authorityKey)
+			return nil, fmt.Errorf("prepare node: the cluster's CA: %w: the Secret %s must have %s and %s", err, AuthorityName, authorityCert, authorityKey)
 		}
 		read[i] = content
 	}

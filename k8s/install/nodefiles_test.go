@@ -92,7 +92,7 @@ func TestPrepareNodeChained(t *testing.T) {
 		"10-bridge.conf":     `{"cniVersion":"0.4.0","name":"net","type":"bridge","ipam":{"type":"host-local"}}`,
 	} {
 		f := testNode(t, ModeChained)
-		if err := PrepareNode(f, time.Now()); err == nil || !strings.Contains(err.Error(), "no network configuration") {
+		if err := PrepareNode(f, time.Now()); err == nil || !strings.Contains(err.Error(), "no CNI configuration") {
 			t.Errorf("behind none: %v", err)
 		}
 		if entries, _ := os.ReadDir(f.BinDir); len(entries) != 0 {

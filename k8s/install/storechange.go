@@ -23,17 +23,17 @@ func (o *Options) movedMember(wanted *Options) (int, error) {
 		return -1, nil
 	}
 	refuse := func(why string) (int, error) {
-		return -1, fmt.Errorf("--etcd-nodes: installed is %q, and it cannot become %q: %s", strings.Join(o.StoreNodes, ","), strings.Join(wanted.StoreNodes, ","), why)
+		return -1, fmt.Errorf("--etcd-nodes: cannot change the installed value %q to %q: %s", strings.Join(o.StoreNodes, ","), strings.Join(wanted.StoreNodes, ","), why)
 	}
 	if len(o.StoreNodes) < 2 {
-		return refuse("the data is where it is; uninstall it with --purge first, which ends its connections with other clusters")
+		return refuse("the data cannot be moved; uninstall with --purge first, which disconnects all other clusters")
 	}
 	for i := range min(len(o.StoreNodes), len(wanted.StoreNodes)) {
 		if slices.Equal(o.StoreNodes[:i], wanted.StoreNodes[:i]) && slices.Equal(o.StoreNodes[i+1:], wanted.StoreNodes[i+1:]) {
 			return i, nil
 		}
 	}
-	return refuse("one member moves at a time: put another node in the place of one, and leave the rest as they are")
+	return refuse("only one member can move at a time: replace one node, and leave the rest unchanged")
 }
 
 func memberName(i int) string { return StoreName + "-" + strconv.Itoa(i) }
@@ -56,7 +56,7 @@ func (c *Cluster) checkStoreChange(ctx context.Context, has, o Options) error {
 	}
 	pods, err := listObjects[corev1.Pod](ctx, c, o.Namespace, metav1.ListOptions{LabelSelector: labelComponent + "=" + storeComponent})
 	if err != nil {
-		return fmt.Errorf("the API server %s: list the store's Pods: %w", c.host, err)
+		return fmt.Errorf("the API server %s: list the etcd Pods: %w", c.host, err)
 	}
 	return keepsMajority(has, o, moved, pods)
 }
@@ -77,10 +77,10 @@ func keepsMajority(has, o Options, moved int, pods []corev1.Pod) error {
 	restarts = restarts || !reflect.DeepEqual(has.values().store().Spec.Template, o.values().store().Spec.Template)
 	switch left, majority := o.Members-len(away), o.Members/2+1; {
 	case moved >= 0 && left < majority:
-		return fmt.Errorf("without %s the store has no majority, from which the member that moves would get its data: bring the others back first", strings.Join(away, " and "))
+		return fmt.Errorf("without %s etcd has no quorum to copy the moved member's data from: restore the other members first", strings.Join(away, " and "))
 	case restarts && len(away) > 0 && left == majority:
-		return fmt.Errorf("the store would lose its majority while members are replaced, since it has to do without %s: bring that back first, "+
-			"or move it by --etcd-nodes and change nothing else; --check=false goes on all the same", strings.Join(away, " and "))
+		return fmt.Errorf("etcd would lose quorum while its members are replaced, because it is running without %s: restore that first, "+
+			"or move it with --etcd-nodes and change nothing else; --check=false proceeds anyway", strings.Join(away, " and "))
 	}
 	return nil
 }
@@ -108,7 +108,7 @@ func (c *Cluster) vacate(ctx context.Context, namespace string, volume entry, re
 		}
 	}
 	if err := c.delete(ctx, volume, report); err != nil {
-		return fmt.Errorf("the member %s does not leave its node: if that is gone, delete its Node, and try again: %w", volume.GetName(), err)
+		return fmt.Errorf("member %s has not left its node: if the node is gone, delete its Node object and try again: %w", volume.GetName(), err)
 	}
 	return nil
 }

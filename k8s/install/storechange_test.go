@@ -17,14 +17,14 @@ func TestStoreKeepsItsMajority(t *testing.T) {
 		want         string
 	}{
 		"an upgrade":                  {"v1 v1 v1", "v2", "a b c", "<nil>"},
-		"one with a member away":      {"- v1 v1", "v2", "a b c", "has to do without causeway-etcd-0"},
+		"one with a member away":      {"- v1 v1", "v2", "a b c", "is running without causeway-etcd-0"},
 		"of agents alone":             {"- v1 v1", "v1", "a b c", "<nil>"},
 		"a failed one is taken back":  {"v0 v0 -", "v0", "a b c", "<nil>"},
 		"of a store that never ran":   {"- - -", "v2", "a b c", "<nil>"},
 		"the one that is away moves":  {"- v1 v1", "v1", "d b c", "<nil>"},
 		"another one moves":           {"- v1 v1", "v1", "a d c", "without causeway-etcd-0 and causeway-etcd-1"},
 		"one moves during an upgrade": {"v1 v1 v1", "v2", "a d c", "change nothing else"},
-		"two move":                    {"v1 v1 v1", "v1", "a d e", "one member moves at a time"},
+		"two move":                    {"v1 v1 v1", "v1", "a d e", "only one member can move at a time"},
 	} {
 		has, o := testOptions(), testOptions()
 		has.Image, has.StoreNodes = "v1", []string{"a", "b", "c"}

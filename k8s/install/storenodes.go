@@ -49,7 +49,7 @@ func storeDir(token string) string { return stateDir + "/etcd/" + token }
 // given token. No member may be running.
 func RemoveStoreData(token string) error {
 	if !tokenText().MatchString(token) {
-		return fmt.Errorf("--store-data %q is no installation's token, 8 to 64 letters, digits and hyphens", token)
+		return fmt.Errorf("--store-data %q is not an installation token of 8 to 64 letters, digits and hyphens", token)
 	}
 	return os.RemoveAll(storeDir(token))
 }
@@ -69,7 +69,7 @@ func (c *Cluster) PlaceStore(ctx context.Context, o *Options) error {
 	}
 	o.StoreNodes = chooseNodes(nodes, o.Members)
 	if n := len(o.StoreNodes); n < o.Members {
-		return fmt.Errorf("%d of the cluster's %d nodes can have members of the store, and %d members need one each: pass --etcd-members 1", n, len(nodes), o.Members)
+		return fmt.Errorf("%d of the cluster's %d nodes can run etcd members, but %d members need one each: pass --etcd-members 1", n, len(nodes), o.Members)
 	}
 	return nil
 }

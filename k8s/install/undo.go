@@ -53,7 +53,7 @@ func (c *Cluster) nodesToGiveBack(ctx context.Context, v *values, report func(St
 		}
 	}
 	if old {
-		report(Step{Object: "nodes", Did: Left, Text: "their network configuration is Causeway's: before another network comes, run clustermesh prepare-node --undo on each"})
+		report(Step{Object: "nodes", Did: Left, Text: "they still use Causeway's CNI configuration: run clustermesh prepare-node --undo on each before installing another CNI plugin"})
 	}
 	return v.mode == ModeChained, nil
 }

@@ -19,7 +19,7 @@ func BuildID() (string, error) { return BuildIDOf("/proc/self/exe") }
 func BuildIDOf(path string) (string, error) {
 	file, err := os.Open(path)
 	if err != nil {
-		return "", fmt.Errorf("reading the program: %w", err)
+		return "", fmt.Errorf("read the binary: %w", err)
 	}
 	defer file.Close()
 	var content io.Reader = file
@@ -30,7 +30,7 @@ func BuildIDOf(path string) (string, error) {
 	}
 	sum := sha256.New()
 	if _, err := io.Copy(sum, content); err != nil {
-		return "", fmt.Errorf("reading the program %s: %w", path, err)
+		return "", fmt.Errorf("read the binary %s: %w", path, err)
 	}
 	return hex.EncodeToString(sum.Sum(nil)[:16]), nil
 }

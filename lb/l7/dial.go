@@ -92,5 +92,5 @@ func tag(fd int, self state.Self, identity uint32) error {
 }
 
 func optionError(name string, err error) error {
-	return fmt.Errorf("a socket to a backend can't have %s: %w", name, err)
+	return fmt.Errorf("backend socket: set %s: %w", name, err)
 }

@@ -116,7 +116,7 @@ func (r *reader) ciliumRule(rule *policy.Rule, written ciliumRule, side string, 
 		rule.Peers = anybody
 	}
 	if rule.Action == policy.Deny && len(peers.FQDNs) > 0 {
-		r.refuse(at+".toFQDNs", "names can only be allowed")
+		r.refuse(at+".toFQDNs", "FQDNs are only supported in allow rules")
 	}
 	if len(peers.Requires) > 0 {
 		r.refuse(at+side+"Requires", "it is not supported, so all %s is denied for selected pods; add the requirement to each selector in %sEndpoints", rule.Direction, side[1:])

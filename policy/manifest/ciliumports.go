@@ -44,11 +44,11 @@ func (r *reader) ciliumPorts(at string, rule policy.Rule, written ciliumPorts) p
 		}
 		switch {
 		case rule.Action == policy.Deny:
-			r.refuse(at+".rules", "a rule that denies goes by ports alone")
+			r.refuse(at+".rules", "deny rules can only match ports")
 		case len(written.Ports) == 0:
-			r.refuse(at+".ports", "rules and serverNames need some")
+			r.refuse(at+".ports", "rules and serverNames require ports")
 		case len(rule.L7.DNS) > 0 && rule.Direction == policy.Ingress:
-			r.refuse(at+".rules.dns", "it is for egress")
+			r.refuse(at+".rules.dns", "it is only supported for egress")
 		}
 	}
 	for i, f := range written.Ports {
@@ -66,7 +66,7 @@ func (r *reader) ciliumPorts(at string, rule policy.Rule, written ciliumPorts) p
 			rule.Ports = append(rule.Ports, policy.Port{Protocol: policy.Protocols[protocols[0]], Last: math.MaxUint16})
 			continue
 		case !slices.Contains(spoken, protocols[0]):
-			r.refuse(item(at+".ports", i)+".protocol", "%.80q is none of %s and ANY", f.Protocol, strings.Join(spoken, ", "))
+			r.refuse(item(at+".ports", i)+".protocol", "%.80q must be one of %s or ANY", f.Protocol, strings.Join(spoken, ", "))
 			continue
 		}
 		f.Protocol = protocols[0]
@@ -109,7 +109,7 @@ func (r *reader) http(at string, h ciliumHTTP) policy.HTTP {
 	}
 	for i, f := range rule.Headers {
 		if rule.Headers[i].Name = strings.ToLower(f.Name); f.Name == "" || f.Name[0] == ':' {
-			r.refuse(at+".headers", "a field needs a name; for those of HTTP/2 there are method, host and path")
+			r.refuse(at+".headers", "a header needs a name; for HTTP/2 pseudo-headers use method, host and path")
 		}
 	}
 	return rule

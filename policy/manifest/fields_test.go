@@ -19,7 +19,7 @@ func parse(kind string, body []byte) (*policy.Policy, error) {
 }
 
 var shortLabels = strings.NewReplacer(identity.NamespaceLabel, "ns", policy.NamespaceLabels, "ns.", policy.NameLabel, "name",
-	policy.ClusterLabel, "cluster", " outside of the mesh", " outside")
+	policy.ClusterLabel, "cluster", " outside the mesh", " outside")
 
 func describeRules(p *policy.Policy) string {
 	var words []any

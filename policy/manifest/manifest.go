@@ -50,7 +50,7 @@ func Read(cluster string, text []byte) (d policy.Document, err error) {
 	var o object
 	var body map[string]json.RawMessage
 	if err := errors.Join(json.Unmarshal(text, &o), json.Unmarshal(text, &body)); err != nil {
-		return d, fmt.Errorf(`it is not a Kubernetes object (labels and annotations are texts, as "true"): %w`, err)
+		return d, fmt.Errorf(`it is not a Kubernetes object (label and annotation values must be strings, such as "true"): %w`, err)
 	}
 	i := slices.IndexFunc(Types, func(t Type) bool {
 		return t.Kind == o.Kind && slices.Contains(t.Versions, strings.TrimPrefix(o.APIVersion, t.Group+"/"))
@@ -115,7 +115,7 @@ func Parse(d *policy.Document) (*policy.Policy, error) {
 	}
 	for name := range strings.SplitSeq(strings.ReplaceAll(d.Share, " ", ""), ",") {
 		if d.Share != "" && name != "*" && lb.CheckName("cluster", name) != nil {
-			r.refuse("annotation "+policy.ShareAnnotation, `%.80q is no cluster: want names with commas between them, or "*"`, name)
+			r.refuse("annotation "+policy.ShareAnnotation, `%.80q is not a cluster name: want comma-separated names, or "*"`, name)
 		}
 	}
 	switch d.Kind {

@@ -10,7 +10,7 @@ import (
 func (r *reader) nodes(at string, s ciliumSpec) policy.Spec {
 	switch {
 	case r.namespace != "":
-		r.refuse(at+".nodeSelector", "it is for a CiliumClusterwideNetworkPolicy")
+		r.refuse(at+".nodeSelector", "it is only supported in a CiliumClusterwideNetworkPolicy")
 	case given(s.EndpointSelector):
 		r.refuse(at+".nodeSelector", "it cannot be combined with endpointSelector; give each a spec of its own")
 	default:
@@ -26,7 +26,7 @@ func (r *reader) nodes(at string, s ciliumSpec) policy.Spec {
 
 // ofNode refuses what takes the proxy, or two pods.
 func (r *reader) ofNode(rules []policy.Rule) {
-	const why = "the rules of a node go by peers and ports alone"
+	const why = "node rules can only match peers and ports"
 	for _, rule := range rules {
 		if rule.L7 != nil {
 			r.refuse(rule.Name+".toPorts", "rules and serverNames are for pods; "+why)

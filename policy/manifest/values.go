@@ -144,23 +144,23 @@ var withPorts = []string{"TCP", "UDP", "SCTP"}
 func (r *reader) port(at string, f portField) policy.Port {
 	p := policy.Port{Protocol: policy.Protocols[f.Protocol]}
 	if p.Protocol != policy.TCP && p.Protocol != policy.UDP && p.Protocol != policy.SCTP {
-		r.refuse(at+".protocol", "%.80q is none of TCP, UDP and SCTP", f.Protocol)
+		r.refuse(at+".protocol", "%.80q must be TCP, UDP or SCTP", f.Protocol)
 	}
 	first, err := strconv.Atoi(string(f.Port))
 	switch {
 	case err != nil && f.EndPort != 0:
-		r.refuse(at+".endPort", "it needs a port that is a number")
+		r.refuse(at+".endPort", "it requires a numeric port")
 	case f.Port == "":
 		p.Last = math.MaxUint16
 	case err != nil:
 		p.Name = strings.ToLower(string(f.Port))
 		if len(p.Name) > 15 || strings.Trim(p.Name, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" || strings.Trim(p.Name, "0123456789-") == "" {
-			r.refuse(at+".port", "%.80q is neither a number nor a port's name; a range ends with endPort", f.Port)
+			r.refuse(at+".port", "%.80q is neither a number nor a port name; use endPort for a range", f.Port)
 		}
 	case first < 1 || first > math.MaxUint16:
-		r.refuse(at+".port", "%d is not 1 to 65535", first)
+		r.refuse(at+".port", "%d is not between 1 and 65535", first)
 	case f.EndPort != 0 && (f.EndPort < first || f.EndPort > math.MaxUint16):
-		r.refuse(at+".endPort", "%d is not %d to 65535", f.EndPort, first)
+		r.refuse(at+".endPort", "%d is not between %d and 65535", f.EndPort, first)
 	default:
 		p.First, p.Last = uint16(first), uint16(max(first, f.EndPort))
 	}

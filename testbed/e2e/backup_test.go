@@ -92,7 +92,7 @@ func TestNodeIsForgotten(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := &mesh{T: t, bed: mustUp(t, testbed.Options{Binary: program, Clusters: []string{"east"}, Nodes: 3})}
-	if _, err := m.cli("node", "forget", "node3"); err == nil || !strings.Contains(err.Error(), "node3 is there") {
+	if _, err := m.cli("node", "forget", "node3"); err == nil || !strings.Contains(err.Error(), "node3 is running") {
 		t.Errorf("a node that lives: %v", err)
 	}
 	if _, err := m.cli("node", "forget", "node4"); err == nil || !strings.Contains(err.Error(), `no node "node4"`) {

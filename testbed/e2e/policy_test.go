@@ -190,7 +190,7 @@ func TestPolicies(t *testing.T) {
 		for _, step := range [][2]string{
 			{"try -f - -n shop", "no connection from the last hour would be affected"},
 			{"apply -f - -n shop", "NetworkPolicy shop/bank created"},
-			{"delete bank", `there is no "bank"`},
+			{"delete bank", `"bank" not found`},
 			{"delete networkpolicy/bank -n shop", "NetworkPolicy shop/bank deleted"},
 		} {
 			said, _ := b.typed(closed, append(strings.Fields(step[0]), "--node", "east/node1", "--dir", b.bed.Dir())...)

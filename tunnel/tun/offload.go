@@ -30,7 +30,7 @@ type offload struct {
 func attach(name string) (int, error) {
 	request, err := unix.NewIfreq(name)
 	if err != nil || name == "" || strings.Contains(name, "%") { // With a % the kernel makes up a name.
-		return -1, fmt.Errorf("%q is no name for a TUN device: give one of 1 to %d bytes without a %%", name, unix.IFNAMSIZ-1)
+		return -1, fmt.Errorf("invalid TUN device name %q: want 1 to %d bytes without a %%", name, unix.IFNAMSIZ-1)
 	}
 	fd, err := unix.Open(clonePath, unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if errors.Is(err, unix.ENOENT) {
@@ -48,9 +48,9 @@ func attach(name string) (int, error) {
 	}
 	unix.Close(fd)
 	if errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EEXIST) {
-		return -1, fmt.Errorf("making TUN device %s: an interface of that name exists, or the name is not one: remove it, or take another: %w", strings.ToValidUTF8(name, "?"), err)
+		return -1, fmt.Errorf("create TUN device %s: the name is in use or invalid: remove that interface, or choose another name: %w", strings.ToValidUTF8(name, "?"), err)
 	}
-	return -1, fmt.Errorf("making TUN device %s: %w", name, err)
+	return -1, fmt.Errorf("create TUN device %s: %w", name, err)
 }
 
 // negotiate asks the kernel for as much as it knows: all of it from Linux 6.17 on, UDP from 6.2 on. That every packet comes by itself, with

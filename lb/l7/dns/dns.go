@@ -83,7 +83,7 @@ func (p *Proxy) learn(v verdict, answer []byte) []byte {
 		}
 	}
 	if err := v.Admit(m.Question[0].Name, addresses, min(ttl, longestTTL)+Grace); err != nil {
-		p.Log.Warn("the addresses of a name are not admitted", "name", m.Question[0].Name, "error", err)
+		p.Log.Warn("failed to allow the addresses of a DNS name", "name", m.Question[0].Name, "error", err)
 	}
 	if m.Compress = true; withoutECH(&m) && v.HasServerNames() {
 		if packed, err := m.Pack(); err == nil {

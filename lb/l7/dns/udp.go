@@ -40,7 +40,7 @@ func (p *Proxy) Listen(ctx context.Context, addresses []netip.Addr) error {
 		config := net.ListenConfig{Control: shareAndFreeBind}
 		conn, err := config.ListenPacket(ctx, "udp", netip.AddrPortFrom(a, policy.DetourPort).String())
 		if err != nil {
-			return fmt.Errorf("pods with rules for DNS get no answers: %w; stop who has that port", err)
+			return fmt.Errorf("cannot serve DNS for pods with DNS rules: %w; stop the process that uses this port", err)
 		}
 		socket := conn.(*net.UDPConn)
 		p.sockets[a] = socket
@@ -101,7 +101,7 @@ func (p *Proxy) serve(ctx context.Context, query []byte, from netip.AddrPort, at
 	}
 	server, err := p.Dial(ctx, "udp", from)
 	if err != nil {
-		p.Log.Debug("a query is not passed on", "client", from, "error", err)
+		p.Log.Debug("failed to forward a DNS query", "client", from, "error", err)
 		return
 	}
 	defer server.Close()

@@ -92,7 +92,7 @@ func (g *Gate) maps() (Kernel, error) {
 		return g.kernel, nil
 	}
 	if g.open == nil || g.dir == "" {
-		return nil, errors.New("no agent has said where the kernel's maps are")
+		return nil, errors.New("the agent has not sent the location of the BPF maps")
 	}
 	kernel, err := g.open(g.dir)
 	if err == nil {
@@ -123,5 +123,5 @@ func (g *Gate) set(id policy.ID) (*policy.Set, error) {
 		case <-time.After(time.Until(until)):
 		}
 	}
-	return nil, fmt.Errorf("the agent has not told the rules of set %x", uint64(id))
+	return nil, fmt.Errorf("the agent has not sent the rules of set %x", uint64(id))
 }

@@ -63,7 +63,7 @@ func (p *Pass) Verdict(backend netip.AddrPort) *Verdict {
 	if v == nil {
 		var err error
 		if v, err = p.judge(backend); err != nil {
-			p.gate.log.Debug("a connection is denied, as it cannot be judged", "client", p.from, "error", err)
+			p.gate.log.Debug("denied a connection because its policy could not be evaluated", "client", p.from, "error", err)
 			v = &Verdict{}
 		}
 		p.verdicts[backend] = v

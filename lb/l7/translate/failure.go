@@ -39,9 +39,9 @@ var (
 	headTooLarge  = &failure{status: http.StatusRequestHeaderFieldsTooLarge, grpc: 8, text: "too many header fields"}
 	noConnect     = &failure{status: http.StatusMethodNotAllowed, grpc: 12, text: "CONNECT refused"}
 	noGRPC        = &failure{status: http.StatusBadGateway, grpc: 12, text: "gRPC to HTTP/1",
-		advice: "the appProtocol of the service's port says that its backends speak HTTP/1 alone, and gRPC needs HTTP/2; if they speak gRPC, write appProtocol: grpc"}
+		advice: "the appProtocol of the service's port specifies HTTP/1 backends, but gRPC requires HTTP/2; if they support gRPC, set appProtocol: grpc"}
 	noWebSocket = &failure{status: http.StatusNotImplemented, grpc: 12, text: "WebSocket to HTTP/2",
-		advice: "the appProtocol of the service's port says that its backends speak HTTP/2, and this WebSocket needs HTTP/1; if they speak both, write appProtocol: http, or have a port for each"}
+		advice: "the appProtocol of the service's port specifies HTTP/2 backends, but this WebSocket requires HTTP/1; if they support both, set appProtocol: http, or use one port for each"}
 	// clientGone is nobody's to read.
 	clientGone = &failure{text: "client gone"}
 )
