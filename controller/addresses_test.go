@@ -97,7 +97,7 @@ func TestPoolChanges(t *testing.T) {
 	b.expect(unchanged, "10.1.0.1", "[10.1.0.1] local=false", "")
 	b.restart()
 	b.expect(unchanged, "", "", "")
-	b.expect(func(s *corev1.Service) { s.Spec.LoadBalancerClass = new(PoolClass) }, "", "", "no address pool")
+	b.expect(func(s *corev1.Service) { s.Spec.LoadBalancerClass = new(gateway.PoolClass) }, "", "", "no address pool")
 }
 
 func TestOtherControllers(t *testing.T) {

@@ -16,13 +16,9 @@ import (
 	"causeway/gateway"
 )
 
-const (
-	// PoolClass is the spec.loadBalancerClass that selects the address pool.
-	PoolClass = "causeway.io/pool"
-	// conditionAssigned marks a Service whose addresses are from the pool. Its
-	// message lists them, which reveals if another controller has replaced them.
-	conditionAssigned = "causeway.io/AddressAssigned"
-)
+// conditionAssigned marks a Service whose addresses are from the pool. Its
+// message lists them, which reveals if another controller has replaced them.
+const conditionAssigned = "causeway.io/AddressAssigned"
 
 // requestAnnotations list requested addresses, in order of precedence.
 var requestAnnotations = []string{gateway.AnnotationRequestedIPs, "lbipam.cilium.io/ips", "io.cilium/lb-ipam-ips"}
@@ -43,7 +39,7 @@ func assignedMessage(ingress []corev1.LoadBalancerIngress) string {
 // assignedByOther reports whether another controller wrote a Service's addresses.
 func assignedByOther(s *corev1.Service) bool {
 	ingress := s.Status.LoadBalancer.Ingress
-	if class := s.Spec.LoadBalancerClass; len(ingress) == 0 || class != nil && *class == PoolClass {
+	if class := s.Spec.LoadBalancerClass; len(ingress) == 0 || class != nil && *class == gateway.PoolClass {
 		return false
 	}
 	marker := meta.FindStatusCondition(s.Status.Conditions, conditionAssigned)
@@ -55,7 +51,7 @@ func requestOf(s *corev1.Service, p pool.Pool) (pool.Service, []pool.Problem) {
 	class := s.Spec.LoadBalancerClass
 	request := pool.Service{
 		Name: s.Namespace + "/" + s.Name, Created: s.CreationTimestamp.Time,
-		Wanted: s.Spec.Type == corev1.ServiceTypeLoadBalancer && !p.Empty() && (class == nil || *class == PoolClass) && !assignedByOther(s),
+		Wanted: s.Spec.Type == corev1.ServiceTypeLoadBalancer && !p.Empty() && (class == nil || *class == gateway.PoolClass) && !assignedByOther(s),
 	}
 	request.Required = s.Spec.IPFamilyPolicy != nil && *s.Spec.IPFamilyPolicy == corev1.IPFamilyPolicyRequireDualStack
 	for _, family := range s.Spec.IPFamilies {
@@ -66,7 +62,7 @@ func requestOf(s *corev1.Service, p pool.Pool) (pool.Service, []pool.Problem) {
 			request.Status = append(request.Status, ip)
 		}
 	}
-	if p.Empty() && class != nil && *class == PoolClass {
+	if p.Empty() && class != nil && *class == gateway.PoolClass {
 		return request, []pool.Problem{{Reason: pool.ReasonUnavailable, Message: "There is no address pool: configure one with --address-pool"}}
 	}
 	var err error

@@ -19,6 +19,8 @@ import (
 
 const (
 	maxEvents = 1000
+	// eventPause is how long a repeated Event is not even sent.
+	eventPause = 5 * time.Minute
 	// maxEventMessage is Kubernetes' limit, in bytes.
 	maxEventMessage = 1024
 )
@@ -30,6 +32,9 @@ type Writer struct {
 	// Routes have their own queue, so that thousands of them do not delay a
 	// Gateway's status or a Service's address.
 	routes, statuses, services, events *queue
+
+	mu     sync.Mutex
+	warned map[routing.ID]time.Time
 }
 
 // NewWriter returns a writer whose Run method must be called.
@@ -37,7 +42,7 @@ func (c *Client) NewWriter() *Writer {
 	log := c.cfg.Log
 	return &Writer{
 		c: c, routes: newQueue(100, 200, 2, log), statuses: newQueue(20, 50, 2, log),
-		services: newQueue(20, 50, 2, log), events: newQueue(5, 50, 1, log),
+		services: newQueue(20, 50, 2, log), events: newQueue(5, 50, 1, log), warned: map[routing.ID]time.Time{},
 	}
 }
 
@@ -152,6 +157,9 @@ func (w *Writer) Warn(o Object, reason, message string) {
 		Type: corev1.EventTypeWarning, Reason: reason, Message: message, FirstTimestamp: now, LastTimestamp: now, Count: 1,
 		Source: corev1.EventSource{Component: "causeway"}, ReportingController: "causeway.io/controller", ReportingInstance: w.c.cfg.Instance,
 	}
+	if w.repeated(IDOf(event), now.Time) {
+		return
+	}
 	w.events.put(IDOf(event), func(ctx context.Context) error {
 		switch err := w.c.createEvent(ctx, event); {
 		case apierrors.IsAlreadyExists(err), apierrors.IsNotFound(err), apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
@@ -163,4 +171,18 @@ func (w *Writer) Warn(o Object, reason, message string) {
 			return err
 		}
 	})
+}
+
+// repeated reports whether an Event was queued recently, and records it if not.
+func (w *Writer) repeated(event routing.ID, now time.Time) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if now.Sub(w.warned[event]) < eventPause {
+		return true
+	}
+	if len(w.warned) >= maxEvents {
+		clear(w.warned)
+	}
+	w.warned[event] = now
+	return false
 }
