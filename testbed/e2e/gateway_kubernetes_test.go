@@ -137,14 +137,23 @@ func (s site) waitEvent(name, reason string) {
 func TestKubernetesGateway(t *testing.T) {
 	testenv.Merge(t, testenv.Gateway)
 	t.Parallel()
-	s := newSite(kubernetesBed(t), "gateway-sample", "east")
+	newSite(kubernetesBed(t), "gateway-sample", "east").sample()
+}
+
+func TestKubernetesGatewayChained(t *testing.T) {
+	testenv.Release(t, testenv.Gateway)
+	bed := mustUp(t, testbed.Options{Clusters: []string{"east"}, Kubernetes: true, Gateway: true, Network: testbed.NetworkChained, NodeGrace: time.Hour})
+	site{&kubeMesh{kube: &kube{T: t, bed: bed}, namespace: "default"}}.sample()
+}
+
+func (s site) sample() {
 	s.create("east", sitePod("web", "web"), siteService("web", "web", "", "type: LoadBalancer, ipFamilyPolicy: RequireDualStack"), siteGateway, siteRoute("web", "name: web"))
 	for _, ip := range slices.Concat(s.addresses("service/web", 2), s.addresses("gateway/edge", 2)) {
 		s.waitServers(ip, "web.example", "web")
 	}
 	s.waitField("httproute/web", ".status.parents[0].conditions[*].status", "True True")
 	s.in("east", "delete", "gateway", "edge")
-	s.waitField("services", ".items[*].metadata.name", "web")
+	s.waitField("service/causeway-gateway-edge", ".metadata.name", "")
 }
 
 func TestKubernetesAddressPool(t *testing.T) {
