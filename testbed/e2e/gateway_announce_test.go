@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"net"
@@ -22,14 +23,14 @@ import (
 	"causeway/testbed/internal/plan"
 )
 
-// announcedGateway takes an IPv4 and an IPv6 address. /ping needs no backend, so
-// it works whichever node dies.
+// announcedGateway takes an address. /ping needs no backend, so it
+// works whichever node dies.
 const announcedGateway = `apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
 metadata: {name: web}
 spec:
   gatewayClassName: causeway
-  addresses: [{value: "%s"}, {value: "%s"}]
+  addresses: [{value: "%s"}]
   listeners: [{name: http, protocol: HTTP, port: 80}]
 ---
 apiVersion: gateway.networking.k8s.io/v1
@@ -47,37 +48,40 @@ spec:
 // announceBed is one cluster whose Gateway an external host uses.
 type announceBed struct {
 	policyBed
-	vips  []netip.Addr
 	world *party
 }
 
 func TestGatewayAnnouncements(t *testing.T) {
 	testenv.Release(t, testenv.Gateway)
-	b := announceBed{policyBed: newPolicyBed(t, testbed.Options{Clusters: []string{"east"}, Nodes: 3}), vips: plan.PoolAddresses(1, 1)}
-	b.world = &party{netns: b.bed.ID() + "-world"}
+	for _, underlay := range []testbed.Underlay{testbed.UnderlayIPv4, testbed.UnderlayIPv6} {
+		t.Run(string(underlay), func(t *testing.T) { testAnnouncements(t, underlay) })
+	}
+}
+
+func testAnnouncements(t *testing.T, underlay testbed.Underlay) {
+	b := announceBed{policyBed: newPolicyBed(t, testbed.Options{Clusters: []string{"east"}, Nodes: 3, Underlay: underlay})}
+	b.world = b.outsider("east")
+	unused := cmp.Or(b.world.v4, b.world.v6).AsSlice()
+	unused[len(unused)-1] = 200
+	vip, _ := netip.AddrFromSlice(unused)
 	b.server("east", "node1", "server")
 	_, err := b.agent("east").ApplyServices(t.Context(), []byte(shop))
 	b.must(err)
 	var out bytes.Buffer
 	code, err := b.bed.Exec(t.Context(), testbed.Target{Cluster: "east", Node: "node1"}, []string{"clustermesh", "gateway", "apply", "-f", "-"},
-		testbed.Stdio{In: strings.NewReader(fmt.Sprintf(announcedGateway, b.vips[0], b.vips[1])), Out: &out, Err: &out})
+		testbed.Stdio{In: strings.NewReader(fmt.Sprintf(announcedGateway, vip)), Out: &out, Err: &out})
 	if err != nil || code != 0 {
 		t.Fatalf("gateway apply: exit code %d, %v\n%s", code, err, &out)
 	}
-	for _, vip := range b.vips {
-		b.awaitStatus(b.world, vip, "/", http.StatusOK)
-		b.wantOnlyAnnouncer(vip, b.announcer(vip, b.nodesOf("east")...))
-	}
-	b.part("policy", func(p policyBed) { announceBed{p, b.vips, b.world}.testPolicy() })
-	b.testDeadAgent(b.vips[0])
-	for _, vip := range b.vips {
-		b.testDeadNode(vip)
-	}
-	b.testIsolatedNode(b.vips[0])
+	b.awaitStatus(b.world, vip, "/", http.StatusOK)
+	b.wantOnlyAnnouncer(vip, b.announcer(vip, b.nodesOf("east")...))
+	b.part("policy", func(p policyBed) { announceBed{p, b.world}.testPolicy(vip) })
+	b.testDeadAgent(vip)
+	b.testDeadNode(vip)
+	b.testIsolatedNode(vip)
 }
 
-func (b announceBed) testPolicy() {
-	vip := b.vips[0]
+func (b announceBed) testPolicy(vip netip.Addr) {
 	// The backend is local to one of these gateways, and remote to the other.
 	near, far := b.party("east/default/near", "node1"), b.party("east/default/far", "node2")
 	expect := func(status int, allowed bool) {
@@ -243,7 +247,7 @@ func (b announceBed) neighbor(vip netip.Addr, forget bool) (mac string) {
 
 func (b announceBed) macOf(node string) (mac string) {
 	b.must(host.WithHandle(b.bed.Internals().NodeNS("east", node), func(h *netlink.Handle) error {
-		link, err := h.LinkByName("eth1")
+		link, err := h.LinkByName(plan.UplinkName)
 		if err == nil {
 			mac = link.Attrs().HardwareAddr.String()
 		}
