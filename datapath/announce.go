@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/mdlayher/arp"
 	"github.com/mdlayher/ethernet"
@@ -42,7 +43,17 @@ func (g *Gateway) Announce(all []Announcement) error {
 // Advertise sends a gratuitous ARP request or an unsolicited neighbor
 // advertisement for each address, so that neighbors update their caches. It acts
 // on the calling thread's network namespace.
-func (g *Gateway) Advertise(all []Announcement) error {
+func (g *Gateway) Advertise(all []Announcement) error { return send(all, Announcement.advertisement) }
+
+// Probe sends a duplicate address probe for each address that this node has given
+// up. The new announcer's kernel responds to all neighbors, even if that node has
+// not noticed that there were two.
+func (g *Gateway) Probe(all []Announcement) error { return send(all, Announcement.probe) }
+
+func send(all []Announcement, build func(Announcement) (ethernet.Frame, error)) error {
+	if len(all) == 0 {
+		return nil
+	}
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return fmt.Errorf("opening a packet socket, which requires CAP_NET_RAW: %w", err)
@@ -51,47 +62,58 @@ func (g *Gateway) Advertise(all []Announcement) error {
 	defer func() { go unix.Close(fd) }()
 	var errs []error
 	for _, a := range all {
-		if err := a.send(fd); err != nil {
-			errs = append(errs, fmt.Errorf("advertising %s on interface %d: %w", a.Address, a.Link, err))
+		var data []byte
+		frame, err := build(a)
+		if err == nil {
+			data, err = frame.MarshalBinary()
+		}
+		if err == nil {
+			err = unix.Sendto(fd, data, 0, &unix.SockaddrLinklayer{Ifindex: a.Link, Protocol: toBE16(uint16(frame.EtherType))})
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("sending ARP or NDP for %s on interface %d: %w", a.Address, a.Link, err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func (a Announcement) send(fd int) (err error) {
-	frame := ethernet.Frame{Source: a.MAC[:], Destination: ethernet.Broadcast, EtherType: ethernet.EtherTypeARP}
+// advertisement follows RFC 5227, 2.3 and RFC 4861, 7.2.6.
+func (a Announcement) advertisement() (ethernet.Frame, error) {
 	if a.Address.Is4() {
-		frame.Payload, err = a.gratuitousARP()
-	} else {
-		frame.Destination, frame.EtherType = net.HardwareAddr{0x33, 0x33, 0, 0, 0, 1}, ethernet.EtherTypeIPv6
-		frame.Payload, err = a.unsolicitedNA()
+		return a.arpFrom(a.Address)
 	}
-	if err != nil {
-		return err
-	}
-	data, err := frame.MarshalBinary()
-	if err != nil {
-		return err
-	}
-	return unix.Sendto(fd, data, 0, &unix.SockaddrLinklayer{Ifindex: a.Link, Protocol: toBE16(uint16(frame.EtherType))})
-}
-
-// gratuitousARP returns an ARP announcement (RFC 5227, 2.3).
-func (a Announcement) gratuitousARP() ([]byte, error) {
-	packet, err := arp.NewPacket(arp.OperationRequest, a.MAC[:], a.Address, make([]byte, len(a.MAC)), a.Address)
-	if err != nil {
-		return nil, err
-	}
-	return packet.MarshalBinary()
-}
-
-// unsolicitedNA returns an IPv6 packet to all nodes (RFC 4861, 7.2.6).
-func (a Announcement) unsolicitedNA() ([]byte, error) {
-	const version, hopLimit = 6 << 4, 255
-	to := netip.IPv6LinkLocalAllNodes()
-	message, err := ndp.MarshalMessageChecksum(&ndp.NeighborAdvertisement{
+	return a.ndpFrame(a.Address, netip.IPv6LinkLocalAllNodes(), &ndp.NeighborAdvertisement{
 		Override: true, TargetAddress: a.Address, Options: []ndp.Option{&ndp.LinkLayerAddress{Direction: ndp.Target, Addr: a.MAC[:]}},
-	}, a.Address, to)
+	})
+}
+
+// probe follows RFC 5227, 2.1.1 and RFC 4862, 5.4.2.
+func (a Announcement) probe() (ethernet.Frame, error) {
+	if a.Address.Is4() {
+		return a.arpFrom(netip.IPv4Unspecified())
+	}
+	group, err := ndp.SolicitedNodeMulticast(a.Address)
+	if err != nil {
+		return ethernet.Frame{}, err
+	}
+	return a.ndpFrame(netip.IPv6Unspecified(), group, &ndp.NeighborSolicitation{TargetAddress: a.Address})
+}
+
+func (a Announcement) arpFrom(sender netip.Addr) (ethernet.Frame, error) {
+	frame := ethernet.Frame{Source: a.MAC[:], Destination: ethernet.Broadcast, EtherType: ethernet.EtherTypeARP}
+	packet, err := arp.NewPacket(arp.OperationRequest, a.MAC[:], sender, make([]byte, len(a.MAC)), a.Address)
+	if err == nil {
+		frame.Payload, err = packet.MarshalBinary()
+	}
+	return frame, err
+}
+
+func (a Announcement) ndpFrame(from, group netip.Addr, m ndp.Message) (ethernet.Frame, error) {
+	const version, hopLimit = 6 << 4, 255
+	message, err := ndp.MarshalMessageChecksum(m, from, group)
 	header := []byte{version, 0, 0, 0, 0, byte(len(message)), unix.IPPROTO_ICMPV6, hopLimit}
-	return append(append(append(header, a.Address.AsSlice()...), to.AsSlice()...), message...), err
+	return ethernet.Frame{
+		Source: a.MAC[:], Destination: append(net.HardwareAddr{0x33, 0x33}, group.AsSlice()[12:]...), EtherType: ethernet.EtherTypeIPv6,
+		Payload: slices.Concat(header, from.AsSlice(), group.AsSlice(), message),
+	}, err
 }

@@ -77,6 +77,14 @@ func TestOneNodeRespondsForAnAddress(t *testing.T) {
 		second.ns.do(t, func() { must(t, second.dp.Gateway().Advertise(all)) })
 		eventually(t, "the client learns the successor's MAC", func() bool { return client.neighbor(t, vip.Addr(), false) == second.mac() })
 
+		// The first node announces the address for a moment, unnoticed by the second.
+		all = first.announce(vip.Addr())
+		first.ns.do(t, func() { must(t, first.dp.Gateway().Advertise(all)) })
+		eventually(t, "the client follows the first node", func() bool { return client.neighbor(t, vip.Addr(), false) == first.mac() })
+		first.announce(netip.Addr{})
+		first.ns.do(t, func() { must(t, first.dp.Gateway().Probe(all)) })
+		eventually(t, "a probe makes the second node advertise", func() bool { return client.neighbor(t, vip.Addr(), false) == second.mac() })
+
 		// The first node still serves what is routed to it, and must resolve the
 		// client without claiming the address.
 		client.route(t, vip.Addr(), first.row.Address)

@@ -43,6 +43,8 @@ type announcer struct {
 	elected map[netip.Addr]outcome
 	// held is what the kernel announces, or nil if that has not been read.
 	held map[datapath.Announcement]*advert
+	// yielded is what has recently gone to another node.
+	yielded map[datapath.Announcement]*advert
 
 	problems []string
 	shown    []api.Announcement
@@ -50,12 +52,12 @@ type announcer struct {
 
 type outcome struct {
 	node   string
-	rivals []identity.NodeName
+	rivals int
 }
 
-// advert tracks the advertisements for an address that this node holds.
+// advert schedules the packets for an address that this node has taken or given up.
 type advert struct {
-	rivals []identity.NodeName
+	rivals int
 	sent   int
 	due    time.Time
 }
@@ -90,7 +92,7 @@ func (a *announcer) adopt(now time.Time) error {
 	if err != nil {
 		return err
 	}
-	a.held, a.started = map[datapath.Announcement]*advert{}, now
+	a.held, a.yielded, a.started = map[datapath.Announcement]*advert{}, map[datapath.Announcement]*advert{}, now
 	for _, one := range all {
 		a.held[one] = &advert{sent: len(advertGaps)}
 	}
@@ -214,13 +216,12 @@ func (a *announcer) hold(want []datapath.Announcement, now time.Time) error {
 		switch {
 		case ad == nil:
 			ad = &advert{due: now}
+			delete(a.yielded, one)
 			a.cfg.Log.Info("announcing a load balancer address", "address", one.Address, "interface", one.Link)
-		case o.node == a.cfg.Node.Name && !slices.Equal(ad.rivals, o.rivals):
-			// A node that was isolated has announced it too. The pause lets
-			// this one notice if it is the one that has to give way.
-			if ad.sent >= 2 {
-				ad.sent, ad.due = 2, now.Add(advertGaps[2])
-			}
+		case o.node == a.cfg.Node.Name && o.rivals > ad.rivals && ad.sent >= 2:
+			// A node is back, and may have announced it too. The pause lets
+			// this one notice whether it is the one that has to give way.
+			ad.sent, ad.due = 2, now.Add(advertGaps[2])
 		}
 		if held[one] = ad; o.node == a.cfg.Node.Name {
 			ad.rivals = o.rivals
@@ -229,14 +230,29 @@ func (a *announcer) hold(want []datapath.Announcement, now time.Time) error {
 			groups[tunnel.LinkAddress{Address: one.Address, Link: one.Link}] = true
 		}
 	}
+	for one := range a.held {
+		if node := a.elected[one.Address].node; held[one] == nil && node != "" && node != a.cfg.Node.Name {
+			a.yielded[one] = &advert{due: now}
+		}
+	}
 	a.held = held
 	return errors.Join(a.cfg.Gateway.Announce(want), a.cfg.Solicited.Set(groups))
 }
 
-// advertise sends the advertisements that are due, and returns when the next is.
-func (a *announcer) advertise(now time.Time) (next time.Time) {
-	var due []datapath.Announcement
-	for one, ad := range a.held {
+// advertise sends the packets that are due, and returns when the next is.
+func (a *announcer) advertise(now time.Time) time.Time {
+	adverts, nextAdvert := takeDue(a.held, now)
+	probes, nextProbe := takeDue(a.yielded, now)
+	maps.DeleteFunc(a.yielded, func(_ datapath.Announcement, ad *advert) bool { return ad.sent == len(advertGaps) })
+	if err := errors.Join(a.cfg.Gateway.Advertise(adverts), a.cfg.Gateway.Probe(probes)); err != nil {
+		a.cfg.Log.Warn("neighbors may keep a previous announcer's MAC until their cache expires", "error", err)
+	}
+	return earliest(nextAdvert, nextProbe)
+}
+
+// takeDue advances the schedules that are due.
+func takeDue(all map[datapath.Announcement]*advert, now time.Time) (due []datapath.Announcement, next time.Time) {
+	for one, ad := range all {
 		if ad.sent < len(advertGaps) && !now.Before(ad.due) {
 			due = append(due, one)
 			if ad.sent++; ad.sent < len(advertGaps) {
@@ -247,10 +263,5 @@ func (a *announcer) advertise(now time.Time) (next time.Time) {
 			next = earliest(next, ad.due)
 		}
 	}
-	if len(due) > 0 {
-		if err := a.cfg.Gateway.Advertise(due); err != nil {
-			a.cfg.Log.Warn("neighbors may keep a previous announcer's MAC until their cache expires", "error", err)
-		}
-	}
-	return next
+	return due, next
 }

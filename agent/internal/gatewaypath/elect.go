@@ -28,30 +28,30 @@ type claim struct {
 }
 
 // elect returns the node that announces an address, or "" if none can. rivals
-// are the live nodes that would announce it if they saw no others. Agents with
+// counts the live nodes that would announce it if they saw no others. Agents with
 // the same members choose the same node.
-func elect(c claim, members []member) (announcer string, rivals []identity.NodeName) {
+func elect(c claim, members []member) (announcer string, rivals int) {
 	onSubnet := func(m member) bool { return contains(m.subnets, c.address) }
 	// An address outside every subnet is routed to the nodes' link.
 	anywhere := !slices.ContainsFunc(members, onSubnet)
-	var undrained []identity.NodeName
+	var able, undrained []identity.NodeName
 	for _, m := range members {
 		// Without its agent a node keeps responding, but cannot take over.
 		live := m.state == identity.NodeAlive || m.state == identity.NodeAgentDown && (!c.known || c.previous == m.name.Node)
 		if !live || !anywhere && !onSubnet(m) || c.only != nil && !c.only[m.name.Node] {
 			continue
 		}
-		if rivals = append(rivals, m.name); !m.draining {
+		if able = append(able, m.name); !m.draining {
 			undrained = append(undrained, m.name)
 		}
 	}
 	switch {
 	case len(undrained) > 0:
-		return gossip.AnnouncerOf(c.address, undrained).Node, rivals
-	case len(rivals) > 0: // A drained node is better than none.
-		return gossip.AnnouncerOf(c.address, rivals).Node, rivals
+		return gossip.AnnouncerOf(c.address, undrained).Node, len(able)
+	case len(able) > 0: // A drained node is better than none.
+		return gossip.AnnouncerOf(c.address, able).Node, len(able)
 	}
-	return "", nil
+	return "", 0
 }
 
 func contains(subnets []netip.Prefix, a netip.Addr) bool {

@@ -74,6 +74,12 @@ static __always_inline int arp_respond(struct __sk_buff *skb)
 	arp.operation = bpf_htons(ARP_REPLY);
 	arp.target = arp.sender;
 	arp.sender = ip_addr_to_v4(&target);
+	/* A probe gets a gratuitous reply, which updates every neighbor's cache. */
+	if (!arp.target) {
+		__builtin_memset(arp.eth.h_dest, 0xff, ETH_ALEN);
+		__builtin_memcpy(arp.target_mac, arp.sender_mac, ETH_ALEN);
+		arp.target = arp.sender;
+	}
 	return bpf_skb_store_bytes(skb, 0, &arp, sizeof(arp), BPF_F_RECOMPUTE_CSUM) ? TC_ACT_SHOT : bpf_redirect(skb->ifindex, 0);
 }
 
