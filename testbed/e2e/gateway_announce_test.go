@@ -197,7 +197,11 @@ func (b announceBed) announcer(vip netip.Addr, nodes ...string) (owner string) {
 			}
 		}
 		if len(named) != len(nodes) || len(slices.Compact(slices.Clone(named))) != 1 {
-			return fmt.Sprintf("%v name %v", nodes, named)
+			problem := fmt.Sprintf("%v name %v", nodes, named)
+			for _, node := range nodes {
+				problem += fmt.Sprintf("\n%s sees %+v", node, b.statusOf(node).Gossip.Nodes)
+			}
+			return problem
 		}
 		return ""
 	})
