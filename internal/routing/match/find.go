@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"slices"
+	"strings"
 
 	"causeway/internal/routing"
 )
@@ -107,16 +108,19 @@ func (t *table) findUnambiguous(r *Request) (Result, error) {
 	if found.Entry == nil {
 		return found, nil
 	}
-	loose, err := looseReading(r.Path)
-	if loose == nil {
-		return found, err
+	decodable := delimiters
+	if strings.Contains(found.Entry.Match.Path, "%") {
+		decodable = separators // The rule asks for the escaped form.
 	}
-	other := *r
-	other.Path = loose
-	if second := t.find(&other); second.Entry != nil && second.Entry.Rule != found.Entry.Rule && !second.Entry.Rule.Default {
-		return found, errAmbiguous
+	readings, err := looseReadings(r.Path, decodable)
+	for _, loose := range readings {
+		other := *r
+		other.Path = loose
+		if second := t.find(&other); second.Entry != nil && second.Entry.Rule != found.Entry.Rule && !second.Entry.Rule.Default {
+			return found, errAmbiguous
+		}
 	}
-	return found, nil
+	return found, err
 }
 
 // find tries the hosts from the most specific to the least, and then their

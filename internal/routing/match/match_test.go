@@ -207,3 +207,28 @@ func TestHistoryDoesNotMatter(t *testing.T) {
 		t.Errorf("deleted routes still take memory: %v, %v", x.tables, x.parents)
 	}
 }
+
+// A backend must not serve a stricter rule's path to a request that matched "/".
+func TestNoSpellingBypassesARule(t *testing.T) {
+	rules := []routing.Rule{rule("open", path(routing.Prefix, "/"))}
+	for _, p := range []string{"/api/admin", "/jobs:purge", "/caf%C3%A9", "/thé", "/a%3Ab"} {
+		rules = append(rules, rule("strict", path(routing.Prefix, p)))
+	}
+	x := newEdge(route(routing.KindIngress, "a", 1, "", rules...))
+	l := x.Listener(Port{edge, 80}, nil)
+	for target, want := range map[string]string{
+		"/api;%2Fx/admin": "ambiguous path", "/api;x/y%2F..%2Fadmin": "ambiguous path", "/api%2Fadmin": "ambiguous path", "/api;v=1/admin": "ambiguous path",
+		"/jobs%3Apurge": "ambiguous path", "/café": "strict", "/th%c3%a9": "strict", "/a%3Ab": "strict",
+		"/users/a%40b;v=1/c%2Fd": "open", "/api/admin/a%3Ab": "strict",
+	} {
+		r, _ := Parse([]byte("GET"), []byte("a.test"), []byte(target), noHeaders{})
+		found, err := x.Find(l, &r)
+		got := found.Entry.Rule.Name
+		if err != nil {
+			got = err.Error()
+		}
+		if got != want {
+			t.Errorf("%s: got %s, want %s", target, got, want)
+		}
+	}
+}

@@ -3,6 +3,9 @@ package match
 import (
 	"bytes"
 	"errors"
+	"slices"
+	"strings"
+	"unicode/utf8"
 )
 
 var (
@@ -15,9 +18,9 @@ func unreserved(c byte) bool {
 }
 
 // Normalize returns the path that is matched and forwarded (RFC 3986, 6.2.2):
-// unreserved characters are decoded, other escapes are in upper case, dot
-// segments are resolved, and repeated slashes are merged. It returns path
-// itself if that is already so.
+// unreserved characters are decoded, non-ASCII bytes are escaped, escapes are in
+// upper case, dot segments are resolved, and repeated slashes are merged. It
+// returns path itself if that is already so.
 func Normalize(path []byte) ([]byte, error) {
 	if len(path) == 0 || path[0] != '/' {
 		return nil, errBadPath
@@ -27,7 +30,7 @@ func Normalize(path []byte) ([]byte, error) {
 		if c == '#' {
 			return nil, errBadPath
 		}
-		if c == '%' || i > 0 && path[i-1] == '/' && (c == '/' || c == '.') {
+		if c == '%' || c >= utf8.RuneSelf || i > 0 && path[i-1] == '/' && (c == '/' || c == '.') {
 			plain = false
 		}
 	}
@@ -45,8 +48,11 @@ func decodeUnreserved(path []byte) ([]byte, error) {
 	const digits = "0123456789ABCDEF"
 	out := make([]byte, 0, len(path))
 	for i := 0; i < len(path); i++ {
-		if path[i] != '%' {
-			out = append(out, path[i])
+		if c := path[i]; c >= utf8.RuneSelf {
+			out = append(out, '%', digits[c>>4], digits[c&15])
+			continue
+		} else if c != '%' {
+			out = append(out, c)
 			continue
 		}
 		c, ok := unescape(path[i:])
@@ -100,36 +106,72 @@ func resolveDots(path []byte) []byte {
 	return out
 }
 
-// looseReading returns a normalized path as a lenient server reads it, for
-// which %2F and backslashes separate segments and ";" starts parameters. It
-// returns nil if there is no other reading, and an error if that reading has a
-// ".." segment, which could lead out of the matched prefix.
-func looseReading(path []byte) ([]byte, error) {
+// looseReadings returns the other ways in which lenient servers read a
+// normalized path: they drop ";parameters", decode it, or do both in either
+// order. It fails if one has a ".." segment, which could lead out of the matched
+// prefix. decodable lists the characters whose escapes count as decoded.
+func looseReadings(path []byte, decodable string) (readings [][]byte, err error) {
 	if !bytes.ContainsAny(path, `%\;`) {
 		return nil, nil
 	}
-	split := path
-	for _, separator := range [...]string{"%2F", "%5C", `\`} {
-		split = bytes.ReplaceAll(split, []byte(separator), []byte("/"))
-	}
-	loose := make([]byte, 0, len(split))
-	for segment := range bytes.SplitSeq(split[1:], []byte("/")) {
-		segment, _, _ = bytes.Cut(segment, []byte(";"))
-		if string(segment) == ".." {
+	bare, decoded := dropParameters(path), decodeLoosely(path, decodable)
+	for _, loose := range [...][]byte{bare, decoded, decodeLoosely(bare, decodable), dropParameters(decoded)} {
+		if bytes.Equal(loose, path) {
+			continue
+		}
+		if hasParent(loose) {
 			return nil, errAmbiguous
 		}
-		loose = append(append(loose, '/'), segment...)
+		loose = resolveDots(loose)
+		if !slices.ContainsFunc(readings, func(r []byte) bool { return bytes.Equal(r, loose) }) {
+			readings = append(readings, loose)
+		}
 	}
-	if bytes.Equal(loose, path) {
-		return nil, nil
+	return readings, nil
+}
+
+const (
+	// separators are what some servers split a path at.
+	separators = `/\`
+	// delimiters adds the reserved characters that a rule's path may contain.
+	delimiters = separators + `!$&'()*+,;=:@`
+)
+
+func dropParameters(path []byte) []byte {
+	out := make([]byte, 0, len(path))
+	for segment := range bytes.SplitSeq(path[1:], []byte("/")) {
+		segment, _, _ = bytes.Cut(segment, []byte(";"))
+		out = append(append(out, '/'), segment...)
 	}
-	return resolveDots(loose), nil
+	return out
+}
+
+// decodeLoosely also turns backslashes into slashes.
+func decodeLoosely(path []byte, decodable string) []byte {
+	out := make([]byte, 0, len(path))
+	for i := 0; i < len(path); i++ {
+		c := path[i]
+		if c == '%' {
+			if d, ok := unescape(path[i:]); ok && strings.IndexByte(decodable, d) >= 0 {
+				c, i = d, i+2
+			}
+		}
+		if c == '\\' {
+			c = '/'
+		}
+		out = append(out, c)
+	}
+	return out
+}
+
+func hasParent(path []byte) bool {
+	return bytes.Contains(path, []byte("/../")) || bytes.HasSuffix(path, []byte("/.."))
 }
 
 // Climbs reports whether any server could find a ".." segment in a path whose
 // escapes are normalized.
 func Climbs(path []byte) bool {
-	whole := append(append([]byte("/"), path...), '/')
-	_, err := looseReading(whole)
-	return err != nil || bytes.Contains(whole, []byte("/../"))
+	whole := append([]byte("/"), path...)
+	_, err := looseReadings(whole, delimiters)
+	return err != nil || hasParent(whole)
 }
