@@ -1,6 +1,7 @@
 package l7
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"net"
@@ -56,8 +57,11 @@ func (p *proxy) serveGateway(client *exchange.Client) rest {
 		return p.reject(client, "no listener")
 	}
 	if passthrough {
-		var sni string
-		sni, client.Read = serverName(client.Conn, client.Read)
+		sni, read, ok := serverName(client.Conn, client.Read)
+		if client.Read = read; !ok {
+			// A backend might still find a name in it, and that of another route.
+			return p.reject(client, "TLS handshake failed")
+		}
 		switch l, name := router.ListenerFor(sni); {
 		case l == nil: // Gateway API expects a closed connection, not a TLS alert.
 			return p.reject(client, "no listener")
@@ -118,7 +122,7 @@ func (p *proxy) terminate(client *exchange.Client, router *filter.Conn) rest {
 		p.cfg.Log.Debug(reason, "client", client.Address, "address", client.Frontend, "error", err)
 		return ended
 	}
-	conn.SetDeadline(time.Time{})
+	conn.SetWriteDeadline(time.Time{})
 	client.Conn, client.Read = conn, nil
 	session := conn.ConnectionState()
 	l := router.Established(session)
@@ -126,7 +130,21 @@ func (p *proxy) terminate(client *exchange.Client, router *filter.Conn) rest {
 		_, name := router.ListenerFor(session.ServerName)
 		return p.serveStream(client, router.Stream(l, name))
 	}
+	if awaitPlaintext(client) != nil {
+		return ended
+	}
+	setDeadline(conn, 0)
 	return p.serveRouted(client, session.NegotiatedProtocol == "h2")
+}
+
+// awaitPlaintext reads a TLS client's first bytes. An engine would treat a silent
+// client as idle between requests, and keep it far longer.
+func awaitPlaintext(client *exchange.Client) error {
+	buffer := sniffBuffers.Get().(*[sniffBytes]byte)
+	defer sniffBuffers.Put(buffer)
+	n, err := client.Conn.Read(buffer[:])
+	client.Read = bytes.Clone(buffer[:n])
+	return err
 }
 
 // serveStream forwards a connection of a TCP or TLS route.

@@ -81,7 +81,7 @@ var unrecognizedName = []byte{21, 3, 3, 0, 2, 2, 112}
 // serveTLS passes a connection on if policies allow the name of its server.
 func (p *proxy) serveTLS(client *exchange.Client) {
 	setDeadline(client.Conn, p.cfg.Limits.HeaderTimeout)
-	client.Guard.(*gate.Pass).ServerName, client.Read = serverName(client.Conn, client.Read)
+	client.Guard.(*gate.Pass).ServerName, client.Read, _ = serverName(client.Conn, client.Read)
 	setDeadline(client.Conn, 0)
 	p.passOn(client, nil)
 }
@@ -90,18 +90,18 @@ func (p *proxy) serveTLS(client *exchange.Client) {
 const longestHello = 128 << 10
 
 // serverName has crypto/tls read a ClientHello, in however many packets, and returns with
-// its name all that was read.
-func serverName(conn net.Conn, begin []byte) (name string, read []byte) {
+// its name all that was read. ok is false if no valid ClientHello arrived.
+func serverName(conn net.Conn, begin []byte) (name string, read []byte, ok bool) {
 	var all bytes.Buffer
 	hello := io.TeeReader(io.MultiReader(bytes.NewReader(begin), io.LimitReader(conn, longestHello)), &all)
 	_ = tls.Server(listening{conn, hello}, &tls.Config{GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
-		name = h.ServerName
+		name, ok = h.ServerName, true
 		return nil, errors.ErrUnsupported
 	}}).Handshake() // It is meant to fail.
 	if all.Len() < len(begin) {
-		return name, begin
+		return name, begin, ok
 	}
-	return name, all.Bytes()
+	return name, all.Bytes(), ok
 }
 
 // listening is a connection on which nothing is said.

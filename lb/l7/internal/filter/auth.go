@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -81,16 +82,28 @@ func (r *request) authorize(a *routing.Auth, b *backend) {
 }
 
 // adopt replaces request headers by the authorization server's. The client's own
-// go even if the server sent none, also with underscores, which CGI equates.
+// go even if the server sent none.
 func (r *request) adopt(names []string, from http.Header) {
+	if slices.ContainsFunc(names, belongsToHop) {
+		names = slices.DeleteFunc(slices.Clone(names), belongsToHop)
+	}
+	removeForged(r.message, r.plan, names)
 	for _, name := range names {
 		name = strings.ToLower(name)
 		r.removeHeader(name)
-		r.removeHeader(strings.ReplaceAll(name, "-", "_"))
 		for _, value := range from.Values(name) {
 			r.plan.Request = append(r.plan.Request, exchange.Edit{Op: exchange.Add, Name: name, Value: value})
 		}
 	}
+}
+
+// belongsToHop reports whether a header is one that an [exchange.Edit] must not name.
+func belongsToHop(name string) bool {
+	switch strings.ToLower(name) {
+	case "host", "content-length", "transfer-encoding", "connection", "proxy-connection", "keep-alive", "upgrade", "te":
+		return true
+	}
+	return false
 }
 
 func (r *request) ask(ctx context.Context, a *routing.Auth, b *backend) (*http.Response, error) {

@@ -164,7 +164,7 @@ func (c *Conn) serves(l *match.Listener) bool {
 	if c.tls == nil {
 		return l.Protocol == routing.HTTP
 	}
-	return l.Protocol == routing.HTTPS && c.tls.validFor(c.f, l)
+	return l.Protocol == routing.HTTPS && c.tls.validFor(c.f, c.port, l)
 }
 
 func (r *request) findInMesh() (none match.Result) {

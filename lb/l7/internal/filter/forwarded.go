@@ -15,14 +15,48 @@ const (
 	forwardedProto = "x-forwarded-proto"
 	forwardedHost  = "x-forwarded-host"
 	// clientCert carries a verified client certificate (RFC 9440).
-	clientCert = "client-cert"
+	clientCert      = "client-cert"
+	clientCertChain = "client-cert-chain"
 )
 
-// claims are the other headers by which proxies describe a client. Backends
+// claims are the headers by which proxies describe a client. Backends
 // believe them, so only a trusted hop may send them.
 var claims = [...]string{
-	"forwarded", forwardedHost, "x-forwarded-port", "x-forwarded-scheme", "x-forwarded-ssl", "x-forwarded-prefix",
-	"x-forwarded-client-cert", "x-real-ip", clientCert, "client-cert-chain", "x_forwarded_for", "x_forwarded_proto", "x_forwarded_host",
+	forwardedFor, forwardedProto, "forwarded", forwardedHost, "x-forwarded-port", "x-forwarded-scheme", "x-forwarded-ssl", "x-forwarded-prefix",
+	"x-forwarded-client-cert", "x-real-ip", clientCert, clientCertChain,
+}
+
+var certificateClaims = [...]string{clientCert, clientCertChain}
+
+// removeForged removes a request's headers of the given names. CGI and its
+// descendants read "_" as "-", so those spellings go too.
+func removeForged(m exchange.Message, plan *exchange.Plan, names []string) {
+	for sent := range m.Fields() {
+		for _, name := range names {
+			if len(sent) == len(name) && sameVariable(sent, name) {
+				plan.Request = append(plan.Request, exchange.Edit{Op: exchange.Remove, Name: strings.ToLower(string(sent))})
+			}
+		}
+	}
+}
+
+// sameVariable compares two header names of equal length as CGI does.
+func sameVariable(a []byte, b string) bool {
+	fold := func(c byte) byte {
+		switch {
+		case c == '_':
+			return '-'
+		case 'A' <= c && c <= 'Z':
+			return c + 'a' - 'A'
+		}
+		return c
+	}
+	for i := range a {
+		if fold(a[i]) != fold(b[i]) {
+			return false
+		}
+	}
+	return true
 }
 
 // forwardAtEdge finds the original client and describes it to the backend. For
@@ -34,17 +68,19 @@ func (r *request) forwardAtEdge(ingress bool) {
 	if trusted {
 		chain = r.believeHops()
 	} else {
-		for _, name := range claims {
-			if r.message.Field(name) != nil {
-				r.removeHeader(name)
-			}
-		}
+		removeForged(r.message, r.plan, claims[:])
 	}
 	r.setHeader(forwardedFor, chain)
 	r.setHeader(forwardedProto, r.scheme())
 	if c.tls != nil {
-		if v := c.tls.verified.Load(); v != nil && v.header != "" {
-			r.setHeader(clientCert, v.header)
+		if v := c.tls.verified.Load(); v != nil {
+			// Backends of this listener rely on the gateway's own verification.
+			if trusted {
+				removeForged(r.message, r.plan, certificateClaims[:])
+			}
+			if v.header != "" {
+				r.setHeader(clientCert, v.header)
+			}
 		}
 	}
 	if !ingress {

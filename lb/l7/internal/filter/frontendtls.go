@@ -14,6 +14,7 @@ import (
 // session is what a connection's TLS handshake has established.
 type session struct {
 	listener *match.Listener
+	name     []byte // the SNI, in canonical form
 	peer     []*x509.Certificate
 	verified atomic.Pointer[verification]
 }
@@ -51,7 +52,7 @@ func (f *Filters) ServerConfig() *tls.Config {
 		if l == nil || l.Passthrough || l.Protocol != routing.HTTPS && l.Protocol != routing.TLS || l.Protocol == routing.TLS && f.Index.FindStream(l, name) == nil {
 			return &tls.Config{SessionTicketsDisabled: true}, nil
 		}
-		c.tls.listener = l
+		c.tls.listener, c.tls.name = l, name
 		return f.listenerConfig(l), nil
 	}}
 }
@@ -104,10 +105,10 @@ func poolOf(pem string) *x509.CertPool {
 	return pool
 }
 
-// validFor reports whether the handshake was for l, and would still succeed: a
-// CA that is removed takes effect on open connections.
-func (s *session) validFor(f *Filters, l *match.Listener) bool {
-	if l != s.listener && l.Key != s.listener.Key {
+// validFor reports whether the handshake was for l or would be now, and would
+// still succeed: a CA that is removed takes effect on open connections.
+func (s *session) validFor(f *Filters, at match.Port, l *match.Listener) bool {
+	if l != s.listener && l.Key != s.listener.Key && !s.selects(f, at, l) {
 		return false
 	}
 	v := s.verified.Load()
@@ -125,6 +126,12 @@ func (s *session) validFor(f *Filters, l *match.Listener) bool {
 		s.verified.Store(v)
 	}
 	return v.header != "" || l.InsecureFallback
+}
+
+// selects reports whether the connection's SNI now belongs to l.
+func (s *session) selects(f *Filters, at match.Port, l *match.Listener) bool {
+	now := f.Index.Listener(at, s.name)
+	return now != nil && now.Key == l.Key
 }
 
 func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) error {

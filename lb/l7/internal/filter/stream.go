@@ -47,10 +47,10 @@ func (c *Conn) Stream(l *match.Listener, serverName []byte) Stream {
 }
 
 // passes applies source ranges. No other access control can be enforced without
-// requests, so those reject the connection.
+// requests, so those reject the connection, as does a filter of a newer controller.
 func (c *Conn) passes(steps []step) bool {
 	for _, s := range steps {
-		if s.Auth != nil || s.Sources != nil && !admits(s.Sources, c.client.Address.Addr()) {
+		if s.Auth != nil || s.RateLimit != nil || *s.Filter == (routing.Filter{}) || s.Sources != nil && !admits(s.Sources, c.client.Address.Addr()) {
 			return false
 		}
 	}
