@@ -418,7 +418,7 @@ tasks:
       More or longer rounds, or another number of routes:  go tool task bench:gateway ROUNDS=15 TIME=3s ROUTES=100
     vars:
       ROUNDS: '{{.ROUNDS | default 7}}'
-      TIME: '{{.TIME | default "1500ms"}}'
+      TIME: '{{.TIME | default "1s"}}'
       ROUTES: '{{.ROUTES | default 5000}}'
       PROPAGATION: '{{.PROPAGATION | default "1"}}'
     env:

@@ -46,13 +46,13 @@ func measureGateways(ctx context.Context, o options) (missed, err error) {
 	}
 	site := sites(o.routes)
 	missed, err = measureLoads(ctx, o, proxies, []load{
-		{"HTTP/1.1 over TLS", fmt.Sprintf("%d routes, %d connections", o.routes, o.conns), "http1-client", "/small", byHTTP1, opener(site.http1).probe, 1},
-		{"HTTP/2 over TLS", fmt.Sprintf("%d routes, %d connections with %d streams each", o.routes, grpcConns, grpcStreams), "http2-client", "/small", byHTTP1, opener(site.http2).probe, 1},
+		{"HTTP/1.1 over TLS", fmt.Sprintf("routes: %d, %d connections", o.routes, o.conns), "http1-client", "/small", byHTTP1, opener(site.http1).probe, 1},
+		{"HTTP/2 over TLS", fmt.Sprintf("routes: %d, %d connections with %d streams each", o.routes, grpcConns, grpcStreams), "http2-client", "/small", byHTTP1, opener(site.http2).probe, 1},
 	})
 	if err != nil {
 		return missed, err
 	}
-	fmt.Printf("Memory after the load with %d routes\n%-10s %8s %10s\n", o.routes, "proxy", "own MiB", "files MiB")
+	fmt.Printf("Memory after the load, routes: %d\n%-10s %8s %10s\n", o.routes, "proxy", "own MiB", "files MiB")
 	for _, p := range proxies {
 		own, files, err := memory(p.pid)
 		if err != nil {

@@ -37,16 +37,17 @@ type client struct {
 	memory     int // bytes held for it at the last sweep
 
 	// Under conn.mu.
-	allowed int       // the highest stream limit acknowledged, which is enforced; 0: none
-	offered int       // the highest stream limit sent
-	served  bool      // its port has had a backend
-	resting bool      // its reader is to return
-	rested  bool      // it has
-	leaving int       // 0 no, 1 it was told, 2 the last stream is settled
-	turned  time.Time // when it was told; before that, when its reader was last called again
-	replied int       // streams answered, which the reader takes
-	wide    int       // what its streams' backends may send beyond the usual window, in bytes
-	wont    int       // the most that one of them had of that
+	allowed      int // the highest stream limit acknowledged, which is enforced; 0: none
+	offered      int // the highest stream limit sent
+	spareStreams []*stream
+	served       bool      // its port has had a backend
+	resting      bool      // its reader is to return
+	rested       bool      // it has
+	leaving      int       // 0 no, 1 it was told, 2 the last stream is settled
+	turned       time.Time // when it was told; before that, when its reader was last called again
+	replied      int       // streams answered, which the reader takes
+	wide         int       // what its streams' backends may send beyond the usual window, in bytes
+	wont         int       // the most that one of them had of that
 }
 
 func readPreface(env *exchange.Env, x *exchange.Client) error {
@@ -145,6 +146,8 @@ func (c *client) headers(b *batch, id uint32, last bool, fields []hpack.HeaderFi
 	}
 	s, route := c.newStream(fields)
 	s.id, s.clientEnd, s.headerSize = id, last, c.listSize
+	defer s.mu.Unlock()
+	s.done = true // for whoever remembers its previous use, until it is admitted
 	if !s.parse() && !tooLarge {
 		return c.refuse(b, id, codeProtocol)
 	}
@@ -161,8 +164,7 @@ func (c *client) headers(b *batch, id uint32, last bool, fields []hpack.HeaderFi
 	if late {
 		return c.ignore(id)
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.done = false
 	s.begin(b, route, tooLarge)
 	return nil
 }

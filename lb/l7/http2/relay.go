@@ -31,7 +31,11 @@ type relay struct {
 const relayMemory = 24 << 10
 
 func (s *stream) startRelay(e *balance.Endpoint) {
-	r := &relay{s: s, to: http1.Destination{Endpoint: e, TLS: s.route.plan.TLS, Fresh: s.route.fresh}}
+	r := s.spareRelay
+	if s.spareRelay = nil; r == nil {
+		r = new(relay)
+	}
+	*r = relay{s: s, to: http1.Destination{Endpoint: e, TLS: s.route.plan.TLS, Fresh: s.route.fresh}}
 	if s.private {
 		r.to.Pin = s.c.pin.Load()
 	}
@@ -84,6 +88,7 @@ func (r *relay) run(w *scratch) {
 	if err == nil {
 		// The connection is back in its pool before the client can ask again.
 		call.Close(r.exchange(w, call))
+		r.recycle()
 	} else if r.lock() {
 		r.stop()
 		s.redial.Failed(r.to.Endpoint, err)

@@ -55,7 +55,7 @@ func (c *client) rest(err error) afterRun {
 	// What is left is little more than what the client's next fields may refer to.
 	c.forgetBlock()
 	c.fields, c.out.buf, c.spare, c.streams, c.enc = nil, nil, nil, nil, nil
-	c.rested = true
+	c.spareStreams, c.rested = nil, true
 	return rests
 }
 

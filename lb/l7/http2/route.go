@@ -78,7 +78,8 @@ func (s *stream) beginRouted(b *batch, r *route) {
 	}
 	// The connection's other streams go on meanwhile, and this one may end. So the
 	// router gets a copy of the request.
-	request := &stream{c: s.c, method: s.method, path: s.path, authority: s.authority, host: s.host, grpc: s.grpc, fields: slices.Clone(s.fields)}
+	request := new(stream)
+	request.streamState = streamState{c: s.c, method: s.method, path: s.path, authority: s.authority, host: s.host, grpc: s.grpc, fields: slices.Clone(s.fields)}
 	ctx, cancel := context.WithCancel(s.c.ctx)
 	s.awaiting = cancel
 	go func() {

@@ -17,6 +17,12 @@ import (
 // stream is a request and its answer.
 type stream struct {
 	mu sync.Mutex
+	streamState
+	spareRelay *relay // of its previous use
+}
+
+// streamState is what is reset when a stream is used again.
+type streamState struct {
 	c  *client
 	id uint32
 
@@ -106,21 +112,6 @@ var (
 	headTooLarge   = &failure{431, 8, "headers too large", codeInternal}
 	noConnect      = &failure{405, 12, "CONNECT refused", codeInternal}
 )
-
-// newStream returns a stream with a copy of fields and, if the client has a router,
-// an empty route. That is pooled and holds the copy, which halves the garbage.
-func (c *client) newStream(fields []hpack.HeaderField) (*stream, *route) {
-	if c.x.Router != nil {
-		r := routes.Get().(*route)
-		return &stream{c: c, fields: append(r.fields[:0], fields...)}, r
-	}
-	both := new(struct {
-		stream
-		some [14]hpack.HeaderField
-	})
-	both.c, both.fields = c, append(both.some[:0], fields...)
-	return &both.stream, nil
-}
 
 // bytesOf is a string's bytes, which must not be changed.
 func bytesOf(v string) []byte {

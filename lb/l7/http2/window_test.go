@@ -82,7 +82,7 @@ func TestWindowsStayWithinTheirBounds(t *testing.T) {
 		c := &client{conn: conn{limits: &limits}}
 		clients = append(clients, c)
 		for range 4 {
-			streams = append(streams, &stream{c: c, up: u, answerGot: 1})
+			streams = append(streams, &stream{streamState: streamState{c: c, up: u, answerGot: 1}})
 		}
 	}
 	for range 20 {
