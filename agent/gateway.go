@@ -9,6 +9,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"golang.org/x/sync/errgroup"
 
+	"causeway/agent/api"
 	"causeway/agent/internal/gatewayrows"
 	"causeway/agent/proxy"
 	"causeway/lb"
@@ -21,7 +22,7 @@ func (a *agent) setupGateway() error {
 		Tables: a.tables, Store: a.own().Store, File: filepath.Join(a.cfg.StateDir, "gateway-rows.json"),
 		Changed: a.reconcilers.Prune, Log: a.log,
 	})
-	a.reconcilers.Ask(a.gatewayRows.Problems)
+	a.reconcilers.AskAs(api.ProblemGateway, a.gatewayRows.Problems)
 	return a.gatewayRows.Restore()
 }
 
@@ -61,7 +62,7 @@ func (a *agent) gatewayWanted() (bool, <-chan struct{}) {
 func (a *agent) serveGatewayFeed(ctx context.Context) error {
 	listener, err := proxy.ListenGatewayFeed(proxy.GatewayFeedSocket(a.cfg.gatewayDir()))
 	if err != nil {
-		a.reconcilers.Ask(func() []string {
+		a.reconcilers.AskAs(api.ProblemGateway, func() []string {
 			if wanted, _ := a.gatewayWanted(); !wanted {
 				return nil
 			}

@@ -3,6 +3,7 @@ package agent
 import (
 	"io"
 
+	"causeway/agent/api"
 	"causeway/agent/internal/gatewaypath"
 	"causeway/agent/pods"
 	"causeway/agent/services"
@@ -30,6 +31,6 @@ func (a *agent) setupGatewayPath() (io.Closer, error) {
 	a.upkeep.Add(rules.Keep)
 	a.upkeep.Add(solicited.Keep)
 	a.reconcilers.OnPrune(a.gatewayPath.Again)
-	a.reconcilers.Ask(a.gatewayPath.Problems)
+	a.reconcilers.AskAs(api.ProblemGateway, a.gatewayPath.Problems)
 	return rules, nil
 }

@@ -138,7 +138,7 @@ func (e *Echo) maySendPods(podSide netip.Addr, size int) error {
 		return errors.New("this node has no pod network address to probe from: the datapath was loaded without one")
 	}
 	if smallest := e.pods.smallest(); size < smallest || size > e.podMTU {
-		return fmt.Errorf("invalid probe size %d: want 0, or %d to the pod MTU of %d", size, smallest, e.podMTU)
+		return fmt.Errorf("invalid probe size %d: want 0, or %d to %d (the pod MTU)", size, smallest, e.podMTU)
 	}
 	return e.pods.mayAsk(podSide)
 }

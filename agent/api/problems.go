@@ -18,6 +18,7 @@ const (
 	ProblemEncryption    = "encryption-failing"
 	ProblemEtcd          = "etcd-unhealthy"
 	ProblemExport        = "export-incomplete"
+	ProblemGateway       = "gateway"
 	ProblemGossip        = "gossip-unhealthy"
 	ProblemKubernetes    = "kubernetes-api"
 	ProblemL7Proxy       = "l7-proxy"
