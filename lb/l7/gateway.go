@@ -7,6 +7,8 @@ import (
 	"net"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"causeway/internal/routing"
 	"causeway/internal/routing/match"
 	"causeway/lb"
@@ -49,6 +51,7 @@ func (p *proxy) serveGateway(client *exchange.Client) rest {
 	client.Pod = state.Client{Identity: p.table.Self().HostIdentity}
 	switch protocol {
 	case routing.HTTP:
+		limitUnread(client.Conn, p.cfg.Limits.StallTimeout)
 		return p.servePlain(client)
 	case routing.TCP:
 		if l, _ := router.ListenerFor(""); l != nil {
@@ -134,7 +137,19 @@ func (p *proxy) terminate(client *exchange.Client, router *filter.Conn) rest {
 		return ended
 	}
 	setDeadline(conn, 0)
+	limitUnread(tcp, p.cfg.Limits.StallTimeout)
 	return p.serveRouted(client, session.NegotiatedProtocol == "h2")
+}
+
+// limitUnread has the kernel end a connection whose client accepts no data for
+// that long. Unlike a write deadline, it costs nothing per write.
+func limitUnread(conn net.Conn, timeout time.Duration) {
+	if raw := transport.SocketOf(conn).Raw; raw != nil && timeout > 0 {
+		// Both fail only if the connection is closed.
+		_ = raw.Control(func(fd uintptr) {
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(timeout.Milliseconds()))
+		})
+	}
 }
 
 // awaitPlaintext reads a TLS client's first bytes. An engine would treat a silent

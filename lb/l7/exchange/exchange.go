@@ -109,11 +109,13 @@ type Limits struct {
 	AnswerHeaderBytes  int
 	AnswerHeaderFields int
 	// HeaderTimeout limits the time from a request's first byte to the end of its
-	// headers, and IdleTimeout the time without a request. Bodies and streams may
-	// stall indefinitely: their buffers are bounded, and TCP keepalive detects
-	// dead peers.
+	// headers, and IdleTimeout the time without a request.
 	HeaderTimeout, IdleTimeout time.Duration
-	ConnectTimeout             time.Duration
+	// StallTimeout limits how long a request waits for its client to send more of
+	// the body or to accept more of the response. Without it, bodies may stall
+	// indefinitely: their buffers are bounded, and TCP keepalive detects dead peers.
+	StallTimeout   time.Duration
+	ConnectTimeout time.Duration
 	// UpstreamGreeting is the timeout for an HTTP/2 backend's initial SETTINGS.
 	// The default matches gRPC clients.
 	UpstreamGreeting time.Duration
@@ -155,6 +157,7 @@ func DefaultLimits() Limits {
 func GatewayLimits() Limits {
 	l := DefaultLimits()
 	l.Streams, l.HTTP2Memory = 256, 512<<20
+	l.StallTimeout = time.Minute
 	return l
 }
 

@@ -32,6 +32,9 @@ var longAgo = time.Unix(1, 0)
 type watch struct {
 	deadline atomic.Int64
 	ended    atomic.Bool // the context has: everything is cut
+	// stall is a second deadline, in force while an upload waits for the client. It
+	// is fired once the response has begun, because then the body may be unwanted.
+	stall atomic.Int64
 	// asked is the backend that is to begin its answer, if another can be asked instead: that is given up when its node is found to be dead.
 	asked atomic.Pointer[balance.Endpoint]
 	// served is the connection on which a backend has got the client's last request
@@ -75,7 +78,10 @@ func (c *conn) look(now int64) {
 		c.giveUpOn(e, d)
 		return
 	}
-	if d <= 0 || d > now {
+	b := bound(d & 3)
+	if at := c.stall.Load(); at > 0 && at <= now && d != fired {
+		b = boundBoth
+	} else if d <= 0 || d > now {
 		return
 	}
 	c.mu.Lock()
@@ -83,7 +89,6 @@ func (c *conn) look(now int64) {
 	if !c.deadline.CompareAndSwap(d, fired) {
 		return
 	}
-	b := bound(d & 3)
 	switch b {
 	case boundClient:
 		c.conn.SetReadDeadline(longAgo)
@@ -92,6 +97,18 @@ func (c *conn) look(now int64) {
 	}
 	if b != boundClient && c.up != nil {
 		c.up.conn.SetDeadline(longAgo)
+	}
+}
+
+// awaitBody starts or stops the wait for more of the request's body.
+func (c *conn) awaitBody(waiting bool) {
+	at := unbounded
+	if limit := c.env.Limits.StallTimeout; waiting && limit > 0 {
+		at = time.Now().Add(limit).UnixNano()
+	}
+	// A wakeup without data, such as for a TLS key update, does not restart it.
+	if old := c.stall.Load(); old != fired && (old == unbounded) != (at == unbounded) {
+		c.stall.CompareAndSwap(old, at)
 	}
 }
 

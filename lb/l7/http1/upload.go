@@ -39,12 +39,14 @@ func (x *transfer) startUpload(u *upstream) {
 	if !x.req.chunked {
 		x.up.left = x.req.length - int64(x.buffered())
 	}
+	x.c.stall.Store(unbounded)
 	go x.upload(u)
 }
 
 func (x *transfer) upload(u *upstream) {
 	up := x.up
 	defer close(up.done)
+	defer x.c.awaitBody(false)
 	err := x.c.loop(func(fd uintptr) bool { return x.uploadMore(fd, u) })
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		up.gone = true
@@ -68,6 +70,7 @@ func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 			into = into[:min(int64(len(into)), up.left)]
 		}
 		n, err := c.tryRead(fd, into)
+		c.awaitBody(err == errAgain)
 		switch {
 		case err == errAgain:
 			return false
@@ -140,6 +143,7 @@ func (x *transfer) answering() {
 	if x.up != nil {
 		x.c.mu.Lock()
 		x.up.answering = true
+		x.c.stall.Store(fired)
 		x.c.mu.Unlock()
 	}
 }

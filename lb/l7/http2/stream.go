@@ -88,6 +88,8 @@ type streamState struct {
 	answerLength    int64
 	answerGot       int64
 	outcome         balance.Outcome
+
+	stall stall // of the sweeper
 }
 
 // failure is an answer of our own.

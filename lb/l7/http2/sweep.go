@@ -190,6 +190,8 @@ func (s *stream) sweep(b *batch, now time.Time) {
 	case s.late(now):
 		s.outcome = s.timeoutOutcome()
 		s.local(b, tooLate)
+	case s.stalled(now):
+		s.cutStalled(b)
 	case s.committed:
 		if s.overdue(now) {
 			s.local(b, tooLate)

@@ -1,0 +1,42 @@
+package http2
+
+import (
+	"time"
+
+	"causeway/lb/l7/balance"
+)
+
+var bodyTooLate = &failure{408, 4, "body timeout", codeCancel}
+
+// stall tracks how long a stream has waited for its client.
+type stall struct {
+	since time.Duration // from the request's start; 0 while it does not wait
+	bytes int64         // of both bodies at that time
+}
+
+// stalled reports whether the client has exceeded Limits.StallTimeout. gRPC is
+// exempt, because its streams pause and apply backpressure by design. mu is held.
+func (s *stream) stalled(now time.Time) bool {
+	limit := s.c.limits.StallTimeout
+	if limit <= 0 || s.grpc {
+		return false
+	}
+	forBody := !s.committed && !s.clientEnd && s.upOff == len(s.body)
+	forWindow := s.committed && (s.down.size > 0 || s.downHead != nil || s.downEnd)
+	age, bytes := max(now.Sub(s.record.Began), 1), s.got+s.record.Out
+	switch {
+	case !forBody && !forWindow:
+		s.stall = stall{}
+	case s.stall.since == 0 || s.stall.bytes != bytes:
+		s.stall = stall{age, bytes}
+	default:
+		return age-s.stall.since > limit
+	}
+	return false
+}
+
+// cutStalled ends a stalled stream, which says nothing about its backend.
+func (s *stream) cutStalled(b *batch) {
+	s.outcome, s.stall = balance.Neutral, stall{}
+	s.local(b, bodyTooLate)
+}
