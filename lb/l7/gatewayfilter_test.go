@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -308,4 +309,9 @@ func TestMeshRoutes(t *testing.T) {
 		put(route("consumer", "buyers"))
 		want(t, "the own namespace's route", backend(), "consumer")
 	})
+}
+
+func TestLinkLocalClientsAreInTheirCIDR(t *testing.T) {
+	client := addrPort(&net.TCPAddr{IP: net.ParseIP("fe80::1"), Zone: "eth0", Port: 1})
+	want(t, "fe80::/10 contains the client", cidrs("fe80::/10")[0].Contains(client.Addr()), true)
 }
