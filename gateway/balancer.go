@@ -83,6 +83,20 @@ func (r *run) onNodes(b *balancerRequest) bool {
 	return b.settings.mode == Nodes
 }
 
+// adoptSourceRanges enforces the Service annotation that restricts a cloud's
+// load balancer, where it is certain that there is none to do so.
+func (b *balancerRequest) adoptSourceRanges(cfg *Config) (err error) {
+	const key = corev1.AnnotationLoadBalancerSourceRangesKey
+	pooled := b.settings.class == PoolClass || b.settings.class == "" && cfg.InPool != nil
+	direct := cfg.Standalone || b.settings.mode == Nodes || b.serviceType == corev1.ServiceTypeNodePort
+	if list := strings.TrimSpace(b.annotations[key]); list != "" && len(b.settings.sourceRanges) == 0 && (pooled || direct) {
+		if b.settings.sourceRanges, err = parseCIDRs(list); err != nil {
+			return fmt.Errorf("annotation %s: %w", key, err)
+		}
+	}
+	return nil
+}
+
 var theNodes = routing.ID{Kind: "the nodes"}
 
 // places returns where a load balancer's ports may conflict with another's.

@@ -115,7 +115,7 @@ func (g *resolvedGateway) configure(cfg *Config, o *gatewayv1.Gateway, c class) 
 	b.labels[gatewayv1.GatewayNameLabelKey] = labelValue(o.Name)
 	b.labels[gatewayv1.GatewayClassNameLabelKey] = labelValue(string(o.Spec.GatewayClassName))
 	b.settings, err = parseSettings(cfg.Addresses, c.annotations, o.Annotations, b.annotations)
-	return err
+	return cmp.Or(err, b.adoptSourceRanges(cfg))
 }
 
 func labelValue(name string) string {

@@ -3,6 +3,8 @@ package gateway
 import (
 	"errors"
 	"fmt"
+	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -85,7 +87,12 @@ func checkIngressHosts(ing *networkingv1.Ingress) error {
 		}
 	}
 	for _, entry := range ing.Spec.TLS {
-		hosts = append(hosts, entry.Hosts...)
+		for _, host := range entry.Hosts {
+			// The API server accepts an IPv4 address here, unlike in a rule.
+			if a, err := netip.ParseAddr(host); err != nil || !a.Is4() {
+				hosts = append(hosts, host)
+			}
+		}
 	}
 	for _, host := range hosts {
 		if err := checkHostname(host, true); err != nil {
@@ -108,6 +115,9 @@ func attachIngress(r *run, id routing.ID) {
 	served := len(listeners) > 0
 	for _, row := range r.ingressRows(ing, accepted, listeners) {
 		if err := r.row(row); err != nil {
+			if row.Route != nil && r.row(routing.Change{Route: closedRoute(*row.Route)}) == nil {
+				err = fmt.Errorf("%w. Its requests get 503 until then", err)
+			}
 			problems, served = append(problems, err.Error()), false
 		}
 	}
@@ -118,6 +128,20 @@ func attachIngress(r *run, id routing.ID) {
 		got = balancer{}
 	}
 	r.ingressStatus(ing, got)
+}
+
+// closedRoute stands in for a route that is too large, whose requests would
+// otherwise reach a broader rule without its access controls.
+func closedRoute(route routing.Route) *routing.Route {
+	closed := &routing.Closed{Status: http.StatusServiceUnavailable, Reason: "the Ingress is too large"}
+	var rules []routing.Rule
+	for _, rule := range route.Rules {
+		if rule.Canary == nil {
+			rules = append(rules, routing.Rule{Name: rule.Name, Host: rule.Host, Default: rule.Default, Matches: rule.Matches, Closed: closed})
+		}
+	}
+	route.Rules = rules
+	return &route
 }
 
 func (r *run) ingressRows(ing *networkingv1.Ingress, accepted acceptedIngress, listeners []routing.Listener) (changes []routing.Change) {

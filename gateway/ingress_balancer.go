@@ -63,10 +63,13 @@ func (r *run) newIngressRequest(layers ...map[string]string) (b balancerRequest,
 
 func (r *run) requestIngressBalancer(b balancerRequest, listeners []routing.Listener, invalid error) {
 	want := ingressBalancer{listeners: listeners}
-	if invalid != nil {
+	if invalid = cmp.Or(invalid, b.adoptSourceRanges(r.cfg)); invalid != nil {
+		// The request may lack its source ranges, addresses or class.
 		want = ingressBalancer{invalid: invalid.Error()}
+		r.keepService(&b)
+	} else {
+		r.requestBalancer(b)
 	}
-	r.requestBalancer(b)
 	ingressBalancers.publish(r, b.age.id, "", want)
 }
 

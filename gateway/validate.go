@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"regexp"
+	"regexp/syntax"
 	"strings"
 
 	"golang.org/x/net/http/httpguts"
@@ -15,6 +16,10 @@ import (
 
 // maxRegex is the CRDs' longest value. It bounds what a proxy has to compile.
 const maxRegex = 4096
+
+// maxRepeated bounds what counted repetitions add to an expression. Without it,
+// 4 KiB can compile to tens of megabytes, in the controller and in every proxy.
+const maxRepeated = 2000
 
 // checkHostname accepts a lower-case DNS name and, if allowed, "*.SUFFIX".
 func checkHostname(name string, wildcard bool) error {
@@ -35,6 +40,9 @@ func checkRegex(pattern string) error {
 	if len(pattern) > maxRegex {
 		return fmt.Errorf("a regular expression has more than %d bytes", maxRegex)
 	}
+	if re, err := syntax.Parse(pattern, syntax.Perl); err == nil && expandedSize(re) > len(pattern)+maxRepeated {
+		return fmt.Errorf("the counted repetitions of %.128q add up to more than %d: use * or +", pattern, maxRepeated)
+	}
 	// Proxies anchor it, which an unterminated \Q would defeat.
 	for _, form := range []string{pattern, "^(?:" + pattern + ")$"} {
 		if _, err := regexp.Compile(form); err != nil {
@@ -42,6 +50,21 @@ func checkRegex(pattern string) error {
 		}
 	}
 	return nil
+}
+
+// expandedSize counts an expression's characters, classes and assertions, with
+// x{3} as xxx.
+func expandedSize(re *syntax.Regexp) (n int) {
+	if re.Op == syntax.OpLiteral {
+		return len(re.Rune)
+	}
+	for _, sub := range re.Sub {
+		n += expandedSize(sub)
+	}
+	if n = max(n, 1); re.Op == syntax.OpRepeat {
+		n *= max(re.Min, re.Max, 1)
+	}
+	return n
 }
 
 func checkHeaderName(name string) error {

@@ -17,6 +17,8 @@ import (
 type site struct {
 	host  string
 	paths []path
+	// copied is set if the paths are those of the rules without a host.
+	copied bool
 }
 
 type path struct {
@@ -47,7 +49,7 @@ func (t *translation) sites() (sites []site) {
 	for _, entry := range t.Spec.TLS {
 		for _, host := range entry.Hosts {
 			if _, known := index[host]; !known {
-				index[host], sites = len(sites), append(sites, site{host, sites[index[""]].paths})
+				index[host], sites = len(sites), append(sites, site{host, sites[index[""]].paths, true})
 			}
 		}
 	}
@@ -62,8 +64,41 @@ func (t *translation) hasTLS(host string) bool {
 	})
 }
 
+// Limits on the parts of an Ingress that multiply. They are checked before the
+// rules are built, so that one object cannot exhaust the controller's memory.
+// Neither is reached by an Ingress that fits in a row.
+const (
+	maxRules = 20_000
+	maxBytes = 8 * routing.MaxRow
+)
+
+// limit closes an Ingress that is far too large, and returns the sites to build.
+func (t *translation) limit(sites []site) []site {
+	var rules, bytes, perRule int
+	for key := range t.read {
+		perRule += len(t.Annotations[key])
+	}
+	for _, s := range sites {
+		rules += len(s.paths)
+		if t.Spec.DefaultBackend != nil {
+			rules++
+		}
+		if rules <= maxRules {
+			for _, p := range s.paths {
+				bytes += len(p.Path)
+			}
+		}
+	}
+	if rules <= maxRules && bytes+rules*perRule <= maxBytes {
+		return sites
+	}
+	t.warn(ReasonClosed, "the Ingress is too large, because each of its %d rules has a copy of its annotations. Its requests get 503 until it is split", rules)
+	t.closed = &routing.Closed{Status: http.StatusServiceUnavailable, Reason: "the Ingress is too large"}
+	return slices.DeleteFunc(sites, func(s site) bool { return s.copied })
+}
+
 func (t *translation) rules(s *settings) {
-	for _, site := range t.sites() {
+	for _, site := range t.limit(t.sites()) {
 		if s.appRoot != "" && s.canary == nil && (len(site.paths) > 0 || t.Spec.DefaultBackend != nil) {
 			root := routing.Rule{Name: "app-root", Host: site.host, Matches: []routing.Match{{Path: "/", PathType: routing.Exact}}, Closed: t.closed}
 			root.Filters = append(t.httpsFilter(s, site.host), routing.Filter{Redirect: &routing.Redirect{Status: http.StatusFound, Path: &routing.PathEdit{Value: s.appRoot}}})
@@ -73,6 +108,9 @@ func (t *translation) rules(s *settings) {
 			rule := routing.Rule{Name: p.name, Host: site.host}
 			if m, ok := t.match(p, s); ok {
 				rule.Matches = []routing.Match{m}
+				if t.guardsStringPrefix(p, m, s) {
+					rule.Matches = append(rule.Matches, routing.Match{Path: m.Path, PathType: routing.RegexPrefix})
+				}
 				t.add(rule, p.Backend, s)
 			} else if s.guarded() || t.closed != nil {
 				// Its requests would fall through to a rule without the controls.
@@ -115,6 +153,15 @@ func (t *translation) match(p path, s *settings) (routing.Match, bool) {
 		return m, false
 	}
 	return m, true
+}
+
+// guardsStringPrefix reports whether a prefix must also match within a path
+// element. In ingress-nginx, the access controls of an ImplementationSpecific
+// "/login" cover "/login.php", which must not fall through to an open rule.
+func (t *translation) guardsStringPrefix(p path, m routing.Match, s *settings) bool {
+	specific := p.PathType == nil || *p.PathType == networkingv1.PathTypeImplementationSpecific
+	return specific && m.PathType == routing.Prefix && (s.guarded() || t.closed != nil) && s.canary == nil &&
+		!strings.HasSuffix(m.Path, "/") && !challenge.MatchString(m.Path) && t.CheckRegex(m.Path) == nil
 }
 
 // literalStart returns an expression for the start of every path that a

@@ -154,10 +154,24 @@ func (h *host) find(r *Request, labels int) Result {
 			prefixed = first(h.prefixes[string(r.Path[:end])], r, labels)
 		}
 	}
-	if found := first(h.patterns, r, labels); found.Entry != nil && (prefixed.Entry == nil || found.Entry.weight >= len(prefixed.Entry.path)) {
+	if found := first(h.patterns, r, labels); found.Entry != nil && (prefixed.Entry == nil || outranks(found.Entry, prefixed.Entry)) {
 		return found
 	}
 	return prefixed
+}
+
+// outranks reports whether a pattern wins over a prefix. Ingress paths of equal
+// length are in descending order, so "/auth" wins over "/(.*)". If they are the
+// same, the older Ingress wins, unless its own namespace has closed the path.
+func outranks(pattern, prefix *Entry) bool {
+	if pattern.weight != len(prefix.path) || pattern.Match.PathType != routing.RegexPrefix {
+		return pattern.weight >= len(prefix.path)
+	}
+	if order := strings.Compare(strings.TrimSuffix(pattern.Match.Path, "/"), prefix.path); order != 0 {
+		return order > 0
+	}
+	a, b := pattern.Rule.Route, prefix.Rule.Route
+	return compareRoutes(a, b) <= 0 || pattern.Rule.Closed != nil && a.ID.Namespace == b.ID.Namespace
 }
 
 // first returns the first entry of a list that accepts a request. labels is how
