@@ -329,6 +329,9 @@ func (d *detector) node(name identity.NodeName, w world, now time.Time, actions 
 	info, t := w.nodes[name], d.target(name, now)
 	t.address = info.address
 	if !slices.Contains(watchersOf(name, w.live), d.self) {
+		if t.member && info.private != "" { // No watcher knows of this opinion, so none would correct it.
+			actions = append(actions, issue{subject: name, state: info.verdict, alone: true})
+		}
 		return actions
 	}
 	if t.member {
