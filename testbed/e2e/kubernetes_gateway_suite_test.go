@@ -15,11 +15,11 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/atomicfile"
 	"causeway/internal/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 
-	"github.com/google/renameio/v2"
 	"sigs.k8s.io/yaml"
 )
 
@@ -169,7 +169,7 @@ func (k *kube) buildGatewaySuite() string {
 	file := filepath.Join(k.bed.BinDir(), "images.yaml")
 	others, readErr := os.ReadFile(file)
 	if err = errors.Join(err, readErr); err == nil {
-		err = renameio.WriteFile(file, append(table, others...), 0o600)
+		err = atomicfile.Write(file, append(table, others...), 0o600)
 	}
 	if err != nil {
 		k.Fatal(err)
