@@ -123,8 +123,8 @@ func TestOpenRefuses(t *testing.T) {
 		{"invalid TUN device name", "", 1440, "invalid TUN device name"},
 		{"a name for the kernel to complete", "wg%d", 1440, "invalid TUN device name"},
 		{"a name with a slash", "a/b", 1440, "in use or invalid"},
-		{"a tiny MTU", "wg1", 1, "MTU for TUN device wg1"},
-		{"a huge MTU", "wg1", 1 << 20, "MTU for TUN device wg1"},
+		{"a tiny MTU", "wg1", 1, "MTU of TUN device wg1"},
+		{"a huge MTU", "wg1", 1 << 20, "MTU of TUN device wg1"},
 	} {
 		n.do(t, func() {
 			d, err := Open(c.name, c.mtu, vxlanPort)

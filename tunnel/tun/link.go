@@ -52,7 +52,7 @@ func (l *link) open(mtu int) (err error) {
 	}
 	l.index = request.Uint32()
 	if mtu < 0 || mtu > maxPacket {
-		return fmt.Errorf("invalid MTU for TUN device %s: %d is not between 68 and %d", l.name, mtu, maxPacket)
+		return fmt.Errorf("the MTU of TUN device %s cannot be %d: want 68 to %d bytes", l.name, mtu, maxPacket)
 	}
 	request.SetUint32(uint32(mtu))
 	if err := unix.IoctlIfreq(l.socket, unix.SIOCSIFMTU, request); err != nil {
