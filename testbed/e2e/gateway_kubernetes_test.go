@@ -137,18 +137,20 @@ func (s site) waitEvent(name, reason string) {
 func TestKubernetesGateway(t *testing.T) {
 	testenv.Merge(t, testenv.Gateway)
 	t.Parallel()
-	newSite(kubernetesBed(t), "gateway-sample", "east").sample()
+	newSite(kubernetesBed(t), "gateway-sample", "east").sample(2)
 }
 
 func TestKubernetesGatewayChained(t *testing.T) {
 	testenv.Release(t, testenv.Gateway)
 	bed := mustUp(t, testbed.Options{Clusters: []string{"east"}, Kubernetes: true, Gateway: true, Network: testbed.NetworkChained, NodeGrace: time.Hour})
-	site{&kubeMesh{kube: &kube{T: t, bed: bed}, namespace: "default"}}.sample()
+	// The primary plugin routes between nodes only in the underlay's family.
+	site{&kubeMesh{kube: &kube{T: t, bed: bed}, namespace: "default"}}.sample(1)
 }
 
-func (s site) sample() {
+// sample requests IPv4 and, if families is 2, IPv6.
+func (s site) sample(families int) {
 	s.create("east", sitePod("web", "web"), siteService("web", "web", "", "type: LoadBalancer, ipFamilyPolicy: RequireDualStack"), siteGateway, siteRoute("web", "name: web"))
-	for _, ip := range slices.Concat(s.addresses("service/web", 2), s.addresses("gateway/edge", 2)) {
+	for _, ip := range slices.Concat(s.addresses("service/web", 2)[:families], s.addresses("gateway/edge", 2)[:families]) {
 		s.waitServers(ip, "web.example", "web")
 	}
 	s.waitField("httproute/web", ".status.parents[0].conditions[*].status", "True True")
