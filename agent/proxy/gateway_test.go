@@ -236,3 +236,44 @@ func TestMissingGatewayProxyIsNotCalledAFallback(t *testing.T) {
 		t.Errorf("status says %q", got)
 	}
 }
+
+// BenchmarkRouteChange measures one route's way from the tables to the feed's
+// reader. The time must not depend on the number of routes.
+func BenchmarkRouteChange(b *testing.B) {
+	for _, routes := range []int{10, 5000} {
+		b.Run(fmt.Sprint(routes), func(b *testing.B) {
+			tables, err := table.NewTables()
+			if err != nil {
+				b.Fatal(err)
+			}
+			put := func(i int, version int64) {
+				name := lb.Name{Namespace: "default", Name: fmt.Sprint("shop", i)}
+				txn := tables.DB.WriteTxn(tables.Services, tables.GatewayRoutes)
+				defer txn.Commit()
+				table.Put(txn, tables.Services, tabletest.Shop("east", 1, fmt.Sprintf("100.64.%d.%d", i>>8, i&255), func(s *lb.Service) { s.Name = name }), table.Equal)
+				table.Put(txn, tables.GatewayRoutes, &routing.Route{
+					ID: routing.ID{Name: name.Name}, Created: version, Parents: []routing.Parent{{}},
+					Rules: []routing.Rule{{Backends: []routing.Backend{{ServicePort: routing.ServicePort{Service: name, Port: "80"}}}}},
+				}, table.Equal)
+			}
+			for i := range routes {
+				put(i, 0)
+			}
+			deriver := services.New(tables, identity.Node{Cluster: "east", ClusterID: 1}, nil, table.NewRefusals())
+			f := &Feed{Tables: tables, Derived: deriver.After, Gateway: true, Certificates: new(gatewayrows.Certificates), RTTs: func() map[string]time.Duration { return nil }}
+			sent := make(chan struct{})
+			go deriver.Run(b.Context())
+			go f.follow(b.Context(), nil, func(updates []state.Update) error {
+				if slices.ContainsFunc(updates, func(u state.Update) bool { return u.Routing != nil }) {
+					sent <- struct{}{}
+				}
+				return nil
+			})
+			<-sent
+			for version := int64(1); b.Loop(); version++ {
+				put(0, version)
+				<-sent
+			}
+		})
+	}
+}
