@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"runtime"
 	"slices"
 	"strconv"
 	"sync"
@@ -82,12 +83,29 @@ func (p *Proxies) start(ctx context.Context, listeners []*net.TCPListener) (*pro
 		cmd.ExtraFiles = append(cmd.ExtraFiles, f)
 	}
 	var err error
-	if proc.logFrom, err = companion.Start(cmd, p.words(), p.cfg.Cgroup); err != nil {
+	if proc.logFrom, err = p.startConfined(cmd); err != nil {
 		return nil, fmt.Errorf("starting the proxy: %w", err)
 	}
 	proc.pid = cmd.Process.Pid
 	defer cmd.Process.Release() //nolint:errcheck // Nothing waits for it but watch.
 	return proc, p.watch(ctx, proc)
+}
+
+// startConfined starts cmd with no_new_privs. The flag belongs to a thread, so
+// only inheritance gives it to all threads of a Go program.
+func (p *Proxies) startConfined(cmd *exec.Cmd) (logFrom int64, err error) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		runtime.LockOSThread() // The flag cannot be cleared, so the thread is not reused.
+		if err = unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
+			err = fmt.Errorf("setting no_new_privs: %w", err)
+			return
+		}
+		logFrom, err = companion.Start(cmd, p.words(), p.cfg.Cgroup)
+	}()
+	<-done
+	return logFrom, err
 }
 
 // watch asks a process how it is, and notes its end, until ctx ends.

@@ -127,7 +127,7 @@ var measuring = []string{
 	"TestJoin", "TestJoinAndLeaveAgainAndAgain", "TestPeerGoneForGood", "TestStoreAwayUnderTraffic",
 	"TestNothingInTheClear", "TestL7", "TestNarrowPathIsNoProblem", "TestPathNarrowsUnderTransfer",
 	"TestKubernetesPropagation", "TestSameRanges", "TestScenarios", "TestScenariosWithSameRanges",
-	"TestPoliciesOfNames", "TestPoliciesOfNewPods", "TestGatewayPropagation",
+	"TestPoliciesOfNames", "TestPoliciesOfNewPods", "TestGatewayPropagation", "TestGatewayKeepsServing",
 }
 
 // customStep runs the default tier of the given packages, or the tests that
