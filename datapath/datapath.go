@@ -133,19 +133,19 @@ func Load(cfg Config) (*Datapath, error) {
 func (cfg *Config) validate() error {
 	switch {
 	case cfg.ClusterID == 0:
-		return errors.New("the data path needs a cluster ID")
+		return errors.New("the datapath needs a cluster ID")
 	case !cfg.NodeAddress.IsValid() || cfg.NodeAddress.IsUnspecified():
-		return fmt.Errorf("the data path needs the node's address on the underlay, not %q", cfg.NodeAddress)
+		return fmt.Errorf("the datapath needs the node's address on the underlay, not %q", cfg.NodeAddress)
 	case isUnspecified(cfg.NodeOther):
-		return fmt.Errorf("the node's address of the other family can't be %s", cfg.NodeOther)
+		return fmt.Errorf("invalid node address in the other IP family: %s", cfg.NodeOther)
 	case isUnspecified(cfg.PodSide) || isUnspecified(cfg.PodSideOther):
-		return fmt.Errorf("the addresses on the pods' side can't be %s and %s", cfg.PodSide, cfg.PodSideOther)
+		return fmt.Errorf("invalid node addresses in the pod network: %s and %s", cfg.PodSide, cfg.PodSideOther)
 	case cfg.UnderlayIndex < 0 || cfg.UnderlayIndex == cfg.VXLANIndex && cfg.VXLANIndex != 0:
-		return fmt.Errorf("interface index %d is not that of the underlay's link", cfg.UnderlayIndex)
+		return fmt.Errorf("interface index %d is not that of the underlay interface", cfg.UnderlayIndex)
 	case cfg.VXLANIndex <= 0:
-		return errors.New("the data path needs the VXLAN device's interface index")
+		return errors.New("the datapath needs the VXLAN device's interface index")
 	case cfg.PodMTU < 576 || cfg.PodMTU > math.MaxUint16:
-		return fmt.Errorf("pod MTU %d is not between the 576 bytes that every IPv4 host must take and %d", cfg.PodMTU, math.MaxUint16)
+		return fmt.Errorf("pod MTU %d is not between the IPv4 minimum of 576 and %d", cfg.PodMTU, math.MaxUint16)
 	}
 	return nil
 }
@@ -162,7 +162,7 @@ func (d *Datapath) load(cfg Config) error {
 	d.isChained = cfg.Chained
 	d.tunnel, d.podMTU, d.cgroup, d.echoAnswers = cfg.VXLANIndex, cfg.PodMTU, cfg.CgroupPath, maps.EchoAnswers
 	if d.balancer, err = newBalancer(d.Maps); err != nil {
-		return fmt.Errorf("taking over the services of a former agent: %w", err)
+		return fmt.Errorf("adopt the previous agent's services: %w", err)
 	}
 	d.tunnels = newTunnelMap(d.Maps, d.node, cfg.PodMTU)
 	d.addresses = &AddressMap{t: &d.Maps.addresses, node: d.node, owner: cfg.ClusterID}
@@ -185,7 +185,7 @@ func loadMaps(pinDir string) (*bpfMaps, error) {
 		return nil, errIncompatible(pinDir, err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("making the maps in %s: %w", pinDir, err)
+		return nil, fmt.Errorf("create the maps in %s: %w", pinDir, err)
 	}
 	layout := table[uint32, uint32]{m: maps.Layout}
 	version, _, err := layout.get(0)
@@ -202,8 +202,8 @@ func loadMaps(pinDir string) (*bpfMaps, error) {
 }
 
 func errIncompatible(pinDir string, err error) error {
-	return fmt.Errorf("the maps pinned in %s are of another version of Causeway: drain the node, remove that directory and start the agent again; "+
-		"the pods are cut off until it has synced: %w", pinDir, err)
+	return fmt.Errorf("the maps pinned in %s are from another version of Causeway: drain the node, remove that directory and restart the agent; "+
+		"pods have no connectivity until it has synced: %w", pinDir, err)
 }
 
 func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
@@ -212,7 +212,7 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 		return err
 	}
 	if ports.overlap {
-		d.log.Warn("connections from outside may get ports that sockets of this node have too: leave more ports out of the sysctl net.ipv4.ip_local_port_range",
+		d.log.Warn("NAT ports for external connections may collide with this node's ephemeral ports: narrow the sysctl net.ipv4.ip_local_port_range",
 			"first", ports.first, "count", ports.count)
 	}
 	namespace, err := namespaceCookie()
@@ -347,7 +347,7 @@ func makePinDir(dir string) error {
 		err = os.MkdirAll(dir, 0o700)
 	}
 	if err != nil {
-		return fmt.Errorf("making the directory %s for pinned maps: %w", dir, err)
+		return fmt.Errorf("create the directory %s for pinned maps: %w", dir, err)
 	}
 	return nil
 }

@@ -276,7 +276,7 @@ func (m *Maps) Memory() (bytes uint64, err error) {
 		}
 		info, err := bm.Info()
 		if err != nil {
-			return 0, fmt.Errorf("asking for the size of map %s: %w", bm, err)
+			return 0, fmt.Errorf("get the size of map %s: %w", bm, err)
 		}
 		memory, _ := info.Memlock()
 		bytes += memory

@@ -196,10 +196,10 @@ func (m *TunnelMap) entry(t identity.Tunnel) (bpfNode, error) {
 		value.Mode = uint8(bpfNodeModeNODE_CLOSED)
 		return value, nil
 	default:
-		return bpfNode{}, fmt.Errorf("mode %q is none of plain, wireguard and closed", t.Mode)
+		return bpfNode{}, fmt.Errorf("mode %q must be plain, wireguard or closed", t.Mode)
 	}
 	if !t.Local.IsValid() || !t.Remote.IsValid() || t.Local.Unmap().Is4() != t.Remote.Unmap().Is4() {
-		return bpfNode{}, fmt.Errorf("its outer addresses must be two of one family, not %q and %q", t.Local, t.Remote)
+		return bpfNode{}, fmt.Errorf("its outer addresses must be in the same IP family, not %q and %q", t.Local, t.Remote)
 	}
 	value.Local, value.Remote = toIP(t.Local), toIP(t.Remote)
 	return value, nil

@@ -27,12 +27,12 @@ func (d *Datapath) loadOutside(cfg Config, variables map[string]any, l *loader) 
 	}
 	link, err := netlink.LinkByIndex(cfg.UnderlayIndex)
 	if err != nil {
-		return fmt.Errorf("finding the underlay's link, device %d: %w", cfg.UnderlayIndex, err)
+		return fmt.Errorf("find the underlay interface, device %d: %w", cfg.UnderlayIndex, err)
 	}
 	if linkHeaders[link.Attrs().EncapType] == ethernetHeader {
 		d.underlay = cfg.UnderlayIndex
 	} else {
-		d.log.Warn("clients outside of the cluster get no answer at this link: it is no Ethernet", "link", link.Attrs().Name, "kind", link.Attrs().EncapType)
+		d.log.Warn("external clients are not served on this interface because it is not Ethernet", "link", link.Attrs().Name, "kind", link.Attrs().EncapType)
 	}
 	return l.load(&d.outside, _OutsideBytes, variables)
 }
@@ -188,11 +188,11 @@ func freePorts() (portRange, error) {
 	const path = "/proc/sys/net/ipv4/ip_local_port_range"
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return portRange{}, fmt.Errorf("finding out which ports sockets get: %w", err)
+		return portRange{}, fmt.Errorf("read the ephemeral port range: %w", err)
 	}
 	var low, high uint16
 	if _, err := fmt.Sscan(string(text), &low, &high); err != nil {
-		return portRange{}, fmt.Errorf("finding out which ports sockets get: %s says %q: %w", path, text, err)
+		return portRange{}, fmt.Errorf("read the ephemeral port range: %s contains %q: %w", path, text, err)
 	}
 	return portsBeside(low, high), nil
 }
@@ -206,7 +206,7 @@ func namespaceCookie() (uint64, error) {
 	defer unix.Close(fd)
 	cookie, err := unix.GetsockoptUint64(fd, unix.SOL_SOCKET, unix.SO_NETNS_COOKIE)
 	if err != nil {
-		return 0, fmt.Errorf("asking for the cookie of the node's network namespace: %w", err)
+		return 0, fmt.Errorf("get the cookie of the node's network namespace: %w", err)
 	}
 	return cookie, nil
 }

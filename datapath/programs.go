@@ -47,17 +47,17 @@ func (l loader) with(more map[string]*ebpf.Map) (*loader, error) {
 	for name, m := range l.maps {
 		info, err := m.Info()
 		if err != nil {
-			return nil, fmt.Errorf("asking for the number of map %s: %w", name, err)
+			return nil, fmt.Errorf("get the ID of map %s: %w", name, err)
 		}
 		id, ok := info.ID()
 		if !ok {
-			return nil, fmt.Errorf("the kernel does not number map %s; Linux 6.1 or later is needed", name)
+			return nil, fmt.Errorf("the kernel reports no ID for map %s; Linux 6.1 or later is required", name)
 		}
 		ids[name] = id
 	}
 	l.identity = fmt.Sprint(ids)
 	if err := os.MkdirAll(l.dir, 0o700); err != nil {
-		return nil, fmt.Errorf("making the directory for pinned programs: %w", err)
+		return nil, fmt.Errorf("create the directory for pinned programs: %w", err)
 	}
 	return &l, nil
 }
@@ -78,7 +78,7 @@ func (l *loader) load(programs any, object []byte, variables map[string]any) err
 	}
 	defer c.Close()
 	if err := c.Assign(programs); err != nil {
-		return fmt.Errorf("taking programs that were loaded: %w", err)
+		return fmt.Errorf("reuse the loaded programs: %w", err)
 	}
 	return nil
 }
@@ -122,7 +122,7 @@ func (l *loader) anew(name string, object []byte, variables map[string]any) (*eb
 	}
 	c, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: replacements})
 	if verifier := (*ebpf.VerifierError)(nil); errors.As(err, &verifier) {
-		return nil, fmt.Errorf("the kernel refuses a program; Linux 6.1 or later is needed: %w", err)
+		return nil, fmt.Errorf("the kernel rejected a BPF program; Linux 6.1 or later is required: %w", err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("loading the programs: %w", err)
@@ -138,7 +138,7 @@ func (l *loader) anew(name string, object []byte, variables map[string]any) (*eb
 func (l *loader) pin(name string, c *ebpf.Collection) error {
 	dir, unfinished := filepath.Join(l.dir, name), filepath.Join(l.dir, "unfinished")
 	if err := errors.Join(os.RemoveAll(dir), os.RemoveAll(unfinished), os.Mkdir(unfinished, 0o700)); err != nil {
-		return fmt.Errorf("making the directory for pinned programs: %w", err)
+		return fmt.Errorf("create the directory for pinned programs: %w", err)
 	}
 	for name, p := range c.Programs {
 		if err := p.Pin(filepath.Join(unfinished, name)); err != nil {

@@ -61,7 +61,7 @@ func (p *Proxy) Clear() error { return p.Set(nil) }
 func (p *Proxy) Fallbacks() (sum uint64, err error) {
 	var perCPU []uint64
 	if err := p.d.Maps.l7Fallbacks.Lookup(uint32(0), &perCPU); err != nil {
-		return 0, fmt.Errorf("reading the counter of connections without an L7 proxy: %w", err)
+		return 0, fmt.Errorf("read the L4 fallback counter: %w", err)
 	}
 	for _, n := range perCPU {
 		sum += n
@@ -72,7 +72,7 @@ func (p *Proxy) Fallbacks() (sum uint64, err error) {
 func (p listenerMap) put(family bpfL7Family, l *net.TCPListener) error {
 	err := control(l, func(fd int) error { return p.m.Put(uint32(family), uint64(fd)) })
 	if err != nil {
-		return fmt.Errorf("handing connections to %s's listener %s: %w", p.proxy, l.Addr(), err)
+		return fmt.Errorf("redirect connections to %s's listener %s: %w", p.proxy, l.Addr(), err)
 	}
 	return nil
 }
@@ -81,7 +81,7 @@ func (p listenerMap) remove(family bpfL7Family) error {
 	err := p.m.Delete(uint32(family))
 	// The kernel has no better word for an empty place in such a map.
 	if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) && !errors.Is(err, unix.EINVAL) {
-		return fmt.Errorf("taking %s's listener away: %w", p.proxy, err)
+		return fmt.Errorf("remove %s's listener: %w", p.proxy, err)
 	}
 	return nil
 }
@@ -89,7 +89,7 @@ func (p listenerMap) remove(family bpfL7Family) error {
 func (p listenerMap) family(l *net.TCPListener) (family bpfL7Family, err error) {
 	err = control(l, func(fd int) error {
 		if protocol, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL); err == nil && protocol == unix.IPPROTO_MPTCP {
-			return errors.New("it is of Multipath TCP, which can't be handed connections: open it with net.ListenConfig.SetMultipathTCP(false)")
+			return errors.New("it uses Multipath TCP, which cannot receive redirected connections: open it with net.ListenConfig.SetMultipathTCP(false)")
 		}
 		domain, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
 		if domain == unix.AF_INET6 {
@@ -98,7 +98,7 @@ func (p listenerMap) family(l *net.TCPListener) (family bpfL7Family, err error) 
 		return err
 	})
 	if err != nil {
-		return 0, fmt.Errorf("looking at %s's listener %s: %w", p.proxy, l.Addr(), err)
+		return 0, fmt.Errorf("inspect %s's listener %s: %w", p.proxy, l.Addr(), err)
 	}
 	return family, nil
 }

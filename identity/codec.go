@@ -107,7 +107,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 		n.Subnets = nil
 	}
 	if n.Cluster != parts[0] || n.Name != parts[1] {
-		return Node{}, fmt.Errorf("value is of node %s/%s, but the key of node %s/%s", n.Cluster, n.Name, parts[0], parts[1])
+		return Node{}, fmt.Errorf("the value is for node %s/%s, but the key is for node %s/%s", n.Cluster, n.Name, parts[0], parts[1])
 	}
 	return n, nil
 }
@@ -119,7 +119,7 @@ func CheckOtherAddress(other, address netip.Addr) error {
 		return err
 	}
 	if other.Is4() == address.Is4() {
-		return fmt.Errorf("other address %s is of the same family as %s", other, address)
+		return fmt.Errorf("other address %s is in the same family as %s", other, address)
 	}
 	return nil
 }
@@ -147,10 +147,10 @@ func checkNode(n Node) error {
 	}
 	// The first addresses of the range are the node's own.
 	if p := n.PodCIDRs[0]; p.Addr().BitLen()-p.Bits() < 3 {
-		return fmt.Errorf("pod CIDR %s is too small: a node's first one has at least 8 addresses", p)
+		return fmt.Errorf("pod CIDR %s is too small: a node's first CIDR needs at least 8 addresses", p)
 	}
 	if containsAddr(n.PodCIDRs, n.Address) {
-		return fmt.Errorf("address %s lies in the node's own pod CIDRs", n.Address)
+		return fmt.Errorf("address %s is inside the node's own pod CIDRs", n.Address)
 	}
 	if err := checkPlain("instance", n.Instance); err != nil {
 		return err
@@ -167,10 +167,10 @@ func checkNode(n Node) error {
 		return err
 	}
 	if n.MTU != 0 && (n.MTU < MinNodeMTU || n.MTU > MaxNodeMTU) {
-		return fmt.Errorf("MTU %d is not %d to %d", n.MTU, MinNodeMTU, MaxNodeMTU)
+		return fmt.Errorf("MTU %d is not between %d and %d", n.MTU, MinNodeMTU, MaxNodeMTU)
 	}
 	if len(n.Aliased) > math.MaxUint8 {
-		return fmt.Errorf("it has local names for %d clusters, more than there can be", len(n.Aliased))
+		return fmt.Errorf("it has aliases for %d clusters, which exceeds the limit", len(n.Aliased))
 	}
 	if len(n.Subnets) > MaxSubnets {
 		return fmt.Errorf("it lists %d subnets; the limit is %d", len(n.Subnets), MaxSubnets)
@@ -220,7 +220,7 @@ func decodeAddress(key string, value []byte) (Address, error) {
 		return Address{}, err
 	}
 	if s.IP.String() != parts[1] {
-		return Address{}, fmt.Errorf("value is of address %s, but the key of %s", s.IP, quote(parts[1]))
+		return Address{}, fmt.Errorf("the value is for address %s, but the key is for %s", s.IP, quote(parts[1]))
 	}
 	return Address{
 		Cluster: parts[0], ClusterID: s.Identity.Cluster(), Prefix: netip.PrefixFrom(s.IP, s.IP.BitLen()),
@@ -248,7 +248,7 @@ func checkAddress(s storedAddress) error {
 
 func checkNumber(n Number) error {
 	if !n.Valid() {
-		return fmt.Errorf("identity %d is not one that a cluster allocates (24 bits: cluster 1 to 255, then %d to %d)", uint32(n), MinLocal, MaxLocal)
+		return fmt.Errorf("identity %d is outside the allocatable range (24 bits: cluster 1 to 255, then %d to %d)", uint32(n), MinLocal, MaxLocal)
 	}
 	return nil
 }
@@ -263,7 +263,7 @@ func EncodeIdentity(i Identity) []byte {
 func DecodeIdentity(key string, value []byte) (Identity, error) {
 	i, err := decodeIdentity(key, value)
 	if err == nil && key != IdentityKey(i.Cluster, i.Number) {
-		err = fmt.Errorf("value is of identity %d, but the key of another", uint32(i.Number))
+		err = fmt.Errorf("the value is for identity %d, which does not match the key", uint32(i.Number))
 	}
 	if err != nil {
 		return Identity{}, fmt.Errorf("identity entry %s: %w", entryName(key, "identities/"), err)

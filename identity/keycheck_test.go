@@ -60,7 +60,7 @@ func TestWireGuardKeyText(t *testing.T) {
 		encode(make([]byte, 32)):                            "all zeros",
 		encode([]byte("thirty-one bytes are too little")):   "of 31 bytes; a public key has 32",
 		encode([]byte("thirty-three bytes are a byte too")): "of 33 bytes; a public key has 32",
-		"": "of 0 bytes", "no base64 at all, is it?": "not base64", strings.Repeat("A", 65): "65 characters; 44 are right",
+		"": "of 0 bytes", "no base64 at all, is it?": "not base64", strings.Repeat("A", 65): "65 characters instead of 44",
 		strings.TrimSuffix(key1.String(), "="): "not base64", key1.String() + "\n": "",
 	} {
 		k := key2

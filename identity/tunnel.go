@@ -77,7 +77,7 @@ func (k WireGuardKey) MarshalText() ([]byte, error) { return []byte(k.String()),
 // the wrong length or fail Check.
 func (k *WireGuardKey) UnmarshalText(text []byte) error {
 	if len(text) > 2*WireGuardKeySize {
-		return fmt.Errorf("WireGuard key of %d characters; 44 are right", len(text))
+		return fmt.Errorf("WireGuard key has %d characters instead of 44", len(text))
 	}
 	raw, err := base64.StdEncoding.Strict().DecodeString(string(text))
 	if err != nil {

@@ -95,7 +95,7 @@ func (f *Firewall) Keep(r *Repairs) error {
 	if right, err := f.right(conn); right && err == nil {
 		return nil
 	}
-	r.Do("firewall", "the table inet "+f.table+" of nftables, or what iptables' chain FORWARD has for pods,", f.Ensure)
+	r.Do("firewall", "nftables table inet "+f.table+", or the pod rules in the iptables FORWARD chain,", f.Ensure)
 	return nil
 }
 
@@ -120,7 +120,7 @@ func (f *Firewall) Ensure() error {
 		}
 	}
 	if err := change.commit(f.space); err != nil {
-		return fmt.Errorf("writing the table inet %s of nftables: %w", f.table, explainNftables(err))
+		return fmt.Errorf("write nftables table inet %s: %w", f.table, explainNftables(err))
 	}
 	return f.allowForwarding(conn)
 }
@@ -144,7 +144,7 @@ func (f *Firewall) right(conn *nftables.Conn) (bool, error) {
 
 func explainNftables(err error) error {
 	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EPROTONOSUPPORT) {
-		return fmt.Errorf("%w: load the kernel's modules nf_tables, nft_ct, nft_chain_nat and nft_masq", err)
+		return fmt.Errorf("%w: load the kernel modules nf_tables, nft_ct, nft_chain_nat and nft_masq", err)
 	}
 	return err
 }
@@ -153,7 +153,7 @@ func explainNftables(err error) error {
 func (f *Firewall) complete(conn *nftables.Conn) (bool, error) {
 	there, err := conn.ListChainsOfTableFamily(nftables.TableFamilyINet)
 	if err != nil {
-		return false, fmt.Errorf("listing nftables' chains: %w", explainNftables(err))
+		return false, fmt.Errorf("list nftables chains: %w", explainNftables(err))
 	}
 	there = slices.DeleteFunc(there, func(c *nftables.Chain) bool { return c.Table.Name != f.table })
 	if len(there) != len(f.chains) {
@@ -275,7 +275,7 @@ func removeTable(conn *nftables.Conn, listed []*nftables.Table, name string) err
 	}
 	conn.DelTable(&nftables.Table{Name: name, Family: nftables.TableFamilyINet})
 	if err := conn.Flush(); err != nil && !errors.Is(err, unix.ENOENT) {
-		return fmt.Errorf("removing the table inet %s of nftables: %w", name, err)
+		return fmt.Errorf("remove nftables table inet %s: %w", name, err)
 	}
 	return nil
 }

@@ -139,7 +139,7 @@ func (l *LocalAddresses) Keep(repairs *Repairs) error {
 		if h, ok := have[key]; ok && h.Src.Equal(want.Src) {
 			return
 		}
-		repairs.Do("route", "the local route of "+key.prefix.Addr().String()+", for the node's L7 proxy", func() error { return l.handle.RouteReplace(want) })
+		repairs.Do("route", "the local route for "+key.prefix.Addr().String()+", used by the L7 proxy", func() error { return l.handle.RouteReplace(want) })
 	}
 	for _, a := range l.podSides {
 		route := l.route(podSideKey(a))
@@ -204,7 +204,7 @@ func localKey(f lb.Frontend) routeKey {
 
 func (l *LocalAddresses) add(key routeKey) error {
 	if err := l.handle.RouteReplace(l.route(key)); err != nil {
-		return fmt.Errorf("making %s an address of this node for its L7 proxy: %w", key.prefix.Addr(), err)
+		return fmt.Errorf("add local route for %s for the L7 proxy: %w", key.prefix.Addr(), err)
 	}
 	return nil
 }
@@ -213,7 +213,7 @@ func (l *LocalAddresses) remove(key routeKey) error {
 	route := l.route(key)
 	route.Src = nil // Otherwise only a route with that source would be removed.
 	if err := l.handle.RouteDel(route); err != nil && !errors.Is(err, unix.ESRCH) {
-		return fmt.Errorf("making %s no address of this node any more: %w", key.prefix.Addr(), err)
+		return fmt.Errorf("delete local route for %s: %w", key.prefix.Addr(), err)
 	}
 	return nil
 }

@@ -98,7 +98,7 @@ func (f *seenFlow) deniedBy(policies []*policy.Policy) (why string, denied bool)
 	}
 	switch verdict := policy.Decide(policies, f.Direction, &f.Connection); {
 	case verdict.Allowed:
-		return "it is allowed by now", false
+		return "it is allowed now", false
 	case f.Denial == policy.Refused && verdict.Reason == policy.Isolated:
 		return verdict.String() + " to be said", true
 	default:

@@ -87,7 +87,7 @@ func (v view) locate(text string, ipv6 bool) (place, error) {
 	case err == nil && strings.Contains(text, "."):
 		return place{End: policy.Named(text, ipv6), name: text}, nil
 	}
-	return place{}, api.Missing("cluster %s knows no %.300q: want [CLUSTER/]NAMESPACE/POD, node/[CLUSTER/]NAME, service/NAMESPACE/NAME, ingress, an address or a name of DNS", v.cluster, text)
+	return place{}, api.Missing("cluster %s does not know %.300q: want [CLUSTER/]NAMESPACE/POD, node/[CLUSTER/]NAME, service/NAMESPACE/NAME, ingress, an IP address or a DNS name", v.cluster, text)
 }
 
 // destination is where a connection arrives.

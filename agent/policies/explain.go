@@ -22,7 +22,7 @@ type sideQuestion struct {
 // explain has each side judged by the cluster that it is in.
 func (p *Policies) explain(ctx context.Context, q api.PolicyQuestion) (answers []api.PolicyAnswer, err error) {
 	if _, ok := policy.Protocols[q.Protocol]; !ok {
-		return nil, api.Invalid("protocol %.20q is none of TCP, UDP, SCTP, ICMP and ICMPV6", q.Protocol)
+		return nil, api.Invalid("protocol %.20q must be TCP, UDP, SCTP, ICMP or ICMPV6", q.Protocol)
 	}
 	now, err := p.current(ctx)
 	if err != nil {
@@ -66,7 +66,7 @@ func (p *Policies) side(ctx context.Context, now *inForce, subject place, q side
 	case errors.Is(err, errors.ErrUnsupported):
 		return api.PolicySide{Allowed: true, Why: err.Error()}, nil
 	case err != nil:
-		return a.Side, api.Unavailable("asking cluster %s for the policies of %s: %w", subject.Cluster, subject.name, err)
+		return a.Side, api.Unavailable("query cluster %s for the policies of %s: %w", subject.Cluster, subject.name, err)
 	}
 	return a.Side, nil
 }

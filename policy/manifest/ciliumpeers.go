@@ -187,7 +187,7 @@ func (r *reader) names(at string, names []ciliumName) (patterns []policy.Pattern
 	for i, n := range names {
 		r.one(item(at, i), "matchName and matchPattern", n.Name != "", n.Pattern != "")
 		if strings.Contains(n.Name, "*") {
-			r.refuse(item(at, i)+".matchName", `"*" is for matchPattern`)
+			r.refuse(item(at, i)+".matchName", `"*" requires matchPattern`)
 		}
 		patterns = append(patterns, r.pattern(item(at, i), cmp.Or(n.Name, n.Pattern)))
 	}

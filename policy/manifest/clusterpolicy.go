@@ -74,7 +74,7 @@ func (r *reader) clusterPolicy(p *policy.Policy, body json.RawMessage) {
 		tier = policy.Admin
 	}
 	if p.Tier, p.Priority = tier, min(max(s.Priority, 0), 1000); p.Priority != s.Priority {
-		r.refuse("spec.priority", "%d is not 0 to 1000", s.Priority)
+		r.refuse("spec.priority", "%d is not between 0 and 1000", s.Priority)
 	}
 	var pods clusterPods
 	r.decode("spec.subject", s.Subject, &pods)
@@ -117,7 +117,7 @@ func (r *reader) clusterPeer(at string, p clusterPeer, action string) (peers []p
 	case given(p.Nodes):
 		return []policy.Peer{{Of: &policy.Reference{Kind: policy.KindNode, Select: r.selector(at+".nodes", p.Nodes)}}}
 	case len(p.DomainNames) > 0 && action != "Accept":
-		r.refuse(at+".domainNames", "names can only be accepted")
+		r.refuse(at+".domainNames", "domain names are only supported with the Accept action")
 	}
 	for _, block := range r.prefixes(at+".networks", p.Networks) {
 		peers = append(peers, policy.Peer{Block: block})
@@ -135,7 +135,7 @@ func (r *reader) clusterRule(rule *policy.Rule, written clusterRule) []policy.Ru
 	action, known := map[string]policy.Action{"Accept": policy.Allow, "Deny": policy.Deny, "Pass": policy.Pass}[written.Action]
 	if rule.Action = action; !known {
 		rule.Action = policy.Deny
-		r.refuse(rule.Name+".action", "%.80q is none of Accept, Deny and Pass", written.Action)
+		r.refuse(rule.Name+".action", "%.80q must be Accept, Deny or Pass", written.Action)
 	}
 	if len(rule.Peers) == 0 {
 		r.refuse(rule.Name, "it has no peer")
