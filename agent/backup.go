@@ -49,9 +49,9 @@ func (b backups) Backup(ctx context.Context) (out api.Backup, err error) {
 func (b backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (done api.Restored, err error) {
 	switch {
 	case from.Version != api.BackupVersion:
-		return done, api.Invalid("the backup is of version %d, and this agent knows version %d: restore it with the release that has made it, or a later one", from.Version, api.BackupVersion)
+		return done, api.Invalid("the backup has format version %d, but this agent supports version %d: restore it with the release that created it, or a later one", from.Version, api.BackupVersion)
 	case from.Cluster != b.cfg.Cluster.Name:
-		return done, api.Invalid("the backup is of cluster %q, and this is %q", from.Cluster, b.cfg.Cluster.Name)
+		return done, api.Invalid("the backup is of cluster %q, but this is cluster %q", from.Cluster, b.cfg.Cluster.Name)
 	}
 	if overwrite && replacesCA(from) {
 		if _, err := peering.DecodeAuthority(from.Entries[0].Value); err != nil {
@@ -63,7 +63,7 @@ func (b backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 	kept := b.kept()
 	for _, e := range from.Entries {
 		if !slices.ContainsFunc(kept, func(prefix string) bool { return strings.HasPrefix(e.Key, prefix) }) {
-			return done, api.Invalid("the backup has the key %q, which is none that is restored; nothing was changed", e.Key)
+			return done, api.Invalid("the backup contains the unexpected key %q; nothing was changed", e.Key)
 		}
 	}
 	peers := map[string]peering.Peer{}
@@ -75,7 +75,7 @@ func (b backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 			}
 		case strings.HasPrefix(e.Key, peering.PeersPrefix):
 			if peers[e.Key], err = peering.DecodePeer(e.Key, e.Value); err != nil {
-				return done, api.Invalid("the backup is damaged: %v; nothing was changed; --skip-peer leaves that peer out", err)
+				return done, api.Invalid("the backup is damaged: %v; nothing was changed; use --skip-peer to omit that peer", err)
 			}
 		}
 	}
@@ -87,7 +87,7 @@ func (b backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 			err = write()
 		}
 		if err != nil {
-			return done, fmt.Errorf("%d of %d entries are restored; try again for the rest: %w", done.Written, len(from.Entries), err)
+			return done, fmt.Errorf("restored %d of %d entries; try again for the rest: %w", done.Written, len(from.Entries), err)
 		}
 	}
 	return done, b.peering.FinishRestore(ctx)
@@ -146,6 +146,6 @@ func (b backups) checkCA(ctx context.Context, value []byte) error {
 	} else if own.Fingerprint() == ca.Fingerprint() {
 		return nil
 	}
-	return api.Invalid("the backup was made under another CA (%.16s…); nothing was changed. To use it, run clustermesh kvstore restore FILE --extract-ca DIR, "+
+	return api.Invalid("the backup was made under a different CA (%.16s…); nothing was changed. To use it, run clustermesh kvstore restore FILE --extract-ca DIR, "+
 		"reinstall with an empty etcd and those files (as the Secret causeway-authority, or in the --pki directory), and restore again", ca.Fingerprint())
 }

@@ -45,7 +45,7 @@ func (a *agent) followLinks(ctx context.Context) error {
 func (a *agent) serveLinks() bool {
 	addresses, err := a.datapath.ServeLinks()
 	if err != nil {
-		a.log.Warn("clients outside may get no answer at some links of this node; it is tried again", "error", err)
+		a.log.Warn("failed to attach to some interfaces; external clients may get no response until a retry succeeds", "error", err)
 	}
 	if len(addresses) > 0 {
 		a.balancer.SetNodeAddresses(append(addresses, loopbacks...))
@@ -57,7 +57,7 @@ func (a *agent) serveLinks() bool {
 func (a *agent) watchLinks(ctx context.Context, changed chan struct{}) {
 	for ctx.Err() == nil {
 		if err := datapath.WatchLinks(ctx, func() { wakeUp(changed) }); err != nil {
-			a.log.Warn("new links and addresses of this node are looked for only now and then", "error", err)
+			a.log.Warn("cannot watch for new interfaces and addresses; polling instead", "error", err)
 		}
 		select {
 		case <-time.After(linksAgain):

@@ -38,7 +38,7 @@ type policyKind struct {
 func newPolicyKind(p *Policies, t manifest.Type) *policyKind {
 	k := &policyKind{Type: t, p: p, wanted: make(chan struct{})}
 	k.want = sync.OnceFunc(func() { close(k.wanted) })
-	k.failed.Store(new(errors.New("the API server has not answered")))
+	k.failed.Store(new(errors.New("the API server has not responded")))
 	return k
 }
 

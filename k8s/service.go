@@ -151,7 +151,7 @@ func sourceRanges(texts []string, unsupported func(string, ...any)) (ranges []ne
 	for _, text := range texts {
 		r, err := netip.ParsePrefix(strings.TrimSpace(text))
 		if err != nil {
-			unsupported("loadBalancerSourceRanges %.80q lets nobody in: %v", text, err)
+			unsupported("loadBalancerSourceRanges %.80q allows no clients: %v", text, err)
 			r = netip.PrefixFrom(netip.IPv4Unspecified(), 32)
 			if strings.Contains(text, ":") {
 				r = netip.PrefixFrom(netip.IPv6Unspecified(), 128)
@@ -195,10 +195,10 @@ func annotate(row *lb.Service, annotations map[string]string, former *lb.Service
 	case err == nil:
 		row.Global, row.Shared, row.Affinity, row.Annotations = options.Global, options.Shared, options.Affinity, ours
 	case former == nil:
-		remarks = append(remarks, remark{ReasonInvalidAnnotation, fmt.Sprintf("%v; until that is changed, none of the Service's annotations counts", err)})
+		remarks = append(remarks, remark{ReasonInvalidAnnotation, fmt.Sprintf("%v; all of the Service's annotations are ignored until this is fixed", err)})
 	default:
 		row.Global, row.Shared, row.Affinity, row.Annotations = former.Global, former.Shared, former.Affinity, former.Annotations
-		remarks = append(remarks, remark{ReasonInvalidAnnotation, fmt.Sprintf("%v; until that is changed, the Service's former annotations count", err)})
+		remarks = append(remarks, remark{ReasonInvalidAnnotation, fmt.Sprintf("%v; the Service's previous annotations apply until this is fixed", err)})
 	}
 	if !row.Global {
 		return remarks

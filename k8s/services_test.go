@@ -92,7 +92,7 @@ var serviceCases = []struct {
 			row.ExternalIPs, row.RestrictedIPs = addresses("203.0.113.10"), addresses("203.0.113.10")
 			row.SourceRanges = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/32")}
 		},
-		event: `Unsupported: loadBalancerSourceRanges "192.0.002.0/24" lets nobody in`},
+		event: `Unsupported: loadBalancerSourceRanges "192.0.002.0/24" allows no clients`},
 	{name: "external-ips", spec: corev1.ServiceSpec{ExternalIPs: []string{"198.51.100.9"}},
 		want: func(row *lb.Service, _ *corev1.Service) { row.ExternalIPs = addresses("198.51.100.9") }},
 	{name: "reserved-external-ip", spec: corev1.ServiceSpec{ExternalIPs: []string{"240.0.0.1"}},

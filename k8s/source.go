@@ -286,7 +286,7 @@ func (s *Source) applyGathered() error {
 	txn.Commit()
 	err := errors.Join(errs...)
 	if err != nil {
-		s.cfg.Log.Error("a change in Kubernetes is not in the tables", "error", err)
+		s.cfg.Log.Error("failed to apply a Kubernetes change to the tables", "error", err)
 	}
 	return err
 }
@@ -297,7 +297,7 @@ func (s *Source) transact(f func(statedb.WriteTxn) error) error {
 	txn := t.DB.WriteTxn(t.Services, t.Backends)
 	defer txn.Abort()
 	if err := f(txn); err != nil {
-		s.cfg.Log.Error("the tables are not as Kubernetes has it", "error", err)
+		s.cfg.Log.Error("failed to sync the tables with Kubernetes", "error", err)
 		return err
 	}
 	txn.Commit()

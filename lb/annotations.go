@@ -60,7 +60,7 @@ func ParseAnnotations(annotations map[string]string) (Options, error) {
 	options := Options{Affinity: AffinityNone}
 	options.Global = annotations[AnnotationGlobal] == "true"
 	if annotations[AnnotationSyncSlices] == "true" && !options.Global {
-		return Options{}, fmt.Errorf("annotation %s: true is allowed with %s: true only: the endpoints are those of the same service in other clusters", AnnotationSyncSlices, AnnotationGlobal)
+		return Options{}, fmt.Errorf("annotation %s: true requires %s: true, because the endpoints come from the same service in other clusters", AnnotationSyncSlices, AnnotationGlobal)
 	}
 	options.Shared = options.Global && annotations[AnnotationShared] != "false"
 	if affinity, ok := annotations[AnnotationAffinity]; ok {
@@ -86,7 +86,7 @@ func (o Options) withL7(annotations map[string]string) (Options, error) {
 func checkAnnotation(annotations map[string]string, key string) error {
 	value := annotations[key]
 	if now, ok := oldAnnotations[key]; ok {
-		return fmt.Errorf("annotation %s is Cilium's former name of %s, write that", key, now)
+		return fmt.Errorf("annotation %s is Cilium's deprecated name: use %s", key, now)
 	}
 	if _, ours := l7Annotations[key]; ours {
 		return checkL7Annotation(annotations, key)
@@ -97,7 +97,7 @@ func checkAnnotation(annotations map[string]string, key string) error {
 		return CheckName("annotation "+key, value)
 	case key == AnnotationExport:
 		if _, err := DecodeExport(value); err != nil {
-			return fmt.Errorf("annotation %s, which agents write: %w", key, err)
+			return fmt.Errorf("annotation %s, which is managed by agents: %w", key, err)
 		}
 		return nil
 	case unimplemented[key] != "":
@@ -105,13 +105,13 @@ func checkAnnotation(annotations map[string]string, key string) error {
 	case !known:
 		for _, prefix := range annotationPrefixes {
 			if strings.HasPrefix(key, prefix) {
-				return fmt.Errorf("annotation %s is not known; known of %s are %s", quote(key), prefix, strings.Join(knownAnnotations(prefix), ", "))
+				return fmt.Errorf("annotation %s is not known; the supported %s annotations are %s", quote(key), prefix, strings.Join(knownAnnotations(prefix), ", "))
 			}
 		}
 		return nil
 	}
 	if !slices.Contains(allowed, value) {
-		return fmt.Errorf("annotation %s has the value %s, allowed are %s", key, quote(value), strings.Join(allowed, ", "))
+		return fmt.Errorf("annotation %s has the value %s; allowed values are %s", key, quote(value), strings.Join(allowed, ", "))
 	}
 	return nil
 }

@@ -54,8 +54,8 @@ func TestConflicts(t *testing.T) {
 		{"without a name", inEast(declared(1, ports(port("", 80, TCP))), declared(2, ports(port("", 8080, TCP)))), []string{"the unnamed port is 80/TCP in cluster east and 8080/TCP in cluster west, so they do not"}},
 		{"one number for two ports", inEast(declared(1), declared(2, ports(port("web", 80, TCP)))), []string{
 			`port 80 is named "http" in east and is named "web" in west, so they don't share its backends: give it the same name in both`,
-			"port web has no frontend: 100.64.1.10:80/TCP leads to port http of the same service already, as cluster east declares it",
-			"port http has no frontend: 100.64.2.10:80/TCP leads to port web",
+			"port web has no frontend: 100.64.1.10:80/TCP already maps to port http of the same service, as declared by cluster east",
+			"port http has no frontend: 100.64.2.10:80/TCP already maps to port web",
 		}},
 		{"the other is not global", inEast(declared(1), declared(2, private, ports(port("http", 8000, TCP)))), nil},
 		{"nor the own", inEast(declared(1, private), declared(2, ports(port("http", 8000, TCP)))), nil},

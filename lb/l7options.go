@@ -68,7 +68,7 @@ var l7Annotations = map[string]l7Annotation{
 func checkL7Annotation(annotations map[string]string, key string) error {
 	var o L7Options
 	if err := l7Annotations[key](&o, annotations[key]); err != nil {
-		return fmt.Errorf("annotation %s has the value %s, allowed is %w", key, quote(annotations[key]), err)
+		return fmt.Errorf("annotation %s has the value %s; want %w", key, quote(annotations[key]), err)
 	}
 	return nil
 }
@@ -80,7 +80,7 @@ func parseL7(annotations map[string]string, affinity Affinity) (L7Options, error
 	for key, parse := range l7Annotations {
 		if value, ok := annotations[key]; ok {
 			if err := parse(&o, value); err != nil {
-				return L7Options{}, fmt.Errorf("annotation %s: allowed is %w", key, err)
+				return L7Options{}, fmt.Errorf("annotation %s: want %w", key, err)
 			}
 		}
 	}
@@ -119,7 +119,7 @@ func withHealthDefaults(annotations map[string]string, o L7Options) (L7Options, 
 	if o.Health.Kind == HealthNone {
 		for _, key := range []string{AnnotationL7HealthInterval, AnnotationL7HealthTimeout} {
 			if value, ok := annotations[key]; ok {
-				return L7Options{}, fmt.Errorf("annotation %s: %s has no effect without %s; write that too, or remove this one", key, quote(value), AnnotationL7Health)
+				return L7Options{}, fmt.Errorf("annotation %s: %s has no effect without %s; add that, or remove this one", key, quote(value), AnnotationL7Health)
 			}
 		}
 		return o, nil

@@ -69,7 +69,7 @@ func TestL7AnnotationsAreRefused(t *testing.T) {
 		key, value, want string
 		more             []string
 	}{
-		{AnnotationL7Algorithm, "leastrequest", "allowed are round_robin, least_request, random", nil},
+		{AnnotationL7Algorithm, "leastrequest", "allowed values are round_robin, least_request, random", nil},
 		{AnnotationL7IdleTimeout, "10ms", "from 1s to 24h0m0s, such as 500ms or 1m30s; 0s for none", nil},
 		{AnnotationL7Hash, "x-user", "header:NAME or cookie:NAME", nil},
 		{AnnotationL7Hash, "header:", "header:NAME", nil},
@@ -113,7 +113,7 @@ func TestL7AnnotationsAreRefused(t *testing.T) {
 		{AnnotationL7EjectFor, "0s", "from 100ms", nil},
 		{AnnotationL7MaxEjected, "50", "from 0% to 100%", nil},
 		{AnnotationL7SlowStart, "2h", "to 1h0m0s", nil},
-		{"causeway.io/l7-retry", "2", "not known; known of causeway.io/ are clusters, failover, l7-eject-for, ", nil},
+		{"causeway.io/l7-retry", "2", "not known; the supported causeway.io/ annotations are clusters, failover, l7-eject-for, ", nil},
 	} {
 		annotations := l7(append(test.more, test.key, test.value)...)
 		_, err := ParseAnnotations(annotations)

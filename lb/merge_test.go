@@ -157,8 +157,8 @@ func TestFrontends(t *testing.T) {
 				"100.64.3.10:1/TCP > metrics @north none, 100.64.3.10:80/TCP > http @north none", ""},
 		{"one number, two meanings", inEast(declared(1), declared(2, ports(ServicePort{Name: "web", Protocol: TCP, Port: 80, TargetPort: 8080}))),
 			"100.64.1.10:80/TCP > http @east none, 100.64.2.10:80/TCP > web @west none",
-			"100.64.1.10:80/TCP leads to port http of the same service already, as cluster east declares it; " +
-				"100.64.2.10:80/TCP leads to port web of the same service already, as cluster west declares it"},
+			"100.64.1.10:80/TCP already maps to port http of the same service, as declared by cluster east; " +
+				"100.64.2.10:80/TCP already maps to port web of the same service, as declared by cluster west"},
 		{"guarded there", inEast(declared(1), declared(2, ip("10.2.1.9"))), "100.64.1.10:80/TCP > http @east none", "cluster IP 10.2.1.9: it is a pod's"},
 		{"guarded there, but declared here", inEast(declared(1, ip("10.2.1.9")), declared(2, ip("10.2.1.9"))), "10.2.1.9:80/TCP > http @east none", ""},
 		{"the own cluster's is not guarded", inEast(declared(1, ip("10.2.1.9"))), "10.2.1.9:80/TCP > http @east none", ""},

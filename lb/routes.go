@@ -39,8 +39,8 @@ func (v ServiceView) problems(on bool, problem *Problem) []Problem {
 	if !on || s.SessionAffinity == 0 || !slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return p.Protocol == TCP }) {
 		return nil
 	}
-	return []Problem{{s.Cluster, "session affinity", fmt.Sprintf("sessionAffinity ClientIP has no effect on TCP ports while annotation %s is enabled, since requests are balanced instead of connections; "+
-		"say %s to have requests of a client go to one backend, or sessionAffinity None", AnnotationL7, AnnotationL7Hash)}}
+	return []Problem{{s.Cluster, "session affinity", fmt.Sprintf("sessionAffinity ClientIP has no effect on TCP ports while annotation %s is enabled, because requests are balanced instead of connections; "+
+		"set %s to send a client's requests to one backend, or set sessionAffinity to None", AnnotationL7, AnnotationL7Hash)}}
 }
 
 // l7 returns how the service is balanced at L7, and whether it is. Stored annotations that do not parse, which an agent of another
@@ -57,11 +57,11 @@ func (v ServiceView) l7() (options L7Options, on bool, problem *Problem) {
 		if !s.Global {
 			return L7Options{}, false, nil
 		}
-		return L7Options{}, false, &Problem{s.Cluster, "L7", "it is balanced at L4, because another CNI plugin connects this cluster's pods (cluster.chained): kube-proxy would take connections before the L7 proxy does"}
+		return L7Options{}, false, &Problem{s.Cluster, "L7", "it is balanced at L4 because in chained mode (cluster.chained) kube-proxy would take connections before the L7 proxy"}
 	}
 	parsed, err := ParseAnnotations(s.Annotations)
 	if err != nil {
-		return L7Options{}, false, &Problem{s.Cluster, "L7", fmt.Sprintf("it is balanced at L4, because its declaration in cluster %s can't be followed: %v", s.Cluster, err)}
+		return L7Options{}, false, &Problem{s.Cluster, "L7", fmt.Sprintf("it is balanced at L4 because its declaration in cluster %s is invalid: %v", s.Cluster, err)}
 	}
 	return parsed.Route, parsed.L7, nil
 }

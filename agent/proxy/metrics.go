@@ -26,7 +26,7 @@ func (p *Proxies) Metrics() []*dto.MetricFamily {
 	for _, proc := range p.snapshot().all() {
 		got, err := proc.admin.metrics()
 		if err != nil {
-			p.log.Debug("a proxy's metrics can't be had", "pid", proc.pid, "error", err)
+			p.log.Debug("failed to scrape a proxy's metrics", "pid", proc.pid, "error", err)
 			continue
 		}
 		for _, f := range got {
@@ -68,7 +68,7 @@ func (a admin) metrics() (families []*dto.MetricFamily, err error) {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("the proxy answers %s", resp.Status)
+		return nil, fmt.Errorf("the proxy responded with %s", resp.Status)
 	}
 	// expfmt's decoder would allocate whatever size a message claims.
 	for body := bufio.NewReader(io.LimitReader(resp.Body, maxReportBytes)); ; {

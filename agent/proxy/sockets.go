@@ -55,7 +55,7 @@ func (s sockets) path(n int) string { return filepath.Join(s.dir, strconv.Itoa(n
 // CheckDir rejects a directory whose path is too long to hold Unix sockets.
 func CheckDir(dir string) error {
 	if longest := (sockets{dir}).path(9999) + listenersSuffix; len(longest) > 107 {
-		return fmt.Errorf("stateDir: the proxy's sockets would be called like %s, and a unix socket's path holds at most 107 bytes: choose a shorter directory", longest)
+		return fmt.Errorf("stateDir: the proxy's socket path %s would exceed the 107-byte limit for Unix sockets: choose a shorter directory", longest)
 	}
 	return nil
 }
@@ -108,12 +108,12 @@ func (a admin) open(ctx context.Context, method, path string) (io.ReadCloser, er
 	}
 	resp, err := a.client().Do(req)
 	if err != nil {
-		return nil, fmt.Errorf("asking the proxy at %s: %w", a.socket, err)
+		return nil, fmt.Errorf("query the proxy at %s: %w", a.socket, err)
 	}
 	if resp.StatusCode/100 != 2 {
 		defer resp.Body.Close()
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4096))
-		return nil, fmt.Errorf("the proxy at %s answers %s: %s", a.socket, sanitize(resp.Status), sanitize(string(bytes.TrimSpace(text))))
+		return nil, fmt.Errorf("the proxy at %s responded with %s: %s", a.socket, sanitize(resp.Status), sanitize(string(bytes.TrimSpace(text))))
 	}
 	return resp.Body, nil
 }
@@ -127,7 +127,7 @@ func (a admin) ask(ctx context.Context, method, path string, into any) error {
 	}
 	defer body.Close()
 	if err := json.NewDecoder(io.LimitReader(body, maxStatusBytes)).Decode(into); err != nil {
-		return fmt.Errorf("reading the answer of the proxy at %s to %s: %w", a.socket, path, err)
+		return fmt.Errorf("read the response from the proxy at %s to %s: %w", a.socket, path, err)
 	}
 	return nil
 }
@@ -201,7 +201,7 @@ func (a admin) listeners() (_ []*net.TCPListener, err error) {
 		all = append(all, l)
 	}
 	if err == nil && (n != 1 || flags&unix.MSG_CTRUNC != 0 || int(data[0]) != len(all) || len(all) == 0) {
-		err = fmt.Errorf("the proxy at %s hands on %d listeners, and says that there are %d", a.socket, len(all), data[0])
+		err = fmt.Errorf("the proxy at %s passed %d listeners but announced %d", a.socket, len(all), data[0])
 	}
 	if err != nil {
 		closeAll(all)
@@ -221,12 +221,12 @@ func listenerOf(fd int) (*net.TCPListener, error) {
 	defer f.Close()
 	l, err := net.FileListener(f)
 	if err != nil {
-		return nil, fmt.Errorf("a listener was handed on that is none: %w", err)
+		return nil, fmt.Errorf("the passed descriptor is not a listener: %w", err)
 	}
 	tcp, ok := l.(*net.TCPListener)
 	if !ok {
 		l.Close()
-		return nil, fmt.Errorf("a listener of %s was handed on, want one of TCP", l.Addr())
+		return nil, fmt.Errorf("the passed listener at %s is not TCP", l.Addr())
 	}
 	return tcp, nil
 }

@@ -52,7 +52,7 @@ func (v *View) Summary() (api.L7Summary, []string) {
 	problems := slices.Concat(pods.problems, gateway.problems)
 	var err error
 	if s.Fallbacks, err = v.Fallbacks(); err != nil {
-		problems = append(problems, "connections that were balanced at L4 for want of an L7 proxy can't be counted: "+err.Error())
+		problems = append(problems, "cannot read the counter of connections that fell back to L4: "+err.Error())
 	}
 	return s, problems
 }
@@ -131,7 +131,7 @@ func (v *View) tap(w http.ResponseWriter, r *http.Request) {
 		known = known || route.Port.Service.String() == service
 	}
 	if !known {
-		api.Answer(w, nil, api.Missing("service %s is not balanced at L7 on this node; \"clustermesh l7 list\" shows those that are", service))
+		api.Answer(w, nil, api.Missing("service %s does not use L7 load balancing on this node; see clustermesh l7 list", service))
 		return
 	}
 	w.Header().Set("Content-Type", "application/x-ndjson")

@@ -113,7 +113,7 @@ func watchOnce(ctx context.Context, client rest.Interface, name string, seen fun
 		case watch.Added, watch.Modified:
 			seen(&event.Object.ObjectMeta)
 		case watch.Error:
-			return errors.New("the API server ended the watch")
+			return errors.New("the API server closed the watch")
 		}
 	}
 }
