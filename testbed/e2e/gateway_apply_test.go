@@ -60,6 +60,8 @@ type applyBed struct {
 // A cluster without Kubernetes serves a Gateway at an announced address, and an
 // Ingress on its nodes, to an external host: the machine that runs its etcd.
 func TestGatewayApply(t *testing.T) {
+	testenv.Default(t)
+	t.Parallel()
 	b := newApplyBed(t)
 	ca, err := pki.NewAuthority("sites", time.Now())
 	if err != nil {

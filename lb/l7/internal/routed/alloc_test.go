@@ -1,5 +1,3 @@
-//go:build !race
-
 package routed
 
 import (
@@ -7,11 +5,13 @@ import (
 	"net"
 	"testing"
 
+	"causeway/internal/testenv"
 	"causeway/lb/l7/exchange"
 )
 
-// The race detector makes sync.Pool drop objects, hence the build constraint.
+// The race detector makes sync.Pool drop objects, and this area runs without it.
 func TestHTTP1RequestsDoNotAllocate(t *testing.T) {
+	testenv.Release(t, testenv.Large)
 	r := newRig(t, pair{})
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	defer l.Close()
