@@ -22,8 +22,11 @@ const leastGarbage = 16 << 20
 // defaultGCPercent is Go's, which large heaps keep.
 const defaultGCPercent = 100
 
-// frugalGCPercent replaces it after [Frugal].
-const frugalGCPercent = 50
+// These replace defaultGCPercent and leastGarbage after [Frugal].
+const (
+	frugalGCPercent = 50
+	frugalGarbage   = 12 << 20
+)
 
 var frugal atomic.Bool
 
@@ -58,9 +61,9 @@ func (c *collector) adapt() {
 // gcPercent is how much garbage a heap may make, in percent of what it holds (live, in bytes).
 func gcPercent(live uint64) int {
 	const leastHeap = 4 << 20 // bytes; what Go takes a smaller heap to be
-	least := uint64(defaultGCPercent)
+	least, garbage := uint64(defaultGCPercent), uint64(leastGarbage)
 	if frugal.Load() {
-		least = frugalGCPercent
+		least, garbage = frugalGCPercent, frugalGarbage
 	}
-	return int(max(leastGarbage*defaultGCPercent/max(live, leastHeap), least))
+	return int(max(garbage*defaultGCPercent/max(live, leastHeap), least))
 }

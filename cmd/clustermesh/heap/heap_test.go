@@ -23,8 +23,8 @@ func TestGCPercent(t *testing.T) {
 func TestFrugal(t *testing.T) {
 	Frugal()
 	defer frugal.Store(false)
-	if small, large := gcPercent(8<<20), gcPercent(1<<30); small != 200 || large != 50 {
-		t.Errorf("8 MiB: %d %%, want 200; 1 GiB: %d %%, want 50", small, large)
+	if small, large := gcPercent(8<<20), gcPercent(1<<30); small != 150 || large != 50 {
+		t.Errorf("8 MiB: %d %%, want 150; 1 GiB: %d %%, want 50", small, large)
 	}
 }
 
