@@ -256,7 +256,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 		}
 		tasks.Go(func() error { return feed.Run(ctx, discovery) })
 	}
-	log.Info("agent runs", "node", cfg.Cluster.Name+"/"+cfg.Node.Name, "podMTU", a.device.MTU, "encryption", cfg.Encryption.Mode, "attach", a.datapath.Attach())
+	log.Info("agent started", "node", cfg.Cluster.Name+"/"+cfg.Node.Name, "podMTU", a.device.MTU, "encryption", cfg.Encryption.Mode, "attach", a.datapath.Attach())
 	return tasks.Wait()
 }
 
@@ -271,7 +271,7 @@ func (a *agent) watchCarrier(ctx context.Context) error {
 		if err == nil {
 			return nil
 		}
-		a.log.Warn("after a loss of the link it may take the node a second longer to be heard again", "error", err)
+		a.log.Warn("failed to configure the underlay; recovery from a link failure may take a second longer", "error", err)
 		select {
 		case <-time.After(carrierPause):
 		case <-ctx.Done():
@@ -350,7 +350,7 @@ func (a *agent) underlay() (mtu tunnels.MTUs, index int, err error) {
 	}
 	if other := a.cfg.Node.OtherAddress; other.IsValid() {
 		if _, _, err := tunnel.FindUnderlay(other); err != nil {
-			a.log.Warn("the node's address of the other family is left out", "address", other, "error", err)
+			a.log.Warn("ignoring the node's address in the other IP family", "address", other, "error", err)
 			a.cfg.Node.OtherAddress = netip.Addr{}
 		}
 	}
@@ -369,7 +369,7 @@ func (a *agent) dial(ctx context.Context) error {
 		Inspect: true,
 	})
 	if err != nil {
-		return fmt.Errorf("store of cluster %s: %w", name, err)
+		return fmt.Errorf("etcd of cluster %s: %w", name, err)
 	}
 	a.channels = peers.NewChannels(&peers.Channel{Cluster: name, ID: a.cfg.Cluster.ID, Local: true, Store: store})
 	return nil
@@ -520,18 +520,18 @@ func (a *agent) maintainIdentities(ctx context.Context) error {
 	for {
 		changes, err := a.alloc.Reconcile(ctx)
 		if err != nil && ctx.Err() == nil {
-			a.log.Debug("identities are not confirmed yet", "error", err)
+			a.log.Debug("failed to confirm identities; will retry", "error", err)
 		}
 		for _, change := range changes {
 			if err := a.pods.Renumber(change); err != nil {
-				a.log.Error("endpoints have a new identity that will not survive a restart", "labels", change.Labels, "error", err)
+				a.log.Error("failed to save the endpoints' new identity; it will be lost on restart", "labels", change.Labels, "error", err)
 			}
 		}
 		select {
 		case <-agree.C:
 		case <-sweep.C:
 			if _, err := a.alloc.Sweep(ctx); err != nil && ctx.Err() == nil {
-				a.log.Debug("unused identities are not collected yet", "error", err)
+				a.log.Debug("failed to collect unused identities; will retry", "error", err)
 			}
 		case <-ctx.Done():
 			return nil

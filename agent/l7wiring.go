@@ -18,7 +18,7 @@ const peersGrace = 15 * time.Second
 func (a *agent) setupProxies() (err error) {
 	program, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("finding this program, which is the L7 proxy, too: %w", err)
+		return fmt.Errorf("locate this binary to run the L7 proxy: %w", err)
 	}
 	version, err := l7.BuildID()
 	if err != nil {

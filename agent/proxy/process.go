@@ -221,7 +221,7 @@ func (p *Proxies) kill(proc *process) error {
 	select {
 	case <-proc.exited:
 	case <-time.After(2 * time.Second):
-		return fmt.Errorf("the proxy, process %d, does not end although it was killed", proc.pid)
+		return fmt.Errorf("the proxy, process %d, did not exit after it was killed", proc.pid)
 	}
 	return nil
 }

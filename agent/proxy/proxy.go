@@ -120,7 +120,7 @@ func New(cfg Config, path Path, wanted func() (bool, <-chan struct{}), log *slog
 		p.role, p.log = gatewayRole, log.With("proxy", "gateway")
 	}
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("making the directory of the proxy's sockets: %w", err)
+		return nil, fmt.Errorf("create the proxy's socket directory: %w", err)
 	}
 	return p, nil
 }
@@ -150,7 +150,7 @@ func (p *Proxies) Run(ctx context.Context) error {
 	defer stop()
 	defer func() {
 		closeAll(p.listeners) // The proxy has its own.
-		p.answerUpgrades(errors.New("the agent ends"))
+		p.answerUpgrades(errors.New("the agent is shutting down"))
 	}()
 	p.adopt(watch)
 	tick := time.NewTicker(proxyTick)
@@ -219,13 +219,13 @@ func (p *Proxies) adopt(ctx context.Context) {
 		pid, err := companion.Serving(p.sockets.path(n))
 		switch {
 		case err != nil:
-			p.log.Warn("a proxy's socket can't be asked", "socket", p.sockets.path(n), "error", err)
+			p.log.Warn("failed to query a proxy's socket", "socket", p.sockets.path(n), "error", err)
 			continue
 		case pid == 0:
 			p.sockets.remove(n)
 			continue
 		case !p.isOurs(pid, n):
-			p.log.Warn("a proxy's socket is served by a process that no agent has started; it is left alone", "socket", p.sockets.path(n), "pid", pid)
+			p.log.Warn("ignoring a proxy socket served by a process that no agent started", "socket", p.sockets.path(n), "pid", pid)
 			continue
 		}
 		proc := &process{number: n, pid: pid, started: time.Now(), heard: time.Now(), admin: admin{p.sockets.path(n)}, exited: make(chan struct{})}
@@ -250,7 +250,7 @@ func (p *Proxies) adopt(ctx context.Context) {
 	}
 	listeners, err := newest.admin.listeners()
 	if err != nil {
-		p.log.Warn("a proxy that runs can't be taken over; another one is started", "pid", newest.pid, "error", err)
+		p.log.Warn("failed to adopt the running proxy; starting a new one", "pid", newest.pid, "error", err)
 		p.retire(ctx, newest)
 		return
 	}
@@ -261,7 +261,7 @@ func (p *Proxies) adopt(ctx context.Context) {
 	} else {
 		p.next = newest
 	}
-	p.log.Info("a proxy that runs is taken over", "pid", newest.pid)
+	p.log.Info("adopted the running proxy", "pid", newest.pid)
 }
 
 // step brings what is closer to what should be.
@@ -301,7 +301,7 @@ func (p *Proxies) lookAfter(ctx context.Context, now time.Time) {
 		if why := p.gone(n); why != "" {
 			p.next = nil
 			p.failed(n, why, now)
-			p.answerUpgrades(fmt.Errorf("the new proxy failed, and the old one goes on: %s", why))
+			p.answerUpgrades(fmt.Errorf("the new proxy failed, so the old one keeps running: %s", why))
 		} else if n.ready() {
 			if p.current != nil {
 				p.retire(ctx, p.current)
@@ -311,14 +311,14 @@ func (p *Proxies) lookAfter(ctx context.Context, now time.Time) {
 			p.upgraded = true
 			p.log.Info("the "+p.role.name+" serves", "pid", n.pid)
 		} else if now.Sub(n.started) > p.role.syncWithin {
-			why := fmt.Sprintf("it had not read the services after %s, and was killed", p.role.syncWithin)
+			why := fmt.Sprintf("it was killed because it had not synced after %s", p.role.syncWithin)
 			p.log.Warn("the "+p.role.name+" does not get ready, and another one is started", "pid", n.pid, "why", why)
 			if err := p.kill(n); err != nil {
-				p.log.Error("a proxy that does not get ready can't be ended", "error", err)
+				p.log.Error("failed to stop a proxy that did not become ready", "error", err)
 			}
 			p.next = nil
 			p.failed(n, why, now)
-			p.answerUpgrades(fmt.Errorf("the new proxy failed, and the old one goes on: %s", why))
+			p.answerUpgrades(fmt.Errorf("the new proxy failed, so the old one keeps running: %s", why))
 		}
 	}
 	p.retiring = slices.DeleteFunc(p.retiring, func(r *process) bool {
@@ -337,7 +337,7 @@ func (p *Proxies) lookAfter(ctx context.Context, now time.Time) {
 // gone says why a process is of no use any more, and ends it if it has not ended; empty: it is well.
 func (p *Proxies) gone(proc *process) string {
 	if proc.hasExited() {
-		return "it ended: " + sanitize(p.words().LastWords(proc.logFrom))
+		return "it exited: " + sanitize(p.words().LastWords(proc.logFrom))
 	}
 	patience := p.role.silence
 	proc.mu.Lock()
@@ -349,9 +349,9 @@ func (p *Proxies) gone(proc *process) string {
 		return ""
 	}
 	if err := p.kill(proc); err != nil {
-		p.log.Error("a proxy that does not answer can't be ended", "error", err)
+		p.log.Error("failed to stop an unresponsive proxy", "error", err)
 	}
-	return fmt.Sprintf("it did not answer for %s, and was killed", patience)
+	return fmt.Sprintf("it was killed because it did not respond for %s", patience)
 }
 
 // failed counts a process that has ended or was ended. One that has lived for long is followed at once.
@@ -414,7 +414,7 @@ func (p *Proxies) giveUp() {
 	}
 	if p.next != nil { // It has the listeners, too.
 		if err := p.kill(p.next); err != nil {
-			p.log.Error("a proxy that is not ready can't be ended", "error", err)
+			p.log.Error("failed to stop a proxy that is not ready", "error", err)
 		}
 		p.failed(p.next, "it was not ready in time", time.Now())
 		p.next = nil
@@ -431,7 +431,7 @@ func (p *Proxies) retire(ctx context.Context, proc *process) {
 
 func (p *Proxies) drain(ctx context.Context, proc *process) {
 	if err := proc.admin.drain(ctx); err != nil && ctx.Err() == nil {
-		p.log.Debug("a proxy does not hear yet that it shall finish", "pid", proc.pid, "error", err)
+		p.log.Debug("failed to tell a proxy to drain; will retry", "pid", proc.pid, "error", err)
 	}
 }
 

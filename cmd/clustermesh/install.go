@@ -195,7 +195,7 @@ func (e *env) install(cmd *cobra.Command, i *installFlags, upgrade bool) error {
 			return err
 		}
 		if i.f == formatJSON {
-			return usageError("--dry-run prints YAML: -o yaml")
+			return usageError("--dry-run only supports -o yaml")
 		}
 		_, err = e.out.Write(manifest)
 		return err
@@ -315,7 +315,7 @@ func (i *installFlags) options(cmd *cobra.Command, c *install.Cluster, upgrade b
 		for _, text := range f.texts {
 			p, err := netip.ParsePrefix(text)
 			if err != nil {
-				return nil, usageError("--%s %q: want a range like 10.244.0.0/16", f.name, text)
+				return nil, usageError("--%s %q: want a CIDR such as 10.244.0.0/16", f.name, text)
 			}
 			*f.to = append(*f.to, p)
 		}
@@ -326,7 +326,7 @@ func (i *installFlags) options(cmd *cobra.Command, c *install.Cluster, upgrade b
 		}
 	}
 	if o.ClusterName == "" {
-		return nil, usageError("the cluster has no name yet: give --cluster-name, by which other clusters will know it")
+		return nil, usageError("the cluster has no name yet: set --cluster-name, which identifies it to other clusters")
 	}
 	o.SetDefaults()
 	if err := c.Detect(cmd.Context(), o); err != nil || !isNew {
@@ -391,14 +391,14 @@ until the node reboots, and new pods wait for a CNI plugin.`,
 				return err
 			}
 			if !yes {
-				what := "Its pods keep the network of the other CNI plugin, and reach no other cluster."
+				what := "Its pods keep the primary CNI plugin's network but lose access to other clusters."
 				if o.Mode == install.ModeCNI {
-					what = "New pods will wait for another network."
+					what = "New pods will not start until another CNI plugin is installed."
 				}
 				if purge {
-					what += " Its store's data and its authority are deleted, and with them its connections with other clusters."
+					what += " Its etcd data and CA will be deleted, which disconnects it from all other clusters."
 				}
-				if err := e.confirm(fmt.Sprintf("Take Causeway out of the cluster %s? %s", o.ClusterName, what)); err != nil {
+				if err := e.confirm(fmt.Sprintf("Uninstall Causeway from cluster %s? %s", o.ClusterName, what)); err != nil {
 					return err
 				}
 			}
@@ -415,7 +415,7 @@ until the node reboots, and new pods wait for a CNI plugin.`,
 // confirm asks a person, and refuses where there is none.
 func (e *env) confirm(question string) error {
 	if !e.terminalIn {
-		return usageError("nobody is there to be asked: pass --yes")
+		return usageError("cannot ask for confirmation without a terminal: pass --yes")
 	}
 	fmt.Fprintf(e.err, "%s [y/N] ", printable(question))
 	var answer string

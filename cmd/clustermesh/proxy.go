@@ -43,11 +43,11 @@ then drops root privileges before it accepts a connection.`,
 		RunE: func(c *cobra.Command, _ []string) (err error) {
 			switch {
 			case (cfg.Agent == "") == (standalone == ""):
-				return usageError("say where the services come from: --agent SOCKET or --standalone FILE, and not both")
+				return usageError("specify exactly one state source: --agent SOCKET or --standalone FILE")
 			case standalone != "" && listeners > 0:
-				return usageError("with --standalone it opens its listeners itself: leave --listeners out")
+				return usageError("--listeners cannot be combined with --standalone, which opens its own listeners")
 			case standalone == "" && listeners < 1:
-				return usageError("--listeners: want the number of listening sockets that are inherited, 1 or more")
+				return usageError("--listeners: want the number of inherited listening sockets, 1 or more")
 			}
 			cfg.File, cfg.Standalone = standalone, standalone != ""
 			if cfg.Gateway {
@@ -70,11 +70,11 @@ then drops root privileges before it accepts a connection.`,
 			}
 			// No deadline here is so exact, either, and looking after threads that often takes a twelfth of what a busy proxy does.
 			if err := setTimerSlack(agentTimerSlack); err != nil {
-				cfg.Log.Warn("the proxy takes more processor time than it needs to", "error", err)
+				cfg.Log.Warn("failed to set timer slack; the proxy will use more CPU", "error", err)
 			}
 			// Nothing that it may ever start gets more than it has.
 			if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
-				cfg.Log.Warn("the proxy might get privileges that it has not", "error", err)
+				cfg.Log.Warn("failed to set no_new_privs; the proxy could gain privileges", "error", err)
 			}
 			return l7.Run(c.Context(), cfg)
 		},

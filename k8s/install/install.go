@@ -45,7 +45,7 @@ func (c *Cluster) Installed(ctx context.Context, namespace string) (*Options, er
 	}
 	o := &Options{}
 	if err := yaml.UnmarshalStrict([]byte(kept.Data[optionsKey]), o); err != nil {
-		return nil, fmt.Errorf("ConfigMap %s/%s holds no options of this version: %w", namespace, OptionsName, err)
+		return nil, fmt.Errorf("ConfigMap %s/%s has no options that this version can read: %w", namespace, OptionsName, err)
 	}
 	return o, nil
 }
@@ -105,7 +105,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	all, volume := slices.DeleteFunc(slices.Concat(first, rest), moves), slices.IndexFunc(rest, moves)
 	if s.DryRun {
 		if volume >= 0 {
-			s.Report(Step{Object: rest[volume].String(), Did: Configured, Text: "made anew on " + o.StoreNodes[moved]})
+			s.Report(Step{Object: rest[volume].String(), Did: Configured, Text: "recreated on " + o.StoreNodes[moved]})
 		}
 		if err := c.apply(ctx, all, s.ForceConflicts, true, s.Report); err != nil {
 			return err

@@ -136,10 +136,10 @@ var (
 // install" flag.
 func (o *Options) Check() error {
 	if len(o.PodCIDRs) == 0 {
-		return errors.New("the cluster's pod CIDRs are not known: pass --pod-cidr, such as --pod-cidr 10.244.0.0/16, what kube-controller-manager has as --cluster-cidr")
+		return errors.New("the cluster's pod CIDRs are not known: pass --pod-cidr with the value of kube-controller-manager's --cluster-cidr, such as 10.244.0.0/16")
 	}
 	if len(o.ServiceCIDRs) == 0 {
-		return errors.New("the cluster's service CIDRs are not known: pass --service-cidr, such as --service-cidr 10.96.0.0/12, what kube-apiserver has as --service-cluster-ip-range")
+		return errors.New("the cluster's service CIDRs are not known: pass --service-cidr with the value of kube-apiserver's --service-cluster-ip-range, such as 10.96.0.0/12")
 	}
 	info := identity.ClusterInfo{Name: o.ClusterName, ID: max(o.ClusterID, 1), Version: "any", PodCIDRs: o.PodCIDRs, ServiceCIDRs: o.ServiceCIDRs}
 	if err := identity.CheckCluster(info); err != nil {
@@ -149,7 +149,7 @@ func (o *Options) Check() error {
 		return err
 	}
 	if !imageRef().MatchString(o.Image) {
-		return fmt.Errorf("--image %q is no image's name, such as %s:v1", o.Image, DefaultImage)
+		return fmt.Errorf("--image %q is not an image name, such as %s:v1", o.Image, DefaultImage)
 	}
 	if o.Mode != ModeCNI && o.Mode != ModeChained {
 		return fmt.Errorf("--mode %q is not one of %s and %s", o.Mode, ModeCNI, ModeChained)
@@ -170,7 +170,7 @@ func (o *Options) Check() error {
 		return err
 	}
 	if o.Mode == ModeChained && o.Encryption == identity.EncryptAll {
-		return fmt.Errorf("--encryption %s cannot be kept with --mode %s, as the other CNI plugin carries packets between the cluster's own nodes: want %s or %s",
+		return fmt.Errorf("--encryption %s is not supported with --mode %s, because the primary CNI plugin carries traffic within the cluster: want %s or %s",
 			identity.EncryptAll, ModeChained, identity.EncryptInterCluster, identity.EncryptOff)
 	}
 	if slices.Contains(fixedPorts, int(o.VXLANPort)) {
@@ -182,10 +182,10 @@ func (o *Options) Check() error {
 		}
 	}
 	if o.Members != 1 && o.Members != 3 && o.Members != 5 {
-		return fmt.Errorf("--etcd-members %d: want 3, which live on without any one, 5, or 1 for a cluster of one or two nodes", o.Members)
+		return fmt.Errorf("--etcd-members %d: want 3, which tolerates one failure, 5, or 1 for a cluster of one or two nodes", o.Members)
 	}
 	if q, err := resource.ParseQuantity(o.StorageSize); err != nil || q.Sign() <= 0 {
-		return fmt.Errorf("--etcd-storage-size %q is no size, such as %s", o.StorageSize, DefaultStorage)
+		return fmt.Errorf("--etcd-storage-size %q is not a size, such as %s", o.StorageSize, DefaultStorage)
 	}
 	if o.StorageClass != "" {
 		if err := lb.CheckName("--etcd-storage-class", strings.ReplaceAll(o.StorageClass, ".", "-")); err != nil {
@@ -193,10 +193,10 @@ func (o *Options) Check() error {
 		}
 	}
 	if n := len(o.StoreNodes); n != 0 && (n != o.Members || n != len(slices.Compact(slices.Sorted(slices.Values(o.StoreNodes))))) {
-		return fmt.Errorf("--etcd-nodes %s: the store's %d members need one node each: name as many as --etcd-members says", strings.Join(o.StoreNodes, ","), o.Members)
+		return fmt.Errorf("--etcd-nodes %s: the %d etcd members need one node each: list as many as --etcd-members", strings.Join(o.StoreNodes, ","), o.Members)
 	}
 	if len(o.StoreNodes) > 0 && o.StorageClass != "" {
-		return errors.New("--etcd-nodes and --etcd-storage-class exclude each other: the data is on nodes' disks, or in volumes of a class")
+		return errors.New("--etcd-nodes and --etcd-storage-class are mutually exclusive: the data is either on the nodes' disks or in volumes of a class")
 	}
 	for _, d := range [][2]string{{"--cni-bin-dir", o.CNIBinDir}, {"--cni-conf-dir", o.CNIConfDir}} {
 		if d[1] != "" && !dirPath().MatchString(d[1]) {
@@ -204,7 +204,7 @@ func (o *Options) Check() error {
 		}
 	}
 	if !tokenText().MatchString(o.StoreToken) {
-		return fmt.Errorf("the store's token %q is not 8 to 64 letters, digits and hyphens", o.StoreToken)
+		return fmt.Errorf("the etcd token %q is not 8 to 64 letters, digits and hyphens", o.StoreToken)
 	}
 	return nil
 }
@@ -213,15 +213,15 @@ func (o *Options) Check() error {
 // immutable ones.
 func (o *Options) CheckChange(wanted *Options) error {
 	for _, f := range []struct{ flag, has, wants, why string }{
-		{"--cluster-name", o.ClusterName, wanted.ClusterName, "its identities, keys and peers have that name"},
-		{"--namespace", o.Namespace, wanted.Namespace, "the store's volumes are in it"},
-		{"--mode", o.Mode, wanted.Mode, "the pods that run are connected in that way"},
-		{"--etcd-members", fmt.Sprint(o.Members), fmt.Sprint(wanted.Members), "members are added to a store one by one, and not by its manifest"},
-		{"--etcd-storage-class", o.StorageClass, wanted.StorageClass, "the volumes are made"},
-		{"--etcd-storage-size", o.StorageSize, wanted.StorageSize, "the volumes are made: make the claims larger themselves"},
+		{"--cluster-name", o.ClusterName, wanted.ClusterName, "its identities, keys and peers use that name"},
+		{"--namespace", o.Namespace, wanted.Namespace, "it contains the etcd volumes"},
+		{"--mode", o.Mode, wanted.Mode, "running pods were set up in that mode"},
+		{"--etcd-members", fmt.Sprint(o.Members), fmt.Sprint(wanted.Members), "etcd members cannot be added or removed through the manifest"},
+		{"--etcd-storage-class", o.StorageClass, wanted.StorageClass, "the volumes already exist"},
+		{"--etcd-storage-size", o.StorageSize, wanted.StorageSize, "the volumes already exist: resize their claims instead"},
 	} {
 		if f.has != f.wants {
-			return fmt.Errorf("%s: installed is %q, and it cannot become %q: %s; uninstall it with --purge first, which ends its connections with other clusters", f.flag, f.has, f.wants, f.why)
+			return fmt.Errorf("%s: cannot change the installed value %q to %q: %s; uninstall with --purge first, which disconnects all other clusters", f.flag, f.has, f.wants, f.why)
 		}
 	}
 	_, err := o.movedMember(wanted)

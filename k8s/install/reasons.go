@@ -49,7 +49,7 @@ func (c *Cluster) warningsOf(ctx context.Context, namespace string) (warnings, e
 func flagFor(message string) string {
 	for volume, flag := range map[string]string{binVolume: "--cni-bin-dir", confVolume: "--cni-conf-dir"} {
 		if strings.Contains(message, `"`+volume+`"`) {
-			return ": name the container runtime's directory with " + flag
+			return ": specify the container runtime's directory with " + flag
 		}
 	}
 	return ""
@@ -77,14 +77,14 @@ func reasons(pods []corev1.Pod, w warnings) string {
 // reason says why a pod is not ready; warning is what the kubelet says of it.
 func reason(p *corev1.Pod, warning string) string {
 	if p.DeletionTimestamp != nil {
-		return "it is ending"
+		return "it is terminating"
 	}
 	for _, c := range p.Status.Conditions {
 		switch {
 		case c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue:
 			return ""
 		case c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse:
-			return "no node takes it: " + c.Message
+			return "it cannot be scheduled: " + c.Message
 		}
 	}
 	for _, s := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {

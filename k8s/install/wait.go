@@ -43,7 +43,7 @@ const askInterval = time.Second
 // waitFor looks at one object until its pods are ready, and tells what is new.
 func (c *Cluster) waitFor(ctx context.Context, e entry, report func(Step)) error {
 	component := e.GetLabels()[labelComponent]
-	said := "it was not seen"
+	said := "no status seen"
 	for {
 		text, done, err := c.look(ctx, e, component)
 		switch {
@@ -69,7 +69,7 @@ func (c *Cluster) waitFor(ctx context.Context, e entry, report func(Step)) error
 func (c *Cluster) look(ctx context.Context, e entry, component string) (text string, done bool, err error) {
 	object, err := c.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		return "", false, fmt.Errorf("%s was deleted while its pods were waited for", e)
+		return "", false, fmt.Errorf("%s was deleted while waiting for its pods", e)
 	}
 	if err != nil {
 		return "", false, c.explain(e, err)

@@ -45,7 +45,7 @@ func (p *proxy) acceptFrom(l net.Listener) {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil:
-			p.cfg.Log.Warn("a connection could not be accepted", "listener", l.Addr(), "error", err)
+			p.cfg.Log.Warn("failed to accept a connection", "listener", l.Addr(), "error", err)
 			select {
 			case <-p.draining:
 				return
@@ -92,7 +92,7 @@ func (p *proxy) serveConn(c *connection) {
 	var next rest
 	defer func() {
 		if cause := recover(); cause != nil {
-			p.cfg.Log.Error("a connection was cut by a fault of the proxy", "client", conn.RemoteAddr(), "frontend", conn.LocalAddr(), "fault", cause, "stack", string(debug.Stack()))
+			p.cfg.Log.Error("closed a connection after a panic in the proxy", "client", conn.RemoteAddr(), "frontend", conn.LocalAddr(), "fault", cause, "stack", string(debug.Stack()))
 			next = ended
 		}
 		p.mu.Lock()

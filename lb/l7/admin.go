@@ -59,17 +59,17 @@ func (a *admin) close() {
 func listenUnix(path string) (net.Listener, error) {
 	if conn, err := net.Dial("unix", path); err == nil {
 		conn.Close()
-		return nil, fmt.Errorf("another proxy answers at %s: give this one an admin socket of its own", path)
+		return nil, fmt.Errorf("another proxy is listening at %s: use a different admin socket", path)
 	} else if errors.Is(err, unix.ECONNREFUSED) {
 		os.Remove(path)
 	}
 	l, err := net.Listen("unix", path)
 	if err != nil {
-		return nil, fmt.Errorf("the admin socket can't be opened: %w", err)
+		return nil, fmt.Errorf("open the admin socket: %w", err)
 	}
 	if err := os.Chmod(path, 0o600); err != nil {
 		l.Close()
-		return nil, fmt.Errorf("the admin socket can't be kept from other users: %w", err)
+		return nil, fmt.Errorf("restrict the admin socket's permissions: %w", err)
 	}
 	return l, nil
 }
@@ -136,7 +136,7 @@ func (p *proxy) tap(w http.ResponseWriter, r *http.Request) {
 		percent, err = strconv.ParseFloat(s, 64)
 	}
 	if !ok || err != nil || !(percent > 0 && percent <= 100) {
-		http.Error(w, "give service=NAMESPACE/NAME, and sample as percent from 0 to 100", http.StatusBadRequest)
+		http.Error(w, "want service=NAMESPACE/NAME, and sample as a percentage from 0 to 100", http.StatusBadRequest)
 		return
 	}
 	tap := p.observer.Tap(lb.Name{Namespace: namespace, Name: name}, percent)
@@ -169,7 +169,7 @@ func (p *proxy) handOnListeners(l net.Listener) {
 			return
 		}
 		if err := p.handOn(conn.(*net.UnixConn)); err != nil {
-			p.cfg.Log.Warn("the listeners could not be handed on", "error", err)
+			p.cfg.Log.Warn("failed to hand over the listeners", "error", err)
 		}
 		conn.Close()
 	}
@@ -186,7 +186,7 @@ func (p *proxy) handOn(to *net.UnixConn) error {
 		}
 		f, err := tcp.File()
 		if err != nil {
-			p.cfg.Log.Warn("a listener can't be handed on", "listener", l.Addr(), "error", err)
+			p.cfg.Log.Warn("failed to hand over a listener", "listener", l.Addr(), "error", err)
 			continue
 		}
 		files = append(files, f)

@@ -58,7 +58,7 @@ func (f *feed) follow(ctx context.Context, socket string) {
 		if read {
 			pause = firstPause
 		}
-		f.report(fmt.Sprintf("The agent's state can't be read from %s: %v. The proxy goes on with what it knows; look whether the agent runs.", socket, err))
+		f.report(fmt.Sprintf("cannot read the agent's state from %s: %v; using the last known state; check that the agent is running", socket, err))
 		select {
 		case <-ctx.Done():
 		case <-time.After(pause):
@@ -88,7 +88,7 @@ func (f *feed) readAgent(ctx context.Context, socket string) (read bool, err err
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return false, fmt.Errorf("it answers %s", response.Status)
+		return false, fmt.Errorf("it responded with %s", response.Status)
 	}
 	return f.read(response.Body)
 }
@@ -97,11 +97,11 @@ func (f *feed) readAgent(ctx context.Context, socket string) (read bool, err err
 func (f *feed) readFile(name string) error {
 	file, err := os.Open(name)
 	if err != nil {
-		return fmt.Errorf("the state can't be read: %w", err)
+		return fmt.Errorf("read the state: %w", err)
 	}
 	defer file.Close()
 	if _, err := f.read(file); !errors.Is(err, io.EOF) {
-		return fmt.Errorf("the state in %s can't be read: %w", name, err)
+		return fmt.Errorf("read the state in %s: %w", name, err)
 	}
 	f.apply([]state.Update{{Synced: true}})
 	return nil
@@ -117,7 +117,7 @@ func (f *feed) read(r io.Reader) (read bool, err error) {
 		}
 		var updates []state.Update
 		if err := json.Unmarshal(lines.Bytes(), &updates); err != nil {
-			return read, fmt.Errorf("a line of updates is not what it should be: %w", err)
+			return read, fmt.Errorf("invalid update line: %w", err)
 		}
 		f.apply(updates)
 		read = true

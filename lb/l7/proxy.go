@@ -126,7 +126,7 @@ func (p *proxy) run(ctx context.Context) error {
 	work.Go(func() { p.keepTime(working) })
 	work.Go(func() {
 		if err := p.idle.run(p.speaks); err != nil {
-			p.cfg.Log.Error("idle connections are not served any more: restart this proxy", "error", err)
+			p.cfg.Log.Error("idle connections are no longer served; restart this proxy", "error", err)
 		}
 	})
 	defer p.closeIdle()
@@ -177,7 +177,7 @@ func (p *proxy) finish(left time.Duration) error {
 	case <-timer.C:
 	case <-p.life.Done():
 	}
-	p.cfg.Log.Info("cutting the connections that are left", "connections", p.count.Load(), "after", left)
+	p.cfg.Log.Info("closing the remaining connections", "connections", p.count.Load(), "after", left)
 	p.cut()
 	p.closeConns()
 	<-done
@@ -262,7 +262,7 @@ func (p *proxy) readState(ctx context.Context) error {
 		return p.feed.readFile(p.cfg.File)
 	}
 	if p.cfg.Agent == "" {
-		return errors.New("the proxy has nowhere to read its state from: give it the agent's socket, or a file")
+		return errors.New("the proxy has no state source: specify the agent's socket or a file")
 	}
 	p.feed.follow(ctx, p.cfg.Agent)
 	return nil

@@ -36,7 +36,7 @@ func (p *proxy) listenToFrontends(ctx context.Context) {
 			}
 			l, err := net.Listen("tcp", a.String())
 			if err != nil {
-				p.cfg.Log.Error("a frontend can't be listened to; it is tried again", "frontend", a, "error", err)
+				p.cfg.Log.Error("failed to listen on a frontend; will retry", "frontend", a, "error", err)
 				retry = time.After(time.Second)
 				continue
 			}

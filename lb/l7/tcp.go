@@ -81,7 +81,7 @@ func (p *proxy) refuse(client *exchange.Client, err error) {
 	}
 	p.observer.Begin(client.Port, exchange.TCP)
 	p.observer.End(&exchange.Record{Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(), Local: why})
-	p.cfg.Log.Debug("a connection was reset, as no backend could be connected to", "port", client.Port.Key(), "client", client.Address, "error", err)
+	p.cfg.Log.Debug("reset a connection because no backend was reachable", "port", client.Port.Key(), "client", client.Address, "error", err)
 	if err == balance.ErrForbidden && len(client.Read) > 0 && client.Read[0] == tlsHandshake {
 		client.Conn.Write(unrecognizedName)
 		return
