@@ -290,7 +290,7 @@ func (p *Proxies) step(ctx context.Context, now time.Time, wanted bool) {
 func (p *Proxies) lookAfter(ctx context.Context, now time.Time) {
 	if c := p.current; c != nil {
 		if why := p.gone(c); why != "" {
-			p.log.Warn("the "+p.role.name+" is gone, and another one is started", "pid", c.pid, "why", why)
+			p.log.Warn("the "+p.role.name+" has stopped; starting a new one", "pid", c.pid, "why", why)
 			p.current, p.outdated, p.without = nil, false, now
 			p.failed(c, why, now)
 		} else if p.failures > 0 && now.Sub(c.started) > proxySteady && p.next == nil && !p.outdated {
@@ -309,10 +309,10 @@ func (p *Proxies) lookAfter(ctx context.Context, now time.Time) {
 			}
 			p.current, p.next, p.failure = n, nil, ""
 			p.upgraded = true
-			p.log.Info("the "+p.role.name+" serves", "pid", n.pid)
+			p.log.Info("the "+p.role.name+" is serving", "pid", n.pid)
 		} else if now.Sub(n.started) > p.role.syncWithin {
 			why := fmt.Sprintf("it was killed because it had not synced after %s", p.role.syncWithin)
-			p.log.Warn("the "+p.role.name+" does not get ready, and another one is started", "pid", n.pid, "why", why)
+			p.log.Warn("the "+p.role.name+" did not become ready; starting a new one", "pid", n.pid, "why", why)
 			if err := p.kill(n); err != nil {
 				p.log.Error("failed to stop a proxy that did not become ready", "error", err)
 			}
@@ -384,7 +384,7 @@ func (p *Proxies) startNext(ctx context.Context) {
 	}
 	next, err := p.start(ctx, p.listeners)
 	if err != nil {
-		p.log.Error("the "+p.role.name+" can't be started", "error", err)
+		p.log.Error("failed to start the "+p.role.name, "error", err)
 		p.failure = err.Error()
 		p.fail(time.Now())
 		p.answerUpgrades(err)
@@ -448,7 +448,7 @@ func (p *Proxies) publish(wanted bool) {
 		problem("the %s could not be replaced, or has failed before (%s); see %s", p.role.name, p.failure, p.words().Path)
 	}
 	if p.pathErr != nil {
-		problem("connections can't be handed to the %s, so %s: %v", p.role.name, p.role.without, p.pathErr)
+		problem("connections cannot be redirected to the %s, so %s: %v", p.role.name, p.role.without, p.pathErr)
 	}
 	if p.current != nil {
 		for _, s := range p.current.snapshot().Problems {

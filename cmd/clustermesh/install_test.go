@@ -209,7 +209,7 @@ func TestModeStays(t *testing.T) {
 	kubeconfig := installedCluster(t)
 	for _, command := range []string{"install", "upgrade"} {
 		got := cli(t, nil, command, "--context", "east", "--mode", "chained", "--kubeconfig", kubeconfig)
-		if got.code != exitFailed || !strings.Contains(got.err, `--mode: installed is "cni", and it cannot become "chained"`) || strings.Contains(got.err, "--encryption") {
+		if got.code != exitFailed || !strings.Contains(got.err, `--mode: cannot change the installed value "cni" to "chained"`) || strings.Contains(got.err, "--encryption") {
 			t.Errorf("%s: %+v", command, got)
 		}
 	}
@@ -223,7 +223,7 @@ func TestUninstallAsks(t *testing.T) {
 		e.in, e.terminalIn = strings.NewReader("n\n"), true
 		code := run(t.Context(), e, []string{"uninstall", purge, "--context", "east", "--kubeconfig", kubeconfig})
 		asked := errs.String()
-		if code != exitFailed || !strings.Contains(asked, "New pods will wait") || strings.Contains(asked, "are deleted") != (purge == "--purge") {
+		if code != exitFailed || !strings.Contains(asked, "New pods will not start") || strings.Contains(asked, "will be deleted") != (purge == "--purge") {
 			t.Errorf("%s: code %d, asked %q", purge, code, asked)
 		}
 	}

@@ -78,9 +78,9 @@ func TestL7TapAndUpgrade(t *testing.T) {
 		"l7 tap default/shop --sample 0":     "percentage",
 		"l7 stats shop":                      "NAMESPACE/NAME",
 		"proxy":                              "--standalone FILE",
-		"proxy --agent a --standalone b":     "not both",
+		"proxy --agent a --standalone b":     "exactly one",
 		"proxy --agent a":                    "--listeners",
-		"proxy --standalone b --listeners 2": "leave --listeners out",
+		"proxy --standalone b --listeners 2": "cannot be combined",
 	} {
 		if got := cli(t, nil, strings.Fields(args)...); got.code != exitNotAsked || !strings.Contains(got.err, want) {
 			t.Errorf("%s: code %d, %q; want %q", args, got.code, got.err, want)

@@ -347,18 +347,18 @@ func TestOptionsSayWhatIsWrong(t *testing.T) {
 		"--masquerade=false": func(o *Options) {
 			o.Masquerade = Masquerade{Enabled: new(false), Exclude: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}
 		},
-		"--api-server":                 func(o *Options) { o.APIServer = "https://192.0.2.1:6443" },
-		"--etcd-members 2":             func(o *Options) { o.Members = 2 },
-		"--etcd-storage-size":          func(o *Options) { o.StorageSize = "much" },
-		"--etcd-storage-class":         func(o *Options) { o.StorageClass = "Fast One" },
-		"the store's token":            func(o *Options) { o.StoreToken = "$(x)" },
-		"overlap":                      func(o *Options) { o.ServiceCIDRs = o.PodCIDRs },
-		"--etcd-nodes a,b":             func(o *Options) { o.StoreNodes = []string{"a", "b"} },
-		"--etcd-nodes a,b,a":           func(o *Options) { o.StoreNodes = []string{"a", "b", "a"} },
-		"--etcd-storage-class exclude": func(o *Options) { o.StoreNodes, o.StorageClass = []string{"a", "b", "c"}, "fast" },
-		"--cni-bin-dir":                func(o *Options) { o.CNIBinDir = "bin" },
-		"--cni-conf-dir":               func(o *Options) { o.CNIConfDir = "/etc/../x y" },
-		"--etcd-members 0: want":       func(o *Options) { o.Members = 0 },
+		"--api-server":           func(o *Options) { o.APIServer = "https://192.0.2.1:6443" },
+		"--etcd-members 2":       func(o *Options) { o.Members = 2 },
+		"--etcd-storage-size":    func(o *Options) { o.StorageSize = "much" },
+		"--etcd-storage-class":   func(o *Options) { o.StorageClass = "Fast One" },
+		"the etcd token":         func(o *Options) { o.StoreToken = "$(x)" },
+		"overlap":                func(o *Options) { o.ServiceCIDRs = o.PodCIDRs },
+		"--etcd-nodes a,b":       func(o *Options) { o.StoreNodes = []string{"a", "b"} },
+		"--etcd-nodes a,b,a":     func(o *Options) { o.StoreNodes = []string{"a", "b", "a"} },
+		"mutually exclusive":     func(o *Options) { o.StoreNodes, o.StorageClass = []string{"a", "b", "c"}, "fast" },
+		"--cni-bin-dir":          func(o *Options) { o.CNIBinDir = "bin" },
+		"--cni-conf-dir":         func(o *Options) { o.CNIConfDir = "/etc/../x y" },
+		"--etcd-members 0: want": func(o *Options) { o.Members = 0 },
 	} {
 		o := testOptions()
 		change(&o)

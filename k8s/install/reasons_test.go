@@ -22,7 +22,7 @@ func TestReasons(t *testing.T) {
 	again := corev1.ContainerStatus{Name: "agent", Ready: true, LastTerminationState: crashed.LastTerminationState, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}}
 	for want, pods := range map[string][]corev1.Pod{
 		"": {pod("node1", ready, again), pod("node2", nil, waiting("ContainerCreating", "")), pod("node3", nil)},
-		"causeway-etcd-0: no node takes it: 0/2 nodes are available": {pod("", []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "0/2 nodes are available"}})},
+		"causeway-etcd-0: it cannot be scheduled: 0/2 nodes are available": {pod("", []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "0/2 nodes are available"}})},
 		"node1: etcd: exit code 1: error: no space left; node2: etcd: ImagePullBackOff: no such image": {
 			pod("node2", nil, waiting("ImagePullBackOff", "no such image")), pod("node1", nil, crashed),
 		},
