@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 
+	"causeway/k8s/install"
 	"causeway/testbed/internal/host"
 )
 
@@ -27,12 +28,36 @@ const examples = `
 // dryKubectl has the API server judge what would change something, and keep nothing.
 const dryKubectl = `kubectl() {
 	case " $* " in
-	*" describe "* | *" logs "* | *" edit "*) ;;
+	*" get "* | *" describe "* | *" logs "* | *" edit "*) ;;
 	*) set -- "$@" --dry-run=server ;;
 	esac
 	command kubectl --context east "$@"
 }
 `
+
+var yamlBlock = regexp.MustCompile("(?s)```yaml\n(.*?)```")
+
+// applyGatewayPage provides what the gateway's page assumes, and has the API
+// server validate its manifests. The result removes the CRDs again.
+func (k *kube) applyGatewayPage(home string) (undo func()) {
+	k.Helper()
+	for _, suffix := range []string{".crt", ".key"} {
+		if err := os.Symlink(filepath.Join("east-pki", "ca"+suffix), filepath.Join(home, "tls"+suffix)); err != nil {
+			k.Fatal(err)
+		}
+	}
+	withCRDs := func(args ...string) {
+		if _, err := k.try(string(install.GatewayCRDs()), append(args, "--context", "east", "-f", "-")...); err != nil {
+			k.Fatal(err)
+		}
+	}
+	withCRDs("apply", "--server-side")
+	withCRDs("wait", "--for=condition=Established", "--timeout="+kubernetesWait.String())
+	for _, m := range yamlBlock.FindAllStringSubmatch(readPage(k.T, "../../docs/use/gateway.md"), -1) {
+		k.apply("east", m[1])
+	}
+	return func() { withCRDs("delete") }
+}
 
 // tryKubectlOfPages enters each kubectl of the manual in the cluster east, where
 // Causeway is installed. The tutorial has a test of its own.
@@ -46,6 +71,7 @@ func (k *kube) tryKubectlOfPages() {
 	for _, cluster := range []string{"east", "west"} {
 		k.kubectl("--context", cluster, "apply", "-f", filepath.Join(home, "closed.yaml"))
 	}
+	defer k.applyGatewayPage(home)()
 	pages, err := filepath.Glob("../../docs/use/*.md")
 	if err != nil {
 		k.Fatal(err)
