@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -44,8 +45,11 @@ import (
 func recorded(t *testing.T, f *Feed) func() string {
 	f.Ready, f.RTTs = func(bool) bool { return true }, func() map[string]time.Duration { return nil }
 	var sent []string
+	var mu sync.Mutex // Advancing fake time orders nothing for the race detector.
 	tabletest.Run(t, func(ctx context.Context) error {
 		return f.run(ctx, false, func(updates []state.Update) error {
+			mu.Lock()
+			defer mu.Unlock()
 			for _, u := range updates {
 				switch {
 				case u.Routing != nil && u.Routing.Gone != nil:
@@ -69,6 +73,8 @@ func recorded(t *testing.T, f *Feed) func() string {
 	})
 	return func() string {
 		synctest.Wait()
+		mu.Lock()
+		defer mu.Unlock()
 		defer func() { sent = nil }()
 		return strings.Join(sent, " ")
 	}
