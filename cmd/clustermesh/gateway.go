@@ -27,7 +27,7 @@ func newGatewayListCommand(e *env) *cobra.Command {
 attached to Services. An address is followed by the node that announces it, if any.
 
 In a cluster without Kubernetes, also list the objects that have problems. On Kubernetes,
-kubectl describe shows those.`,
+their status conditions show those.`,
 		example: "  clustermesh gateway list --context east\n  clustermesh gateway list -o json",
 		get:     (*api.Client).Gateways,
 		print:   printGateways,

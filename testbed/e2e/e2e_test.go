@@ -609,7 +609,7 @@ func TestBadEntriesAreRefusedAndShown(t *testing.T) {
 		"nodes/west/node7":          {[]byte("not JSON"), "node entry"},
 		"nodes/west/node8":          {nodeEntry("node8", "172.29.2.11", "10.2.8.0/24"), "is already used by node west/node1"},
 		"nodes/west/node9":          {nodeEntry("node9", "172.29.2.19", "10.1.1.0/24"), "outside of cluster west's"},
-		"addresses/west/10.1.1.2":   {addressEntry("10.1.1.2", "node1", identity.Compose(2, 400)), "outside node west/node1's"},
+		"addresses/west/10.1.1.2":   {addressEntry("10.1.1.2", "node1", identity.Compose(2, 400)), "outside of node west/node1's"},
 		"addresses/west/10.2.1.99":  {addressEntry("10.2.1.99", "node1", identity.Compose(1, 400)), "belongs to cluster 1"},
 		"addresses/west/10.2.1.98":  {addressEntry("10.2.1.98", "nobody", identity.Compose(2, 400)), "node west/nobody"},
 		"services/west/default/bad": {[]byte(`{"affinity":"nearby"}`), "service entry"},
