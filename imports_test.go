@@ -45,7 +45,7 @@ var layers = []layer{
 	{folder: "lb/l7/translate", may: []string{"lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange", "lb/l7/internal/transport"}, why: "it moves requests; whose they are is for others"},
 	{folder: "lb/l7/internal/transport", why: "it only moves bytes, with or without TLS"},
 	{folder: "lb/l7/internal/routed", may: []string{"lb/l7/exchange", "lb/l7/http1", "lb/l7/http2"}, why: "it only selects an engine",
-		tests: []string{"lb", "lb/l7/state", "lb/l7/balance", "lb/l7/internal/transport", "policy"}},
+		tests: []string{"testbed/port", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/internal/transport", "policy"}},
 	{folder: "lb/l7/internal/filter", may: []string{"internal/routing/match", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange", "lb/l7/observe"},
 		why: "it only decides about requests, for every engine alike"},
 	{folder: "lb/l7/gate", may: []string{"lb/l7/state", "policy"}, why: "it only judges: what is done about it is for the engines"},

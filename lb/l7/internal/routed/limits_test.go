@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"causeway/lb/l7/exchange"
+	"causeway/testbed/port"
 )
 
 // failing is echo, except that it fails the first n requests for each path. With
@@ -77,8 +78,8 @@ func TestPOSTIsNotRetriedWithoutARule(t *testing.T) {
 
 func TestUnreachableBackend(t *testing.T) {
 	forPairs(t, func(p pair) bool { return !p.client.tls }, func(r *rig) {
-		r.addBackend(echo).Close()
-		r.eventually("the backend refuses connections", func() bool { return r.get("/").String() == "503 connect failed\n" })
+		r.addTarget(web, port.Reserve(r))
+		r.equal("without retries", r.get("/"), "503 connect failed\n")
 		before := r.dialed.Load()
 		r.limit(exchange.RouteLimits{Retry: &exchange.RetryRule{Attempts: 3}})
 		r.equal("response", r.get("/"), "503 connect failed\n")
