@@ -107,16 +107,19 @@ func (c *Conn) decrypt(fd uintptr, p []byte) (n int, err error) {
 	if in.peeked && len(p) > 0 {
 		p[0], n, in.peeked = in.one[0], 1, false
 	}
-	for drained := false; n < len(p) && in.err == nil; {
+	for drained, empty := false, false; n < len(p) && in.err == nil; {
 		got := 0
 		if in.plaintext || len(in.rest) > 0 {
 			got, err = c.tls.Read(p[n:])
 			n += got
 			in.plaintext = n == len(p)
-		} else if drained {
+		} else if empty || drained && n > 0 {
+			// Before ErrAgain, the socket itself must have returned it: a FIN that came
+			// with an incomplete record wakes nobody a second time.
 			break
 		} else {
 			drained, err = in.fill(fd)
+			empty = err == ErrAgain
 		}
 		if err == io.EOF && in.header > 0 {
 			err = io.ErrUnexpectedEOF
