@@ -66,6 +66,7 @@ var layers = []layer{
 	{folder: "clustermesh/peering", may: []string{"internal/hedge", "kvstore", "lb", "identity", "identity/pki", "clustermesh/gossip"}, why: "it only writes records: what follows from them is its user's",
 		tests: []string{"testbed/port"}},
 	{folder: "clustermesh/gossip/sim", may: []string{"identity", "clustermesh/gossip"}, why: "it only asks how gossip behaves"},
+	{folder: "flow", may: []string{"identity", "lb"}, why: "it is pure: records in, records and graphs out"},
 	{folder: "companion", why: "it keeps processes, whatever they do"},
 	{folder: "tunnel", may: []string{"companion", "identity", "lb", "tunnel/tun"}, why: "it only reads rows: it must not care which channel brought them",
 		tests: []string{"testbed/port", "testbed/settle"}},

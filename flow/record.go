@@ -1,0 +1,181 @@
+// Package flow defines flow records, and filters, buffers, joins and aggregates
+// them.
+//
+// Each node records what its own datapath and proxies see. Everything that shows
+// flows reads them through an [Observer]. The package does no I/O, and must not
+// depend on the agent, the kernel or Hubble's types.
+package flow
+
+import (
+	"net/netip"
+	"time"
+
+	"causeway/identity"
+	"causeway/lb"
+)
+
+// Kind is what a record describes.
+type Kind string
+
+// Kinds of records.
+const (
+	// KindConnection is a change of a TCP connection, or of a UDP or ICMP flow.
+	KindConnection Kind = "connection"
+	// KindDrop is a packet that the datapath dropped for a reason other than policy.
+	KindDrop Kind = "drop"
+	// KindPolicy is a policy's verdict on a new connection.
+	KindPolicy Kind = "policy"
+	KindDNS    Kind = "dns"
+	// KindRequest is a completed HTTP or gRPC request.
+	KindRequest Kind = "request"
+)
+
+// Event is the change that a connection's record reports.
+type Event string
+
+// Events of a connection.
+const (
+	Opened Event = "opened"
+	// Established is the first packet from the destination.
+	Established Event = "established"
+	// Updated reports the counts of a long-lived connection.
+	Updated Event = "updated"
+	Closed  Event = "closed"
+	Reset   Event = "reset"
+)
+
+// Verdict is what happened to the traffic.
+type Verdict string
+
+// Verdicts. Audited traffic is forwarded, but a policy in audit mode denies it.
+const (
+	Forwarded  Verdict = "forwarded"
+	Dropped    Verdict = "dropped"
+	Audited    Verdict = "audited"
+	Redirected Verdict = "redirected" // to the L7 proxy
+)
+
+// Direction is the end at which a node has seen the traffic.
+type Direction string
+
+// Egress is the source's end, and Ingress the destination's.
+const (
+	Egress  Direction = "egress"
+	Ingress Direction = "ingress"
+)
+
+// Record is one observation by one node. It and what it points to are immutable.
+type Record struct {
+	Time time.Time `json:"time"`
+	// Node is CLUSTER/NODE. Sequence numbers its records since the agent started.
+	Node      string    `json:"node"`
+	Sequence  uint64    `json:"sequence"`
+	Kind      Kind      `json:"kind"`
+	Event     Event     `json:"event,omitempty"`
+	Verdict   Verdict   `json:"verdict"`
+	Direction Direction `json:"direction,omitempty"`
+	// Protocol is TCP, UDP, SCTP, ICMPv4 or ICMPv6, or empty if it is unknown.
+	Protocol string `json:"protocol,omitempty"`
+	// Source is the end that opened the connection.
+	Source      End `json:"source"`
+	Destination End `json:"destination"`
+	// Service is what the source dialed, if that was a Service.
+	Service *Service `json:"service,omitempty"`
+	// Total counts the connection or request so far. Added is the part of it that
+	// no earlier record of this end has reported.
+	Total Counts `json:"total,omitzero"`
+	Added Counts `json:"added,omitzero"`
+	// Flags and ReplyFlags accumulate the TCP flags in each direction.
+	Flags      uint8 `json:"flags,omitempty"`
+	ReplyFlags uint8 `json:"replyFlags,omitempty"`
+	Encrypted  bool  `json:"encrypted,omitempty"`
+	// Reason is a drop reason, as in "clustermesh bpf drops".
+	Reason string `json:"reason,omitempty"`
+	// Policies decided the verdict. For a default deny, they isolate the pod.
+	Policies []Policy `json:"policies,omitempty"`
+	Request  *Request `json:"request,omitempty"`
+	DNS      *DNS     `json:"dns,omitempty"`
+}
+
+// End is one end of a connection.
+type End struct {
+	// IP is as the observer's cluster knows it, so it may be an alias IP.
+	IP       netip.Addr      `json:"ip,omitzero"`
+	Port     uint16          `json:"port,omitempty"`
+	Identity identity.Number `json:"identity"`
+	// Who is never nil. Records of one pod share it.
+	*Who
+}
+
+// Who describes a pod, a node, the gateway or an external host.
+type Who struct {
+	Cluster   string `json:"cluster,omitempty"`
+	Node      string `json:"node,omitempty"`
+	Namespace string `json:"namespace,omitempty"`
+	Pod       string `json:"pod,omitempty"`
+	// Workload is the pod's owner, such as a Deployment. For others than pods, it
+	// is the reserved identity's name: world, host, remote-node or ingress.
+	Workload     string            `json:"workload,omitempty"`
+	WorkloadKind string            `json:"workloadKind,omitempty"`
+	Labels       map[string]string `json:"labels,omitempty"`
+	// Real is the IP in the end's own cluster, if the record has an alias IP.
+	Real netip.Addr `json:"realIP,omitzero"`
+	// Names are DNS names that the other end has resolved to this IP.
+	Names []string `json:"names,omitempty"`
+}
+
+// Service is a Service as a client dialed it.
+type Service struct {
+	lb.Name
+	Address netip.AddrPort `json:"address,omitzero"`
+}
+
+// Counts holds traffic from the source, and replies to it.
+type Counts struct {
+	Packets      uint64 `json:"packets,omitempty"`
+	Bytes        uint64 `json:"bytes,omitempty"`
+	ReplyPackets uint64 `json:"replyPackets,omitempty"`
+	ReplyBytes   uint64 `json:"replyBytes,omitempty"`
+}
+
+// Policy identifies a network policy.
+type Policy struct {
+	Cluster   string `json:"cluster,omitempty"`
+	Kind      string `json:"kind"`
+	Namespace string `json:"namespace,omitempty"`
+	Name      string `json:"name"`
+}
+
+// Request is an HTTP or gRPC request with its response. It has no query string
+// and no headers, which may hold credentials.
+type Request struct {
+	// Protocol is http/1.1, http/2 or grpc.
+	Protocol string `json:"protocol"`
+	Method   string `json:"method,omitempty"`
+	Host     string `json:"host,omitempty"`
+	Path     string `json:"path,omitempty"`
+	// Status is 0 if there was no response.
+	Status  int           `json:"status"`
+	GRPC    *int          `json:"grpc,omitempty"`
+	Latency time.Duration `json:"latency"` // nanoseconds
+	Retries int           `json:"retries,omitempty"`
+	// Local is why the proxy itself responded.
+	Local string `json:"local,omitempty"`
+	// TraceID and Sampled come from the traceparent header.
+	TraceID string `json:"traceID,omitempty"`
+	Sampled bool   `json:"sampled,omitempty"`
+	// Parent (a Gateway or Service) and Route are KIND/NAMESPACE/NAME.
+	Parent string `json:"parent,omitempty"`
+	Route  string `json:"route,omitempty"`
+}
+
+// DNS is a query with its response.
+type DNS struct {
+	Query string `json:"query"`
+	Type  string `json:"type"`
+	// RCode is a name such as NOERROR, or empty if there was no response.
+	RCode  string       `json:"rcode,omitempty"`
+	IPs    []netip.Addr `json:"ips,omitempty"`
+	CNAMEs []string     `json:"cnames,omitempty"`
+	TTL    uint32       `json:"ttl,omitempty"`
+}
