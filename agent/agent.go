@@ -114,6 +114,7 @@ type agent struct {
 	gatewayProxies *proxy.Proxies
 	// gatewayObjects holds what "clustermesh gateway apply" stored.
 	gatewayObjects *gatewayobjects.Objects
+	flows          flowParts
 
 	reconcilers reconcile.Group
 
@@ -179,6 +180,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	if err := a.setupSources(); err != nil {
 		return err
 	}
+	a.setupFlows()
 	if err := a.setupGateway(); err != nil {
 		return err
 	}

@@ -28,6 +28,9 @@ type Config struct {
 	Masquerade MasqueradeConfig `json:"masquerade,omitzero"`
 	// The Prometheus endpoint.
 	Metrics MetricsConfig `json:"metrics,omitzero"`
+	// Flow records: connections, drops, policy verdicts, requests and DNS
+	// queries.
+	Flows FlowsConfig `json:"flows,omitzero"`
 	// The xDS server for Envoy and proxyless gRPC clients.
 	XDS XDSConfig `json:"xds,omitzero"`
 	// Failure detection between nodes.
@@ -142,6 +145,17 @@ type MetricsConfig struct {
 	// Listen address for /metrics, such as 127.0.0.1:9464 or :9464. The
 	// endpoint is unauthenticated. Default: disabled.
 	Listen string `json:"listen,omitempty"`
+}
+
+// FlowsConfig configures flow records.
+type FlowsConfig struct {
+	// Record flows on this node. If false, the datapath and the proxies skip
+	// that work, and the node's traffic is visible only at its other end.
+	// Default true.
+	Enabled *bool `json:"enabled,omitempty"`
+	// Number of recent records that the node keeps, 128 to 1048576. Each takes
+	// about 1 KiB of memory. Default 8192.
+	Buffer int `json:"buffer,omitempty"`
 }
 
 // ProxyConfig configures the L7 proxy process.

@@ -138,6 +138,9 @@ func (c *Config) check() error {
 	if err := health.CheckAddress(c.Kubernetes.Healthz); err != nil {
 		return err
 	}
+	if err := c.Flows.check(); err != nil {
+		return err
+	}
 	if err := c.checkProxy(); err != nil {
 		return err
 	}

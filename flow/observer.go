@@ -76,7 +76,8 @@ type Filter struct {
 type EndFilter struct {
 	Clusters []string `json:"clusters,omitempty"`
 	// Pods are "NAMESPACE/", "NAMESPACE/PREFIX" or "/PREFIX".
-	Pods      []string `json:"pods,omitempty"`
+	Pods []string `json:"pods,omitempty"`
+	// Workloads are NAME, KIND/NAME or KIND/.
 	Workloads []string `json:"workloads,omitempty"`
 	// Labels are Kubernetes label selectors.
 	Labels     []string `json:"labels,omitempty"`
@@ -116,6 +117,8 @@ type NodeState struct {
 	Capacity uint64    `json:"capacity,omitempty"`
 	Seen     uint64    `json:"seen,omitempty"`
 	Lost     uint64    `json:"lost,omitempty"`
+	// Complete is the time since which no record was lost or overwritten.
+	Complete time.Time `json:"complete,omitzero"`
 	// Rate is records per second over the last minute.
 	Rate float64 `json:"rate,omitempty"`
 }
@@ -151,6 +154,15 @@ type EdgeKey struct {
 // Edge is the traffic from one workload to a port of another.
 type Edge struct {
 	EdgeKey
+	Tally
+	// Egress and Ingress are what the nodes at each end have counted. From them
+	// [MergeGraphs] computes the Tally, in which shared traffic counts once.
+	Egress  Tally `json:"egress,omitzero"`
+	Ingress Tally `json:"ingress,omitzero"`
+}
+
+// Tally holds the counters of an edge.
+type Tally struct {
 	Counts
 	Connections uint64 `json:"connections,omitempty"`
 	Requests    uint64 `json:"requests,omitempty"`

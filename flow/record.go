@@ -124,6 +124,28 @@ type Who struct {
 	Names []string `json:"names,omitempty"`
 }
 
+// ServiceKind is the WorkloadKind of a destination that is a Service's own IP,
+// because the L7 proxy accepts its connections or it has no backend.
+const ServiceKind = "Service"
+
+// RealIP returns the IP in the end's own cluster.
+func (e End) RealIP() netip.Addr {
+	if e.Who != nil && e.Real.IsValid() {
+		return e.Real
+	}
+	return e.IP
+}
+
+// who tolerates decoded records, in which an empty Who has become nil.
+func (e End) who() *Who {
+	if e.Who == nil {
+		return &nobody
+	}
+	return e.Who
+}
+
+var nobody Who
+
 // Service is a Service as a client dialed it.
 type Service struct {
 	lb.Name

@@ -56,12 +56,13 @@ const (
 	Install      Area = "install"
 	Conformance  Area = "conformance"
 	Gateway      Area = "gateway"
+	Flows        Area = "flows"
 )
 
 // Areas lists the areas in the order in which a release run takes them.
 var Areas = []Area{
 	Store, Mesh, Datapath, L7, Policy, Scenarios, Compat, Testbed, Large,
-	Kubernetes, ControlPlane, Install, Conformance, Gateway,
+	Kubernetes, ControlPlane, Install, Conformance, Gateway, Flows,
 }
 
 // Default puts a test in the default tier. [Root] and [Tools] imply it.

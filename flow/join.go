@@ -1,0 +1,208 @@
+package flow
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// State is what the records of both ends say about a connection.
+type State string
+
+// States of a connection.
+const (
+	// StateAnswered means that the source got a reply.
+	StateAnswered State = "answered"
+	// StateArrived means that the destination's node saw the connection, and the
+	// source is not known to have got a reply.
+	StateArrived State = "arrived"
+	// StateReplyLost means that the destination replied, and the source's node
+	// saw no reply.
+	StateReplyLost State = "reply-lost"
+	// StateDropped means that a node dropped it. See Connection.Drop.
+	StateDropped State = "dropped"
+	// StateNeverArrived means that it was sent, and the destination's node has
+	// complete records of that time without it.
+	StateNeverArrived State = "never-arrived"
+	// StateNodeMissing means that it was sent, and the destination's node did not
+	// respond to the query.
+	StateNodeMissing State = "node-missing"
+	// StateSent means that it was sent and nothing more is known: the destination
+	// is not a pod, or its node's records of that time are incomplete.
+	StateSent State = "sent"
+)
+
+// Connection is one connection as both of its ends have recorded it.
+type Connection struct {
+	// Time is that of the first record.
+	Time     time.Time `json:"time"`
+	State    State     `json:"state"`
+	Protocol string    `json:"protocol,omitempty"`
+	// Source and Destination are described by their own nodes where possible, so
+	// their IPs are then real IPs.
+	Source      End      `json:"source"`
+	Destination End      `json:"destination"`
+	Service     *Service `json:"service,omitempty"`
+	// Egress and Ingress are the latest record of each end, or nil.
+	Egress  *Record `json:"egress,omitempty"`
+	Ingress *Record `json:"ingress,omitempty"`
+	// Drop is the latest drop or denial at either end, or nil.
+	Drop *Record `json:"drop,omitempty"`
+	// Policies are those that decided at either end.
+	Policies []Policy `json:"policies,omitempty"`
+}
+
+// Join combines the records of each connection, oldest first. It ignores
+// requests and DNS queries. nodes are the states of the queried nodes, and asOf
+// is when the query began.
+//
+// The query must select both ends alike. Filters by Service, node, direction,
+// verdict or policy do not, nor do First and Last: an end that they leave out
+// looks as if it had seen nothing.
+//
+// Ends are matched by cluster, real IP and port. Where a proxy or NAT replaces
+// the source, the two legs are separate connections, and neither is reported as
+// never arrived for lack of the other.
+func Join(records []*Record, nodes []NodeState, asOf time.Time) []Connection {
+	records = slices.Clone(records)
+	slices.SortStableFunc(records, func(a, b *Record) int { return a.Time.Compare(b.Time) })
+	var order []tuple
+	halves := map[tuple]*[2][]*half{}
+	for _, r := range records {
+		if r.Kind == KindRequest || r.Kind == KindDNS {
+			continue
+		}
+		key := tuple{r.Protocol, socketOf(r.Source), socketOf(r.Destination)}
+		if halves[key] == nil {
+			halves[key], order = new([2][]*half), append(order, key)
+		}
+		side := &halves[key][0]
+		if r.Direction == Ingress {
+			side = &halves[key][1]
+		}
+		*side = extend(*side, r)
+	}
+	states := map[string]NodeState{}
+	for _, n := range nodes {
+		states[n.Node] = n
+	}
+	var all []Connection
+	for _, key := range order {
+		for _, p := range pair(halves[key][0], halves[key][1]) {
+			c := connect(p[0], p[1])
+			c.State = c.state(states, asOf)
+			all = append(all, c)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b Connection) int { return a.Time.Compare(b.Time) })
+	return all
+}
+
+type tuple struct {
+	protocol            string
+	source, destination socket
+}
+
+// socket includes the cluster, because real IPs may overlap.
+type socket struct {
+	cluster string
+	address netip.AddrPort
+}
+
+func socketOf(e End) socket { return socket{e.who().Cluster, netip.AddrPortFrom(e.RealIP(), e.Port)} }
+
+// half is one end's records of a connection.
+type half struct {
+	first, latest, drop *Record
+	service             *Service
+	policies            []Policy
+	ended               bool
+}
+
+// extend adds r to the last half, or starts a new one if the ports were reused.
+func extend(halves []*half, r *Record) []*half {
+	if n := len(halves); n == 0 || halves[n-1].ended && (r.Event == Opened || r.Kind == KindPolicy) {
+		halves = append(halves, &half{first: r})
+	}
+	h := halves[len(halves)-1]
+	if r.Kind == KindConnection || h.latest == nil || h.latest.Kind != KindConnection {
+		h.latest = r
+	}
+	if r.Verdict == Dropped {
+		h.drop = r
+	}
+	h.service = cmp.Or(h.service, r.Service)
+	h.policies = addPolicies(h.policies, r.Policies)
+	h.ended = h.ended || r.Event == Closed || r.Event == Reset
+	return halves
+}
+
+func addPolicies(to, more []Policy) []Policy {
+	for _, p := range more {
+		if !slices.Contains(to, p) {
+			to = append(to, p)
+		}
+	}
+	return to
+}
+
+// pair matches the halves of one tuple in order. If one end has more, those
+// that fit worse in time remain single.
+func pair(egress, ingress []*half) (pairs [][2]*half) {
+	gap := func(e, i int) time.Duration { return egress[e].first.Time.Sub(ingress[i].first.Time).Abs() }
+	for len(egress)+len(ingress) > 0 {
+		switch {
+		case len(ingress) == 0 || len(egress) > len(ingress) && gap(1, 0) < gap(0, 0):
+			pairs, egress = append(pairs, [2]*half{egress[0], {}}), egress[1:]
+		case len(egress) == 0 || len(ingress) > len(egress) && gap(0, 1) < gap(0, 0):
+			pairs, ingress = append(pairs, [2]*half{{}, ingress[0]}), ingress[1:]
+		default:
+			pairs, egress, ingress = append(pairs, [2]*half{egress[0], ingress[0]}), egress[1:], ingress[1:]
+		}
+	}
+	return pairs
+}
+
+func connect(egress, ingress *half) Connection {
+	first := cmp.Or(egress.first, ingress.first)
+	return Connection{
+		Time: first.Time, Protocol: first.Protocol,
+		Source: first.Source, Destination: cmp.Or(ingress.first, first).Destination,
+		Service: cmp.Or(egress.service, ingress.service),
+		Egress:  egress.latest, Ingress: ingress.latest, Drop: cmp.Or(egress.drop, ingress.drop),
+		Policies: addPolicies(egress.policies, ingress.policies),
+	}
+}
+
+func replied(r *Record) bool {
+	return r != nil && r.Kind == KindConnection && (r.Event == Established || r.Total.ReplyPackets > 0)
+}
+
+func (c *Connection) state(nodes map[string]NodeState, asOf time.Time) State {
+	// complete reports whether a node would have a record of the connection's start.
+	complete := func(n NodeState) bool {
+		return n.Error == "" && !n.Complete.IsZero() && n.Complete.Before(c.Time) && asOf.Sub(c.Time) >= collectionDelay
+	}
+	switch {
+	case replied(c.Egress):
+		return StateAnswered
+	case c.Drop != nil:
+		return StateDropped
+	case replied(c.Ingress) && c.Egress != nil && complete(nodes[c.Egress.Node]):
+		return StateReplyLost
+	case c.Ingress != nil:
+		return StateArrived
+	}
+	to := c.Destination.who()
+	if to.Pod == "" || to.Node == "" || c.Egress.Verdict == Redirected {
+		return StateSent
+	}
+	switch node, queried := nodes[to.Cluster+"/"+to.Node]; {
+	case !queried || node.Error != "":
+		return StateNodeMissing
+	case complete(node) && node.Node != c.Egress.Node:
+		return StateNeverArrived
+	}
+	return StateSent
+}
