@@ -60,6 +60,9 @@ type Config struct {
 	// Chained means that another CNI plugin connects the pods and handles all but
 	// their cross-cluster traffic.
 	Chained bool
+	// DisableFlows removes connection tracking and flow events from the programs;
+	// see [Datapath.ReadFlows].
+	DisableFlows bool
 	// Log may be nil.
 	Log *slog.Logger
 	// ForceClsact attaches as on kernels without tcx.
