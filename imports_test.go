@@ -84,7 +84,7 @@ var layers = []layer{
 		tests: []string{"clustermesh/table", "kvstore", "testbed/port"}}, // An API server has an etcd.
 	{folder: "k8s/remote", may: []string{"k8s", "k8s/install", "k8s/relay"}, why: "it finds a way to agents; what is asked there is for others"},
 	{folder: "k8s/cni", may: []string{"identity", "agent/api"}, why: "it turns what the CNI specification says into requests to the agent, and its answers back"},
-	{folder: "agent/api", may: []string{"identity", "lb", "lb/l7/state", "policy"}, why: "clients of the agent must not link what the agent is made of"},
+	{folder: "agent/api", may: []string{"flow", "identity", "lb", "lb/l7/state", "policy"}, why: "clients of the agent must not link what the agent is made of"},
 	{folder: "agent/reconcile", may: []string{"identity", "clustermesh/table"}, why: "it makes any target agree with any table: what is in them is for others",
 		tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/proxy", may: []string{"agent/api", "agent/internal/gatewayrows", "clustermesh/table", "companion", "identity", "identity/pki", "lb", "lb/l7/state", "lb/l7/xds", "policy"}, why: "it only reads rows: which channel brought them is for others",
@@ -107,7 +107,7 @@ var layers = []layer{
 		tests: []string{"agent/reconcile", "agent/services", "clustermesh", "clustermesh/table/tabletest", "k8s/cni", "kvstore"}}, // A container runtime stands before it, with the plugin.
 	{folder: "agent/peers", may: []string{"internal/hedge", "agent/api", "agent/statefile", "agent/tunnels", "clustermesh", "clustermesh/gossip", "clustermesh/peering", "clustermesh/table", "identity", "identity/pki", "kvstore"},
 		why: "it follows other clusters' stores, and says how the way there is: what follows from their rows is for others", tests: []string{"clustermesh/table/tabletest"}},
-	{folder: "agent/server", may: []string{"agent/api", "agent/overview", "agent/peers", "agent/services", "clustermesh/gossip", "clustermesh/peering", "clustermesh/table", "datapath", "identity", "identity/pki", "lb", "tunnel"},
+	{folder: "agent/server", may: []string{"agent/api", "agent/overview", "agent/peers", "agent/services", "clustermesh/gossip", "clustermesh/peering", "clustermesh/table", "datapath", "flow", "identity", "identity/pki", "lb", "tunnel"},
 		why: "it shows what others do, and hands requests to them: what follows from those is for others", tests: []string{"clustermesh", "clustermesh/table/tabletest", "kvstore"}},
 	{folder: "agent/policies", may: []string{"agent/api", "agent/statefile", "clustermesh/table", "datapath", "identity", "k8s", "kvstore", "lb", "policy", "policy/manifest"},
 		why: "it puts policies in force; what they mean is for package policy, and how a peer is reached for others"},

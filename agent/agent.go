@@ -504,7 +504,7 @@ func (a *agent) api() *server.Server {
 			Tables: a.tables, Store: a.own().Store, Cluster: a.cfg.info(), Guard: services.Guard(a.cfg.Cluster.Name, a.tables, a.claims, a.channels.StoreAt),
 			Refusals: a.refusals, Kubernetes: a.kubernetes != nil,
 		},
-		Drain: a.life.drain, Policies: a.policies, Gateways: a.gatewayAPI(),
+		Drain: a.life.drain, Policies: a.policies, Gateways: a.gatewayAPI(), Observer: a.flows.all,
 		Forget: a.forgetNode, Store: backups{a}, RecentLog: func() []byte { return recent(a.log) },
 		Kubernetes: func() *api.Kubernetes { return kubernetesStatus(a.kubernetes) }, Exporter: func() *api.Exporter { return exporterStatus(a.exporter) },
 		Repairs: a.upkeep.Repairs, ConntrackDrops: a.firewall.ConntrackDrops, ProxyMetrics: a.proxyMetrics,

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"path"
 	"strings"
 
 	"causeway/agent/api"
@@ -55,9 +56,22 @@ func authorize(next http.Handler, mayChange bool) http.Handler {
 	if !mayChange {
 		next = readOnly(next)
 	}
+	next = withoutFlows(next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if nodeOnly(r) {
 			api.Answer(w, nil, api.Forbidden("%s %s is only available on the node itself", r.Method, r.URL.Path))
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// withoutFlows rejects the flow routes for every role: the relay would write
+// their streams to the Kubernetes API server's etcd.
+func withoutFlows(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if p := path.Clean(r.URL.Path); p == api.PathObserve || strings.HasPrefix(p, api.PathObserve+"/") {
+			api.Answer(w, nil, api.Forbidden("flows are not served through the relay: reading them requires the RBAC permission \"create pods/exec\" on the agents' pods"))
 			return
 		}
 		next.ServeHTTP(w, r)

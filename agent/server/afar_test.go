@@ -24,7 +24,10 @@ func TestRemoteAccess(t *testing.T) {
 			"POST /v1/services", "POST /v1/policies", "POST /v1/gateways/objects", "DELETE /v1/gateways/objects", "POST /v1/drain", "POST /v1/store/backup",
 			`POST /v1/keyring {"action":"remove"}`, `POST /v1/keyring {"action":"list"}{}`, `DELETE /v1/keyring {"action":"list"}`,
 		}},
-		{false, false, []string{"POST /v1/endpoints", "DELETE /v1/endpoints/shop/cart"}},
+		{false, false, []string{
+			"POST /v1/endpoints", "DELETE /v1/endpoints/shop/cart",
+			"POST /v1/observe {}", "GET /v1/observe/graph", "GET /v1/observe/nodes?scope=mesh", "GET /v1/%6fbserve/nodes", "GET /v1/status/../observe/graph",
+		}},
 	} {
 		for _, request := range tc.requests {
 			for operator, want := range map[bool]bool{false: tc.reader, true: tc.operator} {

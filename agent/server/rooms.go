@@ -15,6 +15,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
+	"causeway/flow"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/lb"
@@ -44,6 +45,8 @@ type Rooms struct {
 	Peering    Peering
 	Services   Services
 	L7         L7
+	// Observer reads flow records. It may be nil.
+	Observer flow.Observer
 	// Pods registers its own handlers for this node's pods.
 	Pods interface{ Handle(*http.ServeMux) }
 	// Gateways register the handlers of "clustermesh gateway".

@@ -70,6 +70,9 @@ func (s *Server) handler() http.Handler {
 	mux.HandleFunc("POST "+api.PathRotate, s.rotate)
 	mux.Handle("GET "+api.PathMetrics, metricsHandler(s.snapshot, s.ProxyMetrics))
 	s.L7.Handle(mux)
+	if s.Observer != nil {
+		HandleObserver(mux, s.Observer)
+	}
 	s.handlePeering(mux)
 	mux.HandleFunc("POST "+api.PathDrain, s.drain(true))
 	mux.HandleFunc("DELETE "+api.PathDrain, s.drain(false))

@@ -76,10 +76,15 @@ func (e *env) contexts(cmd *cobra.Command) ([]string, error) {
 // clusterClient returns a client for an agent of a context's cluster: of that node, or of the one that --node names, or any.
 func clusterClient(cmd *cobra.Command, name, node string) (*api.Client, error) {
 	kubeconfig, _ := cmd.Flags().GetString("kubeconfig")
+	return reach(kubeconfig, name, placeOf(cmd, name, node))
+}
+
+// placeOf selects a node's agent, or else the one that --node names, or any.
+func placeOf(cmd *cobra.Command, name, node string) remote.Place {
 	if node == "" {
 		node, _ = cmd.Flags().GetString("node")
 	}
-	return reach(kubeconfig, name, remote.Place{Cluster: name, Node: node[strings.LastIndexByte(node, '/')+1:]})
+	return remote.Place{Cluster: name, Node: node[strings.LastIndexByte(node, '/')+1:]}
 }
 
 // reach returns a client for an agent of a cluster that a kubeconfig names.

@@ -46,6 +46,8 @@ type env struct {
 	// inCluster; empty: an agent's socket is.
 	context   string
 	inCluster func(cmd *cobra.Command, context, node string) (*api.Client, error)
+	// execInCluster is inCluster without the relay. See streamingClient.
+	execInCluster func(cmd *cobra.Command, context string) (*api.Client, error)
 	// wide: tables are as wide as they take, and not as width says that the terminal is.
 	wide bool
 	// verbose: a terminal gets the full output, as pipes always do.
@@ -95,6 +97,7 @@ func main() {
 			width, _, _ := term.GetSize(int(os.Stdout.Fd())) // 0: it does not say
 			return width
 		},
+		execInCluster: execClient,
 	}, os.Args[1:]))
 }
 

@@ -40,6 +40,9 @@ type Place struct {
 	Namespace string
 	// Node selects one node's agent. Empty means any agent.
 	Node string
+	// NoRelay requires pod exec. It is for streams, which the relay would write
+	// to the API server's etcd.
+	NoRelay bool
 }
 
 // ErrNotInstalled means that the cluster has no agent.

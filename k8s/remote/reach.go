@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 
@@ -14,6 +15,9 @@ import (
 	"causeway/k8s/install"
 	"causeway/k8s/relay"
 )
+
+// ErrExecRequired means that [Place.NoRelay] is set and the user may not exec.
+var ErrExecRequired = errors.New("reading flows requires exec access to the agents' pods")
 
 // Reach connects to an agent's local API by pod exec or through the relay,
 // depending on the user's RBAC permissions.
@@ -33,6 +37,10 @@ func Reach(ctx context.Context, cfg *rest.Config, at Place) (net.Conn, error) {
 			return nil, err
 		}
 		return Dial(ctx, agent)
+	}
+	if at.NoRelay {
+		return nil, fmt.Errorf("%s: %w: ask an administrator for the RBAC permissions \"create pods/exec\" and \"list pods\" in namespace %s; the ClusterRoles %s and %s do not include them",
+			at.Cluster, ErrExecRequired, namespace, install.ReaderName, install.OperatorName)
 	}
 	for _, kind := range []relay.Kind{relay.Commands, relay.Queries} {
 		if ask, err := may(ctx, core, authorizationv1.ResourceAttributes{Verb: "create", Group: relay.Group, Resource: string(kind)}); err != nil || !ask {
