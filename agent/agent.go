@@ -195,6 +195,9 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	if err := a.setupPolicies(); err != nil {
 		return err
 	}
+	if err := a.setupCollector(); err != nil {
+		return err
+	}
 	if err := a.setupPods(); err != nil {
 		return err
 	}
@@ -237,6 +240,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	tasks.Go(func() error { return a.tunnels.Run(ctx) })
 	tasks.Go(func() error { return a.proxies.Run(ctx) })
 	tasks.Go(func() error { return a.followUDPSockets(ctx) })
+	tasks.Go(func() error { return a.collectFlows(ctx) })
 	a.startGateway(ctx, tasks)
 	tasks.Go(func() error { return a.gatewayPath.Run(ctx) })
 	tasks.Go(func() error { return a.gatewayObjects.Run(ctx) })
@@ -318,7 +322,8 @@ func (a *agent) setupKernel(ctx context.Context) (err error) {
 		PinDir: a.cfg.BPFFS, CgroupPath: a.cfg.Cgroup, ClusterID: a.cfg.Cluster.ID, NodeAddress: a.cfg.Node.Address, NodeOther: a.cfg.Node.OtherAddress,
 		VXLANIndex: a.device.Index, VXLANPort: a.cfg.Node.VXLANPort, PodMTU: a.device.MTU, Chained: a.cfg.Cluster.Chained, Log: a.log,
 		PodSide: self.PodSide(), PodSideOther: podSideOther, Tunnel: [identity.TunnelSlots]netip.Addr{self.TunnelAddress(0), self.TunnelAddress(1)}, UnderlayIndex: index,
-		MeshTunnel: [identity.TunnelSlots]netip.Addr{self.MeshTunnelAddress(0), self.MeshTunnelAddress(1)},
+		DisableFlows: !a.cfg.Flows.On(),
+		MeshTunnel:   [identity.TunnelSlots]netip.Addr{self.MeshTunnelAddress(0), self.MeshTunnelAddress(1)},
 	})
 	if err != nil {
 		return err

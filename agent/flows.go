@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"causeway/agent/internal/flows"
 	"causeway/flow"
 )
 
@@ -31,6 +32,8 @@ type flowParts struct {
 	// all reads every scope. If flows are off, it reports that as an error.
 	all   flow.Observer
 	sinks []func(*flow.Record)
+	// collector writes to node and the sinks. It is nil if flows are off.
+	collector *flows.Collector
 }
 
 // addSink registers a function that gets every record of this node. Calls are

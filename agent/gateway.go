@@ -71,9 +71,11 @@ func (a *agent) serveGatewayFeed(ctx context.Context) error {
 		return nil
 	}
 	started := time.Now()
+	self := proxy.GatewaySelf(a.node)
+	self.Flows = a.cfg.Flows.On()
 	feed := &proxy.Feed{
 		Gateway: true, Tables: a.tables, Certificates: a.gatewayRows.Certificates(),
-		Self: proxy.GatewaySelf(a.node), RTTs: a.roundTrips, Derived: a.balancer.After,
+		Self: self, RTTs: a.roundTrips, Derived: a.balancer.After,
 		Ready: func(knows bool) bool {
 			// Without the Services, a new proxy is better than none, but it must not
 			// replace one that has them.

@@ -29,6 +29,9 @@ func (a *agent) setupProxies() (err error) {
 		Dir: a.cfg.proxyDir(), Agent: a.cfg.Socket, Command: []string{program, "proxy"}, Version: version,
 		Cgroup: c.Cgroup, AccessLog: c.AccessLog, OTLP: c.OTLPEndpoint,
 	}
+	if a.flows.collector != nil {
+		cfg.Records = a.flows.collector.ProxySink
+	}
 	if err := a.setupGatewayProxy(cfg); err != nil {
 		return err
 	}
@@ -63,7 +66,7 @@ func (a *agent) l7View() *proxy.View {
 // Feed returns what tells proxies the state.
 func (a *agent) l7Feed(started time.Time) *proxy.Feed {
 	self := proxy.SelfOf(a.node)
-	self.Maps = a.cfg.BPFFS
+	self.Maps, self.Flows = a.cfg.BPFFS, a.cfg.Flows.On()
 	return &proxy.Feed{
 		Tables: a.tables, Self: self, RTTs: a.roundTrips, Derived: a.balancer.After,
 		Ready: func(knows bool) bool {

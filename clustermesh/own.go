@@ -197,7 +197,7 @@ func (l *Own) offer(txn statedb.WriteTxn, ep identity.Endpoint, a netip.Addr) er
 	row := identity.Address{
 		Cluster: l.Node.Cluster, ClusterID: l.Node.ClusterID,
 		Prefix:   netip.PrefixFrom(a, a.BitLen()),
-		Identity: ep.Identity, Node: l.Node.Name, NodeAddress: l.Node.Address, Endpoint: ep.ID(), Local: true,
+		Identity: ep.Identity, Node: l.Node.Name, NodeAddress: l.Node.Address, Endpoint: ep.ID(), Workload: ep.Workload, Local: true,
 	}
 	if old, _, had := t.Addresses.Get(txn, t.Addresses.ByKey(t.Addresses.Key(row))); had {
 		row.Version = old.Object.Version

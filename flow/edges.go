@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"causeway/lb"
 )
 
 // MaxWindow is how far back a graph reaches.
@@ -33,8 +35,17 @@ type edgeTable struct {
 }
 
 type seriesKey struct {
+	// EdgeKey has no Service, which would cost an allocation for each record.
 	EdgeKey
+	service lb.Name
 	ingress bool
+}
+
+func (k seriesKey) edge() EdgeKey {
+	if k.service != (lb.Name{}) {
+		k.Service = k.service.Namespace + "/" + k.service.Name
+	}
+	return k.EdgeKey
 }
 
 type series struct {
@@ -85,9 +96,9 @@ func (t *edgeTable) add(r *Record, now time.Time) {
 	if tally == (Tally{}) {
 		return
 	}
-	key := seriesKey{EdgeKey{From: r.Source.Vertex(), To: r.Destination.Vertex(), Protocol: r.Protocol, Port: r.Destination.Port}, r.Direction == Ingress}
+	key := seriesKey{EdgeKey{From: r.Source.Vertex(), To: r.Destination.Vertex(), Protocol: r.Protocol, Port: r.Destination.Port}, lb.Name{}, r.Direction == Ingress}
 	if r.Service != nil {
-		key.Service = r.Service.Namespace + "/" + r.Service.Name.Name
+		key.service = r.Service.Name
 	}
 	t.sweep(now)
 	s := t.find(key, now)
@@ -129,7 +140,8 @@ func (t *edgeTable) find(key seriesKey, now time.Time) *series {
 }
 
 func (t *edgeTable) omit(key seriesKey, at time.Time) {
-	hash := maphash.Comparable(edgeSeed, key.EdgeKey)
+	key.ingress = false
+	hash := maphash.Comparable(edgeSeed, key)
 	if _, known := t.omitted[hash]; known || len(t.omitted) < maxOmitted {
 		t.omitted[hash] = at
 	}
@@ -172,9 +184,9 @@ func (t *edgeTable) graph(now time.Time, window time.Duration) Graph {
 		switch {
 		case sum == Tally{}:
 		case key.ingress:
-			g.Edges = append(g.Edges, Edge{EdgeKey: key.EdgeKey, Ingress: sum})
+			g.Edges = append(g.Edges, Edge{EdgeKey: key.edge(), Ingress: sum})
 		default:
-			g.Edges = append(g.Edges, Edge{EdgeKey: key.EdgeKey, Egress: sum})
+			g.Edges = append(g.Edges, Edge{EdgeKey: key.edge(), Egress: sum})
 		}
 	}
 	for _, at := range t.omitted {

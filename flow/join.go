@@ -73,7 +73,10 @@ func Join(records []*Record, nodes []NodeState, asOf time.Time) []Connection {
 		if r.Kind == KindRequest || r.Kind == KindDNS {
 			continue
 		}
-		key := tuple{r.Protocol, socketOf(r.Source), socketOf(r.Destination)}
+		key := tuple{r.Protocol, socketOf(r.Source), socketOf(r.Destination), 0}
+		if r.ICMP != nil {
+			key.echo = r.ICMP.ID
+		}
 		if halves[key] == nil {
 			halves[key], order = new([2][]*half), append(order, key)
 		}
@@ -102,6 +105,7 @@ func Join(records []*Record, nodes []NodeState, asOf time.Time) []Connection {
 type tuple struct {
 	protocol            string
 	source, destination socket
+	echo                uint16
 }
 
 // socket includes the cluster, because real IPs may overlap.

@@ -88,6 +88,7 @@ type Record struct {
 	// Flags and ReplyFlags accumulate the TCP flags in each direction.
 	Flags      uint8 `json:"flags,omitempty"`
 	ReplyFlags uint8 `json:"replyFlags,omitempty"`
+	ICMP       *ICMP `json:"icmp,omitempty"`
 	Encrypted  bool  `json:"encrypted,omitempty"`
 	// Reason is a drop reason, as in "clustermesh bpf drops".
 	Reason string `json:"reason,omitempty"`
@@ -95,6 +96,14 @@ type Record struct {
 	Policies []Policy `json:"policies,omitempty"`
 	Request  *Request `json:"request,omitempty"`
 	DNS      *DNS     `json:"dns,omitempty"`
+}
+
+// ICMP describes the first message of an ICMP flow, whose ends have no ports.
+type ICMP struct {
+	Type uint8 `json:"type"`
+	Code uint8 `json:"code"`
+	// ID is the identifier of an echo.
+	ID uint16 `json:"id,omitempty"`
 }
 
 // End is one end of a connection.

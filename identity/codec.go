@@ -47,6 +47,7 @@ type storedAddress struct {
 	Identity Number     `json:"identity"`
 	Node     string     `json:"node"`
 	Endpoint string     `json:"endpoint,omitempty"`
+	Workload string     `json:"workload,omitempty"`
 	Version
 }
 
@@ -189,7 +190,7 @@ func (v Version) check() error {
 // EncodeAddress returns the stored form of a, which must be a single address, for AddressKey.
 func EncodeAddress(a Address) []byte {
 	return encode(storedAddress{
-		IP: a.Prefix.Addr(), Identity: a.Identity, Node: a.Node, Endpoint: a.Endpoint, Version: a.Version,
+		IP: a.Prefix.Addr(), Identity: a.Identity, Node: a.Node, Endpoint: a.Endpoint, Workload: a.Workload, Version: a.Version,
 	})
 }
 
@@ -222,9 +223,12 @@ func decodeAddress(key string, value []byte) (Address, error) {
 	if s.IP.String() != parts[1] {
 		return Address{}, fmt.Errorf("the value is for address %s, but the key is for %s", s.IP, quote(parts[1]))
 	}
+	if s.Workload != "" && !validWorkload(s.Workload) {
+		s.Workload = "" // It is only displayed, so it must not cost the pod its route.
+	}
 	return Address{
 		Cluster: parts[0], ClusterID: s.Identity.Cluster(), Prefix: netip.PrefixFrom(s.IP, s.IP.BitLen()),
-		Identity: s.Identity, Node: s.Node, Endpoint: s.Endpoint, Version: s.Version,
+		Identity: s.Identity, Node: s.Node, Endpoint: s.Endpoint, Workload: s.Workload, Version: s.Version,
 	}, nil
 }
 
@@ -244,6 +248,14 @@ func checkAddress(s storedAddress) error {
 		}
 	}
 	return s.Version.check()
+}
+
+// validWorkload reports whether text is an alphanumeric kind, a slash and a DNS
+// subdomain.
+func validWorkload(text string) bool {
+	kind, _, _ := strings.Cut(text, "/")
+	return lb.CheckEndpoint(strings.ToLower(kind)+text[len(kind):]) == nil &&
+		!strings.ContainsFunc(kind, func(r rune) bool { return r > 'z' })
 }
 
 func checkNumber(n Number) error {

@@ -108,6 +108,8 @@ type Address struct {
 	NodeAddress netip.Addr `json:"nodeAddress"`
 	// Endpoint is "namespace/name" of the pod; empty for a node's own address or its pod CIDR.
 	Endpoint string `json:"endpoint,omitempty"`
+	// Workload is as in [Endpoint]. Earlier releases do not publish it.
+	Workload string `json:"workload,omitempty"`
 	Version
 	Local bool `json:"local,omitempty"`
 }
@@ -146,6 +148,8 @@ type Endpoint struct {
 	// pod UID. Both are empty for pods created through the local API.
 	Sandbox string `json:"sandbox,omitempty"`
 	UID     string `json:"uid,omitempty"`
+	// Workload is KIND/NAME of the Kubernetes controller that owns the pod, if any.
+	Workload string `json:"workload,omitempty"`
 	// Interface is the interface name inside the pod. Empty means "eth0".
 	Interface string `json:"interface,omitempty"`
 	// Chained is true if another CNI plugin created the interface and assigned

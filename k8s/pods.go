@@ -88,7 +88,7 @@ func newPods(s *Source) *pods {
 }
 
 // OnPodLabels registers f to be called when a pod on this node is first seen and
-// when its labels change. Call it before Run. f must not block.
+// when its labels or its owner change. Call it before Run. f must not block.
 func (s *Source) OnPodLabels(f func(namespace, name string, labels identity.Labels)) { s.pods.told = f }
 
 // PodLabels returns the identity labels of a pod on this node: its namespace and
@@ -174,7 +174,7 @@ func (p *pods) put(_ statedb.WriteTxn, object *corev1.Pod) error {
 	ports, left := hostPorts(object)
 	now := knownPod{object: object, uid: object.UID, labels: labels, err: err, addresses: runningAddresses(object), ending: object.DeletionTimestamp != nil, hostPorts: ports}
 	old, had := p.known[key]
-	same := had && old.uid == object.UID && old.err == nil && err == nil && maps.Equal(old.labels, labels)
+	same := had && old.uid == object.UID && old.err == nil && err == nil && maps.Equal(old.labels, labels) && workloadOf(old.object) == workloadOf(object)
 	p.known[key] = now
 	if same && slices.Equal(old.addresses, now.addresses) && old.ending == now.ending {
 		return nil

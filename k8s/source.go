@@ -326,9 +326,11 @@ func slimService(s *corev1.Service) {
 }
 
 func slimPod(p *corev1.Pod) {
-	deleted := p.DeletionTimestamp
+	deleted, owner := p.DeletionTimestamp, metav1.GetControllerOf(p)
 	slimMeta(&p.ObjectMeta)
-	p.DeletionTimestamp = deleted
+	if p.DeletionTimestamp = deleted; owner != nil {
+		p.OwnerReferences = []metav1.OwnerReference{{Kind: owner.Kind, Name: owner.Name, Controller: owner.Controller}}
+	}
 	spec := corev1.PodSpec{HostNetwork: p.Spec.HostNetwork, ServiceAccountName: p.Spec.ServiceAccountName}
 	for _, c := range p.Spec.InitContainers { // Sidecars are among them.
 		spec.InitContainers = append(spec.InitContainers, corev1.Container{Ports: c.Ports})

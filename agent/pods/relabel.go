@@ -53,6 +53,9 @@ func (p *Pods) relabelAll(ctx context.Context) bool {
 }
 
 func (p *Pods) relabel(ctx context.Context, id string, labels identity.Labels) error {
+	if err := p.updateWorkload(id); err != nil {
+		return err
+	}
 	ep, ok := p.get(id)
 	if !ok || ep.Sandbox == "" || maps.Equal(ep.Labels, labels) {
 		p.relabels.done(id, labels)

@@ -117,6 +117,7 @@ func (p *Pods) succeed(ctx context.Context, old, ep identity.Endpoint) (identity
 
 // connectLabelled connects a pod of Kubernetes, whose labels may change meanwhile.
 func (p *Pods) connectLabelled(ctx context.Context, ep identity.Endpoint, at place) (identity.Endpoint, error) {
+	ep.Workload = p.workloadOf(ep)
 	ep, err := p.connect(ctx, ep, at)
 	if err != nil {
 		return ep, err

@@ -125,6 +125,9 @@ func (p *Proxies) watch(ctx context.Context, proc *process) error {
 		}
 	})
 	p.watching.Go(func() { p.ask(ctx, proc) })
+	if p.cfg.Records != nil {
+		p.watching.Go(func() { p.readRecords(ctx, proc) })
+	}
 	return nil
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/companion"
+	"causeway/internal/proxyrecord"
 )
 
 // Supervision of proxies.
@@ -58,6 +59,9 @@ type Config struct {
 	OTLP      string
 	// Gateway selects the gateway proxy instead of the pods' proxy.
 	Gateway bool
+	// Records returns the sink for one process's flow records. It is nil if flows
+	// are off.
+	Records func(gateway bool) proxyrecord.Sink
 	// slack is added to proxyWithout, by tests: a busy machine starts programs late.
 	slack time.Duration
 }

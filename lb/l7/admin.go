@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/proxyrecord"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/state"
@@ -85,6 +86,7 @@ func (p *proxy) adminCalls() http.Handler {
 	mux.HandleFunc("GET /v1/proxy", func(w http.ResponseWriter, _ *http.Request) { answer(w, p.status()) })
 	mux.HandleFunc("GET /v1/ports", func(w http.ResponseWriter, _ *http.Request) { answer(w, p.portStatus()) })
 	mux.HandleFunc("GET /v1/tap", p.tap)
+	mux.HandleFunc("GET "+proxyrecord.Path, p.sendRecords)
 	mux.HandleFunc("POST /v1/drain", func(w http.ResponseWriter, _ *http.Request) {
 		p.drain()
 		answer(w, p.status())

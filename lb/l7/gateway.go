@@ -76,7 +76,7 @@ func (p *proxy) serveGateway(client *exchange.Client) rest {
 }
 
 func (p *proxy) reject(client *exchange.Client, reason string) rest {
-	p.observer.Rejected(reason)
+	p.countRejection(client, reason)
 	p.cfg.Log.Debug("connection rejected", "client", client.Address, "address", client.Frontend, "reason", reason)
 	reset(client.Conn)
 	return ended
@@ -121,7 +121,7 @@ func (p *proxy) terminate(client *exchange.Client, router *filter.Conn) rest {
 		if late := net.Error(nil); errors.As(err, &late) && late.Timeout() {
 			reason = "TLS handshake timeout"
 		}
-		p.observer.Rejected(reason)
+		p.countRejection(client, reason)
 		p.cfg.Log.Debug(reason, "client", client.Address, "address", client.Frontend, "error", err)
 		return ended
 	}

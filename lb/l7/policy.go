@@ -50,6 +50,7 @@ func (p *proxy) serveDetour(client *exchange.Client) rest {
 		return ended
 	}
 	client.Guard, client.Port, client.Server = pass, p.detours, p.detours.Server(client.Address)
+	client.Original = new(verdict.Sighting)
 	if verdict.Direction == policy.Ingress {
 		client.Address = netip.AddrPortFrom(verdict.Peer, 0)
 	}

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/internal/proxyrecord"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/dns"
 	"causeway/lb/l7/exchange"
@@ -45,6 +46,7 @@ type proxy struct {
 	serverTLS *tls.Config
 	env       *exchange.Env
 	observer  *observe.Observer
+	records   *proxyrecord.Buffer
 	started   time.Time
 
 	draining  chan struct{}
@@ -68,7 +70,8 @@ type proxy struct {
 }
 
 func newProxy(cfg Config) (*proxy, error) {
-	observer, err := observe.New(observe.Config{Log: cfg.Log, AccessLog: cfg.AccessLog, OTLP: cfg.OTLP, TracePercent: cfg.TracePercent, Version: cfg.Version, Gateway: cfg.Gateway})
+	records := proxyrecord.NewBuffer()
+	observer, err := observe.New(observe.Config{Records: records, Log: cfg.Log, AccessLog: cfg.AccessLog, OTLP: cfg.OTLP, TracePercent: cfg.TracePercent, Version: cfg.Version, Gateway: cfg.Gateway})
 	if err != nil {
 		return nil, err
 	}
@@ -78,13 +81,13 @@ func newProxy(cfg Config) (*proxy, error) {
 		return nil, err
 	}
 	p := &proxy{
-		idle: idle, cfg: cfg, engines: theEngines, table: balance.NewTable(), observer: observer, started: time.Now(),
+		idle: idle, cfg: cfg, engines: theEngines, table: balance.NewTable(), observer: observer, records: records, started: time.Now(),
 		draining: make(chan struct{}), accepted: make(chan struct{}),
 		listeners: map[net.Listener]struct{}{}, conns: map[net.Conn]struct{}{},
 	}
 	p.life, p.cut = context.WithCancel(context.Background())
 	p.gate, p.detours = gate.New(cfg.OpenMaps, cfg.Log), p.table.Unbalanced(detours)
-	p.dns = &dns.Proxy{Gate: p.gate, Dial: p.dialOnward, Log: cfg.Log}
+	p.dns = &dns.Proxy{Gate: p.gate, Dial: p.dialOnward, Log: cfg.Log, Records: records}
 	p.filters = filter.New(p.life, filter.Config{Table: p.table, Observer: observer, Dial: p.dial, Log: cfg.Log})
 	p.unrouted, p.serverTLS = p.table.Unbalanced(unrouted), p.filters.ServerConfig()
 	p.feed = newFeed(p.table, p.applyRules, cfg.Log)
@@ -107,6 +110,7 @@ func (p *proxy) run(ctx context.Context) error {
 		return err
 	}
 	defer admin.close()
+	defer p.records.Close()
 	if p.cfg.Confine != nil {
 		if err := p.cfg.Confine(); err != nil {
 			return err
@@ -253,6 +257,7 @@ func (p *proxy) dialAsNode(ctx context.Context, e *balance.Endpoint) (net.Conn, 
 
 // applyRules applies the updates that are not about ports and backends.
 func (p *proxy) applyRules(updates []state.Update) error {
+	p.records.Enable(p.table.Self().Flows)
 	p.filters.Apply(updates)
 	return p.applyPolicies(updates)
 }

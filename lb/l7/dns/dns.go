@@ -14,6 +14,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"causeway/internal/proxyrecord"
 	"causeway/lb/l7/gate"
 	"causeway/policy"
 )
@@ -34,6 +35,8 @@ type Proxy struct {
 	// Dial connects to the client's original destination.
 	Dial func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error)
 	Log  *slog.Logger
+	// Records gets every query with its response. It may be nil.
+	Records *proxyrecord.Buffer
 
 	working sync.WaitGroup
 	mu      sync.Mutex

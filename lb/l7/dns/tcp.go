@@ -27,7 +27,9 @@ func (p *Proxy) ServeTCP(ctx context.Context, conn net.Conn, from netip.AddrPort
 		for {
 			answer, err := server.ReadMsgHeader(nil)
 			if err == nil {
-				_, err = client.Write(p.learn(pass.Verdict(from), answer))
+				v := pass.Verdict(from)
+				p.record(v, from, answer, false)
+				_, err = client.Write(p.learn(v, answer))
 			}
 			if err != nil {
 				return
@@ -39,9 +41,10 @@ func (p *Proxy) ServeTCP(ctx context.Context, conn net.Conn, from netip.AddrPort
 		if query, err = client.ReadMsgHeader(nil); err != nil {
 			break
 		}
-		if allowed, refusal := judge(pass.Verdict(from), query); allowed {
+		v := pass.Verdict(from)
+		if allowed, refusal := judge(v, query); allowed {
 			_, err = server.Write(query)
-		} else if refusal != nil {
+		} else if p.recordDenial(v, from, query, refusal); refusal != nil {
 			_, err = client.Write(refusal)
 		}
 	}

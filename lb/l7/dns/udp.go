@@ -94,6 +94,7 @@ var buffers = sync.Pool{New: func() any { return new([dns.MaxMsgSize]byte) }}
 func (p *Proxy) serve(ctx context.Context, query []byte, from netip.AddrPort, at netip.Addr, answer func([]byte)) {
 	v := p.Gate.Detour(from, at, policy.UDP).Verdict(from)
 	if allowed, refusal := judge(v, query); !allowed {
+		p.recordDenial(v, from, query, refusal)
 		if refusal != nil {
 			answer(refusal)
 		}
@@ -102,6 +103,7 @@ func (p *Proxy) serve(ctx context.Context, query []byte, from netip.AddrPort, at
 	server, err := p.Dial(ctx, "udp", from)
 	if err != nil {
 		p.Log.Debug("failed to forward a DNS query", "client", from, "error", err)
+		p.record(v, from, query, false)
 		return
 	}
 	defer server.Close()
@@ -112,12 +114,14 @@ func (p *Proxy) serve(ctx context.Context, query []byte, from netip.AddrPort, at
 		var n int
 		if n, err = server.Read(buffer[:]); err == nil {
 			if sameID := n >= 2 && bytes.HasPrefix(query, buffer[:2]); sameID {
+				p.record(v, from, buffer[:n], false)
 				answer(p.learn(v, buffer[:n]))
 				return
 			}
 			answer(buffer[:n]) // The client knows what to think of it.
 		}
 	}
+	p.record(v, from, query, false)
 }
 
 // Close hands new queries over to the next proxy, and waits for pending ones.

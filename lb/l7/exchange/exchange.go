@@ -42,6 +42,8 @@ type Client struct {
 	// Server is set if a policy redirected the connection to the proxy. The
 	// server then sees the client's IP, so no header is added to carry it.
 	Server *balance.Endpoint
+	// Original is the connection before that redirect, or nil.
+	Original *policy.Sighting
 	// Busy is set while requests arrive less than [Pause] apart. A goroutine then
 	// waits for the next one, which is faster than resuming but uses more memory.
 	Busy bool

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"causeway/policy"
@@ -23,6 +24,8 @@ type Pass struct {
 	mu       sync.Mutex
 	era      uint64
 	verdicts map[netip.AddrPort]*Verdict
+	// outcomes is nil until something is denied or audited.
+	outcomes atomic.Pointer[outcomes]
 }
 
 // Service returns the Pass for a connection to a service, where policy may
@@ -103,21 +106,39 @@ func (p *Pass) judge(backend netip.AddrPort) (v *Verdict, err error) {
 // connection instead.
 func (p *Pass) Allows(backend netip.AddrPort, r policy.Request) bool {
 	v := p.Verdict(backend)
-	return v == open || v.Allows(&policy.Said{Request: r, ServerName: p.ServerName})
+	if v == open {
+		return true
+	}
+	allowed, audited := v.decide(&policy.Said{Request: r, ServerName: p.ServerName})
+	if allowed {
+		p.noteAudit(r, audited)
+	}
+	return allowed
 }
 
 // Refused records that traffic to backend was denied.
-func (p *Pass) Refused(backend netip.AddrPort) { p.Verdict(backend).Refused() }
+func (p *Pass) Refused(backend netip.AddrPort) {
+	p.Verdict(backend).Refused()
+	p.noteDenial(backend)
+}
 
 // Allows reports whether policy allows said. It also counts traffic that a
 // policy in audit mode would deny.
 func (v *Verdict) Allows(said *policy.Said) bool {
-	allowed := v.enforced.Allows(said)
-	if allowed && !v.audited.Allows(said) {
-		v.count(policy.WouldRefuse)
-	}
+	allowed, _ := v.decide(said)
 	return allowed
 }
+
+func (v *Verdict) decide(said *policy.Said) (allowed, audited bool) {
+	allowed = v.enforced.Allows(said)
+	if audited = allowed && v.WouldDeny(said); audited {
+		v.count(policy.WouldRefuse)
+	}
+	return allowed, audited
+}
+
+// WouldDeny reports whether the policies deny said if those in audit mode count.
+func (v *Verdict) WouldDeny(said *policy.Said) bool { return !v.audited.Allows(said) }
 
 // Refused records a denial.
 func (v *Verdict) Refused() { v.count(policy.Refused) }

@@ -2,7 +2,7 @@
 // and tracing.
 //
 // Counters are atomics, looked up once per connection and backend. A request
-// takes no lock and allocates nothing unless it is logged, tapped or traced.
+// allocates nothing unless it is logged, tapped or traced.
 package observe
 
 import (
@@ -11,6 +11,9 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"go.opentelemetry.io/otel/trace"
+
+	"causeway/internal/proxyrecord"
 	"causeway/internal/routing"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
@@ -30,6 +33,8 @@ type Config struct {
 	// Gateway counts by route only. Counters by port would take more memory than
 	// everything else that a gateway keeps for a route.
 	Gateway bool
+	// Records gets every request for the agent's flow records. It may be nil.
+	Records *proxyrecord.Buffer
 }
 
 // Observer implements exchange.Observer.
@@ -115,8 +120,12 @@ func (o *Observer) End(r *exchange.Record) {
 	if taps := o.taps.Load(); taps != nil {
 		show(*taps, r)
 	}
+	var span trace.TraceID
 	if o.tracing != nil {
-		o.tracing.span(r)
+		span = o.tracing.span(r)
+	}
+	if o.cfg.Records.Enabled() {
+		o.addRecord(r, span)
 	}
 }
 

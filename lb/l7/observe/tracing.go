@@ -51,10 +51,11 @@ func (t *tracing) close() {
 	t.provider.Shutdown(ctx)
 }
 
-// span of a request, as a child of the client's.
-func (t *tracing) span(r *exchange.Record) {
+// span reports a request as a child of the client's span. It returns the trace's
+// ID if the span was sampled.
+func (t *tracing) span(r *exchange.Record) (sampled trace.TraceID) {
 	if r.Protocol == exchange.TCP {
-		return
+		return sampled
 	}
 	ctx := trace.ContextWithRemoteSpanContext(context.Background(), parent(r.TraceParent))
 	name := string(r.Method)
@@ -63,12 +64,14 @@ func (t *tracing) span(r *exchange.Record) {
 	}
 	_, span := t.tracer.Start(ctx, name, trace.WithTimestamp(r.Began), trace.WithSpanKind(trace.SpanKindServer))
 	if span.IsRecording() {
+		sampled = span.SpanContext().TraceID()
 		span.SetAttributes(attributes(r)...)
 		if r.Status >= 500 || r.Status == 0 || r.GRPC > 0 {
 			span.SetStatus(otelcodes.Error, r.Local)
 		}
 	}
 	span.End(trace.WithTimestamp(r.Began.Add(r.Took)))
+	return sampled
 }
 
 // attributes by the names of OpenTelemetry's semantic conventions.

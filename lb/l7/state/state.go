@@ -69,6 +69,8 @@ type Self struct {
 	Pods []netip.Prefix `json:"pods,omitempty"`
 	// Maps is the directory of the pinned BPF maps.
 	Maps string `json:"maps,omitempty"`
+	// Flows asks for a record of each request and DNS query.
+	Flows bool `json:"flows,omitempty"`
 }
 
 // Client is a pod of this node.

@@ -1,0 +1,90 @@
+// Package flows turns the datapath's events and the proxies' records into flow
+// records. It resolves names when a record is made, because pods and policies
+// may be gone when it is read.
+package flows
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"causeway/clustermesh/table"
+	"causeway/flow"
+	"causeway/identity"
+)
+
+// Config holds a Collector's dependencies.
+type Config struct {
+	Tables   *table.Tables
+	Node     identity.Node
+	Policies Policies
+	// Store gets the records, and then Sink does. Calls of Sink are serialized.
+	Store *flow.Store
+	Sink  func(*flow.Record)
+}
+
+// Collector makes one node's flow records. It is safe for concurrent use.
+type Collector struct {
+	cfg     Config
+	gateway *flow.Who
+
+	mu        sync.Mutex
+	names     names
+	verdicts  verdicts
+	redirects redirects
+	texts     cache[string, string]
+	// batch holds the records that publish will pass on.
+	batch []*flow.Record
+}
+
+// New returns a Collector. The caller must run it.
+func New(cfg Config) (*Collector, error) {
+	d, err := newDirectory(cfg.Tables, cfg.Node.Cluster)
+	if err != nil {
+		return nil, err
+	}
+	return &Collector{
+		cfg:      cfg,
+		gateway:  &flow.Who{Cluster: cfg.Node.Cluster, Node: cfg.Node.Name, Workload: identity.Ingress.String()},
+		names:    names{directory: d, self: cfg.Node.Name},
+		verdicts: verdicts{policies: cfg.Policies},
+	}, nil
+}
+
+// Run follows the addresses table and releases delayed records until ctx ends.
+func (c *Collector) Run(ctx context.Context) {
+	tick := time.NewTicker(redirectWait)
+	defer tick.Stop()
+	for {
+		c.mu.Lock()
+		changed := c.refresh()
+		c.publish()
+		c.mu.Unlock()
+		select {
+		case <-changed:
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// refresh precedes each batch. The channel is closed when an address changes.
+// c.mu must be held.
+func (c *Collector) refresh() <-chan struct{} {
+	now := time.Now()
+	c.verdicts.refresh(now)
+	return c.names.refresh(now)
+}
+
+// publish passes on the batch, and the delayed records that are due. c.mu must
+// be held.
+func (c *Collector) publish() {
+	c.batch = c.redirects.release(c.batch, c.names.now)
+	c.cfg.Store.Add(c.batch...)
+	for _, r := range c.batch {
+		c.cfg.Sink(r)
+	}
+	clear(c.batch)
+	c.batch = c.batch[:0]
+}

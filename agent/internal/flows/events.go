@@ -1,0 +1,106 @@
+package flows
+
+import (
+	"causeway/datapath"
+	"causeway/flow"
+	"causeway/policy"
+)
+
+// AddEvents records a batch of the datapath's events, and counts those that
+// were lost before it.
+func (c *Collector) AddEvents(events []datapath.FlowEvent, lost uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.refresh()
+	c.cfg.Store.Lose(flow.InKernel, lost)
+	for i := range events {
+		c.addEvent(&events[i])
+	}
+	c.publish()
+}
+
+var connectionEvents = map[datapath.FlowKind]flow.Event{
+	datapath.FlowOpened: flow.Opened, datapath.FlowEstablished: flow.Established, datapath.FlowUpdated: flow.Updated,
+	datapath.FlowClosed: flow.Closed, datapath.FlowReset: flow.Reset,
+}
+
+func (c *Collector) addEvent(e *datapath.FlowEvent) {
+	r := c.observed(e)
+	switch e.Kind {
+	case datapath.FlowDropped:
+		r.Kind, r.Verdict, r.Reason = flow.KindDrop, flow.Dropped, e.Reason
+	case datapath.FlowVerdict:
+		c.setVerdict(r, e)
+	default:
+		r.Kind, r.Event = flow.KindConnection, connectionEvents[e.Kind]
+		if e.Redirected {
+			r.Verdict = flow.Redirected
+		}
+	}
+	if e.Redirected && !e.Ingress && r.Destination.WorkloadKind != flow.ServiceKind && (e.Kind == datapath.FlowOpened || e.Kind == datapath.FlowVerdict) {
+		c.redirects.learn(r)
+	}
+	c.batch = append(c.batch, r)
+}
+
+// observed returns a record with what all kinds of events have.
+func (c *Collector) observed(e *datapath.FlowEvent) *flow.Record {
+	ns, protocol := &c.names, policy.Protocol(e.Protocol)
+	r := &flow.Record{
+		Time: e.Time, Verdict: flow.Forwarded, Direction: flow.Egress, Protocol: protocolName(protocol),
+		Total: flow.Counts(e.Total), Added: flow.Counts(e.Added), Flags: e.Flags, ReplyFlags: e.ReplyFlags, Encrypted: e.Encrypted,
+	}
+	if e.Ingress {
+		r.Direction = flow.Ingress
+	}
+	began := e.Time
+	r.Source = ns.end(e.Source, e.SourceIdentity, began)
+	service := ns.serviceAt(e.Service, protocol)
+	if service != nil {
+		r.Service = service.service
+	}
+	if service != nil && e.Service == e.Destination {
+		r.Destination = service.end()
+	} else {
+		r.Destination = ns.end(e.Destination, e.DestinationIdentity, began)
+		ns.addNames(r)
+	}
+	if protocol == policy.ICMP || protocol == policy.ICMPv6 {
+		r.ICMP = &flow.ICMP{Type: e.ICMPType, Code: e.ICMPCode, ID: r.Source.Port}
+		r.Source.Port, r.Destination.Port = 0, 0
+	}
+	return r
+}
+
+func (c *Collector) setVerdict(r *flow.Record, e *datapath.FlowEvent) {
+	var denial policy.Denial
+	switch r.Kind = flow.KindPolicy; {
+	case e.Verdict == datapath.PolicyDenied:
+		r.Verdict, r.Reason, denial = flow.Dropped, datapath.DropPolicy, policy.Dropped
+	case e.Verdict == datapath.PolicyAudited:
+		r.Verdict, denial = flow.Audited, policy.WouldDrop
+	case e.Redirected:
+		r.Verdict = flow.Redirected
+	}
+	to := r.Destination
+	if r.ICMP != nil {
+		to.Port = uint16(r.ICMP.Type) // as in policies
+	}
+	r.Policies = c.verdicts.deciding(r, to, policy.Protocol(e.Protocol), denial)
+}
+
+func protocolName(p policy.Protocol) string {
+	switch p {
+	case policy.TCP:
+		return "TCP"
+	case policy.UDP:
+		return "UDP"
+	case policy.SCTP:
+		return "SCTP"
+	case policy.ICMP:
+		return "ICMPv4"
+	case policy.ICMPv6:
+		return "ICMPv6"
+	}
+	return ""
+}

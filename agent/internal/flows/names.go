@@ -1,0 +1,208 @@
+package flows
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cilium/statedb"
+
+	"causeway/flow"
+	"causeway/identity"
+)
+
+// names resolves IPs and identities to the values that records share.
+type names struct {
+	*directory
+	self string // this node
+
+	ends      cache[endKey, *resolved]
+	frontends cache[frontendKey, frontend]
+	services  cache[flow.Service, *dialed]
+	// answers has the external hosts whose names a local pod has resolved.
+	answers cache[[2]netip.Addr, *flow.Who]
+}
+
+type endKey struct {
+	ip       netip.Addr
+	identity identity.Number
+}
+
+// resolved is who has an IP as of a revision.
+type resolved struct {
+	who      *flow.Who
+	identity identity.Number
+	revision statedb.Revision
+	// pod is the row that who comes from, or nil.
+	pod *identity.Address
+	// former had the IP until replaced. It is nil if the IP was not reused.
+	former   *resolved
+	replaced time.Time
+}
+
+var world = &flow.Who{Workload: identity.World.String()}
+
+// end describes an address of a connection that began at some time. n is its
+// identity, or Unknown.
+func (ns *names) end(a netip.AddrPort, n identity.Number, began time.Time) flow.End {
+	key := endKey{a.Addr(), n}
+	r, cached := ns.ends.get(key)
+	if !cached || r.revision != ns.revision {
+		node := ns.node(key.ip)
+		// External clients are many, and would evict the pods from the cache.
+		if node == nil && key.ip.IsValid() && (n == identity.World || n == identity.Unknown && ns.formerPod(key.ip).Address == nil) {
+			return flow.End{IP: key.ip, Port: a.Port(), Identity: identity.World, Who: world}
+		}
+		r = ns.update(key, node, r)
+	}
+	if r.former != nil && began.Before(r.replaced) {
+		r = r.former
+	}
+	return flow.End{IP: key.ip, Port: a.Port(), Identity: r.identity, Who: r.who}
+}
+
+// update resolves a key again. old is its outdated entry, or nil.
+func (ns *names) update(key endKey, node *identity.Address, old *resolved) *resolved {
+	current, former := ns.pod(node, key.ip), ns.formerPod(key.ip)
+	if old != nil && old.pod != nil && old.who.Labels != nil && old.pod == cmp.Or(current, former.Address) {
+		old.revision = ns.revision // It also keeps a deleted identity's labels.
+		return old
+	}
+	if old != nil && old.pod != nil && current != nil && former.Address == nil && old.pod.Endpoint != current.Endpoint {
+		// The row was overwritten, so no deletion was seen.
+		former = deletedPod{old.pod, ns.now}
+		ns.deleted.put(key.ip, former)
+	}
+	if former.Address != nil && !key.identity.Reserved() && former.Identity != key.identity {
+		former.Address = nil
+	}
+	var r *resolved
+	switch {
+	case former.Address != nil && (current == nil || !key.identity.Reserved() && current.Identity != key.identity):
+		r = ns.resolvePod(former.Address, key)
+	case current != nil:
+		if r = ns.resolvePod(current, key); former.Address != nil {
+			r.former, r.replaced = ns.resolvePod(former.Address, key), former.at
+		}
+	default:
+		r = ns.resolveOther(node, key)
+	}
+	r.revision = ns.revision
+	ns.ends.put(key, r)
+	return r
+}
+
+// resolvePod prefers the packet's identity to the row's, because a pod's labels
+// may have changed since.
+func (ns *names) resolvePod(pod *identity.Address, key endKey) *resolved {
+	n := key.identity
+	if n.Reserved() {
+		n = pod.Identity
+	}
+	who := ns.describePod(pod, n)
+	if namespace := who.Labels[identity.NamespaceLabel]; namespace != "" && namespace != who.Namespace {
+		return ns.resolveOther(ns.node(key.ip), key) // The row is of the IP's previous pod.
+	}
+	who.Real = ns.tables.RealAddress(ns.read, who.Cluster, key.ip)
+	return &resolved{who: who, identity: n, pod: pod}
+}
+
+func (ns *names) resolveOther(node *identity.Address, key endKey) *resolved {
+	r := &resolved{identity: key.identity}
+	switch n := key.identity; {
+	case !n.Reserved():
+		r.who = ns.describeIdentity(node, key.ip, n)
+	case node != nil:
+		r.who, r.identity = ns.describeNode(node, key.ip, n)
+	case n == identity.Host || n == identity.Ingress:
+		r.who = &flow.Who{Cluster: ns.cluster, Node: ns.self, Workload: n.String()}
+	default:
+		r.who = &flow.Who{Workload: n.String()}
+	}
+	r.who.Real = ns.tables.RealAddress(ns.read, r.who.Cluster, key.ip)
+	return r
+}
+
+func (ns *names) describePod(pod *identity.Address, n identity.Number) *flow.Who {
+	who := &flow.Who{Cluster: pod.Cluster, Node: pod.Node, Labels: ns.labels(n)}
+	who.Namespace, who.Pod, _ = strings.Cut(pod.Endpoint, "/")
+	if kind, name, owned := strings.Cut(pod.Workload, "/"); owned {
+		who.Workload, who.WorkloadKind = name, kind
+	} else {
+		who.Workload, who.WorkloadKind = guessWorkload(who.Pod, who.Labels)
+	}
+	return who
+}
+
+// describeIdentity describes a pod whose IP is not published: a new pod, or the
+// client on whose behalf its node's proxy has connected.
+func (ns *names) describeIdentity(node *identity.Address, ip netip.Addr, n identity.Number) *flow.Who {
+	who := &flow.Who{}
+	if node != nil {
+		if pod, only := ns.podsOn(node, n); pod != nil {
+			if who = ns.describePod(pod, n); !only || !isNodeIP(node, ip) {
+				who.Pod = ""
+			}
+			return who
+		}
+		who.Cluster, who.Node = node.Cluster, node.Node
+	}
+	if id := get(ns.directory, ns.tables.Identities, identity.Identity{Number: n}); id != nil {
+		who.Cluster, who.Namespace, who.Labels = id.Cluster, id.Labels[identity.NamespaceLabel], id.Labels
+	}
+	name, _ := guessWorkload("", who.Labels)
+	who.Workload = cmp.Or(name, identity.Unknown.String())
+	return who
+}
+
+// isNodeIP reports whether ip is the node's own, on the underlay or the pod network.
+func isNodeIP(node *identity.Address, ip netip.Addr) bool {
+	return node.Prefix.IsSingleIP() || ip == (&identity.Node{PodCIDRs: []netip.Prefix{node.Prefix}}).PodSide()
+}
+
+// describeNode describes a node's own IP, or an IP without a pod in its pod CIDR.
+func (ns *names) describeNode(node *identity.Address, ip netip.Addr, n identity.Number) (*flow.Who, identity.Number) {
+	own := isNodeIP(node, ip) || n == identity.Host || n == identity.RemoteNode
+	switch {
+	case n == identity.Ingress:
+	case n == identity.World && own:
+		// The node forwards an external client's connection with source NAT.
+		return &flow.Who{Cluster: node.Cluster, Node: node.Node, Workload: n.String()}, n
+	case !own:
+		n = identity.Unknown
+	case node.Cluster == ns.cluster && node.Node == ns.self:
+		n = identity.Host
+	default:
+		n = identity.RemoteNode
+	}
+	return &flow.Who{Cluster: node.Cluster, Node: node.Node, Workload: n.String()}, n
+}
+
+// maxNames bounds the DNS names of one IP.
+const maxNames = 4
+
+// learn remembers that a pod has resolved a name to some IPs.
+func (ns *names) learn(pod netip.Addr, name string, ips []netip.Addr) {
+	name = strings.ToLower(strings.TrimSuffix(name, "."))
+	for _, ip := range ips {
+		var known []string
+		if who, ok := ns.answers.get([2]netip.Addr{pod, ip}); ok {
+			known = who.Names
+		}
+		if !slices.Contains(known, name) {
+			all := append([]string{name}, known[:min(len(known), maxNames-1)]...)
+			ns.answers.put([2]netip.Addr{pod, ip}, &flow.Who{Workload: world.Workload, Names: all})
+		}
+	}
+}
+
+// addNames gives an external destination the names that the source has resolved.
+func (ns *names) addNames(r *flow.Record) {
+	if r.Destination.Who == world {
+		if who, ok := ns.answers.get([2]netip.Addr{r.Source.IP, r.Destination.IP}); ok {
+			r.Destination.Who = who
+		}
+	}
+}

@@ -1,0 +1,68 @@
+package flows
+
+import (
+	"net/netip"
+
+	"github.com/cilium/statedb"
+
+	"causeway/flow"
+	"causeway/lb"
+	"causeway/policy"
+)
+
+// dialed is a Service at one of its addresses.
+type dialed struct {
+	service *flow.Service
+	who     *flow.Who
+}
+
+// end is the destination of connections that get no backend, or end at the proxy.
+func (d *dialed) end() flow.End {
+	return flow.End{IP: d.service.Address.Addr(), Port: d.service.Address.Port(), Who: d.who}
+}
+
+func (ns *names) service(name lb.Name, address netip.AddrPort) *dialed {
+	key := flow.Service{Name: name, Address: address}
+	d, ok := ns.services.get(key)
+	if !ok {
+		d = &dialed{
+			service: new(key),
+			who:     &flow.Who{Cluster: ns.cluster, Namespace: name.Namespace, Workload: name.Name, WorkloadKind: flow.ServiceKind},
+		}
+		ns.services.put(key, d)
+	}
+	return d
+}
+
+type frontendKey struct {
+	address  netip.AddrPort
+	protocol policy.Protocol
+}
+
+type frontend struct {
+	*dialed
+	revision statedb.Revision
+}
+
+// serviceAt returns the Service at an address, or nil. A deleted Service keeps
+// its name for the connections that outlive it.
+func (ns *names) serviceAt(address netip.AddrPort, protocol policy.Protocol) *dialed {
+	if !address.IsValid() {
+		return nil
+	}
+	key := frontendKey{address, protocol}
+	f, cached := ns.frontends.get(key)
+	if cached && f.revision == ns.frontendRevision {
+		return f.dialed
+	}
+	for _, outside := range [...]bool{false, true} {
+		like := lb.Frontend{FrontendKey: lb.FrontendKey{Address: address.Addr(), Port: address.Port(), Protocol: lb.Protocol(protocolName(protocol)), Outside: outside}}
+		if row := get(ns.directory, ns.tables.Frontends, like); row != nil {
+			f.dialed = ns.service(row.ServicePort.Service, address)
+			break
+		}
+	}
+	f.revision = ns.frontendRevision
+	ns.frontends.put(key, f)
+	return f.dialed
+}

@@ -1,0 +1,32 @@
+package proxy
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"causeway/internal/proxyrecord"
+)
+
+// readRecords passes a process's records to Config.Records until it has exited.
+// The proxy buffers them while no agent is reading.
+func (p *Proxies) readRecords(ctx context.Context, proc *process) {
+	sink := p.cfg.Records(p.cfg.Gateway)
+	for pause := proxyAskFirst; ; pause = min(2*pause, time.Second) {
+		// This fails until the proxy listens, and always with an earlier release.
+		if body, err := proc.admin.open(ctx, http.MethodGet, proxyrecord.Path); err == nil {
+			err = proxyrecord.Read(body, sink)
+			body.Close()
+			if sink.Flush(0); err != nil && ctx.Err() == nil {
+				p.log.Debug("reading flow records from the proxy failed", "pid", proc.pid, "error", err)
+			}
+		}
+		select {
+		case <-time.After(pause):
+		case <-proc.exited:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
+}

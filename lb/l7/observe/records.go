@@ -1,0 +1,81 @@
+package observe
+
+import (
+	"encoding/hex"
+	"net/netip"
+
+	"go.opentelemetry.io/otel/trace"
+
+	"causeway/internal/proxyrecord"
+	"causeway/lb"
+	"causeway/lb/l7/balance"
+	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/gate"
+	"causeway/policy"
+)
+
+// deniedByPolicy is the reason with which every engine rejects a denied request.
+var deniedByPolicy = balance.ErrForbidden.Error()
+
+// addRecord buffers a request for the agent's flow records. span is the trace
+// that the proxy has sampled, if any. Forwarded TCP connections are left to the
+// datapath, which sees both of their legs.
+func (o *Observer) addRecord(r *exchange.Record, span trace.TraceID) {
+	c := r.Client
+	var denied netip.AddrPort
+	var audited bool
+	if pass, ok := c.Guard.(*gate.Pass); ok {
+		denied, audited = pass.Outcome(r.Method, r.Path)
+	}
+	if r.Protocol == exchange.TCP && r.Local == "" && !audited || !o.cfg.Records.Admit() {
+		return
+	}
+	out := proxyrecord.Record{
+		Protocol: proxyrecord.Protocol(r.Protocol), Denied: r.Local == deniedByPolicy, Audited: audited,
+		End: r.Began.Add(r.Took), Took: r.Took, Client: c.Address, Frontend: c.Frontend, Service: o.serviceOf(r),
+		Method: r.Method, Host: proxyrecord.CleanHost(r.Host), Path: proxyrecord.CleanPath(r.Path),
+		Status: r.Status, GRPC: r.GRPC, Retries: r.Retries, In: r.In, Out: r.Out, Local: r.Local,
+	}
+	var id [32]byte
+	if out.TraceID, out.Sampled = traceID(r.TraceParent); span.IsValid() {
+		out.TraceID, out.Sampled = id[:hex.Encode(id[:], span[:])], true
+	}
+	if out.Denied {
+		out.Backend = denied
+	} else if r.Endpoint != nil {
+		out.Backend = r.Endpoint.Address()
+	}
+	if route, client := routeOf(r); route != nil {
+		out.Parent, out.Route = route.parent, route.route
+		if client.IsValid() {
+			out.Client = netip.AddrPortFrom(client, 0)
+		}
+	}
+	if c.Original != nil {
+		setOriginal(&out, c.Original)
+	}
+	o.cfg.Records.Add(&out)
+}
+
+// serviceOf returns the Service that the client dialed or, for a gateway, the
+// one that the route selected.
+func (o *Observer) serviceOf(r *exchange.Record) lb.Name {
+	switch c := r.Client; {
+	case !o.cfg.Gateway && c.Port != nil:
+		return c.Port.Key().Service
+	case r.Port != nil && r.Port != c.Port, r.Port != nil && r.Endpoint != nil:
+		return r.Port.Key().Service
+	}
+	return lb.Name{}
+}
+
+// setOriginal replaces the addresses of a policy's redirect with the real ones.
+func setOriginal(out *proxyrecord.Record, s *policy.Sighting) {
+	out.Redirected, out.Ingress = true, s.Direction == policy.Ingress
+	out.Service, out.Frontend = lb.Name{}, netip.AddrPort{}
+	client, server, identity := s.Pod, s.Peer, s.PodIdentity
+	if out.Ingress {
+		client, server, identity = s.Peer, s.Pod, s.PeerIdentity
+	}
+	out.Client, out.Backend, out.ClientIdentity = netip.AddrPortFrom(client, 0), netip.AddrPortFrom(server, s.Port), uint32(identity)
+}
