@@ -127,7 +127,7 @@ func WatchLinks(ctx context.Context, changed func()) error {
 		return fmt.Errorf("watching links and addresses: %w", err)
 	}
 	defer socket.Close()
-	defer context.AfterFunc(ctx, socket.Close)()
+	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
 	for {
 		changed()
 		if _, _, err := socket.Receive(); ctx.Err() != nil {
