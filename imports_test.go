@@ -100,6 +100,8 @@ var layers = []layer{
 	{folder: "agent/internal/gatewaypath", may: []string{"agent/api", "clustermesh/gossip", "clustermesh/table", "datapath", "identity", "lb", "tunnel"}, why: "it only applies rows to the kernel"},
 	{folder: "agent/internal/flows", may: []string{"clustermesh/table", "datapath", "flow", "identity", "internal/proxyrecord", "lb", "policy"}, why: "it only reads tables and makes records"},
 	{folder: "internal/proxyrecord", may: []string{"lb"}, why: "it is a wire format between the proxies and the agent"},
+	{folder: "agent/internal/fanout", may: []string{"clustermesh/peering", "flow", "identity"}, why: "it only passes on queries and records; the agent tells it who the nodes and peers are",
+		tests: []string{"identity/pki", "kvstore"}},
 	{folder: "agent/statefile", why: "it writes files, whatever is in them"},
 	{folder: "agent/health", may: []string{"agent/statefile", "clustermesh/table", "identity", "k8s", "lb"}, why: "it only reads rows, and answers",
 		tests: []string{"clustermesh/table/tabletest"}},

@@ -156,6 +156,10 @@ type FlowsConfig struct {
 	// Number of recent records that the node keeps, 128 to 1048576. Each takes
 	// about 1 KiB of memory. Default 8192.
 	Buffer int `json:"buffer,omitempty"`
+	// Let a peer see the hosts, paths, routes and trace IDs of requests, and the
+	// DNS queries, that pass between its cluster and this node. Default false:
+	// it sees only a request's method, status and latency.
+	ShareRequests bool `json:"shareRequests,omitempty"`
 }
 
 // ProxyConfig configures the L7 proxy process.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"causeway/agent/internal/fanout"
 	"causeway/agent/internal/flows"
 	"causeway/flow"
 )
@@ -29,6 +30,8 @@ func (f FlowsConfig) check() error {
 type flowParts struct {
 	// node holds this node's records. It is nil if flows are off.
 	node *flow.Store
+	// mesh responds to other agents, also if flows are off.
+	mesh *fanout.Mesh
 	// all reads every scope. If flows are off, it reports that as an error.
 	all   flow.Observer
 	sinks []func(*flow.Record)
@@ -45,9 +48,10 @@ func (f *flowParts) addSink(sink func(*flow.Record)) { f.sinks = append(f.sinks,
 func (a *agent) setupFlows() {
 	name := a.cfg.Cluster.Name + "/" + a.cfg.Node.Name
 	if !a.cfg.Flows.On() {
-		a.flows.all = flow.Off(name)
+		a.flows.all, a.flows.mesh = flow.Off(name), a.newFanout(nil)
 		return
 	}
 	a.flows.node = flow.NewStore(flow.StoreConfig{Node: name, Version: Version, Capacity: cmp.Or(a.cfg.Flows.Buffer, defaultFlowBuffer)})
-	a.flows.all = a.flows.node
+	a.flows.mesh = a.newFanout(a.flows.node)
+	a.flows.all = a.flows.mesh
 }

@@ -35,9 +35,9 @@ type link struct {
 }
 
 // over speaks gRPC over a connection that is secured already. There is no other: when it ends, requests fail.
-func over(secured *tls.Conn, cluster string) (*link, error) {
+func over(secured *tls.Conn, cluster string, options ...grpc.DialOption) (*link, error) {
 	var once sync.Once
-	conn, err := grpc.NewClient("passthrough:///"+secured.RemoteAddr().String(),
+	conn, err := grpc.NewClient("passthrough:///"+secured.RemoteAddr().String(), append(options,
 		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
 			taken := net.Conn(nil)
 			once.Do(func() { taken = secured })
@@ -49,7 +49,7 @@ func over(secured *tls.Conn, cluster string) (*link, error) {
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // TLS is there already: the caller has checked who it is
 		grpc.WithAuthority(serverName(cluster)), grpc.WithDisableServiceConfig(), grpc.WithDisableRetry(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage)),
-	)
+	)...)
 	if err != nil {
 		secured.Close()
 		return nil, fmt.Errorf("peering with cluster %s: %w", cluster, err)
@@ -72,7 +72,7 @@ func inOneLine(errs []error) error {
 }
 
 // reach opens a connection to the first endpoint that answers as who it should be. One that hangs costs no more than stagger.
-func (s *Service) reach(ctx context.Context, who pinned, endpoints []string) (*link, error) {
+func (s *Service) reach(ctx context.Context, who pinned, endpoints []string, options ...grpc.DialOption) (*link, error) {
 	if len(endpoints) == 0 {
 		return nil, fmt.Errorf("no endpoint of cluster %s is known", who.cluster)
 	}
@@ -111,7 +111,7 @@ func (s *Service) reach(ctx context.Context, who pinned, endpoints []string) (*l
 						}
 					}
 				}()
-				return over(r.conn, who.cluster)
+				return over(r.conn, who.cluster, options...)
 			}
 			if failed = append(failed, r.err); len(failed) == len(endpoints) {
 				return nil, fmt.Errorf("cluster %s cannot be reached: %w", who.cluster, inOneLine(failed))

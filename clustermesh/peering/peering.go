@@ -225,6 +225,10 @@ type Config struct {
 	Report func(peer string) Report
 	// AnswerPolicy handles a peer's network policy query.
 	AnswerPolicy func(ctx context.Context, peer string, question []byte) ([]byte, error)
+	// AnswerFlows handles a flow request of a peer, or of one of this cluster's
+	// agents if peer is empty. It passes each item of the response to send. Only
+	// the peers that Follows confirms are served.
+	AnswerFlows func(ctx context.Context, peer string, request []byte, send func(item []byte) error) error
 	// Forgotten waits until a disconnected cluster's state has been removed
 	// from this node.
 	Forgotten func(ctx context.Context, cluster string) error
@@ -249,6 +253,7 @@ type Service struct {
 	pending  pending
 	attempts attempts
 	renewals renewals
+	pool     flowPool
 	// verifying has a place for each Verify that may run for peers at a time.
 	verifying chan struct{}
 	// dialer opens connections to peers; tests of what others send have none.
@@ -275,6 +280,7 @@ func New(cfg Config) *Service {
 // done. It rejects connections until it has read the CA from the local etcd,
 // because it has no serving certificate before then.
 func (s *Service) Run(ctx context.Context, listener net.Listener) error {
+	defer s.pool.closeAll()
 	tasks, ctx := errgroup.WithContext(ctx)
 	tasks.Go(func() error { return s.watchAuthority(ctx) })
 	tasks.Go(func() error { return s.renewAll(ctx) })

@@ -1570,6 +1570,95 @@ func (x *PolicyMessage) GetJson() []byte {
 	return nil
 }
 
+// FlowRequest and each item of a FlowBatch are JSON: see docs/develop/formats.md.
+type FlowRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Json          []byte                 `protobuf:"bytes,1,opt,name=json,proto3" json:"json,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FlowRequest) Reset() {
+	*x = FlowRequest{}
+	mi := &file_peering_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FlowRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FlowRequest) ProtoMessage() {}
+
+func (x *FlowRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peering_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FlowRequest.ProtoReflect.Descriptor instead.
+func (*FlowRequest) Descriptor() ([]byte, []int) {
+	return file_peering_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *FlowRequest) GetJson() []byte {
+	if x != nil {
+		return x.Json
+	}
+	return nil
+}
+
+type FlowBatch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Items         [][]byte               `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FlowBatch) Reset() {
+	*x = FlowBatch{}
+	mi := &file_peering_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FlowBatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FlowBatch) ProtoMessage() {}
+
+func (x *FlowBatch) ProtoReflect() protoreflect.Message {
+	mi := &file_peering_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FlowBatch.ProtoReflect.Descriptor instead.
+func (*FlowBatch) Descriptor() ([]byte, []int) {
+	return file_peering_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *FlowBatch) GetItems() [][]byte {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
 type LocateRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1578,7 +1667,7 @@ type LocateRequest struct {
 
 func (x *LocateRequest) Reset() {
 	*x = LocateRequest{}
-	mi := &file_peering_proto_msgTypes[25]
+	mi := &file_peering_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1590,7 +1679,7 @@ func (x *LocateRequest) String() string {
 func (*LocateRequest) ProtoMessage() {}
 
 func (x *LocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[25]
+	mi := &file_peering_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1603,7 +1692,7 @@ func (x *LocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateRequest.ProtoReflect.Descriptor instead.
 func (*LocateRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{25}
+	return file_peering_proto_rawDescGZIP(), []int{27}
 }
 
 type LocateResponse struct {
@@ -1616,7 +1705,7 @@ type LocateResponse struct {
 
 func (x *LocateResponse) Reset() {
 	*x = LocateResponse{}
-	mi := &file_peering_proto_msgTypes[26]
+	mi := &file_peering_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1628,7 +1717,7 @@ func (x *LocateResponse) String() string {
 func (*LocateResponse) ProtoMessage() {}
 
 func (x *LocateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[26]
+	mi := &file_peering_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1641,7 +1730,7 @@ func (x *LocateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateResponse.ProtoReflect.Descriptor instead.
 func (*LocateResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{26}
+	return file_peering_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *LocateResponse) GetStoreEndpoints() []string {
@@ -1771,7 +1860,11 @@ const file_peering_proto_rawDesc = "" +
 	"\x05TOKEN\x10\x03\x12\f\n" +
 	"\bCONFLICT\x10\x04\"#\n" +
 	"\rPolicyMessage\x12\x12\n" +
-	"\x04json\x18\x01 \x01(\fR\x04json\"\x0f\n" +
+	"\x04json\x18\x01 \x01(\fR\x04json\"!\n" +
+	"\vFlowRequest\x12\x12\n" +
+	"\x04json\x18\x01 \x01(\fR\x04json\"!\n" +
+	"\tFlowBatch\x12\x14\n" +
+	"\x05items\x18\x01 \x03(\fR\x05items\"\x0f\n" +
 	"\rLocateRequest\"W\n" +
 	"\x0eLocateResponse\x12'\n" +
 	"\x0fstore_endpoints\x18\x01 \x03(\tR\x0estoreEndpoints\x12\x1c\n" +
@@ -1787,7 +1880,9 @@ const file_peering_proto_rawDesc = "" +
 	"\tIntroduce\x12%.causeway.peering.v1.IntroduceRequest\x1a&.causeway.peering.v1.IntroduceResponse\x12Q\n" +
 	"\x06Invite\x12\".causeway.peering.v1.InviteRequest\x1a#.causeway.peering.v1.InviteResponse\x12P\n" +
 	"\x06Policy\x12\".causeway.peering.v1.PolicyMessage\x1a\".causeway.peering.v1.PolicyMessage\x12Q\n" +
-	"\x06Locate\x12\".causeway.peering.v1.LocateRequest\x1a#.causeway.peering.v1.LocateResponseB\x1eZ\x1ccauseway/clustermesh/peeringb\x06proto3"
+	"\x06Locate\x12\".causeway.peering.v1.LocateRequest\x1a#.causeway.peering.v1.LocateResponse2S\n" +
+	"\x05Flows\x12J\n" +
+	"\x04Read\x12 .causeway.peering.v1.FlowRequest\x1a\x1e.causeway.peering.v1.FlowBatch0\x01B\x1eZ\x1ccauseway/clustermesh/peeringb\x06proto3"
 
 var (
 	file_peering_proto_rawDescOnce sync.Once
@@ -1802,7 +1897,7 @@ func file_peering_proto_rawDescGZIP() []byte {
 }
 
 var file_peering_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peering_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_peering_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_peering_proto_goTypes = []any{
 	(Refusal_Reason)(0),       // 0: causeway.peering.v1.Refusal.Reason
 	(*Cluster)(nil),           // 1: causeway.peering.v1.Cluster
@@ -1830,8 +1925,10 @@ var file_peering_proto_goTypes = []any{
 	(*InviteResponse)(nil),    // 23: causeway.peering.v1.InviteResponse
 	(*Refusal)(nil),           // 24: causeway.peering.v1.Refusal
 	(*PolicyMessage)(nil),     // 25: causeway.peering.v1.PolicyMessage
-	(*LocateRequest)(nil),     // 26: causeway.peering.v1.LocateRequest
-	(*LocateResponse)(nil),    // 27: causeway.peering.v1.LocateResponse
+	(*FlowRequest)(nil),       // 26: causeway.peering.v1.FlowRequest
+	(*FlowBatch)(nil),         // 27: causeway.peering.v1.FlowBatch
+	(*LocateRequest)(nil),     // 28: causeway.peering.v1.LocateRequest
+	(*LocateResponse)(nil),    // 29: causeway.peering.v1.LocateResponse
 }
 var file_peering_proto_depIdxs = []int32{
 	1,  // 0: causeway.peering.v1.Known.cluster:type_name -> causeway.peering.v1.Cluster
@@ -1855,20 +1952,22 @@ var file_peering_proto_depIdxs = []int32{
 	20, // 18: causeway.peering.v1.Peering.Introduce:input_type -> causeway.peering.v1.IntroduceRequest
 	22, // 19: causeway.peering.v1.Peering.Invite:input_type -> causeway.peering.v1.InviteRequest
 	25, // 20: causeway.peering.v1.Peering.Policy:input_type -> causeway.peering.v1.PolicyMessage
-	26, // 21: causeway.peering.v1.Peering.Locate:input_type -> causeway.peering.v1.LocateRequest
-	6,  // 22: causeway.peering.v1.Peering.Look:output_type -> causeway.peering.v1.LookResponse
-	8,  // 23: causeway.peering.v1.Peering.Join:output_type -> causeway.peering.v1.JoinResponse
-	11, // 24: causeway.peering.v1.Peering.Verify:output_type -> causeway.peering.v1.VerifyEvent
-	13, // 25: causeway.peering.v1.Peering.Confirm:output_type -> causeway.peering.v1.ConfirmResponse
-	15, // 26: causeway.peering.v1.Peering.Report:output_type -> causeway.peering.v1.ReportResponse
-	17, // 27: causeway.peering.v1.Peering.Renew:output_type -> causeway.peering.v1.RenewResponse
-	19, // 28: causeway.peering.v1.Peering.Leave:output_type -> causeway.peering.v1.LeaveResponse
-	21, // 29: causeway.peering.v1.Peering.Introduce:output_type -> causeway.peering.v1.IntroduceResponse
-	23, // 30: causeway.peering.v1.Peering.Invite:output_type -> causeway.peering.v1.InviteResponse
-	25, // 31: causeway.peering.v1.Peering.Policy:output_type -> causeway.peering.v1.PolicyMessage
-	27, // 32: causeway.peering.v1.Peering.Locate:output_type -> causeway.peering.v1.LocateResponse
-	22, // [22:33] is the sub-list for method output_type
-	11, // [11:22] is the sub-list for method input_type
+	28, // 21: causeway.peering.v1.Peering.Locate:input_type -> causeway.peering.v1.LocateRequest
+	26, // 22: causeway.peering.v1.Flows.Read:input_type -> causeway.peering.v1.FlowRequest
+	6,  // 23: causeway.peering.v1.Peering.Look:output_type -> causeway.peering.v1.LookResponse
+	8,  // 24: causeway.peering.v1.Peering.Join:output_type -> causeway.peering.v1.JoinResponse
+	11, // 25: causeway.peering.v1.Peering.Verify:output_type -> causeway.peering.v1.VerifyEvent
+	13, // 26: causeway.peering.v1.Peering.Confirm:output_type -> causeway.peering.v1.ConfirmResponse
+	15, // 27: causeway.peering.v1.Peering.Report:output_type -> causeway.peering.v1.ReportResponse
+	17, // 28: causeway.peering.v1.Peering.Renew:output_type -> causeway.peering.v1.RenewResponse
+	19, // 29: causeway.peering.v1.Peering.Leave:output_type -> causeway.peering.v1.LeaveResponse
+	21, // 30: causeway.peering.v1.Peering.Introduce:output_type -> causeway.peering.v1.IntroduceResponse
+	23, // 31: causeway.peering.v1.Peering.Invite:output_type -> causeway.peering.v1.InviteResponse
+	25, // 32: causeway.peering.v1.Peering.Policy:output_type -> causeway.peering.v1.PolicyMessage
+	29, // 33: causeway.peering.v1.Peering.Locate:output_type -> causeway.peering.v1.LocateResponse
+	27, // 34: causeway.peering.v1.Flows.Read:output_type -> causeway.peering.v1.FlowBatch
+	23, // [23:35] is the sub-list for method output_type
+	11, // [11:23] is the sub-list for method input_type
 	11, // [11:11] is the sub-list for extension type_name
 	11, // [11:11] is the sub-list for extension extendee
 	0,  // [0:11] is the sub-list for field type_name
@@ -1885,9 +1984,9 @@ func file_peering_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peering_proto_rawDesc), len(file_peering_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   27,
+			NumMessages:   29,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_peering_proto_goTypes,
 		DependencyIndexes: file_peering_proto_depIdxs,

@@ -526,3 +526,116 @@ var Peering_ServiceDesc = grpc.ServiceDesc{
 	},
 	Metadata: "peering.proto",
 }
+
+const (
+	Flows_Read_FullMethodName = "/causeway.peering.v1.Flows/Read"
+)
+
+// FlowsClient is the client API for Flows service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Flows is for peers and for the cluster's own agents. It is served on connections
+// whose TLS server name is flows.peering.CLUSTER.causeway, which have their own limits.
+type FlowsClient interface {
+	// Read responds at once, and at least once a second, with a batch that may be empty.
+	Read(ctx context.Context, in *FlowRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FlowBatch], error)
+}
+
+type flowsClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewFlowsClient(cc grpc.ClientConnInterface) FlowsClient {
+	return &flowsClient{cc}
+}
+
+func (c *flowsClient) Read(ctx context.Context, in *FlowRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FlowBatch], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Flows_ServiceDesc.Streams[0], Flows_Read_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[FlowRequest, FlowBatch]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Flows_ReadClient = grpc.ServerStreamingClient[FlowBatch]
+
+// FlowsServer is the server API for Flows service.
+// All implementations must embed UnimplementedFlowsServer
+// for forward compatibility.
+//
+// Flows is for peers and for the cluster's own agents. It is served on connections
+// whose TLS server name is flows.peering.CLUSTER.causeway, which have their own limits.
+type FlowsServer interface {
+	// Read responds at once, and at least once a second, with a batch that may be empty.
+	Read(*FlowRequest, grpc.ServerStreamingServer[FlowBatch]) error
+	mustEmbedUnimplementedFlowsServer()
+}
+
+// UnimplementedFlowsServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedFlowsServer struct{}
+
+func (UnimplementedFlowsServer) Read(*FlowRequest, grpc.ServerStreamingServer[FlowBatch]) error {
+	return status.Error(codes.Unimplemented, "method Read not implemented")
+}
+func (UnimplementedFlowsServer) mustEmbedUnimplementedFlowsServer() {}
+func (UnimplementedFlowsServer) testEmbeddedByValue()               {}
+
+// UnsafeFlowsServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to FlowsServer will
+// result in compilation errors.
+type UnsafeFlowsServer interface {
+	mustEmbedUnimplementedFlowsServer()
+}
+
+func RegisterFlowsServer(s grpc.ServiceRegistrar, srv FlowsServer) {
+	// If the following call panics, it indicates UnimplementedFlowsServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Flows_ServiceDesc, srv)
+}
+
+func _Flows_Read_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(FlowRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(FlowsServer).Read(m, &grpc.GenericServerStream[FlowRequest, FlowBatch]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Flows_ReadServer = grpc.ServerStreamingServer[FlowBatch]
+
+// Flows_ServiceDesc is the grpc.ServiceDesc for Flows service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Flows_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "causeway.peering.v1.Flows",
+	HandlerType: (*FlowsServer)(nil),
+	Methods:     []grpc.MethodDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Read",
+			Handler:       _Flows_Read_Handler,
+			ServerStreams: true,
+		},
+	},
+	Metadata: "peering.proto",
+}

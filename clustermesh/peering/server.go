@@ -29,7 +29,10 @@ type server struct {
 func (s *Service) serve(ctx context.Context, listener net.Listener) error {
 	first := newFirstRequests()
 	secure := credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: s.serverTLS})
-	g := grpc.NewServer(append(serverLimits(first), grpc.Creds(secure))...)
+	flows := s.startFlowServer(listener.Addr())
+	defer flows.stop()
+	g := grpc.NewServer(append(serverLimits(first), grpc.Creds(flowDispatcher{secure, flows}))...)
+	RegisterFlowsServer(g, flowRejecter{Service: s})
 	RegisterPeeringServer(g, &server{Service: s})
 	stop := context.AfterFunc(ctx, g.Stop) // which waits for handlers, whose contexts it ends
 	err := g.Serve(limitListener(listener, first))

@@ -116,6 +116,8 @@ type pinned struct {
 	by        string // what names the fingerprint: "token" or "record"
 	// cert is this cluster's there; nil if it has none yet.
 	cert *tls.Certificate
+	// flows selects the server for flows.
+	flows bool
 }
 
 // tls returns what a connection to an endpoint is made with. It fails before anything but a ClientHello is sent if the server is somebody else.
@@ -125,6 +127,9 @@ func (p pinned) tls(endpoint string, now func() time.Time) *tls.Config {
 		// There is no system-wide authority to ask: VerifyConnection does it, by the fingerprint.
 		InsecureSkipVerify: true,
 		VerifyConnection:   func(state tls.ConnectionState) error { return p.verify(endpoint, state.PeerCertificates, now()) },
+	}
+	if p.flows {
+		config.ServerName = flowServerName(p.cluster)
 	}
 	if p.cert != nil {
 		// Certificates would be left out silently if the server has another authority, which it tells us better itself.

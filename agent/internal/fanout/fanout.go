@@ -1,0 +1,160 @@
+// Package fanout reads flows from the cluster's nodes and from peers, and
+// responds to their requests.
+//
+// An agent queries each node of its own cluster directly. For a peer it queries
+// one agent, which queries that cluster's nodes on the reader's behalf. Each of
+// those applies the peer's view (view.go) before the query, and the reader
+// validates what arrives (validate.go).
+package fanout
+
+import (
+	"context"
+	"errors"
+	"hash/maphash"
+	"net/netip"
+	"slices"
+
+	"causeway/clustermesh/peering"
+	"causeway/flow"
+	"causeway/identity"
+)
+
+// Config holds a Mesh's dependencies. Its functions are called concurrently.
+type Config struct {
+	Self identity.NodeName
+	// Store holds this node's records. It is nil if flows are off.
+	Store *flow.Store
+	// ShareRequests lets peers see request details and DNS queries.
+	ShareRequests bool
+	Cluster       func() identity.ClusterInfo
+	// Nodes lists the nodes of this cluster or of a peer.
+	Nodes     func(cluster string) []Node
+	Peers     func() []peering.Peer
+	Transport func() Transport
+}
+
+// Node is a node whose agent may be queried.
+type Node struct {
+	Name string
+	// Endpoint is its peering API. OtherAddress is its IP in the other family.
+	Endpoint     netip.AddrPort
+	OtherAddress netip.Addr
+	// Down is why the node is known not to respond, or empty.
+	Down string
+}
+
+// Transport carries requests to other agents. See [peering.Service].
+type Transport interface {
+	AskNodeFlows(ctx context.Context, endpoint string, request []byte, receive func([]byte) error) error
+	AskPeerFlows(ctx context.Context, peer peering.Peer, request []byte, receive func([]byte) error) error
+}
+
+// Mesh is the [flow.Observer] of every scope.
+type Mesh struct {
+	cfg       Config
+	seed      maphash.Seed
+	admission admission
+	summaries summaries
+}
+
+var _ flow.Observer = (*Mesh)(nil)
+
+// New returns a Mesh. It has no background work.
+func New(cfg Config) *Mesh { return &Mesh{cfg: cfg, seed: maphash.MakeSeed()} }
+
+// source is a node of this cluster, or a peer.
+type source struct {
+	name string // CLUSTER/NODE or CLUSTER/
+	ask  func(ctx context.Context, req request, yield func(message) error) error
+}
+
+// sources returns those of a scope, this node first.
+func (m *Mesh) sources(scope flow.Scope) []source {
+	all := []source{{m.cfg.Self.String(), m.answerLocally}}
+	if scope == flow.Node {
+		return all
+	}
+	for _, n := range m.cfg.Nodes(m.cfg.Self.Cluster) {
+		if n.Name != m.cfg.Self.Node {
+			all = append(all, source{m.cfg.Self.Cluster + "/" + n.Name, m.askNode(n)})
+		}
+	}
+	if scope == flow.Cluster {
+		return all
+	}
+	for _, p := range m.cfg.Peers() {
+		all = append(all, source{p.Name() + "/", m.askPeer(p)})
+	}
+	return all
+}
+
+func (m *Mesh) askNode(n Node) func(context.Context, request, func(message) error) error {
+	return func(ctx context.Context, req request, yield func(message) error) error {
+		if n.Down != "" {
+			return errors.New("not responding: " + n.Down)
+		}
+		req.Node = n.Name
+		return exchange(ctx, req, yield, func(ctx context.Context, encoded []byte, receive func([]byte) error) error {
+			return m.cfg.Transport().AskNodeFlows(ctx, n.Endpoint.String(), encoded, receive)
+		})
+	}
+}
+
+func (m *Mesh) askPeer(p peering.Peer) func(context.Context, request, func(message) error) error {
+	return func(ctx context.Context, req request, yield func(message) error) error {
+		nodes := m.cfg.Nodes(p.Name())
+		if len(nodes) > 0 && !slices.ContainsFunc(nodes, func(n Node) bool { return n.Down == "" }) {
+			return errors.New("not responding: all of its nodes are down")
+		}
+		v, err := newValidator(req, p.Aliases, m.owner(m.cfg.Cluster()), m.owner(p.Cluster), yield)
+		if err != nil {
+			return err
+		}
+		req.Aliases = p.Aliases
+		err = exchange(ctx, req, v.accept, func(ctx context.Context, encoded []byte, receive func([]byte) error) error {
+			return m.cfg.Transport().AskPeerFlows(ctx, p, encoded, receive)
+		})
+		if err != nil {
+			return err
+		}
+		return v.reportRejected()
+	}
+}
+
+// Observe implements [flow.Observer]. Each node's state precedes its records. A
+// state without an error also ends an earlier error of the node's cluster.
+func (m *Mesh) Observe(ctx context.Context, q flow.Query, yield func(flow.Item) error) error {
+	if _, err := q.Compile(); err != nil {
+		return err
+	}
+	req := request{Operation: observe, Query: q}
+	switch {
+	case q.Scope == flow.Node:
+		return m.answerLocally(ctx, req, items(yield))
+	case !q.Follow:
+		return m.replay(ctx, q.Scope, req, yield)
+	}
+	return m.follow(ctx, q.Scope, req, func(ctx context.Context, streams []flow.Stream, joining <-chan flow.Stream) error {
+		return flow.Merge(ctx, q, streams, joining, yield)
+	})
+}
+
+func (m *Mesh) replay(ctx context.Context, scope flow.Scope, req request, yield func(flow.Item) error) error {
+	var streams []flow.Stream
+	for _, s := range m.sources(scope) {
+		streams = append(streams, flow.Stream{Node: s.name, Run: func(ctx context.Context, yield func(flow.Item) error) error {
+			return s.ask(ctx, req, items(yield))
+		}})
+	}
+	return flow.Merge(ctx, req.Query, streams, nil, yield)
+}
+
+// items adapts a function that takes only a stream's items.
+func items(yield func(flow.Item) error) func(message) error {
+	return func(m message) error {
+		if m.Record == nil && m.Lost == nil && len(m.Nodes) == 0 {
+			return nil
+		}
+		return yield(m.Item)
+	}
+}

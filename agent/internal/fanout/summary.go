@@ -1,0 +1,137 @@
+package fanout
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"causeway/flow"
+)
+
+// Graph implements [flow.Observer].
+func (m *Mesh) Graph(ctx context.Context, scope flow.Scope, window time.Duration) (flow.Graph, error) {
+	s, err := m.summarize(ctx, scope, request{Operation: graph, Window: window})
+	if err != nil {
+		return flow.Graph{}, err
+	}
+	g := s.graph
+	g.Edges, g.Missing = slices.Clone(g.Edges), slices.Clone(s.nodes)
+	return g, nil
+}
+
+// Nodes implements [flow.Observer]. The states are sorted by name.
+func (m *Mesh) Nodes(ctx context.Context, scope flow.Scope) ([]flow.NodeState, error) {
+	s, err := m.summarize(ctx, scope, request{Operation: states})
+	if err != nil {
+		return nil, err
+	}
+	return slices.Clone(s.nodes), nil
+}
+
+// summary is the result of a request for a graph or for states. For a graph,
+// nodes has only those that did not respond.
+type summary struct {
+	graph flow.Graph
+	nodes []flow.NodeState
+	ready chan struct{}
+}
+
+type summaryKey struct {
+	operation operation
+	scope     flow.Scope
+	window    time.Duration
+	reader    reader
+}
+
+// Dashboards poll, so callers share a summary while it is being made, and then
+// for a time that grows with its cost: 2 s with 500 nodes, next to none with 3.
+const (
+	reusePerSource = 4 * time.Millisecond
+	maxReuse       = 2 * time.Second
+)
+
+type summaries struct {
+	mu     sync.Mutex
+	recent map[summaryKey]*summary
+}
+
+func (m *Mesh) summarize(ctx context.Context, scope flow.Scope, req request) (*summary, error) {
+	if err := scope.Check(); err != nil {
+		return nil, err
+	}
+	// Whole seconds bound the number of keys.
+	req = request{Operation: req.Operation, For: req.For, Window: (min(max(req.Window, 0), flow.MaxWindow) + time.Second - 1).Truncate(time.Second)}
+	key := summaryKey{req.Operation, cmp.Or(scope, flow.Mesh), req.Window, req.For}
+	all := &m.summaries
+	all.mu.Lock()
+	s := all.recent[key]
+	if s == nil {
+		if all.recent == nil {
+			all.recent = map[summaryKey]*summary{}
+		}
+		s = &summary{ready: make(chan struct{})}
+		all.recent[key] = s
+		// It outlives a caller that gives up, by maxStall at most.
+		go m.complete(context.WithoutCancel(ctx), s, key, req)
+	}
+	all.mu.Unlock()
+	select {
+	case <-s.ready:
+		return s, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func (m *Mesh) complete(ctx context.Context, s *summary, key summaryKey, req request) {
+	defer close(s.ready)
+	sources := m.sources(key.scope)
+	s.graph, s.nodes = gather(ctx, sources, req)
+	forget := func() {
+		m.summaries.mu.Lock()
+		defer m.summaries.mu.Unlock()
+		delete(m.summaries.recent, key)
+	}
+	if reuse := min(time.Duration(len(sources))*reusePerSource, maxReuse); reuse < maxReuse/20 {
+		forget()
+	} else {
+		time.AfterFunc(reuse, forget)
+	}
+}
+
+// gather asks all sources at once. It merges graphs as they arrive, so that its
+// memory does not grow with the number of nodes.
+func gather(ctx context.Context, sources []source, req request) (flow.Graph, []flow.NodeState) {
+	var (
+		asking  sync.WaitGroup
+		mu      sync.Mutex
+		merged  flow.Graph
+		pending flow.Graph
+		nodes   []flow.NodeState
+	)
+	add := func(m message) error {
+		mu.Lock()
+		defer mu.Unlock()
+		nodes = append(nodes, m.Nodes...)
+		pending.Window, pending.Omitted = max(pending.Window, m.Window), pending.Omitted+m.Omitted
+		if m.Edge != nil {
+			pending.Edges = append(pending.Edges, *m.Edge)
+		}
+		if len(pending.Edges) >= 2*flow.MaxEdges {
+			merged, pending = flow.MergeGraphs(merged, pending), flow.Graph{}
+		}
+		return nil
+	}
+	for _, s := range sources {
+		asking.Go(func() {
+			if err := s.ask(ctx, req, add); err != nil {
+				_ = add(stateMessage(flow.NodeState{Node: s.name, Error: err.Error()}))
+			}
+		})
+	}
+	asking.Wait()
+	slices.SortStableFunc(nodes, func(a, b flow.NodeState) int { return cmp.Compare(a.Node, b.Node) })
+	return flow.MergeGraphs(merged, pending), slices.CompactFunc(nodes, func(a, b flow.NodeState) bool { return a.Node == b.Node })
+}

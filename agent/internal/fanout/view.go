@@ -1,0 +1,129 @@
+package fanout
+
+import (
+	"errors"
+	"hash/maphash"
+	"slices"
+
+	"causeway/flow"
+	"causeway/identity"
+)
+
+// view is what a peer may see of this node: traffic between its cluster and
+// this one. A nil view is this cluster's, and hides nothing.
+type view struct {
+	peer, self    reader
+	aliases       identity.Aliases
+	shareRequests bool
+	seed          maphash.Seed
+}
+
+func (m *Mesh) viewOf(req request) *view {
+	if req.For == (reader{}) {
+		return nil
+	}
+	return &view{
+		peer: req.For, self: reader{m.cfg.Self.Cluster, m.cfg.Cluster().ID},
+		aliases: req.Aliases, shareRequests: m.cfg.ShareRequests, seed: m.seed,
+	}
+}
+
+// maxAliases bounds the cost of translating an address.
+const maxAliases = 256
+
+func checkAliases(aliases identity.Aliases) error {
+	malformed := func(a identity.Alias) bool {
+		return !a.Real.IsValid() || a.Local.IsValid() && (a.Local.Bits() != a.Real.Bits() || a.Local.Addr().BitLen() != a.Real.Addr().BitLen())
+	}
+	if len(aliases) > maxAliases || slices.ContainsFunc(aliases, malformed) {
+		return errors.New("rejected the request: its alias CIDRs are malformed or too many")
+	}
+	return nil
+}
+
+// owns reports whether an end is in the cluster. Its address and its identity
+// must not disagree, as they do for a spoofed packet.
+func (c reader) owns(e flow.End) bool {
+	if e.Identity.Reserved() {
+		return e.Cluster == c.Name
+	}
+	return e.Identity.Cluster() == c.ID && (e.Cluster == c.Name || e.Cluster == "")
+}
+
+// record returns a copy of r as the peer sees it, or nil.
+func (v *view) record(r *flow.Record) *flow.Record {
+	if v == nil {
+		return r
+	}
+	if r.Source.Who == nil || r.Destination.Who == nil || v.peer.owns(r.Source) == v.peer.owns(r.Destination) {
+		return nil
+	}
+	if (r.DNS != nil || r.Kind == flow.KindDNS) && !v.shareRequests {
+		return nil
+	}
+	seen := *r
+	theirs, ours := &seen.Source, &seen.Destination
+	if v.peer.owns(r.Destination) {
+		theirs, ours = ours, theirs
+	}
+	switch {
+	case v.self.owns(*ours):
+		*ours = localized(*ours, v.self.Name, v.aliases)
+	case ours.Cluster == "" && ours.Identity.Reserved():
+		// An external client of a gateway or node port is not the peer's to know.
+		*ours = flow.End{Identity: identity.World, Who: &flow.Who{Cluster: v.self.Name, Workload: identity.World.String()}}
+	default:
+		return nil // a third cluster
+	}
+	*theirs = localized(*theirs, v.peer.Name, nil)
+	if s := r.Service; s != nil {
+		seen.Service = &flow.Service{Name: s.Name}
+	}
+	if q := r.Request; q != nil && !v.shareRequests {
+		seen.Request = &flow.Request{Protocol: q.Protocol, Method: q.Method, Status: q.Status, GRPC: q.GRPC, Latency: q.Latency}
+	}
+	// Gaps in the sequence would reveal how much other traffic there is. The
+	// replacement is unique in practice, and exact as a JavaScript number.
+	seen.Sequence = maphash.Comparable(v.seed, r.Sequence) >> 11
+	return &seen
+}
+
+// localized returns an end of a cluster with the IP that a reader uses for it,
+// given the reader's aliases for that cluster, and without DNS names.
+func localized(e flow.End, cluster string, aliases identity.Aliases) flow.End {
+	real, who := e.RealIP(), *e.Who
+	who.Cluster, who.Names, who.Real = cluster, nil, noIP
+	e.IP, e.Who = real, &who
+	if local := aliases.Local(real); local.IsValid() && local != real {
+		e.IP, who.Real = local, real
+	}
+	return e
+}
+
+// state omits the counters, which include traffic that the peer may not see.
+func (v *view) state(s flow.NodeState) flow.NodeState {
+	if v == nil {
+		return s
+	}
+	return flow.NodeState{Node: s.Node, Error: s.Error, Version: s.Version, Started: s.Started, Complete: s.Complete}
+}
+
+func (v *view) graph(g flow.Graph) flow.Graph {
+	if v == nil {
+		return g
+	}
+	seen := flow.Graph{Window: g.Window}
+	for _, e := range g.Edges {
+		theirs, ours := &e.From, &e.To
+		if e.To.Cluster == v.peer.Name {
+			theirs, ours = ours, theirs
+		}
+		if ours.Cluster == "" {
+			*ours = flow.Vertex{Cluster: v.self.Name, Workload: identity.World.String()}
+		}
+		if theirs.Cluster == v.peer.Name && ours.Cluster == v.self.Name {
+			seen.Edges = append(seen.Edges, e)
+		}
+	}
+	return seen
+}

@@ -1,0 +1,117 @@
+package fanout
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"causeway/flow"
+	"causeway/identity"
+)
+
+// operation is the method of [flow.Observer] that a request calls.
+type operation string
+
+const (
+	observe operation = "observe"
+	graph   operation = "graph"
+	states  operation = "nodes"
+)
+
+// request is what one agent sends to another. The query's scope is ignored.
+type request struct {
+	Operation operation     `json:"operation"`
+	Query     flow.Query    `json:"query,omitzero"`
+	Window    time.Duration `json:"window,omitempty"`
+	// Aliases are those that the reading peer has for the responding cluster.
+	Aliases identity.Aliases `json:"aliases,omitempty"`
+	// Node and For are valid only within a cluster. Node is the responder's name,
+	// and For is the peer on whose behalf the request is made.
+	Node string `json:"node,omitempty"`
+	For  reader `json:"for,omitzero"`
+}
+
+// reader identifies a peer. The zero value is this cluster.
+type reader struct {
+	Name string             `json:"name"`
+	ID   identity.ClusterID `json:"id"`
+}
+
+// message is one item of a response. Its Nodes has at most one element.
+type message struct {
+	flow.Item
+	// A graph is a message for each edge, and one with Window and Omitted.
+	Edge    *flow.Edge    `json:"edge,omitempty"`
+	Window  time.Duration `json:"window,omitempty"`
+	Omitted int           `json:"omitted,omitempty"`
+}
+
+func stateMessage(state flow.NodeState) message {
+	return message{Item: flow.Item{Nodes: []flow.NodeState{state}}}
+}
+
+// A responder that sends heartbeats but never finishes must not hold up a query
+// that does not follow. Time spent on the reader's side does not count.
+const (
+	maxStall   = 5 * time.Second // between two records
+	maxWaiting = 30 * time.Second
+)
+
+var errStalled = errors.New("did not finish its response in time; narrow the query")
+
+// exchange encodes a request and decodes its response.
+func exchange(ctx context.Context, req request, yield func(message) error, ask func(context.Context, []byte, func([]byte) error) error) error {
+	encoded, err := json.Marshal(req)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stalled := time.AfterFunc(maxStall, func() { cancel(errStalled) })
+	defer stalled.Stop()
+	if req.Query.Follow {
+		stalled.Stop()
+	}
+	resumed, stall, total := time.Now(), maxStall, maxWaiting
+	err = ask(ctx, encoded, func(item []byte) error {
+		m, err := decode(item)
+		if err != nil {
+			return err
+		}
+		if req.Query.Follow {
+			return yield(m)
+		}
+		stalled.Stop()
+		waited := time.Since(resumed)
+		if stall, total = stall-waited, total-waited; m.Record != nil {
+			stall = maxStall
+		}
+		if min(stall, total) <= 0 {
+			return errStalled
+		}
+		err = yield(m)
+		resumed = time.Now()
+		stalled.Reset(min(stall, total))
+		return err
+	})
+	if err != nil && errors.Is(context.Cause(ctx), errStalled) {
+		return errStalled
+	}
+	return err
+}
+
+func decode(item []byte) (m message, err error) {
+	if err := json.Unmarshal(item, &m); err != nil {
+		return m, fmt.Errorf("sent an invalid response: %s", text(err.Error(), maxName))
+	}
+	if r := m.Record; r != nil {
+		for _, end := range []*flow.End{&r.Source, &r.Destination} {
+			if end.Who == nil {
+				end.Who = &flow.Who{}
+			}
+		}
+	}
+	return m, nil
+}
