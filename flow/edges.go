@@ -75,8 +75,8 @@ func tallyOf(r *Record) (t Tally) {
 		t.Drops = 1
 	case r.Verdict == Dropped && r.Kind != KindConnection:
 		t.Drops, t.Denials = 1, 1
-	case r.Kind == KindConnection && r.Destination.who().WorkloadKind != ServiceKind:
-		// For a proxied Service, the proxy's connections to the backends count.
+	case r.Kind == KindConnection && r.Verdict != Redirected && r.Destination.who().WorkloadKind != ServiceKind:
+		// Of a proxied or forwarded connection, the leg to the backend counts.
 		t.Counts = r.Added
 		if r.Event == Opened {
 			t.Connections = 1

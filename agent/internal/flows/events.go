@@ -29,6 +29,10 @@ func (c *Collector) addEvent(e *datapath.FlowEvent) {
 	switch e.Kind {
 	case datapath.FlowDropped:
 		r.Kind, r.Verdict, r.Reason = flow.KindDrop, flow.Dropped, e.Reason
+		forged := e.Reason == datapath.DropSpoofedAddress || !e.Source.IsValid()
+		if forged && !e.Ingress && !e.SourceIdentity.Reserved() {
+			r.Source.Identity, r.Source.Who = e.SourceIdentity, c.names.localSender(e.SourceIdentity)
+		}
 	case datapath.FlowVerdict:
 		c.setVerdict(r, e)
 	default:

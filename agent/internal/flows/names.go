@@ -157,6 +157,13 @@ func (ns *names) describeIdentity(node *identity.Address, ip netip.Addr, n ident
 	return who
 }
 
+// localSender describes a pod on this node whose packet has no source IP, or a
+// forged one.
+func (ns *names) localSender(n identity.Number) *flow.Who {
+	self := &identity.Address{Cluster: ns.cluster, Node: ns.self, Prefix: netip.PrefixFrom(netip.IPv4Unspecified(), 32)}
+	return ns.describeIdentity(self, self.Prefix.Addr(), n)
+}
+
 // isNodeIP reports whether ip is the node's own, on the underlay or the pod network.
 func isNodeIP(node *identity.Address, ip netip.Addr) bool {
 	return node.Prefix.IsSingleIP() || ip == (&identity.Node{PodCIDRs: []netip.Prefix{node.Prefix}}).PodSide()
