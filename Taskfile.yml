@@ -269,6 +269,7 @@ tasks:
       - cd testbed/kubernetes && go mod tidy -diff
       - cd deploy/package && go mod tidy -diff
       - cd testbed/gatewaysuite && go mod tidy -diff
+      - cd testbed/hubblecli && go mod tidy -diff
       - |
         tar --exclude=./.git --exclude=./.task -cf - . | tar -xf - -C "$COPY"
         (cd "$COPY" && go generate ./...)

@@ -68,7 +68,7 @@ var layers = []layer{
 	{folder: "clustermesh/gossip/sim", may: []string{"identity", "clustermesh/gossip"}, why: "it only asks how gossip behaves"},
 	{folder: "flow", may: []string{"identity", "lb"}, why: "it is pure: records in, records and graphs out"},
 	{folder: "flow/hubble", may: []string{"flow", "identity"}, why: "it only translates records: who collects them and who may connect is the agent's",
-		tests: []string{"datapath", "identity/pki", "lb"}},
+		tests: []string{"identity/pki", "lb"}},
 	{folder: "companion", why: "it keeps processes, whatever they do"},
 	{folder: "tunnel", may: []string{"companion", "identity", "lb", "tunnel/tun"}, why: "it only reads rows: it must not care which channel brought them",
 		tests: []string{"testbed/port", "testbed/settle"}},

@@ -253,6 +253,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	}
 	tasks.Go(func() error { return a.datapath.KeepFilters(ctx) })
 	tasks.Go(func() error { return a.maintainIdentities(ctx) })
+	a.startHubble(ctx, tasks)
 	local := a.api()
 	tasks.Go(func() error { return local.Serve(ctx, listener) })
 	tasks.Go(func() error { return local.ServeMetrics(ctx, metrics) })

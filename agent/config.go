@@ -31,6 +31,8 @@ type Config struct {
 	// Flow records: connections, drops, policy verdicts, requests and DNS
 	// queries.
 	Flows FlowsConfig `json:"flows,omitzero"`
+	// Hubble's gRPC API, which serves the flows of the whole mesh.
+	Hubble HubbleConfig `json:"hubble,omitzero"`
 	// The xDS server for Envoy and proxyless gRPC clients.
 	XDS XDSConfig `json:"xds,omitzero"`
 	// Failure detection between nodes.
@@ -191,6 +193,20 @@ type KubernetesConfig struct {
 
 // Enabled tells whether the node is one of a Kubernetes cluster.
 func (k KubernetesConfig) Enabled() bool { return k.InCluster || k.Kubeconfig != "" }
+
+// HubbleConfig configures the listeners of Hubble's API.
+type HubbleConfig struct {
+	// Unix socket that only root can use, or none. Default: hubble.sock next to
+	// the local API's agent.sock, or NAME-hubble.sock next to NAME.sock.
+	Socket string `json:"socket,omitempty"`
+	// Listen address for mTLS, such as 0.0.0.0:7959. Clients need a certificate
+	// from "clustermesh certs issue --for hubble". Default: disabled.
+	Listen string `json:"listen,omitempty"`
+	// Loopback address for plaintext, such as 127.0.0.1:4245, for "kubectl
+	// port-forward". Every process in the node's network namespace can then read
+	// flows. Default: disabled.
+	Loopback string `json:"loopback,omitempty"`
+}
 
 // XDSConfig configures the xDS server.
 type XDSConfig struct {

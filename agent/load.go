@@ -144,6 +144,9 @@ func (c *Config) check() error {
 	if err := c.checkProxy(); err != nil {
 		return err
 	}
+	if err := c.checkHubble(); err != nil {
+		return err
+	}
 	if listen := c.XDS.Listen; listen != "" {
 		if _, err := netip.ParseAddrPort(listen); err != nil {
 			return fmt.Errorf("xds.listen %q: want an address and port such as 172.29.1.11:7960", listen)

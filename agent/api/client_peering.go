@@ -138,12 +138,21 @@ func (c *Client) RotateCerts(ctx context.Context, req CertsRequest) ([]Cert, err
 
 // XDSCertificate requests a certificate for an xDS client.
 func (c *Client) XDSCertificate(ctx context.Context, req XDSCertificateRequest) (*XDSCertificate, error) {
+	return c.clientCertificate(ctx, PathXDSCert, req)
+}
+
+// HubbleCertificate requests a certificate for a client of Hubble's API.
+func (c *Client) HubbleCertificate(ctx context.Context, req XDSCertificateRequest) (*XDSCertificate, error) {
+	return c.clientCertificate(ctx, PathHubbleCert, req)
+}
+
+func (c *Client) clientCertificate(ctx context.Context, path string, req XDSCertificateRequest) (*XDSCertificate, error) {
 	body, err := json.Marshal(req)
 	if err != nil {
-		return nil, fmt.Errorf("encoding the request for %s: %w", PathXDSCert, err)
+		return nil, fmt.Errorf("encoding the request for %s: %w", path, err)
 	}
 	out := new(XDSCertificate)
-	return out, c.do(ctx, http.MethodPost, PathXDSCert, "application/json", body, out)
+	return out, c.do(ctx, http.MethodPost, path, "application/json", body, out)
 }
 
 // Troubleshoot checks the connection to one peer or to all peers. It yields each

@@ -12,6 +12,7 @@ const (
 	PathConnect      = "/v1/connect"      // POST ConnectRequest: streams one JSON ConnectEvent per line
 	PathPeers        = "/v1/peers"        // GET; DELETE …/NAME?force=true
 	PathCerts        = "/v1/certs"        // GET; POST CertsRequest
+	PathHubbleCert   = "/v1/certs/hubble" // POST XDSCertificateRequest
 	PathXDSCert      = "/v1/certs/xds"    // POST XDSCertificateRequest
 	PathTroubleshoot = "/v1/troubleshoot" // POST TroubleshootRequest: streams one JSON TroubleshootEvent per line
 	PathBundle       = "/v1/bundle"       // GET: a gzipped tar
@@ -191,7 +192,8 @@ type Cert struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-// XDSCertificateRequest holds an xDS client's PEM-encoded PKCS #10 CSR.
+// XDSCertificateRequest holds the PEM-encoded PKCS #10 CSR of an xDS or Hubble
+// client.
 type XDSCertificateRequest struct {
 	Request string `json:"request"`
 }

@@ -3,11 +3,9 @@ package proxy
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"net"
 	"net/netip"
-	"sync"
 	"time"
 
 	"github.com/cilium/statedb"
@@ -20,9 +18,6 @@ import (
 // xdsPause is the least time between two rounds of news to clients: in a rolling update many rows change at once.
 const xdsPause = 100 * time.Millisecond
 
-// xdsCertTimeout bounds the wait for the store when a certificate is made.
-const xdsCertTimeout = 5 * time.Second
-
 // XDS serves L7 load balancing configuration to Envoy and gRPC clients.
 type XDS struct {
 	Tables    *table.Tables
@@ -30,10 +25,6 @@ type XDS struct {
 	Authority func(context.Context) (*pki.Authority, error)
 	Hosts     []string // SANs of the server certificate
 	Now       func() time.Time
-
-	mu     sync.Mutex
-	by     *pki.Authority // that signed leaf
-	serves *tls.Certificate
 }
 
 // XDSHosts returns the server certificate's SANs for a node IP and listen
@@ -55,8 +46,10 @@ func (x *XDS) Run(ctx context.Context, listener net.Listener) error {
 		defer cancel()
 		failed <- x.follow(ctx, server)
 	}()
+	// Peers are not among the clients: they may know only what is exported.
+	mtls := &pki.ServerTLS{Authority: x.Authority, User: "xds", Hosts: x.Hosts, Clients: []string{pki.UserXDS, pki.UserAgent}, Now: x.Now}
 	err := server.Serve(ctx, listener, &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		return x.config(hello.Context())
+		return mtls.Config(hello.Context())
 	}})
 	cancel()
 	if err != nil {
@@ -107,38 +100,6 @@ func (x *XDS) rows() (rows xds.Rows, changed *statedb.WatchSet) {
 	return rows, changed
 }
 
-// config is what a client is met with: a certificate of the cluster's authority, made when it is needed and kept in memory alone, for one of the same.
-func (x *XDS) config(ctx context.Context) (*tls.Config, error) {
-	ctx, cancel := context.WithTimeout(ctx, xdsCertTimeout)
-	defer cancel()
-	authority, err := x.Authority(ctx)
-	if err != nil {
-		return nil, err
-	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.serves == nil || !x.by.Cert.Equal(authority.Cert) || pki.Due(x.serves.Leaf, x.Now()) {
-		pair, err := authority.Issue(pki.Request{User: "xds", Server: true, Hosts: x.Hosts}, x.Now())
-		if err != nil {
-			return nil, err
-		}
-		cert, err := pair.TLS()
-		if err != nil {
-			return nil, err
-		}
-		x.by, x.serves = authority, &cert
-	}
-	clients := x509.NewCertPool()
-	clients.AddCert(authority.Cert)
-	return &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{*x.serves}, NextProtos: []string{"h2"}, Time: x.Now,
-		ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: clients,
-		// A resumed session would carry a certificate that has ended since.
-		SessionTicketsDisabled: true,
-		VerifyConnection:       xdsMay,
-	}, nil
-}
-
 // ListenXDS opens the xDS listener. It returns nil if address is empty.
 func ListenXDS(address string) (net.Listener, error) {
 	if address == "" {
@@ -149,15 +110,4 @@ func ListenXDS(address string) (net.Listener, error) {
 		return nil, fmt.Errorf("xds.listen: %w: choose another port, or stop the process that uses it", err)
 	}
 	return l, nil
-}
-
-// xdsMay lets this cluster's own clients in alone: the authority signs for its peers too, who may know what is exported and no more.
-func xdsMay(state tls.ConnectionState) error {
-	if len(state.PeerCertificates) > 0 {
-		switch state.PeerCertificates[0].Subject.CommonName {
-		case pki.UserXDS, pki.UserAgent:
-			return nil
-		}
-	}
-	return fmt.Errorf("the certificate is not for user %s: create one with \"clustermesh certs issue\"", pki.UserXDS)
 }

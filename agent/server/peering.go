@@ -25,7 +25,8 @@ func (s *Server) handlePeering(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+api.PathConnect, s.connect)
 	mux.HandleFunc("DELETE "+api.PathPeers+"/{name}", s.disconnect)
 	mux.HandleFunc("POST "+api.PathCerts, s.rotateCerts)
-	mux.HandleFunc("POST "+api.PathXDSCert, s.xdsCertificate)
+	mux.HandleFunc("POST "+api.PathXDSCert, func(w http.ResponseWriter, r *http.Request) { s.clientCertificate(w, r, pki.UserXDS) })
+	mux.HandleFunc("POST "+api.PathHubbleCert, func(w http.ResponseWriter, r *http.Request) { s.clientCertificate(w, r, pki.UserHubble) })
 	mux.HandleFunc("POST "+api.PathTroubleshoot, s.troubleshoot)
 	mux.HandleFunc("GET "+api.PathBundle, s.bundle)
 }
@@ -162,9 +163,8 @@ func (s *Server) rotateCerts(w http.ResponseWriter, r *http.Request) {
 	api.Answer(w, s.Certs.List(), nil)
 }
 
-// xdsCertificate signs the request of a client of xDS, for as long as the
-// authority's certificates last.
-func (s *Server) xdsCertificate(w http.ResponseWriter, r *http.Request) {
+// clientCertificate signs a CSR for a user that has access to one API only.
+func (s *Server) clientCertificate(w http.ResponseWriter, r *http.Request, user string) {
 	var req api.XDSCertificateRequest
 	if err := api.Decode(r, &req); err != nil {
 		api.Answer(w, nil, err)
@@ -175,7 +175,7 @@ func (s *Server) xdsCertificate(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, err)
 		return
 	}
-	cert, err := authority.Sign([]byte(req.Request), pki.Request{User: pki.UserXDS}, s.Now())
+	cert, err := authority.Sign([]byte(req.Request), pki.Request{User: user}, s.Now())
 	if err != nil {
 		api.Answer(w, nil, api.Invalid("%v", err))
 		return

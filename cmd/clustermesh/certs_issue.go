@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"path/filepath"
 
@@ -11,17 +12,28 @@ import (
 	"github.com/spf13/cobra"
 )
 
+// signers are the values of "certs issue --for".
+var signers = map[string]func(*api.Client, context.Context, api.XDSCertificateRequest) (*api.XDSCertificate, error){
+	"xds":    (*api.Client).XDSCertificate,
+	"hubble": (*api.Client).HubbleCertificate,
+}
+
 func newCertsIssueCommand(e *env) *cobra.Command {
-	dir := "."
+	dir, purpose := ".", "xds"
 	cmd := &cobra.Command{
 		Use:   "issue",
-		Short: "Issue a certificate for an xDS client",
-		Long: `Generate a key and a certificate, signed by the cluster's CA, that grants access to xDS
-only (see docs/use/xds.md). Writes client.key, client.crt and ca.crt. The key never
-leaves this machine. Run the command again before the certificate expires.`,
-		Example: "  clustermesh certs issue --out /etc/shop/xds",
+		Short: "Issue a certificate for an xDS or Hubble client",
+		Long: `Generate a key and a certificate, signed by the cluster's CA, that grants access to one
+API only: xDS (see docs/use/xds.md) or Hubble's (see docs/use/hubble.md). Writes
+client.key, client.crt and ca.crt. The key never leaves this machine. Run the command again
+before the certificate expires.`,
+		Example: "  clustermesh certs issue --out /etc/shop/xds\n  clustermesh certs issue --for hubble --out hubble-certs",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			sign, known := signers[purpose]
+			if !known {
+				return usageError("--for %q: want xds or hubble", purpose)
+			}
 			request, key, err := pki.NewRequest()
 			if err != nil {
 				return err
@@ -31,7 +43,7 @@ leaves this machine. Run the command again before the certificate expires.`,
 				return err
 			}
 			defer c.Close()
-			signed, err := c.XDSCertificate(cmd.Context(), api.XDSCertificateRequest{Request: string(request)})
+			signed, err := sign(c, cmd.Context(), api.XDSCertificateRequest{Request: string(request)})
 			if err != nil {
 				return err
 			}
@@ -53,5 +65,6 @@ leaves this machine. Run the command again before the certificate expires.`,
 		},
 	}
 	cmd.Flags().StringVar(&dir, "out", dir, "output `DIR`")
+	cmd.Flags().StringVar(&purpose, "for", purpose, "the `API` that accepts the certificate: xds or hubble")
 	return cmd
 }

@@ -215,3 +215,18 @@ func HTTPProtocol(r *flow.Request) string {
 	}
 	return "HTTP/1.1"
 }
+
+// ICMP returns the type and code of an ICMP flow. A record describes the first
+// message, so a reply to an echo request gets the echo reply's type.
+func (e Event) ICMP() (kind, code uint32) {
+	switch m := e.Record.ICMP; {
+	case m == nil:
+		return 0, 0
+	case e.Reply && e.Record.Protocol == "ICMPv4" && m.Type == 8:
+		return 0, 0
+	case e.Reply && e.Record.Protocol == "ICMPv6" && m.Type == 128:
+		return 129, 0
+	default:
+		return uint32(m.Type), uint32(m.Code)
+	}
+}

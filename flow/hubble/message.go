@@ -25,9 +25,8 @@ const clusterLabel = "io.cilium.k8s.policy.cluster"
 
 // Response returns the flow as GetFlows sends it. Its JSON encoding is a line
 // for "hubble observe --input-file".
-func (e Event) Response() *observerpb.GetFlowsResponse { return response(e.Flow()) }
-
-func response(f *flowpb.Flow) *observerpb.GetFlowsResponse {
+func (e Event) Response() *observerpb.GetFlowsResponse {
+	f := e.Flow()
 	return &observerpb.GetFlowsResponse{Time: f.Time, NodeName: f.NodeName, ResponseTypes: &observerpb.GetFlowsResponse_Flow{Flow: f}}
 }
 
@@ -102,6 +101,7 @@ func ipText(ip netip.Addr) string {
 
 func (e Event) l4() *flowpb.Layer4 {
 	from, to := uint32(e.Source().Port), uint32(e.Destination().Port)
+	kind, code := e.ICMP()
 	switch e.Record.Protocol {
 	case "TCP":
 		return &flowpb.Layer4{Protocol: &flowpb.Layer4_TCP{TCP: &flowpb.TCP{SourcePort: from, DestinationPort: to, Flags: flagsMessage(e.TCPFlags())}}}
@@ -110,9 +110,9 @@ func (e Event) l4() *flowpb.Layer4 {
 	case "SCTP":
 		return &flowpb.Layer4{Protocol: &flowpb.Layer4_SCTP{SCTP: &flowpb.SCTP{SourcePort: from, DestinationPort: to}}}
 	case "ICMPv4":
-		return &flowpb.Layer4{Protocol: &flowpb.Layer4_ICMPv4{ICMPv4: &flowpb.ICMPv4{}}}
+		return &flowpb.Layer4{Protocol: &flowpb.Layer4_ICMPv4{ICMPv4: &flowpb.ICMPv4{Type: kind, Code: code}}}
 	case "ICMPv6":
-		return &flowpb.Layer4{Protocol: &flowpb.Layer4_ICMPv6{ICMPv6: &flowpb.ICMPv6{}}}
+		return &flowpb.Layer4{Protocol: &flowpb.Layer4_ICMPv6{ICMPv6: &flowpb.ICMPv6{Type: kind, Code: code}}}
 	}
 	return nil
 }

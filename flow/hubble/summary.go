@@ -21,6 +21,8 @@ func (e Event) summary() string {
 	s := cmp.Or(r.Protocol, "unknown protocol")
 	if flags := e.TCPFlags(); flags != 0 {
 		s = "TCP Flags: " + flagNames(flags)
+	} else if r.ICMP != nil {
+		s += " " + e.icmpName()
 	}
 	switch {
 	case r.Kind == flow.KindDrop:
@@ -29,6 +31,20 @@ func (e Event) summary() string {
 		s += fmt.Sprintf("; %s, client sent %d B, server %d B", r.Event, r.Total.Bytes, r.Total.ReplyBytes)
 	}
 	return s
+}
+
+var icmpNames = map[string]map[uint32]string{
+	"ICMPv4": {0: "EchoReply", 3: "DestinationUnreachable", 8: "EchoRequest", 11: "TimeExceeded"},
+	"ICMPv6": {1: "DestinationUnreachable", 2: "PacketTooBig", 3: "TimeExceeded", 128: "EchoRequest", 129: "EchoReply"},
+}
+
+func (e Event) icmpName() string {
+	kind, code := e.ICMP()
+	name := cmp.Or(icmpNames[e.Record.Protocol][kind], fmt.Sprint(kind))
+	if code != 0 {
+		name += fmt.Sprintf("(Code: %d)", code)
+	}
+	return name
 }
 
 // flagNames lists the flags in Hubble's order.

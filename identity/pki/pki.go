@@ -29,6 +29,9 @@ const (
 	// UserXDS identifies xDS clients. It is not an etcd user, and its
 	// certificate grants no other access.
 	UserXDS = "xds-client"
+	// UserHubble identifies clients of Hubble's API, and likewise has no other
+	// access.
+	UserHubble = "hubble-client"
 )
 
 // Certificate lifetimes. A certificate is renewed when a third of its lifetime

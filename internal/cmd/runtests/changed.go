@@ -26,7 +26,7 @@ var watched = map[string][]string{
 	"install":      {"k8s/install", "k8s/relay", "k8s/remote", "deploy"},
 	"conformance":  {"k8s", "agent/services"},
 	"gateway":      {"gateway", "controller", "internal/routing", "lb/l7", "agent/internal/gatewayrows", "testbed/gatewaysuite"},
-	"flows":        {"flow", "ui", "agent/internal/flows", "datapath/bpf", "lb/l7/observe"},
+	"flows":        {"flow", "ui", "agent/internal/flows", "datapath/bpf", "lb/l7/observe", "testbed/hubblecli"},
 	"modules":      {"testbed/kubernetes", "deploy/package"},
 }
 

@@ -1,0 +1,117 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"causeway/agent/api"
+	"causeway/agent/proxy"
+	"causeway/agent/server"
+	"causeway/flow/hubble"
+	"causeway/identity/pki"
+)
+
+const (
+	// noHubbleSocket is the value of hubble.socket that disables the socket.
+	noHubbleSocket = "none"
+	// hubbleServerName is in every node's certificate, for clients that connect
+	// through a load balancer or a port-forward.
+	hubbleServerName = "hubble.causeway.internal"
+	// hubbleRetry is the pause before a listener that has failed is opened again.
+	hubbleRetry = 5 * time.Second
+)
+
+func (c *Config) checkHubble() error {
+	h := c.Hubble
+	if h.Socket != "" && h.Socket != noHubbleSocket && (!filepath.IsAbs(h.Socket) || filepath.Clean(h.Socket) == filepath.Clean(c.Socket)) {
+		return fmt.Errorf("hubble.socket %q: want an absolute path other than that of the local API, or %s", h.Socket, noHubbleSocket)
+	}
+	if _, err := netip.ParseAddrPort(h.Listen); h.Listen != "" && err != nil {
+		return fmt.Errorf("hubble.listen %q: want an address and port such as 0.0.0.0:7959", h.Listen)
+	}
+	if err := hubble.CheckLoopback(h.Loopback); h.Loopback != "" && err != nil {
+		return fmt.Errorf("hubble.loopback %w; use hubble.listen for other addresses", err)
+	}
+	if !c.Flows.On() && h.Listen+h.Loopback != "" {
+		return errors.New("hubble.listen and hubble.loopback need flows; remove them, or remove flows.enabled")
+	}
+	return nil
+}
+
+// hubbleSocket returns the socket's path, or "" if it is disabled.
+func (c *Config) hubbleSocket() string {
+	switch dir, name := filepath.Split(c.Socket); {
+	case c.Hubble.Socket == noHubbleSocket:
+		return ""
+	case c.Hubble.Socket != "":
+		return c.Hubble.Socket
+	case name == filepath.Base(api.DefaultSocket):
+		return dir + "hubble.sock"
+	}
+	// Several agents may share the directory.
+	return strings.TrimSuffix(c.Socket, ".sock") + "-hubble.sock"
+}
+
+// startHubble serves Hubble's API on the configured listeners.
+func (a *agent) startHubble(ctx context.Context, tasks *errgroup.Group) {
+	s := hubble.Server{Flows: a.flows.all, Name: a.cfg.Cluster.Name + "/" + a.cfg.Node.Name, Version: Version}
+	mtls := &pki.ServerTLS{
+		Authority: a.peering.Authority, User: "hubble", Clients: []string{pki.UserHubble}, Now: a.clock.Now,
+		Hosts: append(proxy.XDSHosts(a.cfg.Node.Address, a.cfg.Hubble.Listen), hubbleServerName),
+	}
+	serveTLS := func(ctx context.Context, l net.Listener) error { return s.ServeTLS(ctx, l, mtls.Config) }
+	listenTCP := func(address string) (net.Listener, error) { return net.Listen("tcp", address) }
+	for _, l := range []*hubbleListener{
+		{setting: "hubble.socket", address: a.cfg.hubbleSocket(), listen: server.Listen, serve: s.Serve},
+		{setting: "hubble.loopback", address: a.cfg.Hubble.Loopback, listen: listenTCP, serve: s.Serve},
+		{setting: "hubble.listen", address: a.cfg.Hubble.Listen, listen: listenTCP, serve: serveTLS},
+	} {
+		if l.address != "" {
+			a.reconcilers.AskAs(api.ProblemListen, l.problems)
+			tasks.Go(func() error { l.run(ctx, hubbleRetry); return nil })
+		}
+	}
+}
+
+// hubbleListener reports a failure as a problem and retries, because a port
+// that is in use must not take down the node's network.
+type hubbleListener struct {
+	setting, address string
+	listen           func(address string) (net.Listener, error)
+	serve            func(context.Context, net.Listener) error
+	failure          atomic.Pointer[error]
+}
+
+func (h *hubbleListener) run(ctx context.Context, retry time.Duration) {
+	for {
+		l, err := h.listen(h.address)
+		if err == nil {
+			h.failure.Store(nil)
+			err = h.serve(ctx, l)
+		}
+		if err != nil {
+			h.failure.Store(&err)
+		}
+		select {
+		case <-time.After(retry):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (h *hubbleListener) problems() []string {
+	if err := h.failure.Load(); err != nil {
+		return []string{fmt.Sprintf("%s: %v: change the setting, or stop the process that uses the address", h.setting, *err)}
+	}
+	return nil
+}
