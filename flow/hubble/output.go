@@ -21,6 +21,7 @@ const lossInterval = time.Second
 var lossSources = map[string]flowpb.LostEventSource{
 	flow.InKernel: flowpb.LostEventSource_PERF_EVENT_RING_BUFFER,
 	flow.InProxy:  flowpb.LostEventSource_OBSERVER_EVENTS_QUEUE,
+	"validation":  flowpb.LostEventSource_OBSERVER_EVENTS_QUEUE, // of a peer's records
 	flow.InReader: flowpb.LostEventSource_HUBBLE_RING_BUFFER,
 }
 

@@ -260,7 +260,7 @@ func TestHubbleCLI(t *testing.T) {
 	h.observes("--trace-id "+hubbleTrace, false, shopFlows(404)...)
 	h.observes(since+"--to-service store/shop --type l7", false, shopFlows(200)[0], shopFlows(404)[0], shopFlows(418)[0])
 	h.observes(since+"--to-service store/nothing", false)
-	h.observes(since+"--namespace data --pod /client", true, clientToCache, cacheToClient)
+	h.observes(since+"--namespace data", true, clientToCache, cacheToClient)
 	h.observes(since+"--from-namespace web --to-namespace data --ipv4", false)
 	h.observes(since+"--verdict DROPPED --from-namespace web", true, clientToVault+" DROPPED by lock")
 	h.observes(since+"--cluster west --namespace data", true)

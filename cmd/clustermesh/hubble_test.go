@@ -1,0 +1,39 @@
+package main
+
+import (
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+
+	"causeway/agent/server"
+	"causeway/flow"
+)
+
+func TestHubbleFailsBeforeItServes(t *testing.T) {
+	agent := func(o flow.Observer) string {
+		mux := http.NewServeMux()
+		server.HandleObserver(mux, o)
+		return serveAgent(t, mux)
+	}
+	on, off := agent(flow.NewStore(flow.StoreConfig{Node: "east/node1"})), agent(flow.Off("east/node1"))
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	for _, test := range []struct {
+		args, want string
+		code       int
+	}{
+		{"hubble --listen 192.0.2.1:4245 --socket " + on, "want a loopback IP", exitNotAsked},
+		{"hubble --context east --context west", "single --context", exitNotAsked},
+		{"hubble --listen " + taken.Addr().String() + " --socket " + on, "choose another port", exitFailed},
+		{"hubble --listen 127.0.0.1:0 --socket " + off, "flows are turned off", exitFailed},
+		{"certs issue --for etcd --socket " + on, "want xds or hubble", exitNotAsked},
+	} {
+		if got := cli(t, nil, strings.Fields(test.args)...); got.code != test.code || !strings.Contains(got.err, test.want) || got.out != "" {
+			t.Errorf("%s: got %+v, want exit code %d and %q", test.args, got, test.code, test.want)
+		}
+	}
+}
