@@ -189,6 +189,96 @@ type bpfFlow struct {
 	Last  uint64
 }
 
+type bpfFlowCounter uint32
+
+const (
+	bpfFlowCounterCOUNTER_LOST    bpfFlowCounter = 0
+	bpfFlowCounterCOUNTER_STARTED bpfFlowCounter = 1
+	bpfFlowCounterCOUNTER_ENDED   bpfFlowCounter = 2
+	bpfFlowCounterCOUNTERS        bpfFlowCounter = 3
+)
+
+type bpfFlowEntry struct {
+	_     structs.HostLayout
+	State uint64
+	Total struct {
+		_       structs.HostLayout
+		Packets [2]uint64
+		Bytes   [2]uint64
+	}
+	Reported struct {
+		_       structs.HostLayout
+		Packets [2]uint64
+		Bytes   [2]uint64
+	}
+	Info struct {
+		_              structs.HostLayout
+		Began          uint64
+		LocalIdentity  uint32
+		RemoteIdentity uint32
+		Service        bpfIpAddr
+		ServicePort    uint16
+		IcmpType       uint8
+		IcmpCode       uint8
+		Pad            uint32
+	}
+	Sequence     uint32
+	SweptPackets uint32
+	ActiveAt     uint32
+	ReportedAt   uint32
+}
+
+type bpfFlowEvent struct {
+	_      structs.HostLayout
+	Time   uint64
+	Origin uint64
+	Total  struct {
+		_       structs.HostLayout
+		Packets [2]uint64
+		Bytes   [2]uint64
+	}
+	Added struct {
+		_       structs.HostLayout
+		Packets [2]uint64
+		Bytes   [2]uint64
+	}
+	Tuple struct {
+		_     structs.HostLayout
+		Local struct {
+			_     structs.HostLayout
+			Bytes [16]uint8
+		}
+		Remote struct {
+			_     structs.HostLayout
+			Bytes [16]uint8
+		}
+		LocalPort  uint16
+		RemotePort uint16
+		Protocol   uint8
+		IcmpType   uint8
+		IcmpCode   uint8
+		Pad        uint8
+	}
+	Info struct {
+		_              structs.HostLayout
+		Began          uint64
+		LocalIdentity  uint32
+		RemoteIdentity uint32
+		Service        struct {
+			_     structs.HostLayout
+			Bytes [16]uint8
+		}
+		ServicePort uint16
+		IcmpType    uint8
+		IcmpCode    uint8
+		Pad         uint32
+	}
+	State  uint32
+	Kind   uint32
+	Detail uint32
+	Pad    uint32
+}
+
 type bpfFlowKey struct {
 	_        structs.HostLayout
 	From     uint32
@@ -196,6 +286,41 @@ type bpfFlowKey struct {
 	Port     uint16
 	Protocol uint8
 	Pad      uint8
+}
+
+type bpfFlowLimit struct {
+	_      structs.HostLayout
+	Second uint64
+	Events uint64
+}
+
+type bpfFlowState uint32
+
+const (
+	bpfFlowStateSTATE_RECEIVED   bpfFlowState = 65536
+	bpfFlowStateSTATE_SENT       bpfFlowState = 131072
+	bpfFlowStateSTATE_INBOUND    bpfFlowState = 262144
+	bpfFlowStateSTATE_OPEN       bpfFlowState = 524288
+	bpfFlowStateSTATE_MIDSTREAM  bpfFlowState = 1048576
+	bpfFlowStateSTATE_ENDED      bpfFlowState = 2097152
+	bpfFlowStateSTATE_ENCRYPTED  bpfFlowState = 4194304
+	bpfFlowStateSTATE_REDIRECTED bpfFlowState = 8388608
+	bpfFlowStateSTATE_ALLOWED    bpfFlowState = 16777216
+	bpfFlowStateSTATE_DENIED     bpfFlowState = 33554432
+	bpfFlowStateSTATE_AUDITED    bpfFlowState = 67108864
+	bpfFlowStateSTATE_UPSTREAM   bpfFlowState = 134217728
+)
+
+type bpfFlowTuple struct {
+	_          structs.HostLayout
+	Local      bpfIpAddr
+	Remote     bpfIpAddr
+	LocalPort  uint16
+	RemotePort uint16
+	Protocol   uint8
+	IcmpType   uint8
+	IcmpCode   uint8
+	Pad        uint8
 }
 
 type bpfFrontend struct {
@@ -434,6 +559,11 @@ const (
 	bpfMapDrops               = "drops"
 	bpfMapEchoAnswers         = "echo_answers"
 	bpfMapEndpoints           = "endpoints"
+	bpfMapFlowCounters        = "flow_counters"
+	bpfMapFlowDatagrams       = "flow_datagrams"
+	bpfMapFlowEvents          = "flow_events"
+	bpfMapFlowLimits          = "flow_limits"
+	bpfMapFlowTable           = "flow_table"
 	bpfMapFlows               = "flows"
 	bpfMapFrontends           = "frontends"
 	bpfMapGatewayAnnounced    = "gateway_announced"
@@ -459,6 +589,7 @@ const (
 	bpfMapSources             = "sources"
 	bpfMapTranslations        = "translations"
 	bpfMapUdpPeers            = "udp_peers"
+	bpfVarFlowsEnabled        = "flows_enabled"
 	bpfVarGatewayUid          = "gateway_uid"
 	bpfVarNodeAddress         = "node_address"
 	bpfVarNodeOther           = "node_other"
@@ -474,6 +605,9 @@ const (
 	bpfVarUnusedEchoPort      = "unused_echo_port"
 	bpfVarUnusedEchoType      = "unused_echo_type"
 	bpfVarUnusedEndpointFlag  = "unused_endpoint_flag"
+	bpfVarUnusedFlowCounter   = "unused_flow_counter"
+	bpfVarUnusedFlowEvent     = "unused_flow_event"
+	bpfVarUnusedFlowState     = "unused_flow_state"
 	bpfVarUnusedFrontendFlag  = "unused_frontend_flag"
 	bpfVarUnusedGatewayKind   = "unused_gateway_kind"
 	bpfVarUnusedL7Family      = "unused_l7_family"
@@ -536,6 +670,11 @@ type bpfMapSpecs struct {
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
+	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
+	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
+	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
+	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
 	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
 	GatewayAnnounced *ebpf.MapSpec `ebpf:"gateway_announced"`
@@ -567,6 +706,7 @@ type bpfMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type bpfVariableSpecs struct {
+	FlowsEnabled        *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid          *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	NodeAddress         *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther           *ebpf.VariableSpec `ebpf:"node_other"`
@@ -582,6 +722,9 @@ type bpfVariableSpecs struct {
 	UnusedEchoPort      *ebpf.VariableSpec `ebpf:"unused_echo_port"`
 	UnusedEchoType      *ebpf.VariableSpec `ebpf:"unused_echo_type"`
 	UnusedEndpointFlag  *ebpf.VariableSpec `ebpf:"unused_endpoint_flag"`
+	UnusedFlowCounter   *ebpf.VariableSpec `ebpf:"unused_flow_counter"`
+	UnusedFlowEvent     *ebpf.VariableSpec `ebpf:"unused_flow_event"`
+	UnusedFlowState     *ebpf.VariableSpec `ebpf:"unused_flow_state"`
 	UnusedFrontendFlag  *ebpf.VariableSpec `ebpf:"unused_frontend_flag"`
 	UnusedGatewayKind   *ebpf.VariableSpec `ebpf:"unused_gateway_kind"`
 	UnusedL7Family      *ebpf.VariableSpec `ebpf:"unused_l7_family"`
@@ -616,6 +759,11 @@ type bpfMaps struct {
 	Drops            *ebpf.Map `ebpf:"drops"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
+	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
+	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
+	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
+	FlowTable        *ebpf.Map `ebpf:"flow_table"`
 	Flows            *ebpf.Map `ebpf:"flows"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
 	GatewayAnnounced *ebpf.Map `ebpf:"gateway_announced"`
@@ -651,6 +799,11 @@ func (m *bpfMaps) Close() error {
 		m.Drops,
 		m.EchoAnswers,
 		m.Endpoints,
+		m.FlowCounters,
+		m.FlowDatagrams,
+		m.FlowEvents,
+		m.FlowLimits,
+		m.FlowTable,
 		m.Flows,
 		m.Frontends,
 		m.GatewayAnnounced,
@@ -683,6 +836,7 @@ func (m *bpfMaps) Close() error {
 //
 // It can be passed to loadBpfObjects or ebpf.CollectionSpec.LoadAndAssign.
 type bpfVariables struct {
+	FlowsEnabled        *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid          *ebpf.Variable `ebpf:"gateway_uid"`
 	NodeAddress         *ebpf.Variable `ebpf:"node_address"`
 	NodeOther           *ebpf.Variable `ebpf:"node_other"`
@@ -698,6 +852,9 @@ type bpfVariables struct {
 	UnusedEchoPort      *ebpf.Variable `ebpf:"unused_echo_port"`
 	UnusedEchoType      *ebpf.Variable `ebpf:"unused_echo_type"`
 	UnusedEndpointFlag  *ebpf.Variable `ebpf:"unused_endpoint_flag"`
+	UnusedFlowCounter   *ebpf.Variable `ebpf:"unused_flow_counter"`
+	UnusedFlowEvent     *ebpf.Variable `ebpf:"unused_flow_event"`
+	UnusedFlowState     *ebpf.Variable `ebpf:"unused_flow_state"`
 	UnusedFrontendFlag  *ebpf.Variable `ebpf:"unused_frontend_flag"`
 	UnusedGatewayKind   *ebpf.Variable `ebpf:"unused_gateway_kind"`
 	UnusedL7Family      *ebpf.Variable `ebpf:"unused_l7_family"`

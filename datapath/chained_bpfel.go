@@ -20,7 +20,15 @@ const (
 	chainedMapAliases          = "aliases"
 	chainedMapBackends         = "backends"
 	chainedMapDrops            = "drops"
+	chainedMapEchoAnswers      = "echo_answers"
 	chainedMapEndpoints        = "endpoints"
+	chainedMapFlowCounters     = "flow_counters"
+	chainedMapFlowDatagrams    = "flow_datagrams"
+	chainedMapFlowDnsWork      = "flow_dns_work"
+	chainedMapFlowEvents       = "flow_events"
+	chainedMapFlowLimits       = "flow_limits"
+	chainedMapFlowTable        = "flow_table"
+	chainedMapFlowWork         = "flow_work"
 	chainedMapFlows            = "flows"
 	chainedMapFrontends        = "frontends"
 	chainedMapGatewayIps       = "gateway_ips"
@@ -30,17 +38,27 @@ const (
 	chainedMapL7Addresses      = "l7_addresses"
 	chainedMapL7Fallbacks      = "l7_fallbacks"
 	chainedMapL7Listeners      = "l7_listeners"
+	chainedMapNat              = "nat"
 	chainedMapNodes            = "nodes"
+	chainedMapOutsideFrontends = "outside_frontends"
+	chainedMapOutsideUsed      = "outside_used"
+	chainedMapOwnAddresses     = "own_addresses"
 	chainedMapPolicyPrograms   = "policy_programs"
 	chainedMapServices         = "services"
 	chainedMapSightings        = "sightings"
 	chainedMapSlots            = "slots"
+	chainedMapTranslations     = "translations"
 	chainedProgFromChainedPod  = "from_chained_pod"
+	chainedVarChainedCluster   = "chained_cluster"
+	chainedVarFlowsEnabled     = "flows_enabled"
 	chainedVarGatewayUid       = "gateway_uid"
 	chainedVarNodeAddress      = "node_address"
 	chainedVarNodeOther        = "node_other"
 	chainedVarOwnCluster       = "own_cluster"
+	chainedVarPodSideAddress   = "pod_side_address"
+	chainedVarPodSideOther     = "pod_side_other"
 	chainedVarTunnelIfindex    = "tunnel_ifindex"
+	chainedVarVxlanPort        = "vxlan_port"
 )
 
 // loadChained returns the embedded CollectionSpec for chained.
@@ -96,7 +114,15 @@ type chainedMapSpecs struct {
 	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
+	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
+	FlowDnsWork      *ebpf.MapSpec `ebpf:"flow_dns_work"`
+	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
+	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
+	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
+	FlowWork         *ebpf.MapSpec `ebpf:"flow_work"`
 	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
 	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
@@ -106,22 +132,32 @@ type chainedMapSpecs struct {
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
+	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
+	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
+	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
+	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
 	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
+	Translations     *ebpf.MapSpec `ebpf:"translations"`
 }
 
 // chainedVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type chainedVariableSpecs struct {
-	GatewayUid    *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	NodeAddress   *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeOther     *ebpf.VariableSpec `ebpf:"node_other"`
-	OwnCluster    *ebpf.VariableSpec `ebpf:"own_cluster"`
-	TunnelIfindex *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
+	ChainedCluster *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	FlowsEnabled   *ebpf.VariableSpec `ebpf:"flows_enabled"`
+	GatewayUid     *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	NodeAddress    *ebpf.VariableSpec `ebpf:"node_address"`
+	NodeOther      *ebpf.VariableSpec `ebpf:"node_other"`
+	OwnCluster     *ebpf.VariableSpec `ebpf:"own_cluster"`
+	PodSideAddress *ebpf.VariableSpec `ebpf:"pod_side_address"`
+	PodSideOther   *ebpf.VariableSpec `ebpf:"pod_side_other"`
+	TunnelIfindex  *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
+	VxlanPort      *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // chainedObjects contains all objects after they have been loaded into the kernel.
@@ -148,7 +184,15 @@ type chainedMaps struct {
 	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
 	Drops            *ebpf.Map `ebpf:"drops"`
+	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
+	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
+	FlowDnsWork      *ebpf.Map `ebpf:"flow_dns_work"`
+	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
+	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
+	FlowTable        *ebpf.Map `ebpf:"flow_table"`
+	FlowWork         *ebpf.Map `ebpf:"flow_work"`
 	Flows            *ebpf.Map `ebpf:"flows"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
 	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
@@ -158,11 +202,16 @@ type chainedMaps struct {
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
+	Nat              *ebpf.Map `ebpf:"nat"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
+	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
+	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
+	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
 	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	Services         *ebpf.Map `ebpf:"services"`
 	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
+	Translations     *ebpf.Map `ebpf:"translations"`
 }
 
 func (m *chainedMaps) Close() error {
@@ -171,7 +220,15 @@ func (m *chainedMaps) Close() error {
 		m.Aliases,
 		m.Backends,
 		m.Drops,
+		m.EchoAnswers,
 		m.Endpoints,
+		m.FlowCounters,
+		m.FlowDatagrams,
+		m.FlowDnsWork,
+		m.FlowEvents,
+		m.FlowLimits,
+		m.FlowTable,
+		m.FlowWork,
 		m.Flows,
 		m.Frontends,
 		m.GatewayIps,
@@ -181,11 +238,16 @@ func (m *chainedMaps) Close() error {
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
+		m.Nat,
 		m.Nodes,
+		m.OutsideFrontends,
+		m.OutsideUsed,
+		m.OwnAddresses,
 		m.PolicyPrograms,
 		m.Services,
 		m.Sightings,
 		m.Slots,
+		m.Translations,
 	)
 }
 
@@ -193,11 +255,16 @@ func (m *chainedMaps) Close() error {
 //
 // It can be passed to loadChainedObjects or ebpf.CollectionSpec.LoadAndAssign.
 type chainedVariables struct {
-	GatewayUid    *ebpf.Variable `ebpf:"gateway_uid"`
-	NodeAddress   *ebpf.Variable `ebpf:"node_address"`
-	NodeOther     *ebpf.Variable `ebpf:"node_other"`
-	OwnCluster    *ebpf.Variable `ebpf:"own_cluster"`
-	TunnelIfindex *ebpf.Variable `ebpf:"tunnel_ifindex"`
+	ChainedCluster *ebpf.Variable `ebpf:"chained_cluster"`
+	FlowsEnabled   *ebpf.Variable `ebpf:"flows_enabled"`
+	GatewayUid     *ebpf.Variable `ebpf:"gateway_uid"`
+	NodeAddress    *ebpf.Variable `ebpf:"node_address"`
+	NodeOther      *ebpf.Variable `ebpf:"node_other"`
+	OwnCluster     *ebpf.Variable `ebpf:"own_cluster"`
+	PodSideAddress *ebpf.Variable `ebpf:"pod_side_address"`
+	PodSideOther   *ebpf.Variable `ebpf:"pod_side_other"`
+	TunnelIfindex  *ebpf.Variable `ebpf:"tunnel_ifindex"`
+	VxlanPort      *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // chainedPrograms contains all programs after they have been loaded into the kernel.

@@ -37,6 +37,9 @@ func filterPlaces(name string) (first, second, late filterPlace) {
 	if strings.HasPrefix(name, outsidePrefix) {
 		return filterPlace{filterPriority, 0xcb05}, filterPlace{filterPriority, 0xcb06}, filterPlace{latePriorityOutside, 0xca05}
 	}
+	if strings.HasPrefix(name, flowLinkPrefix) { // beside the policy's program
+		return filterPlace{filterPriority, 0xcc05}, filterPlace{filterPriority, 0xcc06}, filterPlace{latePriorityOutside, 0xca05}
+	}
 	return filterPlace{filterPriority, 0xca05}, filterPlace{filterPriority, 0xca06}, filterPlace{latePriority, 0xca05}
 }
 

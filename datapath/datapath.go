@@ -81,6 +81,7 @@ type Datapath struct {
 	guard    underlayPrograms
 	proxy    proxyPrograms
 	outside  outsidePrograms
+	tracker  tracker
 
 	wireguardMu sync.Mutex
 	wireguard   [identity.TunnelSlots]wireguardPrograms
@@ -156,7 +157,7 @@ func (cfg *Config) validate() error {
 func isUnspecified(a netip.Addr) bool { return a.IsValid() && a.IsUnspecified() }
 
 func (d *Datapath) load(cfg Config) error {
-	maps, err := loadMaps(cfg.PinDir)
+	maps, err := loadMaps(cfg.PinDir, !cfg.DisableFlows)
 	if err != nil {
 		return err
 	}
@@ -169,7 +170,7 @@ func (d *Datapath) load(cfg Config) error {
 	}
 	d.tunnels = newTunnelMap(d.Maps, d.node, cfg.PodMTU)
 	d.addresses = &AddressMap{t: &d.Maps.addresses, node: d.node, owner: cfg.ClusterID}
-	d.endpoints = &EndpointMap{t: &d.Maps.endpoints, owner: cfg.ClusterID, attach: d.attachPod, detach: d.detachPod, judged: d.policies.judges}
+	d.endpoints = &EndpointMap{t: &d.Maps.endpoints, owner: cfg.ClusterID, attach: d.attachPod, detach: d.detachPod, judged: d.policies.judges, connected: d.tracker.rememberPod}
 	if err := d.loadPrograms(cfg, maps); err != nil {
 		return err
 	}
@@ -177,9 +178,12 @@ func (d *Datapath) load(cfg Config) error {
 }
 
 // loadMaps opens the pinned maps; those that aren't there are made.
-func loadMaps(pinDir string) (*bpfMaps, error) {
+func loadMaps(pinDir string, flows bool) (*bpfMaps, error) {
 	spec, err := loadBpf()
 	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(configureFlows(spec, flows), unpinOtherFlowMaps(spec, pinDir)); err != nil {
 		return nil, err
 	}
 	var maps bpfMaps
@@ -238,7 +242,7 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 	if cfg.PodSideOther.IsValid() {
 		variables["pod_side_other"] = cfg.PodSideOther.As16()
 	}
-	l, err := newLoader(cfg.PinDir, maps)
+	l, err := newLoader(cfg.PinDir, maps, !cfg.DisableFlows)
 	if err != nil {
 		return err
 	}
@@ -256,6 +260,7 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 		func() error { return l.load(&d.overlay, _OverlayBytes, variables) },
 		func() error { return l.load(&d.socket, _SocketBytes, variables) },
 		func() error { return l.load(&d.proxy, _ProxyBytes, variables) },
+		func() error { return d.loadTracker(cfg, maps, namespace, variables, l) },
 		d.policies.resume,
 	} {
 		if err := load(); err != nil {
@@ -310,7 +315,7 @@ func (d *Datapath) AttachTunnel() error {
 // Close releases all file descriptors. Pinned objects remain and keep forwarding.
 func (d *Datapath) Close() error {
 	errs := []error{d.policies.close()}
-	for _, c := range []interface{ Close() error }{&d.pod, &d.chained, &d.overlay, &d.socket, &d.guard, &d.proxy, &d.outside, &d.wireguard[0], &d.wireguard[1]} {
+	for _, c := range []interface{ Close() error }{&d.pod, &d.chained, &d.overlay, &d.socket, &d.guard, &d.proxy, &d.outside, &d.tracker.programs, &d.wireguard[0], &d.wireguard[1]} {
 		errs = append(errs, c.Close())
 	}
 	if d.Maps != nil {

@@ -7,6 +7,7 @@
 //	bpf/pod.c          tc ingress on the host side of every pod's veth
 //	bpf/overlay.c      tc ingress and egress on the VXLAN device; replies to probes
 //	bpf/socket.c       the cgroup's connect, sendmsg, recvmsg, getpeername hooks
+//	bpf/flows.c        tc egress on every pod's veth; sweeps the table of flows
 //	fault/bpf/fault.c  tc ingress in the test-bed's underlay; injects packet loss
 //
 // Maps, links and programs are pinned in bpffs, so forwarding continues while

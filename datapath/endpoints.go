@@ -21,6 +21,8 @@ type EndpointMap struct {
 	attach func(ifindex int) error
 	detach func(ifindex int) error
 	judged func(ifindex uint32) (bool, error)
+	// connected is called once an endpoint is in the map.
+	connected func(identity.Endpoint)
 }
 
 // Update connects the endpoint at each of its addresses. It attaches the BPF
@@ -48,6 +50,7 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 			replaced[old.Ifindex] = true
 		}
 	}
+	m.connected(ep)
 	return m.detachAll(replaced)
 }
 

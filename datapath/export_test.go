@@ -4,6 +4,7 @@ import (
 	"errors"
 	"maps"
 	"path/filepath"
+	"time"
 
 	"github.com/cilium/ebpf"
 )
@@ -56,4 +57,18 @@ func EditSessions(pinDir string, edit func(used *uint64, backend *uint32) (keep 
 		}
 	}
 	return n, err
+}
+
+// CollectFlows delivers the pending flow events, after a sweep as if so much time
+// had passed without packets. If that is 0, there is no sweep.
+func (d *Datapath) CollectFlows(later time.Duration, deliver func([]FlowEvent, uint64)) error {
+	r, err := d.tracker.newReader(deliver)
+	if err != nil {
+		return err
+	}
+	defer r.close()
+	if later == 0 {
+		return r.drain()
+	}
+	return errors.Join(r.sweep(uptime()), r.sweep(uptime()+later))
 }

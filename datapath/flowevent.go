@@ -28,6 +28,9 @@ const (
 	FlowDropped
 	// FlowVerdict is a policy's verdict on a connection attempt.
 	FlowVerdict
+	// FlowDNS is a UDP message to or from port 53, at the client pod's end. Messages
+	// that a policy redirects to the DNS proxy are left out. It has no counts.
+	FlowDNS
 )
 
 // PolicyVerdict is the verdict of a [FlowVerdict] event.
@@ -50,7 +53,10 @@ type FlowCounts struct {
 // FlowEvent is one observation at one end of a connection.
 type FlowEvent struct {
 	Time time.Time
-	Kind FlowKind
+	// Began is when this end first saw the connection, to a few milliseconds. For a
+	// drop it equals Time.
+	Began time.Time
+	Kind  FlowKind
 	// Ingress means that the event is from the destination's end, and not from the
 	// source's. A connection between two pods of one node has events for both.
 	Ingress bool
@@ -81,4 +87,8 @@ type FlowEvent struct {
 	// Reason is a Drop constant, for FlowDropped and for PolicyDenied.
 	Reason  string
 	Verdict PolicyVerdict
+	// DNS is the start of a FlowDNS event's message, at most 512 bytes. It is valid
+	// only as long as the batch. Response means that the pod has received it.
+	DNS      []byte
+	Response bool
 }

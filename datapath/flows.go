@@ -7,7 +7,8 @@ import (
 	"causeway/lb"
 )
 
-// Flow summarizes inbound traffic to a local pod.
+// Flow summarizes traffic to a local pod, or from this node to a destination
+// outside the cluster's pods.
 type Flow struct {
 	From, To identity.Number
 	Protocol lb.Protocol
@@ -17,7 +18,7 @@ type Flow struct {
 	Last  time.Time
 }
 
-// Flows returns the flows to local pods, unordered. When the map is full, the
+// Flows returns the flows, unordered. When the map is full, the
 // least recently used flows are evicted.
 func (m *Maps) Flows() (all []Flow, err error) {
 	start := time.Now().Add(-uptime())

@@ -39,7 +39,9 @@ func (d *Datapath) loadGuard(cfg Config, l *loader) error {
 		return fmt.Errorf("the underlay interface %s has type %s, on which unencrypted packets cannot be filtered: "+
 			"put the node's address on another interface, or turn encryption off", link.Attrs().Name, link.Attrs().EncapType)
 	}
-	return l.load(&d.guard, _UnderlayBytes, map[string]any{"link_header_len": header, "vxlan_port": cfg.vxlanPort()})
+	return l.load(&d.guard, _UnderlayBytes, map[string]any{
+		"link_header_len": header, "vxlan_port": cfg.vxlanPort(), "node_address": cfg.NodeAddress.As16(),
+	})
 }
 
 // attachGuard puts the guard on the underlay's link, and takes a former agent's off another one.

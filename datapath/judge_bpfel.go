@@ -123,6 +123,13 @@ const (
 	judgeMapDrops            = "drops"
 	judgeMapEchoAnswers      = "echo_answers"
 	judgeMapEndpoints        = "endpoints"
+	judgeMapFlowCounters     = "flow_counters"
+	judgeMapFlowDatagrams    = "flow_datagrams"
+	judgeMapFlowDnsWork      = "flow_dns_work"
+	judgeMapFlowEvents       = "flow_events"
+	judgeMapFlowLimits       = "flow_limits"
+	judgeMapFlowTable        = "flow_table"
+	judgeMapFlowWork         = "flow_work"
 	judgeMapFlows            = "flows"
 	judgeMapFragmented       = "fragmented"
 	judgeMapFrontends        = "frontends"
@@ -136,6 +143,8 @@ const (
 	judgeMapNat              = "nat"
 	judgeMapNatWork          = "nat_work"
 	judgeMapNodes            = "nodes"
+	judgeMapOutsideFrontends = "outside_frontends"
+	judgeMapOutsideUsed      = "outside_used"
 	judgeMapOwnAddresses     = "own_addresses"
 	judgeMapPolicyClasses    = "policy_classes"
 	judgeMapPolicyConns      = "policy_conns"
@@ -152,12 +161,14 @@ const (
 	judgeMapServices         = "services"
 	judgeMapSightings        = "sightings"
 	judgeMapSlots            = "slots"
+	judgeMapTranslations     = "translations"
 	judgeProgFromNode        = "from_node"
 	judgeProgJudgeEgress     = "judge_egress"
 	judgeProgJudgeIngress    = "judge_ingress"
 	judgeProgToNode          = "to_node"
 	judgeProgToPod           = "to_pod"
 	judgeVarChainedCluster   = "chained_cluster"
+	judgeVarFlowsEnabled     = "flows_enabled"
 	judgeVarGatewayUid       = "gateway_uid"
 	judgeVarNodeAddress      = "node_address"
 	judgeVarNodeOther        = "node_other"
@@ -227,6 +238,13 @@ type judgeMapSpecs struct {
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
+	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
+	FlowDnsWork      *ebpf.MapSpec `ebpf:"flow_dns_work"`
+	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
+	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
+	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
+	FlowWork         *ebpf.MapSpec `ebpf:"flow_work"`
 	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Fragmented       *ebpf.MapSpec `ebpf:"fragmented"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
@@ -240,6 +258,8 @@ type judgeMapSpecs struct {
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
+	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
+	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
 	PolicyClasses    *ebpf.MapSpec `ebpf:"policy_classes"`
 	PolicyConns      *ebpf.MapSpec `ebpf:"policy_conns"`
@@ -256,6 +276,7 @@ type judgeMapSpecs struct {
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
+	Translations     *ebpf.MapSpec `ebpf:"translations"`
 }
 
 // judgeVariableSpecs contains global variables before they are loaded into the kernel.
@@ -263,6 +284,7 @@ type judgeMapSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type judgeVariableSpecs struct {
 	ChainedCluster *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	FlowsEnabled   *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid     *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	NodeAddress    *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther      *ebpf.VariableSpec `ebpf:"node_other"`
@@ -299,6 +321,13 @@ type judgeMaps struct {
 	Drops            *ebpf.Map `ebpf:"drops"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
+	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
+	FlowDnsWork      *ebpf.Map `ebpf:"flow_dns_work"`
+	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
+	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
+	FlowTable        *ebpf.Map `ebpf:"flow_table"`
+	FlowWork         *ebpf.Map `ebpf:"flow_work"`
 	Flows            *ebpf.Map `ebpf:"flows"`
 	Fragmented       *ebpf.Map `ebpf:"fragmented"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
@@ -312,6 +341,8 @@ type judgeMaps struct {
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
+	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
+	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
 	PolicyClasses    *ebpf.Map `ebpf:"policy_classes"`
 	PolicyConns      *ebpf.Map `ebpf:"policy_conns"`
@@ -328,6 +359,7 @@ type judgeMaps struct {
 	Services         *ebpf.Map `ebpf:"services"`
 	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
+	Translations     *ebpf.Map `ebpf:"translations"`
 }
 
 func (m *judgeMaps) Close() error {
@@ -338,6 +370,13 @@ func (m *judgeMaps) Close() error {
 		m.Drops,
 		m.EchoAnswers,
 		m.Endpoints,
+		m.FlowCounters,
+		m.FlowDatagrams,
+		m.FlowDnsWork,
+		m.FlowEvents,
+		m.FlowLimits,
+		m.FlowTable,
+		m.FlowWork,
 		m.Flows,
 		m.Fragmented,
 		m.Frontends,
@@ -351,6 +390,8 @@ func (m *judgeMaps) Close() error {
 		m.Nat,
 		m.NatWork,
 		m.Nodes,
+		m.OutsideFrontends,
+		m.OutsideUsed,
 		m.OwnAddresses,
 		m.PolicyClasses,
 		m.PolicyConns,
@@ -367,6 +408,7 @@ func (m *judgeMaps) Close() error {
 		m.Services,
 		m.Sightings,
 		m.Slots,
+		m.Translations,
 	)
 }
 
@@ -375,6 +417,7 @@ func (m *judgeMaps) Close() error {
 // It can be passed to loadJudgeObjects or ebpf.CollectionSpec.LoadAndAssign.
 type judgeVariables struct {
 	ChainedCluster *ebpf.Variable `ebpf:"chained_cluster"`
+	FlowsEnabled   *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid     *ebpf.Variable `ebpf:"gateway_uid"`
 	NodeAddress    *ebpf.Variable `ebpf:"node_address"`
 	NodeOther      *ebpf.Variable `ebpf:"node_other"`

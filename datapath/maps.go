@@ -84,7 +84,8 @@ func newMaps(all *bpfMaps) *Maps {
 	m.close = []*ebpf.Map{all.Addresses, all.Endpoints, all.Nodes, all.Frontends, all.Services, all.Slots,
 		all.Backends, all.Drops, all.Flows, all.Layout, all.Translations, all.UdpPeers, all.Sessions, all.EchoAnswers,
 		all.L7Addresses, all.L7Listeners, all.L7Fallbacks, all.OutsideFrontends, all.OutsideUsed, all.Sources, all.Nat, all.OwnAddresses, all.Aliases,
-		all.Sightings, all.PolicyPrograms, all.GatewayListeners, all.GatewayUsed, all.GatewayIps, all.GatewayPorts, all.GatewayAnnounced}
+		all.Sightings, all.PolicyPrograms, all.GatewayListeners, all.GatewayUsed, all.GatewayIps, all.GatewayPorts, all.GatewayAnnounced,
+		all.FlowTable, all.FlowEvents, all.FlowCounters, all.FlowLimits, all.FlowDatagrams}
 	return m
 }
 

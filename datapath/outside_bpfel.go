@@ -23,7 +23,15 @@ const (
 	outsideMapDrops            = "drops"
 	outsideMapEarly            = "early"
 	outsideMapEarlyWork        = "early_work"
+	outsideMapEchoAnswers      = "echo_answers"
 	outsideMapEndpoints        = "endpoints"
+	outsideMapFlowCounters     = "flow_counters"
+	outsideMapFlowDatagrams    = "flow_datagrams"
+	outsideMapFlowDnsWork      = "flow_dns_work"
+	outsideMapFlowEvents       = "flow_events"
+	outsideMapFlowLimits       = "flow_limits"
+	outsideMapFlowTable        = "flow_table"
+	outsideMapFlowWork         = "flow_work"
 	outsideMapFlows            = "flows"
 	outsideMapFragmented       = "fragmented"
 	outsideMapFrontends        = "frontends"
@@ -47,8 +55,11 @@ const (
 	outsideMapSightings        = "sightings"
 	outsideMapSlots            = "slots"
 	outsideMapSources          = "sources"
+	outsideMapTranslations     = "translations"
 	outsideProgFromOutside     = "from_outside"
 	outsideProgToOutside       = "to_outside"
+	outsideVarChainedCluster   = "chained_cluster"
+	outsideVarFlowsEnabled     = "flows_enabled"
 	outsideVarGatewayUid       = "gateway_uid"
 	outsideVarNatFirstPort     = "nat_first_port"
 	outsideVarNatPorts         = "nat_ports"
@@ -59,6 +70,7 @@ const (
 	outsideVarPodSideOther     = "pod_side_other"
 	outsideVarTunnelIfindex    = "tunnel_ifindex"
 	outsideVarUnderlayIfindex  = "underlay_ifindex"
+	outsideVarVxlanPort        = "vxlan_port"
 )
 
 // loadOutside returns the embedded CollectionSpec for outside.
@@ -118,7 +130,15 @@ type outsideMapSpecs struct {
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	Early            *ebpf.MapSpec `ebpf:"early"`
 	EarlyWork        *ebpf.MapSpec `ebpf:"early_work"`
+	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
+	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
+	FlowDnsWork      *ebpf.MapSpec `ebpf:"flow_dns_work"`
+	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
+	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
+	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
+	FlowWork         *ebpf.MapSpec `ebpf:"flow_work"`
 	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Fragmented       *ebpf.MapSpec `ebpf:"fragmented"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
@@ -142,12 +162,15 @@ type outsideMapSpecs struct {
 	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Sources          *ebpf.MapSpec `ebpf:"sources"`
+	Translations     *ebpf.MapSpec `ebpf:"translations"`
 }
 
 // outsideVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type outsideVariableSpecs struct {
+	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	NatFirstPort    *ebpf.VariableSpec `ebpf:"nat_first_port"`
 	NatPorts        *ebpf.VariableSpec `ebpf:"nat_ports"`
@@ -158,6 +181,7 @@ type outsideVariableSpecs struct {
 	PodSideOther    *ebpf.VariableSpec `ebpf:"pod_side_other"`
 	TunnelIfindex   *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
 	UnderlayIfindex *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
+	VxlanPort       *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // outsideObjects contains all objects after they have been loaded into the kernel.
@@ -187,7 +211,15 @@ type outsideMaps struct {
 	Drops            *ebpf.Map `ebpf:"drops"`
 	Early            *ebpf.Map `ebpf:"early"`
 	EarlyWork        *ebpf.Map `ebpf:"early_work"`
+	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
+	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
+	FlowDnsWork      *ebpf.Map `ebpf:"flow_dns_work"`
+	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
+	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
+	FlowTable        *ebpf.Map `ebpf:"flow_table"`
+	FlowWork         *ebpf.Map `ebpf:"flow_work"`
 	Flows            *ebpf.Map `ebpf:"flows"`
 	Fragmented       *ebpf.Map `ebpf:"fragmented"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
@@ -211,6 +243,7 @@ type outsideMaps struct {
 	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Sources          *ebpf.Map `ebpf:"sources"`
+	Translations     *ebpf.Map `ebpf:"translations"`
 }
 
 func (m *outsideMaps) Close() error {
@@ -222,7 +255,15 @@ func (m *outsideMaps) Close() error {
 		m.Drops,
 		m.Early,
 		m.EarlyWork,
+		m.EchoAnswers,
 		m.Endpoints,
+		m.FlowCounters,
+		m.FlowDatagrams,
+		m.FlowDnsWork,
+		m.FlowEvents,
+		m.FlowLimits,
+		m.FlowTable,
+		m.FlowWork,
 		m.Flows,
 		m.Fragmented,
 		m.Frontends,
@@ -246,6 +287,7 @@ func (m *outsideMaps) Close() error {
 		m.Sightings,
 		m.Slots,
 		m.Sources,
+		m.Translations,
 	)
 }
 
@@ -253,6 +295,8 @@ func (m *outsideMaps) Close() error {
 //
 // It can be passed to loadOutsideObjects or ebpf.CollectionSpec.LoadAndAssign.
 type outsideVariables struct {
+	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
+	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
 	NatFirstPort    *ebpf.Variable `ebpf:"nat_first_port"`
 	NatPorts        *ebpf.Variable `ebpf:"nat_ports"`
@@ -263,6 +307,7 @@ type outsideVariables struct {
 	PodSideOther    *ebpf.Variable `ebpf:"pod_side_other"`
 	TunnelIfindex   *ebpf.Variable `ebpf:"tunnel_ifindex"`
 	UnderlayIfindex *ebpf.Variable `ebpf:"underlay_ifindex"`
+	VxlanPort       *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // outsidePrograms contains all programs after they have been loaded into the kernel.

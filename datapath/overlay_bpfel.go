@@ -25,6 +25,13 @@ const (
 	overlayMapEarlyWork        = "early_work"
 	overlayMapEchoAnswers      = "echo_answers"
 	overlayMapEndpoints        = "endpoints"
+	overlayMapFlowCounters     = "flow_counters"
+	overlayMapFlowDatagrams    = "flow_datagrams"
+	overlayMapFlowDnsWork      = "flow_dns_work"
+	overlayMapFlowEvents       = "flow_events"
+	overlayMapFlowLimits       = "flow_limits"
+	overlayMapFlowTable        = "flow_table"
+	overlayMapFlowWork         = "flow_work"
 	overlayMapFlows            = "flows"
 	overlayMapFragmented       = "fragmented"
 	overlayMapFrontends        = "frontends"
@@ -47,8 +54,11 @@ const (
 	overlayMapSightings        = "sightings"
 	overlayMapSlots            = "slots"
 	overlayMapSources          = "sources"
+	overlayMapTranslations     = "translations"
 	overlayProgFromOverlay     = "from_overlay"
 	overlayProgToOverlay       = "to_overlay"
+	overlayVarChainedCluster   = "chained_cluster"
+	overlayVarFlowsEnabled     = "flows_enabled"
 	overlayVarGatewayUid       = "gateway_uid"
 	overlayVarNatFirstPort     = "nat_first_port"
 	overlayVarNatPorts         = "nat_ports"
@@ -59,6 +69,7 @@ const (
 	overlayVarPodSideOther     = "pod_side_other"
 	overlayVarTunnelIfindex    = "tunnel_ifindex"
 	overlayVarUnderlayIfindex  = "underlay_ifindex"
+	overlayVarVxlanPort        = "vxlan_port"
 )
 
 // loadOverlay returns the embedded CollectionSpec for overlay.
@@ -120,6 +131,13 @@ type overlayMapSpecs struct {
 	EarlyWork        *ebpf.MapSpec `ebpf:"early_work"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
+	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
+	FlowDnsWork      *ebpf.MapSpec `ebpf:"flow_dns_work"`
+	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
+	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
+	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
+	FlowWork         *ebpf.MapSpec `ebpf:"flow_work"`
 	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Fragmented       *ebpf.MapSpec `ebpf:"fragmented"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
@@ -142,12 +160,15 @@ type overlayMapSpecs struct {
 	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Sources          *ebpf.MapSpec `ebpf:"sources"`
+	Translations     *ebpf.MapSpec `ebpf:"translations"`
 }
 
 // overlayVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type overlayVariableSpecs struct {
+	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	NatFirstPort    *ebpf.VariableSpec `ebpf:"nat_first_port"`
 	NatPorts        *ebpf.VariableSpec `ebpf:"nat_ports"`
@@ -158,6 +179,7 @@ type overlayVariableSpecs struct {
 	PodSideOther    *ebpf.VariableSpec `ebpf:"pod_side_other"`
 	TunnelIfindex   *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
 	UnderlayIfindex *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
+	VxlanPort       *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // overlayObjects contains all objects after they have been loaded into the kernel.
@@ -189,6 +211,13 @@ type overlayMaps struct {
 	EarlyWork        *ebpf.Map `ebpf:"early_work"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
+	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
+	FlowDnsWork      *ebpf.Map `ebpf:"flow_dns_work"`
+	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
+	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
+	FlowTable        *ebpf.Map `ebpf:"flow_table"`
+	FlowWork         *ebpf.Map `ebpf:"flow_work"`
 	Flows            *ebpf.Map `ebpf:"flows"`
 	Fragmented       *ebpf.Map `ebpf:"fragmented"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
@@ -211,6 +240,7 @@ type overlayMaps struct {
 	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Sources          *ebpf.Map `ebpf:"sources"`
+	Translations     *ebpf.Map `ebpf:"translations"`
 }
 
 func (m *overlayMaps) Close() error {
@@ -224,6 +254,13 @@ func (m *overlayMaps) Close() error {
 		m.EarlyWork,
 		m.EchoAnswers,
 		m.Endpoints,
+		m.FlowCounters,
+		m.FlowDatagrams,
+		m.FlowDnsWork,
+		m.FlowEvents,
+		m.FlowLimits,
+		m.FlowTable,
+		m.FlowWork,
 		m.Flows,
 		m.Fragmented,
 		m.Frontends,
@@ -246,6 +283,7 @@ func (m *overlayMaps) Close() error {
 		m.Sightings,
 		m.Slots,
 		m.Sources,
+		m.Translations,
 	)
 }
 
@@ -253,6 +291,8 @@ func (m *overlayMaps) Close() error {
 //
 // It can be passed to loadOverlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type overlayVariables struct {
+	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
+	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
 	NatFirstPort    *ebpf.Variable `ebpf:"nat_first_port"`
 	NatPorts        *ebpf.Variable `ebpf:"nat_ports"`
@@ -263,6 +303,7 @@ type overlayVariables struct {
 	PodSideOther    *ebpf.Variable `ebpf:"pod_side_other"`
 	TunnelIfindex   *ebpf.Variable `ebpf:"tunnel_ifindex"`
 	UnderlayIfindex *ebpf.Variable `ebpf:"underlay_ifindex"`
+	VxlanPort       *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // overlayPrograms contains all programs after they have been loaded into the kernel.

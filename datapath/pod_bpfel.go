@@ -20,7 +20,15 @@ const (
 	podMapAliases          = "aliases"
 	podMapBackends         = "backends"
 	podMapDrops            = "drops"
+	podMapEchoAnswers      = "echo_answers"
 	podMapEndpoints        = "endpoints"
+	podMapFlowCounters     = "flow_counters"
+	podMapFlowDatagrams    = "flow_datagrams"
+	podMapFlowDnsWork      = "flow_dns_work"
+	podMapFlowEvents       = "flow_events"
+	podMapFlowLimits       = "flow_limits"
+	podMapFlowTable        = "flow_table"
+	podMapFlowWork         = "flow_work"
 	podMapFlows            = "flows"
 	podMapFragmented       = "fragmented"
 	podMapFrontends        = "frontends"
@@ -41,7 +49,10 @@ const (
 	podMapServices         = "services"
 	podMapSightings        = "sightings"
 	podMapSlots            = "slots"
+	podMapTranslations     = "translations"
 	podProgFromPod         = "from_pod"
+	podVarChainedCluster   = "chained_cluster"
+	podVarFlowsEnabled     = "flows_enabled"
 	podVarGatewayUid       = "gateway_uid"
 	podVarNodeAddress      = "node_address"
 	podVarNodeOther        = "node_other"
@@ -50,6 +61,7 @@ const (
 	podVarPodSideOther     = "pod_side_other"
 	podVarTunnelIfindex    = "tunnel_ifindex"
 	podVarUnderlayIfindex  = "underlay_ifindex"
+	podVarVxlanPort        = "vxlan_port"
 )
 
 // loadPod returns the embedded CollectionSpec for pod.
@@ -105,7 +117,15 @@ type podMapSpecs struct {
 	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
+	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
+	FlowDnsWork      *ebpf.MapSpec `ebpf:"flow_dns_work"`
+	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
+	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
+	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
+	FlowWork         *ebpf.MapSpec `ebpf:"flow_work"`
 	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Fragmented       *ebpf.MapSpec `ebpf:"fragmented"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
@@ -126,12 +146,15 @@ type podMapSpecs struct {
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
+	Translations     *ebpf.MapSpec `ebpf:"translations"`
 }
 
 // podVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type podVariableSpecs struct {
+	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther       *ebpf.VariableSpec `ebpf:"node_other"`
@@ -140,6 +163,7 @@ type podVariableSpecs struct {
 	PodSideOther    *ebpf.VariableSpec `ebpf:"pod_side_other"`
 	TunnelIfindex   *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
 	UnderlayIfindex *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
+	VxlanPort       *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // podObjects contains all objects after they have been loaded into the kernel.
@@ -166,7 +190,15 @@ type podMaps struct {
 	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
 	Drops            *ebpf.Map `ebpf:"drops"`
+	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
+	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
+	FlowDnsWork      *ebpf.Map `ebpf:"flow_dns_work"`
+	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
+	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
+	FlowTable        *ebpf.Map `ebpf:"flow_table"`
+	FlowWork         *ebpf.Map `ebpf:"flow_work"`
 	Flows            *ebpf.Map `ebpf:"flows"`
 	Fragmented       *ebpf.Map `ebpf:"fragmented"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
@@ -187,6 +219,7 @@ type podMaps struct {
 	Services         *ebpf.Map `ebpf:"services"`
 	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
+	Translations     *ebpf.Map `ebpf:"translations"`
 }
 
 func (m *podMaps) Close() error {
@@ -195,7 +228,15 @@ func (m *podMaps) Close() error {
 		m.Aliases,
 		m.Backends,
 		m.Drops,
+		m.EchoAnswers,
 		m.Endpoints,
+		m.FlowCounters,
+		m.FlowDatagrams,
+		m.FlowDnsWork,
+		m.FlowEvents,
+		m.FlowLimits,
+		m.FlowTable,
+		m.FlowWork,
 		m.Flows,
 		m.Fragmented,
 		m.Frontends,
@@ -216,6 +257,7 @@ func (m *podMaps) Close() error {
 		m.Services,
 		m.Sightings,
 		m.Slots,
+		m.Translations,
 	)
 }
 
@@ -223,6 +265,8 @@ func (m *podMaps) Close() error {
 //
 // It can be passed to loadPodObjects or ebpf.CollectionSpec.LoadAndAssign.
 type podVariables struct {
+	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
+	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
 	NodeAddress     *ebpf.Variable `ebpf:"node_address"`
 	NodeOther       *ebpf.Variable `ebpf:"node_other"`
@@ -231,6 +275,7 @@ type podVariables struct {
 	PodSideOther    *ebpf.Variable `ebpf:"pod_side_other"`
 	TunnelIfindex   *ebpf.Variable `ebpf:"tunnel_ifindex"`
 	UnderlayIfindex *ebpf.Variable `ebpf:"underlay_ifindex"`
+	VxlanPort       *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // podPrograms contains all programs after they have been loaded into the kernel.

@@ -20,7 +20,11 @@ func podLinkName(ifindex int) string { return podLinkPrefix + strconv.Itoa(ifind
 func (d *Datapath) podProgram() *ebpf.Program { return cmp.Or(d.chained.FromChainedPod, d.pod.FromPod) }
 
 func (d *Datapath) attachPod(ifindex int) error {
-	return d.attacher.device(podLinkName(ifindex), ifindex, ingress, d.podProgram())
+	if err := d.attacher.device(podLinkName(ifindex), ifindex, ingress, d.podProgram()); err != nil {
+		return err
+	}
+	d.attachFlows(ifindex)
+	return nil
 }
 
 // detachPod takes the pod program off a device, after setting the device down: what the pod
@@ -34,6 +38,7 @@ func (d *Datapath) detachPod(ifindex int) error {
 	return errors.Join(
 		d.attacher.remove(podLinkName(ifindex)), d.attacher.removeFilter(podLinkName(ifindex), ifindex, ingress),
 		d.attacher.remove(toPodName(ifindex)), d.attacher.removeFilter(toPodName(ifindex), ifindex, egress),
+		d.detachFlows(ifindex),
 	)
 }
 

@@ -56,7 +56,7 @@ func (p *Policies) Open() error {
 	if p.View() != nil {
 		return nil
 	}
-	if err := pinPolicyMaps(p.pinDir); err != nil {
+	if err := pinPolicyMaps(p.pinDir, p.loader.flows); err != nil {
 		return err
 	}
 	v, err := OpenPolicyView(p.pinDir)
@@ -70,9 +70,12 @@ func (p *Policies) Open() error {
 	return nil
 }
 
-func pinPolicyMaps(pinDir string) error {
+func pinPolicyMaps(pinDir string, flows bool) error {
 	spec, err := loadJudge()
 	if err != nil {
+		return err
+	}
+	if err := configureFlows(spec, flows); err != nil {
 		return err
 	}
 	var all judgeMaps
@@ -151,7 +154,7 @@ func (p *Policies) Move(s Subject) error {
 	link := uint32(s.IfIndex)
 	now, had := p.subjects[link]
 	now.Set, now.Audited, now.Identity = uint64(s.Set), uint64(s.Audited), uint32(s.Identity)
-	now.Scope = s.Scope.bits()
+	now.Scope = s.Scope.bits() | p.ruleBits(s.Set) | p.ruleBits(s.Audited)
 	if s.Proxied {
 		now.Detours = 1 // for good: connections that go through the proxy outlive the rule
 	}

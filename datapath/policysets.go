@@ -11,6 +11,8 @@ type ruleSet struct {
 	keys []judgeRuleKey
 	// whole: this process has written all of it. Another may have ended in the midst.
 	whole bool
+	// ruled has the bit SCOPE_HAS_RULES of bpf/lib/scope.h for each direction with rules.
+	ruled uint32
 }
 
 // rulePrefixBits precede the protocol in a rule's key; see bpf/lib/rules.h.
@@ -23,11 +25,22 @@ func (p *Policies) set(id policy.ID) *ruleSet {
 	return p.sets[id]
 }
 
+// ruleBits returns a set's part of subject.scope.
+func (p *Policies) ruleBits(id policy.ID) uint32 {
+	if set := p.sets[id]; set != nil {
+		return set.ruled
+	}
+	return 0
+}
+
 // PutSet writes a rule set. If it does not fit, none of its rules remain.
 func (p *Policies) PutSet(s *policy.Set) error {
 	has := p.set(s.ID)
 	if has.whole {
 		return nil
+	}
+	for _, m := range s.Matches {
+		has.ruled |= 16 << m.Direction
 	}
 	entries, err := s.Entries()
 	if err != nil {

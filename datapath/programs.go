@@ -22,10 +22,11 @@ type loader struct {
 	// identity of the maps, since programs keep those that they were loaded with.
 	identity string
 	used     map[string]bool
+	flows    bool
 }
 
-func newLoader(pinDir string, maps *bpfMaps) (*loader, error) {
-	l := &loader{dir: filepath.Join(pinDir, "programs"), used: map[string]bool{}, maps: map[string]*ebpf.Map{
+func newLoader(pinDir string, maps *bpfMaps, flows bool) (*loader, error) {
+	l := &loader{dir: filepath.Join(pinDir, "programs"), used: map[string]bool{}, flows: flows, maps: map[string]*ebpf.Map{
 		bpfMapAddresses: maps.Addresses, bpfMapEndpoints: maps.Endpoints, bpfMapNodes: maps.Nodes,
 		bpfMapFrontends: maps.Frontends, bpfMapServices: maps.Services, bpfMapSlots: maps.Slots,
 		bpfMapBackends: maps.Backends, bpfMapDrops: maps.Drops, bpfMapFlows: maps.Flows, bpfMapTranslations: maps.Translations, bpfMapUdpPeers: maps.UdpPeers,
@@ -35,6 +36,8 @@ func newLoader(pinDir string, maps *bpfMaps) (*loader, error) {
 		bpfMapL7Listeners: maps.L7Listeners, bpfMapL7Addresses: maps.L7Addresses, bpfMapL7Fallbacks: maps.L7Fallbacks, bpfMapPolicySockets: maps.PolicySockets,
 		bpfMapGatewayListeners: maps.GatewayListeners, bpfMapGatewayUsed: maps.GatewayUsed, bpfMapGatewayIps: maps.GatewayIps,
 		bpfMapGatewayPorts: maps.GatewayPorts, bpfMapGatewayAnnounced: maps.GatewayAnnounced,
+		bpfMapFlowTable: maps.FlowTable, bpfMapFlowEvents: maps.FlowEvents, bpfMapFlowCounters: maps.FlowCounters,
+		bpfMapFlowLimits: maps.FlowLimits, bpfMapFlowDatagrams: maps.FlowDatagrams,
 	}}
 	return l.with(nil)
 }
@@ -66,7 +69,7 @@ func (l loader) with(more map[string]*ebpf.Map) (*loader, error) {
 func (l *loader) load(programs any, object []byte, variables map[string]any) error {
 	sum := sha256.New()
 	sum.Write(object)
-	fmt.Fprintf(sum, "%v %s", variables, l.identity) // Printed maps are sorted by their keys.
+	fmt.Fprintf(sum, "%v %s %t", variables, l.identity, l.flows) // Printed maps are sorted by their keys.
 	name := hex.EncodeToString(sum.Sum(nil)[:16])
 	l.used[name] = true
 	if l.takeOver(programs, name) {
@@ -106,6 +109,9 @@ func (l *loader) anew(name string, object []byte, variables map[string]any) (*eb
 	spec, err := ebpf.LoadCollectionSpecFromReader(bytes.NewReader(object))
 	if err != nil {
 		return nil, fmt.Errorf("reading the programs: %w", err)
+	}
+	if err := configureFlows(spec, l.flows); err != nil {
+		return nil, err
 	}
 	for name, value := range variables {
 		if v := spec.Variables[name]; v != nil {

@@ -18,6 +18,11 @@ import (
 const (
 	socketMapBackends         = "backends"
 	socketMapDrops            = "drops"
+	socketMapFlowCounters     = "flow_counters"
+	socketMapFlowDatagrams    = "flow_datagrams"
+	socketMapFlowEvents       = "flow_events"
+	socketMapFlowLimits       = "flow_limits"
+	socketMapFlowTable        = "flow_table"
 	socketMapFrontends        = "frontends"
 	socketMapGatewayIps       = "gateway_ips"
 	socketMapGatewayListeners = "gateway_listeners"
@@ -26,6 +31,7 @@ const (
 	socketMapL7Addresses      = "l7_addresses"
 	socketMapL7Fallbacks      = "l7_fallbacks"
 	socketMapL7Listeners      = "l7_listeners"
+	socketMapNat              = "nat"
 	socketMapPolicySockets    = "policy_sockets"
 	socketMapServices         = "services"
 	socketMapSessions         = "sessions"
@@ -41,6 +47,7 @@ const (
 	socketProgSendmsg4        = "sendmsg4"
 	socketProgSendmsg6        = "sendmsg6"
 	socketProgSockRelease     = "sock_release"
+	socketVarFlowsEnabled     = "flows_enabled"
 	socketVarGatewayUid       = "gateway_uid"
 	socketVarNodeNamespace    = "node_namespace"
 )
@@ -104,6 +111,11 @@ type socketProgramSpecs struct {
 type socketMapSpecs struct {
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
+	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
+	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
+	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
 	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
@@ -112,6 +124,7 @@ type socketMapSpecs struct {
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
+	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	PolicySockets    *ebpf.MapSpec `ebpf:"policy_sockets"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
@@ -124,6 +137,7 @@ type socketMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type socketVariableSpecs struct {
+	FlowsEnabled  *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid    *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	NodeNamespace *ebpf.VariableSpec `ebpf:"node_namespace"`
 }
@@ -150,6 +164,11 @@ func (o *socketObjects) Close() error {
 type socketMaps struct {
 	Backends         *ebpf.Map `ebpf:"backends"`
 	Drops            *ebpf.Map `ebpf:"drops"`
+	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
+	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
+	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
+	FlowTable        *ebpf.Map `ebpf:"flow_table"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
 	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
@@ -158,6 +177,7 @@ type socketMaps struct {
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
+	Nat              *ebpf.Map `ebpf:"nat"`
 	PolicySockets    *ebpf.Map `ebpf:"policy_sockets"`
 	Services         *ebpf.Map `ebpf:"services"`
 	Sessions         *ebpf.Map `ebpf:"sessions"`
@@ -170,6 +190,11 @@ func (m *socketMaps) Close() error {
 	return _SocketClose(
 		m.Backends,
 		m.Drops,
+		m.FlowCounters,
+		m.FlowDatagrams,
+		m.FlowEvents,
+		m.FlowLimits,
+		m.FlowTable,
 		m.Frontends,
 		m.GatewayIps,
 		m.GatewayListeners,
@@ -178,6 +203,7 @@ func (m *socketMaps) Close() error {
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
+		m.Nat,
 		m.PolicySockets,
 		m.Services,
 		m.Sessions,
@@ -191,6 +217,7 @@ func (m *socketMaps) Close() error {
 //
 // It can be passed to loadSocketObjects or ebpf.CollectionSpec.LoadAndAssign.
 type socketVariables struct {
+	FlowsEnabled  *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid    *ebpf.Variable `ebpf:"gateway_uid"`
 	NodeNamespace *ebpf.Variable `ebpf:"node_namespace"`
 }

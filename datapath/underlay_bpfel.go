@@ -16,14 +16,50 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	underlayMapDrops         = "drops"
-	underlayMapNodes         = "nodes"
-	underlayMapRefused       = "refused"
-	underlayProgFromUnderlay = "from_underlay"
-	underlayProgToUnderlay   = "to_underlay"
-	underlayVarLinkHeaderLen = "link_header_len"
-	underlayVarOwnCluster    = "own_cluster"
-	underlayVarVxlanPort     = "vxlan_port"
+	underlayMapAddresses        = "addresses"
+	underlayMapAliases          = "aliases"
+	underlayMapBackends         = "backends"
+	underlayMapDrops            = "drops"
+	underlayMapEndpoints        = "endpoints"
+	underlayMapFlowCounters     = "flow_counters"
+	underlayMapFlowDatagrams    = "flow_datagrams"
+	underlayMapFlowEvents       = "flow_events"
+	underlayMapFlowLimits       = "flow_limits"
+	underlayMapFlowTable        = "flow_table"
+	underlayMapFlowWork         = "flow_work"
+	underlayMapFlows            = "flows"
+	underlayMapFrontends        = "frontends"
+	underlayMapGatewayIps       = "gateway_ips"
+	underlayMapGatewayListeners = "gateway_listeners"
+	underlayMapGatewayPorts     = "gateway_ports"
+	underlayMapGatewayUsed      = "gateway_used"
+	underlayMapL7Addresses      = "l7_addresses"
+	underlayMapL7Fallbacks      = "l7_fallbacks"
+	underlayMapL7Listeners      = "l7_listeners"
+	underlayMapNat              = "nat"
+	underlayMapNodes            = "nodes"
+	underlayMapOutsideFrontends = "outside_frontends"
+	underlayMapOutsideUsed      = "outside_used"
+	underlayMapOwnAddresses     = "own_addresses"
+	underlayMapPolicyPrograms   = "policy_programs"
+	underlayMapRefused          = "refused"
+	underlayMapServices         = "services"
+	underlayMapSightings        = "sightings"
+	underlayMapSlots            = "slots"
+	underlayMapTranslations     = "translations"
+	underlayProgFromUnderlay    = "from_underlay"
+	underlayProgToUnderlay      = "to_underlay"
+	underlayVarChainedCluster   = "chained_cluster"
+	underlayVarFlowsEnabled     = "flows_enabled"
+	underlayVarGatewayUid       = "gateway_uid"
+	underlayVarLinkHeaderLen    = "link_header_len"
+	underlayVarNodeAddress      = "node_address"
+	underlayVarNodeOther        = "node_other"
+	underlayVarOwnCluster       = "own_cluster"
+	underlayVarPodSideAddress   = "pod_side_address"
+	underlayVarPodSideOther     = "pod_side_other"
+	underlayVarTunnelIfindex    = "tunnel_ifindex"
+	underlayVarVxlanPort        = "vxlan_port"
 )
 
 // loadUnderlay returns the embedded CollectionSpec for underlay.
@@ -76,18 +112,54 @@ type underlayProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type underlayMapSpecs struct {
-	Drops   *ebpf.MapSpec `ebpf:"drops"`
-	Nodes   *ebpf.MapSpec `ebpf:"nodes"`
-	Refused *ebpf.MapSpec `ebpf:"refused"`
+	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
+	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
+	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
+	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
+	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
+	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
+	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
+	FlowWork         *ebpf.MapSpec `ebpf:"flow_work"`
+	Flows            *ebpf.MapSpec `ebpf:"flows"`
+	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
+	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.MapSpec `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
+	Nat              *ebpf.MapSpec `ebpf:"nat"`
+	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
+	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
+	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
+	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
+	Refused          *ebpf.MapSpec `ebpf:"refused"`
+	Services         *ebpf.MapSpec `ebpf:"services"`
+	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
+	Slots            *ebpf.MapSpec `ebpf:"slots"`
+	Translations     *ebpf.MapSpec `ebpf:"translations"`
 }
 
 // underlayVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type underlayVariableSpecs struct {
-	LinkHeaderLen *ebpf.VariableSpec `ebpf:"link_header_len"`
-	OwnCluster    *ebpf.VariableSpec `ebpf:"own_cluster"`
-	VxlanPort     *ebpf.VariableSpec `ebpf:"vxlan_port"`
+	ChainedCluster *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	FlowsEnabled   *ebpf.VariableSpec `ebpf:"flows_enabled"`
+	GatewayUid     *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	LinkHeaderLen  *ebpf.VariableSpec `ebpf:"link_header_len"`
+	NodeAddress    *ebpf.VariableSpec `ebpf:"node_address"`
+	NodeOther      *ebpf.VariableSpec `ebpf:"node_other"`
+	OwnCluster     *ebpf.VariableSpec `ebpf:"own_cluster"`
+	PodSideAddress *ebpf.VariableSpec `ebpf:"pod_side_address"`
+	PodSideOther   *ebpf.VariableSpec `ebpf:"pod_side_other"`
+	TunnelIfindex  *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
+	VxlanPort      *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // underlayObjects contains all objects after they have been loaded into the kernel.
@@ -110,16 +182,72 @@ func (o *underlayObjects) Close() error {
 //
 // It can be passed to loadUnderlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type underlayMaps struct {
-	Drops   *ebpf.Map `ebpf:"drops"`
-	Nodes   *ebpf.Map `ebpf:"nodes"`
-	Refused *ebpf.Map `ebpf:"refused"`
+	Addresses        *ebpf.Map `ebpf:"addresses"`
+	Aliases          *ebpf.Map `ebpf:"aliases"`
+	Backends         *ebpf.Map `ebpf:"backends"`
+	Drops            *ebpf.Map `ebpf:"drops"`
+	Endpoints        *ebpf.Map `ebpf:"endpoints"`
+	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
+	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
+	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
+	FlowTable        *ebpf.Map `ebpf:"flow_table"`
+	FlowWork         *ebpf.Map `ebpf:"flow_work"`
+	Flows            *ebpf.Map `ebpf:"flows"`
+	Frontends        *ebpf.Map `ebpf:"frontends"`
+	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.Map `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
+	Nat              *ebpf.Map `ebpf:"nat"`
+	Nodes            *ebpf.Map `ebpf:"nodes"`
+	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
+	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
+	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
+	Refused          *ebpf.Map `ebpf:"refused"`
+	Services         *ebpf.Map `ebpf:"services"`
+	Sightings        *ebpf.Map `ebpf:"sightings"`
+	Slots            *ebpf.Map `ebpf:"slots"`
+	Translations     *ebpf.Map `ebpf:"translations"`
 }
 
 func (m *underlayMaps) Close() error {
 	return _UnderlayClose(
+		m.Addresses,
+		m.Aliases,
+		m.Backends,
 		m.Drops,
+		m.Endpoints,
+		m.FlowCounters,
+		m.FlowDatagrams,
+		m.FlowEvents,
+		m.FlowLimits,
+		m.FlowTable,
+		m.FlowWork,
+		m.Flows,
+		m.Frontends,
+		m.GatewayIps,
+		m.GatewayListeners,
+		m.GatewayPorts,
+		m.GatewayUsed,
+		m.L7Addresses,
+		m.L7Fallbacks,
+		m.L7Listeners,
+		m.Nat,
 		m.Nodes,
+		m.OutsideFrontends,
+		m.OutsideUsed,
+		m.OwnAddresses,
+		m.PolicyPrograms,
 		m.Refused,
+		m.Services,
+		m.Sightings,
+		m.Slots,
+		m.Translations,
 	)
 }
 
@@ -127,9 +255,17 @@ func (m *underlayMaps) Close() error {
 //
 // It can be passed to loadUnderlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type underlayVariables struct {
-	LinkHeaderLen *ebpf.Variable `ebpf:"link_header_len"`
-	OwnCluster    *ebpf.Variable `ebpf:"own_cluster"`
-	VxlanPort     *ebpf.Variable `ebpf:"vxlan_port"`
+	ChainedCluster *ebpf.Variable `ebpf:"chained_cluster"`
+	FlowsEnabled   *ebpf.Variable `ebpf:"flows_enabled"`
+	GatewayUid     *ebpf.Variable `ebpf:"gateway_uid"`
+	LinkHeaderLen  *ebpf.Variable `ebpf:"link_header_len"`
+	NodeAddress    *ebpf.Variable `ebpf:"node_address"`
+	NodeOther      *ebpf.Variable `ebpf:"node_other"`
+	OwnCluster     *ebpf.Variable `ebpf:"own_cluster"`
+	PodSideAddress *ebpf.Variable `ebpf:"pod_side_address"`
+	PodSideOther   *ebpf.Variable `ebpf:"pod_side_other"`
+	TunnelIfindex  *ebpf.Variable `ebpf:"tunnel_ifindex"`
+	VxlanPort      *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // underlayPrograms contains all programs after they have been loaded into the kernel.

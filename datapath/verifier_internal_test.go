@@ -18,7 +18,7 @@ func TestProgramsLoad(t *testing.T) {
 	const most = 250_000
 	for name, load := range map[string]func() (*ebpf.CollectionSpec, error){
 		"chained": loadChained, "policy": loadJudge, "outside": loadOutside, "overlay": loadOverlay, "pod": loadPod,
-		"proxy": loadProxy, "socket": loadSocket, "underlay": loadUnderlay, "wireguard": loadWireguard,
+		"proxy": loadProxy, "socket": loadSocket, "underlay": loadUnderlay, "wireguard": loadWireguard, "flows": loadTracker,
 		// The verifier skips the branches that a constant rules out.
 		"policy in chained mode": func() (*ebpf.CollectionSpec, error) {
 			spec, err := loadJudge()

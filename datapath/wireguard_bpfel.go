@@ -16,12 +16,49 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
+	wireguardMapAddresses         = "addresses"
+	wireguardMapAliases           = "aliases"
+	wireguardMapBackends          = "backends"
 	wireguardMapDrops             = "drops"
+	wireguardMapEndpoints         = "endpoints"
+	wireguardMapFlowCounters      = "flow_counters"
+	wireguardMapFlowDatagrams     = "flow_datagrams"
+	wireguardMapFlowEvents        = "flow_events"
+	wireguardMapFlowLimits        = "flow_limits"
+	wireguardMapFlowTable         = "flow_table"
+	wireguardMapFlowWork          = "flow_work"
+	wireguardMapFlows             = "flows"
+	wireguardMapFrontends         = "frontends"
+	wireguardMapGatewayIps        = "gateway_ips"
+	wireguardMapGatewayListeners  = "gateway_listeners"
+	wireguardMapGatewayPorts      = "gateway_ports"
+	wireguardMapGatewayUsed       = "gateway_used"
+	wireguardMapL7Addresses       = "l7_addresses"
+	wireguardMapL7Fallbacks       = "l7_fallbacks"
+	wireguardMapL7Listeners       = "l7_listeners"
+	wireguardMapNat               = "nat"
 	wireguardMapNodes             = "nodes"
+	wireguardMapOutsideFrontends  = "outside_frontends"
+	wireguardMapOutsideUsed       = "outside_used"
+	wireguardMapOwnAddresses      = "own_addresses"
+	wireguardMapPolicyPrograms    = "policy_programs"
+	wireguardMapServices          = "services"
+	wireguardMapSightings         = "sightings"
+	wireguardMapSlots             = "slots"
+	wireguardMapTranslations      = "translations"
 	wireguardProgFromWireguard    = "from_wireguard"
 	wireguardProgToWireguard      = "to_wireguard"
+	wireguardVarChainedCluster    = "chained_cluster"
+	wireguardVarFlowsEnabled      = "flows_enabled"
+	wireguardVarGatewayUid        = "gateway_uid"
 	wireguardVarMeshTunnelAddress = "mesh_tunnel_address"
+	wireguardVarNodeAddress       = "node_address"
+	wireguardVarNodeOther         = "node_other"
+	wireguardVarOwnCluster        = "own_cluster"
+	wireguardVarPodSideAddress    = "pod_side_address"
+	wireguardVarPodSideOther      = "pod_side_other"
 	wireguardVarTunnelAddress     = "tunnel_address"
+	wireguardVarTunnelIfindex     = "tunnel_ifindex"
 	wireguardVarVxlanPort         = "vxlan_port"
 	wireguardVarWireguardTag      = "wireguard_tag"
 )
@@ -76,16 +113,53 @@ type wireguardProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type wireguardMapSpecs struct {
-	Drops *ebpf.MapSpec `ebpf:"drops"`
-	Nodes *ebpf.MapSpec `ebpf:"nodes"`
+	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
+	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
+	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
+	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
+	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
+	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
+	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
+	FlowWork         *ebpf.MapSpec `ebpf:"flow_work"`
+	Flows            *ebpf.MapSpec `ebpf:"flows"`
+	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
+	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.MapSpec `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
+	Nat              *ebpf.MapSpec `ebpf:"nat"`
+	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
+	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
+	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
+	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
+	Services         *ebpf.MapSpec `ebpf:"services"`
+	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
+	Slots            *ebpf.MapSpec `ebpf:"slots"`
+	Translations     *ebpf.MapSpec `ebpf:"translations"`
 }
 
 // wireguardVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type wireguardVariableSpecs struct {
+	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
+	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	MeshTunnelAddress *ebpf.VariableSpec `ebpf:"mesh_tunnel_address"`
+	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
+	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
+	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
+	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
+	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
 	TunnelAddress     *ebpf.VariableSpec `ebpf:"tunnel_address"`
+	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
 	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 	WireguardTag      *ebpf.VariableSpec `ebpf:"wireguard_tag"`
 }
@@ -110,14 +184,70 @@ func (o *wireguardObjects) Close() error {
 //
 // It can be passed to loadWireguardObjects or ebpf.CollectionSpec.LoadAndAssign.
 type wireguardMaps struct {
-	Drops *ebpf.Map `ebpf:"drops"`
-	Nodes *ebpf.Map `ebpf:"nodes"`
+	Addresses        *ebpf.Map `ebpf:"addresses"`
+	Aliases          *ebpf.Map `ebpf:"aliases"`
+	Backends         *ebpf.Map `ebpf:"backends"`
+	Drops            *ebpf.Map `ebpf:"drops"`
+	Endpoints        *ebpf.Map `ebpf:"endpoints"`
+	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
+	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
+	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
+	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
+	FlowTable        *ebpf.Map `ebpf:"flow_table"`
+	FlowWork         *ebpf.Map `ebpf:"flow_work"`
+	Flows            *ebpf.Map `ebpf:"flows"`
+	Frontends        *ebpf.Map `ebpf:"frontends"`
+	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
+	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
+	GatewayPorts     *ebpf.Map `ebpf:"gateway_ports"`
+	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
+	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
+	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
+	Nat              *ebpf.Map `ebpf:"nat"`
+	Nodes            *ebpf.Map `ebpf:"nodes"`
+	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
+	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
+	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
+	Services         *ebpf.Map `ebpf:"services"`
+	Sightings        *ebpf.Map `ebpf:"sightings"`
+	Slots            *ebpf.Map `ebpf:"slots"`
+	Translations     *ebpf.Map `ebpf:"translations"`
 }
 
 func (m *wireguardMaps) Close() error {
 	return _WireguardClose(
+		m.Addresses,
+		m.Aliases,
+		m.Backends,
 		m.Drops,
+		m.Endpoints,
+		m.FlowCounters,
+		m.FlowDatagrams,
+		m.FlowEvents,
+		m.FlowLimits,
+		m.FlowTable,
+		m.FlowWork,
+		m.Flows,
+		m.Frontends,
+		m.GatewayIps,
+		m.GatewayListeners,
+		m.GatewayPorts,
+		m.GatewayUsed,
+		m.L7Addresses,
+		m.L7Fallbacks,
+		m.L7Listeners,
+		m.Nat,
 		m.Nodes,
+		m.OutsideFrontends,
+		m.OutsideUsed,
+		m.OwnAddresses,
+		m.PolicyPrograms,
+		m.Services,
+		m.Sightings,
+		m.Slots,
+		m.Translations,
 	)
 }
 
@@ -125,8 +255,17 @@ func (m *wireguardMaps) Close() error {
 //
 // It can be passed to loadWireguardObjects or ebpf.CollectionSpec.LoadAndAssign.
 type wireguardVariables struct {
+	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
+	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
+	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
 	MeshTunnelAddress *ebpf.Variable `ebpf:"mesh_tunnel_address"`
+	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
+	NodeOther         *ebpf.Variable `ebpf:"node_other"`
+	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
+	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
+	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
 	TunnelAddress     *ebpf.Variable `ebpf:"tunnel_address"`
+	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
 	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 	WireguardTag      *ebpf.Variable `ebpf:"wireguard_tag"`
 }

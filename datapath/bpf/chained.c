@@ -3,6 +3,7 @@
 #include "lib/addresses.h"
 #include "lib/drops.h"
 #include "lib/endpoints.h"
+#include "lib/flowtrack.h"
 #include "lib/gateway.h"
 #include "lib/net.h"
 #include "lib/send.h"
@@ -27,6 +28,7 @@ static __always_inline int to_plugin(struct __sk_buff *skb, const struct packet 
 	if ((src->flags & ENDPOINT_POLICY) && mark != MARK_JUDGED)
 		return subject_judge(skb, EGRESS, src->identity);
 	flow_note(skb, p, EGRESS, src->identity, peer);
+	flow_sent(skb, src->identity, peer);
 	return node_judge(skb, INGRESS, src->identity);
 }
 

@@ -7,6 +7,7 @@
 #include "lib/echo.h"
 #include "lib/endpoints.h"
 #include "lib/flows.h"
+#include "lib/flowtable.h"
 #include "lib/gateway.h"
 #include "lib/l7.h"
 #include "lib/nat.h"
@@ -45,6 +46,9 @@ const enum node_mode unused_node_mode __attribute__((unused));
 const enum node_flag unused_node_flag __attribute__((unused));
 const enum echo_port unused_echo_port __attribute__((unused));
 const enum echo_type unused_echo_type __attribute__((unused));
+const enum flow_state unused_flow_state __attribute__((unused));
+const enum flow_counter unused_flow_counter __attribute__((unused));
+const struct flow_event unused_flow_event __attribute__((unused));
 const struct echo_message unused_echo_message __attribute__((unused));
 const struct echo_answer unused_echo_answer __attribute__((unused));
 

@@ -2,6 +2,7 @@
  * packets come by, on the underlay's beside the guard. Other packets pass, if the node's policies let them. */
 #include "lib/announce.h"
 #include "lib/balance.h"
+#include "lib/flowtrack.h"
 #include "lib/identity.h"
 #include "lib/natanswer.h"
 #include "lib/net.h"

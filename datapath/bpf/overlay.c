@@ -6,6 +6,7 @@
 #include "lib/drops.h"
 #include "lib/echo.h"
 #include "lib/endpoints.h"
+#include "lib/flowtrack.h"
 #include "lib/gateway.h"
 #include "lib/identity.h"
 #include "lib/mss.h"
@@ -81,6 +82,13 @@ static __always_inline bool may_send_as(const struct node *node, __u32 identity,
 	return identity_cluster(identity) == node->cluster && !identity_is_reserved(identity & 0xffff) && in_pod_range(node, &p->src);
 }
 
+/* Leaves a packet to this node's sockets, if its policies admit it. */
+static __always_inline int to_host(struct __sk_buff *skb, __u32 sender)
+{
+	flow_received(skb, IDENTITY_HOST, sender);
+	return forwarded(skb, INGRESS, node_judge(skb, INGRESS, sender));
+}
+
 static __always_inline int echo_send_back(struct __sk_buff *skb, const struct packet *p, struct echo *echo, const struct node *asker)
 {
 	int reason;
@@ -113,7 +121,7 @@ static __always_inline int to_this_node(struct __sk_buff *skb, const struct pack
 		echo_answered(sender, &echo);
 		return TC_ACT_SHOT; /* It has arrived, so it counts as no drop. */
 	default:
-		return pod_side ? drop(skb, DROP_NO_ENDPOINT, INGRESS) : forwarded(skb, INGRESS, node_judge(skb, INGRESS, IDENTITY_REMOTE_NODE));
+		return pod_side ? drop(skb, DROP_NO_ENDPOINT, INGRESS) : to_host(skb, IDENTITY_REMOTE_NODE);
 	}
 }
 
@@ -158,14 +166,17 @@ int from_overlay(struct __sk_buff *skb)
 	if (is_pod_side(&p.dst)) {
 		if (nat_answer(skb, &p, INGRESS, &verdict))
 			return verdict;
-		return is_answer(skb, &p) ? forwarded(skb, INGRESS, PASS) : drop(skb, DROP_NO_ENDPOINT, INGRESS);
+		if (!is_answer(skb, &p))
+			return drop(skb, DROP_NO_ENDPOINT, INGRESS);
+		flow_received(skb, IDENTITY_HOST, identity);
+		return forwarded(skb, INGRESS, PASS);
 	}
 	if (!ip_addr_is(&p.dst, &node_address) && !ip_addr_is(&p.dst, &node_other))
 		return drop(skb, DROP_NO_ENDPOINT, INGRESS);
 	/* Only a node as itself: what a pod sends is never taken for an echo. */
 	if (identity == IDENTITY_REMOTE_NODE)
 		return to_this_node(skb, &p, node, false);
-	return outside_is_used() && balance(skb, &p, true, identity, &verdict) ? verdict : forwarded(skb, INGRESS, node_judge(skb, INGRESS, identity));
+	return outside_is_used() && balance(skb, &p, true, identity, &verdict) ? verdict : to_host(skb, identity);
 }
 
 /* Returns the identity of the gateway proxy's packets to a node. An earlier release
@@ -184,6 +195,16 @@ static __always_inline __u32 sender_identity(struct __sk_buff *skb, const struct
 	const __u32 identity = is_pod_side(&p->src) ? identity_take_tag(skb) : 0;
 
 	return identity_is_reserved(identity) && identity != IDENTITY_WORLD ? IDENTITY_REMOTE_NODE : identity;
+}
+
+/* Counts what this node's sockets send, for themselves or in the name of a proxy's client. */
+static __always_inline void note_own(struct __sk_buff *skb, const struct packet *p, const struct address *dst, __u32 identity)
+{
+	if (identity == IDENTITY_REMOTE_NODE)
+		identity = IDENTITY_HOST;
+	if (dst->owner != own_cluster && !identity_is_reserved(dst->identity))
+		flow_note_leaving(skb, p, identity, dst->identity);
+	flow_sent(skb, identity, dst->identity);
 }
 
 /* Packets that a pod's program has sent here know where to go already; others are from this node's own
@@ -214,6 +235,8 @@ int to_overlay(struct __sk_buff *skb)
 		return drop(skb, DROP_MALFORMED, EGRESS);
 	node = node_lookup(&dst->tunnel);
 	identity = is_from_gateway(skb) ? gateway_identity(skb, &p, node) : sender_identity(skb, &p);
+	if (!answer && node && node->mode != NODE_CLOSED)
+		note_own(skb, &p, dst, identity);
 	reason = tunnel_prepare(skb, node, identity, node && packet_fit(skb, &p, node) == FIT_IN_FRAGMENTS);
 	if (reason)
 		return drop(skb, reason, EGRESS);

@@ -2,6 +2,7 @@
 #include "lib/addresses.h"
 #include "lib/drops.h"
 #include "lib/endpoints.h"
+#include "lib/flowtrack.h"
 #include "lib/gateway.h"
 #include "lib/l7.h"
 #include "lib/natanswer.h"
@@ -13,7 +14,14 @@
 static __always_inline int to_stack(struct __sk_buff *skb, const struct packet *p, const struct endpoint *src, __u32 peer)
 {
 	flow_note(skb, p, EGRESS, src->identity, peer);
+	flow_sent(skb, src->identity, peer);
 	return forwarded(skb, EGRESS, node_judge(skb, INGRESS, src->identity));
+}
+
+static __always_inline int to_proxy(struct __sk_buff *skb, const struct endpoint *src)
+{
+	flow_sent(skb, src->identity, 0);
+	return forwarded(skb, EGRESS, PASS);
 }
 
 SEC("tc")
@@ -52,10 +60,12 @@ int from_pod(struct __sk_buff *skb)
 	if (ip_addr_is(&p.dst, &node_address) || ip_addr_is(&p.dst, &node_other))
 		return to_stack(skb, &p, src, IDENTITY_HOST);
 	dst = endpoint_lookup(&p.dst);
-	if (dst)
+	if (dst) {
+		flow_sent(skb, src->identity, dst->identity);
 		return endpoint_deliver(skb, &p, dst, src->identity, EGRESS);
+	}
 	if (is_pod_side(&p.dst))
-		return is_answer(skb, &p) ? forwarded(skb, EGRESS, PASS) : drop(skb, DROP_NO_ENDPOINT, EGRESS);
+		return is_answer(skb, &p) ? to_proxy(skb, src) : drop(skb, DROP_NO_ENDPOINT, EGRESS);
 
 	address = address_lookup(&p.dst);
 	if ((!address || address->kind == ADDRESS_BLACKHOLE) && gateway_is_virtual(&p.dst))
@@ -69,7 +79,7 @@ int from_pod(struct __sk_buff *skb)
 		return drop(skb, DROP_NO_ENDPOINT, EGRESS);
 	default:
 		if (l7_has_address(&p.dst))
-			return forwarded(skb, EGRESS, PASS); /* The proxy's, or refused: see proxy.c. */
+			return to_proxy(skb, src); /* The proxy's, or refused: see proxy.c. */
 		return drop(skb, DROP_UNUSED_ADDRESS, EGRESS);
 	}
 }

@@ -4,6 +4,7 @@
  * Their deepest calls take all 8 frames and 512 bytes of stack that Linux 6.1 allows. */
 #include "lib/detours.h"
 #include "lib/firewall.h"
+#include "lib/flowpolicy.h"
 #include "lib/subject.h"
 
 struct work {
@@ -59,23 +60,26 @@ __noinline int judge(struct __sk_buff *skb, __u32 link, __u32 direction, __u32 s
 	struct trial *t;
 	enum way way;
 
-	if (!subject)
-		return WAY_ON; /* It has lost its last policy just now. */
-	if (!w || !transport_parse(skb, &w->packet, &w->trial.packet))
+	if (!w)
 		return WAY_DROP;
 	t = &w->trial;
+	t->denial = t->first = 0;
+	t->direction = direction;
+	t->sender = sender;
+	if (!subject)
+		return WAY_ON; /* It has lost its last policy just now. */
+	if (!transport_parse(skb, &w->packet, &t->packet))
+		return WAY_DROP;
 	t->subject = *subject;
 	t->now = bpf_ktime_get_coarse_ns();
 	t->pod = direction == EGRESS ? w->packet.src : w->packet.dst;
 	t->link = w->key.link = link;
-	t->direction = direction;
-	t->sender = sender;
 	if (link == NODE_LINK && node_exempts(skb, t, &w->key))
 		return WAY_ON;
 	if (chained_cluster && is_neighbor_discovery(w))
 		return WAY_ON;
 	way = t->subject.detours ? detour_follow(skb, t, &w->key, &w->detour) : WAY_ON;
-	if (way != WAY_ON || !in_scope(t->subject.scope, direction == EGRESS ? &w->packet.dst : &w->packet.src))
+	if (way != WAY_ON || !in_scope(t->subject.scope & SCOPE_ANY, direction == EGRESS ? &w->packet.dst : &w->packet.src))
 		return way;
 	switch (connection_follow(skb, t, &w->key)) {
 	case VERDICT_ALLOW:
@@ -95,6 +99,23 @@ __noinline int judge(struct __sk_buff *skb, __u32 link, __u32 direction, __u32 s
 	default:
 		return WAY_DROP;
 	}
+}
+
+/* As judge, and reports the outcome as a flow. It is inline to add no frame to the deepest calls. */
+static __always_inline enum way decide(struct __sk_buff *skb, struct work *w, __u32 link, __u32 direction, __u32 sender)
+{
+	const enum way way = judge(skb, link, direction, sender);
+
+	if (flows_enabled)
+		flow_judged(skb, &w->trial, way);
+	return way;
+}
+
+/* Drops a packet that decide has already reported. */
+static __always_inline int deny(struct __sk_buff *skb, enum direction direction)
+{
+	count_drop(DROP_POLICY, direction, skb->len);
+	return TC_ACT_SHOT;
 }
 
 /* Has a packet come in by a pod's link, with a mark. */
@@ -134,7 +155,9 @@ int judge_egress(struct __sk_buff *skb)
 		return chained_cluster ? judge_frame(skb, EGRESS) : drop(skb, DROP_MALFORMED, EGRESS);
 	if (chained_cluster && impersonates(skb->ifindex, &w->packet.src))
 		return drop(skb, DROP_SPOOFED_ADDRESS, EGRESS);
-	switch (judge(skb, skb->ifindex, EGRESS, 0)) {
+	switch (decide(skb, w, skb->ifindex, EGRESS, 0)) {
+	case WAY_DROP:
+		return deny(skb, EGRESS);
 	case WAY_PROXY:
 		if (chained_cluster && leave_bridge(skb, &w->packet))
 			break;
@@ -142,6 +165,8 @@ int judge_egress(struct __sk_buff *skb)
 	case WAY_ON:
 		skb->mark = MARK_JUDGED;
 		bpf_tail_call(skb, &policy_programs, PROGRAM_POD);
+	default:
+		break;
 	}
 	return drop(skb, DROP_POLICY, EGRESS);
 }
@@ -161,13 +186,14 @@ int judge_ingress(struct __sk_buff *skb)
 	/* Whichever node calls itself so, this one's packets do not come here. */
 	if (sender == IDENTITY_HOST)
 		sender = IDENTITY_REMOTE_NODE;
-	switch (judge(skb, ep->ifindex, INGRESS, sender)) {
+	switch (decide(skb, w, ep->ifindex, INGRESS, sender)) {
 	case WAY_PROXY:
 		return as_from_pod(skb, ep, MARK_FOR_PROXY);
 	case WAY_ON:
 		return endpoint_hand_over(skb, &w->packet, ep, sender, INGRESS);
+	default:
+		return deny(skb, INGRESS);
 	}
-	return drop(skb, DROP_POLICY, INGRESS);
 }
 
 /* Returns the sender of a packet that the primary plugin has carried, which only
@@ -197,7 +223,7 @@ static __always_inline int judge_node(struct __sk_buff *skb, enum direction dire
 	/* Otherwise an address outside of the tunnel can be a node's, and is never believed to be a pod's. */
 	if (sender == IDENTITY_HOST || (sender == IDENTITY_WORLD && identity_at(&w->packet.src) == IDENTITY_REMOTE_NODE))
 		sender = IDENTITY_REMOTE_NODE;
-	return judge(skb, NODE_LINK, direction, sender) == WAY_ON ? PASS : drop(skb, DROP_POLICY, direction);
+	return decide(skb, w, NODE_LINK, direction, sender) == WAY_ON ? PASS : deny(skb, direction);
 }
 
 SEC("tc")
@@ -248,14 +274,17 @@ int to_pod(struct __sk_buff *skb)
 	/* An agent that knows no policies takes the flag away, and leaves this program.
 	 * On a bridge a pod also receives multicast and link-local packets. */
 	if (ep ? ep->flags & ENDPOINT_POLICY : chained_cluster)
-		way = judge(skb, skb->ifindex, INGRESS, routed_sender(skb, &w->packet));
+		way = decide(skb, w, skb->ifindex, INGRESS, routed_sender(skb, &w->packet));
 	if (ep && (way == WAY_PROXY || way == WAY_OUT))
 		return as_from_pod(skb, ep, way == WAY_PROXY ? MARK_FOR_PROXY : MARK_JUDGED);
 	if (way != WAY_ON && way != WAY_POD)
-		return drop(skb, DROP_POLICY, INGRESS);
+		return deny(skb, INGRESS);
 	/* Last, because the proxy's packets are not subject to the node's rules. */
-	if (way == WAY_ON && is_nodes(skb, &w->packet, EGRESS) && judge(skb, NODE_LINK, EGRESS, 0) != WAY_ON)
-		return drop(skb, DROP_POLICY, EGRESS);
+	if (way == WAY_ON && is_nodes(skb, &w->packet, EGRESS) && decide(skb, w, NODE_LINK, EGRESS, 0) != WAY_ON)
+		return deny(skb, EGRESS);
+	/* The proxy's packets have their real source by now. flows.c counts for other pods. */
+	if (ep && (ep->flags & ENDPOINT_POLICY))
+		flow_received(skb, ep->identity, way == WAY_POD ? 0 : w->trial.sender);
 	return forwarded(skb, INGRESS, PASS);
 }
 

@@ -6,6 +6,7 @@
  * address fields of one family only, so each reads and writes its own; what happens in between is the same. */
 #include "lib/affinity.h"
 #include "lib/drops.h"
+#include "lib/flowtable.h"
 #include "lib/gateway.h"
 #include "lib/l7.h"
 #include "lib/net.h"
@@ -133,6 +134,20 @@ static __always_inline bool has_backends(const struct frontend *f)
 		     s->quarantined[GROUP_LOCAL] || s->quarantined[GROUP_REMOTE]);
 }
 
+/* Reports a rejected connect() or sendmsg(). The socket has no address yet, so the
+ * agent finds the pod by its network namespace. Returns 0. */
+__noinline int flow_no_backend(const struct peer *service, __u32 protocol, __u64 namespace)
+{
+	struct flow_tuple key = { .protocol = protocol };
+	struct flow_entry e = {};
+
+	if (!service || !flow_may_report(DROP_NO_BACKEND))
+		return 0;
+	key.remote = e.info.service = service->address;
+	key.remote_port = e.info.service_port = service->port;
+	return flow_report(&key, &e, EVENT_DROPPED, DROP_NO_BACKEND, namespace);
+}
+
 /* Replaces a service's address with that of one of its backends, unless its connections are the proxy's. Returns the hook's verdict. */
 static __always_inline int to_backend(struct bpf_sock_addr *ctx, struct peer *peer)
 {
@@ -162,6 +177,8 @@ static __always_inline int to_backend(struct bpf_sock_addr *ctx, struct peer *pe
 	/* Of the other family it could not be written where it has to be. */
 	if (!backend || ip_addr_is_v4(&backend->address) != ip_addr_is_v4(&peer->address)) {
 		count_drop(DROP_NO_BACKEND, EGRESS, 0);
+		if (flows_enabled)
+			flow_no_backend(peer, protocol, bpf_get_netns_cookie(ctx));
 		bpf_set_retval(-ECONNREFUSED);
 		return REFUSE;
 	}

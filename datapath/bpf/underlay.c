@@ -1,8 +1,11 @@
 /* The guard on the link to the underlay: tc egress and ingress. Packets of the tunnel that aren't encrypted pass only between nodes
  * that are configured so. The other programs send and take no others; this one makes sure of it whatever they,
  * the routes or the tables do. Nothing else that the link carries is looked at beyond its protocol and port. */
+#define FLOW_HAS_ETHERNET false
+
 #include "lib/datagram.h"
 #include "lib/drops.h"
+#include "lib/flowdrop.h"
 #include "lib/identity.h"
 #include "lib/net.h"
 #include "lib/nodes.h"

@@ -44,13 +44,21 @@ static __always_inline int to_other_node(struct __sk_buff *skb, const struct pac
 		return drop(skb, DROP_TOO_BIG, INGRESS);
 	}
 	if (fit == FIT_NOT) {
-		count_drop(DROP_TOO_BIG, INGRESS, skb->len);
+		note_drop(skb, DROP_TOO_BIG, INGRESS);
 		return !tunneled && too_big_answer(skb, p, node) ? bpf_redirect(skb->ifindex, 0) : TC_ACT_SHOT;
 	}
+	/* As for a proxy, there are two flows: from the client to this node, and from here to the backend. */
+	flow_received(skb, IDENTITY_HOST, sender);
 	if (nat_translate(skb, n, to) || (tunneled && !nat_turn_back(skb)))
 		return drop(skb, DROP_MALFORMED, INGRESS);
 	/* A node may speak for the pods of its own cluster alone. */
-	return send_to_node(skb, p, node, identity_cluster(sender) == own_cluster && is_pod_side(&to->src) ? sender : IDENTITY_WORLD, fit, INGRESS);
+	if (identity_cluster(sender) != own_cluster || !is_pod_side(&to->src))
+		sender = IDENTITY_WORLD;
+	if (address->owner != own_cluster)
+		flow_note_leaving(skb, p, sender, address->identity);
+	if (will_be_sent(p, node))
+		flow_sent(skb, sender, address->identity);
+	return send_to_node(skb, p, node, sender, fit, INGRESS);
 }
 
 static __always_inline int to_backend(struct __sk_buff *skb, const struct packet *p, const struct nat_packet *n, bool tunneled, __u32 sender,

@@ -70,6 +70,10 @@ struct trial {
 	__u32 link;
 	__u32 direction; /* of the packet */
 	__u32 sender; /* of one that goes to the pod */
+	/* For flows: */
+	struct question asked; /* if one of the next two is set */
+	__u32 denial; /* enum denial, or 0 */
+	__u32 first; /* not 0: the packet's connection was judged for the first time */
 };
 
 #define NODE_ADDRESSES_MAX (64 * 1024)
@@ -214,12 +218,14 @@ static __always_inline int scoped_judge(__u64 set, __u32 scope, struct question 
 	return in_scope(scope, &q->peer.address) ? cluster_ip_judge(set, q) : VERDICT_ALLOW;
 }
 
-__noinline int denial_note(const struct trial *t, const struct question *q, __u32 denial)
+__noinline int denial_note(struct trial *t, const struct question *q, __u32 denial)
 {
 	struct sighting_key key = {};
 
 	if (!t || !q)
 		return 0;
+	t->asked = *q;
+	t->denial = denial;
 	key.pod = t->pod;
 	key.pod_identity = t->subject.identity;
 	key.peer = q->peer.address;
@@ -233,7 +239,7 @@ __noinline int denial_note(const struct trial *t, const struct question *q, __u3
 }
 
 /* Returns a connection's verdict. The sender is its peer's identity if the packet says that, else 0. */
-__noinline int connection_verdict(const struct trial *t, struct connection *c, __u32 sender)
+__noinline int connection_verdict(struct trial *t, struct connection *c, __u32 sender)
 {
 	struct question q;
 	int verdict;
@@ -375,6 +381,10 @@ static __always_inline enum verdict connection_follow(struct __sk_buff *skb, str
 	q->protocol = t->packet.protocol;
 	q->port = is_icmp(q->protocol) ? t->packet.type : bpf_ntohs(q->direction == EGRESS ? key->tuple.dport : key->tuple.sport);
 	verdict = connection_verdict(t, &t->fresh, t->sender);
+	if (!t->denial) {
+		t->asked = *q;
+		t->first = !t->packet.alone;
+	}
 	if (verdict == VERDICT_ALLOW && !t->packet.alone)
 		bpf_map_update_elem(&policy_conns, key, &t->fresh, BPF_ANY);
 	return verdict;

@@ -142,7 +142,7 @@ static __always_inline enum way detour_far(struct __sk_buff *skb, const struct t
 }
 
 /* Translates a packet of a leg, and returns its way: WAY_ON if it is of none. */
-static __always_inline enum way detour_follow(struct __sk_buff *skb, const struct trial *t, struct link_tuple *key, struct detour *spare)
+static __always_inline enum way detour_follow(struct __sk_buff *skb, struct trial *t, struct link_tuple *key, struct detour *spare)
 {
 	const struct nat_packet *n = &t->packet.n;
 	const bool of_node = t->sender == IDENTITY_HOST, udp = t->packet.protocol == IPPROTO_UDP;

@@ -2,6 +2,7 @@
  * each that is passed on by forwarded(). */
 #pragma once
 
+#include "flowhooks.h"
 #include "net.h"
 
 /* Why a packet was dropped. Numbers are never reused: the counters outlive a version.
@@ -66,9 +67,17 @@ static __always_inline void count_drop(enum drop_reason reason, enum direction d
 	}
 }
 
-static __always_inline int drop(struct __sk_buff *skb, enum drop_reason reason, enum direction direction)
+/* Counts a dropped packet, and reports it as a flow unless it is link-local noise. */
+static __always_inline void note_drop(struct __sk_buff *skb, enum drop_reason reason, enum direction direction)
 {
 	count_drop(reason, direction, skb->len);
+	if (flows_enabled && reason != DROP_IPV6_LINK_LOCAL)
+		flow_drop(skb, reason, direction);
+}
+
+static __always_inline int drop(struct __sk_buff *skb, enum drop_reason reason, enum direction direction)
+{
+	note_drop(skb, reason, direction);
 	return TC_ACT_SHOT;
 }
 

@@ -57,6 +57,7 @@ static __always_inline int endpoint_hand_over(struct __sk_buff *skb, const struc
 	flow_note(skb, p, INGRESS, ep->identity, sender);
 	if (!packet_hop(skb, p))
 		return drop(skb, DROP_TTL_EXPIRED, direction);
+	flow_received(skb, ep->identity, sender);
 	eth = (void *)(long)skb->data;
 	if ((void *)(eth + 1) > (void *)(long)skb->data_end)
 		return drop(skb, DROP_MALFORMED, direction);

@@ -1,4 +1,5 @@
-/* Who talks to whom: what pods of this node are asked for, by the identities of both ends. */
+/* Who talks to whom, by the identities of both ends. Traffic between the cluster's pods is
+ * counted at its destination, and what leaves them at its source, so each counts once. */
 #pragma once
 
 #include <linux/tcp.h>
@@ -87,13 +88,16 @@ static __always_inline void flow_address(struct __sk_buff *skb, __u8 version, bo
 	bpf_skb_load_bytes(skb, ETH_HLEN + __builtin_offsetof(struct iphdr, saddr) + (source ? 0 : 4), &a->bytes[12], 4);
 }
 
+/* A direction for what this node's sockets or its NAT send to other clusters. It is no pod's, so no sighting. */
+#define LEAVING 2
+
 /* Counts a packet between a pod's identity and a peer's, if it begins something. Answers are told by their ports, which
  * UDP's clients have from the upper half. Returns 0. It is a global function so that the verifier looks at it once. */
 __noinline int flow_count(struct __sk_buff *skb, __u32 header, __u32 direction, __u32 pod, __u32 peer)
 {
 	const __u8 at = header, protocol = header >> 8, version = header >> 16;
 	struct sighting_key seen = { .pod_identity = pod, .peer_identity = peer, .protocol = protocol, .direction = direction };
-	struct flow_key key = { .from = peer, .to = pod, .protocol = protocol };
+	struct flow_key key = { .from = direction == INGRESS ? peer : pod, .to = direction == INGRESS ? pod : peer, .protocol = protocol };
 	struct ports ports;
 	__u8 flags;
 
@@ -106,8 +110,9 @@ __noinline int flow_count(struct __sk_buff *skb, __u32 header, __u32 direction, 
 		return 0;
 	}
 	key.port = ports.dest;
-	if (direction == INGRESS)
-		flow_add(&flows, &key);
+	flow_add(&flows, &key);
+	if (direction == LEAVING)
+		return 0;
 	seen.port = bpf_ntohs(ports.dest);
 	flow_address(skb, version, direction == EGRESS, &seen.pod);
 	flow_address(skb, version, direction == INGRESS, &seen.peer);
@@ -116,11 +121,16 @@ __noinline int flow_count(struct __sk_buff *skb, __u32 header, __u32 direction, 
 }
 
 /* Notes what a pod is sent, or sends. Pointers into the packet are invalid afterwards. */
-static __always_inline void flow_note(struct __sk_buff *skb, const struct packet *p, enum direction direction, __u32 pod, __u32 peer)
+static __always_inline void flow_note(struct __sk_buff *skb, const struct packet *p, __u32 direction, __u32 pod, __u32 peer)
 {
 	if (p->fragment)
 		return;
 	/* A function has five arguments at most. */
 	if (p->protocol == IPPROTO_UDP || (p->protocol == IPPROTO_TCP && p->len <= SYN_MAX))
 		flow_count(skb, p->version << 16 | p->protocol << 8 | (ETH_HLEN + p->header_len), direction, pod, peer);
+}
+
+static __always_inline void flow_note_leaving(struct __sk_buff *skb, const struct packet *p, __u32 sender, __u32 peer)
+{
+	flow_note(skb, p, LEAVING, sender, peer);
 }

@@ -121,9 +121,17 @@ static __always_inline bool nat_answer(struct __sk_buff *skb, const struct packe
 	tunneled = answers->state & NAT_TUNNELED;
 	link = answers->backend ? answers->backend : underlay_ifindex;
 	work->to = answers->to;
+	if (direction == EGRESS)
+		flow_sent(skb, 0, 0);
+	else
+		flow_received(skb, 0, 0);
 	if (nat_translate(skb, &work->packet, &work->to)) {
 		*verdict = drop(skb, DROP_MALFORMED, direction);
-	} else if (tunneled) {
+		return true;
+	}
+	if (direction == INGRESS)
+		flow_sent(skb, IDENTITY_HOST, 0); /* The client's leg: see to_other_node. */
+	if (tunneled) {
 		*verdict = nat_answer_pod(skb, p, &work->to.dst, direction);
 	} else if (!packet_hop(skb, p)) {
 		*verdict = drop(skb, DROP_TTL_EXPIRED, direction);

@@ -11,6 +11,9 @@ volatile const __u8 chained_cluster = 0;
  * of a direction; without, only to those that cross clusters. */
 #define SCOPE_ENFORCED(direction) (1 << (direction))
 #define SCOPE_AUDITED(direction) (4 << (direction))
+#define SCOPE_ANY 0xf
+/* In every mode: a policy applies to the direction, so flows report allowed connections. */
+#define SCOPE_HAS_RULES(direction) (16 << (direction))
 
 /* Reports whether a rule set applies to a peer, given the set's scope bits. */
 __noinline int in_scope(__u32 bits, const struct ip_addr *peer)

@@ -11,11 +11,19 @@
 #include "toobig.h"
 #include "tunnel.h"
 
+/* Reports whether send_to_node has no reason to drop a packet. Flows count it
+ * beforehand, while it has its alias IP. */
+static __always_inline bool will_be_sent(const struct packet *p, const struct node *node)
+{
+	return p->hops > 1 && node->mode != NODE_CLOSED;
+}
+
 /* Sends a packet, which fits, to a node in the name of an identity. Returns what is to become of it. */
 static __always_inline int send_to_node(struct __sk_buff *skb, const struct packet *p, const struct node *node, __u32 identity, enum fit fit,
 					enum direction direction)
 {
-	const int reason = tunnel_prepare(skb, node, identity, fit == FIT_IN_FRAGMENTS);
+	/* The TTL first, so that the drop's event has the alias IP. */
+	const int reason = p->hops <= 1 ? DROP_TTL_EXPIRED : tunnel_prepare(skb, node, identity, fit == FIT_IN_FRAGMENTS);
 
 	if (reason)
 		return drop(skb, reason, direction);
@@ -38,5 +46,7 @@ static __always_inline int send_from_pod(struct __sk_buff *skb, const struct pac
 		return too_big(skb, p, node, src->flags & ENDPOINT_POLICY);
 	if (dst->owner != src->owner || dst->identity == IDENTITY_REMOTE_NODE)
 		flow_note(skb, p, EGRESS, src->identity, dst->identity);
+	if (will_be_sent(p, node))
+		flow_sent(skb, src->identity, dst->identity);
 	return send_to_node(skb, p, node, src->identity, fit, EGRESS);
 }

@@ -188,7 +188,7 @@ static __always_inline bool too_big_answer(struct __sk_buff *skb, const struct p
  * If the pod has a policy, the answer passes the program that knows whether the proxy has sent in its name. */
 static __always_inline int too_big(struct __sk_buff *skb, const struct packet *p, const struct node *node, bool has_policy)
 {
-	count_drop(DROP_TOO_BIG, EGRESS, skb->len);
+	note_drop(skb, DROP_TOO_BIG, EGRESS);
 	if (!too_big_answer(skb, p, node))
 		return TC_ACT_SHOT;
 	return has_policy ? bpf_redirect(skb->ifindex, 0) : bpf_redirect_peer(skb->ifindex, 0);

@@ -1,0 +1,428 @@
+package datapath_test
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/lb"
+)
+
+// forever is longer than every idle timeout of flows.
+const forever = time.Hour
+
+type flowEvents []datapath.FlowEvent
+
+// flowEvents returns the node's new events, after a sweep as if so much time had passed.
+func (n *node) flowEvents(later time.Duration) (all flowEvents, lost uint64) {
+	n.mesh.t.Helper()
+	must(n.mesh.t, n.dp.CollectFlows(later, func(events []datapath.FlowEvent, more uint64) {
+		for _, e := range events {
+			e.DNS = bytes.Clone(e.DNS)
+			all = append(all, e)
+		}
+		lost += more
+	}))
+	return all, lost
+}
+
+// allFlowEvents ends every connection, and returns the node's new events.
+func (n *node) allFlowEvents(t *testing.T) flowEvents {
+	t.Helper()
+	all, lost := n.flowEvents(forever)
+	if lost != 0 {
+		t.Errorf("%s has lost %d events", n.row.Name, lost)
+	}
+	return all
+}
+
+// flowEnd is what the events of one end of a connection have in common.
+type flowEnd struct {
+	ingress               bool
+	protocol              uint8
+	source, destination   netip.AddrPort
+	from, to              identity.Number
+	service               netip.AddrPort
+	encrypted, redirected bool
+}
+
+func endOf(e datapath.FlowEvent) flowEnd {
+	return flowEnd{e.Ingress, e.Protocol, e.Source, e.Destination, e.SourceIdentity, e.DestinationIdentity, e.Service, e.Encrypted, e.Redirected}
+}
+
+func (e flowEnd) String() string {
+	return fmt.Sprintf("ingress=%t protocol %d %s (%d) > %s (%d) service %s encrypted=%t redirected=%t",
+		e.ingress, e.protocol, e.source, e.from, e.destination, e.to, e.service, e.encrypted, e.redirected)
+}
+
+// arrived is the same connection at its destination's end.
+func (e flowEnd) arrived() flowEnd {
+	e.ingress = true
+	return e
+}
+
+// connection returns the source's end of a socket's connection.
+func connection(conn net.Conn, from identity.Number, at netip.AddrPort, to identity.Number) flowEnd {
+	end := flowEnd{protocol: unix.IPPROTO_TCP, source: addrPortOf(conn.LocalAddr()), destination: at, from: from, to: to}
+	if _, udp := conn.(*net.UDPConn); udp {
+		end.protocol = unix.IPPROTO_UDP
+	}
+	return end
+}
+
+func kindOf(e datapath.FlowEvent) string {
+	if e.Kind == datapath.FlowVerdict {
+		return []string{"?", "allowed", "denied", "audited"}[e.Verdict]
+	}
+	return []string{"?", "opened", "established", "updated", "closed", "reset", "dropped", "", "dns"}[e.Kind]
+}
+
+// expect checks the kinds of an end's events, and returns the sum of their counts.
+func (all flowEvents) expect(t *testing.T, end flowEnd, want string) (sum datapath.FlowCounts) {
+	t.Helper()
+	var kinds []string
+	for _, e := range all {
+		if endOf(e) != end {
+			continue
+		}
+		kinds = append(kinds, kindOf(e))
+		sum.Packets, sum.Bytes = sum.Packets+e.Added.Packets, sum.Bytes+e.Added.Bytes
+		sum.ReplyPackets, sum.ReplyBytes = sum.ReplyPackets+e.Added.ReplyPackets, sum.ReplyBytes+e.Added.ReplyBytes
+	}
+	if got := strings.Join(kinds, " "); got != want {
+		t.Errorf("%s\nhas the events %q, want %q; all are:\n%s", end, got, want, all)
+	}
+	return sum
+}
+
+// expectCounts is expect with exact counts.
+func (all flowEvents) expectCounts(t *testing.T, end flowEnd, kinds string, want datapath.FlowCounts) {
+	t.Helper()
+	if got := all.expect(t, end, kinds); got != want {
+		t.Errorf("%s\nhas the counts %+v, want %+v", end, got, want)
+	}
+}
+
+// expectTCP checks an end of a connection that has carried so much payload. A late
+// segment may add an update, and the kernel chooses how many segments there are.
+func (all flowEvents) expectTCP(t *testing.T, end flowEnd, kinds string, sent, received int) {
+	t.Helper()
+	settled := slices.Clone(all)
+	var late datapath.FlowCounts
+	settled = slices.DeleteFunc(settled, func(e datapath.FlowEvent) bool {
+		if e.Kind == datapath.FlowUpdated && endOf(e) == end {
+			late.Packets, late.Bytes = late.Packets+e.Added.Packets, late.Bytes+e.Added.Bytes
+			late.ReplyPackets, late.ReplyBytes = late.ReplyPackets+e.Added.ReplyPackets, late.ReplyBytes+e.Added.ReplyBytes
+		}
+		return e.Kind == datapath.FlowUpdated
+	})
+	sum := settled.expect(t, end, kinds)
+	// A header has timestamps, and a SYN 8 more bytes of options.
+	header := headerLen(end.source.Addr()) + 32
+	there := int(sum.Bytes+late.Bytes) - header*int(sum.Packets+late.Packets) - 8
+	back := int(sum.ReplyBytes+late.ReplyBytes) - header*int(sum.ReplyPackets+late.ReplyPackets) - 8
+	if there != sent || back != received {
+		t.Errorf("%s\nhas carried %d and %d bytes of payload, want %d and %d", end, there, back, sent, received)
+	}
+}
+
+func (all flowEvents) String() string {
+	var b strings.Builder
+	for _, e := range all[:min(len(all), 60)] {
+		fmt.Fprintf(&b, "  %-11s %s %+v %s\n", kindOf(e), endOf(e), e.Added, e.Reason)
+	}
+	return b.String()
+}
+
+// talk has size bytes echoed, and closes the connection.
+func talk(t *testing.T, conn net.Conn, size int) net.Conn {
+	t.Helper()
+	defer conn.Close()
+	exchange(t, conn, size)
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		must(t, tcp.CloseWrite())
+		if _, err := tcp.Read(make([]byte, 1)); err != io.EOF {
+			t.Errorf("%s has not ended the connection: %v", conn.RemoteAddr(), err)
+		}
+	}
+	return conn
+}
+
+func (n namespace) mustDial(t *testing.T, network string, to netip.AddrPort) net.Conn {
+	t.Helper()
+	conn, err := n.dial(t, network, to)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+func (n namespace) talk(t *testing.T, network string, to netip.AddrPort, size int) net.Conn {
+	t.Helper()
+	return talk(t, n.mustDial(t, network, to), size)
+}
+
+func (p *pod) echoAt(t *testing.T, port uint16) netip.AddrPort {
+	at := netip.AddrPortFrom(p.addr(), port)
+	p.ns.do(t, func() { serveEcho(t, at) })
+	return at
+}
+
+const wholeLife = "opened established closed"
+
+// flowMesh has two clusters with the same pod CIDR, so far has an alias IP.
+type flowMesh struct {
+	east, west        *node
+	client, near, far *pod
+	// farAt is the echo server's alias.
+	nearAt, farAt netip.AddrPort
+}
+
+func TestFlows(t *testing.T) {
+	eachFamily(t, func(t *testing.T, opts options) {
+		opts.sameRanges, opts.outside = true, true
+		opts.clsact = opts.underlay6
+		m := newMesh(t, opts, 1, 2)
+		f := flowMesh{east: m.nodes[0], west: m.nodes[1]}
+		f.client, f.near, f.far = f.east.addPod(300), f.east.addPod(301), f.west.addPod(302)
+		f.nearAt, f.farAt = f.near.echoAt(t, 7080), f.client.calls(f.far, f.far.echoAt(t, 7080))
+		f.client.row.NetNS = f.client.ns.path()
+		f.east.restart() // An agent learns a pod's network namespace once.
+		f.east.refill(f.client, f.near)
+		f.east.join()
+		for _, c := range []struct {
+			name string
+			test func(*testing.T)
+		}{
+			{"Services", f.testServices}, {"fragments", f.testFragments}, {"DNS", f.testDNS}, {"host", f.testHost},
+			{"older than the table", f.testOlder}, {"policy", f.testPolicy},
+		} {
+			f.east.flowEvents(forever)
+			f.west.flowEvents(forever)
+			t.Run(c.name, c.test)
+		}
+	})
+}
+
+func (f flowMesh) testServices(t *testing.T) {
+	service, me := f.east.shop(), f.client.row.Identity
+	f.east.openShop(lb.AffinityNone)
+	if _, err := f.client.ns.dial(t, "tcp", service); err == nil {
+		t.Fatal("a Service without backends accepts a connection")
+	}
+	rejected := f.east.allFlowEvents(t)
+	rejected.expect(t, flowEnd{protocol: unix.IPPROTO_TCP, source: netip.AddrPortFrom(f.client.addr(), 0), from: me, destination: service, service: service}, "dropped")
+	if len(rejected) != 1 || rejected[0].Reason != datapath.DropNoBackend {
+		t.Errorf("the rejected connect() has the events\n%s", rejected)
+	}
+
+	f.east.openShop(lb.AffinityRemote, f.near)
+	local := connection(f.client.ns.talk(t, "tcp", service, 500), me, f.nearAt, f.near.row.Identity)
+	target := f.east.shopTarget(f.far, lb.TCP)
+	target.Address = f.farAt.Addr()
+	must(t, f.east.dp.Targets().Update(t.Context(), target))
+	remote := connection(f.client.ns.talk(t, "tcp", service, 700), me, f.farAt, f.far.row.Identity)
+	arrived := remote.arrived()
+	arrived.source, arrived.destination = f.far.calls(f.client, remote.source), netip.AddrPortFrom(f.far.addr(), 7080)
+	local.service, remote.service = service, service
+
+	east, west := f.east.allFlowEvents(t), f.west.allFlowEvents(t)
+	east.expectTCP(t, local, wholeLife, 500, 500)
+	east.expectTCP(t, local.arrived(), wholeLife, 500, 500)
+	east.expectTCP(t, remote, wholeLife, 700, 700)
+	west.expectTCP(t, arrived, wholeLife, 700, 700)
+	if first := east[0]; time.Since(first.Time).Abs() > patience || first.Time.Sub(first.Began).Abs() > patience {
+		t.Errorf("an event is from %s, and its connection from %s", first.Time, first.Began)
+	}
+
+	// "clustermesh flows" has each connection once.
+	counted, err := f.east.dp.Flows()
+	must(t, err)
+	got := map[identity.Number]uint64{}
+	for _, c := range counted {
+		if c.From == me && c.Port == 7080 {
+			got[c.To] += c.Count
+		}
+	}
+	if len(got) != 2 || got[local.to] != 1 || got[remote.to] != 1 {
+		t.Errorf("the client's connections by destination are %v, want one to %d and one to %d", got, local.to, remote.to)
+	}
+}
+
+func (f flowMesh) testFragments(t *testing.T) {
+	conn := f.client.ns.talk(t, "udp", f.farAt, 4000)
+	header := headerLen(f.client.addr())
+	if f.client.addr().Is6() {
+		header += 8
+	}
+	size := uint64(3*header + 8 + 4000)
+	f.east.allFlowEvents(t).expectCounts(t, connection(conn, f.client.row.Identity, f.farAt, f.far.row.Identity), wholeLife,
+		datapath.FlowCounts{Packets: 3, Bytes: size, ReplyPackets: 3, ReplyBytes: size})
+}
+
+func (f flowMesh) testDNS(t *testing.T) {
+	at := f.near.echoAt(t, 53)
+	conn := f.client.ns.mustDial(t, "udp", at)
+	long := strings.Repeat("0123456789", 60)
+	for _, message := range []string{"first", long} {
+		_, err := io.WriteString(conn, message)
+		must(t, err)
+		_, err = conn.Read(make([]byte, len(message)))
+		must(t, err)
+	}
+	end := connection(conn, f.client.row.Identity, at, f.near.row.Identity)
+	all := f.east.allFlowEvents(t)
+	all.expect(t, end, "opened dns established dns dns dns closed")
+	all.expect(t, end.arrived(), wholeLife)
+	var got []string
+	for _, e := range all {
+		if e.Kind == datapath.FlowDNS {
+			got = append(got, fmt.Sprint(e.Response, " ", string(e.DNS)))
+		}
+	}
+	if want := []string{"false first", "true first", "false " + long[:512], "true " + long[:512]}; !slices.Equal(got, want) {
+		t.Errorf("the messages are %q, want %q", got, want)
+	}
+}
+
+func (f flowMesh) testHost(t *testing.T) {
+	host := netip.AddrPortFrom(f.east.row.Address, 7001)
+	f.east.ns.do(t, func() { serveEcho(t, host) })
+	toHost := connection(f.client.ns.talk(t, "tcp", host, 10), f.client.row.Identity, host, identity.Host)
+	toNear := connection(f.east.ns.talk(t, "tcp", f.nearAt, 20), identity.Host, f.nearAt, f.near.row.Identity)
+	toFar := connection(f.east.ns.talk(t, "tcp", f.farAt, 30), identity.Host, f.farAt, f.far.row.Identity)
+	all := f.east.allFlowEvents(t)
+	all.expectTCP(t, toHost, wholeLife, 10, 10)
+	all.expectTCP(t, toNear.arrived(), wholeLife, 20, 20)
+	all.expectTCP(t, toFar, wholeLife, 30, 30)
+}
+
+// testOlder turns flows off, connects, and turns them on.
+func (f flowMesh) testOlder(t *testing.T) {
+	on, err := f.east.dp.Memory()
+	must(t, err)
+	f.east.config.DisableFlows = true
+	f.east.restart()
+	conn := f.client.ns.mustDial(t, "tcp", f.nearAt)
+	exchange(t, conn, 1)
+	off, err := f.east.dp.Memory()
+	must(t, err)
+	if saved := on - off; saved < 4e6 || saved > 7e6 {
+		t.Errorf("the maps take %d bytes with flows and %d without, want about 6 MB less", on, off)
+	}
+	if err := f.east.dp.ReadFlows(t.Context(), nil); err != datapath.ErrFlowsDisabled {
+		t.Errorf("reading disabled flows: %v", err)
+	}
+	f.east.config.DisableFlows = false
+	f.east.restart()
+	talk(t, conn, 100)
+	all := slices.DeleteFunc(f.east.allFlowEvents(t), func(e datapath.FlowEvent) bool { return e.Kind == datapath.FlowUpdated })
+	end := connection(conn, f.client.row.Identity, f.nearAt, f.near.row.Identity)
+	all.expect(t, end, "closed")
+	all.expect(t, end.arrived(), "closed")
+}
+
+func (f flowMesh) testPolicy(t *testing.T) {
+	f.near.restrict(t, f.client, 2) // to TCP ports 7001 and 7002
+	at, me, server := f.near.echoAt(t, 7002), f.client.row.Identity, f.near.row.Identity
+	allowed := connection(f.client.ns.talk(t, "tcp", at, 10), me, at, server)
+	probe := connection(f.east.ns.talk(t, "tcp", f.nearAt, 20), identity.Host, f.nearAt, server)
+	inbound, outbound := f.client.ns.mustDial(t, "udp", f.nearAt), f.near.ns.mustDial(t, "udp", f.farAt)
+	before := f.east.drops(datapath.DropPolicy)
+	for range 3 {
+		inbound.Write([]byte("?"))
+		outbound.Write([]byte("?"))
+	}
+	eventually(t, "six packets are denied", func() bool { return f.east.drops(datapath.DropPolicy) == before+6 })
+
+	all := f.east.allFlowEvents(t)
+	all.expectTCP(t, allowed, wholeLife, 10, 10)
+	all.expectTCP(t, allowed.arrived(), "allowed "+wholeLife, 10, 10)
+	all.expectTCP(t, probe.arrived(), "allowed "+wholeLife, 20, 20)
+	denied := connection(inbound, me, f.nearAt, server)
+	all.expect(t, denied, "opened closed")
+	all.expect(t, denied.arrived(), "denied")
+	all.expect(t, connection(outbound, server, f.farAt, f.far.row.Identity), "denied")
+}
+
+func TestFlowsFromOutsideAndThroughTheProxy(t *testing.T) {
+	m := newEncryptedMesh(t, 1, 2)
+	m.learnRanges()
+	n, outsider := m.nodes[0], newClient(t, m)
+	client, near, far := n.addPod(300), n.addPod(301), m.nodes[1].addPod(302)
+	nearAt, farAt := near.echoAt(t, 7080), far.echoAt(t, 7080)
+
+	n.openOutside(n.nodePort(), true, near)
+	local := connection(outsider.ns.talk(t, "tcp", n.nodePort(), 10), identity.World, nearAt, near.row.Identity).arrived()
+	local.service = n.nodePort()
+	n.allFlowEvents(t).expectTCP(t, local, wholeLife, 10, 10)
+
+	other := netip.AddrPortFrom(n.row.Address, nodePort+1)
+	n.openOutside(other, false, far)
+	front := connection(outsider.ns.talk(t, "tcp", other, 20), identity.World, other, identity.Host).arrived()
+	front.service = other
+	there := m.nodes[1].allFlowEvents(t)
+	if len(there) == 0 {
+		t.Fatal("the backend's node has no events")
+	}
+	back := flowEnd{
+		protocol: unix.IPPROTO_TCP, source: netip.AddrPortFrom(n.podSide(), there[0].Source.Port()), from: identity.World,
+		destination: farAt, to: far.row.Identity, encrypted: true,
+	}
+	there.expectTCP(t, back.arrived(), wholeLife, 20, 20)
+	back.service = other
+	all := n.allFlowEvents(t)
+	all.expectTCP(t, front, wholeLife, 20, 20)
+	all.expectTCP(t, back, wholeLife, 20, 20)
+
+	addresses := n.proxied()
+	n.openShop(lb.AffinityNone, far)
+	n.setFrontend(addresses, n.l7Shop())
+	must(t, n.dp.Proxy().Set(n.listenL7()))
+	conn := client.ns.mustDial(t, "tcp", n.shop())
+	said, err := io.ReadAll(conn)
+	must(t, err)
+	conn.Close()
+	proxied := connection(conn, client.row.Identity, n.shop(), identity.Unknown)
+	proxied.service, proxied.redirected = n.shop(), true
+	var upstream []flowEnd
+	for backend, at := range map[*pod]netip.AddrPort{near: nearAt, far: farAt} {
+		conn, err := n.dialAs(t, client.row.Identity, unix.SO_PRIORITY, at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		end := connection(talk(t, conn, 30), client.row.Identity, at, backend.row.Identity)
+		end.ingress, end.encrypted = backend == near, backend == far
+		upstream = append(upstream, end)
+	}
+	all = n.allFlowEvents(t)
+	all.expectTCP(t, proxied, wholeLife, 0, len(said))
+	for _, end := range upstream {
+		all.expectTCP(t, end, wholeLife, 30, 30)
+	}
+}
+
+func TestChainedFlows(t *testing.T) {
+	m := newMesh(t, options{chained: true}, 1, 2)
+	n := m.nodes[0]
+	client, near, far := n.addChainedPod(300), n.addChainedPod(301), m.nodes[1].addChainedPod(302)
+	nearAt, farAt := near.echo(), far.echo()
+	local := connection(client.ns.talk(t, "tcp", nearAt, 10), client.row.Identity, nearAt, near.row.Identity)
+	remote := connection(client.ns.talk(t, "tcp", farAt, 20), client.row.Identity, farAt, far.row.Identity)
+	all := n.allFlowEvents(t)
+	all.expectTCP(t, local, wholeLife, 10, 10)
+	all.expectTCP(t, local.arrived(), wholeLife, 10, 10)
+	all.expectTCP(t, remote, wholeLife, 20, 20)
+	m.nodes[1].allFlowEvents(t).expectTCP(t, remote.arrived(), wholeLife, 20, 20)
+}

@@ -1,0 +1,217 @@
+package datapath
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cilium/ebpf"
+	"github.com/vishvananda/netlink"
+
+	"causeway/identity"
+)
+
+// tracker is the kernel's side of flows; see bpf/lib/flowtable.h.
+type tracker struct {
+	enabled  bool
+	log      *slog.Logger
+	programs trackerPrograms
+	events   *ebpf.Map
+	counters *ebpf.Map
+
+	// reading guards the fields up to mu, which belong to the one reader.
+	reading atomic.Bool
+	// lost is the kernel's count of lost events that has been reported.
+	lost      uint64
+	evictions evictions
+
+	// A rejected connect() has no source address, so pods are also known by their
+	// network namespace's cookie, and by their interface index.
+	mu          sync.Mutex
+	byNamespace map[uint64]sender
+	byLink      map[int]sender
+}
+
+// sender is a local pod or the node.
+type sender struct {
+	identity  identity.Number
+	addresses []netip.Addr
+	namespace uint64
+}
+
+// flowMaps hold nothing that forwarding needs, so they can be replaced.
+var flowMaps = []string{bpfMapFlowTable, bpfMapFlowEvents, bpfMapFlowCounters, bpfMapFlowLimits, bpfMapFlowDatagrams}
+
+// configureFlows removes flows from an object's programs and shrinks their maps,
+// unless they are enabled.
+func configureFlows(spec *ebpf.CollectionSpec, enabled bool) error {
+	if enabled {
+		return nil
+	}
+	for _, name := range flowMaps {
+		switch m := spec.Maps[name]; {
+		case m == nil:
+		case m.Type == ebpf.RingBuf:
+			m.MaxEntries = uint32(os.Getpagesize())
+		default:
+			m.MaxEntries = 1
+		}
+	}
+	if v := spec.Variables["flows_enabled"]; v != nil {
+		if err := v.Set(uint8(0)); err != nil {
+			return fmt.Errorf("disable flows: %w", err)
+		}
+	}
+	return nil
+}
+
+// unpinOtherFlowMaps removes the pinned flow maps if one differs from the spec,
+// because flows were turned on or off or another release made them.
+func unpinOtherFlowMaps(spec *ebpf.CollectionSpec, pinDir string) error {
+	fit := true
+	for _, name := range flowMaps {
+		m, err := ebpf.LoadPinnedMap(filepath.Join(pinDir, name), nil)
+		fit = fit && err == nil && spec.Maps[name].Compatible(m) == nil
+		_ = m.Close()
+	}
+	if fit {
+		return nil
+	}
+	for _, name := range flowMaps {
+		if err := os.Remove(filepath.Join(pinDir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("replace the flow maps: %w", err)
+		}
+	}
+	return nil
+}
+
+func (d *Datapath) loadTracker(cfg Config, maps *bpfMaps, namespace uint64, variables map[string]any, l *loader) (err error) {
+	if cfg.DisableFlows {
+		return nil
+	}
+	t := &d.tracker
+	t.enabled, t.log, t.events, t.counters = true, d.log, maps.FlowEvents, maps.FlowCounters
+	node := sender{identity: identity.Host, addresses: []netip.Addr{cfg.NodeAddress.Unmap(), cfg.NodeOther.Unmap()}}
+	t.byNamespace, t.byLink = map[uint64]sender{namespace: node}, map[int]sender{}
+	// What was lost before now is no loss of this agent's records.
+	if t.lost, err = t.count(bpfFlowCounterCOUNTER_LOST); err != nil {
+		return err
+	}
+	started, err := t.count(bpfFlowCounterCOUNTER_STARTED)
+	if err != nil {
+		return err
+	}
+	t.evictions.inherited = started > 0
+	return l.load(&t.programs, _TrackerBytes, variables)
+}
+
+// count sums a counter over the CPUs.
+func (t *tracker) count(counter bpfFlowCounter) (sum uint64, err error) {
+	var perCPU []uint64
+	if err := t.counters.Lookup(uint32(counter), &perCPU); err != nil {
+		return 0, fmt.Errorf("read the flow counters: %w", err)
+	}
+	for _, n := range perCPU {
+		sum += n
+	}
+	return sum, nil
+}
+
+// flowLinkPrefix extends toPodPrefix, so that [Policies.reattach] removes the pins of
+// deleted pods, also in the previous release.
+const flowLinkPrefix = toPodPrefix + "flows-"
+
+func flowLinkName(ifindex int) string { return flowLinkPrefix + strconv.Itoa(ifindex) }
+
+// attachFlows has packets from the node's stack to a pod counted, or no longer. A
+// failure is only logged, since the pod works without.
+func (d *Datapath) attachFlows(ifindex int) {
+	var err error
+	if d.tracker.enabled {
+		err = d.attacher.device(flowLinkName(ifindex), ifindex, egress, d.tracker.programs.CountToPod)
+	} else {
+		err = d.detachFlows(ifindex)
+	}
+	if err == nil {
+		return
+	}
+	if _, gone := netlink.LinkByIndex(ifindex); !isLinkNotFound(gone) {
+		d.log.Warn("flows will miss packets from the node and the world to a pod", "ifindex", ifindex, "error", err)
+	}
+}
+
+func (d *Datapath) detachFlows(ifindex int) error {
+	d.tracker.forgetPod(ifindex)
+	return errors.Join(d.attacher.remove(flowLinkName(ifindex)), d.attacher.removeFilter(flowLinkName(ifindex), ifindex, egress))
+}
+
+// rememberPod records a connected pod. Calls are serialized by [EndpointMap].
+func (t *tracker) rememberPod(ep identity.Endpoint) {
+	if !t.enabled {
+		return
+	}
+	t.mu.Lock()
+	pod, known := t.byLink[ep.IfIndex]
+	t.mu.Unlock()
+	if !known && ep.NetNS != "" {
+		var err error
+		if pod.namespace, err = podCookie(ep); err != nil {
+			t.log.Debug("flows cannot name a pod's connections to Services without backends", "endpoint", ep.ID(), "error", err)
+		}
+	}
+	pod.identity, pod.addresses = ep.Identity, ep.Addresses()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.byLink[ep.IfIndex] = pod
+	if pod.namespace != 0 {
+		t.byNamespace[pod.namespace] = pod
+	}
+}
+
+func (t *tracker) forgetPod(ifindex int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	pod, known := t.byLink[ifindex]
+	if !known {
+		return
+	}
+	delete(t.byLink, ifindex)
+	for _, other := range t.byLink {
+		if other.namespace == pod.namespace {
+			return // Its veth was replaced.
+		}
+	}
+	delete(t.byNamespace, pod.namespace)
+}
+
+// attribute corrects the source of a drop whose address does not identify it.
+func (t *tracker) attribute(e *FlowEvent, raw *bpfFlowEvent) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch bpfDropReason(raw.Detail) {
+	case bpfDropReasonDROP_NO_BACKEND:
+		if e.Ingress {
+			return
+		}
+		pod := t.byNamespace[raw.Origin]
+		e.Source, e.SourceIdentity = netip.AddrPort{}, pod.identity
+		for _, a := range pod.addresses {
+			if a.IsValid() && (!e.Source.IsValid() || a.Is4() == e.Destination.Addr().Is4()) {
+				e.Source = netip.AddrPortFrom(a, 0)
+			}
+		}
+	case bpfDropReasonDROP_SPOOFED_ADDRESS, bpfDropReasonDROP_NOT_IP, bpfDropReasonDROP_MALFORMED:
+		if pod, ok := t.byLink[int(raw.Origin)]; ok && !e.Ingress {
+			e.SourceIdentity = pod.identity
+		}
+	case bpfDropReasonDROP_NO_TUNNEL_KEY, bpfDropReasonDROP_UNKNOWN_NODE, bpfDropReasonDROP_FOREIGN_IDENTITY:
+		e.SourceIdentity = identity.Unknown
+	}
+}
