@@ -175,6 +175,9 @@ type ProxyConfig struct {
 	// OTLP/gRPC collector for trace spans: http://HOST:PORT or
 	// https://HOST:PORT. Default: tracing is disabled.
 	OTLPEndpoint string `json:"otlpEndpoint,omitempty"`
+	// Fraction of requests without a traceparent header that start a trace, 0
+	// to 1. Other requests follow that header's sampled flag. Default 0.01.
+	TraceSampleRate *float64 `json:"traceSampleRate,omitempty"`
 }
 
 // KubernetesConfig configures the API server connection.

@@ -27,7 +27,7 @@ func (a *agent) setupProxies() (err error) {
 	c := a.cfg.Proxy
 	cfg := proxy.Config{
 		Dir: a.cfg.proxyDir(), Agent: a.cfg.Socket, Command: []string{program, "proxy"}, Version: version,
-		Cgroup: c.Cgroup, AccessLog: c.AccessLog, OTLP: c.OTLPEndpoint,
+		Cgroup: c.Cgroup, AccessLog: c.AccessLog, OTLP: c.OTLPEndpoint, TraceSampleRate: c.TraceSampleRate,
 	}
 	if a.flows.collector != nil {
 		cfg.Records = a.flows.collector.ProxySink

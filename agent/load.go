@@ -250,6 +250,9 @@ func (c *Config) checkProxy() error {
 	if p := c.Proxy.AccessLog; !(p >= 0 && p <= 100) {
 		return fmt.Errorf("proxy.accessLog %v: want a percentage from 0 to 100", p)
 	}
+	if r := c.Proxy.TraceSampleRate; r != nil && !(*r >= 0 && *r <= 1) {
+		return fmt.Errorf("proxy.traceSampleRate %v: want a fraction from 0 to 1, such as 0.05 for 5%%", *r)
+	}
 	return proxy.CheckDir(c.proxyDir())
 }
 

@@ -53,8 +53,18 @@ func (p *Proxies) arguments(n int, listeners int) []string {
 	}
 	if p.cfg.OTLP != "" {
 		args = append(args, "--otlp", p.cfg.OTLP)
+		if rate := p.cfg.TraceSampleRate; rate != nil {
+			args = append(args, "--trace-percent", strconv.FormatFloat(*rate*100, 'g', 12, 64))
+		}
 	}
 	return args
+}
+
+// hasArguments reports whether an adopted process has this agent's settings.
+// Proxies outlive the agent, so a restart alone would not apply a change.
+func (p *Proxies) hasArguments(proc *process, listeners int) bool {
+	args := companion.Command(proc.pid)
+	return slices.Equal(args[min(len(p.cfg.Command), len(args)):], p.arguments(proc.number, listeners))
 }
 
 // isOurs tells whether a process was started as the proxy with a number, by this agent or one before it.

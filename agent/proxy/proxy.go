@@ -57,6 +57,8 @@ type Config struct {
 	Cgroup    string
 	AccessLog float64
 	OTLP      string
+	// TraceSampleRate is a fraction. Nil selects the proxy's default.
+	TraceSampleRate *float64
 	// Gateway selects the gateway proxy instead of the pods' proxy.
 	Gateway bool
 	// Records returns the sink for one process's flow records. It is nil if flows
@@ -94,7 +96,7 @@ type Proxies struct {
 	current   *process // in service
 	next      *process // started, and not ready yet
 	retiring  []*process
-	// outdated: the current one is of another program than the agent. waiting are those who want an upgrade.
+	// outdated: the current one has another binary or other settings than the agent. waiting are those who want an upgrade.
 	outdated bool
 	waiting  []chan error
 	upgraded bool
@@ -260,7 +262,7 @@ func (p *Proxies) adopt(ctx context.Context) {
 	}
 	p.listeners = listeners
 	s := newest.snapshot()
-	if p.outdated = s.Version != p.cfg.Version; s.Synced {
+	if p.outdated = s.Version != p.cfg.Version || !p.hasArguments(newest, len(listeners)); s.Synced {
 		p.current = newest
 	} else {
 		p.next = newest

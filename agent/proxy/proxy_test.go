@@ -50,7 +50,9 @@ func runTestProxy(version string) error {
 		return errors.New("there is no room")
 	}
 	flags := flag.NewFlagSet("proxy", flag.ContinueOnError)
-	flags.String("agent", "", "")
+	for _, ignored := range []string{"agent", "otlp", "trace-percent"} {
+		flags.String(ignored, "", "")
+	}
 	admin, n := flags.String("admin", "", ""), flags.Int("listeners", 0, "")
 	if err := flags.Parse(os.Args[1:]); err != nil {
 		return err
@@ -144,14 +146,18 @@ type supervised struct {
 	stop  func()
 }
 
-func supervise(t *testing.T, dir, version string) *supervised {
+func supervise(t *testing.T, dir, version string, changes ...func(*Config)) *supervised {
 	t.Helper()
 	s := &supervised{path: &fakeProxyPath{}, block: filepath.Join(dir, "blocked")}
-	var err error
-	s.Proxies, err = New(Config{
+	cfg := Config{
 		Dir: dir, Agent: "none", Command: []string{os.Args[0]}, Version: version, env: []string{beProxy + "=" + version, beProxyBlock + "=" + s.block},
 		slack: tabletest.Patience,
-	}, s.path, func() (bool, <-chan struct{}) { return true, nil }, slog.New(slog.DiscardHandler))
+	}
+	for _, change := range changes {
+		change(&cfg)
+	}
+	var err error
+	s.Proxies, err = New(cfg, s.path, func() (bool, <-chan struct{}) { return true, nil }, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -344,6 +350,20 @@ func TestLivingProxyIsTakenOver(t *testing.T) {
 	}
 	if _, pid, err := connect(t, at); err != nil || pid == first {
 		t.Errorf("after its end: served by %d, %v", pid, err)
+	}
+}
+
+func TestRestartAppliesANewSampleRate(t *testing.T) {
+	dir := t.TempDir()
+	sampling := func(rate float64) func(*Config) {
+		return func(c *Config) { c.OTLP, c.TraceSampleRate = "http://127.0.0.1:4317", &rate }
+	}
+	s := supervise(t, dir, "v1", sampling(0))
+	first := s.serving(t)
+	s.stop()
+	args := companion.Command(supervise(t, dir, "v1", sampling(0.07)).serving(t, first))
+	if i := slices.Index(args, "--trace-percent"); i < 0 || args[i+1] != "7" {
+		t.Errorf("the new proxy has the arguments %q, want --trace-percent 7", args)
 	}
 }
 

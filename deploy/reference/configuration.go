@@ -41,16 +41,29 @@ func configuration(root string) (string, error) {
 			continue
 		}
 		fmt.Fprintf(&blocks, "## %s\n\n%s\n\n| Field | Description |\n|---|---|\n", name, wrap(about))
-		for _, inner := range structs[block.Name].Fields.List {
-			field, about, err := describe(inner)
-			if err != nil {
-				return "", err
-			}
-			fmt.Fprintf(&blocks, "| `%s.%s` | %s |\n", name, field, about)
+		if err := writeFields(&blocks, structs, name, structs[block.Name]); err != nil {
+			return "", err
 		}
 		blocks.WriteString("\n")
 	}
 	return blocks.String() + "## Top-level fields\n\n| Field | Description |\n|---|---|\n" + top.String(), nil
+}
+
+// writeFields writes a row for each field of a block, including nested blocks.
+func writeFields(to *strings.Builder, structs map[string]*ast.StructType, path string, block *ast.StructType) error {
+	for _, f := range block.Fields.List {
+		name, about, err := describe(f)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(to, "| `%s.%s` | %s |\n", path, name, about)
+		if inner, ok := f.Type.(*ast.Ident); ok && structs[inner.Name] != nil {
+			if err := writeFields(to, structs, path+"."+name, structs[inner.Name]); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // describe returns a field's name in YAML, and its comment as one line.

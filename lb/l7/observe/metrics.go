@@ -65,7 +65,7 @@ type sums struct {
 type tookSum struct {
 	counts    [buckets]uint64
 	seconds   float64
-	exemplars []prometheus.Exemplar
+	exemplars []exemplar
 }
 
 func (s *sums) add(d *prometheus.Desc, value float64, labels ...string) {
@@ -119,7 +119,7 @@ func (s *sums) addCluster(service, port, cluster string, c *clusterCounters) {
 	}
 	for i := range c.took.exemplars {
 		if x := c.took.exemplars[i].Load(); x != nil {
-			took.exemplars = append(took.exemplars, prometheus.Exemplar{Value: x.took.Seconds(), Timestamp: x.at, Labels: prometheus.Labels{"trace_id": x.trace}})
+			took.exemplars = append(took.exemplars, *x)
 		}
 	}
 }
@@ -143,12 +143,22 @@ func (s *sums) send(to chan<- prometheus.Metric) {
 				shown[bound(b)/1e6] = all
 			}
 		}
-		m := prometheus.MustNewConstHistogram(durationDesc, all, took.seconds, shown, labels[:]...)
-		if len(took.exemplars) > 0 {
-			if with, err := prometheus.NewMetricWithExemplars(m, took.exemplars...); err == nil {
-				m = with
-			}
-		}
-		to <- m
+		to <- withExemplars(prometheus.MustNewConstHistogram(durationDesc, all, took.seconds, shown, labels[:]...), took.exemplars)
 	}
+}
+
+func withExemplars(m prometheus.Metric, exemplars []exemplar) prometheus.Metric {
+	var all []prometheus.Exemplar
+	for _, x := range exemplars {
+		if x.trace != "" {
+			all = append(all, prometheus.Exemplar{Value: x.took.Seconds(), Timestamp: x.at, Labels: prometheus.Labels{"trace_id": x.trace}})
+		}
+	}
+	if len(all) == 0 {
+		return m
+	}
+	if with, err := prometheus.NewMetricWithExemplars(m, all...); err == nil {
+		return with
+	}
+	return m
 }

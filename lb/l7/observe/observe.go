@@ -11,8 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"go.opentelemetry.io/otel/trace"
-
 	"causeway/internal/proxyrecord"
 	"causeway/internal/routing"
 	"causeway/lb/l7/balance"
@@ -102,6 +100,13 @@ func (o *Observer) Begin(port *balance.Port, protocol exchange.Protocol) {
 
 // End counts a finished request, and passes it to the access log, taps and tracer.
 func (o *Observer) End(r *exchange.Record) {
+	if o.tracing != nil {
+		// Exemplars, logs and flows also lead to a trace that starts here.
+		if started := o.tracing.span(r); started != nil {
+			defer func(sent []byte) { r.TraceParent = sent }(r.TraceParent)
+			r.TraceParent = started
+		}
+	}
 	if o.cfg.Gateway {
 		o.inFlight.Add(-1)
 	} else {
@@ -120,12 +125,8 @@ func (o *Observer) End(r *exchange.Record) {
 	if taps := o.taps.Load(); taps != nil {
 		show(*taps, r)
 	}
-	var span trace.TraceID
-	if o.tracing != nil {
-		span = o.tracing.span(r)
-	}
 	if o.cfg.Records.Enabled() {
-		o.addRecord(r, span)
+		o.addRecord(r)
 	}
 }
 

@@ -1,10 +1,7 @@
 package observe
 
 import (
-	"encoding/hex"
 	"net/netip"
-
-	"go.opentelemetry.io/otel/trace"
 
 	"causeway/internal/proxyrecord"
 	"causeway/lb"
@@ -17,10 +14,9 @@ import (
 // deniedByPolicy is the reason with which every engine rejects a denied request.
 var deniedByPolicy = balance.ErrForbidden.Error()
 
-// addRecord buffers a request for the agent's flow records. span is the trace
-// that the proxy has sampled, if any. Forwarded TCP connections are left to the
-// datapath, which sees both of their legs.
-func (o *Observer) addRecord(r *exchange.Record, span trace.TraceID) {
+// addRecord buffers a request for the agent's flow records. Forwarded TCP
+// connections are left to the datapath, which sees both of their legs.
+func (o *Observer) addRecord(r *exchange.Record) {
 	c := r.Client
 	var denied netip.AddrPort
 	var audited bool
@@ -36,10 +32,7 @@ func (o *Observer) addRecord(r *exchange.Record, span trace.TraceID) {
 		Method: r.Method, Host: proxyrecord.CleanHost(r.Host), Path: proxyrecord.CleanPath(r.Path),
 		Status: r.Status, GRPC: r.GRPC, Retries: r.Retries, In: r.In, Out: r.Out, Local: r.Local,
 	}
-	var id [32]byte
-	if out.TraceID, out.Sampled = traceID(r.TraceParent); span.IsValid() {
-		out.TraceID, out.Sampled = id[:hex.Encode(id[:], span[:])], true
-	}
+	out.TraceID, out.Sampled = traceID(r.TraceParent)
 	if out.Denied {
 		out.Backend = denied
 	} else if r.Endpoint != nil {

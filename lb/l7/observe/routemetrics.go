@@ -104,7 +104,7 @@ func (o *Observer) collectRoutes(to chan<- prometheus.Metric) {
 			}
 		}
 		if all > 0 {
-			to <- prometheus.MustNewConstHistogram(d.duration, all, c.total.Seconds(), buckets, parent, route, r.rule)
+			to <- withExemplars(prometheus.MustNewConstHistogram(d.duration, all, c.total.Seconds(), buckets, parent, route, r.rule), c.exemplars)
 		}
 	}
 }

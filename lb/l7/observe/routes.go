@@ -37,6 +37,8 @@ type routeCounts struct {
 	took             [len(routeBounds) + 1]uint64
 	total            time.Duration
 	retries, in, out uint64
+	// exemplars has one entry per bucket, once a sampled request has been seen.
+	exemplars []exemplar
 }
 
 type result struct {
@@ -166,10 +168,25 @@ func (c *Route) count(r *exchange.Record) {
 		bucket, _ := slices.BinarySearch(routeBounds[:], r.Took)
 		c.took[bucket]++
 		c.total += r.Took
+		c.keepExemplar(bucket, r)
 	}
 	c.retries += uint64(r.Retries)
 	c.in += uint64(r.In)
 	c.out += uint64(r.Out)
+}
+
+// keepExemplar keeps at most one sampled request per second and bucket.
+func (c *routeCounts) keepExemplar(bucket int, r *exchange.Record) {
+	trace, sampled := traceID(r.TraceParent)
+	if !sampled {
+		return
+	}
+	if c.exemplars == nil {
+		c.exemplars = make([]exemplar, len(c.took))
+	}
+	if old := &c.exemplars[bucket]; old.trace == "" || r.Began.Sub(old.at) > time.Second {
+		*old = exemplar{string(trace), r.Took, r.Began}
+	}
 }
 
 func (c *routeCounts) counter(of result) *result {
@@ -189,6 +206,6 @@ func (c *Route) snapshot() routeCounts {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	counts := c.routeCounts
-	counts.results = slices.Clone(counts.results)
+	counts.results, counts.exemplars = slices.Clone(counts.results), slices.Clone(counts.exemplars)
 	return counts
 }

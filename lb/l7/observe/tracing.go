@@ -51,27 +51,30 @@ func (t *tracing) close() {
 	t.provider.Shutdown(ctx)
 }
 
-// span reports a request as a child of the client's span. It returns the trace's
-// ID if the span was sampled.
-func (t *tracing) span(r *exchange.Record) (sampled trace.TraceID) {
+// span records a request as a child of the client's span. If the client sent
+// none and the request is sampled, it returns the new trace as a traceparent.
+func (t *tracing) span(r *exchange.Record) (started []byte) {
 	if r.Protocol == exchange.TCP {
-		return sampled
+		return nil
 	}
-	ctx := trace.ContextWithRemoteSpanContext(context.Background(), parent(r.TraceParent))
+	client := parent(r.TraceParent)
+	ctx := trace.ContextWithRemoteSpanContext(context.Background(), client)
 	name := string(r.Method)
 	if r.Protocol == exchange.GRPC {
 		name = strings.TrimPrefix(path(r.Path), "/")
 	}
 	_, span := t.tracer.Start(ctx, name, trace.WithTimestamp(r.Began), trace.WithSpanKind(trace.SpanKindServer))
 	if span.IsRecording() {
-		sampled = span.SpanContext().TraceID()
 		span.SetAttributes(attributes(r)...)
 		if r.Status >= 500 || r.Status == 0 || r.GRPC > 0 {
 			span.SetStatus(otelcodes.Error, r.Local)
 		}
 	}
 	span.End(trace.WithTimestamp(r.Began.Add(r.Took)))
-	return sampled
+	if own := span.SpanContext(); own.IsSampled() && !client.IsValid() {
+		return fmt.Appendf(nil, "00-%s-%s-01", own.TraceID(), own.SpanID())
+	}
+	return nil
 }
 
 // attributes by the names of OpenTelemetry's semantic conventions.

@@ -3,8 +3,11 @@ package observe
 import (
 	"context"
 	"net"
+	"strings"
 	"testing"
 
+	sdk "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 	collector "go.opentelemetry.io/proto/otlp/collector/trace/v1"
 	"google.golang.org/grpc"
 
@@ -47,5 +50,31 @@ func TestSpansReachACollector(t *testing.T) {
 		}
 	default:
 		t.Error("no span came")
+	}
+}
+
+// The gateway's histogram leads to the client's trace, or to one that the proxy
+// has started and exported.
+func TestGatewayExemplars(t *testing.T) {
+	for _, tc := range []struct {
+		percent float64
+		parent  string
+		sampled bool
+	}{
+		{0, sampledParent, true},
+		{100, "", true},
+		{0, "", false},
+		{100, strings.TrimSuffix(sampledParent, "1") + "0", false},
+	} {
+		o, spans := observer(t, Config{Gateway: true}), tracetest.NewSpanRecorder()
+		o.tracing = tracingTo(sdk.WithSpanProcessor(spans), Config{TracePercent: tc.percent})
+		o.did(request(o, table(), func(r *exchange.Record) { r.TraceParent = []byte(tc.parent) }))
+		text := metrics(o)
+		if strings.Contains(text, "trace_id") != tc.sampled || (len(spans.Ended()) == 1) != tc.sampled {
+			t.Fatalf("%+v: %d spans, and these metrics:\n%s", tc, len(spans.Ended()), text)
+		}
+		if tc.sampled && !strings.Contains(text, `le="0.005"} 1 # {trace_id="`+spans.Ended()[0].SpanContext().TraceID().String()) {
+			t.Errorf("%+v: the exemplar is not the exported trace:\n%s", tc, text)
+		}
 	}
 }
