@@ -93,6 +93,9 @@ var layers = []layer{
 		tests: []string{"agent/services", "clustermesh/table/tabletest", "kvstore", "lb/l7"}},
 	{folder: "agent/internal/gatewayobjects", may: []string{"agent/api", "clustermesh/table", "gateway", "identity", "internal/routing/publish", "k8s", "kvstore", "lb"},
 		why: "it reaches the agents that serve gateways only through etcd", tests: []string{"clustermesh/table/tabletest"}},
+	{folder: "agent/internal/flowmetrics", may: []string{"flow", "flow/hubble"}, why: "it only counts records", tests: []string{"lb"}},
+	{folder: "agent/internal/flowexport", may: []string{"flow", "flow/hubble"}, why: "it only writes records out",
+		tests: []string{"clustermesh/table/tabletest", "identity/pki", "testbed/port"}},
 	{folder: "agent/internal/gatewayview", may: []string{"agent/api", "clustermesh/table", "internal/routing/match", "lb"}, why: "it only reads tables, which hold no keys",
 		tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/internal/gatewayrows", may: []string{"agent/statefile", "clustermesh/table", "kvstore", "lb"}, why: "it only copies rows from etcd",
@@ -176,7 +179,7 @@ var outside = []struct {
 	{"sigs.k8s.io/controller-runtime", nil, "client-go's informers are enough"},
 	{"github.com/hashicorp/memberlist", []string{"clustermesh/gossip", "clustermesh/gossip/sim"}, "gossip is one channel among several"},
 	{"golang.zx2c4.com/wireguard", []string{"tunnel", "tunnel/tun"}, "encryption is part of the tunnel"},
-	{"google.golang.org/grpc", []string{"kvstore", "clustermesh/peering", "lb/l7/xds", "flow/hubble", "testbed", "testbed/e2e", "testbed/clients"}, "the API between clusters has one home, and Envoy's; pods of the test-bed speak it, and clients of the proxy"},
+	{"google.golang.org/grpc", []string{"agent/internal/flowexport", "kvstore", "clustermesh/peering", "lb/l7/xds", "flow/hubble", "testbed", "testbed/e2e", "testbed/clients"}, "the API between clusters has one home, and Envoy's; pods of the test-bed speak it, and clients of the proxy"},
 	{"github.com/cilium/cilium/api/v1", []string{"flow/hubble", "testbed/e2e"}, "Hubble's API is a translation at the edge"},
 	{"github.com/cilium/cilium/pkg", nil, "most of its packages import a thousand others"},
 	{"github.com/envoyproxy", []string{"lb/l7/xds"}, "Envoy's protocol has one home"},
@@ -185,10 +188,11 @@ var outside = []struct {
 
 // outsideForTests are folders whose tests alone may import such a module besides.
 var outsideForTests = map[string][]string{
-	"github.com/containernetworking": {"agent/pods"},                                   // A runtime is what the plugin stands before, and an agent behind it.
-	"google.golang.org/grpc":         {"lb/l7/observe", "lb/l7/health", "lb/l7/http2"}, // A collector of traces is what a proxy's are sent to; gRPC's own servers and clients are what it stands between.
-	"k8s.io/client-go/kubernetes":    {"k8s", "k8s/install"},                           // What tests do to an API server is anything.
-	"golang.zx2c4.com/wireguard":     {"datapath"},                                     // A bare tunnel is what the data path is measured beside.
+	"github.com/cilium/cilium/api/v1": {"agent/internal/flowexport"},                    // Its files are read back as Hubble's messages.
+	"github.com/containernetworking":  {"agent/pods"},                                   // A runtime is what the plugin stands before, and an agent behind it.
+	"google.golang.org/grpc":          {"lb/l7/observe", "lb/l7/health", "lb/l7/http2"}, // A collector of traces is what a proxy's are sent to; gRPC's own servers and clients are what it stands between.
+	"k8s.io/client-go/kubernetes":     {"k8s", "k8s/install"},                           // What tests do to an API server is anything.
+	"golang.zx2c4.com/wireguard":      {"datapath"},                                     // A bare tunnel is what the data path is measured beside.
 }
 
 // hiding are names of folders that say nothing of what is in them.

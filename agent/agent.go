@@ -20,6 +20,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
 	"causeway/agent/api"
@@ -115,6 +116,7 @@ type agent struct {
 	// gatewayObjects holds what "clustermesh gateway apply" stored.
 	gatewayObjects *gatewayobjects.Objects
 	flows          flowParts
+	flowMetrics    *prometheus.Registry
 
 	reconcilers reconcile.Group
 
@@ -181,6 +183,11 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 		return err
 	}
 	a.setupFlows()
+	stopFlowSinks, err := a.startFlowSinks()
+	if err != nil {
+		return err
+	}
+	defer stopFlowSinks()
 	if err := a.setupGateway(); err != nil {
 		return err
 	}
@@ -513,7 +520,7 @@ func (a *agent) api() *server.Server {
 		Drain: a.life.drain, Policies: a.policies, Gateways: a.gatewayAPI(), Observer: a.flows.all,
 		Forget: a.forgetNode, Store: backups{a}, RecentLog: func() []byte { return recent(a.log) },
 		Kubernetes: func() *api.Kubernetes { return kubernetesStatus(a.kubernetes) }, Exporter: func() *api.Exporter { return exporterStatus(a.exporter) },
-		Repairs: a.upkeep.Repairs, ConntrackDrops: a.firewall.ConntrackDrops, ProxyMetrics: a.proxyMetrics,
+		Repairs: a.upkeep.Repairs, ConntrackDrops: a.firewall.ConntrackDrops, ProxyMetrics: a.proxyMetrics, FlowMetrics: a.gatherFlowMetrics,
 		ProxyLogs:     map[string]string{"gateway-log.txt": a.gatewayProxies.LogFile()},
 		Announcements: a.gatewayPath.Announcements,
 	})

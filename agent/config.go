@@ -5,6 +5,7 @@ package agent
 import (
 	"net/netip"
 
+	"causeway/flow"
 	"causeway/identity"
 )
 
@@ -162,6 +163,57 @@ type FlowsConfig struct {
 	// DNS queries, that pass between its cluster and this node. Default false:
 	// it sees only a request's method, status and latency.
 	ShareRequests bool `json:"shareRequests,omitempty"`
+	// Maximum number of series of each metric that is derived from flows, 64 to
+	// 65536. Beyond it, label values become "other". Default 1024.
+	MetricSeries int `json:"metricSeries,omitempty"`
+	// Export of this node's records. Default: none.
+	Export FlowExportConfig `json:"export,omitzero"`
+}
+
+// FlowExportConfig configures the export of flow records.
+type FlowExportConfig struct {
+	// Export to rotating JSON-lines files.
+	File FlowFileConfig `json:"file,omitzero"`
+	// Export as OpenTelemetry logs over OTLP/gRPC.
+	OTLP FlowOTLPConfig `json:"otlp,omitzero"`
+	// Export only records that match one of these
+	// [filters](monitoring.md#filters). Default: all records.
+	Include []flow.Filter `json:"include,omitempty"`
+	// Do not export records that match one of these filters. Default: none.
+	Exclude []flow.Filter `json:"exclude,omitempty"`
+}
+
+// FlowFileConfig configures the export to files.
+type FlowFileConfig struct {
+	// Absolute path of the current file. Rotated files are next to it, with a
+	// timestamp in their name. Default: disabled.
+	Path string `json:"path,omitempty"`
+	// Line format: hubble, which the hubble CLI can replay, or causeway, which
+	// is smaller and includes bytes. Default hubble.
+	Format string `json:"format,omitempty"`
+	// Size in MiB at which the file is rotated. Default 10.
+	MaxSize int `json:"maxSize,omitempty"`
+	// Number of rotated files to keep. Default 5.
+	MaxBackups int `json:"maxBackups,omitempty"`
+	// Compress rotated files with gzip. Default false.
+	Compress bool `json:"compress,omitempty"`
+}
+
+// FlowOTLPConfig configures the export over OTLP.
+type FlowOTLPConfig struct {
+	// The collector's HOST:PORT. Default: disabled.
+	Endpoint string `json:"endpoint,omitempty"`
+	// Connect without TLS. Default false.
+	Insecure bool `json:"insecure,omitempty"`
+	// CA certificates (PEM) that verify the collector. Default: the system's.
+	CAFile string `json:"caFile,omitempty"`
+	// Client certificate (PEM) for mTLS. Default: none.
+	CertFile string `json:"certFile,omitempty"`
+	// The client certificate's private key. Default: none.
+	KeyFile string `json:"keyFile,omitempty"`
+	// File of request headers, such as Authorization, with one NAME: VALUE per
+	// line. Changes apply without a restart. Default: none.
+	HeadersFile string `json:"headersFile,omitempty"`
 }
 
 // ProxyConfig configures the L7 proxy process.

@@ -141,6 +141,9 @@ func (c *Config) check() error {
 	if err := c.Flows.check(); err != nil {
 		return err
 	}
+	if err := c.Flows.checkSinks(); err != nil {
+		return err
+	}
 	if err := c.checkProxy(); err != nil {
 		return err
 	}

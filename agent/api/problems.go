@@ -18,6 +18,7 @@ const (
 	ProblemEncryption    = "encryption-failing"
 	ProblemEtcd          = "etcd-unhealthy"
 	ProblemExport        = "export-incomplete"
+	ProblemFlowExport    = "flow-export"
 	ProblemGateway       = "gateway"
 	ProblemGossip        = "gossip-unhealthy"
 	ProblemKubernetes    = "kubernetes-api"

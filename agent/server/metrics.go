@@ -178,6 +178,9 @@ func metricsHandler(take func() (snapshot, error), more ...func() []*dto.MetricF
 	registry.MustRegister(collector{take}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	all := prometheus.Gatherers{registry}
 	for _, m := range more {
+		if m == nil {
+			continue
+		}
 		all = append(all, prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return m(), nil }))
 	}
 	return promhttp.HandlerFor(all, promhttp.HandlerOpts{

@@ -73,7 +73,7 @@ func (p *MetricsPort) Close() {
 
 // ServeMetrics serves metrics on p until ctx is done.
 func (s *Server) ServeMetrics(ctx context.Context, p *MetricsPort) error {
-	return p.serve(ctx, metricsHandler(s.snapshot, s.ProxyMetrics), portRetry)
+	return p.serve(ctx, metricsHandler(s.snapshot, s.ProxyMetrics, s.FlowMetrics), portRetry)
 }
 
 func (p *MetricsPort) serve(ctx context.Context, handler http.Handler, retry time.Duration) error {

@@ -76,6 +76,8 @@ type Rooms struct {
 	ConntrackDrops func() (tunnel.ConntrackDrops, error)
 	// ProxyMetrics returns the L7 proxies' metrics.
 	ProxyMetrics func() []*dto.MetricFamily
+	// FlowMetrics returns the metrics of flow records. It may be nil.
+	FlowMetrics func() []*dto.MetricFamily
 	// ProxyLogs maps names in a bundle to log files, which need not exist.
 	ProxyLogs map[string]string
 }

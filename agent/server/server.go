@@ -68,7 +68,7 @@ func (s *Server) handler() http.Handler {
 	mux.HandleFunc("POST "+api.PathBackup, s.backup)
 	mux.HandleFunc("POST "+api.PathRestore, s.restore)
 	mux.HandleFunc("POST "+api.PathRotate, s.rotate)
-	mux.Handle("GET "+api.PathMetrics, metricsHandler(s.snapshot, s.ProxyMetrics))
+	mux.Handle("GET "+api.PathMetrics, metricsHandler(s.snapshot, s.ProxyMetrics, s.FlowMetrics))
 	s.L7.Handle(mux)
 	if s.Observer != nil {
 		HandleObserver(mux, s.Observer)

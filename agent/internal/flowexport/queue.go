@@ -1,0 +1,131 @@
+package flowexport
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"causeway/flow"
+)
+
+const (
+	queueLength = 8192
+	batchLength = 512
+	// linger is how long a batch waits for more records.
+	linger = 100 * time.Millisecond
+	// Failed writes are retried after a delay that doubles.
+	firstRetry, longestRetry = 100 * time.Millisecond, 5 * time.Second
+	// lossShown is how long a loss stays a problem.
+	lossShown = time.Minute
+)
+
+// A writer is a destination. Only its queue's goroutine calls it.
+type writer interface {
+	// write returns how many records it has written and how many were rejected for
+	// good. Together they are the start of the batch; the rest is retried.
+	write(ctx context.Context, batch []*flow.Record) (written, rejected int, err error)
+	close()
+}
+
+type queue struct {
+	name, destination string
+	writer            writer
+	log               *slog.Logger
+	records           chan *flow.Record
+
+	exported, overflowed, rejected atomic.Uint64
+	lastOverflow                   atomic.Int64 // Unix nanoseconds
+	failure                        atomic.Pointer[error]
+}
+
+func newQueue(name, destination string, w writer, log *slog.Logger) *queue {
+	return &queue{name: name, destination: destination, writer: w, log: log.With("destination", destination), records: make(chan *flow.Record, queueLength)}
+}
+
+func (q *queue) add(r *flow.Record) {
+	select {
+	case q.records <- r:
+	default:
+		q.overflowed.Add(1)
+		q.lastOverflow.Store(time.Now().UnixNano())
+	}
+}
+
+// run writes batches until stop is closed, and then what is left, without retries.
+func (q *queue) run(ctx context.Context, stop <-chan struct{}) {
+	defer q.writer.close()
+	batch, delay := make([]*flow.Record, 0, batchLength), firstRetry
+	for q.await(&batch, stop) {
+		if batch = q.write(ctx, batch); len(batch) == 0 {
+			delay = firstRetry
+		} else if sleep(delay, stop) {
+			delay = min(2*delay, longestRetry)
+		}
+	}
+	for len(batch)+len(q.records) > 0 {
+		if batch = q.write(ctx, batch); len(batch) > 0 {
+			q.log.Warn("failed to export the last flow records", "lost", len(batch)+len(q.records))
+			return
+		}
+	}
+}
+
+// await waits until there is something to write. It returns false after stop.
+func (q *queue) await(batch *[]*flow.Record, stop <-chan struct{}) bool {
+	if len(*batch) == 0 {
+		select {
+		case r := <-q.records:
+			*batch = append(*batch, r)
+		case <-stop:
+			return false
+		}
+	}
+	if len(q.records) < batchLength {
+		sleep(linger, stop)
+	}
+	select {
+	case <-stop:
+		return false
+	default:
+		return true
+	}
+}
+
+func sleep(d time.Duration, stop <-chan struct{}) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-stop:
+		return false
+	}
+}
+
+// write fills the batch from the queue, and returns what must be retried.
+func (q *queue) write(ctx context.Context, batch []*flow.Record) []*flow.Record {
+	for len(batch) < batchLength && len(q.records) > 0 {
+		batch = append(batch, <-q.records)
+	}
+	written, rejected, err := q.writer.write(ctx, batch)
+	if err == nil && q.failure.Swap(nil) != nil {
+		q.log.Info("flow export has recovered")
+	} else if err != nil && q.failure.Swap(&err) == nil {
+		q.log.Warn("failed to export flow records", "error", err)
+	}
+	q.exported.Add(uint64(written))
+	q.rejected.Add(uint64(rejected))
+	return slices.Delete(batch, 0, written+rejected)
+}
+
+func (q *queue) problem() string {
+	lost := q.overflowed.Load() + q.rejected.Load()
+	if err := q.failure.Load(); err != nil {
+		return fmt.Sprintf("flow export to %s is failing (%d records lost since the agent started): %v", q.destination, lost, *err)
+	}
+	if time.Since(time.Unix(0, q.lastOverflow.Load())).Abs() < lossShown {
+		return fmt.Sprintf("flow export to %s has not kept up in the last minute (%d records lost since the agent started): use a faster destination, or filter with flows.export.include", q.destination, lost)
+	}
+	return ""
+}

@@ -1,0 +1,255 @@
+package flowmetrics
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"causeway/flow"
+	"causeway/flow/hubble"
+)
+
+// An update adds one record to a table.
+type update struct {
+	*table
+	r *flow.Record
+	// forth is from the record's source to its destination, and back the reverse.
+	forth, back path
+}
+
+func values(a, b, c, d string) labels { return labels{values: [4]string{a, b, c, d}} }
+
+func (t *table) count(r *flow.Record) {
+	from, to := r.Source.Vertex(), r.Destination.Vertex()
+	u := update{table: t, r: r, forth: path{ends: ends{from, to}}, back: path{ends: ends{to, from}}}
+	for e := range hubble.Events(r) {
+		u.event(e)
+	}
+	switch {
+	case r.Request != nil:
+		u.request(r.Request)
+	case r.DNS != nil:
+		u.dns(r.DNS)
+	case r.Kind == flow.KindConnection && r.Verdict != flow.Dropped:
+		u.connection()
+	}
+	if r.Verdict == flow.Dropped {
+		u.drop()
+	}
+	u.verdict()
+}
+
+func (u *update) event(e hubble.Event) {
+	p := &u.forth
+	if e.Reply {
+		p = &u.back
+	}
+	kind, subtype := e.Type()
+	u.add(flowsProcessed, p, 1, values(e.Protocol(), kind, subtype, e.Verdict().String()))
+}
+
+func (u *update) drop() {
+	r, e := u.r, hubble.Event{Record: u.r}
+	u.add(drops, &u.forth, 1, values(e.DropReason().String(), e.Protocol(), "", ""))
+	if r.Service != nil && r.Request == nil && r.DNS == nil {
+		u.service(serviceFailures, 1, e.DropReason().String())
+	}
+}
+
+func (u *update) connection() {
+	r := u.r
+	switch r.Protocol {
+	case "TCP":
+		u.flags()
+	case "ICMPv4", "ICMPv6":
+		u.icmp()
+	}
+	u.add(ports, &u.forth, r.Added.Packets, labels{values: [4]string{r.Protocol}, port: int32(r.Destination.Port)})
+	// For a proxied Service, the proxy's connections to the backends count.
+	if who := r.Destination.Who; who == nil || who.WorkloadKind != flow.ServiceKind {
+		u.clusters()
+		u.balanced()
+	}
+}
+
+func (u *update) flags() {
+	r, family := u.r, "IPv4"
+	if r.Source.IP.Is6() {
+		family = "IPv6"
+	}
+	flag := func(name string, p *path, set uint8) {
+		if set != 0 {
+			u.add(tcpFlags, p, 1, values(name, family, "", ""))
+		}
+	}
+	switch r.Event {
+	case flow.Opened:
+		flag("SYN", &u.forth, r.Flags&hubble.SYN)
+	case flow.Established:
+		flag("SYN-ACK", &u.back, r.ReplyFlags&hubble.SYN)
+	case flow.Closed, flow.Reset:
+		flag("FIN", &u.forth, r.Flags&hubble.FIN)
+		flag("FIN", &u.back, r.ReplyFlags&hubble.FIN)
+		flag("RST", &u.forth, r.Flags&hubble.RST)
+		flag("RST", &u.back, r.ReplyFlags&hubble.RST)
+	}
+}
+
+func (u *update) icmp() {
+	r := u.r
+	if r.ICMP == nil {
+		return
+	}
+	family, name := "IPv4", icmpv4Types[r.ICMP.Type]
+	if r.Protocol == "ICMPv6" {
+		family, name = "IPv6", icmpv6Types[r.ICMP.Type]
+	}
+	u.add(icmp, &u.forth, r.Added.Packets, values(family, cmp.Or(name, other), "", ""))
+	if name == "EchoRequest" {
+		u.add(icmp, &u.back, r.Added.ReplyPackets, values(family, "EchoReply", "", ""))
+	}
+}
+
+// clusters counts what the record's own end has sent and received. Both ends
+// see a connection, so a sum over all nodes has each byte once per metric.
+func (u *update) clusters() {
+	r, client, server := u.r, u.forth.ends[0].Cluster, u.forth.ends[1].Cluster
+	if client == "" || server == "" {
+		return
+	}
+	var none path
+	forth, back := values(client, server, "", ""), values(server, client, "", "")
+	switch r.Direction {
+	case flow.Egress:
+		if r.Event == flow.Opened {
+			u.add(clusterConnections, &none, 1, forth)
+		}
+		u.add(clusterSent, &none, r.Added.Bytes, forth)
+		u.add(clusterReceived, &none, r.Added.ReplyBytes, back)
+	case flow.Ingress:
+		u.add(clusterReceived, &none, r.Added.Bytes, forth)
+		u.add(clusterSent, &none, r.Added.ReplyBytes, back)
+	}
+}
+
+// balanced counts a connection to a Service.
+func (u *update) balanced() {
+	r := u.r
+	if r.Service == nil {
+		return
+	}
+	u.service(serviceReceived, r.Added.Bytes, "")
+	u.service(serviceSent, r.Added.ReplyBytes, "")
+	unanswered := r.Protocol == "TCP" && r.Flags&hubble.SYN != 0 && r.ReplyFlags&hubble.SYN == 0
+	switch {
+	case r.Event == flow.Opened:
+		u.service(serviceConnections, 1, "")
+	case unanswered && r.Event == flow.Reset && r.ReplyFlags&hubble.RST != 0:
+		u.service(serviceFailures, 1, "CONNECTION_REFUSED")
+	case unanswered && (r.Event == flow.Closed || r.Event == flow.Reset):
+		u.service(serviceFailures, 1, "NO_RESPONSE")
+	}
+}
+
+// service counts at the client's end, or at the server's if the client is
+// outside the mesh.
+func (u *update) service(m id, n uint64, reason string) {
+	if r := u.r; r.Direction != flow.Ingress || u.forth.ends[0].Cluster == "" {
+		u.add(m, &u.forth, n, values(r.Service.Namespace, r.Service.Name.Name, reason, ""))
+	}
+}
+
+func (u *update) verdict() {
+	r, match := u.r, "none"
+	switch {
+	case r.Kind == flow.KindPolicy:
+		if r.Verdict == flow.Forwarded || r.Verdict == flow.Redirected {
+			match = "l3-l4"
+		}
+	case len(r.Policies) == 0 && r.Verdict == flow.Forwarded:
+		return // No policy applies.
+	case r.Request != nil:
+		match = "l7/http"
+	case r.DNS != nil:
+		match = "l7/dns"
+	default:
+		return
+	}
+	action := string(r.Verdict)
+	if r.Verdict == flow.Audited {
+		action = "audit"
+	}
+	u.add(verdicts, &u.forth, 1, values(string(r.Direction), match, action, ""))
+	for _, p := range r.Policies {
+		u.add(policyVerdicts, &u.forth, 1, values(p.Kind, p.Namespace, p.Name, action))
+	}
+}
+
+// httpSeries holds a histogram, or in its first bucket a counter's exemplar.
+type httpSeries struct {
+	sum     float64
+	buckets []uint64
+	// exemplars is nil until a sampled request has been seen.
+	exemplars []exemplar
+}
+
+type exemplar struct {
+	trace string
+	value float64
+	time  time.Time
+}
+
+func (u *update) request(q *flow.Request) {
+	method, reporter := methodLabel(q.Method), "client"
+	if u.r.Direction == flow.Ingress {
+		reporter = "server"
+	}
+	counter := u.add(httpRequests, &u.forth, 1, values(method, hubble.HTTPProtocol(q), statusLabel(q.Status), reporter))
+	histogram := u.add(httpDuration, &u.forth, 1, values(method, reporter, "", ""))
+	if histogram.http == nil {
+		histogram.http = &httpSeries{buckets: make([]uint64, len(latencyBounds)+1)}
+	}
+	h, seconds := histogram.http, q.Latency.Seconds()
+	bucket, _ := slices.BinarySearch(latencyBounds[:], seconds)
+	h.buckets[bucket]++
+	h.sum += seconds
+	// The tracing backend has only sampled traces.
+	if !q.Sampled || q.TraceID == "" {
+		return
+	}
+	if h.exemplars == nil {
+		h.exemplars = make([]exemplar, len(h.buckets))
+	}
+	if counter.http == nil {
+		counter.http = &httpSeries{exemplars: make([]exemplar, 1)}
+	}
+	h.exemplars[bucket] = exemplar{q.TraceID, seconds, u.r.Time}
+	counter.http.exemplars[0] = exemplar{q.TraceID, 1, u.r.Time}
+}
+
+// maxIPsReturned caps the ips_returned label.
+const maxIPsReturned = 16
+
+func (u *update) dns(d *flow.DNS) {
+	query, qtype := strings.ToLower(strings.TrimSuffix(d.Query, ".")), qtypeLabel(d.Type)
+	if u.r.Verdict == flow.Dropped {
+		u.add(dnsQueries, &u.forth, 1, values("Policy denied", qtype, "0", query))
+		return
+	}
+	u.add(dnsQueries, &u.forth, 1, values("", qtype, "0", query))
+	if d.RCode == "" {
+		return
+	}
+	u.add(dnsResponses, &u.forth, 1, values(rcodeLabel(d.RCode), qtype, strconv.Itoa(min(len(d.IPs), maxIPsReturned)), query))
+	var v4 uint64
+	for _, ip := range d.IPs {
+		if ip.Is4() {
+			v4++
+		}
+	}
+	u.add(dnsResponseTypes, &u.forth, v4, values("A", qtype, "", ""))
+	u.add(dnsResponseTypes, &u.forth, uint64(len(d.IPs))-v4, values("AAAA", qtype, "", ""))
+	u.add(dnsResponseTypes, &u.forth, uint64(len(d.CNAMEs)), values("CNAME", qtype, "", ""))
+}
