@@ -69,6 +69,7 @@ var layers = []layer{
 	{folder: "flow", may: []string{"identity", "lb"}, why: "it is pure: records in, records and graphs out"},
 	{folder: "flow/hubble", may: []string{"flow", "identity"}, why: "it only translates records: who collects them and who may connect is the agent's",
 		tests: []string{"identity/pki", "lb"}},
+	{folder: "internal/flowjoin", may: []string{"flow"}, why: "it reads any flow.Observer", tests: []string{"lb"}},
 	{folder: "companion", why: "it keeps processes, whatever they do"},
 	{folder: "tunnel", may: []string{"companion", "identity", "lb", "tunnel/tun"}, why: "it only reads rows: it must not care which channel brought them",
 		tests: []string{"testbed/port", "testbed/settle"}},

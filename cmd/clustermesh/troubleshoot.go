@@ -31,6 +31,10 @@ For a Service, check where it is defined and global, whether its ports match, an
 many backends each cluster has, then connect to one backend per cluster. With --from,
 also connect from that pod.
 
+Both also list the last 5 minutes' connections that were dropped, never arrived, were
+refused or got no reply. These need the permissions of "clustermesh observe", and do not
+change the exit code.
+
 Exit codes:
   0    all checks passed, or there are no peers
   1    a check failed or could not run
@@ -56,7 +60,7 @@ Exit codes:
 			if from != "" {
 				return usageError("--from requires a service: clustermesh troubleshoot service/NAMESPACE/NAME --from pod/NAMESPACE/NAME")
 			}
-			return e.troubleshoot(cmd.Context(), c, what, f)
+			return e.troubleshoot(cmd, c, what, f)
 		},
 	}
 	e.outputFlag(cmd, &f)
@@ -64,8 +68,10 @@ Exit codes:
 	return cmd
 }
 
-func (e *env) troubleshoot(ctx context.Context, c *api.Client, peer string, f format) error {
+func (e *env) troubleshoot(cmd *cobra.Command, c *api.Client, peer string, f format) error {
+	ctx := cmd.Context()
 	v := &walkView{p: e.printer(), out: e.out, f: f, live: e.terminal && f == formatTable, verdicts: map[string]bool{}}
+	v.flows = func(peer string) *recentFlows { return e.peerFlows(cmd, peer) }
 	err := follow(ctx, func(ctx context.Context) iter.Seq2[api.TroubleshootEvent, error] {
 		return c.Troubleshoot(ctx, api.TroubleshootRequest{Peer: peer})
 	}, v.event, v.waiting)
@@ -91,12 +97,21 @@ type walkView struct {
 	// verdicts has each peer that was looked at, and whether nothing is broken.
 	verdicts map[string]bool
 	open     []string // peers without a verdict yet
+	// flows reads the recent connections with a peer, for its verdict.
+	flows func(peer string) *recentFlows
 }
 
 func (v *walkView) event(e api.TroubleshootEvent) error {
 	v.note(e)
+	var recent *recentFlows
+	if e.Verdict != "" || e.OK {
+		recent = v.flows(e.Peer)
+	}
 	if v.f != formatTable {
-		return encode(v.out, v.f, e, true)
+		return encode(v.out, v.f, struct {
+			api.TroubleshootEvent
+			Flows *recentFlows `json:"flows,omitempty"`
+		}{e, recent}, true)
 	}
 	if c := e.Check; c != nil {
 		if heading := direction(c); heading != v.heading {
@@ -111,6 +126,7 @@ func (v *walkView) event(e api.TroubleshootEvent) error {
 	if e.Verdict == "" && !e.OK {
 		return nil
 	}
+	v.p.recentFlows(recent)
 	colour := red
 	if e.OK {
 		colour = green

@@ -21,6 +21,7 @@ type serviceWalk struct {
 	OK      bool            `json:"ok"`
 	Verdict string          `json:"verdict,omitempty"` // the first failure
 	Steps   []overview.Step `json:"steps"`
+	Flows   *recentFlows    `json:"flows,omitempty"`
 }
 
 // troubleshootService looks at a service, NAMESPACE/NAME or NAME of the namespace default.
@@ -51,6 +52,7 @@ func (e *env) troubleshootService(cmd *cobra.Command, c *api.Client, text, from 
 		}
 		w.Steps = append(w.Steps, steps...)
 	}
+	w.Flows = e.serviceFlows(cmd, of)
 	if broken := slices.IndexFunc(w.Steps, func(s overview.Step) bool { return !s.OK }); broken >= 0 {
 		w.OK, w.Verdict = false, w.Steps[broken].Detail
 	}
@@ -113,6 +115,7 @@ func printServiceWalk(p *printer, w *serviceWalk) {
 		}
 		p.printf("  %s  %-10s  %s\n", p.paint(colour, word), s.What, printable(s.Detail))
 	}
+	p.recentFlows(w.Flows)
 	if w.OK {
 		p.printf("%s\n", p.paint(green, printable(w.Service)+": ok"))
 	} else {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -41,6 +42,7 @@ far: ok
 	if got := cli(t, nil, "troubleshoot", "west", "-o", "json", "--socket", a.socket); got.code != exitFailed || strings.Count(got.out, "\n") != 7 {
 		t.Errorf("got %+v", got)
 	}
+	a.asked = slices.DeleteFunc(a.asked, func(r string) bool { return strings.HasPrefix(r, "POST /v1/observe") })
 	if fmt.Sprint(a.asked) != `[POST /v1/troubleshoot {} POST /v1/troubleshoot {"peer":"west"}]` {
 		t.Errorf("asked %q", a.asked)
 	}

@@ -1,0 +1,161 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+	"time"
+
+	"causeway/flow"
+	"causeway/internal/flowjoin"
+
+	"github.com/spf13/cobra"
+)
+
+// defaultLast applies without --follow, --since and --all, as in the hubble CLI.
+const defaultLast = 20
+
+type observeOptions struct {
+	follow, all, raw bool
+	last             uint64
+	since, until     string
+	scope, output    string
+	states           []string
+	filters          flowFilters
+}
+
+func newObserveCommand(e *env) *cobra.Command {
+	var o observeOptions
+	cmd := &cobra.Command{
+		Use:   "observe",
+		Short: "Show connections, drops, requests and DNS queries across the mesh",
+		Long: `Show recent connections, drops, requests and DNS queries of all nodes in this cluster,
+and the peers' records of their traffic with it. Both ends of a connection are joined
+into one line, which says where it was dropped or lost. --raw shows each node's records.
+
+Different filters must all match. A repeated filter matches any of its values. --not
+excludes what the next filter matches. --from-X applies to the end that opened the
+connection, --to-X to the other end, and --X to either.
+
+Nodes that do not respond and lost records are reported on stderr, or as items of the
+JSON output. With --context, this command needs the RBAC permission "create pods/exec"
+in Causeway's namespace.`,
+		Example: `  clustermesh observe --context east --follow
+  clustermesh observe --context east --to-service shop/cart --verdict dropped
+  clustermesh observe --context east --state never-arrived --since 5m
+  clustermesh observe --context east -n shop --http-status 5+ --not --http-path '^/healthz$'
+  clustermesh observe --node east/node1 --cluster west --raw --all -o json`,
+		Args: cobra.NoArgs,
+		PreRunE: func(cmd *cobra.Command, _ []string) error {
+			if names, err := e.contexts(cmd); err == nil && len(names) > 1 {
+				return usageError("observe reads the mesh through one cluster: specify a single --context")
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			q, err := o.query(cmd, e.now())
+			if err != nil {
+				return usageError("%v", err)
+			}
+			c, err := e.streamingClient(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			return e.observe(cmd.Context(), c.Observer(), q, &o)
+		},
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.BoolVarP(&o.follow, "follow", "f", false, "keep printing new flows until interrupted")
+	flags.Uint64Var(&o.last, "last", 0, "show the last `N` matches (default 20, unless --follow, --since or --all is set)")
+	flags.BoolVar(&o.all, "all", false, "show all buffered matches")
+	flags.StringVar(&o.since, "since", "", "start at `TIME`: an age such as 5m, or RFC 3339")
+	flags.StringVar(&o.until, "until", "", "end at `TIME`: an age such as 30s, or RFC 3339")
+	flags.StringVar(&o.scope, "scope", string(flow.Mesh), "`SCOPE` to read: node, cluster or mesh")
+	flags.BoolVar(&o.raw, "raw", false, "show each node's records instead of joined connections")
+	flags.StringVarP(&o.output, "output", "o", "text", "output `FORMAT`: text, or json with one object per line")
+	flags.StringSliceVar(&o.states, "state", nil, "connection `STATE`: "+choices(connectionStates))
+	o.filters.register(cmd)
+	cmd.MarkFlagsMutuallyExclusive("last", "all")
+	cmd.MarkFlagsMutuallyExclusive("raw", "state")
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return o.filters.explain(err) })
+	return cmd
+}
+
+var connectionStates = []flow.State{
+	flow.StateAnswered, flow.StateDropped, flow.StateNeverArrived, flow.StateReplyLost, flow.StateArrived, flow.StateNodeMissing, flow.StateSent,
+}
+
+func (o *observeOptions) query(cmd *cobra.Command, now time.Time) (q flowjoin.Query, err error) {
+	q.Scope, q.Follow, q.Last = flow.Scope(o.scope), o.follow, o.last
+	if o.output, err = oneOf("--output", o.output, []string{"text", "json"}); err != nil {
+		return q, err
+	}
+	if q.Since, err = parseFlowTime("--since", o.since, now); err != nil {
+		return q, err
+	}
+	if q.Until, err = parseFlowTime("--until", o.until, now); err != nil {
+		return q, err
+	}
+	switch {
+	case cmd.Flags().Changed("last") && o.last == 0 && !o.follow:
+		return q, errors.New("--last 0: want at least 1, or --all")
+	case o.all && o.follow && q.Since.IsZero():
+		q.Since = time.Unix(0, 0)
+	case o.last == 0 && !o.all && !o.follow && q.Since.IsZero():
+		q.Last = defaultLast
+	}
+	for _, text := range o.states {
+		state, err := oneOf("--state", text, connectionStates)
+		if err != nil {
+			return q, err
+		}
+		q.States = append(q.States, state)
+	}
+	if q.Include, q.Exclude, err = o.filters.build(); err != nil {
+		return q, err
+	}
+	_, err = q.Compile()
+	return q, err
+}
+
+func parseFlowTime(flag, text string, now time.Time) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	if age, err := time.ParseDuration(text); err == nil && age >= 0 {
+		return now.Add(-age), nil
+	}
+	t, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		return t, fmt.Errorf("%s %q: want an age such as 5m, or a time such as 2026-01-02T15:04:05Z", flag, text)
+	}
+	return t, nil
+}
+
+func (e *env) observe(ctx context.Context, observer flow.Observer, q flowjoin.Query, o *observeOptions) (err error) {
+	view := &flowView{p: e.printer(), notices: e.err, json: o.output == "json", missing: map[string]bool{}}
+	if o.raw {
+		err = observer.Observe(ctx, q.Query, func(item flow.Item) error { return view.item(flowjoin.Item{Item: item}) })
+	} else {
+		err = flowjoin.Observe(ctx, observer, q, view.item)
+	}
+	switch {
+	case view.closed, q.Follow && ctx.Err() != nil:
+		return nil // the usual ways to stop
+	case err != nil && ctx.Err() != nil:
+		return &exitError{code: exitInterrupted}
+	case err == nil && view.shown == 0 && e.terminalErr && !view.json:
+		fmt.Fprintln(e.err, "no flows match")
+	}
+	return err
+}
+
+// write notes when the output's reader has gone, as in "observe -f | head".
+func (v *flowView) write(line string) error {
+	_, err := fmt.Fprintln(v.p.w, line)
+	v.closed = errors.Is(err, syscall.EPIPE)
+	return err
+}

@@ -1,0 +1,86 @@
+package flowjoin
+
+import (
+	"slices"
+	"time"
+
+	"causeway/flow"
+)
+
+// selection applies a query's filters to connections.
+type selection struct {
+	// wire is the query for the agents. It selects at least one record of each
+	// connection that matches.
+	wire flow.Query
+	// included applies only Include, and allowed only Exclude.
+	included, allowed *flow.Matcher
+	states            []flow.State
+}
+
+func newSelection(q Query) (s *selection, err error) {
+	if _, err := q.Compile(); err != nil {
+		return nil, err
+	}
+	s = &selection{wire: q.Query, states: q.States}
+	s.wire.Include = slices.Clone(q.Include)
+	for i := range s.wire.Include {
+		// Only the source's node knows the Service, and these may be the other's.
+		if f := &s.wire.Include[i]; len(f.Verdicts)+len(f.Reasons)+len(f.Policies)+len(f.Kinds)+len(f.Nodes)+len(f.Directions) > 0 {
+			f.Services = nil
+		}
+	}
+	if s.included, err = (flow.Query{Include: q.Include}).Compile(); err != nil {
+		return nil, err
+	}
+	s.allowed, err = flow.Query{Exclude: q.Exclude}.Compile()
+	return s, err
+}
+
+// group sorts records by connection, and returns the selected requests and DNS
+// queries as they are.
+func (s *selection) group(records []*flow.Record) (groups []*group, others []Item) {
+	byKey := map[key]*group{}
+	for _, r := range records {
+		if !joinable(r) {
+			if len(s.states) == 0 && s.included.Match(r) {
+				others = append(others, Item{Item: flow.Item{Record: r}})
+			}
+			continue
+		}
+		k := keyOf(r)
+		if byKey[k] == nil {
+			byKey[k] = &group{key: k}
+			groups = append(groups, byKey[k])
+		}
+		byKey[k].matched = append(byKey[k].matched, r)
+	}
+	return groups, others
+}
+
+// selected returns the group's connections that the query selects.
+func (s *selection) selected(g *group) (found []*Connection) {
+	for _, c := range g.connections {
+		includes := func(r *flow.Record) bool {
+			if !c.spans(r.Time) {
+				return false
+			}
+			whole := *r
+			if whole.Service = c.Service; c.State == flow.StateDropped && r.Verdict != flow.Dropped {
+				whole.Verdict = "" // forwarded by one end is not forwarded
+			}
+			return s.included.Match(&whole)
+		}
+		outcome := *c.Outcome()
+		outcome.Service, outcome.Policies = c.Service, c.Policies
+		if (len(s.states) == 0 || slices.Contains(s.states, c.State)) && slices.ContainsFunc(g.matched, includes) && s.allowed.Match(&outcome) {
+			found = append(found, c)
+		}
+	}
+	return found
+}
+
+// spans tells a connection's records from those of others that reuse its ports.
+// The margin is for a verdict that is recorded after the last event.
+func (c *Connection) spans(t time.Time) bool {
+	return !t.Before(c.Time) && !t.After(c.Latest().Add(10*time.Millisecond))
+}
