@@ -1,12 +1,9 @@
 package testenv
 
 import (
-	"bytes"
-	"fmt"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 )
 
@@ -14,29 +11,17 @@ import (
 // first build takes minutes, so callers belong in the release tier.
 func HubbleCLI(t testing.TB) string {
 	t.Helper()
-	path, err := hubbleCLI()
+	gomod, err := exec.CommandContext(t.Context(), "go", "env", "GOMOD").Output()
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("finding the module: %v", err)
 	}
-	return path
-}
-
-var hubbleCLI = sync.OnceValues(func() (string, error) {
-	gomod, err := goOutput(".", "env", "GOMOD")
-	if err != nil {
-		return "", err
+	// "go run" caches the linked program, unlike "go build". "go tool" ignores
+	// the build flags in GOFLAGS, and would compile shared packages again.
+	program := filepath.Join(t.TempDir(), "hubble")
+	cmd := exec.CommandContext(t.Context(), "go", "run", "-exec", "cp", "github.com/cilium/cilium/hubble", program)
+	cmd.Dir = filepath.Join(filepath.Dir(strings.TrimSpace(string(gomod))), "testbed", "hubblecli")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("building the hubble CLI: %v\n%s", err, out)
 	}
-	// "go tool -n" links the program into Go's build cache and prints its path.
-	return goOutput(filepath.Join(filepath.Dir(gomod), "testbed", "hubblecli"), "tool", "-n", "hubble")
-})
-
-func goOutput(dir string, args ...string) (string, error) {
-	var stderr bytes.Buffer
-	cmd := exec.Command("go", args...)
-	cmd.Dir, cmd.Stderr = dir, &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("go %s in %s: %w\n%s", strings.Join(args, " "), dir, err, &stderr)
-	}
-	return strings.TrimSpace(string(out)), nil
+	return program
 }
