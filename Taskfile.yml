@@ -322,6 +322,22 @@ tasks:
       - task: throughput
         vars: {COMPARISON: policy}
 
+  bench:flows:
+    desc: "The cost of flows, on against off (root, an idle machine)"
+    summary: |
+      Measures the agents' CPU and memory at 1,000 new connections per second on a test-bed, and that memory stays level at 10,000.
+      Fails if flows add more than 2 % of a core or 20 MB to a node.
+
+      Then compares throughput, the rate of small packets and the kernel's time per connection in interleaved rounds. Fails if the
+      first two are below 0.98 and 0.97. It takes under four minutes.
+
+      More rounds, or longer ones:  go tool task bench:flows ROUNDS=21 TIME=5s
+    cmd: |
+      failed=0
+      CAUSEWAY_PROMISES=1 go test -vet=off -count=1 -v -run '^TestFlowsCost$' ./testbed/e2e || failed=1
+      go run ./internal/cmd/bench -rounds {{.ROUNDS | default 7}} -time {{.TIME | default "2s"}} flows flows-packets flows-connections || failed=1
+      exit $failed
+
   throughput:
     internal: true
     cmd: go run ./internal/cmd/bench -rounds {{.ROUNDS | default 9}} -time {{.TIME | default "4s"}} {{.COMPARISON}}

@@ -98,6 +98,8 @@ type options struct {
 	chained bool
 	// sameRanges: all nodes have one pod range, and local names for the others'.
 	sameRanges bool
+	// noFlows: flows are disabled.
+	noFlows bool
 	// dual: nodes have an address of the other family too.
 	dual bool
 	// ranges are the address families of the nodes' pod ranges, in their order; none: IPv4.
@@ -294,6 +296,7 @@ func (m *mesh) addNode(i int, id identity.ClusterID) {
 	n.config = datapath.Config{
 		PinDir: filepath.Join(mountBPF(t), "causeway"), CgroupPath: n.cgroups, ClusterID: id, NodeAddress: n.row.Address, NodeOther: n.row.OtherAddress, PodSide: n.row.PodSide(),
 		VXLANIndex: n.device.Index, PodMTU: m.options.podMTU(), ForceClsact: m.options.clsact, Chained: m.options.chained,
+		DisableFlows: m.options.noFlows,
 	}
 	if sides := n.row.PodSides(); len(sides) > 1 {
 		n.config.PodSideOther = sides[1]

@@ -51,7 +51,7 @@ func newCourse(b *testing.B, way string) course {
 	case "bare-wireguard":
 		return bareTunnel(b)
 	}
-	o := options{bare: way == "plain-vxlan", sameRanges: way == "same-ranges"}
+	o := options{bare: way == "plain-vxlan", sameRanges: way == "same-ranges", noFlows: way == "no-flows"}
 	m := benchmarkMesh(b, newMesh(b, o, 1, 2), o.bare)
 	if o.bare {
 		return course{m.nodes[0].addPlainPod(m.nodes[1]), m.nodes[1].addPlainPod(m.nodes[0]), m.nodes[1].plainAddr()}
@@ -72,7 +72,9 @@ const turnMiB = 64
 
 // BenchmarkThroughput sends TCP by two ways in turns, and reports the Gbit/s of each.
 func BenchmarkThroughput(b *testing.B) {
-	for _, ways := range [][2]string{{"causeway", "plain-vxlan"}, {"same-ranges", "causeway"}, {"policy", "causeway"}, {"encrypted", "bare-wireguard"}} {
+	for _, ways := range [][2]string{
+		{"causeway", "plain-vxlan"}, {"same-ranges", "causeway"}, {"policy", "causeway"}, {"encrypted", "bare-wireguard"}, {"flows", "no-flows"},
+	} {
 		b.Run(ways[0], func(b *testing.B) {
 			courses, took := [2]course{newCourse(b, ways[0]), newCourse(b, ways[1])}, [2]time.Duration{}
 			for b.Loop() {

@@ -8,7 +8,8 @@ import (
 	"causeway/identity"
 )
 
-// Flow aggregates the traffic from one source to pods on a node.
+// Flow aggregates the traffic from one source to one destination. A node counts
+// what its pods receive, and what it sends to others than its cluster's pods.
 type Flow struct {
 	From FlowEnd `json:"from"`
 	To   FlowEnd `json:"to"`
@@ -30,7 +31,7 @@ type FlowEnd struct {
 	Labels  identity.Labels `json:"labels,omitempty"`
 }
 
-// Flows returns the flows to the node's pods.
+// Flows returns the node's flows.
 func (c *Client) Flows(ctx context.Context) ([]Flow, error) { return get[[]Flow](ctx, c, PathFlows) }
 
 // ForgetNode removes a decommissioned node of the local cluster from the whole

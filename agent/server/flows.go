@@ -8,7 +8,7 @@ import (
 	"causeway/identity"
 )
 
-// flows says who has talked to this node's pods, the latest first.
+// flows returns the node's inbound and outbound flows, the latest first.
 func (s *Server) flows() ([]api.Flow, []<-chan struct{}, error) {
 	entries, err := s.Datapath.Flows()
 	if err != nil {

@@ -21,10 +21,11 @@ func newFlowsCommand(e *env) *cobra.Command {
 	var namespace string
 	cmd := &cobra.Command{
 		Use:   "flows [NAME]",
-		Short: "Show traffic to this cluster's pods, by source and port",
-		Long: `Show traffic to this cluster's pods from all clusters. Each row aggregates pods with the
-same labels and counts connections (packets for UDP) since the pair was first seen. All
-nodes are queried unless --node selects one.
+		Short: "Show traffic to and from this cluster's pods, by port",
+		Long: `Show traffic to this cluster's pods, and from them to other clusters, nodes and the world.
+Each row aggregates pods with the same labels and counts connections (packets for UDP) since
+the pair was first seen. All nodes are queried unless --node selects one. Traffic within the
+cluster is counted once, on the destination's node (in chained mode, on the source's).
 
 NAME, such as "shop" or "default/shop", shows only traffic to or from those pods.`,
 		Example: `  clustermesh flows --context east

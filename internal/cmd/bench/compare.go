@@ -25,7 +25,7 @@ type benchmarker func(pattern string) ([]byte, error)
 // run prints each round and the medians. It fails if the median of the rounds'
 // ratios is below the target.
 func (c comparison) run(w io.Writer, rounds int, bench benchmarker) error {
-	const row = "%6v %18.2f %18.2f %7.2f\n"
+	const row = "%6v %18.3f %18.3f %7.3f\n"
 	fmt.Fprintf(w, "%s\n%6s %18s %18s %7s\n", c.title, "round", c.subject.label, c.baseline.label, "ratio")
 	var subjects, baselines, ratios []float64
 	for round := range rounds {
@@ -38,7 +38,7 @@ func (c comparison) run(w io.Writer, rounds int, bench benchmarker) error {
 	}
 	ratio := median(ratios)
 	fmt.Fprintf(w, row, "median", median(subjects).Center, median(baselines).Center, ratio.Center)
-	fmt.Fprintf(w, "ratio %.2f ± %s", ratio.Center, ratio.PctRangeString())
+	fmt.Fprintf(w, "ratio %.3f ± %s", ratio.Center, ratio.PctRangeString())
 	if c.target > 0 {
 		fmt.Fprintf(w, " (target: at least %.2f)", c.target)
 	}

@@ -2,7 +2,7 @@
 // other load on the machine affects both alike. The bench tasks in Taskfile.yml
 // call it from the module's root:
 //
-//	bench [-rounds N] [-time DURATION] vxlan|ranges|policy|wireguard|connect
+//	bench [-rounds N] [-time DURATION] [-binary FILE] COMPARISON...
 package main
 
 import (
@@ -10,10 +10,13 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
+	"strings"
 	"syscall"
 )
 
@@ -22,6 +25,17 @@ var comparisons = map[string]comparison{
 	"ranges":    throughput("overlapping CIDRs", "same-ranges", "distinct CIDRs", "causeway", 0.97),
 	"policy":    throughput("1,000 rules", "policy", "no policy", "causeway", 0.95),
 	"wireguard": throughput("Causeway", "encrypted", "bare WireGuard", "bare-wireguard", 0.95),
+	"flows":     throughput("flows on", "flows", "flows off", "no-flows", 0.98),
+	"flows-packets": {
+		title: "Millions of 64-byte UDP packets per second", scale: 1, target: 0.97,
+		subject:  side{"flows on", "^BenchmarkFlowsPackets$", "flows"},
+		baseline: side{"flows off", "^BenchmarkFlowsPackets$", "no-flows"},
+	},
+	"flows-connections": {
+		title: "µs per TCP connection (at 1,000 per second, each added µs is 0.05 % of a core per node)", scale: 1,
+		subject:  side{"flows on", "^BenchmarkFlowsConnections$", "flows"},
+		baseline: side{"flows off", "^BenchmarkFlowsConnections$", "no-flows"},
+	},
 	"connect": {
 		title: "µs per connection to an L4 Service", scale: 1e6,
 		subject:  side{"1,000 L7 Services", "Connect/beside-1000-at-L7$", "sec/op"},
@@ -51,21 +65,29 @@ func main() {
 func run(ctx context.Context) error {
 	rounds := flag.Int("rounds", 9, "number of rounds")
 	length := flag.String("time", "4s", "duration of each measurement")
+	binary := flag.String("binary", "", "test binary of ./datapath (default: build it)")
 	flag.Parse()
-	c, ok := comparisons[flag.Arg(0)]
-	if !ok || *rounds < 1 {
-		return errors.New("name vxlan, ranges, policy, wireguard or connect, and at least one round")
+	known := slices.Sorted(maps.Keys(comparisons))
+	unknown := func(name string) bool { return !slices.Contains(known, name) }
+	if flag.NArg() == 0 || slices.ContainsFunc(flag.Args(), unknown) || *rounds < 1 {
+		return fmt.Errorf("name one or more of %s, and at least one round", strings.Join(known, ", "))
 	}
-	dir, err := os.MkdirTemp("", "causeway-bench")
-	if err != nil {
-		return err
+	if *binary == "" {
+		dir, err := os.MkdirTemp("", "causeway-bench")
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(dir)
+		*binary = filepath.Join(dir, "datapath.test")
+		if out, err := exec.CommandContext(ctx, "go", "test", "-vet=off", "-c", "-o", *binary, "./datapath").CombinedOutput(); err != nil {
+			return fmt.Errorf("building the benchmarks: %w\n%s", err, out)
+		}
 	}
-	defer os.RemoveAll(dir)
-	binary := filepath.Join(dir, "datapath.test")
-	if out, err := exec.CommandContext(ctx, "go", "test", "-vet=off", "-c", "-o", binary, "./datapath").CombinedOutput(); err != nil {
-		return fmt.Errorf("building the benchmarks: %w\n%s", err, out)
+	var errs []error
+	for _, name := range flag.Args() {
+		errs = append(errs, comparisons[name].run(os.Stdout, *rounds, func(pattern string) ([]byte, error) {
+			return exec.CommandContext(ctx, *binary, "-test.run=^$", "-test.bench", pattern, "-test.benchtime", *length).CombinedOutput()
+		}))
 	}
-	return c.run(os.Stdout, *rounds, func(pattern string) ([]byte, error) {
-		return exec.CommandContext(ctx, binary, "-test.run=^$", "-test.bench", pattern, "-test.benchtime", *length).CombinedOutput()
-	})
+	return errors.Join(errs...)
 }
