@@ -83,7 +83,7 @@ var layers = []layer{
 	{folder: "k8s/internal/watch", may: []string{"k8s/internal/crdwatch"}, why: "it only lists and watches"},
 	{folder: "k8s/objects", may: []string{"k8s/internal/crdwatch", "k8s/internal/watch"}, why: "it caches and writes objects, whatever they mean"},
 	{folder: "k8s/relay", may: []string{"k8s/internal/watch"}, why: "it carries bytes; whose they are is for others"},
-	{folder: "k8s/install", may: []string{"identity", "identity/pki", "lb", "agent/api", "clustermesh/peering", "k8s", "k8s/relay", "gateway", "controller/pool"}, why: "it makes Kubernetes' objects, of what agents and stores are told by flags and files",
+	{folder: "k8s/install", may: []string{"flow", "internal/dashboards", "identity", "identity/pki", "lb", "agent/api", "clustermesh/peering", "k8s", "k8s/relay", "gateway", "controller/pool"}, why: "it makes Kubernetes' objects, of what agents and stores are told by flags and files",
 		tests: []string{"clustermesh/table", "kvstore", "testbed/port"}}, // An API server has an etcd.
 	{folder: "k8s/remote", may: []string{"k8s", "k8s/install", "k8s/relay"}, why: "it finds a way to agents; what is asked there is for others"},
 	{folder: "k8s/cni", may: []string{"identity", "agent/api"}, why: "it turns what the CNI specification says into requests to the agent, and its answers back"},
@@ -143,6 +143,7 @@ var layers = []layer{
 	{folder: "controller/pool", why: "it is pure: Services in, addresses out"},
 	{folder: "internal/apicheck", why: "it loads packages as data"},
 	{folder: "internal/cmd/runtests", may: []string{"internal/testenv"}, why: "it must build even when the product does not"},
+	{folder: "internal/dashboards", why: "it knows metrics only by name"},
 	{folder: "internal/hedge", why: "it only schedules attempts"},
 	{folder: "internal/cmd/bench", why: "it runs benchmarks as processes"},
 	{folder: "internal/testenv", why: "the tests of every layer import it"},

@@ -48,6 +48,7 @@ type installFlags struct {
 	masquerade              bool
 	unmasqueraded, aliases  []string
 	podCIDRs, serviceCIDRs  []string
+	flows                   flowInstallFlags
 	force, dry, wait, check bool
 	newAuthority            bool
 	timeout                 time.Duration
@@ -142,6 +143,7 @@ func (i *installFlags) add(e *env, cmd *cobra.Command) {
 	flags.StringVar((*string)(&i.o.Gateway.Addresses), "gateway-addresses", "loadbalancer", "how clients reach Gateways, `MODE` loadbalancer or nodes")
 	flags.StringVar(&i.o.Gateway.IngressMode, "ingress-mode", install.IngressShared, "load balancer `MODE` of Ingresses: shared or dedicated")
 	flags.StringSliceVar(&i.o.AddressPool, "address-pool", nil, "`ADDRESSES` for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST")
+	i.flows.add(flags)
 	flags.IntVar(&i.o.Members, "etcd-members", install.DefaultMembers, "etcd members, on separate nodes: 1, 3 or 5")
 	flags.StringSliceVar(&i.o.StoreNodes, "etcd-nodes", nil, "`NODES` that store etcd data on disk, one per member (default: chosen in cni mode; chained mode uses volumes)")
 	flags.StringVar(&i.o.StorageClass, "etcd-storage-class", "", "StorageClass `NAME` for etcd volumes (default in chained mode: the cluster's default)")
@@ -319,6 +321,9 @@ func (i *installFlags) options(cmd *cobra.Command, c *install.Cluster, upgrade b
 			}
 			*f.to = append(*f.to, p)
 		}
+	}
+	if err := i.flows.apply(cmd.Flags(), o); err != nil {
+		return nil, err
 	}
 	if !isNew { // before anything that follows from the change is refused
 		if err := has.CheckChange(o); err != nil {

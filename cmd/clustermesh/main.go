@@ -170,7 +170,7 @@ a Service can have backends in any of them.`,
 	addSocketFlags(root, e)
 	addContextFlags(root, e)
 	root.SetUsageFunc(printUsage)
-	addGroup(root, "install", "Install on Kubernetes:", newInstallCommand(e), newUpgradeCommand(e), newUninstallCommand(e), newCRDsCommand(e))
+	addGroup(root, "install", "Install on Kubernetes:", newInstallCommand(e), newUpgradeCommand(e), newUninstallCommand(e), newCRDsCommand(e), newDashboardsCommand(e))
 	addGroup(root, "join", "Connect clusters:",
 		newTokenCommand(e), newConnectCommand(e), newPeersCommand(e), newDisconnectCommand(e), newCertsCommand(e), newTroubleshootCommand(e), newBundleCommand(e))
 	addGroup(root, "ask", "Inspect and manage:",

@@ -33,6 +33,7 @@ func charted() (values, []replacement) {
 		cniBinDir: "x-cniBinDir-x", cniConfDir: "x-cniConfDir-x", cniBinKind: "x-cniBinKind-x", cniConfKind: "x-cniConfKind-x",
 		config: "x-config-x", configHash: "x-configHash-x", onNodes: true,
 		storeURLs: "x-storeURLs-x", controllerArgs: []string{"x-controllerArgs-x"},
+		flows: "x-flows-x", tracing: "x-tracing-x", flowVolumes: []corev1.Volume{{Name: "x-flowVolumes-x"}}, flowMounts: []corev1.VolumeMount{{Name: "x-flowVolumes-x"}},
 	}
 	return v, slices.Concat([]replacement{
 		// What is there only if there is a value for it.
@@ -61,7 +62,7 @@ func charted() (values, []replacement) {
 		part("77777Gi", ".Values.etcd.storageSize"), part("77777", "int .Values.etcd.members"),
 		part("x-initialCluster-x", `include "causeway.initialCluster" .`), part("x-storeEndpoints-x", `include "causeway.storeEndpoints" .`),
 		part("x-storeToken-x", "default .Release.Name .Values.etcd.token"),
-	}, controllerReplacements())
+	}, controllerReplacements(), flowReplacements())
 }
 
 type replacement struct {
@@ -87,7 +88,10 @@ func Chart() (map[string][]byte, error) {
 		return nil, err
 	}
 	files := map[string][]byte{
-		"Chart.yaml": []byte(chartHead), "values.yaml": []byte(chartValues + gatewayValues), "templates/_helpers.tpl": []byte(chartHelpers(config) + gatewayHelpers), "templates/NOTES.txt": []byte(chartNotes),
+		"Chart.yaml": []byte(chartHead), "values.yaml": []byte(chartValues + gatewayValues + flowValues), "templates/_helpers.tpl": []byte(chartHelpers(config) + gatewayHelpers + flowHelpers()), "templates/NOTES.txt": []byte(chartNotes),
+	}
+	if err := addVisibilityFiles(files); err != nil {
+		return nil, err
 	}
 	for name, text := range monitoring() {
 		files["templates/"+name] = append([]byte(generated), text...)

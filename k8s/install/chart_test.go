@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"path"
@@ -27,7 +28,7 @@ func TestChartIsCurrent(t *testing.T) {
 	}
 	const dir = "../../deploy/helm/causeway"
 	var there []string
-	for _, pattern := range []string{"*.yaml", "templates/*"} {
+	for _, pattern := range []string{"*.yaml", "*.json", "templates/*", "dashboards/*"} {
 		names, err := filepath.Glob(filepath.Join(dir, pattern))
 		if err != nil {
 			t.Fatal(err)
@@ -68,6 +69,9 @@ func TestChartIsTheInstallation(t *testing.T) {
 			o.AddressPool, o.LogLevel = []string{"192.0.2.64/28", "2001:db8::10-2001:db8::20"}, "debug"
 			o.Mode, o.Encryption = ModeChained, "off"
 		},
+		"flows off":        func(o *Options) { o.Flows.Enabled, o.Tracing.SampleRate = new(false), new(0.0) },
+		"flows on":         func(o *Options) { o.Flows.Enabled = new(true) },
+		"export":           withExport,
 		"API server by v6": func(o *Options) { o.APIServer = "[2001:db8::1]:6443" },
 	} {
 		o := testOptions()
@@ -123,6 +127,16 @@ func plain(t *testing.T, object any) (out map[string]any) {
 // render has Helm make the objects of the chart.
 func render(t *testing.T, o Options) map[string]any {
 	t.Helper()
+	objects, err := renderWith(t, o, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return objects
+}
+
+// renderWith also takes values in YAML, which replace those from the options.
+func renderWith(t *testing.T, o Options, more string) (map[string]any, error) {
+	t.Helper()
 	files, err := Chart()
 	if err != nil {
 		t.Fatal(err)
@@ -136,20 +150,27 @@ func render(t *testing.T, o Options) map[string]any {
 		t.Fatal(err)
 	}
 	host, port, _ := net.SplitHostPort(o.APIServer)
-	values, err := chartutil.ToRenderValues(chart, map[string]any{
+	given := map[string]any{
+		"flows": plain(t, o.Flows), "tracing": plain(t, o.Tracing),
 		"clusterName": o.ClusterName, "clusterID": float64(o.ClusterID), "image": o.Image, "mode": o.Mode, "vxlanPort": float64(o.VXLANPort),
 		"podCIDRs": texts(o.PodCIDRs), "serviceCIDRs": texts(o.ServiceCIDRs), "encryption": string(o.Encryption),
 		"apiServer": map[string]any{"host": host, "port": port}, "masquerade": plain(t, o.Masquerade),
 		"gateway": plain(t, o.Gateway), "addressPool": o.AddressPool, "logLevel": cmp.Or(o.LogLevel, "info"),
 		"cni":  map[string]any{"binDir": cmp.Or(o.CNIBinDir, DefaultCNIBinDir), "confDir": cmp.Or(o.CNIConfDir, DefaultCNIConfDir)},
 		"etcd": map[string]any{"nodes": o.StoreNodes, "members": float64(o.Members), "storageClass": o.StorageClass, "storageSize": o.StorageSize, "token": o.StoreToken},
-	}, chartutil.ReleaseOptions{Name: "causeway", Namespace: o.Namespace}, chartutil.DefaultCapabilities)
+	}
+	extra, err := chartutil.ReadValues([]byte(more))
 	if err != nil {
 		t.Fatal(err)
 	}
+	maps.Copy(given, extra)
+	values, err := chartutil.ToRenderValues(chart, given, chartutil.ReleaseOptions{Name: "causeway", Namespace: o.Namespace}, chartutil.DefaultCapabilities)
+	if err != nil {
+		return nil, err
+	}
 	rendered, err := engine.Engine{Strict: true}.Render(chart, values)
 	if err != nil {
-		t.Fatal(err)
+		return nil, err
 	}
 	out := map[string]any{}
 	for name, text := range rendered {
@@ -172,5 +193,5 @@ func render(t *testing.T, o Options) map[string]any {
 			out[what] = object
 		}
 	}
-	return out
+	return out, nil
 }

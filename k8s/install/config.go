@@ -45,7 +45,7 @@ func (v values) agentYAML() string {
 		"metrics:",
 		"  listen: " + strconv.Quote(v.metricsListen),
 		"proxy:",
-		"  cgroup: " + outlivingCgrp + "/proxy",
+		"  cgroup: " + outlivingCgrp + "/proxy" + v.tracing + v.flows,
 		"logLevel: " + strconv.Quote(v.logLevel),
 		"socket: " + api.DefaultSocket,
 		"stateDir: " + stateDir,

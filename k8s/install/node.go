@@ -73,6 +73,7 @@ func (v values) agent() *appsv1.DaemonSet {
 			mounts = append(mounts, mount)
 		}
 	}
+	volumes, mounts = append(volumes, v.flowVolumes...), append(mounts, v.flowMounts...)
 	alive := corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{Program, "node", "list", "--output=json"}}}
 	return &appsv1.DaemonSet{
 		ObjectMeta: v.meta(AgentName, agentComponent),

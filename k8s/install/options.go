@@ -86,6 +86,10 @@ type Options struct {
 	// AddressPool holds the addresses for LoadBalancer Services, each entry a
 	// CIDR or FIRST-LAST.
 	AddressPool []string `json:"addressPool,omitempty"`
+	// Flows configures flow records, their metrics and their export.
+	Flows Flows `json:"flows,omitzero"`
+	// Tracing configures the proxies' spans.
+	Tracing Tracing `json:"tracing,omitzero"`
 	// Members is the number of etcd members: 1, 3 or 5.
 	Members int `json:"members"`
 	// StorageClass and StorageSize of each member's volume. An empty class is the
@@ -164,6 +168,9 @@ func (o *Options) Check() error {
 		return fmt.Errorf("--aliases: %w", err)
 	}
 	if err := o.checkMasquerade(); err != nil {
+		return err
+	}
+	if err := o.checkFlows(); err != nil {
 		return err
 	}
 	if err := o.checkGateway(); err != nil {

@@ -82,7 +82,8 @@ func (m *Metrics) Collect(out chan<- prometheus.Metric) {
 
 // A sample is a copy of a series.
 type sample struct {
-	key
+	*ends
+	labels
 	count uint64
 	httpSeries
 }
@@ -91,13 +92,15 @@ type sample struct {
 func (m *Metrics) snapshot(i id) (samples []sample, overflowed uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	samples = make([]sample, 0, len(m.table.series[i]))
-	for k, s := range m.table.series[i] {
-		one := sample{key: k, count: s.count}
-		if h := s.http; h != nil {
-			one.httpSeries = httpSeries{h.sum, slices.Clone(h.buckets), slices.Clone(h.exemplars)}
+	samples = make([]sample, 0, m.table.used[i])
+	for p := range m.table.all {
+		for s := p.first[i]; s != nil; s = s.next {
+			one := sample{ends: &p.ends, labels: s.labels, count: s.count}
+			if h := s.http; h != nil {
+				one.httpSeries = httpSeries{h.sum, slices.Clone(h.buckets), slices.Clone(h.exemplars)}
+			}
+			samples = append(samples, one)
 		}
-		samples = append(samples, one)
 	}
 	return samples, m.table.overflows[i]
 }
@@ -148,7 +151,7 @@ func (s *sample) labelValues(i id, family *metric) []string {
 	if !family.ends {
 		return values
 	}
-	from, to := s.pair.ends[0], s.pair.ends[1]
+	from, to := s.ends[0], s.ends[1]
 	if family.reversed {
 		from, to = to, from
 	}

@@ -67,8 +67,8 @@ func (u *update) connection() {
 		u.icmp()
 	}
 	u.add(ports, &u.forth, r.Added.Packets, labels{values: [4]string{r.Protocol}, port: int32(r.Destination.Port)})
-	// For a proxied Service, the proxy's connections to the backends count.
-	if who := r.Destination.Who; who == nil || who.WorkloadKind != flow.ServiceKind {
+	// Of a proxied connection, only the leg from the proxy to the backend counts.
+	if who := r.Destination.Who; r.Verdict != flow.Redirected && (who == nil || who.WorkloadKind != flow.ServiceKind) {
 		u.clusters()
 		u.balanced()
 	}
@@ -119,7 +119,7 @@ func (u *update) clusters() {
 	if client == "" || server == "" {
 		return
 	}
-	var none path
+	none := path{pair: u.none}
 	forth, back := values(client, server, "", ""), values(server, client, "", "")
 	switch r.Direction {
 	case flow.Egress:

@@ -13,6 +13,8 @@ const (
 	// maxPerPair bounds a metric's series between two workloads, so that a port
 	// scan or random DNS names use up little of the metric's limit.
 	maxPerPair = 64
+	// maxOthers bounds a metric's series with the ends "other".
+	maxOthers = 256
 	// maxValueLength exceeds the longest DNS and Kubernetes name.
 	maxValueLength = 255
 	// idleSweeps is the number of sweeps that a series survives without updates.
@@ -24,11 +26,11 @@ type ends [2]flow.Vertex
 
 var otherEnds = ends{{Cluster: other, Namespace: other, Workload: other}, {Cluster: other, Namespace: other, Workload: other}}
 
-// A pair is shared by all series with the same ends. Their keys then hold a
-// pointer instead of six strings.
+// A pair holds the series with the same ends, in a list per metric. The lists are
+// short, so a record costs one map lookup for all its metrics.
 type pair struct {
 	ends
-	series [metricCount]int32
+	first [metricCount]*series
 }
 
 // A path is the ends of a record, and their pair once it has been looked up.
@@ -39,24 +41,32 @@ type path struct {
 
 // labels are a series' values besides the ends.
 type labels struct {
+	// port follows the first value, for the ports metric only.
+	port   int32
 	values [4]string
-	// port is the value after the last string, for the ports metric.
-	port int32
 }
 
 const otherPort = -1
 
-type key struct {
-	pair *pair
-	labels
-}
-
 type series struct {
+	labels
+	next  *series
 	count uint64
 	// sweep is the table's sweep count at the last update.
 	sweep uint32
 	// http is set for the HTTP metrics only.
 	http *httpSeries
+}
+
+// find returns the series with the labels, or nil and the length of the list.
+func (p *pair) find(m id, l *labels) (s *series, length int) {
+	if p == nil {
+		return nil, 0
+	}
+	for s = p.first[m]; s != nil && s.labels != *l; s = s.next {
+		length++
+	}
+	return s, length
 }
 
 // A tenant is a source namespace's use of a metric.
@@ -65,26 +75,26 @@ type tenant struct {
 	cluster, namespace string
 }
 
+func tenantOf(m id, e *ends) tenant { return tenant{m, e[0].Cluster, e[0].Namespace} }
+
 // table holds the series. An update that would need a series beyond a limit
 // loses detail step by step, so sums by the remaining labels stay right: first
 // the port or DNS name, then the ends, then all values.
 type table struct {
-	limit     int
-	series    [metricCount]map[key]*series
+	limit   int
+	pairs   map[ends]*pair
+	tenants map[tenant]int
+	// others has the ends "other", and none is for metrics without ends. They are
+	// not in pairs.
+	others, none *pair
+	// used counts the series of each metric, except for those of others.
+	used      [metricCount]int
 	overflows [metricCount]uint64
-	pairs     map[ends]*pair
-	tenants   map[tenant]int
-	// others has the ends "other", and is not in pairs.
-	others *pair
-	sweeps uint32
+	sweeps    uint32
 }
 
 func newTable(limit int) *table {
-	t := &table{limit: limit, pairs: map[ends]*pair{}, tenants: map[tenant]int{}, others: &pair{ends: otherEnds}}
-	for m := range t.series {
-		t.series[m] = map[key]*series{}
-	}
-	return t
+	return &table{limit: limit, pairs: map[ends]*pair{}, tenants: map[tenant]int{}, others: &pair{ends: otherEnds}, none: &pair{}}
 }
 
 // add increases a series, unless n is 0.
@@ -95,9 +105,9 @@ func (t *table) add(m id, p *path, n uint64, l labels) *series {
 	if p.pair == nil {
 		p.pair = t.pairs[p.ends]
 	}
-	s := t.series[m][key{p.pair, l}]
+	s, siblings := p.pair.find(m, &l)
 	if s == nil {
-		s = t.place(m, p, l)
+		s = t.place(m, p, l, siblings)
 	}
 	s.count += n
 	s.sweep = t.sweeps
@@ -105,84 +115,101 @@ func (t *table) add(m id, p *path, n uint64, l labels) *series {
 }
 
 // place creates a series, or returns the one that stands in for it.
-func (t *table) place(m id, p *path, l labels) *series {
-	if t.admits(m, p, l, maxPerPair) {
+func (t *table) place(m id, p *path, l labels, siblings int) *series {
+	if (siblings < maxPerPair || p.pair == t.none) && t.admits(m, p, &l) {
 		return t.create(m, p, l)
 	}
 	t.overflows[m]++
 	if coarse := l.coarse(m); coarse != l {
 		l = coarse
-		if s := t.series[m][key{p.pair, l}]; s != nil {
+		if s, _ := p.pair.find(m, &l); s != nil {
 			return s
 		}
-		if t.admits(m, p, l, maxPerPair+maxPerPair/4) {
+		if siblings < maxPerPair+maxPerPair/4 && t.admits(m, p, &l) {
 			return t.create(m, p, l)
 		}
 	}
-	s := t.series[m][key{t.others, l}]
-	if s == nil && (int(t.others.series[m]) >= t.limit/4 || !l.valid()) {
+	s, siblings := t.others.find(m, &l)
+	if s == nil && (siblings >= min(t.limit/4, maxOthers) || !l.valid()) {
 		l = labels{port: otherPort}
 		for i := metrics[m].joined - 1; i < len(l.values); i++ {
 			l.values[i] = other
 		}
-		s = t.series[m][key{t.others, l}]
+		s, _ = t.others.find(m, &l)
 	}
 	if s == nil {
-		s = t.create(m, &path{pair: t.others}, l)
+		s = t.others.insert(m, l)
 	}
 	return s
 }
 
 // admits reports whether there is room for a series. The last quarter of a
 // metric is reserved for namespaces that use little of it.
-func (t *table) admits(m id, p *path, l labels, perPair int32) bool {
-	used := len(t.series[m]) - int(t.others.series[m])
-	switch {
+func (t *table) admits(m id, p *path, l *labels) bool {
+	switch used := t.used[m]; {
 	case used >= t.limit, p.ends == otherEnds:
 		return false
-	case !metrics[m].ends:
-	case p.pair != nil && p.pair.series[m] >= perPair:
-		return false
-	case used >= t.limit*3/4 && t.tenants[tenantOf(m, &p.ends)] >= t.limit/16:
+	case used >= t.limit*3/4 && p.pair != t.none && t.tenants[tenantOf(m, &p.ends)] >= t.limit/16:
 		return false
 	}
 	return l.valid() && p.valid()
 }
-
-func tenantOf(m id, e *ends) tenant { return tenant{m, e[0].Cluster, e[0].Namespace} }
 
 func (t *table) create(m id, p *path, l labels) *series {
 	if p.pair == nil {
 		p.pair = &pair{ends: p.ends}
 		t.pairs[p.ends] = p.pair
 	}
-	p.pair.series[m]++
-	t.tenants[tenantOf(m, &p.pair.ends)]++
-	s := &series{}
-	t.series[m][key{p.pair, l}] = s
-	return s
+	t.used[m]++
+	t.tenants[tenantOf(m, &p.ends)]++
+	return p.pair.insert(m, l)
+}
+
+// insert appends, so that old and busy series are found before those of a scan.
+func (p *pair) insert(m id, l labels) *series {
+	last := &p.first[m]
+	for *last != nil {
+		last = &(*last).next
+	}
+	*last = &series{labels: l}
+	return *last
+}
+
+func (t *table) all(yield func(*pair) bool) {
+	if !yield(t.others) || !yield(t.none) {
+		return
+	}
+	for _, p := range t.pairs {
+		if !yield(p) {
+			return
+		}
+	}
 }
 
 // sweep removes idle series.
 func (t *table) sweep() {
 	t.sweeps++
-	for m, all := range t.series {
-		for k, s := range all {
-			if t.sweeps-s.sweep > idleSweeps {
-				t.remove(id(m), k)
+	for p := range t.all {
+		for m := range metricCount {
+			for link := &p.first[m]; *link != nil; {
+				if s := *link; t.sweeps-s.sweep <= idleSweeps {
+					link = &s.next
+				} else if *link = s.next; p != t.others {
+					t.release(m, p)
+				}
 			}
+		}
+		if p.first == [metricCount]*series{} && t.pairs[p.ends] == p {
+			delete(t.pairs, p.ends)
 		}
 	}
 }
 
-func (t *table) remove(m id, k key) {
-	delete(t.series[m], k)
-	owner := tenantOf(m, &k.pair.ends)
+func (t *table) release(m id, p *pair) {
+	t.used[m]--
+	owner := tenantOf(m, &p.ends)
 	if t.tenants[owner]--; t.tenants[owner] == 0 {
 		delete(t.tenants, owner)
-	}
-	if k.pair.series[m]--; k.pair.series == [metricCount]int32{} {
-		delete(t.pairs, k.pair.ends)
 	}
 }
 

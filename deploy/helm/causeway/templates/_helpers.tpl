@@ -33,7 +33,7 @@ peering: { {{ with .Values.aliases }}aliases: {{ toJson . }}{{ end }} }
 metrics:
   listen: "{{ with int .Values.metrics.port }}:{{ . }}{{ end }}"
 proxy:
-  cgroup: /sys/fs/cgroup/causeway/proxy
+  cgroup: /sys/fs/cgroup/causeway/proxy{{ include "causeway.tracing" . }}{{ include "causeway.flows" . }}
 logLevel: {{ .Values.logLevel | quote }}
 socket: /run/causeway/agent.sock
 stateDir: /var/lib/causeway
@@ -65,4 +65,58 @@ pre-delete
 {{- end -}}
 {{- define "causeway.keptPool" -}}
 {{- if ne (include "causeway.cleanupEvent" .) "pre-delete" }}{{ range .Values.addressPool }} --address-pool={{ nospace . }}{{ end }}{{ end -}}
+{{- end -}}
+{{- define "causeway.flows" -}}
+{{- $flows := get .Values "flows" | default dict | deepCopy -}}
+{{- if get $flows "enabled" }}{{ $_ := unset $flows "enabled" }}{{ end -}}
+{{- $export := get $flows "export" | default dict -}}
+{{- $file := get $export "file" | default dict -}}
+{{- $otlp := get $export "otlp" | default dict -}}
+{{- with get $file "path" }}{{ $_ := set $file "path" (print "/host" .) }}{{ else }}{{ $_ := unset $export "file" }}{{ end -}}
+{{- if not (get $otlp "endpoint") }}{{ $_ := unset $export "otlp" }}{{ end -}}
+{{- if and (get $otlp "insecure") (or (get $otlp "caSecret") (get $otlp "certSecret")) -}}
+{{- fail "flows.export.otlp.insecure disables TLS, so it cannot be combined with caSecret or certSecret" -}}
+{{- end }}
+{{- if get $otlp "caSecret" }}{{ $_ := set $otlp "caFile" "/etc/causeway-secrets/otlp-ca/ca.crt" }}{{ end }}{{ $_ := unset $otlp "caSecret" }}
+{{- if get $otlp "certSecret" }}{{ $_ := set $otlp "certFile" "/etc/causeway-secrets/otlp-cert/tls.crt" }}{{ $_ := set $otlp "keyFile" "/etc/causeway-secrets/otlp-cert/tls.key" }}{{ end }}{{ $_ := unset $otlp "certSecret" }}
+{{- if get $otlp "headersSecret" }}{{ $_ := set $otlp "headersFile" "/etc/causeway-secrets/otlp-headers/headers" }}{{ end }}{{ $_ := unset $otlp "headersSecret" }}
+{{- with $flows }}
+flows: {{ toJson . }}{{ end -}}
+{{- end -}}
+{{- define "causeway.tracing" -}}
+{{- $tracing := get .Values "tracing" | default dict -}}
+{{- with get $tracing "endpoint" }}
+  otlpEndpoint: {{ toJson . }}{{ end -}}
+{{- if hasKey $tracing "sampleRate" }}
+  traceSampleRate: {{ toJson $tracing.sampleRate }}{{ end -}}
+{{- end -}}
+{{- define "causeway.flowVolumes" -}}
+{{- $values := .Values.AsMap -}}
+{{- with dig "flows" "export" "file" "path" "" $values }}
+- {name: flow-export, hostPath: {path: {{ dir . | quote }}, type: DirectoryOrCreate}}
+{{- end }}
+{{- with and (dig "flows" "export" "otlp" "endpoint" "" $values) (dig "flows" "export" "otlp" "caSecret" "" $values) }}
+- {name: otlp-ca, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}
+{{- end }}
+{{- with and (dig "flows" "export" "otlp" "endpoint" "" $values) (dig "flows" "export" "otlp" "certSecret" "" $values) }}
+- {name: otlp-cert, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}
+{{- end }}
+{{- with and (dig "flows" "export" "otlp" "endpoint" "" $values) (dig "flows" "export" "otlp" "headersSecret" "" $values) }}
+- {name: otlp-headers, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}
+{{- end }}
+{{- end -}}
+{{- define "causeway.flowMounts" -}}
+{{- $values := .Values.AsMap -}}
+{{- with dig "flows" "export" "file" "path" "" $values }}
+- {name: flow-export, mountPath: {{ print "/host" (dir .) | quote }}}
+{{- end }}
+{{- with and (dig "flows" "export" "otlp" "endpoint" "" $values) (dig "flows" "export" "otlp" "caSecret" "" $values) }}
+- {name: otlp-ca, mountPath: /etc/causeway-secrets/otlp-ca, readOnly: true}
+{{- end }}
+{{- with and (dig "flows" "export" "otlp" "endpoint" "" $values) (dig "flows" "export" "otlp" "certSecret" "" $values) }}
+- {name: otlp-cert, mountPath: /etc/causeway-secrets/otlp-cert, readOnly: true}
+{{- end }}
+{{- with and (dig "flows" "export" "otlp" "endpoint" "" $values) (dig "flows" "export" "otlp" "headersSecret" "" $values) }}
+- {name: otlp-headers, mountPath: /etc/causeway-secrets/otlp-headers, readOnly: true}
+{{- end }}
 {{- end -}}

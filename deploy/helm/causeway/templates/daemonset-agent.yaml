@@ -110,6 +110,9 @@ spec:
           name: state
         - mountPath: {{ .Values.cni.confDir | quote }}
           name: cni-conf
+        {{- range include "causeway.flowMounts" . | fromYamlArray }}
+        - {{ toJson . }}
+        {{- end }}
       dnsPolicy: Default
       enableServiceLinks: false
       hostNetwork: true
@@ -187,6 +190,9 @@ spec:
           path: {{ .Values.cni.confDir | quote }}
           type: {{ ternary "Directory" "DirectoryOrCreate" (or (eq .Values.mode "chained") (ne .Values.cni.confDir "/etc/cni/net.d")) }}
         name: cni-conf
+      {{- range include "causeway.flowVolumes" . | fromYamlArray }}
+      - {{ toJson . }}
+      {{- end }}
   updateStrategy:
     rollingUpdate:
       maxUnavailable: 10%

@@ -1,0 +1,104 @@
+package main
+
+import (
+	"github.com/spf13/pflag"
+	"sigs.k8s.io/yaml"
+
+	"causeway/flow"
+	"causeway/k8s/install"
+)
+
+// flowInstallFlags are the flags of install and upgrade for flows and tracing.
+type flowInstallFlags struct {
+	flows            install.Flows
+	enabled          bool
+	include, exclude []string
+	traceEndpoint    string
+	sampleRate       float64
+}
+
+func (i *flowInstallFlags) add(flags *pflag.FlagSet) {
+	f, file, otlp := &i.flows, &i.flows.Export.File, &i.flows.Export.OTLP
+	flags.BoolVar(&i.enabled, "flows", true, "record flows")
+	flags.IntVar(&f.Buffer, "flow-buffer", 8192, "flow `RECORDS` that each node keeps")
+	flags.IntVar(&f.MetricSeries, "flow-metric-series", 1024, "maximum `SERIES` of each flow metric on a node")
+	flags.BoolVar(&f.ShareRequests, "flow-share-requests", false, "show peers the paths, trace IDs and DNS names of their traffic")
+	flags.StringVar(&file.Path, "flow-file", "", "export flows to this `PATH` on each node; empty stops that")
+	flags.StringVar(&file.Format, "flow-file-format", "hubble", "`FORMAT` of the file: hubble or causeway")
+	flags.IntVar(&file.MaxSize, "flow-file-size", 10, "size in `MIB` at which the file is rotated")
+	flags.IntVar(&file.MaxBackups, "flow-file-backups", 5, "rotated `FILES` to keep")
+	flags.BoolVar(&file.Compress, "flow-file-compress", false, "compress rotated files")
+	flags.StringVar(&otlp.Endpoint, "flow-otlp", "", "export flows to the OTLP/gRPC collector at `HOST:PORT`; empty stops that")
+	flags.BoolVar(&otlp.Insecure, "flow-otlp-insecure", false, "connect to that collector without TLS")
+	flags.StringVar(&otlp.CASecret, "flow-otlp-ca-secret", "", "`SECRET` with the collector's CA as ca.crt")
+	flags.StringVar(&otlp.CertSecret, "flow-otlp-cert-secret", "", "`SECRET` with a client certificate as tls.crt and tls.key")
+	flags.StringVar(&otlp.HeadersSecret, "flow-otlp-headers-secret", "", "`SECRET` with request headers under the key headers")
+	flags.StringArrayVar(&i.include, "flow-include", nil, "export only flows that match a `FILTER`, such as '{verdicts: [dropped]}'; repeatable")
+	flags.StringArrayVar(&i.exclude, "flow-exclude", nil, "do not export flows that match a `FILTER`; repeatable")
+	flags.StringVar(&i.traceEndpoint, "trace-otlp", "", "send the proxies' spans to the OTLP/gRPC collector at `URL`")
+	flags.Float64Var(&i.sampleRate, "trace-sample-rate", 0.01, "`FRACTION` of requests without a traceparent to trace, 0 to 1")
+}
+
+// apply changes the options whose flags were given, and keeps the others.
+func (i *flowInstallFlags) apply(flags *pflag.FlagSet, o *install.Options) (err error) {
+	from, to := &i.flows.Export, &o.Flows.Export
+	// Stopping an export also removes its settings.
+	if flags.Changed("flow-file") && from.File.Path == "" {
+		to.File = install.FlowFile{}
+	}
+	if flags.Changed("flow-otlp") && from.OTLP.Endpoint == "" {
+		to.OTLP = install.FlowOTLP{}
+	}
+	for name, set := range map[string]func(){
+		"flows":                    func() { o.Flows.Enabled = &i.enabled },
+		"flow-buffer":              func() { o.Flows.Buffer = i.flows.Buffer },
+		"flow-metric-series":       func() { o.Flows.MetricSeries = i.flows.MetricSeries },
+		"flow-share-requests":      func() { o.Flows.ShareRequests = i.flows.ShareRequests },
+		"flow-file":                func() { to.File.Path = from.File.Path },
+		"flow-file-format":         func() { to.File.Format = from.File.Format },
+		"flow-file-size":           func() { to.File.MaxSize = from.File.MaxSize },
+		"flow-file-backups":        func() { to.File.MaxBackups = from.File.MaxBackups },
+		"flow-file-compress":       func() { to.File.Compress = from.File.Compress },
+		"flow-otlp":                func() { to.OTLP.Endpoint = from.OTLP.Endpoint },
+		"flow-otlp-insecure":       func() { to.OTLP.Insecure = from.OTLP.Insecure },
+		"flow-otlp-ca-secret":      func() { to.OTLP.CASecret = from.OTLP.CASecret },
+		"flow-otlp-cert-secret":    func() { to.OTLP.CertSecret = from.OTLP.CertSecret },
+		"flow-otlp-headers-secret": func() { to.OTLP.HeadersSecret = from.OTLP.HeadersSecret },
+		"trace-otlp":               func() { o.Tracing.Endpoint = i.traceEndpoint },
+		"trace-sample-rate":        func() { o.Tracing.SampleRate = &i.sampleRate },
+	} {
+		if flags.Changed(name) {
+			set()
+		}
+	}
+	// In the options, 0 selects the default.
+	for _, name := range []string{"flow-buffer", "flow-metric-series", "flow-file-size", "flow-file-backups"} {
+		if flags.Lookup(name).Value.String() == "0" {
+			return usageError("--%s 0: want a positive number", name)
+		}
+	}
+	if flags.Changed("flow-include") {
+		if to.Include, err = parseExportFilters("--flow-include", i.include); err != nil {
+			return err
+		}
+	}
+	if flags.Changed("flow-exclude") {
+		to.Exclude, err = parseExportFilters("--flow-exclude", i.exclude)
+	}
+	return err
+}
+
+// parseExportFilters skips empty arguments, with which a user removes all filters.
+func parseExportFilters(flag string, texts []string) (filters []flow.Filter, err error) {
+	for _, text := range texts {
+		if text == "" {
+			continue
+		}
+		var f flow.Filter
+		if err := yaml.UnmarshalStrict([]byte(text), &f); err != nil {
+			return nil, usageError("%s %q: %v; want a filter such as '{verdicts: [dropped]}'", flag, text, err)
+		}
+		filters = append(filters, f)
+	}
+	return filters, nil
+}

@@ -1,0 +1,217 @@
+package install
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+	"reflect"
+	"regexp"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"causeway/flow"
+)
+
+// Flows is "flows" in the chart's values. It equals that section of the agent
+// configuration, except that it has Secrets and a host path in place of files.
+// The zero value is not stored, because older releases reject unknown options.
+type Flows struct {
+	// Enabled defaults to true if nil.
+	Enabled       *bool      `json:"enabled,omitempty"`
+	Buffer        int        `json:"buffer,omitempty"`
+	MetricSeries  int        `json:"metricSeries,omitempty"`
+	ShareRequests bool       `json:"shareRequests,omitempty"`
+	Export        FlowExport `json:"export,omitzero"`
+}
+
+// FlowExport configures the export of flow records.
+type FlowExport struct {
+	File    FlowFile      `json:"file,omitzero"`
+	OTLP    FlowOTLP      `json:"otlp,omitzero"`
+	Include []flow.Filter `json:"include,omitempty"`
+	Exclude []flow.Filter `json:"exclude,omitempty"`
+}
+
+// FlowFile configures the export to rotating files.
+type FlowFile struct {
+	// Path is on the node.
+	Path       string `json:"path,omitempty"`
+	Format     string `json:"format,omitempty"`
+	MaxSize    int    `json:"maxSize,omitempty"`
+	MaxBackups int    `json:"maxBackups,omitempty"`
+	Compress   bool   `json:"compress,omitempty"`
+}
+
+// FlowOTLP configures the export over OTLP.
+type FlowOTLP struct {
+	Endpoint string `json:"endpoint,omitempty"`
+	Insecure bool   `json:"insecure,omitempty"`
+	// These name Secrets in the installation's namespace. CASecret has the key
+	// ca.crt, CertSecret has tls.crt and tls.key, and HeadersSecret has headers.
+	CASecret      string `json:"caSecret,omitempty"`
+	CertSecret    string `json:"certSecret,omitempty"`
+	HeadersSecret string `json:"headersSecret,omitempty"`
+}
+
+// Tracing configures the spans of the L7 and gateway proxies.
+type Tracing struct {
+	// Endpoint and SampleRate set proxy.otlpEndpoint and proxy.traceSampleRate.
+	Endpoint   string   `json:"endpoint,omitempty"`
+	SampleRate *float64 `json:"sampleRate,omitempty"`
+}
+
+// A constraint restricts a setting unless it is zero. It applies to the flag and,
+// through the chart's schema, to the value. The agent would reject what these
+// do, but only by failing to start.
+type constraint struct {
+	value, flag string
+	// A string must match pattern, and a number must be from least to most.
+	pattern, want string
+	least, most   float64
+}
+
+const (
+	hostPattern   = `([A-Za-z0-9][A-Za-z0-9.-]*|\[[0-9A-Fa-f:.]+\])`
+	portPattern   = `([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])`
+	secretPattern = `[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?`
+	secretName    = "the name of a Secret"
+)
+
+var constraints = []constraint{
+	{value: "flows.buffer", flag: "--flow-buffer", least: 128, most: 1 << 20},
+	{value: "flows.metricSeries", flag: "--flow-metric-series", least: 64, most: 1 << 16},
+	{value: "flows.export.file.path", flag: "--flow-file", pattern: `(/[A-Za-z0-9_][A-Za-z0-9._-]*){2,}`, want: "the path of a file on nodes, such as /var/log/causeway/flows.json"},
+	{value: "flows.export.file.format", flag: "--flow-file-format", pattern: "hubble|causeway", want: "hubble or causeway"},
+	{value: "flows.export.file.maxSize", flag: "--flow-file-size", least: 1, most: 1 << 20},
+	{value: "flows.export.file.maxBackups", flag: "--flow-file-backups", least: 1, most: 1 << 20},
+	{value: "flows.export.otlp.endpoint", flag: "--flow-otlp", pattern: hostPattern + ":" + portPattern, want: "HOST:PORT"},
+	{value: "flows.export.otlp.caSecret", flag: "--flow-otlp-ca-secret", pattern: secretPattern, want: secretName},
+	{value: "flows.export.otlp.certSecret", flag: "--flow-otlp-cert-secret", pattern: secretPattern, want: secretName},
+	{value: "flows.export.otlp.headersSecret", flag: "--flow-otlp-headers-secret", pattern: secretPattern, want: secretName},
+	{value: "tracing.endpoint", flag: "--trace-otlp", pattern: "https?://" + hostPattern + ":" + portPattern, want: "http://HOST:PORT or https://HOST:PORT"},
+	{value: "tracing.sampleRate", flag: "--trace-sample-rate", least: 0, most: 1},
+}
+
+func (c constraint) anchored() string { return "^(" + c.pattern + ")?$" }
+
+func (c constraint) check(v reflect.Value) error {
+	switch v = reflect.Indirect(v); {
+	case !v.IsValid() || v.IsZero():
+	case c.pattern != "":
+		if !regexp.MustCompile(c.anchored()).MatchString(v.String()) {
+			return fmt.Errorf("%s: want %s", c.flag, c.want) // A URL may hold a password.
+		}
+	default:
+		if n := v.Convert(reflect.TypeFor[float64]()).Float(); !(n >= c.least && n <= c.most) {
+			return fmt.Errorf("%s %v: want %.0f to %.0f", c.flag, v, c.least, c.most)
+		}
+	}
+	return nil
+}
+
+func (o *Options) checkFlows() error {
+	for _, c := range constraints {
+		if err := c.check(fieldAt(reflect.ValueOf(o).Elem(), c.value)); err != nil {
+			return err
+		}
+	}
+	switch e := o.Flows.Export; {
+	case e.File.Path == "" && e.File != FlowFile{}:
+		return errors.New("the --flow-file-* flags require --flow-file")
+	case e.OTLP.Endpoint == "" && e.OTLP != FlowOTLP{}:
+		return errors.New("the --flow-otlp-* flags require --flow-otlp")
+	case e.OTLP.Insecure && e.OTLP.CASecret+e.OTLP.CertSecret != "":
+		return errors.New("--flow-otlp-insecure disables TLS, so it cannot be combined with --flow-otlp-ca-secret or --flow-otlp-cert-secret")
+	}
+	if _, err := (flow.Query{Include: o.Flows.Export.Include, Exclude: o.Flows.Export.Exclude}).Compile(); err != nil {
+		return fmt.Errorf("--flow-include or --flow-exclude: %w", err)
+	}
+	return nil
+}
+
+// Paths in the agent's container. The export directory is mounted below hostRoot,
+// so that it cannot hide another mount.
+const (
+	hostRoot     = "/host"
+	exportVolume = "flow-export"
+	secretsDir   = "/etc/causeway-secrets/"
+)
+
+// otlpSecrets maps the Secrets of FlowOTLP to volumes, and their keys to the
+// agent's settings.
+var otlpSecrets = []struct {
+	value, volume string
+	files         map[string]string
+}{
+	{"caSecret", "otlp-ca", map[string]string{"caFile": "ca.crt"}},
+	{"certSecret", "otlp-cert", map[string]string{"certFile": "tls.crt", "keyFile": "tls.key"}},
+	{"headersSecret", "otlp-headers", map[string]string{"headersFile": "headers"}},
+}
+
+// flowsText is the "flows" section, which starts a line. It is empty by default.
+// Keys are sorted, as in the chart, so that both give the same configuration hash.
+func (f Flows) flowsText() string {
+	if p := &f.Export.File.Path; *p != "" {
+		*p = hostRoot + *p
+	}
+	if f.Enabled != nil && *f.Enabled {
+		f.Enabled = nil
+	}
+	var section map[string]any
+	if err := json.Unmarshal([]byte(jsonText(f)), &section); err != nil {
+		panic(err) // It was just encoded.
+	}
+	if len(section) == 0 {
+		return ""
+	}
+	export, _ := section["export"].(map[string]any)
+	otlp, _ := export["otlp"].(map[string]any)
+	for _, s := range otlpSecrets {
+		if otlp[s.value] == nil {
+			continue
+		}
+		delete(otlp, s.value)
+		for setting, key := range s.files {
+			otlp[setting] = secretsDir + s.volume + "/" + key
+		}
+	}
+	return "\nflows: " + jsonText(section)
+}
+
+// proxyText continues the "proxy" section.
+func (t Tracing) proxyText() (text string) {
+	if t.Endpoint != "" {
+		text = "\n  otlpEndpoint: " + jsonText(t.Endpoint)
+	}
+	if t.SampleRate != nil {
+		text += "\n  traceSampleRate: " + jsonText(*t.SampleRate)
+	}
+	return text
+}
+
+func jsonText(value any) string {
+	text, err := json.Marshal(value)
+	if err != nil {
+		panic(err) // Check rejects NaN.
+	}
+	return string(text)
+}
+
+// volumes returns the agent's additional volumes and their mounts. The Secrets
+// are optional: a missing one must stop the export, and not the node's network.
+func (f Flows) volumes() (volumes []corev1.Volume, mounts []corev1.VolumeMount) {
+	if file := f.Export.File.Path; file != "" {
+		source := corev1.HostPathVolumeSource{Path: path.Dir(file), Type: new(corev1.HostPathDirectoryOrCreate)}
+		volumes = append(volumes, corev1.Volume{Name: exportVolume, VolumeSource: corev1.VolumeSource{HostPath: &source}})
+		mounts = append(mounts, corev1.VolumeMount{Name: exportVolume, MountPath: hostRoot + source.Path})
+	}
+	for _, s := range otlpSecrets {
+		if name := fieldAt(reflect.ValueOf(f.Export.OTLP), s.value).String(); name != "" {
+			source := corev1.SecretVolumeSource{SecretName: name, Optional: new(true), DefaultMode: new(int32(0o400))}
+			volumes = append(volumes, corev1.Volume{Name: s.volume, VolumeSource: corev1.VolumeSource{Secret: &source}})
+			mounts = append(mounts, corev1.VolumeMount{Name: s.volume, MountPath: secretsDir + s.volume, ReadOnly: true})
+		}
+	}
+	return volumes, mounts
+}

@@ -1,0 +1,83 @@
+package install
+
+import (
+	"encoding/json"
+	"math"
+	"strings"
+	"testing"
+
+	"causeway/flow"
+	"causeway/internal/dashboards"
+)
+
+func withExport(o *Options) {
+	o.Tracing = Tracing{Endpoint: "https://[2001:db8::1]:4317", SampleRate: new(0.25)}
+	o.Flows = Flows{Buffer: 1 << 20, MetricSeries: 4096, ShareRequests: true, Export: FlowExport{
+		File:    FlowFile{Path: "/var/log/causeway/flows.json", Format: "causeway", MaxSize: 50, MaxBackups: 2, Compress: true},
+		OTLP:    FlowOTLP{Endpoint: "otel.example.com:4317", CASecret: "ca", CertSecret: "123", HeadersSecret: "token"},
+		Include: []flow.Filter{{Verdicts: []flow.Verdict{flow.Dropped}, Destination: flow.EndFilter{Ports: []uint16{443}}}},
+		Exclude: []flow.Filter{{Paths: []string{`^/a{2}<{{b}}: #"\.`}}},
+	}}
+}
+
+func TestFlagsAndChartRejectTheSameSettings(t *testing.T) {
+	for flag, change := range map[string]func(*Flows, *Tracing){
+		"--flow-buffer":           func(f *Flows, _ *Tracing) { f.Buffer = 5 },
+		"--flow-file:":            func(f *Flows, _ *Tracing) { f.Export.File.Path = "/var/../flows.json" },
+		"--flow-file-format":      func(f *Flows, _ *Tracing) { f.Export.File.Format = "hubble2" },
+		"--flow-file-backups":     func(f *Flows, _ *Tracing) { f.Export.File.MaxBackups = -1 },
+		"--flow-otlp:":            func(f *Flows, _ *Tracing) { f.Export.OTLP.Endpoint = "otel:65536" },
+		"--flow-otlp-insecure":    func(f *Flows, _ *Tracing) { f.Export.OTLP.Insecure = true },
+		"--flow-otlp-cert-secret": func(f *Flows, _ *Tracing) { f.Export.OTLP.CertSecret = "a\nb" },
+		"--flow-include":          func(f *Flows, _ *Tracing) { f.Export.Include[0].Verdicts[0] = "denied" },
+		"--trace-otlp":            func(_ *Flows, t *Tracing) { t.Endpoint = "https://user:hunter2@otel:4317" },
+		"--trace-sample-rate":     func(_ *Flows, t *Tracing) { t.SampleRate = new(5.0) },
+	} {
+		o := testOptions()
+		withExport(&o)
+		change(&o.Flows, &o.Tracing)
+		if err := o.Check(); err == nil || !strings.Contains(err.Error(), flag) || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("got %v, want an error about %s", err, flag)
+		}
+		if _, err := renderWith(t, o, ""); err == nil {
+			t.Errorf("the chart accepts the bad value of %s", flag)
+		}
+	}
+	o := testOptions()
+	if _, err := renderWith(t, o, "flows: {export: {include: [{verdict: [dropped]}]}}"); err == nil || !strings.Contains(err.Error(), "verdict") {
+		t.Errorf("an unknown filter in the chart: %v", err)
+	}
+	if o.Tracing.SampleRate = new(math.NaN()); o.Check() == nil {
+		t.Error("NaN is accepted as a sample rate")
+	}
+}
+
+// Agents of the previous release reject unknown fields, which would break a rollback.
+func TestDefaultsAddNothingToTheConfiguration(t *testing.T) {
+	o := testOptions()
+	if config := o.AgentConfig(); strings.Contains(config, "flows") || strings.Contains(config, "trace") {
+		t.Errorf("the default configuration is:\n%s", config)
+	}
+}
+
+func TestChartHasTheDashboards(t *testing.T) {
+	objects, err := renderWith(t, testOptions(), "dashboards: {enabled: true, namespace: monitoring, labels: {team: 7}, annotations: {grafana_folder: Mesh}}")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range dashboards.Files() {
+		var got struct {
+			Metadata struct{ Labels, Annotations map[string]string }
+			Data     map[string]string
+		}
+		if err := json.Unmarshal([]byte(jsonText(objects["ConfigMap monitoring/"+strings.TrimSuffix(name, ".json")+"-dashboard"])), &got); err != nil {
+			t.Fatal(err)
+		}
+		if m := got.Metadata; m.Labels["grafana_dashboard"] != "1" || m.Labels["team"] != "7" || m.Annotations["grafana_folder"] != "Mesh" {
+			t.Errorf("%s has the metadata %v", name, m)
+		}
+		if strings.TrimSpace(got.Data[name]) != strings.TrimSpace(string(want)) || !strings.Contains(got.Data[name], "{{") {
+			t.Errorf("Helm has changed %s", name)
+		}
+	}
+}
