@@ -94,7 +94,7 @@ var layers = []layer{
 		tests: []string{"agent/services", "clustermesh/table/tabletest", "kvstore", "lb/l7"}},
 	{folder: "agent/internal/gatewayobjects", may: []string{"agent/api", "clustermesh/table", "gateway", "identity", "internal/routing/publish", "k8s", "kvstore", "lb"},
 		why: "it reaches the agents that serve gateways only through etcd", tests: []string{"clustermesh/table/tabletest"}},
-	{folder: "agent/internal/flowmetrics", may: []string{"flow", "flow/hubble"}, why: "it only counts records", tests: []string{"lb"}},
+	{folder: "agent/internal/flowmetrics", may: []string{"flow", "flow/hubble", "identity"}, why: "it only counts records", tests: []string{"lb"}},
 	{folder: "agent/internal/flowexport", may: []string{"flow", "flow/hubble"}, why: "it only writes records out",
 		tests: []string{"clustermesh/table/tabletest", "identity/pki", "testbed/port"}},
 	{folder: "agent/internal/gatewayview", may: []string{"agent/api", "clustermesh/table", "internal/routing/match", "lb"}, why: "it only reads tables, which hold no keys",

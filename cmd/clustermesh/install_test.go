@@ -189,10 +189,10 @@ func TestDryRunSaysWhatWouldBecome(t *testing.T) {
 }
 
 // installedCluster is an API server that has the options of an installation.
-func installedCluster(t *testing.T) (kubeconfig string) {
+func installedCluster(t *testing.T, flags ...string) (kubeconfig string) {
 	t.Helper()
 	args := "install --context east --pod-cidr 10.1.0.0/16 --api-server 192.0.2.1:6443 --dry-run -o yaml --kubeconfig "
-	manifest := cli(t, nil, strings.Fields(args+emptyCluster(t))...)
+	manifest := cli(t, nil, append(strings.Fields(args+emptyCluster(t)), flags...)...)
 	var kept map[string]any
 	for _, text := range strings.Split(manifest.out, "\n---\n") {
 		if strings.Contains(text, "\n  name: "+install.OptionsName+"\n") {

@@ -37,11 +37,6 @@ causeway_certificate_expiry_timestamp_seconds{certificate="peer west"} %d
 // watchedBy starts a Prometheus. What has to last for minutes lasts for a second there.
 func (m *mesh) watchedBy(broken *atomic.Bool) *prometheus {
 	m.Helper()
-	program, err := exec.LookPath("prometheus")
-	if err != nil {
-		m.Fatal(err)
-	}
-	dir := m.TempDir()
 	mux := http.NewServeMux()
 	mux.HandleFunc("/{cluster}/{node}", func(w http.ResponseWriter, r *http.Request) {
 		client := m.bed.Client(r.PathValue("cluster"), r.PathValue("node"))
@@ -62,10 +57,17 @@ func (m *mesh) watchedBy(broken *atomic.Bool) *prometheus {
 		fmt.Fprintf(&jobs, "- {job_name: %s, metrics_path: /%s, static_configs: [{targets: [%q]}]}\n", strings.ReplaceAll(at, "/", "-"), at, metrics.Listener.Addr())
 	}
 	rules := regexp.MustCompile(`for: \w+`).ReplaceAllString(install.Rules, "for: 1s")
-	for name, text := range map[string]string{
+	return m.startPrometheus(map[string]string{
 		"rules.yaml":      rules,
 		"prometheus.yaml": "global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [rules.yaml]\nscrape_configs:\n" + jobs.String(),
-	} {
+	})
+}
+
+// startPrometheus runs Prometheus with files, which include prometheus.yaml.
+func (m *mesh) startPrometheus(files map[string]string, flags ...string) *prometheus {
+	m.Helper()
+	dir := m.TempDir()
+	for name, text := range files {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			m.Fatal(err)
 		}
@@ -75,7 +77,7 @@ func (m *mesh) watchedBy(broken *atomic.Bool) *prometheus {
 	if err != nil {
 		m.Fatal(err)
 	}
-	cmd := exec.Command(program, "--config.file="+filepath.Join(dir, "prometheus.yaml"), "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+p.address)
+	cmd := exec.Command("prometheus", append(flags, "--config.file="+filepath.Join(dir, "prometheus.yaml"), "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+p.address)...)
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		m.Fatal(err)

@@ -9,6 +9,7 @@ import (
 
 	"causeway/flow"
 	"causeway/flow/hubble"
+	"causeway/identity"
 )
 
 // An update adds one record to a table.
@@ -164,6 +165,8 @@ func (u *update) service(m id, n uint64, reason string) {
 func (u *update) verdict() {
 	r, match := u.r, "none"
 	switch {
+	case r.Source.Identity == identity.Host && len(r.Policies) == 0:
+		return // A node always reaches its pods, for probes.
 	case r.Kind == flow.KindPolicy:
 		if r.Verdict == flow.Forwarded || r.Verdict == flow.Redirected {
 			match = "l3-l4"

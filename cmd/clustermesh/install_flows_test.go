@@ -1,0 +1,78 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"causeway/agent"
+	"causeway/flow"
+)
+
+func TestFlowOptionsSurviveAnUpgrade(t *testing.T) {
+	kubeconfig := installedCluster(t, strings.Fields(`--flow-buffer=500 --flow-metric-series=64 --flow-share-requests
+		--flow-file=/var/log/c/flows.json --flow-file-format=causeway --flow-file-size=2 --flow-file-backups=3 --flow-file-compress
+		--flow-otlp=otel:4317 --flow-otlp-ca-secret=a --flow-otlp-cert-secret=b --flow-otlp-headers-secret=c
+		--flow-include={"verdicts":["dropped"]} --flow-exclude={"protocols":["dns","icmp"]} --trace-otlp=http://otel:4317 --trace-sample-rate=0`)...)
+	const secrets = "/etc/causeway-secrets/otlp-"
+	want := agent.FlowsConfig{Buffer: 500, MetricSeries: 64, ShareRequests: true, Export: agent.FlowExportConfig{
+		File: agent.FlowFileConfig{Path: "/host/var/log/c/flows.json", Format: "causeway", MaxSize: 2, MaxBackups: 3, Compress: true},
+		OTLP: agent.FlowOTLPConfig{
+			Endpoint: "otel:4317", CAFile: secrets + "ca/ca.crt", CertFile: secrets + "cert/tls.crt", KeyFile: secrets + "cert/tls.key", HeadersFile: secrets + "headers/headers",
+		},
+		Include: []flow.Filter{{Verdicts: []flow.Verdict{flow.Dropped}}}, Exclude: []flow.Filter{{Protocols: []string{"dns", "icmp"}}},
+	}}
+	upgrade := func(flags ...string) string {
+		t.Helper()
+		got := cli(t, nil, append([]string{"upgrade", "--context=east", "--dry-run", "-o", "yaml", "--kubeconfig", kubeconfig}, flags...)...)
+		if got.code != exitOK {
+			t.Fatalf("%q: %+v", flags, got)
+		}
+		cfg := configOf(t, got.out)
+		if rate := cfg.Proxy.TraceSampleRate; !reflect.DeepEqual(cfg.Flows, want) || cfg.Proxy.OTLPEndpoint != "http://otel:4317" || rate == nil || *rate != 0 {
+			t.Errorf("%q: agents read %+v and %+v", flags, cfg.Flows, cfg.Proxy)
+		}
+		return got.out
+	}
+	if manifest := upgrade(); !strings.Contains(manifest, "mountPath: /host/var/log/c\n") || !strings.Contains(manifest, "path: /var/log/c\n") {
+		t.Error("the export directory is not mounted")
+	}
+	want.Enabled, want.Export = new(false), agent.FlowExportConfig{Exclude: want.Export.Exclude}
+	if manifest := upgrade("--flows=false", "--flow-file=", "--flow-otlp=", "--flow-include="); strings.Contains(manifest, "/var/log/c") || strings.Contains(manifest, secrets) {
+		t.Error("volumes are left after the export has stopped")
+	}
+}
+
+func TestBadFlowOptionsAreRejected(t *testing.T) {
+	kubeconfig := installedCluster(t)
+	for flag, want := range map[string]string{
+		"--flow-include={verdict: [dropped]}": `unknown field "verdict"`,
+		"--flow-exclude={statuses: ['9x']}":   "HTTP status",
+		"--flow-buffer=0":                     "--flow-buffer",
+		"--flow-file-compress":                "require --flow-file",
+		"--trace-sample-rate=1.5":             "0 to 1",
+		"--trace-sample-rate=NaN":             "0 to 1",
+	} {
+		got := cli(t, nil, "upgrade", "--context=east", "--dry-run", "-o", "yaml", "--kubeconfig", kubeconfig, flag)
+		if got.code == exitOK || got.out != "" || !strings.Contains(got.err, want) {
+			t.Errorf("%s: got %+v, want an error with %q", flag, got, want)
+		}
+	}
+}
+
+func TestDashboardsAreThoseOfTheChart(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "new")
+	got := cli(t, nil, "dashboards", "--out", dir)
+	files := strings.Fields(got.out)
+	if got.code != exitOK || len(files) != 5 {
+		t.Fatalf("got %+v", got)
+	}
+	for _, file := range files {
+		written, _ := os.ReadFile(file)
+		if shipped, err := os.ReadFile("../../deploy/helm/causeway/dashboards/" + filepath.Base(file)); err != nil || string(written) != string(shipped) {
+			t.Errorf("%s differs from the chart's: %v", file, err)
+		}
+	}
+}
