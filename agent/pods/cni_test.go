@@ -143,6 +143,7 @@ func (f fileLinks) remove(netns, name string) error {
 
 // fakePods are the pods that an API server has told of.
 type fakePods struct {
+	owner  atomic.Value // of every pod
 	mu     sync.Mutex
 	labels map[string]identity.Labels // by NAMESPACE/NAME
 	uids   map[string]string

@@ -84,9 +84,9 @@ const (
 func CleanPath(target []byte) []byte {
 	if len(target) > 0 && target[0] != '/' && string(target) != "*" {
 		// The authority ends at the first of these, and may itself contain ";".
-		_, rest, _ := bytes.Cut(target, []byte("://"))
+		scheme, rest, _ := bytes.Cut(target, []byte("://"))
 		i := bytes.IndexAny(rest, "/?#")
-		if i < 0 {
+		if i < 0 || bytes.ContainsAny(scheme, "?#") {
 			return nil
 		}
 		target = rest[i:]

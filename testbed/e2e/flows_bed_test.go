@@ -1,14 +1,23 @@
 package e2e
 
 import (
+	"bufio"
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/netip"
+	"os"
 	"slices"
+	"strconv"
 	"strings"
+	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"causeway/flow"
 	"causeway/testbed"
@@ -74,10 +83,44 @@ func (b flowBed) part(name string, test func(flowBed)) {
 
 func (p *party) at(port uint16) netip.AddrPort { return netip.AddrPortFrom(p.v4, port) }
 
+// connect opens a TCP connection. A Service is balanced at L4 only for sockets
+// from a node's cgroup, so a process in the pod opens it and this one takes it over.
+func (b flowBed) connect(from *party, to netip.AddrPort) (net.Conn, error) {
+	parts := strings.Split(from.name, "/")
+	if len(parts) != 3 || parts[0] == "node" {
+		return from.dial("tcp", to, mayTake)
+	}
+	pod := testbed.Target{Cluster: parts[0], Pod: parts[2]}
+	ctx, cancel := context.WithTimeout(b.Context(), mayTake)
+	var process sync.WaitGroup
+	defer process.Wait()
+	defer cancel()
+	output, w := io.Pipe()
+	defer output.Close()
+	process.Go(func() {
+		script := fmt.Sprintf("exec 3<>/dev/tcp/%s/%d && echo $$ && exec sleep infinity", to.Addr(), to.Port())
+		_, err := b.bed.Exec(ctx, pod, []string{"bash", "-c", script}, testbed.Stdio{Out: w, Err: w})
+		w.CloseWithError(err)
+	})
+	line, err := bufio.NewReader(output).ReadString('\n')
+	pid, _ := strconv.Atoi(strings.TrimSpace(line))
+	if pid == 0 {
+		return nil, cmp.Or(err, errors.New(line))
+	}
+	pidfd, err := unix.PidfdOpen(pid, 0)
+	b.must(err)
+	defer unix.Close(pidfd)
+	fd, err := unix.PidfdGetfd(pidfd, 3, 0)
+	b.must(err)
+	socket := os.NewFile(uintptr(fd), "socket")
+	defer socket.Close()
+	return net.FileConn(socket)
+}
+
 // get sends one HTTP/1.1 request on a new connection, and returns the client's
 // port and the body or an error. headers are "Name: value".
 func (b flowBed) get(from *party, to netip.AddrPort, target string, headers ...string) (port uint16, body string) {
-	conn, err := from.dial("tcp", to, mayTake)
+	conn, err := b.connect(from, to)
 	if err != nil {
 		return 0, err.Error()
 	}

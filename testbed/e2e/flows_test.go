@@ -89,7 +89,7 @@ func (b flowBed) recordsRequests(sales netip.AddrPort) {
 }
 
 func (b flowBed) recordsMissingBackend() {
-	if conn, err := b.client.dial("tcp", b.empty.at(80), mayTake); err == nil {
+	if conn, err := b.connect(b.client, b.empty.at(80)); err == nil {
 		conn.Close()
 		b.Fatal("a Service without backends accepted a connection")
 	}

@@ -32,6 +32,7 @@ type Collector struct {
 	names     names
 	verdicts  verdicts
 	redirects redirects
+	queries   queries
 	texts     cache[string, string]
 	// batch holds the records that publish will pass on.
 	batch []*flow.Record
@@ -55,15 +56,23 @@ func New(cfg Config) (*Collector, error) {
 func (c *Collector) Run(ctx context.Context) {
 	tick := time.NewTicker(redirectWait)
 	defer tick.Stop()
-	for {
+	for ticked := false; ; {
 		c.mu.Lock()
 		changed := c.refresh()
+		if ticked {
+			c.expireQueries(c.names.now)
+		}
 		c.publish()
 		c.mu.Unlock()
 		select {
 		case <-changed:
+			ticked = false
 		case <-tick.C:
+			ticked = true
 		case <-ctx.Done():
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.names.close()
 			return
 		}
 	}

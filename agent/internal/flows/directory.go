@@ -46,22 +46,28 @@ func newDirectory(tables *table.Tables, cluster string) (*directory, error) {
 		return nil, fmt.Errorf("watching addresses for flow records: %w", err)
 	}
 	txn.Commit()
-	return &directory{tables: tables, cluster: cluster, changes: changes, nodes: map[netip.Prefix]*identity.Address{}}, nil
+	return &directory{tables: tables, cluster: cluster, read: tables.DB.ReadTxn(), changes: changes, nodes: map[netip.Prefix]*identity.Address{}}, nil
 }
 
 // refresh moves to the current snapshot of the tables. The channel is closed
 // when an address changes.
 func (d *directory) refresh(now time.Time) <-chan struct{} {
-	t := d.tables
+	t, before := d.tables, d.read
 	d.now, d.read = now, t.DB.ReadTxn()
 	d.revision = t.Addresses.Revision(d.read) + t.Identities.Revision(d.read) + t.Peers.Revision(d.read)
 	d.frontendRevision = t.Frontends.Revision(d.read)
+	if d.changes == nil {
+		return nil
+	}
 	changes, changed := d.changes.Next(d.read)
 	for change := range changes {
 		switch row := &change.Object.Object; {
+		case row.Endpoint != "" && change.Deleted:
+			d.deleted.put(row.Prefix.Addr(), deletedPod{row, now})
 		case row.Endpoint != "":
-			if change.Deleted {
-				d.deleted.put(row.Prefix.Addr(), deletedPod{row, now})
+			// A deletion is not reported if the IP is reused before it is read.
+			if old, _, ok := t.Addresses.Get(before, t.Addresses.ByKey(t.Addresses.Key(*row))); ok && old.Object.Endpoint != row.Endpoint && old.Object.Endpoint != "" {
+				d.deleted.put(row.Prefix.Addr(), deletedPod{&old.Object, now})
 			}
 		case !change.Deleted:
 			d.nodes[row.Prefix] = row
@@ -74,6 +80,12 @@ func (d *directory) refresh(now time.Time) <-chan struct{} {
 		}
 	}
 	return changed
+}
+
+// close stops the table from keeping deleted rows for the directory.
+func (d *directory) close() {
+	d.changes.Close()
+	d.changes = nil
 }
 
 // node returns the row of a node's own IP or pod CIDR that contains ip, or nil.

@@ -3,6 +3,7 @@ package flows
 import (
 	"causeway/datapath"
 	"causeway/flow"
+	"causeway/identity"
 	"causeway/policy"
 )
 
@@ -25,6 +26,13 @@ var connectionEvents = map[datapath.FlowKind]flow.Event{
 }
 
 func (c *Collector) addEvent(e *datapath.FlowEvent) {
+	if e.Kind == datapath.FlowDNS {
+		c.addDNS(e)
+		return
+	}
+	if e.Kind == datapath.FlowVerdict && e.Verdict == datapath.PolicyAllowed && e.Ingress && e.SourceIdentity == identity.Host {
+		return // No policy decides: a node always reaches its pods.
+	}
 	r := c.observed(e)
 	switch e.Kind {
 	case datapath.FlowDropped:
@@ -57,7 +65,10 @@ func (c *Collector) observed(e *datapath.FlowEvent) *flow.Record {
 	if e.Ingress {
 		r.Direction = flow.Ingress
 	}
-	began := e.Time
+	began := e.Began
+	if began.IsZero() {
+		began = e.Time
+	}
 	r.Source = ns.end(e.Source, e.SourceIdentity, began)
 	service := ns.serviceAt(e.Service, protocol)
 	if service != nil {

@@ -70,11 +70,6 @@ func (ns *names) update(key endKey, node *identity.Address, old *resolved) *reso
 		old.revision = ns.revision // It also keeps a deleted identity's labels.
 		return old
 	}
-	if old != nil && old.pod != nil && current != nil && former.Address == nil && old.pod.Endpoint != current.Endpoint {
-		// The row was overwritten, so no deletion was seen.
-		former = deletedPod{old.pod, ns.now}
-		ns.deleted.put(key.ip, former)
-	}
 	if former.Address != nil && !key.identity.Reserved() && former.Identity != key.identity {
 		former.Address = nil
 	}

@@ -184,3 +184,35 @@ func TestAdmit(t *testing.T) {
 		}
 	}
 }
+
+// forPath is a request without headers.
+type forPath struct {
+	withHeader
+	path string
+}
+
+func (r forPath) Path() []byte { return []byte(r.path) }
+
+func TestOutcomesAreKeptForRecords(t *testing.T) {
+	only := func(header string) *policy.Set {
+		return egress(policy.Rule{Peers: anybody, L7: &policy.L7{HTTP: []policy.HTTP{{Headers: []policy.Header{{Name: header}}}}}})
+	}
+	g, _ := newGate(noRules, only("token"))
+	pass := g.Service(client)
+	audited := func(path string) bool {
+		_, audited := pass.Outcome(nil, []byte(path))
+		return audited
+	}
+	pass.Allows(backend, forPath{"", "/a"})
+	pass.Allows(backend, forPath{"token", "/b"})
+	if !audited("/a") || audited("/b") {
+		t.Error("want only /a audited")
+	}
+	if pass.Allows(backend, forPath{"token", "/a"}); audited("/a") {
+		t.Error("an allowed request inherits an earlier audit")
+	}
+	pass.Refused(backend)
+	if denied, _ := pass.Outcome(nil, nil); denied != backend {
+		t.Errorf("denied %v", denied)
+	}
+}

@@ -1,0 +1,68 @@
+package observe
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"testing"
+
+	sdk "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+
+	"causeway/internal/proxyrecord"
+	"causeway/lb/l7/exchange"
+)
+
+type recorded []string
+
+func (all *recorded) Record(r *proxyrecord.Record) {
+	*all = append(*all, fmt.Sprintf("%s %s %s %s %t", r.Service, r.Backend, r.Path, r.TraceID, r.Sampled))
+}
+
+func (*recorded) Flush(uint64) {}
+
+func recording(t *testing.T) (o *Observer, drain func() recorded) {
+	buffer := proxyrecord.NewBuffer()
+	buffer.Enable(true)
+	return observer(t, Config{Records: buffer}), func() (all recorded) {
+		buffer.Send(context.Background(), func(frame []byte) error {
+			if bytes.Contains(frame, []byte("secret")) {
+				t.Error("the query string leaves the proxy")
+			}
+			proxyrecord.Read(bytes.NewReader(frame), &all)
+			return io.EOF
+		})
+		return all
+	}
+}
+
+func TestRecordsLeadToTraces(t *testing.T) {
+	o, drain := recording(t)
+	b, spans := table(), tracetest.NewSpanRecorder()
+	o.did(request(o, b, nil))
+	o.did(request(o, b, func(r *exchange.Record) { r.Protocol = exchange.TCP })) // left to the datapath
+	o.tracing = tracingTo(sdk.WithSpanProcessor(spans), Config{TracePercent: 100})
+	o.did(request(o, b, nil))
+	o.did(request(o, b, func(r *exchange.Record) { r.TraceParent = []byte(sampledParent) }))
+	o.did(request(o, b, func(r *exchange.Record) { r.TraceParent = []byte(sampledParent[:54] + "0") }))
+	const common = "shop/web 10.0.0.1:80 /a "
+	want := recorded{
+		common + " false", common + spans.Ended()[0].SpanContext().TraceID().String() + " true",
+		common + sampledParent[3:35] + " true", common + sampledParent[3:35] + " false",
+	}
+	if got := drain(); fmt.Sprint(got) != fmt.Sprint(want) {
+		t.Errorf("got  %q\nwant %q", got, want)
+	}
+}
+
+func TestRecordingAllocatesNothing(t *testing.T) {
+	o, drain := recording(t)
+	r := request(o, table(), func(r *exchange.Record) { r.TraceParent = []byte(sampledParent[:54] + "0") })
+	if n := testing.AllocsPerRun(999, func() { o.did(r) }); n > 0 {
+		t.Errorf("%v allocations per request", n)
+	}
+	if n := len(drain()); n != 1000 {
+		t.Errorf("%d records, want 1000", n)
+	}
+}
