@@ -199,7 +199,8 @@ func (c *Connection) state(nodes map[string]NodeState, asOf time.Time) State {
 		return StateArrived
 	}
 	to := c.Destination.who()
-	if to.Pod == "" || to.Node == "" || c.Egress.Verdict == Redirected {
+	// A verdict alone is from chained mode, where another plugin carries the traffic.
+	if to.Pod == "" || to.Node == "" || c.Egress.Verdict == Redirected || c.Egress.Kind != KindConnection {
 		return StateSent
 	}
 	switch node, queried := nodes[to.Cluster+"/"+to.Node]; {
