@@ -65,7 +65,7 @@ kvstore: {endpoints: ["https://172.29.1.2:2379"], caFile: ca, certFile: cert, ke
 		{"node:", "hubble: {listen: \"7959\"}\nnode:", "hubble.listen"},
 		{"node:", "hubble: {loopback: \"0.0.0.0:4245\"}\nnode:", "want a loopback IP"},
 		{"node:", "hubble: {loopback: \"172.29.1.11:4245\"}\nnode:", "want a loopback IP"},
-		{"node:", "hubble: {loopback: \"127.0.0.1:4245\"}\nflows: {enabled: false}\nnode:", "need flows"},
+		{"node:", "hubble: {loopback: \"127.0.0.1:4245\"}\nflows: {enabled: false}\nnode:", ""},
 		{"node:", "xds: {listen: \"7960\"}\nnode:", "xds.listen"},
 		{"node:", "encryption: {mode: most}\nnode:", "encryption mode"},
 		{"node:", "encryption: {kind: hardware}\nnode:", "auto, kernel and userspace"},

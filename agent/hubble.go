@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -40,9 +39,6 @@ func (c *Config) checkHubble() error {
 	}
 	if err := hubble.CheckLoopback(h.Loopback); h.Loopback != "" && err != nil {
 		return fmt.Errorf("hubble.loopback %w; use hubble.listen for other addresses", err)
-	}
-	if !c.Flows.On() && h.Listen+h.Loopback != "" {
-		return errors.New("hubble.listen and hubble.loopback need flows; remove them, or remove flows.enabled")
 	}
 	return nil
 }

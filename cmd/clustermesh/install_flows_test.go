@@ -12,7 +12,7 @@ import (
 )
 
 func TestFlowOptionsSurviveAnUpgrade(t *testing.T) {
-	kubeconfig := installedCluster(t, strings.Fields(`--flow-buffer=500 --flow-metric-series=64 --flow-share-requests
+	kubeconfig := installedCluster(t, strings.Fields(`--flow-buffer=500 --flow-metric-series=64 --flow-share-requests --hubble-port=7959 --hubble-loopback-port=4245
 		--flow-file=/var/log/c/flows.json --flow-file-format=causeway --flow-file-size=2 --flow-file-backups=3 --flow-file-compress
 		--flow-otlp=otel:4317 --flow-otlp-ca-secret=a --flow-otlp-cert-secret=b --flow-otlp-headers-secret=c
 		--flow-include={"verdicts":["dropped"]} --flow-exclude={"protocols":["dns","icmp"]} --trace-otlp=http://otel:4317 --trace-sample-rate=0`)...)
@@ -33,6 +33,9 @@ func TestFlowOptionsSurviveAnUpgrade(t *testing.T) {
 		cfg := configOf(t, got.out)
 		if rate := cfg.Proxy.TraceSampleRate; !reflect.DeepEqual(cfg.Flows, want) || cfg.Proxy.OTLPEndpoint != "http://otel:4317" || rate == nil || *rate != 0 {
 			t.Errorf("%q: agents read %+v and %+v", flags, cfg.Flows, cfg.Proxy)
+		}
+		if cfg.Hubble != (agent.HubbleConfig{Listen: "0.0.0.0:7959", Loopback: "127.0.0.1:4245"}) {
+			t.Errorf("%q: agents read %+v", flags, cfg.Hubble)
 		}
 		return got.out
 	}

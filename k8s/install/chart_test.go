@@ -70,6 +70,7 @@ func TestChartIsTheInstallation(t *testing.T) {
 			o.Mode, o.Encryption = ModeChained, "off"
 		},
 		"flows off":        func(o *Options) { o.Flows.Enabled, o.Tracing.SampleRate = new(false), new(0.0) },
+		"hubble":           func(o *Options) { o.Hubble.LoopbackPort = 4245 },
 		"flows on":         func(o *Options) { o.Flows.Enabled = new(true) },
 		"export":           withExport,
 		"API server by v6": func(o *Options) { o.APIServer = "[2001:db8::1]:6443" },
@@ -151,7 +152,7 @@ func renderWith(t *testing.T, o Options, more string) (map[string]any, error) {
 	}
 	host, port, _ := net.SplitHostPort(o.APIServer)
 	given := map[string]any{
-		"flows": plain(t, o.Flows), "tracing": plain(t, o.Tracing),
+		"flows": plain(t, o.Flows), "hubble": plain(t, o.Hubble), "tracing": plain(t, o.Tracing),
 		"clusterName": o.ClusterName, "clusterID": float64(o.ClusterID), "image": o.Image, "mode": o.Mode, "vxlanPort": float64(o.VXLANPort),
 		"podCIDRs": texts(o.PodCIDRs), "serviceCIDRs": texts(o.ServiceCIDRs), "encryption": string(o.Encryption),
 		"apiServer": map[string]any{"host": host, "port": port}, "masquerade": plain(t, o.Masquerade),

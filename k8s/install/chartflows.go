@@ -25,7 +25,7 @@ const flowValues = `
 #     include: [{verdicts: [dropped]}]
 #     exclude: [{protocols: [dns]}]
 flows: {}
-
+` + hubbleValues + `
 # Spans of the L7 and gateway proxies, such as {endpoint: "http://192.0.2.7:4317", sampleRate: 0.01}.
 tracing: {}
 
@@ -45,7 +45,7 @@ func flowReplacements() []replacement {
 			`$1{{- range include "` + template + `" . | fromYamlArray }}` + "\n$1- {{ toJson . }}\n$1{{- end }}"}
 	}
 	return []replacement{
-		part("x-flows-x", `include "causeway.flows" .`), part("x-tracing-x", `include "causeway.tracing" .`),
+		part("x-flows-x", `include "causeway.flows" . }}{{ include "causeway.hubble" .`), part("x-tracing-x", `include "causeway.tracing" .`),
 		items(`mountPath: ""\n *name: x-flowVolumes-x`, "causeway.flowMounts"), items("name: x-flowVolumes-x", "causeway.flowVolumes"),
 	}
 }
@@ -64,7 +64,7 @@ func flowHelpers() string {
 		fmt.Fprintf(&volumes, "%s\n- {name: %s, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}\n{{- end }}\n", with, s.volume)
 		fmt.Fprintf(&mounts, "%s\n- {name: %s, mountPath: %s, readOnly: true}\n{{- end }}\n", with, s.volume, secretsDir+s.volume)
 	}
-	return `{{- define "causeway.flows" -}}
+	return hubbleHelper + `{{- define "causeway.flows" -}}
 {{- $flows := get .Values "flows" | default dict | deepCopy -}}
 {{- if get $flows "enabled" }}{{ $_ := unset $flows "enabled" }}{{ end -}}
 {{- $export := get $flows "export" | default dict -}}
@@ -130,7 +130,10 @@ func addVisibilityFiles(files map[string][]byte) (err error) {
 	schema, err := json.MarshalIndent(map[string]any{
 		"type":        "object",
 		"definitions": map[string]any{"filter": objectSchema("", reflect.TypeFor[flow.Filter]())},
-		"properties":  map[string]any{"flows": schemaOf("flows", reflect.TypeFor[Flows]()), "tracing": schemaOf("tracing", reflect.TypeFor[Tracing]())},
+		"properties": map[string]any{
+			"flows": schemaOf("flows", reflect.TypeFor[Flows]()), "hubble": schemaOf("hubble", reflect.TypeFor[Hubble]()),
+			"tracing": schemaOf("tracing", reflect.TypeFor[Tracing]()),
+		},
 	}, "", "  ")
 	files["values.schema.json"] = append(schema, '\n')
 	return err

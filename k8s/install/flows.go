@@ -89,6 +89,8 @@ var constraints = []constraint{
 	{value: "flows.export.otlp.caSecret", flag: "--flow-otlp-ca-secret", pattern: secretPattern, want: secretName},
 	{value: "flows.export.otlp.certSecret", flag: "--flow-otlp-cert-secret", pattern: secretPattern, want: secretName},
 	{value: "flows.export.otlp.headersSecret", flag: "--flow-otlp-headers-secret", pattern: secretPattern, want: secretName},
+	{value: "hubble.port", flag: "--hubble-port", least: 0, most: 65535},
+	{value: "hubble.loopbackPort", flag: "--hubble-loopback-port", least: 0, most: 65535},
 	{value: "tracing.endpoint", flag: "--trace-otlp", pattern: "https?://" + hostPattern + ":" + portPattern, want: "http://HOST:PORT or https://HOST:PORT"},
 	{value: "tracing.sampleRate", flag: "--trace-sample-rate", least: 0, most: 1},
 }

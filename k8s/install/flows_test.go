@@ -11,6 +11,7 @@ import (
 )
 
 func withExport(o *Options) {
+	o.Hubble = Hubble{Port: 7959, LoopbackPort: 4245}
 	o.Tracing = Tracing{Endpoint: "https://[2001:db8::1]:4317", SampleRate: new(0.25)}
 	o.Flows = Flows{Buffer: 1 << 20, MetricSeries: 4096, ShareRequests: true, Export: FlowExport{
 		File:    FlowFile{Path: "/var/log/causeway/flows.json", Format: "causeway", MaxSize: 50, MaxBackups: 2, Compress: true},
@@ -47,6 +48,13 @@ func TestFlagsAndChartRejectTheSameSettings(t *testing.T) {
 	if _, err := renderWith(t, o, "flows: {export: {include: [{verdict: [dropped]}]}}"); err == nil || !strings.Contains(err.Error(), "verdict") {
 		t.Errorf("an unknown filter in the chart: %v", err)
 	}
+	for _, h := range []Hubble{{Port: 65536}, {LoopbackPort: -1}} {
+		o := testOptions()
+		o.Hubble = h
+		if _, err := renderWith(t, o, ""); err == nil || o.Check() == nil {
+			t.Errorf("%+v: the chart returns %v, and the flags %v", h, err, o.Check())
+		}
+	}
 	if o.Tracing.SampleRate = new(math.NaN()); o.Check() == nil {
 		t.Error("NaN is accepted as a sample rate")
 	}
@@ -55,7 +63,7 @@ func TestFlagsAndChartRejectTheSameSettings(t *testing.T) {
 // Agents of the previous release reject unknown fields, which would break a rollback.
 func TestDefaultsAddNothingToTheConfiguration(t *testing.T) {
 	o := testOptions()
-	if config := o.AgentConfig(); strings.Contains(config, "flows") || strings.Contains(config, "trace") {
+	if config := o.AgentConfig(); strings.Contains(config, "flows") || strings.Contains(config, "trace") || strings.Contains(config, "hubble") {
 		t.Errorf("the default configuration is:\n%s", config)
 	}
 }

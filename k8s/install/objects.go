@@ -126,7 +126,7 @@ func (o *Options) values() values {
 	v.storeURLs, v.controllerArgs = strings.Join(endpoints, ","), o.controllerArgs()
 	v.onNodes, v.cniBinDir, v.cniConfDir = len(o.StoreNodes) > 0, cmp.Or(o.CNIBinDir, DefaultCNIBinDir), cmp.Or(o.CNIConfDir, DefaultCNIConfDir)
 	v.cniBinKind, v.cniConfKind = o.cniKind(v.cniBinDir, DefaultCNIBinDir), o.cniKind(v.cniConfDir, DefaultCNIConfDir)
-	v.flows, v.tracing = o.Flows.flowsText(), o.Tracing.proxyText()
+	v.flows, v.tracing = o.Flows.flowsText()+o.Hubble.configText(), o.Tracing.proxyText()
 	v.flowVolumes, v.flowMounts = o.Flows.volumes()
 	v.config = v.agentYAML()
 	v.configHash = fmt.Sprintf("%x", sha256.Sum256([]byte(v.config)))

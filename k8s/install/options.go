@@ -88,6 +88,8 @@ type Options struct {
 	AddressPool []string `json:"addressPool,omitempty"`
 	// Flows configures flow records, their metrics and their export.
 	Flows Flows `json:"flows,omitzero"`
+	// Hubble configures the listeners of Hubble's API.
+	Hubble Hubble `json:"hubble,omitzero"`
 	// Tracing configures the proxies' spans.
 	Tracing Tracing `json:"tracing,omitzero"`
 	// Members is the number of etcd members: 1, 3 or 5.

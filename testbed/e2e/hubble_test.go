@@ -141,7 +141,7 @@ func (h hubbleBed) background(argv ...string) (next func() string, stop func()) 
 // get requests a URL from the client pod and returns the status, or 000.
 func (h hubbleBed) get(url string, options ...string) string {
 	h.Helper()
-	out, _ := run(h.T, h.bed, "east/client", slices.Concat([]string{"curl", "-sg", "-m", "30", "-H", "Host: shop", "-o", "/dev/null", "-w", "%{http_code}", url}, options)...)
+	out, _ := run(h.T, h.bed, "east/pod:client", slices.Concat([]string{"curl", "-sg", "-m", "30", "-H", "Host: shop", "-o", "/dev/null", "-w", "%{http_code}", url}, options)...)
 	return out
 }
 
@@ -265,7 +265,7 @@ func TestHubbleCLI(t *testing.T) {
 	h.observes(since+"--verdict DROPPED --from-namespace web", true, clientToVault+" DROPPED by lock")
 	h.observes(since+"--cluster west --namespace data", true)
 	h.observes(since+"--cluster west --label app=vault --not --namespace store", true, clientToVault+" FORWARDED", clientToVault+" DROPPED by lock")
-	h.prints("list namespaces", `(?s)data +east\nweb +east\n.*bank +west\nstore +west\n$`)
+	h.prints("list namespaces -o wide", `(?s)data +east\nweb +east\n.*bank +west\nstore +west\n$`)
 	h.prints("observe --cel-expression true", `InvalidArgument.*cel_expression is not supported`)
 	if out, _, _ := h.try("observe --all -o json"); strings.Contains(out, "secret") {
 		t.Errorf("a query string was recorded:\n%s", out)

@@ -86,6 +86,11 @@ addressPool: []
 #     exclude: [{protocols: [dns]}]
 flows: {}
 
+# Listeners of Hubble's API on each node; see docs/use/hubble.md. For example:
+#   port: 7959                  # mTLS
+#   loopbackPort: 4245          # no authentication, for "kubectl port-forward"
+hubble: {}
+
 # Spans of the L7 and gateway proxies, such as {endpoint: "http://192.0.2.7:4317", sampleRate: 0.01}.
 tracing: {}
 

@@ -33,7 +33,7 @@ peering: { {{ with .Values.aliases }}aliases: {{ toJson . }}{{ end }} }
 metrics:
   listen: "{{ with int .Values.metrics.port }}:{{ . }}{{ end }}"
 proxy:
-  cgroup: /sys/fs/cgroup/causeway/proxy{{ include "causeway.tracing" . }}{{ include "causeway.flows" . }}
+  cgroup: /sys/fs/cgroup/causeway/proxy{{ include "causeway.tracing" . }}{{ include "causeway.flows" . }}{{ include "causeway.hubble" . }}
 logLevel: {{ .Values.logLevel | quote }}
 socket: /run/causeway/agent.sock
 stateDir: /var/lib/causeway
@@ -65,6 +65,14 @@ pre-delete
 {{- end -}}
 {{- define "causeway.keptPool" -}}
 {{- if ne (include "causeway.cleanupEvent" .) "pre-delete" }}{{ range .Values.addressPool }} --address-pool={{ nospace . }}{{ end }}{{ end -}}
+{{- end -}}
+{{- define "causeway.hubble" -}}
+{{- $ports := get .Values "hubble" | default dict -}}
+{{- $section := dict -}}
+{{- with get $ports "port" | int }}{{ $_ := set $section "listen" (print "0.0.0.0:" .) }}{{ end -}}
+{{- with get $ports "loopbackPort" | int }}{{ $_ := set $section "loopback" (print "127.0.0.1:" .) }}{{ end -}}
+{{- with $section }}
+hubble: {{ toJson . }}{{ end -}}
 {{- end -}}
 {{- define "causeway.flows" -}}
 {{- $flows := get .Values "flows" | default dict | deepCopy -}}
