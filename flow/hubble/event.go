@@ -95,10 +95,10 @@ func (e Event) end(destination bool) flow.End {
 	return end
 }
 
-// Verdict returns Hubble's verdict. The response to a denied request is itself
-// forwarded.
+// Verdict returns Hubble's verdict. Replies are forwarded, even the response to
+// a denied request and the proxy's packets on a redirected connection.
 func (e Event) Verdict() flowpb.Verdict {
-	if e.Reply && e.second {
+	if e.Reply {
 		return flowpb.Verdict_FORWARDED
 	}
 	return verdicts[e.Record.Verdict]
@@ -137,7 +137,7 @@ func (e Event) eventType() (kind, subtype int32) {
 		return typeL7, 0
 	case r.Kind == flow.KindPolicy && !e.second:
 		return typePolicy, 0
-	case r.Verdict == flow.Dropped:
+	case r.Verdict == flow.Dropped && !e.Reply:
 		return typeDrop, int32(e.DropReason())
 	case r.Verdict == flow.Redirected && !e.Reply:
 		return typeTrace, toProxy

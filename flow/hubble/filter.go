@@ -71,7 +71,7 @@ func compileFilter(m *flowpb.FlowFilter) (_ *filter, err error) {
 	f.forward.never = both.never || len(m.SourceService) > 0 || len(m.HttpStatusCode) > 0
 	f.reply.never = both.never || len(m.DestinationService) > 0
 	if slices.Contains(m.Verdict, flowpb.Verdict_FORWARDED) {
-		f.reply.Verdicts = nil // includes the responses to denied requests
+		f.reply.Verdicts = nil // every reply is forwarded
 	}
 	for _, v := range []*view{&f.forward, &f.reply} {
 		if v.matcher, err = (flow.Query{Include: []flow.Filter{v.Filter}}).Compile(); err != nil {

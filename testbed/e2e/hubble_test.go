@@ -131,10 +131,14 @@ func (h hubbleBed) background(argv ...string) (next func() string, stop func()) 
 	lines := bufio.NewScanner(r)
 	return func() string {
 		h.Helper()
-		if !lines.Scan() {
-			h.Fatalf("%q: %v", argv, lines.Err())
+		for lines.Scan() {
+			// On a busy machine, a node may time out and return.
+			if !strings.HasPrefix(lines.Text(), `{"node_status"`) {
+				return lines.Text()
+			}
 		}
-		return lines.Text()
+		h.Fatalf("%q: %v", argv, lines.Err())
+		return ""
 	}, stop
 }
 
@@ -217,6 +221,37 @@ func (h hubbleBed) configure() {
 	b.must(h.bed.Start(h.Context(), victim))
 }
 
+// makeTraffic follows its HTTP requests, and returns the flag that selects
+// the flows since its start.
+func (h hubbleBed) makeTraffic(cache, vault *testbed.PodStatus) (since string) {
+	since = "--since " + time.Now().Format(time.RFC3339Nano) + " "
+	next, stop := h.background(h.argv("observe -o json --follow --protocol http " + since)...)
+	for _, status := range []int{200, 404, 418} {
+		if status == 404 {
+			h.request(status, "-H", "traceparent: 00-"+hubbleTrace+"-00f067aa0ba902b7-01")
+		} else {
+			h.request(status)
+		}
+		if got := []string{h.describe(next()), h.describe(next())}; !slices.Equal(got, shopFlows(status)) {
+			h.Errorf("--follow: got %q, want %q", got, shopFlows(status))
+		}
+	}
+	stop()
+	if got := h.get("http://" + netip.AddrPortFrom(cache.Address6, backendPort).String()); got != "200" {
+		h.Fatalf("cache over IPv6: status %s", got)
+	}
+	h.eventually("the denial", func() string {
+		if got := h.get("http://"+netip.AddrPortFrom(vault.Address, backendPort).String(), "-m", "0.5"); got != "000" {
+			h.Fatalf("vault: status %s", got)
+		}
+		if out, stderr, _ := h.try("observe --verdict DROPPED --to-pod bank/vault"); out == "" {
+			return "no flow: " + stderr
+		}
+		return ""
+	})
+	return since
+}
+
 // The unmodified hubble CLI returns exactly the traffic that the test made.
 func TestHubbleCLI(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
@@ -226,32 +261,7 @@ func TestHubbleCLI(t *testing.T) {
 	h.prints("status", `(?s)Healthcheck .*: Ok\n.*Connected Nodes: 4/4\n`)
 	h.prints("list nodes", `^NAME.*\neast/node1 +Connected.*\neast/node2 +Connected.*\nwest/node1 +Connected.*\nwest/node2 +Connected.*\n$`)
 
-	since := "--since " + time.Now().Format(time.RFC3339Nano) + " "
-	next, stop := h.background(h.argv("observe -o json --follow --protocol http " + since)...)
-	for _, status := range []int{200, 404, 418} {
-		if status == 404 {
-			h.request(status, "-H", "traceparent: 00-"+hubbleTrace+"-00f067aa0ba902b7-01")
-		} else {
-			h.request(status)
-		}
-		if got := []string{h.describe(next()), h.describe(next())}; !slices.Equal(got, shopFlows(status)) {
-			t.Errorf("--follow: got %q, want %q", got, shopFlows(status))
-		}
-	}
-	stop()
-	if got := h.get("http://" + netip.AddrPortFrom(cache.Address6, backendPort).String()); got != "200" {
-		t.Fatalf("cache over IPv6: status %s", got)
-	}
-	h.eventually("the denial", func() string {
-		if got := h.get("http://"+netip.AddrPortFrom(vault.Address, backendPort).String(), "-m", "0.5"); got != "000" {
-			t.Fatalf("vault: status %s", got)
-		}
-		if out, stderr, _ := h.try("observe --verdict DROPPED --to-pod bank/vault"); out == "" {
-			return "no flow: " + stderr
-		}
-		return ""
-	})
-
+	since := h.makeTraffic(cache, vault)
 	h.observes(since+"--protocol http", false, shopFlows(200, 404, 418)...)
 	h.observes("--last 3 --protocol http", false, shopFlows(404, 418)[1:]...)
 	h.observes(since+"--first 1 --protocol http", false, shopFlows(200)[0])
@@ -262,7 +272,7 @@ func TestHubbleCLI(t *testing.T) {
 	h.observes(since+"--to-service store/nothing", false)
 	h.observes(since+"--namespace data", true, clientToCache, cacheToClient)
 	h.observes(since+"--from-namespace web --to-namespace data --ipv4", false)
-	h.observes(since+"--verdict DROPPED --from-namespace web", true, clientToVault+" DROPPED by lock")
+	h.observes(since+"--verdict DROPPED", true, clientToVault+" DROPPED by lock")
 	h.observes(since+"--cluster west --namespace data", true)
 	h.observes(since+"--cluster west --label app=vault --not --namespace store", true, clientToVault+" FORWARDED", clientToVault+" DROPPED by lock")
 	h.prints("list namespaces -o wide", `(?s)data +east\nweb +east\n.*bank +west\nstore +west\n$`)
@@ -278,19 +288,31 @@ func TestHubbleCLI(t *testing.T) {
 	}
 	h.with("--server", "127.0.0.1:14245").observes("--trace-id "+hubbleTrace, false, shopFlows(404)...)
 	h.overMTLS()
-	next, _ = h.background("clustermesh", "hubble")
+	next, _ := h.background("clustermesh", "hubble")
 	if line := next(); !strings.HasPrefix(line, "serving Hubble's API on 127.0.0.1:4245") {
 		t.Fatal(line)
 	}
 	h.with().observes(since+"--protocol http", false, shopFlows(200, 404, 418)...)
-	h.with().observes(since+"--verdict DROPPED --from-namespace web", true, clientToVault+" DROPPED by lock")
+	h.with().observes(since+"--verdict DROPPED", true, clientToVault+" DROPPED by lock")
 
-	victim, err := testbed.ParseVictim("node", "east/node2")
-	policyBed{h.mesh}.must(err)
-	policyBed{h.mesh}.must(h.bed.Kill(t.Context(), victim))
+	h.withFailures()
+}
+
+// withFailures checks that results are partial, and name what is missing.
+func (h hubbleBed) withFailures() {
+	b := policyBed{h.mesh}
+	kill := func(kind, where string) {
+		victim, err := testbed.ParseVictim(kind, where)
+		b.must(err)
+		b.must(h.bed.Kill(h.Context(), victim))
+	}
+	kill("node", "east/node2")
 	h.prints("status", `Connected Nodes: 3/4\nUnavailable Nodes: 1\n  - east/node2\n`)
 	h.with().prints("list nodes", `east/node2 +Unavailable`)
 	h.prints("observe --http-status 404", `(?s)HTTP/1.1 404 .*1 nodes are unavailable: east/node2`)
+	kill("cluster", "west")
+	h.prints("status", `(?s)Connected Nodes: 1/.*  - west/`)
+	h.prints("observe --http-status 404", `(?s)HTTP/1.1 404 .*are unavailable: .*west/`)
 }
 
 // overMTLS checks that only a certificate issued for Hubble works.
