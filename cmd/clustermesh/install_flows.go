@@ -8,6 +8,13 @@ import (
 	"causeway/k8s/install"
 )
 
+// The agent's defaults.
+const (
+	defaultFlowBuffer = 8192
+	defaultFlowSeries = 1024
+	defaultSampleRate = 0.01
+)
+
 // flowInstallFlags are the flags of install and upgrade for flows and tracing.
 type flowInstallFlags struct {
 	flows            install.Flows
@@ -21,8 +28,8 @@ type flowInstallFlags struct {
 func (i *flowInstallFlags) add(flags *pflag.FlagSet) {
 	f, file, otlp := &i.flows, &i.flows.Export.File, &i.flows.Export.OTLP
 	flags.BoolVar(&i.enabled, "flows", true, "record flows")
-	flags.IntVar(&f.Buffer, "flow-buffer", 8192, "flow `RECORDS` that each node keeps")
-	flags.IntVar(&f.MetricSeries, "flow-metric-series", 1024, "maximum `SERIES` of each flow metric on a node")
+	flags.IntVar(&f.Buffer, "flow-buffer", defaultFlowBuffer, "flow `RECORDS` that each node keeps")
+	flags.IntVar(&f.MetricSeries, "flow-metric-series", defaultFlowSeries, "maximum `SERIES` of each flow metric on a node")
 	flags.BoolVar(&f.ShareRequests, "flow-share-requests", false, "show peers the paths, trace IDs and DNS names of their traffic")
 	flags.StringVar(&file.Path, "flow-file", "", "export flows to this `PATH` on each node; empty stops that")
 	flags.StringVar(&file.Format, "flow-file-format", "hubble", "`FORMAT` of the file: hubble or causeway")
@@ -39,7 +46,7 @@ func (i *flowInstallFlags) add(flags *pflag.FlagSet) {
 	flags.IntVar(&i.hubble.Port, "hubble-port", 0, "serve Hubble's API with mTLS on this `PORT` of each node; 0 disables it")
 	flags.IntVar(&i.hubble.LoopbackPort, "hubble-loopback-port", 0, "serve Hubble's API without authentication on this loopback `PORT` of each node; 0 disables it")
 	flags.StringVar(&i.traceEndpoint, "trace-otlp", "", "send the proxies' spans to the OTLP/gRPC collector at `URL`")
-	flags.Float64Var(&i.sampleRate, "trace-sample-rate", 0.01, "`FRACTION` of requests without a traceparent to trace, 0 to 1")
+	flags.Float64Var(&i.sampleRate, "trace-sample-rate", defaultSampleRate, "`FRACTION` of requests without a traceparent to trace, 0 to 1")
 }
 
 // apply changes the options whose flags were given, and keeps the others.
@@ -52,10 +59,11 @@ func (i *flowInstallFlags) apply(flags *pflag.FlagSet, o *install.Options) (err 
 	if flags.Changed("flow-otlp") && from.OTLP.Endpoint == "" {
 		to.OTLP = install.FlowOTLP{}
 	}
+	// A flag's default is stored as no setting, which older releases can read.
 	for name, set := range map[string]func(){
-		"flows":                    func() { o.Flows.Enabled = &i.enabled },
-		"flow-buffer":              func() { o.Flows.Buffer = i.flows.Buffer },
-		"flow-metric-series":       func() { o.Flows.MetricSeries = i.flows.MetricSeries },
+		"flows":                    func() { o.Flows.Enabled = unlessDefault(&i.enabled, i.enabled) },
+		"flow-buffer":              func() { o.Flows.Buffer = unlessDefault(i.flows.Buffer, i.flows.Buffer == defaultFlowBuffer) },
+		"flow-metric-series":       func() { o.Flows.MetricSeries = unlessDefault(i.flows.MetricSeries, i.flows.MetricSeries == defaultFlowSeries) },
 		"flow-share-requests":      func() { o.Flows.ShareRequests = i.flows.ShareRequests },
 		"flow-file":                func() { to.File.Path = from.File.Path },
 		"flow-file-format":         func() { to.File.Format = from.File.Format },
@@ -70,7 +78,7 @@ func (i *flowInstallFlags) apply(flags *pflag.FlagSet, o *install.Options) (err 
 		"hubble-port":              func() { o.Hubble.Port = i.hubble.Port },
 		"hubble-loopback-port":     func() { o.Hubble.LoopbackPort = i.hubble.LoopbackPort },
 		"trace-otlp":               func() { o.Tracing.Endpoint = i.traceEndpoint },
-		"trace-sample-rate":        func() { o.Tracing.SampleRate = &i.sampleRate },
+		"trace-sample-rate":        func() { o.Tracing.SampleRate = unlessDefault(&i.sampleRate, i.sampleRate == defaultSampleRate) },
 	} {
 		if flags.Changed(name) {
 			set()
@@ -91,6 +99,13 @@ func (i *flowInstallFlags) apply(flags *pflag.FlagSet, o *install.Options) (err 
 		to.Exclude, err = parseExportFilters("--flow-exclude", i.exclude)
 	}
 	return err
+}
+
+func unlessDefault[T any](value T, isDefault bool) (zero T) {
+	if isDefault {
+		return zero
+	}
+	return value
 }
 
 // parseExportFilters skips empty arguments, with which a user removes all filters.

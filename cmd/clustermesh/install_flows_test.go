@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -45,6 +46,16 @@ func TestFlowOptionsSurviveAnUpgrade(t *testing.T) {
 	want.Enabled, want.Export = new(false), agent.FlowExportConfig{Exclude: want.Export.Exclude}
 	if manifest := upgrade("--flows=false", "--flow-file=", "--flow-otlp=", "--flow-include="); strings.Contains(manifest, "/var/log/c") || strings.Contains(manifest, secrets) {
 		t.Error("volumes are left after the export has stopped")
+	}
+}
+
+// The previous release rejects unknown options and configuration fields.
+func TestFlowOptionsCanBeRemovedForARollback(t *testing.T) {
+	kubeconfig := installedCluster(t, "--flows=false", "--flow-buffer=500", "--flow-metric-series=64", "--trace-sample-rate=1")
+	got := cli(t, nil, "upgrade", "--context=east", "--dry-run", "-o", "yaml", "--kubeconfig", kubeconfig,
+		"--flows", "--flow-buffer=8192", "--flow-metric-series=1024", "--trace-sample-rate=0.01")
+	if found := regexp.MustCompile(`\b(flows|tracing|traceSampleRate):.*`).FindString(got.out); got.code != exitOK || found != "" {
+		t.Errorf("the manifest has %q: %s", found, got.err)
 	}
 }
 

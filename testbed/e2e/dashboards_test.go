@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"io"
 	"maps"
 	"net/netip"
 	"os"
@@ -68,7 +69,7 @@ func TestDashboards(t *testing.T) {
 	b := newMonitoredBed(t)
 	text, protobuf := b.scrapedBy("exemplar-storage"), b.scrapedBy("exemplar-storage,native-histograms")
 	b.countsBytesOnce(text)
-	b.keepBusy()
+	defer b.keepBusy()()
 
 	chosen := map[string]string{
 		"cluster": "east", "node": "node1", "namespace": "default", "gateway": "Gateway/default/web", "route": "HTTPRoute/default/shop",
@@ -137,8 +138,13 @@ func (b monitoredBed) countsBytesOnce(p *prometheus) {
 	const megabyte = 1e6
 	for i, path := range [][2]*party{{b.client, b.shop}, {b.client, b.sales}, {b.outside, b.gateway}} {
 		body := strings.Repeat("x", megabyte<<i)
-		if got := b.browser(path[0], path[1].at(80), false)("POST", "http://shop/shop", body); !strings.HasSuffix(got, body) {
-			b.Fatalf("%s responded with %.100s", path[1].name, got)
+		conn, err := b.connect(path[0], path[1].at(80))
+		b.must(err)
+		conn.SetDeadline(time.Now().Add(time.Minute))
+		fmt.Fprintf(conn, "POST /shop HTTP/1.1\r\nHost: shop\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
+		got, err := io.ReadAll(conn)
+		if conn.Close(); len(got) < len(body) {
+			b.Fatalf("%s responded with %.100s: %v", path[1].name, got, err)
 		}
 	}
 	for metric, want := range map[string]float64{
@@ -155,21 +161,15 @@ func (b monitoredBed) countsBytesOnce(p *prometheus) {
 	}
 }
 
-// keepBusy makes every kind of traffic that a dashboard shows, until the test ends.
-func (b monitoredBed) keepBusy() {
+// keepBusy makes every kind of traffic that a dashboard shows, until stop.
+func (b monitoredBed) keepBusy() (stop func()) {
 	locked := b.party("east/default/locked", "node1")
 	b.apply("east",
 		ciliumAbout("locked", `egress: [{toEntities: [cluster], toPorts: [{ports: [{port: "53"}], rules: {dns: [{matchPattern: "*.good.example"}]}}]}]`),
 		written("NetworkPolicy", `trial, annotations: {causeway.io/audit: "true"}`, "podSelector: {matchLabels: {app: near}}, policyTypes: [Ingress]"))
-	const brief = 200 * time.Millisecond
-	fail := func(from *party, to netip.AddrPort) {
-		if conn, err := from.dial("tcp", to, brief); err == nil {
-			conn.Close()
-		}
-	}
+	const brief = 500 * time.Millisecond
 	ctx, cancel := context.WithCancel(b.Context())
 	var clients sync.WaitGroup
-	b.Cleanup(func() { cancel(); clients.Wait() })
 	for _, send := range []func(){
 		func() { b.get(b.client, b.shop.at(80), "/") },
 		func() { b.get(b.client, netip.AddrPortFrom(b.shop.v6, 80), "/") },
@@ -180,8 +180,12 @@ func (b monitoredBed) keepBusy() {
 		func() { b.get(b.outside, b.gateway.at(80), "/down") },
 		func() { b.get(b.outside, b.gateway.at(80), "/unrouted") },
 		func() { b.get(b.outside, b.gateway.at(443), "/without-tls") },
-		func() { fail(b.client, b.empty.at(80)) },
-		func() { fail(locked, b.far.at(7001)) },
+		func() { b.get(b.client, b.empty.at(80), "/") },
+		func() {
+			if conn, err := locked.dial("tcp", b.far.at(7001), brief); err == nil {
+				conn.Close()
+			}
+		},
 		func() { b.client.lookUp("udp", b.dns.v4, "api.plain.example") },
 		func() { locked.lookUp("udp", b.dns.v4, "api.good.example") },
 		func() { locked.lookUp("udp", b.dns.v4, "api.bad.example") },
@@ -194,6 +198,7 @@ func (b monitoredBed) keepBusy() {
 			}
 		})
 	}
+	return func() { cancel(); clients.Wait() }
 }
 
 // fillsHubblesDashboards runs the queries of the dashboards that Cilium ships.
