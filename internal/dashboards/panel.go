@@ -65,9 +65,10 @@ func rate(by, selector string) string {
 	return "sum by (" + by + ") (rate(" + selector + "[]) HERE)"
 }
 
-// total sums a counter's increase over the dashboard's time range.
+// total sums a counter's increase over the dashboard's time range. A new series
+// counts in full, because increase() would miss its first event.
 func total(by, selector string) string {
-	return "sum by (" + by + ") (increase(" + selector + "[$__range]) HERE) > 0"
+	return fmt.Sprintf("sum by (%s) (((%[2]s unless %[2]s offset $__range) or increase(%[2]s[$__range])) HERE) > 0", by, selector)
 }
 
 // share is 0 instead of absent if only part has no series.
