@@ -14,8 +14,8 @@ import (
 func TestKubernetesInstallFlowExport(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	k := ownKubernetes(t, testbed.Options{Dir: bareKubernetesDir, Clusters: []string{"east"}, Nodes: 1, Bare: true})
-	agent := func(args ...string) string {
-		out, _ := k.try("", append([]string{"-n", "causeway-system", "exec", "daemonset/causeway-agent", "--", "/clustermesh"}, args...)...)
+	agent := func(command string) string {
+		out, _ := k.clustermesh(command, "--context", "east", "--node", "node1")
 		return out
 	}
 	k.kubectl("create", "namespace", "causeway-system")

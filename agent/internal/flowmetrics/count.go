@@ -24,7 +24,11 @@ func values(a, b, c, d string) labels { return labels{values: [4]string{a, b, c,
 
 func (t *table) count(r *flow.Record) {
 	from, to := r.Source.Vertex(), r.Destination.Vertex()
-	u := update{table: t, r: r, forth: path{ends: ends{from, to}}, back: path{ends: ends{to, from}}}
+	u := update{
+		table: t, r: r,
+		forth: path{ends: ends{from, to}, who: [2]*flow.Who{r.Source.Who, r.Destination.Who}},
+		back:  path{ends: ends{to, from}, who: [2]*flow.Who{r.Destination.Who, r.Source.Who}},
+	}
 	for e := range hubble.Events(r) {
 		u.event(e)
 	}

@@ -263,6 +263,16 @@ func TestSeriesAreBoundedAndExpire(t *testing.T) {
 	}
 }
 
+func TestAnExpiredSeriesStartsAgain(t *testing.T) {
+	r := request("GET", 200, false)
+	m := counted(DefaultSeries, r, r)
+	for range idleSweeps + 1 {
+		m.table.sweep()
+	}
+	m.Add(r)
+	expect(t, m, map[string]float64{"hubble_http_requests_total": 1})
+}
+
 func TestHostileNamesDoNotBreakAScrape(t *testing.T) {
 	m := counted(DefaultSeries)
 	names := []string{"\xff", "\xfe", strings.Repeat("a", 1000), "\"}\n# EOF", other, ""}

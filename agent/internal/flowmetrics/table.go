@@ -15,6 +15,7 @@ const (
 	maxPerPair = 64
 	// maxOthers bounds a metric's series with the ends "other".
 	maxOthers = 256
+	maxRecent = 512
 	// maxValueLength exceeds the longest DNS and Kubernetes name.
 	maxValueLength = 255
 	// idleSweeps is the number of sweeps that a series survives without updates.
@@ -36,6 +37,7 @@ type pair struct {
 // A path is the ends of a record, and their pair once it has been looked up.
 type path struct {
 	ends
+	who  [2]*flow.Who
 	pair *pair
 }
 
@@ -84,6 +86,9 @@ type table struct {
 	limit   int
 	pairs   map[ends]*pair
 	tenants map[tenant]int
+	// recent caches pairs by the pointers that a pod's records share, which is
+	// faster than hashing six strings.
+	recent map[[2]*flow.Who]*pair
 	// others has the ends "other", and none is for metrics without ends. They are
 	// not in pairs.
 	others, none *pair
@@ -94,7 +99,10 @@ type table struct {
 }
 
 func newTable(limit int) *table {
-	return &table{limit: limit, pairs: map[ends]*pair{}, tenants: map[tenant]int{}, others: &pair{ends: otherEnds}, none: &pair{}}
+	return &table{
+		limit: limit, pairs: map[ends]*pair{}, tenants: map[tenant]int{}, recent: map[[2]*flow.Who]*pair{},
+		others: &pair{ends: otherEnds}, none: &pair{},
+	}
 }
 
 // add increases a series, unless n is 0.
@@ -103,7 +111,7 @@ func (t *table) add(m id, p *path, n uint64, l labels) *series {
 		return nil
 	}
 	if p.pair == nil {
-		p.pair = t.pairs[p.ends]
+		p.pair = t.lookUp(p)
 	}
 	s, siblings := p.pair.find(m, &l)
 	if s == nil {
@@ -112,6 +120,20 @@ func (t *table) add(m id, p *path, n uint64, l labels) *series {
 	s.count += n
 	s.sweep = t.sweeps
 	return s
+}
+
+func (t *table) lookUp(p *path) *pair {
+	found := t.recent[p.who]
+	if found != nil {
+		return found
+	}
+	if found = t.pairs[p.ends]; found != nil {
+		if len(t.recent) >= maxRecent {
+			clear(t.recent)
+		}
+		t.recent[p.who] = found
+	}
+	return found
 }
 
 // place creates a series, or returns the one that stands in for it.
@@ -189,6 +211,7 @@ func (t *table) all(yield func(*pair) bool) {
 // sweep removes idle series.
 func (t *table) sweep() {
 	t.sweeps++
+	clear(t.recent)
 	for p := range t.all {
 		for m := range metricCount {
 			for link := &p.first[m]; *link != nil; {
