@@ -66,6 +66,10 @@ func TestFlowsCost(t *testing.T) {
 	made := b.connectAt(10*costRate, period, on)
 	halfway := on.usage()
 	made += b.connectAt(10*costRate, period, on)
+	rate := float64(made) / (2 * period.Seconds())
+	if holdPromises && rate < 9*costRate {
+		t.Errorf("this machine made only %.0f of %d connections/s, so the overload was not measured", rate, 10*costRate)
+	}
 	for end, role := range []string{"client's node", "server's node"} {
 		var last agentUsage
 		b.eventually(role+" records each event or counts it as lost", func() string {
@@ -75,7 +79,7 @@ func TestFlowsCost(t *testing.T) {
 			}
 			return ""
 		})
-		t.Logf("%s at %.0f connections/s: %d records, %d lost, RSS %.1f and then %.1f MB", role, float64(made)/(2*period.Seconds()),
+		t.Logf("%s at %.0f connections/s: %d records, %d lost, RSS %.1f and then %.1f MB", role, rate,
 			last.seen-after[0][end].seen, last.lost-after[0][end].lost, halfway[end].rss, last.rss)
 		limit(role+": growth in MB", last.rss+last.maps-halfway[end].rss-halfway[end].maps, costGrowth)
 	}
