@@ -363,6 +363,8 @@ func TestFlowsFromOutsideAndThroughTheProxy(t *testing.T) {
 	client, near, far := n.addPod(300), n.addPod(301), m.nodes[1].addPod(302)
 	nearAt, farAt := near.echoAt(t, 7080), far.echoAt(t, 7080)
 
+	t.Run("probes", n.testProbesAreNoDrops)
+
 	n.openOutside(n.nodePort(), true, near)
 	local := connection(outsider.ns.talk(t, "tcp", n.nodePort(), 10), identity.World, nearAt, near.row.Identity).arrived()
 	local.service = n.nodePort()
@@ -410,6 +412,20 @@ func TestFlowsFromOutsideAndThroughTheProxy(t *testing.T) {
 	all.expectTCP(t, proxied, wholeLife, 0, len(said))
 	for _, end := range upstream {
 		all.expectTCP(t, end, wholeLife, 30, 30)
+	}
+}
+
+// The guard drops unencrypted VXLAN. Only a probe in it is no flow.
+func (n *node) testProbesAreNoDrops(t *testing.T) {
+	outer := packet{src: n.mesh.options.underlayAddress(9, 9), dst: n.row.Address, srcPort: 50000, dstPort: 4789}
+	before := n.drops(datapath.DropCleartext)
+	for _, port := range []uint16{8473, 80} {
+		outer.payload = vxlan(1, packet{src: n.inRange(1), dst: n.inRange(2), srcPort: 40000, dstPort: port}.bytes())
+		n.run(n.dp.GuardPrograms()[1], outer.bytes(), skBuff{})
+	}
+	all := n.allFlowEvents(t)
+	if dropped := n.drops(datapath.DropCleartext) - before; dropped != 2 || len(all) != 1 || all[0].Reason != datapath.DropCleartext {
+		t.Errorf("%d packets are dropped, want 2 with one event:\n%s", dropped, all)
 	}
 }
 

@@ -20,6 +20,7 @@ const (
 	underlayMapAliases          = "aliases"
 	underlayMapBackends         = "backends"
 	underlayMapDrops            = "drops"
+	underlayMapEchoAnswers      = "echo_answers"
 	underlayMapEndpoints        = "endpoints"
 	underlayMapFlowCounters     = "flow_counters"
 	underlayMapFlowDatagrams    = "flow_datagrams"
@@ -116,6 +117,7 @@ type underlayMapSpecs struct {
 	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
@@ -186,6 +188,7 @@ type underlayMaps struct {
 	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
 	Drops            *ebpf.Map `ebpf:"drops"`
+	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
@@ -221,6 +224,7 @@ func (m *underlayMaps) Close() error {
 		m.Aliases,
 		m.Backends,
 		m.Drops,
+		m.EchoAnswers,
 		m.Endpoints,
 		m.FlowCounters,
 		m.FlowDatagrams,

@@ -20,6 +20,7 @@ const (
 	wireguardMapAliases           = "aliases"
 	wireguardMapBackends          = "backends"
 	wireguardMapDrops             = "drops"
+	wireguardMapEchoAnswers       = "echo_answers"
 	wireguardMapEndpoints         = "endpoints"
 	wireguardMapFlowCounters      = "flow_counters"
 	wireguardMapFlowDatagrams     = "flow_datagrams"
@@ -117,6 +118,7 @@ type wireguardMapSpecs struct {
 	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
@@ -188,6 +190,7 @@ type wireguardMaps struct {
 	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
 	Drops            *ebpf.Map `ebpf:"drops"`
+	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
@@ -222,6 +225,7 @@ func (m *wireguardMaps) Close() error {
 		m.Aliases,
 		m.Backends,
 		m.Drops,
+		m.EchoAnswers,
 		m.Endpoints,
 		m.FlowCounters,
 		m.FlowDatagrams,

@@ -1,7 +1,11 @@
 /* The guard on the link to the underlay: tc egress and ingress. Packets of the tunnel that aren't encrypted pass only between nodes
  * that are configured so. The other programs send and take no others; this one makes sure of it whatever they,
  * the routes or the tables do. Nothing else that the link carries is looked at beyond its protocol and port. */
-#define FLOW_HAS_ETHERNET false
+#include <linux/if_ether.h>
+
+/* Length of the link's own header, in bytes: Ethernet's, or 0 if packets begin with IP's. */
+volatile const __u32 link_header_len = ETH_HLEN;
+#define FLOW_NETWORK_OFFSET link_header_len
 
 #include "lib/datagram.h"
 #include "lib/drops.h"
@@ -9,9 +13,6 @@
 #include "lib/identity.h"
 #include "lib/net.h"
 #include "lib/nodes.h"
-
-/* Length of the link's own header, in bytes: Ethernet's, or 0 if packets begin with IP's. */
-volatile const __u32 link_header_len = ETH_HLEN;
 
 /* Fragmented packets whose first fragment was refused: later ones show no port. Fragments of a packet leave the kernel one
  * after the other, so an entry is needed for a moment only. */

@@ -1,7 +1,7 @@
 /* What comes out of WireGuard, and what goes in: tc ingress and egress on the device of a slot, which has no Ethernet header. The
  * tunnel is all that it carries, between the tunnel addresses of nodes. WireGuard itself makes sure that a source
  * address is that of the key; the tag says that it did. */
-#define FLOW_HAS_ETHERNET false
+#define FLOW_NETWORK_OFFSET 0
 
 #include "lib/datagram.h"
 #include "lib/drops.h"

@@ -43,11 +43,12 @@ __noinline int flow_report_dns(struct __sk_buff *skb, const struct flow_entry *e
 	at = w->transport + sizeof(struct udphdr);
 	if (identity_is_reserved(e->info.local_identity) || w->len <= at || !flow_within_limit(LIMIT_DNS, DNS_MESSAGES_PER_SECOND))
 		return 0;
-	len = w->len - at;
-	if (len > DNS_BYTES_MAX)
-		len = DNS_BYTES_MAX;
-	asm volatile("" : "+r"(len)); /* The verifier has to see the bounds checked. */
-	if (len < 1 || len > DNS_BYTES_MAX || bpf_skb_load_bytes(skb, ETH_HLEN + at, out->message, len))
+	len = w->len - at - 1;
+	if (len >= DNS_BYTES_MAX)
+		len = DNS_BYTES_MAX - 1;
+	/* Linux 6.1 learns nothing from a comparison with 0, so the bounds come from arithmetic. */
+	asm volatile("%0 &= %1; %0 += 1" : "+r"(len) : "i"(DNS_BYTES_MAX - 1));
+	if (bpf_skb_load_bytes(skb, ETH_HLEN + at, out->message, len))
 		return 0;
 	out->event.time = bpf_ktime_get_ns();
 	out->event.tuple = w->key;

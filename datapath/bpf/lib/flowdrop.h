@@ -1,6 +1,7 @@
 /* Flow events for dropped packets. Drops are rare, so the packet is parsed again. */
 #pragma once
 
+#include "echo.h"
 #include "flowends.h"
 #include "flowpacket.h"
 #include "flowtable.h"
@@ -16,6 +17,38 @@ static __always_inline void flow_count_alone(struct flow_work *w, bool sent)
 	total->bytes[HOW_RECEIVED] = sent ? 0 : w->len;
 }
 
+#define VXLAN_HEADERS (sizeof(struct udphdr) + 8 + ETH_HLEN)
+
+static __always_inline bool flow_has_echo_port(__be16 one, __be16 other)
+{
+	return one == bpf_htons(ECHO_PORT) || other == bpf_htons(ECHO_PORT);
+}
+
+/* Reports whether the work's packet is an agent's probe, bare or in VXLAN. Probes are
+ * dropped whenever one node knows of another first, and are nobody's traffic. */
+__noinline int flow_is_probe(struct __sk_buff *skb)
+{
+	const struct flow_work *w = flow_work_of_cpu();
+	struct ports ports;
+	__u8 ip[10];
+	__u32 at;
+	bool v4;
+
+	if (!w || w->key.protocol != IPPROTO_UDP || endpoint_lookup(&w->key.local))
+		return false;
+	if (flow_has_echo_port(w->key.local_port, w->key.remote_port))
+		return true;
+	at = w->transport + VXLAN_HEADERS;
+	if (w->later || (w->key.local_port != bpf_htons(vxlan_port) && w->key.remote_port != bpf_htons(vxlan_port)) ||
+	    !flow_load(skb, at, ip, sizeof(ip)))
+		return false;
+	v4 = ip[0] >> 4 == 4;
+	if ((v4 ? ip[__builtin_offsetof(struct iphdr, protocol)] : ip[__builtin_offsetof(struct ipv6hdr, nexthdr)]) != IPPROTO_UDP)
+		return false;
+	at += v4 ? sizeof(struct iphdr) : sizeof(struct ipv6hdr);
+	return flow_load(skb, at, &ports, sizeof(ports)) && flow_has_echo_port(ports.source, ports.dest);
+}
+
 /* Reports a drop, with the packet's sender as the source. Returns 0. */
 __noinline int flow_drop(struct __sk_buff *skb, __u32 reason, __u32 direction)
 {
@@ -23,11 +56,13 @@ __noinline int flow_drop(struct __sk_buff *skb, __u32 reason, __u32 direction)
 	const bool sent = direction == EGRESS;
 	bool is_ip;
 
-	if (!w || !flow_may_report(reason))
+	if (!w)
 		return 0;
 	is_ip = flow_parse_network(skb, sent);
 	if (is_ip)
 		flow_parse_transport(skb, sent);
+	if (flow_is_probe(skb) || !flow_may_report(reason))
+		return 0;
 	w->fresh.state = sent ? w->flags << 8 : w->flags | STATE_INBOUND;
 	if (is_ip) {
 		flow_describe(skb, w);

@@ -8,9 +8,9 @@
 #include "flowtable.h"
 #include "net.h"
 
-/* Programs for interfaces that may have no Ethernet header define it as false. */
-#ifndef FLOW_HAS_ETHERNET
-#define FLOW_HAS_ETHERNET true
+/* Where the IP header is. Programs for interfaces that may not be Ethernet define it. */
+#ifndef FLOW_NETWORK_OFFSET
+#define FLOW_NETWORK_OFFSET ETH_HLEN
 #endif
 
 enum flow_role {
@@ -53,15 +53,13 @@ static __always_inline struct flow_work *flow_work_of_cpu(void)
 
 static __always_inline bool flow_load(struct __sk_buff *skb, __u32 offset, void *to, __u32 len)
 {
-	/* The relative helper reads only the linear part, and the other needs the link's header length. */
-	return !bpf_skb_load_bytes_relative(skb, offset, to, len, BPF_HDR_START_NET) ||
-	       (FLOW_HAS_ETHERNET && !bpf_skb_load_bytes(skb, ETH_HLEN + offset, to, len));
+	return !bpf_skb_load_bytes(skb, FLOW_NETWORK_OFFSET + offset, to, len);
 }
 
 /* A GSO packet above 64 KiB has no length in its header. */
 static __always_inline __u32 flow_length(const struct __sk_buff *skb, __u32 header, __u32 payload)
 {
-	return payload ? header + payload : skb->len - ETH_HLEN;
+	return payload ? header + payload : skb->len - FLOW_NETWORK_OFFSET;
 }
 
 static __always_inline bool flow_parse_v4(struct __sk_buff *skb, struct flow_work *w, bool sent)

@@ -2,7 +2,6 @@
  * lookup and two additions. */
 #pragma once
 
-#include "echo.h"
 #include "flowdns.h"
 #include "flowdrop.h"
 #include "flowends.h"
@@ -37,8 +36,7 @@ static __always_inline bool flow_is_ignored(const struct flow_work *w)
 
 	if (key->protocol == IPPROTO_ICMPV6)
 		return (w->icmp_type >= 130 && w->icmp_type <= 137) || w->icmp_type == 143;
-	return w->fresh.info.local_identity == IDENTITY_HOST && key->protocol == IPPROTO_UDP &&
-	       (key->local_port == bpf_htons(ECHO_PORT) || key->remote_port == bpf_htons(ECHO_PORT));
+	return w->fresh.info.local_identity == IDENTITY_HOST && key->protocol == IPPROTO_UDP && flow_has_echo_port(key->local_port, key->remote_port);
 }
 
 /* Reports whether the packet starts another connection with an entry's ports. */
