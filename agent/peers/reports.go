@@ -24,6 +24,7 @@ type report struct {
 	of    string // the user that the peer was asked as: another connection is another link
 	word  peering.Report
 	err   error
+	began time.Time // the start of the last query
 	asked time.Time // the last answer, or failure
 	heard time.Time // the last answer
 	ahead time.Duration
@@ -69,12 +70,13 @@ func (p *Peers) start(c *Channel) (running chan struct{}, needed bool) {
 		p.reports[c.Cluster] = r
 	}
 	if r.running != nil {
-		return r.running, r.stale() || r.err == nil
+		// A peer that has just died must not delay every status until the timeout.
+		return r.running, (r.stale() || r.err == nil) && time.Since(r.began) < reportWait
 	}
 	if time.Since(r.asked) < reportFresh || p.ended {
 		return nil, false
 	}
-	r.running = make(chan struct{})
+	r.running, r.began = make(chan struct{}), time.Now()
 	p.asking.Go(func() { p.fetch(peer, r) })
 	return r.running, r.stale() || r.err == nil
 }
@@ -126,6 +128,7 @@ func (p *Peers) Word(cluster string) peering.Report {
 	if c == nil || c.Local {
 		return out
 	}
+	p.recheckPorts(c)
 	shown := p.show(c, p.cfg.Gossip.Overview(), false)
 	out.State, out.Problems = c.Peer().State, shown.Why
 	out.RTT, out.Loss, out.MTU = time.Duration(shown.Out.RTT*float64(time.Millisecond)), shown.Out.Loss, shown.Out.MTU
@@ -134,6 +137,14 @@ func (p *Peers) Word(cluster string) peering.Report {
 		out.Last = -1
 	}
 	return out
+}
+
+// recheckPorts probes a peer again if its ports were closed. Probes run on
+// demand, so the peer would otherwise hear of an outage long after its end.
+func (p *Peers) recheckPorts(c *Channel) {
+	if len(p.lastReport(c.Peer()).closed) > 0 {
+		p.start(c)
+	}
 }
 
 // watchDenied asks peers whose stores do not let this cluster read any more

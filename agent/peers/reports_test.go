@@ -76,3 +76,30 @@ func TestDeadPeerDoesNotAffectOtherRenewals(t *testing.T) {
 		}
 	})
 }
+
+func TestDeadPeerDelaysOneStatusPerQuery(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := New(t.Context(), meshWithADeadPeer())
+		defer p.wait()
+		began := time.Now()
+		for range 3 {
+			p.refresh(p.cfg.Channels.OfPeers())
+		}
+		if took := time.Since(began); took != reportWait {
+			t.Errorf("three statuses took %v, want %v", took, reportWait)
+		}
+	})
+}
+
+func TestClosedPortsAreProbedAgainForThePeer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := New(t.Context(), meshWithADeadPeer())
+		near := p.cfg.Channels.Get("near")
+		p.reports["near"] = &report{closed: map[string]int{"TCP port 7957": closedTries}}
+		p.recheckPorts(near)
+		p.wait()
+		if closed := p.lastReport(near.Peer()).closed; len(closed) > 0 {
+			t.Errorf("still closed: %v", closed)
+		}
+	})
+}
