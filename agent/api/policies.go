@@ -15,6 +15,7 @@ const (
 	PathPolicyExplain = PathPolicies + "/explain"
 	PathPolicyTry     = PathPolicies + "/try"
 	PathPolicyDrops   = PathPolicies + "/drops"
+	PathPolicyRules   = PathPolicies + "/rules" // ?cluster=&kind=&namespace=&name=
 	PathPolicyConsent = PathPolicies + "/accepted"
 )
 

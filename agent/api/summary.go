@@ -22,6 +22,15 @@ type GlobalService struct {
 	Clusters map[string]BackendCount `json:"clusters"`
 	// Problem is the most important problem and its fix, if there is one.
 	Problem string `json:"problem,omitempty"`
+	// Serving is nil if the agent is too old to report it.
+	Serving *Serving `json:"serving,omitempty"`
+}
+
+// Serving says which clusters get a node's new connections to a service.
+type Serving struct {
+	Clusters []string `json:"clusters"`
+	// Reason is a short phrase, such as "local affinity".
+	Reason string `json:"reason"`
 }
 
 // BackendCount counts a service's backends in one cluster.

@@ -43,7 +43,7 @@ func Summarize(services []api.Service, detail string) *api.ServiceSummary {
 		for cluster, n := range backendsOf(s) {
 			counts[cluster] = api.BackendCount(n)
 		}
-		summary.Global = append(summary.Global, api.GlobalService{Name: s.Name.String(), Clusters: counts, Problem: Diagnose(s)})
+		summary.Global = append(summary.Global, api.GlobalService{Name: s.Name.String(), Clusters: counts, Problem: Diagnose(s), Serving: ServedFrom(s)})
 	}
 	return summary
 }
@@ -122,6 +122,9 @@ func Diagnose(s *api.Service) string {
 	if serving > 0 || !hasPorts(s.Declared) {
 		return ""
 	}
+	if down := quarantinedClusters(s); len(down) > 0 {
+		return fmt.Sprintf("all backends are on nodes in %s that are unreachable or drained: restore those, or add backends elsewhere", listed(down))
+	}
 	var offered []string
 	for _, d := range s.Declared {
 		if d.Global && d.Shared {
@@ -132,6 +135,17 @@ func Diagnose(s *api.Service) string {
 		return "no cluster shares its backends: remove the shared: \"false\" annotation in at least one cluster"
 	}
 	return fmt.Sprintf("no backend is ready in %s: check the pods that match its selector", listed(offered))
+}
+
+// quarantinedClusters returns the clusters with backends whose node is down.
+func quarantinedClusters(s *api.Service) (clusters []string) {
+	for _, b := range s.Backends {
+		if b.Quarantined && (!b.Terminating || b.NodeDown) {
+			clusters = append(clusters, b.Cluster)
+		}
+	}
+	slices.Sort(clusters)
+	return slices.Compact(clusters)
 }
 
 func hasPorts(declared []lb.Service) bool {

@@ -16,6 +16,7 @@ func (p *Policies) Handle(mux *http.ServeMux) {
 	for route, call := range map[string]func(*http.Request) (any, error){
 		"GET " + api.PathPolicies:                        func(r *http.Request) (any, error) { return p.status(r.Context()) },
 		"GET " + api.PathPolicyDrops:                     func(*http.Request) (any, error) { return p.Drops() },
+		"GET " + api.PathPolicyRules:                     p.getRules,
 		"POST " + api.PathPolicies:                       p.post,
 		"DELETE " + api.PathPolicies:                     p.del,
 		"POST " + api.PathPolicyExplain:                  p.postExplain,

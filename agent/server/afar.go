@@ -37,6 +37,7 @@ var readerRoutes = []string{
 	"GET " + api.PathL7,
 	"GET " + api.PathPolicies,
 	"GET " + api.PathPolicyDrops,
+	"GET " + api.PathPolicyRules,
 	"GET " + api.PathGateways,
 	"POST " + api.PathGatewayExplain,
 	"POST " + api.PathPolicyExplain,

@@ -1,0 +1,78 @@
+package policies
+
+import (
+	"cmp"
+	"net/http"
+
+	"causeway/agent/api"
+	"causeway/policy"
+)
+
+func (p *Policies) getRules(r *http.Request) (any, error) {
+	now, err := p.current(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	q := r.URL.Query()
+	ref := policy.Ref{Cluster: cmp.Or(q.Get("cluster"), p.cfg.Node.Cluster), Kind: q.Get("kind"), Namespace: q.Get("namespace"), Name: q.Get("name")}
+	e := now.entries[ref.Key()]
+	if e == nil {
+		return nil, api.Missing("cluster %s has no policy %.300q; clustermesh policy status lists its policies", p.cfg.Node.Cluster, ref.Key())
+	}
+	rules := api.PolicyRules{Ref: ref, Audit: e.document.Audit == "true", Offered: e.written == nil, Specs: []api.PolicySpec{}}
+	if e.refused != nil {
+		rules.Refused = e.refused.Error()
+	}
+	if e.written != nil {
+		for _, spec := range e.written.Specs {
+			rules.Specs = append(rules.Specs, describeSpec(spec))
+		}
+	}
+	return rules, nil
+}
+
+func describeSpec(spec policy.Spec) api.PolicySpec {
+	out := api.PolicySpec{Subject: selection("pods", spec.Subject)}
+	if spec.Nodes != nil {
+		out.Subject = selection("nodes", spec.Nodes.Select)
+	}
+	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
+		if spec.Isolates[d] {
+			out.DefaultDeny = append(out.DefaultDeny, d.String())
+		}
+	}
+	for _, r := range spec.Rules {
+		rule := api.PolicyRule{Name: r.Name, Direction: r.Direction.String(), Action: actionNames[r.Action], Authenticated: r.Authenticated}
+		for _, peer := range r.Peers {
+			rule.Peers = append(rule.Peers, describePeer(peer))
+		}
+		for _, port := range r.Ports {
+			rule.Ports = append(rule.Ports, port.String())
+		}
+		if r.L7 != nil {
+			rule.L7 = r.L7.String()
+		}
+		out.Rules = append(out.Rules, rule)
+	}
+	return out
+}
+
+var actionNames = map[policy.Action]string{policy.Allow: "allow", policy.Deny: "deny", policy.Pass: "pass"}
+
+// describePeer also handles references, which Peer.String expects to be resolved.
+func describePeer(peer policy.Peer) string {
+	switch {
+	case peer.Of != nil:
+		return selection(peer.Of.Kind+"s", peer.Of.Select)
+	case peer.Kind == policy.Pod:
+		return selection("pods", peer.Pods)
+	}
+	return peer.String()
+}
+
+func selection(objects string, s policy.Selector) string {
+	if len(s) == 0 {
+		return "all " + objects
+	}
+	return objects + " with " + s.String()
+}
