@@ -195,7 +195,7 @@ tasks:
       - '"$WORK/clients" -clustermesh "$WORK/clustermesh" -long {{.LONG}} {{.CLI_ARGS}}'
 
   lint:
-    desc: Vet, staticcheck and the import rules
+    desc: Vet, staticcheck, the import rules and the web UI's linters
     cmds:
       - go vet -tags machine,promises ./...
       - go tool staticcheck -tags machine,promises ./...
@@ -209,6 +209,21 @@ tasks:
       - cd testbed/kubernetes && CGO_ENABLED=0 go vet -trimpath ./...
       - cd deploy/package && go vet .
       - cd testbed/gatewaysuite && go vet ./...
+      - task: lint:ui
+
+  lint:ui:
+    desc: Type-check, lint and check the formatting of the web UI's JavaScript and CSS
+    summary: |
+      Runs TypeScript (checkJs, strict) and Biome at the versions in ui/package-lock.json.
+
+      Apply Biome's formatting:  npm --prefix ui run format
+    dir: ui
+    preconditions:
+      - sh: command -v npm
+        msg: "npm is missing: apt-get install --no-install-recommends nodejs npm"
+    cmds:
+      - "[ node_modules/.package-lock.json -nt package-lock.json ] || npm ci"
+      - npm run --silent lint
 
   gen:
     desc: Compile the BPF programs, the Go types of their maps, and the API between clusters, and write the Helm chart and the references in docs/use
@@ -271,7 +286,7 @@ tasks:
       - cd testbed/gatewaysuite && go mod tidy -diff
       - cd testbed/hubblecli && go mod tidy -diff
       - |
-        tar --exclude=./.git --exclude=./.task -cf - . | tar -xf - -C "$COPY"
+        tar --exclude=./.git --exclude=./.task --exclude=node_modules -cf - . | tar -xf - -C "$COPY"
         (cd "$COPY" && go generate ./...)
         for dir in datapath clustermesh/peering deploy/helm k8s/install docs/use; do
           diff -rq "$dir" "$COPY/$dir" || {

@@ -95,6 +95,9 @@ func TestDocsNameWhatExists(t *testing.T) {
 func TestTestsInDocsExist(t *testing.T) {
 	functions, texts := map[string][]string{}, map[string]string{} // packages by function, tests' texts by package
 	err := filepath.WalkDir(".", func(file string, e fs.DirEntry, err error) error {
+		if err == nil && e.Name() == "node_modules" {
+			return filepath.SkipDir
+		}
 		if err != nil || !strings.HasSuffix(file, "_test.go") {
 			return err
 		}

@@ -70,6 +70,10 @@ var layers = []layer{
 	{folder: "flow/hubble", may: []string{"flow", "identity"}, why: "it only translates records: who collects them and who may connect is the agent's",
 		tests: []string{"identity/pki", "lb"}},
 	{folder: "internal/flowjoin", may: []string{"flow"}, why: "it reads any flow.Observer", tests: []string{"lb"}},
+	{folder: "ui", may: []string{"agent/api", "agent/overview", "flow", "identity", "internal/flowjoin", "lb", "policy", "ui/internal/servicemap"},
+		why: "it is a client of the agents' API", tests: []string{"internal/testenv/browser"}},
+	{folder: "ui/internal/servicemap", may: []string{"flow"}, why: "it is pure: edges in, positions out"},
+	{folder: "internal/testenv/browser", may: []string{"internal/testenv"}, why: "it drives a browser, whatever the page"},
 	{folder: "companion", why: "it keeps processes, whatever they do"},
 	{folder: "tunnel", may: []string{"companion", "identity", "lb", "tunnel/tun"}, why: "it only reads rows: it must not care which channel brought them",
 		tests: []string{"testbed/port", "testbed/settle"}},
@@ -185,6 +189,7 @@ var outside = []struct {
 	{"github.com/cilium/cilium/api/v1", []string{"flow/hubble", "testbed/e2e"}, "Hubble's API is a translation at the edge"},
 	{"github.com/cilium/cilium/pkg", nil, "most of its packages import a thousand others"},
 	{"github.com/envoyproxy", []string{"lb/l7/xds"}, "Envoy's protocol has one home"},
+	{"github.com/chromedp", []string{"internal/testenv/browser"}, "only tests need a browser"},
 	{"github.com/spf13", []string{"cmd/clustermesh"}, "flags end where the program begins"},
 }
 
@@ -300,7 +305,7 @@ func goFiles(t *testing.T) (files []goFile) {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && name != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata" || isModule(name)):
+		case d.IsDir() && name != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata" || d.Name() == "node_modules" || isModule(name)):
 			return filepath.SkipDir
 		case d.IsDir() || filepath.Ext(name) != ".go":
 			return nil

@@ -13,6 +13,7 @@ import (
 func newDemoCommand(e *env) *cobra.Command {
 	o := testbed.DemoOptions{}
 	f := demoFormat("text")
+	var withUI bool
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "Run a two-cluster demo on this machine",
@@ -24,17 +25,27 @@ The demo runs real etcd servers, agents, BPF programs and WireGuard tunnels in n
 namespaces. It needs root and does not modify the host's network namespace. It also
 cleans up after Ctrl-C or a failure. If it is killed, the next run cleans up.
 
+With --ui, start three clusters with a small shop and constant traffic instead, and serve
+the web UI until Ctrl-C, which then exits with 0.
+
 Exit codes:
   0    completed and cleaned up
   1    a step or the cleanup failed
   2    usage error
   130  interrupted`,
 		Example: `  sudo clustermesh demo
+  sudo clustermesh demo --ui
   sudo clustermesh demo --requests 1000 --samples 500
   sudo clustermesh demo -6 --encryption off
   sudo clustermesh demo --output json | jq .propagationMs`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if withUI {
+				return e.demoUI(cmd, o)
+			}
+			if cmd.Flags().Changed("listen") {
+				return usageError("--listen needs --ui")
+			}
 			if o.Requests < 1 || o.Samples < 1 {
 				return usageError("--requests and --samples must be at least 1")
 			}
@@ -47,6 +58,8 @@ Exit codes:
 	cmd.Flags().StringVar(&o.Dir, "dir", testbed.DemoDir, "state `DIR` of the demo's test-bed")
 	cmd.Flags().IntVar(&o.Requests, "requests", 200, "requests per client in each phase")
 	cmd.Flags().IntVar(&o.Samples, "samples", 200, "number of endpoint propagation samples")
+	cmd.Flags().BoolVar(&withUI, "ui", false, "keep a mesh with traffic running, and serve the web UI")
+	addListenFlag(cmd)
 	return cmd
 }
 

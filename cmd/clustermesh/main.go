@@ -174,7 +174,7 @@ a Service can have backends in any of them.`,
 	addGroup(root, "join", "Connect clusters:",
 		newTokenCommand(e), newConnectCommand(e), newPeersCommand(e), newDisconnectCommand(e), newCertsCommand(e), newTroubleshootCommand(e), newBundleCommand(e))
 	addGroup(root, "ask", "Inspect and manage:",
-		newTopCommand(e), newStatusCommand(e), newMembersCommand(e), newDrainCommand(e), newEncryptionCommand(e), newKeyringCommand(e), newNodeCommand(e), newEndpointCommand(e), newIdentityCommand(e),
+		newTopCommand(e), newUICommand(e), newStatusCommand(e), newMembersCommand(e), newDrainCommand(e), newEncryptionCommand(e), newKeyringCommand(e), newNodeCommand(e), newEndpointCommand(e), newIdentityCommand(e),
 		newAddressCommand(e), newServiceCommand(e), newFlowsCommand(e), newObserveCommand(e), newHubbleCommand(e), newPolicyCommand(e), newGatewayCommand(e), newL7Command(e), newBPFCommand(e), newMetricsCommand(e))
 	addGroup(root, "run", "Node components:", newAgentCommand(), newControllerCommand(), newProxyCommand(), newKVStoreCommand(e), newPrepareNodeCommand(e), newPrepareGatewayCommand(e))
 	addGroup(root, "try", "Local testing:", newDemoCommand(e), newTestbedCommand(e), newSimCommand(e))
@@ -188,7 +188,7 @@ a Service can have backends in any of them.`,
 func askInContexts(root *cobra.Command, e *env) {
 	for _, c := range root.Commands() {
 		switch {
-		case c.Name() == "top": // which shows all at once
+		case c.Name() == "top", c.Name() == "ui": // which show all at once
 		case c.Name() == "kvstore":
 			c.RunE = noContext(c.RunE)
 			for _, sub := range c.Commands() {

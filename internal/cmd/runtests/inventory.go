@@ -31,7 +31,7 @@ func inventory(root fs.FS) (tests []test, err error) {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && name != "." && (d.Name()[0] == '.' || d.Name() == "testdata" || name == gatewaySuite):
+		case d.IsDir() && name != "." && (d.Name()[0] == '.' || d.Name() == "testdata" || d.Name() == "node_modules" || name == gatewaySuite):
 			return fs.SkipDir
 		case !strings.HasSuffix(name, "_test.go"):
 			return nil

@@ -1,0 +1,59 @@
+package main
+
+import (
+	"fmt"
+	"path/filepath"
+
+	"causeway/testbed"
+	"causeway/ui"
+
+	"github.com/spf13/cobra"
+)
+
+// demoUI serves the UI for a demo mesh until it is interrupted.
+func (e *env) demoUI(cmd *cobra.Command, o testbed.DemoOptions) error {
+	for _, name := range []string{"output", "requests", "samples"} {
+		if cmd.Flags().Changed(name) {
+			return usageError("--%s does not apply with --ui", name)
+		}
+	}
+	listener, err := listenUI(cmd)
+	if err != nil {
+		return err
+	}
+	defer listener.Close()
+	o.Report = (&account{p: e.printer(), live: e.terminal}).step
+	err = testbed.DemoShop(cmd.Context(), o, func(bed *testbed.Bed) error {
+		state, err := bed.State()
+		if err != nil {
+			return err
+		}
+		var clients uiClients
+		defer clients.close()
+		var sources []ui.Source
+		for _, c := range state.Clusters {
+			var source ui.Source
+			for _, n := range c.Nodes {
+				source = append(source, clients.bedAgent(bed.Dir(), c.Name+"/"+n.Name, bed.Client(c.Name, n.Name)))
+			}
+			sources = append(sources, source)
+		}
+		// The test-bed's copy of the binary also exists under "go run".
+		binary := filepath.Join(bed.BinDir(), "clustermesh")
+		fmt.Fprintf(e.out, `
+The UI is at http://%s/
+
+To watch a failover, kill a cluster from another terminal, and start it again:
+
+  sudo %s testbed kill cluster west --dir %s
+  sudo %[2]s testbed start cluster west --dir %[3]s
+
+Press Ctrl-C to stop and clean up.
+`, listener.Addr(), binary, bed.Dir())
+		return ui.Serve(cmd.Context(), listener, sources...)
+	})
+	if err != nil && cmd.Context().Err() != nil {
+		return &exitError{exitInterrupted, fmt.Errorf("interrupted: %w", err)}
+	}
+	return showLog(cmd, err)
+}

@@ -1,0 +1,86 @@
+package ui
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"causeway/flow"
+)
+
+// maxRecords bounds how far back one refresh searches.
+const maxRecords = 5000
+
+// observers is a [flow.Observer] for several clusters' agents together. Each is
+// asked about the whole mesh, so what two clusters share must be taken from one.
+// A method fails only if all agents do.
+type observers []view
+
+var errNoAgent = errors.New("no agent is responding")
+
+// speaksFor reports whether a view's report on a node or cluster is used: that
+// of its own agent if it is queried, which is also the only unredacted one.
+func (all observers) speaksFor(v view, node string) bool {
+	cluster := clusterOf(node)
+	return cluster == v.cluster() || !slices.ContainsFunc(all, func(o view) bool { return o.cluster() == cluster })
+}
+
+func (all observers) own(v view, nodes []flow.NodeState) []flow.NodeState {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n flow.NodeState) bool { return !all.speaksFor(v, n.Node) })
+}
+
+func allFailed(errs []error) error {
+	if slices.Contains(errs, nil) {
+		return nil
+	}
+	return cmp.Or(cmp.Or(errs...), errNoAgent)
+}
+
+func (all observers) Observe(ctx context.Context, q flow.Query, yield func(flow.Item) error) error {
+	q.Last = min(q.Last, maxRecords)
+	errs := make([]error, len(all))
+	var streams []flow.Stream
+	for i, v := range all {
+		streams = append(streams, flow.Stream{Node: v.cluster() + "/", Run: func(ctx context.Context, yield func(flow.Item) error) error {
+			errs[i] = v.agent.Flows.Observe(ctx, q, func(item flow.Item) error {
+				item.Nodes = all.own(v, item.Nodes)
+				if len(item.Nodes) > 0 || item.Record != nil && all.speaksFor(v, item.Record.Node) || item.Lost != nil && all.speaksFor(v, item.Lost.Node) {
+					return yield(item)
+				}
+				return nil
+			})
+			return errs[i]
+		}})
+	}
+	err := flow.Merge(ctx, q, streams, nil, yield)
+	return cmp.Or(err, allFailed(errs))
+}
+
+// Graph takes an edge from its source's cluster, which knows the Service.
+func (all observers) Graph(ctx context.Context, scope flow.Scope, window time.Duration) (sum flow.Graph, _ error) {
+	var errs []error
+	for i, r := range each(all, func(v view) (r result[flow.Graph]) {
+		r.value, r.err = v.agent.Flows.Graph(ctx, scope, window)
+		return r
+	}) {
+		v, g := all[i], r.value
+		if errs = append(errs, r.err); r.err != nil {
+			g = flow.Graph{Missing: []flow.NodeState{{Node: v.cluster() + "/", Error: r.err.Error()}}}
+		}
+		sum.Window, sum.Omitted = max(sum.Window, g.Window), sum.Omitted+g.Omitted
+		sum.Missing = append(sum.Missing, all.own(v, g.Missing)...)
+		for _, e := range g.Edges {
+			if all.speaksFor(v, e.From.Cluster) {
+				sum.Edges = append(sum.Edges, e)
+			}
+		}
+	}
+	return sum, allFailed(errs)
+}
+
+// Nodes is not needed: the other methods report the nodes that do not respond.
+func (observers) Nodes(context.Context, flow.Scope) ([]flow.NodeState, error) {
+	return nil, errors.ErrUnsupported
+}

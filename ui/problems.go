@@ -1,0 +1,146 @@
+package ui
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"causeway/agent/api"
+)
+
+// remedy is the title of a kind of problem, and the command to start with.
+type remedy struct{ title, advice, command string }
+
+// remedies summarizes docs/use/troubleshooting.md.
+var remedies = map[string]remedy{
+	api.ProblemAliasConflict: {"An alias CIDR conflicts with a local network", "Choose another alias pool, then reconnect the peer.", "peers"},
+	api.ProblemCertificate:   {"A certificate could not be renewed", "Fix the error, then rotate the certificates.", "certs"},
+	api.ProblemDatapath:      {"Datapath error", "Look for other software on the node that manages the object.", "status --verbose"},
+	api.ProblemEncryption:    {"Encryption is failing", "Check the WireGuard ports on both nodes.", "encryption status"},
+	api.ProblemEtcd:          {"etcd is unhealthy", "Restore quorum, and check the disk space.", "status --verbose"},
+	api.ProblemExport:        {"Global Services are not fully exported", "Check etcd.", "status --verbose"},
+	api.ProblemGateway:       {"A gateway is not served", "Check its address and the controller.", "gateway list"},
+	api.ProblemGossip:        {"Nodes are not responding", "Check the nodes and their gossip ports.", "members"},
+	api.ProblemKubernetes:    {"The Kubernetes API is unavailable", "Check the API server and the agent's RBAC rules.", "status --verbose"},
+	api.ProblemL7Proxy:       {"A proxy is not running", "Read the log that the message names.", "l7 stats"},
+	api.ProblemListen:        {"A port is in use", "Stop the process that holds it.", "status --verbose"},
+	api.ProblemBlocked:       {"Traffic between nodes is blocked", "Open the port between all nodes, in both directions.", "members"},
+	api.ProblemNotApplied:    {"A change is not applied", "Check for a full BPF map or an unavailable etcd.", "status --verbose"},
+	api.ProblemPeer:          {"A peer is disconnected", "Find the first layer that fails.", "troubleshoot"},
+	api.ProblemPodNetwork:    {"A pod is not in the mesh", "If it persists, recreate the pod.", "endpoint list"},
+	api.ProblemPolicy:        {"A policy is not enforced", "Fix the field that the status names.", "policy status"},
+	api.ProblemRejected:      {"Entries are rejected", "Fix them in their source cluster.", "status --verbose"},
+	api.ProblemFailOpen:      {"All backends of a Service are quarantined", "Restore or undrain a node, or add backends.", "members"},
+	api.ProblemIPFamily:      {"A Service lacks backends in one IP family", "Add dual-stack backends or change its ipFamilies.", "service list"},
+	api.ProblemFlowExport:    {"Flows are not exported", "Check the export file's disk, or the OTLP collector.", "status --verbose"},
+	api.ProblemEtcdMember:    {"An etcd member is down", "Restore it before another one fails.", "status --verbose"},
+	api.ProblemDrained:       {"A node is drained", "Undrain it when maintenance is over.", "members"},
+	api.ProblemPacketLoss:    {"Packet loss between clusters", "Check the network in the reported direction.", "peers"},
+	api.ProblemPathMTU:       {"The path MTU is reduced", "TCP adapts; large UDP datagrams may fail.", "peers"},
+}
+
+var otherRemedy = remedy{"An agent reports a problem", "Check the agent's log.", "status --verbose"}
+
+const (
+	// shownMessages and shownServiceProblems keep the clusters on the first screen.
+	shownMessages        = 1
+	maxMessages          = 50
+	shownServiceProblems = 3
+)
+
+// health is the top of the overview.
+type health struct {
+	Tone            tone
+	Title, Subtitle string
+	Problems        []*problem
+}
+
+// problem holds all messages with one ID.
+type problem struct {
+	Key, ID, Title, Advice, Command, Link string
+	Tone                                  tone
+	Messages, More                        []problemMessage
+	Omitted                               int
+}
+
+type problemMessage struct {
+	From clusterTag
+	Text string
+}
+
+func (m *mesh) health(clusters []clusterCard, services serviceTable) health {
+	h := health{Problems: append(m.problems(), m.serviceProblems(services)...)}
+	slices.SortStableFunc(h.Problems, func(a, b *problem) int { return cmp.Compare(a.Tone, b.Tone) }) // "bad" < "warn"
+	nodes, alive := 0, 0
+	var failed []string
+	for _, c := range clusters {
+		if nodes, alive = nodes+c.Nodes, alive+c.Alive; c.Tone == bad {
+			failed = append(failed, fmt.Sprintf("Cluster %s is %s", c.Name, c.State))
+		}
+	}
+	h.Subtitle = fmt.Sprintf("%s · %d of %s up · %s", plural(len(clusters), "cluster"), alive, plural(nodes, "node"), plural(services.Total, "global Service"))
+	switch {
+	case m.stale && len(m.views) == 0:
+		h.Tone, h.Title, h.Subtitle = idle, "No data yet", "Waiting for an agent."
+	case m.stale:
+		h.Tone, h.Title, h.Subtitle = idle, "The state of the mesh is unknown", "Last known: "+h.Subtitle
+	case len(failed) > 0:
+		h.Tone, h.Title = bad, some(failed)
+	case len(h.Problems) > 0 && h.Problems[0].Tone == bad:
+		h.Tone, h.Title = bad, "The mesh has "+plural(len(h.Problems), "problem")
+	case len(h.Problems) > 0 || slices.ContainsFunc(m.all, func(v view) bool { return v.err != nil }):
+		h.Tone, h.Title = warn, "The mesh is degraded"
+	default:
+		h.Tone, h.Title = good, "The mesh is healthy"
+	}
+	return h
+}
+
+// problems keeps the agents' order, in which the first is usually the cause.
+func (m *mesh) problems() (all []*problem) {
+	byID := map[string]*problem{}
+	for _, v := range m.views {
+		for _, reported := range v.status.AllProblems() {
+			p := byID[reported.ID]
+			if p == nil {
+				r := cmp.Or(remedies[reported.ID], otherRemedy)
+				p = &problem{
+					Key: elementID("problem", reported.ID), ID: reported.ID, Title: r.title, Advice: r.advice, Tone: warn,
+					Command: m.command(v.cluster(), strings.Fields(r.command)...),
+				}
+				byID[reported.ID], all = p, append(all, p)
+			}
+			if !reported.Degraded {
+				p.Tone = bad
+			}
+			p.add(problemMessage{m.tag(v.cluster()), reported.Message})
+		}
+	}
+	return all
+}
+
+func (p *problem) add(message problemMessage) {
+	switch {
+	case len(p.Messages) < shownMessages:
+		p.Messages = append(p.Messages, message)
+	case len(p.More) < maxMessages:
+		p.More = append(p.More, message)
+	default:
+		p.Omitted++
+	}
+}
+
+// serviceProblems relies on the table having the Services with problems first.
+func (m *mesh) serviceProblems(t serviceTable) (all []*problem) {
+	for _, row := range t.Rows[:min(len(t.Rows), t.Failing, shownServiceProblems)] {
+		all = append(all, &problem{
+			Key: elementID("service", row.Name), Title: "Service " + row.Name, Tone: bad, Link: link("/service", "name", row.Name),
+			Messages: []problemMessage{{Text: row.Problem}}, Command: m.command(row.reporter, "troubleshoot", "service/"+row.Name),
+		})
+	}
+	if more := t.Failing - len(all); more > 0 {
+		all = append(all, &problem{Key: "more-services", Title: plural(more, "more Service") + " with problems", Tone: bad, Link: "/services"})
+	}
+	return all
+}

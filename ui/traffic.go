@@ -1,0 +1,97 @@
+package ui
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"causeway/flow"
+)
+
+// flowsAge is how often a flow query is repeated. Each one reaches every node.
+const flowsAge = 1500 * time.Millisecond
+
+// loadFlows keeps the last value while no agent responds.
+func loadFlows[T any](s *server, r *request, key string, fetch func(context.Context) (T, error)) result[T] {
+	f := freshness{flowsAge, r.wait}
+	if r.mesh.stale {
+		f = freshness{maxAge: 1<<63 - 1}
+	}
+	return load(r.ctx, s.flows, key, f, fetch)
+}
+
+func (s *server) graph(r *request, window time.Duration) result[flow.Graph] {
+	all := observers(r.mesh.views)
+	return loadFlows(s, r, "graph "+window.String(), func(ctx context.Context) (flow.Graph, error) { return all.Graph(ctx, flow.Mesh, window) })
+}
+
+// completeness collects the notices of a query.
+type completeness struct {
+	nodes []flow.NodeState
+	// lost counts lost events by where they were lost.
+	lost map[string]uint64
+}
+
+func (c *completeness) add(item flow.Item) {
+	for _, n := range item.Nodes {
+		if n.Error != "" {
+			c.nodes = append(c.nodes, n)
+		}
+	}
+	if item.Lost != nil {
+		if c.lost == nil {
+			c.lost = map[string]uint64{}
+		}
+		c.lost[item.Lost.Where] += item.Lost.Count
+	}
+}
+
+// notices describes the nodes and events that a result lacks.
+func (c completeness) notices() (all []notice) {
+	reasons := map[string]string{}
+	for _, n := range c.nodes {
+		if cluster, whole := strings.CutSuffix(n.Node, "/"); whole {
+			n.Node = "cluster " + cluster
+		}
+		reasons[n.Node] = n.Error
+	}
+	if names := slices.Sorted(maps.Keys(reasons)); len(names) > 0 {
+		all = append(all, notice{warn, "Partial result: no flows from " + some(names) + ".", "(" + reasons[names[0]] + ")"})
+	}
+	var losses []string
+	for _, where := range slices.Sorted(maps.Keys(c.lost)) {
+		losses = append(losses, fmt.Sprintf("%s (%s)", plural(c.lost[where], "event"), where))
+	}
+	if len(losses) > 0 {
+		all = append(all, notice{warn, "Lost " + strings.Join(losses, " and ") + ". Some flows of this period are missing.", ""})
+	}
+	return all
+}
+
+// unavailable says why a result has no value, or returns "" if it has one.
+func unavailable[T any](r result[T], what string) string {
+	switch {
+	case errors.Is(r.err, flow.ErrOff):
+		return "Flows are turned off. To see traffic, set flows.enabled to true in the agents' configuration."
+	case r.loaded():
+		return ""
+	case r.err != nil:
+		return fmt.Sprintf("Cannot load %s: %v", what, r.err)
+	}
+	return fmt.Sprintf("Loading %s…", what)
+}
+
+// outdated returns a notice if a result's value could not be refreshed.
+func outdated[T any](r result[T], what string) []notice {
+	if r.err == nil && r.pending > 2*unresponsiveAfter {
+		r.err = noResponse(r.pending)
+	}
+	if r.err == nil || unavailable(r, what) != "" {
+		return nil
+	}
+	return []notice{{warn, fmt.Sprintf("Cannot refresh %s: last updated %s.", what, ago(r.at)), r.err.Error()}}
+}
