@@ -71,7 +71,7 @@ func (s *Server) handler() http.Handler {
 	mux.Handle("GET "+api.PathMetrics, metricsHandler(s.snapshot, s.ProxyMetrics, s.FlowMetrics))
 	s.L7.Handle(mux)
 	if s.Observer != nil {
-		HandleObserver(mux, s.Observer)
+		api.HandleObserver(mux, s.Observer)
 	}
 	s.handlePeering(mux)
 	mux.HandleFunc("POST "+api.PathDrain, s.drain(true))

@@ -6,14 +6,14 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/server"
+	"causeway/agent/api"
 	"causeway/flow"
 )
 
 func TestHubbleFailsBeforeItServes(t *testing.T) {
 	agent := func(o flow.Observer) string {
 		mux := http.NewServeMux()
-		server.HandleObserver(mux, o)
+		api.HandleObserver(mux, o)
 		return serveAgent(t, mux)
 	}
 	on, off := agent(flow.NewStore(flow.StoreConfig{Node: "east/node1"})), agent(flow.Off("east/node1"))

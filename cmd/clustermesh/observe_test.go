@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/server"
+	"causeway/agent/api"
 	"causeway/flow"
 	"causeway/internal/flowjoin"
 	"causeway/lb"
@@ -74,7 +74,7 @@ func observedAgent(t *testing.T, others map[string]string) string {
 		Protocol: "http/1.1", Method: "GET", Path: "/" + hostileName, Status: 503, Latency: time.Millisecond, TraceID: strings.Repeat("ab", 16),
 	}})
 	mux := http.NewServeMux()
-	server.HandleObserver(mux, m)
+	api.HandleObserver(mux, m)
 	for route, body := range others {
 		mux.HandleFunc(route, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) })
 	}
@@ -84,7 +84,7 @@ func observedAgent(t *testing.T, others map[string]string) string {
 func TestObserveJoinsBothEnds(t *testing.T) {
 	t.Parallel()
 	got := cli(t, nil, "observe", "--socket", observedAgent(t, nil))
-	want := result{exitOK, `Jun  1 11:59:00.000 east/web/client-0 (10.1.0.1:1001) → west/shop/cart-0 (10.2.0.1:80) TCP via shop/cart  answered, east/e1 → west/w1; closed; 10 B sent, 20 B received
+	want := result{exitOK, `Jun  1 11:59:00.000 east/web/client-0 (10.1.0.1:1001) → west/shop/cart-0 (10.2.0.1:80) TCP via shop/cart  established, east/e1 → west/w1; closed; 10 B sent, 20 B received
 Jun  1 11:59:02.000 east/web/client-0 (10.1.0.1:1002) → west/data/db-0 ([fd00::1]:5432) TCP via data/db  dropped at west/w1 (ingress): denied by policy NetworkPolicy data/deny
 Jun  1 11:59:04.000 east/web/client-0 (10.1.0.1:1003) → west/shop/cart-0 (10.2.0.1:80) TCP via shop/cart  sent by east/e1, never arrived at west/w1
 Jun  1 11:59:05.000 east/web/client-0 (10.1.0.1:1004) → west/shop/cart-0 (10.2.0.1:80) TCP via shop/cart  http/1.1 GET /x\x1b[2J\u202e\u009b: 503 in 1ms; trace abababababababababababababababab; forwarded at east/e1 (egress)
@@ -170,7 +170,7 @@ func TestObserveEndsCleanly(t *testing.T) {
 
 func TestObserveWithUnfitAgent(t *testing.T) {
 	off := http.NewServeMux()
-	server.HandleObserver(off, flow.Off("east/e1"))
+	api.HandleObserver(off, flow.Off("east/e1"))
 	for want, socket := range map[string]string{
 		"does not support flows; upgrade": newFakeAgent(t, nil).socket,
 		"flows are turned off":            serveAgent(t, off),

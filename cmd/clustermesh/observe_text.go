@@ -127,11 +127,6 @@ func (v *flowView) connectionLine(c *flowjoin.Connection) string {
 	case c.State == flow.StateNodeMissing, c.Refused():
 		colour = yellow
 	}
-	// The IPs are as the source knows them, if its node has recorded it.
-	source, destination := c.Source, c.Destination
-	if c.Egress != nil {
-		destination.IP = c.Egress.Destination.IP
-	}
 	outcome := outcomeText(c)
 	if c.State != flow.StateDropped {
 		outcome += endingText(c) + countsText(c.Outcome().Total) + policiesText("; policy ", c.Policies)
@@ -142,7 +137,7 @@ func (v *flowView) connectionLine(c *flowjoin.Connection) string {
 			outcome += fmt.Sprintf("; %d dropped at %s%s", c.Drops, c.Drop.Node, dropText(c.Drop))
 		}
 	}
-	return v.line(at, routeText(source, destination, c.Service, c.Protocol), colour, outcome)
+	return v.line(at, routeText(c.Source, c.Destination, c.Service, c.Protocol), colour, outcome)
 }
 
 // outcomeText says what happened to a connection, and on which nodes.
@@ -155,6 +150,9 @@ func outcomeText(c *flowjoin.Connection) string {
 		to = c.Ingress.Node
 	} else if who := c.Destination.Who; who != nil && who.Node != "" {
 		to = who.Cluster + "/" + who.Node
+	}
+	if r := c.Outcome(); r.Kind == flow.KindPolicy && c.State != flow.StateDropped {
+		return "allowed at " + r.Node // the connection itself was not recorded
 	}
 	switch c.State {
 	case flow.StateDropped:
@@ -176,12 +174,15 @@ func outcomeText(c *flowjoin.Connection) string {
 			return fmt.Sprintf("arrived at %s, no reply", to)
 		}
 		if !c.Refused() {
-			return fmt.Sprintf("answered at %s", to)
+			return fmt.Sprintf("established, seen at %s", to)
 		}
 	}
-	word := "answered"
+	word := "established"
 	if c.Refused() {
 		word = "refused"
+	}
+	if r := c.Outcome(); r.Verdict == flow.Redirected {
+		return fmt.Sprintf("%s with the proxy on %s", word, r.Node)
 	}
 	if from == "" || c.Ingress == nil || from == to {
 		return fmt.Sprintf("%s, seen at %s", word, cmp.Or(from, to))

@@ -66,6 +66,9 @@ func (g *group) join(more []*flow.Record, nodes nodeStates) {
 		if c.State == flow.StateNodeMissing && !nodes.failed(c.Destination.Cluster, c.Destination.Node) {
 			c.State = flow.StateSent // it is outside the query's scope
 		}
+		if c.State == flow.StateNeverArrived && c.Egress.Kind != flow.KindConnection {
+			c.State = flow.StateSent // a verdict alone does not show that a packet left
+		}
 		for _, r := range records {
 			if r.Verdict == flow.Dropped && c.spans(r.Time) {
 				c.Drops++

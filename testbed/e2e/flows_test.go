@@ -24,6 +24,7 @@ func TestFlows(t *testing.T) {
 	b.part("denied connection", flowBed.recordsDeniedConnection)
 	b.part("denied request", flowBed.recordsDeniedRequest)
 	b.part("DNS", flowBed.recordsDNS)
+	b.part("observe", flowBed.observeJoinsBothEnds)
 }
 
 var nodeOfBackend = map[string]string{"east/default/near": "east/node2", "west/default/far": "west/node1"}

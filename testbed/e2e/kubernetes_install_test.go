@@ -170,9 +170,22 @@ func TestKubernetesInstall(t *testing.T) {
 		if out := reader.must("flows", "shop", "--context", "east"); !strings.Contains(out, "shop") {
 			t.Errorf("flows says %q", out)
 		}
+		if _, err := reader.clustermesh("observe", "--context", "east"); err == nil || !strings.Contains(err.Error(), "create pods/exec") {
+			t.Errorf("observe as a reader: %v", err)
+		}
 		if _, err := reader.clustermesh("drain", "--context", "east"); err == nil || !strings.Contains(err.Error(), "causeway-operator") {
 			t.Errorf("to change something: %v", err)
 		}
+	})
+	t.Run("observe", func(t *testing.T) {
+		k := &kube{T: t, bed: k.bed}
+		k.eventually("a joined connection to west", func() string {
+			out, err := k.clustermesh("observe", "--context", "east", "--to-service", "installed/shop", "--to-cluster", "west")
+			if err != nil || !strings.Contains(out, "established, east/node") || !strings.Contains(out, " → west/node") {
+				return fmt.Sprint(err, out)
+			}
+			return ""
+		})
 	})
 	t.Run("again, nothing changes", func(t *testing.T) {
 		for line := range strings.Lines((&kube{T: t, bed: k.bed}).must("install", "--context", "east")) {

@@ -347,9 +347,14 @@ func upgradeUnderLoad(t *testing.T, release string) {
 // startReleased puts an agent of the first release in the place of a node's.
 func (m *mesh) startReleased(cluster, node string) {
 	m.Helper()
+	m.startRelease(cluster, node, firstRelease)
+}
+
+func (m *mesh) startRelease(cluster, node, release string) {
+	m.Helper()
 	v, installed := testbed.Victim{Kind: "agent", Cluster: cluster, Node: node}, m.bed.Internals().Binary()
 	m.kill(v)
-	if err := errors.Join(os.Rename(installed, installed+".now"), host.PlaceProgram(releasedProgram(m.T, firstRelease), installed)); err != nil {
+	if err := errors.Join(os.Rename(installed, installed+".now"), host.PlaceProgram(releasedProgram(m.T, release), installed)); err != nil {
 		m.Fatal(err)
 	}
 	m.start(v)

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -8,28 +8,27 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/flow"
 )
 
 // HandleObserver registers the routes that serve an observer's flows.
 func HandleObserver(mux *http.ServeMux, o flow.Observer) {
-	mux.HandleFunc("POST "+api.PathObserve, func(w http.ResponseWriter, r *http.Request) { observe(w, r, o) })
-	mux.HandleFunc("GET "+api.PathObserveGraph, func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("POST "+PathObserve, func(w http.ResponseWriter, r *http.Request) { observe(w, r, o) })
+	mux.HandleFunc("GET "+PathObserveGraph, func(w http.ResponseWriter, r *http.Request) {
 		var graph flow.Graph
 		scope, window, err := flowParameters(r, "scope", "window")
 		if err == nil {
 			graph, err = o.Graph(r.Context(), scope, window)
 		}
-		api.Answer(w, graph, flowStatus(err))
+		Answer(w, graph, flowStatus(err))
 	})
-	mux.HandleFunc("GET "+api.PathObserveNodes, func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("GET "+PathObserveNodes, func(w http.ResponseWriter, r *http.Request) {
 		var nodes []flow.NodeState
 		scope, _, err := flowParameters(r, "scope")
 		if err == nil {
 			nodes, err = o.Nodes(r.Context(), scope)
 		}
-		api.Answer(w, nodes, flowStatus(err))
+		Answer(w, nodes, flowStatus(err))
 	})
 }
 
@@ -38,12 +37,12 @@ func flowParameters(r *http.Request, known ...string) (scope flow.Scope, window 
 	values := r.URL.Query()
 	for name := range values {
 		if !slices.Contains(known, name) {
-			return "", 0, api.Invalid("unknown parameter %q: want one of %v", name, known)
+			return "", 0, Invalid("unknown parameter %q: want one of %v", name, known)
 		}
 	}
 	if text := values.Get("window"); text != "" {
 		if window, err = time.ParseDuration(text); err != nil || window < 0 {
-			return "", 0, api.Invalid("window %q: want a duration such as 1m", text)
+			return "", 0, Invalid("window %q: want a duration such as 1m", text)
 		}
 	}
 	scope = flow.Scope(values.Get("scope"))
@@ -53,9 +52,9 @@ func flowParameters(r *http.Request, known ...string) (scope flow.Scope, window 
 func flowStatus(err error) error {
 	switch {
 	case errors.Is(err, flow.ErrInvalid):
-		return api.Invalid("%w", err)
+		return Invalid("%w", err)
 	case errors.Is(err, flow.ErrOff):
-		return api.Unsupported("%w", err)
+		return Unsupported("%w", err)
 	}
 	return err
 }
@@ -63,7 +62,7 @@ func flowStatus(err error) error {
 func observe(w http.ResponseWriter, r *http.Request, o flow.Observer) {
 	q, err := flow.ReadQuery(r.Body)
 	if err != nil {
-		api.Answer(w, nil, api.Invalid("%w", err))
+		Answer(w, nil, Invalid("%w", err))
 		return
 	}
 	out := http.NewResponseController(w)
@@ -73,7 +72,7 @@ func observe(w http.ResponseWriter, r *http.Request, o flow.Observer) {
 	lines, started := json.NewEncoder(w), false
 	err = o.Observe(r.Context(), q, func(item flow.Item) error {
 		started = true
-		if err := lines.Encode(api.ObserveLine{Item: item}); err != nil || !q.Follow {
+		if err := lines.Encode(ObserveLine{Item: item}); err != nil || !q.Follow {
 			return err
 		}
 		return out.Flush()
@@ -82,10 +81,10 @@ func observe(w http.ResponseWriter, r *http.Request, o flow.Observer) {
 	case r.Context().Err() != nil:
 		panic(http.ErrAbortHandler) // the client sees that the agent has stopped
 	case err == nil:
-		_ = lines.Encode(api.ObserveLine{End: true})
+		_ = lines.Encode(ObserveLine{End: true})
 	case started:
-		_ = lines.Encode(api.ObserveLine{Error: err.Error()})
+		_ = lines.Encode(ObserveLine{Error: err.Error()})
 	default:
-		api.Answer(w, nil, flowStatus(err))
+		Answer(w, nil, flowStatus(err))
 	}
 }
