@@ -2,6 +2,8 @@ package agent
 
 import (
 	"context"
+	"sync"
+	"time"
 
 	"causeway/agent/internal/flows"
 	"causeway/flow"
@@ -13,6 +15,8 @@ func (a *agent) setupCollector() (err error) {
 	if a.flows.node == nil {
 		return nil
 	}
+	a.flows.named = make(chan struct{})
+	a.flows.node.SetBehind(true)
 	a.flows.collector, err = flows.New(flows.Config{
 		Tables: a.tables, Node: a.node, Policies: a.policies, Store: a.flows.node,
 		Sink: func(r *flow.Record) {
@@ -36,9 +40,39 @@ func (a *agent) collectFlows(ctx context.Context) error {
 		defer close(done)
 		c.Run(ctx)
 	}()
+	a.awaitNames(ctx)
+	close(a.flows.named)
+	a.flows.node.SetBehind(false)
 	if err := a.datapath.ReadFlows(ctx, c.AddEvents); err != nil {
+		a.flows.node.SetBehind(true)
 		a.log.Error("failed to read the datapath's flow events; connections and drops are not recorded until the agent restarts", "error", err)
 	}
 	<-done
 	return nil
+}
+
+// namesPatience bounds how long an unreachable etcd delays flow records.
+const namesPatience = 5 * time.Second
+
+// awaitNames waits until a new agent knows the mesh's pods, Services and
+// policies. Events wait in the kernel and the proxies meanwhile; otherwise their
+// records would call pods "world".
+func (a *agent) awaitNames(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, namesPatience)
+	defer cancel()
+	poll := time.NewTicker(20 * time.Millisecond)
+	defer poll.Stop()
+	for started := time.Now(); !a.storesRead(false, started) || !a.policies.Whole(); {
+		select {
+		case <-poll.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+	derived := make(chan struct{})
+	a.balancer.After(ctx, sync.OnceFunc(func() { close(derived) }))
+	select {
+	case <-derived:
+	case <-ctx.Done():
+	}
 }

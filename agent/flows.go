@@ -37,6 +37,8 @@ type flowParts struct {
 	sinks []func(*flow.Record)
 	// collector writes to node and the sinks. It is nil if flows are off.
 	collector *flows.Collector
+	// named is closed when the tables are complete enough to name what is recorded.
+	named chan struct{}
 }
 
 // addSink registers a function that gets every record of this node. Calls are

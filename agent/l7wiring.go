@@ -30,7 +30,7 @@ func (a *agent) setupProxies() (err error) {
 		Cgroup: c.Cgroup, AccessLog: c.AccessLog, OTLP: c.OTLPEndpoint, TraceSampleRate: c.TraceSampleRate,
 	}
 	if a.flows.collector != nil {
-		cfg.Records = a.flows.collector.ProxySink
+		cfg.Records, cfg.RecordsAfter = a.flows.collector.ProxySink, a.flows.named
 	}
 	if err := a.setupGatewayProxy(cfg); err != nil {
 		return err

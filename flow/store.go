@@ -27,6 +27,7 @@ type Store struct {
 	next uint64
 	// complete is the time of the latest record that was lost or overwritten.
 	complete time.Time
+	behind   bool
 	lost     map[string]uint64 // by Lost.Where
 	losses   []loss
 	// changed is closed by the next write. It is nil if no reader is waiting.
@@ -102,6 +103,14 @@ func (s *Store) Lose(where string, count uint64) {
 	s.losses = append(s.losses, loss{Lost{Node: s.cfg.Node, Count: count, Where: where}, now})
 }
 
+// SetBehind marks a time in which new records are delayed. The Store's state then
+// claims no completeness, so that nobody concludes that a packet never arrived.
+func (s *Store) SetBehind(behind bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.behind = behind
+}
+
 // Losses returns the number of records lost in one place since the start. For
 // "reader" it is the sum over all readers.
 func (s *Store) Losses(where string) uint64 {
@@ -129,6 +138,9 @@ func (s *Store) State() NodeState {
 		Node: s.cfg.Node, Version: s.cfg.Version, Started: s.started, Complete: s.complete,
 		Buffered: s.next - s.oldest(), Capacity: uint64(len(s.ring)), Seen: s.next - 1,
 		Lost: s.lost[InKernel] + s.lost[InProxy],
+	}
+	if s.behind {
+		state.Complete = now
 	}
 	for _, second := range s.rate {
 		if now.Unix()-second.second < int64(len(s.rate)) {

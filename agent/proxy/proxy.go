@@ -62,8 +62,9 @@ type Config struct {
 	// Gateway selects the gateway proxy instead of the pods' proxy.
 	Gateway bool
 	// Records returns the sink for one process's flow records. It is nil if flows
-	// are off.
-	Records func(gateway bool) proxyrecord.Sink
+	// are off. No record is read before RecordsAfter is closed.
+	Records      func(gateway bool) proxyrecord.Sink
+	RecordsAfter <-chan struct{}
 	// slack is added to proxyWithout, by tests: a busy machine starts programs late.
 	slack time.Duration
 }

@@ -11,6 +11,11 @@ import (
 // readRecords passes a process's records to Config.Records until it has exited.
 // The proxy buffers them while no agent is reading.
 func (p *Proxies) readRecords(ctx context.Context, proc *process) {
+	select {
+	case <-p.cfg.RecordsAfter:
+	case <-ctx.Done():
+		return
+	}
 	sink := p.cfg.Records(p.cfg.Gateway)
 	for pause := proxyAskFirst; ; pause = min(2*pause, time.Second) {
 		// This fails until the proxy listens, and always with an earlier release.

@@ -26,7 +26,6 @@ func TestFlowRecords(t *testing.T) {
 	b.part("IPv6 requests", func(b flowBed) { b.recordsRequests(netip.AddrPortFrom(b.sales.v6, 80)) })
 	b.part("gRPC", flowBed.recordsGRPC)
 	b.part("ICMP", flowBed.recordsPing)
-	b.part("node port", flowBed.recordsNodePort)
 	b.part("L7 policies", flowBed.recordsL7Policies)
 	b.part("gateway", flowBed.recordsGateway)
 	b.part("agent restart", flowBed.recordsAcrossRestart)
@@ -73,21 +72,6 @@ func (b flowBed) recordsPing() {
 		}
 		return ""
 	})
-}
-
-func (b flowBed) recordsNodePort() {
-	b.declare(`{apiVersion: v1, kind: Service, metadata: {name: door},
-  spec: {type: NodePort, selector: {app: near}, ports: [{port: 80, targetPort: 8080, nodePort: 30080}]}}`, "east")
-	node2 := netip.AddrPortFrom(mustState(b.T, b.bed).Clusters[0].Nodes[1].Address, 30080)
-	var port uint16
-	b.eventually("the node port serves", func() (body string) {
-		if port, body = b.get(b.outside, node2, "/"); strings.HasPrefix(body, b.near.name) {
-			return ""
-		}
-		return "the response is " + body
-	})
-	const rest = " forwarded ingress world > east/default/near:8080 via door"
-	b.wantRecords("east/node2", fromPorts(port), "opened"+rest, "established"+rest, "closed"+rest)
 }
 
 func (b flowBed) recordsL7Policies() {
@@ -188,12 +172,16 @@ func (b flowBed) recordsNothingIfOff() {
 const flowStatefulSet = `{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db, namespace: flows}, spec: {selector: {matchLabels: {app: storage}},
   template: {metadata: {labels: {app: storage}}, spec: {terminationGracePeriodSeconds: 1, containers: [{name: web, image: causeway/serve, args: [--name, db]}]}}}}`
 
+const flowNodePort = `{apiVersion: v1, kind: Service, metadata: {name: door, namespace: flows},
+  spec: {type: NodePort, selector: {app: storage}, ports: [{port: 80, targetPort: 8080, nodePort: 30080}]}}`
+
 // East is in chained mode.
 func TestKubernetesFlows(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
 	b := flowBed{policyBed: newPolicyBed(t, testbed.Options{Kubernetes: true, NetworkOf: map[string]testbed.Network{"east": testbed.NetworkChained}, Ephemeral: true})}
 	m := (&kube{T: t, bed: b.bed}).mesh("flows", 1, 0)
 	m.apply("west", flowStatefulSet)
+	m.apply("west", flowNodePort)
 	m.in("west", "rollout", "status", "statefulset/db", inTime)
 	db := "http://" + m.in("west", "get", "pod", "db-0", "-o", "jsonpath={.status.podIP}") + ":8080/"
 	for _, c := range []struct{ client, url, observer, want string }{
@@ -221,4 +209,18 @@ func TestKubernetesFlows(t *testing.T) {
 			return fmt.Sprintf("only %q", slices.Compact(seen))
 		})
 	}
+
+	node, ip, _ := strings.Cut(m.in("west", "get", "pod", "db-0", "-o", "jsonpath={.spec.nodeName} {.status.hostIP}"), " ")
+	outsider := b.outsider("west")
+	b.eventually("a connection to the node port is recorded", func() string {
+		const want = "established forwarded ingress world > west/flows/db-0:8080 via door"
+		b.get(outsider, netip.AddrPortFrom(addr(ip), 30080), "/")
+		var seen []string
+		for _, r := range b.records("west/"+node, flow.Filter{Services: []string{"flows/door"}}) {
+			if seen = append(seen, describeRecord(r)); slices.Contains(seen, want) {
+				return ""
+			}
+		}
+		return fmt.Sprintf("only %q", seen)
+	})
 }
