@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"causeway/flow"
 	"causeway/internal/testenv"
@@ -18,6 +19,7 @@ func TestFlows(t *testing.T) {
 	testenv.Default(t)
 	t.Parallel()
 	b := newFlowBed(newPolicyBed(t, testbed.Options{}))
+	b.part("healthy mesh", flowBed.recordsNoDropsOfItsOwn)
 	b.part("connections", func(b flowBed) { b.recordsConnections(b.shop.at(80)) })
 	b.part("requests", func(b flowBed) { b.recordsRequests(b.sales.at(80)) })
 	b.part("no backend", flowBed.recordsMissingBackend)
@@ -28,6 +30,18 @@ func TestFlows(t *testing.T) {
 }
 
 var nodeOfBackend = map[string]string{"east/default/near": "east/node2", "west/default/far": "west/node1"}
+
+// The client's first requests may precede the Services' backends.
+func (b flowBed) recordsNoDropsOfItsOwn() {
+	b.since = time.Time{}
+	for _, node := range []string{"east/node1", "east/node2", "west/node1", "west/node2"} {
+		for _, r := range b.records(node, flow.Filter{Verdicts: []flow.Verdict{flow.Dropped}}) {
+			if r.Source.Pod != "client" {
+				b.Errorf("%s: %s", node, describeRecord(r))
+			}
+		}
+	}
+}
 
 // recordsConnections returns the records of the client's and the backend's node
 // for one connection to west.
