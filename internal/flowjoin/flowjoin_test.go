@@ -31,6 +31,10 @@ func newMesh() *mesh {
 func (m *mesh) Observe(ctx context.Context, q flow.Query, yield func(flow.Item) error) error {
 	stream := func(name string, s *flow.Store) flow.Stream {
 		return flow.Stream{Node: name, Run: func(ctx context.Context, yield func(flow.Item) error) error {
+			q := q
+			if q.Follow && q.Last == 0 && q.Since.IsZero() {
+				q.Since = time.Now() // as an agent does
+			}
 			err := errors.Join(yield(flow.Item{Nodes: []flow.NodeState{s.State()}}), s.Observe(ctx, q, yield))
 			if err == nil && s == m.west && m.westFault != nil {
 				return m.westFault(yield)
@@ -57,6 +61,8 @@ func (m *mesh) add(at flow.Direction, port uint16, events ...flow.Event) {
 		switch event {
 		case denied:
 			r.Kind, r.Event, r.Verdict, r.Policies = flow.KindPolicy, "", flow.Dropped, []flow.Policy{{Name: "deny"}}
+		case allowed:
+			r.Kind, r.Event, r.Policies = flow.KindPolicy, "", []flow.Policy{{Name: "allow"}}
 		case flow.Established, flow.Closed, flow.Updated:
 			r.Total.ReplyPackets = 1
 		}
@@ -69,7 +75,7 @@ func (m *mesh) add(at flow.Direction, port uint16, events ...flow.Event) {
 	}
 }
 
-const denied flow.Event = "denied"
+const denied, allowed flow.Event = "denied", "allowed"
 
 func (m *mesh) answered(port uint16) {
 	m.add(flow.Egress, port, flow.Opened)
@@ -116,6 +122,9 @@ func TestFiltersApplyToTheWholeConnection(t *testing.T) {
 		m.want(t, include(flow.Filter{Verdicts: []flow.Verdict{flow.Forwarded}}), "1:answered 3:never-arrived 1:answered 4:answered")
 		m.want(t, exclude(flow.Filter{Services: shop}), "")
 		m.want(t, exclude(flow.Filter{Policies: []string{"deny"}}), "1:answered 3:never-arrived 1:answered 4:answered")
+		notForwarded := include(flow.Filter{Services: shop})
+		notForwarded.Exclude = []flow.Filter{{Verdicts: []flow.Verdict{flow.Forwarded}}}
+		m.want(t, notForwarded, "2:dropped")
 		m.want(t, Query{Query: flow.Query{Last: 2}}, "1:answered 4:answered")
 		m.want(t, Query{Query: flow.Query{Last: 1}, States: []flow.State{flow.StateNeverArrived}}, "3:never-arrived")
 	})
@@ -195,6 +204,48 @@ func TestFollow(t *testing.T) {
 		const want = "1:answered 2:answered 3:never-arrived 3:answered+ 3:answered+ 2:answered"
 		if err := <-ended; !errors.Is(err, context.Canceled) || strings.Join(got, " ") != want {
 			t.Errorf("got %v, %v, want %s", got, err, want)
+		}
+	})
+}
+
+// followed returns what a followed query yields while traffic runs.
+func (m *mesh) followed(t *testing.T, q flow.Query, traffic func()) string {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	go traffic()
+	var got []string
+	q.Follow = true
+	if err := Observe(ctx, m, Query{Query: q}, collect(&got)); !errors.Is(err, context.DeadlineExceeded) {
+		t.Error(err)
+	}
+	return strings.Join(got, " ")
+}
+
+func TestFollowExcludesByAnyRecordOfTheConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMesh()
+		got := m.followed(t, flow.Query{Exclude: []flow.Filter{{Policies: []string{"allow"}}}}, func() {
+			m.add(flow.Egress, 1, allowed)
+			m.answered(1)
+			m.answered(2)
+		})
+		if got != "2:answered" {
+			t.Errorf("got %q", got)
+		}
+	})
+}
+
+func TestFollowHasNoGapAfterTheHistory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMesh()
+		// It happens before the query, and is collected after the query's start.
+		late := &flow.Record{Time: time.Now().Add(-time.Millisecond), Kind: flow.KindDrop, Verdict: flow.Dropped, Source: flow.End{Port: 1}}
+		got := m.followed(t, flow.Query{Last: 5}, func() {
+			time.Sleep(100 * time.Millisecond)
+			m.east.Add(late)
+		})
+		if got != "1:dropped" {
+			t.Errorf("got %q", got)
 		}
 	})
 }

@@ -48,10 +48,14 @@ func (r *reader) follow(ctx context.Context) error {
 	// The stream starts before the history is read, so that there is no gap.
 	live, items := r.wire, make(chan flow.Item, 256)
 	live.Last, live.Since = 0, time.Time{}
+	started := make(chan struct{})
+	start := sync.OnceFunc(func() { close(started) })
 	var failure error
 	reading.Go(func() {
 		defer close(items)
+		defer start()
 		failure = r.observer.Observe(ctx, live, func(item flow.Item) error {
+			start()
 			select {
 			case items <- item:
 				return nil
@@ -61,7 +65,7 @@ func (r *reader) follow(ctx context.Context) error {
 		})
 	})
 	f := &follower{reader: r, shown: map[key]shown{}, replayed: map[recordID]bool{}}
-	if err := f.replay(ctx); err != nil {
+	if err := f.replay(ctx, started); err != nil {
 		return err
 	}
 	if err := f.run(ctx, items); err != nil {
@@ -70,9 +74,20 @@ func (r *reader) follow(ctx context.Context) error {
 	return failure
 }
 
-func (f *follower) replay(ctx context.Context) error {
+// replay yields the history. It first waits for the stream to start, and for the
+// records from before then to be collected, because the stream omits those.
+func (f *follower) replay(ctx context.Context, started <-chan struct{}) error {
 	if f.wire.Last == 0 && f.wire.Since.IsZero() {
 		return nil
+	}
+	select {
+	case <-started:
+	case <-time.After(settleTime): // The observer sends no node states.
+	}
+	select {
+	case <-time.After(batchInterval):
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 	found, notices, err := f.history(ctx)
 	if err != nil {
@@ -141,7 +156,7 @@ func (f *follower) flush(ctx context.Context, records []*flow.Record) error {
 	groups, found := f.group(records)
 	var incomplete []*group
 	for _, g := range groups {
-		if g.join(nil, nil); slices.ContainsFunc(g.connections, lacksAnEnd) {
+		if g.join(nil, nil); f.needsAll || slices.ContainsFunc(g.connections, lacksAnEnd) {
 			incomplete = append(incomplete, g)
 		}
 	}

@@ -15,6 +15,8 @@ type selection struct {
 	// included applies only Include, and allowed only Exclude.
 	included, allowed *flow.Matcher
 	states            []flow.State
+	// needsAll is set if Exclude cannot be applied to a part of the records.
+	needsAll bool
 }
 
 func newSelection(q Query) (s *selection, err error) {
@@ -25,9 +27,14 @@ func newSelection(q Query) (s *selection, err error) {
 	s.wire.Include = slices.Clone(q.Include)
 	for i := range s.wire.Include {
 		// Only the source's node knows the Service, and these may be the other's.
-		if f := &s.wire.Include[i]; len(f.Verdicts)+len(f.Reasons)+len(f.Policies)+len(f.Kinds)+len(f.Nodes)+len(f.Directions) > 0 {
+		if f := &s.wire.Include[i]; tellsRecordsApart(*f) {
 			f.Services = nil
 		}
+	}
+	s.needsAll = slices.ContainsFunc(q.Exclude, splitsConnections)
+	if len(q.Include) > 0 {
+		// These could exclude the only records that Include matches.
+		s.wire.Exclude = slices.DeleteFunc(slices.Clone(q.Exclude), splitsConnections)
 	}
 	if s.included, err = (flow.Query{Include: q.Include}).Compile(); err != nil {
 		return nil, err
@@ -36,13 +43,25 @@ func newSelection(q Query) (s *selection, err error) {
 	return s, err
 }
 
+// tellsRecordsApart reports whether f has fields that differ between the records
+// of one connection.
+func tellsRecordsApart(f flow.Filter) bool {
+	return len(f.Verdicts)+len(f.Reasons)+len(f.Policies)+len(f.Kinds)+len(f.Nodes)+len(f.Directions) > 0
+}
+
+// splitsConnections reports whether f may match only some of a connection's records.
+func splitsConnections(f flow.Filter) bool {
+	isJoinable := func(k flow.Kind) bool { return joinable(&flow.Record{Kind: k}) }
+	return tellsRecordsApart(f) && (len(f.Kinds) == 0 || slices.ContainsFunc(f.Kinds, isJoinable))
+}
+
 // group sorts records by connection, and returns the selected requests and DNS
 // queries as they are.
 func (s *selection) group(records []*flow.Record) (groups []*group, others []Item) {
 	byKey := map[key]*group{}
 	for _, r := range records {
 		if !joinable(r) {
-			if len(s.states) == 0 && s.included.Match(r) {
+			if len(s.states) == 0 && s.included.Match(r) && s.allowed.Match(r) {
 				others = append(others, Item{Item: flow.Item{Record: r}})
 			}
 			continue
