@@ -163,7 +163,7 @@ func plausible(t time.Time) bool { return t.After(oldest) && time.Until(t) <= ma
 func stateOf(s flow.NodeState) flow.NodeState {
 	state := flow.NodeState{Node: s.Node, Error: text(s.Error, maxSentence), Version: text(s.Version, maxName)}
 	if plausible(s.Started) && plausible(s.Complete) {
-		state.Started, state.Complete = s.Started, s.Complete
+		state.Started, state.Complete = s.Started.UTC(), s.Complete.UTC()
 	}
 	return state
 }
@@ -183,6 +183,7 @@ func (v *validator) record(r *flow.Record) bool {
 		r.Direction = direction
 	}
 	*theirs, *ours = cleanEnd(*theirs, v.peer, v.aliases), cleanEnd(*ours, v.self, nil)
+	r.Time = r.Time.UTC() // An offset such as +24:00 can be decoded, but not encoded.
 	r.Reason, r.Protocol = text(r.Reason, maxName), text(r.Protocol, maxList)
 	r.Total, r.Added = cleanCounts(r.Total), cleanCounts(r.Added)
 	if s := r.Service; s != nil {
@@ -191,7 +192,8 @@ func (v *validator) record(r *flow.Record) bool {
 	r.Policies = slices.Clone(r.Policies[:min(len(r.Policies), maxList)])
 	for i := range r.Policies {
 		p := &r.Policies[i]
-		cleanAll(maxName, &p.Cluster, &p.Kind, &p.Namespace, &p.Name)
+		p.Cluster = v.peer.Name
+		cleanAll(maxName, &p.Kind, &p.Namespace, &p.Name)
 	}
 	cleanL7(r)
 	return true

@@ -81,6 +81,23 @@ func TestPeerRecordsAreValidated(t *testing.T) {
 	}
 }
 
+func TestPeerItemsCanBePassedOn(t *testing.T) {
+	t.Parallel()
+	const odd = `"2025-01-01T00:00:00+24:00"`
+	got := scripted(t, func(east, west *cluster) []any {
+		item, _ := json.Marshal(sent(east.pod("a", 1), west.pod("b", 2), func(r *flow.Record) {
+			r.Time, r.Policies = time.Time{}, []flow.Policy{{Cluster: "east", Name: "deny"}}
+		}))
+		return []any{
+			strings.Replace(string(item), `"0001-01-01T00:00:00Z"`, odd, 1),
+			`{"nodes":[{"node":"west/w1","started":` + odd + `,"complete":` + odd + `}]}`,
+		}
+	}).query(flow.Query{})
+	if _, err := json.Marshal([]any{got.records, got.nodes}); err != nil || len(got.records) != 1 || got.records[0].Policies[0].Cluster != "west" {
+		t.Errorf("got %+v from %v: %v", got.records, got.nodes, err)
+	}
+}
+
 func TestMalformedResponsesFailOnlyThatPeer(t *testing.T) {
 	t.Parallel()
 	for want, item := range map[string]string{
