@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"syscall"
 	"time"
 
@@ -76,12 +77,20 @@ in Causeway's namespace.`,
 	flags.StringVar(&o.scope, "scope", string(flow.Mesh), "`SCOPE` to read: node, cluster or mesh")
 	flags.BoolVar(&o.raw, "raw", false, "show each node's records instead of joined connections")
 	flags.StringVarP(&o.output, "output", "o", "text", "output `FORMAT`: text, or json with one object per line")
-	flags.StringSliceVar(&o.states, "state", nil, "connection `STATE`: "+choices(connectionStates))
+	flags.Var(flagFunc{"string", o.addStates}, "state", "connection `STATE`: "+choices(connectionStates))
 	o.filters.register(cmd)
 	cmd.MarkFlagsMutuallyExclusive("last", "all")
 	cmd.MarkFlagsMutuallyExclusive("raw", "state")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return o.filters.explain(err) })
 	return cmd
+}
+
+func (o *observeOptions) addStates(list string) error {
+	if o.filters.negated {
+		return errors.New("--not does not apply to --state; list the states to show")
+	}
+	o.states = append(o.states, strings.Split(list, ",")...)
+	return nil
 }
 
 var connectionStates = []flow.State{

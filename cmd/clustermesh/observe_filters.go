@@ -138,7 +138,7 @@ func (f *flowFilters) build() (include, exclude []flow.Filter, err error) {
 		return nil, nil, errors.New("--not: want a filter after it, as in --not --port 53")
 	}
 	for _, values := range f.exclude {
-		filters, err := values.filters()
+		filters, err := f.include.qualified(values).filters()
 		if err != nil {
 			return nil, nil, err
 		}
@@ -148,6 +148,16 @@ func (f *flowFilters) build() (include, exclude []flow.Filter, err error) {
 		include, err = f.include.filters()
 	}
 	return include, exclude, err
+}
+
+// qualified returns the values of a --not, with the pods and Services in the
+// namespaces that v selects.
+func (v filterValues) qualified(excluded filterValues) filterValues {
+	excluded = maps.Clone(excluded)
+	for name, prefix := range map[string]string{"pod": "", "from-pod": "from-", "to-pod": "to-", "service": "to-", "to-service": "to-"} {
+		excluded[name] = qualify(excluded[name], v.namespaces(prefix))
+	}
+	return excluded
 }
 
 // filters returns alternatives that together match what all the flags match.
