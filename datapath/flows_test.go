@@ -318,7 +318,7 @@ func (f flowMesh) testOlder(t *testing.T) {
 	exchange(t, conn, 1)
 	off, err := f.east.dp.Memory()
 	must(t, err)
-	if saved := on - off; saved < 4e6 || saved > 7e6 {
+	if saved := on - off; saved < 3e6 || saved > 7e6 { // Linux 6.1 only estimates.
 		t.Errorf("the maps take %d bytes with flows and %d without, want about 6 MB less", on, off)
 	}
 	if err := f.east.dp.ReadFlows(t.Context(), nil); err != datapath.ErrFlowsDisabled {
