@@ -23,6 +23,7 @@ func TestFlows(t *testing.T) {
 	b.part("connections", func(b flowBed) { b.recordsConnections(b.shop.at(80)) })
 	b.part("requests", func(b flowBed) { b.recordsRequests(b.sales.at(80)) })
 	b.part("no backend", flowBed.recordsMissingBackend)
+	b.part("table", flowBed.countsRequestsInTheTable)
 	b.part("denied connection", flowBed.recordsDeniedConnection)
 	b.part("denied request", flowBed.recordsDeniedRequest)
 	b.part("DNS", flowBed.recordsDNS)
