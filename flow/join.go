@@ -94,7 +94,7 @@ func Join(records []*Record, nodes []NodeState, asOf time.Time) []Connection {
 	for _, key := range order {
 		for _, p := range pair(halves[key][0], halves[key][1]) {
 			c := connect(p[0], p[1])
-			c.State = c.state(states, asOf)
+			c.State = c.state(states, asOf, p[0].opened)
 			all = append(all, c)
 		}
 	}
@@ -121,7 +121,7 @@ type half struct {
 	first, latest, drop *Record
 	service             *Service
 	policies            []Policy
-	ended               bool
+	opened, ended       bool
 }
 
 // extend adds r to the last half, or starts a new one if the ports were reused.
@@ -138,6 +138,7 @@ func extend(halves []*half, r *Record) []*half {
 	}
 	h.service = cmp.Or(h.service, r.Service)
 	h.policies = addPolicies(h.policies, r.Policies)
+	h.opened = h.opened || r.Event == Opened
 	h.ended = h.ended || r.Event == Closed || r.Event == Reset
 	return halves
 }
@@ -183,7 +184,8 @@ func replied(r *Record) bool {
 	return r != nil && r.Kind == KindConnection && (r.Event == Established || r.Total.ReplyPackets > 0)
 }
 
-func (c *Connection) state(nodes map[string]NodeState, asOf time.Time) State {
+// state judges a connection. opened is set if the source's records include its start.
+func (c *Connection) state(nodes map[string]NodeState, asOf time.Time, opened bool) State {
 	// complete reports whether a node would have a record of the connection's start.
 	complete := func(n NodeState) bool {
 		return n.Error == "" && !n.Complete.IsZero() && n.Complete.Before(c.Time) && asOf.Sub(c.Time) >= collectionDelay
@@ -206,7 +208,7 @@ func (c *Connection) state(nodes map[string]NodeState, asOf time.Time) State {
 	switch node, queried := nodes[to.Cluster+"/"+to.Node]; {
 	case !queried || node.Error != "":
 		return StateNodeMissing
-	case complete(node) && node.Node != c.Egress.Node:
+	case opened && complete(node) && node.Node != c.Egress.Node:
 		return StateNeverArrived
 	}
 	return StateSent

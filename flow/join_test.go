@@ -53,6 +53,7 @@ func TestJoinStates(t *testing.T) {
 		"dead cluster":  {[]*Record{sent(1, Opened)}, NodeState{Node: "west/", Error: "timeout"}, "[node-missing]"},
 		"proxied":       {[]*Record{changed(sent(1, Opened), func(r *Record) { r.Verdict = Redirected })}, west, "[sent]"},
 		"verdict only":  {[]*Record{changed(sent(1, ""), func(r *Record) { r.Kind = KindPolicy })}, west, "[sent]"},
+		"unknown start": {[]*Record{sent(5, Closed)}, west, "[sent]"},
 		"request":       {[]*Record{changed(sent(1, ""), func(r *Record) { r.Kind = KindRequest })}, west, "[]"},
 		"reused port":   {[]*Record{sent(1, Opened), sent(2, Closed), sent(5, Opened), received(5, Opened)}, west, "[never-arrived arrived]"},
 		"two pings":     {[]*Record{changed(sent(1, Opened), echo(1)), changed(sent(2, Opened), echo(2)), changed(received(2, Opened), echo(2))}, west, "[never-arrived arrived]"},

@@ -108,7 +108,7 @@ func (r *reader) find(ctx context.Context, q Query, oldest uint64) (found []posi
 // replay yields buffered records, after the losses during their time.
 func (r *reader) replay(ctx context.Context, q Query, oldest uint64, losses []loss) error {
 	found := r.find(ctx, q, oldest)
-	if err := r.pastLosses(q, found, losses); err != nil {
+	if err := r.pastLosses(q, found, oldest, losses); err != nil {
 		return err
 	}
 	var missed uint64
@@ -132,14 +132,19 @@ func (r *reader) replay(ctx context.Context, q Query, oldest uint64, losses []lo
 	return cmp.Or(r.report(InReader, missed), ctx.Err())
 }
 
-func (r *reader) pastLosses(q Query, found []position, losses []loss) error {
-	from := q.Since
-	if len(found) > 0 && (from.IsZero() || uint64(len(found)) == q.Last) {
+// pastLosses reports the losses in the time that the result covers. A lost record
+// might have matched, so the first match limits that time only for a full Last.
+func (r *reader) pastLosses(q Query, found []position, oldest uint64, losses []loss) error {
+	var from time.Time
+	if first := r.store.at(oldest); oldest > 1 && first != nil && q.Since.IsZero() {
+		from = first.Time
+	}
+	if len(found) > 0 && uint64(len(found)) == q.Last {
 		from = time.Unix(0, found[0].time)
 	}
 	counts := map[string]uint64{}
 	for _, l := range losses {
-		if !from.IsZero() && !l.time.Before(from) && r.matcher.covers(l.time) {
+		if !l.time.Before(from) && r.matcher.covers(l.time) {
 			counts[l.Where] += l.Count
 		}
 	}
@@ -176,11 +181,22 @@ func (r *reader) follow(ctx context.Context, until time.Time) error {
 		select {
 		case <-changed:
 		case <-end:
-			return nil
+			return r.catchUp(batch)
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
+}
+
+// catchUp yields the records that a slow reader has not got yet.
+func (r *reader) catchUp(batch []*Record) (err error) {
+	r.store.mu.Lock()
+	next := r.store.next
+	r.store.mu.Unlock()
+	for r.cursor < next && err == nil {
+		_, err = r.advance(batch)
+	}
+	return err
 }
 
 var alreadyChanged = func() chan struct{} {

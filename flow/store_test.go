@@ -130,6 +130,9 @@ func TestPastLossesAreReportedForTheirTime(t *testing.T) {
 		s.Observe(t.Context(), Query{Last: 1}, latest.add)
 		all.expect(t, "proxy-lost-5 1 2")
 		latest.expect(t, "2")
+		var filtered transcript
+		s.Observe(t.Context(), Query{Include: []Filter{{Destination: EndFilter{Ports: []uint16{2}}}}}, filtered.add)
+		filtered.expect(t, "proxy-lost-5 2")
 		if complete := s.State().Complete; !complete.Equal(lostAt) {
 			t.Errorf("complete since %v, want %v", complete, lostAt)
 		}
@@ -149,6 +152,22 @@ func TestFollowEndsAtUntil(t *testing.T) {
 			t.Error(err)
 		}
 		got.expect(t, "1")
+	})
+}
+
+func TestSlowReaderGetsEverythingBeforeUntil(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := NewStore(StoreConfig{Capacity: 4096})
+		time.AfterFunc(time.Second, func() { addNow(s, make([]uint16, 4000)...) })
+		got := 0
+		s.Observe(t.Context(), Query{Follow: true, Until: time.Now().Add(2 * time.Second)}, func(Item) error {
+			time.Sleep(time.Second)
+			got++
+			return nil
+		})
+		if got != 4000 {
+			t.Errorf("got %d of 4000 records", got)
+		}
 	})
 }
 
