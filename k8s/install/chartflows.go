@@ -83,7 +83,7 @@ flows: {{ toJson . }}{{ end -}}
 {{- with get $tracing "endpoint" }}
   otlpEndpoint: {{ toJson . }}{{ end -}}
 {{- if hasKey $tracing "sampleRate" }}
-  traceSampleRate: {{ toJson $tracing.sampleRate }}{{ end -}}
+  traceSampleRate: {{ toJson (float64 $tracing.sampleRate) }}{{ end -}}
 {{- end -}}
 {{- define "causeway.flowVolumes" -}}
 {{- $values := .Values.AsMap -}}
@@ -164,7 +164,8 @@ func schemaOf(value string, t reflect.Type) (schema map[string]any) {
 	case kind == reflect.String:
 		schema = map[string]any{"type": "string"}
 	case kind == reflect.Float64:
-		schema = map[string]any{"type": "number"}
+		// "helm --set" passes a fraction as a string.
+		schema = map[string]any{"type": []string{"number", "string"}, "pattern": `^(0?\.[0-9]+|1\.0+|0|1)$`}
 	default:
 		schema = map[string]any{"type": "integer", "minimum": 0}
 	}

@@ -60,6 +60,19 @@ func TestFlagsAndChartRejectTheSameSettings(t *testing.T) {
 	}
 }
 
+// "helm --set" has no floating-point numbers.
+func TestChartTakesTheSampleRateAsAString(t *testing.T) {
+	objects, err := renderWith(t, testOptions(), `tracing: {sampleRate: "0.25"}`)
+	if err != nil || !strings.Contains(jsonText(objects), `traceSampleRate: 0.25\n`) {
+		t.Errorf("the configuration has no sample rate of 0.25; error: %v", err)
+	}
+	for _, bad := range []string{"1.5", "25%", ""} {
+		if _, err := renderWith(t, testOptions(), "tracing: {sampleRate: "+jsonText(bad)+"}"); err == nil {
+			t.Errorf("the chart accepts the sample rate %q", bad)
+		}
+	}
+}
+
 // Agents of the previous release reject unknown fields, which would break a rollback.
 func TestDefaultsAddNothingToTheConfiguration(t *testing.T) {
 	o := testOptions()

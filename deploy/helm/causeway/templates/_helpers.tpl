@@ -96,7 +96,7 @@ flows: {{ toJson . }}{{ end -}}
 {{- with get $tracing "endpoint" }}
   otlpEndpoint: {{ toJson . }}{{ end -}}
 {{- if hasKey $tracing "sampleRate" }}
-  traceSampleRate: {{ toJson $tracing.sampleRate }}{{ end -}}
+  traceSampleRate: {{ toJson (float64 $tracing.sampleRate) }}{{ end -}}
 {{- end -}}
 {{- define "causeway.flowVolumes" -}}
 {{- $values := .Values.AsMap -}}
