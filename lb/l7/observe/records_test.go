@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
+	"strings"
 	"testing"
 
 	sdk "go.opentelemetry.io/otel/sdk/trace"
@@ -53,6 +55,26 @@ func TestRecordsLeadToTraces(t *testing.T) {
 	}
 	if got := drain(); fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("got  %q\nwant %q", got, want)
+	}
+}
+
+// The HTTP/2 engine passes on :authority and :path as the client sent them.
+func TestCredentialsReachNoLogTapOrSpan(t *testing.T) {
+	for _, target := range []string{"/a?secret", "/a;jsessionid=secret", "/a#secret"} {
+		var log bytes.Buffer
+		o, spans := observer(t, Config{AccessLog: 100, Log: slog.New(slog.NewTextHandler(&log, nil))}), tracetest.NewSpanRecorder()
+		o.tracing = tracingTo(sdk.WithSpanProcessor(spans), Config{TracePercent: 100})
+		tap := o.Tap(key.Service, 100)
+		o.did(request(o, table(), func(r *exchange.Record) { r.Host, r.Path = []byte("user:secret@shop.example"), []byte(target) }))
+		span := ""
+		for _, a := range spans.Ended()[0].Attributes() {
+			span += " " + a.Value.AsString()
+		}
+		for _, text := range []string{log.String(), fmt.Sprint(<-tap.Records), span} {
+			if strings.Contains(text, "secret") || !strings.Contains(text, "shop.example") || !strings.Contains(text, "/a ") {
+				t.Errorf("%s is shown as %s", target, text)
+			}
+		}
 	}
 }
 

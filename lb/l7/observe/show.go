@@ -1,12 +1,12 @@
 package observe
 
 import (
-	"bytes"
 	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync/atomic"
 
+	"causeway/internal/proxyrecord"
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/state"
@@ -72,7 +72,7 @@ func record(r *exchange.Record) state.TapRecord {
 	key := r.Port.Key()
 	t := state.TapRecord{
 		Time: r.Began, Service: key.Service.String() + ":" + key.Port, Protocol: r.Protocol.String(),
-		Client: r.Client.Pod.Endpoint, Method: string(r.Method), Host: string(r.Host), Path: path(r.Path), Status: r.Status, Local: r.Local,
+		Client: r.Client.Pod.Endpoint, Method: string(r.Method), Host: host(r.Host), Path: path(r.Path), Status: r.Status, Local: r.Local,
 		Retries: r.Retries, In: r.In, Out: r.Out, Took: float64(r.Took.Nanoseconds()) / 1e6,
 	}
 	if t.Client == "" {
@@ -95,10 +95,10 @@ func record(r *exchange.Record) state.TapRecord {
 	return t
 }
 
-func path(p []byte) string {
-	p, _, _ = bytes.Cut(p, []byte("?"))
-	return strings.ToValidUTF8(string(p), "\uFFFD") // Spans can't have anything else.
-}
+// path and host omit what may hold credentials, as flow records do. Spans
+// require valid UTF-8.
+func path(p []byte) string { return strings.ToValidUTF8(string(proxyrecord.CleanPath(p)), "\uFFFD") }
+func host(h []byte) string { return strings.ToValidUTF8(string(proxyrecord.CleanHost(h)), "\uFFFD") }
 
 func (o *Observer) log(r *exchange.Record) {
 	t := record(r)

@@ -81,7 +81,7 @@ func (t *tracing) span(r *exchange.Record) (started []byte) {
 func attributes(r *exchange.Record) []attribute.KeyValue {
 	key := r.Port.Key()
 	list := []attribute.KeyValue{
-		attribute.String("http.request.method", string(r.Method)), attribute.String("url.path", path(r.Path)), attribute.String("server.address", string(r.Host)),
+		attribute.String("http.request.method", string(r.Method)), attribute.String("url.path", path(r.Path)), attribute.String("server.address", host(r.Host)),
 		attribute.Int("http.response.status_code", r.Status), attribute.String("client.address", r.Client.Address.Addr().String()),
 		attribute.String("causeway.service", key.Service.String()), attribute.String("causeway.port", key.Port), attribute.Int("http.request.resend_count", r.Retries),
 	}
