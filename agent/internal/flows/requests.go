@@ -56,7 +56,7 @@ func (s *proxySink) Record(in *proxyrecord.Record) {
 	case in.Denied || in.Audited:
 		r.Kind = flow.KindPolicy
 	default:
-		r.Kind, r.Verdict, r.Reason, r.Policies = flow.KindDrop, flow.Dropped, dropReason(in.Local), nil
+		r.Kind, r.Verdict, r.Reason, r.Policies = flow.KindDrop, flow.Dropped, dropReason(in), nil
 	}
 	if in.Redirected && !in.Ingress {
 		c.batch = c.redirects.add(c.batch, r)
@@ -75,11 +75,14 @@ func (s *proxySink) Flush(lost uint64) {
 }
 
 // dropReason uses the datapath's wording where it has the same reason.
-func dropReason(local string) string {
-	if local == "no backend" {
-		return datapath.DropNoBackend
+func dropReason(in *proxyrecord.Record) string {
+	switch {
+	case in.Local != "no backend":
+		return printable(in.Local)
+	case in.Redirected: // The destination was already chosen.
+		return "connect failed"
 	}
-	return printable(local)
+	return datapath.DropNoBackend
 }
 
 // proxied returns a record with the ends, Service and verdict of a proxy's record.

@@ -64,6 +64,17 @@ func TestDeniedRequestNamesTheServiceAndTheBackendsPolicy(t *testing.T) {
 	n.expect(fmt.Sprint(r.Verdict, " ", r.Destination.WorkloadKind, " ", r.Policies[0].Name), "dropped Service egress-65800-131400-8080-3")
 }
 
+func TestClosedPortBehindAPolicyIsNoMissingBackend(t *testing.T) {
+	n := newNode(t)
+	refused := func(in *proxyrecord.Record) { in.Protocol, in.Local = proxyrecord.TCP, "no backend" }
+	n.expect(n.fromProxy(false, refused).Reason, datapath.DropNoBackend)
+	r := n.fromProxy(false, func(in *proxyrecord.Record) {
+		refused(in)
+		in.Redirected, in.Ingress, in.Service = true, true, lb.Name{}
+	})
+	n.expect(r.Reason, "connect failed")
+}
+
 func TestRedirectedRequestWaitsForItsService(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := newNode(t)
