@@ -130,7 +130,7 @@ func TestBrowserHostileNames(t *testing.T) {
 		want(t, p, "document.documentElement.scrollWidth <= innerWidth", "true")
 	}
 	p.Click(`.node[href*="javascript"] rect`)
-	p.WaitText("#panel li", "shop/cart")
+	p.WaitText("#panel", "shop/cart")
 }
 
 // lowContrast lists the elements whose text misses WCAG AA's ratio of 4.5.

@@ -173,7 +173,11 @@ func hiddenText(m *servicemap.Map, omitted int) string {
 		parts = append(parts, plural(m.Collapsed, "workload")+" grouped by namespace: select one to open it.")
 	}
 	if m.HiddenCards+m.HiddenLinks > 0 {
-		parts = append(parts, fmt.Sprintf("%s and %s with the least traffic are hidden: narrow the filters.", plural(m.HiddenCards, "card"), plural(m.HiddenLinks, "edge")))
+		hidden := plural(m.HiddenLinks, "edge")
+		if m.HiddenCards > 0 {
+			hidden = plural(m.HiddenCards, "card") + " and " + hidden
+		}
+		parts = append(parts, "Hiding "+hidden+" with the least traffic: narrow the filters to see them.")
 	}
 	if omitted > 0 {
 		parts = append(parts, fmt.Sprintf("The agents omitted %s beyond their limit.", plural(omitted, "edge")))

@@ -4,7 +4,7 @@ import { refresh } from "./live.js";
 
 const margin = 16;
 /** Smaller text is unreadable, so the map starts cropped instead. */
-const readable = 0.55;
+const readable = 0.68;
 
 const view = { x: 0, y: 0, scale: 1 };
 /** Until the user moves the map, it follows the size of the graph and window. */

@@ -14,7 +14,7 @@ type grid struct{ cardW, cardH, gapX, gapY int }
 
 var (
 	roomy   = grid{cardW: 184, cardH: 54, gapX: 116, gapY: 18}
-	compact = grid{cardW: 168, cardH: 42, gapX: 32, gapY: 10}
+	compact = grid{cardW: 168, cardH: 42, gapX: 24, gapY: 10}
 )
 
 const (
@@ -22,8 +22,11 @@ const (
 	laneHeader  = 34
 	laneGap     = 14
 	// A graph that needs more columns or rows in a lane is packed instead of layered.
-	maxColumns = 8
-	maxRows    = 9
+	maxColumns    = 8
+	maxRows       = 9
+	packedColumns = 10
+	// maxWidened is the width up to which a map is still readable when it is fitted.
+	maxWidened = 1800
 )
 
 // name is a vertex without its cluster. A workload is in the same column in
@@ -83,7 +86,7 @@ func (g grid) widened(lanes map[string][]*Card) grid {
 		height += laneHeader + laneGap + rows*(g.cardH+g.gapY)
 	}
 	if gaps > 0 {
-		g.gapX = min(max((2*height-(gaps+1)*g.cardW)/gaps, g.gapX), 3*g.gapX)
+		g.gapX = min(max((min(2*height, maxWidened)-(gaps+1)*g.cardW)/gaps, g.gapX), 3*g.gapX)
 	}
 	return g
 }
@@ -91,7 +94,7 @@ func (g grid) widened(lanes map[string][]*Card) grid {
 // pack fills columns in the order of names, which makes a card easy to find.
 func pack(lane []*Card) {
 	slices.SortFunc(lane, func(a, b *Card) int { return compare(a.Vertex, b.Vertex) })
-	rows := (len(lane) + maxColumns - 1) / maxColumns
+	rows := (len(lane) + packedColumns - 1) / packedColumns
 	for i, c := range lane {
 		c.column = i / rows
 	}

@@ -10,6 +10,9 @@ import (
 // The space that a link's label needs.
 const labelW, labelH = 82, 24
 
+// maxLabeled is the number of links beyond which only failing ones get a label.
+const maxLabeled = 40
+
 type point struct{ x, y int }
 
 // route draws each link from the right side of one card to the left side of
@@ -91,7 +94,7 @@ func (m *Map) placeLabels(places map[*Link][]point) {
 	}
 	for _, failing := range []bool{true, false} {
 		for _, l := range m.Links {
-			if l.Drops+l.Errors > 0 != failing {
+			if l.Drops+l.Errors > 0 != failing || !failing && len(m.Links) > maxLabeled {
 				continue
 			}
 			if i := slices.IndexFunc(places[l], free); i >= 0 {
