@@ -151,7 +151,7 @@ const lowContrast = `(() => {
 func TestBrowserThemesAndNarrowWindows(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
 	m := newMesh(t)
-	m.send(few...)
+	m.send(shop...)
 	m.kill("east", true)
 	base := start(t, m.sources()...)
 	p := open(t, base)

@@ -90,8 +90,12 @@ func outdated[T any](r result[T], what string) []notice {
 	if r.err == nil && r.pending > 2*unresponsiveAfter {
 		r.err = noResponse(r.pending)
 	}
-	if r.err == nil || unavailable(r, what) != "" {
-		return nil
+	switch {
+	case unavailable(r, what) != "":
+	case r.err != nil:
+		return []notice{{warn, fmt.Sprintf("Cannot refresh %s: last updated %s.", what, ago(r.at)), r.err.Error()}}
+	case r.pending > 0 && time.Since(r.at) > fetchTimeout: // No tab has asked for a while.
+		return []notice{{info, fmt.Sprintf("Refreshing %s: last updated %s.", what, ago(r.at)), ""}}
 	}
-	return []notice{{warn, fmt.Sprintf("Cannot refresh %s: last updated %s.", what, ago(r.at)), r.err.Error()}}
+	return nil
 }

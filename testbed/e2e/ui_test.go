@@ -95,9 +95,8 @@ func TestUI(t *testing.T) {
 	}
 	began := time.Now()
 	kill(testbed.Victim{Kind: "cluster", Cluster: "east"})
-	p.WaitText("h1", "Cluster east is")
-	promiseWithin(t, "the web UI shows a dead cluster", time.Since(began), 5*time.Second)
 	p.WaitText("h1", "Cluster east is unreachable")
+	promiseWithin(t, "the web UI shows a dead cluster", time.Since(began), 5*time.Second)
 	p.WaitText("#health", "Service shop/checkout")
 
 	if err := bed.Start(t.Context(), testbed.Victim{Kind: "cluster", Cluster: "east"}); err != nil {
