@@ -61,9 +61,11 @@ func (i *flowInstallFlags) apply(flags *pflag.FlagSet, o *install.Options) (err 
 	}
 	// A flag's default is stored as no setting, which older releases can read.
 	for name, set := range map[string]func(){
-		"flows":                    func() { o.Flows.Enabled = unlessDefault(&i.enabled, i.enabled) },
-		"flow-buffer":              func() { o.Flows.Buffer = unlessDefault(i.flows.Buffer, i.flows.Buffer == defaultFlowBuffer) },
-		"flow-metric-series":       func() { o.Flows.MetricSeries = unlessDefault(i.flows.MetricSeries, i.flows.MetricSeries == defaultFlowSeries) },
+		"flows":       func() { o.Flows.Enabled = unlessDefault(&i.enabled, i.enabled) },
+		"flow-buffer": func() { o.Flows.Buffer = unlessDefault(i.flows.Buffer, i.flows.Buffer == defaultFlowBuffer) },
+		"flow-metric-series": func() {
+			o.Flows.MetricSeries = unlessDefault(i.flows.MetricSeries, i.flows.MetricSeries == defaultFlowSeries)
+		},
 		"flow-share-requests":      func() { o.Flows.ShareRequests = i.flows.ShareRequests },
 		"flow-file":                func() { to.File.Path = from.File.Path },
 		"flow-file-format":         func() { to.File.Format = from.File.Format },

@@ -3,6 +3,8 @@ package e2e
 import (
 	"bufio"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,8 +16,8 @@ import (
 	"causeway/testbed"
 )
 
-// The hubble CLI reaches an installed agent in both ways that need only a kubeconfig.
-func TestKubernetesHubble(t *testing.T) {
+// The hubble CLI and the web UI reach an installed agent with only a kubeconfig.
+func TestKubernetesHubbleAndUI(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
 	hubble := testenv.HubbleCLI(t)
 	k := ownKubernetes(t, testbed.Options{Dir: bareKubernetesDir, Clusters: []string{"east"}, Nodes: 2, Bare: true})
@@ -39,6 +41,33 @@ func TestKubernetesHubble(t *testing.T) {
 			}
 		})
 	}
+	t.Run("clustermesh ui", func(t *testing.T) {
+		k := &kube{T: t, bed: k.bed}
+		base := "http://" + k.listening([]string{k.bed.Internals().Binary(), "ui", "--all-contexts", "--listen", "127.0.0.1:0"})
+		k.pageHas(base+"/", "2 of 2 nodes up")
+		k.pageHas(base+"/flows", "east/node")
+		k.kubectl("--context", "east", "-n", "causeway-system", "delete", "pods", "--selector", "app.kubernetes.io/component=agent")
+		k.must("status", "--context", "east", "--wait")
+		k.pageHas(base+"/", "The mesh is healthy")
+		k.pageHas(base+"/flows", "east/node")
+	})
+}
+
+// pageHas waits until a page of the UI contains a text.
+func (k *kube) pageHas(url, want string) {
+	k.Helper()
+	k.eventually(url, func() string {
+		response, err := http.Get(url)
+		if err != nil {
+			return err.Error()
+		}
+		defer response.Body.Close()
+		page, err := io.ReadAll(response.Body)
+		if err != nil || !strings.Contains(string(page), want) {
+			return fmt.Sprintf("no %q (%v) in %s", want, err, page)
+		}
+		return ""
+	})
 }
 
 // listening runs a command until the test ends, and returns the loopback address
