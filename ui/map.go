@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -109,7 +110,7 @@ func (s *server) mapPage(r *request) (*page, error) {
 	}
 	p.Notices = append(outdated(res, "traffic"), completeness{nodes: res.value.Missing}.notices()...)
 	v.addChoices(r.mesh, res.value)
-	b := mapBuilder{r: r, window: res.value.Window, Map: servicemap.Build(v.visible(res.value.Edges), v.Filter), selected: selected, to: to}
+	b := mapBuilder{s: s, r: r, window: res.value.Window, Map: servicemap.Build(v.visible(res.value.Edges), v.Filter), selected: selected, to: to}
 	b.draw(v)
 	v.Hidden = hiddenText(b.Map, res.value.Omitted)
 	if selected != nil {
@@ -187,6 +188,7 @@ func hiddenText(m *servicemap.Map, omitted int) string {
 
 type mapBuilder struct {
 	*servicemap.Map
+	s      *server
 	r      *request
 	window time.Duration
 	// selected is a card or, with to, the source of a link.
@@ -300,6 +302,7 @@ func sentence(subject string, r rates) string {
 func (b *mapBuilder) panel(edges []flow.Edge) *mapPanel {
 	m, selected := b.r.mesh, *b.selected
 	p := &mapPanel{Title: m.vertexView(selected), Close: relink("/map", b.r.query, "select", "", "to", "")}
+	denials := sync.OnceValue(b.denials)
 	section := func(title string, inbound bool, keep func(flow.Edge) bool) {
 		kept := slices.DeleteFunc(slices.Clone(edges), func(e flow.Edge) bool { return !keep(e) })
 		links := servicemap.Links(kept, func(v flow.Vertex) flow.Vertex { return v })
@@ -308,7 +311,11 @@ func (b *mapBuilder) panel(edges []flow.Edge) *mapPanel {
 		})
 		s := panelSection{Title: title, Inbound: inbound, Hidden: max(0, len(links)-panelRows)}
 		for _, l := range links[:len(links)-s.Hidden] {
-			s.Rows = append(s.Rows, m.edgeRow(l, b.window))
+			row := m.edgeRow(l, b.window)
+			if l.Denials > 0 {
+				row.Policies = deniedBy(l, denials())
+			}
+			s.Rows = append(s.Rows, row)
 		}
 		p.Sections = append(p.Sections, s)
 	}
@@ -322,4 +329,35 @@ func (b *mapBuilder) panel(edges []flow.Edge) *mapPanel {
 	section("Inbound", true, func(e flow.Edge) bool { return contains(selected, e.To) })
 	section("Outbound", false, func(e flow.Edge) bool { return contains(selected, e.From) })
 	return p
+}
+
+// denials returns the selection's latest denials, oldest first. The graph only
+// counts them, and does not name their policies.
+func (b *mapBuilder) denials() []*flow.Record {
+	end := func(v flow.Vertex) flow.EndFilter {
+		q := url.Values{}
+		for pair := range slices.Chunk(vertexFilters("", v), 2) {
+			if pair[1] != "" {
+				q.Set(pair[0], pair[1])
+			}
+		}
+		return endFilter(q, "", "")
+	}
+	from := flow.Filter{Kinds: []flow.Kind{flow.KindPolicy, flow.KindRequest, flow.KindDNS}, Verdicts: []flow.Verdict{flow.Dropped}}
+	to := from
+	from.Source, to.Destination = end(*b.selected), end(*b.selected)
+	if b.to == nil {
+		return b.s.dropRecords(b.r, "at "+vertexID(*b.selected), from, to).value.list
+	}
+	from.Destination = end(*b.to)
+	return b.s.dropRecords(b.r, "from "+vertexID(*b.selected)+" to "+vertexID(*b.to), from).value.list
+}
+
+func deniedBy(l *servicemap.Link, denials []*flow.Record) []policyLink {
+	for _, r := range slices.Backward(denials) {
+		if r.Source.Vertex() == l.From && r.Destination.Vertex() == l.To {
+			return policyLinks(r)
+		}
+	}
+	return nil
 }

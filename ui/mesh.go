@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http/httptrace"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -32,6 +33,31 @@ type source struct {
 	// relay is set if the connection passes through Kubernetes objects.
 	relay    atomic.Pointer[pollLimited]
 	switched atomic.Pointer[agentSwitch]
+	// queries holds the *context.CancelCauseFunc of each running flow query.
+	queries sync.Map
+}
+
+var errAbandoned = errors.New("the agent stopped responding")
+
+// query runs a flow query that abandon can end.
+func (s *source) query(ctx context.Context, run func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	s.queries.Store(&cancel, nil)
+	defer s.queries.Delete(&cancel)
+	err := run(ctx)
+	if err != nil && errors.Is(context.Cause(ctx), errAbandoned) {
+		return errAbandoned
+	}
+	return err
+}
+
+// abandon ends the running flow queries. An agent that hangs would otherwise
+// hold up the other agents' results until fetchTimeout.
+func (s *source) abandon() {
+	for cancel := range s.queries.Range {
+		(*cancel.(*context.CancelCauseFunc))(errAbandoned)
+	}
 }
 
 type pollLimited interface{ PollDelay() time.Duration }
@@ -62,6 +88,7 @@ func (s *source) fetchStatus(ctx context.Context) (report, error) {
 		status, err := s.ask(ctx, &s.agents[i])
 		if err == nil {
 			if n > 0 {
+				s.abandon()
 				s.switched.Store(&agentSwitch{s.agents[first].Name, time.Now()})
 			}
 			return report{&s.agents[i], status}, nil
@@ -104,6 +131,8 @@ type view struct {
 	source *source
 	at     time.Time
 	err    error
+	// old is set while a report from before an idle period is being replaced.
+	old bool
 }
 
 func (v view) cluster() string { return v.status.Cluster }
@@ -130,11 +159,15 @@ func (s *server) mesh(ctx context.Context, wait time.Duration) *mesh {
 		if v.err == nil && r.pending > unresponsiveAfter && r.loaded() {
 			v.err = noResponse(r.pending)
 		}
+		v.old = r.pending > 0 && r.loaded() && time.Since(r.at) > r.pending+src.limit(statusAge)+unresponsiveAfter
 		return v
 	})}
 	m.stale = !slices.ContainsFunc(m.all, func(v view) bool { return v.status != nil && v.err == nil })
 	var reports []overview.View
 	for _, v := range m.all {
+		if v.err != nil && !m.stale {
+			v.source.abandon()
+		}
 		if v.status != nil && (v.err == nil || m.stale) && m.viewOf(v.cluster()) == nil {
 			m.views, reports = append(m.views, v), append(reports, overview.View{Status: v.status})
 		}
@@ -174,6 +207,8 @@ func (m *mesh) notices() (all []notice) {
 			all = append(all, notice{warn, fmt.Sprintf("The agent %s is not responding. Showing what the other clusters report.", name), ""})
 		case v.status == nil:
 			all = append(all, notice{info, fmt.Sprintf("Connecting to the agent %s…", name), ""})
+		case v.old:
+			all = append(all, notice{info, fmt.Sprintf("Waiting for the agent %s: last updated %s.", name, ago(v.at)), ""})
 		case change != nil && time.Since(change.at) < switchNotice:
 			all = append(all, notice{info, fmt.Sprintf("The agent %s stopped responding. Now using %s.", change.from, name), ""})
 		}

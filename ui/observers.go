@@ -44,13 +44,14 @@ func (all observers) Observe(ctx context.Context, q flow.Query, yield func(flow.
 	var streams []flow.Stream
 	for i, v := range all {
 		streams = append(streams, flow.Stream{Node: v.cluster() + "/", Run: func(ctx context.Context, yield func(flow.Item) error) error {
-			errs[i] = v.agent.Flows.Observe(ctx, q, func(item flow.Item) error {
+			own := func(item flow.Item) error {
 				item.Nodes = all.own(v, item.Nodes)
 				if len(item.Nodes) > 0 || item.Record != nil && all.speaksFor(v, item.Record.Node) || item.Lost != nil && all.speaksFor(v, item.Lost.Node) {
 					return yield(item)
 				}
 				return nil
-			})
+			}
+			errs[i] = v.source.query(ctx, func(ctx context.Context) error { return v.agent.Flows.Observe(ctx, q, own) })
 			return errs[i]
 		}})
 	}
@@ -58,13 +59,22 @@ func (all observers) Observe(ctx context.Context, q flow.Query, yield func(flow.
 	return cmp.Or(err, allFailed(errs))
 }
 
-// Graph takes an edge from its source's cluster, which knows the Service.
+// Graph takes an edge from its source's cluster, which knows the Service, or
+// else from its destination's.
 func (all observers) Graph(ctx context.Context, scope flow.Scope, window time.Duration) (sum flow.Graph, _ error) {
 	var errs []error
-	for i, r := range each(all, func(v view) (r result[flow.Graph]) {
-		r.value, r.err = v.agent.Flows.Graph(ctx, scope, window)
+	results := each(all, func(v view) (r result[flow.Graph]) {
+		r.err = v.source.query(ctx, func(ctx context.Context) (err error) {
+			r.value, err = v.agent.Flows.Graph(ctx, scope, window)
+			return err
+		})
 		return r
-	}) {
+	})
+	responded := map[string]bool{}
+	for i, r := range results {
+		responded[all[i].cluster()] = r.err == nil
+	}
+	for i, r := range results {
 		v, g := all[i], r.value
 		if errs = append(errs, r.err); r.err != nil {
 			g = flow.Graph{Missing: []flow.NodeState{{Node: v.cluster() + "/", Error: r.err.Error()}}}
@@ -72,7 +82,11 @@ func (all observers) Graph(ctx context.Context, scope flow.Scope, window time.Du
 		sum.Window, sum.Omitted = max(sum.Window, g.Window), sum.Omitted+g.Omitted
 		sum.Missing = append(sum.Missing, all.own(v, g.Missing)...)
 		for _, e := range g.Edges {
-			if all.speaksFor(v, e.From.Cluster) {
+			owner := e.From.Cluster
+			if !responded[owner] {
+				owner = e.To.Cluster
+			}
+			if owner == v.cluster() || !responded[owner] {
 				sum.Edges = append(sum.Edges, e)
 			}
 		}

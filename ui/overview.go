@@ -89,10 +89,10 @@ type dropList struct {
 	completeness
 }
 
-func (s *server) dropRecords(r *request, key string, f flow.Filter) result[dropList] {
+func (s *server) dropRecords(r *request, key string, filters ...flow.Filter) result[dropList] {
 	all := observers(r.mesh.views)
 	return loadFlows(s, r, "drops "+key, func(ctx context.Context) (d dropList, err error) {
-		q := flow.Query{Scope: flow.Mesh, Include: []flow.Filter{f}, Last: maxDrops, Since: time.Now().Add(-flow.MaxWindow)}
+		q := flow.Query{Scope: flow.Mesh, Include: filters, Last: maxDrops, Since: time.Now().Add(-flow.MaxWindow)}
 		err = all.Observe(ctx, q, func(item flow.Item) error {
 			if d.add(item); item.Record != nil {
 				d.list = append(d.list, item.Record)

@@ -3,7 +3,11 @@ package ui
 import (
 	"context"
 	"html"
+	"net"
 	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"net/url"
 	"os"
 	"regexp"
 	"strings"
@@ -12,6 +16,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/flow"
+	"causeway/identity"
 )
 
 // few is the shop with few enough flows for one page.
@@ -149,27 +154,28 @@ func TestFlowFilters(t *testing.T) {
 func TestInvalidURLsAreErrors(t *testing.T) {
 	base := start(t, Source{newMesh(t).agent("east")})
 	for path, want := range map[string]string{
-		"/flows?colour=red":                        `unknown filter "colour"`,
-		"/flows?colour=":                           `unknown filter "colour"`,
-		"/flows?verdict=denied":                    `verdict "denied"`,
-		"/flows?state=gone":                        "never-arrived",
-		"/flows?port=70000":                        "want a number",
-		"/flows?ip=10.0.0":                         "CIDR",
-		"/flows?http-path=(":                       "HTTP path",
-		"/flows?service=cart":                      "NAMESPACE/NAME",
-		"/flows?pod=shop/cart":                     "without a slash",
-		"/flows?cluster=east&from-cluster=west":    "cannot be combined",
-		"/flows?verdict=%zz":                       "malformed",
-		"/flows?verdict=dropped;kind=dns":          "malformed",
-		"/map?window=2h":                           "want 1m, 5m or 15m",
-		"/map?namespace=a&namespace=b":             "repeated",
-		"/map?select=cart":                         "CLUSTER/NAMESPACE/WORKLOAD",
-		"/map?nodes=yes":                           "want show",
-		"/map?verdict=dropped":                     `unknown parameter "verdict"`,
-		"/?cluster=east":                           "this page has none",
-		"/service":                                 "name is missing",
-		"/policy?name=ledger":                      "kind",
-		"/denial?from=a&to=b&port=80&protocol=XTP": "protocol",
+		"/flows?colour=red":                     `unknown filter "colour"`,
+		"/flows?colour=":                        `unknown filter "colour"`,
+		"/flows?verdict=denied":                 `verdict "denied"`,
+		"/flows?state=gone":                     "never-arrived",
+		"/flows?port=70000":                     "want a number",
+		"/flows?ip=10.0.0":                      "CIDR",
+		"/flows?http-path=(":                    "HTTP path",
+		"/flows?service=cart":                   "NAMESPACE/NAME",
+		"/flows?pod=shop/cart":                  "without a slash",
+		"/flows?cluster=east&from-cluster=west": "cannot be combined",
+		"/flows?verdict=%zz":                    "malformed",
+		"/flows?verdict=dropped;kind=dns":       "malformed",
+		"/map?window=2h":                        "want 1m, 5m or 15m",
+		"/map?namespace=a&namespace=b":          "repeated",
+		"/map?select=cart":                      "CLUSTER/NAMESPACE/WORKLOAD",
+		"/map?nodes=yes":                        "want show",
+		"/map?verdict=dropped":                  `unknown parameter "verdict"`,
+		"/?cluster=east":                        "this page has none",
+		"/service":                              "name is missing",
+		"/denial?from=a&to=b&port=80&protocol=TCP&family=6": "want ipv6",
+		"/policy?name=ledger":                               "kind",
+		"/denial?from=a&to=b&port=80&protocol=XTP":          "protocol",
 	} {
 		resp, page := get(t, http.MethodGet, base+path)
 		if text := textOf(page); resp.StatusCode != http.StatusBadRequest || !strings.Contains(text, want) {
@@ -240,6 +246,9 @@ func TestMapLeadsToFlows(t *testing.T) {
 	// Both clusters report each edge between them, which must count once.
 	page := await(t, base+"/map", "frontend → cart, 0.1 conn/s", "frontend → catalog, 0.2 req/s, 25% errors", "2 denied")
 	panel := await(t, base+href(t, page, "edge bad"), "Show flows", "5432/TCP")
+	for _, selection := range []string{href(t, page, "edge bad"), "/map?select=" + denial.from, "/map?select=" + denial.to} {
+		await(t, base+href(t, await(t, base+selection, "Why? payments/ledger"), "policy-link"), "Applies to pods with app=ledger")
+	}
 	if rows := strings.Count(await(t, base+href(t, panel, "button primary"), "denied"), `class="flow"`); rows != 2 {
 		t.Errorf("the denied edge has %d flows, want 2", rows)
 	}
@@ -257,4 +266,124 @@ func TestMapHidesNodesByDefault(t *testing.T) {
 		t.Errorf("the map shows the host: %s", text)
 	}
 	await(t, base+"/map?nodes=show", "host → frontend")
+}
+
+func TestUnnamedDenialKeepsFamilyAndICMPType(t *testing.T) {
+	r := &flow.Record{Protocol: "ICMPv6", ICMP: &flow.ICMP{Type: 128}, Source: endOf(denial.from, 0), Destination: endOf(denial.to, 0)}
+	r.Destination.IP = netip.MustParseAddr("fd00::1")
+	if link := policyLinks(r)[0].Link; !strings.Contains(link, "family=ipv6") || !strings.Contains(link, "port=128") {
+		t.Errorf("got %s, want IPv6 and the type 128", link)
+	}
+}
+
+// fixedGraph is an observer with one graph.
+type fixedGraph struct {
+	flow.Off
+	edges []flow.Edge
+}
+
+func (f fixedGraph) Graph(context.Context, flow.Scope, time.Duration) (flow.Graph, error) {
+	return flow.Graph{Edges: f.edges}, nil
+}
+
+func TestGraphHasEachEdgeOnce(t *testing.T) {
+	// Both agents report an external client that reaches west through east's node.
+	west := flow.Vertex{Cluster: "west", Namespace: "shop", Workload: "cart"}
+	shared := fixedGraph{edges: []flow.Edge{
+		{EdgeKey: flow.EdgeKey{From: flow.Vertex{Workload: "world"}, To: west}},
+		{EdgeKey: flow.EdgeKey{From: flow.Vertex{Cluster: "east", Namespace: "shop", Workload: "frontend"}, To: west}},
+	}}
+	for name, east := range map[string]flow.Observer{"both respond": shared, "east fails": flow.Off("east/node1")} {
+		all := observers{
+			{report: report{&Agent{Flows: east}, &api.Status{Cluster: "east"}}, source: &source{}},
+			{report: report{&Agent{Flows: shared}, &api.Status{Cluster: "west"}}, source: &source{}},
+		}
+		if g, err := all.Graph(t.Context(), flow.Mesh, time.Minute); err != nil || len(g.Edges) != 2 {
+			t.Errorf("%s: got %+v, %v; want 2 edges", name, g.Edges, err)
+		}
+	}
+}
+
+func TestDeadNodeOfAPeerIsNotHealthy(t *testing.T) {
+	status := newMesh(t).status("east")
+	status.Gossip.Nodes[len(status.Gossip.Nodes)-1].State = identity.NodeDead
+	s, _ := newServer([]Source{{{}}})
+	defer s.close()
+	s.status.entry(view{source: s.sources[0]}.key("status")).seed(report{&Agent{}, status}, time.Now().Add(time.Hour))
+	m := s.mesh(t.Context(), 0)
+	if h := m.health(m.clusterCards(), serviceTable{}); h.Title != "The mesh is degraded" {
+		t.Errorf("got %q with %q", h.Title, h.Subtitle)
+	}
+}
+
+// seed stores a value as if it had been fetched at a time.
+func (e *entry) seed(value any, at time.Time) { e.value, e.at, e.began = value, at, at }
+
+func TestOldDataIsMarked(t *testing.T) {
+	t.Parallel()
+	m := newMesh(t)
+	agent := m.agent("east")
+	agent.API = api.NewDialingClient("east", func(ctx context.Context) (net.Conn, error) {
+		<-t.Context().Done()
+		return nil, context.Canceled
+	})
+	defer agent.API.Close()
+	agent.Flows = hanging{}
+	s, _ := newServer([]Source{{agent}})
+	defer s.close()
+	v, then := view{source: s.sources[0]}, time.Now().Add(-time.Hour)
+	s.status.entry(v.key("status")).seed(report{&agent, m.status("east")}, then)
+	s.details.entry(v.key("policies")).seed(api.PolicyStatus{}, then)
+	s.details.entry(v.key("service", "shop/cart")).seed(&m.services("east")[0], then)
+	s.flows.entry("graph 1m0s").seed(flow.Graph{}, then)
+	mesh := s.mesh(t.Context(), 0)
+	for _, c := range []struct {
+		build func(*request) (*page, error)
+		query url.Values
+		want  string
+	}{
+		{s.overviewPage, nil, "Waiting for the agent east/node1"},
+		{s.policiesPage, nil, "policies"},
+		{s.servicesPage, nil, "traffic"},
+		{s.servicePage, url.Values{"name": {"shop/cart"}}, "the Service"},
+	} {
+		p, err := c.build(&request{ctx: t.Context(), query: c.query, mesh: mesh})
+		if err != nil {
+			t.Fatal(err)
+		}
+		w := httptest.NewRecorder()
+		s.render(w, http.StatusOK, p, mesh)
+		if text := textOf(w.Body.String()); !strings.Contains(text, c.want+": last updated 60 min ago") {
+			t.Errorf("%s does not mark old data: %s", p.Title, text)
+		}
+	}
+}
+
+func TestDeadAgentDoesNotHoldUpFlows(t *testing.T) {
+	t.Parallel()
+	m := newMesh(t)
+	m.send(few...)
+	west := m.agent("west")
+	west.Flows = hanging{}
+	s, _ := newServer([]Source{{m.agent("east")}, {west}})
+	defer s.close()
+	all := observers(s.mesh(t.Context(), time.Minute).views)
+	done := make(chan flow.Graph, 1)
+	go func() {
+		g, _ := all.Graph(t.Context(), flow.Mesh, time.Minute)
+		done <- g
+	}()
+	m.kill("west", true)
+	for timeout := time.After(30 * time.Second); ; s.mesh(t.Context(), time.Minute) {
+		select {
+		case g := <-done:
+			if len(g.Edges) == 0 || len(g.Missing) != 1 || g.Missing[0].Error != errAbandoned.Error() {
+				t.Errorf("got %d edges and %+v, want east's edges and west missing", len(g.Edges), g.Missing)
+			}
+			return
+		case <-timeout:
+			t.Fatal("the query still waits for west")
+		case <-time.After(20 * time.Millisecond):
+		}
+	}
 }

@@ -47,9 +47,12 @@ func policyLinks(r *flow.Record) (links []policyLink) {
 	if len(links) > 0 {
 		return links
 	}
-	q := questionOf(r)
+	q, family := questionOf(r), ""
+	if q.IPv6 {
+		family = "ipv6"
+	}
 	return []policyLink{{"Find the policy", "Ask the agent which policy decides", link("/denial", "cluster", r.Source.Vertex().Cluster,
-		"from", q.From, "to", q.To, "port", strconv.Itoa(int(q.Port)), "protocol", q.Protocol, "request", q.Request, "query", q.Query)}}
+		"from", q.From, "to", q.To, "port", strconv.Itoa(int(q.Port)), "protocol", q.Protocol, "family", family, "request", q.Request, "query", q.Query)}}
 }
 
 // questionOf returns the arguments of "policy explain" for a record.
@@ -68,6 +71,9 @@ func questionOf(r *flow.Record) api.PolicyQuestion {
 	q := api.PolicyQuestion{
 		From: name(r.Source), To: name(r.Destination), Port: r.Destination.Port, IPv6: r.Destination.IP.Is6(),
 		Protocol: strings.TrimSuffix(strings.ToUpper(cmp.Or(r.Protocol, "TCP")), "V4"),
+	}
+	if r.ICMP != nil {
+		q.Port = uint16(r.ICMP.Type)
 	}
 	if r.Request != nil {
 		q.Request = r.Request.Method + " " + r.Request.Path
@@ -175,12 +181,15 @@ func (s *server) explain(r *request, cluster, key string, q api.PolicyQuestion) 
 		}
 		return e, err
 	})
+	if res.err != nil { // An earlier verdict may not hold under the current policies.
+		res = result[*explanation]{err: res.err}
+	}
 	return cmp.Or(res.value, &explanation{Question: q, Unavailable: unavailable(res, "the explanation")})
 }
 
 // denialPage redirects to the policy that denies a connection, if there is one.
 func (s *server) denialPage(r *request) (*page, error) {
-	if err := r.only("cluster", "from", "to", "port", "protocol", "request", "query"); err != nil {
+	if err := r.only("cluster", "from", "to", "port", "protocol", "family", "request", "query"); err != nil {
 		return nil, err
 	}
 	q := r.query
@@ -188,8 +197,12 @@ func (s *server) denialPage(r *request) (*page, error) {
 	if _, known := policy.Protocols[q.Get("protocol")]; err != nil || !known || q.Get("from") == "" || q.Get("to") == "" {
 		return nil, errors.New("want from, to, a port number and a protocol such as TCP")
 	}
+	if family := q.Get("family"); family != "" && family != "ipv6" {
+		return nil, fmt.Errorf("family %q: want ipv6, or none for IPv4", family)
+	}
 	e := s.explain(r, q.Get("cluster"), q.Encode(), api.PolicyQuestion{
 		From: q.Get("from"), To: q.Get("to"), Port: uint16(port), Protocol: q.Get("protocol"), Request: q.Get("request"), Query: q.Get("query"),
+		IPv6: q.Get("family") != "",
 	})
 	for _, side := range e.Sides {
 		if kind, name, ok := strings.Cut(side.Policy, " "); ok && !side.Allowed {
@@ -207,6 +220,7 @@ func (s *server) denialPage(r *request) (*page, error) {
 type clusterPolicies struct {
 	clusterTag
 	Unavailable string
+	Notices     []notice
 	Problems    []string
 	Rows        []policyRow
 	Hidden      int
@@ -226,6 +240,7 @@ func (s *server) policiesPage(r *request) (*page, error) {
 		res := detail(s, r, v, []string{"policies"}, policyAge, func(ctx context.Context, c *api.Client) (api.PolicyStatus, error) { return c.PolicyStatus(ctx) })
 		all := res.value.Policies
 		c := clusterPolicies{clusterTag: r.mesh.tag(v.cluster()), Unavailable: unavailable(res, "policies"), Hidden: max(0, len(all)-maxPolicies)}
+		c.Notices = outdated(res, "policies")
 		c.Problems = slices.Concat(res.value.Problems, res.value.Waiting)
 		c.Problems = c.Problems[:min(len(c.Problems), maxMessages)]
 		for _, p := range all[:len(all)-c.Hidden] {

@@ -74,7 +74,9 @@ func (m *mesh) health(clusters []clusterCard, services serviceTable) health {
 	slices.SortStableFunc(h.Problems, func(a, b *problem) int { return cmp.Compare(a.Tone, b.Tone) }) // "bad" < "warn"
 	nodes, alive := 0, 0
 	var failed []string
+	degraded := false
 	for _, c := range clusters {
+		degraded = degraded || c.State == "degraded"
 		if nodes, alive = nodes+c.Nodes, alive+c.Alive; c.Tone == bad {
 			failed = append(failed, fmt.Sprintf("Cluster %s is %s", c.Name, c.State))
 		}
@@ -89,7 +91,7 @@ func (m *mesh) health(clusters []clusterCard, services serviceTable) health {
 		h.Tone, h.Title = bad, some(failed)
 	case len(h.Problems) > 0 && h.Problems[0].Tone == bad:
 		h.Tone, h.Title = bad, "The mesh has "+plural(len(h.Problems), "problem")
-	case len(h.Problems) > 0 || slices.ContainsFunc(m.all, func(v view) bool { return v.err != nil }):
+	case len(h.Problems) > 0 || degraded || slices.ContainsFunc(m.all, func(v view) bool { return v.err != nil }):
 		h.Tone, h.Title = warn, "The mesh is degraded"
 	default:
 		h.Tone, h.Title = good, "The mesh is healthy"

@@ -65,6 +65,8 @@ type edgeRow struct {
 	Flows    string
 	// Denied links to the dropped flows, if there are any.
 	Denied string
+	// Policies are those behind the latest denial.
+	Policies []policyLink
 }
 
 func (s *server) servicePage(r *request) (*page, error) {
@@ -93,6 +95,10 @@ func (s *server) servicePage(r *request) (*page, error) {
 	})
 	loading.Wait()
 	v.describe(r.mesh, details)
+	for _, res := range details {
+		p.Notices = append(p.Notices, outdated(res, "the Service")...)
+	}
+	p.Notices = append(p.Notices, outdated(graph, "traffic")...)
 	if v.NoTraffic = unavailable(graph, "traffic"); v.NoTraffic == "" {
 		v.addTraffic(r.mesh, graph.value)
 	}

@@ -196,7 +196,8 @@ func (s *server) servicesPage(r *request) (*page, error) {
 	}
 	v := servicesView{Search: r.query.Get("q")}
 	v.Global = s.serviceTable(r, v.Search, maxServices)
-	g := s.graph(r, time.Minute).value
+	res := s.graph(r, time.Minute)
+	g := res.value
 	v.Global.addTraffic(g)
 	traffic := trafficByService(g)
 	for _, name := range slices.Sorted(maps.Keys(traffic)) {
@@ -205,5 +206,6 @@ func (s *server) servicesPage(r *request) (*page, error) {
 			v.Others = append(v.Others, serviceRow{Name: name, Rates: ratesOf(traffic[name], g.Window)})
 		}
 	}
-	return &page{template: "services", Title: "Services", Section: "services", Every: time.Second, Data: v}, nil
+	notices := append(outdated(res, "traffic"), completeness{nodes: g.Missing}.notices()...)
+	return &page{template: "services", Title: "Services", Section: "services", Every: time.Second, Notices: notices, Data: v}, nil
 }

@@ -23,6 +23,7 @@ func (e *env) demoUI(cmd *cobra.Command, o testbed.DemoOptions) error {
 	}
 	defer listener.Close()
 	o.Report = (&account{p: e.printer(), live: e.terminal}).step
+	served := false
 	err = testbed.DemoShop(cmd.Context(), o, func(bed *testbed.Bed) error {
 		state, err := bed.State()
 		if err != nil {
@@ -50,9 +51,11 @@ To watch a failover, kill a cluster from another terminal, and start it again:
 
 Press Ctrl-C to stop and clean up.
 `, listener.Addr(), binary, bed.Dir())
+		served = true
 		return ui.Serve(cmd.Context(), listener, sources...)
 	})
-	if err != nil && cmd.Context().Err() != nil {
+	// Once the UI is up, Ctrl-C is the normal end, so an error is the cleanup's.
+	if err != nil && !served && cmd.Context().Err() != nil {
 		return &exitError{exitInterrupted, fmt.Errorf("interrupted: %w", err)}
 	}
 	return showLog(cmd, err)

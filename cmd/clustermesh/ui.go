@@ -114,7 +114,7 @@ func (e *env) uiSources(cmd *cobra.Command, clients *uiClients) (sources []ui.So
 		if err != nil {
 			return nil, err
 		}
-		sources = append(sources, ui.Source{clients.agent(name, client, streaming, "--context", name)})
+		sources = append(sources, ui.Source{clients.agent(name, client, streaming, contextFlags(cmd, name)...)})
 	}
 	if e.allContexts {
 		if sources = e.installed(cmd.Context(), sources); len(sources) == 0 {
@@ -122,6 +122,17 @@ func (e *env) uiSources(cmd *cobra.Command, clients *uiClients) (sources []ui.So
 		}
 	}
 	return sources, nil
+}
+
+// contextFlags returns the flags that select the same agent in another command.
+func contextFlags(cmd *cobra.Command, context string) []string {
+	flags := []string{"--context", context}
+	for _, name := range []string{"kubeconfig", "node"} {
+		if value, _ := cmd.Flags().GetString(name); value != "" {
+			flags = append(flags, "--"+name, value)
+		}
+	}
+	return flags
 }
 
 // installed keeps the clusters that do not respond, because they may return.

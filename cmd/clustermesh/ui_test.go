@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"causeway/agent/api"
+
+	"github.com/spf13/cobra"
 )
 
 func TestUIServesUntilInterrupted(t *testing.T) {
@@ -56,5 +58,14 @@ func TestUIRejectsBadFlags(t *testing.T) {
 		if code := run(t.Context(), testEnv(io.Discard, &errs, nil), strings.Fields(command)); code != exitNotAsked || !strings.Contains(errs.String(), want) {
 			t.Errorf("%s: got exit code %d and %q, want 2 and %q", command, code, errs.String(), want)
 		}
+	}
+}
+
+func TestUISuggestsCommandsForTheSameAgent(t *testing.T) {
+	cmd := &cobra.Command{}
+	cmd.Flags().String("kubeconfig", "prod.yaml", "")
+	cmd.Flags().String("node", "node2", "")
+	if got, want := strings.Join(contextFlags(cmd, "east"), " "), "--context east --kubeconfig prod.yaml --node node2"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
