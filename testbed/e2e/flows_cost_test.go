@@ -47,9 +47,9 @@ func TestFlowsCost(t *testing.T) {
 		}
 	}
 
-	b.connectAt(costRate, period, on, off) // fills the buffers
+	b.connectAt(costRate, period, (*costPair).connect, on, off) // fills the buffers
 	before, began := [2][2]agentUsage{on.usage(), off.usage()}, time.Now()
-	b.connectAt(costRate, period, on, off)
+	b.connectAt(costRate, period, (*costPair).connect, on, off)
 	after, took := [2][2]agentUsage{on.usage(), off.usage()}, time.Since(began)
 	for end, role := range []string{"client's node", "server's node"} {
 		with, without := after[0][end], after[1][end]
@@ -63,9 +63,10 @@ func TestFlowsCost(t *testing.T) {
 		}
 	}
 
-	made := b.connectAt(10*costRate, period, on)
+	// Two cores cannot complete this many connections, so these are refused.
+	made := b.connectAt(10*costRate, period, (*costPair).connectRefused, on)
 	halfway := on.usage()
-	made += b.connectAt(10*costRate, period, on)
+	made += b.connectAt(10*costRate, period, (*costPair).connectRefused, on)
 	rate := float64(made) / (2 * period.Seconds())
 	if holdPromises && rate < 9*costRate {
 		t.Errorf("this machine made only %.0f of %d connections/s, so the overload was not measured", rate, 10*costRate)
@@ -74,7 +75,7 @@ func TestFlowsCost(t *testing.T) {
 		var last agentUsage
 		b.eventually(role+" records each event or counts it as lost", func() string {
 			last = on.usage()[end]
-			if counted := last.seen + last.lost - after[0][end].seen - after[0][end].lost; counted < 3*made {
+			if counted := last.seen + last.lost - after[0][end].seen - after[0][end].lost; counted < 2*made {
 				return fmt.Sprintf("%d events of %d connections", counted, made)
 			}
 			return ""
@@ -116,7 +117,7 @@ func (b policyBed) costPair(node string, enabled bool) *costPair {
 
 // connectAt has each pair make connections at a rate, or as fast as it can, and
 // returns how many the first has made.
-func (b policyBed) connectAt(rate int, period time.Duration, pairs ...*costPair) uint64 {
+func (b policyBed) connectAt(rate int, period time.Duration, connect func(*costPair) error, pairs ...*costPair) uint64 {
 	var g errgroup.Group
 	made := make([]uint64, len(pairs))
 	for i, p := range pairs {
@@ -128,7 +129,7 @@ func (b policyBed) connectAt(rate int, period time.Duration, pairs ...*costPair)
 					for float64(made[i]) > time.Since(began).Seconds()*float64(rate) {
 						<-tick.C
 					}
-					if err := p.connect(); err != nil {
+					if err := connect(p); err != nil {
 						return fmt.Errorf("connection %d on %s: %w", made[i], p.node, err)
 					}
 				}
@@ -157,6 +158,25 @@ func (p *costPair) connect() error {
 		}
 		if err != unix.EINTR {
 			return err
+		}
+	}
+}
+
+// connectRefused connects to a closed port, which takes a SYN and an RST.
+func (p *costPair) connectRefused() error {
+	client, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(client)
+	for {
+		// After a signal, another call waits for the same attempt.
+		switch err := unix.Connect(client, &unix.SockaddrInet4{Addr: p.to.Addr, Port: p.to.Port + 1000}); err {
+		case unix.ECONNREFUSED:
+			return nil
+		case unix.EINTR:
+		default:
+			return fmt.Errorf("got %v from a closed port", err)
 		}
 	}
 }
