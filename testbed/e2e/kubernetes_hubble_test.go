@@ -47,7 +47,7 @@ func TestKubernetesHubbleAndUI(t *testing.T) {
 		k.pageHas(base+"/", "2 of 2 nodes up")
 		k.pageHas(base+"/flows", "east/node")
 		k.kubectl("--context", "east", "-n", "causeway-system", "delete", "pods", "--selector", "app.kubernetes.io/component=agent")
-		k.must("status", "--context", "east", "--wait")
+		k.must("status", "--context", "east", "--wait", kubernetesWait.String())
 		k.pageHas(base+"/", "The mesh is healthy")
 		k.pageHas(base+"/flows", "east/node")
 	})
