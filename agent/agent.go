@@ -42,6 +42,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/nodeapi"
 	"causeway/k8s"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -90,6 +91,8 @@ type agent struct {
 	node     identity.Node
 	// kubernetes is where this cluster's services come from; nil if they are declared by the local API.
 	kubernetes *k8s.Source
+	// nodeAPI calls the controller; nil unless it is configured.
+	nodeAPI *nodeapi.Client
 	// exporter publishes what of them is for other clusters, if this agent is elected to; nil without kubernetes.
 	exporter *clustermesh.Exporter
 	// peering serves the API between clusters, and joins and leaves them.
@@ -199,6 +202,11 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	if err := a.setupKubernetes(); err != nil {
 		return err
 	}
+	closeNodeAPI, err := a.setupNodeAPI()
+	if err != nil {
+		return err
+	}
+	defer closeNodeAPI()
 	if err := a.setupPolicies(); err != nil {
 		return err
 	}

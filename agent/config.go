@@ -45,6 +45,8 @@ type Config struct {
 	// The connection to the Kubernetes API server. Without this section, pods
 	// and Services are managed through the agent's local API.
 	Kubernetes KubernetesConfig `json:"kubernetes,omitzero"`
+	// The connection to the controller, for features that need its Secrets.
+	NodeAPI NodeAPIConfig `json:"nodeAPI,omitzero"`
 	// Unix socket of the local API. Default /run/causeway/agent.sock.
 	Socket string `json:"socket,omitempty"`
 	// Directory for keys, peer certificates and pod state. It must persist
@@ -261,6 +263,16 @@ type HubbleConfig struct {
 	// port-forward". Every process in the node's network namespace can then read
 	// flows. Default: disabled.
 	Loopback string `json:"loopback,omitempty"`
+}
+
+// NodeAPIConfig configures the connection to the controller's node API.
+type NodeAPIConfig struct {
+	// The controller's namespace, which has the ConfigMap causeway-node-api.
+	// Default: the agent does not call the controller.
+	Namespace string `json:"namespace,omitempty"`
+	// A ServiceAccount token that is bound to the agent's pod and has the
+	// audience causeway-controller. It is read for each call.
+	TokenFile string `json:"tokenFile,omitempty"`
 }
 
 // XDSConfig configures the xDS server.

@@ -135,6 +135,9 @@ func (c *Config) check() error {
 	if c.Kubernetes.Context != "" && c.Kubernetes.Kubeconfig == "" {
 		return errors.New("kubernetes.context is set without kubeconfig; specify the file that defines it")
 	}
+	if err := c.checkNodeAPI(); err != nil {
+		return err
+	}
 	if err := health.CheckAddress(c.Kubernetes.Healthz); err != nil {
 		return err
 	}

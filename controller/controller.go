@@ -18,6 +18,7 @@ import (
 
 	"causeway/controller/pool"
 	"causeway/gateway"
+	"causeway/internal/nodeapi"
 	"causeway/internal/routing/publish"
 	"causeway/k8s"
 	"causeway/k8s/objects"
@@ -35,6 +36,8 @@ type Config struct {
 	Gateway *gateway.Config
 	// Pool holds the addresses for LoadBalancer Services. It may be empty.
 	Pool pool.Pool
+	// NodeAPI configures the server that agents call.
+	NodeAPI NodeAPI
 	// HealthSocket is the Unix socket that [Ready] queries, or empty for none.
 	HealthSocket string
 	Log          *slog.Logger
@@ -52,6 +55,8 @@ type controller struct {
 	instance string
 	api      *objects.Client
 	store    kvstore.Store
+	rest     *k8s.ClientConfig
+	nodes    *nodeapi.Server // nil if disabled
 }
 
 // Run runs a controller until ctx ends. It fails only for a bad configuration,
@@ -62,7 +67,13 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer c.store.Close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	tasks, ctx := errgroup.WithContext(ctx)
+	if err := c.startNodeAPI(ctx, tasks); err != nil {
+		cancel()
+		return errors.Join(err, tasks.Wait())
+	}
 	if cfg.HealthSocket != "" {
 		tasks.Go(func() error { return serveHealth(ctx, cfg.HealthSocket, c.problem) })
 	}
@@ -77,7 +88,7 @@ func connect(ctx context.Context, cfg Config) (*controller, error) {
 		return nil, err
 	}
 	host, _ := os.Hostname() // It only labels the leader key and Events.
-	c := &controller{Config: cfg, instance: fmt.Sprintf("%s-%d", host, os.Getpid())}
+	c := &controller{Config: cfg, rest: rest, instance: fmt.Sprintf("%s-%d", host, os.Getpid())}
 	if c.api, err = objects.New(objects.Config{REST: rest, Gateway: cfg.Gateway != nil, Instance: c.instance, Log: cfg.Log}); err != nil {
 		return nil, err
 	}
@@ -93,13 +104,18 @@ func connect(ctx context.Context, cfg Config) (*controller, error) {
 	return c, err
 }
 
-// problem returns why this replica could not lead now.
+// problem returns why this replica could not lead or serve agents now.
 func (c *controller) problem() error {
 	if err := c.api.Problem(); err != nil {
 		return fmt.Errorf("kubernetes: %w", err)
 	}
 	if status := c.store.Status(); !status.Connected || status.Denied {
 		return fmt.Errorf("etcd at %v is unavailable: %s", status.Endpoints, status.LastError)
+	}
+	if c.nodes != nil {
+		if err := c.nodes.Problem(); err != nil {
+			return fmt.Errorf("node API: %w", err)
+		}
 	}
 	return nil
 }

@@ -10,6 +10,9 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
+// ClientConfig lets packages that do not import client-go hold a configuration.
+type ClientConfig = rest.Config
+
 // RESTConfig returns an API server client configuration without connecting. If
 // inCluster is set, it uses the pod's service account. Otherwise it uses the
 // kubeconfig file (by default $KUBECONFIG or ~/.kube/config) and context (by

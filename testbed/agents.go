@@ -46,6 +46,7 @@ func (b *Bed) writeAgentConfig(s *State, c ClusterState, n NodeState, o *Options
 	if o.Kubernetes {
 		cfg.Kubernetes.Kubeconfig = b.agentKubeconfig(c.Name, n.Name)
 	}
+	b.configureFeatures(&cfg, o)
 	if o.AssignIDs {
 		cfg.Cluster.ID = 0
 	}

@@ -44,6 +44,13 @@ type Options struct {
 	// Gateway installs Gateway API and runs a controller with an address pool in
 	// each cluster. It requires Kubernetes, and excludes Bare.
 	Gateway bool
+	// NodeAPI runs a controller that agents call. It requires Kubernetes, and
+	// excludes Bare.
+	NodeAPI bool
+	// WorkloadIdentity gives pods SVIDs that last SVIDTTL, such as "30s". With
+	// Kubernetes it implies NodeAPI. It excludes Bare.
+	WorkloadIdentity bool
+	SVIDTTL          string
 	// NodeGrace is how long Kubernetes waits for a heartbeat before marking a
 	// node and its pods not ready. Zero keeps its default of 50 s.
 	NodeGrace time.Duration

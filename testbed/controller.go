@@ -51,7 +51,7 @@ func (l layout) controllerSocket(cluster string) string { return l.path(cluster,
 // parts lists the processes on the control plane's machine, other than the
 // cluster's own etcd.
 func (k *KubernetesState) parts() []string {
-	if k.Gateway {
+	if k.hasController() {
 		return append(controlPlane[:len(controlPlane):len(controlPlane)], partController)
 	}
 	return controlPlane
@@ -59,11 +59,11 @@ func (k *KubernetesState) parts() []string {
 
 func (b *Bed) controllerCommand(c *ClusterState) []string {
 	ca := filepath.Join(b.pki(c.Name), caFile)
-	return []string{
-		b.binary(), "controller", "--gateway", "--address-pool=" + joined(c.AddressPool()), fmt.Sprintf("--chained=%t", c.Chained),
+	return append([]string{
+		b.binary(), "controller", fmt.Sprintf("--gateway=%t", c.Kubernetes.Gateway), "--address-pool=" + joined(c.AddressPool()), fmt.Sprintf("--chained=%t", c.Chained),
 		"--etcd-endpoints=https://" + plan.KVStoreEndpoint(c.KVStore.Address), "--ca=" + ca + ".crt", "--ca-key=" + ca + ".key",
 		"--kubeconfig=" + b.controllerKubeconfig(c.Name), "--health-socket=" + b.controllerSocket(c.Name),
-	}
+	}, b.nodeAPIFlags(c)...)
 }
 
 // waitController waits until the controller is ready or, if it cannot be because
@@ -86,26 +86,49 @@ func (b *Bed) waitController(ctx context.Context, cluster string, p *Process) er
 	})
 }
 
-// bringUpGateway installs Gateway API and starts a cluster's controller.
-func (b *Bed) bringUpGateway(ctx context.Context, s *State, c *ClusterState) error {
-	rules, err := json.Marshal(install.ControllerRules(true))
+// bringUpController installs what the enabled features need, and starts a
+// cluster's controller.
+func (b *Bed) bringUpController(ctx context.Context, s *State, c *ClusterState) error {
+	rules, err := json.Marshal(install.ControllerRules(c.Kubernetes.Gateway))
 	if err != nil {
 		return err
 	}
-	apply := func(manifest string) error {
-		return b.runTool(ctx, c.Name, manifest, "kubectl", "apply", "--server-side", "--validate=false", "--field-manager=testbed", "-f", "-")
+	if err := b.applyManifest(ctx, c.Name, fmt.Sprintf(controllerManifest, install.ControllerName, rules, install.DefaultNamespace)); err != nil {
+		return fmt.Errorf("create the controller's RBAC objects in cluster %s: %w", c.Name, err)
 	}
-	if err := apply(string(install.GatewayCRDs()) + fmt.Sprintf(controllerManifest, install.ControllerName, rules, install.DefaultNamespace)); err != nil {
+	if c.Kubernetes.Gateway {
+		if err := b.bringUpGateway(ctx, c); err != nil {
+			return err
+		}
+	}
+	if c.Kubernetes.NodeAPI {
+		if err := b.bringUpNodeAPI(ctx, c); err != nil {
+			return err
+		}
+	}
+	return b.startParts(ctx, s, c, partController)
+}
+
+// bringUpGateway installs Gateway API.
+func (b *Bed) bringUpGateway(ctx context.Context, c *ClusterState) error {
+	if err := b.applyManifest(ctx, c.Name, string(install.GatewayCRDs())); err != nil {
 		return fmt.Errorf("install Gateway API in cluster %s: %w", c.Name, err)
 	}
 	// The GatewayClass is rejected until its CRD is established.
-	for err = apply(string(install.GatewayClasses())); err != nil; err = apply(string(install.GatewayClasses())) {
+	for {
+		err := b.applyManifest(ctx, c.Name, string(install.GatewayClasses()))
+		if err == nil {
+			return nil
+		}
 		if ctx.Err() != nil || !strings.Contains(err.Error(), "no matches for kind") && !strings.Contains(err.Error(), "could not find") {
 			return fmt.Errorf("create the gateway classes in cluster %s: %w", c.Name, err)
 		}
 		time.Sleep(200 * time.Millisecond)
 	}
-	return b.startParts(ctx, s, c, partController)
+}
+
+func (b *Bed) applyManifest(ctx context.Context, cluster, manifest string) error {
+	return b.runTool(ctx, cluster, manifest, "kubectl", "apply", "--server-side", "--validate=false", "--field-manager=testbed", "-f", "-")
 }
 
 const controllerManifest = `

@@ -70,6 +70,10 @@ type KubernetesState struct {
 	NodeGrace time.Duration `json:"nodeGrace,omitempty"`
 	// Gateway means that the cluster has a controller, as in [Options.Gateway].
 	Gateway bool `json:"gateway,omitempty"`
+	// NodeAPI, WorkloadIdentity and SVIDTTL save the [Options] of these names.
+	NodeAPI          bool   `json:"nodeAPI,omitempty"`
+	WorkloadIdentity bool   `json:"workloadIdentity,omitempty"`
+	SVIDTTL          string `json:"svidTTL,omitempty"`
 	// Processes is keyed by component: etcd, apiserver, controller-manager,
 	// scheduler, controller, forward.
 	Processes map[string]*Process `json:"processes,omitempty"`

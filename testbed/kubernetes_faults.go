@@ -27,7 +27,7 @@ func (b *Bed) killPart(ctx context.Context, s *State, c *ClusterState, v Victim)
 	if c.Kubernetes == nil {
 		return errNoKubernetes
 	}
-	if v.Kind == kindController && !c.Kubernetes.Gateway {
+	if v.Kind == kindController && !c.Kubernetes.hasController() {
 		return errNoController
 	}
 	return b.killProcess(ctx, s.cgroup(cgroupPart(c.Name, v.Kind)), c.Kubernetes.Processes[v.Kind], v)
@@ -38,7 +38,7 @@ func (b *Bed) restartPart(ctx context.Context, s *State, c *ClusterState, v Vict
 	switch {
 	case c.Kubernetes == nil:
 		return errNoKubernetes
-	case v.Kind == kindController && !c.Kubernetes.Gateway:
+	case v.Kind == kindController && !c.Kubernetes.hasController():
 		return errNoController
 	case c.KVStore.Down:
 		return fmt.Errorf("the machine of %v is down; start it with: clustermesh testbed start cluster %s", v, c.Name)
@@ -64,7 +64,7 @@ func (b *Bed) restartKubernetes(ctx context.Context, s *State, c *ClusterState) 
 			return err
 		}
 	}
-	if err := b.startControlPlane(ctx, s, c); err != nil || !c.Kubernetes.Gateway {
+	if err := b.startControlPlane(ctx, s, c); err != nil || !c.Kubernetes.hasController() {
 		return err
 	}
 	return b.startParts(ctx, s, c, partController)

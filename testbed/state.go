@@ -144,7 +144,7 @@ func newState(l layout, o *Options) (*State, error) {
 	for i, name := range o.Clusters {
 		c := ClusterState{Name: name, ID: identity.ClusterID(i + 1), Encryption: o.encryptionOf(name), Chained: o.NetworkFor(name) == NetworkChained}
 		if o.Kubernetes {
-			c.Kubernetes = &KubernetesState{NodeGrace: o.NodeGrace, Gateway: o.Gateway}
+			c.Kubernetes = &KubernetesState{NodeGrace: o.NodeGrace, Gateway: o.Gateway, NodeAPI: o.hasNodeAPI(), WorkloadIdentity: o.WorkloadIdentity, SVIDTTL: o.SVIDTTL}
 		}
 		if o.SameRanges {
 			c.RangesOf = 1

@@ -159,11 +159,15 @@ func (b *Bed) up(ctx context.Context, o *Options) error {
 	if err := b.startClusters(ctx, s, tell); err != nil {
 		return err
 	}
-	if o.Gateway {
-		if err := b.eachCluster(ctx, s, b.bringUpGateway); err != nil {
+	if o.Gateway || o.hasNodeAPI() {
+		if err := b.eachCluster(ctx, s, b.bringUpController); err != nil {
 			return err
 		}
-		tell("Gateway API is installed, and %s ready", count(len(s.Clusters), "controller")+verb(len(s.Clusters), " is", " are"))
+		installed := ""
+		if o.Gateway {
+			installed = "Gateway API is installed, and "
+		}
+		tell("%s%s ready", installed, count(len(s.Clusters), "controller")+verb(len(s.Clusters), " is", " are"))
 	}
 	if err := b.startNodes(ctx, s, o, nodes, tell); err != nil {
 		return err

@@ -2,10 +2,12 @@ package main
 
 import (
 	"fmt"
+	"net/netip"
 
 	"causeway/controller"
 	"causeway/controller/pool"
 	"causeway/gateway"
+	"causeway/internal/nodeapi"
 	"causeway/k8s/install"
 
 	"github.com/spf13/cobra"
@@ -17,6 +19,7 @@ type controllerFlags struct {
 	enabled, remove             bool
 	pool                        []string
 	addresses, ingress, logging string
+	nodeAPI                     string
 }
 
 func newControllerCommand() *cobra.Command {
@@ -50,7 +53,8 @@ agents keep serving while no replica runs.`,
 	flags.StringVar(&f.addresses, "gateway-addresses", string(gateway.LoadBalancer), "default address `MODE` of gateways: loadbalancer or nodes")
 	flags.StringVar(&f.ingress, "ingress-mode", "shared", "default load balancer `MODE` of Ingresses: shared or dedicated")
 	flags.BoolVar(&f.gateway.Chained, "chained", false, "the agents run in chained mode")
-	flags.StringVar(&f.gateway.Namespace, "namespace", install.DefaultNamespace, "`NAMESPACE` of the Service that Ingresses share")
+	flags.StringVar(&f.gateway.Namespace, "namespace", install.DefaultNamespace, "Causeway's `NAMESPACE`")
+	flags.StringVar(&f.nodeAPI, "node-api-address", "", fmt.Sprintf("serve agents on this `IP`, TCP port %d", nodeapi.Port))
 	flags.StringSliceVar(&f.Etcd.Endpoints, "etcd-endpoints", nil, "`URLS` of the cluster's etcd (required)")
 	flags.StringVar(&f.Etcd.CAFile, "ca", "", "the cluster's CA certificate `FILE` (required)")
 	flags.StringVar(&f.Etcd.CAKeyFile, "ca-key", "", "CA key `FILE`, to issue the etcd client certificate in memory")
@@ -82,6 +86,13 @@ func (f *controllerFlags) config() (cfg controller.Config, err error) {
 		return cfg, usageError("--ingress-mode %q: must be shared or dedicated", f.ingress)
 	case f.enabled:
 		cfg.Gateway = &f.gateway
+	}
+	if f.nodeAPI != "" {
+		ip, err := netip.ParseAddr(f.nodeAPI)
+		if err != nil || ip.IsUnspecified() {
+			return cfg, usageError("--node-api-address %q: must be an IP of this machine that agents can reach", f.nodeAPI)
+		}
+		cfg.NodeAPI = controller.NodeAPI{Address: netip.AddrPortFrom(ip, nodeapi.Port), Namespace: f.gateway.Namespace, ServiceAccount: install.AgentName}
 	}
 	cfg.Log, err = newLogger(f.logging)
 	return cfg, err

@@ -34,6 +34,7 @@ func charted() (values, []replacement) {
 		config: "x-config-x", configHash: "x-configHash-x", onNodes: true,
 		storeURLs: "x-storeURLs-x", controllerArgs: []string{"x-controllerArgs-x"},
 		flows: "x-flows-x", tracing: "x-tracing-x", flowVolumes: []corev1.Volume{{Name: "x-flowVolumes-x"}}, flowMounts: []corev1.VolumeMount{{Name: "x-flowVolumes-x"}},
+		nodeAPI: true, features: "x-features-x", workloadCASecret: "x-workloadCASecret-x",
 	}
 	return v, slices.Concat([]replacement{
 		// What is there only if there is a value for it.
@@ -62,7 +63,7 @@ func charted() (values, []replacement) {
 		part("77777Gi", ".Values.etcd.storageSize"), part("77777", "int .Values.etcd.members"),
 		part("x-initialCluster-x", `include "causeway.initialCluster" .`), part("x-storeEndpoints-x", `include "causeway.storeEndpoints" .`),
 		part("x-storeToken-x", "default .Release.Name .Values.etcd.token"),
-	}, controllerReplacements(), flowReplacements())
+	}, controllerReplacements(), flowReplacements(), nodeAPIReplacements())
 }
 
 type replacement struct {
@@ -88,7 +89,7 @@ func Chart() (map[string][]byte, error) {
 		return nil, err
 	}
 	files := map[string][]byte{
-		"Chart.yaml": []byte(chartHead), "values.yaml": []byte(chartValues + gatewayValues + flowValues), "templates/_helpers.tpl": []byte(chartHelpers(config) + gatewayHelpers + flowHelpers()), "templates/NOTES.txt": []byte(chartNotes),
+		"Chart.yaml": []byte(chartHead), "values.yaml": []byte(chartValues + gatewayValues + flowValues + workloadIdentityValues), "templates/_helpers.tpl": []byte(chartHelpers(config) + gatewayHelpers + flowHelpers()), "templates/NOTES.txt": []byte(chartNotes),
 	}
 	if err := addVisibilityFiles(files); err != nil {
 		return nil, err

@@ -69,10 +69,14 @@ func TestChartIsTheInstallation(t *testing.T) {
 			o.AddressPool, o.LogLevel = []string{"192.0.2.64/28", "2001:db8::10-2001:db8::20"}, "debug"
 			o.Mode, o.Encryption = ModeChained, "off"
 		},
-		"flows off":        func(o *Options) { o.Flows.Enabled, o.Tracing.SampleRate = new(false), new(0.0) },
-		"hubble":           func(o *Options) { o.Hubble.LoopbackPort = 4245 },
-		"flows on":         func(o *Options) { o.Flows.Enabled = new(true) },
-		"export":           withExport,
+		"flows off":         func(o *Options) { o.Flows.Enabled, o.Tracing.SampleRate = new(false), new(0.0) },
+		"hubble":            func(o *Options) { o.Hubble.LoopbackPort = 4245 },
+		"flows on":          func(o *Options) { o.Flows.Enabled = new(true) },
+		"export":            withExport,
+		"workload identity": func(o *Options) { o.WorkloadIdentity.Enabled = true },
+		"workload identity with a CA, and the gateway": func(o *Options) {
+			o.WorkloadIdentity, o.Gateway.Enabled = WorkloadIdentity{Enabled: true, TTL: "30m", CASecret: "1"}, true
+		},
 		"API server by v6": func(o *Options) { o.APIServer = "[2001:db8::1]:6443" },
 	} {
 		o := testOptions()
@@ -157,8 +161,9 @@ func renderWith(t *testing.T, o Options, more string) (map[string]any, error) {
 		"podCIDRs": texts(o.PodCIDRs), "serviceCIDRs": texts(o.ServiceCIDRs), "encryption": string(o.Encryption),
 		"apiServer": map[string]any{"host": host, "port": port}, "masquerade": plain(t, o.Masquerade),
 		"gateway": plain(t, o.Gateway), "addressPool": o.AddressPool, "logLevel": cmp.Or(o.LogLevel, "info"),
-		"cni":  map[string]any{"binDir": cmp.Or(o.CNIBinDir, DefaultCNIBinDir), "confDir": cmp.Or(o.CNIConfDir, DefaultCNIConfDir)},
-		"etcd": map[string]any{"nodes": o.StoreNodes, "members": float64(o.Members), "storageClass": o.StorageClass, "storageSize": o.StorageSize, "token": o.StoreToken},
+		"workloadIdentity": plain(t, o.WorkloadIdentity),
+		"cni":              map[string]any{"binDir": cmp.Or(o.CNIBinDir, DefaultCNIBinDir), "confDir": cmp.Or(o.CNIConfDir, DefaultCNIConfDir)},
+		"etcd":             map[string]any{"nodes": o.StoreNodes, "members": float64(o.Members), "storageClass": o.StorageClass, "storageSize": o.StorageSize, "token": o.StoreToken},
 	}
 	extra, err := chartutil.ReadValues([]byte(more))
 	if err != nil {

@@ -90,12 +90,15 @@ type chartPart struct {
 // The parentheses tolerate values that were saved by an earlier chart.
 const (
 	gatewayEnabled    = "(.Values.gateway).enabled"
-	controllerEnabled = "or " + gatewayEnabled + " .Values.addressPool"
+	routesEnabled     = "or " + gatewayEnabled + " .Values.addressPool"
+	controllerEnabled = routesEnabled + " " + nodeAPIEnabled
 )
 
 func (v values) controllerParts() []chartPart {
 	return []chartPart{
 		{controllerEnabled, append(v.controllerAccess(), v.controller())},
+		{nodeAPIEnabled, v.nodeAPIObjects()},
+		{workloadIdentityEnabled, v.workloadIdentityObjects()},
 		{gatewayEnabled, slices.Concat(v.gatewayObjects(), v.setupHook())},
 		{`include "causeway.cleanupEvent" .`, v.cleanupHook()},
 	}
@@ -139,6 +142,8 @@ const gatewayHelpers = `{{- define "causeway.controllerArgs" -}}
 {{- if not (has $mode (list "shared" "dedicated")) }}{{ fail "gateway.ingressMode must be shared or dedicated" }}{{ end -}}
 --gateway --gateway-addresses={{ $addresses }} --ingress-mode={{ $mode }}
 {{- end }}{{ range .Values.addressPool }} ` + poolFlag + `{{ nospace . }}{{ end -}}
+{{- if ` + nodeAPIEnabled + ` }} ` + nodeAPIFlag + `{{ end -}}
+` + workloadIdentityArgs + `
 {{- end -}}
 {{- /* The arguments of the controller that is installed now. */ -}}
 {{- define "causeway.installedArgs" -}}
@@ -150,9 +155,9 @@ would be an ordinary Job, which would remove the gateway at once.
 */ -}}
 {{- define "causeway.cleanupEvent" -}}
 {{- $installed := include "causeway.installedArgs" . | splitList " " | compact -}}
-{{- if and (not ` + gatewayEnabled + `) (or (has "--gateway" $installed) (and $installed (not .Values.addressPool))) -}}
+{{- if and (not ` + gatewayEnabled + `) (or (has "--gateway" $installed) (and (contains "` + poolFlag + `" (join " " $installed)) (not .Values.addressPool))) -}}
 pre-upgrade{{ if .Values.addressPool }},pre-delete{{ end }}
-{{- else if and (` + controllerEnabled + `) (lookup "v1" "Namespace" "" "kube-system") -}}
+{{- else if and (` + routesEnabled + `) (lookup "v1" "Namespace" "" "kube-system") -}}
 pre-delete
 {{- end -}}
 {{- end -}}

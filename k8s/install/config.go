@@ -48,7 +48,7 @@ func (v values) agentYAML() string {
 		"  cgroup: " + outlivingCgrp + "/proxy" + v.tracing + v.flows,
 		"logLevel: " + strconv.Quote(v.logLevel),
 		"socket: " + api.DefaultSocket,
-		"stateDir: " + stateDir,
+		"stateDir: " + stateDir + v.features,
 	}, "\n")
 }
 

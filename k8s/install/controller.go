@@ -42,7 +42,7 @@ func (v values) gatewayObjects() []runtime.Object {
 	}
 }
 
-// controllerObjects returns the objects that the gateway and the pool add.
+// controllerObjects returns the objects of the controller and its features.
 func (o *Options) controllerObjects() []runtime.Object {
 	if !o.hasController() {
 		return nil
@@ -52,10 +52,16 @@ func (o *Options) controllerObjects() []runtime.Object {
 	if o.Gateway.Enabled {
 		all = append(append(all, v.gatewayObjects()...), gatewayClass().Unstructured)
 	}
+	if o.hasNodeAPI() {
+		all = append(all, v.nodeAPIObjects()...)
+	}
+	if o.WorkloadIdentity.Enabled {
+		all = append(all, v.workloadIdentityObjects()...)
+	}
 	return append(all, v.controller())
 }
 
-// controller binds no port, so its replicas can share a node.
+// controller declares no port: replicas on one node share the node API's.
 func (v values) controller() *appsv1.Deployment {
 	pod := v.controllerPod(append([]string{healthFlag, "--chained=" + v.chained}, v.controllerArgs...))
 	pod.PriorityClassName = clusterCritical
@@ -67,6 +73,9 @@ func (v values) controller() *appsv1.Deployment {
 	pod.Volumes = append(pod.Volumes, corev1.Volume{Name: "health", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}})
 	c := &pod.Containers[0]
 	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "health", MountPath: healthDir})
+	if v.nodeAPI {
+		c.Env = append(c.Env, fieldEnv(nodeAPIEnv, "status.podIP"))
+	}
 	c.ReadinessProbe = &corev1.Probe{
 		ProbeHandler:  corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{Program, "controller", "ready", healthFlag}}},
 		PeriodSeconds: 10, TimeoutSeconds: 10,

@@ -53,7 +53,7 @@ func (v values) job(name, component string, pod corev1.PodSpec) entry {
 	return job
 }
 
-// retire removes the gateway or the whole controller if the installed options
+// retire removes a feature or the whole controller if the installed options
 // have it and the wanted ones do not. It runs before the new options are stored,
 // so that a repeated command finishes an interrupted one.
 func (c *Cluster) retire(ctx context.Context, has *Options, wanted Options, s Settings) error {
@@ -70,8 +70,10 @@ func (c *Cluster) retire(ctx context.Context, has *Options, wanted Options, s Se
 		}
 		return nil
 	}
-	if err := c.cleanUp(ctx, has.values(), wanted.AddressPool, s.Report); err != nil {
-		return fmt.Errorf("%w; the controller is stopped: fix the cause and repeat this command", err)
+	if has.Gateway.Enabled && !wanted.Gateway.Enabled || has.hasRoutes() && !wanted.hasRoutes() {
+		if err := c.cleanUp(ctx, has.values(), wanted.AddressPool, s.Report); err != nil {
+			return fmt.Errorf("%w; the controller is stopped: fix the cause and repeat this command", err)
+		}
 	}
 	for _, e := range gone {
 		if err := c.delete(ctx, e, s.Report); err != nil {

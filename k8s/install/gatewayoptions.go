@@ -28,7 +28,11 @@ type Gateway struct {
 }
 
 // hasController reports whether the installation needs the controller.
-func (o *Options) hasController() bool { return o.Gateway.Enabled || len(o.AddressPool) > 0 }
+func (o *Options) hasController() bool { return o.hasRoutes() || o.hasNodeAPI() }
+
+// hasRoutes reports whether the controller writes routes or addresses, which
+// outlive it until they are cleaned up.
+func (o *Options) hasRoutes() bool { return o.Gateway.Enabled || len(o.AddressPool) > 0 }
 
 func (o *Options) checkGateway() error {
 	g := o.Gateway
@@ -53,7 +57,7 @@ func (o *Options) checkGateway() error {
 	return nil
 }
 
-// controllerArgs returns the controller's flags for the gateway and the pool.
+// controllerArgs returns the controller's flags for the enabled features.
 func (o *Options) controllerArgs() (args []string) {
 	if o.Gateway.Enabled {
 		g := o.Gateway
@@ -61,7 +65,11 @@ func (o *Options) controllerArgs() (args []string) {
 		setDefault(&g.IngressMode, IngressShared)
 		args = []string{"--gateway", "--gateway-addresses=" + string(g.Addresses), "--ingress-mode=" + g.IngressMode}
 	}
-	return append(args, poolArgs(o.AddressPool)...)
+	args = append(args, poolArgs(o.AddressPool)...)
+	if o.hasNodeAPI() {
+		args = append(args, nodeAPIFlag)
+	}
+	return append(args, o.WorkloadIdentity.controllerArgs(o.ClusterName)...)
 }
 
 const poolFlag = "--address-pool="

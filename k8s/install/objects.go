@@ -85,6 +85,9 @@ type values struct {
 	initialCluster                                 string
 	storeEndpoints                                 string // JSON
 	storeURLs                                      string // separated by commas
+	nodeAPI                                        bool
+	features                                       string // see featureText
+	workloadCASecret                               string
 	controllerArgs                                 []string
 	storageClass, storageSize, storeToken          string
 	onNodes                                        bool // the store's data is on nodes' disks
@@ -128,6 +131,7 @@ func (o *Options) values() values {
 	v.cniBinKind, v.cniConfKind = o.cniKind(v.cniBinDir, DefaultCNIBinDir), o.cniKind(v.cniConfDir, DefaultCNIConfDir)
 	v.flows, v.tracing = o.Flows.flowsText()+o.Hubble.configText(), o.Tracing.proxyText()
 	v.flowVolumes, v.flowMounts = o.Flows.volumes()
+	v.nodeAPI, v.features, v.workloadCASecret = o.hasNodeAPI(), o.featureText(), o.WorkloadIdentity.CASecret
 	v.config = v.agentYAML()
 	v.configHash = fmt.Sprintf("%x", sha256.Sum256([]byte(v.config)))
 	return v

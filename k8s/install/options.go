@@ -92,6 +92,8 @@ type Options struct {
 	Hubble Hubble `json:"hubble,omitzero"`
 	// Tracing configures the proxies' spans.
 	Tracing Tracing `json:"tracing,omitzero"`
+	// WorkloadIdentity configures SVIDs for pods.
+	WorkloadIdentity WorkloadIdentity `json:"workloadIdentity,omitzero"`
 	// Members is the number of etcd members: 1, 3 or 5.
 	Members int `json:"members"`
 	// StorageClass and StorageSize of each member's volume. An empty class is the
@@ -173,6 +175,9 @@ func (o *Options) Check() error {
 		return err
 	}
 	if err := o.checkFlows(); err != nil {
+		return err
+	}
+	if err := o.WorkloadIdentity.check(); err != nil {
 		return err
 	}
 	if err := o.checkGateway(); err != nil {

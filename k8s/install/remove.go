@@ -35,7 +35,7 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 	if err != nil {
 		return err
 	}
-	if o.hasController() { // while etcd and the agents still run
+	if o.hasRoutes() { // while etcd and the agents still run
 		if err := c.uninstallController(ctx, v, report); err != nil {
 			return err
 		}

@@ -36,7 +36,12 @@ proxy:
   cgroup: /sys/fs/cgroup/causeway/proxy{{ include "causeway.tracing" . }}{{ include "causeway.flows" . }}{{ include "causeway.hubble" . }}
 logLevel: {{ .Values.logLevel | quote }}
 socket: /run/causeway/agent.sock
-stateDir: /var/lib/causeway
+stateDir: /var/lib/causeway{{ if (or (.Values.workloadIdentity).enabled) }}
+nodeAPI:
+  namespace: {{ .Release.Namespace | quote }}
+  tokenFile: /var/run/secrets/causeway.io/token{{ end }}{{ if (.Values.workloadIdentity).enabled }}
+workloadIdentity:
+  enabled: true{{ end }}
 {{- end -}}
 {{- define "causeway.controllerArgs" -}}
 {{- if (.Values.gateway).enabled -}}
@@ -46,6 +51,8 @@ stateDir: /var/lib/causeway
 {{- if not (has $mode (list "shared" "dedicated")) }}{{ fail "gateway.ingressMode must be shared or dedicated" }}{{ end -}}
 --gateway --gateway-addresses={{ $addresses }} --ingress-mode={{ $mode }}
 {{- end }}{{ range .Values.addressPool }} --address-pool={{ nospace . }}{{ end -}}
+{{- if (or (.Values.workloadIdentity).enabled) }} --node-api-address=$(NODE_API_IP){{ end -}}
+{{ if (.Values.workloadIdentity).enabled }} --trust-domain={{ nospace .Values.clusterName }}.causeway{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}
 {{- end -}}
 {{- /* The arguments of the controller that is installed now. */ -}}
 {{- define "causeway.installedArgs" -}}
@@ -57,7 +64,7 @@ would be an ordinary Job, which would remove the gateway at once.
 */ -}}
 {{- define "causeway.cleanupEvent" -}}
 {{- $installed := include "causeway.installedArgs" . | splitList " " | compact -}}
-{{- if and (not (.Values.gateway).enabled) (or (has "--gateway" $installed) (and $installed (not .Values.addressPool))) -}}
+{{- if and (not (.Values.gateway).enabled) (or (has "--gateway" $installed) (and (contains "--address-pool=" (join " " $installed)) (not .Values.addressPool))) -}}
 pre-upgrade{{ if .Values.addressPool }},pre-delete{{ end }}
 {{- else if and (or (.Values.gateway).enabled .Values.addressPool) (lookup "v1" "Namespace" "" "kube-system") -}}
 pre-delete

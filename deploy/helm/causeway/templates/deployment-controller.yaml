@@ -1,5 +1,5 @@
 {{- /* Generated from k8s/install by go generate. Change it there. */ -}}
-{{- if or (.Values.gateway).enabled .Values.addressPool }}
+{{- if or (.Values.gateway).enabled .Values.addressPool (or (.Values.workloadIdentity).enabled) }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -55,6 +55,13 @@ spec:
           value: {{ . | quote }}
         - name: KUBERNETES_SERVICE_PORT
           value: {{ $.Values.apiServer.port | quote }}
+        {{- end }}
+        {{- if (or (.Values.workloadIdentity).enabled) }}
+        - name: NODE_API_IP
+          valueFrom:
+            fieldRef:
+              apiVersion: v1
+              fieldPath: status.podIP
         {{- end }}
         image: {{ .Values.image | quote }}
         name: controller

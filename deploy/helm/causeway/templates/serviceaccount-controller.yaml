@@ -1,5 +1,5 @@
 {{- /* Generated from k8s/install by go generate. Change it there. */ -}}
-{{- if or (.Values.gateway).enabled .Values.addressPool }}
+{{- if or (.Values.gateway).enabled .Values.addressPool (or (.Values.workloadIdentity).enabled) }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:

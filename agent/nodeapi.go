@@ -1,0 +1,35 @@
+package agent
+
+import (
+	"errors"
+
+	"causeway/internal/nodeapi"
+	"causeway/k8s"
+	"causeway/lb"
+)
+
+func (c *Config) checkNodeAPI() error {
+	switch n := c.NodeAPI; {
+	case n == NodeAPIConfig{}:
+		return nil
+	case !c.Kubernetes.Enabled():
+		return errors.New("nodeAPI requires the kubernetes section: there is no controller without Kubernetes")
+	case n.TokenFile == "":
+		return errors.New("nodeAPI.tokenFile is missing: want the path of a projected ServiceAccount token")
+	}
+	return lb.CheckName("nodeAPI.namespace", c.NodeAPI.Namespace)
+}
+
+// setupNodeAPI creates the controller's client, if one is configured. The
+// controller need not be running.
+func (a *agent) setupNodeAPI() (closeClient func(), err error) {
+	if a.cfg.NodeAPI == (NodeAPIConfig{}) {
+		return func() {}, nil
+	}
+	directory, err := k8s.NewNodeAPI(a.kubernetes.REST(), a.cfg.NodeAPI.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	a.nodeAPI, err = nodeapi.NewClient(directory, a.cfg.NodeAPI.TokenFile)
+	return func() { a.nodeAPI.Close() }, err
+}

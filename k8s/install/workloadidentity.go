@@ -1,0 +1,97 @@
+package install
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"causeway/internal/svid"
+)
+
+// WorkloadCAName names the Secret in which the controller keeps the workload CA.
+const WorkloadCAName = "causeway-workload-ca"
+
+// meshName is the agents' default, which an installation does not change.
+const meshName = "causeway"
+
+// WorkloadIdentity configures SVIDs for pods. The zero value disables them and
+// is not stored.
+type WorkloadIdentity struct {
+	Enabled bool `json:"enabled,omitempty"`
+	// TTL is an SVID's lifetime, such as 30m. Empty means one hour.
+	TTL string `json:"ttl,omitempty"`
+	// CASecret names a Secret in Causeway's namespace that holds the signing CA.
+	// If it is empty, the controller generates one.
+	CASecret string `json:"caSecret,omitempty"`
+}
+
+func (w WorkloadIdentity) check() error {
+	if !w.Enabled && w != (WorkloadIdentity{}) {
+		return errors.New("--svid-ttl and --workload-ca-secret require --workload-identity")
+	}
+	if _, err := svid.ParseTTL(w.TTL); err != nil {
+		return fmt.Errorf("--svid-ttl: %w", err)
+	}
+	if w.CASecret == WorkloadCAName || w.CASecret == AuthorityName {
+		return fmt.Errorf("--workload-ca-secret %s: Causeway uses that Secret itself; choose another name", w.CASecret)
+	}
+	if problems := validation.IsDNS1123Subdomain(w.CASecret); w.CASecret != "" && len(problems) > 0 {
+		return fmt.Errorf("--workload-ca-secret %q: %s", w.CASecret, strings.Join(problems, "; "))
+	}
+	return nil
+}
+
+func (w WorkloadIdentity) controllerArgs(cluster string) (args []string) {
+	if !w.Enabled {
+		return nil
+	}
+	args = []string{"--trust-domain=" + cluster + "." + meshName}
+	if w.TTL != "" {
+		args = append(args, "--svid-ttl="+w.TTL)
+	}
+	if w.CASecret != "" {
+		args = append(args, "--workload-ca-secret="+w.CASecret)
+	}
+	return args
+}
+
+// WorkloadIdentityObjects returns the workload CA's empty Secret and the
+// controller's access to it.
+func WorkloadIdentityObjects(namespace string) []runtime.Object {
+	return withKinds(values{namespace: namespace}.workloadIdentityObjects())
+}
+
+// workloadIdentityObjects include the Secret, because RBAC cannot restrict
+// "create" to one name. The controller owns its data.
+func (v values) workloadIdentityObjects() []runtime.Object {
+	return append([]runtime.Object{&corev1.Secret{ObjectMeta: v.meta(WorkloadCAName, controllerComponent)}},
+		v.grant(WorkloadCAName, ControllerName,
+			named(rule("", []string{"secrets"}, "get", "patch"), WorkloadCAName),
+			named(rule("", []string{"secrets"}, "get"), cmp.Or(v.workloadCASecret, WorkloadCAName)),
+		)...)
+}
+
+const (
+	workloadIdentityText    = "\nworkloadIdentity:\n  enabled: true"
+	workloadIdentityEnabled = "(.Values.workloadIdentity).enabled"
+)
+
+const workloadIdentityValues = `
+# X.509 SVIDs for pods through the SPIFFE Workload API; see docs/use/workload-identity.md.
+workloadIdentity:
+  enabled: false
+  # Lifetime of an SVID, 10s to 24h. Default: 1h.
+  ttl: ""
+  # A Secret in this namespace with the signing CA (tls.crt, tls.key, ca.crt). Default: a generated CA.
+  caSecret: ""
+`
+
+// workloadIdentityArgs is [WorkloadIdentity.controllerArgs] as a template.
+const workloadIdentityArgs = `{{ if ` + workloadIdentityEnabled + ` }} --trust-domain={{ nospace .Values.clusterName }}.` + meshName +
+	`{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}` +
+	`{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}`

@@ -1,0 +1,115 @@
+package testbed
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"causeway/agent"
+	"causeway/internal/nodeapi"
+	"causeway/k8s/install"
+)
+
+// hasNodeAPI reports whether agents call a controller.
+func (o *Options) hasNodeAPI() bool { return o.Kubernetes && (o.NodeAPI || o.WorkloadIdentity) }
+
+func (k *KubernetesState) hasController() bool { return k.Gateway || k.NodeAPI }
+
+func (l layout) nodeToken(cluster, node string) string {
+	return l.path(cluster, node, "kubernetes", "node-api.token")
+}
+
+// configureFeatures enables the agent's features that may use the controller.
+func (b *Bed) configureFeatures(cfg *agent.Config, o *Options) {
+	if o.hasNodeAPI() {
+		cfg.NodeAPI = agent.NodeAPIConfig{Namespace: install.DefaultNamespace, TokenFile: b.nodeToken(cfg.Cluster.Name, cfg.Node.Name)}
+	}
+}
+
+// nodeAPIFlags returns the controller's flags for the node API and its features.
+func (b *Bed) nodeAPIFlags(c *ClusterState) (flags []string) {
+	if c.Kubernetes.NodeAPI {
+		flags = append(flags, "--node-api-address="+c.KVStore.Address.String())
+	}
+	if c.Kubernetes.WorkloadIdentity {
+		flags = append(flags, "--trust-domain="+b.TrustDomain(c.Name), "--svid-ttl="+c.Kubernetes.SVIDTTL)
+	}
+	return flags
+}
+
+// TrustDomain returns a cluster's SPIFFE trust domain.
+func (b *Bed) TrustDomain(cluster string) string { return cluster + "." + b.id }
+
+// bringUpNodeAPI creates what an installation has for the node API. The bed's
+// agents are not pods, so each one's token is bound to a placeholder on its node.
+func (b *Bed) bringUpNodeAPI(ctx context.Context, c *ClusterState) error {
+	objects := install.NodeAPIObjects(install.DefaultNamespace)
+	if c.Kubernetes.WorkloadIdentity {
+		objects = append(objects, install.WorkloadIdentityObjects(install.DefaultNamespace)...)
+	}
+	list, err := json.Marshal(map[string]any{"apiVersion": "v1", "kind": "List", "items": objects})
+	if err != nil {
+		return err
+	}
+	manifest := "---\n" + string(list) + fmt.Sprintf(agentAccountManifest, install.AgentName, install.DefaultNamespace)
+	for _, n := range c.Nodes {
+		manifest += fmt.Sprintf(placeholderManifest, install.AgentName, install.DefaultNamespace, n.Name)
+	}
+	if err := b.applyManifest(ctx, c.Name, asUsers(manifest)); err != nil {
+		return fmt.Errorf("set up the node API in cluster %s: %w", c.Name, err)
+	}
+	for _, n := range c.Nodes {
+		if err := b.issueNodeToken(ctx, c.Name, n.Name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// asUsers rewrites bindings: the bed's controller and agents authenticate to the
+// API server with certificates, named like the ServiceAccounts.
+func asUsers(manifest string) string {
+	for _, name := range []string{install.ControllerName, install.AgentName} {
+		manifest = strings.ReplaceAll(manifest,
+			fmt.Sprintf(`{"kind":"ServiceAccount","name":%q,"namespace":%q}`, name, install.DefaultNamespace),
+			fmt.Sprintf(`{"kind":"User","name":%q}`, name))
+	}
+	return manifest
+}
+
+func (b *Bed) issueNodeToken(ctx context.Context, cluster, node string) error {
+	var token, failure bytes.Buffer
+	code, err := b.Exec(ctx, Target{Cluster: cluster}, []string{
+		"kubectl", "--namespace", install.DefaultNamespace, "create", "token", install.AgentName, "--audience", nodeapi.Audience,
+		"--duration=720h", "--bound-object-kind=Pod", "--bound-object-name", install.AgentName + "-" + node,
+	}, Stdio{Out: &token, Err: &failure})
+	if err == nil && code != 0 {
+		err = fmt.Errorf("kubectl: exit code %d: %s", code, strings.TrimSpace(failure.String()))
+	}
+	if err != nil {
+		return fmt.Errorf("issue the token of %s/%s: %w", cluster, node, err)
+	}
+	return writeFile(b.nodeToken(cluster, node), token.Bytes(), 0o600)
+}
+
+const agentAccountManifest = `
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: %s, namespace: %s}
+`
+
+const placeholderManifest = `---
+apiVersion: v1
+kind: Pod
+metadata: {name: %[1]s-%[3]s, namespace: %[2]s}
+spec:
+  nodeName: %[3]s
+  hostNetwork: true
+  serviceAccountName: %[1]s
+  automountServiceAccountToken: false
+  tolerations: [{operator: Exists}]
+  containers: [{name: pause, image: pause}]
+`
