@@ -27,6 +27,7 @@ import (
 	"causeway/agent/internal/gatewayobjects"
 	"causeway/agent/internal/gatewaypath"
 	"causeway/agent/internal/gatewayrows"
+	"causeway/agent/internal/workloads"
 	"causeway/agent/links"
 	"causeway/agent/peers"
 	"causeway/agent/pods"
@@ -43,6 +44,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/nodeapi"
+	"causeway/internal/svid"
 	"causeway/k8s"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -93,6 +95,9 @@ type agent struct {
 	kubernetes *k8s.Source
 	// nodeAPI calls the controller; nil unless it is configured.
 	nodeAPI *nodeapi.Client
+	// workloads is nil unless workload identity is enabled. issuer is also nil on Kubernetes.
+	workloads *workloads.Server
+	issuer    *svid.Issuer
 	// exporter publishes what of them is for other clusters, if this agent is elected to; nil without kubernetes.
 	exporter *clustermesh.Exporter
 	// peering serves the API between clusters, and joins and leaves them.
@@ -216,6 +221,9 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	if err := a.setupPods(); err != nil {
 		return err
 	}
+	if err := a.setupWorkloadIdentity(); err != nil {
+		return err
+	}
 	a.setupExporter()
 	a.setupGatewayObjects()
 	if err := a.setupGossip(); err != nil {
@@ -259,6 +267,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	a.startGateway(ctx, tasks)
 	tasks.Go(func() error { return a.gatewayPath.Run(ctx) })
 	tasks.Go(func() error { return a.gatewayObjects.Run(ctx) })
+	a.startWorkloadIdentity(ctx, tasks)
 	a.startGossip(ctx, tasks)
 	a.startPeering(ctx, tasks)
 	tasks.Go(func() error { return a.watchCarrier(ctx) })
@@ -529,7 +538,8 @@ func (a *agent) api() *server.Server {
 		Forget: a.forgetNode, Store: backups{a}, RecentLog: func() []byte { return recent(a.log) },
 		Kubernetes: func() *api.Kubernetes { return kubernetesStatus(a.kubernetes) }, Exporter: func() *api.Exporter { return exporterStatus(a.exporter) },
 		Repairs: a.upkeep.Repairs, ConntrackDrops: a.firewall.ConntrackDrops, ProxyMetrics: a.proxyMetrics, FlowMetrics: a.gatherFlowMetrics,
-		ProxyLogs:     map[string]string{"gateway-log.txt": a.gatewayProxies.LogFile()},
+		ProxyLogs: map[string]string{"gateway-log.txt": a.gatewayProxies.LogFile()},
+		Workloads: a.workloads, WorkloadIdentity: a.workloadIdentityStatus,
 		Announcements: a.gatewayPath.Announcements,
 	})
 }

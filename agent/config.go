@@ -45,6 +45,8 @@ type Config struct {
 	// The connection to the Kubernetes API server. Without this section, pods
 	// and Services are managed through the agent's local API.
 	Kubernetes KubernetesConfig `json:"kubernetes,omitzero"`
+	// X.509 SVIDs for pods, through the SPIFFE Workload API.
+	WorkloadIdentity WorkloadIdentityConfig `json:"workloadIdentity,omitzero"`
 	// The connection to the controller, for features that need its Secrets.
 	NodeAPI NodeAPIConfig `json:"nodeAPI,omitzero"`
 	// Unix socket of the local API. Default /run/causeway/agent.sock.
@@ -263,6 +265,18 @@ type HubbleConfig struct {
 	// port-forward". Every process in the node's network namespace can then read
 	// flows. Default: disabled.
 	Loopback string `json:"loopback,omitempty"`
+}
+
+// WorkloadIdentityConfig configures the SPIFFE Workload API.
+type WorkloadIdentityConfig struct {
+	// Serve the Workload API to this node's pods. On Kubernetes it requires
+	// nodeAPI. Not supported in chained mode. Default false.
+	Enabled bool `json:"enabled,omitempty"`
+	// TCP port on the node's IPs. Default 7967.
+	Port uint16 `json:"port,omitempty"`
+	// SVID lifetime without Kubernetes, 10s to 24h. Use the same value on all
+	// nodes of a cluster. A stolen key is valid this long. Default 1h.
+	TTL string `json:"ttl,omitempty"`
 }
 
 // NodeAPIConfig configures the connection to the controller's node API.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 
 	"causeway/agent/api"
 	"causeway/datapath"
@@ -25,5 +26,5 @@ func LeaveNode() error {
 	if err := errors.Join(datapath.Remove(defaultBPFFS), tunnel.Remove()); err != nil {
 		return fmt.Errorf("remove Causeway's kernel state: %w", err)
 	}
-	return nil
+	return os.RemoveAll(api.DefaultSocket + svidDirSuffix)
 }

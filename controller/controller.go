@@ -38,6 +38,8 @@ type Config struct {
 	Pool pool.Pool
 	// NodeAPI configures the server that agents call.
 	NodeAPI NodeAPI
+	// WorkloadIdentity configures the issuance of SVIDs.
+	WorkloadIdentity WorkloadIdentity
 	// HealthSocket is the Unix socket that [Ready] queries, or empty for none.
 	HealthSocket string
 	Log          *slog.Logger

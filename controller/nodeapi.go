@@ -51,5 +51,8 @@ func (c *controller) startNodeAPI(ctx context.Context, tasks *errgroup.Group) er
 // registerNodeServices registers the enabled features on c.nodes, and starts
 // their background work.
 func (c *controller) registerNodeServices(ctx context.Context, tasks *errgroup.Group, kube *k8s.NodeAPI) error {
+	if err := c.startWorkloadIdentity(ctx, tasks, kube); err != nil {
+		return err
+	}
 	return nil
 }

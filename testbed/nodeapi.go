@@ -9,6 +9,7 @@ import (
 
 	"causeway/agent"
 	"causeway/internal/nodeapi"
+	"causeway/internal/svid"
 	"causeway/k8s/install"
 )
 
@@ -26,6 +27,9 @@ func (b *Bed) configureFeatures(cfg *agent.Config, o *Options) {
 	if o.hasNodeAPI() {
 		cfg.NodeAPI = agent.NodeAPIConfig{Namespace: install.DefaultNamespace, TokenFile: b.nodeToken(cfg.Cluster.Name, cfg.Node.Name)}
 	}
+	if cfg.WorkloadIdentity.Enabled = o.WorkloadIdentity; o.WorkloadIdentity && !o.Kubernetes {
+		cfg.WorkloadIdentity.TTL = o.SVIDTTL
+	}
 }
 
 // nodeAPIFlags returns the controller's flags for the node API and its features.
@@ -40,7 +44,7 @@ func (b *Bed) nodeAPIFlags(c *ClusterState) (flags []string) {
 }
 
 // TrustDomain returns a cluster's SPIFFE trust domain.
-func (b *Bed) TrustDomain(cluster string) string { return cluster + "." + b.id }
+func (b *Bed) TrustDomain(cluster string) string { return svid.TrustDomain(cluster, b.id) }
 
 // bringUpNodeAPI creates what an installation has for the node API. The bed's
 // agents are not pods, so each one's token is bound to a placeholder on its node.

@@ -32,6 +32,8 @@ const (
 	ProblemRejected      = "entries-rejected"
 	ProblemFailOpen      = "service-fail-open"
 	ProblemIPFamily      = "service-ip-family"
+	// ProblemWorkloadIdentity concerns SVIDs and trust bundles.
+	ProblemWorkloadIdentity = "workload-identity"
 	// ProblemOther is the ID of a problem whose source declares none.
 	ProblemOther = "other"
 

@@ -39,6 +39,7 @@ var readerRoutes = []string{
 	"GET " + api.PathPolicyDrops,
 	"GET " + api.PathPolicyRules,
 	"GET " + api.PathGateways,
+	"GET " + api.PathWorkloadIdentity,
 	"POST " + api.PathGatewayExplain,
 	"POST " + api.PathPolicyExplain,
 	"POST " + api.PathPolicyTry,

@@ -46,6 +46,7 @@ var (
 		metricHandshake, metricSession, metricReceived, metricTransmitted, metricDevices, metricDeviceDrops, metricKeyAge, metricRotations, metricRotating,
 		metricRepairs, metricKept, metricFallbacks, metricAnnounced,
 		metricRoundTrip, metricLost, metricLag, metricStores, metricMembers, metricCerts, metricBackends,
+		metricSVIDRequests, metricSVIDs, metricSVIDExpiry, metricWorkloadCA, metricTrustRoots, metricSVIDRejected,
 	}
 )
 
@@ -62,6 +63,7 @@ type snapshot struct {
 	certs      []api.Cert
 	backends   map[servedFrom]int
 	now        time.Time
+	workloads  *api.WorkloadIdentity
 }
 
 // collector makes metrics of a snapshot, whenever they are asked for.
@@ -85,6 +87,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	e.agent(s)
 	e.mesh(s)
 	e.encryption(s)
+	e.workloadIdentity(s.workloads, s.now)
 }
 
 type emitter chan<- prometheus.Metric
@@ -201,6 +204,9 @@ func (s *Server) snapshot() (out snapshot, err error) {
 	out.repairs, out.certs = s.Repairs(), s.Certs.List()
 	if x := out.status.Exporter; x == nil || x.Self {
 		out.backends = inService(s.read(), s.Tables)
+	}
+	if s.WorkloadIdentity != nil {
+		out.workloads = s.WorkloadIdentity()
 	}
 	out.encryption, _, err = s.encryption()
 	return out, err

@@ -51,6 +51,10 @@ type Rooms struct {
 	Pods interface{ Handle(*http.ServeMux) }
 	// Gateways register the handlers of "clustermesh gateway".
 	Gateways []interface{ Handle(*http.ServeMux) }
+	// Workloads registers the handlers of "clustermesh svid", and WorkloadIdentity
+	// returns nil while that feature is disabled. Either may be nil.
+	Workloads        interface{ Handle(*http.ServeMux) }
+	WorkloadIdentity func() *api.WorkloadIdentity
 	// Policies may be nil.
 	Policies interface {
 		Handle(*http.ServeMux)

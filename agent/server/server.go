@@ -81,6 +81,9 @@ func (s *Server) handler() http.Handler {
 	for _, g := range s.Gateways {
 		g.Handle(mux)
 	}
+	if s.Workloads != nil {
+		s.Workloads.Handle(mux)
+	}
 	if s.Policies != nil {
 		s.Policies.Handle(mux)
 	}

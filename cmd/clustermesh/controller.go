@@ -8,6 +8,7 @@ import (
 	"causeway/controller/pool"
 	"causeway/gateway"
 	"causeway/internal/nodeapi"
+	"causeway/internal/svid"
 	"causeway/k8s/install"
 
 	"github.com/spf13/cobra"
@@ -19,6 +20,7 @@ type controllerFlags struct {
 	enabled, remove             bool
 	pool                        []string
 	addresses, ingress, logging string
+	svidTTL                     string
 	nodeAPI                     string
 }
 
@@ -30,8 +32,8 @@ func newControllerCommand() *cobra.Command {
 		Long: `Run the controller until SIGINT or SIGTERM. "clustermesh install" deploys it.
 
 With --gateway it implements Gateway API and Ingress. With --address-pool it assigns
-addresses to LoadBalancer Services. Replicas elect a leader in the cluster's etcd, and
-agents keep serving while no replica runs.`,
+addresses to LoadBalancer Services. With --trust-domain it signs SVIDs for pods. Replicas
+elect a leader in the cluster's etcd, and agents keep serving while no replica runs.`,
 		Example: `  clustermesh controller --kubeconfig controller.kubeconfig --gateway \
     --etcd-endpoints https://172.29.1.2:2379 --ca ca.crt --ca-key ca.key \
     --address-pool 192.0.2.64/27`,
@@ -55,6 +57,9 @@ agents keep serving while no replica runs.`,
 	flags.BoolVar(&f.gateway.Chained, "chained", false, "the agents run in chained mode")
 	flags.StringVar(&f.gateway.Namespace, "namespace", install.DefaultNamespace, "Causeway's `NAMESPACE`")
 	flags.StringVar(&f.nodeAPI, "node-api-address", "", fmt.Sprintf("serve agents on this `IP`, TCP port %d", nodeapi.Port))
+	flags.StringVar(&f.WorkloadIdentity.TrustDomain, "trust-domain", "", "issue SVIDs in this trust `DOMAIN`, which must be CLUSTER.MESH")
+	flags.StringVar(&f.svidTTL, "svid-ttl", "", "SVID lifetime, a `DURATION` from 10s to 24h (default 1h)")
+	flags.StringVar(&f.WorkloadIdentity.CASecret, "workload-ca-secret", "", "`NAME` of a Secret with the CA that signs SVIDs (default: a generated CA)")
 	flags.StringSliceVar(&f.Etcd.Endpoints, "etcd-endpoints", nil, "`URLS` of the cluster's etcd (required)")
 	flags.StringVar(&f.Etcd.CAFile, "ca", "", "the cluster's CA certificate `FILE` (required)")
 	flags.StringVar(&f.Etcd.CAKeyFile, "ca-key", "", "CA key `FILE`, to issue the etcd client certificate in memory")
@@ -86,6 +91,13 @@ func (f *controllerFlags) config() (cfg controller.Config, err error) {
 		return cfg, usageError("--ingress-mode %q: must be shared or dedicated", f.ingress)
 	case f.enabled:
 		cfg.Gateway = &f.gateway
+	}
+	cfg.WorkloadIdentity.StateSecret = install.WorkloadCAName
+	if cfg.WorkloadIdentity.TTL, err = svid.ParseTTL(f.svidTTL); err != nil {
+		return cfg, usageError("--svid-ttl: %v", err)
+	}
+	if cfg.WorkloadIdentity.TrustDomain != "" && f.nodeAPI == "" {
+		return cfg, usageError("--trust-domain requires --node-api-address")
 	}
 	if f.nodeAPI != "" {
 		ip, err := netip.ParseAddr(f.nodeAPI)

@@ -142,6 +142,9 @@ func (i *installFlags) add(e *env, cmd *cobra.Command) {
 	flags.BoolVar(&i.o.Gateway.Enabled, "gateway", false, "serve Gateway API and Ingress; --gateway=false removes the gateway")
 	flags.StringVar((*string)(&i.o.Gateway.Addresses), "gateway-addresses", "loadbalancer", "how clients reach Gateways, `MODE` loadbalancer or nodes")
 	flags.StringVar(&i.o.Gateway.IngressMode, "ingress-mode", install.IngressShared, "load balancer `MODE` of Ingresses: shared or dedicated")
+	flags.BoolVar(&i.o.WorkloadIdentity.Enabled, "workload-identity", false, "give pods SPIFFE SVIDs; --workload-identity=false stops that and deletes the workload CA")
+	flags.StringVar(&i.o.WorkloadIdentity.TTL, "svid-ttl", "", "SVID lifetime, a `DURATION` from 10s to 24h (default 1h)")
+	flags.StringVar(&i.o.WorkloadIdentity.CASecret, "workload-ca-secret", "", "`NAME` of a Secret in Causeway's namespace with the CA that signs SVIDs (default: a generated CA)")
 	flags.StringSliceVar(&i.o.AddressPool, "address-pool", nil, "`ADDRESSES` for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST")
 	i.flows.add(flags)
 	flags.IntVar(&i.o.Members, "etcd-members", install.DefaultMembers, "etcd members, on separate nodes: 1, 3 or 5")
@@ -292,6 +295,13 @@ func (i *installFlags) options(cmd *cobra.Command, c *install.Cluster, upgrade b
 		}},
 		{"gateway-addresses", func() { o.Gateway.Addresses = i.o.Gateway.Addresses }},
 		{"ingress-mode", func() { o.Gateway.IngressMode = i.o.Gateway.IngressMode }},
+		{"workload-identity", func() {
+			if o.WorkloadIdentity.Enabled = i.o.WorkloadIdentity.Enabled; !o.WorkloadIdentity.Enabled {
+				o.WorkloadIdentity = install.WorkloadIdentity{}
+			}
+		}},
+		{"svid-ttl", func() { o.WorkloadIdentity.TTL = i.o.WorkloadIdentity.TTL }},
+		{"workload-ca-secret", func() { o.WorkloadIdentity.CASecret = i.o.WorkloadIdentity.CASecret }},
 		{"address-pool", func() { o.AddressPool = i.o.AddressPool }},
 		{"etcd-nodes", func() { o.StoreNodes = i.o.StoreNodes }},
 		{"etcd-members", func() { o.Members = i.o.Members }},

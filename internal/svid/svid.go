@@ -7,9 +7,53 @@
 package svid
 
 import (
+	"context"
+	"crypto/x509"
+	"errors"
 	"fmt"
 	"time"
 )
+
+//go:generate sh -c "protoc --plugin=protoc-gen-go=`go tool -n protoc-gen-go` --plugin=protoc-gen-go-grpc=`go tool -n protoc-gen-go-grpc` --go_out=. --go_opt=paths=source_relative --go-grpc_out=. --go-grpc_opt=paths=source_relative svid.proto"
+
+// Authority is an agent's source of SVIDs and of its cluster's trust bundle.
+type Authority interface {
+	// Sign returns the certificate chain, leaf first, for the key in a DER CSR.
+	// The error wraps [ErrDenied] if the pod is not entitled to one.
+	Sign(ctx context.Context, pod Pod, csr []byte) ([]*x509.Certificate, error)
+	Trust(ctx context.Context) (Trust, error)
+}
+
+// ErrDenied marks a request that must not be retried unchanged.
+var ErrDenied = errors.New("SVID denied")
+
+// Pod is the subject of an SVID.
+type Pod struct {
+	Namespace, Name, UID string
+	// ServiceAccount is not sent to the controller, which looks it up.
+	ServiceAccount string
+}
+
+// Trust is the state of a cluster's workload CA.
+type Trust struct {
+	// Bundle has no roots until the CA has been read.
+	Bundle Bundle
+	TTL    time.Duration
+	// Expires is when the signing CA expires.
+	Expires time.Time
+	// Rotating is true while a new CA waits to sign. It does so at Switch, which
+	// is zero until its root has been published.
+	Rotating bool
+	Switch   time.Time
+	// Problem is why no SVID can be issued, if that is so.
+	Problem string
+}
+
+// PollInterval is how often the CA's state is read for a given SVID lifetime.
+// Rotation allows several intervals for each step.
+func PollInterval(ttl time.Duration) time.Duration {
+	return min(max(ttl/10, time.Second), 15*time.Second)
+}
 
 // Limits of an SVID's lifetime.
 const (

@@ -177,7 +177,7 @@ func (o *Options) Check() error {
 	if err := o.checkFlows(); err != nil {
 		return err
 	}
-	if err := o.WorkloadIdentity.check(); err != nil {
+	if err := o.WorkloadIdentity.check(o.Mode); err != nil {
 		return err
 	}
 	if err := o.checkGateway(); err != nil {

@@ -30,7 +30,10 @@ type WorkloadIdentity struct {
 	CASecret string `json:"caSecret,omitempty"`
 }
 
-func (w WorkloadIdentity) check() error {
+func (w WorkloadIdentity) check(mode string) error {
+	if w.Enabled && mode == ModeChained {
+		return errors.New("--workload-identity is not supported with --mode chained, where Causeway cannot verify a caller's source IP")
+	}
 	if !w.Enabled && w != (WorkloadIdentity{}) {
 		return errors.New("--svid-ttl and --workload-ca-secret require --workload-identity")
 	}
@@ -50,7 +53,7 @@ func (w WorkloadIdentity) controllerArgs(cluster string) (args []string) {
 	if !w.Enabled {
 		return nil
 	}
-	args = []string{"--trust-domain=" + cluster + "." + meshName}
+	args = []string{"--trust-domain=" + svid.TrustDomain(cluster, meshName)}
 	if w.TTL != "" {
 		args = append(args, "--svid-ttl="+w.TTL)
 	}
@@ -92,6 +95,8 @@ workloadIdentity:
 `
 
 // workloadIdentityArgs is [WorkloadIdentity.controllerArgs] as a template.
-const workloadIdentityArgs = `{{ if ` + workloadIdentityEnabled + ` }} --trust-domain={{ nospace .Values.clusterName }}.` + meshName +
+const workloadIdentityArgs = `{{ if ` + workloadIdentityEnabled + ` }}` +
+	`{{ if eq .Values.mode "` + ModeChained + `" }}{{ fail "workloadIdentity is not supported in chained mode" }}{{ end }}` +
+	` --trust-domain={{ nospace .Values.clusterName }}.` + meshName +
 	`{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}` +
 	`{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}`

@@ -18,6 +18,8 @@ var kubectlLine = regexp.MustCompile("(?m)^ *((?:clustermesh crds[^|\n`]*\\| )?k
 const examples = `
 {apiVersion: v1, kind: Namespace, metadata: {name: shop}}
 ---
+{apiVersion: v1, kind: Secret, metadata: {name: causeway-workload-ca, namespace: causeway-system}}
+---
 {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: cart, namespace: shop}, spec: {podSelector: {}}}
 ---
 {apiVersion: multicluster.x-k8s.io/v1beta1, kind: ServiceExport, metadata: {name: cart}}

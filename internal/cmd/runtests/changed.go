@@ -12,7 +12,7 @@ import (
 // watched has the directories whose changes each release area is likely to catch.
 var watched = map[string][]string{
 	"store":        {"kvstore", "clustermesh/peering"},
-	"mesh":         {"agent", "clustermesh", "identity", "cmd"},
+	"mesh":         {"agent", "clustermesh", "identity", "cmd", "internal/svid"},
 	"datapath":     {"datapath", "tunnel", "agent/tunnels"},
 	"clsact":       {"datapath"},
 	"l7":           {"lb/l7", "agent/proxy"},
@@ -23,7 +23,7 @@ var watched = map[string][]string{
 	"large":        {"kvstore", "k8s", "clustermesh/gossip", "tunnel/tun"},
 	"kubernetes":   {"k8s", "agent/pods", "agent/services"},
 	"controlplane": {"k8s"},
-	"install":      {"k8s/install", "k8s/relay", "k8s/remote", "deploy"},
+	"install":      {"k8s/install", "k8s/relay", "k8s/remote", "deploy", "internal/nodeapi", "internal/svid"},
 	"conformance":  {"k8s", "agent/services"},
 	"gateway":      {"gateway", "controller", "internal/routing", "lb/l7", "agent/internal/gatewayrows", "testbed/gatewaysuite"},
 	"flows":        {"flow", "ui", "agent/internal/flows", "datapath/bpf", "lb/l7/observe", "testbed/hubblecli"},

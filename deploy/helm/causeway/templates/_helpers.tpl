@@ -52,7 +52,7 @@ workloadIdentity:
 --gateway --gateway-addresses={{ $addresses }} --ingress-mode={{ $mode }}
 {{- end }}{{ range .Values.addressPool }} --address-pool={{ nospace . }}{{ end -}}
 {{- if (or (.Values.workloadIdentity).enabled) }} --node-api-address=$(NODE_API_IP){{ end -}}
-{{ if (.Values.workloadIdentity).enabled }} --trust-domain={{ nospace .Values.clusterName }}.causeway{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}
+{{ if (.Values.workloadIdentity).enabled }}{{ if eq .Values.mode "chained" }}{{ fail "workloadIdentity is not supported in chained mode" }}{{ end }} --trust-domain={{ nospace .Values.clusterName }}.causeway{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}
 {{- end -}}
 {{- /* The arguments of the controller that is installed now. */ -}}
 {{- define "causeway.installedArgs" -}}

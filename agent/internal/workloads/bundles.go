@@ -1,0 +1,155 @@
+package workloads
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"causeway/internal/svid"
+	"causeway/kvstore"
+)
+
+// peersInterval is how soon a connect or disconnect is noticed.
+const peersInterval = time.Second
+
+// followTrust polls this cluster's bundle until ctx ends.
+func (s *Server) followTrust(ctx context.Context) {
+	for retry := firstRetry; ctx.Err() == nil; {
+		healthy := s.refreshTrust(ctx)
+		s.mu.Lock()
+		pause := svid.PollInterval(s.trust.TTL)
+		s.mu.Unlock()
+		if healthy {
+			retry = firstRetry
+		} else {
+			pause, retry = min(pause, retry), min(retry*2, lastRetry)
+		}
+		sleep(ctx, pause, nil)
+	}
+}
+
+// refreshTrust reads the CA's state, and reports whether it can issue SVIDs. The
+// last bundle stays if the authority has none.
+func (s *Server) refreshTrust(ctx context.Context) bool {
+	s.refreshing.Lock()
+	defer s.refreshing.Unlock()
+	limited, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	trust, err := s.cfg.Authority.Trust(limited)
+	if err == nil && trust.Bundle.Domain != s.domain {
+		err = fmt.Errorf("the controller's trust domain is %s, but this node's is %s", trust.Bundle.Domain, s.domain)
+	}
+	if ctx.Err() != nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	problem := trust.Problem
+	if err != nil {
+		problem = err.Error()
+	} else if s.trust = trust; len(trust.Bundle.Roots) > 0 {
+		s.setBundle(s.cfg.Cluster, trust.Bundle)
+	}
+	if problem != "" {
+		problem = "SVIDs cannot be issued or renewed: " + problem
+	}
+	s.setProblemLocked("authority", problem)
+	return problem == ""
+}
+
+// setBundle needs mu.
+func (s *Server) setBundle(cluster string, b svid.Bundle) {
+	if s.bundles[cluster].Equal(b) {
+		return
+	}
+	s.bundles[cluster] = b
+	if cluster == s.cfg.Cluster {
+		s.dropUntrusted()
+	}
+	s.saveBundles()
+	s.notify()
+}
+
+// dropUntrusted has SVIDs reissued at once if their CA was replaced without a
+// rotation. It needs mu.
+func (s *Server) dropUntrusted() {
+	for _, p := range s.pods {
+		if p.credential == nil {
+			continue
+		}
+		if _, err := s.bundles[s.cfg.Cluster].Verify(p.credential.certs); err != nil {
+			s.dropCredential(p)
+		}
+	}
+}
+
+// followPeers watches the bundle of each peer for as long as it is one.
+func (s *Server) followPeers(ctx context.Context) {
+	type watch struct {
+		etcd   kvstore.Store
+		cancel context.CancelFunc
+	}
+	watches := map[string]watch{}
+	for ; ctx.Err() == nil; sleep(ctx, peersInterval, nil) {
+		peers := s.cfg.Peers()
+		for name, w := range watches {
+			if peers[name] != w.etcd {
+				w.cancel()
+				delete(watches, name)
+				s.setProblem("peer "+name, "")
+			}
+		}
+		if ctx.Err() != nil { // A stopping agent closes its peers' connections.
+			return
+		}
+		s.keepOnly(peers)
+		for name, etcd := range peers {
+			if _, ok := watches[name]; !ok {
+				watching, cancel := context.WithCancel(ctx)
+				watches[name] = watch{etcd, cancel}
+				s.tasks.Go(func() { s.watchPeer(watching, name, etcd) })
+			}
+		}
+	}
+}
+
+func (s *Server) keepOnly(peers map[string]kvstore.Store) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for cluster := range s.bundles {
+		if cluster != s.cfg.Cluster && peers[cluster] == nil {
+			delete(s.bundles, cluster)
+			s.saveBundles()
+			s.notify()
+		}
+	}
+}
+
+// watchPeer keeps the last valid bundle if the key is deleted or invalid, so that
+// a peer's wiped etcd does not break mTLS.
+func (s *Server) watchPeer(ctx context.Context, cluster string, etcd kvstore.Store) {
+	key := svid.BundleKey(cluster)
+	for batch := range etcd.Watch(ctx, key) {
+		for _, event := range batch.Events {
+			if event.Key == key {
+				s.acceptPeerBundle(ctx, cluster, event)
+			}
+		}
+	}
+}
+
+func (s *Server) acceptPeerBundle(ctx context.Context, cluster string, event kvstore.Event) {
+	b, err := svid.DecodeBundle(svid.TrustDomain(cluster, s.cfg.Mesh), event.Value)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	problem := ""
+	switch {
+	case ctx.Err() != nil: // It was disconnected meanwhile.
+	case event.Kind == kvstore.EventDelete:
+	case err != nil:
+		problem = fmt.Sprintf("the trust bundle of cluster %s is rejected: %v", cluster, err)
+	default:
+		s.setBundle(cluster, b)
+	}
+	s.setProblemLocked("peer "+cluster, problem)
+}

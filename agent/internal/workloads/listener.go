@@ -1,0 +1,151 @@
+package workloads
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/peer"
+)
+
+// What one pod can make the agent hold.
+const (
+	maxConnectionsPerPod    = 32
+	maxStreamsPerConnection = 8
+	maxRequestBytes         = 4 << 10
+)
+
+const listenRetry = 5 * time.Second
+
+// serve keeps trying, because a busy port must not stop the agent.
+func (s *Server) serve(ctx context.Context, address netip.AddrPort) {
+	for ctx.Err() == nil {
+		err := s.serveOnce(ctx, address)
+		if ctx.Err() == nil {
+			s.setProblem("listen "+address.String(), fmt.Sprintf("cannot serve the SPIFFE Workload API: %v; free the port or set workloadIdentity.port", err))
+			sleep(ctx, listenRetry, nil)
+		}
+	}
+}
+
+func (s *Server) serveOnce(ctx context.Context, address netip.AddrPort) error {
+	l, err := net.Listen("tcp", address.String())
+	if err != nil {
+		return err
+	}
+	s.setProblem("listen "+address.String(), "")
+	server := grpc.NewServer(
+		grpc.ConnectionTimeout(5*time.Second), grpc.MaxConcurrentStreams(maxStreamsPerConnection),
+		grpc.MaxRecvMsgSize(maxRequestBytes), grpc.MaxHeaderListSize(8<<10), grpc.WaitForHandlers(true),
+		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: time.Minute}),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
+	)
+	workload.RegisterSpiffeWorkloadAPIServer(server, &service{s: s})
+	defer server.Stop()
+	defer context.AfterFunc(ctx, server.Stop)()
+	return server.Serve(podListener{l, s})
+}
+
+// podListener accepts connections only from this node's pods.
+//
+// The source IP identifies the caller for two reasons. The datapath drops a
+// pod's packets that have another source. And the node routes responses for that
+// IP only to the pod's interface, so a sender elsewhere cannot complete the
+// handshake or read a key. Neither holds in chained mode.
+type podListener struct {
+	net.Listener
+	s *Server
+}
+
+func (l podListener) Accept() (net.Conn, error) {
+	for {
+		raw, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		p := l.s.admit(raw.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap())
+		if p == nil {
+			raw.Close()
+			continue
+		}
+		// The connection must not outlive the pod, whose IP will be reused.
+		stop := context.AfterFunc(p.ctx, func() {
+			_ = raw.(*net.TCPConn).SetLinger(0) // Discard unsent data.
+			raw.Close()
+		})
+		return &podConn{Conn: raw, pod: p, release: sync.OnceFunc(func() {
+			stop()
+			l.s.mu.Lock()
+			defer l.s.mu.Unlock()
+			p.connections--
+		})}, nil
+	}
+}
+
+// admit returns the pod that has an IP, unless it has too many connections.
+func (s *Server) admit(ip netip.Addr) *pod {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := s.byIP[ip]
+	switch {
+	case p == nil || !s.owns(p, ip):
+		s.counts.unknownCallers++
+		return nil
+	case p.connections >= maxConnectionsPerPod:
+		s.counts.overLimit++
+		return nil
+	}
+	p.connections++
+	return p
+}
+
+// owns checks the table itself, because byIP lags behind it.
+func (s *Server) owns(p *pod, ip netip.Addr) bool {
+	row, _, ok := s.cfg.Tables.Endpoints.Get(s.cfg.Tables.DB.ReadTxn(), s.cfg.Tables.Endpoints.ByKey(p.Namespace+"/"+p.Name))
+	if !ok {
+		return false
+	}
+	_, key := subjectOf(&row.Object)
+	return key == p.key && (row.Object.Address == ip || row.Object.Address6 == ip)
+}
+
+type podConn struct {
+	net.Conn
+	pod     *pod
+	release func()
+}
+
+func (c *podConn) Close() error {
+	c.release()
+	return c.Conn.Close()
+}
+
+// podAddr carries the pod to handlers through gRPC's peer.
+type podAddr struct {
+	net.Addr
+	pod *pod
+}
+
+func (c *podConn) RemoteAddr() net.Addr { return podAddr{c.Conn.RemoteAddr(), c.pod} }
+
+func callerOf(ctx context.Context) *pod {
+	from, _ := peer.FromContext(ctx)
+	return from.Addr.(podAddr).pod
+}
+
+// sleep returns early if ctx ends or wake is closed.
+func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-wake:
+	case <-ctx.Done():
+	}
+}

@@ -1,0 +1,127 @@
+package workloads
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"time"
+
+	"causeway/internal/svid"
+)
+
+const (
+	callTimeout = 10 * time.Second
+	// The pause after a failure doubles within these bounds.
+	firstRetry, lastRetry = 250 * time.Millisecond, 15 * time.Second
+	// minInterval limits a pod's issuance when its SVIDs are very short, as they
+	// are just before the CA expires.
+	minInterval = time.Second
+)
+
+// credential is an SVID with its key. It is immutable.
+type credential struct {
+	Chain   []byte    `json:"chain"` // concatenated DER
+	Key     []byte    `json:"key"`   // PKCS #8
+	RenewAt time.Time `json:"renewAt"`
+
+	id    string
+	certs []*x509.Certificate
+}
+
+func (c *credential) expires() time.Time { return c.certs[0].NotAfter }
+
+// startRenewing keeps a pod's SVID fresh from its first request on, so that half
+// a lifetime remains when the controller fails. It needs mu.
+func (s *Server) startRenewing(p *pod) {
+	if !p.renewing {
+		p.renewing = true
+		s.tasks.Go(func() { s.renew(p) })
+	}
+}
+
+func (s *Server) renew(p *pod) {
+	for retry := firstRetry; p.ctx.Err() == nil; {
+		s.mu.Lock()
+		current, changed := p.credential, s.changed
+		s.mu.Unlock()
+		if current != nil && time.Now().Before(current.RenewAt) {
+			sleep(p.ctx, time.Until(current.RenewAt), changed)
+			continue
+		}
+		next, err := s.issue(p)
+		s.record(p, next, err)
+		if err == nil {
+			retry = firstRetry
+			sleep(p.ctx, minInterval, nil)
+		} else {
+			sleep(p.ctx, retry, nil)
+			retry = min(retry*2, lastRetry)
+		}
+	}
+}
+
+// issue generates a key and has it signed.
+func (s *Server) issue(p *pod) (*credential, error) {
+	if err := s.limiter.Wait(p.ctx); err != nil {
+		return nil, err
+	}
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(p.ctx, callTimeout)
+	defer cancel()
+	certs, err := s.cfg.Authority.Sign(ctx, p.Pod, csr)
+	if err != nil {
+		return nil, err
+	}
+	if len(certs) == 0 || !key.PublicKey.Equal(certs[0].PublicKey) {
+		return nil, errors.New("the issued SVID is not for the requested key")
+	}
+	s.mu.Lock()
+	_, err = s.bundles[s.cfg.Cluster].Verify(certs)
+	s.mu.Unlock()
+	if err != nil { // The CA may be newer than the last poll.
+		s.refreshTrust(ctx)
+	}
+	now := time.Now().Round(0) // Certificates expire by the wall clock.
+	c := &credential{Chain: svid.Concat(certs), certs: certs, RenewAt: now.Add(certs[0].NotAfter.Sub(now) / 2)}
+	c.Key, err = x509.MarshalPKCS8PrivateKey(key)
+	return c, err
+}
+
+// record stores the result of an attempt. The old SVID stays after a failure,
+// unless the pod is no longer entitled to it.
+func (s *Server) record(p *pod, c *credential, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if p.ctx.Err() != nil {
+		return
+	}
+	defer s.notify()
+	if err == nil {
+		if c.id, err = s.bundles[s.cfg.Cluster].Verify(c.certs); err != nil {
+			err = fmt.Errorf("the issued SVID does not verify against this node's trust bundle: %w", err)
+		}
+	}
+	if err != nil && p.failure == nil {
+		s.cfg.Log.Warn("failed to get an SVID; will retry", "pod", p.Namespace+"/"+p.Name, "error", err)
+	}
+	if p.failure = err; err != nil {
+		if s.counts.failed++; errors.Is(err, svid.ErrDenied) {
+			s.dropCredential(p)
+		}
+		return
+	}
+	s.counts.issued++
+	p.credential = c
+	s.saveCredential(p)
+}

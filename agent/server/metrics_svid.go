@@ -1,0 +1,47 @@
+package server
+
+import (
+	"time"
+
+	"causeway/agent/api"
+)
+
+// Metrics of workload identity. They are absent while it is disabled.
+var (
+	metricSVIDRequests = describe("svid_requests_total", "Attempts to issue or renew an SVID. The result is issued or failed.", "result")
+	metricSVIDs        = describe("svids", "Pods on this node that have an unexpired SVID.")
+	metricSVIDExpiry   = describe("svid_earliest_expiry_timestamp_seconds", "Earliest expiry of this node's SVIDs, as a Unix timestamp.")
+	metricWorkloadCA   = describe("workload_ca_expiry_timestamp_seconds", "Expiry of the CA that signs SVIDs, as a Unix timestamp.")
+	metricTrustRoots   = describe("trust_bundle_roots", "Roots in a cluster's trust bundle.", "cluster")
+	metricSVIDRejected = describe("workload_api_rejected_total", "Rejected Workload API connections. The reason is unknown-caller or limit.", "reason")
+)
+
+func (e emitter) workloadIdentity(w *api.WorkloadIdentity, now time.Time) {
+	if w == nil {
+		return
+	}
+	e.counter(metricSVIDRequests, w.Issued, "issued")
+	e.counter(metricSVIDRequests, w.Failed, "failed")
+	e.counter(metricSVIDRejected, w.UnknownCallers, "unknown-caller")
+	e.counter(metricSVIDRejected, w.OverLimit, "limit")
+	var valid float64
+	var earliest time.Time
+	for _, s := range w.SVIDs {
+		if s.Expires.After(now) {
+			valid++
+		}
+		if s.ID != "" && (earliest.IsZero() || s.Expires.Before(earliest)) {
+			earliest = s.Expires
+		}
+	}
+	e.gauge(metricSVIDs, valid)
+	if !earliest.IsZero() {
+		e.gauge(metricSVIDExpiry, float64(earliest.Unix()))
+	}
+	if !w.CAExpires.IsZero() {
+		e.gauge(metricWorkloadCA, float64(w.CAExpires.Unix()))
+	}
+	for _, b := range w.Bundles {
+		e.gauge(metricTrustRoots, float64(len(b.Roots)), b.Cluster)
+	}
+}

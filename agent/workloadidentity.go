@@ -1,0 +1,113 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sync/errgroup"
+
+	"causeway/agent/api"
+	"causeway/agent/internal/workloads"
+	"causeway/internal/svid"
+	"causeway/kvstore"
+)
+
+// svidDirSuffix names the directory of saved SVIDs after the agent's socket. That
+// is normally on a tmpfs, which keeps their keys off the disk.
+const svidDirSuffix = ".svids"
+
+func (c *Config) checkWorkloadIdentity() error {
+	w := c.WorkloadIdentity
+	switch {
+	case !w.Enabled && w != WorkloadIdentityConfig{}:
+		return errors.New("workloadIdentity: ttl and port require enabled: true")
+	case !w.Enabled:
+		return nil
+	case c.Cluster.Chained:
+		return errors.New("workloadIdentity is not supported in chained mode, where Causeway cannot verify a caller's source IP: remove the section")
+	case c.Kubernetes.Enabled() && c.NodeAPI == NodeAPIConfig{}:
+		return errors.New("workloadIdentity requires the nodeAPI section on Kubernetes, where the controller signs SVIDs")
+	case c.Kubernetes.Enabled() && w.TTL != "":
+		return errors.New("workloadIdentity.ttl has no effect on Kubernetes: set the controller's --svid-ttl instead")
+	}
+	if _, err := svid.ParseTTL(w.TTL); err != nil {
+		return fmt.Errorf("workloadIdentity.ttl: %w", err)
+	}
+	return nil
+}
+
+// setupWorkloadIdentity creates the Workload API's server. Without Kubernetes it
+// also creates this agent's issuer.
+func (a *agent) setupWorkloadIdentity() (err error) {
+	cfg := workloads.Config{
+		Cluster: a.cfg.Cluster.Name, Mesh: a.cfg.Gossip.Mesh, Tables: a.tables, Peers: a.peerStores, Log: a.log,
+		KeyDir: a.cfg.Socket + svidDirSuffix, BundleFile: filepath.Join(a.cfg.StateDir, "trust-bundles.json"),
+	}
+	if !a.cfg.WorkloadIdentity.Enabled {
+		return errors.Join(os.RemoveAll(cfg.KeyDir), os.RemoveAll(cfg.BundleFile))
+	}
+	for _, ip := range []netip.Addr{a.cfg.Node.Address, a.cfg.Node.OtherAddress} {
+		if ip.IsValid() {
+			cfg.Listen = append(cfg.Listen, netip.AddrPortFrom(ip, cmp.Or(a.cfg.WorkloadIdentity.Port, workloads.DefaultPort)))
+		}
+	}
+	if a.kubernetes != nil {
+		cfg.Authority = svid.Remote(a.nodeAPI)
+	} else if err := a.setupIssuer(&cfg); err != nil {
+		return err
+	}
+	a.workloads = workloads.New(cfg)
+	a.reconcilers.AskAs(api.ProblemWorkloadIdentity, a.workloads.Problems)
+	return nil
+}
+
+func (a *agent) setupIssuer(cfg *workloads.Config) error {
+	ttl, err := svid.ParseTTL(a.cfg.WorkloadIdentity.TTL)
+	if err != nil {
+		return err
+	}
+	store := &svid.EtcdStore{Etcd: a.own().Store, Cluster: cfg.Cluster}
+	a.issuer, err = svid.NewIssuer(svid.Config{
+		TrustDomain: svid.TrustDomain(cfg.Cluster, cfg.Mesh), TTL: ttl, Store: store, Etcd: store.Etcd, Log: a.log,
+	})
+	cfg.Authority = a.issuer
+	cfg.Rotate = func(ctx context.Context) error {
+		if err := store.RequestRotation(ctx); err != nil {
+			return api.Unavailable("cannot request a rotation: %w", err)
+		}
+		_ = a.issuer.Sync(ctx) // It only makes the response current; every agent retries.
+		return nil
+	}
+	return err
+}
+
+// startWorkloadIdentity needs the pods and peers to have been restored.
+func (a *agent) startWorkloadIdentity(ctx context.Context, tasks *errgroup.Group) {
+	if a.issuer != nil {
+		tasks.Go(func() error { return a.issuer.Run(ctx) })
+	}
+	if a.workloads != nil {
+		tasks.Go(func() error { return a.workloads.Run(ctx) })
+	}
+}
+
+func (a *agent) peerStores() map[string]kvstore.Store {
+	stores := map[string]kvstore.Store{}
+	for _, c := range a.channels.OfPeers() {
+		stores[c.Cluster] = c.Store
+	}
+	return stores
+}
+
+// workloadIdentityStatus is nil while workload identity is disabled.
+func (a *agent) workloadIdentityStatus() *api.WorkloadIdentity {
+	if a.workloads == nil {
+		return nil
+	}
+	return new(a.workloads.Status())
+}

@@ -1,0 +1,90 @@
+package controller
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"causeway/internal/svid"
+	"causeway/k8s"
+	"causeway/kvstore"
+)
+
+const (
+	// stateItem is the item of the workload CA's Secret that holds its state.
+	stateItem = "state.json"
+	// rotateAnnotation on that Secret starts a rotation when its value changes.
+	rotateAnnotation = "causeway.io/rotate"
+)
+
+// WorkloadIdentity configures the issuance of SVIDs. It requires the node API.
+type WorkloadIdentity struct {
+	// TrustDomain is CLUSTER.MESH. Empty disables issuance.
+	TrustDomain string
+	TTL         time.Duration
+	// StateSecret names the existing Secret in which the CA is kept. CASecret, if
+	// set, names one that supplies the CA.
+	StateSecret, CASecret string
+}
+
+// startWorkloadIdentity registers the SVID signer, if it is enabled.
+func (c *controller) startWorkloadIdentity(ctx context.Context, tasks *errgroup.Group, kube *k8s.NodeAPI) error {
+	w := c.WorkloadIdentity
+	if w.TrustDomain == "" {
+		return nil
+	}
+	cfg := svid.Config{
+		TrustDomain: w.TrustDomain, TTL: w.TTL, Etcd: c.store, Log: c.Log,
+		Store: caSecret{kube, c.NodeAPI.Namespace, w.StateSecret},
+	}
+	if w.CASecret != "" {
+		cfg.External = caSecret{kube, c.NodeAPI.Namespace, w.CASecret}
+	}
+	issuer, err := svid.NewIssuer(cfg)
+	if err != nil {
+		return err
+	}
+	svid.Register(c.nodes, issuer, kube)
+	tasks.Go(func() error { return issuer.Run(ctx) })
+	return nil
+}
+
+// caSecret is a Secret as an [svid.Store] or an [svid.External].
+type caSecret struct {
+	kube            *k8s.NodeAPI
+	namespace, name string
+}
+
+func (s caSecret) String() string { return "Secret " + s.namespace + "/" + s.name }
+
+func (s caSecret) get(ctx context.Context) (*corev1.Secret, error) {
+	secret, err := s.kube.Secret(ctx, s.name)
+	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
+		err = fmt.Errorf("it %w: %w", svid.ErrUnusable, err)
+	}
+	return secret, err
+}
+
+func (s caSecret) Load(ctx context.Context) (svid.Stored, error) {
+	secret, err := s.get(ctx)
+	return svid.Stored{Data: secret.Data[stateItem], Version: secret.ResourceVersion, Request: secret.Annotations[rotateAnnotation]}, err
+}
+
+func (s caSecret) Save(ctx context.Context, data []byte, version string) error {
+	err := s.kube.PatchSecret(ctx, s.name, version, stateItem, data)
+	if apierrors.IsConflict(err) {
+		return kvstore.ErrConflict
+	}
+	return err
+}
+
+func (s caSecret) KeyPair(ctx context.Context) (svid.KeyPair, error) {
+	secret, err := s.get(ctx)
+	return svid.KeyPair{
+		Chain: string(secret.Data[corev1.TLSCertKey]), Key: string(secret.Data[corev1.TLSPrivateKeyKey]), Roots: string(secret.Data["ca.crt"]),
+	}, err
+}

@@ -1,0 +1,104 @@
+package svid
+
+import (
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
+	"github.com/spiffe/go-spiffe/v2/spiffeid"
+	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
+
+	"causeway/identity"
+)
+
+// Limits of an encoded bundle.
+const (
+	maxBundleBytes = 64 << 10
+	maxRoots       = 32
+)
+
+// TrustDomain returns the trust domain of a cluster in a mesh.
+func TrustDomain(cluster, mesh string) string { return cluster + "." + mesh }
+
+// BundleKey returns the etcd key from which peers read a cluster's bundle.
+// Earlier releases ignore unknown keys under this prefix, and report others.
+func BundleKey(cluster string) string { return identity.IdentitiesPrefix(cluster) + "trust-bundle" }
+
+// Bundle holds the roots that verify one trust domain's SVIDs.
+type Bundle struct {
+	Domain string
+	Roots  []*x509.Certificate
+}
+
+type bundleJSON struct {
+	TrustDomain string   `json:"trustDomain"`
+	Roots       [][]byte `json:"roots"`
+}
+
+// Encode returns the bundle as it is stored.
+func (b Bundle) Encode() []byte {
+	out := bundleJSON{TrustDomain: b.Domain}
+	for _, root := range b.Roots {
+		out.Roots = append(out.Roots, root.Raw)
+	}
+	data, _ := json.Marshal(out) // It has only strings and bytes.
+	return data
+}
+
+// DecodeBundle parses a bundle, and rejects one for another trust domain.
+func DecodeBundle(domain string, data []byte) (Bundle, error) {
+	if len(data) > maxBundleBytes {
+		return Bundle{}, fmt.Errorf("it has %d bytes; the limit is %d", len(data), maxBundleBytes)
+	}
+	var in bundleJSON
+	switch err := json.Unmarshal(data, &in); {
+	case err != nil:
+		return Bundle{}, err
+	case in.TrustDomain != domain:
+		return Bundle{}, fmt.Errorf("it is for trust domain %.64q, not %s", in.TrustDomain, domain)
+	case len(in.Roots) == 0 || len(in.Roots) > maxRoots:
+		return Bundle{}, fmt.Errorf("it has %d roots; want 1 to %d", len(in.Roots), maxRoots)
+	}
+	b := Bundle{Domain: domain}
+	for i, der := range in.Roots {
+		root, err := x509.ParseCertificate(der)
+		if err == nil && !root.IsCA {
+			err = errors.New("not a CA certificate")
+		}
+		if err != nil {
+			return Bundle{}, fmt.Errorf("root %d: %.200s", i+1, err.Error())
+		}
+		b.Roots = append(b.Roots, root)
+	}
+	return b, nil
+}
+
+// Equal reports whether two bundles have the same domain and roots.
+func (b Bundle) Equal(other Bundle) bool {
+	return b.Domain == other.Domain && slices.EqualFunc(b.Roots, other.Roots, (*x509.Certificate).Equal)
+}
+
+// Verify checks a chain as a workload would, and returns its SPIFFE ID.
+func (b Bundle) Verify(chain []*x509.Certificate, options ...x509svid.VerifyOption) (string, error) {
+	domain, err := spiffeid.TrustDomainFromString(b.Domain)
+	if err != nil {
+		return "", err
+	}
+	id, _, err := x509svid.Verify(chain, x509bundle.FromX509Authorities(domain, b.Roots), options...)
+	return id.String(), err
+}
+
+// Concat returns certificates in the Workload API's form: concatenated DER.
+func Concat(certs []*x509.Certificate) (der []byte) {
+	for _, cert := range certs {
+		der = append(der, cert.Raw...)
+	}
+	return der
+}
+
+func containsCert(certs []*x509.Certificate, cert *x509.Certificate) bool {
+	return slices.ContainsFunc(certs, cert.Equal)
+}

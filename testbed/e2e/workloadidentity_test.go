@@ -1,0 +1,252 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"causeway/identity/pki"
+	"causeway/internal/testenv"
+	"causeway/policy"
+	"causeway/testbed"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// svidTTL leaves a busy machine 10 s for each step of a rotation.
+const svidTTL = "20s"
+
+// spiffeApp is a pod that runs testbed/spiffeapp on node1.
+type spiffeApp struct {
+	cluster, domain, id string
+	ip                  netip.Addr
+}
+
+// spiffePair is a pod in east and one in west.
+type spiffePair struct {
+	*testing.T
+	bed        *testbed.Bed
+	eventually func(what string, problem func() string)
+	east, west spiffeApp
+}
+
+// installSPIFFEApp puts the program on the pods' PATH.
+func installSPIFFEApp(t *testing.T, bed *testbed.Bed) {
+	t.Helper()
+	if out, err := exec.Command("go", "run", "-exec", "cp", "causeway/testbed/spiffeapp", filepath.Join(bed.BinDir(), "spiffeapp")).CombinedOutput(); err != nil {
+		t.Fatalf("building spiffeapp: %v\n%s", err, out)
+	}
+}
+
+// ask returns an app's response, or the error.
+func (p spiffePair) ask(app spiffeApp, path string) string {
+	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			return p.bed.Internals().DialIn(ctx, p.bed.Internals().NodeNS(app.cluster, "node1"), network, address)
+		},
+	}}
+	response, err := client.Get("http://" + netip.AddrPortFrom(app.ip, 8080).String() + path)
+	if err != nil {
+		return err.Error()
+	}
+	defer response.Body.Close()
+	body, _ := io.ReadAll(response.Body)
+	return strings.TrimSpace(string(body))
+}
+
+// mTLS makes a handshake in each direction, and returns the key ID of east's CA.
+func (p spiffePair) mTLS() (ca, problem string) {
+	for _, ends := range [][2]spiffeApp{{p.west, p.east}, {p.east, p.west}} {
+		from, to := ends[0], ends[1]
+		got := p.ask(from, "/call?to="+netip.AddrPortFrom(to.ip, 8443).String())
+		var ok bool
+		if ca, ok = strings.CutPrefix(got, "server="+to.id+" client="+from.id+" ca="); !ok {
+			return "", from.cluster + " to " + to.cluster + ": " + got
+		}
+	}
+	return ca, ""
+}
+
+func (p spiffePair) waitMTLS() (ca string) {
+	p.Helper()
+	p.eventually("mTLS between the clusters", func() (problem string) { ca, problem = p.mTLS(); return problem })
+	return ca
+}
+
+// survivesRotation makes handshakes until west has dropped east's old root.
+func (p spiffePair) survivesRotation(rotateEast func()) {
+	p.Helper()
+	old, rounds := p.waitMTLS(), 0
+	rotateEast()
+	for deadline := time.Now().Add(3 * time.Minute); ; rounds++ {
+		bundles := p.ask(p.west, "/bundles")
+		ca, problem := p.mTLS()
+		switch {
+		case problem != "":
+			p.Fatalf("round %d, with the bundles %s: %s", rounds, bundles, problem)
+		case ca != old && bundles == p.east.domain+"=1 "+p.west.domain+"=1":
+			p.Logf("%d handshakes during the rotation, none failed", 2*rounds)
+			return
+		case time.Now().After(deadline):
+			p.Fatalf("the rotation does not end: CA %s, before %s; bundles %s", ca, old, bundles)
+		}
+		time.Sleep(100 * time.Millisecond) // It only paces the load.
+	}
+}
+
+func (p spiffePair) wantOnlyOwnBundles() {
+	p.Helper()
+	for _, app := range []spiffeApp{p.east, p.west} {
+		p.eventually("the bundles in "+app.cluster, func() string {
+			if got := p.ask(app, "/bundles"); got != app.domain+"=1" {
+				return got
+			}
+			return ""
+		})
+	}
+}
+
+func TestWorkloadIdentity(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
+	// The Kubernetes test covers IPv4 nodes.
+	m := &mesh{T: t, bed: mustUp(t, testbed.Options{Nodes: 1, Underlay: testbed.UnderlayIPv6, Unconnected: true, WorkloadIdentity: true, SVIDTTL: svidTTL})}
+	installSPIFFEApp(t, m.bed)
+	state := mustState(t, m.bed)
+	start := func(c testbed.ClusterState, labels map[string]string, account string) spiffeApp {
+		pod := m.pod(testbed.PodSpec{
+			Cluster: c.Name, Node: "node1", Namespace: "shop", Name: "app", Labels: labels, ReadyPort: 8080,
+			Command: []string{filepath.Join(m.bed.BinDir(), "spiffeapp")},
+			Env:     []string{"SPIFFE_ENDPOINT_SOCKET=tcp://" + netip.AddrPortFrom(c.Nodes[0].Address, 7967).String()},
+		})
+		domain := m.bed.TrustDomain(c.Name)
+		return spiffeApp{c.Name, domain, "spiffe://" + domain + "/ns/shop/sa/" + account, pod.Address}
+	}
+	east, west := state.Clusters[0], state.Clusters[1]
+	p := spiffePair{
+		T: t, bed: m.bed, eventually: m.eventually,
+		east: start(east, map[string]string{policy.ServiceAccountLabel: "web"}, "web"),
+		west: start(west, nil, "default"),
+	}
+	p.wantOnlyOwnBundles()
+	m.connect("west", "east")
+	p.survivesRotation(func() { m.command("east/node1", "clustermesh", "svid", "rotate-ca") })
+	m.wantSaid(m.command("east/node1", "clustermesh", "svid", "list"), "shop/app", p.east.id, p.west.domain)
+	m.wantSaid(m.command("east/node1", "clustermesh", "metrics"), "causeway_svids 1", `causeway_trust_bundle_roots{cluster="west"} 1`)
+
+	// A served connection would get the server's HTTP/2 settings.
+	for _, ns := range []string{m.bed.Internals().NodeNS("east", "node1"), m.bed.Internals().PodNS("west", "app")} {
+		conn, err := m.bed.Internals().DialIn(t.Context(), ns, "tcp", netip.AddrPortFrom(east.Nodes[0].Address, 7967).String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if n, _ := conn.Read(make([]byte, 1)); n > 0 {
+			t.Errorf("east's Workload API serves %s, which is not one of its pods", ns)
+		}
+		conn.Close()
+	}
+
+	agent, etcd := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}, testbed.Victim{Kind: "kvstore", Cluster: "west"}
+	m.kill(etcd)
+	m.kill(agent)
+	m.start(agent)
+	m.wantSaid(p.ask(p.east, "/bundles"), p.west.domain+"=1")
+	p.waitMTLS()
+	m.start(etcd)
+
+	m.disconnect("east", "west")
+	p.wantOnlyOwnBundles()
+}
+
+const spiffePod = `
+{apiVersion: v1, kind: ServiceAccount, metadata: {name: web}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: app}
+spec:
+  serviceAccountName: web
+  terminationGracePeriodSeconds: 0
+  containers:
+  - name: app
+    image: debian
+    command: [spiffeapp]
+    readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1, timeoutSeconds: 10}
+    env:
+    - {name: HOST_IP, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
+    - {name: SPIFFE_ENDPOINT_SOCKET, value: "tcp://$(HOST_IP):7967"}
+`
+
+// Clusters without a network get workload identity as docs/use/workload-identity.md
+// describes. East generates its CA, and west's comes from a Secret.
+func TestKubernetesWorkloadIdentity(t *testing.T) {
+	testenv.Release(t, testenv.Install)
+	k := ownKubernetes(t, testbed.Options{Dir: bareKubernetesDir + "-svid", Clusters: []string{"east", "west"}, Nodes: 1, Bare: true})
+	installSPIFFEApp(t, k.bed)
+	var both errgroup.Group
+	for _, args := range [][]string{{"--context", "east"}, {"--context", "west", "--workload-ca-secret", "corporate"}} {
+		both.Go(func() error {
+			_, err := k.clustermesh(append([]string{"install", "--etcd-members", "1", "--workload-identity", "--svid-ttl", svidTTL}, args...)...)
+			return err
+		})
+	}
+	if err := both.Wait(); err != nil {
+		t.Fatal(err)
+	}
+	k.eventually("status names the missing Secret", func() string {
+		if out, _ := k.clustermesh("status", "--context", "west"); !strings.Contains(out, "Secret causeway-system/corporate") || !strings.Contains(out, "workload-identity") {
+			return "status: " + out
+		}
+		return ""
+	})
+	ca, err := pki.NewAuthority("corporate", time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	apply := func(cluster, manifest string) {
+		if _, err := k.try(manifest, "--context", cluster, "apply", "-f", "-"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	apply("west", fmt.Sprintf(`{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: corporate, namespace: causeway-system},
+  stringData: {tls.crt: %q, tls.key: %q, ca.crt: %[1]q}}`, ca.CertPEM(), ca.KeyPEM()))
+	apply("east", spiffePod)
+	apply("west", spiffePod)
+	k.must("connect", "--context", "east", "--to", "west")
+	app := func(cluster string) spiffeApp {
+		k.kubectl("--context", cluster, "wait", "--for=condition=Ready", "pod/app", inTime)
+		ip := k.kubectl("--context", cluster, "get", "pod/app", "-o", "jsonpath={.status.podIP}")
+		return spiffeApp{cluster, cluster + ".causeway", "spiffe://" + cluster + ".causeway/ns/default/sa/web", addr(ip)}
+	}
+	p := spiffePair{T: t, bed: k.bed, eventually: k.eventually, east: app("east"), west: app("west")}
+	before := p.waitMTLS()
+	k.must("upgrade", "--context", "east")
+	if after := p.waitMTLS(); after != before {
+		t.Errorf("an upgrade replaced the CA %s with %s", before, after)
+	}
+	p.survivesRotation(func() {
+		k.kubectl("--context", "east", "-n", "causeway-system", "annotate", "secret", "causeway-workload-ca", "causeway.io/rotate=1")
+	})
+	k.auditedRights("east") // Nothing was denied.
+	for _, right := range []string{"get secret/causeway-workload-ca", "patch configmap/causeway-node-api"} {
+		args := append([]string{"--context", "east", "-n", "causeway-system", "--as", "system:serviceaccount:causeway-system:causeway-agent", "auth", "can-i"}, strings.Fields(right)...)
+		if out, _ := k.try("", args...); strings.TrimSpace(out) != "no" {
+			t.Errorf("agents may %s: %q", right, out)
+		}
+	}
+
+	k.must("disconnect", "west", "--context", "east")
+	p.wantOnlyOwnBundles()
+	k.must("upgrade", "--context", "east", "--workload-identity=false")
+	if left := k.kubectl("--context", "east", "get", "deployments,secrets,configmaps,roles,clusterroles", "-A", "-l", "app.kubernetes.io/component=controller", "-o", "name"); left != "" {
+		t.Errorf("left after --workload-identity=false: %s", left)
+	}
+}
