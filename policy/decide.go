@@ -105,9 +105,16 @@ func union(matching []Cited, isolated bool, c *Connection) Verdict {
 			return Verdict{Reason: Unauthenticated, By: []Cited{r}}
 		}
 	}
+	var only []*L7
 	for _, r := range matching {
-		if r.L7 == nil || c.Said != nil && r.L7.Allows(c.Said) {
+		if r.L7 == nil {
 			return by(r)
+		}
+		only = append(only, r.L7)
+	}
+	if c.Said != nil {
+		if i := allowing(only, c.Said); i >= 0 {
+			return by(matching[i])
 		}
 	}
 	switch {

@@ -31,6 +31,8 @@ const (
 const (
 	AuditAnnotation = "causeway.io/audit"
 	ShareAnnotation = "causeway.io/share"
+	// InspectAnnotation has the node issue the certificates for TLS inspection.
+	InspectAnnotation = "causeway.io/tls-inspection"
 )
 
 // Ref names a document in the mesh.
@@ -56,10 +58,12 @@ func (r Ref) String() string { return r.Kind + " " + strings.TrimPrefix(r.Namesp
 // depend on. It is both a table row and the stored format.
 type Document struct {
 	Ref
-	// Body has a policy's "spec" or "specs", and Audit and Share its annotations.
-	Body  json.RawMessage `json:"body,omitempty"`
-	Audit string          `json:"audit,omitempty"`
-	Share string          `json:"share,omitempty"`
+	// Body has a policy's "spec" or "specs", and Audit, Share and Inspect its
+	// annotations.
+	Body    json.RawMessage `json:"body,omitempty"`
+	Audit   string          `json:"audit,omitempty"`
+	Share   string          `json:"share,omitempty"`
+	Inspect string          `json:"inspect,omitempty"`
 
 	Labels map[string]string `json:"labels,omitempty"`
 	// Addresses of a node or a group, and of a Service that has no Selector.

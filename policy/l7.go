@@ -9,12 +9,14 @@ import (
 	"strings"
 )
 
-// L7 restricts a connection's content. Exactly one list is set, and one of its
-// entries must match.
+// L7 restricts a connection's content. Exactly one field is set, and one of
+// a list's entries must match.
 type L7 struct {
 	HTTP        []HTTP    `json:"http,omitempty"`
 	DNS         []Pattern `json:"dns,omitempty"`
 	ServerNames []Pattern `json:"serverNames,omitempty"`
+
+	Inspection *Inspection `json:"inspection,omitempty"`
 }
 
 // Said is the L7 content to check: an HTTP request, a DNS query or a TLS server
@@ -23,6 +25,24 @@ type Said struct {
 	Request    Request
 	Query      string
 	ServerName string
+
+	// Stage says what happens to the connection's TLS.
+	Stage Stage
+	// Rewrites is set if the caller applies [Permit.Rewrite]. Otherwise a request
+	// that would need it is denied.
+	Rewrites bool
+	// Keys has what an [Inspection] needs from Secrets. If it is nil, header checks
+	// with a Secret fail, and clients count as verified.
+	Keys Keys
+}
+
+// Keys gives rules access to Secrets.
+type Keys interface {
+	// HeaderValue returns the expected value of a check that has a Secret. If there
+	// is none, the check fails.
+	HeaderValue(*HeaderCheck) (value string, ok bool)
+	// ClientVerified reports whether the client's certificate is from the trustedCA.
+	ClientVerified(SecretUse) bool
 }
 
 // Request is an HTTP request.
@@ -37,6 +57,9 @@ type Request interface {
 
 // Allows reports whether an entry matches the content.
 func (l *L7) Allows(said *Said) bool {
+	if l.Inspection != nil {
+		return l.Inspection.allows(said, nil)
+	}
 	if said.Request != nil {
 		return slices.ContainsFunc(l.HTTP, func(h HTTP) bool { return h.matches(said.Request) })
 	}
@@ -49,6 +72,8 @@ func (l *L7) Allows(said *Said) bool {
 
 func (l *L7) String() string {
 	switch {
+	case l.Inspection != nil:
+		return l.Inspection.String()
 	case len(l.DNS) > 0:
 		return fmt.Sprint("DNS queries for ", l.DNS)
 	case len(l.ServerNames) > 0:
@@ -63,6 +88,8 @@ type HTTP struct {
 	Host    *Expression `json:"host,omitempty"`
 	Path    *Expression `json:"path,omitempty"`
 	Headers []Header    `json:"headers,omitempty"`
+	// Checks is only used in an [Inspection].
+	Checks []HeaderCheck `json:"checks,omitempty"`
 }
 
 // Header is a required request header. An empty Value matches any value.
@@ -102,6 +129,13 @@ func (h HTTP) String() string {
 	}
 	for _, f := range h.Headers {
 		parts = append(parts, "with "+f.Name)
+	}
+	for _, c := range h.Checks {
+		if c.Mismatch == "" {
+			parts = append(parts, "with "+c.Name+" from "+c.Secret.String())
+		} else {
+			parts = append(parts, string(c.Mismatch)+" "+c.Name)
+		}
 	}
 	return "{" + strings.Join(parts, " ") + "}"
 }

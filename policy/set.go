@@ -101,12 +101,10 @@ type Permit struct {
 
 // Allows reports whether the content is allowed.
 func (p *Permit) Allows(said *Said) bool {
-	for _, l7 := range p.Only {
-		if l7.Allows(said) {
-			return true
-		}
+	if len(p.Only) == 0 {
+		return p.Allowed
 	}
-	return p.Allowed && len(p.Only) == 0
+	return allowing(p.Only, said) >= 0
 }
 
 // Judge evaluates a connection whose other end matches the given peers.

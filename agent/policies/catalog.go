@@ -25,12 +25,12 @@ type entry struct {
 	ofNodes     bool
 }
 
-func newEntry(d policy.Document, accepted bool) *entry {
+func newEntry(cluster string, d policy.Document, accepted bool) *entry {
 	e := &entry{document: d, version: d.Version(), kinds: map[string]bool{}, keys: map[string]bool{}}
 	if !accepted {
 		return e
 	}
-	e.written, e.refused = manifest.Parse(&d)
+	e.written, e.refused = manifest.ParseIn(cluster, &d)
 	note := func(s policy.Selector) {
 		for _, r := range s {
 			e.keys[r.Key] = true
@@ -80,7 +80,7 @@ func (c *catalog) read(v view, changed map[policy.Ref]bool) {
 	}
 	for ref := range changed {
 		if d, ok := v.document(ref); ok {
-			c.entries[ref.Key()] = newEntry(d, v.accepts(ref.Cluster))
+			c.entries[ref.Key()] = newEntry(v.cluster, d, v.accepts(ref.Cluster))
 		} else {
 			delete(c.entries, ref.Key())
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"causeway/agent/api"
@@ -163,11 +164,29 @@ func said(q api.PolicyQuestion) *policy.Said {
 	switch {
 	case q.Request != "":
 		method, path, _ := strings.Cut(q.Request, " ")
-		return &policy.Said{Request: request{method, path, q.Headers}}
-	case q.Query != "" || q.ServerName != "":
-		return &policy.Said{Query: q.Query, ServerName: q.ServerName}
+		s := &policy.Said{ServerName: q.ServerName, Rewrites: true, Keys: assumedKeys{request{headers: q.Headers}}}
+		if q.ServerName != "" {
+			// The first Host counts, so this one is only the default.
+			s.Stage, q.Headers = policy.Terminated, append(slices.Clip(q.Headers), "Host: "+q.ServerName)
+		}
+		s.Request = request{method, path, q.Headers}
+		return s
+	case q.Query != "":
+		return &policy.Said{Query: q.Query}
+	case q.ServerName != "":
+		return &policy.Said{ServerName: q.ServerName, Stage: policy.Hello}
 	}
 	return nil
+}
+
+// assumedKeys takes any given header for the right one. Comparing it with the
+// Secret would let readers guess the value.
+type assumedKeys struct{ request request }
+
+func (assumedKeys) ClientVerified(policy.SecretUse) bool { return true }
+
+func (k assumedKeys) HeaderValue(c *policy.HeaderCheck) (string, bool) {
+	return string(k.request.Field(c.Name)), true
 }
 
 // request is one that people ask about.

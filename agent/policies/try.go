@@ -22,7 +22,7 @@ func (p *Policies) try(ctx context.Context, documents []policy.Document) ([]api.
 	}
 	tried := map[policy.Ref]policy.Document{}
 	for _, d := range documents {
-		if d.IsPolicy() && newEntry(d, true).ofNodes {
+		if d.IsPolicy() && newEntry(d.Cluster, d, true).ofNodes {
 			return nil, api.Invalid(`%s selects nodes, whose connections are not recorded; apply it with causeway.io/audit: "true", and see clustermesh policy drops`, d.Ref)
 		}
 		d.Audit = "" // What it would do is what is asked.
@@ -77,7 +77,7 @@ func (p *Policies) with(ctx context.Context, now *inForce, tried map[policy.Ref]
 		if !ref.IsPolicy() {
 			continue
 		}
-		entries[ref.Key()] = newEntry(d, true)
+		entries[ref.Key()] = newEntry(d.Cluster, d, true)
 		for k := p.cfg.Kubernetes; k != nil && !k.Follow(entries[ref.Key()].kinds); {
 			if !pause(ctx, lookAgain) {
 				return nil, ctx.Err()

@@ -19,7 +19,7 @@ func TestLabelsThatOtherClustersDoNotTell(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		said := strings.Join(warnings(newEntry(documents[0], true).written, "east", ""), "")
+		said := strings.Join(warnings(newEntry("east", documents[0], true).written, "east", ""), "")
 		if strings.Contains(said, "other clusters by job-name") != warned || !warned && said != "" {
 			t.Errorf("%s: it says %q", labels, said)
 		}
@@ -36,7 +36,7 @@ func TestWarningAboutUnknownClusters(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := unknownCluster(newEntry(documents[0], true).written, func(name string) bool { return name == "east" }); got != want {
+		if got := unknownCluster(newEntry("east", documents[0], true).written, func(name string) bool { return name == "east" }); got != want {
 			t.Errorf("%s: got %q, want %q", spec, got, want)
 		}
 	}

@@ -49,8 +49,9 @@ Exit codes:
 	f.StringVar(&q.Request, "request", "", "evaluate an HTTP `REQUEST`, such as 'GET /path'")
 	f.StringArrayVarP(&q.Headers, "header", "H", nil, "request `HEADER`, such as 'Host: shop' (repeatable)")
 	f.StringVar(&q.Query, "query", "", "evaluate a DNS query for `NAME`")
-	f.StringVar(&q.ServerName, "server-name", "", "evaluate a TLS connection with this SNI `NAME`")
-	cmd.MarkFlagsMutuallyExclusive("request", "query", "server-name")
+	f.StringVar(&q.ServerName, "server-name", "", "evaluate a TLS connection with this SNI `NAME`, or with --request an HTTPS request")
+	cmd.MarkFlagsMutuallyExclusive("request", "query")
+	cmd.MarkFlagsMutuallyExclusive("server-name", "query")
 	return cmd
 }
 

@@ -113,7 +113,11 @@ func portsSchema() openAPI {
 }
 
 func allowPortsSchema() openAPI {
-	header := closedObject(properties{"name": stringSchema, "value": stringSchema, "mismatch": stringSchema, "secret": opaqueSchema}, "name")
+	secret := closedObject(properties{"namespace": stringSchema, "name": stringSchema}, "name")
+	tls := closedObject(properties{"secret": secret, "trustedCA": stringSchema, "certificate": stringSchema, "privateKey": stringSchema}, "secret")
+	header := closedObject(properties{
+		"name": stringSchema, "value": stringSchema, "mismatch": enumOf("", "LOG", "ADD", "DELETE", "REPLACE"), "secret": secret,
+	}, "name")
 	request := closedObject(properties{
 		"method": stringSchema, "host": stringSchema, "path": stringSchema, "headers": listOf(stringSchema), "headerMatches": listOf(header),
 	})
@@ -122,7 +126,7 @@ func allowPortsSchema() openAPI {
 		"rules": closedObject(properties{
 			"http": listOf(request), "dns": fqdnsSchema(), "kafka": listOf(opaqueSchema), "l7proto": stringSchema, "l7": listOf(opaqueSchema),
 		}),
-		"listener": opaqueSchema, "terminatingTLS": opaqueSchema, "originatingTLS": opaqueSchema,
+		"listener": opaqueSchema, "terminatingTLS": tls, "originatingTLS": tls,
 	})
 }
 

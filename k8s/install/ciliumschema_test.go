@@ -31,9 +31,9 @@ const everyCiliumField = `{
     toFQDNs: [{matchName: a}, {matchPattern: b}],
     toServices: [{k8sService: {serviceName: a, namespace: b}}, {k8sServiceSelector: {selector: {}, namespace: b}}],
     toPorts: [{ports: [{port: "80", endPort: 90, protocol: tcp}, {protocol: VRRP}], serverNames: [a],
-      listener: {a: b}, terminatingTLS: {a: b}, originatingTLS: {a: b},
+      listener: {a: b}, terminatingTLS: {secret: {name: a}}, originatingTLS: {secret: {namespace: a, name: a}, trustedCA: a, certificate: a, privateKey: a},
       rules: {dns: [{matchName: a}], kafka: [{a: b}], l7proto: a, l7: [{a: b}],
-        http: [{}, {method: a, host: a, path: a, headers: [a], headerMatches: [{name: a, value: b, mismatch: c, secret: {a: b}}]}]}}]}],
+        http: [{}, {method: a, host: a, path: a, headers: [a], headerMatches: [{name: a, value: b, mismatch: ADD, secret: {name: a}}]}]}}]}],
   ingressDeny: [{fromEntities: [all]}], egressDeny: [{toPorts: [{ports: [{port: 80}]}]}]}`
 
 func TestCiliumCRDsRejectTyposWithoutPruning(t *testing.T) {

@@ -140,12 +140,12 @@ func (r *reader) ciliumRule(rule *policy.Rule, written ciliumRule, side string, 
 		r.refuse(at+".icmps", "it cannot be combined with toPorts; give it a rule of its own")
 	}
 	for i, ports := range written.ToPorts {
-		one := r.ciliumPorts(item(at+".toPorts", i), *rule, ports)
+		meant := r.ciliumPorts(item(at+".toPorts", i), *rule, ports)
 		if len(ports.Ports) == 0 && rule.Action == policy.Allow {
 			r.warn(item(at+".toPorts", i), "it has no ports, so it allows no traffic")
 			continue
 		}
-		all = append(all, one)
+		all = append(all, meant...)
 	}
 	return all
 }

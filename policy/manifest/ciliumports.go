@@ -16,14 +16,16 @@ type ciliumPorts struct {
 		HTTP []ciliumHTTP `json:"http"`
 		DNS  []ciliumName `json:"dns"`
 	} `json:"rules"`
+	TerminatingTLS *ciliumTLS `json:"terminatingTLS"`
+	OriginatingTLS *ciliumTLS `json:"originatingTLS"`
 }
 
 type ciliumHTTP struct {
-	Method        string          `json:"method"`
-	Host          string          `json:"host"`
-	Path          string          `json:"path"`
-	Headers       []string        `json:"headers"`
-	HeaderMatches []policy.Header `json:"headerMatches"`
+	Method        string         `json:"method"`
+	Host          string         `json:"host"`
+	Path          string         `json:"path"`
+	Headers       []string       `json:"headers"`
+	HeaderMatches []ciliumHeader `json:"headerMatches"`
 }
 
 type ciliumICMP struct {
@@ -36,9 +38,10 @@ type ciliumICMP struct {
 // withoutPorts are the other IP protocols that toPorts can name. ANY excludes them.
 var withoutPorts = []string{"VRRP", "IGMP", "GRE", "IPIP", "IPV6", "ESP", "AH"}
 
-func (r *reader) ciliumPorts(at string, rule policy.Rule, written ciliumPorts) policy.Rule {
+func (r *reader) ciliumPorts(at string, rule policy.Rule, written ciliumPorts) (all []policy.Rule) {
 	spoken := withPorts // the protocols by which what is allowed can be said
-	if rule.L7 = r.l7(at, written); rule.L7 != nil {
+	contents := r.inspect(at, &rule, r.l7(at, written), written)
+	if rule.L7 = contents[0]; rule.L7 != nil {
 		if spoken = []string{"TCP"}; len(rule.L7.DNS) > 0 {
 			spoken = []string{"TCP", "UDP"}
 		}
@@ -76,7 +79,10 @@ func (r *reader) ciliumPorts(at string, rule policy.Rule, written ciliumPorts) p
 			rule.Ports = append(rule.Ports, port)
 		}
 	}
-	return rule
+	for _, rule.L7 = range contents {
+		all = append(all, rule)
+	}
+	return all
 }
 
 func (r *reader) l7(at string, written ciliumPorts) *policy.L7 {
@@ -87,18 +93,22 @@ func (r *reader) l7(at string, written ciliumPorts) *policy.L7 {
 	for i, name := range written.ServerNames {
 		l7.ServerNames = append(l7.ServerNames, r.pattern(item(at+".serverNames", i), name))
 	}
-	kinds := []bool{l7.HTTP != nil, l7.DNS != nil, l7.ServerNames != nil}
-	if count(kinds...) == 0 {
+	if l7.HTTP == nil && l7.DNS == nil && l7.ServerNames == nil {
 		return nil
 	}
-	r.one(at, "rules.http, rules.dns and serverNames", kinds...)
 	return l7
 }
 
 func (r *reader) http(at string, h ciliumHTTP) policy.HTTP {
 	rule := policy.HTTP{
 		Method: r.expression(at+".method", h.Method), Host: r.expression(at+".host", h.Host), Path: r.expression(at+".path", h.Path),
-		Headers: h.HeaderMatches,
+	}
+	for i, m := range h.HeaderMatches {
+		if m.Secret == nil && m.Mismatch == "" {
+			rule.Headers = append(rule.Headers, policy.Header{Name: m.Name, Value: m.Value})
+		} else {
+			rule.Checks = append(rule.Checks, r.headerCheck(item(at+".headerMatches", i), m))
+		}
 	}
 	for _, line := range h.Headers {
 		name, value := line, ""

@@ -14,16 +14,12 @@ import (
 
 // unsupported explains why a field that is valid in Cilium is rejected.
 var unsupported = map[string]string{
-	"kafka":          "Kafka rules are not supported; allow the port",
-	"l7proto":        "only HTTP, DNS and serverNames rules are supported",
-	"l7":             "only HTTP, DNS and serverNames rules are supported",
-	"terminatingTLS": "TLS termination is not supported; use serverNames",
-	"originatingTLS": "TLS origination is not supported; use serverNames",
-	"listener":       "Envoy listeners are not supported",
-	"secret":         "agents do not read Secrets; use value",
-	"mismatch":       "rewriting requests is not supported",
-	"fromGroups":     "cloud provider groups are not supported; use a CiliumCIDRGroup",
-	"toGroups":       "cloud provider groups are not supported; use a CiliumCIDRGroup",
+	"kafka":      "Kafka rules are not supported; allow the port",
+	"l7proto":    "only HTTP, DNS and serverNames rules are supported",
+	"l7":         "only HTTP, DNS and serverNames rules are supported",
+	"listener":   "Envoy listeners are not supported",
+	"fromGroups": "cloud provider groups are not supported; use a CiliumCIDRGroup",
+	"toGroups":   "cloud provider groups are not supported; use a CiliumCIDRGroup",
 }
 
 // decode reads as much of text as it can, and rejects unknown fields and values

@@ -137,12 +137,12 @@ func TestRejectedFields(t *testing.T) {
 		"toGroups: []":                                      "use a CiliumCIDRGroup",
 		"toRequires: [{}]":                                  "all egress is denied",
 		"icmps: [{fields: [{type: Ping}]}]":                 "icmps[0].fields[0]:",
-		port + "terminatingTLS: {}}]":                       "use serverNames",
-		port + "originatingTLS: {}}]":                       "use serverNames",
+		port + "terminatingTLS: {}}]":                       "terminatingTLS.secret.name: it is missing",
+		port + "originatingTLS: {secret: {name: a}}}]":      "requires terminatingTLS or rules.http",
 		port + "listener: {}}]":                             "Envoy",
 		port + "rules: {l7proto: a}}]":                      "only HTTP",
-		port + "rules: {http: [{headerMatches: [{name: a, secret: {}}]}]}}]":    "Secrets",
-		port + "rules: {http: [{headerMatches: [{name: a, mismatch: LOG}]}]}}]": "rewriting",
+		port + "rules: {http: [{headerMatches: [{name: a, secret: {}}]}]}}]":    "secret.name: it is missing",
+		port + "rules: {http: [{headerMatches: [{name: a, mismatch: log}]}]}}]": "must be LOG",
 	} {
 		if got, err := reached(cnp, body(t, all+"egress: [{"+field+"}]")); got != "" || !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: reaches %q with error %v, want %s", field, got, err, want)

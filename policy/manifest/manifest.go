@@ -73,6 +73,7 @@ func Read(cluster string, text []byte) (d policy.Document, err error) {
 		delete(body, field)
 	}
 	d.Audit, d.Share = o.Metadata.Annotations[policy.AuditAnnotation], o.Metadata.Annotations[policy.ShareAnnotation]
+	d.Inspect = o.Metadata.Annotations[policy.InspectAnnotation]
 	d.Body, err = json.Marshal(body)
 	return d, err
 }
@@ -107,8 +108,13 @@ func readGroup(spec json.RawMessage) ([]netip.Prefix, error) {
 // invalid allow rule allows nothing, and an invalid rule that restricts others
 // denies everything. A spec for pods with an error outside of its rules allows
 // nothing, and applies to every pod that it may have been meant for.
-func Parse(d *policy.Document) (*policy.Policy, error) {
-	r := reader{namespace: d.Namespace}
+func Parse(d *policy.Document) (*policy.Policy, error) { return ParseIn(d.Cluster, d) }
+
+// ParseIn is [Parse] for the cluster that enforces the policy. If that is not
+// the document's own, rules that need keys are rejected.
+func ParseIn(cluster string, d *policy.Document) (*policy.Policy, error) {
+	r := reader{namespace: d.Namespace, shared: cluster != d.Cluster}
+	r.readInspectAnnotation(d)
 	p := &policy.Policy{Ref: d.Ref, Tier: policy.Network, Audit: d.Audit == "true"}
 	if d.Audit != "" && d.Audit != "true" && d.Audit != "false" {
 		r.refuse("annotation "+policy.AuditAnnotation, `%.80q is neither "true" nor "false"`, d.Audit)
@@ -128,6 +134,7 @@ func Parse(d *policy.Document) (*policy.Policy, error) {
 	default:
 		r.refuse("kind", "%.80q is not known to this version", d.Kind)
 	}
+	r.checkInspections(p)
 	p.Warnings = r.warnings
 	return p, r.err()
 }
@@ -137,6 +144,9 @@ type reader struct {
 	namespace string
 	refused   []string
 	warnings  []string
+	// shared: the policy is another cluster's. issues: it has the annotation for
+	// TLS inspection, and issued: that applies to a rule.
+	shared, issues, issued bool
 }
 
 // maxMessages bounds the errors and the warnings that are reported for an object.

@@ -1,0 +1,247 @@
+package policy
+
+import (
+	"bytes"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+)
+
+// Inspection is an L7 rule that terminates or originates TLS, or that has header
+// checks. It is a field of its own in [L7], so that a proxy of an earlier release
+// sees a rule that allows nothing.
+type Inspection struct {
+	// ServerNames selects connections by SNI. If it is empty, the rule selects
+	// those that no other rule names.
+	ServerNames []Pattern `json:"serverNames,omitempty"`
+	// Terminate holds the certificate that clients see. With Issue, the node's CA
+	// issues it instead. Without either, the rule is for plaintext HTTP.
+	Terminate SecretUse `json:"terminate,omitzero"`
+	Issue     bool      `json:"issue,omitempty"`
+	// Encrypt uses TLS to the server, with the CA and client certificate of
+	// Originate. The default is the system's roots and no client certificate.
+	Encrypt   bool      `json:"encrypt,omitempty"`
+	Originate SecretUse `json:"originate,omitzero"`
+	// HTTP lists the allowed requests. If it is empty, any protocol is allowed.
+	HTTP []HTTP `json:"http,omitempty"`
+}
+
+// Purpose is what a rule takes from a Secret.
+type Purpose string
+
+const (
+	ForTerminating Purpose = "terminatingTLS"
+	ForOriginating Purpose = "originatingTLS"
+	ForHeader      Purpose = "headerMatches"
+)
+
+// SecretUse is a rule's reference to a Secret. Keys are looked up by all of its
+// fields, so a Secret that one namespace may use is not available to another.
+type SecretUse struct {
+	// From is the policy's namespace, or empty if it is cluster-wide.
+	From      string  `json:"from,omitempty"`
+	Purpose   Purpose `json:"purpose"`
+	Namespace string  `json:"namespace"`
+	Name      string  `json:"name"`
+	// These name the Secret's items. Empty selects the default.
+	TrustedCA   string `json:"trustedCA,omitempty"`
+	Certificate string `json:"certificate,omitempty"`
+	PrivateKey  string `json:"privateKey,omitempty"`
+}
+
+// IsZero reports whether u refers to no Secret.
+func (u SecretUse) IsZero() bool { return u.Name == "" }
+
+func (u SecretUse) String() string { return "Secret " + u.Namespace + "/" + u.Name }
+
+// Terminates reports whether the rule is for TLS connections.
+func (in *Inspection) Terminates() bool { return in.Issue || !in.Terminate.IsZero() }
+
+// Secrets iterates over the rule's references.
+func (in *Inspection) Secrets() iter.Seq[SecretUse] {
+	return func(yield func(SecretUse) bool) {
+		for _, u := range [...]SecretUse{in.Terminate, in.Originate} {
+			if !u.IsZero() && !yield(u) {
+				return
+			}
+		}
+		for _, h := range in.HTTP {
+			for _, c := range h.Checks {
+				if !c.Secret.IsZero() && !yield(c.Secret) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Inspections iterates over the spec's rules of that kind.
+func (s *Spec) Inspections() iter.Seq[*Inspection] {
+	return func(yield func(*Inspection) bool) {
+		for i := range s.Rules {
+			if l7 := s.Rules[i].L7; l7 != nil && l7.Inspection != nil && !yield(l7.Inspection) {
+				return
+			}
+		}
+	}
+}
+
+// NeedsKeys reports whether the spec uses a Secret or the node's CA.
+func (s *Spec) NeedsKeys() bool {
+	for in := range s.Inspections() {
+		for range in.Secrets() {
+			return true
+		}
+		if in.Issue {
+			return true
+		}
+	}
+	return false
+}
+
+// NeedsKeys reports whether one of the policy's specs does.
+func (p *Policy) NeedsKeys() bool {
+	return slices.ContainsFunc(p.Specs, func(s Spec) bool { return s.NeedsKeys() })
+}
+
+// Stage is how far the proxy has got with a connection's TLS.
+type Stage uint8
+
+const (
+	// Untouched: there is no TLS, or it would be forwarded as it is.
+	Untouched Stage = iota
+	// Hello asks whether the handshake may begin, be it terminated or not.
+	Hello
+	// Terminated: the content is from inside TLS.
+	Terminated
+)
+
+func anyMatches(patterns []Pattern, name string) bool {
+	return name != "" && slices.ContainsFunc(patterns, func(p Pattern) bool { return string(p) == name || p.Matches(name) })
+}
+
+func (in *Inspection) selects(name string) bool {
+	return in != nil && in.Terminates() && (len(in.ServerNames) == 0 || anyMatches(in.ServerNames, name))
+}
+
+// Inspecting returns the rule that decides about the handshake of a connection
+// with this SNI, or nil if it is not terminated. Naming it for inspection takes
+// precedence over serverNames alone, so that "*" can pass all other names.
+func Inspecting(rules []*L7, name string) (chosen *Inspection) {
+	var named, passed bool
+	for _, l := range rules {
+		passed = passed || anyMatches(l.ServerNames, name)
+		if in := l.Inspection; in.selects(name) {
+			if named = named || len(in.ServerNames) > 0; chosen == nil || in.rank() > chosen.rank() {
+				chosen = in
+			}
+		}
+	}
+	if passed && !named {
+		return nil
+	}
+	return chosen
+}
+
+// rank prefers a rule that allows any protocol, and then one with names.
+func (in *Inspection) rank() (n int) {
+	if len(in.HTTP) == 0 {
+		n = 2
+	}
+	return n + min(len(in.ServerNames), 1)
+}
+
+// allowing returns the index of a rule that allows said, or -1.
+func allowing(rules []*L7, said *Said) int {
+	switch {
+	case said.Stage == Untouched && (said.ServerName == "" || said.Request != nil):
+		return slices.IndexFunc(rules, func(l *L7) bool { return l.Allows(said) })
+	case Inspecting(rules, said.ServerName) == nil:
+		return slices.IndexFunc(rules, func(l *L7) bool { return anyMatches(l.ServerNames, said.ServerName) })
+	case said.Stage == Untouched:
+		return -1
+	}
+	return slices.IndexFunc(rules, func(l *L7) bool { return l.Inspection.allows(said, nil) })
+}
+
+// allows reports whether the rule matches, and adds its effects to r if that is
+// not nil. in may be nil.
+func (in *Inspection) allows(said *Said, r *Rewrite) (allowed bool) {
+	switch {
+	case in == nil || in.Terminates() != (said.Stage != Untouched):
+		return false
+	case said.Stage == Untouched:
+		if in.Encrypt && !said.Rewrites {
+			return false
+		}
+	case !in.selects(said.ServerName):
+		return false
+	case said.Stage == Hello:
+		return true
+	case in.Terminate.TrustedCA != "" && said.Keys != nil && !said.Keys.ClientVerified(in.Terminate):
+		return false
+	case len(in.HTTP) == 0:
+		return true
+	case said.Request != nil && !isHost(said.Request.Host(), said.ServerName):
+		return false
+	}
+	if said.Request == nil {
+		return false
+	}
+	for i := range in.HTTP {
+		h := &in.HTTP[i]
+		if !h.matches(said.Request) || !h.passesChecks(said) {
+			continue
+		}
+		if allowed = true; r == nil {
+			break
+		}
+		r.add(h.Checks, said)
+	}
+	return allowed
+}
+
+// isHost reports whether a Host header names the server of the handshake. A
+// server behind the same address might otherwise serve another site.
+func isHost(host []byte, serverName string) bool {
+	if serverName == "" {
+		return true
+	}
+	host, port, _ := bytes.Cut(host, []byte(":"))
+	host = bytes.TrimSuffix(host, []byte("."))
+	return len(host) == len(serverName) && strings.EqualFold(string(host), serverName) && len(bytes.Trim(port, "0123456789")) == 0
+}
+
+func (in *Inspection) String() string {
+	requests := fmt.Sprint("HTTP requests like ", in.HTTP)
+	switch {
+	case !in.Terminates() && in.Encrypt:
+		return requests + ", which are forwarded over TLS"
+	case !in.Terminates():
+		return requests
+	}
+	tls := "inspected TLS"
+	if len(in.ServerNames) > 0 {
+		tls += fmt.Sprint(" to ", in.ServerNames)
+	}
+	if len(in.HTTP) == 0 {
+		return tls
+	}
+	return requests + " inside " + tls + " whose Host is the SNI"
+}
+
+// Domain returns the longest DNS name that contains all names of the pattern, as
+// a name constraint does. It is empty if that would be a top-level domain, or if
+// the pattern is an IP address.
+func (p Pattern) Domain() string {
+	domain := string(p)
+	if i := strings.LastIndexByte(domain, '*'); i >= 0 {
+		_, domain, _ = strings.Cut(domain[i:], ".")
+	}
+	dot := strings.LastIndexByte(domain, '.')
+	if dot < 0 || strings.Trim(domain[dot+1:], "0123456789") == "" {
+		return ""
+	}
+	return domain
+}

@@ -1,0 +1,171 @@
+package manifest
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"golang.org/x/net/http/httpguts"
+
+	"causeway/policy"
+)
+
+type ciliumSecret struct {
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
+}
+
+type ciliumTLS struct {
+	Secret      *ciliumSecret `json:"secret"`
+	TrustedCA   string        `json:"trustedCA"`
+	Certificate string        `json:"certificate"`
+	PrivateKey  string        `json:"privateKey"`
+}
+
+type ciliumHeader struct {
+	Name     string          `json:"name"`
+	Value    string          `json:"value"`
+	Secret   *ciliumSecret   `json:"secret"`
+	Mismatch policy.Mismatch `json:"mismatch"`
+}
+
+const notShared = "a shared policy cannot use this cluster's Secrets or its inspection CA; create the policy in this cluster"
+
+// inspect converts the L7 rule of one toPorts entry, which may be nil, if it
+// involves TLS or header checks. It returns the rules that the entry stands for.
+func (r *reader) inspect(at string, rule *policy.Rule, l7 *policy.L7, written ciliumPorts) []*policy.L7 {
+	plain := *cmp.Or(l7, new(policy.L7))
+	in := &policy.Inspection{
+		ServerNames: plain.ServerNames, HTTP: plain.HTTP, Encrypt: written.OriginatingTLS != nil,
+		Terminate: r.tlsContext(at, policy.ForTerminating, written.TerminatingTLS),
+		Originate: r.tlsContext(at, policy.ForOriginating, written.OriginatingTLS),
+	}
+	names, terminates := plain.ServerNames, written.TerminatingTLS != nil
+	if names == nil {
+		names = fqdnsOf(rule.Peers)
+	}
+	in.Issue = r.issues && !terminates && rule.Direction == policy.Egress && in.HTTP != nil && names != nil
+	checks := slices.ContainsFunc(in.HTTP, func(h policy.HTTP) bool { return h.Checks != nil })
+	switch {
+	case plain.DNS != nil && (terminates || in.Encrypt):
+		r.refuse(at+".rules.dns", "it cannot be combined with terminatingTLS or originatingTLS")
+	case plain.DNS != nil && (in.HTTP != nil || in.ServerNames != nil):
+		r.refuse(at, "want exactly one of rules.http, rules.dns and serverNames")
+	case terminates || in.Issue:
+		// Unlike in Cilium, plaintext never leaves the node.
+		in.ServerNames, in.Encrypt = names, in.Encrypt || rule.Direction == policy.Egress
+	case in.HTTP != nil && in.ServerNames != nil:
+		r.refuse(at, "rules.http with serverNames requires terminatingTLS or, for egress, the annotation %s", policy.InspectAnnotation)
+	case in.Encrypt && in.HTTP == nil:
+		r.refuse(at+".originatingTLS", "it requires terminatingTLS or rules.http, which supply the name to verify")
+	case !in.Encrypt && !checks:
+		return []*policy.L7{l7}
+	}
+	all := []*policy.L7{{Inspection: in}}
+	if in.Issue {
+		r.checkIssuable(at, names)
+		// An agent that ignores the annotation reads this entry as one for plaintext.
+		// It stays that too, so that such an agent allows nothing more than others.
+		if plain.ServerNames == nil && written.OriginatingTLS == nil && !checks {
+			all = append(all, l7)
+		}
+	}
+	return all
+}
+
+// fqdnsOf returns the names of the peers, or nil unless all are FQDNs.
+func fqdnsOf(peers []policy.Peer) (names []policy.Pattern) {
+	for _, p := range peers {
+		if p.Name == "" {
+			return nil
+		}
+		names = append(names, p.Name)
+	}
+	return names
+}
+
+func (r *reader) checkIssuable(at string, names []policy.Pattern) {
+	if r.issued = true; r.shared {
+		r.refuse(at, notShared)
+	}
+	for _, name := range names {
+		if name != "" && name.Domain() == "" {
+			r.refuse(at, "certificates cannot be issued for %.80q: want a DNS name whose last two labels have no wildcard", name)
+		}
+	}
+}
+
+// readInspectAnnotation reads the annotation before the specs.
+func (r *reader) readInspectAnnotation(d *policy.Document) {
+	if r.issues = d.Inspect == "true"; !r.issues && d.Inspect != "" && d.Inspect != "false" {
+		r.refuse("annotation "+policy.InspectAnnotation, `%.80q is neither "true" nor "false"`, d.Inspect)
+	}
+}
+
+// checkInspections warns about settings under which nothing is inspected.
+func (r *reader) checkInspections(p *policy.Policy) {
+	if r.issues && !r.issued {
+		r.warn("annotation "+policy.InspectAnnotation, "it has no effect: it applies to Cilium's egress rules that have rules.http, and serverNames or toFQDNs")
+	}
+	for _, spec := range p.Specs {
+		for _, rule := range spec.Rules {
+			if rule.L7 != nil && rule.L7.Inspection != nil && !spec.Isolates[rule.Direction] {
+				r.warn(rule.Name, "with enableDefaultDeny off, its TLS settings and headerMatches apply only to pods that another policy isolates")
+			}
+		}
+	}
+}
+
+func (r *reader) tlsContext(at string, purpose policy.Purpose, written *ciliumTLS) policy.SecretUse {
+	if written == nil {
+		return policy.SecretUse{}
+	}
+	use := r.secret(at+"."+string(purpose)+".secret", purpose, cmp.Or(written.Secret, new(ciliumSecret)))
+	use.TrustedCA, use.Certificate, use.PrivateKey = written.TrustedCA, written.Certificate, written.PrivateKey
+	return use
+}
+
+func (r *reader) secret(at string, purpose policy.Purpose, s *ciliumSecret) policy.SecretUse {
+	use := policy.SecretUse{From: r.namespace, Purpose: purpose, Namespace: cmp.Or(s.Namespace, r.namespace), Name: s.Name}
+	switch {
+	case use.Name == "":
+		r.refuse(at+".name", "it is missing")
+	case use.Namespace == "":
+		r.refuse(at+".namespace", "a cluster-wide policy must specify it")
+	case !isObjectName(use.Name) || !isObjectName(use.Namespace):
+		r.refuse(at, `want a name and a namespace of lower-case letters, digits, "-" and "."`)
+	case r.shared:
+		r.refuse(at, notShared)
+	}
+	return use
+}
+
+func isObjectName(name string) bool {
+	return len(name) <= 253 && name[0] != '.' && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-.") == ""
+}
+
+// reservedHeaders route or frame a request, or are for one hop only.
+var reservedHeaders = []string{"host", "content-length", "transfer-encoding", "connection", "proxy-connection", "keep-alive", "upgrade", "te", "trailer", "expect"}
+
+func (r *reader) headerCheck(at string, h ciliumHeader) policy.HeaderCheck {
+	c := policy.HeaderCheck{Name: strings.ToLower(h.Name), Value: h.Value, Mismatch: h.Mismatch}
+	if h.Secret != nil {
+		c.Secret = r.secret(at+".secret", policy.ForHeader, h.Secret)
+	}
+	if !httpguts.ValidHeaderFieldName(c.Name) {
+		r.refuse(at+".name", "%.80q is not a header name", h.Name)
+	}
+	if !httpguts.ValidHeaderFieldValue(c.Value) {
+		r.refuse(at+".value", "it has control characters")
+	}
+	switch c.Mismatch {
+	case "", policy.MismatchLog:
+	case policy.MismatchAdd, policy.MismatchDelete, policy.MismatchReplace:
+		if slices.Contains(reservedHeaders, c.Name) {
+			r.refuse(at+".mismatch", "the header %s cannot be changed", c.Name)
+		}
+	default:
+		r.refuse(at+".mismatch", "%.80q must be LOG, ADD, DELETE or REPLACE", c.Mismatch)
+	}
+	return c
+}

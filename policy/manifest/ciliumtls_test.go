@@ -1,0 +1,224 @@
+package manifest
+
+import (
+	"encoding/json"
+	"fmt"
+	"iter"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"causeway/identity"
+	"causeway/policy"
+)
+
+const (
+	port443     = "ports: [{port: '443', protocol: TCP}], "
+	terminating = "terminatingTLS: {secret: {name: pair}}, "
+	getOnly     = "rules: {http: [{method: GET}]}"
+)
+
+// toWorld and toAPI return a spec with one egress rule.
+func toWorld(entries ...string) string {
+	return all + "egress: [{toEntities: [world], toPorts: [{" + port443 + strings.Join(entries, "}, {"+port443) + "}]}]"
+}
+
+func toAPI(entry string) string {
+	return all + "egress: [{toFQDNs: [{matchName: api.example}], toPorts: [{" + port443 + entry + "}]}]"
+}
+
+func inspecting(t *testing.T, annotation, spec string) *policy.Document {
+	return &policy.Document{Ref: policy.Ref{Cluster: "east", Kind: cnp, Namespace: "shop"}, Inspect: annotation, Body: body(t, spec)}
+}
+
+func TestRejectedInspections(t *testing.T) {
+	header := func(fields string) string { return toWorld("rules: {http: [{headerMatches: [{" + fields + "}]}]}") }
+	for _, c := range []struct{ annotation, spec, want string }{
+		{"", toWorld("serverNames: [a.example], " + getOnly), "requires terminatingTLS"},
+		{"", toWorld(terminating + "rules: {dns: [{matchName: a}]}"), "cannot be combined"},
+		{"", toWorld("terminatingTLS: {secret: {name: ../a}}"), "lower-case letters"},
+		{"", toWorld("terminatingTLS: {secret: {name: a}, trustedCa: b}"), "no such field"},
+		{"", strings.Replace(toWorld(terminating), "TCP", "UDP", 1), "must be one of TCP"},
+		{"", strings.Replace(toWorld(terminating), "egress", "egressDeny", 1), "deny rules can only match ports"},
+		{"", header("name: Host, mismatch: REPLACE, value: a"), "cannot be changed"},
+		{"", header(`name: a, mismatch: ADD, value: "a\r\nb: c"`), "control characters"},
+		{"", header("name: 'a b', mismatch: ADD"), "not a header name"},
+		{"true", toWorld(`serverNames: ["*"], ` + getOnly), `cannot be issued for "*"`},
+		{"true", toWorld(`serverNames: ["*.com"], ` + getOnly), "cannot be issued"},
+		{"true", toWorld(`serverNames: ["api.example.*"], ` + getOnly), "cannot be issued"},
+		{"true", toWorld(`serverNames: [192.0.2.1], ` + getOnly), "cannot be issued"},
+		{"true", strings.NewReplacer("egress", "ingress", "toEnt", "fromEnt").Replace(toWorld("serverNames: [a.example], " + getOnly)), "requires terminatingTLS"},
+		{"yes", toWorld("serverNames: [a.example], " + getOnly), "neither"},
+	} {
+		p, err := Parse(inspecting(t, c.annotation, c.spec))
+		if !strings.Contains(fmt.Sprint(err), c.want) || strings.Contains(describeRules(p), "allow") || p.NeedsKeys() {
+			t.Errorf("%s: got %q with error %v, want %s", c.spec, describeRules(p), err, c.want)
+		}
+	}
+	_, err := parse(policy.KindCiliumClusterwide, body(t, toWorld(terminating)))
+	if !strings.Contains(fmt.Sprint(err), "secret.namespace") {
+		t.Errorf("a cluster-wide policy without the Secret's namespace: %v", err)
+	}
+	if p, _ := Parse(inspecting(t, "true", toWorld(getOnly))); len(p.Warnings) != 1 || p.NeedsKeys() {
+		t.Errorf("an annotation without names has the warnings %q", p.Warnings)
+	}
+}
+
+func TestSharedPolicyGetsNoKeys(t *testing.T) {
+	for _, d := range []*policy.Document{
+		inspecting(t, "", toWorld(terminating)),
+		inspecting(t, "", toWorld("originatingTLS: {secret: {name: ca}}, "+getOnly)),
+		inspecting(t, "", toWorld("rules: {http: [{headerMatches: [{name: a, value: b, secret: {name: c}}]}]}")),
+		inspecting(t, "true", toAPI(getOnly)),
+	} {
+		if home, err := ParseIn("east", d); err != nil || !home.NeedsKeys() {
+			t.Errorf("%s at home: %v", d.Body, err)
+		}
+		if guest, err := ParseIn("west", d); err == nil || len(guest.Specs[0].Rules) > 0 || !guest.Specs[0].Isolates[policy.Egress] {
+			t.Errorf("%s in another cluster: got %q with error %v", d.Body, describeRules(guest), err)
+		}
+	}
+}
+
+// request is "METHOD HOST", followed by headers as "name=value".
+type request []string
+
+func (r request) Method() []byte { return []byte(r[0]) }
+func (r request) Host() []byte   { return []byte(r[1]) }
+func (r request) Path() []byte   { return []byte("/") }
+
+func (r request) Fields() iter.Seq2[[]byte, []byte] {
+	return func(yield func(name, value []byte) bool) {
+		for _, field := range r[2:] {
+			if name, value, _ := strings.Cut(field, "="); !yield([]byte(name), []byte(value)) {
+				return
+			}
+		}
+	}
+}
+
+func (r request) Field(want string) []byte {
+	for name, value := range r.Fields() {
+		if string(name) == want {
+			return value
+		}
+	}
+	return nil
+}
+
+// keys has the Secret token, and no client certificate.
+type keys struct{}
+
+func (keys) ClientVerified(policy.SecretUse) bool { return false }
+
+func (keys) HeaderValue(c *policy.HeaderCheck) (string, bool) { return "s3", c.Secret.Name == "token" }
+
+// judge returns "denied", or "allowed" with the request's changes. Decide and the
+// compiled set, as the proxy receives it, have to agree.
+func judge(t *testing.T, p *policy.Policy, said *policy.Said) string {
+	t.Helper()
+	policies := []*policy.Policy{p.Resolve("east", nil)}
+	c := policy.Connection{
+		From:     policy.End{Kind: policy.Pod, Cluster: "east", Labels: map[string]string{identity.NamespaceLabel: "shop"}},
+		To:       policy.End{Kind: policy.World, Address: netip.MustParseAddr("192.0.2.1"), Names: []string{"api.example"}},
+		Protocol: policy.TCP, Port: 443, Said: said,
+	}
+	compiled := policy.Compile(policies, &c.From, nil)
+	var peers []policy.ID
+	for id, peer := range compiled.Peers {
+		if peer.Matches(&c.To) {
+			peers = append(peers, id)
+		}
+	}
+	var set policy.Set
+	if text, _ := json.Marshal(compiled); json.Unmarshal(text, &set) != nil {
+		t.Fatalf("cannot decode %s", text)
+	}
+	permit := set.Judge(policy.Egress, peers, policy.TCP, 443, false)
+	if verdict := policy.Decide(policies, policy.Egress, &c); verdict.Allowed != permit.Allows(said) {
+		t.Errorf("the set differs from Decide: %s", verdict)
+	}
+	if !permit.Allows(said) {
+		return "denied"
+	}
+	result := "allowed"
+	for _, m := range permit.Rewrite(said).Mismatches {
+		result += fmt.Sprintf(" %s %s=%s", m.Mismatch, m.Name, m.Value)
+	}
+	return result
+}
+
+func TestInspectionDecisions(t *testing.T) {
+	type said = policy.Said
+	plain := func(r string) said { return said{Request: request(strings.Fields(r)), Rewrites: true, Keys: keys{}} }
+	inside := func(name, r string) said {
+		s := said{ServerName: name, Stage: policy.Terminated, Rewrites: true, Keys: keys{}}
+		if r != "" {
+			s.Request = request(strings.Fields(r))
+		}
+		return s
+	}
+	untouched := func(name string) said { return said{ServerName: name} }
+	header := func(fields string) string {
+		return toWorld("rules: {http: [{headerMatches: [{name: X-Key, " + fields + "}]}]}")
+	}
+	const token = "secret: {name: token}"
+	named := "serverNames: [api.example], " + terminating + getOnly
+	for name, c := range map[string]struct {
+		annotation, spec string
+		said             said
+		want             string
+	}{
+		"allowed method":           {"", toWorld(named), inside("api.example", "GET API.example:443"), "allowed"},
+		"other method":             {"", toWorld(named), inside("api.example", "PUT api.example"), "denied"},
+		"other Host":               {"", toWorld(named), inside("api.example", "GET www.example"), "denied"},
+		"Host with user info":      {"", toWorld(named), inside("api.example", "GET api.example:1@www.example"), "denied"},
+		"not HTTP":                 {"", toWorld(named), inside("api.example", ""), "denied"},
+		"plaintext":                {"", toWorld(named), plain("GET api.example"), "denied"},
+		"never passed untouched":   {"", toWorld(named, `serverNames: ["*"]`), untouched("api.example"), "denied"},
+		"other names pass":         {"", toWorld(named, `serverNames: ["*"]`), untouched("www.example"), "allowed"},
+		"passing opens nothing":    {"", toWorld(named, `serverNames: ["*"]`), inside("api.example", "PUT api.example"), "denied"},
+		"plain rule opens nothing": {"", toWorld(named, "rules: {http: [{}]}"), inside("api.example", "PUT api.example"), "denied"},
+		"rule without names":       {"", toWorld(terminating + getOnly), inside("", "GET any"), "allowed"},
+		"it yields to a name":      {"", toWorld(terminating+getOnly, "serverNames: [www.example]"), untouched("www.example"), "allowed"},
+		"any protocol":             {"", toWorld(terminating), inside("api.example", ""), "allowed"},
+		"no client certificate":    {"", toWorld("terminatingTLS: {secret: {name: a}, trustedCA: ca.crt}"), inside("api.example", ""), "denied"},
+		"name from toFQDNs":        {"", toAPI(terminating + getOnly), inside("api.example", "GET api.example"), "allowed"},
+		"other name, same address": {"", toAPI(terminating + getOnly), inside("www.example", "GET www.example"), "denied"},
+		"annotation":               {"true", toAPI(getOnly), inside("api.example", "GET api.example"), "allowed"},
+		"annotation, plaintext":    {"true", toAPI(getOnly), plain("GET api.example"), "allowed"},
+		"no annotation":            {"", toAPI(getOnly), said{ServerName: "api.example", Stage: policy.Hello}, "denied"},
+		"no secret in plaintext":   {"true", toAPI("rules: {http: [{headerMatches: [{name: a, mismatch: ADD, " + token + "}]}]}"), plain("GET api.example"), "denied"},
+
+		"secret matches":          {"", header(token), plain("GET a x-key=s3"), "allowed"},
+		"secret differs":          {"", header(token), plain("GET a x-key=s4"), "denied"},
+		"secret and another":      {"", header(token), plain("GET a x-key=s3 x-key=s4"), "denied"},
+		"secret unavailable":      {"", header("secret: {name: other}, mismatch: LOG"), plain("GET a x-key=s3"), "denied"},
+		"LOG":                     {"", header("value: v, mismatch: LOG"), plain("GET a"), "allowed LOG x-key=v"},
+		"ADD":                     {"", header("value: v, mismatch: ADD"), plain("GET a x-key=w"), "allowed ADD x-key=v"},
+		"ADD to a match":          {"", header("value: v, mismatch: ADD"), plain("GET a x-key=v"), "allowed"},
+		"DELETE":                  {"", header("value: v, mismatch: DELETE"), plain("GET a x-key=w"), "allowed DELETE x-key=v"},
+		"DELETE without a value":  {"", header("mismatch: DELETE"), plain("GET a x-key=w"), "allowed"},
+		"REPLACE":                 {"", header(token + ", mismatch: REPLACE"), plain("GET a x-key=w"), "allowed REPLACE x-key=s3"},
+		"caller cannot rewrite":   {"", header("value: v, mismatch: ADD"), said{Request: request{"GET", "a"}}, "denied"},
+		"caller cannot originate": {"", toWorld("originatingTLS: {secret: {name: ca}}, " + getOnly), said{Request: request{"GET", "a"}}, "denied"},
+		"all matching rules edit": {"", toWorld("rules: {http: [{}, {headerMatches: [{name: a, value: v, mismatch: ADD}]}]}"), plain("GET a"), "allowed ADD a=v"},
+	} {
+		p, err := Parse(inspecting(t, c.annotation, c.spec))
+		if got := judge(t, p, &c.said); err != nil || got != c.want {
+			t.Errorf("%s: got %s (%v), want %s", name, got, err, c.want)
+		}
+	}
+}
+
+// A proxy of the previous release decodes only these fields of an L7 rule.
+func TestOlderProxyAllowsNothing(t *testing.T) {
+	for _, entry := range []string{"serverNames: [a.example], " + terminating + getOnly, "rules: {http: [{headerMatches: [{name: a, secret: {name: b}}]}]}"} {
+		p, _ := Parse(inspecting(t, "", toWorld(entry)))
+		text, _ := json.Marshal(p.Specs[0].Rules[0].L7)
+		var old struct{ HTTP, DNS, ServerNames []any }
+		if err := json.Unmarshal(text, &old); err != nil || len(old.HTTP)+len(old.DNS)+len(old.ServerNames) > 0 {
+			t.Errorf("it would enforce a part of %s", text)
+		}
+	}
+}
