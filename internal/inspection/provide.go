@@ -1,0 +1,160 @@
+package inspection
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"causeway/policy"
+)
+
+// ErrNotFound means that a Secret does not exist.
+var ErrNotFound = errors.New("it does not exist")
+
+// Rejection is an error that retrying will not resolve. It is reported for the
+// one Secret, while any other error fails the whole request.
+type Rejection string
+
+func (r Rejection) Error() string { return string(r) }
+
+// Objects reads a cluster's objects.
+type Objects interface {
+	// Secret returns a Secret's items, or ErrNotFound.
+	Secret(ctx context.Context, namespace, name string) (map[string][]byte, error)
+	// Grants returns the ReferenceGrants of a namespace.
+	Grants(ctx context.Context, namespace string) ([]Grant, error)
+	// Root returns the cluster's root CA, and creates it on first use.
+	Root(ctx context.Context) (*Root, error)
+}
+
+// Grant is the spec of a Gateway API ReferenceGrant.
+type Grant struct {
+	From []GrantEnd `json:"from"`
+	To   []GrantEnd `json:"to"`
+}
+
+// GrantEnd is an entry of a grant's from or to.
+type GrantEnd struct {
+	Group     string `json:"group"`
+	Kind      string `json:"kind"`
+	Namespace string `json:"namespace,omitempty"`
+	Name      string `json:"name,omitempty"`
+}
+
+// permits ignores the namespace for cluster-wide policies, although the API
+// requires one.
+func (g Grant) permits(use policy.SecretUse) bool {
+	from := func(e GrantEnd) bool {
+		if use.From == "" {
+			return e.Group == "cilium.io" && e.Kind == policy.KindCiliumClusterwide
+		}
+		return e.Group == "cilium.io" && e.Kind == policy.KindCilium && e.Namespace == use.From
+	}
+	to := func(e GrantEnd) bool {
+		return e.Group == "" && e.Kind == "Secret" && (e.Name == "" || e.Name == use.Name)
+	}
+	return slices.ContainsFunc(g.From, from) && slices.ContainsFunc(g.To, to)
+}
+
+// RulesFor returns the rules of a policy that need keys on a node with these
+// pods. A policy in audit mode has none.
+func RulesFor(p *policy.Policy, pods []policy.End) (rules []*policy.Inspection) {
+	for i := range p.Specs {
+		spec := &p.Specs[i]
+		if !p.Audit && spec.NeedsKeys() && slices.ContainsFunc(pods, func(pod policy.End) bool { return spec.About(&pod) }) {
+			rules = slices.AppendSeq(rules, spec.Inspections())
+		}
+	}
+	return rules
+}
+
+// Uses returns the references of rules, each once.
+func Uses(rules []*policy.Inspection) (all []policy.SecretUse) {
+	seen := map[policy.SecretUse]bool{}
+	for _, rule := range rules {
+		for use := range rule.Secrets() {
+			if !seen[use] {
+				all, seen[use] = append(all, use), true
+			}
+		}
+	}
+	return all
+}
+
+// Domains returns the sorted name constraints of a CA for rules.
+func Domains(rules []*policy.Inspection) (all []string) {
+	for _, rule := range rules {
+		for _, name := range rule.ServerNames {
+			if domain := name.Domain(); rule.Issue && domain != "" {
+				all = append(all, domain)
+			}
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// maxBytes bounds a node's Secrets, so that they fit in one gRPC message.
+const maxBytes = 2 << 20
+
+// Provide returns the keys for a node's rules.
+func Provide(ctx context.Context, objects Objects, node string, rules []*policy.Inspection, request Request, now time.Time) (Response, error) {
+	var r Response
+	total := 0
+	for _, use := range Uses(rules) {
+		items, err := read(ctx, objects, use)
+		var s Secret
+		if err == nil {
+			s, err = extract(use, items, now)
+		}
+		size := len(s.Chain) + len(s.Key) + len(s.CA) + len(s.Value)
+		if err == nil && total+size > maxBytes {
+			err = Rejection(fmt.Sprintf("the node's Secrets exceed %d MiB", maxBytes>>20))
+		}
+		switch _, rejected := errors.AsType[Rejection](err); {
+		case err == nil:
+			total += size
+		case rejected, errors.Is(err, ErrNotFound):
+			s = Secret{Use: use, Problem: err.Error(), NotFound: !rejected}
+		default:
+			return Response{}, fmt.Errorf("reading %s: %w", use, err)
+		}
+		r.Secrets = append(r.Secrets, s)
+	}
+	domains := Domains(rules)
+	if len(domains) == 0 {
+		return r, nil
+	}
+	root, err := objects.Root(ctx)
+	if err == nil {
+		r.Certificate, err = root.certify(node, domains, request, now)
+	}
+	switch _, rejected := errors.AsType[Rejection](err); {
+	case rejected:
+		r.CAProblem = err.Error()
+	case err != nil:
+		return Response{}, fmt.Errorf("issuing the inspection CA of node %s: %w", node, err)
+	}
+	return r, nil
+}
+
+// read checks the grant first, so that a policy cannot find out which Secrets
+// another namespace has.
+func read(ctx context.Context, objects Objects, use policy.SecretUse) (map[string][]byte, error) {
+	if use.From != use.Namespace {
+		grants, err := objects.Grants(ctx, use.Namespace)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.ContainsFunc(grants, func(g Grant) bool { return g.permits(use) }) {
+			from := policy.KindCilium + " in namespace " + use.From
+			if use.From == "" {
+				from = policy.KindCiliumClusterwide
+			}
+			return nil, Rejection(fmt.Sprintf("no ReferenceGrant in namespace %s allows references from %s", use.Namespace, from))
+		}
+	}
+	return objects.Secret(ctx, use.Namespace, use.Name)
+}

@@ -1,0 +1,95 @@
+package inspection
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"net"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	rootLifetime = 10 * 365 * 24 * time.Hour
+	// A node's CA is renewed early, so that it outlasts 16 hours without a controller.
+	nodeLifetime, renewAfter = 24 * time.Hour, 8 * time.Hour
+	// clockSkew is how far a client's clock may be behind.
+	clockSkew = 10 * time.Minute
+)
+
+// Root is a cluster's inspection CA. It signs nothing but nodes' CAs.
+type Root struct{ pair tls.Certificate }
+
+// NewRoot returns the certificate and key of a new root, in PEM form.
+func NewRoot(cluster string, now time.Time) (cert, key []byte, err error) {
+	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, nil, err
+	}
+	template := &x509.Certificate{
+		// With a unique name, a client can trust an old and a new root at once.
+		Subject:   pkix.Name{CommonName: "Causeway TLS inspection", OrganizationalUnit: []string{cluster}, SerialNumber: rand.Text()[:12]},
+		NotBefore: now.Add(-clockSkew), NotAfter: now.Add(rootLifetime),
+		IsCA: true, BasicConstraintsValid: true, MaxPathLen: 1, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+	}
+	if cert, err = x509.CreateCertificate(rand.Reader, template, template, private.Public(), private); err != nil {
+		return nil, nil, err
+	}
+	if key, err = x509.MarshalPKCS8PrivateKey(private); err != nil {
+		return nil, nil, err
+	}
+	return encodeCertificate(cert), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), nil
+}
+
+// ParseRoot reads what NewRoot has returned. Its error is a [Rejection].
+func ParseRoot(cert, key []byte) (*Root, error) {
+	pair, err := tls.X509KeyPair(cert, key)
+	if err != nil || !pair.Leaf.IsCA {
+		return nil, reject("Secret %s has no CA certificate with a matching key; remove its data to get a new root", RootName)
+	}
+	return &Root{pair}, nil
+}
+
+// Bundle returns what clients have to trust, in PEM form.
+func (r *Root) Bundle() string { return string(encodeCertificate(r.pair.Leaf.Raw)) }
+
+// certify returns the node's current certificate while that is right, and
+// otherwise a new one.
+func (r *Root) certify(node string, domains []string, request Request, now time.Time) ([]byte, error) {
+	root := r.pair.Leaf
+	if now.After(root.NotAfter) {
+		return nil, reject("the root in Secret %s expired at %s; remove its data to get a new one", RootName, root.NotAfter.Format(time.RFC3339))
+	}
+	if c, err := x509.ParseCertificate(request.Current); err == nil &&
+		slices.Equal(c.PermittedDNSDomains, domains) && now.Before(c.NotBefore.Add(renewAfter)) && c.CheckSignatureFrom(root) == nil {
+		return request.Current, nil
+	}
+	public, _ := x509.ParsePKIXPublicKey(request.PublicKey)
+	if _, ok := public.(*ecdsa.PublicKey); !ok {
+		return nil, reject("the node has not sent an ECDSA public key")
+	}
+	return x509.CreateCertificate(rand.Reader, &x509.Certificate{
+		Subject:   pkix.Name{CommonName: "Causeway TLS inspection on a node", OrganizationalUnit: []string{node[:min(len(node), 64)]}},
+		NotBefore: now.Add(-clockSkew), NotAfter: now.Add(nodeLifetime),
+		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
+		KeyUsage: x509.KeyUsageCertSign, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		PermittedDNSDomainsCritical: true, PermittedDNSDomains: domains,
+		// A kind of name without a constraint would be unrestricted (RFC 5280, 4.2.1.10).
+		ExcludedIPRanges: []*net.IPNet{
+			{IP: net.IPv4zero.To4(), Mask: net.CIDRMask(0, 32)}, {IP: net.IPv6zero, Mask: net.CIDRMask(0, 128)},
+		},
+	}, root, public, r.pair.PrivateKey)
+}
+
+// Permits reports whether a node's CA may issue a certificate for a name.
+func Permits(ca *x509.Certificate, name string) bool {
+	return slices.ContainsFunc(ca.PermittedDNSDomains, func(domain string) bool {
+		rest, ok := strings.CutSuffix(name, domain)
+		return ok && (rest == "" || strings.HasSuffix(rest, "."))
+	})
+}
