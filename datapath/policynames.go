@@ -42,6 +42,9 @@ func (v *PolicyView) CacheAnswers() error {
 	if err != nil {
 		return fmt.Errorf("creating map %s in %s: %w", answersMap, v.pinDir, err)
 	}
+	if v.answers.CompareAndSwap(nil, m) {
+		return nil
+	}
 	return m.Close()
 }
 

@@ -11,6 +11,7 @@ import (
 	"causeway/lb/l7"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/gate"
+	"causeway/lb/l7/state"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
@@ -36,7 +37,8 @@ listeners. For tests and benchmarks, --standalone reads the same newline-delimit
 from a file and listens on the Service addresses.
 
 With --gateway, it serves Gateways and Ingresses instead of Services. With --agent it
-then drops root privileges before it accepts a connection.`,
+then drops root privileges before it accepts a connection. The pods' proxy does so before
+it accepts keys for TLS inspection.`,
 		Example: `  clustermesh proxy --standalone services.ndjson --admin /tmp/proxy.sock
   curl --unix-socket /tmp/proxy.sock http://proxy/v1/ports`,
 		Args: cobra.NoArgs,
@@ -58,6 +60,9 @@ then drops root privileges before it accepts a connection.`,
 				if err := confineGateway(&cfg); err != nil {
 					return err
 				}
+			}
+			if !cfg.Gateway && !cfg.Standalone {
+				cfg.KeysUser = state.KeysUID
 			}
 			if cfg.Log, err = newLogger(level); err != nil {
 				return err

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/unroot"
 	"causeway/lb/l7/state"
 )
 
@@ -85,7 +86,7 @@ func tag(fd int, self state.Self, identity uint32) error {
 		return nil
 	}
 	// Both take unsigned numbers; their bits are what counts.
-	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, option, int(int32(value|identity))); err != nil {
+	if err := unroot.SetSocketOption(fd, option, int(int32(value|identity))); err != nil {
 		return optionError(name+" (it needs CAP_NET_ADMIN)", err)
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -71,7 +72,11 @@ func (f *feed) follow(ctx context.Context, socket string) {
 func (f *feed) readAgent(ctx context.Context, socket string) (read bool, err error) {
 	transport := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		var d net.Dialer
-		return d.DialContext(ctx, "unix", socket)
+		conn, err := d.DialContext(ctx, "unix", socket)
+		if errors.Is(err, os.ErrPermission) { // See proxy.dropRoot.
+			return d.DialContext(ctx, "unix", "./"+filepath.Base(socket))
+		}
+		return conn, err
 	}}
 	defer transport.CloseIdleConnections()
 	from := "http://agent/v1/l7/updates"

@@ -60,12 +60,12 @@ func (p *proxy) serveGateway(client *exchange.Client) rest {
 		return p.reject(client, "no listener")
 	}
 	if passthrough {
-		sni, read, ok := serverName(client.Conn, client.Read)
+		hello, read, ok := readHello(client.Conn, client.Read)
 		if client.Read = read; !ok {
 			// A backend might still find a name in it, and that of another route.
 			return p.reject(client, "TLS handshake failed")
 		}
-		switch l, name := router.ListenerFor(sni); {
+		switch l, name := router.ListenerFor(hello.serverName); {
 		case l == nil: // Gateway API expects a closed connection, not a TLS alert.
 			return p.reject(client, "no listener")
 		case l.Passthrough:
@@ -154,12 +154,16 @@ func limitUnread(conn net.Conn, timeout time.Duration) {
 
 // awaitPlaintext reads a TLS client's first bytes. An engine would treat a silent
 // client as idle between requests, and keep it far longer.
-func awaitPlaintext(client *exchange.Client) error {
+func awaitPlaintext(client *exchange.Client) (err error) {
+	client.Read, err = readPlaintext(client.Conn)
+	return err
+}
+
+func readPlaintext(conn net.Conn) ([]byte, error) {
 	buffer := sniffBuffers.Get().(*[sniffBytes]byte)
 	defer sniffBuffers.Put(buffer)
-	n, err := client.Conn.Read(buffer[:])
-	client.Read = bytes.Clone(buffer[:n])
-	return err
+	n, err := conn.Read(buffer[:])
+	return bytes.Clone(buffer[:n]), err
 }
 
 // serveStream forwards a connection of a TCP or TLS route.

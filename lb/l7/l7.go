@@ -30,6 +30,12 @@ type Config struct {
 	// Confine, if set, drops privileges. It is called once the admin sockets are
 	// open, before any state or connection is read.
 	Confine func() error
+	// KeysUser, if not 0, is the user that a proxy running as root switches to
+	// before it accepts keys for TLS inspection.
+	KeysUser int
+	// DialOnward, if set, connects to the server of a connection that a policy has
+	// redirected. It is for tests and benchmarks, which have no datapath.
+	DialOnward func(ctx context.Context, network string) (net.Conn, error)
 	// Admin is the Unix socket of the admin API (admin.go). Empty disables it.
 	Admin  string
 	Limits exchange.Limits

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"causeway/lb"
@@ -60,6 +61,9 @@ func (p *proxy) serveDetour(client *exchange.Client) rest {
 
 // dialOnward connects to the server of a connection that a policy has led here.
 func (p *proxy) dialOnward(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
+	if p.cfg.DialOnward != nil {
+		return p.cfg.DialOnward(ctx, network)
+	}
 	self := state.Self{Sources: p.table.Self().Sources, Priority: policy.OnwardTag}
 	return dialFrom(ctx, network, client, self, 0, onwardTimeout)
 }
@@ -79,30 +83,44 @@ const tlsHandshake = 22
 
 var unrecognizedName = []byte{21, 3, 3, 0, 2, 2, 112}
 
-// serveTLS passes a connection on if policies allow the name of its server.
-func (p *proxy) serveTLS(client *exchange.Client) {
+// serveTLS inspects a connection or passes it on, if policies allow the name of its server.
+func (p *proxy) serveTLS(client *exchange.Client) rest {
 	setDeadline(client.Conn, p.cfg.Limits.HeaderTimeout)
-	client.Guard.(*gate.Pass).ServerName, client.Read, _ = serverName(client.Conn, client.Read)
+	hello, read, ok := readHello(client.Conn, client.Read)
 	setDeadline(client.Conn, 0)
+	pass := client.Guard.(*gate.Pass)
+	pass.ServerName, client.Read = strings.ToLower(hello.serverName), read
+	if ok && client.Server != nil {
+		if rule := policy.Inspecting(pass.Verdict(client.Server.Address()).Rules(), pass.ServerName); rule != nil {
+			return p.inspect(client, rule, hello.protocols)
+		}
+	}
 	p.passOn(client, nil)
+	return ended
+}
+
+// clientHello has a client's SNI and ALPN list.
+type clientHello struct {
+	serverName string
+	protocols  []string
 }
 
 // longestHello bounds what is read for a ClientHello, in bytes.
 const longestHello = 128 << 10
 
-// serverName has crypto/tls read a ClientHello, in however many packets, and returns with
-// its name all that was read. ok is false if no valid ClientHello arrived.
-func serverName(conn net.Conn, begin []byte) (name string, read []byte, ok bool) {
+// readHello has crypto/tls read a ClientHello, in however many packets, and returns with
+// it all that was read. ok is false if no valid ClientHello arrived.
+func readHello(conn net.Conn, begin []byte) (hello clientHello, read []byte, ok bool) {
 	var all bytes.Buffer
-	hello := io.TeeReader(io.MultiReader(bytes.NewReader(begin), io.LimitReader(conn, longestHello)), &all)
-	_ = tls.Server(listening{conn, hello}, &tls.Config{GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
-		name, ok = h.ServerName, true
+	from := io.TeeReader(io.MultiReader(bytes.NewReader(begin), io.LimitReader(conn, longestHello)), &all)
+	_ = tls.Server(listening{conn, from}, &tls.Config{GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
+		hello, ok = clientHello{h.ServerName, h.SupportedProtos}, true
 		return nil, errors.ErrUnsupported
 	}}).Handshake() // It is meant to fail.
 	if all.Len() < len(begin) {
-		return name, begin, ok
+		return hello, begin, ok
 	}
-	return name, all.Bytes(), ok
+	return hello, all.Bytes(), ok
 }
 
 // listening is a connection on which nothing is said.

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/internal/inspection"
 	"causeway/internal/proxyrecord"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/dns"
@@ -18,6 +19,7 @@ import (
 	"causeway/lb/l7/http1"
 	"causeway/lb/l7/http2"
 	"causeway/lb/l7/internal/filter"
+	"causeway/lb/l7/internal/inspect"
 	"causeway/lb/l7/observe"
 	"causeway/lb/l7/state"
 	"causeway/lb/l7/translate"
@@ -41,6 +43,9 @@ type proxy struct {
 	dns     *dns.Proxy
 	detours *balance.Port
 	filters *filter.Filters
+	keys    *inspect.Keys
+	// nextKeys have not been applied yet. Only the feed uses them.
+	nextKeys *inspection.Keys
 	// unrouted and serverTLS are for a gateway's connections.
 	unrouted  *balance.Port
 	serverTLS *tls.Config
@@ -90,6 +95,7 @@ func newProxy(cfg Config) (*proxy, error) {
 	p.dns = &dns.Proxy{Gate: p.gate, Dial: p.dialOnward, Log: cfg.Log, Records: records}
 	p.filters = filter.New(p.life, filter.Config{Table: p.table, Observer: observer, Dial: p.dial, Log: cfg.Log})
 	p.unrouted, p.serverTLS = p.table.Unbalanced(unrouted), p.filters.ServerConfig()
+	p.keys = inspect.NewKeys(cfg.Log)
 	p.feed = newFeed(p.table, p.applyRules, cfg.Log)
 	p.env = &exchange.Env{Dial: p.dial, Observer: observer, Limits: cfg.Limits, Draining: p.draining, Log: cfg.Log}
 	if cfg.Limits.Connections > 0 {
@@ -259,7 +265,7 @@ func (p *proxy) dialAsNode(ctx context.Context, e *balance.Endpoint) (net.Conn, 
 func (p *proxy) applyRules(updates []state.Update) error {
 	p.records.Enable(p.table.Self().Flows)
 	p.filters.Apply(updates)
-	return p.applyPolicies(updates)
+	return errors.Join(p.applyPolicies(updates), p.applyKeys(updates))
 }
 
 func (p *proxy) readState(ctx context.Context) error {

@@ -116,8 +116,7 @@ func (p *proxy) serveClient(client *exchange.Client) rest {
 	}
 	switch err := p.readMore(client); {
 	case err == nil && judged && client.Read[0] == tlsHandshake:
-		p.serveTLS(client)
-		return ended
+		return p.serveTLS(client)
 	case err == nil:
 		return p.serveSpeaker(client, nil)
 	case !errors.Is(err, os.ErrDeadlineExceeded):
@@ -164,6 +163,9 @@ func (p *proxy) serveSpeaker(client *exchange.Client, server *server) rest {
 	}
 	if serve := p.engines.between(speaks, app); serve != nil {
 		server.abandon()
+		if p.routeRewrites(client, speaks == speaksHTTP2) {
+			return p.serveRouted(client, speaks == speaksHTTP2)
+		}
 		if router := p.filters.Service(client); router != nil {
 			client.Router = router
 			return p.serveRouted(client, speaks == speaksHTTP2)

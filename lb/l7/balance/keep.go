@@ -12,6 +12,7 @@ const (
 	KeepTranslated
 	KeepCounts
 	KeepHealth
+	KeepOffer
 	kinds
 )
 

@@ -30,6 +30,9 @@ var handshakeLogged atomic.Int64
 // Connect is Dial, followed by a TLS handshake unless cfg is nil. A failed
 // handshake does not count against the backend, which may serve other routes well.
 func (env *Env) Connect(ctx context.Context, e *balance.Endpoint, pod state.Client, cfg *tls.Config) (net.Conn, error) {
+	if conn := takeOffer(e, cfg); conn != nil {
+		return conn, nil
+	}
 	conn, err := env.Dial(ctx, e, pod)
 	if err != nil || cfg == nil {
 		return conn, err

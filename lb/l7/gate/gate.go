@@ -85,6 +85,15 @@ func (g *Gate) Tick() { g.era.Add(1) }
 // InUse reports whether any pod on the node has a policy.
 func (g *Gate) InUse() bool { return g.inUse.Load() }
 
+// Open opens all BPF maps now, for a caller that is about to lose the permission.
+func (g *Gate) Open() error {
+	kernel, err := g.maps()
+	if lazy, ok := kernel.(interface{ CacheAnswers() error }); ok && err == nil {
+		return lazy.CacheAnswers()
+	}
+	return err
+}
+
 func (g *Gate) maps() (Kernel, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -138,7 +138,14 @@ func (v *Verdict) decide(said *policy.Said) (allowed, audited bool) {
 }
 
 // WouldDeny reports whether the policies deny said if those in audit mode count.
-func (v *Verdict) WouldDeny(said *policy.Said) bool { return !v.audited.Allows(said) }
+func (v *Verdict) WouldDeny(said *policy.Said) bool {
+	// If they were enforced, the proxy would terminate TLS and rewrite requests.
+	enforcing := *said
+	if enforcing.Rewrites = true; said.Stage == policy.Untouched && said.Request == nil && said.ServerName != "" {
+		enforcing.Stage = policy.Hello
+	}
+	return !v.audited.Allows(&enforcing)
+}
 
 // Refused records a denial.
 func (v *Verdict) Refused() { v.count(policy.Refused) }
@@ -158,7 +165,9 @@ func (v *Verdict) Narrowed() bool { return len(v.enforced.Only)+len(v.audited.On
 // HasServerNames reports whether any of the pod's rules matches on SNI.
 func (v *Verdict) HasServerNames() bool {
 	return slices.ContainsFunc(v.sets, func(s *policy.Set) bool {
-		return slices.ContainsFunc(s.Matches, func(m policy.Match) bool { return m.L7 != nil && len(m.L7.ServerNames) > 0 })
+		return slices.ContainsFunc(s.Matches, func(m policy.Match) bool {
+			return m.L7 != nil && (len(m.L7.ServerNames) > 0 || m.L7.Inspection != nil && m.L7.Inspection.Terminates())
+		})
 	})
 }
 

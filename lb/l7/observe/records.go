@@ -7,12 +7,16 @@ import (
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
-	"causeway/lb/l7/gate"
 	"causeway/policy"
 )
 
 // deniedByPolicy is the reason with which every engine rejects a denied request.
 var deniedByPolicy = balance.ErrForbidden.Error()
+
+// outcomes is a guard that remembers its decisions, as gate.Pass does.
+type outcomes interface {
+	Outcome(method, path []byte) (denied netip.AddrPort, audited bool)
+}
 
 // addRecord buffers a request for the agent's flow records. Forwarded TCP
 // connections are left to the datapath, which sees both of their legs.
@@ -20,7 +24,7 @@ func (o *Observer) addRecord(r *exchange.Record) {
 	c := r.Client
 	var denied netip.AddrPort
 	var audited bool
-	if pass, ok := c.Guard.(*gate.Pass); ok {
+	if pass, ok := c.Guard.(outcomes); ok {
 		denied, audited = pass.Outcome(r.Method, r.Path)
 	}
 	if r.Protocol == exchange.TCP && r.Local == "" && !audited || !o.cfg.Records.Admit() {

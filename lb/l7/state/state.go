@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"time"
 
+	"causeway/internal/inspection"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/policy"
@@ -16,6 +17,10 @@ import (
 
 // Knows is the query parameter set by a proxy that has synced before.
 const Knows = "knows"
+
+// KeysUID is the user and group ID of the pods' proxy once it holds keys. It is
+// not the gateway proxy's, by which the datapath identifies that one.
+const KeysUID = 64_732
 
 // Update is one change, with exactly one field set. A stream starts with Reset.
 // At Synced, the updates since Reset replace all earlier state.
@@ -41,6 +46,10 @@ type Update struct {
 
 	Set     *policy.Set `json:"set,omitempty"`
 	SetGone *policy.ID  `json:"setGone,omitempty"`
+
+	// Keys replaces the keys for TLS inspection. It is only sent on the proxy's own
+	// socket, never by the agent's local API.
+	Keys *inspection.Keys `json:"keys,omitempty"`
 
 	// Routing changes a gateway row. The gateway proxy gets all but
 	// announcements. The pods' proxy gets the routes that have a Service as a

@@ -101,6 +101,9 @@ func verifyNames(chain []*x509.Certificate, roots *x509.CertPool, t *routing.Bac
 	return errors.New("the backend's certificate has none of the BackendTLSPolicy's subjectAltNames")
 }
 
+// SystemCAs returns the default CAs for verifying servers.
+func SystemCAs() *x509.CertPool { return systemCAs() }
+
 // systemCAs returns the host's CAs, or Mozilla's if it has none, as in the
 // container image.
 var systemCAs = sync.OnceValue(func() *x509.CertPool {

@@ -1,0 +1,101 @@
+package inspect
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"slices"
+
+	"causeway/lb/l7/internal/filter"
+	"causeway/policy"
+)
+
+// Handshake supplies the two TLS configurations of a terminated connection.
+type Handshake struct {
+	// Origin is for the first connection to the server. It is nil for plaintext.
+	Origin *tls.Config
+
+	session *Session
+	rule    *policy.Inspection
+	offered []string
+	// origin is Origin's Secret, and own the one for the client. Either may be nil.
+	origin, own *secret
+}
+
+// Terminate begins to terminate the session's TLS under a rule. offered is the
+// client's ALPN list. It fails if a key is unavailable.
+func (s *Session) Terminate(ctx context.Context, rule *policy.Inspection, offered []string) (h *Handshake, err error) {
+	s.keys.await(ctx, []*policy.L7{{Inspection: rule}})
+	s.stage = policy.Terminated
+	h = &Handshake{session: s, rule: rule, offered: offered}
+	if len(rule.HTTP) > 0 {
+		h.offered = slices.DeleteFunc(slices.Clone(offered), func(p string) bool { return p != "h2" && p != "http/1.1" && p != "http/1.0" })
+	}
+	if rule.Issue {
+		err = s.keys.now.Load().issuer.check(s.ServerName)
+	} else if h.own, err = s.keys.secret(rule.Terminate); err == nil && len(rule.ServerNames) > 0 && h.own.pair.Leaf.VerifyHostname(s.ServerName) != nil {
+		err = fmt.Errorf("%w: the certificate of %s does not cover this name", ErrUnavailable, rule.Terminate)
+	}
+	if err != nil || !rule.Encrypt {
+		return h, err
+	}
+	if h.origin, err = s.originSecret(rule); err != nil {
+		return h, err
+	}
+	h.Origin = originConfig(h.origin, s.originName(nil), h.offered)
+	return h, nil
+}
+
+// originConfig always verifies the server. from may be nil.
+func originConfig(from *secret, name string, protocols []string) *tls.Config {
+	cfg := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: name, NextProtos: protocols}
+	if from != nil && from.pair != nil {
+		cfg.Certificates = []tls.Certificate{*from.pair}
+	}
+	if from != nil && from.pool != nil {
+		cfg.RootCAs = from.pool
+	} else {
+		cfg.RootCAs = filter.SystemCAs()
+	}
+	return cfg
+}
+
+// Client returns the configuration for the client, given the protocol that the
+// server has chosen. It comes second, so that certificates are only issued for
+// names that a server has proven.
+func (h *Handshake) Client(protocol string) (cfg *tls.Config, err error) {
+	s := h.session
+	if h.Origin == nil && len(h.rule.HTTP) > 0 {
+		// A plaintext server cannot be asked. Only clients without HTTP/1.1, such as
+		// gRPC's, get HTTP/2.
+		for _, p := range []string{"h2", "http/1.1"} {
+			if slices.Contains(h.offered, p) {
+				protocol = p
+			}
+		}
+	}
+	// A resumed session would skip the checks of the rule that applies now.
+	cfg = &tls.Config{MinVersion: tls.VersionTLS12, SessionTicketsDisabled: true}
+	if protocol != "" {
+		s.protocols = []string{protocol}
+		cfg.NextProtos = s.protocols
+	}
+	var leaf *tls.Certificate
+	if h.own != nil {
+		leaf = h.own.pair
+	} else if leaf, err = s.keys.now.Load().issuer.certificate(s.ServerName); err != nil {
+		return nil, err
+	}
+	cfg.Certificates = []tls.Certificate{*leaf}
+	if h.rule.Terminate.TrustedCA != "" {
+		if h.own.pool == nil {
+			return nil, fmt.Errorf("%w: %s has no CA", ErrUnavailable, h.rule.Terminate)
+		}
+		cfg.ClientAuth, cfg.ClientCAs, s.clientCA = tls.RequireAndVerifyClientCert, h.own.pool, h.rule.Terminate
+	}
+	if h.Origin != nil {
+		s.first = originConfig(h.origin, h.Origin.ServerName, s.protocols)
+		s.origins = []origin{{h.rule.Originate, h.origin, s.first}}
+	}
+	return cfg, nil
+}

@@ -1,0 +1,111 @@
+package inspect
+
+import (
+	"bytes"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"causeway/internal/inspection"
+)
+
+const (
+	// issueRate is in certificates per second. Names that are cached do not count.
+	issueRate, issueBurst = 100, 500
+	// generation is how many certificates each half of the cache holds.
+	generation = 1024
+)
+
+// ErrRateLimited means that too many new names have been requested.
+var ErrRateLimited = errors.New("certificate rate limit")
+
+// issuer issues certificates from the node's CA. They last as long as the CA,
+// and share one key.
+type issuer struct {
+	ca      *x509.Certificate
+	caKey   any
+	leafKey *ecdsa.PrivateKey
+	limit   *rate.Limiter
+
+	mu sync.Mutex
+	// A name that is in use moves from previous to current.
+	current, previous map[string]*tls.Certificate
+}
+
+func newIssuer(in *inspection.Issuer, limit *rate.Limiter) (*issuer, error) {
+	ca, errCA := x509.ParseCertificate(in.Certificate)
+	caKey, errKey := x509.ParsePKCS8PrivateKey(in.Key)
+	leafKey, errLeaf := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err := errors.Join(errCA, errKey, errLeaf); err != nil {
+		return nil, err
+	}
+	return &issuer{ca: ca, caKey: caKey, leafKey: leafKey, limit: limit, current: map[string]*tls.Certificate{}}, nil
+}
+
+func (i *issuer) is(in *inspection.Issuer) bool {
+	return i != nil && bytes.Equal(i.ca.Raw, in.Certificate)
+}
+
+// check returns why there can be no certificate for a name. i may be nil.
+func (i *issuer) check(name string) error {
+	switch {
+	case i == nil:
+		return fmt.Errorf("%w: the node's inspection CA has not arrived", ErrUnavailable)
+	case time.Now().After(i.ca.NotAfter):
+		return fmt.Errorf("%w: the node's inspection CA has expired", ErrUnavailable)
+	case !isHostname(name) || !inspection.Permits(i.ca, name):
+		return fmt.Errorf("%w: the node's inspection CA does not cover this name", ErrUnavailable)
+	}
+	return nil
+}
+
+// isHostname keeps a client from ordering a wildcard certificate by its SNI.
+func isHostname(name string) bool {
+	return name != "" && len(name) <= 253 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") == ""
+}
+
+func (i *issuer) certificate(name string) (leaf *tls.Certificate, err error) {
+	if err := i.check(name); err != nil {
+		return nil, err
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if leaf = i.current[name]; leaf != nil {
+		return leaf, nil
+	}
+	if leaf = i.previous[name]; leaf == nil {
+		if leaf, err = i.issue(name); err != nil {
+			return nil, err
+		}
+	}
+	if len(i.current) == generation {
+		i.current, i.previous = map[string]*tls.Certificate{}, i.current
+	}
+	i.current[name] = leaf
+	return leaf, nil
+}
+
+func (i *issuer) issue(name string) (*tls.Certificate, error) {
+	if !i.limit.Allow() {
+		return nil, ErrRateLimited
+	}
+	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
+		Subject: pkix.Name{Organization: []string{"Causeway TLS inspection"}}, DNSNames: []string{name},
+		NotBefore: i.ca.NotBefore, NotAfter: i.ca.NotAfter, BasicConstraintsValid: true,
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+	}, i.ca, i.leafKey.Public(), i.caKey)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrUnavailable, err)
+	}
+	return &tls.Certificate{Certificate: [][]byte{der, i.ca.Raw}, PrivateKey: i.leafKey}, nil
+}

@@ -1,0 +1,214 @@
+package inspect
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"causeway/lb"
+	"causeway/lb/l7/balance"
+	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/gate"
+	"causeway/policy"
+)
+
+// maxOrigins bounds the TLS configurations, and so the pools, of one connection.
+const maxOrigins = 32
+
+var (
+	errManyHosts = errors.New("too many hosts")
+	errNoHost    = errors.New("no Host to verify")
+)
+
+// Session applies policy to one redirected connection. It is the connection's
+// router and guard.
+type Session struct {
+	*gate.Pass
+	keys   *Keys
+	client *exchange.Client
+
+	// These are set before the first request.
+	stage     policy.Stage
+	app       lb.AppProtocol
+	protocols []string         // ALPN, for further connections to the server
+	clientCA  policy.SecretUse // that the client's certificate is from
+	first     *tls.Config      // of the handshake's rule
+
+	// complete is a verdict whose keys need not be waited for.
+	complete atomic.Pointer[gate.Verdict]
+	mu       sync.Mutex
+	origins  []origin
+}
+
+// origin keeps a configuration stable, since engines pool connections by it.
+type origin struct {
+	use    policy.SecretUse
+	secret *secret
+	config *tls.Config
+}
+
+// Session returns the session of a connection that a policy has redirected.
+func (k *Keys) Session(client *exchange.Client, pass *gate.Pass) *Session {
+	return &Session{Pass: pass, keys: k, client: client}
+}
+
+// RouteRequests makes s decide about the client's requests. It returns the
+// configuration that the handshake's connection to the server counts under.
+func (s *Session) RouteRequests(http2 bool) *tls.Config {
+	s.app = lb.AppHTTP1
+	if http2 {
+		s.app = lb.AppHTTP2
+	}
+	if http2 && s.stage == policy.Untouched {
+		s.protocols = []string{"h2"}
+	}
+	s.client.Router, s.client.Guard = s, s
+	return s.first
+}
+
+// Allows implements balance.Guard. Route has decided already, on the request as
+// the client sent it.
+func (s *Session) Allows(netip.AddrPort, policy.Request) bool { return true }
+
+func (s *Session) said(r policy.Request) policy.Said {
+	return policy.Said{Request: r, ServerName: s.ServerName, Stage: s.stage, Rewrites: true, Keys: s}
+}
+
+// AllowsStream reports whether any protocol is allowed inside TLS.
+func (s *Session) AllowsStream() bool {
+	said := s.said(nil)
+	return s.Verdict(s.client.Server.Address()).Permits(&said)
+}
+
+// Route implements exchange.Router.
+func (s *Session) Route(r exchange.Message, plan *exchange.Plan) {
+	if v := s.Verdict(s.client.Server.Address()); v != s.complete.Load() {
+		if time.Now().Before(s.keys.now.Load().awaited(v.Rules())) {
+			plan.Await = func(ctx context.Context, r exchange.Message, plan *exchange.Plan) {
+				s.keys.await(ctx, v.Rules())
+				s.route(r, plan)
+			}
+			return
+		}
+		s.complete.Store(v)
+	}
+	s.route(r, plan)
+}
+
+func (s *Session) route(r exchange.Message, plan *exchange.Plan) {
+	said, server := s.said(r), s.client.Server.Address()
+	rewrite, allowed := s.Decide(server, &said)
+	if !allowed {
+		s.Refused(server)
+		plan.Status, plan.Reason = http.StatusForbidden, balance.ErrForbidden.Error()
+		return
+	}
+	var err error
+	switch plan.TLS, err = s.originFor(rewrite.Rule, r); {
+	case errors.Is(err, ErrUnavailable):
+		s.keys.Warn("rejected a request", "client", s.client.Address.Addr(), "error", err)
+		plan.Status, plan.Reason = http.StatusServiceUnavailable, ErrUnavailable.Error()
+	case err != nil:
+		plan.Status, plan.Reason = http.StatusBadRequest, err.Error()
+	default:
+		plan.Port, plan.App = s.client.Port, s.app
+		s.edit(plan, rewrite.Mismatches)
+	}
+}
+
+func (s *Session) edit(plan *exchange.Plan, mismatches []policy.HeaderCheck) {
+	for _, m := range mismatches {
+		switch m.Mismatch {
+		case policy.MismatchLog:
+			s.keys.Warn("a header does not match its policy", "header", m.Name, "client", s.client.Address.Addr(), "server", s.serverAddress(), "serverName", s.ServerName)
+		case policy.MismatchAdd:
+			plan.Request = append(plan.Request, exchange.Edit{Op: exchange.Add, Name: m.Name, Value: m.Value})
+		case policy.MismatchReplace:
+			plan.Request = append(plan.Request, exchange.Edit{Op: exchange.Set, Name: m.Name, Value: m.Value})
+		case policy.MismatchDelete:
+			plan.Request = append(plan.Request, exchange.Edit{Op: exchange.Remove, Name: m.Name})
+		}
+	}
+}
+
+// originFor returns the configuration for a request's connection to the server.
+// rule is nil if the request is allowed by a rule without TLS settings.
+func (s *Session) originFor(rule *policy.Inspection, r policy.Request) (*tls.Config, error) {
+	switch {
+	case rule == nil:
+		return s.first, nil
+	case !rule.Encrypt:
+		return nil, nil
+	}
+	from, err := s.originSecret(rule)
+	if err != nil {
+		return nil, err
+	}
+	name := s.originName(r)
+	if name == "" {
+		return nil, errNoHost
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.IndexFunc(s.origins, func(o origin) bool { return o.use == rule.Originate && o.config.ServerName == name })
+	if i < 0 {
+		if i = len(s.origins); i == maxOrigins {
+			return nil, errManyHosts
+		}
+		s.origins = append(s.origins, origin{use: rule.Originate})
+	}
+	if o := &s.origins[i]; o.config == nil || o.secret != from {
+		o.secret, o.config = from, originConfig(from, name, s.protocols)
+	}
+	return s.origins[i].config, nil
+}
+
+func (s *Session) originSecret(rule *policy.Inspection) (*secret, error) {
+	if rule.Originate.IsZero() {
+		return nil, nil
+	}
+	return s.keys.secret(rule.Originate)
+}
+
+// originName returns what the server's certificate must be for: the name that a
+// client with its own TLS would have checked.
+func (s *Session) originName(r policy.Request) string {
+	switch {
+	case s.stage == policy.Untouched:
+		return strings.ToLower((&url.URL{Host: string(r.Host())}).Hostname())
+	case s.ServerName != "":
+		return s.ServerName
+	}
+	return s.serverAddress().String()
+}
+
+func (s *Session) serverAddress() netip.Addr {
+	if o := s.client.Original; o.Direction == policy.Egress {
+		return o.Peer
+	}
+	return s.client.Original.Pod
+}
+
+// HeaderValue implements policy.Keys. As in Cilium, the rule's own value stands
+// in for a Secret that does not exist.
+func (s *Session) HeaderValue(c *policy.HeaderCheck) (string, bool) {
+	switch from := s.keys.now.Load().secrets[c.Secret]; {
+	case from == nil:
+		return "", false
+	case from.NotFound:
+		return c.Value, c.Value != ""
+	default:
+		return string(from.Value), from.Problem == "" && len(from.Value) > 0
+	}
+}
+
+// ClientVerified implements policy.Keys.
+func (s *Session) ClientVerified(use policy.SecretUse) bool { return use == s.clientCA }
