@@ -125,6 +125,7 @@ type agent struct {
 	gatewayObjects *gatewayobjects.Objects
 	flows          flowParts
 	flowMetrics    *prometheus.Registry
+	inspection     inspectionParts
 
 	reconcilers reconcile.Group
 
@@ -265,6 +266,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	tasks.Go(func() error { return a.followUDPSockets(ctx) })
 	tasks.Go(func() error { return a.collectFlows(ctx) })
 	a.startGateway(ctx, tasks)
+	a.startInspection(ctx, tasks)
 	tasks.Go(func() error { return a.gatewayPath.Run(ctx) })
 	tasks.Go(func() error { return a.gatewayObjects.Run(ctx) })
 	a.startWorkloadIdentity(ctx, tasks)

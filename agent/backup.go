@@ -11,6 +11,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/agent/internal/gatewayobjects"
+	"causeway/agent/internal/inspectkeys"
 	"causeway/agent/policies"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
@@ -28,6 +29,7 @@ func (b backups) kept() []string {
 	cluster := b.cfg.Cluster.Name
 	return []string{
 		peering.AuthorityKey, peering.RingKey, clusterIDKey, peering.PeersPrefix, policy.ExportPrefix(cluster), policies.DeclaredPrefix, gatewayobjects.Prefix,
+		inspectkeys.Prefix,
 		lb.ServicesPrefix(cluster), kvstore.Prefix + "clusterips/" + cluster + "/", identity.IDsPrefix(cluster), identity.LabelsPrefix(cluster),
 	}
 }

@@ -35,6 +35,7 @@ func (a *agent) setupProxies() (err error) {
 	if err := a.setupGatewayProxy(cfg); err != nil {
 		return err
 	}
+	cfg.Agent = a.openProxyFeed()
 	a.proxies, err = proxy.New(cfg, a.datapath.Proxy(), func() (bool, <-chan struct{}) {
 		routes, changed := a.tables.Routes.AllWatch(a.tables.DB.ReadTxn())
 		for range routes {

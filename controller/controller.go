@@ -36,6 +36,8 @@ type Config struct {
 	Gateway *gateway.Config
 	// Pool holds the addresses for LoadBalancer Services. It may be empty.
 	Pool pool.Pool
+	// TLSInspection requires NodeAPI.
+	TLSInspection TLSInspection
 	// NodeAPI configures the server that agents call.
 	NodeAPI NodeAPI
 	// WorkloadIdentity configures the issuance of SVIDs.

@@ -54,5 +54,5 @@ func (c *controller) registerNodeServices(ctx context.Context, tasks *errgroup.G
 	if err := c.startWorkloadIdentity(ctx, tasks, kube); err != nil {
 		return err
 	}
-	return nil
+	return c.startTLSInspection(ctx, tasks)
 }

@@ -21,6 +21,9 @@ import (
 // shared policy's status in that cluster.
 const SharedCondition = "shared.causeway.io/"
 
+// KeysCondition is the condition type for the keys of TLS inspection.
+const KeysCondition = "KeysReady"
+
 // Condition is a policy status condition. If Warn is set, it is also recorded as
 // an Event.
 type Condition struct {
@@ -67,7 +70,8 @@ func (p *Policies) Tell(ctx context.Context, ref policy.Ref, conditions []Condit
 		return nil
 	}
 	all := slices.DeleteFunc(slices.Clone(known.status.Conditions), func(had metav1.Condition) bool {
-		return strings.HasPrefix(had.Type, SharedCondition) && !slices.ContainsFunc(conditions, func(c Condition) bool { return c.Type == had.Type })
+		optional := strings.HasPrefix(had.Type, SharedCondition) || had.Type == KeysCondition
+		return optional && !slices.ContainsFunc(conditions, func(c Condition) bool { return c.Type == had.Type })
 	})
 	changed := len(all) < len(known.status.Conditions)
 	for _, c := range conditions {

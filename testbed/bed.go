@@ -51,6 +51,9 @@ type Options struct {
 	// Kubernetes it implies NodeAPI. It excludes Bare.
 	WorkloadIdentity bool
 	SVIDTTL          string
+	// TLSInspection lets the controller supply policies' keys, and implies NodeAPI.
+	// Clusters without Kubernetes do not need it.
+	TLSInspection bool
 	// NodeGrace is how long Kubernetes waits for a heartbeat before marking a
 	// node and its pods not ready. Zero keeps its default of 50 s.
 	NodeGrace time.Duration

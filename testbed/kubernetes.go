@@ -70,6 +70,8 @@ type KubernetesState struct {
 	NodeGrace time.Duration `json:"nodeGrace,omitempty"`
 	// Gateway means that the cluster has a controller, as in [Options.Gateway].
 	Gateway bool `json:"gateway,omitempty"`
+	// TLSInspection saves the option of this name.
+	TLSInspection bool `json:"tlsInspection,omitempty"`
 	// NodeAPI, WorkloadIdentity and SVIDTTL save the [Options] of these names.
 	NodeAPI          bool   `json:"nodeAPI,omitempty"`
 	WorkloadIdentity bool   `json:"workloadIdentity,omitempty"`

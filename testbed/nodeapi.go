@@ -14,7 +14,9 @@ import (
 )
 
 // hasNodeAPI reports whether agents call a controller.
-func (o *Options) hasNodeAPI() bool { return o.Kubernetes && (o.NodeAPI || o.WorkloadIdentity) }
+func (o *Options) hasNodeAPI() bool {
+	return o.Kubernetes && (o.NodeAPI || o.WorkloadIdentity || o.TLSInspection)
+}
 
 func (k *KubernetesState) hasController() bool { return k.Gateway || k.NodeAPI }
 
@@ -40,6 +42,9 @@ func (b *Bed) nodeAPIFlags(c *ClusterState) (flags []string) {
 	if c.Kubernetes.WorkloadIdentity {
 		flags = append(flags, "--trust-domain="+b.TrustDomain(c.Name), "--svid-ttl="+c.Kubernetes.SVIDTTL)
 	}
+	if c.Kubernetes.TLSInspection {
+		flags = append(flags, "--tls-inspection", "--cluster="+c.Name)
+	}
 	return flags
 }
 
@@ -52,6 +57,9 @@ func (b *Bed) bringUpNodeAPI(ctx context.Context, c *ClusterState) error {
 	objects := install.NodeAPIObjects(install.DefaultNamespace)
 	if c.Kubernetes.WorkloadIdentity {
 		objects = append(objects, install.WorkloadIdentityObjects(install.DefaultNamespace)...)
+	}
+	if c.Kubernetes.TLSInspection {
+		objects = append(objects, install.TLSInspectionObjects(install.DefaultNamespace)...)
 	}
 	list, err := json.Marshal(map[string]any{"apiVersion": "v1", "kind": "List", "items": objects})
 	if err != nil {

@@ -145,6 +145,7 @@ func newState(l layout, o *Options) (*State, error) {
 		c := ClusterState{Name: name, ID: identity.ClusterID(i + 1), Encryption: o.encryptionOf(name), Chained: o.NetworkFor(name) == NetworkChained}
 		if o.Kubernetes {
 			c.Kubernetes = &KubernetesState{NodeGrace: o.NodeGrace, Gateway: o.Gateway, NodeAPI: o.hasNodeAPI(), WorkloadIdentity: o.WorkloadIdentity, SVIDTTL: o.SVIDTTL}
+			c.Kubernetes.TLSInspection = o.TLSInspection
 		}
 		if o.SameRanges {
 			c.RangesOf = 1

@@ -16,6 +16,7 @@ const (
 	PathPolicyTry     = PathPolicies + "/try"
 	PathPolicyDrops   = PathPolicies + "/drops"
 	PathPolicyRules   = PathPolicies + "/rules" // ?cluster=&kind=&namespace=&name=
+	PathPolicyCA      = PathPolicies + "/ca"
 	PathPolicyConsent = PathPolicies + "/accepted"
 )
 
@@ -49,6 +50,23 @@ type Policy struct {
 	// Warning explains why the policy may allow less than it appears to.
 	Warning string        `json:"warning,omitempty"`
 	Shared  []PolicyShare `json:"shared,omitempty"`
+	// NeedsKeys is set if the policy uses Secrets or the inspection CA. KeyProblem
+	// then names a key that a node cannot use, and AwaitsKey one that is pending.
+	NeedsKeys  bool   `json:"needsKeys,omitempty"`
+	KeyProblem string `json:"keyProblem,omitempty"`
+	AwaitsKey  string `json:"awaitsKey,omitempty"`
+}
+
+// InspectionCA is the root of the certificates that TLS inspection issues.
+type InspectionCA struct {
+	// Bundle is in PEM form.
+	Bundle string `json:"bundle"`
+}
+
+// InspectionCA returns the root of a cluster without Kubernetes, which is created
+// on first use.
+func (c *Client) InspectionCA(ctx context.Context) (InspectionCA, error) {
+	return get[InspectionCA](ctx, c, PathPolicyCA)
 }
 
 // PolicyShare is the status of a shared policy in one target cluster.

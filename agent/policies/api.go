@@ -1,12 +1,15 @@
 package policies
 
 import (
+	"cmp"
+	"context"
 	"io"
 	"net/http"
 	"slices"
 	"strings"
 
 	"causeway/agent/api"
+	"causeway/agent/internal/inspectkeys"
 	"causeway/k8s"
 	"causeway/policy"
 )
@@ -17,6 +20,7 @@ func (p *Policies) Handle(mux *http.ServeMux) {
 		"GET " + api.PathPolicies:                        func(r *http.Request) (any, error) { return p.status(r.Context()) },
 		"GET " + api.PathPolicyDrops:                     func(*http.Request) (any, error) { return p.Drops() },
 		"GET " + api.PathPolicyRules:                     p.getRules,
+		"GET " + api.PathPolicyCA:                        p.bundle,
 		"POST " + api.PathPolicies:                       p.post,
 		"DELETE " + api.PathPolicies:                     p.del,
 		"POST " + api.PathPolicyExplain:                  p.postExplain,
@@ -33,27 +37,37 @@ func (p *Policies) Handle(mux *http.ServeMux) {
 
 var errKubernetes = api.Conflict("this cluster's policies come from Kubernetes: use kubectl")
 
-func (p *Policies) readFile(r *http.Request) ([]policy.Document, error) {
+// readFile returns a file's documents, and its Secrets and ReferenceGrants.
+func (p *Policies) readFile(r *http.Request) (documents []policy.Document, keys []inspectkeys.Object, _ error) {
 	data, err := io.ReadAll(io.LimitReader(r.Body, api.MaxBody+1))
 	if err != nil || len(data) > api.MaxBody {
-		return nil, api.Invalid("the file exceeds %d bytes or was truncated", api.MaxBody)
+		return nil, nil, api.Invalid("the file exceeds %d bytes or was truncated", api.MaxBody)
 	}
-	documents, err := k8s.ParsePolicies(p.cfg.Node.Cluster, r.URL.Query().Get("namespace"), data)
+	namespace := r.URL.Query().Get("namespace")
+	if keys, data, err = inspectkeys.Split(data, namespace); err == nil && (keys == nil || data != nil) {
+		documents, err = k8s.ParsePolicies(p.cfg.Node.Cluster, namespace, data)
+	}
 	if err != nil {
-		return nil, api.Invalid("%w", err)
+		return nil, nil, api.Invalid("%w", err)
 	}
-	return documents, nil
+	return documents, keys, nil
 }
 
 func (p *Policies) post(r *http.Request) (any, error) {
 	if p.cfg.Kubernetes != nil {
 		return nil, errKubernetes
 	}
-	documents, err := p.readFile(r)
+	documents, keys, err := p.readFile(r)
+	if err = cmp.Or(err, checkSizes(documents)); err != nil {
+		return nil, err
+	}
+	// Secrets come first, so that no policy is enforced without them.
+	stored, err := p.cfg.Secrets.Apply(r.Context(), keys)
 	if err != nil {
 		return nil, err
 	}
-	return p.declared.apply(r.Context(), documents...)
+	results, err := p.declared.apply(r.Context(), documents...)
+	return append(stored, results...), err
 }
 
 func (p *Policies) del(r *http.Request) (any, error) {
@@ -61,9 +75,12 @@ func (p *Policies) del(r *http.Request) (any, error) {
 		return nil, errKubernetes
 	}
 	if name := r.URL.Query().Get("name"); name != "" {
+		if key, ok := inspectkeys.Named(name); ok {
+			return p.deleteAll(r.Context(), nil, []inspectkeys.Object{key})
+		}
 		return p.declared.delete(r.Context(), name)
 	}
-	documents, err := p.readFile(r)
+	documents, keys, err := p.readFile(r)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +88,20 @@ func (p *Policies) del(r *http.Request) (any, error) {
 	for _, d := range documents {
 		names = append(names, namesOf(d.Ref)[0])
 	}
-	return p.declared.delete(r.Context(), names...)
+	return p.deleteAll(r.Context(), names, keys)
+}
+
+// deleteAll deletes nothing if one of the documents or keys does not exist.
+func (p *Policies) deleteAll(ctx context.Context, names []string, keys []inspectkeys.Object) ([]api.PolicyResult, error) {
+	if err := p.cfg.Secrets.Find(ctx, keys); err != nil {
+		return nil, err
+	}
+	results, err := p.declared.delete(ctx, names...)
+	if err != nil {
+		return nil, err
+	}
+	deleted, err := p.cfg.Secrets.Delete(ctx, keys)
+	return append(results, deleted...), err
 }
 
 func (p *Policies) postExplain(r *http.Request) (any, error) {
@@ -83,7 +113,7 @@ func (p *Policies) postExplain(r *http.Request) (any, error) {
 }
 
 func (p *Policies) postTry(r *http.Request) (any, error) {
-	documents, err := p.readFile(r)
+	documents, _, err := p.readFile(r)
 	if err != nil {
 		return nil, err
 	}

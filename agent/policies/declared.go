@@ -161,6 +161,15 @@ func (s *declared) list(ctx context.Context) (map[policy.Ref]policy.Document, er
 	return all, nil
 }
 
+func checkSizes(documents []policy.Document) error {
+	for _, d := range documents {
+		if size := len(d.Encode()); size > mostBytes {
+			return api.Invalid("%s has %d bytes, but the limit is %d: split it into several policies", d.Ref, size, mostBytes)
+		}
+	}
+	return nil
+}
+
 func (s *declared) apply(ctx context.Context, documents ...policy.Document) (results []api.PolicyResult, err error) {
 	there, err := s.list(ctx)
 	if err != nil {
@@ -168,9 +177,6 @@ func (s *declared) apply(ctx context.Context, documents ...policy.Document) (res
 	}
 	var ops []kvstore.Op
 	for _, d := range documents {
-		if size := len(d.Encode()); size > mostBytes {
-			return nil, api.Invalid("%s has %d bytes, but the limit is %d: split it into several policies", d.Ref, size, mostBytes)
-		}
 		action := "created"
 		if old, ok := there[d.Ref]; ok && old.Version() == d.Version() {
 			action = "unchanged"

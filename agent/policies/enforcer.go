@@ -155,6 +155,7 @@ func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 		e.compiler.begin(v, c.ports)
 		e.now.primary = findPrimary(v, e.cfg.Node.Chained, e.kernel.maps)
 		e.kernel.apply(v, e.wanted(v))
+		e.needKeys(v)
 		e.now.history = e.now.history.with(e.now.policies, began, time.Now())
 		e.retry = time.Now().Add(tryAgain)
 	}

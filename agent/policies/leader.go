@@ -83,9 +83,12 @@ const conditionsFirst, conditionsLast = 250 * time.Millisecond, 10 * time.Second
 func (p *Policies) tellConditions(ctx context.Context) {
 	for wait := conditionsFirst; pause(ctx, conditionsFirst); {
 		now := p.now.Load()
-		all := now.list(p.cfg.view())
+		all, keysKnown := p.listWithKeys(ctx, now)
 		p.addShares(ctx, now, all)
 		for _, one := range all {
+			if one.NeedsKeys && !keysKnown {
+				one.AwaitsKey = "etcd is unavailable, so the nodes' reports cannot be read"
+			}
 			if err := p.cfg.Kubernetes.Tell(ctx, one.Ref, conditionsOf(one)); err != nil {
 				p.cfg.Log.Debug("failed to write a policy's status; will retry", "policy", one.Ref, "error", err)
 			}
@@ -106,6 +109,9 @@ func conditionsOf(p api.Policy) []k8s.Condition {
 		valid = k8s.Condition{Type: "Valid", Reason: "Refused", Message: p.Refused, Warn: true}
 	}
 	all := []k8s.Condition{valid}
+	if p.NeedsKeys {
+		all = append(all, keysCondition(p))
+	}
 	for _, s := range p.Shared {
 		all = append(all, k8s.Condition{
 			Type: k8s.SharedCondition + s.Cluster, True: s.State == api.ShareInForce, Reason: s.State,

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/agent/api"
+	"causeway/agent/internal/inspectkeys"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
@@ -36,6 +37,10 @@ type Config struct {
 	Store     kvstore.Store
 	// Kubernetes is the source of policies. If nil, they come from the local API.
 	Kubernetes *k8s.Policies
+	// Keys gets the keys for TLS inspection; nil means that there are none. Secrets
+	// stores them if there is no Kubernetes.
+	Keys    *inspectkeys.Keeper
+	Secrets *inspectkeys.Store
 	// File caches state from etcd, so that the agent can start while etcd is down.
 	File string
 	Mesh Mesh
@@ -89,6 +94,9 @@ type inForce struct {
 func New(cfg Config) (*Policies, error) { return newPolicies(cfg, bpfMaps{cfg.Kernel}) }
 
 func newPolicies(cfg Config, kernel kernelMaps) (*Policies, error) {
+	if cfg.Keys == nil {
+		cfg.Keys = inspectkeys.New(nil, cfg.Log)
+	}
 	p := &Policies{cfg: cfg}
 	p.now.Store(&inForce{replaced: make(chan struct{})})
 	kept, err := restore(cfg)
@@ -124,7 +132,9 @@ func (p *Policies) Whole() bool {
 }
 
 // Problems describes this node's failures to enforce policies as written.
-func (p *Policies) Problems() []string { return p.now.Load().listProblems() }
+func (p *Policies) Problems() []string {
+	return append(p.now.Load().listProblems(), p.keyProblems()...)
+}
 
 func (f *inForce) listProblems() []string {
 	const most = 5

@@ -12,6 +12,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/internal/inspection"
 	"causeway/kvstore"
 	"causeway/policy"
 )
@@ -25,6 +26,8 @@ type report struct {
 	Problems []string  `json:"problems,omitempty"`
 	// Addresses are those of the node's interfaces, for explain.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
+	// Keys is nil for a release without TLS inspection.
+	Keys *inspection.Status `json:"keys,omitempty"`
 }
 
 // reportPause is the least time between two reports of a node.
@@ -36,8 +39,8 @@ const addressesEvery = 2 * time.Second
 // report keeps this node's up to date until ctx ends.
 func (p *Policies) report(ctx context.Context) {
 	for last := ""; ctx.Err() == nil; {
-		now := p.now.Load()
-		value, _ := json.Marshal(report{now.digest, now.listProblems(), p.hostAddresses()}) // of texts and a number
+		now, keys := p.now.Load(), p.cfg.Keys.Changed()
+		value, _ := json.Marshal(report{now.digest, now.listProblems(), p.hostAddresses(), new(p.cfg.Keys.Status())}) // of texts and a number
 		if now.entries != nil && string(value) != last {
 			if err := p.cfg.Store.Put(ctx, reportsPrefix+p.cfg.Node.Name, value, kvstore.Leased); err != nil {
 				last = "" // It may have been written.
@@ -49,6 +52,7 @@ func (p *Policies) report(ctx context.Context) {
 		}
 		select {
 		case <-now.replaced:
+		case <-keys:
 		case <-time.After(addressesEvery):
 		case <-ctx.Done():
 		}
@@ -118,7 +122,9 @@ func (p *Policies) statusOf(ctx context.Context, now *inForce) (api.PolicyStatus
 			for _, problem := range r.Problems {
 				s.Problems = append(s.Problems, "node "+n.Name+": "+problem)
 			}
+			addKeyStatus(&s, n.Name, r.Keys)
 		case ok:
+			awaitReport(s.Policies, n.Name)
 			s.Waiting = append(s.Waiting, "node "+n.Name+" has different policies")
 		default:
 			s.Waiting = append(s.Waiting, "node "+n.Name+" has no policies: its agent is starting, or its release does not support them")
@@ -145,6 +151,7 @@ func (f *inForce) list(v view) []api.Policy {
 			if v.lacksDNSRule(e.resolved, f.policies) {
 				notes = append(notes, "toFQDNs matches nothing for pods without a DNS rule: add rules.dns to the rule that allows port 53")
 			}
+			one.NeedsKeys = !one.Audit && e.written.NeedsKeys()
 			one.Warning, one.BetweenClusters = strings.Join(notes, "; "), f.primary.reads(e.resolved)
 		}
 		all = append(all, one)

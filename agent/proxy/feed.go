@@ -7,11 +7,13 @@ import (
 	"net/http"
 	"net/netip"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/cilium/statedb"
 
 	"causeway/agent/internal/gatewayrows"
+	"causeway/agent/internal/inspectkeys"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/lb"
@@ -52,6 +54,9 @@ type Feed struct {
 	// Certificates instead of frontends, pods and policies.
 	Gateway      bool
 	Certificates *gatewayrows.Certificates
+	// Keys supplies those for TLS inspection. It is only set for a feed on the pods'
+	// proxy's own socket.
+	Keys *inspectkeys.Keeper
 }
 
 // SelfOf returns the description of a node that is sent to proxies.
@@ -110,7 +115,7 @@ func encodeLine(updates []state.Update) (line []byte, n int, err error) {
 // run sends the whole state and then what changes, until ctx ends or send fails.
 func (f *Feed) run(ctx context.Context, knows bool, send func([]state.Update) error) error {
 	first := []state.Update{{Reset: true}, {Self: &f.Self}}
-	for !f.Ready(knows) {
+	for !f.Ready(knows) || !knows && f.Keys != nil && !f.Keys.Ready() {
 		if len(first) > 0 { // The reader sees at once that there is an agent.
 			if err := send(first); err != nil {
 				return err
@@ -128,17 +133,17 @@ func (f *Feed) run(ctx context.Context, knows bool, send func([]state.Update) er
 
 // follow sends updates, the tables' contents and then their changes.
 func (f *Feed) follow(ctx context.Context, updates []state.Update, send func([]state.Update) error) error {
-	c, rows := f.changes(), f.routingChanges()
+	c, rows, keys := f.changes(), f.routingChanges(), &keyChanges{feed: f}
 	defer rows.close()
 	var look time.Time // when round trips are looked at next
 	round, synced := 0, false
-	return table.NewFollow(f.Tables, append(c.inputs(&updates), rows.inputs()...)...).Run(ctx, func(statedb.ReadTxn) (time.Time, error) {
+	return table.NewFollow(f.Tables, slices.Concat(c.inputs(&updates), rows.inputs(), keys.inputs())...).Run(ctx, func(statedb.ReadTxn) (time.Time, error) {
 		now := time.Now()
 		if !now.Before(look) {
 			updates = append(updates, c.clusters(f.RTTs())...)
 			look = now.Add(rttInterval)
 		}
-		updates = append(updates, rows.take()...)
+		updates = append(append(updates, keys.take()...), rows.take()...)
 		if round++; !synced && (round > 1 || !rows.held()) {
 			updates, synced = append(updates, state.Update{Synced: true}), true
 		}

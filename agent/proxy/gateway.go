@@ -19,7 +19,7 @@ import (
 	"causeway/lb/l7/state"
 )
 
-// maxGatewayFeeds limits the connections to the gateway's feed. Each active or
+// maxGatewayFeeds limits the connections to a proxy's feed. Each active or
 // draining process has one.
 const maxGatewayFeeds = 32
 
@@ -61,10 +61,14 @@ func GatewayFeedSocket(dir string) string { return filepath.Join(dir, "feed", "s
 // ListenGatewayFeed opens a socket that only root and the gateway proxy can
 // connect to. Its directory is the proxy's working directory, so it is never
 // replaced.
-func ListenGatewayFeed(socket string) (_ net.Listener, err error) {
+func ListenGatewayFeed(socket string) (net.Listener, error) {
+	return listenFeed(gatewayRole, socket, routing.ProxyUID)
+}
+
+func listenFeed(of role, socket string, group int) (_ net.Listener, err error) {
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("opening the gateway proxy's socket: %w", err)
+			err = fmt.Errorf("opening the %s's socket: %w", of.name, err)
 		}
 	}()
 	dir := filepath.Dir(socket)
@@ -78,7 +82,7 @@ func ListenGatewayFeed(socket string) (_ net.Listener, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(os.Chown(socket, -1, routing.ProxyUID), os.Chmod(socket, 0o660), os.Chown(dir, -1, routing.ProxyUID), os.Chmod(dir, 0o710)); err != nil {
+	if err := errors.Join(os.Chown(socket, -1, group), os.Chmod(socket, 0o660), os.Chown(dir, -1, group), os.Chmod(dir, 0o710)); err != nil {
 		listener.Close()
 		return nil, err
 	}
@@ -95,7 +99,7 @@ func (f *Feed) Serve(ctx context.Context, listener net.Listener) error {
 	}
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
 	if err := server.Serve(netutil.LimitListener(listener, maxGatewayFeeds)); ctx.Err() == nil {
-		return fmt.Errorf("serving the gateway proxy's feed: %w", err)
+		return fmt.Errorf("serving a proxy's feed: %w", err)
 	}
 	return nil
 }

@@ -61,6 +61,8 @@ elect a leader in the cluster's etcd, and agents keep serving while no replica r
 	flags.StringVar(&f.svidTTL, "svid-ttl", "", "SVID lifetime, a `DURATION` from 10s to 24h (default 1h)")
 	flags.StringVar(&f.WorkloadIdentity.CASecret, "workload-ca-secret", "", "`NAME` of a Secret with the CA that signs SVIDs (default: a generated CA)")
 	flags.StringSliceVar(&f.Etcd.Endpoints, "etcd-endpoints", nil, "`URLS` of the cluster's etcd (required)")
+	flags.BoolVar(&f.TLSInspection.Enabled, "tls-inspection", false, "give nodes the Secrets and CAs that their pods' policies need")
+	flags.StringVar(&f.TLSInspection.Cluster, "cluster", "", "the cluster's `NAME`, with --tls-inspection")
 	flags.StringVar(&f.Etcd.CAFile, "ca", "", "the cluster's CA certificate `FILE` (required)")
 	flags.StringVar(&f.Etcd.CAKeyFile, "ca-key", "", "CA key `FILE`, to issue the etcd client certificate in memory")
 	flags.StringVar(&f.Etcd.CertFile, "cert", "", "etcd client certificate `FILE`, instead of --ca-key")
@@ -105,6 +107,9 @@ func (f *controllerFlags) config() (cfg controller.Config, err error) {
 			return cfg, usageError("--node-api-address %q: must be an IP of this machine that agents can reach", f.nodeAPI)
 		}
 		cfg.NodeAPI = controller.NodeAPI{Address: netip.AddrPortFrom(ip, nodeapi.Port), Namespace: f.gateway.Namespace, ServiceAccount: install.AgentName}
+	}
+	if in := cfg.TLSInspection; in.Enabled && (in.Cluster == "" || f.nodeAPI == "") {
+		return cfg, usageError("--tls-inspection requires --cluster and --node-api-address")
 	}
 	cfg.Log, err = newLogger(f.logging)
 	return cfg, err

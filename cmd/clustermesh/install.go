@@ -147,6 +147,7 @@ func (i *installFlags) add(e *env, cmd *cobra.Command) {
 	flags.StringVar(&i.o.WorkloadIdentity.CASecret, "workload-ca-secret", "", "`NAME` of a Secret in Causeway's namespace with the CA that signs SVIDs (default: a generated CA)")
 	flags.StringSliceVar(&i.o.AddressPool, "address-pool", nil, "`ADDRESSES` for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST")
 	i.flows.add(flags)
+	flags.BoolVar(&i.o.TLSInspection, "tls-inspection", false, "let network policies use Secrets and inspect TLS; --tls-inspection=false stops that and deletes the root CA")
 	flags.IntVar(&i.o.Members, "etcd-members", install.DefaultMembers, "etcd members, on separate nodes: 1, 3 or 5")
 	flags.StringSliceVar(&i.o.StoreNodes, "etcd-nodes", nil, "`NODES` that store etcd data on disk, one per member (default: chosen in cni mode; chained mode uses volumes)")
 	flags.StringVar(&i.o.StorageClass, "etcd-storage-class", "", "StorageClass `NAME` for etcd volumes (default in chained mode: the cluster's default)")
@@ -303,6 +304,7 @@ func (i *installFlags) options(cmd *cobra.Command, c *install.Cluster, upgrade b
 		{"svid-ttl", func() { o.WorkloadIdentity.TTL = i.o.WorkloadIdentity.TTL }},
 		{"workload-ca-secret", func() { o.WorkloadIdentity.CASecret = i.o.WorkloadIdentity.CASecret }},
 		{"address-pool", func() { o.AddressPool = i.o.AddressPool }},
+		{"tls-inspection", func() { o.TLSInspection = i.o.TLSInspection }},
 		{"etcd-nodes", func() { o.StoreNodes = i.o.StoreNodes }},
 		{"etcd-members", func() { o.Members = i.o.Members }},
 		{"etcd-storage-class", func() { o.StorageClass = i.o.StorageClass }},

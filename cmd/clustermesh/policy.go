@@ -13,7 +13,7 @@ func newPolicyCommand(e *env) *cobra.Command {
 	cmd := family("policy", "Inspect, test and manage network policies",
 		"  clustermesh policy status --wait\n  clustermesh policy explain web/frontend shop/cart:8080",
 		newPolicyStatusCommand(e), newPolicyExplainCommand(e), newPolicyDropsCommand(e), newPolicyTryCommand(e),
-		newPolicyApplyCommand(e), newPolicyDeleteCommand(e), newPolicyAcceptCommand(e))
+		newPolicyApplyCommand(e), newPolicyDeleteCommand(e), newPolicyAcceptCommand(e), newPolicyCACommand(e))
 	cmd.Aliases = []string{"policies"}
 	return cmd
 }
@@ -52,7 +52,8 @@ func newPolicyApplyCommand(e *env) *cobra.Command {
 applied.
 
 Supported kinds: NetworkPolicy, ClusterNetworkPolicy, CiliumNetworkPolicy,
-CiliumClusterwideNetworkPolicy, CiliumCIDRGroup, and Namespace (for its labels).`,
+CiliumClusterwideNetworkPolicy, CiliumCIDRGroup, Namespace (for its labels), and
+Secret and ReferenceGrant (for TLS inspection).`,
 		Example: "  clustermesh policy apply -f closed.yaml",
 		Args:    cobra.NoArgs,
 		RunE: e.asking(func(cmd *cobra.Command, c *api.Client, _ []string) error {

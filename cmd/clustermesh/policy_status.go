@@ -21,7 +21,7 @@ clusters that they are shared with.
 
 Exit codes:
   0  all live nodes enforce all policies
-  1  some nodes do not, or a policy is invalid`,
+  1  some nodes do not, or a policy is invalid or lacks a key`,
 		example: "  clustermesh policy status --context east\n  clustermesh policy status --wait --all-contexts",
 		get: func(c *api.Client, ctx context.Context) (api.PolicyStatus, error) {
 			return awaitPolicies(ctx, c, time.Now().Add(wait))
@@ -99,6 +99,8 @@ func policyState(p api.Policy) string {
 		return "not accepted"
 	case p.Refused != "":
 		return "partly rejected"
+	case p.KeyProblem != "":
+		return "key unavailable"
 	case p.Audit:
 		return "audited"
 	case p.BetweenClusters:

@@ -135,6 +135,7 @@ Ingress and an address pool that the external host ("testbed exec world") can re
 	cmd.Flags().BoolVar(&o.Kubernetes, "kubernetes", false, "run Kubernetes in every cluster")
 	cmd.Flags().BoolVar(&o.WorkloadIdentity, "workload-identity", false, "give pods SPIFFE SVIDs; with --kubernetes, run a controller that signs them")
 	cmd.Flags().BoolVar(&o.Gateway, "gateway", false, "with --kubernetes, install Gateway API and run a controller with an address pool")
+	cmd.Flags().BoolVar(&o.TLSInspection, "tls-inspection", false, "with --kubernetes, run a controller that supplies the keys for TLS inspection")
 	cmd.Flags().Var(networksFlag{&o}, "network", "Kubernetes pod network as `[CLUSTER=]MODE`: cni, or chained after the bridge and host-local plugins (repeatable)")
 	cmd.Flags().BoolVar(&o.SameRanges, "same-ranges", false, "use the same pod and Service CIDRs in all clusters")
 	cmd.Flags().BoolVar(&o.Bare, "bare", false, "with --kubernetes, do not install Causeway")

@@ -89,7 +89,7 @@ func Chart() (map[string][]byte, error) {
 		return nil, err
 	}
 	files := map[string][]byte{
-		"Chart.yaml": []byte(chartHead), "values.yaml": []byte(chartValues + gatewayValues + flowValues + workloadIdentityValues), "templates/_helpers.tpl": []byte(chartHelpers(config) + gatewayHelpers + flowHelpers()), "templates/NOTES.txt": []byte(chartNotes),
+		"Chart.yaml": []byte(chartHead), "values.yaml": []byte(chartValues + gatewayValues + flowValues + workloadIdentityValues + tlsInspectionValues), "templates/_helpers.tpl": []byte(chartHelpers(config) + gatewayHelpers + flowHelpers()), "templates/NOTES.txt": []byte(chartNotes),
 	}
 	if err := addVisibilityFiles(files); err != nil {
 		return nil, err

@@ -77,7 +77,9 @@ func TestChartIsTheInstallation(t *testing.T) {
 		"workload identity with a CA, and the gateway": func(o *Options) {
 			o.WorkloadIdentity, o.Gateway.Enabled = WorkloadIdentity{Enabled: true, TTL: "30m", CASecret: "1"}, true
 		},
-		"API server by v6": func(o *Options) { o.APIServer = "[2001:db8::1]:6443" },
+		"TLS inspection":                       func(o *Options) { o.TLSInspection = true },
+		"TLS inspection and workload identity": func(o *Options) { o.TLSInspection, o.WorkloadIdentity.Enabled = true, true },
+		"API server by v6":                     func(o *Options) { o.APIServer = "[2001:db8::1]:6443" },
 	} {
 		o := testOptions()
 		change(&o)
@@ -161,9 +163,9 @@ func renderWith(t *testing.T, o Options, more string) (map[string]any, error) {
 		"podCIDRs": texts(o.PodCIDRs), "serviceCIDRs": texts(o.ServiceCIDRs), "encryption": string(o.Encryption),
 		"apiServer": map[string]any{"host": host, "port": port}, "masquerade": plain(t, o.Masquerade),
 		"gateway": plain(t, o.Gateway), "addressPool": o.AddressPool, "logLevel": cmp.Or(o.LogLevel, "info"),
-		"workloadIdentity": plain(t, o.WorkloadIdentity),
-		"cni":              map[string]any{"binDir": cmp.Or(o.CNIBinDir, DefaultCNIBinDir), "confDir": cmp.Or(o.CNIConfDir, DefaultCNIConfDir)},
-		"etcd":             map[string]any{"nodes": o.StoreNodes, "members": float64(o.Members), "storageClass": o.StorageClass, "storageSize": o.StorageSize, "token": o.StoreToken},
+		"workloadIdentity": plain(t, o.WorkloadIdentity), "tlsInspection": map[string]any{"enabled": o.TLSInspection},
+		"cni":  map[string]any{"binDir": cmp.Or(o.CNIBinDir, DefaultCNIBinDir), "confDir": cmp.Or(o.CNIConfDir, DefaultCNIConfDir)},
+		"etcd": map[string]any{"nodes": o.StoreNodes, "members": float64(o.Members), "storageClass": o.StorageClass, "storageSize": o.StorageSize, "token": o.StoreToken},
 	}
 	extra, err := chartutil.ReadValues([]byte(more))
 	if err != nil {

@@ -99,6 +99,7 @@ func (v values) controllerParts() []chartPart {
 		{controllerEnabled, append(v.controllerAccess(), v.controller())},
 		{nodeAPIEnabled, v.nodeAPIObjects()},
 		{workloadIdentityEnabled, v.workloadIdentityObjects()},
+		{tlsInspectionEnabled, v.tlsInspectionObjects()},
 		{gatewayEnabled, slices.Concat(v.gatewayObjects(), v.setupHook())},
 		{`include "causeway.cleanupEvent" .`, v.cleanupHook()},
 	}
@@ -143,7 +144,7 @@ const gatewayHelpers = `{{- define "causeway.controllerArgs" -}}
 --gateway --gateway-addresses={{ $addresses }} --ingress-mode={{ $mode }}
 {{- end }}{{ range .Values.addressPool }} ` + poolFlag + `{{ nospace . }}{{ end -}}
 {{- if ` + nodeAPIEnabled + ` }} ` + nodeAPIFlag + `{{ end -}}
-` + workloadIdentityArgs + `
+` + tlsInspectionTemplate + workloadIdentityArgs + `
 {{- end -}}
 {{- /* The arguments of the controller that is installed now. */ -}}
 {{- define "causeway.installedArgs" -}}

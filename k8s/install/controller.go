@@ -55,6 +55,9 @@ func (o *Options) controllerObjects() []runtime.Object {
 	if o.hasNodeAPI() {
 		all = append(all, v.nodeAPIObjects()...)
 	}
+	if o.TLSInspection {
+		all = append(all, v.tlsInspectionObjects()...)
+	}
 	if o.WorkloadIdentity.Enabled {
 		all = append(all, v.workloadIdentityObjects()...)
 	}

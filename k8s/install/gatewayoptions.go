@@ -69,6 +69,7 @@ func (o *Options) controllerArgs() (args []string) {
 	if o.hasNodeAPI() {
 		args = append(args, nodeAPIFlag)
 	}
+	args = append(args, o.tlsInspectionArgs()...)
 	return append(args, o.WorkloadIdentity.controllerArgs(o.ClusterName)...)
 }
 

@@ -21,10 +21,10 @@ const (
 )
 
 // hasNodeAPI reports whether a feature needs agents to call the controller.
-func (o *Options) hasNodeAPI() bool { return o.WorkloadIdentity.Enabled }
+func (o *Options) hasNodeAPI() bool { return o.WorkloadIdentity.Enabled || o.TLSInspection }
 
 // nodeAPIEnabled is hasNodeAPI as a chart condition.
-const nodeAPIEnabled = "(or " + workloadIdentityEnabled + ")"
+const nodeAPIEnabled = "(or " + workloadIdentityEnabled + " " + tlsInspectionEnabled + ")"
 
 // NodeAPIObjects returns the ConfigMap and RBAC objects of the node API.
 func NodeAPIObjects(namespace string) []runtime.Object {

@@ -94,6 +94,9 @@ type Options struct {
 	Tracing Tracing `json:"tracing,omitzero"`
 	// WorkloadIdentity configures SVIDs for pods.
 	WorkloadIdentity WorkloadIdentity `json:"workloadIdentity,omitzero"`
+	// TLSInspection lets the controller give nodes the Secrets and CAs that their
+	// pods' policies need.
+	TLSInspection bool `json:"tlsInspection,omitempty"`
 	// Members is the number of etcd members: 1, 3 or 5.
 	Members int `json:"members"`
 	// StorageClass and StorageSize of each member's volume. An empty class is the

@@ -36,7 +36,7 @@ proxy:
   cgroup: /sys/fs/cgroup/causeway/proxy{{ include "causeway.tracing" . }}{{ include "causeway.flows" . }}{{ include "causeway.hubble" . }}
 logLevel: {{ .Values.logLevel | quote }}
 socket: /run/causeway/agent.sock
-stateDir: /var/lib/causeway{{ if (or (.Values.workloadIdentity).enabled) }}
+stateDir: /var/lib/causeway{{ if (or (.Values.workloadIdentity).enabled (.Values.tlsInspection).enabled) }}
 nodeAPI:
   namespace: {{ .Release.Namespace | quote }}
   tokenFile: /var/run/secrets/causeway.io/token{{ end }}{{ if (.Values.workloadIdentity).enabled }}
@@ -51,8 +51,8 @@ workloadIdentity:
 {{- if not (has $mode (list "shared" "dedicated")) }}{{ fail "gateway.ingressMode must be shared or dedicated" }}{{ end -}}
 --gateway --gateway-addresses={{ $addresses }} --ingress-mode={{ $mode }}
 {{- end }}{{ range .Values.addressPool }} --address-pool={{ nospace . }}{{ end -}}
-{{- if (or (.Values.workloadIdentity).enabled) }} --node-api-address=$(NODE_API_IP){{ end -}}
-{{ if (.Values.workloadIdentity).enabled }}{{ if eq .Values.mode "chained" }}{{ fail "workloadIdentity is not supported in chained mode" }}{{ end }} --trust-domain={{ nospace .Values.clusterName }}.causeway{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}
+{{- if (or (.Values.workloadIdentity).enabled (.Values.tlsInspection).enabled) }} --node-api-address=$(NODE_API_IP){{ end -}}
+{{ if (.Values.tlsInspection).enabled }} --tls-inspection --cluster={{ nospace .Values.clusterName }}{{ end }}{{ if (.Values.workloadIdentity).enabled }}{{ if eq .Values.mode "chained" }}{{ fail "workloadIdentity is not supported in chained mode" }}{{ end }} --trust-domain={{ nospace .Values.clusterName }}.causeway{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}
 {{- end -}}
 {{- /* The arguments of the controller that is installed now. */ -}}
 {{- define "causeway.installedArgs" -}}

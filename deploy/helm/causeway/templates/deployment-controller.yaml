@@ -1,5 +1,5 @@
 {{- /* Generated from k8s/install by go generate. Change it there. */ -}}
-{{- if or (.Values.gateway).enabled .Values.addressPool (or (.Values.workloadIdentity).enabled) }}
+{{- if or (.Values.gateway).enabled .Values.addressPool (or (.Values.workloadIdentity).enabled (.Values.tlsInspection).enabled) }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -56,7 +56,7 @@ spec:
         - name: KUBERNETES_SERVICE_PORT
           value: {{ $.Values.apiServer.port | quote }}
         {{- end }}
-        {{- if (or (.Values.workloadIdentity).enabled) }}
+        {{- if (or (.Values.workloadIdentity).enabled (.Values.tlsInspection).enabled) }}
         - name: NODE_API_IP
           valueFrom:
             fieldRef:

@@ -1,0 +1,214 @@
+// Package inspectkeys gets the keys that this node's policies need for TLS
+// inspection, and holds them in memory for the proxy's feed. Without Kubernetes
+// it also stores the Secrets.
+package inspectkeys
+
+import (
+	"bytes"
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"errors"
+	"log/slog"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"causeway/internal/inspection"
+	"causeway/policy"
+)
+
+const (
+	// refreshEvery is how long a renewed or deleted Secret takes to arrive.
+	refreshEvery = 15 * time.Second
+	// While a key is missing, attempts back off within these bounds.
+	firstRetry, lastRetry = 100 * time.Millisecond, 5 * time.Second
+	requestTimeout        = 10 * time.Second
+	// startWait is how long a new proxy waits for the first attempt.
+	startWait = 3 * time.Second
+)
+
+// Keeper holds a node's keys. It is safe for concurrent use.
+type Keeper struct {
+	source inspection.Source
+	log    *slog.Logger
+	wake   chan struct{}
+
+	mu sync.Mutex
+	// needs is nil until the policies are known, and rules has all of its values.
+	needs map[policy.Ref][]*policy.Inspection
+	rules []*policy.Inspection
+	known time.Time // when needs was first set
+	// held is the last response, which is nil before the first.
+	held *inspection.Response
+	ca   *x509.Certificate
+	key  []byte
+	// failure is that of the last attempt, if there was one.
+	failure error
+	changed chan struct{}
+}
+
+// New returns a keeper. source is nil if TLS inspection is not enabled.
+func New(source inspection.Source, log *slog.Logger) *Keeper {
+	return &Keeper{source: source, log: log, wake: make(chan struct{}, 1), changed: make(chan struct{})}
+}
+
+// Need sets the rules that apply to this node's pods, by policy.
+func (k *Keeper) Need(needs map[policy.Ref][]*policy.Inspection) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.needs == nil {
+		k.known = time.Now()
+	} else if reflect.DeepEqual(needs, k.needs) {
+		return
+	}
+	k.needs, k.rules = needs, nil
+	for _, ref := range sortedRefs(needs) {
+		k.rules = append(k.rules, needs[ref]...)
+	}
+	if len(needs) == 0 {
+		k.held, k.ca, k.key, k.failure = nil, nil, nil, nil
+	}
+	k.notify()
+	k.Refresh()
+}
+
+// Rules returns all rules that need keys.
+func (k *Keeper) Rules() []*policy.Inspection {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.rules
+}
+
+// Refresh makes Run ask the source now.
+func (k *Keeper) Refresh() {
+	select {
+	case k.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Changed returns a channel that is closed when Keys or Status may change.
+func (k *Keeper) Changed() <-chan struct{} {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.changed
+}
+
+func (k *Keeper) notify() {
+	close(k.changed)
+	k.changed = make(chan struct{})
+}
+
+// Run keeps the keys current until ctx ends. It makes no request while no rule
+// needs any.
+func (k *Keeper) Run(ctx context.Context) {
+	var next <-chan time.Time
+	for retry := firstRetry; ; {
+		select {
+		case <-k.wake:
+			retry = firstRetry
+		case <-next:
+		case <-ctx.Done():
+			return
+		}
+		if next = nil; len(k.Rules()) == 0 {
+			continue
+		}
+		k.fetch(ctx)
+		if s := k.Status(); s.Failure == "" && len(s.Waiting)+len(s.Problems) == 0 {
+			next, retry = time.After(refreshEvery), firstRetry
+		} else {
+			next, retry = time.After(retry), min(2*retry, lastRetry)
+		}
+	}
+}
+
+func (k *Keeper) fetch(ctx context.Context) {
+	var request inspection.Request
+	k.mu.Lock()
+	if k.ca != nil {
+		request.Current = k.ca.Raw
+	}
+	key := k.key
+	k.mu.Unlock()
+	response, newKey, err := k.ask(ctx, request)
+	var ca *x509.Certificate
+	if err == nil && len(response.Certificate) > 0 {
+		ca, err = x509.ParseCertificate(response.Certificate)
+	}
+	if !bytes.Equal(response.Certificate, request.Current) {
+		key = newKey
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if len(k.needs) == 0 || ctx.Err() != nil {
+		return
+	}
+	if err != nil && k.failure == nil {
+		k.log.Warn("cannot get the keys for TLS inspection; will retry", "error", err)
+	}
+	if k.failure = err; err == nil {
+		k.held, k.ca, k.key = &response, ca, key
+	} else if errors.Is(err, inspection.ErrDisabled) {
+		k.held, k.ca, k.key = nil, nil, nil
+	}
+	k.notify()
+}
+
+// ask offers a new key, which is only used if the source issues a certificate.
+func (k *Keeper) ask(ctx context.Context, request inspection.Request) (_ inspection.Response, key []byte, err error) {
+	if k.source == nil {
+		return inspection.Response{}, nil, inspection.ErrDisabled
+	}
+	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return inspection.Response{}, nil, err
+	}
+	key, errPrivate := x509.MarshalPKCS8PrivateKey(private)
+	request.PublicKey, err = x509.MarshalPKIXPublicKey(private.Public())
+	if err := errors.Join(err, errPrivate); err != nil {
+		return inspection.Response{}, nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	response, err := k.source.Keys(ctx, request)
+	return response, key, err
+}
+
+// Ready reports whether a new proxy may take over. It should not do so without
+// keys that are about to arrive.
+func (k *Keeper) Ready() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return len(k.needs) == 0 || k.held != nil || time.Since(k.known) > startWait
+}
+
+// Keys returns the proxy's keys, or nil while the policies are not known. Only
+// the proxy's feed may call it.
+func (k *Keeper) Keys() *inspection.Keys {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	uses, issues := inspection.Uses(k.rules), len(inspection.Domains(k.rules)) > 0
+	switch {
+	case k.needs == nil:
+		return nil
+	case k.held == nil && errors.Is(k.failure, inspection.ErrDisabled):
+		return &inspection.Keys{}
+	case k.held == nil:
+		return &inspection.Keys{Keep: uses, KeepIssuer: issues}
+	}
+	keys := new(inspection.Keys)
+	for _, s := range k.held.Secrets {
+		if slices.Contains(uses, s.Use) {
+			keys.Secrets = append(keys.Secrets, s)
+		}
+	}
+	if issues && k.ca != nil {
+		keys.Issuer = &inspection.Issuer{Certificate: k.ca.Raw, Key: k.key}
+	}
+	return keys
+}

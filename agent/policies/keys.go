@@ -1,0 +1,119 @@
+package policies
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+
+	"causeway/agent/api"
+	"causeway/internal/inspection"
+	"causeway/k8s"
+	"causeway/policy"
+)
+
+// needKeys tells the keeper which rules apply to this node's pods.
+func (e *enforcer) needKeys(v view) {
+	needs := map[policy.Ref][]*policy.Inspection{}
+	var pods []policy.End
+	for _, p := range e.now.policies {
+		if !p.NeedsKeys() {
+			continue
+		}
+		if pods == nil {
+			for ep := range below(v, v.Endpoints, "") {
+				pods = append(pods, v.pod(v.cluster, ep.Labels))
+			}
+		}
+		if rules := inspection.RulesFor(p, pods); rules != nil {
+			needs[p.Ref] = rules
+		}
+	}
+	e.cfg.Keys.Need(needs)
+}
+
+// awaitReport marks the keys as pending, because a node has other policies.
+func awaitReport(policies []api.Policy, node string) {
+	for i := range policies {
+		if one := &policies[i]; one.NeedsKeys && one.AwaitsKey == "" {
+			one.AwaitsKey = "node " + node + " does not have the current policies"
+		}
+	}
+}
+
+// keyProblems describes why this node cannot inspect TLS as policies demand.
+func (p *Policies) keyProblems() (all []string) {
+	status, now := p.cfg.Keys.Status(), p.now.Load()
+	for _, key := range slices.Sorted(maps.Keys(status.Problems)) {
+		if e := now.entries[key]; e != nil && len(all) < maxKeyProblems {
+			all = append(all, fmt.Sprintf("%s: %s", e.document.Ref, status.Problems[key]))
+		}
+	}
+	if status.Failure != "" {
+		all = append(all, staleKeys+status.Failure)
+	}
+	return all
+}
+
+const (
+	maxKeyProblems = 5
+	staleKeys      = "TLS inspection uses the keys that it has, but cannot renew them: "
+)
+
+// addKeyStatus adds what live nodes report about their keys to s.
+func addKeyStatus(s *api.PolicyStatus, node string, keys *inspection.Status) {
+	if keys == nil {
+		keys = &inspection.Status{Problems: map[string]string{}}
+		for _, one := range s.Policies {
+			if one.NeedsKeys {
+				keys.Problems[one.Key()] = "the agent's release does not support TLS inspection: upgrade it"
+			}
+		}
+	}
+	for i := range s.Policies {
+		one := &s.Policies[i]
+		if problem := keys.Problems[one.Key()]; problem != "" && one.KeyProblem == "" {
+			one.KeyProblem = fmt.Sprintf("%s (on node %s)", problem, node)
+			s.Problems = append(s.Problems, fmt.Sprintf("%s: %s", one.Ref, one.KeyProblem))
+		}
+		if key := keys.Waiting[one.Key()]; key != "" && one.AwaitsKey == "" {
+			one.AwaitsKey = fmt.Sprintf("node %s has not received %s", node, key)
+			s.Waiting = append(s.Waiting, fmt.Sprintf("%s: %s", one.Ref, one.AwaitsKey))
+		}
+	}
+	if keys.Failure != "" {
+		s.Problems = append(s.Problems, "node "+node+": "+staleKeys+keys.Failure)
+	}
+}
+
+// listWithKeys is now.list with the state of the keys. It reads the nodes' reports
+// only if a policy needs keys. ok is false if that has failed.
+func (p *Policies) listWithKeys(ctx context.Context, now *inForce) (all []api.Policy, ok bool) {
+	if !slices.ContainsFunc(now.policies, (*policy.Policy).NeedsKeys) {
+		return now.list(p.cfg.view()), true
+	}
+	s, err := p.statusOf(ctx, now)
+	return s.Policies, err == nil
+}
+
+func keysCondition(p api.Policy) k8s.Condition {
+	switch {
+	case p.KeyProblem != "":
+		return k8s.Condition{Type: k8s.KeysCondition, Reason: "Unavailable", Message: p.KeyProblem, Warn: true}
+	case p.AwaitsKey != "":
+		return k8s.Condition{Type: k8s.KeysCondition, Reason: "Pending", Message: p.AwaitsKey}
+	}
+	return k8s.Condition{Type: k8s.KeysCondition, True: true, Reason: "Available", Message: "every node with a selected pod has the keys"}
+}
+
+func (p *Policies) bundle(r *http.Request) (any, error) {
+	if p.cfg.Secrets == nil {
+		return nil, api.Conflict("in Kubernetes the bundle is the ConfigMap %s, in each namespace with an annotated policy: use kubectl", inspection.BundleName)
+	}
+	root, err := p.cfg.Secrets.Root(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	return api.InspectionCA{Bundle: root.Bundle()}, nil
+}

@@ -1,0 +1,30 @@
+package controller
+
+import (
+	"context"
+
+	"golang.org/x/sync/errgroup"
+
+	"causeway/internal/inspection/keyservice"
+	"causeway/k8s"
+)
+
+// TLSInspection configures the service that gives nodes their policies' keys.
+type TLSInspection struct {
+	Enabled bool
+	// Cluster is the cluster's name, which policies can select by.
+	Cluster string
+}
+
+func (c *controller) startTLSInspection(ctx context.Context, tasks *errgroup.Group) error {
+	if !c.TLSInspection.Enabled {
+		return nil
+	}
+	provider, err := k8s.NewInspection(c.rest, k8s.InspectionConfig{Cluster: c.TLSInspection.Cluster, Namespace: c.NodeAPI.Namespace, Log: c.Log})
+	if err != nil {
+		return err
+	}
+	keyservice.Register(c.nodes, provider)
+	tasks.Go(func() error { provider.Run(ctx); return nil })
+	return nil
+}

@@ -1,0 +1,60 @@
+package install
+
+import (
+	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"causeway/internal/inspection"
+)
+
+// inspectionRoleName names the roles and bindings that TLS inspection adds.
+const inspectionRoleName = "causeway-tls-inspection"
+
+// TLSInspectionObjects returns the root CA's empty Secret and the controller's
+// permissions for TLS inspection.
+func TLSInspectionObjects(namespace string) []runtime.Object {
+	return withKinds(values{namespace: namespace}.tlsInspectionObjects())
+}
+
+// tlsInspectionObjects include the Secret, because RBAC cannot restrict a plain
+// "create" to one name. The controller owns its data.
+func (v values) tlsInspectionObjects() []runtime.Object {
+	policies := []string{"ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies"}
+	return append([]runtime.Object{
+		&corev1.Secret{ObjectMeta: v.meta(inspection.RootName, controllerComponent)},
+		v.controllerClusterRole(inspectionRoleName, []rbacv1.PolicyRule{
+			// Which policies select a pod on a node.
+			rule("cilium.io", policies, "list", "watch"),
+			named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"), policies[0]+".cilium.io", policies[1]+".cilium.io"),
+			rule("", []string{"namespaces"}, "list", "watch"),
+			rule("", []string{"pods"}, "list"),
+			// What they refer to.
+			rule("", []string{"secrets"}, "get"),
+			rule(gatewayGroup, []string{"referencegrants"}, "list"),
+			// The bundle, by server-side apply.
+			named(rule("", []string{"configmaps"}, "create", "patch"), inspection.BundleName),
+		}),
+		v.controllerClusterRoleBinding(inspectionRoleName),
+	}, v.grant(inspectionRoleName, ControllerName, named(rule("", []string{"secrets"}, "patch"), inspection.RootName))...)
+}
+
+func (o *Options) tlsInspectionArgs() []string {
+	if !o.TLSInspection {
+		return nil
+	}
+	return []string{"--tls-inspection", "--cluster=" + o.ClusterName}
+}
+
+const (
+	tlsInspectionEnabled = "(.Values.tlsInspection).enabled"
+	// tlsInspectionTemplate is tlsInspectionArgs as a template.
+	tlsInspectionTemplate = `{{ if ` + tlsInspectionEnabled + ` }} --tls-inspection --cluster={{ nospace .Values.clusterName }}{{ end }}`
+)
+
+const tlsInspectionValues = `
+# Lets the controller read the Secrets that network policies refer to, and issue certificates for
+# them; see docs/use/tls-inspection.md.
+tlsInspection:
+  enabled: false
+`
