@@ -466,6 +466,23 @@ tasks:
       - "\"$WORK/l7bench\" -clustermesh \"$WORK/clustermesh\" -rounds {{.ROUNDS}} -time {{.TIME}} -routes {{.ROUTES}}"
       - "[ '{{.PROPAGATION}}' = 0 ] || CAUSEWAY_PROMISES=1 go test -count=1 -timeout 20m -v -run '^TestGatewayPropagation$' ./testbed/e2e"
 
+  bench:inspect:
+    desc: "Requests through TLS inspection beside haproxy terminating and re-encrypting (two CPUs)"
+    summary: |
+      Runs the pods' proxy and haproxy with one worker each. Both terminate TLS, check the method and path, and forward over TLS to an
+      origin whose certificate they verify. HTTP/1.1 and HTTP/2 clients send requests on kept-alive connections, in interleaved rounds.
+      Prints the rate, latency and CPU time per request. Fails if ours needs more than 1.1 of haproxy's CPU time.
+
+      More or longer rounds:  go tool task bench:inspect ROUNDS=15 TIME=3s
+    vars:
+      ROUNDS: '{{.ROUNDS | default 11}}'
+      TIME: '{{.TIME | default "1s"}}'
+    preconditions:
+      - sh: command -v haproxy
+        msg: "haproxy is missing: apt-get install --no-install-recommends haproxy"
+    cmds:
+      - go run ./testbed/l7bench -inspect -rounds {{.ROUNDS}} -time {{.TIME}}
+
   soak:
     desc: "What takes longer than CI may: long scenarios, faults under traffic, and the fuzzers (root)"
     summary: |

@@ -89,8 +89,10 @@ func measureLoads(ctx context.Context, o options, proxies []proxy, loads []load)
 // compare prints each proxy's processor time beside the better of haproxy and nginx. It fails if ours is too much.
 // The rate is beside it, since a proxy can save time by leaving work to its client and backend.
 func compare(l load, proxies []proxy, all map[string][]sample) (missed error) {
-	best := all["haproxy"]
-	if median(all["nginx"]).CPU < median(best).CPU {
+	best, reference := all["haproxy"], "the better of haproxy and nginx"
+	if all["nginx"] == nil {
+		reference = "haproxy"
+	} else if median(all["nginx"]).CPU < median(best).CPU {
 		best = all["nginx"]
 	}
 	for _, p := range proxies {
@@ -100,9 +102,9 @@ func compare(l load, proxies []proxy, all map[string][]sample) (missed error) {
 			ratios[round] = sample{Rate: s.Rate / best[round].Rate, CPU: s.CPU / best[round].CPU}
 		}
 		ratio := median(ratios).CPU
-		fmt.Printf("%s takes %.2f of the processor time of the better of haproxy and nginx, at %.2f of its rate\n", p.name, ratio, median(ratios).Rate)
+		fmt.Printf("%s takes %.2f of the processor time of %s, at %.2f of its rate\n", p.name, ratio, reference, median(ratios).Rate)
 		if p.name == "ours" && l.maxRatio > 0 && ratio > l.maxRatio {
-			missed = fmt.Errorf("%s, %s: ours takes %.2f of the processor time of the better one, at most %.1f is wanted", l.protocol, l.title, ratio, l.maxRatio)
+			missed = fmt.Errorf("%s, %s: ours takes %.2f of the processor time of %s, at most %.1f is wanted", l.protocol, l.title, ratio, reference, l.maxRatio)
 		}
 	}
 	fmt.Println()

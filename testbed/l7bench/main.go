@@ -14,6 +14,9 @@
 //
 // With -routes N it compares them as HTTPS gateways instead, with 1 and with N
 // host routes, for HTTP/1.1 and HTTP/2 clients and HTTP/1.1 backends.
+//
+// With -inspect it compares TLS inspection with haproxy terminating and
+// re-encrypting.
 package main
 
 import (
@@ -36,8 +39,9 @@ func main() {
 	flag.IntVar(&o.routes, "routes", 0, "compare HTTPS gateways with 1 and with `N` routes")
 	flag.StringVar(&o.program, "clustermesh", "", "the `PROGRAM` whose proxy is measured as \"ours\"")
 	flag.StringVar(&o.command, "proxy", "", "`COMMAND` of one more proxy, which listens on 127.0.0.1:18085")
-	role := flag.String("role", "", "of a child process: backend, net-http, http1-client, http2-client, grpc-client or idle-client")
-	target := flag.String("target", "", "address of the client's proxy")
+	inspect := flag.Bool("inspect", false, "compare TLS inspection with haproxy")
+	role := flag.String("role", "", "of a child process: backend, tls-origin, net-http, inspecting-proxy, http1-client, http2-client, grpc-client or idle-client")
+	target := flag.String("target", "", "address of the client's proxy, or directory of a server's configuration")
 	path := flag.String("path", "/small", "that the client asks for")
 	pid := flag.Int("pid", 0, "of the client's proxy")
 	flag.Parse()
@@ -45,6 +49,10 @@ func main() {
 	switch *role {
 	case "backend":
 		err = serveBackends()
+	case "tls-origin":
+		err = serveTLSOrigin(*target)
+	case "inspecting-proxy":
+		err = runInspectingProxy(*target)
 	case "net-http":
 		err = netHTTP()
 	case "http1-client":
@@ -59,13 +67,16 @@ func main() {
 		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 		defer stop()
 		runtime.LockOSThread() // for endWithUs
-		if o.routes > 0 {
+		switch {
+		case *inspect:
+			err = benchInspection(ctx, o)
+		case o.routes > 0:
 			err = benchGateway(ctx, o)
-		} else {
+		default:
 			err = bench(ctx, o)
 		}
 	default:
-		err = fmt.Errorf("-role %s is none of backend, net-http, http1-client, http2-client, grpc-client and idle-client", *role)
+		err = fmt.Errorf("-role %s is unknown; see -help", *role)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -78,7 +78,8 @@ func launch(ctx context.Context, dir string, all []command) (proxies []proxy, st
 		return c.Process.Pid, nil // taskset becomes the command
 	}
 	for _, tool := range []string{"haproxy", "nginx"} {
-		if _, err := exec.LookPath(tool); err != nil {
+		used := slices.ContainsFunc(all, func(c command) bool { return c.name == tool })
+		if _, err := exec.LookPath(tool); used && err != nil {
 			return nil, stop, fmt.Errorf("%s is missing: apt-get install --no-install-recommends haproxy nginx-light", tool)
 		}
 	}
