@@ -28,3 +28,21 @@ func TestDocumentedExamples(t *testing.T) {
 		}
 	}
 }
+
+func TestDocumentedInspections(t *testing.T) {
+	page, err := os.ReadFile("../../docs/use/tls-inspection.md")
+	examples := regexp.MustCompile("(?s)```yaml\n(apiVersion: cilium.io.*?)```").FindAllSubmatch(page, -1)
+	if len(examples) == 0 {
+		t.Fatal("no examples: ", err)
+	}
+	for _, example := range examples {
+		text, _ := yaml.YAMLToJSON(example[1]) // Read reports what is wrong.
+		d, err := Read("east", text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if p, err := Parse(&d); err != nil || len(p.Warnings) > 0 || !p.NeedsKeys() {
+			t.Errorf("%s: error %v, warnings %q", d.Ref, err, p.Warnings)
+		}
+	}
+}
