@@ -28,6 +28,8 @@ const svidTTL = "20s"
 type spiffeApp struct {
 	cluster, domain, id string
 	ip                  netip.Addr
+	// netns is a network namespace from which the test can reach the pod.
+	netns string
 }
 
 // spiffePair is a pod in east and one in west.
@@ -51,7 +53,7 @@ func (p spiffePair) ask(app spiffeApp, path string) string {
 	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			return p.bed.Internals().DialIn(ctx, p.bed.Internals().NodeNS(app.cluster, "node1"), network, address)
+			return p.bed.Internals().DialIn(ctx, app.netns, network, address)
 		},
 	}}
 	response, err := client.Get("http://" + netip.AddrPortFrom(app.ip, 8080).String() + path)
@@ -128,7 +130,7 @@ func TestWorkloadIdentity(t *testing.T) {
 			Env:     []string{"SPIFFE_ENDPOINT_SOCKET=tcp://" + netip.AddrPortFrom(c.Nodes[0].Address, 7967).String()},
 		})
 		domain := m.bed.TrustDomain(c.Name)
-		return spiffeApp{c.Name, domain, "spiffe://" + domain + "/ns/shop/sa/" + account, pod.Address}
+		return spiffeApp{c.Name, domain, "spiffe://" + domain + "/ns/shop/sa/" + account, pod.Address6, m.bed.Internals().PodNS(c.Name, "app")}
 	}
 	east, west := state.Clusters[0], state.Clusters[1]
 	p := spiffePair{
@@ -224,7 +226,7 @@ func TestKubernetesWorkloadIdentity(t *testing.T) {
 	app := func(cluster string) spiffeApp {
 		k.kubectl("--context", cluster, "wait", "--for=condition=Ready", "pod/app", inTime)
 		ip := k.kubectl("--context", cluster, "get", "pod/app", "-o", "jsonpath={.status.podIP}")
-		return spiffeApp{cluster, cluster + ".causeway", "spiffe://" + cluster + ".causeway/ns/default/sa/web", addr(ip)}
+		return spiffeApp{cluster, cluster + ".causeway", "spiffe://" + cluster + ".causeway/ns/default/sa/web", addr(ip), k.bed.Internals().NodeNS(cluster, "node1")}
 	}
 	p := spiffePair{T: t, bed: k.bed, eventually: k.eventually, east: app("east"), west: app("west")}
 	before := p.waitMTLS()
