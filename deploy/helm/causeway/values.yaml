@@ -102,3 +102,16 @@ dashboards:
   labels:
     grafana_dashboard: "1"
   annotations: {}
+
+# X.509 SVIDs for pods through the SPIFFE Workload API; see docs/use/workload-identity.md.
+workloadIdentity:
+  enabled: false
+  # Lifetime of an SVID, 10s to 24h. Default: 1h.
+  ttl: ""
+  # A Secret in this namespace with the signing CA (tls.crt, tls.key, ca.crt). Default: a generated CA.
+  caSecret: ""
+
+# Lets the controller read the Secrets that network policies refer to, and issue certificates for
+# them; see docs/use/tls-inspection.md.
+tlsInspection:
+  enabled: false

@@ -113,6 +113,11 @@ spec:
         {{- range include "causeway.flowMounts" . | fromYamlArray }}
         - {{ toJson . }}
         {{- end }}
+        {{- if (or (.Values.workloadIdentity).enabled (.Values.tlsInspection).enabled) }}
+        - mountPath: /var/run/secrets/causeway.io
+          name: node-api-token
+          readOnly: true
+        {{- end }}
       dnsPolicy: Default
       enableServiceLinks: false
       hostNetwork: true
@@ -192,6 +197,15 @@ spec:
         name: cni-conf
       {{- range include "causeway.flowVolumes" . | fromYamlArray }}
       - {{ toJson . }}
+      {{- end }}
+      {{- if (or (.Values.workloadIdentity).enabled (.Values.tlsInspection).enabled) }}
+      - name: node-api-token
+        projected:
+          sources:
+          - serviceAccountToken:
+              audience: causeway-controller
+              expirationSeconds: 3600
+              path: token
       {{- end }}
   updateStrategy:
     rollingUpdate:
