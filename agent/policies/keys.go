@@ -3,7 +3,6 @@ package policies
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net/http"
 	"slices"
 
@@ -42,24 +41,16 @@ func awaitReport(policies []api.Policy, node string) {
 	}
 }
 
-// keyProblems describes why this node cannot inspect TLS as policies demand.
-func (p *Policies) keyProblems() (all []string) {
-	status, now := p.cfg.Keys.Status(), p.now.Load()
-	for _, key := range slices.Sorted(maps.Keys(status.Problems)) {
-		if e := now.entries[key]; e != nil && len(all) < maxKeyProblems {
-			all = append(all, fmt.Sprintf("%s: %s", e.document.Ref, status.Problems[key]))
-		}
+// keyProblems reports an unreachable source of keys. A policy's own problems are
+// left to its status: a tenant's missing Secret must not make nodes unhealthy.
+func (p *Policies) keyProblems() []string {
+	if failure := p.cfg.Keys.Status().Failure; failure != "" {
+		return []string{staleKeys + failure}
 	}
-	if status.Failure != "" {
-		all = append(all, staleKeys+status.Failure)
-	}
-	return all
+	return nil
 }
 
-const (
-	maxKeyProblems = 5
-	staleKeys      = "TLS inspection uses the keys that it has, but cannot renew them: "
-)
+const staleKeys = "TLS inspection uses the keys that it has, but cannot renew them: "
 
 // addKeyStatus adds what live nodes report about their keys to s.
 func addKeyStatus(s *api.PolicyStatus, node string, keys *inspection.Status) {

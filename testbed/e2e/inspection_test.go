@@ -192,6 +192,9 @@ func (b flowBed) wantKeyProblem(c httpsClient, problem string) {
 		}
 		return ""
 	})
+	if said, _ := run(b.T, b.bed, "east/node1", "clustermesh", "status"); strings.Contains(said, "Secret") {
+		b.Errorf("a policy's Secret is a problem of the node:\n%s", said)
+	}
 }
 
 // localFeed returns the proxy's state as the agent's local API serves it.
