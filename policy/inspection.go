@@ -13,7 +13,7 @@ import (
 // sees a rule that allows nothing.
 type Inspection struct {
 	// ServerNames selects connections by SNI. If it is empty, the rule selects
-	// those that no other rule names.
+	// those that no other rule names. For plaintext it restricts the Host.
 	ServerNames []Pattern `json:"serverNames,omitempty"`
 	// Terminate holds the certificate that clients see. With Issue, the node's CA
 	// issues it instead. Without either, the rule is for plaintext HTTP.
@@ -25,6 +25,8 @@ type Inspection struct {
 	Originate SecretUse `json:"originate,omitzero"`
 	// HTTP lists the allowed requests. If it is empty, any protocol is allowed.
 	HTTP []HTTP `json:"http,omitempty"`
+	// Namespace is the policy's, for limits per tenant. The proxy does not get it.
+	Namespace string `json:"-"`
 }
 
 // Purpose is what a rule takes from a Secret.
@@ -172,7 +174,7 @@ func (in *Inspection) allows(said *Said, r *Rewrite) (allowed bool) {
 	case in == nil || in.Terminates() != (said.Stage != Untouched):
 		return false
 	case said.Stage == Untouched:
-		if in.Encrypt && !said.Rewrites {
+		if in.Encrypt && !said.Rewrites || said.Request != nil && !in.hasHost(said.Request.Host()) {
 			return false
 		}
 	case !in.selects(said.ServerName):
@@ -202,6 +204,16 @@ func (in *Inspection) allows(said *Said, r *Rewrite) (allowed bool) {
 	return allowed
 }
 
+// hasHost keeps a plaintext client from directing the rule's secrets and client
+// certificate to another site at the same address.
+func (in *Inspection) hasHost(host []byte) bool {
+	if len(in.ServerNames) == 0 {
+		return true
+	}
+	name, _, _ := bytes.Cut(host, []byte(":"))
+	return anyMatches(in.ServerNames, string(name)) && isHost(host, canonical(string(name)))
+}
+
 // isHost reports whether a Host header names the server of the handshake. A
 // server behind the same address might otherwise serve another site.
 func isHost(host []byte, serverName string) bool {
@@ -216,6 +228,8 @@ func isHost(host []byte, serverName string) bool {
 func (in *Inspection) String() string {
 	requests := fmt.Sprint("HTTP requests like ", in.HTTP)
 	switch {
+	case !in.Terminates() && len(in.ServerNames) > 0:
+		return fmt.Sprint(requests, " whose Host is in ", in.ServerNames)
 	case !in.Terminates() && in.Encrypt:
 		return requests + ", which are forwarded over TLS"
 	case !in.Terminates():

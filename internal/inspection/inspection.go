@@ -38,7 +38,7 @@ type Request struct {
 type Response struct {
 	Secrets []Secret `json:"secrets,omitempty"`
 	// Certificate is the request's Current, or a new one for its PublicKey. It is
-	// empty if no rule needs it, or if there is a CAProblem.
+	// empty if no rule needs it. CAProblem says why it is missing or lacks names.
 	Certificate []byte `json:"certificate,omitempty"`
 	CAProblem   string `json:"caProblem,omitempty"`
 }

@@ -96,26 +96,24 @@ func Domains(rules []*policy.Inspection) (all []string) {
 	return slices.Compact(all)
 }
 
-// maxBytes bounds a node's Secrets, so that they fit in one gRPC message.
-const maxBytes = 2 << 20
-
 // Provide returns the keys for a node's rules.
 func Provide(ctx context.Context, objects Objects, node string, rules []*policy.Inspection, request Request, now time.Time) (Response, error) {
 	var r Response
-	total := 0
+	spent := budget{uses: map[string]int{}, bytes: map[string]int{}}
 	for _, use := range Uses(rules) {
-		items, err := read(ctx, objects, use)
+		omit, err := spent.admit(use)
+		if omit {
+			continue
+		}
 		var s Secret
 		if err == nil {
-			s, err = extract(use, items, now)
+			s, err = read(ctx, objects, use, now)
 		}
-		size := len(s.Chain) + len(s.Key) + len(s.CA) + len(s.Value)
-		if err == nil && total+size > maxBytes {
-			err = Rejection(fmt.Sprintf("the node's Secrets exceed %d MiB", maxBytes>>20))
+		if err == nil {
+			err = spent.charge(s)
 		}
 		switch _, rejected := errors.AsType[Rejection](err); {
 		case err == nil:
-			total += size
 		case rejected, errors.Is(err, ErrNotFound):
 			s = Secret{Use: use, Problem: err.Error(), NotFound: !rejected}
 		default:
@@ -123,8 +121,8 @@ func Provide(ctx context.Context, objects Objects, node string, rules []*policy.
 		}
 		r.Secrets = append(r.Secrets, s)
 	}
-	domains := Domains(rules)
-	if len(domains) == 0 {
+	var domains []string
+	if domains, r.CAProblem = constraints(rules); len(domains) == 0 {
 		return r, nil
 	}
 	root, err := objects.Root(ctx)
@@ -142,19 +140,23 @@ func Provide(ctx context.Context, objects Objects, node string, rules []*policy.
 
 // read checks the grant first, so that a policy cannot find out which Secrets
 // another namespace has.
-func read(ctx context.Context, objects Objects, use policy.SecretUse) (map[string][]byte, error) {
+func read(ctx context.Context, objects Objects, use policy.SecretUse, now time.Time) (Secret, error) {
 	if use.From != use.Namespace {
 		grants, err := objects.Grants(ctx, use.Namespace)
 		if err != nil {
-			return nil, err
+			return Secret{}, err
 		}
 		if !slices.ContainsFunc(grants, func(g Grant) bool { return g.permits(use) }) {
 			from := policy.KindCilium + " in namespace " + use.From
 			if use.From == "" {
 				from = policy.KindCiliumClusterwide
 			}
-			return nil, Rejection(fmt.Sprintf("no ReferenceGrant in namespace %s allows references from %s", use.Namespace, from))
+			return Secret{}, reject("no ReferenceGrant in namespace %s allows references from %s", use.Namespace, from)
 		}
 	}
-	return objects.Secret(ctx, use.Namespace, use.Name)
+	items, err := objects.Secret(ctx, use.Namespace, use.Name)
+	if err != nil {
+		return Secret{}, err
+	}
+	return extract(use, items, now)
 }

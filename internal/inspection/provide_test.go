@@ -7,6 +7,7 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -121,6 +122,37 @@ func TestOutageRevokesNothing(t *testing.T) {
 	rules := []*policy.Inspection{{Terminate: policy.SecretUse{From: "a", Namespace: "a", Name: "s"}}}
 	if r, err := Provide(t.Context(), objects{err: errors.New("timeout")}, "node1", rules, Request{}, time.Now()); err == nil {
 		t.Errorf("got %v, want an error", r)
+	}
+}
+
+func TestTenantCannotExhaustNode(t *testing.T) {
+	cert, key, _ := NewRoot("east", time.Now())
+	root, _ := ParseRoot(cert, key)
+	public, _ := x509.MarshalPKIXPublicKey(root.pair.Leaf.PublicKey)
+	rule := func(namespace string, n int) *policy.Inspection {
+		return &policy.Inspection{
+			Namespace: namespace, Issue: true, ServerNames: []policy.Pattern{policy.Pattern(fmt.Sprintf("%s%d.example", namespace, n))},
+			Originate: policy.SecretUse{From: namespace, Purpose: policy.ForHeader, Namespace: namespace, Name: fmt.Sprint(n)},
+		}
+	}
+	var rules []*policy.Inspection
+	for n := range 5000 {
+		rules = append(rules, rule("greedy", n))
+	}
+	o := objects{root: root, items: map[string][]byte{"a": bytes.Repeat([]byte("a"), maxHeaderValue)}}
+	r, err := Provide(t.Context(), o, "node1", append(rules, rule("modest", 0)), Request{PublicKey: public}, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if text, _ := json.Marshal(r); len(text) > 2*namespaceBytes || len(r.Certificate) > 32<<10 {
+		t.Errorf("the response has %d bytes, and the CA %d", len(text), len(r.Certificate))
+	}
+	ca, _ := x509.ParseCertificate(r.Certificate)
+	if last := r.Secrets[len(r.Secrets)-1]; last.Use.From != "modest" || last.Value == nil || !Permits(ca, "modest0.example") {
+		t.Errorf("the other tenant lacks its Secret or its name: %s", last.Problem)
+	}
+	if problem := r.Secrets[namespaceUses].Problem; !strings.Contains(problem, "at most 64") || r.CAProblem == "" {
+		t.Errorf("the limits are reported as %q and %q", problem, r.CAProblem)
 	}
 }
 

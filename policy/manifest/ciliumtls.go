@@ -36,7 +36,7 @@ const notShared = "a shared policy cannot use this cluster's Secrets or its insp
 func (r *reader) inspect(at string, rule *policy.Rule, l7 *policy.L7, written ciliumPorts) []*policy.L7 {
 	plain := *cmp.Or(l7, new(policy.L7))
 	in := &policy.Inspection{
-		ServerNames: plain.ServerNames, HTTP: plain.HTTP, Encrypt: written.OriginatingTLS != nil,
+		Namespace: r.namespace, ServerNames: plain.ServerNames, HTTP: plain.HTTP, Encrypt: written.OriginatingTLS != nil,
 		Terminate: r.tlsContext(at, policy.ForTerminating, written.TerminatingTLS),
 		Originate: r.tlsContext(at, policy.ForOriginating, written.OriginatingTLS),
 	}
@@ -60,6 +60,8 @@ func (r *reader) inspect(at string, rule *policy.Rule, l7 *policy.L7, written ci
 		r.refuse(at+".originatingTLS", "it requires terminatingTLS or rules.http, which supply the name to verify")
 	case !in.Encrypt && !checks:
 		return []*policy.L7{l7}
+	case in.Encrypt:
+		in.ServerNames = names
 	}
 	all := []*policy.L7{{Inspection: in}}
 	if in.Issue {
@@ -122,6 +124,11 @@ func (r *reader) tlsContext(at string, purpose policy.Purpose, written *ciliumTL
 	}
 	use := r.secret(at+"."+string(purpose)+".secret", purpose, cmp.Or(written.Secret, new(ciliumSecret)))
 	use.TrustedCA, use.Certificate, use.PrivateKey = written.TrustedCA, written.Certificate, written.PrivateKey
+	for _, item := range []string{use.TrustedCA, use.Certificate, use.PrivateKey} {
+		if len(item) > 253 || strings.Trim(strings.ToLower(item), "abcdefghijklmnopqrstuvwxyz0123456789-_.") != "" {
+			r.refuse(at+"."+string(purpose), `%.80q is not the name of an item: want up to 253 letters, digits, "-", "_" and "."`, item)
+		}
+	}
 	return use
 }
 

@@ -187,6 +187,8 @@ func TestInspectionDecisions(t *testing.T) {
 		"other name, same address": {"", toAPI(terminating + getOnly), inside("www.example", "GET www.example"), "denied"},
 		"annotation":               {"true", toAPI(getOnly), inside("api.example", "GET api.example"), "allowed"},
 		"annotation, plaintext":    {"true", toAPI(getOnly), plain("GET api.example"), "allowed"},
+		"originated for the FQDN":  {"", toAPI("originatingTLS: {secret: {name: ca}}, " + getOnly), plain("GET API.example:443"), "allowed"},
+		"originated elsewhere":     {"", toAPI("originatingTLS: {secret: {name: ca}}, " + getOnly), plain("GET www.example"), "denied"},
 		"no annotation":            {"", toAPI(getOnly), said{ServerName: "api.example", Stage: policy.Hello}, "denied"},
 		"no secret in plaintext":   {"true", toAPI("rules: {http: [{headerMatches: [{name: a, mismatch: ADD, " + token + "}]}]}"), plain("GET api.example"), "denied"},
 

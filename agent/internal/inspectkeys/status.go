@@ -60,10 +60,10 @@ func (k *Keeper) check(rules []*policy.Inspection, now time.Time) (problem, miss
 	}
 	const ca = "the node's inspection CA"
 	for _, domain := range inspection.Domains(rules) {
-		switch {
-		case held.CAProblem != "":
+		switch lacking := k.ca == nil || !inspection.Permits(k.ca, domain); {
+		case lacking && held.CAProblem != "":
 			return ca + ": " + held.CAProblem, missing
-		case k.ca == nil || !inspection.Permits(k.ca, domain):
+		case lacking:
 			missing = ca
 		case now.After(k.ca.NotAfter):
 			return ca + " expired at " + k.ca.NotAfter.Format(time.RFC3339), missing

@@ -44,6 +44,7 @@ type Session struct {
 
 	// complete is a verdict whose keys need not be waited for.
 	complete atomic.Pointer[gate.Verdict]
+	view     atomic.Pointer[keyView]
 	mu       sync.Mutex
 	origins  []origin
 }
@@ -79,7 +80,23 @@ func (s *Session) RouteRequests(http2 bool) *tls.Config {
 func (s *Session) Allows(netip.AddrPort, policy.Request) bool { return true }
 
 func (s *Session) said(r policy.Request) policy.Said {
-	return policy.Said{Request: r, ServerName: s.ServerName, Stage: s.stage, Rewrites: true, Keys: s}
+	return policy.Said{Request: r, ServerName: s.ServerName, Stage: s.stage, Rewrites: true, Keys: s.keyView()}
+}
+
+// keyView implements policy.Keys. A request is evaluated more than once, and has
+// to see the same keys each time.
+type keyView struct {
+	set      *keySet
+	clientCA policy.SecretUse
+}
+
+func (s *Session) keyView() *keyView {
+	view, set := s.view.Load(), s.keys.now.Load()
+	if view == nil || view.set != set {
+		view = &keyView{set, s.clientCA}
+		s.view.Store(view)
+	}
+	return view
 }
 
 // AllowsStream reports whether any protocol is allowed inside TLS.
@@ -199,8 +216,8 @@ func (s *Session) serverAddress() netip.Addr {
 
 // HeaderValue implements policy.Keys. As in Cilium, the rule's own value stands
 // in for a Secret that does not exist.
-func (s *Session) HeaderValue(c *policy.HeaderCheck) (string, bool) {
-	switch from := s.keys.now.Load().secrets[c.Secret]; {
+func (v *keyView) HeaderValue(c *policy.HeaderCheck) (string, bool) {
+	switch from := v.set.secrets[c.Secret]; {
 	case from == nil:
 		return "", false
 	case from.NotFound:
@@ -211,4 +228,4 @@ func (s *Session) HeaderValue(c *policy.HeaderCheck) (string, bool) {
 }
 
 // ClientVerified implements policy.Keys.
-func (s *Session) ClientVerified(use policy.SecretUse) bool { return use == s.clientCA }
+func (v *keyView) ClientVerified(use policy.SecretUse) bool { return use == v.clientCA }
