@@ -26,6 +26,7 @@ func (a *agent) setupGatewayPath() (io.Closer, error) {
 		Tables: a.tables, Node: a.node, Gateway: a.datapath.Gateway(), Routes: routes, Rules: rules, Solicited: solicited,
 		Synced: func() bool { return a.channels.IsSynced(a.cfg.Cluster.ID) }, Complete: a.gatewayRows.Complete,
 		Guard: services.Guard(a.cfg.Cluster.Name, a.tables, a.claims, a.channels.StoreAt), SetSubnets: a.local.SetSubnets, Log: a.log,
+		Reserved: a.cfg.workloadAPIAddresses(),
 	})
 	a.upkeep.Add(routes.Keep)
 	a.upkeep.Add(rules.Keep)

@@ -41,6 +41,18 @@ func (c *Config) checkWorkloadIdentity() error {
 	return nil
 }
 
+// workloadAPIAddresses returns where the Workload API listens, if it is enabled.
+// Clients do not authenticate it, so a Service, host port or Gateway at one of
+// these addresses could give them a forged trust bundle.
+func (c *Config) workloadAPIAddresses() (all []netip.AddrPort) {
+	for _, ip := range []netip.Addr{c.Node.Address, c.Node.OtherAddress} {
+		if c.WorkloadIdentity.Enabled && ip.IsValid() {
+			all = append(all, netip.AddrPortFrom(ip, cmp.Or(c.WorkloadIdentity.Port, workloads.DefaultPort)))
+		}
+	}
+	return all
+}
+
 // setupWorkloadIdentity creates the Workload API's server. Without Kubernetes it
 // also creates this agent's issuer.
 func (a *agent) setupWorkloadIdentity() (err error) {
@@ -51,11 +63,8 @@ func (a *agent) setupWorkloadIdentity() (err error) {
 	if !a.cfg.WorkloadIdentity.Enabled {
 		return errors.Join(os.RemoveAll(cfg.KeyDir), os.RemoveAll(cfg.BundleFile))
 	}
-	for _, ip := range []netip.Addr{a.cfg.Node.Address, a.cfg.Node.OtherAddress} {
-		if ip.IsValid() {
-			cfg.Listen = append(cfg.Listen, netip.AddrPortFrom(ip, cmp.Or(a.cfg.WorkloadIdentity.Port, workloads.DefaultPort)))
-		}
-	}
+	cfg.Listen = a.cfg.workloadAPIAddresses()
+	a.balancer.Reserve(cfg.Listen)
 	if a.kubernetes != nil {
 		cfg.Authority = svid.Remote(a.nodeAPI)
 	} else if err := a.setupIssuer(&cfg); err != nil {

@@ -53,6 +53,9 @@ type Deriver struct {
 	// addresses are those of the node at which node ports are answered.
 	addresses atomic.Pointer[[]netip.Addr]
 
+	// reserved holds the agent's own TCP listeners that no service may take over.
+	reserved []netip.AddrPort
+
 	policyFrontends atomic.Bool
 
 	// uses and udp hold what gateway rows ask of services.
@@ -92,6 +95,10 @@ func (b *Deriver) SetNodeAddresses(addresses []netip.Addr) {
 		b.Recheck()
 	}
 }
+
+// Reserve rejects TCP frontends at the given addresses, which would otherwise
+// divert connections to the agent. Call it before Run.
+func (b *Deriver) Reserve(addresses []netip.AddrPort) { b.reserved = addresses }
 
 // SetPolicyFrontends sets lb.ServiceView.PolicyFrontends. It never blocks.
 func (b *Deriver) SetPolicyFrontends(needed bool) {
@@ -344,6 +351,10 @@ func (b *Deriver) frontends(txn statedb.WriteTxn, name lb.Name, resolved lb.Reso
 	}
 	for _, frontend := range resolved.Frontends {
 		key := frontend.FrontendKey
+		if key.Protocol == lb.TCP && slices.Contains(b.reserved, netip.AddrPortFrom(key.Address, key.Port)) {
+			b.refuse(name, lb.Refusal{Frontend: frontend, Reason: "the agent reserves this port on the node's IP; use another port"})
+			continue
+		}
 		if b.claims[key] == nil {
 			b.claims[key] = map[lb.Name]lb.Frontend{}
 		}

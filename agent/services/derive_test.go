@@ -372,3 +372,24 @@ func TestAddressListedByTwoClusters(t *testing.T) {
 		}
 	}
 }
+
+// Host ports are node ports to the deriver.
+func TestServicesCannotTakeOverReservedPorts(t *testing.T) {
+	for name, claim := range map[string]func(*lb.Service){
+		"external IP": func(s *lb.Service) { s.ExternalIPs, s.Ports[0].Port = []netip.Addr{eastNode.Address}, 7967 },
+		"node port":   func(s *lb.Service) { s.Ports[0].NodePort = 7967 },
+	} {
+		for _, port := range []uint16{7967, 7968} {
+			tables := tabletest.New(t)
+			b := New(tables, eastNode, nil, table.NewRefusals())
+			b.Reserve([]netip.AddrPort{netip.AddrPortFrom(eastNode.Address, port)})
+			tabletest.Run(t, b.Run)
+			tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", claim))
+			derived(t, b)
+			frontends, rejected := tabletest.Keys(tables.DB.ReadTxn(), tables.Frontends), port == 7967
+			if strings.Contains(frontends, "172.29.1.11:7967") == rejected || !strings.Contains(frontends, "100.64.64.9") || (len(b.refusals.List()) > 0) != rejected {
+				t.Errorf("%s, with port %d reserved: frontends %s; rejections %+v", name, port, frontends, b.refusals.List())
+			}
+		}
+	}
+}

@@ -44,6 +44,8 @@ type Config struct {
 	Synced, Complete func() bool
 	// Guard rejects addresses that are in use, such as pods' and etcd's.
 	Guard lb.Guard
+	// Reserved holds the agent's own TCP listeners that no Gateway may take over.
+	Reserved []netip.AddrPort
 	// SetSubnets publishes the node's subnets.
 	SetSubnets func(context.Context, []netip.Prefix)
 	Log        *slog.Logger
@@ -170,7 +172,7 @@ func (p *Path) plan(read statedb.ReadTxn) (plan, node) {
 		}
 		return all
 	})
-	n := node{addresses: p.attachment.Addresses, isNode: func(a netip.Addr) bool { return nodeIPs()[a] }, reject: p.reject}
+	n := node{addresses: p.attachment.Addresses, reserved: p.cfg.Reserved, isNode: func(a netip.Addr) bool { return nodeIPs()[a] }, reject: p.reject}
 	want := newPlan(gateways, n)
 	if want.contested {
 		var err error

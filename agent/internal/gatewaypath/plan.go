@@ -15,6 +15,8 @@ type node struct {
 	addresses []netip.Addr
 	// listening holds the TCP ports of the node's own processes.
 	listening map[uint16]bool
+	// reserved holds the agent's own listeners, whether or not they are open yet.
+	reserved []netip.AddrPort
 	// isNode reports whether an address belongs to any node of the mesh.
 	isNode func(netip.Addr) bool
 	// reject returns why an address cannot be a virtual IP, or "".
@@ -53,8 +55,11 @@ func (p *plan) add(g *routing.Gateway, n node) {
 		for _, a := range virtual {
 			p.Ports[netip.AddrPortFrom(a, port.Number)] = true
 		}
-		if port.NodePort != 0 {
+		if port.NodePort != 0 && !p.isReserved(g, n, port.NodePort) {
 			p.Ports[netip.AddrPortFrom(netip.Addr{}, port.NodePort)] = true
+		}
+		if len(own) > 0 && p.isReserved(g, n, port.Number) {
+			continue
 		}
 		// Otherwise anybody who may create a Gateway could take over SSH or the kubelet's port.
 		for _, a := range own {
@@ -66,6 +71,15 @@ func (p *plan) add(g *routing.Gateway, n node) {
 			}
 		}
 	}
+}
+
+// isReserved reports whether a port is reserved, and if so records the problem.
+func (p *plan) isReserved(g *routing.Gateway, n node, port uint16) bool {
+	reserved := slices.ContainsFunc(n.reserved, func(a netip.AddrPort) bool { return a.Port() == port })
+	if reserved {
+		p.problems = append(p.problems, fmt.Sprintf("%s does not serve port %d on this node's addresses, because the agent reserves it; use another port", g.ID, port))
+	}
+	return reserved
 }
 
 // classify returns the addresses that this node serves.
