@@ -41,6 +41,8 @@ type ca struct {
 	roots []*x509.Certificate
 	// expires is when the first certificate of the chain expires.
 	expires time.Time
+	// starts is when the last one becomes valid.
+	starts time.Time
 }
 
 // generateCA returns a self-signed CA.
@@ -88,6 +90,9 @@ func (p KeyPair) parse() (c *ca, err error) {
 			return nil, fmt.Errorf("tls.crt: %q lacks the key usage \"cert sign\"", cert.Subject)
 		}
 		c.expires = earlier(c.expires, cert.NotAfter)
+		if cert.NotBefore.After(c.starts) {
+			c.starts = cert.NotBefore
+		}
 	}
 	if len(c.roots) == 1 { // Among several, an expired one may be unused.
 		c.expires = earlier(c.expires, c.roots[0].NotAfter)
@@ -129,6 +134,9 @@ func (c *ca) try(domain spiffeid.TrustDomain, now time.Time) error {
 	id, err := idOf(domain, Pod{Namespace: "default", ServiceAccount: "default"})
 	if err != nil {
 		return err
+	}
+	if now.Before(c.starts) && c.starts.Sub(now) <= backdate { // Its issuer's clock is ahead.
+		now = c.starts
 	}
 	chain, err := c.sign(id, &key.PublicKey, now, minTTL)
 	if err != nil {

@@ -266,6 +266,28 @@ func TestExternalRotationHasNoOutage(t *testing.T) {
 	c.wantReplaced(old)
 }
 
+func TestRenewedIntermediateToleratesClockSkew(t *testing.T) {
+	const skew = 30 * time.Second
+	root := newTestCA(nil, newKey())
+	c := newCluster(t, new(newTestCA(root, newKey()).under(root)))
+	renewed := newTestCA(root, newKey(), func(cert *x509.Certificate) { cert.NotBefore = c.now.Add(skew) })
+	c.pair = renewed.under(root)
+	for range 12 {
+		c.sync()
+		chain, err := c.sign()
+		if err == nil {
+			_, err = c.published().Verify(chain, x509svid.WithTime(c.now.Add(-skew)))
+		}
+		if err != nil {
+			t.Fatalf("%v after the intermediate's start: %v", c.now.Sub(renewed.cert.NotBefore), err)
+		}
+		c.now = c.now.Add(10 * time.Second)
+	}
+	if !must(c.sign())[1].Equal(renewed.cert) {
+		t.Error("the renewed intermediate does not sign")
+	}
+}
+
 func TestUnusableExternalCAFailsClosed(t *testing.T) {
 	root := newTestCA(nil, newKey())
 	good := newTestCA(root, newKey()).under(root)

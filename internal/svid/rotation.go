@@ -153,10 +153,14 @@ func (s *state) prepare(w wanted) error {
 
 func (s *state) maySwitch(w wanted) bool {
 	switch {
-	case s.Active == nil, s.Active.includes(s.Next):
+	case s.Active == nil:
 		return true
 	case s.Active.ca.expires.Sub(w.now) < PollInterval(w.ttl)*2:
 		return true // Waiting longer would be an outage too.
+	case w.now.Before(s.Next.ca.starts.Add(backdate)):
+		return false // Unless it is backdated, nodes with a slow clock would reject it.
+	case s.Active.includes(s.Next):
+		return true
 	}
 	return !s.Next.Published.IsZero() && !w.now.Before(s.Next.Published.Add(s.Next.Delay))
 }
