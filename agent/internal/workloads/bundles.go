@@ -126,14 +126,29 @@ func (s *Server) keepOnly(peers map[string]kvstore.Store) {
 }
 
 // watchPeer keeps the last valid bundle if the key is deleted or invalid, so that
-// a peer's wiped etcd does not break mTLS.
+// a peer's wiped etcd does not break mTLS. It applies at most one change per
+// peersInterval, because each is written to disk and sent to every pod.
 func (s *Server) watchPeer(ctx context.Context, cluster string, etcd kvstore.Store) {
 	key := svid.BundleKey(cluster)
-	for batch := range etcd.Watch(ctx, key) {
-		for _, event := range batch.Events {
-			if event.Key == key {
-				s.acceptPeerBundle(ctx, cluster, event)
+	var latest *kvstore.Event
+	var pause <-chan time.Time
+	for batches := etcd.Watch(ctx, key); ; {
+		select {
+		case batch, open := <-batches:
+			if !open {
+				return
 			}
+			for _, event := range batch.Events {
+				if event.Key == key {
+					latest = &event
+				}
+			}
+		case <-pause:
+			pause = nil
+		}
+		if latest != nil && pause == nil {
+			s.acceptPeerBundle(ctx, cluster, *latest)
+			latest, pause = nil, time.After(peersInterval)
 		}
 	}
 }

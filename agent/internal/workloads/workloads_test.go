@@ -351,6 +351,28 @@ func TestFederationSurvivesOutagesUntilDisconnect(t *testing.T) {
 	})
 }
 
+func TestPeerBundleUpdatesAreRateLimited(t *testing.T) {
+	t.Parallel()
+	east, west := newNode(t, "east", time.Hour), newNode(t, "west", time.Hour)
+	east.setPeers(map[string]kvstore.Store{"west": west.etcd})
+	trust, _ := west.Issuer.Trust(t.Context())
+	bundle, start := trust.Bundle, time.Now()
+	const updates = 3
+	for range updates {
+		bundle.Roots = append(bundle.Roots, bundle.Roots[0])
+		east.check(west.etcd.Put(t.Context(), svid.BundleKey("west"), bundle.Encode()))
+		east.eventually(func() error {
+			if b := east.server.Status().Bundles; len(b) != 2 || len(b[1].Roots) != len(bundle.Roots) {
+				return fmt.Errorf("bundles: %v", b)
+			}
+			return nil
+		})
+	}
+	if took := time.Since(start); took < (updates-1)*peersInterval {
+		t.Errorf("%d updates were applied in %v", updates, took)
+	}
+}
+
 func TestReplacedCAIsAdoptedAtOnce(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "east", time.Hour)
