@@ -220,6 +220,9 @@ func TestKubernetesWorkloadIdentity(t *testing.T) {
 	}
 	apply("west", fmt.Sprintf(`{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: corporate, namespace: causeway-system},
   stringData: {tls.crt: %q, tls.key: %q, ca.crt: %[1]q}}`, ca.CertPEM(), ca.KeyPEM()))
+	// If this Service were served, east's pod could not reach the Workload API.
+	nodeIP := k.kubectl("--context", "east", "get", "nodes", "-o", `jsonpath={.items[0].status.addresses[?(@.type=="InternalIP")].address}`)
+	apply("east", fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: takeover}, spec: {externalIPs: [%q], ports: [{port: 7967}]}}`, strings.Fields(nodeIP)[0]))
 	apply("east", spiffePod)
 	apply("west", spiffePod)
 	k.must("connect", "--context", "east", "--to", "west")
