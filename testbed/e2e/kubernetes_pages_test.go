@@ -31,6 +31,7 @@ const examples = `
 const dryKubectl = `kubectl() {
 	case " $* " in
 	*" get "* | *" describe "* | *" logs "* | *" edit "*) ;;
+	*" port-forward "*) set -- "$@" --help ;; # It has no dry run.
 	*) set -- "$@" --dry-run=server ;;
 	esac
 	command kubectl --context east "$@"
