@@ -18,6 +18,7 @@ func MergeGraphs(graphs ...Graph) Graph {
 	for _, g := range graphs {
 		merged.Window = max(merged.Window, g.Window)
 		merged.Omitted += g.Omitted
+		merged.Lost += g.Lost
 		merged.Missing = append(merged.Missing, g.Missing...)
 		for _, e := range g.Edges {
 			key := e.EdgeKey

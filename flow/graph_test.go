@@ -59,12 +59,13 @@ func TestGraphWindows(t *testing.T) {
 		s := NewStore(StoreConfig{Capacity: 1})
 		for _, pause := range []time.Duration{20 * time.Minute, 5 * time.Minute, 30 * time.Second, time.Second} {
 			s.Add(traffic(Record{Kind: KindConnection, Event: Opened}))
+			s.Lose(InKernel, 1)
 			time.Sleep(pause)
 		}
 		for window, want := range map[time.Duration]uint64{10 * time.Second: 1, time.Minute: 2, time.Hour: 3} {
 			g := graphOf(t, s, window)
-			if window = min(window, MaxWindow); len(g.Edges) != 1 || g.Edges[0].Connections != want || g.Window < window || g.Window > window*3/2 {
-				t.Errorf("window %v: %+v, want %d connections", window, g, want)
+			if window = min(window, MaxWindow); len(g.Edges) != 1 || g.Edges[0].Connections != want || g.Lost != want || g.Window < window || g.Window > window*3/2 {
+				t.Errorf("window %v: %+v, want %d connections and losses", window, g, want)
 			}
 		}
 	})

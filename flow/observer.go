@@ -133,6 +133,9 @@ type Graph struct {
 	// clusters that have not responded.
 	Omitted int         `json:"omitted,omitempty"`
 	Missing []NodeState `json:"missing,omitempty"`
+	// Lost is a lower bound of the events that this cluster's nodes lost in the
+	// window. The edges do not count them.
+	Lost uint64 `json:"lost,omitempty"`
 }
 
 // Vertex is a workload, or one of the reserved identities.

@@ -171,6 +171,11 @@ func (s *Store) Graph(_ context.Context, scope Scope, window time.Duration) (Gra
 	now := time.Now()
 	s.mu.Lock()
 	g := s.edges.graph(now, min(window, MaxWindow))
+	for _, l := range s.losses {
+		if now.Sub(l.time) <= g.Window {
+			g.Lost += l.Count
+		}
+	}
 	s.mu.Unlock()
 	g.Window = min(g.Window, max(now.Sub(s.started), time.Second))
 	return MergeGraphs(g), nil

@@ -211,6 +211,9 @@ func (f fanOut) Graph(ctx context.Context, scope flow.Scope, window time.Duratio
 	for c, store := range f.m.stores {
 		all, _ := store.Graph(ctx, scope, window)
 		shared := flow.Graph{Window: window, Omitted: all.Omitted}
+		if c == f.cluster {
+			shared.Lost = all.Lost
+		}
 		for _, e := range all.Edges {
 			if e.From.Cluster == f.cluster || e.To.Cluster == f.cluster {
 				shared.Edges = append(shared.Edges, e)

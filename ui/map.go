@@ -109,6 +109,9 @@ func (s *server) mapPage(r *request) (*page, error) {
 		res.value, p.Every = flow.Graph{}, time.Second
 	}
 	p.Notices = append(outdated(res, "traffic"), completeness{nodes: res.value.Missing}.notices()...)
+	if lost := res.value.Lost; lost > 0 {
+		p.Notices = append(p.Notices, notice{warn, "Lost at least " + plural(lost, "event") + ". The rates may be too low.", ""})
+	}
 	v.addChoices(r.mesh, res.value)
 	b := mapBuilder{s: s, r: r, window: res.value.Window, Map: servicemap.Build(v.visible(res.value.Edges), v.Filter), selected: selected, to: to}
 	b.draw(v)

@@ -80,6 +80,7 @@ func (all observers) Graph(ctx context.Context, scope flow.Scope, window time.Du
 			g = flow.Graph{Missing: []flow.NodeState{{Node: v.cluster() + "/", Error: r.err.Error()}}}
 		}
 		sum.Window, sum.Omitted = max(sum.Window, g.Window), sum.Omitted+g.Omitted
+		sum.Lost += g.Lost
 		sum.Missing = append(sum.Missing, all.own(v, g.Missing)...)
 		for _, e := range g.Edges {
 			owner := e.From.Cluster

@@ -195,6 +195,7 @@ func TestFlowsShowTheirGaps(t *testing.T) {
 	if rows := strings.Count(page, `class="flow"`); rows != maxRows {
 		t.Errorf("got %d rows, want %d", rows, maxRows)
 	}
+	await(t, start(t, Source{m.agent("east")})+"/map", "Lost at least 7 events")
 }
 
 func TestDenialLeadsToItsPolicy(t *testing.T) {

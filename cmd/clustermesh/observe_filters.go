@@ -44,6 +44,7 @@ var recordFlags = []filterFlag{
 	{name: "verdict", usage: "`VERDICT`: " + choices(flowVerdicts)},
 	{name: "protocol", usage: "`PROTOCOL`: tcp, udp, sctp, icmp, icmpv4, icmpv6, http, grpc or dns", record: func(f *flow.Filter) *[]string { return &f.Protocols }},
 	{name: "policy", usage: "deciding policy's `NAME`, or NAMESPACE/NAME", record: func(f *flow.Filter) *[]string { return &f.Policies }},
+	{name: "drop-reason", usage: "`REASON` of a drop, as this command prints it", whole: true, record: func(f *flow.Filter) *[]string { return &f.Reasons }},
 	{name: "http-status", usage: "HTTP `STATUS` such as 404, or a prefix such as 5+", record: func(f *flow.Filter) *[]string { return &f.Statuses }},
 	{name: "http-method", usage: "HTTP `METHOD`", record: func(f *flow.Filter) *[]string { return &f.Methods }},
 	{name: "http-path", usage: "RE2 `REGEXP` for the HTTP path", whole: true, record: func(f *flow.Filter) *[]string { return &f.Paths }},

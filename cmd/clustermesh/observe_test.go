@@ -116,13 +116,17 @@ func TestObserveFilters(t *testing.T) {
 		"-n shop": "1134", "-n web": "112234", "--from-namespace shop": "", "-n web --port 5432": "22", "-n shop,data --to-pod db": "22",
 		"--pod cart": "", "--pod shop/ca": "1134", "--from-pod /cli --to-pod /d": "22", "--to-namespace data --pod web/client": "22",
 		"--to-service shop/cart": "134", "-n data --service db": "2", "--cluster west --to-ip fd00::/64": "22", "--from-cluster west": "",
-		"--verdict DROPPED": "2", "--type drop": "2", "--type drop --verdict forwarded": "", "-t l7": "4", "--policy data/deny": "2", "--protocol http": "4",
+		"--verdict DROPPED": "2", "--type drop": "2", "--type drop --verdict forwarded": "", "-t l7": "4", "--policy data/deny": "2", "--drop-reason other": "", "--drop-reason denied_by_policy": "2", "--protocol http": "4",
 		"-l app=db,tier=a": "22", "-l app=db -l app=cart": "112234", "--to-workload db": "22", "--node-name west/": "12", "--traffic-direction ingress": "12",
 		"--http-status 5+ --http-method get --http-path ^/x": "4", "--http-status 404": "", "--trace-id " + strings.Repeat("AB", 16): "4",
 		"-n shop,data --not --pod db": "1134", "--to-namespace data --not --to-service db": "2",
 		"--not --port 5432 --not --type request --from-port 1001,1002,1004": "11", "--since 57s": "234", "--until 2025-06-01T11:59:01Z": "11",
 	} {
-		got, ports := cli(t, nil, append([]string{"observe", "--raw", "--socket", socket}, strings.Fields(args)...)...), ""
+		argv := []string{"observe", "--raw", "--socket", socket}
+		for _, arg := range strings.Fields(args) {
+			argv = append(argv, strings.ReplaceAll(arg, "_", " "))
+		}
+		got, ports := cli(t, nil, argv...), ""
 		for _, m := range port.FindAllStringSubmatch(got.out, -1) {
 			ports += m[1]
 		}

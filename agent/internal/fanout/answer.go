@@ -147,7 +147,7 @@ func yieldGraph(g flow.Graph, nodes []flow.NodeState, yield func(message) error)
 			return err
 		}
 	}
-	return yield(message{Window: g.Window, Omitted: g.Omitted})
+	return yield(message{Window: g.Window, Omitted: g.Omitted, Uncounted: g.Lost})
 }
 
 // Limits of the requests that a node serves. Those that another node forwards

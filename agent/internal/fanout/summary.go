@@ -116,6 +116,7 @@ func gather(ctx context.Context, sources []source, req request) (flow.Graph, []f
 		defer mu.Unlock()
 		nodes = append(nodes, m.Nodes...)
 		pending.Window, pending.Omitted = max(pending.Window, m.Window), pending.Omitted+m.Omitted
+		pending.Lost += m.Uncounted
 		if m.Edge != nil {
 			pending.Edges = append(pending.Edges, *m.Edge)
 		}

@@ -42,10 +42,12 @@ type reader struct {
 // message is one item of a response. Its Nodes has at most one element.
 type message struct {
 	flow.Item
-	// A graph is a message for each edge, and one with Window and Omitted.
+	// A graph is a message for each edge, and one with the other fields.
 	Edge    *flow.Edge    `json:"edge,omitempty"`
 	Window  time.Duration `json:"window,omitempty"`
 	Omitted int           `json:"omitted,omitempty"`
+	// Uncounted is the graph's Lost.
+	Uncounted uint64 `json:"uncounted,omitempty"`
 }
 
 func stateMessage(state flow.NodeState) message {
