@@ -182,9 +182,11 @@ type Policy struct {
 type Request struct {
 	// Protocol is http/1.1, http/2 or grpc.
 	Protocol string `json:"protocol"`
-	Method   string `json:"method,omitempty"`
-	Host     string `json:"host,omitempty"`
-	Path     string `json:"path,omitempty"`
+	// TLS is set if the proxy terminated the client's TLS connection.
+	TLS    bool   `json:"tls,omitempty"`
+	Method string `json:"method,omitempty"`
+	Host   string `json:"host,omitempty"`
+	Path   string `json:"path,omitempty"`
 	// Status is 0 if there was no response.
 	Status  int           `json:"status"`
 	GRPC    *int          `json:"grpc,omitempty"`

@@ -55,7 +55,7 @@ func traffic() []*flow.Record {
 		{Kind: flow.KindPolicy, Verdict: flow.Dropped, Direction: flow.Ingress, Policies: policies, Flags: SYN},
 		{Kind: flow.KindPolicy, Verdict: flow.Audited, Direction: flow.Ingress, Policies: policies, Flags: SYN},
 		{Kind: flow.KindRequest, Service: service, Request: &flow.Request{Protocol: "http/1.1", Method: "GET", Host: "shop", Path: "/a%20b", Status: 200, Latency: 3 * time.Millisecond, TraceID: traceID}},
-		{Kind: flow.KindRequest, Verdict: flow.Dropped, Policies: policies, Request: &flow.Request{Protocol: "http/2", Method: "PUT", Host: "shop", Path: "/admin", Status: 403}},
+		{Kind: flow.KindRequest, Verdict: flow.Dropped, Policies: policies, Request: &flow.Request{Protocol: "http/2", TLS: true, Method: "PUT", Host: "shop", Path: "/admin", Status: 403}},
 		{Kind: flow.KindRequest, Request: &flow.Request{Protocol: "http/1.1", Method: "GET", Host: "other", Path: "/slow"}},
 		{Kind: flow.KindDNS, Protocol: "UDP", Source: client6, Destination: world, DNS: &flow.DNS{Query: "example.com", Type: "A", RCode: "NOERROR", IPs: []netip.Addr{ip("192.0.2.1")}, TTL: 30}},
 		{Kind: flow.KindDrop, Verdict: flow.Dropped, Protocol: "UDP", Reason: "TTL expired", Source: client6, Destination: world},

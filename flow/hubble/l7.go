@@ -33,6 +33,9 @@ func (e Event) addL7(f *flowpb.Flow) {
 // requestURL percent-encodes the bytes that a URL cannot contain.
 func requestURL(r *flow.Request) string {
 	url := []byte("http://")
+	if r.TLS {
+		url = []byte("https://")
+	}
 	for _, c := range []byte(r.Host + r.Path) {
 		if c <= ' ' || c > '~' {
 			url = fmt.Appendf(url, "%%%02X", c)

@@ -41,6 +41,8 @@ type Record struct {
 	// Redirected is set if a policy redirected the connection to the proxy, and
 	// Ingress if that was the backend's policy. The client's port is then unknown.
 	Redirected, Ingress bool
+	// TLS is set if the proxy terminated the client's TLS connection.
+	TLS bool
 	// Denied is set if a network policy denied it, and Audited if one in audit
 	// mode would have.
 	Denied, Audited bool
@@ -113,7 +115,7 @@ func CleanHost(host []byte) []byte {
 
 func (r *Record) append(b []byte) []byte {
 	start := len(b)
-	b = append(b, 0, 0, byte(r.Protocol), bit(r.Ingress, 1)|bit(r.Denied, 2)|bit(r.Sampled, 4)|bit(r.Audited, 8)|bit(r.Redirected, 16))
+	b = append(b, 0, 0, byte(r.Protocol), bit(r.Ingress, 1)|bit(r.Denied, 2)|bit(r.Sampled, 4)|bit(r.Audited, 8)|bit(r.Redirected, 16)|bit(r.TLS, 32))
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.End.UnixNano()))
 	for _, n := range [...]int64{int64(r.Took), int64(r.ClientIdentity), int64(r.Status), int64(r.GRPC), int64(r.Retries), r.In, r.Out, int64(r.TTL)} {
 		b = binary.AppendVarint(b, n)
@@ -181,7 +183,7 @@ func (d *decoder) record(r *Record, data []byte) bool {
 		return false
 	}
 	r.Protocol, r.Ingress, r.Denied, r.Sampled = Protocol(head[0]), head[1]&1 != 0, head[1]&2 != 0, head[1]&4 != 0
-	r.Audited, r.Redirected = head[1]&8 != 0, head[1]&16 != 0
+	r.Audited, r.Redirected, r.TLS = head[1]&8 != 0, head[1]&16 != 0, head[1]&32 != 0
 	r.End = time.Unix(0, int64(binary.LittleEndian.Uint64(head[2:])))
 	r.Took, r.ClientIdentity = time.Duration(d.number()), uint32(d.number())
 	r.Status, r.GRPC, r.Retries = int(d.number()), int(d.number()), int(d.number())

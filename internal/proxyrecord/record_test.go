@@ -39,7 +39,7 @@ func TestCredentialsAreRemoved(t *testing.T) {
 
 func full() *Record {
 	return &Record{
-		Protocol: GRPC, Redirected: true, Ingress: true, Denied: true, Audited: true, Sampled: true, End: time.Unix(1790000000, 5), Took: time.Second,
+		Protocol: GRPC, Redirected: true, TLS: true, Ingress: true, Denied: true, Audited: true, Sampled: true, End: time.Unix(1790000000, 5), Took: time.Second,
 		Client: netip.MustParseAddrPort("10.1.0.5:40000"), Backend: netip.MustParseAddrPort("[fd00::9]:8080"), ClientIdentity: 65800,
 		Service: lb.Name{Namespace: "web", Name: "shop"}, Parent: routing.ID{Kind: "Gateway", Namespace: "a", Name: "b"}, Route: routing.ID{Kind: "HTTPRoute", Name: "c"},
 		Method: []byte("POST"), Host: []byte("shop"), Path: []byte("/\xff"), TraceID: []byte("4bf92f3577b34da6a3ce929d0e0e4736"),

@@ -107,7 +107,7 @@ func (b flowBed) wantInspected(c httpsClient, origin signedPair) {
 	b.eventually("flow records", func() string {
 		var got []string
 		for _, r := range b.records("east/node1", ofKinds(flow.KindRequest, flow.KindDrop)) {
-			if q := r.Request; q != nil {
+			if q := r.Request; q != nil && q.TLS {
 				got = append(got, fmt.Sprint(r.Source.Pod, " ", r.Verdict, " ", q.Protocol, " ", q.Method, " ", q.Path, " ", q.Status))
 			} else {
 				got = append(got, fmt.Sprint(r.Source.Pod, " ", r.Destination.Port, " ", r.Reason))

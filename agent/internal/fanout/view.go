@@ -80,7 +80,7 @@ func (v *view) record(r *flow.Record) *flow.Record {
 		seen.Service = &flow.Service{Name: s.Name}
 	}
 	if q := r.Request; q != nil && !v.shareRequests {
-		seen.Request = &flow.Request{Protocol: q.Protocol, Method: q.Method, Status: q.Status, GRPC: q.GRPC, Latency: q.Latency}
+		seen.Request = &flow.Request{Protocol: q.Protocol, TLS: q.TLS, Method: q.Method, Status: q.Status, GRPC: q.GRPC, Latency: q.Latency}
 	}
 	// Gaps in the sequence would reveal how much other traffic there is. The
 	// replacement is unique in practice, and exact as a JavaScript number.

@@ -130,7 +130,7 @@ var requestProtocols = [...]string{proxyrecord.HTTP1: "http/1.1", proxyrecord.HT
 
 func (c *Collector) request(in *proxyrecord.Record) *flow.Request {
 	q := &flow.Request{
-		Protocol: requestProtocols[in.Protocol], Method: c.text(in.Method),
+		Protocol: requestProtocols[in.Protocol], TLS: in.TLS, Method: c.text(in.Method),
 		Host: c.text(proxyrecord.CleanHost(in.Host)), Path: printable(string(proxyrecord.CleanPath(in.Path))),
 		Latency: max(in.Took, 0), Retries: max(in.Retries, 0), Local: printable(in.Local),
 		Parent: c.label(in.Parent), Route: c.label(in.Route),

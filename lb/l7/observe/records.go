@@ -1,6 +1,7 @@
 package observe
 
 import (
+	"crypto/tls"
 	"net/netip"
 
 	"causeway/internal/proxyrecord"
@@ -36,6 +37,7 @@ func (o *Observer) addRecord(r *exchange.Record) {
 		Method: r.Method, Host: proxyrecord.CleanHost(r.Host), Path: proxyrecord.CleanPath(r.Path),
 		Status: r.Status, GRPC: r.GRPC, Retries: r.Retries, In: r.In, Out: r.Out, Local: r.Local,
 	}
+	_, out.TLS = c.Conn.(interface{ ConnectionState() tls.ConnectionState })
 	out.TraceID, out.Sampled = traceID(r.TraceParent)
 	if out.Denied {
 		out.Backend = denied
