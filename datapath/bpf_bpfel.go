@@ -297,18 +297,19 @@ type bpfFlowLimit struct {
 type bpfFlowState uint32
 
 const (
-	bpfFlowStateSTATE_RECEIVED   bpfFlowState = 65536
-	bpfFlowStateSTATE_SENT       bpfFlowState = 131072
-	bpfFlowStateSTATE_INBOUND    bpfFlowState = 262144
-	bpfFlowStateSTATE_OPEN       bpfFlowState = 524288
-	bpfFlowStateSTATE_MIDSTREAM  bpfFlowState = 1048576
-	bpfFlowStateSTATE_ENDED      bpfFlowState = 2097152
-	bpfFlowStateSTATE_ENCRYPTED  bpfFlowState = 4194304
-	bpfFlowStateSTATE_REDIRECTED bpfFlowState = 8388608
-	bpfFlowStateSTATE_ALLOWED    bpfFlowState = 16777216
-	bpfFlowStateSTATE_DENIED     bpfFlowState = 33554432
-	bpfFlowStateSTATE_AUDITED    bpfFlowState = 67108864
-	bpfFlowStateSTATE_UPSTREAM   bpfFlowState = 134217728
+	bpfFlowStateSTATE_RECEIVED      bpfFlowState = 65536
+	bpfFlowStateSTATE_SENT          bpfFlowState = 131072
+	bpfFlowStateSTATE_INBOUND       bpfFlowState = 262144
+	bpfFlowStateSTATE_OPEN          bpfFlowState = 524288
+	bpfFlowStateSTATE_MIDSTREAM     bpfFlowState = 1048576
+	bpfFlowStateSTATE_ENDED         bpfFlowState = 2097152
+	bpfFlowStateSTATE_ENCRYPTED     bpfFlowState = 4194304
+	bpfFlowStateSTATE_REDIRECTED    bpfFlowState = 8388608
+	bpfFlowStateSTATE_ALLOWED       bpfFlowState = 16777216
+	bpfFlowStateSTATE_DENIED        bpfFlowState = 33554432
+	bpfFlowStateSTATE_AUDITED       bpfFlowState = 67108864
+	bpfFlowStateSTATE_UPSTREAM      bpfFlowState = 134217728
+	bpfFlowStateSTATE_AUTHENTICATED bpfFlowState = 268435456
 )
 
 type bpfFlowTuple struct {

@@ -82,6 +82,9 @@ type FlowEvent struct {
 	Flags, ReplyFlags uint8
 	// Encrypted means that the connection uses WireGuard between the nodes.
 	Encrypted bool
+	// Authenticated means that a rule of this end requires authentication, and that
+	// a packet from the other end has passed the check. It is never set for a denial.
+	Authenticated bool
 	// Redirected means that this node's L7 or policy proxy handles the connection.
 	Redirected bool
 	// Reason is a Drop constant, for FlowDropped and for PolicyDenied.

@@ -218,6 +218,7 @@ func (raw *bpfFlowEvent) decode(boot time.Time) FlowEvent {
 		SourceIdentity: identity.Number(info.LocalIdentity), DestinationIdentity: identity.Number(info.RemoteIdentity),
 		Flags: uint8(state >> 8), ReplyFlags: uint8(state),
 		Encrypted: state&bpfFlowStateSTATE_ENCRYPTED != 0, Redirected: state&bpfFlowStateSTATE_REDIRECTED != 0,
+		Authenticated: state&bpfFlowStateSTATE_AUTHENTICATED != 0,
 	}
 	if e.Began = e.Time; info.Began != 0 {
 		e.Began = boot.Add(time.Duration(info.Began))
@@ -243,7 +244,7 @@ func (raw *bpfFlowEvent) decode(boot time.Time) FlowEvent {
 		e.Reason = dropReasons[bpfDropReason(raw.Detail)]
 	case e.Kind != FlowVerdict:
 	case verdict == bpfFlowStateSTATE_DENIED:
-		e.Verdict, e.Reason = PolicyDenied, DropPolicy
+		e.Verdict, e.Reason, e.Authenticated = PolicyDenied, DropPolicy, false
 	case verdict == bpfFlowStateSTATE_AUDITED:
 		e.Verdict = PolicyAudited
 	default:

@@ -60,7 +60,13 @@ var wireGuardPorts = [identity.TunnelSlots]uint16{tunnel.DefaultWireGuardPort, t
 // encrypts all. All sessions are there.
 func newEncryptedMesh(t testing.TB, clusters ...identity.ClusterID) *mesh {
 	t.Helper()
-	m := newMesh(t, options{encrypted: true}, clusters...)
+	return newEncryptedMeshWith(t, options{}, clusters...)
+}
+
+func newEncryptedMeshWith(t testing.TB, opts options, clusters ...identity.ClusterID) *mesh {
+	t.Helper()
+	opts.encrypted = true
+	m := newMesh(t, opts, clusters...)
 	wgs := map[*node]*tunnel.WireGuard{}
 	for _, n := range m.nodes {
 		wgs[n] = n.openWireGuard()

@@ -63,7 +63,7 @@ __noinline int judge(struct __sk_buff *skb, __u32 link, __u32 direction, __u32 s
 	if (!w)
 		return WAY_DROP;
 	t = &w->trial;
-	t->denial = t->first = 0;
+	t->denial = t->first = t->authenticated = 0;
 	t->direction = direction;
 	t->sender = sender;
 	if (!subject)

@@ -29,11 +29,21 @@ struct link_tuple {
 struct connection {
 	struct question question;
 	__u64 set; /* that it was judged by, */
-	__u64 judged; /* and when, in ns since the node started */
+	__u64 judged; /* and when, in ns since the node started, plus JUDGED_AUTHENTICATED */
 	__u64 allowed; /* when it last was */
 	__u32 verdict;
 	__u32 masqueraded; /* not 0: it only seems to be the node's */
 };
+
+/* The connection was allowed by a rule that requires authentication. The pinned maps
+ * have no spare field. A release without this bit reads it as an expired verdict,
+ * and overwrites it. */
+#define JUDGED_AUTHENTICATED (1ULL << 63)
+
+static __always_inline bool requires_authentication(const struct connection *c)
+{
+	return c->judged & JUDGED_AUTHENTICATED;
+}
 
 /* By the tuple of the packets that the pod sends. */
 struct {
@@ -70,7 +80,9 @@ struct trial {
 	__u32 link;
 	__u32 direction; /* of the packet */
 	__u32 sender; /* of one that goes to the pod */
+	__u32 claimed; /* the sender, if the packet is from the connection's other end; else 0 */
 	/* For flows: */
+	__u32 authenticated; /* not 0: authentication is required, and the sender was verified */
 	struct question asked; /* if one of the next two is set */
 	__u32 denial; /* enum denial, or 0 */
 	__u32 first; /* not 0: the packet's connection was judged for the first time */
@@ -133,7 +145,8 @@ __noinline int destination_identity(const struct question *q)
 /* Of a service with more backends in a group, the proxy alone says that none is allowed. */
 #define BACKENDS_JUDGED 32
 
-/* Judges the backend in a slot; below 0: there is none. */
+/* Judges the backend in a slot; below 0: there is none. Replies come from the Service's
+ * address and not from the backend, so they cannot be authenticated. */
 __noinline int slot_judge(__u64 set, struct question *q, const struct slot_key *at)
 {
 	const struct backend *backend;
@@ -150,7 +163,7 @@ __noinline int slot_judge(__u64 set, struct question *q, const struct slot_key *
 	q->peer.address = backend->address;
 	q->identity = identity_at(&q->peer.address);
 	q->port = bpf_ntohs(backend->port);
-	return set_judge(set, q);
+	return set_judge(set, q) & ~VERDICT_AUTHENTICATED;
 }
 
 /* As set_judge, in chained mode. A packet still has a cluster IP if its socket
@@ -238,10 +251,35 @@ __noinline int denial_note(struct trial *t, const struct question *q, __u32 deni
 	return 0;
 }
 
-/* Returns a connection's verdict. The sender is its peer's identity if the packet says that, else 0. */
-__noinline int connection_verdict(struct trial *t, struct connection *c, __u32 sender)
+/* Reports whether the packet's sender may be the other end of a connection that requires
+ * authentication, and records a denial if not. A rejected sender does not change the
+ * connection, so it cannot disturb the real peer.
+ *
+ * The identity is enough: from_overlay accepts a pod's identity only from the node that
+ * owns the source address, by that node's tunnel mode, which is_authenticated checks. */
+__noinline int sender_verify(struct trial *t, const struct connection *c)
+{
+	struct question *q;
+
+	if (!t || !c)
+		return false;
+	/* If the address map agrees, the labels have changed, and the usual rules apply. */
+	if (!t->claimed || t->claimed == c->question.identity || t->claimed == identity_at(&c->question.peer.address))
+		return true;
+	q = &t->asked;
+	*q = c->question;
+	q->identity = t->claimed;
+	if (set_judge(t->subject.set, q) & VERDICT_AUTHENTICATED)
+		return true;
+	denial_note(t, q, DENIAL_DROPPED);
+	return false;
+}
+
+/* Returns a connection's verdict, from its cache if that is still valid. */
+__noinline int connection_judge(struct trial *t, struct connection *c)
 {
 	struct question q;
+	__u32 sender;
 	int verdict;
 
 	if (!t || !c)
@@ -250,14 +288,16 @@ __noinline int connection_verdict(struct trial *t, struct connection *c, __u32 s
 		c->allowed = t->now;
 		return VERDICT_ALLOW;
 	}
+	sender = t->claimed;
 	/* Nodes answer for services, and pass the world's answers on. */
-	if (t->packet.n.quoted || (c->question.direction == EGRESS && identity_is_reserved(sender)))
+	if (c->question.direction == EGRESS && identity_is_reserved(sender))
 		sender = 0;
 	/* The kernel sends the last packets of a closed socket, which has no owner by then. */
 	if (c->question.identity == IDENTITY_INGRESS && c->question.protocol == IPPROTO_TCP && !t->packet.begins &&
 	    (sender == IDENTITY_HOST || sender == IDENTITY_REMOTE_NODE))
 		sender = 0;
-	if (c->verdict != VERDICT_DENY && c->set == t->subject.set && t->now - c->judged < VERDICT_FOR && (!sender || sender == c->question.identity))
+	if (c->verdict != VERDICT_DENY && c->set == t->subject.set && t->now - (c->judged & ~JUDGED_AUTHENTICATED) < VERDICT_FOR &&
+	    (!sender || sender == c->question.identity))
 		return c->verdict;
 	if (sender)
 		c->question.identity = sender;
@@ -265,9 +305,14 @@ __noinline int connection_verdict(struct trial *t, struct connection *c, __u32 s
 		c->question.identity = destination_identity(&c->question);
 	q = c->question;
 	verdict = scoped_judge(t->subject.set, t->subject.scope & SCOPE_ENFORCED(q.direction), &q);
+	/* A denial keeps the requirement, or the next sender could be allowed without it. */
+	if (verdict == VERDICT_DENY ? requires_authentication(c) : verdict & VERDICT_AUTHENTICATED)
+		c->judged = t->now | JUDGED_AUTHENTICATED;
+	else
+		c->judged = t->now;
+	verdict &= ~VERDICT_AUTHENTICATED;
 	c->verdict = verdict;
 	c->set = t->subject.set;
-	c->judged = t->now;
 	if (verdict == VERDICT_DENY) {
 		denial_note(t, &q, DENIAL_DROPPED);
 		return verdict;
@@ -276,7 +321,7 @@ __noinline int connection_verdict(struct trial *t, struct connection *c, __u32 s
 	if (t->subject.audited == NO_SET)
 		return verdict;
 	q = c->question;
-	switch (scoped_judge(t->subject.audited, t->subject.scope & SCOPE_AUDITED(q.direction), &q)) {
+	switch (scoped_judge(t->subject.audited, t->subject.scope & SCOPE_AUDITED(q.direction), &q) & ~VERDICT_AUTHENTICATED) {
 	case VERDICT_DENY:
 		denial_note(t, &q, DENIAL_AUDITED);
 		break;
@@ -289,6 +334,23 @@ __noinline int connection_verdict(struct trial *t, struct connection *c, __u32 s
 			return VERDICT_PROXY;
 	}
 	return verdict;
+}
+
+/* Returns a connection's verdict. The sender is its peer's identity if the packet says that,
+ * else 0. It is inline to add no frame to the deepest calls. */
+static __always_inline enum verdict connection_verdict(struct trial *t, struct connection *c, __u32 sender)
+{
+	enum verdict verdict;
+
+	t->claimed = t->packet.n.quoted ? 0 : sender; /* Any router may send an ICMP error. */
+	if (requires_authentication(c) && !sender_verify(t, c))
+		return VERDICT_DENY;
+	verdict = connection_judge(t, c);
+	if (!requires_authentication(c) || verdict == VERDICT_DENY || !t->claimed)
+		return verdict;
+	/* Again, because the requirement may be new. */
+	t->authenticated = t->claimed == c->question.identity;
+	return t->authenticated || sender_verify(t, c) ? verdict : VERDICT_DENY;
 }
 
 /* Returns the state of the pod's socket that gets packets with a tuple, from any port
@@ -373,6 +435,7 @@ static __always_inline enum verdict connection_follow(struct __sk_buff *skb, str
 		return verdict;
 	}
 	t->fresh.verdict = VERDICT_DENY;
+	t->fresh.judged = 0;
 	q->direction = connection_origin(skb, t, &key->tuple);
 	q->peer.link = t->link;
 	q->peer.address = t->direction == EGRESS ? n->own.dst : n->own.src;

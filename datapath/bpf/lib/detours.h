@@ -41,7 +41,7 @@ struct detour {
 	__u8 done;
 	__u32 pad;
 	__u64 seen;
-	struct connection connection; /* of a near leg */
+	struct connection connection; /* of a near leg; a far leg has a copy, to authenticate the server */
 };
 
 struct {
@@ -138,6 +138,7 @@ static __always_inline enum way detour_far(struct __sk_buff *skb, const struct t
 	d->to = nat_turn_round(&near->to);
 	d->way = near->way == WAY_POD ? WAY_OUT : WAY_POD;
 	d->far = true;
+	d->connection = near->connection;
 	return detour_make(skb, t, d, WAY_PROXY);
 }
 
@@ -159,7 +160,10 @@ static __always_inline enum way detour_follow(struct __sk_buff *skb, struct tria
 		bpf_map_delete_elem(&policy_detours, key);
 		return WAY_ON;
 	}
-	if (!d->far && connection_verdict(t, &leg->connection, d->answers ? 0 : t->sender) == VERDICT_DENY)
+	/* The other end's packets are those that go to the proxy.
+	 * On a far leg, only an egress rule's replies need a verdict. */
+	if ((!d->far || (d->answers && t->direction == INGRESS && requires_authentication(&leg->connection))) &&
+	    connection_verdict(t, &leg->connection, d->way == WAY_PROXY ? t->sender : 0) == VERDICT_DENY)
 		return WAY_DROP;
 	leg->seen = t->now;
 	/* An end of one side may be followed by a long wait for the other. */

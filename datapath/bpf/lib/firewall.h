@@ -51,6 +51,7 @@ static __always_inline bool node_exempts(struct __sk_buff *skb, struct trial *t,
 		c->allowed = t->now;
 	} else if (!t->packet.alone) {
 		t->fresh.allowed = t->now;
+		t->fresh.judged = 0;
 		t->fresh.masqueraded = true;
 		bpf_map_update_elem(&policy_conns, key, &t->fresh, BPF_ANY);
 		t->fresh.masqueraded = false;

@@ -21,6 +21,7 @@ enum flow_how {
 	HOW_DENIED = 64,
 	HOW_AUDITED = 128,
 	HOW_UPSTREAM = 256, /* the policy proxy sends it for the pod */
+	HOW_AUTHENTICATED = 512, /* its sender was verified for a rule that requires authentication */
 };
 
 /* flow_track does not call flow_follow itself, since from_overlay leaves only 160

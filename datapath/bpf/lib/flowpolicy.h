@@ -39,7 +39,7 @@ __noinline int flow_judged(struct __sk_buff *skb, const struct trial *t, __u32 w
 	/* The entry is made here, since the pod's program cannot tell that the proxy has sent the packet. */
 	if (way == WAY_OUT && t->packet.protocol == IPPROTO_UDP)
 		return flow_track(skb, HOW_SENT | HOW_UNCOUNTED | HOW_UPSTREAM, t->subject.identity, 0) && flow_follow(skb);
-	if (!how && (way != WAY_PROXY || t->packet.n.quoted))
+	if (!how && !t->authenticated && (way != WAY_PROXY || t->packet.n.quoted))
 		return 0;
 	sent = t->direction == EGRESS;
 	w = flow_work_of_cpu();
@@ -48,6 +48,10 @@ __noinline int flow_judged(struct __sk_buff *skb, const struct trial *t, __u32 w
 	peer = how ? t->asked.identity : 0;
 	if (how && has_ports(t->packet.protocol))
 		how |= t->asked.direction == t->direction ? HOW_FROM_SOURCE : HOW_FROM_DESTINATION;
+	if (t->authenticated) {
+		how |= HOW_AUTHENTICATED;
+		peer = t->sender;
+	}
 	if (way == WAY_PROXY) {
 		flow_untranslate(&w->key, &t->packet.n.tuple, sent);
 		how |= HOW_REDIRECTED;

@@ -43,6 +43,7 @@ enum flow_state {
 	STATE_DENIED = 1 << 25,
 	STATE_AUDITED = 1 << 26,
 	STATE_UPSTREAM = 1 << 27, /* UDP that the policy proxy sends for the pod */
+	STATE_AUTHENTICATED = 1 << 28, /* a packet had HOW_AUTHENTICATED */
 };
 
 #define STATE_BOTH_WAYS (STATE_RECEIVED | STATE_SENT)

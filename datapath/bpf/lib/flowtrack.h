@@ -163,6 +163,8 @@ __noinline int flow_follow(struct __sk_buff *skb)
 		flow_counter_add(COUNTER_LOST);
 		return 0;
 	}
+	if ((how & HOW_AUTHENTICATED) && !(e->state & STATE_AUTHENTICATED))
+		__sync_fetch_and_or(&e->state, STATE_AUTHENTICATED);
 	if (how & HOW_VERDICTS)
 		flow_report_verdict(w, e, how);
 	if (how & HOW_UNCOUNTED)

@@ -156,6 +156,9 @@ enum verdict {
 	VERDICT_PROXY,
 };
 
+/* Added to a verdict of set_judge that allows by a rule that requires authentication. */
+#define VERDICT_AUTHENTICATED EFFECT_AUTHENTICATED
+
 struct sum {
 	struct rule_key key;
 	struct effect effect;
@@ -239,15 +242,19 @@ static __always_inline enum verdict effect_verdict(const struct effect *e, const
 	return (e->baseline & 3) == ACTION_DENY ? VERDICT_DENY : allow;
 }
 
-/* Returns an enum verdict. A set that is not there allows nothing. */
+/* Returns an enum verdict, possibly with VERDICT_AUTHENTICATED. A set that is not there allows nothing. */
 __noinline int set_judge(__u64 set, const struct question *q)
 {
-	struct address_key range = { .prefix_len = ADDRESS_FULL_PREFIX };
+	/* A union, because the stack has no room for both. */
+	union {
+		struct address_key range;
+		struct named_key peer;
+	} key = { .range = { .prefix_len = ADDRESS_FULL_PREFIX } };
 	struct sum sum = { .key = { .prefix_len = RULE_FULL_PREFIX, .set = set } };
 	const struct named *named;
 	const __u32 stranger = 0;
-	struct named_key peer;
 	const __u64 *class;
+	int verdict;
 
 	if (!q)
 		return VERDICT_DENY;
@@ -262,12 +269,15 @@ __noinline int set_judge(__u64 set, const struct question *q)
 		return VERDICT_DENY;
 	class = bpf_map_lookup_elem(&policy_peers, &sum.identity);
 	sum_add_class(&sum, class ? class : bpf_map_lookup_elem(&policy_peers, &stranger));
-	range.address = q->peer.address;
-	sum_add_class(&sum, bpf_map_lookup_elem(&policy_ranges, &range));
-	peer = q->peer;
-	named = bpf_map_lookup_elem(&policy_named, &peer);
+	key.range.address = q->peer.address;
+	sum_add_class(&sum, bpf_map_lookup_elem(&policy_ranges, &key.range));
+	key.peer = q->peer;
+	named = bpf_map_lookup_elem(&policy_named, &key.peer);
 	for (int i = 0; named && i < NAMES_OF_ADDRESS; i++)
 		if (named->until[i] > q->began)
 			sum_add(&sum, named->peers[i]);
-	return effect_verdict(&sum.effect, q);
+	verdict = effect_verdict(&sum.effect, q);
+	if (verdict == VERDICT_DENY || tier_decides(sum.effect.admin))
+		return verdict;
+	return verdict | (sum.effect.flags & VERDICT_AUTHENTICATED);
 }
