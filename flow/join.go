@@ -51,6 +51,8 @@ type Connection struct {
 	Drop *Record `json:"drop,omitempty"`
 	// Policies are those that decided at either end.
 	Policies []Policy `json:"policies,omitempty"`
+	// Authenticated means that at least one end has authenticated the other.
+	Authenticated bool `json:"authenticated,omitempty"`
 }
 
 // Join combines the records of each connection, oldest first. It ignores
@@ -122,6 +124,7 @@ type half struct {
 	service             *Service
 	policies            []Policy
 	opened, ended       bool
+	authenticated       bool
 }
 
 // extend adds r to the last half, or starts a new one if the ports were reused.
@@ -138,6 +141,7 @@ func extend(halves []*half, r *Record) []*half {
 	}
 	h.service = cmp.Or(h.service, r.Service)
 	h.policies = addPolicies(h.policies, r.Policies)
+	h.authenticated = h.authenticated || r.Authenticated
 	h.opened = h.opened || r.Event == Opened
 	h.ended = h.ended || r.Event == Closed || r.Event == Reset
 	return halves
@@ -176,7 +180,7 @@ func connect(egress, ingress *half) Connection {
 		Source: first.Source, Destination: cmp.Or(ingress.first, first).Destination,
 		Service: cmp.Or(egress.service, ingress.service),
 		Egress:  egress.latest, Ingress: ingress.latest, Drop: cmp.Or(egress.drop, ingress.drop),
-		Policies: addPolicies(egress.policies, ingress.policies),
+		Policies: addPolicies(egress.policies, ingress.policies), Authenticated: egress.authenticated || ingress.authenticated,
 	}
 }
 

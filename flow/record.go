@@ -90,6 +90,9 @@ type Record struct {
 	ReplyFlags uint8 `json:"replyFlags,omitempty"`
 	ICMP       *ICMP `json:"icmp,omitempty"`
 	Encrypted  bool  `json:"encrypted,omitempty"`
+	// Authenticated means that a policy at the recording end requires
+	// authentication, and that the node has verified the other end's identity.
+	Authenticated bool `json:"authenticated,omitempty"`
 	// Reason is a drop reason, as in "clustermesh bpf drops".
 	Reason string `json:"reason,omitempty"`
 	// Policies decided the verdict. For a default deny, they isolate the pod.

@@ -49,6 +49,8 @@ type Verdict struct {
 	Isolating []*Policy
 	Near      []Miss
 	ofNode    bool
+	// authenticated is set if it is allowed and a rule requires authentication.
+	authenticated bool
 }
 
 // Cited is a rule together with its policy.
@@ -80,7 +82,9 @@ func Decide(policies []*Policy, d Direction, c *Connection) (v Verdict) {
 		return by(admin[0])
 	}
 	if len(matching[Network]) > 0 {
-		return union(matching[Network], len(isolating) > 0, c)
+		v = union(matching[Network], len(isolating) > 0, c)
+		v.authenticated = v.Allowed && slices.ContainsFunc(matching[Network], func(r Cited) bool { return r.Authenticated })
+		return v
 	}
 	if len(isolating) > 0 {
 		return Verdict{Reason: Isolated, Isolating: isolating, Near: nearest(rules, peer, c)}

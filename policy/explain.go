@@ -82,6 +82,13 @@ func (v Verdict) Narrowed() bool { return v.Allowed && v.Reason == ByRule && v.B
 
 // String explains the verdict.
 func (v Verdict) String() string {
+	if v.authenticated {
+		return v.reason() + "; authentication is required: the other end must be a pod on the same node or behind WireGuard, with an allowed identity"
+	}
+	return v.reason()
+}
+
+func (v Verdict) reason() string {
 	subject := "the pod"
 	if v.ofNode {
 		subject = "the node"

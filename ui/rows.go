@@ -169,6 +169,9 @@ func (m *mesh) connectionRow(c *flowjoin.Connection) flowRow {
 	if latest.Encrypted || c.Ingress != nil && c.Ingress.Encrypted {
 		f.add("Encryption", "WireGuard")
 	}
+	if c.Authenticated {
+		f.add("Authentication", "Required by policy, and verified")
+	}
 	if d := c.Drop; d != nil {
 		row.Summary = d.Reason
 		f.add("Dropped", fmt.Sprintf("at %s on %s: %s", d.Direction, d.Node, cmp.Or(d.Reason, "denied by policy")))

@@ -130,6 +130,9 @@ func (v *flowView) connectionLine(c *flowjoin.Connection) string {
 	outcome := outcomeText(c)
 	if c.State != flow.StateDropped {
 		outcome += endingText(c) + countsText(c.Outcome().Total) + policiesText("; policy ", c.Policies)
+		if c.Authenticated {
+			outcome += "; authenticated"
+		}
 		if c.Audited {
 			outcome += "; audited: a policy would deny it"
 		}
@@ -239,6 +242,9 @@ func (v *flowView) recordLine(r *flow.Record) string {
 		what = string(r.Event) + countsText(r.Total)
 	}
 	where := fmt.Sprintf(" (%s)%s", r.Direction, policiesText("; policy ", r.Policies))
+	if r.Authenticated {
+		where += "; authenticated"
+	}
 	if r.Verdict == flow.Dropped {
 		where, colour = dropText(r), red
 	}

@@ -28,6 +28,7 @@ func TestFlows(t *testing.T) {
 	b.part("denied request", flowBed.recordsDeniedRequest)
 	b.part("DNS", flowBed.recordsDNS)
 	b.part("observe", flowBed.observeJoinsBothEnds)
+	b.part("authenticated", flowBed.recordsAuthentication)
 }
 
 var nodeOfBackend = map[string]string{"east/default/near": "east/node2", "west/default/far": "west/node1"}
@@ -139,6 +140,23 @@ func (b flowBed) recordsDeniedConnection() {
 		"policy forwarded ingress east/default/client > west/default/far:7001 NetworkPolicy/door",
 		"policy dropped ingress east/default/client > west/default/far:7002 denied by policy NetworkPolicy/door NetworkPolicy/lock")
 	b.wantVerdicts("east/node2", "policy audited ingress east/default/client > east/default/near:7001 NetworkPolicy/trial")
+}
+
+func (b flowBed) recordsAuthentication() {
+	const required = "toEntities: [all], authentication: {mode: required}"
+	b.apply("east", ciliumAbout("client", `egress: [{`+required+`, toPorts: [{ports: [{port: "7001"}]}]},
+		{toEntities: [all], toPorts: [{ports: [{port: "7002"}]}]}, {`+required+`, `+onlyPublic+`}]`))
+	b.waitSaid("east/node1", "authentication is required", "policy", "explain", "client", b.far.at(7001).String())
+	// West reads the record from east, so it passes the view for a peer.
+	port := b.echoOnce(b.client, b.far.at(7001))
+	b.observed("west/node1", fmt.Sprint("--from-port ", port), `established, east/node1 → west/node1; .*; authenticated\n$`)
+	port = b.echoOnce(b.client, b.far.at(7002))
+	if out := b.observed("west/node1", fmt.Sprint("--from-port ", port), "east/node1 → west/node1; closed"); strings.Contains(out, "authenticated") {
+		b.Errorf("no rule requires authentication on this port: %s", out)
+	}
+	_, body := b.get(b.client, b.far.at(8080), "/public")
+	b.wantSaid(body, b.far.name)
+	b.observed("east/node1", "--to-port 8080 --since 1m", `east/node1 → west/node1.*; authenticated\n`)
 }
 
 const onlyPublic = `toPorts: [{ports: [{port: "8080"}], rules: {http: [{path: "/public.*"}]}}]`

@@ -186,6 +186,7 @@ func (v *validator) record(r *flow.Record) bool {
 	r.Time = r.Time.UTC() // An offset such as +24:00 can be decoded, but not encoded.
 	r.Reason, r.Protocol = text(r.Reason, maxName), text(r.Protocol, maxList)
 	r.Total, r.Added = cleanCounts(r.Total), cleanCounts(r.Added)
+	r.Authenticated = r.Authenticated && r.Verdict != flow.Dropped
 	if s := r.Service; s != nil {
 		s.Namespace, s.Name.Name, s.Address = text(s.Namespace, maxName), text(s.Name.Name, maxName), netip.AddrPort{}
 	}

@@ -117,6 +117,9 @@ func (a *attributes) flow(r *flow.Record) {
 	if r.Encrypted {
 		a.add("causeway.encrypted", &commonpb.AnyValue{Value: &commonpb.AnyValue_BoolValue{BoolValue: true}})
 	}
+	if r.Authenticated {
+		a.add("causeway.authenticated", &commonpb.AnyValue{Value: &commonpb.AnyValue_BoolValue{BoolValue: true}})
+	}
 	if r.Service != nil {
 		a.text("causeway.service", r.Service.Namespace+"/"+r.Service.Name.Name)
 	}

@@ -61,6 +61,7 @@ func (c *Collector) observed(e *datapath.FlowEvent) *flow.Record {
 	r := &flow.Record{
 		Time: e.Time, Verdict: flow.Forwarded, Direction: flow.Egress, Protocol: protocolName(protocol),
 		Total: flow.Counts(e.Total), Added: flow.Counts(e.Added), Flags: e.Flags, ReplyFlags: e.ReplyFlags, Encrypted: e.Encrypted,
+		Authenticated: e.Authenticated,
 	}
 	if e.Ingress {
 		r.Direction = flow.Ingress
