@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"net/netip"
 	"testing"
 
@@ -31,4 +32,11 @@ func TestPoliciesWithOverlappingCIDRs(t *testing.T) {
 	blocks := `[{ipBlock: {cidr: 0.0.0.0/0, except: [10.0.0.0/8]}}, {ipBlock: {cidr: "::/0", except: ["` + netip.PrefixFrom(real, 128).String() + `"]}}]`
 	b.apply("east", about("app", "egress: [{to: "+blocks+"}], ingress: [{from: "+blocks+"}]"))
 	want(false)
+
+	b.apply("west", ciliumAbout("peer", "egress: [{toEntities: [all], authentication: {mode: required}}]"))
+	b.apply("east", about("app", "egress: [{}], ingress: [{}]"))
+	for _, to := range []netip.Addr{app.v4, app.v6} {
+		port := b.echoOnce(peer, netip.AddrPortFrom(to, 7001))
+		b.observed("west/node1", fmt.Sprint("--from-port ", port), "established, .*; authenticated")
+	}
 }
