@@ -21,7 +21,7 @@ func (u Underlay) validate() error {
 	case "", UnderlayIPv4, UnderlayIPv6:
 		return nil
 	}
-	return fmt.Errorf("underlay %q is neither ipv4 nor ipv6", string(u))
+	return fmt.Errorf("invalid underlay %q: must be ipv4 or ipv6", string(u))
 }
 
 // other is the underlay that is not of this family.

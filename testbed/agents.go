@@ -52,7 +52,7 @@ func (b *Bed) writeAgentConfig(s *State, c ClusterState, n NodeState, o *Options
 	}
 	doc, err := yaml.Marshal(cfg)
 	if err != nil {
-		return fmt.Errorf("writing the configuration of the agent of %s/%s: %w", c.Name, n.Name, err)
+		return fmt.Errorf("writing the configuration of agent %s/%s: %w", c.Name, n.Name, err)
 	}
 	return writeFile(b.agentConfig(c.Name, n.Name), doc, 0o600)
 }
@@ -79,7 +79,7 @@ func (l layout) giveCertificate(cluster, node string) error {
 	for _, name := range []string{caFile + ".crt", agentFile + ".crt", agentFile + ".key"} {
 		data, err := os.ReadFile(filepath.Join(l.pki(cluster), name))
 		if err != nil {
-			return fmt.Errorf("the certificate of the agent of %s/%s: %w", cluster, node, err)
+			return fmt.Errorf("issuing the certificate of agent %s/%s: %w", cluster, node, err)
 		}
 		if err := writeFile(filepath.Join(dir, name), data, 0o600); err != nil {
 			return err
@@ -173,14 +173,14 @@ func (b *Bed) pollAgent(ctx context.Context, cluster, node string, p *Process, p
 			problem = now
 		}
 		if !p.alive() {
-			return withLog(fmt.Errorf("the agent of %s/%s ended right after its start", cluster, node), b.agentLog(cluster, node))
+			return withLog(fmt.Errorf("agent %s/%s exited immediately after starting", cluster, node), b.agentLog(cluster, node))
 		}
 		select {
 		case <-ctx.Done():
 			if errors.Is(context.Cause(ctx), context.Canceled) {
 				return ctx.Err()
 			}
-			return withLog(fmt.Errorf("the agent of %s/%s is not well (%s): %w", cluster, node, problem, context.Cause(ctx)), b.agentLog(cluster, node))
+			return withLog(fmt.Errorf("agent %s/%s is not healthy (%s): %w", cluster, node, problem, context.Cause(ctx)), b.agentLog(cluster, node))
 		case <-time.After(5 * host.PollInterval):
 		}
 	}
@@ -197,11 +197,11 @@ func agentProblem(ctx context.Context, client *api.Client, stores int) string {
 	case !st.OK:
 		return strings.Join(st.Problems, "; ")
 	case len(st.Stores) < stores:
-		return fmt.Sprintf("it follows %d of %d stores", len(st.Stores), stores)
+		return fmt.Sprintf("it watches the etcd of %d of %d clusters", len(st.Stores), stores)
 	}
 	for _, store := range st.Stores {
 		if !store.Synced {
-			return "it has not synced with the store of " + store.Cluster
+			return "it has not synced with the etcd of " + store.Cluster
 		}
 	}
 	return ""

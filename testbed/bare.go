@@ -17,7 +17,7 @@ import (
 // are their network. What is installed finds on each node directories of that node alone, although all nodes are on one machine.
 
 // errBare says that the bed has no such thing.
-var errBare = errors.New("this test-bed is bare: agents and stores are pods, if they are installed; see kubectl -n causeway-system get pods")
+var errBare = errors.New("this test-bed is bare: agents and etcd run as pods once Causeway is installed; see kubectl -n causeway-system get pods")
 
 // ofBare tells whether something is a bed's to kill and to start.
 func (v Victim) ofBare() bool {

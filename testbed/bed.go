@@ -109,10 +109,10 @@ func Open(dir string) (*Bed, error) {
 		return nil, err
 	}
 	if s.Phase != PhaseUp {
-		return nil, fmt.Errorf("the test-bed in %s is %s, not up; if no command is at work on it, take it down with: clustermesh testbed down%s", l.dir, s.Phase, l.dirFlag())
+		return nil, fmt.Errorf("the test-bed in %s is %s, not up; unless another command is still starting or stopping it, remove it with: clustermesh testbed down%s", l.dir, s.Phase, l.dirFlag())
 	}
 	if boot, err := bootID(); err == nil && boot != s.Boot {
-		return nil, fmt.Errorf("the test-bed in %s was lost when this machine was started again; clean up with: clustermesh testbed down%s", l.dir, l.dirFlag())
+		return nil, fmt.Errorf("the test-bed in %s did not survive a reboot; clean up with: clustermesh testbed down%s", l.dir, l.dirFlag())
 	}
 	return b, nil
 }

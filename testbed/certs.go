@@ -50,7 +50,7 @@ func (b *Bed) expire(ctx context.Context, store kvstore.Store, cluster, peer str
 	key := peering.PeerKey(peer)
 	entry, err := store.Get(ctx, key)
 	if err != nil {
-		return fmt.Errorf("cluster %s is not joined with %s: %w", cluster, peer, err)
+		return fmt.Errorf("cluster %s is not connected to %s: %w", cluster, peer, err)
 	}
 	record, err := peering.DecodePeer(key, entry.Value)
 	if err != nil {

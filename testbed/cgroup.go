@@ -51,7 +51,7 @@ func (l layout) cgroupMount() (string, error) {
 // makeCgroupRoot makes the bed's own cgroup and writes on it whose it is.
 func (l layout) makeCgroupRoot(root string) error {
 	if err := os.Mkdir(root, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("making the cgroup %s: %w", root, err)
+		return fmt.Errorf("creating the cgroup %s: %w", root, err)
 	}
 	if _, err := os.Stat(filepath.Join(root, "cgroup.kill")); err != nil {
 		os.Remove(root)

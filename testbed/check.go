@@ -18,7 +18,7 @@ import (
 // tells itself, once there is a cgroup file system.
 func check() error {
 	if os.Geteuid() != 0 {
-		return errors.New("the test-bed makes network namespaces and loads BPF programs, which takes root: run it with sudo")
+		return errors.New("the test-bed needs root to create network namespaces and load BPF programs: run it with sudo")
 	}
 	if err := checkFileSystems(); err != nil {
 		return err
@@ -44,7 +44,7 @@ func checkFileSystems() error {
 func checkBridge() error {
 	return host.OnThread(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			return fmt.Errorf("making a network namespace: %w; the kernel needs CONFIG_NET_NS, and a container needs CAP_SYS_ADMIN", err)
+			return fmt.Errorf("creating a network namespace: %w; the kernel needs CONFIG_NET_NS, and a container needs CAP_SYS_ADMIN", err)
 		}
 		h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 		if err != nil {

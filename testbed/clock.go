@@ -66,7 +66,7 @@ func (b *Bed) changeClocks(ctx context.Context, choose func(*State) ([]identity.
 
 // renewAgents kills those of the nodes' agents that run, all of them first, then starts them again.
 func (b *Bed) renewAgents(ctx context.Context, s *State, nodes []identity.NodeName) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("it was not well within %v", startTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("not healthy within %v", startTimeout))
 	defer cancel()
 	var killed []identity.NodeName
 	for _, name := range nodes {
@@ -79,7 +79,7 @@ func (b *Bed) renewAgents(ctx context.Context, s *State, nodes []identity.NodeNa
 		}
 		v := Victim{Kind: kindAgent, Cluster: name.Cluster, Node: name.Node}
 		if err := b.killProcess(ctx, s.cgroup(plan.CgroupAgent(name.Cluster, name.Node)), n.Agent, v); err != nil {
-			return fmt.Errorf("restarting %v with another clock: %w", v, err)
+			return fmt.Errorf("restarting %v with a new clock offset: %w", v, err)
 		}
 		killed = append(killed, name)
 	}
@@ -87,7 +87,7 @@ func (b *Bed) renewAgents(ctx context.Context, s *State, nodes []identity.NodeNa
 	for _, name := range killed {
 		g.Go(func() error {
 			if err := b.restartAgent(ctx, s, name.Cluster, name.Node); err != nil {
-				return fmt.Errorf("restarting agent %v with another clock: %w", name, err)
+				return fmt.Errorf("restarting agent %v with a new clock offset: %w", name, err)
 			}
 			return nil
 		})
@@ -135,7 +135,7 @@ func (b *Bed) agentEnviron(cluster, node string) ([]string, error) {
 func ParseClockOffset(s string) (time.Duration, error) {
 	d, err := time.ParseDuration(s)
 	if err != nil {
-		return 0, fmt.Errorf("%q is no offset of a clock; write it like +5m or -1h, or 0 to end it", s)
+		return 0, fmt.Errorf("invalid clock offset %q: use a value such as +5m or -1h, or 0 to reset it", s)
 	}
 	return d, nil
 }

@@ -192,9 +192,9 @@ func (d *demo) up(ctx context.Context) error {
 		}
 		d.bed, d.result.Clusters, d.result.Nodes = bed, len(demoClusters), len(demoClusters)*demoNodes
 		if len(left) > 0 {
-			return "an earlier run had left things behind, which are removed", nil
+			return "removed the leftovers of an earlier run", nil
 		}
-		return "each node its own namespace and agent, each cluster its own etcd", nil
+		return "one namespace and agent per node, one etcd per cluster", nil
 	})
 }
 
@@ -213,7 +213,7 @@ func (d *demo) startPods(ctx context.Context) (string, error) {
 	}
 	pods, err := d.bed.Pods()
 	d.result.Pods = len(pods)
-	return fmt.Sprintf("%d pods, each its own namespace", len(pods)), err
+	return fmt.Sprintf("%d pods, one namespace each", len(pods)), err
 }
 
 func serverName(n int) string { return fmt.Sprintf("shop-%d", n) }
@@ -278,7 +278,7 @@ func serviceAddress(results []api.ServiceResult, ipv6 bool) (netip.Addr, error) 
 	if ipv6 {
 		family = "IPv6"
 	}
-	return netip.Addr{}, fmt.Errorf("the agent gave the service no %s address: %+v", family, results)
+	return netip.Addr{}, fmt.Errorf("the agent assigned no %s address to the service: %+v", family, results)
 }
 
 // takeDown removes the bed, and then looks for what may be left.
@@ -298,7 +298,7 @@ func (d *demo) takeDown(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("still there: %s", strings.Join(left, ", "))
 	}
 	d.result.CleanedUp = true
-	return "no namespace, link, pin, mount, cgroup, process or file is left", nil
+	return "no namespace, interface, BPF pin, mount, cgroup, process or file is left", nil
 }
 
 // processesFrom lists the processes whose program is or was in dir.

@@ -22,7 +22,7 @@ const (
 	// reportEvery so many samples the demo says how far it is.
 	reportEvery = 20
 
-	propagationStep = "measure how soon east's kernel knows a new endpoint of west"
+	propagationStep = "measure endpoint propagation from west to east's datapath"
 )
 
 // DemoPropagation is the latency in milliseconds from the request that adds an
@@ -56,7 +56,7 @@ func (d *demo) measurePropagation(ctx context.Context) (string, error) {
 
 // sample measures one endpoint, and takes it away again.
 func (d *demo) sample(ctx context.Context, client *api.Client, maps *datapath.Maps, name string) (took time.Duration, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, sampleTimeout, fmt.Errorf("%s is not known after %v", name, sampleTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, sampleTimeout, fmt.Errorf("%s is not in the datapath after %v", name, sampleTimeout))
 	defer cancel()
 	ns := d.bed.podNS("west", name)
 	if err := createNS(ns); err != nil {
@@ -138,7 +138,7 @@ func waitUnknown(ctx context.Context, maps *datapath.Maps, prefix netip.Prefix) 
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%s is still known: %w", prefix, context.Cause(ctx))
+			return fmt.Errorf("%s is still in the datapath: %w", prefix, context.Cause(ctx))
 		case <-time.After(lookInterval):
 		}
 	}

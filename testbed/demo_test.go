@@ -23,9 +23,9 @@ func TestDemoRunCheck(t *testing.T) {
 		want    string // part of the error; empty: none
 	}{
 		{"both answer", 0, map[string]int{"east": 4, "west": 6}, both, ""},
-		{"one is silent", 0, map[string]int{"east": 0, "west": 10}, both, "0 answers from east, which has 2 servers"},
+		{"one is silent", 0, map[string]int{"east": 0, "west": 10}, both, "0 responses from east, which has 2 servers"},
 		{"the other serves", 0, map[string]int{"east": 0, "west": 10}, westOnly, ""},
-		{"a deleted one answers", 0, map[string]int{"east": 1, "west": 9}, westOnly, "1 answers from east, which has 0 servers"},
+		{"a deleted one answers", 0, map[string]int{"east": 1, "west": 9}, westOnly, "1 responses from east, which has 0 servers"},
 		{"some fail", 3, map[string]int{"east": 4, "west": 3}, both, "3 of 10 requests of east's client failed: timeout 3"},
 	} {
 		run := demoRun{DemoTraffic: DemoTraffic{Client: "east", Requests: 10, Failed: tc.failed, By: tc.by}, errors: map[string]int{"timeout": tc.failed}}

@@ -44,21 +44,21 @@ func (d *demo) traffic(ctx context.Context) error {
 		text string
 		run  func(context.Context) (string, error)
 	}{
-		{"ask shop from both sides", d.phase(phaseBoth, both)},
+		{"send requests to shop from both clusters", d.phase(phaseBoth, both)},
 		{"delete east's servers", func(ctx context.Context) (string, error) {
 			if err := d.stopServers(ctx, "east"); err != nil {
 				return "", err
 			}
-			return "every node's kernel knows only west's", d.waitServers(ctx, westOnly)
+			return "every node's datapath has only west's backends", d.waitServers(ctx, westOnly)
 		}},
-		{"ask again: west serves east's clients", d.phase(phaseEastDown, westOnly)},
+		{"send again: west serves east's clients", d.phase(phaseEastDown, westOnly)},
 		{"bring east's servers back", func(ctx context.Context) (string, error) {
 			if err := d.startServers(ctx, "east"); err != nil {
 				return "", err
 			}
-			return "every node's kernel knows them", d.waitServers(ctx, both)
+			return "every node's datapath has them again", d.waitServers(ctx, both)
 		}},
-		{"ask once more: both serve", d.phase(phaseRestored, both)},
+		{"send again: both clusters serve", d.phase(phaseRestored, both)},
 	}
 	for _, s := range steps {
 		if err := d.step(ctx, s.text, s.run); err != nil {
@@ -107,7 +107,7 @@ func (t *demoRun) check(servers map[string]int) error {
 	}
 	for cluster, n := range t.By {
 		if (n > 0) != (servers[cluster] > 0) {
-			return fmt.Errorf("%s's client got %d answers from %s, which has %d servers", t.Client, n, cluster, servers[cluster])
+			return fmt.Errorf("%s's client got %d responses from %s, which has %d servers", t.Client, n, cluster, servers[cluster])
 		}
 	}
 	return nil
@@ -124,7 +124,7 @@ func (d *demo) ask(ctx context.Context, phase, cluster string) (*demoRun, error)
 	}
 	var report LoadResult
 	if err := json.Unmarshal(out.Bytes(), &report); err != nil {
-		return nil, fmt.Errorf("%s's client ended with exit status %d: %s", cluster, code, strings.TrimSpace(stderr.String()))
+		return nil, fmt.Errorf("%s's client exited with status %d: %s", cluster, code, strings.TrimSpace(stderr.String()))
 	}
 	run := &demoRun{DemoTraffic: DemoTraffic{Phase: phase, Client: cluster, Requests: report.Requests, Failed: report.Failed, By: map[string]int{}}}
 	for _, c := range demoClusters {
@@ -204,10 +204,10 @@ func (d *demo) missingServers(want map[string]int) (string, error) {
 		for _, addr := range d.shop {
 			i := slices.IndexFunc(frontends, func(f datapath.FrontendEntry) bool { return f.Address == addr })
 			if i < 0 {
-				return fmt.Sprintf("the kernel of %s does not know the service's address %s", n.name, addr), nil
+				return fmt.Sprintf("the datapath of %s has no entry for the service address %s", n.name, addr), nil
 			}
 			if got := countServers(frontends[i].Backends); !maps.Equal(got, want) {
-				return fmt.Sprintf("the kernel of %s has servers %q behind %s, not %q", n.name, answers(got), addr, answers(want)), nil
+				return fmt.Sprintf("the datapath of %s has backends %q for %s, expected %q", n.name, answers(got), addr, answers(want)), nil
 			}
 		}
 	}

@@ -169,7 +169,7 @@ func (l layout) killAll(ctx context.Context, s *State) error {
 	}
 	for _, p := range s.processes() {
 		if !p.waitGone(ctx) {
-			errs = append(errs, fmt.Errorf("process %d does not end although it was killed", p.PID))
+			errs = append(errs, fmt.Errorf("process %d is still running after SIGKILL", p.PID))
 		}
 		p.reap()
 	}

@@ -108,7 +108,7 @@ var (
 
 func (b *Bed) prepareExec(t Target, argv []string) (place, string, error) {
 	if len(argv) == 0 {
-		return place{}, "", errors.New("no command given; write it after --")
+		return place{}, "", errors.New("no command given; put it after --")
 	}
 	s, err := b.readState()
 	if err != nil {

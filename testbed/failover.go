@@ -51,9 +51,9 @@ type FailoverOptions struct {
 func (o *FailoverOptions) validate() error {
 	switch {
 	case o.Clusters < 2 || o.Nodes < 2:
-		return errors.New("failover takes at least 2 clusters of 2 nodes")
+		return errors.New("failover needs at least 2 clusters of 2 nodes")
 	case o.Kills < 0 || o.ClusterKills < 0 || o.Kills+o.ClusterKills == 0:
-		return errors.New("say how many nodes or clusters to kill")
+		return errors.New("the number of node kills or cluster kills must be above 0")
 	case !(o.Rate > 0):
 		return errors.New("the rate must be above 0 requests per second")
 	}
@@ -146,7 +146,7 @@ func (f *failover) rounds(ctx context.Context, result *FailoverResult) error {
 			late = 0
 		}
 		if late >= maxLate {
-			return fmt.Errorf("%s stays in the kernels of %v after %v; giving up", round.Victim, round.Late, outTimeout)
+			return fmt.Errorf("%s is still in the datapath of %v after %v; giving up", round.Victim, round.Late, outTimeout)
 		}
 	}
 	return nil

@@ -63,12 +63,12 @@ func (r *FailoverResult) conclude() {
 		if late > 0 && late*100 > d.Samples+late { // more than the hundredth part
 			r.Broken = append(r.Broken, fmt.Sprintf("%s: %d of %d not within %v", what, late, d.Samples+late, outTimeout))
 		} else if d.P99 > milliseconds(limit) {
-			r.Broken = append(r.Broken, fmt.Sprintf("%s: p99 is %.0f ms, and at most %.0f ms are promised", what, d.P99, milliseconds(limit)))
+			r.Broken = append(r.Broken, fmt.Sprintf("%s: p99 is %.0f ms, above the target of %.0f ms", what, d.P99, milliseconds(limit)))
 		}
 	}
-	check("a killed node out of a kernel", r.Node.Out, r.Node.Late, nodeOutLimit)
-	check("a killed cluster out of a kernel", r.Cluster.Out, r.Cluster.Late, clusterOutLimit)
-	check("a cluster back in a kernel", r.Cluster.Back, 0, clusterBackLimit)
+	check("removing a killed node from the datapath", r.Node.Out, r.Node.Late, nodeOutLimit)
+	check("removing a killed cluster from the datapath", r.Cluster.Out, r.Cluster.Late, clusterOutLimit)
+	check("restoring a cluster to the datapath", r.Cluster.Back, 0, clusterBackLimit)
 	r.OK = len(r.Broken) == 0 && len(r.Rounds) > 0
 }
 

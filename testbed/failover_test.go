@@ -75,7 +75,7 @@ func TestFailoverResult(t *testing.T) {
 		r.Cluster.Kills != 1 || r.Cluster.Back.P99 != 1500 {
 		t.Errorf("%+v", r)
 	}
-	if slow := failoverRounds(1000, 2100); slow.OK || !strings.Contains(strings.Join(slow.Broken, " "), "p99 is 2100 ms, and at most 2000 ms") {
+	if slow := failoverRounds(1000, 2100); slow.OK || !strings.Contains(strings.Join(slow.Broken, " "), "p99 is 2100 ms, above the target of 2000 ms") {
 		t.Errorf("too slow: %v %q", slow.OK, slow.Broken)
 	}
 	r.Rounds[0].Late = []string{"c2/node2"}

@@ -39,7 +39,7 @@ func applyLosses(f *fault.Faults, want map[fault.Flow]float64) error {
 			continue
 		}
 		if err := f.SetLoss(flow, loss); err != nil {
-			return fmt.Errorf("losing packets %v: %w", flow, err)
+			return fmt.Errorf("injecting packet loss %v: %w", flow, err)
 		}
 	}
 	return nil
@@ -67,7 +67,7 @@ func (b *Bed) openFaults() (*fault.Faults, error) {
 		})
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("preparing the underlay to lose packets: %w", err), f.Close())
+		return nil, errors.Join(fmt.Errorf("setting up packet loss on the underlay: %w", err), f.Close())
 	}
 	return f, nil
 }

@@ -23,10 +23,10 @@ type FlapOptions struct {
 
 func (o FlapOptions) validate() error {
 	if o.Down <= 0 || o.Up <= 0 {
-		return errors.New("say how long the link is down and how long it is up, each more than 0")
+		return errors.New("the link's down time and up time must both be above 0")
 	}
 	if o.Times <= 0 && o.Duration <= 0 {
-		return errors.New("say how many times the link goes down, or for how long")
+		return errors.New("specify a number of cycles or a total duration")
 	}
 	return nil
 }

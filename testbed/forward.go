@@ -37,7 +37,7 @@ func inheritedListener() (net.Listener, error) {
 	defer f.Close()
 	ln, err := net.FileListener(f)
 	if err != nil {
-		return nil, fmt.Errorf("descriptor %d is no listener: %w; the test-bed starts this command by itself", forwardFile, err)
+		return nil, fmt.Errorf("file descriptor %d is not a listener: %w; this command is for the test-bed's internal use", forwardFile, err)
 	}
 	return ln, nil
 }
@@ -107,7 +107,7 @@ func (b *Bed) startForward(ctx context.Context, s *State, c *ClusterState) error
 	}
 	ln, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(netip.AddrPortFrom(loopback, c.Kubernetes.Port)))
 	if err != nil {
-		return fmt.Errorf("making the API server of cluster %s reachable: %w", c.Name, err)
+		return fmt.Errorf("forwarding to the API server of cluster %s: %w", c.Name, err)
 	}
 	defer ln.Close()
 	f, err := ln.File()

@@ -32,7 +32,7 @@ func (b *Bed) Connect(ctx context.Context, to, cluster string) error {
 	defer issuer.Close()
 	token, err := issuer.CreateToken(ctx, api.TokenRequest{})
 	if err != nil {
-		return fmt.Errorf("a token of cluster %s: %w", to, err)
+		return fmt.Errorf("creating a token in cluster %s: %w", to, err)
 	}
 	joiner := b.Client(cluster, nodeName(1))
 	defer joiner.Close()
@@ -41,7 +41,7 @@ func (b *Bed) Connect(ctx context.Context, to, cluster string) error {
 			err = errors.New(ev.Error)
 		}
 		if err != nil {
-			return withLog(fmt.Errorf("joining cluster %s to %s: %w", cluster, to, err), b.agentLog(cluster, nodeName(1)))
+			return withLog(fmt.Errorf("connecting cluster %s to %s: %w", cluster, to, err), b.agentLog(cluster, nodeName(1)))
 		}
 	}
 	return nil

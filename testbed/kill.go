@@ -48,14 +48,14 @@ func ParseVictim(kind, where string) (Victim, error) {
 	switch kind {
 	case kindKVStore, kindCluster, kindAPIServer, kindControllerManager, kindScheduler, kindController:
 		if err := validateCluster(where); err != nil {
-			return Victim{}, fmt.Errorf("name the cluster that is meant: %w", err)
+			return Victim{}, fmt.Errorf("specify a cluster: %w", err)
 		}
 		return Victim{Kind: kind, Cluster: where}, nil
 	case kindAgent, kindNode, kindWireGuard, kindProxy, kindKubelet:
 		n, err := ParseNode(where)
 		return Victim{Kind: kind, Cluster: n.Cluster, Node: n.Node}, err
 	}
-	return Victim{}, fmt.Errorf("%q is nothing that can be killed and started: write agent, kvstore, node, cluster, wireguard, proxy, controller, kubelet, apiserver, controller-manager or scheduler", kind)
+	return Victim{}, fmt.Errorf("unknown component %q: must be agent, kvstore, node, cluster, wireguard, proxy, controller, kubelet, apiserver, controller-manager or scheduler", kind)
 }
 
 func (v Victim) String() string {
@@ -112,7 +112,7 @@ func (b *Bed) killAt(ctx context.Context, v Victim) (at time.Time, err error) {
 			return err
 		}
 		if m.none() {
-			return fmt.Errorf("%v is down already; start it with: clustermesh testbed start %[1]v", v)
+			return fmt.Errorf("%v is already down; start it with: clustermesh testbed start %[1]v", v)
 		}
 		at, err = b.powerOff(ctx, s, m)
 		return err
@@ -122,7 +122,7 @@ func (b *Bed) killAt(ctx context.Context, v Victim) (at time.Time, err error) {
 
 func (b *Bed) killProcess(ctx context.Context, cgroup string, p *Process, v Victim) error {
 	if !p.alive() {
-		return fmt.Errorf("%v does not run; start it with: clustermesh testbed start %[1]v", v)
+		return fmt.Errorf("%v is not running; start it with: clustermesh testbed start %[1]v", v)
 	}
 	if err := host.KillCgroup(ctx, cgroup); err != nil {
 		return err
@@ -241,7 +241,7 @@ func (b *Bed) Start(ctx context.Context, v Victim) error {
 
 // startAt is Start; begun is told the moment when the links are up again, or the process is there.
 func (b *Bed) startAt(ctx context.Context, v Victim, begun func(time.Time)) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("%v was not well within %v", v, startTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("%v was not healthy within %v", v, startTimeout))
 	defer cancel()
 	return b.within(ctx, func(s *State) error {
 		c, err := s.cluster(v.Cluster)
@@ -259,7 +259,7 @@ func (b *Bed) startAt(ctx context.Context, v Victim, begun func(time.Time)) erro
 		case kindAPIServer, kindControllerManager, kindScheduler, kindController:
 			return b.restartPart(ctx, s, c, v, begun)
 		case kindWireGuard, kindProxy:
-			return fmt.Errorf("%v is started by the node's agent, as soon as that runs", v)
+			return fmt.Errorf("%v is started by the node's agent once the agent is running", v)
 		}
 		n, err := s.node(v.Cluster, v.Node)
 		if err != nil {
@@ -396,7 +396,7 @@ func (b *Bed) startCluster(ctx context.Context, s *State, v Victim, begun func(t
 	}
 	storeRuns := s.Bare || m.cluster.KVStore.Process.alive()
 	if m.none() && storeRuns && len(nodes) == 0 && len(m.cluster.Kubernetes.stopped()) == 0 {
-		return fmt.Errorf("%v is not down: all of it runs", v)
+		return fmt.Errorf("%v is not down: all its components are running", v)
 	}
 	if err := b.startPods(ctx, s, m); err != nil {
 		return err

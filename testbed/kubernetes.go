@@ -173,7 +173,7 @@ func (b *Bed) partCommand(c *ClusterState, part string) []string {
 	case partController:
 		return b.controllerCommand(c)
 	}
-	panic("no part of a control plane: " + part)
+	panic("not a control plane component: " + part)
 }
 
 func urlAt(port uint16) string { return "http://" + netip.AddrPortFrom(loopback, port).String() }
@@ -322,7 +322,7 @@ func (b *Bed) waitPart(ctx context.Context, c *ClusterState, part string, p *Pro
 		return err
 	}
 	defer client.CloseIdleConnections()
-	what := fmt.Sprintf("%s of the Kubernetes of cluster %s", part, c.Name)
+	what := fmt.Sprintf("Kubernetes %s of cluster %s", part, c.Name)
 	return waitWell(ctx, what, b.partLog(c.Name, part), p, func(ctx context.Context) error { return askHealth(ctx, client, partHealth(c, part)) })
 }
 
@@ -341,7 +341,7 @@ func waitWell(ctx context.Context, what, log string, p *Process, ask func(contex
 			if errors.Is(context.Cause(ctx), context.Canceled) {
 				return ctx.Err()
 			}
-			return withLog(fmt.Errorf("the %s is not well (%w): %w", what, err, context.Cause(ctx)), log)
+			return withLog(fmt.Errorf("the %s is not healthy (%w): %w", what, err, context.Cause(ctx)), log)
 		case <-time.After(5 * host.PollInterval):
 		}
 	}
@@ -408,7 +408,7 @@ func (b *Bed) kubernetesStatus(ctx context.Context, c *ClusterState) *Kubernetes
 	}
 	for _, part := range slices.Sorted(maps.Keys(st.Parts)) {
 		if !st.Parts[part].Alive {
-			st.Problems = append(st.Problems, fmt.Sprintf("its %s does not run", part))
+			st.Problems = append(st.Problems, fmt.Sprintf("its %s is not running", part))
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
@@ -429,7 +429,7 @@ func (b *Bed) kubernetesStatus(ctx context.Context, c *ClusterState) *Kubernetes
 		return err
 	}()
 	if err != nil && st.Parts[partAPIServer].Alive {
-		st.Problems = append(st.Problems, "its API server does not answer: "+err.Error())
+		st.Problems = append(st.Problems, "its API server does not respond: "+err.Error())
 	}
 	return st
 }
@@ -451,7 +451,7 @@ func notReady(ctx context.Context, client *http.Client, c *ClusterState) (proble
 	}
 	states := map[string]string{}
 	for _, n := range nodes.Items {
-		states[n.Metadata.Name] = "it has not said how it is"
+		states[n.Metadata.Name] = "it has not reported its status"
 		for _, cond := range n.Status.Conditions {
 			if cond.Type == "Ready" {
 				states[n.Metadata.Name] = cond.Message
@@ -510,7 +510,7 @@ func (b *Bed) bringUpKubernetes(ctx context.Context, s *State, c *ClusterState) 
 	}
 	// Definitions first: cluster DNS watches ServiceImports from its start.
 	if err := b.runTool(ctx, c.Name, string(install.CRDs())+"\n---\n"+manifest+nodes, "kubectl", "apply", "--server-side", "--field-manager=testbed", "-f", "-"); err != nil {
-		return fmt.Errorf("applying what the Kubernetes of cluster %s has from the start: %w", c.Name, err)
+		return fmt.Errorf("applying the initial Kubernetes objects of cluster %s: %w", c.Name, err)
 	}
 	return nil
 }

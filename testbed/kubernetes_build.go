@@ -75,7 +75,7 @@ func newKubernetesBuild(tell func(string, ...any)) (*kubernetesBuild, error) {
 	}
 	cache, err := os.UserCacheDir()
 	if err != nil {
-		return nil, fmt.Errorf("finding a place for the built Kubernetes: %w; set XDG_CACHE_HOME or HOME", err)
+		return nil, fmt.Errorf("finding a cache directory for the Kubernetes binary: %w; set XDG_CACHE_HOME or HOME", err)
 	}
 	return &kubernetesBuild{source: source, cache: filepath.Join(cache, "causeway", "kubernetes"), tell: tell}, nil
 }
@@ -90,7 +90,7 @@ func findKubernetesSource(dir string) (string, error) {
 			return filepath.Join(d, kubernetesModule), nil
 		}
 		if d == filepath.Dir(d) {
-			return "", fmt.Errorf("building Kubernetes takes Causeway's source, and %s is in no checkout of it: run this in one, or name a program that was built already with --kubernetes-program", dir)
+			return "", fmt.Errorf("building Kubernetes needs Causeway's source, but %s is not in a checkout: run this command in one, or pass a prebuilt binary with --kubernetes-program", dir)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func (k *kubernetesBuild) build(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	k.tell("building Kubernetes %s from source (once, takes some minutes)", version)
+	k.tell("building Kubernetes %s from source (first use only; takes a few minutes)", version)
 	part := dir + ".part"
 	if err := os.RemoveAll(part); err != nil { // of a build that was cut off
 		return err
@@ -200,7 +200,7 @@ func (k *kubernetesBuild) goOutput(ctx context.Context, args ...string) (string,
 	err := cmd.Run()
 	switch {
 	case errors.Is(err, exec.ErrNotFound):
-		return "", errors.New("building Kubernetes takes Go, and there is no go command: install the version that go.mod names, or name a program that was built already with --kubernetes-program")
+		return "", errors.New("building Kubernetes needs Go, but the go command was not found: install the version in go.mod, or pass a prebuilt binary with --kubernetes-program")
 	case ctx.Err() != nil:
 		return "", context.Cause(ctx)
 	case err != nil:
@@ -246,7 +246,7 @@ func (b *Bed) installKubernetes(program string) error {
 		}
 	}
 	if err := host.PlaceProgram(filepath.Join(filepath.Dir(program), agnhostProgram), filepath.Join(b.binDir(), agnhostProgram)); err != nil {
-		return fmt.Errorf("%s belongs beside %s, as both are built: %w", agnhostProgram, program, err)
+		return fmt.Errorf("%s must be in the same directory as %s, as it is after a build: %w", agnhostProgram, program, err)
 	}
 	for _, name := range append([]string{echoProgram, conntrackProgram}, referencePlugins...) {
 		err := host.PlaceProgram(filepath.Join(filepath.Dir(program), name), filepath.Join(b.binDir(), name))

@@ -76,7 +76,7 @@ func TestKubernetesIsBuiltOnce(t *testing.T) {
 	if !strings.Contains(string(asked), "-X k8s.io/component-base/version.gitVersion=v1.34.10 -X k8s.io/component-base/version.gitMajor=1 -X k8s.io/component-base/version.gitMinor=34 ") {
 		t.Errorf("the version that go.mod names is not stamped:\n%s", asked)
 	}
-	if len(*told) == 0 || !strings.Contains((*told)[0], "building Kubernetes v1.34.10 from source (once, takes some minutes)") {
+	if len(*told) == 0 || !strings.Contains((*told)[0], "building Kubernetes v1.34.10 from source (first use only; takes a few minutes)") {
 		t.Errorf("progress %q", *told)
 	}
 

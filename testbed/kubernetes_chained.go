@@ -46,22 +46,22 @@ func (o *Options) NetworkFor(cluster string) Network {
 func (o *Options) validateNetwork() error {
 	for _, cluster := range slices.Sorted(maps.Keys(o.NetworkOf)) {
 		if !slices.Contains(o.Clusters, cluster) {
-			return fmt.Errorf("network of cluster %q: the clusters are %s", cluster, strings.Join(o.Clusters, ", "))
+			return fmt.Errorf("network set for unknown cluster %q: the clusters are %s", cluster, strings.Join(o.Clusters, ", "))
 		}
 	}
 	for _, cluster := range o.Clusters {
 		switch network := o.NetworkFor(cluster); {
 		case network != NetworkCNI && network != NetworkChained:
-			return fmt.Errorf("network %q is neither %s nor %s", network, NetworkCNI, NetworkChained)
+			return fmt.Errorf("invalid network %q: must be %s or %s", network, NetworkCNI, NetworkChained)
 		case network == NetworkCNI:
 		case !o.Kubernetes:
-			return fmt.Errorf("network %s is one of pods of Kubernetes: add --kubernetes", network)
+			return fmt.Errorf("network %s needs Kubernetes: add --kubernetes", network)
 		case o.encryptionOf(cluster) == identity.EncryptAll:
-			return fmt.Errorf("cluster %s is to encrypt everything, and within a cluster of network %s it is not Causeway that carries packets: want encryption %s or %s",
+			return fmt.Errorf("cluster %s cannot encrypt all traffic, because with network %s Causeway does not carry traffic within the cluster: use encryption %s or %s",
 				cluster, network, identity.EncryptInterCluster, identity.EncryptOff)
 		default:
 			if _, err := exec.LookPath("nft"); err != nil {
-				return errors.New("network chained takes nft, for kube-proxy and the plugin bridge: apt-get install nftables")
+				return errors.New("network chained needs nft for kube-proxy and the bridge plugin: apt-get install nftables")
 			}
 		}
 	}

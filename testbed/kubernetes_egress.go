@@ -40,7 +40,7 @@ func (b *Bed) startEgress(ctx context.Context, s *State, c *ClusterState) error 
 	}
 	ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: b.egressSocket(c.Name), Net: "unix"})
 	if err != nil {
-		return fmt.Errorf("making the nodes of cluster %s reachable for its API server: %w", c.Name, err)
+		return fmt.Errorf("starting the proxy to the nodes of cluster %s for its API server: %w", c.Name, err)
 	}
 	ln.SetUnlinkOnClose(false) // it is the process that listens from now on
 	defer ln.Close()
@@ -71,7 +71,7 @@ func Egress(ctx context.Context, dir, cluster string) error {
 	}
 	server := &http.Server{ReadHeaderTimeout: 10 * time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodConnect {
-			http.Error(w, "this proxy only connects", http.StatusMethodNotAllowed)
+			http.Error(w, "this proxy supports only CONNECT", http.StatusMethodNotAllowed)
 			return
 		}
 		out, err := b.dialFromNode(r.Context(), cluster, r.RequestURI)

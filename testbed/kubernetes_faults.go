@@ -16,7 +16,7 @@ import (
 )
 
 // errNoKubernetes says that a bed was brought up without.
-var errNoKubernetes = errors.New("this test-bed has no Kubernetes: it is brought up with clustermesh testbed up --kubernetes")
+var errNoKubernetes = errors.New("this test-bed has no Kubernetes: start one with clustermesh testbed up --kubernetes")
 
 // revisionBump is how far the revisions of a restored store are ahead of its snapshot's. Kubernetes' clients take a revision for a point in time;
 // so those that are ahead of the snapshot are told that theirs is gone, and list anew.
@@ -41,7 +41,7 @@ func (b *Bed) restartPart(ctx context.Context, s *State, c *ClusterState, v Vict
 	case v.Kind == kindController && !c.Kubernetes.hasController():
 		return errNoController
 	case c.KVStore.Down:
-		return fmt.Errorf("the machine of %v is down; start it with: clustermesh testbed start cluster %s", v, c.Name)
+		return fmt.Errorf("the host of %v is down; start it with: clustermesh testbed start cluster %s", v, c.Name)
 	case c.Kubernetes.Processes[v.Kind].alive():
 		return fmt.Errorf("%v runs already", v)
 	}
@@ -106,7 +106,7 @@ func (b *Bed) SnapshotKubernetes(ctx context.Context, cluster, file string) erro
 			return err
 		}
 		if !c.Kubernetes.Processes[partEtcd].alive() {
-			return fmt.Errorf("the etcd of the Kubernetes of cluster %s does not run; start it with: clustermesh testbed start apiserver %[1]s", cluster)
+			return fmt.Errorf("the Kubernetes etcd of cluster %s is not running; start it with: clustermesh testbed start apiserver %[1]s", cluster)
 		}
 		return b.runTool(ctx, cluster, "", "etcdctl", "--endpoints="+urlAt(etcdPort), "snapshot", "save", file)
 	})
@@ -122,9 +122,9 @@ func (b *Bed) RestoreKubernetes(ctx context.Context, cluster, file string) error
 		return err
 	}
 	if _, err := os.Stat(file); err != nil {
-		return fmt.Errorf("the snapshot to restore: %w", err)
+		return fmt.Errorf("reading the snapshot: %w", err)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("the restored Kubernetes was not well within %v", startTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("the restored control plane was not healthy within %v", startTimeout))
 	defer cancel()
 	return b.within(ctx, func(s *State) error {
 		c, err := s.kubernetesCluster(cluster)

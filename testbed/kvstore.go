@@ -70,14 +70,14 @@ func (b *Bed) waitKVStore(ctx context.Context, c *ClusterState, p *Process) erro
 			return nil
 		}
 		if !p.alive() {
-			return withLog(fmt.Errorf("the store of cluster %s ended right after its start", c.Name), b.kvstoreLog(c.Name))
+			return withLog(fmt.Errorf("the etcd of cluster %s exited immediately after starting", c.Name), b.kvstoreLog(c.Name))
 		}
 		select {
 		case <-ctx.Done():
 			if errors.Is(context.Cause(ctx), context.Canceled) {
 				return ctx.Err()
 			}
-			return withLog(fmt.Errorf("the store of cluster %s does not answer (%w): %w", c.Name, err, context.Cause(ctx)), b.kvstoreLog(c.Name))
+			return withLog(fmt.Errorf("the etcd of cluster %s does not respond (%w): %w", c.Name, err, context.Cause(ctx)), b.kvstoreLog(c.Name))
 		case <-time.After(2 * host.PollInterval):
 		}
 	}

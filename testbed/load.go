@@ -119,24 +119,24 @@ func Load(ctx context.Context, o LoadOptions) (*LoadResult, error) {
 func (o *LoadOptions) validate() error {
 	u, err := url.Parse(o.URL)
 	if err != nil || u.Scheme != "http" || u.Host == "" {
-		return fmt.Errorf("%q is no URL to ask; write it like http://10.1.1.5:8080/", o.URL)
+		return fmt.Errorf("invalid URL %q: use a URL such as http://10.1.1.5:8080/", o.URL)
 	}
 	if !(o.Rate > 0) {
 		return errors.New("the rate must be above 0 requests per second")
 	}
 	if o.Requests <= 0 && o.Duration <= 0 {
-		return errors.New("say how many requests to send, or for how long")
+		return errors.New("specify a number of requests or a duration")
 	}
 	switch o.Protocol {
 	case "", ProtocolHTTP1, ProtocolHTTP2, ProtocolGRPC:
 	default:
-		return fmt.Errorf("the protocol %q is none of http1, http2 and grpc", o.Protocol)
+		return fmt.Errorf("invalid protocol %q: must be http1, http2 or grpc", o.Protocol)
 	}
 	if o.Connections < 0 {
-		return errors.New("the number of connections can't be below 0")
+		return errors.New("the number of connections must not be negative")
 	}
 	if o.AckTimeout != 0 && (o.AckTimeout < time.Millisecond || o.AckTimeout > time.Hour) {
-		return fmt.Errorf("%v is no time to wait for an acknowledgement: want 1ms to 1h", o.AckTimeout)
+		return fmt.Errorf("invalid acknowledgment timeout %v: must be 1ms to 1h", o.AckTimeout)
 	}
 	o.Connections = max(o.Connections, 1)
 	if o.Timeout == 0 {

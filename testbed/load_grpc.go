@@ -48,7 +48,7 @@ func (o *LoadOptions) asker() (ask1 func(i int) (string, error), closeAll func()
 		c, err := grpc.NewClient("passthrough:///"+net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "80")), options...)
 		if err != nil {
 			closeAll()
-			return nil, nil, fmt.Errorf("a gRPC client of %s: %w", u.Host, err)
+			return nil, nil, fmt.Errorf("creating a gRPC client for %s: %w", u.Host, err)
 		}
 		conns = append(conns, c)
 	}
@@ -66,7 +66,7 @@ func (o *LoadOptions) call(c *grpc.ClientConn) (string, error) {
 	}
 	by := header.Get(ServedByHeader)
 	if len(by) == 0 {
-		return "", errors.New("the answer doesn't say who gave it: this isn't a server of the test-bed")
+		return "", errors.New("the response does not identify its server: this is not a test-bed server")
 	}
 	return by[0], nil
 }

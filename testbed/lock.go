@@ -56,7 +56,7 @@ func lock(ctx context.Context, path string, flags, how int) (*fileLock, error) {
 		select {
 		case <-ctx.Done():
 			f.Close()
-			return nil, fmt.Errorf("waiting for another command that works on %s: %w", path, ctx.Err())
+			return nil, fmt.Errorf("waiting for another command to release the lock on %s: %w", path, ctx.Err())
 		case <-time.After(lockRetry):
 		}
 	}

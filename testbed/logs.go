@@ -19,9 +19,9 @@ type ProcessError struct {
 
 func (e *ProcessError) Error() string {
 	if len(e.Tail) == 0 {
-		return fmt.Sprintf("%v (it said nothing in %s)", e.Err, e.Log)
+		return fmt.Sprintf("%v (no output in %s)", e.Err, e.Log)
 	}
-	return fmt.Sprintf("%v; it last said %q in %s", e.Err, e.Tail[len(e.Tail)-1], e.Log)
+	return fmt.Sprintf("%v; last log line: %q in %s", e.Err, e.Tail[len(e.Tail)-1], e.Log)
 }
 
 func (e *ProcessError) Unwrap() error { return e.Err }

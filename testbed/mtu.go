@@ -35,7 +35,7 @@ func arrow(oneWay bool) string {
 
 func checkMTU(size int) error {
 	if size < fault.MinMTU || size > fault.MaxMTU {
-		return fmt.Errorf("an MTU of %d bytes makes no sense; it is %d to %d, and the underlay's is 1500", size, fault.MinMTU, fault.MaxMTU)
+		return fmt.Errorf("invalid MTU of %d bytes: must be %d to %d; the underlay's is 1500", size, fault.MinMTU, fault.MaxMTU)
 	}
 	return nil
 }
@@ -107,7 +107,7 @@ func applyMTUs(f *fault.Faults, want map[path]int) error {
 			continue
 		}
 		if err := f.SetMTU(path.From, path.To, mtu); err != nil {
-			return fmt.Errorf("losing large packets %v: %w", path, err)
+			return fmt.Errorf("limiting the MTU %v: %w", path, err)
 		}
 	}
 	return nil

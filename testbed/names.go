@@ -175,7 +175,7 @@ func validateCluster(name string) error {
 func ParseNode(s string) (identity.NodeName, error) {
 	c, n, ok := strings.Cut(s, "/")
 	if !ok || c == "" || n == "" || strings.Contains(n, "/") {
-		return identity.NodeName{}, fmt.Errorf("%q is not a node; write CLUSTER/NODE, like east/node1", s)
+		return identity.NodeName{}, fmt.Errorf("%q is not a node; use CLUSTER/NODE, such as east/node1", s)
 	}
 	return identity.NodeName{Cluster: c, Node: n}, nil
 }
@@ -186,7 +186,7 @@ func (o *Options) validate(l layout) error {
 		return fmt.Errorf("%d clusters: a test-bed has 1 to %d", len(o.Clusters), MaxClusters)
 	}
 	if o.Nodes < 1 || o.Nodes > MaxNodes {
-		return fmt.Errorf("%d nodes per cluster: 1 to %d are possible", o.Nodes, MaxNodes)
+		return fmt.Errorf("%d nodes per cluster: must be 1 to %d", o.Nodes, MaxNodes)
 	}
 	if n := len(o.Clusters) * (o.Nodes + 1); n > maxPorts {
 		return fmt.Errorf("%d clusters of %d nodes need %d ports on the underlay's bridge; Linux allows %d", len(o.Clusters), o.Nodes, n, maxPorts)
@@ -205,7 +205,7 @@ func (o *Options) validate(l layout) error {
 				name = nodeName(n)
 			}
 			if p := portName(c, name); ports[p] {
-				return fmt.Errorf("cluster names are too alike: two links of the underlay would be called %q", p)
+				return fmt.Errorf("cluster names are too similar: two underlay interfaces would be named %q", p)
 			} else {
 				ports[p] = true
 			}
@@ -218,7 +218,7 @@ func (o *Options) validate(l layout) error {
 		return errors.New("the test-bed's directory must not contain white space or backslashes")
 	}
 	if o.Bare && !o.Kubernetes {
-		return errors.New("a bare test-bed is one of Kubernetes clusters: add --kubernetes")
+		return errors.New("a bare test-bed needs Kubernetes: add --kubernetes")
 	}
 	if o.Gateway && (!o.Kubernetes || o.Bare) {
 		return errors.New("--gateway needs --kubernetes and excludes --bare; in a bare test-bed, use clustermesh install --gateway")
@@ -227,7 +227,7 @@ func (o *Options) validate(l layout) error {
 		return errors.New("the controller's features need --kubernetes and exclude --bare; in a bare test-bed, enable them with clustermesh install")
 	}
 	if o.KubernetesProgram != "" && !o.Kubernetes {
-		return errors.New("a program for Kubernetes is named, and no Kubernetes is asked for: add --kubernetes")
+		return errors.New("a Kubernetes binary was given, but Kubernetes is not enabled: add --kubernetes")
 	}
 	return errors.Join(o.Underlay.validate(), o.validateEncryption(), o.validateNetwork())
 }

@@ -160,7 +160,7 @@ func TestValidateFamilyAndEncryption(t *testing.T) {
 		{Options{Encryption: "some"}, "is not one of"},
 		{Options{EncryptionOf: west("some")}, "is not one of"},
 		{Options{EncryptionOf: map[string]identity.Encryption{"north": "off"}}, "east, west"},
-		{Options{Underlay: "ipx"}, "neither ipv4 nor ipv6"},
+		{Options{Underlay: "ipx"}, "must be ipv4 or ipv6"},
 	} {
 		o := c.o
 		o.Clusters, o.Nodes = []string{"east", "west"}, 1

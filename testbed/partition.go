@@ -45,7 +45,7 @@ type Loss struct {
 
 func checkLoss(percent float64) error {
 	if !(percent > 0 && percent <= 100) {
-		return fmt.Errorf("a loss of %g %% makes no sense; it is above 0 and at most 100", percent)
+		return fmt.Errorf("invalid packet loss of %g %%: must be above 0 and at most 100", percent)
 	}
 	return nil
 }
@@ -90,7 +90,7 @@ func (b *Bed) Heal(ctx context.Context, x, y string) error {
 		if there == nil {
 			there = []string{"none"}
 		}
-		return fmt.Errorf("there is no partition and no MTU between %s and %s; there is: %s", x, y, strings.Join(there, ", "))
+		return fmt.Errorf("there is no partition or MTU limit between %s and %s; current faults: %s", x, y, strings.Join(there, ", "))
 	})
 }
 
@@ -174,7 +174,7 @@ func (s *State) losses(partitions []Partition) (map[fault.Flow]float64, error) {
 func (s *State) checkPlaces(x, y string) error {
 	paths, err := s.paths(x, y, true)
 	if err == nil && len(paths) == 0 {
-		err = fmt.Errorf("%s and %s are the same place; name two", x, y)
+		err = fmt.Errorf("%s and %s are the same; specify two different clusters or nodes", x, y)
 	}
 	return err
 }

@@ -68,7 +68,7 @@ func (p *PodSpec) validate() error {
 		return err
 	}
 	if len(p.Command) == 0 {
-		return fmt.Errorf("pod %s has no command; write it after --", p.Name)
+		return fmt.Errorf("pod %s has no command; put it after --", p.Name)
 	}
 	_, err := lookPath(p.Command[0], "")
 	if p.Command[0] == "clustermesh" {
@@ -121,7 +121,7 @@ func (b *Bed) recordPod(ctx context.Context, spec *PodSpec) error {
 			return fmt.Errorf("node %s/%s was killed; start it with: clustermesh testbed start node %[1]s/%[2]s", spec.Cluster, spec.Node)
 		}
 		if p, err := s.pod(spec.Cluster, spec.Name); err == nil {
-			return fmt.Errorf("there is a pod %s/%s already, on %s; delete it with: clustermesh testbed pod delete %[1]s/%[2]s", spec.Cluster, spec.Name, p.Node)
+			return fmt.Errorf("pod %s/%s already exists on %s; delete it with: clustermesh testbed pod delete %[1]s/%[2]s", spec.Cluster, spec.Name, p.Node)
 		}
 		s.Pods = append(s.Pods, PodState{
 			Cluster: spec.Cluster, Name: spec.Name, Node: spec.Node, Namespace: spec.Namespace, Labels: spec.Labels,
@@ -226,7 +226,7 @@ func (b *Bed) podEnded(s *State, pod *PodState, p *Process) error {
 	if populated || (known && code == 0 && pod.ReadyPort == 0) {
 		return nil
 	}
-	return withLog(fmt.Errorf("pod %s/%s: %s ended right after its start with exit status %d", pod.Cluster, pod.Name, pod.Command[0], code), b.podLog(pod.Cluster, pod.Node, pod.Name))
+	return withLog(fmt.Errorf("pod %s/%s: %s exited immediately after starting, with status %d", pod.Cluster, pod.Name, pod.Command[0], code), b.podLog(pod.Cluster, pod.Node, pod.Name))
 }
 
 // DeletePod withdraws a pod as a backend, stops its processes (SIGTERM, then
@@ -243,7 +243,7 @@ func (b *Bed) DeletePod(ctx context.Context, cluster, name string, grace time.Du
 		err = client.PatchEndpoint(ctx, pod.Namespace, name, api.EndpointPatch{State: identity.EndpointTerminating})
 		switch {
 		case errors.Is(err, api.ErrNoAgent):
-			warning = fmt.Sprintf("the agent of %s/%s does not run: it will notice that the pod is gone when it starts", cluster, pod.Node)
+			warning = fmt.Sprintf("agent %s/%s is not running: it will detect the pod's deletion when it starts", cluster, pod.Node)
 		case err != nil && !isNotFound(err):
 			return fmt.Errorf("withdrawing pod %s/%s: %w", cluster, name, err)
 		case err == nil:
@@ -350,7 +350,7 @@ func ParseLabels(text string) (map[string]string, error) {
 		}
 		k, v, ok := strings.Cut(pair, "=")
 		if !ok || k == "" || strings.ContainsAny(pair, " \t\n") {
-			return nil, fmt.Errorf("label %q must be KEY=VALUE, without blanks", pair)
+			return nil, fmt.Errorf("label %q must be KEY=VALUE, without spaces", pair)
 		}
 		if old, dup := labels[k]; dup && old != v {
 			return nil, fmt.Errorf("label %s is given twice, as %q and %q", k, old, v)

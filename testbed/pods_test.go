@@ -211,7 +211,7 @@ func TestKillAndStartCluster(t *testing.T) {
 	b := mustUp(t, Options{})
 	ctx := t.Context()
 	west := Victim{Kind: "cluster", Cluster: "west"}
-	if err := b.Start(ctx, west); err == nil || !strings.Contains(err.Error(), "all of it runs") {
+	if err := b.Start(ctx, west); err == nil || !strings.Contains(err.Error(), "all its components are running") {
 		t.Errorf("a cluster that runs was started: %v", err)
 	}
 	if _, err := b.RunPod(ctx, PodSpec{Cluster: "west", Node: "node2", Name: "web", ReadyPort: 8080, Command: []string{"clustermesh", "serve", "web", ":8080"}}); err != nil {
@@ -222,7 +222,7 @@ func TestKillAndStartCluster(t *testing.T) {
 			t.Fatalf("killing %v: %v", v, err)
 		}
 	}
-	if err := b.Kill(ctx, west); err == nil || !strings.Contains(err.Error(), "is down already") {
+	if err := b.Kill(ctx, west); err == nil || !strings.Contains(err.Error(), "is already down") {
 		t.Errorf("killed twice: %v", err)
 	}
 	for _, p := range mustState(t, b).processes() {

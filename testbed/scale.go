@@ -50,11 +50,11 @@ type ScaleOptions struct {
 func (o *ScaleOptions) validate() error {
 	switch {
 	case o.Services < 1 || o.Largest < 1 || o.Largest > maxLargest:
-		return fmt.Errorf("scale takes at least one service, whose largest has 1 to %d endpoints", maxLargest)
+		return fmt.Errorf("scale needs at least one service, and the largest must have 1 to %d endpoints", maxLargest)
 	case o.Services == 1 && o.Endpoints != o.Largest || o.Endpoints < o.Largest+o.Services-1:
-		return errors.New("there must be as many endpoints as the largest service has, and one or more for each other service")
+		return errors.New("too few endpoints: the total must cover the largest service, plus at least one for each other service")
 	case o.Alone < 0 || o.Row < 0 || o.Row > 0 && !(o.Rate > 0):
-		return errors.New("say how many endpoints to change, and how many in a second")
+		return errors.New("specify the number of endpoint changes and their rate per second")
 	}
 	return nil
 }
@@ -145,7 +145,7 @@ func (b *Bed) measureScale(ctx context.Context, cluster string, o ScaleOptions) 
 	if err := b.waitFilled(ctx, s, o); err != nil {
 		return nil, err
 	}
-	tell("every agent has them, and its kernel")
+	tell("every agent and datapath has them")
 	m := &scaleMeasurement{bed: b, state: s, o: o, filling: f, frontend: frontend}
 	defer m.close()
 	if err := m.watch(ctx); err != nil {
@@ -189,7 +189,7 @@ type filling struct {
 
 // write makes all services and endpoints, and returns where the largest service is reached.
 func (f *filling) write(ctx context.Context) (frontend netip.AddrPort, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, fillTimeout, fmt.Errorf("not all was written within %v", fillTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, fillTimeout, fmt.Errorf("not all objects were written within %v", fillTimeout))
 	defer cancel()
 	namespace := map[string]any{"metadata": map[string]any{"name": plan.ScaleNamespace}}
 	if err := f.api.Send(ctx, http.MethodPost, "/api/v1/namespaces", jsonType, namespace, nil); err != nil {

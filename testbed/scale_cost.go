@@ -129,7 +129,7 @@ func (m *scaleMeasurement) run(ctx context.Context, tell func(string, ...any)) (
 	if err := m.row(ctx, result, idle); err != nil {
 		return nil, err
 	}
-	tell("%s made at %v a second", count(m.o.Row, "change"), m.o.Rate)
+	tell("%s made at %v per second", count(m.o.Row, "change"), m.o.Rate)
 	return result, nil
 }
 
@@ -268,7 +268,7 @@ func median(all []usage, of func(usage) float64) float64 {
 
 // change takes an endpoint out or back in, and returns how long it took until each kernel had that.
 func (m *scaleMeasurement) change(ctx context.Context, endpoint int, ready bool) ([]time.Duration, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, sampleTimeout, fmt.Errorf("an endpoint's change was not in every kernel within %v", sampleTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, sampleTimeout, fmt.Errorf("an endpoint change did not reach every datapath within %v", sampleTimeout))
 	defer cancel()
 	want, took := m.o.Largest, make([]time.Duration, len(m.agents))
 	if !ready {
@@ -337,7 +337,7 @@ func (p *Process) cpuTime() (time.Duration, error) {
 	const schedClock = 2
 	var t unix.Timespec
 	if err := unix.ClockGettime(int32(^p.PID<<3|schedClock), &t); err != nil {
-		return 0, fmt.Errorf("reading the processor time of process %d: %w", p.PID, err)
+		return 0, fmt.Errorf("reading the CPU time of process %d: %w", p.PID, err)
 	}
 	return time.Duration(t.Nano()), nil
 }

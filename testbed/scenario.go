@@ -153,18 +153,18 @@ func (p *parser) declare(words []string) (bool, error) {
 	case "clusters":
 		s.Clusters = strings.Join(words[1:], " ")
 		if len(words) == 1 {
-			err = errors.New("name the clusters, like: clusters east west")
+			err = errors.New("specify the clusters, for example: clusters east west")
 		}
 	case "nodes":
 		if len(words) == 2 {
 			s.Nodes, err = strconv.Atoi(words[1])
 		}
 		if err != nil || s.Nodes < 1 {
-			err = errors.New("say how many nodes each cluster has, like: nodes 3")
+			err = errors.New("specify the number of nodes per cluster, for example: nodes 3")
 		}
 	case "service":
 		if len(words) != 5 || strings.Join(words[2:], " ") != "on every node" {
-			return true, errors.New("write: service NAME on every node")
+			return true, errors.New("expected: service NAME on every node")
 		}
 		s.Service = words[1]
 		err = validateName("service", s.Service, maxPodName)
@@ -172,7 +172,7 @@ func (p *parser) declare(words []string) (bool, error) {
 		return false, nil
 	}
 	if len(p.scenario.steps) > 0 {
-		err = fmt.Errorf("%q describes the bed, and must be above all steps", words[0])
+		err = fmt.Errorf("%q describes the test-bed and must precede all steps", words[0])
 	}
 	return true, err
 }
@@ -182,7 +182,7 @@ func (p *parser) missing() error {
 	s := p.scenario.Setup
 	for what, lacks := range map[string]bool{"clusters NAME…": s.Clusters == "", "nodes N": s.Nodes == 0, "service NAME on every node": s.Service == ""} {
 		if lacks {
-			return fmt.Errorf("the bed is not described: write %q above the first step", what)
+			return fmt.Errorf("the test-bed is not described: add %q before the first step", what)
 		}
 	}
 	o := Options{Clusters: s.clusters(), Nodes: s.Nodes}
@@ -219,7 +219,7 @@ func (p *parser) step(words []string) (st step, err error) {
 	}
 	st.conditions, err = p.conditions(rest)
 	if err == nil && slices.ContainsFunc(st.conditions, func(c condition) bool { return c.needs&lookTraffic != 0 }) {
-		err = errors.New("requests are counted when the traffic has ended: write this without a time, below: stop traffic")
+		err = errors.New("requests are counted after the traffic stops: put this condition, without a time, after: stop traffic")
 	}
 	return st, err
 }
@@ -230,10 +230,10 @@ func (p *parser) checkOpen() error {
 		case fromHere:
 			return nil
 		case upToHere:
-			return errors.New(`there is no "from here on:" above that it would end`)
+			return errors.New(`there is no "from here on:" above for this step to end`)
 		}
 	}
-	return errors.New(`there is no "from here on:" above that it would end`)
+	return errors.New(`there is no "from here on:" above for this step to end`)
 }
 
 // plain reads an action, or conditions that are looked at once.

@@ -129,7 +129,7 @@ func makeBlock(a arguments, s *Setup) (action, error) {
 func makeMTU(a arguments, s *Setup) (action, error) {
 	size, err := strconv.Atoi(a[2])
 	if err != nil {
-		return action{}, fmt.Errorf("%q is no size in bytes; write it like 1400", a[2])
+		return action{}, fmt.Errorf("invalid size %q: use a number of bytes, such as 1400", a[2])
 	}
 	p := PathMTU{A: a[0], B: a[1], Size: size}
 	err = cmp.Or(s.places(p.A, p.B), checkMTU(size))
@@ -174,7 +174,7 @@ func makeDeleteServer(a arguments, s *Setup) (action, error) {
 }
 
 func (r *scenarioRun) runServer(ctx context.Context, node identity.NodeName, name string) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, serverTimeout, fmt.Errorf("it was not up within %v", serverTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, serverTimeout, fmt.Errorf("not ready within %v", serverTimeout))
 	defer cancel()
 	if err := r.world.runServer(ctx, node, name); err != nil {
 		return err
@@ -186,7 +186,7 @@ func (r *scenarioRun) runServer(ctx context.Context, node identity.NodeName, nam
 }
 
 func (r *scenarioRun) deleteServer(ctx context.Context, name string) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, serverTimeout, fmt.Errorf("it was not gone within %v", serverTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, serverTimeout, fmt.Errorf("not deleted within %v", serverTimeout))
 	defer cancel()
 	if err := r.world.deleteServer(ctx, name); err != nil {
 		return err

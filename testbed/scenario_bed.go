@@ -368,7 +368,7 @@ func (w *bedWorld) lookStatus(ctx context.Context, s *sight) {
 	}
 	for _, c := range st.Clusters {
 		if !c.KVStore.Alive {
-			s.unwell = append(s.unwell, "the store of "+c.Name+" does not run")
+			s.unwell = append(s.unwell, "the etcd of "+c.Name+" is not running")
 		}
 		for _, n := range c.Nodes {
 			s.problems[identity.NodeName{Cluster: c.Name, Node: n.Name}] = n.Problems

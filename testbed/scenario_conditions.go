@@ -47,7 +47,7 @@ var conditions = []phrase[condition]{
 func makeCount(a arguments, s *Setup) (condition, error) {
 	n, err := strconv.Atoi(a[0])
 	if err != nil || n < 0 {
-		return condition{}, fmt.Errorf("%q is no number of backends", a[0])
+		return condition{}, fmt.Errorf("invalid number of backends %q", a[0])
 	}
 	return aboutKernels(a[1], s, func(s *sight, f frontend) string {
 		if got := len(distinct(f.backends)); got != n {
@@ -69,7 +69,7 @@ func (s *sight) difference(f frontend) (text string) {
 		text += ", lacks " + strings.Join(lacks, ", ")
 	}
 	if len(extra) > 0 {
-		text += ", has " + strings.Join(extra, ", ") + " which does not run"
+		text += ", has " + strings.Join(extra, ", ") + " which is not running"
 	}
 	return text
 }
@@ -120,7 +120,7 @@ func (s *Setup) podCIDR(place string) (netip.Prefix, error) {
 func makeExactly(a arguments, s *Setup) (condition, error) {
 	return aboutKernels(a[0], s, func(s *sight, f frontend) string {
 		if d := s.difference(f); d != "" {
-			return "has not exactly the running servers" + d
+			return "has backends that differ from the running servers" + d
 		}
 		if n := len(f.backends) - len(distinct(f.backends)); n > 0 {
 			return fmt.Sprintf("has %d backends twice", n)
@@ -151,7 +151,7 @@ func makeServer(in bool) func(arguments, *Setup) (condition, error) {
 func (s *Setup) checkServer(text string) error {
 	n, err := ParseNode(text)
 	if err != nil {
-		return fmt.Errorf("%q is no server; write CLUSTER/NAME", text)
+		return fmt.Errorf("invalid server %q: use CLUSTER/NAME", text)
 	}
 	return cmp.Or(s.checkCluster(n.Cluster), validateName("server", n.Node, maxPodName))
 }
@@ -177,7 +177,7 @@ func parseStates(text string, known ...string) ([]string, error) {
 	states := strings.Split(text, " or ")
 	for _, state := range states {
 		if !slices.Contains(known, state) {
-			return nil, fmt.Errorf("%q is no state; there is %s", state, strings.Join(known, ", "))
+			return nil, fmt.Errorf("invalid state %q; valid states: %s", state, strings.Join(known, ", "))
 		}
 	}
 	return states, nil
@@ -296,7 +296,7 @@ func makeNoTransitions(a arguments, s *Setup) (condition, error) {
 			if t.At.Before(s.since) || t.From == string(identity.ReachUnknown) || but != nil && but(t.Subject) {
 				continue
 			}
-			return fmt.Sprintf("tells that %s went from %s to %s %v after that%s", t.Subject, t.From, t.To, t.At.Sub(s.since).Round(time.Millisecond), because(t.Reason))
+			return fmt.Sprintf("reports that %s went from %s to %s %v after that%s", t.Subject, t.From, t.To, t.At.Sub(s.since).Round(time.Millisecond), because(t.Reason))
 		}
 		return ""
 	})
@@ -309,7 +309,7 @@ func makeWell(arguments, *Setup) (condition, error) {
 func parseText(s string) (string, error) {
 	text, err := strconv.Unquote(s)
 	if err != nil || text == "" {
-		return "", fmt.Errorf("%s must be a text in double quotes", s)
+		return "", fmt.Errorf("%s must be a string in double quotes", s)
 	}
 	return text, nil
 }
@@ -343,7 +343,7 @@ func makeSomeSays(want bool) func(arguments, *Setup) (condition, error) {
 				return fmt.Sprintf("%v says %q", node, said)
 			}
 			if want {
-				return fmt.Sprintf("the nodes say %q", s.unwell)
+				return fmt.Sprintf("the nodes report %q", s.unwell)
 			}
 			return ""
 		}}, err
@@ -370,7 +370,7 @@ func makeFailuresOnly(a arguments, _ *Setup) (condition, error) {
 	return aboutTraffic(func(s *sight, cluster string, r *LoadResult) string {
 		for _, f := range r.Failures {
 			if !s.excused(f.Sent, d) {
-				return fmt.Sprintf("one from %s failed (%s) that was sent at %s, %s", cluster, f.Error, f.Sent.Format("15:04:05.000"), s.sinceFault(f.Sent))
+				return fmt.Sprintf("a request from %s failed (%s); it was sent at %s, %s", cluster, f.Error, f.Sent.Format("15:04:05.000"), s.sinceFault(f.Sent))
 			}
 		}
 		return ""
@@ -401,7 +401,7 @@ func makeAnswered(a arguments, s *Setup) (condition, error) {
 		if r := s.traffic[a[1]]; r == nil {
 			return fmt.Sprintf("no traffic from %s has ended", a[1])
 		} else if r.Servers[a[0]] == 0 {
-			return fmt.Sprintf("%d requests were answered by %s", r.Requests-r.Failed, answers(r.Servers))
+			return fmt.Sprintf("%d requests were served by %s", r.Requests-r.Failed, answers(r.Servers))
 		}
 		return ""
 	}}, nil

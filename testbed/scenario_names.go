@@ -20,7 +20,7 @@ func (b *Bed) localNames(ctx context.Context, clusters ...string) (localNames, e
 		peers, err := client.Peers(ctx)
 		client.Close()
 		if err != nil {
-			return nil, fmt.Errorf("asking %s for its peers: %w", c, err)
+			return nil, fmt.Errorf("querying the peers of %s: %w", c, err)
 		}
 		names[c] = map[string]identity.Aliases{}
 		for _, p := range peers {

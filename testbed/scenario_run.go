@@ -217,7 +217,7 @@ func needs(list []condition) (all looks) {
 // firstProblem returns that of the first condition that does not hold. In a strict sight an agent that does not answer is a problem.
 func firstProblem(list []condition, s *sight, strict bool) string {
 	if strict && len(s.silent) > 0 && needs(list)&lookViews != 0 {
-		return "does not answer: " + s.silent[0]
+		return "does not respond: " + s.silent[0]
 	}
 	for _, c := range list {
 		if p := c.problem(s); p != "" {
@@ -382,7 +382,7 @@ func (r *scenarioRun) settle(ctx context.Context, a *awaited, what looks, s *sig
 		r.report(event)
 	case took > most:
 		if a.problem == "" {
-			a.problem = fmt.Sprintf("%q was not looked at in time", left[0].text)
+			a.problem = fmt.Sprintf("%q was not checked in time", left[0].text)
 		}
 		err := r.unexpected(a.step, fmt.Sprintf("after %v %s", most, a.problem))
 		event.Err = err

@@ -237,27 +237,27 @@ func TestScenarioFails(t *testing.T) {
 		{"within, the second of two", "kill node west/node2\nwithin 2s: node west/node2 is dead in every view\nwithin 900ms: 3 backends in every kernel", nil,
 			"x.txt:6: expected"},
 		{"within, an agent is silent", "kill node west/node2\nwithin 2s: node west/node2 is dead in every view", func(w *fakeWorld) { w.deaf = "east/node2" },
-			"does not answer: east/node2: no agent"},
+			"does not respond: east/node2: no agent"},
 		{"for", "kill node west/node2\nfor 2s: 4 backends in every kernel", nil,
 			"x.txt:5: expected"},
 		{"for, the difference", "for 2s: 5 backends in every kernel", nil, "the kernel of east/node1 has 4 backends, at 100.64.64.1"},
 		{"from here on", "from here on: every backend in every kernel\nkill node west/node2\nwait 5s", nil,
 			`x.txt:4: expected "from here on: every backend in every kernel", but 1.00 s later the kernel of east/node1 lacks west/shop-node2`},
 		{"from here on, of views", "from here on: no transitions in any view\nkill node west/node2\nwait 5s", nil,
-			"tells that west/node2 went from alive to dead 1s after that"},
+			"reports that west/node2 went from alive to dead 1s after that"},
 		{"from here on, quarantine", "from here on: nothing is quarantined in any view\nkill node west/node2\nwait 5s", nil,
 			"has west/node2 quarantined as dead (no answer)"},
 		{"nobody ever answers", "kill node west/node1\nkill node west/node2\nkill node east/node1\nfor 1s: every node is alive in every view", func(w *fakeWorld) { w.deaf = "east/node2" },
-			"no agent has ever told its view"},
+			"no agent ever reported its view"},
 		{"now", "3 backends in every kernel", nil, "x.txt:4: expected"},
 		{"a start fails", "kill node west/node2\nstart node west/node2\nwait 1s", func(w *fakeWorld) { w.startFails = errors.New("no luck") },
 			"x.txt:5: start node west/node2: no luck"},
 		{"requests", "traffic 5/s from east\nstop traffic\nno request failed", func(w *fakeWorld) { w.result = failures },
 			"1 of 10 from east failed: timeout 1"},
 		{"who answered", "traffic 5/s from east\nstop traffic\nserver west/shop-node2 answered requests from east", func(w *fakeWorld) { w.result = failures },
-			"9 requests were answered by west/shop-node1 9"},
+			"9 requests were served by west/shop-node1 9"},
 		{"no traffic", "stop traffic", nil, "there is no traffic to stop"},
-		{"traffic twice", "traffic 5/s from east\ntraffic 5/s from every cluster", nil, "there is traffic from east already"},
+		{"traffic twice", "traffic 5/s from east\ntraffic 5/s from every cluster", nil, "traffic from east is already running"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -351,7 +351,7 @@ func TestFailuresAreExcusedByFaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.traffic = map[string]*LoadResult{"east": {Requests: 1, Failed: 1, Failures: []LoadFailure{{Sent: began.Add(15 * time.Second), Error: "timeout"}}}}
-	if p := c.problem(s); !strings.Contains(p, "one from east failed (timeout)") || !strings.Contains(p, "3s after a fault") {
+	if p := c.problem(s); !strings.Contains(p, "a request from east failed (timeout)") || !strings.Contains(p, "3s after a fault") {
 		t.Errorf("%q", p)
 	}
 }

@@ -77,7 +77,7 @@ func (s *sight) frontendsIn(in scope, fn func(frontend) string) string {
 		}
 		for _, f := range s.kernels[node] {
 			seen = true
-			problem := "does not know the service's address"
+			problem := "has no entry for the service address"
 			if f.known {
 				problem = fn(f)
 			} else if f.unread != nil {
@@ -89,7 +89,7 @@ func (s *sight) frontendsIn(in scope, fn func(frontend) string) string {
 		}
 	}
 	if !seen {
-		return "no agent runs whose kernel could be looked at"
+		return "no agent is running, so no datapath can be checked"
 	}
 	return ""
 }
@@ -111,7 +111,7 @@ func (s *sight) viewsIn(in scope, fn func(*api.Members) string) string {
 		}
 	}
 	if !seen {
-		return fmt.Sprintf("no agent tells its view%s", because(strings.Join(s.silent, "; ")))
+		return fmt.Sprintf("no agent reports its view%s", because(strings.Join(s.silent, "; ")))
 	}
 	return ""
 }

@@ -15,7 +15,7 @@ import (
 func (r *scenarioRun) startTraffic(ctx context.Context, clusters []string, rate float64) error {
 	for _, c := range clusters {
 		if r.sending[c] != nil {
-			return fmt.Errorf("there is traffic from %s already; end it with: stop traffic", c)
+			return fmt.Errorf("traffic from %s is already running; stop it with: stop traffic", c)
 		}
 		stop, err := r.world.traffic(ctx, c, rate)
 		if err != nil {
@@ -52,7 +52,7 @@ type churn struct {
 
 func (r *scenarioRun) startChurn(ctx context.Context, cluster string, every time.Duration) error {
 	if r.churn != nil {
-		return errors.New("servers are churned already; end it with: stop churn")
+		return errors.New("server churn is already running; stop it with: stop churn")
 	}
 	ctx, stop := context.WithCancel(ctx)
 	c := &churn{stop: stop}

@@ -42,10 +42,10 @@ func (r *scenarioRun) watch(ctx context.Context, st step) *watch {
 func (w *watch) end() string {
 	w.stop()
 	w.group.Wait()
-	text := fmt.Sprintf("%d looks in %.1f s", w.looks.Load(), time.Since(w.began).Seconds())
+	text := fmt.Sprintf("%d checks in %.1f s", w.looks.Load(), time.Since(w.began).Seconds())
 	if d := time.Since(w.began); d >= time.Minute {
 		// Of something that did not happen in a time t the rate is below 3/t with a certainty of 95 %.
-		text += fmt.Sprintf("; 0 times in %v means less than once in %v, with a certainty of 95 %%", d.Round(time.Second), (d / 3).Round(time.Second))
+		text += fmt.Sprintf("; 0 times in %v means less than once in %v, with 95 %% confidence", d.Round(time.Second), (d / 3).Round(time.Second))
 	}
 	return text
 }
@@ -58,7 +58,7 @@ func (r *scenarioRun) keepLooking(ctx context.Context, w *watch, list []conditio
 		problem, silent := r.confirmed(context.WithoutCancel(ctx), w, list, what, since)
 		told = told || !silent
 		if ended && !told {
-			problem = "no agent has ever told its view"
+			problem = "no agent ever reported its view"
 		}
 		if problem != "" {
 			r.fail(r.unexpected(w.step, fmt.Sprintf("%.2f s later %s", time.Since(w.began).Seconds(), problem)))

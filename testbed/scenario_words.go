@@ -30,7 +30,7 @@ func splitWords(line string) (words []string, err error) {
 		if rest[0] == '"' {
 			quoted, qerr := strconv.QuotedPrefix(rest)
 			if qerr != nil {
-				return nil, fmt.Errorf("the text %s has no end: close it with \"", rest)
+				return nil, fmt.Errorf("unterminated string %s: close it with \"", rest)
 			}
 			end = len(quoted)
 		}
@@ -150,15 +150,15 @@ func parsePhrase[T any](phrases []phrase[T], words []string, s *Setup) (result T
 	}
 	text := strings.Join(words, " ")
 	if len(alike) == 0 {
-		return result, fmt.Errorf("%q is no step that is known: no step begins with %q; docs/develop/scenarios.md has them all", text, words[0])
+		return result, fmt.Errorf("unknown step %q: no step begins with %q; see docs/develop/scenarios.md for all steps", text, words[0])
 	}
-	return result, fmt.Errorf("%q is no step that is known; write: %s", text, strings.Join(alike, ", or: "))
+	return result, fmt.Errorf("unknown step %q; expected: %s", text, strings.Join(alike, ", or: "))
 }
 
 func parseDuration(s string) (time.Duration, error) {
 	d, err := time.ParseDuration(s)
 	if err != nil || d <= 0 {
-		return 0, fmt.Errorf("%q is no duration; write it like 300ms, 2s or 10m", s)
+		return 0, fmt.Errorf("invalid duration %q: use a value such as 300ms, 2s or 10m", s)
 	}
 	return d, nil
 }
@@ -222,7 +222,7 @@ func (s scope) String() string { return strings.Trim(s.cluster+"/"+s.node, "/") 
 func (s *Setup) places(a, b string) error {
 	err := cmp.Or(s.place(a), s.place(b))
 	if err == nil && a == b {
-		err = fmt.Errorf("%s and %s are the same place; name two", a, b)
+		err = fmt.Errorf("%s and %s are the same; specify two different clusters or nodes", a, b)
 	}
 	return err
 }

@@ -45,7 +45,7 @@ func (w *bedWorld) send(from Target, rate float64) (stop func() (*LoadResult, er
 		}
 		result := new(LoadResult)
 		if jsonErr := json.Unmarshal(out.Bytes(), result); jsonErr != nil {
-			return nil, fmt.Errorf("the client of %s told nothing of its requests (%w): %s", from.Cluster, errors.Join(err, jsonErr), strings.TrimSpace(stderr.String()))
+			return nil, fmt.Errorf("the client of %s reported no results (%w): %s", from.Cluster, errors.Join(err, jsonErr), strings.TrimSpace(stderr.String()))
 		}
 		return result, nil
 	}, nil

@@ -43,7 +43,7 @@ func Serve(ctx context.Context, name, listen string, ready func(net.Addr)) error
 func serveAndDrain(ctx context.Context, name, listen string, drainTime time.Duration, ready func(net.Addr)) error {
 	ln, err := new(net.ListenConfig).Listen(ctx, "tcp", listen)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("port %s is taken by another program here: choose another with --listen, or end that program (%w)", listen, err)
+		return fmt.Errorf("port %s is already in use: choose another with --listen, or stop the process that uses it (%w)", listen, err)
 	}
 	if err != nil {
 		return fmt.Errorf("listening on %s: %w", listen, err)

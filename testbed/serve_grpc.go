@@ -37,7 +37,7 @@ func (p *pod) grpc() *grpc.Server {
 				return nil, err
 			}
 			if p.sick.Load() {
-				return nil, status.Error(codes.Unavailable, "told to be sick; ask for /well")
+				return nil, status.Error(codes.Unavailable, "marked unhealthy; request /well to recover")
 			}
 			return in, nil
 		}}},

@@ -31,7 +31,7 @@ func (p *pod) handler() http.Handler {
 	mux.HandleFunc("/status/{code}", func(w http.ResponseWriter, r *http.Request) {
 		code, err := strconv.Atoi(r.PathValue("code"))
 		if err != nil || code < 200 || code > 599 {
-			http.Error(w, "the status is to be from 200 to 599", http.StatusBadRequest)
+			http.Error(w, "the status must be 200 to 599", http.StatusBadRequest)
 			return
 		}
 		w.WriteHeader(code)
@@ -44,7 +44,7 @@ func (p *pod) handler() http.Handler {
 	mux.HandleFunc("/bytes/{n}", func(w http.ResponseWriter, r *http.Request) {
 		n, err := strconv.ParseInt(r.PathValue("n"), 10, 64)
 		if err != nil || n < 0 {
-			http.Error(w, "say how many bytes, like /bytes/1000", http.StatusBadRequest)
+			http.Error(w, "specify a number of bytes, such as /bytes/1000", http.StatusBadRequest)
 			return
 		}
 		chunk := bytes.Repeat([]byte("x"), 32<<10)
@@ -83,7 +83,7 @@ func (p *pod) handler() http.Handler {
 		}
 		w.Header().Set(ServedByHeader, p.name)
 		if p.sick.Load() && r.URL.Path != "/sick" && r.URL.Path != "/well" {
-			http.Error(w, "told to be sick; ask for /well", http.StatusServiceUnavailable)
+			http.Error(w, "marked unhealthy; request /well to recover", http.StatusServiceUnavailable)
 			return
 		}
 		mux.ServeHTTP(w, r)

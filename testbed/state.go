@@ -185,7 +185,7 @@ func (l layout) readState() (*State, error) {
 		return nil, fmt.Errorf("%s is damaged (%w); take the test-bed down with: clustermesh testbed down%s", l.stateFile(), err, l.dirFlag())
 	}
 	if s.Version != stateVersion || s.ID != l.id {
-		return nil, fmt.Errorf("%s is not of this program's version (%d of %s); take the test-bed down with: clustermesh testbed down%s", l.stateFile(), s.Version, s.ID, l.dirFlag())
+		return nil, fmt.Errorf("%s was written by a different version (%d of %s); take the test-bed down with: clustermesh testbed down%s", l.stateFile(), s.Version, s.ID, l.dirFlag())
 	}
 	return s, nil
 }

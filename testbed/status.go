@@ -151,7 +151,7 @@ func (b *Bed) nodeStatus(ctx context.Context, s *State, cluster string, n NodeSt
 	case n.Down:
 		st.Problems = append(st.Problems, "the node was killed")
 	case !st.Alive && !s.Bare:
-		st.Problems = append(st.Problems, "its agent does not run")
+		st.Problems = append(st.Problems, "its agent is not running")
 	default:
 		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 		defer cancel()

@@ -11,7 +11,7 @@ import (
 )
 
 // errNoWorld says that there is no machine outside.
-var errNoWorld = errors.New("only a test-bed with Kubernetes has a machine outside of its clusters: bring it up with --kubernetes")
+var errNoWorld = errors.New("only a test-bed with Kubernetes has an external host: start it with --kubernetes")
 
 // Target identifies where in a test-bed to run a command.
 type Target struct {
@@ -32,7 +32,7 @@ func ParseTarget(s string) (Target, error) {
 	}
 	n, err := ParseNode(s)
 	if err != nil {
-		return Target{}, fmt.Errorf("%q is no place in a test-bed; write CLUSTER/NODE, CLUSTER/pod:NAME, CLUSTER/kvstore, underlay or world", s)
+		return Target{}, fmt.Errorf("invalid place %q: use CLUSTER/NODE, CLUSTER/pod:NAME, CLUSTER/kvstore, underlay or world", s)
 	}
 	t := Target{Cluster: n.Cluster, Node: n.Node}
 	if pod, ok := strings.CutPrefix(n.Node, "pod:"); ok {

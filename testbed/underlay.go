@@ -36,7 +36,7 @@ func (l layout) makeUnderlay() error {
 		// What asks for IPv6 addresses is multicast, and goes to all ports: there are no routers that would say who wants what.
 		snooping := false
 		if err := h.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &snooping}); err != nil {
-			return fmt.Errorf("making the underlay's bridge: %w", missingKind(err, "bridge", "CONFIG_BRIDGE"))
+			return fmt.Errorf("creating the underlay's bridge: %w", missingKind(err, "bridge", "CONFIG_BRIDGE"))
 		}
 		br, err := h.LinkByName(plan.BridgeName)
 		if err != nil {
@@ -49,7 +49,7 @@ func (l layout) makeUnderlay() error {
 // missingKind explains the error of a kernel that does not know a kind of link.
 func missingKind(err error, kind, option string) error {
 	if errors.Is(err, unix.EOPNOTSUPP) {
-		return fmt.Errorf("this kernel has no links of kind %s (%w): load the module %q or use a kernel with %s", kind, err, kind, option)
+		return fmt.Errorf("this kernel does not support interfaces of type %s (%w): load the module %q or use a kernel with %s", kind, err, kind, option)
 	}
 	return err
 }

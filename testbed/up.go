@@ -89,7 +89,7 @@ func (b *Bed) claim(ctx context.Context) (*fileLock, error) {
 		}
 		if err := b.wipe(ctx); err != nil {
 			lock.unlock()
-			return nil, fmt.Errorf("removing what an earlier test-bed left: %w", err)
+			return nil, fmt.Errorf("cleaning up an earlier test-bed: %w", err)
 		}
 		return lock, nil
 	}
@@ -101,14 +101,14 @@ func (b *Bed) makeDir() error {
 		return nil
 	}
 	if entries, err := os.ReadDir(b.dir); err == nil && len(entries) > 0 && !b.ownsDir() {
-		return fmt.Errorf("%s is not empty and not a test-bed's directory: name another one with --dir", b.dir)
+		return fmt.Errorf("%s is not empty and not a test-bed's directory: choose another with --dir", b.dir)
 	}
 	var made []string
 	for d := b.dir; !fileExists(d); d = filepath.Dir(d) {
 		made = append(made, d)
 	}
 	if err := os.MkdirAll(b.dir, 0o700); err != nil {
-		return fmt.Errorf("making the test-bed's directory: %w", err)
+		return fmt.Errorf("creating the test-bed's directory: %w", err)
 	}
 	return b.writeMarker(marker{ID: b.id, Dirs: made})
 }
@@ -131,7 +131,7 @@ func (b *Bed) checkFree() error {
 		return nil
 	}
 	if s.Owner != nil {
-		return fmt.Errorf("%w in %s, and belongs to the running process %d; wait for it to end", ErrAlreadyUp, b.dir, s.Owner.PID)
+		return fmt.Errorf("%w in %s, and belongs to the running process %d; wait for it to exit", ErrAlreadyUp, b.dir, s.Owner.PID)
 	}
 	return fmt.Errorf("%w in %s; take it down with: clustermesh testbed down%s", ErrAlreadyUp, b.dir, b.dirFlag())
 }
@@ -206,7 +206,7 @@ func (b *Bed) startNodes(ctx context.Context, s *State, o *Options, nodes int, t
 		if err := b.connectAll(ctx, s); err != nil {
 			return err
 		}
-		tell("%d clusters are joined, and every agent follows all of them", len(s.Clusters))
+		tell("%d clusters are connected, and every agent watches all of them", len(s.Clusters))
 	}
 	if s.hasKubernetes() {
 		if err := b.eachCluster(ctx, s, b.waitKubernetes); err != nil {

@@ -50,11 +50,11 @@ func withMounts(mount, fn func() error) error {
 		}
 		done <- func() error {
 			if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
-				return fmt.Errorf("making a mount namespace: %w", err)
+				return fmt.Errorf("creating a mount namespace: %w", err)
 			}
 			// What is unmounted on the machine later goes here too; not the other way round.
 			if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
-				return fmt.Errorf("keeping mounts to a process: %w", err)
+				return fmt.Errorf("making the process's mounts private: %w", err)
 			}
 			if err := mount(); err != nil {
 				return err

@@ -90,7 +90,7 @@ func (b *Bed) killWireGuard(ctx context.Context, s *State, v Victim) error {
 		return err
 	}
 	if len(ps) == 0 {
-		return fmt.Errorf("node %s/%s has no WireGuard process: it encrypts nothing, or the kernel does it", v.Cluster, v.Node)
+		return fmt.Errorf("node %s/%s has no WireGuard process: encryption is off, or it uses kernel WireGuard", v.Cluster, v.Node)
 	}
 	return killAll(ctx, v, ps)
 }
@@ -104,7 +104,7 @@ func killAll(ctx context.Context, v Victim, ps []*Process) error {
 	}
 	for _, p := range ps {
 		if !p.waitGone(ctx) {
-			return fmt.Errorf("process %d of %v does not end although it was killed: %w", p.PID, v, ctx.Err())
+			return fmt.Errorf("process %d of %v is still running after SIGKILL: %w", p.PID, v, ctx.Err())
 		}
 	}
 	return nil
@@ -127,7 +127,7 @@ func (o *Options) encryptionOf(cluster string) identity.Encryption {
 func (o *Options) validateEncryption() error {
 	for _, cluster := range slices.Sorted(maps.Keys(o.EncryptionOf)) {
 		if !slices.Contains(o.Clusters, cluster) {
-			return fmt.Errorf("encryption of cluster %q: the clusters are %s", cluster, strings.Join(o.Clusters, ", "))
+			return fmt.Errorf("encryption set for unknown cluster %q: the clusters are %s", cluster, strings.Join(o.Clusters, ", "))
 		}
 	}
 	for _, cluster := range o.Clusters {

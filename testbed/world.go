@@ -57,7 +57,7 @@ func (b *Bed) makeWorld(s *State) error {
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("making the machine outside: %w", err)
+		return fmt.Errorf("creating the external host: %w", err)
 	}
 	// Who asks for what is not there is told so, as by any router.
 	for _, family := range []string{"ipv4/ip_forward", "ipv6/conf/all/forwarding"} {
@@ -68,7 +68,7 @@ func (b *Bed) makeWorld(s *State) error {
 	for _, c := range s.Clusters {
 		for i, n := range c.Nodes {
 			if err := b.plugPublic(b.nodeNS(c.Name, n.Name), portName(c.Name, n.Name), plan.PublicAddresses(c.ID, i+1)); err != nil {
-				return fmt.Errorf("connecting %s/%s to the world: %w", c.Name, n.Name, err)
+				return fmt.Errorf("connecting %s/%s to the external network: %w", c.Name, n.Name, err)
 			}
 		}
 	}
@@ -100,7 +100,7 @@ func (b *Bed) plugPublic(ns, port string, addresses []netip.Prefix) error {
 		}
 		for _, router := range plan.WorldRouters {
 			if err := h.RouteReplace(&netlink.Route{Gw: router.Addr().AsSlice()}); err != nil {
-				return fmt.Errorf("the default route by %s: %w", router.Addr(), err)
+				return fmt.Errorf("adding the default route via %s: %w", router.Addr(), err)
 			}
 		}
 		return nil
@@ -146,7 +146,7 @@ func giveAddresses(h *netlink.Handle, device string, addresses ...netip.Prefix) 
 			addr.Flags = unix.IFA_F_NODAD
 		}
 		if err := h.AddrAdd(link, addr); err != nil {
-			return fmt.Errorf("giving %s the address %s: %w", device, a, err)
+			return fmt.Errorf("assigning %s the address %s: %w", device, a, err)
 		}
 	}
 	return h.LinkSetUp(link)
@@ -203,7 +203,7 @@ func (b *Bed) startWorld(ctx context.Context, s *State) error {
 		if err := b.update(ctx, func(s *State) error { s.World = append(s.World, p); return nil }); err != nil {
 			return err
 		}
-		err = waitWell(ctx, server.name+" server outside of the clusters", log, p, func(ctx context.Context) error {
+		err = waitWell(ctx, server.name+" server outside the clusters", log, p, func(ctx context.Context) error {
 			conn, err := b.dialIn(ctx, b.worldNS(), "tcp", netip.AddrPortFrom(plan.WorldHosts[0], server.port).String())
 			if err == nil {
 				conn.Close()

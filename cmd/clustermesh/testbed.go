@@ -74,7 +74,7 @@ func showLog(cmd *cobra.Command, err error) error {
 	if !errors.As(err, &failed) || len(failed.Tail) == 0 {
 		return err
 	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "The end of %s:\n", failed.Log)
+	fmt.Fprintf(cmd.ErrOrStderr(), "Last lines of %s:\n", failed.Log)
 	for _, line := range failed.Tail {
 		fmt.Fprintf(cmd.ErrOrStderr(), "  %s\n", printable(line))
 	}
@@ -208,7 +208,7 @@ Exit codes:
 				return err
 			}
 			if len(there) == 0 {
-				p.printf("There is no test-bed in %s, and nothing left of one.\n", dir)
+				p.printf("There is no test-bed in %s, and nothing to clean up.\n", dir)
 				return nil
 			}
 			began := time.Now()

@@ -77,9 +77,9 @@ func (e *env) failover(cmd *cobra.Command, o testbed.FailoverOptions, f failover
 }
 
 func printFailoverRound(p *printer, r testbed.FailoverRound, n, of int) {
-	verdict := fmt.Sprintf("out of every kernel after %.0f ms", longest(r.OutMS))
+	verdict := fmt.Sprintf("removed from every datapath after %.0f ms", longest(r.OutMS))
 	if len(r.Late) > 0 {
-		verdict = p.paint(red, fmt.Sprintf("still in the kernels of %v", r.Late))
+		verdict = p.paint(red, fmt.Sprintf("still in the datapath of %v", r.Late))
 	}
 	p.printf("%3d/%d  %s %s: %s, back in %.0f ms; %d of %d requests failed\n", n, of, r.Kind, r.Victim, verdict, longest(r.BackMS), r.Failed, r.Requests)
 }
@@ -113,14 +113,14 @@ func printFailoverSummary(p *printer, kind string, s testbed.FailoverSummary) {
 	if s.Kills == 0 {
 		return
 	}
-	p.printf("\n%s\n", p.paint(bold, fmt.Sprintf("From the kill of a %s until nothing new goes there, in each kernel that is left (kills: %d)", kind, s.Kills)))
+	p.printf("\n%s\n", p.paint(bold, fmt.Sprintf("Time from killing a %s until each remaining datapath stops sending it new connections (kills: %d)", kind, s.Kills)))
 	p.printf("%s", s.Out.Histogram())
 	t := newTable("MS", "SAMPLES", "P50", "P90", "P99", "MAX")
 	t.add("out", s.Out.Samples, s.Out.P50, s.Out.P90, s.Out.P99, s.Out.Max)
 	t.add("back", s.Back.Samples, s.Back.P50, s.Back.P90, s.Back.P99, s.Back.Max)
 	p.table(t)
 	if s.Late > 0 {
-		p.printf("never out: %d\n", s.Late)
+		p.printf("never removed: %d\n", s.Late)
 	}
-	p.printf("%d of %d requests failed; %d of them were sent when the client's kernel had nothing of the dead %s\n", s.Failed, s.Requests, s.Stray, kind)
+	p.printf("%d of %d requests failed; %d of them were sent after the client's datapath had removed the dead %s\n", s.Failed, s.Requests, s.Stray, kind)
 }

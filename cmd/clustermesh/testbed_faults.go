@@ -76,7 +76,7 @@ agent that cannot reach etcd only needs to respond.`,
 
 func victimArgs(cmd *cobra.Command, args []string) error {
 	if len(args) != 2 {
-		return usageError("say what and where: %s; --help lists the components", cmd.UseLine())
+		return usageError("specify a component and its location: %s; --help lists the components", cmd.UseLine())
 	}
 	return nil
 }
@@ -124,7 +124,7 @@ udp/51871 and udp/51872 (WireGuard), or udp/4789 (VXLAN) without encryption.`,
 
 func placesArgs(cmd *cobra.Command, args []string) error {
 	if len(args) != 2 {
-		return usageError("name two places, each CLUSTER or CLUSTER/NODE: %s", cmd.UseLine())
+		return usageError("specify two targets, each CLUSTER or CLUSTER/NODE: %s", cmd.UseLine())
 	}
 	return nil
 }
@@ -170,14 +170,14 @@ takes precedence.`,
   clustermesh testbed loss 0`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return usageError("say how many percent are lost: %s", cmd.UseLine())
+				return usageError("specify the percentage of packets to drop: %s", cmd.UseLine())
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			percent, err := strconv.ParseFloat(strings.TrimSuffix(args[0], "%"), 64)
 			if err != nil {
-				return usageError("%q is no number of percent", args[0])
+				return usageError("invalid percentage %q", args[0])
 			}
 			bed, err := openBed(cmd)
 			if err != nil {
@@ -203,14 +203,14 @@ underlay adds 20 more.`,
   clustermesh testbed mtu east/node1 west 1400 --one-way`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 3 {
-				return usageError("name two places, each CLUSTER or CLUSTER/NODE, and a size: %s", cmd.UseLine())
+				return usageError("specify two targets, each CLUSTER or CLUSTER/NODE, and a size: %s", cmd.UseLine())
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			p.A, p.B = args[0], args[1]
 			if p.Size, err = strconv.Atoi(args[2]); err != nil {
-				return usageError("%q is no size in bytes; write it like 1400", args[2])
+				return usageError("invalid size %q: use a number of bytes, such as 1400", args[2])
 			}
 			bed, err := openBed(cmd)
 			if err != nil {
@@ -257,7 +257,7 @@ Put flags before CLUSTER, because OFFSET may start with "-".`,
   clustermesh testbed clock east 0`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 2 {
-				return usageError("say whose clock, and by how much it is wrong; flags go before: %s", cmd.UseLine())
+				return usageError("specify a cluster or node and a clock offset, after any flags: %s", cmd.UseLine())
 			}
 			return nil
 		},
@@ -289,7 +289,7 @@ killed. The link is left up, even after Ctrl-C.`,
   clustermesh testbed flap east/node1 --duration 1m`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return usageError("name the node: %s", cmd.UseLine())
+				return usageError("specify a node: %s", cmd.UseLine())
 			}
 			return nil
 		},
@@ -307,7 +307,7 @@ killed. The link is left up, even after Ctrl-C.`,
 			}
 			times, err := bed.Flap(cmd.Context(), node, o)
 			if err != nil {
-				return fmt.Errorf("after %d times down and up: %w", times, err)
+				return fmt.Errorf("after %d cycles: %w", times, err)
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "the link of %v went down and up %d times, and is up\n", node, times)
 			return nil

@@ -15,7 +15,7 @@ func newTestbedKubernetesCommand() *cobra.Command {
 			Use: use, Short: short, Long: long, Example: example,
 			Args: func(cmd *cobra.Command, args []string) error {
 				if len(args) != 2 {
-					return usageError("name a cluster and a file: %s", cmd.UseLine())
+					return usageError("specify a cluster and a file: %s", cmd.UseLine())
 				}
 				return nil
 			},
@@ -71,10 +71,10 @@ func newTestbedForwardCommand() *cobra.Command {
 		Hidden:  true,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 2 {
-				return usageError("want a network namespace, and the address and port in it")
+				return usageError("specify a network namespace, and an address and port in it")
 			}
 			if _, err := netip.ParseAddrPort(args[1]); err != nil {
-				return usageError("%q is no address with a port", args[1])
+				return usageError("invalid address %q: use IP:PORT", args[1])
 			}
 			return nil
 		},

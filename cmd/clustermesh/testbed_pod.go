@@ -96,7 +96,7 @@ during a partition. If the node's agent is down, it notices the deletion when it
 func splitPod(s string) (cluster, name string, err error) {
 	n, err := testbed.ParseNode(s)
 	if err != nil {
-		return "", "", usageError("%q is not a pod: write CLUSTER/NAME, like east/web", s)
+		return "", "", usageError("%q is not a pod: use CLUSTER/NAME, such as east/web", s)
 	}
 	return n.Cluster, strings.TrimPrefix(n.Node, "pod:"), nil
 }
@@ -124,9 +124,9 @@ func placesAndCommand(n int, what string) cobra.PositionalArgs {
 		dash := cmd.ArgsLenAtDash()
 		switch {
 		case dash >= 0 && dash != n, dash < 0 && len(args) < n:
-			return usageError("name %s, then the command after --: see %s --help", what, cmd.CommandPath())
+			return usageError("specify %s, then the command after --: see %s --help", what, cmd.CommandPath())
 		case len(args) <= n:
-			return usageError("no command given: write it after --")
+			return usageError("no command given: put it after --")
 		}
 		return nil
 	}

@@ -45,14 +45,14 @@ other processes compete for CPU caches.`,
 }
 
 func printScale(p *printer, r *testbed.ScaleResult) {
-	p.printf("%d services with %d endpoints, %d of them of one service\n\n", r.Services, r.Endpoints, r.Largest)
+	p.printf("%d services with %d endpoints, %d of them in one service\n\n", r.Services, r.Endpoints, r.Largest)
 	t := newTable("AGENT", "PART", "RSS MB", "KERNEL'S MAPS MB", "CPU WITHOUT CHANGES")
 	for _, a := range r.Agents {
 		t.add(a.Node, a.Part, megabytes(a.RSSBytes), megabytes(a.MapBytes), fmt.Sprintf("%.1f %%", 100*a.IdleCPU))
 	}
 	p.table(t)
-	p.printf("\nOne endpoint's change costs, beyond that\n\n")
-	t = newTable("PART", "CHANGES", "CPU MS", "MEDIAN", "BYTES TO STORES", "IN THE KERNEL AFTER MS", "P99")
+	p.printf("\nAdditional cost per endpoint change\n\n")
+	t = newTable("PART", "CHANGES", "CPU MS", "MEDIAN", "BYTES TO ETCD", "IN THE KERNEL AFTER MS", "P99")
 	for _, a := range r.Agents {
 		if c := a.Alone; c != nil {
 			t.add(a.Part, "alone", fmt.Sprintf("%.2f", c.CPUMS), fmt.Sprintf("%.2f", c.MedianCPUMS), fmt.Sprintf("%.0f", c.SentBytes), c.KernelMS.P50, c.KernelMS.P99)

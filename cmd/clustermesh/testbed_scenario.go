@@ -33,7 +33,7 @@ Exit codes:
   clustermesh testbed scenario mine.txt --check`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return usageError("name the scenario's file: %s", cmd.UseLine())
+				return usageError("specify the scenario file: %s", cmd.UseLine())
 			}
 			return nil
 		},
@@ -58,7 +58,7 @@ Exit codes:
 func checkScenario(cmd *cobra.Command, o testbed.ScenarioOptions) error {
 	s, err := testbed.ReadScenario(o.File, o.Soak)
 	if err == nil {
-		fmt.Fprintf(cmd.OutOrStdout(), "%s can be run; steps: %d\n", s.Name, s.Steps())
+		fmt.Fprintf(cmd.OutOrStdout(), "%s is valid; steps: %d\n", s.Name, s.Steps())
 	}
 	return err
 }
@@ -69,7 +69,7 @@ func (e *env) scenario(cmd *cobra.Command, o testbed.ScenarioOptions) error {
 	err := testbed.RunScenario(cmd.Context(), o)
 	switch {
 	case err == nil:
-		p.printf("\n%s: all was as expected (%.1fs)\n", filepath.Base(o.File), e.now().Sub(began).Seconds())
+		p.printf("\n%s: all steps passed (%.1fs)\n", filepath.Base(o.File), e.now().Sub(began).Seconds())
 	case errors.Is(err, context.Canceled) && cmd.Context().Err() != nil:
 		return &exitError{exitInterrupted, fmt.Errorf("interrupted: %w", err)}
 	}

@@ -58,7 +58,7 @@ func printTestbedStatus(p *printer, s *testbed.Status) {
 		printPods(p, s.Pods)
 	}
 	printFaults(p, s)
-	p.printf("\nEnter a place with: clustermesh testbed exec PLACE -- bash   (the network between them is %q)\n", "underlay")
+	p.printf("\nOpen a shell with: clustermesh testbed exec PLACE -- bash   (%q is the network between nodes)\n", "underlay")
 }
 
 func printFaults(p *printer, s *testbed.Status) {
@@ -75,7 +75,7 @@ func printFaults(p *printer, s *testbed.Status) {
 	for _, c := range s.Clusters {
 		for _, n := range c.Nodes {
 			if n.ClockOffset != 0 {
-				faults = append(faults, fmt.Sprintf("clock of agent %s/%s: wrong by %v", c.Name, n.Name, n.ClockOffset))
+				faults = append(faults, fmt.Sprintf("clock of agent %s/%s: offset by %v", c.Name, n.Name, n.ClockOffset))
 			}
 		}
 	}
@@ -120,7 +120,7 @@ func aliveWord(s testbed.ProcessStatus) string {
 	if s.Alive {
 		return "ok"
 	}
-	return "error: it does not run"
+	return "error: not running"
 }
 
 func kubernetesWord(k *testbed.KubernetesStatus) string {

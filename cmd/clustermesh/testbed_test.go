@@ -21,36 +21,36 @@ func TestTestbedRefusesWithAReason(t *testing.T) {
 		want string
 	}{
 		{"testbed nonsense", exitNotAsked, `unknown command "nonsense"`},
-		{"testbed exec east/node1", exitNotAsked, "write it after --"},
-		{"testbed exec east/node1 --", exitNotAsked, "write it after --"},
+		{"testbed exec east/node1", exitNotAsked, "put it after --"},
+		{"testbed exec east/node1 --", exitNotAsked, "put it after --"},
 		{"testbed exec east/node1 ls -l", exitNotAsked, "goes after --"},
-		{"testbed exec -- ls", exitNotAsked, "name a place"},
+		{"testbed exec -- ls", exitNotAsked, "specify a place"},
 		{"testbed exec east -- ls", exitNotAsked, "CLUSTER/pod:NAME"},
 		{"testbed pod run east/node1 -- ls", exitNotAsked, "CLUSTER/NODE and NAME"},
-		{"testbed pod run east web -- ls", exitNotAsked, "like east/node1"},
+		{"testbed pod run east web -- ls", exitNotAsked, "such as east/node1"},
 		{"testbed pod run east/node1 web --labels app -- ls", exitNotAsked, "KEY=VALUE"},
-		{"testbed pod delete web", exitNotAsked, "like east/web"},
-		{"testbed kill agent east", exitNotAsked, "like east/node1"},
+		{"testbed pod delete web", exitNotAsked, "such as east/web"},
+		{"testbed kill agent east", exitNotAsked, "such as east/node1"},
 		{"testbed kill pod east/web", exitNotAsked, "agent, kvstore, node, cluster, wireguard, proxy, controller, kubelet, apiserver, controller-manager or scheduler"},
-		{"testbed kill cluster west/node1", exitNotAsked, "name the cluster"},
-		{"testbed kill wireguard west", exitNotAsked, "like east/node1"},
-		{"testbed kill kvstore", exitNotAsked, "say what and where"},
-		{"testbed start kvstore east/node1", exitNotAsked, "name the cluster"},
-		{"testbed partition east", exitNotAsked, "two places"},
-		{"testbed partition east west --port 7956", exitNotAsked, "like udp/7956"},
-		{"testbed loss", exitNotAsked, "how many percent"},
-		{"testbed loss some", exitNotAsked, "no number"},
-		{"testbed mtu east west", exitNotAsked, "two places"},
-		{"testbed mtu east west small", exitNotAsked, "like 1400"},
-		{"testbed clock east", exitNotAsked, "by how much"},
-		{"testbed clock east -1h --dir x", exitNotAsked, "flags go before"},
-		{"testbed clock east later", exitNotAsked, "like +5m or -1h"},
+		{"testbed kill cluster west/node1", exitNotAsked, "specify a cluster"},
+		{"testbed kill wireguard west", exitNotAsked, "such as east/node1"},
+		{"testbed kill kvstore", exitNotAsked, "specify a component and its location"},
+		{"testbed start kvstore east/node1", exitNotAsked, "specify a cluster"},
+		{"testbed partition east", exitNotAsked, "two targets"},
+		{"testbed partition east west --port 7956", exitNotAsked, "such as udp/7956"},
+		{"testbed loss", exitNotAsked, "percentage of packets"},
+		{"testbed loss some", exitNotAsked, "invalid percentage"},
+		{"testbed mtu east west", exitNotAsked, "two targets"},
+		{"testbed mtu east west small", exitNotAsked, "such as 1400"},
+		{"testbed clock east", exitNotAsked, "a clock offset"},
+		{"testbed clock east -1h --dir x", exitNotAsked, "after any flags"},
+		{"testbed clock east later", exitNotAsked, "such as +5m or -1h"},
 		{"testbed clock east -1h", exitFailed, "clustermesh testbed up --dir " + none},
-		{"testbed flap", exitNotAsked, "name the node"},
-		{"testbed flap east", exitNotAsked, "like east/node1"},
-		{"testbed scenario", exitNotAsked, "name the scenario"},
+		{"testbed flap", exitNotAsked, "specify a node"},
+		{"testbed flap east", exitNotAsked, "such as east/node1"},
+		{"testbed scenario", exitNotAsked, "specify the scenario"},
 		{"testbed scenario no-such-file", exitFailed, "no-such-file"},
-		{"testbed heal", exitNotAsked, "two places"},
+		{"testbed heal", exitNotAsked, "two targets"},
 		{"testbed serve", exitNotAsked, "--name"},
 		{"testbed serve --name x --listen nonsense", exitFailed, "listening on nonsense"},
 		{"testbed load --url 10.0.0.1", exitNotAsked, "http://"},
@@ -59,7 +59,7 @@ func TestTestbedRefusesWithAReason(t *testing.T) {
 		{"testbed exec east/node1 -- ls", exitFailed, "clustermesh testbed up --dir " + none},
 		{"testbed up --clusters East", exitFailed, "lower case"},
 		{"testbed up --nodes 201", exitFailed, "1 to 200"},
-		{"testbed up --underlay ipx", exitFailed, "neither ipv4 nor ipv6"},
+		{"testbed up --underlay ipx", exitFailed, "must be ipv4 or ipv6"},
 		{"testbed up --encryption some", exitNotAsked, "is not one of"},
 		{"testbed up --encryption west=some", exitNotAsked, "is not one of"},
 		{"testbed up --encryption north=off", exitFailed, "the clusters are east, west"},
@@ -122,7 +122,7 @@ func TestStatusShowsFaults(t *testing.T) {
 		Clusters:   []testbed.ClusterStatus{{Name: "east", Nodes: []testbed.NodeStatus{{Name: "node1", ClockOffset: -time.Hour}, {Name: "node2"}}}},
 	})
 	if want := "\npartition: east -> west loses 100 % of udp/7956 (3 so far)\nMTU: east <-> west loses packets over 1400 bytes (4 so far)\n" +
-		"every link loses 5 % (7 so far)\nclock of agent east/node1: wrong by -1h0m0s\n"; out.String() != want {
+		"every link loses 5 % (7 so far)\nclock of agent east/node1: offset by -1h0m0s\n"; out.String() != want {
 		t.Errorf("got %q", out.String())
 	}
 }
@@ -130,8 +130,8 @@ func TestStatusShowsFaults(t *testing.T) {
 func TestScenarioCheck(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "mine.txt")
 	for text, want := range map[string]string{
-		"clusters a\nnodes 1\nservice shop on every node\nall is well\n": "mine.txt can be run; steps: 1\n",
-		"clusters a\nnodes 1\nservice shop on every node\nall is bad\n":  "error: mine.txt:4: \"all is bad\" is no step that is known; write: all is well\n",
+		"clusters a\nnodes 1\nservice shop on every node\nall is well\n": "mine.txt is valid; steps: 1\n",
+		"clusters a\nnodes 1\nservice shop on every node\nall is bad\n":  "error: mine.txt:4: unknown step \"all is bad\"; expected: all is well\n",
 	} {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)

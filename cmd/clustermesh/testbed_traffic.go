@@ -26,7 +26,7 @@ SIGTERM. Does not need a test-bed.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if name == "" {
-				return usageError("say who answers, with --name TEXT")
+				return usageError("specify the server's name with --name TEXT")
 			}
 			return testbed.Serve(cmd.Context(), name, listen, func(a net.Addr) {
 				fmt.Fprintf(cmd.ErrOrStderr(), "%s serves on %s\n", name, a)

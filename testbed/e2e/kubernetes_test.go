@@ -299,7 +299,7 @@ func TestKubernetesControlPlaneFaults(t *testing.T) {
 	if _, err := k.try("", "--context", "east", "--request-timeout=5s", "get", "nodes"); err == nil {
 		t.Error("a killed API server answers")
 	}
-	if st, err := k.bed.Status(t.Context()); err != nil || st.OK || !strings.Contains(strings.Join(st.Clusters[0].Kubernetes.Problems, ";"), "its apiserver does not run") {
+	if st, err := k.bed.Status(t.Context()); err != nil || st.OK || !strings.Contains(strings.Join(st.Clusters[0].Kubernetes.Problems, ";"), "its apiserver is not running") {
 		t.Errorf("status of a bed without an API server: %+v, %v", st.Clusters[0].Kubernetes, err)
 	}
 	if err := k.bed.Kill(t.Context(), v); err == nil || !strings.Contains(err.Error(), "testbed start apiserver east") {

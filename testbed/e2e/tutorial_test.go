@@ -31,7 +31,7 @@ func TestTutorial(t *testing.T) {
 		{command: "service list --node east/node1 --watch", prints: `default/shop .* east 1, west 1`},
 		{command: "bpf lb list --node east/node1", prints: `remote .* west/node2`},
 		{command: "members --node east/node1 --watch", prints: `west/node2 .* alive`},
-		{command: "kill wireguard east/node2", prints: `^$|the kernel does it`, mayFail: true},
+		{command: "kill wireguard east/node2", prints: `^$|uses kernel WireGuard`, mayFail: true},
 		{command: "peers west --node east/node1", prints: `(?s)not connected.*UDP port 51871`},
 		{command: "troubleshoot west --node east/node1", prints: `FAILED +WireGuard UDP`, mayFail: true},
 		{command: "certs --node east/node1", prints: `peer west .* expired`, mayFail: true},

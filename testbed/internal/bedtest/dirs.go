@@ -52,7 +52,7 @@ func (d Dirs) WantNothing(t *testing.T, dir string) {
 	for _, p := range procs {
 		cmdline, _ := os.ReadFile("/proc/" + p.Name() + "/cmdline")
 		if strings.HasPrefix(string(cmdline), dir+"/") {
-			t.Errorf("process %s still runs: %q", p.Name(), cmdline)
+			t.Errorf("process %s is still running: %q", p.Name(), cmdline)
 		}
 	}
 }

@@ -18,7 +18,7 @@ func KeepLogs(t *testing.T, dir string) {
 			return
 		}
 		if err := copyLogs(dir, filepath.Join(results, "logs", t.Name(), filepath.Base(dir))); err != nil {
-			t.Logf("keeping the logs of %s: %v", dir, err)
+			t.Logf("saving the logs of %s: %v", dir, err)
 		}
 	})
 }

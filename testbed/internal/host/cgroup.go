@@ -15,7 +15,7 @@ import (
 
 func MakeCgroup(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return fmt.Errorf("making the cgroup %s: %w", dir, err)
+		return fmt.Errorf("creating the cgroup %s: %w", dir, err)
 	}
 	return nil
 }
@@ -65,7 +65,7 @@ func WaitEmpty(ctx context.Context, dir string) error {
 			return fmt.Errorf("watching %s: %w", dir, err)
 		}
 		if ctx.Err() != nil {
-			return fmt.Errorf("processes %s of the cgroup %s did not end: %w", PidsOf(dir), dir, ctx.Err())
+			return fmt.Errorf("processes %s of the cgroup %s did not exit: %w", PidsOf(dir), dir, ctx.Err())
 		}
 		// Short, because ctx may end meanwhile.
 		unix.Poll([]unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLPRI}}, 50)
@@ -107,7 +107,7 @@ func renewCgroup(ctx context.Context, dir string) error {
 		return nil
 	}
 	if err := RetryBusy(ctx, func() error { return unix.Rmdir(dir) }); err != nil {
-		return fmt.Errorf("renewing the cgroup %s: %w", dir, err)
+		return fmt.Errorf("recreating the cgroup %s: %w", dir, err)
 	}
 	return MakeCgroup(dir)
 }

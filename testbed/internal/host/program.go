@@ -16,7 +16,7 @@ import (
 func PlaceProgram(from, to string) error {
 	src, err := os.Open(from)
 	if err != nil {
-		return fmt.Errorf("opening the program to run: %w", err)
+		return fmt.Errorf("opening the binary: %w", err)
 	}
 	defer src.Close()
 	// It may be a link, through which the original would be written.
@@ -34,7 +34,7 @@ func PlaceProgram(from, to string) error {
 	}
 	if _, err := io.Copy(dst, src); err != nil {
 		dst.Close()
-		return fmt.Errorf("copying the program to run: %w", err)
+		return fmt.Errorf("copying the binary: %w", err)
 	}
 	return dst.Close()
 }
