@@ -16,11 +16,11 @@ const (
 
 var (
 	// errStale: a kept connection was closed, or had said something unasked, before anything was sent on it.
-	errStale = errors.New("the kept connection was closed")
+	errStale = errors.New("the reused connection was closed")
 	// errEarly: the backend has closed before its answer was complete.
 	errEarly = errors.New("the backend closed early")
 	// errClientGone: the client can't be written to.
-	errClientGone = errors.New("the client is gone")
+	errClientGone = errors.New("the client disconnected")
 )
 
 // ask sends a request, or as much of it as there is, and waits for an answer's head, which x.answer has then.

@@ -19,18 +19,18 @@ var (
 	badLine        = &problem{http.StatusBadRequest, "malformed start line"}
 	badMethod      = &problem{http.StatusBadRequest, "malformed method"}
 	badTarget      = &problem{http.StatusBadRequest, "malformed request target"}
-	badVersion     = &problem{http.StatusHTTPVersionNotSupported, "only HTTP/1.0 and HTTP/1.1 are spoken here"}
-	badLineEnd     = &problem{http.StatusBadRequest, "CR and LF go together only"}
+	badVersion     = &problem{http.StatusHTTPVersionNotSupported, "only HTTP/1.0 and HTTP/1.1 are supported"}
+	badLineEnd     = &problem{http.StatusBadRequest, "bare CR or LF"}
 	badField       = &problem{http.StatusBadRequest, "malformed field"}
-	badHost        = &problem{http.StatusBadRequest, "one valid Host is needed"}
+	badHost        = &problem{http.StatusBadRequest, "exactly one valid Host header is required"}
 	badLength      = &problem{http.StatusBadRequest, "malformed or repeated Content-Length"}
 	badFraming     = &problem{http.StatusBadRequest, "Content-Length and Transfer-Encoding exclude each other"}
 	badEncoding    = &problem{http.StatusBadRequest, "malformed or misplaced Transfer-Encoding"}
-	unknownCoding  = &problem{http.StatusNotImplemented, "the only Transfer-Encoding here is chunked"}
+	unknownCoding  = &problem{http.StatusNotImplemented, "only chunked Transfer-Encoding is supported"}
 	badStatus      = &problem{http.StatusBadGateway, "malformed status"}
-	badSwitch      = &problem{http.StatusBadGateway, "a protocol was switched to that nobody asked for"}
-	refusedConnect = &problem{http.StatusMethodNotAllowed, "CONNECT is not for services"}
-	largeHead      = &problem{http.StatusRequestHeaderFieldsTooLarge, "the head is too large"}
+	badSwitch      = &problem{http.StatusBadGateway, "the backend switched to a protocol that was not requested"}
+	refusedConnect = &problem{http.StatusMethodNotAllowed, "CONNECT is not supported for services"}
+	largeHead      = &problem{http.StatusRequestHeaderFieldsTooLarge, "the header block is too large"}
 	manyFields     = &problem{http.StatusRequestHeaderFieldsTooLarge, "too many fields"}
 	longTarget     = &problem{http.StatusRequestURITooLong, "the request target is too long"}
 )

@@ -142,14 +142,14 @@ func (c *conn) chat() *fault {
 		if now := time.Now(); now.Sub(c.since) > chatterTime {
 			c.since, c.chatter = now, 0
 		} else {
-			return &fault{codeCalm, "too many frames that bring nothing on"}
+			return &fault{codeCalm, "too many frames that make no progress"}
 		}
 	}
 	c.mu.Lock()
 	full := len(c.out.buf) > outMost
 	c.mu.Unlock()
 	if full {
-		return &fault{codeCalm, "what is answered is not read"}
+		return &fault{codeCalm, "replies to frames are not being read"}
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // errGivenUp ends the reading of a try that is over.
-var errGivenUp = errors.New("the try was given up")
+var errGivenUp = errors.New("the attempt was abandoned")
 
 // source is a request's body, which may be sent more than once: what was read is kept
 // until the answer begins, up to a bound. Nil is an empty one.
