@@ -21,7 +21,7 @@ const (
 )
 
 // clusterName is the action that gives it.
-const clusterName = `required "clusterName is the cluster's name in the mesh: set it" .Values.clusterName`
+const clusterName = `required "clusterName is required: set it to the cluster's name in the mesh" .Values.clusterName`
 
 // charted are the values of the objects in a chart: stand-ins, which become actions of Go's templates. A whole value gets quoted, so that no text of a user's becomes more than a value.
 func charted() (values, []replacement) {
@@ -58,8 +58,8 @@ func charted() (values, []replacement) {
 		part("x-clusterName-x", clusterName),
 		part("x-clusterID-x", "int .Values.clusterID"), part("x-namespace-x", ".Release.Namespace"), part("x-mode-x", ".Values.mode"), part("x-chained-x", `eq .Values.mode "`+ModeChained+`"`),
 		// "required" takes an empty list for a value.
-		part("x-podCIDRs-x", `required "podCIDRs are the cluster's pod ranges: set them" (default nil .Values.podCIDRs) | toJson`),
-		part("x-serviceCIDRs-x", `required "serviceCIDRs are the cluster's service ranges: set them" (default nil .Values.serviceCIDRs) | toJson`),
+		part("x-podCIDRs-x", `required "podCIDRs is required: set it to the cluster's pod CIDRs" (default nil .Values.podCIDRs) | toJson`),
+		part("x-serviceCIDRs-x", `required "serviceCIDRs is required: set it to the cluster's Service CIDRs" (default nil .Values.serviceCIDRs) | toJson`),
 		part("77777Gi", ".Values.etcd.storageSize"), part("77777", "int .Values.etcd.members"),
 		part("x-initialCluster-x", `include "causeway.initialCluster" .`), part("x-storeEndpoints-x", `include "causeway.storeEndpoints" .`),
 		part("x-storeToken-x", "default .Release.Name .Values.etcd.token"),
@@ -160,7 +160,7 @@ const generated = "{{- /* Generated from k8s/install by go generate. Change it t
 const chartHead = `# Generated from k8s/install by go generate. Change it there.
 apiVersion: v2
 name: causeway
-description: Causeway joins clusters into one network
+description: Multi-cluster networking for Kubernetes, built on eBPF and WireGuard
 type: application
 version: 0.1.0
 kubeVersion: ">=` + minimumVersion + `-0"
@@ -231,7 +231,7 @@ etcd:
   token: ""
 `
 
-const chartNotes = `Causeway is being started in {{ .Release.Namespace }}. Its pods wait for the Secret ` + AuthorityName + ` with the cluster's authority, unless it is there:
+const chartNotes = `Causeway is starting in namespace {{ .Release.Namespace }}. Its pods wait for the Secret ` + AuthorityName + `, which holds the cluster's CA. If it does not exist yet, create it:
 
   clustermesh certs authority --cluster {{ .Values.clusterName }} --out DIRECTORY
   kubectl -n {{ .Release.Namespace }} create secret generic ` + AuthorityName + ` --from-file DIRECTORY/ca.crt --from-file DIRECTORY/ca.key

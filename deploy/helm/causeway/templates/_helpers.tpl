@@ -11,10 +11,10 @@
 {{- end -}}
 {{- define "causeway.agentConfig" -}}
 cluster:
-  name: {{ required "clusterName is the cluster's name in the mesh: set it" .Values.clusterName | quote }}
+  name: {{ required "clusterName is required: set it to the cluster's name in the mesh" .Values.clusterName | quote }}
   id: {{ int .Values.clusterID }}
-  podCIDRs: {{ required "podCIDRs are the cluster's pod ranges: set them" (default nil .Values.podCIDRs) | toJson }}
-  serviceCIDRs: {{ required "serviceCIDRs are the cluster's service ranges: set them" (default nil .Values.serviceCIDRs) | toJson }}
+  podCIDRs: {{ required "podCIDRs is required: set it to the cluster's pod CIDRs" (default nil .Values.podCIDRs) | toJson }}
+  serviceCIDRs: {{ required "serviceCIDRs is required: set it to the cluster's Service CIDRs" (default nil .Values.serviceCIDRs) | toJson }}
   chained: {{ eq .Values.mode "chained" }}{{ with int .Values.vxlanPort }}
 node:
   vxlanPort: {{ . }}{{ end }}

@@ -36,7 +36,7 @@ spec:
         - kvstore
         - --name=$(POD_NAME)
         - --data-dir=/var/lib/causeway-etcd/data
-        - --cluster={{ required "clusterName is the cluster's name in the mesh: set it" .Values.clusterName }}
+        - --cluster={{ required "clusterName is required: set it to the cluster's name in the mesh" .Values.clusterName }}
         - --pki=/var/lib/causeway/pki
         - --listen-client=$(POD_IP):7961
         - --advertise-client=$(POD_NAME).causeway-etcd.{{ .Release.Namespace }}.svc:7961
