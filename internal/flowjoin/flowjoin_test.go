@@ -7,11 +7,11 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"causeway/flow"
 	"causeway/lb"
+	"causeway/testbed/bubble"
 )
 
 // mesh is the observer of the nodes east/e1 and west/w1.
@@ -103,7 +103,7 @@ func (m *mesh) want(t *testing.T, q Query, want string) {
 }
 
 func TestFiltersApplyToTheWholeConnection(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := newMesh()
 		m.answered(1)
 		m.add(flow.Egress, 2, flow.Opened)
@@ -151,7 +151,7 @@ func TestNeverArrivedNeedsCompleteRecords(t *testing.T) {
 		}, "1:sent"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				m, q := newMesh(), Query{}
 				m.add(flow.Egress, 1, flow.Opened)
 				tc.change(m, &q)
@@ -162,7 +162,7 @@ func TestNeverArrivedNeedsCompleteRecords(t *testing.T) {
 }
 
 func TestMorePortsThanOneQueryTakes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := newMesh()
 		for port := range uint16(maxPorts + 50) {
 			m.add(flow.Egress, port, flow.Opened)
@@ -177,7 +177,7 @@ func TestMorePortsThanOneQueryTakes(t *testing.T) {
 }
 
 func TestFollow(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := newMesh()
 		m.answered(9)
 		m.answered(1)
@@ -222,7 +222,7 @@ func (m *mesh) followed(t *testing.T, q flow.Query, traffic func()) string {
 }
 
 func TestFollowExcludesByAnyRecordOfTheConnection(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := newMesh()
 		got := m.followed(t, flow.Query{Exclude: []flow.Filter{{Policies: []string{"allow"}}}}, func() {
 			m.add(flow.Egress, 1, allowed)
@@ -236,7 +236,7 @@ func TestFollowExcludesByAnyRecordOfTheConnection(t *testing.T) {
 }
 
 func TestFollowHasNoGapAfterTheHistory(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := newMesh()
 		// It happens before the query, and is collected after the query's start.
 		late := &flow.Record{Time: time.Now().Add(-time.Millisecond), Kind: flow.KindDrop, Verdict: flow.Dropped, Source: flow.End{Port: 1}}
