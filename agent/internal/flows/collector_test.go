@@ -143,11 +143,29 @@ func opened() datapath.FlowEvent {
 func (n *node) record(change func(*datapath.FlowEvent)) *flow.Record {
 	e := opened()
 	change(&e)
-	n.records = nil
-	if n.AddEvents([]datapath.FlowEvent{e}, 0); len(n.records) == 0 {
-		return nil
+	n.forget()
+	n.AddEvents([]datapath.FlowEvent{e}, 0)
+	return n.first()
+}
+
+// recorded takes the lock under which the collector calls its sink.
+func (n *node) recorded() []*flow.Record {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.records
+}
+
+func (n *node) first() *flow.Record {
+	if all := n.recorded(); len(all) > 0 {
+		return all[0]
 	}
-	return n.records[0]
+	return nil
+}
+
+func (n *node) forget() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.records = nil
 }
 
 func (n *node) expect(got any, want string) {
@@ -253,7 +271,7 @@ func TestVerdictsAreCachedUntilPoliciesChange(t *testing.T) {
 	n.expect(verdict(datapath.PolicyDenied, func(e *datapath.FlowEvent) { e.Destination = address("240.2.1.10:8080") }), "dropped egress-65800-131400-8080-1 1")
 	n.expect(verdict(datapath.PolicyAudited, func(e *datapath.FlowEvent) { e.Ingress = true }), "audited ingress-131400-65800-8080-2 2")
 	n.expect(verdict(datapath.PolicyAllowed, func(e *datapath.FlowEvent) { e.Protocol, e.ICMPType = 1, 8 }), "forwarded egress-65800-131400-8-0 3")
-	n.expect(fmt.Sprint(*n.records[0].ICMP, n.records[0].Destination.Port), "{8 0 40000} 0")
+	n.expect(fmt.Sprint(*n.first().ICMP, n.first().Destination.Port), "{8 0 40000} 0")
 	n.policies.changed = time.Now()
 	n.expect(verdict(datapath.PolicyDenied, same), "dropped egress-65800-131400-8080-1 4")
 }

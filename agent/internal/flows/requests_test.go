@@ -29,12 +29,10 @@ func get200() proxyrecord.Record {
 func (n *node) fromProxy(gateway bool, change func(*proxyrecord.Record)) *flow.Record {
 	in, sink := get200(), n.ProxySink(gateway)
 	change(&in)
-	n.records = nil
+	n.forget()
 	sink.Record(&in)
-	if sink.Flush(0); len(n.records) == 0 {
-		return nil
-	}
-	return n.records[0]
+	sink.Flush(0)
+	return n.first()
 }
 
 func TestGatewayIsNotTrusted(t *testing.T) {
@@ -84,14 +82,14 @@ func TestRedirectedRequestWaitsForItsService(t *testing.T) {
 			t.Fatalf("recorded before its connection: %+v", r)
 		}
 		n.record(func(e *datapath.FlowEvent) { e.Redirected = true })
-		n.expect(fmt.Sprint(n.records[1].Kind, " ", n.records[1].Service.Name), "request default/shop")
+		n.expect(fmt.Sprint(n.recorded()[1].Kind, " ", n.recorded()[1].Service.Name), "request default/shop")
 		n.expect(n.fromProxy(false, redirected).Service.Name, "default/shop")
 
 		// The datapath's event is lost.
 		n.fromProxy(false, func(in *proxyrecord.Record) { redirected(in); in.Backend = address("240.2.1.9:81") })
 		time.Sleep(2 * redirectWait)
 		synctest.Wait()
-		n.expect(len(n.records), "1")
+		n.expect(len(n.recorded()), "1")
 	})
 }
 
@@ -122,13 +120,13 @@ func TestCopiedDNSMessagesArePaired(t *testing.T) {
 		n.expect(*see(1, "API.example.", "192.0.2.1").DNS, "{API.example. A NOERROR [192.0.2.1] [] 0}")
 		n.expect([][]string{names(clientAt, "192.0.2.1:443"), names("10.1.1.6:1", "192.0.2.1:443"), names(clientAt, "192.0.2.2:443")}, "[[api.example] [] []]")
 
-		n.records = nil
+		n.forget()
 		time.Sleep(2 * responseWait)
 		synctest.Wait()
-		if len(n.records) != 1 {
-			t.Fatalf("%d records of the unanswered query", len(n.records))
+		if len(n.recorded()) != 1 {
+			t.Fatalf("%d records of the unanswered query", len(n.recorded()))
 		}
-		n.expect(*n.records[0].DNS, "{lost.example. A  [] [] 0}")
+		n.expect(*n.recorded()[0].DNS, "{lost.example. A  [] [] 0}")
 	})
 }
 

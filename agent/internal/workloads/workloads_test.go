@@ -19,7 +19,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
+	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/svid/jwtsvid"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
@@ -170,11 +172,33 @@ func (n *node) mustFetch(ip string) (s *x509svid.SVID) {
 	return s
 }
 
-func (n *node) source(ip string) *workloadapi.X509Source {
-	s, err := workloadapi.NewX509Source(n.Context(), workloadapi.WithClient(n.client(ip)))
-	n.check(err)
-	n.Cleanup(func() { s.Close() })
-	return s
+// watcher follows a pod's stream. go-spiffe's X509Source reads its bundles without
+// a lock, which the race detector rejects.
+type watcher struct {
+	latest atomic.Pointer[workloadapi.X509Context]
+}
+
+func (w *watcher) OnX509ContextUpdate(x *workloadapi.X509Context) { w.latest.Store(x) }
+func (w *watcher) OnX509ContextWatchError(error)                  {}
+
+func (w *watcher) GetX509SVID() (*x509svid.SVID, error) { return w.latest.Load().DefaultSVID(), nil }
+
+func (w *watcher) GetX509BundleForTrustDomain(domain spiffeid.TrustDomain) (*x509bundle.Bundle, error) {
+	return w.latest.Load().Bundles.GetX509BundleForTrustDomain(domain)
+}
+
+func (n *node) source(ip string) *watcher {
+	var watching sync.WaitGroup
+	w, c := &watcher{}, n.client(ip)
+	watching.Go(func() { _ = c.WatchX509Context(n.Context(), w) }) // It ends with the test.
+	n.Cleanup(watching.Wait)
+	n.eventually(func() error {
+		if w.latest.Load() == nil {
+			return errors.New("no SVID yet")
+		}
+		return nil
+	})
+	return w
 }
 
 func (n *node) eventually(check func() error) {
