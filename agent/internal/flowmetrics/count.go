@@ -126,14 +126,23 @@ func (u *update) clusters() {
 	}
 	none := path{pair: u.none}
 	forth, back := values(client, server, "", ""), values(server, client, "", "")
-	switch r.Direction {
-	case flow.Egress:
+	forSource, forDestination := r.Direction == flow.Egress, r.Direction == flow.Ingress
+	// Within a node only pods have records, and not the proxies or other host
+	// processes. So one record counts for both ends.
+	if from, to := r.Source.Who, r.Destination.Who; client == server && from.Node != "" && from.Node == to.Node {
+		if to.Namespace != "" {
+			forSource = forDestination
+		}
+		forDestination = forSource
+	}
+	if forSource {
 		if r.Event == flow.Opened {
 			u.add(clusterConnections, &none, 1, forth)
 		}
 		u.add(clusterSent, &none, r.Added.Bytes, forth)
 		u.add(clusterReceived, &none, r.Added.ReplyBytes, back)
-	case flow.Ingress:
+	}
+	if forDestination {
 		u.add(clusterReceived, &none, r.Added.Bytes, forth)
 		u.add(clusterSent, &none, r.Added.ReplyBytes, back)
 	}

@@ -121,6 +121,32 @@ func expect(t *testing.T, m *Metrics, want map[string]float64) {
 	}
 }
 
+func TestConnectionWithinANodeCountsOnce(t *testing.T) {
+	pod := &flow.Who{Cluster: "east", Node: "n1", Namespace: "shop", Workload: "web"}
+	host := &flow.Who{Cluster: "east", Node: "n1", Workload: "host"}
+	for name, c := range map[string]struct {
+		from, to *flow.Who
+		recorded []flow.Direction
+	}{
+		"pod to pod":  {pod, pod, []flow.Direction{flow.Egress, flow.Ingress}},
+		"host to pod": {host, pod, []flow.Direction{flow.Ingress}},
+		"pod to host": {pod, host, []flow.Direction{flow.Egress}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var records []*flow.Record
+			for _, direction := range c.recorded {
+				records = append(records, connection(direction)...)
+			}
+			for _, r := range records {
+				r.Source.Who, r.Destination.Who = c.from, c.to
+			}
+			expect(t, counted(DefaultSeries, records...), map[string]float64{
+				"causeway_cluster_connections_total": 1, "causeway_cluster_sent_bytes_total": 1100, "causeway_cluster_received_bytes_total": 1100,
+			})
+		})
+	}
+}
+
 func TestBothEndsOfAConnectionCountItsBytesOnce(t *testing.T) {
 	proxied := record(flow.KindConnection, func(r *flow.Record) {
 		r.Event, r.Added.Bytes, r.Destination.WorkloadKind = flow.Opened, 7, flow.ServiceKind
