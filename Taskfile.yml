@@ -341,7 +341,7 @@ tasks:
     desc: "The cost of flows, on against off (root, an idle machine)"
     summary: |
       Measures the agents' CPU and memory at 1,000 new connections per second on a test-bed, and that memory stays level at 10,000.
-      Fails if flows add more than 2 % of a core or 20 MB to a node.
+      Fails if flows add more than 2 % of a core to the agent, or 20 MB to a node.
 
       Then compares throughput, the rate of small packets and the kernel's time per connection in interleaved rounds. Fails if the
       first two are below 0.98 and 0.97. It takes under four minutes.
@@ -467,7 +467,7 @@ tasks:
       - "[ '{{.PROPAGATION}}' = 0 ] || CAUSEWAY_PROMISES=1 go test -count=1 -timeout 20m -v -run '^TestGatewayPropagation$' ./testbed/e2e"
 
   bench:inspect:
-    desc: "Requests through TLS inspection beside haproxy terminating and re-encrypting (two CPUs)"
+    desc: "CPU per inspected request, compared with haproxy terminating and re-encrypting (two CPUs)"
     summary: |
       Runs the pods' proxy and haproxy with one worker each. Both terminate TLS, check the method and path, and forward over TLS to an
       origin whose certificate they verify. HTTP/1.1 and HTTP/2 clients send requests on kept-alive connections, in interleaved rounds.
