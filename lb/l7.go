@@ -84,6 +84,8 @@ type L7Options struct {
 	// SlowStart is the time in nanoseconds over which a new backend ramps up from
 	// a tenth to its full share; 0 disables it.
 	SlowStart time.Duration `json:"slowStart,omitempty"`
+	// DeadTimeout is [AnnotationDeadTimeout] in nanoseconds; 0 means never.
+	DeadTimeout time.Duration `json:"deadTimeout,omitempty"`
 }
 
 // DefaultL7Options returns the options of a service annotated only with "lb-l7:
@@ -94,6 +96,7 @@ func DefaultL7Options() L7Options {
 		Retries: 2, RetryBudget: 20,
 		MaxConnections: 16384, MaxPending: 1024,
 		OutlierFailures: 5, EjectFor: 10 * time.Second, MaxEjected: 50,
+		DeadTimeout: DefaultDeadTimeout,
 	}
 }
 

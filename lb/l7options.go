@@ -45,6 +45,8 @@ var l7Annotations = map[string]l7Annotation{
 	AnnotationL7Hash:    parseHash,
 	AnnotationL7Health:  parseHealth,
 	AnnotationL7RetryOn: parseRetryOn,
+
+	AnnotationDeadTimeout: parseDeadTimeout,
 	AnnotationL7HealthInterval: duration(100*time.Millisecond, 5*time.Minute, false, func(o *L7Options) *time.Duration {
 		return &o.Health.Interval
 	}),
