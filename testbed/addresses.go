@@ -33,9 +33,13 @@ func (u Underlay) other() Underlay {
 }
 
 // kvstoreAddress and nodeAddress are 172.29.C.2 and 172.29.C.(10+N), or fd00:172:29:C::2 and fd00:172:29:C::(10+N).
-func (u Underlay) kvstoreAddress(c identity.ClusterID) netip.Addr { return u.address(c, 2) }
+func (u Underlay) kvstoreAddress(c identity.ClusterID) netip.Addr {
+	return u.address(c, plan.HostKVStore)
+}
 
-func (u Underlay) nodeAddress(c identity.ClusterID, n int) netip.Addr { return u.address(c, 10+n) }
+func (u Underlay) nodeAddress(c identity.ClusterID, n int) netip.Addr {
+	return u.address(c, plan.HostNodes+n)
+}
 
 func (u Underlay) address(c identity.ClusterID, host int) netip.Addr {
 	if u == UnderlayIPv6 {

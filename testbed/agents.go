@@ -132,7 +132,7 @@ func (b *Bed) launchAgent(ctx context.Context, s *State, cluster, node string) (
 	}
 	p, err := spawn(spec{
 		argv: []string{b.binary(), "agent", "--config", b.agentConfig(cluster, node)},
-		env:  env, netns: b.nodeNS(cluster, node), cgroup: cgroup, log: b.agentLog(cluster, node),
+		env:  env, netns: b.nodeNS(cluster, node), cgroup: cgroup, log: b.agentLog(cluster, node), mounts: b.hostsMount(),
 	})
 	if err != nil {
 		return nil, err

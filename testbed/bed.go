@@ -38,6 +38,18 @@ type Options struct {
 	// SameRanges gives all clusters the pod and service CIDRs of the first. With
 	// [NetworkAWS] and [NetworkAzure], they share one subnet.
 	SameRanges bool
+	// NAT puts each cluster on a private network behind a router. NATOf holds
+	// per-cluster overrides.
+	NAT   NAT
+	NATOf map[string]NAT
+	// SharedNetwork lists clusters behind NAT that stay on the common underlay, so
+	// that they reach each other directly.
+	SharedNetwork []string
+	// SameNodeAddresses gives the clusters on private networks the node addresses
+	// of the first cluster.
+	SameNodeAddresses bool
+	// BlockUDP makes the routers drop all UDP; see [Bed.BlockUDP].
+	BlockUDP bool
 	// Unconnected skips connecting the clusters to each other.
 	Unconnected bool
 	// NodeCredentials has each node join with a token and get its own etcd user. It

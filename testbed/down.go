@@ -181,6 +181,9 @@ func (s *State) processes() []*Process {
 	ps := slices.Clone(s.World)
 	for _, c := range s.Clusters {
 		ps = append(ps, c.KVStore.Process)
+		if c.BalancerHost() != "" {
+			ps = append(ps, c.Router.Balancer.Process)
+		}
 		if c.Kubernetes != nil {
 			ps = slices.AppendSeq(ps, maps.Values(c.Kubernetes.Processes))
 		}

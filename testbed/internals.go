@@ -52,7 +52,7 @@ func (internals) Dialer(o LoadOptions) *net.Dialer { return o.dialer() }
 
 // Uplink recreates the interface between a node and the underlay.
 func (i internals) Uplink(c string, n NodeState) error {
-	return i.b.uplink(i.b.nodeNS(c, n.Name), portName(c, n.Name), n.addresses()...)
+	return i.b.uplink(i.b.nodeNS(c, n.Name), plan.BridgeName, portName(c, n.Name), n.addresses()...)
 }
 
 func (i internals) Update(ctx context.Context, change func(*State) error) error {

@@ -5,14 +5,19 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 
 	"causeway/agent/api"
 )
 
 // connectAll joins all clusters as people do: a token of the first one for each of the others, one after the other, who learn of each other by it.
 func (b *Bed) connectAll(ctx context.Context, s *State) error {
-	first := s.Clusters[0]
-	for _, c := range s.Clusters[1:] {
+	// Nobody could use the token of a cluster that only dials out.
+	first := s.Clusters[max(0, slices.IndexFunc(s.Clusters, func(c ClusterState) bool { return c.Router == nil || c.Router.NAT != NATDialOut }))]
+	for _, c := range s.Clusters {
+		if c.Name == first.Name {
+			continue
+		}
 		if err := b.Connect(ctx, first.Name, c.Name); err != nil {
 			return err
 		}

@@ -35,7 +35,7 @@ func (b *Bed) launchKVStore(ctx context.Context, s *State, c *ClusterState) (*Pr
 			"--pki", b.pki(c.Name), "--cluster", c.Name,
 			// A killed process loses nothing that it has written; only a machine could.
 			"--unsafe-no-fsync"}, b.holderFlags(c)...),
-		env: b.environ(""), netns: b.kvstoreNS(c.Name), cgroup: cgroup, log: b.kvstoreLog(c.Name),
+		env: b.environ(""), netns: b.kvstoreNS(c.Name), cgroup: cgroup, log: b.kvstoreLog(c.Name), mounts: b.hostsMount(),
 	})
 	if err != nil {
 		return nil, err

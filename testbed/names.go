@@ -117,7 +117,7 @@ func (l layout) podNS(cluster, pod string) string {
 	return l.id + "-" + cluster + "-pod-" + pod
 }
 
-var ownedNS = regexp.MustCompile(`^(underlay|world|[a-z0-9-]+-(node[0-9]+|kvstore|vm)|[a-z0-9-]+-pod-[a-z0-9-]+)$`)
+var ownedNS = regexp.MustCompile(`^(underlay|world|[a-z0-9-]+-(node[0-9]+|kvstore|vm|router)|[a-z0-9-]+-pod-[a-z0-9-]+)$`)
 
 // ownsNS tells whether a namespace's name is one that this bed would give.
 func (l layout) ownsNS(name string) bool {
@@ -235,5 +235,5 @@ func (o *Options) validate(l layout) error {
 	if o.KubernetesProgram != "" && !o.Kubernetes {
 		return errors.New("a Kubernetes binary was given, but Kubernetes is not enabled: add --kubernetes")
 	}
-	return errors.Join(o.Underlay.validate(), o.validateEncryption(), o.validateNetwork())
+	return errors.Join(o.Underlay.validate(), o.validateEncryption(), o.validateNetwork(), o.validateNAT())
 }

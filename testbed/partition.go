@@ -181,11 +181,7 @@ func (s *State) checkPlaces(x, y string) error {
 
 // paths returns the ways from every address of a place to every one of another, and back.
 func (s *State) paths(x, y string, oneWay bool) (paths []path, err error) {
-	as, err := s.addresses(x)
-	if err != nil {
-		return nil, err
-	}
-	bs, err := s.addresses(y)
+	as, bs, err := s.addressesBetween(x, y)
 	if err != nil {
 		return nil, err
 	}

@@ -67,6 +67,10 @@ type ClusterState struct {
 	Nodes   []NodeState        `json:"nodes"`
 	// RangesOf is the cluster whose pod and service CIDRs this one reuses, or 0.
 	RangesOf identity.ClusterID `json:"rangesOf,omitempty"`
+	// AddressesOf is the cluster whose node addresses this one reuses, or 0.
+	AddressesOf identity.ClusterID `json:"addressesOf,omitempty"`
+	// Router is nil unless the cluster is behind NAT.
+	Router *RouterState `json:"router,omitempty"`
 	// Encryption is the configured encryption mode.
 	Encryption identity.Encryption `json:"encryption"`
 	// Chained means that Causeway is chained after the CNI plugins of Network.
@@ -83,6 +87,9 @@ type ClusterState struct {
 
 // rangesID is the ID that the cluster's ranges follow from.
 func (c *ClusterState) rangesID() identity.ClusterID { return cmp.Or(c.RangesOf, c.ID) }
+
+// addressesID is the ID that the cluster's node addresses follow from.
+func (c *ClusterState) addressesID() identity.ClusterID { return cmp.Or(c.AddressesOf, c.ID) }
 
 // KVStoreState is a cluster's etcd.
 type KVStoreState struct {
@@ -169,14 +176,15 @@ func newState(l layout, o *Options) (*State, error) {
 		if o.SameRanges {
 			c.RangesOf = 1
 		}
-		c.KVStore.Address = s.Underlay.kvstoreAddress(c.ID)
+		o.planNAT(s.Underlay, &c)
+		c.KVStore.Address = s.Underlay.kvstoreAddress(c.addressesID())
 		for n := 1; n <= o.Nodes; n++ {
-			node := NodeState{Name: nodeName(n), Domain: o.NodeDomain, Address: s.Underlay.nodeAddress(c.ID, n), PodCIDRs: []netip.Prefix{}}
+			node := NodeState{Name: nodeName(n), Domain: o.NodeDomain, Address: s.Underlay.nodeAddress(c.addressesID(), n), PodCIDRs: []netip.Prefix{}}
 			if !network.noNodeCIDR {
 				node.PodCIDRs = c.inFamilies(plan.NodePodCIDRs(c.rangesID(), n))
 			}
 			if o.Kubernetes && !network.ipv4Only {
-				node.OtherAddress = s.Underlay.other().nodeAddress(c.ID, n)
+				node.OtherAddress = s.Underlay.other().nodeAddress(c.addressesID(), n)
 			}
 			c.Nodes = append(c.Nodes, node)
 		}

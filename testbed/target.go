@@ -94,6 +94,8 @@ func (b *Bed) find(s *State, t Target) (place, error) {
 		return place{netns: b.podNS(t.Cluster, t.Pod), cgroup: s.cgroup(plan.CgroupPod(t.Cluster, p.Node, t.Pod))}, nil
 	case t.Node == vmName:
 		return b.findVM(s, t.Cluster)
+	case t.Node == routerName:
+		return b.findRouter(s, t.Cluster)
 	case t.Node != "":
 		if _, err := s.node(t.Cluster, t.Node); err != nil {
 			return place{}, err

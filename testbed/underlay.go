@@ -15,8 +15,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const ()
-
 func loopbackUp(h *netlink.Handle) error {
 	lo, err := h.LinkByName("lo")
 	if err != nil {
@@ -30,15 +28,20 @@ func (l layout) makeUnderlay() error {
 	if err := createNS(l.underlayNS()); err != nil {
 		return err
 	}
+	return l.makeBridge(plan.BridgeName)
+}
+
+// makeBridge adds a switch to the underlay.
+func (l layout) makeBridge(name string) error {
 	return host.WithHandle(l.underlayNS(), func(h *netlink.Handle) error {
 		attrs := netlink.NewLinkAttrs()
-		attrs.Name, attrs.MTU = plan.BridgeName, underlayMTU
+		attrs.Name, attrs.MTU = name, underlayMTU
 		// What asks for IPv6 addresses is multicast, and goes to all ports: there are no routers that would say who wants what.
 		snooping := false
 		if err := h.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &snooping}); err != nil {
 			return fmt.Errorf("creating the underlay's bridge: %w", missingKind(err, "bridge", "CONFIG_BRIDGE"))
 		}
-		br, err := h.LinkByName(plan.BridgeName)
+		br, err := h.LinkByName(name)
 		if err != nil {
 			return err
 		}
@@ -55,35 +58,41 @@ func missingKind(err error, kind, option string) error {
 }
 
 // plug makes a namespace and connects it to the underlay, its side with the given address.
-func (l layout) plug(ns, port string, addresses ...netip.Addr) error {
+func (l layout) plug(ns, bridge, port string, addresses ...netip.Addr) error {
 	if err := createNS(ns); err != nil {
 		return err
 	}
-	return l.uplink(ns, port, addresses...)
+	return l.uplink(ns, bridge, port, addresses...)
 }
 
 // uplink connects a namespace to the underlay.
-func (l layout) uplink(ns, port string, addresses ...netip.Addr) error {
+func (l layout) uplink(ns, bridge, port string, addresses ...netip.Addr) error {
+	return l.cable(ns, plan.UplinkName, bridge, port, plan.OnUnderlay(addresses)...)
+}
+
+// cable creates an interface in a namespace, whose peer is a port of one of the
+// underlay's switches.
+func (l layout) cable(ns, device, bridge, port string, addresses ...netip.Prefix) error {
 	fd, err := netns.GetFromPath(host.NetnsPath(ns))
 	if err != nil {
 		return err
 	}
 	defer fd.Close()
 	err = host.WithHandle(l.underlayNS(), func(h *netlink.Handle) error {
-		br, err := h.LinkByName(plan.BridgeName)
+		br, err := h.LinkByName(bridge)
 		if err != nil {
 			return err
 		}
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name, attrs.MTU, attrs.MasterIndex, attrs.Flags = port, underlayMTU, br.Attrs().Index, net.FlagUp
-		veth := &netlink.Veth{LinkAttrs: attrs, PeerName: plan.UplinkName, PeerNamespace: netlink.NsFd(int(fd))}
+		veth := &netlink.Veth{LinkAttrs: attrs, PeerName: device, PeerNamespace: netlink.NsFd(int(fd))}
 		return missingKind(h.LinkAdd(veth), "veth", "CONFIG_VETH")
 	})
 	if err != nil {
 		return fmt.Errorf("connecting %s to the underlay: %w", ns, err)
 	}
-	if err := host.WithHandle(ns, func(h *netlink.Handle) error { return giveAddresses(h, plan.UplinkName, plan.OnUnderlay(addresses)...) }); err != nil {
-		return fmt.Errorf("configuring %s of %s: %w", plan.UplinkName, ns, err)
+	if err := host.WithHandle(ns, func(h *netlink.Handle) error { return giveAddresses(h, device, addresses...) }); err != nil {
+		return fmt.Errorf("configuring %s of %s: %w", device, ns, err)
 	}
 	return nil
 }

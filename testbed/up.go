@@ -154,6 +154,9 @@ func (b *Bed) up(ctx context.Context, o *Options) error {
 	if err := b.makeNetwork(ctx, s); err != nil {
 		return err
 	}
+	if err := b.eachCluster(ctx, s, b.makeRouter); err != nil {
+		return err
+	}
 	if err := b.connectNetworks(ctx, s); err != nil {
 		return err
 	}
@@ -359,18 +362,21 @@ func (b *Bed) makeNetwork(ctx context.Context, s *State) error {
 	if err := withNetnsDir(ctx, b.makeUnderlay); err != nil {
 		return err
 	}
+	if err := b.makeSwitches(s); err != nil {
+		return err
+	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(parallel)
 	for _, c := range s.Clusters {
 		g.Go(func() error {
-			return b.plug(b.kvstoreNS(c.Name), portName(c.Name, kvstoreName), c.KVStore.Address)
+			return b.plug(b.kvstoreNS(c.Name), c.bridge(), portName(c.Name, kvstoreName), c.KVStore.Address)
 		})
 		for _, n := range c.Nodes {
 			g.Go(func() error {
 				if ctx.Err() != nil {
 					return context.Cause(ctx)
 				}
-				return b.plug(b.nodeNS(c.Name, n.Name), portName(c.Name, n.Name), n.addresses()...)
+				return b.plug(b.nodeNS(c.Name, n.Name), c.bridge(), portName(c.Name, n.Name), n.addresses()...)
 			})
 		}
 	}

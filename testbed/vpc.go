@@ -145,7 +145,7 @@ func (b *Bed) unassignInVPC(ctx context.Context, from nic, a netip.Addr) error {
 
 func (b *Bed) startVM(ctx context.Context, s *State, c *ClusterState) error {
 	ns, cgroup := b.nodeNS(c.Name, vmName), s.cgroup(vmCgroup(c.Name, "server")...)
-	if err := b.plug(ns, portName(c.Name, vmName), c.VM); err != nil {
+	if err := b.plug(ns, plan.BridgeName, portName(c.Name, vmName), c.VM); err != nil {
 		return err
 	}
 	if err := host.MakeCgroup(cgroup); err != nil {

@@ -26,7 +26,7 @@ func newTestbedCommand(e *env) *cobra.Command {
 		newTestbedUpCommand(), newTestbedDownCommand(), newTestbedStatusCommand(),
 		newTestbedPodCommand(), newTestbedExecCommand(),
 		newTestbedKillCommand(), newTestbedStartCommand(), newTestbedPartitionCommand(), newTestbedLossCommand(), newTestbedMTUCommand(),
-		newTestbedFlapCommand(), newTestbedClockCommand(), newTestbedExpireCommand(), newTestbedHealCommand(),
+		newTestbedFlapCommand(), newTestbedClockCommand(), newTestbedExpireCommand(), newTestbedRouterCommand(), newTestbedHealCommand(),
 		newTestbedScenarioCommand(e), newTestbedFailoverCommand(e), newTestbedScaleCommand(), newTestbedKubernetesCommand(), newTestbedForwardCommand(), newTestbedWorldCommand(), newTestbedEgressCommand(), newTestbedCNICommand(),
 		newTestbedServeCommand(), newTestbedLoadCommand())
 	cmd.Long = `Run clusters on this machine. Each node and pod is a dual-stack network namespace. Each
@@ -104,6 +104,9 @@ Ingress and an address pool that the external host ("testbed exec world") can re
   clustermesh testbed up --encryption off
   clustermesh testbed up --encryption west=off
 
+  # Two private networks with the same addresses; east exposes one port
+  clustermesh testbed up --nat east=load-balancer,west=dial-out --same-node-addresses --same-ranges
+
   # Run Kubernetes, optionally with another CNI plugin in west
   clustermesh testbed up --kubernetes
   clustermesh testbed up --kubernetes --network west=chained
@@ -144,6 +147,7 @@ Ingress and an address pool that the external host ("testbed exec world") can re
 	cmd.Flags().BoolVar(&o.TLSInspection, "tls-inspection", false, "with --kubernetes, run a controller that supplies the keys for TLS inspection")
 	cmd.Flags().Var(networksFlag{&o}, "network", "pod network as `[CLUSTER=]MODE`: cni, chained (bridge and host-local), aws, azure, azure-overlay, calico, cilium or cilium-kpr (repeatable)")
 	cmd.Flags().BoolVar(&o.SameRanges, "same-ranges", false, "use the same pod and Service CIDRs in all clusters; aws and azure clusters share one subnet")
+	natFlags(cmd, &o)
 	cmd.Flags().BoolVar(&o.Bare, "bare", false, "with --kubernetes, do not install Causeway")
 	cmd.Flags().StringVar(&o.KubernetesProgram, "kubernetes-program", "", "use this prebuilt testbed/kubernetes binary `FILE`")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", 0, "startup timeout, excluding the build (default: 30s, plus 0.5s per node, plus 90s with Kubernetes)")

@@ -58,17 +58,7 @@ type networksFlag struct{ o *testbed.Options }
 func (f networksFlag) Type() string   { return "[CLUSTER=]MODE" }
 func (f networksFlag) String() string { return string(testbed.NetworkCNI) }
 func (f networksFlag) Set(s string) error {
-	for part := range strings.SplitSeq(s, ",") {
-		cluster, network, one := strings.Cut(part, "=")
-		if !one {
-			f.o.Network = testbed.Network(part)
-			continue
-		}
-		if f.o.NetworkOf == nil {
-			f.o.NetworkOf = map[string]testbed.Network{}
-		}
-		f.o.NetworkOf[cluster] = testbed.Network(network)
-	}
+	setPerCluster(s, &f.o.Network, &f.o.NetworkOf)
 	return nil
 }
 
