@@ -447,7 +447,7 @@ func (a *agent) setupSources() (err error) {
 	}
 	a.node = identity.Node{
 		Cluster: a.cfg.Cluster.Name, ClusterID: a.cfg.Cluster.ID, Name: a.cfg.Node.Name, Address: a.cfg.Node.Address,
-		OtherAddress: a.cfg.Node.OtherAddress, PodCIDRs: a.cfg.Node.PodCIDRs, Instance: instance,
+		OtherAddress: a.cfg.Node.OtherAddress, PublicAddress: a.cfg.publicAddress(a.cfg.Node.externalIPs), PodCIDRs: a.cfg.Node.PodCIDRs, Instance: instance,
 		GossipKey: publicKey(a.signingKey), TunnelKeys: a.enc.Keys(), Encryption: a.cfg.Encryption.Mode, MTU: a.device.MTU, Chained: a.cfg.Cluster.Chained,
 		VXLANPort: a.cfg.Node.VXLANPort, PeeringPort: a.cfg.Peering.Port, Gateways: true, Subnets: a.datapath.Gateway().Attachment().Subnets(),
 		Number: a.number, Families: a.self().Families, AcceptsNumbered: true,

@@ -22,6 +22,9 @@ func (a *agent) networks() (all []peering.Network, err error) {
 	}
 	for row := range a.tables.Nodes.All(a.tables.DB.ReadTxn()) {
 		n := row.Object
+		if n.Path.Indirect() {
+			continue // Its address is a stand-in.
+		}
 		for _, at := range []netip.Addr{n.Address, n.OtherAddress} {
 			if at.IsValid() {
 				all = append(all, peering.Network{Range: netip.PrefixFrom(at, at.BitLen()), Use: "node " + n.NodeName().String() + " has it"})

@@ -32,7 +32,10 @@ func (a *agent) flowNodes(cluster string) (nodes []fanout.Node) {
 		if n.Cluster != cluster {
 			continue
 		}
-		node := fanout.Node{Name: n.Name, Endpoint: netip.AddrPortFrom(n.Address, a.cfg.Peering.Port), OtherAddress: n.OtherAddress}
+		node := fanout.Node{Name: n.Name, Endpoint: netip.AddrPortFrom(n.OwnAddress(), a.cfg.Peering.Port), OtherAddress: n.OtherAddress}
+		if n.Path.Indirect() {
+			node.StandIn = n.AddressAliases()
+		}
 		if n.Numbered() {
 			node.PodSides = n.PodSides()
 		}

@@ -199,7 +199,15 @@ func (c *Config) checkAddress() error {
 			return fmt.Errorf("node.otherAddress: %w; want this node's address in the other IP family than node.address, or none", err)
 		}
 	}
+	if c.Node.PublicAddress.IsValid() {
+		if err := identity.CheckPublicAddress(c.Node.PublicAddress, c.Node.Address); err != nil {
+			return fmt.Errorf("node.publicAddress: %w; want the public IP that NAT maps to node.address, or none", err)
+		}
+	}
 	for _, p := range c.exclusiveRanges() {
+		if p.Contains(c.Node.PublicAddress) {
+			return fmt.Errorf("node.publicAddress %s is inside the cluster's CIDR %s; want the public IP that NAT maps to node.address", c.Node.PublicAddress, p)
+		}
 		if p.Contains(c.Node.Address) {
 			return fmt.Errorf("node.address %s is inside the cluster's CIDR %s; want this node's address on the underlay", c.Node.Address, p)
 		}

@@ -23,6 +23,20 @@ const (
 // differs from it if it is not a DNS label; see identity.NodeLabel.
 func (c *Config) nodeObject() string { return cmp.Or(c.Node.object, c.Node.Name) }
 
+// publicAddress returns the configured public IP, or else the first usable one
+// of the Node's ExternalIPs, if any.
+func (c *Config) publicAddress(externalIPs []netip.Addr) netip.Addr {
+	if c.Node.PublicAddress.IsValid() {
+		return c.Node.PublicAddress
+	}
+	for _, ip := range externalIPs {
+		if identity.CheckPublicAddress(ip, c.Node.Address) == nil {
+			return ip
+		}
+	}
+	return netip.Addr{}
+}
+
 // fillFromNode completes what is this node's own by its Node of Kubernetes.
 func (c *Config) fillFromNode() error {
 	if !c.Kubernetes.Enabled() {
@@ -54,6 +68,7 @@ func (c *Config) fillFromNode() error {
 			setDefault(&c.Node.OtherAddress, info.OtherAddress)
 		}
 	}
+	c.Node.externalIPs = info.ExternalIPs
 	if len(c.Node.PodCIDRs) == 0 {
 		c.Node.PodCIDRs = info.PodCIDRs
 	}

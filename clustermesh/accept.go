@@ -139,12 +139,13 @@ func (f *Follower) checkNobodyLivesIn(txn statedb.ReadTxn, info identity.Cluster
 	if f.Claims.Self().AliasesAll(info) {
 		return nil // Only aliases of its ranges are routed.
 	}
+	ranges := f.routedRanges(info)
 	for row := range f.Tables.Nodes.All(txn) {
 		node := row.Object
-		if node.Cluster == f.Cluster {
+		if node.Cluster == f.Cluster || node.Path.Indirect() {
 			continue
 		}
-		for _, p := range exclusive(info) {
+		for _, p := range ranges {
 			if p.Contains(node.Address) {
 				return fmt.Errorf("cluster %s: CIDR %s contains the address %s of node %s; give the cluster a different CIDR", info.Name, p, node.Address, node.NodeName())
 			}
@@ -185,13 +186,16 @@ func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) er
 	if node, err = f.renameNode(node); err != nil {
 		return err
 	}
+	node.AddressAliased = f.fullyAliased()
+	if node, err = f.locateNode(txn, node); err != nil {
+		return err
+	}
 	if other, prefix, ok := f.Claims.Foreign(f.Cluster, node.Address); ok {
 		return fmt.Errorf("node entry %s: address %s is in CIDR %s of cluster %s: node addresses must be unique in the mesh", node.NodeName(), node.Address, prefix, other)
 	}
 	if !f.mayHave(node.OtherAddress) {
 		node.OtherAddress = netip.Addr{}
 	}
-	node.AddressAliased = f.fullyAliased()
 	if node.Numbered() {
 		node.Ranges = f.ranges
 	}

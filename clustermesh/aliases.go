@@ -53,9 +53,9 @@ func (f *Follower) renameAddress(a *identity.Address) error {
 	return err
 }
 
-// renameService leaves out cluster IPs that have no name here. For a fully aliased peer
-// that includes all outside the peer's service CIDRs, which may be other
-// machines' addresses.
+// renameService leaves out cluster IPs that have no name here. For a peer that is fully
+// aliased or in another network, that includes all outside the peer's service
+// CIDRs, which may be other machines' addresses.
 func (f *Follower) renameService(s *lb.Service) error {
 	kept := s.ClusterIPs[:0]
 	for _, ip := range s.ClusterIPs {
@@ -63,7 +63,7 @@ func (f *Follower) renameService(s *lb.Service) error {
 		if err != nil {
 			return err
 		}
-		if local.IsValid() && (!f.fullyAliased() || inRanges(f.info.ServiceCIDRs, ip)) {
+		if local.IsValid() && (!f.fullyAliased() && !f.Path.Indirect() || inRanges(f.info.ServiceCIDRs, ip)) {
 			kept = append(kept, local)
 		}
 	}

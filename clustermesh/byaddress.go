@@ -95,8 +95,9 @@ func (f *Follower) withoutUnroutable(txn statedb.ReadTxn, slice *lb.Slice) (earl
 	if !f.info.ByAddress() {
 		return nil
 	}
+	nodes := f.Tables.KnownNodes(txn)
 	slice.Backends = slices.DeleteFunc(slice.Backends, func(b lb.SliceBackend) bool {
-		if at, _ := f.Tables.NodeAt(txn, b.Address); at == (identity.NodeName{Cluster: f.Cluster, Node: b.Node}) {
+		if n, ok := nodes.ByName(identity.NodeName{Cluster: f.Cluster, Node: b.Node}); ok && n.OwnAddress() == b.Address {
 			return true
 		}
 		err := f.awaitRange(b.Address)

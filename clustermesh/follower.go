@@ -34,6 +34,8 @@ type FollowerConfig struct {
 	// Cluster and ID identify the only cluster whose entries are accepted.
 	Cluster string
 	ID      identity.ClusterID
+	// Path is how a peer's nodes are reached.
+	Path identity.Path
 	// Self is the local node. It is the source of truth for its own entries, so
 	// their copies in the local etcd are not applied, only collected for Own.
 	Self   identity.NodeName

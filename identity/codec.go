@@ -44,6 +44,8 @@ type storedNode struct {
 	AcceptsNumbered bool     `json:"acceptsNumbered,omitempty"`
 	PeeringPort     uint16   `json:"peeringPort,omitempty"`
 	VXLANPort       uint16   `json:"vxlanPort,omitempty"`
+	// PublicAddress is for peers that cannot reach Address.
+	PublicAddress netip.Addr `json:"publicAddress,omitzero"`
 	Version
 }
 
@@ -71,6 +73,7 @@ func EncodeNode(n Node) []byte {
 		PodCIDRs: n.PodCIDRs, Instance: n.Instance, GossipKey: n.GossipKey, TunnelKeys: n.TunnelKeys, MTU: n.MTU, Encryption: n.Encryption, Chained: n.Chained,
 		Aliased: n.Aliased, Gateways: n.Gateways, Subnets: n.Subnets, Version: n.Version,
 		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort, VXLANPort: n.VXLANPort,
+		PublicAddress: n.PublicAddress,
 	})
 }
 
@@ -100,6 +103,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 		PodCIDRs: s.PodCIDRs, Instance: s.Instance, GossipKey: s.GossipKey, TunnelKeys: s.TunnelKeys, MTU: s.MTU, Encryption: s.Encryption, Chained: s.Chained,
 		Aliased: s.Aliased, Gateways: s.Gateways, Subnets: s.Subnets, Version: s.Version,
 		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort, VXLANPort: s.VXLANPort,
+		PublicAddress: s.PublicAddress,
 	}
 	if err := checkNode(n); err != nil {
 		return Node{}, err
@@ -154,6 +158,11 @@ func checkNode(n Node) error {
 	}
 	if n.OtherAddress.IsValid() {
 		if err := CheckOtherAddress(n.OtherAddress, n.Address); err != nil {
+			return err
+		}
+	}
+	if n.PublicAddress.IsValid() {
+		if err := CheckPublicAddress(n.PublicAddress, n.Address); err != nil {
 			return err
 		}
 	}

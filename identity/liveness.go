@@ -60,6 +60,9 @@ type Reach struct {
 	// Quarantined is true if the local cluster sends no new connections to the
 	// peer's backends.
 	Quarantined bool `json:"quarantined,omitempty"`
+	// LinkDown is true if the peer is Unreachable and the transit link to it is
+	// down. Its nodes may be alive, and keep their last known states.
+	LinkDown bool `json:"linkDown,omitempty"`
 	// Votes records whether each local speaker can reach the peer.
 	Votes map[string]bool `json:"votes,omitempty"`
 	// RTT to the cluster's nearest speaker, in milliseconds; 0 if not measured.

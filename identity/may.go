@@ -62,7 +62,7 @@ func (c Channel) CheckNode(n Node) error {
 			return fmt.Errorf("%s: pod CIDR %s is outside of cluster %s's %v", what, p, c.Cluster, c.PodCIDRs)
 		}
 	}
-	if !c.ByAddress && containsAddr(c.PodCIDRs, n.Address) {
+	if !c.ByAddress && !n.Path.Indirect() && containsAddr(c.PodCIDRs, n.Address) {
 		return fmt.Errorf("%s: address %s is inside its cluster's pod CIDRs %v", what, n.Address, c.PodCIDRs)
 	}
 	if c.Nodes == nil {
@@ -78,9 +78,12 @@ func (c Channel) CheckNode(n Node) error {
 func (c Channel) checkRivals(n Node) error {
 	if same, ok := c.Nodes.ByName(n.NodeName()); ok && same.Instance != n.Instance {
 		return fmt.Errorf("the name belongs to another machine (address %s, instance %s; this one is %s, instance %s): rename one of them",
-			same.Address, same.Instance, n.Address, n.Instance)
+			same.OwnAddress(), same.Instance, n.OwnAddress(), n.Instance)
 	}
 	if rival, ok := c.Nodes.ByAddress(n.Address); ok && rival.NodeName() != n.NodeName() {
+		if n.Path.Indirect() {
+			return fmt.Errorf("its stand-in address %s is already used by node %s: they need different pod CIDRs or node numbers", n.Address, rival.NodeName())
+		}
 		return fmt.Errorf("address %s is already used by node %s: node addresses must be unique in the mesh, so change one of them", n.Address, rival.NodeName())
 	}
 	for _, k := range n.TunnelKeys {

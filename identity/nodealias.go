@@ -6,10 +6,13 @@ import "net/netip"
 // as single-address CIDRs. The mesh routes those instead of the IPs, which may
 // be any machine's in a shared network. The alias of a numbered node is next to
 // its pod-side address, and that of another is the network address of its pod
-// CIDR. It has none in a family without a pod CIDR.
+// CIDR. It has none in a family without a pod CIDR, except for a stand-in.
 func (n *Node) AddressAliases() (aliases Aliases) {
 	if !n.AddressAliased {
 		return nil
+	}
+	if n.RealAddress.IsValid() {
+		return Aliases{{Real: netip.PrefixFrom(n.RealAddress, n.RealAddress.BitLen()), Local: netip.PrefixFrom(n.Address, n.Address.BitLen())}}
 	}
 	for _, real := range []netip.Addr{n.Address, n.OtherAddress} {
 		if local := n.addressAlias(FamilyOf(real)); real.IsValid() && local.IsValid() {
@@ -36,6 +39,6 @@ func (n *Node) addressAlias(family Family) netip.Addr {
 // Node.AddressAliases.
 func (t *Tunnel) AddressAliases() Aliases {
 	n := t.node()
-	n.Address, n.OtherAddress, n.AddressAliased = t.Address, t.OtherAddress, t.AddressAliased
+	n.Address, n.RealAddress, n.OtherAddress, n.AddressAliased = t.Address, t.RealAddress, t.OtherAddress, t.AddressAliased
 	return n.AddressAliases()
 }

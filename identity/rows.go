@@ -43,8 +43,16 @@ type Node struct {
 	Cluster   string    `json:"cluster"`
 	ClusterID ClusterID `json:"clusterID"`
 	Name      string    `json:"name"`
-	// Address is the node's underlay IP, where tunnels terminate.
+	// Address identifies the node in all tables and maps. It is the node's
+	// underlay IP, where tunnels terminate, or its stand-in if Path is indirect.
 	Address netip.Addr `json:"address"`
+	// Path and RealAddress, the IP that the node has published, are set only for
+	// a peer on an indirect path; see WithPath.
+	Path        Path       `json:"path,omitempty"`
+	RealAddress netip.Addr `json:"realAddress,omitzero"`
+	// PublicAddress is the IP that 1:1 NAT maps to the node, if any. Only
+	// WireGuard sends to it, and it is never routed.
+	PublicAddress netip.Addr `json:"publicAddress,omitzero"`
 	// OtherAddress is the node's IP in the other address family, if any. It is
 	// set only for nodes in the local cluster: no tunnel terminates there to
 	// prove ownership, so a peer could claim any address.
@@ -63,7 +71,8 @@ type Node struct {
 	Ranges Aliases `json:"-"`
 	// AddressAliased is true for a peer's node if either cluster is routed by
 	// address. Address is then routed only by its alias (see AddressAliases),
-	// because nothing proves that it is not another machine's.
+	// because nothing proves that it is not another machine's. It is also true
+	// on an indirect path, where Address is the alias.
 	AddressAliased bool `json:"addressAliased,omitempty"`
 	// AcceptsNumbered is true if the node's agent supports numbered nodes.
 	AcceptsNumbered bool `json:"acceptsNumbered,omitempty"`

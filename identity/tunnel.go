@@ -53,6 +53,8 @@ func (c ClusterInfo) Agrees(other ClusterInfo) bool {
 func (n *Node) Wants(cluster string, own Encryption) bool {
 	same := n.Cluster == cluster
 	switch {
+	case n.Path.Indirect():
+		return true // VXLAN crosses neither NAT nor a transit node.
 	case n.Encryption != "":
 		return n.Encryption.Covers(same)
 	case same:
@@ -182,9 +184,13 @@ type Tunnel struct {
 	Mode      TunnelMode `json:"mode"`
 	// Why explains in one sentence why the tunnel is closed.
 	Why string `json:"why,omitempty"`
-	// Address is the node's underlay IP, which identifies it in the addresses
-	// table.
+	// Address is the node's underlay IP or stand-in, which identifies it in the
+	// addresses table.
 	Address netip.Addr `json:"address"`
+	// Path, RealAddress and PublicAddress are copied from the Node.
+	Path          Path       `json:"path,omitempty"`
+	RealAddress   netip.Addr `json:"realAddress,omitzero"`
+	PublicAddress netip.Addr `json:"publicAddress,omitzero"`
 	// OtherAddress is copied from the Node.
 	OtherAddress netip.Addr `json:"otherAddress,omitzero"`
 	// PodCIDRs and RealPodCIDRs are copied from the Node.
@@ -249,5 +255,5 @@ func (t Tunnel) Equal(other Tunnel) bool {
 		t.Local == other.Local && t.Remote == other.Remote && t.MTU == other.MTU && t.Either == other.Either && t.Self == other.Self && t.VXLANPort == other.VXLANPort &&
 		t.Chained == other.Chained && t.Gateways == other.Gateways && t.Unrouted == other.Unrouted && t.Mesh == other.Mesh && slices.Equal(t.RealPodCIDRs, other.RealPodCIDRs) &&
 		t.Number == other.Number && slices.Equal(t.Families, other.Families) && slices.Equal(t.Ranges, other.Ranges) && t.AddressAliased == other.AddressAliased &&
-		t.OtherAddress == other.OtherAddress
+		t.OtherAddress == other.OtherAddress && t.Path == other.Path && t.RealAddress == other.RealAddress && t.PublicAddress == other.PublicAddress
 }

@@ -18,6 +18,8 @@ type NodeAddresses struct {
 	// OtherAddress is the first InternalIP of the other family, or the zero Addr
 	// if there is none.
 	OtherAddress netip.Addr
+	// ExternalIPs are the Node's public addresses.
+	ExternalIPs []netip.Addr
 	// PodCIDRs are the CIDRs assigned by the controller manager or cloud
 	// provider.
 	PodCIDRs []netip.Prefix
@@ -45,7 +47,18 @@ func readNode(ctx context.Context, cfg *rest.Config, name string, read func(*cor
 	return read(&node)
 }
 
+// nodeExternalIPs skips invalid entries: most clusters never use them.
+func nodeExternalIPs(node *corev1.Node) (ips []netip.Addr) {
+	for _, a := range node.Status.Addresses {
+		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeExternalIP {
+			ips = append(ips, ip)
+		}
+	}
+	return ips
+}
+
 func nodeIPs(node *corev1.Node) (out NodeAddresses, err error) {
+	out.ExternalIPs = nodeExternalIPs(node)
 	for _, a := range node.Status.Addresses {
 		if a.Type != corev1.NodeInternalIP {
 			continue

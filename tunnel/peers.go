@@ -132,8 +132,8 @@ func (p *peers) wanted(t identity.Tunnel, own own) (list []*peer, err error) {
 	var errs []error
 	for _, k := range t.Keys {
 		q := &peer{node: t.NodeName(), remote: k.Slot, key: k.Key, address: t.TunnelAddress(k.Slot).Unmap()}
-		if t.Address.IsValid() && k.Port != 0 {
-			q.endpoint = netip.AddrPortFrom(t.Address.Unmap(), k.Port)
+		if at := t.Location(); at.IsValid() && k.Port != 0 {
+			q.endpoint = netip.AddrPortFrom(at.Unmap(), k.Port)
 		}
 		if t.MTU > 0 && t.MTU < smallMTU && q.address.Is4() {
 			q.small = t.MTU + OverheadIPv4

@@ -190,6 +190,9 @@ func (r *Routes) keys(n identity.Tunnel) []routeKey {
 			prefixes = append(prefixes, a.Local)
 		}
 	}
+	if n.Path.Indirect() && !slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(n.Address) }) {
+		prefixes = append(prefixes, netip.PrefixFrom(n.Address, n.Address.BitLen())) // for gossip
+	}
 	var keys []routeKey
 	for _, p := range prefixes {
 		if p.IsValid() {

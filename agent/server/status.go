@@ -255,7 +255,10 @@ func (s *Server) addresses() ([]api.Address, []<-chan struct{}, error) {
 	return collect(s.Tables.Addresses, txn, func(r *table.Row[identity.Address]) api.Address {
 		a := api.Address{Address: r.Object, Status: rowStatus(r.Status())}
 		real := s.Tables.RealAddress(txn, a.Cluster, a.Prefix.Addr())
-		if a.Identity == identity.RemoteNode && a.Cluster != s.Node.Cluster && a.Prefix.Addr() != a.NodeAddress {
+		switch {
+		case !a.Prefix.IsSingleIP(): // A pod CIDR may begin with its node's stand-in.
+			real = s.Tables.RealPodAddress(txn, a.Cluster, a.Prefix.Addr())
+		case a.Identity == identity.RemoteNode && a.Cluster != s.Node.Cluster && a.Prefix.Addr() != a.NodeAddress:
 			real = a.NodeAddress // see Node.AddressAliases
 		}
 		if real.IsValid() {
@@ -285,7 +288,7 @@ func (s *Server) services() ([]api.Service, []<-chan struct{}, error) {
 	}
 	for row := range frontends {
 		service := at(row.Object.ServicePort.Service)
-		real := s.Tables.RealAddress(txn, row.Object.Cluster, row.Object.Address)
+		real := s.Tables.RealPodAddress(txn, row.Object.Cluster, row.Object.Address)
 		service.Frontends = append(service.Frontends, api.Frontend{Frontend: row.Object, Real: real, Status: rowStatus(row.Status())})
 	}
 	for row := range targets {

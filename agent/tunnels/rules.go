@@ -52,12 +52,13 @@ func (r *tunnelRules) derive(n identity.Node, before *identity.Tunnel, turned ti
 		Chained: n.Chained, Gateways: n.Gateways, VXLANPort: n.VXLANPort, Unrouted: n.Chained && n.Cluster == r.self.Cluster,
 		RealPodCIDRs: n.RealPodCIDRs, Mesh: r.self.NeedsMeshTunnel(&n),
 		Number: n.Number, Families: n.Families, Ranges: n.Ranges, AddressAliased: n.AddressAliased, OtherAddress: n.OtherAddress,
+		Path: n.Path, RealAddress: n.RealAddress, PublicAddress: n.PublicAddress,
 	}
 	if row.Self {
 		return row
 	}
 	encrypted := r.encrypts(n)
-	if row.Either = turned < turnTime; row.Either && r.waits(n, encrypted, turned, shaken) {
+	if row.Either = turned < turnTime && !n.Path.Indirect(); row.Either && r.waits(n, encrypted, turned, shaken) {
 		encrypted = !encrypted
 	}
 	row.MTU = r.mtu.Plain
@@ -110,8 +111,8 @@ func (r *tunnelRules) closed(n identity.Node, encrypted bool) string {
 	switch {
 	case r.self.Numbered() && !n.Numbered() && !n.AcceptsNumbered:
 		return fmt.Sprintf("node %s runs a release that cannot reach nodes without a pod CIDR: upgrade Causeway on it", n.NodeName())
-	case !encrypted && n.Address.Is4() != r.self.Address.Is4():
-		return fmt.Sprintf("node %s has address %s and this node has %s: node.address must be in the same IP family on all nodes", n.NodeName(), n.Address, r.self.Address)
+	case (!encrypted || n.Path.Indirect()) && n.Address.Is4() != r.self.Address.Is4():
+		return fmt.Sprintf("node %s has address %s and this node has %s: node.address must be in the same IP family on all nodes", n.NodeName(), n.OwnAddress(), r.self.Address)
 	case !encrypted:
 		return ""
 	case len(r.slots) == 0:

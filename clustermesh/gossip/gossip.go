@@ -45,6 +45,9 @@ type Config struct {
 	Timing   Timing
 	// Echo sends a datapath probe. Responses must be passed to Answered.
 	Echo func(to netip.Addr, nonce uint64) error
+	// LinkDown, if not nil, reports whether this node has lost its transit link
+	// to a peer. It must not block. Call LinksChanged when the result changes.
+	LinkDown func(cluster string) bool
 	// Deliver receives the entries that other nodes write or withdraw. It must
 	// not block.
 	Deliver func(Entry)
@@ -260,7 +263,7 @@ func (g *Gossip) open(name string, port uint16, profile Profile) (*pool, error) 
 	}
 	return openPool(poolConfig{
 		name: name, label: label, self: g.Self, address: g.Address, port: port, profile: profile, ring: g.ring,
-		admit: g.admit(name), state: g.state, payload: func() []byte { return *g.ack.Load() }, inbox: g.inbox, transport: g.listen, log: g.Log,
+		admit: g.admit(name), locate: g.locate, state: g.state, payload: func() []byte { return *g.ack.Load() }, inbox: g.inbox, transport: g.listen, log: g.Log,
 	})
 }
 
@@ -364,6 +367,14 @@ func (g *Gossip) wakeUp() {
 // Answered records a response to a datapath probe.
 func (g *Gossip) Answered(from netip.Addr, nonce uint64, at time.Time) {
 	g.inbox.push(event{kind: evEcho, address: from, nonce: nonce, at: at})
+}
+
+// LinksChanged signals that Config.LinkDown may have other results now.
+func (g *Gossip) LinksChanged() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.dirty = true
+	g.wakeUp()
 }
 
 // SetNodes replaces the list of nodes known from etcd, across all clusters.

@@ -57,7 +57,8 @@ func (o *observation) verify(key ed25519.PublicKey) error {
 
 // pull asks for entries of these signers that differ.
 type pull struct {
-	_       struct{} `cbor:",toarray"`
+	_ struct{} `cbor:",toarray"`
+	// Back is the reply address or, on an indirect path, CLUSTER/NODE.
 	Back    string
 	Signers []identity.NodeName
 }

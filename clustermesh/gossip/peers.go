@@ -47,8 +47,12 @@ func (g *Gossip) isPeer(cluster string) bool { return cluster != g.Self.Cluster 
 
 // admission is which nodes there are, for what is asked with memberlist's locks held.
 type admission struct {
-	// nodes that pools may hold: of the own cluster and its peers.
+	// nodes that pools may hold, with the IPs that they advertise: of the own
+	// cluster and its peers.
 	nodes map[identity.NodeName]netip.Addr
+	// indirect are the clusters on an indirect path, and standIns their nodes.
+	indirect map[string]bool
+	standIns map[identity.NodeName]netip.Addr
 	// addresses of all nodes that any store names, whose questions are answered (probe.go).
 	addresses map[netip.Addr]bool
 }
@@ -56,12 +60,16 @@ type admission struct {
 // knowNodes derives from the nodes in the stores those that count, since they are of the own cluster or a peer's.
 func (g *Gossip) knowNodes() {
 	a := &admission{nodes: make(map[identity.NodeName]netip.Addr, len(g.nodes)), addresses: make(map[netip.Addr]bool, len(g.nodes))}
+	a.indirect, a.standIns = map[string]bool{}, map[identity.NodeName]netip.Addr{}
 	clear(g.book)
 	g.sampled = nil
 	for _, n := range g.nodes {
 		a.addresses[n.Address] = true
 		if g.ours(n.Cluster) {
-			g.book[n.NodeName()], a.nodes[n.NodeName()] = n, n.Address
+			g.book[n.NodeName()], a.nodes[n.NodeName()] = n, n.OwnAddress()
+		}
+		if n.Path.Indirect() {
+			a.indirect[n.Cluster], a.standIns[n.NodeName()] = true, n.Address
 		}
 	}
 	a.nodes[g.Self] = g.Address

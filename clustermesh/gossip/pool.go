@@ -37,6 +37,8 @@ type poolConfig struct {
 	ring    *memberlist.Keyring
 	// admit tells why a node may not be a member; nil if it may.
 	admit func(name identity.NodeName, address netip.Addr) error
+	// locate returns where a member that advertises ADDRESS:PORT is reached.
+	locate func(name identity.NodeName, advertised string) (string, error)
 	// state and payload are what is said to other members, at an exchange and with every answer to a probe.
 	state   func(pool string) []byte
 	payload func() []byte
@@ -150,7 +152,7 @@ func openPool(cfg poolConfig) (*pool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip pool %s at %s: %w", cfg.name, at, err)
 	}
-	c.Transport = t
+	c.Transport = byName{t, cfg.locate}
 	if p.list, err = memberlist.Create(c); err != nil {
 		return nil, errors.Join(fmt.Errorf("gossip pool %s at %s: %w", cfg.name, at, err), t.Shutdown())
 	}
@@ -381,7 +383,8 @@ func (p *pool) NotifyJoin(n *memberlist.Node) {
 		return
 	}
 	now := time.Now()
-	gone := p.NotifyAlive(n) != nil // its cluster, just now
+	address, err := p.locate(name, n.Address())
+	gone := err != nil || p.NotifyAlive(n) != nil // its cluster, just now
 	p.mu.Lock()
 	p.met[name.Cluster] = true
 	p.stale = p.stale || gone
@@ -390,7 +393,7 @@ func (p *pool) NotifyJoin(n *memberlist.Node) {
 		return
 	}
 	p.mu.Lock()
-	p.members[name] = member{address: n.Address(), joined: now}
+	p.members[name] = member{address: address, joined: now}
 	p.mu.Unlock()
 	p.inbox.push(event{pool: p.name, at: now, kind: evJoined, node: name})
 }

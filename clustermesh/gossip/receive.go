@@ -33,7 +33,7 @@ func (g *Gossip) handle(e event) {
 		}
 		lacking := slices.DeleteFunc(g.ledger.lacking(s.Digests, g.share(e.pool)), func(n identity.NodeName) bool { return !g.ours(n.Cluster) })
 		if len(lacking) > 0 {
-			g.reply(e.pool, s.Back, message(msgPull, &pull{Back: g.back(e.pool), Signers: lacking}))
+			g.reply(e.pool, g.backOf(s.sender(), s.Back), message(msgPull, &pull{Back: g.pullBack(e.pool, s.sender()), Signers: lacking}))
 		}
 	}
 }
@@ -158,6 +158,7 @@ func (g *Gossip) message(e event) {
 }
 
 func (g *Gossip) asked(a ask, now time.Time) {
+	a.Back = g.backOf(a.From, a.Back)
 	n, known := g.book[a.Subject]
 	if _, member := g.book[a.From]; !known || !member || a.Subject == g.Self || !g.knownAddress(a.Back) {
 		return
@@ -185,7 +186,7 @@ func (g *Gossip) pulled(pool string, p pull) {
 	size := 0
 	flush := func() {
 		if len(batch) > 0 {
-			g.reply(pool, p.Back, message(msgDeltas, batch))
+			g.reply(pool, g.pulledBy(p), message(msgDeltas, batch))
 		}
 		batch, size = nil, 0
 	}

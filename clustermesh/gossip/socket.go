@@ -162,21 +162,11 @@ func (s *socket) WriteTo(b []byte, address string) (time.Time, error) {
 	return time.Now(), err
 }
 
-// WriteToAddress calls WriteTo, ignoring the node name.
-func (s *socket) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
-	return s.WriteTo(b, a.Addr)
-}
-
 // DialTimeout connects to ADDRESS:PORT.
 func (s *socket) DialTimeout(address string, timeout time.Duration) (net.Conn, error) {
 	dialer := *s.dialer
 	dialer.Timeout = timeout
 	return dialer.Dial("tcp", address)
-}
-
-// DialAddressTimeout calls DialTimeout, ignoring the node name.
-func (s *socket) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
-	return s.DialTimeout(a.Addr, timeout)
 }
 
 // Shutdown closes the sockets and drops any unread packets and connections.

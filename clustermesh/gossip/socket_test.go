@@ -13,8 +13,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/hashicorp/memberlist"
 )
 
 func openSocket(t *testing.T, at string) *socket {
@@ -63,7 +61,7 @@ func TestSocketUsesItsDialer(t *testing.T) {
 	a, b := openSocket(t, "127.0.0.1"), openSocket(t, "127.0.0.1")
 	used := false
 	a.dialer = &net.Dialer{Control: func(string, string, syscall.RawConn) error { used = true; return nil }}
-	conn, err := a.DialAddressTimeout(memberlist.Address{Addr: b.at.String()}, 10*time.Second)
+	conn, err := a.DialTimeout(b.at.String(), 10*time.Second)
 	if err != nil || !used {
 		t.Fatalf("dialer used: %v, %v", used, err)
 	}

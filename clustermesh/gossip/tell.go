@@ -76,7 +76,8 @@ func (g *Gossip) share(pool string) func(*Delta) bool {
 func (g *Gossip) state(pool string) []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return encode(&state{Back: g.back(pool), Digests: g.ledger.digests(g.share(pool))})
+	sender := []digest{{Signer: g.Self}} // see state.sender
+	return encode(&state{Back: g.back(pool), Digests: append(sender, g.ledger.digests(g.share(pool))...)})
 }
 
 // back is where this node gets messages of a pool.

@@ -16,13 +16,16 @@ import (
 func (g *Gossip) review(now time.Time) bool {
 	view := g.view()
 	nodes, clusters := Quarantine(view)
+	lost := g.lostLinks(clusters)
 	rows := map[identity.NodeName]identity.Liveness{}
 	for name := range g.book {
 		rows[name] = g.row(name, nodes[name], clusters[name.Cluster])
 	}
 	reaches := map[string]identity.Reach{}
 	for _, cluster := range append([]string{g.Self.Cluster}, g.Peers...) {
-		reaches[cluster] = g.reach(cluster, view.Votes[cluster], clusters[cluster], now)
+		r := g.reach(cluster, view.Votes[cluster], clusters[cluster], now)
+		r.LinkDown = lost[cluster]
+		reaches[cluster] = r
 	}
 	for name, row := range rows {
 		old, had := g.rows[name]
@@ -38,6 +41,22 @@ func (g *Gossip) review(now time.Time) bool {
 	changed := g.forgot || !reflect.DeepEqual(rows, g.rows) || !reflect.DeepEqual(reaches, g.reaches)
 	g.rows, g.reaches, g.forgot = rows, reaches, false
 	return changed
+}
+
+// linkDownReason is why a peer is unreachable if its link is lost. That looks the
+// same as the failure of the whole cluster.
+const linkDownReason = "the transit link to it is down, so the state of its nodes is unknown"
+
+// lostLinks returns the unreachable clusters whose transit link is down, and
+// replaces their reasons. A link alone quarantines nothing: the votes decide.
+func (g *Gossip) lostLinks(unreachable map[string]string) map[string]bool {
+	lost := map[string]bool{}
+	for cluster := range unreachable {
+		if g.LinkDown != nil && g.LinkDown(cluster) {
+			lost[cluster], unreachable[cluster] = true, linkDownReason
+		}
+	}
+	return lost
 }
 
 // described is a state for people.
@@ -292,9 +311,9 @@ func (g *Gossip) allMembers() map[identity.NodeName]member {
 
 func (g *Gossip) overviewOf(row identity.Liveness, members map[identity.NodeName]member, now time.Time) NodeOverview {
 	name := row.NodeName()
-	f := g.facts[name]
+	f, n := g.facts[name], g.book[name]
 	o := NodeOverview{
-		Liveness: row, Address: g.book[name].Address.String(), Speaker: f.Speaker,
+		Liveness: row, Address: n.OwnAddress().String(), Speaker: f.Speaker,
 		Suspicion: g.detector.suspicion(name, now), RTT: g.rtt(name, members),
 	}
 	if len(f.Keys) > 0 {

@@ -39,6 +39,9 @@ type Node struct {
 	// Endpoint is its peering API. OtherAddress is its IP in the other family.
 	Endpoint     netip.AddrPort
 	OtherAddress netip.Addr
+	// StandIn maps its IP to the one used here, if its cluster is on an indirect
+	// path. Such a node is never asked at Endpoint.
+	StandIn identity.Aliases
 	// PodSides are its IPs on the pod network, if no pod CIDR contains them.
 	PodSides []netip.Addr
 	// Down is why the node is known not to respond, or empty.
@@ -108,7 +111,11 @@ func (m *Mesh) askPeer(p peering.Peer) func(context.Context, request, func(messa
 		if len(nodes) > 0 && !slices.ContainsFunc(nodes, func(n Node) bool { return n.Down == "" }) {
 			return errors.New("not responding: all of its nodes are down")
 		}
-		v, err := newValidator(req, p.Aliases, m.owner(m.cfg.Cluster()), m.owner(p.Cluster), yield)
+		aliases := slices.Clone(p.Aliases)
+		for _, n := range nodes {
+			aliases = append(aliases, n.StandIn...)
+		}
+		v, err := newValidator(req, aliases, m.owner(m.cfg.Cluster()), m.owner(p.Cluster), yield)
 		if err != nil {
 			return err
 		}

@@ -1,0 +1,100 @@
+package gossip
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"causeway/identity"
+)
+
+// Members advertise their own IPs, which need not be unique or reachable if a
+// peer is on an indirect path. Such a node is found by its name, and addressed
+// by its stand-in, so that gossip with it goes through the encrypted tunnel.
+
+// locate returns where to send what is meant for a member that advertises
+// ADDRESS:PORT.
+func (a *admission) locate(name identity.NodeName, advertised string) (string, error) {
+	if !a.indirect[name.Cluster] {
+		return advertised, nil
+	}
+	at, err := netip.ParseAddrPort(advertised)
+	if err != nil {
+		return "", err
+	}
+	standIn, ok := a.standIns[name]
+	if !ok {
+		return "", fmt.Errorf("node %s is not in its cluster's etcd", name)
+	}
+	return netip.AddrPortFrom(standIn, at.Port()).String(), nil
+}
+
+func (g *Gossip) locate(name identity.NodeName, advertised string) (string, error) {
+	return g.admitted.Load().locate(name, advertised)
+}
+
+// backOf returns where to send the response to a node's message with this Back.
+func (g *Gossip) backOf(from identity.NodeName, back string) string {
+	at, _ := g.locate(from, back) // An empty address gets no response.
+	return at
+}
+
+// sender returns the node that sent a state, or the zero name for an earlier
+// release. It is named by a first digest without entries, which those ignore.
+func (s *state) sender() identity.NodeName {
+	if len(s.Digests) == 0 || s.Digests[0].Count > 0 {
+		return identity.NodeName{}
+	}
+	return s.Digests[0].Signer
+}
+
+// pullBack returns the Back of a pull. A node on an indirect path gets this
+// node's name, because it cannot tell the sender by the address.
+func (g *Gossip) pullBack(pool string, to identity.NodeName) string {
+	if g.admitted.Load().indirect[to.Cluster] {
+		return g.Self.String()
+	}
+	return g.back(pool)
+}
+
+// pulledBy returns where to send the response to a pull.
+func (g *Gossip) pulledBy(p pull) string {
+	if name, err := parseName(p.Back); err == nil {
+		return netip.AddrPortFrom(g.book[name].Address, g.MeshPort).String()
+	}
+	return p.Back
+}
+
+// byName is a transport that locates the members that memberlist names.
+type byName struct {
+	memberlist.Transport
+	locate func(identity.NodeName, string) (string, error)
+}
+
+func (t byName) address(a memberlist.Address) (string, error) {
+	if name, err := parseName(a.Name); err == nil {
+		return t.locate(name, a.Addr)
+	}
+	return a.Addr, nil // from this package, which has located it
+}
+
+// WriteToAddress sends a packet to a member.
+func (t byName) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
+	to, err := t.address(a)
+	if err != nil {
+		return time.Time{}, err
+	}
+	return t.WriteTo(b, to)
+}
+
+// DialAddressTimeout connects to a member.
+func (t byName) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	to, err := t.address(a)
+	if err != nil {
+		return nil, err
+	}
+	return t.DialTimeout(to, timeout)
+}
