@@ -81,6 +81,8 @@ var layers = []layer{
 	{folder: "companion", why: "it keeps processes, whatever they do"},
 	{folder: "tunnel", may: []string{"companion", "identity", "lb", "tunnel/tun"}, why: "it only reads rows: it must not care which channel brought them",
 		tests: []string{"testbed/port", "testbed/settle"}},
+	{folder: "tunnel/transit", may: []string{"internal/atomicfile", "internal/hedge", "tunnel/transit/internal/wire"}, why: "it knows nodes and clusters only by name, so that any process can dial"},
+	{folder: "tunnel/transit/internal/wire", why: "it is the protocol: who may send what is for the relay"},
 	{folder: "tunnel/tun", why: "it is a device: what it carries for whom is for others"},
 	{folder: "datapath", may: []string{"identity", "lb", "policy"}, why: "it only reads rows: it must not care which channel brought them",
 		tests: []string{"datapath/fault", "tunnel", "tunnel/tun", "testbed/neighbours", "testbed/settle"}},

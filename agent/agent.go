@@ -48,6 +48,7 @@ import (
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/tunnel"
+	"causeway/tunnel/transit"
 )
 
 // Version is the agent protocol version, shown to users and peers. "clustermesh
@@ -79,6 +80,7 @@ type agent struct {
 	locals   *tunnel.LocalAddresses
 	upkeep   *tunnel.Upkeep
 	enc      *tunnels.Encryption
+	transit  *transit.Client
 	tunnels  *tunnels.Deriver
 	channels *peers.Channels
 	peers    *peers.Peers
@@ -200,6 +202,9 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 		return err
 	}
 	if err := a.findNodeNumber(ctx); err != nil {
+		return err
+	}
+	if err := a.setupTransit(); err != nil {
 		return err
 	}
 	if err := a.setupKernel(ctx); err != nil {

@@ -42,6 +42,8 @@ type Config struct {
 	Gossip GossipConfig `json:"gossip,omitzero"`
 	// How peers reach this cluster. The list of peers is stored in etcd.
 	Peering PeeringConfig `json:"peering,omitzero"`
+	// Transit nodes, which relay traffic to peers whose nodes are not reachable.
+	Transit TransitConfig `json:"transit,omitzero"`
 	// The L7 proxy process.
 	Proxy ProxyConfig `json:"proxy,omitzero"`
 	// The connection to the Kubernetes API server. Without this section, pods
@@ -153,6 +155,28 @@ type EncryptionConfig struct {
 	// Name prefix of the WireGuard devices; 0 or 1 is appended. Default
 	// causeway-wg.
 	DeviceName string `json:"deviceName,omitempty"`
+}
+
+// TransitConfig configures the relaying of traffic through transit nodes.
+type TransitConfig struct {
+	// Accept links from peers. Default true if port or peering.transitEndpoints
+	// is set. Otherwise the cluster only dials out.
+	Expose bool `json:"expose,omitempty"`
+	// UDP and TCP port that transit nodes expose to peers. Default 7970.
+	Port uint16 `json:"port,omitempty"`
+	// If true, this node is a transit node, and if false it never is. Default:
+	// the Node's label causeway.io/transit. If no node is selected, three are
+	// chosen automatically.
+	Node *bool `json:"node,omitempty"`
+	// UDP and TCP port on which a transit node serves its own cluster's nodes.
+	// Default 7971.
+	ClusterPort uint16 `json:"clusterPort,omitempty"`
+	// UDP port on the loopback interface to which WireGuard sends packets for
+	// transit peers. Default 7972.
+	ForwardPort uint16 `json:"forwardPort,omitempty"`
+	// The cgroup v2 directory for the transit process. Default: "transit" next to
+	// encryption.cgroup if that is set, otherwise the agent's cgroup.
+	Cgroup string `json:"cgroup,omitempty"`
 }
 
 // MasqueradeConfig configures source NAT. In chained mode the primary CNI
