@@ -455,7 +455,7 @@ func (a *agent) setupSources() (err error) {
 		OtherAddress: a.cfg.Node.OtherAddress, PublicAddress: a.cfg.publicAddress(a.cfg.Node.externalIPs), PodCIDRs: a.cfg.Node.PodCIDRs, Instance: instance,
 		GossipKey: publicKey(a.signingKey), TunnelKeys: a.enc.Keys(), Encryption: a.cfg.Encryption.Mode, MTU: a.device.MTU, Chained: a.cfg.Cluster.Chained,
 		VXLANPort: a.cfg.Node.VXLANPort, PeeringPort: a.cfg.Peering.Port, Gateways: true, Subnets: a.datapath.Gateway().Attachment().Subnets(),
-		Number: a.number, Families: a.self().Families, AcceptsNumbered: true,
+		Number: a.number, Families: a.self().Families, AcceptsNumbered: true, Transit: a.transitEntry(),
 		Version: identity.Version{Incarnation: incarnation, Sequence: 1},
 	}
 	if a.node.Aliased, err = peers.AliasedBefore(a.cfg.peersDir()); err != nil {

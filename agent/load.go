@@ -78,6 +78,7 @@ func (c *Config) setDefaults() {
 		c.Peering.StoreEndpoints = c.KVStore.Endpoints
 	}
 	c.setCredentialDefaults()
+	c.setTransitDefaults()
 }
 
 // hostName is the machine's name without its domain, as a label; empty if it has none.
@@ -170,6 +171,9 @@ func (c *Config) check() error {
 	}
 	if err := c.Peering.check(); err != nil {
 		return fmt.Errorf("peering: %w", err)
+	}
+	if err := c.checkTransit(); err != nil {
+		return fmt.Errorf("transit: %w", err)
 	}
 	return nil
 }

@@ -24,6 +24,20 @@ func (l *Own) SetTunnelKeys(ctx context.Context, keys []identity.TunnelKey) {
 	})
 }
 
+// SetTransitPreferred asynchronously publishes whether this node is selected as
+// a transit node.
+func (l *Own) SetTransitPreferred(ctx context.Context, preferred bool) {
+	l.After(ctx, func() {
+		if l.Node.Transit.Preferred == preferred {
+			return
+		}
+		l.Node.Transit.Preferred, l.Node.Version = preferred, l.next()
+		if err := l.putNode(); err != nil {
+			l.Log.Error("failed to publish this node's transit role", "error", err)
+		}
+	})
+}
+
 // SetAliased asynchronously publishes the IDs of the clusters whose pods this
 // node addresses by alias IP.
 func (l *Own) SetAliased(ctx context.Context, ids []int) {

@@ -45,7 +45,8 @@ type storedNode struct {
 	PeeringPort     uint16   `json:"peeringPort,omitempty"`
 	VXLANPort       uint16   `json:"vxlanPort,omitempty"`
 	// PublicAddress is for peers that cannot reach Address.
-	PublicAddress netip.Addr `json:"publicAddress,omitzero"`
+	PublicAddress netip.Addr  `json:"publicAddress,omitzero"`
+	Transit       NodeTransit `json:"transit,omitzero"`
 	Version
 }
 
@@ -73,7 +74,7 @@ func EncodeNode(n Node) []byte {
 		PodCIDRs: n.PodCIDRs, Instance: n.Instance, GossipKey: n.GossipKey, TunnelKeys: n.TunnelKeys, MTU: n.MTU, Encryption: n.Encryption, Chained: n.Chained,
 		Aliased: n.Aliased, Gateways: n.Gateways, Subnets: n.Subnets, Version: n.Version,
 		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort, VXLANPort: n.VXLANPort,
-		PublicAddress: n.PublicAddress,
+		PublicAddress: n.PublicAddress, Transit: n.Transit,
 	})
 }
 
@@ -103,13 +104,16 @@ func decodeNode(key string, value []byte) (Node, error) {
 		PodCIDRs: s.PodCIDRs, Instance: s.Instance, GossipKey: s.GossipKey, TunnelKeys: s.TunnelKeys, MTU: s.MTU, Encryption: s.Encryption, Chained: s.Chained,
 		Aliased: s.Aliased, Gateways: s.Gateways, Subnets: s.Subnets, Version: s.Version,
 		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort, VXLANPort: s.VXLANPort,
-		PublicAddress: s.PublicAddress,
+		PublicAddress: s.PublicAddress, Transit: s.Transit,
 	}
 	if err := checkNode(n); err != nil {
 		return Node{}, err
 	}
 	if len(n.GossipKey) == 0 {
 		n.GossipKey = nil // as one that was left out
+	}
+	if len(n.Transit.Key) == 0 {
+		n.Transit.Key = nil
 	}
 	if len(n.TunnelKeys) == 0 {
 		n.TunnelKeys = nil
@@ -179,6 +183,9 @@ func checkNode(n Node) error {
 	}
 	if len(n.GossipKey) != 0 && len(n.GossipKey) != ed25519.PublicKeySize {
 		return fmt.Errorf("gossip key of %d bytes; an Ed25519 public key has %d", len(n.GossipKey), ed25519.PublicKeySize)
+	}
+	if size := len(n.Transit.Key); size != 0 && size != transitKeySize {
+		return fmt.Errorf("transit key of %d bytes; an X25519 public key has %d", size, transitKeySize)
 	}
 	if err := checkTunnelKeys(n.TunnelKeys); err != nil {
 		return err

@@ -95,6 +95,8 @@ type Node struct {
 	// TunnelKeys lists the node's WireGuard keys, preferred key first. It is
 	// empty if the node does not encrypt.
 	TunnelKeys []TunnelKey `json:"tunnelKeys,omitempty"`
+	// Transit is zero if the agent predates transit nodes.
+	Transit NodeTransit `json:"transit,omitzero"`
 	// Encryption is the node's encryption mode. It is empty if the agent
 	// predates this field.
 	Encryption Encryption `json:"encryption,omitempty"`
@@ -113,6 +115,20 @@ type Node struct {
 	// Local is true for the node that the agent runs on.
 	Local bool `json:"local,omitempty"`
 }
+
+// NodeTransit is what a node's own cluster needs to relay traffic for it, or
+// through it.
+type NodeTransit struct {
+	// Key is the X25519 public key that authenticates the node.
+	Key []byte `json:"key,omitempty"`
+	// Port is where it would serve the cluster's nodes, or 0 if it must not
+	// become a transit node.
+	Port uint16 `json:"port,omitempty"`
+	// Preferred is true if a label or setting makes it a transit node.
+	Preferred bool `json:"preferred,omitempty"`
+}
+
+const transitKeySize = 32
 
 // MaxSubnets is the limit of Node.Subnets.
 const MaxSubnets = 32

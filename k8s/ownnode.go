@@ -10,12 +10,17 @@ import (
 // (https://github.com/kubernetes/autoscaler/blob/master/cluster-autoscaler/utils/taints/taints.go). Load balancers shall have stopped to send clients by then.
 const taintToBeDeleted = "ToBeDeletedByClusterAutoscaler"
 
+// LabelTransit, with the value "true", makes a Node a transit node.
+const LabelTransit = "causeway.io/transit"
+
 // OwnNode is the state of this agent's Node object.
 type OwnNode struct {
 	There bool // the Node object exists
 	Zone  string
 	// Leaving is true if the Node is being deleted or is about to be.
 	Leaving bool
+	// Transit is true if the Node has LabelTransit.
+	Transit bool
 }
 
 // OwnNode returns the state of this agent's Node, or false if it is not known
@@ -36,6 +41,7 @@ func (s *Source) sawNode(node *corev1.Node) {
 	if node != nil {
 		tainted := slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == taintToBeDeleted })
 		now = OwnNode{There: true, Zone: node.Labels[corev1.LabelTopologyZone], Leaving: tainted || node.DeletionTimestamp != nil}
+		now.Transit = node.Labels[LabelTransit] == "true"
 	}
 	s.node, s.own = now.There, now
 	if s.onNode != nil {

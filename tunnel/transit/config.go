@@ -49,6 +49,8 @@ type Member struct {
 	Key []byte `json:"key"`
 	// Address is a transit node's cluster port.
 	Address netip.AddrPort `json:"address,omitzero"`
+	// Preferred is true if a transit node was not chosen automatically.
+	Preferred bool `json:"preferred,omitempty"`
 }
 
 // Peer is a cluster that is reached through transit.
