@@ -26,6 +26,7 @@ import (
 	"causeway/agent/internal/gatewayobjects"
 	"causeway/agent/internal/gatewaypath"
 	"causeway/agent/internal/gatewayrows"
+	"causeway/agent/internal/resets"
 	"causeway/agent/internal/workloads"
 	"causeway/agent/links"
 	"causeway/agent/peers"
@@ -91,6 +92,7 @@ type agent struct {
 	pods     *pods.Pods
 	policies *policies.Policies
 	balancer *services.Deriver
+	resets   *resets.Resets
 	node     identity.Node
 	// kubernetes is where this cluster's services come from; nil if they are declared by the local API.
 	kubernetes *k8s.Source
@@ -259,6 +261,8 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 		return err
 	}
 
+	a.setupResets()
+
 	own := &links.Own{
 		Cluster: cfg.Cluster.Name, Links: a.links, Ports: a.ports, Gossip: cfg.Gossip.Port,
 		Alive: func() []identity.Node { return a.nodesOf(cfg.Cluster.Name) }, Dropped: peers.Dropped,
@@ -287,6 +291,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	tasks.Go(func() error { return a.followMoves(ctx) })
 	tasks.Go(func() error { return a.proxies.Run(ctx) })
 	tasks.Go(func() error { return a.followUDPSockets(ctx) })
+	tasks.Go(func() error { return a.resets.Run(ctx) })
 	tasks.Go(func() error { return a.collectFlows(ctx) })
 	a.startGateway(ctx, tasks)
 	a.startInspection(ctx, tasks)
@@ -571,6 +576,7 @@ func (a *agent) api() *server.Server {
 		Kubernetes: func() *api.Kubernetes { return kubernetesStatus(a.kubernetes) }, Exporter: func() *api.Exporter { return exporterStatus(a.exporter) },
 		Repairs: a.upkeep.Repairs, ConntrackDrops: a.firewall.ConntrackDrops, ProxyMetrics: a.proxyMetrics, FlowMetrics: a.gatherFlowMetrics,
 		ProxyLogs: map[string]string{"gateway-log.txt": a.gatewayProxies.LogFile()},
+		Resets:    a.resets.Counts,
 		Workloads: a.workloads, WorkloadIdentity: a.workloadIdentityStatus,
 		Announcements: a.gatewayPath.Announcements, Credentials: a.credentialsStatus,
 	})

@@ -420,6 +420,17 @@ type bpfNat struct {
 	Seen    uint64
 }
 
+type bpfNatState uint32
+
+const (
+	bpfNatStateNAT_ANSWERED       bpfNatState = 1
+	bpfNatStateNAT_CLIENT_CLOSED  bpfNatState = 2
+	bpfNatStateNAT_BACKEND_CLOSED bpfNatState = 4
+	bpfNatStateNAT_RESET          bpfNatState = 8
+	bpfNatStateNAT_TUNNELED       bpfNatState = 16
+	bpfNatStateNAT_OWN            bpfNatState = 32
+)
+
 type bpfNatTuple struct {
 	_        structs.HostLayout
 	Src      bpfIpAddr
@@ -571,6 +582,14 @@ type bpfSourceKey struct {
 	Client    bpfIpAddr
 }
 
+type bpfTcpPeer struct {
+	_           structs.HostLayout
+	Service     bpfIpAddr
+	Backend     bpfIpAddr
+	ServicePort uint16
+	BackendPort uint16
+}
+
 type bpfTranslation struct {
 	_       structs.HostLayout
 	Address bpfIpAddr
@@ -640,6 +659,7 @@ const (
 	bpfMapSightings           = "sightings"
 	bpfMapSlots               = "slots"
 	bpfMapSources             = "sources"
+	bpfMapTcpPeers            = "tcp_peers"
 	bpfMapTranslations        = "translations"
 	bpfMapUdpPeers            = "udp_peers"
 	bpfVarFlowsEnabled        = "flows_enabled"
@@ -667,6 +687,7 @@ const (
 	bpfVarUnusedGatewayKind   = "unused_gateway_kind"
 	bpfVarUnusedL7Family      = "unused_l7_family"
 	bpfVarUnusedMoveMessage   = "unused_move_message"
+	bpfVarUnusedNatState      = "unused_nat_state"
 	bpfVarUnusedNodeFlag      = "unused_node_flag"
 	bpfVarUnusedNodeMode      = "unused_node_mode"
 	bpfVarUnusedPolicyProgram = "unused_policy_program"
@@ -759,6 +780,7 @@ type bpfMapSpecs struct {
 	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Sources          *ebpf.MapSpec `ebpf:"sources"`
+	TcpPeers         *ebpf.MapSpec `ebpf:"tcp_peers"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
 	UdpPeers         *ebpf.MapSpec `ebpf:"udp_peers"`
 }
@@ -792,6 +814,7 @@ type bpfVariableSpecs struct {
 	UnusedGatewayKind   *ebpf.VariableSpec `ebpf:"unused_gateway_kind"`
 	UnusedL7Family      *ebpf.VariableSpec `ebpf:"unused_l7_family"`
 	UnusedMoveMessage   *ebpf.VariableSpec `ebpf:"unused_move_message"`
+	UnusedNatState      *ebpf.VariableSpec `ebpf:"unused_nat_state"`
 	UnusedNodeFlag      *ebpf.VariableSpec `ebpf:"unused_node_flag"`
 	UnusedNodeMode      *ebpf.VariableSpec `ebpf:"unused_node_mode"`
 	UnusedPolicyProgram *ebpf.VariableSpec `ebpf:"unused_policy_program"`
@@ -856,6 +879,7 @@ type bpfMaps struct {
 	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Sources          *ebpf.Map `ebpf:"sources"`
+	TcpPeers         *ebpf.Map `ebpf:"tcp_peers"`
 	Translations     *ebpf.Map `ebpf:"translations"`
 	UdpPeers         *ebpf.Map `ebpf:"udp_peers"`
 }
@@ -901,6 +925,7 @@ func (m *bpfMaps) Close() error {
 		m.Sightings,
 		m.Slots,
 		m.Sources,
+		m.TcpPeers,
 		m.Translations,
 		m.UdpPeers,
 	)
@@ -935,6 +960,7 @@ type bpfVariables struct {
 	UnusedGatewayKind   *ebpf.Variable `ebpf:"unused_gateway_kind"`
 	UnusedL7Family      *ebpf.Variable `ebpf:"unused_l7_family"`
 	UnusedMoveMessage   *ebpf.Variable `ebpf:"unused_move_message"`
+	UnusedNatState      *ebpf.Variable `ebpf:"unused_nat_state"`
 	UnusedNodeFlag      *ebpf.Variable `ebpf:"unused_node_flag"`
 	UnusedNodeMode      *ebpf.Variable `ebpf:"unused_node_mode"`
 	UnusedPolicyProgram *ebpf.Variable `ebpf:"unused_policy_program"`

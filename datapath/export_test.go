@@ -3,6 +3,7 @@ package datapath
 import (
 	"errors"
 	"maps"
+	"net/netip"
 	"path/filepath"
 	"time"
 
@@ -71,4 +72,26 @@ func (d *Datapath) CollectFlows(later time.Duration, deliver func([]FlowEvent, u
 		return r.drain()
 	}
 	return errors.Join(r.sweep(uptime()), r.sweep(uptime()+later))
+}
+
+// ResetSocketsWithoutDestroy is ResetSockets on a kernel without CONFIG_INET_DIAG_DESTROY.
+func (d *Datapath) ResetSocketsWithoutDestroy(rule ResetRule) ([]netip.Addr, error) {
+	return d.resetSockets(rule, func(tcpSocket) error { return errors.ErrUnsupported })
+}
+
+// EvictTranslations empties the LRU map of translations, as many new connections would.
+func (d *Datapath) EvictTranslations() (err error) {
+	for key := range maps.Collect(d.translations.all(&err)) {
+		err = errors.Join(err, d.translations.del(key))
+	}
+	return err
+}
+
+// ForgetSequenceNumbers makes the NAT entries look like those of an earlier release.
+func (d *Datapath) ForgetSequenceNumbers() (err error) {
+	for key, entry := range maps.Collect(d.nat.all(&err)) {
+		entry.Seen, entry.State = uint64(uptime()), entry.State&(1<<natFlagBits-1)
+		err = errors.Join(err, d.nat.put(key, entry))
+	}
+	return err
 }

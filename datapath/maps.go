@@ -30,6 +30,10 @@ type Maps struct {
 	drops     *ebpf.Map
 	flows     table[bpfFlowKey, bpfFlow]
 	sightings table[bpfSightingKey, bpfFlow]
+	// For resetting connections: see resetsockets.go and resetexternal.go.
+	tcpPeers     *ebpf.Map
+	translations table[bpfTranslationKey, bpfTranslation]
+	nat          table[bpfNatTuple, bpfNat]
 	// Of clients outside of the cluster: see bpf/lib/outside.h.
 	outsideFrontends table[bpfFrontendKey, bpfFrontend]
 	outsideUsed      table[uint32, uint32]
@@ -84,6 +88,7 @@ func newMaps(all *bpfMaps) *Maps {
 	m.gatewayListeners = all.GatewayListeners
 	m.gatewayUsed.m, m.gatewayIPs.m, m.gatewayPorts.m, m.announced.m = all.GatewayUsed, all.GatewayIps, all.GatewayPorts, all.GatewayAnnounced
 	m.udpPeers = all.UdpPeers
+	m.tcpPeers, m.translations.m, m.nat.m = all.TcpPeers, all.Translations, all.Nat
 	m.ranges.m, m.learned.m, m.learnedCounts.m, m.leases.m, m.former.m = all.AliasRanges, all.Learned, all.LearnedCounts, all.AddressLeases, all.FormerIdentities
 	m.flows.m, m.sightings.m, m.aliases.m = all.Flows, all.Sightings, all.Aliases
 	m.outsideFrontends.m, m.outsideUsed.m, m.sources.m, m.ownAddresses.m = all.OutsideFrontends, all.OutsideUsed, all.Sources, all.OwnAddresses
@@ -92,7 +97,7 @@ func newMaps(all *bpfMaps) *Maps {
 	m.close = []*ebpf.Map{all.Addresses, all.Endpoints, all.Nodes, all.Frontends, all.Services, all.Slots,
 		all.Backends, all.Drops, all.Flows, all.Layout, all.Translations, all.UdpPeers, all.Sessions, all.EchoAnswers,
 		all.L7Addresses, all.L7Listeners, all.L7Fallbacks, all.OutsideFrontends, all.OutsideUsed, all.Sources, all.Nat, all.OwnAddresses, all.Aliases,
-		all.Sightings, all.PolicyPrograms, all.GatewayListeners, all.GatewayUsed, all.GatewayIps, all.GatewayPorts, all.GatewayAnnounced,
+		all.TcpPeers, all.Sightings, all.PolicyPrograms, all.GatewayListeners, all.GatewayUsed, all.GatewayIps, all.GatewayPorts, all.GatewayAnnounced,
 		all.FlowTable, all.FlowEvents, all.FlowCounters, all.FlowLimits, all.FlowDatagrams,
 		all.AliasRanges, all.Learned, all.LearnedCounts, all.AddressLeases, all.FormerIdentities}
 	return m

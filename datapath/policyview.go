@@ -98,6 +98,18 @@ func (v *PolicyView) Detour(from netip.AddrPort, at netip.Addr, protocol policy.
 	}, nil
 }
 
+// isDetoured reports whether a policy sends a local pod's TCP connection through
+// the proxy. v may be nil.
+func (v *PolicyView) isDetoured(from, to netip.AddrPort) bool {
+	if v == nil {
+		return false
+	}
+	ep, _, _ := v.endpoint(from.Addr())
+	sent := judgeNatTuple{Src: toIP(from.Addr()), Sport: toBE16(from.Port()), Dst: toIP(to.Addr()), Dport: toBE16(to.Port()), Protocol: unix.IPPROTO_TCP}
+	_, ok, _ := v.detours.get(judgeLinkTuple{Tuple: sent, Link: ep.Ifindex})
+	return ok
+}
+
 // Standing looks up a connection's rule sets and matching peers, as set_judge
 // in bpf/lib/rules.h does. It fills in the identities that s lacks.
 func (v *PolicyView) Standing(s *policy.Sighting) (st policy.Standing, err error) {

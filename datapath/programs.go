@@ -30,6 +30,7 @@ func newLoader(pinDir string, maps *bpfMaps, flows bool) (*loader, error) {
 		bpfMapAddresses: maps.Addresses, bpfMapEndpoints: maps.Endpoints, bpfMapNodes: maps.Nodes,
 		bpfMapFrontends: maps.Frontends, bpfMapServices: maps.Services, bpfMapSlots: maps.Slots,
 		bpfMapBackends: maps.Backends, bpfMapDrops: maps.Drops, bpfMapFlows: maps.Flows, bpfMapTranslations: maps.Translations, bpfMapUdpPeers: maps.UdpPeers,
+		bpfMapTcpPeers: maps.TcpPeers,
 		bpfMapSessions: maps.Sessions, bpfMapEchoAnswers: maps.EchoAnswers,
 		bpfMapOutsideFrontends: maps.OutsideFrontends, bpfMapOutsideUsed: maps.OutsideUsed, bpfMapSources: maps.Sources, bpfMapNat: maps.Nat,
 		bpfMapOwnAddresses: maps.OwnAddresses, bpfMapAliases: maps.Aliases, bpfMapSightings: maps.Sightings, bpfMapPolicyPrograms: maps.PolicyPrograms,

@@ -45,6 +45,7 @@ const (
 	socketMapSessions         = "sessions"
 	socketMapSightings        = "sightings"
 	socketMapSlots            = "slots"
+	socketMapTcpPeers         = "tcp_peers"
 	socketMapTranslations     = "translations"
 	socketMapUdpPeers         = "udp_peers"
 	socketProgConnect4        = "connect4"
@@ -155,6 +156,7 @@ type socketMapSpecs struct {
 	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
 	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
+	TcpPeers         *ebpf.MapSpec `ebpf:"tcp_peers"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
 	UdpPeers         *ebpf.MapSpec `ebpf:"udp_peers"`
 }
@@ -225,6 +227,7 @@ type socketMaps struct {
 	Sessions         *ebpf.Map `ebpf:"sessions"`
 	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
+	TcpPeers         *ebpf.Map `ebpf:"tcp_peers"`
 	Translations     *ebpf.Map `ebpf:"translations"`
 	UdpPeers         *ebpf.Map `ebpf:"udp_peers"`
 }
@@ -260,6 +263,7 @@ func (m *socketMaps) Close() error {
 		m.Sessions,
 		m.Sightings,
 		m.Slots,
+		m.TcpPeers,
 		m.Translations,
 		m.UdpPeers,
 	)

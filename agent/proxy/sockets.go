@@ -102,7 +102,12 @@ func (a admin) client() *http.Client {
 
 // open sends a request and returns the answer's body if it is 2xx; the caller closes it.
 func (a admin) open(ctx context.Context, method, path string) (io.ReadCloser, error) {
-	req, err := http.NewRequestWithContext(ctx, method, "http://proxy"+path, http.NoBody)
+	return a.send(ctx, method, path, http.NoBody)
+}
+
+// send is open for a request with a body.
+func (a admin) send(ctx context.Context, method, path string, body io.Reader) (io.ReadCloser, error) {
+	req, err := http.NewRequestWithContext(ctx, method, "http://proxy"+path, body)
 	if err != nil {
 		return nil, err
 	}

@@ -39,12 +39,13 @@ var (
 	metricFallbacks    = describe("l7_fallbacks_total", "Connections to L7 Services balanced at L4 because no proxy was available.")
 	metricRepairs      = describe("wireguard_repairs_total", "Repairs of externally modified WireGuard state.", "what")
 	metricKept         = describe("repairs_total", "Repairs of externally modified network state, excluding WireGuard.", "what")
+	metricResets       = describe("dead_backend_resets_total", "Connections reset because their backend's node or cluster was dead, by path: socket, external or proxy.", "path")
 	metricAnnounced    = describe("address_announced", "1 if this node responds to ARP or NDP for a load balancer address, otherwise 0.", "address")
 	tunnelModes        = []identity.TunnelMode{identity.TunnelWireGuard, identity.TunnelPlain, identity.TunnelClosed}
 	metricDescriptions = []*prometheus.Desc{
 		metricInfo, metricProblems, metricDrops, metricDropBytes, metricRows, metricAlive, metricPeers, metricPathMTU, metricTunnels, metricTunnelMTU,
 		metricHandshake, metricSession, metricReceived, metricTransmitted, metricDevices, metricDeviceDrops, metricKeyAge, metricRotations, metricRotating,
-		metricRepairs, metricKept, metricFallbacks, metricAnnounced,
+		metricRepairs, metricKept, metricFallbacks, metricResets, metricAnnounced,
 		metricRoundTrip, metricLost, metricLag, metricStores, metricMembers, metricCerts, metricBackends,
 		metricSVIDRequests, metricSVIDs, metricSVIDExpiry, metricWorkloadCA, metricTrustRoots, metricSVIDRejected,
 	}
@@ -60,6 +61,7 @@ type snapshot struct {
 	encryption api.Encryption
 	drops      []api.BPFDrop
 	repairs    map[string]uint64
+	resets     map[string]uint64
 	certs      []api.Cert
 	backends   map[servedFrom]int
 	now        time.Time
@@ -87,6 +89,9 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	e.agent(s)
 	e.mesh(s)
 	e.encryption(s)
+	for path, n := range s.resets {
+		e.counter(metricResets, n, path)
+	}
 	e.workloadIdentity(s.workloads, s.now)
 }
 
@@ -204,6 +209,9 @@ func (s *Server) snapshot() (out snapshot, err error) {
 	out.repairs, out.certs = s.Repairs(), s.Certs.List()
 	if x := out.status.Exporter; x == nil || x.Self {
 		out.backends = inService(s.read(), s.Tables)
+	}
+	if s.Resets != nil {
+		out.resets = s.Resets()
 	}
 	if s.WorkloadIdentity != nil {
 		out.workloads = s.WorkloadIdentity()

@@ -19,6 +19,7 @@
 #include "lib/policysockets.h"
 #include "lib/services.h"
 #include "lib/sources.h"
+#include "lib/tcppeers.h"
 #include "lib/translations.h"
 #include "lib/udppeers.h"
 
@@ -44,6 +45,7 @@ const enum gateway_kind unused_gateway_kind __attribute__((unused));
 const enum affinity unused_affinity __attribute__((unused));
 const enum backend_group unused_backend_group __attribute__((unused));
 const enum backend_state unused_backend_state __attribute__((unused));
+const enum nat_state unused_nat_state __attribute__((unused));
 const enum node_mode unused_node_mode __attribute__((unused));
 const enum node_flag unused_node_flag __attribute__((unused));
 const enum echo_port unused_echo_port __attribute__((unused));

@@ -265,6 +265,10 @@ int to_overlay(struct __sk_buff *skb)
 	dst = address_lookup(&p.dst);
 	if (!dst || dst->kind != ADDRESS_REMOTE)
 		return to_aliased_node(skb, &p);
+	if (skb->priority == ANSWER_TAG) { /* The agent resets a node port's client. */
+		skb->priority = 0;
+		answer = true;
+	}
 	if (outside_is_used() && !nat_own_answer(skb, &p, &link, &answer))
 		return drop(skb, DROP_MALFORMED, EGRESS);
 	node = node_lookup(&dst->tunnel);

@@ -14,6 +14,7 @@
 #include "lib/policysockets.h"
 #include "lib/proxyroute.h"
 #include "lib/services.h"
+#include "lib/tcppeers.h"
 #include "lib/translations.h"
 #include "lib/udppeers.h"
 
@@ -252,6 +253,22 @@ static __always_inline void note_udp_peer(struct bpf_sock_addr *ctx, const struc
 		bpf_map_update_elem(&udp_peers, &cookie, &note, BPF_ANY);
 }
 
+/* Notes which backend a TCP socket got, if it has named a service. */
+static __always_inline void note_tcp_peer(struct bpf_sock_addr *ctx, const struct peer *named, const struct peer *given)
+{
+	struct tcp_peer *note;
+
+	if (named->port == given->port && ip_addr_equal(&named->address, &given->address))
+		return;
+	note = bpf_sk_storage_get(&tcp_peers, ctx->sk, NULL, BPF_SK_STORAGE_GET_F_CREATE);
+	if (!note)
+		return;
+	note->service = named->address;
+	note->service_port = named->port;
+	note->backend = given->address;
+	note->backend_port = given->port;
+}
+
 /* Replaces what the agent connects a socket to, for it to get another backend, by the service that the socket is connected to. Returns false if it is
  * connected to none any more. */
 static __always_inline bool resolve_again(struct bpf_sock_addr *ctx, struct peer *peer)
@@ -285,19 +302,20 @@ static __always_inline int from_proxy(struct bpf_sock_addr *ctx, const struct ip
 /* Connects a socket: to a backend, if it names a service. Returns the hook's verdict. */
 static __always_inline int connect_to(struct bpf_sock_addr *ctx, struct peer *peer)
 {
+	const bool udp = ctx->protocol == IPPROTO_UDP;
 	struct peer named;
 	int verdict;
 
-	if (ctx->protocol != IPPROTO_UDP)
-		return to_backend(ctx, peer);
-	if (!resolve_again(ctx, peer)) {
+	if (udp && !resolve_again(ctx, peer)) {
 		bpf_set_retval(-ENOTCONN);
 		return REFUSE;
 	}
 	named = *peer;
 	verdict = to_backend(ctx, peer);
-	if (verdict == ALLOW)
+	if (verdict == ALLOW && udp)
 		note_udp_peer(ctx, &named, peer);
+	else if (verdict == ALLOW)
+		note_tcp_peer(ctx, &named, peer);
 	return verdict;
 }
 

@@ -91,6 +91,7 @@ func (p *proxy) adminCalls() http.Handler {
 		p.drain()
 		answer(w, p.status())
 	})
+	mux.HandleFunc("POST "+state.ResetPath, p.resetDead)
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{EnableOpenMetrics: true}))
 	return mux
 }

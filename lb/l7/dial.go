@@ -20,9 +20,13 @@ func (p *proxy) dial(ctx context.Context, e *balance.Endpoint, pod state.Client)
 	if e.Port() == p.detours {
 		return p.dialOnward(ctx, "tcp", e.Address())
 	}
-	return e.ConnectAs(pod.Identity, func() (net.Conn, error) {
+	conn, err := e.ConnectAs(pod.Identity, func() (net.Conn, error) {
 		return dialFrom(ctx, "tcp", e.Address(), p.table.Self(), pod.Identity, p.cfg.Limits.ConnectTimeout)
 	})
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		p.upstreams.add(tcp, e)
+	}
+	return conn, err
 }
 
 func dialFrom(ctx context.Context, network string, to netip.AddrPort, self state.Self, identity uint32, timeout time.Duration) (net.Conn, error) {

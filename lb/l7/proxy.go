@@ -67,7 +67,8 @@ type proxy struct {
 	count    atomic.Int64
 	accepted chan struct{} // closed when the accept loops run
 
-	idle *idleSet
+	idle      *idleSet
+	upstreams upstreams
 
 	mu        sync.Mutex
 	listeners map[net.Listener]struct{}

@@ -34,11 +34,19 @@ enum nat_state {
 	NAT_OWN = 32, /* no connection from outside: an answer to what this node has sent from a port that is a service's too */
 };
 
+/* The bits of the state above these flags say when the backend last sent a packet, in
+ * units of 2^30 ns since boot. They wrap around after 208 days. */
+#define NAT_FLAG_BITS 8
+#define NAT_HEARD_UNIT_BITS 30
+
 struct nat {
 	struct nat_tuple to; /* what the packet becomes */
 	__u32 backend; /* number of the backend; of the backend's entry: index of the link that the client's packets come by, 0 is the underlay's */
 	__u32 state; /* of enum nat_state; of the backend's entry */
-	__u64 seen; /* when a packet of the connection passed last, in ns since boot, to NAT_TICK; of the backend's entry */
+	/* Of the backend's entry: when a packet of the connection passed last, in ns since boot, to NAT_TICK.
+	 * Of a TCP client's: the sequence and acknowledgment numbers of its last ACK, as in the header.
+	 * The agent needs them to reset an idle client: see ../../resetexternal.go. */
+	__u64 seen;
 };
 
 struct {

@@ -51,7 +51,7 @@ static __always_inline bool is_for_own(const struct nat *client)
 }
 
 /* Finds the connection of a packet by its client's entry, and what the packet becomes. */
-static __always_inline bool find(const struct nat_packet *n, const struct nat *client, struct nat_tuple *to, __u32 link)
+static __always_inline bool find(struct __sk_buff *skb, const struct nat_packet *n, struct nat *client, struct nat_tuple *to, __u32 link)
 {
 	struct nat_tuple key;
 	struct nat *answers;
@@ -70,6 +70,8 @@ static __always_inline bool find(const struct nat_packet *n, const struct nat *c
 	nat_touch(answers, n, true);
 	if (answers->backend != link && !n->quoted)
 		answers->backend = link;
+	if (n->flags & TCP_ACK)
+		bpf_skb_load_bytes(skb, n->ports + __builtin_offsetof(struct tcphdr, seq), &client->seen, sizeof(client->seen));
 	return true;
 }
 

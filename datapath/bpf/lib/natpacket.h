@@ -262,7 +262,7 @@ static __always_inline void nat_touch(struct nat *answers, const struct nat_pack
 	if (n->quoted)
 		return;
 	if (!from_client)
-		state |= NAT_ANSWERED;
+		state = (state & ((1 << NAT_FLAG_BITS) - 1)) | NAT_ANSWERED | (now >> NAT_HEARD_UNIT_BITS) << NAT_FLAG_BITS;
 	if (n->flags & TCP_FIN)
 		state |= from_client ? NAT_CLIENT_CLOSED : NAT_BACKEND_CLOSED;
 	if (n->flags & TCP_RST)

@@ -13,6 +13,7 @@ import (
 //	GET  /v1/ports           []PortStatus
 //	GET  /v1/tap?service=NAMESPACE/NAME[&sample=PERCENT]   TapRecord, one a line, until the caller goes
 //	GET  /metrics            for Prometheus
+//	POST /v1/reset           takes []Outage, resets connections to those nodes, and returns their number for each
 //	POST /v1/drain           it takes no more connections, finishes what it has, and ends
 //
 // Who connects to the socket's path with ".fds" behind it is given the listeners (SCM_RIGHTS), one message with all.
@@ -30,6 +31,20 @@ type ProxyStatus struct {
 	InFlight    int `json:"inFlight"`
 	// Problems holds user-facing messages.
 	Problems []string `json:"problems,omitempty"`
+}
+
+// ResetPath is the admin call that resets connections to dead nodes.
+const ResetPath = "/v1/reset"
+
+// Outage is a node that is dead, or whose cluster is unreachable. Durations are in
+// nanoseconds.
+type Outage struct {
+	Cluster string `json:"cluster"`
+	Node    string `json:"node"`
+	// Lasted is compared with each service's lb.L7Options.DeadTimeout.
+	Lasted time.Duration `json:"lasted"`
+	// Silence spares the connections that have received a packet within that time.
+	Silence time.Duration `json:"silence"`
 }
 
 // PortStatus is a port that is balanced at L7, as one proxy sees it.

@@ -1,0 +1,88 @@
+package resets
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"causeway/agent/statefile"
+	"causeway/identity"
+)
+
+const (
+	// refreshFile is how often the file's modification time is updated. After
+	// staleFile the file is ignored, because its nodes may have recovered since.
+	refreshFile = 10 * time.Second
+	staleFile   = 2 * time.Minute
+)
+
+// file keeps the outages across a restart, and exists only while there are any. A
+// new agent would otherwise start the timeouts again, and it cannot even learn the
+// nodes of a cluster whose etcd is dead.
+type file struct {
+	path      string
+	dirty     bool
+	refreshed time.Time
+}
+
+func (f *file) save(outages map[identity.NodeName]*outage, now time.Time) error {
+	if !f.dirty && (len(outages) == 0 || now.Sub(f.refreshed) < refreshFile) {
+		return nil
+	}
+	dirty := f.dirty
+	f.dirty, f.refreshed = false, now
+	if len(outages) == 0 {
+		if err := os.Remove(f.path); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	}
+	if dirty {
+		data, err := json.Marshal(slices.Collect(maps.Values(outages)))
+		if err != nil {
+			return err
+		}
+		if err := statefile.Write(f.path, data); err != nil {
+			return err
+		}
+	}
+	return os.Chtimes(f.path, now, now)
+}
+
+func (f *file) load(now time.Time) (outages []outage, err error) {
+	info, err := os.Stat(f.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	f.dirty = true
+	if err != nil || now.Sub(info.ModTime()).Abs() > staleFile {
+		return nil, err
+	}
+	data, err := os.ReadFile(f.path)
+	if err != nil {
+		return nil, err
+	}
+	if err := json.Unmarshal(data, &outages); err != nil {
+		return nil, err
+	}
+	return outages, nil
+}
+
+// restore continues the previous agent's outages, unless gossip disproves them
+// within settleTime.
+func (r *Resets) restore(now time.Time) {
+	outages, err := r.file.load(now)
+	if err != nil {
+		r.cfg.Log.Warn("ignoring the saved list of dead nodes", "file", r.file.path, "error", err)
+	}
+	for _, o := range outages {
+		o.Since = now.Add(-max(now.Sub(o.Since), 0)) // back to the monotonic clock
+		o.noticed, o.restored = now, true
+		r.outages[o.Node], r.changed[o.Node] = &o, struct{}{}
+		r.hold = now.Add(settleTime)
+	}
+}

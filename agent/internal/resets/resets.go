@@ -1,0 +1,234 @@
+// Package resets decides when open TCP connections to the backends of a dead node
+// are reset, so that their clients reconnect to a live one.
+//
+// It reads the liveness tables and keeps one outage per dead node. Once an outage
+// has lasted for a service's [lb.AnnotationDeadTimeout], it sweeps the node's
+// sockets, NAT entries and proxies. It tracks no connections, and does no work
+// while all nodes are alive. It must not write rows.
+package resets
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/cilium/statedb"
+
+	"causeway/clustermesh/table"
+	"causeway/identity"
+	"causeway/lb"
+	"causeway/lb/l7/state"
+)
+
+const (
+	// settleTime is how long gossip needs to catch up after the agent has started or
+	// was suspended. Until then, the liveness tables may be stale.
+	settleTime = 3 * time.Second
+	// suspended is how late a timer must be for the agent to count as suspended.
+	suspended = 2 * time.Second
+	// sweepGap batches the sweeps for nodes that die at almost the same time.
+	sweepGap = 250 * time.Millisecond
+	// While an outage lasts, sweeps repeat at intervals between these two. They find
+	// connection attempts to services that have only dead backends.
+	firstRepeat, slowestRepeat = 5 * time.Second, time.Minute
+	// repeatCost keeps repeated sweeps to a hundredth of the time on a busy node.
+	repeatCost = 100
+)
+
+// Rule is datapath.ResetRule.
+type Rule = func(service lb.FrontendKey, backend netip.AddrPort) (since time.Time, due bool)
+
+// Config configures [Resets].
+type Config struct {
+	Tables *table.Tables
+	Self   identity.NodeName
+	View   func(statedb.ReadTxn, lb.Name) lb.ServiceView
+	// File keeps the outages across a restart of the agent.
+	File string
+	Log  *slog.Logger
+
+	// Sockets and External reset connections, and return the backend of each.
+	Sockets  func(Rule) ([]netip.Addr, error)
+	External func(context.Context, Rule) ([]netip.Addr, error)
+	// Proxies adds the number of connections that it has reset to counts, by outage.
+	Proxies func(ctx context.Context, outages []state.Outage, counts []int) error
+}
+
+// Resets resets connections to dead backends.
+type Resets struct {
+	cfg Config
+
+	// These belong to Run.
+	outages map[identity.NodeName]*outage
+	reaches map[string]identity.ReachState
+	changed map[identity.NodeName]struct{}
+	// wake is when step asked to be called again. No sweep starts before hold, and
+	// repeat is when one is due even if no timeout has passed.
+	wake, hold, repeat time.Time
+	file               file
+
+	mu       sync.Mutex
+	counts   map[string]uint64
+	problems []string
+}
+
+// Paths on which connections are reset, as labels of the metric.
+const pathSocket, pathExternal, pathProxy = "socket", "external", "proxy"
+
+// New returns a Resets that does nothing until it is run.
+func New(cfg Config) *Resets {
+	return &Resets{
+		cfg: cfg, file: file{path: cfg.File},
+		outages: map[identity.NodeName]*outage{}, reaches: map[string]identity.ReachState{}, changed: map[identity.NodeName]struct{}{},
+		counts: map[string]uint64{pathSocket: 0, pathExternal: 0, pathProxy: 0},
+	}
+}
+
+// Counts returns the number of connections that were reset, by path.
+func (r *Resets) Counts() map[string]uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return maps.Clone(r.counts)
+}
+
+// Problems describes why the last sweep failed, while a node is dead.
+func (r *Resets) Problems() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.problems
+}
+
+func (r *Resets) setProblems(problems []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.problems = problems
+}
+
+// Run resets connections until ctx is done.
+func (r *Resets) Run(ctx context.Context) error {
+	r.restore(time.Now())
+	t := r.cfg.Tables
+	follow := table.NewFollow(t,
+		table.Each(t.Liveness, func(_ statedb.ReadTxn, l identity.Liveness, _ bool) error {
+			r.changed[l.NodeName()] = struct{}{}
+			return nil
+		}),
+		table.Each(t.Reaches, r.reachChanged),
+	)
+	return follow.Run(ctx, func(read statedb.ReadTxn) (time.Time, error) {
+		r.wake = r.step(ctx, read, time.Now())
+		return r.wake, nil
+	})
+}
+
+// reachChanged marks a cluster's nodes if its state has changed. Most changes of the
+// row are to its RTT.
+func (r *Resets) reachChanged(read statedb.ReadTxn, reach identity.Reach, gone bool) error {
+	if !gone && r.reaches[reach.Cluster] == reach.State {
+		return nil
+	}
+	if r.reaches[reach.Cluster] = reach.State; gone {
+		delete(r.reaches, reach.Cluster)
+	}
+	rows := r.cfg.Tables.Liveness
+	for row := range rows.Prefix(read, rows.ByKey(reach.Cluster+"/")) {
+		r.changed[row.Object.NodeName()] = struct{}{}
+	}
+	return nil
+}
+
+// step updates the outages, sweeps if that is due, and returns when to be called again.
+func (r *Resets) step(ctx context.Context, read statedb.ReadTxn, now time.Time) time.Time {
+	if !r.wake.IsZero() && now.Sub(r.wake) > suspended {
+		r.hold = now.Add(settleTime)
+	}
+	r.update(read, now)
+	if next := r.nextSweep(); !next.IsZero() && !now.Before(next) {
+		r.sweep(ctx, read, now)
+	}
+	if err := r.file.save(r.outages, now); err != nil {
+		r.cfg.Log.Warn("failed to save the list of dead nodes; a restart would delay connection resets", "error", err)
+	}
+	if len(r.outages) == 0 {
+		r.repeat = time.Time{}
+		r.setProblems(nil)
+		return time.Time{}
+	}
+	// Never in the past, or a slow sweep would look like a suspension.
+	now = time.Now()
+	return latest(now, earliest(r.nextSweep(), now.Add(refreshFile)))
+}
+
+// update starts and ends outages.
+func (r *Resets) update(read statedb.ReadTxn, now time.Time) {
+	t := r.cfg.Tables
+	for node := range r.changed {
+		o := r.outages[node]
+		if o != nil && o.restored && now.Before(r.hold) {
+			continue // Gossip reports all nodes alive at first.
+		}
+		delete(r.changed, node)
+		row, _, known := t.Liveness.Get(read, t.Liveness.ByKey(node.String()))
+		dead := known && node != r.cfg.Self && isDead(row.Object, r.reaches[node.Cluster])
+		switch {
+		case o == nil && dead:
+			o = &outage{Node: node, Since: now, noticed: now}
+			o.collect(read, r.cfg)
+			r.outages[node], r.file.dirty = o, true
+		case o == nil:
+		case known && !dead:
+			r.end(o)
+		default:
+			// Removing a dead node from its cluster does not help its clients.
+			o.removed, o.restored = !known, false
+		}
+	}
+}
+
+func (r *Resets) end(o *outage) {
+	delete(r.outages, o.Node)
+	r.file.dirty = true
+}
+
+// isDead reports whether packets to a node are lost. They are not if the node is only
+// drained, or if only its agent is down.
+func isDead(node identity.Liveness, cluster identity.ReachState) bool {
+	switch {
+	case node.State == identity.NodeSuspect, node.State == identity.NodeDead, cluster == identity.Unreachable:
+		return true
+	case cluster == identity.ReachControlPlaneDown:
+		// Its cluster has no agent left to report it, but it fails our probes.
+		return node.Quarantined && !node.Draining
+	}
+	return false
+}
+
+// nextSweep returns when the next sweep is due, or the zero time.
+func (r *Resets) nextSweep() time.Time {
+	next := r.repeat
+	for _, o := range r.outages {
+		next = earliest(next, o.nextTimeout())
+	}
+	if next.IsZero() {
+		return next
+	}
+	return latest(next, r.hold)
+}
+
+// earliest ignores zero times.
+func earliest(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+func latest(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}

@@ -1,0 +1,234 @@
+package datapath
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"causeway/lb"
+)
+
+// NAT_FLAG_BITS and NAT_HEARD_UNIT_BITS of bpf/lib/nat.h.
+const natFlagBits, natHeardUnitBits = 8, 30
+
+// resetWaits are the times that a client has to confirm each attempt.
+var resetWaits = []time.Duration{50 * time.Millisecond, 150 * time.Millisecond, 300 * time.Millisecond, 600 * time.Millisecond}
+
+// ResetExternal resets the TCP connections at node ports and external IPs that
+// the rule selects, and returns their backends. It may take a second. It acts on
+// the calling thread's network namespace.
+//
+// A client accepts only an RST with the sequence number that it expects next
+// (RFC 5961), which the programs record from its ACKs. Each RST is followed by a
+// keepalive probe. A client that was reset replies with an RST of its own, which
+// closes the NAT entry. Any other replies with an ACK, which corrects the recorded
+// number for the next attempt.
+func (d *Datapath) ResetExternal(ctx context.Context, rule ResetRule) (backends []netip.Addr, err error) {
+	if used, _, err := d.outsideUsed.get(0); err != nil || used == 0 {
+		return nil, err
+	}
+	open, err := d.stalledExternal(rule)
+	for _, c := range open {
+		backends = append(backends, c.answers.Src.addr())
+	}
+	var sender segmentSender
+	defer sender.close()
+	for attempt, wait := range resetWaits {
+		open = slices.DeleteFunc(open, func(c natConnection) bool {
+			segments, link := d.resetSegments(c)
+			if attempt%2 == 1 {
+				link = 0 // No route may lead back by the interface that the client uses.
+			}
+			for _, s := range segments {
+				if failed := sender.send(s, link); failed != nil {
+					err = failed
+				}
+			}
+			return len(segments) == 0
+		})
+		if len(open) == 0 {
+			break
+		}
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return backends, err
+		}
+	}
+	// A stateful firewall drops the probe once it has seen the RST.
+	for _, c := range open {
+		err = errors.Join(err, d.closeNAT(c))
+	}
+	return backends, err
+}
+
+// natConnection has the keys of a connection's two entries in the map nat.
+type natConnection struct{ client, answers bpfNatTuple }
+
+// stalledExternal returns the established connections that are to be reset. It
+// only closes the entries of unanswered ones: the client's next SYN then gets
+// another backend.
+func (d *Datapath) stalledExternal(rule ResetRule) (stalled []natConnection, err error) {
+	var closeErr error
+	seen := map[natConnection]bool{} // Iteration restarts if the current key is evicted.
+	for key, entry := range d.nat.all(&err) {
+		if key.Protocol != unix.IPPROTO_TCP || entry.has(bpfNatStateNAT_RESET|bpfNatStateNAT_BACKEND_CLOSED) {
+			continue
+		}
+		// A client's entry has no frontend in this place, so the rule rejects it.
+		frontend := lb.FrontendKey{Address: entry.To.Src.addr(), Port: toBE16(entry.To.Sport), Protocol: lb.TCP, Outside: true}
+		since, due := rule(frontend, netip.AddrPortFrom(key.Src.addr(), toBE16(key.Sport)))
+		c := natConnection{client: entry.To.reversed(), answers: key}
+		switch {
+		case !due || seen[c]:
+		case !entry.has(bpfNatStateNAT_ANSWERED):
+			closeErr = d.closeNAT(c)
+		case entry.silence(uptime()) >= time.Since(since):
+			stalled, seen[c] = append(stalled, c), true
+		}
+	}
+	return stalled, errors.Join(err, closeErr)
+}
+
+func (n bpfNat) has(flags bpfNatState) bool { return n.State&uint32(flags) != 0 }
+
+// silence is the time since the backend's last packet, rounded up by at most a
+// second.
+func (n bpfNat) silence(now time.Duration) time.Duration {
+	units := (uint32(now>>natHeardUnitBits) - n.State>>natFlagBits) & (1<<(32-natFlagBits) - 1)
+	return time.Duration(units)<<natHeardUnitBits + now&(1<<natHeardUnitBits-1)
+}
+
+func (t bpfNatTuple) reversed() bpfNatTuple {
+	t.Src, t.Dst, t.Sport, t.Dport = t.Dst, t.Src, t.Dport, t.Sport
+	return t
+}
+
+// openNAT returns a connection's entries, unless it was reset or they were evicted
+// or reused.
+func (d *Datapath) openNAT(c natConnection) (client, answers bpfNat, ok bool) {
+	client, hasClient, _ := d.nat.get(c.client)
+	answers, hasAnswers, _ := d.nat.get(c.answers)
+	return client, answers, hasClient && hasAnswers && client.To == c.answers.reversed() && answers.To == c.client.reversed() && !answers.has(bpfNatStateNAT_RESET)
+}
+
+func (d *Datapath) closeNAT(c natConnection) error {
+	_, answers, ok := d.openNAT(c)
+	if !ok {
+		return nil
+	}
+	answers.State |= uint32(bpfNatStateNAT_RESET)
+	return d.nat.write(c.answers, answers)
+}
+
+// resetSegments returns what to send to a client, and the interface that its
+// packets arrive on. It returns nothing once the client has confirmed the reset.
+func (d *Datapath) resetSegments(c natConnection) (segments []tcpSegment, link uint32) {
+	client, answers, ok := d.openNAT(c)
+	if !ok {
+		return nil, 0
+	}
+	numbers := binary.NativeEndian.AppendUint64(nil, client.Seen)
+	sent, expected := binary.BigEndian.Uint32(numbers), binary.BigEndian.Uint32(numbers[4:])
+	from := netip.AddrPortFrom(answers.To.Src.addr(), toBE16(answers.To.Sport))
+	to := netip.AddrPortFrom(answers.To.Dst.addr(), toBE16(answers.To.Dport))
+	return []tcpSegment{
+		{from: from, to: to, seq: expected, flags: tcpRST},
+		{from: from, to: to, seq: expected - 1, ack: sent, flags: tcpACK},
+	}, answers.Backend
+}
+
+// TCP flags.
+const tcpRST, tcpACK = 0x04, 0x10
+
+// tcpSegment is a TCP segment without data.
+type tcpSegment struct {
+	from, to netip.AddrPort
+	seq, ack uint32
+	flags    uint8
+}
+
+// packet returns the segment with its IP header. The kernel fills in IPv4's ID and
+// header checksum.
+func (s tcpSegment) packet() []byte {
+	const tcpLen, hops = 20, 64
+	tcp := make([]byte, tcpLen)
+	binary.BigEndian.PutUint16(tcp, s.from.Port())
+	binary.BigEndian.PutUint16(tcp[2:], s.to.Port())
+	binary.BigEndian.PutUint32(tcp[4:], s.seq)
+	binary.BigEndian.PutUint32(tcp[8:], s.ack)
+	tcp[12], tcp[13] = tcpLen/4<<4, s.flags
+	addresses := append(s.from.Addr().AsSlice(), s.to.Addr().AsSlice()...)
+	// Both families' pseudo-headers have the same sum.
+	binary.BigEndian.PutUint16(tcp[16:], onesComplement(slices.Concat(addresses, []byte{0, unix.IPPROTO_TCP, 0, tcpLen}, tcp)))
+	if s.to.Addr().Is4() {
+		return slices.Concat([]byte{0x45, 0, 0, 20 + tcpLen, 0, 0, 0x40, 0, hops, unix.IPPROTO_TCP, 0, 0}, addresses, tcp)
+	}
+	return slices.Concat([]byte{0x60, 0, 0, 0, 0, tcpLen, unix.IPPROTO_TCP, hops}, addresses, tcp)
+}
+
+// answerTag is ANSWER_TAG of bpf/lib/natanswer.h. It exempts a packet from the
+// node's egress policy, like the backend's own responses.
+const answerTag = 0xca000001
+
+// segmentSender sends segments from any address, through raw sockets that it opens
+// on demand.
+type segmentSender struct{ sockets map[int]int }
+
+// send routes a segment by its source and destination, and by link unless that is 0.
+// It fails only if it has no socket: an unreachable client is not this node's fault.
+func (s *segmentSender) send(segment tcpSegment, link uint32) error {
+	from, to := segment.from.Addr(), segment.to.Addr()
+	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: to.As16()})
+	route := unix.PktInfo6(&unix.Inet6Pktinfo{Addr: from.As16(), Ifindex: link})
+	if to.Is4() {
+		family, address = unix.AF_INET, &unix.SockaddrInet4{Addr: to.As4()}
+		route = unix.PktInfo4(&unix.Inet4Pktinfo{Spec_dst: from.As4(), Ifindex: int32(link)})
+	}
+	fd, err := s.socket(family)
+	if err != nil {
+		return fmt.Errorf("open a raw socket to reset external clients: %w", err)
+	}
+	_ = unix.Sendmsg(fd, segment.packet(), route, address, 0)
+	return nil
+}
+
+func (s *segmentSender) socket(family int) (int, error) {
+	if fd, ok := s.sockets[family]; ok {
+		return fd, nil
+	}
+	// Non-blocking, so that packets queued for an unresolved neighbor cannot stop it.
+	fd, err := unix.Socket(family, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.IPPROTO_RAW)
+	if err != nil {
+		return 0, err
+	}
+	tag := uint32(answerTag)
+	err = errors.Join(
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PRIORITY, int(int32(tag))),
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, 16<<20),
+	)
+	if family == unix.AF_INET6 {
+		err = errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_IPV6, unix.IPV6_FREEBIND, 1))
+	}
+	if err != nil {
+		unix.Close(fd)
+		return 0, err
+	}
+	if s.sockets == nil {
+		s.sockets = map[int]int{}
+	}
+	s.sockets[family] = fd
+	return fd, nil
+}
+
+func (s *segmentSender) close() {
+	for _, fd := range s.sockets {
+		unix.Close(fd)
+	}
+}
