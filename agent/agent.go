@@ -233,7 +233,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 		return err
 	}
 	defer gatewayRules.Close()
-	if err := a.setupKubernetes(); err != nil {
+	if err := a.setupKubernetes(ctx); err != nil {
 		return err
 	}
 	if err := a.setupPolicies(); err != nil {

@@ -115,8 +115,8 @@ type NodeConfig struct {
 	// family, unless it is inside the cluster's CIDRs.
 	OtherAddress netip.Addr `json:"otherAddress,omitzero"`
 	// Public IP that 1:1 NAT maps to node.address, in the same family. Peers that
-	// cannot reach node.address send to it. Default on Kubernetes: the Node's
-	// first ExternalIP of that family.
+	// cannot reach node.address send to it. Default on Kubernetes, if node.address
+	// is unset: the Node's first ExternalIP of that family.
 	PublicAddress netip.Addr `json:"publicAddress,omitzero"`
 	// This node's pod CIDRs, within cluster.podCIDRs and at most one per IP
 	// family. The first four addresses are reserved. Default on Kubernetes: the
@@ -125,8 +125,10 @@ type NodeConfig struct {
 	// UDP port on which this node receives VXLAN. Default 4789 (RFC 7348).
 	VXLANPort uint16 `json:"vxlanPort,omitempty"`
 
-	object      string       // see Config.nodeObject
-	externalIPs []netip.Addr // of that object, at startup
+	object string // see Config.nodeObject
+	// fromObject is true if that object was read at startup, and had externalIPs.
+	fromObject  bool
+	externalIPs []netip.Addr
 }
 
 // EncryptionConfig configures WireGuard between nodes.

@@ -73,7 +73,7 @@ func (a *agent) setupGossip() error {
 	}
 	a.echo = echo
 	a.links = links.New(links.Config{
-		Tables: a.tables, Self: a.node.NodeName(), Echo: echo, MTU: a.enc.MTU(),
+		Tables: a.tables, Self: a.node.NodeName(), Echo: echo, MTU: a.enc.MTU(), MTUTo: a.enc.MTUTo,
 		Narrowed: a.tunnels.SetMTU, Renew: a.enc.Renew, Closed: a.ports.Closed,
 	})
 	l.gossip, err = gossip.New(gossip.Config{

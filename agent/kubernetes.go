@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"net/netip"
 
 	"golang.org/x/sync/errgroup"
 
@@ -12,7 +13,7 @@ import (
 )
 
 // setupKubernetes makes the source of this cluster's services, if they are Kubernetes'. Its API server need not answer now.
-func (a *agent) setupKubernetes() (err error) {
+func (a *agent) setupKubernetes(ctx context.Context) (err error) {
 	k := a.cfg.Kubernetes
 	if !k.Enabled() {
 		return nil
@@ -25,7 +26,12 @@ func (a *agent) setupKubernetes() (err error) {
 	if err != nil {
 		return err
 	}
-	a.kubernetes.OnNode(func(n k8s.OwnNode) { a.balancer.SetZone(n.Zone) })
+	a.kubernetes.OnNode(func(n k8s.OwnNode) {
+		a.balancer.SetZone(n.Zone)
+		if n.There && a.cfg.Node.fromObject { // A cloud may assign or replace the ExternalIP at any time.
+			a.local.SetPublicAddress(ctx, a.cfg.publicAddress([]netip.Addr{n.ExternalIPv4, n.ExternalIPv6}))
+		}
+	})
 	return nil
 }
 

@@ -87,7 +87,7 @@ func TestNothingIsStaleUntilKubernetesIsRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.balancer = startDeriving(t, tables)
-	if err := errors.Join(a.setupKubernetes(), a.setupPods()); err != nil {
+	if err := errors.Join(a.setupKubernetes(t.Context()), a.setupPods()); err != nil {
 		t.Fatal(err)
 	}
 	pruned := make(chan string, 1)

@@ -68,7 +68,7 @@ func (c *Config) fillFromNode() error {
 			setDefault(&c.Node.OtherAddress, info.OtherAddress)
 		}
 	}
-	c.Node.externalIPs = info.ExternalIPs
+	c.Node.fromObject, c.Node.externalIPs = true, info.ExternalIPs
 	if len(c.Node.PodCIDRs) == 0 {
 		c.Node.PodCIDRs = info.PodCIDRs
 	}

@@ -52,6 +52,20 @@ func (l *Own) SetAliased(ctx context.Context, ids []int) {
 	})
 }
 
+// SetPublicAddress asynchronously publishes this node's public IP, or that it
+// has none.
+func (l *Own) SetPublicAddress(ctx context.Context, ip netip.Addr) {
+	l.After(ctx, func() {
+		if l.Node.PublicAddress == ip {
+			return
+		}
+		l.Node.PublicAddress, l.Node.Version = ip, l.next()
+		if err := l.putNode(); err != nil {
+			l.Log.Error("failed to publish this node's public address", "error", err)
+		}
+	})
+}
+
 // SetSubnets asynchronously publishes the networks that this node's external
 // interfaces are on.
 func (l *Own) SetSubnets(ctx context.Context, subnets []netip.Prefix) {

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 
 	"causeway/identity"
+	"causeway/lb"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
@@ -50,7 +51,7 @@ func readNode(ctx context.Context, cfg *rest.Config, name string, read func(*cor
 // nodeExternalIPs skips invalid entries: most clusters never use them.
 func nodeExternalIPs(node *corev1.Node) (ips []netip.Addr) {
 	for _, a := range node.Status.Addresses {
-		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeExternalIP {
+		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeExternalIP && lb.CheckAddress(ip) == nil {
 			ips = append(ips, ip)
 		}
 	}

@@ -1,6 +1,7 @@
 package k8s
 
 import (
+	"net/netip"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -21,6 +22,8 @@ type OwnNode struct {
 	Leaving bool
 	// Transit is true if the Node has LabelTransit.
 	Transit bool
+	// ExternalIPv4 and ExternalIPv6 are its first ExternalIPs, if any.
+	ExternalIPv4, ExternalIPv6 netip.Addr
 }
 
 // OwnNode returns the state of this agent's Node, or false if it is not known
@@ -42,6 +45,13 @@ func (s *Source) sawNode(node *corev1.Node) {
 		tainted := slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == taintToBeDeleted })
 		now = OwnNode{There: true, Zone: node.Labels[corev1.LabelTopologyZone], Leaving: tainted || node.DeletionTimestamp != nil}
 		now.Transit = node.Labels[LabelTransit] == "true"
+		for _, ip := range slices.Backward(nodeExternalIPs(node)) {
+			if ip.Is4() {
+				now.ExternalIPv4 = ip
+			} else {
+				now.ExternalIPv6 = ip
+			}
+		}
 	}
 	s.node, s.own = now.There, now
 	if s.onNode != nil {

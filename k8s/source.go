@@ -346,5 +346,5 @@ func slimNode(n *corev1.Node) {
 	deleted := n.DeletionTimestamp
 	slimMeta(&n.ObjectMeta)
 	n.DeletionTimestamp = deleted
-	n.Spec, n.Status = corev1.NodeSpec{Taints: n.Spec.Taints}, corev1.NodeStatus{}
+	n.Spec, n.Status = corev1.NodeSpec{Taints: n.Spec.Taints}, corev1.NodeStatus{Addresses: n.Status.Addresses}
 }

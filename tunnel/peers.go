@@ -24,6 +24,8 @@ type peer struct {
 	address netip.Addr
 	// endpoint as the node's row has it; invalid if that has no address.
 	endpoint netip.AddrPort
+	// relayed is true if endpoint leads to the transit nodes. The peer never roams.
+	relayed bool
 	// small is the size in bytes that the kernel has to cut outer packets to; zero: none that are sent are too large.
 	small int
 	// learned is where packets last came from, if that is not the endpoint.
@@ -48,6 +50,8 @@ type peers struct {
 	nodes     map[identity.NodeName]*peerNode
 	byKey     map[identity.WireGuardKey]*peer
 	byAddress map[netip.Addr]*peer
+	// transitEndpoint is WireGuardConfig.TransitEndpoint.
+	transitEndpoint func(identity.NodeName, uint8) netip.AddrPort
 }
 
 // peerNode is a node with at least one peer.
@@ -134,6 +138,9 @@ func (p *peers) wanted(t identity.Tunnel, own own) (list []*peer, err error) {
 		q := &peer{node: t.NodeName(), remote: k.Slot, key: k.Key, address: t.TunnelAddress(k.Slot).Unmap()}
 		if at := t.Location(); at.IsValid() && k.Port != 0 {
 			q.endpoint = netip.AddrPortFrom(at.Unmap(), k.Port)
+		}
+		if t.Path == identity.PathTransit && p.transitEndpoint != nil {
+			q.endpoint, q.relayed = p.transitEndpoint(q.node, k.Slot), true
 		}
 		if t.MTU > 0 && t.MTU < smallMTU && q.address.Is4() {
 			q.small = t.MTU + OverheadIPv4

@@ -86,7 +86,7 @@ func (w *WireGuard) observe(s *slot, p *peer, have *wgtypes.Peer, now time.Time)
 // learn notes where a peer's packets come from.
 func (w *WireGuard) learn(p *peer, from netip.AddrPort, now time.Time) {
 	from = netip.AddrPortFrom(from.Addr().Unmap(), from.Port())
-	if from == p.endpoint {
+	if from == p.endpoint || p.relayed {
 		from = netip.AddrPort{}
 	}
 	if p.learned != from {

@@ -130,6 +130,9 @@ func (w *WireGuard) isRight(want *peer, have *wgtypes.Peer) bool {
 	if len(have.AllowedIPs) != 1 || have.PersistentKeepaliveInterval != w.cfg.Keepalive.Truncate(time.Second) || have.Endpoint == nil && want.endpoint.IsValid() {
 		return false
 	}
+	if want.relayed && want.endpoint.IsValid() && have.Endpoint.AddrPort().Addr().Unmap() != want.endpoint.Addr() {
+		return false
+	}
 	ip, ok := netip.AddrFromSlice(have.AllowedIPs[0].IP)
 	ones, bits := have.AllowedIPs[0].Mask.Size()
 	return ok && ip.Unmap() == want.address && ones == bits

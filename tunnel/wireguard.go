@@ -62,6 +62,9 @@ type WireGuardConfig struct {
 	// mappings of a NAT in front of this node. Zero disables it, which suits
 	// directly reachable nodes.
 	Keepalive time.Duration
+	// TransitEndpoint returns the local endpoint that leads to a slot of a node on
+	// the transit path. It must not change over restarts.
+	TransitEndpoint func(node identity.NodeName, slot uint8) netip.AddrPort
 	// OnDevice, if set, is called for each adopted or created device before use,
 	// so that the datapath can attach its BPF programs.
 	OnDevice func(slot uint8, ifindex int) error
@@ -195,6 +198,7 @@ func newWireGuard(cfg WireGuardConfig) (_ *WireGuard, err error) {
 		cfg: cfg, log: cfg.Log, kick: make(chan struct{}, 1), peers: newPeers(), repairs: map[string]uint64{},
 		view: view{shaken: map[pair]bool{}, changed: make(chan struct{})},
 	}
+	w.peers.transitEndpoint = cfg.TransitEndpoint
 	if w.space, err = currentNamespace(); err != nil {
 		return nil, err
 	}

@@ -40,6 +40,10 @@ type Config struct {
 	Echo   asker
 	// MTU is the pod MTU, in bytes.
 	MTU int
+	// MTUTo, if non-nil, replaces MTU for a node, whose path may need more headers.
+	MTUTo func(identity.Node) int
+	// LinkDown, if non-nil, reports whether the transit link to a cluster is lost.
+	LinkDown func(cluster string) bool
 	// Narrowed, if non-nil, is called when the path MTU for pod traffic to a
 	// cluster changes. mtu is in bytes; 0 means the full pod MTU.
 	Narrowed func(cluster string, mtu int)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/identity"
 )
 
 // newsTime is how long a change that is no problem is told as new.
@@ -27,6 +28,11 @@ func (ls *Links) Path(cluster string, gossips bool) api.Path {
 	switch {
 	case s.tried.IsZero() && s.silent(now):
 		path.Problem = "data path: no known node of the peer can be probed"
+	case s.silent(now) && ls.cfg.LinkDown != nil && ls.cfg.LinkDown(cluster):
+		path.Problem = fmt.Sprintf("data path: the transit link is down (%s); run clustermesh troubleshoot %s", sinceText(s.last, now), cluster)
+	case s.silent(now) && s.node.Path == identity.PathTransit:
+		path.Problem = fmt.Sprintf("data path: no reply through the tunnel from %s (%s), although the transit link is up; run clustermesh status on that node",
+			s.node.NodeName(), sinceText(s.last, now))
 	case s.silent(now):
 		path.Problem = fmt.Sprintf("data path: no reply through the tunnel from %s (%s); %s must be open between the nodes of both clusters, in both directions",
 			s.node.NodeName(), sinceText(s.last, now), ls.cfg.Closed(s.node, s.last))
@@ -38,7 +44,7 @@ func (ls *Links) Path(cluster string, gossips bool) api.Path {
 	default:
 		path.OK = path.Known
 	}
-	path.Note = narrowNote(s, ls.cfg.MTU)
+	path.Note = narrowNote(s, ls.mtuTo(s.node))
 	path.Narrowed = s.limit > 0
 	path.NoteIsNew = path.Note != "" && now.Sub(s.changed) < newsTime
 	return path

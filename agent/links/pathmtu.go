@@ -42,13 +42,21 @@ type width struct {
 	narrowest         identity.NodeName // that the limit is of
 }
 
+// mtuTo is the largest packet that this node would send to another.
+func (ls *Links) mtuTo(node identity.Node) int {
+	if ls.cfg.MTUTo == nil {
+		return ls.cfg.MTU
+	}
+	return ls.cfg.MTUTo(node)
+}
+
 // fullFor is how large packets to a node are at most: this node's, or the other's
 // if its own link is smaller.
 func (l *link) fullFor(node identity.Node) int {
 	if node.MTU > 0 {
-		return min(l.cfg.MTU, node.MTU)
+		return min(l.mtuTo(node), node.MTU)
 	}
-	return l.cfg.MTU
+	return l.mtuTo(node)
 }
 
 // sizeFor is how large packets to a node may be now.
@@ -92,11 +100,11 @@ func (l *link) limit(mtu int) {
 	s := &l.state
 	s.before, s.limit, s.changed = s.limit, mtu, time.Now()
 	if s.before == 0 {
-		s.before = l.cfg.MTU
+		s.before = l.mtuTo(s.node)
 	}
 	s.mtu, s.tooNarrow = mtu, false
 	if mtu == 0 {
-		s.mtu = l.cfg.MTU
+		s.mtu = l.mtuTo(s.node)
 	}
 	l.mu.Unlock()
 	l.tell(l.cluster, mtu)
@@ -150,17 +158,18 @@ const measureTries = 3
 // that should have been delivered but was not, or 0. An error means that no
 // probe got a reply.
 func (ls *Links) Measure(ctx context.Context, nodes []identity.Node, timeout time.Duration) (through, lost int, err error) {
+	full := ls.mtuTo(nodes[0])
 	for try := range measureTries {
-		if v := ls.volley(ctx, nodes[try%len(nodes)], []int{ls.cfg.MTU}, timeout); v.err == nil && v.through[0] {
-			return ls.cfg.MTU, 0, nil
+		if v := ls.volley(ctx, nodes[try%len(nodes)], []int{full}, timeout); v.err == nil && v.through[0] {
+			return full, 0, nil
 		}
 	}
-	through, err = ls.search(ctx, nodes[0], smallestMTU-1, ls.cfg.MTU, timeout)
+	through, err = ls.search(ctx, nodes[0], smallestMTU-1, full, timeout)
 	switch {
 	case through == 0:
 		lost = smallestMTU
-	case through < ls.cfg.MTU:
-		lost = ls.cfg.MTU
+	case through < full:
+		lost = full
 	}
 	return through, lost, err
 }

@@ -203,6 +203,14 @@ func (e *Encryption) rules() tunnelRules {
 // MTU returns this node's MTU for inter-cluster pod traffic, in bytes.
 func (e *Encryption) MTU() int { return e.cfg.MTU.between(e.cfg.Mode) }
 
+// MTUTo is like MTU, but allows for the overhead of the path to a node.
+func (e *Encryption) MTUTo(n identity.Node) int {
+	if n.Path.Indirect() {
+		return e.cfg.MTU.indirect(n)
+	}
+	return e.MTU()
+}
+
 // unneededTime is how long WireGuard stays that nobody needs any more: who restarts has
 // nodes that want it a moment later.
 const unneededTime = time.Minute

@@ -36,6 +36,9 @@ const (
 	renewPause    = 100 * time.Millisecond
 )
 
+// checkTransit is the advice if a node on the transit path has no session.
+const checkTransit = "run clustermesh status on both nodes to check their transit links"
+
 // Encrypts reports whether packets to a node are encrypted.
 func (p *Ports) Encrypts(n identity.Node) bool {
 	return p.Mode.Covers(n.Cluster == p.Cluster) || n.Wants(p.Cluster, p.Mode)
@@ -46,6 +49,9 @@ func (p *Ports) Encrypts(n identity.Node) bool {
 func (p *Ports) Of(n identity.Node) string {
 	if !p.Encrypts(n) {
 		return fmt.Sprintf("UDP port %d (VXLAN)", p.VXLAN)
+	}
+	if n.Path == identity.PathTransit {
+		return "the transit port (WireGuard)"
 	}
 	var ports []string
 	for _, k := range n.TunnelKeys {
@@ -64,14 +70,17 @@ func (p *Ports) Of(n identity.Node) string {
 // Target returns the underlay destination of packets to a node in another
 // cluster.
 func (p *Ports) Target(n identity.Node) string {
+	if n.Path == identity.PathTransit {
+		return n.NodeName().String() + " through transit"
+	}
 	port := p.VXLAN
 	if p.Encrypts(n) {
 		if len(n.TunnelKeys) == 0 {
-			return n.Address.String()
+			return n.Location().String()
 		}
 		port = n.TunnelKeys[0].Port
 	}
-	return netip.AddrPortFrom(n.Address, port).String() + "/udp"
+	return netip.AddrPortFrom(n.Location(), port).String() + "/udp"
 }
 
 // Closed describes the UDP ports of a node that are likely blocked. A handshake
@@ -118,6 +127,13 @@ func (p *Ports) WhyNoSession(n identity.Node) string {
 	}
 	if len(n.TunnelKeys) == 0 {
 		return fmt.Sprintf("node %s has not published a key because its agent cannot set up WireGuard: run clustermesh encryption status there", n.NodeName())
+	}
+	switch {
+	case n.Path == identity.PathTransit:
+		return p.sessionWith(n.NodeName()).text(n.NodeName(), "WireGuard traffic through the transit nodes is dropped", checkTransit)
+	case n.Path == identity.PathPublic && !n.PublicAddress.IsValid():
+		return fmt.Sprintf("node %s has no public address, and does not respond at %s: give its Node an ExternalIP or set its node.publicAddress, and open %s",
+			n.NodeName(), n.Location(), p.Of(n))
 	}
 	are, open := " is dropped", "open it between all nodes, in both directions"
 	if len(n.TunnelKeys) > 1 {

@@ -1,6 +1,7 @@
 package tunnels
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -24,7 +25,8 @@ type tunnelRules struct {
 }
 
 // MTUs holds the underlay MTU and the pod MTU for each encapsulation, in bytes.
-type MTUs struct{ Underlay, Plain, Encrypted int }
+// Transit also leaves room for the header of a transit frame.
+type MTUs struct{ Underlay, Plain, Encrypted, Transit int }
 
 // Of returns the pod interface MTU for an encryption mode, which is the largest
 // MTU that the mode needs.
@@ -41,6 +43,15 @@ func (m MTUs) between(mode identity.Encryption) int {
 		return m.Encrypted
 	}
 	return m.Plain
+}
+
+// indirect returns the largest pod packet for a node on an indirect path. A
+// transit frame must also fit the network at the far end.
+func (m MTUs) indirect(n identity.Node) int {
+	if n.Path != identity.PathTransit {
+		return m.Encrypted
+	}
+	return min(m.Encrypted, cmp.Or(n.MTU, m.Encrypted)) - (m.Encrypted - m.Transit)
 }
 
 // derive returns the row of a node: how packets get there. before is its row as it is, or nil; turned is how long ago encryption was turned on or
@@ -64,6 +75,9 @@ func (r *tunnelRules) derive(n identity.Node, before *identity.Tunnel, turned ti
 	row.MTU = r.mtu.Plain
 	if encrypted {
 		row.MTU, row.Mode = r.mtu.Encrypted, identity.TunnelWireGuard
+	}
+	if n.Path.Indirect() {
+		row.MTU = r.mtu.indirect(n)
 	}
 	for _, limit := range []int{n.MTU, path} {
 		if limit > 0 {

@@ -95,18 +95,25 @@ func (e *Encryption) nodeOf(row *table.Row[identity.Tunnel], peers []tunnel.Wire
 
 // nodeProblems says which tunnels are closed or have no session, the first one of each with the reason.
 func (e *Encryption) nodeProblems(txn statedb.ReadTxn, nodes []api.EncryptionNode) (problems []string) {
-	var closed, silent []api.EncryptionNode
+	var closed, silent, relayed []api.EncryptionNode
 	for _, n := range nodes {
 		switch {
 		case n.Mode == identity.TunnelClosed:
 			closed = append(closed, n)
 		case n.Mode == identity.TunnelWireGuard && !n.Session && n.Handshake.IsZero() && n.Status.Kind == string(table.Done) &&
 			time.Since(n.Status.At) > sessionPatience && e.alive(txn, n):
-			silent = append(silent, n)
+			if row, _, ok := e.cfg.Tables.Tunnels.Get(txn, e.cfg.Tables.Tunnels.ByKey(n.Cluster+"/"+n.Node)); ok && row.Object.Path == identity.PathTransit {
+				relayed = append(relayed, n)
+			} else {
+				silent = append(silent, n)
+			}
 		}
 	}
 	if len(closed) > 0 {
 		problems = append(problems, fmt.Sprintf("packets to %s are dropped: %s", namedNodes(closed), closed[0].Why))
+	}
+	if len(relayed) > 0 {
+		problems = append(problems, fmt.Sprintf("packets to %s are dropped: the node is alive but has no WireGuard session; %s", namedNodes(relayed), checkTransit))
 	}
 	if len(silent) > 0 {
 		problems = append(problems, fmt.Sprintf("packets to %s are dropped: the node is alive but has no WireGuard session; open the UDP ports in encryption.ports between the nodes, in both directions (endpoint %s)",
