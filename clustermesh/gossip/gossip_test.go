@@ -39,6 +39,8 @@ type mesh struct {
 	net   *network
 	nodes map[string]*node
 	key   []byte
+	// rowsOf, if not nil, returns the nodes as one of them has them at the start.
+	rowsOf func(*node) []identity.Node
 }
 
 type node struct {
@@ -196,7 +198,11 @@ func (n *node) entry(key string) (Entry, bool) {
 func (m *mesh) start() {
 	m.Helper()
 	for _, n := range m.nodes {
-		n.SetNodes(m.rows())
+		rows := m.rows()
+		if m.rowsOf != nil {
+			rows = m.rowsOf(n)
+		}
+		n.SetNodes(rows)
 		n.run()
 	}
 	m.eventually("all know all", func() string {
