@@ -419,6 +419,7 @@ func (a *agent) underlay() (mtu tunnels.MTUs, index int, err error) {
 		}
 	}
 	mtu.Plain, mtu.Encrypted = tunnel.PodMTU(mtu.Underlay, node), tunnel.EncryptedPodMTU(mtu.Underlay, node, self.TunnelAddress(0))
+	mtu.Transit = tunnel.EncryptedPodMTU(mtu.Underlay-transit.Overhead, node, self.TunnelAddress(0))
 	return mtu, index, nil
 }
 

@@ -73,13 +73,13 @@ func (a *agent) setupGossip() error {
 	}
 	a.echo = echo
 	a.links = links.New(links.Config{
-		Tables: a.tables, Self: a.node.NodeName(), Echo: echo, MTU: a.enc.MTU(), MTUTo: a.enc.MTUTo,
+		Tables: a.tables, Self: a.node.NodeName(), Echo: echo, MTU: a.enc.MTU(), MTUTo: a.enc.MTUTo, LinkDown: a.linkDown,
 		Narrowed: a.tunnels.SetMTU, Renew: a.enc.Renew, Closed: a.ports.Closed,
 	})
 	l.gossip, err = gossip.New(gossip.Config{
 		Self: l.self, Address: a.cfg.Node.Address, Port: c.Port, MeshPort: c.MeshPort, Mesh: c.Mesh, KeyFile: c.KeyFile,
 		SigningKey: a.signingKey, Incarnation: a.node.Incarnation, Draining: drained,
-		Echo: echo.Send, Deliver: l.deliver, Settled: l.settled, Known: l.known, Changed: l.changed,
+		Echo: echo.Send, LinkDown: a.linkDown, Deliver: l.deliver, Settled: l.settled, Known: l.known, Changed: l.changed,
 		RingChanged: func(gossip.Ring) { wakeUp(a.ringChanged) }, Dialer: kvstore.NewDialer(),
 		Refused: a.refusals.AddMessage, Log: a.log.With("from", "gossip"),
 	})
@@ -93,6 +93,7 @@ func (a *agent) startGossip(ctx context.Context, tasks *errgroup.Group) {
 	tasks.Go(func() error { return a.life.gossip.Run(ctx) })
 	tasks.Go(func() error { return a.life.follow(ctx) })
 	tasks.Go(func() error { return a.runEchoes(ctx) })
+	tasks.Go(func() error { return a.watchTransitLinks(ctx) })
 }
 
 func publicKey(key ed25519.PrivateKey) []byte {

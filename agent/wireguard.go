@@ -13,6 +13,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/tunnel"
+	"causeway/tunnel/transit"
 )
 
 // prepareEncryption has WireGuard's devices made, without keys, while the
@@ -33,6 +34,9 @@ func (a *agent) setupEncryption(ctx context.Context, mtu tunnels.MTUs) error {
 		return err
 	}
 	cfg.OnDevice = a.datapath.AttachWireGuard
+	cfg.TransitEndpoint = func(node identity.NodeName, slot uint8) netip.AddrPort {
+		return a.transit.Endpoint(transit.Node(node), slot)
+	}
 	before, err := a.tunnelsBefore()
 	if err != nil {
 		return err
