@@ -39,6 +39,9 @@ type holders struct {
 	listed   bool
 	replicas map[string]string
 	rotation *rotation
+	guests   map[string]Guest // by key
+	// transit is what PublishTransit has written.
+	transit []string
 }
 
 func (s *Service) watchHolders(ctx context.Context) error {
@@ -48,8 +51,11 @@ func (s *Service) watchHolders(ctx context.Context) error {
 		if h.replicas == nil {
 			h.replicas = map[string]string{}
 		}
+		changed := false
 		for _, e := range batch.Events {
 			switch gone := e.Kind == kvstore.EventDelete; {
+			case h.applyTransit(e):
+				changed = true
 			case e.Key == rotationKey && gone:
 				h.rotation = nil
 			case e.Key == rotationKey:
@@ -63,6 +69,9 @@ func (s *Service) watchHolders(ctx context.Context) error {
 		}
 		h.listed = h.listed || batch.Listed
 		h.mu.Unlock()
+		if changed && s.TransitChanged != nil {
+			s.TransitChanged()
+		}
 	}
 	return nil
 }

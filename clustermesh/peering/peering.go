@@ -64,6 +64,13 @@ type Peer struct {
 	// API endpoints (host:port).
 	StoreEndpoints []string `json:"storeEndpoints"`
 	Endpoints      []string `json:"endpoints"`
+	// Path is how the clusters reach each other. It is empty for the direct path.
+	Path identity.Path `json:"path,omitempty"`
+	// StoreNames lists hosts, one of which the certificate of the peer's etcd must
+	// cover. It is set on indirect paths, where the dialed address need not be in it.
+	StoreNames []string `json:"storeNames,omitempty"`
+	// Transit is set if the path is transit, until the peer has left.
+	Transit *Transit `json:"transit,omitempty"`
 	// Authority is the peer's CA certificate. Cert is the client certificate
 	// that it issued to this cluster, and Key is the matching private key. All
 	// are PEM-encoded.
@@ -269,6 +276,8 @@ type Config struct {
 	// Node lets a Holder and other nodes call this agent. It may be nil in a
 	// cluster that has neither a Holder nor peers with node credentials.
 	Node *NodeConfig
+	// TransitChanged, if not nil, is called when [Service.TransitGuests] changes.
+	TransitChanged func()
 	// Now returns the current time. The default is time.Now.
 	Now func() time.Time
 	Log *slog.Logger
@@ -321,9 +330,8 @@ func New(cfg Config) *Service {
 func (s *Service) Run(ctx context.Context, listener net.Listener) error {
 	defer s.pool.closeAll()
 	tasks, ctx := errgroup.WithContext(ctx)
-	if s.delegates() {
-		tasks.Go(func() error { return s.watchHolders(ctx) })
-	} else {
+	tasks.Go(func() error { return s.watchHolders(ctx) })
+	if !s.delegates() {
 		tasks.Go(func() error { return s.watchAuthority(ctx) })
 		tasks.Go(func() error { return s.renewAll(ctx) })
 	}

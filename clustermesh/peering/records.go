@@ -82,7 +82,7 @@ func checkPeer(p Peer) error {
 	if p.Since.IsZero() || p.UserExpires.IsZero() {
 		return errors.New("since or userExpires is missing")
 	}
-	return nil
+	return checkPath(p)
 }
 
 // checkStoreEndpoints refuses what is not etcd's with TLS.

@@ -324,7 +324,7 @@ func (s *Service) left(ctx context.Context, p stored) error {
 		key := PeerKey(p.Name())
 		return s.Store.Txn(ctx, []kvstore.Condition{{Key: key, Revision: p.revision}}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: key}, {Kind: kvstore.OpDelete, Key: newStoreKey}})
 	}
-	p.State, p.Since = Left, s.Now()
+	p.State, p.Since, p.Transit = Left, s.Now(), nil
 	return s.swap(ctx, p)
 }
 
