@@ -67,7 +67,7 @@ var layers = []layer{
 	{folder: "clustermesh", may: []string{"kvstore", "lb", "identity", "clustermesh/table", "policy"}, why: "it only writes tables: it must work the same whatever the data path is",
 		tests: []string{"agent/reconcile", "clustermesh/table/tabletest"}},
 	{folder: "clustermesh/gossip", may: []string{"lb", "identity"}, why: "it says who is alive, and carries what others wrote; the tables are its user's"},
-	{folder: "clustermesh/peering", may: []string{"internal/hedge", "kvstore", "lb", "identity", "identity/pki", "clustermesh/gossip"}, why: "it only writes records: what follows from them is its user's",
+	{folder: "clustermesh/peering", may: []string{"tunnel/transit", "internal/hedge", "kvstore", "lb", "identity", "identity/pki", "clustermesh/gossip"}, why: "it only writes records: what follows from them is its user's",
 		tests: []string{"testbed/port"}},
 	{folder: "clustermesh/gossip/sim", may: []string{"identity", "clustermesh/gossip"}, why: "it only asks how gossip behaves"},
 	{folder: "flow", may: []string{"identity", "lb"}, why: "it is pure: records in, records and graphs out"},
@@ -135,7 +135,7 @@ var layers = []layer{
 		tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/pods", may: []string{"agent/api", "agent/statefile", "clustermesh/table", "datapath", "identity", "k8s", "lb"}, why: "it is a source: who publishes pods, and to whom, is for others",
 		tests: []string{"agent/reconcile", "agent/services", "clustermesh", "clustermesh/table/tabletest", "k8s/cni", "kvstore"}}, // A container runtime stands before it, with the plugin.
-	{folder: "agent/peers", may: []string{"internal/hedge", "agent/api", "agent/statefile", "agent/tunnels", "clustermesh", "clustermesh/gossip", "clustermesh/peering", "clustermesh/table", "identity", "identity/pki", "kvstore"},
+	{folder: "agent/peers", may: []string{"tunnel/transit", "internal/hedge", "agent/api", "agent/statefile", "agent/tunnels", "clustermesh", "clustermesh/gossip", "clustermesh/peering", "clustermesh/table", "identity", "identity/pki", "kvstore"},
 		why: "it follows other clusters' stores, and says how the way there is: what follows from their rows is for others", tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "internal/caholder", may: []string{"internal/nodecreds", "agent/api", "clustermesh/peering", "identity", "identity/pki", "kvstore", "lb", "policy"},
 		why: "it runs what needs the CA key, in the controller, beside etcd and in agents alike"},

@@ -13,6 +13,7 @@ import (
 
 	"causeway/agent/statefile"
 	"causeway/clustermesh"
+	"causeway/clustermesh/peering"
 	"causeway/identity"
 )
 
@@ -28,17 +29,18 @@ func (c *Config) checkByAddress() error {
 }
 
 // clusterInfo describes the cluster as it is now, for peers. Unlike Config.info
-// it has the pod ranges discovered so far, and offers routing by address only if
-// every node supports it.
+// it has the pod ranges discovered so far, and offers routing by address and
+// indirect paths only if every node supports them.
 func (a *agent) clusterInfo() identity.ClusterInfo {
 	info := a.claims.Self()
 	nodes := a.tables.Nodes
+	var unnumbered, direct bool // some node supports no more
 	for row := range nodes.Prefix(a.tables.DB.ReadTxn(), nodes.ByKey(info.Name+"/")) {
-		if !row.Object.AcceptsNumbered {
-			info.Capabilities = slices.DeleteFunc(slices.Clone(info.Capabilities), func(c string) bool { return c == identity.CapabilityRouteByAddress })
-			break
-		}
+		unnumbered, direct = unnumbered || !row.Object.AcceptsNumbered, direct || len(row.Object.Transit.Key) == 0
 	}
+	info.Capabilities = slices.DeleteFunc(slices.Clone(info.Capabilities), func(c string) bool {
+		return unnumbered && c == identity.CapabilityRouteByAddress || direct && c == peering.CapabilityPaths
+	})
 	return info
 }
 

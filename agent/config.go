@@ -408,6 +408,14 @@ type PeeringConfig struct {
 	Endpoints []string `json:"endpoints,omitempty"`
 	// The etcd URLs to advertise to peers. Default kvstore.endpoints.
 	StoreEndpoints []string `json:"storeEndpoints,omitempty"`
+	// The etcd URLs for peers that use public addresses. etcd's certificate need
+	// not cover them. Default storeEndpoints, with nodes' public IPs in place of
+	// their node IPs.
+	PublicStoreEndpoints []string `json:"publicStoreEndpoints,omitempty"`
+	// Up to 8 addresses (host:port) at which peers reach the transit port, such as
+	// a load balancer's. Default on Kubernetes: those of the Service
+	// causeway-transit. Without any, the cluster only dials out.
+	TransitEndpoints []string `json:"transitEndpoints,omitempty"`
 	// Pool of alias CIDRs for peers whose CIDRs overlap with this cluster's or
 	// another peer's. It must not contain addresses that pods need to reach.
 	// Changing it does not affect existing aliases. Default 100.104.0.0/13,

@@ -12,12 +12,13 @@ import (
 	"causeway/clustermesh"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/tunnel/transit"
 )
 
 // newFollower returns what follows a channel into the tables.
 func (a *agent) newFollower(ctx context.Context, c *peers.Channel) *clustermesh.Follower {
 	cfg := clustermesh.FollowerConfig{
-		Cluster: c.Cluster, ID: c.ID, Self: identity.NodeName{Cluster: a.cfg.Cluster.Name, Node: a.cfg.Node.Name},
+		Cluster: c.Cluster, ID: c.ID, Path: c.Peer().Path, Self: identity.NodeName{Cluster: a.cfg.Cluster.Name, Node: a.cfg.Node.Name},
 		Store: c.Store, Tables: a.tables, Refusals: a.refusals, Claims: a.claims, Log: a.log,
 		Synced:   func() { a.storeSynced(ctx, c) },
 		Own:      func(keys []string, complete bool) { a.local.Own(ctx, keys, complete) },
@@ -61,7 +62,9 @@ func (a *agent) followPeers(ctx context.Context, tasks *errgroup.Group) error {
 		Endpoints: k.Endpoints, CAFile: k.CAFile, CertFile: k.CertFile, KeyFile: k.KeyFile, RenewOwn: a.renewOwn(),
 		Follow: a.newFollower, Changed: a.peersChanged,
 		Aliased: func(ids []int) { a.local.SetAliased(ctx, ids) }, Networks: a.networks,
-		Gossip: a.life.gossip, Peering: a.peering, Links: a.links, Ports: a.ports, Now: a.clock.Now, Log: a.log,
+		StoreDialer: a.peering.StoreDialer, OwnTransit: a.peering.OwnTransit,
+		TransitStatus: func(cluster string) transit.PeerStatus { return a.transit.Status().Peer(cluster) },
+		Gossip:        a.life.gossip, Peering: a.peering, Links: a.links, Ports: a.ports, Now: a.clock.Now, Log: a.log,
 	})
 	if err := a.peers.Restore(); err != nil {
 		return err
@@ -72,6 +75,7 @@ func (a *agent) followPeers(ctx context.Context, tasks *errgroup.Group) error {
 
 // peersChanged brings what depends on who is a peer into step.
 func (a *agent) peersChanged() {
+	a.transit.Kick()
 	a.rangesChanged()
 	a.reconcilers.Prune()
 }

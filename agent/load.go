@@ -312,6 +312,14 @@ func (p PeeringConfig) check() error {
 			return fmt.Errorf("endpoints: %q: %w; want host:port", endpoint, err)
 		}
 	}
+	if err := peering.CheckEndpoints(p.TransitEndpoints); err != nil {
+		return fmt.Errorf("transitEndpoints: %w", err)
+	}
+	for _, endpoint := range p.PublicStoreEndpoints {
+		if at, ok := strings.CutPrefix(endpoint, "https://"); !ok || peering.CheckEndpoints([]string{at}) != nil {
+			return fmt.Errorf("publicStoreEndpoints: %q: want https://host:port", endpoint)
+		}
+	}
 	if err := identity.CheckAliasPool(p.Aliases); err != nil {
 		return fmt.Errorf("aliases: %w", err)
 	}
@@ -340,7 +348,7 @@ func holds(ranges []netip.Prefix, p netip.Prefix) bool {
 // capabilities of agents of this version, for other clusters to require.
 var capabilities = []string{
 	"ipv4", capabilityIPv6, "vxlan", capabilityWireGuard, identity.CapabilityAsked, identity.CapabilityAliases,
-	identity.CapabilityNodeVXLANPort, identity.CapabilityRouteByAddress,
+	identity.CapabilityNodeVXLANPort, identity.CapabilityRouteByAddress, peering.CapabilityPaths,
 }
 
 const (

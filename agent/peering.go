@@ -37,6 +37,7 @@ func (a *agent) setupPeering() error {
 	a.peering = peering.New(peering.Config{
 		Self: a.node.NodeName(), Mesh: c.Gossip.Mesh, Cluster: a.clusterInfo, Store: a.own().Store,
 		StoreEndpoints: c.Peering.StoreEndpoints, Resolve: a.resolveEndpoints, Address: address, Endpoints: a.peeringEndpoints, Known: a.peeringEndpointsOf,
+		Exposure: a.exposure, TransitEndpoints: c.Peering.TransitEndpoints, DialTransit: a.dialTransit, TransitChanged: a.transit.Kick,
 		Administer: a.administer, Requires: c.requires(), Aliases: c.Peering.Aliases, Networks: a.networks,
 		Ring:  a.life.gossip.Ring,
 		Adopt: func(ctx context.Context, keys [][]byte) error { return a.life.gossip.AdoptRing(ctx, keys) },
@@ -78,14 +79,6 @@ func (a *agent) peeringEndpoints() []string {
 		if len(out) < maxTokenEndpoints && n.Address != a.cfg.Node.Address {
 			out = append(out, a.peeringAt(n.Address))
 		}
-	}
-	return out
-}
-
-// peeringEndpointsOf are where the API of a peer may be served, beside the endpoints that it has named: clusters have it at one port mostly.
-func (a *agent) peeringEndpointsOf(cluster string) (out []string) {
-	for _, n := range a.nodesOf(cluster) {
-		out = append(out, a.peeringAt(n.Address))
 	}
 	return out
 }

@@ -13,7 +13,7 @@ func (c *Config) transitDir() string { return filepath.Join(c.StateDir, "transit
 
 func (c *Config) setTransitDefaults() {
 	t := &c.Transit
-	if t.Expose {
+	if t.Expose || len(c.Peering.TransitEndpoints) > 0 {
 		setDefault(&t.Port, transit.DefaultPort)
 	}
 	setDefault(&t.ClusterPort, transit.DefaultClusterPort)

@@ -31,6 +31,9 @@ type Config struct {
 	CAFile, CertFile, KeyFile string
 	// TLS replaces the three files, for tests and for callers that keep certificates elsewhere.
 	TLS *tls.Config
+	// Verify, if set with the three files, replaces the whole verification of the
+	// server's certificate, for a server that is not dialed by its name.
+	Verify func(tls.ConnectionState) error
 	// LeaseTTL is how long leased keys outlive this process, rounded up to
 	// seconds. The default is 15 minutes. Leases only garbage-collect the keys
 	// of permanently removed nodes; gossip handles failure detection. An etcd
@@ -148,6 +151,9 @@ func (c *Config) loadTLS() (*tls.Config, error) {
 	return &tls.Config{
 		RootCAs:    roots,
 		MinVersion: tls.VersionTLS12,
+
+		InsecureSkipVerify: c.Verify != nil,
+		VerifyConnection:   c.Verify,
 		// The server would refuse an expired certificate too, but over TLS 1.3 it closes the connection with that alert, which a reset can overtake.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			cert, err := load()

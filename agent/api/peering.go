@@ -41,6 +41,10 @@ type Token struct {
 	Expires   time.Time `json:"expires"`
 	Cluster   string    `json:"cluster"`
 	Endpoints []string  `json:"endpoints"`
+	// Transit lists the cluster's transit addresses. DialOnly is true if there are
+	// none although its release supports them.
+	Transit  []string `json:"transit,omitempty"`
+	DialOnly bool     `json:"dialOnly,omitempty"`
 }
 
 // TokenInfo is a token's metadata, without its secret text.
@@ -72,6 +76,8 @@ type Check struct {
 type ConnectRequest struct {
 	Token    string `json:"token"`
 	Isolated bool   `json:"isolated,omitempty"`
+	// Path forces direct, public, transit, transit-udp or transit-tcp.
+	Path string `json:"path,omitempty"`
 }
 
 // ConnectEvent reports the progress of Connect. The last event has StageDone or
@@ -85,6 +91,10 @@ type ConnectEvent struct {
 	Error string  `json:"error,omitempty"`
 	// Notice marks a Text that even a summary should show.
 	Notice bool `json:"notice,omitempty"`
+	// Path is the path of a new connection, as in ConnectRequest.
+	Path string `json:"path,omitempty"`
+	// NoPath is set with Error if the clusters cannot reach each other.
+	NoPath bool `json:"noPath,omitempty"`
 }
 
 // Path is one direction of the data path to a peer: the packets that one side

@@ -189,6 +189,14 @@ func (c *Channels) forgetSynced(id identity.ClusterID) {
 func (c *Channels) noteStores() {
 	c.stores = map[netip.Addr]string{}
 	note := func(ch *Channel) {
+		if t := ch.Peer().Transit; t != nil { // etcd's own IPs mean nothing here
+			for _, endpoint := range t.Addresses {
+				if at, err := netip.ParseAddrPort(endpoint); err == nil {
+					c.stores[at.Addr()] = ch.Cluster
+				}
+			}
+			return
+		}
 		for _, endpoint := range ch.Store.Status().Endpoints {
 			u, err := url.Parse(endpoint)
 			if err != nil {

@@ -25,6 +25,8 @@ type linkCheck struct {
 	try  func(ctx context.Context) tried
 	// needs are checks that this one cannot do without.
 	needs []string
+	// patience replaces checkPatience if it is longer.
+	patience time.Duration
 }
 
 // tried is what came of one try.
@@ -46,7 +48,7 @@ type tried struct {
 func (p *Peers) Verify(ctx context.Context, peer peering.Peer, wait bool, report func(peering.Check)) error {
 	failed := map[string]bool{}
 	var first error
-	for _, c := range linkChecks(p.cfg, peer) {
+	for _, c := range linkChecks(p.cfg, peer, wait) {
 		check := peering.Check{Name: c.name, From: p.cfg.Self.Cluster, To: peer.Name(), Outcome: peering.Skipped}
 		if lacking := slices.IndexFunc(c.needs, func(n string) bool { return failed[n] }); lacking >= 0 {
 			check.Detail = "skipped because an earlier check failed: " + c.needs[lacking]
@@ -85,7 +87,7 @@ func inBrackets(target string) string {
 // attempt tries a check, with wait again and again until it is well or
 // checkPatience is over.
 func attempt(ctx context.Context, c linkCheck, wait bool) tried {
-	patience := time.NewTimer(checkPatience)
+	patience := time.NewTimer(max(checkPatience, c.patience))
 	defer patience.Stop()
 	for {
 		t := c.try(ctx)
@@ -107,23 +109,37 @@ func attempt(ctx context.Context, c linkCheck, wait bool) tried {
 }
 
 // linkChecks lists the checks in the order in which things depend on each other.
-func linkChecks(cfg Config, peer peering.Peer) []linkCheck {
+func linkChecks(cfg Config, peer peering.Peer, wait bool) []linkCheck {
 	l := &linkProbe{cfg: cfg, peer: peer}
 	tunnel := linkCheck{name: peering.CheckTunnel, try: l.tunnel}
-	if cfg.Ports.Mode.Covers(false) || peer.Cluster.EncryptionMode().Covers(false) {
+	if peer.Path.Indirect() || cfg.Ports.Mode.Covers(false) || peer.Cluster.EncryptionMode().Covers(false) {
 		tunnel = linkCheck{name: peering.CheckWireGuard, try: l.wireGuard}
 	}
-	return []linkCheck{
-		{name: peering.CheckName, try: l.names},
-		{name: peering.CheckTCP, try: l.tcp, needs: []string{peering.CheckName}},
+	first := linkCheck{name: peering.CheckName, try: l.names}
+	var link []string
+	if peer.ByTransit() {
+		first = linkCheck{name: peering.CheckTransit, try: l.awaitTransit(wait), patience: linkPatience}
+		link = []string{first.name}
+	}
+	data := []linkCheck{{name: peering.CheckGossipTCP, try: l.gossipTCP}, {name: peering.CheckGossipUDP, try: l.gossipUDP}, tunnel}
+	if peer.Path.Indirect() {
+		// WireGuard may have to start first, and then carries gossip too.
+		tunnel.needs, tunnel.patience = link, 2*checkPatience
+		data = []linkCheck{
+			tunnel,
+			{name: peering.CheckGossipTCP, try: l.inTunnel(l.gossipTCP), needs: []string{tunnel.name}},
+			{name: peering.CheckGossipUDP, try: l.inTunnel(l.gossipUDP), needs: []string{tunnel.name}},
+		}
+	}
+	return slices.Concat([]linkCheck{
+		first,
+		{name: peering.CheckTCP, try: l.tcp, needs: []string{first.name}},
 		{name: peering.CheckTLS, try: l.tls, needs: []string{peering.CheckTCP}},
 		{name: peering.CheckStore, try: l.store, needs: []string{peering.CheckTLS}},
-		{name: peering.CheckAPI, try: l.api},
+		{name: peering.CheckAPI, try: l.api, needs: link},
 		{name: peering.CheckClock, try: l.clock, needs: []string{peering.CheckAPI}},
-		{name: peering.CheckGossipTCP, try: l.gossipTCP},
-		{name: peering.CheckGossipUDP, try: l.gossipUDP},
-		tunnel,
+	}, data, []linkCheck{
 		{name: peering.CheckPods, try: l.pods, needs: []string{tunnel.name}},
 		{name: peering.CheckMTU, try: l.mtu, needs: []string{peering.CheckPods}},
-	}
+	})
 }

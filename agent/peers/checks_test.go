@@ -16,7 +16,7 @@ func TestTunnelCheckIsOfWhatIsOnTheUnderlay(t *testing.T) {
 		identity.EncryptOff: peering.CheckTunnel, identity.EncryptAll: peering.CheckWireGuard, identity.EncryptInterCluster: peering.CheckWireGuard,
 	} {
 		var names []string
-		for _, c := range linkChecks(Config{Ports: &tunnels.Ports{Mode: mode}}, peering.Peer{}) {
+		for _, c := range linkChecks(Config{Ports: &tunnels.Ports{Mode: mode}}, peering.Peer{}, false) {
 			names = append(names, c.name)
 			for _, need := range c.needs {
 				if !slices.Contains(names, need) {

@@ -15,6 +15,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/tunnel/transit"
 )
 
 // Config holds the settings and dependencies of Peers.
@@ -45,6 +46,12 @@ type Config struct {
 	Aliased func(ids []int)
 	// Networks returns the non-mesh networks that this node sees in use.
 	Networks func() ([]peering.Network, error)
+	// StoreDialer returns the dialer for a peer's etcd. Nil dials directly.
+	StoreDialer func(peering.Peer) peering.DialFunc
+	// TransitStatus describes the link to a transit peer, and OwnTransit returns
+	// this cluster's transit addresses. Both are called only for transit peers.
+	TransitStatus func(cluster string) transit.PeerStatus
+	OwnTransit    func() []string
 
 	Gossip  Gossip
 	Peering Peering

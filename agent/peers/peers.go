@@ -185,9 +185,9 @@ func (p *Peers) apply(records peering.Peers) {
 	p.cfg.Changed()
 }
 
-// anotherStore tells whether a peer was connected anew.
+// anotherStore tells whether a peer was connected anew, or on another path.
 func anotherStore(old, now peering.Peer) bool {
-	return old.Authority != now.Authority || old.Connection() != now.Connection()
+	return old.Authority != now.Authority || old.Connection() != now.Connection() || old.Path != now.Path
 }
 
 // follow begins to follow a peer, or takes over what has changed in its record.
@@ -201,24 +201,25 @@ func (p *Peers) follow(record peering.Peer) error {
 			if err := c.Store.Move(record.StoreEndpoints); err != nil {
 				return err
 			}
-			p.cfg.Channels.put(c) // which notes the addresses
 		}
 		if old := c.Peer(); old.OwnUser() != record.OwnUser() {
 			c.conns.closeAll() // etcd knows a client by the certificate that it connected with
 		}
 		c.setPeer(record)
+		p.cfg.Channels.put(c) // which notes the addresses
 		return p.putRow(record)
 	}
-	conns := new(connections)
+	conns := &connections{via: p.cfg.dialStore(record)}
+	c := &Channel{Cluster: record.Name(), ID: record.Cluster.ID, conns: conns, record: record, done: make(chan struct{})}
 	store, err := kvstore.Dial(p.ctx, kvstore.Config{
 		Endpoints: record.StoreEndpoints, CAFile: files(peerAuthorityFile), CertFile: files(peerCertFile), KeyFile: files(peerKeyFile),
 		Quota: kvstore.Quota{Entries: p.cfg.Quota, Bytes: int64(p.cfg.Quota) * bytesPerEntry},
-		Log:   p.cfg.Log.With("store", record.Name()), Dial: conns.dial,
+		Log:   p.cfg.Log.With("store", record.Name()), Dial: conns.dial, Verify: storeVerifier(c),
 	})
 	if err != nil {
 		return err
 	}
-	c := &Channel{Cluster: record.Name(), ID: record.Cluster.ID, Store: store, conns: conns, record: record, done: make(chan struct{})}
+	c.Store = store
 	if err := p.putRow(record); err != nil {
 		return errors.Join(err, store.Close())
 	}
@@ -249,7 +250,7 @@ const bytesPerEntry = 2048
 func (p *Peers) putRow(record peering.Peer) error {
 	txn := p.cfg.Tables.DB.WriteTxn(p.cfg.Tables.Peers)
 	defer txn.Abort()
-	row := table.Peer{Name: record.Name(), ID: record.Cluster.ID, Joining: record.State == peering.Joining, Aliases: record.Aliases}
+	row := table.Peer{Name: record.Name(), ID: record.Cluster.ID, Joining: record.State == peering.Joining, Aliases: record.Aliases, Path: record.Path}
 	old, _, had := p.cfg.Tables.Peers.Get(txn, p.cfg.Tables.Peers.ByKey(row.Name))
 	if len(row.Aliases) > 0 && (!had || !slices.Equal(old.Object.Aliases, row.Aliases)) {
 		p.cfg.Log.Info("using alias CIDRs for a peer", "peer", row.Name, "names", row.Aliases.String())

@@ -19,7 +19,6 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/hedge"
-	"causeway/kvstore"
 )
 
 // linkProbe tries one link.
@@ -66,6 +65,9 @@ func (l *linkProbe) names(ctx context.Context) tried {
 
 // tcp connects to an endpoint of the peer's etcd.
 func (l *linkProbe) tcp(ctx context.Context) tried {
+	if l.peer.ByTransit() {
+		return tryAny(ctx, l.stores(), l.storeStream)
+	}
 	return tryAny(ctx, l.stores(), dialTCP)
 }
 
@@ -86,7 +88,7 @@ func dialTCP(ctx context.Context, address string) tried {
 	t := tried{target: address + "/tcp"}
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	conn, err := kvstore.NewDialer().DialContext(ctx, "tcp", address)
+	conn, err := dialDirect(ctx, address)
 	if err == nil {
 		conn.Close()
 		return t
@@ -129,14 +131,23 @@ func (l *linkProbe) handshake(ctx context.Context, endpoint string) tried {
 	roots.AppendCertsFromPEM([]byte(l.peer.Authority))
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	dialer := tls.Dialer{NetDialer: kvstore.NewDialer(), Config: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"}, Time: l.cfg.Now}}
-	conn, err := dialer.DialContext(ctx, "tcp", endpoint)
+	host, _, _ := net.SplitHostPort(endpoint) // the record is valid
+	config := &tls.Config{RootCAs: roots, ServerName: host, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"}, Time: l.cfg.Now}
+	if l.peer.Path.Indirect() {
+		config.InsecureSkipVerify = true
+		config.VerifyConnection = func(state tls.ConnectionState) error { return l.peer.VerifyStore(state, l.cfg.Now()) }
+	}
+	raw, err := l.cfg.dialStore(l.peer)(ctx, endpoint)
+	conn := tls.Client(raw, config)
+	if err == nil {
+		defer raw.Close()
+		err = conn.HandshakeContext(ctx)
+	}
 	if err != nil {
 		t.err, t.cause = err, tlsCause(err)
 		return t
 	}
-	defer conn.Close()
-	state := conn.(*tls.Conn).ConnectionState()
+	state := conn.ConnectionState()
 	t.detail = fmt.Sprintf("%s, server certificate valid until %s", tls.VersionName(state.Version), state.PeerCertificates[0].NotAfter.UTC().Format(time.DateOnly))
 	return t
 }
@@ -162,7 +173,7 @@ func tlsCause(err error) string {
 func (l *linkProbe) store(ctx context.Context) tried {
 	t := tried{target: strings.Join(l.stores(), ",")}
 	c := l.cfg.Channels.Get(l.peer.Name())
-	if c == nil || c.Local {
+	if c == nil || c.Local || c.Peer().Path != l.peer.Path {
 		t.err, t.cause = errors.New("this node is not watching the peer yet"), "the peer's record has not reached this node: check the agent's log"
 		return t
 	}
@@ -198,6 +209,8 @@ func (l *linkProbe) api(ctx context.Context) tried {
 	switch {
 	case errors.Is(err, peering.ErrLeft):
 		t.err, t.cause = err, fmt.Sprintf("cluster %s has disconnected this cluster; remove it with: clustermesh disconnect %s", l.peer.Name(), l.peer.Name())
+	case err != nil && l.peer.ByTransit():
+		t.err, t.cause = err, "the peer's transit nodes reach none of its agents on the peering port, or a certificate is invalid"
 	case err != nil:
 		t.err, t.cause = err, "none of the peer's agents is reachable on these TCP ports, or a certificate is invalid"
 		if Dropped(context.WithoutCancel(ctx), l.peer.Endpoints) {
@@ -273,11 +286,14 @@ func (l *linkProbe) gossipUDP(ctx context.Context) tried {
 // closedTCP names the TCP ports of the peer at which none of its nodes answers,
 // not even to refuse.
 func (l *linkProbe) closedTCP(ctx context.Context) (ports []string) {
+	if l.peer.ByTransit() {
+		return nil
+	}
 	var gossip []string
 	for _, n := range l.speakers() {
 		gossip = append(gossip, netip.AddrPortFrom(n.Address, l.cfg.MeshPort).String())
 	}
-	if Dropped(ctx, gossip) {
+	if !l.peer.Path.Indirect() && Dropped(ctx, gossip) {
 		ports = append(ports, fmt.Sprintf("TCP port %d (gossip)", l.cfg.MeshPort))
 	}
 	if Dropped(ctx, l.peer.Endpoints) {

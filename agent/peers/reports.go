@@ -132,6 +132,9 @@ func (p *Peers) Word(cluster string) peering.Report {
 	shown := p.show(c, p.cfg.Gossip.Overview(), false)
 	out.State, out.Problems = c.Peer().State, shown.Why
 	out.RTT, out.Loss, out.MTU = time.Duration(shown.Out.RTT*float64(time.Millisecond)), shown.Out.Loss, shown.Out.MTU
+	if c.Peer().Transit != nil {
+		out.Transport = p.cfg.TransitStatus(cluster).Transport
+	}
 	out.Last = time.Duration(shown.Out.Last) * time.Millisecond
 	if shown.Out.Last < 0 {
 		out.Last = -1

@@ -61,7 +61,7 @@ func (p *Peers) checkOwn() peering.Check {
 // checkOrder is the order of checks: what others depend on comes first, and of
 // the two directions' same check the own one.
 var checkOrder = []string{
-	peering.CheckName, peering.CheckTCP, peering.CheckMTU, peering.CheckClock, peering.CheckTLS, peering.CheckStore, peering.CheckAPI,
+	peering.CheckTransit, peering.CheckName, peering.CheckTCP, peering.CheckMTU, peering.CheckClock, peering.CheckTLS, peering.CheckStore, peering.CheckAPI,
 	peering.CheckGossipTCP, peering.CheckGossipUDP, peering.CheckTunnel, peering.CheckWireGuard, peering.CheckPods,
 }
 

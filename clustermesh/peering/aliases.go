@@ -1,6 +1,7 @@
 package peering
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -101,7 +102,7 @@ func (s *Service) aliasesFor(ctx context.Context, before Peer, now side) (identi
 // networks returns what is known to be in use around a cluster: its machines, and
 // the ranges of its peers, which may be joined next.
 func (s side) networks() (all []Network) {
-	for _, a := range addressesOf(slices.Concat(s.store, s.endpoints)) {
+	for _, a := range addressesOf(slices.Concat(s.store, s.endpoints, s.exposure.PublicStore, s.exposure.PublicEndpoints, s.exposure.Transit)) {
 		all = append(all, Network{netip.PrefixFrom(a, a.BitLen()), "cluster " + s.info.Name + " is reachable at this address"})
 	}
 	for _, k := range s.peers {
@@ -128,7 +129,7 @@ func (s *Service) tryAliases(ctx context.Context, own, peer side) (aliases ident
 	if len(rangeConflicts(own, peer)) > 0 {
 		return nil, nil, nil // which says why
 	}
-	aliases, err = s.aliasesFor(ctx, Peer{}, peer)
+	aliases, err = s.aliasesFor(ctx, Peer{Path: cmp.Or(own.path, peer.path).path()}, peer)
 	if errors.As(err, new(noNameError)) {
 		return nil, []string{err.Error()}, nil
 	}

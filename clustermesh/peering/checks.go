@@ -14,6 +14,7 @@ import (
 
 	"causeway/identity/pki"
 	"causeway/internal/hedge"
+	"causeway/tunnel/transit"
 )
 
 // probeTimeout of each step toward an endpoint. A path that takes longer is of no use for etcd either.
@@ -154,34 +155,61 @@ func (s *Service) probeStore(ctx context.Context, from string, of side, report f
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(authority)
+	err = probeAny(ctx, storeHostPorts(of.store), report, func(ctx context.Context, endpoint string, report func(Check)) (net.Conn, error) {
+		config := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: hostOf(endpoint), NextProtos: []string{"h2"}, Time: s.Now}
+		if len(of.storeNames) > 0 {
+			config.InsecureSkipVerify = true
+			config.VerifyConnection = func(state tls.ConnectionState) error {
+				return verifyStore(of.pem, of.storeNames, state.PeerCertificates, s.Now())
+			}
+		}
+		return probe{s, from, of.info.Name, endpoint, config, report}.open(ctx)
+	})
+	if err != nil {
+		return fmt.Errorf("%s's etcd cannot be reached: %w", of.info.Name, err)
+	}
+	return nil
+}
+
+// probeTransit connects to a cluster's transit port. Without a key for it, TCP is
+// all that can be tried.
+func (s *Service) probeTransit(ctx context.Context, cluster string, endpoints []string, report func(Check)) error {
+	return probeAny(ctx, endpoints, report, func(ctx context.Context, endpoint string, report func(Check)) (net.Conn, error) {
+		p := probe{s, s.Self.Cluster, cluster, endpoint, nil, report}
+		host, port, _ := net.SplitHostPort(endpoint) // parseSide has checked it
+		addresses, err := p.resolve(ctx, host)
+		if err != nil {
+			return nil, err
+		}
+		return p.connect(ctx, addresses, port)
+	})
+}
+
+// probeAny tries endpoints until one works, and otherwise returns the first one's error.
+func probeAny(ctx context.Context, endpoints []string, report func(Check), open func(context.Context, string, func(Check)) (net.Conn, error)) error {
 	type attempt struct {
 		checks []Check
 		err    error
 	}
-	attempts, ok := hedge.First(ctx, of.store, func(ctx context.Context, url string) (a attempt, ok bool) {
-		endpoint := strings.TrimPrefix(url, "https://")
-		host, _, _ := net.SplitHostPort(endpoint) // open rejects a malformed endpoint
-		config := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: host, NextProtos: []string{"h2"}, Time: s.Now}
-		record := func(c Check) { a.checks = append(a.checks, c) }
-		conn, err := probe{s, from, of.info.Name, endpoint, config, record}.open(ctx)
+	attempts, ok := hedge.First(ctx, endpoints, func(ctx context.Context, endpoint string) (a attempt, ok bool) {
+		conn, err := open(ctx, endpoint, func(c Check) { a.checks = append(a.checks, c) })
 		if a.err = err; err == nil {
 			_ = conn.Close() // nothing was sent
 		}
 		return a, err == nil
 	}, nil)
-	var first error
 	for _, a := range attempts {
 		for _, c := range a.checks {
 			report(c)
 		}
-		if first == nil {
-			first = a.err
-		}
 	}
-	if ok {
+	switch {
+	case ok:
 		return nil
+	case len(attempts) == 0:
+		return errors.New("there is no address")
 	}
-	return fmt.Errorf("%s's etcd cannot be reached: %w", of.info.Name, first)
+	return attempts[0].err
 }
 
 // checkError is a check that has failed.
@@ -209,6 +237,12 @@ func causeOf(check string, err error) string {
 	switch {
 	case check == CheckName:
 		return "the name does not resolve: use an IP address, or a name that this node's DNS resolves"
+	case errors.Is(err, transit.ErrRejected):
+		return "the token is used, expired or deleted, or the address belongs to another cluster: create a new token"
+	case check == CheckTransitPort:
+		return "allow outbound TCP to this address, and check that its load balancer forwards to the cluster's transit nodes"
+	case errors.Is(err, errOwnNode):
+		return "the clusters use the same addresses, so they need public addresses or transit nodes"
 	case errors.Is(err, errOther):
 		return "compare the fingerprint with clustermesh certs in that cluster; if it has a new CA, use a new token"
 	case errors.Is(err, syscall.ECONNREFUSED):

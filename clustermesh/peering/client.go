@@ -33,6 +33,8 @@ type link struct {
 	conn    *grpc.ClientConn
 	secured net.Conn
 	cluster string
+	// endpoint is the one that reach has dialed.
+	endpoint string
 	// trusted fails once the node at the other end has been revoked. It may be nil.
 	trusted func() error
 }
@@ -40,7 +42,7 @@ type link struct {
 // over speaks gRPC over a connection that is secured already. There is no other: when it ends, requests fail.
 func over(secured *tls.Conn, cluster string, options ...grpc.DialOption) (*link, error) {
 	var once sync.Once
-	conn, err := grpc.NewClient("passthrough:///"+secured.RemoteAddr().String(), append(options,
+	conn, err := grpc.NewClient("passthrough:///"+serverName(cluster), append(options,
 		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
 			taken := net.Conn(nil)
 			once.Do(func() { taken = secured })
@@ -84,8 +86,9 @@ func (s *Service) reach(ctx context.Context, who pinned, endpoints []string, opt
 	defer tries.Wait()
 	defer cancel()
 	type result struct {
-		conn *tls.Conn
-		err  error
+		endpoint string
+		conn     *tls.Conn
+		err      error
 	}
 	results := make(chan result, len(endpoints))
 	next := 0
@@ -94,7 +97,7 @@ func (s *Service) reach(ctx context.Context, who pinned, endpoints []string, opt
 		next++
 		tries.Go(func() {
 			conn, err := s.dialTLS(ctx, who, endpoint)
-			results <- result{conn, err}
+			results <- result{endpoint, conn, err}
 		})
 	}
 	try()
@@ -114,7 +117,11 @@ func (s *Service) reach(ctx context.Context, who pinned, endpoints []string, opt
 						}
 					}
 				}()
-				return who.link(r.conn, options...)
+				l, err := who.link(r.conn, options...)
+				if err == nil {
+					l.endpoint = r.endpoint
+				}
+				return l, err
 			}
 			if failed = append(failed, r.err); len(failed) == len(endpoints) {
 				return nil, fmt.Errorf("cluster %s cannot be reached: %w", who.cluster, inOneLine(failed))
@@ -149,7 +156,11 @@ func (p pinned) link(conn *tls.Conn, options ...grpc.DialOption) (*link, error) 
 }
 
 func (s *Service) dialTLS(ctx context.Context, who pinned, endpoint string) (*tls.Conn, error) {
-	conn, err := s.dialer(ctx, "tcp", endpoint)
+	dial := who.dial
+	if dial == nil {
+		dial = s.dialerOf(Peer{}, ServiceAPI)
+	}
+	conn, err := dial(ctx, endpoint)
 	if err != nil {
 		return nil, err
 	}
@@ -164,6 +175,9 @@ func (s *Service) dialTLS(ctx context.Context, who pinned, endpoint string) (*tl
 // endpointsOf a peer: those of the record first, then where else it has been seen.
 func (s *Service) endpointsOf(p Peer) []string {
 	endpoints := slices.Clone(p.Endpoints)
+	if p.ByTransit() { // The peer's transit node tries other agents itself.
+		return endpoints[:min(len(endpoints), 2)]
+	}
 	if s.Known != nil {
 		for _, e := range s.Known(p.Name()) {
 			if !slices.Contains(endpoints, e) && checkEndpoint(e) == nil {
@@ -176,10 +190,15 @@ func (s *Service) endpointsOf(p Peer) []string {
 
 // call asks a peer something, with the certificate of its record.
 func (s *Service) call(ctx context.Context, p Peer, ask func(*link) error) error {
+	return s.callAt(ctx, p, s.dialerOf(p, ServiceAPI), s.endpointsOf(p), ask)
+}
+
+func (s *Service) callAt(ctx context.Context, p Peer, dial DialFunc, endpoints []string, ask func(*link) error) error {
 	who, err := pinOf(p)
 	if err != nil {
 		return err
 	}
+	who.dial = dial
 	if end := who.cert.Leaf.NotAfter; s.Now().After(end) {
 		// The peer would only end the connection.
 		return fmt.Errorf("this cluster's certificate for cluster %s expired at %s: reconnect with a new token from %s", p.Name(), stamp(end), p.Name())
@@ -187,7 +206,7 @@ func (s *Service) call(ctx context.Context, p Peer, ask func(*link) error) error
 	if serving, err := s.serverTLS(nil); err == nil { // an agent with node credentials has no proof
 		who.prover = &serving.Certificates[0]
 	}
-	l, err := s.reach(ctx, who, s.endpointsOf(p))
+	l, err := s.reach(ctx, who, endpoints)
 	if err != nil {
 		return err
 	}
@@ -236,7 +255,7 @@ func (s *Service) reachNodeOf(ctx context.Context, p Peer, options ...grpc.DialO
 	if err != nil {
 		return nil, err
 	}
-	who.flows, who.isNode = true, s.nodeVerifier(p.Name())
+	who.flows, who.isNode, who.dial = true, s.nodeVerifier(p.Name()), s.dialerOf(p, ServiceAPI)
 	return s.reach(ctx, who, s.endpointsOf(p), options...)
 }
 

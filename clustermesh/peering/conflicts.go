@@ -25,6 +25,12 @@ type side struct {
 	requires  []string // capabilities
 	// restricted and restricts are as in the message Side.
 	restricted, restricts bool
+	exposure              Exposure
+	// storeNames is set by [side.on].
+	storeNames []string
+	// path and leads are a joiner's, and as in the message Side.
+	path  PathChoice
+	leads bool
 }
 
 // known is a cluster that a side has a record of.
@@ -35,7 +41,8 @@ type known struct {
 	replaceable bool
 	introduced  bool // it may be introduced
 	authority   pki.Fingerprint
-	endpoints   []string // known only on the side that has the record
+	byTransit   bool
+	endpoints   []string // known only on the side that has the record, and only on the direct path
 }
 
 // joiningFor is how long a peer may take to be connected; after that a record of it may be replaced.
@@ -70,7 +77,12 @@ func conflicts(joiner, issuer side) (all []string) {
 	all = append(all, nameConflicts(joiner, issuer)...)
 	all = append(all, idConflicts(joiner, issuer)...)
 	all = append(all, rangeConflicts(joiner, issuer)...)
-	all = append(all, nodeConflicts(joiner, issuer)...)
+	if obstacle := pathObstacle(joiner, issuer, joiner.path); obstacle != "" {
+		all = append(all, obstacle)
+	}
+	if !joiner.path.path().Indirect() {
+		all = append(all, nodeConflicts(joiner, issuer)...)
+	}
 	all = append(all, familyConflicts(joiner, issuer)...)
 	all = append(all, encryptionConflicts(joiner, issuer)...)
 	if mismatch := joiner.info.VXLANMismatch(issuer.info); mismatch != "" {
@@ -158,16 +170,19 @@ func freeID(joiner, issuer side) identity.ClusterID {
 	return 0
 }
 
-// nodesAreUnique is the rule that local names do not lift.
+// nodesAreUnique is the rule of the direct path that aliases do not lift.
 const nodesAreUnique = "pod and service ranges may overlap, but nodes' own addresses have to be unique in the mesh"
 
-// nodeConflicts looks at the few nodes that both sides name. Agents refuse the others
-// when they read of them.
+// nodeConflicts looks at the nodes that both sides name, which for an older release
+// are only a few. Agents reject the others when they read of them.
 func nodeConflicts(joiner, issuer side) (all []string) {
 	for _, at := range joiner.endpoints {
 		if slices.Contains(issuer.endpoints, at) {
 			return []string{fmt.Sprintf("both %s and %s have a node at %s: %s, so give the nodes of one cluster another network", joiner.info.Name, issuer.info.Name, at, nodesAreUnique)}
 		}
+	}
+	if at, ok := sharedNode(joiner.exposure, issuer.exposure); ok {
+		return []string{fmt.Sprintf("both %s and %s have a node at %s: %s, so give the nodes of one cluster another network", joiner.info.Name, issuer.info.Name, at, nodesAreUnique)}
 	}
 	for _, pair := range [][2]side{{joiner, issuer}, {issuer, joiner}} {
 		all = append(all, predecessors(pair[0], pair[1])...)
@@ -261,6 +276,12 @@ func capabilityConflicts(joiner, issuer side) (all []string) {
 
 // meshConflicts: a cluster joins a mesh, but two meshes don't become one, since each has gossip keys of its own.
 func meshConflicts(joiner, issuer side) (all []string) {
+	if joiner.leads {
+		if len(issuer.others(joiner)) > 1 {
+			return []string{fmt.Sprintf("cluster %s has peers, so it cannot join the mesh of %s", issuer.info.Name, joiner.info.Name)}
+		}
+		return nil
+	}
 	if len(joiner.ring) > 0 && slices.Equal(joiner.ring, issuer.ring) {
 		return nil // they are of one mesh already
 	}

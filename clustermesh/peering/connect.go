@@ -28,6 +28,8 @@ const (
 type ConnectOptions struct {
 	// Isolated skips connecting to the peer's own peers.
 	Isolated bool
+	// Path forces a path to the token's cluster. Its peers are unaffected.
+	Path PathChoice
 }
 
 // Connect connects to the cluster that issued token and to its peers, and
@@ -39,6 +41,9 @@ type ConnectOptions struct {
 func (s *Service) Connect(ctx context.Context, token string, o ConnectOptions, report func(Event)) error {
 	t, err := ParseToken(token)
 	if err != nil {
+		return err
+	}
+	if err := o.Path.Check(); err != nil {
 		return err
 	}
 	if s, err = s.describe(ctx); err != nil {
@@ -57,9 +62,12 @@ func (s *Service) Connect(ctx context.Context, token string, o ConnectOptions, r
 		e.At = time.Since(began)
 		report(e)
 	}
-	c := &connect{s: s, token: t, isolated: o.Isolated, report: ordered, began: began}
+	c := &connect{s: s, token: t, isolated: o.Isolated, choice: o.Path, report: ordered, began: began}
 	if err := c.run(ctx); err != nil {
 		return err
+	}
+	if c.own.leads {
+		return c.introduceOwnPeers(ctx)
 	}
 	return s.connectPeersOf(ctx, c, lock)
 }
@@ -69,6 +77,7 @@ type connect struct {
 	s        *Service
 	token    Token
 	isolated bool
+	choice   PathChoice
 	report   func(Event)
 	began    time.Time
 	link     *link // with the token, until trust is exchanged
@@ -81,21 +90,35 @@ type connect struct {
 	aliases identity.Aliases
 	peer    Peer
 	undo    undo
+	// rejected says why better paths are not used. fallbacks are the worse ones,
+	// whose trials may still be running.
+	rejected  []error
+	fallbacks []*trial
+	trials    sync.WaitGroup
+	linkKey   LinkKey
 }
 
 // run joins the cluster, or leaves nothing.
 func (c *connect) run(ctx context.Context) (err error) {
+	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
+		cancel()
+		c.trials.Wait()
 		if c.link != nil {
 			c.link.Close()
 		}
 	}()
-	if err := c.preflight(ctx); err != nil {
+	if err = c.preflight(ctx); errors.Is(err, errIssuerRenumbered) {
+		c.link.Close()
+		c.link, c.rejected = nil, nil
+		err = c.preflight(ctx)
+	}
+	if err != nil {
 		return err
 	}
 	c.plan()
 	if err = c.join(ctx); err == nil {
-		err = c.verify(ctx)
+		err = c.verifyAnyPath(ctx)
 	}
 	if err == nil {
 		err = c.confirm(ctx)
@@ -104,8 +127,15 @@ func (c *connect) run(ctx context.Context) (err error) {
 		c.takeBack(ctx, err)
 		return err
 	}
-	c.say(StageDone, "connected with %s (ID %d) in %s", c.peer.Name(), c.peer.Cluster.ID, time.Since(c.began).Round(100*time.Millisecond))
+	c.done(ctx, c.peer)
 	return nil
+}
+
+// done reports a new connection.
+func (c *connect) done(ctx context.Context, p Peer) {
+	path := c.s.pathWords(ctx, p)
+	text := fmt.Sprintf("connected with %s (ID %d) in %s, path: %s", p.Name(), p.Cluster.ID, time.Since(c.began).Round(100*time.Millisecond), path)
+	c.report(Event{Stage: StageDone, Peer: p.Name(), Text: text, Path: p.Choice(), Notice: p.Path.Indirect()})
 }
 
 func (c *connect) say(stage Stage, format string, args ...any) {
@@ -136,10 +166,16 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 	if err := c.dial(ctx); err != nil {
 		return err
 	}
-	if err := c.look(ctx); err != nil {
+	answer, err := c.look(ctx)
+	if err != nil {
 		return err
 	}
-	return c.probeStores(ctx)
+	if err := c.findPath(ctx, answer); err != nil {
+		return err
+	}
+	c.linkKey = newLinkKey(nil)
+	c.aliases, _, err = c.s.tryAliases(ctx, c.own, c.issuer)
+	return err
 }
 
 // refuseLocally tells what nobody has to be asked for.
@@ -152,68 +188,29 @@ func (c *connect) refuseLocally() error {
 	case t.Cluster == c.s.Self.Cluster:
 		return fmt.Errorf("both clusters are named %s: change cluster.name in one of them", t.Cluster)
 	}
-	// Such a node would be asked in the other cluster's place.
-	if all := nodeConflicts(c.own, side{info: identity.ClusterInfo{Name: c.token.Cluster}, endpoints: c.token.Endpoints}); len(all) > 0 {
-		return &ConflictError{Cluster: c.token.Cluster, Conflicts: all}
-	}
 	return nil
-}
-
-// dial connects to the first endpoint that works, which is used for everything that follows.
-func (c *connect) dial(ctx context.Context) (err error) {
-	var first error
-	for _, endpoint := range c.token.Endpoints {
-		who := pinned{cluster: c.token.Cluster, authority: c.token.Authority, by: "token"}
-		conn, err := probe{c.s, c.s.Self.Cluster, c.token.Cluster, endpoint, who.tls(endpoint, c.s.Now), c.checked(StagePreflight)}.open(ctx)
-		if err == nil {
-			c.endpoint = endpoint
-			c.link, err = over(conn, c.token.Cluster)
-			return err
-		}
-		if first == nil || errors.Is(err, errOther) {
-			first = err
-		}
-	}
-	return fmt.Errorf("cluster %s cannot be reached: %w", c.token.Cluster, first)
 }
 
 func (c *connect) credential() *Credential {
 	return &Credential{Id: c.token.ID, Secret: c.token.Secret}
 }
 
-// look asks who is there, compares clocks, and finds conflicts.
-func (c *connect) look(ctx context.Context) error {
+// look asks who is there, and compares clocks.
+func (c *connect) look(ctx context.Context) (*LookResponse, error) {
 	began := time.Now()
-	answer, err := c.ask(ctx, false)
+	answer, err := c.ask(ctx, c.own, false)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	rtt := time.Since(began)
 	if c.issuer, err = c.readIssuer(answer); err != nil {
-		return err
+		return nil, err
+	}
+	if slices.Contains(c.token.Transit, c.endpoint) { // It may come from a Peering, or be outdated.
+		c.issuer.exposure.Transit = merged([]string{c.endpoint}, c.issuer.exposure.Transit)
 	}
 	c.request, c.isolated = answer.GetRequest(), c.isolated || answer.GetIsolated()
-	if err := c.checkClock(time.UnixMilli(answer.GetClock()), rtt); err != nil {
-		return err
-	}
-	all := conflicts(c.own, c.issuer)
-	var unnamed []string
-	if c.aliases, unnamed, err = c.s.tryAliases(ctx, c.own, c.issuer); err != nil {
-		return err
-	}
-	all = append(all, unnamed...)
-	for _, conflict := range answer.GetConflicts()[:min(len(answer.GetConflicts()), 64)] {
-		if sentence := plain(conflict); !slices.Contains(all, sentence) {
-			all = append(all, sentence)
-		}
-	}
-	if id := c.otherID(all); id != 0 {
-		return c.renumber(ctx, id)
-	}
-	if len(all) > 0 {
-		return &ConflictError{Cluster: c.token.Cluster, Conflicts: all}
-	}
-	return nil
+	return answer, c.checkClock(time.UnixMilli(answer.GetClock()), rtt)
 }
 
 // ErrRenumbered means that the local cluster is switching to a new ID because
@@ -258,10 +255,10 @@ func (e *ConflictError) Error() string {
 	return fmt.Sprintf("cannot connect with cluster %s: %s", e.Cluster, strings.Join(e.Conflicts, "; "))
 }
 
-func (c *connect) ask(ctx context.Context, probe bool) (*LookResponse, error) {
+func (c *connect) ask(ctx context.Context, own side, probe bool) (*LookResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	answer, err := c.link.Look(ctx, &LookRequest{Token: c.credential(), Joiner: c.own.message(), Probe: probe})
+	answer, err := c.link.Look(ctx, &LookRequest{Token: c.credential(), Joiner: own.message(), Probe: probe})
 	return answer, fromPeer(c.token.Cluster, err)
 }
 
@@ -300,58 +297,22 @@ func (c *connect) checkClock(theirs time.Time, rtt time.Duration) error {
 	return nil
 }
 
-// probeStores tries to reach the other's etcd from both sides at once.
-func (c *connect) probeStores(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
-	var there sync.WaitGroup
-	defer there.Wait()
-	defer cancel()
-	answers := make(chan error, 1)
-	there.Go(func() {
-		answer, err := c.ask(ctx, true)
-		if err == nil {
-			err = c.reportProbes(answer)
-		}
-		answers <- err
-	})
-	if err := c.s.probeStore(ctx, c.s.Self.Cluster, c.issuer, c.checked(StagePreflight)); err != nil {
-		return err
-	}
-	return <-answers
-}
-
-// reportProbes passes on what the issuer has tried, and tells why it did not get here.
-func (c *connect) reportProbes(answer *LookResponse) error {
-	var failed *checkError
-	reached := false
-	for _, m := range answer.GetProbes()[:min(len(answer.GetProbes()), 3*maxEndpoints)] {
-		check := m.check(c.token.Cluster, c.s.Self.Cluster)
-		c.checked(StagePreflight)(check)
-		if check.Outcome == Failed && failed == nil {
-			failed = &checkError{check, nil}
-		}
-		reached = reached || check.Name == CheckTLS && check.Outcome == OK
-	}
-	switch {
-	case reached:
-		return nil
-	case failed == nil:
-		return fmt.Errorf("cluster %s did not report within %s whether it can reach this cluster's etcd at %s", c.token.Cluster, probing, strings.Join(c.own.store, ", "))
-	}
-	return fmt.Errorf("cluster %s cannot reach this cluster's etcd: %w", c.token.Cluster, failed)
-}
-
 // plan says what will be done.
 func (c *connect) plan() {
 	i := c.issuer.info
 	c.say(StagePlan, "%s has cluster ID %d, pod CIDR %s, service CIDR %s, version %s", i.Name, i.ID, joined(i.PodCIDRs), joined(i.ServiceCIDRs), i.Version)
+	c.planPath()
 	c.planAliases()
 	c.say(StagePlan, "%s and %s each get a user in the other's etcd, with read-only access to its exports", c.own.info.Name, i.Name)
 	if c.s.accessAt(c.issuer) == AccessFull {
 		c.notice(StagePlan, "%s", FullAccessWarning(i.Name))
 	}
 	if string(c.own.ring) != string(c.issuer.ring) {
-		c.say(StagePlan, "%s will switch to the gossip keys of %s's mesh", c.own.info.Name, i.Name)
+		follower, leader := c.own.info.Name, i.Name
+		if c.own.leads {
+			follower, leader = leader, follower
+		}
+		c.say(StagePlan, "%s will switch to the gossip keys of %s's mesh", follower, leader)
 	}
 	var joined, apart []string
 	for _, k := range c.issuer.peers {
@@ -397,11 +358,31 @@ func (c *connect) planAliases() {
 func (c *connect) verify(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, verifyFor)
 	defer cancel()
+	var fallingBack sync.Mutex
+	report := func(check Check) {
+		if errors.Is(ctx.Err(), context.Canceled) {
+			return // It failed for that reason.
+		}
+		c.checked(StageVerify)(check)
+		if check.Outcome == Failed {
+			fallingBack.Lock()
+			defer fallingBack.Unlock()
+			if _, ok := c.nextPath(); ok {
+				cancel() // The other checks would only delay the next path.
+			}
+		}
+	}
 	there := make(chan error, 1)
 	go func() {
-		there <- c.s.call(ctx, c.peer, func(l *link) error { return c.s.remoteVerify(ctx, l, true, c.checked(StageVerify)) })
+		if c.peer.ByTransit() {
+			if err := c.awaitLink(ctx); err != nil {
+				there <- err
+				return
+			}
+		}
+		there <- c.s.call(ctx, c.peer, func(l *link) error { return c.s.remoteVerify(ctx, l, true, report) })
 	}()
-	here := c.s.Verify(ctx, c.peer, true, c.checked(StageVerify))
+	here := c.s.Verify(ctx, c.peer, true, report)
 	if here != nil {
 		here = fmt.Errorf("as seen from cluster %s: %w", c.s.Self.Cluster, here)
 		cancel() // what the other side finds after that changes nothing

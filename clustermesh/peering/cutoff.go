@@ -32,8 +32,8 @@ type CutOffResult struct {
 }
 
 // CutOff replaces the secrets that a revoked node shared with the others: the
-// cluster's user at each peer, and the gossip keys. The node must already have
-// lost its etcd user and its entry.
+// cluster's user at each peer, the link keys and the gossip keys. The node must
+// already have lost its etcd user and its entry.
 //
 // If the error is nil, the work is recorded in etcd, and the CA holders retry the
 // steps that are not done. Calling CutOff again would start all of them over.
@@ -144,7 +144,11 @@ func (h *Holder) upkeep(ctx context.Context, all bool) ([]CutOffResult, error) {
 	results := make([]CutOffResult, len(peers))
 	var calls sync.WaitGroup
 	for i, p := range peers {
-		calls.Go(func() { results[i] = peerResult(p.Name(), h.restrict(ctx, p)) })
+		calls.Go(func() {
+			if results[i] = peerResult(p.Name(), h.restrict(ctx, p)); results[i].Done && p.ByTransit() {
+				results[i].Detail += ", and the link key"
+			}
+		})
 	}
 	calls.Wait()
 	return append(results, h.rotateIfDue(ctx)...), nil

@@ -13,6 +13,7 @@ import (
 
 	"causeway/identity"
 	"causeway/kvstore"
+	"causeway/tunnel/transit"
 )
 
 // A Declaration asks for a connection with one peer. On Kubernetes it is a
@@ -21,6 +22,13 @@ type Declaration struct {
 	Peer string
 	// Endpoints lists the peer's API as HOST or HOST:PORT.
 	Endpoints []string
+	// TransitEndpoints lists the peer's transit port likewise. Without either list,
+	// the peer must dial this cluster.
+	TransitEndpoints []string
+	// Path forces a path. It applies when the clusters connect.
+	Path PathChoice
+	// Unreachable is true if the last attempt to contact the peer failed.
+	Unreachable bool
 	// Secret is the same in both clusters. SecretErr says why there is none.
 	Secret    []byte
 	SecretErr error
@@ -69,6 +77,8 @@ type Standing struct {
 	Reason, Message string
 	// PeerID is 0 unless the clusters are connected, be it with problems.
 	PeerID identity.ClusterID
+	// Path is set with PeerID.
+	Path PathChoice
 }
 
 func standing(reason, format string, args ...any) *Standing {
@@ -77,7 +87,7 @@ func standing(reason, format string, args ...any) *Standing {
 
 // Check returns why the cluster named self cannot use d, or nil.
 func (d Declaration) Check(self string) *Standing {
-	if err := errors.Join(checkClusterName(d.Peer), checkEndpoints(d.endpoints())); err != nil {
+	if err := errors.Join(checkClusterName(d.Peer), checkOptionalEndpoints(d.endpoints()), checkOptionalEndpoints(d.transit()), d.Path.Check()); err != nil {
 		return standing(ReasonInvalidSpec, "%s", err)
 	}
 	distinct := len(slices.Compact(slices.Sorted(slices.Values(d.Secret))))
@@ -92,11 +102,18 @@ func (d Declaration) Check(self string) *Standing {
 	return nil
 }
 
-// endpoints adds the default port where there is none.
-func (d Declaration) endpoints() (all []string) {
-	for _, e := range d.Endpoints {
+func (d Declaration) endpoints() []string { return withPort(d.Endpoints, DefaultPort) }
+
+func (d Declaration) transit() []string { return withPort(d.TransitEndpoints, transit.DefaultPort) }
+
+// passive reports whether the peer must dial this cluster.
+func (d Declaration) passive() bool { return len(d.Endpoints)+len(d.TransitEndpoints) == 0 }
+
+// withPort adds the default port where there is none.
+func withPort(endpoints []string, port int) (all []string) {
+	for _, e := range endpoints {
 		if _, _, err := net.SplitHostPort(e); err != nil {
-			e = net.JoinHostPort(strings.Trim(e, "[]"), strconv.Itoa(DefaultPort))
+			e = net.JoinHostPort(strings.Trim(e, "[]"), strconv.Itoa(port))
 		}
 		all = append(all, e)
 	}
@@ -107,7 +124,9 @@ func (d Declaration) endpoints() (all []string) {
 // ended an earlier connection.
 func contactFailed(self, peer string, left bool, err error) *Standing {
 	switch code := codeOf(err); {
-	case code == codes.NotFound && left:
+	case errors.Is(err, transit.ErrRejected) && !left:
+		return standing(ReasonWaitingForPeer, "the transit port of cluster %s rejects this cluster: create the Peering %s there, with the same secret", peer, self)
+	case (code == codes.NotFound || errors.Is(err, transit.ErrRejected)) && left:
 		return standing(ReasonPeerDisconnected, "cluster %s has disconnected this cluster: to reconnect, create the Peering %s there; otherwise delete this one", peer, self)
 	case code == codes.NotFound:
 		return standing(ReasonWaitingForPeer, "cluster %s has no Peering named %s yet: create it there", peer, self)
@@ -120,7 +139,7 @@ func contactFailed(self, peer string, left bool, err error) *Standing {
 	case code == codes.Unimplemented:
 		return standing(ReasonPeerTooOld, "cluster %s does not support Peering resources: upgrade Causeway there and migrate it to per-node credentials, or use clustermesh connect", peer)
 	}
-	return standing(ReasonPeerUnreachable, "check that Causeway runs in cluster %s and that spec.endpoints are reachable: %s", peer, err)
+	return standing(ReasonPeerUnreachable, "check that Causeway runs in cluster %s and that spec.endpoints are reachable, or behind NAT set spec.transitEndpoints in one cluster: %s", peer, err)
 }
 
 // declaredPrefix has a key for each peer that has had a declaration. The key

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 )
 
@@ -52,8 +53,12 @@ func (s *Service) disconnect(ctx context.Context, name string, force bool) (Disc
 	done.Known = true
 	told := make(chan error, 1)
 	go func() { told <- s.tellDisconnected(ctx, p.Peer, force) }()
+	reason := sync.OnceValue(func() error { return <-told })
+	if p.ByTransit() {
+		_ = reason() // The record keeps the link up that the call needs.
+	}
 	err = s.remove(ctx, p.Peer)
-	if reason := <-told; reason == nil {
+	if reason := reason(); reason == nil {
 		done.Told = true
 	} else {
 		done.Reason = reason.Error()
@@ -95,6 +100,9 @@ func (s *Service) tellDisconnected(ctx context.Context, p Peer, force bool) erro
 	if p.Restricted { // The call takes a second hop, to the peer's CA holder.
 		patience *= 2
 	}
+	if p.ByTransit() { // So it does through each cluster's transit nodes.
+		patience *= 2
+	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	return s.tellLeave(ctx, p, false)
@@ -103,6 +111,9 @@ func (s *Service) tellDisconnected(ctx context.Context, p Peer, force bool) erro
 // tellLeave tells a peer that this cluster has disconnected it. That it knows of no connection is as well.
 func (s *Service) tellLeave(ctx context.Context, p Peer, undo bool) error {
 	err := s.call(ctx, p, func(l *link) error {
+		if p.ByTransit() {
+			return depart(ctx, l, &LeaveRequest{Undo: undo})
+		}
 		_, err := l.Leave(ctx, &LeaveRequest{Undo: undo})
 		return err
 	})

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"slices"
 
 	"google.golang.org/grpc/codes"
 
@@ -62,12 +64,38 @@ func (c *connect) join(ctx context.Context) error {
 	if err := c.trust(answer, key, user); err != nil {
 		return err
 	}
-	c.undo.add(func(ctx context.Context) error { return c.s.tellLeave(ctx, c.peer, true) })
 	c.say(StageJoin, "exchanged certificates with %s", c.issuer.info.Name)
-	if err := c.write(ctx, old, replaces); err != nil {
+	err = c.write(ctx, old, replaces)
+	// This is undone first, while the record still keeps a transit link up.
+	c.undo.add(c.tellUndo)
+	if err != nil {
 		return err
 	}
 	return c.adopt(ctx, answer.GetKeys())
+}
+
+// tellUndo has the issuer forget this cluster. Without a transit link, it goes
+// the way that the token took.
+func (c *connect) tellUndo(ctx context.Context) error {
+	if !c.peer.ByTransit() {
+		return c.s.tellLeave(ctx, c.peer, true)
+	}
+	dial := func(ctx context.Context, at string) (net.Conn, error) {
+		if slices.Contains(c.token.Transit, at) {
+			return c.s.guestDialer(ctx, at, guestKey(c.token.Secret))
+		}
+		return c.s.dialer(ctx, "tcp", at)
+	}
+	first, cancel := context.WithTimeout(ctx, undoing/2)
+	defer cancel()
+	err := c.s.callAt(first, c.peer, dial, []string{c.endpoint}, func(l *link) error {
+		_, err := l.Leave(first, &LeaveRequest{Undo: true})
+		return err
+	})
+	if err == nil || errors.Is(err, ErrLeft) {
+		return nil
+	}
+	return c.s.tellLeave(ctx, c.peer, true)
 }
 
 // exchange signs what the issuer has asked for, and asks for the own certificate. If the node that answers is not the one that was
@@ -79,6 +107,10 @@ func (c *connect) exchange(ctx context.Context, authority *pki.Authority, user s
 	if err != nil {
 		return nil, nil, err
 	}
+	var keys [][]byte
+	if c.own.leads {
+		keys = c.s.Ring().Keys
+	}
 	for again := true; ; again = false {
 		cert, err := authority.Sign(c.request, pki.Request{User: user}, c.s.Now())
 		if err != nil {
@@ -89,6 +121,7 @@ func (c *connect) exchange(ctx context.Context, authority *pki.Authority, user s
 		}
 		answer, err = c.link.Join(ctx, &JoinRequest{
 			Token: c.credential(), Joiner: c.own.message(), Certificate: cert, Request: request, Isolated: c.isolated,
+			LinkKey: c.linkKeyMessage(), Keys: keys,
 		})
 		if err == nil {
 			return answer, key, nil
@@ -96,7 +129,7 @@ func (c *connect) exchange(ctx context.Context, authority *pki.Authority, user s
 		if err = fromPeer(c.token.Cluster, err); !again || reasonIn(err) != Refusal_LOOK_AGAIN {
 			return nil, nil, err
 		}
-		look, err := c.ask(ctx, false)
+		look, err := c.ask(ctx, c.own, false)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -122,10 +155,11 @@ func (c *connect) trust(answer *JoinResponse, key []byte, user string) error {
 		return fmt.Errorf("cluster %s: %w", c.token.Cluster, err)
 	}
 	c.peer = Peer{
-		Cluster: c.issuer.info, State: Joining, Since: c.s.Now(), StoreEndpoints: c.issuer.store, Endpoints: c.issuer.endpoints,
+		Cluster: c.issuer.info, State: Joining, Since: c.s.Now(),
 		Authority: string(c.issuer.pem), Cert: string(pair.Cert), Key: string(pair.Key), User: user, UserExpires: c.peer.UserExpires, Isolated: c.isolated,
 		Restricted: c.issuer.restricted, Access: c.s.accessAt(c.issuer),
 	}
+	c.peer.setPath(c.own.path, c.issuer, c.linkKey)
 	return nil
 }
 

@@ -187,7 +187,7 @@ func FuzzAnswers(f *testing.F) {
 					t.Errorf("a side that can be read is refused: %v", err)
 				}
 			}
-			_ = c.reportProbes(look)
+			_ = c.reportProbes(look, untold)
 		}
 		if proto.Unmarshal(answer, join) == nil {
 			if err := c.trust(join, nil, "peer-west-aaaaaaaa"); err == nil {

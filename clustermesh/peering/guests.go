@@ -27,8 +27,8 @@ const (
 	transitEndpointsKey = HoldersPrefix + "transit/endpoints"
 	// peeringGuest and a peer's name are the ID of a Peering's guest.
 	peeringGuest = "peering-"
-	// guestLinger lets a guest receive the response to its Join.
-	guestLinger = joinTimeout
+	// guestLinger lets the guest of a used token finish or roll back its connect.
+	guestLinger = joiningFor
 )
 
 // Guest may open streams to the peering API through the transit port.

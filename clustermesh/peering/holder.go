@@ -58,7 +58,6 @@ type Holder struct {
 	cfg    HolderConfig
 	agents agents
 	stores storeHosts
-	hints  hints
 	// wake asks for a round of upkeep.
 	wake chan struct{}
 
@@ -238,6 +237,7 @@ func (h *Holder) describedBy(ctx context.Context, d Description) *Service {
 	s.Mesh, s.Aliases, s.Requires, s.StoreEndpoints = d.Mesh, d.Aliases, d.Requires, d.StoreEndpoints
 	s.Cluster = func() identity.ClusterInfo { return d.Cluster }
 	s.Endpoints = func() []string { return d.Endpoints }
+	s.Exposure, s.TransitEndpoints = func(context.Context) Exposure { return d.Exposure }, d.Exposure.Transit
 	s.Ring = func() gossip.Ring { return d.Ring }
 	s.Adopt = func(ctx context.Context, keys [][]byte) error {
 		return h.askAgent(ctx, methodAdopt, keys, into(&d.Ring))

@@ -121,27 +121,35 @@ func (h *Holder) learnPeer(ctx context.Context, cluster string) {
 // askAgent calls a method of an agent. For a request that an agent has forwarded,
 // it prefers that agent.
 func (h *Holder) askAgent(ctx context.Context, method string, request any, receive func([]byte) error) error {
-	own, err := h.pinOwn()
+	l, err := h.reachAgent(ctx)
 	if err != nil {
 		return err
+	}
+	defer l.Close()
+	return callLocal(ctx, l, method, request, receive)
+}
+
+func (h *Holder) reachAgent(ctx context.Context) (*link, error) {
+	own, err := h.pinOwn()
+	if err != nil {
+		return nil, err
 	}
 	own.flows, own.isNode = true, h.nodeVerifier(own.cluster)
 	via, _ := remoteAddr(ctx).(forwardedAddr)
 	endpoints := h.agents.endpoints(via.node)
 	if len(endpoints) == 0 {
-		return fmt.Errorf("%w: etcd lists no agent of this release", errNoAgent)
+		return nil, fmt.Errorf("%w: etcd lists no agent of this release", errNoAgent)
 	}
 	dial, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	l, err := h.reach(dial, own, endpoints)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errNoAgent, err)
+		return nil, fmt.Errorf("%w: %w", errNoAgent, err)
 	}
-	defer l.Close()
 	if via.node == "" {
 		h.agents.mu.Lock()
 		h.agents.last = l.secured.RemoteAddr().String()
 		h.agents.mu.Unlock()
 	}
-	return callLocal(ctx, l, method, request, receive)
+	return l, nil
 }

@@ -94,7 +94,7 @@ func (h *hints) once(ctx context.Context, key string, do func(context.Context) e
 
 // settle is Settle with the CIDRs that the peer's etcd announces.
 func (h *Holder) settle(ctx context.Context, p Peer) error {
-	now, err := readCluster(ctx, p)
+	now, err := h.readCluster(ctx, p)
 	if err != nil {
 		return fmt.Errorf("read the CIDRs of peer %s: %w", p.Name(), err)
 	}
@@ -105,16 +105,19 @@ func (h *Holder) settle(ctx context.Context, p Peer) error {
 	return s.Settle(ctx, p, now)
 }
 
-func readCluster(ctx context.Context, p Peer) (info identity.ClusterInfo, err error) {
+func (s *Service) readCluster(ctx context.Context, p Peer) (info identity.ClusterInfo, err error) {
 	who, err := pinOf(p)
 	if err != nil {
 		return info, err
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(p.Authority))
-	store, err := kvstore.Dial(ctx, kvstore.Config{
-		Endpoints: p.StoreEndpoints, TLS: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{*who.cert}, MinVersion: tls.VersionTLS12},
-	})
+	config := &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{*who.cert}, MinVersion: tls.VersionTLS12}
+	if p.Path.Indirect() {
+		config.InsecureSkipVerify = true
+		config.VerifyConnection = func(state tls.ConnectionState) error { return p.VerifyStore(state, s.Now()) }
+	}
+	store, err := kvstore.Dial(ctx, kvstore.Config{Endpoints: p.StoreEndpoints, TLS: config, Dial: s.StoreDialer(p)})
 	if err != nil {
 		return info, err
 	}
@@ -135,6 +138,12 @@ func (h *Holder) seal(p Peer) string {
 	key := sha256.Sum256(append([]byte("causeway peer record\n"), h.cfg.Authority.KeyPEM()...))
 	mac := hmac.New(sha256.New, key[:])
 	mac.Write(encode([]any{p.Name(), p.Cluster.ID, p.State, p.Authority, p.User, p.FirstUser, p.Isolated, p.Restricted, p.Exposed.IsZero()}))
+	if p.Path.Indirect() {
+		mac.Write(encode([]any{p.Path, p.StoreNames}))
+	}
+	if p.Transit != nil {
+		mac.Write(encode(p.Transit.Keys))
+	}
 	return hex.EncodeToString(mac.Sum(nil))
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -28,7 +29,7 @@ func (s *Service) connectPeersOf(ctx context.Context, c *connect, lock *connectL
 		}
 		err := lock.refresh(ctx)
 		if err == nil {
-			err = s.connectIntroduced(ctx, c, name)
+			err = s.connectIntroduced(ctx, c, k)
 		}
 		if err != nil {
 			c.report(Event{Stage: StageUndo, Peer: name, Text: plain(err.Error())})
@@ -42,7 +43,8 @@ func (s *Service) connectPeersOf(ctx context.Context, c *connect, lock *connectL
 	return nil
 }
 
-func (s *Service) connectIntroduced(ctx context.Context, by *connect, name string) error {
+func (s *Service) connectIntroduced(ctx context.Context, by *connect, k known) error {
+	name := k.info.Name
 	var text string
 	err := s.call(ctx, by.peer, func(l *link) error {
 		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
@@ -61,27 +63,63 @@ func (s *Service) connectIntroduced(ctx context.Context, by *connect, name strin
 	if t.Cluster != name {
 		return fmt.Errorf("cluster %s obtained a token from cluster %s instead", by.peer.Name(), t.Cluster)
 	}
+	dialsOnly := len(t.Transit) == 0
+	if dialsOnly && k.byTransit && by.canInvite(k) {
+		return by.invite(ctx, name)
+	}
 	c := &connect{s: s, token: t, report: by.report, began: by.began}
-	return c.run(ctx)
+	err = c.run(ctx)
+	noPath, ok := errors.AsType[*NoPathError](err)
+	switch {
+	case !ok:
+		return err
+	case by.canInvite(k):
+		c.notice(StagePreflight, "%s cannot be reached from here: asking it to dial this cluster's transit port", name)
+		return by.invite(ctx, name)
+	case !dialsOnly || !k.byTransit && !by.peer.ByTransit():
+		return err
+	}
+	// One of the two is behind NAT, so this is how they were set up, and no failure.
+	why := fmt.Sprintf("neither it nor %s exposes a transit port: %s, and connect them with a token from that cluster", s.Self.Cluster, howToExpose)
+	if !slices.Contains(k.info.Capabilities, CapabilityPaths) {
+		why = tooOldForPaths(k.info)
+	}
+	s.Log.Info("an introduced cluster is unreachable", "cluster", name, "error", noPath.Err)
+	c.notice(StagePreflight, "not connected with %s, which cannot be reached: %s", name, why)
+	return nil
+}
+
+// introduction returns the caller's record and that of another peer, if the two
+// may be introduced.
+func (v *server) introduction(ctx context.Context, name string) (_, _ Peer, err error) {
+	caller, err := v.controller(ctx)
+	if err != nil {
+		return Peer{}, Peer{}, err
+	}
+	if err := checkClusterName(name); err != nil {
+		return Peer{}, Peer{}, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
+	}
+	to, found, err := v.record(ctx, name)
+	if err != nil {
+		return Peer{}, Peer{}, v.ownStoreFailed(err)
+	}
+	if !found || !mayIntroduce(caller.Peer, to.Peer) {
+		return Peer{}, Peer{}, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "cannot introduce cluster %s", name)
+	}
+	return caller.Peer, to.Peer, nil
+}
+
+func mayIntroduce(a, b Peer) bool {
+	return a.Name() != b.Name() && a.State == Connected && b.State == Connected && !a.Isolated && !b.Isolated
 }
 
 // Introduce obtains a token from another peer on the caller's behalf.
 func (v *server) Introduce(ctx context.Context, req *IntroduceRequest) (*IntroduceResponse, error) {
-	caller, err := v.controller(ctx)
+	caller, to, err := v.introduction(ctx, req.GetTo())
 	if err != nil {
 		return nil, err
 	}
-	if err := checkClusterName(req.GetTo()); err != nil {
-		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
-	}
-	to, found, err := v.record(ctx, req.GetTo())
-	if err != nil {
-		return nil, v.ownStoreFailed(err)
-	}
-	if !found || to.Name() == caller.Name() || to.State != Connected || to.Isolated || caller.State != Connected || caller.Isolated {
-		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "cannot introduce cluster %s", req.GetTo())
-	}
-	text, err := v.invitation(ctx, to.Peer, caller.Name())
+	text, err := v.invitation(ctx, to, caller.Name())
 	if err != nil {
 		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "failed to get a token from cluster %s: %s", to.Name(), err)
 	}
@@ -100,18 +138,23 @@ func (s *Service) invitation(ctx context.Context, to Peer, cluster string) (text
 	if err != nil {
 		return "", err
 	}
+	return text, checkTokenOf(to, text)
+}
+
+// checkTokenOf rejects a token that is not the peer's own.
+func checkTokenOf(p Peer, text string) error {
 	t, err := ParseToken(text)
 	if err != nil {
-		return "", err
+		return err
 	}
-	authority, err := pki.ParseCert([]byte(to.Authority))
+	authority, err := pki.ParseCert([]byte(p.Authority))
 	if err != nil {
-		return "", err
+		return err
 	}
-	if t.Cluster != to.Name() || t.Authority != pki.FingerprintOf(authority) {
-		return "", fmt.Errorf("its token is from cluster %s, or from a different CA", t.Cluster)
+	if t.Cluster != p.Name() || t.Authority != pki.FingerprintOf(authority) {
+		return fmt.Errorf("its token is from cluster %s, or from a different CA", t.Cluster)
 	}
-	return text, nil
+	return nil
 }
 
 // Invite creates a token for a cluster that a peer introduces.

@@ -84,15 +84,12 @@ func (s *Service) side(ctx context.Context) (side, error) {
 	if ring.At == 0 {
 		return side{}, errNoRing
 	}
-	store, err := s.ownStoreEndpoints(ctx)
+	me, err := s.ownAddresses(ctx)
 	if err != nil {
 		return side{}, err
 	}
-	me := side{
-		protocol: Protocol, mesh: s.Mesh, info: s.Cluster(), authority: authority.Fingerprint(), pem: authority.CertPEM(),
-		store: store, endpoints: s.ownEndpoints(), ring: ringOf(ring), requires: s.Requires,
-		restricted: s.restricted(), restricts: true,
-	}
+	me.protocol, me.mesh, me.info, me.authority, me.pem = Protocol, s.Mesh, s.Cluster(), authority.Fingerprint(), authority.CertPEM()
+	me.ring, me.requires, me.restricted, me.restricts = ringOf(ring), s.Requires, s.restricted(), true
 	entries, err := s.Store.List(ctx, PeersPrefix)
 	if err != nil {
 		return side{}, fmt.Errorf("list the peers: %w", err)
@@ -106,9 +103,12 @@ func (s *Service) side(ctx context.Context) (side, error) {
 		if err != nil {
 			return side{}, err
 		}
+		if p.Path.Indirect() {
+			p.Endpoints = nil // Its node IPs may be anyone's.
+		}
 		me.peers = append(me.peers, known{
 			info: p.Cluster, state: p.State, since: p.Since, replaceable: replaceable(p, s.Now()), authority: pki.FingerprintOf(cert),
-			introduced: p.State == Connected && !p.Isolated, endpoints: p.Endpoints,
+			introduced: p.State == Connected && !p.Isolated, byTransit: p.ByTransit(), endpoints: p.Endpoints,
 		})
 	}
 	return me, nil
@@ -167,11 +167,16 @@ func (v *server) Look(ctx context.Context, req *LookRequest) (*LookResponse, err
 	return answer, nil
 }
 
-// probeJoiner tries to reach the joiner's store from here.
+// probeJoiner tries to reach the joiner's etcd or transit port from here.
 func (v *server) probeJoiner(ctx context.Context, joiner side) (results []*CheckResult) {
 	ctx, cancel := context.WithTimeout(ctx, probing)
 	defer cancel()
-	_ = v.probeStore(ctx, v.Self.Cluster, joiner, func(c Check) { results = append(results, checkMessage(c)) })
+	report := func(c Check) { results = append(results, checkMessage(c)) }
+	if joiner.path.byTransit() {
+		_ = v.probeTransit(ctx, joiner.info.Name, joiner.exposure.Transit, report)
+	} else {
+		_ = v.probeStore(ctx, v.Self.Cluster, joiner.on(joiner.path.path()), report)
+	}
 	return results
 }
 
@@ -195,7 +200,17 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "the certificate issued for cluster %s is invalid: %s", v.Self.Cluster, plain(err.Error()))
 	}
 	p.Isolated = t.Isolated || req.GetIsolated()
+	linkKey, err := linkKeyOf(joiner.path, req.GetLinkKey())
+	if err != nil {
+		return nil, err
+	}
+	p.setPath(joiner.path, joiner, linkKey)
 	answer := &JoinResponse{Keys: v.Ring().Keys}
+	if joiner.leads {
+		if answer.Keys = req.GetKeys(); checkKeys(answer.Keys) != nil {
+			return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "the gossip keys are invalid")
+		}
+	}
 	err = v.administer(ctx, func(access Administrator) error {
 		answer.Certificate, err = v.admit(ctx, access, t, joiner, p, req.GetRequest())
 		return err
@@ -204,6 +219,15 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 		return nil, v.joinFailed(ctx, req, joiner.info.Name, err)
 	}
 	v.pending.drop(t.ID)
+	if joiner.leads {
+		if err := v.follow(ctx, p.Name(), answer.Keys); err != nil {
+			return nil, err
+		}
+	}
+	if len(issuer.exposure.Transit) > 0 {
+		guest := putGuest(t.ID, req.GetToken().GetSecret(), v.Now().Add(guestLinger))
+		_ = v.Store.Put(ctx, guest.Key, guest.Value) // If that fails, it expires with the token.
+	}
 	v.Log.Info("a cluster is joining", "cluster", joiner.info.Name, "token", t.ID, "from", remoteAddr(ctx))
 	return answer, nil
 }
@@ -223,7 +247,7 @@ func (v *server) trusted(joiner side, cert, key []byte) (Peer, error) {
 		return Peer{}, errors.New("it does not match the requested key")
 	}
 	return Peer{
-		Cluster: joiner.info, State: Joining, Since: v.Now(), StoreEndpoints: joiner.store, Endpoints: joiner.endpoints,
+		Cluster: joiner.info, State: Joining, Since: v.Now(),
 		Authority: string(joiner.pem), Cert: string(pair.Cert), Key: string(pair.Key), User: pki.PeerUser(joiner.info.Name),
 		Restricted: joiner.restricted, Access: v.accessAt(joiner),
 	}, nil

@@ -78,7 +78,7 @@ func TestSlowConnectionsAreClosed(t *testing.T) {
 	all.Wait()
 
 	// Who has asked for something in time is left alone.
-	if _, err := c.ask(t.Context(), false); err != nil {
+	if _, err := c.ask(t.Context(), c.own, false); err != nil {
 		t.Error(err)
 	}
 }
@@ -134,7 +134,7 @@ func TestHugeMessagesAreRefused(t *testing.T) {
 	if status.Code(err) != codes.ResourceExhausted {
 		t.Errorf("got %v", err)
 	}
-	if _, err := c.ask(t.Context(), false); err != nil {
+	if _, err := c.ask(t.Context(), c.own, false); err != nil {
 		t.Errorf("after that: %v", err)
 	}
 }
@@ -146,14 +146,14 @@ func TestGuessing(t *testing.T) {
 	right := c.token
 	for range maxFailures {
 		c.token.Secret = newToken().Secret
-		_, err := c.ask(t.Context(), false)
+		_, err := c.ask(t.Context(), c.own, false)
 		wantError(t, err, "unknown token")
 	}
 	c.token = right
-	_, err := c.ask(t.Context(), false)
+	_, err := c.ask(t.Context(), c.own, false)
 	wantError(t, err, "too many rejected tokens from this address: wait a minute")
 	west.clock.set(failuresWithin + time.Second)
-	if _, err := c.ask(t.Context(), false); err != nil {
+	if _, err := c.ask(t.Context(), c.own, false); err != nil {
 		t.Errorf("a minute later: %v", err)
 	}
 }

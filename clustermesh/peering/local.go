@@ -51,6 +51,7 @@ type Description struct {
 	StoreEndpoints []string             `json:"storeEndpoints"`
 	Endpoints      []string             `json:"endpoints"`
 	Ring           gossip.Ring          `json:"ring"`
+	Exposure       Exposure             `json:"exposure"`
 
 	// NodeConfig.Describe sets only the following.
 
@@ -182,6 +183,7 @@ func (s *Service) agentMethods() localServer {
 		methodDescribe: method(func(ctx context.Context, _ any, send func(any)) (err error) {
 			d := s.Node.Describe(ctx)
 			d.Mesh, d.Cluster, d.Aliases, d.Requires, d.Endpoints, d.Ring = s.Mesh, s.Cluster(), s.Aliases, s.Requires, s.ownEndpoints(), s.Ring()
+			d.Exposure = s.ownExposure(ctx)
 			if d.StoreEndpoints, err = s.ownStoreEndpoints(ctx); err == nil {
 				send(d)
 			}

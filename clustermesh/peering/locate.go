@@ -6,7 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
+	"google.golang.org/grpc/codes"
+
+	"causeway/internal/hedge"
 	"causeway/kvstore"
 )
 
@@ -23,77 +27,213 @@ func (s *Service) ownStoreEndpoints(ctx context.Context) (store []string, err er
 	return store[:min(len(store), maxEndpoints)], err
 }
 
-// Locate returns this cluster's current etcd and peering API endpoints.
-func (v *server) Locate(ctx context.Context, _ *LocateRequest) (*LocateResponse, error) {
-	if _, err := v.caller(ctx); err != nil {
+// ownAddresses returns a side that has only this cluster's addresses.
+func (s *Service) ownAddresses(ctx context.Context) (own side, err error) {
+	own.endpoints, own.exposure = s.ownEndpoints(), s.ownExposure(ctx)
+	own.store, err = s.ownStoreEndpoints(ctx)
+	if e := own.exposure; err != nil && e.PublicNodes > 0 && len(e.LocalStore) > 0 {
+		// peering.storeEndpoints may be public addresses, which etcd's certificate
+		// need not cover on the public path.
+		own.store, err = e.LocalStore, nil
+	}
+	return own, err
+}
+
+// Locate returns this cluster's current endpoints on the caller's path.
+func (v *server) Locate(ctx context.Context, req *LocateRequest) (*LocateResponse, error) {
+	p, err := v.caller(ctx)
+	if err != nil {
 		return nil, err
+	}
+	if req.GetCluster() != "" {
+		return v.locateOther(ctx, p.Peer, req.GetCluster()), nil
 	}
 	s, err := v.describe(ctx)
 	if err != nil {
 		return nil, v.ownStoreFailed(err)
 	}
-	store, err := s.ownStoreEndpoints(ctx)
+	own, err := s.ownAddresses(ctx)
 	if err != nil {
 		return nil, v.ownStoreFailed(err)
 	}
-	return &LocateResponse{StoreEndpoints: store, Endpoints: s.ownEndpoints()}, nil
+	// Any node of the peer can make this call, so its addresses are only a hint.
+	if p.Transit != nil && len(except(req.GetTransit(), p.Transit.Addresses)) > 0 {
+		if err := v.hints.once(ctx, "moved "+p.Name(), func(ctx context.Context) error { return v.relocate(ctx, p.Name(), nil) }); err != nil {
+			return nil, refuse(codes.Unavailable, Refusal_UNKNOWN, "it could not query the new transit addresses: %s", plain(err.Error()))
+		}
+	}
+	own = own.on(p.Path)
+	return &LocateResponse{StoreEndpoints: own.store, Endpoints: own.endpoints, StoreNames: own.storeNames, Transit: own.exposure.Transit}, nil
+}
+
+// locateOther returns another peer's transit addresses, if the caller may know of it.
+func (v *server) locateOther(ctx context.Context, caller Peer, name string) *LocateResponse {
+	if checkClusterName(name) != nil {
+		return &LocateResponse{}
+	}
+	other, found, _ := v.record(ctx, name)
+	if !found || other.Transit == nil || !mayIntroduce(caller, other.Peer) {
+		return &LocateResponse{}
+	}
+	return &LocateResponse{Transit: other.Transit.Addresses}
 }
 
 // Relocate queries a peer's endpoints and updates its record if they have
-// changed. Any agent may call it; the first write wins.
+// changed. A transit peer also learns this cluster's transit addresses. Any agent
+// may call it; the first write wins.
 func (s *Service) Relocate(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	if s.delegates() {
 		return s.askHolder(ctx, methodRelocate, name, nil)
 	}
+	own, _ := s.describe(ctx) // Without an agent, the peer's endpoints can still be queried.
+	return s.relocate(ctx, name, own.OwnTransit())
+}
+
+func (s *Service) relocate(ctx context.Context, name string, ownTransit []string) error {
 	p, found, err := s.record(ctx, name)
 	if err != nil || !found || p.State != Connected {
 		return err
 	}
-	var told *LocateResponse
-	err = s.call(ctx, p.Peer, func(l *link) (err error) {
-		told, err = l.Locate(ctx, &LocateRequest{})
-		return err
-	})
+	told, err := s.locate(ctx, p.Peer, &LocateRequest{Transit: ownTransit})
 	if err != nil {
+		if p.Transit != nil && codeOf(err) == codes.OK { // no response at all
+			err = errors.Join(err, s.askOthersFor(ctx, p.Peer))
+		}
 		return err
 	}
-	if err := errors.Join(checkStoreEndpoints(told.GetStoreEndpoints()), checkEndpoints(told.GetEndpoints())); err != nil {
+	err = errors.Join(checkStoreEndpoints(told.GetStoreEndpoints()), checkEndpoints(told.GetEndpoints()), checkOptionalEndpoints(told.GetTransit()))
+	if names := len(told.GetStoreNames()); p.Path.Indirect() && (names == 0 || names > maxStoreNames) {
+		err = fmt.Errorf("it sent %d names for its etcd", names)
+	}
+	if err != nil {
 		return fmt.Errorf("cluster %s advertises invalid endpoints: %w", name, err)
 	}
-	who, err := pinOf(p.Peer)
+	before := string(EncodePeer(p.Peer))
+	if p.Path.Indirect() {
+		p.StoreNames = withNew(p.StoreNames, told.GetStoreNames())
+	}
+	if p.Transit != nil {
+		s.moveTransit(ctx, &p.Peer, told)
+	} else if err := s.moveEndpoints(ctx, &p.Peer, told); err != nil {
+		return err
+	}
+	if string(EncodePeer(p.Peer)) == before {
+		return nil
+	}
+	if err := s.swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	s.Log.Info("a peer's endpoints changed", "peer", name, "store", p.StoreEndpoints, "api", p.Endpoints, "transit", told.GetTransit())
+	return nil
+}
+
+// locateTimeout leaves a Relocate time for its probes, or for asking other peers.
+const locateTimeout = 6 * time.Second
+
+func (s *Service) locate(ctx context.Context, p Peer, req *LocateRequest) (told *LocateResponse, err error) {
+	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
+	defer cancel()
+	err = s.call(ctx, p, func(l *link) (err error) {
+		told, err = l.Locate(ctx, req)
+		return err
+	})
+	return told, err
+}
+
+// moveEndpoints updates a record whose endpoints are dialed from here.
+func (s *Service) moveEndpoints(ctx context.Context, p *Peer, told *LocateResponse) error {
+	who, err := pinOf(*p)
 	if err != nil {
 		return err
 	}
-	untold := func(Check) {}
 	// In parallel: four rounds of probes with a dead node each outlast ctx.
 	var store []string
 	var probes sync.WaitGroup
 	probes.Go(func() {
 		store = moved(p.StoreEndpoints, told.GetStoreEndpoints(), func(at string) bool {
-			return s.probeStore(ctx, s.Self.Cluster, side{info: p.Cluster, pem: []byte(p.Authority), store: []string{at}}, untold) == nil
+			return s.probeStore(ctx, s.Self.Cluster, side{info: p.Cluster, pem: []byte(p.Authority), store: []string{at}, storeNames: p.StoreNames}, untold) == nil
 		})
 	})
 	api := moved(p.Endpoints, told.GetEndpoints(), func(at string) bool {
-		conn, err := probe{s, s.Self.Cluster, name, at, who.tls(at, s.Now), untold}.open(ctx)
+		conn, err := probe{s, s.Self.Cluster, p.Name(), at, who.tls(at, s.Now), untold}.open(ctx)
 		if err == nil {
 			_ = conn.Close() // nothing was sent
 		}
 		return err == nil
 	})
 	probes.Wait()
-	if slices.Equal(store, p.StoreEndpoints) && slices.Equal(api, p.Endpoints) {
-		return nil
-	}
 	p.StoreEndpoints, p.Endpoints = store, api
-	if err := s.swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
-		return nil
-	} else if err != nil {
+	return nil
+}
+
+func untold(Check) {}
+
+// moveTransit updates a transit peer's record. Its etcd and API endpoints are only
+// preferences for its own transit nodes, and need no probes.
+func (s *Service) moveTransit(ctx context.Context, p *Peer, told *LocateResponse) {
+	p.StoreEndpoints = withNew(p.StoreEndpoints, told.GetStoreEndpoints())
+	if len(except(p.Endpoints, told.GetEndpoints())) == len(p.Endpoints) { // Each agent names other nodes.
+		p.Endpoints = told.GetEndpoints()
+	}
+	// A new load balancer may not work yet, so the old address stays while it does.
+	kept := answering(except(p.Transit.Addresses, told.GetTransit()), func(at string) bool {
+		return s.probeTransit(ctx, p.Name(), []string{at}, untold) == nil
+	})
+	if now := merged(told.GetTransit(), kept); len(except(now, p.Transit.Addresses))+len(except(p.Transit.Addresses, now)) > 0 {
+		p.Transit.Addresses = now
+	}
+}
+
+// askOthersFor learns the transit addresses of an unreachable peer from the other
+// peers. A wrong address costs only a failed handshake.
+func (s *Service) askOthersFor(ctx context.Context, lost Peer) error {
+	peers, err := s.listPeers(ctx)
+	if err != nil {
 		return err
 	}
-	s.Log.Info("a peer's endpoints changed", "peer", name, "store", store, "api", api)
-	return nil
+	peers = slices.DeleteFunc(peers, func(p Peer) bool { return !mayIntroduce(p, lost) })
+	told, ok := hedge.First(ctx, peers, func(ctx context.Context, p Peer) ([]string, bool) {
+		told, _ := s.locate(ctx, p, &LocateRequest{Cluster: lost.Name()})
+		fresh := except(told.GetTransit(), lost.Transit.Addresses)
+		return fresh[:min(len(fresh), 2)], checkEndpoints(fresh) == nil
+	}, nil)
+	if !ok {
+		return nil
+	}
+	return s.addTransit(ctx, lost, told[len(told)-1], false)
+}
+
+// addTransit adds addresses to a transit peer's record. If there is no room, they
+// replace the last ones only if they are preferred.
+func (s *Service) addTransit(ctx context.Context, p Peer, addresses []string, preferred bool) error {
+	s.Log.Info("adding transit addresses of a peer", "peer", p.Name(), "transit", addresses)
+	return s.update(ctx, p, func(p *Peer) {
+		switch t := p.Transit; {
+		case t != nil && preferred:
+			t.Addresses = merged(addresses, t.Addresses)
+		case t != nil:
+			t.Addresses = merged(t.Addresses, addresses)
+		}
+	})
+}
+
+// withNew returns told if it has an item that recorded lacks. A shorter list may
+// only be missing a member that is restarting.
+func withNew(recorded, told []string) []string {
+	if len(except(told, recorded)) > 0 {
+		return told
+	}
+	return recorded
+}
+
+// merged returns as many endpoints as fit, those of first before the others.
+func merged(first, then []string) []string {
+	all := slices.Concat(first, except(then, first))
+	return all[:min(len(all), maxEndpoints)]
 }
 
 // moved returns the endpoints that a record is to have. It changes only if one of

@@ -109,6 +109,7 @@ func (s *Service) startNodeServer(address net.Addr) *nodeServer {
 	if s.Node != nil {
 		RegisterPeeringServer(n.grpc, nodePeering{v: &server{Service: s}})
 		RegisterLocalServer(n.grpc, s.agentMethods())
+		RegisterEgressServer(n.grpc, egressServer{s: s})
 	}
 	n.running.Go(func() { _ = n.grpc.Serve(n.admitted) }) // Accept fails only after stop
 	return n

@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"time"
 
@@ -150,10 +151,20 @@ func (h *Holder) authenticatePair(ctx context.Context, req *PairRequest) (*PairR
 		h.Log.Warn("rejected a wrong proof of a Peering's secret", "cluster", d.Peer, "from", source)
 		return nil, refuse(codes.PermissionDenied, Refusal_TOKEN, "the proof does not match its secret")
 	}
-	return &PairResponse{Proof: own, Problem: d.Problem}, nil
+	return &PairResponse{Proof: own, Problem: d.Problem, CannotDial: d.passive() || d.Unreachable, Path: string(d.Path)}, nil
 }
 
 func (h *Holder) party() party { return party{h.Self.Cluster, h.cfg.Authority.Fingerprint()} }
+
+// pinDeclared accepts any CA but this cluster's, and dials both kinds of endpoint.
+func (h *Holder) pinDeclared(d Declaration) pinned {
+	return pinned{cluster: d.Peer, anyAuthority: true, self: h.party().authority, dial: func(ctx context.Context, at string) (net.Conn, error) {
+		if slices.Contains(d.transit(), at) {
+			return h.guestDialer(ctx, at, guestKey(d.Secret))
+		}
+		return h.dialer(ctx, "tcp", at)
+	}}
+}
 
 var errWrongProof = errors.New("the server did not prove that it has the secret")
 
@@ -164,7 +175,7 @@ func (h *Holder) pair(ctx context.Context, d Declaration, join bool, use func(*P
 	defer cancel(nil)
 	timeout := time.AfterFunc(pairTimeout, func() { cancel(context.DeadlineExceeded) })
 	defer timeout.Stop()
-	l, err := h.reach(ctx, pinned{cluster: d.Peer, anyAuthority: true}, d.endpoints())
+	l, err := h.reach(ctx, h.pinDeclared(d), slices.Concat(d.endpoints(), d.transit()))
 	if err != nil {
 		return err
 	}
@@ -193,7 +204,11 @@ func (h *Holder) pair(ctx context.Context, d Declaration, join bool, use func(*P
 			return fmt.Errorf("cluster %s sent an invalid token", d.Peer)
 		}
 		// The address that has just worked comes first.
-		t.Endpoints = slices.Insert(t.Endpoints[:min(len(t.Endpoints), maxEndpoints-1)], 0, l.secured.RemoteAddr().String())
+		if slices.Contains(d.transit(), l.endpoint) {
+			t.setEndpoints(t.Endpoints, nil, merged([]string{l.endpoint}, t.Transit))
+		} else {
+			t.setEndpoints(merged([]string{l.secured.RemoteAddr().String()}, t.Endpoints), nil, merged(d.transit(), t.Transit))
+		}
 		answer.Token = t.String()
 	}
 	return use(answer)

@@ -100,7 +100,11 @@ type PairResponse struct {
 	Rank  uint32 `protobuf:"varint,2,opt,name=rank,proto3" json:"rank,omitempty"`
 	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	// Why the server's last attempt to join the caller failed.
-	Problem       string `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
+	Problem string `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
+	// The server cannot reach the caller, which must therefore join it.
+	CannotDial bool `protobuf:"varint,5,opt,name=cannot_dial,json=cannotDial,proto3" json:"cannot_dial,omitempty"`
+	// The path that the server's declaration forces, if any.
+	Path          string `protobuf:"bytes,6,opt,name=path,proto3" json:"path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -163,6 +167,20 @@ func (x *PairResponse) GetProblem() string {
 	return ""
 }
 
+func (x *PairResponse) GetCannotDial() bool {
+	if x != nil {
+		return x.CannotDial
+	}
+	return false
+}
+
+func (x *PairResponse) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
 var File_pairing_proto protoreflect.FileDescriptor
 
 const file_pairing_proto_rawDesc = "" +
@@ -172,12 +190,15 @@ const file_pairing_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1c\n" +
 	"\tauthority\x18\x02 \x01(\fR\tauthority\x12\x14\n" +
 	"\x05proof\x18\x03 \x01(\fR\x05proof\x12\x12\n" +
-	"\x04join\x18\x04 \x01(\bR\x04join\"h\n" +
+	"\x04join\x18\x04 \x01(\bR\x04join\"\x9d\x01\n" +
 	"\fPairResponse\x12\x14\n" +
 	"\x05proof\x18\x01 \x01(\fR\x05proof\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x18\n" +
-	"\aproblem\x18\x04 \x01(\tR\aproblem2X\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\x12\x1f\n" +
+	"\vcannot_dial\x18\x05 \x01(\bR\n" +
+	"cannotDial\x12\x12\n" +
+	"\x04path\x18\x06 \x01(\tR\x04path2X\n" +
 	"\aPairing\x12M\n" +
 	"\x04Pair\x12 .causeway.peering.v1.PairRequest\x1a!.causeway.peering.v1.PairResponse0\x01B\x1eZ\x1ccauseway/clustermesh/peeringb\x06proto3"
 

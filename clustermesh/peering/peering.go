@@ -23,6 +23,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/kvstore"
+	"causeway/tunnel/transit"
 )
 
 // Protocol is the peering API version. Clusters with different versions reject
@@ -142,6 +143,11 @@ type Check struct {
 
 // Check names, in dependency order.
 const (
+	// CheckTransitPort is a guest's access to the transit port, and CheckTransit
+	// the links between connected clusters.
+	CheckTransitPort = "transit port"
+	CheckTransit     = "transit link"
+
 	CheckName      = "name resolution"
 	CheckTCP       = "TCP"
 	CheckTLS       = "TLS and chain"
@@ -182,6 +188,8 @@ type Event struct {
 	At    time.Duration `json:"at"` // time since Connect started
 	// Notice marks a Text that even a summary should show.
 	Notice bool `json:"notice,omitempty"`
+	// Path is set with StageDone.
+	Path PathChoice `json:"path,omitempty"`
 }
 
 // Report is an agent's view of a peer connection, sent to the peer for display.
@@ -203,6 +211,9 @@ type Report struct {
 	// State is the requesting cluster's state in the reporting cluster's
 	// records.
 	State State
+	// Transport is what a transit peer's traffic currently uses. It is not sent to
+	// the peer.
+	Transport string
 }
 
 // Administrator creates and removes users in the local etcd. It is implemented
@@ -239,6 +250,13 @@ type Config struct {
 	Resolve   func(ctx context.Context, endpoints []string) ([]string, error)
 	Address   netip.AddrPort
 	Endpoints func() []string
+	// Exposure, if not nil, describes the cluster for indirect paths. Its Transit
+	// is ignored: that is TransitEndpoints, or else what [PublishTransit] has set.
+	Exposure         func(ctx context.Context) Exposure
+	TransitEndpoints []string
+	// DialTransit opens a stream to ServiceStore or ServiceAPI of a transit peer,
+	// preferably to the server at address.
+	DialTransit func(ctx context.Context, cluster, service, address string) (net.Conn, error)
 	// Known returns additional candidate addresses (host:port) for a peer's
 	// API, taken from its node entries in etcd.
 	Known func(cluster string) []string
@@ -301,13 +319,16 @@ type shared struct {
 	pending  pending
 	attempts attempts
 	renewals renewals
+	hints    hints
 	pool     flowPool
 	// verifying has a place for each Verify that may run for peers at a time.
 	verifying chan struct{}
 	// dialer opens connections to peers; tests of what others send have none.
 	dialer func(ctx context.Context, network, address string) (net.Conn, error)
-	// tellFor is as the constant; a test that needs the peer's answer has more.
-	tellFor time.Duration
+	// guestDialer opens a stream to the peering API behind a transit port.
+	guestDialer func(ctx context.Context, endpoint string, key []byte) (net.Conn, error)
+	// tellFor and rekeyPause are as the constants, except in tests.
+	tellFor, rekeyPause time.Duration
 }
 
 // New returns a Service. Call Run to start it.
@@ -321,7 +342,9 @@ func New(cfg Config) *Service {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Service{Config: cfg, shared: &shared{verifying: make(chan struct{}, maxVerifying), dialer: kvstore.NewDialer().DialContext, tellFor: tellFor}}
+	return &Service{Config: cfg, shared: &shared{
+		verifying: make(chan struct{}, maxVerifying), dialer: kvstore.NewDialer().DialContext, guestDialer: transit.DialGuest, tellFor: tellFor, rekeyPause: rekeyPause,
+	}}
 }
 
 // Run serves the API on listener and renews peer certificates until ctx is

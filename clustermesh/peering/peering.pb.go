@@ -84,7 +84,7 @@ func (x Refusal_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Refusal_Reason.Descriptor instead.
 func (Refusal_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{23, 0}
+	return file_peering_proto_rawDescGZIP(), []int{25, 0}
 }
 
 type Cluster struct {
@@ -198,7 +198,9 @@ type Known struct {
 	// The SHA-256 of its authority.
 	Authority []byte `protobuf:"bytes,5,opt,name=authority,proto3" json:"authority,omitempty"`
 	// It can be introduced to the caller.
-	Introduced    bool `protobuf:"varint,6,opt,name=introduced,proto3" json:"introduced,omitempty"`
+	Introduced bool `protobuf:"varint,6,opt,name=introduced,proto3" json:"introduced,omitempty"`
+	// It is reached through transit nodes.
+	ByTransit     bool `protobuf:"varint,7,opt,name=by_transit,json=byTransit,proto3" json:"by_transit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -275,6 +277,13 @@ func (x *Known) GetIntroduced() bool {
 	return false
 }
 
+func (x *Known) GetByTransit() bool {
+	if x != nil {
+		return x.ByTransit
+	}
+	return false
+}
+
 // Side is what a cluster says of itself when it joins another.
 type Side struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -293,7 +302,12 @@ type Side struct {
 	// Its nodes have no CA key. Its calls that change anything must carry a proof (credentials.proto).
 	Restricted bool `protobuf:"varint,10,opt,name=restricted,proto3" json:"restricted,omitempty"`
 	// It enforces that for its peers.
-	Restricts     bool `protobuf:"varint,11,opt,name=restricts,proto3" json:"restricts,omitempty"`
+	Restricts    bool          `protobuf:"varint,11,opt,name=restricts,proto3" json:"restricts,omitempty"`
+	Reachability *Reachability `protobuf:"bytes,12,opt,name=reachability,proto3" json:"reachability,omitempty"`
+	// From a joiner: the path that the request is about, as in connect --path. Empty is direct.
+	Path string `protobuf:"bytes,13,opt,name=path,proto3" json:"path,omitempty"`
+	// From a joiner: the issuer, which has no peers, is to join this cluster's mesh.
+	Leads         bool `protobuf:"varint,14,opt,name=leads,proto3" json:"leads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -405,6 +419,172 @@ func (x *Side) GetRestricts() bool {
 	return false
 }
 
+func (x *Side) GetReachability() *Reachability {
+	if x != nil {
+		return x.Reachability
+	}
+	return nil
+}
+
+func (x *Side) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *Side) GetLeads() bool {
+	if x != nil {
+		return x.Leads
+	}
+	return false
+}
+
+// Reachability has the fields of the Go type Exposure.
+type Reachability struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	LocalStore      []string               `protobuf:"bytes,1,rep,name=local_store,json=localStore,proto3" json:"local_store,omitempty"`
+	PublicStore     []string               `protobuf:"bytes,2,rep,name=public_store,json=publicStore,proto3" json:"public_store,omitempty"`
+	PublicEndpoints []string               `protobuf:"bytes,3,rep,name=public_endpoints,json=publicEndpoints,proto3" json:"public_endpoints,omitempty"`
+	Transit         []string               `protobuf:"bytes,4,rep,name=transit,proto3" json:"transit,omitempty"`
+	Nodes           [][]byte               `protobuf:"bytes,5,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	PublicNodes     uint32                 `protobuf:"varint,6,opt,name=public_nodes,json=publicNodes,proto3" json:"public_nodes,omitempty"`
+	PrivateNodes    uint32                 `protobuf:"varint,7,opt,name=private_nodes,json=privateNodes,proto3" json:"private_nodes,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *Reachability) Reset() {
+	*x = Reachability{}
+	mi := &file_peering_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Reachability) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Reachability) ProtoMessage() {}
+
+func (x *Reachability) ProtoReflect() protoreflect.Message {
+	mi := &file_peering_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Reachability.ProtoReflect.Descriptor instead.
+func (*Reachability) Descriptor() ([]byte, []int) {
+	return file_peering_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Reachability) GetLocalStore() []string {
+	if x != nil {
+		return x.LocalStore
+	}
+	return nil
+}
+
+func (x *Reachability) GetPublicStore() []string {
+	if x != nil {
+		return x.PublicStore
+	}
+	return nil
+}
+
+func (x *Reachability) GetPublicEndpoints() []string {
+	if x != nil {
+		return x.PublicEndpoints
+	}
+	return nil
+}
+
+func (x *Reachability) GetTransit() []string {
+	if x != nil {
+		return x.Transit
+	}
+	return nil
+}
+
+func (x *Reachability) GetNodes() [][]byte {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *Reachability) GetPublicNodes() uint32 {
+	if x != nil {
+		return x.PublicNodes
+	}
+	return 0
+}
+
+func (x *Reachability) GetPrivateNodes() uint32 {
+	if x != nil {
+		return x.PrivateNodes
+	}
+	return 0
+}
+
+type TransitKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransitKey) Reset() {
+	*x = TransitKey{}
+	mi := &file_peering_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransitKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransitKey) ProtoMessage() {}
+
+func (x *TransitKey) ProtoReflect() protoreflect.Message {
+	mi := &file_peering_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransitKey.ProtoReflect.Descriptor instead.
+func (*TransitKey) Descriptor() ([]byte, []int) {
+	return file_peering_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *TransitKey) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *TransitKey) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
 type Credential struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -415,7 +595,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_peering_proto_msgTypes[3]
+	mi := &file_peering_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -427,7 +607,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[3]
+	mi := &file_peering_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -440,7 +620,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{3}
+	return file_peering_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Credential) GetId() string {
@@ -469,7 +649,7 @@ type LookRequest struct {
 
 func (x *LookRequest) Reset() {
 	*x = LookRequest{}
-	mi := &file_peering_proto_msgTypes[4]
+	mi := &file_peering_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -481,7 +661,7 @@ func (x *LookRequest) String() string {
 func (*LookRequest) ProtoMessage() {}
 
 func (x *LookRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[4]
+	mi := &file_peering_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -494,7 +674,7 @@ func (x *LookRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookRequest.ProtoReflect.Descriptor instead.
 func (*LookRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{4}
+	return file_peering_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LookRequest) GetToken() *Credential {
@@ -534,7 +714,7 @@ type LookResponse struct {
 
 func (x *LookResponse) Reset() {
 	*x = LookResponse{}
-	mi := &file_peering_proto_msgTypes[5]
+	mi := &file_peering_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -546,7 +726,7 @@ func (x *LookResponse) String() string {
 func (*LookResponse) ProtoMessage() {}
 
 func (x *LookResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[5]
+	mi := &file_peering_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -559,7 +739,7 @@ func (x *LookResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookResponse.ProtoReflect.Descriptor instead.
 func (*LookResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{5}
+	return file_peering_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LookResponse) GetIssuer() *Side {
@@ -611,15 +791,19 @@ type JoinRequest struct {
 	// What the joiner has signed for the issuer's request: PEM. The common name is the issuer's user in the joiner's store.
 	Certificate []byte `protobuf:"bytes,3,opt,name=certificate,proto3" json:"certificate,omitempty"`
 	// A request (PEM) for the joiner's user in the issuer's store.
-	Request       []byte `protobuf:"bytes,4,opt,name=request,proto3" json:"request,omitempty"`
-	Isolated      bool   `protobuf:"varint,5,opt,name=isolated,proto3" json:"isolated,omitempty"`
+	Request  []byte `protobuf:"bytes,4,opt,name=request,proto3" json:"request,omitempty"`
+	Isolated bool   `protobuf:"varint,5,opt,name=isolated,proto3" json:"isolated,omitempty"`
+	// On the transit path.
+	LinkKey *TransitKey `protobuf:"bytes,6,opt,name=link_key,json=linkKey,proto3" json:"link_key,omitempty"`
+	// The gossip keys of a joiner that leads.
+	Keys          [][]byte `protobuf:"bytes,7,rep,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_peering_proto_msgTypes[6]
+	mi := &file_peering_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -631,7 +815,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[6]
+	mi := &file_peering_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -644,7 +828,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{6}
+	return file_peering_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *JoinRequest) GetToken() *Credential {
@@ -682,6 +866,20 @@ func (x *JoinRequest) GetIsolated() bool {
 	return false
 }
 
+func (x *JoinRequest) GetLinkKey() *TransitKey {
+	if x != nil {
+		return x.LinkKey
+	}
+	return nil
+}
+
+func (x *JoinRequest) GetKeys() [][]byte {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
 type JoinResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Certificate []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`
@@ -693,7 +891,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_peering_proto_msgTypes[7]
+	mi := &file_peering_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -705,7 +903,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[7]
+	mi := &file_peering_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -718,7 +916,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{7}
+	return file_peering_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *JoinResponse) GetCertificate() []byte {
@@ -751,7 +949,7 @@ type CheckResult struct {
 
 func (x *CheckResult) Reset() {
 	*x = CheckResult{}
-	mi := &file_peering_proto_msgTypes[8]
+	mi := &file_peering_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -763,7 +961,7 @@ func (x *CheckResult) String() string {
 func (*CheckResult) ProtoMessage() {}
 
 func (x *CheckResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[8]
+	mi := &file_peering_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -776,7 +974,7 @@ func (x *CheckResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResult.ProtoReflect.Descriptor instead.
 func (*CheckResult) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{8}
+	return file_peering_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CheckResult) GetName() string {
@@ -846,7 +1044,7 @@ type VerifyRequest struct {
 
 func (x *VerifyRequest) Reset() {
 	*x = VerifyRequest{}
-	mi := &file_peering_proto_msgTypes[9]
+	mi := &file_peering_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -858,7 +1056,7 @@ func (x *VerifyRequest) String() string {
 func (*VerifyRequest) ProtoMessage() {}
 
 func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[9]
+	mi := &file_peering_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -871,7 +1069,7 @@ func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{9}
+	return file_peering_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *VerifyRequest) GetWait() bool {
@@ -899,7 +1097,7 @@ type VerifyEvent struct {
 
 func (x *VerifyEvent) Reset() {
 	*x = VerifyEvent{}
-	mi := &file_peering_proto_msgTypes[10]
+	mi := &file_peering_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -911,7 +1109,7 @@ func (x *VerifyEvent) String() string {
 func (*VerifyEvent) ProtoMessage() {}
 
 func (x *VerifyEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[10]
+	mi := &file_peering_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -924,7 +1122,7 @@ func (x *VerifyEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyEvent.ProtoReflect.Descriptor instead.
 func (*VerifyEvent) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{10}
+	return file_peering_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *VerifyEvent) GetCheck() *CheckResult {
@@ -949,7 +1147,7 @@ type ConfirmRequest struct {
 
 func (x *ConfirmRequest) Reset() {
 	*x = ConfirmRequest{}
-	mi := &file_peering_proto_msgTypes[11]
+	mi := &file_peering_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -961,7 +1159,7 @@ func (x *ConfirmRequest) String() string {
 func (*ConfirmRequest) ProtoMessage() {}
 
 func (x *ConfirmRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[11]
+	mi := &file_peering_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -974,7 +1172,7 @@ func (x *ConfirmRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{11}
+	return file_peering_proto_rawDescGZIP(), []int{13}
 }
 
 type ConfirmResponse struct {
@@ -985,7 +1183,7 @@ type ConfirmResponse struct {
 
 func (x *ConfirmResponse) Reset() {
 	*x = ConfirmResponse{}
-	mi := &file_peering_proto_msgTypes[12]
+	mi := &file_peering_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -997,7 +1195,7 @@ func (x *ConfirmResponse) String() string {
 func (*ConfirmResponse) ProtoMessage() {}
 
 func (x *ConfirmResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[12]
+	mi := &file_peering_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1010,7 +1208,7 @@ func (x *ConfirmResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{12}
+	return file_peering_proto_rawDescGZIP(), []int{14}
 }
 
 type ReportRequest struct {
@@ -1021,7 +1219,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_peering_proto_msgTypes[13]
+	mi := &file_peering_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1033,7 +1231,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[13]
+	mi := &file_peering_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1046,7 +1244,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{13}
+	return file_peering_proto_rawDescGZIP(), []int{15}
 }
 
 type ReportResponse struct {
@@ -1066,7 +1264,7 @@ type ReportResponse struct {
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_peering_proto_msgTypes[14]
+	mi := &file_peering_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1078,7 +1276,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[14]
+	mi := &file_peering_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1091,7 +1289,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{14}
+	return file_peering_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReportResponse) GetAt() int64 {
@@ -1166,7 +1364,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_peering_proto_msgTypes[15]
+	mi := &file_peering_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1178,7 +1376,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[15]
+	mi := &file_peering_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1191,7 +1389,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{15}
+	return file_peering_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RenewRequest) GetRequest() []byte {
@@ -1210,7 +1408,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_peering_proto_msgTypes[16]
+	mi := &file_peering_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1222,7 +1420,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[16]
+	mi := &file_peering_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1235,7 +1433,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{16}
+	return file_peering_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RenewResponse) GetCertificate() []byte {
@@ -1255,7 +1453,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_peering_proto_msgTypes[17]
+	mi := &file_peering_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1267,7 +1465,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[17]
+	mi := &file_peering_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1280,7 +1478,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{17}
+	return file_peering_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *LeaveRequest) GetUndo() bool {
@@ -1298,7 +1496,7 @@ type LeaveResponse struct {
 
 func (x *LeaveResponse) Reset() {
 	*x = LeaveResponse{}
-	mi := &file_peering_proto_msgTypes[18]
+	mi := &file_peering_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1310,7 +1508,7 @@ func (x *LeaveResponse) String() string {
 func (*LeaveResponse) ProtoMessage() {}
 
 func (x *LeaveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[18]
+	mi := &file_peering_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1323,7 +1521,7 @@ func (x *LeaveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveResponse.ProtoReflect.Descriptor instead.
 func (*LeaveResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{18}
+	return file_peering_proto_rawDescGZIP(), []int{20}
 }
 
 type IntroduceRequest struct {
@@ -1335,7 +1533,7 @@ type IntroduceRequest struct {
 
 func (x *IntroduceRequest) Reset() {
 	*x = IntroduceRequest{}
-	mi := &file_peering_proto_msgTypes[19]
+	mi := &file_peering_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1347,7 +1545,7 @@ func (x *IntroduceRequest) String() string {
 func (*IntroduceRequest) ProtoMessage() {}
 
 func (x *IntroduceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[19]
+	mi := &file_peering_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1360,7 +1558,7 @@ func (x *IntroduceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IntroduceRequest.ProtoReflect.Descriptor instead.
 func (*IntroduceRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{19}
+	return file_peering_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *IntroduceRequest) GetTo() string {
@@ -1379,7 +1577,7 @@ type IntroduceResponse struct {
 
 func (x *IntroduceResponse) Reset() {
 	*x = IntroduceResponse{}
-	mi := &file_peering_proto_msgTypes[20]
+	mi := &file_peering_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1391,7 +1589,7 @@ func (x *IntroduceResponse) String() string {
 func (*IntroduceResponse) ProtoMessage() {}
 
 func (x *IntroduceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[20]
+	mi := &file_peering_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1404,7 +1602,7 @@ func (x *IntroduceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IntroduceResponse.ProtoReflect.Descriptor instead.
 func (*IntroduceResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{20}
+	return file_peering_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *IntroduceResponse) GetToken() string {
@@ -1423,7 +1621,7 @@ type InviteRequest struct {
 
 func (x *InviteRequest) Reset() {
 	*x = InviteRequest{}
-	mi := &file_peering_proto_msgTypes[21]
+	mi := &file_peering_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1435,7 +1633,7 @@ func (x *InviteRequest) String() string {
 func (*InviteRequest) ProtoMessage() {}
 
 func (x *InviteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[21]
+	mi := &file_peering_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1448,7 +1646,7 @@ func (x *InviteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InviteRequest.ProtoReflect.Descriptor instead.
 func (*InviteRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{21}
+	return file_peering_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *InviteRequest) GetCluster() string {
@@ -1467,7 +1665,7 @@ type InviteResponse struct {
 
 func (x *InviteResponse) Reset() {
 	*x = InviteResponse{}
-	mi := &file_peering_proto_msgTypes[22]
+	mi := &file_peering_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1479,7 +1677,7 @@ func (x *InviteResponse) String() string {
 func (*InviteResponse) ProtoMessage() {}
 
 func (x *InviteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[22]
+	mi := &file_peering_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1492,7 +1690,7 @@ func (x *InviteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InviteResponse.ProtoReflect.Descriptor instead.
 func (*InviteResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{22}
+	return file_peering_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *InviteResponse) GetToken() string {
@@ -1512,7 +1710,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_peering_proto_msgTypes[23]
+	mi := &file_peering_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1524,7 +1722,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[23]
+	mi := &file_peering_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1537,7 +1735,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{23}
+	return file_peering_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Refusal) GetReason() Refusal_Reason {
@@ -1557,7 +1755,7 @@ type PolicyMessage struct {
 
 func (x *PolicyMessage) Reset() {
 	*x = PolicyMessage{}
-	mi := &file_peering_proto_msgTypes[24]
+	mi := &file_peering_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1569,7 +1767,7 @@ func (x *PolicyMessage) String() string {
 func (*PolicyMessage) ProtoMessage() {}
 
 func (x *PolicyMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[24]
+	mi := &file_peering_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1582,7 +1780,7 @@ func (x *PolicyMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyMessage.ProtoReflect.Descriptor instead.
 func (*PolicyMessage) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{24}
+	return file_peering_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PolicyMessage) GetJson() []byte {
@@ -1602,7 +1800,7 @@ type FlowRequest struct {
 
 func (x *FlowRequest) Reset() {
 	*x = FlowRequest{}
-	mi := &file_peering_proto_msgTypes[25]
+	mi := &file_peering_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1614,7 +1812,7 @@ func (x *FlowRequest) String() string {
 func (*FlowRequest) ProtoMessage() {}
 
 func (x *FlowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[25]
+	mi := &file_peering_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1627,7 +1825,7 @@ func (x *FlowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowRequest.ProtoReflect.Descriptor instead.
 func (*FlowRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{25}
+	return file_peering_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *FlowRequest) GetJson() []byte {
@@ -1646,7 +1844,7 @@ type FlowBatch struct {
 
 func (x *FlowBatch) Reset() {
 	*x = FlowBatch{}
-	mi := &file_peering_proto_msgTypes[26]
+	mi := &file_peering_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1658,7 +1856,7 @@ func (x *FlowBatch) String() string {
 func (*FlowBatch) ProtoMessage() {}
 
 func (x *FlowBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[26]
+	mi := &file_peering_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1671,7 +1869,7 @@ func (x *FlowBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowBatch.ProtoReflect.Descriptor instead.
 func (*FlowBatch) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{26}
+	return file_peering_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *FlowBatch) GetItems() [][]byte {
@@ -1682,14 +1880,18 @@ func (x *FlowBatch) GetItems() [][]byte {
 }
 
 type LocateRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The caller's transit addresses. If one is new, the server calls Locate back.
+	Transit []string `protobuf:"bytes,1,rep,name=transit,proto3" json:"transit,omitempty"`
+	// Asks only for the transit addresses of this other peer.
+	Cluster       string `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LocateRequest) Reset() {
 	*x = LocateRequest{}
-	mi := &file_peering_proto_msgTypes[27]
+	mi := &file_peering_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1701,7 +1903,7 @@ func (x *LocateRequest) String() string {
 func (*LocateRequest) ProtoMessage() {}
 
 func (x *LocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[27]
+	mi := &file_peering_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1714,20 +1916,37 @@ func (x *LocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateRequest.ProtoReflect.Descriptor instead.
 func (*LocateRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{27}
+	return file_peering_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *LocateRequest) GetTransit() []string {
+	if x != nil {
+		return x.Transit
+	}
+	return nil
+}
+
+func (x *LocateRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
 }
 
 type LocateResponse struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	StoreEndpoints []string               `protobuf:"bytes,1,rep,name=store_endpoints,json=storeEndpoints,proto3" json:"store_endpoints,omitempty"`
 	Endpoints      []string               `protobuf:"bytes,2,rep,name=endpoints,proto3" json:"endpoints,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// On indirect paths.
+	StoreNames    []string `protobuf:"bytes,3,rep,name=store_names,json=storeNames,proto3" json:"store_names,omitempty"`
+	Transit       []string `protobuf:"bytes,4,rep,name=transit,proto3" json:"transit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LocateResponse) Reset() {
 	*x = LocateResponse{}
-	mi := &file_peering_proto_msgTypes[28]
+	mi := &file_peering_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1739,7 +1958,7 @@ func (x *LocateResponse) String() string {
 func (*LocateResponse) ProtoMessage() {}
 
 func (x *LocateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[28]
+	mi := &file_peering_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1752,7 +1971,7 @@ func (x *LocateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateResponse.ProtoReflect.Descriptor instead.
 func (*LocateResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{28}
+	return file_peering_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LocateResponse) GetStoreEndpoints() []string {
@@ -1765,6 +1984,20 @@ func (x *LocateResponse) GetStoreEndpoints() []string {
 func (x *LocateResponse) GetEndpoints() []string {
 	if x != nil {
 		return x.Endpoints
+	}
+	return nil
+}
+
+func (x *LocateResponse) GetStoreNames() []string {
+	if x != nil {
+		return x.StoreNames
+	}
+	return nil
+}
+
+func (x *LocateResponse) GetTransit() []string {
+	if x != nil {
+		return x.Transit
 	}
 	return nil
 }
@@ -1785,7 +2018,7 @@ const file_peering_proto_rawDesc = "" +
 	"encryption\x18\b \x01(\tR\n" +
 	"encryption\x12\x1d\n" +
 	"\n" +
-	"vxlan_port\x18\t \x01(\rR\tvxlanPortJ\x04\b\x04\x10\x05\"\xcb\x01\n" +
+	"vxlan_port\x18\t \x01(\rR\tvxlanPortJ\x04\b\x04\x10\x05\"\xea\x01\n" +
 	"\x05Known\x126\n" +
 	"\acluster\x18\x01 \x01(\v2\x1c.causeway.peering.v1.ClusterR\acluster\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x14\n" +
@@ -1794,7 +2027,9 @@ const file_peering_proto_rawDesc = "" +
 	"\tauthority\x18\x05 \x01(\fR\tauthority\x12\x1e\n" +
 	"\n" +
 	"introduced\x18\x06 \x01(\bR\n" +
-	"introduced\"\xf3\x02\n" +
+	"introduced\x12\x1d\n" +
+	"\n" +
+	"by_transit\x18\a \x01(\bR\tbyTransit\"\xe4\x03\n" +
 	"\x04Side\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x12\n" +
 	"\x04mesh\x18\x02 \x01(\tR\x04mesh\x126\n" +
@@ -1809,7 +2044,23 @@ const file_peering_proto_rawDesc = "" +
 	"restricted\x18\n" +
 	" \x01(\bR\n" +
 	"restricted\x12\x1c\n" +
-	"\trestricts\x18\v \x01(\bR\trestricts\"4\n" +
+	"\trestricts\x18\v \x01(\bR\trestricts\x12E\n" +
+	"\freachability\x18\f \x01(\v2!.causeway.peering.v1.ReachabilityR\freachability\x12\x12\n" +
+	"\x04path\x18\r \x01(\tR\x04path\x12\x14\n" +
+	"\x05leads\x18\x0e \x01(\bR\x05leads\"\xf5\x01\n" +
+	"\fReachability\x12\x1f\n" +
+	"\vlocal_store\x18\x01 \x03(\tR\n" +
+	"localStore\x12!\n" +
+	"\fpublic_store\x18\x02 \x03(\tR\vpublicStore\x12)\n" +
+	"\x10public_endpoints\x18\x03 \x03(\tR\x0fpublicEndpoints\x12\x18\n" +
+	"\atransit\x18\x04 \x03(\tR\atransit\x12\x14\n" +
+	"\x05nodes\x18\x05 \x03(\fR\x05nodes\x12!\n" +
+	"\fpublic_nodes\x18\x06 \x01(\rR\vpublicNodes\x12#\n" +
+	"\rprivate_nodes\x18\a \x01(\rR\fprivateNodes\".\n" +
+	"\n" +
+	"TransitKey\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\"4\n" +
 	"\n" +
 	"Credential\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
@@ -1824,13 +2075,15 @@ const file_peering_proto_rawDesc = "" +
 	"\arequest\x18\x03 \x01(\fR\arequest\x12\x1c\n" +
 	"\tconflicts\x18\x04 \x03(\tR\tconflicts\x128\n" +
 	"\x06probes\x18\x05 \x03(\v2 .causeway.peering.v1.CheckResultR\x06probes\x12\x1a\n" +
-	"\bisolated\x18\x06 \x01(\bR\bisolated\"\xcf\x01\n" +
+	"\bisolated\x18\x06 \x01(\bR\bisolated\"\x9f\x02\n" +
 	"\vJoinRequest\x125\n" +
 	"\x05token\x18\x01 \x01(\v2\x1f.causeway.peering.v1.CredentialR\x05token\x121\n" +
 	"\x06joiner\x18\x02 \x01(\v2\x19.causeway.peering.v1.SideR\x06joiner\x12 \n" +
 	"\vcertificate\x18\x03 \x01(\fR\vcertificate\x12\x18\n" +
 	"\arequest\x18\x04 \x01(\fR\arequest\x12\x1a\n" +
-	"\bisolated\x18\x05 \x01(\bR\bisolated\"D\n" +
+	"\bisolated\x18\x05 \x01(\bR\bisolated\x12:\n" +
+	"\blink_key\x18\x06 \x01(\v2\x1f.causeway.peering.v1.TransitKeyR\alinkKey\x12\x12\n" +
+	"\x04keys\x18\a \x03(\fR\x04keys\"D\n" +
 	"\fJoinResponse\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\fR\x04keys\"\xb9\x01\n" +
@@ -1892,11 +2145,16 @@ const file_peering_proto_rawDesc = "" +
 	"\vFlowRequest\x12\x12\n" +
 	"\x04json\x18\x01 \x01(\fR\x04json\"!\n" +
 	"\tFlowBatch\x12\x14\n" +
-	"\x05items\x18\x01 \x03(\fR\x05items\"\x0f\n" +
-	"\rLocateRequest\"W\n" +
+	"\x05items\x18\x01 \x03(\fR\x05items\"C\n" +
+	"\rLocateRequest\x12\x18\n" +
+	"\atransit\x18\x01 \x03(\tR\atransit\x12\x18\n" +
+	"\acluster\x18\x02 \x01(\tR\acluster\"\x92\x01\n" +
 	"\x0eLocateResponse\x12'\n" +
 	"\x0fstore_endpoints\x18\x01 \x03(\tR\x0estoreEndpoints\x12\x1c\n" +
-	"\tendpoints\x18\x02 \x03(\tR\tendpoints2\x92\a\n" +
+	"\tendpoints\x18\x02 \x03(\tR\tendpoints\x12\x1f\n" +
+	"\vstore_names\x18\x03 \x03(\tR\n" +
+	"storeNames\x12\x18\n" +
+	"\atransit\x18\x04 \x03(\tR\atransit2\x92\a\n" +
 	"\aPeering\x12K\n" +
 	"\x04Look\x12 .causeway.peering.v1.LookRequest\x1a!.causeway.peering.v1.LookResponse\x12K\n" +
 	"\x04Join\x12 .causeway.peering.v1.JoinRequest\x1a!.causeway.peering.v1.JoinResponse\x12P\n" +
@@ -1925,80 +2183,84 @@ func file_peering_proto_rawDescGZIP() []byte {
 }
 
 var file_peering_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peering_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_peering_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_peering_proto_goTypes = []any{
 	(Refusal_Reason)(0),       // 0: causeway.peering.v1.Refusal.Reason
 	(*Cluster)(nil),           // 1: causeway.peering.v1.Cluster
 	(*Known)(nil),             // 2: causeway.peering.v1.Known
 	(*Side)(nil),              // 3: causeway.peering.v1.Side
-	(*Credential)(nil),        // 4: causeway.peering.v1.Credential
-	(*LookRequest)(nil),       // 5: causeway.peering.v1.LookRequest
-	(*LookResponse)(nil),      // 6: causeway.peering.v1.LookResponse
-	(*JoinRequest)(nil),       // 7: causeway.peering.v1.JoinRequest
-	(*JoinResponse)(nil),      // 8: causeway.peering.v1.JoinResponse
-	(*CheckResult)(nil),       // 9: causeway.peering.v1.CheckResult
-	(*VerifyRequest)(nil),     // 10: causeway.peering.v1.VerifyRequest
-	(*VerifyEvent)(nil),       // 11: causeway.peering.v1.VerifyEvent
-	(*ConfirmRequest)(nil),    // 12: causeway.peering.v1.ConfirmRequest
-	(*ConfirmResponse)(nil),   // 13: causeway.peering.v1.ConfirmResponse
-	(*ReportRequest)(nil),     // 14: causeway.peering.v1.ReportRequest
-	(*ReportResponse)(nil),    // 15: causeway.peering.v1.ReportResponse
-	(*RenewRequest)(nil),      // 16: causeway.peering.v1.RenewRequest
-	(*RenewResponse)(nil),     // 17: causeway.peering.v1.RenewResponse
-	(*LeaveRequest)(nil),      // 18: causeway.peering.v1.LeaveRequest
-	(*LeaveResponse)(nil),     // 19: causeway.peering.v1.LeaveResponse
-	(*IntroduceRequest)(nil),  // 20: causeway.peering.v1.IntroduceRequest
-	(*IntroduceResponse)(nil), // 21: causeway.peering.v1.IntroduceResponse
-	(*InviteRequest)(nil),     // 22: causeway.peering.v1.InviteRequest
-	(*InviteResponse)(nil),    // 23: causeway.peering.v1.InviteResponse
-	(*Refusal)(nil),           // 24: causeway.peering.v1.Refusal
-	(*PolicyMessage)(nil),     // 25: causeway.peering.v1.PolicyMessage
-	(*FlowRequest)(nil),       // 26: causeway.peering.v1.FlowRequest
-	(*FlowBatch)(nil),         // 27: causeway.peering.v1.FlowBatch
-	(*LocateRequest)(nil),     // 28: causeway.peering.v1.LocateRequest
-	(*LocateResponse)(nil),    // 29: causeway.peering.v1.LocateResponse
+	(*Reachability)(nil),      // 4: causeway.peering.v1.Reachability
+	(*TransitKey)(nil),        // 5: causeway.peering.v1.TransitKey
+	(*Credential)(nil),        // 6: causeway.peering.v1.Credential
+	(*LookRequest)(nil),       // 7: causeway.peering.v1.LookRequest
+	(*LookResponse)(nil),      // 8: causeway.peering.v1.LookResponse
+	(*JoinRequest)(nil),       // 9: causeway.peering.v1.JoinRequest
+	(*JoinResponse)(nil),      // 10: causeway.peering.v1.JoinResponse
+	(*CheckResult)(nil),       // 11: causeway.peering.v1.CheckResult
+	(*VerifyRequest)(nil),     // 12: causeway.peering.v1.VerifyRequest
+	(*VerifyEvent)(nil),       // 13: causeway.peering.v1.VerifyEvent
+	(*ConfirmRequest)(nil),    // 14: causeway.peering.v1.ConfirmRequest
+	(*ConfirmResponse)(nil),   // 15: causeway.peering.v1.ConfirmResponse
+	(*ReportRequest)(nil),     // 16: causeway.peering.v1.ReportRequest
+	(*ReportResponse)(nil),    // 17: causeway.peering.v1.ReportResponse
+	(*RenewRequest)(nil),      // 18: causeway.peering.v1.RenewRequest
+	(*RenewResponse)(nil),     // 19: causeway.peering.v1.RenewResponse
+	(*LeaveRequest)(nil),      // 20: causeway.peering.v1.LeaveRequest
+	(*LeaveResponse)(nil),     // 21: causeway.peering.v1.LeaveResponse
+	(*IntroduceRequest)(nil),  // 22: causeway.peering.v1.IntroduceRequest
+	(*IntroduceResponse)(nil), // 23: causeway.peering.v1.IntroduceResponse
+	(*InviteRequest)(nil),     // 24: causeway.peering.v1.InviteRequest
+	(*InviteResponse)(nil),    // 25: causeway.peering.v1.InviteResponse
+	(*Refusal)(nil),           // 26: causeway.peering.v1.Refusal
+	(*PolicyMessage)(nil),     // 27: causeway.peering.v1.PolicyMessage
+	(*FlowRequest)(nil),       // 28: causeway.peering.v1.FlowRequest
+	(*FlowBatch)(nil),         // 29: causeway.peering.v1.FlowBatch
+	(*LocateRequest)(nil),     // 30: causeway.peering.v1.LocateRequest
+	(*LocateResponse)(nil),    // 31: causeway.peering.v1.LocateResponse
 }
 var file_peering_proto_depIdxs = []int32{
 	1,  // 0: causeway.peering.v1.Known.cluster:type_name -> causeway.peering.v1.Cluster
 	1,  // 1: causeway.peering.v1.Side.cluster:type_name -> causeway.peering.v1.Cluster
 	2,  // 2: causeway.peering.v1.Side.peers:type_name -> causeway.peering.v1.Known
-	4,  // 3: causeway.peering.v1.LookRequest.token:type_name -> causeway.peering.v1.Credential
-	3,  // 4: causeway.peering.v1.LookRequest.joiner:type_name -> causeway.peering.v1.Side
-	3,  // 5: causeway.peering.v1.LookResponse.issuer:type_name -> causeway.peering.v1.Side
-	9,  // 6: causeway.peering.v1.LookResponse.probes:type_name -> causeway.peering.v1.CheckResult
-	4,  // 7: causeway.peering.v1.JoinRequest.token:type_name -> causeway.peering.v1.Credential
-	3,  // 8: causeway.peering.v1.JoinRequest.joiner:type_name -> causeway.peering.v1.Side
-	9,  // 9: causeway.peering.v1.VerifyEvent.check:type_name -> causeway.peering.v1.CheckResult
-	0,  // 10: causeway.peering.v1.Refusal.reason:type_name -> causeway.peering.v1.Refusal.Reason
-	5,  // 11: causeway.peering.v1.Peering.Look:input_type -> causeway.peering.v1.LookRequest
-	7,  // 12: causeway.peering.v1.Peering.Join:input_type -> causeway.peering.v1.JoinRequest
-	10, // 13: causeway.peering.v1.Peering.Verify:input_type -> causeway.peering.v1.VerifyRequest
-	12, // 14: causeway.peering.v1.Peering.Confirm:input_type -> causeway.peering.v1.ConfirmRequest
-	14, // 15: causeway.peering.v1.Peering.Report:input_type -> causeway.peering.v1.ReportRequest
-	16, // 16: causeway.peering.v1.Peering.Renew:input_type -> causeway.peering.v1.RenewRequest
-	18, // 17: causeway.peering.v1.Peering.Leave:input_type -> causeway.peering.v1.LeaveRequest
-	20, // 18: causeway.peering.v1.Peering.Introduce:input_type -> causeway.peering.v1.IntroduceRequest
-	22, // 19: causeway.peering.v1.Peering.Invite:input_type -> causeway.peering.v1.InviteRequest
-	25, // 20: causeway.peering.v1.Peering.Policy:input_type -> causeway.peering.v1.PolicyMessage
-	28, // 21: causeway.peering.v1.Peering.Locate:input_type -> causeway.peering.v1.LocateRequest
-	26, // 22: causeway.peering.v1.Flows.Read:input_type -> causeway.peering.v1.FlowRequest
-	6,  // 23: causeway.peering.v1.Peering.Look:output_type -> causeway.peering.v1.LookResponse
-	8,  // 24: causeway.peering.v1.Peering.Join:output_type -> causeway.peering.v1.JoinResponse
-	11, // 25: causeway.peering.v1.Peering.Verify:output_type -> causeway.peering.v1.VerifyEvent
-	13, // 26: causeway.peering.v1.Peering.Confirm:output_type -> causeway.peering.v1.ConfirmResponse
-	15, // 27: causeway.peering.v1.Peering.Report:output_type -> causeway.peering.v1.ReportResponse
-	17, // 28: causeway.peering.v1.Peering.Renew:output_type -> causeway.peering.v1.RenewResponse
-	19, // 29: causeway.peering.v1.Peering.Leave:output_type -> causeway.peering.v1.LeaveResponse
-	21, // 30: causeway.peering.v1.Peering.Introduce:output_type -> causeway.peering.v1.IntroduceResponse
-	23, // 31: causeway.peering.v1.Peering.Invite:output_type -> causeway.peering.v1.InviteResponse
-	25, // 32: causeway.peering.v1.Peering.Policy:output_type -> causeway.peering.v1.PolicyMessage
-	29, // 33: causeway.peering.v1.Peering.Locate:output_type -> causeway.peering.v1.LocateResponse
-	27, // 34: causeway.peering.v1.Flows.Read:output_type -> causeway.peering.v1.FlowBatch
-	23, // [23:35] is the sub-list for method output_type
-	11, // [11:23] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	4,  // 3: causeway.peering.v1.Side.reachability:type_name -> causeway.peering.v1.Reachability
+	6,  // 4: causeway.peering.v1.LookRequest.token:type_name -> causeway.peering.v1.Credential
+	3,  // 5: causeway.peering.v1.LookRequest.joiner:type_name -> causeway.peering.v1.Side
+	3,  // 6: causeway.peering.v1.LookResponse.issuer:type_name -> causeway.peering.v1.Side
+	11, // 7: causeway.peering.v1.LookResponse.probes:type_name -> causeway.peering.v1.CheckResult
+	6,  // 8: causeway.peering.v1.JoinRequest.token:type_name -> causeway.peering.v1.Credential
+	3,  // 9: causeway.peering.v1.JoinRequest.joiner:type_name -> causeway.peering.v1.Side
+	5,  // 10: causeway.peering.v1.JoinRequest.link_key:type_name -> causeway.peering.v1.TransitKey
+	11, // 11: causeway.peering.v1.VerifyEvent.check:type_name -> causeway.peering.v1.CheckResult
+	0,  // 12: causeway.peering.v1.Refusal.reason:type_name -> causeway.peering.v1.Refusal.Reason
+	7,  // 13: causeway.peering.v1.Peering.Look:input_type -> causeway.peering.v1.LookRequest
+	9,  // 14: causeway.peering.v1.Peering.Join:input_type -> causeway.peering.v1.JoinRequest
+	12, // 15: causeway.peering.v1.Peering.Verify:input_type -> causeway.peering.v1.VerifyRequest
+	14, // 16: causeway.peering.v1.Peering.Confirm:input_type -> causeway.peering.v1.ConfirmRequest
+	16, // 17: causeway.peering.v1.Peering.Report:input_type -> causeway.peering.v1.ReportRequest
+	18, // 18: causeway.peering.v1.Peering.Renew:input_type -> causeway.peering.v1.RenewRequest
+	20, // 19: causeway.peering.v1.Peering.Leave:input_type -> causeway.peering.v1.LeaveRequest
+	22, // 20: causeway.peering.v1.Peering.Introduce:input_type -> causeway.peering.v1.IntroduceRequest
+	24, // 21: causeway.peering.v1.Peering.Invite:input_type -> causeway.peering.v1.InviteRequest
+	27, // 22: causeway.peering.v1.Peering.Policy:input_type -> causeway.peering.v1.PolicyMessage
+	30, // 23: causeway.peering.v1.Peering.Locate:input_type -> causeway.peering.v1.LocateRequest
+	28, // 24: causeway.peering.v1.Flows.Read:input_type -> causeway.peering.v1.FlowRequest
+	8,  // 25: causeway.peering.v1.Peering.Look:output_type -> causeway.peering.v1.LookResponse
+	10, // 26: causeway.peering.v1.Peering.Join:output_type -> causeway.peering.v1.JoinResponse
+	13, // 27: causeway.peering.v1.Peering.Verify:output_type -> causeway.peering.v1.VerifyEvent
+	15, // 28: causeway.peering.v1.Peering.Confirm:output_type -> causeway.peering.v1.ConfirmResponse
+	17, // 29: causeway.peering.v1.Peering.Report:output_type -> causeway.peering.v1.ReportResponse
+	19, // 30: causeway.peering.v1.Peering.Renew:output_type -> causeway.peering.v1.RenewResponse
+	21, // 31: causeway.peering.v1.Peering.Leave:output_type -> causeway.peering.v1.LeaveResponse
+	23, // 32: causeway.peering.v1.Peering.Introduce:output_type -> causeway.peering.v1.IntroduceResponse
+	25, // 33: causeway.peering.v1.Peering.Invite:output_type -> causeway.peering.v1.InviteResponse
+	27, // 34: causeway.peering.v1.Peering.Policy:output_type -> causeway.peering.v1.PolicyMessage
+	31, // 35: causeway.peering.v1.Peering.Locate:output_type -> causeway.peering.v1.LocateResponse
+	29, // 36: causeway.peering.v1.Flows.Read:output_type -> causeway.peering.v1.FlowBatch
+	25, // [25:37] is the sub-list for method output_type
+	13, // [13:25] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_peering_proto_init() }
@@ -2012,7 +2274,7 @@ func file_peering_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peering_proto_rawDesc), len(file_peering_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   29,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -38,6 +39,8 @@ type tracked struct {
 	pause  time.Duration
 	// rank is the peer's, if this cluster is to join it in this round.
 	rank *uint32
+	// applied is the Version whose transit addresses are in the record.
+	applied string
 }
 
 // NewReconciler returns a Reconciler. h.Declarations must be set.
@@ -114,7 +117,7 @@ func (r *Reconciler) mark(ctx context.Context, all []Declaration) error {
 			r.h.Log.Warn("failed to disconnect the peer of a deleted Peering; retrying", "cluster", peer, "error", err)
 		}
 	}
-	return nil
+	return r.h.admitDeclared(ctx, all)
 }
 
 // observe updates t, unless it is backing off and its record has not changed.
@@ -138,6 +141,8 @@ func (r *Reconciler) observe(ctx context.Context, t *tracked) {
 		t.last = *invalid
 	case !r.h.cfg.NodeCredentials:
 		t.last = *standing(ReasonSharedCredentials, "Peering resources require per-node credentials: migrate this cluster, or use clustermesh connect")
+	case t.passive():
+		r.await(ctx, t)
 	default:
 		r.meet(ctx, t)
 	}
@@ -145,6 +150,12 @@ func (r *Reconciler) observe(ctx context.Context, t *tracked) {
 
 // check asks a connected peer whether the connection works.
 func (r *Reconciler) check(ctx context.Context, t *tracked, p Peer) {
+	// A new address in the spec restores a link that has lost all others.
+	if p.Transit != nil && checkEndpoints(t.transit()) == nil && t.Version != t.applied {
+		if fresh := except(t.transit(), p.Transit.Addresses); len(fresh) == 0 || r.h.addTransit(ctx, p, fresh, true) == nil {
+			t.applied = t.Version
+		}
+	}
 	theirs, err := r.h.Ask(ctx, p)
 	switch {
 	case errors.Is(err, ErrLeft):
@@ -158,9 +169,27 @@ func (r *Reconciler) check(ctx context.Context, t *tracked, p Peer) {
 		t.last = *standing(ReasonDegraded, "run clustermesh troubleshoot %s: that cluster reports: %s", t.Peer, theirs.Problems[0])
 	default:
 		t.last = *standing(ReasonConnected, "connected with cluster %s since %s", t.Peer, stamp(p.Since))
+		if t.last.Message += ", path: " + r.h.pathWords(ctx, p); !t.Path.allows(p.Choice()) {
+			t.last.Message += "; to apply spec.path, delete this Peering and create it again"
+		}
 		t.next, t.pause = r.h.Now().Add(checkEvery), 0
 	}
-	t.last.PeerID = p.Cluster.ID
+	t.last.PeerID, t.last.Path = p.Cluster.ID, p.Choice()
+}
+
+// await describes a declaration without addresses.
+func (r *Reconciler) await(ctx context.Context, t *tracked) {
+	self := r.h.Self.Cluster
+	switch s, err := r.h.describe(ctx); {
+	case err != nil:
+		t.last = *standing(ReasonPending, "this cluster's agents are not ready: %s", err)
+	case t.record == Left:
+		t.last = *standing(ReasonPeerDisconnected, "cluster %s has disconnected this cluster: to reconnect, create the Peering %s there; otherwise delete this one", t.Peer, self)
+	case len(s.OwnTransit()) == 0:
+		t.last = *standing(ReasonWaitingForPeer, "the spec has no endpoints, so cluster %s must dial this one, which has no transit address yet: %s", t.Peer, howToExpose)
+	default:
+		t.last = *standing(ReasonWaitingForPeer, "waiting for cluster %s to dial this one: the Peering %s there needs spec.transitEndpoints %s", t.Peer, self, strings.Join(s.OwnTransit(), ", "))
+	}
 }
 
 // meet authenticates the peer, and finds out which cluster joins the other.
@@ -173,7 +202,7 @@ func (r *Reconciler) meet(ctx context.Context, t *tracked) {
 	}
 	err = r.h.pair(ctx, t.Declaration, false, func(answer *PairResponse) error {
 		switch {
-		case compareRanks(answer.GetRank(), t.Peer, own, self) > 0:
+		case compareRanks(answer.GetRank(), t.Peer, own, self) > 0 || answer.GetCannotDial() && len(t.TransitEndpoints) > 0:
 			t.rank = new(answer.GetRank())
 			if t.pause == 0 { // A retry keeps showing the last failure.
 				t.last = *standing(ReasonConnecting, "joining cluster %s", t.Peer)
@@ -204,7 +233,14 @@ func (r *Reconciler) join(ctx context.Context, t *tracked) {
 	defer cancel()
 	var failure error
 	err := r.h.pair(ctx, t.Declaration, true, func(answer *PairResponse) error {
-		failure = r.h.Connect(ctx, answer.GetToken(), ConnectOptions{Isolated: true}, func(e Event) {
+		path, ok := t.Path.narrowed(PathChoice(answer.GetPath()))
+		if !ok {
+			failure = &ConflictError{Cluster: t.Peer, Conflicts: []string{
+				fmt.Sprintf("spec.path is %s here and %.40s there: use the same path in both Peerings", t.Path, answer.GetPath()),
+			}}
+			return nil
+		}
+		failure = r.h.Connect(ctx, answer.GetToken(), ConnectOptions{Isolated: true, Path: path}, func(e Event) {
 			if e.Notice || e.Stage == StageRenumber {
 				r.h.Log.Info(e.Text, "cluster", t.Peer)
 			}

@@ -86,12 +86,14 @@ func checkPeer(p Peer) error {
 }
 
 // checkStoreEndpoints refuses what is not etcd's with TLS.
-func checkStoreEndpoints(endpoints []string) error {
+func checkStoreEndpoints(endpoints []string) error { return checkEndpoints(storeHostPorts(endpoints)) }
+
+func storeHostPorts(endpoints []string) []string {
 	hosts := make([]string, len(endpoints))
 	for i, endpoint := range endpoints {
 		hosts[i] = strings.TrimPrefix(endpoint, "https://")
 	}
-	return checkEndpoints(hosts)
+	return hosts
 }
 
 // TokenRecord is a token's stored metadata. It cannot be used in place of the

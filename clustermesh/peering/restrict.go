@@ -119,6 +119,32 @@ var errOlderPeer = errors.New("it runs an older release")
 // restrict has a peer limit this cluster's certificate to reading, and replace it
 // if a revoked node knows it. The caller holds upkeepKey.
 func (h *Holder) restrict(ctx context.Context, p Peer) error {
+	if p.Transit == nil || p.Exposed.IsZero() {
+		return h.restrictUser(ctx, p, true)
+	}
+	// The node also knows the link key, so the record stays exposed until both
+	// are replaced.
+	if err := h.restrictUser(ctx, p, false); err != nil {
+		return err
+	}
+	now, found, err := h.record(ctx, p.Name())
+	if err != nil || !found || now.Transit == nil {
+		return err
+	}
+	if err := h.rekey(ctx, now.Peer); err != nil {
+		return err
+	}
+	return h.update(ctx, p, func(now *Peer) { now.clearExposed(p.Exposed) })
+}
+
+// clearExposed does nothing if another node was revoked after since.
+func (p *Peer) clearExposed(since time.Time) {
+	if p.Exposed.Equal(since) {
+		p.Exposed = time.Time{}
+	}
+}
+
+func (h *Holder) restrictUser(ctx context.Context, p Peer, last bool) error {
 	ctx, cancel := context.WithTimeout(ctx, restrictTimeout)
 	defer cancel()
 	var request, key []byte
@@ -149,8 +175,8 @@ func (h *Holder) restrict(ctx context.Context, p Peer) error {
 	}
 	err = h.update(ctx, p, func(now *Peer) {
 		now.Cert, now.Key, now.Access = string(pair.Cert), string(pair.Key), AccessRead
-		if now.Exposed.Equal(p.Exposed) { // else another node was revoked meanwhile
-			now.Exposed = time.Time{}
+		if last {
+			now.clearExposed(p.Exposed)
 		}
 	})
 	if err == nil {

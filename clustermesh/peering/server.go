@@ -43,6 +43,7 @@ func (s *Service) serve(ctx context.Context, listener net.Listener) error {
 		RegisterPeeringServer(g, &server{Service: s})
 		RegisterPairingServer(g, pairingServer{s: s})
 		RegisterControlServer(g, controlServer{v: &server{Service: s}})
+		RegisterPathsServer(g, pathsServer{v: &server{Service: s}})
 	}
 	stop := context.AfterFunc(ctx, g.Stop) // which waits for handlers, whose contexts it ends
 	err := g.Serve(limitListener(listener, first))
@@ -258,16 +259,22 @@ func (v *server) Report(ctx context.Context, _ *ReportRequest) (*ReportResponse,
 	if err != nil {
 		return nil, err
 	}
-	var r Report
-	if v.holder == nil {
-		r = v.Service.Report(p.Name())
-	} else if err := v.holder.askAgent(ctx, methodReport, p.Name(), into(&r)); err != nil {
+	r, err := v.ownReport(ctx, p.Name())
+	if err != nil {
 		return nil, v.ownStoreFailed(err)
 	}
 	return &ReportResponse{
 		At: r.At.UnixMilli(), Cluster: r.Node.Cluster, Node: r.Node.Node, Problems: r.Problems, Rtt: int64(r.RTT), Last: int64(r.Last),
 		Loss: r.Loss, Mtu: int64(r.MTU), State: string(p.State),
 	}, nil
+}
+
+func (s *Service) ownReport(ctx context.Context, peer string) (r Report, err error) {
+	if s.holder == nil {
+		return s.Report(peer), nil
+	}
+	err = s.holder.askAgent(ctx, methodReport, peer, into(&r))
+	return r, err
 }
 
 // Renew signs a new certificate for the caller's user.
@@ -301,16 +308,23 @@ func (v *server) Leave(ctx context.Context, req *LeaveRequest) (*LeaveResponse, 
 	if err != nil {
 		return nil, err
 	}
-	if req.GetUndo() {
+	if err := v.leave(ctx, p, req.GetUndo()); err != nil {
+		return nil, err
+	}
+	return &LeaveResponse{}, nil
+}
+
+func (v *server) leave(ctx context.Context, p stored, undo bool) error {
+	if undo {
 		p.State = Joining // nothing has to be remembered
 	}
 	// The caller waits for less than a second, and does not call again.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 	defer cancel()
 	if err := v.left(ctx, p); err != nil {
-		return nil, v.ownStoreFailed(err)
+		return v.ownStoreFailed(err)
 	}
-	return &LeaveResponse{}, nil
+	return nil
 }
 
 // left takes a peer's rights, and says in the record that it has left; one that was never connected is forgotten.

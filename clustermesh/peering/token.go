@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/netip"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -50,6 +51,23 @@ type Token struct {
 	// Endpoints lists the issuer's peering API addresses (host:port).
 	Endpoints []string
 	Expires   time.Time
+	// Transit lists the issuer's transit port (host:port), if it exposes one.
+	Transit []string
+}
+
+// transitMark precedes the transit addresses among a token's endpoints. Older
+// releases take them all for API endpoints, which they try last and in vain.
+const transitMark = "transit.invalid:1"
+
+// setEndpoints gives the token as many addresses of each kind as fit.
+func (t *Token) setEndpoints(direct, public, transit []string) {
+	room := maxEndpoints
+	if t.Transit = transit[:min(len(transit), 3)]; len(t.Transit) > 0 {
+		room -= len(t.Transit) + 1
+	}
+	public = except(public, direct)
+	direct = direct[:min(len(direct), room-min(len(public), room/2))]
+	t.Endpoints = slices.Concat(direct, public[:min(len(public), room-len(direct))])
 }
 
 // encodedToken is what a token is made of, as an array in deterministic CBOR (RFC 8949).
@@ -88,8 +106,12 @@ func checkID(id string) error {
 // never be logged.
 func (t Token) String() string {
 	id, _ := idEncoding.DecodeString(t.ID)
+	endpoints := t.Endpoints
+	if len(t.Transit) > 0 {
+		endpoints = slices.Concat(endpoints, []string{transitMark}, t.Transit)
+	}
 	body, err := tokenEncoding.Marshal(encodedToken{
-		Mesh: t.Mesh, Cluster: t.Cluster, ID: id, Secret: t.Secret, Authority: t.Authority[:], Endpoints: t.Endpoints, Expires: t.Expires.Unix(),
+		Mesh: t.Mesh, Cluster: t.Cluster, ID: id, Secret: t.Secret, Authority: t.Authority[:], Endpoints: endpoints, Expires: t.Expires.Unix(),
 	})
 	if err != nil {
 		panic(fmt.Sprintf("peering: a token does not marshal: %v", err)) // strings, bytes and numbers always do
@@ -165,6 +187,9 @@ func decodeToken(body []byte) (Token, error) {
 	t := Token{
 		Mesh: e.Mesh, Cluster: e.Cluster, ID: idEncoding.EncodeToString(e.ID), Secret: e.Secret, Endpoints: e.Endpoints,
 		Authority: pki.Fingerprint(e.Authority), Expires: time.Unix(e.Expires, 0).UTC(),
+	}
+	if i := slices.Index(e.Endpoints, transitMark); i > 0 {
+		t.Endpoints, t.Transit = e.Endpoints[:i:i], e.Endpoints[i+1:]
 	}
 	if year := t.Expires.Year(); year < 2000 || year >= 3000 {
 		return Token{}, errors.New("its expiry time is invalid")

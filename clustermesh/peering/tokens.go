@@ -63,7 +63,8 @@ func (s *Service) makeToken(ctx context.Context, o TokenOptions, only string) (T
 	t, now := newToken(), s.Now()
 	t.Mesh, t.Cluster, t.Authority = s.Mesh, s.Self.Cluster, authority.Fingerprint()
 	t.Expires = now.Add(o.TTL).Truncate(time.Second).UTC()
-	t.Endpoints = s.ownEndpoints()
+	exposure := s.ownExposure(ctx)
+	t.setEndpoints(s.ownEndpoints(), exposure.PublicEndpoints, exposure.Transit)
 	if _, err := ParseToken(t.String()); err != nil {
 		return Token{}, fmt.Errorf("create a token: %w: set peering.endpoints to addresses that other clusters can reach", err)
 	}
@@ -72,7 +73,11 @@ func (s *Service) makeToken(ctx context.Context, o TokenOptions, only string) (T
 	if o.authority != "" {
 		record.ForAuthority = []byte(o.authority)
 	}
-	if err := s.Store.Create(ctx, tokenKey(t.ID), encodeTokenRecord(record)); err != nil {
+	writes := []kvstore.Op{{Kind: kvstore.OpPut, Key: tokenKey(t.ID), Value: encodeTokenRecord(record)}}
+	if len(t.Transit) > 0 {
+		writes = append(writes, putGuest(t.ID, t.Secret, t.Expires))
+	}
+	if err := s.Store.Txn(ctx, []kvstore.Condition{{Key: tokenKey(t.ID)}}, writes); err != nil {
 		return Token{}, fmt.Errorf("write the token's record: %w", err)
 	}
 	s.Log.Info("created a token", "token", t, "expires", t.Expires, "for", only)
@@ -108,7 +113,7 @@ func (s *Service) forgetTokens(ctx context.Context) error {
 	if left >= maxTokens {
 		return fmt.Errorf("there are already %d tokens: delete some with clustermesh token delete, or wait for them to expire", left)
 	}
-	return nil
+	return s.forgetGuests(ctx, func(g Guest) bool { return s.Now().After(g.Expires) })
 }
 
 // forgetUsedBy deletes the records of tokens that a cluster has used before its newest one: who joins again and again leaves no more than one. That
@@ -167,7 +172,7 @@ func (s *Service) DeleteToken(ctx context.Context, id string) error {
 		return fmt.Errorf("%w %s: see clustermesh token list", ErrNoToken, id)
 	}
 	if err == nil {
-		err = s.Store.Delete(ctx, tokenKey(id))
+		err = s.Store.Txn(ctx, nil, []kvstore.Op{{Kind: kvstore.OpDelete, Key: tokenKey(id)}, {Kind: kvstore.OpDelete, Key: guestsPrefix + id}})
 	}
 	if err != nil {
 		return fmt.Errorf("delete token %s: %w", id, err)

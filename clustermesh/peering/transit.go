@@ -36,6 +36,8 @@ type LinkKey struct {
 const (
 	linkKeySize = 32
 	maxLinkKeys = 4
+	// maxStoreNames covers the local and the advertised endpoints of etcd.
+	maxStoreNames = 2 * maxEndpoints
 )
 
 // String keeps the key out of messages.
@@ -77,6 +79,9 @@ func checkPath(p Peer) error {
 	}
 	return checkOptionalEndpoints(t.Addresses)
 }
+
+// CheckEndpoints validates a list of host:port that is advertised to peers.
+func CheckEndpoints(endpoints []string) error { return checkOptionalEndpoints(endpoints) }
 
 func checkOptionalEndpoints(endpoints []string) error {
 	if len(endpoints) == 0 {

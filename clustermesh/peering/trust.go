@@ -117,6 +117,10 @@ type pinned struct {
 	cluster   string
 	authority pki.Fingerprint
 	by        string // what names the fingerprint: "token" or "record"
+	// self, if set, is this cluster's CA, for a better error.
+	self pki.Fingerprint
+	// dial, if not nil, replaces a TCP connection.
+	dial DialFunc
 	// anyAuthority accepts every CA, for a caller that authenticates the server itself.
 	anyAuthority bool
 	// cert is this cluster's there; nil if it has none yet.
@@ -150,6 +154,9 @@ func (p pinned) tls(endpoint string, now func() time.Time) *tls.Config {
 // errOther says that a server's authority is not the one that was named.
 var errOther = errors.New("CA mismatch")
 
+// errOwnNode says that an address of another cluster is also one of this cluster.
+var errOwnNode = errors.New("a node of this cluster")
+
 func (p pinned) verify(endpoint string, chain []*x509.Certificate, now time.Time) error {
 	if p.isNode != nil && len(chain) == 1 {
 		return p.isNode(chain[0])
@@ -158,6 +165,9 @@ func (p pinned) verify(endpoint string, chain []*x509.Certificate, now time.Time
 		return fmt.Errorf("%s did not present a certificate chain with a CA: another server is listening there; nothing was sent", endpoint)
 	}
 	authority := chain[len(chain)-1]
+	if pki.FingerprintOf(authority) == p.self {
+		return fmt.Errorf("%s is %w, not of cluster %s", endpoint, errOwnNode, p.cluster)
+	}
 	if got := pki.FingerprintOf(authority); got != p.authority && !p.anyAuthority {
 		return fmt.Errorf("%w: the CA at %s has fingerprint %s, but the %s specifies %s: the connection is intercepted, or cluster %s has a new CA; nothing was sent",
 			errOther, endpoint, got, p.by, p.authority, p.cluster)

@@ -60,6 +60,7 @@ func (m *Cluster) info() (c identity.ClusterInfo, err error) {
 func (k known) message() *Known {
 	return &Known{
 		Cluster: clusterMessage(k.info), State: string(k.state), Since: k.since.UnixMilli(), Replaceable: k.replaceable, Introduced: k.introduced, Authority: k.authority[:],
+		ByTransit: k.byTransit,
 	}
 }
 
@@ -77,13 +78,14 @@ func (m *Known) known() (k known, err error) {
 		return k, errors.New("the state of a peer is unknown")
 	}
 	k.since, k.replaceable, k.introduced = time.UnixMilli(m.GetSince()).UTC(), m.GetReplaceable(), m.GetIntroduced()
+	k.byTransit = m.GetByTransit()
 	return k, nil
 }
 
 func (s side) message() *Side {
 	m := &Side{
 		Protocol: s.protocol, Mesh: s.mesh, Cluster: clusterMessage(s.info), Authority: s.pem, StoreEndpoints: s.store, Endpoints: s.endpoints, Ring: s.ring, Requires: s.requires,
-		Restricted: s.restricted, Restricts: s.restricts,
+		Restricted: s.restricted, Restricts: s.restricts, Reachability: s.exposure.message(), Path: string(s.path), Leads: s.leads,
 	}
 	for _, k := range s.peers {
 		m.Peers = append(m.Peers, k.message())
@@ -98,6 +100,13 @@ const maxPeers = 255
 func parseSide(m *Side) (s side, err error) {
 	s = side{protocol: m.GetProtocol(), mesh: m.GetMesh(), store: m.GetStoreEndpoints(), endpoints: m.GetEndpoints(), ring: m.GetRing(), requires: m.GetRequires()}
 	s.restricted, s.restricts = m.GetRestricted(), m.GetRestricts()
+	s.path, s.leads = PathChoice(m.GetPath()), m.GetLeads()
+	if err := s.path.Check(); err != nil {
+		return s, err
+	}
+	if s.exposure, err = m.GetReachability().exposure(); err != nil {
+		return s, fmt.Errorf("its addresses: %w", err)
+	}
 	if s.info, err = m.GetCluster().info(); err != nil {
 		return s, err
 	}

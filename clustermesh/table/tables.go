@@ -174,6 +174,8 @@ type Peer struct {
 	// Aliases maps the peer's CIDRs to the alias CIDRs used in all other
 	// tables.
 	Aliases identity.Aliases `json:"aliases,omitempty"`
+	// Path is empty for the direct path.
+	Path identity.Path `json:"path,omitempty"`
 }
 
 // Publication is a row of the publications table: a key that this node

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/clustermesh/peering"
 
 	"github.com/spf13/cobra"
 )
@@ -32,6 +33,10 @@ func newConnectCommand(e *env) *cobra.Command {
 Preflight checks run before any change. The command succeeds once probes cross the pod
 network in both directions, and rolls back otherwise. If only one of the additional
 peers fails, the error names it and the others stay connected.
+
+It finds the best path that works: direct between the node IPs, between the nodes' public
+addresses (1:1 NAT), or through transit nodes over UDP or else TLS. If only one cluster
+exposes a transit port, TOKEN must come from that cluster.
 
 A connection with an expired certificate is replaced. Any other existing connection must
 be disconnected first.
@@ -60,6 +65,9 @@ Exit codes:
   clustermesh token create --node east/node1 | clustermesh connect --node west/node1
   ssh west1 clustermesh token create | clustermesh connect - --isolated
 
+  # Use transit nodes even if the nodes could reach each other
+  clustermesh connect TOKEN --path transit
+
   # Stream progress events
   clustermesh connect - -o json | jq .check`,
 		Args:              cobra.MaximumNArgs(1),
@@ -68,11 +76,17 @@ Exit codes:
 			if timeout <= 0 {
 				return usageError("--timeout %s: must be positive, such as 60s", timeout)
 			}
-			if manifests.wanted() {
+			if err := peering.PathChoice(req.Path).Check(); err != nil {
+				return usageError("--path: %v", err)
+			}
+			if req.Path == string(peering.ChooseAuto) {
+				req.Path = "" // Older agents reject the field.
+			}
+			if manifests.path = req.Path; manifests.wanted() {
 				return e.printPeerings(cmd.Context(), manifests, kube, args, f)
 			}
 			if kube.wanted() {
-				return e.connectContexts(cmd, kube, args, req.Isolated, timeout, f)
+				return e.connectContexts(cmd, kube, args, req, timeout, f)
 			}
 			c, err := e.adminClient(cmd)
 			if err != nil {
@@ -90,9 +104,21 @@ Exit codes:
 	kube.add(cmd)
 	manifests.add(cmd)
 	cmd.Flags().BoolVar(&req.Isolated, "isolated", false, "connect only to that cluster, not to its peers")
+	cmd.Flags().StringVar(&req.Path, "path", string(peering.ChooseAuto), "force a `PATH`: direct, public, transit, transit-udp or transit-tcp")
+	_ = cmd.RegisterFlagCompletionFunc("path", cobra.FixedCompletions(pathChoices(), cobra.ShellCompDirectiveNoFileComp)) // The flag exists.
 	cmd.Flags().DurationVar(&timeout, "timeout", time.Minute, "time to wait before rolling back")
 	return cmd
 }
+
+func pathChoices() (all []string) {
+	for _, c := range peering.PathChoices {
+		all = append(all, string(c))
+	}
+	return all
+}
+
+// noPathError is the failure of a connect that could not reach the other cluster.
+type noPathError struct{ error }
 
 // tokenArgument returns the token that the arguments give, or standard input.
 func (e *env) tokenArgument(ctx context.Context, args []string) (string, error) {
@@ -147,8 +173,12 @@ func (e *env) join(ctx context.Context, c *api.Client, req api.ConnectRequest, t
 		return &exitError{exitInterrupted, errors.New("interrupted; changes are rolled back")}
 	case err != nil && bounded.Err() != nil:
 		return fmt.Errorf("not connected within %s, while %s; changes are rolled back", duration(timeout), v.doing())
+	case err != nil && strings.Contains(err.Error(), `unknown field "path"`):
+		return errors.New("this cluster's release does not support --path: upgrade it, or omit the flag")
 	case err != nil:
 		return v.hidden(err)
+	case v.last.NoPath:
+		return noPathError{v.hidden(errors.New(v.last.Error))}
 	case v.last.Error != "":
 		return v.hidden(errors.New(v.last.Error))
 	case v.last.Stage != api.StageDone:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"causeway/agent/api"
@@ -29,7 +30,7 @@ func (k *kubeConnect) wanted() bool { return k.context != "" || k.to != "" }
 const tokenMargin = time.Minute
 
 // connectContexts has agents of both clusters do it.
-func (e *env) connectContexts(cmd *cobra.Command, k kubeConnect, args []string, isolated bool, timeout time.Duration, f format) error {
+func (e *env) connectContexts(cmd *cobra.Command, k kubeConnect, args []string, req api.ConnectRequest, timeout time.Duration, f format) error {
 	switch {
 	case len(args) > 0:
 		return usageError("a token cannot be combined with --context or --to, which create their own token")
@@ -51,7 +52,7 @@ func (e *env) connectContexts(cmd *cobra.Command, k kubeConnect, args []string, 
 	for _, name := range []string{k.context, k.to} {
 		e.warnOfPolicies(cmd.Context(), kubeFlags{kubeconfig: k.kubeconfig, context: name})
 	}
-	if err := e.joinClusters(cmd.Context(), from, to, isolated, timeout, f); err != nil {
+	if err := e.joinClusters(cmd.Context(), from, to, req, timeout, f); err != nil {
 		return err
 	}
 	e.next(f, nextOfConnect(k.context)...)
@@ -61,21 +62,56 @@ func (e *env) connectContexts(cmd *cobra.Command, k kubeConnect, args []string, 
 // tidyTimeout bounds the attempt to make a token worthless that was not used.
 const tidyTimeout = 10 * time.Second
 
-// joinClusters has an agent of one cluster use a token that one of the other makes. It is in no argument and nothing shows it, and it does not
-// outlive a failure.
-func (e *env) joinClusters(ctx context.Context, from, to *api.Client, isolated bool, timeout time.Duration, f format) error {
-	token, err := to.CreateToken(ctx, api.TokenRequest{TTL: int64((timeout + tokenMargin) / time.Second)})
-	if err != nil {
-		return fmt.Errorf("create a token at %s: %w", to.Socket(), err)
-	}
-	err = e.join(ctx, from, api.ConnectRequest{Token: token.Text, Isolated: isolated}, timeout, f)
-	if err == nil {
+// joinClusters has one cluster use a token of the other. The token is never shown,
+// and does not outlive a failure. It comes from to, unless only from can be dialed.
+func (e *env) joinClusters(ctx context.Context, from, to *api.Client, req api.ConnectRequest, timeout time.Duration, f format) error {
+	var unused []issuedToken
+	defer func() {
+		for _, t := range unused {
+			e.deleteToken(ctx, t, timeout+tokenMargin)
+		}
+	}()
+	issue := func(issuer, joiner *api.Client) error {
+		token, err := issuer.CreateToken(ctx, api.TokenRequest{TTL: int64((timeout + tokenMargin) / time.Second)})
+		if err != nil {
+			return fmt.Errorf("create a token at %s: %w", issuer.Socket(), err)
+		}
+		unused = append(unused, issuedToken{token, issuer, joiner})
 		return nil
 	}
-	tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), tidyTimeout)
-	defer cancel()
-	if forget := to.DeleteToken(tidy, token.ID); forget != nil && !errors.Is(forget, api.ErrNotFound) {
-		fmt.Fprintf(e.err, "failed to delete token %s at %s, which expires within %s: %s\n", printable(token.ID), printable(to.Socket()), duration(timeout+tokenMargin), clean(forget.Error()))
+	use := func(i int) error {
+		req.Token = unused[i].Text
+		err := e.join(ctx, unused[i].joiner, req, timeout, f)
+		if err == nil {
+			unused = slices.Delete(unused, i, i+1)
+		}
+		return err
 	}
-	return err
+	if err := issue(to, from); err != nil {
+		return err
+	}
+	canReverse := func() bool { return issue(from, to) == nil && len(unused[1].Transit) > 0 }
+	if unused[0].DialOnly && canReverse() {
+		return use(1)
+	}
+	err := use(0)
+	if len(unused) == 0 || len(unused[0].Transit) == 0 || !errors.As(err, new(noPathError)) || !canReverse() {
+		return err
+	}
+	fmt.Fprintf(e.err, "%s; trying the other direction\n", clean(err.Error()))
+	return use(1)
+}
+
+// issuedToken is a token, with the cluster that created it and the one that is to use it.
+type issuedToken struct {
+	*api.Token
+	issuer, joiner *api.Client
+}
+
+func (e *env) deleteToken(ctx context.Context, t issuedToken, ttl time.Duration) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), tidyTimeout)
+	defer cancel()
+	if err := t.issuer.DeleteToken(ctx, t.ID); err != nil && !errors.Is(err, api.ErrNotFound) {
+		fmt.Fprintf(e.err, "failed to delete token %s at %s, which expires within %s: %s\n", printable(t.ID), printable(t.issuer.Socket()), duration(ttl), clean(err.Error()))
+	}
 }

@@ -18,6 +18,8 @@ import (
 type manifestFlags struct {
 	dry bool
 	dir string
+	// path is --path, or empty for the default.
+	path string
 	// ends override what is read from the clusters of --context and --to.
 	ends [2]install.PeeringEnd
 }

@@ -80,7 +80,10 @@ func (s Routes) createToken(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, err)
 		return
 	}
-	api.Answer(w, api.Token{Text: token.String(), ID: token.ID, Expires: token.Expires, Cluster: token.Cluster, Endpoints: token.Endpoints}, nil)
+	api.Answer(w, api.Token{
+		Text: token.String(), ID: token.ID, Expires: token.Expires, Cluster: token.Cluster, Endpoints: token.Endpoints,
+		Transit: token.Transit, DialOnly: len(token.Transit) == 0,
+	}, nil)
 }
 
 func (s Routes) tokens(w http.ResponseWriter, r *http.Request) {
@@ -113,6 +116,11 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, err)
 		return
 	}
+	options := peering.ConnectOptions{Isolated: req.Isolated, Path: peering.PathChoice(req.Path)}
+	if err := options.Path.Check(); err != nil {
+		api.Answer(w, nil, api.Invalid("%w", err))
+		return
+	}
 	if problems := s.Problems(); len(problems) > 0 {
 		api.Answer(w, nil, api.Conflict("this cluster must be healthy before it can connect to another: %s", strings.Join(problems, "; ")))
 		return
@@ -121,7 +129,7 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 	// Several clusters may be joined: the last event alone has the stage done.
 	var held *api.ConnectEvent
 	var joined []string
-	err := s.Peering.Connect(r.Context(), strings.TrimSpace(req.Token), peering.ConnectOptions{Isolated: req.Isolated}, func(ev peering.Event) {
+	err := s.Peering.Connect(r.Context(), strings.TrimSpace(req.Token), options, func(ev peering.Event) {
 		if held != nil {
 			held.Stage = string(peering.StageVerify)
 			out.Send(held)
@@ -130,7 +138,7 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 		if ev.Stage == peering.StageRenumber && s.outlivesAgents {
 			ev.Stage, ev.Notice = peering.StagePlan, true // or the client would wait for a restart
 		}
-		event := api.ConnectEvent{Stage: string(ev.Stage), Peer: ev.Peer, Text: ev.Text, Notice: ev.Notice, At: api.Milliseconds(ev.At)}
+		event := api.ConnectEvent{Stage: string(ev.Stage), Peer: ev.Peer, Text: ev.Text, Notice: ev.Notice, Path: string(ev.Path), At: api.Milliseconds(ev.At)}
 		if ev.Check != nil {
 			event.Check = APICheck(*ev.Check)
 		}
@@ -149,10 +157,15 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 			held.Stage = string(peering.StageVerify)
 			out.Send(held)
 		}
-		out.Send(api.ConnectEvent{Stage: string(peering.StageUndo), Error: err.Error(), At: api.Milliseconds(took)})
+		noPath := len(joined) == 0 && errors.As(err, new(*peering.NoPathError))
+		out.Send(api.ConnectEvent{Stage: string(peering.StageUndo), Error: err.Error(), NoPath: noPath, At: api.Milliseconds(took)})
 	case held != nil && len(joined) == 1:
 		out.Send(held)
 	default:
+		if held != nil && held.Notice { // It names an indirect path.
+			held.Stage = string(peering.StageVerify)
+			out.Send(held)
+		}
 		out.Send(api.ConnectEvent{Stage: string(peering.StageDone), Text: fmt.Sprintf("connected with %s in %.1fs", strings.Join(joined, ", "), took.Seconds()), At: api.Milliseconds(took)})
 	}
 }

@@ -1,0 +1,112 @@
+package peers
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	"causeway/clustermesh/peering"
+	"causeway/tunnel/transit"
+)
+
+const (
+	// linkPatience covers the start of both clusters' transit processes.
+	linkPatience = 15 * time.Second
+	// udpPatience is how long a connect waits for UDP once a link works over TCP.
+	udpPatience = 1500 * time.Millisecond
+)
+
+// awaitTransit is the check of the transit link. With wait, it gives UDP time to
+// come up, so that connect reports the transport that will be used.
+func (l *linkProbe) awaitTransit(wait bool) func(context.Context) tried {
+	return func(ctx context.Context) tried {
+		status := l.cfg.TransitStatus(l.peer.Name())
+		for begun := time.Now(); wait && lacksUDP(l.peer, status) && time.Since(begun) < udpPatience && ctx.Err() == nil; {
+			time.Sleep(checkPause)
+			status = l.cfg.TransitStatus(l.peer.Name())
+		}
+		return transitResult(l.peer, l.cfg.OwnTransit(), status)
+	}
+}
+
+func lacksUDP(peer peering.Peer, status transit.PeerStatus) bool {
+	return status.Transport == transit.TCP && peer.Choice() != peering.ChooseTransitTCP
+}
+
+// transitResult describes the link to a peer. own lists this cluster's transit port.
+func transitResult(peer peering.Peer, own []string, status transit.PeerStatus) tried {
+	var theirs, ways []string
+	if peer.Transit != nil {
+		theirs = peer.Transit.Addresses
+	}
+	if len(theirs) > 0 {
+		ways = append(ways, "from this cluster's transit nodes to "+strings.Join(theirs, " or "))
+	}
+	if len(own) > 0 {
+		ways = append(ways, fmt.Sprintf("from the transit nodes of %s to %s", peer.Name(), strings.Join(own, " or ")))
+	}
+	way := strings.Join(ways, ", or ")
+	t := tried{target: cmp.Or(strings.Join(theirs, ","), strings.Join(own, ","))}
+	switch {
+	case status.Up:
+		t.detail = fmt.Sprintf("%s via %s, RTT %s", transportName(status.Transport), strings.Join(status.Via, ", "), status.RTT.Round(10*time.Microsecond))
+		if lacksUDP(peer, status) && way != "" {
+			t.detail += "; for more throughput, allow UDP " + way
+		}
+		return t
+	case way == "":
+		t.cause = "neither cluster advertises a transit address: check the Service causeway-transit, or peering.transitEndpoints"
+	case peer.Choice() == peering.ChooseTransitUDP:
+		t.cause = "the path is forced to UDP: allow TCP and UDP " + way
+	default:
+		t.cause = "allow TCP, and if possible UDP, " + way
+	}
+	t.err = errors.New(cmp.Or(status.Error, "no link is up"))
+	return t
+}
+
+func transportName(transport string) string {
+	if transport == transit.TCP {
+		return "TLS over TCP"
+	}
+	return "UDP"
+}
+
+// dialStore connects to the peer's etcd on the peer's path.
+func (cfg *Config) dialStore(peer peering.Peer) peering.DialFunc {
+	if cfg.StoreDialer == nil {
+		return dialDirect
+	}
+	return cfg.StoreDialer(peer)
+}
+
+// storeStream is the TCP check through transit.
+func (l *linkProbe) storeStream(ctx context.Context, address string) tried {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	t := tried{target: address + "/tcp through transit"}
+	var conn net.Conn
+	if conn, t.err = l.cfg.dialStore(l.peer)(ctx, address); t.err != nil {
+		t.cause = fmt.Sprintf("the transit nodes of %s cannot reach its etcd, or this node cannot reach TCP transit.clusterPort (default %d) of its own transit nodes",
+			l.peer.Name(), transit.DefaultClusterPort)
+		return t
+	}
+	conn.Close()
+	return t
+}
+
+// inTunnel corrects the cause of a failed gossip check on an indirect path, where
+// gossip is carried by WireGuard.
+func (l *linkProbe) inTunnel(check func(context.Context) tried) func(context.Context) tried {
+	return func(ctx context.Context) tried {
+		t := check(ctx)
+		if t.err != nil && !errors.Is(t.err, errNoNode) {
+			t.cause = fmt.Sprintf("gossip runs inside the tunnel, which works: the remote agent is not running, or a host firewall drops port %d", l.cfg.MeshPort)
+		}
+		return t
+	}
+}

@@ -1,0 +1,463 @@
+package peering
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"causeway/internal/hedge"
+	"causeway/tunnel/transit"
+)
+
+// The joiner's search for a path. Preflight tries the control plane of all
+// candidates at once. Only packets can show that the data path works too, so the
+// next candidate takes over if verification fails.
+
+// dial opens the connection for the token's requests, at whichever address of the
+// token responds first. That does not decide the path.
+func (c *connect) dial(ctx context.Context) (err error) {
+	direct, clashes := c.foreignEndpoints()
+	if len(direct)+len(c.token.Transit) == 0 {
+		return &NoPathError{&ConflictError{Cluster: c.token.Cluster, Conflicts: clashes}, tokenAdvice(c.own, c.token)}
+	}
+	type attempt struct {
+		endpoint string
+		conn     *tls.Conn
+		checks   []Check
+		err      error
+	}
+	attempts, ok := hedge.First(ctx, slices.Concat(direct, c.token.Transit), func(ctx context.Context, endpoint string) (a attempt, ok bool) {
+		a.endpoint = endpoint
+		p := c.apiProbe(endpoint, func(check Check) { a.checks = append(a.checks, check) })
+		if slices.Contains(c.token.Transit, endpoint) {
+			a.conn, a.err = p.openAsGuest(ctx, guestKey(c.token.Secret))
+		} else {
+			a.conn, a.err = p.open(ctx)
+		}
+		return a, a.err == nil
+	}, func(late attempt) { late.conn.Close() })
+	last := attempts[len(attempts)-1]
+	if ok && slices.Contains(c.token.Transit, last.endpoint) {
+		attempts = []attempt{last} // Behind NAT, the others were bound to fail.
+	}
+	var cause error
+	for _, a := range attempts {
+		for _, check := range a.checks {
+			c.checked(StagePreflight)(check)
+		}
+		if cause == nil || errors.Is(a.err, errOther) || len(c.token.Transit) > 0 && a.endpoint == c.token.Transit[0] {
+			cause = a.err
+		}
+	}
+	if ok {
+		c.endpoint = last.endpoint
+		c.link, err = over(last.conn, c.token.Cluster)
+		return err
+	}
+	err = fmt.Errorf("cluster %s cannot be reached: %w", c.token.Cluster, cause)
+	if ctx.Err() != nil || errors.Is(cause, transit.ErrRejected) {
+		return err
+	}
+	return &NoPathError{err, tokenAdvice(c.own, c.token)}
+}
+
+// foreignEndpoints returns the token's API endpoints, except those at which
+// something of this mesh would respond instead. clashes explains the latter.
+func (c *connect) foreignEndpoints() (endpoints, clashes []string) {
+	for _, at := range c.token.Endpoints {
+		theirs := side{endpoints: []string{at}, exposure: Exposure{Nodes: addressesOf([]string{at})}}
+		theirs.info.Name = c.token.Cluster
+		switch found := nodeConflicts(c.own, theirs); {
+		case len(found) == 0:
+			endpoints = append(endpoints, at)
+		case clashes == nil:
+			clashes = found
+		}
+	}
+	return endpoints, clashes
+}
+
+func (c *connect) apiProbe(endpoint string, report func(Check)) probe {
+	who := pinned{cluster: c.token.Cluster, authority: c.token.Authority, by: "token", self: c.own.authority}
+	return probe{c.s, c.s.Self.Cluster, c.token.Cluster, endpoint, who.tls(endpoint, c.s.Now), report}
+}
+
+// openAsGuest is open for a transit port.
+func (p probe) openAsGuest(ctx context.Context, key []byte) (*tls.Conn, error) {
+	var conn net.Conn
+	err := p.step(ctx, CheckTransitPort, func(ctx context.Context) (detail string, err error) {
+		conn, err = p.s.enterAsGuest(ctx, p.endpoint, key)
+		return "it accepts the token", err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return p.secure(ctx, conn)
+}
+
+// enterAsGuest retries, because a new guest key takes a moment to reach the transit
+// nodes, and a load balancer may list a node that is not one.
+func (s *Service) enterAsGuest(ctx context.Context, endpoint string, key []byte) (net.Conn, error) {
+	var last error
+	for delay := 100 * time.Millisecond; ; delay = min(2*delay, 500*time.Millisecond) {
+		conn, err := s.guestDialer(ctx, endpoint, key)
+		if err == nil {
+			return conn, nil
+		}
+		if last == nil || ctx.Err() == nil && !errors.Is(last, transit.ErrRejected) {
+			last = err
+		}
+		if !pause(ctx, delay) {
+			return nil, last
+		}
+	}
+}
+
+// trial is the preflight of one path.
+type trial struct {
+	path PathChoice
+	// The other fields may be read once done is closed.
+	done   chan struct{}
+	checks []Check
+	err    error
+}
+
+// findPath sets c.own.path to the best path that passes preflight, and c.fallbacks
+// to those after it. first is the issuer's response about the direct path.
+func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
+	c.own.leads = shouldLead(c.own, c.issuer, c.s.Renumber == nil)
+	var viable []PathChoice
+	var fewest []string
+	for _, path := range candidatePaths(c.own, c.issuer, c.choice) {
+		all, err := c.conflictsOn(ctx, path, first)
+		switch {
+		case err != nil:
+			return err
+		case len(all) == 0:
+			viable = append(viable, path)
+			continue
+		case fewest == nil || len(all) < len(fewest):
+			fewest, c.own.path = all, path
+		}
+		c.rejected = append(c.rejected, fmt.Errorf("%s: %s", path, all[0]))
+	}
+	if len(viable) == 0 {
+		return c.resolveConflicts(ctx, fewest)
+	}
+	var trials []*trial
+	for _, path := range viable {
+		trials = append(trials, c.startTrial(ctx, path))
+	}
+	for i, t := range trials {
+		if <-t.done; t.err == nil {
+			c.reportTrials(t)
+			c.own.path, c.fallbacks = t.path, trials[i+1:]
+			return nil
+		}
+		c.rejected = append(c.rejected, fmt.Errorf("%s: %w", t.path, t.err))
+	}
+	c.reportTrials(trials...)
+	err := trials[0].err
+	if len(c.rejected) > 1 {
+		err = fmt.Errorf("no path to cluster %s works: %w", c.token.Cluster, inOneLine(c.rejected))
+	}
+	if ctx.Err() != nil {
+		return err
+	}
+	return &NoPathError{err, pathAdvice(c.own, c.issuer, c.choice)}
+}
+
+// asOn returns this cluster's description for a request about a path.
+func (c *connect) asOn(path PathChoice) side {
+	own := c.own
+	own.path = path
+	return own
+}
+
+// conflictsOn returns what both clusters find against a path.
+func (c *connect) conflictsOn(ctx context.Context, path PathChoice, answer *LookResponse) (all []string, err error) {
+	own := c.asOn(path)
+	if obstacle := pathObstacle(own, c.issuer, path); obstacle != "" {
+		return []string{obstacle}, nil // An older issuer would describe the direct path.
+	}
+	if path != ChooseDirect || own.leads {
+		if answer, err = c.ask(ctx, own, false); err != nil {
+			return nil, err
+		}
+	}
+	_, unnamed, err := c.s.tryAliases(ctx, own, c.issuer)
+	if err != nil {
+		return nil, err
+	}
+	all = append(conflicts(own, c.issuer), unnamed...)
+	for _, conflict := range answer.GetConflicts()[:min(len(answer.GetConflicts()), 64)] {
+		if sentence := plain(conflict); !slices.Contains(all, sentence) {
+			all = append(all, sentence)
+		}
+	}
+	return all, nil
+}
+
+// resolveConflicts changes a cluster ID if that is all it takes, and otherwise
+// returns the conflicts of c.own.path as an error.
+func (c *connect) resolveConflicts(ctx context.Context, all []string) error {
+	ids := idConflicts(c.own, c.issuer)
+	if c.own.leads && len(except(all, ids)) == 0 {
+		return c.renumberIssuer(ctx, all)
+	}
+	if id := c.otherID(all); id != 0 {
+		return c.renumber(ctx, id)
+	}
+	err := &ConflictError{Cluster: c.token.Cluster, Conflicts: all}
+	if c.own.path == ChooseDirect && len(nodeConflicts(c.own, c.issuer)) > 0 {
+		return &NoPathError{err, pathAdvice(c.own, c.issuer, c.choice)}
+	}
+	return err
+}
+
+func (c *connect) startTrial(ctx context.Context, path PathChoice) *trial {
+	t := &trial{path: path, done: make(chan struct{})}
+	// The connect changes its fields while a fallback's trial is still running.
+	snapshot := &connect{s: c.s, token: c.token, link: c.link, endpoint: c.endpoint, own: c.asOn(path), issuer: c.issuer}
+	c.trials.Go(func() {
+		defer close(t.done)
+		t.checks, t.err = snapshot.tryPath(ctx)
+	})
+	return t
+}
+
+func (c *connect) reportTrials(trials ...*trial) {
+	for _, t := range trials {
+		for _, check := range t.checks {
+			c.checked(StagePreflight)(check)
+		}
+	}
+}
+
+// tryPath probes c.own.path from both clusters at once. A transit path needs one
+// direction to work, and the others both.
+func (c *connect) tryPath(ctx context.Context) (checks []Check, err error) {
+	byTransit := c.own.path.byTransit()
+	if byTransit && slices.Contains(c.token.Transit, c.endpoint) {
+		return nil, nil
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	probes := []func(context.Context, func(Check)) error{c.probeIssuer, c.probeBack}
+	switch {
+	case !byTransit:
+		probes = append(probes, c.probeAPI)
+	case len(c.issuer.exposure.Transit) == 0:
+		probes = probes[1:]
+	case len(c.own.exposure.Transit) == 0:
+		probes = probes[:1]
+	}
+	type result struct {
+		checks []Check
+		err    error
+	}
+	results := make(chan result, len(probes))
+	for _, try := range probes {
+		go func() {
+			var r result
+			r.err = try(ctx, func(check Check) { r.checks = append(r.checks, check) })
+			results <- r
+		}()
+	}
+	decided := false
+	for range probes {
+		r := <-results
+		if decided {
+			continue
+		}
+		checks, err = append(checks, r.checks...), r.err
+		if decided = (err == nil) == byTransit; decided {
+			cancel()
+		}
+	}
+	return checks, err
+}
+
+// probeIssuer tries the issuer's etcd, or its transit port.
+func (c *connect) probeIssuer(ctx context.Context, report func(Check)) error {
+	if !c.own.path.byTransit() {
+		return c.s.probeStore(ctx, c.s.Self.Cluster, c.issuer.on(c.own.path.path()), report)
+	}
+	return probeAny(ctx, c.issuer.exposure.Transit, report, func(ctx context.Context, at string, report func(Check)) (net.Conn, error) {
+		return c.apiProbe(at, report).openAsGuest(ctx, guestKey(c.token.Secret))
+	})
+}
+
+// probeAPI tries the issuer's peering API, unless dial has.
+func (c *connect) probeAPI(ctx context.Context, report func(Check)) error {
+	endpoints := c.issuer.on(c.own.path.path()).endpoints
+	if slices.Contains(endpoints, c.endpoint) || len(candidatePaths(c.own, c.issuer, ChooseAuto)) == 1 {
+		return nil
+	}
+	err := probeAny(ctx, endpoints, report, func(ctx context.Context, at string, report func(Check)) (net.Conn, error) {
+		return c.apiProbe(at, report).open(ctx)
+	})
+	if err != nil {
+		return fmt.Errorf("%s's peering API cannot be reached: %w", c.token.Cluster, err)
+	}
+	return nil
+}
+
+// probeBack has the issuer try this cluster's etcd, or its transit port.
+func (c *connect) probeBack(ctx context.Context, report func(Check)) error {
+	answer, err := c.ask(ctx, c.own, true)
+	if err != nil {
+		return err
+	}
+	return c.reportProbes(answer, report)
+}
+
+// reportProbes passes on what the issuer has tried, and returns why it failed.
+func (c *connect) reportProbes(answer *LookResponse, report func(Check)) error {
+	what, final, targets := "etcd", CheckTLS, c.own.on(c.own.path.path()).store
+	if c.own.path.byTransit() {
+		what, final, targets = "transit port", CheckTCP, c.own.exposure.Transit
+	}
+	var failed *checkError
+	reached := false
+	for _, m := range answer.GetProbes()[:min(len(answer.GetProbes()), 3*maxEndpoints)] {
+		check := m.check(c.token.Cluster, c.s.Self.Cluster)
+		report(check)
+		if check.Outcome == Failed && failed == nil {
+			failed = &checkError{check, nil}
+		}
+		reached = reached || check.Name == final && check.Outcome == OK
+	}
+	switch {
+	case reached:
+		return nil
+	case failed == nil:
+		return fmt.Errorf("cluster %s did not report within %s whether it can reach this cluster's %s at %s", c.token.Cluster, probing, what, strings.Join(targets, ", "))
+	}
+	return fmt.Errorf("cluster %s cannot reach this cluster's %s: %w", c.token.Cluster, what, failed)
+}
+
+// planPath says which path is used, and why not a better one.
+func (c *connect) planPath() {
+	for _, why := range c.rejected {
+		c.say(StagePlan, "rejected path %s", plain(why.Error()))
+	}
+	ours, theirs := c.own.info.Name, c.issuer.info.Name
+	switch a, b := c.own.exposure, c.issuer.exposure; {
+	case c.own.path == ChooseDirect:
+		c.say(StagePlan, "path: direct, between the node IPs")
+	case c.own.path == ChoosePublic:
+		c.notice(StagePlan, "path: public, between the nodes' public addresses, with encryption")
+		for _, s := range []side{c.own, c.issuer} {
+			if partlyPublic(s.exposure) {
+				c.notice(StagePlan, "%d of %s's nodes have no public address, and must be reachable at their node IPs", s.exposure.PrivateNodes, s.info.Name)
+			}
+		}
+	default:
+		var dials []string
+		if len(b.Transit) > 0 {
+			dials = append(dials, fmt.Sprintf("%s dials %s at %s", ours, theirs, strings.Join(b.Transit, ", ")))
+		}
+		if len(a.Transit) > 0 {
+			dials = append(dials, fmt.Sprintf("%s dials %s at %s", theirs, ours, strings.Join(a.Transit, ", ")))
+		}
+		c.notice(StagePlan, "path: transit, with encryption: %s", strings.Join(dials, ", and "))
+	}
+}
+
+// nextPath returns the next path that has passed preflight. There is none after
+// transit, whose link would be gone before the response to Reroute has crossed it.
+func (c *connect) nextPath() (PathChoice, bool) {
+	for ; len(c.fallbacks) > 0 && !c.own.path.byTransit(); c.fallbacks = c.fallbacks[1:] {
+		t := c.fallbacks[0]
+		if <-t.done; t.err == nil && t.path != c.own.path {
+			return t.path, true
+		}
+	}
+	return "", false
+}
+
+// verifyAnyPath is verify, and moves on to the next path if that fails.
+func (c *connect) verifyAnyPath(ctx context.Context) error {
+	for {
+		err := c.verify(ctx)
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+		next, ok := c.nextPath()
+		if !ok {
+			return err
+		}
+		c.notice(StageVerify, "the %s path does not carry all traffic: trying the %s path", c.own.path, next)
+		if failed := c.reroute(ctx, next); failed != nil {
+			return fmt.Errorf("%w; switching to the %s path failed too: %w", err, next, failed)
+		}
+	}
+}
+
+// reroute changes the path in both records.
+func (c *connect) reroute(ctx context.Context, path PathChoice) error {
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	c.own.path = path
+	err := c.s.call(ctx, c.peer, func(l *link) error {
+		_, err := NewPathsClient(l.conn).Reroute(ctx, &RerouteRequest{Joiner: c.own.message(), LinkKey: c.linkKeyMessage()})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	p, found, err := c.s.record(ctx, c.peer.Name())
+	if err == nil && (!found || p.Connection() != c.peer.Connection()) {
+		err = fmt.Errorf("peer %s was disconnected by another command", c.peer.Name())
+	}
+	if err == nil {
+		err = c.s.writePath(ctx, &p, path, c.issuer, c.linkKey)
+	}
+	if err == nil {
+		c.peer = p.Peer
+	}
+	return err
+}
+
+func (c *connect) linkKeyMessage() *TransitKey {
+	if !c.own.path.byTransit() {
+		return nil
+	}
+	return c.linkKey.message()
+}
+
+// linkFor bounds the start of the transit processes and their first link.
+const linkFor = 15 * time.Second
+
+// awaitLink waits until a request reaches a transit peer.
+func (c *connect) awaitLink(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, linkFor)
+	defer cancel()
+	for {
+		err := c.s.call(ctx, c.peer, func(*link) error { return nil })
+		if err == nil || !pause(ctx, 100*time.Millisecond) {
+			return err
+		}
+	}
+}
+
+// pathWords describes the path to a peer for the last line of a connect.
+func (s *Service) pathWords(ctx context.Context, p Peer) string {
+	if !p.ByTransit() {
+		return string(p.Choice())
+	}
+	// Without a report, the transport is left out.
+	switch r, _ := s.ownReport(ctx, p.Name()); r.Transport {
+	case TransportUDP:
+		return "transit over UDP"
+	case TransportTCP:
+		return "transit over TLS"
+	}
+	return "transit"
+}

@@ -1,0 +1,185 @@
+package peering
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// A cluster that only dials out must be the one that uses a token. These calls let
+// an introduction run in that cluster, and bring its result back to the user.
+
+// meetFor bounds a connect at another cluster's request. It is below joiningFor,
+// after which the connect lock expires.
+const meetFor = 100 * time.Second
+
+type meetStream = grpc.ServerStreamingServer[MeetEvent]
+
+// meet runs connects on a peer's behalf, and sends their notices and results.
+func (h pathsServer) meet(stream meetStream, run func(context.Context, *connect, *connectLock) error) error {
+	ctx, cancel := context.WithTimeout(stream.Context(), meetFor)
+	defer cancel()
+	caller, err := h.v.controller(ctx)
+	if err != nil {
+		return err
+	}
+	if caller.State != Connected || caller.Isolated {
+		return refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "cluster %s is not allowed to introduce clusters", caller.Name())
+	}
+	s, err := h.v.describe(ctx)
+	if err != nil {
+		return h.v.ownStoreFailed(err)
+	}
+	lock, err := s.lockConnecting(ctx)
+	if err != nil {
+		return status.Error(codes.Aborted, err.Error())
+	}
+	defer lock.release(ctx)
+	var sending sync.Mutex
+	by := &connect{s: s, peer: caller.Peer, began: time.Now(), report: func(e Event) {
+		if e.Notice || e.Stage == StageDone {
+			sending.Lock()
+			defer sending.Unlock()
+			_ = stream.Send(&MeetEvent{Text: e.Text}) // if nobody listens, ctx ends
+		}
+	}}
+	if by.own, err = s.side(ctx); err != nil {
+		return s.ownStoreFailed(err)
+	}
+	if err := run(ctx, by, lock); err != nil {
+		return status.Error(codes.Aborted, err.Error())
+	}
+	return nil
+}
+
+// Meet connects to the cluster of a token.
+func (h pathsServer) Meet(req *MeetRequest, stream meetStream) error {
+	return h.meet(stream, func(ctx context.Context, by *connect, _ *connectLock) error {
+		t, err := ParseToken(req.GetToken())
+		if err != nil {
+			return err
+		}
+		by.s.Log.Info("a peer is introducing a cluster", "peer", by.peer.Name(), "cluster", t.Cluster, "token", t)
+		return (&connect{s: by.s, token: t, report: by.report, began: by.began}).run(ctx)
+	})
+}
+
+// MeetPeers connects to the peers of a caller that has led its connect.
+func (h pathsServer) MeetPeers(req *MeetPeersRequest, stream meetStream) error {
+	return h.meet(stream, func(ctx context.Context, by *connect, lock *connectLock) error {
+		for _, m := range req.GetPeers()[:min(len(req.GetPeers()), maxPeers)] {
+			k, err := m.known()
+			if err != nil {
+				return err
+			}
+			by.issuer.peers = append(by.issuer.peers, k)
+		}
+		return by.s.connectPeersOf(ctx, by, lock)
+	})
+}
+
+// Forward has another peer use the caller's token.
+func (h pathsServer) Forward(req *ForwardRequest, stream meetStream) error {
+	ctx, cancel := context.WithTimeout(stream.Context(), meetFor)
+	defer cancel()
+	caller, to, err := h.v.introduction(ctx, req.GetTo())
+	if err != nil {
+		return err
+	}
+	if err := checkTokenOf(caller, req.GetToken()); err != nil {
+		return refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
+	}
+	err = h.v.ask(ctx, to, func(l *link) error {
+		events, err := NewPathsClient(l.conn).Meet(ctx, &MeetRequest{Token: req.GetToken()})
+		return receiveMeet(events, err, func(text string) { _ = stream.Send(&MeetEvent{Text: text}) })
+	})
+	if err != nil {
+		return status.Error(codes.Aborted, err.Error())
+	}
+	return nil
+}
+
+// maxMeetEvents bounds what a peer can print on the user's terminal.
+const maxMeetEvents = 16 * maxPeers
+
+func receiveMeet(events grpc.ServerStreamingClient[MeetEvent], err error, show func(string)) error {
+	for n := 0; err == nil; n++ {
+		var e *MeetEvent
+		if e, err = events.Recv(); err == nil && n < maxMeetEvents {
+			show(plain(e.GetText()))
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
+}
+
+// relayed returns a function that shows the events of a connect in another cluster.
+func (c *connect) relayed(cluster string) func(string) {
+	return func(text string) {
+		c.report(Event{Stage: StageVerify, Peer: cluster, Text: fmt.Sprintf("in %s: %s", cluster, text), Notice: true})
+	}
+}
+
+// invite has a peer of c's peer connect to this cluster.
+func (c *connect) invite(ctx context.Context, name string) error {
+	s := c.s
+	t, err := s.makeToken(ctx, TokenOptions{TTL: introductionTTL}, name)
+	if err != nil {
+		return err
+	}
+	err = s.call(ctx, c.peer, func(l *link) error {
+		events, err := NewPathsClient(l.conn).Forward(ctx, &ForwardRequest{To: name, Token: t.String()})
+		return receiveMeet(events, err, c.relayed(name))
+	})
+	if err != nil {
+		tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
+		defer cancel()
+		_ = s.DeleteToken(tidy, t.ID) // If that fails, it expires.
+		return err
+	}
+	p, found, err := s.record(ctx, name)
+	if err == nil && (!found || p.State != Connected) {
+		err = fmt.Errorf("cluster %s reported success, but %s has not connected", c.peer.Name(), name)
+	}
+	if err == nil {
+		c.done(ctx, p.Peer)
+	}
+	return err
+}
+
+// introduceOwnPeers has the issuer connect to the peers of a joiner that leads.
+func (c *connect) introduceOwnPeers(ctx context.Context) error {
+	req := &MeetPeersRequest{}
+	for _, k := range c.own.peers {
+		if k.introduced && k.info.Name != c.peer.Name() {
+			req.Peers = append(req.Peers, k.message())
+		}
+	}
+	if c.isolated || len(req.Peers) == 0 {
+		return nil
+	}
+	err := c.s.call(ctx, c.peer, func(l *link) error {
+		events, err := NewPathsClient(l.conn).MeetPeers(ctx, req)
+		return receiveMeet(events, err, c.relayed(c.peer.Name()))
+	})
+	if err != nil {
+		return fmt.Errorf("connected with %s, but it is not connected with all of this cluster's peers: %w", c.peer.Name(), err)
+	}
+	return nil
+}
+
+// canInvite reports whether c's peer can have its peer k dial this cluster.
+func (c *connect) canInvite(k known) bool {
+	return len(c.own.exposure.Transit) > 0 &&
+		slices.Contains(k.info.Capabilities, CapabilityPaths) && slices.Contains(c.peer.Cluster.Capabilities, CapabilityPaths)
+}

@@ -1,0 +1,155 @@
+package peering
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+
+	"causeway/kvstore"
+)
+
+// pathsServer serves the service Paths. Its other methods are in meet.go and rekey.go.
+type pathsServer struct {
+	UnimplementedPathsServer
+	v *server
+}
+
+// Reroute changes the path of the caller's record while it is joining.
+func (h pathsServer) Reroute(ctx context.Context, req *RerouteRequest) (*RerouteResponse, error) {
+	p, err := h.v.controller(ctx)
+	if err != nil {
+		return nil, err
+	}
+	joiner, err := parseSide(req.GetJoiner())
+	if err == nil && joiner.info.Name != p.Name() {
+		err = errors.New("it describes another cluster")
+	}
+	if err != nil {
+		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster information: %s", plain(err.Error()))
+	}
+	key, err := linkKeyOf(joiner.path, req.GetLinkKey())
+	if err != nil {
+		return nil, err
+	}
+	if p.State != Joining {
+		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "the path of an established connection cannot change: disconnect and connect again")
+	}
+	s, err := h.v.describe(ctx)
+	if err != nil {
+		return nil, h.v.ownStoreFailed(err)
+	}
+	own, err := s.side(ctx)
+	if err != nil {
+		return nil, s.ownStoreFailed(err)
+	}
+	if !joiner.path.path().Indirect() || pathObstacle(joiner, own, joiner.path) != "" {
+		return nil, refuse(codes.FailedPrecondition, Refusal_CONFLICT, "it cannot switch to the path %q", joiner.path)
+	}
+	if err := s.writePath(ctx, &p, joiner.path, joiner, key); err != nil {
+		return nil, s.ownStoreFailed(err)
+	}
+	return &RerouteResponse{}, nil
+}
+
+// writePath changes a record's path, and its aliases to match.
+func (s *Service) writePath(ctx context.Context, p *stored, path PathChoice, to side, key LinkKey) error {
+	p.setPath(path, to, key)
+	return s.writeNamed(ctx, &p.Peer, to, []kvstore.Condition{{Key: PeerKey(p.Name()), Revision: p.revision}})
+}
+
+// Depart is Leave for a caller on the transit path.
+func (h pathsServer) Depart(req *LeaveRequest, stream grpc.ServerStreamingServer[LeaveResponse]) error {
+	p, err := h.v.controller(stream.Context())
+	if err != nil {
+		return err
+	}
+	if stream.Send(&LeaveResponse{}) == nil {
+		pause(stream.Context(), time.Second) // The caller hangs up when it has the response.
+	}
+	return h.v.leave(stream.Context(), p, req.GetUndo())
+}
+
+func depart(ctx context.Context, l *link, req *LeaveRequest) error {
+	stream, err := NewPathsClient(l.conn).Depart(ctx, req)
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	return err
+}
+
+// Renumber takes a free ID for a joiner that leads, if nothing else is in the way.
+func (h pathsServer) Renumber(ctx context.Context, req *RenumberRequest) (*RenumberResponse, error) {
+	v := &server{Service: h.v.Service}
+	_, joiner, issuer, err := v.greet(ctx, req.GetToken(), req.GetJoiner())
+	if err != nil {
+		return nil, err
+	}
+	all, free := conflicts(joiner, issuer), freeID(joiner, issuer)
+	if len(all) == 0 {
+		return &RenumberResponse{}, nil
+	}
+	if issuer.info.ID = free; !joiner.leads || v.Service.Renumber == nil || free == 0 || len(conflicts(joiner, issuer)) > 0 {
+		return nil, refuse(codes.FailedPrecondition, Refusal_CONFLICT, "%s", strings.Join(all, "; "))
+	}
+	v.Log.Info("changing the cluster ID to join another cluster's mesh", "cluster", joiner.info.Name, "id", free)
+	// An agent that serves this call restarts as a result.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), joinTimeout)
+	defer cancel()
+	if err := v.Service.Renumber(ctx, free); err != nil {
+		return nil, v.ownStoreFailed(err)
+	}
+	return &RenumberResponse{}, nil
+}
+
+// errIssuerRenumbered means that preflight must start over.
+var errIssuerRenumbered = errors.New("the other cluster has changed its ID")
+
+// renumberIssuer has the issuer change its ID, and waits for its agents.
+func (c *connect) renumberIssuer(ctx context.Context, conflicts []string) error {
+	ctx, cancel := context.WithTimeout(ctx, renumberFor)
+	defer cancel()
+	old := c.issuer.info
+	_, err := NewPathsClient(c.link.conn).Renumber(ctx, &RenumberRequest{Token: c.credential(), Joiner: c.own.message()})
+	switch err = fromPeer(old.Name, err); {
+	case reasonIn(err) == Refusal_CONFLICT:
+		return &ConflictError{Cluster: old.Name, Conflicts: conflicts}
+	case err != nil && codeOf(err) != codes.Unavailable:
+		return err
+	}
+	c.notice(StagePreflight, "cluster ID %d of %s is already used in the mesh of %s: %[2]s is switching to a free ID and restarting its agents", old.ID, old.Name, c.own.info.Name)
+	for pause(ctx, 200*time.Millisecond) {
+		again := &connect{s: c.s, token: c.token, own: c.own, report: func(Event) {}}
+		if again.dial(ctx) != nil {
+			continue
+		}
+		answer, err := again.ask(ctx, c.own, false)
+		again.link.Close()
+		if err == nil && answer.GetIssuer().GetCluster().GetId() != uint32(old.ID) {
+			return errIssuerRenumbered
+		}
+	}
+	return fmt.Errorf("the agents of cluster %s were restarting with a new cluster ID and were not ready within %s: check their logs, then connect again", old.Name, renumberFor)
+}
+
+// follow adopts the gossip keys of a joiner that leads. If that fails, it removes
+// the joiner's record again.
+func (v *server) follow(ctx context.Context, joiner string, keys [][]byte) error {
+	if string(v.Ring().Keys[0]) == string(keys[0]) {
+		return nil
+	}
+	err := v.Adopt(ctx, keys)
+	if err == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
+	defer cancel()
+	if p, found, _ := v.record(ctx, joiner); found { // Otherwise the record expires.
+		err = errors.Join(err, v.left(ctx, p))
+	}
+	return refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "it cannot switch to the gossip keys of %s's mesh: %s", joiner, plain(err.Error()))
+}

@@ -1,0 +1,168 @@
+package peering
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// Connections to a peer's etcd and peering API, on any path. TLS is always end to
+// end: transit nodes, and the agent that a CA holder goes through, see ciphertext.
+
+// The services that [Config.DialTransit] reaches.
+const (
+	ServiceStore = "etcd"
+	ServiceAPI   = "peering"
+)
+
+// DialFunc connects to a host:port.
+type DialFunc = func(ctx context.Context, address string) (net.Conn, error)
+
+// StoreDialer returns the dialer for a peer's etcd. It remains valid while the
+// record's path does not change.
+func (s *Service) StoreDialer(p Peer) DialFunc { return s.dialerOf(p, ServiceStore) }
+
+func (s *Service) dialerOf(p Peer, service string) DialFunc {
+	cluster, byTransit := p.Name(), p.ByTransit()
+	return func(ctx context.Context, address string) (conn net.Conn, err error) {
+		switch {
+		case !byTransit:
+			return s.dialer(ctx, "tcp", address)
+		case s.holder != nil:
+			conn, err = s.holder.dialThroughAgent(ctx, &EgressMessage{Cluster: cluster, Service: service, Address: address})
+		case s.DialTransit != nil:
+			conn, err = s.DialTransit(ctx, cluster, service, address)
+		default:
+			err = errors.New("this process has no access to transit nodes")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("through transit: %w", err)
+		}
+		return conn, nil
+	}
+}
+
+// VerifyStore checks the certificate of a peer's etcd on an indirect path, in place
+// of the usual check against the dialed address.
+func (p *Peer) VerifyStore(state tls.ConnectionState, now time.Time) error {
+	return verifyStore([]byte(p.Authority), p.StoreNames, state.PeerCertificates, now)
+}
+
+func verifyStore(authority []byte, names []string, chain []*x509.Certificate, now time.Time) error {
+	if len(chain) == 0 {
+		return errors.New("the server presented no certificate")
+	}
+	options := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), CurrentTime: now}
+	options.Roots.AppendCertsFromPEM(authority)
+	for _, cert := range chain[1:] {
+		options.Intermediates.AddCert(cert)
+	}
+	leaf := chain[0]
+	if _, err := leaf.Verify(options); err != nil {
+		return err
+	}
+	// A node's certificate has its IP, which may also be an etcd member's.
+	if leaf.Subject.CommonName == nodeServerUser || !slices.ContainsFunc(names, func(name string) bool { return leaf.VerifyHostname(name) == nil }) {
+		return x509.HostnameError{Certificate: leaf, Host: strings.Join(names, " or ")}
+	}
+	return nil
+}
+
+// egressChunk is the most data in one EgressMessage.
+const egressChunk = 16 << 10
+
+// dialThroughAgent opens a transit stream at an agent, since a CA holder has no
+// transit process.
+func (h *Holder) dialThroughAgent(ctx context.Context, to *EgressMessage) (net.Conn, error) {
+	l, err := h.reachAgent(ctx)
+	if err != nil {
+		return nil, err
+	}
+	stop := context.AfterFunc(ctx, l.Close)
+	stream, err := NewEgressClient(l.conn).Open(context.WithoutCancel(ctx))
+	if err == nil {
+		_ = stream.Send(to) // Recv reports the failure.
+		_, err = stream.Recv()
+	}
+	if !stop() {
+		return nil, ctx.Err()
+	}
+	if err != nil {
+		l.Close()
+		return nil, errors.New(plain(status.Convert(err).Message()))
+	}
+	near, far := net.Pipe()
+	go func() { // until the caller closes its end
+		defer l.Close()
+		splice(stream, far)
+	}()
+	return near, nil
+}
+
+type egressStream interface {
+	Send(*EgressMessage) error
+	Recv() (*EgressMessage, error)
+}
+
+// splice copies in both directions until either ends, and closes conn. The caller
+// must then end the stream.
+func splice(stream egressStream, conn net.Conn) {
+	defer conn.Close()
+	go func() {
+		defer conn.Close()
+		for {
+			m, err := stream.Recv()
+			if err == nil {
+				_, err = conn.Write(m.GetData())
+			}
+			if err != nil {
+				return
+			}
+		}
+	}()
+	_, _ = io.CopyBuffer(egressWriter{stream}, struct{ io.Reader }{conn}, make([]byte, egressChunk))
+}
+
+type egressWriter struct{ stream egressStream }
+
+func (w egressWriter) Write(b []byte) (int, error) {
+	return len(b), w.stream.Send(&EgressMessage{Data: slices.Clone(b)}) // gRPC may keep a message
+}
+
+// egressServer is the agent's end of dialThroughAgent.
+type egressServer struct {
+	UnimplementedEgressServer
+	s *Service
+}
+
+func (e egressServer) Open(stream grpc.BidiStreamingServer[EgressMessage, EgressMessage]) error {
+	ctx := stream.Context()
+	if !nodeCallerOf(ctx).hasCAKey || e.s.DialTransit == nil {
+		return refuse(codes.PermissionDenied, Refusal_UNKNOWN, "the request is only for the cluster's CA holder")
+	}
+	to, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	conn, err := e.s.DialTransit(ctx, to.GetCluster(), to.GetService(), to.GetAddress())
+	if err != nil {
+		return status.Error(codes.Aborted, err.Error())
+	}
+	if err := stream.Send(&EgressMessage{}); err != nil {
+		conn.Close()
+		return err
+	}
+	splice(stream, conn)
+	return nil
+}
