@@ -9,11 +9,12 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
-	"golang.zx2c4.com/wireguard/conn"
 	"golang.zx2c4.com/wireguard/device"
 	"golang.zx2c4.com/wireguard/ipc"
 	wgtun "golang.zx2c4.com/wireguard/tun"
 
+	"causeway/tunnel/internal/threads"
+	"causeway/tunnel/internal/udpbind"
 	"causeway/tunnel/tun"
 )
 
@@ -21,7 +22,8 @@ import (
 // runs userspace WireGuard on it until ctx is canceled or the device is
 // deleted. vxlanPort is the UDP port of the tunneled packets. It is configured
 // through /var/run/wireguard/NAME.sock, which it removes on exit. It writes one
-// line per message to log.
+// line per message to log. It adjusts GOMAXPROCS to its load, so give it a
+// process of its own.
 func ServeWireGuard(ctx context.Context, name string, mtu int, vxlanPort uint16, log io.Writer) error {
 	link, err := openTUN(name, mtu, vxlanPort)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ENXIO) {
@@ -34,8 +36,9 @@ func ServeWireGuard(ctx context.Context, name string, mtu int, vxlanPort uint16,
 	if err != nil {
 		return errors.Join(err, link.Close())
 	}
-	wg := device.NewDevice(withoutState(link), conn.NewDefaultBind(), deviceLogger(log))
+	wg := device.NewDevice(withoutState(link), udpbind.New(), deviceLogger(log))
 	defer wg.Close()
+	defer threads.Adapt()()
 	// It is up whether the link is or not, so that whoever sets the port is told if it is taken.
 	if err := wg.Up(); err != nil {
 		return errors.Join(fmt.Errorf("starting WireGuard for %s: %w", name, err), socket.Close())

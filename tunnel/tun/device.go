@@ -7,10 +7,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/conn"
 	"golang.zx2c4.com/wireguard/tun"
+
+	"causeway/tunnel/internal/nonblock"
 )
 
 // Device is a VXLAN-aware TUN device that implements tun.Device of
@@ -30,12 +33,20 @@ type Device struct {
 		sync.Mutex
 		buffer   [headerSize + maxPacket]byte
 		segments segments
+		reader   nonblock.Reader
+		callback func(fd uintptr) bool // d.readOnce, bound once because that allocates
+		wait     bool
+		length   int
+		errno    unix.Errno
 	}
 	write struct {
 		sync.Mutex
 		coalescer coalescer
 		headers   []byte
 		pieces    [][]byte
+		vectors   []unix.Iovec
+		callback  func(fd uintptr) bool // d.writeOnce
+		errno     unix.Errno
 	}
 }
 
@@ -61,6 +72,7 @@ func Open(name string, mtu int, vxlanPort uint16) (*Device, error) {
 	}
 	d := &Device{name: name, offload: negotiate(fd)}
 	d.write.coalescer.port = vxlanPort
+	d.read.callback, d.write.callback = d.readOnce, d.writeOnce
 	// Non-blocking already, so that the runtime waits for it, and Close ends a Read.
 	d.file = os.NewFile(uintptr(fd), clonePath)
 	if d.raw, err = d.file.SyscallConn(); err != nil {
@@ -113,14 +125,22 @@ func (d *Device) Close() (err error) {
 func (d *Device) Read(bufs [][]byte, sizes []int, offset int) (int, error) {
 	d.read.Lock()
 	defer d.read.Unlock()
+	d.read.reader.Yield()
 	s := &d.read.segments
-	for !s.more() {
-		if err := d.load(); err != nil {
-			return 0, err
-		}
-	}
 	n := 0
-	for n < len(bufs) && s.more() {
+	for n < len(bufs) {
+		if !s.more() {
+			// Fill the batch with what is queued: a larger batch costs the
+			// other goroutines, the kernel and the peer less per packet.
+			loaded, err := d.load(n == 0)
+			if n == 0 && err != nil {
+				return 0, err
+			}
+			if !loaded {
+				break // The next call meets the error again.
+			}
+			continue
+		}
 		size := s.length()
 		if len(bufs[n]) < offset+size {
 			d.counts.oversized.Add(1)
@@ -131,21 +151,31 @@ func (d *Device) Read(bufs [][]byte, sizes []int, offset int) (int, error) {
 		sizes[n] = size
 		n++
 	}
+	d.read.reader.Delivered(n)
 	return n, nil
 }
 
-// load waits for a packet of the kernel. Afterwards there may be no segments all the same.
-func (d *Device) load() error {
-	n, err := d.file.Read(d.read.buffer[:])
+// load reads one packet, if one is queued or wait is set. An invalid packet
+// leaves no segments.
+func (d *Device) load(wait bool) (loaded bool, _ error) {
+	d.read.wait = wait
+	err := d.raw.Read(d.read.callback)
+	if err == nil && d.read.errno == unix.EAGAIN {
+		return false, nil
+	}
+	if err == nil && d.read.errno != 0 {
+		err = fmt.Errorf("reading from TUN device %s: %w", d.name, d.read.errno)
+	}
 	if err != nil {
 		if d.detached() {
-			return os.ErrClosed
+			return false, os.ErrClosed
 		}
-		return d.failure(err)
+		return false, d.failure(err)
 	}
+	n := d.read.length
 	if n < headerSize {
 		d.counts.malformed.Add(1)
-		return nil
+		return true, nil
 	}
 	err = d.read.segments.load(decodeHeader(d.read.buffer[:]), d.read.buffer[headerSize:n], int(d.mtu.Load()))
 	if errors.Is(err, errTooLarge) {
@@ -153,7 +183,13 @@ func (d *Device) load() error {
 	} else if err != nil {
 		d.counts.malformed.Add(1)
 	}
-	return nil
+	return true, nil
+}
+
+func (d *Device) readOnce(fd uintptr) bool {
+	r := &d.read
+	r.length, r.errno = r.reader.Call(unix.SYS_READ, fd, unsafe.Pointer(&r.buffer), len(r.buffer))
+	return r.errno != unix.EAGAIN || !r.wait
 }
 
 // Write writes the packet at offset in each buffer, coalescing packets of the
@@ -228,22 +264,28 @@ func (d *Device) writeAlone(packet []byte) (int, error) {
 }
 
 func (d *Device) writev(pieces [][]byte) error {
-	var failed error
-	err := d.raw.Write(func(fd uintptr) bool {
-		for {
-			if _, failed = unix.Writev(int(fd), pieces); failed != unix.EINTR {
-				break
-			}
-		}
-		return failed != unix.EAGAIN
-	})
-	if err == nil {
-		err = failed
+	w := &d.write
+	w.vectors = w.vectors[:0]
+	for _, p := range pieces {
+		v := unix.Iovec{Base: unsafe.SliceData(p)}
+		v.SetLen(len(p))
+		w.vectors = append(w.vectors, v)
+	}
+	err := d.raw.Write(w.callback)
+	clear(w.vectors)
+	if err == nil && w.errno != 0 {
+		err = w.errno
 	}
 	if err == nil {
 		return nil
 	}
 	return d.failure(fmt.Errorf("writing to TUN device %s: %w", d.name, err))
+}
+
+func (d *Device) writeOnce(fd uintptr) bool {
+	w := &d.write
+	_, w.errno = nonblock.Call(unix.SYS_WRITEV, fd, unsafe.Pointer(&w.vectors[0]), len(w.vectors))
+	return w.errno != unix.EAGAIN
 }
 
 // failure makes the error of a device that is gone os.ErrClosed.
