@@ -23,8 +23,9 @@ func (a *agent) setupPolicies() (err error) {
 		Tables: a.tables, Node: a.node, Kernel: a.datapath.Policies(), Sightings: a.datapath.Sightings, Store: a.own().Store,
 		File: filepath.Join(a.cfg.StateDir, "policies.json"), Mesh: a.channels, Log: a.log, Cilium: a.cilium.primary,
 		Keys: a.inspection.keys, Secrets: a.inspection.store,
-		MeshPorts:          append([]uint16{a.cfg.Gossip.Port, a.cfg.Gossip.MeshPort, a.cfg.Peering.Port, a.cfg.Transit.ClusterPort}, a.cfg.Encryption.Ports...),
-		StorePorts:         append(storePorts(a.cfg.KVStore.Endpoints), a.cfg.ControlPorts.ports()...),
+		MeshPorts:      append([]uint16{a.cfg.Gossip.Port, a.cfg.Gossip.MeshPort, a.cfg.Peering.Port, a.cfg.Transit.ClusterPort}, a.cfg.Encryption.Ports...),
+		StorePorts:     append(storePorts(a.cfg.KVStore.Endpoints), a.cfg.ControlPorts.ports()...),
+		WireGuardPorts: a.cfg.Encryption.Ports, TransitPort: a.cfg.Transit.Port,
 		SetPolicyFrontends: a.balancer.SetPolicyFrontends,
 		Masquerades: func(to netip.Addr) bool {
 			m := a.cfg.Masquerade

@@ -61,7 +61,8 @@ type catalog struct {
 	found     map[string][]policy.Document
 	byAddress map[lb.Name]bool
 	// lifelines are resolved while a policy is about nodes.
-	lifelines entry
+	lifelines      entry
+	wireGuardPorts []uint16
 
 	mesh   Mesh
 	remote remoteState
@@ -124,7 +125,7 @@ func (c *catalog) resolve(v view, isWhole bool) {
 	c.lifelines.resolved = nil
 	for key, e := range c.entries {
 		if e.ofNodes && c.lifelines.resolved == nil {
-			c.lifelines.resolved = c.lifelines.written.Resolve(v.cluster, find)
+			c.lifelines.resolved = withPublicPeers(v, c.lifelines.written, c.wireGuardPorts).Resolve(v.cluster, find)
 			if reflect.DeepEqual(lifelines, c.lifelines.resolved) {
 				c.lifelines.resolved = lifelines
 			}

@@ -60,6 +60,8 @@ func newEnforcer(cfg Config, m kernelMaps, kept *kept, listed <-chan struct{}, p
 	e.kernel.requestFrontends() // before those of the previous agent are pruned
 	e.catalog = catalog{entries: map[string]*entry{}, found: kept.Found, remote: kept.Remote, mesh: cfg.Mesh}
 	e.catalog.lifelines.written = manifest.Lifelines(cfg.Node.Cluster, cfg.MeshPorts, cfg.StorePorts)
+	e.catalog.wireGuardPorts = cfg.WireGuardPorts
+	allowTransit(e.catalog.lifelines.written, cfg.TransitPort)
 	if cfg.Node.Chained {
 		allowPrimaryOverlay(e.catalog.lifelines.written)
 	}

@@ -52,6 +52,10 @@ type Config struct {
 	Mesh Mesh
 	// MeshPorts and StorePorts are exempt from host firewalls.
 	MeshPorts, StorePorts []uint16
+	// So are WireGuardPorts for any address while a peer is on the public path,
+	// and TransitPort, if it is not 0.
+	WireGuardPorts []uint16
+	TransitPort    uint16
 	// AwaitProxy blocks until the node's proxy is ready, or gives up waiting.
 	AwaitProxy func()
 	// SetPolicyFrontends, if set, is told whether policies need a frontend for every

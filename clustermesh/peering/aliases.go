@@ -90,7 +90,7 @@ func (s *Service) aliasesFor(ctx context.Context, before Peer, now side) (identi
 		if err != nil {
 			return nil, err
 		}
-		plan.networks = append(plan.networks, networks...)
+		plan.networks, plan.local = append(plan.networks, networks...), networks
 	}
 	aliases, err := plan.choose(before, now.info)
 	if err != nil {

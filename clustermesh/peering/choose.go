@@ -43,6 +43,17 @@ type addressPlan struct {
 	// pool has the local names, of which none may overlap one of networks.
 	pool     []netip.Prefix
 	networks []Network
+	// local are those of networks that this cluster uses.
+	local []Network
+}
+
+// hides reports whether a new CIDR of a peer in another network would capture
+// traffic to a local network. The two were numbered without regard to each other.
+func (p *addressPlan) hides(before Peer, part netip.Prefix) bool {
+	if !before.Path.Indirect() || before.State == Connected && overlapsAny(part, before.Cluster.Ranges()) {
+		return false
+	}
+	return slices.ContainsFunc(p.local, func(n Network) bool { return n.Range.Overlaps(part) })
 }
 
 // usablePool returns the CIDRs for new aliases. A cluster that is routed by address
@@ -69,7 +80,8 @@ func (p *addressPlan) taken() []netip.Prefix {
 
 // choose returns the aliases of a peer that has the ranges of now. What it had
 // before keeps its names, unless this cluster's own ranges have grown over them.
-// A range needs an alias if it is taken, or if either cluster is routed by address.
+// A range needs an alias if it is taken, if it hides a local network, or if either
+// cluster is routed by address.
 func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases identity.Aliases, err error) {
 	taken, always, limit := p.taken(), p.self.AliasesAll(now), maxAliases
 	if now.ByAddress() {
@@ -85,7 +97,7 @@ func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases ide
 	named := aliases.RealRanges()
 	for i, whole := range now.Ranges() {
 		for _, part := range identity.SplitRange(whole, slices.Concat(named, before.Cluster.Ranges())) {
-			if overlapsAny(part, named) || !always && !overlapsAny(part, taken) {
+			if overlapsAny(part, named) || !always && !overlapsAny(part, taken) && !p.hides(before, part) {
 				continue
 			}
 			local, err := p.name(now, part, i < len(now.PodCIDRs), slices.Concat(taken, now.Ranges()))
