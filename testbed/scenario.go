@@ -36,6 +36,9 @@ type Setup struct {
 	SameRanges bool
 	// Network is as in [Options]. One without pod CIDRs requires SameRanges.
 	Network Network
+	// Transit gives all clusters the same node addresses, behind NAT routers. The
+	// second one only dials out, and the others have load balancers.
+	Transit bool
 }
 
 // Steps returns how many steps there are.

@@ -28,7 +28,7 @@ func newNodeCommand(e *env) *cobra.Command {
 				if n.Numbered() {
 					pods = "by address"
 				}
-				t.add(n.Cluster+"/"+n.Name, n.Address, pods, yes(n.Local), rowStatus(n.Status))
+				t.add(n.Cluster+"/"+n.Name, n.Address.String()+there(n.RealAddress), pods, yes(n.Local), rowStatus(n.Status))
 			}
 			p.table(t)
 		},

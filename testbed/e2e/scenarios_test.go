@@ -41,6 +41,19 @@ func TestScenariosWithSameRanges(t *testing.T) {
 	runScenarios(t, files)
 }
 
+// The bounds hold over transit too, where the node that dies is a transit node.
+func TestScenariosOverTransit(t *testing.T) {
+	testenv.Release(t, testenv.Scenarios)
+	testenv.Tools(t, "nft", "haproxy")
+	files := slices.DeleteFunc(scenarioFiles(t), func(s *testbed.Scenario) bool {
+		return !slices.Contains([]string{"node-kill.txt", "cluster-kill.txt", "agent-kill.txt"}, s.Name)
+	})
+	for _, s := range files {
+		s.Setup.SameRanges, s.Setup.Transit = true, true
+	}
+	runScenarios(t, files)
+}
+
 func runScenarios(t *testing.T, files []*testbed.Scenario) {
 	testenv.Bed(t)
 	if len(files) == 0 {
@@ -101,7 +114,11 @@ func (s *sharedBeds) world(t *testing.T, setup testbed.Setup) stage {
 		return w
 	}
 	// Its directory is removed when all scenarios have run.
-	bed := mustUp(s.T, testbed.Options{Dir: dirs.New(s.T), Clusters: strings.Fields(setup.Clusters), Nodes: setup.Nodes, SameRanges: setup.SameRanges, Network: setup.Network, Binary: s.program})
+	o := testbed.Options{Dir: dirs.New(s.T), Clusters: strings.Fields(setup.Clusters), Nodes: setup.Nodes, SameRanges: setup.SameRanges, Network: setup.Network, Binary: s.program}
+	if setup.Transit {
+		o.NAT, o.NATOf, o.SameNodeAddresses = testbed.NATLoadBalancer, map[string]testbed.NAT{o.Clusters[1]: testbed.NATDialOut}, true
+	}
+	bed := mustUp(s.T, o)
 	slack := 5 // deadlines are exact only on an idle machine
 	if holdPromises {
 		slack = 1
