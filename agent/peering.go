@@ -146,8 +146,8 @@ func (a *agent) leftOf(cluster string) (string, error) {
 			return "its nodes", nil
 		}
 	}
-	for row := range a.tables.Targets.All(txn) {
-		if row.Object.Cluster == cluster {
+	for target := range a.tables.Targets.Objects(txn) {
+		if target.Cluster == cluster {
 			return "its backends", nil
 		}
 	}

@@ -11,6 +11,7 @@ package clustermesh
 import (
 	"context"
 	"fmt"
+	"iter"
 	"log/slog"
 	"maps"
 	"net/netip"
@@ -216,7 +217,7 @@ func (f *Follower) apply(batch kvstore.Batch) {
 
 	txn := f.write()
 	defer txn.Abort()
-	for _, c := range newest(batch.Events) {
+	for c := range changesOf(batch) {
 		f.noteDispute(c)
 		if c.skipped != nil && !lost {
 			f.storeSkipped(c.Key, c.skipped, time.Now())
@@ -399,6 +400,28 @@ type change struct {
 	skipped []byte
 }
 
+// changesOf yields a batch's changes in the order of newest. A listing has each
+// key once and may have a million, so it is sorted without a copy of its events.
+func changesOf(batch kvstore.Batch) iter.Seq[change] {
+	if !batch.Listed {
+		return slices.Values(newest(batch.Events))
+	}
+	return func(yield func(change) bool) {
+		byRank := map[int][]int32{}
+		for i, ev := range batch.Events {
+			r := rank(ev)
+			byRank[r] = append(byRank[r], int32(i))
+		}
+		for _, r := range slices.Sorted(maps.Keys(byRank)) {
+			for _, i := range byRank[r] {
+				if !yield(change{Event: batch.Events[i]}) {
+					return
+				}
+			}
+		}
+	}
+}
+
 // newest keeps the last event of every key, in an order in which what others depend on comes
 // first: the cluster, its nodes, then the rest.
 func newest(events []kvstore.Event) []change {
@@ -439,10 +462,12 @@ func rank(ev kvstore.Event) int {
 	return rankKey(ev.Key)
 }
 
+var kindRanks = map[string]int{"cluster": 0, "numbers": 1, "nodes": 2, "identities": 3, "services": 4, "addresses": 5, "claims": 5, "slices": 6, "synced": 7}
+
 // rankKey orders keys by what others depend on.
 func rankKey(key string) int {
 	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kvstore.Prefix), "/")
-	r, ok := map[string]int{"cluster": 0, "numbers": 1, "nodes": 2, "identities": 3, "services": 4, "addresses": 5, "claims": 5, "slices": 6, "synced": 7}[kind]
+	r, ok := kindRanks[kind]
 	if !ok {
 		return 8
 	}

@@ -47,14 +47,11 @@ func Forget(t *table.Tables, cluster string) error {
 }
 
 func forgetRows[T any](txn statedb.WriteTxn, rows table.Table[T], of func(T) bool) error {
-	var gone []*table.Row[T]
-	for row := range rows.All(txn) {
-		if of(row.Object) {
-			gone = append(gone, row)
+	for object := range rows.Objects(txn) { // a snapshot, which deletions do not change
+		if !of(object) {
+			continue
 		}
-	}
-	for _, row := range gone {
-		if _, _, err := rows.Delete(txn, row); err != nil {
+		if _, _, err := rows.Delete(txn, table.NewRow(object)); err != nil {
 			return err
 		}
 	}

@@ -154,7 +154,7 @@ func (p *Node) health() proxyHealthAnswer {
 		_, health.Healthy = p.last.get(nodeAnswer)
 		return health
 	}
-	for row := range p.tables.Frontends.All(p.tables.DB.ReadTxn()) {
+	for row := range p.tables.Frontends.Unapplied(p.tables.DB.ReadTxn()) {
 		if s := row.Status(); s.Kind == table.Pending && s.At.Before(health.LastUpdated) {
 			health.LastUpdated = s.At
 		}

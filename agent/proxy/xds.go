@@ -79,17 +79,15 @@ func (x *XDS) rows() (rows xds.Rows, changed *statedb.WatchSet) {
 	t := x.Tables
 	txn := t.DB.ReadTxn()
 	routes, c1 := t.Routes.AllWatch(txn)
-	targets, c2 := t.Targets.AllWatch(txn)
+	_, c2 := t.Targets.AllWatch(txn)
 	reaches, c3 := t.Reaches.AllWatch(txn)
 	rows = xds.Rows{Self: x.Cluster, RTT: map[string]time.Duration{}}
-	routed := map[string]bool{}
 	for row := range routes {
 		rows.Routes = append(rows.Routes, row.Object)
-		routed[row.Object.Port.String()] = true
-	}
-	for row := range targets {
-		if routed[row.Object.Port.String()] {
-			rows.Targets = append(rows.Targets, row.Object)
+		for target := range t.EachTargetOf(txn, row.Object.Port.Service) {
+			if target.Port == row.Object.Port {
+				rows.Targets = append(rows.Targets, target)
+			}
 		}
 	}
 	for row := range reaches {

@@ -27,6 +27,10 @@ const (
 	LongestRetry = 2 * time.Second
 )
 
+// answerBatch bounds the rows that wait for their status. After the first listing
+// a table may have a million changes.
+const answerBatch = 4096
+
 // Target is the state that a reconciler syncs with a table, such as a BPF map,
 // routes or etcd. Its methods are called from one goroutine and must be
 // idempotent.
@@ -108,7 +112,10 @@ func (r *Reconciler[T]) Run(ctx context.Context) error {
 		news, more := changes.Next(r.db.ReadTxn())
 		var done []outcome[T]
 		for change := range news {
-			done = r.change(ctx, change, done)
+			if done = r.change(ctx, change, done); len(done) == answerBatch {
+				r.answer(done)
+				done = done[:0]
+			}
 		}
 		r.answer(done)
 		r.noteUndone()

@@ -2,6 +2,7 @@ package server
 
 import (
 	"net/netip"
+	"slices"
 
 	"github.com/cilium/statedb"
 
@@ -40,17 +41,26 @@ func inService(txn statedb.ReadTxn, tables *table.Tables) map[servedFrom]int {
 		of servedFrom
 		is lb.Family
 	}
-	each, seen := map[family]int{}, map[servedFrom]map[netip.Addr]bool{}
-	for row := range tables.Targets.All(txn) {
-		t := row.Object
-		of := servedFrom{t.Port.Service.String(), t.Cluster}
-		if _, global := counts[of]; !global || t.Quarantined || seen[of][t.Address] {
+	each := map[family]int{}
+	var (
+		service lb.Name
+		name    string
+		address netip.Addr
+		seen    []string // clusters that have address
+	)
+	for t := range tables.Targets.Objects(txn) {
+		if t.Port.Service != service { // Targets are sorted by service, then address.
+			service, name = t.Port.Service, t.Port.Service.String()
+			address = netip.Addr{}
+		}
+		if t.Address != address {
+			address, seen = t.Address, seen[:0]
+		}
+		of := servedFrom{name, t.Cluster}
+		if _, global := counts[of]; !global || t.Quarantined || slices.Contains(seen, t.Cluster) {
 			continue
 		}
-		if seen[of] == nil {
-			seen[of] = map[netip.Addr]bool{}
-		}
-		seen[of][t.Address] = true
+		seen = append(seen, t.Cluster)
 		f := family{of, t.Port.Family}
 		each[f]++
 		counts[of] = max(counts[of], each[f])

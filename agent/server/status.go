@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
@@ -143,20 +144,23 @@ func (s *Server) count(txn statedb.ReadTxn, into map[string]api.Table) []string 
 // countRows counts one table; only one with a target has rows that can be
 // pending or fail.
 func countRows[T any](txn statedb.ReadTxn, rows table.Table[T], into map[string]api.Table, target bool) []string {
-	var count api.Table
+	count := api.Table{Rows: rows.NumObjects(txn)}
+	if into[rows.Name()] = count; !target {
+		return nil
+	}
 	var first, stuck string
-	for row := range rows.All(txn) {
-		count.Rows++
-		switch {
-		case !target:
-		case row.Status().Kind == table.Pending:
+	for row := range rows.Unapplied(txn) {
+		switch status := row.Status(); status.Kind {
+		case table.Pending:
 			count.Pending++
-			if time.Since(row.Status().At) > stuckPending {
-				stuck = cmp.Or(stuck, rows.Key(row.Object))
+			if stuck == "" && time.Since(status.At) > stuckPending {
+				stuck = rows.Key(row.Object)
 			}
-		case row.Status().Kind == table.Failed:
+		case table.Failed:
 			count.Errors++
-			first = cmp.Or(first, rows.Key(row.Object)+": "+row.Status().Error)
+			if first == "" {
+				first = rows.Key(row.Object) + ": " + status.Error
+			}
 		}
 	}
 	into[rows.Name()] = count
@@ -173,15 +177,14 @@ func countRows[T any](txn statedb.ReadTxn, rows table.Table[T], into map[string]
 // failOpen says of which services all backends would be quarantined, so that
 // none is.
 func failOpen(txn statedb.ReadTxn, tables *table.Tables) (problems []string) {
-	all, out := map[lb.PortKey]int{}, map[lb.PortKey]int{}
-	for row := range tables.Targets.All(txn) {
-		all[row.Object.Port]++
-		if row.Object.Quarantined {
-			out[row.Object.Port]++
+	out := map[lb.PortKey]int{}
+	for t := range tables.Targets.Objects(txn) {
+		if t.Quarantined {
+			out[t.Port]++
 		}
 	}
 	for port, n := range out {
-		if n == all[port] {
+		if countTargets(txn, tables, port, n+1) == n {
 			problems = append(problems, fmt.Sprintf("service %s: all %d backends are on unresponsive or drained nodes, so all of them stay in service", port, n))
 		}
 	}
@@ -189,23 +192,34 @@ func failOpen(txn statedb.ReadTxn, tables *table.Tables) (problems []string) {
 	return problems
 }
 
+// countTargets counts a port's targets, up to limit.
+func countTargets(txn statedb.ReadTxn, tables *table.Tables, port lb.PortKey, limit int) (n int) {
+	for t := range tables.EachTargetOf(txn, port.Service) {
+		if t.Port == port {
+			if n++; n == limit {
+				break
+			}
+		}
+	}
+	return n
+}
+
 // oneFamily says which addresses of the cluster's own services have no backend
 // of their family, while there are some of the other: who connects to them is
 // refused, though the service is well to see. Other clusters' addresses are
 // their own nodes' to complain of.
 func oneFamily(txn statedb.ReadTxn, tables *table.Tables, cluster string) (problems []string) {
-	backends := map[lb.PortKey]int{}
-	for row := range tables.Targets.All(txn) {
-		backends[row.Object.Port]++
-	}
-	for row := range tables.Frontends.All(txn) {
-		f, other := row.Object, row.Object.ServicePort
+	for f := range tables.Frontends.Objects(txn) {
+		if f.Cluster != cluster || f.Outside || countTargets(txn, tables, f.ServicePort, 1) > 0 {
+			continue
+		}
+		other := f.ServicePort
 		if other.Family = lb.IPv4; f.ServicePort.Family == lb.IPv4 {
 			other.Family = lb.IPv6
 		}
-		if f.Cluster == cluster && !f.Outside && backends[f.ServicePort] == 0 && backends[other] > 0 {
+		if n := countTargets(txn, tables, other, math.MaxInt); n > 0 {
 			problems = append(problems, fmt.Sprintf("service %s: connections to %s are refused because none of its %d backends has an %s address",
-				f.ServicePort.Service, f.FrontendKey, backends[other], f.ServicePort.Family))
+				f.ServicePort.Service, f.FrontendKey, n, f.ServicePort.Family))
 		}
 	}
 	slices.Sort(problems)

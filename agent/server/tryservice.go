@@ -34,10 +34,9 @@ func (s *Server) tryService(w http.ResponseWriter, r *http.Request) {
 	type kind struct{ cluster, port string }
 	chosen := map[kind]bool{}
 	tries := []api.Try{}
-	for row := range s.Tables.Targets.All(s.read()) {
-		t := row.Object
+	for t := range s.Tables.EachTargetOf(s.read(), name) {
 		k := kind{t.Cluster, t.Port.Port}
-		if t.Port.Service == name && t.Port.Protocol == lb.TCP && !t.Quarantined && !chosen[k] && len(tries) < mostTries {
+		if t.Port.Protocol == lb.TCP && !t.Quarantined && !chosen[k] && len(tries) < mostTries {
 			chosen[k] = true
 			tries = append(tries, api.Try{Cluster: t.Cluster, Address: netip.AddrPortFrom(t.Address, t.Number).String()})
 		}

@@ -96,7 +96,7 @@ func (w FrontendsFirst) turn(ctx context.Context, row *table.Row[lb.Frontend], f
 		switch {
 		case !ok:
 			return w.Frontends.Delete(ctx, row.Object)
-		case now == row:
+		case table.Equal(now.Object, row.Object):
 			return nil
 		}
 		row = now

@@ -1,7 +1,9 @@
 package table
 
 import (
+	"maps"
 	"net/netip"
+	"slices"
 
 	"github.com/cilium/statedb"
 
@@ -11,22 +13,27 @@ import (
 // PutSlice replaces a slice's rows in the backends table. It reads only that
 // slice's rows and writes only those that change.
 func PutSlice(txn statedb.WriteTxn, t *Tables, slice lb.Slice) error {
-	held := map[netip.Addr]*Row[lb.Backend]{}
-	for row := range t.Backends.List(txn, t.backendsBySlice.Query(sliceKey(slice.Cluster, slice.Service, slice.Slice))) {
-		held[row.Object.Address] = row
+	backends := slice.Rows()
+	missing := make(map[netip.Addr]int, len(backends))
+	for i, backend := range backends {
+		missing[backend.Address] = i
 	}
-	for _, backend := range slice.Rows() {
-		row, had := held[backend.Address]
-		delete(held, backend.Address)
-		if had && row.Object.Equal(backend) {
-			continue
+	var gone []lb.Backend
+	for old := range t.Backends.objectsOf(txn, t.backendsBySlice.Query(sliceKey(slice.Cluster, slice.Service, slice.Slice)), matchEqual) {
+		if i, wanted := missing[old.Address]; !wanted {
+			gone = append(gone, old)
+		} else if old.Equal(backends[i]) {
+			delete(missing, old.Address)
 		}
-		if _, _, err := t.Backends.Insert(txn, NewRow(backend)); err != nil {
+	}
+	// Additions first, so that a replaced backend leaves no gap.
+	for _, i := range slices.Sorted(maps.Values(missing)) {
+		if _, _, err := t.Backends.Insert(txn, NewRow(backends[i])); err != nil {
 			return err
 		}
 	}
-	for _, row := range held {
-		if _, _, err := t.Backends.Delete(txn, row); err != nil {
+	for _, backend := range gone {
+		if _, _, err := t.Backends.Delete(txn, NewRow(backend)); err != nil {
 			return err
 		}
 	}

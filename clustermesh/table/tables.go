@@ -10,6 +10,7 @@ import (
 	"iter"
 	"net/netip"
 	"reflect"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -26,11 +27,14 @@ import (
 
 // Row holds an object written by a source, and its reconciliation status. The
 // object is immutable: an update replaces the row. A status update is not a
-// table change and does not wake table watchers; see Table.Answers.
+// table change and does not wake table watchers; see Table.Answers. Do not
+// compare rows by pointer: the large tables return a copy on each read.
 type Row[T any] struct {
 	Object T
 	since  int64 // when it was written, in nanoseconds since 1970
 	answer atomic.Pointer[Status]
+	// cell replaces since and answer in a packed table, where a Row is a copy.
+	cell *cell
 }
 
 // StatusKind is a row's reconciliation state.
@@ -56,7 +60,7 @@ func NewRow[T any](object T) *Row[T] { return &Row[T]{Object: object, since: tim
 
 // Status returns the row's reconciliation status.
 func (r *Row[T]) Status() Status {
-	if answer := r.answer.Load(); answer != nil {
+	if answer := r.status().Load(); answer != nil {
 		return *answer
 	}
 	return Status{Kind: Pending, At: time.Unix(0, r.since)}
@@ -64,7 +68,14 @@ func (r *Row[T]) Status() Status {
 
 // Answer sets the row's reconciliation status. After updating a batch of rows,
 // the reconciler must call Table.Answered.
-func (r *Row[T]) Answer(s *Status) { r.answer.Store(s) }
+func (r *Row[T]) Answer(s *Status) { r.status().Store(s) }
+
+func (r *Row[T]) status() *atomic.Pointer[Status] {
+	if r.cell != nil {
+		return &r.cell.answer
+	}
+	return &r.answer
+}
 
 // Table is a table of rows. Its primary key is always a string, so that
 // messages can identify rows.
@@ -214,13 +225,13 @@ func NewTables() (*Tables, error) {
 	}
 	add(newTable(t.DB, &t.Nodes, "nodes", func(n identity.Node) string { return n.Cluster + "/" + n.Name }, t.nodesByAddress, t.nodesByTunnelKey))
 	add(newTable(t.DB, &t.Identities, "identities", func(i identity.Identity) string { return fmt.Sprintf("%08d", i.Number) }, t.identitiesByLabels))
-	add(newTable(t.DB, &t.Addresses, "addresses", func(a identity.Address) string { return a.Cluster + "/" + a.Prefix.String() }, t.addressesByNode))
-	add(newTable(t.DB, &t.Claims, "claims", claimKey))
+	add(newPackedTable(t.DB, &t.Addresses, "addresses", func(a identity.Address) string { return a.Cluster + "/" + a.Prefix.String() }, t.addressesByNode))
+	add(newPackedTable(t.DB, &t.Claims, "claims", claimKey))
 	add(newTable(t.DB, &t.Endpoints, "endpoints", func(e identity.Endpoint) string { return e.ID() }))
 	add(newTable(t.DB, &t.Services, "services", func(s lb.Service) string { return s.Cluster + "/" + s.Name.String() }, t.servicesByName))
-	add(newTable(t.DB, &t.Backends, "backends", BackendKey, t.backendsBySlice))
-	add(newTable(t.DB, &t.Frontends, "frontends", FrontendKey, t.frontendsByService))
-	add(newTable(t.DB, &t.Targets, "targets", TargetKey, t.targetsByNode))
+	add(newPackedTable(t.DB, &t.Backends, "backends", BackendKey, t.backendsBySlice))
+	add(newPackedTable(t.DB, &t.Frontends, "frontends", FrontendKey, t.frontendsByService))
+	add(newPackedTable(t.DB, &t.Targets, "targets", TargetKey, t.targetsByNode))
 	add(newTable(t.DB, &t.Routes, "routes", func(r lb.Route) string { return r.Port.String() }, t.routesByService))
 	add(newTable(t.DB, &t.RoutedPorts, "routed-ports", func(r lb.RoutedPort) string { return r.Port.String() }))
 	add(newTable(t.DB, &t.Liveness, "liveness", func(l identity.Liveness) string { return l.Cluster + "/" + l.Node }))
@@ -237,7 +248,8 @@ func NewTables() (*Tables, error) {
 	return t, err
 }
 
-// There are as many backends and targets as endpoints in the whole mesh, and each index takes some 300 bytes for each. So their primary keys begin with what they are looked for by.
+// There are as many backends and targets as endpoints in the whole mesh. To save
+// indexes, their primary keys begin with what they are looked up by.
 
 // BackendKey returns the primary key of the backends table, which has one row
 // per address and slice.
@@ -302,18 +314,18 @@ func (t *Tables) ServicesNamed(txn statedb.ReadTxn, name lb.Name) []lb.Service {
 // BackendsAt lists the rows for b's address from all slices of its service and
 // cluster.
 func (t *Tables) BackendsAt(txn statedb.ReadTxn, b lb.Backend) []lb.Backend {
-	return objects(t.Backends.Prefix(txn, t.Backends.ByKey(addressPrefix(b))))
+	return slices.Collect(t.Backends.objectsOf(txn, t.Backends.ByKey(addressPrefix(b)), matchPrefix))
 }
 
 // BackendsOf lists a service's backends in all clusters. Rows with the same
 // address are adjacent.
 func (t *Tables) BackendsOf(txn statedb.ReadTxn, name lb.Name) []lb.Backend {
-	return objects(t.Backends.Prefix(txn, t.Backends.ByKey(backendsPrefix(name, ""))))
+	return slices.Collect(t.Backends.objectsOf(txn, t.Backends.ByKey(backendsPrefix(name, "")), matchPrefix))
 }
 
 // BackendsFrom lists a service's backends in one cluster.
 func (t *Tables) BackendsFrom(txn statedb.ReadTxn, cluster string, name lb.Name) []lb.Backend {
-	return objects(t.Backends.Prefix(txn, t.Backends.ByKey(backendsPrefix(name, cluster))))
+	return slices.Collect(t.Backends.objectsOf(txn, t.Backends.ByKey(backendsPrefix(name, cluster)), matchPrefix))
 }
 
 // HasSlice reports whether a slice has any backends.
@@ -324,7 +336,7 @@ func (t *Tables) HasSlice(txn statedb.ReadTxn, cluster string, service lb.Name, 
 
 // BackendsIn lists the backends of one slice.
 func (t *Tables) BackendsIn(txn statedb.ReadTxn, cluster string, service lb.Name, slice string) []lb.Backend {
-	return objects(t.Backends.List(txn, t.backendsBySlice.Query(sliceKey(cluster, service, slice))))
+	return slices.Collect(t.Backends.objectsOf(txn, t.backendsBySlice.Query(sliceKey(cluster, service, slice)), matchEqual))
 }
 
 // FrontendsOf lists the frontends of a service.
@@ -349,13 +361,7 @@ func (t *Tables) TargetsOf(txn statedb.ReadTxn, name lb.Name) []*Row[lb.Target] 
 
 // EachTargetOf returns a lazy iterator over a service's targets.
 func (t *Tables) EachTargetOf(txn statedb.ReadTxn, name lb.Name) iter.Seq[lb.Target] {
-	return func(yield func(lb.Target) bool) {
-		for row := range t.Targets.Prefix(txn, t.Targets.ByKey(targetsPrefix(name))) {
-			if !yield(row.Object) {
-				return
-			}
-		}
-	}
+	return t.Targets.objectsOf(txn, t.Targets.ByKey(targetsPrefix(name)), matchPrefix)
 }
 
 // TargetsOfBackend lists the targets derived from a backend's address.

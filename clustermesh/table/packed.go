@@ -1,0 +1,432 @@
+package table
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"iter"
+	"reflect"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/cilium/statedb"
+	"github.com/cilium/statedb/index"
+
+	"causeway/internal/packed"
+)
+
+// packedTable is a StateDB table for the rows of which there is one per endpoint
+// in the mesh. StateDB's own take about 1 KB per row with two indexes, most of
+// it tree nodes and their watch channels. These take about 100 bytes.
+//
+// The rows are in immutable trees, whose roots are the only object of a StateDB
+// table. So locks, snapshots, commits and aborts are StateDB's, and cover both
+// kinds of table. Callers can see two differences: each read returns a new *Row,
+// and a watch channel closes when any row changes.
+type packedTable[T any] struct {
+	statedb.TableMeta
+	db    *statedb.DB
+	store statedb.RWTable[*packedRows]
+	codec *packed.Codec[T]
+
+	key     func(T) string
+	primary statedb.Index[*Row[T], string]
+	indexes []statedb.Index[*Row[T], string]
+
+	// writing is the last packedRows that a transaction created.
+	writing atomic.Pointer[packedRows]
+	readers changeReaders
+}
+
+// packedRows is one version of a table. Only the transaction that created it
+// may modify it.
+type packedRows struct {
+	revision statedb.Revision
+	rows     packed.Tree[*cell]
+	// indexes have one key for each row and value: VALUE, 0, PRIMARY KEY.
+	indexes []packed.Tree[packed.NoTag]
+	// deleted has the rows whose deletion a change iterator has yet to report.
+	// kept is its size after it was last pruned.
+	deleted packed.Tree[*cell]
+	kept    int
+	// pending is shared by the rows that were written at about the same time.
+	pending *Status
+}
+
+// cell is the part of a packed row that all its copies share.
+type cell struct {
+	revision statedb.Revision
+	answer   atomic.Pointer[Status]
+}
+
+func (c *cell) Revision() uint64 { return c.revision }
+
+var (
+	rootIndex = statedb.Index[*packedRows, string]{
+		Name:       "root",
+		FromObject: func(*packedRows) index.KeySet { return index.NewKeySet(index.String("root")) },
+		FromKey:    index.String,
+		FromString: index.FromString,
+		Unique:     true,
+	}
+	rootQuery = rootIndex.Query("root")
+)
+
+// newPackedTable is newTable for a table with many rows. See packed.NewCodec for
+// the types that T may contain.
+func newPackedTable[T any](db *statedb.DB, table *Table[T], name string, key func(T) string, more ...statedb.Index[*Row[T], string]) error {
+	table.Key, table.answered = key, new(bell)
+	table.key = stringIndex("key", true, key)
+	codec, err := packed.NewCodec[T]()
+	if err != nil {
+		return err
+	}
+	store, err := statedb.NewTableAny(db, name, func() []string { return nil }, func(*packedRows) []string { return nil }, rootIndex)
+	if err != nil {
+		return err
+	}
+	table.RWTable = &packedTable[T]{TableMeta: store, db: db, store: store, codec: codec, key: key, primary: table.key, indexes: more}
+	txn := db.WriteTxn(store)
+	defer txn.Abort()
+	if _, _, err := store.Insert(txn, &packedRows{indexes: make([]packed.Tree[packed.NoTag], len(more))}); err != nil {
+		return err
+	}
+	txn.Commit()
+	return nil
+}
+
+// read returns the version that txn sees, and a channel that closes when a newer
+// one is committed.
+func (t *packedTable[T]) read(txn statedb.ReadTxn) (*packedRows, <-chan struct{}) {
+	v, _, changed, _ := t.store.GetWatch(txn, rootQuery)
+	return v, changed
+}
+
+// write returns the version that txn may modify, creating it on first use.
+func (t *packedTable[T]) write(txn statedb.WriteTxn) (*packedRows, error) {
+	v, _ := t.read(txn)
+	if committed, _ := t.read(t.db.ReadTxn()); v != committed && v == t.writing.Load() {
+		return v, nil
+	}
+	next := *v
+	next.indexes = slices.Clone(v.indexes)
+	if _, _, err := t.store.Insert(txn, &next); err != nil {
+		return nil, err
+	}
+	t.writing.Store(&next)
+	next.pruneDeleted(t.readers.oldest())
+	return &next, nil
+}
+
+// decoder turns the records at one cursor into rows. It decodes only the fields
+// that differ from the previous row's, so rows share equal strings and slices.
+type decoder[T any] struct {
+	codec *packed.Codec[T]
+	last  T
+}
+
+func (d *decoder[T]) object(c *packed.Cursor[*cell]) *T {
+	d.codec.Decode(&d.last, c.Fields, c.Changed)
+	c.Changed = 0
+	return &d.last
+}
+
+func (d *decoder[T]) row(c *packed.Cursor[*cell]) *Row[T] {
+	return &Row[T]{Object: *d.object(c), cell: c.Tag}
+}
+
+func (t *packedTable[T]) decode(cursors iter.Seq[*packed.Cursor[*cell]]) iter.Seq2[*Row[T], statedb.Revision] {
+	return func(yield func(*Row[T], statedb.Revision) bool) {
+		d := decoder[T]{codec: t.codec}
+		for c := range cursors {
+			if !yield(d.row(c), c.Tag.revision) {
+				return
+			}
+		}
+	}
+}
+
+// find returns the row with a primary key, or nil.
+func (t *packedTable[T]) find(v *packedRows, key []byte) *Row[T] {
+	c := packed.NewCursor[*cell]()
+	defer c.Close()
+	if !v.rows.Get(c, key) {
+		return nil
+	}
+	row := &Row[T]{cell: c.Tag}
+	t.codec.Decode(&row.Object, c.Fields, c.Changed)
+	return row
+}
+
+// parseQuery returns a query's index name and key, which StateDB does not export.
+func parseQuery[T any](q statedb.Query[T]) (name string, key []byte) {
+	v := reflect.ValueOf(q)
+	return v.Field(0).String(), v.Field(1).Bytes()
+}
+
+// match is how a query's key is compared with those of an index.
+type match int
+
+const (
+	matchEqual match = iota
+	matchPrefix
+	matchFrom
+)
+
+func (t *packedTable[T]) query(txn statedb.ReadTxn, q statedb.Query[*Row[T]], m match) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
+	v, changed := t.read(txn)
+	return t.decode(t.cursors(v, q, m)), changed
+}
+
+func (t *packedTable[T]) cursors(v *packedRows, q statedb.Query[*Row[T]], m match) iter.Seq[*packed.Cursor[*cell]] {
+	name, key := parseQuery(q)
+	if name == t.primary.Name {
+		return search(v.rows, key, m)
+	}
+	i := slices.IndexFunc(t.indexes, func(index statedb.Index[*Row[T], string]) bool { return index.Name == name })
+	if i < 0 {
+		panic("table " + t.Name() + " has no index " + name) // as in StateDB
+	}
+	if m == matchEqual {
+		key, m = indexKey(key, ""), matchPrefix
+	}
+	rows, entries := v.rows, search(v.indexes[i], key, m)
+	return func(yield func(*packed.Cursor[*cell]) bool) {
+		c := packed.NewCursor[*cell]()
+		defer c.Close()
+		for entry := range entries {
+			if key := entry.Key(); rows.Get(c, key[bytes.IndexByte(key, 0)+1:]) && !yield(c) {
+				return
+			}
+		}
+	}
+}
+
+func search[T packed.Tag](tree packed.Tree[T], key []byte, m match) iter.Seq[*packed.Cursor[T]] {
+	switch m {
+	case matchFrom:
+		return tree.From(key)
+	case matchPrefix:
+		return tree.Prefix(key)
+	}
+	return func(yield func(*packed.Cursor[T]) bool) {
+		c := packed.NewCursor[T]()
+		defer c.Close()
+		if tree.Get(c, key) {
+			yield(c)
+		}
+	}
+}
+
+// indexKey relies on indexed values being names, which have no zero byte.
+func indexKey(value []byte, primary string) []byte {
+	key := append(make([]byte, 0, len(value)+1+len(primary)), value...)
+	return append(append(key, 0), primary...)
+}
+
+// reindex updates the secondary indexes for a row. old or now may be nil.
+func (t *packedTable[T]) reindex(v *packedRows, key string, old, now *Row[T]) {
+	for i, secondary := range t.indexes {
+		var was, is index.KeySet
+		if old != nil {
+			was = secondary.FromObject(old)
+		}
+		if now != nil {
+			is = secondary.FromObject(now)
+		}
+		was.Foreach(func(value index.Key) {
+			if !is.Exists(value) {
+				v.indexes[i] = v.indexes[i].Delete(indexKey(value, key))
+			}
+		})
+		is.Foreach(func(value index.Key) {
+			if !was.Exists(value) {
+				v.indexes[i] = v.indexes[i].Put([][]byte{indexKey(value, key)}, packed.NoTag{})
+			}
+		})
+	}
+}
+
+// statusOf returns the status that a new row starts with.
+func statusOf[T any](v *packedRows, row *Row[T]) *Status {
+	status := row.Status()
+	if status.Kind != Pending {
+		return new(status)
+	}
+	if v.pending == nil || status.At.Sub(v.pending.At).Abs() > 10*time.Millisecond {
+		v.pending = new(status)
+	}
+	return v.pending
+}
+
+// The remaining methods implement statedb.RWTable.
+
+func (t *packedTable[T]) Insert(txn statedb.WriteTxn, row *Row[T]) (*Row[T], bool, error) {
+	v, err := t.write(txn)
+	if err != nil {
+		return nil, false, err
+	}
+	key := t.key(row.Object)
+	record := t.codec.Encode(key, &row.Object)
+	old := t.find(v, record[0])
+	v.revision++
+	c := &cell{revision: v.revision}
+	c.answer.Store(statusOf(v, row))
+	row.cell = c
+	v.rows, v.deleted = v.rows.Put(record, c), v.deleted.Delete(record[0])
+	t.reindex(v, key, old, row)
+	return old, old != nil, nil
+}
+
+func (t *packedTable[T]) Delete(txn statedb.WriteTxn, row *Row[T]) (*Row[T], bool, error) {
+	key := t.key(row.Object)
+	v, _ := t.read(txn)
+	old := t.find(v, []byte(key))
+	if old == nil {
+		return nil, false, nil
+	}
+	v, err := t.write(txn)
+	if err != nil {
+		return nil, false, err
+	}
+	v.revision++
+	v.rows = v.rows.Delete([]byte(key))
+	t.reindex(v, key, old, nil)
+	if t.readers.oldest() < v.revision {
+		c := &cell{revision: v.revision}
+		c.answer.Store(old.cell.answer.Load())
+		v.deleted = v.deleted.Put(t.codec.Encode(key, &old.Object), c)
+	}
+	return old, true, nil
+}
+
+func (t *packedTable[T]) DeleteAll(txn statedb.WriteTxn) (err error) {
+	for row := range t.All(txn) {
+		if _, _, err = t.Delete(txn, row); err != nil {
+			break
+		}
+	}
+	return err
+}
+
+func (t *packedTable[T]) InsertWatch(txn statedb.WriteTxn, row *Row[T]) (*Row[T], bool, <-chan struct{}, error) {
+	old, had, err := t.Insert(txn, row)
+	_, changed := t.read(txn)
+	return old, had, changed, err
+}
+
+func (t *packedTable[T]) Modify(txn statedb.WriteTxn, row *Row[T], merge func(old, now *Row[T]) *Row[T]) (*Row[T], bool, error) {
+	if old, _, ok := t.Get(txn, t.primary.QueryFromObject(row)); ok {
+		row = merge(old, row)
+	}
+	return t.Insert(txn, row)
+}
+
+func (t *packedTable[T]) CompareAndSwap(txn statedb.WriteTxn, revision statedb.Revision, row *Row[T]) (*Row[T], bool, error) {
+	if old, err := t.compare(txn, revision, row); err != nil {
+		return old, old != nil, err
+	}
+	return t.Insert(txn, row)
+}
+
+func (t *packedTable[T]) CompareAndDelete(txn statedb.WriteTxn, revision statedb.Revision, row *Row[T]) (*Row[T], bool, error) {
+	if old, err := t.compare(txn, revision, row); errors.Is(err, statedb.ErrRevisionNotEqual) {
+		return old, true, err
+	}
+	return t.Delete(txn, row)
+}
+
+// compare checks the revision of the row with like's key. 0 matches anything.
+func (t *packedTable[T]) compare(txn statedb.ReadTxn, revision statedb.Revision, like *Row[T]) (*Row[T], error) {
+	switch old, has, ok := t.Get(txn, t.primary.QueryFromObject(like)); {
+	case revision == 0 || has == revision:
+		return old, nil
+	case ok:
+		return old, statedb.ErrRevisionNotEqual
+	}
+	return nil, statedb.ErrObjectNotFound
+}
+
+func (t *packedTable[T]) Get(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) (*Row[T], statedb.Revision, bool) {
+	row, revision, _, ok := t.GetWatch(txn, q)
+	return row, revision, ok
+}
+
+func (t *packedTable[T]) GetWatch(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) (*Row[T], statedb.Revision, <-chan struct{}, bool) {
+	v, changed := t.read(txn)
+	if name, key := parseQuery(q); name == t.primary.Name {
+		if row := t.find(v, key); row != nil {
+			return row, row.cell.revision, changed, true
+		}
+		return nil, 0, changed, false
+	}
+	for row, revision := range t.List(txn, q) {
+		return row, revision, changed, true
+	}
+	return nil, 0, changed, false
+}
+
+func (t *packedTable[T]) All(txn statedb.ReadTxn) iter.Seq2[*Row[T], statedb.Revision] {
+	return unwatched(t.AllWatch(txn))
+}
+
+func (t *packedTable[T]) AllWatch(txn statedb.ReadTxn) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
+	v, changed := t.read(txn)
+	return t.decode(v.rows.From(nil)), changed
+}
+
+func (t *packedTable[T]) List(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) iter.Seq2[*Row[T], statedb.Revision] {
+	return unwatched(t.ListWatch(txn, q))
+}
+
+func (t *packedTable[T]) ListWatch(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
+	return t.query(txn, q, matchEqual)
+}
+
+func (t *packedTable[T]) Prefix(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) iter.Seq2[*Row[T], statedb.Revision] {
+	return unwatched(t.PrefixWatch(txn, q))
+}
+
+func (t *packedTable[T]) PrefixWatch(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
+	return t.query(txn, q, matchPrefix)
+}
+
+func (t *packedTable[T]) LowerBound(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) iter.Seq2[*Row[T], statedb.Revision] {
+	return unwatched(t.LowerBoundWatch(txn, q))
+}
+
+func (t *packedTable[T]) LowerBoundWatch(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
+	if name, key := parseQuery(q); name == statedb.RevisionIndex {
+		v, changed := t.read(txn)
+		return t.decode(since(v.rows, max(binary.BigEndian.Uint64(key), 1)-1)), changed
+	}
+	return t.query(txn, q, matchFrom)
+}
+
+func unwatched[S any](rows S, _ <-chan struct{}) S { return rows }
+
+func (t *packedTable[T]) NumObjects(txn statedb.ReadTxn) int {
+	return unwatched(t.read(txn)).rows.Len()
+}
+
+func (t *packedTable[T]) Revision(txn statedb.ReadTxn) statedb.Revision {
+	return unwatched(t.read(txn)).revision
+}
+
+func (t *packedTable[T]) Indexes() []string {
+	names := []string{t.primary.Name}
+	for _, secondary := range t.indexes {
+		names = append(names, secondary.Name)
+	}
+	slices.Sort(names)
+	return names
+}
+
+func (t *packedTable[T]) PrimaryIndexer() statedb.Indexer[*Row[T]] { return t.primary }
+
+func (t *packedTable[T]) ToTable() statedb.Table[*Row[T]] { return t }
+
+func (t *packedTable[T]) RegisterInitializer(txn statedb.WriteTxn, name string) func(statedb.WriteTxn) {
+	return t.store.RegisterInitializer(txn, name)
+}

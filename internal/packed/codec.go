@@ -1,0 +1,217 @@
+package packed
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math/bits"
+	"net/netip"
+	"reflect"
+	"slices"
+)
+
+// Codec converts between a struct and a record. The record's first field is a
+// key, and the others are the struct's fields, with nested structs flattened.
+// It is derived from the type, so a new field cannot be forgotten.
+type Codec[T any] struct{ fields []field }
+
+type field struct {
+	index []int
+	coder
+}
+
+// coder converts one addressable value. decode gets exactly the bytes that
+// encode appended, and retains none of them.
+type coder struct {
+	encode func(data []byte, v reflect.Value) []byte
+	decode func(data []byte, v reflect.Value)
+}
+
+// NewCodec returns the codec of a struct. It supports exported fields that are
+// strings, integers, booleans, IP addresses and prefixes, and structs, slices
+// and pointers of those.
+func NewCodec[T any]() (*Codec[T], error) {
+	t := reflect.TypeFor[T]()
+	fields, err := fieldsOf(t, nil)
+	if err != nil {
+		return nil, fmt.Errorf("cannot pack %s: %w", t, err)
+	}
+	if len(fields) >= MaxFields {
+		return nil, fmt.Errorf("cannot pack %s: it has more than %d fields", t, MaxFields-1)
+	}
+	return &Codec[T]{fields}, nil
+}
+
+// Encode returns the record for an object.
+func (c *Codec[T]) Encode(key string, object *T) [][]byte {
+	v := reflect.ValueOf(object).Elem()
+	record := make([][]byte, 1, 1+len(c.fields))
+	data := append(make([]byte, 0, 256), key...)
+	record[0] = data
+	for _, f := range c.fields {
+		start := len(data)
+		data = f.encode(data, v.FieldByIndex(f.index))
+		record = append(record, data[start:])
+	}
+	return record
+}
+
+// Decode sets the object's fields that have a bit in changed. It does not write
+// through the object's slices and pointers, so copies of it remain intact.
+func (c *Codec[T]) Decode(object *T, record [][]byte, changed uint64) {
+	v := reflect.ValueOf(object).Elem()
+	for changed >>= 1; changed != 0; changed &= changed - 1 {
+		i := bits.TrailingZeros64(changed)
+		c.fields[i].decode(record[i+1], v.FieldByIndex(c.fields[i].index))
+	}
+}
+
+var addrType, prefixType = reflect.TypeFor[netip.Addr](), reflect.TypeFor[netip.Prefix]()
+
+// fieldsOf flattens a value at the given index path.
+func fieldsOf(t reflect.Type, index []int) (fields []field, err error) {
+	if t.Kind() != reflect.Struct || t == addrType || t == prefixType {
+		c, err := coderOf(t)
+		return []field{{index, c}}, err
+	}
+	for i := range t.NumField() {
+		f := t.Field(i)
+		if !f.IsExported() {
+			return nil, fmt.Errorf("field %s of %s is not exported", f.Name, t)
+		}
+		inner, err := fieldsOf(f.Type, append(slices.Clone(index), i))
+		if err != nil {
+			return nil, fmt.Errorf("field %s: %w", f.Name, err)
+		}
+		fields = append(fields, inner...)
+	}
+	return fields, nil
+}
+
+func coderOf(t reflect.Type) (coder, error) {
+	switch zero := reflect.Zero(t); {
+	case t == addrType || t == prefixType:
+		return coder{encodeIP, decodeIP}, nil
+	case t.Kind() == reflect.String:
+		return coder{
+			func(data []byte, v reflect.Value) []byte { return append(data, v.String()...) },
+			func(data []byte, v reflect.Value) { v.SetString(string(data)) },
+		}, nil
+	case t.Kind() == reflect.Bool:
+		return coder{encodeBool, func(data []byte, v reflect.Value) { v.SetBool(len(data) > 0) }}, nil
+	case zero.CanUint():
+		return coder{
+			func(data []byte, v reflect.Value) []byte { return binary.AppendUvarint(data, v.Uint()) },
+			func(data []byte, v reflect.Value) { n, _ := binary.Uvarint(data); v.SetUint(n) },
+		}, nil
+	case zero.CanInt():
+		return coder{
+			func(data []byte, v reflect.Value) []byte { return binary.AppendVarint(data, v.Int()) },
+			func(data []byte, v reflect.Value) { n, _ := binary.Varint(data); v.SetInt(n) },
+		}, nil
+	case t.Kind() == reflect.Slice:
+		fields, err := fieldsOf(t.Elem(), nil)
+		return sliceCoder(fields), err
+	case t.Kind() == reflect.Pointer:
+		fields, err := fieldsOf(t.Elem(), nil)
+		return pointerCoder(fields), err
+	}
+	return coder{}, fmt.Errorf("type %s is not supported", t)
+}
+
+func encodeBool(data []byte, v reflect.Value) []byte {
+	if v.Bool() {
+		return append(data, 1)
+	}
+	return data
+}
+
+// Neither of these can fail: the input of one is the output of the other.
+
+func encodeIP(data []byte, v reflect.Value) []byte {
+	switch ip := v.Addr().Interface().(type) {
+	case *netip.Addr:
+		data, _ = ip.AppendBinary(data)
+	case *netip.Prefix:
+		data, _ = ip.AppendBinary(data)
+	}
+	return data
+}
+
+func decodeIP(data []byte, v reflect.Value) {
+	switch ip := v.Addr().Interface().(type) {
+	case *netip.Addr:
+		_ = ip.UnmarshalBinary(data)
+	case *netip.Prefix:
+		_ = ip.UnmarshalBinary(data)
+	}
+}
+
+// sliceCoder encodes nil as nothing, and other slices as length and elements.
+func sliceCoder(element nested) coder {
+	return coder{func(data []byte, v reflect.Value) []byte {
+		if v.IsNil() {
+			return data
+		}
+		data = binary.AppendUvarint(data, uint64(v.Len()))
+		for i := range v.Len() {
+			data = element.encode(data, v.Index(i))
+		}
+		return data
+	}, func(data []byte, v reflect.Value) {
+		if len(data) == 0 {
+			v.SetZero()
+			return
+		}
+		length, n := binary.Uvarint(data)
+		data = data[n:]
+		v.Set(reflect.MakeSlice(v.Type(), int(length), int(length)))
+		for i := range v.Len() {
+			data = element.decode(data, v.Index(i))
+		}
+	}}
+}
+
+// pointerCoder encodes nil as nothing, and other pointers as 1 and their target.
+func pointerCoder(target nested) coder {
+	return coder{func(data []byte, v reflect.Value) []byte {
+		if v.IsNil() {
+			return data
+		}
+		return target.encode(append(data, 1), v.Elem())
+	}, func(data []byte, v reflect.Value) {
+		if v.SetZero(); len(data) > 0 {
+			v.Set(reflect.New(v.Type().Elem()))
+			target.decode(data[1:], v.Elem())
+		}
+	}}
+}
+
+// nested encodes several fields as one, each preceded by its length.
+type nested []field
+
+func (fields nested) encode(data []byte, v reflect.Value) []byte {
+	for _, f := range fields {
+		start := len(data)
+		data = f.encode(data, f.of(v))
+		var length [binary.MaxVarintLen64]byte
+		data = slices.Insert(data, start, binary.AppendUvarint(length[:0], uint64(len(data)-start))...)
+	}
+	return data
+}
+
+func (fields nested) decode(data []byte, v reflect.Value) (rest []byte) {
+	for _, f := range fields {
+		length, n := binary.Uvarint(data)
+		f.decode(data[n:][:length], f.of(v))
+		data = data[n:][length:]
+	}
+	return data
+}
+
+// of returns the field of v, or v if that is not a struct with fields.
+func (f field) of(v reflect.Value) reflect.Value {
+	if f.index == nil {
+		return v
+	}
+	return v.FieldByIndex(f.index)
+}
