@@ -28,6 +28,10 @@ var debianPackages = map[string]string{
 	"nft":             "nftables",
 	"nsenter":         "util-linux",
 	"ps":              "procps",
+	"psql":            "postgresql",
+	"pg_ctlcluster":   "postgresql",
+	"redis-cli":       "redis-server",
+	"setpriv":         "util-linux",
 }
 
 // InCI reports whether a missing requirement is a failure.
