@@ -579,7 +579,7 @@ func (a *agent) api() *server.Server {
 		ProxyLogs: map[string]string{"gateway-log.txt": a.gatewayProxies.LogFile()},
 		Resets:    a.resets.Counts,
 		Workloads: a.workloads, WorkloadIdentity: a.workloadIdentityStatus,
-		Announcements: a.gatewayPath.Announcements, Credentials: a.credentialsStatus,
+		Announcements: a.gatewayPath.Announcements, Credentials: a.credentialsStatus, Transit: a.transit.Status,
 	})
 }
 

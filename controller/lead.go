@@ -38,7 +38,7 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 
 	// Without a pool, this task only takes back what an earlier pool assigned.
 	addresses := newAddresses(c.Pool)
-	tasks := []task{addresses}
+	tasks := []task{addresses, newTransitEndpoints(c.Holder.Namespace)}
 	bundle := c.api.BundleVersion()
 	if c.Gateway != nil {
 		tasks = append(tasks, newGateways(*c.Gateway, c.Pool, bundle))

@@ -11,6 +11,9 @@ import (
 // (https://github.com/kubernetes/autoscaler/blob/master/cluster-autoscaler/utils/taints/taints.go). Load balancers shall have stopped to send clients by then.
 const taintToBeDeleted = "ToBeDeletedByClusterAutoscaler"
 
+// TransitService names the Service that exposes the transit port.
+const TransitService = "causeway-transit"
+
 // LabelTransit, with the value "true", makes a Node a transit node.
 const LabelTransit = "causeway.io/transit"
 

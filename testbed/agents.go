@@ -52,6 +52,7 @@ func (b *Bed) writeAgentConfig(s *State, c ClusterState, n NodeState, o *Options
 		cfg.Kubernetes.Kubeconfig = b.agentKubeconfig(c.Name, n.Name)
 	}
 	b.configureFeatures(&cfg, o)
+	c.configureNAT(&cfg)
 	if o.AssignIDs {
 		cfg.Cluster.ID = 0
 	}

@@ -15,9 +15,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// defaultTransitPort is where agents listen for transit links by default.
-const defaultTransitPort = 7959
-
 // BalancerState is a cluster's load balancer. Both TCP and UDP arrive at the
 // nodes from the router's address.
 type BalancerState struct {

@@ -24,9 +24,10 @@ const (
 	kindKVStore = kvstoreName
 	kindNode    = "node"
 	kindCluster = "cluster"
-	// kindWireGuard and kindProxy can only be killed: the agent starts them.
+	// These can only be killed: the agent starts them.
 	kindWireGuard = "wireguard"
 	kindProxy     = "proxy"
+	kindTransit   = "transit"
 	// What Kubernetes adds.
 	kindKubelet           = "kubelet"
 	kindAPIServer         = partAPIServer
@@ -37,7 +38,7 @@ const (
 
 // Victim identifies a component for [Bed.Kill] and [Bed.Start].
 type Victim struct {
-	Kind    string // "agent", "kvstore", "node", "cluster", "wireguard", "proxy", "controller", "kubelet", "apiserver", "controller-manager" or "scheduler"
+	Kind    string // "agent", "kvstore", "node", "cluster", "wireguard", "proxy", "transit", "controller", "kubelet", "apiserver", "controller-manager" or "scheduler"
 	Cluster string
 	Node    string // empty for cluster-wide components
 }
@@ -51,11 +52,11 @@ func ParseVictim(kind, where string) (Victim, error) {
 			return Victim{}, fmt.Errorf("specify a cluster: %w", err)
 		}
 		return Victim{Kind: kind, Cluster: where}, nil
-	case kindAgent, kindNode, kindWireGuard, kindProxy, kindKubelet:
+	case kindAgent, kindNode, kindWireGuard, kindProxy, kindTransit, kindKubelet:
 		n, err := ParseNode(where)
 		return Victim{Kind: kind, Cluster: n.Cluster, Node: n.Node}, err
 	}
-	return Victim{}, fmt.Errorf("unknown component %q: must be agent, kvstore, node, cluster, wireguard, proxy, controller, kubelet, apiserver, controller-manager or scheduler", kind)
+	return Victim{}, fmt.Errorf("unknown component %q: must be agent, kvstore, node, cluster, wireguard, proxy, transit, controller, kubelet, apiserver, controller-manager or scheduler", kind)
 }
 
 func (v Victim) String() string {
@@ -89,6 +90,8 @@ func (b *Bed) killAt(ctx context.Context, v Victim) (at time.Time, err error) {
 			return b.killWireGuard(ctx, s, v)
 		case kindProxy:
 			return b.killProxy(ctx, s, v)
+		case kindTransit:
+			return b.killTransit(ctx, s, v)
 		case kindAgent:
 			n, err := s.node(v.Cluster, v.Node)
 			if err != nil {
@@ -258,7 +261,7 @@ func (b *Bed) startAt(ctx context.Context, v Victim, begun func(time.Time)) erro
 			return b.restartKVStore(ctx, s, c, v, begun)
 		case kindAPIServer, kindControllerManager, kindScheduler, kindController:
 			return b.restartPart(ctx, s, c, v, begun)
-		case kindWireGuard, kindProxy:
+		case kindWireGuard, kindProxy, kindTransit:
 			return fmt.Errorf("%v is started by the node's agent once the agent is running", v)
 		}
 		n, err := s.node(v.Cluster, v.Node)

@@ -2,6 +2,7 @@ package testbed
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,7 +11,9 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/agent"
 	"causeway/testbed/internal/plan"
+	"causeway/tunnel/transit"
 )
 
 // NAT says how a cluster's private network is reached from other clusters.
@@ -96,10 +99,28 @@ func (o *Options) planNAT(underlay Underlay, c *ClusterState) {
 	r.Outside = plan.OnInternet(underlay == UnderlayIPv6, c.ID, plan.HostRouter)
 	c.Router = r
 	if nat == NATLoadBalancer {
-		r.Balancer = &BalancerState{Address: netip.AddrPortFrom(c.onInternet(plan.HostBalancer), plan.TransitPort), NodePort: defaultTransitPort}
+		r.Balancer = &BalancerState{Address: netip.AddrPortFrom(c.onInternet(plan.HostBalancer), plan.TransitPort), NodePort: transit.DefaultPort}
 		for n := 1; n <= min(o.Nodes, 2); n++ {
 			r.Balancer.Nodes = append(r.Balancer.Nodes, nodeName(n))
 		}
+	}
+}
+
+// configureNAT tells an agent how peers reach its cluster. The first two nodes
+// are the transit nodes.
+func (c *ClusterState) configureNAT(cfg *agent.Config) {
+	if c.Router == nil {
+		return
+	}
+	if nodeNumber(cfg.Node.Name) <= 2 {
+		cfg.Transit.Node = new(true)
+	}
+	switch c.Router.NAT {
+	case NATLoadBalancer:
+		cfg.Peering.TransitEndpoints = []string{c.BalancerHost()}
+	case NATOneToOne:
+		cfg.Node.PublicAddress = c.PublicAddress(cfg.Node.Name)
+		cfg.Peering.PublicStoreEndpoints = []string{"https://" + plan.KVStoreEndpoint(c.PublicAddress(kvstoreName))}
 	}
 }
 
@@ -187,4 +208,19 @@ func (c *ClusterState) seenFromOutside(machine string) ([]netip.Addr, error) {
 		return []netip.Addr{c.PublicAddress(machine)}, nil
 	}
 	return nil, fmt.Errorf("the machines of cluster %s share a public address: specify the whole cluster", c.Name)
+}
+
+// killTransit kills a node's transit process. Its agent starts another one.
+func (b *Bed) killTransit(ctx context.Context, s *State, v Victim) error {
+	if _, err := s.node(v.Cluster, v.Node); err != nil {
+		return err
+	}
+	ps, err := processesIn(s.cgroup(v.Cluster, v.Node, kindTransit))
+	if err == nil && len(ps) == 0 {
+		err = fmt.Errorf("node %s/%s has no transit process: its cluster has no transit peer, or its agent is down", v.Cluster, v.Node)
+	}
+	if err != nil {
+		return err
+	}
+	return killAll(ctx, v, ps)
 }

@@ -12,6 +12,7 @@ import (
 
 	"causeway/internal/testenv"
 	"causeway/testbed/internal/host"
+	"causeway/tunnel/transit"
 )
 
 // reflector answers TCP and UDP on a node with the node's name and the source
@@ -20,7 +21,7 @@ func reflector(t *testing.T, b *Bed, cluster, node string) {
 	t.Helper()
 	var ln net.Listener
 	var udp net.PacketConn
-	at := fmt.Sprintf(":%d", defaultTransitPort)
+	at := fmt.Sprintf(":%d", transit.DefaultPort)
 	err := host.InNS(b.nodeNS(cluster, node), func() (err error) {
 		if ln, err = net.Listen("tcp", at); err == nil {
 			udp, err = net.ListenPacket("udp", at)
@@ -85,7 +86,7 @@ func testNATRouters(t *testing.T, underlay Underlay) {
 			reflector(t, b, c.Name, n.Name)
 		}
 	}
-	at := func(a netip.Addr) netip.AddrPort { return netip.AddrPortFrom(a, defaultTransitPort) }
+	at := func(a netip.Addr) netip.AddrPort { return netip.AddrPortFrom(a, transit.DefaultPort) }
 	ask := func(from, network string, to netip.AddrPort) (string, netip.AddrPort) {
 		ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
 		defer cancel()

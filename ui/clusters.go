@@ -41,10 +41,11 @@ func (m *mesh) stateOf(c overview.Cluster) (string, tone) {
 	if m.viewOf(c.Name) == nil {
 		var reach []identity.ReachState
 		var peers []string
+		linkDown := false
 		for _, v := range m.views {
 			for _, r := range v.status.Gossip.Clusters {
 				if r.Cluster == c.Name {
-					reach = append(reach, r.State)
+					reach, linkDown = append(reach, r.State), linkDown || r.LinkDown
 				}
 			}
 			for _, p := range v.status.Peers {
@@ -54,6 +55,8 @@ func (m *mesh) stateOf(c overview.Cluster) (string, tone) {
 			}
 		}
 		switch {
+		case linkDown:
+			return "link down", bad
 		case slices.Contains(reach, identity.Unreachable):
 			return "unreachable", bad
 		case slices.Contains(reach, identity.ReachControlPlaneDown):
@@ -78,6 +81,7 @@ type linkRow struct {
 	State                      string
 	Tone                       tone
 	RTT, Loss, MTU, Encryption string
+	Path                       string
 	// Out is the traffic from A to B, and In the reverse.
 	Out, In string
 }
@@ -105,6 +109,9 @@ func (m *mesh) linkRows(g flow.Graph) (rows []linkRow) {
 			}
 			row := linkOf(directions)
 			row.A, row.B, row.Encryption = m.tag(a.Name), m.tag(b.Name), m.encryptionBetween(a, b)
+			if row.Path = string(identity.PathDirect); directions[0].Path != "" {
+				row.Path, row.Encryption = directions[0].Path, "WireGuard" // whatever the modes
+			}
 			if seconds := g.Window.Seconds(); seconds > 0 {
 				row.Out = size(float64(bytes[[2]string{a.Name, b.Name}])/seconds) + "/s"
 				row.In = size(float64(bytes[[2]string{b.Name, a.Name}])/seconds) + "/s"

@@ -38,6 +38,8 @@ var remedies = map[string]remedy{
 	api.ProblemEtcdMember:       {"An etcd member is down", "Restore it before another one fails.", "status --verbose"},
 	api.ProblemDrained:          {"A node is drained", "Undrain it when maintenance is over.", "members"},
 	api.ProblemPacketLoss:       {"Packet loss between clusters", "Check the network in the reported direction.", "peers"},
+	api.ProblemTransit:          {"Transit is not running", "Fix the error that the message names.", "status --verbose"},
+	api.ProblemTransitDegraded:  {"Transit is degraded", "Check the transit nodes, and that UDP passes.", "peers"},
 	api.ProblemPathMTU:          {"The path MTU is reduced", "TCP adapts; large UDP datagrams may fail.", "peers"},
 }
 

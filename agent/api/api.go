@@ -11,6 +11,7 @@ import (
 
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/tunnel/transit"
 )
 
 // SocketEnv names the environment variable from which the CLI reads the socket
@@ -227,6 +228,8 @@ type Status struct {
 	Peers    []Peer           `json:"peers"`
 	Tables   map[string]Table `json:"tables"`
 	Refusals []Refusal        `json:"refusals"`
+	// Transit is nil unless the cluster has a transit peer or exposes its port.
+	Transit *transit.Status `json:"transit,omitempty"`
 	// Announcements lists the cluster's load balancer addresses that are
 	// announced by ARP or NDP.
 	Announcements []Announcement `json:"announcements,omitempty"`

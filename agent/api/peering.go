@@ -1,9 +1,11 @@
 package api
 
 import (
+	"cmp"
 	"time"
 
 	"causeway/identity"
+	"causeway/tunnel/transit"
 )
 
 // Paths of peering.
@@ -145,6 +147,10 @@ type Peer struct {
 	Since time.Time `json:"since"` // when the peer joined or left
 	// Warnings lists security limits of the connection, which still works.
 	Warnings []string `json:"warnings,omitempty"`
+	// Path is how the clusters' nodes reach each other. Earlier releases omit it.
+	Path identity.Path `json:"path,omitempty"`
+	// Transit is the state of the links, if Path is transit.
+	Transit *transit.PeerStatus `json:"transit,omitempty"`
 	// Control covers the peer's etcd and the certificates, and Gossip the mesh
 	// pool. Out is the path from this node to the peer. In is the reverse path,
 	// as reported by the peer.
@@ -173,6 +179,14 @@ type Peer struct {
 	// Aliases holds the aliases for the peer's CIDRs that overlap another
 	// cluster's.
 	Aliases identity.Aliases `json:"aliases,omitempty"`
+}
+
+// PathText names the path and the transport in use, such as "transit/udp".
+func (p *Peer) PathText() string {
+	if p.Transit != nil && p.Transit.Up {
+		return string(p.Path) + "/" + p.Transit.Transport
+	}
+	return string(cmp.Or(p.Path, identity.PathDirect))
 }
 
 // DisconnectResult is the result of disconnecting a peer.

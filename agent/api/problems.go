@@ -32,6 +32,7 @@ const (
 	ProblemRejected      = "entries-rejected"
 	ProblemFailOpen      = "service-fail-open"
 	ProblemIPFamily      = "service-ip-family"
+	ProblemTransit       = "transit-failing"
 	// ProblemWorkloadIdentity concerns SVIDs and trust bundles.
 	ProblemWorkloadIdentity = "workload-identity"
 	// ProblemOther is the ID of a problem whose source declares none.
@@ -43,6 +44,8 @@ const (
 	ProblemDrained    = "node-drained"
 	ProblemPacketLoss = "packet-loss"
 	ProblemPathMTU    = "path-mtu-reduced"
+	// ProblemTransitDegraded is a transit node that is down, or a fallback to TCP.
+	ProblemTransitDegraded = "transit-degraded"
 )
 
 // AddProblems appends messages to Problems and, with id, to ProblemDetails.

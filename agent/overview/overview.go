@@ -60,6 +60,8 @@ type Link struct {
 	RTT  float64 `json:"rttMs"`
 	Loss float64 `json:"loss"` // percent
 	MTU  int     `json:"mtu,omitempty"`
+	// Path is empty for a direct link, and otherwise as in [api.Peer.PathText].
+	Path string `json:"path,omitempty"`
 }
 
 // Of merges views into a Mesh.
@@ -159,7 +161,11 @@ func (b *builder) takeOthers(s *api.Status) {
 }
 
 func linkOf(p *api.Peer, path *api.Path) Link {
-	return Link{OK: path.OK && p.State == "connected", RTT: path.RTT, Loss: path.Loss, MTU: path.MTU}
+	link := Link{OK: path.OK && p.State == "connected", RTT: path.RTT, Loss: path.Loss, MTU: path.MTU}
+	if p.Path.Indirect() {
+		link.Path = p.PathText()
+	}
+	return link
 }
 
 // listed joins names for people: "a, b and c".

@@ -52,7 +52,7 @@ func (p *Peers) show(c *Channel, overview gossip.Overview, theirs bool) api.Peer
 	out := api.Peer{
 		Name: c.Cluster, ID: c.ID, Since: record.Since, Why: []string{}, StoreEndpoints: record.StoreEndpoints, Endpoints: record.Endpoints,
 		PeerCertExpires: record.UserExpires, Entries: follower.Accepted, Quota: p.cfg.Quota, Excess: store.Excess, Refused: p.cfg.Refusals.Total(c.Cluster),
-		Version: record.Cluster.Version, SyncLag: -1, Aliases: record.Aliases,
+		Version: record.Cluster.Version, SyncLag: -1, Aliases: record.Aliases, Path: cmp.Or(record.Path, identity.PathDirect),
 	}
 	if record.Access == peering.AccessFull {
 		out.Warnings = append(out.Warnings, peering.FullAccessWarning(c.Cluster))

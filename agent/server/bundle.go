@@ -79,7 +79,7 @@ func (s *Server) fill(b *bundle) {
 	b.add("README", []byte(bundleReadme), nil)
 	b.addJSON("config", s.Config, nil)
 	addList(b, "status", s.status)
-	addList(b, "peers", func() (any, []<-chan struct{}, error) { return s.Peers.List(), nil, nil })
+	addList(b, "peers", func() (any, []<-chan struct{}, error) { return s.peers(), nil, nil })
 	b.addJSON("certs", s.Certs.List(), nil)
 	addList(b, "members", s.members)
 	addList(b, "encryption", s.encryption)

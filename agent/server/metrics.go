@@ -47,6 +47,7 @@ var (
 		metricHandshake, metricSession, metricReceived, metricTransmitted, metricDevices, metricDeviceDrops, metricKeyAge, metricRotations, metricRotating,
 		metricRepairs, metricKept, metricFallbacks, metricResets, metricAnnounced,
 		metricRoundTrip, metricLost, metricLag, metricStores, metricMembers, metricCerts, metricBackends,
+		metricPath, metricTransitUp, metricTransitNodes, metricTransitLinks, metricTransitBytes, metricTransitDenied,
 		metricSVIDRequests, metricSVIDs, metricSVIDExpiry, metricWorkloadCA, metricTrustRoots, metricSVIDRejected,
 	}
 )
@@ -88,6 +89,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	e := emitter(out)
 	e.agent(s)
 	e.mesh(s)
+	e.transit(&s.status)
 	e.encryption(s)
 	for path, n := range s.resets {
 		e.counter(metricResets, n, path)

@@ -9,7 +9,7 @@ import (
 
 // handlePeering adds what the local API has of peering.
 func (s *Server) handlePeering(mux *http.ServeMux) {
-	list(mux, api.PathPeers, func() ([]api.Peer, []<-chan struct{}, error) { return s.Peers.List(), nil, nil })
+	list(mux, api.PathPeers, func() ([]api.Peer, []<-chan struct{}, error) { return s.peers(), nil, nil })
 	list(mux, api.PathCerts, func() ([]api.Cert, []<-chan struct{}, error) { return s.Certs.List(), nil, nil })
 	mux.HandleFunc("POST "+api.PathCerts, s.rotateCerts)
 	caholder.Routes{Peering: s.Peering, Store: s.Store, Now: s.Now, Elsewhere: s.CAHolder, Problems: func() []string {

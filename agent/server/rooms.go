@@ -20,6 +20,7 @@ import (
 	"causeway/identity/pki"
 	"causeway/lb"
 	"causeway/tunnel"
+	"causeway/tunnel/transit"
 )
 
 // Rooms holds the agent components that the local API exposes.
@@ -81,6 +82,8 @@ type Rooms struct {
 	// local API.
 	Kubernetes func() *api.Kubernetes
 	Exporter   func() *api.Exporter
+	// Transit may be nil.
+	Transit func() transit.Status
 	// Announcements may be nil.
 	Announcements func() []api.Announcement
 	// Repairs counts objects restored after external removal.

@@ -64,7 +64,9 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 		}
 		out.AddProblems(api.ProblemEtcd, problems...)
 	}
-	out.Peers = s.Peers.List()
+	out.Transit = s.transit()
+	out.Peers = withTransit(s.Peers.List(), out.Transit)
+	addTransitProblems(&out)
 	for _, p := range out.Peers {
 		if p.State == string(peering.Left) {
 			continue // shown, and nothing that is wanted is missing: it is for people to take note of, by disconnecting it too

@@ -59,6 +59,7 @@ func (i *podInstallFlags) add(flags *pflag.FlagSet) {
 			return err
 		})
 	}
+	i.addTransit(flags)
 	podMonitor := flags.Bool("pod-monitor", false, "create a PodMonitor for the Prometheus Operator")
 	i.setters["pod-monitor"] = func(o *install.Options) error { o.Metrics.PodMonitor = *podMonitor; return nil }
 	rules := flags.Bool("prometheus-rules", false, "create a PrometheusRule with Causeway's alerts")

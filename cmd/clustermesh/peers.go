@@ -39,7 +39,8 @@ Columns:
   MTU       path MTU for pod traffic; "narrowed" if lower than the pods' MTU
   SYNC LAG  age of the latest update from the peer's etcd
 
-Overlapping CIDRs are listed with their aliases (local names).
+Overlapping CIDRs are listed with their aliases (local names), and a path that is not direct
+with its kind: public (1:1 NAT), transit/udp or transit/tcp.
 
 Exit codes:
   0  listed, whatever their state; use "clustermesh status" as a health check
@@ -133,6 +134,9 @@ func printPeers(p *printer, peers []api.Peer) {
 	}
 	p.table(t)
 	for _, x := range peers {
+		if x.Path.Indirect() {
+			p.printf("  %s: path %s\n", printable(x.Name), peerPathText(&x))
+		}
 		for _, a := range x.Aliases {
 			p.printf("  %s: %v (alias)\n", printable(x.Name), a)
 		}
@@ -225,6 +229,7 @@ func printPeer(p *printer, x *api.Peer) {
 	for _, warning := range x.Warnings {
 		p.about("warning", p.paint(yellow, printable(warning)))
 	}
+	p.about("path", peerPathText(x))
 	p.about("control plane", planeText(p, x.Control))
 	p.about("gossip", planeText(p, x.Gossip))
 	p.about("data path out", pathText(p, x.Out))
@@ -241,6 +246,7 @@ func printPeerMore(p *printer, x *api.Peer) {
 	if x.Excess == 0 && x.Refused == 0 {
 		p.about("entries", entriesText(x))
 	}
+	printLinks(p, x)
 	p.about("nodes", fmt.Sprint(x.Nodes))
 	for _, a := range x.Aliases {
 		p.about("CIDR", a.String()+" (alias)")

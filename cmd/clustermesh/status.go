@@ -110,6 +110,9 @@ func printStatus(p *printer, s *api.Status) {
 	if text := credentialsText(s.Credentials); text != "" {
 		p.printf("  credentials %s\n", text)
 	}
+	if text := transitText(s.Transit); text != "" {
+		p.printf("  transit %s\n", text)
+	}
 	if text := l7Text(s.L7); text != "" {
 		p.printf("  %s\n", text)
 	}

@@ -33,6 +33,12 @@ func printStatusSummary(p *printer, s *api.Status) {
 	peers := []string{"none"}
 	for i, peer := range s.Peers {
 		peers = append(peers[:i], printable(peer.Name)+" "+state(peer.State))
+		if peer.Path.Indirect() {
+			peers[i] += " (" + printable(peer.PathText()) + ")"
+		}
+	}
+	if text := transitText(s.Transit); text != "" {
+		line("Transit", text)
 	}
 	line("Peers", strings.Join(peers, ", "))
 	p.printf("\n")

@@ -25,6 +25,7 @@ func newTestbedKillCommand() *cobra.Command {
   cluster    all nodes and etcd
   wireguard  a node's userspace WireGuard process; the agent restarts it
   proxy      a node's L7 proxy; the agent restarts it
+  transit    a node's transit process; the agent restarts it
 
 With Kubernetes, it can also be kubelet, apiserver, controller-manager or scheduler.
 Containers survive their kubelet. With --gateway, it can also be controller.`,

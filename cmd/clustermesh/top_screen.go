@@ -223,17 +223,18 @@ const lossy = 2
 
 func wayText(c *overview.Cluster, to string) string {
 	link, known := c.Links[to]
+	path := strings.TrimLeft(printable(link.Path)+" ", " ")
 	switch {
 	case c.Name == to:
 		return "-"
 	case !known:
 		return "?"
 	case !link.OK:
-		return "broken !"
+		return path + "broken !"
 	case link.Loss >= lossy:
-		return fmt.Sprintf("%.3g ms %.0f %% !", link.RTT, link.Loss)
+		return path + fmt.Sprintf("%.3g ms %.0f %% !", link.RTT, link.Loss)
 	}
-	return fmt.Sprintf("%.3g ms %.0f %%", link.RTT, link.Loss)
+	return path + fmt.Sprintf("%.3g ms %.0f %%", link.RTT, link.Loss)
 }
 
 func worstWay(c *overview.Cluster, all []overview.Cluster) string {

@@ -40,7 +40,7 @@ func charted() (values, []replacement) {
 	v.ports, ports = chartedPorts()
 	v.settings = chartedSettings(&settings)
 	v.agentYAML() // It collects the settings' replacements.
-	return v, slices.Concat(ports, []replacement{
+	return v, slices.Concat(transitReplacements(), ports, []replacement{
 		// What is there only if there is a value for it.
 		{regexp.MustCompile(`(?m)^( *)storageClassName: x-storageClass-x\n`), "$1{{- if or .Values.etcd.storageClass .Values.etcd.nodes }}\n${1}storageClassName: {{ .Values.etcd.storageClass | quote }}\n$1{{- end }}\n"},
 		{regexp.MustCompile(`(?m)^( *)seLinuxOptions:\n *type: spc_t\n`), "$1{{- if .Values.etcd.nodes }}\n${1}seLinuxOptions:\n$1  type: spc_t\n$1{{- end }}\n"},
@@ -92,7 +92,7 @@ func Chart() (map[string][]byte, error) {
 		return nil, err
 	}
 	defaults := []byte(strings.Join([]string{
-		chartValues, setupValues, workloadValues, portValues(), credentialsValues, gatewayValues, flowValues, workloadIdentityValues, tlsInspectionValues, dnsValues,
+		chartValues, setupValues, workloadValues, portValues(), credentialsValues, gatewayValues, flowValues, workloadIdentityValues, tlsInspectionValues, dnsValues, transitValues,
 	}, ""))
 	schema, err := valuesSchema(defaults)
 	if err != nil {

@@ -86,10 +86,16 @@ func TestChartIsTheInstallation(t *testing.T) {
 			withWorkloads(o)
 			o.ClustersetDNS = ClustersetDNS{true, o.ServiceCIDRs[0].Addr().Next().String()}
 		},
-		"node credentials": func(o *Options) { o.NodeCredentials = true },
-		"ports":            withPorts,
-		"workloads":        withWorkloads,
-		"API server by v6": func(o *Options) { o.APIServer = "[2001:db8::1]:6443" },
+		"transit":               func(o *Options) { o.Transit.Service = "NodePort" },
+		"transit at an address": func(o *Options) { o.Transit.Addresses = []string{"mesh.example.com:443", "[2001:db8::1]:7970"} },
+		"transit load balancer": func(o *Options) {
+			o.Transit = Transit{Service: "LoadBalancer", ServicePort: 443, TCPOnly: true, Annotations: map[string]string{"example.com/type": `a: "b",c`}}
+		},
+		"transit on another port": func(o *Options) { o.Transit.Service, o.Ports.Transit = "LoadBalancer", 8443 },
+		"node credentials":        func(o *Options) { o.NodeCredentials = true },
+		"ports":                   withPorts,
+		"workloads":               withWorkloads,
+		"API server by v6":        func(o *Options) { o.APIServer = "[2001:db8::1]:6443" },
 	} {
 		o := testOptions()
 		change(&o)

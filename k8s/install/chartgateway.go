@@ -25,7 +25,7 @@ func (v values) controllerParts() []chartPart {
 		{nodeAPIEnabled, v.nodeAPIObjects()},
 		{workloadIdentityEnabled, v.workloadIdentityObjects()},
 		{tlsInspectionEnabled, v.tlsInspectionObjects()},
-		v.dnsPart(),
+		v.dnsPart(), v.transitPart(),
 		{gatewayEnabled, v.gatewayObjects()},
 	}
 }

@@ -32,6 +32,8 @@ type agentSetting struct {
 	value string
 	// prefix, if set, makes a string of a port.
 	prefix string
+	// flag makes true of any value.
+	flag bool
 }
 
 var agentSettings = []agentSetting{
@@ -44,6 +46,11 @@ var agentSettings = []agentSetting{
 	{section: "gossip", key: "meshPort", value: "ports.meshGossip"},
 	{section: "peering", key: "aliases", value: "aliases"},
 	{section: "peering", key: "port", value: "ports.peering"},
+	{section: "peering", key: "transitEndpoints", value: "transit.addresses"},
+	{section: "transit", key: "expose", value: "transit.service", flag: true},
+	{section: "transit", key: "port", value: "ports.transit"},
+	{section: "transit", key: "clusterPort", value: "ports.transitCluster"},
+	{section: "transit", key: "forwardPort", value: "ports.transitForward"},
 	{section: "controlPorts", key: "etcdPeer", value: "ports.etcdPeer"},
 	{section: "controlPorts", key: "nodeAPI", value: "ports.nodeAPI"},
 	{section: "controlPorts", key: "holder", value: "ports.holder"},
@@ -73,7 +80,7 @@ func (v values) agentYAML() string {
 		"encryption:",
 		"  mode: " + strconv.Quote(v.encryption),
 		"  cgroup: " + outlivingCgrp + "/wireguard" + more("encryption"),
-		"masquerade: " + v.masquerade + optional("gossip") + optional("peering") + optional("controlPorts"),
+		"masquerade: " + v.masquerade + optional("gossip") + optional("peering") + optional("transit") + optional("controlPorts"),
 		"metrics:",
 		"  listen: " + strconv.Quote(v.metricsListen),
 		"proxy:",
@@ -102,6 +109,8 @@ func (o *Options) settingsText(section string, header bool) (text string) {
 		value := fieldAt(reflect.ValueOf(o).Elem(), s.value)
 		switch {
 		case s.section != section || value.IsZero() || value.Kind() == reflect.Slice && value.Len() == 0:
+		case s.flag:
+			text += s.start() + "true"
 		case s.prefix != "":
 			text += s.start() + jsonText(fmt.Sprint(s.prefix, value))
 		default:
@@ -125,6 +134,8 @@ func chartedSettings(replacements *[]replacement) func(string, bool) string {
 			value := "."
 			if s.prefix != "" {
 				value = fmt.Sprintf("(print %q .)", s.prefix)
+			} else if s.flag {
+				value = "true"
 			}
 			text += "{{ with " + valueAt(s.value) + " }}" + s.start() + "{{ toJson " + value + " }}{{ end }}"
 			anySet += " " + valueAt(s.value)

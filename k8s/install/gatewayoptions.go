@@ -28,7 +28,9 @@ type Gateway struct {
 }
 
 // hasController reports whether the installation needs the controller.
-func (o *Options) hasController() bool { return o.hasRoutes() || o.hasNodeAPI() }
+func (o *Options) hasController() bool {
+	return o.hasRoutes() || o.hasNodeAPI() || o.Transit.Service != ""
+}
 
 // hasRoutes reports whether the controller writes routes or addresses, which
 // outlive it until they are cleaned up.

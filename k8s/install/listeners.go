@@ -8,6 +8,7 @@ import (
 
 	"causeway/clustermesh/peering"
 	"causeway/internal/nodeapi"
+	"causeway/tunnel/transit"
 )
 
 // Ports is "ports" in the chart's values. Zero selects the default, and is not
@@ -25,6 +26,11 @@ type Ports struct {
 	NodeAPI     uint16 `json:"nodeAPI,omitempty"`
 	Holder      uint16 `json:"holder,omitempty"`
 	WorkloadAPI uint16 `json:"workloadAPI,omitempty"`
+	// Transit is exposed to peers, TransitCluster serves the cluster's own nodes,
+	// and TransitForward is on loopback.
+	Transit        uint16 `json:"transit,omitempty"`
+	TransitCluster uint16 `json:"transitCluster,omitempty"`
+	TransitForward uint16 `json:"transitForward,omitempty"`
 	// Healthz answers load balancers' health checks in cni mode.
 	Healthz uint16 `json:"healthz,omitempty"`
 }
@@ -51,6 +57,9 @@ func (p *Ports) Options() []PortOption {
 		{"nodeAPI", "node-api-port", "the controller's node API", nodeapi.Port, &p.NodeAPI, false},
 		{"holder", "holder-port", "the controller's peering service, within the cluster", 7968, &p.Holder, false},
 		{"workloadAPI", "workload-api-port", "the SPIFFE Workload API", 7967, &p.WorkloadAPI, false},
+		{"transit", "transit-port", "transit links from peers", transit.DefaultPort, &p.Transit, true},
+		{"transitCluster", "transit-cluster-port", "transit within the cluster", transit.DefaultClusterPort, &p.TransitCluster, true},
+		{"transitForward", "transit-forward-port", "transit on loopback", transit.DefaultForwardPort, &p.TransitForward, true},
 		{"healthz", "healthz-port", "load balancers' health checks, in cni mode", 10256, &p.Healthz, false},
 	}
 }

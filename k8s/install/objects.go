@@ -191,7 +191,7 @@ func Objects(o Options) ([]runtime.Object, error) {
 
 // optionalObjects are those that an upgrade deletes when their option is off.
 func (o *Options) optionalObjects() []runtime.Object {
-	return slices.Concat(o.monitoringObjects(), o.controllerObjects(), o.dnsObjects())
+	return slices.Concat(o.monitoringObjects(), o.controllerObjects(), o.dnsObjects(), o.transitObjects())
 }
 
 // objects are those that a chart has too: it leaves the namespace and the options to Helm.

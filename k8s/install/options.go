@@ -112,6 +112,8 @@ type Options struct {
 	TLSInspection bool `json:"tlsInspection,omitempty"`
 	// ClustersetDNS configures the DNS server for clusterset.local.
 	ClustersetDNS ClustersetDNS `json:"clustersetDNS,omitzero"`
+	// Transit exposes one port for peers that cannot reach the nodes.
+	Transit Transit `json:"transit,omitzero"`
 	// NodeCredentials gives each node its own etcd user, and keeps the CA key from
 	// agents. It is false in installations of earlier releases.
 	NodeCredentials bool `json:"nodeCredentials,omitempty"`
@@ -202,6 +204,9 @@ func (o *Options) Check() error {
 		return fmt.Errorf("--aliases: %w", err)
 	}
 	if err := o.checkMasquerade(); err != nil {
+		return err
+	}
+	if err := o.Transit.check(); err != nil {
 		return err
 	}
 	if err := o.checkFlows(); err != nil {

@@ -30,7 +30,7 @@ func withWorkloads(o *Options) {
 // addOptionValues adds the chart's values for options that have the same names.
 func addOptionValues(t *testing.T, given map[string]any, o Options) {
 	stored := plain(t, o)
-	for _, name := range []string{"routeByAddress", "ports", "metrics", "aliases", "agent", "controller"} {
+	for _, name := range []string{"routeByAddress", "transit", "ports", "metrics", "aliases", "agent", "controller"} {
 		if stored[name] != nil {
 			given[name] = stored[name]
 		}

@@ -108,6 +108,9 @@ controller:
 #   nodeAPI: 7966               # the controller's node API
 #   holder: 7968                # the controller's peering service, within the cluster
 #   workloadAPI: 7967           # the SPIFFE Workload API
+#   transit: 7970               # transit links from peers
+#   transitCluster: 7971        # transit within the cluster
+#   transitForward: 7972        # transit on loopback
 #   healthz: 10256              # load balancers' health checks, in cni mode
 ports: {}
 
@@ -175,3 +178,17 @@ clustersetDNS:
   enabled: false
   # The Service's address, in the Service CIDR. Empty: Kubernetes picks one.
   clusterIP: ""
+
+# One port for peers that cannot reach this cluster's nodes; see docs/use/nat.md. A cluster that
+# only dials out needs none of it.
+transit:
+  # Type of the Service causeway-transit: LoadBalancer or NodePort. Empty: no Service.
+  service: ""
+  # The load balancer's port; 0 means ports.transit.
+  servicePort: 0
+  # Leave out UDP, for load balancers that cannot serve both protocols.
+  tcpOnly: false
+  # Annotations of the Service.
+  annotations: {}
+  # What peers dial, each HOST:PORT. Default: the Service's addresses.
+  addresses: []

@@ -1,0 +1,63 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+
+	"causeway/agent/api"
+	"causeway/tunnel/transit"
+)
+
+// peerPathText describes the path to a peer in full.
+func peerPathText(x *api.Peer) string {
+	t := x.Transit
+	if t == nil || !t.Up {
+		return printable(x.PathText())
+	}
+	text := fmt.Sprintf("%s through %s, RTT %.2f ms", x.PathText(), strings.Join(t.Via, ", "), api.Milliseconds(t.RTT))
+	if t.Error != "" {
+		text += "; " + t.Error
+	}
+	return printable(text)
+}
+
+// printLinks prints this node's links to a peer, if it is a transit node.
+func printLinks(p *printer, x *api.Peer) {
+	if x.Transit == nil {
+		return
+	}
+	for _, l := range x.Transit.Links {
+		use, direction, state := "pod traffic", "from", p.paint(red, "down")
+		if l.Control {
+			use = "control"
+		}
+		if l.Dialed {
+			direction = "to"
+		}
+		if l.Up {
+			state = fmt.Sprintf("RTT %.2f ms, up %s", api.Milliseconds(l.RTT), p.age(l.Since))
+		}
+		p.about("link", printable(fmt.Sprintf("%s %s %s at %s (%s): ", l.Transport, direction, l.Remote, l.Address, use))+state)
+	}
+}
+
+// transitText describes the cluster's transit nodes, or returns "".
+func transitText(s *transit.Status) string {
+	if s == nil {
+		return ""
+	}
+	if !s.Running {
+		return "not running"
+	}
+	var nodes []string
+	for _, r := range s.Relays {
+		if nodes = append(nodes, r.Name); !r.Up {
+			nodes[len(nodes)-1] += " (down)"
+		}
+	}
+	text := "through " + strings.Join(nodes, ", ")
+	if s.Listen != "" {
+		text += "; this node accepts links at " + s.Listen
+	}
+	return printable(text)
+}

@@ -1,0 +1,135 @@
+package install
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"regexp"
+	"slices"
+	"strconv"
+
+	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	apivalidation "k8s.io/apimachinery/pkg/api/validation"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"causeway/k8s"
+	"causeway/tunnel/transit"
+)
+
+const transitComponent = "transit"
+
+// Transit exposes the transit port, which peers dial if they cannot reach the
+// nodes. A cluster that only dials out needs none of it.
+type Transit struct {
+	// Service is the type of the Service that leads to the transit nodes:
+	// LoadBalancer, NodePort, or empty for none.
+	Service corev1.ServiceType `json:"service,omitempty"`
+	// ServicePort is the load balancer's port. 0 means that of the nodes.
+	ServicePort uint16 `json:"servicePort,omitempty"`
+	// TCPOnly is for load balancers that cannot serve UDP beside TCP.
+	TCPOnly bool `json:"tcpOnly,omitempty"`
+	// Annotations of the Service configure a cloud's load balancer.
+	Annotations map[string]string `json:"annotations,omitempty"`
+	// Addresses are what peers dial, each HOST:PORT. The default is the Service's.
+	Addresses []string `json:"addresses,omitempty"`
+}
+
+const hostPortPattern = `([A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\]):` + portPattern
+
+func (t Transit) check() error {
+	if !slices.Contains([]corev1.ServiceType{"", corev1.ServiceTypeLoadBalancer, corev1.ServiceTypeNodePort}, t.Service) {
+		return fmt.Errorf("--transit %q: want loadbalancer, nodeport or off", t.Service)
+	}
+	if t.Service == "" && (t.ServicePort != 0 || t.TCPOnly || len(t.Annotations) > 0) {
+		return errors.New("--transit-service-port, --transit-tcp-only and --transit-annotation require --transit")
+	}
+	if problems := apivalidation.ValidateAnnotations(t.Annotations, field.NewPath("--transit-annotation")); len(problems) > 0 {
+		return problems[0]
+	}
+	shape := regexp.MustCompile("^" + hostPortPattern + "$")
+	for _, address := range t.Addresses {
+		_, port, _ := net.SplitHostPort(address)
+		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || !shape.MatchString(address) {
+			return fmt.Errorf("--transit-address %q: want HOST:PORT, such as mesh.example.com:7970", address)
+		}
+	}
+	return nil
+}
+
+func (o *Options) transitObjects() []runtime.Object {
+	if o.Transit.Service == "" {
+		return nil
+	}
+	return o.values().transitObjects(o.Transit)
+}
+
+// transitObjects has a Service without a selector. The controller writes its
+// endpoints, which stay while an agent restarts, as the relay does.
+func (v values) transitObjects(t Transit) []runtime.Object {
+	service := &corev1.Service{ObjectMeta: v.meta(k8s.TransitService, transitComponent), Spec: corev1.ServiceSpec{Type: t.Service}}
+	service.Annotations = t.Annotations
+	// A load balancer then checks which nodes to use. A node port must work on all.
+	if t.Service != corev1.ServiceTypeNodePort {
+		service.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
+	}
+	port := corev1.ServicePort{Port: int32(cmp.Or(t.ServicePort, v.ports.Transit)), TargetPort: intstr.FromInt32(int32(v.ports.Transit))}
+	port.Name, port.Protocol = "tcp", corev1.ProtocolTCP
+	service.Spec.Ports = []corev1.ServicePort{port}
+	if !t.TCPOnly {
+		port.Name, port.Protocol = "udp", corev1.ProtocolUDP
+		service.Spec.Ports = append(service.Spec.Ports, port)
+	}
+	return []runtime.Object{
+		&rbacv1.Role{ObjectMeta: v.meta(k8s.TransitService, transitComponent), Rules: []rbacv1.PolicyRule{
+			named(rule("discovery.k8s.io", []string{"endpointslices"}, "create", "patch"), k8s.TransitService),
+		}},
+		&rbacv1.RoleBinding{
+			ObjectMeta: v.meta(k8s.TransitService, transitComponent),
+			RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: k8s.TransitService},
+			Subjects:   []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Name: ControllerName, Namespace: v.namespace}},
+		},
+		service,
+	}
+}
+
+const transitValues = `
+# One port for peers that cannot reach this cluster's nodes; see docs/use/nat.md. A cluster that
+# only dials out needs none of it.
+transit:
+  # Type of the Service ` + k8s.TransitService + `: LoadBalancer or NodePort. Empty: no Service.
+  service: ""
+  # The load balancer's port; 0 means ports.transit.
+  servicePort: 0
+  # Leave out UDP, for load balancers that cannot serve both protocols.
+  tcpOnly: false
+  # Annotations of the Service.
+  annotations: {}
+  # What peers dial, each HOST:PORT. Default: the Service's addresses.
+  addresses: []
+`
+
+const transitPortStandIn = 54399
+
+func (v values) transitPart() chartPart {
+	return chartPart{"(.Values.transit).service", v.transitObjects(Transit{
+		Service: "x-transitService-x", ServicePort: transitPortStandIn, Annotations: map[string]string{"x-transitAnnotations-x": ""},
+	})}
+}
+
+// transitReplacements must precede those of the ports.
+func transitReplacements() []replacement {
+	return []replacement{
+		{regexp.MustCompile(`(?m)^( *)annotations:\n *x-transitAnnotations-x: ""$`),
+			"${1}{{- with .Values.transit.annotations }}\n${1}annotations: {{ toJson . }}\n${1}{{- end }}"},
+		{regexp.MustCompile(`(?m)^( *)externalTrafficPolicy: Local$`),
+			"${1}{{- if eq .Values.transit.service \"LoadBalancer\" }}\n${0}\n${1}{{- end }}"},
+		{regexp.MustCompile(fmt.Sprintf(`(?m)^( *)- name: udp\n *port: %d\n.*\n.*$`, transitPortStandIn)),
+			"${1}{{- if not .Values.transit.tcpOnly }}\n${0}\n${1}{{- end }}"},
+		action(strconv.Itoa(transitPortStandIn), valueAt("transit.servicePort")+" | int | default "+portAt("ports.transit", transit.DefaultPort)),
+		whole("x-transitService-x", ".Values.transit.service"),
+	}
+}
