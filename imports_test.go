@@ -87,6 +87,7 @@ var layers = []layer{
 	{folder: "tunnel/internal/nonblock", why: "it only makes system calls"},
 	{folder: "tunnel/internal/threads", why: "it only tunes the Go runtime"},
 	{folder: "tunnel/internal/udpbind", may: []string{"tunnel/internal/nonblock"}, why: "it sends and receives datagrams, whatever they carry"},
+	{folder: "tunnel/transit/relay", may: []string{"tunnel/transit", "tunnel/transit/internal/wire"}, why: "it runs in processes of their own, which know only their configuration file"},
 	{folder: "tunnel/tun", may: []string{"tunnel/internal/nonblock"}, why: "it is a device: what it carries for whom is for others"},
 	{folder: "datapath", may: []string{"internal/tcpreset", "identity", "lb", "policy"}, why: "it only reads rows: it must not care which channel brought them",
 		tests: []string{"datapath/fault", "tunnel", "tunnel/tun", "testbed/neighbours", "testbed/settle"}},

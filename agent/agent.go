@@ -276,6 +276,9 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	if err := a.followPeers(ctx, tasks); err != nil {
 		return errors.Join(err, tasks.Wait())
 	}
+	if err := a.startTransit(ctx, tasks); err != nil {
+		return errors.Join(err, tasks.Wait())
+	}
 	a.reconcile(ctx, tasks)
 	a.followOwn(ctx, tasks)
 	a.followKubernetes(ctx, tasks)

@@ -102,6 +102,7 @@ func (a *agent) markSynced(ctx context.Context, id identity.ClusterID) {
 // prune has what is stale of a cluster removed.
 func (a *agent) prune(id identity.ClusterID) {
 	a.channels.SetSynced(id)
+	a.transit.Kick()
 	a.reconcilers.Prune()
 }
 

@@ -28,6 +28,7 @@ func (a *agent) setupKubernetes(ctx context.Context) (err error) {
 	}
 	a.kubernetes.OnNode(func(n k8s.OwnNode) {
 		a.balancer.SetZone(n.Zone)
+		a.transit.Kick()
 		if n.There && a.cfg.Node.fromObject { // A cloud may assign or replace the ExternalIP at any time.
 			a.local.SetPublicAddress(ctx, a.cfg.publicAddress([]netip.Addr{n.ExternalIPv4, n.ExternalIPv6}))
 		}

@@ -88,7 +88,7 @@ func (a *agent) wireGuardConfig(mtu tunnels.MTUs) (tunnel.WireGuardConfig, error
 	cfg := tunnel.WireGuardConfig{
 		StateDir: filepath.Join(a.cfg.StateDir, "wireguard"), Node: a.cfg.Node.Address, Name: c.DeviceName, Kind: c.Kind, Cgroup: c.Cgroup,
 		Command: []string{program, "wireguard"}, MTU: tunnel.WireGuardMTU(mtu.Underlay, a.cfg.Node.Address), VXLANPort: a.cfg.Node.VXLANPort, Log: a.log,
-		Unlisted: a.cfg.Cluster.Chained,
+		Unlisted: a.cfg.Cluster.Chained, TransitDir: a.cfg.transitDir(),
 	}
 	cfg.Keepalive, _ = time.ParseDuration(c.Keepalive) // checked with the configuration
 	for slot := range uint8(identity.TunnelSlots) {

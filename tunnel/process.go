@@ -94,7 +94,11 @@ func (w *WireGuard) findProcess(s *slot) (int, error) {
 
 // arguments of the process, after the command.
 func (w *WireGuard) arguments(s *slot) []string {
-	return []string{s.name, fmt.Sprint(w.cfg.MTU), fmt.Sprint(w.cfg.VXLANPort)}
+	args := []string{s.name, fmt.Sprint(w.cfg.MTU), fmt.Sprint(w.cfg.VXLANPort)}
+	if w.cfg.TransitDir != "" {
+		args = append(args, w.cfg.TransitDir)
+	}
+	return args
 }
 
 // isOurs tells whether a process was started for the slot, by this agent or one before it: maybe of another version, from

@@ -9,6 +9,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+	"golang.zx2c4.com/wireguard/conn"
 	"golang.zx2c4.com/wireguard/device"
 	"golang.zx2c4.com/wireguard/ipc"
 	wgtun "golang.zx2c4.com/wireguard/tun"
@@ -25,6 +26,12 @@ import (
 // line per message to log. It adjusts GOMAXPROCS to its load, so give it a
 // process of its own.
 func ServeWireGuard(ctx context.Context, name string, mtu int, vxlanPort uint16, log io.Writer) error {
+	return ServeWireGuardWith(ctx, name, mtu, vxlanPort, log, func(direct conn.Bind) conn.Bind { return direct })
+}
+
+// ServeWireGuardWith is like ServeWireGuard, and lets extend wrap the device's
+// UDP sockets.
+func ServeWireGuardWith(ctx context.Context, name string, mtu int, vxlanPort uint16, log io.Writer, extend func(conn.Bind) conn.Bind) error {
 	link, err := openTUN(name, mtu, vxlanPort)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ENXIO) {
 		return fmt.Errorf("the kernel has no TUN support: load the module tun, and check that /dev/net/tun exists: %w", err)
@@ -36,7 +43,7 @@ func ServeWireGuard(ctx context.Context, name string, mtu int, vxlanPort uint16,
 	if err != nil {
 		return errors.Join(err, link.Close())
 	}
-	wg := device.NewDevice(withoutState(link), udpbind.New(), deviceLogger(log))
+	wg := device.NewDevice(withoutState(link), extend(udpbind.New()), deviceLogger(log))
 	defer wg.Close()
 	defer threads.Adapt()()
 	// It is up whether the link is or not, so that whoever sets the port is told if it is taken.

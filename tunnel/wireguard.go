@@ -56,6 +56,8 @@ type WireGuardConfig struct {
 	VXLANPort uint16
 	// Command runs a userspace device: this binary with its hidden subcommand.
 	Command []string
+	// TransitDir, if set, is passed to Command. It has the transit configuration.
+	TransitDir string
 	// Cgroup is the cgroup of the userspace process. The default is the agent's.
 	Cgroup string
 	// Keepalive is the persistent keepalive interval, which preserves the

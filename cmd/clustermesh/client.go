@@ -27,6 +27,10 @@ func newWireGuardCommand(*env) *cobra.Command {
 	return hidden(linuxOnly("wireguard", "Run a userspace WireGuard device"))
 }
 
+func newTransitCommand(*env) *cobra.Command {
+	return hidden(linuxOnly("transit", "Run a node's transit process"))
+}
+
 func newDemoCommand(*env) *cobra.Command    { return linuxOnly("demo", "Run a two-cluster demo") }
 func newTestbedCommand(*env) *cobra.Command { return linuxOnly("testbed", "Run local test clusters") }
 func newSimCommand(*env) *cobra.Command     { return linuxOnly("sim", "Run simulations") }

@@ -3,17 +3,21 @@
 package main
 
 import (
+	"log/slog"
 	"strconv"
+	"strings"
 
 	"causeway/tunnel"
+	"causeway/tunnel/transit/relay"
 
 	"github.com/spf13/cobra"
+	"golang.zx2c4.com/wireguard/conn"
 )
 
 // newWireGuardCommand is what an agent starts where the kernel has no WireGuard, and not for people.
 func newWireGuardCommand(e *env) *cobra.Command {
 	return &cobra.Command{
-		Use:     "wireguard DEVICE MTU VXLANPORT",
+		Use:     "wireguard DEVICE MTU VXLANPORT [TRANSITDIR]",
 		Short:   "Run a userspace WireGuard device until SIGTERM or its removal",
 		Example: "  clustermesh wireguard causeway-wg0 1440 4789",
 		Hidden:  true,
@@ -30,13 +34,22 @@ func newWireGuardCommand(e *env) *cobra.Command {
 				return err
 			}
 			go followLoad(c.Context())
-			return tunnel.ServeWireGuard(c.Context(), args[0], mtu, port, e.err)
+			if len(args) == 3 {
+				return tunnel.ServeWireGuard(c.Context(), args[0], mtu, port, e.err)
+			}
+			var slot uint8
+			if strings.HasSuffix(args[0], "1") { // A device's name ends in its slot.
+				slot = 1
+			}
+			return tunnel.ServeWireGuardWith(c.Context(), args[0], mtu, port, e.err, func(direct conn.Bind) conn.Bind {
+				return relay.NewBind(direct, args[3], slot, slog.New(slog.NewTextHandler(e.err, nil)))
+			})
 		},
 	}
 }
 
 func wireGuardArguments(args []string) (mtu int, port uint16, err error) {
-	if len(args) != 3 {
+	if len(args) != 3 && len(args) != 4 {
 		return 0, 0, usageError("expected a device name, an MTU and a VXLAN port")
 	}
 	if mtu, err = strconv.Atoi(args[1]); err != nil || mtu < 576 || mtu > 65535 {

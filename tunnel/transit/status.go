@@ -9,8 +9,6 @@ type Status struct {
 	// the process is not working.
 	Running bool   `json:"running"`
 	Error   string `json:"error,omitempty"`
-	// Build identifies the executable of the process.
-	Build string `json:"build,omitempty"`
 	// Relay is true on a transit node, and Listen is its exposed address, if any.
 	Relay  bool   `json:"relay,omitempty"`
 	Listen string `json:"listen,omitempty"`

@@ -1,0 +1,35 @@
+//go:build linux && !client
+
+package main
+
+import (
+	"log/slog"
+
+	"causeway/tunnel/transit/relay"
+
+	"github.com/spf13/cobra"
+)
+
+// newTransitCommand is the process that an agent starts for transit. BUILD only
+// lets a later agent see whether the process is outdated.
+func newTransitCommand(e *env) *cobra.Command {
+	return &cobra.Command{
+		Use:     "transit DIR BUILD",
+		Short:   "Run a node's transit process until SIGTERM or the removal of its configuration",
+		Example: "  clustermesh transit /var/lib/causeway/transit dev",
+		Hidden:  true,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) != 2 {
+				return usageError("expected a directory and a build ID")
+			}
+			return nil
+		},
+		RunE: func(c *cobra.Command, args []string) error {
+			if err := setTimerSlack(kernelTimerSlack); err != nil { // not the agent's, which started it
+				return err
+			}
+			go followLoad(c.Context())
+			return relay.Run(c.Context(), args[0], slog.New(slog.NewTextHandler(e.err, nil)))
+		},
+	}
+}

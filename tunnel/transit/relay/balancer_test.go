@@ -1,0 +1,152 @@
+package relay_test
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"sync"
+	"testing"
+)
+
+// balancer is a load balancer with SNAT that picks a random backend for each
+// UDP flow and TCP connection. It has no health checks, and can inject faults.
+type balancer struct {
+	address  netip.AddrPort
+	backends []netip.AddrPort
+	udp      *net.UDPConn
+
+	mu       sync.Mutex
+	flows    map[netip.AddrPort]*net.UDPConn
+	conns    []net.Conn
+	closed   bool
+	blockUDP bool
+	// silent has the backends whose traffic is dropped, as if they had lost power.
+	silent map[netip.AddrPort]bool
+	// captured has the first datagrams to the backends.
+	captured []captured
+}
+
+type captured struct {
+	flow  *net.UDPConn
+	bytes []byte
+}
+
+func newBalancer(t testing.TB, backends ...netip.AddrPort) *balancer {
+	b := &balancer{
+		address: netip.MustParseAddrPort(fmt.Sprint("127.0.0.1:", freePort())), backends: backends,
+		flows: map[netip.AddrPort]*net.UDPConn{}, silent: map[netip.AddrPort]bool{},
+	}
+	listener, err := net.Listen("tcp", b.address.String())
+	must(t, err)
+	b.udp, err = net.ListenUDP("udp4", net.UDPAddrFromAddrPort(b.address))
+	must(t, err)
+	t.Cleanup(func() {
+		listener.Close()
+		b.udp.Close()
+		b.change(func() {
+			b.closed = true
+			for _, conn := range b.conns {
+				conn.Close()
+			}
+		})
+	})
+	go b.serveUDP()
+	go b.serveTCP(listener)
+	return b
+}
+
+func (b *balancer) change(f func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	f()
+}
+
+// expire forgets the UDP flows, so that they continue from new ports.
+func (b *balancer) expire() {
+	b.change(func() {
+		for _, flow := range b.flows {
+			flow.Close()
+		}
+		clear(b.flows)
+	})
+}
+
+func (b *balancer) passes(backend net.Addr) (ok bool) {
+	b.change(func() {
+		ok = !b.silent[netip.MustParseAddrPort(backend.String())] && !(b.blockUDP && backend.Network() == "udp")
+	})
+	return ok
+}
+
+func (b *balancer) dial(network string) (conn net.Conn, err error) {
+	if conn, err = net.Dial(network, b.backends[rand.IntN(len(b.backends))].String()); err == nil {
+		b.change(func() {
+			if b.conns = append(b.conns, conn); b.closed {
+				conn.Close()
+			}
+		})
+	}
+	return conn, err
+}
+
+func (b *balancer) serveUDP() {
+	for buf := make([]byte, 1<<16); ; {
+		n, from, err := b.udp.ReadFromUDPAddrPort(buf)
+		if err != nil {
+			return
+		}
+		var flow *net.UDPConn
+		if b.change(func() { flow = b.flows[from] }); flow == nil {
+			conn, err := b.dial("udp")
+			if err != nil {
+				continue
+			}
+			flow = conn.(*net.UDPConn)
+			b.change(func() { b.flows[from] = flow })
+			go b.copy(flow, flow.RemoteAddr(), func(p []byte) (int, error) { return b.udp.WriteToUDPAddrPort(p, from) })
+		}
+		if b.passes(flow.RemoteAddr()) {
+			b.change(func() {
+				if len(b.captured) < 4096 {
+					b.captured = append(b.captured, captured{flow, bytes.Clone(buf[:n])})
+				}
+			})
+			_, _ = flow.Write(buf[:n])
+		}
+	}
+}
+
+func (b *balancer) serveTCP(listener net.Listener) {
+	for {
+		front, err := listener.Accept()
+		if err != nil {
+			return
+		}
+		back, err := b.dial("tcp")
+		if err != nil {
+			front.Close()
+			continue
+		}
+		for _, ends := range [][2]net.Conn{{front, back}, {back, front}} {
+			go func() {
+				defer front.Close()
+				defer back.Close()
+				b.copy(ends[0], back.RemoteAddr(), ends[1].Write)
+			}()
+		}
+	}
+}
+
+func (b *balancer) copy(from net.Conn, backend net.Addr, write func([]byte) (int, error)) {
+	for buf := make([]byte, 1<<16); ; {
+		n, err := from.Read(buf)
+		if err != nil {
+			return
+		}
+		if b.passes(backend) {
+			_, _ = write(buf[:n])
+		}
+	}
+}

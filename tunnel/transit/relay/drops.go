@@ -1,0 +1,32 @@
+package relay
+
+import "sync/atomic"
+
+// reason says why a datagram was dropped or a connection rejected.
+type reason int
+
+const (
+	dropMalformed reason = iota
+	dropUnauthenticated
+	dropReplayed
+	dropUnknownNode
+	dropNoPath
+	dropCongested
+	dropOverLimit
+	reasons
+)
+
+var reasonNames = [reasons]string{"malformed", "unauthenticated", "replayed", "unknown-node", "no-path", "congested", "over-limit"}
+
+// drops counts by reason.
+type drops [reasons]atomic.Uint64
+
+func (d *drops) add(why reason, n int) { d[why].Add(uint64(n)) }
+
+func (d *drops) status() map[string]uint64 {
+	counts := make(map[string]uint64, reasons)
+	for why, name := range reasonNames {
+		counts[name] = d[why].Load()
+	}
+	return counts
+}

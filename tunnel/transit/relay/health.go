@@ -1,0 +1,108 @@
+package relay
+
+import (
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// tick is the time between probes of a path that is in use or in doubt.
+	tick = 50 * time.Millisecond
+	// idleProbe is the time between other probes. It also keeps NAT mappings.
+	idleProbe = time.Second
+	// downAfter is how many ticks beyond two round trips a path may be silent.
+	// Traffic then moves before TCP's second retransmission, at about 0.6 s.
+	downAfter = 5
+	// upAfter is how many responses without a gap bring a path back, so that a
+	// lossy one does not keep attracting traffic.
+	upAfter = 4
+	// closeAfter is how many ticks a path may be silent before it is closed.
+	closeAfter = 100
+)
+
+// health decides from probes whether a path works in both directions. It counts
+// ticks instead of time, so a pause of this process is not held against the path.
+type health struct {
+	up atomic.Bool
+	// answered is the time of the last response on the process's clock, or 0.
+	answered atomic.Int64
+
+	mu sync.Mutex
+	// probes holds the recent probes. Their random tokens make a response prove
+	// that the other end receives at the path's address.
+	probes  [64]probe
+	sent    uint64
+	last    time.Time
+	waiting bool
+	silent  int // ticks since the first unanswered probe
+	needed  int // responses until the path is up again
+	rtt     time.Duration
+}
+
+type probe struct {
+	token uint64
+	at    time.Time
+}
+
+var processStart = time.Now()
+
+// clock returns a monotonic time that fits an atomic integer and is never 0.
+func clock(now time.Time) int64 { return int64(now.Sub(processStart)) + 1 }
+
+// tick advances the state, and reports whether a probe is due. busy says that
+// there was traffic since the last tick.
+func (h *health) tick(now time.Time, busy bool, idle time.Duration) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.waiting {
+		h.silent++
+	}
+	late := h.silent - int(2*h.rtt/tick)
+	if h.rtt > 0 && (late >= downAfter || h.needed > 0 && late >= 2) {
+		h.up.Store(false)
+		h.needed = upAfter
+	}
+	return busy || h.waiting || !h.up.Load() || now.Sub(h.last) >= idle
+}
+
+// probe records a probe and returns its token.
+func (h *health) probe(now time.Time) uint64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	size := uint64(len(h.probes))
+	h.sent++
+	token := rand.Uint64()/size*size + h.sent%size
+	h.probes[token%size], h.last, h.waiting = probe{token, now}, now, true
+	return token
+}
+
+// answer records a response, unless it matches no probe.
+func (h *health) answer(now time.Time, token uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	p := &h.probes[token%uint64(len(h.probes))]
+	if p.token != token || p.at.IsZero() {
+		return
+	}
+	sample := max(now.Sub(p.at), time.Microsecond)
+	if h.rtt == 0 || sample < h.rtt {
+		h.rtt = sample // A stall must not slow down detection for long.
+	} else {
+		h.rtt += (sample - h.rtt) / 8
+	}
+	*p = probe{}
+	h.waiting, h.silent, h.needed = false, 0, max(h.needed-1, 0)
+	h.answered.Store(clock(now))
+	if h.needed == 0 {
+		h.up.Store(true)
+	}
+}
+
+// state returns the smoothed RTT and the number of silent ticks.
+func (h *health) state() (rtt time.Duration, silent int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.rtt, h.silent
+}

@@ -1,0 +1,226 @@
+package relay
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"net"
+	"net/netip"
+	"sync/atomic"
+	"syscall"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"causeway/tunnel/transit/internal/wire"
+)
+
+const (
+	// socketBuffer holds the bursts that arrive while the process is not
+	// scheduled, in bytes.
+	socketBuffer = 7 << 20
+	// The limits of one UDP GSO write.
+	maxSegments = 64
+	maxWrite    = 65507
+	// controlSize has room for packet information of both families and the GRO size.
+	controlSize = 128
+)
+
+// tuple is the two ends of a UDP flow. local is valid on a listening socket,
+// which must respond from the address that the dialer used.
+type tuple struct {
+	remote netip.AddrPort
+	local  netip.Addr
+}
+
+// packet is the datagrams of one flow that the kernel delivered together.
+type packet struct {
+	wire.Run
+	tuple
+}
+
+// mmsghdr is struct mmsghdr of recvmmsg(2).
+type mmsghdr struct {
+	unix.Msghdr
+	length uint32
+}
+
+// slot is the memory for one message of a read.
+type slot struct {
+	iovec   unix.Iovec
+	name    unix.RawSockaddrInet6
+	control [controlSize]byte
+	data    []byte
+}
+
+// socket is a UDP socket with GSO and GRO. One goroutine reads, and any may write.
+type socket struct {
+	conn  *net.UDPConn
+	raw   syscall.RawConn
+	noGSO atomic.Bool
+
+	headers []mmsghdr
+	slots   []slot
+	packets []packet
+}
+
+// listenUDP opens a socket that reads up to batch packets at once. If device is
+// not empty, it receives only from that interface.
+func listenUDP(network, address, device string, batch int) (*socket, error) {
+	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) (err error) {
+		failed := raw.Control(func(fd uintptr) { err = tuneUDP(int(fd), device) })
+		return errors.Join(failed, err)
+	}}
+	conn, err := config.ListenPacket(context.Background(), network, address)
+	if err != nil {
+		return nil, err
+	}
+	s := &socket{conn: conn.(*net.UDPConn), headers: make([]mmsghdr, batch), slots: make([]slot, batch)}
+	if s.raw, err = s.conn.SyscallConn(); err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	for i := range s.slots {
+		slot, h := &s.slots[i], &s.headers[i]
+		slot.data = make([]byte, wire.MaxRun)
+		slot.iovec.Base = &slot.data[0]
+		slot.iovec.SetLen(len(slot.data))
+		h.Name, h.Iov, h.Control = (*byte)(unsafe.Pointer(&slot.name)), &slot.iovec, &slot.control[0]
+		h.SetIovlen(1)
+	}
+	return s, nil
+}
+
+// tuneUDP ignores the failure of options that only affect speed, or that do not
+// apply to the socket's family.
+func tuneUDP(fd int, device string) error {
+	for _, option := range [][2]int{{unix.SO_RCVBUFFORCE, unix.SO_RCVBUF}, {unix.SO_SNDBUFFORCE, unix.SO_SNDBUF}} {
+		if unix.SetsockoptInt(fd, unix.SOL_SOCKET, option[0], socketBuffer) != nil {
+			_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, option[1], socketBuffer)
+		}
+	}
+	_ = unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_GRO, 1)
+	_ = unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_PKTINFO, 1)
+	_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVPKTINFO, 1)
+	if device != "" {
+		return unix.BindToDevice(fd, device)
+	}
+	return nil
+}
+
+// read waits for packets, which are valid until the next read.
+func (s *socket) read() ([]packet, error) {
+	for i := range s.headers {
+		s.headers[i].Namelen = unix.SizeofSockaddrInet6
+		s.headers[i].SetControllen(controlSize)
+	}
+	var n uintptr
+	var errno unix.Errno
+	err := s.raw.Read(func(fd uintptr) bool {
+		// It does not block, so the scheduler need not know.
+		n, _, errno = unix.RawSyscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&s.headers[0])), uintptr(len(s.headers)), unix.MSG_DONTWAIT, 0, 0)
+		return errno != unix.EAGAIN
+	})
+	if err != nil || errno != 0 {
+		return nil, err // The errors of a UDP socket are about single packets.
+	}
+	s.packets = s.packets[:0]
+	for i, h := range s.headers[:n] {
+		if h.length > 0 {
+			s.packets = append(s.packets, s.slots[i].packet(int(h.length), int(h.Controllen)))
+		}
+	}
+	return s.packets, nil
+}
+
+func (s *slot) packet(length, controlLength int) packet {
+	p := packet{Run: wire.Run{Bytes: s.data[:length], Size: length}}
+	name := (*[unix.SizeofSockaddrInet6]byte)(unsafe.Pointer(&s.name))
+	from := netip.AddrFrom16(s.name.Addr).Unmap()
+	if s.name.Family == unix.AF_INET {
+		from = netip.AddrFrom4([4]byte(name[4:8]))
+	}
+	p.remote = netip.AddrPortFrom(from, binary.BigEndian.Uint16(name[2:]))
+	for rest := s.control[:controlLength]; len(rest) >= unix.SizeofCmsghdr; {
+		h, data, next, err := unix.ParseOneSocketControlMessage(rest)
+		switch {
+		case err != nil:
+			return p
+		case h.Level == unix.IPPROTO_UDP && h.Type == unix.UDP_GRO && len(data) >= 4:
+			p.Size = max(1, int(binary.NativeEndian.Uint32(data)))
+		case h.Level == unix.IPPROTO_IP && h.Type == unix.IP_PKTINFO && len(data) >= unix.SizeofInet4Pktinfo:
+			p.local = netip.AddrFrom4([4]byte(data[8:12]))
+		case h.Level == unix.IPPROTO_IPV6 && h.Type == unix.IPV6_PKTINFO && len(data) >= unix.SizeofInet6Pktinfo:
+			p.local = netip.AddrFrom16([16]byte(data[:16])).Unmap()
+		}
+		rest = next
+	}
+	return p
+}
+
+// write sends each frame of a run as a datagram. It never blocks: one slow
+// destination must not delay the others.
+func (s *socket) write(run wire.Run, to tuple) (err error) {
+	step := run.Size * max(1, min(maxSegments, maxWrite/run.Size))
+	for _, part := range (wire.Run{Bytes: run.Bytes, Size: step}).All() {
+		if len(part) > run.Size && !s.noGSO.Load() {
+			switch failed := s.send(part, run.Size, to); failed {
+			case unix.EIO: // The interface has no checksum offload.
+				s.noGSO.Store(true)
+			case unix.EINVAL, unix.EMSGSIZE: // Only single datagrams are fragmented.
+			case nil:
+				continue
+			default:
+				err = failed
+				continue
+			}
+		}
+		for _, datagram := range (wire.Run{Bytes: part, Size: run.Size}).All() {
+			if failed := s.send(datagram, 0, to); failed != nil {
+				err = failed
+			}
+		}
+	}
+	return err
+}
+
+func (s *socket) send(b []byte, segment int, to tuple) (err error) {
+	control := make([]byte, 0, controlSize)
+	var name unix.Sockaddr
+	if ip := to.remote.Addr(); ip.Is4() {
+		name = &unix.SockaddrInet4{Addr: ip.As4(), Port: int(to.remote.Port())}
+	} else {
+		name = &unix.SockaddrInet6{Addr: ip.As16(), Port: int(to.remote.Port())}
+	}
+	switch {
+	case to.local.Is4():
+		var info [unix.SizeofInet4Pktinfo]byte
+		*(*[4]byte)(info[4:]) = to.local.As4()
+		control = appendControl(control, unix.IPPROTO_IP, unix.IP_PKTINFO, info[:])
+	case to.local.Is6():
+		var info [unix.SizeofInet6Pktinfo]byte
+		*(*[16]byte)(info[:]) = to.local.As16()
+		control = appendControl(control, unix.IPPROTO_IPV6, unix.IPV6_PKTINFO, info[:])
+	}
+	if segment > 0 {
+		var size [2]byte
+		binary.NativeEndian.PutUint16(size[:], uint16(segment))
+		control = appendControl(control, unix.IPPROTO_UDP, unix.UDP_SEGMENT, size[:])
+	}
+	if closed := s.raw.Control(func(fd uintptr) { _, err = unix.SendmsgN(int(fd), b, control, name, unix.MSG_DONTWAIT) }); closed != nil {
+		return closed
+	}
+	return err
+}
+
+// appendControl adds a control message within b's zeroed capacity.
+func appendControl(b []byte, level, kind int32, data []byte) []byte {
+	start := len(b)
+	b = b[:start+unix.CmsgSpace(len(data))]
+	h := (*unix.Cmsghdr)(unsafe.Pointer(&b[start]))
+	h.Level, h.Type = level, kind
+	h.SetLen(unix.CmsgLen(len(data)))
+	copy(b[start+unix.CmsgLen(0):], data)
+	return b
+}
+
+func (s *socket) close() { _ = s.conn.Close() }

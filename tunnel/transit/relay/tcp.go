@@ -1,0 +1,166 @@
+package relay
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"causeway/tunnel/transit/internal/wire"
+)
+
+// Limits of a TCP link's queue. Dropping early tells the pods' own TCP to slow
+// down, and a long queue would only add latency.
+const (
+	maxQueuedBytes   = 4 << 20
+	maxQueuedRecords = 1024
+	maxQueueDelay    = 100 * time.Millisecond
+	// writeSize is how much is collected for one system call, in bytes.
+	writeSize = 128 << 10
+)
+
+var errQueueFull = errors.New("the link's queue is full")
+
+type record struct {
+	bytes  []byte
+	frames int
+	queued time.Time
+}
+
+var records = sync.Pool{New: func() any { return new(record) }}
+
+// tcpCarrier carries a path over TLS. Probes overtake queued datagrams.
+type tcpCarrier struct {
+	path          *path
+	conn          *tls.Conn
+	data, signals chan *record
+	queued        atomic.Int64 // bytes in data
+}
+
+// carryOverTLS makes conn, which must be on a corkable, the carrier of a path.
+func carryOverTLS(p *path, conn *tls.Conn) *tcpCarrier {
+	c := &tcpCarrier{path: p, conn: conn, data: make(chan *record, maxQueuedRecords), signals: make(chan *record, 16)}
+	p.carrier = c
+	// Closing the TLS connection instead could block on its last message.
+	context.AfterFunc(p.ctx, func() { conn.NetConn().Close() })
+	return c
+}
+
+func (c *tcpCarrier) send(h wire.Header, run wire.Run) error {
+	queue, size := c.signals, int64(0)
+	if h.HasDatagram() {
+		queue, size = c.data, int64(len(run.Bytes))
+		if c.queued.Load() > maxQueuedBytes {
+			return errQueueFull
+		}
+	}
+	r := records.Get().(*record)
+	r.bytes, r.frames, r.queued = wire.AppendRecord(r.bytes[:0], h, run), run.Len(), time.Now()
+	if size > 0 {
+		size = int64(len(r.bytes))
+	}
+	select {
+	case queue <- r:
+		c.queued.Add(size)
+		return nil
+	default:
+		records.Put(r)
+		return errQueueFull
+	}
+}
+
+// run moves records until the path closes.
+func (c *tcpCarrier) run() {
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	defer c.path.cancel()
+	writer.Go(func() {
+		defer c.path.cancel()
+		for c.write() == nil {
+		}
+	})
+	for buf := make([]byte, wire.MaxRun); ; {
+		h, run, err := wire.ReadRecord(c.conn, buf)
+		if err != nil {
+			return
+		}
+		c.path.deliver(h, run)
+	}
+}
+
+// write waits for a record, and sends it with those that are queued behind it.
+func (c *tcpCarrier) write() error {
+	cork := c.conn.NetConn().(*corkable)
+	for written := 0; written == 0 || written < writeSize && len(c.signals)+len(c.data) > 0; {
+		r := c.next()
+		if r == nil {
+			return net.ErrClosed
+		}
+		cork.hold()
+		_, err := c.conn.Write(r.bytes)
+		written += len(r.bytes)
+		records.Put(r)
+		if err != nil {
+			return err
+		}
+	}
+	return cork.flush()
+}
+
+// next returns the next record to send, or nil if the path is closed.
+func (c *tcpCarrier) next() *record {
+	for {
+		if len(c.signals) > 0 {
+			return <-c.signals
+		}
+		select {
+		case r := <-c.signals:
+			return r
+		case r := <-c.data:
+			c.queued.Add(-int64(len(r.bytes)))
+			if len(c.data) == 0 || time.Since(r.queued) <= maxQueueDelay {
+				return r
+			}
+			c.path.drops.add(dropCongested, r.frames)
+			records.Put(r)
+		case <-c.path.ctx.Done():
+			return nil
+		}
+	}
+}
+
+// corkable can collect writes. crypto/tls writes each record of 16 KiB
+// separately, and system calls are most of a link's cost.
+type corkable struct {
+	net.Conn
+	mu      sync.Mutex
+	holding bool
+	held    []byte
+}
+
+func (c *corkable) hold() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.holding = true
+}
+
+func (c *corkable) Write(b []byte) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.holding {
+		return c.Conn.Write(b)
+	}
+	c.held = append(c.held, b...)
+	return len(b), nil
+}
+
+func (c *corkable) flush() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, err := c.Conn.Write(c.held)
+	c.holding, c.held = false, c.held[:0]
+	return err
+}
