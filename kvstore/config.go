@@ -55,6 +55,12 @@ type Config struct {
 	// Request errors are returned to the caller and not logged. Nil discards
 	// the log.
 	Log *slog.Logger
+	// Nodes, if set, returns the number of agents that use this etcd. In a large
+	// cluster they spread their reconnects and listings over a few seconds, and
+	// send no health checks while their watches deliver the heartbeat.
+	Nodes func() int
+
+	shared bool // see DialShared
 }
 
 // Quota limits the size of a watch. Keys over the limit are omitted and counted

@@ -36,6 +36,7 @@ type contact struct {
 	degraded   string   // see Status
 	members    int      // that were asked, and silent of them
 	silent     int
+	space      float64
 	position   position
 	// generation is closed and made anew when the store turns out to be another one.
 	generation chan struct{}
@@ -55,6 +56,9 @@ type position struct {
 	// generation tells a store from those that were there before it, when the cluster ID doesn't.
 	generation int
 }
+
+// behind reports whether an etcd at p has gone back from a position it had.
+func (p position) behind(had position) bool { return p.revision < had.revision || p.term < had.term }
 
 func newContact(where, user func() string, log *slog.Logger, restored func()) *contact {
 	return &contact{
@@ -82,6 +86,27 @@ func (c *contact) answered(h *pb.ResponseHeader) {
 	c.note(positionOf(h), nil)
 }
 
+// forwarded notes events that came from a history. They may be older than the
+// last health check, so they do not show that the etcd is reachable.
+func (c *contact) forwarded(h *pb.ResponseHeader) {
+	if connected, _ := c.heard(); connected {
+		c.answered(h)
+	}
+}
+
+// heard returns whether the etcd is reachable, and the time of its last response.
+func (c *contact) heard() (connected bool, last time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.connected, c.last
+}
+
+func (c *contact) noteSpace(used float64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.space = used
+}
+
 // linearized notes the answer of a linearizable read that was begun at position before. Such
 // a read can't return less than what was known when it began, unless the store
 // was wiped or restored from a copy: with the same cluster ID too, so comparing that isn't enough.
@@ -98,7 +123,7 @@ func (c *contact) note(now position, before *position) {
 	c.mu.Lock()
 	read := before != nil
 	// An answer to a request that was begun when another store was there says nothing of the one that is known by now.
-	wentBack := read && before.generation == c.position.generation && (now.revision < before.revision || now.term < before.term)
+	wentBack := read && before.generation == c.position.generation && now.behind(*before)
 	now.generation = c.position.generation
 	other := c.position.clusterID != 0 && (wentBack || now.clusterID != c.position.clusterID)
 	if other {
@@ -262,6 +287,6 @@ func (c *contact) fill(s *Status) {
 	if c.disk != "" {
 		s.Findings = append(s.Findings, c.disk)
 	}
-	s.Revision = c.position.revision
+	s.Revision, s.Space = c.position.revision, c.space
 	s.Reconnects = c.reconnects
 }

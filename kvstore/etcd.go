@@ -11,6 +11,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -35,6 +36,8 @@ const (
 	// flowWindow is how many bytes may be on their way to a client or a server, of one stream and of all: 20 MB a second where they take 100 ms. Left to itself
 	// gRPC estimates it anew with a ping for every message, which costs whoever gets a message about as much as reading it.
 	flowWindow = 2 << 20
+	// directIdle is when a Shared that watches through proxies closes its own connection.
+	directIdle = 5 * time.Second
 )
 
 // etcd implements Store on an etcd client.
@@ -48,6 +51,9 @@ type etcd struct {
 	session *session
 	// doubt makes the health check ask at once.
 	doubt chan struct{}
+	// full makes inspect look at once.
+	full  chan struct{}
+	crowd crowd
 	// ctx ends with Close.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -69,6 +75,20 @@ func Dial(ctx context.Context, cfg Config) (Store, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
+	e, err := newEtcd(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	e.spawn(func() { e.health(e.ctx) })
+	e.spawn(func() { e.session.run(e.ctx, e.contact) })
+	if cfg.Inspect {
+		e.spawn(func() { e.inspect(e.ctx) })
+	}
+	return e, nil
+}
+
+// newEtcd returns a client whose goroutines have not been started.
+func newEtcd(ctx context.Context, cfg Config) (*etcd, error) {
 	client, err := newClient(cfg)
 	if err != nil {
 		return nil, err
@@ -78,18 +98,15 @@ func Dial(ctx context.Context, cfg Config) (Store, error) {
 		probeKV: pb.NewKVClient(client.ActiveConnection()),
 		timeout: cfg.RequestTimeout,
 		quota:   cfg.Quota,
+		crowd:   cfg.Nodes,
 		doubt:   make(chan struct{}, 1),
+		full:    make(chan struct{}, 1),
 	}
 	e.endpoints.Store(&cfg.Endpoints)
 	e.ctx, e.cancel = context.WithCancel(ctx)
 	e.seat = newSeat(client, e.ask)
 	e.session = newSession(client, e.seat, cfg)
 	e.contact = newContact(e.where, cfg.user, cfg.Log, e.session.wake)
-	e.spawn(func() { e.health(e.ctx) })
-	e.spawn(func() { e.session.run(e.ctx, e.contact) })
-	if cfg.Inspect {
-		e.spawn(func() { e.inspect(e.ctx) })
-	}
 	return e, nil
 }
 
@@ -101,10 +118,17 @@ func newClient(cfg Config) (*clientv3.Client, error) {
 			return NewDialer().DialContext(ctx, "tcp", address)
 		}
 	}
+	connectTimeout := dialTimeout
+	if cfg.Nodes != nil {
+		dial, connectTimeout = crowd(cfg.Nodes).paced(dial), dialTimeout+maxDialSpread
+	}
 	options := []grpc.DialOption{grpc.WithContextDialer(dial), grpc.WithConnectParams(grpc.ConnectParams{
 		Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: dialPause},
-		MinConnectTimeout: dialTimeout,
+		MinConnectTimeout: connectTimeout,
 	}), grpc.WithStaticStreamWindowSize(flowWindow), grpc.WithStaticConnWindowSize(flowWindow)}
+	if cfg.shared {
+		options = append(options, grpc.WithIdleTimeout(directIdle))
+	}
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints:            cfg.Endpoints,
 		TLS:                  cfg.TLS,
@@ -238,6 +262,12 @@ func (e *etcd) write(ctx context.Context, what, key string, conds []Condition, o
 	rctx, cancel := e.request(ctx)
 	defer cancel()
 	resp, err := e.session.write(rctx, conds, ops)
+	if errors.Is(err, rpctypes.ErrNoSpace) {
+		select {
+		case e.full <- struct{}{}:
+		default:
+		}
+	}
 	if err != nil {
 		return e.requestError(what, key, err)
 	}

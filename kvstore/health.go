@@ -2,6 +2,7 @@ package kvstore
 
 import (
 	"context"
+	"math/rand/v2"
 	"strconv"
 	"strings"
 	"time"
@@ -26,6 +27,7 @@ const (
 func (e *etcd) health(ctx context.Context) {
 	e.spawn(func() { connectionChanges(ctx, e.client.ActiveConnection(), e.doubt) })
 	interval := probeInterval
+	var due time.Time // for a probe, even if the watches deliver
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -34,15 +36,24 @@ func (e *etcd) health(ctx context.Context) {
 			return
 		case <-e.doubt:
 		case <-timer.C:
+			connected, last := e.contact.heard()
+			if quiet := time.Since(last); connected && quiet < quietLimit && time.Now().Before(due) && e.crowd.large() {
+				timer.Reset(quietLimit - quiet + rand.N(probeInterval))
+				continue
+			}
 		}
-		e.probe(ctx)
-		if e.contact.isDenied() {
-			interval = min(interval*3/2, deniedInterval)
-		} else {
-			interval = probeInterval
-		}
+		_ = e.probe(ctx) // Status has the error
+		due, interval = time.Now().Add(jitter(rareProbe)), e.nextProbe(interval)
 		timer.Reset(interval)
 	}
+}
+
+// nextProbe returns the time until the next probe, given the previous interval.
+func (e *etcd) nextProbe(interval time.Duration) time.Duration {
+	if e.contact.isDenied() {
+		return min(max(interval, probeInterval)*3/2, deniedInterval)
+	}
+	return probeInterval
 }
 
 func connectionChanges(ctx context.Context, conn *grpc.ClientConn, changed chan<- struct{}) {
@@ -64,15 +75,17 @@ func (e *etcd) ask() {
 
 // probe asks the member that requests go to, and looks for another one if that does
 // not have the store. The store is lost when none has.
-func (e *etcd) probe(ctx context.Context) {
+func (e *etcd) probe(ctx context.Context) error {
 	err := e.probeMember(ctx, e.probeKV)
 	if err == nil || e.ctx.Err() != nil {
-		return
+		return err
 	}
 	// All members have the same users, so another one would deny us too.
 	if denied(err) || !e.seat.search(ctx, e.probeMember) {
 		e.contact.failed(err)
+		return err
 	}
+	return nil
 }
 
 // probeMember reads one key linearizably, which takes more than half of the members.

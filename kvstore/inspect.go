@@ -117,7 +117,7 @@ func checkVersions(all []member) error {
 // inspect looks at the members now and then, until ctx ends.
 func (e *etcd) inspect(ctx context.Context) {
 	var silent []string
-	for pause := time.Duration(0); sleep(ctx, pause); {
+	for pause := time.Duration(0); e.awaitInspection(ctx, pause); {
 		endpoints := *e.endpoints.Load()
 		all, err := members(ctx, e.client, endpoints)
 		if err != nil {
@@ -127,12 +127,44 @@ func (e *etcd) inspect(ctx context.Context) {
 		findings, before := e.findings(ctx, all), silent
 		silent = silentOf(endpoints, all)
 		e.contact.inspected(findings, stillSilent(endpoints, silent, before), len(endpoints), len(silent))
+		e.contact.noteSpace(space(all))
 		pause = inspectInterval + rand.N(inspectInterval/5) // not all agents at once
 		// Members clear alarms themselves, and status should follow soon.
 		if len(silent) > 0 || corruption(all) != "" || slices.ContainsFunc(all, func(m member) bool { return m.room() != "" }) {
 			pause = inspectSilent + rand.N(inspectSilent/5)
 		}
 	}
+}
+
+// awaitInspection waits for pause, or less if a write finds etcd full. It
+// returns false if ctx ended.
+func (e *etcd) awaitInspection(ctx context.Context, pause time.Duration) bool {
+	least := min(pause, inspectAgain)
+	if !sleep(ctx, least) {
+		return false
+	}
+	timer := time.NewTimer(pause - least)
+	defer timer.Stop()
+	select {
+	case <-ctx.Done():
+		return false
+	case <-timer.C:
+	case <-e.full:
+	}
+	return true
+}
+
+// space returns Status.Space.
+func space(all []member) (used float64) {
+	for _, m := range all {
+		if m.alarm(pb.AlarmType_NOSPACE) != "" {
+			return 1
+		}
+		if quota := m.status.GetDbSizeQuota(); quota > 0 {
+			used = max(used, float64(max(m.status.GetDbSize(), m.status.GetDbSizeInUse()))/float64(quota))
+		}
+	}
+	return min(used, 1)
 }
 
 // silentOf returns the endpoints that did not answer. What members name

@@ -178,7 +178,7 @@ func TestLimitedUser(t *testing.T) {
 			"enable":       second(peer.AuthEnable(ctx)),
 			"authenticate": second(peer.Authenticate(ctx, "peer-west", "x")),
 			"long key":     second(peer.Get(ctx, strings.Repeat("x", limitedKey+1))),
-			"snapshot":     snapshot(ctx, peer),
+			"snapshot":     takeSnapshot(ctx, peer),
 		} {
 			wantCode := codes.PermissionDenied
 			if what == "long key" {
@@ -191,7 +191,7 @@ func TestLimitedUser(t *testing.T) {
 	}
 }
 
-func snapshot(ctx context.Context, c *clientv3.Client) error {
+func takeSnapshot(ctx context.Context, c *clientv3.Client) error {
 	r, err := c.Snapshot(ctx)
 	if err != nil {
 		return err

@@ -31,12 +31,20 @@ func (e *etcd) List(ctx context.Context, prefix string) (entries []Entry, err er
 // list hands all entries under prefix to take, page by page and in the order of keys, as of one revision, which it returns. Each page has
 // its own request timeout. When take has had enough, rest is the number of entries that are left.
 func (e *etcd) list(ctx context.Context, prefix string, take func(page []Entry) (enough bool)) (revision int64, rest int, err error) {
+	return e.listPages(ctx, e.page, prefix, take)
+}
+
+// pager reads one page. Revision 0 is the current one.
+type pager func(ctx context.Context, from, end string, revision, limit int64) (*clientv3.GetResponse, error)
+
+// listPages is list with another source of pages.
+func (e *etcd) listPages(ctx context.Context, read pager, prefix string, take func(page []Entry) (enough bool)) (revision int64, rest int, err error) {
 	from, end := prefix, clientv3.GetPrefixRangeEnd(prefix)
 	if prefix == "" {
 		from, end = "\x00", "\x00"
 	}
 	for limit := int64(listPage); ; {
-		resp, err := e.page(ctx, from, end, revision, limit)
+		resp, err := read(ctx, from, end, revision, limit)
 		if limit > 1 && tooLarge(err) {
 			limit = min(limit/2, smallPage)
 			continue

@@ -255,7 +255,7 @@ func startServer(ctx context.Context, cfg ServerConfig, others *survey, streams 
 func startEtcd(cfg ServerConfig, ec *embed.Config, streams *streams) (*embed.Etcd, error) {
 	limits, confined := newLimits(cfg.Limited), &authorizer{rules: cfg.Confinement}
 	ec.GRPCAdditionalServerOptions = []grpc.ServerOption{
-		grpc.ChainUnaryInterceptor(limits.call, confined.call, streams.call, disk(cfg.DataDir).call),
+		grpc.ChainUnaryInterceptor(limits.call, newListGate(limits).call, confined.call, streams.call, disk(cfg.DataDir).call),
 		grpc.ChainStreamInterceptor(limits.stream, streams.stream, confined.stream),
 		grpc.StaticStreamWindowSize(flowWindow), grpc.StaticConnWindowSize(flowWindow),
 	}

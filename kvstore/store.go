@@ -2,7 +2,8 @@
 // interface used by the rest of Causeway, with an etcd implementation (etcd.go)
 // and an in-memory one for fault injection in tests (memory.go). It also
 // contains the embedded etcd server run by "clustermesh kvstore" (server.go)
-// and manages etcd users and roles (access.go).
+// and manages etcd users and roles (access.go). The nodes of a cluster share
+// their watches on a peer's etcd (shared.go, proxy.go).
 //
 // Both implementations pass the same contract test (contract_test.go).
 package kvstore
@@ -198,7 +199,8 @@ type Status struct {
 	// Connected is true from etcd's last response until a failure is detected.
 	// Even without requests, a broken connection is detected immediately and an
 	// unresponsive one within about 4 s. With several members it becomes false
-	// only when none is usable, which takes another 2 s to detect.
+	// only when none is usable, which takes another 2 s to detect. In a large
+	// cluster (see Config.Nodes), an unresponsive one takes about 11 s.
 	Connected bool `json:"connected"`
 	// Endpoints lists the configured etcd endpoints.
 	Endpoints []string `json:"endpoints"`
@@ -230,6 +232,12 @@ type Status struct {
 	Lease string `json:"lease,omitempty"`
 	// Reconnects is the number of times the connection was lost and restored.
 	Reconnects int `json:"reconnects"`
+	// Via names the nodes through which a [Shared] watches the etcd, or which
+	// report that it is unreachable. It is empty for a direct connection.
+	Via []string `json:"via,omitempty"`
+	// Space is the fullest member's use of its quota, from 0 to 1. It is 1 while
+	// etcd rejects writes for lack of space, and requires Config.Inspect.
+	Space float64 `json:"space,omitempty"`
 }
 
 // away is an error that also tells those who do not know this package what it means.

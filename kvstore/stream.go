@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -23,14 +24,7 @@ func (w *watch) stream(ctx context.Context, generation <-chan struct{}) error {
 	if err != nil {
 		return err
 	}
-	key, end := w.prefix, clientv3.GetPrefixRangeEnd(w.prefix)
-	if w.prefix == "" {
-		key, end = "\x00", "\x00"
-	}
-	err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
-		Key: []byte(key), RangeEnd: []byte(end), StartRevision: w.revision + 1, ProgressNotify: true, Fragment: true,
-	}}})
-	if err != nil {
+	if err := stream.Send(watchRequest(w.prefix, w.revision+1)); err != nil {
 		return err
 	}
 	var held []*mvccpb.Event // of a revision that isn't complete yet
@@ -59,10 +53,20 @@ func (w *watch) stream(ctx context.Context, generation <-chan struct{}) error {
 		if complete, held, err = split(append(held, resp.Events...), resp.Fragment); err != nil {
 			return err
 		}
-		if !w.changes(ctx, complete, resp) {
+		if !w.changes(complete, resp) {
 			return nil
 		}
 	}
+}
+
+func watchRequest(prefix string, start int64) *pb.WatchRequest {
+	key, end := prefix, clientv3.GetPrefixRangeEnd(prefix)
+	if prefix == "" {
+		key, end = "\x00", "\x00"
+	}
+	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
+		Key: []byte(key), RangeEnd: []byte(end), StartRevision: start, ProgressNotify: true, Fragment: true,
+	}}}
 }
 
 // canceled returns why the server ended a watch.
@@ -78,6 +82,9 @@ func canceled(resp *pb.WatchResponse) error {
 
 // split separates the events of revisions that are complete from those of the last one, if that may go on in another message.
 func split(events []*mvccpb.Event, more bool) (complete, held []*mvccpb.Event, err error) {
+	if slices.ContainsFunc(events, func(ev *mvccpb.Event) bool { return ev.GetKv() == nil }) {
+		return nil, nil, errors.New("etcd sent an event without a key")
+	}
 	if !more || len(events) == 0 {
 		return events, nil, nil
 	}
@@ -92,8 +99,8 @@ func split(events []*mvccpb.Event, more bool) (complete, held []*mvccpb.Event, e
 	return events[:at], events[at:], nil
 }
 
-// changes delivers the events of complete revisions, which are those of resp or, in the midst of a large answer, some of them; false means that ctx ended.
-func (w *watch) changes(ctx context.Context, events []*mvccpb.Event, resp *pb.WatchResponse) bool {
+// changes delivers the events of complete revisions, which are those of resp or, in the midst of a large answer, some of them; false means that the watch ended.
+func (w *watch) changes(events []*mvccpb.Event, resp *pb.WatchResponse) bool {
 	if len(events) == 0 {
 		if !resp.Fragment {
 			w.revision = max(w.revision, resp.Header.GetRevision())
@@ -117,5 +124,5 @@ func (w *watch) changes(ctx context.Context, events []*mvccpb.Event, resp *pb.Wa
 	}
 	w.contact.leftOut(w, w.seen.excess)
 	w.lookForRoom()
-	return len(batch.Events) == 0 || w.deliver(ctx, batch)
+	return len(batch.Events) == 0 || w.deliver(batch)
 }

@@ -14,13 +14,31 @@ const roomPause = 3 * time.Second
 
 // Watch implements Store.
 func (e *etcd) Watch(ctx context.Context, prefix string) <-chan Batch {
+	return e.startWatch(ctx, prefix, e)
+}
+
+// source is where a watch gets its listings and changes.
+type source interface {
+	listFor(ctx context.Context, prefix string, take func([]Entry) (enough bool)) (revision int64, rest int, err error)
+	streamFor(ctx context.Context, w *watch, generation <-chan struct{}) error
+}
+
+func (e *etcd) listFor(ctx context.Context, prefix string, take func([]Entry) bool) (revision int64, rest int, err error) {
+	return e.list(ctx, prefix, take)
+}
+
+func (e *etcd) streamFor(ctx context.Context, w *watch, generation <-chan struct{}) error {
+	return w.stream(ctx, generation)
+}
+
+func (e *etcd) startWatch(ctx context.Context, prefix string, from source) <-chan Batch {
 	out := make(chan Batch)
 	started := e.spawn(func() {
 		defer close(out)
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(e.ctx, cancel)()
-		w := &watch{etcd: e, prefix: prefix, out: out, seen: newSeen(e.quota)}
+		w := &watch{etcd: e, source: from, prefix: prefix, out: out, ended: ctx.Done(), seen: newSeen(e.quota)}
 		defer e.contact.forget(w)
 		w.run(ctx)
 	})
@@ -33,8 +51,10 @@ func (e *etcd) Watch(ctx context.Context, prefix string) <-chan Batch {
 // watch is one Watch: it lists, follows the changes from there on, and starts over when it can't.
 type watch struct {
 	*etcd
+	source source
 	prefix string
 	out    chan<- Batch
+	ended  <-chan struct{}
 	seen   *seen
 	// revision up to which everything was delivered.
 	revision int64
@@ -61,10 +81,12 @@ func (w *watch) run(ctx context.Context) {
 		batch := Batch{Events: l.finish(revision, rest), Listed: true, Revision: revision}
 		w.contact.leftOut(w, w.seen.excess)
 		// The reader need not hear of a listing that was only made in case there is room.
-		if (!forRoom || len(batch.Events) > 0) && !w.deliver(ctx, batch) {
+		if (!forRoom || len(batch.Events) > 0) && !w.deliver(batch) {
 			return
 		}
 		forRoom = w.follow(ctx, generation)
+		// After a restore or a long outage, all nodes have to list at the same time.
+		sleep(ctx, w.crowd.delay(listSpread, maxListSpread))
 	}
 }
 
@@ -73,7 +95,7 @@ func (w *watch) listUntil(ctx context.Context, sameStore bool) (l *listing, revi
 	pause := minBackoff
 	for {
 		l = w.seen.list(sameStore)
-		revision, rest, err := w.list(ctx, w.prefix, func(page []Entry) (enough bool) {
+		revision, rest, err := w.source.listFor(ctx, w.prefix, func(page []Entry) (enough bool) {
 			for _, entry := range page {
 				l.add(entry)
 			}
@@ -98,7 +120,7 @@ func (w *watch) rest(ctx context.Context, pause time.Duration, err error) (next 
 		most, admitted = deniedInterval, w.contact.admission()
 		w.ask()
 	}
-	timer := time.NewTimer(pause)
+	timer := time.NewTimer(jitter(pause))
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
@@ -128,7 +150,7 @@ func (w *watch) follow(ctx context.Context, generation <-chan struct{}) (forRoom
 	w.lookForRoom()
 	for pause := minBackoff; ; {
 		start := w.revision
-		err := w.stream(ctx, generation)
+		err := w.source.streamFor(ctx, w, generation)
 		if ctx.Err() != nil || errors.Is(err, rpctypes.ErrCompacted) || tooLarge(err) {
 			return false
 		}
@@ -136,6 +158,11 @@ func (w *watch) follow(ctx context.Context, generation <-chan struct{}) (forRoom
 			pause = minBackoff
 		}
 		w.contact.watchDenied(w, err)
+		if errors.Is(err, errRerouted) {
+			pause = minBackoff
+		} else if w.crowd.large() {
+			w.ask() // no periodic probe would notice a member without a leader
+		}
 		ok := false
 		if pause, ok = w.rest(ctx, pause, err); !ok {
 			return false
@@ -150,11 +177,13 @@ func (w *watch) lookForRoom() {
 	}
 }
 
-func (w *watch) deliver(ctx context.Context, b Batch) bool {
+// deliver gives up only when the watch ends, and not when its stream does: the
+// batch already counts as seen, so no later stream or listing would repeat it.
+func (w *watch) deliver(b Batch) bool {
 	select {
 	case w.out <- b:
 		return true
-	case <-ctx.Done():
+	case <-w.ended:
 		return false
 	}
 }

@@ -1,0 +1,58 @@
+package kvstore
+
+import (
+	"context"
+	"math/rand/v2"
+	"net"
+	"sync/atomic"
+	"time"
+)
+
+// All agents of a cluster notice an etcd restart at the same moment. They spread
+// their reaction over a time that grows with their number.
+const (
+	// smallCluster is the number of nodes up to which nothing is delayed.
+	smallCluster = 16
+	// dialSpread and listSpread are per node. They let an etcd see about 250 TLS
+	// handshakes, or 50 nodes that list, per second.
+	dialSpread    = 4 * time.Millisecond
+	maxDialSpread = 4 * time.Second
+	listSpread    = 20 * time.Millisecond
+	maxListSpread = 20 * time.Second
+	// quietLimit replaces probeInterval in a larger cluster. It is longer than the
+	// heartbeat's interval, so an etcd that accepts writes is not probed.
+	quietLimit = 8 * time.Second
+	// rareProbe is how often it is probed all the same, for the state of its disk.
+	rareProbe = 5 * time.Minute
+)
+
+// crowd returns the number of nodes that share an etcd. It may be nil.
+type crowd func() int
+
+func (c crowd) large() bool { return c != nil && c() > smallCluster }
+
+// delay returns a random delay, which is 0 in a small cluster.
+func (c crowd) delay(perNode, limit time.Duration) time.Duration {
+	if !c.large() {
+		return 0
+	}
+	return rand.N(min(time.Duration(c())*perNode, limit) + 1)
+}
+
+type dialFunc = func(ctx context.Context, address string) (net.Conn, error)
+
+// paced delays all connections but the first.
+func (c crowd) paced(dial dialFunc) dialFunc {
+	var dialed atomic.Bool
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		if dialed.Swap(true) && !sleep(ctx, c.delay(dialSpread, maxDialSpread)) {
+			return nil, ctx.Err()
+		}
+		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+		defer cancel()
+		return dial(ctx, address)
+	}
+}
+
+// jitter returns a random duration from half of d to one and a half times d.
+func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d) }

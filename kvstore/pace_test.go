@@ -1,0 +1,75 @@
+//go:build linux
+
+package kvstore
+
+import (
+	"context"
+	"net"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+)
+
+// The clients are a sample of a cluster of 1,000 nodes.
+func TestAgentsReconnectGently(t *testing.T) {
+	t.Parallel()
+	const clients = 40
+	server := startObserved(t)
+	writer := server.dial(t, nil)
+	fill(t, writer, "old", 200)
+	var mu sync.Mutex
+	var connected []time.Time
+	var mirrors []*mirror
+	for range clients {
+		mirrors = append(mirrors, startMirror(t, server.dial(t, func(c *Config) {
+			c.Nodes = func() int { return 1000 }
+			c.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+				conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+				if err == nil {
+					mu.Lock()
+					defer mu.Unlock()
+					connected = append(connected, time.Now())
+				}
+				return conn, err
+			}
+		}), Prefix))
+	}
+	converge := func() {
+		want := contents(t, writer)
+		for _, m := range mirrors {
+			eventually(t, "a client has all entries", func() bool { return m.has(want) })
+		}
+	}
+	converge()
+
+	server.kill()
+	mu.Lock()
+	connected = nil
+	mu.Unlock()
+	server.start(t)
+	put(t, writer, Prefix+"restarted", nil)
+	converge()
+	mu.Lock()
+	slices.SortFunc(connected, time.Time.Compare)
+	if took := connected[len(connected)-1].Sub(connected[0]); took < maxDialSpread/3 {
+		t.Errorf("all clients reconnected within %s", took)
+	}
+	mu.Unlock()
+	for _, m := range mirrors {
+		if listings, _ := m.record(); listings != 1 {
+			t.Fatalf("a client has listed %d times, and not resumed its watch", listings)
+		}
+	}
+
+	// While watches deliver, only the writer probes.
+	const ranges = `grpc_server_started_total\{grpc_method="Range".*\}`
+	before := server.metric(t, ranges)
+	for range 5 {
+		put(t, writer, Prefix+"heartbeat", nil)
+		<-time.After(time.Second)
+	}
+	if got := server.metric(t, ranges) - before; got == 0 || got > clients {
+		t.Errorf("%d idle clients sent %d reads in 5 s, want only the writer's few", clients, got)
+	}
+}

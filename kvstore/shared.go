@@ -1,0 +1,202 @@
+package kvstore
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// MaxProxies is how many proxies a Shared considers. It uses two, so at most
+	// this many nodes of a cluster watch a peer's etcd, and normally two.
+	MaxProxies = 4
+
+	// proxyLinger is how long a node stays a proxy after the last request for it.
+	proxyLinger = 15 * time.Second
+	// stallPenalty is how long a proxy is avoided after it failed to deliver, and
+	// conflictPenalty after its data differed from another's.
+	stallPenalty    = 30 * time.Second
+	conflictPenalty = 10 * time.Minute
+	// maxSetbacks is how many reads in a row may fail because of one proxy.
+	maxSetbacks = 8
+)
+
+// Proxy is a node of the local cluster that may forward a peer's etcd.
+type Proxy struct {
+	Node string
+	// Address is the node's host:port.
+	Address string
+	// Self marks the local node.
+	Self bool
+}
+
+// SharedConfig configures how a cluster's nodes share a peer's etcd.
+type SharedConfig struct {
+	// Name identifies the etcd to the proxies: see [NewProxyServer].
+	Name string
+	// Dial connects to another node's [ProxyServer]. It must authenticate the
+	// node and encrypt the connection.
+	Dial func(ctx context.Context, p Proxy) (net.Conn, error)
+}
+
+// Shared is a Store for a peer's etcd whose watches are shared by the nodes of
+// the local cluster. Two nodes watch the etcd and forward it to the others,
+// which take only data that both forward, so that no single node can forge it.
+// A node that finds no two working proxies watches the etcd itself.
+//
+// Revisions are the etcd's own on every route, so a watch changes its route
+// without listing again. All requests other than Watch go to the etcd directly.
+type Shared struct {
+	*etcd
+	share SharedConfig
+	log   *slog.Logger
+
+	// state guards what follows. It is taken before etcd.mu.
+	state sync.Mutex
+	// proxies is valid once decided is set.
+	proxies []Proxy
+	decided bool
+	nodes   int
+	route   *route
+	// penalties and setbacks are by node.
+	penalties map[string]penalty
+	setbacks  map[string]int
+	// requested is when another node last used this one as a proxy.
+	requested time.Time
+	probed    probeResult
+	probing   *runningProbe
+	history   *history
+}
+
+type penalty struct {
+	until   time.Time
+	finding string
+}
+
+// DialShared is Dial for a peer's etcd. Watches wait for the first SetProxies.
+func DialShared(ctx context.Context, cfg Config, share SharedConfig) (*Shared, error) {
+	if err := cfg.complete(); err != nil {
+		return nil, err
+	}
+	cfg.shared = true
+	e, err := newEtcd(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	s := &Shared{etcd: e, share: share, log: cfg.Log, penalties: map[string]penalty{}, setbacks: map[string]int{}}
+	s.route = newRoute(e.ctx, routeNone, nil)
+	e.spawn(func() { connectionChanges(e.ctx, e.client.ActiveConnection(), e.doubt) })
+	e.spawn(func() { (&router{Shared: s, conns: map[Proxy]*proxyConn{}}).run(e.ctx) })
+	e.spawn(func() { e.session.run(e.ctx, e.contact) })
+	return s, nil
+}
+
+// SetProxies sets the proxies in order of preference, which must be the same on
+// all nodes, and the number of nodes. Without proxies, watches are direct.
+func (s *Shared) SetProxies(proxies []Proxy, nodes int) {
+	proxies = slices.Clone(proxies[:min(len(proxies), MaxProxies)])
+	s.state.Lock()
+	changed := !s.decided || !slices.Equal(proxies, s.proxies)
+	s.proxies, s.decided, s.nodes = proxies, true, nodes
+	s.state.Unlock()
+	if changed {
+		s.ask()
+	}
+}
+
+// Watch implements Store. prefix must start with Prefix.
+func (s *Shared) Watch(ctx context.Context, prefix string) <-chan Batch {
+	return s.startWatch(ctx, prefix, s)
+}
+
+// Status implements Store.
+func (s *Shared) Status() Status {
+	status := s.etcd.Status()
+	s.state.Lock()
+	defer s.state.Unlock()
+	status.Via = s.route.nodes()
+	for _, p := range s.penalties {
+		if p.finding != "" && time.Now().Before(p.until) && !slices.Contains(status.Findings, p.finding) {
+			status.Findings = append(status.Findings, p.finding)
+		}
+	}
+	slices.Sort(status.Findings)
+	return status
+}
+
+// listFor lists a watch's prefix by the current route.
+func (s *Shared) listFor(ctx context.Context, prefix string, take func([]Entry) bool) (revision int64, rest int, err error) {
+	return s.listPages(ctx, s.routedPage, prefix, take)
+}
+
+// streamFor follows a watch's changes until the route changes or fails.
+func (s *Shared) streamFor(ctx context.Context, w *watch, generation <-chan struct{}) error {
+	r, err := s.awaitRoute(ctx)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := r.bound(ctx)
+	defer cancel()
+	switch r.kind {
+	case routePair:
+		err = s.streamPair(ctx, r, w, generation)
+	case routeProxy:
+		err = s.streamHistory(ctx, w, generation)
+	default:
+		err = w.stream(ctx, generation)
+	}
+	if r.ctx.Err() != nil {
+		return errRerouted
+	}
+	return err
+}
+
+// setback counts a failed read against a proxy. One that passes the health check
+// but keeps failing reads would otherwise be used forever.
+func (s *Shared) setback(node string, cause error) {
+	s.state.Lock()
+	s.setbacks[node]++
+	failing := s.setbacks[node] >= maxSetbacks
+	s.state.Unlock()
+	if failing {
+		s.avoid(node, penalty{until: time.Now().Add(stallPenalty)}, cause)
+	}
+	s.ask()
+}
+
+// progressed notes that the current route has delivered changes.
+func (s *Shared) progressed() {
+	s.state.Lock()
+	defer s.state.Unlock()
+	clear(s.setbacks)
+}
+
+func (s *Shared) avoid(node string, p penalty, cause error) {
+	s.log.Warn("avoiding a node as a proxy for a peer's etcd", "node", node, "for", time.Until(p.until).Round(time.Second), "cause", cause)
+	s.state.Lock()
+	if s.penalties[node].until.Before(p.until) {
+		s.penalties[node] = p
+	}
+	delete(s.setbacks, node)
+	s.state.Unlock()
+	s.ask()
+}
+
+// conflict handles two proxies that forwarded different data. Nothing tells
+// which of them is wrong, so both are avoided.
+func (s *Shared) conflict(r *route, revision int64) error {
+	nodes := r.nodes()
+	err := fmt.Errorf("nodes %s and %s forwarded different data for revision %d", nodes[0], nodes[1], revision)
+	p := penalty{
+		until:   time.Now().Add(conflictPenalty),
+		finding: err.Error() + ", which was ignored: one of them may be compromised, or the members of that etcd hold different data",
+	}
+	for _, node := range nodes {
+		s.avoid(node, p, err)
+	}
+	return err
+}

@@ -1,0 +1,227 @@
+package kvstore
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/klauspost/compress/s2"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+)
+
+const (
+	// snapshotAge is how long a snapshot is kept after its last use. It spans the
+	// pauses of a rolling restart.
+	snapshotAge = 10 * time.Minute
+	// pageBytes is the size at which a proxy's page takes no further key.
+	pageBytes = 512 << 10
+	// chunkBytes is the size at which a snapshot starts another chunk.
+	chunkBytes = 128 << 10
+)
+
+// errListAgain makes a client restart its listing at the current revision.
+var errListAgain = status.Error(codes.Aborted, "the proxy cannot list that revision")
+
+// snapshot is a proxy's compressed copy of Prefix at one revision, read from the
+// etcd as far as listings have needed it. With the history's events, it serves
+// listings at any later revision, so restarted agents do not list across the WAN.
+type snapshot struct {
+	revision int64
+	// turn is held to use what follows, including while a page is fetched.
+	turn   chan struct{}
+	chunks []chunk
+	// next is the first key that has not been fetched, or "" after the last.
+	next  string
+	bytes int64
+	used  time.Time // guarded by history.mu
+}
+
+// chunk holds all keys from the previous chunk's end to its own.
+type chunk struct {
+	end string
+	// count is the number of keys from the chunk's first to the end of Prefix.
+	count int64
+	data  []byte // a RangeResponse, compressed with S2
+}
+
+var prefixEnd = clientv3.GetPrefixRangeEnd(Prefix)
+
+// page returns the first keys of Prefix from a key on, as of a revision. All
+// proxies return the same page, whatever their snapshots' revisions.
+func (h *history) page(ctx context.Context, from string, revision, limit int64) (*pb.RangeResponse, error) {
+	snap, events, err := h.snapshotFor(revision)
+	if err != nil {
+		return nil, err
+	}
+	changes, added := changesFrom(events, from)
+	changed := slices.Sorted(maps.Keys(changes))
+	resp, size := &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: revision}}, 0
+	for at := from; at != prefixEnd; {
+		c, err := snap.chunkAt(ctx, h.s, at)
+		if err != nil {
+			if ctx.Err() == nil {
+				h.dropSnapshot(snap)
+			}
+			return nil, err
+		}
+		kvs, err := c.decode()
+		if err != nil {
+			return nil, err
+		}
+		skipped := sort.Search(len(kvs), func(i int) bool { return string(kvs[i].Key) >= at })
+		if at == from {
+			resp.Count = c.count - int64(skipped) + added
+		}
+		n := sort.SearchStrings(changed, c.end)
+		for _, kv := range merge(kvs[skipped:], changed[:n], changes) {
+			if resp.More = int64(len(resp.Kvs)) >= limit || size >= pageBytes; resp.More {
+				return resp, nil
+			}
+			resp.Kvs, size = append(resp.Kvs, kv), size+len(kv.Key)+len(kv.Value)
+		}
+		at, changed = c.end, changed[n:]
+	}
+	return resp, nil
+}
+
+// snapshotFor returns a snapshot, and the events from there up to a revision that
+// the history has reached.
+func (h *history) snapshotFor(revision int64) (*snapshot, []*mvccpb.Event, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.snapshot == nil && revision+1 >= h.first {
+		h.snapshot = &snapshot{revision: revision, turn: make(chan struct{}, 1), next: Prefix}
+	}
+	if h.snapshot == nil || revision < h.snapshot.revision {
+		return nil, nil, errListAgain
+	}
+	h.snapshot.used = time.Now()
+	return h.snapshot, h.events[eventsUpTo(h.events, h.snapshot.revision):eventsUpTo(h.events, revision)], nil
+}
+
+func (h *history) dropSnapshot(snap *snapshot) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.snapshot == snap {
+		h.snapshot = nil
+	}
+}
+
+// expireSnapshot frees a snapshot that no listing has used lately.
+func (h *history) expireSnapshot() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.snapshot != nil && time.Since(h.snapshot.used) > snapshotAge {
+		h.snapshot = nil
+	}
+}
+
+// changesFrom returns the last value of each changed key from a key on, nil if it
+// was deleted, and by how much the number of those keys has grown.
+func changesFrom(events []*mvccpb.Event, from string) (changes map[string]*mvccpb.KeyValue, added int64) {
+	changes = map[string]*mvccpb.KeyValue{}
+	for _, ev := range events {
+		switch {
+		case string(ev.Kv.Key) < from || string(ev.Kv.Key) >= prefixEnd:
+		case ev.Type == mvccpb.Event_DELETE:
+			changes[string(ev.Kv.Key)] = nil
+			added--
+		default:
+			changes[string(ev.Kv.Key)] = ev.Kv
+			if ev.Kv.CreateRevision == ev.Kv.ModRevision {
+				added++
+			}
+		}
+	}
+	return changes, added
+}
+
+// merge applies the changes of some keys to kvs. Both are ordered by key.
+func merge(kvs []*mvccpb.KeyValue, changed []string, changes map[string]*mvccpb.KeyValue) []*mvccpb.KeyValue {
+	merged := make([]*mvccpb.KeyValue, 0, len(kvs)+len(changed))
+	for _, key := range changed {
+		for ; len(kvs) > 0 && string(kvs[0].Key) <= key; kvs = kvs[1:] {
+			if string(kvs[0].Key) != key {
+				merged = append(merged, kvs[0])
+			}
+		}
+		if kv := changes[key]; kv != nil {
+			merged = append(merged, kv)
+		}
+	}
+	return append(merged, kvs...)
+}
+
+// chunkAt returns the chunk that covers a key, and fetches the chunks up to it.
+func (p *snapshot) chunkAt(ctx context.Context, s *Shared, key string) (chunk, error) {
+	select {
+	case p.turn <- struct{}{}:
+		defer func() { <-p.turn }()
+	case <-ctx.Done():
+		return chunk{}, ctx.Err()
+	}
+	for limit := int64(listPage); p.next != "" && p.next <= key; {
+		// Clients stop at the quota, unless they have to find keys beyond it.
+		if s.quota.Bytes > 0 && p.bytes > s.quota.Bytes+maxAnswer {
+			return chunk{}, status.Error(codes.ResourceExhausted, "the listing exceeds the proxy's quota")
+		}
+		resp, err := s.page(ctx, p.next, prefixEnd, p.revision, limit)
+		if limit > 1 && tooLarge(err) {
+			limit = min(limit/2, smallPage)
+			continue
+		}
+		if err == nil {
+			err = p.add(resp)
+		}
+		if err != nil {
+			return chunk{}, status.Error(codes.Aborted, err.Error())
+		}
+	}
+	return p.chunks[sort.Search(len(p.chunks), func(i int) bool { return p.chunks[i].end > key })], nil
+}
+
+// add appends the etcd's next page.
+func (p *snapshot) add(resp *clientv3.GetResponse) error {
+	if _, _, err := entriesOf(resp, p.next, Prefix); err != nil {
+		return err
+	}
+	more := resp.More && len(resp.Kvs) > 0
+	for kvs, count := resp.Kvs, resp.Count; ; {
+		n, size := 0, 0
+		for ; n < len(kvs) && size < chunkBytes; n++ {
+			size += len(kvs[n].Key) + len(kvs[n].Value)
+		}
+		data, err := proto.Marshal(&pb.RangeResponse{Kvs: kvs[:n]})
+		if err != nil {
+			return err
+		}
+		c := chunk{end: prefixEnd, count: count, data: slices.Clone(s2.Encode(nil, data))}
+		if p.next = ""; more || n < len(kvs) {
+			c.end = string(kvs[n-1].Key) + "\x00"
+			p.next = c.end
+		}
+		p.chunks, p.bytes = append(p.chunks, c), p.bytes+int64(len(data)+len(c.end)+eventOverhead)
+		if kvs, count = kvs[n:], count-int64(n); len(kvs) == 0 {
+			return nil
+		}
+	}
+}
+
+func (c chunk) decode() ([]*mvccpb.KeyValue, error) {
+	data, err := s2.Decode(nil, c.data)
+	if err != nil {
+		return nil, err
+	}
+	var resp pb.RangeResponse
+	if err := proto.Unmarshal(data, &resp); err != nil {
+		return nil, err
+	}
+	return resp.Kvs, nil
+}
