@@ -88,6 +88,7 @@ type agent struct {
 	proxies  *proxy.Proxies
 	links    *links.Links
 	local    *clustermesh.Own
+	roster   *clustermesh.Roster
 	alloc    *identity.Allocator
 	pods     *pods.Pods
 	policies *policies.Policies
@@ -114,6 +115,8 @@ type agent struct {
 	life       *gossiper
 	echo       *datapath.Echo
 	signingKey ed25519.PrivateKey
+	// ownListed is closed when the tables have the local etcd's first listing.
+	ownListed chan struct{}
 	// ringChanged gets a token when the gossip keys were changed on this node.
 	ringChanged chan struct{}
 	// settledChanged each get a token when settled may say something else of a cluster; nil without Kubernetes.
@@ -159,6 +162,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	if a.tables, err = table.NewTables(); err != nil {
 		return err
 	}
+	a.roster, a.ownListed = clustermesh.NewRoster(a.tables, identity.NodeName{Cluster: cfg.Cluster.Name, Node: cfg.Node.Name}), make(chan struct{})
 	if err := a.tables.DB.Start(); err != nil {
 		return err
 	}
@@ -434,7 +438,7 @@ func (a *agent) dial(ctx context.Context) error {
 	}
 	store, err := kvstore.Dial(ctx, kvstore.Config{
 		Endpoints: k.Endpoints, CAFile: k.CAFile, CertFile: k.CertFile, KeyFile: k.KeyFile, Log: a.log.With("store", name), Dial: a.storeDialer(),
-		Inspect: true,
+		Inspect: true, Nodes: a.roster.Nodes,
 	})
 	if err != nil {
 		return fmt.Errorf("etcd of cluster %s: %w", name, err)
@@ -464,7 +468,7 @@ func (a *agent) setupSources() (err error) {
 		OtherAddress: a.cfg.Node.OtherAddress, PublicAddress: a.cfg.publicAddress(a.cfg.Node.externalIPs), PodCIDRs: a.cfg.Node.PodCIDRs, Instance: instance,
 		GossipKey: publicKey(a.signingKey), TunnelKeys: a.enc.Keys(), Encryption: a.cfg.Encryption.Mode, MTU: a.device.MTU, Chained: a.cfg.Cluster.Chained,
 		VXLANPort: a.cfg.Node.VXLANPort, PeeringPort: a.cfg.Peering.Port, Gateways: true, Subnets: a.datapath.Gateway().Attachment().Subnets(),
-		Number: a.number, Families: a.self().Families, AcceptsNumbered: true, Transit: a.transitEntry(),
+		Number: a.number, Families: a.self().Families, AcceptsNumbered: true, EtcdProxy: true, Transit: a.transitEntry(),
 		Version: identity.Version{Incarnation: incarnation, Sequence: 1},
 	}
 	if a.node.Aliased, err = peers.AliasedBefore(a.cfg.peersDir()); err != nil {
@@ -605,6 +609,9 @@ func (a *agent) maintainIdentities(ctx context.Context) error {
 		select {
 		case <-agree.C:
 		case <-sweep.C:
+			if a.roster.Rank() > 0 {
+				continue
+			}
 			if _, err := a.alloc.Sweep(ctx); err != nil && ctx.Err() == nil {
 				a.log.Debug("failed to collect unused identities; will retry", "error", err)
 			}

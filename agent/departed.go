@@ -13,6 +13,9 @@ import (
 // departedEvery is how often the nodes are gone through that do not answer.
 const departedEvery = 2 * time.Second
 
+// departedAskers is how many agents ask the API server about them.
+const departedAskers = 2
+
 // forgetDeparted has all clusters forget nodes that Kubernetes has no more and that do
 // not answer. Their entries would stay until their leases end, and be taken for trouble.
 func (a *agent) forgetDeparted(ctx context.Context) error {
@@ -23,6 +26,9 @@ func (a *agent) forgetDeparted(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
+		}
+		if a.roster.Rank() >= departedAskers {
+			continue
 		}
 		for _, n := range a.silentNodes() {
 			if has, err := a.kubernetes.HasNode(ctx, n.Name); err != nil || has {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -12,6 +13,7 @@ import (
 	"causeway/clustermesh"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/kvstore"
 	"causeway/tunnel/transit"
 )
 
@@ -26,6 +28,11 @@ func (a *agent) newFollower(ctx context.Context, c *peers.Channel) *clustermesh.
 		Changed:  a.rangesChanged,
 	}
 	if c.Local {
+		listed := sync.OnceFunc(func() { close(a.ownListed) })
+		cfg.Applied = func(batch kvstore.Batch) {
+			a.alloc.Observe(batch)
+			listed()
+		}
 		cfg.Changed = func() {
 			a.ownRangesChanged(ctx)
 			a.rangesChanged()
@@ -41,14 +48,15 @@ func (a *agent) newFollower(ctx context.Context, c *peers.Channel) *clustermesh.
 func (a *agent) followOwn(ctx context.Context, tasks *errgroup.Group) {
 	own := a.own()
 	tasks.Go(func() error { return own.Follower.Run(ctx) })
+	tasks.Go(func() error { return a.followRoster(ctx) })
 	tasks.Go(func() error {
-		return clustermesh.Beat(ctx, own.Store, a.cfg.Node.Name, a.clock.Now, func() time.Duration {
+		return clustermesh.BeatInTurn(ctx, own.Store, a.cfg.Node.Name, a.clock.Now, func() time.Duration {
 			state := own.Follower.State()
 			if state.Info == nil {
 				return 0 // not known to be this cluster's store
 			}
 			return time.Since(state.Heartbeat)
-		})
+		}, a.roster.Rank)
 	})
 }
 
@@ -60,7 +68,7 @@ func (a *agent) followPeers(ctx context.Context, tasks *errgroup.Group) error {
 		Self: a.node.NodeName(), Channels: a.channels, Tables: a.tables, Refusals: a.refusals, Claims: a.claims,
 		Dir: a.cfg.peersDir(), Quota: a.cfg.Peering.Quota, MeshPort: a.cfg.Gossip.MeshPort,
 		Endpoints: k.Endpoints, CAFile: k.CAFile, CertFile: k.CertFile, KeyFile: k.KeyFile, RenewOwn: a.renewOwn(),
-		Follow: a.newFollower, Changed: a.peersChanged,
+		Follow: a.newFollower, DialProxy: a.peering.DialEtcdProxy, Changed: a.peersChanged,
 		Aliased: func(ids []int) { a.local.SetAliased(ctx, ids) }, Networks: a.networks,
 		StoreDialer: a.peering.StoreDialer, OwnTransit: a.peering.OwnTransit,
 		TransitStatus: func(cluster string) transit.PeerStatus { return a.transit.Status().Peer(cluster) },

@@ -45,7 +45,7 @@ func (a *agent) setupPeering() error {
 			return a.peers.Verify(ctx, peer, wait, report)
 		},
 		Report:    func(peer string) peering.Report { return a.peers.Word(peer) },
-		Forgotten: a.forgotten, AnswerPolicy: a.policies.Answer, AnswerFlows: a.flows.mesh.Answer,
+		Forgotten: a.forgotten, AnswerPolicy: a.policies.Answer, AnswerFlows: a.flows.mesh.Answer, ServeEtcdProxy: a.channels.ServeEtcdProxy,
 		Follows: func(cluster, user string) bool {
 			c := a.channels.Get(cluster)
 			return c != nil && !c.Local && c.Peer().User == user

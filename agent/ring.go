@@ -24,13 +24,22 @@ func (a *agent) syncRing(ctx context.Context) error {
 	// What was changed on a node of another cluster came by gossip, and nobody has put it into this store.
 	tick := time.NewTicker(ringInterval)
 	defer tick.Stop()
+	var stored uint64 // when the ring that etcd has was changed
 	for {
 		select {
 		case <-tick.C:
-			a.storeRing(ctx, a.life.gossip.Ring())
+			if ring := a.life.gossip.Ring(); ring.At > stored || stored == 0 {
+				a.storeRing(ctx, ring)
+			}
 		case batch, ok := <-watch:
 			if !ok {
 				return nil
+			}
+			for _, ev := range batch.Events {
+				var ring peering.StoredRing
+				if stored = 0; ev.Key == peering.RingKey && lb.Unmarshal(ev.Value, &ring) == nil {
+					stored = ring.At
+				}
 			}
 			a.followRing(ctx, batch)
 		case <-a.ringChanged:

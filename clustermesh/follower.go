@@ -62,6 +62,8 @@ type FollowerConfig struct {
 	// and gossip updates to Exported, along with every batch that completes a
 	// listing.
 	Exported func(kvstore.Batch)
+	// Applied, if set, is called with each batch once it is in the tables.
+	Applied func(kvstore.Batch)
 	// Changed is called when the cluster's announced CIDRs may have changed.
 	Changed func()
 	// Claims is shared by all channels to prevent two clusters from claiming
@@ -196,7 +198,9 @@ func (f *Follower) Run(ctx context.Context) error {
 				}
 				return nil
 			}
-			f.apply(batch)
+			if f.apply(batch); f.Applied != nil {
+				f.Applied(batch)
+			}
 		case <-f.news:
 			f.applyNews(time.Now())
 		case now := <-tick.C:

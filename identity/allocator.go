@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 
 	"causeway/kvstore"
@@ -25,6 +26,11 @@ type Allocator struct {
 
 	mu   sync.Mutex // guards uses and each use's waiting; never held during a request
 	uses map[string]*use
+
+	// observed is set by the first Observe. touched are the keys that have changed
+	// since the last Reconcile, and recheck is set if any may have. Guarded by mu.
+	observed, recheck bool
+	touched           map[string]bool
 
 	sweep   sync.Mutex       // serializes Sweep, guards orphans
 	orphans map[Number]int64 // without references at the last pass, with the revision of their key
@@ -47,6 +53,7 @@ func NewAllocator(store kvstore.Store, cluster string, id ClusterID, node string
 		registry: registry{store: store, cluster: cluster, id: id, node: node},
 		log:      log,
 		uses:     map[string]*use{},
+		touched:  map[string]bool{},
 	}
 }
 
@@ -133,6 +140,25 @@ type Renumbered struct {
 	Old, New Number
 }
 
+// Observe takes every batch of a watch that covers the cluster's identities.
+// Reconcile then reads only the identities whose keys have changed.
+func (a *Allocator) Observe(batch kvstore.Batch) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	// A listing does not report a key that was lost before the watch had seen it.
+	a.observed, a.recheck = true, a.recheck || batch.Listed
+	if a.recheck {
+		return
+	}
+	identities, refs, own := IdentitiesPrefix(a.registry.cluster), refsPrefix(a.registry.cluster), "/"+a.registry.node
+	for _, ev := range batch.Events {
+		isRef := strings.HasPrefix(ev.Key, refs)
+		if isRef && ev.Kind == kvstore.EventDelete && strings.HasSuffix(ev.Key, own) || !isRef && strings.HasPrefix(ev.Key, identities) {
+			a.touched[ev.Key] = true
+		}
+	}
+}
+
 // Reconcile updates etcd to match the identities in use on this node. It writes
 // adopted and lost references and retries failed releases. Call it
 // periodically, and when etcd becomes available after startup or an outage. The
@@ -144,22 +170,30 @@ func (a *Allocator) Reconcile(ctx context.Context) ([]Renumbered, error) {
 	for _, key := range slices.Sorted(maps.Keys(a.uses)) {
 		known = append(known, a.uses[key].labels)
 	}
+	all, touched := a.recheck || !a.observed, a.touched
+	a.recheck, a.touched = false, map[string]bool{}
 	a.mu.Unlock()
+	doubtful := func(labels Labels, n Number) bool {
+		return all || touched[LabelsKey(a.registry.cluster, labels)] || touched[RefKey(a.registry.cluster, n, a.registry.node)]
+	}
 
 	var changes []Renumbered
 	for _, labels := range known {
-		change, err := a.reconcile(ctx, labels)
+		change, err := a.reconcile(ctx, labels, doubtful)
 		if change != nil {
 			changes = append(changes, *change)
 		}
 		if err != nil {
+			a.mu.Lock()
+			a.recheck = true
+			a.mu.Unlock()
 			return changes, fmt.Errorf("reconciling the identity of %s: %w", labels, err)
 		}
 	}
 	return changes, nil
 }
 
-func (a *Allocator) reconcile(ctx context.Context, labels Labels) (*Renumbered, error) {
+func (a *Allocator) reconcile(ctx context.Context, labels Labels, doubtful func(Labels, Number) bool) (*Renumbered, error) {
 	u, err := a.take(ctx, labels)
 	if err != nil {
 		return nil, err
@@ -170,6 +204,8 @@ func (a *Allocator) reconcile(ctx context.Context, labels Labels) (*Renumbered, 
 		return nil, nil
 	case u.count == 0:
 		return nil, a.giveBack(ctx, u)
+	case u.stored && !doubtful(labels, u.number):
+		return nil, nil
 	case u.stored:
 		if ok, err := a.registry.agrees(ctx, labels, u.number); ok || err != nil {
 			return nil, err

@@ -35,9 +35,10 @@ type storedNode struct {
 	// Encryption and Aliased were also added after version 1 of the format.
 	Encryption Encryption `json:"encryption,omitempty"`
 	Aliased    []int      `json:"aliased,omitempty"`
-	// So were Gateways and Subnets.
-	Gateways bool           `json:"gateways,omitempty"`
-	Subnets  []netip.Prefix `json:"subnets,omitempty"`
+	// So were Gateways, Subnets and EtcdProxy.
+	Gateways  bool           `json:"gateways,omitempty"`
+	Subnets   []netip.Prefix `json:"subnets,omitempty"`
+	EtcdProxy bool           `json:"etcdProxy,omitempty"`
 	// Number and Families replace PodCIDRs in a cluster that is routed by address.
 	Number          uint16   `json:"number,omitempty"`
 	Families        []Family `json:"families,omitempty"`
@@ -72,7 +73,7 @@ func EncodeNode(n Node) []byte {
 	return encode(storedNode{
 		Cluster: n.Cluster, ClusterID: n.ClusterID, Name: n.Name, Address: n.Address, OtherAddress: n.OtherAddress,
 		PodCIDRs: n.PodCIDRs, Instance: n.Instance, GossipKey: n.GossipKey, TunnelKeys: n.TunnelKeys, MTU: n.MTU, Encryption: n.Encryption, Chained: n.Chained,
-		Aliased: n.Aliased, Gateways: n.Gateways, Subnets: n.Subnets, Version: n.Version,
+		Aliased: n.Aliased, Gateways: n.Gateways, Subnets: n.Subnets, EtcdProxy: n.EtcdProxy, Version: n.Version,
 		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort, VXLANPort: n.VXLANPort,
 		PublicAddress: n.PublicAddress, Transit: n.Transit,
 	})
@@ -102,7 +103,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 	n := Node{
 		Cluster: s.Cluster, ClusterID: s.ClusterID, Name: s.Name, Address: s.Address, OtherAddress: s.OtherAddress,
 		PodCIDRs: s.PodCIDRs, Instance: s.Instance, GossipKey: s.GossipKey, TunnelKeys: s.TunnelKeys, MTU: s.MTU, Encryption: s.Encryption, Chained: s.Chained,
-		Aliased: s.Aliased, Gateways: s.Gateways, Subnets: s.Subnets, Version: s.Version,
+		Aliased: s.Aliased, Gateways: s.Gateways, Subnets: s.Subnets, EtcdProxy: s.EtcdProxy, Version: s.Version,
 		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort, VXLANPort: s.VXLANPort,
 		PublicAddress: s.PublicAddress, Transit: s.Transit,
 	}

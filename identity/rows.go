@@ -105,6 +105,9 @@ type Node struct {
 	// Chained is true if another CNI plugin assigns the node's pod IPs. That
 	// plugin may use any address in the CIDR except the first two.
 	Chained bool `json:"chained,omitempty"`
+	// EtcdProxy is true if the node can forward peers' etcds to the other nodes of
+	// its cluster, on PeeringPort.
+	EtcdProxy bool `json:"etcdProxy,omitempty"`
 	// Gateways is true if the node accepts the identity Ingress and announces
 	// load balancer addresses. Earlier releases do neither.
 	Gateways bool `json:"gateways,omitempty"`

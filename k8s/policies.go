@@ -50,7 +50,7 @@ func (s *Source) Policies() (*Policies, error) {
 	}
 	for _, t := range manifest.Types {
 		p.kinds[t.Kind] = newPolicyKind(p, t)
-		p.kinds[t.Kind].want()
+		p.kinds[t.Kind].demand.hold(true)
 	}
 	s.policies, s.pods.held = p, true
 	return p, nil
@@ -78,11 +78,19 @@ func (p *Policies) Follow(kinds map[string]bool) (listed bool) {
 	listed = true
 	for kind, needed := range kinds {
 		if needed {
-			p.kinds[kind].want()
-			listed = listed && p.kinds[kind].listed.Load()
+			running := p.kinds[kind].demand.touch()
+			listed = listed && running && p.kinds[kind].listed.Load()
 		}
 	}
 	return listed
+}
+
+// Keep names the kinds that enforced policies refer to. The watches on other
+// Nodes and Services end a minute after the last Follow.
+func (p *Policies) Keep(kinds map[string]bool) {
+	for _, t := range onDemand {
+		p.kinds[t.Kind].demand.hold(kinds[t.Kind])
+	}
 }
 
 // ErrForbidden means that the agent lacks RBAC permission to read policies.

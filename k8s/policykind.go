@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -29,16 +28,14 @@ import (
 type policyKind struct {
 	manifest.Type
 	p       *Policies
-	wanted  chan struct{}
-	want    func()
+	demand  *demand
 	listed  atomic.Bool
 	version atomic.Int32 // of Versions: the one that is served
 	failed  atomic.Pointer[error]
 }
 
 func newPolicyKind(p *Policies, t manifest.Type) *policyKind {
-	k := &policyKind{Type: t, p: p, wanted: make(chan struct{})}
-	k.want = sync.OnceFunc(func() { close(k.wanted) })
+	k := &policyKind{Type: t, p: p, demand: newDemand(demandLinger)}
 	k.failed.Store(new(errors.New("the API server has not responded")))
 	return k
 }
@@ -57,12 +54,19 @@ func (k *policyKind) list(ctx context.Context, o metav1.ListOptions) (*unstructu
 	return watch.FirstServed(&k.version, len(k.Versions), func(i int) (*unstructured.UnstructuredList, error) { return k.in(i).List(ctx, o) })
 }
 
+// run watches the kind while it is needed. Its rows go with the watch, because
+// they would be stale for the next policy that refers to them.
 func (k *policyKind) run(ctx context.Context) {
-	select {
-	case <-k.wanted:
-	case <-ctx.Done():
-		return
+	for k.demand.serve(ctx, k.watch) {
+		k.listed.Store(false)
+		k.p.s.api.noteKind(k.Resource, nil)
+		if err := k.write(nil, k.rows()); err != nil {
+			k.p.s.cfg.Log.Error("failed to forget objects that no policy refers to", "kind", k.Kind, "error", err)
+		}
 	}
+}
+
+func (k *policyKind) watch(ctx context.Context) {
 	from := &cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return k.list(ctx, o) },
 		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (apiwatch.Interface, error) {

@@ -177,6 +177,11 @@ type Store struct {
 	// respond. Both are 0 until the first check.
 	Members     int `json:"members,omitempty"`
 	MembersAway int `json:"membersAway,omitempty"`
+	// Via names the nodes of this cluster through which a peer's etcd is watched.
+	// It is empty if this node watches it itself.
+	Via []string `json:"via,omitempty"`
+	// Space is the local etcd's use of its quota, from 0 to 1, or 0 if unknown.
+	Space float64 `json:"space,omitempty"`
 	// Degraded names the unavailable members, if any, and the fix.
 	Degraded string `json:"degraded,omitempty"`
 	// Findings lists issues that need action even though etcd is working, one

@@ -30,6 +30,8 @@ type Channel struct {
 	end   context.CancelFunc
 	done  chan struct{}
 	conns *connections
+	// sharedAs names the etcd to the nodes that this one forwards it to.
+	sharedAs string
 	// dropped: the store's record has lost its aliases. settled is when keepAliases,
 	// whose it is, last had the record mended.
 	dropped atomic.Bool

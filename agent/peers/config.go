@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"log/slog"
+	"net"
 	"net/netip"
 	"time"
 
@@ -38,6 +39,8 @@ type Config struct {
 	// RenewOwn, if not nil, renews those credentials when they are due, or now.
 	// Otherwise the agent signs them with the CA key.
 	RenewOwn func(ctx context.Context, now bool) error
+	// DialProxy connects to a node that forwards peers' etcds, at host:port.
+	DialProxy func(ctx context.Context, node, address string) (net.Conn, error)
 	// Follow returns a Follower that syncs a channel into the tables.
 	Follow func(ctx context.Context, c *Channel) *clustermesh.Follower
 	// Changed is called when the set of peers changes.

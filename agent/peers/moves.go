@@ -14,7 +14,7 @@ const (
 	// members that move one by one are known before the last has gone.
 	locateEvery = 5 * time.Minute
 	// One whose store is away is asked after locateSoon, and then ever more
-	// rarely, since all nodes ask.
+	// rarely, since several nodes ask.
 	locateSoon   = 2 * time.Second
 	locateRarely = 30 * time.Second
 )
@@ -41,7 +41,7 @@ func (p *Peers) followMoves(ctx context.Context, c *Channel) {
 				due = min(due, retell)
 			}
 		}
-		if time.Since(asked) < due {
+		if time.Since(asked) < due || c.proxied() {
 			continue
 		}
 		if err := p.cfg.Peering.Relocate(ctx, c.Cluster); err != nil {

@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"maps"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -39,6 +40,10 @@ type Peers struct {
 	asking sync.WaitGroup
 	// hidden says which networks of this node lie in local names.
 	hidden atomic.Pointer[[]string]
+
+	// sharing guards roster, which is nil until Share is called.
+	sharing sync.Mutex
+	roster  *clustermesh.Roster
 
 	mu      sync.Mutex
 	reports map[string]*report
@@ -210,12 +215,14 @@ func (p *Peers) follow(record peering.Peer) error {
 		return p.putRow(record)
 	}
 	conns := &connections{via: p.cfg.dialStore(record)}
-	c := &Channel{Cluster: record.Name(), ID: record.Cluster.ID, conns: conns, record: record, done: make(chan struct{})}
-	store, err := kvstore.Dial(p.ctx, kvstore.Config{
+	c := &Channel{Cluster: record.Name(), ID: record.Cluster.ID, conns: conns, sharedAs: sharedName(record), record: record, done: make(chan struct{})}
+	store, err := kvstore.DialShared(p.ctx, kvstore.Config{
 		Endpoints: record.StoreEndpoints, CAFile: files(peerAuthorityFile), CertFile: files(peerCertFile), KeyFile: files(peerKeyFile),
 		Quota: kvstore.Quota{Entries: p.cfg.Quota, Bytes: int64(p.cfg.Quota) * bytesPerEntry},
 		Log:   p.cfg.Log.With("store", record.Name()), Dial: conns.dial, Verify: storeVerifier(c),
-	})
+	}, kvstore.SharedConfig{Name: c.sharedAs, Dial: func(ctx context.Context, to kvstore.Proxy) (net.Conn, error) {
+		return p.cfg.DialProxy(ctx, to.Node, to.Address)
+	}})
 	if err != nil {
 		return err
 	}
@@ -229,6 +236,7 @@ func (p *Peers) follow(record peering.Peer) error {
 	var ctx context.Context
 	ctx, c.end = context.WithCancel(p.ctx)
 	p.cfg.Channels.put(c)
+	p.share(c)
 	go func() {
 		defer close(c.done)
 		var beside sync.WaitGroup

@@ -195,6 +195,9 @@ func (l *linkProbe) store(ctx context.Context) tried {
 		return t
 	}
 	t.detail = fmt.Sprintf("%d entries, read in %s", state.Accepted, time.Since(begun).Round(10*time.Microsecond))
+	if len(store.Via) > 0 {
+		t.detail += ", watched through " + strings.Join(store.Via, " and ")
+	}
 	return t
 }
 

@@ -163,7 +163,7 @@ func (p *Peers) watchDenied(ctx context.Context) {
 			return
 		}
 		for _, c := range p.cfg.Channels.OfPeers() {
-			if c.Store.Status().Denied {
+			if c.Store.Status().Denied && !c.proxied() {
 				p.start(c)
 			}
 		}

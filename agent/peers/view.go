@@ -247,6 +247,14 @@ func overviewNodes(o gossip.Overview, cluster string) (nodes []string) {
 	return nodes
 }
 
+// reportedBy names the proxies through which this node knows of an outage.
+func reportedBy(via []string) string {
+	if len(via) == 0 {
+		return ""
+	}
+	return " (reported by " + strings.Join(via, ", ") + ")"
+}
+
 // staleHeartbeat is the age of a heartbeat at which what comes through a
 // connected channel is called stale.
 const staleHeartbeat = 20 * time.Second
@@ -258,7 +266,7 @@ func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store,
 		Cluster: c.Cluster, ClusterID: c.ID, Local: c.Local, Endpoints: store.Endpoints, Connected: store.Connected,
 		Synced: follower.Synced && follower.Info != nil, LastContact: store.LastContact, LastError: store.LastError, Revision: store.Revision,
 		Reconnects: store.Reconnects, Entries: follower.Accepted, Refused: refusals.Total(c.Cluster), HeartbeatAge: -1,
-		Members: store.Members, MembersAway: store.Silent, Degraded: store.Degraded,
+		Members: store.Members, MembersAway: store.Silent, Degraded: store.Degraded, Via: store.Via, Space: store.Space,
 	}
 	if !follower.Heartbeat.IsZero() {
 		s.HeartbeatAge = time.Since(follower.Heartbeat).Milliseconds()
@@ -269,7 +277,7 @@ func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store,
 	problems := slices.Clone(s.Findings)
 	switch {
 	case !store.Connected:
-		problems = append(problems, fmt.Sprintf("etcd of cluster %s: %s; using the last known state", c.Cluster, cmp.Or(store.LastError, "not reached yet")))
+		problems = append(problems, fmt.Sprintf("etcd of cluster %s: %s; using the last known state", c.Cluster, cmp.Or(store.LastError, "not reached yet")+reportedBy(store.Via)))
 	case follower.Lost:
 		problems = append(problems, fmt.Sprintf("etcd of cluster %s lost its data: %d entries are kept in memory until their owners republish them", c.Cluster, follower.Held))
 	case !s.Synced:

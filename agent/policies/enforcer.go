@@ -182,11 +182,15 @@ func (e *enforcer) readCatalog(v view, isWhole bool) bool {
 	e.catalog.read(v, e.changed.policies)
 	clear(e.changed.policies)
 	if k := e.cfg.Kubernetes; k != nil {
-		keys := map[string]bool{}
+		keys, kinds := map[string]bool{}, map[string]bool{}
 		for _, one := range e.catalog.entries {
-			if maps.Copy(keys, one.keys); !k.Follow(one.kinds) {
-				return false
+			maps.Copy(keys, one.keys)
+			for kind, needed := range one.kinds {
+				kinds[kind] = kinds[kind] || needed
 			}
+		}
+		if k.Keep(kinds); !k.Follow(kinds) {
+			return false
 		}
 		k.UseLabels(keys)
 	}

@@ -17,6 +17,8 @@ var (
 	metricLag       = describe("peer_sync_lag_seconds", "Age in seconds of the latest update from the peer's etcd.", "cluster")
 	metricStores    = describe("store_connected", "1 if this node can reach the cluster's etcd.", "cluster")
 	metricMembers   = describe("store_members", "Local etcd members by state. Absent until the first check.", "state")
+	metricSpace     = describe("store_quota_used_ratio", "Share of its quota that the local etcd uses. 1 while it rejects writes. Absent if unknown.")
+	metricProxied   = describe("store_proxied", "1 if this node watches the cluster's etcd through other nodes, and 0 if directly.", "cluster")
 	metricCerts     = describe("certificate_expiry_timestamp_seconds", "Certificate expiry as a Unix timestamp.", "certificate")
 	metricBackends  = describe("service_backends",
 		"Active backends of a global Service, by cluster. On Kubernetes, one node per cluster exports it.", "service", "cluster")
@@ -85,6 +87,12 @@ func (e emitter) mesh(s snapshot) {
 	}
 	for _, store := range s.status.Stores {
 		e.flag(metricStores, store.Connected, store.Cluster)
+		if !store.Local {
+			e.flag(metricProxied, len(store.Via) > 0, store.Cluster)
+		}
+		if store.Local && store.Space > 0 {
+			e.gauge(metricSpace, store.Space)
+		}
 		if store.Local && store.Members > 0 {
 			e.gauge(metricMembers, float64(store.Members-store.MembersAway), "answering")
 			e.gauge(metricMembers, float64(store.MembersAway), "silent")

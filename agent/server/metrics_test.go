@@ -29,7 +29,7 @@ func testSnapshot() (snapshot, error) {
 		status: api.Status{
 			Cluster: "east", Node: "node1", Version: "1", Problems: []string{"one"}, Tables: map[string]api.Table{"tunnels": {Rows: 3, Pending: 1}},
 			Peers:  []api.Peer{{Name: "west", State: "connected", Out: api.Path{Known: true, MTU: 1390, RTT: 12, Loss: 5}, SyncLag: 250}},
-			Stores: []api.Store{{Cluster: "east", Local: true, Connected: true, Members: 3, MembersAway: 1}, {Cluster: "west"}},
+			Stores: []api.Store{{Cluster: "east", Local: true, Connected: true, Members: 3, MembersAway: 1, Space: 0.9}, {Cluster: "west"}},
 			Gossip: api.Members{Nodes: []api.NodeLiveness{{Liveness: identity.Liveness{Cluster: "west", Node: "node1", State: identity.NodeAlive}}}},
 		},
 		encryption: api.Encryption{
@@ -73,6 +73,8 @@ func TestMetrics(t *testing.T) {
 		`causeway_store_connected{cluster="west"} 0`,
 		`causeway_store_members{state="answering"} 2`,
 		`causeway_store_members{state="silent"} 1`,
+		`causeway_store_proxied{cluster="west"} 0`,
+		`causeway_store_quota_used_ratio 0.9`,
 		`causeway_certificate_expiry_timestamp_seconds{certificate="peer west"} 2e+09`,
 		`causeway_service_backends{cluster="west",service="shop/cart"} 2`,
 		`process_cpu_seconds_total`,

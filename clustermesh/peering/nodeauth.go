@@ -85,7 +85,7 @@ func (s *Service) pinOwn() (pinned, error) {
 
 // selectTLS is GetConfigForClient for the peering port.
 func (s *Service) selectTLS(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	if hello.ServerName == flowServerName(s.Self.Cluster) {
+	if s.servedByNode(hello.ServerName) {
 		return s.localTLS(hello)
 	}
 	return s.serverTLS(hello)

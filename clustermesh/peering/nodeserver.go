@@ -41,7 +41,7 @@ type nodeDispatcher struct {
 func (d nodeDispatcher) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, auth, err := d.TransportCredentials.ServerHandshake(raw)
 	info, ok := auth.(credentials.TLSInfo)
-	if err != nil || !ok || info.State.ServerName != flowServerName(d.node.Self.Cluster) || !d.node.admit(conn, info) {
+	if err != nil || !ok || !d.node.servedByNode(info.State.ServerName) || !d.node.admit(conn, info) {
 		return conn, auth, err
 	}
 	if limited, ok := raw.(interface{ releaseSlot() }); ok {
@@ -91,10 +91,13 @@ type nodeServer struct {
 	*Service
 	grpc     *grpc.Server
 	admitted *connQueue
-	running  sync.WaitGroup
+	// proxied are the connections for the etcd proxy.
+	proxied   *connQueue
+	stopProxy context.CancelFunc
+	running   sync.WaitGroup
 
 	mu   sync.Mutex
-	open map[string]int // connections by peer; "" is this cluster
+	open map[string]int // connections by peer ("" is this cluster), or by proxy client
 }
 
 func (s *Service) startNodeServer(address net.Addr) *nodeServer {
@@ -112,17 +115,22 @@ func (s *Service) startNodeServer(address net.Addr) *nodeServer {
 		RegisterEgressServer(n.grpc, egressServer{s: s})
 	}
 	n.running.Go(func() { _ = n.grpc.Serve(n.admitted) }) // Accept fails only after stop
+	n.serveProxy(address)
 	return n
 }
 
 func (n *nodeServer) stop() {
 	n.admitted.Close()
+	n.stopProxy()
 	n.grpc.Stop()
 	n.running.Wait()
 }
 
 // admit takes over a connection, unless it is unauthorized or beyond the limits.
 func (n *nodeServer) admit(conn net.Conn, info credentials.TLSInfo) bool {
+	if info.State.ServerName == proxyServerName(n.Self.Cluster) {
+		return n.admitProxied(conn, &info.State)
+	}
 	caller, err := n.identify(&info.State)
 	if err != nil || !n.count(caller.peer, 1) {
 		return false
@@ -134,7 +142,7 @@ func (n *nodeServer) admit(conn net.Conn, info credentials.TLSInfo) bool {
 	})}}
 	n.admitted.push(admitted)
 	if !caller.hasCAKey {
-		go n.closeIfRevoked(admitted, closed)
+		go n.closeIfRevoked(admitted, closed, revokedWithin)
 	}
 	return true
 }
@@ -144,21 +152,25 @@ func (n *nodeServer) count(peer string, change int) bool {
 	if peer == "" {
 		limit = maxOwnFlowConnections
 	}
+	return n.countUpTo(peer, change, limit)
+}
+
+func (n *nodeServer) countUpTo(key string, change, limit int) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.open[peer]+change > limit {
+	if n.open[key]+change > limit {
 		return false
 	}
-	if n.open[peer] += change; n.open[peer] == 0 {
-		delete(n.open, peer)
+	if n.open[key] += change; n.open[key] == 0 {
+		delete(n.open, key)
 	}
 	return true
 }
 
 // closeIfRevoked closes the whole connection, because that also ends streams
 // that are blocked on a client that does not read. It returns when conn is closed.
-func (n *nodeServer) closeIfRevoked(conn *admittedConn, closed <-chan struct{}) {
-	tick := time.NewTicker(revokedWithin)
+func (n *nodeServer) closeIfRevoked(conn *admittedConn, closed <-chan struct{}, within time.Duration) {
+	tick := time.NewTicker(within)
 	defer tick.Stop()
 	for {
 		select {

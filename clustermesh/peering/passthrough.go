@@ -51,7 +51,7 @@ func (p *passthrough) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthI
 	if err != nil {
 		return nil, nil, err
 	}
-	if name == flowServerName(p.s.Self.Cluster) {
+	if p.s.servedByNode(name) {
 		return p.TransportCredentials.ServerHandshake(conn)
 	}
 	p.first.forget(raw.RemoteAddr().String()) // the holder sees the requests

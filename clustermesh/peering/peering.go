@@ -276,6 +276,9 @@ type Config struct {
 	Report func(peer string) Report
 	// AnswerPolicy handles a peer's network policy query.
 	AnswerPolicy func(ctx context.Context, peer string, question []byte) ([]byte, error)
+	// ServeEtcdProxy, if set, serves the connections on which other nodes of this
+	// cluster read peers' etcds, until ctx is done.
+	ServeEtcdProxy func(ctx context.Context, l net.Listener) error
 	// AnswerFlows handles a flow request of a peer, or of one of this cluster's
 	// agents if peer is empty. It passes each item of the response to send. Only
 	// the peers that Follows confirms are served.

@@ -197,6 +197,8 @@ func storeStatus(s api.Store) string {
 		return strings.TrimSuffix("unavailable: "+s.LastError, ": ")
 	case !s.Synced:
 		return "syncing"
+	case len(s.Via) > 0:
+		return "synced via " + strings.Join(s.Via, ",")
 	}
 	return "synced"
 }

@@ -2,7 +2,11 @@ package install
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
+	"net"
+	"net/http"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -12,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apimachinery/pkg/watch"
 )
 
@@ -43,12 +48,40 @@ func (c *Cluster) Wait(ctx context.Context, o Options, report func(Step)) error 
 // askInterval is how often pods are looked at that are waited for: what they say changes without their owner.
 const askInterval = time.Second
 
+// podsPerSecond bounds the average rate at which those pods are listed, and
+// maxListInterval the time between two lists.
+const (
+	podsPerSecond   = 20
+	maxListInterval = 30 * time.Second
+)
+
+// diagnosis is why an object's pods were not ready when they were last listed.
+type diagnosis struct {
+	why     string
+	expires time.Time
+}
+
+// transient reports whether a request to the API server is worth repeating. The
+// rollout goes on while it restarts or is overloaded.
+func transient(err error) bool {
+	var status apierrors.APIStatus
+	if errors.As(err, &status) {
+		code := status.Status().Code
+		return code >= http.StatusInternalServerError || code == http.StatusTooManyRequests
+	}
+	return errors.As(err, new(net.Error)) || errors.Is(err, io.ErrUnexpectedEOF) || utilnet.IsHTTP2ConnectionLost(err)
+}
+
 // waitFor looks at one object until its pods are ready, and tells what is new.
 func (c *Cluster) waitFor(ctx context.Context, e entry, report func(Step)) error {
 	component := e.GetLabels()[labelComponent]
 	said := "no status seen"
+	var last diagnosis
 	for {
-		text, done, err := c.look(ctx, e, component)
+		text, done, err := c.look(ctx, e, component, &last)
+		if err != nil && ctx.Err() == nil && transient(err) {
+			text, err = "will retry: "+err.Error(), nil
+		}
 		switch {
 		case ctx.Err() != nil:
 			return fmt.Errorf("%s: not ready in time (%s): see more with kubectl -n %s describe pods -l %s=%s", e, said, e.GetNamespace(), labelComponent, component)
@@ -69,7 +102,7 @@ func (c *Cluster) waitFor(ctx context.Context, e entry, report func(Step)) error
 }
 
 // look returns how far an object's pods are, and why not further.
-func (c *Cluster) look(ctx context.Context, e entry, component string) (text string, done bool, err error) {
+func (c *Cluster) look(ctx context.Context, e entry, component string, last *diagnosis) (text string, done bool, err error) {
 	object, err := c.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return "", false, fmt.Errorf("%s was deleted while waiting for its pods", e)
@@ -81,18 +114,12 @@ func (c *Cluster) look(ctx context.Context, e entry, component string) (text str
 	if err != nil || done {
 		return text, done, err
 	}
-	pods, err := listObjects[corev1.Pod](ctx, c, e.GetNamespace(), metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: selector(component)})})
-	if err != nil {
-		return "", false, fmt.Errorf("the pods of %s at %s: %w", e, c.host, err)
+	if time.Now().After(last.expires) {
+		if *last, err = c.diagnose(ctx, e, component); err != nil {
+			return "", false, err
+		}
 	}
-	w, err := c.warningsOf(ctx, e.GetNamespace())
-	if err != nil {
-		return "", false, err
-	}
-	why := reasons(pods, w)
-	if len(pods) == 0 {
-		why = w[e.GetKind()+"/"+e.GetName()]
-	}
+	why := last.why
 	if message, failed := condition(object, "ReplicaFailure"); failed {
 		why = tail(message)
 	}
@@ -100,6 +127,23 @@ func (c *Cluster) look(ctx context.Context, e entry, component string) (text str
 		text += ": " + why
 	}
 	return text, false, nil
+}
+
+// diagnose lists an object's pods and their Events.
+func (c *Cluster) diagnose(ctx context.Context, e entry, component string) (diagnosis, error) {
+	pods, err := listObjects[corev1.Pod](ctx, c, e.GetNamespace(), metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: selector(component)})})
+	if err != nil {
+		return diagnosis{}, fmt.Errorf("the pods of %s at %s: %w", e, c.host, err)
+	}
+	w, err := c.warningsOf(ctx, e.GetNamespace())
+	if err != nil {
+		return diagnosis{}, err
+	}
+	why := reasons(pods, w)
+	if len(pods) == 0 {
+		why = w[e.GetKind()+"/"+e.GetName()]
+	}
+	return diagnosis{why, time.Now().Add(min(time.Duration(len(pods))*time.Second/podsPerSecond, maxListInterval))}, nil
 }
 
 // progress reports how many of a workload's pods are up to date and ready.

@@ -10,9 +10,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
@@ -85,18 +87,61 @@ func FindAgent(ctx context.Context, cfg *rest.Config, at Place) (Agent, error) {
 	return nil, fmt.Errorf("none of the %d agents of %s is ready: check kubectl -n %s get pods", len(pods), at.Cluster, pods[0].Namespace)
 }
 
-func agentPods(ctx context.Context, core rest.Interface, at Place) ([]corev1.Pod, error) {
-	pods, err := podsOf(ctx, core, cmp.Or(at.Namespace, install.DefaultNamespace), install.AgentLabels())
-	if err == nil && len(pods) == 0 && at.Namespace == "" {
-		return podsOf(ctx, core, corev1.NamespaceAll, install.AgentLabels())
+// agentPods returns the agent's pods on at.Node or, if there are none, all agents'
+// pods. Commands that ask every node would otherwise list all pods for each.
+func agentPods(ctx context.Context, core rest.Interface, at Place) (pods []corev1.Pod, err error) {
+	namespaces := []string{cmp.Or(at.Namespace, install.DefaultNamespace)}
+	if at.Namespace == "" {
+		namespaces = append(namespaces, corev1.NamespaceAll)
 	}
-	return pods, err
+	for _, namespace := range namespaces {
+		if node := nodeNames.objectName(at); node != "" {
+			pods, err = podsOn(ctx, core, namespace, install.AgentLabels(), fields.OneTermEqualSelector("spec.nodeName", node))
+			if err != nil || len(pods) > 0 {
+				return pods, err
+			}
+		}
+		if pods, err = podsOf(ctx, core, namespace, install.AgentLabels()); err != nil || len(pods) > 0 {
+			nodeNames.learn(at, pods)
+			return pods, err
+		}
+	}
+	return nil, nil
+}
+
+// nodeNames remembers the Node objects' names that differ from the nodes' names in
+// the mesh, which cannot be converted back.
+var nodeNames nodeNameCache
+
+type nodeNameCache struct{ names sync.Map }
+
+func (c *nodeNameCache) learn(at Place, pods []corev1.Pod) {
+	for _, p := range pods {
+		if label := identity.NodeLabel(p.Spec.NodeName); label != p.Spec.NodeName {
+			c.names.Store(identity.NodeName{Cluster: at.Cluster, Node: label}, p.Spec.NodeName)
+		}
+	}
+}
+
+func (c *nodeNameCache) objectName(at Place) string {
+	if name, ok := c.names.Load(identity.NodeName{Cluster: at.Cluster, Node: at.Node}); ok {
+		return name.(string)
+	}
+	return at.Node
 }
 
 func podsOf(ctx context.Context, core rest.Interface, namespace string, selector map[string]string) ([]corev1.Pod, error) {
+	return podsOn(ctx, core, namespace, selector, fields.Everything())
+}
+
+func podsOn(ctx context.Context, core rest.Interface, namespace string, selector map[string]string, where fields.Selector) ([]corev1.Pod, error) {
+	request := core.Get().NamespaceIfScoped(namespace, namespace != corev1.NamespaceAll).Resource("pods").
+		Param("labelSelector", labels.SelectorFromSet(selector).String())
+	if !where.Empty() {
+		request = request.Param("fieldSelector", where.String())
+	}
 	var pods corev1.PodList
-	err := core.Get().NamespaceIfScoped(namespace, namespace != corev1.NamespaceAll).Resource("pods").
-		Param("labelSelector", labels.SelectorFromSet(selector).String()).Do(ctx).Into(&pods)
+	err := request.Do(ctx).Into(&pods)
 	return pods.Items, err
 }
 

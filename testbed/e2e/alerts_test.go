@@ -30,6 +30,8 @@ type prometheus struct {
 // madeUp are metrics of what can't be broken in a bed.
 const madeUp = `# TYPE causeway_store_members gauge
 causeway_store_members{state="silent"} 1
+# TYPE causeway_store_quota_used_ratio gauge
+causeway_store_quota_used_ratio 1
 # TYPE causeway_certificate_expiry_timestamp_seconds gauge
 causeway_certificate_expiry_timestamp_seconds{certificate="peer west"} %d
 `

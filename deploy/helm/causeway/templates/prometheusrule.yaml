@@ -47,6 +47,13 @@ spec:
       annotations:
         summary: "{{ "{{" }} $value {{ "}}" }} etcd members are unreachable from {{ "{{" }} $labels.instance {{ "}}" }}"
         action: "Restart them before etcd loses quorum"
+    - alert: CausewayStoreFull
+      expr: causeway_store_quota_used_ratio > 0.8
+      for: 2m
+      labels: {severity: critical}
+      annotations:
+        summary: "etcd of {{ "{{" }} $labels.instance {{ "}}" }} uses {{ "{{" }} $value | humanizePercentage {{ "}}" }} of its quota, and rejects writes when it is full"
+        action: "Delete unused Services and policies, or give etcd a larger volume. Existing entries keep working"
     - alert: CausewayStoreAway
       expr: causeway_store_connected == 0
       for: 2m
