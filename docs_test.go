@@ -253,7 +253,7 @@ func TestSearchTermsFindTheirPage(t *testing.T) {
 		"mTLS":     "security.md",
 		"SNI":      "policy.md",
 		"FQDN":     "policy.md",
-		"NAT":      "cni.md",
+		"NAT":      "nat.md",
 		"quorum":   "operate.md",
 		"rollback": "upgrade.md",
 		"canary":   "canary.md",

@@ -50,7 +50,7 @@ func (l *Own) withdrawClaim(txn statedb.WriteTxn, ep identity.Endpoint, ip netip
 	return table.Remove(txn, l.Tables.Publications, identity.ClaimKey(l.Node.Cluster, l.Node.Name, ip))
 }
 
-// SetRanges asynchronously records the pod ranges that etcd has for a cluster
+// SetRanges asynchronously records the pod CIDRs that etcd has for a cluster
 // that is routed by address. The node republishes them if etcd loses any, so
 // that peers' aliases stay valid.
 func (l *Own) SetRanges(ctx context.Context, stored []netip.Prefix) {

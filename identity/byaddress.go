@@ -67,7 +67,7 @@ func rangeBits(a netip.Addr, existing int) int {
 	return 24
 }
 
-// WithPodAddress returns c with a pod range that contains a, and false if there
+// WithPodAddress returns c with a pod CIDR that contains a, and false if there
 // can be none. Existing ranges never change, because peers have aliased them.
 func (c ClusterInfo) WithPodAddress(a netip.Addr) (ClusterInfo, bool) {
 	if containsAddr(c.PodCIDRs, a) {

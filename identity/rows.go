@@ -66,7 +66,7 @@ type Node struct {
 	// otherwise 0. Families then lists the pods' IP families, primary first.
 	Number   uint16   `json:"number,omitempty"`
 	Families []Family `json:"families,omitempty"`
-	// Ranges holds the pod ranges of a numbered node's cluster, with Local equal
+	// Ranges holds the pod CIDRs of a numbered node's cluster, with Local equal
 	// to Real in the local cluster. It is derived from the cluster entry.
 	Ranges Aliases `json:"-"`
 	// AddressAliased is true for a peer's node if either cluster is routed by

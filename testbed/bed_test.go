@@ -37,7 +37,7 @@ func TestBedComesUpAndGoes(t *testing.T) {
 	before := rootLinks(t)
 	var steps []string
 	b := mustUp(t, Options{Progress: func(e Event) { steps = append(steps, e.Text) }})
-	if len(steps) != 3 || !strings.Contains(steps[2], "4 agents are well") {
+	if len(steps) != 3 || !strings.Contains(steps[2], "4 agents are healthy") {
 		t.Errorf("progress %q", steps)
 	}
 	if after := rootLinks(t); after != before {

@@ -210,7 +210,7 @@ func (b *Bed) startNodes(ctx context.Context, s *State, o *Options, nodes int, t
 	if err := b.eachNode(ctx, s, b.startAgent); err != nil {
 		return err
 	}
-	tell("%s", count(nodes, "agent")+verb(nodes, " is", " are")+" well")
+	tell("%s", count(nodes, "agent")+verb(nodes, " is", " are")+" healthy")
 	if !o.Unconnected && len(s.Clusters) > 1 {
 		if err := b.connectAll(ctx, s); err != nil {
 			return err
@@ -234,7 +234,7 @@ func (b *Bed) startClusters(ctx context.Context, s *State, tell func(string, ...
 			if err := b.eachCluster(ctx, s, b.startKVStore); err != nil {
 				return err
 			}
-			tell("%s", count(len(s.Clusters), "store")+verb(len(s.Clusters), " answers", " answer"))
+			tell("%s", count(len(s.Clusters), "etcd server")+verb(len(s.Clusters), " is", " are")+" ready")
 			return nil
 		})
 	}
@@ -247,7 +247,7 @@ func (b *Bed) startClusters(ctx context.Context, s *State, tell func(string, ...
 			if err := b.eachCluster(ctx, s, b.bringUpKubernetes); err != nil {
 				return err
 			}
-			tell("%s", count(len(s.Clusters), "Kubernetes control plane")+verb(len(s.Clusters), " is", " are")+" well")
+			tell("%s", count(len(s.Clusters), "Kubernetes control plane")+verb(len(s.Clusters), " is", " are")+" healthy")
 			return nil
 		})
 	}

@@ -83,7 +83,7 @@ func (n *network) find(a memberlist.Address) (*transport, error) {
 	defer n.mu.RUnlock()
 	t, ok := n.nodes[a.Name]
 	if !ok {
-		return nil, fmt.Errorf("nobody is called %q", a.Name)
+		return nil, fmt.Errorf("unknown node %q", a.Name)
 	}
 	return t, nil
 }

@@ -172,7 +172,7 @@ func (p *Plan) BackendTLS() *tls.Config {
 // Speaks reports whether the plan names app as the backend's protocol. p may be nil.
 func (p *Plan) Speaks(app lb.AppProtocol) bool { return p != nil && p.App == app }
 
-// Timeouts are those in force for a request. 0 is no limit.
+// Timeouts are those that apply to a request. 0 is no limit.
 type Timeouts struct {
 	// Request, Attempt and Idle are as in [RouteLimits].
 	Request, Attempt, Idle time.Duration
