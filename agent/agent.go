@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/agent/api"
+	"causeway/agent/internal/clusterdrain"
 	"causeway/agent/internal/gatewayobjects"
 	"causeway/agent/internal/gatewaypath"
 	"causeway/agent/internal/gatewayrows"
@@ -95,6 +96,9 @@ type agent struct {
 	balancer *services.Deriver
 	resets   *resets.Resets
 	node     identity.Node
+	// drainer drains the whole cluster. releaseDrained ends the balancer's HoldDrained.
+	drainer        *clusterdrain.Drainer
+	releaseDrained func()
 	// kubernetes is where this cluster's services come from; nil if they are declared by the local API.
 	kubernetes *k8s.Source
 	// nodeAPI calls the controller or, without Kubernetes, the CA holder; nil unless it is configured.
@@ -223,6 +227,9 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	if err := a.setupSources(); err != nil {
 		return err
 	}
+	if err := a.setupClusterDrain(); err != nil {
+		return err
+	}
 	a.setupFlows()
 	stopFlowSinks, err := a.startFlowSinks()
 	if err != nil {
@@ -293,6 +300,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	tasks.Go(func() error { return a.pods.Run(ctx) })
 	tasks.Go(func() error { return a.policies.Run(ctx) })
 	tasks.Go(func() error { return a.balancer.Run(ctx) })
+	a.runClusterDrain(ctx, tasks)
 	tasks.Go(func() error { return a.followLinks(ctx) })
 	tasks.Go(func() error { return a.tunnels.Run(ctx) })
 	tasks.Go(func() error { return a.followMoves(ctx) })
@@ -579,7 +587,7 @@ func (a *agent) api() *server.Server {
 			Tables: a.tables, Store: a.own().Store, Cluster: a.cfg.info(), Guard: services.Guard(a.cfg.Cluster.Name, a.tables, a.claims, a.channels.StoreAt),
 			Refusals: a.refusals, Kubernetes: a.kubernetes != nil,
 		},
-		Drain: a.life.drain, Policies: a.policies, Gateways: a.gatewayAPI(), Observer: a.flows.all,
+		Drain: a.life.drain, ClusterDrain: a.drainer, Policies: a.policies, Gateways: a.gatewayAPI(), Observer: a.flows.all,
 		Forget: a.forgetNode, Store: a.backups(), CAHolder: a.caHolderHint(), RecentLog: func() []byte { return recent(a.log) },
 		Kubernetes: func() *api.Kubernetes { return kubernetesStatus(a.kubernetes) }, Exporter: func() *api.Exporter { return exporterStatus(a.exporter) },
 		Repairs: a.upkeep.Repairs, ConntrackDrops: a.firewall.ConntrackDrops, ProxyMetrics: a.proxyMetrics, FlowMetrics: a.gatherFlowMetrics,

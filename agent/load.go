@@ -349,6 +349,7 @@ func holds(ranges []netip.Prefix, p netip.Prefix) bool {
 var capabilities = []string{
 	"ipv4", capabilityIPv6, "vxlan", capabilityWireGuard, identity.CapabilityAsked, identity.CapabilityAliases,
 	identity.CapabilityNodeVXLANPort, identity.CapabilityRouteByAddress, peering.CapabilityPaths,
+	identity.CapabilityClusterDrain,
 }
 
 const (

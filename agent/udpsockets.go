@@ -57,6 +57,9 @@ func (a *agent) followUDPSockets(ctx context.Context) error {
 // stillServed tells whether a socket's backend answers, though it gets nothing new: it is terminating, on a node that is alive, or by its hints it is meant for other
 // nodes by now. Clients stay with such a one until it ends, as those of TCP do.
 func (a *agent) stillServed(l datapath.LostSocket) bool {
+	if l.Displaced {
+		return false
+	}
 	t, txn := a.tables, a.tables.DB.ReadTxn()
 	frontend, _, ok := t.Frontends.Get(txn, t.Frontends.ByKey(table.FrontendKey(lb.Frontend{
 		FrontendKey: lb.FrontendKey{Address: l.Service.Addr(), Port: l.Service.Port(), Protocol: lb.UDP},

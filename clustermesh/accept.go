@@ -224,6 +224,9 @@ func (f *Follower) acceptIdentity(txn statedb.WriteTxn, key string, value []byte
 	if path, ok := strings.CutPrefix(key, policy.ExportPrefix(f.Cluster)); ok {
 		return f.acceptDocument(txn, path, value)
 	}
+	if key == identity.DrainKey(f.Cluster) {
+		return f.acceptDrain(txn, key, value)
+	}
 	if !strings.HasPrefix(key, identity.IDsPrefix(f.Cluster)) {
 		return nil // the allocator's own bookkeeping: labels and references
 	}
@@ -370,5 +373,5 @@ func (f *Follower) withoutUnknown(txn statedb.ReadTxn, slice *lb.Slice) (early e
 
 func (f *Follower) write() statedb.WriteTxn {
 	t := f.Tables
-	return t.DB.WriteTxn(t.Nodes, t.Identities, t.Addresses, t.Claims, t.Services, t.Backends, t.Documents)
+	return t.DB.WriteTxn(t.Nodes, t.Identities, t.Addresses, t.Claims, t.Services, t.Backends, t.Documents, t.Drains)
 }

@@ -12,7 +12,7 @@ import (
 // Forget removes all rows of a cluster that is no longer watched. Its Follower
 // must have stopped.
 func Forget(t *table.Tables, cluster string) error {
-	txn := t.DB.WriteTxn(t.Nodes, t.Identities, t.Addresses, t.Claims, t.Services, t.Backends, t.Documents, t.Peers)
+	txn := t.DB.WriteTxn(t.Nodes, t.Identities, t.Addresses, t.Claims, t.Services, t.Backends, t.Documents, t.Drains, t.Peers)
 	defer txn.Abort()
 	for _, forget := range []func() error{
 		func() error {
@@ -36,6 +36,7 @@ func Forget(t *table.Tables, cluster string) error {
 		func() error {
 			return forgetRows(txn, t.Documents, func(d policy.Document) bool { return d.Cluster == cluster })
 		},
+		func() error { return table.Remove(txn, t.Drains, cluster) },
 		func() error { return forgetRows(txn, t.Peers, func(p table.Peer) bool { return p.Name == cluster }) },
 	} {
 		if err := forget(); err != nil {

@@ -31,6 +31,8 @@ func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 	switch {
 	case strings.HasPrefix(key, policy.ExportPrefix(f.Cluster)):
 		err = f.deleteDocument(txn, strings.TrimPrefix(key, policy.ExportPrefix(f.Cluster)))
+	case key == identity.DrainKey(f.Cluster):
+		err = f.deleteDrain(txn)
 	case parts[0] == "nodes" && len(parts) == 3:
 		err = f.deleteNode(txn, parts[2])
 	case parts[0] == "identities" && len(parts) == 4 && parts[2] == "ids":
@@ -101,7 +103,8 @@ func (f *Follower) ownerNode(key string) (string, bool) {
 // markOf returns the name in the mark whose writer says that it has written all of its entries, the key's among them: a node, or
 // whoever publishes the cluster's services.
 func (f *Follower) markOf(key string) (string, bool) {
-	if lb.OfClusterKey(key) || strings.HasPrefix(key, lb.ServicesPrefix(f.Cluster)) || strings.HasPrefix(key, policy.ExportPrefix(f.Cluster)) {
+	if lb.OfClusterKey(key) || strings.HasPrefix(key, lb.ServicesPrefix(f.Cluster)) || strings.HasPrefix(key, policy.ExportPrefix(f.Cluster)) ||
+		key == identity.DrainKey(f.Cluster) {
 		return identity.ServicesMark, true
 	}
 	return f.ownerNode(key)

@@ -47,6 +47,13 @@ const (
 	bpfAffinityAFFINITY_REMOTE bpfAffinity = 2
 )
 
+type bpfAlgorithm uint32
+
+const (
+	bpfAlgorithmALGORITHM_RANDOM bpfAlgorithm = 0
+	bpfAlgorithmALGORITHM_MAGLEV bpfAlgorithm = 1
+)
+
 type bpfAnnounced struct {
 	_   structs.HostLayout
 	Mac [6]uint8
@@ -349,6 +356,7 @@ const (
 	bpfFrontendFlagFRONTEND_SOURCES     bpfFrontendFlag = 2
 	bpfFrontendFlagFRONTEND_POLICY_ONLY bpfFrontendFlag = 4
 	bpfFrontendFlagFRONTEND_ROUTED      bpfFrontendFlag = 8
+	bpfFrontendFlagFRONTEND_SPLIT       bpfFrontendFlag = 16
 )
 
 type bpfFrontendKey struct {
@@ -401,6 +409,19 @@ type bpfLearned struct {
 	Replaced uint8
 	Pad      [2]uint8
 }
+
+type bpfMaglevPage struct {
+	_        structs.HostLayout
+	Backends [480]uint32
+}
+
+type bpfMaglevSize uint32
+
+const (
+	bpfMaglevSizeMAGLEV_ENTRIES bpfMaglevSize = 16381
+	bpfMaglevSizeMAGLEV_PAGE    bpfMaglevSize = 480
+	bpfMaglevSizeMAGLEV_PAGES   bpfMaglevSize = 35
+)
 
 type bpfMoveMessage struct {
 	_       structs.HostLayout
@@ -582,6 +603,14 @@ type bpfSourceKey struct {
 	Client    bpfIpAddr
 }
 
+type bpfSplit struct {
+	_        structs.HostLayout
+	Weight   uint32
+	Backends uint32
+	Owner    uint8
+	Pad      [3]uint8
+}
+
 type bpfTcpPeer struct {
 	_           structs.HostLayout
 	Service     bpfIpAddr
@@ -625,6 +654,7 @@ const (
 	bpfMapAliasRanges         = "alias_ranges"
 	bpfMapAliases             = "aliases"
 	bpfMapBackends            = "backends"
+	bpfMapClusterSlots        = "cluster_slots"
 	bpfMapDrops               = "drops"
 	bpfMapEchoAnswers         = "echo_answers"
 	bpfMapEndpoints           = "endpoints"
@@ -647,6 +677,7 @@ const (
 	bpfMapLayout              = "layout"
 	bpfMapLearned             = "learned"
 	bpfMapLearnedCounts       = "learned_counts"
+	bpfMapMaglev              = "maglev"
 	bpfMapNat                 = "nat"
 	bpfMapNodes               = "nodes"
 	bpfMapOutsideFrontends    = "outside_frontends"
@@ -659,6 +690,7 @@ const (
 	bpfMapSightings           = "sightings"
 	bpfMapSlots               = "slots"
 	bpfMapSources             = "sources"
+	bpfMapSplits              = "splits"
 	bpfMapTcpPeers            = "tcp_peers"
 	bpfMapTranslations        = "translations"
 	bpfMapUdpPeers            = "udp_peers"
@@ -671,6 +703,7 @@ const (
 	bpfVarTunnelIfindex       = "tunnel_ifindex"
 	bpfVarUnusedAddressKind   = "unused_address_kind"
 	bpfVarUnusedAffinity      = "unused_affinity"
+	bpfVarUnusedAlgorithm     = "unused_algorithm"
 	bpfVarUnusedBackendGroup  = "unused_backend_group"
 	bpfVarUnusedBackendState  = "unused_backend_state"
 	bpfVarUnusedDirection     = "unused_direction"
@@ -686,6 +719,7 @@ const (
 	bpfVarUnusedFrontendFlag  = "unused_frontend_flag"
 	bpfVarUnusedGatewayKind   = "unused_gateway_kind"
 	bpfVarUnusedL7Family      = "unused_l7_family"
+	bpfVarUnusedMaglevSize    = "unused_maglev_size"
 	bpfVarUnusedMoveMessage   = "unused_move_message"
 	bpfVarUnusedNatState      = "unused_nat_state"
 	bpfVarUnusedNodeFlag      = "unused_node_flag"
@@ -746,6 +780,7 @@ type bpfMapSpecs struct {
 	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
 	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	ClusterSlots     *ebpf.MapSpec `ebpf:"cluster_slots"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
@@ -768,6 +803,7 @@ type bpfMapSpecs struct {
 	Layout           *ebpf.MapSpec `ebpf:"layout"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	LearnedCounts    *ebpf.MapSpec `ebpf:"learned_counts"`
+	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
@@ -780,6 +816,7 @@ type bpfMapSpecs struct {
 	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Sources          *ebpf.MapSpec `ebpf:"sources"`
+	Splits           *ebpf.MapSpec `ebpf:"splits"`
 	TcpPeers         *ebpf.MapSpec `ebpf:"tcp_peers"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
 	UdpPeers         *ebpf.MapSpec `ebpf:"udp_peers"`
@@ -798,6 +835,7 @@ type bpfVariableSpecs struct {
 	TunnelIfindex       *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
 	UnusedAddressKind   *ebpf.VariableSpec `ebpf:"unused_address_kind"`
 	UnusedAffinity      *ebpf.VariableSpec `ebpf:"unused_affinity"`
+	UnusedAlgorithm     *ebpf.VariableSpec `ebpf:"unused_algorithm"`
 	UnusedBackendGroup  *ebpf.VariableSpec `ebpf:"unused_backend_group"`
 	UnusedBackendState  *ebpf.VariableSpec `ebpf:"unused_backend_state"`
 	UnusedDirection     *ebpf.VariableSpec `ebpf:"unused_direction"`
@@ -813,6 +851,7 @@ type bpfVariableSpecs struct {
 	UnusedFrontendFlag  *ebpf.VariableSpec `ebpf:"unused_frontend_flag"`
 	UnusedGatewayKind   *ebpf.VariableSpec `ebpf:"unused_gateway_kind"`
 	UnusedL7Family      *ebpf.VariableSpec `ebpf:"unused_l7_family"`
+	UnusedMaglevSize    *ebpf.VariableSpec `ebpf:"unused_maglev_size"`
 	UnusedMoveMessage   *ebpf.VariableSpec `ebpf:"unused_move_message"`
 	UnusedNatState      *ebpf.VariableSpec `ebpf:"unused_nat_state"`
 	UnusedNodeFlag      *ebpf.VariableSpec `ebpf:"unused_node_flag"`
@@ -845,6 +884,7 @@ type bpfMaps struct {
 	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
 	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
+	ClusterSlots     *ebpf.Map `ebpf:"cluster_slots"`
 	Drops            *ebpf.Map `ebpf:"drops"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
@@ -867,6 +907,7 @@ type bpfMaps struct {
 	Layout           *ebpf.Map `ebpf:"layout"`
 	Learned          *ebpf.Map `ebpf:"learned"`
 	LearnedCounts    *ebpf.Map `ebpf:"learned_counts"`
+	Maglev           *ebpf.Map `ebpf:"maglev"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
@@ -879,6 +920,7 @@ type bpfMaps struct {
 	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Sources          *ebpf.Map `ebpf:"sources"`
+	Splits           *ebpf.Map `ebpf:"splits"`
 	TcpPeers         *ebpf.Map `ebpf:"tcp_peers"`
 	Translations     *ebpf.Map `ebpf:"translations"`
 	UdpPeers         *ebpf.Map `ebpf:"udp_peers"`
@@ -891,6 +933,7 @@ func (m *bpfMaps) Close() error {
 		m.AliasRanges,
 		m.Aliases,
 		m.Backends,
+		m.ClusterSlots,
 		m.Drops,
 		m.EchoAnswers,
 		m.Endpoints,
@@ -913,6 +956,7 @@ func (m *bpfMaps) Close() error {
 		m.Layout,
 		m.Learned,
 		m.LearnedCounts,
+		m.Maglev,
 		m.Nat,
 		m.Nodes,
 		m.OutsideFrontends,
@@ -925,6 +969,7 @@ func (m *bpfMaps) Close() error {
 		m.Sightings,
 		m.Slots,
 		m.Sources,
+		m.Splits,
 		m.TcpPeers,
 		m.Translations,
 		m.UdpPeers,
@@ -944,6 +989,7 @@ type bpfVariables struct {
 	TunnelIfindex       *ebpf.Variable `ebpf:"tunnel_ifindex"`
 	UnusedAddressKind   *ebpf.Variable `ebpf:"unused_address_kind"`
 	UnusedAffinity      *ebpf.Variable `ebpf:"unused_affinity"`
+	UnusedAlgorithm     *ebpf.Variable `ebpf:"unused_algorithm"`
 	UnusedBackendGroup  *ebpf.Variable `ebpf:"unused_backend_group"`
 	UnusedBackendState  *ebpf.Variable `ebpf:"unused_backend_state"`
 	UnusedDirection     *ebpf.Variable `ebpf:"unused_direction"`
@@ -959,6 +1005,7 @@ type bpfVariables struct {
 	UnusedFrontendFlag  *ebpf.Variable `ebpf:"unused_frontend_flag"`
 	UnusedGatewayKind   *ebpf.Variable `ebpf:"unused_gateway_kind"`
 	UnusedL7Family      *ebpf.Variable `ebpf:"unused_l7_family"`
+	UnusedMaglevSize    *ebpf.Variable `ebpf:"unused_maglev_size"`
 	UnusedMoveMessage   *ebpf.Variable `ebpf:"unused_move_message"`
 	UnusedNatState      *ebpf.Variable `ebpf:"unused_nat_state"`
 	UnusedNodeFlag      *ebpf.Variable `ebpf:"unused_node_flag"`

@@ -340,6 +340,7 @@ func (d *Datapath) AttachTunnel() error {
 
 // Close releases all file descriptors. Pinned objects remain and keep forwarding.
 func (d *Datapath) Close() error {
+	d.balancer.stopMaglevs()
 	errs := []error{d.policies.close()}
 	for _, c := range []interface{ Close() error }{&d.pod, &d.chained, &d.overlay, &d.socket, &d.guard, &d.proxy, &d.outside, &d.tracker.programs, &d.wireguard[0], &d.wireguard[1]} {
 		errs = append(errs, c.Close())

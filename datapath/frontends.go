@@ -16,7 +16,7 @@ import (
 type FrontendMap struct{ b *balancer }
 
 // Update directs connections to the frontend to its port's targets, honoring
-// cluster affinity and session affinity. For an L7 frontend, they go to the
+// f.Split, cluster affinity and session affinity. For an L7 frontend, they go to the
 // node's proxy while it is listening. External clients bypass the proxy, and
 // must match f.Sources.
 func (m *FrontendMap) Update(_ context.Context, f lb.Frontend) error {
@@ -38,6 +38,12 @@ func (m *FrontendMap) Update(_ context.Context, f lb.Frontend) error {
 	if f.PolicyOnly {
 		policy.Flags |= uint8(bpfFrontendFlagFRONTEND_POLICY_ONLY)
 	}
+	if f.Split != nil {
+		policy.Flags |= uint8(bpfFrontendFlagFRONTEND_SPLIT)
+	}
+	if f.Maglev && f.Outside {
+		policy.Algorithm = uint8(bpfAlgorithmALGORITHM_MAGLEV)
+	}
 	sources, err := f.Sources.Ranges()
 	if err != nil {
 		return fmt.Errorf("frontend %s of %s: %w", f.FrontendKey, f.ServicePort, err)
@@ -45,17 +51,41 @@ func (m *FrontendMap) Update(_ context.Context, f lb.Frontend) error {
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
 	if !f.Outside {
-		return m.b.setFrontend(key, policy, newPortID(f.ServicePort))
+		return m.b.setChoosing(key, policy, f)
 	}
 	if f.Sources != "" {
 		policy.Flags |= uint8(bpfFrontendFlagFRONTEND_SOURCES)
 	}
 	// In this order nobody is let in, or kept out, who neither was before nor shall be. Where a range could not be written, its clients are kept out.
 	err = m.b.admit(key.bpfFrontendKey, sources)
-	if err2 := m.b.setFrontend(key, policy, newPortID(f.ServicePort)); err2 != nil {
-		return errors.Join(err, err2)
+	err = errors.Join(err, m.b.setChoosing(key, policy, f))
+	if now, ok := m.b.frontends[key]; !ok || now.Flags != policy.Flags {
+		return err // It was not written.
 	}
 	return errors.Join(err, m.b.retain(key.bpfFrontendKey, sources))
+}
+
+// setChoosing writes a frontend after the split and the Maglev table that it uses.
+// If those do not fit into their maps, the frontend still works without them.
+func (b *balancer) setChoosing(key frontendID, policy bpfFrontend, f lb.Frontend) error {
+	port := newPortID(f.ServicePort)
+	svc, err := b.serviceOf(port)
+	if err != nil {
+		return err
+	}
+	old := b.frontends[key].Service
+	errs := []error{b.setSplit(svc, f.Split)}
+	if policy.maglev() {
+		errs = append(errs, b.enterMaglev(key, svc, policy.Affinity))
+	}
+	errs = append(errs, b.setFrontend(key, policy, port))
+	now := b.frontends[key]
+	for _, id := range []uint32{old, svc.id} {
+		if !now.maglev() || now.Service != id {
+			errs = append(errs, b.leaveMaglev(key, id))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // Delete stops translating new connections to the frontend.

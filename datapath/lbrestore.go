@@ -19,6 +19,8 @@ func newBalancer(maps *Maps) (*balancer, error) {
 		l7:         make(map[bpfL7AddressKey]int),
 		sources:    make(map[bpfFrontendKey][]netip.Prefix),
 		udpChanged: make(chan struct{}, 1),
+		splits:     make(map[uint32]*split),
+		maglevs:    make(map[uint32]*maglev),
 	}
 	return b, b.restore()
 }
@@ -49,7 +51,7 @@ func (b *balancer) restore() (err error) {
 	for id, record := range records {
 		b.restoreService(id, record, slots, values)
 	}
-	return errors.Join(b.restoreFrontends(), b.restoreSources(), b.restoreL7(), b.repair(records, slots, values))
+	return errors.Join(b.restoreFrontends(), b.restoreSources(), b.restoreL7(), b.repair(records, slots, values), b.restoreSplits(), b.restoreMaglevs())
 }
 
 // restoreService collects the service's backends, each once. The active ones come first: where a backend is in two

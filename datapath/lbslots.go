@@ -38,6 +38,25 @@ func (s *service) swap(x, y *backend) {
 	slots[x.index], slots[y.index] = x, y
 }
 
+// changeBackend runs do, which makes the backend with the key what next says, or
+// removes it if next is nil. The service's split and Maglev table follow.
+func (b *balancer) changeBackend(svc *service, key backendKey, next *target, do func() error) error {
+	var errs []error
+	be := svc.backends[key]
+	changes := be == nil || next == nil || next.quarantined == svc.isActive(be) || next.group != be.group || next.value.Owner != be.value.Owner
+	if be != nil && changes {
+		errs = append(errs, b.leaveSplit(svc, be))
+	}
+	errs = append(errs, b.change(svc, do))
+	if be = svc.backends[key]; be != nil && svc.isActive(be) {
+		errs = append(errs, b.enterSplit(svc, be))
+	}
+	if changes {
+		b.maglevChanged(svc)
+	}
+	return errors.Join(errs...)
+}
+
 // change makes one change to a service's slots. What an earlier one has left half done is put right first: the
 // change that comes next need not be the same one again.
 func (b *balancer) change(svc *service, do func() error) error {

@@ -48,7 +48,7 @@ func (m frail) Delete(key any) error {
 func (m *Maps) breaking(f *fuse) *Maps {
 	broken := &Maps{}
 	broken.frontends.m, broken.outsideFrontends.m, broken.outsideUsed.m, broken.sources.m = m.frontends.m, m.outsideFrontends.m, m.outsideUsed.m, m.sources.m
-	broken.l7Addresses.m = m.l7Addresses.m
+	broken.l7Addresses.m, broken.splits.m, broken.clusterSlots.m, broken.maglev.m = m.l7Addresses.m, m.splits.m, m.clusterSlots.m, m.maglev.m
 	broken.services.m = frail{m.services.m, f}
 	broken.slots.m = frail{m.slots.m, f}
 	broken.backends.m = frail{m.backends.m, f}

@@ -43,6 +43,9 @@ type balancer struct {
 	sources map[bpfFrontendKey][]netip.Prefix
 	// udpChanged gets a token when a backend of UDP has come or gone: see udpsockets.go.
 	udpChanged chan struct{}
+	// splits and maglevs hold the services that use them, by number.
+	splits  map[uint32]*split
+	maglevs map[uint32]*maglev
 }
 
 // frontendID is a frontend of one of two kinds, each with a map of its own.
@@ -141,7 +144,7 @@ func (b *balancer) deleteFrontend(key frontendID) error {
 		return err
 	}
 	delete(b.frontends, key)
-	errs := []error{b.countL7(key, old.l7(), false), b.release(old.Service)}
+	errs := []error{b.leaveMaglev(key, old.Service), b.countL7(key, old.l7(), false), b.release(old.Service)}
 	if key.outside {
 		errs = append(errs, b.retain(key.bpfFrontendKey, nil))
 	}
@@ -183,7 +186,7 @@ func (b *balancer) destroyUnused(svc *service) error {
 	}
 	delete(b.services, svc.port)
 	delete(b.byID, svc.id)
-	errs := []error{b.maps.services.del(svc.id)}
+	errs := []error{b.maps.services.del(svc.id), b.setSplit(svc, nil), b.dropMaglev(svc.id)}
 	for group, slots := range svc.slots {
 		for i, be := range slots {
 			errs = append(errs, b.maps.slots.del(slotKey(svc.id, group, i)), b.maps.backends.del(be.id))
@@ -203,7 +206,7 @@ func (b *balancer) setTarget(port portID, t target) error {
 	if svc == nil {
 		return nil
 	}
-	return b.change(svc, func() error { return b.put(svc, t) })
+	return b.changeBackend(svc, key, &t, func() error { return b.put(svc, t) })
 }
 
 // put makes the service have the target, in its group and as quarantined as it is.
@@ -240,7 +243,7 @@ func (b *balancer) deleteTarget(port portID, key backendKey) error {
 	if svc == nil || svc.backends[key] == nil {
 		return nil
 	}
-	return b.change(svc, func() error { return b.remove(svc, svc.backends[key]) })
+	return b.changeBackend(svc, key, nil, func() error { return b.remove(svc, svc.backends[key]) })
 }
 
 // deleteCopies deletes a target's copies from first on. It starts with the last,

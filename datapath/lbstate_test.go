@@ -20,7 +20,8 @@ import (
 )
 
 // smallMaps are listed faster: the kernel looks into every bucket, of which there are as many as entries fit.
-var smallMaps = map[string]uint32{"frontends": 64, "outside_frontends": 64, "sources": 64, "services": 64, "slots": 128, "backends": 128}
+var smallMaps = map[string]uint32{"frontends": 64, "outside_frontends": 64, "sources": 64, "services": 64, "slots": 128, "backends": 128,
+	"splits": 64, "cluster_slots": 128, "maglev": 128}
 
 // newTestMaps makes a node's maps without pinning them. The sizes are those of the maps named.
 func newTestMaps(t testing.TB, sizes map[string]uint32) *Maps {
@@ -51,6 +52,7 @@ func newTestBalancer(t testing.TB, m *Maps) (*FrontendMap, *TargetMap) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(b.stopMaglevs)
 	return &FrontendMap{b}, &TargetMap{b}
 }
 

@@ -34,6 +34,10 @@ type Maps struct {
 	tcpPeers     *ebpf.Map
 	translations table[bpfTranslationKey, bpfTranslation]
 	nat          table[bpfNatTuple, bpfNat]
+	// See bpf/lib/split.h and bpf/lib/maglev.h.
+	splits       table[bpfSlotKey, bpfSplit]
+	clusterSlots table[bpfSlotKey, uint32]
+	maglev       table[bpfSlotKey, bpfMaglevPage]
 	// Of clients outside of the cluster: see bpf/lib/outside.h.
 	outsideFrontends table[bpfFrontendKey, bpfFrontend]
 	outsideUsed      table[uint32, uint32]
@@ -94,12 +98,14 @@ func newMaps(all *bpfMaps) *Maps {
 	m.outsideFrontends.m, m.outsideUsed.m, m.sources.m, m.ownAddresses.m = all.OutsideFrontends, all.OutsideUsed, all.Sources, all.OwnAddresses
 	m.addresses.m, m.endpoints.m, m.nodes.m = all.Addresses, all.Endpoints, all.Nodes
 	m.frontends.m, m.services.m, m.slots.m, m.backends.m = all.Frontends, all.Services, all.Slots, all.Backends
+	m.splits.m, m.clusterSlots.m, m.maglev.m = all.Splits, all.ClusterSlots, all.Maglev
 	m.close = []*ebpf.Map{all.Addresses, all.Endpoints, all.Nodes, all.Frontends, all.Services, all.Slots,
 		all.Backends, all.Drops, all.Flows, all.Layout, all.Translations, all.UdpPeers, all.Sessions, all.EchoAnswers,
 		all.L7Addresses, all.L7Listeners, all.L7Fallbacks, all.OutsideFrontends, all.OutsideUsed, all.Sources, all.Nat, all.OwnAddresses, all.Aliases,
 		all.TcpPeers, all.Sightings, all.PolicyPrograms, all.GatewayListeners, all.GatewayUsed, all.GatewayIps, all.GatewayPorts, all.GatewayAnnounced,
 		all.FlowTable, all.FlowEvents, all.FlowCounters, all.FlowLimits, all.FlowDatagrams,
-		all.AliasRanges, all.Learned, all.LearnedCounts, all.AddressLeases, all.FormerIdentities}
+		all.AliasRanges, all.Learned, all.LearnedCounts, all.AddressLeases, all.FormerIdentities,
+		all.Splits, all.ClusterSlots, all.Maglev}
 	return m
 }
 

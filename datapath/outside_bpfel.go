@@ -20,6 +20,7 @@ const (
 	outsideMapAliasRanges      = "alias_ranges"
 	outsideMapAliases          = "aliases"
 	outsideMapBackends         = "backends"
+	outsideMapClusterSlots     = "cluster_slots"
 	outsideMapCutWork          = "cut_work"
 	outsideMapDrops            = "drops"
 	outsideMapEarly            = "early"
@@ -46,6 +47,7 @@ const (
 	outsideMapL7Fallbacks      = "l7_fallbacks"
 	outsideMapL7Listeners      = "l7_listeners"
 	outsideMapLearned          = "learned"
+	outsideMapMaglev           = "maglev"
 	outsideMapNat              = "nat"
 	outsideMapNatWork          = "nat_work"
 	outsideMapNodes            = "nodes"
@@ -58,6 +60,7 @@ const (
 	outsideMapSightings        = "sightings"
 	outsideMapSlots            = "slots"
 	outsideMapSources          = "sources"
+	outsideMapSplits           = "splits"
 	outsideMapTranslations     = "translations"
 	outsideProgFromOutside     = "from_outside"
 	outsideProgToOutside       = "to_outside"
@@ -132,6 +135,7 @@ type outsideMapSpecs struct {
 	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
 	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	ClusterSlots     *ebpf.MapSpec `ebpf:"cluster_slots"`
 	CutWork          *ebpf.MapSpec `ebpf:"cut_work"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	Early            *ebpf.MapSpec `ebpf:"early"`
@@ -158,6 +162,7 @@ type outsideMapSpecs struct {
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
+	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
@@ -170,6 +175,7 @@ type outsideMapSpecs struct {
 	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Sources          *ebpf.MapSpec `ebpf:"sources"`
+	Splits           *ebpf.MapSpec `ebpf:"splits"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
 }
 
@@ -218,6 +224,7 @@ type outsideMaps struct {
 	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
 	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
+	ClusterSlots     *ebpf.Map `ebpf:"cluster_slots"`
 	CutWork          *ebpf.Map `ebpf:"cut_work"`
 	Drops            *ebpf.Map `ebpf:"drops"`
 	Early            *ebpf.Map `ebpf:"early"`
@@ -244,6 +251,7 @@ type outsideMaps struct {
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
 	Learned          *ebpf.Map `ebpf:"learned"`
+	Maglev           *ebpf.Map `ebpf:"maglev"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
@@ -256,6 +264,7 @@ type outsideMaps struct {
 	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Sources          *ebpf.Map `ebpf:"sources"`
+	Splits           *ebpf.Map `ebpf:"splits"`
 	Translations     *ebpf.Map `ebpf:"translations"`
 }
 
@@ -265,6 +274,7 @@ func (m *outsideMaps) Close() error {
 		m.AliasRanges,
 		m.Aliases,
 		m.Backends,
+		m.ClusterSlots,
 		m.CutWork,
 		m.Drops,
 		m.Early,
@@ -291,6 +301,7 @@ func (m *outsideMaps) Close() error {
 		m.L7Fallbacks,
 		m.L7Listeners,
 		m.Learned,
+		m.Maglev,
 		m.Nat,
 		m.NatWork,
 		m.Nodes,
@@ -303,6 +314,7 @@ func (m *outsideMaps) Close() error {
 		m.Sightings,
 		m.Slots,
 		m.Sources,
+		m.Splits,
 		m.Translations,
 	)
 }

@@ -21,6 +21,7 @@ const (
 	overlayMapAliasRanges      = "alias_ranges"
 	overlayMapAliases          = "aliases"
 	overlayMapBackends         = "backends"
+	overlayMapClusterSlots     = "cluster_slots"
 	overlayMapCutWork          = "cut_work"
 	overlayMapDrops            = "drops"
 	overlayMapEarly            = "early"
@@ -47,6 +48,7 @@ const (
 	overlayMapL7Listeners      = "l7_listeners"
 	overlayMapLearned          = "learned"
 	overlayMapLearnedCounts    = "learned_counts"
+	overlayMapMaglev           = "maglev"
 	overlayMapNat              = "nat"
 	overlayMapNatWork          = "nat_work"
 	overlayMapNodes            = "nodes"
@@ -59,6 +61,7 @@ const (
 	overlayMapSightings        = "sightings"
 	overlayMapSlots            = "slots"
 	overlayMapSources          = "sources"
+	overlayMapSplits           = "splits"
 	overlayMapTranslations     = "translations"
 	overlayProgFromOverlay     = "from_overlay"
 	overlayProgToOverlay       = "to_overlay"
@@ -135,6 +138,7 @@ type overlayMapSpecs struct {
 	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
 	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	ClusterSlots     *ebpf.MapSpec `ebpf:"cluster_slots"`
 	CutWork          *ebpf.MapSpec `ebpf:"cut_work"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	Early            *ebpf.MapSpec `ebpf:"early"`
@@ -161,6 +165,7 @@ type overlayMapSpecs struct {
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	LearnedCounts    *ebpf.MapSpec `ebpf:"learned_counts"`
+	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
@@ -173,6 +178,7 @@ type overlayMapSpecs struct {
 	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Sources          *ebpf.MapSpec `ebpf:"sources"`
+	Splits           *ebpf.MapSpec `ebpf:"splits"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
 }
 
@@ -223,6 +229,7 @@ type overlayMaps struct {
 	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
 	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
+	ClusterSlots     *ebpf.Map `ebpf:"cluster_slots"`
 	CutWork          *ebpf.Map `ebpf:"cut_work"`
 	Drops            *ebpf.Map `ebpf:"drops"`
 	Early            *ebpf.Map `ebpf:"early"`
@@ -249,6 +256,7 @@ type overlayMaps struct {
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
 	Learned          *ebpf.Map `ebpf:"learned"`
 	LearnedCounts    *ebpf.Map `ebpf:"learned_counts"`
+	Maglev           *ebpf.Map `ebpf:"maglev"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
@@ -261,6 +269,7 @@ type overlayMaps struct {
 	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Sources          *ebpf.Map `ebpf:"sources"`
+	Splits           *ebpf.Map `ebpf:"splits"`
 	Translations     *ebpf.Map `ebpf:"translations"`
 }
 
@@ -271,6 +280,7 @@ func (m *overlayMaps) Close() error {
 		m.AliasRanges,
 		m.Aliases,
 		m.Backends,
+		m.ClusterSlots,
 		m.CutWork,
 		m.Drops,
 		m.Early,
@@ -297,6 +307,7 @@ func (m *overlayMaps) Close() error {
 		m.L7Listeners,
 		m.Learned,
 		m.LearnedCounts,
+		m.Maglev,
 		m.Nat,
 		m.NatWork,
 		m.Nodes,
@@ -309,6 +320,7 @@ func (m *overlayMaps) Close() error {
 		m.Sightings,
 		m.Slots,
 		m.Sources,
+		m.Splits,
 		m.Translations,
 	)
 }

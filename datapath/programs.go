@@ -41,6 +41,7 @@ func newLoader(pinDir string, maps *bpfMaps, flows bool) (*loader, error) {
 		bpfMapFlowLimits: maps.FlowLimits, bpfMapFlowDatagrams: maps.FlowDatagrams,
 		bpfMapAliasRanges: maps.AliasRanges, bpfMapLearned: maps.Learned, bpfMapLearnedCounts: maps.LearnedCounts,
 		bpfMapAddressLeases: maps.AddressLeases, bpfMapFormerIdentities: maps.FormerIdentities,
+		bpfMapSplits: maps.Splits, bpfMapClusterSlots: maps.ClusterSlots, bpfMapMaglev: maps.Maglev,
 	}}
 	return l.with(nil)
 }

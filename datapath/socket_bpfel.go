@@ -20,6 +20,7 @@ const (
 	socketMapAliasRanges      = "alias_ranges"
 	socketMapAliases          = "aliases"
 	socketMapBackends         = "backends"
+	socketMapClusterSlots     = "cluster_slots"
 	socketMapDrops            = "drops"
 	socketMapEndpoints        = "endpoints"
 	socketMapFlowCounters     = "flow_counters"
@@ -45,6 +46,7 @@ const (
 	socketMapSessions         = "sessions"
 	socketMapSightings        = "sightings"
 	socketMapSlots            = "slots"
+	socketMapSplits           = "splits"
 	socketMapTcpPeers         = "tcp_peers"
 	socketMapTranslations     = "translations"
 	socketMapUdpPeers         = "udp_peers"
@@ -131,6 +133,7 @@ type socketMapSpecs struct {
 	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
 	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	ClusterSlots     *ebpf.MapSpec `ebpf:"cluster_slots"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
@@ -156,6 +159,7 @@ type socketMapSpecs struct {
 	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
 	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
+	Splits           *ebpf.MapSpec `ebpf:"splits"`
 	TcpPeers         *ebpf.MapSpec `ebpf:"tcp_peers"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
 	UdpPeers         *ebpf.MapSpec `ebpf:"udp_peers"`
@@ -202,6 +206,7 @@ type socketMaps struct {
 	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
 	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
+	ClusterSlots     *ebpf.Map `ebpf:"cluster_slots"`
 	Drops            *ebpf.Map `ebpf:"drops"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
@@ -227,6 +232,7 @@ type socketMaps struct {
 	Sessions         *ebpf.Map `ebpf:"sessions"`
 	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
+	Splits           *ebpf.Map `ebpf:"splits"`
 	TcpPeers         *ebpf.Map `ebpf:"tcp_peers"`
 	Translations     *ebpf.Map `ebpf:"translations"`
 	UdpPeers         *ebpf.Map `ebpf:"udp_peers"`
@@ -238,6 +244,7 @@ func (m *socketMaps) Close() error {
 		m.AliasRanges,
 		m.Aliases,
 		m.Backends,
+		m.ClusterSlots,
 		m.Drops,
 		m.Endpoints,
 		m.FlowCounters,
@@ -263,6 +270,7 @@ func (m *socketMaps) Close() error {
 		m.Sessions,
 		m.Sightings,
 		m.Slots,
+		m.Splits,
 		m.TcpPeers,
 		m.Translations,
 		m.UdpPeers,

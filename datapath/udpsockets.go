@@ -27,6 +27,9 @@ type LostSocket struct {
 	Service, Backend netip.AddrPort
 	// Quarantined means that the backend still exists but is quarantined.
 	Quarantined bool
+	// Displaced means that the backend is active, but the service's split now sends
+	// new connections to other clusters.
+	Displaced bool
 
 	cookie uint64
 	// process is the one that connected it.
@@ -42,7 +45,7 @@ func (d *Datapath) UDPSockets() *UDPSockets {
 // removed, which may change the result of Lost.
 func (s *UDPSockets) Changed() <-chan struct{} { return s.b.udpChanged }
 
-// Lost returns the sockets whose backend is removed or quarantined and whose
+// Lost returns the sockets whose backend is removed, quarantined or displaced and whose
 // service has an alternative. Check for the others again after Changed fires.
 func (s *UDPSockets) Lost() (lost []LostSocket, err error) {
 	var cursor ebpf.MapBatchCursor
@@ -66,28 +69,32 @@ func (b *balancer) lostSockets(cookies []uint64, peers []bpfUdpPeer) (lost []Los
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i, p := range peers {
-		if quarantined, is := b.lostBackend(p); is {
+		if quarantined, displaced, is := b.lostBackend(p); is {
 			lost = append(lost, LostSocket{
 				Service: netip.AddrPortFrom(p.Service.addr(), toBE16(p.ServicePort)), Backend: netip.AddrPortFrom(p.Backend.addr(), toBE16(p.BackendPort)),
-				Quarantined: quarantined, cookie: cookies[i], process: int(p.Process),
+				Quarantined: quarantined, Displaced: displaced, cookie: cookies[i], process: int(p.Process),
 			})
 		}
 	}
 	return lost
 }
 
-// lostBackend tells whether a socket should have another backend, and whether its own is only quarantined.
-func (b *balancer) lostBackend(p bpfUdpPeer) (quarantined, lost bool) {
+// lostBackend tells whether a socket should have another backend, and why if its own still exists.
+func (b *balancer) lostBackend(p bpfUdpPeer) (quarantined, displaced, lost bool) {
 	key := bpfFrontendKey{Address: p.Service, Port: p.ServicePort, Protocol: unix.IPPROTO_UDP, Cluster: addressSpace}
 	svc := b.byID[b.frontends[frontendID{bpfFrontendKey: key}].Service]
 	if svc == nil {
-		return false, false
+		return false, false, false
 	}
 	be := svc.backends[backendKey{address: p.Backend.addr(), port: toBE16(p.BackendPort)}]
 	if be == nil {
-		return false, len(svc.backends) > 0
+		return false, false, len(svc.backends) > 0
 	}
-	return true, !svc.isActive(be) && svc.active != [groups]int{}
+	if svc.isActive(be) {
+		displaced = !b.splits[svc.id].admits(be.value.Owner)
+		return false, displaced, displaced
+	}
+	return true, false, svc.active != [groups]int{}
 }
 
 // noteUDP gives who looks after UDP sockets a token if what has changed is of that protocol.

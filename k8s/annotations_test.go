@@ -22,7 +22,7 @@ func annotatedService(annotations map[string]string) *corev1.Service {
 func TestUnimplementedCiliumAnnotations(t *testing.T) {
 	others := map[string]string{lb.AnnotationGlobal: "true", lb.AnnotationL7: "enabled"}
 	for key, value := range map[string]string{
-		"service.cilium.io/forwarding-mode": "dsr", "service.cilium.io/lb-algorithm": "maglev",
+		"service.cilium.io/forwarding-mode": "dsr", "service.cilium.io/weight": "10",
 		"service.cilium.io/node": "edge", "service.cilium.io/node-selector": "role=edge",
 		"service.cilium.io/proxy-delegation": "none", "service.cilium.io/src-ranges-policy": "deny",
 		"service.cilium.io/type": "LoadBalancer", "lbipam.cilium.io/sharing-key": "edge",

@@ -12,10 +12,14 @@ const (
 	AnnotationGlobal      = "service.cilium.io/global"
 	AnnotationShared      = "service.cilium.io/shared"
 	AnnotationAffinity    = "service.cilium.io/affinity"
+	AnnotationAlgorithm   = "service.cilium.io/lb-algorithm"
 	AnnotationL7          = "service.cilium.io/lb-l7"
 	AnnotationL7Algorithm = "service.cilium.io/lb-l7-algorithm"
 	AnnotationSyncSlices  = "service.cilium.io/global-sync-endpoint-slices"
 )
+
+// algorithmMaglev is the value of AnnotationAlgorithm for consistent hashing.
+const algorithmMaglev = "maglev"
 
 // annotationValues lists the known keys with the values that each may have.
 var annotationValues = map[string][]string{
@@ -23,6 +27,7 @@ var annotationValues = map[string][]string{
 	AnnotationShared:      {"true", "false"},
 	AnnotationAffinity:    {string(AffinityNone), string(AffinityLocal), string(AffinityRemote), string(AffinityNearest)},
 	AnnotationSyncSlices:  {"true", "false"},
+	AnnotationAlgorithm:   {string(Random), algorithmMaglev},
 	AnnotationL7:          {"enabled", "disabled"},
 	AnnotationL7Algorithm: {string(RoundRobin), string(LeastRequest), string(Random)},
 }

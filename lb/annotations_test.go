@@ -35,7 +35,7 @@ func TestParseAnnotations(t *testing.T) {
 		{name: "affinity empty", annotations: map[string]string{AnnotationAffinity: ""}, err: "allowed values are none, local, remote, nearest"},
 		{name: "boolean", annotations: map[string]string{AnnotationGlobal: "yes"}, err: `has the value "yes"; allowed values are true, false`},
 		{name: "boolean case", annotations: map[string]string{AnnotationGlobal: "True"}, err: "allowed values are true, false"},
-		{name: "misspelt", annotations: map[string]string{"service.cilium.io/globl": "true"}, err: "the supported service.cilium.io/ annotations are affinity, global, global-sync-endpoint-slices, lb-l7, "},
+		{name: "misspelt", annotations: map[string]string{"service.cilium.io/globl": "true"}, err: "the supported service.cilium.io/ annotations are affinity, global, global-sync-endpoint-slices, lb-algorithm, lb-l7, "},
 		{name: "ours", annotations: map[string]string{"causeway.io/weight": "3"}, err: `"causeway.io/weight" is not known`},
 		{name: "former", annotations: map[string]string{"io.cilium/global-service": "true"}, err: "deprecated name"},
 	} {

@@ -11,7 +11,6 @@ import (
 // pkg/annotation/k8s.go) and Causeway ignores to what happens instead.
 var unimplemented = map[string]string{
 	"service.cilium.io/forwarding-mode":   "direct server return is not available",
-	"service.cilium.io/lb-algorithm":      "connections are balanced by the default algorithm",
 	"service.cilium.io/node":              "the Service is exposed on all nodes",
 	"service.cilium.io/node-selector":     "the Service is exposed on all nodes",
 	"service.cilium.io/proxy-delegation":  "traffic goes directly to the backends",

@@ -17,6 +17,7 @@ type claim struct {
 type claims struct {
 	view ServiceView
 	l7   bool // the service is balanced at L7, as far as it is TCP
+	l4   l4Options
 	list []claim
 }
 
@@ -27,9 +28,9 @@ type claims struct {
 // on this node alone if the own declaration wants that of internal traffic.
 // Node ports and external IPs are the own declaration's alone; see publish. A
 // headless declaration has nothing to connect to.
-func (v ServiceView) claims(l7 bool, guard Guard) []claim {
+func (v ServiceView) claims(l7 bool, l4 l4Options, guard Guard) []claim {
 	declared := v.byPrecedence()
-	c := claims{view: v, l7: l7}
+	c := claims{view: v, l7: l7, l4: l4}
 	for _, owner := range declared {
 		if v.GlobalOnly && !owner.Global && !v.PolicyFrontends {
 			continue // Only routes use it.
@@ -108,11 +109,11 @@ func (c *claims) publish(own *Service) {
 		target := portKey(own.Name, p, ip)
 		target.Near = c.view.Near[target]
 		inside := c.frontend(own, FrontendKey{Address: ip, Port: port, Protocol: p.Protocol}, target)
-		outside := inside
-		outside.Outside, outside.Sources = true, sources
 		if own.ExternalLocal {
-			outside.ServicePort.NodeLocal, outside.ServicePort.Near = true, Anywhere
+			target.NodeLocal, target.Near = true, Anywhere
 		}
+		outside := c.frontend(own, inside.FrontendKey, target)
+		outside.Outside, outside.Sources, outside.Maglev = true, sources, c.l4.maglev
 		c.list = append(c.list, claim{Frontend: inside, reason: reason})
 		if !ip.IsLoopback() {
 			c.list = append(c.list, claim{Frontend: outside, reason: reason})
@@ -147,8 +148,12 @@ func (p ServicePort) isAnsweredAt(ip netip.Addr) bool {
 
 // frontend returns what leads to a port, as the service's attributes are.
 func (c *claims) frontend(owner *Service, key FrontendKey, target PortKey) Frontend {
-	return Frontend{
+	f := Frontend{
 		FrontendKey: key, ServicePort: target, Cluster: owner.Cluster, ClusterID: owner.ClusterID,
-		Affinity: c.view.affinity(), SessionAffinity: c.view.sessionAffinity(),
+		Affinity: c.l4.affinity, SessionAffinity: c.view.sessionAffinity(),
 	}
+	if !target.NodeLocal {
+		f.Split = c.l4.split
+	}
+	return f
 }

@@ -13,7 +13,7 @@ const (
 	Hashed L7Algorithm = "hash"
 )
 
-// AffinityNearest prefers the cluster with the lowest RTT. It applies only at L7.
+// AffinityNearest prefers the cluster with the lowest RTT.
 const AffinityNearest Affinity = "nearest"
 
 // HealthKind is the protocol of an active health check.

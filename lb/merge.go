@@ -22,6 +22,12 @@ type ServiceView struct {
 	// topology hints select a subset of backends; see [HintCount].
 	Zone string
 	Near map[PortKey]Near
+	// Peers holds the peers' IDs by name. Nearest lists those whose RTT is known, in
+	// the order of [ByRTT].
+	Peers   map[string]uint8
+	Nearest []string
+	// Drained holds the clusters that are drained.
+	Drained map[string]bool
 	// GlobalOnly leaves non-global services and external traffic to another load
 	// balancer. L7 is then unavailable, unless GlobalL7 enables it for global
 	// services.
@@ -111,8 +117,8 @@ func (v ServiceView) nodeLocal(b Backend) bool {
 // declaration has one. A backend hinted for this node is also a target of the
 // matching [Near] subsets.
 //
-// The caller must quarantine targets whose node is down, and terminating ones
-// while better ones exist. The cost is independent of the service's size.
+// The caller must quarantine targets whose node is down, and drained or
+// terminating ones while better ones exist. The cost is independent of the service's size.
 func Targets(view ServiceView, at ...Backend) []Target {
 	owner := view.Of(at[0].Cluster)
 	if owner == nil || owner.Name != at[0].Service || !view.merged(owner) {
@@ -152,12 +158,15 @@ func (v ServiceView) targets(owner *Service, b Backend) []Target {
 			Real:        b.Real,
 			Local:       owner.Cluster == v.Self,
 			Terminating: b.Terminating,
+			Drained:     owner.Global && v.Drained[b.Cluster],
 			Hinted:      v.hinted(b.Hints),
 		}
 		targets = append(targets, target)
 		for _, part := range v.parts(target, b) {
-			target.Port = part
-			targets = append(targets, target)
+			in := target
+			// No other cluster can take over a node-local port's connections.
+			in.Port, in.Drained = part, target.Drained && !part.NodeLocal
+			targets = append(targets, in)
 		}
 	}
 	return targets

@@ -17,6 +17,9 @@ type Resolution struct {
 	Routes []Route
 	// Routed holds the TCP ports that are backends of routes.
 	Routed []RoutedPort
+	// ByCluster means that the result depends on the view's Peers, and Nearest that
+	// it depends on their order too.
+	ByCluster, Nearest bool
 	// Problems lists the settings that cannot be applied.
 	Problems []Problem
 }
@@ -25,8 +28,13 @@ type Resolution struct {
 // only once. A nil guard allows every address.
 func Resolve(view ServiceView, guard Guard) Resolution {
 	options, on, problem := view.l7()
-	claims := view.claims(on, guard)
+	l4, l4Problem := view.l4()
+	claims := view.claims(on, l4, guard)
 	r := Resolution{Problems: view.problems(on, problem)}
+	if l4Problem != nil && problem == nil && len(view.Uses) == 0 {
+		r.Problems = append(r.Problems, *l4Problem)
+	}
+	r.ByCluster, r.Nearest = l4.byCluster, l4.split != nil && l4.split.Nearest
 	r.Frontends, r.Refused = settle(claims, true)
 	if len(view.Uses) > 0 {
 		var invalid *Problem

@@ -74,7 +74,7 @@ func (v ServiceView) routedOptions() (L7Options, *Problem) {
 	return parsed.Route, nil
 }
 
-// routedAnnotations returns the annotations that apply to routes, and describes
+// routedAnnotations returns the annotations that configure load balancing, and describes
 // their source. A multi-cluster service has those of its ServiceImport, which
 // are the oldest ServiceExport's exportedAnnotations.
 func (v ServiceView) routedAnnotations(governing *Service) (annotations map[string]string, source string) {
@@ -92,7 +92,7 @@ func (v ServiceView) routedAnnotations(governing *Service) (annotations map[stri
 		annotations = MergeExports(exports).Annotations
 	}
 	maps.DeleteFunc(annotations, func(key, _ string) bool {
-		return key != AnnotationAffinity && key != AnnotationL7Algorithm && !strings.HasPrefix(key, "causeway.io/")
+		return key != AnnotationAffinity && key != AnnotationAlgorithm && key != AnnotationL7Algorithm && !strings.HasPrefix(key, "causeway.io/")
 	})
 	return annotations, "the exportedAnnotations of ServiceExport " + name.String()
 }
@@ -100,13 +100,12 @@ func (v ServiceView) routedAnnotations(governing *Service) (annotations map[stri
 // RoutedAffinity returns the cluster affinity of a UDPRoute's packets to the
 // service: none, local or remote.
 func (v ServiceView) RoutedAffinity() Affinity {
-	s := v.local()
-	if s == nil {
-		return AffinityNone
-	}
-	if _, derived := s.DerivedOf(); !derived {
-		return v.affinity()
-	}
-	options, _ := v.routedOptions()
-	return l4Affinity(options.Affinity)
+	options, _ := v.l4()
+	return options.affinity
+}
+
+// RoutedSplit returns how a UDPRoute's flows are divided among clusters, or nil.
+func (v ServiceView) RoutedSplit() *Split {
+	options, _ := v.l4()
+	return options.split
 }

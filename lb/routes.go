@@ -117,7 +117,7 @@ func (s *Service) portsWithProtocols() []ServicePort {
 	return ports
 }
 
-// l4Affinity is what a frontend has of an affinity: the nearest cluster is known at L7 only.
+// l4Affinity returns a frontend's affinity. "nearest" becomes a [Split] instead.
 func l4Affinity(a Affinity) Affinity {
 	if a == AffinityNearest {
 		return AffinityNone

@@ -62,14 +62,6 @@ func TestRoutes(t *testing.T) {
 	}
 }
 
-func TestNearestIsNoneAtL4(t *testing.T) {
-	view := inEast(declared(1, annotated(AnnotationAffinity, "nearest")))
-	frontends := Resolve(view, nil).Frontends
-	if routes := Resolve(view, nil).Routes; len(frontends) != 1 || frontends[0].Affinity != AffinityNone || routes[0].Options.Affinity != AffinityNearest {
-		t.Errorf("frontends %+v, routes %+v", frontends, routes)
-	}
-}
-
 func TestAnnotationsThatDoNotParseAreAProblem(t *testing.T) {
 	view := inEast(declared(2, annotated(AnnotationL7Retries, "lots")))
 	if _, on, problem := view.l7(); on || problem == nil || problem.Cluster != "west" || !strings.Contains(problem.Reason, `has the value "lots"`) {

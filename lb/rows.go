@@ -195,6 +195,11 @@ type Frontend struct {
 	Cluster   string   `json:"cluster"`
 	ClusterID uint8    `json:"clusterID"`
 	Affinity  Affinity `json:"affinity"`
+	// Split divides new connections among clusters. It is nil by default, and the
+	// same for all frontends of a port.
+	Split *Split `json:"split,omitempty"`
+	// Maglev selects backends by consistent hashing. It requires Outside.
+	Maglev bool `json:"maglev,omitempty"`
 	// L7 redirects connections to the L7 proxy while one is running.
 	L7 bool `json:"l7,omitempty"`
 	// Routed marks an L7 frontend whose port is the parent of a route. The proxy
@@ -229,10 +234,12 @@ type Target struct {
 	Terminating bool       `json:"terminating,omitempty"`
 	// Quarantined backends keep their connections, but get new ones only if the
 	// port has no other backend. A backend is quarantined if its node is down, or
-	// if it is terminating and the port has a live, non-terminating backend.
+	// if it is drained or terminating and the port has a better backend.
 	Quarantined bool `json:"quarantined,omitempty"`
-	// NodeDown tells the two causes apart for a terminating backend.
+	// NodeDown means that the backend's node is dead, drained or still joining.
 	NodeDown bool `json:"nodeDown,omitempty"`
+	// Drained means that the service is global and the backend's cluster is drained.
+	Drained bool `json:"drained,omitempty"`
 	// Copies is the number of slots that the target has in the datapath, which
 	// weights it. 0 means 1.
 	Copies uint16 `json:"copies,omitempty"`

@@ -3,6 +3,7 @@ package lb
 import (
 	"cmp"
 	"maps"
+	"math"
 	"net/netip"
 	"slices"
 )
@@ -19,6 +20,7 @@ type Share struct {
 	// Targets are the backend's. Without any, its share is rejected.
 	Targets  []Target
 	Affinity Affinity
+	Split    *Split // may be nil
 }
 
 // WeightedTargets returns the targets of port, with Copies in proportion to the
@@ -29,15 +31,20 @@ type Share struct {
 // family like no backend.
 func WeightedTargets(port PortKey, shares []Share) []Target {
 	shares = slices.DeleteFunc(slices.Clone(shares), func(s Share) bool { return s.Weight <= 0 })
-	eligible := make([][]Target, len(shares))
-	for i, s := range shares {
-		eligible[i] = s.eligible()
+	var weights []float64
+	var eligible [][]Target
+	for _, s := range shares {
+		parts, fractions := s.Split.divide(s.eligible())
+		for _, f := range fractions {
+			weights = append(weights, f*float64(s.Weight))
+		}
+		eligible = append(eligible, parts...)
 	}
 	if !slices.ContainsFunc(eligible, func(ts []Target) bool { return len(ts) > 0 }) {
 		return nil
 	}
 	byKey := map[TargetKey]Target{}
-	for i, slots := range shareSlots(shares, eligible) {
+	for i, slots := range shareSlots(weights, eligible) {
 		targets := eligible[i]
 		if len(targets) == 0 {
 			targets = []Target{rejecting(port.Family)}
@@ -91,23 +98,50 @@ func (s Share) eligible() []Target {
 
 // shareSlots returns each share's number of slots. The total changes rarely,
 // because a flow moves when its slot is removed.
-func shareSlots(shares []Share, eligible [][]Target) []int {
-	if len(shares) == 1 {
+func shareSlots(weights []float64, eligible [][]Target) []int {
+	if len(weights) == 1 {
 		return []int{len(eligible[0])}
 	}
-	var sum int64
-	for _, s := range shares {
-		sum += int64(s.Weight)
+	var sum float64
+	for _, w := range weights {
+		sum += w
 	}
-	slots := make([]int, len(shares))
-	for total := int64(minShareSlots); ; total *= 2 {
+	slots := make([]int, len(weights))
+	for total := minShareSlots; ; total *= 2 {
 		even := true
-		for i, s := range shares {
-			slots[i] = int(max(1, (total*int64(s.Weight)+sum/2)/sum))
+		for i, w := range weights {
+			slots[i] = max(1, int(math.Round(float64(total)*w/sum)))
 			even = even && (len(eligible[i]) < 2 || slots[i] >= 4*len(eligible[i]))
 		}
 		if even || total == maxShareSlots {
 			return slots
 		}
 	}
+}
+
+// divide groups eligible targets as the split does in the datapath, and returns
+// each group's fraction of the flows. s may be nil.
+func (s *Split) divide(eligible []Target) (parts [][]Target, fractions []float64) {
+	var listed []SplitCluster
+	if s != nil {
+		listed = s.Clusters
+	}
+	var total float64
+	for _, c := range listed {
+		part := slices.DeleteFunc(slices.Clone(eligible), func(t Target) bool { return t.Cluster != c.Name || t.Quarantined })
+		switch {
+		case len(part) == 0:
+		case c.Weight == 0:
+			return [][]Target{part}, []float64{1}
+		default:
+			parts, fractions, total = append(parts, part), append(fractions, float64(c.Weight)), total+float64(c.Weight)
+		}
+	}
+	if len(parts) == 0 {
+		return [][]Target{eligible}, []float64{1}
+	}
+	for i := range fractions {
+		fractions[i] /= total
+	}
+	return parts, fractions
 }

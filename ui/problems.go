@@ -36,6 +36,7 @@ var remedies = map[string]remedy{
 	api.ProblemFlowExport:       {"Flows are not exported", "Check the export file's disk, or the OTLP collector.", "status --verbose"},
 	api.ProblemWorkloadIdentity: {"Pods get no workload certificates", "Check the controller and the workload CA.", "svid list"},
 	api.ProblemEtcdMember:       {"An etcd member is down", "Restore it before another one fails.", "status --verbose"},
+	api.ProblemClusterDrained:   {"A cluster is drained", "Undrain it when maintenance is over.", "status"},
 	api.ProblemDrained:          {"A node is drained", "Undrain it when maintenance is over.", "members"},
 	api.ProblemPacketLoss:       {"Packet loss between clusters", "Check the network in the reported direction.", "peers"},
 	api.ProblemTransit:          {"Transit is not running", "Fix the error that the message names.", "status --verbose"},

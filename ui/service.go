@@ -185,6 +185,8 @@ func backendRows(cluster string, backends []api.Backend) (rows []backendRow) {
 			row.State, row.Tone = "not applied: "+b.Status.Error, bad
 		case b.Terminating && !b.NodeDown:
 			row.State, row.Tone = "terminating", warn
+		case b.Quarantined && b.Drained && !b.NodeDown:
+			row.State, row.Tone = "cluster drained", warn
 		case b.Quarantined:
 			row.State, row.Tone = "quarantined", bad
 		}

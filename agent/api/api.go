@@ -238,6 +238,8 @@ type Status struct {
 	// Announcements lists the cluster's load balancer addresses that are
 	// announced by ARP or NDP.
 	Announcements []Announcement `json:"announcements,omitempty"`
+	// Drained lists the drained clusters, which may include the local one.
+	Drained []identity.Drain `json:"drained,omitempty"`
 	// Credentials describes how this node authenticates to its cluster's etcd.
 	Credentials OwnCredentials `json:"credentials,omitzero"`
 }

@@ -145,6 +145,8 @@ type Peer struct {
 	// cause first.
 	Why   []string  `json:"why"`
 	Since time.Time `json:"since"` // when the peer joined or left
+	// Drained means that the peer has moved its global services to other clusters.
+	Drained bool `json:"drained,omitempty"`
 	// Warnings lists security limits of the connection, which still works.
 	Warnings []string `json:"warnings,omitempty"`
 	// Path is how the clusters' nodes reach each other. Earlier releases omit it.

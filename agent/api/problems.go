@@ -46,6 +46,8 @@ const (
 	ProblemPathMTU    = "path-mtu-reduced"
 	// ProblemTransitDegraded is a transit node that is down, or a fallback to TCP.
 	ProblemTransitDegraded = "transit-degraded"
+	// ProblemClusterDrained concerns the local cluster or a peer.
+	ProblemClusterDrained = "cluster-drained"
 )
 
 // AddProblems appends messages to Problems and, with id, to ProblemDetails.

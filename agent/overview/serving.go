@@ -26,14 +26,47 @@ func ServedFrom(s *api.Service) *api.Serving {
 		case f.ServicePort.NodeLocal:
 			return &api.Serving{Clusters: []string{f.Cluster}, Reason: "internalTrafficPolicy: Local"}
 		default:
-			options.Affinity = f.Affinity
+			options = l4Options(f.Frontend)
 		}
 	}
 	if len(s.Routes) > 0 {
 		options = s.Routes[0].Options
 	}
 	clusters, reason := prefer(usable, local, options)
+	if drained := drainedClusters(s); len(drained) > 0 {
+		reason += "; drained: " + strings.Join(drained, ", ")
+	}
 	return &api.Serving{Clusters: clusters, Reason: reason}
+}
+
+// l4Options expresses a frontend's choice of clusters in the terms of L7.
+func l4Options(f lb.Frontend) lb.L7Options {
+	o := lb.L7Options{Affinity: f.Affinity}
+	if f.Split == nil {
+		return o
+	}
+	if f.Split.Nearest {
+		return lb.L7Options{Affinity: lb.AffinityNearest}
+	}
+	for _, c := range f.Split.Clusters {
+		if c.Weight > 0 {
+			o.Weights = append(o.Weights, lb.ClusterWeight{Cluster: c.Name, Weight: int(c.Weight)})
+		} else {
+			o.Failover = append(o.Failover, c.Name)
+		}
+	}
+	return o
+}
+
+// drainedClusters returns the drained clusters that have backends of a service.
+func drainedClusters(s *api.Service) (clusters []string) {
+	for _, b := range s.Backends {
+		if b.Drained && !slices.Contains(clusters, b.Cluster) {
+			clusters = append(clusters, b.Cluster)
+		}
+	}
+	slices.Sort(clusters)
+	return clusters
 }
 
 // usableClusters also returns the local cluster's name if it is among them.

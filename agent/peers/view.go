@@ -54,6 +54,7 @@ func (p *Peers) show(c *Channel, overview gossip.Overview, theirs bool) api.Peer
 		PeerCertExpires: record.UserExpires, Entries: follower.Accepted, Quota: p.cfg.Quota, Excess: store.Excess, Refused: p.cfg.Refusals.Total(c.Cluster),
 		Version: record.Cluster.Version, SyncLag: -1, Aliases: record.Aliases, Path: cmp.Or(record.Path, identity.PathDirect),
 	}
+	out.Drained = p.cfg.Tables.Drained(p.cfg.Tables.DB.ReadTxn(), c.Cluster)
 	if record.Access == peering.AccessFull {
 		out.Warnings = append(out.Warnings, peering.FullAccessWarning(c.Cluster))
 	}

@@ -33,6 +33,10 @@ func addDegraded(s *api.Status) {
 			s.AddDegraded(api.ProblemPathMTU, fmt.Sprintf("the MTU to cluster %s is reduced to %d bytes because the path drops larger packets", p.Name, p.Out.MTU))
 		}
 	}
+	for _, d := range s.Drained {
+		s.AddDegraded(api.ProblemClusterDrained, fmt.Sprintf("cluster %s has been drained since %s: other clusters serve its global Services until you run clustermesh drain --undo --cluster %[1]s",
+			d.Cluster, d.Since.Format("2006-01-02 15:04 MST")))
+	}
 	var drained []string
 	for _, n := range s.Gossip.Nodes {
 		if n.Cluster == s.Cluster && n.Draining {

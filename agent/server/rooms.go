@@ -53,6 +53,8 @@ type Rooms struct {
 	Observer flow.Observer
 	// Pods registers its own handlers for this node's pods.
 	Pods interface{ Handle(*http.ServeMux) }
+	// ClusterDrain registers the handlers of "clustermesh drain --cluster". It may be nil.
+	ClusterDrain interface{ Handle(*http.ServeMux) }
 	// Gateways register the handlers of "clustermesh gateway".
 	Gateways []interface{ Handle(*http.ServeMux) }
 	// Workloads registers the handlers of "clustermesh svid", and WorkloadIdentity

@@ -78,6 +78,9 @@ func (s *Server) handler() http.Handler {
 	mux.HandleFunc("DELETE "+api.PathDrain, s.drain(false))
 	mux.HandleFunc("POST "+api.PathKeyring, s.keyring)
 	s.Pods.Handle(mux)
+	if s.ClusterDrain != nil {
+		s.ClusterDrain.Handle(mux)
+	}
 	for _, g := range s.Gateways {
 		g.Handle(mux)
 	}

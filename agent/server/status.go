@@ -101,6 +101,11 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	if entries > 0 {
 		out.AddProblems(api.ProblemRejected, fmt.Sprintf("%d entries were rejected: see clustermesh status --verbose", entries))
 	}
+	for row := range s.Tables.Drains.All(txn) {
+		if row.Object.Drained {
+			out.Drained = append(out.Drained, row.Object)
+		}
+	}
 	out.OK = len(out.Problems) == 0
 	addDegraded(&out)
 	return out, nil, nil

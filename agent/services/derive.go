@@ -64,6 +64,8 @@ type Deriver struct {
 	uses *uses
 	udp  *udpGateways
 
+	clusters *clusters
+
 	follow *table.Follow
 	// recheck gets a token when all services are to be judged again.
 	recheck chan struct{}
@@ -83,7 +85,7 @@ func New(tables *table.Tables, node identity.Node, guard lb.Guard, refusals *tab
 		tables: tables, node: node, guard: guard, refusals: refusals,
 		claims: map[lb.FrontendKey]map[lb.Name]lb.Frontend{}, claimed: map[lb.Name][]lb.FrontendKey{}, refused: map[lb.Name]map[refusedKey]struct{}{},
 		standings: map[lb.PortKey]*standing{}, hints: map[lb.PortKey]*lb.HintCount{}, near: map[lb.PortKey]lb.Near{}, turned: map[lb.Name]struct{}{}, recheck: make(chan struct{}, 1),
-		dirty: map[lb.Name]struct{}{}, uses: newUses(), udp: newUDPGateways(),
+		dirty: map[lb.Name]struct{}{}, uses: newUses(), udp: newUDPGateways(), clusters: newClusters(),
 	}
 	b.addresses.Store(&[]netip.Addr{node.Address})
 	b.follow = b.inputs()
@@ -143,6 +145,9 @@ func (b *Deriver) inputs() *table.Follow {
 			b.dirty[s.Name] = struct{}{}
 			return nil
 		}),
+		table.Each(t.Drains, b.drain),
+		table.When(func() <-chan struct{} { return b.clusters.released }, b.release),
+		table.Each(t.Reaches, b.reach),
 		table.Each(t.Nodes, func(read statedb.ReadTxn, n identity.Node, _ bool) error {
 			b.servicesAt(read, n.Address)
 			return nil
@@ -157,7 +162,8 @@ func (b *Deriver) inputs() *table.Follow {
 			b.lives = append(b.lives, l.NodeName())
 			return nil
 		}),
-		table.Each(t.Peers, func(read statedb.ReadTxn, p table.Peer, _ bool) error {
+		table.Each(t.Peers, func(read statedb.ReadTxn, p table.Peer, gone bool) error {
+			b.peer(p, gone)
 			b.lives = b.nodesOf(read, p.Name, b.lives)
 			return nil
 		}),
@@ -298,6 +304,7 @@ func (b *Deriver) service(txn statedb.WriteTxn, name lb.Name) error {
 // lead brings into step what leads to a service's targets.
 func (b *Deriver) lead(txn statedb.WriteTxn, name lb.Name, view lb.ServiceView) error {
 	resolved := lb.Resolve(view, b.guard)
+	b.clusters.follow(name, resolved)
 	if b.shadowL7 {
 		resolved.Frontends = withShadows(resolved.Frontends)
 	}

@@ -181,7 +181,7 @@ func TestWhoGetsConnections(t *testing.T) {
 	}
 }
 
-// TestStandingsFollowAnyHistory compares who gets connections, after random changes of backends, nodes and peers, with the rule as it is written down.
+// TestStandingsFollowAnyHistory compares who gets connections, after random changes of backends, nodes, peers and drains, with the rule as it is written down.
 func TestStandingsFollowAnyHistory(t *testing.T) {
 	random := rand.New(rand.NewPCG(5, 6))
 	tables := tabletest.New(t)
@@ -192,12 +192,12 @@ func TestStandingsFollowAnyHistory(t *testing.T) {
 	down := map[identity.NodeName]bool{}
 	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) { s.InternalLocal = true }), tabletest.Shop("west", 2, "100.64.128.9"))
 	tabletest.Put(t, tables, tables.Nodes, identity.Node{Cluster: "west", ClusterID: 2, Name: "node1"}, identity.Node{Cluster: "west", ClusterID: 2, Name: "node2"})
-	joining := false
+	joining, drained := false, map[string]bool{}
 	for step := range 2000 {
 		id := 1 + random.IntN(2)
 		cluster, node := clusters[id-1], nodes[random.IntN(3)]
 		x := tabletest.Backend(cluster, uint8(id), netip.AddrFrom4([4]byte{10, byte(id), 1, byte(random.IntN(4))}).String())
-		switch what := random.IntN(12); {
+		switch what := random.IntN(14); {
 		case what < 5:
 			x.Node, x.Terminating = node, random.IntN(3) == 0
 			if cluster == "east" && random.IntN(8) > 0 {
@@ -219,6 +219,9 @@ func TestStandingsFollowAnyHistory(t *testing.T) {
 		case what == 10:
 			joining = !joining
 			tabletest.Put(t, tables, tables.Peers, table.Peer{Name: "west", ID: 2, Joining: joining})
+		case what > 11:
+			drained[cluster] = !drained[cluster]
+			tabletest.Put(t, tables, tables.Drains, identity.Drain{Cluster: cluster, Drained: drained[cluster]})
 		default: // All of the service is looked at again.
 			global := random.IntN(3) > 0
 			tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) { s.InternalLocal, s.Global, s.Shared = random.IntN(2) == 0, global, global }))
@@ -231,14 +234,18 @@ func TestStandingsFollowAnyHistory(t *testing.T) {
 		isDown := func(x lb.Target) bool {
 			return down[identity.NodeName{Cluster: x.Cluster, Node: x.Node}] || joining && x.Cluster == "west"
 		}
-		ready := map[lb.PortKey]bool{}
+		isDrained := func(x lb.Target) bool {
+			return drained[x.Cluster] && !x.Port.NodeLocal && b.View(txn, x.Port.Service).Of(x.Cluster).Global
+		}
+		ready, undrained := map[lb.PortKey]bool{}, map[lb.PortKey]bool{}
 		for row := range tables.Targets.All(txn) {
 			x := row.Object
 			ready[x.Port] = ready[x.Port] || !x.Terminating && !isDown(x)
+			undrained[x.Port] = undrained[x.Port] || !x.Terminating && !isDown(x) && !isDrained(x)
 		}
 		for row := range tables.Targets.All(txn) {
 			x := row.Object
-			if want := isDown(x) || x.Terminating && ready[x.Port]; x.Quarantined != want || x.NodeDown != isDown(x) {
+			if want := isDown(x) || x.Terminating && ready[x.Port] || isDrained(x) && undrained[x.Port]; x.Quarantined != want || x.NodeDown != isDown(x) || x.Drained != isDrained(x) {
 				t.Fatalf("step %d: %+v, want quarantined: %v", step, x, want)
 			}
 		}

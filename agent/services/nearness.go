@@ -17,10 +17,12 @@ func (b *Deriver) SetZone(zone string) {
 	}
 }
 
-// nearView is view with what this node makes of backends' hints, and with the roles that routes give. Only Run's goroutine may ask.
+// nearView is View with the state that only Run's goroutine may read: topology
+// hints, routes' roles, and the clusters' RTTs and drains.
 func (b *Deriver) nearView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	view := b.View(txn, name)
 	view.Near, view.Uses = b.near, b.uses.of(name)
+	view.Peers, view.Nearest, view.Drained = b.clusters.peers, b.clusters.nearest, b.clusters.drained
 	if zone := b.zone.Load(); zone != nil {
 		view.Zone = *zone
 	}

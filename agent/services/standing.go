@@ -7,26 +7,84 @@ import (
 	"causeway/lb"
 )
 
-// standing is how the targets of one port stand, so that one of them can change without a look at the others. There are three kinds: ready ones;
-// leaving ones, which are terminating on a node that is alive; and those whose node is down. New connections are for the first kind, if there
-// are none for the second, and for the third if there is nothing else. The kernel knows two kinds, active ones and quarantined ones, and takes
-// those if there is no active one. So leaving targets are active as long as their port has no ready one.
-type standing struct {
-	ready   int
-	leaving map[lb.TargetKey]lb.Target
+// tier ranks targets. New connections go to the best tier that a port has. The
+// kernel knows only active and quarantined targets, and uses the latter if there
+// are no others, so the best tier is active unless it is tierDown.
+type tier int
+
+const (
+	tierReady       tier = iota
+	tierDrained          // in a drained cluster
+	tierTerminating      // on a live node
+	tierDown             // its node is down
+)
+
+func tierOf(t lb.Target) tier {
+	switch {
+	case t.NodeDown:
+		return tierDown
+	case t.Terminating:
+		return tierTerminating
+	case t.Drained:
+		return tierDrained
+	}
+	return tierReady
 }
 
-// putTarget writes a target whose node is down, or not, and what follows for its port's others.
+// standing tallies a port's targets by tier, so that one of them can change
+// without visiting the others.
+type standing struct {
+	ready, drained int
+	terminating    map[lb.TargetKey]lb.Target
+}
+
+func (s *standing) best() tier {
+	switch {
+	case s.ready > 0:
+		return tierReady
+	case s.drained > 0:
+		return tierDrained
+	case len(s.terminating) > 0:
+		return tierTerminating
+	}
+	return tierDown
+}
+
+// count adds a target if n is 1, and removes it if n is -1.
+func (s *standing) count(t lb.Target, n int) {
+	switch of := tierOf(t); {
+	case of == tierReady:
+		s.ready += n
+	case of == tierDrained:
+		s.drained += n
+	case of == tierTerminating && n < 0:
+		delete(s.terminating, t.TargetKey)
+	case of == tierTerminating:
+		if s.terminating == nil {
+			s.terminating = map[lb.TargetKey]lb.Target{}
+		}
+		s.terminating[t.TargetKey] = t
+	}
+}
+
+// hintsCount reports whether a target's topology hints count. A cluster drain
+// does not change that.
+func hintsCount(t lb.Target) bool { return tierOf(t) <= tierDrained }
+
+// putTarget writes a target whose node is down or not, and updates the port's
+// other targets if its best tier changes.
 func (b *Deriver) putTarget(txn statedb.WriteTxn, target lb.Target, down bool) error {
 	b.udp.target(target.Port)
 	s := b.standings[target.Port]
 	if s == nil {
-		s = &standing{leaving: map[lb.TargetKey]lb.Target{}}
+		s = &standing{}
 		b.standings[target.Port] = s
 	}
 	defer b.tidy(target.Port)
+	before := s.best()
 	old, _, had := b.tables.Targets.Get(txn, b.tables.Targets.ByKey(table.TargetKey(target)))
-	was, is := had && IsReady(old.Object), !down && !target.Terminating
+	target.NodeDown = down
+	was, is := had && hintsCount(old.Object), hintsCount(target)
 	if !was || !is || old.Object.Hinted != target.Hinted || old.Object.Local != target.Local {
 		if was {
 			b.countHints(old.Object, -1)
@@ -35,37 +93,38 @@ func (b *Deriver) putTarget(txn statedb.WriteTxn, target lb.Target, down bool) e
 			b.countHints(target, 1)
 		}
 	}
-	delete(s.leaving, target.TargetKey)
-	if was && !is {
-		if err := b.lessReady(txn, s); err != nil {
+	if had {
+		s.count(old.Object, -1)
+	}
+	s.count(target, 1)
+	// Targets that become active are written first. Otherwise the kernel would
+	// briefly have none, and use those whose node is down.
+	after := s.best()
+	if after > before {
+		if err := b.quarantineTier(txn, target.Port, after, false); err != nil {
 			return err
 		}
 	}
-	target.NodeDown = down
-	if target.Terminating && !down {
-		s.leaving[target.TargetKey] = target
-	}
-	target.Quarantined = down || target.Terminating && s.ready > 0
-	if _, err := table.Put(txn, b.tables.Targets, target, same); err != nil {
+	target.Quarantined = down || tierOf(target) > after || tierOf(target) == tierDrained && b.clusters.held
+	if _, err := table.Put(txn, b.tables.Targets, target, same); err != nil || after >= before {
 		return err
 	}
-	if is && !was {
-		if s.ready++; s.ready == 1 {
-			return b.quarantineLeaving(txn, s, true)
-		}
-	}
-	return nil
+	return b.quarantineTier(txn, target.Port, before, true)
 }
 
-// dropTarget deletes a target, and writes what follows for its port's others.
+// dropTarget deletes a target, after activating the next tier if it was the last
+// of the best one.
 func (b *Deriver) dropTarget(txn statedb.WriteTxn, row *table.Row[lb.Target]) error {
-	b.udp.target(row.Object.Port)
-	if s := b.standings[row.Object.Port]; s != nil {
-		defer b.tidy(row.Object.Port)
-		delete(s.leaving, row.Object.TargetKey)
-		if IsReady(row.Object) {
-			b.countHints(row.Object, -1)
-			if err := b.lessReady(txn, s); err != nil {
+	target := row.Object
+	b.udp.target(target.Port)
+	if s := b.standings[target.Port]; s != nil {
+		defer b.tidy(target.Port)
+		if hintsCount(target) {
+			b.countHints(target, -1)
+		}
+		before := s.best()
+		if s.count(target, -1); s.best() > before {
+			if err := b.quarantineTier(txn, target.Port, s.best(), false); err != nil {
 				return err
 			}
 		}
@@ -74,30 +133,37 @@ func (b *Deriver) dropTarget(txn statedb.WriteTxn, row *table.Row[lb.Target]) er
 	return err
 }
 
-// lessReady counts a ready target out. It comes before the row of that one is written, so what is active from now on gets into the kernel first:
-// there is no moment in which only those are left whose node is down.
-func (b *Deriver) lessReady(txn statedb.WriteTxn, s *standing) error {
-	if s.ready--; s.ready > 0 {
-		return nil
+// quarantineTier quarantines or activates a port's targets of one tier. It runs
+// only when the port gains its first better target or loses its last.
+func (b *Deriver) quarantineTier(txn statedb.WriteTxn, port lb.PortKey, of tier, quarantined bool) error {
+	var targets []lb.Target
+	switch of {
+	case tierTerminating:
+		for _, t := range b.standings[port].terminating {
+			targets = append(targets, t)
+		}
+	case tierDrained: // They can be a whole cluster's, so standing does not copy them.
+		if b.clusters.held {
+			return nil
+		}
+		for t := range b.tables.EachTargetOf(txn, port.Service) {
+			if t.Port == port && tierOf(t) == of {
+				targets = append(targets, t)
+			}
+		}
 	}
-	return b.quarantineLeaving(txn, s, false)
-}
-
-// quarantineLeaving quarantines a port's leaving targets, when it has its first ready one, or ends that, when it has lost its last. It costs as much as
-// there are leaving ones, whatever the size of the service; none is so for long.
-func (b *Deriver) quarantineLeaving(txn statedb.WriteTxn, s *standing, quarantined bool) error {
-	for _, target := range s.leaving {
-		target.Quarantined = quarantined
-		if _, err := table.Put(txn, b.tables.Targets, target, same); err != nil {
+	for _, t := range targets {
+		t.Quarantined = quarantined
+		if _, err := table.Put(txn, b.tables.Targets, t, same); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// tidy forgets a port of which nothing is to be known.
+// tidy forgets a port that has no target on a live node.
 func (b *Deriver) tidy(port lb.PortKey) {
-	if s := b.standings[port]; s.ready == 0 && len(s.leaving) == 0 {
+	if b.standings[port].best() == tierDown {
 		delete(b.standings, port)
 	}
 }

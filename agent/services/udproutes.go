@@ -222,7 +222,8 @@ func (b *Deriver) udpShares(txn statedb.ReadTxn, backends []routing.Backend, fam
 	for _, backend := range backends {
 		share := lb.Share{Weight: backend.Weight}
 		if backend.Invalid == "" {
-			share.Affinity = b.View(txn, backend.Service).RoutedAffinity()
+			view := b.nearView(txn, backend.Service)
+			share.Affinity, share.Split = view.RoutedAffinity(), view.RoutedSplit()
 			for target := range b.tables.EachTargetOf(txn, backend.Service) {
 				if target.Port == backend.Key(lb.UDP, family) {
 					share.Targets = append(share.Targets, target)

@@ -145,6 +145,8 @@ type Tables struct {
 	// Liveness holds node liveness, and Reaches holds cluster reachability.
 	Liveness Table[identity.Liveness]
 	Reaches  Table[identity.Reach]
+	// Drains holds the drain state of each cluster that has ever been drained.
+	Drains Table[identity.Drain]
 	// Tunnels is derived from nodes. It describes how packets are sent to each
 	// node.
 	Tunnels Table[identity.Tunnel]
@@ -236,6 +238,7 @@ func NewTables() (*Tables, error) {
 	add(newTable(t.DB, &t.RoutedPorts, "routed-ports", func(r lb.RoutedPort) string { return r.Port.String() }))
 	add(newTable(t.DB, &t.Liveness, "liveness", func(l identity.Liveness) string { return l.Cluster + "/" + l.Node }))
 	add(newTable(t.DB, &t.Reaches, "reaches", func(r identity.Reach) string { return r.Cluster }))
+	add(newTable(t.DB, &t.Drains, "drains", func(d identity.Drain) string { return d.Cluster }))
 	add(newTable(t.DB, &t.Tunnels, "tunnels", func(x identity.Tunnel) string { return x.Cluster + "/" + x.Node }))
 	add(newTable(t.DB, &t.Peers, "peers", func(p Peer) string { return p.Name }))
 	add(newTable(t.DB, &t.Publications, "publications", func(p Publication) string { return p.Key }))
@@ -387,6 +390,12 @@ func (t *Tables) Quarantined(txn statedb.ReadTxn, node identity.NodeName) bool {
 	}
 	row, _, ok := t.Liveness.Get(txn, t.Liveness.ByKey(node.String()))
 	return ok && row.Object.Quarantined
+}
+
+// Drained reports whether a whole cluster is drained.
+func (t *Tables) Drained(txn statedb.ReadTxn, cluster string) bool {
+	row, _, ok := t.Drains.Get(txn, t.Drains.ByKey(cluster))
+	return ok && row.Object.Drained
 }
 
 // Put inserts an object as a pending row, unless an equal object exists. It

@@ -2,32 +2,56 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"time"
+
+	"causeway/agent/api"
+	"causeway/lb"
 
 	"github.com/spf13/cobra"
 )
 
 func newDrainCommand(e *env) *cobra.Command {
 	var undo bool
+	var cluster string
 	cmd := &cobra.Command{
 		Use:   "drain",
-		Short: "Stop sending new connections to this node's backends",
+		Short: "Stop sending new connections to a node's or a cluster's backends",
 		Long: `Stop all clusters from sending new connections to this node's backends, before
 maintenance or shutdown. Existing connections, pods and the agent are not affected. The
 drain persists across agent restarts until you undo it.
+
+With --cluster, move the whole cluster's share of all global Services to the other
+clusters instead. NAME must be the cluster that the command connects to. Its own clients
+move too, and its other Services are not affected. Peers that run an older release ignore
+a cluster drain; the command lists them.
 
 If all of a Service's backends are drained or down, they stay in use.
 
 Upgrading an agent does not require a drain.`,
 		Example: `  clustermesh drain --node east/node1
-  clustermesh drain --undo --node east/node1`,
+  clustermesh drain --undo --node east/node1
+  clustermesh drain --cluster east --context east
+  clustermesh drain --undo --cluster east --context east`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			// An empty name, as from an unset variable, must not drain a node.
+			whole := cmd.Flags().Changed("cluster")
+			if err := lb.CheckName("cluster", cluster); whole && err != nil {
+				return usageError("--cluster: %v", err)
+			}
 			c, err := e.client(cmd)
 			if err != nil {
 				return err
 			}
 			defer c.Close()
+			if whole {
+				r, err := c.DrainCluster(cmd.Context(), cluster, !undo)
+				if err == nil {
+					e.printClusterDrain(r)
+				}
+				return err
+			}
 			began := time.Now()
 			call, done := c.Drain, "out of service"
 			if undo {
@@ -45,5 +69,32 @@ Upgrading an agent does not require a drain.`,
 		},
 	}
 	cmd.Flags().BoolVar(&undo, "undo", false, "return the backends to service")
+	cmd.Flags().StringVar(&cluster, "cluster", "", "drain the whole cluster `NAME` instead of one node")
 	return cmd
+}
+
+func (e *env) printClusterDrain(r *api.ClusterDrainResult) {
+	name := printable(r.Cluster)
+	switch {
+	case r.Drained:
+		state := "is drained"
+		if !r.Changed {
+			state = "was already drained"
+		}
+		fmt.Fprintf(e.out, "cluster %s %s: new connections to %d of its %d global Services go to other clusters\n", name, state, r.Services-len(r.Remaining), r.Services)
+		fmt.Fprintf(e.out, "existing connections are kept; to undrain the cluster, run: clustermesh drain --undo --cluster %s\n", name)
+		if len(r.Remaining) > 0 {
+			fmt.Fprintf(e.err, "warning: %s keeps serving Services that have no ready backend elsewhere: %s\n", name, printable(strings.Join(r.Remaining, ", ")))
+		}
+		for _, peer := range r.OlderPeers {
+			fmt.Fprintf(e.err, "warning: peer %s runs an older release and keeps sending connections to %s: upgrade it, or drain each node of %s\n", printable(peer), name, name)
+		}
+	case r.Changed:
+		fmt.Fprintf(e.out, "cluster %s is back in service for its %d global Services\n", name, r.Services)
+	default:
+		fmt.Fprintf(e.out, "cluster %s is not drained\n", name)
+	}
+	for _, peer := range r.UnreachablePeers {
+		fmt.Fprintf(e.err, "warning: peer %s is not connected, so it may apply this only after it reconnects\n", printable(peer))
+	}
 }

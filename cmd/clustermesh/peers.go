@@ -20,6 +20,8 @@ const (
 	peerLeft         = "left"
 )
 
+const drainedPeer = "drained, so other clusters serve its global Services"
+
 func newPeersCommand(e *env) *cobra.Command {
 	f := formatTable
 	var watching bool
@@ -137,6 +139,9 @@ func printPeers(p *printer, peers []api.Peer) {
 		if x.Path.Indirect() {
 			p.printf("  %s: path %s\n", printable(x.Name), peerPathText(&x))
 		}
+		if x.Drained {
+			p.printf("  %s: %s\n", printable(x.Name), p.paint(yellow, drainedPeer))
+		}
 		for _, a := range x.Aliases {
 			p.printf("  %s: %v (alias)\n", printable(x.Name), a)
 		}
@@ -230,6 +235,9 @@ func printPeer(p *printer, x *api.Peer) {
 		p.about("warning", p.paint(yellow, printable(warning)))
 	}
 	p.about("path", peerPathText(x))
+	if x.Drained {
+		p.about("traffic", p.paint(yellow, drainedPeer))
+	}
 	p.about("control plane", planeText(p, x.Control))
 	p.about("gossip", planeText(p, x.Gossip))
 	p.about("data path out", pathText(p, x.Out))

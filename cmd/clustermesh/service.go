@@ -59,13 +59,23 @@ func serviceTable(services []api.Service) *table {
 	return t
 }
 
-// balancing returns a frontend's affinity, and its algorithm if it is balanced at L7, which may have another affinity than L4 can.
-func balancing(s api.Service, f api.Frontend) (lb.Affinity, lb.L7Algorithm) {
-	i := slices.IndexFunc(s.Routes, func(r lb.Route) bool { return r.Port == f.ServicePort })
-	if i < 0 || !f.L7 {
-		return f.Affinity, ""
+// balancing returns how a frontend chooses clusters, and its algorithm if it is
+// balanced at L7.
+func balancing(s api.Service, f api.Frontend) (clusters string, algorithm lb.L7Algorithm) {
+	clusters = string(f.Affinity)
+	if i := slices.IndexFunc(s.Routes, func(r lb.Route) bool { return r.Port == f.ServicePort }); i >= 0 && f.L7 {
+		clusters, algorithm = string(s.Routes[i].Options.Affinity), s.Routes[i].Options.Algorithm
 	}
-	return s.Routes[i].Options.Affinity, s.Routes[i].Options.Algorithm
+	switch {
+	case f.Split != nil && f.Split.Nearest:
+		clusters = string(lb.AffinityNearest)
+	case f.Split != nil:
+		clusters = f.Split.String()
+	}
+	if f.Maglev {
+		clusters += " (maglev)"
+	}
+	return clusters, algorithm
 }
 
 // declarers names the clusters that declare s, and whether each does for itself only.
@@ -82,12 +92,13 @@ func declarers(s api.Service) string {
 }
 
 // backendCounts counts the backends of one port by cluster, and those that get
-// new connections if not all do: "east 0 of 2, west 2".
+// new connections if not all do: "east 0 of 2 (drained), west 2".
 func backendCounts(backends []api.Backend, port lb.PortKey) string {
-	count, serving := map[string]int{}, map[string]int{}
+	count, serving, drained := map[string]int{}, map[string]int{}, map[string]bool{}
 	for _, b := range backends {
 		if b.Port == port {
 			count[b.Cluster]++
+			drained[b.Cluster] = b.Drained
 			serving[b.Cluster] += b2i(!b.Quarantined)
 		}
 	}
@@ -96,6 +107,9 @@ func backendCounts(backends []api.Backend, port lb.PortKey) string {
 		text := fmt.Sprintf("%s %d", cluster, serving[cluster])
 		if serving[cluster] < count[cluster] {
 			text += fmt.Sprintf(" of %d", count[cluster])
+		}
+		if drained[cluster] {
+			text += " (drained)"
 		}
 		parts = append(parts, text)
 	}
@@ -130,7 +144,9 @@ or one per family if ipFamilyPolicy is PreferDualStack or RequireDualStack.
 Common annotations (see docs/use/annotations.md):
   service.cilium.io/global: "true"     merge with the same Service in other clusters
   service.cilium.io/shared: "false"    do not share this cluster's backends
-  service.cilium.io/affinity: local    preferred backends: none, local or remote
+  service.cilium.io/affinity: local    preferred backends: none, local, remote or nearest
+  causeway.io/clusters: east=9,west=1  split connections by weight
+  causeway.io/failover: east,west      use the first cluster that has backends
   service.cilium.io/lb-l7: enabled     balance requests instead of connections`,
 		Example: `  clustermesh service apply -f shop.yaml
   clustermesh service apply --node east/node1 -f - < shop.yaml`,

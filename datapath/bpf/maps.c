@@ -11,6 +11,7 @@
 #include "lib/flowtable.h"
 #include "lib/gateway.h"
 #include "lib/l7.h"
+#include "lib/maglev.h"
 #include "lib/moves.h"
 #include "lib/nat.h"
 #include "lib/nodes.h"
@@ -19,6 +20,7 @@
 #include "lib/policysockets.h"
 #include "lib/services.h"
 #include "lib/sources.h"
+#include "lib/split.h"
 #include "lib/tcppeers.h"
 #include "lib/translations.h"
 #include "lib/udppeers.h"
@@ -43,6 +45,8 @@ const enum frontend_flag unused_frontend_flag __attribute__((unused));
 const enum l7_family unused_l7_family __attribute__((unused));
 const enum gateway_kind unused_gateway_kind __attribute__((unused));
 const enum affinity unused_affinity __attribute__((unused));
+const enum algorithm unused_algorithm __attribute__((unused));
+const enum maglev_size unused_maglev_size __attribute__((unused));
 const enum backend_group unused_backend_group __attribute__((unused));
 const enum backend_state unused_backend_state __attribute__((unused));
 const enum nat_state unused_nat_state __attribute__((unused));

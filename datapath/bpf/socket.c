@@ -181,7 +181,7 @@ static __always_inline int to_backend(struct bpf_sock_addr *ctx, struct peer *pe
 	struct translation service = {};
 	struct translation_key key;
 	struct session_key client;
-	__u32 number;
+	__u32 number = 0;
 
 	if (!protocol)
 		return ALLOW;

@@ -90,6 +90,9 @@ func (j *judge) check(w kvstore.Write) error {
 		return j.clusterID(w)
 	case w.Key == identity.HeartbeatKey && !w.Delete, j.Object != "" && w.Key == private+"exporter/term" && !w.Delete:
 		return j.signed(w)
+	case w.Key == identity.DrainKey(j.cluster) && !w.Delete:
+		_, err := identity.DecodeDrain(w.Key, w.Value)
+		return err
 	case w.Key == private+"gossip" && !w.Delete:
 		return gossipRing(w)
 	case j.configuration(w.Key):

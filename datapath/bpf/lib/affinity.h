@@ -3,6 +3,7 @@
 
 #include "net.h"
 #include "services.h"
+#include "split.h"
 
 /* Preallocated, as every LRU map is: about 8 MiB. A client whose entry is pushed out is as one that has been away for too long. */
 #define SESSIONS_MAX (64 * 1024)
@@ -67,11 +68,8 @@ static __always_inline const struct backend *session_backend(const struct fronte
 
 	if (now > last->used + (__u64)f->session_seconds * 1000000000) /* Another CPU may have set it later than now. */
 		return NULL;
-	backend = bpf_map_lookup_elem(&backends, &last->backend);
-	/* A backend that has gone may have left its number to one of another service. */
-	if (!backend || backend->service != f->service || is_replaced(&backend->address))
-		return NULL;
-	if (backend->state == BACKEND_QUARANTINED && service_has_active(f))
+	backend = backend_of(f->service, &last->backend);
+	if (!backend || backend_is_withheld(f, backend) || !split_admits(f, backend))
 		return NULL;
 	return backend;
 }
@@ -93,21 +91,34 @@ static __always_inline const struct backend *session_resume(const struct fronten
 	return backend;
 }
 
-/* Returns the backend for a client's new connection, and its number, or NULL if the service has none: the one that it had last, if the frontend
- * wants that. It sets the client's service. */
+/* Returns the backend for a client without a session, and its number, or NULL if the
+ * service has none. If *number is not 0, it proposes a backend. */
+static __always_inline const struct backend *first_choice(const struct frontend *f, __u32 *number)
+{
+	const struct backend *backend = NULL;
+
+	if (!*number && (f->flags & FRONTEND_SPLIT))
+		*number = split_choose(f->service, split_pick(f->service, 0));
+	if (*number)
+		backend = bpf_map_lookup_elem(&backends, number);
+	return backend ?: service_choose(f, number);
+}
+
+/* As first_choice, but with session affinity a client gets the backend that it had last.
+ * It sets the client's service. */
 static __always_inline const struct backend *session_choose(const struct frontend *f, struct session_key *client, __u32 *number)
 {
 	const struct backend *backend, *others;
-	struct session chosen = {};
+	struct session chosen = { .backend = *number };
 
 	if (!f->session_seconds)
-		return service_choose(f, number);
+		return first_choice(f, number);
 	chosen.used = bpf_ktime_get_boot_ns();
 	client->service = f->service;
 	backend = session_resume(f, client, chosen.used, number);
 	if (backend)
 		return backend;
-	backend = service_choose(f, &chosen.backend);
+	backend = first_choice(f, &chosen.backend);
 	*number = chosen.backend;
 	if (!backend || !bpf_map_update_elem(&sessions, client, &chosen, BPF_NOEXIST))
 		return backend;

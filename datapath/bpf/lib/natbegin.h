@@ -5,6 +5,7 @@
 #include "affinity.h"
 #include "drops.h"
 #include "endpoints.h"
+#include "maglev.h"
 #include "nat.h"
 #include "natanswer.h"
 #include "natpacket.h"
@@ -130,6 +131,7 @@ __noinline int nat_begin(const struct frontend *frontend, __u32 tunneled)
 	entry->backend = work->link;
 	entry->state = tunneled ? NAT_TUNNELED : 0;
 	entry->seen = bpf_ktime_get_coarse_ns();
+	id = frontend->algorithm == ALGORITHM_MAGLEV ? maglev_choose(frontend, maglev_hash(frontend, &n->tuple)) : 0;
 	session = session_of_address(&n->tuple.src);
 	backend = session_choose(frontend, &session, &id);
 	if (!backend || ip_addr_is_v4(&backend->address) != ip_addr_is_v4(&n->tuple.dst))

@@ -22,6 +22,7 @@ enum affinity {
 
 enum algorithm {
 	ALGORITHM_RANDOM = 0,
+	ALGORITHM_MAGLEV, /* see maglev.h */
 };
 
 enum frontend_flag {
@@ -29,6 +30,7 @@ enum frontend_flag {
 	FRONTEND_SOURCES = 2, /* for some clients alone: see sources.h */
 	FRONTEND_POLICY_ONLY = 4, /* left to kube-proxy for most pods: see policysockets.h */
 	FRONTEND_ROUTED = 8, /* has mesh routes, so the proxy serves it even without backends */
+	FRONTEND_SPLIT = 16, /* chooses a cluster first: see split.h */
 };
 
 enum backend_group {
@@ -152,6 +154,21 @@ static __always_inline bool service_has_active(const struct frontend *f)
 	const struct service *service = service_of(f);
 
 	return service && service->count[GROUP_LOCAL] + service->count[GROUP_REMOTE];
+}
+
+/* Returns the service's backend with a number that was noted earlier, or NULL if it is
+ * gone. Its number may have been given to another service's backend since. */
+static __always_inline const struct backend *backend_of(__u32 service, const __u32 *number)
+{
+	const struct backend *backend = bpf_map_lookup_elem(&backends, number);
+
+	return backend && backend->service == service && !is_replaced(&backend->address) ? backend : NULL;
+}
+
+/* Reports whether a backend must get no new connections. */
+static __always_inline bool backend_is_withheld(const struct frontend *f, const struct backend *backend)
+{
+	return backend->state == BACKEND_QUARANTINED && service_has_active(f);
 }
 
 /* Picks a slot at random, in the group that the affinity prefers, among those that may be chosen. If there are none in

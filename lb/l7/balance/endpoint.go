@@ -93,6 +93,7 @@ type condition int
 
 const (
 	healthy     condition = iota
+	drained               // healthy, but its cluster is drained
 	suspect               // fails its check or is ejected
 	failing               // both
 	terminating           // quarantined in favor of ready backends
@@ -104,12 +105,14 @@ func (e *Endpoint) condition() condition {
 	switch {
 	case row.Quarantined && row.Terminating:
 		return terminating
-	case row.Quarantined:
+	case row.Quarantined && (!row.Drained || row.NodeDown):
 		return nodeDown
 	case sick && ejected:
 		return failing
 	case sick || ejected:
 		return suspect
+	case row.Quarantined:
+		return drained
 	}
 	return healthy
 }

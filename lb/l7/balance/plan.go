@@ -100,7 +100,7 @@ func (p *plan) another(tried []*Endpoint, start uint64) (*Endpoint, error) {
 	}
 	// Unhealthy backends fail many requests. Retrying those on dead nodes would
 	// turn prompt errors into timeouts.
-	lastResort := p.condition == healthy || p.condition == nodeDown
+	lastResort := p.condition <= drained || p.condition == nodeDown
 	for _, e := range p.fallback {
 		if !slices.Contains(tried, e) && (lastResort || e.condition() != nodeDown) {
 			return e, nil

@@ -94,7 +94,7 @@ func (p *Port) rebuild() {
 	slices.SortFunc(all, func(a, b *Endpoint) int {
 		return cmp.Or(a.realAddress().Compare(b.realAddress()), cmp.Compare(a.Target().ClusterID, b.Target().ClusterID))
 	})
-	p.near = nearest(p.near, clustersOf(all), p.table.trips)
+	p.near = lb.ByRTT(p.near, clustersOf(all), func(cluster string) time.Duration { return p.table.trips[cluster].it })
 	p.plan.Store(newPlan(p.current.Load(), all, p.table.node.Cluster, p.near, p.table.now()))
 	if p.ejected > 0 || p.plan.Load().starting {
 		p.needTicks()

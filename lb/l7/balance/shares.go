@@ -96,7 +96,11 @@ func levels(o *lb.L7Options, all []*Endpoint, usable []bool, own string, near []
 	}
 	var list []group
 	for i, e := range all {
-		at := order(e.row.Load())
+		row := e.row.Load()
+		if row.Drained && !usable[i] {
+			continue // It is not a failure, so the level need not spill over.
+		}
+		at := order(row)
 		for len(list) <= at {
 			list = append(list, group{})
 		}
@@ -143,35 +147,6 @@ func weighted(o *lb.L7Options, all []*Endpoint, usable []bool) []group {
 		}
 	}
 	return groups
-}
-
-// nearer is how much shorter a cluster's round trip has to be to come before one that it was behind, so that jitter moves no traffic.
-const nearer = 0.8
-
-// nearest orders clusters by their round trips, beginning from the order that was; unknown ones are last.
-func nearest(was, clusters []string, trips map[string]held[time.Duration]) []string {
-	trip := func(c string) float64 {
-		if t := trips[c].it; t > 0 {
-			return float64(t)
-		}
-		return float64(time.Hour)
-	}
-	var order []string
-	for _, c := range slices.Concat(was, clusters) {
-		if slices.Contains(clusters, c) && !slices.Contains(order, c) {
-			order = append(order, c)
-		}
-	}
-	// Insertion, since "clearly nearer" is no order that could be sorted by.
-	for i := range order {
-		for k := i; k > 0; k-- {
-			known := slices.Contains(was, order[k]) && slices.Contains(was, order[k-1])
-			if a, b := trip(order[k]), trip(order[k-1]); a < b*nearer || !known && a < b {
-				order[k], order[k-1] = order[k-1], order[k]
-			}
-		}
-	}
-	return order
 }
 
 func clustersOf(all []*Endpoint) []string {

@@ -16,12 +16,12 @@ const maxRedials = 5
 // and usually all of a port's backends have the same certificate.
 const maxHandshakes = 3
 
-// NodeDown reports whether e's node is out of service. A terminating pod is
-// quarantined too, but must be left to finish its requests.
+// NodeDown reports whether e's node is out of service. A terminating or drained
+// pod is quarantined too, but must be left to finish its requests.
 func NodeDown(e *balance.Endpoint) bool {
 	t := e.Target()
 	// Agents of earlier releases do not set NodeDown.
-	return t.NodeDown || t.Quarantined && !t.Terminating
+	return t.NodeDown || t.Quarantined && !t.Terminating && !t.Drained
 }
 
 // Redial returns to a backend whose connection attempt timed out, once no other

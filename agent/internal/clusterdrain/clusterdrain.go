@@ -1,0 +1,196 @@
+// Package clusterdrain drains and undrains the local cluster, and keeps a drain
+// in effect across agent restarts and the loss of etcd's data.
+//
+// It owns the cluster's drain entry in etcd and a copy in the state directory.
+// Followers turn the entry into a row, and package services applies that.
+package clusterdrain
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"os"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/agent/statefile"
+	"causeway/clustermesh/table"
+	"causeway/identity"
+	"causeway/kvstore"
+)
+
+const (
+	// checkInterval is how often an agent of a drained cluster checks that etcd
+	// still has the entry. Followers keep a lost entry for at least 30 s.
+	checkInterval = 10 * time.Second
+	// applyWait bounds the wait for this node's tables to show a change.
+	applyWait = 5 * time.Second
+)
+
+// Drainer manages the drain of one agent's cluster.
+type Drainer struct {
+	Cluster string
+	Tables  *table.Tables
+	// Store is the cluster's own etcd.
+	Store kvstore.Store
+	// File holds the entry while the cluster is drained.
+	File string
+	// Peers lists the peers, and Older reports whether one ignores drains.
+	Peers func() []api.Peer
+	Older func(peer string) bool
+	Log   *slog.Logger
+}
+
+func (d *Drainer) key() string { return identity.DrainKey(d.Cluster) }
+
+// Restore puts the drain that the previous agent saw into the table, so that it
+// applies before etcd responds. Call it before the followers start.
+func (d *Drainer) Restore() error {
+	value, err := os.ReadFile(d.File)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("read the cluster's drain state: %w", err)
+	}
+	drain, err := identity.DecodeDrain(d.key(), value)
+	if err != nil {
+		d.Log.Warn("ignoring the saved drain state; etcd decides", "file", d.File, "error", err)
+		return nil
+	}
+	txn := d.Tables.DB.WriteTxn(d.Tables.Drains)
+	defer txn.Abort()
+	if _, err := table.Put(txn, d.Tables.Drains, drain, table.Equal); err != nil {
+		return err
+	}
+	txn.Commit()
+	return nil
+}
+
+// current returns the cluster's row, and a channel that closes when it may have changed.
+func (d *Drainer) current() (identity.Drain, <-chan struct{}) {
+	rows, changed := d.Tables.Drains.AllWatch(d.Tables.DB.ReadTxn())
+	for row := range rows {
+		if row.Object.Cluster == d.Cluster {
+			return row.Object, changed
+		}
+	}
+	return identity.Drain{}, changed
+}
+
+// Run saves the drain state, and writes the entry again if etcd loses it, until
+// ctx is done. It sends no requests unless the cluster is drained.
+func (d *Drainer) Run(ctx context.Context) error {
+	var saved *identity.Drain
+	for {
+		drain, changed := d.current()
+		if saved == nil || *saved != drain {
+			if err := d.save(drain); err != nil {
+				d.Log.Error("failed to save the cluster's drain state; after a restart it applies only once etcd responds", "error", err)
+			} else {
+				saved = &drain
+			}
+		}
+		var check <-chan time.Time
+		if drain.Drained {
+			check = time.After(checkInterval)
+		}
+		select {
+		case <-changed:
+		case <-check:
+			d.republish(ctx, drain)
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func (d *Drainer) save(drain identity.Drain) error {
+	if drain.Drained {
+		return statefile.Write(d.File, identity.EncodeDrain(drain))
+	}
+	if err := os.Remove(d.File); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// republish writes the entry if it is missing. The next check retries a failure.
+func (d *Drainer) republish(ctx context.Context, drain identity.Drain) {
+	if _, err := d.Store.Get(ctx, d.key()); !errors.Is(err, kvstore.ErrNotFound) {
+		return
+	}
+	if d.write(ctx, drain, 0) == nil {
+		d.Log.Warn("etcd had lost the cluster's drain; restored it", "since", drain.Since)
+	}
+}
+
+// write replaces the entry if it has the revision, which is 0 for a missing one.
+func (d *Drainer) write(ctx context.Context, drain identity.Drain, revision int64) error {
+	return d.Store.Txn(ctx, []kvstore.Condition{{Key: d.key(), Revision: revision}},
+		[]kvstore.Op{{Kind: kvstore.OpPut, Key: d.key(), Value: identity.EncodeDrain(drain)}})
+}
+
+// Handle registers the local API's handlers.
+func (d *Drainer) Handle(mux *http.ServeMux) {
+	for method, on := range map[string]bool{http.MethodPost: true, http.MethodDelete: false} {
+		mux.HandleFunc(method+" "+api.PathClusterDrain+"/{cluster}", func(w http.ResponseWriter, r *http.Request) {
+			result, err := d.Set(r.Context(), r.PathValue("cluster"), on)
+			api.Answer(w, result, err)
+		})
+	}
+}
+
+// Set drains or undrains the cluster, which must be the local one.
+func (d *Drainer) Set(ctx context.Context, cluster string, on bool) (*api.ClusterDrainResult, error) {
+	if cluster != d.Cluster {
+		return nil, api.Invalid("this agent is in cluster %s, and a cluster can only drain itself: use --context or --node to select an agent of %q", d.Cluster, cluster)
+	}
+	changed, err := d.store(ctx, on)
+	for errors.Is(err, kvstore.ErrConflict) {
+		changed, err = d.store(ctx, on)
+	}
+	if err != nil {
+		return nil, api.Unavailable("cannot store the drain state in the etcd of cluster %s: %w", d.Cluster, err)
+	}
+	if changed {
+		d.Log.Info("cluster drain changed", "drained", on)
+	}
+	d.await(ctx, on)
+	result := d.describe()
+	result.Drained, result.Changed = on, changed
+	return result, nil
+}
+
+// store writes the entry, unless it says the same already.
+func (d *Drainer) store(ctx context.Context, on bool) (changed bool, err error) {
+	entry, err := d.Store.Get(ctx, d.key())
+	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
+		return false, err
+	}
+	if stored, err := identity.DecodeDrain(d.key(), entry.Value); err == nil && stored.Drained == on {
+		return false, nil
+	}
+	before, _ := d.current()
+	return before.Drained != on || entry.Revision != 0, d.write(ctx, identity.Drain{Cluster: d.Cluster, Drained: on, Since: time.Now()}, entry.Revision)
+}
+
+// await returns when this node's table shows the state, or after applyWait.
+func (d *Drainer) await(ctx context.Context, on bool) {
+	ctx, cancel := context.WithTimeout(ctx, applyWait)
+	defer cancel()
+	for {
+		drain, changed := d.current()
+		if drain.Drained == on {
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}

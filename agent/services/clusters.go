@@ -1,0 +1,120 @@
+package services
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/cilium/statedb"
+
+	"causeway/clustermesh/table"
+	"causeway/identity"
+	"causeway/lb"
+)
+
+// rttFloor is added to every RTT before they are compared. Between nearby
+// clusters jitter is as large as the RTT, and a new order moves UDP sockets.
+const rttFloor = time.Millisecond
+
+// clusters holds the facts about whole clusters that affect load balancing.
+type clusters struct {
+	peers   map[string]uint8 // IDs by name
+	drained map[string]bool
+	// held keeps drained targets quarantined until released gets a token.
+	held     bool
+	released chan struct{}
+	// nearest orders the peers in rtts.
+	rtts    map[string]time.Duration
+	nearest []string
+	// byPeer holds the services that list clusters, and byRTT those among them that
+	// prefer the nearest.
+	byPeer, byRTT map[lb.Name]struct{}
+}
+
+func newClusters() *clusters {
+	return &clusters{
+		peers: map[string]uint8{}, drained: map[string]bool{}, released: make(chan struct{}, 1), rtts: map[string]time.Duration{},
+		byPeer: map[lb.Name]struct{}{}, byRTT: map[lb.Name]struct{}{},
+	}
+}
+
+// HoldDrained keeps the backends of drained clusters quarantined until release is
+// called once, even if a port seems to have no others. After a restart the
+// datapath has backends that the tables do not have yet. Call it before Run.
+func (b *Deriver) HoldDrained() (release func()) {
+	b.clusters.held = true
+	return func() { b.clusters.released <- struct{}{} }
+}
+
+func (b *Deriver) release(read statedb.ReadTxn) error {
+	b.clusters.held = false
+	for cluster := range b.clusters.drained {
+		b.markGlobal(read, cluster)
+	}
+	return nil
+}
+
+// drain marks a cluster's global services if it was drained or undrained.
+func (b *Deriver) drain(read statedb.ReadTxn, d identity.Drain, gone bool) error {
+	drained := d.Drained && !gone
+	if drained == b.clusters.drained[d.Cluster] {
+		return nil
+	}
+	if b.clusters.drained[d.Cluster] = true; !drained {
+		delete(b.clusters.drained, d.Cluster)
+	}
+	b.markGlobal(read, d.Cluster)
+	return nil
+}
+
+func (b *Deriver) markGlobal(read statedb.ReadTxn, cluster string) {
+	for row := range b.tables.Services.Prefix(read, b.tables.Services.ByKey(cluster+"/")) {
+		if row.Object.Global {
+			b.dirty[row.Object.Name] = struct{}{}
+		}
+	}
+}
+
+// peer marks the services that list clusters if a peer has come or gone.
+func (b *Deriver) peer(p table.Peer, gone bool) {
+	c := b.clusters
+	before := c.peers[p.Name]
+	if c.peers[p.Name] = uint8(p.ID); gone {
+		delete(c.peers, p.Name)
+	}
+	if c.peers[p.Name] != before {
+		maps.Copy(b.dirty, c.byPeer)
+	}
+}
+
+// reach notes a peer's RTT, and marks the services that prefer the nearest
+// cluster if the order changes. An unreachable peer keeps its last RTT.
+func (b *Deriver) reach(_ statedb.ReadTxn, r identity.Reach, gone bool) error {
+	c := b.clusters
+	switch {
+	case gone:
+		delete(c.rtts, r.Cluster)
+	case r.RTT > 0 && r.Cluster != b.node.Cluster:
+		c.rtts[r.Cluster] = rttFloor + time.Duration(r.RTT*float64(time.Millisecond))
+	default:
+		return nil
+	}
+	order := lb.ByRTT(c.nearest, slices.Sorted(maps.Keys(c.rtts)), func(cluster string) time.Duration { return c.rtts[cluster] })
+	if !slices.Equal(order, c.nearest) {
+		c.nearest = order
+		maps.Copy(b.dirty, c.byRTT)
+	}
+	return nil
+}
+
+// follow records which facts a service depends on.
+func (c *clusters) follow(name lb.Name, r lb.Resolution) {
+	delete(c.byPeer, name)
+	delete(c.byRTT, name)
+	if r.ByCluster {
+		c.byPeer[name] = struct{}{}
+	}
+	if r.Nearest {
+		c.byRTT[name] = struct{}{}
+	}
+}

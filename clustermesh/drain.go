@@ -1,0 +1,27 @@
+package clustermesh
+
+import (
+	"github.com/cilium/statedb"
+
+	"causeway/clustermesh/table"
+	"causeway/identity"
+)
+
+// acceptDrain takes the entry at the cluster's own [identity.DrainKey].
+func (f *Follower) acceptDrain(txn statedb.WriteTxn, key string, value []byte) error {
+	drain, err := identity.DecodeDrain(key, value)
+	if err != nil {
+		return err
+	}
+	_, err = table.Put(txn, f.Tables.Drains, drain, table.Equal)
+	return err
+}
+
+// deleteDrain forgets a peer's drain. The local cluster's row stays, because its
+// agents restore a lost entry from it.
+func (f *Follower) deleteDrain(txn statedb.WriteTxn) error {
+	if f.local {
+		return nil
+	}
+	return table.Remove(txn, f.Tables.Drains, f.Cluster)
+}

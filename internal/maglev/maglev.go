@@ -1,0 +1,95 @@
+// Package maglev builds the lookup table of "Maglev: A Fast and Reliable Software
+// Network Load Balancer" (Eisenbud et al., NSDI 2016), with weighted groups of
+// backends. It does no I/O.
+//
+// Nodes of different releases must build the same table, so the hashes and the
+// order of turns must not change.
+package maglev
+
+import (
+	"cmp"
+	"encoding/binary"
+	"net/netip"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// Backend is a backend's address, which decides its entries, and the value that
+// they get. ID must not be 0, and may differ between nodes.
+type Backend struct {
+	Address netip.AddrPort
+	ID      uint32
+}
+
+// Group is a set of backends that divide a share of the table equally.
+type Group struct {
+	Weight   uint32
+	Backends []Backend
+}
+
+// Table returns size entries, each a backend's ID, or nil if there is no backend.
+// size must be a prime. The order of a group's backends does not matter. If there
+// are more backends than entries, some get none.
+func Table(size int, groups []Group) []uint32 {
+	var teams []team
+	var heaviest uint64
+	for _, g := range groups {
+		if g.Weight > 0 && len(g.Backends) > 0 {
+			teams = append(teams, team{weight: uint64(g.Weight), walks: walks(size, g.Backends)})
+			heaviest = max(heaviest, uint64(g.Weight))
+		}
+	}
+	if len(teams) == 0 {
+		return nil
+	}
+	table := make([]uint32, size)
+	for filled, i := 0, 0; filled < size; i = (i + 1) % len(teams) {
+		// The heaviest group has a turn in every round, the others in proportion.
+		t := &teams[i]
+		if t.credit += t.weight; t.credit < heaviest {
+			continue
+		}
+		t.credit -= heaviest
+		t.walks[t.turns%len(t.walks)].claim(table)
+		t.turns++
+		filled++
+	}
+	return table
+}
+
+// team is a group whose backends take turns.
+type team struct {
+	weight, credit uint64
+	walks          []walk
+	turns          int
+}
+
+// walk is a backend's own permutation of the entries.
+type walk struct {
+	hash     uint64
+	at, skip int
+	id       uint32
+}
+
+// walks returns the backends' permutations in an order that all nodes agree on.
+func walks(size int, backends []Backend) []walk {
+	all := make([]walk, len(backends))
+	for i, b := range backends {
+		address := b.Address.Addr().As16()
+		hash := xxhash.Sum64(binary.BigEndian.AppendUint16(address[:], b.Address.Port()))
+		all[i] = walk{hash: hash, at: int(uint32(hash) % uint32(size)), skip: int(uint32(hash>>32)%uint32(size-1)) + 1, id: b.ID}
+	}
+	slices.SortFunc(all, func(a, b walk) int { return cmp.Compare(a.hash, b.hash) })
+	return all
+}
+
+// claim takes the backend's next free entry.
+func (w *walk) claim(table []uint32) {
+	for table[w.at] != 0 {
+		if w.at += w.skip; w.at >= len(table) {
+			w.at -= len(table)
+		}
+	}
+	table[w.at] = w.id
+}
