@@ -399,6 +399,17 @@ tasks:
       - task: throughput
         vars: {COMPARISON: wireguard}
 
+  bench:transit:
+    desc: "Throughput through transit nodes, compared with the direct encrypted path (root, an idle machine)"
+    summary: |
+      Sends one TCP stream between pods of two clusters in interleaved rounds: directly, through
+      transit nodes over UDP, and through them over TCP. The transit path crosses two transit nodes,
+      two NAT routers and a load balancer, all on this machine. Prints the throughput and the CPU
+      time per byte. Fails if the median ratio is below 0.7 over UDP or 0.4 over TCP.
+
+      More or longer rounds:  go tool task bench:transit ROUNDS=21 TIME=5s
+    cmd: CAUSEWAY_PROMISES=1 go test -vet=off -count=1 -v -timeout 1h -run '^TestTransitSpeed$' ./testbed/e2e -transit-rounds {{.ROUNDS | default 9}} -transit-time {{.TIME | default "3s"}}
+
   bench:peers:
     desc: "The cost of 10,000 WireGuard peers (root)"
     summary: |
