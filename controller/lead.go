@@ -38,7 +38,9 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 
 	// Without a pool, this task only takes back what an earlier pool assigned.
 	addresses := newAddresses(c.Pool)
-	tasks := []task{addresses, newTransitEndpoints(c.Holder.Namespace)}
+	advertiser := newAdvertiser(c.Holder.Namespace)
+	writing.Go(func() { advertiser.run(ctx, c.store, c.Log) })
+	tasks := []task{addresses, newTransitEndpoints(c.Holder.Namespace), advertiser}
 	bundle := c.api.BundleVersion()
 	if c.Gateway != nil {
 		tasks = append(tasks, newGateways(*c.Gateway, c.Pool, bundle))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"causeway/clustermesh/peering"
 	"causeway/internal/atomicfile"
 	"causeway/k8s/install"
 )
@@ -32,24 +33,27 @@ func (m *manifestFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&m.ends[1].Name, "to-cluster-name", "", "the same `NAME` for --to")
 	flags.StringSliceVar(&m.ends[0].Endpoints, "endpoints", nil, "with --dry-run, `HOSTS` of the cluster of --context, which is then not contacted (default: three nodes' IPs)")
 	flags.StringSliceVar(&m.ends[1].Endpoints, "to-endpoints", nil, "the same `HOSTS` for --to")
+	flags.StringSliceVar(&m.ends[0].Transit, "transit-endpoints", nil, "with --dry-run, the transit `ADDRESSES` of the cluster of --context (default: its transit Service's)")
+	flags.StringSliceVar(&m.ends[1].Transit, "to-transit-endpoints", nil, "the same `ADDRESSES` for --to")
 }
 
 // wanted also counts the flags that require --dry-run, so that they cannot be
 // ignored by a real connect.
 func (m *manifestFlags) wanted() bool {
-	return m.dry || m.dir+m.ends[0].Name+m.ends[1].Name != "" || len(m.ends[0].Endpoints)+len(m.ends[1].Endpoints) > 0
+	return m.dry || m.dir+m.ends[0].Name+m.ends[1].Name != "" || len(m.ends[0].Endpoints)+len(m.ends[1].Endpoints)+len(m.ends[0].Transit)+len(m.ends[1].Transit) > 0
 }
 
 func (e *env) printPeerings(ctx context.Context, m manifestFlags, k kubeConnect, args []string, f format) error {
 	switch {
 	case !m.dry:
-		return usageError("--output-dir, --cluster-name, --endpoints and their --to- forms require --dry-run")
+		return usageError("--output-dir, --cluster-name, --endpoints, --transit-endpoints and their --to- forms require --dry-run")
 	case len(args) > 0 || k.context == "" || k.to == "" || k.context == k.to:
 		return usageError("--dry-run requires --context and --to, for two different clusters, and takes no token")
 	case f == formatJSON:
 		return usageError("--dry-run only supports -o yaml")
 	}
 	for i, name := range []string{k.context, k.to} {
+		m.ends[i].Path = peering.PathChoice(m.path)
 		if err := completeEnd(ctx, &m.ends[i], kubeFlags{k.kubeconfig, name, k.namespace}); err != nil {
 			return err
 		}
@@ -75,7 +79,7 @@ func (e *env) printPeerings(ctx context.Context, m manifestFlags, k kubeConnect,
 // completeEnd reads from a cluster what the flags do not say.
 func completeEnd(ctx context.Context, end *install.PeeringEnd, k kubeFlags) error {
 	var found install.PeeringEnd
-	if len(end.Endpoints) == 0 {
+	if len(end.Endpoints)+len(end.Transit) == 0 {
 		c, err := k.open()
 		if err != nil {
 			return err
@@ -83,7 +87,7 @@ func completeEnd(ctx context.Context, end *install.PeeringEnd, k kubeFlags) erro
 		if found, err = c.PeeringEnd(ctx, k.namespace); err != nil {
 			return err
 		}
-		end.Endpoints = found.Endpoints
+		end.Endpoints, end.Transit = found.Endpoints, found.Transit
 	}
 	end.Name = cmp.Or(end.Name, found.Name, k.clusterName())
 	return nil

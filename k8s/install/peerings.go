@@ -18,6 +18,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/clustermesh/peering"
+	"causeway/k8s"
 	"causeway/k8s/peerings"
 )
 
@@ -54,17 +55,24 @@ func (c *Cluster) keepPeerings(ctx context.Context, remove []entry, report func(
 type PeeringEnd struct {
 	Name      string
 	Endpoints []string
+	// Transit lists its transit port, if it exposes one.
+	Transit []string
+	// Path is spec.path.
+	Path peering.PathChoice
 }
 
 // peeringEndpoints is how many nodes a generated Peering lists.
 const peeringEndpoints = 3
 
-// PeeringEnd reads a cluster's name and some of its nodes' addresses. The name is
-// empty if Causeway is not installed.
+// PeeringEnd reads a cluster's name, transit addresses and some node IPs. The name
+// is empty if Causeway is not installed.
 func (c *Cluster) PeeringEnd(ctx context.Context, namespace string) (end PeeringEnd, err error) {
 	var config struct {
 		Cluster struct{ Name string }
-		Peering struct{ Port int }
+		Peering struct {
+			Port             int
+			TransitEndpoints []string
+		}
 	}
 	// Unlike the options, this ConfigMap also exists with Helm.
 	switch agent, err := getObject[corev1.ConfigMap](ctx, c, namespace, AgentName); {
@@ -82,11 +90,27 @@ func (c *Cluster) PeeringEnd(ctx context.Context, namespace string) (end Peering
 	}
 	end.Name = config.Cluster.Name
 	port := strconv.Itoa(cmp.Or(config.Peering.Port, peering.DefaultPort))
-	for _, n := range nodes {
-		i := slices.IndexFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Type == corev1.NodeInternalIP })
-		if i >= 0 && len(end.Endpoints) < peeringEndpoints {
-			end.Endpoints = append(end.Endpoints, net.JoinHostPort(n.Status.Addresses[i].Address, port))
+	for _, kind := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {
+		limit := len(end.Endpoints) + peeringEndpoints
+		for _, n := range nodes {
+			i := slices.IndexFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Type == kind })
+			if i >= 0 && len(end.Endpoints) < limit {
+				end.Endpoints = append(end.Endpoints, net.JoinHostPort(n.Status.Addresses[i].Address, port))
+			}
 		}
+	}
+	if end.Transit = config.Peering.TransitEndpoints; len(end.Transit) > 0 {
+		return end, nil
+	}
+	service, err := getObject[corev1.Service](ctx, c, namespace, k8s.TransitService)
+	if apierrors.IsNotFound(err) {
+		return end, nil
+	}
+	if err != nil {
+		return end, fmt.Errorf("the API server %s: %w", c.host, err)
+	}
+	if end.Transit = peerings.TransitAddresses(service, nodes); len(end.Transit) == 0 {
+		return end, fmt.Errorf("the Service %s/%s has no address yet: wait for its load balancer", namespace, k8s.TransitService)
 	}
 	return end, nil
 }
@@ -101,7 +125,8 @@ func PeeringManifests(namespace string, ends [2]PeeringEnd) (manifests [2][]byte
 	shared := rand.Text() + rand.Text()
 	for i, own := range ends {
 		peer := ends[1-i]
-		if invalid := (peering.Declaration{Peer: peer.Name, Endpoints: peer.Endpoints, Secret: []byte(shared)}).Check(own.Name); invalid != nil {
+		d := peering.Declaration{Peer: peer.Name, Endpoints: peer.Endpoints, TransitEndpoints: peer.Transit, Path: peer.Path, Secret: []byte(shared)}
+		if invalid := d.Check(own.Name); invalid != nil {
 			return manifests, fmt.Errorf("the Peering for cluster %q: %s", peer.Name, invalid.Message)
 		}
 		secret, resource := ofKind("v1", "Secret"), ofKind(peerings.APIVersion, peerings.Kind)
@@ -109,7 +134,11 @@ func PeeringManifests(namespace string, ends [2]PeeringEnd) (manifests [2][]byte
 		secret.SetName("peering-" + peer.Name)
 		secret.Object["data"] = map[string]any{peerings.SecretKey: []byte(shared)}
 		resource.SetName(peer.Name)
-		resource.Object["spec"] = map[string]any{"endpoints": peer.Endpoints, "secretRef": map[string]any{"name": secret.GetName()}}
+		spec := peerings.Spec{Endpoints: peer.Endpoints, TransitEndpoints: peer.Transit, Path: peer.Path}
+		spec.SecretRef.Name = secret.GetName()
+		if resource.Object["spec"], err = runtime.DefaultUnstructuredConverter.ToUnstructured(&spec); err != nil {
+			return manifests, err
+		}
 		for _, e := range []entry{secret, resource} {
 			e.SetLabels(map[string]string{ClusterLabel: own.Name})
 		}

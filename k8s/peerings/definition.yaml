@@ -15,6 +15,7 @@ spec:
     - {name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status'}
     - {name: Status, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].reason'}
     - {name: ID, type: integer, jsonPath: .status.clusterID}
+    - {name: Path, type: string, jsonPath: .status.path}
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
     - {name: Endpoints, type: string, priority: 1, jsonPath: .spec.endpoints}
     - {name: Message, type: string, priority: 1, jsonPath: '.status.conditions[?(@.type=="Ready")].message'}
@@ -32,14 +33,24 @@ spec:
               name: {type: string, maxLength: 63, pattern: '^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'}
           spec:
             type: object
-            required: [endpoints, secretRef]
+            required: [secretRef]
             properties:
               endpoints:
                 description: IPs or host names of the other cluster's nodes, each HOST or HOST:PORT. The default port is 7958.
                 type: array
-                minItems: 1
                 maxItems: 8
                 items: {type: string, maxLength: 260, pattern: '^[][A-Za-z0-9_.:-]+$'}
+              transitEndpoints:
+                description: >-
+                  The other cluster's transit port, each HOST or HOST:PORT. The default port is 7970. Without
+                  this and endpoints, the other cluster must dial this one.
+                type: array
+                maxItems: 8
+                items: {type: string, maxLength: 260, pattern: '^[][A-Za-z0-9_.:-]+$'}
+              path:
+                description: Forces a path when the clusters connect. By default, the first of direct, public and transit that works is used.
+                type: string
+                enum: [auto, direct, public, transit, transit-udp, transit-tcp]
               secretRef:
                 description: A Secret in Causeway's namespace. Its key sharedSecret holds at least 32 random characters.
                 type: object
@@ -59,6 +70,7 @@ spec:
             properties:
               observedGeneration: {type: integer, format: int64}
               clusterID: {type: integer, description: "The other cluster's ID, while it is connected."}
+              path: {type: string, description: "How the clusters reach each other, while they are connected."}
               conditions:
                 description: >-
                   Accepted is true if the spec and the Secret are valid, Connected if the clusters trust

@@ -46,8 +46,10 @@ type Peering struct {
 
 // Spec is described in definition.yaml.
 type Spec struct {
-	Endpoints []string `json:"endpoints"`
-	SecretRef struct {
+	Endpoints        []string           `json:"endpoints,omitempty"`
+	TransitEndpoints []string           `json:"transitEndpoints,omitempty"`
+	Path             peering.PathChoice `json:"path,omitempty"`
+	SecretRef        struct {
 		Name string `json:"name"`
 	} `json:"secretRef"`
 }
@@ -55,9 +57,10 @@ type Spec struct {
 // Status is described in definition.yaml.
 type Status struct {
 	ObservedGeneration int64 `json:"observedGeneration"`
-	// ClusterID is null rather than omitted, which removes it in a merge patch.
-	ClusterID  *int64             `json:"clusterID"`
-	Conditions []metav1.Condition `json:"conditions"`
+	// ClusterID and Path are null rather than omitted, which removes them in a merge patch.
+	ClusterID  *int64              `json:"clusterID"`
+	Path       *peering.PathChoice `json:"path"`
+	Conditions []metav1.Condition  `json:"conditions"`
 }
 
 // StatusFor returns the status for a standing. invalid is the result of
@@ -75,10 +78,19 @@ func (p *Peering) StatusFor(s peering.Standing, invalid *peering.Standing) Statu
 	set(Accepted, invalid == nil, *cmp.Or(invalid, &peering.Standing{Reason: Accepted, Message: "the spec and the Secret are valid"}))
 	if s.PeerID != 0 {
 		status.ClusterID = new(int64(s.PeerID))
+		if s.Path != "" {
+			status.Path = new(s.Path)
+		}
 		s = peering.Standing{Reason: peering.ReasonConnected, Message: "the clusters have exchanged certificates"}
 	}
 	set(Connected, status.ClusterID != nil, s)
 	return status
+}
+
+// unreachable reports whether the last attempt to contact the peer failed.
+func (p *Peering) unreachable() bool {
+	c := meta.FindStatusCondition(p.Status.Conditions, Ready)
+	return c != nil && c.Reason == peering.ReasonPeerUnreachable
 }
 
 // problem returns why the cluster last failed to join the peer, or "".
