@@ -26,6 +26,8 @@ type guarded struct {
 	stopHolder  func()
 	declared    declarations
 	others      []*guarded // whose nodes its agents know
+	// prepare changes the holder and the agents before they run.
+	prepare []func(*Service)
 }
 
 func newGuarded(t *testing.T, name string, id identity.ClusterID) *guarded {
@@ -33,11 +35,11 @@ func newGuarded(t *testing.T, name string, id identity.ClusterID) *guarded {
 }
 
 // migrate replaces a cluster's agent with a CA holder and an agent without the CA key.
-func migrate(c *cluster) *guarded {
+func migrate(c *cluster, prepare ...func(*Service)) *guarded {
 	c.stop()
 	must(c.t, c.Store.Delete(c.t.Context(), AuthorityKey))
 	c.storeRing()
-	g := &guarded{cluster: c, agentConfig: c.Config}
+	g := &guarded{cluster: c, agentConfig: c.Config, prepare: prepare}
 	g.agent = g.addNode("node1", c.endpoint)
 	g.startHolder()
 	return g
@@ -79,6 +81,9 @@ func (g *guarded) startHolder() {
 	h.dialer = func(ctx context.Context, network, address string) (net.Conn, error) {
 		return dial(ctx, network, strings.Replace(address, "192.0.2.1:", "127.0.0.1:", 1))
 	}
+	for _, prepare := range g.prepare {
+		prepare(h.Service)
+	}
 	g.holder, g.Service, h.Declarations = h, h.Service, &g.declared
 	listener := mustGet[net.Listener](g.t)(net.Listen("tcp", "127.0.0.1:0"))
 	g.stopHolder = background(g.t, func(ctx context.Context) error { return h.Run(ctx, listener, listener.Addr().String()) })
@@ -113,6 +118,9 @@ func (g *guarded) addNode(name, address string) *Service {
 		Credentials: mustGet[*NodeCredentials](t)(NewNodeCredentials(name, private, g.authority.Cert)),
 	}
 	agent := New(cfg)
+	for _, prepare := range g.prepare {
+		prepare(agent)
+	}
 	background(t, func(ctx context.Context) error { return agent.Run(ctx, listener) })
 	return agent
 }

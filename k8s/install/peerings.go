@@ -109,7 +109,11 @@ func (c *Cluster) PeeringEnd(ctx context.Context, namespace string) (end Peering
 	if err != nil {
 		return end, fmt.Errorf("the API server %s: %w", c.host, err)
 	}
-	if end.Transit = peerings.TransitAddresses(service, nodes); len(end.Transit) == 0 {
+	var each []*corev1.Node
+	for i := range nodes {
+		each = append(each, &nodes[i])
+	}
+	if end.Transit = peerings.TransitAddresses(service, each); len(end.Transit) == 0 {
 		return end, fmt.Errorf("the Service %s/%s has no address yet: wait for its load balancer", namespace, k8s.TransitService)
 	}
 	return end, nil
