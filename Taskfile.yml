@@ -446,6 +446,10 @@ tasks:
 
       A different size, as JSON:
         go tool task bench:scale -- --services 1000 --endpoints 20000 -o json
+      Without Kubernetes, written straight into the etcds of four peers. This adds nodes,
+      identities and each endpoint's address, and measures one agent and the etcds:
+        go tool task bench:scale -- --peers 4
+        go tool task bench:scale -- --peers 4 --endpoints 1000000
     cmd: go run ./cmd/clustermesh testbed scale {{.CLI_ARGS}}
 
   bench:l7:

@@ -393,7 +393,7 @@ func (a *agent) setupKernel(ctx context.Context) (err error) {
 		PinDir: a.cfg.BPFFS, CgroupPath: a.cfg.Cgroup, ClusterID: a.cfg.Cluster.ID, NodeAddress: a.cfg.Node.Address, NodeOther: a.cfg.Node.OtherAddress,
 		VXLANIndex: a.device.Index, VXLANPort: a.cfg.Node.VXLANPort, PodMTU: a.device.MTU, Chained: a.cfg.Cluster.Chained, Log: a.log,
 		PodSide: self.PodSide(), PodSideOther: podSideOther, Tunnel: [identity.TunnelSlots]netip.Addr{self.TunnelAddress(0), self.TunnelAddress(1)}, UnderlayIndex: index,
-		DisableFlows: !a.cfg.Flows.On(), Numbered: self.Numbered(),
+		DisableFlows: !a.cfg.Flows.On(), Numbered: self.Numbered(), MapSizes: a.cfg.Maps.sizes(),
 		ChildCgroups: a.cilium.present(), NoTransit: a.noTransit(), BesideCilium: a.cilium.primary, CiliumHostIndex: a.cilium.hostIndex,
 		MeshTunnel: [identity.TunnelSlots]netip.Addr{self.MeshTunnelAddress(0), self.MeshTunnelAddress(1)},
 	})
@@ -565,6 +565,7 @@ func start[T any](ctx context.Context, tasks *errgroup.Group, a *agent, name str
 	r.Moved = moved
 	r.Prune()
 	a.reconcilers.OnPrune(r.Prune)
+	a.reconcilers.OnOverflow(r.Overflow)
 	a.reconcilers.AskAs(api.ProblemNotApplied, r.Problems)
 	tasks.Go(func() error { return r.Run(ctx) })
 }
@@ -594,7 +595,7 @@ func (a *agent) api() *server.Server {
 		ProxyLogs: map[string]string{"gateway-log.txt": a.gatewayProxies.LogFile()},
 		Resets:    a.resets.Counts,
 		Workloads: a.workloads, WorkloadIdentity: a.workloadIdentityStatus,
-		Announcements: a.gatewayPath.Announcements, Credentials: a.credentialsStatus, Transit: a.transit.Status,
+		Announcements: a.gatewayPath.Announcements, Credentials: a.credentialsStatus, Transit: a.transit.Status, MapUsage: a.mapUsage,
 	})
 }
 

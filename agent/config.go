@@ -29,6 +29,8 @@ type Config struct {
 	Encryption EncryptionConfig `json:"encryption,omitzero"`
 	// Source NAT for pod traffic that leaves the mesh.
 	Masquerade MasqueradeConfig `json:"masquerade,omitzero"`
+	// Sizes of the BPF maps that grow with the mesh.
+	Maps MapsConfig `json:"maps,omitzero"`
 	// The Prometheus endpoint.
 	Metrics MetricsConfig `json:"metrics,omitzero"`
 	// Flow records: connections, drops, policy verdicts, requests and DNS
@@ -190,6 +192,20 @@ type MasqueradeConfig struct {
 	// Destination CIDRs that can route to pods and need no masquerading, such
 	// as [192.0.2.0/24]. Default: none.
 	Exclude []netip.Prefix `json:"exclude,omitempty"`
+}
+
+// MapsConfig sets the [sizes of BPF maps](sizing.md#limits), from 64 to 16777216
+// entries. An agent resizes its maps when it starts, and keeps their entries.
+type MapsConfig struct {
+	// IPs and CIDRs of all pods and nodes in the mesh. Unused capacity takes no
+	// memory. Default 524288.
+	Addresses int `json:"addresses,omitempty"`
+	// Backends of all Services, counted once for each port. Unused capacity takes
+	// 48 bytes of kernel memory per entry. Default 262144.
+	Backends int `json:"backends,omitempty"`
+	// Pairs of address and port of all Services. Unused capacity takes 64 bytes of
+	// kernel memory per entry. Default 65536.
+	Frontends int `json:"frontends,omitempty"`
 }
 
 // MetricsConfig configures the Prometheus endpoint.
@@ -422,7 +438,7 @@ type PeeringConfig struct {
 	// 100.112.0.0/12, 100.64.0.0/11 and fdca:5e00::/24.
 	Aliases []netip.Prefix `json:"aliases,omitempty"`
 	// Maximum number of entries imported from each peer, with a memory budget
-	// of 2 KiB per entry. The minimum is 1000. Excess entries are ignored and
-	// reported in status. Default 250000.
+	// of 2 KiB per entry. A pod needs about two. The minimum is 1000. Excess
+	// entries are ignored and reported in status. Default 250000.
 	Quota int `json:"quota,omitempty"`
 }

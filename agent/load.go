@@ -119,6 +119,9 @@ func (c *Config) check() error {
 	if err := c.checkChained(); err != nil {
 		return fmt.Errorf("cluster.chained: %w", err)
 	}
+	if err := c.Maps.check(); err != nil {
+		return err
+	}
 	if err := c.checkMasquerade(); err != nil {
 		return fmt.Errorf("masquerade: %w", err)
 	}

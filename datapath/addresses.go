@@ -31,7 +31,15 @@ func (m *AddressMap) Update(_ context.Context, a identity.Address) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.t.put(toPrefixKey(a.Prefix), value)
+	key := toPrefixKey(a.Prefix)
+	if err = m.t.put(key, value); !isFull(err) {
+		return err
+	}
+	// Older kernels reject even an update of an existing key in a full trie.
+	if old, ok, _ := m.t.get(key); !ok || uint32(old.PrefixLen) != key.PrefixLen {
+		return err
+	}
+	return errors.Join(m.t.del(key), m.t.write(key, value))
 }
 
 func (m *AddressMap) entry(a identity.Address) (bpfAddress, error) {

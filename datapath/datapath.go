@@ -78,6 +78,8 @@ type Config struct {
 	// DisableFlows removes connection tracking and flow events from the programs;
 	// see [Datapath.ReadFlows].
 	DisableFlows bool
+	// MapSizes also applies to pinned maps, which keep their entries.
+	MapSizes MapSizes
 	// Log may be nil.
 	Log *slog.Logger
 	// ForceClsact attaches as on kernels without tcx.
@@ -175,7 +177,7 @@ func (cfg *Config) validate() error {
 func isUnspecified(a netip.Addr) bool { return a.IsValid() && a.IsUnspecified() }
 
 func (d *Datapath) load(cfg Config) error {
-	maps, err := loadMaps(cfg.PinDir, !cfg.DisableFlows)
+	maps, err := loadMaps(cfg.PinDir, !cfg.DisableFlows, cfg.MapSizes, d.log)
 	if err != nil {
 		return err
 	}
@@ -197,12 +199,12 @@ func (d *Datapath) load(cfg Config) error {
 }
 
 // loadMaps opens the pinned maps; those that aren't there are made.
-func loadMaps(pinDir string, flows bool) (*bpfMaps, error) {
+func loadMaps(pinDir string, flows bool, sizes MapSizes, log *slog.Logger) (*bpfMaps, error) {
 	spec, err := loadBpf()
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(configureFlows(spec, flows), unpinOtherFlowMaps(spec, pinDir)); err != nil {
+	if err := errors.Join(configureFlows(spec, flows), unpinOtherFlowMaps(spec, pinDir), resizeMaps(spec, pinDir, sizes, log)); err != nil {
 		return nil, err
 	}
 	var maps bpfMaps

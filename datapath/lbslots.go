@@ -66,7 +66,9 @@ func (b *balancer) change(svc *service, do func() error) error {
 		}
 	}
 	err := do()
-	svc.torn = err != nil
+	// An unwrapped FullError is from the first write of add, so nothing is half done.
+	_, full := err.(*FullError)
+	svc.torn = err != nil && !full
 	return err
 }
 
@@ -106,7 +108,7 @@ func (b *balancer) write(svc *service) error {
 
 // add gives the target a slot of its kind, and counts it in.
 func (b *balancer) add(svc *service, t target) error {
-	be := &backend{id: b.newBackendID(), group: t.group, value: t.value}
+	be := &backend{id: b.newBackendID(), group: t.group, value: t.value, wanted: true}
 	if err := b.maps.backends.put(be.id, be.value); err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ type balancer struct {
 	frontends map[frontendID]bpfFrontend
 	services  map[portID]*service
 	byID      map[uint32]*service
-	// wanted has every target, also those of ports that no frontend has yet.
+	// wanted has the targets of ports without a frontend, which are not in the kernel.
 	wanted map[portID]map[backendKey]target
 	// The last numbers given; freed ones come again only after all others.
 	lastService, lastBackend uint32
@@ -81,6 +81,8 @@ type backend struct {
 	group int
 	index int
 	value bpfBackend
+	// wanted is false while the backend is only known from a previous agent's maps.
+	wanted bool
 }
 
 // target is a desired backend.
@@ -167,6 +169,7 @@ func (b *balancer) serviceOf(port portID) (*service, error) {
 			return nil, errors.Join(err, b.destroyUnused(svc))
 		}
 	}
+	delete(b.wanted, port)
 	return svc, nil
 }
 
@@ -186,6 +189,11 @@ func (b *balancer) destroyUnused(svc *service) error {
 	}
 	delete(b.services, svc.port)
 	delete(b.byID, svc.id)
+	for _, be := range svc.backends {
+		if be.wanted {
+			b.want(svc.port, target{group: be.group, quarantined: be.value.State == uint8(bpfBackendStateBACKEND_QUARANTINED), value: be.value})
+		}
+	}
 	errs := []error{b.maps.services.del(svc.id), b.setSplit(svc, nil), b.dropMaglev(svc.id)}
 	for group, slots := range svc.slots {
 		for i, be := range slots {
@@ -196,17 +204,21 @@ func (b *balancer) destroyUnused(svc *service) error {
 	return errors.Join(errs...)
 }
 
-func (b *balancer) setTarget(port portID, t target) error {
-	key := t.value.key()
+// want keeps a target until its port has a frontend.
+func (b *balancer) want(port portID, t target) {
 	if b.wanted[port] == nil {
 		b.wanted[port] = make(map[backendKey]target)
 	}
-	b.wanted[port][key] = t
+	b.wanted[port][t.value.key()] = t
+}
+
+func (b *balancer) setTarget(port portID, t target) error {
 	svc := b.services[port]
 	if svc == nil {
+		b.want(port, t)
 		return nil
 	}
-	return b.changeBackend(svc, key, &t, func() error { return b.put(svc, t) })
+	return b.changeBackend(svc, t.value.key(), &t, func() error { return b.put(svc, t) })
 }
 
 // put makes the service have the target, in its group and as quarantined as it is.
@@ -216,6 +228,7 @@ func (b *balancer) put(svc *service, t target) error {
 	if be == nil {
 		return b.add(svc, t)
 	}
+	be.wanted = true
 	if be.group != t.group {
 		return errors.Join(b.add(svc, t), b.remove(svc, be))
 	}
@@ -243,6 +256,7 @@ func (b *balancer) deleteTarget(port portID, key backendKey) error {
 	if svc == nil || svc.backends[key] == nil {
 		return nil
 	}
+	svc.backends[key].wanted = false
 	return b.changeBackend(svc, key, nil, func() error { return b.remove(svc, svc.backends[key]) })
 }
 

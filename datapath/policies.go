@@ -56,7 +56,7 @@ func (p *Policies) Open() error {
 	if p.View() != nil {
 		return nil
 	}
-	if err := pinPolicyMaps(p.pinDir, p.loader.flows); err != nil {
+	if err := pinPolicyMaps(p.pinDir, p.loader); err != nil {
 		return err
 	}
 	v, err := OpenPolicyView(p.pinDir)
@@ -70,14 +70,15 @@ func (p *Policies) Open() error {
 	return nil
 }
 
-func pinPolicyMaps(pinDir string, flows bool) error {
+func pinPolicyMaps(pinDir string, l *loader) error {
 	spec, err := loadJudge()
 	if err != nil {
 		return err
 	}
-	if err := configureFlows(spec, flows); err != nil {
+	if err := configureFlows(spec, l.flows); err != nil {
 		return err
 	}
+	adoptMapSizes(spec, l.maps)
 	var all judgeMaps
 	err = spec.LoadAndAssign(&all, &ebpf.CollectionOptions{Maps: ebpf.MapOptions{PinPath: pinDir}})
 	if errors.Is(err, ebpf.ErrMapIncompatible) {

@@ -117,6 +117,7 @@ func (l *loader) anew(name string, object []byte, variables map[string]any) (*eb
 	if err := configureFlows(spec, l.flows); err != nil {
 		return nil, err
 	}
+	adoptMapSizes(spec, l.maps)
 	for name, value := range variables {
 		if v := spec.Variables[name]; v != nil {
 			if err := v.Set(value); err != nil {

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/cilium/ebpf"
-	"golang.org/x/sys/unix"
 )
 
 // kernelMap is what a table needs of an *ebpf.Map. Tests have one that fails.
@@ -27,6 +26,8 @@ type table[K, V comparable] struct {
 	m kernelMap
 	// writes counts the changes made through this table.
 	writes atomic.Uint64
+	// full is reused, because getting the name is slow and many writes may fail.
+	full atomic.Pointer[FullError]
 }
 
 func (t *table[K, V]) get(key K) (value V, ok bool, err error) {
@@ -54,10 +55,12 @@ func (t *table[K, V]) put(key K, value V) error {
 
 // write is put without a look, which in a map of prefixes may find a wider one.
 func (t *table[K, V]) write(key K, value V) error {
-	if err := t.m.Put(&key, &value); err != nil {
-		if errors.Is(err, unix.E2BIG) || errors.Is(err, unix.ENOSPC) {
-			err = fmt.Errorf("it is full with %d entries: %w", t.m.MaxEntries(), err)
+	if err := t.m.Put(&key, &value); isFull(err) {
+		if t.full.Load() == nil {
+			t.full.Store(&FullError{Map: t.name(), Capacity: int(t.m.MaxEntries()), cause: err})
 		}
+		return t.full.Load()
+	} else if err != nil {
 		return fmt.Errorf("writing map %s: %w", t.name(), err)
 	}
 	t.writes.Add(1)

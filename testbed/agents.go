@@ -53,6 +53,9 @@ func (b *Bed) writeAgentConfig(s *State, c ClusterState, n NodeState, o *Options
 	}
 	b.configureFeatures(&cfg, o)
 	c.configureNAT(&cfg)
+	if o.configure != nil {
+		o.configure(&cfg)
+	}
 	if o.AssignIDs {
 		cfg.Cluster.ID = 0
 	}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/agent"
 	"causeway/agent/api"
 	"causeway/identity"
 )
@@ -88,6 +89,8 @@ type Options struct {
 	// KubernetesProgram is the binary built from testbed/kubernetes. If empty, it
 	// is built once from the checkout that contains the working directory.
 	KubernetesProgram string
+	// configure, if set, changes each agent's configuration.
+	configure func(*agent.Config)
 	// Ephemeral ties the test-bed to this process: once it exits, any other may
 	// clean up. Otherwise the test-bed persists until it is torn down.
 	Ephemeral bool

@@ -41,8 +41,14 @@ type ScaleOptions struct {
 	// Row is the number made in a burst, at Rate per second.
 	Alone, Row int
 	Rate       float64
-	// KubernetesProgram as in [Options].
-	KubernetesProgram string
+	// Peers, if not 0, replaces Kubernetes with that many peer clusters. Their
+	// entries are written straight into their etcds, and one agent imports them.
+	Peers int
+	// Bundle is an optional file for the last agent's support bundle, whose
+	// profiles cover the burst.
+	Bundle string
+	// KubernetesProgram and Binary as in [Options].
+	KubernetesProgram, Binary string
 	// Progress, if set, is called after each step. Calls are serialized.
 	Progress func(Event)
 }
@@ -53,6 +59,10 @@ func (o *ScaleOptions) validate() error {
 		return fmt.Errorf("scale needs at least one service, and the largest must have 1 to %d endpoints", maxLargest)
 	case o.Services == 1 && o.Endpoints != o.Largest || o.Endpoints < o.Largest+o.Services-1:
 		return errors.New("too few endpoints: the total must cover the largest service, plus at least one for each other service")
+	case o.Peers < 0 || o.Peers > min(maxDirectPeers, o.Services):
+		return fmt.Errorf("scale supports up to %d peers, each with at least one service", maxDirectPeers)
+	case o.Peers > 0 && (o.Services > o.Peers*maxPeerServices || o.Endpoints > o.Peers*maxPeerEndpoints):
+		return fmt.Errorf("a peer has room for %d services and %d endpoints: use more peers", maxPeerServices, maxPeerEndpoints)
 	case o.Alone < 0 || o.Row < 0 || o.Row > 0 && !(o.Rate > 0):
 		return errors.New("specify the number of endpoint changes and their rate per second")
 	}
@@ -65,7 +75,11 @@ type ScaleResult struct {
 	Endpoints int `json:"endpoints"`
 	Largest   int `json:"largest"`
 	// Agents holds the exporter, another agent in its cluster, and a remote agent.
+	// With ScaleOptions.Peers, it holds only the last.
 	Agents []ScaleAgent `json:"agents"`
+	// Nodes and Stores describe the peers of ScaleOptions.Peers.
+	Nodes  int          `json:"nodes,omitempty"`
+	Stores []ScaleStore `json:"stores,omitempty"`
 }
 
 // ScaleAgent is one agent's resource usage.
@@ -76,6 +90,12 @@ type ScaleAgent struct {
 	// RSSBytes and MapBytes are the memory use of the process and its BPF maps.
 	RSSBytes uint64 `json:"rssBytes"`
 	MapBytes uint64 `json:"mapBytes"`
+	// PeakRSSBytes is the highest RSS since the agent started, and FinalRSSBytes
+	// the RSS after all changes.
+	PeakRSSBytes  uint64 `json:"peakRSSBytes"`
+	FinalRSSBytes uint64 `json:"finalRSSBytes"`
+	// Sync is measured only with ScaleOptions.Peers.
+	Sync *ScaleSync `json:"sync,omitempty"`
 	// IdleCPU is the fraction of one CPU used while nothing changes.
 	IdleCPU float64 `json:"idleCPU"`
 	// Alone and Row are the cost per individual and burst change, or nil if not
@@ -99,7 +119,7 @@ type ChangeCost struct {
 
 // Scale measures agents' resource usage with many services and endpoints, and
 // the cost of one endpoint change. It runs two Kubernetes clusters on a
-// dedicated test-bed.
+// dedicated test-bed, unless o.Peers is set.
 func Scale(ctx context.Context, o ScaleOptions) (*ScaleResult, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
@@ -107,8 +127,11 @@ func Scale(ctx context.Context, o ScaleOptions) (*ScaleResult, error) {
 	if o.Dir == "" {
 		o.Dir = ScaleDir
 	}
+	if o.Peers > 0 {
+		return scaleDirect(ctx, o)
+	}
 	bed, err := Up(ctx, Options{
-		Dir: o.Dir, Clusters: []string{"west", "east"}, Nodes: 2, Kubernetes: true, KubernetesProgram: o.KubernetesProgram, Ephemeral: true, Progress: o.Progress,
+		Dir: o.Dir, Clusters: []string{"west", "east"}, Nodes: 2, Kubernetes: true, KubernetesProgram: o.KubernetesProgram, Binary: o.Binary, Ephemeral: true, Progress: o.Progress,
 	})
 	if err != nil {
 		return nil, err
@@ -146,9 +169,9 @@ func (b *Bed) measureScale(ctx context.Context, cluster string, o ScaleOptions) 
 		return nil, err
 	}
 	tell("every agent and datapath has them")
-	m := &scaleMeasurement{bed: b, state: s, o: o, filling: f, frontend: frontend}
+	m := &scaleMeasurement{bed: b, state: s, o: o, setReady: f.change, frontend: frontend}
 	defer m.close()
-	if err := m.watch(ctx); err != nil {
+	if err := m.watch(ctx, c); err != nil {
 		return nil, err
 	}
 	return m.run(ctx, tell)
@@ -159,22 +182,27 @@ func (b *Bed) waitFilled(ctx context.Context, s *State, o ScaleOptions) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, fillTimeout, fmt.Errorf("not every agent had all endpoints within %v", fillTimeout))
 	defer cancel()
 	return b.eachNode(ctx, s, func(ctx context.Context, _ *State, c *ClusterState, n *NodeState) error {
-		return b.pollScale(ctx, identity.NodeName{Cluster: c.Name, Node: n.Name}, o.Endpoints)
+		return b.pollScale(ctx, identity.NodeName{Cluster: c.Name, Node: n.Name}, map[string]int{"targets": o.Endpoints})
 	})
 }
 
-// pollScale asks an agent until it has that many targets in its kernel. An answer costs it a look at all rows, so it is not asked often.
-func (b *Bed) pollScale(ctx context.Context, n identity.NodeName, endpoints int) error {
+// pollScale waits until an agent has applied at least the given number of rows of
+// each table. Status scans the targets, so it is not requested often.
+func (b *Bed) pollScale(ctx context.Context, n identity.NodeName, rows map[string]int) error {
 	client := b.Client(n.Cluster, n.Node)
 	defer client.Close()
 	for {
+		began := time.Now()
 		status, err := client.Status(ctx)
-		if err == nil {
-			if t := status.Tables["targets"]; t.Rows >= endpoints && t.Pending+t.Errors == 0 {
-				return nil
+		for name, want := range rows {
+			if t := status.Tables[name]; err == nil && (t.Rows < want || t.Pending+t.Errors > 0) {
+				err = fmt.Errorf("it has applied %d of %d %s, and reports %q", t.Rows-t.Pending-t.Errors, want, name, status.Problems)
 			}
 		}
-		if host.Pause(ctx, time.Second) != nil {
+		if err == nil {
+			return nil
+		}
+		if host.Pause(ctx, time.Second+2*time.Since(began)) != nil {
 			return fmt.Errorf("agent %s: %w", n, errors.Join(context.Cause(ctx), err))
 		}
 	}

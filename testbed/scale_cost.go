@@ -2,17 +2,19 @@ package testbed
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/netip"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/atomicfile"
 	"causeway/lb"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
@@ -36,10 +38,11 @@ const (
 
 // scaleMeasurement changes endpoints, and counts what agents use.
 type scaleMeasurement struct {
-	bed      *Bed
-	state    *State
-	o        ScaleOptions
-	filling  *filling
+	bed   *Bed
+	state *State
+	o     ScaleOptions
+	// setReady removes an endpoint of the largest Service, or adds it again.
+	setReady func(ctx context.Context, endpoint int, ready bool) error
 	frontend netip.AddrPort
 	agents   []*measuredAgent
 }
@@ -55,8 +58,7 @@ type measuredAgent struct {
 }
 
 // watch finds out who has which part.
-func (m *scaleMeasurement) watch(ctx context.Context) error {
-	home := m.filling.cluster
+func (m *scaleMeasurement) watch(ctx context.Context, home *ClusterState) error {
 	client := m.bed.Client(home.Name, home.Nodes[0].Name)
 	defer client.Close()
 	status, err := client.Status(ctx)
@@ -80,11 +82,8 @@ func (m *scaleMeasurement) watch(ctx context.Context) error {
 				continue // one of each
 			}
 			parts[part] = true
-			a := &measuredAgent{node: identity.NodeName{Cluster: c.Name, Node: n.Name}, part: part, process: n.Agent, netns: m.bed.nodeNS(c.Name, n.Name)}
-			for _, other := range m.state.Clusters {
-				a.stores = append(a.stores, other.KVStore.Address)
-			}
-			if a.maps, err = datapath.OpenMaps(m.bed.PinDir(c.Name, n.Name)); err != nil {
+			a, err := m.bed.measured(m.state, identity.NodeName{Cluster: c.Name, Node: n.Name}, part, n.Agent)
+			if err != nil {
 				return err
 			}
 			m.agents = append(m.agents, a)
@@ -93,6 +92,15 @@ func (m *scaleMeasurement) watch(ctx context.Context) error {
 	order := []string{"publishes", "beside", "elsewhere"}
 	slices.SortFunc(m.agents, func(a, b *measuredAgent) int { return slices.Index(order, a.part) - slices.Index(order, b.part) })
 	return nil
+}
+
+func (b *Bed) measured(s *State, n identity.NodeName, part string, p *Process) (a *measuredAgent, err error) {
+	a = &measuredAgent{node: n, part: part, process: p, netns: b.nodeNS(n.Cluster, n.Node)}
+	for _, c := range s.Clusters {
+		a.stores = append(a.stores, c.KVStore.Address)
+	}
+	a.maps, err = datapath.OpenMaps(b.PinDir(n.Cluster, n.Node))
+	return a, err
 }
 
 func (m *scaleMeasurement) close() {
@@ -108,7 +116,7 @@ func (m *scaleMeasurement) run(ctx context.Context, tell func(string, ...any)) (
 	}
 	result := &ScaleResult{Services: m.o.Services, Endpoints: m.o.Endpoints, Largest: m.o.Largest}
 	for _, a := range m.agents {
-		rss, err := a.process.rss()
+		rss, err := a.process.memory("VmRSS")
 		if err != nil {
 			return nil, err
 		}
@@ -123,14 +131,36 @@ func (m *scaleMeasurement) run(ctx context.Context, tell func(string, ...any)) (
 		return nil, err
 	}
 	tell("%s made alone", count(m.o.Alone, "change"))
-	if m.o.Row == 0 {
-		return result, nil
+	if m.o.Row > 0 {
+		if err := m.row(ctx, result, idle); err != nil {
+			return nil, err
+		}
+		tell("%s made at %v per second", count(m.o.Row, "change"), m.o.Rate)
 	}
-	if err := m.row(ctx, result, idle); err != nil {
-		return nil, err
+	for i, a := range m.agents {
+		r := &result.Agents[i]
+		if r.FinalRSSBytes, err = a.process.memory("VmRSS"); err != nil {
+			return nil, err
+		}
+		if r.PeakRSSBytes, err = a.process.memory("VmHWM"); err != nil {
+			return nil, err
+		}
 	}
-	tell("%s made at %v per second", count(m.o.Row, "change"), m.o.Rate)
-	return result, nil
+	return result, m.saveBundle(ctx)
+}
+
+// saveBundle repeats the burst while the last agent takes its profiles.
+func (m *scaleMeasurement) saveBundle(ctx context.Context) error {
+	if m.o.Bundle == "" {
+		return nil
+	}
+	n := m.agents[len(m.agents)-1].node
+	client := m.bed.Client(n.Cluster, n.Node)
+	defer client.Close()
+	var burst errgroup.Group
+	burst.Go(func() error { return m.burst(ctx) })
+	err := atomicfile.WriteFunc(m.o.Bundle, 0o600, func(w io.Writer) error { return client.BundleWithProfile(ctx, w, 8*time.Second) })
+	return errors.Join(err, burst.Wait())
 }
 
 // waitQuiet waits until the agents have done what follows from the filling, but not for ever: what they do all the time is theirs.
@@ -276,7 +306,7 @@ func (m *scaleMeasurement) change(ctx context.Context, endpoint int, ready bool)
 	}
 	began := time.Now()
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return m.filling.change(ctx, endpoint, ready) })
+	g.Go(func() error { return m.setReady(ctx, endpoint, ready) })
 	for i, a := range m.agents {
 		g.Go(func() error {
 			for {
@@ -297,29 +327,32 @@ func (m *scaleMeasurement) change(ctx context.Context, endpoint int, ready bool)
 	return took, g.Wait()
 }
 
-// row makes changes one right after the other, of endpoints all over the service, each of which comes back.
+// burst makes changes one right after the other, of endpoints all over the service, each of which comes back.
+func (m *scaleMeasurement) burst(ctx context.Context) error {
+	g, writing := errgroup.WithContext(ctx)
+	g.SetLimit(scaleWriters)
+	next := time.Now()
+	for n := range m.o.Row {
+		if writing.Err() != nil {
+			break
+		}
+		// Out in one round over the slices and back in the next, so that no two writes of one slice are under way at once.
+		all := (m.o.Largest + sliceEndpoints - 1) / sliceEndpoints
+		g.Go(func() error { return m.setReady(writing, n%all*sliceEndpoints, n/all%2 == 1) })
+		next = next.Add(time.Duration(float64(time.Second) / m.o.Rate))
+		if host.Pause(writing, time.Until(next)) != nil {
+			break
+		}
+	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	return host.Pause(ctx, rowTail)
+}
+
+// row measures a burst.
 func (m *scaleMeasurement) row(ctx context.Context, result *ScaleResult, idle []usage) error {
-	used, err := m.during(func() error {
-		g, writing := errgroup.WithContext(ctx)
-		g.SetLimit(scaleWriters)
-		next := time.Now()
-		for n := range m.o.Row {
-			if writing.Err() != nil {
-				break
-			}
-			// Out in one round over the slices and back in the next, so that no two writes of one slice are under way at once.
-			all := (m.o.Largest + sliceEndpoints - 1) / sliceEndpoints
-			g.Go(func() error { return m.filling.change(writing, n%all*sliceEndpoints, n/all%2 == 1) })
-			next = next.Add(time.Duration(float64(time.Second) / m.o.Rate))
-			if host.Pause(writing, time.Until(next)) != nil {
-				break
-			}
-		}
-		if err := g.Wait(); err != nil {
-			return err
-		}
-		return host.Pause(ctx, rowTail)
-	})
+	used, err := m.during(func() error { return m.burst(ctx) })
 	if err != nil {
 		return err
 	}
@@ -342,18 +375,18 @@ func (p *Process) cpuTime() (time.Duration, error) {
 	return time.Duration(t.Nano()), nil
 }
 
-// rss is the memory that a process has, in bytes; see proc_pid_statm(5).
-func (p *Process) rss() (uint64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", p.PID))
+// memory returns a field of proc_pid_status(5), such as VmRSS, in bytes.
+func (p *Process) memory(field string) (uint64, error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID))
 	if err != nil {
 		return 0, err
 	}
-	fields := strings.Fields(string(text))
-	if len(fields) < 2 {
-		return 0, fmt.Errorf("/proc/%d/statm: unexpected form", p.PID)
+	_, value, _ := strings.Cut(string(text), "\n"+field+":")
+	var kib uint64
+	if _, err := fmt.Sscan(value, &kib); err != nil {
+		return 0, fmt.Errorf("reading %s of process %d: %w", field, p.PID, err)
 	}
-	pages, err := strconv.ParseUint(fields[1], 10, 64)
-	return pages * uint64(os.Getpagesize()), err
+	return kib << 10, nil
 }
 
 // sentTo returns how many bytes the connections from a network namespace to stores have sent so far.

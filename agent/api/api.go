@@ -240,6 +240,8 @@ type Status struct {
 	Announcements []Announcement `json:"announcements,omitempty"`
 	// Drained lists the drained clusters, which may include the local one.
 	Drained []identity.Drain `json:"drained,omitempty"`
+	// Maps holds the use of the BPF maps that grow with the mesh.
+	Maps []MapUsage `json:"maps,omitempty"`
 	// Credentials describes how this node authenticates to its cluster's etcd.
 	Credentials OwnCredentials `json:"credentials,omitzero"`
 }

@@ -165,7 +165,23 @@ func (c *Client) Troubleshoot(ctx context.Context, req TroubleshootRequest) iter
 // Bundle writes a gzipped tar archive for bug reports to w. On error, w may hold
 // a partial archive.
 func (c *Client) Bundle(ctx context.Context, w io.Writer) error {
-	resp, err := c.openWith(ctx, c.patient, http.MethodGet, PathBundle, "", nil)
+	return c.BundleWithProfile(ctx, w, DefaultCPUProfile)
+}
+
+// Durations of a bundle's CPU profile.
+const (
+	DefaultCPUProfile = 2 * time.Second
+	MaxCPUProfile     = time.Minute
+)
+
+// BundleWithProfile is Bundle with a CPU profile of the given duration, or none
+// if that is 0.
+func (c *Client) BundleWithProfile(ctx context.Context, w io.Writer, cpu time.Duration) error {
+	path := PathBundle
+	if cpu != DefaultCPUProfile {
+		path += "?cpuProfile=" + url.QueryEscape(cpu.String())
+	}
+	resp, err := c.openWith(ctx, c.patient, http.MethodGet, path, "", nil)
 	if err != nil {
 		return err
 	}

@@ -24,6 +24,7 @@ const (
 	ProblemKubernetes    = "kubernetes-api"
 	ProblemL7Proxy       = "l7-proxy"
 	ProblemListen        = "listen-failed"
+	ProblemMapFull       = "map-full"
 	ProblemBlocked       = "node-to-node-blocked"
 	ProblemNotApplied    = "not-applied"
 	ProblemPeer          = "peer-disconnected"

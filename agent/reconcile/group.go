@@ -9,9 +9,10 @@ import (
 // other components. The zero value is ready to use. It is safe for concurrent
 // use, because peer watches are already running while reconcilers start.
 type Group struct {
-	mu       sync.Mutex
-	prunes   []func()
-	problems []source
+	mu        sync.Mutex
+	prunes    []func()
+	problems  []source
+	overflows []func() map[string]int
 }
 
 // source is a function that reports problems, and their ID.
@@ -35,6 +36,26 @@ func (g *Group) Prune() {
 	for _, prune := range prunes {
 		prune()
 	}
+}
+
+// OnOverflow registers a reconciler's Overflow method.
+func (g *Group) OnOverflow(overflow func() map[string]int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.overflows = append(g.overflows, overflow)
+}
+
+// Overflow returns how many rows of all reconcilers wait for room, by what is full.
+func (g *Group) Overflow() map[string]int {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	all := map[string]int{}
+	for _, overflow := range g.overflows {
+		for name, n := range overflow() {
+			all[name] += n
+		}
+	}
+	return all
 }
 
 // Ask is AskAs without an ID.

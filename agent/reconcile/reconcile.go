@@ -63,11 +63,14 @@ type Reconciler[T any] struct {
 
 	failed map[string]*failure[T]
 	// retried is when failures were last looked at.
-	retried time.Time
+	retried  time.Time
+	overflow overflow
 
 	mu sync.Mutex
 	// undone says what remains in the target although no row shows it: deletions and prunings that failed.
 	undone, unpruned string
+	// overflowing counts the rows in overflow, by what is full.
+	overflowing map[string]int
 }
 
 // failure is a row whose target did not agree yet.
@@ -124,6 +127,7 @@ func (r *Reconciler[T]) Run(ctx context.Context) error {
 		case <-more:
 		case <-retry.C:
 			r.answer(r.retry(ctx))
+			r.answer(r.retryOverflow(ctx))
 		case <-r.prune:
 			r.runPrune(ctx)
 		case <-ctx.Done():
@@ -143,6 +147,7 @@ func (r *Reconciler[T]) change(ctx context.Context, change statedb.Change[*table
 	key := r.table.Key(row.Object)
 	if change.Deleted {
 		delete(r.failed, key)
+		r.noteRoom(key, nil)
 		r.remove(ctx, key, row.Object)
 		return done
 	}
@@ -159,7 +164,7 @@ func (r *Reconciler[T]) update(ctx context.Context, row *table.Row[T]) outcome[T
 	if err == nil {
 		err = r.target.Update(ctx, row.Object)
 	}
-	if err != nil {
+	if full := r.noteRoom(key, err); err != nil && !full {
 		r.fail(key, row.Object, false, err)
 	} else {
 		delete(r.failed, key)
@@ -238,6 +243,9 @@ func (r *Reconciler[T]) Problems() []string {
 // firstRetry, as each look costs as much as there are failures.
 func (r *Reconciler[T]) untilRetry() time.Duration {
 	wait := time.Hour
+	if len(r.overflow.keys) > 0 {
+		wait = time.Until(r.overflow.due)
+	}
 	for _, f := range r.failed {
 		wait = min(wait, time.Until(f.next))
 	}
@@ -286,11 +294,17 @@ func (r *Reconciler[T]) answer(done []outcome[T]) {
 	}
 	now := time.Now()
 	inForce := &table.Status{Kind: table.Done, At: now}
+	var failed *table.Status // shared by consecutive rows with the same error
 	for _, o := range done {
 		if o.err == nil {
 			o.row.Answer(inForce)
-		} else if old := o.row.Status(); old.Kind != table.Failed || old.Error != o.err.Error() {
-			o.row.Answer(&table.Status{Kind: table.Failed, Error: o.err.Error(), At: now})
+			continue
+		}
+		if text := o.err.Error(); failed == nil || failed.Error != text {
+			failed = &table.Status{Kind: table.Failed, Error: text, At: now}
+		}
+		if old := o.row.Status(); old.Kind != table.Failed || old.Error != failed.Error {
+			o.row.Answer(failed)
 		}
 	}
 	r.table.Answered()

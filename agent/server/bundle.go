@@ -17,6 +17,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"causeway/agent/api"
 )
 
 // maxBundleLog is how much of the end of the agent's log goes into a bundle, in
@@ -27,12 +29,18 @@ const maxBundleLog = 4 << 20
 // gzipped tar: state, tables, maps, counters, the agent's own metrics and log.
 // Nothing secret is in it: it has what the API shows, which holds no key, and
 // the log with what looks like a secret blacked out.
-func (s *Server) bundle(w http.ResponseWriter, _ *http.Request) {
+func (s *Server) bundle(w http.ResponseWriter, r *http.Request) {
+	cpu, err := cpuProfileOf(r)
+	if err != nil {
+		api.Answer(w, nil, err)
+		return
+	}
 	name := fmt.Sprintf("causeway-%s-%s-%s", s.Node.Cluster, s.Node.Name, time.Now().UTC().Format("20060102T150405Z"))
 	w.Header().Set("Content-Type", "application/gzip")
 	w.Header().Set("Content-Disposition", `attachment; filename="`+name+`.tar.gz"`)
 	packed := gzip.NewWriter(w)
 	b := &bundle{tar: tar.NewWriter(packed), dir: name, at: time.Now()}
+	b.addProfiles(r.Context(), cpu)
 	s.fill(b)
 	// An error now can only cut the tar short, which its reader notices.
 	if err := b.tar.Close(); err != nil || b.err != nil {
@@ -75,6 +83,20 @@ func addList[T any](b *bundle, name string, of listing[T]) {
 	b.addJSON(name, v, err)
 }
 
+// maxBundleRows bounds the tables that a bundle lists. Listing takes several times
+// the memory of the table, and a bundle must not get an agent OOM-killed.
+const maxBundleRows = 50_000
+
+// upToLimit returns of, or a listing that fails if there are too many rows.
+func upToLimit[T any](rows int, of listing[T]) listing[T] {
+	if rows <= maxBundleRows {
+		return of
+	}
+	return func() (none T, _ []<-chan struct{}, _ error) {
+		return none, nil, fmt.Errorf("omitted: it has %d entries, and the limit is %d; the CLI's list commands can show them", rows, maxBundleRows)
+	}
+}
+
 func (s *Server) fill(b *bundle) {
 	b.add("README", []byte(bundleReadme), nil)
 	b.addJSON("config", s.Config, nil)
@@ -86,11 +108,12 @@ func (s *Server) fill(b *bundle) {
 	addList(b, "tables/nodes", s.nodes)
 	addList(b, "tables/endpoints", s.endpoints)
 	addList(b, "tables/identities", s.identities)
-	addList(b, "tables/addresses", s.addresses)
-	addList(b, "tables/services", s.services)
+	addresses, targets := s.Tables.Addresses.NumObjects(s.read()), s.Tables.Targets.NumObjects(s.read())
+	addList(b, "tables/addresses", upToLimit(addresses, s.addresses))
+	addList(b, "tables/services", upToLimit(targets, s.services))
 	b.addJSON("tables/publications", s.publications(), nil)
-	addList(b, "maps/lb", s.bpfLB)
-	addList(b, "maps/addresses", s.bpfAddresses)
+	addList(b, "maps/lb", upToLimit(targets, s.bpfLB))
+	addList(b, "maps/addresses", upToLimit(addresses, s.bpfAddresses))
 	addList(b, "maps/drops", s.bpfDrops)
 	b.addJSON("maps/summary", map[string]any{"attach": s.Datapath.Attach()}, nil)
 	b.addJSON("metrics", s.metrics(), nil)
@@ -115,6 +138,8 @@ certs.json       certificates
 tables/          the desired state, with each row's status
 maps/            the BPF maps
 metrics.json     the agent's memory use and goroutines
+heap.pprof       its heap profile, for go tool pprof
+cpu.pprof        its CPU profile, from just before the bundle was collected
 log.txt          the end of the agent's log, if available
 gateway-log.txt  the end of the gateway proxy's log, if one has run; an access log has client IPs, hosts and paths
 `

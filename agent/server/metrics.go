@@ -48,6 +48,7 @@ var (
 		metricRepairs, metricKept, metricFallbacks, metricResets, metricAnnounced,
 		metricRoundTrip, metricLost, metricLag, metricStores, metricMembers, metricCerts, metricBackends,
 		metricPath, metricTransitUp, metricTransitNodes, metricTransitLinks, metricTransitBytes, metricTransitDenied,
+		metricMapEntries, metricMapCapacity, metricMapWaiting,
 		metricSVIDRequests, metricSVIDs, metricSVIDExpiry, metricWorkloadCA, metricTrustRoots, metricSVIDRejected,
 	}
 )
@@ -90,6 +91,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	e.agent(s)
 	e.mesh(s)
 	e.transit(&s.status)
+	e.maps(s.status.Maps)
 	e.encryption(s)
 	for path, n := range s.resets {
 		e.counter(metricResets, n, path)

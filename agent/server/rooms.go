@@ -78,6 +78,8 @@ type Rooms struct {
 	CAHolder string
 	// Credentials describes this node's etcd client certificate.
 	Credentials func() api.OwnCredentials
+	// MapUsage, if set, returns Status.Maps.
+	MapUsage func() []api.MapUsage
 	// RecentLog returns the tail of the agent's log.
 	RecentLog func() []byte
 	// Kubernetes and Exporter return nil if services are declared through the

@@ -129,7 +129,7 @@ func TestStatusSaysWhatEachRoomSays(t *testing.T) {
 
 func TestABundleHasItAll(t *testing.T) {
 	w := httptest.NewRecorder()
-	quietServer(t).handler().ServeHTTP(w, httptest.NewRequest("GET", api.PathBundle, nil))
+	quietServer(t).handler().ServeHTTP(w, httptest.NewRequest("GET", api.PathBundle+"?cpuProfile=10ms", nil))
 	packed, err := gzip.NewReader(w.Body)
 	if err != nil {
 		t.Fatal(err)
@@ -154,6 +154,7 @@ func TestABundleHasItAll(t *testing.T) {
 		"README": "no private keys", "config.json": `"socket": "here"`, "status.json": "the roof leaks", "peers.json": "[]", "certs.json": "[]", "members.json": "{",
 		"encryption.json": "{", "tables/services.json": "[]", "tables/publications.json": "{}", "maps/lb.json": "[]", "maps/drops.json": "conntrack",
 		"maps/summary.json": "tcx", "metrics.json": "goroutines", "goroutines.txt": "goroutine profile", "log.txt": "",
+		"heap.pprof": "\x1f\x8b", "cpu.pprof": "\x1f\x8b", // gzip
 	} {
 		if text, ok := files[name]; !ok || !strings.Contains(text, want) {
 			t.Errorf("%s: %q, want %q", name, text, want)

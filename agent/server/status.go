@@ -75,6 +75,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 			out.AddProblems(api.ProblemPeer, fmt.Sprintf("peer %s is %s: %s", p.Name, p.State, why))
 		}
 	}
+	s.addMaps(&out)
 	out.AddProblems(api.ProblemNotApplied, s.count(txn, out.Tables)...)
 	encryption := s.Encryption.State(txn)
 	out.Encryption = api.EncryptionSummary{Mode: encryption.Mode, Nodes: map[identity.TunnelMode]int{}, Rotating: encryption.Rotation != nil}

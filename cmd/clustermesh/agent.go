@@ -9,6 +9,7 @@ import (
 	"os"
 
 	"causeway/agent"
+	"causeway/cmd/clustermesh/heap"
 	"causeway/k8s/install"
 
 	"github.com/spf13/cobra"
@@ -46,6 +47,7 @@ agent exits.`,
 			if err := setTimerSlack(agentTimerSlack); err != nil {
 				log.Warn("failed to set timer slack; the agent will use more CPU", "error", err)
 			}
+			heap.Compact()
 			go followLoad(cmd.Context())
 			if cfg.Cluster.Chained && confDir != "" {
 				cfg.CNIConfDir = confDir

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -22,14 +23,21 @@ import (
 // bundleNameTimeout bounds the wait for the agent's name, which only makes a nicer file name.
 const bundleNameTimeout = 2 * time.Second
 
+type bundleOptions struct {
+	force, progress bool
+	cpuProfile      time.Duration
+}
+
 func newBundleCommand(e *env) *cobra.Command {
 	var file string
-	var force, all bool
+	var all bool
+	var o bundleOptions
 	cmd := &cobra.Command{
 		Use:   "bundle",
 		Short: "Collect a support bundle for a bug report",
-		Long: `Write the node's state, tables, BPF maps, logs and metrics to a gzipped tar file. The
-bundle contains names and IP addresses, but no keys or tokens.
+		Long: `Write the node's state, tables, BPF maps, logs and metrics, and the agent's heap and CPU
+profiles, to a gzipped tar file. The bundle contains names and IP addresses, but no keys
+or tokens.
 
 The default file is causeway-CLUSTER-NODE-TIME.tar.gz in the current directory. Only its
 owner can read it. An existing file is not overwritten without --force.
@@ -48,33 +56,38 @@ Exit codes:
 			if file == "-" && e.terminal {
 				return usageError("refusing to write a compressed archive to the terminal: pipe the output, or pass a file name to --output")
 			}
+			if o.cpuProfile < 0 || o.cpuProfile > api.MaxCPUProfile {
+				return usageError("--cpu-profile %v: want 0s to %v", o.cpuProfile, api.MaxCPUProfile)
+			}
 			c, err := e.client(cmd)
 			if err != nil {
 				return err
 			}
 			defer c.Close()
 			if all {
-				return e.bundleAll(cmd, c, file, force)
+				return e.bundleAll(cmd, c, file, o)
 			}
 			if file == "-" {
-				return c.Bundle(cmd.Context(), e.out)
+				return c.BundleWithProfile(cmd.Context(), e.out, o.cpuProfile)
 			}
 			if file == "" {
 				if file, err = e.bundleName(cmd.Context(), c); err != nil {
 					return err
 				}
 			}
-			return e.bundle(cmd.Context(), c, file, force)
+			o.progress = e.terminalErr
+			return e.bundle(cmd.Context(), c, file, o, e.out)
 		},
 	}
 	cmd.Flags().StringVar(&file, "output", "", "output `FILE`, or - for stdout")
-	cmd.Flags().BoolVar(&force, "force", false, "overwrite an existing file")
+	cmd.Flags().DurationVar(&o.cpuProfile, "cpu-profile", api.DefaultCPUProfile, "`DURATION` of the CPU profile, at most 1m; 0 omits it")
+	cmd.Flags().BoolVar(&o.force, "force", false, "overwrite an existing file")
 	cmd.Flags().BoolVar(&all, "all-nodes", false, "collect a bundle from every node; --output is then a directory")
 	return cmd
 }
 
 // bundleAll writes a file for each node of the cluster into a folder.
-func (e *env) bundleAll(cmd *cobra.Command, c *api.Client, folder string, force bool) error {
+func (e *env) bundleAll(cmd *cobra.Command, c *api.Client, folder string, o bundleOptions) error {
 	if folder == "-" {
 		return usageError("--all-nodes writes several files: specify a directory with --output")
 	}
@@ -89,9 +102,12 @@ func (e *env) bundleAll(cmd *cobra.Command, c *api.Client, folder string, force 
 		if err != nil {
 			return err
 		}
-		saying.Lock() // Each says how far it is in one place.
+		var report bytes.Buffer
+		err = e.bundle(ctx, c, filepath.Join(folder, name), o, &report)
+		saying.Lock()
 		defer saying.Unlock()
-		return e.bundle(ctx, c, filepath.Join(folder, name), force)
+		fmt.Fprint(e.out, report.String())
+		return err
 	})
 	return cmp.Or(err, e.sayFailed(failed))
 }
@@ -117,21 +133,21 @@ func (e *env) bundleName(ctx context.Context, c *api.Client) (string, error) {
 }
 
 // bundle writes the file, or leaves none and nothing of it.
-func (e *env) bundle(ctx context.Context, c *api.Client, file string, force bool) error {
-	if err := mayWrite(file, force); err != nil {
+func (e *env) bundle(ctx context.Context, c *api.Client, file string, o bundleOptions, report io.Writer) error {
+	if err := mayWrite(file, o.force); err != nil {
 		return err
 	}
 	count := &byteCount{}
-	if e.terminalErr {
+	if o.progress {
 		count.show = e.err
 	}
 	err := atomicfile.WriteFunc(file, 0o600, func(w io.Writer) error {
 		count.w = w
 		defer count.end()
-		if err := c.Bundle(ctx, count); err != nil {
+		if err := c.BundleWithProfile(ctx, count, o.cpuProfile); err != nil {
 			return err
 		}
-		return mayWrite(file, force) // it may have been created meanwhile
+		return mayWrite(file, o.force) // it may have been created meanwhile
 	})
 	switch {
 	case err != nil && ctx.Err() != nil:
@@ -141,7 +157,7 @@ func (e *env) bundle(ctx context.Context, c *api.Client, file string, force bool
 	case err != nil:
 		return err
 	}
-	fmt.Fprintf(e.out, "%s: %s\n", printable(file), size(count.n))
+	fmt.Fprintf(report, "%s: %s\n", printable(file), size(count.n))
 	return nil
 }
 

@@ -154,6 +154,7 @@ func (i *installFlags) add(e *env, cmd *cobra.Command) {
 	flags.StringVar(&i.o.WorkloadIdentity.CASecret, "workload-ca-secret", "", "`NAME` of a Secret in Causeway's namespace with the CA that signs SVIDs (default: a generated CA)")
 	flags.StringSliceVar(&i.o.AddressPool, "address-pool", nil, "`ADDRESSES` for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST")
 	i.flows.add(flags)
+	addLimitFlags(flags)
 	i.pods.add(flags)
 	flags.BoolVar(&i.o.ClustersetDNS.Enabled, "clusterset-dns", false, "run a DNS server for clusterset.local, to which cluster DNS can forward the zone")
 	flags.StringVar(&i.o.ClustersetDNS.ClusterIP, "clusterset-dns-ip", "", "cluster `IP` of that server (default: Kubernetes picks one)")
@@ -379,6 +380,9 @@ func (i *installFlags) options(e *env, cmd *cobra.Command, c *install.Cluster, u
 			}
 			*f.to = append(*f.to, p)
 		}
+	}
+	if err := applyLimitFlags(cmd.Flags(), &o.Limits); err != nil {
+		return nil, err
 	}
 	if err := i.flows.apply(cmd.Flags(), o); err != nil {
 		return nil, err

@@ -21,9 +21,14 @@ then in a burst.
 
 Reports CPU time and bytes sent to etcd, less the idle baseline, for three agents: the
 publisher, another in its cluster, and one in the peer. Use an idle machine, because
-other processes compete for CPU caches.`,
+other processes compete for CPU caches.
+
+With --peers, Kubernetes is not used. The Services and their nodes, identities and pod
+addresses are written straight into the etcds of that many peer clusters. One agent then
+starts and imports them all, with its limits raised as needed.`,
 		Example: `  clustermesh testbed scale
-  clustermesh testbed scale --services 1000 --endpoints 20000 -o json`,
+  clustermesh testbed scale --services 1000 --endpoints 20000 -o json
+  clustermesh testbed scale --peers 4 --endpoints 1000000`,
 		Args: cobra.NoArgs,
 	}, func(cmd *cobra.Command, _ []string) (*testbed.ScaleResult, error) {
 		if cmd.Flags().Changed("dir") {
@@ -42,17 +47,29 @@ other processes compete for CPU caches.`,
 	cmd.Flags().IntVar(&o.Alone, "changes", 240, "number of isolated changes, about two per second")
 	cmd.Flags().IntVar(&o.Row, "row", 1000, "number of changes in the burst")
 	cmd.Flags().Float64Var(&o.Rate, "rate", 100, "changes per second in the burst")
+	cmd.Flags().IntVar(&o.Peers, "peers", 0, "write into the etcds of this `NUMBER` of peers instead of using Kubernetes")
+	cmd.Flags().StringVar(&o.Bundle, "bundle", "", "save the last agent's bundle, with profiles of a burst, to `FILE`")
+	cmd.Flags().StringVar(&o.Binary, "binary", "", "measure this clustermesh binary `FILE` instead of the running one")
 	cmd.Flags().StringVar(&o.KubernetesProgram, "kubernetes-program", "", "use this prebuilt testbed/kubernetes binary `FILE`")
 	return cmd
 }
 
 func printScale(p *printer, r *testbed.ScaleResult) {
 	p.printf("%d services with %d endpoints, %d of them in one service\n\n", r.Services, r.Endpoints, r.Largest)
-	t := newTable("AGENT", "PART", "RSS MB", "KERNEL'S MAPS MB", "CPU WITHOUT CHANGES")
+	t := newTable("AGENT", "PART", "RSS MB", "AFTER CHANGES", "PEAK", "BPF MAPS MB", "CPU WITHOUT CHANGES")
 	for _, a := range r.Agents {
-		t.add(a.Node, a.Part, megabytes(a.RSSBytes), megabytes(a.MapBytes), fmt.Sprintf("%.1f %%", 100*a.IdleCPU))
+		t.add(a.Node, a.Part, megabytes(a.RSSBytes), megabytes(a.FinalRSSBytes), megabytes(a.PeakRSSBytes), megabytes(a.MapBytes), fmt.Sprintf("%.1f %%", 100*a.IdleCPU))
 	}
 	p.table(t)
+	if len(r.Stores) > 0 {
+		sync := r.Agents[0].Sync
+		p.printf("\nThe agent imported them and %d nodes in %.0f s, with %.0f s of CPU time\n\n", r.Nodes, sync.Seconds, sync.CPUSeconds)
+		t = newTable("ETCD", "ENDPOINTS", "ENTRIES", "RSS MB", "DATABASE MB")
+		for _, s := range r.Stores {
+			t.add(s.Cluster, s.Endpoints, s.Entries, megabytes(s.RSSBytes), megabytes(uint64(s.DatabaseBytes)))
+		}
+		p.table(t)
+	}
 	p.printf("\nAdditional cost per endpoint change\n\n")
 	t = newTable("PART", "CHANGES", "CPU MS", "MEDIAN", "BYTES TO ETCD", "IN THE KERNEL AFTER MS", "P99")
 	for _, a := range r.Agents {

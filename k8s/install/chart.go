@@ -92,7 +92,7 @@ func Chart() (map[string][]byte, error) {
 		return nil, err
 	}
 	defaults := []byte(strings.Join([]string{
-		chartValues, setupValues, workloadValues, portValues(), credentialsValues, gatewayValues, flowValues, workloadIdentityValues, tlsInspectionValues, dnsValues, transitValues,
+		chartValues, setupValues, workloadValues, portValues(), credentialsValues, gatewayValues, limitValues, flowValues, workloadIdentityValues, tlsInspectionValues, dnsValues, transitValues,
 	}, ""))
 	schema, err := valuesSchema(defaults)
 	if err != nil {

@@ -99,6 +99,8 @@ type Options struct {
 	// AddressPool holds the addresses for LoadBalancer Services, each entry a
 	// CIDR or FIRST-LAST.
 	AddressPool []string `json:"addressPool,omitempty"`
+	// Limits holds the sizes of BPF maps and the quota for peers.
+	Limits Limits `json:"limits,omitzero"`
 	// Flows configures flow records, their metrics and their export.
 	Flows Flows `json:"flows,omitzero"`
 	// Hubble configures the listeners of Hubble's API.

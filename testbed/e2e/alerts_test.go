@@ -163,6 +163,8 @@ func TestAlerts(t *testing.T) {
 			[]string{"CausewayNodeNotAlive"}},
 		{"packets that are lost", func() error { return m.bed.Partition(t.Context(), testbed.Partition{A: "east", B: "west", Loss: 20}) }, func() error { return m.bed.HealAll(t.Context()) },
 			[]string{"CausewayPacketsLost"}},
+		{"a full map", func() error { m.overfill(); return nil }, func() error { m.deleteWide("first"); m.deleteWide("second"); return nil },
+			[]string{"CausewayMapFull", "CausewayMapFilling"}},
 		{"a service without backends", func() error {
 			for _, c := range []string{"east", "west"} {
 				for _, n := range m.nodesOf(c) {

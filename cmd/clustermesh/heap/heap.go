@@ -48,14 +48,20 @@ func collectRarely() {
 type collector struct{ percent int }
 
 func (c *collector) adapt() {
-	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	metrics.Read(live)
-	if wanted := gcPercent(live[0].Value.Uint64()); wanted != c.percent {
+	live := liveBytes()
+	releaseWhenSettled(live)
+	if wanted := gcPercent(live); wanted != c.percent {
 		c.percent = wanted
 		debug.SetGCPercent(wanted)
 	}
 	// What nobody holds is found by the next collection.
 	runtime.AddCleanup(new(*collector), (*collector).adapt, c)
+}
+
+func liveBytes() uint64 {
+	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	metrics.Read(live)
+	return live[0].Value.Uint64()
 }
 
 // gcPercent is how much garbage a heap may make, in percent of what it holds (live, in bytes).
@@ -64,6 +70,9 @@ func gcPercent(live uint64) int {
 	least, garbage := uint64(defaultGCPercent), uint64(leastGarbage)
 	if frugal.Load() {
 		least, garbage = frugalGCPercent, frugalGarbage
+	}
+	if compact.Load() {
+		least = compactGCPercent
 	}
 	return int(max(garbage*defaultGCPercent/max(live, leastHeap), least))
 }

@@ -28,6 +28,14 @@ func TestFrugal(t *testing.T) {
 	}
 }
 
+func TestCompact(t *testing.T) {
+	Compact()
+	defer compact.Store(false)
+	if small, large := gcPercent(8<<20), gcPercent(1<<30); small != 200 || large != 20 {
+		t.Errorf("8 MiB: %d %%, want 200; 1 GiB: %d %%, want 20", small, large)
+	}
+}
+
 // TestCollectRarely: a large heap is collected as Go does it, a small one when it has made 16 MiB of garbage, in whatever order they come.
 func TestCollectRarely(t *testing.T) {
 	t.Setenv("GOGC", "")

@@ -1,0 +1,42 @@
+package agent
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"causeway/agent/api"
+	"causeway/datapath"
+)
+
+// Limits of the map sizes, in entries.
+const (
+	minMapSize = 64
+	maxMapSize = 1 << 24
+)
+
+func (c MapsConfig) check() error {
+	sizes := map[string]int{"addresses": c.Addresses, "backends": c.Backends, "frontends": c.Frontends}
+	for _, name := range slices.Sorted(maps.Keys(sizes)) {
+		if n := sizes[name]; n != 0 && (n < minMapSize || n > maxMapSize) {
+			return fmt.Errorf("maps.%s %d: want %d to %d entries", name, n, minMapSize, maxMapSize)
+		}
+	}
+	return nil
+}
+
+func (c MapsConfig) sizes() datapath.MapSizes { return datapath.MapSizes(c) }
+
+// mapUsage returns the use of the configurable maps, and of others that are full.
+func (a *agent) mapUsage() (usage []api.MapUsage) {
+	waiting := a.reconcilers.Overflow()
+	addresses := a.tables.Addresses.NumObjects(a.tables.DB.ReadTxn()) - waiting["addresses"]
+	for _, m := range a.datapath.MapUsage(max(addresses, 0)) {
+		usage = append(usage, api.MapUsage{Name: m.Name, Entries: m.Entries, Capacity: m.Capacity, Waiting: waiting[m.Name]})
+		delete(waiting, m.Name)
+	}
+	for _, name := range slices.Sorted(maps.Keys(waiting)) {
+		usage = append(usage, api.MapUsage{Name: name, Waiting: waiting[name]})
+	}
+	return usage
+}

@@ -1,0 +1,101 @@
+package reconcile
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"time"
+)
+
+const (
+	// roomRetry is the interval at which rows that found no room are retried.
+	roomRetry = 500 * time.Millisecond
+	// roomProbes is how many of them may fail before a round ends. There may be a
+	// million, and most fail for the same reason as the first.
+	roomProbes = 16
+)
+
+// fullError is an error of a target that has no room for a row.
+type fullError interface {
+	error
+	// Full names what is full.
+	Full() string
+}
+
+// overflow holds the rows that found no room. Unlike other failures, they cost
+// nothing per change and are not logged one by one.
+type overflow struct {
+	// keys maps each row's key to what was full.
+	keys map[string]string
+	due  time.Time
+}
+
+// Overflow returns how many rows are waiting for room, by what is full.
+func (r *Reconciler[T]) Overflow() map[string]int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return maps.Clone(r.overflowing)
+}
+
+// noteRoom records whether a row's latest result, which may be nil, is a lack of
+// room, and reports that.
+func (r *Reconciler[T]) noteRoom(key string, err error) bool {
+	was := r.overflow.keys[key]
+	is := ""
+	if full, ok := errors.AsType[fullError](err); ok {
+		is = full.Full()
+	}
+	if is == was {
+		return is != ""
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if was != "" {
+		delete(r.overflow.keys, key)
+		if r.overflowing[was]--; r.overflowing[was] == 0 {
+			delete(r.overflowing, was)
+			r.log.Info("all entries fit again", "map", was)
+		}
+	}
+	if is == "" {
+		if len(r.overflow.keys) == 0 {
+			r.overflow = overflow{} // A Go map never shrinks.
+		}
+		return false
+	}
+	if r.overflow.keys == nil {
+		r.overflow, r.overflowing = overflow{map[string]string{}, time.Now().Add(roomRetry)}, map[string]int{}
+	}
+	r.overflow.keys[key] = is
+	if r.overflowing[is]++; r.overflowing[is] == 1 {
+		r.log.Warn("a map is full; new entries wait for room", "key", key, "error", err)
+	}
+	return true
+}
+
+// retryOverflow retries rows in random order for as long as they fit.
+func (r *Reconciler[T]) retryOverflow(ctx context.Context) (done []outcome[T]) {
+	now := time.Now()
+	if len(r.overflow.keys) == 0 || now.Before(r.overflow.due) {
+		return nil
+	}
+	r.overflow.due = now.Add(roomRetry)
+	read, failures := r.db.ReadTxn(), 0
+	for key := range r.overflow.keys {
+		row, _, ok := r.table.Get(read, r.table.ByKey(key))
+		if !ok {
+			continue // Its deletion is among the next changes.
+		}
+		done = append(done, r.update(ctx, row))
+		if done[len(done)-1].err != nil {
+			failures++
+		}
+		if len(done) == answerBatch {
+			r.overflow.due = now // after the changes that are waiting
+		}
+		if failures == roomProbes || len(done) == answerBatch {
+			break
+		}
+	}
+	return done
+}

@@ -1,0 +1,171 @@
+package datapath
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+)
+
+// MapSizes holds the capacities of the maps that grow with the mesh, in entries.
+// 0 selects the size that the BPF source declares.
+type MapSizes struct {
+	// Addresses counts the IPs and CIDRs of all pods and nodes.
+	Addresses int
+	// Backends counts the backends of all Services, once for each port.
+	Backends int
+	// Frontends counts the Services' pairs of address and port.
+	Frontends int
+}
+
+// sizedMaps assigns each resizable map to a size. Only user space may add
+// entries that cannot be rebuilt, because resizing copies a live map.
+var sizedMaps = map[string]string{
+	bpfMapAddresses: "addresses",
+	bpfMapBackends:  "backends", bpfMapSlots: "backends", bpfMapClusterSlots: "backends",
+	bpfMapFrontends: "frontends", bpfMapOutsideFrontends: "frontends", bpfMapServices: "frontends", bpfMapSplits: "frontends",
+}
+
+func (s MapSizes) of(size string) int {
+	return map[string]int{"addresses": s.Addresses, "backends": s.Backends, "frontends": s.Frontends}[size]
+}
+
+// FullError means that a map has no room for a new entry. Its other entries are
+// not affected.
+type FullError struct {
+	// Map is the kernel's name of the map, which is at most 15 bytes long.
+	Map      string
+	Capacity int
+	cause    error
+}
+
+func (e *FullError) Unwrap() error { return e.cause }
+
+func (e *FullError) Error() string {
+	return fmt.Sprintf("writing map %s: it is full with %d entries", e.Map, e.Capacity)
+}
+
+// Full returns the name in [MapUsage] of the size that limits the map, or the
+// map's own name if its size is fixed.
+func (e *FullError) Full() string {
+	for name, size := range sizedMaps {
+		if name[:min(len(name), unix.BPF_OBJ_NAME_LEN-1)] == e.Map {
+			return size
+		}
+	}
+	return e.Map
+}
+
+func isFull(err error) bool { return errors.Is(err, unix.E2BIG) || errors.Is(err, unix.ENOSPC) }
+
+// MapUsage is the use of one of the [MapSizes].
+type MapUsage struct {
+	// Name is "addresses", "backends" or "frontends".
+	Name              string
+	Entries, Capacity int
+}
+
+// MapUsage returns the use of each of the [MapSizes]. The caller supplies the
+// number of addresses, which the datapath does not track.
+func (d *Datapath) MapUsage(addresses int) []MapUsage {
+	b := d.balancer
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	outside := 0
+	for key := range b.frontends {
+		if key.outside {
+			outside++
+		}
+	}
+	return []MapUsage{
+		{"addresses", addresses, int(d.Maps.addresses.m.MaxEntries())},
+		{"backends", len(b.backendIDs), int(d.Maps.backends.m.MaxEntries())},
+		{"frontends", max(outside, len(b.frontends)-outside, len(b.services)), int(d.Maps.frontends.m.MaxEntries())},
+	}
+}
+
+// resizeMaps applies the sizes to spec and to the pinned maps. A map whose
+// entries do not fit into a smaller size keeps its current one.
+func resizeMaps(spec *ebpf.CollectionSpec, pinDir string, sizes MapSizes, log *slog.Logger) error {
+	for name, size := range sizedMaps {
+		want := spec.Maps[name]
+		if n := sizes.of(size); n > 0 {
+			want.MaxEntries = uint32(n)
+		}
+		if err := resizeMap(want, filepath.Join(pinDir, name), log); err != nil {
+			return fmt.Errorf("resize map %s to %d entries: %w", name, want.MaxEntries, err)
+		}
+	}
+	return nil
+}
+
+// resizeMap replaces a pinned map with a copy of the wanted size. The attached
+// programs keep using the original until they are replaced, and both maps have
+// the same entries until then. So no packet notices, even if the agent dies.
+func resizeMap(want *ebpf.MapSpec, path string, log *slog.Logger) error {
+	old, err := ebpf.LoadPinnedMap(path, nil)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer old.Close()
+	spec := want.Copy()
+	if spec.MaxEntries = old.MaxEntries(); spec.MaxEntries == want.MaxEntries || spec.Compatible(old) != nil {
+		return nil // Loading reports a different layout.
+	}
+	spec.MaxEntries, spec.Pinning = want.MaxEntries, ebpf.PinNone
+	resized, err := ebpf.NewMap(spec)
+	if err != nil {
+		return err
+	}
+	defer resized.Close()
+	entries, err := copyMap(resized, old)
+	if isFull(err) {
+		log.Warn("a BPF map has too many entries to shrink; it keeps its size until a later restart", "map", want.Name, "size", old.MaxEntries(), "configured", want.MaxEntries)
+		want.MaxEntries = old.MaxEntries()
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	// Renaming replaces the pin atomically. A bpffs name cannot contain a dot.
+	temporary := path + "_resized"
+	if err := os.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := resized.Pin(temporary); err != nil {
+		return err
+	}
+	if err := os.Rename(temporary, path); err != nil {
+		return err
+	}
+	log.Info("resized a BPF map", "map", want.Name, "from", old.MaxEntries(), "to", want.MaxEntries, "entries", entries)
+	return nil
+}
+
+func copyMap(to, from *ebpf.Map) (entries int, err error) {
+	key, value := make([]byte, from.KeySize()), make([]byte, from.ValueSize())
+	all := from.Iterate()
+	for ; all.Next(key, value); entries++ {
+		if err := to.Put(key, value); err != nil {
+			return entries, err
+		}
+	}
+	return entries, all.Err()
+}
+
+// adoptMapSizes makes an object file's spec match the maps that it will share.
+func adoptMapSizes(spec *ebpf.CollectionSpec, maps map[string]*ebpf.Map) {
+	for name := range sizedMaps {
+		if m := spec.Maps[name]; m != nil {
+			m.MaxEntries = maps[name].MaxEntries()
+		}
+	}
+}

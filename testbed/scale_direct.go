@@ -1,0 +1,176 @@
+package testbed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"time"
+
+	"causeway/agent"
+	"causeway/identity"
+	"causeway/kvstore"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// measuredCluster is the cluster of the agent that a direct run measures.
+const measuredCluster = "home"
+
+// ScaleStore is the resource usage of a peer's etcd after it was filled.
+type ScaleStore struct {
+	Cluster   string `json:"cluster"`
+	Endpoints int    `json:"endpoints"`
+	Entries   int    `json:"entries"`
+	// RSSBytes includes the pages of the database file, which has DatabaseBytes.
+	RSSBytes      uint64 `json:"rssBytes"`
+	DatabaseBytes int64  `json:"databaseBytes"`
+}
+
+// ScaleSync is the cost of an agent's start, until its BPF maps hold everything.
+type ScaleSync struct {
+	Seconds    float64 `json:"seconds"`
+	CPUSeconds float64 `json:"cpuSeconds"`
+}
+
+// scaleDirect measures one agent whose peers' etcds are filled without
+// Kubernetes. The peers' own agents only connect the clusters.
+func scaleDirect(ctx context.Context, o ScaleOptions) (*ScaleResult, error) {
+	clusters := []string{measuredCluster}
+	for i := range o.Peers {
+		clusters = append(clusters, fmt.Sprint("peer", i+1))
+	}
+	bed, err := Up(ctx, Options{
+		Dir: o.Dir, Clusters: clusters, Nodes: 1, Binary: o.Binary, Ephemeral: true, Progress: o.Progress,
+		// The made-up nodes could not complete a handshake.
+		Encryption: identity.EncryptOff, configure: o.raiseLimits,
+	})
+	if err != nil {
+		return nil, err
+	}
+	result, err := bed.measureDirect(ctx, o)
+	return result, errors.Join(err, bed.Down(context.WithoutCancel(ctx)))
+}
+
+// raiseLimits changes the limits that the defaults would exceed.
+func (o *ScaleOptions) raiseLimits(cfg *agent.Config) {
+	const defaultBackends = 1 << 18
+	cfg.Peering.Quota = max(4*o.Endpoints+4*o.Services, 250_000)
+	if size := o.Endpoints * 5 / 4; size > defaultBackends {
+		cfg.Maps.Addresses, cfg.Maps.Backends = size, size
+	}
+}
+
+func (b *Bed) measureDirect(ctx context.Context, o ScaleOptions) (*ScaleResult, error) {
+	tell := progress(o.Progress)
+	s, err := b.readState()
+	if err != nil {
+		return nil, err
+	}
+	// A dead agent changes nothing, and each would otherwise import the whole mesh.
+	for _, c := range s.Clusters {
+		if err := b.Kill(ctx, Victim{Kind: kindAgent, Cluster: c.Name, Node: nodeName(1)}); err != nil {
+			return nil, err
+		}
+	}
+	peers := planPeers(o, s.Clusters[1:])
+	for _, p := range peers {
+		if p.store, err = b.storeOf(ctx, p.cluster); err != nil {
+			return nil, err
+		}
+		defer p.store.Close()
+	}
+	g, filling := errgroup.WithContext(ctx)
+	for _, p := range peers {
+		g.Go(func() error { return p.fill(filling) })
+	}
+	if err := g.Wait(); err != nil {
+		return nil, err
+	}
+	tell("%s with %s are in the etcds of %s", count(o.Services, "service"), count(o.Endpoints, "endpoint"), count(o.Peers, "peer"))
+
+	a, sync, err := b.syncMeasured(ctx, s, o)
+	if err != nil {
+		return nil, err
+	}
+	tell("the agent and its datapath have them")
+	m := &scaleMeasurement{bed: b, state: s, o: o, setReady: peers[0].setReady, frontend: netip.AddrPortFrom(peers[0].clusterIP(0), 80), agents: []*measuredAgent{a}}
+	defer m.close()
+	result, err := m.run(ctx, tell)
+	if err != nil {
+		return nil, err
+	}
+	result.Agents[0].Sync = sync
+	for _, p := range peers {
+		store, err := b.storeUsage(p)
+		if err != nil {
+			return nil, err
+		}
+		result.Nodes, result.Stores = result.Nodes+p.nodes, append(result.Stores, store)
+	}
+	return result, nil
+}
+
+// syncMeasured starts the measured agent, and waits until it has everything.
+func (b *Bed) syncMeasured(ctx context.Context, s *State, o ScaleOptions) (*measuredAgent, *ScaleSync, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, fillTimeout, fmt.Errorf("the agent did not have all endpoints within %v", fillTimeout))
+	defer cancel()
+	node, began := identity.NodeName{Cluster: measuredCluster, Node: nodeName(1)}, time.Now()
+	process, err := b.launchAgent(ctx, s, node.Cluster, node.Node)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := b.pollScale(ctx, node, map[string]int{"targets": o.Endpoints, "addresses": o.Endpoints, "frontends": o.Services}); err != nil {
+		return nil, nil, withLog(err, b.agentLog(node.Cluster, node.Node))
+	}
+	cpu, err := process.cpuTime()
+	if err != nil {
+		return nil, nil, err
+	}
+	a, err := b.measured(s, node, "elsewhere", process)
+	return a, &ScaleSync{Seconds: time.Since(began).Seconds(), CPUSeconds: cpu.Seconds()}, err
+}
+
+func (b *Bed) storeUsage(p *directPeer) (ScaleStore, error) {
+	rss, err := p.cluster.KVStore.Process.memory("VmRSS")
+	if err != nil {
+		return ScaleStore{}, err
+	}
+	db, err := os.Stat(b.path(p.cluster.Name, kvstoreName, "data", "member", "snap", "db"))
+	if err != nil {
+		return ScaleStore{}, err
+	}
+	return ScaleStore{Cluster: p.cluster.Name, Endpoints: p.endpoints, Entries: p.entries, RSSBytes: rss, DatabaseBytes: db.Size()}, nil
+}
+
+// fill writes the peer's entries, as many per transaction as etcd allows.
+func (p *directPeer) fill(ctx context.Context) error {
+	const perTxn = 128
+	entry, err := p.store.Get(ctx, identity.ClusterKey)
+	if err != nil {
+		return err
+	}
+	info, err := identity.DecodeCluster(entry.Key, entry.Value)
+	if err != nil {
+		return err
+	}
+	info.PodCIDRs = append(info.PodCIDRs, p.podCIDR())
+	ops := []kvstore.Op{{Kind: kvstore.OpPut, Key: entry.Key, Value: identity.EncodeCluster(info)}}
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(2)
+	flush := func() {
+		batch := slices.Clone(ops)
+		p.entries, ops = p.entries+len(ops), ops[:0]
+		g.Go(func() error { return p.store.Txn(ctx, nil, batch) })
+	}
+	p.each(func(key string, value []byte) {
+		if len(ops) == perTxn {
+			flush()
+		}
+		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value})
+	})
+	flush()
+	return g.Wait()
+}
