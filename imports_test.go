@@ -30,7 +30,7 @@ type layer struct {
 // folder needs a line here; a folder's own subfolders are separate and need their own.
 var layers = []layer{
 	{folder: ".", why: "the module's rules stand above all layers"},
-	{folder: "kvstore", why: "it is about keys and values, whatever they mean, so that another store can take its place",
+	{folder: "kvstore", may: []string{"internal/packed"}, why: "it is about keys and values, whatever they mean, so that another store can take its place",
 		tests: []string{"testbed/port"}},
 	{folder: "lb", why: "it is pure: rows in, rows out, so that whole meshes are table tests"},
 	{folder: "lb/l7", may: []string{"internal/tcpreset", "internal/inspection", "lb/l7/internal/inspect", "lb/l7/internal/unroot", "internal/proxyrecord", "internal/routing/match", "lb/l7/internal/filter", "lb/l7/internal/transport", "lb/l7/internal/routed", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange", "lb/l7/http1", "lb/l7/http2", "lb/l7/translate", "lb/l7/health", "lb/l7/observe", "lb/l7/gate", "lb/l7/dns", "policy"}, why: "it is a process of its own, which an agent only tells what to do",

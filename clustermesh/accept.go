@@ -30,7 +30,7 @@ func (f *Follower) put(txn statedb.WriteTxn, key string, value []byte) {
 	err := f.accept(txn, key, value)
 	switch {
 	case err == nil:
-		f.accepted[key] = struct{}{}
+		f.accepted.add(key)
 		f.Refusals.Clear(f.Cluster, key)
 	case errors.Is(err, errWaits):
 		f.wait(key, value, err)
@@ -325,7 +325,7 @@ func (f *Follower) acceptSlice(txn statedb.WriteTxn, key string, value []byte) e
 		return err
 	}
 	if early != nil {
-		f.accepted[key] = struct{}{} // as far as it goes
+		f.accepted.add(key) // as far as it goes
 	}
 	return early
 }

@@ -87,7 +87,7 @@ type Follower struct {
 	// ranges is Node.Ranges for its nodes, if it is routed by address.
 	ranges identity.Aliases
 	// accepted are the keys whose rows are in the tables.
-	accepted map[string]struct{}
+	accepted keySet
 	// waiting are entries that were not accepted, refused or too early, with their values, so
 	// that they can be judged again when what they depend on changes.
 	waiting      map[string]waitingEntry
@@ -141,7 +141,7 @@ func NewFollower(cfg FollowerConfig) *Follower {
 	return &Follower{
 		FollowerConfig: cfg,
 		local:          cfg.Cluster == cfg.Self.Cluster,
-		accepted:       map[string]struct{}{},
+		accepted:       keySet{},
 		waiting:        map[string]waitingEntry{},
 		own:            map[string]struct{}{},
 		marks:          map[string]time.Time{},
@@ -259,10 +259,7 @@ func (f *Follower) reportExported(batch kvstore.Batch) {
 }
 
 // holds tells whether the tables have the key's rows.
-func (f *Follower) holds(key string) bool {
-	_, ok := f.accepted[key]
-	return ok
-}
+func (f *Follower) holds(key string) bool { return f.accepted.has(key) }
 
 // noteLoss tells, before anything of a batch is applied, whether the store was emptied or restored, which decides
 // how the batch's deletions are read: its revision went back, or it lost its own name.
@@ -405,7 +402,8 @@ type change struct {
 }
 
 // changesOf yields a batch's changes in the order of newest. A listing has each
-// key once and may have a million, so it is sorted without a copy of its events.
+// key once and may have a million, so it is sorted without a copy of its events,
+// and each is cleared after use, so that it can be freed while the tables grow.
 func changesOf(batch kvstore.Batch) iter.Seq[change] {
 	if !batch.Listed {
 		return slices.Values(newest(batch.Events))
@@ -421,6 +419,7 @@ func changesOf(batch kvstore.Batch) iter.Seq[change] {
 				if !yield(change{Event: batch.Events[i]}) {
 					return
 				}
+				batch.Events[i] = kvstore.Event{}
 			}
 		}
 	}

@@ -21,8 +21,8 @@ func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 	f.mu.Lock()
 	delete(f.slices, key)
 	f.mu.Unlock()
-	_, held := f.accepted[key]
-	delete(f.accepted, key)
+	held := f.accepted.has(key)
+	f.accepted.remove(key)
 	if !held {
 		return
 	}

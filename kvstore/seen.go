@@ -4,6 +4,8 @@ import (
 	"hash/maphash"
 	"slices"
 	"strings"
+
+	"causeway/internal/packed"
 )
 
 // seen is what one watch has delivered of its prefix. It turns events and listings into what is
@@ -12,7 +14,7 @@ import (
 type seen struct {
 	seed  maphash.Seed
 	quota Quota
-	keys  map[string]version
+	keys  keyVersions
 	bytes int64 // of the keys and values that were delivered
 	// excess counts the keys that are left out.
 	excess int
@@ -27,7 +29,7 @@ type version struct {
 }
 
 func newSeen(quota Quota) *seen {
-	return &seen{seed: maphash.MakeSeed(), quota: quota, keys: make(map[string]version)}
+	return &seen{seed: maphash.MakeSeed(), quota: quota}
 }
 
 func (s *seen) version(e Entry) version {
@@ -43,7 +45,7 @@ func (q Quota) holds(entries int, bytes int64) bool {
 // that was delivered already, as may happen when a watch is resumed, or that is over the quota; and that a key is gone whose new value
 // is too large for the quota. Created tells of a put whether the key is new.
 func (s *seen) apply(ev Event, created bool) (Event, bool) {
-	old, known := s.keys[ev.Key]
+	old, known := s.keys.get(ev.Key)
 	if known && ev.Revision <= old.revision {
 		return Event{}, false
 	}
@@ -52,18 +54,18 @@ func (s *seen) apply(ev Event, created bool) (Event, bool) {
 			s.excess = max(0, s.excess-1)
 			return Event{}, false
 		}
-		s.drop(ev.Key)
+		s.drop(ev.Key, old)
 		return ev, true
 	}
 	now := s.version(ev.Entry)
-	entries := len(s.keys)
+	entries := s.keys.len()
 	if !known {
 		entries++
 	}
 	if s.quota.holds(entries, s.bytes-int64(old.size)+int64(now.size)) {
 		s.freed = s.freed || now.size < old.size
 		s.bytes += int64(now.size - old.size)
-		s.keys[ev.Key] = now
+		s.keys.set(ev.Key, now)
 		if !known && !created {
 			s.excess = max(0, s.excess-1)
 		}
@@ -75,13 +77,13 @@ func (s *seen) apply(ev Event, created bool) (Event, bool) {
 	if !known {
 		return Event{}, false
 	}
-	s.drop(ev.Key)
+	s.drop(ev.Key, old)
 	return Event{Kind: EventDelete, Entry: Entry{Key: ev.Key, Revision: ev.Revision}}, true
 }
 
-func (s *seen) drop(key string) {
-	s.bytes -= int64(s.keys[key].size)
-	delete(s.keys, key)
+func (s *seen) drop(key string, old version) {
+	s.bytes -= int64(old.size)
+	s.keys.delete(key)
 	s.freed = true
 }
 
@@ -93,7 +95,8 @@ func (s *seen) wantsListing() bool { return s.excess > 0 && s.freed }
 type listing struct {
 	seen      *seen
 	sameStore bool
-	now       map[string]version
+	now       packed.Builder[packed.NoTag]
+	nowBytes  int64
 	puts      []Event
 	confirmed int // keys of seen that are still there
 	// entries and bytes of the quota are taken: by what is in now, and by what is in seen and may still come.
@@ -106,9 +109,9 @@ type listing struct {
 // list begins a listing. If the store is the same as before, a key has changed when its revision has. If it is another
 // one (wiped, restored), revisions mean nothing and the values are compared.
 func (s *seen) list(sameStore bool) *listing {
-	l := &listing{seen: s, sameStore: sameStore, now: make(map[string]version)}
+	l := &listing{seen: s, sameStore: sameStore}
 	if sameStore {
-		l.entries, l.bytes = len(s.keys), s.bytes
+		l.entries, l.bytes = s.keys.len(), s.bytes
 	}
 	return l
 }
@@ -116,7 +119,7 @@ func (s *seen) list(sameStore bool) *listing {
 // add takes the next entry, in the order of keys.
 func (l *listing) add(e Entry) {
 	v := l.seen.version(e)
-	old, known := l.seen.keys[e.Key]
+	old, known := l.seen.keys.get(e.Key)
 	if known {
 		l.confirmed++
 	}
@@ -132,33 +135,32 @@ func (l *listing) add(e Entry) {
 	}
 	l.entries++
 	l.bytes += int64(v.size)
-	l.now[e.Key] = v
+	if !l.now.Add(v.record(e.Key), packed.NoTag{}) {
+		return // Sources reject pages that are out of order.
+	}
+	l.nowBytes += int64(v.size)
 	if !known || old.hash != v.hash || l.sameStore && old.revision != v.revision {
 		l.puts = append(l.puts, Event{Kind: EventPut, Entry: e})
 	}
 }
 
 // enough tells whether all further entries would only be counted.
-func (l *listing) enough() bool { return l.full && l.confirmed == len(l.seen.keys) }
+func (l *listing) enough() bool { return l.full && l.confirmed == l.seen.keys.len() }
 
 // finish ends a complete listing, made at revision, of which the last rest entries were not added. It returns the difference to what was
 // delivered: first what vanished, then what is new or changed, each ordered by key.
 func (l *listing) finish(revision int64, rest int) []Event {
 	s := l.seen
 	var deletes []Event
-	for key := range s.keys {
-		if _, still := l.now[key]; !still {
-			deletes = append(deletes, Event{Kind: EventDelete, Entry: Entry{Key: key, Revision: revision}})
-		}
+	now := keyVersions{l.now.Tree()}
+	for key := range s.keys.without(now) {
+		deletes = append(deletes, Event{Kind: EventDelete, Entry: Entry{Key: key, Revision: revision}})
 	}
-	byKey := func(a, b Event) int { return strings.Compare(a.Key, b.Key) }
-	slices.SortFunc(deletes, byKey)
-	slices.SortFunc(l.puts, byKey)
 	// What has vanished kept its place until now.
 	s.freed = l.sameStore && len(deletes) > 0
-	s.keys, s.excess, s.bytes = l.now, l.excess+rest, 0
-	for _, v := range s.keys {
-		s.bytes += int64(v.size)
+	s.keys, s.excess, s.bytes = now, l.excess+rest, l.nowBytes
+	if len(deletes) == 0 {
+		return l.puts // without a copy
 	}
 	return append(deletes, l.puts...)
 }
@@ -166,7 +168,7 @@ func (l *listing) finish(revision int64, rest int) []Event {
 // replace takes a complete listing at once.
 func (s *seen) replace(entries []Entry, revision int64, sameStore bool) []Event {
 	l := s.list(sameStore)
-	for _, e := range entries {
+	for _, e := range slices.SortedFunc(slices.Values(entries), func(a, b Entry) int { return strings.Compare(a.Key, b.Key) }) {
 		l.add(e)
 	}
 	return l.finish(revision, 0)

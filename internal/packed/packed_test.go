@@ -64,6 +64,16 @@ func TestTreeMatchesMap(t *testing.T) {
 		}
 		compare(t, tree, model, text(4), now-100)
 		compare(t, oldTree, oldModel, text(4), 0)
+		if round%3 == 1 {
+			var b Builder[revision]
+			for c := range tree.From(nil) {
+				if !b.Add(c.Fields, c.Tag) || b.Add(c.Fields, c.Tag) {
+					t.Fatalf("the builder must accept %q exactly once", c.Key())
+				}
+			}
+			tree = b.Tree()
+			compare(t, tree, model, text(4), now-100)
+		}
 		oldTree, oldModel = tree, maps.Clone(model)
 	}
 }
