@@ -12,8 +12,9 @@ import (
 const (
 	// WireGuard's handshake initiation: its first byte and its size.
 	initiationType, initiationSize = 1, 148
-	// holdFor is WireGuard's own retry interval.
-	holdFor = 5 * time.Second
+	// holdFor ends before the other node starts a handshake of its own, because
+	// two initiations that cross both fail.
+	holdFor = 400 * time.Millisecond
 	maxHeld = 4096
 )
 
@@ -22,8 +23,8 @@ func isHandshake(run wire.Run) bool {
 }
 
 // heldHandshakes keeps the handshake initiations for which there is no path yet.
-// WireGuard often learns of a node a moment before its edge does, and would
-// retry only after 5 s.
+// WireGuard often learns of a node a moment before its edge does, and a lost
+// initiation is repeated only after a second.
 type heldHandshakes struct {
 	mu   sync.Mutex
 	held map[heldKey]heldHandshake

@@ -1,0 +1,57 @@
+package relay
+
+import (
+	"testing"
+	"time"
+)
+
+// probed runs a path for some ticks with a round trip of whole ticks. lost says
+// which probes get no response. It returns the state after each tick.
+func probed(h *health, now *time.Time, ticks, rtt int, lost func(i int) bool) (up []bool) {
+	due := map[int]uint64{}
+	for i := range ticks {
+		*now = now.Add(tick)
+		if h.tick(*now, true, idleProbe) {
+			if token := h.probe(*now); !lost(i) {
+				due[i+rtt] = token
+			}
+		}
+		if token, ok := due[i]; ok {
+			h.answer(now.Add(time.Millisecond), token)
+		}
+		up = append(up, h.up.Load())
+	}
+	return up
+}
+
+func TestHealth(t *testing.T) {
+	never, always := func(int) bool { return false }, func(int) bool { return true }
+	for _, rtt := range []int{0, 6} {
+		h, now := &health{}, time.Now()
+		if up := probed(h, &now, 20, rtt, never); !up[rtt] || !up[19] {
+			t.Errorf("RTT %d: a working path is %v", rtt, up)
+		}
+		if up := probed(h, &now, 40, rtt, func(i int) bool { return i%3 == 0 }); !up[39] {
+			t.Errorf("RTT %d: a path with some loss is %v", rtt, up)
+		}
+		if up := probed(h, &now, 40, rtt, always); !up[2] || up[downAfter+2*rtt+1] {
+			t.Errorf("RTT %d: a dead path is %v", rtt, up)
+		}
+		if up := probed(h, &now, 200, rtt, func(i int) bool { return i%20 != 0 }); up[rtt] || up[180+rtt] {
+			t.Errorf("RTT %d: a path that responds once a second came back", rtt)
+		}
+		if up := probed(h, &now, 20, rtt, never); !up[19] {
+			t.Errorf("RTT %d: a repaired path is %v", rtt, up)
+		}
+	}
+}
+
+func TestGuessedResponsesDoNotCount(t *testing.T) {
+	h, now := &health{}, time.Now()
+	token := h.probe(now)
+	for _, guess := range []uint64{0, token + 1, token ^ 1<<40} {
+		if h.answer(now, guess); h.up.Load() {
+			t.Errorf("the token %x counts for %x", guess, token)
+		}
+	}
+}
