@@ -452,6 +452,20 @@ tasks:
         go tool task bench:scale -- --peers 4 --endpoints 1000000
     cmd: go run ./cmd/clustermesh testbed scale {{.CLI_ARGS}}
 
+  bench:fanin:
+    desc: "The load of 500 agents in 5 clusters on their etcds and on the links between the clusters"
+    summary: |
+      Runs five etcd processes and the control planes of 500 agents, without a datapath or gossip.
+      Prints the watchers per etcd, the bytes between clusters per change, the idle requests per
+      second and the propagation latency. The first run is the baseline, in which every agent
+      watches and polls every etcd itself. Fails if the second exceeds 4 watchers per cluster, or
+      a p99 of 100 ms. Takes about four minutes, 6 GB of memory and 20,000 open files.
+
+      Another size:  go tool task bench:fanin -- -clusters 3 -nodes 200
+    cmds:
+      - go run ./internal/cmd/fanin -direct {{.CLI_ARGS}}
+      - go run ./internal/cmd/fanin {{.CLI_ARGS}}
+
   bench:l7:
     desc: "The L7 proxy compared with haproxy and nginx, and its cost to L4 Services (root, two CPUs)"
     summary: |

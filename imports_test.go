@@ -185,6 +185,7 @@ var layers = []layer{
 	{folder: "internal/packed", why: "it only stores records"},
 	{folder: "internal/maglev", why: "it only builds a lookup table"},
 	{folder: "internal/hedge", why: "it only schedules attempts"},
+	{folder: "internal/cmd/fanin", may: []string{"clustermesh", "clustermesh/table", "identity", "identity/pki", "kvstore"}, why: "it runs agents' control planes without a datapath"},
 	{folder: "internal/cmd/bench", why: "it runs benchmarks as processes"},
 	{folder: "internal/testenv", why: "the tests of every layer import it"},
 	{folder: "testbed/neighbours", why: "it is what other software does to a node, which knows nothing of Causeway"},

@@ -131,3 +131,21 @@ func TestSilentMember(t *testing.T) {
 		t.Errorf("back again: %q", got)
 	}
 }
+
+func TestFullEtcdIsReportedAndStaysReadable(t *testing.T) {
+	t.Parallel()
+	server := startProcess(t)
+	server.kill()
+	server.config.QuotaBytes = 8 << 20
+	server.start(t)
+	s := server.dial(t, func(c *Config) { c.Inspect = true })
+	put(t, s, Prefix+"kept", []byte("1"))
+	eventually(t, "the first inspection", func() bool { return s.Status().Members == 1 })
+	fillUp(t, s, 1000)
+	// The next periodic inspection is minutes away.
+	eventually(t, "status says that etcd is full", func() bool {
+		status := s.Status()
+		return status.Connected && status.Space > 0.8 && len(status.Findings) > 0
+	})
+	follow(t, server.dial(t, nil), Prefix+"kept").want("listed: put " + Prefix + "kept=1")
+}

@@ -177,7 +177,7 @@ func TestAlerts(t *testing.T) {
 		}, func() error { m.server("west", "node1", "shop-again"); return nil },
 			[]string{"CausewayServiceWithoutBackends"}},
 		{"what a bed has not", func() error { broken.Store(true); return nil }, func() error { broken.Store(false); return nil },
-			[]string{"CausewayStoreMemberAway", "CausewayCertificateEnds"}},
+			[]string{"CausewayStoreMemberAway", "CausewayStoreFull", "CausewayCertificateEnds"}},
 	} {
 		if err := fault.breaks(); err != nil {
 			t.Fatalf("%s: %v", fault.what, err)

@@ -1,0 +1,37 @@
+package k8s
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"causeway/testbed/bubble"
+)
+
+func TestWatchEndsWithItsLastUser(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		d := newDemand(time.Minute)
+		var watching atomic.Bool
+		go func() {
+			for d.serve(t.Context(), func(ctx context.Context) { watching.Store(true); <-ctx.Done() }) {
+				watching.Store(false)
+			}
+		}()
+		want := func(after time.Duration, want bool, what string) {
+			t.Helper()
+			if time.Sleep(after); watching.Load() != want {
+				t.Errorf("%s: watching is %t", what, !want)
+			}
+		}
+		want(time.Hour, false, "without a user")
+		d.touch()
+		want(time.Second, true, "during a try")
+		want(time.Minute, false, "after a try")
+		d.hold(true)
+		want(time.Hour, true, "with a policy")
+		d.hold(false)
+		want(time.Second, true, "while a policy is replaced")
+		want(time.Minute, false, "after the policy is deleted")
+	})
+}
