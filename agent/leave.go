@@ -9,14 +9,17 @@ import (
 	"causeway/agent/api"
 	"causeway/datapath"
 	"causeway/tunnel"
+	"causeway/tunnel/transit"
 )
 
 // defaultBPFFS is where agents pin what is to outlive them, if their configuration doesn't say otherwise.
 const defaultBPFFS = "/sys/fs/bpf/causeway"
 
+const defaultStateDir = "/var/lib/causeway"
+
 // LeaveNode removes the BPF programs, maps, devices and routes that outlive an
-// agent. It assumes the default socket and bpffs paths, and fails if an agent is
-// running. In chained mode, pod interfaces are left intact. In CNI mode, pods
+// agent, and stops the transit process. It assumes the default paths, and fails
+// if an agent is running. In chained mode, pod interfaces are left intact. In CNI mode, pods
 // lose connectivity.
 func LeaveNode() error {
 	if conn, err := net.Dial("unix", api.DefaultSocket); err == nil {
@@ -25,6 +28,10 @@ func LeaveNode() error {
 	}
 	if err := errors.Join(datapath.Remove(defaultBPFFS), tunnel.Remove()); err != nil {
 		return fmt.Errorf("remove Causeway's kernel state: %w", err)
+	}
+	// The transit process exits without its configuration.
+	if err := os.RemoveAll(transit.ConfigFile((&Config{StateDir: defaultStateDir}).transitDir())); err != nil {
+		return fmt.Errorf("stop the transit process: %w", err)
 	}
 	return os.RemoveAll(api.DefaultSocket + svidDirSuffix)
 }

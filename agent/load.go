@@ -46,7 +46,7 @@ func LoadConfig(path string) (Config, error) {
 
 func (c *Config) setDefaults() {
 	setDefault(&c.Socket, api.DefaultSocket)
-	setDefault(&c.StateDir, "/var/lib/causeway")
+	setDefault(&c.StateDir, defaultStateDir)
 	setDefault(&c.BPFFS, defaultBPFFS)
 	setDefault(&c.LogLevel, "info")
 	setDefault(&c.Node.VXLANPort, tunnel.DefaultPort)

@@ -73,7 +73,7 @@ func (v values) undo(purge bool) *appsv1.DaemonSet {
 	var volumes []corev1.Volume
 	var mounts []corev1.VolumeMount
 	for _, h := range v.hostPaths() {
-		if !slices.Contains([]string{confVolume, "bpf", "run"}, h.name) && !(purge && h.path == stateDir) {
+		if !slices.Contains([]string{confVolume, "bpf", "run", "state"}, h.name) {
 			continue
 		}
 		kind := h.kind

@@ -184,7 +184,8 @@ func (c *Client) Dial(ctx context.Context, target Target) (net.Conn, error) {
 	request := wire.Request{Purpose: wire.ForStream, Cluster: target.Cluster, Service: string(target.Service), Address: target.Address}
 	var last error
 	for {
-		conn, err := DialFirst(ctx, c.relaysFor(target.Cluster), func(ctx context.Context, relay Member) (net.Conn, error) {
+		relays := c.relaysFor(target.Cluster)
+		conn, err := DialFirst(ctx, relays, func(ctx context.Context, relay Member) (net.Conn, error) {
 			key, err := wire.NodeKey(c.self.PrivateKey[:], relay.Key, c.self.Node)
 			if err != nil {
 				return nil, err
@@ -194,7 +195,9 @@ func (c *Client) Dial(ctx context.Context, target Target) (net.Conn, error) {
 		if err == nil {
 			return conn, nil
 		}
-		if last == nil || ctx.Err() == nil {
+		if len(relays) == 0 {
+			last = errors.New("this node knows no transit node of its own cluster")
+		} else if last == nil || ctx.Err() == nil {
 			last = err
 		}
 		select {
