@@ -294,6 +294,8 @@ func TestTransitHeals(t *testing.T) {
 		heals("killing a transit process", time.Second, transit.UDP, func() { r.kill(testbed.Victim{Kind: "transit", Cluster: "east", Node: node}) })
 	}
 
+	heals("a lower path MTU", 5*time.Second, transit.UDP, func() { r.inject(r.bed.SetMTU(ctx, "east", "west", 1400)) })
+
 	// The transit processes need neither agents nor etcd, even to find a new address.
 	var down []testbed.Victim
 	before := map[testbed.Victim]int{}

@@ -145,6 +145,7 @@ func (d *dialer) dialUDP(address netip.AddrPort, g *grant) error {
 	if err != nil {
 		return err
 	}
+	socket.dontFragment()
 	port := newPort(socket, h.drops, h.greeting, nil)
 	h.tasks.Go(port.serve)
 	ctx, cancel := context.WithTimeout(g.ctx, helloTimeout)

@@ -12,11 +12,12 @@ const (
 	dropUnknownNode
 	dropNoPath
 	dropCongested
+	dropTooBig
 	dropOverLimit
 	reasons
 )
 
-var reasonNames = [reasons]string{"malformed", "unauthenticated", "replayed", "unknown-node", "no-path", "congested", "over-limit"}
+var reasonNames = [reasons]string{"malformed", "unauthenticated", "replayed", "unknown-node", "no-path", "congested", "too-big", "over-limit"}
 
 // drops counts by reason.
 type drops [reasons]atomic.Uint64

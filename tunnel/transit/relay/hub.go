@@ -77,6 +77,9 @@ func (h *hub) listen(address string, keys *keyring) error {
 	if err != nil {
 		return err
 	}
+	if keys == &h.outside {
+		socket.dontFragment()
+	}
 	config := net.ListenConfig{KeepAliveConfig: wire.KeepAlive, Control: wire.Tune}
 	config.SetMultipathTCP(false) // It lacks the options of wire.Tune.
 	listener, err := config.Listen(h.ctx, "tcp", address)

@@ -3,8 +3,10 @@ package relay
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"net/netip"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"causeway/tunnel/transit/internal/wire"
@@ -81,12 +83,16 @@ func (p *path) close() {
 
 // forward sends WireGuard datagrams, and reports whether it could.
 func (p *path) forward(h wire.Header, run wire.Run) bool {
-	if p.carrier.send(h, run) != nil {
+	err := p.carrier.send(h, run)
+	switch {
+	case err == nil:
+		p.sent.Add(uint64(len(run.Bytes)))
+	case errors.Is(err, syscall.EMSGSIZE):
+		p.drops.add(dropTooBig, run.Len())
+	default:
 		p.drops.add(dropCongested, run.Len())
-		return false
 	}
-	p.sent.Add(uint64(len(run.Bytes)))
-	return true
+	return err == nil
 }
 
 // signal sends a frame of the protocol itself. Probes detect its loss.

@@ -107,6 +107,17 @@ func tuneUDP(fd int, device string) error {
 	return nil
 }
 
+// dontFragment makes a link drop what its path cannot carry, and ignore ICMP
+// errors, which anyone can forge. The agents then measure the path MTU and send
+// smaller packets. Fragments would cost a transit node several times the CPU.
+func (s *socket) dontFragment() {
+	_ = s.raw.Control(func(fd uintptr) { // One option may not apply to the family.
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE)
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE)
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IPV6, unix.IPV6_DONTFRAG, 1)
+	})
+}
+
 // read waits for packets, which are valid until the next read.
 func (s *socket) read() ([]packet, error) {
 	for i := range s.headers {
