@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
@@ -172,11 +173,15 @@ func (s *Service) dialTLS(ctx context.Context, who pinned, endpoint string) (*tl
 	return secured, nil
 }
 
+// anyAgent stands for an endpoint where the peer's transit node chooses it.
+const anyAgent = "transit"
+
 // endpointsOf a peer: those of the record first, then where else it has been seen.
 func (s *Service) endpointsOf(p Peer) []string {
 	endpoints := slices.Clone(p.Endpoints)
-	if p.ByTransit() { // The peer's transit node tries other agents itself.
-		return endpoints[:min(len(endpoints), 2)]
+	if p.ByTransit() {
+		// A transit node picks an agent, its own first. The second try is for one that hangs.
+		return []string{anyAgent, endpoints[rand.N(len(endpoints))]}
 	}
 	if s.Known != nil {
 		for _, e := range s.Known(p.Name()) {

@@ -18,8 +18,11 @@ import (
 const (
 	maxConnections           = 128
 	maxConnectionsPerAddress = 16
-	maxStreams               = 16 // of a connection
-	maxMessage               = 256 << 10
+	// maxConnectionsFromSelf is for the node's transit process, which opens the
+	// connections of all nodes of all transit peers.
+	maxConnectionsFromSelf = 96
+	maxStreams             = 16 // of a connection
+	maxMessage             = 256 << 10
 	// firstRequest bounds the TLS handshake and the first request together.
 	firstRequest = 5 * time.Second
 	idleAfter    = 2 * time.Minute
@@ -116,7 +119,11 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		source := sourceOf(conn.RemoteAddr())
-		if !l.take(source) {
+		limit := maxConnectionsPerAddress
+		if source == sourceOf(conn.LocalAddr()) && !source.Addr().IsLoopback() {
+			limit = maxConnectionsFromSelf
+		}
+		if !l.take(source, limit) {
 			conn.Close()
 			continue
 		}
@@ -129,10 +136,10 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 	}
 }
 
-func (l *limitedListener) take(source netip.Prefix) bool {
+func (l *limitedListener) take(source netip.Prefix, limit int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.total >= maxConnections || l.by[source] >= maxConnectionsPerAddress {
+	if l.total >= maxConnections || l.by[source] >= limit {
 		return false
 	}
 	l.total++

@@ -118,11 +118,11 @@ func TestSources(t *testing.T) {
 	}
 	l := limitListener(nil, newFirstRequests())
 	for i := range maxConnections {
-		if !l.take(sourceOf(at(fmt.Sprintf("10.0.%d.1:1", i)))) {
+		if !l.take(sourceOf(at(fmt.Sprintf("10.0.%d.1:1", i))), maxConnectionsPerAddress) {
 			t.Fatalf("%d is too many", i)
 		}
 	}
-	if l.take(sourceOf(at("10.1.0.1:1"))) {
+	if l.take(sourceOf(at("10.1.0.1:1")), maxConnectionsPerAddress) {
 		t.Error("more than there may be")
 	}
 }
