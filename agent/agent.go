@@ -384,7 +384,7 @@ func (a *agent) setupKernel(ctx context.Context) (err error) {
 	}
 	device := tunnel.Config{
 		Name: a.vxlanName(), Port: a.cfg.Node.VXLANPort, MTU: mtu.Of(a.cfg.Encryption.Mode), Address: a.cfg.Node.Address,
-		IPv6: self.HasIPv6(),
+		Cluster: self.Cluster, IPv6: self.HasIPv6(),
 	}
 	if a.device, err = tunnel.EnsureVXLAN(device); err != nil {
 		return err

@@ -32,6 +32,9 @@ type Config struct {
 	MTU int
 	// Address is the node's underlay address.
 	Address netip.Addr
+	// Cluster is the name of the node's cluster. Other clusters may have a node
+	// with the same Address.
+	Cluster string
 	// IPv6 enables IPv6 forwarding, for pods with IPv6 addresses.
 	IPv6 bool
 }
@@ -76,13 +79,13 @@ func EnsureVXLAN(cfg Config) (Device, error) {
 		}
 		return Device{}, err
 	}
-	return Device{Name: cfg.Name, Index: link.Attrs().Index, MAC: deviceMAC(cfg.Address).String(), MTU: cfg.MTU}, nil
+	return Device{Name: cfg.Name, Index: link.Attrs().Index, MAC: deviceMAC(cfg).String(), MTU: cfg.MTU}, nil
 }
 
 // deviceMAC returns the device's address, which no other node's device has: the kernel takes what comes from its own for a loop, and drops it. Left to itself, a node has
 // one that systemd-udevd makes of the machine's ID, which copies of a virtual machine have in common.
-func deviceMAC(node netip.Addr) net.HardwareAddr {
-	sum := sha256.Sum256(node.Unmap().AsSlice())
+func deviceMAC(cfg Config) net.HardwareAddr {
+	sum := sha256.Sum256(append(cfg.Address.Unmap().AsSlice(), cfg.Cluster...))
 	const multicast, local = 1, 2
 	sum[0] = sum[0]&^multicast | local
 	return sum[:6]
@@ -112,7 +115,7 @@ func ensureLink(cfg Config) (link netlink.Link, made bool, err error) {
 // addLink makes the device, with an interface index if one is given.
 func addLink(cfg Config, index int) (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.Index, attrs.HardwareAddr = cfg.Name, cfg.MTU, index, deviceMAC(cfg.Address)
+	attrs.Name, attrs.MTU, attrs.Index, attrs.HardwareAddr = cfg.Name, cfg.MTU, index, deviceMAC(cfg)
 	err := netlink.LinkAdd(&netlink.Vxlan{LinkAttrs: attrs, FlowBased: true, Port: int(cfg.Port)})
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		return nil, fmt.Errorf("the kernel has no VXLAN: load the module vxlan: %w", err)
@@ -139,7 +142,7 @@ func configure(link netlink.Link, cfg Config) error {
 			return fmt.Errorf("setting the MTU of %s to %d: %w", cfg.Name, cfg.MTU, err)
 		}
 	}
-	if mac := deviceMAC(cfg.Address); !bytes.Equal(link.Attrs().HardwareAddr, mac) {
+	if mac := deviceMAC(cfg); !bytes.Equal(link.Attrs().HardwareAddr, mac) {
 		if err := netlink.LinkSetHardwareAddr(link, mac); err != nil {
 			return fmt.Errorf("setting the address of %s to %s: %w", cfg.Name, mac, err)
 		}
