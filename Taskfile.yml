@@ -391,7 +391,7 @@ tasks:
       Measures RTT and TCP throughput between pods of two clusters, over VXLAN inside WireGuard as
       the agent configures it. The baseline is a user-space WireGuard tunnel between the same nodes,
       with its stock TUN device, one process per node and no Causeway. Fails if the throughput ratio
-      is below 0.95.
+      is below 1.1.
 
       More or longer rounds:  go tool task bench:wireguard ROUNDS=21 TIME=5s
     cmds:
@@ -409,6 +409,19 @@ tasks:
 
       More or longer rounds:  go tool task bench:transit ROUNDS=21 TIME=5s
     cmd: CAUSEWAY_PROMISES=1 go test -vet=off -count=1 -v -timeout 1h -run '^TestTransitSpeed$' ./testbed/e2e -transit-rounds {{.ROUNDS | default 9}} -transit-time {{.TIME | default "3s"}}
+
+  bench:bigtcp:
+    desc: "Pod throughput with BIG TCP, compared with off (root, Linux 7.3)"
+    summary: |
+      Switches running pods between auto and off, and sends TCP after each switch. Fails below 1.5 on
+      one node, below 1.1 across nodes without encryption, and below 0.98 where auto must stay off:
+      with encryption, and over an underlay that takes only 64 KiB. The last comparison shows what
+      mode on costs with encryption. Takes about five minutes.
+
+      More or longer rounds:  go tool task bench:bigtcp ROUNDS=21 TIME=5s
+    cmd: >-
+      go run ./internal/cmd/bench -rounds {{.ROUNDS | default 7}} -time {{.TIME | default "3s"}}
+      bigtcp-node bigtcp-nodes bigtcp-nodes-ipv6 bigtcp-encrypted bigtcp-narrow bigtcp-forced
 
   bench:peers:
     desc: "The cost of 10,000 WireGuard peers (root)"

@@ -83,6 +83,7 @@ var layers = []layer{
 		tests: []string{"testbed/port", "testbed/settle"}},
 	{folder: "tunnel/transit", may: []string{"internal/atomicfile", "internal/hedge", "tunnel/transit/internal/wire"}, why: "it knows nodes and clusters only by name, so that any process can dial"},
 	{folder: "tunnel/transit/internal/wire", why: "it is the protocol: who may send what is for the relay"},
+	{folder: "internal/bigtcp", why: "it only sets limits of interfaces; the agent tells it about pods and tunnels"},
 	{folder: "internal/tcpreset", why: "it only inspects and aborts one socket"},
 	{folder: "tunnel/internal/nonblock", why: "it only makes system calls"},
 	{folder: "tunnel/internal/threads", why: "it only tunes the Go runtime"},
@@ -90,7 +91,7 @@ var layers = []layer{
 	{folder: "tunnel/transit/relay", may: []string{"tunnel/transit", "tunnel/transit/internal/wire"}, why: "it runs in processes of their own, which know only their configuration file"},
 	{folder: "tunnel/tun", may: []string{"tunnel/internal/nonblock"}, why: "it is a device: what it carries for whom is for others"},
 	{folder: "datapath", may: []string{"internal/maglev", "internal/tcpreset", "identity", "lb", "policy"}, why: "it only reads rows: it must not care which channel brought them",
-		tests: []string{"datapath/fault", "tunnel", "tunnel/tun", "testbed/neighbours", "testbed/settle"}},
+		tests: []string{"internal/bigtcp", "datapath/fault", "tunnel", "tunnel/tun", "testbed/neighbours", "testbed/settle"}},
 	{folder: "datapath/fault", may: []string{"datapath", "lb"}, why: "it only loses packets of the test-bed's underlay"},
 	{folder: "k8s", may: []string{"internal/inspection", "internal/nodeapi", "identity", "lb", "clustermesh/table", "policy", "policy/manifest", "k8s/internal/crdwatch", "k8s/internal/watch"}, why: "it is a source: it turns Kubernetes' objects into rows, and says in Kubernetes what became of them",
 		tests: []string{"kvstore", "identity/pki", "internal/svid", "testbed/port"}}, // A real API server has an etcd, and certificates.
@@ -212,7 +213,7 @@ var outside = []struct {
 }{
 	{"github.com/cilium/ebpf", []string{"datapath", "datapath/fault"}, "the kernel's maps have one writer, and their layout one home"},
 	{"github.com/google/nftables", []string{"tunnel"}, "the node's firewall has one writer"},
-	{"github.com/vishvananda", []string{"tunnel", "tunnel/tun", "datapath", "testbed", "testbed/e2e", "testbed/internal/host", "testbed/neighbours", "testbed/settle"}, "links and namespaces are I/O at the edge"},
+	{"github.com/vishvananda", []string{"internal/bigtcp", "tunnel", "tunnel/tun", "datapath", "testbed", "testbed/e2e", "testbed/internal/host", "testbed/neighbours", "testbed/settle"}, "links and namespaces are I/O at the edge"},
 	{"github.com/google/renameio", []string{"internal/atomicfile"}, "it does not sync the directory"},
 	{"go.etcd.io", []string{"kvstore"}, "the rest sees the Store interface, which has a fake"},
 	{"k8s.io", []string{"k8s", "k8s/peerings", "k8s/install", "k8s/imports", "k8s/probes", "k8s/relay", "k8s/remote", "k8s/internal/crdwatch", "k8s/internal/watch", "k8s/objects", "gateway", "gateway/internal/ingress", "agent/internal/gatewayobjects", "controller"}, "Kubernetes is one source among several, and a large dependency"},

@@ -44,6 +44,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/bigtcp"
 	"causeway/internal/nodeapi"
 	"causeway/internal/svid"
 	"causeway/k8s"
@@ -81,6 +82,7 @@ type agent struct {
 	// locals are the addresses of services that the node's L7 proxy answers at.
 	locals   *tunnel.LocalAddresses
 	upkeep   *tunnel.Upkeep
+	bigTCP   *bigtcp.Keeper
 	enc      *tunnels.Encryption
 	transit  *transit.Client
 	tunnels  *tunnels.Deriver
@@ -500,7 +502,7 @@ func (a *agent) setupSources() (err error) {
 func (a *agent) setupPods() error {
 	own := a.own().Store
 	cfg := pods.Config{
-		Tables: a.tables, Identities: a.alloc, Node: a.node, File: filepath.Join(a.cfg.StateDir, "endpoints.json"), Admit: a.policies.Admit,
+		Tables: a.tables, Identities: a.alloc, Node: a.node, File: filepath.Join(a.cfg.StateDir, "endpoints.json"), Admit: a.admitPod,
 		Away: func() bool { return !own.Status().Connected }, Encrypted: a.cfg.Encryption.Mode != identity.EncryptOff, Log: a.log,
 	}
 	if a.kubernetes != nil {
@@ -596,6 +598,7 @@ func (a *agent) api() *server.Server {
 		Resets:    a.resets.Counts,
 		Workloads: a.workloads, WorkloadIdentity: a.workloadIdentityStatus,
 		Announcements: a.gatewayPath.Announcements, Credentials: a.credentialsStatus, Transit: a.transit.Status, MapUsage: a.mapUsage,
+		BigTCP: a.bigTCPStatus,
 	})
 }
 

@@ -5,6 +5,7 @@ package agent
 import (
 	"net/netip"
 
+	"causeway/agent/api"
 	"causeway/flow"
 	"causeway/identity"
 )
@@ -31,6 +32,10 @@ type Config struct {
 	Masquerade MasqueradeConfig `json:"masquerade,omitzero"`
 	// Sizes of the BPF maps that grow with the mesh.
 	Maps MapsConfig `json:"maps,omitzero"`
+	// [BIG TCP](big-tcp.md) for pods: off, on, or auto, which enables it only
+	// while no path gets slower. It raises the GSO and GRO limits of the node's
+	// interfaces. Default off.
+	BigTCP api.BigTCPMode `json:"bigTCP,omitempty"`
 	// The Prometheus endpoint.
 	Metrics MetricsConfig `json:"metrics,omitzero"`
 	// Flow records: connections, drops, policy verdicts, requests and DNS

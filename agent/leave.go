@@ -8,6 +8,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/datapath"
+	"causeway/internal/bigtcp"
 	"causeway/tunnel"
 	"causeway/tunnel/transit"
 )
@@ -26,7 +27,7 @@ func LeaveNode() error {
 		_ = conn.Close()
 		return errors.New("an agent is running on this node: stop it first, because it depends on the state to be removed")
 	}
-	if err := errors.Join(datapath.Remove(defaultBPFFS), tunnel.Remove()); err != nil {
+	if err := errors.Join(datapath.Remove(defaultBPFFS), tunnel.Remove(), bigtcp.Remove()); err != nil {
 		return fmt.Errorf("remove Causeway's kernel state: %w", err)
 	}
 	// The transit process exits without its configuration.

@@ -122,6 +122,9 @@ func (c *Config) check() error {
 	if err := c.Maps.check(); err != nil {
 		return err
 	}
+	if err := c.BigTCP.Check(); err != nil {
+		return fmt.Errorf("bigTCP: %w", err)
+	}
 	if err := c.checkMasquerade(); err != nil {
 		return fmt.Errorf("masquerade: %w", err)
 	}

@@ -50,6 +50,7 @@ func (a *agent) setupUpkeep(device tunnel.Config, underlay, index int) (err erro
 	a.upkeep.Add(a.kernelRoutes.Keep)
 	a.upkeep.Add(a.locals.Keep)
 	a.upkeep.Add(a.firewall.Keep)
+	a.setupBigTCP()
 	a.reconcilers.AskAs(api.ProblemDatapath, a.upkeep.Problems)
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/bigtcp"
 	"causeway/internal/testenv"
 	"causeway/testbed/settle"
 	"causeway/tunnel"
@@ -261,7 +262,10 @@ func (m *mesh) addNode(i int, id identity.ClusterID) {
 	}
 	m.nodes = append(m.nodes, n)
 	m.underlay.do(t, func() {
-		must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs(n.port), PeerName: "eth0", PeerNamespace: netlink.NsFd(int(n.ns.handle))}))
+		// A real network sees only segments, so it does not limit BIG TCP.
+		wide := attrs(n.port)
+		wide.GSOMaxSize, wide.GSOIPv4MaxSize = bigtcp.MaxSize, bigtcp.MaxSize
+		must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: wide, PeerName: "eth0", PeerNamespace: netlink.NsFd(int(n.ns.handle))}))
 		br, err := netlink.LinkByName("br0")
 		must(t, err)
 		port, err := netlink.LinkByName(n.port)

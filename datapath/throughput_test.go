@@ -104,7 +104,7 @@ var chunk = make([]byte, 1<<20)
 func (s course) turn(b *testing.B) time.Duration {
 	at := netip.AddrPortFrom(s.addr, 7001)
 	received := s.to.receive(b, netip.AddrPortFrom(netip.IPv4Unspecified(), at.Port()))
-	conn, err := s.from.dial(b, "tcp4", at)
+	conn, err := s.from.dial(b, "tcp", at)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -127,7 +127,7 @@ func (n namespace) receive(t testing.TB, at netip.AddrPort) <-chan int64 {
 	var listener net.Listener
 	n.do(t, func() {
 		var err error
-		listener, err = net.Listen("tcp4", at.String())
+		listener, err = net.Listen("tcp", at.String())
 		must(t, err)
 	})
 	if listener == nil {

@@ -42,6 +42,7 @@ func (b *Bed) writeAgentConfig(s *State, c ClusterState, n NodeState, o *Options
 		BPFFS:    b.bpffs(c.Name, n.Name),
 		Cgroup:   s.cgroup(plan.CgroupNode(c.Name, n.Name)),
 		LogLevel: o.LogLevel,
+		BigTCP:   o.BigTCP,
 	}
 	cfg.Node.VXLANPort = c.network().vxlanPort
 	if c.Network.PerPodAddresses() {

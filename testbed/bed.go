@@ -28,6 +28,8 @@ type Options struct {
 	// Binary is the clustermesh binary to copy and run. The default is the
 	// running one.
 	Binary string
+	// BigTCP is the agents' BIG TCP mode; by default it is off.
+	BigTCP api.BigTCPMode
 	// LogLevel overrides the agents' log level: debug, info, warn or error.
 	LogLevel string
 	// Underlay is the address family of the node network. The default is IPv4.

@@ -235,5 +235,8 @@ func (o *Options) validate(l layout) error {
 	if o.KubernetesProgram != "" && !o.Kubernetes {
 		return errors.New("a Kubernetes binary was given, but Kubernetes is not enabled: add --kubernetes")
 	}
+	if err := o.BigTCP.Check(); err != nil {
+		return fmt.Errorf("--big-tcp: %w", err)
+	}
 	return errors.Join(o.Underlay.validate(), o.validateEncryption(), o.validateNetwork(), o.validateNAT())
 }

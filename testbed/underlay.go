@@ -7,6 +7,7 @@ import (
 	"net/netip"
 
 	"causeway/datapath"
+	"causeway/internal/bigtcp"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
 
@@ -85,6 +86,8 @@ func (l layout) cable(ns, device, bridge, port string, addresses ...netip.Prefix
 		}
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name, attrs.MTU, attrs.MasterIndex, attrs.Flags = port, underlayMTU, br.Attrs().Index, net.FlagUp
+		// A real network sees only segments, so it does not limit BIG TCP.
+		attrs.GSOMaxSize, attrs.GSOIPv4MaxSize = bigtcp.MaxSize, bigtcp.MaxSize
 		veth := &netlink.Veth{LinkAttrs: attrs, PeerName: device, PeerNamespace: netlink.NsFd(int(fd))}
 		return missingKind(h.LinkAdd(veth), "veth", "CONFIG_VETH")
 	})

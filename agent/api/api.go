@@ -221,6 +221,8 @@ type Status struct {
 	PodRanges  []netip.Prefix `json:"podRanges,omitempty"`
 	// Encryption is a summary. PathEncryption serves the details.
 	Encryption EncryptionSummary `json:"encryption"`
+	// BigTCP is absent in earlier releases.
+	BigTCP BigTCP `json:"bigTCP,omitzero"`
 	// L7 is a summary. PathL7 serves the details.
 	L7     L7Summary `json:"l7,omitzero"`
 	Gossip Members   `json:"gossip"`

@@ -88,6 +88,8 @@ type Rooms struct {
 	Exporter   func() *api.Exporter
 	// Transit may be nil.
 	Transit func() transit.Status
+	// BigTCP may be nil.
+	BigTCP func() api.BigTCP
 	// Announcements may be nil.
 	Announcements func() []api.Announcement
 	// Repairs counts objects restored after external removal.

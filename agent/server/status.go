@@ -44,6 +44,9 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	if s.Credentials != nil {
 		out.Credentials = s.Credentials()
 	}
+	if s.BigTCP != nil {
+		out.BigTCP = s.BigTCP()
+	}
 	if s.Announcements != nil {
 		out.Announcements = s.Announcements()
 	}

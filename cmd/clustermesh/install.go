@@ -143,6 +143,7 @@ func (i *installFlags) add(e *env, cmd *cobra.Command) {
 	flags.StringVar(&i.encryption, "encryption", "", "encryption `MODE`: all, inter-cluster or off (default: all; in chained mode inter-cluster)")
 	flags.StringVar(&i.o.CNIBinDir, "cni-bin-dir", "", "CNI plugin `DIRECTORY` (default: detected, or "+install.DefaultCNIBinDir+")")
 	flags.StringVar(&i.o.CNIConfDir, "cni-conf-dir", "", "CNI config `DIRECTORY` (default: detected, or "+install.DefaultCNIConfDir+")")
+	flags.StringVar((*string)(&i.o.BigTCP), "big-tcp", "", "BIG TCP `MODE`: off, on, or auto to enable it only while no path gets slower (default off)")
 	flags.StringVar(&i.o.LogLevel, "log-level", "info", "agent log `LEVEL`: debug, info, warn or error")
 	flags.Uint16Var(&i.metrics, "metrics-port", install.DefaultMetricsPort, "Prometheus `PORT` on each node; 0 disables it")
 	flags.Uint16Var(&i.o.VXLANPort, "vxlan-port", install.DefaultVXLANPort, "UDP `PORT` for VXLAN; install picks another if the CNI plugin uses this one")
@@ -326,6 +327,7 @@ func (i *installFlags) options(e *env, cmd *cobra.Command, c *install.Cluster, u
 		{"masquerade", func() { o.Masquerade.Enabled = &i.masquerade }},
 		{"cni-bin-dir", func() { o.CNIBinDir = i.o.CNIBinDir }},
 		{"cni-conf-dir", func() { o.CNIConfDir = i.o.CNIConfDir }},
+		{"big-tcp", func() { o.BigTCP = i.o.BigTCP }},
 		{"log-level", func() { o.LogLevel = i.o.LogLevel }},
 		{"metrics-port", func() { o.MetricsPort = &i.metrics }},
 		{"vxlan-port", func() { o.VXLANPort = i.o.VXLANPort }},

@@ -107,6 +107,9 @@ func printStatus(p *printer, s *api.Status) {
 	if text := encryptionText(s.Encryption); text != "" {
 		p.printf("  %s\n", text)
 	}
+	if text := bigTCPText(s.BigTCP); text != "" {
+		p.printf("  BIG TCP %s\n", text)
+	}
 	if text := credentialsText(s.Credentials); text != "" {
 		p.printf("  credentials %s\n", text)
 	}

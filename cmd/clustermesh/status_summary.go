@@ -29,6 +29,9 @@ func printStatusSummary(p *printer, s *api.Status) {
 	if s.Encryption.Mode != "" {
 		line("Encryption", printable(string(s.Encryption.Mode)))
 	}
+	if s.BigTCP.Mode != "" && s.BigTCP.Mode != api.BigTCPOff {
+		line("BIG TCP", bigTCPText(s.BigTCP))
+	}
 	line("Mesh", counted(s.Tables["nodes"].Rows, "node"))
 	peers := []string{"none"}
 	for i, peer := range s.Peers {

@@ -139,6 +139,7 @@ Ingress and an address pool that the external host ("testbed exec world") can re
 	cmd.Flags().IntVar(&o.Nodes, "nodes", 2, fmt.Sprintf("nodes per cluster, 1 to %d", testbed.MaxNodes))
 	cmd.Flags().Var((*underlayFlag)(&o.Underlay), "underlay", "IP family of the node network")
 	cmd.Flags().Var(encryptionsFlag{&o}, "encryption", "encryption as `[CLUSTER=]MODE`: all, inter-cluster or off (repeatable)")
+	cmd.Flags().StringVar((*string)(&o.BigTCP), "big-tcp", "", "BIG TCP `MODE`: off, on or auto (default off)")
 	cmd.Flags().BoolVar(&o.Unconnected, "unconnected", false, "do not connect the clusters")
 	cmd.Flags().BoolVar(&o.Kubernetes, "kubernetes", false, "run Kubernetes in every cluster")
 	cmd.Flags().BoolVar(&o.NodeCredentials, "node-credentials", false, "join each node with a token, so that it has its own etcd user; not with --kubernetes")

@@ -210,6 +210,9 @@ apiServer:
 # WireGuard encryption: all, inter-cluster or off. Default: all; in chained mode inter-cluster.
 encryption: ""
 
+# BIG TCP for pods: off, on, or auto to enable it only while no path gets slower. Default: off.
+bigTCP: ""
+
 # Pod traffic that leaves the mesh is SNATed to the node's address. Disable that with
 # {enabled: false}, or exempt destinations with {exclude: [192.0.2.0/24]}.
 masquerade: {}

@@ -78,6 +78,7 @@ func TestChartIsTheInstallation(t *testing.T) {
 		"workload identity with a CA, and the gateway": func(o *Options) {
 			o.WorkloadIdentity, o.Gateway.Enabled = WorkloadIdentity{Enabled: true, TTL: "30m", CASecret: "1"}, true
 		},
+		"BIG TCP":                              func(o *Options) { o.BigTCP = "on" },
 		"TLS inspection":                       func(o *Options) { o.TLSInspection = true },
 		"TLS inspection and workload identity": func(o *Options) { o.TLSInspection, o.WorkloadIdentity.Enabled = true, true },
 		"by address":                           func(o *Options) { o.Mode, o.Encryption, o.RouteByAddress, o.PodCIDRs = ModeChained, "off", true, nil },
@@ -173,7 +174,7 @@ func renderWith(t *testing.T, o Options, more string) (map[string]any, error) {
 	given := map[string]any{
 		"flows": plain(t, o.Flows), "hubble": plain(t, o.Hubble), "tracing": plain(t, o.Tracing),
 		"nodeCredentials": o.NodeCredentials, "clusterName": o.ClusterName, "clusterID": float64(o.ClusterID), "image": o.Image, "mode": o.Mode, "vxlanPort": float64(o.VXLANPort),
-		"podCIDRs": texts(o.PodCIDRs), "serviceCIDRs": texts(o.ServiceCIDRs), "encryption": string(o.Encryption),
+		"podCIDRs": texts(o.PodCIDRs), "serviceCIDRs": texts(o.ServiceCIDRs), "encryption": string(o.Encryption), "bigTCP": string(o.BigTCP),
 		"apiServer": map[string]any{"host": host, "port": port}, "masquerade": plain(t, o.Masquerade),
 		"gateway": plain(t, o.Gateway), "addressPool": o.AddressPool, "logLevel": cmp.Or(o.LogLevel, "info"),
 		"workloadIdentity": plain(t, o.WorkloadIdentity), "tlsInspection": map[string]any{"enabled": o.TLSInspection},

@@ -91,6 +91,7 @@ func valueSchemas() map[string]jsonSchema {
 		"encryption":                oneOf("", "all", "inter-cluster", "off", false), // YAML reads off as false.
 		"vxlanPort":                 port,
 		"ports.wireguard":           {"type": "array", "minItems": 2, "maxItems": 2, "items": jsonSchema{"type": "integer", "minimum": 1, "maximum": 65535}},
+		"bigTCP":                    oneOf("", "auto", "on", "off", true, false),
 		"logLevel":                  oneOf("debug", "info", "warn", "error"),
 		"metrics.port":              port,
 		"metrics.labels":            texts,

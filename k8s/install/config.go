@@ -37,6 +37,7 @@ type agentSetting struct {
 }
 
 var agentSettings = []agentSetting{
+	{key: "bigTCP", value: "bigTCP"},
 	{section: "cluster", key: "routeByAddress", value: "routeByAddress"},
 	{section: "node", key: "vxlanPort", value: "vxlanPort"},
 	{section: "kubernetes", key: "healthz", value: "ports.healthz", prefix: ":"},

@@ -333,14 +333,16 @@ func prepareCluster(t *testing.T, c *testClient) {
 
 func TestOptionsSayWhatIsWrong(t *testing.T) {
 	for want, change := range map[string]func(*Options){
-		"--pod-cidr":         func(o *Options) { o.PodCIDRs = nil },
-		"--service-cidr":     func(o *Options) { o.ServiceCIDRs = nil },
-		"--cluster-name":     func(o *Options) { o.ClusterName = "East 1" },
-		"--namespace":        func(o *Options) { o.Namespace = "a b" },
-		"--image":            func(o *Options) { o.Image = "a b" },
-		"--mode":             func(o *Options) { o.Mode = "other" },
-		"--encryption":       func(o *Options) { o.Encryption = "some" },
-		"write 192.0.2.0/24": func(o *Options) { o.Masquerade.Exclude = []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")} },
+		"--pod-cidr":                    func(o *Options) { o.PodCIDRs = nil },
+		"--service-cidr":                func(o *Options) { o.ServiceCIDRs = nil },
+		"--cluster-name":                func(o *Options) { o.ClusterName = "East 1" },
+		"--namespace":                   func(o *Options) { o.Namespace = "a b" },
+		"--image":                       func(o *Options) { o.Image = "a b" },
+		"--mode":                        func(o *Options) { o.Mode = "other" },
+		"--encryption":                  func(o *Options) { o.Encryption = "some" },
+		"write 192.0.2.0/24":            func(o *Options) { o.Masquerade.Exclude = []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")} },
+		"not one of auto, on and off":   func(o *Options) { o.BigTCP = "yes" },
+		"--big-tcp on is not supported": func(o *Options) { o.Mode, o.Encryption, o.BigTCP = ModeChained, "off", "on" },
 		"the primary CNI plugin masquerades": func(o *Options) {
 			o.Mode, o.Encryption, o.Masquerade.Enabled = ModeChained, "off", new(true)
 		},

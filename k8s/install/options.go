@@ -18,6 +18,7 @@ import (
 	"strings"
 	"sync"
 
+	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/lb"
 
@@ -72,6 +73,8 @@ type Options struct {
 	APIServer string `json:"apiServer,omitempty"`
 	// Encryption is the agents' encryption mode.
 	Encryption identity.Encryption `json:"encryption"`
+	// BigTCP sets bigTCP in the agent configuration. Empty means off.
+	BigTCP api.BigTCPMode `json:"bigTCP,omitempty"`
 	// LogLevel of the agents: debug, info, warn or error.
 	LogLevel string `json:"logLevel,omitempty"`
 	// Aliases sets peering.aliases in the agent configuration. Empty selects the
@@ -147,6 +150,9 @@ func (o *Options) SetDefaults() {
 		setDefault(&o.Encryption, identity.EncryptInterCluster) // the other plugin carries packets within the cluster
 	}
 	setDefault(&o.Encryption, identity.EncryptAll)
+	if o.BigTCP == api.BigTCPOff {
+		o.BigTCP = "" // Images of earlier releases reject the key.
+	}
 	setDefault(&o.Members, DefaultMembers)
 	setDefault(&o.StorageSize, DefaultStorage)
 }
@@ -198,6 +204,12 @@ func (o *Options) Check() error {
 	}
 	if _, err := identity.ParseEncryption(string(o.Encryption)); err != nil {
 		return fmt.Errorf("--encryption: %w", err)
+	}
+	if err := o.BigTCP.Check(); err != nil {
+		return fmt.Errorf("--big-tcp: %w", err)
+	}
+	if o.Mode == ModeChained && o.BigTCP == api.BigTCPOn {
+		return fmt.Errorf("--big-tcp on is not supported with --mode %s, because the primary CNI plugin owns the pods' interfaces: configure it there", ModeChained)
 	}
 	if o.LogLevel != "" && new(slog.Level).UnmarshalText([]byte(o.LogLevel)) != nil {
 		return fmt.Errorf("--log-level %q is not one of debug, info, warn and error", o.LogLevel)

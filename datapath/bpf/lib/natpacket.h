@@ -88,13 +88,14 @@ static __always_inline bool nat_parse_quoted(struct __sk_buff *skb, const struct
 		__builtin_memcpy(&n->tuple.src, &v6.daddr, sizeof(n->tuple.src));
 		n->tuple.protocol = v6.nexthdr;
 		n->ports = at + sizeof(v6);
-		if (v6.nexthdr != IPV6_FRAGMENT)
+		if (v6.nexthdr != IPV6_FRAGMENT && !is_jumbo(&v6))
 			return true;
+		/* Both headers have 8 bytes, and begin with the next one's type. */
 		n->ports += sizeof(cut);
 		if (bpf_skb_load_bytes(skb, at + sizeof(v6), &cut, sizeof(cut)))
 			return false;
 		n->tuple.protocol = cut.next;
-		return !(cut.offset & bpf_htons(IPV6_FRAGMENT_OFFSET));
+		return is_jumbo(&v6) || !(cut.offset & bpf_htons(IPV6_FRAGMENT_OFFSET));
 	}
 	if (bpf_skb_load_bytes(skb, at, &v4, sizeof(v4)) || (v4.frag_off & bpf_htons(IPV4_FRAGMENT_OFFSET)))
 		return false;

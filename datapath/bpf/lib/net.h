@@ -81,14 +81,34 @@ static __always_inline struct ip_addr ip_addr_set(const volatile struct ip_addr 
 #define IP_FRAGMENT 0x3fff /* more fragments, or an offset */
 #define IPV6_FRAGMENT 44 /* next header, RFC 8200 */
 
+/* A BIG TCP packet is longer than this, and has a length of 0 in its header. */
+#define IP_LEN_MAX 0xffff
+
+/* The hop-by-hop header that Linux before 7.0 puts between IPv6 and TCP in such a
+ * packet (RFC 2675). Segmentation removes it. */
+struct jumbo {
+	__u8 next;
+	__u8 len; /* 0, for 8 bytes */
+	__u8 option;
+	__u8 option_len;
+	__be32 payload_len;
+};
+
+#define IPV6_OPTION_JUMBO 0xc2
+
+static __always_inline bool is_jumbo(const struct ipv6hdr *ip)
+{
+	return !ip->payload_len && ip->nexthdr == IPPROTO_HOPOPTS;
+}
+
 /* What an Ethernet frame's IP packet says of itself. It holds no pointers, so whoever changes the packet need not mind it. */
 struct packet {
 	struct ip_addr src;
 	struct ip_addr dst;
 	__u8 mac[ETH_ALEN]; /* that it is from */
-	__u16 len; /* of the IP packet, in bytes */
+	__u16 len; /* of the IP packet, in bytes; IP_LEN_MAX for any larger one */
 	__u8 version; /* 4 or 6 */
-	/* Length of the IP header, in bytes: IPv4's options are part of it, IPv6's extension headers are not. */
+	/* Length of the IP header, in bytes: IPv4's options are part of it, IPv6's extension headers are not, except for struct jumbo. */
 	__u8 header_len;
 	__u8 protocol; /* what follows the header: of IPv6 it may be an extension header, which passes untouched */
 	__u8 hops; /* TTL or hop limit */
@@ -108,6 +128,16 @@ static __always_inline void *packet_pull(struct __sk_buff *skb, __u32 len)
 	return data + len <= (void *)(long)skb->data_end ? data : NULL;
 }
 
+/* Returns the length of the IP packet, given the one in its header. It has no
+ * branch, because each would double the verifier's work in every program. */
+static __always_inline __u16 packet_length(const struct __sk_buff *skb, __u32 stated)
+{
+	__u64 room = (__u64)(ETH_HLEN + IP_LEN_MAX) - skb->len;
+
+	asm volatile("%0 s>>= 63" : "+r"(room)); /* all ones if the packet is larger */
+	return stated | room;
+}
+
 static __always_inline bool packet_parse_v4(struct __sk_buff *skb, struct packet *p)
 {
 	struct ethhdr *eth = packet_pull(skb, ETH_HLEN + sizeof(struct iphdr));
@@ -118,13 +148,23 @@ static __always_inline bool packet_parse_v4(struct __sk_buff *skb, struct packet
 	__builtin_memcpy(p->mac, eth->h_source, ETH_ALEN);
 	p->src = ip_addr_v4(ip->saddr);
 	p->dst = ip_addr_v4(ip->daddr);
-	p->len = bpf_ntohs(ip->tot_len);
+	p->len = packet_length(skb, bpf_ntohs(ip->tot_len));
 	p->version = 4;
 	p->header_len = ip->ihl * 4;
 	p->protocol = ip->protocol;
 	p->hops = ip->ttl;
 	p->fragment = ip->frag_off & bpf_htons(IP_FRAGMENT);
 	return true;
+}
+
+/* Reports whether a hop-by-hop header is BIG TCP's. It is a global function to
+ * keep the header off its callers' stacks. */
+__noinline int jumbo_precedes_tcp(struct __sk_buff *skb)
+{
+	struct jumbo jumbo;
+
+	return !bpf_skb_load_bytes(skb, ETH_HLEN + sizeof(struct ipv6hdr), &jumbo, sizeof(jumbo)) && jumbo.next == IPPROTO_TCP && !jumbo.len &&
+	       jumbo.option == IPV6_OPTION_JUMBO;
 }
 
 static __always_inline bool packet_parse_v6(struct __sk_buff *skb, struct packet *p)
@@ -137,12 +177,17 @@ static __always_inline bool packet_parse_v6(struct __sk_buff *skb, struct packet
 	__builtin_memcpy(p->mac, eth->h_source, ETH_ALEN);
 	__builtin_memcpy(&p->src, &ip->saddr, sizeof(p->src));
 	__builtin_memcpy(&p->dst, &ip->daddr, sizeof(p->dst));
-	p->len = sizeof(*ip) + bpf_ntohs(ip->payload_len);
+	p->len = packet_length(skb, sizeof(*ip) + bpf_ntohs(ip->payload_len));
 	p->version = 6;
 	p->header_len = sizeof(*ip);
 	p->protocol = ip->nexthdr;
 	p->hops = ip->hop_limit;
 	p->fragment = ip->nexthdr == IPV6_FRAGMENT;
+	/* As part of the IP header, it needs no case in any program. */
+	if (is_jumbo(ip) && jumbo_precedes_tcp(skb)) {
+		p->header_len += sizeof(struct jumbo);
+		p->protocol = IPPROTO_TCP;
+	}
 	return true;
 }
 

@@ -21,12 +21,18 @@ import (
 )
 
 var comparisons = map[string]comparison{
-	"vxlan":      throughput("Causeway", "causeway", "plain VXLAN", "plain-vxlan", 0.95),
-	"ranges":     throughput("overlapping CIDRs", "same-ranges", "distinct CIDRs", "causeway", 0.97),
-	"by-address": throughput("routed by address", "by-address", "chained with pod CIDRs", "chained", 0.95),
-	"policy":     throughput("1,000 rules", "policy", "no policy", "causeway", 0.95),
-	"wireguard":  throughput("Causeway", "encrypted", "bare WireGuard", "bare-wireguard", 0.95),
-	"flows":      throughput("flows on", "flows", "flows off", "no-flows", 0.98),
+	"vxlan":             throughput("Causeway", "causeway", "plain VXLAN", "plain-vxlan", 0.95),
+	"ranges":            throughput("overlapping CIDRs", "same-ranges", "distinct CIDRs", "causeway", 0.97),
+	"by-address":        throughput("routed by address", "by-address", "chained with pod CIDRs", "chained", 0.95),
+	"policy":            throughput("1,000 rules", "policy", "no policy", "causeway", 0.95),
+	"wireguard":         throughput("Causeway", "encrypted", "bare WireGuard", "bare-wireguard", 1.1),
+	"flows":             throughput("flows on", "flows", "flows off", "no-flows", 0.98),
+	"bigtcp-node":       bigTCP("on one node", "node", "auto", 1.5),
+	"bigtcp-nodes":      bigTCP("across nodes", "nodes", "auto", 1.1),
+	"bigtcp-nodes-ipv6": bigTCP("across nodes over IPv6", "nodes-ipv6", "auto", 1.1),
+	"bigtcp-encrypted":  bigTCP("with encryption", "encrypted", "auto", 0.98),
+	"bigtcp-narrow":     bigTCP("over an underlay limited to 64 KiB", "narrow", "auto", 0.98),
+	"bigtcp-forced":     bigTCP("with encryption", "forced", "on", 0),
 	"flows-packets": {
 		title: "Millions of 64-byte UDP packets per second", scale: 1, target: 0.97,
 		subject:  side{"flows on", "^BenchmarkFlowsPackets$", "flows"},
@@ -50,6 +56,15 @@ func throughput(subject, subjectUnit, baseline, baselineUnit string, target floa
 	return comparison{
 		title: "Gbit/s of one TCP stream", scale: 1, target: target,
 		subject: side{subject, pattern, subjectUnit}, baseline: side{baseline, pattern, baselineUnit},
+	}
+}
+
+// bigTCP describes a case of BenchmarkBigTCP, which compares a mode with off.
+func bigTCP(where, name, mode string, target float64) comparison {
+	pattern := "^BenchmarkBigTCP$/^" + name + "$"
+	return comparison{
+		title: "Gbit/s of one TCP stream " + where, scale: 1, target: target,
+		subject: side{"BIG TCP " + mode, pattern, "big-tcp"}, baseline: side{"off", pattern, "off"},
 	}
 }
 

@@ -1,0 +1,68 @@
+package datapath_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"causeway/internal/bigtcp"
+)
+
+// BenchmarkBigTCP sends TCP between the same two pods with a mode and with off,
+// in turns, and reports the Gbit/s of each.
+func BenchmarkBigTCP(b *testing.B) {
+	for _, c := range []struct {
+		name                 string
+		mode                 bigtcp.Mode
+		opts                 options
+		sameNode, narrow, on bool
+	}{
+		{name: "node", mode: bigtcp.Auto, sameNode: true, on: true},
+		{name: "nodes", mode: bigtcp.Auto, on: true},
+		{name: "nodes-ipv6", mode: bigtcp.Auto, opts: allIPv6, on: true},
+		{name: "encrypted", mode: bigtcp.Auto, opts: options{encrypted: true}},
+		{name: "narrow", mode: bigtcp.Auto, narrow: true},
+		{name: "forced", mode: bigtcp.On, opts: options{encrypted: true}, on: true},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			build := newMesh
+			if c.opts.encrypted {
+				build = newEncryptedMeshWith
+			}
+			m := benchmarkMesh(b, build(b, c.opts, 1, 2), false)
+			if c.narrow {
+				m.limitSwitch()
+			}
+			from, to := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
+			if c.sameNode {
+				to = m.nodes[0].addPod(301)
+			}
+			if state := m.setBigTCP(c.mode); c.on && state.Size == 0 {
+				b.Fatalf("BIG TCP is off: %s", state.Reason)
+			}
+			path, took := course{from.ns, to.ns, to.addr()}, map[bigtcp.Mode]time.Duration{}
+			path.turn(b) // The first one would pay for warming up.
+			for b.Loop() {
+				for _, mode := range []bigtcp.Mode{c.mode, bigtcp.Off, bigtcp.Off, c.mode} {
+					m.setBigTCP(mode)
+					took[mode] += path.turn(b)
+				}
+			}
+			bits := float64(2 * b.N * turnMiB << 20 * 8)
+			b.ReportMetric(bits/float64(took[c.mode]), "big-tcp")
+			b.ReportMetric(bits/float64(took[bigtcp.Off]), "off")
+		})
+	}
+}
+
+// limitSwitch makes the underlay segment packets above 64 KiB in software.
+func (m *mesh) limitSwitch() {
+	m.underlay.do(m.t, func() {
+		for _, n := range m.nodes {
+			port, err := netlink.LinkByName(n.port)
+			must(m.t, err)
+			must(m.t, netlink.LinkSetGSOMaxSize(port, 64<<10))
+		}
+	})
+}
