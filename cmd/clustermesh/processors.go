@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An agent does many small things, each of which goes through several goroutines, and so does each packet through WireGuard in user space. On several processors
+// An agent does many small things, each of which goes through several goroutines, and so does each packet through a transit process. On several processors
 // Go's runtime wakes a thread for each of them, which costs more than what is to be done, most of all on virtual machines. So such a process has one
 // processor while that is enough, and all when there is much to do.
 const (

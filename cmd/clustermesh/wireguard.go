@@ -33,7 +33,6 @@ func newWireGuardCommand(e *env) *cobra.Command {
 			if err := setTimerSlack(kernelTimerSlack); err != nil { // not the agent's, which started it
 				return err
 			}
-			go followLoad(c.Context())
 			if len(args) == 3 {
 				return tunnel.ServeWireGuard(c.Context(), args[0], mtu, port, e.err)
 			}

@@ -1,10 +1,9 @@
 // Package threads adapts GOMAXPROCS to the load of a process that forwards
 // packets.
 //
-// WireGuard passes each batch of packets through three goroutines. With many
+// WireGuard passes each batch of packets through three goroutines. With several
 // threads, each hand-off wakes another CPU and moves the packets to its cache.
-// That pays only while one CPU is too slow and others are idle, so the process
-// runs on a quarter of the CPUs until then.
+// That pays only while one CPU is too slow and others are idle.
 package threads
 
 import (
@@ -17,26 +16,41 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const interval = 200 * time.Millisecond
-
-// Thresholds, as fractions of the reduced number of threads, and in CPUs.
 const (
-	growAbove   = 0.7
-	shrinkBelow = 0.5
-	spareCPUs   = 0.5
+	interval = 100 * time.Millisecond
+	// busyShare is the load per thread from which more threads are needed.
+	busyShare = 0.5
+	// spareCPUs is how many CPUs must be idle for the process to use all.
+	spareCPUs = 0.6
+	// A load below calmLoad CPUs for calmIntervals leads back to one thread.
+	calmLoad      = 0.25
+	calmIntervals = 20
 )
 
-// Adapt manages GOMAXPROCS until stop is called, unless the environment sets it.
+// Adapt manages GOMAXPROCS until stop is called. It never exceeds the current value.
 func Adapt() (stop func()) {
-	full := runtime.GOMAXPROCS(0)
-	if os.Getenv("GOMAXPROCS") != "" || full == 1 {
+	all := runtime.GOMAXPROCS(0)
+	if all == 1 {
 		return func() {}
 	}
 	done, stopped := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(stopped)
-		defer runtime.SetDefaultGOMAXPROCS()
-		adapt(max(1, full/4), done)
+		defer runtime.GOMAXPROCS(all)
+		ticker := time.NewTicker(interval)
+		defer ticker.Stop()
+		g := governor{all: all, threads: 1, idleTime: machineIdleTime, at: time.Now(), used: processTime()}
+		for set := all; ; g.step(time.Now(), processTime()) {
+			if set != g.threads {
+				set = g.threads
+				runtime.GOMAXPROCS(set)
+			}
+			select {
+			case <-done:
+				return
+			case <-ticker.C:
+			}
+		}
 	}()
 	return func() {
 		close(done)
@@ -44,50 +58,37 @@ func Adapt() (stop func()) {
 	}
 }
 
-func adapt(reduced int, done <-chan struct{}) {
-	ticker := time.NewTicker(interval)
-	defer ticker.Stop()
-	runtime.GOMAXPROCS(reduced)
-	g := governor{reduced: float64(reduced), idleTime: machineIdleTime, at: time.Now(), used: processTime()}
-	for {
-		select {
-		case <-done:
-			return
-		case <-ticker.C:
-		}
-		was := g.full
-		if g.step(time.Now(), processTime()); g.full && !was {
-			runtime.SetDefaultGOMAXPROCS()
-		} else if was && !g.full {
-			runtime.GOMAXPROCS(reduced)
-		}
-	}
-}
-
-// A governor chooses between the reduced and the full number of threads.
+// A governor chooses the number of threads: one while that is enough, a quarter
+// of all while the machine has no idle CPU, and otherwise all.
 type governor struct {
-	reduced  float64
-	idleTime func() (time.Duration, bool)
-	full     bool
+	all, threads int
+	idleTime     func() (time.Duration, bool)
+	calm         int // consecutive intervals
 
-	// The last sample. The machine's idle time is costly to read, so it is known
-	// only while the process is busy.
+	// The last sample. The machine's idle time is read only while it matters.
 	at         time.Time
 	used, idle time.Duration
 	idleKnown  bool
 }
 
-// step takes the process's CPU time at now, and updates g.full.
+// step takes the process's CPU time at now, and updates g.threads.
 func (g *governor) step(now time.Time, used time.Duration) {
 	elapsed := float64(now.Sub(g.at))
-	load := float64(used-g.used) / elapsed / g.reduced
+	load := float64(used-g.used) / elapsed
 	before, known := g.idle, g.idleKnown
 	g.at, g.used, g.idleKnown = now, used, false
-	if g.full {
-		g.full = load >= shrinkBelow
-	} else if load > growAbove {
+	if g.calm++; load >= calmLoad {
+		g.calm = 0
+	}
+	switch {
+	case g.calm >= calmIntervals:
+		g.threads = 1
+	case g.threads < g.all && load >= busyShare*float64(g.threads):
+		g.threads = max(1, g.all/4)
 		g.idle, g.idleKnown = g.idleTime()
-		g.full = !g.idleKnown || known && float64(g.idle-before)/elapsed >= spareCPUs
+		if !g.idleKnown || known && float64(g.idle-before)/elapsed >= spareCPUs {
+			g.threads = g.all
+		}
 	}
 }
 

@@ -2,6 +2,7 @@ package threads
 
 import (
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 )
@@ -9,30 +10,31 @@ import (
 func TestGovernor(t *testing.T) {
 	type sample struct {
 		used, idle float64 // in CPUs
-		full       bool
+		threads    int
 	}
+	busy := []sample{{1, 7, 2}, {2, 6, 8}, {6, 0, 8}}
 	for name, samples := range map[string][]sample{
-		"light load":   {{0.5, 7, false}, {1.2, 6, false}, {1.2, 6, false}},
-		"busy":         {{2, 6, false}, {2, 6, true}, {6, 0, true}, {1.2, 6, true}, {0.5, 7, false}},
-		"no idle CPU":  {{2, 0.2, false}, {2, 0.2, false}, {2, 0.2, false}, {2, 1, true}},
-		"short bursts": {{2, 6, false}, {0, 8, false}, {2, 6, false}},
+		"light load":   {{0.1, 7, 1}, {0.4, 6, 1}, {0.4, 6, 1}},
+		"no idle CPU":  {{1, 0.2, 2}, {2, 0.2, 2}, {2, 0.2, 2}, {2, 1, 8}},
+		"short bursts": {{1, 6, 2}, {0, 8, 2}, {2, 6, 2}},
+		"calm again":   slices.Concat(busy, slices.Repeat([]sample{{0.1, 7, 8}}, calmIntervals-1), []sample{{0.1, 7, 1}}, busy),
 	} {
 		var idle, used time.Duration
-		g := governor{reduced: 2, at: time.Unix(0, 0), idleTime: func() (time.Duration, bool) { return idle, true }}
+		g := governor{all: 8, threads: 1, at: time.Unix(0, 0), idleTime: func() (time.Duration, bool) { return idle, true }}
 		for i, s := range samples {
 			used += time.Duration(s.used * float64(interval))
 			idle += time.Duration(s.idle * float64(interval))
-			if g.step(g.at.Add(interval), used); g.full != s.full {
-				t.Errorf("%s: after sample %d, full = %v, want %v", name, i, g.full, s.full)
+			if g.step(g.at.Add(interval), used); g.threads != s.threads {
+				t.Errorf("%s: %d threads after sample %d, want %d", name, g.threads, i, s.threads)
 			}
 		}
 	}
 }
 
 func TestUnknownIdleTimeDoesNotLimit(t *testing.T) {
-	g := governor{reduced: 1, at: time.Unix(0, 0), idleTime: func() (time.Duration, bool) { return 0, false }}
-	if g.step(g.at.Add(interval), interval); !g.full {
-		t.Error("a busy process keeps the reduced number of threads")
+	g := governor{all: 8, threads: 1, at: time.Unix(0, 0), idleTime: func() (time.Duration, bool) { return 0, false }}
+	if g.step(g.at.Add(interval), interval); g.threads != 8 {
+		t.Errorf("a busy process has %d of 8 threads", g.threads)
 	}
 }
 
@@ -43,7 +45,6 @@ func TestReadsTheMachine(t *testing.T) {
 }
 
 func TestStopRestoresGOMAXPROCS(t *testing.T) {
-	runtime.SetDefaultGOMAXPROCS()
 	before := runtime.GOMAXPROCS(0)
 	Adapt()()
 	if after := runtime.GOMAXPROCS(0); after != before {
