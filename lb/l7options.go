@@ -38,7 +38,7 @@ const (
 type l7Annotation func(o *L7Options, value string) error
 
 // l7Annotations apply to requests that a proxy balances: with AnnotationL7, or
-// by a route.
+// by a route. Those without "l7" in their name apply at L4 too.
 var l7Annotations = map[string]l7Annotation{
 	AnnotationClusters:  parseWeights,
 	AnnotationFailover:  parseFailover,

@@ -152,6 +152,11 @@ var servicesCases = []struct {
 	{name: "affinity-remote", spec: web, annotations: global + ", service.cilium.io/affinity: remote", west: global, asks: []serviceAsk{
 		{from: "pod1", url: named, want: "west"}}},
 	{name: "l4", spec: web, annotations: global, west: global, asks: []serviceAsk{{from: "pod1", url: named, want: "all", one: true, kept: true}}},
+	{name: "l4-clusters", spec: "type: LoadBalancer, " + web, ingress: "203.0.113.15", annotations: global + `, causeway.io/clusters: "east=0,west=1"`, west: global, asks: []serviceAsk{
+		{from: "pod1", url: named, want: "west"}, {from: "outside", url: "http://{node1}:{port}/hostname", want: "west"}, {from: "outside", url: "http://203.0.113.15/hostname", want: "west"}}},
+	// With session affinity the hash is of the client's IP, so the client has one backend.
+	{name: "maglev", spec: "type: NodePort, sessionAffinity: ClientIP, " + web, annotations: global + ", service.cilium.io/lb-algorithm: maglev, causeway.io/failover: west", west: global,
+		asks: []serviceAsk{{from: "outside", url: "http://{node1}:{port}/hostname", want: "west", one: true}}},
 	{name: "l7", spec: web, annotations: global + ", service.cilium.io/lb-l7: enabled", west: global + ", service.cilium.io/lb-l7: enabled",
 		asks: []serviceAsk{{from: "pod1", url: named, want: "all", kept: true}, {from: "node2", url: named, want: "all", kept: true}}},
 	{name: "l7-clusters", spec: web, annotations: global + `, service.cilium.io/lb-l7: enabled, service.cilium.io/lb-l7-algorithm: random, causeway.io/clusters: "east=0,west=1"`, west: global,

@@ -335,6 +335,13 @@ func upgradeUnderLoad(t *testing.T, release string) {
 		}
 		old.run(append(command, "--node", "east/node1")...) // the released command at a new agent
 	}
+	// West ignores a drain without rejecting its entry, which stays for the rollback.
+	if out := now.run("drain", "--cluster", "east", "--node", "east/node1"); !strings.Contains(out, "is drained") {
+		t.Errorf("drain says %q", out)
+	}
+	if out, _ := old.try("status", "--verbose", "--node", "west/node1", "--dir", old.dir); strings.Contains(out, "/drain") {
+		t.Errorf("the released agent rejects the drain:\n%s", out)
+	}
 	replaceBy(old.path)
 	over.Store(true)
 	for range 2 {

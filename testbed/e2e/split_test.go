@@ -74,7 +74,7 @@ func (m *mesh) waitUDPBackends(cluster, want string) {
 func TestClusterSelectionAtL4(t *testing.T) {
 	testenv.Default(t)
 	t.Parallel()
-	bed := newMesh(t)
+	bed := newMeshOf(t, testbed.Options{NodeCredentials: true})
 	subtest := func(name string, f func(m *mesh)) {
 		t.Run(name, func(t *testing.T) { f(&mesh{T: t, bed: bed.bed, shop: bed.shop}) })
 	}

@@ -1,0 +1,151 @@
+package clusterdrain
+
+import (
+	"errors"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/clustermesh"
+	"causeway/clustermesh/table"
+	"causeway/clustermesh/table/tabletest"
+	"causeway/identity"
+	"causeway/kvstore"
+	"causeway/lb"
+	"causeway/testbed/bubble"
+)
+
+var (
+	east = identity.ClusterInfo{
+		Name: "east", ID: 1, Version: "v1",
+		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")}, ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")},
+	}
+	discard = slog.New(slog.DiscardHandler)
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// newDrainer returns an agent of east that has restored its state from file.
+func newDrainer(t *testing.T, store kvstore.Store, file string) *Drainer {
+	d := &Drainer{
+		Cluster: "east", Tables: tabletest.New(t), Store: store, File: file, Log: discard,
+		Peers: func() []api.Peer { return nil },
+	}
+	must(t, d.Restore())
+	return d
+}
+
+// follow copies east's etcd to the tables of an agent in a cluster.
+func follow(t *testing.T, tables *table.Tables, store kvstore.Store, self identity.ClusterInfo) {
+	tabletest.Run(t, clustermesh.NewFollower(clustermesh.FollowerConfig{
+		Cluster: "east", ID: 1, Self: identity.NodeName{Cluster: self.Name, Node: "node1"}, Store: store, Tables: tables,
+		Refusals: table.NewRefusals(), Claims: clustermesh.NewClaims(self), Log: discard,
+	}).Run)
+}
+
+func drained(tables *table.Tables) bool {
+	synctest.Wait()
+	return tables.Drained(tables.DB.ReadTxn(), "east")
+}
+
+func TestDrainLastsUntilItIsUndone(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		store, file := kvstore.NewMemory(), filepath.Join(t.TempDir(), "drain")
+		announce := func() { must(t, store.Put(t.Context(), identity.ClusterKey, identity.EncodeCluster(east))) }
+		announce()
+		d, peer := newDrainer(t, store, file), tabletest.New(t)
+		follow(t, d.Tables, store, east)
+		follow(t, peer, store, identity.ClusterInfo{Name: "west", ID: 2})
+		tabletest.Run(t, d.Run)
+		set := func(on, wantChanged bool) {
+			t.Helper()
+			r, err := d.Set(t.Context(), "east", on)
+			must(t, err)
+			if r.Changed != wantChanged || drained(d.Tables) != on || drained(peer) != on {
+				t.Errorf("Set(%v) = %+v; drained here: %v, in the peer: %v", on, r, drained(d.Tables), drained(peer))
+			}
+		}
+		set(false, false)
+		set(true, true)
+		set(true, false)
+		if !drained(newDrainer(t, store, file).Tables) {
+			t.Error("a restarted agent does not know of the drain before it has read etcd")
+		}
+		stale := filepath.Join(t.TempDir(), "drain")
+		must(t, os.Link(file, stale))
+
+		store.Wipe()
+		synctest.Wait()
+		announce()
+		time.Sleep(checkInterval + time.Second)
+		joined := newDrainer(t, store, filepath.Join(t.TempDir(), "drain"))
+		follow(t, joined.Tables, store, east)
+		if !drained(joined.Tables) || !drained(peer) {
+			t.Errorf("after etcd lost its data: drained on a new node: %v, in the peer: %v", drained(joined.Tables), drained(peer))
+		}
+
+		set(false, true)
+		if drained(newDrainer(t, store, file).Tables) {
+			t.Error("a restarted agent restores a drain that was undone")
+		}
+		absent := newDrainer(t, store, stale)
+		follow(t, absent.Tables, store, east)
+		tabletest.Run(t, absent.Run)
+		time.Sleep(2 * checkInterval)
+		if drained(absent.Tables) || drained(peer) {
+			t.Error("a node that missed the undrain keeps the cluster drained")
+		}
+	})
+}
+
+func TestRejectedDrainChangesNothing(t *testing.T) {
+	store := kvstore.NewMemory()
+	d := newDrainer(t, store, filepath.Join(t.TempDir(), "drain"))
+	if _, err := d.Set(t.Context(), "west", true); err == nil || !strings.Contains(err.Error(), "this agent is in cluster east") {
+		t.Errorf("draining another cluster: %v", err)
+	}
+	store.Fail(kvstore.ErrUnavailable)
+	if _, err := d.Set(t.Context(), "east", true); err == nil || !strings.Contains(err.Error(), "etcd of cluster east") {
+		t.Errorf("without etcd: %v", err)
+	}
+	store.Fail(nil)
+	if _, err := store.Get(t.Context(), d.key()); !errors.Is(err, kvstore.ErrNotFound) {
+		t.Errorf("the entry exists: %v", err)
+	}
+	if _, err := identity.DecodeDrain(d.key(), identity.EncodeDrain(identity.Drain{Cluster: "west", Drained: true, Since: time.Now()})); err == nil {
+		t.Error("east's etcd can drain west")
+	}
+}
+
+func TestResultNamesWhatDoesNotMove(t *testing.T) {
+	d := newDrainer(t, kvstore.NewMemory(), filepath.Join(t.TempDir(), "drain"))
+	d.Peers = func() []api.Peer {
+		return []api.Peer{{Name: "new", State: "connected"}, {Name: "old", State: "connected"}, {Name: "far", State: "not connected"}}
+	}
+	d.Older = func(peer string) bool { return peer == "old" }
+	for name, remote := range map[string]lb.Target{"moves": {}, "dead": {NodeDown: true}, "drained": {Drained: true}, "private": {}} {
+		service := tabletest.Shop("east", 1, "100.64.64.1", func(s *lb.Service) { s.Name.Name, s.Global = name, name != "private" })
+		port := lb.PortKey{Service: service.Name, Port: "80", Protocol: lb.TCP}
+		remote.TargetKey = lb.TargetKey{Port: port, Address: netip.MustParseAddr("10.2.1.5"), Number: 80}
+		tabletest.Put(t, d.Tables, d.Tables.Services, service)
+		tabletest.Put(t, d.Tables, d.Tables.Targets, remote, lb.Target{TargetKey: lb.TargetKey{Port: port, Address: netip.MustParseAddr("10.1.1.5"), Number: 80}, Local: true})
+	}
+	want := &api.ClusterDrainResult{
+		Cluster: "east", Services: 3, Remaining: []string{"default/dead", "default/drained"}, OlderPeers: []string{"old"}, UnreachablePeers: []string{"far"},
+	}
+	if got := d.describe(); !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
