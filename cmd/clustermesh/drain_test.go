@@ -10,7 +10,7 @@ func TestClusterDrain(t *testing.T) {
 		"POST /v1/drain/cluster/east":   `{"cluster":"east","drained":true,"changed":true,"services":3,"remaining":["web/db"],"olderPeers":["north"]}`,
 		"DELETE /v1/drain/cluster/east": `{"cluster":"east","changed":true,"services":3}`,
 	})
-	if got := cli(t, nil, "drain", "--cluster", "", "--socket", a.socket); got.code != exitUsage || len(a.asked) > 0 {
+	if got := cli(t, nil, "drain", "--cluster", "", "--socket", a.socket); got.code != exitNotAsked || len(a.asked) > 0 {
 		t.Errorf("an empty name: %+v, and the agent was asked %q", got, a.asked)
 	}
 	got := cli(t, nil, "drain", "--cluster", "east", "--socket", a.socket)
