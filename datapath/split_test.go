@@ -146,6 +146,24 @@ func TestSplitFromOutside(t *testing.T) {
 	}
 }
 
+func TestUDPFlowFromOutsideFailsBack(t *testing.T) {
+	n, client, here, there := newOutsideShop(t, options{})
+	f := n.outsideFrontend(n.nodePort(), lb.UDP, false)
+	f.Split = ordered(2, 1)
+	must(t, n.dp.Frontends().Update(t.Context(), f))
+	first, flow := client.ask(t, "udp", n.nodePort())
+	defer flow.Close()
+	if again := client.again(t, flow); first.by != there.addr() || again != first {
+		t.Errorf("the flow is answered as %v and then as %v, want by %s", first, again, there.addr())
+	}
+	for _, want := range []*pod{here, there} {
+		n.setOutsideTarget(there, want == here)
+		if got := client.again(t, flow); got.by != want.addr() {
+			t.Errorf("the flow is answered by %s, want %s", got.by, want.addr())
+		}
+	}
+}
+
 // askFrom sends a datagram from each of 200 fixed ports, and returns who answers.
 func (c stranger) askFrom(t *testing.T, to netip.AddrPort) (by []netip.Addr) {
 	t.Helper()

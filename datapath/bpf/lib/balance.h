@@ -112,7 +112,7 @@ static __always_inline bool balance(struct __sk_buff *skb, const struct packet *
 	client = bpf_map_lookup_elem(&nat, &n->tuple);
 	if (is_for_own(client))
 		return false;
-	if (find(skb, n, client, &work->to, work->link)) {
+	if (find(skb, frontend, n, client, &work->to, work->link)) {
 		*verdict = to_backend(skb, p, n, tunneled, sender, &work->to);
 		return true;
 	}

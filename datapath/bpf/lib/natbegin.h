@@ -13,6 +13,7 @@
 #include "podside.h"
 #include "services.h"
 #include "sources.h"
+#include "split.h"
 
 /* The ports that connections get on the pods' side: a range that sockets of this node are not given. */
 volatile const __u16 nat_first_port = 0;
@@ -26,23 +27,28 @@ static __always_inline bool is_syn(const struct nat_packet *n)
 	return n->tuple.protocol == IPPROTO_TCP && (n->flags & (TCP_SYN | TCP_ACK)) == TCP_SYN;
 }
 
-/* Tells whether a connection's backend is one of a service still. */
-static __always_inline bool has_backend(const struct nat *client)
+/* Returns a connection's backend, or NULL if its service no longer has it. */
+static __always_inline const struct backend *current_backend(const struct nat *client)
 {
 	const struct backend *backend = bpf_map_lookup_elem(&backends, &client->backend);
 
-	return backend && ip_addr_equal(&backend->address, &client->to.dst) && backend->port == client->to.dport && !is_replaced(&backend->address);
+	if (!backend || !ip_addr_equal(&backend->address, &client->to.dst) || backend->port != client->to.dport || is_replaced(&backend->address))
+		return NULL;
+	return backend;
 }
 
-/* Tells whether a packet of a known connection begins it anew: datagrams do if their backend is gone, and connections of TCP by a SYN if either
- * they or their backend are. */
-static __always_inline bool begins_anew(const struct nat_packet *n, const struct nat *client, const struct nat *answers)
+/* Tells whether a packet of a known connection begins it anew: a datagram does if its backend is gone or the split no longer admits
+ * it, and a SYN if the connection is closed or its backend is gone. */
+static __always_inline bool begins_anew(const struct frontend *f, const struct nat_packet *n, const struct nat *client, const struct nat *answers)
 {
 	if (n->quoted || !n->ports)
 		return false;
-	if (n->tuple.protocol == IPPROTO_UDP)
-		return !has_backend(client);
-	return is_syn(n) && (nat_is_closed(answers) || !has_backend(client));
+	if (n->tuple.protocol == IPPROTO_UDP) {
+		const struct backend *backend = current_backend(client);
+
+		return !backend || !split_admits(f, backend);
+	}
+	return is_syn(n) && (nat_is_closed(answers) || !current_backend(client));
 }
 
 /* Tells whether a packet is an answer to this node, or to a pod that it has translated, by what is known of its connection. */
@@ -52,7 +58,8 @@ static __always_inline bool is_for_own(const struct nat *client)
 }
 
 /* Finds the connection of a packet by its client's entry, and what the packet becomes. */
-static __always_inline bool find(struct __sk_buff *skb, const struct nat_packet *n, struct nat *client, struct nat_tuple *to, __u32 link)
+static __always_inline bool find(struct __sk_buff *skb, const struct frontend *f, const struct nat_packet *n, struct nat *client,
+				 struct nat_tuple *to, __u32 link)
 {
 	struct nat_tuple key;
 	struct nat *answers;
@@ -63,7 +70,7 @@ static __always_inline bool find(struct __sk_buff *skb, const struct nat_packet 
 	if (!answers)
 		return false;
 	*to = client->to;
-	if (begins_anew(n, client, answers)) {
+	if (begins_anew(f, n, client, answers)) {
 		key = nat_turn_round(to);
 		bpf_map_delete_elem(&nat, &key);
 		return false;
