@@ -34,8 +34,17 @@ func (m *mesh) waitListed(text string) {
 }
 
 // connections sends each of n requests from a cluster's client on its own connection.
-func (m *mesh) connections(cluster string, n int) (*testbed.LoadResult, error) {
-	return m.shopLoad(cluster, "http1", "--new-connections", "--requests", fmt.Sprint(n), "--rate", "2000")
+// The load is open-loop, so batches keep a busy machine from falling far behind.
+func (m *mesh) connections(cluster string, n int) (total *testbed.LoadResult, err error) {
+	const batch = 500
+	for ; n > 0; n -= batch {
+		r, err := m.shopLoad(cluster, "http1", "--new-connections", "--requests", fmt.Sprint(min(n, batch)), "--rate", "5000")
+		if err != nil {
+			return nil, err
+		}
+		total = plus(total, r)
+	}
+	return total, nil
 }
 
 // wantServedBy checks that these clusters, and no others, get both clients' new connections.
@@ -85,7 +94,7 @@ func TestClusterSelectionAtL4(t *testing.T) {
 		m.annotate(`causeway.io/clusters: "east=90,west=10"`, "east=90,west=10")
 		r, err := m.connections("east", 10_000)
 		m.wantAll(r, err, "east", "west")
-		m.Logf("east=90,west=10: %d connections, by cluster %v, by pod %v", r.Requests, r.By, r.Servers)
+		m.Logf("east=90,west=10: %d connections, %d failed, by cluster %v", r.Requests, r.Failed, r.By)
 		m.wantShare("east", r.By["east"], 10_000, 90, 2)
 		m.annotate(`causeway.io/clusters: "east=0,west=10"`, " west=10")
 		m.wantServedBy("west")
