@@ -195,7 +195,10 @@ func (b *Bed) pollScale(ctx context.Context, n identity.NodeName, rows map[strin
 		began := time.Now()
 		status, err := client.Status(ctx)
 		for name, want := range rows {
-			if t := status.Tables[name]; err == nil && (t.Rows < want || t.Pending+t.Errors > 0) {
+			if err != nil {
+				break
+			}
+			if t := status.Tables[name]; t.Rows < want || t.Pending+t.Errors > 0 {
 				err = fmt.Errorf("it has applied %d of %d %s, and reports %q", t.Rows-t.Pending-t.Errors, want, name, status.Problems)
 			}
 		}
