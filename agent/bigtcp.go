@@ -26,6 +26,7 @@ func (a *agent) setupBigTCP() {
 	}
 	a.bigTCP = bigtcp.New(cfg)
 	a.upkeep.Add(a.keepBigTCP)
+	a.reconcilers.AskAs(api.ProblemDatapath, a.bigTCP.Problems)
 }
 
 func (a *agent) keepBigTCP(r *tunnel.Repairs) error {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 
 	"github.com/vishvananda/netlink"
@@ -25,6 +26,7 @@ type Keeper struct {
 	applied map[int]limits
 	// clean means that the mode is Off and no limit is left to lower.
 	clean bool
+	err   error // of the last pass
 }
 
 // New returns a Keeper that has not changed anything yet.
@@ -37,6 +39,18 @@ func (k *Keeper) State() State {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.state
+}
+
+// Problems reports that the last call of Keep left an interface with other limits
+// than State implies.
+func (k *Keeper) Problems() []string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.err == nil {
+		return nil
+	}
+	first, _, _ := strings.Cut(k.err.Error(), "\n")
+	return []string{"cannot apply the BIG TCP setting: " + first + "; recreate the pod if this persists"}
 }
 
 // Idle reports whether Keep has nothing more to do.
@@ -76,7 +90,7 @@ func (k *Keeper) Keep(pods []Pod, encrypted string, repair Repair) error {
 	if state.Size == 0 {
 		err = errors.Join(err, p.setNode(legacySize))
 	}
-	k.state, k.applied, k.clean = state, p.applied, k.cfg.Mode == Off && err == nil
+	k.state, k.applied, k.err, k.clean = state, p.applied, err, k.cfg.Mode == Off && err == nil
 	return err
 }
 

@@ -135,6 +135,19 @@ func TestRepairsExternalChanges(t *testing.T) {
 	}
 }
 
+func TestReportsAnUnreachablePod(t *testing.T) {
+	n := newNode(t)
+	n.must(netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "cw0"}, PeerName: "pod"}))
+	n.must(netlink.LinkSetAlias(n.link("cw0"), "causeway pod 10.1.1.4"))
+	k := n.keeper(Auto)
+	if err := k.Keep([]Pod{{Index: n.link("cw0").Attrs().Index, NetNS: t.TempDir() + "/gone"}}, "", nil); err == nil || len(k.Problems()) != 1 {
+		t.Errorf("got the error %v and the problems %q, want one of each", err, k.Problems())
+	}
+	if n.expect(k, "", MaxSize, ""); len(k.Problems()) != 0 {
+		t.Errorf("problems without the pod: %q", k.Problems())
+	}
+}
+
 func TestRaisesThePortsOfABridge(t *testing.T) {
 	n := newNode(t)
 	n.must(netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br0"}}))

@@ -1,9 +1,7 @@
 package bigtcp
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
 	"math"
 
 	"github.com/vishvananda/netlink"
@@ -56,15 +54,16 @@ func setPod(host netlink.Link, path string, size int) error {
 
 func setInPod(host netlink.Link, path string, size int) error {
 	ns, err := netns.GetFromPath(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil // The kernel deletes the veth some time after the namespace.
+	if err != nil {
+		return fmt.Errorf("open %s: %w", path, err)
 	}
+	defer ns.Close()
+	id, err := netlink.GetNetNsIdByFd(int(ns))
 	if err != nil {
 		return err
 	}
-	defer ns.Close()
-	if id, err := netlink.GetNetNsIdByFd(int(ns)); err != nil || id != host.Attrs().NetNsID {
-		return err // The path belongs to another pod by now.
+	if id != host.Attrs().NetNsID {
+		return fmt.Errorf("%s is no longer its network namespace", path)
 	}
 	pod, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 	if err != nil {
