@@ -129,7 +129,7 @@ func (l *linkProbe) handshake(ctx context.Context, endpoint string) tried {
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(l.peer.Authority))
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	ctx, cancel := context.WithTimeout(ctx, l.streamTimeout())
 	defer cancel()
 	host, _, _ := net.SplitHostPort(endpoint) // the record is valid
 	config := &tls.Config{RootCAs: roots, ServerName: host, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"}, Time: l.cfg.Now}
@@ -204,7 +204,10 @@ func (l *linkProbe) store(ctx context.Context) tried {
 // api asks the peer's agents how they see the link.
 func (l *linkProbe) api(ctx context.Context) tried {
 	t := tried{target: strings.Join(l.peer.Endpoints, ",")}
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	if l.peer.ByTransit() {
+		t.target = "through transit"
+	}
+	ctx, cancel := context.WithTimeout(ctx, l.streamTimeout())
 	defer cancel()
 	begun := l.cfg.Now()
 	word, err := l.cfg.Peering.Ask(ctx, l.peer)

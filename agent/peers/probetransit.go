@@ -84,9 +84,18 @@ func (cfg *Config) dialStore(peer peering.Peer) peering.DialFunc {
 	return cfg.StoreDialer(peer)
 }
 
+// streamTimeout bounds a check that opens a connection. Through transit, that takes
+// more handshakes and round trips.
+func (l *linkProbe) streamTimeout() time.Duration {
+	if l.peer.ByTransit() {
+		return 2 * checkTimeout
+	}
+	return checkTimeout
+}
+
 // storeStream is the TCP check through transit.
 func (l *linkProbe) storeStream(ctx context.Context, address string) tried {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	ctx, cancel := context.WithTimeout(ctx, l.streamTimeout())
 	defer cancel()
 	t := tried{target: address + "/tcp through transit"}
 	var conn net.Conn

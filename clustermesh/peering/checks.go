@@ -240,7 +240,7 @@ func causeOf(check string, err error) string {
 	case errors.Is(err, transit.ErrRejected):
 		return "the token is used, expired or deleted, or the address belongs to another cluster: create a new token"
 	case check == CheckTransitPort:
-		return "allow outbound TCP to this address, and check that its load balancer forwards to the cluster's transit nodes"
+		return "a firewall drops the traffic, or the load balancer reaches no transit node"
 	case errors.Is(err, errOwnNode):
 		return "the clusters use the same addresses, so they need public addresses or transit nodes"
 	case errors.Is(err, errOther):

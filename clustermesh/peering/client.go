@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -72,7 +73,9 @@ func (l *link) Close() {
 func inOneLine(errs []error) error {
 	all := errs[0]
 	for _, err := range errs[1:] {
-		all = fmt.Errorf("%w; %w", all, err)
+		if !strings.Contains(all.Error(), err.Error()) {
+			all = fmt.Errorf("%w; %w", all, err)
+		}
 	}
 	return all
 }

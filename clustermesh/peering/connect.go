@@ -374,13 +374,7 @@ func (c *connect) verify(ctx context.Context) error {
 	}
 	there := make(chan error, 1)
 	go func() {
-		if c.peer.ByTransit() {
-			if err := c.awaitLink(ctx); err != nil {
-				there <- err
-				return
-			}
-		}
-		there <- c.s.call(ctx, c.peer, func(l *link) error { return c.s.remoteVerify(ctx, l, true, report) })
+		there <- c.callPeer(ctx, func(l *link) error { return c.s.remoteVerify(ctx, l, true, report) })
 	}()
 	here := c.s.Verify(ctx, c.peer, true, report)
 	if here != nil {
@@ -401,7 +395,7 @@ func (c *connect) verify(ctx context.Context) error {
 func (c *connect) confirm(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	err := c.s.call(ctx, c.peer, func(l *link) error {
+	err := c.callPeer(ctx, func(l *link) error {
 		_, err := l.Confirm(ctx, &ConfirmRequest{})
 		return err
 	})

@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"causeway/internal/hedge"
@@ -90,7 +91,7 @@ func (c *connect) apiProbe(endpoint string, report func(Check)) probe {
 // openAsGuest is open for a transit port.
 func (p probe) openAsGuest(ctx context.Context, key []byte) (*tls.Conn, error) {
 	var conn net.Conn
-	err := p.step(ctx, CheckTransitPort, func(ctx context.Context) (detail string, err error) {
+	err := p.step(ctx, CheckTransitPort, func(context.Context) (detail string, err error) {
 		conn, err = p.s.enterAsGuest(ctx, p.endpoint, key)
 		return "it accepts the token", err
 	})
@@ -100,19 +101,24 @@ func (p probe) openAsGuest(ctx context.Context, key []byte) (*tls.Conn, error) {
 	return p.secure(ctx, conn)
 }
 
-// enterAsGuest retries, because a new guest key takes a moment to reach the transit
-// nodes, and a load balancer may list a node that is not one.
+// enterAsGuest retries for up to twice probeTimeout while something responds. A new
+// guest key takes a moment to reach the transit nodes, and a load balancer to find them.
 func (s *Service) enterAsGuest(ctx context.Context, endpoint string, key []byte) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
+	defer cancel()
 	var last error
 	for delay := 100 * time.Millisecond; ; delay = min(2*delay, 500*time.Millisecond) {
-		conn, err := s.guestDialer(ctx, endpoint, key)
-		if err == nil {
+		attempt, stop := context.WithTimeout(ctx, probeTimeout)
+		conn, err := s.guestDialer(attempt, endpoint, key)
+		silent := attempt.Err() != nil
+		if stop(); err == nil {
 			return conn, nil
 		}
-		if last == nil || ctx.Err() == nil && !errors.Is(last, transit.ErrRejected) {
+		if last == nil || !silent && !errors.Is(last, transit.ErrRejected) {
 			last = err
 		}
-		if !pause(ctx, delay) {
+		_, unresolved := errors.AsType[*net.DNSError](err)
+		if silent || unresolved || errors.Is(err, syscall.ENETUNREACH) || !pause(ctx, delay) {
 			return nil, last
 		}
 	}
@@ -144,7 +150,8 @@ func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
 		case fewest == nil || len(all) < len(fewest):
 			fewest, c.own.path = all, path
 		}
-		c.rejected = append(c.rejected, fmt.Errorf("%s: %s", path, all[0]))
+		fact, _, _ := strings.Cut(all[0], ": ") // The remedy is moot if another path works.
+		c.rejected = append(c.rejected, fmt.Errorf("%s: %s", path, fact))
 	}
 	if len(viable) == 0 {
 		return c.resolveConflicts(ctx, fewest)
@@ -435,13 +442,16 @@ func (c *connect) linkKeyMessage() *TransitKey {
 // linkFor bounds the start of the transit processes and their first link.
 const linkFor = 15 * time.Second
 
-// awaitLink waits until a request reaches a transit peer.
-func (c *connect) awaitLink(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, linkFor)
-	defer cancel()
-	for {
-		err := c.s.call(ctx, c.peer, func(*link) error { return nil })
-		if err == nil || !pause(ctx, 100*time.Millisecond) {
+// callPeer calls the cluster being joined. It waits for a transit link, which each
+// node starts to use in its own time.
+func (c *connect) callPeer(ctx context.Context, ask func(*link) error) error {
+	for began := time.Now(); ; {
+		reached := !c.peer.ByTransit()
+		err := c.s.call(ctx, c.peer, func(l *link) error {
+			reached = true
+			return ask(l)
+		})
+		if reached || time.Since(began) > linkFor || !pause(ctx, 100*time.Millisecond) {
 			return err
 		}
 	}

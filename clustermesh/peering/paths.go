@@ -287,7 +287,7 @@ func (e *NoPathError) Unwrap() error { return e.Err }
 func tokenAdvice(own side, t Token) string {
 	switch {
 	case len(t.Transit) > 0:
-		return fmt.Sprintf("cluster %s exposes a transit port: allow TCP, and if possible UDP, from this cluster to %s", t.Cluster, strings.Join(t.Transit, " or "))
+		return fmt.Sprintf("allow TCP, and if possible UDP, from this cluster to %s", strings.Join(t.Transit, " or "))
 	case len(own.exposure.Transit) > 0:
 		return fmt.Sprintf("cluster %s exposes no transit port, but this cluster does: create the token here, in %s, and run connect in %[1]s, whose release must support transit nodes",
 			t.Cluster, own.info.Name)

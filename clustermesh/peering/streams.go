@@ -100,6 +100,9 @@ func (h *Holder) dialThroughAgent(ctx context.Context, to *EgressMessage) (net.C
 	}
 	if err != nil {
 		l.Close()
+		h.agents.mu.Lock()
+		h.agents.last = "" // Another agent may have a link.
+		h.agents.mu.Unlock()
 		return nil, errors.New(plain(status.Convert(err).Message()))
 	}
 	near, far := net.Pipe()
