@@ -38,11 +38,12 @@ func TestApplicationsFailOver(t *testing.T) {
 	const preferWest = "service.cilium.io/affinity: remote"
 	l4, l7 := m.declarePorts("l4", ports, preferWest)[0], m.declarePorts("l7", ports, preferWest, throughProxy)[0]
 	m.awaitProxy(client, l7)
-	connect := func(server string) [][]*held {
+	connect := func() [][]*held {
+		const server = "west/node2"
 		return [][]*held{m.holdApplications("L4", client, l4, server), m.holdApplications("L7", client, l7, server)}
 	}
 
-	all := connect("west/node2")
+	all := connect()
 	m.partitionFor(5*time.Second, "east", "west")
 	m.wantOpen("after a partition of the clusters", lb.DefaultDeadTimeout, all...)
 	if err := m.bed.Partition(t.Context(), testbed.Partition{A: "west/node2", B: "west/node1", Loss: 100}); err != nil {
@@ -53,7 +54,9 @@ func TestApplicationsFailOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.wantOpen("after a partition of the node", lb.DefaultDeadTimeout, all...)
-	t.Logf("two partitions of 5 s have passed; failures so far: %t", t.Failed())
+	if !t.Failed() {
+		t.Log("two partitions of 5 s broke no connection")
+	}
 
 	failOver := func(victim testbed.Victim) {
 		t.Log("kill", victim)
@@ -66,9 +69,10 @@ func TestApplicationsFailOver(t *testing.T) {
 			}
 		}
 	}
-	failOver(testbed.Victim{Kind: "node", Cluster: "west", Node: "node2"})
-	startServers("west", "node1")
-	all = connect("west/node1")
+	node := testbed.Victim{Kind: "node", Cluster: "west", Node: "node2"}
+	failOver(node)
+	m.start(node)
+	all = connect()
 	failOver(testbed.Victim{Kind: "cluster", Cluster: "west"})
 }
 
@@ -88,7 +92,7 @@ func (m *mesh) applicationServers() (start func(cluster, node string)) {
 		m.Fatalf("%v: %s", err, out)
 	}
 	// Pods are killed, which would leave their shared memory behind in the machine's IPC namespace and /dev/shm.
-	const script = `cd %[1]s && cp -a template %[3]s-%[4]s
+	const script = `cd %[1]s && rm -rf %[3]s-%[4]s && cp -a template %[3]s-%[4]s
 		redis-server --protected-mode no --save "" &
 		unshare --ipc %[2]s/postgres -D %[3]s-%[4]s -h "*" -k "" -c cluster_name=%[3]s/%[4]s -c dynamic_shared_memory_type=mmap -c shared_buffers=16MB &
 		until redis-cli set name %[3]s/%[4]s | grep OK && psql -h localhost -U test postgres -c ""; do sleep 0.2; done

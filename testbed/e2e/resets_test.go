@@ -34,7 +34,7 @@ func TestOpenConnectionsAreReset(t *testing.T) {
 
 	m.command("west/node2", "clustermesh", "drain")
 	m.kill(testbed.Victim{Kind: "agent", Cluster: "west", Node: "node2"})
-	m.waitSaid("east/node1", "agent-down", "node", "list")
+	m.waitSaid("east/node1", "agent-down", "status")
 	m.wantOpen("after a drain and the agent's death", timeout+time.Second, append(reset, kept...)...)
 
 	fault := time.Now()
