@@ -1,50 +1,84 @@
 package e2e
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
 
 	"causeway/internal/testenv"
 	"causeway/testbed"
+
+	"golang.org/x/sync/errgroup"
 )
 
-// TestKubernetesClusterDrain orders the clusters of a ServiceImport, and drains the
-// first. It is not parallel, because the drain affects every Service of the bed.
+// TestKubernetesClusterDrain orders the clusters of a ServiceImport and of a node
+// port, and drains the first as a user with RBAC roles does. It has its own
+// installation, because a drain affects every Service.
 func TestKubernetesClusterDrain(t *testing.T) {
-	testenv.Release(t, testenv.Kubernetes)
-	m := newKubeMesh(t, "drained", 1, 0)
+	testenv.Release(t, testenv.Install)
+	k := bareBed(t, 1, testbed.NetworkCNI)
 	clusters := []string{"east", "west"}
+	var installs errgroup.Group
+	for _, c := range clusters {
+		installs.Go(func() error {
+			_, err := k.clustermesh("install", "--image", "registry.example.com/causeway/clustermesh:v1", "--context", c, "--etcd-members", "1")
+			return err
+		})
+	}
+	if err := installs.Wait(); err != nil {
+		t.Fatal(err)
+	}
+	k.must("connect", "--context", "east", "--to", "west")
+	m := k.mesh("drained", 1, 0)
 	for _, c := range clusters {
 		m.in(c, "annotate", "service/shop", "service.cilium.io/global-")
 		m.apply(c, `{apiVersion: multicluster.x-k8s.io/v1beta1, kind: ServiceExport, metadata: {name: shop, namespace: drained},
-  spec: {exportedAnnotations: {causeway.io/failover: "west,east"}}}`)
+  spec: {exportedAnnotations: {causeway.io/failover: "west,east"}}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: edge, namespace: drained, annotations: {service.cilium.io/global: "true",
+  causeway.io/failover: "west,east", service.cilium.io/lb-algorithm: maglev}},
+  spec: {type: NodePort, selector: {app: shop}, ports: [{port: 80, targetPort: 8080, nodePort: 30080}]}}`)
+	}
+	east, err := clusterOf(mustState(t, k.bed), "east")
+	if err != nil {
+		t.Fatal(err)
 	}
 	servedBy := func(cluster string) {
 		t.Helper()
 		server := m.pods(cluster)[0]
 		for _, c := range clusters {
 			m.eventually("the ServiceImport in "+c, func() string {
-				if by := m.answersAt(c, "http://shop.drained.svc.clusterset.local/hostname", 30); by[server] != 30 {
+				ip, err := m.try("", "--context", c, "-n", m.namespace, "get", "serviceimport", "shop", "-o", "jsonpath={.spec.ips[0]}")
+				if err != nil || ip == "" {
+					return fmt.Sprint("it has no IP: ", err)
+				}
+				if by := m.answersAt(c, "http://"+ip+"/hostname", 30); by[server] != 30 {
 					return fmt.Sprintf("answered by %v, want only %s of %s", by, server, cluster)
 				}
 				return ""
 			})
 		}
-	}
-	drain := func(args ...string) {
-		var out strings.Builder
-		argv := append([]string{"clustermesh", "drain", "--cluster", "west"}, args...)
-		code, err := m.bed.Exec(context.Background(), testbed.Target{Cluster: "west", Node: "node1"}, argv, testbed.Stdio{Out: &out, Err: &out})
-		if t.Log(out.String()); err != nil || code != 0 {
-			t.Fatalf("%v: exit code %d, %v", argv, code, err)
-		}
+		m.eventually("east's node port", func() string {
+			url := fmt.Sprintf("http://%s:30080/hostname?[1-30]", east.Nodes[0].Address)
+			if out, _ := run(t, k.bed, "west/kvstore", "curl", "-sS", "--max-time", "5", "-H", "Connection: close", url); strings.Count(out, server) != 30 {
+				return fmt.Sprintf("answered by %s, want only %s of %s", out, server, cluster)
+			}
+			return ""
+		})
 	}
 	servedBy("west")
-	t.Cleanup(func() { drain("--undo") })
-	drain()
+
+	drain := []string{"drain", "--cluster", "west", "--context", "west"}
+	if _, err := k.person("causeway-reader", "west").clustermesh(drain...); err == nil || !strings.Contains(err.Error(), "causeway-operator") {
+		t.Errorf("draining as a reader: %v", err)
+	}
+	operator := k.person("causeway-operator", "west")
+	t.Log(operator.must(drain...))
 	servedBy("east")
-	drain("--undo")
+	if out := k.must("service", "list", "-n", m.namespace, "--context", "east"); !strings.Contains(out, "west 0 of 1 (drained)") {
+		t.Error("service list does not show the drain")
+	}
+	m.waitAnswers("west", m.pods("west")...) // shop itself is not global.
+	t.Log(operator.must(append(drain, "--undo")...))
 	servedBy("west")
 }

@@ -140,11 +140,6 @@ func TestKubernetesInstall(t *testing.T) {
 	m.waitAnswers("east", all...)
 	m.waitAnswers("west", all...)
 
-	operator.must("drain", "--cluster", "west", "--context", "west")
-	m.waitAnswers("west", m.pods("east")...)
-	operator.must("drain", "--undo", "--cluster", "west", "--context", "west")
-	m.waitAnswers("west", all...)
-
 	t.Run("asked from afar", func(t *testing.T) {
 		k := &kube{T: t, bed: k.bed}
 		if out := k.must("status", "--all-contexts", "--wait", "1m"); !strings.Contains(out, "east:\neast/node") || !strings.Contains(out, "west:\nwest/node") {
@@ -182,9 +177,6 @@ func TestKubernetesInstall(t *testing.T) {
 		}
 		if _, err := reader.clustermesh("drain", "--context", "east"); err == nil || !strings.Contains(err.Error(), "causeway-operator") {
 			t.Errorf("to change something: %v", err)
-		}
-		if _, err := reader.clustermesh("drain", "--cluster", "east", "--context", "east"); err == nil || !strings.Contains(err.Error(), "causeway-operator") {
-			t.Errorf("draining the cluster: %v", err)
 		}
 	})
 	t.Run("observe", func(t *testing.T) {
