@@ -34,6 +34,7 @@ func (a *agent) newFollower(ctx context.Context, c *peers.Channel) *clustermesh.
 			listed()
 		}
 		cfg.Changed = func() {
+			a.transit.Kick()
 			a.ownRangesChanged(ctx)
 			a.rangesChanged()
 		}

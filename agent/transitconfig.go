@@ -29,6 +29,8 @@ type transitConfigurer struct {
 	// configured is called after each configuration.
 	configured func()
 
+	// restored is true if the agent started with the transit nodes of its last run.
+	restored  bool
 	preferred bool
 	store     []string
 	resolved  time.Time
@@ -37,7 +39,7 @@ type transitConfigurer struct {
 func (c *transitConfigurer) run(ctx context.Context) error {
 	c.preferred = c.node.Transit.Preferred
 	if before := c.transit.Config(); before != nil {
-		c.store = before.Services[transit.Store]
+		c.store, c.restored = before.Services[transit.Store], len(before.Relays) > 0
 	}
 	for {
 		start, txn, t := time.Now(), c.tables.DB.ReadTxn(), c.tables
@@ -103,7 +105,9 @@ func (c *transitConfigurer) peersByTransit() (peers []transit.Peer) {
 // derive returns the configuration, or nil if this node needs no process.
 func (c *transitConfigurer) derive(ctx context.Context, peers []transit.Peer) *transit.Config {
 	cfg := &transit.Config{Peers: peers}
-	if c.channels.IsSynced(c.cfg.Cluster.ID) {
+	// An etcd that was empty counts as synced only after a grace period, which
+	// matters only if there is an earlier configuration to protect.
+	if c.channels.IsSynced(c.cfg.Cluster.ID) || !c.restored && c.own().Follower.State().Synced {
 		c.addCluster(ctx, cfg)
 	} else if before := c.transit.Config(); before != nil {
 		// The tables are incomplete, perhaps for as long as etcd is down.
