@@ -61,6 +61,8 @@ type Config struct {
 	Nodes func() int
 
 	shared bool // see DialShared
+	// lost reports whether etcd was reachable, and no longer is.
+	lost func() bool
 }
 
 // Quota limits the size of a watch. Keys over the limit are omitted and counted

@@ -101,6 +101,12 @@ func (c *contact) heard() (connected bool, last time.Time) {
 	return c.connected, c.last
 }
 
+func (c *contact) isLost() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.ever && !c.connected
+}
+
 func (c *contact) noteSpace(used float64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

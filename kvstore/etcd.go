@@ -89,6 +89,8 @@ func Dial(ctx context.Context, cfg Config) (Store, error) {
 
 // newEtcd returns a client whose goroutines have not been started.
 func newEtcd(ctx context.Context, cfg Config) (*etcd, error) {
+	var known atomic.Pointer[contact]
+	cfg.lost = func() bool { c := known.Load(); return c != nil && c.isLost() }
 	client, err := newClient(cfg)
 	if err != nil {
 		return nil, err
@@ -107,6 +109,7 @@ func newEtcd(ctx context.Context, cfg Config) (*etcd, error) {
 	e.seat = newSeat(client, e.ask)
 	e.session = newSession(client, e.seat, cfg)
 	e.contact = newContact(e.where, cfg.user, cfg.Log, e.session.wake)
+	known.Store(e.contact)
 	return e, nil
 }
 
@@ -119,8 +122,8 @@ func newClient(cfg Config) (*clientv3.Client, error) {
 		}
 	}
 	connectTimeout := dialTimeout
-	if cfg.Nodes != nil {
-		dial, connectTimeout = crowd(cfg.Nodes).paced(dial), dialTimeout+maxDialSpread
+	if cfg.Nodes != nil && cfg.lost != nil {
+		dial, connectTimeout = crowd(cfg.Nodes).paced(dial, cfg.lost), dialTimeout+maxDialSpread
 	}
 	options := []grpc.DialOption{grpc.WithContextDialer(dial), grpc.WithConnectParams(grpc.ConnectParams{
 		Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: dialPause},

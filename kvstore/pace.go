@@ -4,7 +4,6 @@ import (
 	"context"
 	"math/rand/v2"
 	"net"
-	"sync/atomic"
 	"time"
 )
 
@@ -41,11 +40,11 @@ func (c crowd) delay(perNode, limit time.Duration) time.Duration {
 
 type dialFunc = func(ctx context.Context, address string) (net.Conn, error)
 
-// paced delays all connections but the first.
-func (c crowd) paced(dial dialFunc) dialFunc {
-	var dialed atomic.Bool
+// paced delays connections while etcd is lost. The first connection, and one to
+// another member of a working etcd, are not delayed.
+func (c crowd) paced(dial dialFunc, lost func() bool) dialFunc {
 	return func(ctx context.Context, address string) (net.Conn, error) {
-		if dialed.Swap(true) && !sleep(ctx, c.delay(dialSpread, maxDialSpread)) {
+		if lost() && !sleep(ctx, c.delay(dialSpread, maxDialSpread)) {
 			return nil, ctx.Err()
 		}
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)

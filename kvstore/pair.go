@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
@@ -29,8 +30,15 @@ const (
 	// from codes.Unavailable, which means that the proxy cannot be reached.
 	codeEtcdDown = codes.FailedPrecondition
 
-	// maxLag is how long a proxy may be behind the other one without progress.
+	// maxLag is how long a proxy may be behind the other one.
 	maxLag = 2 * time.Second
+	// lagGrace is how long a client then still waits for it in all, because the
+	// client may have been the slow one.
+	lagGrace = 500 * time.Millisecond
+	// feedMessages and feedBytes bound what is read ahead from a proxy, to know when
+	// it arrived.
+	feedMessages = 256
+	feedBytes    = 1 << 20
 	// proxyPageTimeout allows for the queue at a proxy when all nodes list at once.
 	proxyPageTimeout = 20 * time.Second
 	// proxyIdle is when the connection to a proxy that is not in use is closed.
@@ -175,12 +183,30 @@ func sameEvent(a, b *mvccpb.Event) bool {
 // feed is one proxy's watch stream.
 type feed struct {
 	node     string
-	messages chan *pb.WatchResponse
-	err      error // set before messages is closed
+	messages chan message
+	room     *semaphore.Weighted // for messages, in bytes
+	err      error               // set before messages is closed
 	// events have not been compared yet. The feed is complete up to revision.
 	events    []*mvccpb.Event
 	revision  int64
 	clusterID uint64
+	// received is when the events arrived, and overdue how long the client has
+	// waited for this feed beyond maxLag.
+	received time.Time
+	overdue  time.Duration
+}
+
+type message struct {
+	*pb.WatchResponse
+	received time.Time
+}
+
+func (m message) weight() int64 {
+	size := 0
+	for _, ev := range m.Events {
+		size += len(ev.GetKv().GetKey()) + len(ev.GetKv().GetValue()) + eventOverhead
+	}
+	return int64(min(size, feedBytes))
 }
 
 func (f *feed) receive(ctx context.Context, c *proxyConn, req *pb.WatchRequest) {
@@ -196,8 +222,12 @@ func (f *feed) receive(ctx context.Context, c *proxyConn, req *pb.WatchRequest) 
 		case resp.Canceled:
 			err = canceled(resp)
 		case !resp.Created:
+			m := message{resp, time.Now()}
+			if err = f.room.Acquire(ctx, m.weight()); err != nil {
+				break
+			}
 			select {
-			case f.messages <- resp:
+			case f.messages <- m:
 			case <-ctx.Done():
 				err = ctx.Err()
 			}
@@ -207,14 +237,15 @@ func (f *feed) receive(ctx context.Context, c *proxyConn, req *pb.WatchRequest) 
 }
 
 // add takes a message, and reports whether the feed has advanced.
-func (f *feed) add(resp *pb.WatchResponse) (advanced bool, err error) {
+func (f *feed) add(resp message) (advanced bool, err error) {
+	f.room.Release(resp.weight())
 	if len(resp.Events) == 0 && resp.Header.GetRevision() <= f.revision {
 		return false, nil
 	}
 	if err := checkOrder(resp.Events, f.revision); err != nil {
 		return false, err
 	}
-	f.revision, f.clusterID = resp.Header.GetRevision(), resp.Header.GetClusterId()
+	f.revision, f.clusterID, f.received = resp.Header.GetRevision(), resp.Header.GetClusterId(), resp.received
 	if n := len(resp.Events); n > 0 {
 		f.events, f.revision = append(f.events, resp.Events...), resp.Events[n-1].Kv.ModRevision
 	}
@@ -239,7 +270,7 @@ func (s *Shared) streamPair(ctx context.Context, r *route, w *watch, generation 
 	req := watchRequest(w.prefix, w.revision+1)
 	var feeds [2]*feed
 	for i, c := range r.via {
-		feeds[i] = &feed{node: c.Node, messages: make(chan *pb.WatchResponse), revision: w.revision}
+		feeds[i] = &feed{node: c.Node, messages: make(chan message, feedMessages), room: semaphore.NewWeighted(feedBytes), revision: w.revision}
 		receivers.Go(func() { feeds[i].receive(receiving, c, req) })
 	}
 	a, b := feeds[0], feeds[1]
@@ -264,23 +295,29 @@ func (s *Shared) streamPair(ctx context.Context, r *route, w *watch, generation 
 	}
 }
 
-// advance waits until the feed that is behind has advanced. The other one is not
-// read meanwhile, which bounds the events that wait for comparison.
+// advance waits until the feed that is behind has advanced. The other one does
+// not advance meanwhile, which bounds the events that wait for comparison.
 func (s *Shared) advance(ctx context.Context, a, b *feed) error {
 	if a.revision > b.revision {
 		a, b = b, a
 	}
-	var alsoB <-chan *pb.WatchResponse
+	var alsoB <-chan message
 	var stalled <-chan time.Time
 	if a.revision == b.revision {
 		alsoB = b.messages
 	} else if len(b.events) > 0 {
-		timer := time.NewTimer(maxLag)
+		// The waits add up, so that a proxy cannot fall behind in small steps.
+		due := time.Now()
+		if left := maxLag - due.Sub(b.received); left > 0 {
+			due, a.overdue = due.Add(left), 0
+		}
+		timer := time.NewTimer(time.Until(due) + max(lagGrace-a.overdue, time.Millisecond))
 		defer timer.Stop()
+		defer func() { a.overdue += max(time.Since(due), 0) }()
 		stalled = timer.C
 	}
 	for {
-		var resp *pb.WatchResponse
+		var resp message
 		f, open := a, false
 		select {
 		case resp, open = <-a.messages:
