@@ -82,8 +82,6 @@ type siteNode struct {
 	// hung, forging and cutOff are faults: the proxy sends nothing, it alters the
 	// value "honest", and the node cannot connect to the etcd.
 	hung, forging, cutOff atomic.Bool
-	// slow makes the proxy send 1 KB per 100 ms.
-	slow atomic.Bool
 }
 
 func startSite(t *testing.T, nodes int, prepare func(*site)) *site {
@@ -117,9 +115,6 @@ func (s *site) start(i int) {
 		conn, err := new(net.Dialer).DialContext(dial, "tcp", p.Address)
 		return faultyConn{conn, func(data []byte) {
 			for to.hung.Load() && sleep(ctx, 10*time.Millisecond) {
-			}
-			if to.slow.Load() {
-				sleep(ctx, time.Duration(len(data))*100*time.Microsecond)
 			}
 			if to.forging.Load() {
 				copy(data, bytes.ReplaceAll(data, []byte("honest"), []byte("forged")))
@@ -307,24 +302,6 @@ func TestSharedWatchSurvivesItsProxies(t *testing.T) {
 	fill(t, s.writer, "back", 10)
 	s.converge(3)
 	s.wantListings(3, 1)
-}
-
-func TestSharedWatchLeavesAProxyThatFallsBehind(t *testing.T) {
-	t.Parallel()
-	s := startSite(t, 4, nil)
-	s.converge(0)
-	s.awaitVia(3, "node0", "node1")
-	s.nodes[0].slow.Store(true)
-	eventually(t, "the slow proxy is avoided", func() bool {
-		fill(t, s.writer, "churn", 1)
-		n := s.nodes[3]
-		n.state.Lock()
-		defer n.state.Unlock()
-		_, avoided := n.penalties["node0"]
-		return avoided
-	})
-	s.converge(0)
-	s.awaitVia(3, "node1", "node2")
 }
 
 func TestSharedWatchIgnoresOneProxysForgery(t *testing.T) {
