@@ -187,7 +187,7 @@ func (l *link) note(node identity.Node, begun time.Time, interval time.Duration,
 		s.window = slices.DeleteFunc(s.window, func(e echoed) bool { return e.node == name || s.last.IsZero() })
 		s.heard = append(s.heard, name)
 	}
-	s.window = appendWindow(s.window, echoed{name, v.err == nil})
+	s.window = appendWindow(s.window, echoed{name, v.err == nil && !v.repeated})
 	if v.err == nil {
 		s.rtt = v.rtt
 	}

@@ -210,39 +210,58 @@ type volley struct {
 	// why it has no answer: then the others' silence says nothing of sizes.
 	rtt time.Duration
 	err error
+	// repeated is true if that echo was lost, and rtt is that of its repetition.
+	repeated bool
 }
 
 // heard tells whether anything was answered.
 func (v volley) heard() bool { return v.err == nil || slices.Contains(v.through, true) }
 
-// volley sends echoes of some sizes, in bytes, from this node's pod side to
-// another's, and the smallest possible one after them, and waits for the answers.
-// On their way packets hardly overtake each other, so those that are not there a
-// moment after the smallest one were lost, however slow the way is.
+// volley sends echoes of some sizes, in bytes and descending order, from this
+// node's pod side to another's, and the smallest possible one after them, and
+// waits for the answers. On their way packets hardly overtake each other, so those
+// that are not there a moment after the smallest one were lost, however slow the
+// way is.
+//
+// With UDP segmentation offload, a packet may travel in one buffer with a larger
+// one before it, and be dropped with it. So the sizes go in ascending order, and
+// the smallest echo is repeated alone if it is overdue.
 func (ls *Links) volley(ctx context.Context, node identity.Node, sizes []int, timeout time.Duration) volley {
 	v := volley{through: make([]bool, len(sizes)), err: fmt.Errorf("%w within %s", errNoAnswer, timeout)}
-	answered := make(chan arrival, len(sizes)+1)
-	nonces := make([]uint64, 0, len(sizes)+1)
+	smallest, repeat := len(sizes), len(sizes)+1 // indexes
+	answered := make(chan arrival, repeat+1)
+	var nonces []uint64
 	defer func() { ls.forget(nonces...) }()
-	for i, size := range append(slices.Clone(sizes), 0) {
-		nonce, err := ls.send(&sent{index: i, answered: answered}, func(nonce uint64) error { return ls.cfg.Echo.SendPods(node.PodSide(), nonce, size) })
+	send := func(index, size int) error {
+		nonce, err := ls.send(&sent{index: index, answered: answered}, func(nonce uint64) error { return ls.cfg.Echo.SendPods(node.PodSide(), nonce, size) })
 		nonces = append(nonces, nonce)
-		if err != nil && !errors.Is(err, syscall.EMSGSIZE) { // that would be too large for this node's own device
+		return err
+	}
+	for i, size := range slices.Backward(sizes) {
+		if err := send(i, size); err != nil && !errors.Is(err, syscall.EMSGSIZE) { // that would be too large for this node's own device
 			v.err = err
 			return v
 		}
 	}
-	timer := time.NewTimer(timeout)
+	if err := send(smallest, 0); err != nil {
+		v.err = err
+		return v
+	}
+	timer, overdue := time.NewTimer(timeout), time.NewTimer(timeout/4)
 	defer timer.Stop()
-	for range nonces {
+	defer overdue.Stop()
+	for v.err != nil || slices.Contains(v.through, false) {
 		select {
 		case a := <-answered:
-			if a.index < len(sizes) {
+			if a.index < smallest {
 				v.through[a.index] = true
-				continue
+			} else if v.err != nil {
+				v.rtt, v.err, v.repeated = a.rtt, nil, a.index == repeat
+				overdue.Stop()
+				timer.Reset(max(echoGrace, a.rtt/2))
 			}
-			v.rtt, v.err = a.rtt, nil
-			timer.Reset(max(echoGrace, a.rtt/2))
+		case <-overdue.C:
+			_ = send(repeat, 0) // If that fails, the volley times out.
 		case <-timer.C:
 			return v
 		case <-ctx.Done():

@@ -152,3 +152,28 @@ func TestLadder(t *testing.T) {
 		}
 	}
 }
+
+// UDP segmentation offload puts a packet into one buffer with a larger one
+// before it, and a Linux router drops such a buffer whole.
+func TestPacketsThatShareABuffer(t *testing.T) {
+	tables := tabletest.New(t)
+	tabletest.Put(t, tables, tables.Nodes, westNode(1))
+	bubble.Test(t, func(t *testing.T) {
+		const mtu = 1290
+		var last struct {
+			size int
+			at   time.Time
+		}
+		path := &fakePath{lose: func(_ netip.Addr, size int) bool {
+			lost := size > mtu || size < last.size && last.size > mtu && time.Now().Equal(last.at)
+			last.size, last.at = size, time.Now()
+			return lost
+		}}
+		ls, _, told := watched(tables, path)
+		defer ls.Close("west")
+		time.Sleep(2 * time.Second)
+		if got, _ := told.take(); !slices.Equal(got, []int{mtu}) {
+			t.Errorf("the MTUs found are %v, want %d", got, mtu)
+		}
+	})
+}
