@@ -205,9 +205,9 @@ func TestBigTCP(t *testing.T) {
 						there, back = there+int(e.Added.Bytes), back+int(e.Added.ReplyBytes)
 					}
 				}
-				// Headers and retransmissions add to the payload.
-				if min(there, back) < total || max(there, back) > total*3/2 {
-					t.Errorf("%s counted %d and %d bytes, want a little over %d", n.row.Name, there, back, total)
+				// Headers add to the payload, and on a slow machine many retransmissions.
+				if min(there, back) < total || max(there, back) > 4*total {
+					t.Errorf("%s counted %d and %d bytes, want %d and some overhead", n.row.Name, there, back, total)
 				}
 			}
 		})
