@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"slices"
@@ -12,8 +13,12 @@ import (
 	"causeway/agent"
 	"causeway/identity"
 	"causeway/kvstore"
+	"causeway/lb"
+	"causeway/testbed/internal/host"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 )
 
 // measuredCluster is the cluster of the agent that a direct run measures.
@@ -36,7 +41,7 @@ type ScaleSync struct {
 }
 
 // scaleDirect measures one agent whose peers' etcds are filled without
-// Kubernetes. The peers' own agents only connect the clusters.
+// Kubernetes. The peers' own agents only connect the clusters and gossip.
 func scaleDirect(ctx context.Context, o ScaleOptions) (*ScaleResult, error) {
 	clusters := []string{measuredCluster}
 	for i := range o.Peers {
@@ -69,9 +74,11 @@ func (b *Bed) measureDirect(ctx context.Context, o ScaleOptions) (*ScaleResult, 
 	if err != nil {
 		return nil, err
 	}
-	// A dead agent changes nothing, and each would otherwise import the whole mesh.
-	for _, c := range s.Clusters {
-		if err := b.Kill(ctx, Victim{Kind: kindAgent, Cluster: c.Name, Node: nodeName(1)}); err != nil {
+	if err := b.Kill(ctx, Victim{Kind: kindAgent, Cluster: measuredCluster, Node: nodeName(1)}); err != nil {
+		return nil, err
+	}
+	for _, c := range s.Clusters[1:] {
+		if err := b.cutFromStores(s, c.Name); err != nil {
 			return nil, err
 		}
 	}
@@ -98,6 +105,9 @@ func (b *Bed) measureDirect(ctx context.Context, o ScaleOptions) (*ScaleResult, 
 	tell("the agent and its datapath have them")
 	m := &scaleMeasurement{bed: b, state: s, o: o, setReady: peers[0].setReady, frontend: netip.AddrPortFrom(peers[0].clusterIP(0), 80), agents: []*measuredAgent{a}}
 	defer m.close()
+	if err := m.waitInService(ctx); err != nil {
+		return nil, withLog(err, b.agentLog(measuredCluster, nodeName(1)))
+	}
 	result, err := m.run(ctx, tell)
 	if err != nil {
 		return nil, err
@@ -111,6 +121,20 @@ func (b *Bed) measureDirect(ctx context.Context, o ScaleOptions) (*ScaleResult, 
 		result.Nodes, result.Stores = result.Nodes+p.nodes, append(result.Stores, store)
 	}
 	return result, nil
+}
+
+// cutFromStores keeps a peer's agent from importing the whole mesh. Its gossip
+// still shows that the peer is reachable.
+func (b *Bed) cutFromStores(s *State, cluster string) error {
+	return host.InNS(b.nodeNS(cluster, nodeName(1)), func() error {
+		for _, c := range s.Clusters {
+			to := &net.IPNet{IP: c.KVStore.Address.AsSlice(), Mask: net.CIDRMask(32, 32)}
+			if err := netlink.RouteAdd(&netlink.Route{Dst: to, Type: unix.RTN_UNREACHABLE}); err != nil {
+				return fmt.Errorf("cutting cluster %s off from etcd: %w", cluster, err)
+			}
+		}
+		return nil
+	})
 }
 
 // syncMeasured starts the measured agent, and waits until it has everything.
@@ -131,6 +155,22 @@ func (b *Bed) syncMeasured(ctx context.Context, s *State, o ScaleOptions) (*meas
 	}
 	a, err := b.measured(s, node, "elsewhere", process)
 	return a, &ScaleSync{Seconds: time.Since(began).Seconds(), CPUSeconds: cpu.Seconds()}, err
+}
+
+// waitInService waits until the agent has heard from the largest Service's
+// cluster. Before that it may have quarantined the backends.
+func (m *scaleMeasurement) waitInService(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, 3*time.Minute, errors.New("the peer's backends remain quarantined"))
+	defer cancel()
+	for {
+		n, err := m.agents[0].maps.CountBackends(lb.FrontendKey{Address: m.frontend.Addr(), Port: m.frontend.Port(), Protocol: lb.TCP})
+		if err != nil || n == m.o.Largest {
+			return err
+		}
+		if host.Pause(ctx, time.Second) != nil {
+			return context.Cause(ctx)
+		}
+	}
 }
 
 func (b *Bed) storeUsage(p *directPeer) (ScaleStore, error) {
@@ -157,7 +197,14 @@ func (p *directPeer) fill(ctx context.Context) error {
 		return err
 	}
 	info.PodCIDRs = append(info.PodCIDRs, p.podCIDR())
-	ops := []kvstore.Op{{Kind: kvstore.OpPut, Key: entry.Key, Value: identity.EncodeCluster(info)}}
+	node, err := p.store.Get(ctx, identity.NodeKey(p.cluster.Name, nodeName(1)))
+	if err != nil {
+		return err
+	}
+	ops := []kvstore.Op{
+		{Kind: kvstore.OpPut, Key: entry.Key, Value: identity.EncodeCluster(info)},
+		{Kind: kvstore.OpPut, Key: node.Key, Value: node.Value}, // without the lease, which its agent cannot renew
+	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(2)
 	flush := func() {

@@ -107,8 +107,15 @@ func (c *compiler) PortValues(label string) []string {
 // AddressesWith implements policy.Receivers.
 func (c *compiler) AddressesWith(label, value string) (all []netip.Addr) {
 	c.byAddress = true
-	for a := range below(c.v, c.v.Addresses, "") {
-		if id, _ := get(c.v, c.v.Identities, identity.Identity{Number: a.Identity}); id.Labels[label] == value {
+	matches := map[identity.Number]bool{}
+	for a := range c.v.Addresses.Objects(c.v.read) {
+		match, known := matches[a.Identity]
+		if !known {
+			id, _ := get(c.v, c.v.Identities, identity.Identity{Number: a.Identity})
+			match = id.Labels[label] == value
+			matches[a.Identity] = match
+		}
+		if match {
 			all = append(all, a.Prefix.Addr())
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -36,7 +35,7 @@ type Deriver struct {
 	refusals *table.Refusals
 
 	// claims are all services that want a frontend; lb.Elect chooses among them.
-	claims map[lb.FrontendKey]map[lb.Name]lb.Frontend
+	claims map[lb.FrontendKey][]lb.Frontend
 	// claimed are the frontends that each service wants, refused those that it may not want.
 	claimed map[lb.Name][]lb.FrontendKey
 	refused map[lb.Name]map[refusedKey]struct{}
@@ -83,7 +82,7 @@ type refusedKey struct{ cluster, key string }
 func New(tables *table.Tables, node identity.Node, guard lb.Guard, refusals *table.Refusals) *Deriver {
 	b := &Deriver{
 		tables: tables, node: node, guard: guard, refusals: refusals,
-		claims: map[lb.FrontendKey]map[lb.Name]lb.Frontend{}, claimed: map[lb.Name][]lb.FrontendKey{}, refused: map[lb.Name]map[refusedKey]struct{}{},
+		claims: map[lb.FrontendKey][]lb.Frontend{}, claimed: map[lb.Name][]lb.FrontendKey{}, refused: map[lb.Name]map[refusedKey]struct{}{},
 		standings: map[lb.PortKey]*standing{}, hints: map[lb.PortKey]*lb.HintCount{}, near: map[lb.PortKey]lb.Near{}, turned: map[lb.Name]struct{}{}, recheck: make(chan struct{}, 1),
 		dirty: map[lb.Name]struct{}{}, uses: newUses(), udp: newUDPGateways(), clusters: newClusters(),
 	}
@@ -210,7 +209,7 @@ func (b *Deriver) step(statedb.ReadTxn) (again time.Time, err error) {
 		}
 	}
 	txn.Commit()
-	clear(b.dirty)
+	b.dirty = map[lb.Name]struct{}{} // A cleared map would keep the size of a full sync.
 	clear(b.udp.dirty)
 	b.moved, b.lives = nil, nil
 	return again, nil
@@ -272,10 +271,8 @@ func (b *Deriver) putTargets(txn statedb.WriteTxn, view lb.ServiceView, backends
 
 // servicesAt marks the services that want an address.
 func (b *Deriver) servicesAt(read statedb.ReadTxn, ip netip.Addr) {
-	for row := range b.tables.Services.All(read) {
-		if slices.Contains(row.Object.ClusterIPs, ip) {
-			b.dirty[row.Object.Name] = struct{}{}
-		}
+	for service := range b.tables.ServicesAt(read, ip) {
+		b.dirty[service.Name] = struct{}{}
 	}
 }
 
@@ -356,7 +353,7 @@ func (b *Deriver) frontends(txn statedb.WriteTxn, name lb.Name, resolved lb.Reso
 	delete(b.refused, name)
 	touched := map[lb.FrontendKey]struct{}{}
 	for _, key := range b.claimed[name] {
-		delete(b.claims[key], name)
+		b.unclaim(key, name)
 		touched[key] = struct{}{}
 	}
 	delete(b.claimed, name)
@@ -370,10 +367,8 @@ func (b *Deriver) frontends(txn statedb.WriteTxn, name lb.Name, resolved lb.Reso
 			b.refuse(name, lb.Refusal{Frontend: frontend, Reason: "the agent reserves this port on the node's IP; use another port"})
 			continue
 		}
-		if b.claims[key] == nil {
-			b.claims[key] = map[lb.Name]lb.Frontend{}
-		}
-		b.claims[key][name] = frontend
+		b.unclaim(key, name)
+		b.claims[key] = append(b.claims[key], frontend)
 		b.claimed[name] = append(b.claimed[name], key)
 		touched[key] = struct{}{}
 	}
@@ -383,6 +378,10 @@ func (b *Deriver) frontends(txn statedb.WriteTxn, name lb.Name, resolved lb.Reso
 		}
 	}
 	return nil
+}
+
+func (b *Deriver) unclaim(key lb.FrontendKey, name lb.Name) {
+	b.claims[key] = slices.DeleteFunc(b.claims[key], func(f lb.Frontend) bool { return f.ServicePort.Service == name })
 }
 
 // routes brings into step how a service's ports are balanced at L7.
@@ -417,7 +416,7 @@ func (b *Deriver) elect(txn statedb.WriteTxn, key lb.FrontendKey) error {
 		delete(b.claims, key)
 		return table.Remove(txn, b.tables.Frontends, table.FrontendKey(lb.Frontend{FrontendKey: key}))
 	}
-	winner, losers := lb.Elect(b.node.Cluster, slices.Collect(maps.Values(b.claims[key])))
+	winner, losers := lb.Elect(b.node.Cluster, b.claims[key])
 	b.refusals.Clear(winner.Cluster, refusalKey(winner))
 	delete(b.refused[winner.ServicePort.Service], refusedKey{winner.Cluster, refusalKey(winner)})
 	for _, r := range losers {

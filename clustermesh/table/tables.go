@@ -171,6 +171,7 @@ type Tables struct {
 	nodesByTunnelKey   statedb.Index[*Row[identity.Node], string]
 	addressesByNode    statedb.Index[*Row[identity.Address], string]
 	servicesByName     statedb.Index[*Row[lb.Service], string]
+	servicesByIP       statedb.Index[*Row[lb.Service], string]
 	backendsBySlice    statedb.Index[*Row[lb.Backend], string]
 	frontendsByService statedb.Index[*Row[lb.Frontend], string]
 	routesByService    statedb.Index[*Row[lb.Route], string]
@@ -214,6 +215,12 @@ func NewTables() (*Tables, error) {
 	})
 	t.addressesByNode = stringIndex("node", false, func(a identity.Address) string { return a.Cluster + "/" + a.Node })
 	t.servicesByName = stringIndex("name", false, func(s lb.Service) string { return s.Name.String() })
+	t.servicesByIP = stringsIndex("cluster-ip", func(s lb.Service) (ips []string) {
+		for _, ip := range s.ClusterIPs {
+			ips = append(ips, ip.String())
+		}
+		return ips
+	})
 	t.backendsBySlice = stringIndex("slice", false, func(b lb.Backend) string { return sliceKey(b.Cluster, b.Service, b.Slice) })
 	t.frontendsByService = stringIndex("service", false, func(f lb.Frontend) string { return f.ServicePort.Service.String() })
 	t.routesByService = stringIndex("service", false, func(r lb.Route) string { return r.Port.Service.String() })
@@ -226,11 +233,11 @@ func NewTables() (*Tables, error) {
 		}
 	}
 	add(newTable(t.DB, &t.Nodes, "nodes", func(n identity.Node) string { return n.Cluster + "/" + n.Name }, t.nodesByAddress, t.nodesByTunnelKey))
-	add(newTable(t.DB, &t.Identities, "identities", func(i identity.Identity) string { return fmt.Sprintf("%08d", i.Number) }, t.identitiesByLabels))
+	add(newPackedTable(t.DB, &t.Identities, "identities", func(i identity.Identity) string { return fmt.Sprintf("%08d", i.Number) }, t.identitiesByLabels))
 	add(newPackedTable(t.DB, &t.Addresses, "addresses", func(a identity.Address) string { return a.Cluster + "/" + a.Prefix.String() }, t.addressesByNode))
 	add(newPackedTable(t.DB, &t.Claims, "claims", claimKey))
 	add(newTable(t.DB, &t.Endpoints, "endpoints", func(e identity.Endpoint) string { return e.ID() }))
-	add(newTable(t.DB, &t.Services, "services", func(s lb.Service) string { return s.Cluster + "/" + s.Name.String() }, t.servicesByName))
+	add(newPackedTable(t.DB, &t.Services, "services", func(s lb.Service) string { return s.Cluster + "/" + s.Name.String() }, t.servicesByName, t.servicesByIP))
 	add(newPackedTable(t.DB, &t.Backends, "backends", BackendKey, t.backendsBySlice))
 	add(newPackedTable(t.DB, &t.Frontends, "frontends", FrontendKey, t.frontendsByService))
 	add(newPackedTable(t.DB, &t.Targets, "targets", TargetKey, t.targetsByNode))
@@ -311,7 +318,12 @@ func (t *Tables) NodeAt(txn statedb.ReadTxn, address netip.Addr) (identity.NodeN
 
 // ServicesNamed lists every cluster's declaration of a service, ordered by cluster name.
 func (t *Tables) ServicesNamed(txn statedb.ReadTxn, name lb.Name) []lb.Service {
-	return objects(t.Services.List(txn, t.servicesByName.Query(name.String())))
+	return slices.Collect(t.Services.objectsOf(txn, t.servicesByName.Query(name.String()), matchEqual))
+}
+
+// ServicesAt iterates over the declarations that have a cluster IP.
+func (t *Tables) ServicesAt(txn statedb.ReadTxn, ip netip.Addr) iter.Seq[lb.Service] {
+	return t.Services.objectsOf(txn, t.servicesByIP.Query(ip.String()), matchEqual)
 }
 
 // BackendsAt lists the rows for b's address from all slices of its service and

@@ -3,6 +3,7 @@ package packed
 import (
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"math/bits"
 	"net/netip"
 	"reflect"
@@ -27,8 +28,8 @@ type coder struct {
 }
 
 // NewCodec returns the codec of a struct. It supports exported fields that are
-// strings, integers, booleans, IP addresses and prefixes, and structs, slices
-// and pointers of those.
+// strings, integers, booleans, IP addresses and prefixes, maps of strings, and
+// structs, slices and pointers of those.
 func NewCodec[T any]() (*Codec[T], error) {
 	t := reflect.TypeFor[T]()
 	fields, err := fieldsOf(t, nil)
@@ -56,7 +57,7 @@ func (c *Codec[T]) Encode(key string, object *T) [][]byte {
 }
 
 // Decode sets the object's fields that have a bit in changed. It does not write
-// through the object's slices and pointers, so copies of it remain intact.
+// through the object's slices, maps and pointers, so copies of it remain intact.
 func (c *Codec[T]) Decode(object *T, record [][]byte, changed uint64) {
 	v := reflect.ValueOf(object).Elem()
 	for changed >>= 1; changed != 0; changed &= changed - 1 {
@@ -65,7 +66,10 @@ func (c *Codec[T]) Decode(object *T, record [][]byte, changed uint64) {
 	}
 }
 
-var addrType, prefixType = reflect.TypeFor[netip.Addr](), reflect.TypeFor[netip.Prefix]()
+var (
+	addrType, prefixType = reflect.TypeFor[netip.Addr](), reflect.TypeFor[netip.Prefix]()
+	stringMapType        = reflect.TypeFor[map[string]string]()
+)
 
 // fieldsOf flattens a value at the given index path.
 func fieldsOf(t reflect.Type, index []int) (fields []field, err error) {
@@ -111,6 +115,8 @@ func coderOf(t reflect.Type) (coder, error) {
 	case t.Kind() == reflect.Slice:
 		fields, err := fieldsOf(t.Elem(), nil)
 		return sliceCoder(fields), err
+	case t.Kind() == reflect.Map && t.ConvertibleTo(stringMapType):
+		return coder{encodeMap, decodeMap}, nil
 	case t.Kind() == reflect.Pointer:
 		fields, err := fieldsOf(t.Elem(), nil)
 		return pointerCoder(fields), err
@@ -144,6 +150,41 @@ func decodeIP(data []byte, v reflect.Value) {
 	case *netip.Prefix:
 		_ = ip.UnmarshalBinary(data)
 	}
+}
+
+// encodeMap encodes nil as nothing, and other maps as their length and their
+// sorted keys and values.
+func encodeMap(data []byte, v reflect.Value) []byte {
+	if v.IsNil() {
+		return data
+	}
+	m := v.Convert(stringMapType).Interface().(map[string]string)
+	data = binary.AppendUvarint(data, uint64(len(m)))
+	for _, key := range slices.Sorted(maps.Keys(m)) {
+		for _, text := range [...]string{key, m[key]} {
+			data = append(binary.AppendUvarint(data, uint64(len(text))), text...)
+		}
+	}
+	return data
+}
+
+func decodeMap(data []byte, v reflect.Value) {
+	if len(data) == 0 {
+		v.SetZero()
+		return
+	}
+	length, at := binary.Uvarint(data)
+	m, all := make(map[string]string, length), string(data)
+	next := func() string {
+		size, n := binary.Uvarint(data[at:])
+		at += n + int(size)
+		return all[at-int(size) : at]
+	}
+	for range length {
+		key := next()
+		m[key] = next()
+	}
+	v.Set(reflect.ValueOf(m))
 }
 
 // sliceCoder encodes nil as nothing, and other slices as length and elements.

@@ -126,6 +126,7 @@ func TestCodecRoundTrip(t *testing.T) {
 		Name   string
 		Number uint16
 	}
+	type labels map[string]string
 	type object struct {
 		Port
 		Signed  int
@@ -135,6 +136,7 @@ func TestCodecRoundTrip(t *testing.T) {
 		Ports   []Port
 		IPs     []netip.Addr
 		Hints   *struct{ Zones []string }
+		Labels  labels
 	}
 	codec, err := NewCodec[object]()
 	if err != nil {
@@ -144,9 +146,10 @@ func TestCodecRoundTrip(t *testing.T) {
 		{
 			Port{"http", 65535}, -3, true, netip.MustParseAddr("::ffff:10.0.0.1"), netip.MustParsePrefix("fd00::/64"),
 			[]Port{{strings.Repeat("x", 300), 1}, {}}, []netip.Addr{{}, netip.MustParseAddr("10.0.0.1")}, &struct{ Zones []string }{[]string{"a", ""}},
+			labels{"app": "shop", "empty": ""},
 		},
 		{},
-		{Ports: []Port{}, Prefix: netip.MustParsePrefix("0.0.0.0/0"), Hints: &struct{ Zones []string }{}},
+		{Ports: []Port{}, Labels: labels{}, Prefix: netip.MustParsePrefix("0.0.0.0/0"), Hints: &struct{ Zones []string }{}},
 		{Ports: []Port{{"dns", 53}}, Hints: &struct{ Zones []string }{[]string{"b"}}},
 	}
 	var tree Tree[NoTag]
@@ -165,7 +168,7 @@ func TestCodecRoundTrip(t *testing.T) {
 }
 
 func TestCodecRejectsWhatItWouldLose(t *testing.T) {
-	if _, err := NewCodec[struct{ Labels []map[string]string }](); err == nil || !strings.Contains(err.Error(), "field Labels") {
+	if _, err := NewCodec[struct{ Labels []map[string]int }](); err == nil || !strings.Contains(err.Error(), "field Labels") {
 		t.Errorf("a map: %v", err)
 	}
 	if _, err := NewCodec[struct{ Peer netip.AddrPort }](); err == nil || !strings.Contains(err.Error(), "not exported") {
