@@ -10,11 +10,15 @@ import (
 )
 
 const (
-	// listPage is the number of keys that one request of a listing returns at most. It is less when the answer would be larger than maxAnswer.
+	// listPage is the usual number of keys that one request of a listing returns. It is less when the answer would be larger than maxAnswer.
 	listPage = 1000
 	// smallPage is how many of the largest keys that etcd stores fit into maxAnswer.
 	smallPage = maxAnswer / (2 << 20)
 )
+
+// pageLimit returns the page size for a listing with the given number of keys left.
+// etcd counts all of those for each page, so large listings need larger pages.
+func pageLimit(left int64) int64 { return min(max(left/25, listPage), 8*listPage) }
 
 // List implements Store.
 func (e *etcd) List(ctx context.Context, prefix string) (entries []Entry, err error) {
@@ -68,7 +72,7 @@ func (e *etcd) listPages(ctx context.Context, read pager, prefix string, take fu
 		}
 		from = page[len(page)-1].Key + "\x00"
 		if size < maxAnswer/4 {
-			limit = min(2*limit, listPage)
+			limit = min(2*limit, pageLimit(resp.Count))
 		}
 	}
 }

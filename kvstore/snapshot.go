@@ -167,7 +167,11 @@ func (p *snapshot) chunkAt(ctx context.Context, s *Shared, key string) (chunk, e
 	case <-ctx.Done():
 		return chunk{}, ctx.Err()
 	}
-	for limit := int64(listPage); p.next != "" && p.next <= key; {
+	limit := int64(listPage)
+	if n := len(p.chunks); n > 0 {
+		limit = pageLimit(p.chunks[n-1].count)
+	}
+	for p.next != "" && p.next <= key {
 		// Clients stop at the quota, unless they have to find keys beyond it.
 		if s.quota.Bytes > 0 && p.bytes > s.quota.Bytes+maxAnswer {
 			return chunk{}, status.Error(codes.ResourceExhausted, "the listing exceeds the proxy's quota")

@@ -25,7 +25,7 @@ const (
 	// scaleWriters write to the API server at once.
 	scaleWriters = 16
 	// fillTimeout bounds the writing, and the reading by the agents.
-	fillTimeout = 10 * time.Minute
+	fillTimeout = 30 * time.Minute
 	// maxLargest is how many addresses of the cluster's pods are handed out, so no service can have more.
 	maxLargest = 60_000
 )

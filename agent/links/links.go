@@ -277,18 +277,18 @@ func (ls *Links) volley(ctx context.Context, node identity.Node, sizes []int, ti
 func (ls *Links) NodesToAsk(cluster string) []identity.Node {
 	txn := ls.cfg.Tables.DB.ReadTxn()
 	type candidate struct {
-		node identity.Node
+		node *identity.Node
 		dead bool
 		rank uint64
 	}
 	var all []candidate
-	for row := range ls.cfg.Tables.Nodes.All(txn) {
-		if row.Object.Cluster != cluster || row.Object.NodeName() == ls.cfg.Self || !row.Object.PodSide().IsValid() {
+	for row := range ls.cfg.Tables.Nodes.Prefix(txn, ls.cfg.Tables.Nodes.ByKey(cluster+"/")) {
+		if row.Object.NodeName() == ls.cfg.Self || !row.Object.PodSide().IsValid() {
 			continue
 		}
 		h := fnv.New64a()
 		h.Write([]byte(ls.cfg.Self.String() + " " + row.Object.Name))
-		c := candidate{node: row.Object, rank: h.Sum64()}
+		c := candidate{node: &row.Object, rank: h.Sum64()}
 		if life, _, ok := ls.cfg.Tables.Liveness.Get(txn, ls.cfg.Tables.Liveness.ByKey(row.Object.NodeName().String())); ok {
 			c.dead = life.Object.State == identity.NodeDead || life.Object.State == identity.NodeSuspect || life.Object.State == identity.NodeLeft
 		}
@@ -308,7 +308,7 @@ func (ls *Links) NodesToAsk(cluster string) []identity.Node {
 		if c.dead && !all[0].dead {
 			break // probing it would count as packet loss on the link
 		}
-		nodes = append(nodes, c.node)
+		nodes = append(nodes, *c.node)
 	}
 	return nodes
 }

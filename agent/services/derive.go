@@ -6,9 +6,11 @@
 package services
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -185,7 +187,8 @@ func (b *Deriver) step(statedb.ReadTxn) (again time.Time, err error) {
 	t := b.tables
 	txn := t.DB.WriteTxn(t.Frontends, t.Routes, t.RoutedPorts, t.Targets)
 	defer txn.Abort()
-	for name := range b.dirty {
+	// In key order, which fills the tables' pages in a full sync.
+	for _, name := range slices.SortedFunc(maps.Keys(b.dirty), compareNames) {
 		if err := b.service(txn, name); err != nil {
 			return again, err
 		}
@@ -213,6 +216,10 @@ func (b *Deriver) step(statedb.ReadTxn) (again time.Time, err error) {
 	clear(b.udp.dirty)
 	b.moved, b.lives = nil, nil
 	return again, nil
+}
+
+func compareNames(a, b lb.Name) int {
+	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 }
 
 // nodesOf appends the nodes of a cluster, and the one without a name, on which those backends are that are on none.

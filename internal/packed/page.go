@@ -35,8 +35,8 @@ type Cursor[T Tag] struct {
 
 // buffers are pooled, because a cursor needs an allocation for every field.
 type buffers struct {
-	fields [MaxFields][]byte
-	edits  []byte
+	fields     [MaxFields][]byte
+	edits, key []byte
 }
 
 var pool = sync.Pool{New: func() any { return new(buffers) }}
@@ -115,16 +115,15 @@ func (c *Cursor[T]) moveTo(page *node[T], index, width int) *Cursor[T] {
 // stopBefore moves to the page's last record with a lower key, or before its
 // first. It reports whether the next record has the key.
 func (c *Cursor[T]) stopBefore(page *node[T], key []byte, width int) (found bool) {
-	var buffer [128]byte
 	for c.open(page, width); c.read < len(page.tags); c.next() {
 		// Keys are unique, so a record edits its key unless it is the first and
 		// has an empty one.
-		start, nextKey := c.offset, buffer[:0]
+		start, nextKey := c.offset, c.buffers.key[:0]
 		if old := c.Key(); c.number()&1 != 0 {
 			head, tail, middle := c.edit()
 			nextKey = append(append(append(nextKey, old[:head]...), middle...), old[len(old)-tail:]...)
 		}
-		c.offset = start
+		c.offset, c.buffers.key = start, nextKey
 		if order := bytes.Compare(nextKey, key); order >= 0 {
 			return order == 0
 		}
@@ -176,7 +175,7 @@ func (n *node[T]) putInPage(fields [][]byte, tag T) (_ *node[T], added bool) {
 		c.next()
 	}
 	page := &node[T]{tags: splice(n.tags, index, c.read, tag), newest: max(n.newest, tag.Revision())}
-	if c.next() {
+	if page.appended = !c.next(); !page.appended {
 		edits = appendRecord(edits, fields, c.Fields)
 	}
 	page.data, c.buffers.edits = splice(n.data, start, c.offset, edits...), edits
@@ -204,8 +203,13 @@ func (n *node[T]) deleteInPage(key []byte, width int) *node[T] {
 	return page
 }
 
+// splitPage halves a page. If the new record is its last, more are likely to
+// follow in ascending order, so the left page is kept nearly full.
 func (n *node[T]) splitPage(width int) (left *node[T], bound string, right *node[T]) {
 	half := len(n.tags) / 2
+	if n.appended {
+		half = len(n.tags) - maxRecords/8
+	}
 	c := NewCursor[T]().moveTo(n, half-1, width)
 	defer c.Close()
 	left = &node[T]{data: slices.Clone(n.data[:c.offset]), tags: slices.Clone(n.tags[:half]), newest: n.newest}

@@ -50,6 +50,8 @@ type Tree[T Tag] struct {
 type node[T Tag] struct {
 	data []byte
 	tags []T
+	// appended is true if the page was made by writing its last record.
+	appended bool
 
 	children []*node[T]
 	// bounds[i] is above all keys of children[i], and at most those of
