@@ -29,6 +29,11 @@ func (a *agent) setupProxies() (err error) {
 		Dir: a.cfg.proxyDir(), Agent: a.cfg.Socket, Command: []string{program, "proxy"}, Version: version,
 		Cgroup: c.Cgroup, AccessLog: c.AccessLog, OTLP: c.OTLPEndpoint, TraceSampleRate: c.TraceSampleRate,
 	}
+	for _, m := range a.datapath.MapUsage(0) {
+		if m.Name == "addresses" {
+			cfg.AddressMapSize = m.Capacity
+		}
+	}
 	if a.flows.collector != nil {
 		cfg.Records, cfg.RecordsAfter = a.flows.collector.ProxySink, a.flows.named
 	}

@@ -48,6 +48,9 @@ func (p *Proxies) arguments(n int, listeners int) []string {
 	if p.cfg.Gateway {
 		args = slices.Insert(args, 0, "--gateway")
 	}
+	if p.cfg.AddressMapSize > 0 {
+		args = append(args, "--address-map-size", strconv.Itoa(p.cfg.AddressMapSize))
+	}
 	if p.cfg.AccessLog > 0 {
 		args = append(args, "--access-log", strconv.FormatFloat(p.cfg.AccessLog, 'f', -1, 64))
 	}

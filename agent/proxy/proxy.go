@@ -59,6 +59,9 @@ type Config struct {
 	OTLP      string
 	// TraceSampleRate is a fraction. Nil selects the proxy's default.
 	TraceSampleRate *float64
+	// AddressMapSize is the capacity of the BPF address map. A resize replaces the
+	// map, so a proxy that was started with another size has a stale copy.
+	AddressMapSize int
 	// Gateway selects the gateway proxy instead of the pods' proxy.
 	Gateway bool
 	// Records returns the sink for one process's flow records. It is nil if flows

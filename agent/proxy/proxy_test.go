@@ -50,7 +50,7 @@ func runTestProxy(version string) error {
 		return errors.New("there is no room")
 	}
 	flags := flag.NewFlagSet("proxy", flag.ContinueOnError)
-	for _, ignored := range []string{"agent", "otlp", "trace-percent"} {
+	for _, ignored := range []string{"agent", "otlp", "trace-percent", "address-map-size"} {
 		flags.String(ignored, "", "")
 	}
 	admin, n := flags.String("admin", "", ""), flags.Int("listeners", 0, "")
@@ -364,6 +364,18 @@ func TestRestartAppliesANewSampleRate(t *testing.T) {
 	args := companion.Command(supervise(t, dir, "v1", sampling(0.07)).serving(t, first))
 	if i := slices.Index(args, "--trace-percent"); i < 0 || args[i+1] != "7" {
 		t.Errorf("the new proxy has the arguments %q, want --trace-percent 7", args)
+	}
+}
+
+func TestResizedAddressMapReplacesTheProxy(t *testing.T) {
+	dir := t.TempDir()
+	sized := func(n int) func(*Config) { return func(c *Config) { c.AddressMapSize = n } }
+	s := supervise(t, dir, "v1", sized(64))
+	first := s.serving(t)
+	s.stop()
+	args := companion.Command(supervise(t, dir, "v1", sized(128)).serving(t, first))
+	if i := slices.Index(args, "--address-map-size"); i < 0 || args[i+1] != "128" {
+		t.Errorf("the new proxy has the arguments %q, want --address-map-size 128", args)
 	}
 }
 

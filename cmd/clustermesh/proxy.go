@@ -97,6 +97,9 @@ it accepts keys for TLS inspection.`,
 	f.Float64Var(&cfg.AccessLog, "access-log", 0, "`PERCENT` of requests to log")
 	f.StringVar(&cfg.OTLP, "otlp", "", "OpenTelemetry collector `URL` for spans, such as http://127.0.0.1:4317")
 	f.Float64Var(&cfg.TracePercent, "trace-percent", 1, "`PERCENT` of requests without a traceparent to trace")
+	// Only the next agent reads it, from the command line; see proxy.Config.
+	f.Int("address-map-size", 0, "`NUMBER` of entries that fit in the BPF address map")
+	f.Lookup("address-map-size").Hidden = true
 	f.StringVar(&level, "log-level", "info", "log `LEVEL`: debug, info, warn or error")
 	return c
 }
