@@ -429,7 +429,7 @@ func (b *Deriver) elect(txn statedb.WriteTxn, key lb.FrontendKey) error {
 	for _, r := range losers {
 		b.refuse(r.ServicePort.Service, r)
 	}
-	_, err := table.Put(txn, b.tables.Frontends, winner, same)
+	_, err := table.Put(txn, b.tables.Frontends, winner, table.Equal)
 	return err
 }
 
