@@ -53,3 +53,20 @@ func TestNodeAddresses(t *testing.T) {
 		}
 	}
 }
+
+// The agent reads its ExternalIPs at startup, and then follows the watch.
+func TestExternalIPsOfTheOwnNode(t *testing.T) {
+	node := &corev1.Node{Status: corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "10.0.0.5"}}}}
+	for _, a := range []string{"not an IP", "127.0.0.1", "2001:db8::5", "198.51.100.5", "198.51.100.6"} {
+		node.Status.Addresses = append(node.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeExternalIP, Address: a})
+	}
+	v4, v6 := netip.MustParseAddr("198.51.100.5"), netip.MustParseAddr("2001:db8::5")
+	if got, err := nodeIPs(node); err != nil || !slices.Equal(got.ExternalIPs, []netip.Addr{v6, v4, v4.Next()}) {
+		t.Errorf("at startup: %+v, %v", got, err)
+	}
+	var s Source
+	slimNode(node)
+	if s.sawNode(node); s.own.ExternalIPv4 != v4 || s.own.ExternalIPv6 != v6 {
+		t.Errorf("from the watch: %+v", s.own)
+	}
+}

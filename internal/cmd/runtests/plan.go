@@ -130,6 +130,7 @@ var measuring = []string{
 	"TestNothingInTheClear", "TestL7", "TestNarrowPathIsNoProblem", "TestPathNarrowsUnderTransfer",
 	"TestKubernetesPropagation", "TestSameRanges", "TestScenarios", "TestScenariosWithSameRanges",
 	"TestPoliciesOfNames", "TestPoliciesOfNewPods", "TestGatewayPropagation", "TestGatewayKeepsServing",
+	"TestLostTransitLink",
 }
 
 // customStep runs the default tier of the given packages, or the tests that
