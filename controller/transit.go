@@ -79,7 +79,7 @@ func transitSlice(s *corev1.Service, nodes map[string]*corev1.Node) *discoveryv1
 	var candidates []transit.Candidate
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
 		n := nodes[name]
-		if os, known := n.Labels[corev1.LabelOSStable]; known && os != "linux" {
+		if k8s.UnsupportedNode(n) != "" {
 			continue // It runs no agent.
 		}
 		ready := slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {

@@ -46,6 +46,13 @@ func TestTransitEndpointsFollowNodes(t *testing.T) {
 	if got := change(all...); len(got) != 3 || *task.written.Ports[0].Port != 7970 {
 		t.Errorf("without labels: endpoints %q, ports %v", got, task.written.Ports)
 	}
+	before := change(all...)
+	for n := 10; n < 100; n++ {
+		all = append(all, node(n, corev1.ConditionTrue, map[string]string{"eks.amazonaws.com/compute-type": "fargate"}))
+	}
+	if got := change(all...); !slices.Equal(got, before) {
+		t.Errorf("with Fargate nodes: %q, want %q", got, before)
+	}
 	labeled := map[string]string{k8s.LabelTransit: "true"}
 	if got := change(node(1, corev1.ConditionTrue, labeled), node(4, corev1.ConditionTrue, labeled)); !slices.Equal(got, []string{"10.0.0.1", "10.0.0.4"}) {
 		t.Errorf("with two labeled nodes: %q", got)

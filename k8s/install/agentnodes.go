@@ -12,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/k8s"
 )
 
 // CheckAgentChange checks which nodes get an agent when options already exist.
@@ -59,7 +61,7 @@ func runsAgent(w Workload, n *corev1.Node) bool {
 	}
 	w.Tolerations = slices.Concat(storeTolerations, w.Tolerations)
 	selected, taints := w.admits(n)
-	return selected && unsupportedNode(n) == "" && !slices.ContainsFunc(taints, func(t corev1.Taint) bool {
+	return selected && k8s.UnsupportedNode(n) == "" && !slices.ContainsFunc(taints, func(t corev1.Taint) bool {
 		// DaemonSets tolerate the taints for node conditions.
 		return t.Effect != corev1.TaintEffectPreferNoSchedule && !strings.HasPrefix(t.Key, "node.kubernetes.io/")
 	})

@@ -10,42 +10,23 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/version"
+
+	"causeway/k8s"
 )
 
 // minimumKernel is the oldest Linux that has the BPF features the agent needs.
 const minimumKernel = "6.1"
 
-// virtualNodes are labels of Nodes that have no kernel to run an agent on.
-var virtualNodes = []struct{ label, value, what string }{
-	{"eks.amazonaws.com/compute-type", "fargate", "AWS Fargate"},
-	{"type", "virtual-kubelet", "a virtual kubelet"},
-}
-
 // realNodes keeps a DaemonSet that tolerates every taint off virtual nodes,
 // where its pods would stay pending and block rollouts.
 func realNodes() *corev1.Affinity {
 	var term corev1.NodeSelectorTerm
-	for _, v := range virtualNodes {
-		term.MatchExpressions = append(term.MatchExpressions, corev1.NodeSelectorRequirement{Key: v.label, Operator: corev1.NodeSelectorOpNotIn, Values: []string{v.value}})
+	for _, v := range k8s.VirtualNodes {
+		term.MatchExpressions = append(term.MatchExpressions, corev1.NodeSelectorRequirement{Key: v.Label, Operator: corev1.NodeSelectorOpNotIn, Values: []string{v.Value}})
 	}
 	return &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{
 		RequiredDuringSchedulingIgnoredDuringExecution: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{term}},
 	}}
-}
-
-const windows = "Windows"
-
-// unsupportedNode returns what a node runs on if that cannot run an agent, or "".
-func unsupportedNode(n *corev1.Node) string {
-	for _, v := range virtualNodes {
-		if n.Labels[v.label] == v.value {
-			return v.what
-		}
-	}
-	if n.Labels[corev1.LabelOSStable] == "windows" {
-		return windows
-	}
-	return ""
 }
 
 // CheckPlatform rejects a new installation on a platform where Causeway cannot
@@ -76,7 +57,7 @@ func (s survey) checkPlatform(o Options, skipVirtual bool) (warnings []string, e
 		if selected, _ := o.Agent.admits(&n); !selected {
 			continue
 		}
-		if what := unsupportedNode(&n); what != "" {
+		if what := k8s.UnsupportedNode(&n); what != "" {
 			left[what] = append(left[what], n.Name)
 			continue
 		}
@@ -95,7 +76,7 @@ func (s survey) checkPlatform(o Options, skipVirtual bool) (warnings []string, e
 		switch {
 		case usable == 0:
 			errs = append(errs, fmt.Errorf("%s, and no other node can: add Linux nodes that allow privileged DaemonSets", fact))
-		case what != windows && !skipVirtual:
+		case what != k8s.Windows && !skipVirtual:
 			errs = append(errs, fmt.Errorf("%s, so pods there could neither reach other clusters nor serve them: move those pods, or pass --skip-virtual-nodes to accept this", fact))
 		default:
 			warnings = append(warnings, fact+": pods there can neither reach other clusters nor serve them")

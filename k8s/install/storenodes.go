@@ -12,6 +12,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/k8s"
 )
 
 // In a new cluster of ModeCNI most volumes are made by pods that wait for a
@@ -78,7 +80,7 @@ func (c *Cluster) PlaceStore(ctx context.Context, o *Options) error {
 // taints that it tolerates.
 func (o *Options) storeCandidates(nodes []corev1.Node) (eligible []corev1.Node) {
 	for _, n := range nodes {
-		if selected, taints := o.Etcd.admits(&n); selected && unsupportedNode(&n) == "" {
+		if selected, taints := o.Etcd.admits(&n); selected && k8s.UnsupportedNode(&n) == "" {
 			n.Spec.Taints = taints
 			eligible = append(eligible, n)
 		}

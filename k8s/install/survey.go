@@ -11,6 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"causeway/k8s"
 )
 
 // podSample is the number of pods that suffices to see how they get addresses.
@@ -108,7 +110,7 @@ func podSetting(pod *corev1.PodSpec, name string) string {
 func (s survey) strayPod() (*corev1.Pod, []string) {
 	cidrs := map[string][]string{}
 	for _, n := range s.nodes {
-		if unsupportedNode(&n) == "" {
+		if k8s.UnsupportedNode(&n) == "" {
 			cidrs[n.Name] = n.Spec.PodCIDRs
 		}
 	}

@@ -3,10 +3,13 @@ package peerings
 import (
 	"cmp"
 	"net"
+	"net/netip"
 	"slices"
 	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"causeway/k8s"
 )
 
 // nodePortAddresses is how many nodes are advertised for a node port. Peers learn
@@ -36,9 +39,10 @@ func TransitAddresses(s *corev1.Service, nodes []*corev1.Node) (all []string) {
 		add(ip, port.Port)
 	}
 	if s.Spec.Type == corev1.ServiceTypeNodePort {
-		hosts := nodeAddresses(nodes, corev1.NodeExternalIP)
+		ipv6 := slices.Index(s.Spec.IPFamilies, corev1.IPv6Protocol) == 0 // Only this family has endpoints.
+		hosts := nodeAddresses(nodes, corev1.NodeExternalIP, ipv6)
 		if len(hosts) == 0 {
-			hosts = nodeAddresses(nodes, corev1.NodeInternalIP)
+			hosts = nodeAddresses(nodes, corev1.NodeInternalIP, ipv6)
 		}
 		for _, host := range hosts[:min(len(hosts), nodePortAddresses)] {
 			add(host, port.NodePort)
@@ -47,13 +51,18 @@ func TransitAddresses(s *corev1.Service, nodes []*corev1.Node) (all []string) {
 	return all
 }
 
-// nodeAddresses returns an address of each ready node that has one, by node name.
-func nodeAddresses(nodes []*corev1.Node, kind corev1.NodeAddressType) (all []string) {
+// nodeAddresses returns an address of each ready node that has one and can run an
+// agent, by node name.
+func nodeAddresses(nodes []*corev1.Node, kind corev1.NodeAddressType, ipv6 bool) (all []string) {
 	for _, n := range slices.SortedFunc(slices.Values(nodes), func(a, b *corev1.Node) int { return cmp.Compare(a.Name, b.Name) }) {
 		ready := slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 		})
-		if i := slices.IndexFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Type == kind }); i >= 0 && ready && n.DeletionTimestamp == nil {
+		i := slices.IndexFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool {
+			ip, err := netip.ParseAddr(a.Address)
+			return err == nil && a.Type == kind && ip.Is6() == ipv6
+		})
+		if i >= 0 && ready && n.DeletionTimestamp == nil && k8s.UnsupportedNode(n) == "" {
 			all = append(all, n.Status.Addresses[i].Address)
 		}
 	}

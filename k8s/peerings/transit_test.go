@@ -26,6 +26,8 @@ func TestTransitAddresses(t *testing.T) {
 		return s
 	}
 	private := []*corev1.Node{node("b", "10.0.0.2", "", "True"), node("a", "10.0.0.1", "", "True"), node("c", "10.0.0.3", "203.0.113.3", "Unknown")}
+	fargate := node("fargate", "10.0.0.9", "", "True")
+	fargate.Labels = map[string]string{"eks.amazonaws.com/compute-type": "fargate"}
 	for name, c := range map[string]struct {
 		service *corev1.Service
 		nodes   []*corev1.Node
@@ -38,6 +40,9 @@ func TestTransitAddresses(t *testing.T) {
 			private, []string{"lb.example.com:443", "[2001:db8::1]:443"},
 		},
 		"node port": {service(corev1.ServiceTypeNodePort), private, []string{"10.0.0.1:30443", "10.0.0.2:30443"}},
+		"node port with a virtual node and an ExternalIP of another family": {
+			service(corev1.ServiceTypeNodePort), []*corev1.Node{fargate, node("g", "10.0.0.7", "2001:db8::7", "True")}, []string{"10.0.0.7:30443"},
+		},
 		"node port with an ExternalIP": {
 			service(corev1.ServiceTypeNodePort), append(private[:3:3], node("d", "10.0.0.4", "203.0.113.4", "True")), []string{"203.0.113.4:30443"},
 		},

@@ -1,0 +1,25 @@
+package k8s
+
+import corev1 "k8s.io/api/core/v1"
+
+// VirtualNodes are labels of Nodes that have no kernel to run an agent on.
+var VirtualNodes = []struct{ Label, Value, What string }{
+	{"eks.amazonaws.com/compute-type", "fargate", "AWS Fargate"},
+	{"type", "virtual-kubelet", "a virtual kubelet"},
+}
+
+// Windows is the result of UnsupportedNode for a Windows node.
+const Windows = "Windows"
+
+// UnsupportedNode returns what a node runs on if that cannot run an agent, or "".
+func UnsupportedNode(n *corev1.Node) string {
+	for _, v := range VirtualNodes {
+		if n.Labels[v.Label] == v.Value {
+			return v.What
+		}
+	}
+	if n.Labels[corev1.LabelOSStable] == "windows" {
+		return Windows
+	}
+	return ""
+}
