@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -25,6 +26,7 @@ type transitEndpoints struct {
 	service *corev1.Service
 	nodes   map[string]*corev1.Node
 	written *discoveryv1.EndpointSlice
+	at      time.Time // of the last write
 }
 
 func newTransitEndpoints(namespace string) *transitEndpoints {
@@ -32,7 +34,9 @@ func newTransitEndpoints(namespace string) *transitEndpoints {
 }
 
 func (t *transitEndpoints) update(changed map[routing.ID]objects.Object) ([]routing.Change, func(*objects.Writer)) {
-	stale := false
+	// Slices are not watched, so one that was edited or deleted is restored late.
+	due := time.Since(t.at) > reminderInterval/2
+	stale := due
 	for id, o := range changed {
 		switch node, _ := o.(*corev1.Node); {
 		case id == t.id:
@@ -50,13 +54,11 @@ func (t *transitEndpoints) update(changed map[routing.ID]objects.Object) ([]rout
 		return nil, func(*objects.Writer) {}
 	}
 	service, slice := t.service, transitSlice(t.service, t.nodes)
-	same := reflect.DeepEqual(slice, t.written)
-	t.written = slice
-	return nil, func(w *objects.Writer) {
-		if !same {
-			w.ApplySlice(service, slice)
-		}
+	if !due && reflect.DeepEqual(slice, t.written) {
+		return nil, func(*objects.Writer) {}
 	}
+	t.written, t.at = slice, time.Now()
+	return nil, func(w *objects.Writer) { w.ApplySlice(service, slice) }
 }
 
 // transitSlice takes the nodes by their names in the mesh.
