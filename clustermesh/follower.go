@@ -63,6 +63,7 @@ type FollowerConfig struct {
 	// listing.
 	Exported func(kvstore.Batch)
 	// Applied, if set, is called with each batch once it is in the tables.
+	// The events of a listing are zero by then; see changesOf.
 	Applied func(kvstore.Batch)
 	// Changed is called when the cluster's announced CIDRs may have changed.
 	Changed func()

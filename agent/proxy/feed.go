@@ -269,7 +269,7 @@ func (c *l7Changes) frontend(f lb.Frontend, gone bool, tell func(state.Update)) 
 	case (gone || !f.L7) && told:
 		delete(c.toldFrontends, f.FrontendKey)
 		tell(state.Update{FrontendGone: &f.FrontendKey})
-	case !gone && f.L7 && (!told || old != f):
+	case !gone && f.L7 && (!told || !table.Equal(old, f)):
 		c.toldFrontends[f.FrontendKey] = f
 		tell(state.Update{Frontend: &f})
 	}
