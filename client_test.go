@@ -23,7 +23,13 @@ var nodeOnly = []string{
 	"golang.zx2c4.com/wireguard", "github.com/envoyproxy",
 }
 
+// portable lists the exceptions: transit's types and its protocol.
+var portable = []string{module + "/tunnel/transit", module + "/tunnel/transit/internal/wire", "golang.zx2c4.com/wireguard/replay"}
+
 func isNodeOnly(path string) bool {
+	if slices.Contains(portable, path) {
+		return false
+	}
 	return path == module+"/agent" || slices.ContainsFunc(nodeOnly, func(prefix string) bool { return under(path, prefix) })
 }
 

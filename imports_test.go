@@ -224,7 +224,7 @@ var outside = []struct {
 	{"sigs.k8s.io/mcs-api", []string{"k8s", "k8s/install", "k8s/imports", "k8s/probes", "k8s/objects", "gateway"}, "it is Kubernetes' too"},
 	{"sigs.k8s.io/controller-runtime", nil, "client-go's informers are enough"},
 	{"github.com/hashicorp/memberlist", []string{"clustermesh/gossip", "clustermesh/gossip/sim"}, "gossip is one channel among several"},
-	{"golang.zx2c4.com/wireguard", []string{"tunnel", "tunnel/internal/udpbind", "tunnel/tun"}, "encryption is part of the tunnel"},
+	{"golang.zx2c4.com/wireguard", []string{"tunnel", "tunnel/internal/udpbind", "tunnel/transit/internal/wire", "tunnel/transit/relay", "tunnel/tun"}, "encryption is part of the tunnel"},
 	{"google.golang.org/grpc", []string{"agent/internal/flowexport", "internal/inspection/keyservice", "internal/svid", "agent/internal/workloads", "internal/nodeapi", "internal/nodecreds", "kvstore", "clustermesh/peering", "lb/l7/xds", "flow/hubble", "testbed", "testbed/e2e", "testbed/clients"}, "the API between clusters has one home, and Envoy's; pods of the test-bed speak it, and clients of the proxy"},
 	{"github.com/cilium/cilium/api/v1", []string{"flow/hubble", "testbed/e2e"}, "Hubble's API is a translation at the edge"},
 	{"github.com/cilium/cilium/pkg", nil, "most of its packages import a thousand others"},
@@ -240,6 +240,7 @@ var outsideForTests = map[string][]string{
 	"google.golang.org/grpc":          {"lb/l7/observe", "lb/l7/health", "lb/l7/http2"}, // A collector of traces is what a proxy's are sent to; gRPC's own servers and clients are what it stands between.
 	"k8s.io/client-go/kubernetes":     {"k8s", "k8s/install"},                           // What tests do to an API server is anything.
 	"golang.zx2c4.com/wireguard":      {"datapath"},                                     // A bare tunnel is what the data path is measured beside.
+	"github.com/vishvananda":          {"tunnel/transit/relay"},                         // Its nodes are network namespaces.
 }
 
 // hiding are names of folders that say nothing of what is in them.

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
-	corev1 "k8s.io/api/core/v1"
 
 	"causeway/k8s/install"
 )
@@ -17,9 +16,9 @@ func (i *podInstallFlags) addTransit(flags *pflag.FlagSet) {
 	i.setters["transit"] = func(o *install.Options) error {
 		switch strings.ToLower(*service) {
 		case "loadbalancer":
-			o.Transit.Service = corev1.ServiceTypeLoadBalancer
+			o.Transit.Service = install.TransitLoadBalancer
 		case "nodeport":
-			o.Transit.Service = corev1.ServiceTypeNodePort
+			o.Transit.Service = install.TransitNodePort
 		case "off":
 			o.Transit = install.Transit{}
 		default:

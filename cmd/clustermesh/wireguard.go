@@ -11,7 +11,6 @@ import (
 	"causeway/tunnel/transit/relay"
 
 	"github.com/spf13/cobra"
-	"golang.zx2c4.com/wireguard/conn"
 )
 
 // newWireGuardCommand is what an agent starts where the kernel has no WireGuard, and not for people.
@@ -40,9 +39,7 @@ func newWireGuardCommand(e *env) *cobra.Command {
 			if strings.HasSuffix(args[0], "1") { // A device's name ends in its slot.
 				slot = 1
 			}
-			return tunnel.ServeWireGuardWith(c.Context(), args[0], mtu, port, e.err, func(direct conn.Bind) conn.Bind {
-				return relay.NewBind(direct, args[3], slot, slog.New(slog.NewTextHandler(e.err, nil)))
-			})
+			return tunnel.ServeWireGuardWith(c.Context(), args[0], mtu, port, e.err, relay.Binder(args[3], slot, slog.New(slog.NewTextHandler(e.err, nil))))
 		},
 	}
 }

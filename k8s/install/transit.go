@@ -22,6 +22,12 @@ import (
 
 const transitComponent = "transit"
 
+// The values of Transit.Service.
+const (
+	TransitLoadBalancer = corev1.ServiceTypeLoadBalancer
+	TransitNodePort     = corev1.ServiceTypeNodePort
+)
+
 // Transit exposes the transit port, which peers dial if they cannot reach the
 // nodes. A cluster that only dials out needs none of it.
 type Transit struct {

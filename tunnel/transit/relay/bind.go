@@ -170,3 +170,8 @@ func (r *receiver) collect(from netip.AddrPort, run wire.Run) {
 		r.count++
 	}
 }
+
+// Binder returns NewBind as a function of the direct Bind alone.
+func Binder(dir string, slot uint8, log *slog.Logger) func(conn.Bind) conn.Bind {
+	return func(direct conn.Bind) conn.Bind { return NewBind(direct, dir, slot, log) }
+}
