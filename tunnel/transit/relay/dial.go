@@ -66,7 +66,7 @@ func (d *dialer) count() (lacking int, linked bool) {
 
 func (d *dialer) tick() {
 	lacking, _ := d.count()
-	if lacking > d.lacked {
+	if lacking != d.lacked { // A success also makes another try worthwhile.
 		wake(d.changed)
 	}
 	d.lacked = lacking
@@ -174,7 +174,7 @@ func (d *dialer) dialTLS(address netip.AddrPort, g *grant) error {
 	if d.kind == forStreams {
 		request.Purpose = wire.ForControl
 	}
-	conn, remote, err := wire.Open(ctx, &corkable{Conn: raw}, g.key, request)
+	conn, remote, err := wire.Open(ctx, &corkable{Conn: unscheduled(raw)}, g.key, request)
 	if err != nil {
 		return err
 	}

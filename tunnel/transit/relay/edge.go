@@ -46,9 +46,11 @@ type edge struct {
 	tasks  sync.WaitGroup
 
 	routes atomic.Pointer[routes]
-	// used marks the peers that were sent to since the last tick.
-	used [256]atomic.Bool
-	held heldHandshakes
+	// used marks the peers that were sent to since the last tick, and usedAt is
+	// the last such tick, as from clock.
+	used   [256]atomic.Bool
+	usedAt [256]int64
+	held   heldHandshakes
 }
 
 // newEdge opens an edge for a WireGuard slot or wire.AnySlot. The caller must
@@ -70,8 +72,10 @@ func newEdge(self transit.Self, slot uint8, batch int, d *drops, deliver func(ne
 }
 
 func everyTick(ctx context.Context, f func(time.Time)) {
-	// A ticker could deliver two ticks in a row after a pause of the process.
-	for timer := time.NewTimer(tick); ; timer.Reset(tick) {
+	// All callers tick at the same moments, which wakes the process once. Unlike
+	// a ticker's, two ticks are never close together after a pause.
+	next := func() time.Duration { return 3*tick/2 - (time.Since(processStart)+tick/2)%tick }
+	for timer := time.NewTimer(next()); ; timer.Reset(next()) {
 		select {
 		case <-timer.C:
 			f(time.Now())
@@ -132,8 +136,15 @@ func (e *edge) tick(now time.Time) {
 	var used []byte
 	for peer := range e.used {
 		if e.used[peer].Load() && e.used[peer].Swap(false) {
+			e.usedAt[peer] = clock(now)
+		}
+		if at := e.usedAt[peer]; at != 0 && clock(now)-at < int64(busyFor) {
 			used = append(used, byte(peer))
 		}
+	}
+	interval := e.idle
+	if len(used) > 0 {
+		interval = standbyProbe
 	}
 	for _, u := range e.routes.Load().uplinks {
 		p := u.path.Load()
@@ -143,7 +154,7 @@ func (e *edge) tick(now time.Time) {
 		if _, silent := p.state(); silent > closeAfter {
 			p.close()
 		}
-		if !p.closed() && p.tick(now, len(used) > 0, e.idle) {
+		if !p.closed() && p.tick(now, interval) {
 			p.ping(now, used)
 		}
 		if !u.present() {
@@ -175,9 +186,7 @@ func (e *edge) trySend(slot uint8, to netip.Addr, run wire.Run) (why reason, sen
 	if !known {
 		return dropUnknownNode, false
 	}
-	if used := &e.used[dst.peer]; !used.Load() {
-		used.Store(true)
-	}
+	mark(&e.used[dst.peer])
 	h := wire.Header{Kind: wire.Data, Peer: dst.peer, SrcSlot: slot, DstSlot: dstSlot, Src: e.id, Dst: dst.node}
 	var best *path
 	var top rank

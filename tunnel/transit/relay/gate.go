@@ -96,7 +96,7 @@ func (g *gate) authenticate(raw net.Conn, known func()) (*tls.Conn, *grant) {
 	ctx, cancel := context.WithTimeout(g.hub.ctx, connectTimeout)
 	defer cancel()
 	var found *grant
-	meter := &metered{raw, maxHandshakeBytes}
+	meter := &metered{unscheduled(raw), maxHandshakeBytes}
 	conn := tls.Server(&corkable{Conn: meter}, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if id, ok := wire.KeyIDOf(hello.ServerName); ok {
 			found = g.keys.find(id)

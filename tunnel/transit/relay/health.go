@@ -8,10 +8,15 @@ import (
 )
 
 const (
-	// tick is the time between probes of a path that is in use or in doubt.
+	// tick is the time between probes of a path that is in doubt.
 	tick = 50 * time.Millisecond
-	// idleProbe is the time between other probes. It also keeps NAT mappings.
-	idleProbe = time.Second
+	// The time between probes of a path that carries traffic, of one that would
+	// take it over, and of any other. The last also keeps NAT mappings.
+	activeProbe  = 2 * tick
+	standbyProbe = 5 * tick
+	idleProbe    = time.Second
+	// busyFor is how long a peer counts as in use after a packet.
+	busyFor = standbyProbe + 2*tick
 	// downAfter is how many ticks beyond two round trips a path may be silent.
 	// Traffic then moves before TCP's second retransmission, at about 0.6 s.
 	downAfter = 5
@@ -28,6 +33,8 @@ type health struct {
 	up atomic.Bool
 	// answered is the time of the last response on the process's clock, or 0.
 	answered atomic.Int64
+	// used is set if the path has carried traffic since the last probe.
+	used atomic.Bool
 
 	mu sync.Mutex
 	// probes holds the recent probes. Their random tokens make a response prove
@@ -51,9 +58,9 @@ var processStart = time.Now()
 // clock returns a monotonic time that fits an atomic integer and is never 0.
 func clock(now time.Time) int64 { return int64(now.Sub(processStart)) + 1 }
 
-// tick advances the state, and reports whether a probe is due. busy says that
-// there was traffic since the last tick.
-func (h *health) tick(now time.Time, busy bool, idle time.Duration) bool {
+// tick advances the state, and reports whether a probe is due. interval is the
+// time between probes while the path works and is unused.
+func (h *health) tick(now time.Time, interval time.Duration) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.waiting {
@@ -64,7 +71,16 @@ func (h *health) tick(now time.Time, busy bool, idle time.Duration) bool {
 		h.up.Store(false)
 		h.needed = upAfter
 	}
-	return busy || h.waiting || !h.up.Load() || now.Sub(h.last) >= idle
+	if h.used.Load() {
+		interval = min(interval, activeProbe)
+	}
+	return h.silent > int(h.rtt/tick) || !h.up.Load() || now.Sub(h.last) > interval-tick/2
+}
+
+// doubtful reports whether a path that is still up has missed responses.
+func (h *health) doubtful() bool {
+	rtt, silent := h.state()
+	return h.up.Load() && silent > 1+int(rtt/tick)
 }
 
 // probe records a probe and returns its token.
@@ -73,6 +89,7 @@ func (h *health) probe(now time.Time) uint64 {
 	defer h.mu.Unlock()
 	size := uint64(len(h.probes))
 	h.sent++
+	h.used.Store(false)
 	token := rand.Uint64()/size*size + h.sent%size
 	h.probes[token%size], h.last, h.waiting = probe{token, now}, now, true
 	return token

@@ -11,7 +11,7 @@ func probed(h *health, now *time.Time, ticks, rtt int, lost func(i int) bool) (u
 	due := map[int]uint64{}
 	for i := range ticks {
 		*now = now.Add(tick)
-		if h.tick(*now, true, idleProbe) {
+		if h.tick(*now, tick) {
 			if token := h.probe(*now); !lost(i) {
 				due[i+rtt] = token
 			}

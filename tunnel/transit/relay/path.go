@@ -83,6 +83,7 @@ func (p *path) close() {
 
 // forward sends WireGuard datagrams, and reports whether it could.
 func (p *path) forward(h wire.Header, run wire.Run) bool {
+	mark(&p.used)
 	err := p.carrier.send(h, run)
 	switch {
 	case err == nil:
@@ -93,6 +94,13 @@ func (p *path) forward(h wire.Header, run wire.Run) bool {
 		p.drops.add(dropCongested, run.Len())
 	}
 	return err == nil
+}
+
+// mark sets a flag without writing to its cache line for every packet.
+func mark(flag *atomic.Bool) {
+	if !flag.Load() {
+		flag.Store(true)
+	}
 }
 
 // signal sends a frame of the protocol itself. Probes detect its loss.

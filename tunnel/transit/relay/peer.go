@@ -38,8 +38,9 @@ type peer struct {
 	busy           atomic.Bool
 	sent, received atomic.Uint64
 	streams        atomic.Int64
-	// class is as of the last tick, and only for the hub's ticker.
-	class class
+	// These are as of the last tick, and only for the hub's ticker.
+	class  class
+	busyAt time.Time
 }
 
 type settings struct {
@@ -139,9 +140,7 @@ func classOf(link *path) class {
 }
 
 func (p *peer) send(h wire.Header, run wire.Run) {
-	if !p.busy.Load() {
-		p.busy.Store(true)
-	}
+	mark(&p.busy)
 	var best *path
 	var top rank // A link that has never responded stays below this.
 	for _, link := range *p.links.Load() {
@@ -163,12 +162,23 @@ func (p *peer) send(h wire.Header, run wire.Run) {
 // tick probes the links, closes those that are dead or replaced, and returns
 // the best of the rest.
 func (p *peer) tick(now time.Time) (best reach) {
-	links, s, busy := *p.links.Load(), p.settings.Load(), p.busy.Swap(false)
+	links, s := *p.links.Load(), p.settings.Load()
+	if p.busy.Swap(false) {
+		p.busyAt = now
+	}
+	doubt := slices.ContainsFunc(links, (*path).doubtful)
 	for i, link := range links {
 		if link.kind == forStreams || link.closed() {
 			continue
 		}
-		due := link.tick(now, busy, idleProbe)
+		interval := idleProbe
+		switch {
+		case doubt: // The others may have failed as well.
+			interval = tick
+		case classOf(link) >= p.class && now.Sub(p.busyAt) < busyFor:
+			interval = standbyProbe
+		}
+		due := link.tick(now, interval)
 		rtt, silent := link.state()
 		replaced := slices.ContainsFunc(links[i+1:], func(l *path) bool { return duplicates(l, link) && l.up.Load() && !l.closed() })
 		if silent > closeAfter || replaced || !s.allows(link.kind) {

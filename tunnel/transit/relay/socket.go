@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"unsafe"
@@ -54,6 +55,9 @@ type slot struct {
 }
 
 // socket is a UDP socket with GSO and GRO. One goroutine reads, and any may write.
+//
+// Its system calls never block, so they bypass Go's scheduler, which would wake
+// its monitor thread for each and so cost more than the call.
 type socket struct {
 	conn  *net.UDPConn
 	raw   syscall.RawConn
@@ -127,7 +131,6 @@ func (s *socket) read() ([]packet, error) {
 	var n uintptr
 	var errno unix.Errno
 	err := s.raw.Read(func(fd uintptr) bool {
-		// It does not block, so the scheduler need not know.
 		n, _, errno = unix.RawSyscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&s.headers[0])), uintptr(len(s.headers)), unix.MSG_DONTWAIT, 0, 0)
 		return errno != unix.EAGAIN
 	})
@@ -194,14 +197,26 @@ func (s *socket) write(run wire.Run, to tuple) (err error) {
 	return err
 }
 
-func (s *socket) send(b []byte, segment int, to tuple) (err error) {
-	control := make([]byte, 0, controlSize)
-	var name unix.Sockaddr
+// outgoing is the memory for one sendmsg(2).
+type outgoing struct {
+	header unix.Msghdr
+	slot
+}
+
+var outgoings = sync.Pool{New: func() any { return new(outgoing) }}
+
+func (s *socket) send(b []byte, segment int, to tuple) error {
+	out := outgoings.Get().(*outgoing)
+	defer outgoings.Put(out)
+	*out = outgoing{}
+	name := (*[unix.SizeofSockaddrInet6]byte)(unsafe.Pointer(&out.name))
+	binary.BigEndian.PutUint16(name[2:], to.remote.Port())
 	if ip := to.remote.Addr(); ip.Is4() {
-		name = &unix.SockaddrInet4{Addr: ip.As4(), Port: int(to.remote.Port())}
+		out.name.Family, *(*[4]byte)(name[4:]) = unix.AF_INET, ip.As4()
 	} else {
-		name = &unix.SockaddrInet6{Addr: ip.As16(), Port: int(to.remote.Port())}
+		out.name.Family, out.name.Addr = unix.AF_INET6, ip.As16()
 	}
+	control := out.control[:0]
 	switch {
 	case to.local.Is4():
 		var info [unix.SizeofInet4Pktinfo]byte
@@ -217,8 +232,17 @@ func (s *socket) send(b []byte, segment int, to tuple) (err error) {
 		binary.NativeEndian.PutUint16(size[:], uint16(segment))
 		control = appendControl(control, unix.IPPROTO_UDP, unix.UDP_SEGMENT, size[:])
 	}
-	if closed := s.raw.Control(func(fd uintptr) { _, err = unix.SendmsgN(int(fd), b, control, name, unix.MSG_DONTWAIT) }); closed != nil {
-		return closed
+	out.iovec.Base = &b[0]
+	out.iovec.SetLen(len(b))
+	out.header = unix.Msghdr{Name: &name[0], Namelen: uint32(len(name)), Iov: &out.iovec, Control: &out.control[0]}
+	out.header.SetIovlen(1)
+	out.header.SetControllen(len(control))
+	var errno unix.Errno
+	err := s.raw.Control(func(fd uintptr) {
+		_, _, errno = unix.RawSyscall(unix.SYS_SENDMSG, fd, uintptr(unsafe.Pointer(&out.header)), unix.MSG_DONTWAIT)
+	})
+	if errno != 0 {
+		return errno
 	}
 	return err
 }
