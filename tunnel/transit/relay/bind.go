@@ -129,9 +129,8 @@ func (r *receiver) configure(cfg *transit.Config) error {
 		return nil
 	}
 	if e == nil {
-		// One packet at a time: WireGuard's batch holds no more.
 		var err error
-		e, err = newEdge(cfg.Self, r.slot, 1, new(drops), func(from netip.Addr, _ uint8, run wire.Run) {
+		e, err = newEdge(cfg.Self, r.slot, conn.IdealBatchSize/maxSegments, new(drops), func(from netip.Addr, _ uint8, run wire.Run) {
 			r.collect(netip.AddrPortFrom(from, cfg.ForwardPort), run)
 		})
 		if err != nil {

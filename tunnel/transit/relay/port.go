@@ -39,6 +39,7 @@ type port struct {
 type session struct {
 	*path
 	port   *port
+	index  uint32
 	tuple  tuple
 	sealer *wire.Sealer
 	opener *wire.Opener
@@ -95,7 +96,7 @@ func (p *port) receive(in packet) {
 		}
 	}
 	for at, datagram := range in.All() {
-		h, from := p.open(datagram, in.tuple)
+		h, from := p.open(datagram, &in.tuple, s)
 		if from == nil {
 			continue
 		}
@@ -109,18 +110,22 @@ func (p *port) receive(in packet) {
 }
 
 // open returns a frame's header and session, or nil if there is nothing to deliver.
-func (p *port) open(datagram []byte, from tuple) (wire.Header, *session) {
+// known is nil or the session of an earlier datagram of the same packet.
+func (p *port) open(datagram []byte, from *tuple, known *session) (wire.Header, *session) {
 	h, index, ok := wire.Parse(datagram)
 	if !ok {
-		p.handshake(datagram, from)
+		p.handshake(datagram, *from)
 		return h, nil
 	}
-	p.mu.RLock()
-	s := p.sessions[index]
-	p.mu.RUnlock()
-	if s == nil || s.tuple.remote != from.remote || s.closed() {
-		p.drops.add(dropUnauthenticated, 1)
-		return h, nil
+	s := known
+	if s == nil || s.index != index {
+		p.mu.RLock()
+		s = p.sessions[index]
+		p.mu.RUnlock()
+		if s == nil || s.tuple.remote != from.remote || s.closed() {
+			p.drops.add(dropUnauthenticated, 1)
+			return h, nil
+		}
 	}
 	switch s.opener.Open(h, datagram) {
 	case nil:
@@ -227,13 +232,12 @@ func (p *port) add(g *grant, hello, welcome *wire.Handshake, t tuple, dialed boo
 	}
 	s := &session{path: newPath(overUDP, g, other.Greeting(), t.remote, dialed, p.drops), port: p, tuple: t}
 	s.sealer, s.opener = wire.NewSession(g.key, hello, welcome, dialed)
-	s.carrier = s
-	index := own.Index()
-	p.sessions[index] = s
+	s.carrier, s.index = s, own.Index()
+	p.sessions[s.index] = s
 	context.AfterFunc(s.ctx, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		delete(p.sessions, index)
+		delete(p.sessions, s.index)
 	})
 	return s
 }

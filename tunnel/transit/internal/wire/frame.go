@@ -7,6 +7,7 @@ import (
 	"errors"
 	"iter"
 	"math"
+	"slices"
 	"sync"
 
 	"golang.zx2c4.com/wireguard/replay"
@@ -107,15 +108,15 @@ func (r Run) All() iter.Seq2[int, []byte] {
 // Len returns the number of frames.
 func (r Run) Len() int { return (len(r.Bytes) + r.Size - 1) / r.Size }
 
-// edge is how many bytes at each end of a WireGuard datagram the tag covers:
-// its header and its own tag, which authenticates the rest end to end.
-const edge = 16
+// innerTag is how many bytes at the end of a WireGuard datagram the tag covers.
+// They are WireGuard's own tag, which authenticates the rest end to end.
+const innerTag = 16
 
 // mac computes GMAC tags. Its buffers avoid an allocation per frame.
 type mac struct {
-	gcm     cipher.AEAD
-	nonce   [12]byte
-	covered []byte
+	gcm   cipher.AEAD
+	nonce [12]byte
+	short [atTag + innerTag]byte
 }
 
 func newMAC(key [32]byte) mac {
@@ -130,16 +131,17 @@ func newMAC(key [32]byte) mac {
 	return mac{gcm: gcm}
 }
 
-// load sets the nonce and the authenticated data for a frame.
-func (m *mac) load(h Header, frame []byte) {
-	copy(m.nonce[4:], frame[atCounter:atSrc])
-	m.covered = append(m.covered[:0], frame[:atTag]...)
-	payload := frame[HeaderSize:]
-	if h.HasDatagram() && len(payload) > 2*edge {
-		m.covered = append(m.covered, payload[:edge]...)
-		payload = payload[len(payload)-edge:]
+// load sets the nonce, which is the frame's length and counter, and returns the
+// authenticated data.
+func (m *mac) load(h Header, frame []byte) []byte {
+	binary.BigEndian.PutUint32(m.nonce[:], uint32(len(frame)))
+	*(*[8]byte)(m.nonce[4:]) = [8]byte(frame[atCounter:])
+	if !h.HasDatagram() || len(frame) < HeaderSize+innerTag {
+		return slices.Concat(frame[:atTag], frame[HeaderSize:])
 	}
-	m.covered = binary.BigEndian.AppendUint32(append(m.covered, payload...), uint32(len(frame)))
+	*(*[atTag]byte)(m.short[:]) = [atTag]byte(frame)
+	*(*[innerTag]byte)(m.short[atTag:]) = [innerTag]byte(frame[len(frame)-innerTag:])
+	return m.short[:]
 }
 
 // Sealer authenticates the frames that one end of a session sends. It is safe
@@ -158,8 +160,8 @@ func (s *Sealer) Seal(h Header, run Run) {
 	for _, frame := range run.All() {
 		h.put(frame, s.index, s.counter)
 		s.counter++
-		s.mac.load(h, frame)
-		s.mac.gcm.Seal(frame[atTag:atTag], s.mac.nonce[:], nil, s.mac.covered)
+		covered := s.mac.load(h, frame)
+		s.mac.gcm.Seal(frame[atTag:atTag], s.mac.nonce[:], nil, covered)
 	}
 }
 
@@ -178,8 +180,8 @@ type Opener struct {
 
 // Open verifies a frame whose header Parse returned as h.
 func (o *Opener) Open(h Header, frame []byte) error {
-	o.mac.load(h, frame)
-	if _, err := o.mac.gcm.Open(nil, o.mac.nonce[:], frame[atTag:HeaderSize], o.mac.covered); err != nil {
+	covered := o.mac.load(h, frame)
+	if _, err := o.mac.gcm.Open(nil, o.mac.nonce[:], frame[atTag:HeaderSize], covered); err != nil {
 		return ErrForged
 	}
 	if !o.seen.ValidateCounter(binary.BigEndian.Uint64(frame[atCounter:]), math.MaxUint64) {

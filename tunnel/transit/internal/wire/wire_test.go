@@ -32,7 +32,7 @@ func TestTagCoversAllThatWireGuardDoesNot(t *testing.T) {
 		frame := Single(make([]byte, 100))
 		sealer.Seal(Header{Kind: k, Peer: 2, Src: 3, Dst: 4}, frame)
 		for i := range frame.Bytes {
-			if k == Data && i >= HeaderSize+edge && i < len(frame.Bytes)-edge {
+			if k == Data && i >= HeaderSize && i < len(frame.Bytes)-innerTag {
 				continue
 			}
 			changed := bytes.Clone(frame.Bytes)
@@ -72,7 +72,7 @@ func TestReflectionFails(t *testing.T) {
 // frame in an authenticated byte.
 func FuzzDatagram(f *testing.F) {
 	sealer, _ := fixedSession()
-	valid := Single(bytes.Repeat([]byte{7}, 2*edge))
+	valid := Single(bytes.Repeat([]byte{7}, innerTag))
 	sealer.Seal(Header{Kind: Data, Src: 1, Dst: 2}, valid)
 	hello := &Handshake{byte(Hello)}
 	copy(hello[atMAC:], hello.mac(testKey, nil))
