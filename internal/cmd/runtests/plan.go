@@ -131,6 +131,8 @@ var measuring = []string{
 	"TestKubernetesPropagation", "TestSameRanges", "TestScenarios", "TestScenariosWithSameRanges",
 	"TestPoliciesOfNames", "TestPoliciesOfNewPods", "TestGatewayPropagation", "TestGatewayKeepsServing",
 	"TestLostTransitLink",
+	"TestTransitNodeKill",
+	"TestTransitHeals",
 }
 
 // customStep runs the default tier of the given packages, or the tests that
