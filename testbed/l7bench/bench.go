@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -14,6 +15,7 @@ type options struct {
 	routes              int // 0: no gateway
 	length              time.Duration
 	program, command    string
+	only                string
 }
 
 // load is one kind of request.
@@ -40,6 +42,7 @@ func bench(ctx context.Context, o options) error {
 		{"HTTP/1.1", fmt.Sprintf("64 KiB, %d connections", o.conns), "http1-client", "/large", byHTTP1, opener(sites(0).http1).probe, 0},
 		{"HTTP/2", fmt.Sprintf("unary calls of gRPC, %d connections with %d streams each", grpcConns, grpcStreams), "grpc-client", grpcMethod, byGRPC, probeGRPC, 1.5},
 	}
+	loads = slices.DeleteFunc(loads, func(l load) bool { return !strings.Contains(l.title, o.only) })
 	var missed error
 	if o.rounds > 0 {
 		var proxies []proxy

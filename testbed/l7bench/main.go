@@ -39,6 +39,7 @@ func main() {
 	flag.IntVar(&o.routes, "routes", 0, "compare HTTPS gateways with 1 and with `N` routes")
 	flag.StringVar(&o.program, "clustermesh", "", "the `PROGRAM` whose proxy is measured as \"ours\"")
 	flag.StringVar(&o.command, "proxy", "", "`COMMAND` of one more proxy, which listens on 127.0.0.1:18085")
+	flag.StringVar(&o.only, "only", "", "run only the workloads whose title contains `TEXT`, such as \"64 KiB\"")
 	inspect := flag.Bool("inspect", false, "compare TLS inspection with haproxy")
 	role := flag.String("role", "", "of a child process: backend, tls-origin, net-http, inspecting-proxy, http1-client, http2-client, grpc-client or idle-client")
 	target := flag.String("target", "", "address of the client's proxy, or directory of a server's configuration")

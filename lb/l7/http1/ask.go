@@ -88,7 +88,7 @@ func (u *upstream) readAnswer(fd uintptr) bool {
 	x := u.x
 	for {
 		if x.answer == nil {
-			x.answer = takeBuffer(answerBuffer)
+			x.answer = x.takeAnswerBuffer()
 		}
 		n, err := u.tryRead(fd, x.answer.space())
 		if err == errAgain {
@@ -115,6 +115,15 @@ func (u *upstream) readAnswer(fd uintptr) bool {
 			return true
 		}
 	}
+}
+
+// takeAnswerBuffer returns a small buffer where it may be held for long: by a tunnel,
+// or by a Call, which has no client connection to write to.
+func (x *transfer) takeAnswerBuffer() *buffer {
+	if x.c.conn == nil || x.asksUpgrade() {
+		return takeBuffer(answerBuffer)
+	}
+	return takeResponseBuffer()
 }
 
 // parse the head that the answer begins with, if it is there as a whole; seen bytes were looked at before.

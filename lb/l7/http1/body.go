@@ -84,8 +84,7 @@ func (x *transfer) pass(e *balance.Endpoint, u *upstream) balance.Outcome {
 	x.record.Status = x.ans.status
 	x.answering()
 	x.armBody(boundBoth)
-	x.writeAnswer(part)
-	if _, err := c.write(x.out.bytes()); err != nil {
+	if _, err := c.write(x.withHead(part)); err != nil {
 		return x.broken(u, errClientGone)
 	}
 	if !x.bodyDone() {
@@ -105,6 +104,21 @@ func (x *transfer) pass(e *balance.Endpoint, u *upstream) balance.Outcome {
 		u.keep(e, time.Now(), c.env.Limits.UpstreamIdle)
 	}
 	return x.ans.outcome()
+}
+
+// withHead returns the head for the client, followed by part, which is where the body
+// begins in x.answer. If it fits, the head replaces the backend's, whose fields are
+// then no longer valid.
+func (x *transfer) withHead(part []byte) []byte {
+	x.writeAnswer(nil)
+	body := x.answer.r + x.ans.size
+	start := body - x.out.len()
+	if start < 0 {
+		x.out = x.out.add(part)
+		return x.out.bytes()
+	}
+	copy(x.answer.b[start:], x.out.bytes())
+	return x.answer.b[start : body+len(part)]
 }
 
 // broken ends an answer that has begun and can't be completed.
@@ -143,7 +157,7 @@ func (x *transfer) broken(u *upstream, err error) balance.Outcome {
 func (x *transfer) beginBody() ([]byte, *problem) {
 	h := &x.ans
 	part := x.answer.bytes()[h.size:]
-	x.left, x.toEnd = 0, false
+	x.left, x.toEnd, x.keepFor = 0, false, idleTime(h.idle)
 	switch {
 	case string(x.req.method) == http.MethodHead, h.status == http.StatusNoContent, h.status == http.StatusNotModified:
 		h.chunked = false
@@ -192,7 +206,7 @@ func (x *transfer) countOut() {
 }
 
 // copyBody passes on what there is of the answer's body, and returns whether that was all.
-// It does not splice: that saves the proxy less than it costs the client and the backend.
+// It does not splice: that saves the proxy no more than it costs the client and the backend.
 func (u *upstream) copyBody(fd uintptr) bool {
 	x := u.x
 	c := x.c

@@ -10,13 +10,16 @@ const (
 	bufferClasses = 8
 )
 
-var bufferPools [bufferClasses]sync.Pool // class i holds those of smallBuffer << i
+var (
+	bufferPools     [bufferClasses]sync.Pool // class i holds those of smallBuffer << i
+	responseBuffers sync.Pool
+)
 
 // buffer has bytes from r to w.
 type buffer struct {
-	b     []byte
-	r, w  int
-	class int
+	b    []byte
+	r, w int
+	pool *sync.Pool // nil if it is too large to keep
 }
 
 // takeBuffer of at least size bytes.
@@ -26,18 +29,34 @@ func takeBuffer(size int) *buffer {
 		class++
 	}
 	if class == bufferClasses {
-		return &buffer{b: make([]byte, size), class: class}
+		return &buffer{b: make([]byte, size)}
 	}
-	if b, ok := bufferPools[class].Get().(*buffer); ok {
+	return takeFrom(&bufferPools[class], smallBuffer<<class)
+}
+
+// headroom lets a response's head grow in place when the proxy adds headers.
+const headroom = 512
+
+// takeResponseBuffer returns a buffer for a head and a full body buffer, so that a
+// response of up to 64 KiB takes one read and one write. A second write would cost
+// another pass through the TCP stack, and wake the client twice.
+func takeResponseBuffer() *buffer {
+	b := takeFrom(&responseBuffers, answerBuffer+bodyBuffer)
+	b.r, b.w = headroom, headroom
+	return b
+}
+
+func takeFrom(pool *sync.Pool, size int) *buffer {
+	if b, ok := pool.Get().(*buffer); ok {
 		b.r, b.w = 0, 0
 		return b
 	}
-	return &buffer{b: make([]byte, smallBuffer<<class), class: class}
+	return &buffer{b: make([]byte, size), pool: pool}
 }
 
 func (b *buffer) release() {
-	if b != nil && b.class < bufferClasses {
-		bufferPools[b.class].Put(b)
+	if b != nil && b.pool != nil {
+		b.pool.Put(b)
 	}
 }
 

@@ -35,9 +35,26 @@ func TestAnswersOfAllSizes(t *testing.T) {
 		}
 	}
 	for _, head := range []int{0, answerBuffer / 2, 3 * answerBuffer} {
-		for _, body := range []int{0, 13, answerBuffer, bodyBuffer, answerBuffer + bodyBuffer, len(data)} {
+		for _, body := range []int{0, 13, answerBuffer, bodyBuffer, answerBuffer + bodyBuffer - headroom - 100, answerBuffer + bodyBuffer, len(data)} {
 			ask(0, 64<<10)
 			ask(head, body)
+		}
+	}
+}
+
+// The client's head replaces the backend's in the buffer, unless it has grown too much.
+func TestHeadIsJoinedWithTheBody(t *testing.T) {
+	const head, body = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n", "body"
+	const want = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\nConnection: close\r\n\r\nbody"
+	for _, room := range []int{0, len(want) - len(head+body) - 1, len(want) - len(head+body), headroom} {
+		x := &transfer{c: &conn{closing: true}, answer: takeResponseBuffer()}
+		x.answer.r, x.answer.w = room, room
+		x.answer = x.answer.addString(head + body)
+		if p := x.ans.parseAnswer(x.answer.bytes()[:len(head)], 10); p != nil {
+			t.Fatal(p)
+		}
+		if got := x.withHead(x.answer.bytes()[len(head):]); string(got) != want {
+			t.Errorf("with %d bytes of room, the client gets %q", room, got)
 		}
 	}
 }

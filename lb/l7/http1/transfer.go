@@ -34,6 +34,8 @@ type transfer struct {
 	toEnd   bool
 	strip   bool
 	surplus bool
+	// keepFor is ans.idle, parsed while the head's buffer is still valid.
+	keepFor time.Duration
 
 	tunnelled int64 // bytes from the client after a switch of protocols
 

@@ -220,8 +220,8 @@ func (u *upstream) leavePool() {
 
 // keep the connection for the next request.
 func (u *upstream) keep(e *balance.Endpoint, now time.Time, idle time.Duration) {
-	if said := u.x.ans.idle; said != nil {
-		u.idle = idleTime(said)
+	if u.x.ans.idle != nil {
+		u.idle = u.x.keepFor
 	}
 	u.x, u.request, u.err = nil, nil, nil
 	u.used, u.since = true, now
