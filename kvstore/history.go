@@ -105,7 +105,15 @@ func (s *Shared) retireHistory() {
 }
 
 // serving reports whether other nodes use this one as a proxy. Needs state.
-func (s *Shared) serving() bool { return time.Since(s.requested) < proxyLinger }
+func (s *Shared) serving() bool {
+	return time.Since(s.requested) < proxyLinger || s.history != nil && s.history.hasClients()
+}
+
+func (h *history) hasClients() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.clients) > 0
+}
 
 func (h *history) run() {
 	defer h.cancel()

@@ -5,8 +5,10 @@ package kvstore
 import (
 	"context"
 	"errors"
+	"io"
 	"math"
 	"net"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -17,6 +19,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/proxy/grpcproxy"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
@@ -206,7 +209,7 @@ func (h *history) watchServer() pb.WatchServer {
 		started := make(chan struct{})
 		running := h.s.spawn(func() {
 			var stopped <-chan struct{}
-			h.watches, stopped = grpcproxy.NewWatchProxy(h.ctx, zap.NewNop(), &clientv3.Client{KV: permitted{}, Watcher: historyWatcher{h: h}})
+			h.watches, stopped = newWatchProxy(h.ctx, historyWatcher{h: h})
 			close(started)
 			<-stopped
 		})
@@ -215,6 +218,26 @@ func (h *history) watchServer() pb.WatchServer {
 		}
 	})
 	return h.watches
+}
+
+// newWatchProxy starts etcd's gRPC proxy. stopped is closed when it has ended.
+//
+// When the last client of a range leaves, the proxy waits a second for its upstream
+// goroutine, logs an error, and closes a channel on which that goroutine then panics.
+// A paused or starved process gets there. So the log hook extends the wait, in steps
+// that each let the goroutine run.
+func newWatchProxy(ctx context.Context, upstream clientv3.Watcher) (server pb.WatchServer, stopped <-chan struct{}) {
+	core := zapcore.NewCore(zapcore.NewJSONEncoder(zapcore.EncoderConfig{}), zapcore.AddSync(io.Discard), zapcore.ErrorLevel)
+	log := zap.New(core, zap.Hooks(func(entry zapcore.Entry) error {
+		if entry.Message == "failed to cancel etcd watcher" {
+			for range 200 {
+				runtime.Gosched()
+				time.Sleep(10 * time.Millisecond)
+			}
+		}
+		return nil
+	}))
+	return grpcproxy.NewWatchProxy(ctx, log, &clientv3.Client{KV: permitted{}, Watcher: upstream})
 }
 
 // singleWatch hands one validated request to the gRPC proxy.
@@ -263,6 +286,9 @@ type historyWatcher struct {
 func (w historyWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
 	out := make(chan clientv3.WatchResponse)
 	send := func(resp clientv3.WatchResponse) bool {
+		if ctx.Err() != nil {
+			return false // see newWatchProxy
+		}
 		select {
 		case out <- resp:
 			return true

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// pairInterval is the mean time between two health checks of working proxies.
+	// pairInterval is the mean time between two health checks of idle proxies.
 	// It can be long, because a proxy that loses the etcd ends its streams, and a
 	// proxy that hangs is noticed when the other one delivers.
 	pairInterval = 5 * time.Second
@@ -138,6 +138,10 @@ func (r *router) run(ctx context.Context) {
 			return
 		case <-r.doubt:
 		case <-timer.C:
+			if left := r.provenFor(); left > 0 {
+				timer.Reset(left + rand.N(probeInterval))
+				continue
+			}
 		}
 		timer.Reset(r.round(ctx))
 		r.retireHistory()
@@ -145,6 +149,19 @@ func (r *router) run(ctx context.Context) {
 			sleep(ctx, minRound)
 		}
 	}
+}
+
+// provenFor returns how long no health check is needed. Changes that the preferred
+// proxies both deliver, such as the peer's heartbeat, show that all is well.
+func (r *router) provenFor() time.Duration {
+	others, _, _ := r.candidates()
+	connected, _ := r.contact.heard()
+	r.state.Lock()
+	defer r.state.Unlock()
+	if !connected || len(others) < 2 || r.route.kind != routePair || !slices.Equal(r.route.via, others[:2]) || r.history != nil {
+		return 0
+	}
+	return quietLimit - time.Since(r.delivered)
 }
 
 // round chooses the route, and returns the time until the next round.

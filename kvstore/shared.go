@@ -67,6 +67,8 @@ type Shared struct {
 	setbacks  map[string]int
 	// requested is when another node last used this one as a proxy.
 	requested time.Time
+	// delivered is when the route last delivered changes.
+	delivered time.Time
 	probed    probeResult
 	probing   *runningProbe
 	history   *history
@@ -173,6 +175,7 @@ func (s *Shared) progressed() {
 	s.state.Lock()
 	defer s.state.Unlock()
 	clear(s.setbacks)
+	s.delivered = time.Now()
 }
 
 func (s *Shared) avoid(node string, p penalty, cause error) {

@@ -132,7 +132,9 @@ func (a *agent) start() error {
 		}
 		a.followers = append(a.followers, f)
 		m.spawn(f.Run)
-		if c == a.cluster {
+		// The baseline has one heartbeat writer per cluster too. If all may write,
+		// their duplicates saturate the machine.
+		if c == a.cluster && (!m.direct || a == c.agents[0]) {
 			m.spawn(func(ctx context.Context) error { return a.beat(ctx, f) })
 		}
 	}
@@ -150,7 +152,6 @@ func (a *agent) followRoster(ctx context.Context) error {
 	return nil
 }
 
-// beat writes heartbeats. In the baseline the roster is empty, so all have rank 0.
 func (a *agent) beat(ctx context.Context, own *clustermesh.Follower) error {
 	return clustermesh.BeatInTurn(ctx, a.stores[a.cluster.Name], a.node.Name, time.Now, func() time.Duration {
 		if state := own.State(); state.Info != nil {

@@ -76,10 +76,6 @@ func run(ctx context.Context, o options) error {
 	if err := m.settle(); err != nil {
 		return err
 	}
-	// A collection of all agents' heaps at once is no part of any agent's latency.
-	runtime.GC()
-	debug.SetGCPercent(-1)
-	debug.SetMemoryLimit(12 << 30)
 
 	first, err := m.sample()
 	if err != nil {
@@ -92,6 +88,13 @@ func run(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
+	// A collection of all agents' heaps at once is no part of any agent's latency.
+	runtime.GC()
+	debug.SetGCPercent(-1)
+	if err := m.pause(2 * time.Second); err != nil {
+		return err
+	}
+	fmt.Printf("Measuring %d changes after %s\n", o.changes, time.Since(begun).Round(time.Second))
 	latencies, err := m.propagate()
 	if err != nil {
 		return err
