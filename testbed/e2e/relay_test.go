@@ -287,7 +287,7 @@ func TestTransitHeals(t *testing.T) {
 		}
 	}
 	heals("expired NAT mappings", time.Second, transit.UDP, func() { r.inject(r.bed.ExpireNAT(ctx, "west")) })
-	heals("blocking UDP", time.Second, transit.TCP, func() { r.inject(r.bed.BlockUDP(ctx, "west", true)) })
+	heals("blocking UDP", 2*time.Second, transit.TCP, func() { r.inject(r.bed.BlockUDP(ctx, "west", true)) })
 	heals("expired NAT mappings without UDP", 4*time.Second, transit.TCP, func() { r.inject(r.bed.ExpireNAT(ctx, "west")) })
 	heals("unblocking UDP", time.Second, transit.UDP, func() { r.inject(r.bed.BlockUDP(ctx, "west", false)) })
 	for _, node := range []string{"node1", "node2"} {

@@ -3,6 +3,7 @@ package relay
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"sync"
@@ -87,7 +88,10 @@ func (d *dialer) run() {
 			for _, endpoint := range s.addresses {
 				d.attempt(&attempts, func() error { return d.dialAll(&attempts, endpoint, g) })
 			}
-			again = time.After(redialPause(round, linked))
+			// Hubs that redial in step would always meet the same node behind a
+			// round-robin load balancer.
+			pause := redialPause(round, linked)
+			again = time.After(pause/2 + rand.N(pause))
 		}
 		select {
 		case <-again:
