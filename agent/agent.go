@@ -219,6 +219,11 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	if err := a.setupTransit(); err != nil {
 		return err
 	}
+	relay, stopSupervising, err := a.superviseTransit(ctx)
+	if err != nil {
+		return err
+	}
+	defer stopSupervising()
 	if err := a.setupKernel(ctx); err != nil {
 		return err
 	}
@@ -289,9 +294,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	if err := a.followPeers(ctx, tasks); err != nil {
 		return errors.Join(err, tasks.Wait())
 	}
-	if err := a.startTransit(ctx, tasks); err != nil {
-		return errors.Join(err, tasks.Wait())
-	}
+	tasks.Go(func() error { return a.configureTransit(ctx, relay) })
 	a.reconcile(ctx, tasks)
 	a.followOwn(ctx, tasks)
 	a.followKubernetes(ctx, tasks)

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"causeway/identity"
+	"causeway/tunnel/transit"
 )
 
 // linkDown reports whether a peer is on the transit path, and this node has no
@@ -16,11 +17,21 @@ func (a *agent) linkDown(cluster string) bool {
 	return false
 }
 
-// watchTransitLinks tells gossip when a transit link is lost or restored.
+// watchTransitLinks tells gossip when a transit link is lost or restored, and
+// repeats the WireGuard handshakes that were sent while it was down.
 func (a *agent) watchTransitLinks(ctx context.Context) error {
+	var before transit.Status
 	for {
 		changed := a.transit.Changed()
 		a.life.gossip.LinksChanged()
+		status := a.transit.Status()
+		for _, peer := range status.Peers {
+			if peer.Up && !before.Peer(peer.Cluster).Up {
+				a.log.Debug("the transit link is up", "peer", peer.Cluster)
+				a.enc.Retry(peer.Cluster)
+			}
+		}
+		before = status
 		select {
 		case <-changed:
 		case <-ctx.Done():

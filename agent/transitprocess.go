@@ -9,9 +9,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"causeway/companion"
@@ -26,32 +26,42 @@ const (
 	transitSteady = 3 * time.Second
 )
 
-// startTransit keeps the transit configuration current, and the process running
-// while there is one.
-func (a *agent) startTransit(ctx context.Context, tasks *errgroup.Group) error {
+// superviseTransit keeps the transit process running while there is a
+// configuration, until stop is called. After a reboot it starts with the saved
+// one, so that the links come up while the datapath loads.
+func (a *agent) superviseTransit(ctx context.Context) (p *transitProcess, stop func(), err error) {
 	program, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("locate this binary to run the transit process: %w", err)
+		return nil, nil, fmt.Errorf("locate this binary to run the transit process: %w", err)
 	}
 	build, err := l7.BuildID()
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
 	dir, err := filepath.Abs(a.cfg.transitDir())
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
-	p := &transitProcess{
+	p = &transitProcess{
 		client: a.transit, command: []string{program, "transit", dir, build}, socket: transit.Socket(dir), cgroup: a.cfg.Transit.Cgroup,
 		output: companion.Log{Path: filepath.Join(dir, "transit.log"), Largest: 1 << 20}, log: a.log, configured: make(chan struct{}, 1),
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { p.run(ctx) })
+	return p, func() {
+		cancel()
+		running.Wait()
+	}, nil
+}
+
+// configureTransit keeps the configuration of the transit process current.
+func (a *agent) configureTransit(ctx context.Context, p *transitProcess) error {
 	c := &transitConfigurer{agent: a, configured: func() {
 		p.output.Trim()
 		wakeUp(p.configured)
 	}}
-	tasks.Go(func() error { return c.run(ctx) })
-	tasks.Go(func() error { return p.run(ctx) })
-	return nil
+	return c.run(ctx)
 }
 
 // transitProcess supervises the node's transit process, which outlives the
@@ -65,7 +75,7 @@ type transitProcess struct {
 	configured     chan struct{}
 }
 
-func (p *transitProcess) run(ctx context.Context) error {
+func (p *transitProcess) run(ctx context.Context) {
 	backoff := companion.Backoff{First: 100 * time.Millisecond, Longest: 5 * time.Second}
 	for failures := 0; ctx.Err() == nil; {
 		if p.client.Config() == nil {
@@ -91,7 +101,6 @@ func (p *transitProcess) run(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 	}
-	return nil
 }
 
 // follow adopts or starts the process, and reads its status until it fails.

@@ -232,3 +232,36 @@ func (w *WireGuard) Renew(node identity.NodeName, since time.Time) {
 	}
 	w.wake()
 }
+
+// retryGrace lets an initiation that waited for the path complete, before its
+// peer is added again.
+const retryGrace = 150 * time.Millisecond
+
+// Retry repeats the unanswered handshakes with a cluster's nodes without waiting
+// for their backoff. Call it when the path to the cluster has come up. Existing
+// sessions are not affected.
+func (w *WireGuard) Retry(cluster string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := time.Now()
+	for _, s := range w.inUse() {
+		for key, x := range s.sessions {
+			if p := w.peers.byKey[key]; p != nil && p.node.Cluster == cluster {
+				x.retry(s.goesFirst(p), now)
+			}
+		}
+	}
+	w.wake()
+}
+
+// retry brings the next attempt forward. Both ends see the path come up at the
+// same time, so they still take turns.
+func (x *session) retry(first bool, now time.Time) {
+	if x.shaken || x.asked == 0 || x.due.IsZero() {
+		return
+	}
+	x.asked, x.due = 1, now.Add(retryGrace)
+	if !first {
+		x.due = x.due.Add(letGoFirst / 2)
+	}
+}

@@ -143,3 +143,22 @@ func TestSilentPeersStay(t *testing.T) {
 		}
 	})
 }
+
+func TestRetryWhenThePathComesUp(t *testing.T) {
+	now := time.Now()
+	backedOff := session{asked: 6, due: now.Add(longestWait)}
+	first, second := backedOff, backedOff
+	first.retry(true, now)
+	second.retry(false, now)
+	if !now.Before(first.due) || !first.due.Before(second.due) || second.due.Sub(now) > firstWait/2 {
+		t.Errorf("the ends ask after %s and %s, want soon and in turn", first.due.Sub(now), second.due.Sub(now))
+	}
+	for name, x := range map[string]session{
+		"established": {shaken: true}, "waiting for its first turn": {due: now.Add(letGoFirst)}, "without an endpoint": {asked: 1},
+	} {
+		before := x
+		if x.retry(true, now); x != before {
+			t.Errorf("a session that is %s became %+v", name, x)
+		}
+	}
+}

@@ -354,6 +354,19 @@ func (e *Encryption) Renew(node identity.NodeName, since time.Time) {
 	}
 }
 
+// retrier is not part of WireGuard, because a released interface cannot grow.
+type retrier interface{ Retry(cluster string) }
+
+var _ retrier = (*tunnel.WireGuard)(nil)
+
+// Retry repeats the unanswered WireGuard handshakes with a cluster's nodes.
+func (e *Encryption) Retry(cluster string) {
+	wg, _, _ := e.current()
+	if r, ok := wg.(retrier); ok {
+		r.Retry(cluster)
+	}
+}
+
 // isReached tells whether nothing is known against a node and the way to its cluster.
 func (e *Encryption) isReached(node identity.NodeName) bool {
 	t, txn := e.cfg.Tables, e.cfg.Tables.DB.ReadTxn()

@@ -46,6 +46,19 @@ func redialPause(round int, linked bool) time.Duration {
 	return min(quick<<min(max(round-quickRounds, 0), 5), 2*time.Second)
 }
 
+// outagePause limits the time between rounds after the last link was
+// lost. A peer that restarts cannot dial back, so its recovery waits for a round.
+// A TCP attempt that hangs holds a slot for connectTimeout, so those are rarer.
+func outagePause(k kind, outage time.Duration) time.Duration {
+	switch {
+	case outage > time.Minute:
+		return 2 * time.Second
+	case k == overUDP:
+		return 200 * time.Millisecond
+	}
+	return 500 * time.Millisecond
+}
+
 // count returns how many transit nodes lack a link with the preferred key, and
 // whether there is a link with any key.
 func (d *dialer) count() (lacking int, linked bool) {
@@ -76,10 +89,19 @@ func (d *dialer) tick() {
 func (d *dialer) run() {
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
+	var wasLinked bool
+	var lost time.Time // zero unless there was a link, and now is none
 	for round := 0; ; round++ {
 		var again <-chan time.Time
 		s := d.peer.settings.Load()
-		if lacking, linked := d.count(); lacking > 0 && len(s.keys) > 0 {
+		lacking, linked := d.count()
+		if linked && !wasLinked {
+			round, lost = 0, time.Time{} // The other transit nodes are probably up too.
+		} else if wasLinked && !linked {
+			lost = time.Now()
+		}
+		wasLinked = linked
+		if lacking > 0 && len(s.keys) > 0 {
 			// The peer may not know the preferred key yet.
 			g := s.keys[0]
 			if !linked {
@@ -88,9 +110,12 @@ func (d *dialer) run() {
 			for _, endpoint := range s.addresses {
 				d.attempt(&attempts, func() error { return d.dialAll(&attempts, endpoint, g) })
 			}
+			pause := redialPause(round, linked)
+			if !lost.IsZero() {
+				pause = min(pause, outagePause(d.kind, time.Since(lost)))
+			}
 			// Hubs that redial in step would always meet the same node behind a
 			// round-robin load balancer.
-			pause := redialPause(round, linked)
 			again = time.After(pause/2 + rand.N(pause))
 		}
 		select {

@@ -18,6 +18,10 @@ import (
 // A node waits this long for a transit node's welcome, at first and at most.
 const firstHelloWait, longestHelloWait = 100 * time.Millisecond, time.Second
 
+// quickHellos is how many hellos a new uplink sends before it backs off. When a
+// whole cluster starts, the transit nodes may be a moment behind.
+const quickHellos = 20
+
 // remote names a peer's node in frames.
 type remote struct {
 	peer uint8
@@ -247,7 +251,7 @@ func (u *uplink) present() bool {
 }
 
 func (u *uplink) keep() {
-	for wait := firstHelloWait; u.grant.ctx.Err() == nil; {
+	for wait, hellos := firstHelloWait, 0; u.grant.ctx.Err() == nil; {
 		if u.present() {
 			wait = firstHelloWait
 			select {
@@ -262,7 +266,9 @@ func (u *uplink) keep() {
 		}
 		<-ctx.Done()
 		cancel()
-		wait = min(2*wait, longestHelloWait)
+		if hellos++; hellos >= quickHellos {
+			wait = min(2*wait, longestHelloWait)
+		}
 	}
 }
 
