@@ -42,14 +42,23 @@ func BenchmarkBigTCP(b *testing.B) {
 				b.Fatalf("BIG TCP is off: %s", state.Reason)
 			}
 			path, took := course{from.ns, to.ns, to.addr()}, map[bigtcp.Mode]time.Duration{}
+			// Without encryption, turnMiB take 25 ms, much of it in TCP's slow start.
+			// Where both sides should be equal, short turns keep the noise low.
+			mib := 4 * turnMiB
+			switch {
+			case !c.on:
+				mib = turnMiB / 8
+			case c.opts.encrypted:
+				mib = turnMiB
+			}
 			path.turn(b) // The first one would pay for warming up.
 			for b.Loop() {
 				for _, mode := range []bigtcp.Mode{c.mode, bigtcp.Off, bigtcp.Off, c.mode} {
 					m.setBigTCP(mode)
-					took[mode] += path.turn(b)
+					took[mode] += path.send(b, mib)
 				}
 			}
-			bits := float64(2 * b.N * turnMiB << 20 * 8)
+			bits := float64(2 * b.N * mib << 20 * 8)
 			b.ReportMetric(bits/float64(took[c.mode]), "big-tcp")
 			b.ReportMetric(bits/float64(took[bigtcp.Off]), "off")
 		})

@@ -205,8 +205,8 @@ func TestBigTCP(t *testing.T) {
 						there, back = there+int(e.Added.Bytes), back+int(e.Added.ReplyBytes)
 					}
 				}
-				// Headers add to the payload, and on a slow machine many retransmissions.
-				if min(there, back) < total || max(there, back) > 4*total {
+				// Headers and retransmissions add to the payload.
+				if min(there, back) < total || max(there, back) > 2*total {
 					t.Errorf("%s counted %d and %d bytes, want %d and some overhead", n.row.Name, there, back, total)
 				}
 			}
@@ -232,26 +232,34 @@ func TestBigTCP(t *testing.T) {
 			must(t, n.dp.Proxy().Set([]*net.TCPListener{n.ns.serveBulk(t, "127.0.0.1:0"), n.ns.serveBulk(t, "[::1]:0")}))
 			bulk(t, client.ns.dialBulk(t, n.shop()), client.ns.watchBig(t, true), client.ns.watchBig(t, false))
 		})
-		client.restrict(t, far, 2)
-		far.restrict(t, client, 2)
-		t.Run("policy", func(t *testing.T) {
-			bulk(t, client.ns.dialBulk(t, at(far)), watchEnds(t, whole, client.ns, far.ns)...)
-		})
-		t.Run("path MTU", func(t *testing.T) {
-			conn, watches := client.ns.dialBulk(t, at(far)), watchEnds(t, whole, client.ns, far.ns)
-			bulk(t, conn, watches...)
-			if dropped := unwantedDrops(m.nodes...); len(dropped) != 0 {
-				t.Errorf("packets were dropped: %v", dropped)
-			}
-			m.narrow(1300)
-			bulk(t, conn, watches...)
-			if mtu := pathMTU(t, conn); mtu != 1300 || n.drops(datapath.DropTooBig) == 0 {
-				t.Errorf("the path MTU is %d after %d packets that were too big, want 1300", mtu, n.drops(datapath.DropTooBig))
-			}
-			if denied := n.drops(datapath.DropPolicy); denied != 0 {
-				t.Errorf("policy dropped %d packets or errors about them", denied)
-			}
-		})
+		if tooBig := n.drops(datapath.DropTooBig) + far.node.drops(datapath.DropTooBig); tooBig != 0 {
+			t.Errorf("%d packets were too big, although their segments fit", tooBig)
+		}
+	})
+}
+
+func TestBigTCPWithPolicyAndPathMTU(t *testing.T) {
+	eachFamily(t, func(t *testing.T, opts options) {
+		m := newMesh(t, opts, 1, 2)
+		n := m.nodes[0]
+		client, server := n.addPod(300), m.nodes[1].addPod(301)
+		server.ns.serveBulk(t, ":7001")
+		watches := watchEnds(t, m.forceBigTCP(t), client.ns, server.ns)
+		client.restrict(t, server, 2)
+		server.restrict(t, client, 2)
+		conn := client.ns.dialBulk(t, netip.AddrPortFrom(server.addr(), 7001))
+		bulk(t, conn, watches...)
+		if dropped := unwantedDrops(m.nodes...); len(dropped) != 0 {
+			t.Errorf("packets were dropped: %v", dropped)
+		}
+		m.narrow(1300)
+		bulk(t, conn, watches...)
+		if mtu := pathMTU(t, conn); mtu != 1300 || n.drops(datapath.DropTooBig) == 0 {
+			t.Errorf("the path MTU is %d after %d packets that were too big, want 1300", mtu, n.drops(datapath.DropTooBig))
+		}
+		if denied := n.drops(datapath.DropPolicy); denied != 0 {
+			t.Errorf("policy dropped %d packets or errors about them", denied)
+		}
 	})
 }
 

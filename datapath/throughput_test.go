@@ -101,7 +101,9 @@ func BenchmarkThroughput(b *testing.B) {
 var chunk = make([]byte, 1<<20)
 
 // turn returns how long it has taken until all had arrived.
-func (s course) turn(b *testing.B) time.Duration {
+func (s course) turn(b *testing.B) time.Duration { return s.send(b, turnMiB) }
+
+func (s course) send(b *testing.B, mib int) time.Duration {
 	at := netip.AddrPortFrom(s.addr, 7001)
 	received := s.to.receive(b, netip.AddrPortFrom(netip.IPv4Unspecified(), at.Port()))
 	conn, err := s.from.dial(b, "tcp", at)
@@ -110,14 +112,14 @@ func (s course) turn(b *testing.B) time.Duration {
 	}
 	must(b, conn.SetDeadline(time.Time{}))
 	began := time.Now()
-	for range turnMiB {
+	for range mib {
 		if _, err := conn.Write(chunk); err != nil {
 			b.Fatal(err)
 		}
 	}
 	conn.Close()
-	if got := <-received; got != turnMiB<<20 {
-		b.Errorf("%d bytes of %d MiB arrived", got, turnMiB)
+	if got := <-received; got != int64(mib)<<20 {
+		b.Errorf("%d bytes of %d MiB arrived", got, mib)
 	}
 	return time.Since(began)
 }

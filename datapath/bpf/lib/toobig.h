@@ -50,7 +50,8 @@ static __always_inline __u32 segment_len(struct __sk_buff *skb, const struct pac
 		return p->header_len + 8 + skb->gso_size; /* UDP's header */
 	/* The upper 4 bits of byte 12 are the header's length in words. */
 	bpf_skb_load_bytes(skb, ETH_HLEN + p->header_len + 12, &doff, sizeof(doff));
-	return p->header_len + (doff >> 4) * 4 + skb->gso_size;
+	/* Segments have no jumbo header. */
+	return (p->version == 6 ? sizeof(struct ipv6hdr) : p->header_len) + (doff >> 4) * 4 + skb->gso_size;
 }
 
 /* Tells whether a packet gets to a node. */
