@@ -27,6 +27,9 @@ apiServer:
 # WireGuard encryption: all, inter-cluster or off. Default: all; in chained mode inter-cluster.
 encryption: ""
 
+# BIG TCP for pods: off, on, or auto to enable it only while no path gets slower. Default: off.
+bigTCP: ""
+
 # Pod traffic that leaves the mesh is SNATed to the node's address. Disable that with
 # {enabled: false}, or exempt destinations with {exclude: [192.0.2.0/24]}.
 masquerade: {}
@@ -129,6 +132,13 @@ gateway:
 # Addresses for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST. Nodes announce them
 # with ARP and NDP.
 addressPool: []
+
+# Limits for large meshes; see docs/use/sizing.md. The defaults are:
+#   addresses: 524288           # pod and node IPs in the mesh
+#   backends: 262144            # backends of all Services, once for each port
+#   frontends: 65536            # Services' pairs of address and port
+#   peerEntries: 250000         # etcd entries imported from each peer
+limits: {}
 
 # Flow records; see docs/use/monitoring.md. For example:
 #   enabled: false              # record no flows

@@ -35,16 +35,21 @@ encryption:
 masquerade: {{ default dict .Values.masquerade | toJson }}{{ if or false (dig "ports" "gossip" "" $.Values.AsMap) (dig "ports" "meshGossip" "" $.Values.AsMap) }}
 gossip:{{ end }}{{ with (dig "ports" "gossip" "" $.Values.AsMap) }}
   port: {{ toJson . }}{{ end }}{{ with (dig "ports" "meshGossip" "" $.Values.AsMap) }}
-  meshPort: {{ toJson . }}{{ end }}{{ if or false (dig "aliases" "" $.Values.AsMap) (dig "ports" "peering" "" $.Values.AsMap) (dig "transit" "addresses" "" $.Values.AsMap) }}
+  meshPort: {{ toJson . }}{{ end }}{{ if or false (dig "aliases" "" $.Values.AsMap) (dig "ports" "peering" "" $.Values.AsMap) (dig "transit" "addresses" "" $.Values.AsMap) (dig "limits" "peerEntries" "" $.Values.AsMap) }}
 peering:{{ end }}{{ with (dig "aliases" "" $.Values.AsMap) }}
   aliases: {{ toJson . }}{{ end }}{{ with (dig "ports" "peering" "" $.Values.AsMap) }}
   port: {{ toJson . }}{{ end }}{{ with (dig "transit" "addresses" "" $.Values.AsMap) }}
-  transitEndpoints: {{ toJson . }}{{ end }}{{ if or false (dig "transit" "service" "" $.Values.AsMap) (dig "ports" "transit" "" $.Values.AsMap) (dig "ports" "transitCluster" "" $.Values.AsMap) (dig "ports" "transitForward" "" $.Values.AsMap) }}
+  transitEndpoints: {{ toJson . }}{{ end }}{{ with (dig "limits" "peerEntries" "" $.Values.AsMap) }}
+  quota: {{ toJson . }}{{ end }}{{ if or false (dig "transit" "service" "" $.Values.AsMap) (dig "ports" "transit" "" $.Values.AsMap) (dig "ports" "transitCluster" "" $.Values.AsMap) (dig "ports" "transitForward" "" $.Values.AsMap) }}
 transit:{{ end }}{{ with (dig "transit" "service" "" $.Values.AsMap) }}
   expose: {{ toJson true }}{{ end }}{{ with (dig "ports" "transit" "" $.Values.AsMap) }}
   port: {{ toJson . }}{{ end }}{{ with (dig "ports" "transitCluster" "" $.Values.AsMap) }}
   clusterPort: {{ toJson . }}{{ end }}{{ with (dig "ports" "transitForward" "" $.Values.AsMap) }}
-  forwardPort: {{ toJson . }}{{ end }}{{ if or false (dig "ports" "etcdPeer" "" $.Values.AsMap) (dig "ports" "nodeAPI" "" $.Values.AsMap) (dig "ports" "holder" "" $.Values.AsMap) }}
+  forwardPort: {{ toJson . }}{{ end }}{{ if or false (dig "limits" "addresses" "" $.Values.AsMap) (dig "limits" "backends" "" $.Values.AsMap) (dig "limits" "frontends" "" $.Values.AsMap) }}
+maps:{{ end }}{{ with (dig "limits" "addresses" "" $.Values.AsMap) }}
+  addresses: {{ toJson . }}{{ end }}{{ with (dig "limits" "backends" "" $.Values.AsMap) }}
+  backends: {{ toJson . }}{{ end }}{{ with (dig "limits" "frontends" "" $.Values.AsMap) }}
+  frontends: {{ toJson . }}{{ end }}{{ if or false (dig "ports" "etcdPeer" "" $.Values.AsMap) (dig "ports" "nodeAPI" "" $.Values.AsMap) (dig "ports" "holder" "" $.Values.AsMap) }}
 controlPorts:{{ end }}{{ with (dig "ports" "etcdPeer" "" $.Values.AsMap) }}
   etcdPeer: {{ toJson . }}{{ end }}{{ with (dig "ports" "nodeAPI" "" $.Values.AsMap) }}
   nodeAPI: {{ toJson . }}{{ end }}{{ with (dig "ports" "holder" "" $.Values.AsMap) }}
@@ -55,7 +60,8 @@ proxy:
   cgroup: /sys/fs/cgroup/causeway/proxy{{ include "causeway.tracing" . }}{{ include "causeway.flows" . }}{{ include "causeway.hubble" . }}
 logLevel: {{ .Values.logLevel | quote }}
 socket: /run/causeway/agent.sock
-stateDir: /var/lib/causeway{{ if (or .Values.nodeCredentials (.Values.workloadIdentity).enabled (.Values.tlsInspection).enabled) }}
+stateDir: /var/lib/causeway{{ with (dig "bigTCP" "" $.Values.AsMap) }}
+bigTCP: {{ toJson . }}{{ end }}{{ if (or .Values.nodeCredentials (.Values.workloadIdentity).enabled (.Values.tlsInspection).enabled) }}
 nodeAPI:
   namespace: {{ .Release.Namespace | quote }}
   tokenFile: /var/run/secrets/causeway.io/token{{ end }}{{ if or false (dig "nodeCredentials" "" $.Values.AsMap) }}
@@ -76,6 +82,7 @@ workloadIdentity:{{ end }}{{ with (dig "workloadIdentity" "enabled" "" $.Values.
 {{- if and (dig "routeByAddress" "" $.Values.AsMap) (ne .Values.mode "chained") }}{{ fail "routeByAddress requires mode chained" }}{{ end -}}
 {{- if and .Values.etcd.nodes (ne (len (default list .Values.etcd.nodes)) (int .Values.etcd.members)) }}{{ fail "etcd.nodes must list one node for each of etcd.members" }}{{ end -}}
 {{- if and .Values.etcd.nodes .Values.etcd.storageClass }}{{ fail "etcd.nodes and etcd.storageClass are mutually exclusive" }}{{ end -}}
+{{- if and (eq .Values.mode "chained") (has (toString .Values.bigTCP) (list "on" "true")) }}{{ fail "bigTCP must be auto or off in chained mode" }}{{ end -}}
 {{- if and (eq .Values.mode "chained") (eq (toString .Values.encryption) "all") }}{{ fail "encryption must be inter-cluster or off in chained mode" }}{{ end -}}
 {{- end -}}
 {{- define "causeway.tolerations" -}}

@@ -29,6 +29,9 @@ spec:
     - jsonPath: .status.clusterID
       name: ID
       type: integer
+    - jsonPath: .status.path
+      name: Path
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -64,8 +67,18 @@ spec:
                   pattern: ^[][A-Za-z0-9_.:-]+$
                   type: string
                 maxItems: 8
-                minItems: 1
                 type: array
+              path:
+                description: Forces a path when the clusters connect. By default,
+                  the first of direct, public and transit that works is used.
+                enum:
+                - auto
+                - direct
+                - public
+                - transit
+                - transit-udp
+                - transit-tcp
+                type: string
               secretRef:
                 description: A Secret in Causeway's namespace. Its key sharedSecret
                   holds at least 32 random characters.
@@ -77,8 +90,17 @@ spec:
                 required:
                 - name
                 type: object
+              transitEndpoints:
+                description: The other cluster's transit port, each HOST or HOST:PORT.
+                  The default port is 7970. Without this and endpoints, the other
+                  cluster must dial this one.
+                items:
+                  maxLength: 260
+                  pattern: ^[][A-Za-z0-9_.:-]+$
+                  type: string
+                maxItems: 8
+                type: array
             required:
-            - endpoints
             - secretRef
             type: object
           status:
@@ -133,6 +155,9 @@ spec:
               observedGeneration:
                 format: int64
                 type: integer
+              path:
+                description: How the clusters reach each other, while they are connected.
+                type: string
             type: object
         required:
         - spec

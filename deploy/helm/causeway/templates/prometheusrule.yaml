@@ -78,4 +78,18 @@ spec:
       annotations:
         summary: "{{ "{{" }} $value {{ "}}" }} nodes or agents in cluster {{ "{{" }} $labels.cluster {{ "}}" }} are down"
         action: "Run clustermesh members to find them"
+    - alert: CausewayMapFull
+      expr: causeway_map_waiting_entries > 0
+      for: 1m
+      labels: {severity: critical}
+      annotations:
+        summary: "BPF map {{ "{{" }} $labels.map {{ "}}" }} of {{ "{{" }} $labels.instance {{ "}}" }} is full, so {{ "{{" }} $value {{ "}}" }} entries are not applied"
+        action: "Run clustermesh status on that node, which names the limit to raise"
+    - alert: CausewayMapFilling
+      expr: causeway_map_entries / causeway_map_capacity > 0.9
+      for: 10m
+      labels: {severity: warning}
+      annotations:
+        summary: "BPF map {{ "{{" }} $labels.map {{ "}}" }} of {{ "{{" }} $labels.instance {{ "}}" }} is {{ "{{" }} $value | humanizePercentage {{ "}}" }} full"
+        action: "Run clustermesh upgrade with a higher --max-{{ "{{" }} $labels.map {{ "}}" }}"
 {{- end }}
