@@ -3,9 +3,11 @@ package kvstore
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -143,7 +145,12 @@ func TestFullEtcdIsReportedAndStaysReadable(t *testing.T) {
 	eventually(t, "the first inspection", func() bool { return s.Status().Members == 1 })
 	fillUp(t, s, 1000)
 	// The next periodic inspection is minutes away.
-	eventually(t, "status says that etcd is full", func() bool {
+	// Defragmenting can make room once, so the writes go on.
+	more := 0
+	within(t, 2*time.Minute, "status says that etcd is full", func() bool {
+		if s.Put(t.Context(), fmt.Sprint(Prefix, "more/", more), make([]byte, 256<<10)) == nil {
+			more++
+		}
 		status := s.Status()
 		return status.Connected && status.Space > 0.8 && len(status.Findings) > 0
 	})
