@@ -234,7 +234,9 @@ func printPeer(p *printer, x *api.Peer) {
 	for _, warning := range x.Warnings {
 		p.about("warning", p.paint(yellow, printable(warning)))
 	}
-	p.about("path", peerPathText(x))
+	if x.Path != "" { // An agent of an earlier release does not report it.
+		p.about("path", peerPathText(x))
+	}
 	if x.Drained {
 		p.about("traffic", p.paint(yellow, drainedPeer))
 	}

@@ -33,7 +33,7 @@ func TestTestbedRefusesWithAReason(t *testing.T) {
 		{"testbed pod run east/node1 web --labels app -- ls", exitNotAsked, "KEY=VALUE"},
 		{"testbed pod delete web", exitNotAsked, "such as east/web"},
 		{"testbed kill agent east", exitNotAsked, "such as east/node1"},
-		{"testbed kill pod east/web", exitNotAsked, "agent, kvstore, node, cluster, wireguard, proxy, controller, kubelet, apiserver, controller-manager or scheduler"},
+		{"testbed kill pod east/web", exitNotAsked, "agent, kvstore, node, cluster, wireguard, proxy, transit, controller, kubelet, apiserver, controller-manager or scheduler"},
 		{"testbed kill cluster west/node1", exitNotAsked, "specify a cluster"},
 		{"testbed kill wireguard west", exitNotAsked, "such as east/node1"},
 		{"testbed kill kvstore", exitNotAsked, "specify a component and its location"},
