@@ -22,6 +22,7 @@ import (
 	"causeway/identity"
 	"causeway/k8s"
 	"causeway/kvstore"
+	"causeway/tunnel/transit"
 )
 
 // lists answers lists of a Kubernetes API server, once it may: one Service, one pod with a host port, and nothing else. Watches are silent.
@@ -74,7 +75,7 @@ func TestNothingIsStaleUntilKubernetesIsRead(t *testing.T) {
 	tables := tabletest.New(t)
 	cfg := Config{StateDir: t.TempDir(), Cluster: ClusterConfig{Name: "east", ID: 1}, Node: NodeConfig{Name: "node1"}, Kubernetes: KubernetesConfig{Kubeconfig: file}}
 	a := &agent{
-		cfg: cfg, log: slog.New(slog.DiscardHandler), tables: tables, refusals: table.NewRefusals(),
+		cfg: cfg, log: slog.New(slog.DiscardHandler), tables: tables, refusals: table.NewRefusals(), transit: new(transit.Client),
 		life: &gossiper{complete: make(chan struct{}, 1)}, tunnels: tunnels.New(tables, tunnels.NewEncryption(tunnels.Config{Tables: tables, Mode: identity.EncryptOff})),
 		channels: peers.NewChannels(&peers.Channel{Cluster: "east", ID: 1, Store: kvstore.NewMemory()}),
 		node:     identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), Version: identity.Version{Incarnation: 1, Sequence: 1}},
