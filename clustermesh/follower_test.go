@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -60,7 +61,8 @@ func wroteAddress(a identity.Address) kvstore.Event {
 }
 
 func (m *mesh) apply(revision int64, listed bool, events ...kvstore.Event) {
-	m.follower.apply(kvstore.Batch{Events: events, Listed: listed, Revision: revision})
+	// The follower clears a listing, whose events a test may use again.
+	m.follower.apply(kvstore.Batch{Events: slices.Clone(events), Listed: listed, Revision: revision})
 }
 
 func TestANodeAtAnAddressOfAnotherClustersRangeIsRefused(t *testing.T) {

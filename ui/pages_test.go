@@ -43,7 +43,7 @@ func TestOverview(t *testing.T) {
 	m := newMesh(t)
 	m.send(few...)
 	base := start(t, m.sources()...)
-	await(t, base, "The mesh is healthy", "12 of 12 nodes up", "east ⇄ west up 2.4 ms 0% 1370 WireGuard 56 B/s 1.1 kB/s",
+	await(t, base, "The mesh is healthy", "12 of 12 nodes up", "east ⇄ west up direct 2.4 ms 0% 1370 WireGuard 56 B/s 1.1 kB/s",
 		"shop/cart 2/2 0/0 2/2 east → east local affinity", "0.2 req/s 25% errors", "5432/TCP denied at ingress payments/ledger 2")
 
 	m.kill("west", true)
