@@ -21,6 +21,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/testenv"
 	"causeway/testbed/port"
 )
 
@@ -236,6 +237,7 @@ func fill(t *testing.T, s Store, name string, keys int) {
 }
 
 func TestSharedWatchCrossesTheWANTwice(t *testing.T) {
+	testenv.Default(t) // With the race detector, its megabytes outlast the proxies' timeouts.
 	t.Parallel()
 	const size = 2500 * 1000
 	s := startSite(t, 10, func(s *site) { fill(t, s.writer, "old", 2500); compact(t, s.writer) })
@@ -395,6 +397,7 @@ func TestSharedWatchWhenOnlyTheProxiesAreCutOff(t *testing.T) {
 
 // A node that stops reading must not make a proxy retain what the peer sends.
 func TestSharedWatchDropsASlowNode(t *testing.T) {
+	testenv.Default(t) // Too much data for the race detector.
 	t.Parallel()
 	s := startSite(t, 3, nil)
 	s.converge(0)
@@ -418,6 +421,7 @@ func TestSharedWatchDropsASlowNode(t *testing.T) {
 }
 
 func TestSharedListingKeepsTheQuota(t *testing.T) {
+	testenv.Default(t) // With the race detector, its megabytes outlast the proxies' timeouts.
 	t.Parallel()
 	s := startSite(t, 3, func(s *site) {
 		fill(t, s.writer, "many", 2500)
