@@ -58,10 +58,11 @@ func (m *Moves) Lease(cluster identity.ClusterID, d time.Duration) error {
 	return m.d.leases.write(uint32(cluster), uint64(monotonic()+d))
 }
 
-// monotonic is the clock of bpf_ktime_get_coarse_ns.
+// monotonic is the clock of bpf_ktime_get_coarse_ns. CLOCK_MONOTONIC is up to a
+// tick ahead of it, so a lease that had just ended would still hold.
 func monotonic() time.Duration {
 	var now unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // fails only for an unknown clock
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC_COARSE, &now) // fails only for an unknown clock
 	return time.Duration(now.Nano())
 }
 
