@@ -357,7 +357,7 @@ func (f *Follower) withoutUnknown(txn statedb.ReadTxn, slice *lb.Slice) (early e
 	if !slice.OfCluster() {
 		return nil
 	}
-	known := make([]lb.SliceBackend, 0, len(slice.Backends))
+	known := slice.Backends[:0]
 	for _, b := range slice.Backends {
 		if b.Node != "" {
 			if _, err := f.owner(txn, b.Node); err != nil {

@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -228,7 +229,8 @@ func decodeSlice(key string, value []byte) (Slice, error) {
 	if value, err = Expand(value); err != nil {
 		return Slice{}, err
 	}
-	var s Slice
+	// An estimate. Growing the list would allocate it three times over.
+	s := Slice{Backends: make([]SliceBackend, 0, min(bytes.Count(value, []byte(`"ip"`)), MaxSliceBackends))}
 	if err := Unmarshal(value, &s); err != nil {
 		return Slice{}, err
 	}

@@ -68,21 +68,27 @@ func (s *Slice) Key() string { return SliceKey(s.Cluster, s.Service, s.Slice) }
 // Rows returns the slice's backends as rows of the backends table, in the slice's order. They share its Ports.
 func (s *Slice) Rows() []Backend {
 	rows := make([]Backend, len(s.Backends))
-	for i, b := range s.Backends {
-		rows[i] = Backend{
-			Cluster:   s.Cluster,
-			ClusterID: s.ClusterID,
-			Service:   s.Service,
-			Address:   b.Address,
-			Real:      b.Real,
-			Node:      cmp.Or(s.Node, b.Node),
-			Endpoint:  b.Endpoint,
-			Ports:     s.Ports,
-			Slice:     s.Slice,
-
-			Terminating: b.Terminating,
-			Hostname:    b.Hostname,
-		}
+	for i := range rows {
+		rows[i] = s.Row(i)
 	}
 	return rows
+}
+
+// Row returns the ith element of Rows.
+func (s *Slice) Row(i int) Backend {
+	b := &s.Backends[i]
+	return Backend{
+		Cluster:   s.Cluster,
+		ClusterID: s.ClusterID,
+		Service:   s.Service,
+		Address:   b.Address,
+		Real:      b.Real,
+		Node:      cmp.Or(s.Node, b.Node),
+		Endpoint:  b.Endpoint,
+		Ports:     s.Ports,
+		Slice:     s.Slice,
+
+		Terminating: b.Terminating,
+		Hostname:    b.Hostname,
+	}
 }

@@ -76,7 +76,7 @@ func (h *hostPorts) step(running []k8s.RunningPod) error {
 		service, slice := h.rows(p)
 		delete(gone, service.Name)
 		now[service.Name] = slice
-		if _, err := table.Put(txn, t.Services, service, func(a, b lb.Service) bool { return slices.Equal(a.Ports, b.Ports) }); err != nil {
+		if _, err := table.Put(txn, t.Services, service, table.Equal); err != nil {
 			return err
 		}
 		if err := table.PutSlice(txn, t, slice); err != nil {

@@ -112,13 +112,45 @@ func (n nodesIn) ByKey(key identity.WireGuardKey) (identity.Node, bool) {
 }
 
 func (n nodesIn) Overlapping(p netip.Prefix) iter.Seq[identity.Node] {
+	nodes, byPrefix, bits := n.tables.Nodes, n.tables.nodesByPrefix, prefixBits(p)
 	return func(yield func(identity.Node) bool) {
-		for row := range n.tables.Nodes.All(n.txn) {
-			for _, other := range row.Object.Routed() {
-				if other.Overlaps(p) && !yield(row.Object) {
+		for length := 1; length <= len(bits); length++ {
+			key := bits[:length] // p, and the prefixes in it
+			if length < len(bits) {
+				key += endOfBits // a prefix that contains p
+			}
+			for row := range nodes.Prefix(n.txn, byPrefix.Query(key)) {
+				if !yield(row.Object) {
 					return
 				}
 			}
 		}
 	}
+}
+
+// endOfBits ends the keys of the index by prefix. Without it, StateDB's exact
+// lookup would scan all longer keys.
+const endOfBits = "/"
+
+func routedBits(n identity.Node) (all []string) {
+	for _, p := range n.Routed() {
+		all = append(all, prefixBits(p)+endOfBits)
+	}
+	return all
+}
+
+// prefixBits spells out a prefix's family and bits. Two prefixes overlap if one
+// of the results begins with the other.
+func prefixBits(p netip.Prefix) string {
+	if !p.IsValid() {
+		return ""
+	}
+	bits, address := []byte{'6'}, p.Addr().AsSlice()
+	if p.Addr().Is4() {
+		bits[0] = '4'
+	}
+	for i := range p.Bits() {
+		bits = append(bits, '0'+address[i/8]>>(7-i%8)&1)
+	}
+	return string(bits)
 }

@@ -1,7 +1,6 @@
 package table
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"iter"
@@ -33,6 +32,8 @@ type packedTable[T any] struct {
 	key     func(T) string
 	primary statedb.Index[*Row[T], string]
 	indexes []statedb.Index[*Row[T], string]
+	// digests adds each row's digest to its index entries; see digestsOf.
+	digests bool
 
 	// writing is the last packedRows that a transaction created.
 	writing atomic.Pointer[packedRows]
@@ -184,19 +185,12 @@ func (t *packedTable[T]) cursors(v *packedRows, q statedb.Query[*Row[T]], m matc
 	if name == t.primary.Name {
 		return search(v.rows, key, m)
 	}
-	i := slices.IndexFunc(t.indexes, func(index statedb.Index[*Row[T], string]) bool { return index.Name == name })
-	if i < 0 {
-		panic("table " + t.Name() + " has no index " + name) // as in StateDB
-	}
-	if m == matchEqual {
-		key, m = indexKey(key, ""), matchPrefix
-	}
-	rows, entries := v.rows, search(v.indexes[i], key, m)
+	rows, entries := v.rows, t.entries(v, name, key, m)
 	return func(yield func(*packed.Cursor[*cell]) bool) {
 		c := packed.NewCursor[*cell]()
 		defer c.Close()
 		for entry := range entries {
-			if key := entry.Key(); rows.Get(c, key[bytes.IndexByte(key, 0)+1:]) && !yield(c) {
+			if rows.Get(c, primaryKey(entry.Key())) && !yield(c) {
 				return
 			}
 		}
@@ -216,35 +210,6 @@ func search[T packed.Tag](tree packed.Tree[T], key []byte, m match) iter.Seq[*pa
 		if tree.Get(c, key) {
 			yield(c)
 		}
-	}
-}
-
-// indexKey relies on indexed values being names, which have no zero byte.
-func indexKey(value []byte, primary string) []byte {
-	key := append(make([]byte, 0, len(value)+1+len(primary)), value...)
-	return append(append(key, 0), primary...)
-}
-
-// reindex updates the secondary indexes for a row. old or now may be nil.
-func (t *packedTable[T]) reindex(v *packedRows, key string, old, now *Row[T]) {
-	for i, secondary := range t.indexes {
-		var was, is index.KeySet
-		if old != nil {
-			was = secondary.FromObject(old)
-		}
-		if now != nil {
-			is = secondary.FromObject(now)
-		}
-		was.Foreach(func(value index.Key) {
-			if !is.Exists(value) {
-				v.indexes[i] = v.indexes[i].Delete(indexKey(value, key))
-			}
-		})
-		is.Foreach(func(value index.Key) {
-			if !was.Exists(value) {
-				v.indexes[i] = v.indexes[i].Put([][]byte{indexKey(value, key)}, packed.NoTag{})
-			}
-		})
 	}
 }
 

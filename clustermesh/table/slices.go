@@ -10,29 +10,39 @@ import (
 	"causeway/lb"
 )
 
-// PutSlice replaces a slice's rows in the backends table. It reads only that
-// slice's rows and writes only those that change.
+// PutSlice replaces a slice's rows in the backends table. Of up to a hundred,
+// usually one has changed. So it compares digests, and reads and writes only the
+// rows that differ.
 func PutSlice(txn statedb.WriteTxn, t *Tables, slice lb.Slice) error {
-	backends := slice.Rows()
-	missing := make(map[netip.Addr]int, len(backends))
-	for i, backend := range backends {
-		missing[backend.Address] = i
+	rows := t.Backends.RWTable.(*packedTable[lb.Backend])
+	var backend lb.Backend
+	var scratch []byte
+	missing := make(map[uint64]int, len(slice.Backends))
+	for i := range slice.Backends {
+		backend = slice.Row(i)
+		missing[rows.codec.Digest(&backend, &scratch)] = i
 	}
-	var gone []lb.Backend
-	for old := range t.Backends.objectsOf(txn, t.backendsBySlice.Query(sliceKey(slice.Cluster, slice.Service, slice.Slice)), matchEqual) {
-		if i, wanted := missing[old.Address]; !wanted {
-			gone = append(gone, old)
-		} else if old.Equal(backends[i]) {
-			delete(missing, old.Address)
+	var stale []lb.Backend
+	v, _ := rows.read(txn)
+	for digest, key := range rows.digestsOf(v, t.backendsBySlice.Query(sliceKey(slice.Cluster, slice.Service, slice.Slice))) {
+		if _, same := missing[digest]; same {
+			delete(missing, digest)
+		} else {
+			stale = append(stale, rows.find(v, key).Object)
 		}
 	}
 	// Additions first, so that a replaced backend leaves no gap.
+	written := make(map[netip.Addr]bool, len(missing))
 	for _, i := range slices.Sorted(maps.Values(missing)) {
-		if _, _, err := t.Backends.Insert(txn, NewRow(backends[i])); err != nil {
+		written[slice.Backends[i].Address] = true
+		if _, _, err := t.Backends.Insert(txn, NewRow(slice.Row(i))); err != nil {
 			return err
 		}
 	}
-	for _, backend := range gone {
+	for _, backend := range stale {
+		if written[backend.Address] {
+			continue
+		}
 		if _, _, err := t.Backends.Delete(txn, NewRow(backend)); err != nil {
 			return err
 		}

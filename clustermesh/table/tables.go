@@ -169,6 +169,7 @@ type Tables struct {
 	identitiesByLabels statedb.Index[*Row[identity.Identity], string]
 	nodesByAddress     statedb.Index[*Row[identity.Node], string]
 	nodesByTunnelKey   statedb.Index[*Row[identity.Node], string]
+	nodesByPrefix      statedb.Index[*Row[identity.Node], string]
 	addressesByNode    statedb.Index[*Row[identity.Address], string]
 	servicesByName     statedb.Index[*Row[lb.Service], string]
 	servicesByIP       statedb.Index[*Row[lb.Service], string]
@@ -213,6 +214,7 @@ func NewTables() (*Tables, error) {
 		}
 		return keys
 	})
+	t.nodesByPrefix = stringsIndex("prefix", routedBits)
 	t.addressesByNode = stringIndex("node", false, func(a identity.Address) string { return a.Cluster + "/" + a.Node })
 	t.servicesByName = stringIndex("name", false, func(s lb.Service) string { return s.Name.String() })
 	t.servicesByIP = stringsIndex("cluster-ip", func(s lb.Service) (ips []string) {
@@ -232,7 +234,7 @@ func NewTables() (*Tables, error) {
 			err = e
 		}
 	}
-	add(newTable(t.DB, &t.Nodes, "nodes", func(n identity.Node) string { return n.Cluster + "/" + n.Name }, t.nodesByAddress, t.nodesByTunnelKey))
+	add(newTable(t.DB, &t.Nodes, "nodes", func(n identity.Node) string { return n.Cluster + "/" + n.Name }, t.nodesByAddress, t.nodesByTunnelKey, t.nodesByPrefix))
 	add(newPackedTable(t.DB, &t.Identities, "identities", func(i identity.Identity) string { return fmt.Sprintf("%08d", i.Number) }, t.identitiesByLabels))
 	add(newPackedTable(t.DB, &t.Addresses, "addresses", func(a identity.Address) string { return a.Cluster + "/" + a.Prefix.String() }, t.addressesByNode))
 	add(newPackedTable(t.DB, &t.Claims, "claims", claimKey))
@@ -255,7 +257,11 @@ func NewTables() (*Tables, error) {
 	add(newTable(t.DB, &t.GatewayListeners, "gateway-listeners", func(l *routing.Listeners) string { return l.ID.String() }))
 	add(newTable(t.DB, &t.GatewayRoutes, "gateway-routes", func(r *routing.Route) string { return r.ID.String() }))
 	add(newTable(t.DB, &t.Announcements, "announcements", func(a *routing.Announcement) string { return a.ID.String() }))
-	return t, err
+	if err != nil {
+		return nil, err
+	}
+	t.Backends.RWTable.(*packedTable[lb.Backend]).digests = true // for PutSlice
+	return t, nil
 }
 
 // There are as many backends and targets as endpoints in the whole mesh. To save
@@ -414,7 +420,7 @@ func (t *Tables) Drained(txn statedb.ReadTxn, cluster string) bool {
 // reports whether it inserted the row.
 func Put[T any](txn statedb.WriteTxn, table Table[T], object T, equal func(a, b T) bool) (bool, error) {
 	old, _, ok := table.Get(txn, table.ByKey(table.Key(object)))
-	if ok && Equal(old.Object, object) {
+	if ok && equal(old.Object, object) {
 		return false, nil
 	}
 	_, _, err := table.Insert(txn, NewRow(object))

@@ -3,6 +3,7 @@ package packed
 import (
 	"encoding/binary"
 	"fmt"
+	"hash/maphash"
 	"maps"
 	"math/bits"
 	"net/netip"
@@ -54,6 +55,16 @@ func (c *Codec[T]) Encode(key string, object *T) [][]byte {
 		record = append(record, data[start:])
 	}
 	return record
+}
+
+// digestSeed is secret, so nobody can choose two objects with the same digest.
+var digestSeed = maphash.MakeSeed()
+
+// Digest returns a hash of all the object's fields. It is valid only in this
+// process. scratch is a buffer that calls can share.
+func (c *Codec[T]) Digest(object *T, scratch *[]byte) uint64 {
+	*scratch = nested(c.fields).encode((*scratch)[:0], reflect.ValueOf(object).Elem())
+	return maphash.Bytes(digestSeed, *scratch)
 }
 
 // Decode sets the object's fields that have a bit in changed. It does not write
@@ -233,9 +244,12 @@ type nested []field
 func (fields nested) encode(data []byte, v reflect.Value) []byte {
 	for _, f := range fields {
 		start := len(data)
-		data = f.encode(data, f.of(v))
-		var length [binary.MaxVarintLen64]byte
-		data = slices.Insert(data, start, binary.AppendUvarint(length[:0], uint64(len(data)-start))...)
+		data = f.encode(append(data, 0), f.of(v)) // Most lengths take one byte.
+		if length := len(data) - start - 1; length < 0x80 {
+			data[start] = byte(length)
+		} else {
+			data = slices.Replace(data, start, start+1, binary.AppendUvarint(nil, uint64(length))...)
+		}
 	}
 	return data
 }

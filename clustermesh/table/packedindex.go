@@ -1,0 +1,77 @@
+package table
+
+import (
+	"bytes"
+	"encoding/binary"
+	"iter"
+	"slices"
+
+	"github.com/cilium/statedb"
+	"github.com/cilium/statedb/index"
+
+	"causeway/internal/packed"
+)
+
+// indexKey relies on indexed values being names, which have no zero byte.
+func indexKey(value []byte, primary string) []byte {
+	key := append(make([]byte, 0, len(value)+1+len(primary)), value...)
+	return append(append(key, 0), primary...)
+}
+
+func primaryKey(indexKey []byte) []byte { return indexKey[bytes.IndexByte(indexKey, 0)+1:] }
+
+// entries iterates over the matching entries of a secondary index.
+func (t *packedTable[T]) entries(v *packedRows, name string, key []byte, m match) iter.Seq[*packed.Cursor[packed.NoTag]] {
+	i := slices.IndexFunc(t.indexes, func(index statedb.Index[*Row[T], string]) bool { return index.Name == name })
+	if i < 0 {
+		panic("table " + t.Name() + " has no index " + name) // as in StateDB
+	}
+	if m == matchEqual {
+		key, m = indexKey(key, ""), matchPrefix
+	}
+	return search(v.indexes[i], key, m)
+}
+
+// digestsOf iterates over the digests and primary keys of the rows that a
+// secondary index has for a value. Unlike the rows, these are adjacent, so they
+// are cheap to read. A key is valid until the next iteration.
+func (t *packedTable[T]) digestsOf(v *packedRows, q statedb.Query[*Row[T]]) iter.Seq2[uint64, []byte] {
+	name, key := parseQuery(q)
+	entries := t.entries(v, name, key, matchEqual)
+	return func(yield func(uint64, []byte) bool) {
+		for entry := range entries {
+			if !yield(binary.LittleEndian.Uint64(entry.Fields[1]), primaryKey(entry.Key())) {
+				return
+			}
+		}
+	}
+}
+
+// reindex updates the secondary indexes for a row. old or now may be nil.
+func (t *packedTable[T]) reindex(v *packedRows, key string, old, now *Row[T]) {
+	entry := make([][]byte, 1, 2)
+	if t.digests && now != nil {
+		scratch := make([]byte, 0, 256)
+		entry = append(entry, binary.LittleEndian.AppendUint64(nil, t.codec.Digest(&now.Object, &scratch)))
+	}
+	for i, secondary := range t.indexes {
+		var was, is index.KeySet
+		if old != nil {
+			was = secondary.FromObject(old)
+		}
+		if now != nil {
+			is = secondary.FromObject(now)
+		}
+		was.Foreach(func(value index.Key) {
+			if !is.Exists(value) {
+				v.indexes[i] = v.indexes[i].Delete(indexKey(value, key))
+			}
+		})
+		is.Foreach(func(value index.Key) {
+			if t.digests || !was.Exists(value) {
+				entry[0] = indexKey(value, key)
+				v.indexes[i] = v.indexes[i].Put(entry, packed.NoTag{})
+			}
+		})
+	}
+}
