@@ -19,7 +19,8 @@ type AddressMap struct {
 	// node is this node's address, owner its cluster.
 	node  netip.Addr
 	owner identity.ClusterID
-	// blackholes as last set; where an address has the same prefix, the address wins.
+	// blackholes as last set, or as found in the map; nil until either. Where an
+	// address has the same prefix, the address wins.
 	blackholes map[bpfAddressKey]bool
 }
 
@@ -92,30 +93,76 @@ func (d *Datapath) SetBlackholes(prefixes []netip.Prefix) error {
 	return d.addresses.setBlackholes(prefixes)
 }
 
+// Blackholes returns the prefixes that were last set, by this agent or the
+// previous one.
+func (d *Datapath) Blackholes() (prefixes []netip.Prefix, err error) {
+	m := d.addresses
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	err = m.findBlackholes()
+	for key := range m.blackholes {
+		prefixes = append(prefixes, newAddressEntry(key, m.blackhole(key)).Prefix)
+	}
+	return prefixes, err
+}
+
+// findBlackholes reads the map only once, because it may have a million entries.
+func (m *AddressMap) findBlackholes() (err error) {
+	if m.blackholes != nil {
+		return nil
+	}
+	found := map[bpfAddressKey]bool{}
+	for k, v := range m.t.scan(&err) {
+		if v.blackhole() {
+			found[k] = true
+		}
+	}
+	if err == nil {
+		m.blackholes = found
+	}
+	return err
+}
+
 func (m *AddressMap) setBlackholes(prefixes []netip.Prefix) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if err := m.findBlackholes(); err != nil {
+		return err
+	}
+	stale := m.blackholes
 	m.blackholes = make(map[bpfAddressKey]bool, len(prefixes))
 	var errs []error
 	for _, p := range prefixes {
 		key := toPrefixKey(p)
 		m.blackholes[key] = true
-		old, ok, err := m.t.get(key)
-		if err == nil && ok && uint32(old.PrefixLen) == key.PrefixLen && !old.blackhole() {
-			continue
+		delete(stale, key)
+		if taken, err := m.taken(key); err != nil || !taken {
+			errs = append(errs, err, m.t.put(key, m.blackhole(key)))
 		}
-		errs = append(errs, err, m.t.put(key, m.blackhole(key)))
 	}
-	errs = append(errs, m.removeAll(func(k bpfAddressKey, v bpfAddress) bool {
-		return v.blackhole() && !m.blackholes[k]
-	}))
+	for key := range stale {
+		taken, err := m.taken(key)
+		if err == nil && !taken {
+			err = m.t.del(key)
+		}
+		if err != nil {
+			m.blackholes[key] = true // for the next call
+			errs = append(errs, err)
+		}
+	}
 	return errors.Join(errs...)
+}
+
+// taken reports whether an address has exactly this prefix.
+func (m *AddressMap) taken(key bpfAddressKey) (bool, error) {
+	value, ok, err := m.t.get(key)
+	return ok && uint32(value.PrefixLen) == key.PrefixLen && !value.blackhole(), err
 }
 
 func (m *AddressMap) removeAll(stale func(bpfAddressKey, bpfAddress) bool) error {
 	var err error
 	var keys []bpfAddressKey
-	for k, v := range m.t.all(&err) {
+	for k, v := range m.t.scan(&err) {
 		if stale(k, v) {
 			keys = append(keys, k)
 		}

@@ -148,7 +148,7 @@ func (b *balancer) maglevGroups(svc *service, affinity uint8) []lookup.Group {
 				at = 0
 			}
 			if key := be.value.key(); at >= 0 {
-				weighted[at].Backends = append(weighted[at].Backends, lookup.Backend{Address: netip.AddrPortFrom(key.address, key.port), ID: be.id})
+				weighted[at].Backends = append(weighted[at].Backends, lookup.Backend{Address: netip.AddrPortFrom(key.address.addr(), key.port), ID: be.id})
 			}
 		}
 	}

@@ -15,7 +15,6 @@ func newBalancer(maps *Maps) (*balancer, error) {
 		services:   make(map[portID]*service),
 		byID:       make(map[uint32]*service),
 		wanted:     make(map[portID]map[backendKey]target),
-		backendIDs: make(map[uint32]bool),
 		l7:         make(map[bpfL7AddressKey]int),
 		sources:    make(map[bpfFrontendKey][]netip.Prefix),
 		udpChanged: make(chan struct{}, 1),
@@ -65,10 +64,10 @@ func (b *balancer) restoreService(id uint32, record bpfService, slots map[bpfSlo
 			if !ok || !known || svc.backends[value.key()] != nil {
 				continue
 			}
-			be := &backend{id: backendID, group: group, index: len(svc.slots[group]), value: value}
+			be := &backend{id: backendID, group: uint8(group), index: len(svc.slots[group]), value: value}
 			svc.slots[group] = append(svc.slots[group], be)
 			svc.backends[value.key()] = be
-			b.backendIDs[backendID] = true
+			b.backendIDs.add(backendID)
 		}
 	}
 	for group, count := range record.Count {
@@ -119,7 +118,7 @@ func (b *balancer) repair(records map[uint32]bpfService, slots map[bpfSlotKey]ui
 		}
 	}
 	for id := range values {
-		if !b.backendIDs[id] {
+		if !b.backendIDs.has(id) {
 			errs = append(errs, b.maps.backends.del(id))
 		}
 	}

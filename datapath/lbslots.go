@@ -15,7 +15,7 @@ import (
 //     slot of its kind. Another slot may have it too: the first one counts, active before quarantined. That is what
 //     restore goes by; the one backend that may be in none comes again with the agent's targets.
 
-func slotKey(service uint32, group, index int) bpfSlotKey {
+func slotKey[G int | uint8](service uint32, group G, index int) bpfSlotKey {
 	return bpfSlotKey{Service: service, Group: uint8(group), Index: uint32(index)}
 }
 
@@ -119,7 +119,7 @@ func (b *balancer) add(svc *service, t target) error {
 		return errors.Join(err, b.maps.backends.del(be.id))
 	}
 	svc.backends[be.value.key()] = be
-	b.backendIDs[be.id] = true
+	b.backendIDs.add(be.id)
 	b.noteUDP(be.value.Protocol)
 	return nil
 }
@@ -241,7 +241,7 @@ func (b *balancer) remove(svc *service, be *backend) error {
 	if svc.backends[be.value.key()] == be {
 		delete(svc.backends, be.value.key())
 	}
-	delete(b.backendIDs, be.id)
+	b.backendIDs.remove(be.id)
 	b.noteUDP(be.value.Protocol)
 	return errors.Join(
 		b.maps.slots.del(slotKey(svc.id, group, len(slots)-1)),

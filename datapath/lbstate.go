@@ -38,7 +38,7 @@ type balancer struct {
 	lastService, lastBackend uint32
 	// l7 counts the L7 frontends at each address.
 	l7         map[bpfL7AddressKey]int
-	backendIDs map[uint32]bool
+	backendIDs idSet
 	// sources are the ranges of clients in the kernel, of frontends for packets from outside.
 	sources map[bpfFrontendKey][]netip.Prefix
 	// udpChanged gets a token when a backend of UDP has come or gone: see udpsockets.go.
@@ -69,7 +69,7 @@ type service struct {
 }
 
 type backendKey struct {
-	address netip.Addr
+	address bpfIpAddr // has no pointer for the garbage collector to follow
 	port    uint16
 	// copy counts the slots of a weighted target from 0, without gaps.
 	copy uint16
@@ -77,23 +77,23 @@ type backendKey struct {
 
 // backend is a target in a slot.
 type backend struct {
-	id    uint32
-	group int
 	index int
+	id    uint32
 	value bpfBackend
+	group uint8
 	// wanted is false while the backend is only known from a previous agent's maps.
 	wanted bool
 }
 
 // target is a desired backend.
 type target struct {
-	group       int
+	group       uint8
 	quarantined bool
 	value       bpfBackend
 }
 
 func (b bpfBackend) key() backendKey {
-	return backendKey{address: b.Address.addr(), port: toBE16(b.Port), copy: b.Copy}
+	return backendKey{address: b.Address, port: toBE16(b.Port), copy: b.Copy}
 }
 
 // setFrontend makes the frontend choose among the targets of port.
@@ -198,7 +198,7 @@ func (b *balancer) destroyUnused(svc *service) error {
 	for group, slots := range svc.slots {
 		for i, be := range slots {
 			errs = append(errs, b.maps.slots.del(slotKey(svc.id, group, i)), b.maps.backends.del(be.id))
-			delete(b.backendIDs, be.id)
+			b.backendIDs.remove(be.id)
 		}
 	}
 	return errors.Join(errs...)
@@ -286,7 +286,7 @@ func (b *balancer) newServiceID() uint32 {
 }
 
 func (b *balancer) newBackendID() uint32 {
-	b.lastBackend = nextFree(b.lastBackend, func(id uint32) bool { return b.backendIDs[id] })
+	b.lastBackend = nextFree(b.lastBackend, b.backendIDs.has)
 	return b.lastBackend
 }
 
@@ -307,9 +307,9 @@ func newTarget(t lb.Target) (target, error) {
 	if !t.Address.IsValid() || t.Number == 0 {
 		return target{}, fmt.Errorf("backend of %s has no valid address and port: %s, %d", t.Port, t.Address, t.Number)
 	}
-	group := int(bpfBackendGroupGROUP_REMOTE)
+	group := uint8(bpfBackendGroupGROUP_REMOTE)
 	if t.Local {
-		group = int(bpfBackendGroupGROUP_LOCAL)
+		group = uint8(bpfBackendGroupGROUP_LOCAL)
 	}
 	state := bpfBackendStateBACKEND_ACTIVE
 	if t.Quarantined {

@@ -84,7 +84,7 @@ func (d *Datapath) MapUsage(addresses int) []MapUsage {
 	}
 	return []MapUsage{
 		{"addresses", addresses, int(d.Maps.addresses.m.MaxEntries())},
-		{"backends", len(b.backendIDs), int(d.Maps.backends.m.MaxEntries())},
+		{"backends", b.backendIDs.len, int(d.Maps.backends.m.MaxEntries())},
 		{"frontends", max(outside, len(b.frontends)-outside, len(b.services)), int(d.Maps.frontends.m.MaxEntries())},
 	}
 }

@@ -398,3 +398,28 @@ func all(identity.ClusterID) bool { return true }
 func none[T any](func(T) bool) {}
 
 func values[T any](rows []T) func(func(T) bool) { return slices.Values(rows) }
+
+// The map has more entries than one batch of a scan.
+func TestNextAgentFindsStaleAddressesAndBlackholes(t *testing.T) {
+	n := newMesh(t, options{}, 1).nodes[0]
+	kept, stale := netip.MustParsePrefix("10.2.0.0/16"), netip.MustParsePrefix("fd00:3::/48")
+	must(t, n.dp.SetBlackholes([]netip.Prefix{kept, stale}))
+	rows := make([]identity.Address, 2500)
+	for i := range rows {
+		prefix := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)}), 32)
+		rows[i] = identity.Address{ClusterID: 2, Prefix: prefix, Identity: 2<<16 | 300, NodeAddress: netip.MustParseAddr("172.29.2.10")}
+		must(t, n.dp.Addresses().Update(t.Context(), rows[i]))
+	}
+
+	n.upgrade()
+	found, err := n.dp.Blackholes()
+	if slices.SortFunc(found, netip.Prefix.Compare); err != nil || !slices.Equal(found, []netip.Prefix{kept, stale}) {
+		t.Errorf("the next agent finds the blackholes %v, %v", found, err)
+	}
+	must(t, n.dp.SetBlackholes([]netip.Prefix{kept}))
+	must(t, n.dp.Addresses().Prune(t.Context(), slices.Values(rows[1500:1501]), all))
+	entries, err := n.dp.ListAddresses()
+	if err != nil || len(entries) != 2 || entries[0].Prefix != kept || entries[1].Prefix != rows[1500].Prefix {
+		t.Errorf("%d entries remain (%v), want %s and %s: %v", len(entries), err, kept, rows[1500].Prefix, entries[:min(len(entries), 5)])
+	}
+}

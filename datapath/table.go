@@ -15,6 +15,7 @@ type kernelMap interface {
 	Put(key, value any) error
 	Delete(key any) error
 	Iterate() *ebpf.MapIterator
+	BatchLookup(cursor *ebpf.MapBatchCursor, keysOut, valuesOut any, opts *ebpf.BatchOptions) (int, error)
 	MaxEntries() uint32
 	Info() (*ebpf.MapInfo, error)
 	String() string
@@ -94,6 +95,28 @@ func (t *table[K, V]) all(err *error) iter.Seq2[K, V] {
 		}
 		if e := it.Err(); e != nil {
 			*err = fmt.Errorf("listing map %s: %w", t.name(), e)
+		}
+	}
+}
+
+// scan is all for a large map. It needs one system call per thousand entries
+// instead of two per entry.
+func (t *table[K, V]) scan(err *error) iter.Seq2[K, V] {
+	return func(yield func(K, V) bool) {
+		const batch = 1024
+		var cursor ebpf.MapBatchCursor
+		keys, values := make([]K, batch), make([]V, batch)
+		for last := false; !last; {
+			n, e := t.m.BatchLookup(&cursor, keys, values, nil)
+			if last = errors.Is(e, ebpf.ErrKeyNotExist); e != nil && !last {
+				*err = fmt.Errorf("listing map %s: %w", t.name(), e)
+				return
+			}
+			for i := range n {
+				if !yield(keys[i], values[i]) {
+					return
+				}
+			}
 		}
 	}
 }

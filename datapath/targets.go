@@ -42,8 +42,12 @@ func (m *TargetMap) Delete(_ context.Context, t lb.Target) error {
 // Prune deletes stale targets of synced clusters.
 func (m *TargetMap) Prune(_ context.Context, desired iter.Seq[lb.Target], synced func(identity.ClusterID) bool) error {
 	keep := make(map[portID]map[backendKey]bool)
+	var last lb.PortKey
+	port := newPortID(last)
 	for t := range desired {
-		port := newPortID(t.Port)
+		if t.Port != last {
+			last, port = t.Port, newPortID(t.Port)
+		}
 		if keep[port] == nil {
 			keep[port] = make(map[backendKey]bool)
 		}
@@ -65,5 +69,5 @@ func (m *TargetMap) Prune(_ context.Context, desired iter.Seq[lb.Target], synced
 }
 
 func targetKey(t lb.Target) backendKey {
-	return backendKey{address: t.Address.Unmap(), port: t.Number}
+	return backendKey{address: toIP(t.Address), port: t.Number}
 }

@@ -86,7 +86,7 @@ func (b *balancer) lostBackend(p bpfUdpPeer) (quarantined, displaced, lost bool)
 	if svc == nil {
 		return false, false, false
 	}
-	be := svc.backends[backendKey{address: p.Backend.addr(), port: toBE16(p.BackendPort)}]
+	be := svc.backends[backendKey{address: p.Backend, port: toBE16(p.BackendPort)}]
 	if be == nil {
 		return false, false, len(svc.backends) > 0
 	}

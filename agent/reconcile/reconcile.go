@@ -317,13 +317,7 @@ func (r *Reconciler[T]) runPrune(ctx context.Context) {
 		settled[id] = r.synced(identity.ClusterID(id))
 	}
 	synced := func(id identity.ClusterID) bool { return settled[id] }
-	desired := func(yield func(T) bool) {
-		for row := range r.table.All(r.db.ReadTxn()) {
-			if !yield(row.Object) {
-				return
-			}
-		}
-	}
+	desired := func(yield func(T) bool) { r.table.Objects(r.db.ReadTxn())(yield) }
 	err, text := r.target.Prune(ctx, desired, synced), ""
 	if err != nil {
 		r.log.Warn("failed to remove stale entries; will retry", "error", err)
