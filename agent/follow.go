@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -11,7 +10,6 @@ import (
 
 	"causeway/agent/peers"
 	"causeway/clustermesh"
-	"causeway/datapath"
 	"causeway/identity"
 	"causeway/kvstore"
 	"causeway/tunnel/transit"
@@ -118,29 +116,19 @@ func (a *agent) prune(id identity.ClusterID) {
 // rangesChanged makes the mesh's ranges unreachable but for what is known in them, and judges again which
 // addresses services may have. Until every cluster has said its own, the ranges of the agent's earlier life stay too.
 func (a *agent) rangesChanged() {
-	a.balancer.Recheck()
+	a.balancer.RecheckAddresses()
 	a.ranges.Lock()
 	defer a.ranges.Unlock()
 	ranges := a.claims.Ranges()
 	if slices.ContainsFunc(a.channels.All(), func(c *peers.Channel) bool { return c.Follower.State().Info == nil }) {
-		entries, err := a.datapath.ListAddresses()
+		earlier, err := a.datapath.Blackholes()
 		if err != nil {
 			a.log.Error("failed to update routes; packets to unassigned mesh addresses may follow the default route", "error", err)
 			return
 		}
-		ranges = withBlackholes(ranges, entries)
+		ranges = slices.Concat(ranges, earlier)
 	}
 	if err := a.datapath.SetBlackholes(ranges); err != nil {
 		a.log.Error("failed to update routes; packets to unassigned mesh addresses may follow the default route", "error", err)
 	}
-}
-
-// withBlackholes adds to ranges those that the kernel has as unreachable already.
-func withBlackholes(ranges []netip.Prefix, entries []datapath.AddressEntry) []netip.Prefix {
-	for _, e := range entries {
-		if e.Blackhole && !slices.Contains(ranges, e.Prefix) {
-			ranges = append(ranges, e.Prefix)
-		}
-	}
-	return ranges
 }

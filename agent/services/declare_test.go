@@ -97,7 +97,7 @@ func TestRemoteServicesMayNotHavePodsAddresses(t *testing.T) {
 	if err := claims.Claim(identity.ClusterInfo{Name: "north", ID: 3, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/24")}}); err != nil {
 		t.Fatal(err)
 	}
-	b.Recheck()
+	b.RecheckAddresses()
 	tabletest.Until(t, tables, tables.Frontends, "none is left", func(txn statedb.ReadTxn) bool { return tabletest.Keys(txn, tables.Frontends) == "" })
 }
 

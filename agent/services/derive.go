@@ -68,8 +68,12 @@ type Deriver struct {
 	clusters *clusters
 
 	follow *table.Follow
-	// recheck gets a token when all services are to be judged again.
-	recheck chan struct{}
+	// recheck gets a token when all services are to be derived again, and reguard
+	// when only their frontends are. unguarded is set until those are.
+	recheck, reguard chan struct{}
+	unguarded        bool
+	// down has the nodes that may have a target with NodeDown.
+	down map[identity.NodeName]struct{}
 	// What has changed since the last step: services as a whole, single backends, and nodes whose targets get new connections again, or none any more.
 	dirty map[lb.Name]struct{}
 	moved []lb.Backend
@@ -85,7 +89,8 @@ func New(tables *table.Tables, node identity.Node, guard lb.Guard, refusals *tab
 	b := &Deriver{
 		tables: tables, node: node, guard: guard, refusals: refusals,
 		claims: map[lb.FrontendKey][]lb.Frontend{}, claimed: map[lb.Name][]lb.FrontendKey{}, refused: map[lb.Name]map[refusedKey]struct{}{},
-		standings: map[lb.PortKey]*standing{}, hints: map[lb.PortKey]*lb.HintCount{}, near: map[lb.PortKey]lb.Near{}, turned: map[lb.Name]struct{}{}, recheck: make(chan struct{}, 1),
+		standings: map[lb.PortKey]*standing{}, hints: map[lb.PortKey]*lb.HintCount{}, near: map[lb.PortKey]lb.Near{}, turned: map[lb.Name]struct{}{},
+		recheck: make(chan struct{}, 1), reguard: make(chan struct{}, 1), down: map[identity.NodeName]struct{}{},
 		dirty: map[lb.Name]struct{}{}, uses: newUses(), udp: newUDPGateways(), clusters: newClusters(),
 	}
 	b.addresses.Store(&[]netip.Addr{node.Address})
@@ -118,11 +123,17 @@ func (b *Deriver) SetPolicyFrontends(needed bool) {
 // After runs f once everything that is in the tables now has been derived from.
 func (b *Deriver) After(ctx context.Context, f func()) { b.follow.After(ctx, f) }
 
-// Recheck schedules re-evaluation of all services after the guard's inputs
-// change. It never blocks.
-func (b *Deriver) Recheck() {
+// Recheck schedules re-evaluation of all services and their backends. It never
+// blocks.
+func (b *Deriver) Recheck() { signal(b.recheck) }
+
+// RecheckAddresses schedules re-evaluation of all frontends after the guard's
+// inputs change. Its cost does not depend on the backends. It never blocks.
+func (b *Deriver) RecheckAddresses() { signal(b.reguard) }
+
+func signal(tokens chan struct{}) {
 	select {
-	case b.recheck <- struct{}{}:
+	case tokens <- struct{}{}:
 	default:
 	}
 }
@@ -136,6 +147,11 @@ func (b *Deriver) inputs() *table.Follow {
 			for row := range t.Services.All(read) {
 				b.dirty[row.Object.Name] = struct{}{}
 			}
+			b.udp.all()
+			return nil
+		}),
+		table.When(func() <-chan struct{} { return b.reguard }, func(statedb.ReadTxn) error {
+			b.unguarded = true
 			b.udp.all()
 			return nil
 		}),
@@ -181,7 +197,7 @@ func (b *Deriver) step(statedb.ReadTxn) (again time.Time, err error) {
 	if next := b.udp.expire(now); again.IsZero() || !next.IsZero() && next.Before(again) {
 		again = next
 	}
-	if len(b.dirty) == 0 && len(b.moved) == 0 && len(b.lives) == 0 && len(b.udp.dirty) == 0 {
+	if len(b.dirty) == 0 && len(b.moved) == 0 && len(b.lives) == 0 && len(b.udp.dirty) == 0 && !b.unguarded {
 		return again, nil
 	}
 	t := b.tables
@@ -192,6 +208,9 @@ func (b *Deriver) step(statedb.ReadTxn) (again time.Time, err error) {
 		if err := b.service(txn, name); err != nil {
 			return again, err
 		}
+	}
+	if err := b.guardAgain(txn); err != nil {
+		return again, err
 	}
 	for _, backend := range b.moved {
 		if err := b.backend(txn, backend); err != nil {
@@ -218,6 +237,26 @@ func (b *Deriver) step(statedb.ReadTxn) (again time.Time, err error) {
 	return again, nil
 }
 
+// guardAgain updates the frontends of the services that step has not derived, if
+// RecheckAddresses was called.
+func (b *Deriver) guardAgain(txn statedb.WriteTxn) error {
+	if !b.unguarded {
+		return nil
+	}
+	b.unguarded = false
+	done := maps.Clone(b.dirty)
+	for service := range b.tables.Services.Objects(txn) {
+		if _, ok := done[service.Name]; ok {
+			continue
+		}
+		done[service.Name] = struct{}{}
+		if err := b.lead(txn, service.Name, b.nearView(txn, service.Name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func compareNames(a, b lb.Name) int {
 	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 }
@@ -225,10 +264,8 @@ func compareNames(a, b lb.Name) int {
 // nodesOf appends the nodes of a cluster, and the one without a name, on which those backends are that are on none.
 func (b *Deriver) nodesOf(read statedb.ReadTxn, cluster string, nodes []identity.NodeName) []identity.NodeName {
 	nodes = append(nodes, identity.NodeName{Cluster: cluster})
-	for row := range b.tables.Nodes.All(read) {
-		if row.Object.Cluster == cluster {
-			nodes = append(nodes, row.Object.NodeName())
-		}
+	for row := range b.tables.Nodes.Prefix(read, b.tables.Nodes.ByKey(cluster+"/")) {
+		nodes = append(nodes, row.Object.NodeName())
 	}
 	return nodes
 }
@@ -237,8 +274,14 @@ func (b *Deriver) nodesOf(read statedb.ReadTxn, cluster string, nodes []identity
 // the size of their services.
 func (b *Deriver) quarantine(txn statedb.WriteTxn, node identity.NodeName) error {
 	down := b.tables.Quarantined(txn, node)
+	if _, was := b.down[node]; !down && !was {
+		return nil
+	}
+	if !down {
+		delete(b.down, node)
+	}
 	for _, row := range b.tables.TargetsAt(txn, node) {
-		if isUDPGateway(row.Object.Port.Service) {
+		if row.Object.NodeDown == down || isUDPGateway(row.Object.Port.Service) {
 			continue
 		}
 		if err := b.putTarget(txn, row.Object, down); err != nil {

@@ -4,6 +4,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/lb"
 )
 
@@ -83,7 +84,9 @@ func (b *Deriver) putTarget(txn statedb.WriteTxn, target lb.Target, down bool) e
 	defer b.tidy(target.Port)
 	before := s.best()
 	old, _, had := b.tables.Targets.Get(txn, b.tables.Targets.ByKey(table.TargetKey(target)))
-	target.NodeDown = down
+	if target.NodeDown = down; down {
+		b.down[identity.NodeName{Cluster: target.Cluster, Node: target.Node}] = struct{}{}
+	}
 	was, is := had && hintsCount(old.Object), hintsCount(target)
 	if !was || !is || old.Object.Hinted != target.Hinted || old.Object.Local != target.Local {
 		if was {
