@@ -29,12 +29,13 @@ type file struct {
 	refreshed time.Time
 }
 
-func (f *file) save(outages map[identity.NodeName]*outage, now time.Time) error {
+func (f *file) save(outages map[identity.NodeName]*outage, now time.Time) (err error) {
 	if !f.dirty && (len(outages) == 0 || now.Sub(f.refreshed) < refreshFile) {
 		return nil
 	}
 	dirty := f.dirty
-	f.dirty, f.refreshed = false, now
+	f.refreshed = now
+	defer func() { f.dirty = err != nil }() // The next call tries again.
 	if len(outages) == 0 {
 		if err := os.Remove(f.path); !errors.Is(err, fs.ErrNotExist) {
 			return err

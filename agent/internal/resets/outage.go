@@ -7,6 +7,7 @@ import (
 
 	"github.com/cilium/statedb"
 
+	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/lb"
 )
@@ -36,8 +37,7 @@ type outage struct {
 
 // collect adds what the tables have about the node. It costs as much as the node has
 // backends.
-func (o *outage) collect(read statedb.ReadTxn, cfg Config) {
-	t := cfg.Tables
+func (o *outage) collect(read statedb.ReadTxn, t *table.Tables, views *views) {
 	prefixes := newPrefixIndex()
 	for _, p := range o.Prefixes {
 		prefixes.add(p, o)
@@ -66,7 +66,7 @@ func (o *outage) collect(read statedb.ReadTxn, cfg Config) {
 			continue
 		}
 		add(netip.PrefixFrom(target.Address, target.Address.BitLen()))
-		view, backend := cfg.View(read, target.Port.Service), netip.AddrPortFrom(target.Address, target.Number)
+		view, backend := views.of(target.Port.Service), netip.AddrPortFrom(target.Address, target.Number)
 		timeout := view.DeadTimeout()
 		if timeout == 0 {
 			timeout = never
@@ -87,6 +87,27 @@ func (o *outage) collect(read statedb.ReadTxn, cfg Config) {
 	}
 	slices.Sort(o.Timeouts)
 	o.Timeouts = slices.Clone(slices.Compact(o.Timeouts))
+}
+
+// views caches the services of one snapshot. When a cluster dies, each of its
+// services is needed for many nodes.
+type views struct {
+	read   statedb.ReadTxn
+	lookup func(statedb.ReadTxn, lb.Name) lb.ServiceView
+	known  map[lb.Name]lb.ServiceView
+}
+
+func (v *views) of(name lb.Name) lb.ServiceView {
+	view, ok := v.known[name]
+	if !ok {
+		view = v.lookup(v.read, name)
+		v.known[name] = view
+	}
+	return view
+}
+
+func (r *Resets) views(read statedb.ReadTxn) *views {
+	return &views{read: read, lookup: r.cfg.View, known: map[lb.Name]lb.ServiceView{}}
 }
 
 // never is longer than any outage.

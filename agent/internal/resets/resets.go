@@ -164,7 +164,7 @@ func (r *Resets) step(ctx context.Context, read statedb.ReadTxn, now time.Time) 
 
 // update starts and ends outages.
 func (r *Resets) update(read statedb.ReadTxn, now time.Time) {
-	t := r.cfg.Tables
+	t, views := r.cfg.Tables, r.views(read)
 	for node := range r.changed {
 		o := r.outages[node]
 		if o != nil && o.restored && now.Before(r.hold) {
@@ -176,7 +176,7 @@ func (r *Resets) update(read statedb.ReadTxn, now time.Time) {
 		switch {
 		case o == nil && dead:
 			o = &outage{Node: node, Since: now, noticed: now}
-			o.collect(read, r.cfg)
+			o.collect(read, t, views)
 			r.outages[node], r.file.dirty = o, true
 		case o == nil:
 		case known && !dead:

@@ -16,10 +16,10 @@ import (
 func (r *Resets) sweep(ctx context.Context, read statedb.ReadTxn, now time.Time) {
 	var list []*outage
 	var reports []state.Outage
-	index, youngest := newPrefixIndex(), never
+	index, youngest, views := newPrefixIndex(), never, r.views(read)
 	for _, o := range r.outages {
 		if next := o.nextTimeout(); !next.IsZero() && !now.Before(next) {
-			o.collect(read, r.cfg) // Annotations and backends may have changed.
+			o.collect(read, r.cfg.Tables, views) // Annotations and backends may have changed.
 		}
 		o.swept = now.Sub(o.Since)
 		youngest = min(youngest, o.swept)
