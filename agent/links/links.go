@@ -6,11 +6,9 @@
 package links
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"math/rand/v2"
 	"net/netip"
 	"os"
@@ -62,6 +60,8 @@ type Links struct {
 	mu      sync.Mutex
 	links   map[string]*link // by cluster
 	waiting map[uint64]*sent
+
+	chosen choices
 }
 
 // sent is an echo that may still be answered.
@@ -270,45 +270,4 @@ func (ls *Links) volley(ctx context.Context, node identity.Node, sizes []int, ti
 		}
 	}
 	return v
-}
-
-// NodesToAsk returns the nodes to probe in a cluster, excluding this node. It
-// prefers live nodes, and the selection differs for each probing node.
-func (ls *Links) NodesToAsk(cluster string) []identity.Node {
-	txn := ls.cfg.Tables.DB.ReadTxn()
-	type candidate struct {
-		node *identity.Node
-		dead bool
-		rank uint64
-	}
-	var all []candidate
-	for row := range ls.cfg.Tables.Nodes.Prefix(txn, ls.cfg.Tables.Nodes.ByKey(cluster+"/")) {
-		if row.Object.NodeName() == ls.cfg.Self || !row.Object.PodSide().IsValid() {
-			continue
-		}
-		h := fnv.New64a()
-		h.Write([]byte(ls.cfg.Self.String() + " " + row.Object.Name))
-		c := candidate{node: &row.Object, rank: h.Sum64()}
-		if life, _, ok := ls.cfg.Tables.Liveness.Get(txn, ls.cfg.Tables.Liveness.ByKey(row.Object.NodeName().String())); ok {
-			c.dead = life.Object.State == identity.NodeDead || life.Object.State == identity.NodeSuspect || life.Object.State == identity.NodeLeft
-		}
-		all = append(all, c)
-	}
-	slices.SortFunc(all, func(a, b candidate) int {
-		switch {
-		case a.dead == b.dead:
-			return cmp.Compare(a.rank, b.rank)
-		case b.dead:
-			return -1
-		}
-		return 1
-	})
-	var nodes []identity.Node
-	for _, c := range all[:min(len(all), echoNodes)] {
-		if c.dead && !all[0].dead {
-			break // probing it would count as packet loss on the link
-		}
-		nodes = append(nodes, *c.node)
-	}
-	return nodes
 }
