@@ -86,6 +86,9 @@ type world struct {
 	helpers []identity.NodeName
 	// samples of other clusters' nodes for a speaker to send echoes to; nil if this node is no speaker.
 	samples map[string]map[identity.NodeName]netip.Addr
+	// cutOff are the unreachable clusters whose transit link is down. No echo can
+	// reach them before it is back.
+	cutOff []string
 }
 
 // nodeInfo is a node with the verdict on it that is in force.
@@ -450,7 +453,7 @@ func (d *detector) cluster(name string, w world, now time.Time, actions []any) [
 	r, samples := d.remote(name, now), w.samples[name]
 	examine, stale := r.examine(now), r.stale(len(w.samples), now, d.timing)
 	pace := d.timing.Slow / 2
-	if now.Before(r.examined) || r.members == 0 && now.Sub(r.missing) < soonBack {
+	if (now.Before(r.examined) || r.members == 0 && now.Sub(r.missing) < soonBack) && !slices.Contains(w.cutOff, name) {
 		pace = d.timing.Urgent
 	}
 	if (examine || stale) && now.Sub(r.sent) >= pace {

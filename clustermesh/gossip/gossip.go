@@ -134,6 +134,7 @@ type Gossip struct {
 	// nodes are all that the stores name, and book those of them that are of the own cluster or a peer's.
 	nodes    []identity.Node
 	book     map[identity.NodeName]identity.Node
+	ownNodes []identity.NodeName // those in book that are in this cluster
 	facts    map[identity.NodeName]factsOf
 	verdicts map[identity.NodeName]verdict
 	// private are verdicts that nobody could be asked about.

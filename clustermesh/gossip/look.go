@@ -86,11 +86,11 @@ func (g *Gossip) askFor(a askFor) {
 // world is what the detector needs to know of the rest.
 func (g *Gossip) world(now time.Time) world {
 	w := world{nodes: map[identity.NodeName]nodeInfo{}, live: g.live()}
-	for name, n := range g.book {
-		if name.Cluster != g.Self.Cluster || n.GossipKey == nil {
+	for _, name := range g.ownNodes {
+		n, f := g.book[name], g.facts[name]
+		if n.GossipKey == nil {
 			continue
 		}
-		f := g.facts[name]
 		w.nodes[name] = nodeInfo{
 			address: n.Address, verdict: g.publicState(name), since: time.UnixMilli(g.current(name).Since),
 			private: g.private[name].State, draining: f.Draining, stopping: f.Stopping,
@@ -111,6 +111,9 @@ func (g *Gossip) world(now time.Time) world {
 	w.samples = make(map[string]map[identity.NodeName]netip.Addr, len(g.Peers))
 	for _, cluster := range g.Peers {
 		w.samples[cluster] = g.samples(cluster)
+		if g.own.Votes[cluster] == identity.Unreachable && g.LinkDown != nil && g.LinkDown(cluster) {
+			w.cutOff = append(w.cutOff, cluster)
+		}
 	}
 	return w
 }

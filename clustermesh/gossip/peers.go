@@ -62,8 +62,11 @@ func (g *Gossip) knowNodes() {
 	a := &admission{nodes: make(map[identity.NodeName]netip.Addr, len(g.nodes)), addresses: make(map[netip.Addr]bool, len(g.nodes))}
 	a.indirect, a.standIns = map[string]bool{}, map[identity.NodeName]netip.Addr{}
 	clear(g.book)
-	g.sampled = nil
+	g.sampled, g.ownNodes = nil, nil
 	for _, n := range g.nodes {
+		if n.Cluster == g.Self.Cluster {
+			g.ownNodes = append(g.ownNodes, n.NodeName())
+		}
 		a.addresses[n.Address] = true
 		if g.ours(n.Cluster) {
 			g.book[n.NodeName()], a.nodes[n.NodeName()] = n, n.OwnAddress()

@@ -25,6 +25,9 @@ const (
 	// dialTimeout limits Dial, which retries every dialPause until there is a link.
 	dialTimeout = 5 * time.Second
 	dialPause   = 200 * time.Millisecond
+	// outagePause is how long Dial waits for the link to come up before each try.
+	// A try costs every transit node a TLS handshake, and all nodes keep trying.
+	outagePause = 1500 * time.Millisecond
 	// ReportInterval is the longest time between two reports of the process.
 	ReportInterval = time.Second
 	// reportTimeout is when a silent process is considered to hang.
@@ -184,6 +187,7 @@ func (c *Client) Dial(ctx context.Context, target Target) (net.Conn, error) {
 	request := wire.Request{Purpose: wire.ForStream, Cluster: target.Cluster, Service: string(target.Service), Address: target.Address}
 	var last error
 	for {
+		c.awaitLink(ctx, target.Cluster)
 		relays := c.relaysFor(target.Cluster)
 		conn, err := DialFirst(ctx, relays, func(ctx context.Context, relay Member) (net.Conn, error) {
 			key, err := wire.NodeKey(c.self.PrivateKey[:], relay.Key, c.self.Node)
@@ -204,6 +208,21 @@ func (c *Client) Dial(ctx context.Context, target Target) (net.Conn, error) {
 		case <-time.After(dialPause):
 		case <-ctx.Done():
 			return nil, fmt.Errorf("reach %s of cluster %s through a transit node: %w", target.Service, target.Cluster, last)
+		}
+	}
+}
+
+// awaitLink waits until the link to a cluster is up, but for outagePause at most:
+// a transit node can say why it is down, and streams may work without it. It
+// leaves the caller half of its time.
+func (c *Client) awaitLink(ctx context.Context, cluster string) {
+	deadline, _ := ctx.Deadline()
+	ctx, cancel := context.WithTimeout(ctx, min(outagePause, time.Until(deadline)/2))
+	defer cancel()
+	for changed := c.Changed(); ctx.Err() == nil && !c.Up(cluster); changed = c.Changed() {
+		select {
+		case <-changed:
+		case <-ctx.Done():
 		}
 	}
 }

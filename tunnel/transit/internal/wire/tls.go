@@ -60,6 +60,9 @@ func (k Key) TLS(dialer bool) (*tls.Config, error) {
 			}
 			return nil
 		},
+		// The contents have their own encryption, so ML-KEM would protect only
+		// frame headers, and it doubles the cost of a handshake.
+		CurvePreferences:       []tls.CurveID{tls.X25519},
 		SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
 	}, nil
 }
