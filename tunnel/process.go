@@ -146,7 +146,7 @@ func (w *WireGuard) tryStart(ctx context.Context, s *slot) (netlink.Link, error)
 
 // awaitProcess returns the device of a process that was just started.
 func (w *WireGuard) awaitProcess(ctx context.Context, s *slot, logFrom int64) (netlink.Link, error) {
-	deadline := time.Now().Add(startWithin)
+	began := time.Now()
 	for {
 		if !alive(s.process.pid) {
 			return nil, fmt.Errorf("the userspace WireGuard process exited immediately: %s", w.words(s).LastWords(logFrom))
@@ -158,13 +158,16 @@ func (w *WireGuard) awaitProcess(ctx context.Context, s *slot, logFrom int64) (n
 				return link, nil
 			}
 		}
-		if time.Now().After(deadline) {
+		waited := time.Since(began)
+		if waited > startWithin {
 			return nil, errors.Join(fmt.Errorf("the userspace WireGuard process did not create device %s within %s: see %s", s.name, startWithin, w.words(s).Path), w.endProcess(ctx, s))
 		}
+		// The node is out of service meanwhile, so poll often. But a process that
+		// is slow to start needs the CPU more.
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
-		case <-time.After(time.Millisecond): // the node is out of service meanwhile
+		case <-time.After(min(time.Millisecond+waited/20, 20*time.Millisecond)):
 		}
 	}
 }
