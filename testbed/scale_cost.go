@@ -365,7 +365,7 @@ func (m *scaleMeasurement) row(ctx context.Context, result *ScaleResult, idle []
 	return nil
 }
 
-// cpuTime is the processor time that a process has used since it began, of all its threads; see clock_getcpuclockid(3).
+// cpuTime is the CPU time that a process has used since it began, of all its threads; see clock_getcpuclockid(3).
 func (p *Process) cpuTime() (time.Duration, error) {
 	const schedClock = 2
 	var t unix.Timespec

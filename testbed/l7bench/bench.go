@@ -24,7 +24,7 @@ type load struct {
 
 	address func(proxy) string               // empty if the proxy doesn't speak it
 	probe   func(address, path string) error // makes one request
-	// maxRatio of our processor time for a request to that of the better of haproxy and nginx; 0: any.
+	// maxRatio of our CPU time for a request to that of the better of haproxy and nginx; 0: any.
 	maxRatio float64
 }
 
@@ -89,7 +89,7 @@ func measureLoads(ctx context.Context, o options, proxies []proxy, loads []load)
 	return missed, nil
 }
 
-// compare prints each proxy's processor time beside the better of haproxy and nginx. It fails if ours is too much.
+// compare prints each proxy's CPU time beside the better of haproxy and nginx. It fails if ours is too much.
 // The rate is beside it, since a proxy can save time by leaving work to its client and backend.
 func compare(l load, proxies []proxy, all map[string][]sample) (missed error) {
 	best, reference := all["haproxy"], "the better of haproxy and nginx"
@@ -105,9 +105,9 @@ func compare(l load, proxies []proxy, all map[string][]sample) (missed error) {
 			ratios[round] = sample{Rate: s.Rate / best[round].Rate, CPU: s.CPU / best[round].CPU}
 		}
 		ratio := median(ratios).CPU
-		fmt.Printf("%s takes %.2f of the processor time of %s, at %.2f of its rate\n", p.name, ratio, reference, median(ratios).Rate)
+		fmt.Printf("%s takes %.2f of the CPU time of %s, at %.2f of its rate\n", p.name, ratio, reference, median(ratios).Rate)
 		if p.name == "ours" && l.maxRatio > 0 && ratio > l.maxRatio {
-			missed = fmt.Errorf("%s, %s: ours takes %.2f of the processor time of %s, at most %.1f is wanted", l.protocol, l.title, ratio, reference, l.maxRatio)
+			missed = fmt.Errorf("%s, %s: ours takes %.2f of the CPU time of %s, at most %.1f is wanted", l.protocol, l.title, ratio, reference, l.maxRatio)
 		}
 	}
 	fmt.Println()

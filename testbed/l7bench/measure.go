@@ -83,7 +83,7 @@ func measure(ctx context.Context, l load, p proxy, o options) (sample, error) {
 	return sample{float64(r.Requests) / o.length.Seconds(), r.P50, r.P99, float64(after-max(before, r.CPU)) / 1000 / float64(r.Requests)}, nil
 }
 
-// cpu is the processor time of a process, all its threads, in nanoseconds: the first field of each schedstat.
+// cpu is the CPU time of a process, all its threads, in nanoseconds: the first field of each schedstat.
 func cpu(pid int) (total int64, err error) {
 	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
 	if err == nil && len(files) == 0 {

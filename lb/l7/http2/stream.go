@@ -110,7 +110,7 @@ var (
 	broken        = &failure{502, 14, "bad answer", codeInternal}
 	tooLate       = &failure{504, 4, "timeout", codeInternal}
 	// gRPC's clients say 13 of a head that is too large for them.
-	answerTooLarge = &failure{502, 13, "answer's headers too large", codeInternal}
+	answerTooLarge = &failure{502, 13, "response headers too large", codeInternal}
 	headTooLarge   = &failure{431, 8, "headers too large", codeInternal}
 	noConnect      = &failure{405, 12, "CONNECT refused", codeInternal}
 )
