@@ -191,7 +191,7 @@ func (b *Deriver) inputs() *table.Follow {
 func (b *Deriver) Run(ctx context.Context) error { return b.follow.Run(ctx, b.step) }
 
 // step writes what follows from what has changed.
-func (b *Deriver) step(statedb.ReadTxn) (again time.Time, err error) {
+func (b *Deriver) step(read statedb.ReadTxn) (again time.Time, err error) {
 	now := time.Now()
 	again = b.uses.expire(now, b.dirty)
 	if next := b.udp.expire(now); again.IsZero() || !next.IsZero() && next.Before(again) {
@@ -209,7 +209,7 @@ func (b *Deriver) step(statedb.ReadTxn) (again time.Time, err error) {
 			return again, err
 		}
 	}
-	if err := b.guardAgain(txn); err != nil {
+	if err := b.guardAgain(read, txn); err != nil {
 		return again, err
 	}
 	for _, backend := range b.moved {
@@ -238,19 +238,20 @@ func (b *Deriver) step(statedb.ReadTxn) (again time.Time, err error) {
 }
 
 // guardAgain updates the frontends of the services that step has not derived, if
-// RecheckAddresses was called.
-func (b *Deriver) guardAgain(txn statedb.WriteTxn) error {
+// RecheckAddresses was called. It uses the inputs' snapshot, because txn may have
+// a newer service, whose frontends must not come before its targets.
+func (b *Deriver) guardAgain(read statedb.ReadTxn, txn statedb.WriteTxn) error {
 	if !b.unguarded {
 		return nil
 	}
 	b.unguarded = false
 	done := maps.Clone(b.dirty)
-	for service := range b.tables.Services.Objects(txn) {
+	for service := range b.tables.Services.Objects(read) {
 		if _, ok := done[service.Name]; ok {
 			continue
 		}
 		done[service.Name] = struct{}{}
-		if err := b.lead(txn, service.Name, b.nearView(txn, service.Name)); err != nil {
+		if err := b.lead(txn, service.Name, b.nearView(read, service.Name)); err != nil {
 			return err
 		}
 	}
