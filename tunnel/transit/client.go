@@ -187,7 +187,9 @@ func (c *Client) Dial(ctx context.Context, target Target) (net.Conn, error) {
 	request := wire.Request{Purpose: wire.ForStream, Cluster: target.Cluster, Service: string(target.Service), Address: target.Address}
 	var last error
 	for {
-		c.awaitLink(ctx, target.Cluster)
+		if last != nil || target.Service == Store { // Only etcd is dialed again and again.
+			c.awaitLink(ctx, target.Cluster)
+		}
 		relays := c.relaysFor(target.Cluster)
 		conn, err := DialFirst(ctx, relays, func(ctx context.Context, relay Member) (net.Conn, error) {
 			key, err := wire.NodeKey(c.self.PrivateKey[:], relay.Key, c.self.Node)

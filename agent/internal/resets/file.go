@@ -27,15 +27,17 @@ type file struct {
 	path      string
 	dirty     bool
 	refreshed time.Time
+	// failed makes the next refresh write the file again.
+	failed bool
 }
 
 func (f *file) save(outages map[identity.NodeName]*outage, now time.Time) (err error) {
 	if !f.dirty && (len(outages) == 0 || now.Sub(f.refreshed) < refreshFile) {
 		return nil
 	}
-	dirty := f.dirty
-	f.refreshed = now
-	defer func() { f.dirty = err != nil }() // The next call tries again.
+	dirty := f.dirty || f.failed
+	f.dirty, f.refreshed = false, now
+	defer func() { f.failed = err != nil }()
 	if len(outages) == 0 {
 		if err := os.Remove(f.path); !errors.Is(err, fs.ErrNotExist) {
 			return err
