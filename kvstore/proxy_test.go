@@ -9,6 +9,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"causeway/internal/testenv"
 )
 
 // starvedWatcher holds up the gRPC proxy's goroutine, with a response in flight,
@@ -27,8 +29,11 @@ func (starvedWatcher) Watch(ctx context.Context, key string, _ ...clientv3.OpOpt
 }
 
 // Without the log hook in newWatchProxy, this panics. It needs the real clock: a
-// fake one stands still while the proxy's goroutines wait for a mutex.
+// fake one stands still while the proxy's goroutines wait for a mutex. It
+// provokes a race in etcd's code, which the hook can only outwait, so it is in an
+// area that runs without the race detector.
 func TestWatchProxySurvivesStarvation(t *testing.T) {
+	testenv.Release(t, testenv.Large)
 	t.Parallel()
 	running, stop := context.WithCancel(t.Context())
 	server, stopped := newWatchProxy(running, starvedWatcher{})
