@@ -455,7 +455,7 @@ tasks:
       Starts two Kubernetes clusters and fills one. Prints the memory of three agents and their BPF
       maps. Then prints the CPU time and etcd traffic for one endpoint change in a Service with
       10,000 endpoints, for single changes and at 100 per second. The three agents are the exporter,
-      another one in its cluster, and one in the peer. Takes about five minutes on an idle machine.
+      another one in its cluster, and one in the peer. Takes five to ten minutes on an idle machine.
 
       A different size, as JSON:
         go tool task bench:scale -- --services 1000 --endpoints 20000 -o json
