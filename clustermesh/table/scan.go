@@ -8,7 +8,7 @@ import (
 
 // scanner is implemented by packed tables. Table and Tables must not name
 // packedTable itself: every package that imports this one would then compile
-// its methods for every table, which takes 15 s each.
+// its methods for every table, which doubles the time of a build.
 type scanner[T any] interface {
 	objects(statedb.ReadTxn, statedb.Query[*Row[T]], match) iter.Seq[T]
 	unapplied(statedb.ReadTxn) iter.Seq2[*Row[T], statedb.Revision]
