@@ -332,7 +332,7 @@ func folderProblems(files []goFile) (problems []string) {
 			problems = append(problems, folder+": name the folder after what it can do")
 		}
 		if !slices.ContainsFunc(layers, func(l layer) bool { return l.folder == folder }) {
-			problems = append(problems, folder+": no rule says what it may import; add it to layers in imports_test.go and to docs/develop/architecture.md")
+			problems = append(problems, folder+": no rule says what it may import; add it to layers in imports_test.go")
 		}
 	}
 	slices.Sort(problems)
