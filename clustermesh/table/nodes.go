@@ -74,7 +74,7 @@ func PutNodeAddresses(txn statedb.WriteTxn, t *Tables, node identity.Node) error
 
 // AddressesOf lists the addresses on a node, including the node's own.
 func (t *Tables) AddressesOf(txn statedb.ReadTxn, node identity.NodeName) []*Row[identity.Address] {
-	return rows(t.Addresses.List(txn, t.addressesByNode.Query(node.String())))
+	return rows(t.Addresses.List(txn, t.addressesByNode(node.String())))
 }
 
 // KnownNodes returns a view of all clusters' accepted nodes, for use by an
@@ -96,7 +96,7 @@ func (n nodesIn) ByName(name identity.NodeName) (identity.Node, bool) {
 }
 
 func (n nodesIn) ByAddress(a netip.Addr) (identity.Node, bool) {
-	row, _, ok := n.tables.Nodes.Get(n.txn, n.tables.nodesByAddress.Query(a.String()))
+	row, _, ok := n.tables.Nodes.Get(n.txn, n.tables.nodesByAddress(a.String()))
 	if !ok {
 		return identity.Node{}, false
 	}
@@ -104,7 +104,7 @@ func (n nodesIn) ByAddress(a netip.Addr) (identity.Node, bool) {
 }
 
 func (n nodesIn) ByKey(key identity.WireGuardKey) (identity.Node, bool) {
-	row, _, ok := n.tables.Nodes.Get(n.txn, n.tables.nodesByTunnelKey.Query(key.String()))
+	row, _, ok := n.tables.Nodes.Get(n.txn, n.tables.nodesByTunnelKey(key.String()))
 	if !ok {
 		return identity.Node{}, false
 	}
@@ -119,7 +119,7 @@ func (n nodesIn) Overlapping(p netip.Prefix) iter.Seq[identity.Node] {
 			if length < len(bits) {
 				key += endOfBits // a prefix that contains p
 			}
-			for row := range nodes.Prefix(n.txn, byPrefix.Query(key)) {
+			for row := range nodes.Prefix(n.txn, byPrefix(key)) {
 				if !yield(row.Object) {
 					return
 				}

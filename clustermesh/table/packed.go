@@ -77,8 +77,7 @@ var (
 // newPackedTable is newTable for a table with many rows. See packed.NewCodec for
 // the types that T may contain.
 func newPackedTable[T any](db *statedb.DB, table *Table[T], name string, key func(T) string, more ...statedb.Index[*Row[T], string]) error {
-	table.Key, table.answered = key, new(bell)
-	table.key = stringIndex("key", true, key)
+	primary := stringIndex("key", true, key)
 	codec, err := packed.NewCodec[T]()
 	if err != nil {
 		return err
@@ -87,7 +86,8 @@ func newPackedTable[T any](db *statedb.DB, table *Table[T], name string, key fun
 	if err != nil {
 		return err
 	}
-	table.RWTable = &packedTable[T]{TableMeta: store, db: db, store: store, codec: codec, key: key, primary: table.key, indexes: more}
+	rows := &packedTable[T]{TableMeta: store, db: db, store: store, codec: codec, key: key, primary: primary, indexes: more}
+	*table = tableOf(rows, key, primary)
 	txn := db.WriteTxn(store)
 	defer txn.Abort()
 	if _, _, err := store.Insert(txn, &packedRows{indexes: make([]packed.Tree[packed.NoTag], len(more))}); err != nil {

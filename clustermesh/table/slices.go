@@ -24,7 +24,7 @@ func PutSlice(txn statedb.WriteTxn, t *Tables, slice lb.Slice) error {
 	}
 	var stale []lb.Backend
 	v, _ := rows.read(txn)
-	for digest, key := range rows.digestsOf(v, t.backendsBySlice.Query(sliceKey(slice.Cluster, slice.Service, slice.Slice))) {
+	for digest, key := range rows.digestsOf(v, t.backendsBySlice(sliceKey(slice.Cluster, slice.Service, slice.Slice))) {
 		if _, same := missing[digest]; same {
 			delete(missing, digest)
 		} else {

@@ -5,120 +5,19 @@
 package table
 
 import (
-	"encoding/json"
 	"fmt"
 	"iter"
 	"net/netip"
-	"reflect"
 	"slices"
 	"strconv"
-	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/cilium/statedb"
-	"github.com/cilium/statedb/index"
 
 	"causeway/identity"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/policy"
 )
-
-// Row holds an object written by a source, and its reconciliation status. The
-// object is immutable: an update replaces the row. A status update is not a
-// table change and does not wake table watchers; see Table.Answers. Do not
-// compare rows by pointer: the large tables return a copy on each read.
-type Row[T any] struct {
-	Object T
-	since  int64 // when it was written, in nanoseconds since 1970
-	answer atomic.Pointer[Status]
-	// cell replaces since and answer in a packed table, where a Row is a copy.
-	cell *cell
-}
-
-// StatusKind is a row's reconciliation state.
-type StatusKind string
-
-// Reconciliation states. A row is pending until the table's reconciler reports
-// success or an error.
-const (
-	Pending StatusKind = "pending"
-	Done    StatusKind = "done"
-	Failed  StatusKind = "error"
-)
-
-// Status is the result of applying a row to its target.
-type Status struct {
-	Kind  StatusKind `json:"kind"`
-	Error string     `json:"error,omitempty"`
-	At    time.Time  `json:"at,omitzero"`
-}
-
-// NewRow returns a row that is pending reconciliation.
-func NewRow[T any](object T) *Row[T] { return &Row[T]{Object: object, since: time.Now().UnixNano()} }
-
-// Status returns the row's reconciliation status.
-func (r *Row[T]) Status() Status {
-	if answer := r.status().Load(); answer != nil {
-		return *answer
-	}
-	return Status{Kind: Pending, At: time.Unix(0, r.since)}
-}
-
-// Answer sets the row's reconciliation status. After updating a batch of rows,
-// the reconciler must call Table.Answered.
-func (r *Row[T]) Answer(s *Status) { r.status().Store(s) }
-
-func (r *Row[T]) status() *atomic.Pointer[Status] {
-	if r.cell != nil {
-		return &r.cell.answer
-	}
-	return &r.answer
-}
-
-// Table is a table of rows. Its primary key is always a string, so that
-// messages can identify rows.
-type Table[T any] struct {
-	statedb.RWTable[*Row[T]]
-	Key      func(T) string
-	key      statedb.Index[*Row[T], string]
-	answered *bell
-}
-
-// Answers returns a channel that is closed when the reconciler next updates row
-// statuses. Call it before reading the rows to avoid missing an update.
-func (t Table[T]) Answers() <-chan struct{} { return t.answered.next() }
-
-// Answered wakes the goroutines waiting on Answers.
-func (t Table[T]) Answered() { t.answered.ring() }
-
-// bell wakes those who wait for it, and costs nothing if nobody does.
-type bell struct {
-	mu   sync.Mutex
-	rung chan struct{} // nil: nobody waits
-}
-
-func (b *bell) next() <-chan struct{} {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.rung == nil {
-		b.rung = make(chan struct{})
-	}
-	return b.rung
-}
-
-func (b *bell) ring() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.rung != nil {
-		close(b.rung)
-		b.rung = nil
-	}
-}
-
-// ByKey queries the row with the given primary key.
-func (t Table[T]) ByKey(key string) statedb.Query[*Row[T]] { return t.key.Query(key) }
 
 // Tables is the desired state of an agent.
 type Tables struct {
@@ -166,17 +65,21 @@ type Tables struct {
 	GatewayRoutes    Table[*routing.Route]
 	Announcements    Table[*routing.Announcement]
 
-	identitiesByLabels statedb.Index[*Row[identity.Identity], string]
-	nodesByAddress     statedb.Index[*Row[identity.Node], string]
-	nodesByTunnelKey   statedb.Index[*Row[identity.Node], string]
-	nodesByPrefix      statedb.Index[*Row[identity.Node], string]
-	addressesByNode    statedb.Index[*Row[identity.Address], string]
-	servicesByName     statedb.Index[*Row[lb.Service], string]
-	servicesByIP       statedb.Index[*Row[lb.Service], string]
-	backendsBySlice    statedb.Index[*Row[lb.Backend], string]
-	frontendsByService statedb.Index[*Row[lb.Frontend], string]
-	routesByService    statedb.Index[*Row[lb.Route], string]
-	targetsByNode      statedb.Index[*Row[lb.Target], string]
+	// These query the secondary indexes. They are functions, because importers
+	// would compile the methods of a statedb.Index field.
+	identitiesByLabels func(string) statedb.Query[*Row[identity.Identity]]
+	nodesByAddress     func(string) statedb.Query[*Row[identity.Node]]
+	nodesByTunnelKey   func(string) statedb.Query[*Row[identity.Node]]
+	nodesByPrefix      func(string) statedb.Query[*Row[identity.Node]]
+	addressesByNode    func(string) statedb.Query[*Row[identity.Address]]
+	servicesByName     func(string) statedb.Query[*Row[lb.Service]]
+	servicesByIP       func(string) statedb.Query[*Row[lb.Service]]
+	backendsBySlice    func(string) statedb.Query[*Row[lb.Backend]]
+	frontendsByService func(string) statedb.Query[*Row[lb.Frontend]]
+	routesByService    func(string) statedb.Query[*Row[lb.Route]]
+	targetsByNode      func(string) statedb.Query[*Row[lb.Target]]
+
+	_ *instantiated
 }
 
 // Peer is a row of the peers table: another cluster whose etcd is watched.
@@ -206,27 +109,39 @@ type Publication struct {
 // NewTables creates empty tables.
 func NewTables() (*Tables, error) {
 	t := &Tables{DB: statedb.New()}
-	t.identitiesByLabels = stringIndex("labels", false, func(i identity.Identity) string { return i.Cluster + "|" + i.Labels.String() })
-	t.nodesByAddress = stringIndex("address", false, func(n identity.Node) string { return n.Address.String() })
-	t.nodesByTunnelKey = stringsIndex("tunnel-key", func(n identity.Node) (keys []string) {
+	identitiesByLabels := stringIndex("labels", false, func(i identity.Identity) string { return i.Cluster + "|" + i.Labels.String() })
+	nodesByAddress := stringIndex("address", false, func(n identity.Node) string { return n.Address.String() })
+	nodesByTunnelKey := stringsIndex("tunnel-key", func(n identity.Node) (keys []string) {
 		for _, k := range n.TunnelKeys {
 			keys = append(keys, k.Key.String())
 		}
 		return keys
 	})
-	t.nodesByPrefix = stringsIndex("prefix", routedBits)
-	t.addressesByNode = stringIndex("node", false, func(a identity.Address) string { return a.Cluster + "/" + a.Node })
-	t.servicesByName = stringIndex("name", false, func(s lb.Service) string { return s.Name.String() })
-	t.servicesByIP = stringsIndex("cluster-ip", func(s lb.Service) (ips []string) {
+	nodesByPrefix := stringsIndex("prefix", routedBits)
+	addressesByNode := stringIndex("node", false, func(a identity.Address) string { return a.Cluster + "/" + a.Node })
+	servicesByName := stringIndex("name", false, func(s lb.Service) string { return s.Name.String() })
+	servicesByIP := stringsIndex("cluster-ip", func(s lb.Service) (ips []string) {
 		for _, ip := range s.ClusterIPs {
 			ips = append(ips, ip.String())
 		}
 		return ips
 	})
-	t.backendsBySlice = stringIndex("slice", false, func(b lb.Backend) string { return sliceKey(b.Cluster, b.Service, b.Slice) })
-	t.frontendsByService = stringIndex("service", false, func(f lb.Frontend) string { return f.ServicePort.Service.String() })
-	t.routesByService = stringIndex("service", false, func(r lb.Route) string { return r.Port.Service.String() })
-	t.targetsByNode = stringIndex("node", false, func(x lb.Target) string { return x.Cluster + "/" + x.Node })
+	backendsBySlice := stringIndex("slice", false, func(b lb.Backend) string { return sliceKey(b.Cluster, b.Service, b.Slice) })
+	frontendsByService := stringIndex("service", false, func(f lb.Frontend) string { return f.ServicePort.Service.String() })
+	routesByService := stringIndex("service", false, func(r lb.Route) string { return r.Port.Service.String() })
+	targetsByNode := stringIndex("node", false, func(x lb.Target) string { return x.Cluster + "/" + x.Node })
+
+	t.identitiesByLabels = identitiesByLabels.Query
+	t.nodesByAddress = nodesByAddress.Query
+	t.nodesByTunnelKey = nodesByTunnelKey.Query
+	t.nodesByPrefix = nodesByPrefix.Query
+	t.addressesByNode = addressesByNode.Query
+	t.servicesByName = servicesByName.Query
+	t.servicesByIP = servicesByIP.Query
+	t.backendsBySlice = backendsBySlice.Query
+	t.frontendsByService = frontendsByService.Query
+	t.routesByService = routesByService.Query
+	t.targetsByNode = targetsByNode.Query
 
 	var err error
 	add := func(e error) {
@@ -234,16 +149,16 @@ func NewTables() (*Tables, error) {
 			err = e
 		}
 	}
-	add(newTable(t.DB, &t.Nodes, "nodes", func(n identity.Node) string { return n.Cluster + "/" + n.Name }, t.nodesByAddress, t.nodesByTunnelKey, t.nodesByPrefix))
-	add(newPackedTable(t.DB, &t.Identities, "identities", func(i identity.Identity) string { return fmt.Sprintf("%08d", i.Number) }, t.identitiesByLabels))
-	add(newPackedTable(t.DB, &t.Addresses, "addresses", func(a identity.Address) string { return a.Cluster + "/" + a.Prefix.String() }, t.addressesByNode))
+	add(newTable(t.DB, &t.Nodes, "nodes", func(n identity.Node) string { return n.Cluster + "/" + n.Name }, nodesByAddress, nodesByTunnelKey, nodesByPrefix))
+	add(newPackedTable(t.DB, &t.Identities, "identities", func(i identity.Identity) string { return fmt.Sprintf("%08d", i.Number) }, identitiesByLabels))
+	add(newPackedTable(t.DB, &t.Addresses, "addresses", func(a identity.Address) string { return a.Cluster + "/" + a.Prefix.String() }, addressesByNode))
 	add(newPackedTable(t.DB, &t.Claims, "claims", claimKey))
 	add(newTable(t.DB, &t.Endpoints, "endpoints", func(e identity.Endpoint) string { return e.ID() }))
-	add(newPackedTable(t.DB, &t.Services, "services", func(s lb.Service) string { return s.Cluster + "/" + s.Name.String() }, t.servicesByName, t.servicesByIP))
-	add(newPackedTable(t.DB, &t.Backends, "backends", BackendKey, t.backendsBySlice))
-	add(newPackedTable(t.DB, &t.Frontends, "frontends", FrontendKey, t.frontendsByService))
-	add(newPackedTable(t.DB, &t.Targets, "targets", TargetKey, t.targetsByNode))
-	add(newTable(t.DB, &t.Routes, "routes", func(r lb.Route) string { return r.Port.String() }, t.routesByService))
+	add(newPackedTable(t.DB, &t.Services, "services", func(s lb.Service) string { return s.Cluster + "/" + s.Name.String() }, servicesByName, servicesByIP))
+	add(newPackedTable(t.DB, &t.Backends, "backends", BackendKey, backendsBySlice))
+	add(newPackedTable(t.DB, &t.Frontends, "frontends", FrontendKey, frontendsByService))
+	add(newPackedTable(t.DB, &t.Targets, "targets", TargetKey, targetsByNode))
+	add(newTable(t.DB, &t.Routes, "routes", func(r lb.Route) string { return r.Port.String() }, routesByService))
 	add(newTable(t.DB, &t.RoutedPorts, "routed-ports", func(r lb.RoutedPort) string { return r.Port.String() }))
 	add(newTable(t.DB, &t.Liveness, "liveness", func(l identity.Liveness) string { return l.Cluster + "/" + l.Node }))
 	add(newTable(t.DB, &t.Reaches, "reaches", func(r identity.Reach) string { return r.Cluster }))
@@ -306,7 +221,7 @@ func targetsPrefix(service lb.Name) string { return service.Namespace + "/" + se
 
 // IdentityOf returns the cluster's identity for labels, if the table has it.
 func (t *Tables) IdentityOf(txn statedb.ReadTxn, cluster string, labels identity.Labels) (identity.Number, bool) {
-	row, _, ok := t.Identities.Get(txn, t.identitiesByLabels.Query(cluster+"|"+labels.String()))
+	row, _, ok := t.Identities.Get(txn, t.identitiesByLabels(cluster+"|"+labels.String()))
 	if !ok {
 		return 0, false
 	}
@@ -315,7 +230,7 @@ func (t *Tables) IdentityOf(txn statedb.ReadTxn, cluster string, labels identity
 
 // NodeAt returns the node with the given underlay address.
 func (t *Tables) NodeAt(txn statedb.ReadTxn, address netip.Addr) (identity.NodeName, bool) {
-	row, _, ok := t.Nodes.Get(txn, t.nodesByAddress.Query(address.String()))
+	row, _, ok := t.Nodes.Get(txn, t.nodesByAddress(address.String()))
 	if !ok {
 		return identity.NodeName{}, false
 	}
@@ -324,12 +239,12 @@ func (t *Tables) NodeAt(txn statedb.ReadTxn, address netip.Addr) (identity.NodeN
 
 // ServicesNamed lists every cluster's declaration of a service, ordered by cluster name.
 func (t *Tables) ServicesNamed(txn statedb.ReadTxn, name lb.Name) []lb.Service {
-	return slices.Collect(t.Services.objectsOf(txn, t.servicesByName.Query(name.String()), matchEqual))
+	return slices.Collect(t.Services.objectsOf(txn, t.servicesByName(name.String()), matchEqual))
 }
 
 // ServicesAt iterates over the declarations that have a cluster IP.
 func (t *Tables) ServicesAt(txn statedb.ReadTxn, ip netip.Addr) iter.Seq[lb.Service] {
-	return t.Services.objectsOf(txn, t.servicesByIP.Query(ip.String()), matchEqual)
+	return t.Services.objectsOf(txn, t.servicesByIP(ip.String()), matchEqual)
 }
 
 // BackendsAt lists the rows for b's address from all slices of its service and
@@ -351,23 +266,23 @@ func (t *Tables) BackendsFrom(txn statedb.ReadTxn, cluster string, name lb.Name)
 
 // HasSlice reports whether a slice has any backends.
 func (t *Tables) HasSlice(txn statedb.ReadTxn, cluster string, service lb.Name, slice string) bool {
-	_, _, ok := t.Backends.Get(txn, t.backendsBySlice.Query(sliceKey(cluster, service, slice)))
+	_, _, ok := t.Backends.Get(txn, t.backendsBySlice(sliceKey(cluster, service, slice)))
 	return ok
 }
 
 // BackendsIn lists the backends of one slice.
 func (t *Tables) BackendsIn(txn statedb.ReadTxn, cluster string, service lb.Name, slice string) []lb.Backend {
-	return slices.Collect(t.Backends.objectsOf(txn, t.backendsBySlice.Query(sliceKey(cluster, service, slice)), matchEqual))
+	return slices.Collect(t.Backends.objectsOf(txn, t.backendsBySlice(sliceKey(cluster, service, slice)), matchEqual))
 }
 
 // FrontendsOf lists the frontends of a service.
 func (t *Tables) FrontendsOf(txn statedb.ReadTxn, name lb.Name) []*Row[lb.Frontend] {
-	return rows(t.Frontends.List(txn, t.frontendsByService.Query(name.String())))
+	return rows(t.Frontends.List(txn, t.frontendsByService(name.String())))
 }
 
 // RoutesOf lists the routes of a service.
 func (t *Tables) RoutesOf(txn statedb.ReadTxn, name lb.Name) []*Row[lb.Route] {
-	return rows(t.Routes.List(txn, t.routesByService.Query(name.String())))
+	return rows(t.Routes.List(txn, t.routesByService(name.String())))
 }
 
 // RoutedPortsOf lists the routed ports of a service.
@@ -398,7 +313,7 @@ func (t *Tables) TargetsOfBackend(txn statedb.ReadTxn, b lb.Backend) []*Row[lb.T
 
 // TargetsAt lists the targets on a node.
 func (t *Tables) TargetsAt(txn statedb.ReadTxn, node identity.NodeName) []*Row[lb.Target] {
-	return rows(t.Targets.List(txn, t.targetsByNode.Query(node.String())))
+	return rows(t.Targets.List(txn, t.targetsByNode(node.String())))
 }
 
 // Quarantined reports whether a node's backends must get no new connections.
@@ -415,66 +330,6 @@ func (t *Tables) Drained(txn statedb.ReadTxn, cluster string) bool {
 	row, _, ok := t.Drains.Get(txn, t.Drains.ByKey(cluster))
 	return ok && row.Object.Drained
 }
-
-// Put inserts an object as a pending row, unless an equal object exists. It
-// reports whether it inserted the row.
-func Put[T any](txn statedb.WriteTxn, table Table[T], object T, equal func(a, b T) bool) (bool, error) {
-	old, _, ok := table.Get(txn, table.ByKey(table.Key(object)))
-	if ok && equal(old.Object, object) {
-		return false, nil
-	}
-	_, _, err := table.Insert(txn, NewRow(object))
-	return true, err
-}
-
-// Remove deletes the row with the given primary key, if there is one.
-func Remove[T any](txn statedb.WriteTxn, table Table[T], key string) error {
-	row, _, ok := table.Get(txn, table.ByKey(key))
-	if !ok {
-		return nil
-	}
-	_, _, err := table.Delete(txn, row)
-	return err
-}
-
-func newTable[T any](db *statedb.DB, table *Table[T], name string, key func(T) string, more ...statedb.Index[*Row[T], string]) error {
-	table.Key, table.answered = key, new(bell)
-	table.key = stringIndex("key", true, key)
-	secondary := make([]statedb.Indexer[*Row[T]], len(more))
-	for i := range more {
-		secondary[i] = more[i]
-	}
-	var err error
-	table.RWTable, err = statedb.NewTableAny(db, name,
-		func() []string { return []string{"Key", "Object", "Status"} },
-		func(r *Row[T]) []string {
-			object, _ := json.Marshal(r.Object)
-			return []string{key(r.Object), string(object), string(r.Status().Kind)}
-		}, table.key, secondary...)
-	return err
-}
-
-func stringIndex[T any](name string, unique bool, of func(T) string) statedb.Index[*Row[T], string] {
-	return keysIndex(name, unique, func(object T) index.KeySet { return index.NewKeySet(index.String(of(object))) })
-}
-
-// stringsIndex finds a row by each of any number of strings.
-func stringsIndex[T any](name string, of func(T) []string) statedb.Index[*Row[T], string] {
-	return keysIndex(name, false, func(object T) index.KeySet { return index.StringSlice(of(object)) })
-}
-
-func keysIndex[T any](name string, unique bool, of func(T) index.KeySet) statedb.Index[*Row[T], string] {
-	return statedb.Index[*Row[T], string]{
-		Name:       name,
-		FromObject: func(r *Row[T]) index.KeySet { return of(r.Object) },
-		FromKey:    index.String,
-		FromString: index.FromString,
-		Unique:     unique,
-	}
-}
-
-// Equal reports whether a and b are deeply equal.
-func Equal[T any](a, b T) bool { return reflect.DeepEqual(a, b) }
 
 func objects[T any](seq func(func(*Row[T], statedb.Revision) bool)) []T {
 	var out []T
