@@ -14,7 +14,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -62,7 +62,7 @@ func (f *Follower) isOwn(key string, value []byte) bool {
 
 // accept writes the rows of an entry that the channel may speak for.
 func (f *Follower) accept(txn statedb.WriteTxn, key string, value []byte) error {
-	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kvstore.Prefix), "/")
+	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kv.Prefix), "/")
 	switch kind {
 	case "cluster":
 		return f.acceptCluster(txn, key, value)

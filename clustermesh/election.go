@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 )
 
 // Keys of the election, for the cluster's own agents alone.
 const (
-	electionPrefix = kvstore.PrivatePrefix + "exporter/"
+	electionPrefix = kv.PrivatePrefix + "exporter/"
 	// leaderKey says who publishes the cluster's services, and is there as long as that one has contact with the store.
 	leaderKey = electionPrefix + "leader"
 	// termKey says who did last, and stays: terms only grow.
@@ -35,7 +35,7 @@ const (
 )
 
 // errElectionEnded says that the store was closed.
-var errElectionEnded = fmt.Errorf("watch the exporter election: %w", kvstore.ErrClosed)
+var errElectionEnded = fmt.Errorf("watch the exporter election: %w", kv.ErrClosed)
 
 // leadership is the value of leaderKey, and of termKey.
 type leadership struct {
@@ -58,7 +58,7 @@ func (l leadership) encode() []byte {
 }
 
 // decodeLeadership reads a leadership; of what can't be read there is no node, so nobody has to wait for it.
-func decodeLeadership(e kvstore.Entry) leadership {
+func decodeLeadership(e kv.Entry) leadership {
 	l := leadership{}
 	if err := lb.Unmarshal(e.Value, &l); err != nil {
 		l = leadership{}
@@ -75,11 +75,11 @@ type election struct {
 }
 
 // see takes what has happened to the keys.
-func (e *election) see(batch kvstore.Batch) {
+func (e *election) see(batch kv.Batch) {
 	e.known = e.known || batch.Listed
 	for _, ev := range batch.Events {
 		l := leadership{}
-		if ev.Kind == kvstore.EventPut {
+		if ev.Kind == kv.EventPut {
 			l = decodeLeadership(ev.Entry)
 			e.term = max(e.term, l.Term)
 		}
@@ -180,7 +180,7 @@ func (e *Exporter) showLeader() {
 }
 
 // campaign tries to be elected, with a term that is later than all before.
-func (e *Exporter) campaign(ctx context.Context) (held *kvstore.Held, term uint64, err error) {
+func (e *Exporter) campaign(ctx context.Context) (held *kv.Held, term uint64, err error) {
 	if err := available(e.Store); err != nil {
 		return nil, 0, err
 	}
@@ -188,14 +188,14 @@ func (e *Exporter) campaign(ctx context.Context) (held *kvstore.Held, term uint6
 		return nil, 0, err
 	}
 	if old := e.election.leader; old.revision != 0 {
-		err := e.Store.Txn(ctx, []kvstore.Condition{{Key: leaderKey, Revision: old.revision}}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: leaderKey}})
+		err := e.Store.Txn(ctx, []kv.Condition{{Key: leaderKey, Revision: old.revision}}, []kv.Op{{Kind: kv.OpDelete, Key: leaderKey}})
 		if err != nil {
 			return nil, 0, err
 		}
 		e.Log.Info("the previous service exporter is unavailable", "node", old.Node)
 	}
 	last, err := e.Store.Get(ctx, termKey)
-	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
+	if err != nil && !errors.Is(err, kv.ErrNotFound) {
 		return nil, 0, err
 	}
 	now := time.Now()
@@ -204,8 +204,8 @@ func (e *Exporter) campaign(ctx context.Context) (held *kvstore.Held, term uint6
 		return nil, 0, err
 	}
 	l.revision = held.Revision
-	err = e.Store.Txn(ctx, []kvstore.Condition{{Key: leaderKey, Revision: held.Revision}, {Key: termKey, Revision: last.Revision}},
-		[]kvstore.Op{{Kind: kvstore.OpPut, Key: termKey, Value: l.encode()}})
+	err = e.Store.Txn(ctx, []kv.Condition{{Key: leaderKey, Revision: held.Revision}, {Key: termKey, Revision: last.Revision}},
+		[]kv.Op{{Kind: kv.OpPut, Key: termKey, Value: l.encode()}})
 	if err != nil {
 		return nil, 0, errors.Join(err, held.Release(ctx))
 	}
@@ -214,7 +214,7 @@ func (e *Exporter) campaign(ctx context.Context) (held *kvstore.Held, term uint6
 }
 
 // serve publishes for as long as this agent is who does, and lets somebody else do so then.
-func (e *Exporter) serve(ctx context.Context, held *kvstore.Held, term uint64, elections <-chan kvstore.Batch) error {
+func (e *Exporter) serve(ctx context.Context, held *kv.Held, term uint64, elections <-chan kv.Batch) error {
 	e.setState(ExporterState{Leader: e.Node, Self: true, Since: e.election.leader.Since})
 	e.Log.Info("this agent is now the service exporter", "term", term)
 	leading, end := context.WithCancel(ctx)

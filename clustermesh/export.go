@@ -17,7 +17,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 )
 
@@ -88,7 +88,7 @@ func sightOf(there bool, value []byte) uint64 {
 // export is what an elected agent knows of what it publishes. All of it belongs to one goroutine, and ends with the term.
 type export struct {
 	*Exporter
-	fence    kvstore.Condition
+	fence    kv.Condition
 	term     uint64
 	sequence uint64
 	services statedb.ChangeIterator[*table.Row[lb.Service]]
@@ -117,7 +117,7 @@ const maxWritten = 16
 
 func newExport(e *Exporter, revision int64, term uint64) (*export, error) {
 	x := &export{
-		Exporter: e, fence: kvstore.Condition{Key: leaderKey, Revision: revision}, term: term, limit: rate.NewLimiter(exportRate, exportBurst),
+		Exporter: e, fence: kv.Condition{Key: leaderKey, Revision: revision}, term: term, limit: rate.NewLimiter(exportRate, exportBurst),
 		shared: map[lb.Name]map[string]struct{}{}, dirty: map[item]struct{}{}, stored: map[item]uint64{}, written: map[item][]uint64{}, told: map[item]uint64{}, problems: map[item]error{},
 	}
 	for _, it := range e.unsettled() {
@@ -171,7 +171,7 @@ func (x *export) step(ctx context.Context) (more changed, err error) {
 		return more, nil
 	}
 	beat := identity.EncodeHeartbeat(identity.Heartbeat{At: time.Now(), Node: x.Node})
-	err = x.write(ctx, []kvstore.Op{{Kind: kvstore.OpPut, Key: identity.SyncedKey(x.Cluster.Name, identity.ServicesMark), Value: beat}})
+	err = x.write(ctx, []kv.Op{{Kind: kv.OpPut, Key: identity.SyncedKey(x.Cluster.Name, identity.ServicesMark), Value: beat}})
 	x.marked = err == nil
 	return more, err
 }
@@ -276,7 +276,7 @@ func (x *export) compare(ctx context.Context) error {
 }
 
 // contentOf returns what the content of a stored entry is compared by.
-func contentOf(e kvstore.Entry) uint64 {
+func contentOf(e kv.Entry) uint64 {
 	if !lb.OfClusterKey(e.Key) {
 		return sightOf(true, e.Value)
 	}
@@ -370,7 +370,7 @@ func (x *export) wanted(read statedb.ReadTxn, it item) bool {
 
 // exportBatch is one transaction in the making.
 type exportBatch struct {
-	ops      []kvstore.Op
+	ops      []kv.Op
 	items    []item
 	contents []uint64
 	bytes    int
@@ -390,9 +390,9 @@ func (x *export) add(read statedb.ReadTxn, it item, batch *exportBatch) {
 		delete(x.dirty, it)
 		return
 	}
-	op := kvstore.Op{Kind: kvstore.OpDelete, Key: it.key(x.Cluster.Name)}
+	op := kv.Op{Kind: kv.OpDelete, Key: it.key(x.Cluster.Name)}
 	if value != nil {
-		op.Kind, op.Value = kvstore.OpPut, value
+		op.Kind, op.Value = kv.OpPut, value
 	}
 	batch.ops, batch.items, batch.contents = append(batch.ops, op), append(batch.items, it), append(batch.contents, content)
 	batch.bytes += len(op.Key) + len(value)
@@ -460,7 +460,7 @@ func (x *export) writeBatch(ctx context.Context, batch *exportBatch) error {
 		return err
 	}
 	for i, it := range batch.items {
-		sights := append(x.written[it], sightOf(batch.ops[i].Kind == kvstore.OpPut, batch.ops[i].Value))
+		sights := append(x.written[it], sightOf(batch.ops[i].Kind == kv.OpPut, batch.ops[i].Value))
 		x.written[it] = sights[max(0, len(sights)-maxWritten):]
 	}
 	err := x.write(ctx, batch.ops)
@@ -468,7 +468,7 @@ func (x *export) writeBatch(ctx context.Context, batch *exportBatch) error {
 		switch {
 		case err != nil:
 			x.stored[it] = unknown // it may have been written
-		case batch.ops[i].Kind == kvstore.OpPut:
+		case batch.ops[i].Kind == kv.OpPut:
 			x.stored[it] = batch.contents[i]
 		default:
 			delete(x.stored, it)
@@ -484,9 +484,9 @@ func (x *export) writeBatch(ctx context.Context, batch *exportBatch) error {
 }
 
 // write does one transaction, if this agent still is who publishes.
-func (x *export) write(ctx context.Context, ops []kvstore.Op) error {
-	err := x.Store.Txn(ctx, []kvstore.Condition{x.fence}, ops)
-	if errors.Is(err, kvstore.ErrConflict) {
+func (x *export) write(ctx context.Context, ops []kv.Op) error {
+	err := x.Store.Txn(ctx, []kv.Condition{x.fence}, ops)
+	if errors.Is(err, kv.ErrConflict) {
 		return errDeposed
 	}
 	return err

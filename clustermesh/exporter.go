@@ -12,7 +12,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // ExporterConfig configures an Exporter.
@@ -22,7 +22,7 @@ type ExporterConfig struct {
 	Cluster identity.ClusterInfo
 	Node    string
 	// Store is the cluster's etcd.
-	Store  kvstore.Store
+	Store  kv.Store
 	Tables *table.Tables
 	// Synced is closed once the tables hold all the cluster's services and
 	// backends. Until then, nothing is published or deleted.
@@ -88,7 +88,7 @@ func (e *Exporter) State() ExporterState {
 // Observe passes watch events for exported keys to the exporter, so that it can
 // revert changes by other writers. It never blocks. See
 // FollowerConfig.Exported.
-func (e *Exporter) Observe(batch kvstore.Batch) {
+func (e *Exporter) Observe(batch kv.Batch) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.noteNews(batch)
@@ -98,7 +98,7 @@ func (e *Exporter) Observe(batch kvstore.Batch) {
 	e.relisted = e.relisted || batch.Listed
 	for _, ev := range batch.Events {
 		if it, ok := itemOf(e.Cluster.Name, ev.Key); ok {
-			e.seen = append(e.seen, sighting{it, sightOf(ev.Kind == kvstore.EventPut, ev.Value)})
+			e.seen = append(e.seen, sighting{it, sightOf(ev.Kind == kv.EventPut, ev.Value)})
 		}
 	}
 	select {
@@ -130,7 +130,7 @@ func (e *Exporter) Settled(key string) bool {
 const maxNews = 8192
 
 // noteNews notes what gossip has that the store has not, and what the store has got. Only what the store says has a revision. Needs mu.
-func (e *Exporter) noteNews(batch kvstore.Batch) {
+func (e *Exporter) noteNews(batch kv.Batch) {
 	for _, ev := range batch.Events {
 		it, ok := itemOf(e.Cluster.Name, ev.Key)
 		if _, pending := e.news[it]; !ok || it.slice == "" || batch.Revision != 0 && !pending {
@@ -140,7 +140,7 @@ func (e *Exporter) noteNews(batch kvstore.Batch) {
 		switch {
 		case batch.Revision == 0 && len(e.news) < maxNews:
 			e.news[it] = v
-		case batch.Revision != 0 && (ev.Kind == kvstore.EventDelete || !e.news[it].Newer(v)):
+		case batch.Revision != 0 && (ev.Kind == kv.EventDelete || !e.news[it].Newer(v)):
 			delete(e.news, it)
 		}
 	}
@@ -194,7 +194,7 @@ const (
 )
 
 // lead publishes until another agent does, or ctx ends.
-func (e *Exporter) lead(ctx context.Context, held *kvstore.Held, term uint64, elections <-chan kvstore.Batch) error {
+func (e *Exporter) lead(ctx context.Context, held *kv.Held, term uint64, elections <-chan kv.Batch) error {
 	x, err := newExport(e, held.Revision, term)
 	if err != nil {
 		return err

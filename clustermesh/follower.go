@@ -23,7 +23,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // orphanGrace is how long entries of a node outlive the loss of a whole store once the
@@ -40,7 +40,7 @@ type FollowerConfig struct {
 	// Self is the local node. It is the source of truth for its own entries, so
 	// their copies in the local etcd are not applied, only collected for Own.
 	Self   identity.NodeName
-	Store  kvstore.Store
+	Store  kv.Store
 	Tables *table.Tables
 	// Refusals collects rejected entries from all channels.
 	Refusals *table.Refusals
@@ -61,10 +61,10 @@ type FollowerConfig struct {
 	// so the follower tracks only their versions. It passes their etcd events
 	// and gossip updates to Exported, along with every batch that completes a
 	// listing.
-	Exported func(kvstore.Batch)
+	Exported func(kv.Batch)
 	// Applied, if set, is called with each batch once it is in the tables.
 	// The events of a listing are zero by then; see changesOf.
-	Applied func(kvstore.Batch)
+	Applied func(kv.Batch)
 	// Changed is called when the cluster's announced CIDRs may have changed.
 	Changed func()
 	// Claims is shared by all channels to prevent two clusters from claiming
@@ -187,7 +187,7 @@ func (f *Follower) State() State {
 // Run watches etcd until ctx is done. The tables keep their contents during an
 // etcd outage.
 func (f *Follower) Run(ctx context.Context) error {
-	watch := f.Store.Watch(ctx, kvstore.Prefix)
+	watch := f.Store.Watch(ctx, kv.Prefix)
 	tick := time.NewTicker(waitPatience / 2)
 	defer tick.Stop()
 	for {
@@ -195,7 +195,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		case batch, ok := <-watch:
 			if !ok {
 				if ctx.Err() == nil {
-					return fmt.Errorf("watch the etcd of cluster %s: %w", f.Cluster, kvstore.ErrClosed)
+					return fmt.Errorf("watch the etcd of cluster %s: %w", f.Cluster, kv.ErrClosed)
 				}
 				return nil
 			}
@@ -215,7 +215,7 @@ func (f *Follower) Run(ctx context.Context) error {
 }
 
 // apply brings the tables to what the batch says, in one transaction.
-func (f *Follower) apply(batch kvstore.Batch) {
+func (f *Follower) apply(batch kv.Batch) {
 	lost := f.noteLoss(batch)
 	f.listing = batch.Listed
 	f.reportExported(batch)
@@ -228,9 +228,9 @@ func (f *Follower) apply(batch kvstore.Batch) {
 			f.storeSkipped(c.Key, c.skipped, time.Now())
 		}
 		switch {
-		case c.Kind == kvstore.EventPut && !f.storePut(c.Key, c.Value):
+		case c.Kind == kv.EventPut && !f.storePut(c.Key, c.Value):
 			// Gossip has said meanwhile that it is gone, and the store is about to.
-		case c.Kind == kvstore.EventPut:
+		case c.Kind == kv.EventPut:
 			if c.renewed && !lost && f.info != nil {
 				f.delete(txn, c.Key) // the owner's older word counts no more, whatever its version
 			}
@@ -249,11 +249,11 @@ func (f *Follower) apply(batch kvstore.Batch) {
 }
 
 // reportExported hands on what the store says of what the cluster has for others.
-func (f *Follower) reportExported(batch kvstore.Batch) {
+func (f *Follower) reportExported(batch kv.Batch) {
 	if f.Exported == nil {
 		return
 	}
-	batch.Events = slices.DeleteFunc(slices.Clone(batch.Events), func(ev kvstore.Event) bool { return !exported(f.Cluster, ev.Key) })
+	batch.Events = slices.DeleteFunc(slices.Clone(batch.Events), func(ev kv.Event) bool { return !exported(f.Cluster, ev.Key) })
 	if batch.Listed || len(batch.Events) > 0 {
 		f.Exported(batch)
 	}
@@ -264,11 +264,11 @@ func (f *Follower) holds(key string) bool { return f.accepted.has(key) }
 
 // noteLoss tells, before anything of a batch is applied, whether the store was emptied or restored, which decides
 // how the batch's deletions are read: its revision went back, or it lost its own name.
-func (f *Follower) noteLoss(batch kvstore.Batch) bool {
+func (f *Follower) noteLoss(batch kv.Batch) bool {
 	lost := batch.Listed && batch.Revision < f.revision
 	f.revision = batch.Revision
 	for _, ev := range batch.Events {
-		if ev.Key == identity.ClusterKey && ev.Kind == kvstore.EventDelete && f.info != nil {
+		if ev.Key == identity.ClusterKey && ev.Kind == kv.EventDelete && f.info != nil {
 			lost, f.info = true, nil
 		}
 	}
@@ -288,7 +288,7 @@ func (f *Follower) noteDispute(c change) {
 	if !ok || row.Status().Kind != table.Done {
 		return
 	}
-	if c.Kind == kvstore.EventDelete || row.Object.Value != string(c.Value) && f.isOwn(c.Key, c.Value) {
+	if c.Kind == kv.EventDelete || row.Object.Value != string(c.Value) && f.isOwn(c.Key, c.Value) {
 		f.disputed = append(f.disputed, c.Key)
 	}
 }
@@ -312,7 +312,7 @@ func (f *Follower) dropOrphans(now time.Time) {
 		}
 	}
 	txn.Commit()
-	f.report(kvstore.Batch{})
+	f.report(kv.Batch{})
 }
 
 // settle says that the store has been read in full, once its owners had time to fill it.
@@ -327,7 +327,7 @@ func (f *Follower) settle(now time.Time) {
 }
 
 // report says what has come of a batch, to status and to whom it concerns. No locks are held.
-func (f *Follower) report(batch kvstore.Batch) {
+func (f *Follower) report(batch kv.Batch) {
 	f.mu.Lock()
 	announced := f.cluster != f.info
 	// An empty store has said nothing: there is no sync without the cluster's own entry.
@@ -394,7 +394,7 @@ func (f *Follower) acceptHeartbeat(key string, value []byte) error {
 
 // change is what has become of a key in a batch.
 type change struct {
-	kvstore.Event
+	kv.Event
 	// renewed: an entry that belongs to a node was deleted, and then written anew.
 	renewed bool
 	// skipped is the last value that the batch wrote to such an entry, if it then
@@ -405,7 +405,7 @@ type change struct {
 // changesOf yields a batch's changes in the order of newest. A listing has each
 // key once and may have a million, so it is sorted without a copy of its events,
 // and each is cleared after use, so that it can be freed while the tables grow.
-func changesOf(batch kvstore.Batch) iter.Seq[change] {
+func changesOf(batch kv.Batch) iter.Seq[change] {
 	if !batch.Listed {
 		return slices.Values(newest(batch.Events))
 	}
@@ -420,7 +420,7 @@ func changesOf(batch kvstore.Batch) iter.Seq[change] {
 				if !yield(change{Event: batch.Events[i]}) {
 					return
 				}
-				batch.Events[i] = kvstore.Event{}
+				batch.Events[i] = kv.Event{}
 			}
 		}
 	}
@@ -428,13 +428,13 @@ func changesOf(batch kvstore.Batch) iter.Seq[change] {
 
 // newest keeps the last event of every key, in an order in which what others depend on comes
 // first: the cluster, its nodes, then the rest.
-func newest(events []kvstore.Event) []change {
+func newest(events []kv.Event) []change {
 	last := make(map[string]int, len(events))
 	deleted, written := map[string]bool{}, map[string][]byte{}
 	for i, ev := range events {
-		if ev.Kind == kvstore.EventDelete {
+		if ev.Kind == kv.EventDelete {
 			deleted[ev.Key] = true
-			if before, ok := last[ev.Key]; ok && ofNode(ev.Key) && events[before].Kind == kvstore.EventPut {
+			if before, ok := last[ev.Key]; ok && ofNode(ev.Key) && events[before].Kind == kv.EventPut {
 				written[ev.Key] = events[before].Value
 			}
 		} else {
@@ -454,13 +454,13 @@ func newest(events []kvstore.Event) []change {
 
 // ofNode tells whether an entry has a version.
 func ofNode(key string) bool {
-	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kvstore.Prefix), "/")
+	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kv.Prefix), "/")
 	return kind == "nodes" || kind == "addresses" || kind == "claims" || kind == "slices"
 }
 
 // rank orders puts from the cluster down to addresses and deletions the other way round, puts first.
-func rank(ev kvstore.Event) int {
-	if ev.Kind == kvstore.EventDelete {
+func rank(ev kv.Event) int {
+	if ev.Kind == kv.EventDelete {
 		return 20 - rankKey(ev.Key)
 	}
 	return rankKey(ev.Key)
@@ -470,7 +470,7 @@ var kindRanks = map[string]int{"cluster": 0, "numbers": 1, "nodes": 2, "identiti
 
 // rankKey orders keys by what others depend on.
 func rankKey(key string) int {
-	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kvstore.Prefix), "/")
+	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kv.Prefix), "/")
 	r, ok := kindRanks[kind]
 	if !ok {
 		return 8

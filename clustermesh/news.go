@@ -12,7 +12,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 )
 
@@ -127,7 +127,7 @@ func (f *Follower) applyNews(now time.Time) {
 	}
 	f.judgeAgain(txn)
 	txn.Commit()
-	f.report(kvstore.Batch{})
+	f.report(kv.Batch{})
 }
 
 func (f *Follower) applyOne(txn statedb.WriteTxn, n News, now time.Time) error {
@@ -153,7 +153,7 @@ func (f *Follower) applyOne(txn statedb.WriteTxn, n News, now time.Time) error {
 		}
 		f.put(txn, n.Key, n.Value)
 	}
-	f.reportExported(kvstore.Batch{Events: []kvstore.Event{n.event()}})
+	f.reportExported(kv.Batch{Events: []kv.Event{n.event()}})
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	p := pendingNews{n.Node, n.Version, n.Withdrawn, now}
@@ -165,10 +165,10 @@ func (f *Follower) applyOne(txn statedb.WriteTxn, n News, now time.Time) error {
 }
 
 // event is what the news would be if the store brought them.
-func (n News) event() kvstore.Event {
-	ev := kvstore.Event{Kind: kvstore.EventPut, Entry: kvstore.Entry{Key: n.Key, Value: n.Value}}
+func (n News) event() kv.Event {
+	ev := kv.Event{Kind: kv.EventPut, Entry: kv.Entry{Key: n.Key, Value: n.Value}}
 	if n.Withdrawn {
-		ev.Kind = kvstore.EventDelete
+		ev.Kind = kv.EventDelete
 	}
 	return ev
 }
@@ -182,7 +182,7 @@ func (n News) check() error {
 	if claim {
 		decode = identity.DecodeClaim
 	}
-	if claim || strings.HasPrefix(n.Key, kvstore.Prefix+"addresses/") {
+	if claim || strings.HasPrefix(n.Key, kv.Prefix+"addresses/") {
 		a, err := decode(n.Key, n.Value)
 		if err != nil {
 			return err

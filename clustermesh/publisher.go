@@ -9,7 +9,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // ErrNameTaken means that another machine is using this node's name.
@@ -21,7 +21,7 @@ var errUnclaimed = errors.New("waiting for this node to claim its name in etcd")
 // Publisher is the reconciler target that writes the publications table to the
 // cluster's etcd.
 type Publisher struct {
-	Store kvstore.Store
+	Store kv.Store
 	// Node is the local node.
 	Node identity.Node
 	// Assigned is true if the cluster ID was assigned automatically and can
@@ -51,7 +51,7 @@ func (p *Publisher) Update(ctx context.Context, pub table.Publication) error {
 	case pub.Key == identity.ClusterKey:
 		err := p.updateCluster(ctx, pub)
 		// Losing a race to add a range does not make the etcd another cluster's.
-		p.ours, p.ranges = err == nil || p.ours && errors.Is(err, kvstore.ErrConflict), nil
+		p.ours, p.ranges = err == nil || p.ours && errors.Is(err, kv.ErrConflict), nil
 		return err
 	case !p.ours:
 		return errUnclaimed
@@ -70,16 +70,16 @@ func (p *Publisher) Update(ctx context.Context, pub table.Publication) error {
 		}
 	}
 	if pub.Leased {
-		return p.Store.Put(ctx, pub.Key, []byte(pub.Value), kvstore.Leased)
+		return p.Store.Put(ctx, pub.Key, []byte(pub.Value), kv.Leased)
 	}
 	return p.Store.Put(ctx, pub.Key, []byte(pub.Value))
 }
 
 // available fails at once while the store is not there: each request would wait for it, and the hundreds that a long outage
 // gathers would have their say only one after the other.
-func available(store kvstore.Store) error {
+func available(store kv.Store) error {
 	if s := store.Status(); !s.Connected {
-		return fmt.Errorf("%w: %s", kvstore.ErrUnavailable, s.LastError)
+		return fmt.Errorf("%w: %s", kv.ErrUnavailable, s.LastError)
 	}
 	return nil
 }
@@ -90,8 +90,8 @@ func available(store kvstore.Store) error {
 func (p *Publisher) claim(ctx context.Context, pub table.Publication) error {
 	held, err := p.Store.Get(ctx, pub.Key)
 	switch {
-	case errors.Is(err, kvstore.ErrNotFound):
-		err = p.Store.Create(ctx, pub.Key, []byte(pub.Value), kvstore.Leased)
+	case errors.Is(err, kv.ErrNotFound):
+		err = p.Store.Create(ctx, pub.Key, []byte(pub.Value), kv.Leased)
 	case err != nil:
 		return err
 	default:
@@ -101,7 +101,7 @@ func (p *Publisher) claim(ctx context.Context, pub table.Publication) error {
 			return fmt.Errorf("%w: %s/%s belongs to another machine at %s; change node.name on this one (if that machine was removed, the name is released when its lease expires)",
 				ErrNameTaken, p.Node.Cluster, p.Node.Name, other.Address)
 		}
-		err = p.Store.CompareAndSwap(ctx, pub.Key, held.Revision, []byte(pub.Value), kvstore.Leased)
+		err = p.Store.CompareAndSwap(ctx, pub.Key, held.Revision, []byte(pub.Value), kv.Leased)
 	}
 	if err == nil {
 		p.claimed = true
@@ -112,7 +112,7 @@ func (p *Publisher) claim(ctx context.Context, pub table.Publication) error {
 // updateCluster writes what the cluster says about itself, unless the store is another cluster's.
 func (p *Publisher) updateCluster(ctx context.Context, pub table.Publication) error {
 	err := p.Store.Create(ctx, pub.Key, []byte(pub.Value))
-	if !errors.Is(err, kvstore.ErrConflict) {
+	if !errors.Is(err, kv.ErrConflict) {
 		return err
 	}
 	held, err := p.Store.Get(ctx, pub.Key)

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // The pod ranges of a cluster that is routed by address are in its cluster
@@ -49,7 +49,7 @@ func (p *Publisher) cover(ctx context.Context, ip netip.Addr) error {
 		}
 		if err == nil {
 			p.ranges = grown.PodCIDRs
-		} else if !errors.Is(err, kvstore.ErrConflict) {
+		} else if !errors.Is(err, kv.ErrConflict) {
 			return fmt.Errorf("announce a pod CIDR for %s: %w", ip, err)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // maxWaiting bounds the values kept of entries that were not accepted, in bytes for each channel,
@@ -65,9 +65,9 @@ func (f *Follower) judgeAgain(txn statedb.WriteTxn) {
 		return
 	}
 	f.changed = false
-	events := make([]kvstore.Event, 0, len(f.waiting))
+	events := make([]kv.Event, 0, len(f.waiting))
 	for key, w := range f.waiting {
-		events = append(events, kvstore.Event{Kind: kvstore.EventPut, Entry: kvstore.Entry{Key: key, Value: w.value}})
+		events = append(events, kv.Event{Kind: kv.EventPut, Entry: kv.Entry{Key: key, Value: w.value}})
 	}
 	for _, c := range newest(events) {
 		f.put(txn, c.Key, c.Value)
@@ -89,7 +89,7 @@ func (f *Follower) judgeForOthers() {
 	defer txn.Abort()
 	f.judgeAgain(txn)
 	txn.Commit()
-	f.report(kvstore.Batch{})
+	f.report(kv.Batch{})
 }
 
 // others is how far what the channels of all clusters share had come.

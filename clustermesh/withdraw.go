@@ -8,7 +8,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -26,7 +26,7 @@ func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 	if !held {
 		return
 	}
-	parts := strings.Split(strings.TrimPrefix(key, kvstore.Prefix), "/")
+	parts := strings.Split(strings.TrimPrefix(key, kv.Prefix), "/")
 	var err error
 	switch {
 	case strings.HasPrefix(key, policy.ExportPrefix(f.Cluster)):
@@ -83,7 +83,7 @@ func (f *Follower) deleteAddress(txn statedb.WriteTxn, text string) error {
 // ownerNode returns the node that owns a key: those of nodes, addresses, claims, slices that are not the cluster's, and marks.
 // An address's node is only in its value, and looked up among the rows.
 func (f *Follower) ownerNode(key string) (string, bool) {
-	parts := strings.Split(strings.TrimPrefix(key, kvstore.Prefix), "/")
+	parts := strings.Split(strings.TrimPrefix(key, kv.Prefix), "/")
 	switch {
 	case (parts[0] == "nodes" || parts[0] == "synced") && len(parts) == 3 && parts[1] == f.Cluster:
 		return parts[2], true

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 )
 
@@ -172,7 +172,7 @@ func DecodeSynced(key string, value []byte) (Heartbeat, error) {
 }
 
 func decodeSynced(key string, value []byte) (Heartbeat, error) {
-	parts, err := splitKey(key, kvstore.Prefix+"synced/", 2)
+	parts, err := splitKey(key, kv.Prefix+"synced/", 2)
 	if err != nil {
 		return Heartbeat{}, err
 	}

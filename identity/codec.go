@@ -9,7 +9,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 )
 
@@ -92,7 +92,7 @@ func DecodeNode(key string, value []byte) (Node, error) {
 }
 
 func decodeNode(key string, value []byte) (Node, error) {
-	parts, err := splitKey(key, kvstore.Prefix+"nodes/", 2)
+	parts, err := splitKey(key, kv.Prefix+"nodes/", 2)
 	if err != nil {
 		return Node{}, err
 	}
@@ -247,7 +247,7 @@ func DecodeAddress(key string, value []byte) (Address, error) {
 }
 
 func decodeAddress(key string, value []byte) (Address, error) {
-	parts, err := splitKey(key, kvstore.Prefix+"addresses/", 2)
+	parts, err := splitKey(key, kv.Prefix+"addresses/", 2)
 	if err != nil {
 		return Address{}, err
 	}
@@ -335,7 +335,7 @@ func decodeLabels(key string, value []byte) (Identity, error) {
 }
 
 func decodeIdentity(key string, value []byte) (Identity, error) {
-	parts, err := splitKey(key, kvstore.Prefix+"identities/", 3)
+	parts, err := splitKey(key, kv.Prefix+"identities/", 3)
 	if err != nil {
 		return Identity{}, err
 	}
@@ -357,7 +357,7 @@ func decodeIdentity(key string, value []byte) (Identity, error) {
 
 // entryName is the part of a key that tells the entry from others of its kind, for errors.
 func entryName(key, kind string) string {
-	rest, found := strings.CutPrefix(key, kvstore.Prefix+kind)
+	rest, found := strings.CutPrefix(key, kv.Prefix+kind)
 	if !found || len(rest) > 200 {
 		return quote(key)
 	}

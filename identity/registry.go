@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // ErrExhausted means that all of a cluster's identities are in use.
@@ -31,7 +31,7 @@ const locals = uint32(MaxLocal - MinLocal + 1)
 //	labels/HASH        → number, for those who look for theirs
 //	refs/NUMBER/NODE   a node uses it; leased
 type registry struct {
-	store   kvstore.Store
+	store   kv.Store
 	cluster string
 	id      ClusterID
 	node    string
@@ -47,10 +47,10 @@ func (r registry) settle(ctx context.Context, labels Labels, preferred Number) (
 	taken := false
 	for range maxAttempts {
 		n, err := r.join(ctx, labels)
-		if errors.Is(err, kvstore.ErrConflict) {
+		if errors.Is(err, kv.ErrConflict) {
 			continue
 		}
-		if !errors.Is(err, kvstore.ErrNotFound) {
+		if !errors.Is(err, kv.ErrNotFound) {
 			return n, err
 		}
 		if taken {
@@ -60,7 +60,7 @@ func (r registry) settle(ctx context.Context, labels Labels, preferred Number) (
 			held = false
 		}
 		err = r.create(ctx, labels, candidate, held)
-		if !errors.Is(err, kvstore.ErrConflict) {
+		if !errors.Is(err, kv.ErrConflict) {
 			return candidate, err
 		}
 		taken = true // or the labels got a number meanwhile, then join will do
@@ -76,13 +76,13 @@ func (r registry) join(ctx context.Context, labels Labels) (Number, error) {
 		return 0, err
 	}
 	err = r.store.Txn(ctx,
-		[]kvstore.Condition{{Key: entry.Key, Revision: entry.Revision}},
-		[]kvstore.Op{r.ref(found.Number)})
+		[]kv.Condition{{Key: entry.Key, Revision: entry.Revision}},
+		[]kv.Op{r.ref(found.Number)})
 	return found.Number, err
 }
 
 // lookup reads the number that labels have.
-func (r registry) lookup(ctx context.Context, labels Labels) (kvstore.Entry, Identity, error) {
+func (r registry) lookup(ctx context.Context, labels Labels) (kv.Entry, Identity, error) {
 	entry, err := r.store.Get(ctx, LabelsKey(r.cluster, labels))
 	if err != nil {
 		return entry, Identity{}, err
@@ -104,25 +104,25 @@ func (r registry) lookup(ctx context.Context, labels Labels) (kvstore.Entry, Ide
 // does not hold n itself leaves it to them.
 func (r registry) create(ctx context.Context, labels Labels, n Number, held bool) error {
 	value := EncodeIdentity(Identity{Number: n, Labels: labels})
-	conditions := []kvstore.Condition{
+	conditions := []kv.Condition{
 		{Key: LabelsKey(r.cluster, labels)},
 		{Key: IdentityKey(r.cluster, n)},
 	}
 	if !held {
-		conditions = append(conditions, kvstore.Condition{Key: RefsPrefix(r.cluster, n), Prefix: true})
+		conditions = append(conditions, kv.Condition{Key: RefsPrefix(r.cluster, n), Prefix: true})
 	}
-	return r.store.Txn(ctx, conditions, []kvstore.Op{
-		{Kind: kvstore.OpPut, Key: LabelsKey(r.cluster, labels), Value: value},
-		{Kind: kvstore.OpPut, Key: IdentityKey(r.cluster, n), Value: value},
+	return r.store.Txn(ctx, conditions, []kv.Op{
+		{Kind: kv.OpPut, Key: LabelsKey(r.cluster, labels), Value: value},
+		{Kind: kv.OpPut, Key: IdentityKey(r.cluster, n), Value: value},
 		r.ref(n),
 	})
 }
 
-func (r registry) ref(n Number) kvstore.Op {
+func (r registry) ref(n Number) kv.Op {
 	value := encode(struct {
 		Node string `json:"node"`
 	}{r.node})
-	return kvstore.Op{Kind: kvstore.OpPut, Key: RefKey(r.cluster, n, r.node), Value: value, Leased: true}
+	return kv.Op{Kind: kv.OpPut, Key: RefKey(r.cluster, n, r.node), Value: value, Leased: true}
 }
 
 // first is the number that labels get unless it is taken. It depends on them alone, so that labels which
@@ -174,7 +174,7 @@ func (r registry) agrees(ctx context.Context, labels Labels, n Number) (bool, er
 	if err == nil && found.Number == n {
 		_, err = r.store.Get(ctx, RefKey(r.cluster, n, r.node))
 	}
-	if errors.Is(err, kvstore.ErrNotFound) {
+	if errors.Is(err, kv.ErrNotFound) {
 		return false, nil
 	}
 	return found.Number == n, err
@@ -188,26 +188,26 @@ func (r registry) unref(ctx context.Context, n Number) error {
 // collect removes labels and their number n if no node refers to it.
 func (r registry) collect(ctx context.Context, labels Labels, n Number) error {
 	entry, found, err := r.lookup(ctx, labels)
-	if errors.Is(err, kvstore.ErrNotFound) || err == nil && found.Number != n {
+	if errors.Is(err, kv.ErrNotFound) || err == nil && found.Number != n {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
 	err = r.store.Txn(ctx,
-		[]kvstore.Condition{r.unreferenced(n), {Key: entry.Key, Revision: entry.Revision}},
-		[]kvstore.Op{
-			{Kind: kvstore.OpDelete, Key: entry.Key},
-			{Kind: kvstore.OpDelete, Key: IdentityKey(r.cluster, n)},
+		[]kv.Condition{r.unreferenced(n), {Key: entry.Key, Revision: entry.Revision}},
+		[]kv.Op{
+			{Kind: kv.OpDelete, Key: entry.Key},
+			{Kind: kv.OpDelete, Key: IdentityKey(r.cluster, n)},
 		})
-	if errors.Is(err, kvstore.ErrConflict) {
+	if errors.Is(err, kv.ErrConflict) {
 		return nil // somebody uses it
 	}
 	return err
 }
 
-func (r registry) unreferenced(n Number) kvstore.Condition {
-	return kvstore.Condition{Key: RefsPrefix(r.cluster, n), Prefix: true}
+func (r registry) unreferenced(n Number) kv.Condition {
+	return kv.Condition{Key: RefsPrefix(r.cluster, n), Prefix: true}
 }
 
 // orphan is an identity without references.
@@ -224,7 +224,7 @@ func (r registry) orphans(ctx context.Context) ([]orphan, error) {
 		return nil, err
 	}
 	referred := map[Number]bool{}
-	byKey := make(map[string]kvstore.Entry, len(entries))
+	byKey := make(map[string]kv.Entry, len(entries))
 	for _, e := range entries {
 		byKey[e.Key] = e
 		if n, ok := r.numberOf(e.Key); ok && strings.HasPrefix(e.Key, refsPrefix(r.cluster)) {
@@ -251,15 +251,15 @@ func (r registry) orphans(ctx context.Context) ([]orphan, error) {
 
 // remove deletes an orphan; false if it isn't one any more.
 func (r registry) remove(ctx context.Context, o orphan) (bool, error) {
-	conditions := []kvstore.Condition{r.unreferenced(o.Number), {Key: IdentityKey(r.cluster, o.Number), Revision: o.revision}}
-	ops := []kvstore.Op{{Kind: kvstore.OpDelete, Key: IdentityKey(r.cluster, o.Number)}}
+	conditions := []kv.Condition{r.unreferenced(o.Number), {Key: IdentityKey(r.cluster, o.Number), Revision: o.revision}}
+	ops := []kv.Op{{Kind: kv.OpDelete, Key: IdentityKey(r.cluster, o.Number)}}
 	if o.labelsRevision != 0 {
 		key := LabelsKey(r.cluster, o.Labels)
-		conditions = append(conditions, kvstore.Condition{Key: key, Revision: o.labelsRevision})
-		ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: key})
+		conditions = append(conditions, kv.Condition{Key: key, Revision: o.labelsRevision})
+		ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: key})
 	}
 	err := r.store.Txn(ctx, conditions, ops)
-	if errors.Is(err, kvstore.ErrConflict) {
+	if errors.Is(err, kv.ErrConflict) {
 		return false, nil
 	}
 	return err == nil, err

@@ -8,6 +8,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"causeway/internal/kv"
 )
 
 // minHoldTTL is the shortest lease of a held key, in which three renewals and a slow answer have room.
@@ -56,7 +58,7 @@ func (e *etcd) Hold(ctx context.Context, key string, value []byte, ttl time.Dura
 		stop()
 		return nil, e.requestError("hold", key, ErrClosed)
 	}
-	return &Held{Revision: resp.Header.Revision, Lost: lost, release: func(ctx context.Context) error {
+	return kv.NewHeld(resp.Header.Revision, lost, func(ctx context.Context) error {
 		stop()
 		<-lost
 		rctx, cancel := e.request(ctx)
@@ -65,7 +67,7 @@ func (e *etcd) Hold(ctx context.Context, key string, value []byte, ttl time.Dura
 			return e.requestError("release", key, err)
 		}
 		return nil
-	}}, nil
+	}), nil
 }
 
 // keep renews a lease, last renewed at the given time, until it is gone, or may be for all that is known, or ctx ends.

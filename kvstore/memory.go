@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"causeway/internal/kv"
 )
 
 // Memory is an in-memory Store for tests. It passes the same contract test as
@@ -296,7 +298,7 @@ func (m *Memory) Hold(ctx context.Context, key string, value []byte, ttl time.Du
 	m.holds[lease] = lost
 	s.put(key, value, lease, s.revision+1)
 	s.announce()
-	return &Held{Revision: s.revision, Lost: lost, release: func(ctx context.Context) error {
+	return kv.NewHeld(s.revision, lost, func(ctx context.Context) error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		m.loseHold(lease)
@@ -309,7 +311,7 @@ func (m *Memory) Hold(ctx context.Context, key string, value []byte, ttl time.Du
 			s.announce()
 		}
 		return nil
-	}}, nil
+	}), nil
 }
 
 // loseHold notes that what hangs on the lease is held no more.

@@ -8,12 +8,14 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"causeway/internal/kv"
 )
 
 const (
 	// MaxProxies is how many proxies a Shared considers. It uses two, so at most
 	// this many nodes of a cluster watch a peer's etcd, and normally two.
-	MaxProxies = 4
+	MaxProxies = kv.MaxProxies
 
 	// proxyLinger is how long a node stays a proxy after the last request for it.
 	proxyLinger = 15 * time.Second
@@ -26,13 +28,7 @@ const (
 )
 
 // Proxy is a node of the local cluster that may forward a peer's etcd.
-type Proxy struct {
-	Node string
-	// Address is the node's host:port.
-	Address string
-	// Self marks the local node.
-	Self bool
-}
+type Proxy = kv.Proxy
 
 // SharedConfig configures how a cluster's nodes share a peer's etcd.
 type SharedConfig struct {

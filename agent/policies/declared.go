@@ -8,13 +8,13 @@ import (
 
 	"causeway/agent/api"
 	"causeway/clustermesh/table"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/policy"
 )
 
 // DeclaredPrefix is the etcd key prefix of documents applied through the local
 // API.
-const DeclaredPrefix = kvstore.PrivatePrefix + "policy/declared/"
+const DeclaredPrefix = kv.PrivatePrefix + "policy/declared/"
 
 // markKey is written after the first of them. A store without it has lost them, and
 // nobody has deleted them: to take it so would open every pod.
@@ -60,12 +60,12 @@ func (s *declared) follow(ctx context.Context) error {
 	return nil
 }
 
-func (s *declared) take(batch kvstore.Batch, stored map[string]bool) error {
+func (s *declared) take(batch kv.Batch, stored map[string]bool) error {
 	v := s.cfg.view()
 	txn := v.DB.WriteTxn(v.Documents)
 	defer txn.Commit()
 	for _, e := range batch.Events {
-		if e.Kind == kvstore.EventDelete {
+		if e.Kind == kv.EventDelete {
 			delete(stored, e.Key)
 			continue
 		}
@@ -92,41 +92,41 @@ func (s *declared) take(batch kvstore.Batch, stored map[string]bool) error {
 
 // refill gives a store that has lost the documents those that this node has.
 func (s *declared) refill(ctx context.Context) error {
-	var ops []kvstore.Op
+	var ops []kv.Op
 	for _, d := range s.cfg.view().declared() {
 		ops = append(ops, puts(d)...)
 	}
 	if len(ops) == 0 {
 		return nil
 	}
-	err := commit(ctx, s.cfg.Store, []kvstore.Condition{{Key: markKey}}, append(ops, mark))
-	if errors.Is(err, kvstore.ErrConflict) {
+	err := commit(ctx, s.cfg.Store, []kv.Condition{{Key: markKey}}, append(ops, mark))
+	if errors.Is(err, kv.ErrConflict) {
 		return nil // Another node has.
 	}
 	return err
 }
 
-var mark = kvstore.Op{Kind: kvstore.OpPut, Key: markKey, Value: []byte("{}")}
+var mark = kv.Op{Kind: kv.OpPut, Key: markKey, Value: []byte("{}")}
 
-func puts(d *policy.Document) []kvstore.Op {
+func puts(d *policy.Document) []kv.Op {
 	ops := deletes(d.Ref)
-	ops[1].Kind, ops[1].Value = kvstore.OpPut, d.Encode()
+	ops[1].Kind, ops[1].Value = kv.OpPut, d.Encode()
 	if d.Exported() {
-		ops[0].Kind, ops[0].Value = kvstore.OpPut, ops[1].Value
+		ops[0].Kind, ops[0].Value = kv.OpPut, ops[1].Value
 	}
 	return ops
 }
 
 // deletes has what other clusters read first: if only that is done, it is done again.
-func deletes(ref policy.Ref) []kvstore.Op {
-	return []kvstore.Op{
-		{Kind: kvstore.OpDelete, Key: policy.ExportPrefix(ref.Cluster) + ref.Path()},
-		{Kind: kvstore.OpDelete, Key: DeclaredPrefix + ref.Path()},
+func deletes(ref policy.Ref) []kv.Op {
+	return []kv.Op{
+		{Kind: kv.OpDelete, Key: policy.ExportPrefix(ref.Cluster) + ref.Path()},
+		{Kind: kv.OpDelete, Key: DeclaredPrefix + ref.Path()},
 	}
 }
 
 // commit does ops in as few transactions as etcd takes.
-func commit(ctx context.Context, store kvstore.Store, conditions []kvstore.Condition, ops []kvstore.Op) error {
+func commit(ctx context.Context, store kv.Store, conditions []kv.Condition, ops []kv.Op) error {
 	for len(ops) > 0 {
 		n := 1
 		for size := len(ops[0].Value); n < min(len(ops), mostOps); n++ {
@@ -175,7 +175,7 @@ func (s *declared) apply(ctx context.Context, documents ...policy.Document) (res
 	if err != nil {
 		return nil, err
 	}
-	var ops []kvstore.Op
+	var ops []kv.Op
 	for _, d := range documents {
 		action := "created"
 		if old, ok := there[d.Ref]; ok && old.Version() == d.Version() {
@@ -185,7 +185,7 @@ func (s *declared) apply(ctx context.Context, documents ...policy.Document) (res
 		}
 		results = append(results, api.PolicyResult{Ref: d.Ref, Action: action})
 	}
-	return results, commit(ctx, s.cfg.Store, nil, append([]kvstore.Op{mark}, ops...))
+	return results, commit(ctx, s.cfg.Store, nil, append([]kv.Op{mark}, ops...))
 }
 
 // delete removes the one document that each name means: [KIND/][NAMESPACE/]NAME.
@@ -200,7 +200,7 @@ func (s *declared) delete(ctx context.Context, names ...string) (results []api.P
 			meant[strings.ToLower(name)] = append(meant[strings.ToLower(name)], ref)
 		}
 	}
-	var ops []kvstore.Op
+	var ops []kv.Op
 	for _, name := range names {
 		switch refs := meant[strings.ToLower(name)]; len(refs) {
 		case 0:

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/agent/api"
+	"causeway/internal/kv"
 	"causeway/k8s"
-	"causeway/kvstore"
 	"causeway/policy"
 )
 
@@ -43,7 +43,7 @@ func (p *Policies) export(ctx context.Context) {
 				return
 			}
 			for _, e := range batch.Events {
-				if stored[e.Key] = e.Value; e.Kind == kvstore.EventDelete {
+				if stored[e.Key] = e.Value; e.Kind == kv.EventDelete {
 					delete(stored, e.Key)
 				}
 			}
@@ -59,7 +59,7 @@ func (p *Policies) export(ctx context.Context) {
 	}
 }
 
-func exportOps(v view, prefix string, stored map[string][]byte) (ops []kvstore.Op) {
+func exportOps(v view, prefix string, stored map[string][]byte) (ops []kv.Op) {
 	left := maps.Clone(stored)
 	for d := range below(v, v.Documents, v.cluster+"/") {
 		if !d.Exported() {
@@ -67,11 +67,11 @@ func exportOps(v view, prefix string, stored map[string][]byte) (ops []kvstore.O
 		}
 		key, value := prefix+d.Path(), d.Encode()
 		if delete(left, key); !bytes.Equal(stored[key], value) && len(value) <= mostBytes {
-			ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value})
+			ops = append(ops, kv.Op{Kind: kv.OpPut, Key: key, Value: value})
 		}
 	}
 	for key := range left {
-		ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: key})
+		ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: key})
 	}
 	return ops
 }

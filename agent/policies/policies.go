@@ -21,8 +21,8 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/k8s"
-	"causeway/kvstore"
 	"causeway/policy"
 )
 
@@ -40,7 +40,7 @@ type Config struct {
 	// Sightings returns the recent connections of this node's pods, and the open
 	// connections of the given pods.
 	Sightings func([]identity.Endpoint) ([]policy.Seen, error)
-	Store     kvstore.Store
+	Store     kv.Store
 	// Kubernetes is the source of policies. If nil, they come from the local API.
 	Kubernetes *k8s.Policies
 	// Keys gets the keys for TLS inspection; nil means that there are none. Secrets

@@ -13,13 +13,13 @@ import (
 	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/inspection"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/policy"
 )
 
 // reportsPrefix begins the keys at which nodes say what their kernels have. Nobody watches
 // them, so a change costs the store one write a node.
-const reportsPrefix = kvstore.PrivatePrefix + "policy/nodes/"
+const reportsPrefix = kv.PrivatePrefix + "policy/nodes/"
 
 type report struct {
 	Digest   policy.ID `json:"digest,string"`
@@ -42,7 +42,7 @@ func (p *Policies) report(ctx context.Context) {
 		now, keys := p.now.Load(), p.cfg.Keys.Changed()
 		value, _ := json.Marshal(report{now.digest, now.listProblems(), p.hostAddresses(), new(p.cfg.Keys.Status())}) // of texts and a number
 		if now.entries != nil && string(value) != last {
-			if err := p.cfg.Store.Put(ctx, reportsPrefix+p.cfg.Node.Name, value, kvstore.Leased); err != nil {
+			if err := p.cfg.Store.Put(ctx, reportsPrefix+p.cfg.Node.Name, value, kv.Leased); err != nil {
 				last = "" // It may have been written.
 				pause(ctx, time.Second)
 				continue

@@ -8,16 +8,16 @@ import (
 	"strings"
 
 	"causeway/agent/api"
+	"causeway/internal/kv"
 	"causeway/k8s"
-	"causeway/kvstore"
 	"causeway/lb"
 )
 
 // plan is what an apply writes, and on which conditions: every service with the reservations of its addresses.
 type plan struct {
 	*Declarer
-	conds   []kvstore.Condition
-	ops     []kvstore.Op
+	conds   []kv.Condition
+	ops     []kv.Op
 	results []api.ServiceResult
 	// used are the addresses that somebody has; nil until an address is asked for.
 	used map[netip.Addr]reservation
@@ -38,12 +38,12 @@ func (p *plan) add(ctx context.Context, wanted k8s.Declaration) error {
 	service := wanted.Service
 	key := lb.ServiceKey(service.Cluster, service.Name)
 	held, err := p.Store.Get(ctx, key)
-	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
+	if err != nil && !errors.Is(err, kv.ErrNotFound) {
 		return err
 	}
 	old, oldErr := lb.DecodeService(key, held.Value)
 	exists := err == nil && oldErr == nil // what cannot be read is written over
-	p.conds = append(p.conds, kvstore.Condition{Key: key, Revision: held.Revision})
+	p.conds = append(p.conds, kv.Condition{Key: key, Revision: held.Revision})
 	if service.ClusterIPs, err = p.addresses(ctx, wanted, old.ClusterIPs); err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (p *plan) add(ctx context.Context, wanted k8s.Declaration) error {
 	}
 	p.results = append(p.results, result)
 	if result.Action != "unchanged" {
-		p.ops = append(p.ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value})
+		p.ops = append(p.ops, kv.Op{Kind: kv.OpPut, Key: key, Value: value})
 	}
 	return nil
 }
@@ -119,8 +119,8 @@ func (p *plan) reserve(service lb.Service, family lb.Family, ip netip.Addr) (net
 		return ip, err
 	}
 	key := reservationKey(service.Cluster, ip)
-	p.conds = append(p.conds, kvstore.Condition{Key: key, Revision: p.used[ip].revision})
-	p.ops = append(p.ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: []byte(service.Name.String())})
+	p.conds = append(p.conds, kv.Condition{Key: key, Revision: p.used[ip].revision})
+	p.ops = append(p.ops, kv.Op{Kind: kv.OpPut, Key: key, Value: []byte(service.Name.String())})
 	p.used[ip] = reservation{owner: service.Name.String()}
 	return ip, nil
 }
@@ -153,7 +153,7 @@ func (p *plan) checkIP(service lb.Service, ip netip.Addr) error {
 func (p *plan) free(name lb.Name, keep []netip.Addr) {
 	for ip, r := range p.used {
 		if r.owner == name.String() && r.revision != 0 && !slices.Contains(keep, ip) {
-			p.ops = append(p.ops, kvstore.Op{Kind: kvstore.OpDelete, Key: reservationKey(p.Cluster.Name, ip)})
+			p.ops = append(p.ops, kv.Op{Kind: kv.OpDelete, Key: reservationKey(p.Cluster.Name, ip)})
 		}
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/k8s"
-	"causeway/kvstore"
 	"causeway/lb"
 )
 
@@ -19,7 +19,7 @@ import (
 // took the same address in the meantime.
 const applyAttempts = 8
 
-// maxApplyOps bounds the writes of one apply, so that all of a file is in force or nothing: kvstore.Store.Txn.
+// maxApplyOps bounds the writes of one apply, so that all of a file is in force or nothing: kv.Store.Txn.
 const maxApplyOps = 128
 
 // programmed is how long an apply waits for this node's own kernel before it answers.
@@ -30,7 +30,7 @@ var programmed = 2 * time.Second
 // receives them through its watch.
 type Declarer struct {
 	Tables  *table.Tables
-	Store   kvstore.Store
+	Store   kv.Store
 	Cluster identity.ClusterInfo
 	Guard   lb.Guard
 	// Refusals records the latest rejected apply until one succeeds, for users
@@ -74,7 +74,7 @@ func (s *Declarer) applyAll(ctx context.Context, manifests []byte) ([]api.Servic
 			}
 			return results, nil
 		}
-		if !errors.Is(err, kvstore.ErrConflict) {
+		if !errors.Is(err, kv.ErrConflict) {
 			return nil, err
 		}
 	}
@@ -106,7 +106,7 @@ func (s *Declarer) Delete(ctx context.Context, name lb.Name) error {
 	}
 	var err error
 	for range applyAttempts {
-		if err = s.tryDelete(ctx, name); !errors.Is(err, kvstore.ErrConflict) {
+		if err = s.tryDelete(ctx, name); !errors.Is(err, kv.ErrConflict) {
 			return err
 		}
 	}
@@ -116,7 +116,7 @@ func (s *Declarer) Delete(ctx context.Context, name lb.Name) error {
 func (s *Declarer) tryDelete(ctx context.Context, name lb.Name) error {
 	key := lb.ServiceKey(s.Cluster.Name, name)
 	held, err := s.Store.Get(ctx, key)
-	if errors.Is(err, kvstore.ErrNotFound) {
+	if errors.Is(err, kv.ErrNotFound) {
 		return api.Missing("service %s is not declared in cluster %s", name, s.Cluster.Name)
 	}
 	if err != nil {
@@ -126,8 +126,8 @@ func (s *Declarer) tryDelete(ctx context.Context, name lb.Name) error {
 	if err := p.read(ctx); err != nil {
 		return err
 	}
-	p.conds = []kvstore.Condition{{Key: key, Revision: held.Revision}}
-	p.ops = []kvstore.Op{{Kind: kvstore.OpDelete, Key: key}}
+	p.conds = []kv.Condition{{Key: key, Revision: held.Revision}}
+	p.ops = []kv.Op{{Kind: kv.OpDelete, Key: key}}
 	p.free(name, nil)
 	return s.Store.Txn(ctx, p.conds, p.ops)
 }
@@ -157,7 +157,7 @@ func (s *Declarer) waitProgrammed(ctx context.Context, name lb.Name) {
 	}
 }
 
-func reservationPrefix(cluster string) string { return kvstore.Prefix + "clusterips/" + cluster + "/" }
+func reservationPrefix(cluster string) string { return kv.Prefix + "clusterips/" + cluster + "/" }
 
 func reservationKey(cluster string, ip netip.Addr) string {
 	return reservationPrefix(cluster) + ip.String()

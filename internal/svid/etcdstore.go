@@ -7,18 +7,18 @@ import (
 	"strconv"
 	"sync/atomic"
 
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 const (
-	stateKey   = kvstore.PrivatePrefix + "workload-ca"
-	requestKey = kvstore.PrivatePrefix + "workload-ca-rotation"
+	stateKey   = kv.PrivatePrefix + "workload-ca"
+	requestKey = kv.PrivatePrefix + "workload-ca-rotation"
 )
 
 // EtcdStore keeps the CA of a cluster without Kubernetes, where every agent can
 // read it.
 type EtcdStore struct {
-	Etcd    kvstore.Store
+	Etcd    kv.Store
 	Cluster string
 
 	last atomic.Pointer[[]byte]
@@ -31,8 +31,8 @@ func (*EtcdStore) String() string { return "etcd key " + stateKey }
 func (e *EtcdStore) Load(ctx context.Context) (Stored, error) {
 	stored, err := e.load(ctx)
 	if last := e.last.Load(); err == nil && stored.Data == nil && last != nil {
-		err = e.Etcd.Txn(ctx, []kvstore.Condition{{Key: stateKey}, {Key: BundleKey(e.Cluster)}}, []kvstore.Op{{Kind: kvstore.OpPut, Key: stateKey, Value: *last}})
-		if err == nil || errors.Is(err, kvstore.ErrConflict) {
+		err = e.Etcd.Txn(ctx, []kv.Condition{{Key: stateKey}, {Key: BundleKey(e.Cluster)}}, []kv.Op{{Kind: kv.OpPut, Key: stateKey, Value: *last}})
+		if err == nil || errors.Is(err, kv.ErrConflict) {
 			stored, err = e.load(ctx)
 		}
 	}
@@ -60,7 +60,7 @@ func (e *EtcdStore) load(ctx context.Context) (Stored, error) {
 func (e *EtcdStore) Save(ctx context.Context, data []byte, version string) error {
 	revision, err := strconv.ParseInt(version, 10, 64)
 	if err != nil {
-		return errors.Join(kvstore.ErrConflict, err)
+		return errors.Join(kv.ErrConflict, err)
 	}
 	return putAt(ctx, e.Etcd, stateKey, revision, data)
 }
@@ -71,6 +71,6 @@ func (e *EtcdStore) RequestRotation(ctx context.Context) error {
 }
 
 // putAt writes a key that is at revision, or absent if that is 0.
-func putAt(ctx context.Context, etcd kvstore.Store, key string, revision int64, value []byte) error {
-	return etcd.Txn(ctx, []kvstore.Condition{{Key: key, Revision: revision}}, []kvstore.Op{{Kind: kvstore.OpPut, Key: key, Value: value}})
+func putAt(ctx context.Context, etcd kv.Store, key string, revision int64, value []byte) error {
+	return etcd.Txn(ctx, []kv.Condition{{Key: key, Revision: revision}}, []kv.Op{{Kind: kv.OpPut, Key: key, Value: value}})
 }

@@ -13,14 +13,14 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // Store holds the CA's state, including its keys.
 type Store interface {
 	// Load returns empty Data if there is no CA yet.
 	Load(ctx context.Context) (Stored, error)
-	// Save fails with [kvstore.ErrConflict] unless the state is still at version.
+	// Save fails with [kv.ErrConflict] unless the state is still at version.
 	Save(ctx context.Context, data []byte, version string) error
 	// String names the store in messages.
 	String() string
@@ -53,7 +53,7 @@ type Config struct {
 	// External is nil if the CA is generated.
 	External External
 	// Etcd is the cluster's etcd, in which peers find the bundle.
-	Etcd kvstore.Store
+	Etcd kv.Store
 	// Now defaults to time.Now.
 	Now func() time.Time
 	Log *slog.Logger
@@ -95,7 +95,7 @@ func (i *Issuer) Run(ctx context.Context) error {
 		switch err := i.Sync(ctx); {
 		case err == nil || ctx.Err() != nil:
 			last = ""
-		case errors.Is(err, kvstore.ErrConflict): // Another issuer took the step.
+		case errors.Is(err, kv.ErrConflict): // Another issuer took the step.
 			pause = 100 * time.Millisecond
 		default:
 			if pause = min(pause, 2*time.Second); err.Error() != last {
@@ -207,7 +207,7 @@ func (i *Issuer) publish(ctx context.Context, s *state) (current Stored, err err
 	cluster, _, _ := strings.Cut(i.cfg.TrustDomain, ".")
 	key, value := BundleKey(cluster), Bundle{i.cfg.TrustDomain, s.roots()}.Encode()
 	entry, err := i.cfg.Etcd.Get(ctx, key)
-	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
+	if err != nil && !errors.Is(err, kv.ErrNotFound) {
 		return current, err
 	}
 	published := bytes.Equal(entry.Value, value)
@@ -219,7 +219,7 @@ func (i *Issuer) publish(ctx context.Context, s *state) (current Stored, err err
 	case err != nil:
 		return current, err
 	case !bytes.Equal(current.Data, s.encode()):
-		return current, kvstore.ErrConflict
+		return current, kv.ErrConflict
 	case published:
 		return current, nil
 	}

@@ -19,7 +19,7 @@ import (
 	"causeway/agent/statefile"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 const (
@@ -35,7 +35,7 @@ type Drainer struct {
 	Cluster string
 	Tables  *table.Tables
 	// Store is the cluster's own etcd.
-	Store kvstore.Store
+	Store kv.Store
 	// File holds the entry while the cluster is drained.
 	File string
 	// Peers lists the peers, and Older reports whether one ignores drains.
@@ -120,7 +120,7 @@ func (d *Drainer) save(drain identity.Drain) error {
 
 // republish writes the entry if it is missing. The next check retries a failure.
 func (d *Drainer) republish(ctx context.Context, drain identity.Drain) {
-	if _, err := d.Store.Get(ctx, d.key()); !errors.Is(err, kvstore.ErrNotFound) {
+	if _, err := d.Store.Get(ctx, d.key()); !errors.Is(err, kv.ErrNotFound) {
 		return
 	}
 	if d.write(ctx, drain, 0) == nil {
@@ -130,8 +130,8 @@ func (d *Drainer) republish(ctx context.Context, drain identity.Drain) {
 
 // write replaces the entry if it has the revision, which is 0 for a missing one.
 func (d *Drainer) write(ctx context.Context, drain identity.Drain, revision int64) error {
-	return d.Store.Txn(ctx, []kvstore.Condition{{Key: d.key(), Revision: revision}},
-		[]kvstore.Op{{Kind: kvstore.OpPut, Key: d.key(), Value: identity.EncodeDrain(drain)}})
+	return d.Store.Txn(ctx, []kv.Condition{{Key: d.key(), Revision: revision}},
+		[]kv.Op{{Kind: kv.OpPut, Key: d.key(), Value: identity.EncodeDrain(drain)}})
 }
 
 // Handle registers the local API's handlers.
@@ -150,7 +150,7 @@ func (d *Drainer) Set(ctx context.Context, cluster string, on bool) (*api.Cluste
 		return nil, api.Invalid("this agent is in cluster %s, and a cluster can only drain itself: use --context or --node to select an agent of %q", d.Cluster, cluster)
 	}
 	changed, err := d.store(ctx, on)
-	for errors.Is(err, kvstore.ErrConflict) {
+	for errors.Is(err, kv.ErrConflict) {
 		changed, err = d.store(ctx, on)
 	}
 	if err != nil {
@@ -168,7 +168,7 @@ func (d *Drainer) Set(ctx context.Context, cluster string, on bool) (*api.Cluste
 // store writes the entry, unless it says the same already.
 func (d *Drainer) store(ctx context.Context, on bool) (changed bool, err error) {
 	entry, err := d.Store.Get(ctx, d.key())
-	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
+	if err != nil && !errors.Is(err, kv.ErrNotFound) {
 		return false, err
 	}
 	if stored, err := identity.DecodeDrain(d.key(), entry.Value); err == nil && stored.Drained == on {

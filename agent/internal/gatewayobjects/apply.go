@@ -13,8 +13,8 @@ import (
 
 	"causeway/agent/api"
 	"causeway/gateway"
+	"causeway/internal/kv"
 	"causeway/internal/routing"
-	"causeway/kvstore"
 )
 
 // maxObject is the size limit of a stored object, in bytes.
@@ -79,7 +79,7 @@ func (o *Objects) post(r *http.Request) (results []api.GatewayObject, err error)
 	if err != nil {
 		return nil, err
 	}
-	var ops []kvstore.Op
+	var ops []kv.Op
 	now := metav1.Now()
 	for _, object := range objects {
 		id := idOf(object)
@@ -88,7 +88,7 @@ func (o *Objects) post(r *http.Request) (results []api.GatewayObject, err error)
 			return nil, api.Invalid("%s %w; nothing was changed", id, err)
 		}
 		if stored[id] = value; action != "unchanged" {
-			ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: keyOf(Prefix, id), Value: value})
+			ops = append(ops, kv.Op{Kind: kv.OpPut, Key: keyOf(Prefix, id), Value: value})
 		}
 		results = append(results, api.GatewayObject{ObjectRef: api.ObjectRef(id), Action: action})
 	}
@@ -155,12 +155,12 @@ func (o *Objects) del(r *http.Request) (results []api.GatewayObject, err error) 
 	if err != nil {
 		return nil, err
 	}
-	var ops []kvstore.Op
+	var ops []kv.Op
 	for _, id := range ids {
 		if stored[id] == nil {
 			return nil, api.Missing("%s does not exist; nothing was deleted", id)
 		}
-		ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: keyOf(Prefix, id)})
+		ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: keyOf(Prefix, id)})
 		results = append(results, api.GatewayObject{ObjectRef: api.ObjectRef(id), Action: "deleted"})
 	}
 	return results, commit(r.Context(), o.cfg.Store, nil, ops)

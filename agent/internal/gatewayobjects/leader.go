@@ -12,9 +12,9 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/gateway"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/internal/routing"
 	"causeway/internal/routing/publish"
-	"causeway/kvstore"
 	"causeway/lb"
 )
 
@@ -148,7 +148,7 @@ func (l *leader) needNamespace(name string) {
 
 func (l *leader) writeStatuses(ctx context.Context) error {
 	warnings, wanted := l.translator.Warnings(), make(map[string][]byte, len(l.applied))
-	var ops []kvstore.Op
+	var ops []kv.Op
 	for id, a := range l.applied {
 		problems := slices.Concat(a.problems, warnings[id])
 		if id.Kind == routing.KindIngress && len(problems) == 0 && !l.routes[id] {
@@ -156,12 +156,12 @@ func (l *leader) writeStatuses(ctx context.Context) error {
 		}
 		key, value := keyOf(statusPrefix, id), encodeStatus(a.digest, problems)
 		if wanted[key] = value; !bytes.Equal(value, l.written[key]) {
-			ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value})
+			ops = append(ops, kv.Op{Kind: kv.OpPut, Key: key, Value: value})
 		}
 	}
 	for key := range l.written {
 		if wanted[key] == nil {
-			ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: key})
+			ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: key})
 		}
 	}
 	l.written = wanted // a failure ends the term

@@ -19,30 +19,30 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/clustermesh/table"
+	"causeway/internal/kv"
 	"causeway/internal/routing"
 	"causeway/internal/routing/publish"
-	"causeway/kvstore"
 )
 
 const (
 	// Prefix is the etcd prefix of the applied objects, which backups include.
-	Prefix = kvstore.PrivatePrefix + "gateway/objects/"
+	Prefix = kv.PrivatePrefix + "gateway/objects/"
 	// markKey tells an empty set of objects from a loss of etcd's data, which
 	// must not take the gateways down. It sorts after the objects, so that a
 	// restore writes it last.
 	markKey      = Prefix + "mark"
-	statusPrefix = kvstore.PrivatePrefix + "gateway/statuses/"
+	statusPrefix = kv.PrivatePrefix + "gateway/statuses/"
 )
 
 // Limits of one etcd transaction, with some room.
 const maxOps, maxBytes = 127, 1400 << 10
 
-var putMark = kvstore.Op{Kind: kvstore.OpPut, Key: markKey, Value: []byte("{}")}
+var putMark = kv.Op{Kind: kv.OpPut, Key: markKey, Value: []byte("{}")}
 
 // Config configures [Objects].
 type Config struct {
 	Tables        *table.Tables
-	Store         kvstore.Store
+	Store         kv.Store
 	Cluster, Node string
 	Chained       bool
 	// Kubernetes makes every change fail with a pointer to kubectl.
@@ -124,8 +124,8 @@ func (o *Objects) watch(ctx context.Context) {
 		for _, e := range batch.Events {
 			switch id, isObject := parseKey(Prefix, e.Key); {
 			case e.Key == markKey:
-				marked = e.Kind == kvstore.EventPut
-			case isObject && e.Kind == kvstore.EventPut:
+				marked = e.Kind == kv.EventPut
+			case isObject && e.Kind == kv.EventPut:
 				stored[id] = e.Value
 			case isObject:
 				delete(stored, id)
@@ -164,22 +164,22 @@ func (o *Objects) refill(ctx context.Context) error {
 	if len(known) == 0 {
 		return nil
 	}
-	var ops []kvstore.Op
+	var ops []kv.Op
 	for id, value := range known {
-		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: keyOf(Prefix, id), Value: value})
+		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: keyOf(Prefix, id), Value: value})
 	}
-	err := commit(ctx, o.cfg.Store, []kvstore.Condition{{Key: markKey}}, append(ops, putMark))
-	if errors.Is(err, kvstore.ErrConflict) {
+	err := commit(ctx, o.cfg.Store, []kv.Condition{{Key: markKey}}, append(ops, putMark))
+	if errors.Is(err, kv.ErrConflict) {
 		return nil // another agent was faster
 	}
 	return err
 }
 
 // commit writes ops in order, in as few transactions as etcd accepts.
-func commit(ctx context.Context, store kvstore.Store, conditions []kvstore.Condition, ops []kvstore.Op) error {
+func commit(ctx context.Context, store kv.Store, conditions []kv.Condition, ops []kv.Op) error {
 	for len(ops) > 0 {
 		size := 0
-		n := slices.IndexFunc(ops[:min(len(ops), maxOps)], func(op kvstore.Op) bool {
+		n := slices.IndexFunc(ops[:min(len(ops), maxOps)], func(op kv.Op) bool {
 			size += len(op.Key) + len(op.Value)
 			return size > maxBytes
 		})

@@ -16,8 +16,8 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
+	"causeway/internal/kv"
 	"causeway/internal/routing"
-	"causeway/kvstore"
 )
 
 // shownProblems is the number of rejected rows that status names.
@@ -26,7 +26,7 @@ const shownProblems = 5
 // Config configures [Rows].
 type Config struct {
 	Tables *table.Tables
-	Store  kvstore.Store
+	Store  kv.Store
 	// File is where Keep saves rows for Restore.
 	File string
 	// Changed is called after Listed or Complete has changed. It may be nil.
@@ -98,7 +98,7 @@ func (r *Rows) Run(ctx context.Context) error {
 
 // apply writes a batch in one transaction, and reports whether Listed or
 // Complete has changed.
-func (r *Rows) apply(batch kvstore.Batch) (changed bool, err error) {
+func (r *Rows) apply(batch kv.Batch) (changed bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	t := r.cfg.Tables
@@ -107,7 +107,7 @@ func (r *Rows) apply(batch kvstore.Batch) (changed bool, err error) {
 	listed, synced := r.listed || batch.Listed, r.synced
 	for _, e := range batch.Events {
 		if e.Key == routing.SyncedKey {
-			synced = e.Kind == kvstore.EventPut
+			synced = e.Kind == kv.EventPut
 		} else if err := r.event(txn, e); err != nil {
 			return false, err
 		}
@@ -133,10 +133,10 @@ func (r *Rows) apply(batch kvstore.Batch) (changed bool, err error) {
 	return changed, nil
 }
 
-func (r *Rows) event(txn statedb.WriteTxn, e kvstore.Event) error {
+func (r *Rows) event(txn statedb.WriteTxn, e kv.Event) error {
 	delete(r.rejected, e.Key)
 	key, keyErr := routing.ParseKey(e.Key)
-	if e.Kind == kvstore.EventDelete {
+	if e.Kind == kv.EventDelete {
 		if keyErr == nil {
 			r.missing[key] = struct{}{}
 		}

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"causeway/internal/kv"
 	"causeway/internal/svid"
-	"causeway/kvstore"
 )
 
 // peersInterval is how soon a connect or disconnect is noticed.
@@ -86,7 +86,7 @@ func (s *Server) dropUntrusted() {
 // followPeers watches the bundle of each peer for as long as it is one.
 func (s *Server) followPeers(ctx context.Context) {
 	type watch struct {
-		etcd   kvstore.Store
+		etcd   kv.Store
 		cancel context.CancelFunc
 	}
 	watches := map[string]watch{}
@@ -113,7 +113,7 @@ func (s *Server) followPeers(ctx context.Context) {
 	}
 }
 
-func (s *Server) keepOnly(peers map[string]kvstore.Store) {
+func (s *Server) keepOnly(peers map[string]kv.Store) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for cluster := range s.bundles {
@@ -128,9 +128,9 @@ func (s *Server) keepOnly(peers map[string]kvstore.Store) {
 // watchPeer keeps the last valid bundle if the key is deleted or invalid, so that
 // a peer's wiped etcd does not break mTLS. It applies at most one change per
 // peersInterval, because each is written to disk and sent to every pod.
-func (s *Server) watchPeer(ctx context.Context, cluster string, etcd kvstore.Store) {
+func (s *Server) watchPeer(ctx context.Context, cluster string, etcd kv.Store) {
 	key := svid.BundleKey(cluster)
-	var latest *kvstore.Event
+	var latest *kv.Event
 	var pause <-chan time.Time
 	for batches := etcd.Watch(ctx, key); ; {
 		select {
@@ -153,14 +153,14 @@ func (s *Server) watchPeer(ctx context.Context, cluster string, etcd kvstore.Sto
 	}
 }
 
-func (s *Server) acceptPeerBundle(ctx context.Context, cluster string, event kvstore.Event) {
+func (s *Server) acceptPeerBundle(ctx context.Context, cluster string, event kv.Event) {
 	b, err := svid.DecodeBundle(svid.TrustDomain(cluster, s.cfg.Mesh), event.Value)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	problem := ""
 	switch {
 	case ctx.Err() != nil: // It was disconnected meanwhile.
-	case event.Kind == kvstore.EventDelete:
+	case event.Kind == kv.EventDelete:
 	case err != nil:
 		problem = fmt.Sprintf("the trust bundle of cluster %s is rejected: %v", cluster, err)
 	default:

@@ -19,8 +19,8 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/internal/svid"
-	"causeway/kvstore"
 	"causeway/policy"
 )
 
@@ -33,7 +33,7 @@ type Config struct {
 	Tables        *table.Tables
 	Authority     svid.Authority
 	// Peers returns the etcd of each connected cluster, by name.
-	Peers func() map[string]kvstore.Store
+	Peers func() map[string]kv.Store
 	// Rotate starts a CA rotation. It is nil if agents may not do that.
 	Rotate func(context.Context) error
 	// Listen holds the node's addresses with the port.

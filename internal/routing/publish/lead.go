@@ -17,11 +17,11 @@ import (
 	"sync"
 	"time"
 
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // LeaderKey exists while a writer is elected.
-const LeaderKey = kvstore.PrivatePrefix + "gateway/leader"
+const LeaderKey = kv.PrivatePrefix + "gateway/leader"
 
 const (
 	// leaseTTL is how long a standby waits for a leader that has crashed.
@@ -46,7 +46,7 @@ type Config struct {
 // calls lead for each term, with a context that ends with the term. Returning
 // from lead ends the term too. The leader key is released after lead returns,
 // so that a standby takes over at once.
-func Lead(ctx context.Context, store kvstore.Store, cfg Config, lead func(context.Context, *Term) error) error {
+func Lead(ctx context.Context, store kv.Store, cfg Config, lead func(context.Context, *Term) error) error {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
@@ -59,12 +59,12 @@ func Lead(ctx context.Context, store kvstore.Store, cfg Config, lead func(contex
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case errors.Is(err, kvstore.ErrClosed):
+		case errors.Is(err, kv.ErrClosed):
 			return err
-		case err == nil, errors.Is(err, kvstore.ErrConflict), time.Since(start) > leaseTTL:
+		case err == nil, errors.Is(err, kv.ErrConflict), time.Since(start) > leaseTTL:
 			delay = firstRetry
 		}
-		if err != nil && !errors.Is(err, kvstore.ErrConflict) {
+		if err != nil && !errors.Is(err, kv.ErrConflict) {
 			cfg.Log.Warn("cannot publish the gateway configuration; retrying", "error", err)
 		}
 		select {
@@ -76,25 +76,25 @@ func Lead(ctx context.Context, store kvstore.Store, cfg Config, lead func(contex
 }
 
 // awaitVacancy returns when the leader key does not exist.
-func awaitVacancy(ctx context.Context, store kvstore.Store) error {
+func awaitVacancy(ctx context.Context, store kv.Store) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	taken, listed := false, false
 	for batch := range store.Watch(ctx, LeaderKey) {
 		for _, event := range batch.Events {
 			if event.Key == LeaderKey {
-				taken = event.Kind == kvstore.EventPut
+				taken = event.Kind == kv.EventPut
 			}
 		}
 		if listed = listed || batch.Listed; listed && !taken {
 			return nil
 		}
 	}
-	return kvstore.ErrClosed
+	return kv.ErrClosed
 }
 
 // campaign serves one term. It returns ErrConflict if another candidate won.
-func campaign(ctx context.Context, store kvstore.Store, cfg Config, lead func(context.Context, *Term) error) error {
+func campaign(ctx context.Context, store kv.Store, cfg Config, lead func(context.Context, *Term) error) error {
 	value, err := json.Marshal(map[string]string{"holder": cfg.Holder, "term": rand.Text()})
 	if err != nil {
 		return err
@@ -125,7 +125,7 @@ func campaign(ctx context.Context, store kvstore.Store, cfg Config, lead func(co
 
 // awaitLoss returns when the key is no longer held. A second listing counts as
 // a loss, because a restored backup may have this term's key but older rows.
-func awaitLoss(ctx context.Context, store kvstore.Store, held *kvstore.Held, value []byte) error {
+func awaitLoss(ctx context.Context, store kv.Store, held *kv.Held, value []byte) error {
 	batches := store.Watch(ctx, LeaderKey)
 	for ours, listed := false, false; ; {
 		select {
@@ -133,7 +133,7 @@ func awaitLoss(ctx context.Context, store kvstore.Store, held *kvstore.Held, val
 			return errDeposed
 		case batch, ok := <-batches:
 			if !ok {
-				return kvstore.ErrClosed
+				return kv.ErrClosed
 			}
 			for _, event := range batch.Events {
 				if event.Key == LeaderKey {

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"sync"
 
+	"causeway/internal/kv"
 	"causeway/internal/routing"
-	"causeway/kvstore"
 )
 
 // Limits of one transaction. etcd accepts 128 operations and 1.5 MiB.
@@ -31,8 +31,8 @@ var deletionOrder = []routing.Table{
 // Term writes rows during one period of leadership. It is safe for concurrent
 // use.
 type Term struct {
-	store kvstore.Store
-	fence []kvstore.Condition
+	store kv.Store
+	fence []kv.Condition
 	log   *slog.Logger
 	ended <-chan struct{}
 	wake  chan struct{}
@@ -45,10 +45,10 @@ type Term struct {
 	next, last chan struct{}
 }
 
-func newTerm(store kvstore.Store, revision int64, log *slog.Logger, ended <-chan struct{}) *Term {
+func newTerm(store kv.Store, revision int64, log *slog.Logger, ended <-chan struct{}) *Term {
 	first := make(chan struct{})
 	return &Term{
-		store: store, fence: []kvstore.Condition{{Key: LeaderKey, Revision: revision}}, log: log, ended: ended,
+		store: store, fence: []kv.Condition{{Key: LeaderKey, Revision: revision}}, log: log, ended: ended,
 		wake: make(chan struct{}, 1), next: first, last: first,
 	}
 }
@@ -113,8 +113,8 @@ func (t *Term) run(ctx context.Context) error {
 }
 
 // encode returns one operation per key, at the position of its last change.
-func (t *Term) encode(changes []routing.Change) []kvstore.Op {
-	ops := make([]kvstore.Op, 0, len(changes))
+func (t *Term) encode(changes []routing.Change) []kv.Op {
+	ops := make([]kv.Op, 0, len(changes))
 	seen := make(map[routing.Key]bool, len(changes))
 	for _, change := range slices.Backward(changes) {
 		key := change.Key()
@@ -122,13 +122,13 @@ func (t *Term) encode(changes []routing.Change) []kvstore.Op {
 			continue
 		}
 		seen[key] = true
-		op := kvstore.Op{Kind: kvstore.OpDelete, Key: key.String()}
+		op := kv.Op{Kind: kv.OpDelete, Key: key.String()}
 		if change.Gone == nil {
 			if value, err := change.Encode(); err != nil {
 				// The previous version may lack an access control that this one has.
 				t.log.Error("an object is not served", "object", key.ID.String(), "error", err)
 			} else {
-				op.Kind, op.Value = kvstore.OpPut, value
+				op.Kind, op.Value = kv.OpPut, value
 			}
 		}
 		ops = append(ops, op)
@@ -139,13 +139,13 @@ func (t *Term) encode(changes []routing.Change) []kvstore.Op {
 
 // differences returns the operations that leave exactly the desired rows, and
 // then the synced marker.
-func differences(existing []kvstore.Entry, desired []kvstore.Op) (ops []kvstore.Op) {
+func differences(existing []kv.Entry, desired []kv.Op) (ops []kv.Op) {
 	stale := make(map[string][]byte, len(existing))
 	for _, entry := range existing {
 		stale[entry.Key] = entry.Value
 	}
 	for _, op := range desired {
-		if op.Kind == kvstore.OpPut {
+		if op.Kind == kv.OpPut {
 			if !bytes.Equal(stale[op.Key], op.Value) {
 				ops = append(ops, op)
 			}
@@ -157,21 +157,21 @@ func differences(existing []kvstore.Entry, desired []kvstore.Op) (ops []kvstore.
 
 	puts := len(ops)
 	for key := range stale {
-		ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: key})
+		ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: key})
 	}
-	rank := func(op kvstore.Op) int {
+	rank := func(op kv.Op) int {
 		key, _ := routing.ParseKey(op.Key) // Malformed keys go first.
 		return slices.Index(deletionOrder, key.Table)
 	}
-	slices.SortFunc(ops[puts:], func(a, b kvstore.Op) int { return rank(a) - rank(b) })
+	slices.SortFunc(ops[puts:], func(a, b kv.Op) int { return rank(a) - rank(b) })
 	if !marked {
-		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: routing.SyncedKey, Value: []byte("{}")})
+		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: routing.SyncedKey, Value: []byte("{}")})
 	}
 	return ops
 }
 
 // commit applies ops in order, in as few transactions as etcd's limits allow.
-func (t *Term) commit(ctx context.Context, ops []kvstore.Op) error {
+func (t *Term) commit(ctx context.Context, ops []kv.Op) error {
 	for len(ops) > 0 {
 		n, size := 0, 0
 		for ; n < min(len(ops), maxOps); n++ {
@@ -180,7 +180,7 @@ func (t *Term) commit(ctx context.Context, ops []kvstore.Op) error {
 			}
 		}
 		switch err := t.store.Txn(ctx, t.fence, ops[:n]); {
-		case errors.Is(err, kvstore.ErrConflict):
+		case errors.Is(err, kv.ErrConflict):
 			return errDeposed
 		case err != nil:
 			return fmt.Errorf("write the gateway rows: %w", err)

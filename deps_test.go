@@ -1,0 +1,69 @@
+package causeway_test
+
+import (
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// heavy lists the dependencies that are slow to compile or link, and the only
+// packages that may depend on them, directly or not.
+var heavy = []struct {
+	prefix  string
+	folders []string
+	instead string
+}{
+	{
+		prefix: "go.etcd.io/etcd/server",
+		folders: []string{
+			"agent", "agent/internal/fanout", "agent/peers", "agent/server", "clustermesh/peering", "cmd/clustermesh",
+			"controller", "deploy/chart", "internal/caholder", "internal/cmd/fanin", "internal/nodecreds",
+			"k8s/install", "k8s/peerings", "k8s/probes", "k8s/remote", "kvstore", "testbed",
+		},
+		instead: "import internal/kv instead of kvstore",
+	},
+	{
+		prefix: "k8s.io/client-go",
+		folders: []string{
+			"agent", "agent/health", "agent/internal/gatewayobjects", "agent/internal/inspectkeys",
+			"agent/pods", "agent/policies", "agent/proxy", "agent/server", "agent/services", "cmd/clustermesh",
+			"controller", "deploy/chart", "k8s", "k8s/imports", "k8s/install", "k8s/internal/crdwatch",
+			"k8s/internal/watch", "k8s/objects", "k8s/peerings", "k8s/probes", "k8s/relay", "k8s/remote",
+			"testbed",
+		},
+		instead: "pass rows or API types, and keep the client in k8s/",
+	},
+}
+
+// TestTransitiveImports complements TestImports, which sees direct imports only.
+func TestTransitiveImports(t *testing.T) {
+	list := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...")
+	list.Stderr = t.Output()
+	out, err := list.Output()
+	if err != nil {
+		t.Fatalf("go list: %v", err)
+	}
+	for _, h := range heavy {
+		// go list prints a package after its dependencies.
+		chains := map[string]string{}
+		for line := range strings.Lines(string(out)) {
+			fields := strings.Fields(line)
+			pkg, imports := fields[0], fields[1:]
+			if under(pkg, h.prefix) {
+				chains[pkg] = pkg
+			} else if i := slices.IndexFunc(imports, func(p string) bool { return chains[p] != "" }); i >= 0 {
+				chains[pkg] = pkg + " > " + chains[imports[i]]
+			}
+			folder, ours := strings.CutPrefix(pkg, module+"/")
+			if ours && chains[pkg] != "" && !slices.Contains(h.folders, folder) {
+				t.Errorf("%s must not depend on %s; %s:\n%s", folder, h.prefix, h.instead, chains[pkg])
+			}
+		}
+		for _, folder := range h.folders {
+			if chains[module+"/"+folder] == "" {
+				t.Errorf("%s does not depend on %s: remove it from the list", folder, h.prefix)
+			}
+		}
+	}
+}

@@ -1,0 +1,13 @@
+package kv
+
+// MaxProxies is how many proxies a kvstore.Shared considers.
+const MaxProxies = 4
+
+// Proxy is a node of the local cluster that may forward a peer's etcd.
+type Proxy struct {
+	Node string
+	// Address is the node's host:port.
+	Address string
+	// Self marks the local node.
+	Self bool
+}
