@@ -90,6 +90,9 @@ type GatewayQuestion struct {
 	Headers []string `json:"headers,omitempty"`
 	// Gateway, as [KIND/][NAMESPACE/]NAME, limits the response to one.
 	Gateway string `json:"gateway,omitempty"`
+	// Source is the IP address that the connection comes from. Without it, the
+	// peer is not among the trusted proxies, and source ranges are not evaluated.
+	Source string `json:"source,omitempty"`
 }
 
 // GatewayAnswer describes how one gateway would serve a request.

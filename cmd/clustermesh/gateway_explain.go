@@ -24,6 +24,9 @@ If the URL's host is a gateway's address, only that gateway is considered, and a
 gives the name. Otherwise every gateway with a matching rule is shown, or all on that port
 if none has one.
 
+Rules see the forwarded headers that the backend would get, so -H sets X-Forwarded-For only
+if the connection comes from a trusted proxy. Name the client or that proxy with --source.
+
 Exit codes:
   0  the request would be forwarded or redirected
   1  it would fail`,
@@ -49,6 +52,7 @@ Exit codes:
 	f := cmd.Flags()
 	f.StringVarP(&q.Method, "method", "X", "", "request `METHOD` (default GET)")
 	f.StringArrayVarP(&q.Headers, "header", "H", nil, "request `HEADER`, such as 'Version: 2' (repeatable)")
+	f.StringVar(&q.Source, "source", "", "`IP` address that the connection comes from")
 	f.StringVar(&q.Gateway, "gateway", "", "consider only this `GATEWAY`, as [KIND/][NAMESPACE/]NAME")
 	return cmd
 }

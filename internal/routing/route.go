@@ -3,6 +3,7 @@ package routing
 import (
 	"iter"
 	"net/netip"
+	"slices"
 	"time"
 
 	"causeway/lb"
@@ -19,6 +20,12 @@ type Route struct {
 	Rules []Rule `json:"rules"`
 	// Certificates are an Ingress's spec.tls, for the listeners in Parents.
 	Certificates []HostCertificate `json:"certificates,omitempty"`
+	// TLSHosts are the names and "*.SUFFIX" that an Ingress's spec.tls covers,
+	// even while their Secret is unusable. See [Rule.RedirectTLSHosts].
+	TLSHosts []string `json:"tlsHosts,omitempty"`
+	// RedirectUnmatched redirects plain HTTP requests for TLSHosts that no rule
+	// matches, instead of responding with 404.
+	RedirectUnmatched bool `json:"redirectUnmatched,omitempty"`
 }
 
 // Parent is a listener or, for traffic inside the mesh, a Service port that a
@@ -89,6 +96,13 @@ type Rule struct {
 	Session     *Session      `json:"session,omitempty"`
 	// MaxBody is the largest request body in bytes, or 0 for any.
 	MaxBody int64 `json:"maxBody,omitempty"`
+
+	// RedirectTLSHosts applies [ToHTTPS] before Filters if the request's host is
+	// among the TLSHosts of any of the listener's routes.
+	RedirectTLSHosts bool `json:"redirectTLSHosts,omitempty"`
+	// AnyHeaderNames makes an Ingress's rule forward the request headers whose
+	// names are not a [PlainName]. Other kinds of routes always do.
+	AnyHeaderNames bool `json:"anyHeaderNames,omitempty"`
 }
 
 // Closed is the status that a rule responds with, and the reason for it.
@@ -243,6 +257,9 @@ type Redirect struct {
 	IfPlain bool `json:"ifPlain,omitempty"`
 }
 
+// ToHTTPS is how an Ingress redirects plain HTTP. It must not be modified.
+var ToHTTPS = &Redirect{Status: 308, Scheme: "https", IfPlain: true}
+
 // Rewrite changes the Host and path that the backend sees.
 type Rewrite struct {
 	Hostname string    `json:"hostname,omitempty"`
@@ -271,6 +288,16 @@ type CORS struct {
 type Sources struct {
 	Allow []netip.Prefix `json:"allow,omitempty"`
 	Deny  []netip.Prefix `json:"deny,omitempty"`
+}
+
+// Admits reports whether a client passes.
+func (s *Sources) Admits(a netip.Addr) bool {
+	return !Contains(s.Deny, a) && (len(s.Allow) == 0 || Contains(s.Allow, a))
+}
+
+// Contains reports whether any of the CIDRs contains an address.
+func Contains(cidrs []netip.Prefix, a netip.Addr) bool {
+	return slices.ContainsFunc(cidrs, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
 // RateLimit limits each client address's requests to a route, on each node.

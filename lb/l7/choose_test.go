@@ -24,6 +24,12 @@ import (
 	"causeway/lb/l7/translate"
 )
 
+// guest also checks that each engine joins a header's lines. An HTTP/2 client sends
+// one for each cookie.
+func guest(r exchange.Request) bool {
+	return string(r.Field("x-guest")) == "yes, please" && string(r.Field("cookie")) == "a=1; b=2"
+}
+
 // TestRequestsOfOneConnectionChooseTheirPorts has two services behind one address, by
 // the host that a request names.
 func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
@@ -60,7 +66,7 @@ func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
 					return
 				}
 				serveAll(tc.serve, env, &exchange.Client{Conn: conn, Port: books, Choose: func(r exchange.Request) *balance.Port {
-					if string(r.Host()) == "tea.example" && strings.HasPrefix(string(r.Path()), "/menu") && string(r.Field("x-guest")) == "yes" {
+					if string(r.Host()) == "tea.example" && strings.HasPrefix(string(r.Path()), "/menu") && guest(r) {
 						return tea
 					}
 					return books
@@ -79,7 +85,8 @@ func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
 					t.Fatal(err)
 				}
 				request.Host = host
-				request.Header.Set("X-Guest", "yes")
+				request.Header["X-Guest"] = []string{"yes", "please"}
+				request.Header.Set("Cookie", "a=1; b=2")
 				answer, err := client.RoundTrip(request)
 				if err != nil {
 					t.Fatal(err)

@@ -85,10 +85,12 @@ func TestGatewayKeepsConnectionsWhenTheirListenerChanges(t *testing.T) {
 func TestGatewayRemovesForgedHeadersInAnySpelling(t *testing.T) {
 	e := newEdge(t, nil, plain)
 	server := e.httpService(t, "auth", func(http.ResponseWriter, *http.Request) {}, nil)
-	e.route(routing.KindIngress, "web", under("/", e.httpService(t, "web", nil, nil),
-		routing.Filter{Auth: &routing.Auth{URL: "http://auth/", Backend: &server, ResponseHeaders: []string{"X-Auth-User"}}}))
+	auth := &routing.Auth{URL: "http://auth/", Backend: &server, ResponseHeaders: []string{"X-Auth-User", "X_Role"}}
+	rule := under("/", e.httpService(t, "web", nil, nil), routing.Filter{Auth: auth})
+	rule.AnyHeaderNames = true
+	e.route(routing.KindIngress, "web", rule)
 	bothVersions(t, func(t *testing.T, http2 bool) {
-		h := send(t, clientOf(t, e.address, http2, nil), "GET http://a.test/", "X_Other: kept",
+		h := send(t, clientOf(t, e.address, http2, nil), "GET http://a.test/", "X_Other: kept", "X-Role: forged",
 			"X-Forwarded_For: forged", "X_Real_IP: forged", "Client_Cert: forged", "X-Auth_User: forged", "X-Forwarded-Prefix: forged").seen.Header
 		if strings.Contains(fmt.Sprint(h), "forged") || h.Get("X_Other") != "kept" {
 			t.Errorf("the backend got %v", h)

@@ -62,12 +62,16 @@ func (v View) explain(q api.GatewayQuestion) (answers []api.GatewayAnswer, err e
 	if err != nil {
 		return nil, err
 	}
+	source, err := netip.ParseAddr(q.Source)
+	if err != nil && q.Source != "" {
+		return nil, api.Invalid("the source %.60q is not an IP address", q.Source)
+	}
 	if !v.Listed() {
 		return nil, api.Unavailable(notListed)
 	}
 	read := v.Tables.DB.ReadTxn()
 	x := v.index(read)
-	all, err := x.Explain(strings.ToUpper(q.Method), u, header)
+	all, err := x.ExplainFrom(source.Unmap().WithZone(""), strings.ToUpper(q.Method), u, header)
 	if err != nil {
 		return nil, api.Invalid("%w", err)
 	}
@@ -76,7 +80,7 @@ func (v View) explain(q api.GatewayQuestion) (answers []api.GatewayAnswer, err e
 		if !isNamed(api.ObjectRef(e.Gateway.ID), q.Gateway) {
 			continue
 		}
-		a := v.answer(read, e, u.Scheme)
+		a := v.answer(read, e)
 		if l := e.Listener; l != nil && u.Scheme != "http" && (l.Protocol == routing.HTTPS || l.Protocol == routing.TLS) && !l.Passthrough {
 			for _, id := range x.Certificates(l, name) {
 				a.Certificates = append(a.Certificates, api.ObjectRef(id))
@@ -102,14 +106,14 @@ func isNamed(ref api.ObjectRef, name string) bool {
 	return slices.ContainsFunc(forms, func(form string) bool { return strings.EqualFold(form, name) })
 }
 
-func (v View) answer(read statedb.ReadTxn, e match.Explanation, scheme string) api.GatewayAnswer {
+func (v View) answer(read statedb.ReadTxn, e match.Explanation) api.GatewayAnswer {
 	a := api.GatewayAnswer{Gateway: api.ObjectRef(e.Gateway.ID), Path: e.Path, Why: e.Why, Status: e.Status}
 	if e.Listener != nil {
 		a.Listener = new(listenerOf(e.Gateway, e.Listener.Key.Of, e.Listener.Listener))
 	}
 	if e.Entry == nil {
 		if a.Outcome = "the connection is closed"; a.Status != 0 {
-			a.Outcome = responds(a.Status)
+			a.Served, a.Outcome = e.ToHTTPS, responds(a.Status)
 		}
 		return a
 	}
@@ -118,7 +122,11 @@ func (v View) answer(read statedb.ReadTxn, e match.Explanation, scheme string) a
 		a.Outranked = append(a.Outranked, ruleOf(other))
 	}
 	rule := e.Entry.Rule
-	a.Filters = slices.Concat(describeGateway(e.Gateway), describeFilters(rule.Filters), describeLimits(rule.Rule))
+	filters := rule.Filters
+	if e.ToHTTPS {
+		filters = slices.Concat([]routing.Filter{{Redirect: routing.ToHTTPS}}, filters)
+	}
+	a.Filters = slices.Concat(describeGateway(e.Gateway), describeFilters(filters), describeLimits(rule.Rule))
 	for _, b := range rule.Backends {
 		a.Backends = append(a.Backends, v.backend(read, b))
 	}
@@ -129,7 +137,7 @@ func (v View) answer(read statedb.ReadTxn, e match.Explanation, scheme string) a
 			a.Backends = append(a.Backends, shown)
 		}
 	}
-	a.Served, a.Status, a.Outcome = outcome(rule.Rule, a.Backends, scheme)
+	a.Served, a.Status, a.Outcome = outcome(rule.Closed, filters, a.Backends, e.From)
 	if p := e.Listener.Protocol; !a.Served && p != routing.HTTP && p != routing.HTTPS {
 		_, reason, _ := strings.Cut(a.Outcome, ": ")
 		a.Status, a.Outcome = 0, "the connection is closed: "+reason
@@ -170,14 +178,21 @@ func responds(status int) string {
 	return fmt.Sprintf("the gateway responds with %d %s", status, http.StatusText(status))
 }
 
-// outcome predicts the result for a client that the filters admit.
-func outcome(rule *routing.Rule, backends []api.GatewayBackend, scheme string) (served bool, status int, text string) {
-	if rule.Closed != nil {
-		return false, rule.Closed.Status, responds(rule.Closed.Status) + ": " + rule.Closed.Reason
+// outcome predicts a rule's result. It assumes that rate limits and authorization
+// admit the client, and source ranges too if its address is not known.
+func outcome(
+	closed *routing.Closed, filters []routing.Filter, backends []api.GatewayBackend, from match.Origin,
+) (served bool, status int, text string) {
+	if closed != nil {
+		return false, closed.Status, responds(closed.Status) + ": " + closed.Reason
 	}
-	for _, f := range rule.Filters {
-		if r := f.Redirect; r != nil && (!r.IfPlain || scheme == "http") {
+	for _, f := range filters {
+		if r := f.Redirect; r != nil && (!r.IfPlain || !from.HTTPS) {
 			return true, r.Status, responds(r.Status)
+		}
+		if f.Sources != nil && from.Address.IsValid() && !f.Sources.Admits(from.Address) {
+			why := fmt.Sprintf(": the rule's source ranges do not admit %s", from.Address)
+			return false, http.StatusForbidden, responds(http.StatusForbidden) + why
 		}
 	}
 	var total, valid, reachable int64

@@ -41,6 +41,12 @@ func testView(t *testing.T) View {
 			{Auth: &routing.Auth{URL: "https://sso/check?key=SECRET"}},
 		}},
 		routing.Rule{Matches: at("/empty"), Backends: []routing.Backend{backend("empty", 1)}},
+		routing.Rule{Matches: at("/office"), Backends: []routing.Backend{backend("a", 1)}, Filters: []routing.Filter{
+			{Sources: &routing.Sources{Allow: []netip.Prefix{netip.MustParsePrefix("10.9.0.0/16")}}},
+		}},
+		routing.Rule{Name: "by-address", Matches: []routing.Match{{
+			Path: "/xff", Headers: []routing.FieldMatch{{Name: "x-forwarded-for", Value: "10.9.1.1"}},
+		}}},
 		routing.Rule{Matches: at("/closed"), Closed: &routing.Closed{Status: 503, Reason: "a reason"}},
 		routing.Rule{Matches: []routing.Match{{Path: "/v", Method: "POST", Headers: []routing.FieldMatch{{Name: "v", Value: "2"}}}}, Filters: []routing.Filter{{Redirect: &routing.Redirect{Status: 302}}}},
 	))
@@ -88,6 +94,12 @@ func TestExplain(t *testing.T) {
 		{api.GatewayQuestion{URL: "http://shop/empty", Gateway: "infra/web"}, []string{`'served':false,'status':503`, "more specific"}},
 		{api.GatewayQuestion{URL: "http://shop:30080/closed"}, []string{`'served':false,'status':503`, "a reason"}},
 		{api.GatewayQuestion{URL: "http://192.0.2.1/v", Method: "post", Headers: []string{"Host: shop", "V: 2"}}, []string{`'served':true,'status':302`}},
+		{api.GatewayQuestion{URL: "shop/office"}, []string{`'served':true`}},
+		{api.GatewayQuestion{URL: "shop/office", Source: "10.9.1.1"}, []string{`'served':true`}},
+		{api.GatewayQuestion{URL: "shop/office", Source: "192.0.2.7"}, []string{`'served':false,'status':403`}},
+		{api.GatewayQuestion{URL: "shop/xff", Source: "10.9.1.1"}, []string{`'name':'by-address'`}},
+		{api.GatewayQuestion{URL: "shop/xff", Headers: []string{"X-Forwarded-For: 10.9.1.1"}}, []string{"25% fail"}},
+		{api.GatewayQuestion{URL: "shop/", Source: "office"}, []string{"not an IP address"}},
 		{api.GatewayQuestion{URL: "http://other/"}, []string{`'served':false,'status':404`, "no route attached"}},
 		{api.GatewayQuestion{URL: "https://shop/"}, []string{"no certificate for shop"}},
 		{api.GatewayQuestion{URL: "http://shop:81/"}, []string{"no gateway listens"}},

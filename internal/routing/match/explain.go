@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/net/http/httpguts"
+
 	"causeway/internal/routing"
 )
 
@@ -24,6 +26,8 @@ type Explanation struct {
 	Listener *Listener
 	// Path is the request's path after normalization.
 	Path string
+	// From is the request's client. Its address is invalid if it is not known.
+	From Origin
 	// Result has no Entry if no rule serves the request. Status is then the
 	// gateway's response, or 0 if it closes the connection.
 	Result
@@ -34,34 +38,67 @@ type Explanation struct {
 	Outranked []*Entry
 }
 
-type httpHeaders http.Header
+// sentHeaders are a request's headers, without those that Connection names.
+type sentHeaders http.Header
 
-func (h httpHeaders) Field(name string) []byte {
-	if values := http.Header(h).Values(name); len(values) > 0 {
-		return append([]byte{}, values[0]...)
+func (h sentHeaders) Field(name string) (value []byte) {
+	if name != "connection" && name != "upgrade" && httpguts.HeaderValuesContainsToken(h["Connection"], name) {
+		return nil
 	}
-	return nil
+	for _, line := range http.Header(h).Values(name) {
+		value = routing.JoinField(name, value, []byte(line))
+	}
+	return value
+}
+
+// forwardedHeaders are the headers that a gateway would match rules against.
+type forwardedHeaders struct {
+	sent Headers
+	from Origin
+}
+
+func (h forwardedHeaders) Field(name string) []byte {
+	switch {
+	case name == ForwardedFor:
+		return []byte(h.from.Chain)
+	case name == ForwardedProto:
+		return []byte(h.from.Scheme())
+	case h.from.Screen.Withholds(name):
+		return nil
+	}
+	return h.sent.Field(name)
 }
 
 // Explain describes how each Gateway with a listener on the URL's port would
 // serve a request, those with a matching rule first. The scheme is http, https,
 // tls or tcp. A Host header overrides the URL's host, which also selects the
-// Gateway if it is one's address.
+// Gateway if it is one's address. The connection comes from an unknown address
+// that is not among the trusted proxies.
 func (x *Index) Explain(method string, u *url.URL, header http.Header) ([]Explanation, error) {
+	return x.ExplainFrom(netip.Addr{}, method, u, header)
+}
+
+// ExplainFrom is [Index.Explain] for a connection from peer, if that is valid.
+func (x *Index) ExplainFrom(peer netip.Addr, method string, u *url.URL, header http.Header) ([]Explanation, error) {
+	from := Origin{Address: peer, Chain: "unknown", HTTPS: u.Scheme != "http"}
+	if peer.IsValid() {
+		from.Chain = peer.String()
+	}
 	number, err := portOf(u)
 	if err != nil {
 		return nil, err
 	}
-	r, err := Parse([]byte(cmp.Or(method, http.MethodGet)), []byte(cmp.Or(header.Get("Host"), u.Host)), []byte(u.RequestURI()), httpHeaders(header))
+	method, authority := cmp.Or(method, http.MethodGet), cmp.Or(header.Get("Host"), u.Host)
+	r, err := Parse([]byte(method), []byte(authority), []byte(u.RequestURI()), sentHeaders(header))
 	if err != nil {
 		return nil, fmt.Errorf("a gateway responds to this URL with 400: %w", err)
 	}
 	var all []Explanation
 	for _, f := range x.candidates(u.Hostname(), number) {
-		all = append(all, x.explain(f, u.Scheme, r))
+		all = append(all, x.explain(f, u.Scheme, from, r))
 	}
 	unserved := func(e Explanation) int {
-		if e.Entry == nil {
+		if e.Entry == nil && !e.ToHTTPS {
 			return 1
 		}
 		return 0
@@ -99,10 +136,13 @@ func (x *Index) candidates(host string, number uint16) []Frontend {
 	return all
 }
 
-func (x *Index) explain(f Frontend, scheme string, r Request) Explanation {
-	e := Explanation{Gateway: f.Gateway, Listener: x.Listener(f.Port, r.Host), Path: string(r.Path)}
-	l := e.Listener
+func (x *Index) explain(f Frontend, scheme string, from Origin, r Request) Explanation {
+	e := Explanation{Gateway: f.Gateway, Listener: x.Listener(f.Port, r.Host), Path: string(r.Path), From: from}
+	l, ranges := e.Listener, routing.Sources{Allow: f.Gateway.SourceRanges}
 	switch {
+	case from.Address.IsValid() && !f.Internal && !ranges.Admits(from.Address):
+		e.Why = fmt.Sprintf("%s is outside the gateway's source ranges", from.Address)
+		return e
 	case l == nil:
 		e.Why = fmt.Sprintf("no listener on port %d has a hostname that matches %s", f.Port.Number, r.Host)
 		if scheme == "http" {
@@ -115,10 +155,15 @@ func (x *Index) explain(f Frontend, scheme string, r Request) Explanation {
 	case l.Protocol == routing.TLS || l.Protocol == routing.TCP:
 		r.Path = []byte("/")
 	}
+	e.From.Trace(f.Gateway, l, r.Headers)
+	r.Headers, r.Plain = forwardedHeaders{r.Headers, e.From}, !e.From.HTTPS
 	found, err := x.Find(l, &r)
 	switch {
 	case err != nil:
 		e.Status, e.Why = http.StatusBadRequest, "the path is ambiguous: a backend that decodes %2F or drops ;parameters could read it as another rule's"
+	case found.Entry == nil && found.ToHTTPS:
+		e.Result, e.Status = found, routing.ToHTTPS.Status
+		e.Why = fmt.Sprintf("no rule matches, but an Ingress has TLS for %s", r.Host)
 	case found.Entry == nil:
 		e.Why = fmt.Sprintf("no route attached to listener %s matches host %s and this request", l.Name, r.Host)
 		if l.Protocol == routing.HTTP || l.Protocol == routing.HTTPS {

@@ -11,7 +11,8 @@ import (
 
 // Headers gives access to a request's headers.
 type Headers interface {
-	// Field returns the first value of a header, or nil. name is in lower case.
+	// Field returns a header's lines joined by [routing.JoinField], or nil. name
+	// is in lower case.
 	Field(name string) []byte
 }
 
@@ -24,10 +25,27 @@ type Request struct {
 	Path, Query []byte
 	// Normalized is set if Path differs from the path that was sent.
 	Normalized bool
-	Headers    Headers
+	// Headers are those that the backend would get, before a rule's filters.
+	Headers Headers
+	// Plain is set if the client has not used TLS.
+	Plain bool
 
+	// lastName and lastValue cache a header, since many rules tend to compare the
+	// same one, and joining its lines copies them.
+	lastName  string
+	lastValue []byte
 	// skip lists rules that Explain has found already.
 	skip []*Rule
+}
+
+func (r *Request) header(name string) []byte {
+	if name == "host" {
+		return r.Authority
+	}
+	if name != r.lastName {
+		r.lastName, r.lastValue = name, r.Headers.Field(name)
+	}
+	return r.lastValue
 }
 
 var errBadHost = errors.New("malformed host")
@@ -51,6 +69,9 @@ func Parse(method, authority, target []byte, headers Headers) (r Request, err er
 type Result struct {
 	Entry  *Entry
 	Canary *Rule
+	// ToHTTPS is set if [routing.ToHTTPS] applies, because an Ingress has TLS for
+	// the host. Entry may then be nil.
+	ToHTTPS bool
 }
 
 // Find returns the rule of a listener that serves a request. It fails if a
@@ -59,7 +80,10 @@ type Result struct {
 func (x *Index) Find(l *Listener, r *Request) (Result, error) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
-	return x.tables[scope{listener: l.Key}].findUnambiguous(r)
+	t := x.tables[scope{listener: l.Key}]
+	found, err := t.findUnambiguous(r)
+	found.ToHTTPS = r.Plain && t.redirects(r.Host, found.Entry)
+	return found, err
 }
 
 // FindInMesh is Find for a Service port and a client's namespace. It reports
@@ -121,6 +145,21 @@ func (t *table) findUnambiguous(r *Request) (Result, error) {
 		}
 	}
 	return found, err
+}
+
+// redirects reports whether plain HTTP for a host is redirected in place of an
+// entry, which may be nil. The request's host decides and not the rule's, which
+// may be a wildcard or empty.
+func (t *table) redirects(name []byte, e *Entry) bool {
+	if t == nil || len(t.tlsHosts) == 0 || e != nil && !e.Rule.RedirectTLSHosts {
+		return false
+	}
+	for key, labels := range hostKeys(name) {
+		if h := t.tlsHosts[string(key)]; labels <= 1 && (h.unmatched > 0 || h.routes > 0 && e != nil) {
+			return true
+		}
+	}
+	return false
 }
 
 // find tries the hosts from the most specific to the least, and then their

@@ -186,11 +186,7 @@ func (e *Entry) accepts(r *Request) bool {
 		return false
 	}
 	for i, h := range m.Headers {
-		value := r.Authority
-		if h.Name != "host" {
-			value = r.Headers.Field(h.Name)
-		}
-		if !equals(value, h.Value, e.fields[i]) {
+		if !equals(r.header(h.Name), h.Value, e.fields[i]) {
 			return false
 		}
 	}

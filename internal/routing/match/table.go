@@ -22,6 +22,25 @@ type table struct {
 	attached     int
 	hosts        map[string]*host
 	certificates map[string][]certificate
+	tlsHosts     map[string]tlsHost
+}
+
+// tlsHost counts the routes that have TLS for a host, and those of them that
+// redirect unmatched requests.
+type tlsHost struct{ routes, unmatched int }
+
+// countTLSHosts adds a route's hosts if delta is 1, and removes them if it is -1.
+func (t *table) countTLSHosts(route *Route, delta int) {
+	for _, name := range route.TLSHosts {
+		key := hostKey(name)
+		h := t.tlsHosts[key]
+		if h.routes += delta; route.RedirectUnmatched {
+			h.unmatched += delta
+		}
+		if t.tlsHosts[key] = h; h.routes == 0 {
+			delete(t.tlsHosts, key)
+		}
+	}
 }
 
 type certificate struct {
@@ -57,10 +76,11 @@ func (x *Index) setRoute(id routing.ID, route *Route) {
 func (x *Index) attach(route *Route, p routing.Parent) {
 	t := x.tables[scopeOf(p)]
 	if t == nil {
-		t = &table{hosts: map[string]*host{}, certificates: map[string][]certificate{}}
+		t = &table{hosts: map[string]*host{}, certificates: map[string][]certificate{}, tlsHosts: map[string]tlsHost{}}
 		x.tables[scopeOf(p)] = t
 	}
 	t.attached++
+	t.countTLSHosts(route, 1)
 	x.parents[p.Service]++
 	for key, e := range route.placed(p) {
 		if t.hosts[key] == nil {
@@ -84,6 +104,7 @@ func (x *Index) detach(route *Route, p routing.Parent) {
 	for key := range route.certificates() {
 		without(t.certificates, key, func(c certificate) bool { return c.route == route })
 	}
+	t.countTLSHosts(route, -1)
 	if t.attached--; t.attached == 0 {
 		delete(x.tables, scopeOf(p))
 	}

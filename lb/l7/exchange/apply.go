@@ -9,6 +9,7 @@ import (
 	"time"
 	"unsafe"
 
+	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 )
@@ -90,16 +91,28 @@ func GRPCStatus(status int) int {
 // Query returns the initial balancer query for r. Its guard sees the request as
 // it is forwarded.
 func (p *Plan) Query(c *Client, r Request) balance.Query {
-	p.forwarded = forwarded{r, p}
-	q := c.Query(&p.forwarded)
+	q := c.Query(p.Forwarded(r))
 	q.Hash, q.Hashed, q.Sticky = p.Hash, p.Hashed, p.Hashed
 	return q
 }
 
+// Forwarded returns a view of r with the plan applied, including later changes
+// to the plan. Its byte slices must not be modified. A plan has one view, which
+// another call reuses.
+func (p *Plan) Forwarded(r Request) Request {
+	p.forwarded = forwarded{Request: r, plan: p}
+	return &p.forwarded
+}
+
+// Edited tells the view that the engine has edited the request's headers in
+// place, so that the edits do not apply twice.
+func (p *Plan) Edited() { p.forwarded.edited = true }
+
 // forwarded is a request with a plan's rewrites and edits applied.
 type forwarded struct {
 	Request
-	plan *Plan
+	plan   *Plan
+	edited bool
 }
 
 func (f *forwarded) Host() []byte {
@@ -116,21 +129,50 @@ func (f *forwarded) Path() []byte {
 	return f.Request.Path()
 }
 
-func (f *forwarded) Field(name string) []byte {
-	edits := f.plan.Request
-	if name == "host" {
+func (f *forwarded) Field(name string) (value []byte) {
+	switch {
+	case name == "host":
 		return f.Host()
+	case f.edited:
+		return f.Request.Field(name)
+	case !f.plan.Drops(name):
+		value = slices.Clip(f.Request.Field(name))
 	}
-	if value := f.Request.Field(name); value != nil && !Removes(edits, name) {
-		return value
-	}
+	edits := f.plan.Request
 	for i := range edits {
-		if edits[i].Name == name && Adds(edits, i) {
-			return []byte(edits[i].Value)
+		if e := &edits[i]; e.Name == name && Adds(edits, i) {
+			value = routing.JoinField(name, value, unsafe.Slice(unsafe.StringData(e.Value), len(e.Value)))
 		}
 	}
-	return nil
+	return value
 }
+
+// Drops reports whether the request's own headers of the given name, which may
+// be in any case, are not forwarded. With a Screen, an edit also removes the
+// spellings of its name with "_" or the like, which a backend may merge with it.
+func (p *Plan) Drops(name string) bool {
+	if p.Screen == nil {
+		return Removes(p.Request, name)
+	}
+	for i := range p.Request {
+		e := &p.Request[i]
+		// An edit of content_length must not remove Content-Length.
+		if e.Op != Add && routing.SameVariable(e.Name, name) &&
+			(strings.EqualFold(e.Name, name) || !routing.PlainName(name)) {
+			return true
+		}
+	}
+	return p.Screen.Withholds(name)
+}
+
+// DropsBytes is [Plan.Drops] for a name in a buffer.
+func (p *Plan) DropsBytes(name []byte) bool {
+	return p.Drops(unsafe.String(unsafe.SliceData(name), len(name)))
+}
+
+// ScreensTrailers reports whether [Plan.Drops] applies to the request's trailers,
+// which some backends merge into the headers. p may be nil.
+func (p *Plan) ScreensTrailers() bool { return p != nil && p.Screen != nil }
 
 // Removes reports whether edits delete a message's own headers of the given
 // name, which may be in any case.

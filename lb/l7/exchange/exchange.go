@@ -53,7 +53,8 @@ type Client struct {
 }
 
 // Request exposes the request attributes used for routing. Its byte slices are
-// valid only during the call.
+// valid only during the call. Field returns all lines of a header as one value,
+// and ignores those that the Connection header keeps from the backend.
 type Request = policy.Request
 
 // Who returns the current state of the client on whose behalf requests are

@@ -60,6 +60,9 @@ type Plan struct {
 	// Request and Response are applied in order. Response also applies to the
 	// proxy's own responses, but not to 1xx other than 101, nor to trailers.
 	Request, Response []Edit
+	// Screen is set for clients from outside the mesh. It removes more of the
+	// request's own headers and trailers: see [Plan.Drops].
+	Screen Screen
 
 	// Hash selects the backend by consistent hashing if Hashed is set, whatever
 	// the port's algorithm is.
@@ -73,6 +76,12 @@ type Plan struct {
 	Route any
 
 	forwarded forwarded
+}
+
+// Screen selects request headers that a backend must not get from a client.
+type Screen interface {
+	// Withholds takes a name in any case, and does not retain it.
+	Withholds(name string) bool
 }
 
 // Edit changes a header. Names are valid, in lower case, and never those of

@@ -48,6 +48,9 @@ type chunked struct {
 	kept  int
 	// mirror, if set, gets the data.
 	mirror *exchange.Plan
+	// screen, if set, makes trailers that it drops an error. They cannot be left
+	// out, because the coding is forwarded as it arrives.
+	screen *exchange.Plan
 }
 
 func (c *chunked) done() bool { return c.state == chunkDone }
@@ -175,7 +178,7 @@ func (c *chunked) nextOfTrailer(b byte) *problem {
 	case len(t) < 2 || t[len(t)-2] != '\r':
 		return badLineEnd
 	case len(t) == 2 || len(t) >= 4 && t[len(t)-4] == '\r' && t[len(t)-3] == '\n':
-		if !validTrailer(t) {
+		if !validTrailer(t, c.screen) {
 			return badTrailer
 		}
 		c.state = chunkDone
@@ -184,16 +187,15 @@ func (c *chunked) nextOfTrailer(b byte) *problem {
 }
 
 // validTrailer: they are fields, and none that says how the message is framed or where it goes (RFC 9110, 6.5.1).
-func validTrailer(t []byte) bool {
+func validTrailer(t []byte, screen *exchange.Plan) bool {
 	var h head
 	h.reset(t)
 	if h.parseFields(0) != nil {
 		return false
 	}
 	for i := range h.fields {
-		switch h.fields[i].kind {
-		case endToEnd, traceParent:
-		default:
+		f := &h.fields[i]
+		if f.kind != endToEnd && f.kind != traceParent || screen != nil && screen.DropsBytes(t[f.start:f.nameEnd]) {
 			return false
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"net/http"
 
+	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
 )
 
@@ -537,23 +538,29 @@ func (h *head) find(name string) []byte {
 	return nil
 }
 
-// findKept is like find, but ignores an end-to-end header that Connection names.
-// A route must not match on what its backend will not see.
-func (h *head) findKept(name string) []byte {
+// joined returns all lines of a header as one value, or nil. It ignores an
+// end-to-end header that Connection names, because nothing must be decided by a
+// header that the backend does not get.
+func (h *head) joined(name string) (value []byte) {
 	for i := range h.fields {
 		f := &h.fields[i]
-		if equalFold(h.raw[f.start:f.nameEnd], name) && (!f.drop || f.kind == upgradeField || f.kind == connectionField) {
-			return h.raw[f.value:f.valueEnd]
+		if equalFold(h.raw[f.start:f.nameEnd], name) && (!f.drop || f.belongsToHop()) {
+			value = routing.JoinField(name, value, h.raw[f.value:f.valueEnd])
 		}
 	}
-	return nil
+	return value
+}
+
+// belongsToHop reports whether a field is hop-by-hop by its name alone.
+func (f *field) belongsToHop() bool {
+	return f.kind == hopByHop || f.kind == connectionField || f.kind == upgradeField || f.kind == keepAliveField
 }
 
 // cookie returns the value of the first cookie of that name, or nil (RFC 6265, 4.2).
 func (h *head) cookie(name string) []byte {
 	for i := range h.fields {
 		f := &h.fields[i]
-		if !equalFold(h.raw[f.start:f.nameEnd], "cookie") {
+		if f.drop || !equalFold(h.raw[f.start:f.nameEnd], "cookie") {
 			continue
 		}
 		for pairs := h.raw[f.value:f.valueEnd]; len(pairs) > 0; {

@@ -45,6 +45,13 @@ func (x *transfer) route() {
 	x.plan = p
 	c.client.Router.Route(x, p)
 	p.Complete(c.ctx, x)
+	if x.req.chunked && p.Status == 0 && p.ScreensTrailers() {
+		// The trailers may have come with the headers, before there was a plan.
+		if x.coding.screen = p; x.coding.done() && !validTrailer(x.coding.trailer, p) {
+			p.Status, p.Reason = badTrailer.status, badTrailer.text
+			p.EndMirrors(false)
+		}
+	}
 	x.record.Port, x.record.Route = p.Admit(c.client, max(x.req.length, x.coding.data)), p.Route
 	x.query = p.Query(c.client, x)
 	if len(p.Mirrors) > 0 {
@@ -98,7 +105,7 @@ func (x *transfer) writeRouted() {
 		out = out.addString("Host: ").add(host).addString("\r\n")
 	}
 	out = h.addFields(out, func(f *field) bool {
-		return f.drop || f.kind == hostField || exchange.RemovesBytes(p.Request, h.raw[f.start:f.nameEnd])
+		return f.drop || f.kind == hostField || p.DropsBytes(h.raw[f.start:f.nameEnd])
 	})
 	out = addEdits(out, p.Request)
 	if p.App == lb.AppHTTP2 && hasOption(h.find("te"), []byte("trailers")) {

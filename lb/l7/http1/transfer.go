@@ -120,12 +120,8 @@ func (x *transfer) fill() {
 func (x *transfer) Method() []byte { return x.req.method }
 func (x *transfer) Host() []byte   { return x.req.host }
 func (x *transfer) Path() []byte   { return x.req.target }
-func (x *transfer) Field(name string) []byte {
-	if x.plan != nil && x.req.named {
-		return x.req.findKept(name)
-	}
-	return x.req.find(name)
-}
+
+func (x *transfer) Field(name string) []byte { return x.req.joined(name) }
 
 // hash what the route has hashed.
 func (x *transfer) hash() {
@@ -134,7 +130,7 @@ func (x *transfer) hash() {
 	switch {
 	case x.query.Sticky:
 	case name != "":
-		value = x.req.find(name)
+		value = x.query.Request.Field(name)
 	case cookie != "":
 		value = x.req.cookie(cookie)
 	}

@@ -245,6 +245,7 @@ func (c *client) trailers(b *batch, id uint32, last bool, fields []hpack.HeaderF
 	if !ended && last && validTrailers(fields) && (s.length < 0 || s.got == s.length) {
 		s.clientEnd = true
 		s.trailers = append([]hpack.HeaderField(nil), fields...)
+		s.screenTrailers()
 		s.mirror(nil)
 		s.pumpUp(b)
 		s.mu.Unlock()

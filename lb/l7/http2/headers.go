@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/net/http2/hpack"
 
+	"causeway/internal/routing"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 )
@@ -129,14 +130,18 @@ func (s *stream) hash() {
 	if header == "" && cookie == "" || s.query.Sticky {
 		return
 	}
-	for i := range s.fields {
-		f := &s.fields[i]
-		v, ok := f.Value, f.Name == header
-		if cookie != "" && f.Name == "cookie" {
-			v, ok = cookieValue(f.Value, cookie)
+	if header != "" {
+		if v := s.query.Request.Field(header); v != nil {
+			s.query.Hash, s.query.Hashed = balance.Hash(v), true
 		}
-		if ok {
-			s.query.Hash, s.query.Hashed = balance.Hash(bytesOf(v)), true
+		return
+	}
+	for i := range s.fields {
+		if f := &s.fields[i]; f.Name == "cookie" {
+			if v, ok := cookieValue(f.Value, cookie); ok {
+				s.query.Hash, s.query.Hashed = balance.Hash(bytesOf(v)), true
+				return
+			}
 		}
 	}
 }
@@ -150,21 +155,17 @@ func (s *stream) Host() []byte {
 	}
 	return bytesOf(s.authority)
 }
-func (s *stream) Field(name string) []byte {
-	routed := s.c.x.Router != nil
-	if routed && name == "host" {
+func (s *stream) Field(name string) (value []byte) {
+	if s.c.x.Router != nil && name == "host" {
 		return s.Host()
 	}
 	for i := range s.fields {
-		switch f := &s.fields[i]; {
-		case f.Name != name:
-		case f.Value == "" && routed:
-			return []byte{} // An empty header must not hide a second one from a filter.
-		default:
-			return bytesOf(f.Value)
+		if f := &s.fields[i]; f.Name == name {
+			// An HTTP/1 backend would not see the whitespace around a value.
+			value = routing.JoinField(name, value, bytesOf(strings.Trim(f.Value, " \t")))
 		}
 	}
-	return nil
+	return value
 }
 
 // forward adds what a proxy has to say.

@@ -160,8 +160,22 @@ func (s *stream) rewrite() {
 		n++
 	}
 	// A Host header could name another host than the one that was routed.
-	s.fields = slices.DeleteFunc(slices.Replace(s.fields, 0, n, pseudo...), func(f hpack.HeaderField) bool { return f.Name == "host" })
-	s.fields = edit(s.fields, p.Request)
+	s.fields = slices.DeleteFunc(slices.Replace(s.fields, 0, n, pseudo...), func(f hpack.HeaderField) bool {
+		return f.Name == "host" || f.Name[0] != ':' && p.Drops(f.Name)
+	})
+	s.fields = appendEdits(s.fields, p.Request)
+	p.Edited()
+	s.screenTrailers() // They may have arrived while the plan was incomplete.
+}
+
+// screenTrailers removes the request's trailers that the plan does not forward.
+func (s *stream) screenTrailers() {
+	if p := s.plan(); p.ScreensTrailers() {
+		s.trailers = slices.DeleteFunc(s.trailers, func(f hpack.HeaderField) bool { return p.Drops(f.Name) })
+		if len(s.trailers) == 0 {
+			s.trailers = nil
+		}
+	}
 }
 
 // edit applies edits to fields, in place if there is room.
@@ -170,6 +184,11 @@ func edit(fields []hpack.HeaderField, edits []exchange.Edit) []hpack.HeaderField
 		return fields
 	}
 	fields = slices.DeleteFunc(fields, func(f hpack.HeaderField) bool { return exchange.Removes(edits, f.Name) })
+	return appendEdits(fields, edits)
+}
+
+// appendEdits appends the headers that edits add.
+func appendEdits(fields []hpack.HeaderField, edits []exchange.Edit) []hpack.HeaderField {
 	for i := range edits {
 		if exchange.Adds(edits, i) {
 			fields = append(fields, hpack.HeaderField{Name: edits[i].Name, Value: edits[i].Value})

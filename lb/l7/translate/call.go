@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
@@ -49,11 +50,14 @@ type call struct {
 func (c *call) Method() []byte { return []byte(c.r.Method) }
 func (c *call) Host() []byte   { return []byte(c.r.Host) }
 func (c *call) Path() []byte   { return []byte(target(c.r, "").RequestURI()) }
-func (c *call) Field(name string) []byte {
-	if values := c.r.Header.Values(name); len(values) > 0 {
-		return []byte(values[0])
+func (c *call) Field(name string) (value []byte) {
+	if name != "upgrade" && name != "te" && has(c.r.Header, "Connection", name) {
+		return nil // The backend does not get it.
 	}
-	return nil
+	for _, line := range c.r.Header.Values(name) {
+		value = routing.JoinField(name, value, []byte(line))
+	}
+	return value
 }
 
 func (c *call) serve() {

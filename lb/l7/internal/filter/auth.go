@@ -87,7 +87,12 @@ func (r *request) adopt(names []string, from http.Header) {
 	if slices.ContainsFunc(names, belongsToHop) {
 		names = slices.DeleteFunc(slices.Clone(names), belongsToHop)
 	}
-	removeForged(r.message, r.plan, names)
+	for _, name := range names {
+		// An edit of X-User also removes X_User, but not the other way around.
+		if plain := strings.ReplaceAll(name, "_", "-"); plain != name && !belongsToHop(plain) {
+			r.removeHeader(strings.ToLower(plain))
+		}
+	}
 	for _, name := range names {
 		name = strings.ToLower(name)
 		r.removeHeader(name)
@@ -111,16 +116,22 @@ func (r *request) ask(ctx context.Context, a *routing.Auth, b *backend) (*http.R
 	if err != nil {
 		return nil, err
 	}
-	h := editedHeaders(r.message, r.plan.Request)
+	asked := exchange.Plan{Screen: r.plan.Screen, Request: slices.Clip(r.plan.Request)}
 	// ingress-nginx's names, and those that servers written for Traefik read.
-	h.Set("X-Original-URL", r.scheme()+"://"+string(r.Authority)+r.uri())
-	h.Set("X-Original-Method", string(r.Method))
-	h.Set("X-Auth-Request-Redirect", r.uri())
-	h.Set("X-Original-URI", r.uri())
-	h.Set("X-Forwarded-Uri", r.uri())
-	h.Set("X-Forwarded-Method", string(r.Method))
-	h.Set("X-Forwarded-Host", string(r.Authority))
-	request.Header = h
+	uri := r.uri()
+	for _, h := range [...][2]string{
+		{"x-original-url", r.from.Scheme() + "://" + string(r.Authority) + uri},
+		{"x-original-method", string(r.Method)},
+		{"x-auth-request-redirect", uri},
+		{"x-original-uri", uri},
+		{"x-sent-from", "nginx-ingress-controller"},
+		{"x-forwarded-uri", uri},
+		{"x-forwarded-method", string(r.Method)},
+		{forwardedHost, string(r.Authority)},
+	} {
+		asked.Request = append(asked.Request, exchange.Edit{Op: exchange.Set, Name: h[0], Value: h[1]})
+	}
+	request.Header = editedHeaders(r.message, &asked)
 	if b == nil {
 		return externalServers().RoundTrip(request)
 	}
@@ -139,7 +150,7 @@ func (r *request) substitute(text string) string {
 		return text
 	}
 	return strings.NewReplacer(
-		"$scheme", r.scheme(), "$host", string(r.Host), "$http_host", string(r.Authority),
+		"$scheme", r.from.Scheme(), "$host", string(r.Host), "$http_host", string(r.Authority),
 		"$request_uri", r.uri(), "$escaped_request_uri", url.QueryEscape(r.uri()),
 	).Replace(text)
 }

@@ -3,8 +3,6 @@ package filter
 import (
 	"context"
 	"net/http"
-	"net/netip"
-	"slices"
 	"strings"
 
 	"causeway/internal/routing"
@@ -57,11 +55,7 @@ func (c *Conn) inMesh() bool { return c.service.Port != "" }
 
 // Admits reports whether a Gateway's source ranges include the client.
 func (c *Conn) Admits(g *routing.Gateway) bool {
-	return c.internal || len(g.SourceRanges) == 0 || contains(g.SourceRanges, c.client.Address.Addr())
-}
-
-func contains(cidrs []netip.Prefix, a netip.Addr) bool {
-	return slices.ContainsFunc(cidrs, func(p netip.Prefix) bool { return p.Contains(a) })
+	return c.internal || len(g.SourceRanges) == 0 || routing.Contains(g.SourceRanges, c.client.Address.Addr())
 }
 
 // request is the state of one call of Route. It must stay on the stack.
@@ -75,9 +69,8 @@ type request struct {
 	gateway *routing.Gateway // nil in the mesh
 	parent  routing.ID
 	entry   *match.Entry
-	// from and https describe the original client, as trusted hops report it.
-	from  netip.Addr
-	https bool
+	// from is the original client, as trusted hops report it.
+	from match.Origin
 }
 
 // Route implements [exchange.Router].
@@ -88,7 +81,8 @@ func (c *Conn) await(ctx context.Context, m exchange.Message, plan *exchange.Pla
 }
 
 func (c *Conn) route(ctx context.Context, mayBlock bool, m exchange.Message, plan *exchange.Plan) {
-	r := request{conn: c, message: m, plan: plan, ctx: ctx, from: c.client.Address.Addr(), https: c.tls != nil}
+	r := request{conn: c, message: m, plan: plan, ctx: ctx}
+	r.from = match.Origin{Address: c.client.Address.Addr(), Chain: c.address, HTTPS: c.tls != nil}
 	var found match.Result
 	if c.inMesh() {
 		found = r.findInMesh()
@@ -96,6 +90,9 @@ func (c *Conn) route(ctx context.Context, mayBlock bool, m exchange.Message, pla
 		found = r.findInGateway()
 	}
 	if found.Entry == nil {
+		if found.ToHTTPS {
+			r.redirect(routing.ToHTTPS)
+		}
 		if plan.Status != 0 {
 			plan.Route = c.f.cfg.Observer.Route(r.parent, routing.ID{}, "")
 		}
@@ -103,19 +100,21 @@ func (c *Conn) route(ctx context.Context, mayBlock bool, m exchange.Message, pla
 	}
 	rule := prepared(found.Entry.Rule)
 	if rule.blocks && !mayBlock {
-		// Nothing has had an effect yet, so start again where waiting is allowed.
+		// Only the plan has changed yet, so start again where waiting is allowed.
+		plan.Reset()
 		plan.Await = c.await
 		return
 	}
 	r.entry = found.Entry
-	r.serve(rule, found.Canary)
+	r.serve(rule, found)
 }
 
 func (r *request) respond(status int, reason string) { r.plan.Status, r.plan.Reason = status, reason }
 
 func (r *request) parse() bool {
 	var err error
-	if r.Request, err = match.Parse(r.message.Method(), r.message.Host(), r.message.Path(), r.message); err != nil {
+	m := r.message
+	if r.Request, err = match.Parse(m.Method(), m.Host(), m.Path(), r.plan.Forwarded(m)); err != nil {
 		r.respond(http.StatusBadRequest, err.Error())
 	}
 	return err == nil
@@ -125,7 +124,7 @@ func (r *request) settle(found match.Result, err error) match.Result {
 	switch {
 	case err != nil:
 		r.respond(http.StatusBadRequest, err.Error())
-	case found.Entry == nil:
+	case found.Entry == nil && !found.ToHTTPS:
 		r.respond(http.StatusNotFound, "no route")
 	default:
 		return found
@@ -155,6 +154,8 @@ func (r *request) findInGateway() (none match.Result) {
 		r.respond(http.StatusMisdirectedRequest, "misdirected request")
 		return none
 	}
+	r.forwardAtEdge(l)
+	r.Plain = !r.from.HTTPS
 	return r.settle(index.Find(l, &r.Request))
 }
 
@@ -170,6 +171,7 @@ func (c *Conn) serves(l *match.Listener) bool {
 func (r *request) findInMesh() (none match.Result) {
 	c, index := r.conn, r.conn.f.Index
 	r.parent = routing.ID{Kind: routing.KindService, Namespace: c.service.Service.Namespace, Name: c.service.Service.Name}
+	r.forwardInMesh()
 	if !index.AppliesInMesh(c.service, c.namespace) {
 		r.toService()
 		return none
@@ -192,7 +194,6 @@ func (r *request) toService() {
 		port = current
 	}
 	r.plan.Port, r.plan.App = port, port.Route().App
-	r.forwardInMesh()
 }
 
 // family is the IP family of the backends that the connection prefers.

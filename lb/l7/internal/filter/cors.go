@@ -97,7 +97,7 @@ func (c *cors) apply(r *request) {
 		return configured
 	}
 	set("allow-methods", orEcho(c.methods, string(method)))
-	set("allow-headers", orEcho(c.headers, joined(r.message, "access-control-request-headers")))
+	set("allow-headers", orEcho(c.headers, string(r.message.Field("access-control-request-headers"))))
 	if c.MaxAge > 0 {
 		set("max-age", strconv.Itoa(c.MaxAge))
 	}

@@ -57,7 +57,8 @@ func (r *request) copyTo(to destination) {
 	if err != nil {
 		return
 	}
-	request := &http.Request{Method: string(r.Method), URL: u, Host: string(host), Header: editedHeaders(r.message, r.plan.Request)}
+	request := &http.Request{Method: string(r.Method), URL: u, Host: string(host)}
+	request.Header = editedHeaders(r.message, r.plan)
 	size := mirrorOverhead + len(target)
 	for name, values := range request.Header {
 		for _, v := range values {

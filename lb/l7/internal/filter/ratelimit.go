@@ -36,10 +36,10 @@ type bucket struct {
 }
 
 func (r *request) limit(l *routing.RateLimit) {
-	if contains(l.Exempt, r.from) {
+	if routing.Contains(l.Exempt, r.from.Address) {
 		return
 	}
-	client := r.from
+	client := r.from.Address
 	if client.Is6() {
 		// One subscriber has a whole /64.
 		client = netip.PrefixFrom(client, 64).Masked().Addr()

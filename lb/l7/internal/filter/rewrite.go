@@ -81,7 +81,7 @@ func expand(out []byte, template string, groups [][]byte) ([]byte, bool) {
 }
 
 func (r *request) redirect(d *routing.Redirect) {
-	if d.IfPlain && r.https {
+	if d.IfPlain && r.from.HTTPS {
 		return
 	}
 	location := d.URL
@@ -97,7 +97,7 @@ func (r *request) redirect(d *routing.Redirect) {
 			r.respond(http.StatusBadRequest, "malformed host")
 			return
 		}
-		scheme := cmp.Or(d.Scheme, r.scheme())
+		scheme := cmp.Or(d.Scheme, r.from.Scheme())
 		if port := r.redirectPort(d); port != "" && port != usualPorts[scheme] {
 			host += ":" + port
 		}
@@ -119,7 +119,7 @@ func (r *request) redirectPort(d *routing.Redirect) string {
 		return ""
 	case c.inMesh():
 		return strconv.Itoa(int(c.client.Frontend.Port()))
-	case r.https != (c.tls != nil) || r.entry.Rule.Route.ID.Kind == routing.KindIngress:
+	case r.from.HTTPS != (c.tls != nil) || r.entry.Rule.Route.ID.Kind == routing.KindIngress:
 		// The listener's port is not the one that the client has used.
 		if i := bytes.LastIndexByte(r.Authority, ':'); i >= len(r.Host) {
 			return string(r.Authority[i+1:])

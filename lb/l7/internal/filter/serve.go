@@ -2,7 +2,6 @@ package filter
 
 import (
 	"net/http"
-	"net/netip"
 
 	"causeway/internal/routing"
 	"causeway/internal/routing/match"
@@ -13,16 +12,18 @@ import (
 )
 
 // serve completes the plan by a rule.
-func (r *request) serve(rule *rule, canary *match.Rule) {
-	if r.gateway != nil {
-		r.forwardAtEdge(rule.Route.ID.Kind == routing.KindIngress)
-	} else {
-		r.forwardInMesh()
+func (r *request) serve(rule *rule, found match.Result) {
+	if rule.Route.ID.Kind == routing.KindIngress {
+		r.forwardAsIngress(rule)
 	}
 	r.countUnder(rule)
 	if rule.Closed != nil {
 		// The reason is for the route's owner, who sees it in the status.
 		r.respond(rule.Closed.Status, "route is invalid")
+		return
+	}
+	if found.ToHTTPS {
+		r.redirect(routing.ToHTTPS)
 		return
 	}
 	if r.Normalized {
@@ -36,7 +37,7 @@ func (r *request) serve(rule *rule, canary *match.Rule) {
 		r.keepSession(rule.Session)
 	}
 	chosen := rule
-	if canary != nil && canary.Closed == nil && r.selects(prepared(canary)) {
+	if canary := found.Canary; canary != nil && canary.Closed == nil && r.selects(prepared(canary)) {
 		chosen = prepared(canary)
 		r.countUnder(chosen)
 	}
@@ -53,8 +54,8 @@ func (r *request) serve(rule *rule, canary *match.Rule) {
 
 func (r *request) countUnder(rule *rule) {
 	counters := rule.countersUnder(r.conn.f.cfg.Observer, r.parent)
-	if r.plan.Route = counters; r.from != r.conn.client.Address.Addr() {
-		r.plan.Route = &observe.Forwarded{Route: counters, Client: r.from}
+	if r.plan.Route = counters; r.from.Address != r.conn.client.Address.Addr() {
+		r.plan.Route = &observe.Forwarded{Route: counters, Client: r.from.Address}
 	}
 }
 
@@ -73,7 +74,7 @@ func (r *request) run(steps []step) bool {
 		case s.CORS != nil:
 			s.cors.apply(r)
 		case s.Sources != nil:
-			if !admits(s.Sources, r.from) {
+			if !s.Sources.Admits(r.from.Address) {
 				r.respond(http.StatusForbidden, "source not allowed")
 			}
 		case s.RateLimit != nil:
@@ -91,10 +92,6 @@ func (r *request) run(steps []step) bool {
 		}
 	}
 	return true
-}
-
-func admits(s *routing.Sources, a netip.Addr) bool {
-	return !contains(s.Deny, a) && (len(s.Allow) == 0 || contains(s.Allow, a))
 }
 
 func (r *request) choose(rule *rule) *backend {

@@ -23,7 +23,7 @@ func (r *request) keepSession(s *routing.Session) {
 		value = rand.Text()
 		c := http.Cookie{
 			Name: s.Cookie, Value: value, Path: cmp.Or(s.Path, "/"), MaxAge: int(s.MaxAge.Seconds()),
-			HttpOnly: true, Secure: r.https, SameSite: sameSites[strings.ToLower(s.SameSite)],
+			HttpOnly: true, Secure: r.from.HTTPS, SameSite: sameSites[strings.ToLower(s.SameSite)],
 		}
 		r.editResponse(exchange.Add, "set-cookie", c.String())
 	}
@@ -48,7 +48,7 @@ func cookie(m exchange.Message, name string) string {
 // selects reports whether a canary takes the request.
 func (r *request) selects(canary *rule) bool {
 	c := canary.Canary
-	if value := r.message.Field(c.Header); c.Header != "" && value != nil {
+	if value := r.Headers.Field(c.Header); c.Header != "" && value != nil {
 		switch {
 		case c.HeaderValue != "":
 			if string(value) == c.HeaderValue {

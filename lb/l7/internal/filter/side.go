@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
@@ -136,28 +137,27 @@ type policyView struct{ r *http.Request }
 func (v policyView) Method() []byte { return []byte(v.r.Method) }
 func (v policyView) Host() []byte   { return []byte(v.r.Host) }
 func (v policyView) Path() []byte   { return []byte(v.r.URL.RequestURI()) }
-func (v policyView) Field(name string) []byte {
-	if values := v.r.Header.Values(name); len(values) > 0 {
-		return append([]byte{}, values[0]...)
+func (v policyView) Field(name string) (value []byte) {
+	for _, line := range v.r.Header.Values(name) {
+		value = routing.JoinField(name, value, []byte(line))
 	}
-	return nil
+	return value
 }
 
 // editedHeaders returns a request's headers as the backend would see them,
 // without those about its body's framing.
-func editedHeaders(m exchange.Message, edits []exchange.Edit) http.Header {
+func editedHeaders(m exchange.Message, plan *exchange.Plan) http.Header {
 	h := http.Header{}
 	for name, value := range m.Fields() {
-		h.Add(string(name), string(value))
+		if !plan.DropsBytes(name) {
+			h.Add(string(name), string(value))
+		}
 	}
 	if cookies := h["Cookie"]; len(cookies) > 1 {
 		h.Set("Cookie", strings.Join(cookies, "; "))
 	}
-	for _, e := range edits {
-		if e.Op != exchange.Add {
-			h.Del(e.Name)
-		}
-		if e.Op != exchange.Remove {
+	for i, e := range plan.Request {
+		if exchange.Adds(plan.Request, i) {
 			h.Add(e.Name, e.Value)
 		}
 	}

@@ -50,7 +50,8 @@ func (c *Conn) Stream(l *match.Listener, serverName []byte) Stream {
 // requests, so those reject the connection, as does a filter of a newer controller.
 func (c *Conn) passes(steps []step) bool {
 	for _, s := range steps {
-		if s.Auth != nil || s.RateLimit != nil || *s.Filter == (routing.Filter{}) || s.Sources != nil && !admits(s.Sources, c.client.Address.Addr()) {
+		if s.Auth != nil || s.RateLimit != nil || *s.Filter == (routing.Filter{}) ||
+			s.Sources != nil && !s.Sources.Admits(c.client.Address.Addr()) {
 			return false
 		}
 	}

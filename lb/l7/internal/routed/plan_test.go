@@ -116,7 +116,7 @@ func (g guard) Allows(_ netip.AddrPort, r policy.Request) bool {
 func TestPolicySeesTheForwardedRequest(t *testing.T) {
 	forPairs(t, func(p pair) bool { return !p.client.tls && !p.backend.tls }, func(r *rig) {
 		r.mu.Lock()
-		r.guard = guard("inner.test/public old,new,")
+		r.guard = guard("inner.test/public old, new,new,")
 		r.mu.Unlock()
 		r.addBackend(say("hello"))
 		for path, want := range map[string]string{"/public": "200 hello", "/secret": "403 denied by policy\n"} {
