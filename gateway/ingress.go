@@ -39,11 +39,7 @@ type acceptedIngress struct {
 	ingress.Result
 }
 
-var (
-	acceptedIngresses = newTopic[acceptedIngress]("accepted Ingresses")
-	// hostUsers has the Ingresses of a load balancer that use a host, the part.
-	hostUsers = newTopic[age]("users of hosts")
-)
+var acceptedIngresses = newTopic[acceptedIngress]("accepted Ingresses")
 
 func acceptIngress(r *run, id routing.ID) {
 	ing := get[*networkingv1.Ingress](r, id.Namespace, id.Name)
@@ -57,8 +53,10 @@ func acceptIngress(r *run, id routing.ID) {
 		r.ingressStatus(ing, balancer{})
 		return
 	}
+	defaults, _ := ingressClasses.get(r, "", class)
 	accepted := acceptedIngress{balancer: id, Result: ingress.Translate(ing, ingress.Options{
 		Resolver: ingressResolver{r}, CheckRegex: checkRegex, CiliumClass: r.isCiliumClass(named), Dedicated: r.cfg.DedicatedIngress,
+		ClassAnnotations: defaults.annotations,
 	})}
 	for _, w := range accepted.Warnings {
 		r.warn(ing, w.Reason, "%s", w.Message)
@@ -69,9 +67,7 @@ func acceptIngress(r *run, id routing.ID) {
 		accepted.balancer = routing.ID{Kind: routing.KindIngressClass, Name: class}
 		sharedUsers.publish(r, accepted.balancer, "", ageOf(ing).created)
 	}
-	for _, rule := range slices.Concat(accepted.Rules, accepted.Passthrough) {
-		hostUsers.publish(r, accepted.balancer, rule.Host, ageOf(ing))
-	}
+	r.publishHosts(ing, accepted)
 	acceptedIngresses.publish(r, id, "", accepted)
 }
 
@@ -106,6 +102,8 @@ func checkIngressHosts(ing *networkingv1.Ingress) error {
 func attachIngress(r *run, id routing.ID) {
 	ing := get[*networkingv1.Ingress](r, id.Namespace, id.Name)
 	accepted, _ := acceptedIngresses.one(r, id, "")
+	r.reportConflicts(ing, accepted)
+	r.applyGuards(ing, &accepted)
 	listeners, problems := r.ingressListeners(accepted.balancer)
 	got, _ := balancers.one(r, accepted.balancer, "")
 	// Every new load balancer waits for an address, and has Events of its own.
@@ -137,7 +135,7 @@ func closedRoute(route routing.Route) *routing.Route {
 	var rules []routing.Rule
 	for _, rule := range route.Rules {
 		if rule.Canary == nil {
-			rules = append(rules, routing.Rule{Name: rule.Name, Host: rule.Host, Default: rule.Default, Matches: rule.Matches, Closed: closed})
+			rules = append(rules, ingress.Closed(rule, closed))
 		}
 	}
 	route.Rules = rules
@@ -151,6 +149,7 @@ func (r *run) ingressRows(ing *networkingv1.Ingress, accepted acceptedIngress, l
 		own.Listeners = slices.Clone(listeners)
 	}
 	web := &routing.Route{ID: id, Created: created, Rules: accepted.Rules, Certificates: accepted.Certificates}
+	web.TLSHosts, web.RedirectUnmatched = accepted.TLSHosts, accepted.RedirectUnmatched
 	streams := &routing.Route{ID: id, Created: created}
 	if len(accepted.Passthrough) > 0 {
 		// A route's rules apply to all of its listeners, so the redirects from
@@ -177,7 +176,7 @@ func (r *run) ingressRows(ing *networkingv1.Ingress, accepted acceptedIngress, l
 		changes = append(changes, routing.Change{Listeners: own})
 	}
 	for _, route := range []*routing.Route{web, streams} {
-		if len(route.Parents) > 0 && len(route.Rules)+len(route.Certificates) > 0 {
+		if len(route.Parents) > 0 && len(route.Rules)+len(route.Certificates)+len(route.TLSHosts) > 0 {
 			changes = append(changes, routing.Change{Route: route})
 		}
 	}

@@ -154,6 +154,8 @@ func (w *ingressWorld) outcome(target string) string {
 		return fmt.Sprint(how.Status)
 	case rule.Closed != nil:
 		return fmt.Sprint(rule.Closed.Status)
+	case how.ToHTTPS:
+		return "308"
 	}
 	for _, f := range rule.Filters {
 		if r := f.Redirect; r != nil && (!r.IfPlain || strings.HasPrefix(target, "http:")) {

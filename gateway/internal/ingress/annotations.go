@@ -16,6 +16,10 @@ const (
 	ciliumOld = "io.cilium.ingress/"
 )
 
+// underscores is Causeway's form of ingress-nginx's enable-underscores-in-headers,
+// for an Ingress or its class.
+const underscores = "causeway.io/underscores-in-headers"
+
 // annotation is a value with the key that it was found under. The key is empty
 // if the Ingress does not have it.
 type annotation struct{ key, value string }
@@ -174,12 +178,13 @@ func (t *translation) restricts(key string) bool {
 }
 
 // reportUnread reports the controllers' annotations that nothing has read.
-func (t *translation) reportUnread() {
+func (t *translation) reportUnread(s *settings) {
 	for _, key := range slices.Sorted(maps.Keys(t.Annotations)) {
 		switch {
 		case t.read[key] || !hasAnyPrefix(key, nginx, cilium, ciliumOld) && !hasAnyPrefix(key, otherControllers...):
 		case t.restricts(key):
 			t.close(key, "is not supported")
+			t.noteGuard(key, s)
 		default:
 			t.warn(ReasonUnsupported, "annotation %s is not supported and has no effect", key)
 		}

@@ -51,6 +51,8 @@ type Options struct {
 	CiliumClass bool
 	// Dedicated is the default of [LoadBalancer.Dedicated].
 	Dedicated bool
+	// ClassAnnotations are those of the IngressClass.
+	ClassAnnotations map[string]string
 }
 
 // Result is what an Ingress asks for.
@@ -62,6 +64,14 @@ type Result struct {
 	Passthrough  []routing.Rule
 	LoadBalancer LoadBalancer
 	Warnings     []Warning
+
+	// TLSHosts and RedirectUnmatched are those of [routing.Route].
+	TLSHosts          []string
+	RedirectUnmatched bool
+	// Guards, by host, are for [Result.Guarded] of the load balancer's Ingresses.
+	Guards map[string]Guard
+	// copied has the hosts whose rules are copies of those without a host.
+	copied map[string]bool
 }
 
 // translation is the state of one call of Translate.
@@ -74,22 +84,27 @@ type translation struct {
 	read map[string]bool
 	// closed is set once an access control has turned out to be unenforceable.
 	closed *routing.Closed
+	// guard is set if such an access control applies to whole hosts.
+	guard *Guard
+	// inTLS has the hosts of spec.tls, and "" for an entry without any.
+	inTLS map[string]bool
 	Result
 }
 
 // Translate returns the rules and settings of an Ingress.
 func Translate(ing *networkingv1.Ingress, options Options) Result {
-	t := &translation{Ingress: ing, Options: options, read: map[string]bool{}}
+	t := &translation{Ingress: ing, Options: options, read: map[string]bool{}, inTLS: hostsOf(ing.Spec.TLS)}
 	t.cilium = t.CiliumClass || t.hasPrefix(cilium, ciliumOld) && !t.hasPrefix(nginx)
 	t.LoadBalancer = t.loadBalancer()
 	s := t.settings()
-	t.reportUnread()
+	t.reportUnread(s)
 	if s.passthrough {
 		t.passthrough(s)
 	} else {
 		t.certificates()
 		t.rules(s)
 	}
+	t.describeHosts(s)
 	return t.Result
 }
 

@@ -1,9 +1,11 @@
 package ingress
 
 import (
+	"cmp"
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -108,7 +110,6 @@ func (t *translation) rewrites(s *settings) {
 	if a.value == "" {
 		return
 	}
-	s.regex = true
 	// Without the rewrite, clients could reach paths outside of its target.
 	if hasAnyPrefix(a.value, "http://", "https://", "$scheme://") {
 		if s.redirect = parseRedirect(a.value, http.StatusFound); s.redirect == nil {
@@ -119,4 +120,14 @@ func (t *translation) rewrites(s *settings) {
 	} else {
 		t.close(a.key, a.mustBe("a path with no variables but $1 to $9"))
 	}
+	// Whether a valid path implies use-regex depends on the host's paths.
+	s.regex = s.regex || s.target == nil
+}
+
+// rewrites reports whether rewrite-target changes any of a host's paths. Only
+// then does ingress-nginx take them all for expressions.
+func (s *settings) rewrites(paths []path) bool {
+	return s.target != nil && slices.ContainsFunc(paths, func(p path) bool {
+		return cmp.Or(p.Path, "/") != s.target.Value && !challenge.MatchString(p.Path)
+	})
 }

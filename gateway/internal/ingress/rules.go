@@ -59,9 +59,20 @@ func (t *translation) sites() (sites []site) {
 // hasTLS reports whether spec.tls covers a rule's host.
 func (t *translation) hasTLS(host string) bool {
 	_, parent, _ := strings.Cut(host, ".")
-	return slices.ContainsFunc(t.Spec.TLS, func(entry networkingv1.IngressTLS) bool {
-		return len(entry.Hosts) == 0 || slices.Contains(entry.Hosts, host) || slices.Contains(entry.Hosts, "*."+parent)
-	})
+	return t.inTLS[""] || t.inTLS[host] || t.inTLS["*."+parent]
+}
+
+func hostsOf(entries []networkingv1.IngressTLS) map[string]bool {
+	hosts := map[string]bool{}
+	for _, entry := range entries {
+		if len(entry.Hosts) == 0 {
+			hosts[""] = true
+		}
+		for _, host := range entry.Hosts {
+			hosts[host] = true
+		}
+	}
+	return hosts
 }
 
 // Limits on the parts of an Ingress that multiply. They are checked before the
@@ -102,11 +113,13 @@ func (t *translation) rules(s *settings) {
 		if s.appRoot != "" && s.canary == nil && (len(site.paths) > 0 || t.Spec.DefaultBackend != nil) {
 			root := routing.Rule{Name: "app-root", Host: site.host, Matches: []routing.Match{{Path: "/", PathType: routing.Exact}}, Closed: t.closed}
 			root.Filters = append(t.httpsFilter(s, site.host), routing.Filter{Redirect: &routing.Redirect{Status: http.StatusFound, Path: &routing.PathEdit{Value: s.appRoot}}})
+			root.RedirectTLSHosts = t.followsHost(s, site.host)
 			t.Rules = append(t.Rules, root)
 		}
+		rewrites := s.rewrites(site.paths)
 		for _, p := range site.paths {
 			rule := routing.Rule{Name: p.name, Host: site.host}
-			if m, ok := t.match(p, s); ok {
+			if m, ok := t.match(p, s, rewrites); ok {
 				rule.Matches = []routing.Match{m}
 				if t.guardsStringPrefix(p, m, s) {
 					rule.Matches = append(rule.Matches, routing.Match{Path: m.Path, PathType: routing.RegexPrefix})
@@ -131,12 +144,15 @@ var challenge = regexp.MustCompile(`^/\.well-known/acme-challenge(/[a-zA-Z0-9_-]
 // expressionSyntax is what gives an expression away. Dots are common in paths.
 const expressionSyntax = `\+*?()|[]{}^$`
 
-// match returns a path's match, or false after a warning.
-func (t *translation) match(p path, s *settings) (routing.Match, bool) {
+// match returns a path's match, or false after a warning. rewrites is
+// [settings.rewrites] for its host.
+func (t *translation) match(p path, s *settings, rewrites bool) (routing.Match, bool) {
 	m := routing.Match{Path: cmp.Or(p.Path, "/"), PathType: routing.Prefix}
 	specific := p.PathType == nil || *p.PathType == networkingv1.PathTypeImplementationSpecific
+	// An ImplementationSpecific path is a string prefix in ingress-nginx either way.
+	regex := s.regex || s.target != nil && s.canary == nil && (rewrites || specific)
 	switch isChallenge := challenge.MatchString(p.Path); {
-	case s.regex && !isChallenge, specific && !t.cilium && strings.ContainsAny(p.Path, expressionSyntax):
+	case regex && !isChallenge, specific && !t.cilium && strings.ContainsAny(p.Path, expressionSyntax):
 		m.PathType = routing.RegexPrefix
 	case specific && t.cilium && p.Path != "":
 		m.PathType = routing.Regex
@@ -213,6 +229,8 @@ func (t *translation) add(rule routing.Rule, backend networkingv1.IngressBackend
 			rule.Backends = t.backend(backend, s)
 		}
 		rule.Timeout, rule.IdleTimeout, rule.MaxBody, rule.Session = s.timeout, s.idle, s.maxBody, sessionAt(s.session, m)
+		rule.RedirectTLSHosts = t.followsHost(s, rule.Host) && !challenge.MatchString(m.Path)
+		rule.AnyHeaderNames = s.anyHeaderNames
 	}
 	t.Rules = append(t.Rules, rule)
 }
@@ -234,6 +252,13 @@ func (t *translation) httpsFilter(s *settings, host string) []routing.Filter {
 		return []routing.Filter{toHTTPS}
 	}
 	return nil
+}
+
+// followsHost reports whether other Ingresses decide if a rule redirects to
+// HTTPS. As in ingress-nginx, any of them can give the host a certificate, and
+// ssl-redirect of the rule's own Ingress applies.
+func (t *translation) followsHost(s *settings, host string) bool {
+	return s.redirectTLS && t.httpsFilter(s, host) == nil
 }
 
 // filters returns a rule's filters, or why it is closed.

@@ -3,7 +3,6 @@ package ingress
 import (
 	"cmp"
 	"math"
-	"net/http"
 	"regexp"
 	"slices"
 	"strconv"
@@ -23,6 +22,8 @@ type settings struct {
 	// regex makes every path an expression.
 	regex    bool
 	protocol string
+	// anyHeaderNames forwards the request headers that nginx takes for invalid.
+	anyHeaderNames bool
 
 	sources *routing.Sources
 	limits  []*routing.RateLimit
@@ -63,12 +64,23 @@ func (t *translation) settings() *settings {
 	if a := t.get(nginx + "satisfy"); a.set() && a.value != "all" {
 		t.close(a.key, a.mustBe("all"))
 	}
+	s.anyHeaderNames = t.anyHeaderNames()
 	t.timeouts(s)
 	t.redirects(s)
 	t.rewrites(s)
 	// A canary has the main Ingress's settings: see [translation.add].
 	s.regex = s.regex && s.canary == nil
 	return s
+}
+
+// anyHeaderNames defaults to what the Ingress was written for: Cilium's Envoy
+// forwards names with underscores, and ingress-nginx does not.
+func (t *translation) anyHeaderNames() bool {
+	a := t.get(underscores)
+	if value, ok := t.ClassAnnotations[underscores]; ok && !a.set() {
+		a = annotation{underscores + " of the IngressClass", strings.TrimSpace(value)}
+	}
+	return t.flag(a, t.cilium, false)
 }
 
 func (t *translation) protocol() string {
@@ -207,4 +219,4 @@ func (t *translation) cors() *routing.CORS {
 }
 
 // toHTTPS is the filter that redirects plain HTTP.
-var toHTTPS = routing.Filter{Redirect: &routing.Redirect{Status: http.StatusPermanentRedirect, Scheme: "https", IfPlain: true}}
+var toHTTPS = routing.Filter{Redirect: routing.ToHTTPS}
