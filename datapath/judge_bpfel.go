@@ -155,6 +155,7 @@ const (
 	judgeMapPolicyNamed      = "policy_named"
 	judgeMapPolicyNodes      = "policy_nodes"
 	judgeMapPolicyPeers      = "policy_peers"
+	judgeMapPolicyPodCidrs   = "policy_pod_cidrs"
 	judgeMapPolicyPrograms   = "policy_programs"
 	judgeMapPolicyRanges     = "policy_ranges"
 	judgeMapPolicyRules      = "policy_rules"
@@ -274,6 +275,7 @@ type judgeMapSpecs struct {
 	PolicyNamed      *ebpf.MapSpec `ebpf:"policy_named"`
 	PolicyNodes      *ebpf.MapSpec `ebpf:"policy_nodes"`
 	PolicyPeers      *ebpf.MapSpec `ebpf:"policy_peers"`
+	PolicyPodCidrs   *ebpf.MapSpec `ebpf:"policy_pod_cidrs"`
 	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	PolicyRanges     *ebpf.MapSpec `ebpf:"policy_ranges"`
 	PolicyRules      *ebpf.MapSpec `ebpf:"policy_rules"`
@@ -361,6 +363,7 @@ type judgeMaps struct {
 	PolicyNamed      *ebpf.Map `ebpf:"policy_named"`
 	PolicyNodes      *ebpf.Map `ebpf:"policy_nodes"`
 	PolicyPeers      *ebpf.Map `ebpf:"policy_peers"`
+	PolicyPodCidrs   *ebpf.Map `ebpf:"policy_pod_cidrs"`
 	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	PolicyRanges     *ebpf.Map `ebpf:"policy_ranges"`
 	PolicyRules      *ebpf.Map `ebpf:"policy_rules"`
@@ -412,6 +415,7 @@ func (m *judgeMaps) Close() error {
 		m.PolicyNamed,
 		m.PolicyNodes,
 		m.PolicyPeers,
+		m.PolicyPodCidrs,
 		m.PolicyPrograms,
 		m.PolicyRanges,
 		m.PolicyRules,

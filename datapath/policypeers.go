@@ -22,6 +22,7 @@ type classes struct {
 	members    map[uint64][]policy.ID
 	identities map[uint32]uint64
 	ranges     map[netip.Prefix]uint64
+	podCIDRs   map[netip.Prefix]uint64
 }
 
 func (c *classes) read(v *PolicyView) (err error) {
@@ -32,6 +33,10 @@ func (c *classes) read(v *PolicyView) (err error) {
 	}
 	for key, class := range v.ranges.all(&err) {
 		c.ranges[key.prefix()] = class
+	}
+	c.podCIDRs = map[netip.Prefix]uint64{}
+	for key, class := range v.podCIDRs.all(&err) {
+		c.podCIDRs[key.prefix()] = class
 	}
 	return err
 }
@@ -141,12 +146,44 @@ func (c *classes) putRange(prefix netip.Prefix, peers []policy.ID, stays func(po
 	return nil
 }
 
+// PutPodCIDRs writes, for the pod CIDRs of all nodes, the peers of index that
+// contain each. They match the pods that connect through their node's proxy.
+func (c *classes) PutPodCIDRs(index *policy.Index, cidrs []netip.Prefix, stays func(policy.ID) bool) error {
+	unused := maps.Clone(c.podCIDRs)
+	for _, cidr := range cidrs {
+		class, err := c.class(index.Containing(cidr), c.podCIDRs[cidr], stays)
+		if err != nil {
+			return err
+		}
+		if class == 0 {
+			continue
+		}
+		if delete(unused, cidr); class == c.podCIDRs[cidr] {
+			continue
+		}
+		if err := c.v.podCIDRs.write(toPrefixKey(cidr), class); err != nil {
+			return err
+		}
+		c.podCIDRs[cidr] = class
+	}
+	for cidr := range unused {
+		if err := c.v.podCIDRs.del(toPrefixKey(cidr)); err != nil {
+			return err
+		}
+		delete(c.podCIDRs, cidr)
+	}
+	return nil
+}
+
 func (c *classes) prune() error {
 	unused := maps.Clone(c.members)
 	for _, class := range c.identities {
 		delete(unused, class)
 	}
 	for _, class := range c.ranges {
+		delete(unused, class)
+	}
+	for _, class := range c.podCIDRs {
 		delete(unused, class)
 	}
 	for class, members := range unused {

@@ -31,6 +31,7 @@ type PolicyView struct {
 	classes       table[judgeClassKey, uint64]
 	peers         table[uint32, uint64]
 	ranges        table[bpfAddressKey, uint64]
+	podCIDRs      table[bpfAddressKey, uint64]
 	named         table[judgeNamedKey, judgeNamed]
 	detours       table[judgeLinkTuple, judgeDetour]
 	nodeAddresses table[bpfIpAddr, uint32]
@@ -50,10 +51,10 @@ func OpenPolicyView(pinDir string) (*PolicyView, error) {
 		judgeMapPolicySubjects: &v.subjects.m, judgeMapPolicyRules: &v.rules.m, judgeMapPolicyClasses: &v.classes.m,
 		judgeMapPolicyPeers: &v.peers.m, judgeMapPolicyRanges: &v.ranges.m, judgeMapPolicyNamed: &v.named.m,
 		judgeMapPolicyDetours: &v.detours.m, judgeMapPolicyDenials: &v.denials.m, judgeMapPolicyConns: new(kernelMap),
-		judgeMapPolicyNodes: &v.nodeAddresses.m,
+		judgeMapPolicyNodes: &v.nodeAddresses.m, judgeMapPolicyPodCidrs: &v.podCIDRs.m,
 	} {
 		m, err := ebpf.LoadPinnedMap(filepath.Join(pinDir, name), nil)
-		if name == judgeMapPolicyNodes && errors.Is(err, fs.ErrNotExist) {
+		if (name == judgeMapPolicyNodes || name == judgeMapPolicyPodCidrs) && errors.Is(err, fs.ErrNotExist) {
 			continue // The agent is of an older release.
 		}
 		if err != nil {
@@ -94,7 +95,8 @@ func (v *PolicyView) Detour(from netip.AddrPort, at netip.Addr, protocol policy.
 	q := d.Connection.Question
 	return policy.Sighting{
 		Direction: policy.Direction(q.Direction), Pod: from.Addr(), Peer: bpfIpAddr(q.Peer.Address).addr(),
-		PeerIdentity: identity.Number(q.Identity), Protocol: protocol, Port: q.Port, Began: q.Began,
+		PeerIdentity: identity.Number(q.Identity), Protocol: protocol, Port: q.Port,
+		Began: q.Began &^ sourceFlags, Source: q.Began & sourceFlags,
 	}, nil
 }
 
@@ -125,7 +127,8 @@ func (v *PolicyView) Standing(s *policy.Sighting) (st policy.Standing, err error
 	if st.Authenticated, err = v.locate(s); err != nil {
 		return st, err
 	}
-	if st.Peers, err = v.peersOf(s, ep.Ifindex); s.PeerIdentity != identity.World {
+	st.Authenticated = st.Authenticated && s.Source&sourceUnverified == 0
+	if st.Peers, err = v.peersOf(s, ep.Ifindex, subject.Set); s.PeerIdentity != identity.World {
 		st.Peers = slices.DeleteFunc(st.Peers, func(id policy.ID) bool { return id&policy.Outside != 0 })
 	}
 	return st, err
@@ -151,12 +154,12 @@ func (v *PolicyView) locate(s *policy.Sighting) (authenticated bool, err error) 
 	return !s.PeerIdentity.Reserved() && (encrypted || address.Kind == uint8(bpfAddressKindADDRESS_LOCAL)), err
 }
 
-func (v *PolicyView) peersOf(s *policy.Sighting, link uint32) (peers []policy.ID, err error) {
+func (v *PolicyView) peersOf(s *policy.Sighting, link uint32, set uint64) (peers []policy.ID, err error) {
 	byIdentity, known, err := v.peers.get(uint32(s.PeerIdentity))
 	if !known && err == nil {
 		byIdentity, _, err = v.peers.get(uint32(identity.Unknown))
 	}
-	byAddress, _, errAddress := v.ranges.get(wholeAddress(s.Peer))
+	peers, byAddress, errAddress := v.addressPeers(s, set)
 	names, _, errNames := v.named.get(judgeNamedKey{Link: link, Address: toIP(s.Peer)})
 	if err := errors.Join(err, errAddress, errNames); err != nil {
 		return nil, err
@@ -180,6 +183,34 @@ func (v *PolicyView) peersOf(s *policy.Sighting, link uint32) (peers []policy.ID
 		}
 	}
 	return peers, nil
+}
+
+// Flags of policy.Sighting.Source, as in bpf/lib/rules.h.
+const (
+	sourceHidden     = 1 << 31
+	sourceRelayed    = 1 << 30
+	sourceUnverified = 1 << 29
+	sourceFlags      = sourceHidden | sourceRelayed | sourceUnverified
+)
+
+// addressPeers returns the peers and the class that match the other end by address.
+func (v *PolicyView) addressPeers(s *policy.Sighting, set uint64) (peers []policy.ID, class uint64, err error) {
+	id := policy.HiddenPeer(s.Peer)
+	hidden := s.Direction == policy.Ingress && (s.Source&sourceHidden != 0 || s.PeerIdentity == identity.Ingress)
+	if hidden && policy.ID(set) != policy.NoSet { // See sum_add_hidden.
+		key := judgeRuleKey{PrefixLen: rulePrefixBits, Direction: uint32(policy.Ingress), Set: set, Peer: uint64(id)}
+		if _, hidden, err = v.rules.get(key); err != nil {
+			return nil, 0, err
+		}
+	}
+	if !hidden {
+		class, _, err = v.ranges.get(wholeAddress(s.Peer))
+		return nil, class, err
+	}
+	if !s.PeerIdentity.Reserved() && s.Source&sourceRelayed == 0 && v.podCIDRs.m != nil {
+		class, _, err = v.podCIDRs.get(wholeAddress(s.Peer))
+	}
+	return []policy.ID{id, id | policy.Outside}, class, err
 }
 
 // Deny records a denial in the same map as the BPF programs.

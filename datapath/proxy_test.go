@@ -323,13 +323,18 @@ func TestNodeIsNotReachableAtAService(t *testing.T) {
 // dialAs connects as the node's proxy does in the name of an identity, which a socket's option says; 0: without it.
 func (n *node) dialAs(t *testing.T, who identity.Number, option int, to netip.AddrPort) (net.Conn, error) {
 	t.Helper()
+	return n.dialAsWithin(t, who, option, to, patience)
+}
+
+func (n *node) dialAsWithin(t *testing.T, who identity.Number, option int, to netip.AddrPort, timeout time.Duration) (net.Conn, error) {
+	t.Helper()
 	var source netip.Addr
 	for _, side := range n.row.PodSides() {
 		if side.Is4() == to.Addr().Is4() {
 			source = side
 		}
 	}
-	d := net.Dialer{Timeout: patience, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0))}
+	d := net.Dialer{Timeout: timeout, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0))}
 	d.Control = func(_, _ string, raw syscall.RawConn) error {
 		return raw.Control(func(fd uintptr) {
 			if to.Addr().Is6() {

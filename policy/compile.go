@@ -28,6 +28,10 @@ func Compile(policies []*Policy, subject *End, others Receivers) *Set {
 			c.rule(r, Match{Direction: d, Effect: effectOf(r, place), L7: r.L7})
 		}
 	}
+	if c.ingressCIDRs {
+		// By these entries the datapath knows that the set provides for hidden clients.
+		c.Matches = append(c.Matches, Match{Direction: Ingress, Peers: []ID{hiddenV4, hiddenV6}})
+	}
 	if c.watchDNS {
 		c.add(Match{Direction: Egress, Effect: Effect{Flags: flagDNS}, Ports: dnsPorts}, resolvers(subject.Cluster)...)
 	}
@@ -45,6 +49,8 @@ type compiler struct {
 	others  Receivers
 	// watchDNS: there are names in a kind of policy that has no rules for DNS.
 	watchDNS bool
+	// ingressCIDRs: an ingress rule matches by address.
+	ingressCIDRs bool
 }
 
 var dnsPorts = []Port{{Protocol: UDP, First: 53, Last: 53}, {Protocol: TCP, First: 53, Last: 53}}
@@ -89,6 +95,10 @@ func (c *compiler) rule(r Cited, m Match) {
 			peers = append(peers, Peer{Kind: Stranger})
 		}
 		c.watchDNS = c.watchDNS || p.Name != "" && r.Policy.Tier != Network
+		if r.Direction == Ingress && p.Block.IsValid() {
+			c.ingressCIDRs = true
+			m.Peers = p.appendHidden(m.Peers, r.Action)
+		}
 	}
 	for _, port := range r.Ports {
 		if port.Name != "" && r.Direction == Egress {
@@ -143,7 +153,7 @@ func (p Peer) id() ID {
 	if p.Any {
 		return Anybody
 	}
-	id := max(hash(marshal(p))&^Outside, 2)
+	id := max(hash(marshal(p))&^Outside, firstHashed)
 	if p.Outside {
 		id |= Outside
 	}

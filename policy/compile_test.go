@@ -14,6 +14,8 @@ import (
 type world struct {
 	*rand.Rand
 	ends []End
+	// clients are the ends, and some whose address is hidden.
+	clients []End
 }
 
 func pick[T any](w *world, of ...T) T { return of[w.IntN(len(of))] }
@@ -36,6 +38,16 @@ func newWorld(seed uint64) *world {
 			e.Names = several(w, 1, func() string { return pick(w, "a.example", "b.a.example") })
 		}
 		w.ends = append(w.ends, e)
+	}
+	w.clients = slices.Clone(w.ends)
+	for _, e := range append(w.ends[4:10:10], End{Kind: Gateway, Address: w.ends[1].Address}) {
+		switch {
+		case e.Kind == Pod && e.Address.Is4() && w.IntN(2) == 0:
+			e.Within = netip.PrefixFrom(e.Address, 24).Masked()
+		case e.Kind != Gateway:
+			e.Within = Anywhere(e.Address)
+		}
+		w.clients = append(w.clients, e)
 	}
 	return w
 }
@@ -95,7 +107,13 @@ func peersOf(set *Set, e *End) []ID {
 			longest = p
 		}
 	}
-	peers := slices.Concat([]ID{Anybody}, index.Of(e), index.At(longest))
+	byAddress := index.At(longest)
+	if id := HiddenPeer(e.Address); e.Within.IsValid() || e.Kind == Gateway {
+		if byAddress = []ID{id, id | Outside}; e.Within.Bits() > 0 {
+			byAddress = append(byAddress, index.Containing(e.Within)...)
+		}
+	}
+	peers := slices.Concat([]ID{Anybody}, index.Of(e), byAddress)
 	for id, pattern := range set.Names {
 		if slices.ContainsFunc(e.Names, pattern.Matches) {
 			peers = append(peers, id)
@@ -133,7 +151,8 @@ func TestCompiledRulesAgreeWithDecide(t *testing.T) {
 			d, peer := pick(w, Egress, Ingress), pick(w, w.ends...)
 			c := &Connection{From: w.ends[0], To: peer, Protocol: pick(w, TCP, UDP, ICMP), Port: uint16(w.IntN(20)), Authenticated: w.IntN(2) == 0}
 			if d == Ingress {
-				c.From, c.To = c.To, c.From
+				peer = pick(w, w.clients...)
+				c.From, c.To = peer, c.From
 			}
 			peers, want := peersOf(set, &peer), Decide(policies, d, c)
 			if want.Reason == OwnNode {

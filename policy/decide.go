@@ -70,6 +70,8 @@ func Decide(policies []*Policy, d Direction, c *Connection) (v Verdict) {
 		return Verdict{Allowed: true, Reason: NoPod}
 	case d == Ingress && peer.Kind == Host:
 		return Verdict{Allowed: true, Reason: OwnNode}
+	case d == Ingress && peer.Kind == Gateway:
+		peer = &End{Kind: Gateway, Address: peer.Address, Within: Anywhere(peer.Address)}
 	}
 	rules, isolating := rulesOf(policies, subject, d)
 	var matching [Baseline + 1][]Cited
@@ -175,7 +177,7 @@ func Enforced(policies []*Policy) []*Policy {
 
 func (r *Rule) hasPeer(e *End) bool {
 	return slices.ContainsFunc(r.Peers, func(p Peer) bool {
-		return p.Matches(e) || e.Kind == Stranger && p.Kind == Pod && r.Action == Deny
+		return p.Matches(e) || r.Action == Deny && (e.Kind == Stranger && p.Kind == Pod || p.mayContain(e))
 	})
 }
 

@@ -71,6 +71,9 @@ const (
 type End struct {
 	Kind    Kind
 	Address netip.Addr
+	// Within is set for a client whose address is hidden by a proxy or by source
+	// NAT. It is the CIDR that the client is known to be in, which may be a /0.
+	Within netip.Prefix
 	// Names are the DNS names that the client has resolved to Address.
 	Names []string
 

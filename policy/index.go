@@ -112,3 +112,11 @@ func (x *Index) At(prefix netip.Prefix) (ids []ID) {
 	slices.Sort(ids)
 	return ids
 }
+
+// Containing is At without the peers that have an exception inside the prefix.
+func (x *Index) Containing(prefix netip.Prefix) []ID {
+	return slices.DeleteFunc(x.At(prefix), func(id ID) bool {
+		p := x.peers[id]
+		return !p.containsAll(prefix)
+	})
+}

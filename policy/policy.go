@@ -163,6 +163,8 @@ func (p *Peer) Matches(e *End) bool {
 		return p.Kind == e.Kind && p.Pods.Matches(e.Label)
 	case p.Name != "":
 		return slices.ContainsFunc(e.Names, p.Name.Matches)
+	case e.Within.IsValid():
+		return p.containsAll(e.Within)
 	case e.Address.IsUnspecified():
 		return p.Block.Bits() == 0 && p.Block.Contains(e.Address)
 	}

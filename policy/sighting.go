@@ -16,6 +16,9 @@ type Sighting struct {
 	Port                      uint16
 	// Began is the start time in seconds since boot; 0 means now.
 	Began uint32
+	// Source has the datapath's flags about a client's address, for looking up the
+	// connection's Standing. See SOURCE_FLAGS in datapath/bpf/lib/rules.h.
+	Source uint32
 }
 
 // Denial is the way in which a connection was denied, or 0 if it was allowed.

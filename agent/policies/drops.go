@@ -28,6 +28,7 @@ func (v view) seen(s policy.Seen) *seenFlow {
 	f := &seenFlow{Seen: s, from: v.was(s.PodIdentity, s.Pod), to: v.was(s.PeerIdentity, s.Peer)}
 	if s.Direction == policy.Ingress {
 		f.from, f.to = f.to, f.from
+		f.from.Within = v.hiddenWithin(&f.from.End)
 	}
 	f.Connection = policy.Connection{From: f.from.End, To: f.to.End, Protocol: s.Protocol, Port: s.Port, Authenticated: v.authenticated(&f.from, &f.to)}
 	return f

@@ -164,6 +164,9 @@ func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 		e.now.history = e.now.history.with(e.now.policies, began, time.Now())
 		e.retry = time.Now().Add(tryAgain)
 	}
+	if c.referred[policy.KindNode] {
+		e.kernel.updatePodCIDRs(v)
+	}
 	e.kernel.identify(v, c.identities, c.namespaces)
 	e.tell(c.catalog || primary != e.now.primary)
 	if c.catalog || c.pods || c.ports {

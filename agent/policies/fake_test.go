@@ -32,6 +32,7 @@ type fakeKernel struct {
 	subjects       map[int]datapath.Subject
 	identities     map[identity.Number][]policy.ID
 	ranges         *policy.Index
+	podCIDRs       []netip.Prefix
 	nodes          map[netip.Addr]identity.Number
 	host           []netip.Addr
 
@@ -78,6 +79,11 @@ func (k *fakeKernel) PutSet(s *policy.Set) error {
 
 func (k *fakeKernel) PutRanges(index *policy.Index, _ func(policy.ID) bool) error {
 	return k.write("PutRanges", func() { k.ranges = index })
+}
+
+func (k *fakeKernel) PutPodCIDRs(_ *policy.Index, cidrs []netip.Prefix, _ func(policy.ID) bool) error {
+	k.podCIDRs = cidrs
+	return nil
 }
 
 func (k *fakeKernel) PutIdentity(n identity.Number, peers []policy.ID, stays func(policy.ID) bool) error {

@@ -25,6 +25,8 @@ type kernel struct {
 	sets  map[policy.ID]*policy.Set
 	index *policy.Index // of the peers of all sets; nil: the kernel has not got them
 	pods  map[int]placed
+	// podCIDRs are those of all nodes, as last written.
+	podCIDRs []netip.Prefix
 	// told: the table has had all sets. Others read it.
 	told atomic.Bool
 
@@ -165,7 +167,8 @@ func (k *kernel) putPeers(v view, sets map[policy.ID]*policy.Set) error {
 func (k *kernel) stays(id policy.ID) bool { return !k.index.Has(id) }
 
 func (k *kernel) putAll(v view, stays func(policy.ID) bool) error {
-	err := k.maps.PutRanges(k.index, stays)
+	k.podCIDRs = v.podCIDRs()
+	err := cmp.Or(k.maps.PutRanges(k.index, stays), k.maps.PutPodCIDRs(k.index, k.podCIDRs, stays))
 	for n, kind := range reserved {
 		err = cmp.Or(err, k.maps.PutIdentity(n, k.index.Of(&policy.End{Kind: kind}), stays))
 	}

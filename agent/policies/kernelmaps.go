@@ -17,6 +17,7 @@ type kernelMaps interface {
 
 	PutSet(*policy.Set) error
 	PutRanges(index *policy.Index, stays func(policy.ID) bool) error
+	PutPodCIDRs(index *policy.Index, cidrs []netip.Prefix, stays func(policy.ID) bool) error
 	PutIdentity(n identity.Number, peers []policy.ID, stays func(policy.ID) bool) error
 	PutNodeAddresses(map[netip.Addr]identity.Number) error
 	CacheAnswers() error

@@ -17,6 +17,7 @@
 #include "lib/nodes.h"
 #include "lib/outside.h"
 #include "lib/podside.h"
+#include "lib/relay.h"
 #include "lib/toobig.h"
 #include "lib/tunnel.h"
 #include "lib/wireguard.h"
@@ -177,6 +178,8 @@ int from_overlay(struct __sk_buff *skb)
 		return to_this_node(skb, &p, node, true);
 	if (!may_send_as(node, identity, &p))
 		return drop(skb, DROP_FOREIGN_IDENTITY, INGRESS);
+	if (p.mac[0] == CLIENT_TAG && node->cluster != own_cluster)
+		client_verify(skb, node->cluster, identity);
 
 	mss_clamp(skb, &p, node->mtu);
 	dst = endpoint_lookup(&p.dst);

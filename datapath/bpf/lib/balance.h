@@ -14,6 +14,7 @@
 #include "net.h"
 #include "nodes.h"
 #include "outside.h"
+#include "relay.h"
 #include "send.h"
 #include "toobig.h"
 
@@ -30,7 +31,9 @@ static __always_inline int to_other_node(struct __sk_buff *skb, const struct pac
 {
 	const struct address *address = address_lookup(&to->dst);
 	const struct node *node;
+	bool known = true;
 	enum fit fit;
+	__u32 room;
 
 	if (!address || address->kind != ADDRESS_REMOTE)
 		return drop(skb, DROP_NO_ENDPOINT, INGRESS);
@@ -38,8 +41,10 @@ static __always_inline int to_other_node(struct __sk_buff *skb, const struct pac
 	if (!node)
 		return drop(skb, DROP_NO_NODE, INGRESS);
 	fit = packet_fit(skb, p, node);
-	if (fit == FIT_NOT && !tunneled && may_be_cut(skb, p)) {
-		if (!cut(skb, p, node->mtu))
+	/* A first fragment may begin a connection, so it needs room for the client's address. */
+	room = node->mtu - (p->version == 6 && n->ports ? sizeof(struct client_trailer) : 0);
+	if ((fit == FIT_NOT || (fit == FIT && skb->len - ETH_HLEN > room)) && !tunneled && may_be_cut(skb, p)) {
+		if (!cut(skb, p, room))
 			return TC_ACT_SHOT; /* Its pieces have taken its place, so it counts as no drop. */
 		return drop(skb, DROP_TOO_BIG, INGRESS);
 	}
@@ -49,11 +54,15 @@ static __always_inline int to_other_node(struct __sk_buff *skb, const struct pac
 	}
 	/* As for a proxy, there are two flows: from the client to this node, and from here to the backend. */
 	flow_received(skb, IDENTITY_HOST, sender);
-	if (nat_translate(skb, n, to) || (tunneled && !nat_turn_back(skb)))
-		return drop(skb, DROP_MALFORMED, INGRESS);
-	/* A node may speak for the pods of its own cluster alone. */
-	if (identity_cluster(sender) != own_cluster || !is_pod_side(&to->src))
+	/* A node may speak for the pods of its own cluster alone. The address of
+	 * another client from the tunnel would pass for an external one. */
+	if (identity_cluster(sender) != own_cluster || !is_pod_side(&to->src)) {
 		sender = IDENTITY_WORLD;
+		known = !tunneled;
+	}
+	/* The new source MAC also does what nat_turn_back is for. */
+	if (nat_translate(skb, n, to) || client_write(skb, &n->tuple.src, known, node->mtu))
+		return drop(skb, DROP_MALFORMED, INGRESS);
 	if (address->owner != own_cluster)
 		flow_note_leaving(skb, p, sender, address->identity);
 	if (will_be_sent(p, node))

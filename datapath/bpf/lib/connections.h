@@ -2,6 +2,7 @@
  * the policies of now: so answers need no rule, and end when the permission does. */
 #pragma once
 
+#include "client.h"
 #include "flows.h"
 #include "gateway.h"
 #include "l7.h"
@@ -249,11 +250,17 @@ static __noinline bool is_for_proxy(const struct question *q)
 	return numbered_cluster && l7_has_address(&q->peer.address);
 }
 
+/* As in_scope. A relayed client has come through the tunnel, whatever its address. */
+static __always_inline bool question_in_scope(__u32 scope, const struct question *q)
+{
+	return (q->began & SOURCE_RELAYED) || in_scope(scope, &q->peer.address);
+}
+
 static __always_inline int scoped_judge(__u64 set, __u32 scope, struct question *q)
 {
 	if (!chained_cluster)
 		return question_judge(set, q);
-	if (!in_scope(scope, &q->peer.address))
+	if (!question_in_scope(scope, q))
 		return VERDICT_ALLOW;
 	return is_for_proxy(q) ? question_judge(set, q) : cluster_ip_judge(set, q);
 }
@@ -354,7 +361,7 @@ __noinline int connection_judge(struct trial *t, struct connection *c)
 		break;
 	case VERDICT_PROXY:
 		/* The proxy knows no scopes, and would enforce the primary plugin's policies. */
-		if (t->subject.set != NO_SET && !in_scope(t->subject.scope & SCOPE_ENFORCED(q.direction), &q.peer.address))
+		if (t->subject.set != NO_SET && !question_in_scope(t->subject.scope & SCOPE_ENFORCED(q.direction), &q))
 			break;
 		/* The proxy counts too, but a connection that is open would be cut for it. */
 		if (t->packet.begins || q.protocol == IPPROTO_UDP)
@@ -446,6 +453,64 @@ static __always_inline enum direction connection_origin(struct __sk_buff *skb, s
 	return own >= FIRST_EPHEMERAL_PORT || own > bpf_ntohs(out->dport) ? EGRESS : INGRESS;
 }
 
+/* Reports whether a client has a source address that a node uses for others:
+ * that of its NAT and proxies or, in chained mode, one to which kube-proxy
+ * masquerades. The first two addresses of a pod CIDR are never a pod's. */
+__noinline int source_is_hidden(const struct question *q)
+{
+	const struct address *address;
+	__u32 host, host_bits;
+
+	if (!q || q->direction != INGRESS)
+		return false;
+	if (is_pod_side(&q->peer.address) || (q->identity == IDENTITY_WORLD && identity_at(&q->peer.address) == IDENTITY_HOST))
+		return true;
+	address = address_lookup(&q->peer.address);
+	if (!address || address->kind != ADDRESS_REMOTE || address->identity)
+		return false;
+	host = bpf_ntohl(ip_addr_to_v4(&q->peer.address)); /* the last 32 bits, in either family */
+	host_bits = ADDRESS_FULL_PREFIX - address->prefix_len;
+	return (host_bits < 32 ? host & ((1U << host_bits) - 1) : host) < 2;
+}
+
+static __always_inline bool is_from_tunnel(const struct __sk_buff *skb, const struct trial *t)
+{
+	return t->direction == INGRESS && skb->ifindex == tunnel_ifindex;
+}
+
+/* Gives a connection the address of its client, if another node has relayed the
+ * packet. Every packet counts, since that node reuses its ports. Returns 0. */
+__noinline int connection_relay(struct __sk_buff *skb, const struct trial *t, struct connection *c)
+{
+	__u32 flags = SOURCE_RELAYED;
+	struct ip_addr client;
+	struct question *q;
+
+	if (!t || !c || c->question.direction != INGRESS)
+		return 0;
+	q = &c->question;
+	switch (client_read(skb, &client)) {
+	case CLIENT_KNOWN:
+		break;
+	case CLIENT_UNKNOWN:
+		if (q->began & SOURCE_RELAYED)
+			return 0;
+		client = q->peer.address;
+		flags |= SOURCE_HIDDEN;
+		break;
+	default:
+		return 0;
+	}
+	if (!identity_is_reserved(t->sender) && !is_verified(&t->packet.n.own.src))
+		flags |= SOURCE_UNVERIFIED;
+	if ((q->began & SOURCE_FLAGS) == flags && ip_addr_equal(&q->peer.address, &client))
+		return 0;
+	q->peer.address = client;
+	q->began = (q->began & ~SOURCE_FLAGS) | flags;
+	c->verdict = VERDICT_DENY; /* which is never cached */
+	return 0;
+}
+
 /* Returns the verdict on a packet. If it is to go through the proxy, t->fresh is its connection. */
 static __always_inline enum verdict connection_follow(struct __sk_buff *skb, struct trial *t, struct link_tuple *key)
 {
@@ -457,6 +522,8 @@ static __always_inline enum verdict connection_follow(struct __sk_buff *skb, str
 	key->tuple = t->direction == EGRESS ? n->tuple : nat_turn_round(&n->tuple);
 	c = t->packet.begins ? NULL : bpf_map_lookup_elem(&policy_conns, key);
 	if (c && (key->tuple.protocol == IPPROTO_TCP || t->now < c->allowed + CONNECTION_IDLE)) {
+		if (is_from_tunnel(skb, t))
+			connection_relay(skb, t, c);
 		verdict = connection_verdict(t, c, t->sender);
 		if (verdict == VERDICT_PROXY)
 			t->fresh = *c;
@@ -471,6 +538,10 @@ static __always_inline enum verdict connection_follow(struct __sk_buff *skb, str
 	q->began = t->now / SECOND;
 	q->protocol = t->packet.protocol;
 	q->port = is_icmp(q->protocol) ? t->packet.type : bpf_ntohs(q->direction == EGRESS ? key->tuple.dport : key->tuple.sport);
+	if (source_is_hidden(q))
+		q->began |= SOURCE_HIDDEN;
+	if (is_from_tunnel(skb, t))
+		connection_relay(skb, t, &t->fresh);
 	verdict = connection_verdict(t, &t->fresh, t->sender);
 	if (!t->denial) {
 		t->asked = *q;

@@ -4,6 +4,7 @@
 
 #include <linux/tcp.h>
 
+#include "client.h"
 #include "drops.h"
 #include "net.h"
 
@@ -115,7 +116,8 @@ __noinline int flow_count(struct __sk_buff *skb, __u32 header, __u32 direction, 
 		return 0;
 	seen.port = bpf_ntohs(ports.dest);
 	flow_address(skb, version, direction == EGRESS, &seen.pod);
-	flow_address(skb, version, direction == INGRESS, &seen.peer);
+	if (direction != INGRESS || client_read(skb, &seen.peer) != CLIENT_KNOWN)
+		flow_address(skb, version, direction == INGRESS, &seen.peer);
 	flow_add(&sightings, &seen);
 	return 0;
 }

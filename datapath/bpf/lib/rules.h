@@ -23,6 +23,9 @@
 #define NO_NETNS (-1)
 #define PEER_ANYBODY 0
 #define PEER_OUTSIDE 1 /* a bit of peers that count for the world alone */
+/* A client whose address is hidden, by family: HiddenPeer of package policy. */
+#define PEER_HIDDEN_V4 2
+#define PEER_HIDDEN_V6 4
 
 struct subject {
 	__u64 set;
@@ -120,6 +123,17 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } policy_ranges SEC(".maps");
 
+/* For each node's pod CIDR, the class of the peers that contain all of it. It
+ * applies to pods whose address is hidden by their node's proxy. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
+	__uint(max_entries, RANGES_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct address_key);
+	__type(value, __u64);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_pod_cidrs SEC(".maps");
+
 struct named_key {
 	__u32 link;
 	struct ip_addr address;
@@ -144,11 +158,18 @@ struct {
 struct question {
 	struct named_key peer;
 	__u32 identity;
-	__u32 began; /* in seconds since the node started: names count that held then */
+	__u32 began; /* in seconds since the node started: names count that held then. See also below. */
 	__u16 port; /* or ICMP's type */
 	__u8 protocol;
 	__u8 direction;
 };
+
+/* Flags in the field began of an ingress question, to which no names apply. The
+ * pinned maps have no spare field. */
+#define SOURCE_HIDDEN (1U << 31) /* the address is that of a NAT or a proxy */
+#define SOURCE_RELAYED (1U << 30) /* another node has source-NATed the connection: see client.h */
+#define SOURCE_UNVERIFIED (1U << 29) /* there is no WireGuard to that node */
+#define SOURCE_FLAGS (SOURCE_HIDDEN | SOURCE_RELAYED | SOURCE_UNVERIFIED)
 
 enum verdict {
 	VERDICT_DENY = 0,
@@ -206,18 +227,36 @@ static __always_inline void sum_add_class(struct sum *sum, const __u64 *class)
 	bpf_loop(CLASS_MAX, sum_add_member, sum, 0);
 }
 
-/* Tells whether nobody else can be taken for a peer: see came_by_its_way in overlay.c. */
-static __always_inline bool is_authenticated(const struct question *q)
+/* Tells whether nobody else can send from an address: see came_by_its_way in overlay.c. */
+static __always_inline bool is_verified(const struct ip_addr *a)
 {
-	const struct address *address = address_lookup(&q->peer.address);
+	const struct address *address = address_lookup(a);
 	const struct node *node;
 
-	if (!address || identity_is_reserved(q->identity))
+	if (!address)
 		return false;
 	if (address->kind == ADDRESS_LOCAL)
 		return true;
 	node = node_lookup(&address->tunnel);
 	return node && node->mode == NODE_WIREGUARD && !(node->flags & NODE_EITHER);
+}
+
+static __always_inline bool is_authenticated(const struct question *q)
+{
+	return !identity_is_reserved(q->identity) && !(q->began & SOURCE_UNVERIFIED) && is_verified(&q->peer.address);
+}
+
+/* Adds the effects for a client whose address is hidden, and reports whether it
+ * is one. A set lacks that peer if its ingress rules have no CIDR, or if an
+ * earlier release has compiled it. */
+static __always_inline bool sum_add_hidden(struct sum *sum, const struct question *q)
+{
+	const __u64 peer = ip_addr_is_v4(&q->peer.address) ? PEER_HIDDEN_V4 : PEER_HIDDEN_V6;
+
+	if (q->direction != INGRESS || !((q->began & SOURCE_HIDDEN) || q->identity == IDENTITY_INGRESS) || !sum_add(sum, peer))
+		return false;
+	sum_add(sum, peer | PEER_OUTSIDE);
+	return true;
 }
 
 static __always_inline bool tier_decides(__u32 first)
@@ -270,7 +309,10 @@ __noinline int set_judge(__u64 set, const struct question *q)
 	class = bpf_map_lookup_elem(&policy_peers, &sum.identity);
 	sum_add_class(&sum, class ? class : bpf_map_lookup_elem(&policy_peers, &stranger));
 	key.range.address = q->peer.address;
-	sum_add_class(&sum, bpf_map_lookup_elem(&policy_ranges, &key.range));
+	if (!sum_add_hidden(&sum, q))
+		sum_add_class(&sum, bpf_map_lookup_elem(&policy_ranges, &key.range));
+	else if (!identity_is_reserved(q->identity) && !(q->began & SOURCE_RELAYED))
+		sum_add_class(&sum, bpf_map_lookup_elem(&policy_pod_cidrs, &key.range));
 	key.peer = q->peer;
 	named = bpf_map_lookup_elem(&policy_named, &key.peer);
 	for (int i = 0; named && i < NAMES_OF_ADDRESS; i++)

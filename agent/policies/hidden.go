@@ -1,0 +1,61 @@
+package policies
+
+import (
+	"net/netip"
+	"slices"
+
+	"causeway/identity"
+	"causeway/policy"
+)
+
+// podCIDRs returns those of all nodes in the mesh, with aliases applied.
+func (v view) podCIDRs() (all []netip.Prefix) {
+	for n := range below(v, v.Nodes, "") {
+		for _, cidr := range n.PodCIDRs {
+			all = append(all, cidr.Masked())
+		}
+	}
+	return all
+}
+
+// updatePodCIDRs tells the kernel of nodes that have come or gone.
+func (k *kernel) updatePodCIDRs(v view) {
+	if k.index == nil {
+		return
+	}
+	cidrs := v.podCIDRs()
+	if slices.Equal(cidrs, k.podCIDRs) {
+		return
+	}
+	k.podCIDRs = cidrs
+	if err := k.maps.PutPodCIDRs(k.index, cidrs, k.stays); err != nil {
+		k.problems[""] = "no ipBlock allows some pods at L7 Services: " + err.Error()
+	}
+}
+
+// hiddenWithin returns policy.End.Within for a client that the kernel has seen,
+// as source_is_hidden in datapath/bpf/lib/connections.h decides.
+func (v view) hiddenWithin(client *policy.End) netip.Prefix {
+	a, clusters := client.Address, []string{v.cluster}
+	for peer := range below(v, v.Peers, "") {
+		clusters = append(clusters, peer.Name)
+	}
+	for bits := a.BitLen(); bits > 0; bits-- {
+		prefix := netip.PrefixFrom(a, bits).Masked()
+		if prefix.Addr() != a && prefix.Addr().Next() != a {
+			break
+		}
+		for _, cluster := range clusters {
+			switch row, ok := get(v, v.Addresses, identity.Address{Cluster: cluster, Prefix: prefix}); {
+			case !ok:
+			case row.Identity == identity.Unknown && client.Kind == policy.Pod && !prefix.IsSingleIP():
+				return prefix
+			case row.Identity == identity.Unknown, row.Identity == identity.Host && client.Kind == policy.World:
+				return policy.Anywhere(a)
+			default:
+				return netip.Prefix{}
+			}
+		}
+	}
+	return netip.Prefix{}
+}

@@ -1,0 +1,230 @@
+package datapath_test
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/policy"
+)
+
+// enforce isolates a subject in one direction, with some rules.
+func (p *pod) enforce(d policy.Direction, rules ...policy.Rule) *policy.Set {
+	spec := policy.Spec{Rules: slices.Clone(rules)}
+	spec.Isolates[d] = true
+	for i := range rules {
+		spec.Rules[i].Direction = d
+	}
+	set := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}}, &policy.End{Kind: policy.Pod}, nil)
+	var cidrs []netip.Prefix
+	for _, n := range p.node.mesh.nodes {
+		cidrs = append(cidrs, n.row.PodCIDRs...)
+	}
+	t, kernel, index := p.node.mesh.t, p.node.dp.Policies(), policy.NewIndex(set.Peers)
+	p.node.ns.do(t, func() {
+		must(t, kernel.Open())
+		must(t, kernel.PutSet(set))
+		must(t, kernel.PutRanges(index, nil))
+		must(t, kernel.PutPodCIDRs(index, cidrs, nil))
+		must(t, kernel.Move(datapath.Subject{Endpoint: p.row, Set: set.ID, Proxied: set.NeedsProxy(), Scope: everywhere}))
+		must(t, kernel.Attach(p.row.IfIndex))
+	})
+	return set
+}
+
+func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+
+func allowCIDR(cidr netip.Prefix, except ...netip.Prefix) []policy.Rule {
+	return []policy.Rule{{Peers: []policy.Peer{{Block: cidr, Except: except}}}}
+}
+
+func denyCIDR(cidr netip.Prefix) []policy.Rule {
+	return []policy.Rule{
+		{Peers: []policy.Peer{{Any: true}}},
+		{Action: policy.Deny, Peers: []policy.Peer{{Block: cidr, Outside: true}}},
+	}
+}
+
+type dialer func(timeout time.Duration) (net.Conn, error)
+
+func (n namespace) dialer(t *testing.T, network string, to netip.AddrPort) dialer {
+	return func(timeout time.Duration) (conn net.Conn, err error) {
+		n.do(t, func() { conn, err = net.DialTimeout(network, to.String(), timeout) })
+		return conn, err
+	}
+}
+
+// admits sends a message to the node's echo server until that responds or the
+// node's policies drop a packet.
+func (n *node) admits(t *testing.T, dial dialer, size int) (admitted bool) {
+	t.Helper()
+	before, timeout := n.drops(datapath.DropPolicy), 5*time.Millisecond
+	eventually(t, "a connection is answered or denied", func() bool {
+		timeout *= 2
+		conn, err := dial(timeout)
+		if err == nil {
+			defer conn.Close()
+			if tcp, ok := conn.(*net.TCPConn); ok {
+				tcp.SetLinger(0) // A late FIN would count as a drop under the next rules.
+			}
+			conn.SetDeadline(time.Now().Add(timeout))
+			conn.Write(make([]byte, size))
+			_, err = conn.Read(make([]byte, size))
+		}
+		admitted = err == nil
+		return admitted || n.drops(datapath.DropPolicy) > before
+	})
+	return admitted
+}
+
+// Wherever the backend is, policies see an external client's own address.
+func TestPolicySeesOutsideClient(t *testing.T) {
+	eachFamily(t, func(t *testing.T, opts options) {
+		t.Parallel()
+		m := newOutsideMesh(t, opts, 1, 1, 2)
+		n, client := m.nodes[0], newClient(t, m)
+		all, own := policy.Anywhere(client.addr), single(client.addr)
+		host := m.nodes[1]
+		backends := []*pod{
+			n.addPod(300), m.nodes[1].addPod(300), m.nodes[2].addPod(300),
+			{node: host, ns: host.ns, row: identity.Endpoint{Address: host.row.Address, IfIndex: datapath.NodeLink, Identity: identity.Host}},
+		}
+		for i, backend := range backends {
+			backend.ns.do(t, func() { serveEcho(t, netip.AddrPortFrom(backend.addr(), 7080)) })
+			at := netip.AddrPortFrom(n.row.Address, uint16(nodePort+i))
+			n.openOutside(at, false, backend)
+			for name, c := range map[string]struct {
+				rules []policy.Rule
+				want  bool
+			}{
+				"the pod CIDR of the NAT": {allowCIDR(n.row.PodCIDRs[0]), false},
+				"all but the client":      {allowCIDR(all, own), false},
+				"a deny for the client":   {denyCIDR(own), false},
+				"the client":              {allowCIDR(own), true},
+				"a deny for its neighbor": {denyCIDR(single(client.addr.Next())), true},
+			} {
+				backend.enforce(policy.Ingress, c.rules...)
+				for _, network := range outsideWays {
+					if got := backend.node.admits(t, client.ns.dialer(t, network, at), 101); got != c.want {
+						t.Errorf("%s to %s under %s: admitted = %v", network, backend.addr(), name, got)
+					}
+				}
+			}
+			backend.enforce(policy.Ingress, allowCIDR(own)...)
+			client.ns.reach(t, at)
+			if !backend.node.admits(t, client.ns.dialer(t, "udp", at), 4000) {
+				t.Errorf("a fragmented datagram to %s is denied", backend.addr())
+			}
+			denied, err := backend.node.dp.Policies().View().Denials()
+			if !slices.ContainsFunc(denied, func(s policy.Seen) bool { return s.Pod == backend.addr() && s.Peer == client.addr }) {
+				t.Errorf("the denials of %s do not name the client: %+v, %v", backend.addr(), denied, err)
+			}
+			n.deleteOutsideTarget(backend)
+		}
+	})
+}
+
+func TestPolicyChangeReachesRelayedConnections(t *testing.T) {
+	eachFamily(t, func(t *testing.T, opts options) {
+		t.Parallel()
+		m := newOutsideMesh(t, opts, 1, 1)
+		n, client, backend := m.nodes[0], newClient(t, m), m.nodes[1].addPod(300)
+		backend.ns.do(t, func() { serveEcho(t, netip.AddrPortFrom(backend.addr(), 7080)) })
+		n.openOutside(n.nodePort(), false, backend)
+		conn, err := client.ns.dial(t, "tcp", n.nodePort())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		backend.enforce(policy.Ingress, allowCIDR(single(client.addr))...)
+		must(t, conn.SetDeadline(time.Now().Add(10*patience)))
+		exchange(t, conn, 100)
+
+		backend.enforce(policy.Ingress, denyCIDR(single(client.addr))...)
+		conn.Write([]byte("?"))
+		eventually(t, "the connection is denied", func() bool { return backend.node.drops(datapath.DropPolicy) > 0 })
+		must(t, conn.SetDeadline(time.Now().Add(10*time.Millisecond)))
+		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("reading from a denied connection: %v", err)
+		}
+
+		// A pod at another node's node port keeps its address too.
+		pod := backend.node.addPod(301)
+		for cidr, want := range map[netip.Prefix]bool{single(pod.addr()): true, n.row.PodCIDRs[0]: false} {
+			backend.enforce(policy.Ingress, allowCIDR(cidr)...)
+			if got := backend.node.admits(t, pod.ns.dialer(t, "tcp", n.nodePort()), 1); got != want {
+				t.Errorf("a pod under %s: admitted = %v", cidr, got)
+			}
+		}
+	})
+}
+
+// The proxies connect from the node's pod network IP, and so does the NAT of an
+// earlier release, which sends no client address.
+func TestHiddenClientsFailClosed(t *testing.T) {
+	m := newPodsMesh(t, options{}, 1, 2)
+	n, other := m.nodes[0], m.nodes[1]
+	n.proxied()
+	other.proxied()
+	n.routeFromPodSide(other)
+	other.routeFromPodSide(n)
+	client, cidr, all := n.addPod(300), n.row.PodCIDRs[0], policy.Anywhere(n.podSide())
+	elsewhere := netip.MustParsePrefix("198.51.100.0/24")
+	for _, backend := range []*pod{n.addPod(301), other.addPod(301)} {
+		at := netip.AddrPortFrom(backend.addr(), 7080)
+		backend.ns.do(t, func() { serveEcho(t, at) })
+		as := func(who identity.Number) dialer {
+			return func(timeout time.Duration) (net.Conn, error) {
+				return n.dialAsWithin(t, who, unix.SO_PRIORITY, at, timeout)
+			}
+		}
+		clients := []dialer{as(client.row.Identity), as(identity.World), func(timeout time.Duration) (net.Conn, error) {
+			return n.dialAsGateway(t, n.podSide(), at, timeout)
+		}}
+		for name, c := range map[string]struct {
+			rules []policy.Rule
+			want  string // for a pod, world and a gateway
+		}{
+			"the proxy's address":  {allowCIDR(single(n.podSide())), "[false false false]"},
+			"the pod CIDR":         {allowCIDR(cidr), "[true false false]"},
+			"all but the client":   {allowCIDR(all, single(client.addr())), "[false false false]"},
+			"all but another CIDR": {allowCIDR(all, elsewhere), "[true false false]"},
+			"all addresses":        {allowCIDR(all), "[true true true]"},
+			"an external deny":     {denyCIDR(elsewhere), "[true false true]"},
+		} {
+			backend.enforce(policy.Ingress, c.rules...)
+			var got []bool
+			for _, dial := range clients {
+				got = append(got, backend.node.admits(t, dial, 1))
+			}
+			if fmt.Sprint(got) != c.want {
+				t.Errorf("%s under %s admits a pod, world and a gateway: %v, want %s", backend.addr(), name, got, c.want)
+			}
+		}
+	}
+}
+
+// A peer that claims a local pod's address for an external client gains nothing.
+func TestPeerCannotRelayForLocalAddress(t *testing.T) {
+	m := newOutsideMesh(t, options{}, 1, 2)
+	n, client := m.nodes[0], newClient(t, m)
+	backend := m.nodes[1].addPod(300)
+	backend.ns.do(t, func() { serveEcho(t, netip.AddrPortFrom(backend.addr(), 7080)) })
+	n.openOutside(n.nodePort(), false, backend)
+	backend.enforce(policy.Ingress, allowCIDR(single(client.addr))...)
+	local := backend.address()
+	local.Prefix = single(client.addr)
+	must(t, backend.node.dp.Addresses().Update(t.Context(), local))
+	if backend.node.admits(t, client.ns.dialer(t, "tcp", n.nodePort()), 1) {
+		t.Error("a client of the peer is admitted by a local pod's address")
+	}
+}
