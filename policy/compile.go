@@ -2,6 +2,7 @@ package policy
 
 import (
 	"net/netip"
+	"slices"
 
 	"causeway/identity"
 )
@@ -76,6 +77,9 @@ func effectOf(r Cited, place int) (e Effect) {
 		e.Flags = flagDeny
 	case r.L7 == nil:
 		e.Flags = flagAllow
+		if r.Direction == Egress {
+			e.Flags |= flagByAddress // See add.
+		}
 	case len(r.L7.DNS) > 0:
 		e.Flags = flagNarrow | flagDNS
 	default:
@@ -136,7 +140,16 @@ func (c *compiler) othersPort(m Match, port Port, peers []Peer) {
 	}
 }
 
+// add adds a match like m for some peers. The FQDN peers of a rule without L7
+// restrictions have an effect of their own, and so a second match.
 func (c *compiler) add(m Match, peers ...Peer) {
+	isName := func(p Peer) bool { return p.Name != "" }
+	if m.Effect.Flags&flagByAddress != 0 && slices.ContainsFunc(peers, isName) {
+		named := m
+		named.Effect.Flags ^= flagByAddress | flagByName
+		c.add(named, slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool { return !isName(p) })...)
+		peers = slices.DeleteFunc(slices.Clone(peers), isName)
+	}
 	for _, p := range peers {
 		id := p.id()
 		m.Peers, c.Peers[id] = append(m.Peers, id), p

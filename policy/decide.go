@@ -42,7 +42,8 @@ const (
 type Verdict struct {
 	Allowed bool
 	Reason  Reason
-	// By lists the deciding rules. There are several only if all are L7 rules.
+	// By lists the deciding rules. There are several only if the first is an L7
+	// rule. Those without L7 restrictions then allow other names of the address.
 	By []Cited
 	// Isolating lists the policies that isolate the pod, and Near the rules that
 	// almost allow the connection. Both are set only if Reason is Isolated.
@@ -84,7 +85,7 @@ func Decide(policies []*Policy, d Direction, c *Connection) (v Verdict) {
 		return by(admin[0])
 	}
 	if len(matching[Network]) > 0 {
-		v = union(matching[Network], len(isolating) > 0, c)
+		v = union(matching[Network], len(isolating) > 0, peer, c)
 		v.authenticated = v.Allowed && slices.ContainsFunc(matching[Network], func(r Cited) bool { return r.Authenticated })
 		return v
 	}
@@ -100,7 +101,7 @@ func Decide(policies []*Policy, d Direction, c *Connection) (v Verdict) {
 func by(r Cited) Verdict { return Verdict{Allowed: r.Action == Allow, Reason: ByRule, By: []Cited{r}} }
 
 // union decides by the matching rules of tier Network, whose order means nothing.
-func union(matching []Cited, isolated bool, c *Connection) Verdict {
+func union(matching []Cited, isolated bool, peer *End, c *Connection) Verdict {
 	for _, r := range matching {
 		if r.Action == Deny {
 			return by(r)
@@ -111,25 +112,61 @@ func union(matching []Cited, isolated bool, c *Connection) Verdict {
 			return Verdict{Reason: Unauthenticated, By: []Cited{r}}
 		}
 	}
-	var only []*L7
+	shared := sharing{tcp: c.Protocol == TCP}
+	var narrow, unrestricted []Cited
 	for _, r := range matching {
-		if r.L7 == nil {
+		g := grant{r.L7, r.namesOf(peer)}
+		switch shared.grants = append(shared.grants, g); {
+		case r.L7 != nil:
+			narrow = append(narrow, r)
+		case g.names == nil:
 			return by(r)
+		default:
+			unrestricted = append(unrestricted, r)
 		}
-		only = append(only, r.L7)
+	}
+	if len(unrestricted) > 0 && (len(narrow) == 0 || !isolated) {
+		return by(unrestricted[0])
+	}
+	if c.Said == nil && isolated {
+		return Verdict{Allowed: true, Reason: ByRule, By: append(narrow, unrestricted...)}
 	}
 	if c.Said != nil {
-		if i := allowing(only, c.Said); i >= 0 {
-			return by(matching[i])
+		if v := shared.decide(matching, c.Said); v.Allowed || isolated {
+			return v
 		}
 	}
-	switch {
-	case !isolated:
-		return Verdict{Allowed: true, Reason: Open}
-	case c.Said != nil:
-		return Verdict{Reason: NotSaid, By: matching}
+	return Verdict{Allowed: true, Reason: Open}
+}
+
+// decide evaluates L7 content. matching has the rule of each grant.
+func (s *sharing) decide(matching []Cited, said *Said) Verdict {
+	if i := s.passing(said); i >= 0 {
+		return by(matching[i])
 	}
-	return Verdict{Allowed: true, Reason: ByRule, By: matching}
+	rules, indexes := s.restricting(said)
+	if i := allowing(rules, said); i >= 0 {
+		return by(matching[indexes[i]])
+	}
+	v := Verdict{Reason: NotSaid}
+	for _, i := range indexes {
+		v.By = append(v.By, matching[i])
+	}
+	return v
+}
+
+// namesOf returns grant.names for a rule that matches e.
+func (r *Rule) namesOf(e *End) (names []Pattern) {
+	for _, p := range r.Peers {
+		if !p.Matches(e) {
+			continue
+		}
+		if p.Name == "" || r.Direction == Ingress {
+			return nil
+		}
+		names = append(names, p.Name)
+	}
+	return names
 }
 
 // rulesOf returns the rules that are about a pod in the order in which they count, and

@@ -107,7 +107,11 @@ func (v Verdict) reason() string {
 	case v.Reason == NotSaid || v.Narrowed():
 		var each []string
 		for _, r := range v.By {
-			each = append(each, fmt.Sprintf("%s allows only %s", r, r.L7))
+			if r.L7 == nil {
+				each = append(each, fmt.Sprintf("%s allows any content for its own names", r))
+			} else {
+				each = append(each, fmt.Sprintf("%s allows only %s", r, r.L7))
+			}
 		}
 		return listed(each)
 	case v.Allowed:

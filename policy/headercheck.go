@@ -98,7 +98,7 @@ func (r *Rewrite) add(checks []HeaderCheck, said *Said) {
 // Rewrite returns the effects of all rules that allow a request. A rule adds its
 // headers only if the server is reached as that rule demands.
 func (p *Permit) Rewrite(said *Said) (r Rewrite) {
-	for _, l := range p.Only {
+	for _, l := range p.For(said).Only {
 		in := l.Inspection
 		if in == nil || r.Rule != nil && (in.Encrypt != r.Rule.Encrypt || in.Originate != r.Rule.Originate) {
 			continue

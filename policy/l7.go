@@ -25,6 +25,8 @@ type Said struct {
 	Request    Request
 	Query      string
 	ServerName string
+	// TLS is set for a connection that begins like TLS, even if it has no SNI.
+	TLS bool
 
 	// Stage says what happens to the connection's TLS.
 	Stage Stage

@@ -60,6 +60,10 @@ const (
 	flagNarrow // some things may be said
 	flagDNS    // the proxy is to see the answers
 	flagAuthenticated
+	// With flagAllow in egress rules, these say how the peer matches. A rule for a
+	// name does not lift the L7 rules of other names at its address.
+	flagByName
+	flagByAddress
 )
 
 func ranked(place int, a Action) uint32 { return (math.MaxUint32>>2-uint32(place))<<2 | uint32(a) }
@@ -82,7 +86,8 @@ func (e Effect) outcome(authenticated bool) (allowed, narrowed bool) {
 	case e.Flags&flagDeny != 0, e.Flags&flagAuthenticated != 0 && !authenticated:
 		return false, false
 	case e.Flags&(flagAllow|flagNarrow) != 0:
-		return true, e.Flags&(flagAllow|flagIsolated) == flagIsolated
+		lifted := e.Flags&flagAllow != 0 && e.Flags&(flagByName|flagByAddress) != flagByName
+		return true, !lifted && e.Flags&(flagNarrow|flagIsolated) == flagNarrow|flagIsolated
 	case e.Flags&flagIsolated != 0:
 		return false, false
 	}
@@ -93,24 +98,29 @@ func (e Effect) outcome(authenticated bool) (allowed, narrowed bool) {
 // Permit is a Set's decision for a connection.
 type Permit struct {
 	Allowed bool
-	// Only lists L7 rules, one of which must match. If empty, any content is allowed.
+	// Only lists L7 rules, one of which must match. If empty, any content is
+	// allowed. At an address with several names, see [Permit.For].
 	Only []*L7
 	// DNS marks a connection to a DNS server whose responses feed FQDN rules.
 	DNS bool
+
+	shared *sharing // nil unless the rules depend on the name
 }
 
 // Allows reports whether the content is allowed.
 func (p *Permit) Allows(said *Said) bool {
-	if len(p.Only) == 0 {
+	only := p.For(said).Only
+	if len(only) == 0 {
 		return p.Allowed
 	}
-	return allowing(p.Only, said) >= 0
+	return allowing(only, said) >= 0
 }
 
 // Judge evaluates a connection whose other end matches the given peers.
 func (s *Set) Judge(d Direction, peers []ID, protocol Protocol, port uint16, authenticated bool) Permit {
 	var sum Effect
 	var only []*L7
+	var grants []grant
 	for i := range s.Matches {
 		m := &s.Matches[i]
 		if m.Direction != d || !slices.ContainsFunc(m.Peers, func(id ID) bool { return id == Anybody || slices.Contains(peers, id) }) {
@@ -122,12 +132,33 @@ func (s *Set) Judge(d Direction, peers []ID, protocol Protocol, port uint16, aut
 		if sum = sum.add(m.Effect); m.L7 != nil {
 			only = append(only, m.L7)
 		}
+		if m.L7 != nil || m.Effect.Flags&flagByName != 0 {
+			grants = append(grants, grant{m.L7, s.namesOf(m, peers)})
+		}
 	}
 	allowed, narrowed := sum.outcome(authenticated)
-	if !narrowed {
-		only = nil
+	permit := Permit{Allowed: allowed, DNS: sum.Flags&flagDNS != 0}
+	if narrowed {
+		permit.Only = only
+		if shared := (sharing{grants, protocol == TCP}); shared.ambiguous() {
+			permit.shared = &shared
+		}
 	}
-	return Permit{allowed, only, sum.Flags&flagDNS != 0}
+	return permit
+}
+
+// namesOf returns grant.names for a match.
+func (s *Set) namesOf(m *Match, peers []ID) (names []Pattern) {
+	for _, id := range m.Peers {
+		if id != Anybody && !slices.Contains(peers, id) {
+			continue
+		}
+		if s.Names[id] == "" || m.Direction == Ingress {
+			return nil
+		}
+		names = append(names, s.Names[id])
+	}
+	return names
 }
 
 // NeedsProxy reports whether the set redirects any connections to the proxy.

@@ -23,7 +23,7 @@ func (p *Policies) Deciding(s policy.Sighting, denial policy.Denial, names []str
 	c := p.cfg.view().seen(policy.Seen{Sighting: s}).Connection
 	c.To.Names = names
 	if denial == policy.Refused || denial == policy.WouldRefuse {
-		c.Said = &policy.Said{}
+		c.Said = &policy.Said{TLS: true} // content that no rule allows
 	}
 	for _, r := range slices.Backward(revisions) {
 		policies := r.policies

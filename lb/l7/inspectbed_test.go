@@ -1,6 +1,7 @@
 package l7
 
 import (
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -10,11 +11,13 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"maps"
 	mathrand "math/rand/v2"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -38,7 +41,7 @@ type inspector struct {
 	address string
 	// direction is set before the first connection.
 	direction policy.Direction
-	set       atomic.Uint64
+	set       atomic.Pointer[policy.Set]
 	origin    atomic.Pointer[string]
 	dials     atomic.Int32
 	secrets   map[string]map[string][]byte
@@ -78,7 +81,8 @@ func (in *inspector) Detour(netip.AddrPort, netip.Addr, policy.Protocol) (policy
 }
 
 func (in *inspector) Standing(*policy.Sighting) (policy.Standing, error) {
-	return policy.Standing{Set: policy.ID(in.set.Load())}, nil
+	set := cmp.Or(in.set.Load(), new(policy.Set))
+	return policy.Standing{Set: set.ID, Peers: slices.Collect(maps.Keys(set.Names))}, nil
 }
 
 func (*inspector) Admit(_, _ netip.Addr, _ []policy.ID, _ time.Duration) error { return nil }
@@ -110,8 +114,15 @@ func (in *inspector) enforce(entries ...string) {
 
 func (in *inspector) enforceWithoutKeys(entries ...string) {
 	in.t.Helper()
-	const port = `{ports: [{port: "443"}], `
-	body, err := yaml.YAMLToJSON(fmt.Appendf(nil, "spec: {endpointSelector: {}, %s: [{toPorts: [%s}]}]}", in.direction, port+strings.Join(entries, "}, "+port)))
+	in.enforceRules("{toPorts: [" + port443 + strings.Join(entries, "}, "+port443) + "}]}")
+}
+
+const port443 = `{ports: [{port: "443"}], `
+
+// enforceRules sets a policy without its keys. All of its FQDNs have the origin's address.
+func (in *inspector) enforceRules(rules ...string) {
+	in.t.Helper()
+	body, err := yaml.YAMLToJSON(fmt.Appendf(nil, "spec: {endpointSelector: {}, %s: [%s]}", in.direction, strings.Join(rules, ", ")))
 	if err != nil {
 		in.t.Fatal(err)
 	}
@@ -122,7 +133,7 @@ func (in *inspector) enforceWithoutKeys(entries ...string) {
 	pod := policy.End{Kind: policy.Pod, Labels: map[string]string{"io.kubernetes.pod.namespace": "shop"}}
 	set := policy.Compile([]*policy.Policy{p}, &pod, nil)
 	in.rules = inspection.RulesFor(p, []policy.End{pod})
-	in.set.Store(uint64(set.ID))
+	in.set.Store(set)
 	in.feed.apply([]state.Update{{Set: set}})
 }
 

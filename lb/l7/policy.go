@@ -77,6 +77,19 @@ func narrowed(client *exchange.Client) bool {
 	return server != nil && pass.Verdict(server.Address()).Narrowed()
 }
 
+// mustSpeakFirst reports whether policies allow only HTTP or TLS, in both of
+// which the client begins.
+func mustSpeakFirst(client *exchange.Client) bool {
+	if client.Server != nil && client.Guard.(*gate.Pass).Verdict(client.Server.Address()).PassesOtherProtocols() {
+		return false
+	}
+	return narrowed(client)
+}
+
+// isTLSRecord reports whether a first byte is one of TLS's content types. Servers
+// skip some other records before the ClientHello.
+func isTLSRecord(first byte) bool { return 20 <= first && first <= 23 }
+
 // Of TLS (RFC 8446, 5.1 and 6): what a client's first record begins with, and a record
 // with the fatal alert unrecognized_name.
 const tlsHandshake = 22
@@ -89,9 +102,9 @@ func (p *proxy) serveTLS(client *exchange.Client) rest {
 	hello, read, ok := readHello(client.Conn, client.Read)
 	setDeadline(client.Conn, 0)
 	pass := client.Guard.(*gate.Pass)
-	pass.ServerName, client.Read = strings.ToLower(hello.serverName), read
+	pass.ServerName, pass.TLS, client.Read = strings.ToLower(hello.serverName), true, read
 	if ok && client.Server != nil {
-		if rule := policy.Inspecting(pass.Verdict(client.Server.Address()).Rules(), pass.ServerName); rule != nil {
+		if rule := pass.Verdict(client.Server.Address()).Inspecting(pass.ServerName); rule != nil {
 			return p.inspect(client, rule, hello.protocols)
 		}
 	}

@@ -83,7 +83,7 @@ func opaque(begin []byte) bool {
 
 // mayBeTCP reports whether neither appProtocol nor a policy expects HTTP.
 func mayBeTCP(client *exchange.Client) bool {
-	return client.Port.Route().App == lb.AppUnknown && !narrowed(client)
+	return client.Port.Route().App == lb.AppUnknown && !mustSpeakFirst(client)
 }
 
 // rest is what a connection is when no goroutine serves it.
@@ -101,9 +101,9 @@ const (
 
 // serveClient finds out what a client speaks, and has it served so.
 func (p *proxy) serveClient(client *exchange.Client) rest {
-	app, judged := client.Port.Route().App, narrowed(client)
-	if judged {
-		app = lb.AppHTTP // The client has to speak first.
+	app := client.Port.Route().App
+	if mustSpeakFirst(client) {
+		app = lb.AppHTTP
 	}
 	switch app {
 	case lb.AppTCP:
@@ -115,8 +115,6 @@ func (p *proxy) serveClient(client *exchange.Client) rest {
 		setDeadline(client.Conn, serverFirstWait)
 	}
 	switch err := p.readMore(client); {
-	case err == nil && judged && client.Read[0] == tlsHandshake:
-		return p.serveTLS(client)
 	case err == nil:
 		return p.serveSpeaker(client, nil)
 	case !errors.Is(err, os.ErrDeadlineExceeded):
@@ -143,6 +141,10 @@ func (p *proxy) serveHTTP(client *exchange.Client, serve engine) rest {
 
 // serveSpeaker serves a client that has said something. Server is the connection to a backend that is open already, or nil.
 func (p *proxy) serveSpeaker(client *exchange.Client, server *server) rest {
+	if isTLSRecord(client.Read[0]) && narrowed(client) {
+		server.abandon()
+		return p.serveTLS(client)
+	}
 	app := client.Port.Route().App
 	speaks := sniff(client.Read)
 	wait := p.cfg.Limits.HeaderTimeout

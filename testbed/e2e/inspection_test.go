@@ -43,7 +43,7 @@ func TestTLSInspection(t *testing.T) {
 	t.Parallel()
 	p := newPolicyBed(t, testbed.Options{Clusters: []string{"east"}, Nodes: 1})
 	b := flowBed{policyBed: p, client: p.party("east/default/app", "node1"), dns: p.party("east/default/dns", "node1"), outside: p.outsider("east")}
-	b.nameServer(b.dns, map[string]netip.Addr{"api": b.outside.v4})
+	b.nameServer(b.dns, map[string]netip.Addr{"api": b.outside.v4, "www": b.outside.v4})
 	later := time.Now().Add(time.Hour)
 	origin, own := newSignedPair(t, later, inspectedName, "www.good.example"), newSignedPair(t, later, inspectedName)
 	serveOrigin(t, b.outside.netns, goodPort, origin)
@@ -63,6 +63,19 @@ func TestTLSInspection(t *testing.T) {
 	b.part("annotation", func(b flowBed) {
 		bundle := b.command("east/node1", "clustermesh", "policy", "ca")
 		b.wantInspected(start(b, inspectionPolicy(inspectAnnotation, ""), bundle), origin)
+	})
+	b.part("shared address", func(b flowBed) {
+		c := start(b, written("CiliumNetworkPolicy", "app", `endpointSelector: {matchLabels: {app: app}}, egress: [
+  {toEndpoints: [{}], toPorts: [{ports: [{port: "53"}], rules: {dns: [{matchPattern: "*"}]}}]},
+  {toFQDNs: [{matchName: `+inspectedName+`}], toPorts: [{`+ciliumFields+inspectedRules+`}]},
+  {toFQDNs: [{matchName: www.good.example}], toPorts: [{ports: [{port: "8443"}]}]}]`), own.ca)
+		other := c
+		other.name, other.ca = "www.good.example", origin.ca
+		code, _ := b.client.lookUp("udp", b.dns.v4, other.name)
+		b.is(code, "NOERROR")
+		b.is(other.run("curl", "DELETE", "/token"), "HTTP/2.0 200")
+		b.is(c.run("curl", "DELETE", "/open"), "denied by policy 403")
+		b.is(c.run("curl", "GET", "/token"), "HTTP/2.0Bearer s3cret 200")
 	})
 	b.part("faults", func(b flowBed) {
 		c := start(b, inspectionPolicy("", ciliumFields), own.ca)

@@ -183,7 +183,7 @@ __noinline int slot_judge(__u64 set, struct question *q, const struct slot_key *
 	q->peer.address = backend->address;
 	q->identity = identity_at(&q->peer.address);
 	q->port = bpf_ntohs(backend->port);
-	return set_judge(set, q) & ~VERDICT_AUTHENTICATED;
+	return set_judge(set, q) & ~VERDICT_FLAGS;
 }
 
 /* As set_judge, in chained mode. A packet still has a cluster IP if its socket
@@ -344,7 +344,11 @@ __noinline int connection_judge(struct trial *t, struct connection *c)
 		c->judged = t->now | JUDGED_AUTHENTICATED;
 	else
 		c->judged = t->now;
-	verdict &= ~VERDICT_AUTHENTICATED;
+	/* A direct connection is not cut because the pod resolves a name with L7
+	 * rules to the same address. It is if the rules change. */
+	if ((verdict & VERDICT_BY_NAME) && c->verdict == VERDICT_ALLOW && c->set == t->subject.set)
+		verdict = VERDICT_ALLOW;
+	verdict &= ~VERDICT_FLAGS;
 	c->verdict = verdict;
 	c->set = t->subject.set;
 	if (verdict == VERDICT_DENY) {
@@ -355,7 +359,7 @@ __noinline int connection_judge(struct trial *t, struct connection *c)
 	if (t->subject.audited == NO_SET)
 		return verdict;
 	q = c->question;
-	switch (scoped_judge(t->subject.audited, t->subject.scope & SCOPE_AUDITED(q.direction), &q) & ~VERDICT_AUTHENTICATED) {
+	switch (scoped_judge(t->subject.audited, t->subject.scope & SCOPE_AUDITED(q.direction), &q) & ~VERDICT_FLAGS) {
 	case VERDICT_DENY:
 		denial_note(t, &q, DENIAL_AUDITED);
 		break;

@@ -71,6 +71,9 @@ enum effect_flag {
 	EFFECT_NARROW = 8,
 	EFFECT_DNS = 16,
 	EFFECT_AUTHENTICATED = 32,
+	/* With EFFECT_ALLOW: how the rule matches. Sets of earlier releases have neither. */
+	EFFECT_BY_NAME = 64,
+	EFFECT_BY_ADDRESS = 128,
 };
 
 struct effect {
@@ -179,6 +182,9 @@ enum verdict {
 
 /* Added to a verdict of set_judge that allows by a rule that requires authentication. */
 #define VERDICT_AUTHENTICATED EFFECT_AUTHENTICATED
+/* Added if a rule without L7 restrictions allows one of the address's names. */
+#define VERDICT_BY_NAME EFFECT_BY_NAME
+#define VERDICT_FLAGS (VERDICT_AUTHENTICATED | VERDICT_BY_NAME)
 
 struct sum {
 	struct rule_key key;
@@ -272,16 +278,19 @@ static __always_inline enum verdict effect_verdict(const struct effect *e, const
 		return (e->admin & 3) == ACTION_ALLOW ? allow : VERDICT_DENY;
 	if ((e->flags & EFFECT_DENY) || ((e->flags & EFFECT_AUTHENTICATED) && !is_authenticated(q)))
 		return VERDICT_DENY;
-	if (e->flags & EFFECT_ALLOW)
+	/* A name does not lift the L7 rules of another name at its address. */
+	if ((e->flags & EFFECT_ALLOW) && (e->flags & (EFFECT_BY_NAME | EFFECT_BY_ADDRESS)) != EFFECT_BY_NAME)
 		return allow;
 	if (e->flags & EFFECT_NARROW)
 		return e->flags & EFFECT_ISOLATED ? VERDICT_PROXY : allow;
+	if (e->flags & EFFECT_ALLOW)
+		return allow;
 	if (e->flags & EFFECT_ISOLATED)
 		return VERDICT_DENY;
 	return (e->baseline & 3) == ACTION_DENY ? VERDICT_DENY : allow;
 }
 
-/* Returns an enum verdict, possibly with VERDICT_AUTHENTICATED. A set that is not there allows nothing. */
+/* Returns an enum verdict, possibly with VERDICT_FLAGS. A set that is not there allows nothing. */
 __noinline int set_judge(__u64 set, const struct question *q)
 {
 	/* A union, because the stack has no room for both. */
@@ -321,5 +330,5 @@ __noinline int set_judge(__u64 set, const struct question *q)
 	verdict = effect_verdict(&sum.effect, q);
 	if (verdict == VERDICT_DENY || tier_decides(sum.effect.admin))
 		return verdict;
-	return verdict | (sum.effect.flags & VERDICT_AUTHENTICATED);
+	return verdict | (sum.effect.flags & VERDICT_FLAGS);
 }

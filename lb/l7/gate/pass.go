@@ -18,8 +18,10 @@ type Pass struct {
 	from     netip.AddrPort
 	at       netip.Addr
 	protocol policy.Protocol
-	// ServerName is the connection's SNI. Set it before calling any method.
+	// ServerName is the connection's SNI, and TLS is true if it begins like TLS.
+	// Set them before calling any method.
 	ServerName string
+	TLS        bool
 
 	mu       sync.Mutex
 	era      uint64
@@ -109,7 +111,7 @@ func (p *Pass) Allows(backend netip.AddrPort, r policy.Request) bool {
 	if v == open {
 		return true
 	}
-	allowed, audited := v.decide(&policy.Said{Request: r, ServerName: p.ServerName})
+	allowed, audited := v.decide(&policy.Said{Request: r, ServerName: p.ServerName, TLS: p.TLS})
 	if allowed {
 		p.noteAudit(r, audited)
 	}

@@ -123,6 +123,10 @@ func (s *Session) Route(r exchange.Message, plan *exchange.Plan) {
 func (s *Session) route(r exchange.Message, plan *exchange.Plan) {
 	said, server := s.said(r), s.client.Server.Address()
 	rewrite, allowed := s.Decide(server, &said)
+	if !allowed && s.misdirected(server, r) {
+		plan.Status, plan.Reason = http.StatusMisdirectedRequest, "misdirected request"
+		return
+	}
 	if !allowed {
 		s.Refused(server)
 		plan.Status, plan.Reason = http.StatusForbidden, balance.ErrForbidden.Error()
@@ -139,6 +143,16 @@ func (s *Session) route(r exchange.Message, plan *exchange.Plan) {
 		plan.Port, plan.App = s.client.Port, s.app
 		s.edit(plan, rewrite.Mismatches)
 	}
+}
+
+// misdirected reports whether a client has reused an HTTP/2 connection for
+// another name, which may have a connection of its own (RFC 9113, section 9.1.1).
+func (s *Session) misdirected(server netip.AddrPort, r policy.Request) bool {
+	if s.app != lb.AppHTTP2 || s.ServerName == "" {
+		return false
+	}
+	name := policy.HostName(r)
+	return name != "" && name != s.ServerName && s.Verdict(server).Permits(&policy.Said{ServerName: name, Stage: policy.Hello})
 }
 
 func (s *Session) edit(plan *exchange.Plan, mismatches []policy.HeaderCheck) {
