@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/unroot"
 	"causeway/lb/l7/balance"
-	"causeway/lb/l7/internal/unroot"
 	"causeway/lb/l7/state"
 )
 

@@ -5,7 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"causeway/lb/l7/internal/unroot"
+	"causeway/internal/unroot"
 	"causeway/lb/l7/state"
 )
 

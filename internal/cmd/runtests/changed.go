@@ -16,7 +16,7 @@ var watched = map[string][]string{
 	"datapath":     {"datapath", "tunnel", "agent/tunnels"},
 	"clsact":       {"datapath"},
 	"l7":           {"lb/l7", "agent/proxy"},
-	"policy":       {"policy", "agent/policies", "datapath/bpf", "lb/l7/gate", "lb/l7/dns", "lb/l7/internal/inspect", "lb/l7/internal/unroot", "internal/inspection", "agent/internal/inspectkeys"},
+	"policy":       {"policy", "agent/policies", "datapath/bpf", "lb/l7/gate", "lb/l7/dns", "lb/l7/internal/inspect", "internal/unroot", "internal/inspection", "agent/internal/inspectkeys"},
 	"scenarios":    {"clustermesh/gossip", "testbed/testdata"},
 	"compat":       {"identity", "agent/api", "datapath/bpf"},
 	"testbed":      {"testbed"},
