@@ -32,13 +32,26 @@ func (l Log) Trim() {
 	}
 }
 
+// lastWordsLimit is how much of the log's end LastWords reads, in bytes. An
+// unprivileged process can make its log arbitrarily large.
+const lastWordsLimit = 64 << 10
+
 // LastWords returns the last line written after offset from.
 func (l Log) LastWords(from int64) string {
-	data, err := os.ReadFile(l.Path)
-	if err != nil || int64(len(data)) < from {
+	file, err := os.Open(l.Path)
+	if err != nil {
 		return "see " + l.Path
 	}
-	lines := strings.Split(strings.TrimSpace(string(data[from:])), "\n")
+	defer file.Close()
+	end, err := file.Seek(0, io.SeekEnd)
+	if err != nil || end < from {
+		return "see " + l.Path
+	}
+	data := make([]byte, min(end-from, lastWordsLimit))
+	if _, err := file.ReadAt(data, end-int64(len(data))); err != nil {
+		return "see " + l.Path
+	}
+	lines := strings.Split(strings.TrimSpace(string(data)), "\n")
 	if last := lines[len(lines)-1]; last != "" {
 		return last
 	}

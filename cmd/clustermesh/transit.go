@@ -5,6 +5,7 @@ package main
 import (
 	"log/slog"
 
+	"causeway/internal/unroot"
 	"causeway/tunnel/transit/relay"
 
 	"github.com/spf13/cobra"
@@ -25,11 +26,14 @@ func newTransitCommand(e *env) *cobra.Command {
 			return nil
 		},
 		RunE: func(c *cobra.Command, args []string) error {
-			if err := setTimerSlack(kernelTimerSlack); err != nil { // not the agent's, which started it
-				return err
+			// Replace the agent's timer slack. That needs root, and survives the restart.
+			if !unroot.Restarted() {
+				if err := setTimerSlack(kernelTimerSlack); err != nil {
+					return err
+				}
 			}
 			go followLoad(c.Context())
-			return relay.Run(c.Context(), args[0], slog.New(slog.NewTextHandler(e.err, nil)))
+			return relay.RunUnprivileged(c.Context(), args[0], slog.New(slog.NewTextHandler(e.err, nil)))
 		},
 	}
 }

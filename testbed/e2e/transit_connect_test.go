@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -78,6 +79,31 @@ func containsAny(text string, parts []string) bool {
 	return false
 }
 
+// wantUnprivilegedTransit checks the threads of a node's transit process, and
+// that it can read no private key in the node's state but its own.
+func (m *mesh) wantUnprivilegedTransit(cluster, node string) {
+	m.Helper()
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", m.transitPID(cluster, node)))
+	if len(threads) == 0 {
+		m.Fatalf("%s/%s has no transit process", cluster, node)
+	}
+	const none = ":\t0000000000000000\n"
+	for _, thread := range threads {
+		status, err := os.ReadFile(thread)
+		for _, want := range []string{"Uid:\t64733\t64733\t64733\t64733\n", "CapPrm" + none, "CapBnd" + none, "NoNewPrivs:\t1"} {
+			if !bytes.Contains(status, []byte(want)) {
+				m.Errorf("%s lacks %q: %v", thread, want, err)
+			}
+		}
+	}
+	_ = filepath.Walk(m.stateFile(cluster, node), func(path string, info os.FileInfo, err error) error {
+		if err == nil && info.Mode().IsRegular() && info.Mode()&0o006 != 0 && filepath.Ext(path) != ".crt" {
+			m.Errorf("%s has mode %s, so the transit process can use it", path, info.Mode())
+		}
+		return nil
+	})
+}
+
 // The clusters have the same node, pod and Service addresses, and west only dials out.
 func TestConnectThroughTransit(t *testing.T) {
 	testenv.Default(t)
@@ -94,6 +120,7 @@ func TestConnectThroughTransit(t *testing.T) {
 
 	m.mustJoin("east", "west", "west dials east at transit.east.example:443", "path: transit over UDP")
 	m.allTalk(east, west)
+	m.wantUnprivilegedTransit("east", "node1")
 	if verdict := m.troubleshoot("east", "west"); verdict != "" {
 		t.Error(verdict)
 	}

@@ -1,14 +1,18 @@
 package transit
 
 import (
+	"bufio"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	mathrand "math/rand/v2"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,6 +22,7 @@ import (
 	"golang.org/x/crypto/curve25519"
 
 	"causeway/internal/atomicfile"
+	"causeway/tunnel/transit/internal/privileged"
 	"causeway/tunnel/transit/internal/wire"
 )
 
@@ -30,8 +35,11 @@ const (
 	outagePause = 1500 * time.Millisecond
 	// ReportInterval is the longest time between two reports of the process.
 	ReportInterval = time.Second
-	// reportTimeout is when a silent process is considered to hang.
+	// reportTimeout is how long a process may be silent before it counts as hung.
 	reportTimeout = 10 * ReportInterval
+	// maxReport limits a report, in bytes, because the agent does not trust the
+	// process. It has room for all links of all peers.
+	maxReport = 16 << 20
 )
 
 // Client is the agent's side of a node's transit process. It is safe for
@@ -55,6 +63,7 @@ func NewClient(dir string, self Self) (*Client, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
+	shareDir(dir)
 	file := filepath.Join(dir, "key")
 	key, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && len(key) != len(self.PrivateKey) {
@@ -78,7 +87,7 @@ func (c *Client) PublicKey() []byte {
 	return key
 }
 
-// Kick asks whoever calls Configure to call it again.
+// Kick asks the caller of Configure to call it again.
 func (c *Client) Kick() {
 	select {
 	case c.kicked <- struct{}{}:
@@ -121,7 +130,7 @@ func (c *Client) Configure(cfg *Config) error {
 	if _, err := os.Stat(ConfigFile(c.dir)); err == nil && slices.Equal(data, c.written) {
 		return nil
 	}
-	if err := atomicfile.Write(ConfigFile(c.dir), data, 0o600); err != nil {
+	if err := writeConfig(c.dir, data); err != nil {
 		return err
 	}
 	c.written = data
@@ -129,6 +138,7 @@ func (c *Client) Configure(cfg *Config) error {
 }
 
 // Follow reads the process's reports until it exits or hangs, or ctx is done.
+// Meanwhile it binds privileged ports and enlarges socket buffers for the process.
 func (c *Client) Follow(ctx context.Context) error {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", Socket(c.dir))
 	if err != nil {
@@ -136,15 +146,33 @@ func (c *Client) Follow(ctx context.Context) error {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	for reports := json.NewDecoder(conn); ; {
-		var status Status
+	var helper sync.WaitGroup
+	defer helper.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	// If this fails, the process reports the ports that it lacks.
+	helper.Go(func() { _ = privileged.Serve(ctx, c.dir, c.self.listeners()) })
+	reports := bufio.NewScanner(conn)
+	for reports.Buffer(nil, maxReport); ; {
 		if err := conn.SetReadDeadline(time.Now().Add(reportTimeout)); err != nil {
 			return err
 		}
-		if err := reports.Decode(&status); err != nil {
+		if !reports.Scan() || reports.Err() != nil {
+			return cmp.Or(reports.Err(), io.EOF)
+		}
+		var status Status
+		if err := json.Unmarshal(reports.Bytes(), &status); err != nil {
 			return err
 		}
 		c.SetStatus(status)
+	}
+}
+
+// listeners returns the addresses at which the process may listen.
+func (s Self) listeners() []netip.AddrPort {
+	var all netip.Addr
+	return []netip.AddrPort{
+		netip.AddrPortFrom(all, s.Port), netip.AddrPortFrom(s.Address, s.ClusterPort), netip.AddrPortFrom(all, s.ForwardPort),
 	}
 }
 

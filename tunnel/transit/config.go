@@ -10,6 +10,10 @@ import (
 	"time"
 )
 
+// UID is the user and group ID of the transit process. It differs from the
+// proxies', so that neither can signal the other or read its files.
+const UID = 64_733
+
 // Config is everything that a node's transit process knows. The agent writes it
 // to a file, so the process needs neither the agent nor etcd to keep working.
 type Config struct {

@@ -86,7 +86,7 @@ func (b *bind) Open(port uint16) ([]conn.ReceiveFunc, uint16, error) {
 	r := &receiver{bind: b, ctx: ctx, opened: make(chan struct{}, 1)}
 	var follower sync.WaitGroup
 	follower.Go(func() {
-		followConfig(ctx, b.dir, b.log, r.configure)
+		followConfig(ctx, b.dir, b.log, r.configure, func(error) {})
 		_ = r.configure(nil)
 	})
 	b.stop = func() {

@@ -170,7 +170,7 @@ func (d *dialer) dialUDP(address netip.AddrPort, g *grant) error {
 	if address.Addr().Is4() {
 		network = "udp4"
 	}
-	socket, err := listenUDP(network, ":0", "", 2)
+	socket, err := listenUDP(nil, network, ":0", "", 2)
 	if err != nil {
 		return err
 	}
@@ -185,7 +185,9 @@ func (d *dialer) dialUDP(address netip.AddrPort, g *grant) error {
 		return err
 	}
 	context.AfterFunc(link.ctx, socket.close)
-	if !d.peer.attach(link) {
+	if d.peer.attach(link) {
+		socket.enlargeBuffers(h.agent)
+	} else {
 		link.close()
 	}
 	return nil

@@ -4,7 +4,7 @@
 //	WireGuard ─ edge ─session─ hub ─link─ hub ─session─ edge ─ WireGuard
 //	└─ any node ───┘     └─ transit nodes ─┘      └─── any node ─┘
 //
-// [Run] is a node's transit process. It has an edge for kernel WireGuard and, on
-// a transit node, a hub. [NewBind] gives userspace WireGuard an edge of its own.
-// Sessions and links are both paths, which are probed in the same way.
+// [RunUnprivileged] is a node's transit process. It has an edge for kernel
+// WireGuard and, on a transit node, a hub. [NewBind] gives userspace WireGuard its
+// own edge. Sessions and links are both paths, and are probed in the same way.
 package relay

@@ -60,7 +60,7 @@ type edge struct {
 // newEdge opens an edge for a WireGuard slot or wire.AnySlot. The caller must
 // poll its port.
 func newEdge(self transit.Self, slot uint8, batch int, d *drops, deliver func(netip.Addr, uint8, wire.Run)) (*edge, error) {
-	socket, err := listenUDP("udp", netip.AddrPortFrom(self.Address, 0).String(), "", batch)
+	socket, err := listenUDP(nil, "udp", netip.AddrPortFrom(self.Address, 0).String(), "", batch)
 	if err != nil {
 		return nil, fmt.Errorf("open a socket to the transit nodes: %w", err)
 	}

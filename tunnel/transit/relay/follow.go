@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/fsnotify/fsnotify"
@@ -19,8 +20,11 @@ const retryInterval = time.Second
 
 // followConfig calls apply with the configuration in dir whenever it changes,
 // until ctx is done. nil means that there is none. If apply fails, it is called
-// again. A file that cannot be read changes nothing.
-func followConfig(ctx context.Context, dir string, log *slog.Logger, apply func(*transit.Config) error) {
+// again. A file that cannot be read changes nothing, and its error is passed to
+// unreadable.
+func followConfig(
+	ctx context.Context, dir string, log *slog.Logger, apply func(*transit.Config) error, unreadable func(error),
+) {
 	changed := make(chan struct{}, 1)
 	stop, err := watch(dir, changed)
 	if err != nil {
@@ -32,6 +36,8 @@ func followConfig(ctx context.Context, dir string, log *slog.Logger, apply func(
 		cfg, err := transit.ReadConfig(dir)
 		if err == nil || errors.Is(err, fs.ErrNotExist) {
 			err = apply(cfg)
+		} else {
+			unreadable(err)
 		}
 		if err == nil {
 			logged = ""
@@ -70,7 +76,7 @@ func watch(dir string, changed chan struct{}) (stop func() error, err error) {
 				if !open {
 					return
 				}
-				if event.Name == transit.ConfigFile(dir) {
+				if filepath.Clean(event.Name) == transit.ConfigFile(dir) {
 					wake(changed)
 				}
 			case <-watcher.Errors: // Events may have been lost.

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"causeway/tunnel/transit"
+	"causeway/tunnel/transit/internal/privileged"
 	"causeway/tunnel/transit/internal/wire"
 )
 
@@ -24,8 +25,8 @@ type forwarder struct {
 	readers  sync.WaitGroup
 }
 
-func newForwarder(self transit.Self, d *drops) (*forwarder, error) {
-	loopback, err := listenUDP("udp4", fmt.Sprint(":", self.ForwardPort), "lo", forwarderBatch)
+func newForwarder(self transit.Self, agent *privileged.Agent, d *drops) (*forwarder, error) {
+	loopback, err := listenUDP(agent, "udp4", fmt.Sprint(":", self.ForwardPort), "lo", forwarderBatch)
 	if err != nil {
 		return nil, fmt.Errorf("%w; choose another transit.forwardPort, or stop the process that uses it", err)
 	}
@@ -34,6 +35,8 @@ func newForwarder(self transit.Self, d *drops) (*forwarder, error) {
 		loopback.close()
 		return nil, err
 	}
+	loopback.enlargeBuffers(agent)
+	f.port.socket.enlargeBuffers(agent)
 	f.readers.Go(f.port.serve)
 	f.readers.Go(f.fromWireGuard)
 	return f, nil

@@ -1,23 +1,27 @@
 package relay
 
 import (
-	"container/list"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"net"
-	"sync"
+	"net/netip"
+	"runtime"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"causeway/tunnel/transit"
 	"causeway/tunnel/transit/internal/wire"
 )
 
 const (
-	// maxStrangers limits the connections that have not yet named a known key.
-	// The oldest makes room, so idle connections cannot lock anyone out. There is
-	// no limit per source address, which is often the load balancer's.
-	maxStrangers = 256
+	// unprovenRate limits the handshakes per second and port that start without
+	// a fresh proof. It bounds the CPU that a stranger with a key ID can use.
+	unprovenRate = 500
+	// unprovenGrace covers the wait for that limit and a slow round trip.
+	unprovenGrace = 2 * time.Second
 	// maxHandshakeBytes limits what is read from a connection until it is
 	// authenticated.
 	maxHandshakeBytes = 16 << 10
@@ -27,49 +31,149 @@ const (
 	guestLifetime   = 5 * time.Minute
 )
 
-// gate authenticates the TCP connections to one port.
+var errOverLimit = errors.New("too many handshakes")
+
+// gate authenticates the TCP connections to one port. A connection counts against
+// its key's limit only once it has proved the key: by a fresh proof in its
+// ClientHello, or else by completing the handshake.
 type gate struct {
 	hub  *hub
 	keys *keyring
+	// anonymous has the connections that have not named a known key yet, and
+	// unproven those that have, but without a fresh proof: older releases, nodes
+	// with a wrong clock, and strangers who have seen the key's ID.
+	anonymous, unproven lobby
+	unprovenHandshakes  *rate.Limiter
+}
 
-	mu        sync.Mutex
-	strangers list.List // of net.Conn, oldest first
+func newGate(h *hub, keys *keyring) *gate {
+	return &gate{
+		hub: h, keys: keys, unproven: lobby{grace: unprovenGrace},
+		unprovenHandshakes: rate.NewLimiter(unprovenRate, unprovenRate),
+	}
 }
 
 func (g *gate) serve(listener net.Listener) {
-	for {
-		conn, err := listener.Accept()
-		if errors.Is(err, net.ErrClosed) {
-			return
-		}
-		if err != nil { // Probably out of file descriptors, for now.
-			time.Sleep(tick)
-			continue
-		}
-		known := g.admit(conn)
+	acceptAll(listener, func(conn net.Conn) {
+		a := &applicant{gate: g, conn: conn, from: unmapped(conn.RemoteAddr().(*net.TCPAddr).AddrPort())}
+		a.ctx, a.cancel = context.WithTimeout(g.hub.ctx, connectTimeout)
+		a.enter(&g.anonymous) // Without a grace period there is always room.
 		g.hub.tasks.Go(func() {
 			defer conn.Close()
-			defer known()
 			defer context.AfterFunc(g.hub.ctx, func() { conn.Close() })()
-			g.handle(conn, known)
+			if secure := a.authenticate(); secure != nil {
+				g.handle(secure, a.grant, a.from)
+			}
 		})
+		// In a flood, this loop could otherwise evict a connection before its
+		// ClientHello is read.
+		runtime.Gosched()
+	})
+}
+
+// applicant is a connection during its TLS handshake.
+type applicant struct {
+	gate *gate
+	conn net.Conn
+	from netip.AddrPort
+	// ctx ends when the handshake times out or the connection is evicted.
+	ctx    context.Context
+	cancel context.CancelFunc
+
+	lobby   *lobby // nil once the key is proved
+	visitor *visitor
+	grant   *grant
+}
+
+// enter moves the connection to a lobby, and reports whether there was room.
+func (a *applicant) enter(l *lobby) bool {
+	a.leave()
+	a.visitor = l.enter(a.from.Addr(), time.Now(), func() {
+		a.gate.hub.drops.add(dropOverLimit, 1)
+		a.cancel() // This makes HandshakeContext close the connection.
+	})
+	if a.visitor != nil {
+		a.lobby = l
+	}
+	return a.visitor != nil
+}
+
+func (a *applicant) leave() {
+	if a.lobby != nil {
+		a.lobby.leave(a.visitor)
+		a.lobby = nil
 	}
 }
 
-// admit counts a connection as a stranger until the result is called.
-func (g *gate) admit(conn net.Conn) (known func()) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.strangers.Len() >= maxStrangers {
-		g.strangers.Remove(g.strangers.Front()).(net.Conn).Close()
-		g.hub.drops.add(dropOverLimit, 1)
+// authenticate runs the TLS handshake, and returns nil if that fails.
+func (a *applicant) authenticate() *tls.Conn {
+	defer a.cancel()
+	defer a.leave()
+	meter := &metered{unscheduled(a.conn), maxHandshakeBytes}
+	conn := tls.Server(&corkable{Conn: meter}, &tls.Config{GetConfigForClient: a.admit})
+	err := conn.HandshakeContext(a.ctx)
+	if err == nil && a.lobby != nil {
+		err = a.proved()
 	}
-	element := g.strangers.PushBack(conn)
-	return func() {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		g.strangers.Remove(element)
+	switch {
+	case err == nil:
+		meter.budget = -1
+		_ = a.conn.(*net.TCPConn).SetKeepAliveConfig(wire.KeepAlive) // It fails only if closed.
+		return conn
+	case errors.Is(err, errOverLimit):
+		a.gate.hub.drops.add(dropOverLimit, 1)
+	case errors.Is(a.ctx.Err(), context.Canceled): // The eviction was counted.
+	case meter.budget < maxHandshakeBytes: // A health check sends nothing.
+		a.gate.hub.drops.add(dropUnauthenticated, 1)
 	}
+	return nil
+}
+
+// admit decides on a ClientHello before any public-key operation.
+func (a *applicant) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	if id, ok := wire.KeyIDOf(hello.ServerName); ok {
+		a.grant = a.gate.keys.find(id)
+	}
+	if a.grant == nil {
+		return nil, wire.ErrRejected
+	}
+	wait := a.waitUnproven
+	stamp, valid := a.grant.key.VerifyProof(hello.SupportedProtos)
+	if valid && a.grant.stamps.classify(stamp, time.Now()) == fresh {
+		wait = a.proved
+	}
+	if err := wait(); err != nil {
+		a.conn.Close() // The dialer would report an alert as a rejected key.
+		return nil, err
+	}
+	return a.grant.listener()
+}
+
+// proved moves the connection from the strangers' limits to its key's.
+func (a *applicant) proved() error {
+	a.leave()
+	return a.wait(a.grant.handshakes)
+}
+
+// waitUnproven waits for a share of the handshakes that strangers may start.
+func (a *applicant) waitUnproven() error {
+	if !a.enter(&a.gate.unproven) {
+		return errOverLimit
+	}
+	select {
+	case a.visitor.source.turn <- struct{}{}:
+		defer func() { <-a.visitor.source.turn }()
+		return a.wait(a.gate.unprovenHandshakes)
+	case <-a.ctx.Done():
+		return a.ctx.Err()
+	}
+}
+
+func (a *applicant) wait(limit *rate.Limiter) error {
+	if limit.Wait(a.ctx) != nil {
+		return cmp.Or(a.ctx.Err(), errOverLimit)
+	}
+	return nil
 }
 
 // metered fails reads beyond a budget, unless the budget is negative.
@@ -90,41 +194,7 @@ func (m *metered) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// authenticate runs the TLS handshake. It looks up the key before any public-key
-// operation, so a stranger costs only the parsing of a ClientHello.
-func (g *gate) authenticate(raw net.Conn, known func()) (*tls.Conn, *grant) {
-	ctx, cancel := context.WithTimeout(g.hub.ctx, connectTimeout)
-	defer cancel()
-	var found *grant
-	meter := &metered{unscheduled(raw), maxHandshakeBytes}
-	conn := tls.Server(&corkable{Conn: meter}, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		if id, ok := wire.KeyIDOf(hello.ServerName); ok {
-			found = g.keys.find(id)
-		}
-		if found == nil {
-			return nil, wire.ErrRejected
-		}
-		known()
-		if err := found.handshakes.Wait(ctx); err != nil {
-			return nil, err
-		}
-		return found.listener()
-	}})
-	if conn.HandshakeContext(ctx) != nil {
-		if meter.budget < maxHandshakeBytes { // A health check sends nothing.
-			g.hub.drops.add(dropUnauthenticated, 1)
-		}
-		return nil, nil
-	}
-	meter.budget = -1
-	return conn, found
-}
-
-func (g *gate) handle(raw net.Conn, known func()) {
-	conn, by := g.authenticate(raw, known)
-	if conn == nil {
-		return
-	}
+func (g *gate) handle(conn *tls.Conn, by *grant, from netip.AddrPort) {
 	h := g.hub
 	request, err := readRequest(conn)
 	if err != nil {
@@ -134,8 +204,7 @@ func (g *gate) handle(raw net.Conn, known func()) {
 	case *peer:
 		k, ok := map[string]kind{wire.ForData: overTCP, wire.ForControl: forStreams}[request.Purpose]
 		if ok && h.respond(conn, nil) {
-			from := raw.RemoteAddr().(*net.TCPAddr).AddrPort()
-			owner.serveTLS(newPath(k, by, request.Greeting, unmapped(from), false, h.drops), conn)
+			owner.serveTLS(newPath(k, by, request.Greeting, from, false, h.drops), conn)
 		}
 	case *member:
 		h.splice(by.ctx, conn, func(ctx context.Context) (net.Conn, error) { return h.dialPeer(ctx, request) })

@@ -12,11 +12,12 @@ import (
 	"causeway/tunnel/transit/internal/wire"
 )
 
-// The TLS handshakes that one key may start. Its ID is visible on the network,
-// so this bounds the CPU that an eavesdropper can use.
 const (
+	// The TLS handshakes of one key. Only those that prove the key count.
 	handshakeRate  = 100 // per second
 	handshakeBurst = 300
+	// The repeated hellos of one key that get a welcome, per second and in a burst.
+	repeatRate = 100
 )
 
 // grant is a key and what it gives access to.
@@ -27,14 +28,16 @@ type grant struct {
 	ctx    context.Context
 	revoke context.CancelFunc
 
-	handshakes *rate.Limiter
-	listener   func() (*tls.Config, error)
+	stamps              replayFilter
+	handshakes, repeats *rate.Limiter
+	listener            func() (*tls.Config, error)
 	// For a guest: its expiry in Unix seconds, and its open streams.
 	expires, streams atomic.Int64
 }
 
 func newGrant(ctx context.Context, key wire.Key, o owner) *grant {
 	g := &grant{key: key, owner: o, handshakes: rate.NewLimiter(handshakeRate, handshakeBurst)}
+	g.repeats = rate.NewLimiter(repeatRate, repeatRate)
 	g.ctx, g.revoke = context.WithCancel(ctx)
 	g.listener = sync.OnceValues(func() (*tls.Config, error) { return key.TLS(false) })
 	return g

@@ -5,13 +5,13 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"causeway/tunnel/transit"
+	"causeway/tunnel/transit/internal/privileged"
 	"causeway/tunnel/transit/internal/wire"
 )
 
@@ -24,6 +24,7 @@ type hub struct {
 	self  transit.Self
 	log   *slog.Logger
 	drops *drops
+	agent *privileged.Agent
 	// edge is this node's own, which reaches the other transit nodes.
 	edge *edge
 
@@ -58,8 +59,8 @@ func (t *tables) peer(cluster string) *peer {
 	return nil
 }
 
-func newHub(self transit.Self, e *edge, d *drops, log *slog.Logger) (*hub, error) {
-	h := &hub{self: self, log: log, drops: d, edge: e}
+func newHub(self transit.Self, e *edge, agent *privileged.Agent, d *drops, log *slog.Logger) (*hub, error) {
+	h := &hub{self: self, log: log, drops: d, agent: agent, edge: e}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.tables.Store(&tables{})
 	h.reaches.Store(new([]byte))
@@ -73,22 +74,21 @@ func newHub(self transit.Self, e *edge, d *drops, log *slog.Logger) (*hub, error
 
 // listen serves an address over UDP and TCP for the holders of keys.
 func (h *hub) listen(address string, keys *keyring) error {
-	socket, err := listenUDP("udp", address, "", listenerBatch)
+	socket, err := listenUDP(h.agent, "udp", address, "", listenerBatch)
 	if err != nil {
 		return err
 	}
 	if keys == &h.outside {
 		socket.dontFragment()
 	}
-	config := net.ListenConfig{KeepAliveConfig: wire.KeepAlive, Control: wire.Tune}
-	config.SetMultipathTCP(false) // It lacks the options of wire.Tune.
-	listener, err := config.Listen(h.ctx, "tcp", address)
+	listener, err := listenTCP(h.agent, address)
 	if err != nil {
 		socket.close()
 		return err
 	}
+	socket.enlargeBuffers(h.agent)
 	h.tasks.Go(newPort(socket, h.drops, h.greeting, keys).serve)
-	h.tasks.Go(func() { (&gate{hub: h, keys: keys}).serve(listener) })
+	h.tasks.Go(func() { newGate(h, keys).serve(listener) })
 	h.tasks.Go(func() {
 		<-h.ctx.Done()
 		socket.close()

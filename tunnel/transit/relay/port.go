@@ -14,7 +14,7 @@ import (
 
 const (
 	// A session is half open until the dialer's first frame proves that the hello
-	// was not a replay. These limit such sessions per key.
+	// was not a replay. These limit the sessions of each backlog.
 	maxHalfOpen     = 64
 	halfOpenTimeout = 5 * time.Second
 )
@@ -31,7 +31,14 @@ type port struct {
 	mu       sync.RWMutex
 	sessions map[uint32]*session
 	dials    map[uint32]*dialing
-	halfOpen map[*grant][]*session
+	halfOpen map[backlog][]*session
+}
+
+// backlog identifies a queue of half-open sessions, whose oldest makes room.
+// Replayed hellos have their own, so they cannot displace a fresh one's session.
+type backlog struct {
+	grant     *grant
+	freshness freshness
 }
 
 // session carries a path over UDP. It never changes its addresses, so no copy of
@@ -44,7 +51,9 @@ type session struct {
 	sealer *wire.Sealer
 	opener *wire.Opener
 	// hello is set while the session is half open. Only the reader changes it.
-	hello *wire.Handshake
+	hello   *wire.Handshake
+	backlog backlog
+	timeout *time.Timer
 }
 
 func (s *session) send(h wire.Header, run wire.Run) error {
@@ -63,7 +72,7 @@ type dialing struct {
 func newPort(s *socket, d *drops, greeting func() wire.Greeting, keys *keyring) *port {
 	return &port{
 		socket: s, drops: d, greeting: greeting, keys: keys,
-		sessions: map[uint32]*session{}, dials: map[uint32]*dialing{}, halfOpen: map[*grant][]*session{},
+		sessions: map[uint32]*session{}, dials: map[uint32]*dialing{}, halfOpen: map[backlog][]*session{},
 	}
 }
 
@@ -166,41 +175,64 @@ func (p *port) greeted(hello wire.Handshake, from tuple) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	waiting := p.halfOpen[g]
-	if slices.ContainsFunc(waiting, func(s *session) bool { return *s.hello == hello }) {
+	b := backlog{grant: g}
+	if g.owner != nil { // A guest only learns that UDP works, and repeats its hello.
+		b.freshness = g.stamps.classify(hello.Stamp(), time.Now())
+	}
+	if b.freshness == repeated && (!g.repeats.Allow() || p.isHalfOpen(g, &hello, from.remote)) {
 		p.drops.add(dropReplayed, 1)
 		return
 	}
 	welcome := wire.NewWelcome(g.key, &hello, p.freeIndex(), p.greeting())
-	if g.owner != nil { // A guest only learns that UDP works.
-		if len(waiting) == maxHalfOpen {
-			p.drops.add(dropOverLimit, 1)
-			waiting[0].cancel()
-			waiting = slices.Delete(waiting, 0, 1)
-		}
-		s := p.add(g, &hello, welcome, from, false)
-		s.hello, p.halfOpen[g] = &hello, append(waiting, s)
-		time.AfterFunc(halfOpenTimeout, func() {
-			if p.settle(s) {
-				s.cancel()
-			}
-		})
+	if g.owner != nil {
+		p.enqueue(b, p.add(g, &hello, welcome, from, false), &hello)
 	}
 	_ = p.socket.write(wire.Run{Bytes: welcome[:], Size: len(welcome)}, from) // The dialer retries.
+}
+
+// isHalfOpen reports whether a hello has a half-open session with an address. One
+// with another address may be that of a copy that arrived first. It needs mu.
+func (p *port) isHalfOpen(g *grant, hello *wire.Handshake, from netip.AddrPort) bool {
+	return slices.ContainsFunc([]freshness{fresh, undated, repeated}, func(f freshness) bool {
+		return slices.ContainsFunc(p.halfOpen[backlog{g, f}], func(s *session) bool {
+			return s.tuple.remote == from && *s.hello == *hello
+		})
+	})
+}
+
+// enqueue makes a session half open. It needs mu.
+func (p *port) enqueue(b backlog, s *session, hello *wire.Handshake) {
+	if waiting := p.halfOpen[b]; len(waiting) == maxHalfOpen {
+		p.drops.add(dropOverLimit, 1)
+		waiting[0].cancel()
+		p.dequeue(waiting[0])
+	}
+	s.hello, s.backlog, p.halfOpen[b] = hello, b, append(p.halfOpen[b], s)
+	s.timeout = time.AfterFunc(halfOpenTimeout, func() {
+		if p.settle(s) {
+			s.cancel()
+		}
+	})
 }
 
 // settle ends a session's half-open state, and reports whether it was in it.
 func (p *port) settle(s *session) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	waiting := p.halfOpen[s.grant]
+	return p.dequeue(s)
+}
+
+// dequeue is settle for a caller that holds mu.
+func (p *port) dequeue(s *session) bool {
+	s.timeout.Stop() // It would keep the session in memory.
+	waiting := p.halfOpen[s.backlog]
 	i := slices.Index(waiting, s)
 	switch {
 	case i < 0:
 	case len(waiting) == 1:
-		delete(p.halfOpen, s.grant)
+		delete(p.halfOpen, s.backlog)
 	default:
-		p.halfOpen[s.grant] = slices.Delete(waiting, i, i+1)
+		p.halfOpen[s.backlog] = slices.Delete(waiting, i, i+1)
 	}
 	return i >= 0
 }

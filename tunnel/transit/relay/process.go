@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"net"
 	"os"
@@ -13,62 +12,64 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"causeway/tunnel/transit"
+	"causeway/tunnel/transit/internal/privileged"
 )
 
-// Run is a node's transit process. It follows the configuration in dir until
-// that is removed or ctx is done, and reports its status on the directory's
-// socket.
-func Run(ctx context.Context, dir string, log *slog.Logger) error {
-	lock, err := os.Open(dir)
+// run is the process once it has the files of claim, which it closes.
+func run(ctx context.Context, dir string, files []*os.File, log *slog.Logger) error {
+	defer closeAll(files)
+	if len(files) != claimedFiles {
+		return fmt.Errorf("the process inherited %d files instead of %d", len(files), claimedFiles)
+	}
+	// The agent expects this socket to listen once the other does.
+	helpers, err := listenUnix(files[privilegedFile])
 	if err != nil {
 		return err
 	}
-	defer lock.Close()
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		return fmt.Errorf("lock %s: %w; another transit process is running", dir, err)
-	}
-	if err := os.Remove(transit.Socket(dir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	listener, err := net.Listen("unix", transit.Socket(dir))
+	readers, err := listenUnix(files[statusFile])
 	if err != nil {
-		return err
+		return errors.Join(err, helpers.Close())
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	p := &process{log: log}
-	var reporters sync.WaitGroup
-	reporters.Go(func() {
-		for {
-			conn, err := listener.Accept()
-			if errors.Is(err, net.ErrClosed) {
-				return
-			} else if err != nil {
-				time.Sleep(tick)
-				continue
-			}
-			reporters.Go(func() { p.report(ctx, conn) })
-		}
+	p := &process{log: log, agent: privileged.NewAgent()}
+	var tasks sync.WaitGroup
+	tasks.Go(func() {
+		acceptAll(helpers, func(conn net.Conn) { tasks.Go(func() { p.agent.Run(ctx, conn.(*net.UnixConn)) }) })
 	})
+	tasks.Go(func() { acceptAll(readers, func(conn net.Conn) { tasks.Go(func() { p.report(ctx, conn) }) }) })
 	followConfig(ctx, dir, log, func(cfg *transit.Config) error {
 		if cfg == nil {
 			cancel()
 		}
 		return p.configure(cfg)
-	})
-	err = errors.Join(p.configure(nil), listener.Close())
-	reporters.Wait()
+	}, p.fail)
+	err = errors.Join(p.configure(nil), readers.Close(), helpers.Close())
+	tasks.Wait()
 	return err
+}
+
+// acceptAll calls handle for each connection until the listener is closed.
+func acceptAll(listener net.Listener, handle func(net.Conn)) {
+	for {
+		switch conn, err := listener.Accept(); {
+		case err == nil:
+			handle(conn)
+		case errors.Is(err, net.ErrClosed):
+			return
+		default: // Probably out of file descriptors, for now.
+			time.Sleep(tick)
+		}
+	}
 }
 
 type process struct {
 	log   *slog.Logger
+	agent *privileged.Agent
 	drops drops
 
-	// Only configure changes these, under mu.
+	// Only configure and fail change these, under mu.
 	mu        sync.Mutex
 	config    *transit.Config
 	forwarder *forwarder
@@ -98,17 +99,27 @@ func (p *process) configure(cfg *transit.Config) (err error) {
 		return nil
 	}
 	if f == nil {
-		if f, err = newForwarder(cfg.Self, &p.drops); err != nil {
+		if f, err = newForwarder(cfg.Self, p.agent, &p.drops); err != nil {
 			return err
 		}
 	}
 	if h == nil && cfg.IsRelay() {
-		h, err = newHub(cfg.Self, f.edge, &p.drops, p.log)
+		h, err = newHub(cfg.Self, f.edge, p.agent, &p.drops, p.log)
 	}
 	if h != nil {
 		err = h.configure(cfg)
 	}
 	return errors.Join(err, f.configure(cfg))
+}
+
+// fail reports that the configuration is unreadable, and may be outdated.
+func (p *process) fail(err error) {
+	if errors.Is(err, os.ErrPermission) {
+		err = fmt.Errorf("%w; the agent needs CAP_CHOWN to share it with group %d", err, transit.UID)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.failure = fmt.Errorf("the transit process cannot read its configuration: %w", err)
 }
 
 // status leaves out the links unless detailed is true.

@@ -13,13 +13,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/tunnel/transit/internal/privileged"
 	"causeway/tunnel/transit/internal/wire"
 )
 
 const (
-	// socketBuffer holds the bursts that arrive while the process is not
-	// scheduled, in bytes.
-	socketBuffer = 7 << 20
 	// The limits of one UDP GSO write.
 	maxSegments = 64
 	maxWrite    = 65507
@@ -62,6 +60,8 @@ type socket struct {
 	conn  *net.UDPConn
 	raw   syscall.RawConn
 	noGSO atomic.Bool
+	// small is true if the process lacked the capability to enlarge the buffers.
+	small bool
 
 	headers []mmsghdr
 	slots   []slot
@@ -69,17 +69,23 @@ type socket struct {
 }
 
 // listenUDP opens a socket that reads up to batch packets at once. If device is
-// not empty, it receives only from that interface.
-func listenUDP(network, address, device string, batch int) (*socket, error) {
-	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) (err error) {
-		failed := raw.Control(func(fd uintptr) { err = tuneUDP(int(fd), device) })
+// not empty, it receives only from that interface. agent binds a privileged port,
+// and may be nil for port 0.
+func listenUDP(agent *privileged.Agent, network, address, device string, batch int) (*socket, error) {
+	s := &socket{headers: make([]mmsghdr, batch), slots: make([]slot, batch)}
+	conn, err := listenThrough(agent, func(_, _ string, raw syscall.RawConn) (err error) {
+		failed := raw.Control(func(fd uintptr) {
+			s.small = privileged.EnlargeBuffers(int(fd)) != nil
+			err = tuneUDP(int(fd), device)
+		})
 		return errors.Join(failed, err)
-	}}
-	conn, err := config.ListenPacket(context.Background(), network, address)
+	}, func(c control) (net.PacketConn, error) {
+		return (&net.ListenConfig{Control: c}).ListenPacket(context.Background(), network, address)
+	}, net.FilePacketConn)
 	if err != nil {
 		return nil, err
 	}
-	s := &socket{conn: conn.(*net.UDPConn), headers: make([]mmsghdr, batch), slots: make([]slot, batch)}
+	s.conn = conn.(*net.UDPConn)
 	if s.raw, err = s.conn.SyscallConn(); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
@@ -97,11 +103,6 @@ func listenUDP(network, address, device string, batch int) (*socket, error) {
 // tuneUDP ignores the failure of options that only affect speed, or that do not
 // apply to the socket's family.
 func tuneUDP(fd int, device string) error {
-	for _, option := range [][2]int{{unix.SO_RCVBUFFORCE, unix.SO_RCVBUF}, {unix.SO_SNDBUFFORCE, unix.SO_SNDBUF}} {
-		if unix.SetsockoptInt(fd, unix.SOL_SOCKET, option[0], socketBuffer) != nil {
-			_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, option[1], socketBuffer)
-		}
-	}
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_GRO, 1)
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_PKTINFO, 1)
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVPKTINFO, 1)
@@ -109,6 +110,13 @@ func tuneUDP(fd int, device string) error {
 		return unix.BindToDevice(fd, device)
 	}
 	return nil
+}
+
+// enlargeBuffers asks the agent for large buffers if the socket lacks them.
+func (s *socket) enlargeBuffers(agent *privileged.Agent) {
+	if s.small {
+		agent.EnlargeBuffers(s.raw)
+	}
 }
 
 // dontFragment makes a link drop what its path cannot carry, and ignore ICMP

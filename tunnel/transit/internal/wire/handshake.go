@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"slices"
+	"time"
 )
 
 // HandshakeSize is the size of both handshake messages, so that a response is
@@ -52,6 +53,7 @@ func AsHandshake(b []byte) (*Handshake, bool) {
 func NewHello(key Key, index uint32, g Greeting) *Handshake {
 	h := newHandshake(Hello, index, g)
 	copy(h[atKey:], key.ID[:])
+	copy(h[atNonce:], new(NewStamp(time.Now()))[:])
 	copy(h[atMAC:], h.mac(key, nil))
 	return h
 }
@@ -60,6 +62,7 @@ func NewHello(key Key, index uint32, g Greeting) *Handshake {
 func NewWelcome(key Key, hello *Handshake, index uint32, g Greeting) *Handshake {
 	h := newHandshake(Welcome, index, g)
 	binary.BigEndian.PutUint32(h[atKey:], hello.Index())
+	_, _ = rand.Read(h[atNonce:atName]) // It never fails.
 	copy(h[atMAC:], h.mac(key, hello))
 	return h
 }
@@ -67,7 +70,6 @@ func NewWelcome(key Key, hello *Handshake, index uint32, g Greeting) *Handshake 
 func newHandshake(kind Kind, index uint32, g Greeting) *Handshake {
 	h := &Handshake{0: byte(kind), atRelays: g.Relays, atSlot: g.Slot}
 	binary.BigEndian.PutUint32(h[atIndex:], index)
-	_, _ = rand.Read(h[atNonce:atName]) // It never fails.
 	copy(h[atName:atMAC], g.Node)
 	return h
 }
@@ -94,6 +96,9 @@ func (h *Handshake) Index() uint32 { return binary.BigEndian.Uint32(h[atIndex:])
 
 // KeyID returns a hello's key.
 func (h *Handshake) KeyID() KeyID { return KeyID(h[atKey:atNonce]) }
+
+// Stamp returns a hello's nonce.
+func (h *Handshake) Stamp() Stamp { return Stamp(h[atNonce:atName]) }
 
 // Answers returns the index of the hello that a welcome responds to.
 func (h *Handshake) Answers() uint32 { return binary.BigEndian.Uint32(h[atKey:]) }

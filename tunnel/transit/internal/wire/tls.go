@@ -149,6 +149,7 @@ func Open(ctx context.Context, conn net.Conn, key Key, request Request) (*tls.Co
 		conn.Close()
 		return nil, Greeting{}, err
 	}
+	config.NextProtos = append(config.NextProtos, key.Proof(NewStamp(time.Now())))
 	secure := tls.Client(conn, config)
 	if err := secure.HandshakeContext(ctx); err != nil {
 		conn.Close()

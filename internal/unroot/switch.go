@@ -1,15 +1,9 @@
-// Package unroot switches a running process from root to another user, and keeps
-// the one privilege that the pods' proxy needs: to set SO_PRIORITY and SO_MARK, by
-// which the datapath recognizes its sockets. Since Linux 5.17 CAP_NET_RAW is
-// enough for both, and since 5.19 open BPF maps need no capability.
-//
-// Capabilities belong to threads, and a Go program with cgo cannot change them on
-// all of its threads. So one thread keeps CAP_NET_RAW, and sets the options.
 package unroot
 
 import (
 	"errors"
 	"fmt"
+	"os"
 	"runtime"
 	"sync/atomic"
 	"syscall"
@@ -27,7 +21,11 @@ var (
 	switched atomic.Bool // the thread serves options
 )
 
-// Switch changes all user and group IDs of the process to id.
+// Switch changes all user and group IDs of the process to id, and keeps the one
+// privilege that the pods' proxy needs: to set SO_PRIORITY and SO_MARK, by which
+// the datapath recognizes its sockets. Since Linux 5.17 CAP_NET_RAW is enough for
+// both, and since 5.19 open BPF maps need no capability. One thread keeps
+// CAP_NET_RAW, and sets the options for [SetSocketOption].
 func Switch(id int) error {
 	if switched.Swap(true) {
 		return errors.New("an earlier attempt to switch users has failed")
@@ -36,7 +34,7 @@ func Switch(id int) error {
 	go func() {
 		// The runtime never runs other goroutines on this thread, or clones it.
 		runtime.LockOSThread()
-		result <- switchKeepingNetRaw(id)
+		result <- switchKeeping(id, 1<<unix.CAP_NET_RAW)
 		for o := range options {
 			o.done <- unix.SetsockoptInt(o.fd, unix.SOL_SOCKET, o.name, o.value)
 		}
@@ -47,21 +45,25 @@ func Switch(id int) error {
 	return nil
 }
 
-// switchKeepingNetRaw relies on the change of user to clear the capabilities of
-// all other threads, and to disable core dumps and ptrace.
-func switchKeepingNetRaw(id int) error {
+// switchKeeping leaves the calling thread with a mask of capabilities, none of
+// them inheritable or ambient. It relies on the change of user to clear the
+// capabilities of all other threads, and to disable core dumps and ptrace.
+func switchKeeping(id int, kept uint32) error {
 	if err := unix.Prctl(unix.PR_SET_KEEPCAPS, 1, 0, 0, 0); err != nil {
-		return err
+		return os.NewSyscallError("prctl", err)
 	}
-	if err := errors.Join(syscall.Setgroups(nil), syscall.Setresgid(id, id, id)); err != nil {
-		return err
+	if err := syscall.Setgroups(nil); err != nil {
+		return os.NewSyscallError("setgroups", err)
+	}
+	if err := syscall.Setresgid(id, id, id); err != nil {
+		return os.NewSyscallError("setresgid", err)
 	}
 	if err := syscall.Setresuid(id, id, id); err != nil {
-		return err
+		return os.NewSyscallError("setresuid", err)
 	}
-	const netRaw = 1 << unix.CAP_NET_RAW
-	sets := [2]unix.CapUserData{{Effective: netRaw, Permitted: netRaw}}
-	return unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &sets[0])
+	sets := [2]unix.CapUserData{{Effective: kept, Permitted: kept}}
+	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
+	return os.NewSyscallError("capset", unix.Capset(&header, &sets[0]))
 }
 
 // SetSocketOption sets a privileged SOL_SOCKET option, before or after Switch.
