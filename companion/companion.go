@@ -41,7 +41,7 @@ func Start(cmd *exec.Cmd, log Log, cgroup string) (from int64, err error) {
 
 func openCgroup(path string) (*os.File, error) {
 	if err := os.MkdirAll(path, 0o755); err != nil {
-		return nil, fmt.Errorf("making its cgroup: %w", err)
+		return nil, fmt.Errorf("creating its cgroup: %w", err)
 	}
 	dir, err := os.Open(path)
 	if err != nil {
@@ -55,7 +55,7 @@ func openCgroup(path string) (*os.File, error) {
 func Serving(socket string) (pid int, err error) {
 	conn, err := net.DialTimeout("unix", socket, time.Second)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ECONNREFUSED) {
-		return 0, nil // It is gone, or has just begun and does not listen yet.
+		return 0, nil // It has exited, or is not listening yet.
 	}
 	if err != nil {
 		return 0, err

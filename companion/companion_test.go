@@ -29,7 +29,7 @@ func TestStart(t *testing.T) {
 	if sid, err := unix.Getsid(pid); err != nil || sid != pid {
 		t.Errorf("it is in session %d, %v, want its own: a hangup would end it with the agent", sid, err)
 	}
-	// sh has written by then. In the midst of exec a process has no command.
+	// sh has written by then. During exec, a process has no command line.
 	for got := Command(pid); got == nil || got[0] != "sleep"; got = Command(pid) {
 		time.Sleep(time.Millisecond)
 	}
@@ -37,7 +37,7 @@ func TestStart(t *testing.T) {
 		t.Errorf("it was started as %q", got)
 	}
 	if got := log.LastWords(from); got != "and ended" {
-		t.Errorf("its last words are %q", got)
+		t.Errorf("its last log line is %q", got)
 	}
 	ended()
 	if got := Command(pid); got != nil {
@@ -49,8 +49,8 @@ func TestStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = silent.Wait()
-	if got := log.LastWords(from); got != "it said nothing" {
-		t.Errorf("the last words of a silent one are %q", got)
+	if got := log.LastWords(from); got != "it logged nothing" {
+		t.Errorf("the last log line of a silent process is %q", got)
 	}
 }
 
@@ -69,7 +69,7 @@ func TestLogBeginsAnew(t *testing.T) {
 		t.Errorf("the log is %q from %d on, %v", text, from, err)
 	}
 	if got := log.LastWords(100); got != "see "+log.Path {
-		t.Errorf("of a process whose words were removed it says %q", got)
+		t.Errorf("after the log was truncated, the last line is %q", got)
 	}
 }
 

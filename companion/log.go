@@ -55,5 +55,5 @@ func (l Log) LastWords(from int64) string {
 	if last := lines[len(lines)-1]; last != "" {
 		return last
 	}
-	return "it said nothing"
+	return "it logged nothing"
 }

@@ -215,7 +215,7 @@ func (c *Client) Dial(ctx context.Context, target Target) (net.Conn, error) {
 	request := wire.Request{Purpose: wire.ForStream, Cluster: target.Cluster, Service: string(target.Service), Address: target.Address}
 	var last error
 	for {
-		if last != nil || target.Service == Store { // Only etcd is dialed again and again.
+		if last != nil || target.Service == Store { // Only etcd is redialed continuously.
 			c.awaitLink(ctx, target.Cluster)
 		}
 		relays := c.relaysFor(target.Cluster)
@@ -242,8 +242,8 @@ func (c *Client) Dial(ctx context.Context, target Target) (net.Conn, error) {
 	}
 }
 
-// awaitLink waits until the link to a cluster is up, but for outagePause at most:
-// a transit node can say why it is down, and streams may work without it. It
+// awaitLink waits until the link to a cluster is up, for at most outagePause:
+// a transit node can report why it is down, and streams may work without it. It
 // leaves the caller half of its time.
 func (c *Client) awaitLink(ctx context.Context, cluster string) {
 	deadline, _ := ctx.Deadline()

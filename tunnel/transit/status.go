@@ -32,7 +32,7 @@ type PeerStatus struct {
 	Cluster string `json:"cluster"`
 	// Up is true if this node reaches a transit node that has a working link.
 	Up bool `json:"up"`
-	// Transport is what carries pod traffic: UDP, TCP, or nothing if not Up.
+	// Transport carries pod traffic: UDP or TCP. It is empty if not Up.
 	Transport string `json:"transport,omitempty"`
 	// RTT is the round-trip time to the peer's nearest transit node.
 	RTT time.Duration `json:"rtt,omitempty"`

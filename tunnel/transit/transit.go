@@ -2,7 +2,7 @@
 // transit nodes per cluster relay WireGuard datagrams and control streams over
 // links that need only one exposed port, on one side.
 //
-// This package is what the agent and the CA holder use: a [Client] configures
+// The agent and the CA holder use this package: a [Client] configures
 // the node's transit process and opens streams through it, and [DialGuest]
 // reaches a cluster with only a token. The process itself is package relay.
 package transit
@@ -37,7 +37,7 @@ type Node struct {
 	Node    string
 }
 
-// Service is what a stream connects to. A transit node dials nothing else.
+// Service is a server that streams reach. A transit node dials nothing else.
 type Service string
 
 // The services.
@@ -79,7 +79,7 @@ func EndpointNumber(address netip.Addr) (number uint32, slot uint8) {
 	return (uint32(a[1]&0x7f)<<16 | uint32(a[2])<<8 | uint32(a[3])) >> 1, a[3] & 1
 }
 
-// MaxRelays is the most transit nodes that a cluster uses.
+// MaxRelays is the maximum number of transit nodes per cluster.
 const MaxRelays = 8
 
 // automaticRelays is the number of transit nodes if none is preferred.
@@ -124,7 +124,7 @@ func Choose(candidates []Candidate) []Candidate {
 		}
 		chosen = append(chosen, c.Candidate)
 	}
-	// After many failures, the dead make room for the living.
+	// After many failures, live nodes replace dead ones in the list.
 	for i := len(chosen) - 1; len(chosen) > MaxRelays; i-- {
 		if chosen[i].Down {
 			chosen = slices.Delete(chosen, i, i+1)

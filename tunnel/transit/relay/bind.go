@@ -28,7 +28,7 @@ type bind struct {
 	log  *slog.Logger
 
 	edge atomic.Pointer[edge]
-	// stop ends what Open started. WireGuard serializes Open and Close.
+	// stop ends the goroutines of Open. WireGuard serializes Open and Close.
 	stop func()
 }
 

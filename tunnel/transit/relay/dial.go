@@ -24,7 +24,7 @@ const (
 
 // dialer keeps a link of one kind to each of a peer's transit nodes. Behind a
 // load balancer it cannot address them, so it dials from new source ports until
-// it has met as many as the peer says it has.
+// it has reached as many as the peer reports.
 type dialer struct {
 	peer    *peer
 	kind    kind

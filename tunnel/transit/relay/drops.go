@@ -2,7 +2,7 @@ package relay
 
 import "sync/atomic"
 
-// reason says why a datagram was dropped or a connection rejected.
+// reason is the cause of a dropped datagram or a rejected connection.
 type reason int
 
 const (

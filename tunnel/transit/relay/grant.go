@@ -20,11 +20,11 @@ const (
 	repeatRate = 100
 )
 
-// grant is a key and what it gives access to.
+// grant is a key with its access rights and limits.
 type grant struct {
 	key   wire.Key
 	owner owner // nil for a guest
-	// ctx ends when the key is removed, and so does all that it opened.
+	// ctx ends when the key is removed, which closes its connections.
 	ctx    context.Context
 	revoke context.CancelFunc
 

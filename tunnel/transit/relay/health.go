@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// tick is the time between probes of a path that is in doubt.
+	// tick is the time between probes of a path that has missed a response.
 	tick = 50 * time.Millisecond
 	// The time between probes of a path that carries traffic, of one that would
 	// take it over, and of any other. The last also keeps NAT mappings.
@@ -28,7 +28,7 @@ const (
 )
 
 // health decides from probes whether a path works in both directions. It counts
-// ticks instead of time, so a pause of this process is not held against the path.
+// ticks instead of time, so a pause of this process does not mark the path down.
 type health struct {
 	up atomic.Bool
 	// answered is the time of the last response on the process's clock, or 0.

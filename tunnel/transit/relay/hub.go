@@ -101,7 +101,7 @@ func (h *hub) greeting() wire.Greeting {
 	return wire.Greeting{Node: h.self.Node, Relays: uint8(len(h.tables.Load().relays))}
 }
 
-// close tells the nodes and peers first, so that they need not detect it.
+// close notifies the nodes and peers first, so that they need not detect it.
 func (h *hub) close() {
 	t := h.tables.Load()
 	for _, m := range t.members {

@@ -12,7 +12,7 @@ import (
 	"causeway/tunnel/transit/internal/wire"
 )
 
-// kind is what a path is made of.
+// kind is the transport and purpose of a path.
 type kind int
 
 const (
@@ -25,7 +25,7 @@ const (
 // tokenSize is the size of the token at the start of a probe and its response.
 const tokenSize = 8
 
-// owner is what a path belongs to: a peer, a local node or a transit node.
+// owner is the other end of a path: a peer, a local node or a transit node.
 type owner interface {
 	// attach accepts or rejects an authenticated path. Its owner drops the path
 	// once it is closed.
@@ -73,7 +73,7 @@ func newPath(k kind, g *grant, remote wire.Greeting, address netip.AddrPort, dia
 
 func (p *path) closed() bool { return p.ctx.Err() != nil }
 
-// close tells the other end, so that it moves its traffic at once.
+// close notifies the other end, so that it moves its traffic at once.
 func (p *path) close() {
 	if p.kind == overUDP && !p.closed() {
 		p.signal(wire.Close, nil)
@@ -155,7 +155,7 @@ func (r rank) above(other rank) bool {
 	return r.class > other.class || r.class == other.class && r.order > other.order
 }
 
-// class is the quality of the way to a peer.
+// class is the quality of a path to a peer.
 type class uint8
 
 const (

@@ -12,8 +12,8 @@ import (
 	"causeway/tunnel/transit/internal/wire"
 )
 
-// maxLinks bounds a peer's links: each kind, in both directions, to the most
-// transit nodes, with room for replacements.
+// maxLinks bounds a peer's links: each kind, in both directions, to the maximum
+// number of transit nodes, with room for replacements.
 const maxLinks = 128
 
 // peer is a hub's links to one cluster.
@@ -27,7 +27,7 @@ type peer struct {
 	settings atomic.Pointer[settings]
 	dialKeys keyring
 	dialers  [kinds]*dialer
-	// relays is the number of transit nodes that the peer says it has.
+	// relays is the number of transit nodes that the peer reports.
 	relays atomic.Int32
 
 	// mu serializes changes of links, which is replaced, not modified.

@@ -119,7 +119,7 @@ func (s *socket) enlargeBuffers(agent *privileged.Agent) {
 	}
 }
 
-// dontFragment makes a link drop what its path cannot carry, and ignore ICMP
+// dontFragment makes a link drop packets above its path MTU, and ignore ICMP
 // errors, which anyone can forge. The agents then measure the path MTU and send
 // smaller packets. Fragments would cost a transit node several times the CPU.
 func (s *socket) dontFragment() {

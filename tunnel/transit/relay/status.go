@@ -48,7 +48,7 @@ func (e *edge) status(peers []transit.Peer) (relays []transit.RelayStatus, paths
 	return relays, paths
 }
 
-// describe adds what only a transit node knows.
+// describe adds the fields that are set only on a transit node.
 func (p *peer) describe(status *transit.PeerStatus) {
 	status.SentBytes, status.ReceivedBytes = p.sent.Load(), p.received.Load()
 	status.Streams = p.multiplexed()

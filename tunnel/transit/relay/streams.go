@@ -95,7 +95,7 @@ func readRequest(conn net.Conn) (request wire.Request, err error) {
 }
 
 // respond accepts a request or reports a failure. It returns true if the
-// connection goes on.
+// connection stays open.
 func (h *hub) respond(conn net.Conn, failure error) bool {
 	response := wire.Response{Greeting: h.greeting()}
 	if failure != nil {
@@ -104,8 +104,8 @@ func (h *hub) respond(conn net.Conn, failure error) bool {
 	return wire.WriteMessage(conn, response) == nil && failure == nil
 }
 
-// splice responds to a stream request, and then copies between conn and what
-// dial returns until either closes or ctx is done.
+// splice responds to a stream request, and then copies between conn and the
+// dialed connection until either closes or ctx is done.
 func (h *hub) splice(ctx context.Context, conn net.Conn, dial func(context.Context) (net.Conn, error)) {
 	dialing, cancel := context.WithTimeout(ctx, connectTimeout)
 	other, err := dial(dialing)

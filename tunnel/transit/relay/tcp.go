@@ -18,7 +18,7 @@ const (
 	maxQueuedBytes   = 4 << 20
 	maxQueuedRecords = 1024
 	maxQueueDelay    = 100 * time.Millisecond
-	// writeSize is how much is collected for one system call, in bytes.
+	// writeSize is the number of bytes batched into one system call.
 	writeSize = 128 << 10
 )
 
