@@ -88,9 +88,10 @@ func (m *mesh) wantUnprivilegedTransit(cluster, node string) {
 		m.Fatalf("%s/%s has no transit process", cluster, node)
 	}
 	const none = ":\t0000000000000000\n"
+	lines := []string{"Uid:\t64733\t64733\t64733\t64733\n", "CapPrm" + none, "CapBnd" + none, "NoNewPrivs:\t1"}
 	for _, thread := range threads {
 		status, err := os.ReadFile(thread)
-		for _, want := range []string{"Uid:\t64733\t64733\t64733\t64733\n", "CapPrm" + none, "CapBnd" + none, "NoNewPrivs:\t1"} {
+		for _, want := range lines {
 			if !bytes.Contains(status, []byte(want)) {
 				m.Errorf("%s lacks %q: %v", thread, want, err)
 			}

@@ -172,7 +172,9 @@ func (c *Client) Follow(ctx context.Context) error {
 func (s Self) listeners() []netip.AddrPort {
 	var all netip.Addr
 	return []netip.AddrPort{
-		netip.AddrPortFrom(all, s.Port), netip.AddrPortFrom(s.Address, s.ClusterPort), netip.AddrPortFrom(all, s.ForwardPort),
+		netip.AddrPortFrom(all, s.Port),
+		netip.AddrPortFrom(s.Address, s.ClusterPort),
+		netip.AddrPortFrom(all, s.ForwardPort),
 	}
 }
 

@@ -121,7 +121,8 @@ func wantUnprivileged(t *testing.T, pid int) {
 	if must(t, unix.Stat(threads[0], &stat)); stat.Uid != 0 {
 		t.Error("the process is dumpable")
 	}
-	if env, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)); err != nil || bytes.Contains(env, []byte("TOKEN")) {
+	env, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
+	if err != nil || bytes.Contains(env, []byte("TOKEN")) {
 		t.Errorf("the process has the agent's environment: %v", err)
 	}
 	if _, err := os.Stat(fmt.Sprintf("/proc/%d/root%s", pid, tokenFile)); !errors.Is(err, os.ErrNotExist) {
@@ -204,7 +205,9 @@ func TestUnprivilegedProcess(t *testing.T) {
 		t.Helper()
 		eventually(t, "all links are new, and datagrams pass", func() bool {
 			links := a.client.Status().Peer("west").Links
-			outdated := slices.ContainsFunc(links, func(l transit.LinkStatus) bool { return !l.Up || l.Since.Before(since) })
+			outdated := slices.ContainsFunc(links, func(l transit.LinkStatus) bool {
+				return !l.Up || l.Since.Before(since)
+			})
 			return len(links) == 6 && !outdated && a.reaches(b) && b.reaches(a)
 		})
 		// The forwarder has two, the hub two, and the dialed link one.
@@ -266,7 +269,8 @@ func TestProcessDoesNotRunIfItCannotDropRoot(t *testing.T) {
 		}()
 		must(t, <-started)
 		timeout := time.AfterFunc(patience, func() { _ = cmd.Process.Kill() })
-		if err := cmd.Wait(); !timeout.Stop() || err == nil || !strings.Contains(output.String(), "cannot switch to user 64733") {
+		err := cmd.Wait()
+		if !timeout.Stop() || err == nil || !strings.Contains(output.String(), "cannot switch to user 64733") {
 			t.Errorf("without capability %d, the process ended with %v and logged %q", lacking, err, &output)
 		}
 	}
