@@ -241,13 +241,13 @@ func TestRoutedByAddressInAMixedMesh(t *testing.T) {
 	b.waitServers(pods[2], services["north"], false, "north/a")
 }
 
-// West's nodes run the latest release, which cannot route by address.
+// West's nodes run a release that cannot route by address.
 func TestReleasedPeerOfAClusterRoutedByAddress(t *testing.T) {
-	testenv.Merge(t, testenv.Compat)
+	testenv.Release(t, testenv.Compat)
 	t.Parallel()
 	b := vpcMesh(t, testbed.Options{NetworkOf: map[string]testbed.Network{"east": testbed.NetworkAzure}, Unconnected: true})
 	for _, node := range []string{"node2", "node1"} { // first only some of them
-		b.startRelease("west", node, latestRelease)
+		b.startRelease("west", node, secondRelease)
 		for _, pair := range [][2]string{{"east", "west"}, {"west", "east"}} {
 			said, code := b.join(pair[0], pair[1])
 			if b.wantSaid(said, "upgrade Causeway on all nodes of west"); code == 0 || b.peerOf("east", "west") != nil {

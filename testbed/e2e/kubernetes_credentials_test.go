@@ -175,7 +175,7 @@ func (k *kube) offerImage(name, program string) {
 
 func TestKubernetesReleasedMeshMigrates(t *testing.T) {
 	testenv.Release(t, testenv.Install)
-	released := releasedProgram(t, latestRelease)
+	released := releasedProgram(t, secondRelease)
 	k := bareBed(t, 2, testbed.NetworkCNI)
 	const image, rate = "registry.example.com/causeway/clustermesh:", 100
 	k.offerImage("clustermesh:released", released)

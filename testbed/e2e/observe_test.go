@@ -164,7 +164,7 @@ func TestObservePeerOfThePreviousRelease(t *testing.T) {
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{Nodes: 1})
 	client, server := b.party("east/default/client", "node1"), b.party("west/default/server", "node1")
-	b.startRelease("west", "node1", latestRelease)
+	b.startRelease("west", "node1", secondRelease)
 	b.echoOnce(client, server.at(7001))
 	b.wantSaid(b.observed("east/node1", "--port 7001", "established, seen at east/node1"), "no flows from cluster west: does not support flows; upgrade")
 }

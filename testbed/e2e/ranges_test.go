@@ -284,7 +284,7 @@ func TestLocalNamesAreGuarded(t *testing.T) {
 // North runs the first release. It is served beside two clusters of one range, as
 // far as its own checks let it, and is told of the rest.
 func TestReleasedPeerBesideSameRanges(t *testing.T) {
-	testenv.Merge(t, testenv.Compat)
+	testenv.Release(t, testenv.Compat)
 	t.Parallel()
 	m := apart(t, 1, "east", "west", "north")
 	m.setRanges("west", "10.1.0.0/16", map[string]string{"node1": "10.1.1.0/24"})

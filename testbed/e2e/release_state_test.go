@@ -56,13 +56,22 @@ spec:
       rules: {http: [{path: "/public.*"}]}
 `
 
-// TestReleasedState has the latest release store aliases, services and shared
-// policies. They must survive the upgrade of each cluster, and a rollback.
 func TestReleasedState(t *testing.T) {
 	testenv.Merge(t, testenv.Compat)
+	upgradeState(t, latestRelease)
+}
+
+func TestOlderReleasesState(t *testing.T) {
+	testenv.Release(t, testenv.Compat)
+	upgradeState(t, secondRelease) // the first has no aliases or policies
+}
+
+// upgradeState has a release store aliases, services and shared policies. They
+// must survive the upgrade of each cluster, and a rollback.
+func upgradeState(t *testing.T, release string) {
 	testenv.Tools(t, "curl")
 	t.Parallel()
-	old, now := releasedBed(t, latestRelease, "--nodes", "1", "--same-ranges")
+	old, now := releasedBed(t, release, "--nodes", "1", "--same-ranges")
 	apply := func(kind, cluster, manifest string) string {
 		file := filepath.Join(t.TempDir(), "manifest.yaml")
 		bedtest.WriteFile(t, file, manifest)
@@ -89,11 +98,7 @@ func TestReleasedState(t *testing.T) {
 	}{{"east", now}, {"west", now}, {"east", old}} {
 		t.Logf("switching %s to %s", step.cluster, step.to.path)
 		node := step.cluster + "/node1"
-		old.install(step.to.path)
-		// With both down, the state can only come from disk.
-		old.run("testbed", "kill", "agent", node)
-		old.restart("kvstore", step.cluster)
-		old.run("testbed", "start", "agent", node)
+		old.switchTo(step.to, step.cluster)
 		old.checkPolicies(services)
 		old.run("l7", "upgrade", "--node", node)
 		old.checkPolicies(services)
@@ -107,8 +112,18 @@ func TestReleasedState(t *testing.T) {
 	// upgrade and after the rollback.
 	stable := without(had, without(had, old.schema("east/node1")))
 	if gone := without(stable, slices.Concat(schemas[0], schemas[1])); len(gone) > 0 {
-		t.Errorf("JSON fields and metrics of %s are missing: %q", latestRelease, gone)
+		t.Errorf("JSON fields and metrics of %s are missing: %q", release, gone)
 	}
+}
+
+// switchTo restarts a cluster of one node with another release.
+func (p program) switchTo(release program, cluster string) {
+	p.Helper()
+	p.install(release.path)
+	// With both down, the state can only come from disk.
+	p.run("testbed", "kill", "agent", cluster+"/node1")
+	p.restart("kvstore", cluster)
+	p.run("testbed", "start", "agent", cluster+"/node1")
 }
 
 // checkPolicies verifies releasedPolicies from each cluster. services has each
@@ -155,7 +170,7 @@ func (p program) storedState() (state string) {
 	return state
 }
 
-// releasedQueries are read-only commands of the latest release with JSON output.
+// releasedQueries are read-only commands of the second release with JSON output.
 var releasedQueries = []string{
 	"status", "peers", "service list", "endpoint list", "node list", "identity list", "address list", "members",
 	"encryption status", "certs", "policy status", "l7 list", "bpf lb list", "bpf drops",

@@ -27,8 +27,12 @@ import (
 // working, and their agents must share a mesh with current ones.
 const (
 	firstRelease  = "d5a214fa1128"
-	latestRelease = "777786299b78"
+	secondRelease = "777786299b78"
+	latestRelease = "f73770f6e0c1"
 )
+
+// olderReleases are tested in the release tier, so that CI builds only one.
+var olderReleases = []string{firstRelease, secondRelease}
 
 // program is a clustermesh of some release, run as its users do.
 type program struct {
@@ -183,13 +187,22 @@ func TestFieldsThatAreGone(t *testing.T) {
 
 func TestReleasedCommands(t *testing.T) {
 	testenv.Merge(t, testenv.Compat)
+	wantCommandsOf(t, latestRelease)
+}
+
+func TestOlderReleasesCommands(t *testing.T) {
+	testenv.Release(t, testenv.Compat)
+	wantCommandsOf(t, olderReleases...)
+}
+
+func wantCommandsOf(t *testing.T, releases ...string) {
 	current, err := realBinary()
 	if err != nil {
 		t.Fatal(err)
 	}
 	now := program{T: t, path: current}
 	has := now.offers()
-	for _, release := range []string{firstRelease, latestRelease} {
+	for _, release := range releases {
 		had := program{T: t, path: releasedProgram(t, release)}.offers()
 		if !slices.Contains(had, "clustermesh service apply --filename") {
 			t.Errorf("found only these commands and flags in %s: %q", release, had)
@@ -269,7 +282,13 @@ func (p program) restart(kind, name string) {
 
 func TestReleasedMesh(t *testing.T) {
 	testenv.Merge(t, testenv.Compat)
-	for _, release := range []string{firstRelease, latestRelease} {
+	t.Parallel()
+	upgradeUnderLoad(t, latestRelease)
+}
+
+func TestOlderReleasesMesh(t *testing.T) {
+	testenv.Release(t, testenv.Compat)
+	for _, release := range olderReleases {
 		t.Run(release, func(t *testing.T) { upgradeUnderLoad(t, release) })
 	}
 }
@@ -335,7 +354,8 @@ func upgradeUnderLoad(t *testing.T, release string) {
 		}
 		old.run(append(command, "--node", "east/node1")...) // the released command at a new agent
 	}
-	// West ignores a drain without rejecting its entry, which stays for the rollback.
+	// West does not reject the entry of a drain, even if it predates drains. It
+	// stays for the rollback.
 	if out := now.run("drain", "--cluster", "east", "--node", "east/node1"); !strings.Contains(out, "is drained") {
 		t.Errorf("drain says %q", out)
 	}
