@@ -26,6 +26,7 @@ tasks:
 
       Other arguments for go test:  go tool task test -- -run TestStore ./kvstore
       Keep the output of go test -json, and failed test-beds' logs:  KEEP=DIRECTORY go tool task test
+      Also rerun the unchanged packages:  NOCACHE=1 go tool task test
     cmd: go run ./internal/cmd/runtests default {{.CLI_ARGS}}
 
   test:merge:
@@ -35,11 +36,19 @@ tasks:
   test:release:
     desc: "All tests that CI does not run, or those of some areas (root)"
     summary: |
-      Takes hours without AREA. docs/develop/testing.md lists the areas.
+      Takes hours without AREA. docs/develop/testing.md lists the areas. Each step's result is saved
+      in release-results.json, and another run on the same source skips the steps that have passed.
 
       Some areas:                        go tool task test:release AREA=policy,install
       The areas that a change affects:   go tool task test:release AREA=changed BASE=origin/main
-    cmd: go run ./internal/cmd/runtests release -base {{.BASE | default "" | q}} {{.AREA | default "" | q}}
+      Repeat what has passed:            go tool task test:release AGAIN=true
+    cmd: >-
+      go run ./internal/cmd/runtests release -base {{.BASE | default "" | q}} -again={{.AGAIN | default "false" | q}}
+      {{.AREA | default "" | q}}
+
+  test:results:
+    desc: Print the latest result, commit and duration of each release area
+    cmd: go run ./internal/cmd/runtests results
 
   test:list:
     desc: List every test with its tier and area
@@ -203,7 +212,7 @@ tasks:
     cmds:
       - go vet -tags machine,promises ./...
       - go tool staticcheck -tags machine,promises ./...
-      - go test -count=1 .
+      - go test -vet=off -count=1 .
       - |
         if grep -rn --include='*_test.go' 'synctest\.Test(' .; then
           echo "call bubble.Test instead: testbed/bubble says why"
@@ -320,7 +329,8 @@ tasks:
       each figure next to its target. End-to-end tests measure repair time in every run, but enforce
       the limits only here, because a busy machine misses them.
 
-      Fails if a target is missed. Takes about 15 minutes.
+      Fails if a target is missed; the release area "promises" only reports it. Takes about 15
+      minutes.
     cmd: go run ./internal/cmd/runtests promises
 
   bench:

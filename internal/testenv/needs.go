@@ -14,6 +14,7 @@ const (
 	SkipRoot    = "needs root"
 	SkipPackage = "needs apt-get install "
 	SkipKernel  = "kernel lacks "
+	SkipRace    = "exempt from the race detector: "
 )
 
 // debianPackages has the tools whose package has a different name.

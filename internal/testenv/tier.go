@@ -37,6 +37,11 @@ var Tiers = []Tier{TierUnit, TierDefault, TierMerge, TierRelease}
 // unit tier runs, or the tests named with -run whatever their tier.
 const TierVariable = "CAUSEWAY_TIER"
 
+// MachineVariable is set by the runner to a digest of the kernel and installed
+// tools. Tests with a declaration read it, which makes it part of the key under
+// which Go caches their results.
+const MachineVariable = "CAUSEWAY_MACHINE"
+
 // An Area groups slow tests by the part of the product that they protect. Its
 // value is its name in lower case.
 type Area string
@@ -94,6 +99,7 @@ func require(t testing.TB, tier Tier, command string) {
 // more variants in larger tiers.
 func Includes(t testing.TB, tier Tier) bool {
 	t.Helper()
+	_ = os.Getenv(MachineVariable)
 	selected := Tier(os.Getenv(TierVariable))
 	if selected == "" {
 		selected = TierUnit

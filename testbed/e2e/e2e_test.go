@@ -132,7 +132,7 @@ func (m *mesh) eventually(what string, problem func() string) {
 		if p == "" {
 			return
 		}
-		if holdPromises {
+		if measurePromises {
 			wait = newPatience() // how long it took is measured
 		}
 		if host.Pause(ctx, min(wait.next(), 200*time.Millisecond)) != nil {

@@ -35,16 +35,13 @@ const (
 func TestFlowsCost(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
 	period := time.Second
-	if holdPromises {
+	if measurePromises {
 		period = 20 * time.Second
 	}
 	b := newPolicyBed(t, testbed.Options{Encryption: identity.EncryptOff})
 	on, off := b.costPair("node1", true), b.costPair("node2", false)
 	limit := func(what string, got, most float64) {
-		t.Logf("%s: %.2f (target: at most %g)", what, got, most)
-		if holdPromises && got > most {
-			t.Errorf("%s is above the target", what)
-		}
+		promise(t, what, fmt.Sprintf("at most %g", most), fmt.Sprintf("%.2f", got), got <= most)
 	}
 
 	b.connectAt(costRate, period, (*costPair).connect, on, off) // fills the buffers

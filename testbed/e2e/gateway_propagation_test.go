@@ -45,7 +45,7 @@ type routeBench struct {
 func TestGatewayPropagation(t *testing.T) {
 	testenv.Release(t, testenv.Gateway)
 	present, added := 200, 20
-	if holdPromises {
+	if measurePromises {
 		present, added = 5000, 200
 	}
 	bed := mustUp(t, testbed.Options{Clusters: []string{"east"}, Nodes: 1, Kubernetes: true, Gateway: true, NodeGrace: time.Hour})

@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	binaryDir = dir
-	if !holdPromises && !soaking {
+	if !measurePromises && !soaking {
 		bedtest.SaveCPU()
 	}
 	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {

@@ -340,5 +340,5 @@ func TestPoliciesOfNewPods(t *testing.T) {
 	}
 	lost, err := b.agent("west").PolicyDrops(t.Context())
 	b.must(err)
-	promise(t, "first SYNs of 50 new pods that are lost under a policy that allows them", "0", fmt.Sprint(len(lost)), len(lost) == 0)
+	promiseNone(t, "first SYNs of 50 new pods that are lost under a policy that allows them", len(lost))
 }

@@ -2,14 +2,21 @@ package e2e
 
 import (
 	"os"
+	"strconv"
 	"testing"
 	"time"
 )
 
-// holdPromises is for "go tool task promises". Other runs only log what is promised: a machine that does much else misses every bound in time.
-var holdPromises = os.Getenv("CAUSEWAY_PROMISES") == "1"
+// A busy machine misses every time limit, so most runs only log the targets.
+var (
+	// holdPromises makes a missed target a failure, for "go tool task promises".
+	holdPromises = os.Getenv("CAUSEWAY_PROMISES") == "1"
+	// measurePromises runs tests at full size and with exact deadlines. The
+	// release tier sets it alone, and reports the targets that were missed.
+	measurePromises = holdPromises || os.Getenv("CAUSEWAY_PROMISES") == "report"
+)
 
-// promise notes a figure beside what is claimed of it, on a line that the task looks for.
+// promise logs a figure and its target, on a line that the runner collects.
 func promise(t *testing.T, what, claimed, measured string, kept bool) {
 	t.Helper()
 	verdict := "kept"
@@ -22,7 +29,17 @@ func promise(t *testing.T, what, claimed, measured string, kept bool) {
 	}
 }
 
-// promiseWithin is promise for what may take so long at most.
+// promiseNone is promise for a count of faults. That is behavior rather than a
+// figure, so it fails every run on an idle machine.
+func promiseNone(t *testing.T, what string, count int) {
+	t.Helper()
+	promise(t, what, "0", strconv.Itoa(count), count == 0)
+	if measurePromises && count != 0 {
+		t.Fail()
+	}
+}
+
+// promiseWithin is promise for a time limit.
 func promiseWithin(t *testing.T, what string, took, most time.Duration) {
 	t.Helper()
 	promise(t, what, "at most "+most.String(), took.Round(time.Millisecond).String(), took <= most)

@@ -4,7 +4,6 @@ package e2e
 
 import (
 	"encoding/json"
-	"fmt"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -51,7 +50,7 @@ func TestPromises(t *testing.T) {
 		promiseWithin(t, "no new connection to a dead node, p99", ms(r.Node.Out.P99), 2*time.Second)
 		promiseWithin(t, "no new connection to a dead cluster, p99", ms(r.Cluster.Out.P99), 5*time.Second)
 		promiseWithin(t, "a cluster that is back is in service, p99", ms(r.Cluster.Back.P99), 2*time.Second)
-		promise(t, "kernels that never noticed", "0", fmt.Sprint(r.Node.Late+r.Cluster.Late), r.Node.Late+r.Cluster.Late == 0)
+		promiseNone(t, "kernels that never noticed", r.Node.Late+r.Cluster.Late)
 	})
 	for task, what := range map[string]string{"bench": "throughput, of a plain VXLAN device's", "bench:wireguard": "throughput encrypted, of a bare WireGuard tunnel's"} {
 		t.Run(task, func(t *testing.T) {

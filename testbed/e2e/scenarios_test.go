@@ -66,7 +66,7 @@ func runScenarios(t *testing.T, files []*testbed.Scenario) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	beds := &sharedBeds{T: t, program: program}
+	beds := &sharedBeds{T: t, program: program, exact: measurePromises}
 	for _, file := range files {
 		t.Run(file.Name, func(t *testing.T) {
 			// A bed that did not come back to be well is of no use to the next.
@@ -105,7 +105,10 @@ type stage interface {
 type sharedBeds struct {
 	*testing.T
 	program string
-	worlds  map[testbed.Setup]stage
+	// exact gives new beds the scenarios' own deadlines, which only an idle
+	// machine meets.
+	exact  bool
+	worlds map[testbed.Setup]stage
 }
 
 func (s *sharedBeds) world(t *testing.T, setup testbed.Setup) stage {
@@ -119,8 +122,8 @@ func (s *sharedBeds) world(t *testing.T, setup testbed.Setup) stage {
 		o.NAT, o.NATOf, o.SameNodeAddresses = testbed.NATLoadBalancer, map[string]testbed.NAT{o.Clusters[1]: testbed.NATDialOut}, true
 	}
 	bed := mustUp(s.T, o)
-	slack := 5 // deadlines are exact only on an idle machine
-	if holdPromises {
+	slack := 5
+	if s.exact {
 		slack = 1
 	}
 	w, err := bed.Internals().Stage(t.Context(), setup, slack)
@@ -139,6 +142,25 @@ func (s *sharedBeds) world(t *testing.T, setup testbed.Setup) stage {
 var briefFaults = map[string]time.Duration{"partition-short.txt": 1500 * time.Millisecond}
 
 func (s *sharedBeds) run(t *testing.T, scenario *testbed.Scenario) {
+	err := s.try(t, scenario)
+	if err != nil && s.exact && !holdPromises {
+		// If it passes with more time, it only missed a target.
+		missed := strings.Join(strings.Fields(err.Error()), " ")
+		s.drop(scenario.Setup)
+		s.exact = false
+		err = s.try(t, scenario)
+		s.exact = true
+		s.drop(scenario.Setup)
+		if err == nil {
+			promise(t, t.Name(), "its deadlines", missed, false)
+		}
+	}
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+func (s *sharedBeds) try(t *testing.T, scenario *testbed.Scenario) error {
 	for try := 1; ; try++ {
 		w := s.world(t, scenario.Setup)
 		var fault time.Duration
@@ -154,12 +176,11 @@ func (s *sharedBeds) run(t *testing.T, scenario *testbed.Scenario) {
 			}
 		})
 		if err == nil {
-			return
+			return nil
 		}
 		// A machine that stalls makes a long fault of a brief one, which agents are right to notice.
 		if longest, brief := briefFaults[scenario.Name]; !brief || fault <= longest || try == 3 {
-			t.Error(err)
-			return
+			return err
 		}
 		t.Logf("the fault has lasted %v, so this says nothing and is run again: %v", fault, err)
 		s.drop(scenario.Setup)
@@ -167,7 +188,11 @@ func (s *sharedBeds) run(t *testing.T, scenario *testbed.Scenario) {
 }
 
 func (s *sharedBeds) restore(t *testing.T, scenario *testbed.Scenario) {
-	if err := s.worlds[scenario.Setup].Restore(t.Context(), scenario); err != nil {
+	w := s.worlds[scenario.Setup]
+	if w == nil {
+		return // run has dropped it
+	}
+	if err := w.Restore(t.Context(), scenario); err != nil {
 		t.Errorf("the bed does not come back to be well after %s: %v", scenario.Name, err)
 	}
 }

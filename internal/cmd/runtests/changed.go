@@ -9,25 +9,44 @@ import (
 	"causeway/internal/testenv"
 )
 
-// watched has the directories whose changes each release area is likely to catch.
+// watched has the directories whose changes each release area is likely to
+// catch. TestEveryPackageBelongsToAnArea requires an area for every package.
 var watched = map[string][]string{
-	"store":        {"kvstore", "clustermesh/peering"},
-	"mesh":         {"agent", "clustermesh", "identity", "cmd", "internal/svid"},
-	"datapath":     {"datapath", "tunnel", "agent/tunnels"},
-	"clsact":       {"datapath"},
-	"l7":           {"lb/l7", "agent/proxy"},
-	"policy":       {"policy", "agent/policies", "datapath/bpf", "lb/l7/gate", "lb/l7/dns", "lb/l7/internal/inspect", "internal/unroot", "internal/inspection", "agent/internal/inspectkeys"},
+	"store": {"kvstore", "internal/kv", "clustermesh/peering", "internal/caholder", "internal/nodecreds", "internal/atomicfile"},
+	"mesh": {
+		"agent", "clustermesh", "identity", "cmd", "lb", "companion", "tunnel/transit", "internal/svid", "internal/nodeapi",
+		"internal/nodecreds", "internal/caholder", "internal/hedge", "internal/packed", "internal/tcpreset", "internal/unroot",
+	},
+	"datapath": {"datapath", "tunnel", "agent/tunnels", "companion", "internal/bigtcp", "internal/maglev"},
+	"clsact":   {"datapath"},
+	"l7":       {"lb/l7", "agent/proxy", "companion", "internal/unroot"},
+	"policy": {
+		"policy", "agent/policies", "datapath/bpf", "lb/l7/gate", "lb/l7/dns", "lb/l7/internal/inspect", "internal/unroot",
+		"internal/inspection", "agent/internal/inspectkeys",
+	},
 	"scenarios":    {"clustermesh/gossip", "testbed/testdata"},
-	"compat":       {"identity", "agent/api", "datapath/bpf"},
-	"testbed":      {"testbed"},
-	"large":        {"kvstore", "k8s", "clustermesh/gossip", "tunnel/tun"},
-	"kubernetes":   {"k8s", "agent/pods", "agent/services"},
+	"compat":       {"identity", "agent/api", "datapath/bpf", "internal/apicheck"},
+	"testbed":      {"testbed", "internal/testenv", "internal/cmd/runtests"},
+	"large":        {"kvstore", "k8s", "clustermesh/gossip", "clustermesh/table", "internal/packed", "tunnel/tun"},
+	"kubernetes":   {"k8s", "agent/pods", "agent/services", "internal/cilium", "internal/connectivity"},
 	"controlplane": {"k8s"},
-	"install":      {"k8s/install", "k8s/relay", "k8s/remote", "deploy", "internal/nodeapi", "internal/svid"},
-	"conformance":  {"k8s", "agent/services"},
-	"gateway":      {"gateway", "controller", "internal/routing", "lb/l7", "agent/internal/gatewayrows", "testbed/gatewaysuite"},
-	"flows":        {"flow", "ui", "agent/internal/flows", "datapath/bpf", "lb/l7/observe", "testbed/hubblecli"},
-	"modules":      {"testbed/kubernetes", "deploy/package"},
+	"install": {
+		"k8s/install", "k8s/relay", "k8s/remote", "deploy", "controller", "internal/nodeapi", "internal/svid",
+		"internal/nodecreds", "internal/caholder", "internal/cilium", "internal/connectivity", "internal/clustersetdns",
+	},
+	"conformance": {"k8s", "agent/services", "internal/clustersetdns"},
+	"gateway": {
+		"gateway", "controller", "internal/routing", "lb/l7", "agent/internal/gatewayrows", "agent/internal/gatewaypath",
+		"agent/internal/gatewayobjects", "agent/internal/gatewayview", "testbed/gatewaysuite",
+	},
+	"flows": {
+		"flow", "ui", "agent/internal/flows", "agent/internal/flowexport", "agent/internal/flowmetrics", "agent/internal/fanout",
+		"datapath/bpf", "lb/l7/observe", "internal/flowjoin", "internal/proxyrecord", "internal/dashboards", "testbed/hubblecli",
+	},
+	"portable": {"cmd"},
+	"modules":  {"testbed/kubernetes", "deploy/package"},
+	"clients":  {"testbed/clients"},
+	"promises": {"internal/cmd/bench", "internal/cmd/fanin"},
 }
 
 func affectedAreas(files []string) []string {
@@ -46,11 +65,15 @@ func changedFiles(base string) ([]string, error) {
 			base = "main"
 		}
 	}
-	changed, err := output("git", "diff", "--name-only", "--merge-base", base)
+	return filesChangedSince(base)
+}
+
+func filesChangedSince(base string) ([]string, error) {
+	changed, err := output("git", "-c", "core.quotePath=false", "diff", "--name-only", "--merge-base", base)
 	if err != nil {
 		return nil, err
 	}
-	added, err := output("git", "ls-files", "--others", "--exclude-standard")
+	added, err := output("git", "-c", "core.quotePath=false", "ls-files", "--others", "--exclude-standard")
 	return strings.FieldsFunc(changed+"\n"+added, func(r rune) bool { return r == '\n' }), err
 }
 

@@ -23,8 +23,9 @@ type runner struct {
 	report    report
 }
 
-// execute runs all steps, also after one has failed, and prints the report.
-func execute(ctx context.Context, steps []step) (err error) {
+// execute runs all steps, also after one has failed, and prints the report. It
+// calls finished, unless nil, for each step that was not interrupted.
+func execute(ctx context.Context, steps []step, finished func(step, stepResult) error) (err error) {
 	var r runner
 	if keep := os.Getenv("KEEP"); keep == "" {
 		r.results, err = os.MkdirTemp("", "causeway-test")
@@ -45,18 +46,26 @@ func execute(ctx context.Context, steps []step) (err error) {
 	var failures []error
 	for i, s := range steps {
 		fmt.Printf("=== [%d/%d] %s\n", i+1, len(steps), s.name)
-		began := time.Now()
-		if err := r.run(ctx, s); err != nil {
+		began, before := time.Now(), r.report
+		err := r.run(ctx, s)
+		if err != nil {
 			failures = append(failures, fmt.Errorf("%s: %w", s.name, err))
 		}
 		if ctx.Err() != nil {
 			return errors.New("interrupted")
 		}
-		fmt.Printf("--- %s: %.0f s\n", s.name, time.Since(began).Seconds())
+		took := time.Since(began).Round(time.Second).Seconds()
+		fmt.Printf("--- %s: %.0f s\n", s.name, took)
+		if finished != nil {
+			failures = append(failures, finished(s, stepResult{
+				Name: s.name, Passed: err == nil, Seconds: took, Skipped: r.report.lacking - before.lacking,
+				Missed: missedTargets(r.report.promises[len(before.promises):]),
+			}))
+		}
 	}
 	r.report.print(os.Stdout)
 	if testenv.InCI() && len(r.report.unmet) > 0 {
-		failures = append(failures, errors.New("with CI=true, tests may be skipped only for their tier or a kernel feature"))
+		failures = append(failures, errors.New("with CI=true, tests may be skipped only for their tier, a kernel feature or the race detector"))
 	}
 	return errors.Join(failures...)
 }
@@ -68,7 +77,10 @@ func (r *runner) run(ctx context.Context, s step) error {
 	events := filepath.Join(r.results, strings.Join(words.FindAllString(s.name, 8), "-")+".json")
 	// The lint task runs vet.
 	args := []string{
-		"--format=pkgname", "--hide-summary=skipped", "--jsonfile", events, "--", "-vet=off", "-count=1", "-timeout=60m",
+		"--format=pkgname", "--hide-summary=skipped", "--jsonfile", events, "--", "-vet=off", "-timeout=60m",
+	}
+	if !s.cached || os.Getenv("NOCACHE") != "" {
+		args = append(args, "-count=1")
 	}
 	if s.race && hasRaceDetector() {
 		args = append(args, "-race")
@@ -79,11 +91,12 @@ func (r *runner) run(ctx context.Context, s step) error {
 	cmd.Dir = s.module
 	cmd.Env = slices.Concat(os.Environ(), s.env, []string{
 		testenv.TierVariable + "=" + string(s.tier),
+		testenv.MachineVariable + "=" + machine(),
 		"RESULTS=" + r.results,
 		"RAPID_SEED=" + cmp.Or(os.Getenv("RAPID_SEED"), "1"),
 		"GORACE=atexit_sleep_ms=0",
 	})
-	if !slices.Contains(s.env, holdPromises) {
+	if !s.measures() {
 		cmd.Env = append(cmd.Env, "GOGC=400") // memory is cheaper than CPU here
 	}
 	failed := cmd.Run()

@@ -21,6 +21,7 @@ type test struct {
 	tag    string       // build constraint of its file, unless Linux satisfies it
 	tier   testenv.Tier // empty without a declaration
 	area   testenv.Area
+	noRace bool // it calls testenv.WithoutRace
 }
 
 // gatewaySuite's test is a program that tests in testbed/e2e run.
@@ -66,6 +67,10 @@ func testsIn(root fs.FS, name string) (tests []test, err error) {
 		}
 		t := test{module: module, dir: path.Dir(name), name: fn.Name.Name, tag: tag}
 		for _, statement := range fn.Body.List {
+			if s, ok := statement.(*ast.ExprStmt); ok && isTest(fn) && exemptsFromRace(s.X) {
+				t.noRace = true
+				continue
+			}
 			if s, ok := statement.(*ast.ExprStmt); ok && isTest(fn) && t.tier == "" {
 				if t.tier, t.area = declaration(s.X); t.tier != "" {
 					continue
@@ -73,8 +78,8 @@ func testsIn(root fs.FS, name string) (tests []test, err error) {
 			}
 			// No step would select the code behind such a declaration.
 			for node := range ast.Preorder(statement) {
-				if _, area := declaration(node); area != "" {
-					return nil, fmt.Errorf("%s: %s: call testenv.Merge or testenv.Release once, at the start of a top-level test", name, t.name)
+				if _, area := declaration(node); area != "" || exemptsFromRace(node) {
+					return nil, fmt.Errorf("%s: %s: call testenv.Merge, Release or WithoutRace once, at the start of a top-level test", name, t.name)
 				}
 			}
 		}
@@ -103,6 +108,11 @@ func declaration(node ast.Node) (testenv.Tier, testenv.Area) {
 		return tier, testenv.Area(testenvName(call.Args[1]))
 	}
 	return "", ""
+}
+
+func exemptsFromRace(node ast.Node) bool {
+	call, ok := node.(*ast.CallExpr)
+	return ok && testenvName(call.Fun) == "withoutrace"
 }
 
 // testenvName returns "store" for the expression testenv.Store.

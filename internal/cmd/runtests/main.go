@@ -3,13 +3,15 @@
 //
 //	runtests default [go test arguments]
 //	runtests merge
-//	runtests release [-base REVISION] [AREA[,AREA]...]
+//	runtests release [-base REVISION] [-again] [AREA[,AREA]...]
+//	runtests results
 //	runtests quick [-base REVISION] [-importers few|all]
 //	runtests promises
 //	runtests list
 //
 // With KEEP=DIRECTORY it keeps the output of go test -json, and the logs of
-// failed test-beds, in that directory.
+// failed test-beds, in that directory. With NOCACHE=1 it reuses no results from
+// Go's test cache.
 package main
 
 import (
@@ -35,7 +37,7 @@ func main() {
 	}
 }
 
-var errUsage = errors.New("usage: runtests default|merge|release|quick|promises|list")
+var errUsage = errors.New("usage: runtests default|merge|release|results|quick|promises|list")
 
 func run(ctx context.Context, args []string) error {
 	if len(args) == 0 {
@@ -45,14 +47,66 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	if args[0] == "list" {
+	switch args[0] {
+	case "list":
 		return list(tests)
+	case "release":
+		return release(ctx, tests, args[1:])
+	case "results":
+		return withRecord(func(r *record, commit string) error {
+			r.print(os.Stdout, areaNames(), commit)
+			return nil
+		})
 	}
 	steps, err := choose(tests, args[0], args[1:])
 	if err != nil || len(steps) == 0 {
 		return err
 	}
-	return execute(ctx, steps)
+	return execute(ctx, steps, nil)
+}
+
+func release(ctx context.Context, tests []test, args []string) error {
+	flags := flag.NewFlagSet("release", flag.ContinueOnError)
+	base := baseFlag(flags)
+	again := flags.Bool("again", false, "repeat the steps that have passed on this source")
+	if err := flags.Parse(args); err != nil {
+		return err
+	}
+	names := strings.Fields(strings.ReplaceAll(strings.Join(flags.Args(), " "), ",", " "))
+	switch {
+	case len(names) == 0:
+		names = areaNames()
+	case slices.Equal(names, []string{"changed"}):
+		files, err := changedFiles(*base)
+		if err != nil {
+			return err
+		}
+		names = affectedAreas(files)
+		fmt.Println("affected areas:", names)
+	}
+	steps, err := releaseSteps(tests, names)
+	if err != nil || len(steps) == 0 {
+		return err
+	}
+	return withRecord(func(r *record, commit string) error {
+		return resume(ctx, os.Stdout, r, commit, steps, *again, execute)
+	})
+}
+
+func withRecord(f func(r *record, commit string) error) error {
+	commit, err := currentSource()
+	if err != nil {
+		return err
+	}
+	r, err := loadRecord(recordFile)
+	if err != nil {
+		return err
+	}
+	return f(r, commit)
+}
+
+func baseFlag(flags *flag.FlagSet) *string {
+	return flags.String("base", "", "revision to compare with (default: origin/main, or main)")
 }
 
 func choose(tests []test, command string, args []string) ([]step, error) {
@@ -60,7 +114,7 @@ func choose(tests []test, command string, args []string) ([]step, error) {
 		return []step{customStep(args)}, nil
 	}
 	flags := flag.NewFlagSet(command, flag.ContinueOnError)
-	base := flags.String("base", "", "revision to compare with (default: origin/main, or main)")
+	base := baseFlag(flags)
 	importers := flags.String("importers", "few", "test the importers of a change: few or all")
 	if err := flags.Parse(args); err != nil {
 		return nil, err
@@ -71,23 +125,9 @@ func choose(tests []test, command string, args []string) ([]step, error) {
 	case "merge":
 		return mergeSteps(tests), nil
 	case "promises":
-		return releaseSteps(tests, []string{"promises"})
+		return []step{promisesStep("promises", tests, holdPromises)}, nil
 	case "quick":
 		return quickSteps(*base, *importers == "all")
-	case "release":
-		names := strings.Fields(strings.ReplaceAll(strings.Join(flags.Args(), " "), ",", " "))
-		switch {
-		case len(names) == 0:
-			names = areaNames()
-		case slices.Equal(names, []string{"changed"}):
-			files, err := changedFiles(*base)
-			if err != nil {
-				return nil, err
-			}
-			names = affectedAreas(files)
-			fmt.Println("affected areas:", names)
-		}
-		return releaseSteps(tests, names)
 	}
 	return nil, errUsage
 }

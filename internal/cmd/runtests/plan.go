@@ -20,6 +20,8 @@ type step struct {
 	args   []string // of go test
 	env    []string
 	race   bool
+	cached bool   // Go may reuse the results of unchanged packages
+	area   string // of the release tier
 	task   string // run instead of go test
 	// tests must all report a result, or the step fails.
 	tests []test
@@ -38,22 +40,17 @@ func (t test) kubernetesBed() bool {
 	return t.dir == e2e && strings.HasPrefix(t.name, "TestKubernetes")
 }
 
-// racy reports whether the race detector is worth its cost. It is not for tests
-// that watch other processes, and not for those that only compute.
-func (t test) racy() bool {
-	return !slices.Contains([]string{".", e2e, "internal/apicheck"}, t.dir) &&
-		t.area != testenv.Large && t.area != testenv.Testbed
-}
-
 // waiting are the packages whose tests take longest. They start first, so that
 // no CPU is idle at the end.
 var waiting = []string{"./datapath", "./kvstore", "./tunnel", "./clustermesh/gossip"}
 
 func defaultSteps(all []test) []step {
+	plain := filter(all, func(t test) bool { return t.basic() && t.dir != e2e })
 	return []step{
-		whole("default: unit and kernel tests", testenv.TierDefault, false,
-			filter(all, func(t test) bool { return t.basic() && t.dir != e2e })),
-		named("default: test-beds", testenv.TierDefault,
+		whole("default: unit and kernel tests", testenv.TierDefault, false, filter(plain, test.cacheable)),
+		whole("default: tests that run the go command", testenv.TierDefault, false,
+			filter(plain, func(t test) bool { return !t.cacheable() })),
+		named("default: test-beds", testenv.TierDefault, false,
 			filter(all, func(t test) bool { return t.basic() && t.dir == e2e })),
 	}
 }
@@ -61,10 +58,9 @@ func defaultSteps(all []test) []step {
 // mergeSteps are the steps that CI adds to the default tier.
 func mergeSteps(all []test) []step {
 	race := whole("merge: unit tests with -race", testenv.TierUnit, true,
-		filter(all, func(t test) bool { return t.basic() && t.racy() }))
-	client := named("merge: the client-only build", testenv.TierUnit, filter(all, func(t test) bool { return t.tag == "!linux || client" }))
-	client.args, client.race = append(client.args, "-tags=client"), false
-	return append([]step{race, client}, byPackage("merge", testenv.TierMerge,
+		filter(all, func(t test) bool { return t.basic() && t.racy() && t.concurrent() }))
+	race.cached = true // what the go command does for a test is not run with -race
+	return append([]step{race}, byPackage("merge", testenv.TierMerge, false,
 		filter(all, func(t test) bool { return t.ordinary() && t.tier == testenv.TierMerge }))...)
 }
 
@@ -73,29 +69,41 @@ func areaNames() (names []string) {
 	for _, area := range testenv.Areas {
 		names = append(names, string(area))
 	}
-	return append(names, "clsact", "race", "modules", "clients", "sig-network", "policy-suites", "kernels", "machine", "promises")
+	return append(names, "clsact", "race", "portable", "modules", "clients", "sig-network", "policy-suites", "kernels", "machine", "promises")
 }
 
 func releaseSteps(all []test, areas []string) (steps []step, err error) {
-	for _, area := range areas {
+	for i, area := range areas {
+		if slices.Contains(areas[:i], area) {
+			continue
+		}
 		if !slices.Contains(areaNames(), area) {
 			return nil, fmt.Errorf("there is no area %q: use changed, or any of %s", area, strings.Join(areaNames(), ", "))
 		}
-		steps = append(steps, areaSteps(all, area)...)
+		for _, s := range areaSteps(all, area) {
+			s.area = area
+			steps = append(steps, s)
+		}
 	}
 	return steps, nil
 }
 
 func areaSteps(all []test, area string) []step {
 	name := "release " + area
-	suite := func(t test) bool { return t.tag == "promises" && strings.HasPrefix(t.name, "TestPolicySuite") }
 	switch area {
 	case "clsact":
-		s := named(name, testenv.TierRelease, filter(all, func(t test) bool { return t.basic() && t.dir == "datapath" }))
-		s.race = false
-		return []step{s}
+		tests := filter(all, func(t test) bool { return t.basic() && t.dir == "datapath" })
+		return []step{named(name, testenv.TierRelease, false, tests)}
 	case "race":
-		return []step{whole(name, testenv.TierDefault, true, filter(all, func(t test) bool { return t.basic() && t.racy() }))}
+		racy := filter(all, func(t test) bool { return t.ordinary() && t.racy() })
+		merge := filter(racy, func(t test) bool { return t.tier == testenv.TierMerge })
+		return append([]step{whole(name, testenv.TierDefault, true, filter(racy, test.basic))},
+			byPackage(name, testenv.TierMerge, true, merge)...)
+	case "portable":
+		client := named(name+": the client-only build", testenv.TierUnit, false,
+			filter(all, func(t test) bool { return t.tag == "!linux || client" }))
+		client.args = append(client.args, "-tags=client")
+		return []step{client, {name: name + ": macOS and Windows", task: "build:clients"}}
 	case "modules":
 		// With the flags that Kubernetes is built with, little is compiled again.
 		kubernetes := moduleStep(name, "testbed/kubernetes", all)
@@ -106,23 +114,39 @@ func areaSteps(all []test, area string) []step {
 	case "sig-network":
 		return []step{{name: name, task: "test:kubernetes"}}
 	case "policy-suites":
-		return []step{{name: name, task: "test:policy", tests: filter(all, suite)}}
+		return []step{{name: name, task: "test:policy", tests: filter(all, test.policySuite)}}
 	case "machine":
 		return []step{{name: name, task: "test:machine", tests: filter(all, func(t test) bool { return t.name == "TestMachine" })}}
 	case "promises":
-		s := named(name, testenv.TierRelease, filter(all, func(t test) bool {
-			return t.dir == e2e && (t.tag == "promises" && !suite(t) || slices.Contains(measuring, t.name))
-		}))
-		s.args, s.env = append(s.args, "-tags=promises", "-parallel=1"), []string{holdPromises}
-		return []step{s}
+		return []step{promisesStep(name, all, reportPromises)}
 	}
-	return byPackage(name, testenv.TierRelease, filter(all, func(t test) bool {
+	return byPackage(name, testenv.TierRelease, true, filter(all, func(t test) bool {
 		return t.ordinary() && t.tier == testenv.TierRelease && t.area == testenv.Area(area)
 	}))
 }
 
-// holdPromises makes tests fail when they miss a performance target.
-const holdPromises = "CAUSEWAY_PROMISES=1"
+func (t test) policySuite() bool {
+	return t.tag == "promises" && strings.HasPrefix(t.name, "TestPolicySuite")
+}
+
+// Both make tests measure performance targets. Only holdPromises makes a missed
+// one a failure: whether a machine meets a figure must not block a release.
+const (
+	holdPromises   = "CAUSEWAY_PROMISES=1"
+	reportPromises = "CAUSEWAY_PROMISES=report"
+)
+
+func promisesStep(name string, all []test, mode string) step {
+	s := named(name, testenv.TierRelease, false, filter(all, func(t test) bool {
+		return t.dir == e2e && (t.tag == "promises" && !t.policySuite() || slices.Contains(measuring, t.name))
+	}))
+	s.args, s.env = append(s.args, "-tags=promises", "-parallel=1", "-timeout=3h"), []string{mode}
+	return s
+}
+
+func (s step) measures() bool {
+	return slices.Contains(s.env, holdPromises) || slices.Contains(s.env, reportPromises)
+}
 
 // measuring are the end-to-end tests that check performance targets as they go.
 var measuring = []string{
@@ -159,11 +183,14 @@ func whole(name string, tier testenv.Tier, race bool, tests []test) step {
 	rest := filter(all, func(p string) bool { return !slices.Contains(first, p) })
 	// Many tests wait for timers, so one package more than CPUs keeps them busy.
 	parallel := fmt.Sprint("-p=", runtime.NumCPU()+1)
-	return step{name: name, tier: tier, race: race, tests: tests, args: slices.Concat([]string{parallel}, first, rest)}
+	return step{
+		name: name, tier: tier, race: race, tests: tests, args: slices.Concat([]string{parallel}, first, rest),
+		cached: !slices.ContainsFunc(tests, func(t test) bool { return !t.cacheable() }),
+	}
 }
 
 // named runs exactly the given tests of one package.
-func named(name string, tier testenv.Tier, tests []test) step {
+func named(name string, tier testenv.Tier, race bool, tests []test) step {
 	var names []string
 	for _, t := range tests {
 		names = append(names, t.name)
@@ -173,20 +200,27 @@ func named(name string, tier testenv.Tier, tests []test) step {
 		parallel = "-parallel=4" // tests on the one shared bed
 	}
 	return step{
-		name: name, tier: tier, tests: tests, race: slices.ContainsFunc(tests, test.racy),
+		name: name, tier: tier, tests: tests, race: race,
 		args: append(packages(tests), parallel, "-run=^("+strings.Join(names, "|")+")$"),
 	}
 }
 
 // byPackage returns a step for each package, and a last one for the tests with
-// a Kubernetes bed, which gets the machine to itself.
-func byPackage(name string, tier testenv.Tier, tests []test) (steps []step) {
+// a Kubernetes bed, which gets the machine to itself. With race, a package has a
+// second step for the tests that are exempt from the race detector.
+func byPackage(name string, tier testenv.Tier, race bool, tests []test) (steps []step) {
 	plain := filter(tests, func(t test) bool { return !t.kubernetesBed() })
 	for _, p := range packages(plain) {
-		steps = append(steps, named(name+": "+p, tier, filter(plain, func(t test) bool { return "./"+t.dir == p })))
+		own := filter(plain, func(t test) bool { return "./"+t.dir == p })
+		if racy := filter(own, func(t test) bool { return race && t.racy() }); len(racy) > 0 {
+			steps = append(steps, named(name+": "+p+" with -race", tier, true, racy))
+		}
+		if rest := filter(own, func(t test) bool { return !race || !t.racy() }); len(rest) > 0 {
+			steps = append(steps, named(name+": "+p, tier, false, rest))
+		}
 	}
 	if rest := filter(tests, test.kubernetesBed); len(rest) > 0 {
-		steps = append(steps, named(name+": Kubernetes test-bed", tier, rest))
+		steps = append(steps, named(name+": Kubernetes test-bed", tier, false, rest))
 	}
 	return steps
 }

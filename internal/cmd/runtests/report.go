@@ -25,10 +25,11 @@ type event struct {
 // A report sums up the results of all steps.
 type report struct {
 	passed, failed, skipped int
+	lacking                 int // of those skipped, the ones in unmet
 	// Skipped tests by reason. Those in unmet fail a CI run.
-	unmet, kernel map[string][]string
-	slow          []event
-	promises      []string
+	unmet, excused map[string][]string
+	slow           []event
+	promises       []string
 }
 
 var logLine = regexp.MustCompile(`^\s+\S+\.go:\d+: (.*)`)
@@ -49,7 +50,7 @@ func (r *report) read(events io.Reader, s step) error {
 		case "output":
 			if m := logLine.FindStringSubmatch(e.Output); m != nil {
 				logged[id] = m[1]
-				if row, ok := strings.CutPrefix(m[1], "PROMISE\t"); ok && slices.Contains(s.env, holdPromises) {
+				if row, ok := strings.CutPrefix(m[1], "PROMISE\t"); ok && s.measures() {
 					r.promises = append(r.promises, row)
 				}
 			}
@@ -85,8 +86,10 @@ func (r *report) read(events io.Reader, s step) error {
 
 func (r *report) skip(name, reason string) {
 	group := &r.unmet
-	if strings.HasPrefix(reason, testenv.SkipKernel) {
-		group = &r.kernel
+	if strings.HasPrefix(reason, testenv.SkipKernel) || strings.HasPrefix(reason, testenv.SkipRace) {
+		group = &r.excused
+	} else {
+		r.lacking++
 	}
 	if *group == nil {
 		*group = map[string][]string{}
@@ -106,7 +109,7 @@ func (r *report) print(w io.Writer) {
 		table.Flush()
 	}
 	var install []string
-	for _, group := range []map[string][]string{r.kernel, r.unmet} {
+	for _, group := range []map[string][]string{r.excused, r.unmet} {
 		for _, reason := range slices.Sorted(maps.Keys(group)) {
 			fmt.Fprintf(w, "SKIPPED, %s:\n  %s\n", cmp.Or(reason, "without a reason"), strings.Join(group[reason], "\n  "))
 			if names, ok := strings.CutPrefix(reason, testenv.SkipPackage); ok {

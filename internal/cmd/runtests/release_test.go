@@ -1,0 +1,79 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestReleaseRunResumes(t *testing.T) {
+	path := filepath.Join(t.TempDir(), recordFile)
+	steps := []step{{name: "a1", area: "a"}, {name: "a2", area: "a"}, {name: "b1", area: "b"}}
+	for _, c := range []struct {
+		name, commit         string
+		again                bool
+		stopAt, fails, lacks string // names of steps
+		ran                  []string
+		printed              []string
+	}{
+		{name: "interrupted", commit: "c1", stopAt: "a2", ran: []string{"a1"},
+			printed: []string{`a +incomplete +c1 +1m0s`, `b +never run`}},
+		{name: "resumed", commit: "c1", fails: "b1", ran: []string{"a2", "b1"},
+			printed: []string{`1 of 3 steps have passed`, `a +passed +c1 +2m0s`, `b +failed +c1`}},
+		{name: "a failed step is repeated", commit: "c1", lacks: "b1", ran: []string{"b1"},
+			printed: []string{`b +incomplete +c1 +1m0s`}},
+		{name: "so is one that skipped tests", commit: "c1", ran: []string{"b1"}, printed: []string{`b +passed`}},
+		{name: "nothing is left", commit: "c1", printed: []string{`a +passed`, `missed target: a1: 2ms, claimed 1ms`}},
+		{name: "again", commit: "c1", again: true, ran: []string{"a1", "a2", "b1"}},
+		{name: "another commit", commit: "c2", stopAt: "a2", ran: []string{"a1"},
+			printed: []string{`a +incomplete +c2 +1m0s`, `b +passed +c1 \(not current\)`}},
+	} {
+		r, err := loadRecord(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var ran []string
+		run := func(_ context.Context, steps []step, finished func(step, stepResult) error) error {
+			for _, s := range steps {
+				if s.name == c.stopAt {
+					return errors.New("interrupted")
+				}
+				ran = append(ran, s.name)
+				result := stepResult{Name: s.name, Passed: s.name != c.fails, Seconds: 60}
+				result.Missed = missedTargets([]string{s.name + "\t1ms\t2ms\tMISSED", "other\t1s\t1ms\tkept"})
+				if s.name == c.lacks {
+					result.Skipped = 1
+				}
+				if err := finished(s, result); err != nil {
+					t.Fatal(err)
+				}
+			}
+			return nil
+		}
+		var out strings.Builder
+		err = resume(t.Context(), &out, r, c.commit, steps, c.again, run)
+		if !slices.Equal(ran, c.ran) || (err != nil) != (c.stopAt != "") {
+			t.Errorf("%s: ran %q (%v), want %q", c.name, ran, err, c.ran)
+		}
+		for _, want := range c.printed {
+			if !regexp.MustCompile(want).MatchString(out.String()) || strings.Contains(out.String(), "other:") {
+				t.Errorf("%s: want %q, and no target that was kept:\n%s", c.name, want, &out)
+			}
+		}
+	}
+}
+
+func TestDamagedRecordIsRejected(t *testing.T) {
+	path := filepath.Join(t.TempDir(), recordFile)
+	if err := os.WriteFile(path, []byte(`{"areas":`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := loadRecord(path); err == nil || !strings.Contains(err.Error(), "delete it") {
+		t.Errorf("got %v", err)
+	}
+}
