@@ -96,3 +96,6 @@ func (d *Datapath) ForgetSequenceNumbers() (err error) {
 	}
 	return err
 }
+
+// SourceHidden is the flag of policy.Sighting.Source for a proxy's or NAT's address.
+const SourceHidden = sourceHidden

@@ -201,8 +201,18 @@ func TestHiddenClientsFailClosed(t *testing.T) {
 			"all addresses":        {allowCIDR(all), "[true true true]"},
 			"an external deny":     {denyCIDR(elsewhere), "[true false true]"},
 		} {
-			backend.enforce(policy.Ingress, c.rules...)
-			var got []bool
+			set := backend.enforce(policy.Ingress, c.rules...)
+			var got, inProxy []bool
+			for _, who := range []identity.Number{client.row.Identity, identity.World, identity.Ingress} {
+				s, err := backend.node.dp.Policies().View().Standing(&policy.Sighting{
+					Direction: policy.Ingress, Pod: backend.addr(), Peer: n.podSide(), PeerIdentity: who, Source: datapath.SourceHidden,
+				})
+				must(t, err)
+				inProxy = append(inProxy, set.Judge(policy.Ingress, s.Peers, policy.TCP, at.Port(), false).Allowed)
+			}
+			if fmt.Sprint(inProxy) != c.want {
+				t.Errorf("the proxy of %s under %s: %v, want %s", backend.addr(), name, inProxy, c.want)
+			}
 			for _, dial := range clients {
 				got = append(got, backend.node.admits(t, dial, 1))
 			}
@@ -213,14 +223,22 @@ func TestHiddenClientsFailClosed(t *testing.T) {
 	}
 }
 
-// A peer that claims a local pod's address for an external client gains nothing.
-func TestPeerCannotRelayForLocalAddress(t *testing.T) {
-	m := newOutsideMesh(t, options{}, 1, 2)
+// In chained mode, a client that a peer relays is not left to the primary plugin.
+// And a peer that claims a local pod's address for it gains nothing.
+func TestClientRelayedByPeer(t *testing.T) {
+	m := newOutsideMesh(t, options{chained: true}, 1, 2)
 	n, client := m.nodes[0], newClient(t, m)
-	backend := m.nodes[1].addPod(300)
+	backend := m.nodes[1].addChainedPod(300)
 	backend.ns.do(t, func() { serveEcho(t, netip.AddrPortFrom(backend.addr(), 7080)) })
 	n.openOutside(n.nodePort(), false, backend)
-	backend.enforce(policy.Ingress, allowCIDR(single(client.addr))...)
+	for _, cidr := range []netip.Prefix{n.row.PodCIDRs[0], single(client.addr)} {
+		set := backend.enforce(policy.Ingress, allowCIDR(cidr)...)
+		betweenClusters := datapath.Subject{Endpoint: backend.row, Set: set.ID}
+		backend.node.ns.do(t, func() { must(t, backend.node.dp.Policies().Move(betweenClusters)) })
+		if got := backend.node.admits(t, client.ns.dialer(t, "tcp", n.nodePort()), 1); got != cidr.Contains(client.addr) {
+			t.Errorf("under %s: admitted = %v", cidr, got)
+		}
+	}
 	local := backend.address()
 	local.Prefix = single(client.addr)
 	must(t, backend.node.dp.Addresses().Update(t.Context(), local))
