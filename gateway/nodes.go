@@ -31,7 +31,7 @@ func reservedPort(p routing.Port, standalone bool) string {
 		return "SSH"
 	case tcp && (n == 2379 || n == 2380):
 		return "etcd"
-	case n >= 7956 && n <= 7965, !tcp && (n == 4789 || n == 8473 || n == 51871 || n == 51872):
+	case n >= 7956 && n <= 7968, n >= 7970 && n <= 7972, !tcp && (n == 4789 || n == 8473 || n == 51871 || n == 51872):
 		return "Causeway"
 	case standalone:
 		return ""
