@@ -110,7 +110,7 @@ var layers = []layer{
 	{folder: "agent/reconcile", may: []string{"identity", "clustermesh/table"}, why: "it makes any target agree with any table: what is in them is for others",
 		tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/proxy", may: []string{"internal/inspection", "agent/internal/inspectkeys", "internal/proxyrecord", "agent/api", "agent/internal/gatewayrows", "clustermesh/table", "companion", "identity", "identity/pki", "lb", "lb/l7/state", "lb/l7/xds", "policy"}, why: "it only reads rows: which channel brought them is for others",
-		tests: []string{"agent/services", "clustermesh/table/tabletest", "kvstore", "lb/l7"}},
+		tests: []string{"agent/services", "clustermesh/table/tabletest", "kvstore", "lb/l7", "internal/unroot"}},
 	{folder: "agent/internal/gatewayobjects", may: []string{"agent/api", "clustermesh/table", "gateway", "identity", "internal/routing/publish", "k8s", "internal/kv", "lb"},
 		why: "it reaches the agents that serve gateways only through etcd", tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/internal/flowmetrics", may: []string{"flow", "flow/hubble", "identity"}, why: "it only counts records", tests: []string{"lb"}},

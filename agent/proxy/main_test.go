@@ -10,12 +10,20 @@ import (
 
 // The test's own binary is the proxy that tests of its supervision start.
 func TestMain(m *testing.M) {
-	if version := os.Getenv(beProxy); version != "" {
-		if err := runTestProxy(version); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		os.Exit(0)
+	var err error
+	switch version := os.Getenv(beProxy); {
+	case len(os.Args) > 1 && os.Args[1] == inPod:
+		err = enterPod()
+	case len(os.Args) > 1 && os.Args[1] == confined:
+		err = runConfinedProxy()
+	case version != "":
+		err = runTestProxy(version)
+	default:
+		goleak.VerifyTestMain(m)
 	}
-	goleak.VerifyTestMain(m)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	os.Exit(0)
 }

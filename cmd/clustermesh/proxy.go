@@ -10,6 +10,7 @@ import (
 
 	"causeway/cmd/clustermesh/heap"
 	"causeway/datapath"
+	"causeway/internal/unroot"
 	"causeway/lb/l7"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/gate"
@@ -58,16 +59,14 @@ it accepts keys for TLS inspection.`,
 				cfg.Limits = exchange.GatewayLimits()
 				heap.Frugal()
 			}
-			if cfg.Gateway && !cfg.Standalone {
-				if err := confineGateway(&cfg); err != nil {
-					return err
-				}
-			}
 			if !cfg.Gateway && !cfg.Standalone {
 				cfg.KeysUser = state.KeysUID
 			}
 			if cfg.Log, err = newLogger(level); err != nil {
 				return err
+			}
+			if unroot.Restarted() { // RunConfined has passed on the results of the steps below.
+				return l7.RunConfined(c.Context(), cfg)
 			}
 			if cfg.Version, err = l7.BuildID(); err != nil {
 				return err
@@ -83,7 +82,10 @@ it accepts keys for TLS inspection.`,
 			if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 				cfg.Log.Warn("failed to set no_new_privs; the proxy could gain privileges", "error", err)
 			}
-			return l7.Run(c.Context(), cfg)
+			if cfg.Standalone {
+				return l7.Run(c.Context(), cfg)
+			}
+			return l7.RunConfined(c.Context(), cfg)
 		},
 	}
 	f := c.Flags()

@@ -26,10 +26,19 @@ var keptEnv = []string{
 	"TZ", "LOCALDOMAIN", "RES_OPTIONS", "HOSTALIASES", "LD_LIBRARY_PATH",
 }
 
+// SecretDirs are where the agent's pod has its ServiceAccount tokens and mounted
+// Secrets. Kubernetes makes those readable by every user.
+var SecretDirs = []string{"/var/run/secrets", "/run/secrets", "/etc/causeway-secrets"}
+
 // Sandbox describes the process after [Exec].
 type Sandbox struct {
 	// ID is its user and group ID.
 	ID int
+	// KeepRoot leaves its user and capabilities unchanged, for a later [Switch].
+	// The new program then calls [Files] instead of [Resume].
+	KeepRoot bool
+	// Env lists NAME=value pairs that it gets in addition to the runtime's settings.
+	Env []string
 	// Hidden lists directories that it must not read, whatever their modes. If
 	// any exists, it gets its own mount namespace.
 	Hidden []string
@@ -64,11 +73,17 @@ func (s Sandbox) exec() error {
 	if err != nil {
 		return err
 	}
-	if err := dropPrivileges(s.ID); err != nil {
-		return fmt.Errorf("cannot switch to user %d, which needs CAP_SETUID, CAP_SETGID and CAP_SETPCAP: %w", s.ID, err)
+	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
+		return os.NewSyscallError("setting no_new_privs", err)
+	}
+	if !s.KeepRoot {
+		if err := dropPrivileges(s.ID); err != nil {
+			return fmt.Errorf("cannot switch to user %d, which needs CAP_SETUID, CAP_SETGID and CAP_SETPCAP: %w", s.ID, err)
+		}
 	}
 	// Unlike the binary's path, this still works after an upgrade has replaced it.
-	return fmt.Errorf("cannot restart as user %d: %w", s.ID, syscall.Exec("/proc/self/exe", os.Args, env))
+	err = syscall.Exec("/proc/self/exe", os.Args, append(env, s.Env...))
+	return fmt.Errorf("cannot restart as user %d: %w", os.Geteuid(), err)
 }
 
 // hide covers directories with empty file systems, for the calling thread.
@@ -103,10 +118,18 @@ func passOn(files []*os.File) (env []string, err error) {
 	}
 	var numbers []string
 	for _, f := range files {
-		if _, err := unix.FcntlInt(f.Fd(), unix.F_SETFD, 0); err != nil {
+		// Fd would make a listener blocking, in all processes that share it.
+		raw, err := f.SyscallConn()
+		if err != nil {
+			return nil, err
+		}
+		closed := raw.Control(func(fd uintptr) {
+			_, err = unix.FcntlInt(fd, unix.F_SETFD, 0)
+			numbers = append(numbers, strconv.Itoa(int(fd)))
+		})
+		if err := errors.Join(closed, err); err != nil {
 			return nil, os.NewSyscallError("fcntl", err)
 		}
-		numbers = append(numbers, strconv.Itoa(int(f.Fd())))
 	}
 	for _, name := range keptEnv {
 		if value, ok := os.LookupEnv(name); ok {
@@ -118,9 +141,6 @@ func passOn(files []*os.File) (env []string, err error) {
 
 // dropPrivileges prepares the calling thread for exec.
 func dropPrivileges(id int) error {
-	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
-		return os.NewSyscallError("setting no_new_privs", err)
-	}
 	for capability := uintptr(0); ; capability++ {
 		err := unix.Prctl(unix.PR_CAPBSET_DROP, capability, 0, 0, 0)
 		if err == unix.EINVAL && capability > 0 { // The kernel has no more.
@@ -159,11 +179,19 @@ func Resume() (files []*os.File, err error) {
 	if os.Getuid() == 0 || os.Geteuid() == 0 || held != [2]unix.CapUserData{} {
 		return nil, fmt.Errorf("%s is set, but the process still has privileges; unset it", filesEnv)
 	}
-	// Exec has named the process "exe". The name is only for ps and top.
-	_ = os.WriteFile("/proc/self/comm", []byte(filepath.Base(os.Args[0])), 0)
+	if files, err = Files(); err != nil {
+		return nil, err
+	}
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {
 		return nil, os.NewSyscallError("disabling core dumps and ptrace", err)
 	}
+	return files, nil
+}
+
+// Files is [Resume] for a process that has kept root.
+func Files() (files []*os.File, err error) {
+	// Exec has named the process "exe". The name is only for ps and top.
+	_ = os.WriteFile("/proc/self/comm", []byte(filepath.Base(os.Args[0])), 0)
 	for number := range strings.FieldsSeq(os.Getenv(filesEnv)) {
 		fd, err := strconv.Atoi(number)
 		if err != nil {

@@ -29,21 +29,35 @@ type admin struct {
 	work      sync.WaitGroup
 }
 
-func (p *proxy) serveAdmin() (*admin, error) {
-	a := &admin{}
-	if p.cfg.Admin == "" {
-		return a, nil
-	}
-	calls, err := listenUnix(p.cfg.Admin)
+// adminSockets serve the admin API and the handover of listeners.
+type adminSockets struct{ calls, listeners net.Listener }
+
+func listenAdmin(path string) (*adminSockets, error) {
+	calls, err := listenUnix(path)
 	if err != nil {
 		return nil, err
 	}
-	if a.listeners, err = listenUnix(p.cfg.Admin + ".fds"); err != nil {
+	listeners, err := listenUnix(path + ".fds")
+	if err != nil {
 		calls.Close()
 		return nil, err
 	}
+	return &adminSockets{calls, listeners}, nil
+}
+
+func (p *proxy) serveAdmin() (_ *admin, err error) {
+	if p.cfg.Admin == "" {
+		return &admin{}, nil
+	}
+	sockets := p.cfg.admin
+	if sockets == nil {
+		if sockets, err = listenAdmin(p.cfg.Admin); err != nil {
+			return nil, err
+		}
+	}
+	a := &admin{listeners: sockets.listeners}
 	a.http = &http.Server{Handler: p.adminCalls(), ReadHeaderTimeout: 10 * time.Second}
-	a.work.Go(func() { a.http.Serve(calls) })
+	a.work.Go(func() { a.http.Serve(sockets.calls) })
 	a.work.Go(func() { p.handOnListeners(a.listeners) })
 	return a, nil
 }

@@ -55,6 +55,9 @@ type Config struct {
 	// Version is the binary's version, reported in ProxyStatus.
 	Version string
 	Log     *slog.Logger
+
+	// admin has the admin sockets if they were opened before root was dropped.
+	admin *adminSockets
 }
 
 const (

@@ -16,10 +16,6 @@ import (
 	"causeway/tunnel/transit/internal/privileged"
 )
 
-// secretDirs are where the agent's pod has its ServiceAccount tokens and mounted
-// Secrets. Kubernetes makes those readable by every user.
-var secretDirs = []string{"/var/run/secrets", "/run/secrets", "/etc/causeway-secrets"}
-
 // RunUnprivileged is [Run] as the user [transit.UID], without capabilities. It
 // executes the program again with the same arguments, which must lead to the
 // same call. It opens no port unless it has dropped all privileges.
@@ -37,7 +33,7 @@ func RunUnprivileged(ctx context.Context, dir string, log *slog.Logger) error {
 		return err
 	}
 	open := func() ([]*os.File, error) { return claim(here) }
-	return unroot.Exec(unroot.Sandbox{ID: transit.UID, Hidden: secretDirs, Open: open})
+	return unroot.Exec(unroot.Sandbox{ID: transit.UID, Hidden: unroot.SecretDirs, Open: open})
 }
 
 // Run is a node's transit process, with the caller's privileges. It follows the
