@@ -24,7 +24,8 @@ func (p *pod) enforce(d policy.Direction, rules ...policy.Rule) *policy.Set {
 	for i := range rules {
 		spec.Rules[i].Direction = d
 	}
-	set := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}}, &policy.End{Kind: policy.Pod}, nil)
+	policies := []*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}}
+	set := policy.Compile(policies, &policy.End{Kind: policy.Pod}, nil)
 	var cidrs []netip.Prefix
 	for _, n := range p.node.mesh.nodes {
 		cidrs = append(cidrs, n.row.PodCIDRs...)
@@ -35,7 +36,8 @@ func (p *pod) enforce(d policy.Direction, rules ...policy.Rule) *policy.Set {
 		must(t, kernel.PutSet(set))
 		must(t, kernel.PutRanges(index, nil))
 		must(t, kernel.PutPodCIDRs(index, cidrs, nil))
-		must(t, kernel.Move(datapath.Subject{Endpoint: p.row, Set: set.ID, Proxied: set.NeedsProxy(), Scope: everywhere}))
+		subject := datapath.Subject{Endpoint: p.row, Set: set.ID, Proxied: set.NeedsProxy(), Scope: everywhere}
+		must(t, kernel.Move(subject))
 		must(t, kernel.Attach(p.row.IfIndex))
 	})
 	return set
@@ -94,9 +96,10 @@ func TestPolicySeesOutsideClient(t *testing.T) {
 		n, client := m.nodes[0], newClient(t, m)
 		all, own := policy.Anywhere(client.addr), single(client.addr)
 		host := m.nodes[1]
+		firewall := identity.Endpoint{Address: host.row.Address, IfIndex: datapath.NodeLink, Identity: identity.Host}
 		backends := []*pod{
 			n.addPod(300), m.nodes[1].addPod(300), m.nodes[2].addPod(300),
-			{node: host, ns: host.ns, row: identity.Endpoint{Address: host.row.Address, IfIndex: datapath.NodeLink, Identity: identity.Host}},
+			{node: host, ns: host.ns, row: firewall},
 		}
 		for i, backend := range backends {
 			backend.ns.do(t, func() { serveEcho(t, netip.AddrPortFrom(backend.addr(), 7080)) })
@@ -125,7 +128,8 @@ func TestPolicySeesOutsideClient(t *testing.T) {
 				t.Errorf("a fragmented datagram to %s is denied", backend.addr())
 			}
 			denied, err := backend.node.dp.Policies().View().Denials()
-			if !slices.ContainsFunc(denied, func(s policy.Seen) bool { return s.Pod == backend.addr() && s.Peer == client.addr }) {
+			ofClient := func(s policy.Seen) bool { return s.Pod == backend.addr() && s.Peer == client.addr }
+			if !slices.ContainsFunc(denied, ofClient) {
 				t.Errorf("the denials of %s do not name the client: %+v, %v", backend.addr(), denied, err)
 			}
 			n.deleteOutsideTarget(backend)
@@ -205,7 +209,8 @@ func TestHiddenClientsFailClosed(t *testing.T) {
 			var got, inProxy []bool
 			for _, who := range []identity.Number{client.row.Identity, identity.World, identity.Ingress} {
 				s, err := backend.node.dp.Policies().View().Standing(&policy.Sighting{
-					Direction: policy.Ingress, Pod: backend.addr(), Peer: n.podSide(), PeerIdentity: who, Source: datapath.SourceHidden,
+					Direction: policy.Ingress, Pod: backend.addr(), Peer: n.podSide(),
+					PeerIdentity: who, Source: datapath.SourceHidden,
 				})
 				must(t, err)
 				inProxy = append(inProxy, set.Judge(policy.Ingress, s.Peers, policy.TCP, at.Port(), false).Allowed)
@@ -235,7 +240,8 @@ func TestClientRelayedByPeer(t *testing.T) {
 		set := backend.enforce(policy.Ingress, allowCIDR(cidr)...)
 		betweenClusters := datapath.Subject{Endpoint: backend.row, Set: set.ID}
 		backend.node.ns.do(t, func() { must(t, backend.node.dp.Policies().Move(betweenClusters)) })
-		if got := backend.node.admits(t, client.ns.dialer(t, "tcp", n.nodePort()), 1); got != cidr.Contains(client.addr) {
+		got := backend.node.admits(t, client.ns.dialer(t, "tcp", n.nodePort()), 1)
+		if got != cidr.Contains(client.addr) {
 			t.Errorf("under %s: admitted = %v", cidr, got)
 		}
 	}

@@ -26,7 +26,10 @@ func TestSharedAddressGoesThroughProxy(t *testing.T) {
 		}
 		want := func(what string, to netip.Addr, port uint16, proxied bool) {
 			t.Helper()
-			p := packet{srcMAC: client.row.MAC, dstMAC: client.row.HostMAC, src: client.addr(), dst: to, srcPort: port, dstPort: 443}
+			p := packet{
+				srcMAC: client.row.MAC, dstMAC: client.row.HostMAC,
+				src: client.addr(), dst: to, srcPort: port, dstPort: 443,
+			}
 			verdict, out := n.run(n.dp.PodProgram(), p.bytes(), skBuff{Ifindex: uint32(client.row.IfIndex)})
 			end := 14 + headerLen(to)
 			dst, _ := netip.AddrFromSlice(out[end-to.BitLen()/8 : end])

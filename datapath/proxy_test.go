@@ -326,7 +326,9 @@ func (n *node) dialAs(t *testing.T, who identity.Number, option int, to netip.Ad
 	return n.dialAsWithin(t, who, option, to, patience)
 }
 
-func (n *node) dialAsWithin(t *testing.T, who identity.Number, option int, to netip.AddrPort, timeout time.Duration) (net.Conn, error) {
+func (n *node) dialAsWithin(
+	t *testing.T, who identity.Number, option int, to netip.AddrPort, timeout time.Duration,
+) (net.Conn, error) {
 	t.Helper()
 	var source netip.Addr
 	for _, side := range n.row.PodSides() {

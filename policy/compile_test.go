@@ -76,7 +76,8 @@ func (w *world) block() netip.Prefix {
 
 func (w *world) peer() Peer {
 	return pick(w, Peer{Any: true}, Peer{Kind: Pod, Pods: w.selector()}, Peer{Kind: pick(w, Host, RemoteNode, World)},
-		Peer{Block: w.block(), Except: several(w, 1, w.block), Outside: w.IntN(3) == 0}, Peer{Name: pick[Pattern](w, "*.example", "*.a.example", "**.example"), Outside: w.IntN(2) == 0})
+		Peer{Block: w.block(), Except: several(w, 1, w.block), Outside: w.IntN(3) == 0},
+		Peer{Name: pick[Pattern](w, "*.example", "*.a.example", "**.example"), Outside: w.IntN(2) == 0})
 }
 
 func (w *world) port() Port {
@@ -89,7 +90,8 @@ func (w *world) policy() *Policy {
 	spec := Spec{Subject: w.selector(), Rules: several(w, 5, func() Rule {
 		r := Rule{Direction: pick(w, Egress, Ingress), Action: pick(w, Allow, Deny, Pass), Peers: several(w, 2, w.peer), Ports: several(w, 2, w.port)}
 		if p.Tier == Network && r.Action == Pass {
-			r.Action, r.Authenticated, r.L7 = Allow, w.IntN(4) == 0, pick(w, &L7{DNS: []Pattern{pick[Pattern](w, "a.*", "b.*")}},
+			r.Action, r.Authenticated, r.L7 = Allow, w.IntN(4) == 0, pick(w,
+				&L7{DNS: []Pattern{pick[Pattern](w, "a.*", "b.*")}},
 				&L7{ServerNames: []Pattern{pick[Pattern](w, "a.example", "*")}})
 		}
 		return r
@@ -162,7 +164,8 @@ func TestCompiledRulesAgreeWithDecide(t *testing.T) {
 			if allowed, narrowed := sumOf(entries, peers, d, c).outcome(c.Authenticated); allowed != want.Allowed || narrowed != want.Narrowed() {
 				t.Fatalf("seed %d, %s of %+v: the kernel allows it: %v, narrowed: %v; but %s", seed, d, c, allowed, narrowed, want)
 			}
-			c.Said = pick(w, &Said{Query: "a.example."}, &Said{ServerName: pick(w, "a.example", "b.a.example", "c")}, &Said{}, &Said{TLS: true})
+			c.Said = pick(w, &Said{Query: "a.example."}, &Said{ServerName: pick(w, "a.example", "b.a.example", "c")},
+				&Said{}, &Said{TLS: true})
 			permit, want := set.Judge(d, peers, c.Protocol, c.Port, c.Authenticated), Decide(policies, d, c)
 			if reasons[want.Reason]++; permit.Allows(c.Said) != want.Allowed {
 				t.Fatalf("seed %d, %s of %+v: the proxy has %+v; but %s", seed, d, c, permit, want)

@@ -44,7 +44,9 @@ func (s *sharing) passing(said *Said) int {
 	// A stream of another protocol names no server. It passes unless a lenient
 	// server could take it for a request that an HTTP rule restricts.
 	unnamed := said.Query != "" || s.tcp && said.opaque() && !slices.ContainsFunc(s.grants, grant.restrictsPlaintext)
-	return slices.IndexFunc(s.grants, func(g grant) bool { return g.l7 == nil && (unnamed || anyMatches(g.names, name)) })
+	return slices.IndexFunc(s.grants, func(g grant) bool {
+		return g.l7 == nil && (unnamed || anyMatches(g.names, name))
+	})
 }
 
 func (g grant) restrictsPlaintext() bool {

@@ -21,7 +21,9 @@ func TestNamesThatShareAnAddress(t *testing.T) {
 	token := []HeaderCheck{{Name: "authorization", Value: "token", Mismatch: MismatchReplace}}
 	api := rule("api.example", &L7{Inspection: &Inspection{HTTP: []HTTP{{Method: get, Checks: token}}}})
 	sni := rule("api.example", &L7{ServerNames: []Pattern{"api.example"}})
-	login, byCIDR := rule("login.example", nil), Rule{Peers: []Peer{{Name: "login.example"}, {Block: netip.MustParsePrefix("192.0.2.0/24")}}}
+	login, wildcard := rule("login.example", nil), rule("*.example", nil)
+	anyHTTP := rule("login.example", &L7{HTTP: []HTTP{{}}})
+	byCIDR := Rule{Peers: []Peer{{Name: "login.example"}, {Block: netip.MustParsePrefix("192.0.2.0/24")}}}
 	send := func(method, host string) Said { return Said{Request: request{method, host}, Rewrites: true} }
 	for name, c := range map[string]struct {
 		rules    []Rule
@@ -34,9 +36,9 @@ func TestNamesThatShareAnAddress(t *testing.T) {
 		"the other name":              {[]Rule{api, login}, TCP, send("GET", "login.example"), "allowed"},
 		"a malformed Host":            {[]Rule{api, login}, TCP, send("DELETE", "login.example:@api.example"), "denied"},
 		"an address as Host":          {[]Rule{api, login}, TCP, send("DELETE", "192.0.2.1"), "denied"},
-		"another name's L7 rule":      {[]Rule{api, rule("login.example", &L7{HTTP: []HTTP{{}}})}, TCP, send("DELETE", "api.example"), "denied"},
-		"another name's header":       {[]Rule{api, rule("login.example", &L7{HTTP: []HTTP{{}}})}, TCP, send("GET", "login.example"), "allowed"},
-		"a pattern for the same name": {[]Rule{api, rule("*.example", nil)}, TCP, send("DELETE", "api.example"), "allowed"},
+		"another name's L7 rule":      {[]Rule{api, anyHTTP}, TCP, send("DELETE", "api.example"), "denied"},
+		"another name's header":       {[]Rule{api, anyHTTP}, TCP, send("GET", "login.example"), "allowed"},
+		"a pattern for the same name": {[]Rule{api, wildcard}, TCP, send("DELETE", "api.example"), "allowed"},
 		"a CIDR":                      {[]Rule{api, byCIDR}, TCP, send("DELETE", "api.example"), "allowed"},
 		"no SNI":                      {[]Rule{sni, login}, TCP, Said{TLS: true}, "denied"},
 		"another protocol":            {[]Rule{sni, login}, TCP, Said{}, "allowed"},
@@ -46,8 +48,9 @@ func TestNamesThatShareAnAddress(t *testing.T) {
 		policies := []*Policy{{Tier: Network, Specs: []Spec{{Isolates: [2]bool{Egress: true}, Rules: c.rules}}}}
 		conn := &Connection{
 			From: End{Kind: Pod}, Protocol: c.protocol, Said: &c.said,
-			To: End{Kind: World, Address: netip.MustParseAddr("192.0.2.1"), Names: []string{"api.example", "login.example"}},
+			To: End{Kind: World, Address: netip.MustParseAddr("192.0.2.1")},
 		}
+		conn.To.Names = []string{"api.example", "login.example"}
 		set := Compile(policies, &conn.From, nil)
 		permit, got := set.Judge(Egress, peersOf(set, &conn.To), c.protocol, 80, false), "denied"
 		if permit.Allows(&c.said) {

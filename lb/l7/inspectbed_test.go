@@ -122,7 +122,8 @@ const port443 = `{ports: [{port: "443"}], `
 // enforceRules sets a policy without its keys. All of its FQDNs have the origin's address.
 func (in *inspector) enforceRules(rules ...string) {
 	in.t.Helper()
-	body, err := yaml.YAMLToJSON(fmt.Appendf(nil, "spec: {endpointSelector: {}, %s: [%s]}", in.direction, strings.Join(rules, ", ")))
+	spec := fmt.Appendf(nil, "spec: {endpointSelector: {}, %s: [%s]}", in.direction, strings.Join(rules, ", "))
+	body, err := yaml.YAMLToJSON(spec)
 	if err != nil {
 		in.t.Fatal(err)
 	}

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-const setsToken = "rules: {http: [{method: GET, headerMatches: [{name: Authorization, value: token, mismatch: REPLACE}]}]}"
+const setsToken = "rules: {http: [{method: GET, " +
+	"headerMatches: [{name: Authorization, value: token, mismatch: REPLACE}]}]}"
 
 func toName(name, entry string) string {
 	return "{toFQDNs: [{matchName: " + name + "}], toPorts: [" + port443 + entry + "}]}"
@@ -93,5 +94,6 @@ func TestOtherProtocolsAtAnInspectedAddress(t *testing.T) {
 	want(t, "a server that speaks first", greeting(""), "hello\n")
 	want(t, "a client that speaks first", greeting("SSH-2.0-test\r\n"), "hello\n")
 	in.enforceRules(toName("api.example", onlyGET), toName("www.example", ""))
-	want(t, "a malformed request under a plaintext rule", greeting("\r\nDELETE / HTTP/1.1\r\nHost: api.example\r\n\r\n"), "")
+	const malformed = "\r\nDELETE / HTTP/1.1\r\nHost: api.example\r\n\r\n"
+	want(t, "a malformed request under a plaintext rule", greeting(malformed), "")
 }

@@ -467,7 +467,8 @@ __noinline int source_is_hidden(const struct question *q)
 
 	if (!q || q->direction != INGRESS)
 		return false;
-	if (is_pod_side(&q->peer.address) || (q->identity == IDENTITY_WORLD && identity_at(&q->peer.address) == IDENTITY_HOST))
+	if (is_pod_side(&q->peer.address) ||
+	    (q->identity == IDENTITY_WORLD && identity_at(&q->peer.address) == IDENTITY_HOST))
 		return true;
 	address = address_lookup(&q->peer.address);
 	if (!address || address->kind != ADDRESS_REMOTE || address->identity)

@@ -259,7 +259,8 @@ static __always_inline bool sum_add_hidden(struct sum *sum, const struct questio
 {
 	const __u64 peer = ip_addr_is_v4(&q->peer.address) ? PEER_HIDDEN_V4 : PEER_HIDDEN_V6;
 
-	if (q->direction != INGRESS || !((q->began & SOURCE_HIDDEN) || q->identity == IDENTITY_INGRESS) || !sum_add(sum, peer))
+	if (q->direction != INGRESS || !((q->began & SOURCE_HIDDEN) || q->identity == IDENTITY_INGRESS) ||
+	    !sum_add(sum, peer))
 		return false;
 	sum_add(sum, peer | PEER_OUTSIDE);
 	return true;

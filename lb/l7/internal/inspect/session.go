@@ -152,7 +152,8 @@ func (s *Session) misdirected(server netip.AddrPort, r policy.Request) bool {
 		return false
 	}
 	name := policy.HostName(r)
-	return name != "" && name != s.ServerName && s.Verdict(server).Permits(&policy.Said{ServerName: name, Stage: policy.Hello})
+	return name != "" && name != s.ServerName &&
+		s.Verdict(server).Permits(&policy.Said{ServerName: name, Stage: policy.Hello})
 }
 
 func (s *Session) edit(plan *exchange.Plan, mismatches []policy.HeaderCheck) {
