@@ -6,6 +6,7 @@ import (
 	"errors"
 	"sort"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -13,6 +14,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 const (
@@ -30,8 +33,8 @@ const (
 )
 
 // history is a proxy's single watch on Prefix, with the most recent events.
-// etcd's gRPC proxy opens another upstream watch for every client that is behind.
-// Those read the history instead, so that no event crosses the WAN again.
+// Each client reads it at its own pace, so no event crosses the WAN again for a
+// client that is behind, and no client has a queue of its own.
 type history struct {
 	s *Shared
 	// ctx ends when the history is retired, or the etcd is found to be another one.
@@ -42,9 +45,6 @@ type history struct {
 	progress chan struct{}
 	// users is guarded by Shared.state.
 	users int
-
-	serveOnce sync.Once
-	watches   pb.WatchServer
 
 	mu sync.Mutex
 	// events are all those with revisions from first to last.
@@ -59,10 +59,17 @@ type history struct {
 
 // client is another node's watch stream.
 type client struct {
-	// sending returns the revision of the message that is being sent, or 0.
-	sending func() int64
-	drop    func()
+	// sending is the revision of the response that is being sent, or 0.
+	sending atomic.Int64
+	// drop ends the stream with an error.
+	drop context.CancelCauseFunc
 }
+
+// Reasons for which a proxy ends a client's stream.
+var (
+	errClientTooSlow = status.Error(codes.Aborted, "the client has fallen behind the proxy's history")
+	errUpstreamLost  = status.Error(codeEtcdDown, "the proxy has lost its watch on etcd")
+)
 
 // useHistory returns the history, which is started near revision if there is none.
 func (s *Shared) useHistory(revision int64) (h *history, release func(), err error) {
@@ -208,6 +215,13 @@ func (h *history) span() (first, last int64) {
 	return h.first, h.last
 }
 
+// header returns the position up to which the history is complete.
+func (h *history) header() *pb.ResponseHeader {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return &pb.ResponseHeader{ClusterId: h.clusterID, Revision: h.last}
+}
+
 // restart forgets all events, after the etcd could not deliver the next ones.
 func (h *history) restart(first int64) {
 	h.mu.Lock()
@@ -235,6 +249,7 @@ func (h *history) add(events []*mvccpb.Event, header *pb.ResponseHeader) error {
 	trimmed := h.trim()
 	h.clusterID = header.GetClusterId()
 	for _, ev := range events {
+		stripEvent(ev)
 		h.events, h.bytes, h.last = append(h.events, ev), h.bytes+eventSize(ev), ev.Kv.ModRevision
 	}
 	if len(events) == 0 {
@@ -244,8 +259,9 @@ func (h *history) add(events []*mvccpb.Event, header *pb.ResponseHeader) error {
 	h.notify()
 	h.mu.Unlock()
 	if trimmed {
-		// The queue of a client that does not read would retain the events.
-		h.dropClients(func(sending int64) bool { return sending != 0 && sending < first })
+		// A client that does not read would retain its response, and keep this node
+		// a proxy, although it can no longer catch up.
+		h.dropClients(errClientTooSlow, func(sending int64) bool { return sending != 0 && sending+1 < first })
 	}
 	return nil
 }
@@ -278,12 +294,12 @@ func (h *history) addClient(c *client) (remove func()) {
 	}
 }
 
-func (h *history) dropClients(match func(sending int64) bool) {
+func (h *history) dropClients(cause error, match func(sending int64) bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for c := range h.clients {
-		if match(c.sending()) {
-			c.drop()
+		if match(c.sending.Load()) {
+			c.drop(cause)
 		}
 	}
 }
@@ -361,6 +377,14 @@ func (h *history) await(ctx context.Context, revision int64) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// stripEvent removes the fields that the proxy has not asked for. eventSize does
+// not count them, so a peer could otherwise use them to exceed historyBytes.
+func stripEvent(ev *mvccpb.Event) {
+	ev.PrevKv = nil
+	ev.ProtoReflect().SetUnknown(nil)
+	ev.Kv.ProtoReflect().SetUnknown(nil)
 }
 
 func eventSize(ev *mvccpb.Event) int { return len(ev.Kv.Key) + len(ev.Kv.Value) + eventOverhead }

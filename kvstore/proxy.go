@@ -4,22 +4,11 @@ package kvstore
 
 import (
 	"context"
-	"errors"
-	"io"
-	"math"
 	"net"
-	"runtime"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/proxy/grpcproxy"
-	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
@@ -40,7 +29,7 @@ const (
 
 // ProxyServer forwards peers' etcds to the other nodes of the local cluster. It
 // serves the part of etcd's API that a [Shared] uses: Range and Watch under
-// Prefix. Watches are coalesced by etcd's gRPC proxy.
+// Prefix. All watches of an etcd are served from one upstream watch.
 type ProxyServer struct {
 	server *grpc.Server
 }
@@ -167,152 +156,4 @@ func (s *Shared) position(ctx context.Context, known position, fresh bool) (*pb.
 	}
 	at := s.contact.before()
 	return &pb.ResponseHeader{ClusterId: at.clusterID, Revision: at.revision, RaftTerm: at.term}, nil
-}
-
-// Watch implements pb.WatchServer, for one watch per stream.
-func (p *proxyService) Watch(stream pb.Watch_WatchServer) error {
-	s, err := p.store(stream.Context())
-	if err != nil {
-		return err
-	}
-	req, err := stream.Recv()
-	if err != nil {
-		return err
-	}
-	create := req.GetCreateRequest()
-	prefix := string(create.GetKey())
-	if !strings.HasPrefix(prefix, Prefix) || string(create.GetRangeEnd()) != clientv3.GetPrefixRangeEnd(prefix) || create.GetStartRevision() <= 0 {
-		return status.Errorf(codes.InvalidArgument, "want a watch on a prefix under %s, with a start revision", Prefix)
-	}
-	h, release, err := s.useHistory(create.StartRevision)
-	if err != nil {
-		return err
-	}
-	defer release()
-	if first, _ := h.span(); create.StartRevision < first {
-		return stream.Send(&pb.WatchResponse{Canceled: true, CompactRevision: first})
-	}
-	ctx, cancel := context.WithCancel(stream.Context())
-	defer cancel()
-	single := &singleWatch{Watch_WatchServer: stream, ctx: ctx, request: req}
-	defer h.addClient(&client{sending: single.sending.Load, drop: cancel})()
-	watches := h.watchServer()
-	if watches == nil {
-		return ErrClosed
-	}
-	return watches.Watch(single)
-}
-
-// watchServer returns etcd's gRPC proxy for the history, or nil after Close.
-func (h *history) watchServer() pb.WatchServer {
-	h.serveOnce.Do(func() {
-		started := make(chan struct{})
-		running := h.s.spawn(func() {
-			var stopped <-chan struct{}
-			h.watches, stopped = newWatchProxy(h.ctx, historyWatcher{h: h})
-			close(started)
-			<-stopped
-		})
-		if running {
-			<-started
-		}
-	})
-	return h.watches
-}
-
-// newWatchProxy starts etcd's gRPC proxy. stopped is closed when it has ended.
-//
-// When the last client of a range leaves, the proxy waits a second for its upstream
-// goroutine, logs an error, and closes a channel on which that goroutine then panics.
-// A paused or starved process gets there. So the log hook extends the wait, in steps
-// that each let the goroutine run.
-func newWatchProxy(ctx context.Context, upstream clientv3.Watcher) (server pb.WatchServer, stopped <-chan struct{}) {
-	core := zapcore.NewCore(zapcore.NewJSONEncoder(zapcore.EncoderConfig{}), zapcore.AddSync(io.Discard), zapcore.ErrorLevel)
-	log := zap.New(core, zap.Hooks(func(entry zapcore.Entry) error {
-		if entry.Message == "failed to cancel etcd watcher" {
-			for range 200 {
-				runtime.Gosched()
-				time.Sleep(10 * time.Millisecond)
-			}
-		}
-		return nil
-	}))
-	return grpcproxy.NewWatchProxy(ctx, log, &clientv3.Client{KV: permitted{}, Watcher: upstream})
-}
-
-// singleWatch hands one validated request to the gRPC proxy.
-type singleWatch struct {
-	pb.Watch_WatchServer
-	ctx     context.Context
-	request *pb.WatchRequest
-	sending atomic.Int64
-}
-
-func (w *singleWatch) Context() context.Context { return w.ctx }
-
-func (w *singleWatch) Recv() (*pb.WatchRequest, error) {
-	if req := w.request; req != nil {
-		w.request = nil
-		return req, nil
-	}
-	<-w.ctx.Done()
-	return nil, w.ctx.Err()
-}
-
-func (w *singleWatch) Send(resp *pb.WatchResponse) error {
-	// The proxy cancels a stream when it has to skip a message.
-	if err := w.ctx.Err(); err != nil {
-		return err
-	}
-	w.sending.Store(resp.Header.GetRevision())
-	defer w.sending.Store(0)
-	return w.Watch_WatchServer.Send(resp)
-}
-
-// permitted passes the gRPC proxy's permission check, which would be a request
-// to the etcd for each watch. Watch has already checked the range.
-type permitted struct{ clientv3.KV }
-
-func (permitted) Do(context.Context, clientv3.Op) (clientv3.OpResponse, error) {
-	return clientv3.OpResponse{}, nil
-}
-
-// historyWatcher is the gRPC proxy's upstream. The proxy only calls Watch.
-type historyWatcher struct {
-	clientv3.Watcher
-	h *history
-}
-
-func (w historyWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
-	out := make(chan clientv3.WatchResponse)
-	send := func(resp clientv3.WatchResponse) bool {
-		if ctx.Err() != nil {
-			return false // see newWatchProxy
-		}
-		select {
-		case out <- resp:
-			return true
-		case <-ctx.Done():
-			return false
-		}
-	}
-	go func() {
-		defer close(out)
-		if !send(clientv3.WatchResponse{Header: &pb.ResponseHeader{}, Created: true}) {
-			return
-		}
-		if !strings.HasPrefix(key, Prefix) { // the proxy's own watch for a lost leader
-			<-ctx.Done()
-			return
-		}
-		err := w.h.follow(ctx, key, clientv3.OpGet(key, opts...).Rev(), func(events []*mvccpb.Event, header *pb.ResponseHeader) bool {
-			return send(clientv3.WatchResponse{Header: header, Events: events})
-		})
-		if errors.Is(err, rpctypes.ErrCompacted) {
-			// The high revision keeps the proxy from adding clients to this watch.
-			first, _ := w.h.span()
-			send(clientv3.WatchResponse{Header: &pb.ResponseHeader{Revision: math.MaxInt64 - 1}, Canceled: true, CompactRevision: first})
-		}
-	}()
-	return out
 }

@@ -374,7 +374,7 @@ func (s *Shared) runProbe(p *runningProbe) {
 	s.state.Unlock()
 	close(p.done)
 	if err != nil && h != nil {
-		h.dropClients(func(int64) bool { return true }) // so that they ask why
+		h.dropClients(errUpstreamLost, func(int64) bool { return true }) // so that they ask why
 	}
 }
 
