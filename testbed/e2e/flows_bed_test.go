@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"os"
 	"slices"
@@ -17,10 +18,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"causeway/flow"
 	"causeway/testbed"
+	"causeway/testbed/internal/host"
 )
 
 // flowBed has two clusters of two nodes, with:
@@ -35,6 +38,8 @@ import (
 type flowBed struct {
 	policyBed
 	client, near, far, dns *party
+	// servers are the HTTP servers of near and far.
+	servers []*httptest.Server
 	// outside is a machine that is neither a pod nor a node.
 	outside *party
 	// These are east's cluster IPs of Services in the default namespace, all with
@@ -53,7 +58,8 @@ func flowService(name, annotations, selector string) string {
 func newFlowBed(p policyBed) flowBed {
 	b := flowBed{policyBed: p, since: time.Now()}
 	b.client, b.dns, b.outside = p.party("east/default/client", "node1"), p.party("east/kube-system/dns", "node2"), p.outsider("east")
-	b.near, b.far = p.web(p.party("east/default/near", "node2", "sells=yes")), p.web(p.party("west/default/far", "node1", "sells=yes"))
+	b.near, b.far = p.party("east/default/near", "node2", "sells=yes"), p.party("west/default/far", "node1", "sells=yes")
+	b.servers = append(p.webServers(b.near), p.webServers(b.far)...)
 	p.nameServer(b.dns, map[string]netip.Addr{"api": b.outside.v4})
 	service := func(name, annotations, selector string) *party {
 		ips := p.declare(flowService(name, annotations, selector), "west", "east")
@@ -78,6 +84,34 @@ func (b flowBed) part(name string, test func(flowBed)) {
 	b.policyBed.part(name, func(p policyBed) {
 		b.policyBed, b.since = p, time.Now()
 		test(b)
+	})
+}
+
+// closeBackendConnections closes the backends' HTTP connections, and waits until
+// their other ends have closed too.
+//
+// The L7 proxy pools its connections to the backends for a minute, with the client
+// as their source. Policies also apply to open connections, so a TCP keepalive or a
+// FIN on one of them would be recorded as a further verdict.
+func (b flowBed) closeBackendConnections() {
+	b.Helper()
+	b.eventually("the backends' connections are closed", func() string {
+		for _, s := range b.servers {
+			s.CloseClientConnections()
+		}
+		for _, backend := range []*party{b.near, b.far} {
+			var sockets []*netlink.Socket
+			b.must(host.InNS(backend.netns, func() (err error) {
+				sockets, err = netlink.SocketDiagTCP(unix.AF_INET6) // The listeners are dual-stack.
+				return err
+			}))
+			for _, s := range sockets {
+				if s.State != netlink.TCP_LISTEN && s.State != netlink.TCP_TIME_WAIT {
+					return fmt.Sprintf("%s has a socket in TCP state %d: %+v", backend.name, s.State, s.ID)
+				}
+			}
+		}
+		return ""
 	})
 }
 

@@ -121,11 +121,7 @@ func (b flowBed) wantVerdicts(node string, want ...string) {
 	b.eventually("verdicts of "+node, func() string {
 		var got []string
 		for _, r := range b.records(node, ofKinds(flow.KindPolicy)) {
-			// Idle connections of earlier parts, such as the proxy's, may send a
-			// keepalive or close meanwhile.
-			if r.Destination.Port != 8080 {
-				got = append(got, describeRecord(r))
-			}
+			got = append(got, describeRecord(r))
 		}
 		slices.Sort(got)
 		if got = slices.Compact(got); !slices.Equal(got, want) {
@@ -136,6 +132,7 @@ func (b flowBed) wantVerdicts(node string, want ...string) {
 }
 
 func (b flowBed) recordsDeniedConnection() {
+	b.closeBackendConnections()
 	const far = "podSelector: {matchLabels: {app: far}}, policyTypes: [Ingress]"
 	b.apply("west", written("NetworkPolicy", "lock", far), written("NetworkPolicy", "door", far+", ingress: [{ports: [{port: 7001}]}]"))
 	b.apply("east", written("NetworkPolicy", `trial, annotations: {causeway.io/audit: "true"}`, "podSelector: {matchLabels: {app: near}}, policyTypes: [Ingress]"))

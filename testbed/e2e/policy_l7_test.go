@@ -25,6 +25,12 @@ import (
 
 // web answers HTTP at port 8080 with who asks, and the same in TLS at 8443.
 func (b policyBed) web(p *party) *party {
+	b.webServers(p)
+	return p
+}
+
+// webServers is web, and returns the servers.
+func (b policyBed) webServers(p *party) (servers []*httptest.Server) {
 	for _, port := range []uint16{8080, 8443} {
 		s := &httptest.Server{Config: &http.Server{ErrorLog: log.New(io.Discard, "", 0), Protocols: new(http.Protocols), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body)
@@ -39,8 +45,9 @@ func (b policyBed) web(p *party) *party {
 			s.StartTLS()
 		}
 		b.Cleanup(func() { s.CloseClientConnections(); s.Close() })
+		servers = append(servers, s)
 	}
-	return p
+	return servers
 }
 
 // browser asks whatever it is asked at one address, on connections that last.
