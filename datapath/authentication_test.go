@@ -174,6 +174,7 @@ func testAuthenticationOfFarLeg(t *testing.T, client, server *pod) {
 		listener, err = cfg.Listen(t.Context(), "tcp", netip.AddrPortFrom(n.podSide(), policy.DetourPort).String())
 		must(t, err)
 	})
+	settled(t, n.ns)
 	if t.Failed() {
 		return
 	}

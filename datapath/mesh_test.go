@@ -42,7 +42,9 @@ func newNamespace(t testing.TB) namespace {
 		var err error
 		if ns.handle, err = netns.New(); err != nil {
 			t.Errorf("making a network namespace: %v", err)
+			return
 		}
+		settle.DisableDAD(t)
 	})
 	if t.Failed() {
 		t.FailNow()
@@ -443,6 +445,7 @@ func (n *node) addPod(local uint16) *pod {
 		p.row.IfIndex, p.row.MAC, p.row.HostMAC = p.link.IfIndex, p.link.MAC, p.link.HostMAC
 		must(t, n.dp.Endpoints().Update(context.Background(), p.row))
 	})
+	settled(t, p.ns)
 	for _, other := range n.mesh.nodes {
 		p.tell(other)
 	}

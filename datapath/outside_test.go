@@ -676,6 +676,7 @@ func (c stranger) behind(t *testing.T, n *node, mtu int) stranger {
 		must(t, err)
 		must(t, netlink.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Dst: ipNet(netip.PrefixFrom(far, bits).Masked()), Gw: c.addr.AsSlice()}))
 	})
+	settled(t, c.ns, machine.ns)
 	eventually(t, "the machine behind the router reaches the node", func() bool {
 		_, err := machine.ns.dial(t, "tcp", netip.AddrPortFrom(n.row.Address, 9))
 		return errors.Is(err, unix.ECONNREFUSED)

@@ -117,6 +117,7 @@ func newStranger(t *testing.T, m *mesh) namespace {
 	bare.options.bare = true
 	bare.nodes = make([]*node, 9)
 	bare.addNode(9, 9)
+	settled(t, m.underlay, bare.nodes[9].ns)
 	return bare.nodes[9].ns
 }
 

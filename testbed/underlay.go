@@ -94,7 +94,7 @@ func (l layout) cable(ns, device, bridge, port string, addresses ...netip.Prefix
 	if err != nil {
 		return fmt.Errorf("connecting %s to the underlay: %w", ns, err)
 	}
-	if err := host.WithHandle(ns, func(h *netlink.Handle) error { return giveAddresses(h, device, addresses...) }); err != nil {
+	if err := giveAddresses(ns, device, addresses...); err != nil {
 		return fmt.Errorf("configuring %s of %s: %w", device, ns, err)
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -46,11 +47,11 @@ func (b *Bed) makeWorld(s *State) error {
 		if err := h.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &snooping}); err != nil {
 			return err
 		}
-		if err := giveAddresses(h, plan.BridgeName, plan.WorldRouters...); err != nil {
+		if err := giveAddresses(b.worldNS(), plan.BridgeName, plan.WorldRouters...); err != nil {
 			return err
 		}
 		for _, a := range plan.WorldHosts {
-			if err := giveAddresses(h, "lo", netip.PrefixFrom(a, a.BitLen())); err != nil {
+			if err := giveAddresses(b.worldNS(), "lo", netip.PrefixFrom(a, a.BitLen())); err != nil {
 				return err
 			}
 		}
@@ -94,10 +95,10 @@ func (b *Bed) plugPublic(ns, port string, addresses []netip.Prefix) error {
 	if err != nil {
 		return err
 	}
+	if err := giveAddresses(ns, publicName, addresses...); err != nil {
+		return err
+	}
 	return host.WithHandle(ns, func(h *netlink.Handle) error {
-		if err := giveAddresses(h, publicName, addresses...); err != nil {
-			return err
-		}
 		for _, router := range plan.WorldRouters {
 			if err := h.RouteReplace(&netlink.Route{Gw: router.Addr().AsSlice()}); err != nil {
 				return fmt.Errorf("adding the default route via %s: %w", router.Addr(), err)
@@ -133,23 +134,34 @@ func (l layout) setPublicPorts(ports []string, up bool) error {
 	})
 }
 
-// giveAddresses puts addresses on a device and sets it up.
-func giveAddresses(h *netlink.Handle, device string, addresses ...netip.Prefix) error {
-	link, err := h.LinkByName(device)
-	if err != nil {
-		return err
-	}
-	for _, a := range addresses {
-		addr := &netlink.Addr{IPNet: &net.IPNet{IP: a.Addr().AsSlice(), Mask: net.CIDRMask(a.Bits(), a.Addr().BitLen())}}
-		if a.Addr().Is6() {
-			// Nobody else has it; the second of looking for one would be lost.
-			addr.Flags = unix.IFA_F_NODAD
-		}
-		if err := h.AddrAdd(link, addr); err != nil {
-			return fmt.Errorf("assigning %s the address %s: %w", device, a, err)
+// giveAddresses assigns addresses to an interface of a namespace, and sets it up.
+//
+// It disables duplicate address detection there. While the link-local address is
+// tentative, the kernel cannot resolve neighbors for forwarded packets (see package
+// settle), and a real machine is past that when its agent starts. Interfaces that
+// the agent creates keep the kernel's default.
+func giveAddresses(ns, device string, addresses ...netip.Prefix) error {
+	if slices.ContainsFunc(addresses, func(a netip.Prefix) bool { return a.Addr().Is6() }) {
+		if err := setSysctls(ns, "ipv6/conf/"+device+"/accept_dad=0"); err != nil {
+			return fmt.Errorf("disabling duplicate address detection on %s: %w", device, err)
 		}
 	}
-	return h.LinkSetUp(link)
+	return host.WithHandle(ns, func(h *netlink.Handle) error {
+		link, err := h.LinkByName(device)
+		if err != nil {
+			return err
+		}
+		for _, a := range addresses {
+			addr := &netlink.Addr{IPNet: &net.IPNet{IP: a.Addr().AsSlice(), Mask: net.CIDRMask(a.Bits(), a.Addr().BitLen())}}
+			if a.Addr().Is6() {
+				addr.Flags = unix.IFA_F_NODAD // usable even before the interface has a carrier
+			}
+			if err := h.AddrAdd(link, addr); err != nil {
+				return fmt.Errorf("assigning %s the address %s: %w", device, a, err)
+			}
+		}
+		return h.LinkSetUp(link)
+	})
 }
 
 // worldZone is what the machine outside knows names of. All other names are known to be nobody's.

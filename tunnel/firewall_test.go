@@ -20,7 +20,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/testenv"
-	"causeway/testbed/settle"
 )
 
 // street is a pod behind a node, and a machine outside that knows the node alone.
@@ -73,9 +72,7 @@ func newStreet(t *testing.T) *street {
 		must(t, setSysctl("ipv4/ip_forward", "1"))
 		must(t, forwardIPv6())
 	})
-	for _, space := range []netns.NsHandle{s.pod, s.node, s.outside} {
-		in(t, space, func() { settle.Links(t) })
-	}
+	settled(t, s.pod, s.node, s.outside)
 	return s
 }
 

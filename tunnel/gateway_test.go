@@ -149,6 +149,7 @@ func TestGatewayKeepsItsSourceBesideAPrimaryPlugin(t *testing.T) {
 		must(t, netlink.AddrReplace(eth1, &netlink.Addr{IPNet: &net.IPNet{IP: streetNode[1].AsSlice(), Mask: net.CIDRMask(64, 128)}, Flags: unix.IFA_F_NODAD}))
 		foreignRule(t, nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource, &expr.Masq{})
 	})
+	settled(t, s.node, s.outside)
 	s.gatewayRules(GatewayRulesConfig{Chained: true})
 	for i, to := range streetOutside {
 		if gateway, other := s.sourceSeen(routing.ProxyUID, to), s.sourceSeen(0, to); gateway == streetNode[i] || other != streetNode[i] {

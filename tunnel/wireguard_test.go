@@ -21,6 +21,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/testenv"
 	"causeway/testbed/port"
+	"causeway/testbed/settle"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
@@ -111,6 +112,7 @@ func newSpace(t testing.TB) netns.NsHandle {
 	go func() {
 		runtime.LockOSThread() // never unlocked: the thread ends with its goroutine
 		must(t, unix.Unshare(unix.CLONE_NEWNET))
+		settle.DisableDAD(t)
 		h, err := netns.Get()
 		must(t, err)
 		lo, err := netlink.LinkByName("lo")
@@ -137,6 +139,14 @@ func in(t testing.TB, space netns.NsHandle, f func()) {
 		f()
 	}()
 	<-done
+}
+
+// settled waits until the namespaces' interfaces and addresses carry traffic.
+func settled(t testing.TB, spaces ...netns.NsHandle) {
+	t.Helper()
+	for _, space := range spaces {
+		in(t, space, func() { settle.Links(t) })
+	}
 }
 
 // machines makes nodes on one underlay.
@@ -191,6 +201,7 @@ func newMachine(t testing.TB, hub netns.NsHandle, kind string, number int, f fam
 		must(t, err)
 		must(t, netlink.LinkSetUp(link))
 	})
+	settled(t, hub, m.space)
 	t.Cleanup(func() {
 		m.close()
 		m.in(func() { must(t, RemoveWireGuard(context.Background(), m.cfg)) })
