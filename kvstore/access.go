@@ -16,22 +16,23 @@ import (
 )
 
 const (
-	// rootUser is the name that etcd has for the user, and for the role, that may do everything.
+	// rootUser is the name of etcd's administrative user and role.
 	rootUser = "root"
-	// ownPrefix is what the cluster's own agents read and write: Prefix and PrivatePrefix are under it.
+	// ownPrefix covers the keys that the cluster's own agents read and write: Prefix
+	// and PrivatePrefix.
 	ownPrefix = "causeway/"
 )
 
-// Access manages etcd users and roles. It requires a client certificate for the
-// root user. A user's name is the common name of its client certificate. Each
-// user has one role, of the same name unless it is shared, and no password, so it
-// can authenticate only by certificate. All methods are safe to call concurrently, including
-// from several processes, and to retry after a partial failure.
+// Access manages etcd users and roles. It requires a client certificate for the root
+// user. A user's name is the common name of its client certificate. Each user has
+// one role, of the same name unless it is shared, and no password, so it can
+// authenticate only by certificate. All methods are safe to call concurrently,
+// including from several processes, and to retry after a partial failure.
 type Access struct {
-	client  *clientv3.Client
-	seat    *seat
-	timeout time.Duration
-	where   string
+	client       *clientv3.Client
+	selector     *endpointSelector
+	timeout      time.Duration
+	endpointList string
 }
 
 // OpenAccess connects as root. Unlike Dial, it returns ErrUnavailable if etcd
@@ -45,56 +46,60 @@ func OpenAccess(ctx context.Context, cfg Config) (*Access, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := &Access{client: client, seat: newSeat(client, func() {}), timeout: cfg.RequestTimeout, where: strings.Join(cfg.Endpoints, ", ")}
-	if err := a.reach(ctx); err != nil {
+	a := &Access{
+		client: client, selector: newEndpointSelector(client, func() {}), timeout: cfg.RequestTimeout,
+		endpointList: strings.Join(cfg.Endpoints, ", "),
+	}
+	if err := a.checkRoot(ctx); err != nil {
 		return nil, errors.Join(err, a.Close())
 	}
 	return a, nil
 }
 
-// reach asks for something that only root may know. It goes around clientv3, whose requests wait for a connection and then know nothing but that time ran out.
-func (a *Access) reach(ctx context.Context) error {
+// checkRoot makes a request that only root may make. It bypasses clientv3, whose
+// requests wait for a connection and then report only a timeout.
+func (a *Access) checkRoot(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	auth := pb.NewAuthClient(a.client.ActiveConnection())
-	ask := func() error {
+	listUsers := func() error {
 		ctx := ctx
-		if a.seat.several() {
+		if a.selector.hasOthers() {
 			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, a.timeout/time.Duration(len(a.seat.all)))
+			ctx, cancel = context.WithTimeout(ctx, a.timeout/time.Duration(len(a.selector.all)))
 			defer cancel()
 		}
-		_, err := auth.UserList(ctx, &pb.AuthUserListRequest{}) // it takes more than half of the members
+		_, err := auth.UserList(ctx, &pb.AuthUserListRequest{}) // needs a quorum
 		return err
 	}
 	var cause error
 	for {
-		err := ask()
+		err := listUsers()
 		if err == nil {
 			return nil
 		}
-		// A try that the deadline cuts short says less than one before it.
+		// An earlier error is more informative than the deadline.
 		if cause == nil || errorCode(err) != codes.DeadlineExceeded {
 			cause = err
 		}
 		if !unavailable(err) || !sleep(ctx, 50*time.Millisecond) {
 			return a.explain("administer users", rootUser, cause)
 		}
-		a.seat.next()
+		a.selector.switchToNext()
 	}
 }
 
 // Close closes the connection.
 func (a *Access) Close() error {
 	if err := a.client.Close(); err != nil && !errors.Is(err, context.Canceled) {
-		return fmt.Errorf("kvstore: close connection to %s: %w", a.where, err)
+		return fmt.Errorf("kvstore: close connection to %s: %w", a.endpointList, err)
 	}
 	return nil
 }
 
-// safe returns ErrUnsafe if a member is of a version that must not be used.
-func (a *Access) safe(ctx context.Context) error {
-	all, err := members(ctx, a.client, a.seat.all)
+// checkVersions returns ErrUnsafe if a member runs an unsupported version.
+func (a *Access) checkVersions(ctx context.Context) error {
+	all, err := members(ctx, a.client, a.selector.all)
 	if err != nil {
 		return a.explain("query the etcd version as", rootUser, err)
 	}
@@ -116,7 +121,7 @@ func (a *Access) Prepare(ctx context.Context, agent string) error {
 
 // prepare enables authentication once grant has given the agents their access.
 func (a *Access) prepare(ctx context.Context, agent string, grant func() error) error {
-	if err := a.safe(ctx); err != nil {
+	if err := a.checkVersions(ctx); err != nil {
 		return err
 	}
 	var enabled bool
@@ -129,14 +134,14 @@ func (a *Access) prepare(ctx context.Context, agent string, grant func() error) 
 		return err
 	}
 	if !enabled {
-		// A store that is enabled has them, or we would not have been let in.
+		// With authentication enabled, the root user and role already exist.
 		if err := a.addUser(ctx, rootUser); err != nil {
 			return err
 		}
 		if err := a.addRole(ctx, rootUser); err != nil {
 			return err
 		}
-		if err := a.giveRole(ctx, rootUser); err != nil {
+		if err := a.grantOwnRole(ctx, rootUser); err != nil {
 			return err
 		}
 	}
@@ -162,7 +167,7 @@ func (a *Access) GrantRead(ctx context.Context, user, prefix string) error {
 	if prefix == "" {
 		return fmt.Errorf("kvstore: grant user %q read access: an empty prefix would expose all keys", user)
 	}
-	if err := a.safe(ctx); err != nil {
+	if err := a.checkVersions(ctx); err != nil {
 		return err
 	}
 	return a.allow(ctx, user, prefix, authpb.Permission_READ)
@@ -216,7 +221,8 @@ func (a *Access) Readers(ctx context.Context) (readers []string, err error) {
 	return readers, nil
 }
 
-// allow makes a user that may do this and nothing else. The role comes first, so that the user never has more, nor has it while it is unfinished.
+// allow creates or updates a user with exactly one permission. The role is set up
+// first, so that the user never holds an incomplete or broader one.
 func (a *Access) allow(ctx context.Context, user, prefix string, kind authpb.Permission_Type) error {
 	if err := a.addRole(ctx, user); err != nil {
 		return err
@@ -235,7 +241,8 @@ func (a *Access) allow(ctx context.Context, user, prefix string, kind authpb.Per
 		if role == user {
 			continue
 		}
-		err := a.do(ctx, "revoke role "+role+" from user", user, rpctypes.ErrRoleNotGranted, func(ctx context.Context) error {
+		action := "revoke role " + role + " from user"
+		err := a.do(ctx, action, user, rpctypes.ErrRoleNotGranted, func(ctx context.Context) error {
 			_, err := a.client.UserRevokeRole(ctx, user, role)
 			return err
 		})
@@ -243,10 +250,10 @@ func (a *Access) allow(ctx context.Context, user, prefix string, kind authpb.Per
 			return err
 		}
 	}
-	return a.giveRole(ctx, user)
+	return a.grantOwnRole(ctx, user)
 }
 
-// setPermission gives a role one permission, and takes all others from it.
+// setPermission grants a role one permission, and revokes all others.
 func (a *Access) setPermission(ctx context.Context, role, prefix string, kind authpb.Permission_Type) error {
 	end := clientv3.GetPrefixRangeEnd(prefix)
 	has, err := a.permissions(ctx, role)
@@ -259,11 +266,7 @@ func (a *Access) setPermission(ctx context.Context, role, prefix string, kind au
 			granted = p.PermType == kind
 			continue // granting another kind replaces it
 		}
-		err := a.do(ctx, "revoke a permission from role", role, rpctypes.ErrPermissionNotGranted, func(ctx context.Context) error {
-			_, err := a.client.RoleRevokePermission(ctx, role, string(p.Key), string(p.RangeEnd))
-			return err
-		})
-		if err != nil {
+		if err := a.revokePermission(ctx, role, p); err != nil {
 			return err
 		}
 	}
@@ -276,7 +279,15 @@ func (a *Access) setPermission(ctx context.Context, role, prefix string, kind au
 	})
 }
 
-// addUser makes a user that only a certificate lets in.
+func (a *Access) revokePermission(ctx context.Context, role string, p *authpb.Permission) error {
+	const action = "revoke a permission from role"
+	return a.do(ctx, action, role, rpctypes.ErrPermissionNotGranted, func(ctx context.Context) error {
+		_, err := a.client.RoleRevokePermission(ctx, role, string(p.Key), string(p.RangeEnd))
+		return err
+	})
+}
+
+// addUser creates a user that can authenticate only by certificate.
 func (a *Access) addUser(ctx context.Context, user string) error {
 	return a.do(ctx, "add user", user, rpctypes.ErrUserAlreadyExist, func(ctx context.Context) error {
 		_, err := a.client.UserAddWithOptions(ctx, user, "", &clientv3.UserAddOptions{NoPassword: true})
@@ -291,15 +302,15 @@ func (a *Access) addRole(ctx context.Context, role string) error {
 	})
 }
 
-// giveRole gives a user the role of its own name.
-func (a *Access) giveRole(ctx context.Context, user string) error {
+// grantOwnRole grants a user the role of the same name.
+func (a *Access) grantOwnRole(ctx context.Context, user string) error {
 	return a.do(ctx, "grant its role to user", user, nil, func(ctx context.Context) error {
 		_, err := a.client.UserGrantRole(ctx, user, user)
 		return err
 	})
 }
 
-// roles of a user, none if there is no such user.
+// roles returns a user's roles, or none if the user does not exist.
 func (a *Access) roles(ctx context.Context, user string) (roles []string, err error) {
 	err = a.do(ctx, "get user", user, rpctypes.ErrUserNotFound, func(ctx context.Context) error {
 		resp, err := a.client.UserGet(ctx, user)
@@ -311,7 +322,7 @@ func (a *Access) roles(ctx context.Context, user string) (roles []string, err er
 	return roles, err
 }
 
-// permissions of a role, none if there is no such role.
+// permissions returns a role's permissions, or none if the role does not exist.
 func (a *Access) permissions(ctx context.Context, role string) (permissions []*authpb.Permission, err error) {
 	err = a.do(ctx, "get role", role, rpctypes.ErrRoleNotFound, func(ctx context.Context) error {
 		resp, err := a.client.RoleGet(ctx, role)
@@ -323,29 +334,33 @@ func (a *Access) permissions(ctx context.Context, role string) (permissions []*a
 	return permissions, err
 }
 
-// do makes one request. The error fine, if not nil, says that there was nothing to do.
-func (a *Access) do(ctx context.Context, what, name string, fine error, request func(context.Context) error) error {
+// do makes one request. ignored, if not nil, is the error which means that the
+// request was unnecessary.
+func (a *Access) do(
+	ctx context.Context, action, name string, ignored error, request func(context.Context) error,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	_, err := withNewestUsers(ctx, func() (struct{}, error) { return struct{}{}, request(ctx) })
-	if err == nil || fine != nil && errors.Is(err, fine) {
+	_, err := retryOnAuthChange(ctx, func() (struct{}, error) { return struct{}{}, request(ctx) })
+	if err == nil || ignored != nil && errors.Is(err, ignored) {
 		return nil
 	}
-	return a.explain(what, name, err)
+	return a.explain(action, name, err)
 }
 
-func (a *Access) explain(what, name string, err error) error {
-	where := fmt.Sprintf("kvstore: %s %q at %s", what, name, a.where)
+func (a *Access) explain(action, name string, err error) error {
+	where := fmt.Sprintf("kvstore: %s %q at %s", action, name, a.endpointList)
 	switch {
 	case denied(err):
-		return fmt.Errorf("%s: %w: %s: this requires a certificate for user %s", where, ErrDenied, plainCause(err, a.timeout), rootUser)
+		return fmt.Errorf("%s: %w: %s: this requires a certificate for user %s",
+			where, ErrDenied, plainCause(err, a.timeout), rootUser)
 	case unavailable(err):
 		return fmt.Errorf("%s: %w: %s", where, ErrUnavailable, plainCause(err, a.timeout))
 	}
 	return fmt.Errorf("%s: %w", where, err)
 }
 
-// checkUser refuses names that are not to be given away.
+// checkUser rejects empty and reserved user names.
 func checkUser(user string) error {
 	switch user {
 	case "":

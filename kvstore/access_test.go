@@ -14,7 +14,7 @@ import (
 	"causeway/testbed/port"
 )
 
-// access returns a way to administer the store of p.
+// access returns a root client of p.
 func (p *process) access(t testing.TB) *Access {
 	t.Helper()
 	a, err := OpenAccess(t.Context(), p.as(t, rootUser))
@@ -23,7 +23,7 @@ func (p *process) access(t testing.TB) *Access {
 	return a
 }
 
-// as returns the configuration of a client with a certificate of this user.
+// as returns a client configuration with a certificate for user.
 func (p *process) as(t testing.TB, user string) Config {
 	t.Helper()
 	cfg := p.client
@@ -31,13 +31,13 @@ func (p *process) as(t testing.TB, user string) Config {
 	return cfg
 }
 
-// dialAs returns a Store that is this user.
+// dialAs returns a Store that authenticates as user.
 func (p *process) dialAs(t testing.TB, user string) Store {
 	t.Helper()
 	return p.dial(t, func(c *Config) { *c = p.as(t, user) })
 }
 
-// prepared starts a store that has the user agent, and returns it with that agent's Store.
+// prepared starts an etcd with the user "agent", and returns it with that user's Store.
 func prepared(t *testing.T) (*process, *Access, Store) {
 	t.Helper()
 	p := startProcess(t)
@@ -146,7 +146,8 @@ func TestRevoke(t *testing.T) {
 	}
 }
 
-// TestPrepareByMany has several processes do it at once, first on a store that is half done, and with users coming and going meanwhile.
+// TestPrepareByMany runs Prepare concurrently on a half-prepared etcd, while users
+// are added and removed.
 func TestPrepareByMany(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -178,7 +179,7 @@ func TestPrepareByMany(t *testing.T) {
 	must(t, err)
 }
 
-// TestUsersChangeUnderRequests: etcd refuses requests that were under way when any user changed, and nobody may notice.
+// etcd rejects requests that are in flight when any user changes. Callers must not notice.
 func TestUsersChangeUnderRequests(t *testing.T) {
 	t.Parallel()
 	p, a, agent := prepared(t)

@@ -49,7 +49,9 @@ func (a *authorizer) confined(ctx context.Context) (user string, tag leaseTag, o
 	return user, tagOf(owner), true
 }
 
-func (a *authorizer) call(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+func (a *authorizer) call(
+	ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
+) (any, error) {
 	user, tag, ok := a.confined(ctx)
 	if !ok {
 		return handler(ctx, req)
@@ -84,7 +86,9 @@ func (a *authorizer) call(ctx context.Context, req any, info *grpc.UnaryServerIn
 
 // serve applies a request if the rules allow it. What they read becomes part of
 // the request's conditions, so no other write can come between check and apply.
-func (a *authorizer) serve(ctx context.Context, user string, writes []Write, req any, handler grpc.UnaryHandler) (any, error) {
+func (a *authorizer) serve(
+	ctx context.Context, user string, writes []Write, req any, handler grpc.UnaryHandler,
+) (any, error) {
 	server := a.server.Load()
 	if server == nil {
 		return nil, status.Error(codes.Unavailable, "etcdserver: starting: try again")
@@ -103,7 +107,8 @@ func (a *authorizer) serve(ctx context.Context, user string, writes []Write, req
 		case !simple:
 			return nil, forbidden(user, errors.New("this write must be in a transaction without a failure branch"))
 		default:
-			resp, err := handler(ctx, &pb.TxnRequest{Compare: slices.Concat(txn.GetCompare(), stored.guards), Success: txn.GetSuccess()})
+			guarded := slices.Concat(txn.GetCompare(), stored.guards)
+			resp, err := handler(ctx, &pb.TxnRequest{Compare: guarded, Success: txn.GetSuccess()})
 			if err != nil || resp.(*pb.TxnResponse).GetSucceeded() {
 				return resp, err
 			}
@@ -120,7 +125,8 @@ func (a *authorizer) serve(ctx context.Context, user string, writes []Write, req
 		case denial != nil:
 			return nil, forbidden(user, denial)
 		default:
-			return nil, status.Error(codes.Unavailable, "etcdserver: the keys changed while the request was authorized: try again")
+			return nil, status.Error(codes.Unavailable,
+				"etcdserver: the keys changed while the request was authorized: try again")
 		}
 		// This member may be behind the others.
 		if err := server.LinearizableReadNotify(ctx); err != nil {
@@ -129,7 +135,9 @@ func (a *authorizer) serve(ctx context.Context, user string, writes []Write, req
 	}
 }
 
-func (a *authorizer) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+func (a *authorizer) stream(
+	srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler,
+) error {
 	user, tag, ok := a.confined(stream.Context())
 	switch {
 	case !ok:
@@ -169,7 +177,8 @@ func (t leaseTag) writes(op *pb.RequestOp, given []*pb.Compare) (all []Write, er
 		case put.GetLease() != 0 && !t.owns(put.GetLease()):
 			return nil, rpctypes.ErrGRPCLeaseNotFound
 		}
-		return []Write{t.conditional(Write{Key: string(put.GetKey()), Value: put.GetValue(), Leased: put.GetLease() != 0}, given)}, nil
+		w := Write{Key: string(put.GetKey()), Value: put.GetValue(), Leased: put.GetLease() != 0}
+		return []Write{t.conditional(w, given)}, nil
 	case *pb.RequestOp_RequestDeleteRange:
 		if len(r.RequestDeleteRange.GetRangeEnd()) > 0 {
 			return nil, errors.New("it may not delete a range of keys")
@@ -178,7 +187,8 @@ func (t leaseTag) writes(op *pb.RequestOp, given []*pb.Compare) (all []Write, er
 	case *pb.RequestOp_RequestTxn:
 		txn := r.RequestTxn
 		// etcd checks these limits too, but only after this function has run.
-		if len(given)+len(txn.GetCompare()) > maxTxnOps || max(len(txn.GetSuccess()), len(txn.GetFailure())) > maxTxnOps {
+		if len(given)+len(txn.GetCompare()) > maxTxnOps ||
+			max(len(txn.GetSuccess()), len(txn.GetFailure())) > maxTxnOps {
 			return nil, rpctypes.ErrGRPCTooManyOps
 		}
 		onSuccess := slices.Concat(given, txn.GetCompare())
@@ -235,7 +245,8 @@ func (v *localView) read(key string, end []byte, limit int64) []*mvccpb.KeyValue
 
 func (v *localView) guard(key string, end []byte, revision int64) {
 	v.guards = append(v.guards, &pb.Compare{
-		Key: []byte(key), RangeEnd: end, Result: pb.Compare_EQUAL, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: revision},
+		Key: []byte(key), RangeEnd: end, Result: pb.Compare_EQUAL, Target: pb.Compare_MOD,
+		TargetUnion: &pb.Compare_ModRevision{ModRevision: revision},
 	})
 }
 

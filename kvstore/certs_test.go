@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// testCA is an authority that signs certificates for 127.0.0.1.
+// testCA issues certificates for 127.0.0.1.
 type testCA struct {
 	dir  string
 	cert *x509.Certificate
@@ -40,7 +40,7 @@ func (ca *testCA) issue(t testing.TB, name string) (certFile, keyFile string) {
 	return ca.issueUntil(t, name, time.Time{})
 }
 
-// issueUntil is issue with the time when the certificate expires; zero is in a day.
+// issueUntil is issue with an expiry time. Zero means in one day.
 func (ca *testCA) issueUntil(t testing.TB, name string, end time.Time) (certFile, keyFile string) {
 	t.Helper()
 	ca.sign(t, &x509.Certificate{

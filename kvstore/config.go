@@ -29,7 +29,8 @@ type Config struct {
 	// CertFile and KeyFile are reloaded for every connection, so renewals take
 	// effect automatically.
 	CAFile, CertFile, KeyFile string
-	// TLS replaces the three files, for tests and for callers that keep certificates elsewhere.
+	// TLS replaces the three files, for tests and for callers that keep certificates
+	// elsewhere.
 	TLS *tls.Config
 	// Verify, if set with the three files, replaces the whole verification of the
 	// server's certificate, for a server that is not dialed by its name.
@@ -74,7 +75,7 @@ type Quota struct {
 	Bytes int64
 }
 
-// complete fills in defaults and checks everything that can be checked without the server.
+// complete fills in defaults and validates the configuration without contacting etcd.
 func (c *Config) complete() error {
 	if c.LeaseTTL == 0 {
 		c.LeaseTTL = defaultLeaseTTL
@@ -102,7 +103,7 @@ func (c *Config) complete() error {
 	return err
 }
 
-// normalizeEndpoints gives every endpoint a scheme and tells whether it is https.
+// normalizeEndpoints adds missing schemes and reports whether the endpoints use https.
 func (c *Config) normalizeEndpoints() (secure bool, err error) {
 	if len(c.Endpoints) == 0 {
 		return false, errors.New("kvstore: no endpoints: specify at least one, such as https://172.29.1.2:2379")
@@ -123,33 +124,39 @@ func (c *Config) normalizeEndpoints() (secure bool, err error) {
 		normal[i] = strings.TrimSuffix(endpoint, "/")
 	}
 	if https != 0 && https != len(normal) {
-		return false, fmt.Errorf("kvstore: endpoints %s mix http and https: use https for all", strings.Join(normal, ", "))
+		return false, fmt.Errorf("kvstore: endpoints %s mix http and https: use https for all",
+			strings.Join(normal, ", "))
 	}
 	c.Endpoints = normal
 	return https > 0, nil
 }
 
-// loadTLS reads the three files, so that a wrong path is told at start and not at the first connection.
+// loadTLS reads the three files, so that a wrong path is reported at startup instead
+// of at the first connection.
 func (c *Config) loadTLS() (*tls.Config, error) {
 	for _, f := range []struct{ name, path string }{
 		{"CA certificate", c.CAFile}, {"client certificate", c.CertFile}, {"client key", c.KeyFile},
 	} {
 		if f.path == "" {
-			return nil, fmt.Errorf("kvstore: no %s file for %s: an https endpoint needs CA, certificate and key", f.name, c.Endpoints[0])
+			return nil, fmt.Errorf("kvstore: no %s file for %s: an https endpoint needs CA, certificate and key",
+				f.name, c.Endpoints[0])
 		}
 	}
 	pem, err := os.ReadFile(c.CAFile)
 	if err != nil {
-		return nil, fmt.Errorf("kvstore: read CA certificate: %w: specify the PEM file of the CA that signed etcd's certificate", err)
+		return nil, fmt.Errorf("kvstore: read CA certificate: %w: "+
+			"specify the PEM file of the CA that signed etcd's certificate", err)
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("kvstore: CA file %s contains no PEM certificate: specify the CA that signed etcd's certificate", c.CAFile)
+		return nil, fmt.Errorf("kvstore: CA file %s contains no PEM certificate: "+
+			"specify the CA that signed etcd's certificate", c.CAFile)
 	}
 	load := func() (*tls.Certificate, error) {
 		cert, err := tls.LoadX509KeyPair(c.CertFile, c.KeyFile)
 		if err != nil {
-			return nil, fmt.Errorf("kvstore: client certificate %s with key %s: %w: specify a PEM certificate and its matching key", c.CertFile, c.KeyFile, err)
+			return nil, fmt.Errorf("kvstore: client certificate %s with key %s: %w: "+
+				"specify a PEM certificate and its matching key", c.CertFile, c.KeyFile, err)
 		}
 		return &cert, nil
 	}
@@ -162,21 +169,23 @@ func (c *Config) loadTLS() (*tls.Config, error) {
 
 		InsecureSkipVerify: c.Verify != nil,
 		VerifyConnection:   c.Verify,
-		// The server would refuse an expired certificate too, but over TLS 1.3 it closes the connection with that alert, which a reset can overtake.
+		// The server also rejects an expired certificate, but with TLS 1.3 a TCP
+		// reset can overtake its alert.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			cert, err := load()
 			if err != nil {
 				return nil, err
 			}
 			if end := cert.Leaf.NotAfter; time.Now().After(end) {
-				return nil, fmt.Errorf("our client certificate %s expired at %s", c.CertFile, end.UTC().Format(time.RFC3339))
+				return nil, fmt.Errorf("our client certificate %s expired at %s",
+					c.CertFile, end.UTC().Format(time.RFC3339))
 			}
 			return cert, nil
 		},
 	}, nil
 }
 
-// user returns the common name of the certificate that we show, for messages; empty without one.
+// user returns the client certificate's common name for messages, or "".
 func (c *Config) user() string {
 	if c.TLS == nil {
 		return ""

@@ -12,14 +12,14 @@ import (
 
 // harness is an implementation of Store under the contract test.
 type harness struct {
-	// open returns a client of the one store, which is empty at first.
+	// open returns a client of the shared store, which is initially empty.
 	open func(t *testing.T) Store
 	// limited is open with a quota for watches.
 	limited func(t *testing.T, q Quota) Store
-	// expire takes the store away from all clients for longer than the leases last, does
-	// during to the store, and gives it back.
+	// expire disconnects all clients until their leases expire, calls during, and
+	// reconnects them.
 	expire func(t *testing.T, during func(Store))
-	// cut takes the store away from all clients, does during to the store, compacts its history, and gives it back.
+	// cut disconnects all clients, calls during, compacts the history, and reconnects them.
 	cut func(t *testing.T, during func(Store))
 	// wipe replaces the store by an empty one.
 	wipe func(t *testing.T)
@@ -534,7 +534,7 @@ func (w *watcher) wantNothing(during time.Duration) {
 	}
 }
 
-// wantOrdered takes n puts of key, with values that count up from 0.
+// wantOrdered expects n puts of key, with values that count up from 0.
 func (w *watcher) wantOrdered(key string, n int) {
 	w.t.Helper()
 	for i := 0; i < n; {
@@ -547,7 +547,7 @@ func (w *watcher) wantOrdered(key string, n int) {
 	}
 }
 
-// wantGone takes the deletion of n keys, by a new listing.
+// wantGone expects a relist that deletes n keys.
 func (w *watcher) wantGone(n int) {
 	w.t.Helper()
 	b := w.next()

@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// segmentSize is the largest TCP segment of connections between clusters, in bytes: it fits into what IPv6 needs of every path, 1280 bytes (RFC 8200), with
-// all headers.
+// segmentSize is the TCP MSS of connections between clusters, in bytes. With all
+// headers, a segment fits into IPv6's minimum MTU of 1280 bytes (RFC 8200).
 const segmentSize = 1200
 
 // NewDialer returns a dialer for other clusters' servers. It clamps the TCP MSS
@@ -14,7 +14,7 @@ const segmentSize = 1200
 // are common on tunneled paths.
 func NewDialer() *net.Dialer {
 	return &net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
-		// It is a help: whatever takes no segment size does without.
+		// Best effort: the connection also works without the clamp.
 		return raw.Control(func(fd uintptr) { clampSegments(fd) })
 	}}
 }

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestDialerMakesBothSidesSendSmallSegments, in both families.
 func TestDialerMakesBothSidesSendSmallSegments(t *testing.T) {
 	for _, at := range []string{"127.0.0.1:0", "[::1]:0"} {
 		listener, err := net.Listen("tcp", at)
@@ -48,7 +47,7 @@ func maxSegment(t *testing.T, c net.Conn) (size int) {
 	return size
 }
 
-// TestWatchingSendsNothing for what it gets: every agent gets every change of every cluster.
+// Every agent receives every change of every cluster, so receiving must not cause writes.
 func TestWatchingSendsNothing(t *testing.T) {
 	server := startProcess(t)
 	writes := new(atomic.Int64)
@@ -66,12 +65,12 @@ func TestWatchingSendsNothing(t *testing.T) {
 		must(t, writer.Put(t.Context(), Prefix+"a", fmt.Append(nil, i)))
 		w.next()
 	}
-	if sent := writes.Load() - before; sent > events/4 { // the health check asks now and then
+	if sent := writes.Load() - before; sent > events/4 { // allow for health checks
 		t.Errorf("for %d events the watching client wrote %d times to its connection", events, sent)
 	}
 }
 
-// countingConn counts how often something is written.
+// countingConn counts writes.
 type countingConn struct {
 	net.Conn
 	writes *atomic.Int64

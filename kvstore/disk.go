@@ -7,17 +7,18 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// etcd ends when it can write nothing more, and does not say before that its disk fills
-// up. So a member says with its answers how much is left, once that is little.
+// etcd exits without warning when its disk is full. The embedded server therefore
+// reports low disk space in a response header.
 
-// diskHeader is that of answers, with what is left in bytes.
+// diskHeader is the response header with the free space, in bytes.
 const diskHeader = "causeway-disk-left"
 
-// diskFinding is what an answer says of a member's disk; empty: it is large enough.
-func diskFinding(answer metadata.MD) string {
-	for _, text := range answer.Get(diskHeader) {
+// diskFinding returns the finding for a response's header, or "" if there is enough space.
+func diskFinding(header metadata.MD) string {
+	for _, text := range header.Get(diskHeader) {
 		if left, err := strconv.ParseUint(text, 10, 64); err == nil {
-			return fmt.Sprintf("etcd's disk has %d MB free, and etcd exits when it is full: free up space or enlarge the disk", left>>20)
+			return fmt.Sprintf("etcd's disk has %d MB free, and etcd exits when it is full: "+
+				"free up space or enlarge the disk", left>>20)
 		}
 	}
 	return ""

@@ -9,18 +9,19 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// leastDisk is what a member needs to go on for a while: two pieces of its log, in bytes.
-const leastDisk = 128 << 20
+// minFreeDisk is the free space below which a member warns, in bytes: two WAL
+// segments of etcd's default size.
+const minFreeDisk = 128 << 20
 
-// disk is where a member's data is.
+// disk is a member's data directory.
 type disk string
 
-// call adds to an answer how much is left, if that is little.
+// call adds diskHeader to the response if disk space is low.
 func (d disk) call(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	var at unix.Statfs_t
 	if err := unix.Statfs(string(d), &at); err == nil {
-		if left := at.Bavail * uint64(at.Bsize); left < leastDisk {
-			_ = grpc.SetHeader(ctx, metadata.Pairs(diskHeader, strconv.FormatUint(left, 10))) // It is only a help.
+		if left := at.Bavail * uint64(at.Bsize); left < minFreeDisk {
+			_ = grpc.SetHeader(ctx, metadata.Pairs(diskHeader, strconv.FormatUint(left, 10))) // best effort
 		}
 	}
 	return handler(ctx, req)

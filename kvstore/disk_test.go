@@ -12,8 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestDiskFillsUp: it is said before the server ends for want of room, and no longer
-// than there is none.
+// Status warns before etcd exits for lack of disk space, and stops when space is freed.
 func TestDiskFillsUp(t *testing.T) {
 	testenv.Root(t)
 	p := startProcess(t)

@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// requestError explains a failed request in terms of the Store's contract: what was tried, on
-// which key, at which endpoint, and why it failed.
-func (e *etcd) requestError(what, key string, err error) error {
-	where := fmt.Sprintf("kvstore: %s %q at %s", what, key, e.where())
+// requestError maps a failed request to the Store's errors, and adds the action, key
+// and endpoint.
+func (e *etcd) requestError(action, key string, err error) error {
+	where := fmt.Sprintf("kvstore: %s %q at %s", action, key, e.endpointList())
 	switch {
 	case errors.Is(err, ErrConflict), errors.Is(err, ErrNotFound):
 		return fmt.Errorf("%s: %w", where, err)
@@ -28,13 +28,14 @@ func (e *etcd) requestError(what, key string, err error) error {
 	case !unavailable(err):
 		return fmt.Errorf("%s: %w", where, err)
 	}
-	if why := e.contact.lastError(); why != "" {
+	if why := e.tracker.lastError(); why != "" {
 		return fmt.Errorf("%s: %w: %w (%s)", where, ErrUnavailable, err, why)
 	}
 	return fmt.Errorf("%s: %w: %w", where, ErrUnavailable, err)
 }
 
-// unavailable tells whether err means that the server was not there, not there in time, or not able to serve.
+// unavailable reports whether err means that etcd was unreachable, timed out, or
+// could not serve.
 func unavailable(err error) bool {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return true
@@ -46,7 +47,8 @@ func unavailable(err error) bool {
 	return false
 }
 
-// errorCode returns the gRPC code of err, which may be a gRPC status or one of etcd's own errors.
+// errorCode returns the gRPC code of err, which may be a gRPC status or one of
+// etcd's own errors.
 func errorCode(err error) codes.Code {
 	var coded interface{ Code() codes.Code }
 	if errors.As(err, &coded) {
@@ -55,7 +57,7 @@ func errorCode(err error) codes.Code {
 	return status.Code(err)
 }
 
-// denied tells whether err means that the store does not let us do that, be it for want of a user or of a right.
+// denied reports whether err means an unknown user or a missing permission.
 func denied(err error) bool {
 	if err == nil {
 		return false
@@ -72,16 +74,17 @@ func denied(err error) bool {
 			return true
 		}
 	}
-	// A watch is told so in words alone.
+	// A canceled watch has only a text as its reason.
 	return strings.Contains(err.Error(), rpctypes.ErrPermissionDenied.Error())
 }
 
-// withNewestUsers makes a request, anew as long as etcd only says that users or roles have changed while it was under way. Nothing was done then.
-func withNewestUsers[T any](ctx context.Context, request func() (T, error)) (T, error) {
+// retryOnAuthChange retries a request that etcd rejected because users or roles
+// changed while it was in flight. Such a request has had no effect.
+func retryOnAuthChange[T any](ctx context.Context, request func() (T, error)) (T, error) {
 	for {
-		answer, err := request()
+		resp, err := request()
 		if !errors.Is(rpctypes.Error(err), rpctypes.ErrAuthOldRevision) || !sleep(ctx, time.Millisecond) {
-			return answer, err
+			return resp, err
 		}
 	}
 }

@@ -19,22 +19,28 @@ import (
 )
 
 const (
-	// maxBackoff is the longest pause between two attempts at anything that is tried until it works.
+	// maxBackoff is the longest pause between retries.
 	maxBackoff = time.Second
 	minBackoff = 50 * time.Millisecond
-	// dialTimeout of one attempt to connect, TLS included. Short, because an attempt that was begun
-	// while packets were lost waits for TCP's ever slower retransmissions.
+	// dialTimeout limits a connection attempt, including the TLS handshake. It is
+	// short, because an attempt that began during packet loss waits for TCP's
+	// exponential backoff.
 	dialTimeout = 3 * time.Second
-	// dialPause is the longest pause between two attempts to connect: a cluster that is back is not in service before it is over.
+	// dialPause is the longest pause between connection attempts. It adds to the
+	// time until a recovered cluster is used again.
 	dialPause = 400 * time.Millisecond
-	// keepaliveTime is the least that gRPC allows. More important is keepaliveTimeout, which gRPC also
-	// sets as TCP_USER_TIMEOUT: a connection whose data (such as the probe's) isn't acknowledged for that long is dropped.
+	// keepaliveTime is gRPC's minimum. keepaliveTimeout matters more, because gRPC
+	// also sets it as TCP_USER_TIMEOUT: a connection is dropped when data, such as a
+	// probe, stays unacknowledged for that long.
 	keepaliveTime    = 10 * time.Second
 	keepaliveTimeout = 3 * time.Second
-	// maxAnswer is the largest answer that is taken, in bytes, so that no server can fill our memory with one. A single key has 1.5 MiB at most.
-	maxAnswer = 32 << 20
-	// flowWindow is how many bytes may be on their way to a client or a server, of one stream and of all: 20 MB a second where they take 100 ms. Left to itself
-	// gRPC estimates it anew with a ping for every message, which costs whoever gets a message about as much as reading it.
+	// maxResponse is the largest response accepted, in bytes, so that no server can
+	// exhaust this process's memory. A single key is at most 1.5 MiB.
+	maxResponse = 32 << 20
+	// flowWindow is the HTTP/2 flow control window of streams and connections, in
+	// bytes. It allows 20 MB/s at a round-trip time of 100 ms. By default gRPC
+	// estimates the window with a ping per message, which costs the receiver about
+	// as much as reading the message.
 	flowWindow = 2 << 20
 	// directIdle is when a Shared that watches through proxies closes its own connection.
 	directIdle = 5 * time.Second
@@ -42,23 +48,23 @@ const (
 
 // etcd implements Store on an etcd client.
 type etcd struct {
-	client  *clientv3.Client
-	seat    *seat
-	probeKV pb.KVClient
-	timeout time.Duration
-	quota   Quota
-	contact *contact
-	session *session
-	// doubt makes the health check ask at once.
-	doubt chan struct{}
-	// full makes inspect look at once.
-	full  chan struct{}
-	crowd crowd
+	client   *clientv3.Client
+	selector *endpointSelector
+	probeKV  pb.KVClient
+	timeout  time.Duration
+	quota    Quota
+	tracker  *connTracker
+	session  *session
+	// checkNow triggers a health check.
+	checkNow chan struct{}
+	// inspectNow triggers an inspection of the members.
+	inspectNow chan struct{}
+	nodeCount  nodeCount
 	// ctx ends with Close.
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	// mu guards closed, and with it that no goroutine is added once Close waits.
+	// mu guards closed, so that no goroutine is added once Close waits.
 	mu     sync.Mutex
 	closed bool
 	wg     sync.WaitGroup
@@ -80,7 +86,7 @@ func Dial(ctx context.Context, cfg Config) (Store, error) {
 		return nil, err
 	}
 	e.spawn(func() { e.health(e.ctx) })
-	e.spawn(func() { e.session.run(e.ctx, e.contact) })
+	e.spawn(func() { e.session.run(e.ctx, e.tracker) })
 	if cfg.Inspect {
 		e.spawn(func() { e.inspect(e.ctx) })
 	}
@@ -89,31 +95,31 @@ func Dial(ctx context.Context, cfg Config) (Store, error) {
 
 // newEtcd returns a client whose goroutines have not been started.
 func newEtcd(ctx context.Context, cfg Config) (*etcd, error) {
-	var known atomic.Pointer[contact]
+	var known atomic.Pointer[connTracker]
 	cfg.lost = func() bool { c := known.Load(); return c != nil && c.isLost() }
 	client, err := newClient(cfg)
 	if err != nil {
 		return nil, err
 	}
 	e := &etcd{
-		client:  client,
-		probeKV: pb.NewKVClient(client.ActiveConnection()),
-		timeout: cfg.RequestTimeout,
-		quota:   cfg.Quota,
-		crowd:   cfg.Nodes,
-		doubt:   make(chan struct{}, 1),
-		full:    make(chan struct{}, 1),
+		client:     client,
+		probeKV:    pb.NewKVClient(client.ActiveConnection()),
+		timeout:    cfg.RequestTimeout,
+		quota:      cfg.Quota,
+		nodeCount:  cfg.Nodes,
+		checkNow:   make(chan struct{}, 1),
+		inspectNow: make(chan struct{}, 1),
 	}
 	e.endpoints.Store(&cfg.Endpoints)
 	e.ctx, e.cancel = context.WithCancel(ctx)
-	e.seat = newSeat(client, e.ask)
-	e.session = newSession(client, e.seat, cfg)
-	e.contact = newContact(e.where, cfg.user, cfg.Log, e.session.wake)
-	known.Store(e.contact)
+	e.selector = newEndpointSelector(client, e.checkHealth)
+	e.session = newSession(client, e.selector, cfg)
+	e.tracker = newConnTracker(e.endpointList, cfg.user, cfg.Log, e.session.wake)
+	known.Store(e.tracker)
 	return e, nil
 }
 
-// newClient returns a client of etcd, which connects when it is used.
+// newClient returns an etcd client that connects on first use.
 func newClient(cfg Config) (*clientv3.Client, error) {
 	dial := cfg.Dial
 	if dial == nil {
@@ -123,10 +129,12 @@ func newClient(cfg Config) (*clientv3.Client, error) {
 	}
 	connectTimeout := dialTimeout
 	if cfg.Nodes != nil && cfg.lost != nil {
-		dial, connectTimeout = crowd(cfg.Nodes).paced(dial, cfg.lost), dialTimeout+maxDialSpread
+		dial, connectTimeout = nodeCount(cfg.Nodes).paced(dial, cfg.lost), dialTimeout+maxDialSpread
 	}
 	options := []grpc.DialOption{grpc.WithContextDialer(dial), grpc.WithConnectParams(grpc.ConnectParams{
-		Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: dialPause},
+		Backoff: backoff.Config{
+			BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: dialPause,
+		},
 		MinConnectTimeout: connectTimeout,
 	}), grpc.WithStaticStreamWindowSize(flowWindow), grpc.WithStaticConnWindowSize(flowWindow)}
 	if cfg.shared {
@@ -138,7 +146,7 @@ func newClient(cfg Config) (*clientv3.Client, error) {
 		DialKeepAliveTime:    keepaliveTime,
 		DialKeepAliveTimeout: keepaliveTimeout,
 		PermitWithoutStream:  true,
-		MaxCallRecvMsgSize:   maxAnswer,
+		MaxCallRecvMsgSize:   maxResponse,
 		Logger:               zap.NewNop(),
 		DialOptions:          options,
 	})
@@ -148,7 +156,8 @@ func newClient(cfg Config) (*clientv3.Client, error) {
 	return client, nil
 }
 
-// spawn runs f in a goroutine that Close waits for; it returns false, and doesn't, after Close.
+// spawn runs f in a goroutine that Close waits for. After Close, it returns false
+// without running f.
 func (e *etcd) spawn(f func()) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -171,13 +180,13 @@ func (e *etcd) Close() error {
 		return nil
 	}
 	if err := e.client.Close(); err != nil && !errors.Is(err, context.Canceled) {
-		return fmt.Errorf("kvstore: close connection to %s: %w", e.where(), err)
+		return fmt.Errorf("kvstore: close connection to %s: %w", e.endpointList(), err)
 	}
 	return nil
 }
 
-// where names the store in messages.
-func (e *etcd) where() string { return strings.Join(*e.endpoints.Load(), ", ") }
+// endpointList returns the endpoints for messages.
+func (e *etcd) endpointList() string { return strings.Join(*e.endpoints.Load(), ", ") }
 
 // Move implements Store.
 func (e *etcd) Move(endpoints []string) error {
@@ -186,19 +195,19 @@ func (e *etcd) Move(endpoints []string) error {
 	if err != nil {
 		return err
 	}
-	if secure != strings.HasPrefix(e.where(), "https://") {
-		return fmt.Errorf("kvstore: %s cannot move to %s: use https for both", e.where(), to.Endpoints[0])
+	if secure != strings.HasPrefix(e.endpointList(), "https://") {
+		return fmt.Errorf("kvstore: %s cannot move to %s: use https for both", e.endpointList(), to.Endpoints[0])
 	}
 	e.endpoints.Store(&to.Endpoints)
-	e.seat.move(to.Endpoints)
-	e.ask()
+	e.selector.setEndpoints(to.Endpoints)
+	e.checkHealth()
 	return nil
 }
 
 // Status implements Store.
 func (e *etcd) Status() Status {
 	s := Status{Endpoints: *e.endpoints.Load()}
-	e.contact.fill(&s)
+	e.tracker.fillStatus(&s)
 	if id := e.session.leaseID(); id != clientv3.NoLease {
 		s.Lease = fmt.Sprintf("%x", int64(id))
 	}
@@ -208,7 +217,8 @@ func (e *etcd) Status() Status {
 	return s
 }
 
-// request returns the context of one request: ctx, bounded by the request timeout and by Close.
+// request returns the context for one request, which also ends at the request
+// timeout and on Close.
 func (e *etcd) request(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, e.timeout)
 	stop := context.AfterFunc(e.ctx, cancel)
@@ -219,12 +229,14 @@ func (e *etcd) request(ctx context.Context) (context.Context, context.CancelFunc
 func (e *etcd) Get(ctx context.Context, key string) (Entry, error) {
 	rctx, cancel := e.request(ctx)
 	defer cancel()
-	before := e.contact.before()
-	resp, err := repeatable(rctx, e.seat, func(ctx context.Context) (*clientv3.GetResponse, error) { return e.client.Get(ctx, key) })
+	before := e.tracker.lastPosition()
+	resp, err := idempotent(rctx, e.selector, func(ctx context.Context) (*clientv3.GetResponse, error) {
+		return e.client.Get(ctx, key)
+	})
 	if err != nil {
 		return Entry{}, e.requestError("get", key, err)
 	}
-	e.contact.linearized(before, resp.Header)
+	e.tracker.recordLinearizable(before, resp.Header)
 	if len(resp.Kvs) == 0 {
 		return Entry{}, e.requestError("get", key, ErrNotFound)
 	}
@@ -244,7 +256,8 @@ func (e *etcd) Create(ctx context.Context, key string, value []byte, opts ...Put
 
 // CompareAndSwap implements Store.
 func (e *etcd) CompareAndSwap(ctx context.Context, key string, revision int64, value []byte, opts ...PutOption) error {
-	return e.write(ctx, "compare and swap", key, []Condition{{Key: key, Revision: revision}}, []Op{putOp(key, value, opts)})
+	conds := []Condition{{Key: key, Revision: revision}}
+	return e.write(ctx, "compare and swap", key, conds, []Op{putOp(key, value, opts)})
 }
 
 // Delete implements Store.
@@ -257,26 +270,26 @@ func (e *etcd) Txn(ctx context.Context, conds []Condition, ops []Op) error {
 	return e.write(ctx, "transaction on", txnName(conds, ops), conds, ops)
 }
 
-// write is behind everything that changes the store.
-func (e *etcd) write(ctx context.Context, what, key string, conds []Condition, ops []Op) error {
+// write implements all methods that modify keys.
+func (e *etcd) write(ctx context.Context, action, key string, conds []Condition, ops []Op) error {
 	if err := checkTxn(conds, ops); err != nil {
-		return fmt.Errorf("kvstore: %s %q: %w", what, key, err)
+		return fmt.Errorf("kvstore: %s %q: %w", action, key, err)
 	}
 	rctx, cancel := e.request(ctx)
 	defer cancel()
 	resp, err := e.session.write(rctx, conds, ops)
 	if errors.Is(err, rpctypes.ErrNoSpace) {
 		select {
-		case e.full <- struct{}{}:
+		case e.inspectNow <- struct{}{}:
 		default:
 		}
 	}
 	if err != nil {
-		return e.requestError(what, key, err)
+		return e.requestError(action, key, err)
 	}
-	e.contact.answered(resp.Header)
+	e.tracker.recordResponse(resp.Header)
 	if !resp.Succeeded {
-		return e.requestError(what, key, ErrConflict)
+		return e.requestError(action, key, ErrConflict)
 	}
 	return nil
 }

@@ -10,7 +10,9 @@ import (
 func (e *etcd) Evict(ctx context.Context, key string) error {
 	rctx, cancel := e.request(ctx)
 	defer cancel()
-	resp, err := repeatable(rctx, e.seat, func(ctx context.Context) (*clientv3.GetResponse, error) { return e.client.Get(ctx, key) })
+	resp, err := idempotent(rctx, e.selector, func(ctx context.Context) (*clientv3.GetResponse, error) {
+		return e.client.Get(ctx, key)
+	})
 	switch {
 	case err != nil:
 		return e.requestError("evict", key, err)

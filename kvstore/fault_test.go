@@ -18,7 +18,7 @@ import (
 	"causeway/testbed/port"
 )
 
-// quiet is how long a test listens for something that must not come.
+// quiet is how long a test waits for an event that must not occur.
 const quiet = 500 * time.Millisecond
 
 func TestRestartedServerFlapsNothing(t *testing.T) {
@@ -106,8 +106,8 @@ func TestHungServerIsNoticed(t *testing.T) {
 	w.want("put p/a=")
 }
 
-// A server restored from a copy has the same cluster ID, but has forgotten: watches deliver what
-// changed back, and leased keys that were written after the copy are written again.
+// A server restored from a backup keeps its cluster ID. Watches must deliver the
+// reverted keys, and leased keys written after the backup must be rewritten.
 func TestRestoredServer(t *testing.T) {
 	t.Parallel()
 	server := startProcess(t)
@@ -258,7 +258,7 @@ func TestServerStopsAtOnceInSpiteOfWatches(t *testing.T) {
 	for range 10 {
 		follow(t, s, "").want("listed: put a=")
 	}
-	quickest := patience // The machine may be busy with other things: one time shows what it takes.
+	quickest := patience // On a busy machine, only the fastest run is meaningful.
 	for range 3 {
 		start := time.Now()
 		server.signal(t, syscall.SIGTERM)
@@ -348,7 +348,7 @@ func TestNewCertificateIsUsedForTheNextConnection(t *testing.T) {
 	eventually(t, "the good file is used", func() bool { return s.Status().Connected })
 }
 
-// Example of what the command's help says: etcd's own listeners are the one for clients and no other.
+// As the command's help states, etcd listens only on the client port.
 func TestServerListensForClientsOnly(t *testing.T) {
 	testenv.Tools(t, "ss")
 	t.Parallel()
@@ -368,7 +368,7 @@ func TestServerListensForClientsOnly(t *testing.T) {
 	}
 }
 
-// TestExpiredCertificates: people and programs look for these words in LastError.
+// Operators and programs search LastError for these words.
 func TestExpiredCertificates(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t)
@@ -379,7 +379,7 @@ func TestExpiredCertificates(t *testing.T) {
 	eventually(t, "the client's certificate has expired", func() bool {
 		return strings.Contains(late.Status().LastError, "late.crt expired at "+past.UTC().Format(time.RFC3339))
 	})
-	// A client that shows it all the same is refused by the server.
+	// The server rejects a client that presents it regardless.
 	pair, err := tls.LoadX509KeyPair(client.CertFile, client.KeyFile)
 	must(t, err)
 	ca, err := os.ReadFile(client.CAFile)
@@ -391,7 +391,7 @@ func TestExpiredCertificates(t *testing.T) {
 		c.TLS = &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
 	})
 	eventually(t, "the server was asked", func() bool { return shown.Status().LastError != "not reached yet" })
-	// The server takes its new certificate for the next connection, like anybody.
+	// The server also reloads its certificate for the next connection.
 	p.ca.issueUntil(t, "server", past)
 	s := p.dial(t, nil)
 	eventually(t, "the server's certificate has expired", func() bool {

@@ -15,17 +15,19 @@ import (
 )
 
 const (
-	// Together they bound how long a silent death of the server stays unnoticed: 4 s.
+	// An unresponsive server is detected within their sum, 4 s.
 	probeInterval = 2 * time.Second
 	probeTimeout  = 2 * time.Second
-	// deniedInterval is the longest pause between two probes, and between two attempts to watch, of a store that denies us: it is up to people to change that.
+	// deniedInterval is the longest pause between probes, and between watch
+	// attempts, while etcd denies access. It is long because only an operator can
+	// fix that.
 	deniedInterval = 10 * time.Second
 )
 
-// health asks the server for a sign of life, at once whenever the connection changes its
-// state and otherwise when nothing was heard for probeInterval, until ctx ends.
+// health probes etcd whenever the connection changes its state, and otherwise every
+// probeInterval, until ctx ends.
 func (e *etcd) health(ctx context.Context) {
-	e.spawn(func() { connectionChanges(ctx, e.client.ActiveConnection(), e.doubt) })
+	e.spawn(func() { connectionChanges(ctx, e.client.ActiveConnection(), e.checkNow) })
 	interval := probeInterval
 	var due time.Time // for a probe, even if the watches deliver
 	timer := time.NewTimer(0)
@@ -34,10 +36,11 @@ func (e *etcd) health(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-e.doubt:
+		case <-e.checkNow:
 		case <-timer.C:
-			connected, last := e.contact.heard()
-			if quiet := time.Since(last); connected && quiet < quietLimit && time.Now().Before(due) && e.crowd.large() {
+			connected, last := e.tracker.lastResponse()
+			quiet := time.Since(last)
+			if connected && quiet < quietLimit && time.Now().Before(due) && e.nodeCount.large() {
 				timer.Reset(quietLimit - quiet + rand.N(probeInterval))
 				continue
 			}
@@ -50,7 +53,7 @@ func (e *etcd) health(ctx context.Context) {
 
 // nextProbe returns the time until the next probe, given the previous interval.
 func (e *etcd) nextProbe(interval time.Duration) time.Duration {
-	if e.contact.isDenied() {
+	if e.tracker.isDenied() {
 		return min(max(interval, probeInterval)*3/2, deniedInterval)
 	}
 	return probeInterval
@@ -65,49 +68,50 @@ func connectionChanges(ctx context.Context, conn *grpc.ClientConn, changed chan<
 	}
 }
 
-// ask has the health check ask now.
-func (e *etcd) ask() {
+// checkHealth triggers a health check without waiting for it.
+func (e *etcd) checkHealth() {
 	select {
-	case e.doubt <- struct{}{}:
+	case e.checkNow <- struct{}{}:
 	default:
 	}
 }
 
-// probe asks the member that requests go to, and looks for another one if that does
-// not have the store. The store is lost when none has.
+// probe checks the selected member, and fails over to another one if necessary. etcd
+// counts as lost only if no member responds.
 func (e *etcd) probe(ctx context.Context) error {
 	err := e.probeMember(ctx, e.probeKV)
 	if err == nil || e.ctx.Err() != nil {
 		return err
 	}
 	// All members have the same users, so another one would deny us too.
-	if denied(err) || !e.seat.search(ctx, e.probeMember) {
-		e.contact.failed(err)
+	if denied(err) || !e.selector.failOver(ctx, e.probeMember) {
+		e.tracker.recordFailure(err)
 		return err
 	}
 	return nil
 }
 
-// probeMember reads one key linearizably, which takes more than half of the members.
-// It goes around clientv3, whose requests wait for a connection and then know
-// nothing but that time ran out: this one fails with the cause.
+// probeMember reads one key linearizably, which needs a quorum. It bypasses
+// clientv3, whose requests wait for a connection and then report a timeout instead
+// of the cause.
 func (e *etcd) probeMember(ctx context.Context, member pb.KVClient) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	before := e.contact.before()
+	before := e.tracker.lastPosition()
 	var header metadata.MD
-	resp, err := withNewestUsers(ctx, func() (*pb.RangeResponse, error) {
-		return member.Range(ctx, &pb.RangeRequest{Key: []byte(Prefix + "heartbeat"), CountOnly: true}, grpc.Header(&header))
+	resp, err := retryOnAuthChange(ctx, func() (*pb.RangeResponse, error) {
+		req := &pb.RangeRequest{Key: []byte(Prefix + "heartbeat"), CountOnly: true}
+		return member.Range(ctx, req, grpc.Header(&header))
 	})
 	if err == nil && e.ctx.Err() == nil {
-		e.contact.linearized(before, resp.Header)
-		e.contact.noteDisk(diskFinding(header))
+		e.tracker.recordLinearizable(before, resp.Header)
+		e.tracker.recordDisk(diskFinding(header))
 	}
 	return err
 }
 
-// plainCause strips gRPC's framing from the error of a request that had so much
-// time: what remains is what the operating system, TLS or etcd said.
+// plainCause removes gRPC's wrapping from the error of a request with the given
+// timeout, leaving the message of the operating system, TLS or etcd.
 func plainCause(err error, timeout time.Duration) string {
 	s, ok := status.FromError(err)
 	if !ok {

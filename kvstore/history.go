@@ -73,7 +73,7 @@ var (
 
 // useHistory returns the history, which is started near revision if there is none.
 func (s *Shared) useHistory(revision int64) (h *history, release func(), err error) {
-	generation, known := s.contact.current(), s.contact.before().revision
+	generation, known := s.tracker.currentGeneration(), s.tracker.lastPosition().revision
 	s.state.Lock()
 	defer s.state.Unlock()
 	if h = s.history; h == nil || h.generation != generation || h.ctx.Err() != nil {
@@ -97,7 +97,7 @@ func (s *Shared) useHistory(revision int64) (h *history, release func(), err err
 	}, nil
 }
 
-// retireHistory ends the watch on the etcd once nobody needs it.
+// retireHistory ends the watch on the etcd once it is unused.
 func (s *Shared) retireHistory() {
 	s.state.Lock()
 	defer s.state.Unlock()
@@ -138,11 +138,11 @@ func (h *history) run() {
 			pause = minBackoff
 		}
 		if denied(err) {
-			h.s.ask()
+			h.s.checkHealth()
 			pause = maxBackoff
 		}
 		if tooLarge(err) {
-			h.restart(h.s.contact.before().revision + 1)
+			h.restart(h.s.tracker.lastPosition().revision + 1)
 		}
 		sleep(h.ctx, jitter(pause))
 	}
@@ -154,8 +154,9 @@ func (h *history) stream() error {
 	defer requests.Wait()
 	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(h.ctx))
 	defer cancel()
-	defer context.AfterFunc(h.s.seat.current(), cancel)()
-	stream, err := pb.NewWatchClient(h.s.client.ActiveConnection()).Watch(ctx, grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(maxAnswer))
+	defer context.AfterFunc(h.s.selector.current(), cancel)()
+	watches := pb.NewWatchClient(h.s.client.ActiveConnection())
+	stream, err := watches.Watch(ctx, grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(maxResponse))
 	if err != nil {
 		return err
 	}
@@ -171,13 +172,13 @@ func (h *history) stream() error {
 			return rpctypes.Error(err)
 		}
 		if resp.CompactRevision != 0 {
-			h.restart(max(resp.CompactRevision+1, h.s.contact.before().revision-historyMargin))
+			h.restart(max(resp.CompactRevision+1, h.s.tracker.lastPosition().revision-historyMargin))
 		}
 		if resp.Canceled {
 			return canceled(resp)
 		}
-		h.s.contact.answered(resp.Header)
-		if h.s.contact.current() != h.generation {
+		h.s.tracker.recordResponse(resp.Header)
+		if h.s.tracker.currentGeneration() != h.generation {
 			return nil
 		}
 		if resp.Created {
@@ -307,8 +308,10 @@ func (h *history) dropClients(cause error, match func(sending int64) bool) {
 // follow passes the events under prefix to deliver, from revision next on, until
 // that returns false. They are complete up to the header's revision. The error is
 // rpctypes.ErrCompacted if the history does not have them.
-func (h *history) follow(ctx context.Context, prefix string, next int64, deliver func([]*mvccpb.Event, *pb.ResponseHeader) bool) error {
-	for told := time.Now(); ; {
+func (h *history) follow(
+	ctx context.Context, prefix string, next int64, deliver func([]*mvccpb.Event, *pb.ResponseHeader) bool,
+) error {
+	for lastSent := time.Now(); ; {
 		h.mu.Lock()
 		first, last, changed, clusterID := h.first, h.last, h.changed, h.clusterID
 		pending := h.events[eventsUpTo(h.events, next-1):]
@@ -328,10 +331,10 @@ func (h *history) follow(ctx context.Context, prefix string, next int64, deliver
 		}
 		events, revision := nextBatch(pending, prefix, last)
 		next = revision + 1
-		if len(events) == 0 && time.Since(told) < progressPause {
+		if len(events) == 0 && time.Since(lastSent) < progressPause {
 			continue
 		}
-		if told = time.Now(); !deliver(events, &pb.ResponseHeader{ClusterId: clusterID, Revision: revision}) {
+		if lastSent = time.Now(); !deliver(events, &pb.ResponseHeader{ClusterId: clusterID, Revision: revision}) {
 			return nil
 		}
 	}

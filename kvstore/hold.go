@@ -12,7 +12,8 @@ import (
 	"causeway/internal/kv"
 )
 
-// minHoldTTL is the shortest lease of a held key, in which three renewals and a slow answer have room.
+// minHoldTTL is the shortest lease of a held key. It leaves time for three renewals
+// and a slow response.
 const minHoldTTL = time.Second
 
 func checkHold(ttl time.Duration) error {
@@ -30,30 +31,31 @@ func (e *etcd) Hold(ctx context.Context, key string, value []byte, ttl time.Dura
 	rctx, cancel := e.request(ctx)
 	defer cancel()
 	begun := time.Now()
-	lease, err := repeatable(rctx, e.seat, func(ctx context.Context) (*clientv3.LeaseGrantResponse, error) {
+	lease, err := idempotent(rctx, e.selector, func(ctx context.Context) (*clientv3.LeaseGrantResponse, error) {
 		return e.client.Grant(ctx, int64((ttl+time.Second-1)/time.Second))
 	})
 	if err != nil {
 		return nil, e.requestError("hold", key, err)
 	}
-	resp, err := withNewestUsers(rctx, func() (*clientv3.TxnResponse, error) {
-		return e.client.Txn(rctx).If(etcdCompares([]Condition{{Key: key}})...).Then(clientv3.OpPut(key, string(value), clientv3.WithLease(lease.ID))).Commit()
+	resp, err := retryOnAuthChange(rctx, func() (*clientv3.TxnResponse, error) {
+		put := clientv3.OpPut(key, string(value), clientv3.WithLease(lease.ID))
+		return e.client.Txn(rctx).If(etcdCompares([]Condition{{Key: key}})...).Then(put).Commit()
 	})
 	if err == nil && !resp.Succeeded {
 		err = ErrConflict
 	}
 	if err != nil {
-		// If the write happened all the same, the key goes with its lease.
+		// The write may have been applied. Revoking the lease then deletes the key.
 		e.spawn(func() { _ = e.revoke(e.ctx, lease.ID) })
 		return nil, e.requestError("hold", key, err)
 	}
-	e.contact.answered(resp.Header)
+	e.tracker.recordResponse(resp.Header)
 
 	kctx, stop := context.WithCancel(e.ctx)
 	lost := make(chan struct{})
 	if !e.spawn(func() {
 		defer close(lost)
-		e.keep(kctx, lease.ID, time.Duration(lease.TTL)*time.Second, begun)
+		e.keepAlive(kctx, lease.ID, time.Duration(lease.TTL)*time.Second, begun)
 	}) {
 		stop()
 		return nil, e.requestError("hold", key, ErrClosed)
@@ -70,8 +72,9 @@ func (e *etcd) Hold(ctx context.Context, key string, value []byte, ttl time.Dura
 	}), nil
 }
 
-// keep renews a lease, last renewed at the given time, until it is gone, or may be for all that is known, or ctx ends.
-func (e *etcd) keep(ctx context.Context, lease clientv3.LeaseID, ttl time.Duration, renewed time.Time) {
+// keepAlive renews a lease, which was last renewed at the given time. It returns
+// when the lease has expired or may have, or when ctx ends.
+func (e *etcd) keepAlive(ctx context.Context, lease clientv3.LeaseID, ttl time.Duration, renewed time.Time) {
 	pause := ttl / 3
 	for {
 		select {
@@ -96,7 +99,7 @@ func (e *etcd) keep(ctx context.Context, lease clientv3.LeaseID, ttl time.Durati
 	}
 }
 
-// revoke ends a lease now; one that is gone already is no error.
+// revoke revokes a lease. An expired lease is not an error.
 func (e *etcd) revoke(ctx context.Context, lease clientv3.LeaseID) error {
 	ctx, cancel := context.WithTimeout(ctx, e.timeout)
 	defer cancel()

@@ -15,31 +15,32 @@ import (
 )
 
 const (
-	// inspectInterval is the time between two looks at the members, and
-	// inspectAgain that after one that none has answered.
+	// inspectInterval is the time between inspections of the members, and
+	// inspectRetry the time after one to which no member responded.
 	inspectInterval = 5 * time.Minute
-	inspectAgain    = 5 * time.Second
-	// inspectSilent is the time between two looks while a member does not answer.
-	inspectSilent = 30 * time.Second
-	// inspectTimeout bounds the wait for a member, which may be away.
+	inspectRetry    = 5 * time.Second
+	// inspectDegraded is the interval while a member is unresponsive, corrupt or low on space.
+	inspectDegraded = 30 * time.Second
+	// inspectTimeout limits the wait for one member.
 	inspectTimeout = 2 * time.Second
-	// fullFrom is the share of its quota, in percent, from which a store is said to fill up.
-	fullFrom = 80
-	// uncompacted is how many revisions a store has before it is looked whether
-	// anybody compacts it: two weeks of a cluster in which nothing happens.
-	uncompacted = 200_000
+	// nearlyFullPercent is the share of its quota above which a database is reported
+	// as nearly full.
+	nearlyFullPercent = 80
+	// compactionCheckRevision is the revision from which a lack of compaction is
+	// reported. An idle cluster reaches it in two weeks.
+	compactionCheckRevision = 200_000
 )
 
-// member is what a member of a store says of itself.
+// member is an etcd member's status response.
 type member struct {
 	endpoint string
 	status   *pb.StatusResponse
 }
 
-// members asks every member that can be found, those at the endpoints and
-// those that they name, and returns the answers. One that is away serves nobody.
+// members returns the status of the members at the endpoints, and of those in their
+// member list. It omits unreachable members, which serve no client either.
 func members(ctx context.Context, client *clientv3.Client, endpoints []string) ([]member, error) {
-	found, err := askMembers(ctx, client, endpoints)
+	found, err := queryMembers(ctx, client, endpoints)
 	if len(found) == 0 {
 		return nil, err
 	}
@@ -47,7 +48,7 @@ func members(ctx context.Context, client *clientv3.Client, endpoints []string) (
 	defer cancel()
 	list, err := pb.NewClusterClient(client.ActiveConnection()).MemberList(lctx, &pb.MemberListRequest{})
 	if err != nil {
-		return found, nil // those that are configured must do
+		return found, nil // fall back to the configured endpoints
 	}
 	var others []string
 	for _, m := range list.GetMembers() {
@@ -56,14 +57,15 @@ func members(ctx context.Context, client *clientv3.Client, endpoints []string) (
 			continue
 		}
 		for _, url := range m.GetClientURLs() {
-			if !slices.Contains(endpoints, url) && strings.HasPrefix(url, "https://") == strings.HasPrefix(endpoints[0], "https://") {
+			sameScheme := strings.HasPrefix(url, "https://") == strings.HasPrefix(endpoints[0], "https://")
+			if sameScheme && !slices.Contains(endpoints, url) {
 				others = append(others, url)
 			}
 		}
 	}
-	more, _ := askMembers(ctx, client, others)
+	more, _ := queryMembers(ctx, client, others)
 	for _, m := range more {
-		// What a member names may lead to somebody else's from here, such as localhost.
+		// From here, an advertised URL such as localhost may reach another etcd.
 		if m.status.GetHeader().GetClusterId() == found[0].status.GetHeader().GetClusterId() {
 			found = append(found, m)
 		}
@@ -71,14 +73,14 @@ func members(ctx context.Context, client *clientv3.Client, endpoints []string) (
 	return found, nil
 }
 
-// askMembers asks all endpoints at the same time. The error is that of one that did not answer.
-func askMembers(ctx context.Context, client *clientv3.Client, endpoints []string) (found []member, err error) {
+// queryMembers queries all endpoints concurrently. The error is from one that failed.
+func queryMembers(ctx context.Context, client *clientv3.Client, endpoints []string) (found []member, err error) {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
-	answers, failed := make([]*pb.StatusResponse, len(endpoints)), make([]error, len(endpoints))
-	var asked sync.WaitGroup
+	statuses, failed := make([]*pb.StatusResponse, len(endpoints)), make([]error, len(endpoints))
+	var queries sync.WaitGroup
 	for i, endpoint := range endpoints {
-		asked.Go(func() {
+		queries.Go(func() {
 			conn := client.ActiveConnection()
 			if !slices.Equal(client.Endpoints(), []string{endpoint}) {
 				own, err := client.Dial(endpoint)
@@ -90,21 +92,23 @@ func askMembers(ctx context.Context, client *clientv3.Client, endpoints []string
 				conn = own
 			}
 			maintenance := pb.NewMaintenanceClient(conn)
-			answers[i], failed[i] = withNewestUsers(ctx, func() (*pb.StatusResponse, error) { return maintenance.Status(ctx, &pb.StatusRequest{}) })
+			statuses[i], failed[i] = retryOnAuthChange(ctx, func() (*pb.StatusResponse, error) {
+				return maintenance.Status(ctx, &pb.StatusRequest{})
+			})
 		})
 	}
-	asked.Wait()
-	for i, answer := range answers {
+	queries.Wait()
+	for i, status := range statuses {
 		if failed[i] != nil {
 			err = failed[i]
 			continue
 		}
-		found = append(found, member{endpoints[i], answer})
+		found = append(found, member{endpoints[i], status})
 	}
 	return found, err
 }
 
-// checkVersions returns ErrUnsafe if any member is of a version that must not be used.
+// checkVersions returns ErrUnsafe if any member runs an unsupported version.
 func checkVersions(all []member) error {
 	for _, m := range all {
 		if err := checkVersion(m.status.GetVersion()); err != nil {
@@ -114,24 +118,25 @@ func checkVersions(all []member) error {
 	return nil
 }
 
-// inspect looks at the members now and then, until ctx ends.
+// inspect inspects the members periodically until ctx ends.
 func (e *etcd) inspect(ctx context.Context) {
 	var silent []string
 	for pause := time.Duration(0); e.awaitInspection(ctx, pause); {
 		endpoints := *e.endpoints.Load()
 		all, err := members(ctx, e.client, endpoints)
 		if err != nil {
-			pause = inspectAgain
+			pause = inspectRetry
 			continue
 		}
 		findings, before := e.findings(ctx, all), silent
 		silent = silentOf(endpoints, all)
-		e.contact.inspected(findings, stillSilent(endpoints, silent, before), len(endpoints), len(silent))
-		e.contact.noteSpace(space(all))
+		e.tracker.recordInspection(findings, stillSilent(endpoints, silent, before), len(endpoints), len(silent))
+		e.tracker.recordSpace(space(all))
 		pause = inspectInterval + rand.N(inspectInterval/5) // not all agents at once
 		// Members clear alarms themselves, and status should follow soon.
-		if len(silent) > 0 || corruption(all) != "" || slices.ContainsFunc(all, func(m member) bool { return m.room() != "" }) {
-			pause = inspectSilent + rand.N(inspectSilent/5)
+		lowOnSpace := slices.ContainsFunc(all, func(m member) bool { return m.spaceFinding() != "" })
+		if len(silent) > 0 || corruption(all) != "" || lowOnSpace {
+			pause = inspectDegraded + rand.N(inspectDegraded/5)
 		}
 	}
 }
@@ -139,7 +144,7 @@ func (e *etcd) inspect(ctx context.Context) {
 // awaitInspection waits for pause, or less if a write finds etcd full. It
 // returns false if ctx ended.
 func (e *etcd) awaitInspection(ctx context.Context, pause time.Duration) bool {
-	least := min(pause, inspectAgain)
+	least := min(pause, inspectRetry)
 	if !sleep(ctx, least) {
 		return false
 	}
@@ -149,7 +154,7 @@ func (e *etcd) awaitInspection(ctx context.Context, pause time.Duration) bool {
 	case <-ctx.Done():
 		return false
 	case <-timer.C:
-	case <-e.full:
+	case <-e.inspectNow:
 	}
 	return true
 }
@@ -167,26 +172,29 @@ func space(all []member) (used float64) {
 	return min(used, 1)
 }
 
-// silentOf returns the endpoints that did not answer. What members name
-// themselves does not count: it may be for others than us.
+// silentOf returns the configured endpoints that did not respond. Advertised URLs do
+// not count, because they may be meant for other clients.
 func silentOf(endpoints []string, all []member) []string {
 	return slices.DeleteFunc(slices.Clone(endpoints), func(endpoint string) bool {
 		return slices.ContainsFunc(all, func(m member) bool { return m.endpoint == endpoint })
 	})
 }
 
-// stillSilent says which endpoints did not answer at two looks in a row: a
-// member that is only started anew is back by then.
+// stillSilent describes the endpoints that failed two inspections in a row. A member
+// that only restarts is back by the second.
 func stillSilent(endpoints, silent, before []string) string {
-	still := slices.DeleteFunc(slices.Clone(silent), func(endpoint string) bool { return !slices.Contains(before, endpoint) })
+	still := slices.DeleteFunc(slices.Clone(silent), func(endpoint string) bool {
+		return !slices.Contains(before, endpoint)
+	})
 	if len(still) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%d of %d etcd members respond, but not %s: restart the missing members before etcd loses quorum",
+	return fmt.Sprintf("%d of %d etcd members respond, but not %s: "+
+		"restart the missing members before etcd loses quorum",
 		len(endpoints)-len(still), len(endpoints), strings.Join(still, ", "))
 }
 
-// findings are what people have to do something about, a sentence each.
+// findings returns the problems that need an operator, one sentence each.
 func (e *etcd) findings(ctx context.Context, all []member) (findings []string) {
 	if err := checkVersions(all); err != nil {
 		findings = append(findings, err.Error())
@@ -195,28 +203,33 @@ func (e *etcd) findings(ctx context.Context, all []member) (findings []string) {
 		findings = append(findings, finding)
 	}
 	for _, m := range all {
-		if finding := m.room(); finding != "" {
+		if finding := m.spaceFinding(); finding != "" {
 			findings = append(findings, finding)
 			break
 		}
 	}
-	if revision := all[0].status.GetHeader().GetRevision(); revision > uncompacted && e.neverCompacted(ctx) {
-		findings = append(findings, fmt.Sprintf("etcd has not been compacted for %d revisions and will reject all writes once it is full: start its members with --auto-compaction-retention=1h", revision))
+	revision := all[0].status.GetHeader().GetRevision()
+	if revision > compactionCheckRevision && e.neverCompacted(ctx) {
+		findings = append(findings, fmt.Sprintf("etcd has not been compacted for %d revisions "+
+			"and will reject all writes once it is full: start its members with --auto-compaction-retention=1h",
+			revision))
 	}
 	return findings
 }
 
-// room describes a database that is full or nearly so, or returns "".
-func (m member) room() string {
+// spaceFinding describes a database that is full or nearly so, or returns "".
+func (m member) spaceFinding() string {
 	// The quota limits the file's size, free pages included.
 	used, quota := m.status.GetDbSizeInUse(), m.status.GetDbSizeQuota()
 	size := max(m.status.GetDbSize(), used)
-	const remedy = "clustermesh kvstore reclaims space automatically; if this persists, delete unused services and policies, " +
-		"or restart the members with a larger volume or --quota-backend-bytes. For an external etcd, run etcdctl compact, defrag and alarm disarm"
+	const remedy = "clustermesh kvstore reclaims space automatically; if this persists, " +
+		"delete unused services and policies, " +
+		"or restart the members with a larger volume or --quota-backend-bytes. " +
+		"For an external etcd, run etcdctl compact, defrag and alarm disarm"
 	switch {
 	case m.alarm(pb.AlarmType_NOSPACE) != "":
 		return fmt.Sprintf("%s is full, with %d MB in use, and rejects all writes: %s", m.endpoint, used>>20, remedy)
-	case quota > 0 && size > quota/100*fullFrom: // etcd 3.5 does not tell its quota
+	case quota > 0 && size > quota/100*nearlyFullPercent: // etcd 3.5 does not report its quota
 		return fmt.Sprintf("%s uses %d MB of its %d MB quota: %s", m.endpoint, size>>20, quota>>20, remedy)
 	}
 	return ""
@@ -242,13 +255,15 @@ func corruption(all []member) string {
 	const problem = "etcd rejects requests because its members hold different data: "
 	for _, m := range all {
 		if strings.Contains(alarm, strconv.FormatUint(m.status.GetHeader().GetMemberId(), 10)) {
-			return problem + "stop " + m.endpoint + ", empty its data directory and start it again. For an external etcd, replace that member and run etcdctl alarm disarm"
+			return problem + "stop " + m.endpoint + ", empty its data directory and start it again. " +
+				"For an external etcd, replace that member and run etcdctl alarm disarm"
 		}
 	}
-	return problem + "empty the data directory of the member that the leader's log names, or of all members if it names none"
+	return problem + "empty the data directory of the member that the leader's log names, " +
+		"or of all members if it names none"
 }
 
-// neverCompacted tells whether the store still has its first revision.
+// neverCompacted reports whether etcd still has its first revision.
 func (e *etcd) neverCompacted(ctx context.Context) bool {
 	ctx, cancel := e.request(ctx)
 	defer cancel()

@@ -29,7 +29,7 @@ func TestCheckVersion(t *testing.T) {
 	}
 }
 
-// fakeMember is a server that has users and says of itself what it is told to.
+// fakeMember is a server with an auth API and a configurable status.
 type fakeMember struct {
 	pb.UnimplementedAuthServer
 	pb.UnimplementedMaintenanceServer
@@ -56,7 +56,7 @@ func (m *fakeMember) RoleAdd(context.Context, *pb.AuthRoleAddRequest) (*pb.AuthR
 	return nil, errors.New("not here")
 }
 
-// startMember serves a member of a store of cluster 7.
+// startMember starts a fake member of etcd cluster 7.
 func startMember(t *testing.T, id uint64, version string) (*fakeMember, string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -73,8 +73,8 @@ func startMember(t *testing.T, id uint64, version string) (*fakeMember, string) 
 	return m, "http://" + l.Addr().String()
 }
 
-// TestUnsafeStoreGivesNoRights: one member of an old version is enough, also one
-// that only the others name, and one that is away is in nobody's way.
+// One member with an old version blocks grants, even if it is only in the member
+// list. An unreachable member does not.
 func TestUnsafeStoreGivesNoRights(t *testing.T) {
 	first, endpoint := startMember(t, 1, "3.6.9")
 	_, old := startMember(t, 2, "3.6.8")
@@ -94,7 +94,7 @@ func TestUnsafeStoreGivesNoRights(t *testing.T) {
 		}
 	}
 	first.members = first.members[:1]
-	if err := access.safe(t.Context()); err != nil {
+	if err := access.checkVersions(t.Context()); err != nil {
 		t.Errorf("without the old member: %v", err)
 	}
 }
@@ -106,13 +106,13 @@ func TestRoom(t *testing.T) {
 		"uses 1900 MB":                {DbSize: 1900 << 20, DbSizeInUse: 1, DbSizeQuota: 2 << 30},
 		"rejects all writes":          {DbSizeInUse: 1, Errors: []string{"memberID:1 alarm:NOSPACE "}},
 	} {
-		if got := (member{"x", status}).room(); !strings.Contains(got, want) || (got == "") != (want == "") {
+		if got := (member{"x", status}).spaceFinding(); !strings.Contains(got, want) || (got == "") != (want == "") {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
 
-// TestSilentMember: a member that is away for longer than a restart is told of.
+// A member that is down for longer than a restart is reported.
 func TestSilentMember(t *testing.T) {
 	_, a := startMember(t, 1, "3.6.9")
 	_, b := startMember(t, 2, "3.6.9")

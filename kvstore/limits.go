@@ -15,17 +15,20 @@ import (
 )
 
 const (
-	// maxCalls is how many requests and streams a connection may have at a time, whoever it is of.
+	// maxCalls limits the concurrent requests and streams of any connection.
 	maxCalls = 512
-	// limitedCalls is the same for a limited user, and limitedWatches how many watches of etcd one of its streams may have begun. An agent needs
-	// one stream with a watch or two, and a few requests.
+	// limitedCalls is that limit for a limited user, and limitedWatches the number
+	// of watches that it may create on one stream. An agent needs one stream with a
+	// watch or two, and a few requests.
 	limitedCalls   = 32
 	limitedWatches = 64
-	// limitedKey bounds a key that a limited user asks for, in bytes; Causeway's have 700 at most.
+	// limitedKey is the longest key that a limited user may request, in bytes.
+	// Causeway's keys are at most 700.
 	limitedKey = 2048
 )
 
-// limits keeps users that may only read from everything else that etcd offers, such as leases, which need no right at all and would cost memory.
+// limits restricts read-only users to Range and Watch. Other calls, such as lease
+// grants, need no etcd permission and would consume memory.
 type limits struct {
 	limited func(user string) bool
 
@@ -37,7 +40,7 @@ func newLimits(limited func(user string) bool) *limits {
 	return &limits{limited: limited, calls: make(map[string]int)}
 }
 
-// caller says who calls.
+// caller identifies the client of a request.
 type caller struct {
 	user       string // the common name of its certificate
 	connection string
@@ -55,14 +58,16 @@ func callerOf(ctx context.Context) (c caller) {
 	return c
 }
 
-// call serves a request if the caller may make it.
-func (l *limits) call(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+// call is the unary interceptor.
+func (l *limits) call(
+	ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
+) (any, error) {
 	c := callerOf(ctx)
-	if !l.limits(c.user) {
+	if !l.isLimited(c.user) {
 		return handler(ctx, req)
 	}
 	if info.FullMethod != pb.KV_Range_FullMethodName {
-		return nil, notFor(c.user, info.FullMethod)
+		return nil, methodDenied(c.user, info.FullMethod)
 	}
 	if r, ok := req.(*pb.RangeRequest); !ok || len(r.GetKey()) > limitedKey || len(r.GetRangeEnd()) > limitedKey {
 		return nil, keyTooLong()
@@ -74,14 +79,16 @@ func (l *limits) call(ctx context.Context, req any, info *grpc.UnaryServerInfo, 
 	return handler(ctx, req)
 }
 
-// stream serves a stream if the caller may have it.
-func (l *limits) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+// stream is the stream interceptor.
+func (l *limits) stream(
+	srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler,
+) error {
 	c := callerOf(stream.Context())
-	if !l.limits(c.user) {
+	if !l.isLimited(c.user) {
 		return handler(srv, stream)
 	}
 	if info.FullMethod != pb.Watch_Watch_FullMethodName {
-		return notFor(c.user, info.FullMethod)
+		return methodDenied(c.user, info.FullMethod)
 	}
 	if err := l.enter(c); err != nil {
 		return err
@@ -90,13 +97,14 @@ func (l *limits) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServ
 	return handler(srv, &limitedStream{ServerStream: stream})
 }
 
-func (l *limits) limits(user string) bool { return l.limited != nil && l.limited(user) }
+func (l *limits) isLimited(user string) bool { return l.limited != nil && l.limited(user) }
 
 func (l *limits) enter(c caller) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.calls[c.connection] >= limitedCalls {
-		return status.Errorf(codes.ResourceExhausted, "user %q is limited to %d concurrent requests per connection: wait for some to finish", c.user, limitedCalls)
+		return status.Errorf(codes.ResourceExhausted, "user %q is limited to %d concurrent requests per connection: "+
+			"wait for some to finish", c.user, limitedCalls)
 	}
 	l.calls[c.connection]++
 	return nil
@@ -110,7 +118,7 @@ func (l *limits) leave(c caller) {
 	}
 }
 
-// limitedStream is a limited user's stream of watches.
+// limitedStream is a limited user's watch stream.
 type limitedStream struct {
 	grpc.ServerStream
 	watches int
@@ -134,13 +142,15 @@ func (s *limitedStream) RecvMsg(m any) error {
 		return keyTooLong()
 	}
 	if s.watches++; s.watches > limitedWatches {
-		return status.Errorf(codes.ResourceExhausted, "this user is limited to %d watches per stream: open another stream", limitedWatches)
+		return status.Errorf(codes.ResourceExhausted, "this user is limited to %d watches per stream: "+
+			"open another stream", limitedWatches)
 	}
 	return nil
 }
 
-func notFor(user, method string) error {
-	return status.Errorf(codes.PermissionDenied, "etcdserver: permission denied: user %q may only read and watch, not call %s", user, method)
+func methodDenied(user, method string) error {
+	return status.Errorf(codes.PermissionDenied,
+		"etcdserver: permission denied: user %q may only read and watch, not call %s", user, method)
 }
 
 func keyTooLong() error {

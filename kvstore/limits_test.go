@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// rawAs returns a plain etcd client that is this user.
+// rawAs returns a plain etcd client that authenticates as user.
 func (p *process) rawAs(t testing.TB, user string) *clientv3.Client {
 	t.Helper()
 	cfg := p.as(t, user)
@@ -25,7 +25,7 @@ func (p *process) rawAs(t testing.TB, user string) *clientv3.Client {
 	return client
 }
 
-// TestRevokedUserIsCutOff has a peer watch when its user is removed, and when it gets one again.
+// A peer watches while its user is removed and created again.
 func TestRevokedUserIsCutOff(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -68,7 +68,7 @@ func TestRevokedUserIsCutOff(t *testing.T) {
 	}
 
 	must(t, a.GrantRead(ctx, "peer-west", Prefix))
-	watch.want("put causeway/v1/a=2") // a difference or an event, whichever way it was found
+	watch.want("put causeway/v1/a=2") // from a relist or an event
 	eventually(t, "the peer sees that it is let in again", func() bool {
 		s := peer.Status()
 		return s.Connected && !s.Denied && s.LastError == ""
@@ -111,7 +111,7 @@ func TestUserThatLosesARoleIsCutOff(t *testing.T) {
 	}
 }
 
-// TestWatchFromBeforeUsers was begun when everybody with a certificate might read everything.
+// The watch begins before authentication is enabled, when any client may read all keys.
 func TestWatchFromBeforeUsers(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -148,7 +148,8 @@ func TestDeniedWatchIsToldInStatus(t *testing.T) {
 	eventually(t, "the watch is forgotten", func() bool { return !peer.Status().Denied })
 }
 
-// TestLimitedUser is about what needs no right of etcd's, or could be done before there are any.
+// TestLimitedUser covers calls that need no etcd permission, or are made before
+// authentication is enabled.
 func TestLimitedUser(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -228,7 +229,7 @@ func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 		stream, err := watches.Watch(ctx)
 		must(t, err)
 		err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(Prefix)}}})
-		if !errors.Is(err, io.EOF) { // which says that the stream is refused already, and Recv why
+		if !errors.Is(err, io.EOF) { // EOF means that the stream was rejected, and Recv returns the cause
 			must(t, err)
 		}
 		if _, refused = stream.Recv(); refused != nil && n < limitedCalls {
@@ -238,7 +239,7 @@ func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 	if errorCode(refused) != codes.ResourceExhausted {
 		t.Errorf("too many streams: %v", refused)
 	}
-	// Another connection is not concerned, and this one is served again when some have ended.
+	// Another connection is unaffected, and this one is served again once some streams end.
 	_, err = p.dialAs(t, "peer-west").List(t.Context(), Prefix)
 	must(t, err)
 	cancel()

@@ -10,10 +10,11 @@ import (
 )
 
 const (
-	// listPage is the usual number of keys that one request of a listing returns. It is less when the answer would be larger than maxAnswer.
+	// listPage is the usual number of keys per page of a listing. Pages shrink if a
+	// response would exceed maxResponse.
 	listPage = 1000
-	// smallPage is how many of the largest keys that etcd stores fit into maxAnswer.
-	smallPage = maxAnswer / (2 << 20)
+	// smallPage is how many of etcd's largest values fit into maxResponse.
+	smallPage = maxResponse / (2 << 20)
 )
 
 // pageLimit returns the page size for a listing with the given number of keys left.
@@ -32,9 +33,12 @@ func (e *etcd) List(ctx context.Context, prefix string) (entries []Entry, err er
 	return entries, nil
 }
 
-// list hands all entries under prefix to take, page by page and in the order of keys, as of one revision, which it returns. Each page has
-// its own request timeout. When take has had enough, rest is the number of entries that are left.
-func (e *etcd) list(ctx context.Context, prefix string, take func(page []Entry) (enough bool)) (revision int64, rest int, err error) {
+// list passes all entries under prefix to take, page by page in key order, and
+// returns the revision at which it read them. Each page has its own request timeout.
+// If take stops the listing, rest is the number of remaining entries.
+func (e *etcd) list(
+	ctx context.Context, prefix string, take func(page []Entry) (enough bool),
+) (revision int64, rest int, err error) {
 	return e.listPages(ctx, e.page, prefix, take)
 }
 
@@ -42,7 +46,9 @@ func (e *etcd) list(ctx context.Context, prefix string, take func(page []Entry) 
 type pager func(ctx context.Context, from, end string, revision, limit int64) (*clientv3.GetResponse, error)
 
 // listPages is list with another source of pages.
-func (e *etcd) listPages(ctx context.Context, read pager, prefix string, take func(page []Entry) (enough bool)) (revision int64, rest int, err error) {
+func (e *etcd) listPages(
+	ctx context.Context, read pager, prefix string, take func(page []Entry) (enough bool),
+) (revision int64, rest int, err error) {
 	from, end := prefix, clientv3.GetPrefixRangeEnd(prefix)
 	if prefix == "" {
 		from, end = "\x00", "\x00"
@@ -71,7 +77,7 @@ func (e *etcd) listPages(ctx context.Context, read pager, prefix string, take fu
 			return revision, max(0, int(resp.Count)-len(page)), nil
 		}
 		from = page[len(page)-1].Key + "\x00"
-		if size < maxAnswer/4 {
+		if size < maxResponse/4 {
 			limit = min(2*limit, pageLimit(resp.Count))
 		}
 	}
@@ -80,19 +86,20 @@ func (e *etcd) listPages(ctx context.Context, read pager, prefix string, take fu
 func (e *etcd) page(ctx context.Context, from, end string, revision, limit int64) (*clientv3.GetResponse, error) {
 	ctx, cancel := e.request(ctx)
 	defer cancel()
-	before := e.contact.before()
-	resp, err := repeatable(ctx, e.seat, func(ctx context.Context) (*clientv3.GetResponse, error) {
+	before := e.tracker.lastPosition()
+	resp, err := idempotent(ctx, e.selector, func(ctx context.Context) (*clientv3.GetResponse, error) {
 		return e.client.Get(ctx, from, clientv3.WithRange(end), clientv3.WithLimit(limit), clientv3.WithRev(revision))
 	})
 	if err != nil {
 		return nil, err
 	}
-	e.contact.linearized(before, resp.Header)
+	e.tracker.recordLinearizable(before, resp.Header)
 	return resp, nil
 }
 
-// entriesOf returns the entries of a page, and their size in bytes. A server that answers with something else than was asked for is refused, since
-// with pages that never get anywhere a listing would have no end.
+// entriesOf returns the entries of a page, and their size in bytes. It rejects keys
+// that are out of range or out of order, because a listing whose pages do not
+// advance would never end.
 func entriesOf(resp *clientv3.GetResponse, from, prefix string) (page []Entry, size int, err error) {
 	last := ""
 	for _, kv := range resp.Kvs {
@@ -107,7 +114,8 @@ func entriesOf(resp *clientv3.GetResponse, from, prefix string) (page []Entry, s
 	return page, size, nil
 }
 
-// tooLarge tells whether err is that the answer is larger than maxAnswer: gRPC looks at its length and does not read it.
+// tooLarge reports whether a response exceeded maxResponse. gRPC rejects it by its
+// length, without reading it.
 func tooLarge(err error) bool {
 	return err != nil && errorCode(err) == codes.ResourceExhausted && strings.Contains(err.Error(), "larger than max")
 }

@@ -23,7 +23,9 @@ type listGate struct {
 }
 
 func newListGate(limits *limits) *listGate {
-	return &listGate{limits: limits, local: semaphore.NewWeighted(maxListings), peers: semaphore.NewWeighted(maxListings)}
+	return &listGate{
+		limits: limits, local: semaphore.NewWeighted(maxListings), peers: semaphore.NewWeighted(maxListings),
+	}
 }
 
 func (g *listGate) call(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
@@ -31,7 +33,7 @@ func (g *listGate) call(ctx context.Context, req any, _ *grpc.UnaryServerInfo, h
 		return handler(ctx, req)
 	}
 	slots := g.local
-	if g.limits.limits(callerOf(ctx).user) {
+	if g.limits.isLimited(callerOf(ctx).user) {
 		slots = g.peers
 	}
 	if err := slots.Acquire(ctx, 1); err != nil {

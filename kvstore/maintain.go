@@ -66,12 +66,14 @@ func (m *maintenance) step(ctx context.Context) error {
 		m.server.ForceSnapshot()
 	}
 	alarms := m.server.Alarms()
-	err := m.reclaim(ctx, slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_NOSPACE }))
+	full := slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_NOSPACE })
+	err := m.reclaim(ctx, full)
 	for _, a := range alarms {
 		if !m.resolved(ctx, a) {
 			continue
 		}
-		if _, err := m.server.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: a.MemberID, Alarm: a.Alarm}); err != nil {
+		disarm := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: a.MemberID, Alarm: a.Alarm}
+		if _, err := m.server.Alarm(ctx, disarm); err != nil {
 			return fmt.Errorf("disarm the %s alarm: %w", a.Alarm, err)
 		}
 		m.server.Logger().Warn("disarmed an alarm whose cause is resolved", zap.Stringer("alarm", a.Alarm))
@@ -84,7 +86,8 @@ func (m *maintenance) step(ctx context.Context) error {
 func (m *maintenance) reclaim(ctx context.Context, full bool) error {
 	if !full {
 		m.reclaimed = 0
-		if db := m.server.Backend(); db.Size() > m.ofQuota(fullFrom) && db.Size()-db.SizeInUse() > m.ofQuota(10) {
+		db := m.server.Backend()
+		if db.Size() > m.ofQuota(nearlyFullPercent) && db.Size()-db.SizeInUse() > m.ofQuota(10) {
 			return m.defragment()
 		}
 		return nil

@@ -38,13 +38,14 @@ type MembersConfig struct {
 }
 
 const (
-	// Members of a cluster are apart: etcd's own defaults are for that.
+	// Members communicate over a network, which etcd's defaults allow for.
 	membersTickMs     = 100
 	membersElectionMs = 1000
-	// membersStartTimeout is how long a member waits for the others, without whom it serves nobody.
+	// membersStartTimeout is how long a starting member waits for a quorum.
 	membersStartTimeout = 10 * time.Minute
-	// rightsInterval is how soon a member sees that users' rights were changed at another one.
-	rightsInterval = 250 * time.Millisecond
+	// authPollInterval is how soon a member notices permission changes made through
+	// another member.
+	authPollInterval = 250 * time.Millisecond
 )
 
 // ParseMembers parses "NAME=host:port,NAME=host:port".
@@ -66,13 +67,14 @@ func ParseMembers(text string) (map[string]string, error) {
 	return members, nil
 }
 
-// several tells whether there are others.
-func (m MembersConfig) several() bool { return len(m.Initial) > 0 }
+// clustered reports whether the server is one of several members.
+func (m MembersConfig) clustered() bool { return len(m.Initial) > 0 }
 
 func (m MembersConfig) check(name string) error {
-	if !m.several() {
+	if !m.clustered() {
 		if m.ListenPeer != "" || m.Token != "" {
-			return errors.New("kvstore: a peer address or cluster token is set, but no members are listed: set --initial-cluster too")
+			return errors.New("kvstore: a peer address or cluster token is set, but no members are listed: " +
+				"set --initial-cluster too")
 		}
 		return nil
 	}
@@ -97,7 +99,8 @@ func (m MembersConfig) embed(ec *embed.Config, certFile, keyFile, caFile string)
 	}
 	ec.PeerTLSInfo = transport.TLSInfo{
 		CertFile: certFile, KeyFile: keyFile, TrustedCAFile: caFile, ClientCertAuth: true, AllowedCNs: []string{name},
-		// Members are known by the common name, and behind addresses that their certificates need not be for.
+		// Members are identified by common name. Their source addresses need not
+		// match their certificates.
 		SkipClientSANVerify: true,
 	}
 	ec.ListenPeerUrls = []url.URL{{Scheme: "https", Host: m.ListenPeer}}
@@ -116,7 +119,7 @@ func (m MembersConfig) embed(ec *embed.Config, certFile, keyFile, caFile string)
 	return gates.Set("InitialCorruptCheck=true,CompactHashCheck=true")
 }
 
-// commonName reads that of the first certificate of a PEM file.
+// commonName returns the common name of the first certificate in a PEM file.
 func commonName(file string) (string, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -131,15 +134,17 @@ func commonName(file string) (string, error) {
 		return "", fmt.Errorf("kvstore: %s: %w", file, err)
 	}
 	if cert.Subject.CommonName == "" {
-		return "", fmt.Errorf("kvstore: the certificate in %s has no common name, which members use to authenticate each other", file)
+		return "", fmt.Errorf("kvstore: the certificate in %s has no common name, "+
+			"which members use to authenticate each other", file)
 	}
 	return cert.Subject.CommonName, nil
 }
 
-// watchRights ends the streams of limited users when rights have changed, until ctx ends: the request may have been another member's, and
-// who still has the right to watch goes on where it was.
-func (s *streams) watchRights(ctx context.Context, revision func() uint64, limited func(user string) bool) {
-	ticker := time.NewTicker(rightsInterval)
+// watchPermissions ends limited users' streams whenever the auth revision changes,
+// until ctx ends. The interceptors do not see changes made through another member.
+// Clients that still have access resume their watches.
+func (s *streams) watchPermissions(ctx context.Context, revision func() uint64, limited func(user string) bool) {
+	ticker := time.NewTicker(authPollInterval)
 	defer ticker.Stop()
 	last := revision()
 	for {
@@ -164,5 +169,5 @@ func (s *streams) revokeLimited(limited func(user string) bool) {
 		}
 	}
 	s.mu.Unlock()
-	s.revoke(users, false, errRightsChanged)
+	s.revoke(users, false, errPermissionsChanged)
 }

@@ -60,7 +60,7 @@ func newMembers(t *testing.T, n int) (members []*process) {
 	return members
 }
 
-// TestMembers has a store live on with two of its three members, and the third one catch up.
+// etcd keeps serving with two of three members, and the third catches up.
 func TestMembers(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -88,7 +88,8 @@ func TestMembers(t *testing.T) {
 	}
 }
 
-// TestMembersRevoke: what one member is told ends watches at the others, and who keeps the right to watch goes on.
+// A revocation through one member ends watches on the others. Users who keep their
+// access resume.
 func TestMembersRevoke(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -124,7 +125,7 @@ func TestMembersRevoke(t *testing.T) {
 	}
 }
 
-// TestMembersAreNoUsers: the authority's other certificates don't open what is for members.
+// Other certificates from the same CA are rejected on the peer port.
 func TestMembersAreNoUsers(t *testing.T) {
 	t.Parallel()
 	m := startMembers(t, 1)[0]

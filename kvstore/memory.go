@@ -22,7 +22,7 @@ type Memory struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	// Guarded by store.mu, as everything below.
+	// store.mu guards the remaining fields.
 	closed       bool
 	wg           sync.WaitGroup
 	fault        error
@@ -31,17 +31,19 @@ type Memory struct {
 	reconnects   int
 	generation   int // of the store, as this client last knew it
 	lease        int64
-	holds        map[int64]chan struct{} // what this client holds, by its lease
+	holds        map[int64]chan struct{} // the Lost channels of held keys, by lease
 	owned        map[string]ownedKey
 	quota        Quota
-	excess       map[*memoryWatch]int // keys that watches leave out
+	excess       map[*memoryWatch]int // keys omitted because of the quota
 }
 
 var _ Store = (*Memory)(nil)
 
 // NewMemory returns a client of a new, empty store.
 func NewMemory() *Memory {
-	s := &memoryStore{keys: make(map[string]memoryKey), leases: make(map[int64]bool), changed: make(chan struct{}), revision: 1}
+	s := &memoryStore{
+		keys: make(map[string]memoryKey), leases: make(map[int64]bool), changed: make(chan struct{}), revision: 1,
+	}
 	return s.client()
 }
 
@@ -88,7 +90,7 @@ func (m *Memory) Reconnect() {
 	m.reconnects++
 	m.lastContact = time.Now()
 	m.recover()
-	m.store.announce()
+	m.store.notify()
 }
 
 // ExpireLeases deletes all leases and their keys, simulating an outage longer
@@ -163,8 +165,11 @@ func (m *Memory) Create(ctx context.Context, key string, value []byte, opts ...P
 }
 
 // CompareAndSwap implements Store.
-func (m *Memory) CompareAndSwap(ctx context.Context, key string, revision int64, value []byte, opts ...PutOption) error {
-	return m.write(ctx, "compare and swap", key, []Condition{{Key: key, Revision: revision}}, []Op{putOp(key, value, opts)})
+func (m *Memory) CompareAndSwap(
+	ctx context.Context, key string, revision int64, value []byte, opts ...PutOption,
+) error {
+	conds := []Condition{{Key: key, Revision: revision}}
+	return m.write(ctx, "compare and swap", key, conds, []Op{putOp(key, value, opts)})
 }
 
 // Delete implements Store.
@@ -210,7 +215,7 @@ func (m *Memory) Close() error {
 	m.store.mu.Lock()
 	m.closed = true
 	for lease := range m.holds {
-		m.loseHold(lease)
+		m.dropHold(lease)
 	}
 	m.store.mu.Unlock()
 	m.cancel()
@@ -218,11 +223,11 @@ func (m *Memory) Close() error {
 	return nil
 }
 
-func (m *Memory) requestError(what, key string, err error) error {
-	return fmt.Errorf("kvstore: %s %q at memory: %w", what, key, err)
+func (m *Memory) requestError(action, key string, err error) error {
+	return fmt.Errorf("kvstore: %s %q at memory: %w", action, key, err)
 }
 
-// usable tells whether a request may go on. The caller holds the lock.
+// usable returns the error with which a request must fail, or nil. It requires store.mu.
 func (m *Memory) usable(ctx context.Context) error {
 	switch {
 	case m.closed:
@@ -240,18 +245,18 @@ func (m *Memory) usable(ctx context.Context) error {
 	return nil
 }
 
-func (m *Memory) write(ctx context.Context, what, key string, conds []Condition, ops []Op) error {
+func (m *Memory) write(ctx context.Context, action, key string, conds []Condition, ops []Op) error {
 	m.store.mu.Lock()
 	defer m.store.mu.Unlock()
 	if err := checkTxn(conds, ops); err != nil {
-		return fmt.Errorf("kvstore: %s %q: %w", what, key, err)
+		return fmt.Errorf("kvstore: %s %q: %w", action, key, err)
 	}
 	if err := m.usable(ctx); err != nil {
-		return m.requestError(what, key, err)
+		return m.requestError(action, key, err)
 	}
 	for _, c := range conds {
-		if !m.store.holds(c) {
-			return m.requestError(what, key, ErrConflict)
+		if !m.store.satisfies(c) {
+			return m.requestError(action, key, ErrConflict)
 		}
 	}
 	if anyLeased(ops) {
@@ -261,7 +266,7 @@ func (m *Memory) write(ctx context.Context, what, key string, conds []Condition,
 	for _, op := range ops {
 		m.do(op, conds, revision)
 	}
-	m.store.announce()
+	m.store.notify()
 	return nil
 }
 
@@ -291,31 +296,31 @@ func (m *Memory) Hold(ctx context.Context, key string, value []byte, ttl time.Du
 	if err := m.usable(ctx); err != nil {
 		return nil, m.requestError("hold", key, err)
 	}
-	if !s.holds(Condition{Key: key}) {
+	if !s.satisfies(Condition{Key: key}) {
 		return nil, m.requestError("hold", key, ErrConflict)
 	}
 	lease, lost := s.grant(), make(chan struct{})
 	m.holds[lease] = lost
 	s.put(key, value, lease, s.revision+1)
-	s.announce()
+	s.notify()
 	return kv.NewHeld(s.revision, lost, func(ctx context.Context) error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		m.loseHold(lease)
+		m.dropHold(lease)
 		if err := m.usable(ctx); err != nil {
 			return m.requestError("release", key, err)
 		}
 		delete(s.leases, lease)
 		if s.keys[key].lease == lease {
 			s.delete(key, s.revision+1)
-			s.announce()
+			s.notify()
 		}
 		return nil
 	}), nil
 }
 
-// loseHold notes that what hangs on the lease is held no more.
-func (m *Memory) loseHold(lease int64) {
+// dropHold signals that the key held with a lease is lost.
+func (m *Memory) dropHold(lease int64) {
 	if lost, ok := m.holds[lease]; ok {
 		close(lost)
 		delete(m.holds, lease)
@@ -328,13 +333,14 @@ func (m *Memory) ensureLease() {
 	}
 }
 
-// recover does what a session does once it has contact again: what was held on leases that are gone is lost; if its own lease is,
-// or the store another one, it writes the owned keys again.
+// recover simulates a session after a reconnect. Held keys whose leases expired are
+// lost. If the session's lease expired or the store was wiped, it rewrites the owned
+// keys.
 func (m *Memory) recover() {
 	s := m.store
 	for lease := range m.holds {
 		if !s.leases[lease] {
-			m.loseHold(lease)
+			m.dropHold(lease)
 		}
 	}
 	if m.closed || m.lease == 0 || s.leases[m.lease] && m.generation == s.generation {
@@ -354,7 +360,7 @@ func (m *Memory) recover() {
 	}
 }
 
-// memoryStore is what the clients of one store share.
+// memoryStore is the state that all clients of a store share.
 type memoryStore struct {
 	mu       sync.Mutex
 	revision int64
@@ -367,11 +373,10 @@ type memoryStore struct {
 	// generation counts wipes.
 	generation int
 	clients    []*Memory
-	// changed is closed and made anew whenever a watch may have something to do.
+	// changed is closed and replaced to wake the watches.
 	changed chan struct{}
 }
 
-// memoryEvent is a change of the history.
 type memoryEvent struct {
 	Event
 	created bool
@@ -388,7 +393,10 @@ func (k memoryKey) entry(key string) Entry {
 }
 
 func (s *memoryStore) client() *Memory {
-	m := &Memory{store: s, owned: make(map[string]ownedKey), excess: make(map[*memoryWatch]int), holds: make(map[int64]chan struct{}), generation: s.generation, lastContact: time.Now()}
+	m := &Memory{
+		store: s, owned: make(map[string]ownedKey), excess: make(map[*memoryWatch]int),
+		holds: make(map[int64]chan struct{}), generation: s.generation, lastContact: time.Now(),
+	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	s.clients = append(s.clients, m)
 	return m
@@ -400,7 +408,7 @@ func (s *memoryStore) grant() int64 {
 	return s.granted
 }
 
-func (s *memoryStore) holds(c Condition) bool {
+func (s *memoryStore) satisfies(c Condition) bool {
 	if !c.Prefix {
 		return s.keys[c.Key].revision == c.Revision
 	}
@@ -436,10 +444,11 @@ func (s *memoryStore) delete(key string, revision int64) {
 	}
 	delete(s.keys, key)
 	s.revision = revision
-	s.history = append(s.history, memoryEvent{Event: Event{Kind: EventDelete, Entry: Entry{Key: key, Revision: revision}}})
+	deleted := Event{Kind: EventDelete, Entry: Entry{Key: key, Revision: revision}}
+	s.history = append(s.history, memoryEvent{Event: deleted})
 }
 
-func (s *memoryStore) announce() {
+func (s *memoryStore) notify() {
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
@@ -450,7 +459,7 @@ func (s *memoryStore) recoverClients() {
 			m.recover()
 		}
 	}
-	s.announce()
+	s.notify()
 }
 
 // Move implements Store. It is a no-op.

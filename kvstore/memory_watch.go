@@ -53,7 +53,7 @@ func (w *memoryWatch) run(ctx context.Context, out chan<- Batch) {
 	}
 }
 
-// next returns what is to be delivered now, or a channel that is closed when it's worth asking again.
+// next returns the next batch or, if none is ready, a channel that is closed when one may be.
 func (w *memoryWatch) next() (b Batch, ready bool, changed <-chan struct{}) {
 	s := w.store
 	s.mu.Lock()

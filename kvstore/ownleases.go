@@ -48,7 +48,8 @@ func (t leaseTag) granting(r *pb.LeaseGrantRequest, handler grpc.UnaryHandler) (
 	}
 	return func(ctx context.Context, _ any) (resp any, err error) {
 		for range grantAttempts {
-			resp, err = handler(ctx, &pb.LeaseGrantRequest{TTL: r.GetTTL(), ID: int64(t)<<leaseBits | rand.Int64N(1<<leaseBits)})
+			id := int64(t)<<leaseBits | rand.Int64N(1<<leaseBits)
+			resp, err = handler(ctx, &pb.LeaseGrantRequest{TTL: r.GetTTL(), ID: id})
 			if !errors.Is(err, rpctypes.ErrGRPCLeaseExist) {
 				break
 			}

@@ -21,17 +21,17 @@ const (
 	// quietLimit replaces probeInterval in a larger cluster. It is longer than the
 	// heartbeat's interval, so an etcd that accepts writes is not probed.
 	quietLimit = 8 * time.Second
-	// rareProbe is how often it is probed all the same, for the state of its disk.
+	// rareProbe is how often it is probed regardless, to check its disk space.
 	rareProbe = 5 * time.Minute
 )
 
-// crowd returns the number of nodes that share an etcd. It may be nil.
-type crowd func() int
+// nodeCount returns the number of nodes that share an etcd. It may be nil.
+type nodeCount func() int
 
-func (c crowd) large() bool { return c != nil && c() > smallCluster }
+func (c nodeCount) large() bool { return c != nil && c() > smallCluster }
 
 // delay returns a random delay, which is 0 in a small cluster.
-func (c crowd) delay(perNode, limit time.Duration) time.Duration {
+func (c nodeCount) delay(perNode, limit time.Duration) time.Duration {
 	if !c.large() {
 		return 0
 	}
@@ -42,7 +42,7 @@ type dialFunc = func(ctx context.Context, address string) (net.Conn, error)
 
 // paced delays connections while etcd is lost. The first connection, and one to
 // another member of a working etcd, are not delayed.
-func (c crowd) paced(dial dialFunc, lost func() bool) dialFunc {
+func (c nodeCount) paced(dial dialFunc, lost func() bool) dialFunc {
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		if lost() && !sleep(ctx, c.delay(dialSpread, maxDialSpread)) {
 			return nil, ctx.Err()

@@ -59,14 +59,17 @@ func newProxyConn(p Proxy, share SharedConfig) (*proxyConn, error) {
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return share.Dial(ctx, p) }),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // share.Dial has secured the connection
 		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: 200 * time.Millisecond, Multiplier: 1.6, Jitter: 0.5, MaxDelay: maxBackoff},
+			Backoff: backoff.Config{
+				BaseDelay: 200 * time.Millisecond, Multiplier: 1.6, Jitter: 0.5, MaxDelay: maxBackoff,
+			},
 			MinConnectTimeout: dialTimeout,
 		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveTime, Timeout: keepaliveTimeout}),
 		grpc.WithIdleTimeout(proxyIdle), grpc.WithDisableServiceConfig(), grpc.WithMaxHeaderListSize(8<<10),
 		grpc.WithStaticStreamWindowSize(flowWindow), grpc.WithStaticConnWindowSize(flowWindow),
 		grpc.WithReadBufferSize(proxyBuffer), grpc.WithWriteBufferSize(proxyBuffer),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(2*maxAnswer)), // a page or a batch, and one more key or revision
+		// A page or a batch, and one more key or revision.
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(2*maxResponse)),
 	)
 	if err != nil {
 		return nil, err
@@ -90,13 +93,16 @@ func (c *proxyConn) check(ctx context.Context, known position, fresh bool) (*pb.
 	ctx, cancel := context.WithTimeout(c.named(ctx), timeout)
 	defer cancel()
 	resp, err := pb.NewKVClient(c.conn).Range(ctx, &pb.RangeRequest{
-		Key: []byte(Prefix), CountOnly: true, Serializable: !fresh, MinModRevision: known.revision, MinCreateRevision: int64(known.term),
+		Key: []byte(Prefix), CountOnly: true, Serializable: !fresh, MinModRevision: known.revision,
+		MinCreateRevision: int64(known.term),
 	})
 	return resp.GetHeader(), err
 }
 
 // routedPage reads a page of a listing by the current route.
-func (s *Shared) routedPage(ctx context.Context, from, end string, revision, limit int64) (*clientv3.GetResponse, error) {
+func (s *Shared) routedPage(
+	ctx context.Context, from, end string, revision, limit int64,
+) (*clientv3.GetResponse, error) {
 	for {
 		r, err := s.awaitRoute(ctx)
 		if err != nil {
@@ -105,7 +111,9 @@ func (s *Shared) routedPage(ctx context.Context, from, end string, revision, lim
 		read := s.page
 		if r.kind == routePair {
 			read = func(ctx context.Context, from, end string, revision, limit int64) (*clientv3.GetResponse, error) {
-				return s.pairPage(ctx, r, &pb.RangeRequest{Key: []byte(from), RangeEnd: []byte(end), Revision: revision, Limit: limit})
+				return s.pairPage(ctx, r, &pb.RangeRequest{
+					Key: []byte(from), RangeEnd: []byte(end), Revision: revision, Limit: limit,
+				})
 			}
 		}
 		bound, cancel := r.bound(ctx)
@@ -138,7 +146,7 @@ func (s *Shared) pairPage(ctx context.Context, r *route, req *pb.RangeRequest) (
 	asked.Wait()
 	for i, err := range errs {
 		if err != nil && ctx.Err() == nil {
-			s.setback(r.via[i].Node, err)
+			s.recordReadFailure(r.via[i].Node, err)
 		}
 	}
 	if err := errors.Join(errs[:]...); err != nil {
@@ -148,24 +156,26 @@ func (s *Shared) pairPage(ctx context.Context, r *route, req *pb.RangeRequest) (
 	if a.More != b.More || a.Count != b.Count || !slices.EqualFunc(a.Kvs, b.Kvs, sameKV) {
 		return nil, s.conflict(r, req.Revision)
 	}
-	return &clientv3.GetResponse{Header: &pb.ResponseHeader{Revision: req.Revision}, Kvs: a.Kvs, More: a.More, Count: a.Count}, nil
+	return &clientv3.GetResponse{
+		Header: &pb.ResponseHeader{Revision: req.Revision}, Kvs: a.Kvs, More: a.More, Count: a.Count,
+	}, nil
 }
 
 // pairRevision returns the etcd's current revision. It is the higher of the two
 // proxies' revisions, so that neither can roll a listing back.
 func (s *Shared) pairRevision(ctx context.Context, r *route) (int64, error) {
-	before := s.contact.before()
-	reports := askProxies(ctx, r.via, before, true)
+	before := s.tracker.lastPosition()
+	reports := checkProxies(ctx, r.via, before, true)
 	a, b, ok := agreeing(reports, before)
 	if ok {
-		s.contact.linearized(before, commonHeader(a.header, b.header))
+		s.tracker.recordLinearizable(before, commonHeader(a.header, b.header))
 		return max(a.header.GetRevision(), b.header.GetRevision(), 1), nil
 	}
 	failed := errors.Join(reports[0].err, reports[1].err)
 	err := fmt.Errorf("the proxies do not agree on the revision of etcd: %v", failed)
 	for _, report := range reports {
 		if ctx.Err() == nil && (report.err != nil || failed == nil) {
-			s.setback(report.conn.Node, err)
+			s.recordReadFailure(report.conn.Node, err)
 		}
 	}
 	return 0, err
@@ -270,7 +280,10 @@ func (s *Shared) streamPair(ctx context.Context, r *route, w *watch, generation 
 	req := watchRequest(w.prefix, w.revision+1)
 	var feeds [2]*feed
 	for i, c := range r.via {
-		feeds[i] = &feed{node: c.Node, messages: make(chan message, feedMessages), room: semaphore.NewWeighted(feedBytes), revision: w.revision}
+		feeds[i] = &feed{
+			node: c.Node, messages: make(chan message, feedMessages),
+			room: semaphore.NewWeighted(feedBytes), revision: w.revision,
+		}
 		receivers.Go(func() { feeds[i].receive(receiving, c, req) })
 	}
 	a, b := feeds[0], feeds[1]
@@ -324,7 +337,8 @@ func (s *Shared) advance(ctx context.Context, a, b *feed) error {
 		case resp, open = <-alsoB:
 			f = b
 		case <-stalled:
-			err := fmt.Errorf("it has not forwarded revision %d within %s of node %s", b.events[0].Kv.ModRevision, maxLag, b.node)
+			err := fmt.Errorf("it has not forwarded revision %d within %s of node %s",
+				b.events[0].Kv.ModRevision, maxLag, b.node)
 			s.avoid(a.node, penalty{until: time.Now().Add(stallPenalty)}, err)
 			return err
 		}
@@ -335,7 +349,7 @@ func (s *Shared) advance(ctx context.Context, a, b *feed) error {
 			err = f.err
 		}
 		if err != nil && ctx.Err() == nil {
-			s.setback(f.node, err)
+			s.recordReadFailure(f.node, err)
 		}
 		if err != nil || advanced {
 			return err
@@ -357,24 +371,24 @@ func (s *Shared) streamHistory(ctx context.Context, w *watch, generation <-chan 
 		return w.forwarded(generation, events, header)
 	})
 	if errors.Is(err, rpctypes.ErrCompacted) && w.prefix == Prefix {
-		s.setback(selfNode, err)
+		s.recordReadFailure(selfNode, err)
 	}
 	return err
 }
 
-// selfNode names the local node in penalties and setbacks.
+// selfNode names the local node in penalties and readFailures.
 const selfNode = "(this node)"
 
 // forwarded delivers events that are complete up to the header's revision. It
 // returns false if the stream must end.
 func (w *watch) forwarded(generation <-chan struct{}, events []*mvccpb.Event, header *pb.ResponseHeader) bool {
-	w.contact.forwarded(header)
+	w.tracker.recordForwarded(header)
 	select {
 	case <-generation:
 		return false
 	default:
 	}
-	delivered := w.changes(events, &pb.WatchResponse{Header: header})
+	delivered := w.deliverChanges(events, &pb.WatchResponse{Header: header})
 	w.revision = max(w.revision, header.Revision)
 	return delivered
 }

@@ -21,8 +21,8 @@ import (
 	"causeway/testbed/port"
 )
 
-// serverEnv makes the test binary run an etcd server instead of the tests: a process
-// of its own can be killed as a real one would be.
+// serverEnv makes the test binary run an etcd server instead of the tests, so that a
+// test can kill it like a real one.
 const serverEnv = "CAUSEWAY_KVSTORE_TEST_SERVER"
 
 func TestMain(m *testing.M) {
@@ -99,7 +99,7 @@ func (p *process) start(t testing.TB) {
 	p.waitReady(t)
 }
 
-// begin does not wait: members get ready together.
+// begin starts the server without waiting, because members become ready together.
 func (p *process) begin(t testing.TB) {
 	t.Helper()
 	config, err := json.Marshal(p.config)
@@ -171,11 +171,11 @@ func (p *process) dial(t testing.TB, change func(*Config)) Store {
 	return store
 }
 
-// patience is for what happens soon unless the machine is busy with other things.
+// patience is the timeout for events that are prompt unless the machine is busy.
 const patience = 40 * time.Second
 
-// put writes a large value, and again as long as the store is found to be away: a
-// busy machine may take longer for it than a request has.
+// put writes a value, and retries on ErrUnavailable: on a busy machine, a large
+// write may exceed the request timeout.
 func put(t testing.TB, s Store, key string, value []byte) {
 	t.Helper()
 	eventually(t, "written: "+key, func() bool {
@@ -187,7 +187,7 @@ func put(t testing.TB, s Store, key string, value []byte) {
 	})
 }
 
-// eventually polls what has no channel to wait for.
+// eventually polls until cond is true.
 func eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(patience)

@@ -42,8 +42,12 @@ func NewProxyServer(lookup func(name string) *Shared) *ProxyServer {
 		grpc.MaxRecvMsgSize(4*limitedKey), grpc.MaxConcurrentStreams(proxyStreams), grpc.MaxHeaderListSize(8<<10),
 		grpc.ReadBufferSize(proxyBuffer), grpc.WriteBufferSize(proxyBuffer),
 		grpc.StaticStreamWindowSize(64<<10), grpc.StaticConnWindowSize(64<<10),
-		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: 2 * proxyIdle, Time: proxyIdle, Timeout: keepaliveTime}),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveTime / 2, PermitWithoutStream: true}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{
+			MaxConnectionIdle: 2 * proxyIdle, Time: proxyIdle, Timeout: keepaliveTime,
+		}),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
+			MinTime: keepaliveTime / 2, PermitWithoutStream: true,
+		}),
 	)
 	service := &proxyService{lookup: lookup, pages: make(chan struct{}, proxyPages)}
 	pb.RegisterKVServer(server, service)
@@ -83,7 +87,7 @@ func (p *proxyService) store(ctx context.Context) (*Shared, error) {
 	s.requested = time.Now()
 	s.state.Unlock()
 	if starting {
-		s.ask()
+		s.checkHealth()
 	}
 	return s, nil
 }
@@ -95,7 +99,8 @@ func (p *proxyService) Range(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 		return nil, err
 	}
 	if req.CountOnly {
-		header, err := s.position(ctx, position{revision: req.MinModRevision, term: uint64(req.MinCreateRevision)}, !req.Serializable)
+		known := position{revision: req.MinModRevision, term: uint64(req.MinCreateRevision)}
+		header, err := s.position(ctx, known, !req.Serializable)
 		return &pb.RangeResponse{Header: header}, err
 	}
 	from, end := string(req.Key), string(req.RangeEnd)
@@ -136,8 +141,9 @@ func (s *Shared) position(ctx context.Context, known position, fresh bool) (*pb.
 	s.state.Lock()
 	result := s.probed
 	s.state.Unlock()
-	recent := now.Sub(result.ended) < probeFresh || denied(result.err) && now.Sub(result.ended) < deniedInterval+probeFresh
-	if !recent || result.err == nil && (fresh || s.contact.before().behind(known)) {
+	age := now.Sub(result.ended)
+	recent := age < probeFresh || denied(result.err) && age < deniedInterval+probeFresh
+	if !recent || result.err == nil && (fresh || s.tracker.lastPosition().behind(known)) {
 		if !fresh {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, probeWait)
@@ -154,6 +160,6 @@ func (s *Shared) position(ctx context.Context, known position, fresh bool) (*pb.
 	case result.err != nil:
 		return nil, status.Error(codeEtcdDown, plainCause(result.err, probeTimeout))
 	}
-	at := s.contact.before()
+	at := s.tracker.lastPosition()
 	return &pb.ResponseHeader{ClusterId: at.clusterID, Revision: at.revision, RaftTerm: at.term}, nil
 }

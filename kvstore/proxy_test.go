@@ -65,7 +65,8 @@ func TestProxyWatchRespondsLikeEtcd(t *testing.T) {
 	start := s.writer.Status().Revision + 1
 	put(t, s.writer, prefix+"one", []byte("1"))
 	put(t, s.writer, Prefix+"b/other", []byte("2"))
-	must(t, s.writer.Txn(t.Context(), nil, []Op{{Kind: OpDelete, Key: prefix + "one"}, {Kind: OpPut, Key: prefix + "two"}}))
+	ops := []Op{{Kind: OpDelete, Key: prefix + "one"}, {Kind: OpPut, Key: prefix + "two"}}
+	must(t, s.writer.Txn(t.Context(), nil, ops))
 	put(t, s.writer, prefix+"three", []byte("3"))
 	put(t, s.writer, prefix+"end", nil)
 	must(t, s.writer.Delete(t.Context(), prefix+"end"))

@@ -23,7 +23,7 @@ func testQuota(t *testing.T, h *harness) {
 	must(t, s.Put(ctx, "p/4", []byte("y")))
 	must(t, s.Put(ctx, "p/5", []byte("y")))
 	must(t, s.Put(ctx, "p/1", []byte("y")))
-	w.want("put p/1=y") // what is in stays in, and changes
+	w.want("put p/1=y") // admitted keys still get updates
 	wantExcess(t, limited, 3)
 	must(t, s.Delete(ctx, "p/5"))
 	must(t, s.Delete(ctx, "p/0"))
@@ -36,7 +36,7 @@ func testQuota(t *testing.T, h *harness) {
 	must(t, s.Put(ctx, "p/6", []byte("z")))
 	w.want("put p/6=z")
 	wantExcess(t, limited, 0)
-	// A watch of the same store without a quota is not concerned.
+	// A watch without a quota is unaffected.
 	follow(t, s, "p/").want("listed: put p/2=x, put p/3=x, put p/6=z")
 }
 
@@ -61,14 +61,14 @@ func testQuotaBytes(t *testing.T, h *harness) {
 	w.want("listed: put p/c=xxxxxxxx")
 	wantExcess(t, limited, 0)
 	must(t, s.Put(ctx, "p/a", value(13)))
-	w.want("delete p/a") // it no longer has room
+	w.want("delete p/a") // it no longer fits
 	wantExcess(t, limited, 1)
 	must(t, s.Put(ctx, "p/a", value(2)))
 	w.want("put p/a=xx")
 	wantExcess(t, limited, 0)
 }
 
-// testQuotaCompacted changes much behind the back of a full watch.
+// testQuotaCompacted changes many keys while a watch at its quota is disconnected.
 func testQuotaCompacted(t *testing.T, h *harness) {
 	s := h.open(t)
 	limited := h.limited(t, Quota{Entries: 2})
@@ -83,7 +83,7 @@ func testQuotaCompacted(t *testing.T, h *harness) {
 		must(t, s.Put(ctx, "p/0", []byte("x")))
 		must(t, s.Put(ctx, "p/d", []byte("x")))
 	})
-	// The one that is still there keeps its place; who takes the other's is found by the next listing.
+	// The remaining key keeps its place. The next listing fills the released one.
 	state := map[string]string{"p/a": "x", "p/b": "x"}
 	for len(state) != 2 || state["p/0"] == "" || state["p/a"] == "" {
 		for _, ev := range w.next().Events {
@@ -96,7 +96,7 @@ func testQuotaCompacted(t *testing.T, h *harness) {
 	wantExcess(t, limited, 2)
 }
 
-// TestQuotaOfALargeStore is about what it costs to look at a store that has far more than we take.
+// TestQuotaOfALargeStore checks the cost of watching a store far larger than the quota.
 func TestQuotaOfALargeStore(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t)
@@ -118,7 +118,8 @@ func TestQuotaOfALargeStore(t *testing.T) {
 	wantExcess(t, limited, n-1500)
 }
 
-// TestLargeValuesAreListedInSmallPages has values of which not all fit into one answer. It runs alone, since it moves 200 MB.
+// The values do not fit into one response. The test is not parallel, because it
+// transfers 200 MB.
 func TestLargeValuesAreListedInSmallPages(t *testing.T) {
 	testenv.Release(t, testenv.Large)
 	p := startProcess(t)
@@ -160,7 +161,7 @@ func TestLargeValuesAreListedInSmallPages(t *testing.T) {
 	}
 }
 
-// TestSlowReaderHoldsBackTheServer: what a watch's reader does not take stays with the server.
+// Events that the reader has not taken stay on the server.
 func TestSlowReaderHoldsBackTheServer(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t)

@@ -40,7 +40,8 @@ func (c *ServerConfig) hasData() bool { return wal.Exist(filepath.Join(c.DataDir
 // a quorum has committed.
 func (c *ServerConfig) rejoin(ctx context.Context, ec *embed.Config, s *survey, log *zap.Logger) error {
 	if _, err := s.members(ctx, s.self); err == nil {
-		return fmt.Errorf("kvstore: %s is empty, and member %s is already running at %s: stop it, or set --data-dir to its directory", c.DataDir, c.Name, s.self)
+		return fmt.Errorf("kvstore: %s is empty, and member %s is already running at %s: "+
+			"stop it, or set --data-dir to its directory", c.DataDir, c.Name, s.self)
 	}
 	stop, err := s.announceEmpty(ec)
 	if err != nil {
@@ -60,7 +61,8 @@ func (c *ServerConfig) rejoin(ctx context.Context, ec *embed.Config, s *survey, 
 		}
 		if d.start {
 			if d.join != nil {
-				log.Warn("this member has no data: joining as a new member to copy it from the others", zap.String("data-dir", c.DataDir))
+				log.Warn("this member has no data: joining as a new member to copy it from the others",
+					zap.String("data-dir", c.DataDir))
 				ec.ClusterState, ec.InitialCluster = embed.ClusterStateFlagExisting, c.initialCluster(s.self, d.join)
 			}
 			// A database without its WAL must not be taken for the new member's.
@@ -74,11 +76,15 @@ func (c *ServerConfig) rejoin(ctx context.Context, ec *embed.Config, s *survey, 
 		}
 		if reason = d.reason; reason != logged && time.Since(loggedAt) > rejoinLogInterval {
 			logged, loggedAt = reason, time.Now()
-			log.Warn("this member has no data: waiting until a quorum with data admits it, or all members are running and empty", zap.String("reason", reason))
+			log.Warn("this member has no data: "+
+				"waiting until a quorum with data admits it, or all members are running and empty",
+				zap.String("reason", reason))
 		}
 	}
-	return fmt.Errorf("kvstore: member %s has no data and could not join within %s: %s; start all members and open their peer ports; "+
-		"if most members lost their data, empty the data directories of all, and agents will republish their state", c.Name, membersStartTimeout, reason)
+	return fmt.Errorf("kvstore: member %s has no data and could not join within %s: %s; "+
+		"start all members and open their peer ports; "+
+		"if most members lost their data, empty the data directories of all, and agents will republish their state",
+		c.Name, membersStartTimeout, reason)
 }
 
 // admission is the state of an empty member between surveys.
@@ -154,7 +160,8 @@ func (a *admission) addedManually(running []view) (id types.ID, err error) {
 			continue
 		}
 		if hasServed(m) {
-			return 0, fmt.Errorf("kvstore: the data of member %s is missing from %s, but it is still registered: remove it with etcdctl member remove %s, %s", c.Name, c.DataDir, m.ID, add)
+			return 0, fmt.Errorf("kvstore: the data of member %s is missing from %s, but it is still registered: "+
+				"remove it with etcdctl member remove %s, %s", c.Name, c.DataDir, m.ID, add)
 		}
 		id = m.ID
 	}
@@ -222,14 +229,16 @@ func (c *ServerConfig) replaced(ctx context.Context, s *survey, id types.ID) err
 	}
 	for _, v := range s.others(ctx) {
 		if m := v.at(s.self); v.members != nil && (m == nil || m.ID != id) {
-			return fmt.Errorf("kvstore: the member %s was replaced while its data in %s was unavailable: empty the directory and start it again to copy the data from the other members", c.Name, c.DataDir)
+			return fmt.Errorf("kvstore: the member %s was replaced while its data in %s was unavailable: "+
+				"empty the directory and start it again to copy the data from the other members", c.Name, c.DataDir)
 		}
 	}
 	return nil
 }
 
-// initialCluster lists the members that there are, which a member that joins
-// them has to know. One that has not run yet has no name.
+// initialCluster formats the current members for a joining member's
+// --initial-cluster. A member that has never run has no name, and is listed by its
+// ID.
 func (c *ServerConfig) initialCluster(address string, all []*membership.Member) string {
 	var list []string
 	for _, m := range all {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// has fails unless a member has the value of a key, as the store's agents read it.
+// has fails unless a client reads the value of a key through a member.
 func (p *process) has(t *testing.T, key, want string) {
 	t.Helper()
 	if got, err := p.dialAs(t, "agent").Get(t.Context(), Prefix+key); err != nil || string(got.Value) != want {
@@ -14,8 +14,8 @@ func (p *process) has(t *testing.T, key, want string) {
 	}
 }
 
-// TestMemberWithoutItsData: a member that lost its volume takes part again by
-// itself, as often as that happens, and then the store lives on without another.
+// A member that lost its volume rejoins by itself, repeatedly, and etcd then
+// survives the loss of another member.
 func TestMemberWithoutItsData(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -35,8 +35,7 @@ func TestMemberWithoutItsData(t *testing.T) {
 	m[1].has(t, "a", "3")
 }
 
-// TestMemberWaitsForTheMajority: as long as most members are away, the one
-// without its data changes nothing.
+// Without a quorum, a member that lost its data changes nothing.
 func TestMemberWaitsForTheMajority(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -56,8 +55,7 @@ func TestMemberWaitsForTheMajority(t *testing.T) {
 	m[2].has(t, "a", "1")
 }
 
-// TestMemberThatRuns is not replaced by a second one, whose directory is another
-// by mistake.
+// A running member is not replaced by a second process with the wrong data directory.
 func TestMemberThatRuns(t *testing.T) {
 	t.Parallel()
 	m := startMembers(t, 3)
@@ -72,8 +70,8 @@ func TestMemberThatRuns(t *testing.T) {
 	must(t, m[2].dial(t, nil).Put(t.Context(), Prefix+"a", nil))
 }
 
-// TestMemberWhoseDataIsBack: data that was only away, such as on a disk that was
-// not mounted, is told to be of no use any more.
+// Data that was only unavailable, such as on an unmounted disk, is reported as
+// obsolete once its member was replaced.
 func TestMemberWhoseDataIsBack(t *testing.T) {
 	t.Parallel()
 	m := startMembers(t, 3)

@@ -23,9 +23,9 @@ const (
 	retryInterval = 600 * time.Millisecond
 	// proxyTimeout bounds a proxy's response to a health check.
 	proxyTimeout = 1500 * time.Millisecond
-	// proxyPatience is how long proxies may fail before a node goes direct. It
-	// covers their restart, and the time until they know a new node.
-	proxyPatience = 3 * time.Second
+	// proxyGracePeriod is how long proxies may fail before a node watches directly.
+	// It covers their restart, and the time until they know a new node.
+	proxyGracePeriod = 3 * time.Second
 	// verifySpread, times the number of nodes, is the time over which they spread
 	// their own attempts to reach an etcd that the proxies cannot reach.
 	verifySpread = 100 * time.Millisecond
@@ -105,7 +105,7 @@ func (s *Shared) setRoute(kind routeKind, via ...*proxyConn) {
 	}
 	s.route.cancel()
 	s.route = newRoute(s.ctx, kind, via)
-	clear(s.setbacks)
+	clear(s.readFailures)
 	if kind == routePair {
 		s.log.Info("watching a peer's etcd through other nodes", "nodes", s.route.nodes())
 	}
@@ -136,7 +136,7 @@ func (r *router) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-r.doubt:
+		case <-r.checkNow:
 		case <-timer.C:
 			if left := r.provenFor(); left > 0 {
 				timer.Reset(left + rand.N(probeInterval))
@@ -155,10 +155,11 @@ func (r *router) run(ctx context.Context) {
 // proxies both deliver, such as the peer's heartbeat, show that all is well.
 func (r *router) provenFor() time.Duration {
 	others, _, _ := r.candidates()
-	connected, _ := r.contact.heard()
+	connected, _ := r.tracker.lastResponse()
 	r.state.Lock()
 	defer r.state.Unlock()
-	if !connected || len(others) < 2 || r.route.kind != routePair || !slices.Equal(r.route.via, others[:2]) || r.history != nil {
+	preferred := len(others) >= 2 && r.route.kind == routePair && slices.Equal(r.route.via, others[:2])
+	if !connected || !preferred || r.history != nil {
 		return 0
 	}
 	return quietLimit - time.Since(r.delivered)
@@ -175,11 +176,11 @@ func (r *router) round(ctx context.Context) time.Duration {
 	case len(others) < 2:
 		return r.direct(ctx, routeDirect)
 	}
-	before := r.contact.before()
-	reports := askProxies(ctx, others[:2], before, false)
+	before := r.tracker.lastPosition()
+	reports := checkProxies(ctx, others[:2], before, false)
 	a, b, ok := agreeing(reports, before)
 	if !ok {
-		reports = append(reports, askProxies(ctx, others[2:], before, false)...)
+		reports = append(reports, checkProxies(ctx, others[2:], before, false)...)
 		a, b, ok = agreeing(reports, before)
 	}
 	down, working := outage(reports)
@@ -188,7 +189,7 @@ func (r *router) round(ctx context.Context) time.Duration {
 		return time.Hour
 	case ok:
 		r.failing, r.verifyAt, r.verified = time.Time{}, time.Time{}, false
-		r.contact.linearized(before, commonHeader(a.header, b.header))
+		r.tracker.recordLinearizable(before, commonHeader(a.header, b.header))
 		r.setRoute(routePair, a.conn, b.conn)
 		return jitter(pairInterval)
 	case self:
@@ -198,7 +199,7 @@ func (r *router) round(ctx context.Context) time.Duration {
 	case r.failing.IsZero():
 		r.failing = time.Now()
 		return jitter(retryInterval / 2)
-	case time.Since(r.failing) < proxyPatience:
+	case time.Since(r.failing) < proxyGracePeriod:
 		return jitter(retryInterval / 2)
 	}
 	return r.direct(ctx, routeDirect)
@@ -212,7 +213,10 @@ func (r *router) candidates() (others []*proxyConn, self, decided bool) {
 	maps.DeleteFunc(r.penalties, func(_ string, p penalty) bool { return now.After(p.until) })
 	all, decided := r.proxies, r.decided
 	_, selfAvoided := r.penalties[selfNode]
-	usable := slices.DeleteFunc(slices.Clone(all), func(p Proxy) bool { _, avoided := r.penalties[p.Node]; return avoided })
+	usable := slices.DeleteFunc(slices.Clone(all), func(p Proxy) bool {
+		_, avoided := r.penalties[p.Node]
+		return avoided
+	})
 	serving := r.serving()
 	r.state.Unlock()
 
@@ -260,7 +264,7 @@ func (r *router) awaitEtcd(ctx context.Context, down []report) time.Duration {
 		r.verified = r.etcd.Status().Connected
 		return next
 	}
-	r.contact.failed(down[0].err)
+	r.tracker.recordFailure(down[0].err)
 	var via []*proxyConn
 	for _, d := range down {
 		via = append(via, d.conn)
@@ -269,7 +273,7 @@ func (r *router) awaitEtcd(ctx context.Context, down []report) time.Duration {
 	if due := !r.verifyAt.IsZero() && time.Now().After(r.verifyAt); due || r.verifyAt.IsZero() {
 		r.verified = due && r.probeDirect(ctx)
 		r.state.Lock()
-		r.verifyAt = time.Now().Add(proxyPatience + rand.N(time.Duration(r.nodes+1)*verifySpread))
+		r.verifyAt = time.Now().Add(proxyGracePeriod + rand.N(time.Duration(r.nodes+1)*verifySpread))
 		r.state.Unlock()
 	}
 	return jitter(retryInterval)
@@ -282,7 +286,7 @@ type report struct {
 	err    error
 }
 
-func askProxies(ctx context.Context, conns []*proxyConn, known position, fresh bool) []report {
+func checkProxies(ctx context.Context, conns []*proxyConn, known position, fresh bool) []report {
 	reports := make([]report, len(conns))
 	var asked sync.WaitGroup
 	for i, c := range conns {
@@ -311,7 +315,10 @@ func agreeing(reports []report, known position) (a, b report, ok bool) {
 
 // commonHeader returns what two agreeing proxies both vouch for.
 func commonHeader(a, b *pb.ResponseHeader) *pb.ResponseHeader {
-	return &pb.ResponseHeader{ClusterId: a.GetClusterId(), Revision: min(a.GetRevision(), b.GetRevision()), RaftTerm: min(a.GetRaftTerm(), b.GetRaftTerm())}
+	return &pb.ResponseHeader{
+		ClusterId: a.GetClusterId(), Revision: min(a.GetRevision(), b.GetRevision()),
+		RaftTerm: min(a.GetRaftTerm(), b.GetRaftTerm()),
+	}
 }
 
 // outage returns the proxies that respond but cannot read the etcd, and whether

@@ -8,17 +8,18 @@ import (
 	"causeway/internal/packed"
 )
 
-// seen is what one watch has delivered of its prefix. It turns events and listings into what is
-// really new to the reader, and leaves out what is over the quota: the first ones to come in stay in, and of the others nothing is kept but how many there are. Values
-// are kept as 64-bit hashes: enough to tell a change, at a fixed size a key.
+// seen tracks the keys that one watch has delivered. It reduces events and listings
+// to the changes that are new to the reader, and enforces the quota: admitted keys
+// stay, and the others are only counted. Values are stored as 64-bit hashes, which
+// detect changes at a fixed size per key.
 type seen struct {
 	seed  maphash.Seed
 	quota Quota
 	keys  keyVersions
 	bytes int64 // of the keys and values that were delivered
-	// excess counts the keys that are left out.
+	// excess counts the keys omitted because of the quota.
 	excess int
-	// freed is true if there may be room for some of them since the last listing.
+	// freed is true if quota has been released since the last listing.
 	freed bool
 }
 
@@ -36,14 +37,15 @@ func (s *seen) version(e Entry) version {
 	return version{revision: e.Revision, hash: maphash.Bytes(s.seed, e.Value), size: len(e.Key) + len(e.Value)}
 }
 
-// holds tells whether so much is within the quota.
-func (q Quota) holds(entries int, bytes int64) bool {
+// allows reports whether the given usage is within the quota.
+func (q Quota) allows(entries int, bytes int64) bool {
 	return (q.Entries <= 0 || entries <= q.Entries) && (q.Bytes <= 0 || bytes <= q.Bytes)
 }
 
-// apply takes an event of a watch and tells what the reader needs to hear of it: nothing of one
-// that was delivered already, as may happen when a watch is resumed, or that is over the quota; and that a key is gone whose new value
-// is too large for the quota. Created tells of a put whether the key is new.
+// apply records an event, and returns the event to deliver, if any. It drops events
+// that exceed the quota, and duplicates, which a resumed watch can produce. A key
+// whose new value exceeds the quota is delivered as deleted. created reports whether
+// a put created its key.
 func (s *seen) apply(ev Event, created bool) (Event, bool) {
 	old, known := s.keys.get(ev.Key)
 	if known && ev.Revision <= old.revision {
@@ -62,7 +64,7 @@ func (s *seen) apply(ev Event, created bool) (Event, bool) {
 	if !known {
 		entries++
 	}
-	if s.quota.holds(entries, s.bytes-int64(old.size)+int64(now.size)) {
+	if s.quota.allows(entries, s.bytes-int64(old.size)+int64(now.size)) {
 		s.freed = s.freed || now.size < old.size
 		s.bytes += int64(now.size - old.size)
 		s.keys.set(ev.Key, now)
@@ -87,11 +89,11 @@ func (s *seen) drop(key string, old version) {
 	s.freed = true
 }
 
-// wantsListing tells whether keys that are left out may have room now, which only a listing can tell.
+// wantsListing reports whether omitted keys may fit now. Only a listing can find them.
 func (s *seen) wantsListing() bool { return s.excess > 0 && s.freed }
 
-// listing compares a listing of the store, which comes page by page, with what was delivered. Keys that were delivered keep
-// their place in the quota as long as they are there; in another store nothing does.
+// listing compares a paged listing with the delivered keys. Those keep their share
+// of the quota as long as they exist, unless etcd was replaced.
 type listing struct {
 	seen      *seen
 	sameStore bool
@@ -99,15 +101,17 @@ type listing struct {
 	nowBytes  int64
 	puts      []Event
 	confirmed int // keys of seen that are still there
-	// entries and bytes of the quota are taken: by what is in now, and by what is in seen and may still come.
+	// entries and bytes are the quota in use: by now, and by the keys of seen that
+	// the listing has not reached yet.
 	entries int
 	bytes   int64
-	full    bool // a key had no room, so no new one after it gets any
+	full    bool // a key did not fit, so no later new key is admitted
 	excess  int
 }
 
-// list begins a listing. If the store is the same as before, a key has changed when its revision has. If it is another
-// one (wiped, restored), revisions mean nothing and the values are compared.
+// list begins a listing. In the same store, a key has changed if its revision has.
+// After a wipe or restore, revisions are not comparable, so only values are
+// compared.
 func (s *seen) list(sameStore bool) *listing {
 	l := &listing{seen: s, sameStore: sameStore}
 	if sameStore {
@@ -128,7 +132,7 @@ func (l *listing) add(e Entry) {
 		l.entries--
 		l.bytes -= int64(old.size)
 	}
-	if l.full && !kept || !l.seen.quota.holds(l.entries+1, l.bytes+int64(v.size)) {
+	if l.full && !kept || !l.seen.quota.allows(l.entries+1, l.bytes+int64(v.size)) {
 		l.full = l.full || !kept
 		l.excess++
 		return
@@ -144,11 +148,12 @@ func (l *listing) add(e Entry) {
 	}
 }
 
-// enough tells whether all further entries would only be counted.
+// enough reports whether all further entries would only be counted.
 func (l *listing) enough() bool { return l.full && l.confirmed == l.seen.keys.len() }
 
-// finish ends a complete listing, made at revision, of which the last rest entries were not added. It returns the difference to what was
-// delivered: first what vanished, then what is new or changed, each ordered by key.
+// finish completes a listing at revision, whose last rest entries were not added. It
+// returns the difference from the delivered keys: deletions first, then puts, each
+// in key order.
 func (l *listing) finish(revision int64, rest int) []Event {
 	s := l.seen
 	var deletes []Event
@@ -156,7 +161,7 @@ func (l *listing) finish(revision int64, rest int) []Event {
 	for key := range s.keys.without(now) {
 		deletes = append(deletes, Event{Kind: EventDelete, Entry: Entry{Key: key, Revision: revision}})
 	}
-	// What has vanished kept its place until now.
+	// Deleted keys have held their share of the quota until now.
 	s.freed = l.sameStore && len(deletes) > 0
 	s.keys, s.excess, s.bytes = now, l.excess+rest, l.nowBytes
 	if len(deletes) == 0 {
@@ -165,10 +170,11 @@ func (l *listing) finish(revision int64, rest int) []Event {
 	return append(deletes, l.puts...)
 }
 
-// replace takes a complete listing at once.
+// replace applies a complete listing at once.
 func (s *seen) replace(entries []Entry, revision int64, sameStore bool) []Event {
 	l := s.list(sameStore)
-	for _, e := range slices.SortedFunc(slices.Values(entries), func(a, b Entry) int { return strings.Compare(a.Key, b.Key) }) {
+	byKey := func(a, b Entry) int { return strings.Compare(a.Key, b.Key) }
+	for _, e := range slices.SortedFunc(slices.Values(entries), byKey) {
 		l.add(e)
 	}
 	return l.finish(revision, 0)

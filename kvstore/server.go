@@ -78,14 +78,16 @@ type ServerConfig struct {
 }
 
 const (
-	// A single member elects itself, after an election timeout that is drawn from 1 to 2 times this, of which etcd
-	// skips the first. No other member can be upset by a short one; shorter ticks would cost CPU in idleness.
+	// A single member elects itself after an election timeout of one to two times
+	// electionMs, of which etcd skips the first. A short timeout cannot disturb
+	// other members. Shorter ticks would cost CPU while idle.
 	tickMs     = 100
 	electionMs = 500
-	// walSegment is preallocated, twice, as soon as the server starts; etcd's 64 MB are much for a memory file system.
+	// walSegment is the size of a WAL segment. etcd preallocates two at startup, and
+	// its default of 64 MB is a lot for tmpfs.
 	walSegment = 16 << 20
-	// progressInterval of idle watches, so that after a lost connection they go on from a
-	// revision that isn't compacted yet.
+	// progressInterval is how often idle watches get a progress notification, so
+	// that they resume from a revision that is not yet compacted.
 	progressInterval = time.Minute
 	startTimeout     = 30 * time.Second
 	joinAttempts     = 5
@@ -113,7 +115,7 @@ func Serve(ctx context.Context, cfg ServerConfig) error {
 		cfg.QuotaBytes = disk(cfg.DataDir).quota()
 	}
 	var others *survey
-	if cfg.Members.several() {
+	if cfg.Members.clustered() {
 		ec, err := cfg.embed(logger)
 		if err != nil {
 			return err
@@ -133,14 +135,14 @@ func Serve(ctx context.Context, cfg ServerConfig) error {
 	defer server.Close()
 	defer streams.end()
 	timeout := startTimeout
-	if cfg.Members.several() {
+	if cfg.Members.clustered() {
 		timeout = membersStartTimeout
 		ctx, stop := context.WithCancel(ctx)
 		watched := make(chan struct{})
 		go func() {
 			defer close(watched)
 			auth := server.Server.AuthStore()
-			streams.watchRights(ctx, auth.Revision, func(user string) bool {
+			streams.watchPermissions(ctx, auth.Revision, func(user string) bool {
 				return cfg.Limited == nil || cfg.Limited(user) || removed(auth, cfg.Confinement, user)
 			})
 		}()
@@ -151,10 +153,12 @@ func Serve(ctx context.Context, cfg ServerConfig) error {
 	select {
 	case <-server.Server.ReadyNotify():
 	case <-started.C:
-		if cfg.Members.several() {
-			return fmt.Errorf("kvstore: etcd was not ready within %s: a quorum of members must be reachable, see its log", timeout)
+		if cfg.Members.clustered() {
+			return fmt.Errorf("kvstore: etcd was not ready within %s: "+
+				"a quorum of members must be reachable, see its log", timeout)
 		}
-		return fmt.Errorf("kvstore: etcd was not ready within %s: see its log, and try an empty --data-dir instead of %s", timeout, cfg.DataDir)
+		return fmt.Errorf("kvstore: etcd was not ready within %s: "+
+			"see its log, and try an empty --data-dir instead of %s", timeout, cfg.DataDir)
 	case err := <-server.Err():
 		return cmp.Or(cfg.replaced(ctx, others, server.Server.MemberID()), cfg.explain(err))
 	case <-ctx.Done():
@@ -170,11 +174,12 @@ func Serve(ctx context.Context, cfg ServerConfig) error {
 	case err := <-server.Err():
 		return cmp.Or(cfg.replaced(ctx, others, server.Server.MemberID()), cfg.explain(err))
 	case <-server.Server.StopNotify():
-		return cmp.Or(cfg.replaced(ctx, others, server.Server.MemberID()), errors.New("kvstore: etcd stopped unexpectedly: see its log for the reason"))
+		return cmp.Or(cfg.replaced(ctx, others, server.Server.MemberID()),
+			errors.New("kvstore: etcd stopped unexpectedly: see its log for the reason"))
 	}
 }
 
-// complete fills in defaults and checks what can be checked beforehand.
+// complete fills in defaults and validates the configuration.
 func (c *ServerConfig) complete() error {
 	if c.Name == "" {
 		c.Name = "kvstore"
@@ -192,7 +197,8 @@ func (c *ServerConfig) complete() error {
 		c.LogOutput = os.Stderr
 	}
 	if c.QuotaBytes != 0 && c.QuotaBytes < minQuota {
-		return fmt.Errorf("kvstore: --quota-backend-bytes %d is too small: use at least %d, or 0 for the default", c.QuotaBytes, minQuota)
+		return fmt.Errorf("kvstore: --quota-backend-bytes %d is too small: use at least %d, or 0 for the default",
+			c.QuotaBytes, minQuota)
 	}
 	if c.DataDir == "" {
 		return errors.New("kvstore: no data directory: set --data-dir")
@@ -205,15 +211,17 @@ func (c *ServerConfig) complete() error {
 	}
 	if c.ListenHealth != "" {
 		if _, _, err := net.SplitHostPort(c.ListenHealth); err != nil {
-			return fmt.Errorf("kvstore: health listen address %q: %w: set --listen-health to host:port", c.ListenHealth, err)
+			return fmt.Errorf("kvstore: health listen address %q: %w: set --listen-health to host:port",
+				c.ListenHealth, err)
 		}
 	}
-	// The files are what a client needs too, so check them in the same way.
+	// A client needs the same files, so validate them as a client would.
 	client := Config{Endpoints: []string{c.ListenClient}, CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile}
 	return client.complete()
 }
 
-// lockDataDir makes sure that no other process uses the directory: etcd itself would wait for it without a word.
+// lockDataDir fails if another process uses the directory. etcd itself would block
+// without a message.
 func lockDataDir(dir string) (unlock func(), err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("kvstore: create data directory: %w", err)
@@ -225,13 +233,16 @@ func lockDataDir(dir string) (unlock func(), err error) {
 	}
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		f.Close()
-		return nil, fmt.Errorf("kvstore: data directory %s is in use by another process (%w): stop it, or choose another --data-dir", dir, err)
+		return nil, fmt.Errorf("kvstore: data directory %s is in use by another process (%w): "+
+			"stop it, or choose another --data-dir", dir, err)
 	}
 	return func() { f.Close() }, nil
 }
 
 // startServer starts etcd. others is nil for a single member.
-func startServer(ctx context.Context, cfg ServerConfig, others *survey, streams *streams, logger *zap.Logger) (*embed.Etcd, error) {
+func startServer(
+	ctx context.Context, cfg ServerConfig, others *survey, streams *streams, logger *zap.Logger,
+) (*embed.Etcd, error) {
 	for attempt := 1; ; attempt++ {
 		ec, err := cfg.embed(logger)
 		if err != nil {
@@ -255,7 +266,9 @@ func startServer(ctx context.Context, cfg ServerConfig, others *survey, streams 
 func startEtcd(cfg ServerConfig, ec *embed.Config, streams *streams) (*embed.Etcd, error) {
 	limits, confined := newLimits(cfg.Limited), &authorizer{rules: cfg.Confinement}
 	ec.GRPCAdditionalServerOptions = []grpc.ServerOption{
-		grpc.ChainUnaryInterceptor(limits.call, newListGate(limits).call, confined.call, streams.call, disk(cfg.DataDir).call),
+		grpc.ChainUnaryInterceptor(
+			limits.call, newListGate(limits).call, confined.call, streams.call, disk(cfg.DataDir).call,
+		),
 		grpc.ChainStreamInterceptor(limits.stream, streams.stream, confined.stream),
 		grpc.StaticStreamWindowSize(flowWindow), grpc.StaticConnWindowSize(flowWindow),
 	}
@@ -273,7 +286,7 @@ func startEtcd(cfg ServerConfig, ec *embed.Config, streams *streams) (*embed.Etc
 func usersWith(store auth.AuthStore, role string) (users []string) {
 	all, err := store.UserList(&pb.AuthUserListRequest{})
 	if err != nil {
-		return nil // it has no way to fail
+		return nil // UserList never fails
 	}
 	for _, user := range all.Users {
 		got, err := store.UserGet(&pb.AuthUserGetRequest{Name: user})
@@ -303,15 +316,15 @@ func (c *ServerConfig) embed(logger *zap.Logger) (*embed.Config, error) {
 	ec.GRPCKeepAliveMinTime = time.Second
 	ec.MaxConcurrentStreams = maxCalls
 
-	// The only member has no peers: it listens for none, and the address that it must advertise is never used.
+	// A single member needs no peer listener, and its advertised peer URL is never used.
 	ec.ListenPeerUrls = nil
 	ec.InitialCluster = ec.InitialClusterFromName(ec.Name)
-	// The cluster's ID is made from the token. A new one for every new data directory (it isn't looked at
-	// in an old one) lets clients tell a wiped server from a restarted one.
+	// The cluster ID derives from the token, which only a new data directory uses. A
+	// random token lets clients distinguish a wiped server from a restarted one.
 	ec.InitialClusterToken = rand.Text()
 
 	ec.TickMs, ec.ElectionMs = tickMs, electionMs
-	if c.Members.several() {
+	if c.Members.clustered() {
 		if err := c.Members.embed(ec, c.CertFile, c.KeyFile, c.CAFile); err != nil {
 			return nil, err
 		}
@@ -328,18 +341,21 @@ func (c *ServerConfig) embed(logger *zap.Logger) (*embed.Config, error) {
 	return ec, nil
 }
 
-// explain adds to an error of etcd what to do about it.
+// explain adds a remedy to an error from etcd.
 func (c *ServerConfig) explain(err error) error {
 	switch {
 	case err == nil:
 		return errors.New("kvstore: etcd stopped serving: see its log for the reason")
 	case strings.Contains(err.Error(), "found data inconsistency with peers"): // etcd has no error value for it
-		return fmt.Errorf("kvstore: the data in %s differs from another member's (%w): the log names the members that differ; "+
+		return fmt.Errorf("kvstore: the data in %s differs from another member's (%w): "+
+			"the log names the members that differ; "+
 			"empty the data directory of the one that disagrees with the majority, and start it again", c.DataDir, err)
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("kvstore: %s is in use by another process (%w): stop it, or set --listen-client to a free port", c.ListenClient, err)
+		return fmt.Errorf("kvstore: %s is in use by another process (%w): "+
+			"stop it, or set --listen-client to a free port", c.ListenClient, err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("kvstore: %s is not an address of this machine (%w): set --listen-client to a local address", c.ListenClient, err)
+		return fmt.Errorf("kvstore: %s is not an address of this machine (%w): set --listen-client to a local address",
+			c.ListenClient, err)
 	}
 	return fmt.Errorf("kvstore: etcd in %s: %w", c.DataDir, err)
 }

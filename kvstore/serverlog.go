@@ -10,22 +10,23 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// expected are warnings and errors that etcd logs in the course of nature here. Nobody can
-// or need do anything about them, so they would only teach people not to read the log.
-var expected = map[string]bool{
+// harmlessMessages are warnings and errors that etcd logs in normal operation. They
+// need no action, and would teach operators to ignore the log.
+var harmlessMessages = map[string]bool{
 	// At the first start: the data has no raft term yet, and gets one a moment later.
 	"Failed to detect schema version":  true,
 	"failed to update storage version": true,
-	// At every start: authentication by tokens is off, certificates are what counts.
+	// At every start: clients authenticate by certificate, not by token.
 	"simple token is not cryptographically signed": true,
 	// At every start: a client port for gRPC alone would need a second one for HTTP.
 	"Running http and grpc server on single port. This is not recommended for production.": true,
-	// Whenever a cluster asks on that was disconnected, which its nodes do until they are told; and when a request was under way while users changed,
-	// whose client asks again.
+	// When a disconnected cluster's nodes keep sending requests, and when users
+	// change during a request, which the client then retries.
 	"cannot find a user for permission check":                       true,
 	"request auth revision is less than current node auth revision": true,
 	"ignored grant role request to a user":                          true,
-	// At every stop, since the listeners are closed. Should one fail earlier, Serve returns its error.
+	// At every stop, because the listeners are closed. If one fails earlier, Serve
+	// returns its error.
 	"setting up serving from embedded etcd failed.": true,
 	"stopping secure grpc server due to error":      true,
 	"stopped secure grpc server due to error":       true,
@@ -54,7 +55,7 @@ func (c quietCore) With(fields []zapcore.Field) zapcore.Core {
 }
 
 func (c quietCore) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
-	if expected[entry.Message] {
+	if harmlessMessages[entry.Message] {
 		return checked
 	}
 	return c.Core.Check(entry, checked)

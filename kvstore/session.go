@@ -15,22 +15,23 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// session owns the lease on which leased keys hang, and remembers these keys so that it can write
-// them again. The lease is granted with the first leased write.
+// session owns the lease of leased keys, and remembers those keys so that it can
+// rewrite them. The lease is granted at the first leased write.
 //
-// After an outage it first asks for the old lease. Only if the server says that this is gone
-// does it take a new one and write the keys again: keys whose lease is alive never vanish for a moment.
+// After an outage it first tries to renew the old lease. It acquires a new one and
+// rewrites the keys only if etcd reports that the old one has expired, so keys with
+// a live lease never disappear briefly.
 type session struct {
-	client  *clientv3.Client
-	seat    *seat
-	ttl     time.Duration
-	timeout time.Duration
-	log     *slog.Logger
-	woken   chan struct{}
+	client   *clientv3.Client
+	selector *endpointSelector
+	ttl      time.Duration
+	timeout  time.Duration
+	log      *slog.Logger
+	woken    chan struct{}
 
-	// gate keeps writes (1 each) out while leased keys are written again (all),
-	// which would otherwise overwrite what a concurrent Put or Delete has done.
-	// Taken before granting, that before mu.
+	// gate excludes writes (weight 1) while leased keys are rewritten (weight
+	// allWrites), which could otherwise undo a concurrent Put or Delete. The lock
+	// order is gate, granting, mu.
 	gate     *semaphore.Weighted
 	granting *semaphore.Weighted
 
@@ -44,27 +45,27 @@ type session struct {
 // ownedKey is a leased key that this session wrote.
 type ownedKey struct {
 	value []byte
-	// claimed keys were written on a condition (Create, CompareAndSwap): if somebody else has
-	// them after the lease was lost, they are theirs.
+	// claimed keys were written conditionally (Create, CompareAndSwap). They are not
+	// rewritten if another client took them while the lease was lost.
 	claimed bool
 }
 
-// claims tells whether a write of key is on the condition of what was there before.
+// claims reports whether a write of key is conditional on that key.
 func claims(conds []Condition, key string) bool {
 	return slices.ContainsFunc(conds, func(c Condition) bool { return !c.Prefix && c.Key == key })
 }
 
 const (
 	allWrites = 1 << 20
-	// rewriteKeys and rewriteBytes bound one transaction that writes keys again, well within etcd's limits.
+	// rewriteKeys and rewriteBytes keep a rewrite's transactions well within etcd's limits.
 	rewriteKeys  = 32
 	rewriteBytes = 512 << 10
 )
 
-func newSession(client *clientv3.Client, seat *seat, cfg Config) *session {
+func newSession(client *clientv3.Client, selector *endpointSelector, cfg Config) *session {
 	return &session{
 		client:   client,
-		seat:     seat,
+		selector: selector,
 		ttl:      cfg.LeaseTTL,
 		timeout:  cfg.RequestTimeout,
 		log:      cfg.Log,
@@ -75,7 +76,7 @@ func newSession(client *clientv3.Client, seat *seat, cfg Config) *session {
 	}
 }
 
-// wake makes run look after the lease now.
+// wake makes run refresh the lease now.
 func (s *session) wake() {
 	select {
 	case s.woken <- struct{}{}:
@@ -89,7 +90,8 @@ func (s *session) leaseID() clientv3.LeaseID {
 	return s.lease
 }
 
-// write does one transaction. If the lease turns out to be gone it takes a new one and tries once more.
+// write commits a transaction. If the lease has expired, it acquires a new one and
+// retries once.
 func (s *session) write(ctx context.Context, conds []Condition, ops []Op) (*clientv3.TxnResponse, error) {
 	resp, lease, err := s.tryWrite(ctx, conds, ops)
 	if !errors.Is(err, rpctypes.ErrLeaseNotFound) {
@@ -102,7 +104,9 @@ func (s *session) write(ctx context.Context, conds []Condition, ops []Op) (*clie
 	return resp, err
 }
 
-func (s *session) tryWrite(ctx context.Context, conds []Condition, ops []Op) (*clientv3.TxnResponse, clientv3.LeaseID, error) {
+func (s *session) tryWrite(
+	ctx context.Context, conds []Condition, ops []Op,
+) (*clientv3.TxnResponse, clientv3.LeaseID, error) {
 	if err := s.gate.Acquire(ctx, 1); err != nil {
 		return nil, clientv3.NoLease, err
 	}
@@ -120,9 +124,9 @@ func (s *session) tryWrite(ctx context.Context, conds []Condition, ops []Op) (*c
 	var resp *clientv3.TxnResponse
 	var err error
 	if len(conds) == 0 {
-		resp, err = repeatable(ctx, s.seat, commit)
-	} else { // the second time it could fail because of the first
-		resp, err = withNewestUsers(ctx, func() (*clientv3.TxnResponse, error) { return commit(ctx) })
+		resp, err = idempotent(ctx, s.selector, commit)
+	} else { // a retry could conflict with the first attempt
+		resp, err = retryOnAuthChange(ctx, func() (*clientv3.TxnResponse, error) { return commit(ctx) })
 	}
 	if err == nil && resp.Succeeded {
 		s.remember(conds, ops)
@@ -130,7 +134,7 @@ func (s *session) tryWrite(ctx context.Context, conds []Condition, ops []Op) (*c
 	return resp, lease, err
 }
 
-// remember notes which keys are now the session's, and which are no longer.
+// remember updates the owned keys after a successful write.
 func (s *session) remember(conds []Condition, ops []Op) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -143,7 +147,7 @@ func (s *session) remember(conds []Condition, ops []Op) {
 	}
 }
 
-// ensureLease returns the lease, granted now if there is none.
+// ensureLease returns the lease, and acquires one if necessary.
 func (s *session) ensureLease(ctx context.Context) (clientv3.LeaseID, error) {
 	if id := s.leaseID(); id != clientv3.NoLease {
 		return id, nil
@@ -159,7 +163,7 @@ func (s *session) ensureLease(ctx context.Context) (clientv3.LeaseID, error) {
 }
 
 func (s *session) grant(ctx context.Context) (clientv3.LeaseID, error) {
-	resp, err := repeatable(ctx, s.seat, func(ctx context.Context) (*clientv3.LeaseGrantResponse, error) {
+	resp, err := idempotent(ctx, s.selector, func(ctx context.Context) (*clientv3.LeaseGrantResponse, error) {
 		return s.client.Grant(ctx, max(1, int64((s.ttl+time.Second-1)/time.Second)))
 	})
 	if err != nil {
@@ -172,7 +176,8 @@ func (s *session) grant(ctx context.Context) (clientv3.LeaseID, error) {
 	return resp.ID, nil
 }
 
-// renew replaces the lost lease old, unless somebody else has done so, and writes the owned keys again.
+// renew replaces the expired lease old, unless another goroutine has, and rewrites
+// the owned keys.
 func (s *session) renew(ctx context.Context, old clientv3.LeaseID) error {
 	if err := s.gate.Acquire(ctx, allWrites); err != nil {
 		return err
@@ -195,9 +200,9 @@ func (s *session) markStale() {
 	s.stale = s.lease != clientv3.NoLease
 }
 
-// run keeps the lease alive, and puts things right after outages, until ctx ends.
-func (s *session) run(ctx context.Context, c *contact) {
-	generation := c.current()
+// run keeps the lease alive and recovers from outages, until ctx ends.
+func (s *session) run(ctx context.Context, c *connTracker) {
+	generation := c.currentGeneration()
 	retry := time.Duration(0)
 	for {
 		timer := time.NewTimer(s.pause(retry))
@@ -206,7 +211,7 @@ func (s *session) run(ctx context.Context, c *contact) {
 			timer.Stop()
 			return
 		case <-generation:
-			generation = c.current()
+			generation = c.currentGeneration()
 			s.markStale()
 		case <-s.woken:
 		case <-timer.C:
@@ -220,7 +225,7 @@ func (s *session) run(ctx context.Context, c *contact) {
 	}
 }
 
-// pause returns how long to wait until the next refresh, given the pause after a failure, or 0.
+// pause returns the time until the next refresh. retry is the backoff after a failure, or 0.
 func (s *session) pause(retry time.Duration) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -233,7 +238,8 @@ func (s *session) pause(retry time.Duration) time.Duration {
 	return s.granted / 3
 }
 
-// refresh keeps the lease alive, replaces it if it is gone, and writes owned keys again if some may be missing.
+// refresh renews the lease, replaces it if it has expired, and rewrites the owned
+// keys if some may be missing.
 func (s *session) refresh(ctx context.Context) error {
 	lease := s.leaseID()
 	if lease == clientv3.NoLease {
@@ -241,7 +247,7 @@ func (s *session) refresh(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	_, err := repeatable(ctx, s.seat, func(ctx context.Context) (*clientv3.LeaseKeepAliveResponse, error) {
+	_, err := idempotent(ctx, s.selector, func(ctx context.Context) (*clientv3.LeaseKeepAliveResponse, error) {
 		return s.client.KeepAliveOnce(ctx, lease)
 	})
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
@@ -263,7 +269,7 @@ func (s *session) refresh(ctx context.Context) error {
 	return s.rewrite(ctx)
 }
 
-// rewrite writes every owned key that isn't in the store as this session left it. The caller holds all of gate.
+// rewrite restores the owned keys that are missing or changed. The caller holds all of gate.
 func (s *session) rewrite(ctx context.Context) error {
 	s.mu.Lock()
 	lease, keys := s.lease, slices.Sorted(maps.Keys(s.owned))
@@ -300,7 +306,7 @@ func (s *session) rewriteBatch(ctx context.Context, lease clientv3.LeaseID, keys
 		ops[i] = s.owned[key].rewriteOp(key, lease)
 	}
 	s.mu.Unlock()
-	resp, err := repeatable(ctx, s.seat, func(ctx context.Context) (*clientv3.TxnResponse, error) {
+	resp, err := idempotent(ctx, s.selector, func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		return s.client.Txn(ctx).Then(ops...).Commit()
 	})
 	if err != nil {
@@ -321,7 +327,8 @@ func (s *session) rewriteBatch(ctx context.Context, lease clientv3.LeaseID, keys
 	return nil
 }
 
-// rewriteOp puts the key unless it is there as we left it; a claimed one only if nobody else has it.
+// rewriteOp puts the key unless it is unchanged or, if it is claimed, another client
+// has taken it.
 func (o ownedKey) rewriteOp(key string, lease clientv3.LeaseID) clientv3.Op {
 	put := []clientv3.Op{clientv3.OpPut(key, string(o.value), clientv3.WithLease(lease))}
 	ours := clientv3.Compare(clientv3.LeaseValue(key), "=", lease)
@@ -330,7 +337,9 @@ func (o ownedKey) rewriteOp(key string, lease clientv3.LeaseID) clientv3.Op {
 		return clientv3.OpTxn([]clientv3.Cmp{ours, same}, nil, put)
 	}
 	free := clientv3.Compare(clientv3.CreateRevision(key), "=", 0)
-	// The key is still on the old lease if the server has stopped letting us use that.
+	// The key is still attached to the old lease if etcd has only denied the use of
+	// that lease.
 	unchanged := clientv3.OpTxn([]clientv3.Cmp{same}, put, nil)
-	return clientv3.OpTxn([]clientv3.Cmp{free}, put, []clientv3.Op{clientv3.OpTxn([]clientv3.Cmp{ours}, put, []clientv3.Op{unchanged})})
+	taken := clientv3.OpTxn([]clientv3.Cmp{ours}, put, []clientv3.Op{unchanged})
+	return clientv3.OpTxn([]clientv3.Cmp{free}, put, []clientv3.Op{taken})
 }

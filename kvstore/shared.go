@@ -23,8 +23,8 @@ const (
 	// conflictPenalty after its data differed from another's.
 	stallPenalty    = 30 * time.Second
 	conflictPenalty = 10 * time.Minute
-	// maxSetbacks is how many reads in a row may fail because of one proxy.
-	maxSetbacks = 8
+	// maxReadFailures is how many reads in a row may fail because of one proxy.
+	maxReadFailures = 8
 )
 
 // Proxy is a node of the local cluster that may forward a peer's etcd.
@@ -58,9 +58,9 @@ type Shared struct {
 	decided bool
 	nodes   int
 	route   *route
-	// penalties and setbacks are by node.
-	penalties map[string]penalty
-	setbacks  map[string]int
+	// penalties and readFailures are by node.
+	penalties    map[string]penalty
+	readFailures map[string]int
 	// requested is when another node last used this one as a proxy.
 	requested time.Time
 	// delivered is when the route last delivered changes.
@@ -85,11 +85,11 @@ func DialShared(ctx context.Context, cfg Config, share SharedConfig) (*Shared, e
 	if err != nil {
 		return nil, err
 	}
-	s := &Shared{etcd: e, share: share, log: cfg.Log, penalties: map[string]penalty{}, setbacks: map[string]int{}}
+	s := &Shared{etcd: e, share: share, log: cfg.Log, penalties: map[string]penalty{}, readFailures: map[string]int{}}
 	s.route = newRoute(e.ctx, routeNone, nil)
-	e.spawn(func() { connectionChanges(e.ctx, e.client.ActiveConnection(), e.doubt) })
+	e.spawn(func() { connectionChanges(e.ctx, e.client.ActiveConnection(), e.checkNow) })
 	e.spawn(func() { (&router{Shared: s, conns: map[Proxy]*proxyConn{}}).run(e.ctx) })
-	e.spawn(func() { e.session.run(e.ctx, e.contact) })
+	e.spawn(func() { e.session.run(e.ctx, e.tracker) })
 	return s, nil
 }
 
@@ -102,7 +102,7 @@ func (s *Shared) SetProxies(proxies []Proxy, nodes int) {
 	s.proxies, s.decided, s.nodes = proxies, true, nodes
 	s.state.Unlock()
 	if changed {
-		s.ask()
+		s.checkHealth()
 	}
 }
 
@@ -127,7 +127,9 @@ func (s *Shared) Status() Status {
 }
 
 // listFor lists a watch's prefix by the current route.
-func (s *Shared) listFor(ctx context.Context, prefix string, take func([]Entry) bool) (revision int64, rest int, err error) {
+func (s *Shared) listFor(
+	ctx context.Context, prefix string, take func([]Entry) bool,
+) (revision int64, rest int, err error) {
 	return s.listPages(ctx, s.routedPage, prefix, take)
 }
 
@@ -153,46 +155,48 @@ func (s *Shared) streamFor(ctx context.Context, w *watch, generation <-chan stru
 	return err
 }
 
-// setback counts a failed read against a proxy. One that passes the health check
-// but keeps failing reads would otherwise be used forever.
-func (s *Shared) setback(node string, cause error) {
+// recordReadFailure counts a failed read against a proxy. One that passes the health
+// check but keeps failing reads would otherwise be used forever.
+func (s *Shared) recordReadFailure(node string, cause error) {
 	s.state.Lock()
-	s.setbacks[node]++
-	failing := s.setbacks[node] >= maxSetbacks
+	s.readFailures[node]++
+	failing := s.readFailures[node] >= maxReadFailures
 	s.state.Unlock()
 	if failing {
 		s.avoid(node, penalty{until: time.Now().Add(stallPenalty)}, cause)
 	}
-	s.ask()
+	s.checkHealth()
 }
 
-// progressed notes that the current route has delivered changes.
+// progressed records that the current route has delivered changes.
 func (s *Shared) progressed() {
 	s.state.Lock()
 	defer s.state.Unlock()
-	clear(s.setbacks)
+	clear(s.readFailures)
 	s.delivered = time.Now()
 }
 
 func (s *Shared) avoid(node string, p penalty, cause error) {
-	s.log.Warn("avoiding a node as a proxy for a peer's etcd", "node", node, "for", time.Until(p.until).Round(time.Second), "cause", cause)
+	s.log.Warn("avoiding a node as a proxy for a peer's etcd", "node", node,
+		"for", time.Until(p.until).Round(time.Second), "cause", cause)
 	s.state.Lock()
 	if s.penalties[node].until.Before(p.until) {
 		s.penalties[node] = p
 	}
-	delete(s.setbacks, node)
+	delete(s.readFailures, node)
 	s.state.Unlock()
-	s.ask()
+	s.checkHealth()
 }
 
-// conflict handles two proxies that forwarded different data. Nothing tells
-// which of them is wrong, so both are avoided.
+// conflict handles two proxies that forwarded different data. Either may be wrong,
+// so both are avoided.
 func (s *Shared) conflict(r *route, revision int64) error {
 	nodes := r.nodes()
 	err := fmt.Errorf("nodes %s and %s forwarded different data for revision %d", nodes[0], nodes[1], revision)
 	p := penalty{
-		until:   time.Now().Add(conflictPenalty),
-		finding: err.Error() + ", which was ignored: one of them may be compromised, or the members of that etcd hold different data",
+		until: time.Now().Add(conflictPenalty),
+		finding: err.Error() + ", which was ignored: " +
+			"one of them may be compromised, or the members of that etcd hold different data",
 	}
 	for _, node := range nodes {
 		s.avoid(node, p, err)

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/authpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -39,7 +38,8 @@ func (a *Access) setRole(ctx context.Context, role Role) error {
 		if slices.Contains(role.Write, prefix) {
 			kind = authpb.Permission_READWRITE
 		}
-		if i := slices.IndexFunc(has, func(p *authpb.Permission) bool { return string(p.Key) == prefix && string(p.RangeEnd) == end }); i >= 0 {
+		sameRange := func(p *authpb.Permission) bool { return string(p.Key) == prefix && string(p.RangeEnd) == end }
+		if i := slices.IndexFunc(has, sameRange); i >= 0 {
 			same := has[i].PermType == kind
 			if has = slices.Delete(has, i, i+1); same {
 				continue
@@ -54,11 +54,7 @@ func (a *Access) setRole(ctx context.Context, role Role) error {
 		}
 	}
 	for _, p := range has {
-		err := a.do(ctx, "revoke a permission from role", role.Name, rpctypes.ErrPermissionNotGranted, func(ctx context.Context) error {
-			_, err := a.client.RoleRevokePermission(ctx, role.Name, string(p.Key), string(p.RangeEnd))
-			return err
-		})
-		if err != nil {
+		if err := a.revokePermission(ctx, role.Name, p); err != nil {
 			return err
 		}
 	}

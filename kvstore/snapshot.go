@@ -173,7 +173,7 @@ func (p *snapshot) chunkAt(ctx context.Context, s *Shared, key string) (chunk, e
 	}
 	for p.next != "" && p.next <= key {
 		// Clients stop at the quota, unless they have to find keys beyond it.
-		if s.quota.Bytes > 0 && p.bytes > s.quota.Bytes+maxAnswer {
+		if s.quota.Bytes > 0 && p.bytes > s.quota.Bytes+maxResponse {
 			return chunk{}, status.Error(codes.ResourceExhausted, "the listing exceeds the proxy's quota")
 		}
 		resp, err := s.page(ctx, p.next, prefixEnd, p.revision, limit)

@@ -14,20 +14,23 @@ import (
 	"google.golang.org/grpc"
 )
 
-// stream delivers what one watch of etcd brings from the next revision on, until that ends. It goes around clientv3, which would take all that a server sends,
-// however slow the reader is: here the server has to wait, so no server can fill our memory.
+// stream runs one etcd watch from the next revision, and delivers its events until
+// it ends. It bypasses clientv3, which buffers without limit for a slow reader. Here
+// flow control blocks the server instead, so no server can exhaust this process's
+// memory.
 func (w *watch) stream(ctx context.Context, generation <-chan struct{}) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(w.seat.current(), cancel)()
-	stream, err := pb.NewWatchClient(w.client.ActiveConnection()).Watch(ctx, grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(maxAnswer))
+	defer context.AfterFunc(w.selector.current(), cancel)()
+	watches := pb.NewWatchClient(w.client.ActiveConnection())
+	stream, err := watches.Watch(ctx, grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(maxResponse))
 	if err != nil {
 		return err
 	}
 	if err := stream.Send(watchRequest(w.prefix, w.revision+1)); err != nil {
 		return err
 	}
-	var held []*mvccpb.Event // of a revision that isn't complete yet
+	var held []*mvccpb.Event // of an incomplete revision
 	for {
 		resp, err := stream.Recv()
 		if err != nil {
@@ -36,16 +39,16 @@ func (w *watch) stream(ctx context.Context, generation <-chan struct{}) error {
 		if resp.Canceled {
 			return canceled(resp)
 		}
-		w.contact.answered(resp.Header)
+		w.tracker.recordResponse(resp.Header)
 		select {
-		case <-generation: // not the store that was listed: its events must be seen as a difference
+		case <-generation: // etcd was replaced, so the watch must relist
 			return nil
 		default:
 		}
 		if resp.Created {
-			w.contact.watchDenied(w, nil)
-			if w.contact.isDenied() {
-				w.ask() // not any more
+			w.tracker.recordWatchError(w, nil)
+			if w.tracker.isDenied() {
+				w.checkHealth() // the denial has ended
 			}
 			continue
 		}
@@ -53,7 +56,7 @@ func (w *watch) stream(ctx context.Context, generation <-chan struct{}) error {
 		if complete, held, err = split(append(held, resp.Events...), resp.Fragment); err != nil {
 			return err
 		}
-		if !w.changes(complete, resp) {
+		if !w.deliverChanges(complete, resp) {
 			return nil
 		}
 	}
@@ -80,7 +83,8 @@ func canceled(resp *pb.WatchResponse) error {
 	return errors.New("etcd closed the watch")
 }
 
-// split separates the events of revisions that are complete from those of the last one, if that may go on in another message.
+// split separates the events of complete revisions from those of the last one, which
+// may continue in the next fragment if more is set.
 func split(events []*mvccpb.Event, more bool) (complete, held []*mvccpb.Event, err error) {
 	if slices.ContainsFunc(events, func(ev *mvccpb.Event) bool { return ev.GetKv() == nil }) {
 		return nil, nil, errors.New("etcd sent an event without a key")
@@ -93,14 +97,15 @@ func split(events []*mvccpb.Event, more bool) (complete, held []*mvccpb.Event, e
 		at--
 		size += len(events[at].Kv.Key) + len(events[at].Kv.Value)
 	}
-	if size > maxAnswer {
-		return nil, nil, fmt.Errorf("etcd sent more than %d bytes in one change", maxAnswer)
+	if size > maxResponse {
+		return nil, nil, fmt.Errorf("etcd sent more than %d bytes in one change", maxResponse)
 	}
 	return events[:at], events[at:], nil
 }
 
-// changes delivers the events of complete revisions, which are those of resp or, in the midst of a large answer, some of them; false means that the watch ended.
-func (w *watch) changes(events []*mvccpb.Event, resp *pb.WatchResponse) bool {
+// deliverChanges delivers the events of complete revisions, which are only part of
+// resp's if that is a fragment. It returns false if the watch has ended.
+func (w *watch) deliverChanges(events []*mvccpb.Event, resp *pb.WatchResponse) bool {
 	if len(events) == 0 {
 		if !resp.Fragment {
 			w.revision = max(w.revision, resp.Header.GetRevision())
@@ -112,7 +117,7 @@ func (w *watch) changes(events []*mvccpb.Event, resp *pb.WatchResponse) bool {
 	for _, raw := range events {
 		key := string(raw.Kv.Key)
 		if !strings.HasPrefix(key, w.prefix) {
-			continue // nobody asked for it
+			continue // not requested
 		}
 		ev := Event{Kind: EventPut, Entry: Entry{Key: key, Value: raw.Kv.Value, Revision: raw.Kv.ModRevision}}
 		if raw.Type == mvccpb.Event_DELETE {
@@ -122,7 +127,7 @@ func (w *watch) changes(events []*mvccpb.Event, resp *pb.WatchResponse) bool {
 			batch.Events = append(batch.Events, ev)
 		}
 	}
-	w.contact.leftOut(w, w.seen.excess)
-	w.lookForRoom()
+	w.tracker.recordExcess(w, w.seen.excess)
+	w.scheduleQuotaRelist()
 	return len(batch.Events) == 0 || w.deliver(batch)
 }

@@ -12,9 +12,10 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// streams knows the streams (watches, keepalives) that a gRPC server serves, and whose they are. It ends all when the server is to stop, since
-// a graceful stop would wait for them, which last for as long as their clients, until it times out after 5 s. And it ends those of a
-// user whose rights were taken: etcd asks for the right to watch only when a watch begins.
+// streams tracks a gRPC server's streams (watches and lease keepalives) by user. It
+// ends all of them at shutdown, because a graceful stop would wait for them until
+// its timeout of 5 s. It also ends those of a user who loses permissions, because
+// etcd authorizes a watch only when it is created.
 type streams struct {
 	ctx context.Context
 	end context.CancelFunc
@@ -28,43 +29,49 @@ type streams struct {
 // openStream is a stream that is being served.
 type openStream struct {
 	grpc.ServerStream
-	ctx context.Context
-	cut context.CancelCauseFunc
+	ctx    context.Context
+	cancel context.CancelCauseFunc
 }
 
 // Context implements grpc.ServerStream.
 func (s *openStream) Context() context.Context { return s.ctx }
 
-// errRevoked is what a client is told whose stream was ended.
-var errRevoked = status.Error(codes.PermissionDenied, "etcdserver: permission denied: the permissions of the certificate's user have changed")
+// errRevoked ends the streams of a user who has lost permissions.
+var errRevoked = status.Error(codes.PermissionDenied,
+	"etcdserver: permission denied: the permissions of the certificate's user have changed")
 
-// errRightsChanged is what a client is told that may still have its rights: it comes again, and is let in or not.
-var errRightsChanged = status.Error(codes.Unavailable, "etcdserver: user permissions changed on another member: try again")
+// errPermissionsChanged ends the streams of a user who may still have access. The
+// client retries, and etcd authorizes it again.
+var errPermissionsChanged = status.Error(codes.Unavailable,
+	"etcdserver: user permissions changed on another member: try again")
 
 func newStreams() *streams {
 	ctx, end := context.WithCancel(context.Background())
 	return &streams{ctx: ctx, end: end, byUser: make(map[string]map[*openStream]bool)}
 }
 
-// stream serves a stream until it ends or is ended. It is known before etcd looks at the user's rights, so none is missed whose rights are taken meanwhile.
-func (s *streams) stream(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+// stream is the stream interceptor. It registers the stream before etcd checks the
+// user's permissions, so that no concurrent revocation misses it.
+func (s *streams) stream(
+	srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler,
+) error {
 	ctx, cut := context.WithCancelCause(stream.Context())
 	defer cut(nil)
 	defer context.AfterFunc(s.ctx, func() { cut(nil) })()
-	open := &openStream{ServerStream: stream, ctx: ctx, cut: cut}
+	open := &openStream{ServerStream: stream, ctx: ctx, cancel: cut}
 	user := callerOf(ctx).user
 	s.add(user, open)
 	defer s.remove(user, open)
 	err := handler(srv, open)
-	if cause := context.Cause(ctx); cause == errRevoked || cause == errRightsChanged {
+	if cause := context.Cause(ctx); cause == errRevoked || cause == errPermissionsChanged {
 		return cause
 	}
 	return err
 }
 
-// call serves a request, and ends the streams of whoever has lost rights by it.
+// call serves a request, and ends the streams of the users who lose permissions by it.
 func (s *streams) call(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	users, all := s.losers(req)
+	users, all := s.affectedUsers(req)
 	resp, err := handler(ctx, req)
 	if err == nil {
 		s.revoke(users, all, errRevoked)
@@ -72,26 +79,26 @@ func (s *streams) call(ctx context.Context, req any, _ *grpc.UnaryServerInfo, ha
 	return resp, err
 }
 
-// losers returns the users that may lose rights by a request; with all it is everybody.
-func (s *streams) losers(req any) (users []string, all bool) {
+// affectedUsers returns the users who may lose permissions by a request. all means every user.
+func (s *streams) affectedUsers(req any) (users []string, all bool) {
 	switch r := req.(type) {
 	case *pb.AuthUserDeleteRequest:
 		return []string{r.GetName()}, false
 	case *pb.AuthUserRevokeRoleRequest:
 		return []string{r.GetName()}, false
 	case *pb.AuthRoleDeleteRequest:
-		return s.having(r.GetRole())
+		return s.usersWithRole(r.GetRole())
 	case *pb.AuthRoleRevokePermissionRequest:
-		return s.having(r.GetRole())
-	case *pb.AuthRoleGrantPermissionRequest: // it may replace a permission by a lesser one
-		return s.having(r.GetName())
+		return s.usersWithRole(r.GetRole())
+	case *pb.AuthRoleGrantPermissionRequest: // it may replace a permission with a weaker one
+		return s.usersWithRole(r.GetName())
 	case *pb.AuthEnableRequest:
 		return nil, true
 	}
 	return nil, false
 }
 
-func (s *streams) having(role string) (users []string, all bool) {
+func (s *streams) usersWithRole(role string) (users []string, all bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.holders == nil {
@@ -106,8 +113,8 @@ func (s *streams) setHolders(holders func(role string) []string) {
 	s.holders = holders
 }
 
-// revoke ends the streams of these users, or of all, who are told why.
-func (s *streams) revoke(users []string, all bool, why error) {
+// revoke ends the streams of the given users, or of all users, with cause.
+func (s *streams) revoke(users []string, all bool, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if all {
@@ -118,7 +125,7 @@ func (s *streams) revoke(users []string, all bool, why error) {
 	}
 	for _, user := range users {
 		for open := range s.byUser[user] {
-			open.cut(why)
+			open.cancel(cause)
 		}
 	}
 }

@@ -124,7 +124,8 @@ func (s *survey) announceEmpty(ec *embed.Config) (stop func(), err error) {
 	info.MinVersion = tls.VersionTLS13
 	listener, err := rafthttp.NewListener(ec.ListenPeerUrls[0], &info)
 	if err != nil {
-		return nil, fmt.Errorf("kvstore: listen for the other members: %w: set --listen-peer to a free port on an address of this machine", err)
+		return nil, fmt.Errorf("kvstore: listen for the other members: %w: "+
+			"set --listen-peer to a free port on an address of this machine", err)
 	}
 	server := &http.Server{
 		ReadHeaderTimeout: surveyTimeout,

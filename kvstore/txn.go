@@ -8,24 +8,26 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// maxTxnOps is etcd's default bound for the ops, and for the conditions, of one transaction.
+// maxTxnOps is etcd's default limit on a transaction's ops, and on its conditions.
 const maxTxnOps = 128
 
 func putOp(key string, value []byte, opts []PutOption) Op {
 	return Op{Kind: OpPut, Key: key, Value: value, Leased: slices.Contains(opts, Leased)}
 }
 
-// checkTxn refuses what etcd would refuse, so that every Store refuses it, and with a reason.
+// checkTxn rejects what etcd would reject, so that every Store does so, and with a reason.
 func checkTxn(conds []Condition, ops []Op) error {
 	if len(ops) > maxTxnOps || len(conds) > maxTxnOps {
-		return fmt.Errorf("%d conditions and %d ops in one transaction: at most %d each", len(conds), len(ops), maxTxnOps)
+		return fmt.Errorf("%d conditions and %d ops in one transaction: at most %d each",
+			len(conds), len(ops), maxTxnOps)
 	}
 	for _, c := range conds {
 		switch {
 		case c.Key == "":
 			return errors.New("condition on an empty key")
 		case c.Prefix && c.Revision != 0:
-			return fmt.Errorf("condition on prefix %q with revision %d: a prefix can only be compared with 0, meaning that no key exists", c.Key, c.Revision)
+			return fmt.Errorf("condition on prefix %q with revision %d: "+
+				"a prefix can only be compared with 0, meaning that no key exists", c.Key, c.Revision)
 		}
 	}
 	written := make(map[string]bool, len(ops))
@@ -43,7 +45,7 @@ func checkTxn(conds []Condition, ops []Op) error {
 	return nil
 }
 
-// txnName returns a key that stands for the transaction in messages.
+// txnName returns a key that identifies the transaction in messages.
 func txnName(conds []Condition, ops []Op) string {
 	if len(ops) > 0 {
 		return ops[0].Key
@@ -54,13 +56,14 @@ func txnName(conds []Condition, ops []Op) string {
 	return ""
 }
 
-// anyLeased tells whether ops need the session's lease.
+// anyLeased reports whether ops need the session's lease.
 func anyLeased(ops []Op) bool {
 	return slices.ContainsFunc(ops, func(op Op) bool { return op.Kind == OpPut && op.Leased })
 }
 
-// etcdCompares translates conditions. A prefix is free exactly if no key of its range has a creation revision:
-// etcd compares every key of the range, and for an empty range a key that does not exist.
+// etcdCompares translates conditions. A prefix is unused exactly if no key in its
+// range has a create revision: etcd compares every key in the range, and treats an
+// empty range as one missing key.
 func etcdCompares(conds []Condition) []clientv3.Cmp {
 	var cmps []clientv3.Cmp
 	for _, c := range conds {
@@ -76,7 +79,7 @@ func etcdCompares(conds []Condition) []clientv3.Cmp {
 	return cmps
 }
 
-// etcdOps translates ops, leased ones on lease.
+// etcdOps translates ops, and attaches the leased ones to lease.
 func etcdOps(ops []Op, lease clientv3.LeaseID) []clientv3.Op {
 	var out []clientv3.Op
 	for _, op := range ops {

@@ -11,22 +11,23 @@ import (
 // permitted keys, or lacks features needed to manage users.
 var ErrUnsafe = errors.New("unsupported etcd version")
 
-// firstSafe is the first good patch release of each minor one of etcd 3. Those
-// before let any user read and write everything, by transactions inside of
-// transactions (CVE-2026-33343). Later minor releases are good from the start.
-// Those before 3.5 do not tell the state of authentication, and have no place here.
+// firstSafe maps a minor version of etcd 3 to its first safe patch release. Earlier
+// ones let any user read and write all keys through nested transactions
+// (CVE-2026-33343). Later minor versions are safe from their first release. Versions
+// before 3.5 are unsupported, because they do not report whether authentication is
+// enabled.
 var firstSafe = map[int]int{5: 28, 6: 9}
 
 const goodVersions = "3.5.28, 3.6.9, 3.7.0 or later"
 
-// etcdVersion reads a version as etcd says it. What vendors add, such as
-// "-k3s1" or "+dfsg", makes it no older; a preview of a release is older than it.
+// etcdVersion matches the version that etcd reports. A vendor suffix such as "-k3s1"
+// or "+dfsg" is ignored, and a prerelease counts as older than its release.
 var (
 	etcdVersion = regexp.MustCompile(`^v?(\d{1,4})\.(\d{1,4})\.(\d{1,4})([-+.~].*)?$`)
 	preview     = regexp.MustCompile(`^[-.~](alpha|beta|rc|pre|dev)`)
 )
 
-// checkVersion returns ErrUnsafe, with what to do, unless the version is good.
+// checkVersion returns ErrUnsafe, with a remedy, unless the version is supported.
 func checkVersion(version string) error {
 	parts := etcdVersion.FindStringSubmatch(version)
 	if parts == nil {
@@ -34,7 +35,7 @@ func checkVersion(version string) error {
 	}
 	var number [3]int
 	for i := range number {
-		number[i], _ = strconv.Atoi(parts[i+1]) // digits, and few
+		number[i], _ = strconv.Atoi(parts[i+1]) // at most four digits
 	}
 	major, minor, patch := number[0], number[1], number[2]
 	if preview.MatchString(parts[4]) {
@@ -47,6 +48,7 @@ func checkVersion(version string) error {
 	if major < 3 || minor < 5 {
 		return fmt.Errorf("%w: etcd %s is too old: upgrade all members to %s", ErrUnsafe, version, goodVersions)
 	}
-	return fmt.Errorf("%w: etcd %s lets any user with read access read all keys (CVE-2026-33343): upgrade all members to %s",
+	return fmt.Errorf("%w: etcd %s lets any user with read access read all keys (CVE-2026-33343): "+
+		"upgrade all members to %s",
 		ErrUnsafe, version, goodVersions)
 }

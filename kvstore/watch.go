@@ -9,8 +9,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// roomPause is the least time between a listing and one that is only made because there is room in the quota.
-const roomPause = 3 * time.Second
+// quotaRelistPause is the minimum time between a listing and a relist that only
+// fills released quota.
+const quotaRelistPause = 3 * time.Second
 
 // Watch implements Store.
 func (e *etcd) Watch(ctx context.Context, prefix string) <-chan Batch {
@@ -23,7 +24,9 @@ type source interface {
 	streamFor(ctx context.Context, w *watch, generation <-chan struct{}) error
 }
 
-func (e *etcd) listFor(ctx context.Context, prefix string, take func([]Entry) bool) (revision int64, rest int, err error) {
+func (e *etcd) listFor(
+	ctx context.Context, prefix string, take func([]Entry) bool,
+) (revision int64, rest int, err error) {
 	return e.list(ctx, prefix, take)
 }
 
@@ -39,7 +42,7 @@ func (e *etcd) startWatch(ctx context.Context, prefix string, from source) <-cha
 		defer cancel()
 		defer context.AfterFunc(e.ctx, cancel)()
 		w := &watch{etcd: e, source: from, prefix: prefix, out: out, ended: ctx.Done(), seen: newSeen(e.quota)}
-		defer e.contact.forget(w)
+		defer e.tracker.forget(w)
 		w.run(ctx)
 	})
 	if !started {
@@ -48,7 +51,8 @@ func (e *etcd) startWatch(ctx context.Context, prefix string, from source) <-cha
 	return out
 }
 
-// watch is one Watch: it lists, follows the changes from there on, and starts over when it can't.
+// watch implements one call of Watch. It lists, follows the changes from that
+// revision, and relists when it cannot continue.
 type watch struct {
 	*etcd
 	source source
@@ -56,42 +60,42 @@ type watch struct {
 	out    chan<- Batch
 	ended  <-chan struct{}
 	seen   *seen
-	// revision up to which everything was delivered.
+	// revision is the revision up to which all changes were delivered.
 	revision int64
 	// listed is the generation of the store that was last listed, at listedAt.
 	listed   <-chan struct{}
 	listedAt time.Time
-	// listAnew ends follow; room does that when there is room in the quota, and is nil if there is none to be had.
-	listAnew func()
-	room     *time.Timer
+	// relist ends follow. quotaTimer calls it after quota was released, and is nil otherwise.
+	relist     func()
+	quotaTimer *time.Timer
 }
 
 func (w *watch) run(ctx context.Context) {
-	forRoom := false // the listing is only made because there may be room in the quota
+	forQuota := false // the listing only fills released quota
 	for ctx.Err() == nil {
-		generation := w.contact.current()
-		l, revision, rest, ok := w.listUntil(ctx, w.listed == nil || w.listed == generation)
+		generation := w.tracker.currentGeneration()
+		l, revision, rest, ok := w.listWithRetry(ctx, w.listed == nil || w.listed == generation)
 		if !ok {
 			return
 		}
-		if generation != w.contact.current() {
+		if generation != w.tracker.currentGeneration() {
 			continue // the listing may mix two stores
 		}
 		w.listed, w.listedAt, w.revision = generation, time.Now(), revision
 		batch := Batch{Events: l.finish(revision, rest), Listed: true, Revision: revision}
-		w.contact.leftOut(w, w.seen.excess)
-		// The reader need not hear of a listing that was only made in case there is room.
-		if (!forRoom || len(batch.Events) > 0) && !w.deliver(batch) {
+		w.tracker.recordExcess(w, w.seen.excess)
+		// Such a listing is delivered only if it found changes.
+		if (!forQuota || len(batch.Events) > 0) && !w.deliver(batch) {
 			return
 		}
-		forRoom = w.follow(ctx, generation)
+		forQuota = w.follow(ctx, generation)
 		// After a restore or a long outage, all nodes have to list at the same time.
-		sleep(ctx, w.crowd.delay(listSpread, maxListSpread))
+		sleep(ctx, w.nodeCount.delay(listSpread, maxListSpread))
 	}
 }
 
-// listUntil lists until it works; false means that ctx ended.
-func (w *watch) listUntil(ctx context.Context, sameStore bool) (l *listing, revision int64, rest int, ok bool) {
+// listWithRetry lists until it succeeds. ok is false if ctx ended.
+func (w *watch) listWithRetry(ctx context.Context, sameStore bool) (l *listing, revision int64, rest int, ok bool) {
 	pause := minBackoff
 	for {
 		l = w.seen.list(sameStore)
@@ -101,41 +105,43 @@ func (w *watch) listUntil(ctx context.Context, sameStore bool) (l *listing, revi
 			}
 			return l.enough()
 		})
-		w.contact.watchDenied(w, err)
+		w.tracker.recordWatchError(w, err)
 		if err == nil {
 			return l, revision, rest, true
 		}
-		if pause, ok = w.rest(ctx, pause, err); !ok {
+		if pause, ok = w.backOff(ctx, pause, err); !ok {
 			return nil, 0, 0, false
 		}
 	}
 }
 
-// rest pauses after err, and returns how long the next pause is to be; false means that ctx ended. A watch that is denied gets ever
-// rarer, up to deniedInterval, but goes on at once when the health check is let in.
-func (w *watch) rest(ctx context.Context, pause time.Duration, err error) (next time.Duration, ok bool) {
-	most := maxBackoff
-	var admitted <-chan struct{}
+// backOff pauses after err, and returns the next pause. ok is false if ctx ended. A
+// denied watch backs off up to deniedInterval, but retries as soon as a health check
+// succeeds.
+func (w *watch) backOff(ctx context.Context, pause time.Duration, err error) (next time.Duration, ok bool) {
+	limit := maxBackoff
+	var allowed <-chan struct{}
 	if denied(err) {
-		most, admitted = deniedInterval, w.contact.admission()
-		w.ask()
+		limit, allowed = deniedInterval, w.tracker.accessRestored()
+		w.checkHealth()
 	}
 	timer := time.NewTimer(jitter(pause))
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
 		return 0, false
-	case <-admitted:
+	case <-allowed:
 		return minBackoff, true
 	case <-timer.C:
-		return min(2*pause, most), true
+		return min(2*pause, limit), true
 	}
 }
 
-// follow delivers changes until the prefix must be listed anew (the history that is needed was compacted, there is room in the quota,
-// or the store is another one, which closes generation) or ctx ends. Everything else, such as lost connections,
-// it survives by going on from where it was. It returns whether it ended for the room.
-func (w *watch) follow(ctx context.Context, generation <-chan struct{}) (forRoom bool) {
+// follow delivers changes until ctx ends or a relist is needed: the next revision
+// was compacted, quota was released, or etcd was replaced, which closes generation.
+// After other errors, such as a lost connection, it resumes from its revision. It
+// returns whether it ended because of released quota.
+func (w *watch) follow(ctx context.Context, generation <-chan struct{}) (forQuota bool) {
 	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(ctx))
 	defer cancel()
 	w.spawn(func() {
@@ -145,9 +151,9 @@ func (w *watch) follow(ctx context.Context, generation <-chan struct{}) (forRoom
 		case <-ctx.Done():
 		}
 	})
-	w.listAnew, w.room = cancel, nil
-	defer func() { forRoom = w.room != nil && !w.room.Stop() }()
-	w.lookForRoom()
+	w.relist, w.quotaTimer = cancel, nil
+	defer func() { forQuota = w.quotaTimer != nil && !w.quotaTimer.Stop() }()
+	w.scheduleQuotaRelist()
 	for pause := minBackoff; ; {
 		start := w.revision
 		err := w.source.streamFor(ctx, w, generation)
@@ -157,23 +163,23 @@ func (w *watch) follow(ctx context.Context, generation <-chan struct{}) (forRoom
 		if w.revision != start {
 			pause = minBackoff
 		}
-		w.contact.watchDenied(w, err)
+		w.tracker.recordWatchError(w, err)
 		if errors.Is(err, errRerouted) {
 			pause = minBackoff
-		} else if w.crowd.large() {
-			w.ask() // no periodic probe would notice a member without a leader
+		} else if w.nodeCount.large() {
+			w.checkHealth() // no periodic probe would notice a member without a leader
 		}
 		ok := false
-		if pause, ok = w.rest(ctx, pause, err); !ok {
+		if pause, ok = w.backOff(ctx, pause, err); !ok {
 			return false
 		}
 	}
 }
 
-// lookForRoom makes follow end, now or in a while, if keys that are left out may have room by then.
-func (w *watch) lookForRoom() {
-	if w.room == nil && w.seen.wantsListing() {
-		w.room = time.AfterFunc(max(0, roomPause-time.Since(w.listedAt)), w.listAnew)
+// scheduleQuotaRelist makes follow end, now or after a pause, if omitted keys may fit.
+func (w *watch) scheduleQuotaRelist() {
+	if w.quotaTimer == nil && w.seen.wantsListing() {
+		w.quotaTimer = time.AfterFunc(max(0, quotaRelistPause-time.Since(w.listedAt)), w.relist)
 	}
 }
 
@@ -188,7 +194,7 @@ func (w *watch) deliver(b Batch) bool {
 	}
 }
 
-// sleep pauses for d; false means that ctx ended first.
+// sleep pauses for d. It returns false if ctx ended first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

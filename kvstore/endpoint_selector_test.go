@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// notes keeps a log, which is written while it is read.
+// notes is a log that is safe to read while it is written.
 type notes struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -30,8 +30,8 @@ func (n *notes) String() string {
 	return n.text.String()
 }
 
-// follower returns the endpoint of a member that does not lead. All have to
-// answer first: one that is slow to may be the leader.
+// follower returns the endpoint of a member that is not the leader. It waits for all
+// members, because a slow one may be the leader.
 func follower(t *testing.T, s *etcd, endpoints []string) (endpoint string) {
 	t.Helper()
 	eventually(t, "all members answer", func() bool {
@@ -46,8 +46,8 @@ func follower(t *testing.T, s *etcd, endpoints []string) (endpoint string) {
 	return endpoint
 }
 
-// TestMemberWithoutTheStore: a member that accepts connections and can answer
-// nothing costs no write, ends no watch, and is not the loss of the store.
+// A member that accepts connections but does not respond fails no write, ends no
+// watch, and does not count as an outage.
 func TestMemberWithoutTheStore(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -58,7 +58,7 @@ func TestMemberWithoutTheStore(t *testing.T) {
 	}
 	any := m[0].dial(t, nil).(*etcd)
 	must(t, any.Put(ctx, Prefix+"a", nil))
-	// The leader stays: that others have to elect one is another matter.
+	// The leader keeps running: elections are not the subject here.
 	silent := slices.Index(endpoints, follower(t, any, endpoints))
 	var log *notes
 	open := func() *etcd {
@@ -68,8 +68,8 @@ func TestMemberWithoutTheStore(t *testing.T) {
 		}).(*etcd)
 	}
 	s := open()
-	for s.seat.all[0] != endpoints[silent] {
-		s = open() // until its requests go to that one
+	for s.selector.all[0] != endpoints[silent] {
+		s = open() // until it selects that member
 	}
 	w := follow(t, s, "p/")
 	w.want("listed: ")
