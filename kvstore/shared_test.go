@@ -237,7 +237,7 @@ func fill(t *testing.T, s Store, name string, keys int) {
 }
 
 func TestSharedWatchCrossesTheWANTwice(t *testing.T) {
-	testenv.Default(t) // With the race detector, its megabytes outlast the proxies' timeouts.
+	testenv.Default(t) // It transfers megabytes, which is slow in the unit tests' race run.
 	t.Parallel()
 	const size = 2500 * 1000
 	s := startSite(t, 10, func(s *site) { fill(t, s.writer, "old", 2500); compact(t, s.writer) })
@@ -397,7 +397,7 @@ func TestSharedWatchWhenOnlyTheProxiesAreCutOff(t *testing.T) {
 
 // A node that stops reading must not make a proxy retain what the peer sends.
 func TestSharedWatchDropsASlowNode(t *testing.T) {
-	testenv.Default(t) // Too much data for the race detector.
+	testenv.Default(t) // It transfers megabytes, which is slow in the unit tests' race run.
 	t.Parallel()
 	s := startSite(t, 3, nil)
 	s.converge(0)
@@ -421,7 +421,8 @@ func TestSharedWatchDropsASlowNode(t *testing.T) {
 }
 
 func TestSharedListingKeepsTheQuota(t *testing.T) {
-	testenv.Default(t) // With the race detector, its megabytes outlast the proxies' timeouts.
+	testenv.Default(t)
+	testenv.WithoutRace(t, "listing 2,500 uncompacted keys through the proxies times out")
 	t.Parallel()
 	s := startSite(t, 3, func(s *site) {
 		fill(t, s.writer, "many", 2500)
