@@ -53,7 +53,7 @@ var layers = []layer{
 	{folder: "lb/l7/internal/inspect", may: []string{"internal/inspection", "lb", "lb/l7/balance", "lb/l7/exchange", "lb/l7/gate", "lb/l7/internal/filter", "policy"},
 		why: "it only holds keys and decides about handshakes and requests"},
 	{folder: "internal/unroot", why: "it only changes the process's credentials"},
-	{folder: "lb/l7/gate", may: []string{"lb/l7/state", "policy"}, why: "it only judges: what is done about it is for the engines"},
+	{folder: "lb/l7/gate", may: []string{"identity", "lb/l7/state", "policy"}, why: "it only judges: what is done about it is for the engines"},
 	{folder: "lb/l7/dns", may: []string{"internal/proxyrecord", "lb/l7/gate", "policy"}, why: "it moves queries; what may be asked is for the gate",
 		tests: []string{"lb/l7/state"}},
 	{folder: "lb/l7/xds", may: []string{"lb"}, why: "it only reads rows: who serves them to whom is the agent's",

@@ -113,10 +113,14 @@ func (v *PolicyView) isDetoured(from, to netip.AddrPort) bool {
 }
 
 // Standing looks up a connection's rule sets and matching peers, as set_judge
-// in bpf/lib/rules.h does. It fills in the identities that s lacks.
+// in bpf/lib/rules.h does. It fills in the identities that s lacks. If its
+// PodIdentity is identity.Host, the subject is the node's host firewall.
 func (v *PolicyView) Standing(s *policy.Sighting) (st policy.Standing, err error) {
 	ep, ok, err := v.endpoint(s.Pod)
-	if !ok {
+	ofNode := !ok && err == nil && s.PodIdentity == identity.Host
+	if ofNode {
+		ep = bpfEndpoint{Ifindex: NodeLink, Identity: uint32(identity.Host)}
+	} else if !ok {
 		return st, err
 	}
 	subject, ok, err := v.subjects.get(ep.Ifindex)
@@ -126,6 +130,9 @@ func (v *PolicyView) Standing(s *policy.Sighting) (st policy.Standing, err error
 	st.Set, st.Audited, s.PodIdentity = policy.ID(subject.Set), policy.ID(subject.Audited), identity.Number(ep.Identity)
 	if st.Authenticated, err = v.locate(s); err != nil {
 		return st, err
+	}
+	if ofNode && s.PeerIdentity == identity.Host {
+		return policy.Standing{}, nil // A node always reaches itself.
 	}
 	st.Authenticated = st.Authenticated && s.Source&sourceUnverified == 0
 	if st.Peers, err = v.peersOf(s, ep.Ifindex, subject.Set); s.PeerIdentity != identity.World {

@@ -168,14 +168,14 @@ func (p *proxy) serveNew(client *exchange.Client) rest {
 		// learned of the first one before this proxy.
 		p.await(func() bool { return len(client.Port.Endpoints()) > 0 || p.filters.HasRoutes(client.Port) })
 	}
-	p.identify(client)
-	client.Guard = p.gate.Service(client.Address)
+	pass := p.gate.Service(client.Address)
+	pass.OfNode, client.Guard = p.identify(client), pass
 	return p.serveClient(client)
 }
 
-// identify finds out who a client is. Nobody else may pass for the node, which reaches
-// its pods whatever their policies say.
-func (p *proxy) identify(client *exchange.Client) {
+// identify finds out who a client is, and reports whether it is the node. Nobody
+// else may pass for the node, which reaches its pods whatever their policies say.
+func (p *proxy) identify(client *exchange.Client) (isNode bool) {
 	self, a := p.table.Self(), client.Address.Addr()
 	isPod := func() bool { client.Now = p.table.Pod(a); return client.Now != nil }
 	stranger := !isPod() && self.WorldIdentity != 0 && a != client.Frontend.Addr() && !slices.Contains(self.Sources, a) && !isLocal(a)
@@ -185,6 +185,7 @@ func (p *proxy) identify(client *exchange.Client) {
 	if client.Pod = p.table.Client(a); stranger {
 		client.Pod.Identity = self.WorldIdentity
 	}
+	return client.Now == nil && !stranger
 }
 
 // isLocal tells whether the node has an address: what it sends there comes from there.

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/identity"
 	"causeway/policy"
 )
 
@@ -21,7 +22,10 @@ type Pass struct {
 	// ServerName is the connection's SNI, and TLS is true if it begins like TLS.
 	// Set them before calling any method.
 	ServerName string
-	TLS        bool
+	// OfNode is set if the client is a process of the node. The datapath does not
+	// apply the host firewall to the proxy's connections, so the gate does.
+	OfNode bool
+	TLS    bool
 
 	mu       sync.Mutex
 	era      uint64
@@ -78,6 +82,9 @@ func (p *Pass) Verdict(backend netip.AddrPort) *Verdict {
 
 func (p *Pass) judge(backend netip.AddrPort) (v *Verdict, err error) {
 	v = &Verdict{gate: p.gate, Sighting: policy.Sighting{Direction: policy.Egress, Pod: p.from.Addr(), Peer: backend.Addr(), Protocol: p.protocol, Port: backend.Port()}}
+	if p.OfNode {
+		v.PodIdentity = identity.Host
+	}
 	if v.kernel, err = p.gate.maps(); err != nil {
 		return nil, err
 	}
