@@ -150,7 +150,7 @@ var layers = []layer{
 		why: "it runs what needs the CA key, in the controller, beside etcd and in agents alike"},
 	{folder: "agent/server", may: []string{"tunnel/transit", "internal/caholder", "agent/api", "agent/overview", "agent/peers", "agent/services", "clustermesh/gossip", "clustermesh/peering", "clustermesh/table", "datapath", "flow", "identity", "identity/pki", "lb", "tunnel"},
 		why: "it shows what others do, and hands requests to them: what follows from those is for others", tests: []string{"clustermesh", "clustermesh/table/tabletest", "kvstore"}},
-	{folder: "agent/policies", may: []string{"internal/inspection", "agent/internal/inspectkeys", "agent/api", "agent/statefile", "clustermesh/table", "datapath", "identity", "k8s", "internal/kv", "lb", "policy", "policy/manifest"},
+	{folder: "agent/policies", may: []string{"internal/routing/match", "internal/inspection", "agent/internal/inspectkeys", "agent/api", "agent/statefile", "clustermesh/table", "datapath", "identity", "k8s", "internal/kv", "lb", "policy", "policy/manifest"},
 		why: "it puts policies in force; what they mean is for package policy, and how a peer is reached for others"},
 	{folder: "agent/overview", may: []string{"agent/api", "identity", "lb"}, why: "it only puts together what agents say; who asks them is for others"},
 	{folder: "agent/links", may: []string{"agent/api", "agent/tunnels", "clustermesh/table", "datapath", "identity"}, why: "it only reads rows, and measures: who follows a peer is for others",

@@ -31,6 +31,13 @@ func (a *agent) setupPolicies() (err error) {
 			m := a.cfg.Masquerade
 			return m.enabled() && !slices.ContainsFunc(m.Exclude, func(p netip.Prefix) bool { return p.Contains(to) })
 		},
+		Announcer: func(ip netip.Addr) string {
+			all := a.gatewayPath.Announcements()
+			if i := slices.IndexFunc(all, func(one api.Announcement) bool { return one.Address == ip }); i >= 0 {
+				return all[i].Node
+			}
+			return ""
+		},
 		AwaitProxy: func() { a.proxies.Await() },
 		Ask: func(ctx context.Context, cluster string, question []byte) ([]byte, error) {
 			c := a.channels.Get(cluster)

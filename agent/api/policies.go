@@ -117,6 +117,11 @@ type PolicyAnswer struct {
 	Allowed  bool       `json:"allowed"`
 	Egress   PolicySide `json:"egress"`
 	Ingress  PolicySide `json:"ingress"`
+	// Via describes the steps between From and To, such as gateways and routes.
+	Via []string `json:"via,omitempty"`
+	// AskNode is the client's node, as CLUSTER/NODE, if the verdict may depend on
+	// the client's DNS responses or routes, which the responding agent lacks.
+	AskNode string `json:"askNode,omitempty"`
 }
 
 // PolicySide is the verdict at one end of a connection.

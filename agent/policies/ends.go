@@ -1,14 +1,12 @@
 package policies
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"causeway/agent/api"
 	"causeway/identity"
-	"causeway/lb"
 	"causeway/policy"
 )
 
@@ -88,72 +86,6 @@ func (v view) locate(text string, ipv6 bool) (place, error) {
 		return place{End: policy.Named(text, ipv6), name: text}, nil
 	}
 	return place{}, api.Missing("cluster %s does not know %.300q: want [CLUSTER/]NAMESPACE/POD, node/[CLUSTER/]NAME, service/NAMESPACE/NAME, ingress, an IP address or a DNS name", v.cluster, text)
-}
-
-// destination is where a connection arrives.
-type destination struct {
-	place
-	port    uint16
-	proxied bool
-}
-
-// mostBackends of a service are explained.
-const mostBackends = 16
-
-// destinations returns where a connection may arrive: of a service, at one backend of each kind.
-func (v view) destinations(q api.PolicyQuestion) (all []destination, err error) {
-	service, host, isService := v.serviceNamed(q.To)
-	var targets []netip.AddrPort
-	f := v.frontend(q, service, isService && host == "")
-	switch {
-	case f != nil:
-		service = f.ServicePort.Service
-		for t := range v.EachTargetOf(v.read, service) {
-			if t.Port == f.ServicePort {
-				targets = append(targets, netip.AddrPortFrom(t.Address, t.Number))
-			}
-		}
-	case isService:
-		if targets, err = v.directTargets(service, host, q); err != nil {
-			return nil, err
-		}
-	default:
-		to, err := v.locate(q.To, q.IPv6)
-		return []destination{{place: to, port: q.Port}}, err
-	}
-	for _, t := range targets {
-		d := destination{v.at(t.Addr()), t.Port(), f != nil && f.L7}
-		if len(all) < mostBackends && !slices.ContainsFunc(all, func(had destination) bool {
-			return d.Kind == policy.Pod && had.identity == d.identity && had.port == d.port
-		}) {
-			all = append(all, d)
-		}
-	}
-	if len(all) == 0 {
-		return nil, api.Missing("service %[1]s has no backend; see clustermesh troubleshoot service/%[1]s", service)
-	}
-	return all, nil
-}
-
-// frontend returns the one at a question's address or, if byName is set, of a
-// Service. It returns nil if this node has none.
-func (v view) frontend(q api.PolicyQuestion, service lb.Name, byName bool) (found *lb.Frontend) {
-	if a, err := netip.ParseAddr(q.To); err == nil {
-		if f, ok := get(v, v.Frontends, lb.Frontend{FrontendKey: lb.FrontendKey{Address: a, Port: q.Port, Protocol: lb.Protocol(q.Protocol)}}); ok {
-			return &f
-		}
-	}
-	if !byName {
-		return nil
-	}
-	for _, row := range v.FrontendsOf(v.read, service) {
-		if f := &row.Object; !f.Outside && f.Port == q.Port && string(f.Protocol) == q.Protocol {
-			if found = cmp.Or(found, f); f.Address.Is6() == q.IPv6 {
-				return f
-			}
-		}
-	}
-	return found
 }
 
 // authenticated tells whether two are pods with nothing but WireGuard between them.

@@ -35,6 +35,7 @@ type fakeKernel struct {
 	podCIDRs       []netip.Prefix
 	nodes          map[netip.Addr]identity.Number
 	host           []netip.Addr
+	resolved       map[netip.Addr][]string // by every pod
 
 	mu sync.Mutex // orders the test's changes before the agent's timers
 	// full is the method that fails; afterWrite observes every intermediate state.
@@ -69,6 +70,8 @@ func (k *fakeKernel) HostAddresses() ([]netip.Addr, error) { return k.host, nil 
 
 func (k *fakeKernel) CacheAnswers() error                                { return nil }
 func (k *fakeKernel) Readmit(map[int]map[policy.ID]policy.Pattern) error { return nil }
+
+func (k *fakeKernel) Resolved(netip.Addr) (map[netip.Addr][]string, error) { return k.resolved, nil }
 
 func (k *fakeKernel) PutSet(s *policy.Set) error {
 	if k.sets[s.ID] != nil {

@@ -1,11 +1,15 @@
 package policies
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
+	"strings"
 
+	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/routing"
+	"causeway/internal/routing/match"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -28,16 +32,158 @@ func (v view) gateway(cluster string, ipv6 bool) place {
 	return p
 }
 
-// isGatewayPort reports whether a connection to a virtual IP reaches the gateway
-// proxy.
-func (v view) isGatewayPort(a netip.Addr, protocol string, port uint16) bool {
-	serves := func(p routing.Port) bool {
-		return p.Protocol == lb.TCP && protocol == string(lb.TCP) && p.Number == port
+// gatewayAt returns the Gateway whose proxy takes a connection, or nil.
+func (v view) gatewayAt(to place, q api.PolicyQuestion) *routing.Gateway {
+	ofNode := to.Kind == policy.RemoteNode && to.node.Cluster == v.cluster
+	if q.Protocol != string(lb.TCP) || to.Kind != policy.World && !ofNode {
+		return nil
 	}
 	for row := range v.Gateways.All(v.read) {
-		if g := row.Object; slices.Contains(g.Addresses, a) && !slices.Contains(g.NodeIPs, a) && slices.ContainsFunc(g.Ports, serves) {
-			return true
+		g := row.Object
+		hasAddress := slices.Contains(g.Addresses, to.Address) && (ofNode || !slices.Contains(g.NodeIPs, to.Address))
+		if slices.ContainsFunc(g.Ports, func(p routing.Port) bool {
+			return p.Protocol == lb.TCP && (p.Number == q.Port && (hasAddress || ofNode && g.OnNodes) || ofNode && p.NodePort != 0 && p.NodePort == q.Port)
+		}) {
+			return g
 		}
 	}
-	return false
+	return nil
+}
+
+// toGateway follows a connection to a Gateway, and on from its proxy. owner is
+// the node that has the address, if one does.
+func (e *explainer) toGateway(w way, g *routing.Gateway, to, owner place) []way {
+	port := w.port
+	nodes := e.gatewayNodes(w.from, owner, w.leg.IPv6)
+	if w.from.Kind == policy.RemoteNode && len(nodes) == 1 && nodes[0].node == w.from.node {
+		to = w.from // The packets stay on the node.
+	}
+	w = w.leaving(to, port).through("%s proxies it", g.ID)
+	if from, err := e.asReceived(w.from, owner); err == nil {
+		w.from = from
+	}
+	for _, node := range nodes {
+		w = w.entering(node, port)
+	}
+	if len(g.SourceRanges) > 0 && !slices.Contains(g.ClusterIPs, owner.Address) && !routing.Contains(g.SourceRanges, w.from.Address) {
+		return []way{w.rejecting("%s is not in the source ranges of %s", w.from.Address, g.ID)}
+	}
+	w = w.forwarding(owner.Address)
+	if len(nodes) > 0 {
+		w.gatewayNode = &nodes[0]
+	}
+	w.from = e.gateway(e.cluster, w.leg.IPv6)
+	at, _ := e.routes().Frontend(netip.AddrPortFrom(owner.Address, port))
+	return e.byListener(w, at.Port)
+}
+
+// gatewayNodes returns the nodes whose gateway proxy a client may reach.
+func (e *explainer) gatewayNodes(from, owner place, ipv6 bool) (nodes []place) {
+	if owner.Kind == policy.RemoteNode {
+		return []place{owner}
+	}
+	name, known := e.receiver(owner)
+	if from.node.Cluster == e.cluster && from.node.Node != "" {
+		name, known = from.node.Node, true // Every node serves a virtual IP.
+	}
+	for n := range below(e.view, e.Nodes, e.cluster+"/") {
+		if known && n.Name != name || len(nodes) == mostBackends {
+			continue
+		}
+		if node, err := e.locate("node/"+n.Cluster+"/"+n.Name, ipv6); err == nil {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
+// byListener follows what a client sends to a Gateway's port.
+func (e *explainer) byListener(w way, at match.Port) []way {
+	q, x := &w.leg, e.routes()
+	host, _ := match.Hostname([]byte(cmp.Or(q.ServerName, string(q.request().Host()), q.host)))
+	if len(host) == 0 {
+		return e.byEveryRule(w, lb.IPv4, e.listenersAt(at))
+	}
+	l := x.Listener(at, host)
+	switch {
+	case l == nil:
+		return []way{w.through("no listener of port %d has the name %s", at.Number, host)}
+	case l.Protocol == routing.HTTP && q.ServerName != "":
+		return []way{w.through("listener %s does not accept TLS", l.Name)}
+	case l.Passthrough:
+		q.ServerName = string(host)
+	case l.Protocol != routing.TCP:
+		q.ServerName, q.origin.HTTPS = "", l.Protocol != routing.HTTP
+	}
+	if l.Protocol == routing.TCP || l.Protocol == routing.TLS {
+		return e.byStreamRule(w, x.FindStream(l, host))
+	}
+	if q.Request == "" {
+		return e.byEveryRule(w, lb.IPv4, func(p routing.Parent) bool {
+			return p.Listener == l.Key && (len(p.Hostnames) == 0 || hasHostname(p.Hostnames, string(host)))
+		})
+	}
+	q.forwardAtEdge(x.Gateway(at.Gateway), l)
+	r, err := q.parse()
+	var found match.Result
+	if r.Plain = !q.origin.HTTPS; err == nil {
+		found, err = x.Find(l, &r)
+	}
+	return e.byResult(w, lb.IPv4, &r, found, err)
+}
+
+func (e *explainer) byStreamRule(w way, rule *match.Rule) (all []way) {
+	if rule != nil && rule.Closed == nil {
+		for _, b := range rule.Backends {
+			if serves(b) {
+				all = append(all, e.toRouteBackend(w, lb.IPv4, rule.Route.ID, b)...)
+			}
+		}
+	}
+	if len(all) == 0 {
+		return []way{w.through("no route has a backend")}
+	}
+	return all
+}
+
+// listenersAt selects the parents that are listeners of a Gateway's port.
+func (v view) listenersAt(at match.Port) func(routing.Parent) bool {
+	keys := map[routing.ListenerKey]bool{}
+	for row := range v.GatewayListeners.All(v.read) {
+		for _, l := range row.Object.Listeners {
+			if row.Object.Gateway == at.Gateway && l.Port == at.Number && l.Protocol != routing.UDP {
+				keys[routing.ListenerKey{Of: row.Object.ID, Name: l.Name}] = true
+			}
+		}
+	}
+	return func(p routing.Parent) bool { return keys[p.Listener] }
+}
+
+// hasHostname takes names and "*.SUFFIX".
+func hasHostname(hostnames []string, name string) bool {
+	return slices.ContainsFunc(hostnames, func(h string) bool {
+		suffix, wildcard := strings.CutPrefix(h, "*")
+		return h == name || wildcard && strings.HasSuffix(name, suffix)
+	})
+}
+
+// gatewaysServing returns an external address of each Gateway that has a route
+// for a name, which then probably resolves to it.
+func (v view) gatewaysServing(name string, q api.PolicyQuestion) (all []netip.Addr) {
+	for row := range v.Gateways.All(v.read) {
+		g := row.Object
+		i := slices.IndexFunc(g.Addresses, func(a netip.Addr) bool { return a.Is6() == q.IPv6 && !slices.Contains(g.ClusterIPs, a) })
+		if i < 0 || q.Protocol != string(lb.TCP) {
+			continue
+		}
+		attached := v.listenersAt(match.Port{Gateway: g.ID, Number: q.Port})
+		for route := range v.GatewayRoutes.All(v.read) {
+			inRule := slices.ContainsFunc(route.Object.Rules, func(r routing.Rule) bool { return hasHostname([]string{r.Host}, name) })
+			if slices.ContainsFunc(route.Object.Parents, func(p routing.Parent) bool { return attached(p) && (inRule || hasHostname(p.Hostnames, name)) }) {
+				all = append(all, g.Addresses[i])
+				break
+			}
+		}
+	}
+	return all
 }

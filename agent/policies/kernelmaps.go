@@ -28,6 +28,7 @@ type kernelMaps interface {
 	Prune(isPod func(ifindex int) bool) error
 	PruneIdentities(gone func(identity.Number) bool) error
 
+	Resolved(pod netip.Addr) (map[netip.Addr][]string, error)
 	HostAddresses() ([]netip.Addr, error)
 	NeedsFrontends() bool
 	HasCiliumInterface() bool
@@ -41,4 +42,11 @@ func (m bpfMaps) CacheAnswers() error { return m.View().CacheAnswers() }
 
 func (m bpfMaps) Readmit(patterns map[int]map[policy.ID]policy.Pattern) error {
 	return m.View().Readmit(patterns)
+}
+
+func (m bpfMaps) Resolved(pod netip.Addr) (map[netip.Addr][]string, error) {
+	if v := m.View(); v != nil {
+		return v.Resolved(pod)
+	}
+	return nil, nil
 }

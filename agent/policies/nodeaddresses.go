@@ -45,25 +45,30 @@ func (v view) nodeIdentities() map[netip.Addr]identity.Number {
 // reportsTimeout keeps explain usable while etcd is unavailable.
 const reportsTimeout = 2 * time.Second
 
-// resolveHostAddress recognizes an end at an interface address that its Node
-// object does not list. Only that node treats the address as its own, so the
-// result depends on the subject whose policies are evaluated.
-func (p *Policies) resolveHostAddress(ctx context.Context, end, subject *place) {
-	if end.Kind != policy.World || end.Address.IsUnspecified() {
-		return
-	}
+// addressReports returns the nodes' reports, for their addresses.
+func (p *Policies) addressReports(ctx context.Context) map[string]report {
 	ctx, cancel := context.WithTimeout(ctx, reportsTimeout)
 	defer cancel()
 	reports, _ := p.reports(ctx) // Without etcd, this node's addresses are still known.
 	reports[p.cfg.Node.Name] = report{Addresses: p.hostAddresses()}
+	return reports
+}
+
+// resolveHostAddress recognizes an end at an interface address that its Node
+// object does not list. Only that node treats the address as its own, so the
+// result depends on the subject whose policies are evaluated.
+func (e *explainer) resolveHostAddress(end, subject *place) {
+	if end.Kind != policy.World || end.Address.IsUnspecified() {
+		return
+	}
 	var owners []string
-	for node, r := range reports {
+	for node, r := range e.nodeReports() {
 		if slices.Contains(r.Addresses, end.Address) && (end == subject || node == subject.node.Node) {
 			owners = append(owners, node)
 		}
 	}
 	if len(owners) == 1 {
-		end.Kind, end.node = policy.RemoteNode, identity.NodeName{Cluster: p.cfg.Node.Cluster, Node: owners[0]}
+		end.Kind, end.node = policy.RemoteNode, identity.NodeName{Cluster: e.cluster, Node: owners[0]}
 	}
 }
 

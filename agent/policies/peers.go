@@ -47,7 +47,7 @@ func (p *Policies) Answer(ctx context.Context, cluster string, text []byte) ([]b
 	switch err = errors.Join(err, json.Unmarshal(text, &q)); {
 	case err != nil:
 	case q.Side != nil:
-		a.Side, err = p.judge(ctx, now, *q.Side)
+		a.Side, err = p.newExplainer(ctx, now, cluster).sideForPeer(ctx, *q.Side)
 	default:
 		var s api.PolicyStatus
 		s, err = p.statusOf(ctx, now)

@@ -64,6 +64,9 @@ type Config struct {
 	// Masquerades reports whether pods reach an address outside the mesh with their
 	// node's source address; nil means never.
 	Masquerades func(netip.Addr) bool
+	// Announcer returns the node that announces a load balancer IP, or "". It may
+	// be nil.
+	Announcer func(netip.Addr) string
 	// Ask sends a request to Policies.Answer in another cluster.
 	Ask func(ctx context.Context, cluster string, question []byte) ([]byte, error)
 	Log *slog.Logger

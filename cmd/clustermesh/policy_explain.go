@@ -15,7 +15,8 @@ import (
 
 func newPolicyExplainCommand(e *env) *cobra.Command {
 	var q api.PolicyQuestion
-	cmd := query[[]api.PolicyAnswer]{
+	var cmd *cobra.Command
+	cmd = query[[]api.PolicyAnswer]{
 		use:   "explain FROM TO:PORT[/PROTOCOL]",
 		short: "Explain why a connection is allowed or denied",
 		long: `Show which policy rule decides a connection on each side, and which rules nearly
@@ -25,16 +26,20 @@ matched. No traffic is sent. FROM and TO can be in any connected cluster:
   192.0.2.7    [2001:db8::7]    api.example.com
 
 PROTOCOL is TCP (default), UDP, SCTP, ICMP or ICMPv6. For ICMP, PORT is the message
-type. An FQDN is not resolved: it matches rules for that name and rules for all
-addresses.
+type. The connection is followed through Services, node ports, load balancer IPs,
+Gateways and routes to each kind of backend. An FQDN stands for the addresses that
+the pod has resolved it to under a DNS rule. If there are none, it matches rules for
+that name and rules for all addresses.
 
 Exit codes:
-  0  allowed (for a Service, to all backends)
+  0  allowed (for a Service or Gateway, to all backends)
   1  denied, or could not be determined`,
 		example: `  clustermesh policy explain web/frontend-7d4b9 west/shop/cart-0:8080 --context east
   clustermesh policy explain web/frontend-7d4b9 service/shop/cart:80 --request 'POST /orders'
   clustermesh policy explain web/frontend-7d4b9 api.example.com:443`,
-		get:   func(c *api.Client, ctx context.Context) ([]api.PolicyAnswer, error) { return c.ExplainPolicy(ctx, q) },
+		get: func(c *api.Client, ctx context.Context) ([]api.PolicyAnswer, error) {
+			return e.explainPolicy(ctx, cmd, c, q)
+		},
 		print: printPolicyAnswers,
 		verdict: func(all []api.PolicyAnswer) error {
 			if slices.ContainsFunc(all, func(a api.PolicyAnswer) bool { return !a.Allowed }) {
@@ -53,6 +58,29 @@ Exit codes:
 	cmd.MarkFlagsMutuallyExclusive("request", "query")
 	cmd.MarkFlagsMutuallyExclusive("server-name", "query")
 	return cmd
+}
+
+// explainPolicy asks again at the client's node if that knows more. If it is out
+// of reach, the first answers stand, and say which node to ask.
+func (e *env) explainPolicy(ctx context.Context, cmd *cobra.Command, c *api.Client, q api.PolicyQuestion) ([]api.PolicyAnswer, error) {
+	answers, err := c.ExplainPolicy(ctx, q)
+	i := slices.IndexFunc(answers, func(a api.PolicyAnswer) bool { return a.AskNode != "" })
+	if err != nil || i < 0 {
+		return answers, err
+	}
+	cluster, node, _ := strings.Cut(answers[i].AskNode, "/")
+	if status, err := c.Status(ctx); err != nil || status.Cluster != cluster {
+		return answers, nil
+	}
+	there, err := e.clientAt(cmd, cluster, node)
+	if err != nil {
+		return answers, nil
+	}
+	defer there.Close()
+	if better, err := there.ExplainPolicy(ctx, q); err == nil {
+		return better, nil
+	}
+	return answers, nil
 }
 
 func parseEnds(q *api.PolicyQuestion, args []string) error {
@@ -74,6 +102,12 @@ func printPolicyAnswers(p *printer, all []api.PolicyAnswer) {
 	word := map[bool]string{true: "allowed", false: "denied"}
 	for _, a := range all {
 		p.printf("%s → %s, %d/%s: %s\n", printable(a.From), printable(a.To), a.Port, a.Protocol, word[a.Allowed])
+		for _, step := range a.Via {
+			p.printf("  %-8s %s\n", "via", printable(step))
+		}
+		if a.AskNode != "" {
+			p.printf("  %-8s only the agent of %s knows the client's DNS responses and routes; ask there for an exact verdict\n", "note", printable(a.AskNode))
+		}
 		for i, s := range []api.PolicySide{a.Egress, a.Ingress} {
 			where := ""
 			if s.Node != "" {

@@ -5,10 +5,8 @@ import (
 	"cmp"
 	"net/http"
 	"strconv"
-	"strings"
 
 	"causeway/internal/routing"
-	"causeway/internal/routing/match"
 	"causeway/lb/l7/exchange"
 )
 
@@ -41,43 +39,11 @@ func (r *request) rewrite(w *routing.Rewrite) {
 
 // editPath appends the edited path to an empty buffer, or responds with 400.
 func (r *request) editPath(out []byte, e *routing.PathEdit) ([]byte, bool) {
-	switch {
-	case e.Prefix:
-		out = append(append(out, strings.TrimSuffix(e.Value, "/")...), r.Path[r.entry.PrefixLength():]...)
-	case e.Captures:
-		var ok bool
-		if out, ok = expand(out, e.Value, r.entry.Captures(r.Path)); !ok {
-			r.respond(http.StatusBadRequest, "ambiguous path")
-			return nil, false
-		}
-	default:
-		out = append(out, e.Value...)
+	out, ok := r.entry.EditPath(out, r.Path, e)
+	if !ok {
+		r.respond(http.StatusBadRequest, "ambiguous path")
 	}
-	if len(out) == 0 || out[0] != '/' {
-		out = append([]byte{'/'}, out...)
-	}
-	return out, true
-}
-
-// expand replaces $1 to $9. It reports false if a group forms a ".." segment, as
-// "/app../x" does under "/app(.*)" and "/static/$1".
-func expand(out []byte, template string, groups [][]byte) ([]byte, bool) {
-	for i := 0; i < len(template); i++ {
-		if template[i] != '$' || i+1 == len(template) || template[i+1] < '0' || template[i+1] > '9' {
-			out = append(out, template[i])
-			continue
-		}
-		i++
-		if n := int(template[i] - '0'); n < len(groups) {
-			group := groups[n]
-			if bytes.HasSuffix(out, []byte("/")) {
-				group = bytes.TrimPrefix(group, []byte("/"))
-			}
-			out = append(out, group...)
-		}
-	}
-	path, _, _ := bytes.Cut(out, []byte("?"))
-	return out, !match.Climbs(path)
+	return out, ok
 }
 
 func (r *request) redirect(d *routing.Redirect) {

@@ -1,0 +1,164 @@
+package policies
+
+import (
+	"errors"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/table"
+	"causeway/identity"
+	"causeway/internal/routing/match"
+	"causeway/policy"
+)
+
+// sideQuestion is about the policies of one end of one leg. Peers exchange it.
+type sideQuestion struct {
+	api.PolicyQuestion
+	Direction policy.Direction `json:"direction"`
+	// Proxied is set if the proxy of the client's node balances the connection.
+	Proxied bool `json:"proxied,omitempty"`
+	// Relay is the CLUSTER/NODE that has received the connection at a node port or
+	// an external IP. NODE is empty if it may be any.
+	Relay string `json:"relay,omitempty"`
+
+	// host is the name that the client connects to, and resolved holds all names
+	// that it has resolved to the destination's address.
+	host     string
+	resolved []string
+	// origin is the client of a proxy that routes.
+	origin match.Origin
+}
+
+// judge answers by this cluster's policies.
+func (e *explainer) judge(q sideQuestion) (s api.PolicySide, err error) {
+	from, errFrom := e.locate(q.From, q.IPv6)
+	to, errTo := e.locate(q.To, q.IPv6)
+	if err := errors.Join(errFrom, errTo); err != nil {
+		return s, err
+	}
+	d, subject, peer := policy.Egress, &from, &to
+	if q.Direction == policy.Ingress {
+		d, subject, peer = policy.Ingress, &to, &from
+	}
+	if to.Kind == policy.World && e.gatewayAt(to, q.PolicyQuestion) != nil {
+		to.Kind, to.node.Cluster = policy.Gateway, e.cluster
+	}
+	e.resolveHostAddress(subject, subject)
+	e.resolveHostAddress(peer, subject)
+	if d == policy.Ingress && e.isMasqueraded(&from, &to) {
+		if from, err = e.locate("node/"+from.node.String(), q.IPv6); err != nil {
+			return s, err
+		}
+	}
+	authenticated := e.authenticated(&from, &to)
+	switch {
+	case d == policy.Ingress && q.Relay != "":
+		authenticated = e.asRelayed(&from, &to, q.Relay) && authenticated
+	case d == policy.Ingress && q.Proxied:
+		from.Within = e.behindProxy(&from, to.Address)
+	}
+	if subject.Kind == policy.RemoteNode {
+		subject.End = policy.Node(subject.node.Cluster, subject.node.Node, subject.Address)
+	}
+	if subject.Kind == policy.Pod || subject.Kind == policy.Host {
+		s.Node = subject.node.String()
+		switch {
+		case from.name == to.name && (!q.Proxied || subject.Kind == policy.Host) && q.Relay == "":
+			return api.PolicySide{Allowed: true, Why: "it always reaches itself"}, nil
+		case peer.Kind == policy.RemoteNode && peer.node == subject.node:
+			peer.Kind = policy.Host
+		}
+	}
+	c := policy.Connection{From: from.End, To: to.End, Protocol: policy.Protocols[q.Protocol], Port: q.Port, Authenticated: authenticated, Said: q.said()}
+	// A numbered node's proxies bypass the primary plugin within the cluster too.
+	tunneled := e.cfg.Node.Numbered() && (q.Proxied || d == policy.Ingress && from.Kind == policy.Gateway)
+	decide := func(policies []*policy.Policy) api.PolicySide {
+		if s.Node != "" && !tunneled && e.now.primary.decides(policies, d, subject, peer) {
+			return api.PolicySide{Allowed: true, Why: "in chained mode this is left to the primary CNI plugin"}
+		}
+		return e.decide(s, policies, d, c, q.resolved)
+	}
+	enforced := decide(policy.Enforced(e.now.policies))
+	if audited := decide(e.now.policies); enforced.Allowed && !audited.Allowed {
+		enforced.Audit = audited.Why
+	}
+	return enforced, nil
+}
+
+// isMasqueraded reports whether a pod's connection arrives from its node: only
+// the primary addresses of other nodes are reached through the tunnel.
+func (p *Policies) isMasqueraded(from, to *place) bool {
+	secondary := to.Kind == policy.RemoteNode && to.identity == identity.Unknown
+	return secondary && from.Kind == policy.Pod && from.node != to.node && p.cfg.Masquerades != nil && p.cfg.Masquerades(to.Address)
+}
+
+// asRelayed changes a client into what its backend sees behind a node port or an
+// external IP, and reports whether the last hop is authenticated.
+func (v view) asRelayed(from, to *place, relayName string) (authenticated bool) {
+	relay := place{End: policy.End{Kind: policy.Pod}}
+	relay.node.Cluster, relay.node.Node, _ = strings.Cut(relayName, "/")
+	switch {
+	case from.Kind != policy.Pod:
+		// A peer may not claim the address of another cluster's node.
+		disbelieved := relay.node.Cluster != v.cluster && from.identity != identity.Unknown && from.node.Cluster != relay.node.Cluster
+		from.End, from.node = policy.End{Kind: policy.World, Address: from.Address}, identity.NodeName{}
+		if disbelieved {
+			from.Within = policy.Anywhere(to.Address)
+		}
+	case relay.node == to.node:
+	case from.Cluster != relay.node.Cluster: // A node vouches only for its own cluster's pods.
+		from.End = policy.End{Kind: policy.World, Address: from.Address, Within: policy.Anywhere(to.Address)}
+	case v.isAliased(from):
+		from.Within = policy.Anywhere(to.Address)
+	}
+	return v.authenticated(&relay, to)
+}
+
+func (v view) isAliased(p *place) bool {
+	peer, _ := get(v, v.Peers, table.Peer{Name: p.Cluster})
+	return slices.ContainsFunc(peer.Aliases, func(a identity.Alias) bool { return a.Local != a.Real && a.Local.Contains(p.Address) })
+}
+
+// behindProxy returns what a backend knows of the address of a client of a
+// Service's proxy: a pod is in its node's pod CIDR.
+func (v view) behindProxy(from *place, backend netip.Addr) netip.Prefix {
+	node, _ := get(v, v.Nodes, identity.Node{Cluster: from.node.Cluster, Name: from.node.Node})
+	for _, cidr := range node.PodCIDRs {
+		if from.Kind == policy.Pod && !node.Numbered() && cidr.Addr().Is6() == backend.Is6() {
+			return cidr
+		}
+	}
+	return policy.Anywhere(backend)
+}
+
+// decide fills in a side's verdict. As in the kernel, a name that the client has
+// not resolved yet counts only if it can resolve it through the proxy.
+func (v view) decide(s api.PolicySide, policies []*policy.Policy, d policy.Direction, c policy.Connection, resolved []string) api.PolicySide {
+	asked := c.To.Names
+	if d == policy.Egress && len(asked) == 0 {
+		c.To.Names = resolved
+	}
+	verdict := policy.Decide(policies, d, &c)
+	if verdict.Allowed && d == policy.Egress && len(asked) > 0 && !v.resolvesThroughProxy(policies, c.From, asked[0]) {
+		c.To.Names = nil
+		if verdict = policy.Decide(policies, d, &c); !verdict.Allowed {
+			s.Nearly = []string{"toFQDNs matches " + asked[0] + ", but no rules.dns allows the query, so its addresses are never learned"}
+		}
+	}
+	describe(&s, verdict)
+	return s
+}
+
+func describe(s *api.PolicySide, v policy.Verdict) {
+	s.Allowed, s.Why = v.Allowed, v.String()
+	if len(v.By) > 0 {
+		s.Policy, s.Rule = v.By[0].Policy.String(), v.By[0].Name
+	} else if len(v.Isolating) > 0 {
+		s.Policy = v.Isolating[0].String()
+	}
+	for _, miss := range v.Near {
+		s.Nearly = append(s.Nearly, miss.String())
+	}
+}
