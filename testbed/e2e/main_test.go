@@ -17,6 +17,9 @@ import (
 var binaryDir string
 
 func TestMain(m *testing.M) {
+	if os.Getenv(socketServerVariable) != "" {
+		os.Exit(serveSockets())
+	}
 	dir, err := os.MkdirTemp("", "clustermesh")
 	if err != nil {
 		panic(err)

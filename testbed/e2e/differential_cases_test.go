@@ -1,0 +1,216 @@
+package e2e
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"causeway/agent/api"
+)
+
+// Kinds of cases, by the way that a connection takes.
+const (
+	kindSameNode       = "pod on the same node"
+	kindOtherNode      = "pod on another node"
+	kindOtherCluster   = "pod in another cluster"
+	kindNode           = "node"
+	kindExternalHost   = "external host"
+	kindSharedIP       = "name that shares its IP"
+	kindClusterName    = "name of a Gateway or pod"
+	kindClusterIP      = "cluster IP"
+	kindL7Service      = "cluster IP with lb-l7"
+	kindRouteToService = "mesh route to another Service"
+	kindRouteRewrite   = "mesh route that rewrites"
+	kindNodePort       = "node port"
+	kindPoolAnnouncer  = "pool address, backend on the announcer"
+	kindPoolElsewhere  = "pool address, backend elsewhere"
+	kindGateway        = "Gateway at its own address"
+	kindNodeGateway    = "Gateway on the nodes"
+	kindDNS            = "DNS server"
+)
+
+// casesPerRound is the number of cases of each kind. A pod's kind depends on the
+// client, so those are drawn together.
+var casesPerRound = map[string]int{
+	"": 36, kindNode: 10, kindExternalHost: 12, kindSharedIP: 36, kindClusterName: 8, kindClusterIP: 12, kindL7Service: 8,
+	kindRouteToService: 8, kindRouteRewrite: 8, kindNodePort: 24, kindPoolAnnouncer: 10, kindPoolElsewhere: 20, kindGateway: 16, kindNodeGateway: 10,
+}
+
+// diffContent is what a client sends.
+type diffContent string
+
+const (
+	sendsTCP   diffContent = "TCP" // explain is not told what is inside
+	sendsUDP   diffContent = "UDP"
+	sendsHTTP  diffContent = "HTTP"
+	sendsHTTPS diffContent = "HTTPS"
+	sendsQuery diffContent = "DNS"
+)
+
+var (
+	diffNames   = []string{"api", "login", "cdn", "files"}
+	diffMethods = []string{"GET", "DELETE"}
+	diffPaths   = []string{"/", "/admin/x", "/old/x", "/public/x"}
+)
+
+// diffCase is one connection, and how explain is asked about it.
+type diffCase struct {
+	kind    string
+	from    *diffPeer
+	target  string
+	to      netip.AddrPort
+	content diffContent
+	// host is the Host header, the SNI or the name in a query.
+	host, method, path string
+	// fromText and toText are explain's arguments, and agent is whom it asks.
+	fromText, toText, agent string
+}
+
+func (c diffCase) question() api.PolicyQuestion {
+	q := api.PolicyQuestion{From: c.fromText, To: c.toText, Port: c.to.Port(), Protocol: "TCP", IPv6: c.to.Addr().Is6()}
+	switch c.content {
+	case sendsUDP:
+		q.Protocol = "UDP"
+	case sendsQuery:
+		q.Protocol, q.Query = "UDP", c.host
+	case sendsHTTP:
+		q.Request, q.Headers = c.method+" "+c.path, []string{"Host: " + c.host}
+	case sendsHTTPS:
+		q.Request, q.ServerName = c.method+" "+c.path, c.host
+	}
+	return q
+}
+
+// String includes the command that asks the same question.
+func (c diffCase) String() string {
+	q := c.question()
+	to := q.To
+	if strings.Contains(to, ":") {
+		to = "[" + to + "]"
+	}
+	text := fmt.Sprintf("%s from %s to %s, %s\n    clustermesh policy explain --node %s %s %s:%d/%s",
+		c.content, c.from.name, c.target, c.to, c.agent, q.From, to, q.Port, q.Protocol)
+	for _, flag := range [][2]string{{"request", q.Request}, {"header", strings.Join(q.Headers, "")}, {"server-name", q.ServerName}, {"query", q.Query}} {
+		if flag[1] != "" {
+			text += fmt.Sprintf(" --%s '%s'", flag[0], flag[1])
+		}
+	}
+	if q.IPv6 {
+		text += " -6"
+	}
+	return text
+}
+
+// diffDice draws policies and cases for a bed.
+type diffDice struct {
+	policyDice
+	bed *diffBed
+}
+
+func pick[T any](d diffDice, all []T) T { return all[d.IntN(len(all))] }
+
+func (d diffDice) chance(percent int) bool { return d.IntN(100) < percent }
+
+// lookups has the resolvers query some names. What they learn stays for later
+// rounds, so the names that share an IP become known one by one.
+func (d diffDice) lookups() (all []diffCase) {
+	b := d.bed
+	server := b.dns.v4
+	if b.ipv6() {
+		server = b.dns.v6
+	}
+	for _, from := range b.resolvers {
+		for _, name := range slices.Sorted(maps.Keys(b.zone)) {
+			if d.chance(60) && (inEast(from) || name != "gateway") {
+				all = append(all, diffCase{
+					kind: kindDNS, from: from, target: b.dns.name, to: netip.AddrPortFrom(server, 53), content: sendsQuery, host: name + diffDomain,
+					fromText: from.name, toText: b.dns.name, agent: from.cluster + "/" + from.node,
+				})
+			}
+		}
+	}
+	return all
+}
+
+func (d diffDice) cases() (all []diffCase) {
+	for _, kind := range slices.Sorted(maps.Keys(casesPerRound)) {
+		targets := slices.DeleteFunc(slices.Clone(d.bed.targets), func(t *diffTarget) bool { return t.kind != kind })
+		for range casesPerRound[kind] {
+			switch kind {
+			case kindSharedIP:
+				all = append(all, d.caseOfName(kind, pick(d, d.bed.resolvers), pick(d, diffNames)))
+			case kindClusterName:
+				all = append(all, d.caseOfName(kind, pick(d, d.bed.resolvers[:2]), d.of("gateway", "gateway", "pod")))
+			default:
+				target := pick(d, targets)
+				all = append(all, d.caseOf(d.clientOf(target), target))
+			}
+		}
+	}
+	return all
+}
+
+// clientOf prefers pods, and for a Service's external addresses external hosts.
+func (d diffDice) clientOf(t *diffTarget) *diffPeer {
+	all := slices.Concat(d.bed.clients(), d.bed.pods)
+	if t.peer == nil {
+		all = slices.Concat(all, slices.Repeat(d.bed.outsiders, 5))
+	}
+	return pick(d, slices.DeleteFunc(all, func(p *diffPeer) bool { return !t.admits(p) }))
+}
+
+func (d diffDice) caseOf(from *diffPeer, t *diffTarget) diffCase {
+	ipv6 := d.bed.ipv6()
+	if d.chance(25) && from.isPod() && t.address(!ipv6).IsValid() {
+		ipv6 = !ipv6
+	}
+	contents := slices.DeleteFunc([]diffContent{sendsTCP, sendsUDP, sendsHTTP, sendsHTTP, sendsHTTPS, sendsHTTPS}, func(c diffContent) bool { return t.ports[c] == 0 })
+	c := newDiffCase(from, t, pick(d, contents), ipv6)
+	c.host, c.method, c.path = pick(d, diffNames)+diffDomain, pick(d, diffMethods), pick(d, diffPaths)
+	if d.chance(50) && t.alias != "" {
+		c.toText = t.alias
+	}
+	// A cluster knows only its own Gateways and pool. Otherwise the client's agent
+	// is asked, as by the CLI, which needs the names that the client has resolved.
+	anywhere := d.of("east/node1", "east/node2")
+	switch owned := t.peer == nil && !inEast(from); {
+	case !inMesh(from) && t.peer != nil:
+		c.agent = t.peer.cluster + "/node1"
+	case owned && (t.kind != kindNodePort || !inMesh(from) || d.chance(50)):
+		c.agent = anywhere
+	case d.chance(50) && !slices.Contains(d.bed.resolvers, from):
+		c.agent = anywhere
+	}
+	return c
+}
+
+// caseOfName asks by the name only if the client has resolved it: otherwise
+// explain cannot know its address.
+func (d diffDice) caseOfName(kind string, from *diffPeer, name string) diffCase {
+	c := d.caseOf(from, d.bed.zone[name])
+	c.kind, c.host = kind, name+diffDomain
+	if d.chance(75) && from.resolved[diffName{c.host, c.to.Addr().Is6()}] {
+		c.toText = c.host
+	}
+	return c
+}
+
+func newDiffCase(from *diffPeer, t *diffTarget, content diffContent, ipv6 bool) diffCase {
+	c := diffCase{
+		kind: t.kind, from: from, target: t.name, to: netip.AddrPortFrom(t.address(ipv6), t.ports[content]), content: content,
+		host: "api" + diffDomain, method: "GET", path: "/admin",
+		fromText: from.name, toText: t.address(ipv6).String(), agent: from.cluster + "/" + from.node,
+	}
+	switch {
+	case t.kind != "":
+	case t.peer.cluster != from.cluster:
+		c.kind = kindOtherCluster
+	case t.peer.node != from.node:
+		c.kind = kindOtherNode
+	default:
+		c.kind = kindSameNode
+	}
+	return c
+}
