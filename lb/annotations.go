@@ -21,7 +21,7 @@ const (
 // algorithmMaglev is the value of AnnotationAlgorithm for consistent hashing.
 const algorithmMaglev = "maglev"
 
-// annotationValues lists the known keys with the values that each may have.
+// annotationValues maps the known keys to their allowed values.
 var annotationValues = map[string][]string{
 	AnnotationGlobal:      {"true", "false"},
 	AnnotationShared:      {"true", "false"},
@@ -32,10 +32,10 @@ var annotationValues = map[string][]string{
 	AnnotationL7Algorithm: {string(RoundRobin), string(LeastRequest), string(Random)},
 }
 
-// annotationPrefixes begin the names of all annotations that have a meaning here.
+// annotationPrefixes are the prefixes of all annotations that Causeway reads.
 var annotationPrefixes = []string{"service.cilium.io/", "causeway.io/"}
 
-// oldAnnotations are names that Cilium once had for the known keys.
+// oldAnnotations maps Cilium's legacy names to the current keys.
 var oldAnnotations = map[string]string{
 	"io.cilium/global-service":   AnnotationGlobal,
 	"io.cilium/shared-service":   AnnotationShared,

@@ -9,12 +9,15 @@ import (
 // subdomain, a slash and a Kubernetes label.
 const MaxAppProtocol = 253 + 1 + 63
 
-// appProtocols are the names that are known: Kubernetes' own (https://kubernetes.io/docs/concepts/services-networking/service/#application-protocol),
-// what meshes made customary, ours for HTTP/1 alone, of which nobody else has a name, and those of IANA's registry (https://www.iana.org/assignments/service-names-port-numbers)
-// that services commonly have and that are not HTTP in the clear.
+// appProtocols holds the known appProtocol values: Kubernetes' own
+// (https://kubernetes.io/docs/concepts/services-networking/service/#application-protocol),
+// those customary in service meshes, ours for HTTP/1 only, which has no
+// standard name, and common IANA service names
+// (https://www.iana.org/assignments/service-names-port-numbers) that are not
+// cleartext HTTP.
 var appProtocols = map[string]AppProtocol{
 	"http": AppHTTP, "http-alt": AppHTTP, "grpc-web": AppHTTP,
-	"kubernetes.io/ws": AppHTTP1, "ws": AppHTTP1, "causeway.io/http1": AppHTTP1, // WebSocket by RFC 6455 begins with an upgrade, which HTTP/2 does not have.
+	"kubernetes.io/ws": AppHTTP1, "ws": AppHTTP1, "causeway.io/http1": AppHTTP1, // WebSocket (RFC 6455) needs Upgrade, which HTTP/2 lacks.
 	"kubernetes.io/h2c": AppHTTP2, "h2c": AppHTTP2, "http2": AppHTTP2, "grpc": AppHTTP2,
 	"https": AppTCP, "tls": AppTCP, "tcp": AppTCP, "kubernetes.io/wss": AppTCP, "wss": AppTCP,
 	"amqp": AppTCP, "amqps": AppTCP, "cassandra": AppTCP, "domain": AppTCP, "dns": AppTCP, "ftp": AppTCP, "imap": AppTCP, "imaps": AppTCP,

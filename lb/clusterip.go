@@ -11,8 +11,9 @@ import (
 // ErrNoClusterIP means that the service CIDR is exhausted.
 var ErrNoClusterIP = errors.New("no cluster IP is free")
 
-// maxTries bounds how many addresses of a service CIDR are looked at. A smaller range is looked through in full; in a larger one the
-// names' hashes spread the services so far that nobody meets as many in a row.
+// maxTries limits how many addresses of a service CIDR are probed. Smaller
+// CIDRs are searched completely. In larger ones, hashing spreads services so
+// widely that this many consecutive addresses are not in use in practice.
 const maxTries = 1 << 16
 
 // AllocateClusterIP picks an unused address for a service from cidr, whose
@@ -24,7 +25,7 @@ func AllocateClusterIP(cidr netip.Prefix, service Name, used func(netip.Addr) bo
 	if !cidr.IsValid() || cidr.Addr().Is4In6() || hostBits(cidr) < 2 {
 		return netip.Addr{}, fmt.Errorf("service CIDR %s must be at least a /30 for IPv4 or a /126 for IPv6", cidr)
 	}
-	// Of an IPv6 range of more than 2^63 addresses those count whose upper host bits are 0.
+	// In an IPv6 CIDR with more than 2^63 addresses, use only the first 2^63.
 	size := uint64(1)<<min(63, hostBits(cidr)) - 2
 	hash := fnv.New64a()
 	hash.Write([]byte(service.String()))
@@ -40,7 +41,8 @@ func AllocateClusterIP(cidr netip.Prefix, service Name, used func(netip.Addr) bo
 
 func hostBits(p netip.Prefix) int { return p.Addr().BitLen() - p.Bits() }
 
-// nth returns the nth address of a range, counted from 0, the network's own. n must be less than the range has.
+// nth returns the nth address of p, where 0 is the network address. n must be
+// less than the size of p.
 func nth(p netip.Prefix, n uint64) netip.Addr {
 	base := p.Masked().Addr().As16()
 	low := binary.BigEndian.Uint64(base[8:])

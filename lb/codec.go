@@ -91,7 +91,7 @@ func CheckService(s Service) error {
 	return nil
 }
 
-// checkReached checks what a service is reached by: addresses and ports.
+// checkReached validates a service's addresses and ports.
 func checkReached(s Service) error {
 	switch {
 	case s.Headless && len(s.ClusterIPs) > 0:
@@ -110,7 +110,7 @@ func checkReached(s Service) error {
 	if slices.ContainsFunc(s.SourceRanges, func(r netip.Prefix) bool { return !r.IsValid() }) {
 		return errors.New("a source range is not valid")
 	}
-	if !s.Headless || len(s.Ports) > 0 { // Names alone lead to a headless service's backends.
+	if !s.Headless || len(s.Ports) > 0 { // A headless service may have no ports.
 		if err := CheckPorts(s.Ports); err != nil {
 			return err
 		}
@@ -123,7 +123,8 @@ func checkReached(s Service) error {
 	return nil
 }
 
-// checkAddresses refuses what can't be a service's, and duplicates; what says in the error which addresses they are.
+// checkAddresses rejects duplicates and invalid service IPs. The what argument
+// identifies the field in the error.
 func checkAddresses(what string, ips []netip.Addr) error {
 	seen := make(map[netip.Addr]bool, len(ips))
 	for _, ip := range ips {
@@ -280,7 +281,7 @@ func checkSliceName(s Slice) error {
 }
 
 func checkBackendPorts(ports []BackendPort) error {
-	if len(ports) > MaxPorts { // None: of a headless service.
+	if len(ports) > MaxPorts { // A headless service may have none.
 		return fmt.Errorf("%d ports, at most %d are allowed", len(ports), MaxPorts)
 	}
 	names := map[string]bool{}
@@ -336,7 +337,7 @@ func checkBackend(s Slice, b SliceBackend) error {
 	return CheckName("node", b.Node)
 }
 
-// entryName is the part of a key that tells the entry from others of its kind, for errors.
+// entryName returns key without its common prefix, for use in errors.
 func entryName(key, kind string) string {
 	rest, found := strings.CutPrefix(key, keyPrefix+kind+"/")
 	if !found || len(rest) > 200 {

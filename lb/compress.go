@@ -7,11 +7,13 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// zstdMagic begins every Zstandard frame (RFC 8878, section 3.1.1), and no JSON.
+// zstdMagic starts every Zstandard frame (RFC 8878, section 3.1.1). No JSON
+// document starts with it.
 var zstdMagic = []byte{0x28, 0xb5, 0x2f, 0xfd}
 
-// Values are small, so that a small window and few tables are enough: more would gain a few bytes in a hundred. Both are made in full when the program begins: they have channels, which could not be
-// shared by bubbles of testing/synctest otherwise.
+// Values are small, so a larger window or more tables would save only a few
+// percent. Both codecs are fully initialized at startup, because channels
+// created lazily could not be shared between testing/synctest bubbles.
 var (
 	compressor = newCompressor()
 	expander   = made(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxMemory(MaxValue), zstd.WithDecoderMaxWindow(MaxValue)))
@@ -23,7 +25,8 @@ func newCompressor() *zstd.Encoder {
 	return c
 }
 
-// made takes what cannot fail to be made, as its options are constants.
+// made unwraps the result of a constructor that cannot fail, because its
+// options are constants.
 func made[T any](v T, err error) T {
 	if err != nil {
 		panic("lb: " + err.Error())

@@ -23,10 +23,10 @@ const (
 // appear in no table.
 const SCTP Protocol = "SCTP"
 
-// Bounds of an Export.
+// Limits on an Export.
 const (
-	maxExported   = 64       // labels, and as many annotations
-	maxExportSize = 16 << 10 // bytes in all: it is a part of a stored value
+	maxExported   = 64       // labels and annotations, each
+	maxExportSize = 16 << 10 // total bytes; it is part of a stored value
 )
 
 // Export describes a Service that a cluster exports (MCS-API,
@@ -144,12 +144,13 @@ func checkExportPorts(ports []ExportPort) error {
 	return nil
 }
 
-// clashes tells whether one Service cannot have both ports.
+// clashes reports whether p and q cannot be ports of the same Service.
 func (p ExportPort) clashes(q ExportPort) bool {
 	return p.Name == q.Name || p.Name == "" || q.Name == "" || p.Port == q.Port && p.Protocol == q.Protocol
 }
 
-// labelName is the form of labels' values, and of their names but for the prefix (https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#syntax-and-character-set).
+// labelName matches label values, and label names without their prefix
+// (https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#syntax-and-character-set).
 var labelName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$`) })
 
 func (e *Export) checkMetadata() error {
@@ -172,7 +173,8 @@ func (e *Export) checkMetadata() error {
 	return nil
 }
 
-// isMetadataKey tells whether labels and annotations may have that name, with or without a prefix.
+// isMetadataKey reports whether key is a valid label or annotation key, with or
+// without a prefix.
 func isMetadataKey(key string) bool {
 	prefix, name, found := strings.Cut(key, "/")
 	if !found {

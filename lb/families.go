@@ -81,10 +81,11 @@ func (r FamilyRequest) Resolve(ranges []netip.Prefix) ([]Family, error) {
 	return families, nil
 }
 
-// families returns those of the service's cluster IPs: its backends have addresses of these only, since whoever declares it for one
-// family may run programs that listen on nothing else. A headless service, which has none, has both.
+// families returns the families of the service's cluster IPs. Backends are
+// limited to these, because the pods of a single-stack service may not listen
+// on the other family. A service without cluster IPs has both.
 func (s *Service) families() []Family {
-	if s.Headless || len(s.ClusterIPs) == 0 { // the latter is reached at nodes alone
+	if s.Headless || len(s.ClusterIPs) == 0 { // the latter is reachable only at node IPs
 		return []Family{IPv4, IPv6}
 	}
 	var families []Family

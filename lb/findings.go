@@ -58,7 +58,7 @@ func Conflicts(view ServiceView, refused []Refusal) []string {
 	for _, s := range declared {
 		for _, p := range s.Ports {
 			if p.Name == "" && len(s.Ports) > 1 {
-				continue // its number is its name
+				continue // identified by its number
 			}
 			before, known := first[p.Name]
 			switch {
@@ -78,7 +78,8 @@ func Conflicts(view ServiceView, refused []Refusal) []string {
 	return conflicts
 }
 
-// takingPart are the declarations that make up the service in the own cluster.
+// takingPart returns the declarations that are merged into the service in the
+// local cluster.
 func (v ServiceView) takingPart() []*Service {
 	var declared []*Service
 	for i := range v.Declared {
@@ -96,7 +97,8 @@ func portTitle(p ServicePort) string {
 	return "port " + p.Name
 }
 
-// unmerged says what comes of two ports not being one to Targets.
+// unmerged returns a message suffix if [Targets] treats a and b as different
+// ports, and "" otherwise.
 func unmerged(a, b ServicePort) string {
 	if a.Protocol != b.Protocol || a.Name == "" {
 		return ", so they do not share backends"

@@ -6,28 +6,28 @@ import (
 	"slices"
 )
 
-// claim is a frontend that a declaration asks for.
+// claim is a frontend that a declaration requests.
 type claim struct {
 	Frontend
-	// reason why it can't be, and objection, the guard's; both "" if there is none.
+	// reason explains why the frontend is invalid, and objection why the guard
+	// rejects it. Both are usually "".
 	reason, objection string
 }
 
-// claims collects what the declarations of one service ask for.
+// claims collects the frontends that one service's declarations request.
 type claims struct {
 	view ServiceView
-	l7   bool // the service is balanced at L7, as far as it is TCP
+	l7   bool // the service's TCP ports are balanced at L7
 	l4   l4Options
 	list []claim
 }
 
-// claims returns the frontends that the service asks for: each cluster IP of
-// every cluster that takes part, with each port that any of them declares. A
-// port that the IP's own cluster doesn't declare has the number that the lowest
-// cluster ID gives it. Each leads to backends of its IP's family, and to those
-// on this node alone if the own declaration wants that of internal traffic.
-// Node ports and external IPs are the own declaration's alone; see publish. A
-// headless declaration has nothing to connect to.
+// claims returns the service's requested frontends: every merged cluster's cluster
+// IPs, combined with every port that any of them declares. If an IP's cluster does
+// not declare a port, the lowest cluster ID supplies its number. A frontend uses
+// backends of its IP's family, and only those on this node if the local
+// internalTrafficPolicy is Local. Node ports and external IPs come only from the
+// local declaration; see publish. Headless declarations have no frontends.
 func (v ServiceView) claims(l7 bool, l4 l4Options, guard Guard) []claim {
 	declared := v.byPrecedence()
 	c := claims{view: v, l7: l7, l4: l4}
@@ -45,7 +45,7 @@ func (v ServiceView) claims(l7 bool, l4 l4Options, guard Guard) []claim {
 	return c.list
 }
 
-// byPrecedence returns the declarations that take part: the own cluster's, then
+// byPrecedence returns the merged declarations: the local cluster's first, then
 // the others by ID.
 func (v ServiceView) byPrecedence() []*Service {
 	declared := v.takingPart()
@@ -55,8 +55,8 @@ func (v ServiceView) byPrecedence() []*Service {
 	return declared
 }
 
-// objection is what the guard has against a cluster IP; "" if nothing. It isn't
-// asked about the own cluster's.
+// objection returns the guard's reason to reject a cluster IP, or "". The local
+// cluster's IPs are exempt.
 func (v ServiceView) objection(guard Guard, owner *Service, ip netip.Addr) string {
 	if guard == nil || owner.Cluster == v.Self || v.declaresHere(ip) {
 		return ""
@@ -68,13 +68,14 @@ func (v ServiceView) objection(guard Guard, owner *Service, ip netip.Addr) strin
 	return fmt.Sprintf("cluster IP %s: %s", ip, reason)
 }
 
-// declaresHere tells whether the own cluster gives the service that cluster IP.
+// declaresHere reports whether ip is a cluster IP of the local declaration.
 func (v ServiceView) declaresHere(ip netip.Addr) bool {
 	local := v.local()
 	return local != nil && slices.Contains(local.ClusterIPs, ip)
 }
 
-// clusterIP adds a cluster IP with the ports of its owner, then with those that only others declare.
+// clusterIP adds frontends for a cluster IP: first for its owner's ports, then
+// for ports that only other clusters declare.
 func (c *claims) clusterIP(owner *Service, ip netip.Addr, declared []*Service, objection string) {
 	done := map[PortKey]bool{}
 	add := func(s *Service) {
@@ -100,9 +101,11 @@ func (c *claims) clusterIP(owner *Service, ip netip.Addr, declared []*Service, o
 	}
 }
 
-// publish adds what the own declaration says of clients outside of the cluster: its node ports at this node's addresses and its ports at external
-// IPs, of the families that it has cluster IPs of. Each is two frontends. Sockets of processes on the node are clients within the
-// cluster, as in Kubernetes, whatever is said of those outside: all backends serve them. L7 concerns cluster IPs alone.
+// publish adds the local declaration's external frontends: node ports at this
+// node's addresses, and service ports at external IPs, in the families of its
+// cluster IPs. Each gets one frontend for external clients and one for sockets
+// on the node. As in Kubernetes, those sockets count as in-cluster clients and
+// ignore externalTrafficPolicy. L7 applies only to cluster IPs.
 func (c *claims) publish(own *Service) {
 	families := own.families()
 	add := func(ip netip.Addr, port uint16, p ServicePort, sources Sources, reason string) {
@@ -138,7 +141,8 @@ func (c *claims) publish(own *Service) {
 	}
 }
 
-// isAnsweredAt tells whether the port is a node port at that address of the node.
+// isAnsweredAt reports whether p has a node port that is served at the node
+// address ip.
 func (p ServicePort) isAnsweredAt(ip netip.Addr) bool {
 	if p.NodePort == 0 || !p.NodeAddress.IsValid() {
 		return p.NodePort != 0
@@ -146,7 +150,7 @@ func (p ServicePort) isAnsweredAt(ip netip.Addr) bool {
 	return p.NodeAddress == ip || p.NodeAddress.IsUnspecified() && FamilyOf(p.NodeAddress) == FamilyOf(ip)
 }
 
-// frontend returns what leads to a port, as the service's attributes are.
+// frontend returns a frontend for target with the service's settings.
 func (c *claims) frontend(owner *Service, key FrontendKey, target PortKey) Frontend {
 	f := Frontend{
 		FrontendKey: key, ServicePort: target, Cluster: owner.Cluster, ClusterID: owner.ClusterID,

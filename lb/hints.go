@@ -30,13 +30,13 @@ const (
 type Hinted uint8
 
 const (
-	hintsNodes Hinted = 1 << iota // it is meant for some nodes
-	hintsNode                     // this node is one of them
-	hintsZones                    // it is meant for some zones
-	hintsZone                     // this node's zone is one of them
+	hintsNodes Hinted = 1 << iota // has node hints
+	hintsNode                     // hinted for this node
+	hintsZones                    // has zone hints
+	hintsZone                     // hinted for this node's zone
 )
 
-// hinted says what hints mean to the view's node.
+// hinted evaluates h for the view's node.
 func (v ServiceView) hinted(h *Hints) (is Hinted) {
 	if h == nil {
 		return 0
@@ -53,7 +53,7 @@ func (v ServiceView) hinted(h *Hints) (is Hinted) {
 	return is
 }
 
-// near are the parts of a port that a backend is in.
+// near returns the subsets of a port that the backend belongs to.
 func (h Hinted) near() (parts []Near) {
 	if h&hintsNode != 0 {
 		parts = append(parts, SameNode)

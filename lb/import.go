@@ -59,7 +59,8 @@ func MergeExports(exports map[string]Export) Import {
 	return merged
 }
 
-// addPorts adds what the ports so far leave room for, and says of each that is another than the oldest export's what becomes of it.
+// addPorts adds the ports that do not clash with those already merged. It
+// returns a message for each difference from first, the oldest export's ports.
 func (i *Import) addPorts(cluster string, ports, first []ExportPort) (conflicts []string) {
 	for _, p := range ports {
 		at := slices.IndexFunc(i.Ports, p.clashes)
@@ -85,12 +86,14 @@ func (i *Import) addPorts(cluster string, ports, first []ExportPort) (conflicts 
 	return conflicts
 }
 
-// serves tells whether a port of a multi-cluster service leads to backends of a cluster that exports q.
+// serves reports whether port p of a multi-cluster service uses the backends of
+// a cluster that exports q.
 func (p ExportPort) serves(q ExportPort) bool {
 	return p.Name == q.Name && p.Protocol == q.Protocol && p.Port == q.Port
 }
 
-// exportProperties are those of which the oldest export's counts. What of returns is compared, and shown to people; nothing is no contradiction.
+// exportProperties are the properties that the oldest export decides. The result of
+// the of function is both compared and shown to users; "" conflicts with nothing.
 var exportProperties = []struct {
 	reason, name string
 	of           func(Export) string
@@ -142,7 +145,7 @@ func ExportedBackends(derived *Service, backends []Backend) (serving []Backend) 
 				b.Ports = append(b.Ports, l)
 			}
 		}
-		if len(b.Ports) > 0 || derived.Headless { // names lead to a headless one's
+		if len(b.Ports) > 0 || derived.Headless { // a headless service needs no ports
 			serving = append(serving, b)
 		}
 	}

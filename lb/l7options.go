@@ -28,13 +28,14 @@ const (
 	AnnotationL7SlowStart       = "causeway.io/l7-slow-start"
 )
 
-// What a health check has that says nothing else.
+// Health check defaults.
 const (
 	defaultHealthInterval = 2 * time.Second
 	defaultHealthTimeout  = time.Second
 )
 
-// l7Annotation reads one annotation into options. An error says what is allowed, for "…, allowed is …".
+// l7Annotation parses one annotation into options. Its error describes the
+// allowed values, and follows "want" in the message.
 type l7Annotation func(o *L7Options, value string) error
 
 // l7Annotations apply to requests that a proxy balances: with AnnotationL7, or
@@ -75,7 +76,7 @@ func checkL7Annotation(annotations map[string]string, key string) error {
 	return nil
 }
 
-// parseL7 returns what annotations that were checked one by one say together.
+// parseL7 combines individually validated annotations into options.
 func parseL7(annotations map[string]string, affinity Affinity) (L7Options, error) {
 	o := DefaultL7Options()
 	o.Affinity = affinity
@@ -95,7 +96,8 @@ func parseL7(annotations map[string]string, affinity Affinity) (L7Options, error
 	return withHealthDefaults(annotations, o)
 }
 
-// checkTogether refuses annotations that contradict each other: either would silently win.
+// checkTogether rejects contradictory annotations, because one would silently
+// override the other.
 func checkTogether(annotations map[string]string, o L7Options) error {
 	both := func(a, b string) error {
 		return fmt.Errorf("annotations %s: %s and %s: %s contradict each other; remove one", a, quote(annotations[a]), b, quote(annotations[b]))
@@ -139,7 +141,7 @@ func withHealthDefaults(annotations map[string]string, o L7Options) (L7Options, 
 	return o, nil
 }
 
-// list cuts "a, b" into its parts.
+// list splits "a, b" at commas and trims the parts.
 func list(value string) []string {
 	parts := strings.Split(value, ",")
 	for i := range parts {

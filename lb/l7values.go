@@ -13,20 +13,22 @@ import (
 	"time"
 )
 
-// Bounds of what annotations say.
+// Limits on annotation values.
 const (
-	maxClusters      = 255 // as many as there are cluster IDs
+	maxClusters      = 255 // the number of cluster IDs
 	maxClusterWeight = 1_000_000
 	maxHealthPath    = 1024 // bytes
 )
 
-// token is what names of headers and cookies are made of: RFC 9110 section 5.6.2, RFC 6265 section 4.1.1.
+// token matches header and cookie names (RFC 9110 section 5.6.2, RFC 6265
+// section 4.1.1).
 var token = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]{1,128}$") })
 
-// grpcService is a service's full name in a protocol buffer, though servers may call theirs otherwise.
+// grpcService matches a full protobuf service name. It is lenient, because
+// servers may register other names.
 var grpcService = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9_./-]{1,256}$`) })
 
-// number reads a whole number with a unit into the field.
+// number returns a parser for an integer followed by unit.
 func number(lowest, highest uint64, unit string, field func(*L7Options) *int) l7Annotation {
 	return func(o *L7Options, value string) error {
 		digits, ok := strings.CutSuffix(value, unit)
@@ -39,7 +41,8 @@ func number(lowest, highest uint64, unit string, field func(*L7Options) *int) l7
 	}
 }
 
-// duration reads a duration as Go writes them into the field; 0 is none, if that may be.
+// duration returns a parser for a Go duration. If none is set, it also accepts
+// 0, which disables the setting.
 func duration(lowest, highest time.Duration, none bool, field func(*L7Options) *time.Duration) l7Annotation {
 	return func(o *L7Options, value string) error {
 		d, err := time.ParseDuration(value)
@@ -114,7 +117,7 @@ func parseHash(o *L7Options, value string) error {
 	if kind == "cookie" {
 		o.HashCookie = name
 	} else {
-		o.HashHeader = strings.ToLower(name) // as HTTP/2 writes it
+		o.HashHeader = strings.ToLower(name) // HTTP/2 header names are lowercase
 	}
 	return nil
 }
@@ -146,7 +149,8 @@ func parseHealth(o *L7Options, value string) error {
 	return nil
 }
 
-// isPath tells whether p can be written into a request line as it is: the request's end or a header could hide in it else.
+// isPath reports whether p is safe to write into a request line verbatim.
+// Otherwise it could inject a header or end the request.
 func isPath(p string) bool {
 	if len(p) > maxHealthPath || !strings.HasPrefix(p, "/") {
 		return false

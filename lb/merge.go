@@ -38,7 +38,7 @@ type ServiceView struct {
 	// Uses holds the roles that routes give to ports, by [PortKey.Port]. A service
 	// with any has targets even with GlobalOnly.
 	Uses map[string]Use
-	// Declared by each cluster, at most once, in any order.
+	// Declared holds at most one declaration per cluster, in any order.
 	Declared []Service
 }
 
@@ -52,7 +52,7 @@ type Refusal struct {
 	Reason string `json:"reason"`
 }
 
-// local returns the own cluster's declaration, or nil.
+// local returns the local cluster's declaration, or nil.
 func (v ServiceView) local() *Service { return v.Of(v.Self) }
 
 // Of returns a cluster's declaration, or nil.
@@ -65,8 +65,9 @@ func (v ServiceView) Of(cluster string) *Service {
 	return nil
 }
 
-// merged tells whether s takes part in the service on this cluster's nodes. A service that isn't
-// global is its cluster's alone: a local one shuts the others out, a remote one stays out.
+// merged reports whether s is part of the service on this cluster's nodes. A
+// non-global declaration is private to its cluster: a local one excludes all
+// others, and a remote one is ignored.
 func (v ServiceView) merged(s *Service) bool {
 	if v.GlobalOnly && !s.Global && !v.PolicyFrontends && len(v.Uses) == 0 {
 		return false
@@ -78,7 +79,8 @@ func (v ServiceView) merged(s *Service) bool {
 	return s.Global && (local == nil || local.Global)
 }
 
-// affinity is the local declaration's: who calls decides, as "local" is where the caller is.
+// affinity returns the local declaration's affinity, because "local" is
+// relative to the client.
 func (v ServiceView) affinity() Affinity {
 	if local := v.local(); local != nil {
 		return l4Affinity(local.Affinity)
@@ -86,14 +88,16 @@ func (v ServiceView) affinity() Affinity {
 	return AffinityNone
 }
 
-// internalLocal tells whether clients of this node get backends of this node alone. It is the local declaration's: what another cluster says of its
-// nodes would leave clients here without any backend.
+// internalLocal reports whether this node's clients use only this node's
+// backends. Only the local declaration counts: a remote cluster's setting would
+// leave local clients without any backend.
 func (v ServiceView) internalLocal() bool {
 	local := v.local()
 	return local != nil && local.InternalLocal
 }
 
-// sessionAffinity is that of the governing declaration, in seconds: other than an affinity to clusters it says the same everywhere.
+// sessionAffinity returns the governing declaration's timeout in seconds.
+// Unlike cluster affinity, it means the same in every cluster.
 func (v ServiceView) sessionAffinity() uint32 {
 	if s := v.governing(); s != nil {
 		return s.SessionAffinity
@@ -101,7 +105,8 @@ func (v ServiceView) sessionAffinity() uint32 {
 	return 0
 }
 
-// nodeLocal tells whether a backend is one of those that node-local ports lead to, if there are such ports.
+// nodeLocal reports whether the service has node-local ports and b is one of
+// their backends.
 func (v ServiceView) nodeLocal(b Backend) bool {
 	local := v.local()
 	return b.Cluster == v.Self && b.Node == v.Node && b.Node != "" && local != nil && (local.InternalLocal || local.ExternalLocal)
@@ -142,7 +147,7 @@ func Targets(view ServiceView, at ...Backend) []Target {
 	return targets
 }
 
-// targets returns what one backend of an owner's adds.
+// targets returns the targets of one of owner's backends.
 func (v ServiceView) targets(owner *Service, b Backend) []Target {
 	targets := make([]Target, 0, len(b.Ports))
 	for _, listen := range b.Ports {
@@ -172,7 +177,9 @@ func (v ServiceView) targets(owner *Service, b Backend) []Target {
 	return targets
 }
 
-// parts are the ports besides the whole one that a target is of. Hints are about the own cluster's backends: if they count, other clusters' are as they were.
+// parts returns the subset ports that t belongs to, in addition to the whole
+// port. Hints filter only the local cluster's backends, so remote backends
+// always belong to the subset in use.
 func (v ServiceView) parts(t Target, b Backend) (ports []PortKey) {
 	add := func(set func(*PortKey)) {
 		port := t.Port
@@ -192,7 +199,8 @@ func (v ServiceView) parts(t Target, b Backend) (ports []PortKey) {
 	return ports
 }
 
-// portKey names a port across clusters, at addresses of a's family: by its name, or by its number if it has none.
+// portKey returns the mesh-wide key of a port in a's family. An unnamed port is
+// identified by its number.
 func portKey(service Name, p ServicePort, a netip.Addr) PortKey {
 	return PortKey{Service: service, Port: p.key(), Protocol: p.Protocol, Family: FamilyOf(a)}
 }
@@ -204,7 +212,7 @@ func (p ServicePort) key() string {
 	return p.Name
 }
 
-// byID returns the declarations by cluster ID, which every cluster orders the same.
+// byID sorts declarations by cluster ID, so that all clusters agree on the order.
 func byID(declared []*Service) []*Service {
 	sorted := slices.Clone(declared)
 	slices.SortFunc(sorted, func(a, b *Service) int {
@@ -240,7 +248,7 @@ func compareFrontends(self string, a, b Frontend) int {
 	)
 }
 
-// compareOwners orders clusters by who wins a frontend: self, then by ID.
+// compareOwners orders clusters by precedence for a frontend: self, then by ID.
 func compareOwners(self string, aID uint8, a string, bID uint8, b string) int {
 	switch {
 	case a == b:

@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// sliceBackends is how many backends a slice gets. The fewer, the less is written when one changes; the more, the fewer keys there are, each of which takes some 200
-// bytes for itself.
+// sliceBackends is the number of backends placed in one slice. A smaller value
+// makes each update cheaper but needs more keys, each with about 200 bytes of
+// overhead.
 const sliceBackends = 25
 
 // Place assigns a backend to the first slice with free capacity and returns its

@@ -50,8 +50,8 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 	return r
 }
 
-// settle accepts the first claim of each address. The guard's objections count
-// if it is asked to.
+// settle accepts the first claim for each frontend key. The guard's objections
+// apply only if guarded is set.
 func settle(claims []claim, guarded bool) (accepted []Frontend, refused []Refusal) {
 	byKey := make(map[FrontendKey]Frontend, len(claims))
 	for _, c := range claims {

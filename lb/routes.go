@@ -6,8 +6,10 @@ import (
 	"slices"
 )
 
-// governing returns the declaration that says how the service is balanced at L7, and whether clients stay with a backend: the own cluster's if there is one, since who
-// calls decides, else that of the lowest cluster ID among those that take part; nil if none does.
+// governing returns the declaration that decides L7 balancing and session
+// affinity. It is the local one if that exists, because the client's cluster
+// decides, and otherwise the merged one with the lowest cluster ID. It returns
+// nil if there is none.
 func (v ServiceView) governing() *Service {
 	if local := v.local(); local != nil {
 		return local
@@ -29,8 +31,8 @@ type Problem struct {
 	Reason  string
 }
 
-// problems returns what the service asks for in vain, if it is balanced at L7 or
-// has the problem that it is not.
+// problems returns problem if it is not nil, and otherwise the settings that
+// have no effect because L7 is on.
 func (v ServiceView) problems(on bool, problem *Problem) []Problem {
 	if problem != nil {
 		return []Problem{*problem}
@@ -43,8 +45,9 @@ func (v ServiceView) problems(on bool, problem *Problem) []Problem {
 		"set %s to send a client's requests to one backend, or set sessionAffinity to None", AnnotationL7, AnnotationL7Hash)}}
 }
 
-// l7 returns how the service is balanced at L7, and whether it is. Stored annotations that do not parse, which an agent of another
-// version may have written, are a problem, and the service is balanced at L4: connections are better than none.
+// l7 returns the service's L7 options and whether L7 is on. An agent of another
+// version may have stored annotations that do not parse. They are reported as a
+// problem, and the service falls back to L4 so that it stays reachable.
 func (v ServiceView) l7() (options L7Options, on bool, problem *Problem) {
 	s := v.governing()
 	if s == nil {
@@ -66,8 +69,8 @@ func (v ServiceView) l7() (options L7Options, on bool, problem *Problem) {
 	return parsed.Route, parsed.L7, nil
 }
 
-// routes returns how each TCP port that one of the frontends leads to is balanced
-// at L7, ordered by port.
+// routes returns the L7 configuration of each TCP port that has an L7 frontend,
+// sorted by port.
 func (v ServiceView) routes(frontends []Frontend, options L7Options) []Route {
 	var routes []Route
 	done := map[PortKey]bool{}
@@ -82,7 +85,8 @@ func (v ServiceView) routes(frontends []Frontend, options L7Options) []Route {
 	return routes
 }
 
-// app returns what a port speaks: as the own cluster says, else as the lowest ID's does of those that say something known.
+// app returns a port's application protocol. Among the declarations with a
+// known value, the local cluster wins, then the lowest cluster ID.
 func (v ServiceView) app(key PortKey) AppProtocol {
 	var says *Service
 	app := AppUnknown

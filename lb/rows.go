@@ -121,7 +121,7 @@ type Backend struct {
 	Slice string `json:"slice"`
 }
 
-// Equal compares rows in full.
+// Equal reports whether all fields are equal.
 func (b Backend) Equal(c Backend) bool {
 	return b.Address == c.Address && b.Real == c.Real && b.Service == c.Service && b.Node == c.Node && b.Endpoint == c.Endpoint && b.Terminating == c.Terminating &&
 		b.Hostname == c.Hostname && b.Slice == c.Slice && b.Cluster == c.Cluster && b.ClusterID == c.ClusterID && slices.Equal(b.Ports, c.Ports) && b.Hints.Equal(c.Hints)
@@ -208,7 +208,7 @@ type Frontend struct {
 	// PolicyOnly limits it to pods whose network policy must see the backend. In
 	// chained mode, kube-proxy serves all other clients.
 	PolicyOnly bool `json:"policyOnly,omitempty"`
-	// SessionAffinity as the service has it, in seconds.
+	// SessionAffinity is the service's timeout in seconds.
 	SessionAffinity uint32 `json:"sessionAffinity,omitempty"`
 	// Sources restricts client IPs. It requires Outside.
 	Sources Sources `json:"sources,omitempty"`

@@ -49,7 +49,8 @@ type SliceBackend struct {
 // OfCluster reports whether the slice is cluster-owned.
 func (s *Slice) OfCluster() bool { return s.Node == "" }
 
-// clusterSliceMark begins the names of slices that are the cluster's, and never that of a node.
+// clusterSliceMark is the name prefix of cluster-owned slices. No node name
+// starts with it.
 const clusterSliceMark = "_"
 
 // ClusterSliceName returns the stored name of a cluster-owned slice, given the

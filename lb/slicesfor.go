@@ -108,7 +108,7 @@ func backendPorts(ports []ServicePort) []BackendPort {
 	return result
 }
 
-// keepVersion gives s the version of its previous writing if nothing else differs.
+// keepVersion copies the previous version to s if its contents are unchanged.
 func keepVersion(s Slice, previous []Slice) Slice {
 	for _, p := range previous {
 		if p.Slice == s.Slice && p.ClusterID == s.ClusterID && slices.Equal(p.Ports, s.Ports) && slices.Equal(p.Backends, s.Backends) {
@@ -125,7 +125,8 @@ func sliceName(node string, index int) string {
 	return fmt.Sprintf("%s.%d", node, index)
 }
 
-// sliceIndex is the inverse of sliceName; false if the name isn't one of node's.
+// sliceIndex is the inverse of sliceName. It returns false if name is not one
+// of node's slices.
 func sliceIndex(node, name string) (int, bool) {
 	if name == node {
 		return 0, true

@@ -12,7 +12,7 @@ import (
 // comparable.
 type Sources string
 
-// nobody is let in by no ranges at all.
+// nobody allows no client.
 const nobody Sources = "none"
 
 // NewSources allows clients in the given CIDRs. An empty list allows none.
@@ -27,8 +27,9 @@ func NewSources(ranges []netip.Prefix) Sources {
 	return Sources(strings.Join(texts, ","))
 }
 
-// sourcesAt returns whom the service lets in at one of its restricted addresses. As in Kubernetes, ranges of one family say nothing of the other: without one of
-// the address's family everybody is let in. Without any, nobody is.
+// sourcesAt returns the clients allowed at one of the service's restricted
+// addresses. As in Kubernetes, ranges apply only to their own family: if all are of
+// the other family, every client is allowed. With no ranges at all, no client is.
 func (s *Service) sourcesAt(address netip.Addr) Sources {
 	own := slices.DeleteFunc(slices.Clone(s.SourceRanges), func(r netip.Prefix) bool { return FamilyOf(r.Addr()) != FamilyOf(address) })
 	if len(own) == 0 && len(s.SourceRanges) > 0 {

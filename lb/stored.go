@@ -9,8 +9,8 @@ import (
 	"sigs.k8s.io/json"
 )
 
-// What every stored value of Causeway must pass. It stands in this package, the lowest one
-// that has stored values, so that identity's decoders can use it too.
+// This file validates stored values. It is in lb, the lowest package that
+// stores any, so that identity's decoders can use it too.
 
 // MaxValue bounds a stored value, in bytes, as JSON. The largest that Causeway writes, a slice of
 // MaxSliceBackends, is about a fifth of it.
@@ -70,8 +70,9 @@ func isSubdomain(name string) bool {
 	return true
 }
 
-// isLabel tells whether s is of a-z, 0-9 and "-", which is neither its first nor its last character, and not too long. Every backend has several names that are looked at
-// whenever its slice changes, so this is no regular expression.
+// isLabel reports whether s has 1 to most characters from a-z, 0-9 and "-", and
+// neither starts nor ends with "-". It avoids a regular expression because it
+// runs for several names per backend on every slice change.
 func isLabel(s string, most int) bool {
 	if s == "" || len(s) > most || s[0] == '-' || s[len(s)-1] == '-' {
 		return false
@@ -110,7 +111,7 @@ func CheckAddress(a netip.Addr) error {
 	return fmt.Errorf("address %s %s", a, reason)
 }
 
-// quote shows s in an error, shortened if someone stored a novel.
+// quote quotes s for an error message, truncated to 80 bytes.
 func quote(s string) string {
 	if len(s) > 80 {
 		s = s[:80] + "…"
