@@ -40,8 +40,8 @@ func PrepareForProxies(device Device, ipv6 bool) error {
 	return nil
 }
 
-// KeepForProxies returns what restores the effects of [PrepareForProxies], for
-// [Upkeep.Add].
+// KeepForProxies returns an [Upkeep] check that restores the effects of
+// [PrepareForProxies].
 func KeepForProxies(device Device, ipv6 bool) func(*Repairs) error {
 	return func(r *Repairs) error {
 		prepared, err := isPrepared(device, ipv6)

@@ -35,7 +35,7 @@ func WatchCarrier(ctx context.Context, node netip.Addr) error {
 	}
 	defer func() {
 		close(done)
-		for range updates { // until the subscription has ended
+		for range updates { // drain until the subscription ends
 		}
 	}()
 	for {
@@ -64,7 +64,7 @@ func first(errs <-chan error) error {
 	}
 }
 
-// forgetUnanswered removes a link's neighbours whose link-layer address nobody has told.
+// forgetUnanswered deletes a link's incomplete and failed neighbor entries.
 func forgetUnanswered(link int) error {
 	neighbours, err := dump(func() ([]netlink.Neigh, error) { return netlink.NeighList(link, netlink.FAMILY_ALL) })
 	if err != nil {

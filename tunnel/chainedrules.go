@@ -19,9 +19,10 @@ type ChainedRules struct {
 	// gossip.
 	Node  netip.Addr
 	Ports []uint16
-	// Numbered also keeps the source of what is routed into the tunnel, except
-	// after kube-proxy's DNAT. The proxies would lose their clients' identities,
-	// and a pod that is not attached yet would gain the node's.
+	// Numbered also preserves the source IP of packets routed into the tunnel,
+	// except after kube-proxy's DNAT. Otherwise the proxies would lose their
+	// clients' identities, and a pod that is not attached yet would gain the
+	// node's.
 	Numbered bool
 	// Tunnel is the VXLAN device's name; default DefaultName.
 	Tunnel string
@@ -57,7 +58,7 @@ func (c *ChainedRules) chain() chain {
 	return chain{"keep-source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, beforeOthers, rules}
 }
 
-// toOwnSource maps a connection of a family to the source IP that it has.
+// toOwnSource maps a connection of the given family to its existing source IP.
 func toOwnSource(family byte) []expr.Any {
 	_, source, size := addressField(family == unix.NFPROTO_IPV4)
 	return append(familyIs(family),

@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Attributes of conntrack's counters (linux/netfilter/nfnetlink_conntrack.h), and the message that asks for them.
+// Conntrack statistics attributes and request type
+// (linux/netfilter/nfnetlink_conntrack.h).
 const (
 	statsInsertFailed = 9
 	statsDrop         = 10
@@ -56,6 +57,6 @@ func (f *Firewall) ConntrackDrops() (ConntrackDrops, error) {
 			}
 		}
 	}
-	// What could not be inserted is counted as dropped too.
+	// The kernel also counts failed insertions as drops.
 	return ConntrackDrops{NoPort: failed, Full: dropped - min(failed, dropped)}, nil
 }

@@ -10,31 +10,34 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
-// control is what devices are read and changed by: wgctrl's client.
+// control is the subset of wgctrl's client that reads and configures devices.
 type control interface {
 	Device(name string) (*wgtypes.Device, error)
 	ConfigureDevice(name string, cfg wgtypes.Config) error
 	Close() error
 }
 
-// How long a process in user space may take to answer. One that is stopped will not; one that runs may be short of processor time, and killing it,
-// with all its sessions, would make that worse. Peers cost it some arithmetic each when they are added, and a few lines when they are read.
+// Response timeouts for a userspace process. A stopped process will never
+// respond. A running one may only be short of CPU, and killing it, with all its
+// sessions, would make that worse. perPeer allows for the key computation when
+// a peer is added, and for its lines of output when it is read.
 const (
 	stoppedWithin = 2 * time.Second
 	answerWithin  = 10 * time.Second
 	perPeer       = 2 * time.Millisecond
 )
 
-// How long a process may be silent before it is killed, and another one started: stopped, or as if it ran.
+// How long a stopped or a running process may be unresponsive before it is
+// killed and restarted.
 const (
 	stoppedFor = 3 * time.Second
 	silentFor  = 20 * time.Second
 )
 
-// errNoAnswer is of questions that a process in user space has not answered in time.
+// errNoAnswer means that a userspace process did not respond in time.
 var errNoAnswer = errors.New("no response")
 
-// silence marks an error as one of a process that does not answer; its text stays.
+// silence makes an error match errNoAnswer without changing its text.
 type silence struct{ error }
 
 func (s silence) Is(target error) bool { return target == errNoAnswer }
@@ -42,7 +45,7 @@ func (s silence) Is(target error) bool { return target == errNoAnswer }
 // device reads the slot's device.
 func (s *slot) device() (device *wgtypes.Device, err error) {
 	answer := make(chan *wgtypes.Device, 1)
-	client, name := s.control, s.name // of now: the call may outlast the device
+	client, name := s.control, s.name // copied: the call may outlive the device
 	err = s.call(len(s.sessions), func() error {
 		device, err := client.Device(name)
 		answer <- device
@@ -60,8 +63,9 @@ func (s *slot) change(cfg wgtypes.Config) error {
 	return s.call(len(cfg.Peers), func() error { return client.ConfigureDevice(name, cfg) })
 }
 
-// call calls f, which is about so many peers, and does not wait for ever for a process in user space; f ends when the process does. The kernel
-// always answers.
+// call runs f, with a timeout for userspace devices that grows with the number
+// of peers involved. After a timeout, f returns when the process exits. Kernel
+// devices always respond.
 func (s *slot) call(peers int, f func() error) error {
 	if s.kind != KindUserspace {
 		return f()
@@ -92,7 +96,8 @@ func (s *slot) call(peers int, f func() error) error {
 	return silence{fmt.Errorf("WireGuard process %d of %s %s; if this persists, it will be killed and restarted", s.process.pid, s.name, why)}
 }
 
-// stuck tells whether the slot's process has not answered for so long that it is not worth waiting for.
+// stuck reports whether the slot's process has been unresponsive long enough to
+// be killed.
 func (s *slot) stuck(now time.Time) bool {
 	patience := silentFor
 	if stopped(s.process.pid) {
@@ -101,10 +106,12 @@ func (s *slot) stuck(now time.Time) bool {
 	return !s.process.silent.IsZero() && now.Sub(s.process.silent) > patience
 }
 
-// stopped tells whether a process is stopped, by a signal or a debugger (proc(5), states T and t).
+// stopped reports whether a signal or debugger has stopped a process (states T
+// and t in proc(5)).
 func stopped(pid int) bool { return strings.EqualFold(processState(pid), "T") }
 
-// processState returns a process's state, a letter (proc(5)); none if there is no such process.
+// processState returns a process's state letter (proc(5)), or "" if the process
+// does not exist.
 func processState(pid int) string {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {

@@ -10,17 +10,21 @@ import (
 	"golang.zx2c4.com/wireguard/device"
 )
 
-// crossings makes another handshake where two have crossed: a peer's came while ours was unanswered. WireGuard may be left without a session then, and tries again
-// after 5 s. The library in user space may even handle the peer's handshake and its answer to ours on two processors at once, and mix up what it knows of them
-// (device.ConsumeMessageResponse looks at the state before it computes, and not again when it writes): the peer then has a session whose packets nobody here
-// knows, and only notices when nothing has come back for 15 s. The library tells nobody of handshakes but its log, so that is what is followed. Safe for concurrent use.
+// crossings starts a new handshake when two have crossed, that is, when a peer's
+// initiation arrives while ours is unanswered. WireGuard can then be left without a
+// session until it retries after 5 s. wireguard-go can also process the peer's
+// initiation and its response concurrently and corrupt the handshake state, because
+// device.ConsumeMessageResponse does not recheck the state before it writes. The
+// peer then has a session that this side cannot decrypt, and notices only after 15
+// s without a reply. The library reports handshakes only in its log, so crossings
+// follows that. It is safe for concurrent use.
 type crossings struct {
 	mu sync.Mutex
-	// asked is when peers were sent a handshake that they have not answered yet.
+	// asked holds the send time of each unanswered initiation.
 	asked map[*device.Peer]time.Time
-	// full is how many of them there may be before old ones are forgotten.
+	// full is the size of asked at which old entries are pruned.
 	full int
-	// again are the handshakes that are to come.
+	// again holds the scheduled handshakes.
 	again map[*device.Peer]anotherHandshake
 }
 
@@ -30,19 +34,23 @@ type anotherHandshake struct {
 }
 
 const (
-	// crossWithin is the longest round trip: what a peer begins later than that after our handshake, it knew of that one.
+	// crossWithin is the maximum expected RTT. A peer whose initiation arrives
+	// later than this had already received ours.
 	crossWithin = time.Second
-	// Another handshake comes after againFirst to againLast, at random, as the peer may see to one too. A peer refuses any that follows another within device.HandshakeInitationRate.
+	// The new handshake starts after a random delay in this range, because the
+	// peer may schedule one too. A peer rejects an initiation that follows
+	// another within device.HandshakeInitationRate.
 	againFirst, againLast = 2 * device.HandshakeInitationRate, 500 * time.Millisecond
 )
 
-// deviceLogger writes what is wrong to log, a line each, and follows the handshakes.
+// deviceLogger returns a logger that writes one line per error to log, and
+// tracks handshakes.
 func deviceLogger(log io.Writer) *device.Logger {
 	c := &crossings{asked: map[*device.Peer]time.Time{}, again: map[*device.Peer]anotherHandshake{}}
 	return &device.Logger{Verbosef: c.follow, Errorf: func(format string, args ...any) { fmt.Fprintf(log, format+"\n", args...) }}
 }
 
-// follow is told what the library does.
+// follow receives the library's verbose log messages.
 func (c *crossings) follow(format string, args ...any) {
 	if len(args) == 0 {
 		return
@@ -72,7 +80,8 @@ func (c *crossings) follow(format string, args ...any) {
 	}
 }
 
-// forgetOld drops what peers will not answer any more, so that those that are gone take no memory. It looks only when there have become twice as many. c.mu is held.
+// forgetOld deletes expired initiations, so that removed peers do not leak
+// memory. It scans only when the map has doubled. c.mu must be held.
 func (c *crossings) forgetOld(now time.Time) {
 	if len(c.asked) < c.full {
 		return
@@ -85,7 +94,7 @@ func (c *crossings) forgetOld(now time.Time) {
 	c.full = 2*len(c.asked) + 16
 }
 
-// handshakeAgain plans another handshake with a peer. c.mu is held.
+// handshakeAgain schedules another handshake with a peer. c.mu must be held.
 func (c *crossings) handshakeAgain(peer *device.Peer, now time.Time) {
 	if _, waits := c.again[peer]; waits {
 		return
@@ -96,8 +105,8 @@ func (c *crossings) handshakeAgain(peer *device.Peer, now time.Time) {
 		delete(c.again, peer)
 		c.mu.Unlock()
 		if waits {
-			peer.ExpireCurrentKeypairs()            // else the next one would have to wait for 5 s
-			_ = peer.SendHandshakeInitiation(false) // it logs why not, and tries again
+			peer.ExpireCurrentKeypairs()            // otherwise the initiation is delayed by 5 s
+			_ = peer.SendHandshakeInitiation(false) // the library logs errors and retries
 		}
 	})}
 }

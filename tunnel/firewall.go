@@ -15,17 +15,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// firewallTable is our table of nftables, in the family inet.
+// firewallTable is Causeway's nftables table in the inet family.
 const firewallTable = "causeway"
 
-// firstPort of masqueraded packets: node ports end below, so that no answer from outside is taken for a client's packet to one.
+// Source port range of masqueraded packets. It lies above the node ports, so
+// that an external reply is never mistaken for a packet to a node port.
 const firstPort, lastPort = 32768, 65535
 
 // firstUnprivilegedPort is the lowest source port that is moved to that range.
 // Without a range the kernel keeps lower ports privileged, which NFS requires.
 const firstUnprivilegedPort = 1024
 
-// beforeOthers puts our translation right ahead of kube-proxy's and iptables': the first one that translates a connection counts.
+// beforeOthers is a hook priority just ahead of kube-proxy's and iptables'
+// SNAT. The first rule to translate a connection wins.
 const beforeOthers = 99
 
 // FirewallConfig configures Causeway's netfilter rules on a node.
@@ -44,7 +46,7 @@ type FirewallConfig struct {
 	Exclude []netip.Prefix
 	// Chained protects the mesh's traffic from a primary CNI plugin's SNAT.
 	Chained *ChainedRules
-	// firstPort of masqueraded packets, for tests; default 32768.
+	// firstPort overrides the lowest masquerade port in tests; default 32768.
 	firstPort uint16
 }
 
@@ -60,7 +62,7 @@ type Firewall struct {
 	space    *namespace
 }
 
-// chain is one of ours, with its rules.
+// chain is an nftables base chain and its rules.
 type chain struct {
 	name     string
 	kind     nftables.ChainType
@@ -112,7 +114,7 @@ func (f *Firewall) Ensure() error {
 		return err
 	}
 	var change transaction
-	change.addTable(f.table) // so that there is one to remove
+	change.addTable(f.table) // so that the deletion cannot fail
 	change.deleteTable(f.table)
 	change.addTable(f.table)
 	for _, c := range f.chains {
@@ -135,7 +137,7 @@ func (f *Firewall) open() (*nftables.Conn, error) {
 	return conn, nil
 }
 
-// right tells whether nothing is missing.
+// right reports whether the table and the FORWARD rules are in place.
 func (f *Firewall) right(conn *nftables.Conn) (bool, error) {
 	if complete, err := f.complete(conn); !complete || err != nil {
 		return false, err
@@ -151,7 +153,7 @@ func explainNftables(err error) error {
 	return err
 }
 
-// complete tells whether the table has all rules, and no others.
+// complete reports whether the table has exactly the expected rules.
 func (f *Firewall) complete(conn *nftables.Conn) (bool, error) {
 	there, err := conn.ListChainsOfTableFamily(nftables.TableFamilyINet)
 	if err != nil {
@@ -168,7 +170,7 @@ func (f *Firewall) complete(conn *nftables.Conn) (bool, error) {
 		}
 		rules, err := conn.GetRules(there[i].Table, there[i])
 		if errors.Is(err, unix.ENOENT) {
-			return false, nil // removed meanwhile
+			return false, nil // removed concurrently
 		}
 		if err != nil {
 			return false, fmt.Errorf("listing the rules of %s: %w", c.name, err)
@@ -180,8 +182,8 @@ func (f *Firewall) complete(conn *nftables.Conn) (bool, error) {
 	return true, nil
 }
 
-// markOf returns the comment of each rule. It tells rules of this configuration from
-// those of another one.
+// markOf returns the comment to attach to each rule. It is a hash of the
+// chains, which reveals rules left by a different configuration.
 func markOf(chains []chain) []byte {
 	sum := fnv.New32a()
 	for _, c := range chains {
@@ -228,7 +230,7 @@ func chains(cfg FirewallConfig) []chain {
 	return append(all, chain{"masquerade", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, beforeOthers, rules})
 }
 
-// isFrom matches what came in by a link whose name begins so.
+// isFrom matches packets whose input interface name starts with links.
 func isFrom(links string) []expr.Any {
 	return []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}, &expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte(links)}}
 }
@@ -237,7 +239,7 @@ func protocolIs(protocol byte) []expr.Any {
 	return []expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, &expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte{protocol}}}
 }
 
-// isTo matches packets to a range.
+// isTo matches packets whose destination is in prefix.
 func isTo(prefix netip.Prefix) []expr.Any {
 	prefix = prefix.Masked()
 	family, offset, size := byte(unix.NFPROTO_IPV4), uint32(16), uint32(4)
@@ -257,7 +259,7 @@ func isTo(prefix netip.Prefix) []expr.Any {
 	}
 }
 
-// removeFirewall removes the table, if there is one, and our rules in others'.
+// removeFirewall deletes Causeway's tables and its rules in iptables' chains.
 func removeFirewall() error {
 	conn, err := nftables.New()
 	if err != nil {

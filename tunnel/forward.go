@@ -11,8 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Docker and ufw have iptables drop all that a node forwards and no rule accepts. An accept in a table of ours could not help: each table has its say. So pods' packets are accepted in iptables' own chain, as
-// Flannel and Cilium have it, but after all rules that are there, so that what somebody forbids stays forbidden.
+// Docker and ufw set the policy of iptables' FORWARD chain to DROP. An accept
+// rule in our own table would not help, because a drop in any table is final.
+// So, as in Flannel and Cilium, pod traffic is accepted in iptables' own chain.
+// The rules are appended, so that existing deny rules still apply.
 const (
 	iptablesTable   = "filter"
 	iptablesForward = "FORWARD"
@@ -21,10 +23,11 @@ const (
 // forwardMark is the comment of our rules in iptables' chains.
 var forwardMark = userdata.AppendString(nil, userdata.TypeComment, "causeway")
 
-// answered is what xt_conntrack calls established and related.
+// answered is xt_conntrack's state mask for ESTABLISHED and RELATED.
 const answered = 1<<1 | 1<<2
 
-// closedChains are those of iptables that drop pods' packets by their policy, as our rules are missing there.
+// closedChains returns the FORWARD chains that have a drop policy and lack our
+// rules.
 func (f *Firewall) closedChains(conn *nftables.Conn) (closed []*nftables.Chain, err error) {
 	if f.podLinks == "" {
 		return nil, nil
@@ -68,7 +71,7 @@ func (f *Firewall) allowForwarding(conn *nftables.Conn) error {
 	return nil
 }
 
-// forwardRules returns iptables' chain for what a node forwards, nil if there is none, and those of its rules that are ours.
+// forwardRules returns iptables' FORWARD chain, or nil, and our rules in it.
 func forwardRules(conn *nftables.Conn, family nftables.TableFamily) (chain *nftables.Chain, ours []*nftables.Rule, err error) {
 	chains, err := conn.ListChainsOfTableFamily(family)
 	if err != nil {
@@ -84,7 +87,7 @@ func forwardRules(conn *nftables.Conn, family nftables.TableFamily) (chain *nfta
 	}
 	rules, err := conn.GetRules(chain.Table, chain)
 	if errors.Is(err, unix.ENOENT) {
-		return nil, nil, nil // removed meanwhile
+		return nil, nil, nil // removed concurrently
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("listing the rules of %s: %w", iptablesForward, err)

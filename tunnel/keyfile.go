@@ -14,12 +14,14 @@ import (
 	"causeway/internal/atomicfile"
 )
 
-// keyFile is where a slot's private key is: base64 in a line, as "wg genkey" has it.
+// keyFile returns the path of a slot's private key. The file holds one line of
+// base64, as written by "wg genkey".
 func keyFile(dir string, slot uint8) string {
 	return filepath.Join(dir, fmt.Sprintf("wireguard-%d.key", slot))
 }
 
-// loadKey reads a private key, which nobody but the file's owner may be able to. No error contains any of it.
+// loadKey reads a private key from a file that only its owner may access.
+// Errors never contain key material.
 func loadKey(path string) (wgtypes.Key, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -58,7 +60,7 @@ func parsePrivateKey(text []byte) (wgtypes.Key, error) {
 	return wgtypes.Key(raw), nil
 }
 
-// makeKey makes a private key and returns when it is on the disk.
+// makeKey generates a private key and writes it durably to path.
 func makeKey(path string) (wgtypes.Key, error) {
 	key, err := wgtypes.GeneratePrivateKey()
 	if err != nil {
@@ -70,7 +72,7 @@ func makeKey(path string) (wgtypes.Key, error) {
 	return key, nil
 }
 
-// writeState replaces a file of the state directory (0600) by one that is on the disk, or leaves the old one.
+// writeState atomically and durably replaces a state file, with mode 0600.
 func writeState(path string, data []byte) error {
 	if err := atomicfile.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err

@@ -28,7 +28,7 @@ type LocalAddresses struct {
 	loopback int
 	podSides []netip.Addr
 	sources  []netip.Addr
-	// frontends has those of L7 by where they are, and the route of each.
+	// frontends maps each L7 frontend to its route.
 	frontends map[lb.FrontendKey]routeKey
 	// used counts the frontends of a route.
 	used map[routeKey]int
@@ -68,7 +68,7 @@ func (l *LocalAddresses) setup(podSides []netip.Addr) error {
 	return nil
 }
 
-// podSideKey is of no cluster's service.
+// podSideKey returns the key of a pod-side address's route, which no cluster owns.
 func podSideKey(a netip.Addr) routeKey { return routeKey{prefix: netip.PrefixFrom(a, a.BitLen())} }
 
 // Close closes the netlink socket. The routes remain.
@@ -190,7 +190,8 @@ func (u *UnusedAddresses) Prune(context.Context, iter.Seq[lb.Frontend], func(ide
 	return nil
 }
 
-// forget takes a frontend from its route, which goes with the last one.
+// forget releases a frontend's route, and deletes the route if no other
+// frontend uses it.
 func (l *LocalAddresses) forget(f lb.FrontendKey) error {
 	key, known := l.frontends[f]
 	if !known {
@@ -229,7 +230,8 @@ func (l *LocalAddresses) remove(key routeKey) error {
 	return l.track(key)
 }
 
-// list returns our routes as they are in the kernel; those of pod-side addresses are of no cluster.
+// list returns our local routes from the kernel. Those of pod-side addresses
+// have owner 0.
 func (l *LocalAddresses) list() (map[routeKey]netlink.Route, error) {
 	routes, err := l.routes()
 	if err != nil {
@@ -266,7 +268,9 @@ func (l *LocalAddresses) routes() (all []netlink.Route, err error) {
 	return slices.DeleteFunc(all, func(r netlink.Route) bool { return r.Dst == nil }), nil
 }
 
-// route has a source for what the node itself sends to the address: otherwise that would be the address itself. Of IPv6 the kernel chooses none that is on no device.
+// route returns the local route for key. An IPv4 route sets a source IP,
+// because host clients would otherwise use the service IP as their source. IPv6
+// needs none: the kernel selects only addresses assigned to a device.
 func (l *LocalAddresses) route(key routeKey) *netlink.Route {
 	addr := key.prefix.Addr()
 	route := &netlink.Route{

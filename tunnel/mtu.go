@@ -14,8 +14,9 @@ const (
 	OverheadIPv6 = 40 + 8 + 8 + 14
 )
 
-// Bytes that WireGuard adds to a packet: outer IP, UDP (8), and its header and authentication tag (32, "WireGuard: Next Generation Kernel
-// Network Tunnel", section 5.4.6). What is inside is padded to a multiple of 16 bytes.
+// Bytes that WireGuard adds to a packet: outer IP, UDP (8), and its header and
+// authentication tag (32, "WireGuard: Next Generation Kernel Network Tunnel",
+// section 5.4.6). The payload is padded to a multiple of 16 bytes.
 const (
 	wireGuardOverheadIPv4 = 20 + 8 + 32
 	wireGuardOverheadIPv6 = 40 + 8 + 32

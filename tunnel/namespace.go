@@ -11,14 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// namespace is a network namespace that functions can be run in, whatever thread they are called on.
+// namespace runs functions in a network namespace, from any thread.
 type namespace struct {
 	handle netns.NsHandle
 	inode  uint64
 	once   sync.Once
 }
 
-// currentNamespace returns that of the calling thread.
+// currentNamespace returns the calling thread's network namespace.
 func currentNamespace() (*namespace, error) {
 	handle, err := netns.Get()
 	if err != nil {
@@ -46,7 +46,7 @@ func (n *namespace) run(f func() error) error {
 	return <-done
 }
 
-// hasProcess tells whether a process is in the namespace.
+// hasProcess reports whether a process is in the namespace.
 func (n *namespace) hasProcess(pid int) bool {
 	stat, err := os.Stat(fmt.Sprintf("/proc/%d/ns/net", pid))
 	return err == nil && n.holds(stat)

@@ -11,14 +11,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// transaction is a change of nftables that is made as a whole or not at all. The library's own ones cannot say masquerade with a range of ports: the kernel ignores a range without the
-// flag that there is one, which expr.Masq leaves out.
+// transaction is an atomic batch of nftables changes. The library's batches
+// cannot express masquerade with a port range: expr.Masq omits the flag without
+// which the kernel ignores the range.
 type transaction struct {
 	messages []netlink.Message
 	err      error
 }
 
-// add appends a message about something in the family inet (linux/netfilter/nf_tables.h).
+// add appends a message for the inet family (linux/netfilter/nf_tables.h).
 func (t *transaction) add(kind int, flags netlink.HeaderFlags, attrs ...netlink.Attribute) {
 	t.messages = append(t.messages, netlink.Message{
 		Header: netlink.Header{Type: netlink.HeaderType(unix.NFNL_SUBSYS_NFTABLES<<8 | kind), Flags: netlink.Request | netlink.Acknowledge | flags},
@@ -78,7 +79,7 @@ func (t *transaction) expression(e expr.Any) []byte {
 	return data
 }
 
-// commit makes the change in a network namespace.
+// commit applies the batch in a network namespace.
 func (t *transaction) commit(space *namespace) error {
 	if t.err != nil {
 		return t.err

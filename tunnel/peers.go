@@ -11,28 +11,30 @@ import (
 	"causeway/identity"
 )
 
-// smallMTU is the least MTU of a pod's packet, in bytes, that pods are told of: that of IPv6 (RFC 8200, section 5). Where even less gets through, the
-// kernel cuts the outer packets, before WireGuard has them.
+// smallMTU is the smallest MTU, in bytes, reported to pods: the IPv6 minimum
+// (RFC 8200, section 5). On paths with a smaller MTU, the kernel fragments the
+// outer packets before they enter WireGuard.
 const smallMTU = 1280
 
-// peer is a key of another node, and so a peer of each of this node's devices.
+// peer is one key of a remote node. It is a peer on every local device.
 type peer struct {
 	node   identity.NodeName
-	remote uint8 // the key's slot at the node
+	remote uint8 // the key's slot on the remote node
 	key    identity.WireGuardKey
-	// address is the tunnel address, the one that the peer may send from.
+	// address is the tunnel address, which is the peer's only allowed IP.
 	address netip.Addr
-	// endpoint as the node's row has it; invalid if that has no address.
+	// endpoint comes from the node's row. It is invalid if the row has no address.
 	endpoint netip.AddrPort
 	// relayed is true if endpoint leads to the transit nodes. The peer never roams.
 	relayed bool
-	// small is the size in bytes that the kernel has to cut outer packets to; zero: none that are sent are too large.
+	// small is the size in bytes to which the kernel must fragment outer
+	// packets, or 0 if they always fit.
 	small int
-	// learned is where packets last came from, if that is not the endpoint.
+	// learned is the source of the last packets, if it differs from endpoint.
 	learned netip.AddrPort
 }
 
-// goesTo returns where to look for the peer.
+// goesTo returns the learned endpoint, or else the configured one.
 func (p *peer) goesTo() netip.AddrPort {
 	if p.learned.IsValid() {
 		return p.learned
@@ -40,12 +42,13 @@ func (p *peer) goesTo() netip.AddrPort {
 	return p.endpoint
 }
 
-// same tells whether the kernel has the same for both.
+// same reports whether p and q have the same kernel configuration.
 func (p *peer) same(q *peer) bool {
 	return p.remote == q.remote && p.key == q.key && p.address == q.address && p.endpoint == q.endpoint && p.small == q.small
 }
 
-// peers are the wanted ones. Each key and each tunnel address has one owner, the first that claimed it.
+// peers is the desired set of peers. Each key and tunnel address belongs to the
+// first node that claimed it.
 type peers struct {
 	nodes     map[identity.NodeName]*peerNode
 	byKey     map[identity.WireGuardKey]*peer
@@ -64,7 +67,7 @@ func newPeers() *peers {
 	return &peers{nodes: map[identity.NodeName]*peerNode{}, byKey: map[identity.WireGuardKey]*peer{}, byAddress: map[netip.Addr]*peer{}}
 }
 
-// own is what is this node's and can be nobody else's.
+// own holds this node's keys and tunnel addresses, which no peer may claim.
 type own struct {
 	keys      []identity.WireGuardKey
 	addresses []netip.Addr
@@ -78,18 +81,18 @@ func (w *WireGuard) own() own {
 	return o
 }
 
-// difference is what a change of a node's row changes.
+// difference lists the peers that a change to a node's row affects.
 type difference struct {
 	gone, added []*peer
-	changed     []changedPeer // of the same key
+	changed     []changedPeer // same key, different settings
 }
 
 type changedPeer struct{ old, new *peer }
 
 func (d difference) empty() bool { return len(d.gone)+len(d.added)+len(d.changed) == 0 }
 
-// set makes the keys of a row the node's peers, if its mode wants them, and returns what that changes. Keys that the node may
-// not have are left out, and named in the error.
+// set replaces a node's peers with those of its row, and returns the
+// difference. Rejected keys are skipped and reported in the error.
 func (p *peers) set(t identity.Tunnel, own own) (difference, error) {
 	want, err := p.wanted(t, own)
 	name := t.NodeName()
@@ -128,7 +131,8 @@ func (p *peers) set(t identity.Tunnel, own own) (difference, error) {
 	return d, err
 }
 
-// wanted returns the peers that the row makes. While the mode changes there are some in mode plain too.
+// wanted returns the peers for a row. During a mode change, a node in plain
+// mode has peers too.
 func (p *peers) wanted(t identity.Tunnel, own own) (list []*peer, err error) {
 	if t.Mode != identity.TunnelWireGuard && !t.Either || t.Self {
 		return nil, nil
@@ -154,7 +158,7 @@ func (p *peers) wanted(t identity.Tunnel, own own) (list []*peer, err error) {
 	return list, errors.Join(errs...)
 }
 
-// mayHave says why a peer is refused: a key or a tunnel address that is somebody else's.
+// mayHave rejects a peer whose key or tunnel address is invalid or already taken.
 func (p *peers) mayHave(q *peer, beside []*peer, own own) error {
 	switch {
 	case !q.address.IsValid():
@@ -183,7 +187,7 @@ func (p *peers) mayHave(q *peer, beside []*peer, own own) error {
 	return nil
 }
 
-// state returns what is kept for the next start.
+// state returns the state to persist across restarts.
 func (p *peers) state() peersState {
 	state := peersState{Endpoints: map[identity.WireGuardKey]netip.AddrPort{}}
 	for _, name := range slices.SortedFunc(maps.Keys(p.nodes), compareNames) {

@@ -17,32 +17,33 @@ import (
 	"causeway/companion"
 )
 
-// socketDir is where WireGuard in user space is driven from: wgctrl looks there for NAME.sock
-// (https://www.wireguard.com/xplatform/).
+// socketDir holds the control sockets of userspace WireGuard. wgctrl looks
+// there for NAME.sock (https://www.wireguard.com/xplatform/).
 const socketDir = "/var/run/wireguard"
 
 func socketPath(device string) string { return filepath.Join(socketDir, device+".sock") }
 
-// process is what is known of a slot's process in user space.
+// process is the state of a slot's userspace WireGuard process.
 type process struct {
-	pid      int // 0: none
+	pid      int // 0 if none
 	started  time.Time
-	failures int       // in a row: it ended soon after its start, or did not start
-	next     time.Time // when it may be started again
-	silent   time.Time // since when it has not answered; zero: it does
+	failures int       // consecutive failed starts or early exits
+	next     time.Time // earliest restart
+	silent   time.Time // when it stopped responding; zero if responsive
 }
 
 // Supervision of the process.
 const (
-	startWithin  = 5 * time.Second // for the process to make its device and socket
-	endWithin    = 2 * time.Second // for the process to end by itself before it is killed
-	steadyAfter  = 3 * time.Second // a process that has lived so long has not failed to start
+	startWithin  = 5 * time.Second // to create the device and socket
+	endWithin    = 2 * time.Second // to exit after a signal
+	steadyAfter  = 3 * time.Second // uptime after which a start counts as successful
 	firstBackoff = 200 * time.Millisecond
 	longestPause = 10 * time.Second
-	largestLog   = 1 << 20 // bytes; a larger one begins anew with the next process
+	largestLog   = 1 << 20 // bytes; a larger log is reset at the next start
 )
 
-// ensureProcess returns the device of a process in user space: of the one that lives, or of a new one.
+// ensureProcess returns the device of the slot's userspace process, and starts
+// a new process if necessary.
 func (w *WireGuard) ensureProcess(ctx context.Context, s *slot, link netlink.Link, now time.Time) (netlink.Link, error) {
 	pid, err := w.findProcess(s)
 	if err != nil {
@@ -70,7 +71,8 @@ func (w *WireGuard) ensureProcess(ctx context.Context, s *slot, link netlink.Lin
 	return w.startProcess(ctx, s, now)
 }
 
-// findProcess returns the process that serves the slot's socket, 0 if there is none. It refuses a socket that somebody else serves.
+// findProcess returns the PID that serves the slot's socket, or 0. It fails if
+// a foreign process serves it.
 func (w *WireGuard) findProcess(s *slot) (int, error) {
 	path := socketPath(s.name)
 	pid, err := companion.Serving(path)
@@ -82,7 +84,7 @@ func (w *WireGuard) findProcess(s *slot) (int, error) {
 	}
 	if !w.space.hasProcess(pid) {
 		if _, err := os.Stat(fmt.Sprintf("/proc/%d", pid)); errors.Is(err, fs.ErrNotExist) {
-			return 0, nil // It has ended just now.
+			return 0, nil // It just exited.
 		}
 		return 0, hopeless{fmt.Errorf("the socket %s is served by process %d in another network namespace: configure another encryption.deviceName, because all namespaces share the socket directory", path, pid)}
 	}
@@ -92,7 +94,7 @@ func (w *WireGuard) findProcess(s *slot) (int, error) {
 	return pid, nil
 }
 
-// arguments of the process, after the command.
+// arguments returns the arguments that follow the configured command.
 func (w *WireGuard) arguments(s *slot) []string {
 	args := []string{s.name, fmt.Sprint(w.cfg.MTU), fmt.Sprint(w.cfg.VXLANPort)}
 	if w.cfg.TransitDir != "" {
@@ -101,15 +103,16 @@ func (w *WireGuard) arguments(s *slot) []string {
 	return args
 }
 
-// isOurs tells whether a process was started for the slot, by this agent or one before it: maybe of another version, from
-// another path, with another MTU.
+// isOurs reports whether this agent or an earlier one started pid for the slot.
+// The process may have a different version, path or MTU.
 func (w *WireGuard) isOurs(s *slot, pid int) bool {
 	args := companion.Command(pid)
 	n := len(w.cfg.Command) + 1
 	return len(w.cfg.Command) > 0 && len(args) >= n && args[n-1] == s.name && slices.Equal(args[1:n-1], w.cfg.Command[1:])
 }
 
-// startProcess starts a process and returns its device when it is there. It is a session of its own and outlives the agent.
+// startProcess starts a process and waits for its device. The process runs in
+// its own session and outlives the agent.
 func (w *WireGuard) startProcess(ctx context.Context, s *slot, now time.Time) (netlink.Link, error) {
 	if now.Before(s.process.next) {
 		return nil, fmt.Errorf("the userspace WireGuard process exited %d times right after starting; waiting before the next restart: %s", s.process.failures, w.words(s).LastWords(0))
@@ -119,7 +122,8 @@ func (w *WireGuard) startProcess(ctx context.Context, s *slot, now time.Time) (n
 	}
 	s.process.started = now
 	link, err := w.tryStart(ctx, s)
-	// A process that ends soon after its start has failed, too: it is counted beforehand, and forgiven when it has lived for a while.
+	// An early exit is a failure too. So count every start as one, and reset
+	// the count once the process has run for steadyAfter.
 	pause := companion.Backoff{First: firstBackoff, Longest: longestPause}.After(s.process.failures)
 	s.process.failures++
 	s.process.next = time.Now().Add(pause)
@@ -172,7 +176,8 @@ func (w *WireGuard) awaitProcess(ctx context.Context, s *slot, logFrom int64) (n
 	}
 }
 
-// endProcess ends the process that serves the slot's socket or was started last, if any, and removes what is left of its socket.
+// endProcess terminates the process that serves the slot's socket, or else the
+// last one started, and removes the socket file.
 func (w *WireGuard) endProcess(ctx context.Context, s *slot) error {
 	pid, err := w.findProcess(s)
 	if err != nil {
@@ -187,7 +192,7 @@ func (w *WireGuard) endProcess(ctx context.Context, s *slot) error {
 	}
 	signals := []unix.Signal{unix.SIGTERM, unix.SIGKILL}
 	if !s.process.silent.IsZero() {
-		signals = signals[1:] // It would not hear the first.
+		signals = signals[1:] // An unresponsive process cannot handle SIGTERM.
 	}
 	s.process.silent = time.Time{}
 	for _, signal := range signals {
@@ -210,8 +215,9 @@ func removeSocket(device string) error {
 	return nil
 }
 
-// alive tells whether a process runs. One that has ended and is this one's child is reaped: nobody else would do it. Until it can be, some of its
-// threads still run, though its state may be that of a zombie already.
+// alive reports whether a process is running. It also reaps an exited child,
+// which nothing else does. A child counts as alive until it can be reaped,
+// because some of its threads may still run while it appears as a zombie.
 func alive(pid int) bool {
 	if got, err := unix.Wait4(pid, nil, unix.WNOHANG, nil); err == nil {
 		return got != pid
@@ -220,7 +226,7 @@ func alive(pid int) bool {
 	return state != "" && state != "Z" && state != "X"
 }
 
-// words is the log of the slot's processes.
+// words returns the log of the slot's processes.
 func (w *WireGuard) words(s *slot) companion.Log {
 	return companion.Log{Path: filepath.Join(w.cfg.StateDir, s.name+".log"), Largest: largestLog}
 }

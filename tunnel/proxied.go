@@ -62,7 +62,7 @@ func proxiedSet(is4 bool) string {
 	return "ipv6"
 }
 
-// untrackAll writes the table anew from the routes, which outlive an agent.
+// untrackAll rebuilds the table from the routes, which survive agent restarts.
 func (l *LocalAddresses) untrackAll() error {
 	have, err := l.list()
 	if err != nil {
@@ -139,7 +139,7 @@ func (p *proxiedRules) replace(addresses []netip.Addr) error {
 	if err != nil {
 		return err
 	}
-	conn.AddTable(p.table) // so that there is one to remove
+	conn.AddTable(p.table) // so that the deletion cannot fail
 	conn.DelTable(p.table)
 	conn.AddTable(p.table)
 	for _, is4 := range []bool{true, false} {

@@ -53,7 +53,7 @@ func removeRouting(family int) error {
 	}
 	for _, r := range routes {
 		if r.Type == unix.RTN_UNREACHABLE {
-			r.LinkIndex = 0 // IPv6 says it is the loopback's.
+			r.LinkIndex = 0 // IPv6 reports the loopback interface here.
 		}
 		if err := netlink.RouteDel(&r); err != nil && !errors.Is(err, unix.ESRCH) {
 			errs = append(errs, fmt.Errorf("removing the route to %s: %w", r.Dst, err))

@@ -8,32 +8,34 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
-// How often devices are looked at: quickly while sessions are awaited, and slowly for ever, which is when they are repaired. Where a look takes
-// long, because there are many peers, there are fewer.
+// Device polling intervals. Polling is fast while handshakes are pending, and
+// otherwise continues slowly to detect damage. It slows down further when many
+// peers make each poll expensive.
 const (
 	quickLook  = 20 * time.Millisecond
 	slowLook   = 500 * time.Millisecond
 	idleLook   = 3 * time.Second
-	lookShare  = 20 // one part in so many of the time is spent looking
+	lookShare  = 20 // polling takes at most 1/lookShare of the time
 	checkEvery = 3 * time.Second
-	checkPause = 50 * time.Millisecond // between comparisons where there is reason for one
+	checkPause = 50 * time.Millisecond // between full checks after a netlink event
 )
 
-// pace says when to look at a device next.
+// pace schedules the polls of a device.
 type pace struct {
-	wait time.Duration // between looks while sessions are awaited
-	last time.Time     // when the device was last looked at
-	cost time.Duration // of a look
+	wait time.Duration // poll interval while handshakes are pending
+	last time.Time     // time of the last poll
+	cost time.Duration // duration of the last poll
 }
 
-// costOf returns what an effort that took so long costs, with so many peers. What takes longer than they can make it take has waited, for a
-// processor or for a process to start, and costs nobody anything.
+// costOf estimates the cost of an operation from its duration, capped by the
+// number of peers. Time beyond the cap was spent waiting for a CPU or for a
+// process to start, and is not a cost.
 func costOf(took time.Duration, peers int) time.Duration {
 	const each, fixed = 200 * time.Microsecond, 10
 	return min(took, time.Duration(peers+fixed)*each)
 }
 
-// hurry makes looks quick again.
+// hurry resets the poll interval to its minimum.
 func (p *pace) hurry() { p.wait = quickLook }
 
 func (p *pace) read(now time.Time, cost time.Duration) {
@@ -41,7 +43,7 @@ func (p *pace) read(now time.Time, cost time.Duration) {
 	p.wait = min(p.wait*2, slowLook)
 }
 
-// next returns when to look again.
+// next returns the time of the next poll.
 func (p *pace) next(awaited bool) time.Time {
 	wait := idleLook
 	if awaited {
@@ -50,7 +52,7 @@ func (p *pace) next(awaited bool) time.Time {
 	return later(p.last.Add(wait), p.soonest())
 }
 
-// soonest returns before when no look is worth its cost.
+// soonest returns the earliest time that lookShare allows for the next poll.
 func (p *pace) soonest() time.Time { return p.last.Add(lookShare * p.cost) }
 
 // Run restores deleted devices, rules and routes, initiates needed sessions and
@@ -81,7 +83,8 @@ func (w *WireGuard) Run(ctx context.Context) error {
 	}
 }
 
-// suspect makes the slots that something is missing of be compared soon; those whose link is concerned at once.
+// suspect schedules an early check of the slots that l may affect, or an
+// immediate one if l concerns the slot's link.
 func (w *WireGuard) suspect(l loss) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -95,7 +98,7 @@ func (w *WireGuard) suspect(l loss) {
 	}
 }
 
-// checkDue returns when all of the slot is to be compared next.
+// checkDue returns the time of the slot's next full check.
 func (s *slot) checkDue() time.Time {
 	pause := checkEvery
 	if s.suspect {
@@ -104,7 +107,7 @@ func (s *slot) checkDue() time.Time {
 	return later(s.checked.Add(max(pause, lookShare*s.checkCost)), s.truce)
 }
 
-// step does what is due and returns when the next is.
+// step runs the work that is due, and returns when to run next.
 func (w *WireGuard) step(ctx context.Context, now time.Time) (next time.Time) {
 	next = now.Add(idleLook)
 	for _, s := range w.inUse() {
@@ -151,7 +154,8 @@ func (w *WireGuard) stepSlot(ctx context.Context, s *slot, now time.Time) (next 
 	return s.next(now)
 }
 
-// awaited tells whether there is a peer without a session, and whether one is to be asked again.
+// awaited reports whether any peer lacks a session, and whether a handshake
+// retry is due.
 func (s *slot) awaited(now time.Time) (awaited, dueAgain bool) {
 	for _, x := range s.sessions {
 		if x.shaken {
@@ -165,7 +169,7 @@ func (s *slot) awaited(now time.Time) (awaited, dueAgain bool) {
 	return awaited, false
 }
 
-// next returns when the slot is to be seen to again.
+// next returns when the slot next needs work.
 func (s *slot) next(now time.Time) time.Time {
 	awaited := false
 	next := s.checkDue()
@@ -179,7 +183,7 @@ func (s *slot) next(now time.Time) time.Time {
 			continue
 		}
 		if x.asked > 0 {
-			due = later(due, s.pace.soonest()) // It is looked at before.
+			due = later(due, s.pace.soonest()) // A retry needs a poll first.
 		}
 		if due.Before(next) {
 			next = due
@@ -191,7 +195,7 @@ func (s *slot) next(now time.Time) time.Time {
 	return next
 }
 
-// look reads the device, follows its sessions and repairs its peers.
+// look polls the device, updates its sessions and repairs its peers.
 func (w *WireGuard) look(s *slot, now time.Time) error {
 	device, err := s.read(now)
 	if err != nil {
@@ -200,7 +204,7 @@ func (w *WireGuard) look(s *slot, now time.Time) error {
 	return s.set(wgtypes.Config{Peers: w.repairPeers(s, device, now)})
 }
 
-// fail notes that the slot isn't what it should be. It is brought there again at once.
+// fail marks the slot as not ready, and schedules its repair.
 func (w *WireGuard) fail(s *slot, err error, now time.Time) {
 	w.log.Warn("rechecking the WireGuard device", "device", s.name, "error", err)
 	s.ready, s.problem = false, err

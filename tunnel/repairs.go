@@ -10,34 +10,34 @@ import (
 	"time"
 )
 
-// A thing that has to be put back manyTimes, with less than calmAfter between, is
-// fought over. From then on it is put back ever more seldom, so that the other
-// program and Causeway don't keep the machine busy.
+// An object is contested once it has been restored manyTimes, each within
+// calmAfter of the last. Its repairs then back off exponentially, so that
+// Causeway and the other program do not keep the machine busy.
 const (
 	manyTimes    = 10
 	calmAfter    = time.Minute
 	firstTruce   = time.Second
 	longestTruce = 30 * time.Second
-	// failedPause is the least time between two attempts that fail.
+	// failedPause is the minimum delay after a failed repair.
 	failedPause = time.Second
 )
 
-// damage is what somebody else does to one thing.
+// damage tracks external changes to one object.
 type damage struct {
 	kind  string
-	times int       // that it was put back
-	first time.Time // when it was for the first time
-	last  time.Time // when that was last tried
+	times int       // number of repairs
+	first time.Time // first repair
+	last  time.Time // last attempt
 	truce time.Duration
 	err   error // of the last attempt
-	// missing tells that it was not there when it was last looked at.
+	// missing means that the last check found it missing.
 	missing bool
 }
 
-// due tells whether it may be put back now.
+// due reports whether the backoff has elapsed.
 func (d *damage) due(now time.Time) bool { return now.Sub(d.last) >= d.truce }
 
-// note notes an attempt to put it back.
+// note records a repair attempt.
 func (d *damage) note(err error, now time.Time) {
 	if d.over(now) {
 		d.times = 0
@@ -56,15 +56,15 @@ func (d *damage) note(err error, now time.Time) {
 	}
 }
 
-// fought tells whether somebody does it again and again.
+// fought reports whether another program keeps changing the object.
 func (d *damage) fought() bool { return d.times >= manyTimes }
 
-// fight says what to do about it, after the thing's name.
+// fight returns advice for a contested object, to follow its name.
 func (d *damage) fight() string {
 	return fmt.Sprintf("is repeatedly removed or changed by another program, and is restored at most every %s: %s", d.truce, findOut(d.kind))
 }
 
-// over tells whether it has been left alone for long enough.
+// over reports whether the object has been stable long enough to reset the count.
 func (d *damage) over(now time.Time) bool { return now.Sub(d.last) > calmAfter+d.truce }
 
 // Repairs counts and rate-limits repairs. It is safe for concurrent use.
@@ -75,7 +75,7 @@ type Repairs struct {
 	mu     sync.Mutex
 	counts map[string]uint64
 	things map[string]*damage
-	// round has what was put back since the last settle, by kind.
+	// round holds the objects restored since the last settle, by kind.
 	round map[string][]string
 }
 
@@ -119,7 +119,7 @@ func (r *Repairs) Do(kind, thing string, repair func() error) bool {
 	return true
 }
 
-// begin begins to look at everything.
+// begin starts a round of checks.
 func (r *Repairs) begin() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -128,7 +128,7 @@ func (r *Repairs) begin() {
 	}
 }
 
-// settle ends a look at everything: what was not missing is well.
+// settle ends a round of checks. Objects not reported missing are healthy.
 func (r *Repairs) settle() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -145,15 +145,15 @@ func (r *Repairs) settle() {
 	})
 }
 
-// counted returns how often something was put back, by kind.
+// counted returns the number of repairs by kind.
 func (r *Repairs) counted() map[string]uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return maps.Clone(r.counts)
 }
 
-// problems says in sentences what is missing, and what is fought over: one for
-// all things of a kind that have the same trouble.
+// problems describes missing and contested objects. Objects of the same kind
+// with the same problem share one message.
 func (r *Repairs) problems() (list []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -186,7 +186,7 @@ func (r *Repairs) problems() (list []string) {
 	return list
 }
 
-// findOut says how to find the program that removes things of a kind.
+// findOut returns advice on finding the program that removes objects of a kind.
 func findOut(kind string) string {
 	switch kind {
 	case "sysctl":

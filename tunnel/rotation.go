@@ -44,7 +44,8 @@ func (w *WireGuard) begin(ctx context.Context, number uint8) (identity.TunnelKey
 	if err != nil {
 		return identity.TunnelKey{}, errors.Join(fmt.Errorf("create a new WireGuard key: %w", err), w.end(ctx, s))
 	}
-	// Others hear of the key only now, however long its device took: they get their time to go first from here on.
+	// Peers learn of the key only now, however long the device took to start,
+	// so restart the delay that lets them initiate first.
 	for peerKey, x := range s.sessions {
 		if p := w.peers.byKey[peerKey]; p != nil && x.asked == 0 && !x.shaken {
 			x.due = s.firstAsk(p, time.Now())
@@ -84,7 +85,7 @@ func (w *WireGuard) End(ctx context.Context, slot uint8) error {
 	return w.end(ctx, w.slots[slot])
 }
 
-// end removes all of a slot. What is left if it fails is removed by the next attempt.
+// end removes a slot. If it fails, the next attempt removes the remainder.
 func (w *WireGuard) end(ctx context.Context, s *slot) error {
 	w.forget(s)
 	if err := w.removeSlot(ctx, s); err != nil {
@@ -104,7 +105,7 @@ func (w *WireGuard) removeSlot(ctx context.Context, s *slot) error {
 		return fmt.Errorf("finding device %s: %w", s.name, err)
 	}
 	if link == nil || link.Attrs().Alias == wireGuardAlias {
-		if err := w.removeDevice(ctx, s, link); err != nil && !errors.Is(err, errHopeless) { // What is somebody else's stays.
+		if err := w.removeDevice(ctx, s, link); err != nil && !errors.Is(err, errHopeless) { // Leave foreign objects alone.
 			return err
 		}
 	}

@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	// routeProtocol marks our routes in "ip route", so that others' are left alone.
+	// routeProtocol marks Causeway's routes, so that other routes are left alone.
 	routeProtocol = 0xca
-	// routeMetric is the metric of a route, less the ID of the cluster that owns it. This way the kernel keeps
-	// whose a route is while no agent runs.
+	// routeMetric plus the owning cluster's ID is a route's metric. This stores
+	// the owner in the kernel, where it survives agent restarts.
 	routeMetric = 1000
 )
 
@@ -34,9 +34,10 @@ type Routes struct {
 	handle *netlink.Handle
 	device int
 	mtu    int
-	// sources are the node's own addresses, that on the underlay first.
+	// sources holds the node's own addresses, the underlay address first.
 	sources []netip.Addr
-	// nodes has what was last set for each node, set the MTU of each route that the kernel has taken.
+	// nodes holds each node's desired routes, and set the MTU of each installed
+	// route.
 	nodes map[identity.NodeName]nodeRoutes
 	set   map[routeKey]int
 	// users counts the nodes behind a route by their MTU. All nodes of a cluster
@@ -49,7 +50,7 @@ type nodeRoutes struct {
 	mtu  int
 }
 
-// routeKey tells routes apart.
+// routeKey identifies a route.
 type routeKey struct {
 	prefix netip.Prefix
 	owner  identity.ClusterID
@@ -202,7 +203,7 @@ func (r *Routes) keys(n identity.Tunnel) []routeKey {
 	return keys
 }
 
-// list returns our routes as they are in the kernel.
+// list returns our routes from the kernel.
 func (r *Routes) list() (map[routeKey]netlink.Route, error) {
 	filter := &netlink.Route{LinkIndex: r.device, Protocol: routeProtocol}
 	have := make(map[routeKey]netlink.Route)
@@ -239,8 +240,9 @@ func (r *Routes) remove(key routeKey) error {
 	return nil
 }
 
-// route is for packets of up to mtu bytes, the device's MTU if it is 0. Its source is the node's address of the same family, if it has one: it is what the
-// other nodes let the node send as.
+// route returns the route for key. An mtu of 0 means the device's MTU. The
+// source IP is the node's address in the same family, if any, because other
+// nodes accept only that source from this node.
 func (r *Routes) route(key routeKey, mtu int) *netlink.Route {
 	if mtu == 0 || mtu > r.mtu {
 		mtu = r.mtu

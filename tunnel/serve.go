@@ -46,13 +46,14 @@ func ServeWireGuardWith(ctx context.Context, name string, mtu int, vxlanPort uin
 	wg := device.NewDevice(withoutState(link), extend(udpbind.New()), deviceLogger(log))
 	defer wg.Close()
 	defer threads.Adapt()()
-	// It is up whether the link is or not, so that whoever sets the port is told if it is taken.
+	// Keep WireGuard up regardless of the link state, so that setting a port
+	// that is in use fails immediately.
 	if err := wg.Up(); err != nil {
 		return errors.Join(fmt.Errorf("starting WireGuard for %s: %w", name, err), socket.Close())
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- accept(socket, wg) }()
-	// The alias says that the device is ready, and whose it is.
+	// The alias marks the device as ready and as Causeway's.
 	if err := mark(name); err != nil {
 		return errors.Join(err, socket.Close(), <-ended)
 	}
@@ -68,7 +69,6 @@ func ServeWireGuardWith(ctx context.Context, name string, mtu int, vxlanPort uin
 	return err
 }
 
-// openTUN makes the TUN device.
 func openTUN(name string, mtu int, vxlanPort uint16) (wgtun.Device, error) {
 	return tun.Open(name, mtu, vxlanPort)
 }
@@ -87,7 +87,8 @@ func accept(socket net.Listener, wg *device.Device) error {
 	}
 }
 
-// openSocket listens at the device's socket, for root alone: the private key can be read there.
+// openSocket listens on the device's control socket. Only root may connect,
+// because the socket exposes the private key.
 func openSocket(name string) (*net.UnixListener, error) {
 	file, err := ipc.UAPIOpen(name)
 	if err != nil {
@@ -117,7 +118,7 @@ func mark(name string) error {
 	return nil
 }
 
-// stateless is a TUN device that does not tell when its link is set up or down.
+// stateless is a TUN device that suppresses link up and down events.
 type stateless struct {
 	wgtun.Device
 	events chan wgtun.Event

@@ -11,40 +11,43 @@ import (
 	"causeway/identity"
 )
 
-// Times of WireGuard ("WireGuard: Next Generation Kernel Network Tunnel", section 6.1): how old a session may get before packets are no longer sent with
-// it, and how long after an attempt to make a session the next one follows.
+// WireGuard's timers ("WireGuard: Next Generation Kernel Network Tunnel",
+// section 6.1): the age at which a session stops carrying packets, and the
+// interval between handshake attempts.
 const (
 	rejectAfter  = 180 * time.Second
 	rekeyTimeout = 5 * time.Second
 )
 
-// Asking for sessions. Two initiations that cross destroy each other, and the next ones follow after rekeyTimeout; so does the next after one that
-// was lost. So the side with the larger key lets the other one go first, and a peer that does not get a session is
-// removed and added again, which lets it be asked at once.
+// Handshake scheduling. Crossing initiations cancel each other, and WireGuard
+// retries a canceled or lost one only after rekeyTimeout. So the side with the
+// larger key lets the other go first, and a peer without a session is removed
+// and re-added, which allows an immediate retry.
 const (
 	letGoFirst   = 500 * time.Millisecond
 	firstWait    = time.Second
 	longestWait  = 10 * time.Second
-	asksAtOnce   = 200 // peers that are asked in one go, so that answers don't all come at once
+	asksAtOnce   = 200 // initiations per batch, to spread out the responses
 	betweenAsks  = 20 * time.Millisecond
-	mostAsks     = 2000             // after a look that took long
-	askKeepalive = 25 * time.Second // any: what counts is that it begins
+	mostAsks     = 2000             // batch limit when polls are slow
+	askKeepalive = 25 * time.Second // arbitrary: enabling keepalive triggers a handshake
 )
 
-// session is what is known of a peer at a slot's device.
+// session is the state of one peer on a slot's device.
 type session struct {
 	shaken    bool
-	handshake time.Time // of the last one
+	handshake time.Time // time of the last handshake
 	received  int64     // bytes
 	sent      int64     // bytes
-	// failing is since when packets have been sent that found the session too old; zero: none.
+	// failing is when packets were first sent on the expired session, or zero.
 	failing time.Time
-	// asked counts how often there has been no session; due is when to ask next, zero if not.
+	// asked counts the handshake attempts without a session. due is the time of
+	// the next attempt, or zero if none is scheduled.
 	asked int
 	due   time.Time
 }
 
-// see notes what the device says, and returns whether there is a session.
+// see updates x from the device's peer, and reports whether it has a session.
 func (x *session) see(have *wgtypes.Peer, now time.Time) bool {
 	if have.LastHandshakeTime.Unix() <= 0 {
 		return false
@@ -53,14 +56,14 @@ func (x *session) see(have *wgtypes.Peer, now time.Time) bool {
 		x.failing = time.Time{}
 		return true
 	}
-	// An idle session is renewed by its first packet. If it isn't, it is none.
+	// The first packet renews an idle session. If that fails, the session is lost.
 	if have.TransmitBytes > x.sent && x.failing.IsZero() {
 		x.failing = now
 	}
 	return x.shaken && (x.failing.IsZero() || now.Sub(x.failing) < rekeyTimeout)
 }
 
-// observe notes what the device says of a wanted peer.
+// observe records the device's state for a desired peer.
 func (w *WireGuard) observe(s *slot, p *peer, have *wgtypes.Peer, now time.Time) {
 	x, known := s.sessions[p.key]
 	if !known {
@@ -83,7 +86,7 @@ func (w *WireGuard) observe(s *slot, p *peer, have *wgtypes.Peer, now time.Time)
 	w.view.set(pair{p.node, s.number, p.remote}, shaken)
 }
 
-// learn notes where a peer's packets come from.
+// learn records the source address of a peer's packets.
 func (w *WireGuard) learn(p *peer, from netip.AddrPort, now time.Time) {
 	from = netip.AddrPortFrom(from.Addr().Unmap(), from.Port())
 	if from == p.endpoint || p.relayed {
@@ -95,7 +98,8 @@ func (w *WireGuard) learn(p *peer, from netip.AddrPort, now time.Time) {
 	}
 }
 
-// expect begins to wait for the session of a peer that was just added; asked tells whether it has been asked for with it.
+// expect starts waiting for a newly added peer's session. asked means that the
+// handshake was already initiated.
 func (w *WireGuard) expect(s *slot, p *peer, now time.Time, asked bool) {
 	x := &session{}
 	if asked {
@@ -108,10 +112,11 @@ func (w *WireGuard) expect(s *slot, p *peer, now time.Time, asked bool) {
 	w.view.set(pair{p.node, s.number, p.remote}, false)
 }
 
-// goesFirst tells whether this side asks first.
+// goesFirst reports whether this side initiates first.
 func (s *slot) goesFirst(p *peer) bool { return bytes.Compare(s.public[:], p.key[:]) < 0 }
 
-// firstAsk returns when to ask for a session. Peers of a device that was lost likely hold a session that this node has not, so they will not ask.
+// firstAsk returns when to initiate the first handshake. After a device is
+// recreated, its peers probably still hold the old session and will not initiate.
 func (s *slot) firstAsk(p *peer, now time.Time) time.Time {
 	if !p.goesTo().IsValid() {
 		return time.Time{}
@@ -122,7 +127,7 @@ func (s *slot) firstAsk(p *peer, now time.Time) time.Time {
 	return now.Add(letGoFirst)
 }
 
-// nextAsk returns when to ask again for a session that was asked for some times.
+// nextAsk returns when to retry, given the number of attempts so far.
 func (s *slot) nextAsk(p *peer, asked int, now time.Time) time.Time {
 	if !p.goesTo().IsValid() {
 		return time.Time{}
@@ -134,7 +139,7 @@ func (s *slot) nextAsk(p *peer, asked int, now time.Time) time.Time {
 	return now.Add(wait + rand.N(wait/10))
 }
 
-// forget drops what is known of the peers of a device that is gone.
+// forget discards the sessions of a removed device.
 func (w *WireGuard) forget(s *slot) {
 	for key := range s.sessions {
 		if p := w.peers.byKey[key]; p != nil {
@@ -145,12 +150,13 @@ func (w *WireGuard) forget(s *slot) {
 	s.pace = pace{}
 }
 
-// ask asks the peers whose time has come. Those that are removed and added again must have been looked at just before.
+// ask initiates the handshakes that are due. Retries re-add the peer, so they
+// run only if again is set, which requires that the device was just polled.
 func (w *WireGuard) ask(s *slot, again bool, now time.Time) error {
 	var list []wgtypes.PeerConfig
 	asked, limit := 0, asksAtOnce
 	if again {
-		// Where looks are rare because they take long, more is done at each.
+		// Slow polls are infrequent, so use larger batches.
 		limit = min(asksAtOnce*max(1, int(lookShare*s.pace.cost/betweenAsks)), mostAsks)
 	}
 	for key, x := range s.sessions {
@@ -181,7 +187,8 @@ func (w *WireGuard) ask(s *slot, again bool, now time.Time) error {
 	return s.set(wgtypes.Config{Peers: list})
 }
 
-// askFor makes WireGuard send something to the peer, for which it needs a session: it does where persistent keepalive begins.
+// askFor returns the changes that trigger a handshake. Enabling persistent
+// keepalive makes WireGuard send a packet, for which it needs a session.
 func (w *WireGuard) askFor(p *peer) []wgtypes.PeerConfig {
 	on, usual := askKeepalive, w.cfg.Keepalive
 	change := func(d *time.Duration) wgtypes.PeerConfig {
@@ -194,7 +201,8 @@ func (w *WireGuard) askFor(p *peer) []wgtypes.PeerConfig {
 	return []wgtypes.PeerConfig{change(&on), change(&usual)}
 }
 
-// addAgain removes the peer and adds it, asking for a session. Where packets last came from and the address in the node's row are tried in turn.
+// addAgain returns the changes that remove the peer, re-add it and trigger a
+// handshake. Attempts alternate between the learned and the configured endpoint.
 func (w *WireGuard) addAgain(p *peer, asked int) []wgtypes.PeerConfig {
 	endpoint := p.goesTo()
 	if asked%2 == 0 && p.endpoint.IsValid() {
@@ -219,7 +227,7 @@ func (w *WireGuard) Renew(node identity.NodeName, since time.Time) {
 		var list []wgtypes.PeerConfig
 		for _, p := range n.peers {
 			x := s.sessions[p.key]
-			// Who has no session is being asked for one.
+			// Peers without a session are already being retried.
 			if !s.ready || x == nil || !x.shaken || x.handshake.After(since) || !s.goesFirst(p) && now.Sub(since) < letGoFirst+firstWait {
 				continue
 			}

@@ -15,19 +15,19 @@ import (
 	"causeway/identity"
 )
 
-// wireGuardAlias tells our devices from somebody else's of the same name.
+// wireGuardAlias distinguishes our devices from foreign ones with the same name.
 const wireGuardAlias = "causeway wireguard"
 
-// errHopeless is of errors that do not pass by waiting.
+// errHopeless matches errors that retrying cannot fix.
 var errHopeless = errors.New("permanent error")
 
-// hopeless marks an error as one that does not pass by waiting; its text stays.
+// hopeless makes an error match errHopeless without changing its text.
 type hopeless struct{ error }
 
 func (h hopeless) Unwrap() error        { return h.error }
 func (h hopeless) Is(target error) bool { return target == errHopeless }
 
-// slot is a key with its device. WireGuard.mu is held by whoever uses it.
+// slot is a key and its device. WireGuard.mu guards it.
 type slot struct {
 	number  uint8
 	private wgtypes.Key
@@ -35,22 +35,22 @@ type slot struct {
 	made    time.Time
 	name    string
 
-	index   int    // of the link; 0: there is none
+	index   int    // interface index, or 0
 	kind    string // KindKernel, KindUserspace
 	control control
 	process process
 
-	young     bool  // its key was made just now, so nobody has a session with it
-	ready     bool  // it has all that it should, as far as is known
-	brought   bool  // it had once: what is missing from then on is repaired
-	fresh     bool  // its device was made or taken over just now, so that whatever is missing was not removed by anybody
+	young     bool  // the key is new, so no peer has a session with it
+	ready     bool  // fully configured, as far as is known
+	brought   bool  // was ready once, so later changes count as repairs
+	fresh     bool  // just created or adopted, so changes are not repairs
 	problem   error // why it is not ready
 	retry     time.Time
-	checked   time.Time     // when all of it was compared
-	checkCost time.Duration // of comparing it
-	suspect   bool          // the kernel has told of something that may be missing
+	checked   time.Time     // time of the last full check
+	checkCost time.Duration // duration of that check
+	suspect   bool          // a netlink event suggests damage
 
-	// damages is what others do to it, by kind, and nothing is repaired before truce.
+	// damages tracks external changes by kind. No repair runs before truce.
 	damages map[string]*damage
 	truce   time.Time
 
@@ -72,10 +72,10 @@ func (s *slot) disconnect() {
 	}
 }
 
-// retryAfter is the pause between attempts to bring a slot to what it should be.
+// retryAfter is the delay between attempts to reconcile a slot.
 const retryAfter = 2 * time.Second
 
-// bring makes the slot's device, its configuration, routes, rule and address what they should be.
+// bring reconciles the slot's device, configuration, routes, rules and addresses.
 func (w *WireGuard) bring(ctx context.Context, s *slot, now time.Time) error {
 	err := w.ensure(ctx, s, now)
 	if err != nil && ctx.Err() == nil && (s.problem == nil || s.problem.Error() != err.Error()) {
@@ -94,7 +94,7 @@ func (w *WireGuard) bring(ctx context.Context, s *slot, now time.Time) error {
 		s.retry = later(s.process.next, now.Add(firstBackoff/2))
 	}
 	if errors.Is(err, errNoAnswer) {
-		s.retry = time.Now().Add(retryAfter / 4) // The others that wait for the slots get their turn.
+		s.retry = time.Now().Add(retryAfter / 4) // Let other callers take the lock.
 	}
 	return err
 }
@@ -130,7 +130,7 @@ func (w *WireGuard) ensure(ctx context.Context, s *slot, now time.Time) error {
 	return w.ensureRoutes(s)
 }
 
-// take makes a device that is new, to this agent at least, the slot's.
+// take adopts a new or inherited device for the slot.
 func (w *WireGuard) take(s *slot, link netlink.Link) error {
 	if s.brought {
 		w.repaired("device", s, 1)
@@ -138,7 +138,8 @@ func (w *WireGuard) take(s *slot, link netlink.Link) error {
 	s.fresh = true
 	w.forget(s)
 	s.disconnect()
-	// Without an address of its own the link says nothing by itself: no router solicitations, no multicast reports.
+	// Without a link-local address, the link sends no router solicitations or
+	// multicast reports.
 	err := w.links.LinkSetIP6AddrGenMode(link, nl.IN6_ADDR_GEN_MODE_NONE)
 	if err != nil && !errors.Is(err, unix.EAFNOSUPPORT) && !errors.Is(err, unix.EOPNOTSUPP) && !errors.Is(err, unix.EINVAL) {
 		return fmt.Errorf("disable IPv6 address generation on %s: %w", s.name, err)
@@ -148,7 +149,7 @@ func (w *WireGuard) take(s *slot, link netlink.Link) error {
 			return fmt.Errorf("preparing device %s: %w", s.name, err)
 		}
 	}
-	// Only now does the kernel have the module, which a client looks for when it is made.
+	// wgctrl.New probes for the kernel module, which may be loaded only now.
 	err = w.space.run(func() error {
 		var err error
 		s.control, err = wgctrl.New()
@@ -161,7 +162,7 @@ func (w *WireGuard) take(s *slot, link netlink.Link) error {
 	return nil
 }
 
-// repaired counts what somebody else has changed; what was never there was not.
+// repaired counts n repairs of external changes. Initial setup does not count.
 func (w *WireGuard) repaired(what string, s *slot, n int) {
 	if n == 0 || !s.brought || s.fresh {
 		return
@@ -180,7 +181,7 @@ func (w *WireGuard) repaired(what string, s *slot, n int) {
 	}
 }
 
-// ensureDevice returns the slot's device, which it makes if there is none.
+// ensureDevice returns the slot's device, creating it if necessary.
 func (w *WireGuard) ensureDevice(ctx context.Context, s *slot, now time.Time) (netlink.Link, error) {
 	link, err := w.findDevice(s)
 	if err != nil {
@@ -208,7 +209,8 @@ func (w *WireGuard) ensureDevice(ctx context.Context, s *slot, now time.Time) (n
 	return w.ensureProcess(ctx, s, link, now)
 }
 
-// findDevice returns the device of the slot's name if it is ours, nil if there is none.
+// findDevice returns the slot's device, or nil. It fails if a foreign device
+// has the name.
 func (w *WireGuard) findDevice(s *slot) (netlink.Link, error) {
 	link, err := w.links.LinkByName(s.name)
 	if errors.As(err, &netlink.LinkNotFoundError{}) {
@@ -233,7 +235,8 @@ func kindOf(link netlink.Link) string {
 	return KindUserspace
 }
 
-// addKernelDevice returns nil if the kernel has no WireGuard and the one in user space may be used instead.
+// addKernelDevice creates a kernel device. It returns nil if the kernel lacks
+// WireGuard and the userspace fallback is allowed.
 func (w *WireGuard) addKernelDevice(s *slot) (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.MTU = s.name, w.cfg.MTU

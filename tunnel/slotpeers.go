@@ -14,7 +14,8 @@ import (
 	"causeway/identity"
 )
 
-// configure gives the device its key, its port and its peers, and leaves what is right as it is.
+// configure sets the device's key, port and peers where they differ from the
+// desired state.
 func (w *WireGuard) configure(s *slot, now time.Time) error {
 	device, err := s.read(now)
 	if err != nil {
@@ -39,12 +40,13 @@ func (w *WireGuard) configure(s *slot, now time.Time) error {
 	return err
 }
 
-// isAddressInUse tells whether a port could not be had; WireGuard in user space answers with the number alone.
+// isAddressInUse reports whether err is EADDRINUSE. Userspace WireGuard returns
+// only the errno's number.
 func isAddressInUse(err error) bool {
 	return errors.Is(err, unix.EADDRINUSE) || err != nil && strings.Contains(err.Error(), fmt.Sprintf("errno=-%d", int(unix.EADDRINUSE)))
 }
 
-// read returns the device as it is.
+// read returns the device's current state, and records the cost of the poll.
 func (s *slot) read(now time.Time) (*wgtypes.Device, error) {
 	start := time.Now()
 	device, err := s.device()
@@ -55,8 +57,8 @@ func (s *slot) read(now time.Time) (*wgtypes.Device, error) {
 	return device, nil
 }
 
-// set changes the device, if there is something to change, in as many calls as
-// the list of peers needs.
+// set applies cfg unless it is empty, using several calls if the peer list
+// requires it.
 func (s *slot) set(cfg wgtypes.Config) error {
 	if cfg.PrivateKey == nil && cfg.ListenPort == nil && len(cfg.Peers) == 0 {
 		return nil
@@ -67,7 +69,7 @@ func (s *slot) set(cfg wgtypes.Config) error {
 		if err := s.change(cfg); err != nil {
 			return fmt.Errorf("configuring WireGuard device %s: %w", s.name, err)
 		}
-		cfg = wgtypes.Config{} // the rest is done with the first call
+		cfg = wgtypes.Config{} // only the first call sets the key and port
 	}
 	return nil
 }
@@ -75,9 +77,9 @@ func (s *slot) set(cfg wgtypes.Config) error {
 // wholeList is how many entries wgctrl sends to the kernel in one message.
 const wholeList = 32
 
-// eachKeyOnce splits a long list into several that have each key once, and keeps the
-// order of a key's entries: wgctrl sends such a list in parts, and then passes endpoint,
-// keepalive and ReplaceAllowedIPs of a key's first entry only.
+// eachKeyOnce splits a long list so that no part repeats a key, preserving the
+// order of each key's entries. wgctrl sends long lists in batches, and then passes
+// the endpoint, keepalive and ReplaceAllowedIPs of a key's first entry only.
 func eachKeyOnce(list []wgtypes.PeerConfig) (calls [][]wgtypes.PeerConfig) {
 	if len(list) <= wholeList {
 		return [][]wgtypes.PeerConfig{list}
@@ -94,7 +96,8 @@ func eachKeyOnce(list []wgtypes.PeerConfig) (calls [][]wgtypes.PeerConfig) {
 	return calls
 }
 
-// repairPeers returns what makes the device's peers the wanted ones, and notes what it says of their sessions.
+// repairPeers records the device's session state, and returns the changes that
+// reconcile its peers.
 func (w *WireGuard) repairPeers(s *slot, device *wgtypes.Device, now time.Time) (list []wgtypes.PeerConfig) {
 	seen := make(map[identity.WireGuardKey]bool, len(device.Peers))
 	for i := range device.Peers {
@@ -102,7 +105,7 @@ func (w *WireGuard) repairPeers(s *slot, device *wgtypes.Device, now time.Time) 
 		key := identity.WireGuardKey(have.PublicKey)
 		want := w.peers.byKey[key]
 		if want == nil && !w.pruned {
-			continue // Some agent before this one added it, and the stores may not have been read yet.
+			continue // An earlier agent added it, and etcd may not have synced yet.
 		}
 		if want == nil {
 			list = append(list, wgtypes.PeerConfig{PublicKey: have.PublicKey, Remove: true})
@@ -125,7 +128,7 @@ func (w *WireGuard) repairPeers(s *slot, device *wgtypes.Device, now time.Time) 
 	return list
 }
 
-// isRight tells whether the device has the peer as it should be, wherever it has roamed to.
+// isRight reports whether the device's peer matches want, allowing for roaming.
 func (w *WireGuard) isRight(want *peer, have *wgtypes.Peer) bool {
 	if len(have.AllowedIPs) != 1 || have.PersistentKeepaliveInterval != w.cfg.Keepalive.Truncate(time.Second) || have.Endpoint == nil && want.endpoint.IsValid() {
 		return false
@@ -138,7 +141,7 @@ func (w *WireGuard) isRight(want *peer, have *wgtypes.Peer) bool {
 	return ok && ip.Unmap() == want.address && ones == bits
 }
 
-// peerConfig makes a peer what it should be.
+// peerConfig returns the desired configuration of a peer.
 func (w *WireGuard) peerConfig(p *peer, endpoint netip.AddrPort) wgtypes.PeerConfig {
 	keepalive := w.cfg.Keepalive
 	cfg := wgtypes.PeerConfig{

@@ -14,24 +14,27 @@ import (
 	"causeway/identity"
 )
 
-// Policy routing of tunnel addresses: what has one as its source is routed by the slot's table, which leads into WireGuard or nowhere.
+// Policy routing for tunnel addresses. Packets from a tunnel address use the
+// slot's table, which routes them into WireGuard or rejects them.
 const (
 	rulePriority = 77
-	slotTable    = 0xca00 // and the slot's number
-	// unreachableMetric makes the default the last route of its table, and is what IPv6 has for such routes.
+	slotTable    = 0xca00 // plus the slot number
+	// unreachableMetric gives the default route the lowest priority in its
+	// table. It is explicit because IPv6 routes always have a metric.
 	unreachableMetric = 4096
-	// smallTOS is the type of service of outer packets that are too large for the way to their node: only they take the route with
-	// the small MTU.
+	// smallTOS marks outer packets that exceed the path MTU to their node. Only
+	// they match the route with the small MTU.
 	smallTOS = 0x10
 )
 
-// slotRoute is a route of a slot's table, as far as it differs from others.
+// slotRoute identifies a route in a slot's table.
 type slotRoute struct {
 	to  netip.Addr // invalid: the unreachable default
 	tos int
 }
 
-// ensureRoutes makes the slot's address, rule and routes what they should be, and counts what it repairs.
+// ensureRoutes reconciles the slot's addresses, routes and rules, and counts
+// the repairs.
 func (w *WireGuard) ensureRoutes(s *slot) error {
 	if err := w.ensureAddresses(s); err != nil {
 		return err
@@ -59,7 +62,7 @@ func (w *WireGuard) ensureRoutes(s *slot) error {
 			}
 		}
 	}
-	// The rules are last: their table is complete by then.
+	// Add the rules last, when their table is complete.
 	return w.ensureRules(s)
 }
 
@@ -92,8 +95,8 @@ func (w *WireGuard) ensureAddresses(s *slot) error {
 		case i >= 0 && a.Scope == tunnelAddress(ip).Scope && a.PreferedLft == 0 == ip.Is6():
 			missing = slices.Delete(missing, i, i+1)
 		case i >= 0 || isMeshTunnel(ip):
-			// Of an agent before this one: with a scope that the kernel does not
-			// change, or with a cluster ID that may be a peer's by now.
+			// Left by an earlier agent, either with a scope that the kernel cannot
+			// change in place, or with a cluster ID that a peer may now have.
 			if err := w.links.AddrDel(link, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
 				return fmt.Errorf("remove address %s from %s: %w", ip, s.name, err)
 			}
@@ -108,15 +111,15 @@ func (w *WireGuard) ensureAddresses(s *slot) error {
 	return nil
 }
 
-// tunnelAddress is one that the kernel never chooses as the source of what the node
-// itself sends: such packets would go into the tunnel or nowhere. Of IPv4 it chooses
-// none of the link's scope for another link, of IPv6 none that is deprecated.
+// tunnelAddress returns a in a form that the kernel never selects as the source of
+// the node's own packets, which would enter the tunnel or be dropped. It does not
+// select link-scoped IPv4 addresses for other links, or deprecated IPv6 addresses.
 func tunnelAddress(a netip.Addr) *netlink.Addr {
 	if a.Is4() {
 		return &netlink.Addr{IPNet: host(a), Scope: unix.RT_SCOPE_LINK}
 	}
 	const forever = math.MaxUint32
-	return &netlink.Addr{IPNet: host(a), Flags: unix.IFA_F_NODAD, ValidLft: forever} // Nobody else can have it.
+	return &netlink.Addr{IPNet: host(a), Flags: unix.IFA_F_NODAD, ValidLft: forever} // The address is unique.
 }
 
 func (w *WireGuard) ensureRules(s *slot) error {
@@ -143,7 +146,7 @@ func (w *WireGuard) ensureRules(s *slot) error {
 	return nil
 }
 
-// rule leads what comes from a tunnel address to the slot's table.
+// rule directs packets from a tunnel address to the slot's table.
 func (s *slot) rule(from netip.Addr) *netlink.Rule {
 	rule := netlink.NewRule()
 	rule.Priority, rule.Table = rulePriority, slotTable+int(s.number)
@@ -204,7 +207,7 @@ func (w *WireGuard) unreachable(s *slot) *netlink.Route {
 	return &netlink.Route{Dst: dst, Table: slotTable + int(s.number), Protocol: routeProtocol, Type: unix.RTN_UNREACHABLE, Priority: unreachableMetric}
 }
 
-// listRoutes returns what is in the slot's table.
+// listRoutes returns the routes in the slot's table.
 func (w *WireGuard) listRoutes(s *slot) (map[slotRoute]netlink.Route, error) {
 	filter := &netlink.Route{Table: slotTable + int(s.number)}
 	list, err := dump(func() ([]netlink.Route, error) {
@@ -223,7 +226,7 @@ func (w *WireGuard) listRoutes(s *slot) (map[slotRoute]netlink.Route, error) {
 			}
 		}
 		if r.Type == unix.RTN_UNREACHABLE {
-			r.LinkIndex = 0 // IPv6 says it is the loopback's.
+			r.LinkIndex = 0 // IPv6 reports the loopback interface here.
 		}
 		have[key] = r
 	}
@@ -244,7 +247,7 @@ func (w *WireGuard) removeRoute(route *netlink.Route) error {
 	return nil
 }
 
-// removeRouting removes the slot's rule and what is left in its table.
+// removeRouting deletes the slot's rules and remaining routes.
 func (w *WireGuard) removeRouting(s *slot) error {
 	rules, err := w.listRules(s)
 	if err != nil {
@@ -273,7 +276,7 @@ func familyOf(a netip.Addr) int {
 	return netlink.FAMILY_V6
 }
 
-// host returns the range that has only an address.
+// host returns a as a /32 or /128 prefix.
 func host(a netip.Addr) *net.IPNet {
 	return &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())}
 }

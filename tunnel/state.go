@@ -21,7 +21,7 @@ const (
 	peersName = "wireguard-peers.json"
 )
 
-// slotState is which slots are in use.
+// slotState records which slots are in use.
 type slotState struct {
 	Slots     []keptSlot `json:"slots"`
 	Preferred uint8      `json:"preferred"`
@@ -32,8 +32,9 @@ type keptSlot struct {
 	Made time.Time `json:"made"`
 }
 
-// loadSlotState reads the file. Where it is missing or says something else than the key files do, these are believed: a key that is there is in use,
-// since other nodes may know it.
+// loadSlotState reads the slot file. If it is missing or disagrees with the key
+// files, the key files win: an existing key is in use, because other nodes may
+// know it.
 func loadSlotState(dir string, log *slog.Logger) (slotState, error) {
 	var told slotState
 	data, err := os.ReadFile(filepath.Join(dir, slotsName))
@@ -79,7 +80,7 @@ func (s slotState) save(dir string) error {
 	}
 	path := filepath.Join(dir, slotsName)
 	if had, err := os.ReadFile(path); err == nil && bytes.Equal(had, data) {
-		return nil // so that a start does not wait for the disk
+		return nil // avoids waiting for the disk at startup
 	}
 	if err := writeState(path, data); err != nil {
 		return fmt.Errorf("write the WireGuard slot state: %w", err)
@@ -87,14 +88,14 @@ func (s slotState) save(dir string) error {
 	return nil
 }
 
-// peersState is the peers as last set.
+// peersState is the saved form of the desired peers.
 type peersState struct {
 	Nodes []identity.Tunnel `json:"nodes"`
-	// Endpoints that differ from the nodes' addresses: where packets of these keys last came from.
+	// Endpoints holds the learned endpoints that differ from the nodes' addresses.
 	Endpoints map[identity.WireGuardKey]netip.AddrPort `json:"endpoints,omitempty"`
 }
 
-// decodePeers reads what peersFile writes.
+// decodePeers parses the contents of a peersFile.
 func decodePeers(data []byte) (peersState, error) {
 	var state peersState
 	if err := json.Unmarshal(data, &state); err != nil {
@@ -103,18 +104,19 @@ func decodePeers(data []byte) (peersState, error) {
 	return state, nil
 }
 
-// peersFile keeps the peers for the next start. It is written some time after a change, so that many changes at once are one write.
+// peersFile persists the peers across restarts. Writes are delayed to batch
+// changes.
 type peersFile struct {
 	path string
-	due  time.Time // zero: it is as the peers are
+	due  time.Time // time of the next write; zero if up to date
 	took time.Duration
 }
 
 const (
-	// saveAfter is how long changes are gathered at least. Large files are written more seldom.
+	// saveAfter is the minimum write delay. Slow writes increase the delay.
 	saveAfter = 200 * time.Millisecond
-	// saveWithin bounds that: a write may also have been slow because the disk or
-	// the machine stood still once.
+	// saveWithin caps the delay, because a slow write may have been a one-off
+	// stall of the disk or machine.
 	saveWithin = 10 * time.Second
 )
 
@@ -143,7 +145,8 @@ func (f *peersFile) flush(p *peers) error {
 	return nil
 }
 
-// loadPeers makes the peers as last set the wanted ones. A file that is damaged is as none: the stores will tell them, a little later.
+// loadPeers restores the saved peers. It ignores a corrupt file, since etcd
+// supplies the peers shortly afterwards.
 func (w *WireGuard) loadPeers() {
 	w.saved = &peersFile{path: filepath.Join(w.cfg.StateDir, peersName)}
 	data, err := os.ReadFile(w.saved.path)

@@ -11,17 +11,19 @@ import (
 // setting is a sysctl, below /proc/sys/net.
 type setting struct{ path, value string }
 
-// sysctlsOf returns what forwarding through the device needs.
+// sysctlsOf returns the sysctls needed to forward through the device.
 func sysctlsOf(device string) []setting {
 	return []setting{
-		// Pods reach the world outside of the mesh through the node's stack.
+		// Pods reach destinations outside the mesh through the host stack.
 		{"ipv4/ip_forward", "1"},
-		// Loose (RFC 3704, 2.4): what a remote node's own processes send comes through the tunnel, though the route to
-		// the node's address is the underlay's. Strict filtering would drop it.
-		// The larger of this and conf/all counts, and loose is the larger.
+		// Loose mode (RFC 3704, 2.4). Packets from a remote node's host
+		// processes arrive through the tunnel, but the route back uses the
+		// underlay, so strict mode would drop them. The kernel uses the maximum
+		// of this and conf/all, and loose is the highest value.
 		{"ipv4/conf/" + device + "/rp_filter", "2"},
-		// The kernel's own neighbour discovery has no business in the tunnel, and would be counted as drops: without an address
-		// of its own the device asks for no router and tells of no group.
+		// Keep neighbor discovery out of the tunnel, where it would count as
+		// drops. Without an address, the device sends no router solicitations
+		// or multicast reports.
 		{"ipv6/conf/" + device + "/addr_gen_mode", "1"},
 		{"ipv6/conf/" + device + "/autoconf", "0"},
 		{"ipv6/conf/" + device + "/accept_ra", "0"},
@@ -29,8 +31,8 @@ func sysctlsOf(device string) []setting {
 	}
 }
 
-// setSysctls sets what forwarding through the device needs, before it is up. /proc/sys/net shows the calling
-// thread's network namespace.
+// setSysctls applies the forwarding sysctls before the device is brought up.
+// /proc/sys/net reflects the calling thread's network namespace.
 func setSysctls(device string, forward6 bool) error {
 	for _, s := range sysctlsOf(device) {
 		if err := setSysctl(s.path, s.value); err != nil {
@@ -43,8 +45,8 @@ func setSysctls(device string, forward6 bool) error {
 	return forwardIPv6()
 }
 
-// keepSysctls puts them back: "sysctl --system" and others set all that they know
-// of, whenever they run.
+// keepSysctls restores the sysctls, which tools such as "sysctl --system"
+// overwrite whenever they run.
 func keepSysctls(r *Repairs, device string, forward6 bool) {
 	for _, s := range sysctlsOf(device) {
 		if !isSet(s) {
@@ -56,17 +58,18 @@ func keepSysctls(r *Repairs, device string, forward6 bool) {
 	}
 }
 
-// isSet tells whether a sysctl is as it should be, or does not exist.
+// isSet reports whether a sysctl has the desired value or does not exist.
 func isSet(s setting) bool {
 	now, err := os.ReadFile("/proc/sys/net/" + s.path)
 	return errors.Is(err, fs.ErrNotExist) || err == nil && strings.TrimSpace(string(now)) == s.value
 }
 
-// forwarding6 makes the node a router of IPv6, on all links.
+// forwarding6 enables IPv6 forwarding on all interfaces.
 const forwarding6 = "ipv6/conf/all/forwarding"
 
-// forwardIPv6 makes the node a router of IPv6. Links that listen to router advertisements would stop to, and lose their way out, unless
-// they are told to listen all the same (accept_ra, 2).
+// forwardIPv6 enables IPv6 forwarding. Interfaces with accept_ra=1 would then
+// ignore router advertisements and lose their default route, so it first sets
+// them to 2.
 func forwardIPv6() error {
 	const conf = "ipv6/conf/"
 	links, err := os.ReadDir("/proc/sys/net/" + conf)
@@ -94,7 +97,7 @@ func setSysctl(path, value string) error {
 		return nil // The kernel has no IPv6.
 	}
 	if err == nil && strings.TrimSpace(string(old)) == value {
-		return nil // Also where /proc/sys is read-only.
+		return nil // This also works if /proc/sys is read-only.
 	}
 	if err == nil {
 		err = os.WriteFile(file, []byte(value), 0o644)

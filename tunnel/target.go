@@ -60,7 +60,8 @@ func (w *WireGuard) Prune(_ context.Context, desired iter.Seq[identity.Tunnel], 
 	return errors.Join(errs...)
 }
 
-// apply writes a difference to the devices. One that isn't there gets all of it when it is.
+// apply writes d to the ready devices. The others get the full state when they
+// become ready.
 func (w *WireGuard) apply(d difference, now time.Time) error {
 	var errs []error
 	for _, s := range w.inUse() {
@@ -80,7 +81,8 @@ func (w *WireGuard) apply(d difference, now time.Time) error {
 	return errors.Join(errs...)
 }
 
-// applyTo costs one call of WireGuard, and one for each route.
+// applyTo writes d to one device, with one WireGuard call and one netlink call
+// per route.
 func (w *WireGuard) applyTo(s *slot, d difference, now time.Time) error {
 	var list []wgtypes.PeerConfig
 	for _, p := range d.gone {
@@ -104,7 +106,7 @@ func (w *WireGuard) applyTo(s *slot, d difference, now time.Time) error {
 	return w.applyRoutes(s, d)
 }
 
-// changePeer returns what makes the old peer the new one, which has the same key.
+// changePeer returns the changes that update a peer whose key is unchanged.
 func (w *WireGuard) changePeer(s *slot, c changedPeer) []wgtypes.PeerConfig {
 	if c.old.remote != c.new.remote {
 		x := s.sessions[c.old.key]

@@ -14,8 +14,8 @@ import (
 // so it must be set up again.
 var ErrMoved = errors.New("the underlay network has changed")
 
-// errRestWaits ends a look at everything early: what comes after needs what is
-// missing.
+// errRestWaits ends a round of checks early, because the remaining checks
+// depend on a missing object.
 var errRestWaits = errors.New("other repairs depend on it")
 
 // Upkeep restores the agent's kernel configuration after external changes. It
@@ -57,7 +57,8 @@ func (u *Upkeep) Close() error {
 	return nil
 }
 
-// longestWaitToLook is the longest time between two looks where there is reason for one.
+// longestWaitToLook is the maximum delay between a netlink event and the next
+// round of checks.
 const longestWaitToLook = time.Second
 
 // Run reconciles until ctx is canceled. It returns [ErrMoved] if the original
@@ -98,7 +99,7 @@ func (u *Upkeep) run(ctx context.Context, watcher *watcher) error {
 	}
 }
 
-// look looks at everything once.
+// look runs all checks once.
 func (u *Upkeep) look() error {
 	u.repairs.begin()
 	defer u.repairs.settle()
@@ -117,14 +118,14 @@ func (u *Upkeep) look() error {
 	return nil
 }
 
-// concerns tells whether something may be missing after what the kernel tells.
+// concerns reports whether a netlink message may indicate an external change.
 func concerns(m syscall.NetlinkMessage) (loss, bool) {
 	switch m.Header.Type {
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK, unix.RTM_NEWADDR, unix.RTM_DELADDR, unix.RTM_DELRULE, unix.RTM_NEWNETCONF:
 		return loss{slot: -1}, true
 	case unix.RTM_DELROUTE:
-		// The kernel's own routes come and go with links, of which it tells too.
-		const protocol = 5 // of struct rtmsg, rtnetlink(7)
+		// Ignore the kernel's own routes: their link events are reported too.
+		const protocol = 5 // offset in struct rtmsg, rtnetlink(7)
 		return loss{slot: -1}, len(m.Data) > protocol && m.Data[protocol] != unix.RTPROT_KERNEL
 	}
 	return loss{}, false

@@ -18,7 +18,7 @@ const (
 	DefaultPort = 4789
 )
 
-// deviceAlias tells our device from somebody else's of the same name.
+// deviceAlias distinguishes our device from a foreign one with the same name.
 const deviceAlias = "causeway tunnel"
 
 // Config configures the VXLAN device.
@@ -82,8 +82,9 @@ func EnsureVXLAN(cfg Config) (Device, error) {
 	return Device{Name: cfg.Name, Index: link.Attrs().Index, MAC: deviceMAC(cfg).String(), MTU: cfg.MTU}, nil
 }
 
-// deviceMAC returns the device's address, which no other node's device has: the kernel takes what comes from its own for a loop, and drops it. Left to itself, a node has
-// one that systemd-udevd makes of the machine's ID, which copies of a virtual machine have in common.
+// deviceMAC returns a MAC address that is unique to the node. The kernel drops
+// packets from its own MAC as a loop. By default, systemd-udevd would derive
+// the MAC from the machine ID, which cloned VMs share.
 func deviceMAC(cfg Config) net.HardwareAddr {
 	sum := sha256.Sum256(append(cfg.Address.Unmap().AsSlice(), cfg.Cluster...))
 	const multicast, local = 1, 2
@@ -91,7 +92,7 @@ func deviceMAC(cfg Config) net.HardwareAddr {
 	return sum[:6]
 }
 
-// ensureLink returns the device, and whether it made it.
+// ensureLink returns the device, and whether it was just created.
 func ensureLink(cfg Config) (link netlink.Link, made bool, err error) {
 	old, err := netlink.LinkByName(cfg.Name)
 	if err != nil && !errors.As(err, &netlink.LinkNotFoundError{}) {
@@ -112,7 +113,7 @@ func ensureLink(cfg Config) (link netlink.Link, made bool, err error) {
 	return link, err == nil, err
 }
 
-// addLink makes the device, with an interface index if one is given.
+// addLink creates the device. An index of 0 lets the kernel choose one.
 func addLink(cfg Config, index int) (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.MTU, attrs.Index, attrs.HardwareAddr = cfg.Name, cfg.MTU, index, deviceMAC(cfg)
@@ -147,7 +148,7 @@ func configure(link netlink.Link, cfg Config) error {
 			return fmt.Errorf("setting the address of %s to %s: %w", cfg.Name, mac, err)
 		}
 	}
-	// The tunnel's other ends are known to the data path by IP address alone.
+	// The datapath addresses tunnel endpoints by IP only.
 	if err := netlink.LinkSetARPOff(link); err != nil {
 		return fmt.Errorf("disable ARP on %s: %w", cfg.Name, err)
 	}

@@ -13,8 +13,8 @@ import (
 type VXLANKeeper struct {
 	cfg    Config
 	device Device
-	// onDevice attaches the data path's programs to a device that was made anew,
-	// before it is up.
+	// onDevice attaches the BPF programs to a recreated device before it is
+	// brought up.
 	onDevice func() error
 }
 
@@ -71,7 +71,8 @@ func (k *VXLANKeeper) configure(link netlink.Link) error {
 	return configure(link, k.cfg)
 }
 
-// makeAnew makes the device with the index that it had, which programs know it by.
+// makeAnew recreates the device with its previous index, which the BPF programs
+// refer to.
 func (k *VXLANKeeper) makeAnew() error {
 	link, err := addLink(k.cfg, k.device.Index)
 	if err != nil {

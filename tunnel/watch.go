@@ -13,16 +13,17 @@ import (
 	"causeway/identity"
 )
 
-// loss is something that the kernel told of and that may be missing in a slot now. What is, is found by looking.
+// loss is a netlink event that may have damaged a slot. A check then finds the
+// actual damage.
 type loss struct {
-	link int // index of the link that changed, or that lost an address; 0: none
-	slot int // whose table lost a route; -1: any slot's
+	link int // index of the link that changed or lost an address, or 0
+	slot int // slot whose table lost a route, or -1 for any
 }
 
-// lossOf reads a message of rtnetlink(7); ok is false if it is about nothing of ours.
+// lossOf parses an rtnetlink(7) message. ok is false if it is irrelevant.
 func lossOf(m syscall.NetlinkMessage) (l loss, ok bool) {
 	switch m.Header.Type {
-	case unix.RTM_NEWLINK, unix.RTM_DELLINK, unix.RTM_DELADDR: // In both of their headers the index comes after four bytes.
+	case unix.RTM_NEWLINK, unix.RTM_DELLINK, unix.RTM_DELADDR: // Both headers have the index at offset 4.
 		if len(m.Data) < 8 {
 			return loss{}, false
 		}
@@ -36,7 +37,7 @@ func lossOf(m syscall.NetlinkMessage) (l loss, ok bool) {
 	return loss{}, false
 }
 
-// tableOf returns the table of a route's message.
+// tableOf returns the table ID in a route message.
 func tableOf(data []byte) uint32 {
 	if len(data) < unix.SizeofRtMsg {
 		return 0
@@ -53,7 +54,7 @@ func tableOf(data []byte) uint32 {
 	return uint32(data[4])
 }
 
-// watcher tells what is removed in the kernel, until it is stopped.
+// watcher reports netlink events until it is stopped.
 type watcher struct {
 	read   func(syscall.NetlinkMessage) (loss, bool)
 	losses chan loss
@@ -62,8 +63,8 @@ type watcher struct {
 	ended  chan struct{}
 }
 
-// watch tells of those messages of the kernel about a network namespace that read
-// makes a loss of.
+// watch subscribes to a network namespace's rtnetlink messages, and reports
+// those that read accepts.
 func watch(space *namespace, read func(syscall.NetlinkMessage) (loss, bool)) (*watcher, error) {
 	v := &watcher{read: read, losses: make(chan loss), ended: make(chan struct{})}
 	err := space.run(func() error {
@@ -88,7 +89,7 @@ func (v *watcher) run(ctx context.Context) {
 	for {
 		messages, _, err := v.socket.Receive()
 		if errors.Is(err, unix.ENOBUFS) {
-			// There was more than fits. Everything is looked at.
+			// Messages were lost, so check everything.
 			if !v.tell(ctx, loss{slot: -1}) {
 				return
 			}

@@ -49,7 +49,7 @@ type WireGuardPeer struct {
 	Remote    uint8 // remote slot
 	Key       identity.WireGuardKey
 	Endpoint  netip.AddrPort // where packets go; follows the node if it roams
-	Handshake time.Time      // of the last handshake; zero: none yet
+	Handshake time.Time      // time of the last handshake, or zero
 	// Received and Transmitted bytes.
 	Received, Transmitted uint64
 	Keepalive             time.Duration

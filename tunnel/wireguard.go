@@ -85,21 +85,23 @@ type WireGuard struct {
 	// kick wakes Run.
 	kick chan struct{}
 
-	// mu is held while the kernel is written or read.
+	// mu is held while reading or changing kernel state.
 	mu        sync.Mutex
 	slots     [identity.TunnelSlots]*slot // nil: not in use
 	preferred uint8
 	peers     *peers
-	// pruned is true when the stores have been read: what is not wanted then is nobody's.
+	// pruned is set once the tables have synced. From then on, unknown peers
+	// and routes are stale.
 	pruned  bool
 	saved   *peersFile
 	repairs map[string]uint64
 
-	// view is what is answered without waiting for the kernel. Lock order: mu, then view's.
+	// view serves reads that must not wait for the kernel. Lock order: mu, then
+	// view.mu.
 	view view
 }
 
-// view is the part of the state that readers get at any time.
+// view is the state that can be read without WireGuard.mu.
 type view struct {
 	mu      sync.Mutex
 	keys    []identity.TunnelKey
@@ -113,7 +115,7 @@ type pair struct {
 	local, remote uint8
 }
 
-// check refuses a configuration that cannot work, before anything is made.
+// check applies defaults and validates the configuration.
 func (cfg *WireGuardConfig) check() error {
 	if cfg.Name == "" {
 		cfg.Name = DefaultWireGuardName
@@ -154,7 +156,8 @@ func (cfg *WireGuardConfig) check() error {
 	return nil
 }
 
-// minMTU is the least MTU of a WireGuard device, in bytes: less than any path has that is in use.
+// minMTU is the minimum MTU of a WireGuard device, in bytes. It is below that
+// of any practical path.
 const minMTU = 576
 
 func (cfg *WireGuardConfig) deviceName(slot uint8) string { return fmt.Sprint(cfg.Name, slot) }
@@ -191,7 +194,8 @@ func OpenWireGuard(ctx context.Context, cfg WireGuardConfig) (_ *WireGuard, err 
 	return w, nil
 }
 
-// newWireGuard returns one without slots, for the calling thread's network namespace.
+// newWireGuard returns a WireGuard without slots, for the calling thread's
+// network namespace.
 func newWireGuard(cfg WireGuardConfig) (_ *WireGuard, err error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
@@ -235,7 +239,7 @@ func (w *WireGuard) loadSlots() error {
 	return w.keepSlots()
 }
 
-// keepSlots writes the slots to their file, and makes Keys tell them.
+// keepSlots saves the slots to disk and publishes them to Keys.
 func (w *WireGuard) keepSlots() error {
 	state := slotState{Preferred: w.preferred}
 	var keys []identity.TunnelKey
@@ -311,7 +315,7 @@ func (w *WireGuard) Shaken(node identity.NodeName, local, remote uint8) bool {
 	return w.view.shaken[pair{node, local, remote}]
 }
 
-// set says whether a pair has a session.
+// set records whether a pair has a session.
 func (v *view) set(p pair, shaken bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -326,7 +330,7 @@ func (v *view) set(p pair, shaken bool) {
 	v.tell()
 }
 
-// tell wakes those who wait for Changed; v.mu is held.
+// tell wakes the callers waiting on Changed. v.mu must be held.
 func (v *view) tell() {
 	close(v.changed)
 	v.changed = make(chan struct{})

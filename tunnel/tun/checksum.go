@@ -5,10 +5,11 @@ import (
 	"math/bits"
 )
 
-// sum returns the ones' complement sum of b as words in network order (RFC 1071), not complemented. What is summed up in parts must be so in
-// parts of even length, but for the last.
+// sum returns the uncomplemented ones' complement sum of b as big-endian words (RFC
+// 1071). When data is summed in parts, all but the last must have an even length.
 func sum(b []byte) uint16 {
-	// The sum does not depend on the order of bytes, but for being swapped itself: so words are loaded as they are, eight bytes at a time.
+	// Byte order only swaps the result, so load eight bytes at a time in
+	// little-endian order and swap at the end.
 	le := binary.LittleEndian
 	var s, carry uint64
 	for len(b) >= 64 {
@@ -41,13 +42,13 @@ func sum(b []byte) uint16 {
 	return bits.ReverseBytes16(uint16(s))
 }
 
-// add returns the ones' complement sum of two.
+// add returns the ones' complement sum of a and b.
 func add(a, b uint16) uint16 {
 	s := uint32(a) + uint32(b)
 	return uint16(s>>16 + s&0xffff)
 }
 
-// notZero makes a checksum of 0, which means none in UDP, its other representation.
+// notZero replaces 0, which means "no checksum" in UDP, with the equivalent 0xffff.
 func notZero(checksum uint16) uint16 {
 	if checksum == 0 {
 		return 0xffff
@@ -55,8 +56,8 @@ func notZero(checksum uint16) uint16 {
 	return checksum
 }
 
-// pseudo returns the sum of the pseudo header of TCP or UDP in the IP header at the begin of b, which has no options or extension
-// headers; length is that of the transport header and what follows.
+// pseudo returns the TCP or UDP pseudo-header sum for ip, which must have no
+// options or extension headers. length includes the transport header and payload.
 func pseudo(ip []byte, protocol byte, length int) uint16 {
 	addresses := ip[12:20]
 	if ip[0]>>4 == 6 {
@@ -65,7 +66,8 @@ func pseudo(ip []byte, protocol byte, length int) uint16 {
 	return add(add(sum(addresses), uint16(protocol)), uint16(length))
 }
 
-// setIPLength makes an IP packet's header say that it is length bytes long in all, and sets the checksum of an IPv4 header of headerLength bytes.
+// setIPLength sets the packet's total length in its IP header. For IPv4, it
+// also updates the checksum over headerLength bytes.
 func setIPLength(ip []byte, headerLength, length int) {
 	if ip[0]>>4 == 6 {
 		binary.BigEndian.PutUint16(ip[4:], uint16(length-ipv6HeaderLength))

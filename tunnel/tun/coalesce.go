@@ -2,30 +2,31 @@ package tun
 
 import "encoding/binary"
 
-// Bounds of what is put together.
+// Limits on coalesced packets.
 const (
 	// maxPacket is the largest IP packet, in bytes.
 	maxPacket = 0xffff
-	// maxSegments is how many packets of UDP the kernel takes as one (UDP_MAX_SEGMENTS of older kernels).
+	// maxSegments is the maximum number of segments per packet
+	// (UDP_MAX_SEGMENTS in older kernels).
 	maxSegments = 64
 )
 
-// group is some packets that the kernel gets as one.
+// group is a run of packets that is written to the kernel as one.
 type group struct {
 	first   wire
-	packets [][]byte // first's included
-	length  int      // of the packet put together, in bytes
-	open    bool     // more may follow
-	checked bool     // first's checksums are right
+	packets [][]byte // includes first
+	length  int      // of the coalesced packet, in bytes
+	open    bool     // more packets may join
+	checked bool     // first's checksums are verified
 }
 
-// coalescer puts the packets of a batch together. Packets of one flow stay in their order.
+// coalescer merges the packets of a batch, preserving the order within each flow.
 type coalescer struct {
-	port   uint16 // of VXLAN
+	port   uint16 // VXLAN port
 	groups []group
 }
 
-// reset forgets the packets of the last batch, and keeps the memory.
+// reset clears the batch and keeps the allocated memory.
 func (c *coalescer) reset() {
 	for i := range c.groups {
 		clear(c.groups[i].packets)
@@ -35,7 +36,7 @@ func (c *coalescer) reset() {
 	c.groups = c.groups[:0]
 }
 
-// add takes the next packet of the batch. It must stay as it is until reset.
+// add adds the next packet of the batch. The caller must not modify it until reset.
 func (c *coalescer) add(packet []byte) {
 	w, known := parse(packet, c.port)
 	if !known {
@@ -46,7 +47,7 @@ func (c *coalescer) add(packet []byte) {
 		if g.join(&w) {
 			return
 		}
-		// What comes later must not overtake this packet, so nothing joins what was before it.
+		// Close the group, so that later packets cannot overtake this one.
 		g.open = false
 	}
 	g := c.begin(w)
@@ -63,7 +64,7 @@ func (c *coalescer) find(flow uint64) *group {
 	return nil
 }
 
-// begin makes a group of one packet.
+// begin starts a new group with w.
 func (c *coalescer) begin(w wire) *group {
 	if len(c.groups) < cap(c.groups) {
 		c.groups = c.groups[:len(c.groups)+1]
@@ -75,7 +76,8 @@ func (c *coalescer) begin(w wire) *group {
 	return g
 }
 
-// join takes the packet as the last of the group, if it is the one that follows.
+// join appends w to the group if it is the next segment, and reports whether it
+// did.
 func (g *group) join(w *wire) bool {
 	payload, size, n := len(w.packet)-w.headers, len(g.first.payload()), len(g.packets)
 	if !w.joins || payload > size || g.length+payload > maxPacket || n == maxSegments || !w.follows(&g.first, n) {
@@ -85,7 +87,7 @@ func (g *group) join(w *wire) bool {
 		return false
 	}
 	if !g.checked && !g.first.valid() || !w.valid() {
-		return false // The kernel looks at each by itself, and drops what is wrong.
+		return false // The kernel checks them individually and drops bad ones.
 	}
 	g.checked = true
 	g.packets = append(g.packets, w.packet)
@@ -94,7 +96,8 @@ func (g *group) join(w *wire) bool {
 	return true
 }
 
-// build appends the header for the kernel and all headers of the packet put together to dst. Then follow the payloads of all packets.
+// build appends the virtio header and the coalesced packet's headers to dst.
+// The payloads of all packets must follow.
 func (g *group) build(dst []byte) []byte {
 	dst = append(dst, make([]byte, headerSize)...)
 	begin := len(dst)
@@ -114,7 +117,8 @@ func (g *group) build(dst []byte) []byte {
 	return dst
 }
 
-// buildOuter makes the outer headers those of the whole. A checksum is left to be completed, as the kernel expects it.
+// buildOuter rewrites the outer headers for the coalesced packet. It leaves a
+// partial checksum, as the kernel expects.
 func (g *group) buildOuter(packet []byte, h *header) {
 	setIPLength(packet, g.first.outer, g.length)
 	udp, length := packet[g.first.outer:], g.length-g.first.outer
@@ -125,7 +129,8 @@ func (g *group) buildOuter(packet []byte, h *header) {
 	}
 }
 
-// buildInner makes the inner headers those of the whole; ip begins with the IP header.
+// buildInner rewrites the inner headers for the coalesced packet. ip starts at
+// the inner IP header.
 func (g *group) buildInner(ip []byte, h *header) {
 	w := &g.first
 	headerLength, length := w.transport-w.network, g.length-w.transport

@@ -73,7 +73,8 @@ func Open(name string, mtu int, vxlanPort uint16) (*Device, error) {
 	d := &Device{name: name, offload: negotiate(fd)}
 	d.write.coalescer.port = vxlanPort
 	d.read.callback, d.write.callback = d.readOnce, d.writeOnce
-	// Non-blocking already, so that the runtime waits for it, and Close ends a Read.
+	// fd is already non-blocking, so the runtime polls it and Close interrupts
+	// Read.
 	d.file = os.NewFile(uintptr(fd), clonePath)
 	if d.raw, err = d.file.SyscallConn(); err != nil {
 		return nil, errors.Join(fmt.Errorf("opening TUN device %s: %w", name, err), d.file.Close())
@@ -130,14 +131,14 @@ func (d *Device) Read(bufs [][]byte, sizes []int, offset int) (int, error) {
 	n := 0
 	for n < len(bufs) {
 		if !s.more() {
-			// Fill the batch with what is queued: a larger batch costs the
+			// Fill the batch with queued packets: a larger batch costs the
 			// other goroutines, the kernel and the peer less per packet.
 			loaded, err := d.load(n == 0)
 			if n == 0 && err != nil {
 				return 0, err
 			}
 			if !loaded {
-				break // The next call meets the error again.
+				break // The next call returns any error.
 			}
 			continue
 		}
@@ -211,7 +212,7 @@ func (d *Device) Write(bufs [][]byte, offset int) (int, error) {
 	return written, errs
 }
 
-// gather puts together what can be.
+// gather groups the packets, coalescing them if tunnel offload is available.
 func (d *Device) gather(bufs [][]byte, offset int) {
 	c := &d.write.coalescer
 	for _, b := range bufs {
@@ -223,7 +224,8 @@ func (d *Device) gather(bufs [][]byte, offset int) {
 	}
 }
 
-// writeGroup writes the packets of a group as one, or one by one if the kernel does not take them so.
+// writeGroup writes a group as one packet, or packet by packet if the kernel
+// rejects that.
 func (d *Device) writeGroup(g *group) (int, error) {
 	if len(g.packets) == 1 {
 		return d.writeAlone(g.packets[0])
@@ -253,7 +255,7 @@ func (d *Device) writeGroup(g *group) (int, error) {
 	return written, errs
 }
 
-// writeAlone writes a packet as it is.
+// writeAlone writes one packet without offloads.
 func (d *Device) writeAlone(packet []byte) (int, error) {
 	d.write.headers = append(d.write.headers[:0], make([]byte, headerSize)...)
 	d.write.pieces = append(d.write.pieces[:0], d.write.headers, packet)
@@ -288,7 +290,7 @@ func (d *Device) writeOnce(fd uintptr) bool {
 	return w.errno != unix.EAGAIN
 }
 
-// failure makes the error of a device that is gone os.ErrClosed.
+// failure returns os.ErrClosed if the device is gone, and otherwise err.
 func (d *Device) failure(err error) error {
 	if d.closed.Load() || errors.Is(err, unix.EBADFD) || errors.Is(err, os.ErrClosed) {
 		return os.ErrClosed
@@ -296,9 +298,9 @@ func (d *Device) failure(err error) error {
 	return err
 }
 
-// detached asks the kernel whether the interface is gone. While it goes, a read
-// fails with EFAULT, or with "not pollable" if Go's poller heard of it first.
-// The ioctl takes the lock that the removal holds, and so waits for its end.
+// detached reports whether the interface has been deleted. During deletion, a read
+// fails with EFAULT, or with "not pollable" if Go's poller noticed first. The ioctl
+// takes the lock that the deletion holds, so it waits until that has finished.
 func (d *Device) detached() (gone bool) {
 	err := d.raw.Control(func(fd uintptr) {
 		gone = errors.Is(unix.IoctlIfreq(int(fd), unix.TUNGETIFF, new(unix.Ifreq)), unix.EBADFD)

@@ -2,17 +2,19 @@ package tun
 
 import "encoding/binary"
 
-// headerSize is that of struct virtio_net_hdr_v1_hash_tunnel, which is before every packet of the device (linux/virtio_net.h). Its first
-// ten bytes are struct virtio_net_hdr, so kernels that know no tunnels use the same, with zeros behind.
+// headerSize is the size of struct virtio_net_hdr_v1_hash_tunnel
+// (linux/virtio_net.h), which precedes every packet. It starts with the ten
+// bytes of struct virtio_net_hdr, so kernels without tunnel offload use the
+// same layout with zero padding.
 const headerSize = 24
 
 // Values of the header's flags.
 const (
-	needsChecksum  = 1 // the checksum at checksumStart+checksumOffset is of the pseudo header alone
+	needsChecksum  = 1 // checksumStart+checksumOffset holds only the pseudo-header sum
 	tunnelChecksum = 8 // the outer UDP header has a checksum
 )
 
-// Values of the header's gsoType: what a packet is to be split into, and tunnels as bits besides.
+// Values of the header's gsoType: the segment type, combined with tunnel bits.
 const (
 	gsoNone         = 0
 	gsoTCP4         = 1
@@ -21,17 +23,18 @@ const (
 	gsoTunnel4      = 0x20 // the outer IP header is IPv4
 	gsoTunnel6      = 0x40
 	gsoTunnel       = gsoTunnel4 | gsoTunnel6
-	gsoECN     byte = 0x80 // the first packet alone has TCP's CWR
+	gsoECN     byte = 0x80 // only the first segment has TCP's CWR flag
 )
 
-// header says what has yet to be done to a packet. Offsets are in bytes from the packet's begin, which is its outer IP header.
+// header describes a packet's pending offloads. Offsets are in bytes from the
+// start of the outer IP header.
 type header struct {
 	flags          byte
 	gsoType        byte
 	headers        uint16 // length of all headers; a hint
-	gsoSize        uint16 // payload of each packet but the last, in bytes
-	checksumStart  uint16 // where the innermost transport header is
-	checksumOffset uint16 // of the checksum in that
+	gsoSize        uint16 // payload bytes per segment, except the last
+	checksumStart  uint16 // offset of the innermost transport header
+	checksumOffset uint16 // offset of the checksum in that header
 	outerTransport uint16
 	innerNetwork   uint16
 }

@@ -11,11 +11,11 @@ import (
 	"golang.zx2c4.com/wireguard/tun"
 )
 
-// link follows whether the interface is up, and its MTU.
+// link tracks the interface's up state and MTU.
 type link struct {
 	name   string
 	index  uint32
-	socket int // for requests in the interface's namespace, whichever thread asks
+	socket int // for ioctls in the interface's namespace, from any thread
 	news   *os.File
 	setMTU func(int)
 	up     bool
@@ -25,7 +25,8 @@ type link struct {
 	done   chan struct{}
 }
 
-// watchLink sets the interface's MTU and follows it from then on; setMTU is told of the MTU, before the event of it.
+// watchLink sets the interface's MTU and starts tracking it. It calls setMTU
+// before sending the MTU event.
 func watchLink(name string, mtu int, setMTU func(int)) (*link, error) {
 	l := &link{name: name, setMTU: setMTU, events: make(chan tun.Event, 4), quit: make(chan struct{}), done: make(chan struct{})}
 	if err := l.open(mtu); err != nil {
@@ -63,7 +64,7 @@ func (l *link) open(mtu int) (err error) {
 	return nil
 }
 
-// subscribe opens the socket on which the kernel tells of changes of interfaces.
+// subscribe opens a netlink socket for link events.
 func (l *link) subscribe() error {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_ROUTE)
 	if err != nil {
@@ -77,7 +78,7 @@ func (l *link) subscribe() error {
 	return nil
 }
 
-// follow reads the news until close, or until the interface is gone.
+// follow processes link events until close.
 func (l *link) follow() {
 	defer close(l.done)
 	defer close(l.events)
@@ -86,11 +87,11 @@ func (l *link) follow() {
 	}
 }
 
-// await waits for news of the interface. It returns false after close.
+// await waits for an event about the interface. It returns false after close.
 func (l *link) await(buffer []byte) bool {
 	for {
 		n, err := l.news.Read(buffer)
-		if errors.Is(err, unix.ENOBUFS) { // Some news were lost.
+		if errors.Is(err, unix.ENOBUFS) { // Events were lost.
 			return true
 		}
 		if err != nil {
@@ -102,7 +103,8 @@ func (l *link) await(buffer []byte) bool {
 	}
 }
 
-// concerns tells whether a message of the kernel's is about the interface. One that cannot be read may be.
+// concerns reports whether b has a netlink message about the interface. It
+// assumes so if b cannot be parsed.
 func (l *link) concerns(b []byte) bool {
 	messages, err := syscall.ParseNetlinkMessage(b)
 	if err != nil {
@@ -116,12 +118,13 @@ func (l *link) concerns(b []byte) bool {
 	return false
 }
 
-// look asks for the interface's state, and tells what has changed. It returns false after close.
+// look reads the interface's state and sends an event for each change. It
+// returns false after close.
 func (l *link) look() bool {
 	flags, err1 := unix.NewIfreq(l.name)
 	mtu, err2 := unix.NewIfreq(l.name)
 	if errors.Join(err1, err2) != nil || unix.IoctlIfreq(l.socket, unix.SIOCGIFFLAGS, flags) != nil || unix.IoctlIfreq(l.socket, unix.SIOCGIFMTU, mtu) != nil {
-		return true // It is gone, or called otherwise. Who reads packets will notice.
+		return true // Deleted or renamed. Read detects a deletion.
 	}
 	if now := int(mtu.Uint32()); now != l.mtu {
 		l.mtu = now
@@ -149,7 +152,7 @@ func (l *link) tell(e tun.Event) bool {
 	}
 }
 
-// close ends the events.
+// close stops tracking and closes the events channel.
 func (l *link) close() error {
 	close(l.quit)
 	err := l.news.Close()
@@ -158,7 +161,7 @@ func (l *link) close() error {
 	return errors.Join(err, l.release())
 }
 
-// release closes what is open.
+// release closes any open sockets.
 func (l *link) release() (err error) {
 	if l.news != nil {
 		err = l.news.Close()

@@ -11,7 +11,7 @@ import (
 
 const clonePath = "/dev/net/tun"
 
-// Offloads of TUNSETOFFLOAD that golang.org/x/sys does not know (linux/if_tun.h).
+// TUNSETOFFLOAD flags missing from golang.org/x/sys (linux/if_tun.h).
 const (
 	offloadUDP4           = 0x20
 	offloadUDP6           = 0x40
@@ -19,14 +19,15 @@ const (
 	offloadTunnelChecksum = 0x100
 )
 
-// offload is what the kernel leaves to this device, and takes from it.
+// offload holds the offloads negotiated with the kernel.
 type offload struct {
 	tunnel bool
-	// beyond is added to the offset of the outer transport header that the kernel is told of.
+	// beyond is added to the outer transport offset passed to the kernel; see
+	// probe.
 	beyond uint16
 }
 
-// attach makes the TUN device, and returns its file descriptor, which does not block.
+// attach creates the TUN device and returns its non-blocking descriptor.
 func attach(name string) (int, error) {
 	request, err := unix.NewIfreq(name)
 	if err != nil || name == "" || strings.Contains(name, "%") { // With a % the kernel makes up a name.
@@ -53,8 +54,9 @@ func attach(name string) (int, error) {
 	return -1, fmt.Errorf("create TUN device %s: %w", name, err)
 }
 
-// negotiate asks the kernel for as much as it knows: all of it from Linux 6.17 on, UDP from 6.2 on. That every packet comes by itself, with
-// all checksums, is what it does otherwise.
+// negotiate enables the offloads that the kernel supports: tunnels since Linux
+// 6.17, and UDP since 6.2. Without offloads, packets arrive individually with
+// complete checksums.
 func negotiate(fd int) offload {
 	const tcp = unix.TUN_F_CSUM | unix.TUN_F_TSO4 | unix.TUN_F_TSO6
 	const plain = tcp | offloadUDP4 | offloadUDP6
@@ -71,11 +73,13 @@ func negotiate(fd int) offload {
 	return offload{}
 }
 
-// probe finds out how the kernel wants to be told where the outer transport header is. It checks whether there is room for an Ethernet header
-// before it, which a TUN device has none of, so the true offset is refused (Linux 6.17 to 6.18 at least, virtio_net_hdr_tnl_to_skb). One that is as
-// much larger is taken and does no harm: the kernel finds the outer transport header anew when it receives the packet.
+// probe finds the outer transport offset that the kernel accepts. The kernel
+// checks that an Ethernet header fits before that offset, although TUN devices
+// have none, and so rejects the true offset (virtio_net_hdr_tnl_to_skb, at
+// least in Linux 6.17 and 6.18). Adding the Ethernet header's length passes the
+// check. It is harmless, because the kernel recomputes the offset on receive.
 //
-// The device is down, so that what passes the check is refused with another error.
+// The device is down, so a packet that passes the check fails with EIO.
 func probe(fd int) (beyond uint16, ok bool) {
 	packet := probePacket()
 	for _, beyond := range []uint16{0, ethernetHeaderLength} {
@@ -89,7 +93,8 @@ func probe(fd int) (beyond uint16, ok bool) {
 	return 0, false
 }
 
-// probePacket is two TCP segments in VXLAN put together, between addresses for documentation.
+// probePacket returns two coalesced TCP segments in VXLAN, between
+// documentation addresses (RFC 5737).
 func probePacket() []byte {
 	var c coalescer
 	c.port = 4789
@@ -115,7 +120,7 @@ func probePacket() []byte {
 	return append(c.groups[0].build(nil), 0, 0)
 }
 
-// adapt changes the header of a packet that was put together to what the kernel takes.
+// adapt adjusts a coalesced packet's virtio header for this kernel.
 func (o offload) adapt(packet []byte) {
 	h := decodeHeader(packet)
 	h.outerTransport += o.beyond

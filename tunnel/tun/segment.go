@@ -24,7 +24,7 @@ const (
 	udpChecksum = 6
 )
 
-// Flags of TCP.
+// TCP flags.
 const (
 	tcpFIN = 0x01
 	tcpPSH = 0x08
@@ -42,25 +42,27 @@ var (
 	errTooLarge  = errors.New("larger than the MTU")
 )
 
-// segments are the packets for the wire that one packet of the kernel's is split into, in the way that Linux's own software does it
-// (net/core/gso.c, skb_udp_tunnel_segment, tcp_gso_segment, __udp_gso_segment).
+// segments splits one GSO packet into wire packets, like Linux's software
+// segmentation (net/core/gso.c, skb_udp_tunnel_segment, tcp_gso_segment,
+// __udp_gso_segment).
 type segments struct {
-	packet    []byte // with all headers, and the payload of all
-	next      int    // where the payload of the next packet begins; len(packet): all are done
-	index     uint16 // of the next packet
-	size      int    // payload of a packet
+	packet    []byte // headers and the payload of all segments
+	next      int    // offset of the next payload; len(packet) when done
+	index     uint16 // of the next segment
+	size      int    // payload bytes per segment
 	headers   int    // length of all headers
 	tunnel    bool
 	checked   bool // the outer UDP header has a checksum
 	outer     int  // offset of the outer UDP header
 	network   int  // offset of the inner IP header
-	transport int  // offset of the inner transport header; 0: the packet is one already
+	transport int  // offset of the inner transport header; 0 without GSO
 	tcp       bool
-	pseudo    uint16 // the inner pseudo header's sum less the length
+	pseudo    uint16 // inner pseudo-header sum, excluding the length
 }
 
-// load takes a packet with its header from the kernel. Nothing of it has to be right. The packet must stay until all segments are
-// taken. No segment will be longer than mtu bytes.
+// load validates a packet and its header from the kernel, trusting neither. The
+// caller must not modify packet until all segments are taken. No segment
+// exceeds mtu bytes.
 func (s *segments) load(h header, packet []byte, mtu int) error {
 	*s = segments{packet: packet}
 	if h.gsoType == gsoNone {
@@ -82,13 +84,13 @@ func (s *segments) load(h header, packet []byte, mtu int) error {
 	return nil
 }
 
-// refuse leaves no segments.
+// refuse discards all segments and returns err.
 func (s *segments) refuse(err error) error {
 	*s = segments{}
 	return err
 }
 
-// describe checks what the header says of a packet that is to be split, and notes it.
+// describe validates a GSO packet against h, and records its layout.
 func (s *segments) describe(h header) bool {
 	packet, kind := s.packet, h.gsoType&^(gsoTunnel|gsoECN)
 	if h.flags&needsChecksum == 0 || h.gsoSize == 0 || len(packet) > 0xffff {
@@ -121,13 +123,13 @@ func (s *segments) describe(h header) bool {
 	if s.tcp && length < tcpHeaderLength || len(packet) <= s.headers || int(h.checksumOffset) != checksum {
 		return false
 	}
-	// The kernel has the pseudo header's sum there, with the length of the whole.
+	// The checksum field holds the pseudo-header sum, including the total length.
 	s.pseudo = add(binary.BigEndian.Uint16(packet[s.transport+checksum:]), ^uint16(len(packet)-s.transport))
 	return true
 }
 
-// isIP tells whether an IP header of the packet is between two offsets, with an IPv4 header's length as it says. Behind an IPv6 header may be
-// extension headers.
+// isIP reports whether packet[from:to] is an IP header. An IPv4 header must
+// match its length field, and an IPv6 header may include extension headers.
 func isIP(packet []byte, from, to int) bool {
 	if from >= to || to > len(packet) {
 		return false
@@ -141,7 +143,7 @@ func isIP(packet []byte, from, to int) bool {
 	return false
 }
 
-// more tells whether take has another segment.
+// more reports whether any segments remain.
 func (s *segments) more() bool {
 	if s.transport == 0 {
 		return len(s.packet) > 0
@@ -149,7 +151,7 @@ func (s *segments) more() bool {
 	return s.next < len(s.packet)
 }
 
-// length is that of the next segment, in bytes.
+// length returns the size of the next segment in bytes.
 func (s *segments) length() int {
 	if s.transport == 0 {
 		return len(s.packet)
@@ -193,7 +195,8 @@ func (s *segments) take(dst []byte) {
 	s.index++
 }
 
-// setNetwork finishes an IP header of a segment. IPv4's identifications count up, as the kernel has reserved them.
+// setNetwork completes a segment's IP header. IPv4 IDs increment per segment,
+// because the kernel has reserved that range.
 func (s *segments) setNetwork(ip []byte, headerLength int) {
 	if ip[0]>>4 == 4 {
 		binary.BigEndian.PutUint16(ip[4:], binary.BigEndian.Uint16(ip[4:])+s.index)
@@ -222,13 +225,13 @@ func (s *segments) setTunnel(packet []byte) {
 	}
 }
 
-// completeChecksum makes the checksum of the pseudo header alone, which is at start+offset, one of what follows start too. It returns
-// false if that is not within the packet.
+// completeChecksum extends the pseudo-header sum at start+offset to cover
+// packet[start:]. It returns false if the field is out of bounds.
 func completeChecksum(packet []byte, start, offset int) bool {
 	if start+offset+2 > len(packet) {
 		return false
 	}
-	// The sum over the field itself adds the pseudo header's.
+	// Summing over the field itself includes the pseudo-header.
 	checksum := ^sum(packet[start:])
 	binary.BigEndian.PutUint16(packet[start+offset:], notZero(checksum))
 	return true

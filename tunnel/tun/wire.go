@@ -5,30 +5,32 @@ import (
 	"encoding/binary"
 )
 
-// wire is what is known of a packet from the wire that is VXLAN around TCP or UDP, everything without options but TCP.
+// wire is a parsed VXLAN packet that carries TCP or UDP. Only its TCP header
+// may have options.
 type wire struct {
 	packet    []byte
-	flow      uint64 // the same in all packets of a flow, and rarely in those of others
+	flow      uint64 // flow hash; collisions are rare
 	outer     int    // offset of the outer UDP header
 	network   int    // offset of the inner IP header
 	transport int    // offset of the inner transport header
 	headers   int    // length of all headers
 	tcp       bool
-	joins     bool // is of the plain kind that is put together with others
+	joins     bool // eligible for coalescing
 }
 
-// payload is that of the inner transport protocol.
+// payload returns the inner transport payload.
 func (w *wire) payload() []byte { return w.packet[w.headers:] }
 
-// flags are TCP's.
+// flags returns the TCP flags.
 func (w *wire) flags() byte { return w.packet[w.transport+tcpFlags] }
 
-// sequence is TCP's.
+// sequence returns the TCP sequence number.
 func (w *wire) sequence() uint32 {
 	return binary.BigEndian.Uint32(w.packet[w.transport+tcpSequence:])
 }
 
-// parse reads the headers of a packet. It returns false for all that is not TCP or UDP in VXLAN to the port in the plainest form.
+// parse parses a packet's headers. It accepts only plain TCP or UDP in VXLAN to
+// the given port.
 func parse(packet []byte, port uint16) (w wire, ok bool) {
 	w.packet = packet
 	var protocol byte
@@ -41,7 +43,7 @@ func parse(packet []byte, port uint16) (w wire, ok bool) {
 	}
 	udp := packet[w.outer:]
 	vxlan, ethernet := udp[udpHeaderLength:], udp[udpHeaderLength+vxlanHeaderLength:]
-	// All of VXLAN's bits but that of a valid VNI are reserved (RFC 7348, section 5).
+	// All VXLAN flags except "valid VNI" are reserved (RFC 7348, section 5).
 	if binary.BigEndian.Uint16(udp[2:]) != port || !udpFits(udp) || binary.BigEndian.Uint32(vxlan) != 0x08000000 || vxlan[7] != 0 {
 		return w, false
 	}
@@ -59,7 +61,8 @@ func parse(packet []byte, port uint16) (w wire, ok bool) {
 	return w, true
 }
 
-// parseTransport notes where the payload begins, and whether the packet is one that can be put together with others.
+// parseTransport records the payload offset, and whether the packet can be
+// coalesced.
 func (w *wire) parseTransport(protocol byte) bool {
 	transport := w.packet[w.transport:]
 	switch protocol {
@@ -86,7 +89,7 @@ func (w *wire) parseTransport(protocol byte) bool {
 	return true
 }
 
-// udpFits tells whether a UDP header says that it and its payload are as long as they are.
+// udpFits reports whether the UDP length field equals len(udp).
 func udpFits(udp []byte) bool { return int(binary.BigEndian.Uint16(udp[udpLength:])) == len(udp) }
 
 func etherType(ipVersion byte) uint16 {
@@ -96,8 +99,8 @@ func etherType(ipVersion byte) uint16 {
 	return 0x0800
 }
 
-// parseIP returns the length of the packet's IP header and what it carries; 0 if it has options, is a fragment, or does not say that the packet is as
-// long as it is.
+// parseIP returns the IP header's length and protocol. It returns zeros if the
+// packet has options, is a fragment or has a wrong length field.
 func parseIP(b []byte) (length int, protocol byte) {
 	switch {
 	case len(b) >= ipv4HeaderLength && b[0] == 0x45:
@@ -115,8 +118,9 @@ func parseIP(b []byte) (length int, protocol byte) {
 	return 0, 0
 }
 
-// follows tells whether the headers of a packet are those of first but for what differs from packet to packet of one large one: lengths,
-// checksums, IPv4's identification, TCP's sequence and PSH. n is how many packets after first it is.
+// follows reports whether w can be the nth segment after first. Their headers
+// may differ only in lengths, checksums, the IPv4 ID, and TCP's sequence number
+// and PSH flag.
 func (w *wire) follows(first *wire, n int) bool {
 	if w.headers != first.headers || w.network != first.network || w.transport != first.transport || w.tcp != first.tcp {
 		return false
@@ -137,7 +141,7 @@ func (w *wire) sameTransport(a, b []byte) bool {
 		bytes.Equal(a[14:tcpChecksum], b[14:tcpChecksum]) && bytes.Equal(a[tcpChecksum+2:], b[tcpChecksum+2:])
 }
 
-// sameIP compares two IP headers but for length, identification and checksum.
+// sameIP compares two IP headers, ignoring length, ID and checksum.
 func sameIP(a, b []byte) bool {
 	if a[0]>>4 == 6 {
 		return bytes.Equal(a[:4], b[:4]) && bytes.Equal(a[6:ipv6HeaderLength], b[6:ipv6HeaderLength])
@@ -145,8 +149,8 @@ func sameIP(a, b []byte) bool {
 	return bytes.Equal(a[:2], b[:2]) && bytes.Equal(a[6:10], b[6:10]) && bytes.Equal(a[12:ipv4HeaderLength], b[12:ipv4HeaderLength])
 }
 
-// counts tells whether the identification of an IPv4 packet is n more than the first's, as it will be if they are split again. It
-// does not matter in packets that must not be fragmented.
+// counts reports whether ip's IPv4 ID is first's plus n, as it will be after
+// segmentation. The ID is irrelevant if DF is set.
 func counts(first, ip []byte, n int) bool {
 	if ip[0]>>4 == 6 || ip[6]&0x40 != 0 {
 		return true
@@ -169,7 +173,7 @@ func (w *wire) protocol() byte {
 
 func validIP(ip []byte) bool { return ip[0]>>4 == 6 || sum(ip[:ipv4HeaderLength]) == 0xffff }
 
-// validTransport verifies the checksum of TCP or UDP. None is right in UDP.
+// validTransport verifies a TCP or UDP checksum. UDP may omit it.
 func validTransport(ip []byte, headerLength int, protocol byte) bool {
 	transport := ip[headerLength:]
 	if protocol == protocolUDP && binary.BigEndian.Uint16(transport[udpChecksum:]) == 0 {
