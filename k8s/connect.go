@@ -49,16 +49,17 @@ type Config struct {
 	Log     *slog.Logger
 }
 
-// Requests a second, and in a burst, of this node's besides those that are long: it lists and watches four kinds of objects, and writes few Events.
+// Per-node request rate limit, excluding watches. An agent lists and watches
+// four kinds of objects, and writes few Events.
 const (
 	requestRate  = 10
 	requestBurst = 20
-	// leadingRate and leadingBurst are for what one agent of a cluster does.
+	// leadingRate and leadingBurst apply to the cluster's leader agent.
 	leadingRate  = 50
 	leadingBurst = 100
 )
 
-// scheme has the types that are read and written; those of all of client-go would take megabytes.
+// scheme holds only the types in use. client-go's full scheme would take megabytes.
 var scheme = sync.OnceValue(func() *runtime.Scheme {
 	s := runtime.NewScheme()
 	utilruntime.Must(corev1.AddToScheme(s))
@@ -68,7 +69,7 @@ var scheme = sync.OnceValue(func() *runtime.Scheme {
 	return s
 })
 
-// wireScheme has EndpointSlices as wireSlice.
+// wireScheme decodes EndpointSlices as wireSlice.
 var wireScheme = sync.OnceValue(func() *runtime.Scheme {
 	s, version := runtime.NewScheme(), discoveryv1.SchemeGroupVersion
 	s.AddKnownTypeWithName(version.WithKind("EndpointSlice"), &wireSlice{})
@@ -102,7 +103,7 @@ func Connect(cfg Config) (*Source, error) {
 	if s.leading, err = clientFor(rc, "/api", corev1.SchemeGroupVersion); err != nil {
 		return nil, err
 	}
-	rc.ContentType, rc.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON // custom resources have no Protocol Buffers
+	rc.ContentType, rc.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON // custom resources do not support protobuf
 	if s.mcs, err = clientFor(rc, "/apis", v1beta1.SchemeGroupVersion); err != nil {
 		return nil, err
 	}
@@ -143,7 +144,7 @@ func fromKubeconfig(file, name string) (*rest.Config, error) {
 		return nil, fmt.Errorf("kubernetes.kubeconfig: %w", err)
 	}
 	loaded, err := (&clientcmd.ClientConfigLoadingRules{ExplicitPath: file}).Load()
-	if err != nil { // What the parser says may quote the file.
+	if err != nil { // The parser's error may quote secrets from the file.
 		return nil, fmt.Errorf("kubernetes.kubeconfig %s is not a kubeconfig; run kubectl --kubeconfig %s config view for details", file, file)
 	}
 	rc, err := clientcmd.NewDefaultClientConfig(*loaded, &clientcmd.ConfigOverrides{CurrentContext: name}).ClientConfig()

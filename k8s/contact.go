@@ -34,27 +34,29 @@ type Status struct {
 	LastError string
 }
 
-// awayAfter is how long the API server may not answer before that is a problem: a new one takes over in less.
+// awayAfter is how long the API server may be unresponsive before that is
+// reported as a problem. A failover takes less.
 const awayAfter = 5 * time.Second
 
-// pace says how long the API server may be silent until it is asked for something, how often it is looked whether it is time for that, and how long the
-// answer may take. Where nothing changes, watches say something once a minute.
+// pace configures API server health checks: the silence after which to probe,
+// the interval at which to check for it, and the probe timeout. Idle watches
+// send something only once a minute.
 type pace struct {
 	quiet, look, answer time.Duration
 }
 
 var usualPace = pace{quiet: 10 * time.Second, look: 2 * time.Second, answer: 5 * time.Second}
 
-// contact knows whether the API server answers. Safe for concurrent use.
+// contact tracks whether the API server responds. It is safe for concurrent use.
 type contact struct {
 	pace     pace
 	mu       sync.Mutex
 	started  time.Time
-	answered time.Time // when something of it was read last
-	failed   error     // why the newest request got no answer; nil if it got one
-	since    time.Time // when that began
+	answered time.Time // last time any data was received
+	failed   error     // why the latest request got no response, or nil
+	since    time.Time // start of the failure
 	version  string
-	refused  map[string]error // what it answers to lists and watches, by kind of object
+	refused  map[string]error // list and watch errors, by kind
 }
 
 // Status returns the state of the API server connection.
@@ -80,7 +82,7 @@ func (s *Source) Problems() (problems []string) {
 	c.mu.Unlock()
 	switch {
 	case since.IsZero():
-		return nil // Run has not begun
+		return nil // Run has not started
 	case !status.Connected && time.Since(since) > awayAfter:
 		return []string{fmt.Sprintf("Kubernetes: the API server %s has not responded since %s: %s; using the last known state",
 			status.Server, since.UTC().Format(time.RFC3339), cmp.Or(status.LastError, "it has not been reached yet"))}
@@ -99,7 +101,7 @@ func (s *Source) Problems() (problems []string) {
 	return problems
 }
 
-// transport notes what becomes of each request.
+// transport wraps next to record the outcome of each request.
 func (c *contact) transport(next http.RoundTripper) http.RoundTripper {
 	return roundTripper(func(r *http.Request) (*http.Response, error) {
 		response, err := next.RoundTrip(r)
@@ -119,7 +121,7 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// body notes that something is read: a watch is one answer that lasts.
+// body records every read as contact, because a watch is one long response.
 type body struct {
 	io.ReadCloser
 	c *contact
@@ -148,7 +150,8 @@ func (c *contact) noteFailure(err error) {
 	c.failed = err
 }
 
-// noteKind notes how a list or a watch of a kind of objects began. That a watch has expired is nothing to speak of: all is listed anew. Nor is that a kind is not installed.
+// noteKind records the result of starting a list or watch. An expired watch is not
+// an error, because the reflector relists. Neither is a kind that is not installed.
 func (c *contact) noteKind(kind string, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -163,7 +166,8 @@ func (c *contact) noteKind(kind string, err error) {
 	}
 }
 
-// watch asks an API server that is silent whether it is there, and logs when it goes and comes, until ctx ends.
+// watch probes the API server when it is silent, and logs outages and
+// recoveries, until ctx ends.
 func (c *contact) watch(ctx context.Context, client rest.Interface, log *slog.Logger) error {
 	c.mu.Lock()
 	c.started = time.Now()
@@ -196,24 +200,26 @@ func (c *contact) watch(ctx context.Context, client rest.Interface, log *slog.Lo
 	}
 }
 
-// ask asks for the version, which everybody may read.
+// ask probes /version, which needs no permissions.
 func (c *contact) ask(ctx context.Context, client rest.Interface) {
 	ctx, cancel := context.WithTimeout(ctx, c.pace.answer)
 	defer cancel()
 	data, err := client.Get().AbsPath("/version").MaxRetries(0).Do(ctx).Raw()
 	var info version.Info
 	if err != nil || json.Unmarshal(data, &info) != nil {
-		return // how it went is noted by transport
+		return // transport records the outcome
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.version = info.GitVersion
 }
 
-// quiet is a log handler for client-go: what it warns of, Status says, in fewer words. What is beyond debugging, as bodies of requests, is left out.
+// quiet is a log handler that demotes client-go's messages to debug level,
+// because Status reports the same problems more concisely. It drops more
+// verbose messages, such as request bodies.
 type quiet struct{ slog.Handler }
 
-// quietly returns a context in which client-go logs like that.
+// quietly returns a context in which client-go logs through quiet.
 func (s *Source) quietly(ctx context.Context) context.Context {
 	return klog.NewContext(ctx, logr.FromSlogHandler(quiet{s.cfg.Log.Handler()}))
 }
@@ -224,7 +230,7 @@ func (q quiet) Enabled(ctx context.Context, level slog.Level) bool {
 
 func (q quiet) Handle(ctx context.Context, r slog.Record) error {
 	if !q.Enabled(ctx, r.Level) {
-		return nil // logr does not ask before it logs an error.
+		return nil // logr does not call Enabled for errors.
 	}
 	r.Level = slog.LevelDebug
 	return q.Handler.Handle(ctx, r)

@@ -13,10 +13,11 @@ import (
 	"causeway/lb"
 )
 
-// defaultNamespace is where an object without a namespace goes, as with kubectl.
+// defaultNamespace applies to objects without a namespace, as in kubectl.
 const defaultNamespace = "default"
 
-// convert turns a Service into ours, or tells which field it cannot honour.
+// convert turns a Service into a Declaration. Its error names the unsupported
+// field.
 func convert(s *corev1.Service) (Declaration, error) {
 	if err := checkSupported(&s.Spec); err != nil {
 		return Declaration{}, err
@@ -58,7 +59,8 @@ func convert(s *corev1.Service) (Declaration, error) {
 	return Declaration{Service: service, Families: families, Warnings: warnings}, checkStorable(service)
 }
 
-// checkStorable refuses what is too large to be stored in any cluster.
+// checkStorable rejects a service that could be too large to store, assuming
+// the longest cluster name and addresses.
 func checkStorable(s lb.Service) error {
 	s.Cluster, s.ClusterID = strings.Repeat("c", 63), 255
 	if len(s.ClusterIPs) < 2 { // more may be allocated
@@ -67,7 +69,7 @@ func checkStorable(s lb.Service) error {
 	return lb.CheckService(s)
 }
 
-// longAddress takes as many bytes to write as any.
+// longAddress has the longest possible text form.
 var longAddress = netip.MustParseAddr("fdff:ffff:ffff:ffff:ffff:ffff:ffff:ffff")
 
 func serviceName(s *corev1.Service) (lb.Name, error) {
@@ -87,8 +89,8 @@ func serviceName(s *corev1.Service) (lb.Name, error) {
 	return lb.Name{Namespace: namespace, Name: s.Name}, nil
 }
 
-// checkSupported refuses fields that would have no effect. Fields that only say what is
-// the case anyway, as the API server fills them in, pass.
+// checkSupported rejects fields that would have no effect. It accepts the
+// defaults that the API server fills in.
 func checkSupported(spec *corev1.ServiceSpec) error {
 	if err := checkType(spec); err != nil {
 		return err

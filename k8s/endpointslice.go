@@ -17,8 +17,10 @@ import (
 // as local endpoints.
 const ManagedBy = "causeway.io"
 
-// readEndpoint reads an endpoint; false for one that gets no connections, or that nothing can be done for. Of several addresses only the first means
-// something, as https://kubernetes.io/docs/reference/kubernetes-api/service-resources/endpoint-slice-v1/ has it. What others have too is of common.
+// readEndpoint decodes an endpoint. active is false if it gets no connections
+// or has no usable address. Only the first address counts, as specified in
+// https://kubernetes.io/docs/reference/kubernetes-api/service-resources/endpoint-slice-v1/.
+// Node names and hints are interned in common.
 func readEndpoint(data []byte, common shared) (b lb.Backend, active bool, err error) {
 	var e discoveryv1.Endpoint
 	if err := e.Unmarshal(data); err != nil {
@@ -30,7 +32,7 @@ func readEndpoint(data []byte, common shared) (b lb.Backend, active bool, err er
 	}
 	address, err := netip.ParseAddr(e.Addresses[0])
 	if err != nil || lb.CheckAddress(address.Unmap()) != nil {
-		return b, false, nil // the API server takes none of these, except of reserved ranges, where nobody can be
+		return b, false, nil // the API server admits only reserved ranges here, which no pod has
 	}
 	b = lb.Backend{Address: address.Unmap(), Terminating: terminating}
 	if e.NodeName != nil {
@@ -46,7 +48,7 @@ func readEndpoint(data []byte, common shared) (b lb.Backend, active bool, err er
 	return b, true, nil
 }
 
-// shared keeps one copy of what many endpoints say.
+// shared interns the values that many endpoints have in common.
 type shared struct {
 	names *nodeNames
 	nodes map[string]string
@@ -65,14 +67,14 @@ func (s shared) node(name string) string {
 	return s.nodes[name]
 }
 
-// hint is nil where there are none.
+// hint returns the interned hints, or nil if there are none.
 func (s shared) hint(h *discoveryv1.EndpointHints) *lb.Hints {
 	if h == nil || len(h.ForNodes)+len(h.ForZones) == 0 {
 		return nil
 	}
 	key, err := h.Marshal()
 	if err != nil {
-		return nil // of what was read from bytes a moment ago
+		return nil // unreachable: h was just unmarshaled
 	}
 	if kept, ok := s.hints[string(key)]; ok {
 		return kept
@@ -88,8 +90,8 @@ func (s shared) hint(h *discoveryv1.EndpointHints) *lb.Hints {
 	return hints
 }
 
-// condition says whether an endpoint gets connections, and whether only if the service has no other. What a condition does not say means
-// the usual.
+// condition reports whether an endpoint is ready, or else is terminating and
+// still serves as a last resort. Unset conditions have Kubernetes' defaults.
 func condition(c discoveryv1.EndpointConditions) (active, terminating bool) {
 	is := func(condition *bool, otherwise bool) bool {
 		if condition == nil {
@@ -103,7 +105,7 @@ func condition(c discoveryv1.EndpointConditions) (active, terminating bool) {
 	return false, is(c.Serving, true) && is(c.Terminating, false)
 }
 
-// backendPorts are the ports that have a number, of the protocols that are balanced.
+// backendPorts returns the TCP and UDP ports that have a number.
 func backendPorts(ports []discoveryv1.EndpointPort) []lb.BackendPort {
 	out := make([]lb.BackendPort, 0, len(ports))
 	for _, p := range ports {
@@ -126,11 +128,14 @@ func backendPorts(ports []discoveryv1.EndpointPort) []lb.BackendPort {
 	return out
 }
 
-// numbered is the form of an EndpointSlice's name that could be taken for a part of another.
+// numbered matches EndpointSlice names that could be mistaken for a part of
+// another slice.
 var numbered = regexp.MustCompile(`\.[0-9]+$`)
 
-// partName names a part of an EndpointSlice, as many of its endpoints as lb.Place gives it: the first one by the object's name, further ones by that
-// followed by "." and 1, 2, …. If an object's name has that form already, its first one gets a ".0", so that no two parts have one name.
+// partName names one of the parts into which lb.Place divides an EndpointSlice.
+// The first part has the object's name, and later ones add ".1", ".2" and so
+// on. If the object's name already has such a suffix, its first part adds ".0",
+// which keeps all names unique.
 func partName(object string, part int) string {
 	if part == 0 && !numbered.MatchString(object) {
 		return object
@@ -138,7 +143,8 @@ func partName(object string, part int) string {
 	return object + "." + strconv.Itoa(part)
 }
 
-// partOf is the inverse of partName; false if the name is not that of a part of the object's.
+// partOf is the inverse of partName. It returns false if name is not a part of
+// object.
 func partOf(object, name string) (part int, ok bool) {
 	if name == object {
 		return 0, partName(object, 0) == name

@@ -9,11 +9,12 @@ import (
 	"causeway/lb"
 )
 
-// endpointSlices writes the EndpointSlices into the backends table. No endpoint is kept beside its row, but for a hash of it. Needs Source.mu.
+// endpointSlices syncs EndpointSlices into the backends table. Besides the
+// rows, it keeps little more than a hash per endpoint. Source.mu guards it.
 type endpointSlices struct {
 	*Source
 	known map[types.NamespacedName]knownSlice
-	// shared is what many rows have: the names of nodes, and hints.
+	// shared interns node names and hints.
 	shared shared
 }
 
@@ -36,7 +37,8 @@ func (e *endpointSlices) all(txn statedb.WriteTxn, objects []*wireSlice) error {
 	return nil
 }
 
-// put brings the rows of a slice into step. It touches no row but those that change, and reads no other endpoint, whatever the size of the slice and the service.
+// put updates the rows of a slice. It decodes and writes only the endpoints
+// that changed, regardless of the size of the slice or service.
 func (e *endpointSlices) put(txn statedb.WriteTxn, object *wireSlice) error {
 	key := types.NamespacedName{Namespace: object.Namespace, Name: object.Name}
 	service := lb.Name{Namespace: object.Namespace, Name: object.Labels[discoveryv1.LabelServiceName]}
@@ -48,7 +50,7 @@ func (e *endpointSlices) put(txn statedb.WriteTxn, object *wireSlice) error {
 		old = knownSlice{service: service}
 	}
 	if service.Name == "" {
-		return nil // nobody's
+		return nil // belongs to no Service
 	}
 	now, news, err := old.read(object, e.shared)
 	if err != nil {
@@ -72,8 +74,8 @@ func (e *endpointSlices) remove(txn statedb.WriteTxn, key types.NamespacedName) 
 	return e.write(txn, key, knownSlice{service: old.service}, news)
 }
 
-// write has the rows of a slice say what it says differently now. Other slices may speak of the same addresses, with the same ports or others: what comes of
-// all that is lb.Targets' to say.
+// write applies a slice's changes to its rows. Other slices may list the same
+// addresses, with the same or different ports; lb.Targets resolves that.
 func (e *endpointSlices) write(txn statedb.WriteTxn, key types.NamespacedName, now knownSlice, news sliceNews) error {
 	t := e.cfg.Tables
 	for _, b := range news.words {

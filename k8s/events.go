@@ -26,8 +26,9 @@ const (
 	EventWarning = EventKind(corev1.EventTypeWarning)
 )
 
-// Bounds of Events: how many a second at most, in a burst, how many wait to be written, and how many are remembered so that they are not
-// written again within eventLife, which is as long as Kubernetes keeps them.
+// Limits on Events: the rate per second, the burst, the queue length, and the
+// number remembered to suppress duplicates. Duplicates are suppressed for
+// eventLife, which is how long Kubernetes retains Events.
 const (
 	eventRate  = 1
 	eventBurst = 10
@@ -35,15 +36,16 @@ const (
 	maxSent    = 2000
 	eventLife  = time.Hour
 	eventRetry = 5 * time.Second
-	// maxEventMessage is Kubernetes' bound, in bytes.
+	// maxEventMessage is Kubernetes' limit, in bytes.
 	maxEventMessage = 1024
 )
 
-// recorder writes Events. The name of one follows from what it says, so that the API server takes it once, however many nodes see the same.
+// recorder writes Events. An Event's name derives from its content, so the API
+// server stores it once, however many nodes report it.
 type recorder struct {
 	s       *Source
 	waiting chan *corev1.Event
-	// sent are the Events that were handed over, and when. Needs Source.mu.
+	// sent records when each Event was queued. Source.mu guards it.
 	sent map[string]time.Time
 }
 
@@ -80,7 +82,7 @@ func serviceReference(name lb.Name, uid types.UID) corev1.ObjectReference {
 	return corev1.ObjectReference{APIVersion: "v1", Kind: "Service", Namespace: name.Namespace, Name: name.Name, UID: uid}
 }
 
-// warn tells the author of a Service of a remark. Needs mu.
+// warn records a remark as a warning Event on a Service. s.mu must be held.
 func (s *Source) warn(service lb.Name, r remark) {
 	s.events.record(serviceReference(service, s.services.known[service]), EventWarning, r.reason, r.message, time.Now())
 }
@@ -102,7 +104,7 @@ func (r *recorder) record(of corev1.ObjectReference, kind EventKind, reason, mes
 		return
 	}
 	if len(r.sent) >= maxSent {
-		clear(r.sent) // the API server knows them
+		clear(r.sent) // the API server still rejects duplicates
 	}
 	select {
 	case r.waiting <- e:
@@ -112,7 +114,9 @@ func (r *recorder) record(of corev1.ObjectReference, kind EventKind, reason, mes
 	}
 }
 
-// eventName is the same for the same thing, on every node. It begins with the object's name, of which a pod's may be as long as an Event's.
+// eventName returns a name that is the same on every node for the same Event.
+// It truncates the object's name, because a pod's name can already have the
+// maximum length.
 func eventName(of corev1.ObjectReference, reason, message string) string {
 	const most = 253 - len(".0123456789abcdef") // a DNS subdomain
 	hash := fnv.New64a()
@@ -120,7 +124,8 @@ func eventName(of corev1.ObjectReference, reason, message string) string {
 	return fmt.Sprintf("%s.%016x", strings.TrimRight(of.Name[:min(len(of.Name), most)], "-."), hash.Sum64())
 }
 
-// run writes what is recorded until ctx ends. While the API server is away Events wait.
+// run writes the queued Events until ctx ends. They stay queued while the API
+// server is unavailable.
 func (r *recorder) run(ctx context.Context) error {
 	limit := rate.NewLimiter(eventRate, eventBurst)
 	for {
@@ -138,7 +143,7 @@ func (r *recorder) run(ctx context.Context) error {
 	}
 }
 
-// write tells whether that was that: the API server has it, or does not want it.
+// write sends an Event. It returns false if the request should be retried.
 func (r *recorder) write(ctx context.Context, e *corev1.Event) bool {
 	err := r.s.core.Post().Namespace(e.Namespace).Resource("events").Body(e).Do(ctx).Error()
 	switch {

@@ -10,10 +10,12 @@ import (
 	"causeway/lb"
 )
 
-// maxFamilies is how many families there are, and so how many cluster IPs a Service may ask for.
+// maxFamilies is the number of IP families, and so the maximum number of
+// cluster IPs per Service.
 const maxFamilies = 2
 
-// clusterIPs returns the addresses that the manifest asks for, at most one of each family; none if it leaves the choice to the cluster.
+// clusterIPs returns the requested cluster IPs, at most one per family. It
+// returns none if the manifest leaves the choice to the cluster.
 func clusterIPs(spec *corev1.ServiceSpec) ([]netip.Addr, error) {
 	wanted := spec.ClusterIPs
 	switch {
@@ -50,8 +52,9 @@ func clusterIPs(spec *corev1.ServiceSpec) ([]netip.Addr, error) {
 	return ips, nil
 }
 
-// convertFamilies returns which families the cluster IPs shall have, with what the API server derives from other fields: a
-// family from each address that is given, and two required where two are named and the policy is left out.
+// convertFamilies returns the requested IP families, with the API server's
+// defaulting: each given address implies its family, and two families without a
+// policy imply RequireDualStack.
 func convertFamilies(spec *corev1.ServiceSpec, ips []netip.Addr) (lb.FamilyRequest, error) {
 	families, err := convertIPFamilies(spec.IPFamilies)
 	if err != nil {

@@ -6,11 +6,11 @@ import (
 	"causeway/lb"
 )
 
-// The names that other clusters' backends have below a Service's, in cluster DNS.
+// This file chooses the hostnames of remote backends in cluster DNS.
 
-// withoutOwnNames takes those hostnames from other clusters' endpoints that this
-// cluster's backends have: db-0.db has to stay this cluster's db-0. That holds while
-// it is restarted too, so it returns the names to give it the next time.
+// withoutOwnNames clears the hostnames of remote endpoints that a local backend
+// also has, so that db-0.db always resolves to the local db-0. That must also hold
+// while the local pod restarts, so pass the result as before in the next call.
 func withoutOwnNames(endpoints []mirrorEndpoint, own []lb.Backend, before map[string]bool) (taken map[string]bool) {
 	ours := map[string]bool{}
 	for _, b := range own {
@@ -25,9 +25,9 @@ func withoutOwnNames(endpoints []mirrorEndpoint, own []lb.Backend, before map[st
 	return taken
 }
 
-// importedName returns a backend's name in clusterset.local. Cluster DNS makes one
-// of the address where there is none; made of a local name it would differ from
-// cluster to cluster.
+// importedName returns a backend's name in clusterset.local. Without a
+// hostname, cluster DNS derives one from the address. An alias IP would give a
+// different name in each cluster, so the real IP is used.
 func importedName(b lb.Backend) string {
 	if b.Hostname != "" || !b.Real.IsValid() {
 		return b.Hostname
@@ -36,5 +36,5 @@ func importedName(b lb.Backend) string {
 	if strings.HasSuffix(name, "-") {
 		name += "0"
 	}
-	return strings.TrimLeft(name, "-") // a label neither begins nor ends with one
+	return strings.TrimLeft(name, "-") // a DNS label cannot start or end with "-"
 }

@@ -46,7 +46,7 @@ type Inspection struct {
 	recent map[string]*recentRead
 }
 
-// recentRead lets the requests of many nodes share one of the API server.
+// recentRead lets requests from many nodes share one API server request.
 type recentRead struct {
 	at   time.Time
 	read func() ([]byte, error)
@@ -128,7 +128,7 @@ func (in *Inspection) get(path string, into any) error {
 	r := in.recent[path]
 	if r == nil {
 		r = &recentRead{time.Now(), sync.OnceValues(func() ([]byte, error) {
-			// It must not end with the first of the callers that share it.
+			// The request is shared, so one caller must not cancel it.
 			ctx, cancel := context.WithTimeout(context.Background(), inspectionRequests)
 			defer cancel()
 			return in.core.Get().AbsPath(path).DoRaw(ctx)

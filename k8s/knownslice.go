@@ -11,48 +11,54 @@ import (
 	"causeway/lb"
 )
 
-// knownSlice is what an EndpointSlice has said, as far as it takes to find out what it says differently now.
+// knownSlice holds enough of an EndpointSlice's previous state to compute what
+// changed.
 type knownSlice struct {
 	service lb.Name
-	ports   []lb.BackendPort // which all its rows share
-	parts   []string         // the names of its parts, which rows share too
-	// endpoints in the order of the slice.
+	ports   []lb.BackendPort // shared by all its rows
+	parts   []string         // part names, also shared by the rows
+	// endpoints is in the slice's order.
 	endpoints []knownEndpoint
-	// twice: several endpoints have one address, so that none can be judged without the others.
+	// twice means that some address is duplicated, so endpoints cannot be
+	// evaluated independently.
 	twice bool
 }
 
 // knownEndpoint is one endpoint of a slice.
 type knownEndpoint struct {
-	// bytes is a hash of the endpoint as it came over the wire, with a key of this process, so that nobody can make two endpoints that look the same.
+	// bytes is a hash of the encoded endpoint. Its seed is per process, so
+	// collisions cannot be crafted.
 	bytes uint64
-	// address is invalid for an endpoint that gets no connections, or of whose address another one speaks.
+	// address is invalid if the endpoint gets no connections, or a duplicate
+	// takes precedence.
 	address netip.Addr
-	// part of the slice that its row is in.
+	// part is the index of the slice part that holds its row.
 	part int
 }
 
 var endpointKey = maphash.MakeSeed()
 
-// sliceNews is what an EndpointSlice says differently than before.
+// sliceNews holds the changes to an EndpointSlice.
 type sliceNews struct {
-	// words are what it says of addresses: rows without what all of the slice have in common.
+	// words holds the new and changed rows, without their cluster.
 	words []lb.Backend
-	// gone are the rows of which it says nothing any more, as far as they tell which.
+	// gone holds the removed rows, with only their key fields set.
 	gone []lb.Backend
 }
 
-// read compares a slice with what it said before, and returns what is known of it from now on. Only endpoints whose bytes have changed are decoded,
-// unless they have to be seen together.
+// read compares a slice with its previous state, and returns the new state and
+// the changes. It decodes only changed endpoints, unless the slice has
+// duplicate addresses.
 func (k knownSlice) read(s *wireSlice, common shared) (knownSlice, sliceNews, error) {
 	now, news, err := k.compare(s, common, !k.twice)
-	if now.twice && !k.twice { // An endpoint that has not changed may not be the one that counts any more.
+	if now.twice && !k.twice { // A duplicate may supersede an unchanged endpoint.
 		return k.compare(s, common, false)
 	}
 	return now, news, err
 }
 
-// compare is read; with anew, endpoints that have not changed are decoded too.
+// compare implements read. Unless trusted is set, it also decodes unchanged
+// endpoints.
 func (k knownSlice) compare(s *wireSlice, common shared, trusted bool) (now knownSlice, news sliceNews, err error) {
 	now = knownSlice{service: k.service, ports: backendPorts(s.ports), parts: k.parts}
 	if slices.Equal(now.ports, k.ports) {
@@ -60,7 +66,7 @@ func (k knownSlice) compare(s *wireSlice, common shared, trusted bool) (now know
 	} else {
 		trusted = false // all rows change
 	}
-	if s.addressType == discoveryv1.AddressTypeIPv4 || s.addressType == discoveryv1.AddressTypeIPv6 { // For names there is nothing to be done to packets.
+	if s.addressType == discoveryv1.AddressTypeIPv4 || s.addressType == discoveryv1.AddressTypeIPv6 { // FQDN slices cannot be load-balanced.
 		now.endpoints = make([]knownEndpoint, len(s.endpoints))
 	}
 	for i := range now.endpoints {
@@ -82,17 +88,18 @@ func (k knownSlice) compare(s *wireSlice, common shared, trusted bool) (now know
 	return now, news, nil
 }
 
-// row has what its key takes of the row of an address, in a part of the slice.
+// row returns a row with the key fields of an address in a slice part.
 func (k knownSlice) row(address netip.Addr, part int) lb.Backend {
 	return lb.Backend{Service: k.service, Address: address, Slice: k.parts[part]}
 }
 
-// match finds out what is known already of endpoints: nothing if that is not trusted. It returns the indexes of the others, and in which parts the addresses
-// were that are left over.
+// match copies the state of unchanged endpoints from old, if trusted is set. It
+// returns the indexes of the other endpoints, and the parts of the unmatched
+// old addresses.
 func (k *knownSlice) match(old []knownEndpoint, trusted bool) (fresh []int, was map[netip.Addr]int) {
 	now := k.endpoints
 	from, to, oldTo := 0, len(now), len(old)
-	if trusted { // Nearly always all are in their places but for one.
+	if trusted { // Usually only one endpoint has changed, so match the prefix and suffix first.
 		for from < min(to, oldTo) && now[from].bytes == old[from].bytes {
 			now[from] = old[from]
 			from++
@@ -122,7 +129,7 @@ func (k *knownSlice) match(old []knownEndpoint, trusted bool) (fresh []int, was 
 	return fresh, was
 }
 
-// decode reads endpoints, and returns those that count, by index.
+// decode decodes the fresh endpoints, and returns the active ones by index.
 func (k *knownSlice) decode(s *wireSlice, fresh []int, common shared) (map[int]lb.Backend, error) {
 	words := make(map[int]lb.Backend, len(fresh))
 	if len(fresh) == 0 {
@@ -145,7 +152,7 @@ func (k *knownSlice) decode(s *wireSlice, fresh []int, common shared) (map[int]l
 		if other, twice := speaks[b.Address]; twice {
 			k.twice = true
 			if !words[other].Terminating {
-				continue // of several the first one that gets connections counts
+				continue // among duplicates, the first ready endpoint wins
 			}
 			delete(words, other)
 			k.endpoints[other].address = netip.Addr{}
@@ -155,8 +162,9 @@ func (k *knownSlice) decode(s *wireSlice, fresh []int, common shared) (map[int]l
 	return words, nil
 }
 
-// place gives each endpoint with a new word a part: that in which its address was, or the first one with room, in the order of the addresses. What is left of
-// was are then the addresses that are gone.
+// place assigns each changed endpoint to a part: the one that its address had
+// before, or else the first with free capacity, in address order. Afterwards,
+// was holds only the removed addresses.
 func (k *knownSlice) place(object string, words map[int]lb.Backend, was map[netip.Addr]int) {
 	held := make([]int, len(k.parts))
 	var homeless []int
@@ -180,7 +188,7 @@ func (k *knownSlice) place(object string, words map[int]lb.Backend, was map[neti
 	for _, i := range homeless {
 		k.endpoints[i].part = lb.Place(&held)
 	}
-	k.parts = slices.Clip(k.parts) // which others have too
+	k.parts = slices.Clip(k.parts) // shared with the previous state
 	for part := len(k.parts); part < len(held); part++ {
 		k.parts = append(k.parts, partName(object, part))
 	}

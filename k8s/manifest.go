@@ -66,7 +66,7 @@ type Declaration struct {
 	Warnings []string
 }
 
-// checkUnique refuses a Service that the file has twice: which of them is meant?
+// checkUnique rejects a file that declares a Service twice.
 func checkUnique(services []Declaration) error {
 	seen := map[lb.Name]bool{}
 	for _, s := range services {
@@ -80,7 +80,7 @@ func checkUnique(services []Declaration) error {
 
 // split returns the documents of a file as JSON, without empty ones.
 func split(data []byte) ([][]byte, error) {
-	// A file's first bytes say whether it is UTF-16, as Windows PowerShell writes it.
+	// A byte order mark identifies UTF-16, which Windows PowerShell writes.
 	data, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
 	if err != nil {
 		return nil, fmt.Errorf("the file's encoding does not match its byte order mark: %w", err)
@@ -109,7 +109,8 @@ func split(data []byte) ([][]byte, error) {
 	}
 }
 
-// splitJSON reads JSON objects that follow each other, as "kubectl get -o json" and jq write them.
+// splitJSON splits concatenated JSON objects, as written by "kubectl get -o
+// json" and jq.
 func splitJSON(data []byte) ([][]byte, error) {
 	var documents [][]byte
 	decoder := json.NewDecoder(bytes.NewReader(data))
@@ -187,8 +188,8 @@ func parseService(document []byte) (Declaration, error) {
 	return s, nil
 }
 
-// strict decodes as Kubernetes' API server does with strict field validation: a field that is
-// unknown, misspelt or given twice is an error.
+// strict decodes like the API server with strict field validation: unknown and
+// duplicate fields are errors.
 func strict(document []byte, v any) error {
 	problems, err := strictjson.UnmarshalStrict(document, v)
 	if err != nil {

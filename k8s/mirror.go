@@ -37,9 +37,10 @@ const LabelSourceCluster = v1beta1.LabelSourceCluster
 const ExportedBy = "export." + ManagedBy
 
 const (
-	// mirrorCompare is how often what is mirrored is compared with what the API server has, as somebody else may change it.
+	// mirrorCompare is the interval between full resyncs with the API server,
+	// which repair external changes.
 	mirrorCompare = 5 * time.Minute
-	// Pauses between two attempts to write: the first, doubled each time, up to the longest.
+	// Bounds of the exponential backoff after a failed write.
 	mirrorRetry     = 200 * time.Millisecond
 	mirrorRetryMost = 30 * time.Second
 )
@@ -80,7 +81,7 @@ func (s *Source) Mirror(ctx context.Context, cfg MirrorConfig) error {
 			}
 			return nil
 		}),
-		table.Each(t.Targets, func(_ statedb.ReadTxn, target lb.Target, _ bool) error { // which follow the lives of nodes
+		table.Each(t.Targets, func(_ statedb.ReadTxn, target lb.Target, _ bool) error { // targets reflect node liveness
 			m.dirty[target.Port.Service] = struct{}{}
 			return nil
 		}),
@@ -99,7 +100,7 @@ func (s *Source) Mirror(ctx context.Context, cfg MirrorConfig) error {
 	})
 }
 
-// backoff is the pause between attempts to write.
+// backoff is the exponential delay between write attempts.
 type backoff struct{ pause time.Duration }
 
 // next returns when to try again.
@@ -108,24 +109,26 @@ func (b *backoff) next() time.Time {
 	return time.Now().Add(b.pause)
 }
 
-// mirror is the work of Mirror.
+// mirror holds the state of Mirror.
 type mirror struct {
 	*Source
 	cfg MirrorConfig
-	// have are the EndpointSlices that the API server has, by service and name; nil if that is not known.
+	// have holds the existing EndpointSlices by service and name. It is nil
+	// until they are listed.
 	have  map[lb.Name]map[string]mirrored
 	dirty map[lb.Name]struct{}
-	// ownNames are the hostnames that this cluster and another one both have.
+	// ownNames holds the hostnames that both the local and a remote cluster use.
 	ownNames map[lb.Name]map[string]bool
 }
 
-// mirrored is an EndpointSlice that is there.
+// mirrored summarizes an existing EndpointSlice.
 type mirrored struct {
 	cluster string
-	hash    uint64 // of what it says
+	hash    uint64 // see hashOf
 }
 
-// step brings the dirty services' EndpointSlices into step. What fails stays dirty.
+// step reconciles the dirty services' EndpointSlices. Services that fail stay
+// dirty.
 func (m *mirror) step(ctx context.Context, read statedb.ReadTxn) error {
 	if m.have == nil {
 		if err := m.list(ctx); err != nil {
@@ -138,7 +141,7 @@ func (m *mirror) step(ctx context.Context, read statedb.ReadTxn) error {
 		if err := m.service(ctx, read, name); err != nil {
 			errs = append(errs, err)
 			if apierrors.ReasonForError(err) == metav1.StatusReasonUnknown {
-				break // nobody answers
+				break // the API server is unreachable
 			}
 			continue
 		}
@@ -147,7 +150,7 @@ func (m *mirror) step(ctx context.Context, read statedb.ReadTxn) error {
 	return errors.Join(errs...)
 }
 
-// all makes all services dirty, those that are gone too.
+// all marks every service dirty, including deleted ones.
 func (m *mirror) all(read statedb.ReadTxn) {
 	for row := range m.Source.cfg.Tables.Services.All(read) {
 		m.dirty[row.Object.Name] = struct{}{}
@@ -157,7 +160,7 @@ func (m *mirror) all(read statedb.ReadTxn) {
 	}
 }
 
-// list reads what the API server has.
+// list loads the existing EndpointSlices from the API server.
 func (m *mirror) list(ctx context.Context) error {
 	have := map[lb.Name]map[string]mirrored{}
 	options := metav1.ListOptions{LabelSelector: fmt.Sprintf("%s in (%s,%s)", discoveryv1.LabelManagedBy, ManagedBy, ExportedBy), Limit: 500}
@@ -184,7 +187,7 @@ func (m *mirror) note(have map[lb.Name]map[string]mirrored, s *discoveryv1.Endpo
 	have[name][s.Name] = mirrored{s.Labels[LabelSourceCluster], hashOf(s)}
 }
 
-// service brings the EndpointSlices of a service into step: each of them that differs is written, and no other.
+// service reconciles a service's EndpointSlices, writing only those that differ.
 func (m *mirror) service(ctx context.Context, read statedb.ReadTxn, name lb.Name) error {
 	m.mu.Lock()
 	owner, known := m.services.known[name]
@@ -220,18 +223,18 @@ func (m *mirror) service(ctx context.Context, read statedb.ReadTxn, name lb.Name
 	return nil
 }
 
-// settled tells whether the tables have all endpoints of a cluster.
+// settled reports whether the tables have all endpoints of a cluster.
 func (m *mirror) settled(cluster string) bool {
 	return cluster == m.Source.cfg.Cluster || m.cfg.Settled(cluster)
 }
 
-// want returns the EndpointSlices that a service shall have.
+// want returns a service's desired EndpointSlices.
 func (m *mirror) want(read statedb.ReadTxn, name lb.Name, owner types.UID) map[string]*discoveryv1.EndpointSlice {
 	view, t := m.cfg.View(read, name), m.Source.cfg.Tables
 	clusters := lb.MirroredClusters(view)
 	var endpoints []mirrorEndpoint
 	var own []lb.Backend
-	if len(clusters) > 0 { // Of nearly no service, and a look at all of its backends is dear.
+	if len(clusters) > 0 { // Few services are mirrored, and scanning backends is expensive.
 		for _, b := range t.BackendsOf(read, name) {
 			if b.Cluster == view.Self {
 				own = append(own, b)
@@ -250,7 +253,7 @@ func (m *mirror) want(read statedb.ReadTxn, name lb.Name, owner types.UID) map[s
 			}
 		}
 	}
-	if imported == "" && len(endpoints) > 0 { // Names in clusterset.local have their cluster in them.
+	if imported == "" && len(endpoints) > 0 { // Names in clusterset.local include the cluster.
 		m.ownNames[name] = withoutOwnNames(endpoints, own, m.ownNames[name])
 	}
 	want := mirrorSlices(name, owner, imported, endpoints)
@@ -260,7 +263,8 @@ func (m *mirror) want(read statedb.ReadTxn, name lb.Name, owner types.UID) map[s
 	return want
 }
 
-// apply writes an EndpointSlice, whether it is there or not, on the server's side, and returns what is there then.
+// apply creates or updates an EndpointSlice by server-side apply, and returns
+// the result.
 func (m *mirror) apply(ctx context.Context, s *discoveryv1.EndpointSlice) (*discoveryv1.EndpointSlice, error) {
 	var body bytes.Buffer
 	if err := json.NewEncoder(&body).Encode(s); err != nil {
@@ -273,17 +277,20 @@ func (m *mirror) apply(ctx context.Context, s *discoveryv1.EndpointSlice) (*disc
 	return &written, err
 }
 
-// mirrorEndpoint is a backend.
+// mirrorEndpoint is a backend to mirror.
 type mirrorEndpoint struct {
 	lb.Backend
-	down bool // its node is
-	own  bool // it is this cluster's
-	// object is the name of its Node in Kubernetes, if it is own and differs from Node.
+	down bool // its node is down
+	own  bool // it is in the local cluster
+	// object is a local backend's Node name in Kubernetes, if that differs from
+	// Node.
 	object string
 }
 
-// mirrorSlices returns what is mirrored of a service, by name: an EndpointSlice for each slice that another cluster has stored, so at most 100 endpoints, and for each family and set of ports in
-// it: an endpoint stays where it is, whatever becomes of others. They go with the Service that owns them. imported is the name of the multi-cluster service that it is derived of, if it is.
+// mirrorSlices returns a service's mirrored EndpointSlices by name. There is one
+// per stored slice, family and set of ports, so each has at most 100 endpoints, and
+// an endpoint never moves when others change. The Service owns them, so they are
+// deleted with it. For a derived Service, imported names the multi-cluster service.
 func mirrorSlices(service lb.Name, owner types.UID, imported string, endpoints []mirrorEndpoint) map[string]*discoveryv1.EndpointSlice {
 	out := map[string]*discoveryv1.EndpointSlice{}
 	slices.SortFunc(endpoints, func(a, b mirrorEndpoint) int { return a.Address.Compare(b.Address) })
@@ -320,7 +327,7 @@ func mirrorSlices(service lb.Name, owner types.UID, imported string, endpoints [
 		if e.Hostname != "" {
 			endpoint.Hostname = &e.Hostname
 		}
-		if e.own { // the name of another cluster's node would be taken for one of this cluster's
+		if e.own { // a remote node's name could be mistaken for a local one
 			endpoint.NodeName, endpoint.TargetRef = pointer(cmp.Or(e.object, e.Node)), podReference(e.Endpoint)
 		}
 		s.Endpoints = append(s.Endpoints, endpoint)
@@ -328,7 +335,8 @@ func mirrorSlices(service lb.Name, owner types.UID, imported string, endpoints [
 	return out
 }
 
-// podReference is nil if the endpoint, "namespace/name", is no pod.
+// podReference returns a reference to the pod "namespace/name", or nil if
+// endpoint has another form.
 func podReference(endpoint string) *corev1.ObjectReference {
 	namespace, name, found := strings.Cut(endpoint, "/")
 	if !found {
@@ -337,7 +345,7 @@ func podReference(endpoint string) *corev1.ObjectReference {
 	return &corev1.ObjectReference{Kind: "Pod", Namespace: namespace, Name: name}
 }
 
-// pointer is nil for nothing.
+// pointer returns &v, or nil for the zero value.
 func pointer[T comparable](v T) *T {
 	var nothing T
 	if v == nothing {
@@ -368,14 +376,15 @@ func sortedPorts(ports []lb.BackendPort) []lb.BackendPort {
 	})
 }
 
-// mirrorName names the EndpointSlice that a backend belongs into.
+// mirrorName returns the name of the EndpointSlice that holds b.
 func mirrorName(service lb.Name, b lb.Backend) string {
 	hash := fnv.New64a()
 	fmt.Fprintf(hash, "%s\x00%s\x00%v", b.Slice, addressType(b.Address), sortedPorts(b.Ports))
 	return fmt.Sprintf("%s-%s-%016x", service.Name, b.Cluster, hash.Sum64())
 }
 
-// hashOf is of what mirrorSlices says in an EndpointSlice, with the API server's defaults or without.
+// hashOf hashes the fields that mirrorSlices sets. The API server's defaulting
+// does not change the result.
 func hashOf(s *discoveryv1.EndpointSlice) uint64 {
 	hash := fnv.New64a()
 	put := func(format string, args ...any) { fmt.Fprintf(hash, format+"\x00", args...) }
@@ -393,7 +402,7 @@ func hashOf(s *discoveryv1.EndpointSlice) uint64 {
 	return hash.Sum64()
 }
 
-// value is what p points at, or nothing.
+// value returns *p, or the zero value if p is nil.
 func value[T any](p *T) (v T) {
 	if p != nil {
 		v = *p

@@ -21,7 +21,7 @@ import (
 // multiclusterRetry is the delay after a failure to reach MCS-API.
 const multiclusterRetry = 5 * time.Second
 
-// errNotServed says that the API server does not have the types of MCS-API any more.
+// errNotServed means that the MCS-API CRDs have been removed.
 var errNotServed = errors.New("the API server does not serve ServiceImports")
 
 // Multicluster implements the MCS-API until ctx is done. It publishes this
@@ -52,23 +52,25 @@ func (s *Source) Multicluster(ctx context.Context, cfg MirrorConfig) error {
 	}
 }
 
-// multicluster is the work of Multicluster. What there is of a multi-cluster service is found by the name of its derived Service.
+// multicluster holds the state of Multicluster. A multi-cluster service is
+// keyed by the name of its derived Service.
 type multicluster struct {
 	*Source
 	cfg MirrorConfig
-	// wake gets a token when something is dirty.
+	// wake is signaled when a service becomes dirty.
 	wake chan struct{}
 
-	// What follows needs Source.mu.
+	// Source.mu guards the remaining fields.
 
 	exports map[lb.Name]*v1beta1.ServiceExport
 	imports map[lb.Name]*v1beta1.ServiceImport
-	// objects are derived and exported Services as far as they have been asked for and have not changed since; nil for one that is not there.
+	// objects caches derived and exported Services until they change. A nil
+	// entry means that the Service does not exist.
 	objects map[lb.Name]*corev1.Service
-	// namespaces that there are; false for one that is being deleted.
+	// namespaces holds the existing namespaces. Terminating ones are false.
 	namespaces map[string]bool
 	dirty      map[lb.Name]struct{}
-	// listed are the kinds of objects that have been.
+	// listed holds the kinds whose initial list is complete.
 	listed map[string]bool
 }
 
@@ -90,7 +92,7 @@ func (s *Source) multicluster(ctx context.Context, cfg MirrorConfig) error {
 	return tasks.Wait()
 }
 
-// follow follows what is neither in a table nor a Service.
+// follow starts watching ServiceExports, ServiceImports and Namespaces.
 func (m *multicluster) follow(ctx context.Context, tasks *errgroup.Group) {
 	follow(ctx, tasks, m.Source, m.mcs, keep(m, v1beta1.ServiceExportPluralName, m.exports))
 	follow(ctx, tasks, m.Source, m.mcs, keep(m, v1beta1.ServiceImportPluralName, m.imports))
@@ -114,13 +116,13 @@ func (m *multicluster) follow(ctx context.Context, tasks *errgroup.Group) {
 	})
 }
 
-// keep is how a kind of objects is followed that is kept whole, by names of derived Services.
+// keep returns a kind whose objects are cached in kept, by derived Service name.
 func keep[T object](m *multicluster, name string, kept map[lb.Name]T) kind[T] {
 	put := func(_ statedb.WriteTxn, o T) error {
 		key := derivedName(o)
 		if has, known := kept[key]; known && has.GetUID() == o.GetUID() {
 			if order, err := resourceversion.CompareResourceVersion(has.GetResourceVersion(), o.GetResourceVersion()); err == nil && order > 0 {
-				return nil // it was written since, which has been noted
+				return nil // the cache already has the result of a later write
 			}
 		}
 		kept[key] = o
@@ -152,7 +154,7 @@ func derivedName(o metav1.Object) lb.Name {
 	return lb.DerivedName(lb.Name{Namespace: o.GetNamespace(), Name: o.GetName()})
 }
 
-// mark has a service looked at. Needs Source.mu.
+// mark queues a service for reconciliation. Source.mu must be held.
 func (m *multicluster) mark(key lb.Name) {
 	m.dirty[key] = struct{}{}
 	select {
@@ -161,7 +163,8 @@ func (m *multicluster) mark(key lb.Name) {
 	}
 }
 
-// markAll has all services of a namespace looked at, or all that there are if it is "". Needs Source.mu.
+// markAll queues all services of a namespace, or of all namespaces if it is "".
+// Source.mu must be held.
 func (m *multicluster) markAll(namespace string) {
 	for row := range m.Source.cfg.Tables.Services.All(m.Source.cfg.Tables.DB.ReadTxn()) {
 		if _, derived := row.Object.DerivedOf(); derived && (namespace == "" || row.Object.Name.Namespace == namespace) {
@@ -180,7 +183,8 @@ func (m *multicluster) markAll(namespace string) {
 	}
 }
 
-// multiclusterKinds is how many kinds of objects have to be known before anything is done.
+// multiclusterKinds is the number of kinds that must be listed before
+// reconciliation starts.
 const multiclusterKinds = 3
 
 func (m *multicluster) noteListed(kind string) {
@@ -189,7 +193,8 @@ func (m *multicluster) noteListed(kind string) {
 	}
 }
 
-// sawService has what is known of a Service forgotten that has changed, and its services looked at. Needs Source.mu; m may be nil.
+// sawService evicts a changed Service from the cache, and queues the services
+// that depend on it. Source.mu must be held. m may be nil.
 func (m *multicluster) sawService(name lb.Name) {
 	if m == nil {
 		return
@@ -201,12 +206,13 @@ func (m *multicluster) sawService(name lb.Name) {
 	}
 }
 
-// object returns a Service as the API server has it, less what slimService drops; nil if it has none.
+// object returns a Service from the cache or the API server, stripped by
+// slimService. It returns nil if the Service does not exist.
 func (m *multicluster) object(ctx context.Context, name lb.Name) (*corev1.Service, error) {
 	m.mu.Lock()
 	object, known := m.objects[name]
 	if !known {
-		m.objects[name] = nil // which sawService takes away if it changes meanwhile
+		m.objects[name] = nil // sawService deletes this if the Service changes during the request
 	}
 	m.mu.Unlock()
 	if known {
@@ -227,7 +233,8 @@ func (m *multicluster) object(ctx context.Context, name lb.Name) (*corev1.Servic
 	return read, nil
 }
 
-// noteService notes what the API server has answered of a Service, unless that has changed since it was asked.
+// noteService caches a Service from a response, unless it changed during the
+// request.
 func (m *multicluster) noteService(name lb.Name, object *corev1.Service) {
 	slimService(object)
 	m.mu.Lock()
@@ -237,7 +244,7 @@ func (m *multicluster) noteService(name lb.Name, object *corev1.Service) {
 	}
 }
 
-// run brings what is dirty into step until ctx ends. What fails is tried again.
+// run reconciles dirty services until ctx ends, and retries failures.
 func (m *multicluster) run(ctx context.Context) error {
 	t := m.Source.cfg.Tables
 	follow := table.NewFollow(t,
@@ -272,7 +279,8 @@ func (m *multicluster) run(ctx context.Context) error {
 	})
 }
 
-// step brings all that is dirty into step, once all kinds have been listed. What fails stays dirty.
+// step reconciles the dirty services, once all kinds have been listed. Services
+// that fail stay dirty.
 func (m *multicluster) step(ctx context.Context, read statedb.ReadTxn) error {
 	m.mu.Lock()
 	var dirty map[lb.Name]struct{}
@@ -289,7 +297,7 @@ func (m *multicluster) step(ctx context.Context, read statedb.ReadTxn) error {
 		}
 		errs = append(errs, err)
 		if apierrors.ReasonForError(err) == metav1.StatusReasonUnknown {
-			break // nobody answers
+			break // the API server is unreachable
 		}
 	}
 	m.mu.Lock()

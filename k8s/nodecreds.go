@@ -14,7 +14,7 @@ import (
 // RevokedNodesName names the ConfigMap with the controller's copy of the revocations.
 const RevokedNodesName = "causeway-revoked-nodes"
 
-// NodeObject holds what a Node says about its machine.
+// NodeObject holds the identity and addresses of a Node.
 type NodeObject struct {
 	UID       string
 	Addresses []netip.Addr

@@ -7,8 +7,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// taintToBeDeleted is on nodes that the cluster's autoscaler is about to delete
-// (https://github.com/kubernetes/autoscaler/blob/master/cluster-autoscaler/utils/taints/taints.go). Load balancers shall have stopped to send clients by then.
+// taintToBeDeleted marks nodes that the cluster autoscaler is about to delete
+// (https://github.com/kubernetes/autoscaler/blob/master/cluster-autoscaler/utils/taints/taints.go).
+// Load balancers should stop using them first.
 const taintToBeDeleted = "ToBeDeletedByClusterAutoscaler"
 
 // TransitService names the Service that exposes the transit port.
@@ -41,7 +42,8 @@ func (s *Source) OwnNode() (OwnNode, bool) {
 // are written, and every later change. Call it before Run. f must not block.
 func (s *Source) OnNode(f func(OwnNode)) { s.onNode = f }
 
-// sawNode notes what this node's Node says; nil if there is none. Needs mu.
+// sawNode records this agent's Node, which is nil if it does not exist. s.mu
+// must be held.
 func (s *Source) sawNode(node *corev1.Node) {
 	now := OwnNode{}
 	if node != nil {

@@ -11,7 +11,8 @@ var VirtualNodes = []struct{ Label, Value, What string }{
 // Windows is the result of UnsupportedNode for a Windows node.
 const Windows = "Windows"
 
-// UnsupportedNode returns what a node runs on if that cannot run an agent, or "".
+// UnsupportedNode returns a node's platform if it cannot run an agent, and ""
+// otherwise.
 func UnsupportedNode(n *corev1.Node) string {
 	for _, v := range VirtualNodes {
 		if n.Labels[v.Label] == v.Value {

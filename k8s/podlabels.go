@@ -13,8 +13,9 @@ import (
 	"causeway/policy"
 )
 
-// passing are labels that differ between pods of one workload, or change with each of its revisions: an identity is of the workload. What they are is
-// in https://kubernetes.io/docs/reference/labels-annotations-taints/.
+// passing holds the labels that vary between a workload's pods or revisions.
+// Identities are per workload, and so omit them. See
+// https://kubernetes.io/docs/reference/labels-annotations-taints/.
 var passing = map[string]bool{
 	"pod-template-hash":                        true,
 	"controller-revision-hash":                 true,
@@ -32,8 +33,8 @@ var passing = map[string]bool{
 // identities include only while a policy refers to it.
 func IsPassing(key string) bool { return passing[key] }
 
-// podLabels returns the labels that a pod's identity is of, with those passing ones that
-// are used. The error is a sentence for the pod's author.
+// podLabels returns a pod's identity labels, including the passing labels that
+// are in used. Errors are user-facing.
 func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
 	labels := identity.Labels{identity.NamespaceLabel: pod.Namespace}
 	for key, value := range pod.Labels {
@@ -45,7 +46,8 @@ func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
 			labels[key] = value
 		}
 	}
-	// What policies go by besides. A pod that has no room for it is connected all the same.
+	// Add the synthetic labels that policies use. A pod without room for them
+	// is still connected.
 	add := func(key, value string) {
 		if value != "" && len(labels) < identity.MaxLabels && identity.CheckLabels(identity.Labels{key: value}) == nil {
 			labels[key] = value
@@ -74,7 +76,7 @@ func (p *Policies) UseLabels(keys map[string]bool) {
 	}
 	pods.held, pods.used = false, used
 	for key, pod := range pods.known {
-		pod.labels = nil // so that they are told
+		pod.labels = nil // forces a notification
 		pods.known[key] = pod
 		_ = pods.put(nil, pod.object) // It never fails.
 	}

@@ -32,29 +32,32 @@ func runningAddresses(pod *corev1.Pod) (addresses []netip.Addr) {
 	return addresses
 }
 
-// pods are those of this node. Needs Source.mu.
+// pods tracks this node's pods. Source.mu guards it.
 type pods struct {
 	*Source
 	known map[types.NamespacedName]knownPod
-	// changed is closed when a pod is seen, or seen with other labels or addresses, or is gone.
+	// changed is closed when a pod is added or deleted, or its labels or
+	// addresses change.
 	changed chan struct{}
 	told    func(namespace, name string, labels identity.Labels)
 	// listed is closed when all pods of the node are known.
 	listed chan struct{}
-	// used are the passing labels that policies ask for; held: that is not known yet.
+	// used holds the passing labels that policies refer to. held means that
+	// these are not known yet.
 	used map[string]bool
 	held bool
 }
 
 type knownPod struct {
-	object *corev1.Pod // slim
+	object *corev1.Pod // stripped by slimPod
 	uid    types.UID
 	labels identity.Labels
 	err    error // why there are no labels
-	// addresses while it runs in a network of its own, ending once it was told to end.
+	// addresses is the result of runningAddresses. ending means that the pod is
+	// terminating.
 	addresses []netip.Addr
 	ending    bool
-	hostPorts []HostPort // which never change
+	hostPorts []HostPort // immutable
 }
 
 // RunningPod is a pod that runs on this node and does not use the host network.
@@ -105,7 +108,7 @@ func (s *Source) PodLabels(ctx context.Context, namespace, name, uid string) (id
 		s.mu.Unlock()
 		switch {
 		case held:
-		case ok && uid != "" && string(pod.uid) != uid: // an earlier one of this name, or a later one
+		case ok && uid != "" && string(pod.uid) != uid: // another pod with the same name
 		case ok && pod.err != nil:
 			return nil, fmt.Errorf("pod %s: %w", key, pod.err)
 		case ok:
@@ -122,7 +125,7 @@ func (s *Source) PodLabels(ctx context.Context, namespace, name, uid string) (id
 	}
 }
 
-// unknownPod says why a pod's labels are not known.
+// unknownPod returns an error that explains why a pod's labels are unknown.
 func (s *Source) unknownPod(key types.NamespacedName, uid string, other bool, err error) error {
 	var why []string
 	if uid != "" {
@@ -184,7 +187,7 @@ func (p *pods) put(_ statedb.WriteTxn, object *corev1.Pod) error {
 	if !had || old.uid != object.UID {
 		of := corev1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: object.Namespace, Name: object.Name, UID: object.UID}
 		for _, what := range left {
-			if !p.cfg.Chained { // else the other plugin answers
+			if !p.cfg.Chained { // otherwise the primary plugin serves host ports
 				p.events.record(of, EventWarning, ReasonUnsupported, what, time.Now())
 			}
 		}
@@ -208,7 +211,8 @@ type HostPort struct {
 	Address netip.Addr
 }
 
-// hostPorts returns a pod's, and what of them is not honoured: a sentence each for the pod's author.
+// hostPorts returns a pod's host ports, and a user-facing message for each
+// unsupported one.
 func hostPorts(pod *corev1.Pod) (ports []HostPort, left []string) {
 	if pod.Spec.HostNetwork {
 		return nil, nil

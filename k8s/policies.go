@@ -27,11 +27,12 @@ type Policies struct {
 	kinds  map[string]*policyKind
 
 	mu sync.Mutex
-	// known is what Tell needs of each policy.
+	// known holds the state that Tell needs for each policy.
 	known map[policy.Ref]knownPolicy
 }
 
-// onDemand are followed once a policy refers to them: they are many, and change often.
+// onDemand lists the kinds that are watched only while a policy refers to them,
+// because they are numerous and change often.
 var onDemand = []manifest.Type{
 	{Kind: policy.KindNode, Resource: "nodes", Versions: []string{"v1"}},
 	{Kind: policy.KindService, Resource: "services", Versions: []string{"v1"}, Namespaced: true},

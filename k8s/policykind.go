@@ -23,14 +23,15 @@ import (
 	"causeway/policy/manifest"
 )
 
-// policyKind follows one kind of objects into documents, as JSON: so fields are seen that
-// this version does not know. It is its reflector's store.
+// policyKind syncs one kind of object into the documents table. It reads
+// unstructured JSON, so that it sees fields unknown to this version. It is its
+// reflector's store.
 type policyKind struct {
 	manifest.Type
 	p       *Policies
 	demand  *demand
 	listed  atomic.Bool
-	version atomic.Int32 // of Versions: the one that is served
+	version atomic.Int32 // index of the served version in Versions
 	failed  atomic.Pointer[error]
 }
 
@@ -86,7 +87,7 @@ func (k *policyKind) note(err error) {
 	case apierrors.IsNotFound(err):
 		err = nil
 	case apierrors.IsForbidden(err) && !k.listed.Load():
-		k.p.UseLabels(nil) // Pods would wait for ever.
+		k.p.UseLabels(nil) // Otherwise pods would wait forever.
 	}
 	k.failed.Store(&err)
 }
@@ -99,7 +100,7 @@ func (k *policyKind) ref(o *unstructured.Unstructured) policy.Ref {
 	return policy.Ref{Cluster: k.p.s.cfg.Cluster, Kind: k.Kind, Namespace: o.GetNamespace(), Name: name}
 }
 
-// document returns an object's, and what of it is left out.
+// document converts an object. The error describes any part that was left out.
 func (k *policyKind) document(o *unstructured.Unstructured) (d policy.Document, err error) {
 	switch k.Kind {
 	case policy.KindNode:

@@ -45,7 +45,7 @@ func referenceTo(o *unstructured.Unstructured) corev1.ObjectReference {
 	return corev1.ObjectReference{APIVersion: o.GetAPIVersion(), Kind: o.GetKind(), Namespace: o.GetNamespace(), Name: o.GetName(), UID: o.GetUID()}
 }
 
-// remember notes a policy's object; nil: it is gone.
+// remember records a policy's object, or forgets it if o is nil.
 func (p *Policies) remember(ref policy.Ref, o *unstructured.Unstructured) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -55,7 +55,7 @@ func (p *Policies) remember(ref policy.Ref, o *unstructured.Unstructured) {
 	}
 	known := knownPolicy{of: referenceTo(o), version: o.GetResourceVersion()}
 	if status, ok := o.Object["status"].(map[string]any); ok {
-		_ = runtime.DefaultUnstructuredConverter.FromUnstructured(status, &known.status) // What is no condition is replaced.
+		_ = runtime.DefaultUnstructuredConverter.FromUnstructured(status, &known.status) // An invalid status is overwritten.
 	}
 	p.known[ref] = known
 }

@@ -18,10 +18,11 @@ import (
 )
 
 const (
-	// podAnswerTTL is how long an answer about a pod is used again: who can't connect looks a name up many times a second.
+	// podAnswerTTL is how long a pod lookup is cached. A client that cannot
+	// connect resolves the name many times per second.
 	podAnswerTTL  = 2 * time.Second
 	lookupTimeout = 5 * time.Second
-	// maxDNS is the longest message of DNS, in bytes (RFC 1035, 4.2.2).
+	// maxDNS is the maximum size of a DNS message, in bytes (RFC 1035, 4.2.2).
 	maxDNS = 1<<16 - 1
 )
 
@@ -45,7 +46,7 @@ func podResolver(service, namespace string, get func(ctx context.Context, name s
 	return &net.Resolver{PreferGo: true, Dial: p.dial}
 }
 
-// podNames is a DNS server for pods' names, within this process.
+// podNames is an in-process DNS server for pod names.
 type podNames struct {
 	suffix string
 	get    func(ctx context.Context, name string) (*corev1.Pod, error)
@@ -60,7 +61,8 @@ type podAnswer struct {
 	until     time.Time
 }
 
-// dial returns a connection that net's resolver speaks DNS over a stream on, since it is no net.PacketConn: a message follows its length in two bytes.
+// dial returns a connection to the in-process server. It is not a net.PacketConn,
+// so the resolver uses TCP framing: a two-byte length precedes each message.
 func (p *podNames) dial(_ context.Context, network, server string) (net.Conn, error) {
 	ours, theirs := net.Pipe()
 	go func() {
@@ -70,7 +72,7 @@ func (p *podNames) dial(_ context.Context, network, server string) (net.Conn, er
 		_ = ours.SetDeadline(time.Now().Add(lookupTimeout))
 		query, err := readMessage(ours)
 		if err != nil {
-			return // who asked has gone
+			return // the client is gone
 		}
 		answer, err := p.answer(ctx, query)
 		if err == nil && answer == nil {
@@ -83,7 +85,7 @@ func (p *podNames) dial(_ context.Context, network, server string) (net.Conn, er
 	return theirs, nil
 }
 
-// answer returns nil for what is no pod's name.
+// answer returns the response to a query for a pod name, or nil for other queries.
 func (p *podNames) answer(ctx context.Context, query []byte) ([]byte, error) {
 	var m dnsmessage.Message
 	if err := m.Unpack(query); err != nil {
@@ -138,7 +140,7 @@ func (p *podNames) find(ctx context.Context, name string) podAnswer {
 	return found
 }
 
-// forward asks a real server.
+// forward sends a query to a real DNS server.
 func forward(ctx context.Context, network, server string, query []byte) ([]byte, error) {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, network, server)

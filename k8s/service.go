@@ -12,7 +12,8 @@ import (
 	"causeway/lb"
 )
 
-// Labels of Services that kube-proxy leaves alone, whatever their values are: one that a proxy of its own serves, and one that nobody shall serve
+// kube-proxy ignores Services with these labels, whatever their values. The first
+// means that another proxy serves the Service, and the second that none should
 // (https://kubernetes.io/docs/reference/labels-annotations-taints/#servicekubernetesioservice-proxy-name).
 const (
 	labelServiceProxyName = "service.kubernetes.io/service-proxy-name"
@@ -38,24 +39,27 @@ const (
 	ReasonConflict = "ConflictBetweenClusters"
 )
 
-// remark is what of a Service could not be honoured.
+// remark describes a part of a Service that cannot be applied.
 type remark struct {
 	reason, message string
 }
 
-// refused tells whether the author has to change something; else it is Causeway that cannot do it.
+// refused reports whether the Service's author must fix something, as opposed
+// to a limitation of Causeway.
 func (r remark) refused() bool { return r.reason != ReasonUnsupported }
 
-// serviceRow turns a Service, as the API server has it, into a row of the services table without its cluster. ok is false for one that is not
-// Causeway's to serve: ExternalName, which is a matter of DNS, and one whose labels say so.
+// serviceRow converts a Kubernetes Service to a row of the services table,
+// without its cluster. ok is false if Causeway must not serve it, because it
+// has type ExternalName or its labels opt out.
 //
-// Causeway's annotations count together or not at all. If one is refused, the Service goes on as it was before, former (nil if it is new, which then is
-// neither global nor balanced at L7); what it is in Kubernetes' own terms always follows its spec. A row has no selector: EndpointSlices say which
-// its backends are.
+// Causeway's annotations apply all or nothing. If one is invalid, the row keeps
+// the annotations of former. For a new Service, former is nil, and the row is
+// neither global nor balanced at L7. Native Kubernetes fields always follow the
+// spec. The row has no selector, because its backends come from EndpointSlices.
 func serviceRow(s *corev1.Service, former *lb.Service) (row lb.Service, remarks []remark, ok bool) {
 	_, others := s.Labels[labelServiceProxyName]
 	_, nobodys := s.Labels[labelHeadless]
-	nobodys = nobodys && s.Spec.ClusterIP != corev1.ClusterIPNone // Of one that is headless in truth names lead to the backends, in all clusters.
+	nobodys = nobodys && s.Spec.ClusterIP != corev1.ClusterIPNone // A truly headless Service still needs a row for cross-cluster DNS.
 	if s.Spec.Type == corev1.ServiceTypeExternalName || others || nobodys {
 		return lb.Service{}, nil, false
 	}
@@ -111,17 +115,18 @@ func rowPort(p corev1.ServicePort) (lb.ServicePort, bool) {
 		port.AppProtocol = *p.AppProtocol
 	}
 	switch {
-	case p.TargetPort.Type == intstr.String: // slices have its number
+	case p.TargetPort.Type == intstr.String: // the number comes from the slices
 	case p.TargetPort.IntVal != 0:
 		port.TargetPort = uint16(p.TargetPort.IntVal)
-	default: // a headless Service's may be missing
+	default: // a headless Service may omit it
 		port.TargetPort = port.Port
 	}
 	return port, true
 }
 
-// externalIPs are those that a load balancer leads to the nodes unchanged, and spec.externalIPs, which everybody may use. Restricted are the others, if the
-// Service has source ranges.
+// externalIPs returns spec.externalIPs and the load balancer IPs that reach the
+// nodes without DNAT. If the Service has source ranges, only the latter are
+// restricted.
 func externalIPs(s *corev1.Service, unsupported func(string, ...any)) (addresses, restricted []netip.Addr) {
 	addresses = parseAddresses(s.Spec.ExternalIPs, "externalIPs", unsupported)
 	if s.Spec.Type != corev1.ServiceTypeLoadBalancer {
@@ -145,8 +150,9 @@ func externalIPs(s *corev1.Service, unsupported func(string, ...any)) (addresses
 	return addresses, restricted
 }
 
-// sourceRanges reads spec.loadBalancerSourceRanges. The API server allows spaces around them, and bits beyond a prefix. In place of one that cannot be read there is
-// one that nobody is in: its family stays restricted.
+// sourceRanges parses spec.loadBalancerSourceRanges. The API server allows
+// surrounding spaces and host bits. An invalid range is replaced by one that
+// matches no client, so that its family stays restricted.
 func sourceRanges(texts []string, unsupported func(string, ...any)) (ranges []netip.Prefix) {
 	for _, text := range texts {
 		r, err := netip.ParsePrefix(strings.TrimSpace(text))
@@ -162,7 +168,7 @@ func sourceRanges(texts []string, unsupported func(string, ...any)) (ranges []ne
 	return ranges
 }
 
-// parseAddresses reads the addresses of a field, less those that cannot be a service's.
+// parseAddresses parses a field's addresses, skipping invalid service IPs.
 func parseAddresses(texts []string, field string, unsupported func(string, ...any)) (addresses []netip.Addr) {
 	for _, text := range texts {
 		a, err := netip.ParseAddr(text)
@@ -180,7 +186,8 @@ func parseAddresses(texts []string, field string, unsupported func(string, ...an
 	return addresses
 }
 
-// annotate adds what a Service's annotations say, or what they said before if they are refused.
+// annotate applies a Service's annotations to row. If they are invalid, it
+// applies those of former.
 func annotate(row *lb.Service, annotations map[string]string, former *lb.Service) (remarks []remark) {
 	// Read as an allow list, a deny list would admit exactly the wrong clients.
 	if strings.EqualFold(annotations["service.cilium.io/src-ranges-policy"], "deny") {
@@ -215,7 +222,8 @@ func annotate(row *lb.Service, annotations map[string]string, former *lb.Service
 // poolAnnotations request addresses from the pool. Only the controller reads them.
 var poolAnnotations = []string{"causeway.io/load-balancer-ips", "lbipam.cilium.io/ips", "io.cilium/lb-ipam-ips"}
 
-// ourAnnotations are those that mean something to Causeway, or are meant to.
+// ourAnnotations returns the annotations with a Causeway or Cilium prefix,
+// except for poolAnnotations.
 func ourAnnotations(annotations map[string]string) map[string]string {
 	var ours map[string]string
 	for key, value := range annotations {

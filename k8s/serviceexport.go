@@ -14,23 +14,25 @@ import (
 	"causeway/lb"
 )
 
-// exportState is what comes of a ServiceExport. The zero one is of a cluster that has none.
+// exportState is the result of evaluating a ServiceExport. The zero value means
+// that the cluster has none.
 type exportState struct {
-	// invalid is why the Service cannot be exported, and reason that as a condition has it; "" if it can.
+	// reason and invalid are the condition reason and message if the Service
+	// cannot be exported, and "" otherwise.
 	reason  v1beta1.ServiceExportConditionReason
 	invalid string
-	// export is what other clusters are told, if it is valid.
+	// export is published to other clusters if it is valid.
 	export lb.Export
 	there  bool
-	// merged is what all clusters' exports make together; nothing if there are none.
+	// merged combines the exports of all clusters, if any.
 	merged lb.Import
-	// problem is why this cluster does not have the service although it is exported.
+	// problem is why this cluster cannot provide the exported service.
 	problem error
 }
 
 func (s *exportState) valid() bool { return s.there && s.invalid == "" }
 
-// exported says what a ServiceExport means.
+// exported evaluates a ServiceExport.
 func (m *multicluster) exported(ctx context.Context, e *v1beta1.ServiceExport) (exportState, error) {
 	service, err := m.object(ctx, lb.Name{Namespace: e.Namespace, Name: e.Name})
 	if err != nil {
@@ -39,7 +41,7 @@ func (m *multicluster) exported(ctx context.Context, e *v1beta1.ServiceExport) (
 	return exportOf(e, service), nil
 }
 
-// exportOf reads what a ServiceExport and its Service say; service is nil if there is none.
+// exportOf evaluates a ServiceExport and its Service, which may be nil.
 func exportOf(e *v1beta1.ServiceExport, service *corev1.Service) exportState {
 	state := exportState{there: true}
 	switch {
@@ -71,7 +73,8 @@ func exportOf(e *v1beta1.ServiceExport, service *corev1.Service) exportState {
 	return state
 }
 
-// ownExport returns this cluster's ServiceExport of what a derived Service is of; nil if there is none. Needs Source.mu; m may be nil.
+// ownExport returns the local ServiceExport behind a derived Service, or nil.
+// Source.mu must be held. m may be nil.
 func (m *multicluster) ownExport(derived lb.Name) *v1beta1.ServiceExport {
 	if m == nil {
 		return nil
@@ -79,7 +82,7 @@ func (m *multicluster) ownExport(derived lb.Name) *v1beta1.ServiceExport {
 	return m.exports[derived]
 }
 
-// report has a ServiceExport say what came of it.
+// report writes a ServiceExport's status.
 func (m *multicluster) report(ctx context.Context, e *v1beta1.ServiceExport, state exportState) error {
 	now := conditions(e.Status.Conditions, e.Generation, state.conditions()...)
 	if sameConditions(e.Status.Conditions, now) {
@@ -89,7 +92,7 @@ func (m *multicluster) report(ctx context.Context, e *v1beta1.ServiceExport, sta
 	status := newStatus(v1beta1.ServiceExportKindName, e, v1beta1.ServiceExportStatus{Conditions: now})
 	if err := apply(ctx, m.mcs, v1beta1.ServiceExportPluralName, "status", lb.Name{Namespace: e.Namespace, Name: e.Name}, status, written); err != nil {
 		if apierrors.IsNotFound(err) {
-			return nil // it was deleted meanwhile
+			return nil // deleted concurrently
 		}
 		return err
 	}
@@ -102,7 +105,7 @@ func (m *multicluster) report(ctx context.Context, e *v1beta1.ServiceExport, sta
 	return nil
 }
 
-// conditions are a ServiceExport's, without times.
+// conditions returns the ServiceExport's conditions, without timestamps.
 func (s *exportState) conditions() []metav1.Condition {
 	condition := func(kind v1beta1.ServiceExportConditionType, status metav1.ConditionStatus, reason v1beta1.ServiceExportConditionReason, message string) metav1.Condition {
 		return metav1.Condition{Type: string(kind), Status: status, Reason: string(reason), Message: message}
@@ -129,10 +132,12 @@ func (s *exportState) conditions() []metav1.Condition {
 	return []metav1.Condition{condition(v1beta1.ServiceExportConditionValid, metav1.ConditionTrue, v1beta1.ServiceExportReasonValid, ""), ready, conflict}
 }
 
-// maxConditionMessage is more than anybody reads, in bytes; the API server takes 32768 characters.
+// maxConditionMessage limits a message to a readable length, in bytes. The API
+// server allows 32768 characters.
 const maxConditionMessage = 4096
 
-// conditions returns what is said of an object's generation, with the times of before where a status is as it was.
+// conditions completes now for an object's generation. Conditions with an
+// unchanged status keep their transition time from before.
 func conditions(before []metav1.Condition, generation int64, now ...metav1.Condition) []metav1.Condition {
 	for i := range now {
 		c := &now[i]
@@ -147,7 +152,8 @@ func conditions(before []metav1.Condition, generation int64, now ...metav1.Condi
 	return now
 }
 
-// sameConditions tells whether an object has them all. Those of other types are somebody else's.
+// sameConditions reports whether has contains all of want. Other condition
+// types belong to other controllers.
 func sameConditions(has, want []metav1.Condition) bool {
 	return !slices.ContainsFunc(want, func(c metav1.Condition) bool {
 		old := meta.FindStatusCondition(has, c.Type)

@@ -22,16 +22,17 @@ import (
 	"causeway/lb"
 )
 
-// annotationDerived names, on a ServiceImport, the Service that is derived of it.
+// annotationDerived on a ServiceImport names its derived Service.
 const annotationDerived = "multicluster.kubernetes.io/derived-service"
 
-// service brings a multi-cluster service into step: its ServiceImport, its derived Service, and what its ServiceExport says.
+// service reconciles a multi-cluster service: its ServiceImport, its derived
+// Service and its ServiceExport's status.
 func (m *multicluster) service(ctx context.Context, read statedb.ReadTxn, key lb.Name) error {
 	m.mu.Lock()
 	export, imported, usable := m.exports[key], m.imports[key], m.namespaces[key.Namespace]
 	m.mu.Unlock()
 	if !usable {
-		return nil // what is there goes with the namespace
+		return nil // its objects are deleted with the namespace
 	}
 	if export != nil && export.DeletionTimestamp != nil {
 		export = nil
@@ -51,7 +52,7 @@ func (m *multicluster) service(ctx context.Context, read statedb.ReadTxn, key lb
 		name = imported.Name
 		for _, c := range imported.Status.Clusters {
 			if _, known := exports[c.Cluster]; !known && c.Cluster != m.Source.cfg.Cluster && !m.cfg.Settled(c.Cluster) {
-				exports[c.Cluster] = lastKnown(imported) // it may still export: Changed says when that is known
+				exports[c.Cluster] = lastKnown(imported) // it may still export; Changed fires once that is known
 			}
 		}
 	}
@@ -71,7 +72,8 @@ func (m *multicluster) service(ctx context.Context, read statedb.ReadTxn, key lb
 	return m.report(ctx, export, state)
 }
 
-// lastKnown returns what a ServiceImport says as the oldest export of a cluster: it keeps all as it is for as long as nobody knows what that cluster exports.
+// lastKnown reconstructs an export from a ServiceImport. It counts as the oldest
+// export, so the import stays unchanged while an exporting cluster has not synced.
 func lastKnown(i *v1beta1.ServiceImport) lb.Export {
 	e := lb.Export{
 		Headless: i.Spec.Type == v1beta1.Headless, SessionAffinity: sessionAffinity(&corev1.ServiceSpec{SessionAffinity: i.Spec.SessionAffinity, SessionAffinityConfig: i.Spec.SessionAffinityConfig}),
@@ -87,7 +89,8 @@ func lastKnown(i *v1beta1.ServiceImport) lb.Export {
 	return e
 }
 
-// others returns what other clusters export under a derived Service's name, and the name of the service.
+// others returns the service name and the remote clusters' exports for a
+// derived Service.
 func (m *multicluster) others(read statedb.ReadTxn, key lb.Name) (name string, exports map[string]lb.Export) {
 	exports = map[string]lb.Export{}
 	for _, s := range m.Source.cfg.Tables.ServicesNamed(read, key) {
@@ -99,10 +102,11 @@ func (m *multicluster) others(read statedb.ReadTxn, key lb.Name) (name string, e
 	return name, exports
 }
 
-// withdraw deletes what there is of a service that no cluster exports: the ServiceImport last, by which the rest is found.
+// withdraw deletes the objects of a service that no cluster exports. The
+// ServiceImport goes last, because a retry finds the others through it.
 func (m *multicluster) withdraw(ctx context.Context, key lb.Name, imported *v1beta1.ServiceImport) error {
 	if imported == nil || imported.Annotations[annotationDerived] != key.Name {
-		return nil // or somebody else's
+		return nil // absent, or not ours
 	}
 	if err := remove(ctx, m.leading, "services", key); err != nil {
 		return err
@@ -110,9 +114,9 @@ func (m *multicluster) withdraw(ctx context.Context, key lb.Name, imported *v1be
 	return remove(ctx, m.mcs, v1beta1.ServiceImportPluralName, lb.Name{Namespace: key.Namespace, Name: imported.Name})
 }
 
-// provide has this cluster have a service that some export.
+// provide creates or updates the local objects of an exported service.
 func (m *multicluster) provide(ctx context.Context, name lb.Name, state exportState, imported *v1beta1.ServiceImport) error {
-	if imported == nil { // It owns the derived Service, whose address it gets then.
+	if imported == nil { // Create the import first, as the derived Service's owner. Its IPs follow below.
 		derived, err := m.object(ctx, lb.DerivedName(name))
 		if err != nil {
 			return err
@@ -141,7 +145,7 @@ func (m *multicluster) provide(ctx context.Context, name lb.Name, state exportSt
 	return errors.Join(failed, err)
 }
 
-// applyImport writes a ServiceImport, or its status, and returns what is there then.
+// applyImport writes a ServiceImport or its status, and returns the result.
 func (m *multicluster) applyImport(ctx context.Context, name lb.Name, part string, o any) (*v1beta1.ServiceImport, error) {
 	written := &v1beta1.ServiceImport{}
 	if err := apply(ctx, m.mcs, v1beta1.ServiceImportPluralName, part, name, o, written); err != nil {
@@ -150,13 +154,13 @@ func (m *multicluster) applyImport(ctx context.Context, name lb.Name, part strin
 	written.ManagedFields = nil
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if _, there := m.imports[lb.DerivedName(name)]; there { // else it is new, or was deleted meanwhile: the watch says which
+	if _, there := m.imports[lb.DerivedName(name)]; there { // otherwise it is new or was deleted, which the watch will report
 		m.imports[lb.DerivedName(name)] = written
 	}
 	return written, nil
 }
 
-// newStatus is what is applied of an object of MCS-API when nothing but its status is.
+// newStatus returns a server-side apply body for an MCS-API object's status.
 func newStatus(kind string, of metav1.Object, status any) any {
 	return map[string]any{
 		"apiVersion": v1beta1.GroupVersion.String(), "kind": kind, "status": status,
@@ -164,7 +168,8 @@ func newStatus(kind string, of metav1.Object, status any) any {
 	}
 }
 
-// serviceImport is what a ServiceImport says; derived is nil if there is no such Service yet.
+// serviceImport returns the desired ServiceImport. derived is nil if that
+// Service does not exist yet.
 func serviceImport(name lb.Name, merged lb.Import, derived *corev1.Service) *v1beta1.ServiceImport {
 	annotations := map[string]string{}
 	maps.Copy(annotations, merged.Annotations)
@@ -196,7 +201,8 @@ func serviceImport(name lb.Name, merged lb.Import, derived *corev1.Service) *v1b
 	return o
 }
 
-// sameImport tells whether a ServiceImport says what it shall. What others have added to its metadata is theirs.
+// sameImport reports whether has matches want, ignoring labels and annotations
+// that others added.
 func sameImport(has, want *v1beta1.ServiceImport) bool {
 	return reflect.DeepEqual(has.Spec, want.Spec) && contains(has.Labels, want.Labels) && contains(has.Annotations, want.Annotations)
 }
@@ -223,17 +229,18 @@ func importStatus(imported *v1beta1.ServiceImport, merged lb.Import, err error) 
 	return status
 }
 
-// errNoFamily says that a cluster cannot have a multi-cluster service.
+// errNoFamily means that the cluster supports none of a multi-cluster service's
+// IP families.
 var errNoFamily = errors.New("the API server assigned no cluster IP in the service's IP families")
 
-// derive has the derived Service be there, and returns it.
+// derive creates or updates the derived Service, and returns it.
 func (m *multicluster) derive(ctx context.Context, name lb.Name, state exportState, owner types.UID) (*corev1.Service, error) {
 	key := lb.DerivedName(name)
 	has, err := m.object(ctx, key)
 	if err != nil {
 		return nil, err
 	}
-	if has != nil && (has.Spec.ClusterIP == corev1.ClusterIPNone) != state.merged.Headless { // which cannot be changed
+	if has != nil && (has.Spec.ClusterIP == corev1.ClusterIPNone) != state.merged.Headless { // immutable field
 		if err := remove(ctx, m.leading, "services", key); err != nil {
 			return nil, err
 		}
@@ -241,10 +248,10 @@ func (m *multicluster) derive(ctx context.Context, name lb.Name, state exportSta
 	}
 	first := families(state.merged.Families)
 	if has != nil && len(has.Spec.IPFamilies) > 0 && slices.Contains(first, has.Spec.IPFamilies[0]) {
-		first = has.Spec.IPFamilies[:1] // it stays
+		first = has.Spec.IPFamilies[:1] // keep the primary family
 	}
 	if len(first) == 0 {
-		first = []corev1.IPFamily{""} // the cluster's
+		first = []corev1.IPFamily{""} // the cluster's default
 	}
 	for _, family := range first {
 		want := derivedService(name, state, owner, family)
@@ -253,7 +260,7 @@ func (m *multicluster) derive(ctx context.Context, name lb.Name, state exportSta
 		}
 		written := &corev1.Service{}
 		err = apply(ctx, m.leading, "services", "", key, want, written)
-		if has != nil && apierrors.IsInvalid(err) { // as what shall be another cannot be changed
+		if has != nil && apierrors.IsInvalid(err) { // an immutable field changed
 			if err = remove(ctx, m.leading, "services", key); err == nil {
 				err = apply(ctx, m.leading, "services", "", key, want, written)
 			}
@@ -269,7 +276,8 @@ func (m *multicluster) derive(ctx context.Context, name lb.Name, state exportSta
 	return nil, fmt.Errorf("%w: %w", errNoFamily, err)
 }
 
-// derivedService is a derived Service whose first cluster IP is of a family; "" is the cluster's to choose.
+// derivedService returns the desired derived Service with the given primary IP
+// family; "" selects the cluster's default.
 func derivedService(name lb.Name, state exportState, owner types.UID, family corev1.IPFamily) *corev1.Service {
 	key, merged := lb.DerivedName(name), state.merged
 	o := &corev1.Service{
@@ -288,7 +296,7 @@ func derivedService(name lb.Name, state exportState, owner types.UID, family cor
 	}
 	for _, p := range merged.Ports {
 		port := corev1.ServicePort{Name: p.Name, Protocol: corev1.Protocol(p.Protocol), Port: int32(p.Port)}
-		port.TargetPort.IntVal = port.Port // nobody goes by it, but it must be something
+		port.TargetPort.IntVal = port.Port // required, but unused
 		o.Spec.Ports = append(o.Spec.Ports, port)
 	}
 	if family != "" {
@@ -306,7 +314,8 @@ func derivedService(name lb.Name, state exportState, owner types.UID, family cor
 	return o
 }
 
-// sameDerived tells whether a derived Service, as slimService leaves it, is as it shall be.
+// sameDerived reports whether a derived Service, stripped by slimService,
+// matches want.
 func sameDerived(has, want *corev1.Service) bool {
 	policy := func(s *corev1.Service) string {
 		return string(value(s.Spec.IPFamilyPolicy)) + string(value(s.Spec.InternalTrafficPolicy))
@@ -336,7 +345,8 @@ func families(of []string) (out []corev1.IPFamily) {
 	return out
 }
 
-// apply writes an object, or a part of it such as its status, on the server's side, whether it is there or not, and reads into written what is there then.
+// apply creates or updates an object or its subresource part by server-side
+// apply, and decodes the result into written.
 func apply(ctx context.Context, client rest.Interface, resource, part string, name lb.Name, o any, written runtime.Object) error {
 	body, err := json.Marshal(o)
 	if err != nil {
@@ -351,7 +361,7 @@ func apply(ctx context.Context, client rest.Interface, resource, part string, na
 	return explain(err, resource, name)
 }
 
-// remove deletes an object, if it is there.
+// remove deletes an object if it exists.
 func remove(ctx context.Context, client rest.Interface, resource string, name lb.Name) error {
 	err := client.Delete().Namespace(name.Namespace).Resource(resource).Name(name.Name).Do(ctx).Error()
 	if apierrors.IsNotFound(err) {
@@ -360,7 +370,8 @@ func remove(ctx context.Context, client rest.Interface, resource string, name lb
 	return explain(err, resource, name)
 }
 
-// explain adds to an API server's error which object it is about, and tells that a type is not installed from everything else.
+// explain adds the object's name to an API error. It returns errNotServed if
+// the resource is not installed.
 func explain(err error, resource string, name lb.Name) error {
 	switch {
 	case err == nil:

@@ -12,10 +12,10 @@ import (
 	"causeway/lb"
 )
 
-// services writes the Services into the services table. Needs Source.mu.
+// services syncs Services into the services table. Source.mu guards it.
 type services struct {
 	*Source
-	// known are the Services that there are, whether they have a row or not.
+	// known holds all existing Services, including those without a row.
 	known map[lb.Name]types.UID
 }
 
@@ -42,14 +42,15 @@ func (s *services) put(txn statedb.WriteTxn, object *corev1.Service) error {
 	t, name := s.cfg.Tables, lb.Name{Namespace: object.Namespace, Name: object.Name}
 	key := s.cfg.Cluster + "/" + name.String()
 	var former *lb.Service
-	// Another Service of the same name, which there was while nobody looked, says nothing of this one.
+	// Ignore the row if it belongs to an earlier Service with the same name,
+	// whose deletion was missed.
 	if row, _, ok := t.Services.Get(txn, t.Services.ByKey(key)); ok && s.known[name] == object.UID {
 		former = &row.Object
 	}
 	s.known[name] = object.UID
 	s.joined.sawService(name)
 	row, remarks, ok := serviceRow(object, former)
-	if _, derived := row.DerivedOf(); !derived { // which has no author
+	if _, derived := row.DerivedOf(); !derived { // a derived Service has no author to notify
 		s.show(name, remarks)
 	}
 	if !ok {
@@ -71,7 +72,7 @@ func (s *services) remove(txn statedb.WriteTxn, name lb.Name) error {
 	return table.Remove(txn, s.cfg.Tables.Services, s.cfg.Cluster+"/"+name.String())
 }
 
-// show tells the Service's author what of it is not honoured.
+// show reports a Service's remarks as Events and refusals.
 func (s *services) show(name lb.Name, remarks []remark) {
 	refused := false
 	for _, r := range remarks {
@@ -86,8 +87,8 @@ func (s *services) show(name lb.Name, remarks []remark) {
 	}
 }
 
-// refusalKey is how a Service is named among the refusals.
+// refusalKey returns a Service's key in the refusals.
 func refusalKey(name lb.Name) string { return "Service " + name.String() }
 
-// sameService compares rows in full.
+// sameService reports whether all fields are equal.
 func sameService(a, b lb.Service) bool { return reflect.DeepEqual(a, b) }

@@ -37,13 +37,14 @@ type Source struct {
 	rest   *rest.Config
 	core   rest.Interface
 	slices rest.Interface
-	// wireSlices is slices for reading them as wireSlice.
+	// wireSlices is like slices, but decodes into wireSlice.
 	wireSlices rest.Interface
-	// mcs is for the types of MCS-API, and leading for Services, both for what one agent of a cluster does.
+	// mcs (for MCS-API types) and leading (for Services) are the leader agent's
+	// clients.
 	mcs, leading rest.Interface
 	api          contact
 	events       *recorder
-	policies     *Policies // nil unless they are followed
+	policies     *Policies // nil unless policies are watched
 	names        nodeNames
 
 	synced chan struct{}
@@ -52,23 +53,26 @@ type Source struct {
 	services       *services
 	endpointSlices *endpointSlices
 	pods           *pods
-	// node: there is a Node of this node's name, as far as nodesListed; own is what it says, and onNode is told.
+	// node reports whether this agent's Node exists, once nodesListed is set.
+	// own is its state, and onNode receives the changes.
 	node, nodesListed bool
 	own               OwnNode
 	onNode            func(OwnNode)
-	// joined is what Multicluster knows; nil unless it runs here.
+	// joined is Multicluster's state, or nil unless it runs on this agent.
 	joined *multicluster
-	// first are the lists that were read before all were.
+	// first holds the initial lists until all kinds have been listed.
 	first map[string]func(statedb.WriteTxn) error
-	// gathered are changes that wait for the next transaction, and due tells that there will be one.
+	// gathered holds the changes for the next transaction. due means that one
+	// is scheduled.
 	gathered []func(statedb.WriteTxn) error
 	due      bool
-	pace     *rate.Limiter // of transactions with changes
+	pace     *rate.Limiter // limits transactions
 }
 
-// A watch brings each change alone, but what follows from rows is done for all that have changed since, on this node and on all others. So
-// there are at most changeRate transactions in a second, and changeBurst without a pause: a cluster in turmoil costs no more than that, and a change that
-// comes alone waits for nothing.
+// A watch delivers changes one by one, but their consumers, on this node and
+// all others, process them in batches. Limiting transactions to changeRate per
+// second, with bursts of changeBurst, bounds the cost of heavy churn without
+// delaying an isolated change.
 const (
 	changeRate  = 10
 	changeBurst = 20
@@ -112,7 +116,7 @@ func (s *Source) Run(ctx context.Context) error {
 		},
 		put:    func(_ statedb.WriteTxn, node *corev1.Node) error { s.sawNode(node); return nil },
 		drop:   func(statedb.WriteTxn, *corev1.Node) error { s.sawNode(nil); return nil },
-		tables: true, // What rows mean to this node depends on its zone.
+		tables: true, // The zone affects how rows are interpreted.
 	})
 	if s.policies != nil {
 		s.policies.run(ctx, tasks)
@@ -122,26 +126,27 @@ func (s *Source) Run(ctx context.Context) error {
 	return tasks.Wait()
 }
 
-// object is a pointer to a kind of object of the API server.
+// object is a pointer to an API type.
 type object interface {
 	runtime.Object
 	metav1.Object
 }
 
-// kind is a kind of object that is followed, and what becomes of it. all, put and drop are called with Source.mu held.
+// kind describes a watched resource and its handlers. all, put and drop are
+// called with Source.mu held.
 type kind[T object] struct {
 	name   string // as in URLs
 	fields fields.Selector
 	labels string
 	// crd names the CRD of a custom resource, which may not be installed.
 	crd string
-	// slim drops what nobody looks at.
+	// slim strips unused fields.
 	slim func(T)
-	// all brings what there was before into step with all objects that there are now.
+	// all replaces the previous state with a complete list.
 	all  func(statedb.WriteTxn, []T) error
 	put  func(statedb.WriteTxn, T) error
 	drop func(statedb.WriteTxn, T) error
-	// tables: it has rows, or says what they mean.
+	// tables means that the kind writes rows or affects their meaning.
 	tables bool
 }
 
@@ -162,11 +167,11 @@ func follow[T object](ctx context.Context, tasks *errgroup.Group, s *Source, cli
 	})
 }
 
-// store is where a reflector puts what it gets.
+// store is a reflector's store.
 type store[T object] struct {
 	s    *Source
 	kind kind[T]
-	ctx  context.Context // Run's, while the store waits for other kinds
+	ctx  context.Context // Run's context, for waiting on other kinds
 }
 
 func (st *store[T]) Add(o any) error    { return st.one(o, st.kind.put) }
@@ -217,12 +222,14 @@ func (st *store[T]) Replace(list []any, _ string) error {
 	return st.s.replace(st.ctx, st.kind.name, all)
 }
 
-// replace applies a list of what has rows: at first not before all such kinds have been listed, so that nobody sees services without backends.
+// replace applies the list of a table kind. The initial lists are held back
+// until all table kinds have one, so that readers never see services without
+// their backends.
 func (s *Source) replace(ctx context.Context, name string, all func(statedb.WriteTxn) error) error {
 	s.mu.Lock()
 	if closed(s.synced) {
 		defer s.mu.Unlock()
-		return errors.Join(s.applyGathered(), s.transact(all)) // What was gathered is older than the list.
+		return errors.Join(s.applyGathered(), s.transact(all)) // The gathered changes predate the list.
 	}
 	s.first[name] = all
 	if len(s.first) < tableKinds {
@@ -249,10 +256,11 @@ func (s *Source) replace(ctx context.Context, name string, all func(statedb.Writ
 	return err
 }
 
-// tableKinds is how many kinds have rows, or say what rows mean.
+// tableKinds is the number of kinds that set kind.tables.
 const tableKinds = 3
 
-// change applies a change at once, or with those that come until the next transaction may be. Needs mu.
+// change applies f immediately if the rate limit allows, and otherwise in the
+// next batch. s.mu must be held.
 func (s *Source) change(ctx context.Context, f func(statedb.WriteTxn) error) error {
 	s.gathered = append(s.gathered, f)
 	if s.due {
@@ -267,13 +275,14 @@ func (s *Source) change(ctx context.Context, f func(statedb.WriteTxn) error) err
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.due = false; ctx.Err() == nil {
-			_ = s.applyGathered() // which has logged it
+			_ = s.applyGathered() // it logs errors
 		}
 	})
 	return nil
 }
 
-// applyGathered applies what has been gathered, in the order in which it came. What fails does not keep the others from the tables. Needs mu.
+// applyGathered applies the gathered changes in order. One failure does not
+// block the others. s.mu must be held.
 func (s *Source) applyGathered() error {
 	changes := s.gathered
 	if s.gathered = nil; len(changes) == 0 {
@@ -314,7 +323,7 @@ func closed(c <-chan struct{}) bool {
 	}
 }
 
-// What nobody looks at.
+// The slim functions strip unused fields.
 
 func slimMeta(m *metav1.ObjectMeta) {
 	*m = metav1.ObjectMeta{Namespace: m.Namespace, Name: m.Name, UID: m.UID, ResourceVersion: m.ResourceVersion, Labels: m.Labels}

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// wireSlice is an EndpointSlice whose endpoints are still the bytes that came over the wire: the API server sends all of them whenever one has changed, and only
-// that one need be read.
+// wireSlice is an EndpointSlice whose endpoints are still encoded. The API server
+// sends all endpoints when one changes, and only that one needs decoding.
 type wireSlice struct {
 	metav1.TypeMeta
 	metav1.ObjectMeta
@@ -55,7 +55,7 @@ func (s *wireSlice) DeepCopyObject() runtime.Object {
 	return &c
 }
 
-// wireSliceList is an EndpointSliceList of such.
+// wireSliceList is an EndpointSliceList of wireSlices.
 type wireSliceList struct {
 	metav1.TypeMeta
 	metav1.ListMeta
@@ -82,7 +82,8 @@ func (l *wireSliceList) DeepCopyObject() runtime.Object {
 	return &c
 }
 
-// eachField goes over the fields of a message of Protocol Buffers that are messages, strings or bytes; others are skipped.
+// eachField calls f for each length-delimited field of a protobuf message, and
+// skips the others.
 func eachField(data []byte, f func(protowire.Number, []byte) error) error {
 	for len(data) > 0 {
 		number, kind, n := protowire.ConsumeTag(data)

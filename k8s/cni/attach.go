@@ -13,7 +13,8 @@ import (
 	"causeway/agent/api"
 )
 
-// add connects a pod: the first plugin of a chain makes its interface.
+// add handles ADD. Unless it is chained, the plugin must be first, because it
+// creates the pod's interface.
 func (p *Plugin) add(ctx context.Context, c *call) error {
 	if c.conf.Chained {
 		return c.addChained(ctx)
@@ -32,7 +33,8 @@ func (p *Plugin) add(ctx context.Context, c *call) error {
 	return types.PrintResult(result, c.conf.CNIVersion)
 }
 
-// attach has the agent make the pod's interface, or take over one that was given addresses.
+// attach asks the agent to create the pod's interface, or to adopt an existing
+// one that has the given addresses.
 func (c *call) attach(ctx context.Context, pod *pod, given []netip.Addr) (result *types100.Result, err error) {
 	req := api.EndpointRequest{
 		Namespace: string(pod.K8S_POD_NAMESPACE), Name: string(pod.K8S_POD_NAME), UID: string(pod.K8S_POD_UID),
@@ -52,7 +54,8 @@ func (c *call) attach(ctx context.Context, pod *pod, given []netip.Addr) (result
 	return result, err
 }
 
-// resultOf returns a pod as the specification has it: the node's end of its link, then the pod's, and addresses of the latter.
+// resultOf returns an endpoint's CNI result: the host-side interface, the pod's
+// interface, and the latter's addresses and routes.
 func resultOf(ep *api.Endpoint, dns types.DNS) *types100.Result {
 	result := &types100.Result{
 		CNIVersion: types100.ImplementedSpecVersion,
@@ -83,7 +86,8 @@ func prefixNet(p netip.Prefix) net.IPNet {
 	return net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// attachmentOf returns which sandbox an endpoint is of, and which interface in it, as runtimes name it.
+// attachmentOf returns an endpoint's sandbox and interface, as the runtime
+// names them.
 func attachmentOf(ep api.Endpoint) types.GCAttachment {
 	return types.GCAttachment{ContainerID: ep.Sandbox, IfName: ep.Interface}
 }
@@ -92,7 +96,7 @@ func (c *call) attachment() types.GCAttachment {
 	return types.GCAttachment{ContainerID: c.ContainerID, IfName: c.IfName}
 }
 
-// endpoint returns what the agent has of the call's attachment, or an error of the code for one that it does not know.
+// endpoint returns the endpoint of the call's attachment, or ErrUnknownContainer.
 func (c *call) endpoint(endpoints []api.Endpoint) (*api.Endpoint, error) {
 	for _, ep := range endpoints {
 		if attachmentOf(ep) == c.attachment() {

@@ -12,7 +12,8 @@ import (
 	"causeway/agent/api"
 )
 
-// addChained has the agent take over a pod's interface as the plugins before this one have made it. Their result is given back as it is.
+// addChained asks the agent to adopt the interface that earlier plugins
+// created, and passes their result through unchanged.
 func (c *call) addChained(ctx context.Context) error {
 	if c.conf.RawPrevResult == nil {
 		return badConfig("chained is set, but prevResult is missing: list %s after the plugin that creates the pod's interface", Name)
@@ -50,7 +51,8 @@ func addressesOn(got *types100.Result, name string) (all []netip.Addr) {
 	return all
 }
 
-// chainedDifferences says in what a pod is not any more what the runtime was told: of what others have made, only the addresses are known.
+// chainedDifferences describes how an endpoint differs from prevResult. Another
+// plugin created the interface, so only addresses are compared.
 func chainedDifferences(got *types100.Result, ep *api.Endpoint) (all []string) {
 	told := addressesOn(got, ep.Interface)
 	for _, a := range ep.Addresses() {

@@ -14,10 +14,11 @@ import (
 	"causeway/agent/api"
 )
 
-// anew says what to do about a pod that is not as it was made: nobody repairs it while it runs.
+// anew is the advice for a damaged pod network, which is not repaired in place.
 const anew = "delete the pod to recreate it"
 
-// check compares what a pod got with what the agent and the kernel have of it. Others of a chain may have added to it.
+// check handles CHECK. It compares prevResult with the agent's and the kernel's
+// state, and allows additions by other plugins in the chain.
 func (p *Plugin) check(ctx context.Context, c *call) error {
 	got, err := c.previous()
 	if err != nil {
@@ -55,7 +56,8 @@ func (c *call) previous() (*types100.Result, error) {
 	return got, nil
 }
 
-// reconciled returns what the agent has of the pod, once its kernel has it too.
+// reconciled waits until the agent has programmed the pod's endpoint, and
+// returns it.
 func (c *call) reconciled(ctx context.Context) (*api.Endpoint, error) {
 	for endpoints, err := range c.client.WatchEndpoints(ctx) {
 		if err != nil {
@@ -75,7 +77,7 @@ func (c *call) reconciled(ctx context.Context) (*api.Endpoint, error) {
 	return nil, context.Cause(ctx)
 }
 
-// differences says in what a pod is not any more what the runtime was told.
+// differences describes how an endpoint differs from prevResult.
 func differences(got *types100.Result, ep *api.Endpoint) (all []string) {
 	if ep.Chained {
 		return chainedDifferences(got, ep)
@@ -96,7 +98,8 @@ func differences(got *types100.Result, ep *api.Endpoint) (all []string) {
 	return all
 }
 
-// faults says in what the kernel's interface is not as the agent made it. Whoever comes later in a chain may have given it a smaller MTU, more addresses, other routes.
+// faults describes how the pod's interface differs from the agent's configuration.
+// Later plugins in the chain may lower the MTU, add addresses or change routes.
 func faults(there Interface, ep *api.Endpoint) (all []string) {
 	if !there.Up {
 		all = append(all, "is not up")
@@ -118,7 +121,7 @@ func faults(there Interface, ep *api.Endpoint) (all []string) {
 	return all
 }
 
-// status tells whether a pod could be added now.
+// status handles STATUS: it fails unless a pod could be added now.
 func (p *Plugin) status(ctx context.Context, c *call) error {
 	state, err := c.client.CNI(ctx)
 	if c.canSkipAgent(err) {

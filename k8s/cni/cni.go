@@ -32,7 +32,7 @@ const Name = "causeway-cni"
 // agent that is still starting or pod labels that have not arrived.
 const DefaultPatience = 20 * time.Second
 
-// retryPause is the time between two tries.
+// retryPause is the delay between attempts.
 const retryPause = 200 * time.Millisecond
 
 // Interface is the kernel state of a pod's network interface.
@@ -81,7 +81,7 @@ func (p *Plugin) Run() int {
 	return 1
 }
 
-// call is one call that is being answered.
+// call is the state of one CNI invocation.
 type call struct {
 	*skel.CmdArgs
 	conf   *Config
@@ -89,7 +89,8 @@ type call struct {
 	log    *slog.Logger
 }
 
-// answer decodes what all calls have, lets do answer within the plugin's patience, and logs what came of it.
+// answer decodes the configuration, runs do with the Patience timeout, and logs
+// the outcome.
 func (p *Plugin) answer(verb string, args *skel.CmdArgs, do func(context.Context, *call) error) error {
 	conf, err := decodeConfig(args.StdinData)
 	if err != nil {
@@ -114,7 +115,8 @@ func (p *Plugin) answer(verb string, args *skel.CmdArgs, do func(context.Context
 	return nil
 }
 
-// openLog returns the log of the configuration. One that cannot be opened is no reason to leave a pod without a network.
+// openLog opens the configured log. If that fails, it disables logging rather
+// than leave a pod without a network.
 func openLog(conf *Config) (*slog.Logger, io.Closer) {
 	discard := io.NopCloser(nil)
 	if conf.LogFile == "" {
@@ -128,7 +130,8 @@ func openLog(conf *Config) (*slog.Logger, io.Closer) {
 	return slog.New(slog.NewTextHandler(file, &slog.HandlerOptions{Level: conf.level})), file
 }
 
-// persist calls do until it succeeds, fails for a reason that time does not change, or ctx ends; then the error is the last reason that was more than that.
+// persist retries do until it succeeds, fails permanently or ctx ends. On
+// timeout it returns the last error from before the deadline, if there was one.
 func (c *call) persist(ctx context.Context, do func() error) error {
 	var why error
 	for {
@@ -150,7 +153,7 @@ func (c *call) persist(ctx context.Context, do func() error) error {
 	}
 }
 
-// passing tells whether the same request may succeed a little later.
+// passing reports whether err is transient.
 func passing(err error) bool {
 	var refused *api.Error
 	if errors.As(err, &refused) {
@@ -160,7 +163,7 @@ func passing(err error) bool {
 	return !errors.As(err, &known) && !errors.Is(err, fs.ErrPermission)
 }
 
-// refusal returns an error with the code that the CNI specification has for it.
+// refusal converts err to a CNI error with the appropriate code.
 func refusal(err error) *types.Error {
 	var known *types.Error
 	if errors.As(err, &known) {
@@ -178,14 +181,14 @@ func refusal(err error) *types.Error {
 	return types.NewError(types.ErrTryAgainLater, err.Error(), "")
 }
 
-// codeOf returns the code for an answer of the agent's, by its HTTP status.
+// codeOf maps the agent's HTTP status to a CNI error code.
 func codeOf(status int) uint {
 	switch status {
 	case http.StatusBadRequest:
-		return types.ErrInvalidEnvironmentVariables // the rest of a request does not vary
-	case http.StatusNotImplemented: // in no Kubernetes cluster
+		return types.ErrInvalidEnvironmentVariables // the rest of the request is constant
+	case http.StatusNotImplemented: // the agent is not in a Kubernetes cluster
 		return types.ErrInvalidNetworkConfig
-	case http.StatusServiceUnavailable, http.StatusNotFound: // not known yet; deleted while it was added
+	case http.StatusServiceUnavailable, http.StatusNotFound: // pod not known yet, or deleted during ADD
 		return types.ErrTryAgainLater
 	}
 	return types.ErrInternal

@@ -36,12 +36,13 @@ type Config struct {
 	level slog.Level
 }
 
-// ours are the keys that may be in the object, besides those that runtimes make, which begin with "cni.dev/".
+// ours lists the allowed configuration keys. Runtimes may add keys that start
+// with "cni.dev/".
 var ours = []string{"cniVersion", "name", "type", "capabilities", "runtimeConfig", "args", "ipMasq", "ipam", "dns", "prevResult", "chained", "socket", "logFile", "logLevel"}
 
 var levels = map[string]slog.Level{"": slog.LevelInfo, "debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError}
 
-// decodeConfig returns the plugin's object. Errors are *types.Error.
+// decodeConfig parses the plugin's configuration. Errors are *types.Error.
 func decodeConfig(data []byte) (*Config, error) {
 	var keys map[string]json.RawMessage
 	if err := json.Unmarshal(data, &keys); err != nil {
@@ -59,7 +60,7 @@ func decodeConfig(data []byte) (*Config, error) {
 	return conf, conf.settle()
 }
 
-// settle sets defaults, and refuses what cannot be.
+// settle applies defaults and validates the configuration.
 func (c *Config) settle() error {
 	if c.Socket == "" {
 		c.Socket = cmp.Or(os.Getenv(api.SocketEnv), api.DefaultSocket)
@@ -93,7 +94,8 @@ func badConfig(format string, args ...any) error {
 	return types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf(format, args...), "")
 }
 
-// pod is what the kubelet's CNI_ARGS say: whose sandbox it is. Its fields have the names of the arguments.
+// pod holds the kubelet's CNI_ARGS, which identify the pod. The field names
+// must match the argument names.
 type pod struct {
 	types.CommonArgs
 	K8S_POD_NAMESPACE          types.UnmarshallableString
@@ -102,7 +104,7 @@ type pod struct {
 	K8S_POD_UID                types.UnmarshallableString
 }
 
-// podOf returns whose sandbox CNI_ARGS are about. Errors are *types.Error.
+// podOf parses CNI_ARGS. Errors are *types.Error.
 func podOf(args string) (*pod, error) {
 	p := new(pod)
 	if err := types.LoadArgs(args, p); err != nil {

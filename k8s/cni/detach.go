@@ -9,15 +9,17 @@ import (
 	"causeway/agent/api"
 )
 
-// del disconnects a pod. What is gone already was deleted well.
+// del handles DEL. It succeeds if the pod is already gone.
 //
-// A node without an agent must be able to end pods, or it could not be given a new agent when it is full. So the plugin removes the interface
-// itself then: the link is all that outlives an agent, and one that starts forgets the endpoints whose links are gone.
+// A node must be able to delete pods without an agent, or a full node could
+// never make room for one. The plugin then removes the interface itself. That
+// suffices, because a starting agent discards endpoints whose links are gone.
 func (p *Plugin) del(ctx context.Context, c *call) error {
-	// A pod that the agent has found running is not known by its sandbox, but the runtime names it.
+	// If the agent discovered the pod already running, it has no sandbox ID, so
+	// match by UID.
 	pod, err := podOf(c.Args)
 	if err != nil {
-		pod = nil // the runtime need not say it again
+		pod = nil // CNI_ARGS is optional for DEL
 	}
 	ours := func(ep api.Endpoint) bool {
 		return attachmentOf(ep) == c.attachment() || pod != nil && ep.Found() && ep.UID == string(pod.K8S_POD_UID)
@@ -26,12 +28,13 @@ func (p *Plugin) del(ctx context.Context, c *call) error {
 	if !errors.Is(err, api.ErrNoAgent) {
 		return err
 	}
-	if c.Netns != "" && !c.conf.Chained { // else it is the other plugin's to remove
+	if c.Netns != "" && !c.conf.Chained { // in chained mode, the primary plugin removes it
 		if err := p.Remove(c.Netns, c.IfName); err != nil {
 			return types.NewError(types.ErrTryAgainLater, "the agent is not running, and removing the pod's interface without it failed: "+err.Error(), "")
 		}
 	}
-	// An agent that has started meanwhile may have seen the link. One that starts from now on will not: it opens its socket before it looks.
+	// An agent that started in the meantime may have seen the link. A later one
+	// cannot, because agents open their socket before they list links.
 	if err = removeEndpoints(ctx, c, ours); errors.Is(err, api.ErrNoAgent) {
 		c.log.Info("the agent is not running; removed the pod's interface, and the agent will clean up when it starts", "netns", c.Netns)
 		return nil
@@ -39,7 +42,7 @@ func (p *Plugin) del(ctx context.Context, c *call) error {
 	return err
 }
 
-// gc disconnects the pods of all sandboxes that the runtime does not have any more.
+// gc handles GC. It disconnects the pods whose sandboxes the runtime no longer has.
 func (p *Plugin) gc(ctx context.Context, c *call) error {
 	valid := map[types.GCAttachment]bool{}
 	for _, a := range c.conf.ValidAttachments {
@@ -48,7 +51,8 @@ func (p *Plugin) gc(ctx context.Context, c *call) error {
 	return c.unlessSkipped(removeEndpoints(ctx, c, func(ep api.Endpoint) bool { return !ep.Found() && !valid[attachmentOf(ep)] }))
 }
 
-// removeEndpoints has the agent remove those of its pods that came from a runtime and are gone.
+// removeEndpoints asks the agent to delete the runtime-created endpoints that
+// match gone.
 func removeEndpoints(ctx context.Context, c *call, gone func(api.Endpoint) bool) error {
 	endpoints, err := c.client.Endpoints(ctx)
 	if err != nil {

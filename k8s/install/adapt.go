@@ -17,7 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Findings is what [Cluster.Adapt] tells the user.
+// Findings holds the messages of [Cluster.Adapt] for the user.
 type Findings struct {
 	// Detected describes the cluster and the options that follow from it.
 	Detected []string

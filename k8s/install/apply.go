@@ -33,7 +33,7 @@ type Cluster struct {
 func Open(cfg *rest.Config) (*Cluster, error) {
 	cfg = rest.CopyConfig(cfg)
 	cfg.UserAgent = "clustermesh"
-	cfg.QPS, cfg.Burst = 50, 100 // some forty requests in a row, once
+	cfg.QPS, cfg.Burst = 50, 100 // a short-lived client that sends about forty requests
 	core, err := k8s.CoreClient(cfg)
 	if err != nil {
 		return nil, err
@@ -66,12 +66,12 @@ type Step struct {
 	Text string `json:"text,omitempty"`
 }
 
-// entry is an object as the API server is told it.
+// entry is an object in the form sent to the API server.
 type entry struct {
 	*unstructured.Unstructured
 }
 
-// entries turns typed objects into what is sent: without status and times that nobody has set.
+// entries converts typed objects to entries, without status and unset timestamps.
 func entries(objects []runtime.Object) (out []entry, err error) {
 	for _, object := range objects {
 		fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(object)
@@ -84,7 +84,7 @@ func entries(objects []runtime.Object) (out []entry, err error) {
 	return out, nil
 }
 
-// tidy removes what typed objects write although it is nothing.
+// tidy removes the empty fields that typed objects marshal.
 func tidy(fields map[string]any) {
 	delete(fields, "status")
 	for _, path := range [][]string{
@@ -100,7 +100,7 @@ func tidy(fields map[string]any) {
 		}
 	}
 	if claims != nil {
-		_ = unstructured.SetNestedSlice(fields, claims, "spec", "volumeClaimTemplates") // it was one
+		_ = unstructured.SetNestedSlice(fields, claims, "spec", "volumeClaimTemplates") // it was already a slice
 	}
 }
 
@@ -112,7 +112,7 @@ func (e entry) String() string {
 }
 
 func (e entry) resource() schema.GroupVersionResource {
-	plural, _ := meta.UnsafeGuessKindToResource(e.GroupVersionKind()) // right for all kinds that are installed
+	plural, _ := meta.UnsafeGuessKindToResource(e.GroupVersionKind()) // correct for all installed kinds
 	return plural
 }
 
@@ -123,8 +123,9 @@ func (c *Cluster) of(e entry) dynamic.ResourceInterface {
 	return c.dynamic.Resource(e.resource()).Namespace(e.GetNamespace())
 }
 
-// apply has the cluster have all objects, and tells what became of each. Conflicts, with who else owns a field, are found before anything is changed; force takes the
-// fields over. With dry nothing is changed at all.
+// apply creates or updates all objects and reports each outcome. It detects
+// field ownership conflicts before changing anything, and force takes those
+// fields over. With dry, it changes nothing.
 func (c *Cluster) apply(ctx context.Context, all []entry, force, dry bool, report func(Step)) error {
 	before := make([]*unstructured.Unstructured, len(all))
 	var conflicts error
@@ -179,7 +180,8 @@ func options(force, dry bool) metav1.ApplyOptions {
 	return o
 }
 
-// changed compares an object with what became of it, but for what controllers write there meanwhile.
+// changed returns the outcome of an apply, ignoring concurrent writes by
+// controllers.
 func changed(before, after *unstructured.Unstructured) string {
 	if reflect.DeepEqual(stripped(before), stripped(after)) {
 		return Unchanged
@@ -187,7 +189,8 @@ func changed(before, after *unstructured.Unstructured) string {
 	return Configured
 }
 
-// stripped is an object without what the API server and controllers write.
+// stripped returns a copy of u without the fields that the API server and
+// controllers write.
 func stripped(u *unstructured.Unstructured) map[string]any {
 	u = u.DeepCopy()
 	u.SetManagedFields(nil)
@@ -197,7 +200,7 @@ func stripped(u *unstructured.Unstructured) map[string]any {
 	return u.Object
 }
 
-// explain adds to an API server's error which object it is about, and what to do.
+// explain adds the object's name and advice to an API error.
 func (c *Cluster) explain(e entry, err error) error {
 	var status apierrors.APIStatus
 	switch {

@@ -21,7 +21,8 @@ const (
 	authorityKey  = "ca.key"
 )
 
-// ensureAuthority keeps the authority that there is, whoever has made it. With dry it makes none.
+// ensureAuthority creates the CA unless one exists, whoever created it. With
+// dry, it creates nothing.
 func (c *Cluster) ensureAuthority(ctx context.Context, o Options, dry bool, report func(Step)) error {
 	name := "Secret " + o.Namespace + "/" + AuthorityName
 	has, err := getObject[corev1.Secret](ctx, c, o.Namespace, AuthorityName)
@@ -56,7 +57,7 @@ func (c *Cluster) ensureAuthority(ctx context.Context, o Options, dry bool, repo
 	return nil
 }
 
-// restartedAt is kubectl's annotation of a pod template, by which "kubectl rollout restart" has pods replaced.
+// restartedAt is the pod template annotation that "kubectl rollout restart" sets.
 const restartedAt = "kubectl.kubernetes.io/restartedAt"
 
 // ReplaceAuthority switches an installation's pods to a new CA. With shared
@@ -88,7 +89,7 @@ func (c *Cluster) ReplaceAuthority(ctx context.Context, o Options, a *pki.Author
 	}}}})
 }
 
-// patchObject changes fields of an object that there is.
+// patchObject patches an existing object.
 func patchObject[T any, P typed[T]](ctx context.Context, c *Cluster, object P, change map[string]any) error {
 	e, err := asEntry(object)
 	if err != nil {

@@ -13,17 +13,20 @@ import (
 
 //go:generate go run causeway/deploy/chart ../../deploy/helm/causeway
 
-// Stand-ins for values that have to be of a kind: a number of members, a size.
+// Stand-ins for values that must have a specific type, such as a member count
+// or a size.
 const (
 	membersStandIn = 77777
 	portStandIn    = 55555
 	sizeStandIn    = "77777Gi"
 )
 
-// clusterName is the action that gives it.
+// clusterName is the template expression for the cluster's name.
 const clusterName = `required "clusterName is required: set it to the cluster's name in the mesh" .Values.clusterName`
 
-// charted are the values of the objects in a chart: stand-ins, which become actions of Go's templates. A whole value gets quoted, so that no text of a user's becomes more than a value.
+// charted returns the values for a chart's objects. They are stand-ins, which
+// the replacements turn into template actions. Whole values are quoted, so that
+// user input cannot inject YAML.
 func charted() (values, []replacement) {
 	v := values{
 		clusterName: "x-clusterName-x", clusterID: "x-clusterID-x", namespace: "x-namespace-x", image: "x-image-x", mode: "x-mode-x", podCIDRs: "x-podCIDRs-x",
@@ -41,7 +44,7 @@ func charted() (values, []replacement) {
 	v.settings = chartedSettings(&settings)
 	v.agentYAML() // It collects the settings' replacements.
 	return v, slices.Concat(transitReplacements(), ports, []replacement{
-		// What is there only if there is a value for it.
+		// Fields that are omitted unless their value is set.
 		{regexp.MustCompile(`(?m)^( *)storageClassName: x-storageClass-x\n`), "$1{{- if or .Values.etcd.storageClass .Values.etcd.nodes }}\n${1}storageClassName: {{ .Values.etcd.storageClass | quote }}\n$1{{- end }}\n"},
 		{regexp.MustCompile(`(?m)^( *)seLinuxOptions:\n *type: spc_t\n`), "$1{{- if .Values.etcd.nodes }}\n${1}seLinuxOptions:\n$1  type: spc_t\n$1{{- end }}\n"},
 		{regexp.MustCompile(`(?m)^( *)ports:\n( *)- containerPort: 55555\n( *)hostPort: 55555\n *name: metrics\n *protocol: TCP\n`),
@@ -59,7 +62,7 @@ func charted() (values, []replacement) {
 		whole("x-image-x", ".Values.image"), whole("x-namespace-x", ".Release.Namespace"),
 		part("x-clusterName-x", clusterName),
 		part("x-clusterID-x", "int .Values.clusterID"), part("x-namespace-x", ".Release.Namespace"), part("x-mode-x", ".Values.mode"), part("x-chained-x", `eq .Values.mode "`+ModeChained+`"`),
-		// "required" takes an empty list for a value.
+		// "required" accepts an empty list.
 		part("x-podCIDRs-x", `default list .Values.podCIDRs | toJson`),
 		part("x-serviceCIDRs-x", `required "serviceCIDRs is required: set it to the cluster's Service CIDRs" (default nil .Values.serviceCIDRs) | toJson`),
 		part("77777Gi", ".Values.etcd.storageSize"), part("77777", "int .Values.etcd.members"),
@@ -156,7 +159,7 @@ func cniKindAction(value, usual string) string {
 	return fmt.Sprintf(`ternary %q %q (or (eq .Values.mode %q) (ne %s %q))`, corev1.HostPathDirectory, corev1.HostPathDirectoryOrCreate, ModeChained, value, usual)
 }
 
-// templated puts actions in the place of stand-ins.
+// templated replaces stand-ins with template actions.
 func templated(what string, text []byte, replacements []replacement) ([]byte, error) {
 	if bytes.Contains(text, []byte("{{")) {
 		return nil, fmt.Errorf("chart: %s has what a template would take for an action", what)

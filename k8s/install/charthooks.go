@@ -75,8 +75,8 @@ func (v values) hookParts() []chartPart {
 			rule("", []string{"secrets"}, "create"), named(rule("", []string{"secrets"}, "get"), AuthorityName),
 			named(rule("apps", []string{"statefulsets"}, "get"), StoreName))...)},
 		{gatewayEnabled, grant(setupName+"-gateway", definitions(gatewayCRDNames(), "get", "list", "watch", "create", "patch"), class("create", "patch"))},
-		// The CLI runs a Job when the gateway is disabled. A chart cannot tell that it
-		// was enabled, so the controller deletes the generated Services.
+		// The CLI runs a Job when the gateway is disabled. A chart cannot know that
+		// it was enabled, so the controller deletes the generated Services.
 		{"not " + gatewayEnabled, []runtime.Object{
 			v.controllerClusterRole(ControllerName+"-leftovers", []rbacv1.PolicyRule{rule("", []string{"services"}, "delete")}),
 			v.controllerClusterRoleBinding(ControllerName + "-leftovers"),

@@ -13,10 +13,11 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 )
 
-// minimumVersion of Kubernetes: what the objects use is older, and older ones were never tried.
+// minimumVersion is the oldest tested Kubernetes. The objects use only older
+// features.
 const minimumVersion = "1.28.0"
 
-// defaultClass marks a StorageClass that claims without one get.
+// defaultClass is the annotation that marks the default StorageClass.
 const defaultClass = "storageclass.kubernetes.io/is-default-class"
 
 // CheckCluster runs preflight checks for the options and returns all failures
@@ -32,7 +33,7 @@ func (c *Cluster) CheckCluster(ctx context.Context, o Options) error {
 	return errors.Join(c.checkPermissions(ctx, o), c.checkNetwork(ctx, o), c.checkAddresses(ctx, o), c.checkCilium(ctx, o), c.checkPorts(ctx, o), c.checkStore(ctx, o))
 }
 
-// checkPermissions asks whether we may make each kind of object.
+// checkPermissions checks that the user may create each kind of object.
 func (c *Cluster) checkPermissions(ctx context.Context, o Options) error {
 	objects, err := Objects(o)
 	if err != nil {
@@ -86,8 +87,8 @@ func (c *Cluster) checkAddresses(ctx context.Context, o Options) error {
 	return nil
 }
 
-// checkStore looks for places for the members of a new store. One that is there
-// has its own, and lives on when nodes or StorageClasses go.
+// checkStore checks that a new etcd cluster can be scheduled. An existing one
+// is exempt, because it keeps running when nodes or StorageClasses are removed.
 func (c *Cluster) checkStore(ctx context.Context, o Options) error {
 	has, err := c.Installed(ctx, o.Namespace)
 	if err == nil {
@@ -101,7 +102,7 @@ func (c *Cluster) checkStore(ctx context.Context, o Options) error {
 
 var errNoDefaultClass = errors.New("there is no default StorageClass for the etcd volumes")
 
-// checkStorage refuses claims that nobody would ever fulfil.
+// checkStorage rejects volume claims that could never be bound.
 func (c *Cluster) checkStorage(ctx context.Context, o Options) error {
 	if len(o.StoreNodes) > 0 {
 		return nil
@@ -123,7 +124,7 @@ func (c *Cluster) checkStorage(ctx context.Context, o Options) error {
 	return fmt.Errorf("%w: pass --etcd-storage-class with one of %s", errNoDefaultClass, orNone(names))
 }
 
-// checkNodes refuses more members than there are nodes, each of which takes one.
+// checkNodes rejects more etcd members than nodes, since each member needs its own.
 func (c *Cluster) checkNodes(ctx context.Context, o Options) error {
 	nodes, err := listObjects[corev1.Node](ctx, c, "", metav1.ListOptions{})
 	if err != nil {

@@ -106,7 +106,7 @@ func (c *Cluster) checkCilium(ctx context.Context, o Options) error {
 	return errors.Join(append(errs, err)...)
 }
 
-// version is that in the agent's image tag, or nil.
+// version returns the version in the agent's image tag, or nil.
 func (a *ciliumAgents) version() *version.Version {
 	for _, container := range a.Spec.Template.Spec.Containers {
 		image, _, _ := strings.Cut(container.Image, "@")

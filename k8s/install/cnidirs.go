@@ -11,11 +11,11 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 )
 
-// cniDirs are a container runtime's directories; empty is what is usual.
+// cniDirs holds a container runtime's CNI directories. Empty means the default.
 type cniDirs struct{ bin, conf string }
 
-// detectCNIDirs fills in the runtime's directories where nodes show that they
-// are others than usual.
+// detectCNIDirs sets the runtime's CNI directories if the nodes show that they
+// are not the defaults.
 func (c *Cluster) detectCNIDirs(ctx context.Context, o *Options) error {
 	if o.CNIBinDir != "" || o.CNIConfDir != "" {
 		return nil
@@ -38,22 +38,22 @@ func (c *Cluster) detectCNIDirs(ctx context.Context, o *Options) error {
 	return nil
 }
 
-// cniDirsOf returns the directories of a node's runtime, as far as the
-// distribution settles them and the node says that it is of it.
+// cniDirsOf returns a node's CNI directories, if the Node identifies a
+// distribution that fixes them.
 func cniDirsOf(n *corev1.Node) cniDirs {
 	kubelet := n.Status.NodeInfo.KubeletVersion
 	switch {
 	case n.Labels["cloud.google.com/gke-nodepool"] != "":
 		return cniDirs{bin: "/home/kubernetes/bin"}
 	case strings.Contains(kubelet, "+k3s") && n.Annotations["flannel.alpha.coreos.com/backend-type"] != "":
-		// With a Flannel of its own, k3s tells its containerd where that is.
+		// With its embedded Flannel, k3s points containerd at these directories.
 		return cniDirs{bin: k3sBinDir(kubelet), conf: "/var/lib/rancher/k3s/agent/etc/cni/net.d"}
 	}
 	return cniDirs{}
 }
 
-// k3sBinDir is the same for all releases since October 2024. Before, each had
-// one of its own, and a link to it.
+// k3sBinDir returns k3s's CNI plugin directory. It has been fixed since October
+// 2024. Earlier releases each had their own, reached through a symlink.
 func k3sBinDir(kubelet string) string {
 	v, err := version.ParseGeneric(kubelet)
 	if err == nil {

@@ -12,13 +12,12 @@ import (
 	"causeway/agent/api"
 )
 
-// annotationConfig is on agents' pods, with a hash of their configuration: an
-// agent reads that only when it starts, so pods have to be replaced when it
-// changes.
+// annotationConfig holds a hash of the configuration on agent pods. Agents read
+// it only at startup, so a change must replace the pods.
 const annotationConfig = "causeway.io/config"
 
-// agentConfig has what is the same on all nodes: what is a node's own the agent
-// learns from its Node.
+// agentConfig holds the settings common to all nodes. Each agent reads
+// node-specific ones from its Node.
 func (v values) agentConfig() *corev1.ConfigMap {
 	return &corev1.ConfigMap{ObjectMeta: v.meta(AgentName, agentComponent), Data: map[string]string{"agent.yaml": v.config + "\n"}}
 }
@@ -30,9 +29,9 @@ type agentSetting struct {
 	section, key string
 	// value is the dotted name of both the chart's value and the JSON of Options.
 	value string
-	// prefix, if set, makes a string of a port.
+	// prefix, if set, is prepended to a port to form a string.
 	prefix string
-	// flag makes true of any value.
+	// flag renders any value as true.
 	flag bool
 }
 
@@ -63,8 +62,8 @@ var agentSettings = []agentSetting{
 	{section: "workloadIdentity", key: "port", value: "ports.workloadAPI"},
 }
 
-// agentYAML is the agents' configuration, without the last line's end. What is
-// text is in quotes: for YAML, off and no are the same as false.
+// agentYAML returns the agents' configuration, without the final newline.
+// Strings are quoted, because YAML reads off and no as false.
 func (v values) agentYAML() string {
 	more := func(section string) string { return v.settings(section, false) }
 	optional := func(section string) string { return v.settings(section, true) }

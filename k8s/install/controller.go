@@ -21,8 +21,8 @@ const (
 	healthFlag    = "--health-socket=" + healthDir + "/health.sock"
 )
 
-// controllerAccess is what the controller needs even if it only runs the pool.
-// The RoleBinding comes last: if it exists, so does the rest.
+// controllerAccess returns the objects that the controller needs even if it only
+// runs the pool. The RoleBinding comes last: if it exists, so does the rest.
 func (v values) controllerAccess() []runtime.Object {
 	role := v.storeRole()
 	role.ObjectMeta = v.meta(ControllerName, controllerComponent)

@@ -18,7 +18,7 @@ import (
 )
 
 // Agents keep serving routes while the controller is down. To turn the gateway
-// off, a Job therefore has to delete what the controller wrote.
+// off, a Job therefore has to delete the controller's output.
 const (
 	cleanupName      = "causeway-controller-cleanup"
 	cleanupComponent = "cleanup"

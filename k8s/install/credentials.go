@@ -10,7 +10,8 @@ const (
 	sharedAuthorityFlag   = "--authority=" + authorityDir
 )
 
-// credentials says which of the two modes the objects are for. A chart has both.
+// credentials selects the credential modes that the objects support. A chart
+// has both.
 type credentials struct{ shared, perNode bool }
 
 func (c credentials) storeArgs() []string {

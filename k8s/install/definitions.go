@@ -20,7 +20,7 @@ import (
 	"causeway/k8s/relay"
 )
 
-// definitions returns what CRDs has, one by one.
+// definitions returns [CRDs] as separate entries.
 func definitions() ([]entry, error) { return parseDefinitions(CRDs()) }
 
 func parseDefinitions(documents []byte) (all []entry, err error) {

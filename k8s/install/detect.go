@@ -42,11 +42,14 @@ func (c *Cluster) Detect(ctx context.Context, o *Options) error {
 	return c.detectCNIDirs(ctx, o)
 }
 
-// errLoopback says that a kubeconfig's address means another machine on each.
+// errLoopback means that the kubeconfig has a loopback address, which nodes
+// cannot use.
 var errLoopback = errors.New("is a loopback address: pass --api-server host:port, as nodes reach it")
 
-// advertised returns the address that an API server says it has, where the kubeconfig has none for others: its endpoint of the Service "kubernetes". Of several the first is taken only if
-// it is alone, since agents have to reach the API server when one of its machines is gone; otherwise the error is why.
+// advertised returns the API server's address from the endpoints of the Service
+// "kubernetes", for when the kubeconfig has none that nodes can use. It returns
+// why unless there is exactly one endpoint, because agents must not depend on
+// one of several control plane machines.
 func (c *Cluster) advertised(ctx context.Context, why error) (string, error) {
 	slice, err := getObject[discoveryv1.EndpointSlice](ctx, c, metav1.NamespaceDefault, "kubernetes")
 	if err != nil {
@@ -58,7 +61,8 @@ func (c *Cluster) advertised(ctx context.Context, why error) (string, error) {
 	return net.JoinHostPort(slice.Endpoints[0].Addresses[0], strconv.Itoa(int(*slice.Ports[0].Port))), nil
 }
 
-// askKubeadm reads what kubeadm has made the cluster with, if it has.
+// askKubeadm fills in options from kubeadm's cluster configuration, if there is
+// one.
 func (c *Cluster) askKubeadm(ctx context.Context, o *Options) error {
 	kept, err := getObject[corev1.ConfigMap](ctx, c, "kube-system", "kubeadm-config")
 	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
@@ -101,7 +105,7 @@ func prefixes(texts []string) (out []netip.Prefix, err error) {
 	return out, nil
 }
 
-// apiServer turns the URL of a kubeconfig into what nodes can reach.
+// apiServer converts a kubeconfig's URL to an address that nodes can reach.
 func apiServer(host string) (string, error) {
 	u, err := url.Parse(host)
 	if err != nil || u.Hostname() == "" {

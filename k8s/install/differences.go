@@ -10,10 +10,10 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
-// shownDifferences is how many fields are named of an object that changes.
+// shownDifferences is the maximum number of changed fields shown per object.
 const shownDifferences = 4
 
-// differences says for people which fields of an object change, and how.
+// differences describes an object's changed fields for the user.
 func differences(before, after *unstructured.Unstructured) string {
 	all := fieldDifferences("", stripped(before), stripped(after))
 	if more := len(all) - shownDifferences; more > 0 {
@@ -47,7 +47,7 @@ func fieldDifferences(path string, before, after any) (all []string) {
 			all = append(all, fieldDifferences(fmt.Sprintf("%s[%d]", path, i), b[i], a[i])...)
 		}
 		return all
-	case string: // a file has lines
+	case string: // compare files line by line
 		if a, ok := after.(string); ok {
 			was, is := strings.Split(b, "\n"), strings.Split(a, "\n")
 			return []string{path + ": " + linesBut(was, is) + " → " + linesBut(is, was)}
@@ -62,7 +62,7 @@ func linesBut(lines, others []string) string {
 	return short(strings.Join(only, "; "))
 }
 
-// short writes a value in at most a good part of a line.
+// short formats a value, truncated to fit on a line.
 func short(value any) string {
 	if value == nil || value == "" {
 		return "none"

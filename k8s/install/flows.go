@@ -61,9 +61,9 @@ type Tracing struct {
 	SampleRate *float64 `json:"sampleRate,omitempty"`
 }
 
-// A constraint restricts a setting unless it is zero. It applies to the flag and,
-// through the chart's schema, to the value. The agent would reject what these
-// do, but only by failing to start.
+// A constraint restricts a setting unless it is zero. It applies to the flag
+// and, through the chart's schema, to the value. The agent would reject the
+// same values, but only by failing to start.
 type constraint struct {
 	value, flag string
 	// A string must match pattern, and a number must be from least to most.

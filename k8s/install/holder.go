@@ -6,7 +6,7 @@ import (
 	"causeway/k8s/relay"
 )
 
-// What the CLI needs to know to reach the CA holder in the controller.
+// Constants that the CLI needs to reach the CA holder in the controller.
 const (
 	// ControllerContainer is the name of the controller's container.
 	ControllerContainer = "controller"

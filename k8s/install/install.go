@@ -50,8 +50,8 @@ func (c *Cluster) Installed(ctx context.Context, namespace string) (*Options, er
 	return o, nil
 }
 
-// helmRelease returns the release whose agents are in a namespace; empty if there
-// is none, or if we may not know.
+// helmRelease returns the Helm release that owns a namespace's agents, or "" if
+// there is none or the user cannot read them.
 func (c *Cluster) helmRelease(ctx context.Context, namespace string) string {
 	agents, err := getObject[appsv1.DaemonSet](ctx, c, namespace, AgentName)
 	if err != nil {
@@ -101,9 +101,10 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 		}
 		types = append(types, crds...)
 	}
-	// The namespace first, what says what is installed next, then the authority, and last what uses it.
+	// Create the namespace, then the stored options, then the CA, and finally
+	// the objects that use it.
 	first, rest := slices.Concat(all[:2], types), all[2:]
-	// The volume of a member that moves is made anew, so no change of it is tried.
+	// A moving member's volume is recreated, so do not try to update it.
 	moves := func(e entry) bool { return e.GetKind() == "PersistentVolume" && e.GetName() == memberName(moved) }
 	all, volume := slices.DeleteFunc(slices.Concat(first, rest), moves), slices.IndexFunc(rest, moves)
 	if s.DryRun {

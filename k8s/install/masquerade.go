@@ -36,7 +36,7 @@ func (o *Options) checkMasquerade() error {
 func (m Masquerade) text() string {
 	text, err := json.Marshal(m)
 	if err != nil {
-		panic(err) // a truth value and ranges
+		panic(err) // a bool and prefixes always marshal
 	}
 	return string(text)
 }

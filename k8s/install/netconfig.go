@@ -15,7 +15,8 @@ import (
 	"time"
 )
 
-// followPause is the time between two looks at another plugin's network configuration.
+// followPause is the polling interval for the primary plugin's network
+// configuration.
 var followPause = 5 * time.Second // a variable for tests
 
 // FollowConfig keeps a node's chained CNI configuration in sync with the primary
@@ -59,8 +60,8 @@ func (f NodeFiles) follow() (changed bool, err error) {
 	return true, place(name, bytes.NewReader(want), 0o644)
 }
 
-// config returns the network configuration: the plugin alone, or behind those
-// of another network.
+// config returns the network configuration: our plugin alone, or chained after
+// another network's plugins.
 func (f NodeFiles) config() ([]byte, error) {
 	plugin := map[string]any{"type": pluginName}
 	if f.Mode == ModeCNI {
@@ -76,28 +77,28 @@ func (f NodeFiles) config() ([]byte, error) {
 	}
 	own, err := readNetConfig(filepath.Join(f.ConfDir, configName))
 	if err != nil {
-		own = nil // it is missing, or broken
+		own = nil // missing or invalid
 	}
 	return others[0].with(plugin, own)
 }
 
-// netConfig is a file of a node's network configurations.
+// netConfig is a CNI network configuration file on a node.
 type netConfig struct {
 	name   string
 	text   []byte
 	fields map[string]any
-	// plugins are also those of a file that is for a single one.
+	// plugins is also set for a single-plugin file.
 	plugins []any
 }
 
-// derivedKey is a field of our configuration, with a hash of the one that it was
-// made of. Runtimes leave it alone.
+// derivedKey is the field of our configuration that holds a hash of its source
+// configuration. Runtimes ignore it.
 const derivedKey = "causewayDerivedOf"
 
-// with returns the configuration with our plugin at its end. What own, the one
-// that there is, has behind our plugin stays: programs like Istio's add
-// themselves to whatever is in force. As long as this configuration is the
-// same, own is not touched at all, so what they have taken out stays away too.
+// with returns c with our plugin appended. own is our current configuration.
+// Plugins that follow ours in it are kept, because programs such as Istio's
+// append themselves to the active file. While c is unchanged, own is returned
+// as is, which also preserves their removals.
 func (c *netConfig) with(plugin map[string]any, own *netConfig) ([]byte, error) {
 	hash := fmt.Sprintf("%x", sha256.Sum256(c.text))
 	var behind []any
@@ -114,16 +115,16 @@ func (c *netConfig) with(plugin map[string]any, own *netConfig) ([]byte, error) 
 		return slices.ContainsFunc(behind, func(b any) bool { return pluginType(b) == pluginType(p) })
 	})
 	fields := maps.Clone(c.fields)
-	if fields["plugins"] == nil { // that of a single plugin
+	if fields["plugins"] == nil { // a single-plugin file
 		fields = map[string]any{"cniVersion": c.fields["cniVersion"], "name": c.fields["name"]}
 	}
 	fields["plugins"], fields[derivedKey] = slices.Concat(plugins, []any{plugin}, behind), hash
 	return writeNetConfig(fields)
 }
 
-// networks are the configurations that are somebody else's, in the order in
-// which runtimes take them. Those that are no network of their own are left out:
-// Multus' names that of another file, as a copy, and a loopback is no way out.
+// networks returns the other plugins' configurations, in the runtime's order of
+// precedence. It skips those that are not networks themselves: Multus, which
+// copies another file, and loopback.
 func (f NodeFiles) networks() (all []*netConfig, err error) {
 	files, err := f.otherConfigs()
 	if err != nil {
@@ -134,7 +135,7 @@ func (f NodeFiles) networks() (all []*netConfig, err error) {
 	}), nil
 }
 
-// otherConfigs are all files but ours.
+// otherConfigs returns all configuration files except ours.
 func (f NodeFiles) otherConfigs() (all []*netConfig, err error) {
 	entries, err := os.ReadDir(f.ConfDir)
 	if err != nil {
@@ -187,14 +188,14 @@ func pluginType(plugin any) any {
 
 func isOurs(plugin any) bool { return pluginType(plugin) == pluginName }
 
-// isMultus tells whether a plugin only calls others, which it has in itself.
+// isMultus reports whether a plugin only delegates to the plugins embedded in it.
 func isMultus(plugin any) bool {
 	fields, _ := plugin.(map[string]any)
 	return fields["delegates"] != nil || fields["type"] == "multus" || fields["type"] == "multus-shim"
 }
 
-// leaveOthers takes our plugin out of other files, where Multus and the like
-// have copied it to: they would go on calling it.
+// leaveOthers removes our plugin from the files that Multus and similar tools
+// copied it to. They would keep calling it.
 func (f NodeFiles) leaveOthers() error {
 	files, err := f.otherConfigs()
 	if err != nil {
@@ -219,8 +220,8 @@ func (f NodeFiles) leaveOthers() error {
 	return nil
 }
 
-// withoutOurs removes our plugin from all lists of plugins in a configuration,
-// and tells whether there was one. A list that has no other stays.
+// withoutOurs removes our plugin from every plugin list in a configuration, and
+// reports whether it found any. A list with no other plugin is left unchanged.
 func withoutOurs(fields map[string]any) (found bool) {
 	for key, value := range fields {
 		list, _ := value.([]any)

@@ -12,14 +12,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// networks are DaemonSets by which other CNI plugins are known, also before
-// their first pod runs.
+// networks maps DaemonSet names to the CNI plugins that they reveal, even
+// before the first pod runs.
 var networks = map[string]string{
 	"antrea-agent": "Antrea", "aws-node": "the AWS VPC CNI", "azure-cni": "Azure CNI", "calico-node": "Calico", "canal": "Canal", "cilium": "Cilium", "kindnet": "kindnet",
 	"kube-flannel": "Flannel", "kube-flannel-ds": "Flannel", "kube-router": "kube-router", "ovnkube-node": "OVN-Kubernetes", "rke2-canal": "Canal", "weave-net": "Weave Net",
 }
 
-// checkNetwork refuses to take over a cluster whose pods have a network.
+// checkNetwork rejects ModeCNI in a cluster that already has a pod network.
 func (c *Cluster) checkNetwork(ctx context.Context, o Options) error {
 	if o.Mode != ModeCNI {
 		return nil
@@ -50,16 +50,15 @@ func anotherNetwork(how string) error {
 	return fmt.Errorf("%s, and Causeway cannot be a second CNI plugin: pass --mode %s to keep the existing pod network", how, ModeChained)
 }
 
-// checkUnused refuses a cluster in which anybody but a former installation has
-// given pods a network. Not every CNI plugin has a DaemonSet: that of k3s is
-// in k3s itself. What all have in common is that pods have addresses, and that
-// nodes are ready, which they are not without a network.
+// checkUnused rejects a cluster whose pod network comes from anything but an
+// earlier installation. Not every CNI plugin has a DaemonSet; k3s embeds its
+// own. But with any plugin, pods have addresses and nodes are ready.
 func (c *Cluster) checkUnused(ctx context.Context) error {
 	former, err := c.purgedAt(ctx)
 	if err != nil {
 		return err
 	}
-	const some = 500 // are enough to find one
+	const some = 500 // enough to find one
 	pods, err := listObjects[corev1.Pod](ctx, c, metav1.NamespaceAll, metav1.ListOptions{FieldSelector: "status.phase=Running", Limit: some})
 	if err != nil {
 		return fmt.Errorf("the API server %s: list Pods to detect another CNI plugin: %w", c.host, err)
@@ -70,7 +69,7 @@ func (c *Cluster) checkUnused(ctx context.Context) error {
 		}
 	}
 	if !former.IsZero() {
-		return nil // its nodes stay ready
+		return nil // an earlier installation's nodes stay ready
 	}
 	nodes, err := listObjects[corev1.Node](ctx, c, "", metav1.ListOptions{})
 	if err != nil {
@@ -86,12 +85,11 @@ func (c *Cluster) checkUnused(ctx context.Context) error {
 	return nil
 }
 
-// annotationPurged is on the Namespace kube-system after an installation of
-// ModeCNI was purged, with the time: pods that are older may have their
-// network from it, and keep it.
+// annotationPurged on the kube-system Namespace records when a ModeCNI
+// installation was purged. Older pods may still have their network from it.
 const annotationPurged = "causeway.io/purged"
 
-// purgedAt returns when the last installation was purged; zero if none was.
+// purgedAt returns when the last installation was purged, or the zero Time.
 func (c *Cluster) purgedAt(ctx context.Context) (at time.Time, err error) {
 	system, err := getObject[corev1.Namespace](ctx, c, "", metav1.NamespaceSystem)
 	if apierrors.IsNotFound(err) {
@@ -108,7 +106,7 @@ func (c *Cluster) purgedAt(ctx context.Context) (at time.Time, err error) {
 	return at, nil
 }
 
-// markPurged has a later installation know whose network pods have.
+// markPurged sets annotationPurged for a later installation.
 func (c *Cluster) markPurged(ctx context.Context) error {
 	system := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		Name: metav1.NamespaceSystem, Annotations: map[string]string{annotationPurged: time.Now().UTC().Format(time.RFC3339)},

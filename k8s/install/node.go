@@ -10,43 +10,46 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// hostPath is a directory that an agent has of its node.
+// hostPath is a node directory that is mounted into the agent's pod.
 type hostPath struct {
 	name, path  string
-	at          string // in the container, if that is another path
+	at          string // path in the container, if different
 	kind        corev1.HostPathType
-	propagation corev1.MountPropagationMode // of mounts that come later; empty is none
-	init        bool                        // the init container has it
-	agent       bool                        // the agent has it too
+	propagation corev1.MountPropagationMode // empty means none
+	init        bool                        // mounted in the init container
+	agent       bool                        // also mounted in the agent
 }
 
 // hostPaths are the same on all nodes.
 var hostPaths = []hostPath{
-	{name: "bpf", path: "/sys/fs/bpf", kind: corev1.HostPathDirectoryOrCreate, propagation: corev1.MountPropagationBidirectional}, // pins outlive the agent; it mounts bpffs where nobody has
-	{name: "cgroup", path: "/sys/fs/cgroup", kind: corev1.HostPathDirectory, propagation: corev1.MountPropagationHostToContainer}, // whose processes get service translation; what outlives the agent
+	{name: "bpf", path: "/sys/fs/bpf", kind: corev1.HostPathDirectoryOrCreate, propagation: corev1.MountPropagationBidirectional}, // pins outlive the agent, which mounts bpffs if needed
+	{name: "cgroup", path: "/sys/fs/cgroup", kind: corev1.HostPathDirectory, propagation: corev1.MountPropagationHostToContainer}, // for socket load balancing, and processes that outlive the agent
 	{name: "run", path: "/run/causeway", kind: corev1.HostPathDirectoryOrCreate},                                                  // the socket, for the CNI plugin
 	{name: "netns", path: "/run/netns", kind: corev1.HostPathDirectoryOrCreate, propagation: corev1.MountPropagationHostToContainer},
-	{name: "wireguard", path: "/run/wireguard", at: "/var/run/wireguard", kind: corev1.HostPathDirectoryOrCreate}, // sockets of WireGuard in user space, which outlives the agent
+	{name: "wireguard", path: "/run/wireguard", at: "/var/run/wireguard", kind: corev1.HostPathDirectoryOrCreate}, // sockets of userspace WireGuard, which outlives the agent
 	{name: "state", path: stateDir, kind: corev1.HostPathDirectoryOrCreate},
 }
 
-// hostPaths are those that the runtime has too.
+// hostPaths returns the fixed host paths and the runtime's CNI directories.
 func (v values) hostPaths() []hostPath {
 	return append(hostPaths[:len(hostPaths):len(hostPaths)],
 		hostPath{name: binVolume, path: v.cniBinDir, kind: corev1.HostPathType(v.cniBinKind), init: true},
-		hostPath{name: confVolume, path: v.cniConfDir, kind: corev1.HostPathType(v.cniConfKind), init: true, agent: true}, // where it follows what another plugin says
+		hostPath{name: confVolume, path: v.cniConfDir, kind: corev1.HostPathType(v.cniConfKind), init: true, agent: true}, // the agent follows the primary plugin's configuration
 	)
 }
 
-// Volumes with the runtime's directories for CNI.
+// Volumes for the runtime's CNI directories.
 const (
 	binVolume  = "cni-bin"
 	confVolume = "cni-conf"
 )
 
-// agent runs on every node. It is privileged, and not only given NET_ADMIN, BPF, PERFMON, SYS_ADMIN and SYS_RESOURCE, for what these don't open: /dev/net/tun (WireGuard in user space,
-// where the kernel has none), bpffs mounted for the node, and the node's cgroups, into which the L7 proxy and that WireGuard are put. Together with the node's
-// process IDs that lets them outlive the agent's container: a pod that is replaced interrupts nothing.
+// agent returns the agents' DaemonSet. It is privileged because NET_ADMIN, BPF,
+// PERFMON, SYS_ADMIN and SYS_RESOURCE do not give access to /dev/net/tun (for
+// userspace WireGuard), to mounting bpffs on the node, or to the node's
+// cgroups. The L7 proxy and userspace WireGuard run in those cgroups and in the
+// host's PID namespace. They therefore outlive the agent's container, and
+// replacing the pod interrupts no traffic.
 func (v values) agent() *appsv1.DaemonSet {
 	yes, no := true, false
 	authorityMode := int32(0o400)
@@ -87,12 +90,13 @@ func (v values) agent() *appsv1.DaemonSet {
 			UpdateStrategy: appsv1.DaemonSetUpdateStrategy{
 				Type: appsv1.RollingUpdateDaemonSetStrategyType, RollingUpdate: &appsv1.RollingUpdateDaemonSet{MaxUnavailable: &unavailable},
 			},
-			// The next nodes' agents have to hear of what a new one does otherwise before they are replaced themselves.
+			// Let the other agents learn of a new agent's changes before the
+			// next one is replaced.
 			MinReadySeconds: 3,
 			Template: corev1.PodTemplateSpec{
 				ObjectMeta: metav1.ObjectMeta{
 					Labels: labels(agentComponent),
-					// The first that "kubectl logs" and "exec" take.
+					// The default container for "kubectl logs" and "kubectl exec".
 					Annotations: map[string]string{"kubectl.kubernetes.io/default-container": AgentContainer, annotationConfig: v.configHash},
 				},
 				Spec: corev1.PodSpec{
@@ -108,12 +112,13 @@ func (v values) agent() *appsv1.DaemonSet {
 							"prepare-node", "--mode=" + v.mode, "--pki=" + pkiDir, "--cni-bin-dir=" + v.cniBinDir, "--cni-conf-dir=" + v.cniConfDir,
 						}, v.credentials.prepareArgs()...),
 						VolumeMounts: initMounts, TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
-						SecurityContext: &corev1.SecurityContext{Privileged: &yes}, // SELinux keeps all others from writing to the node
+						SecurityContext: &corev1.SecurityContext{Privileged: &yes}, // SELinux blocks unprivileged writes to the node
 					}},
 					Containers: []corev1.Container{{
 						Name: AgentContainer, Image: v.image, Command: []string{Program}, Args: []string{"agent", "--config=" + configDir + "/agent.yaml", "--cni-conf-dir=" + v.cniConfDir},
 						Env: append(v.apiEnv(), fieldEnv("NODE_NAME", "spec.nodeName")), Ports: v.metricsPorts(),
-						// An agent that waits for the store, as at the first start of a cluster, is alive.
+						// An agent that waits for etcd, as in a new cluster, counts as
+						// alive.
 						StartupProbe:    &corev1.Probe{ProbeHandler: alive, PeriodSeconds: 5, TimeoutSeconds: 5, FailureThreshold: 240},
 						LivenessProbe:   &corev1.Probe{ProbeHandler: alive, PeriodSeconds: 30, TimeoutSeconds: 10, FailureThreshold: 4},
 						ReadinessProbe:  &corev1.Probe{ProbeHandler: alive, PeriodSeconds: 15, TimeoutSeconds: 10, FailureThreshold: 2},

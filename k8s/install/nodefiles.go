@@ -15,13 +15,17 @@ import (
 )
 
 const (
-	// pluginName is that of the CNI plugin's program, and the type of its object in a network configuration.
+	// pluginName is the CNI plugin's binary name and its type in a network
+	// configuration.
 	pluginName = "causeway-cni"
-	// configName is that of the network configuration: runtimes take the first one by name.
+	// configName is the network configuration's file name. Runtimes use the
+	// first file in lexical order.
 	configName = "05-causeway.conflist"
-	// lastConfigName is what it is called once Causeway is uninstalled, if the node has no other network: any that comes is before it.
+	// lastConfigName replaces configName after an uninstall if the node has no
+	// other network, so that any later network takes precedence.
 	lastConfigName = "zz-causeway.conflist"
-	// configVersion is the CNI specification's that the configuration is of, which all runtimes of today know.
+	// configVersion is the configuration's CNI version, which all current
+	// runtimes support.
 	configVersion = "1.0.0"
 )
 
@@ -61,7 +65,7 @@ func PrepareNode(f NodeFiles, now time.Time) error {
 		return fmt.Errorf("prepare node: the CNI plugin: %w", err)
 	}
 	name := filepath.Join(f.ConfDir, configName)
-	if has, err := os.ReadFile(name); err != nil || !bytes.Equal(has, config) { // whoever watches the directory has work with each change
+	if has, err := os.ReadFile(name); err != nil || !bytes.Equal(has, config) { // every write triggers the directory's watchers
 		if err := place(name, bytes.NewReader(config), 0o644); err != nil {
 			return fmt.Errorf("prepare node: the CNI configuration: %w", err)
 		}
@@ -115,7 +119,7 @@ func GiveBackNode(f NodeFiles) (given bool, err error) {
 	return false, nil
 }
 
-// remove removes files that may be gone.
+// remove deletes files, ignoring missing ones.
 func remove(names ...string) error {
 	for _, name := range names {
 		if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -125,7 +129,8 @@ func remove(names ...string) error {
 	return nil
 }
 
-// readAuthority reads what a Secret has as a volume. Modes are the kubelet's to keep.
+// readAuthority reads the CA from a Secret volume. It does not check file
+// modes, which the kubelet controls.
 func readAuthority(dir string) (*pki.Authority, error) {
 	var read [2][]byte
 	for i, name := range []string{authorityCert, authorityKey} {
@@ -142,7 +147,7 @@ func readAuthority(dir string) (*pki.Authority, error) {
 	return authority, nil
 }
 
-// placeProgram copies a program, unless it is there.
+// placeProgram copies a binary, unless the destination is identical.
 func placeProgram(from, to string) error {
 	if same(from, to) {
 		return nil

@@ -60,7 +60,7 @@ const (
 	outlivingCgrp = "/sys/fs/cgroup/causeway"
 )
 
-// Priorities of agents, and of members of the store.
+// Priority classes of the agents and etcd.
 const (
 	nodeCritical    = "system-node-critical"
 	clusterCritical = "system-cluster-critical"
@@ -74,7 +74,8 @@ const (
 	storeComponent = "store"
 )
 
-// values are Options as the objects have them: texts, so that a chart can have something else in their place.
+// values holds Options as they appear in objects. Most are strings, so that a
+// chart can substitute stand-ins.
 type values struct {
 	clusterName, clusterID, namespace, image, mode string
 	podCIDRs, serviceCIDRs                         string // JSON
@@ -93,7 +94,7 @@ type values struct {
 	workloadCASecret                               string
 	controllerArgs                                 []string
 	storageClass, storageSize, storeToken          string
-	onNodes                                        bool // the store's data is on nodes' disks
+	onNodes                                        bool // etcd's data is on the nodes' disks
 	cniBinDir, cniConfDir                          string
 	cniBinKind, cniConfKind                        string // corev1.HostPathType
 	config                                         string // the agents', see config.go
@@ -123,7 +124,7 @@ func (o *Options) values() values {
 		v.metricsListen = ":" + strconv.Itoa(int(v.metricsPort))
 	}
 	if o.APIServer != "" {
-		v.apiHost, v.apiPort, _ = net.SplitHostPort(o.APIServer) // Check has done it
+		v.apiHost, v.apiPort, _ = net.SplitHostPort(o.APIServer) // validated by Check
 	}
 	var initial, endpoints []string
 	for i := range o.Members {
@@ -145,9 +146,9 @@ func (o *Options) values() values {
 	return v
 }
 
-// cniKind is what a directory of the container runtime has to be. Where another
-// plugin is, or where somebody has named it, one that is not there is the wrong
-// one; otherwise a new node may have none yet.
+// cniKind returns the hostPath type of a CNI directory. In chained mode or with
+// a custom path, a missing directory means that the path is wrong. Otherwise a
+// new node may not have it yet.
 func (o *Options) cniKind(dir, usual string) string {
 	if o.Mode == ModeChained || dir != usual {
 		return string(corev1.HostPathDirectory)
@@ -162,11 +163,11 @@ func texts(prefixes []netip.Prefix) (out []string) {
 	return out
 }
 
-// list is a list in JSON, which is YAML too.
+// list encodes texts as JSON, which is also valid YAML.
 func list(texts []string) string {
 	out, err := json.Marshal(append([]string{}, texts...))
 	if err != nil {
-		panic(err) // texts can be written
+		panic(err) // strings always marshal
 	}
 	return string(out)
 }
@@ -194,7 +195,8 @@ func (o *Options) optionalObjects() []runtime.Object {
 	return slices.Concat(o.monitoringObjects(), o.controllerObjects(), o.dnsObjects(), o.transitObjects())
 }
 
-// objects are those that a chart has too: it leaves the namespace and the options to Helm.
+// objects returns the objects shared with the chart, which leaves the namespace
+// and the options to Helm.
 func (v values) objects() []runtime.Object {
 	return []runtime.Object{
 		peeringDefinition(), v.priorityQuota(),
@@ -212,7 +214,7 @@ func (v values) meta(name, component string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Name: name, Namespace: v.namespace, Labels: labels(component)}
 }
 
-// clusterMeta is that of an object of the whole cluster.
+// clusterMeta returns the metadata of a cluster-scoped object.
 func (v values) clusterMeta(name, component string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Name: name, Labels: labels(component)}
 }
@@ -235,13 +237,13 @@ func AgentLabels() map[string]string { return selector(agentComponent) }
 
 func (v values) makeNamespace() *corev1.Namespace {
 	meta := v.clusterMeta(v.namespace, "")
-	// Agents are privileged pods of the node's network: see node.go.
+	// Agents are privileged and use the host network; see node.go.
 	meta.Labels["pod-security.kubernetes.io/enforce"] = "privileged"
 	return &corev1.Namespace{ObjectMeta: meta}
 }
 
-// priorityQuota lets pods of the namespace have the priorities that agents and
-// store have: some API servers, such as GKE's, ask for a quota that names them
+// priorityQuota lets the namespace's pods use the priority classes of the agents
+// and etcd. Some API servers, such as GKE's, require a quota that names them
 // (https://kubernetes.io/docs/concepts/policy/resource-quotas/#limit-priority-class-consumption-by-default).
 func (v values) priorityQuota() *corev1.ResourceQuota {
 	return &corev1.ResourceQuota{
@@ -259,8 +261,9 @@ func (v values) serviceAccount(name, component string) *corev1.ServiceAccount {
 	return &corev1.ServiceAccount{ObjectMeta: v.meta(name, component)}
 }
 
-// peeringService has the addresses of the API between clusters behind one name. Agents serve it at their nodes' addresses, which tokens name; this is for who publishes it by
-// other means, and is no more than a list of them inside of the cluster.
+// peeringService gives the peering API one name inside the cluster. Peers
+// normally use the node IPs in their join token, so it is only for users who
+// expose the API by other means.
 func (v values) peeringService() *corev1.Service {
 	return &corev1.Service{
 		ObjectMeta: v.meta(PeeringName, agentComponent),

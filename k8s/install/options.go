@@ -147,7 +147,7 @@ func (o *Options) SetDefaults() {
 	setDefault(&o.Image, DefaultImage)
 	setDefault(&o.Mode, ModeCNI)
 	if o.Mode == ModeChained {
-		setDefault(&o.Encryption, identity.EncryptInterCluster) // the other plugin carries packets within the cluster
+		setDefault(&o.Encryption, identity.EncryptInterCluster) // the primary plugin carries intra-cluster traffic
 	}
 	setDefault(&o.Encryption, identity.EncryptAll)
 	if o.BigTCP == api.BigTCPOff {
@@ -165,7 +165,8 @@ func setDefault[T comparable](field *T, value T) {
 }
 
 var (
-	// imageRef is the shape of an image's name, with a tag or a digest: what else is in it, the kubelet says.
+	// imageRef roughly matches an image name with a tag or digest. The kubelet
+	// validates the rest.
 	imageRef  = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/:@-]{0,254}$`) })
 	dirPath   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(/[A-Za-z0-9][A-Za-z0-9._-]*)+$`) })
 	tokenText = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9-]{8,64}$`) })

@@ -37,28 +37,33 @@ func (v values) personClusterRole(name string, kinds ...relay.Kind) *rbacv1.Clus
 // denied.
 func AgentRules() []rbacv1.PolicyRule {
 	return []rbacv1.PolicyRule{
-		// k8s.Source: Services and the backends that EndpointSlices name become rows; the labels of this node's pods say who each is; Namespaces are those that imports are made in; where nodes' zones are
-		// their Nodes say.
+		// k8s.Source: Services and EndpointSlices become rows, pod labels give
+		// identities, Namespaces are needed for imports, and Nodes give zones.
 		{APIGroups: []string{""}, Resources: []string{"services", "namespaces", "pods", "nodes"}, Verbs: []string{"list", "watch"}},
 		{APIGroups: []string{"discovery.k8s.io"}, Resources: []string{"endpointslices"}, Verbs: []string{"list", "watch"}},
-		// nodeinfo.go has from its Node the agent's address and its pods' ranges, resolver.go the store's addresses from its pods, and Source.Multicluster looks whose a Service is before it writes one.
+		// nodeinfo.go reads the agent's address and pod CIDRs from its Node,
+		// resolver.go reads etcd's addresses from its pods, and
+		// Source.Multicluster reads a Service before writing it.
 		{APIGroups: []string{""}, Resources: []string{"nodes", "pods", "services"}, Verbs: []string{"get"}},
-		// Source.Mirror, of the one agent that publishes: other clusters' endpoints of global services. "patch" is how they are applied on the server's side, which takes "create" for new ones.
+		// Source.Mirror, on the leader agent, writes the remote endpoints of global
+		// services. Server-side apply needs "patch", and "create" for new objects.
 		{APIGroups: []string{"discovery.k8s.io"}, Resources: []string{"endpointslices"}, Verbs: []string{"create", "patch", "delete"}},
-		// What is wrong with a Service is told on the Service itself.
+		// Problems with a Service are reported as Events on it.
 		{APIGroups: []string{""}, Resources: []string{"events"}, Verbs: []string{"create"}},
-		// Source.Multicluster, of the one agent that publishes: what ServiceExports name, the ServiceImports of what any cluster exports, and the Services that are derived of them.
+		// Source.Multicluster, on the leader agent, reads ServiceExports, and
+		// writes ServiceImports and their derived Services.
 		{APIGroups: []string{v1beta1.GroupName}, Resources: []string{v1beta1.ServiceExportPluralName}, Verbs: []string{"list", "watch"}},
 		{APIGroups: []string{v1beta1.GroupName}, Resources: []string{v1beta1.ServiceImportPluralName}, Verbs: []string{"list", "watch", "create", "patch", "delete"}},
 		{APIGroups: []string{v1beta1.GroupName}, Resources: []string{v1beta1.ServiceExportPluralName + "/status", v1beta1.ServiceImportPluralName + "/status"}, Verbs: []string{"patch"}},
 		{APIGroups: []string{""}, Resources: []string{"services"}, Verbs: []string{"create", "patch", "delete"}},
-		// k8s.Policies: all agents put them in force, and the one that publishes says what it refuses of them.
+		// k8s.Policies: all agents enforce them, and the leader writes their
+		// status.
 		{APIGroups: []string{"networking.k8s.io"}, Resources: []string{"networkpolicies"}, Verbs: []string{"list", "watch"}},
 		{APIGroups: []string{"policy.networking.k8s.io"}, Resources: []string{"clusternetworkpolicies"}, Verbs: []string{"list", "watch"}},
 		{APIGroups: []string{"policy.networking.k8s.io"}, Resources: []string{"clusternetworkpolicies/status"}, Verbs: []string{"patch"}},
 		{APIGroups: []string{"cilium.io"}, Resources: []string{"ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies", "ciliumcidrgroups"}, Verbs: []string{"list", "watch"}},
 		{APIGroups: []string{"cilium.io"}, Resources: []string{"ciliumnetworkpolicies/status", "ciliumclusterwidenetworkpolicies/status"}, Verbs: []string{"patch"}},
-		// relay.Server: what people who may not exec ask agents.
+		// relay.Server: connections from users who may not exec.
 		{APIGroups: []string{relay.Group}, Resources: []string{string(relay.Queries), string(relay.Commands)}, Verbs: []string{"list", "watch", "delete"}},
 		{APIGroups: []string{relay.Group}, Resources: []string{string(relay.Queries) + "/status", string(relay.Commands) + "/status"}, Verbs: []string{"update", "patch"}},
 		// crdwatch: agents wait for these CRDs while they are not installed.
@@ -67,8 +72,9 @@ func AgentRules() []rbacv1.PolicyRule {
 			"ciliumnetworkpolicies.cilium.io", "ciliumclusterwidenetworkpolicies.cilium.io", "ciliumcidrgroups.cilium.io",
 			string(relay.Queries) + "." + relay.Group, string(relay.Commands) + "." + relay.Group,
 		}},
-		// No Leases: which agent publishes for the cluster is decided by its own store, which works without the API server. No Secrets, and no way to run a
-		// pod: either would give an agent the CA key.
+		// No Leases: the leader is elected in Causeway's own etcd, which works
+		// without the API server. No Secrets, and no way to run a pod: either
+		// would give an agent the CA key.
 	}
 }
 
@@ -84,7 +90,8 @@ func (v values) agentClusterRoleBinding() *rbacv1.ClusterRoleBinding {
 	}
 }
 
-// storeRole lets members find each other, in resolver.go: five at the most, and nothing else.
+// storeRole lets etcd members resolve each other (resolver.go). It grants
+// access only to their pods, of which there are at most five.
 func (v values) storeRole() *rbacv1.Role {
 	var members []string
 	for i := range 5 {

@@ -13,17 +13,19 @@ import (
 )
 
 const (
-	// mostReasons are told at once: where many pods fail, they do so for few reasons.
+	// mostReasons limits the reasons shown at once. Even many failing pods have
+	// few distinct reasons.
 	mostReasons = 3
-	// longestReason in bytes; the end of a message says most.
+	// longestReason is in bytes. A longer message keeps its end, which is the
+	// most specific part.
 	longestReason = 300
 )
 
-// warnings are what Events say of objects that could not be made or started, by
-// the object's kind and name.
+// warnings holds the messages of warning Events, by the kind and name of the
+// object that failed to be created or started.
 type warnings map[string]string
 
-// warningsOf returns the newest one of each object in a namespace.
+// warningsOf returns the latest warning for each object in a namespace.
 func (c *Cluster) warningsOf(ctx context.Context, namespace string) (warnings, error) {
 	events, err := listObjects[corev1.Event](ctx, c, namespace, metav1.ListOptions{FieldSelector: "type=" + corev1.EventTypeWarning})
 	if err != nil {
@@ -44,8 +46,7 @@ func (c *Cluster) warningsOf(ctx context.Context, namespace string) (warnings, e
 	return w, nil
 }
 
-// flagFor names the flag that changes what a message is about: the kubelet only
-// knows the volume.
+// flagFor returns the flag that controls the volume in a kubelet message.
 func flagFor(message string) string {
 	for volume, flag := range map[string]string{binVolume: "--cni-bin-dir", confVolume: "--cni-conf-dir"} {
 		if strings.Contains(message, `"`+volume+`"`) {
@@ -55,7 +56,9 @@ func flagFor(message string) string {
 	return ""
 }
 
-// reasons says why pods are not ready, "node1: etcd: CrashLoopBackOff: exit code 1: error: …", sorted; empty if all are, or if those that are not have only just been started.
+// reasons explains why pods are not ready, in sorted items such as "node1:
+// etcd: CrashLoopBackOff: exit code 1: error: …". It returns "" if all pods are
+// ready or have only just started.
 func reasons(pods []corev1.Pod, w warnings) string {
 	var all []string
 	for i := range pods {
@@ -74,7 +77,8 @@ func reasons(pods []corev1.Pod, w warnings) string {
 	return strings.Join(all, "; ")
 }
 
-// reason says why a pod is not ready; warning is what the kubelet says of it.
+// reason explains why a pod is not ready. warning is the kubelet's latest Event
+// for it.
 func reason(p *corev1.Pod, warning string) string {
 	if p.DeletionTimestamp != nil {
 		return "it is terminating"
@@ -97,13 +101,14 @@ func reason(p *corev1.Pod, warning string) string {
 			return s.Name + ": " + why
 		}
 		if s.State.Running != nil || s.State.Terminated != nil {
-			warning = "" // that is over
+			warning = "" // the warning is outdated
 		}
 	}
 	return warning
 }
 
-// containerReason says why a container does not run, and how it ended before, if it did.
+// containerReason explains why a container is not running, including its last
+// exit, if any.
 func containerReason(s *corev1.ContainerStatus) string {
 	w := s.State.Waiting
 	ended := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated)

@@ -44,12 +44,13 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 		}
 	}
 	if back {
-		// First: without agents, no pod could start as long as nodes call their plugin.
+		// Do this first. Without agents, no pod can start while nodes still
+		// call the plugin.
 		undo, err := c.giveNodesBack(ctx, v, purge && v.onNodes, report)
 		if err != nil {
 			return err
 		}
-		remove = append(remove, undo) // last, as an agent that starts meanwhile prepares its node once more
+		remove = append(remove, undo) // last, because an agent that restarts prepares its node again
 	}
 	for _, e := range remove {
 		if err := c.delete(ctx, e, report); err != nil {
@@ -81,7 +82,8 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 	return nil
 }
 
-// kept are the objects that outlive an installation, but for the options and the namespace.
+// kept returns the objects that outlive an installation, other than the options
+// and the namespace.
 func (c *Cluster) kept(ctx context.Context, o *Options) (out []entry, err error) {
 	v := o.values()
 	claims, err := listObjects[corev1.PersistentVolumeClaim](ctx, c, v.namespace, metav1.ListOptions{LabelSelector: labelComponent + "=" + storeComponent})
@@ -92,7 +94,7 @@ func (c *Cluster) kept(ctx context.Context, o *Options) (out []entry, err error)
 	for i := range claims {
 		objects = append(objects, &claims[i])
 	}
-	for i, node := range o.StoreNodes { // after their claims, without which they can go
+	for i, node := range o.StoreNodes { // after their claims, which block their deletion
 		objects = append(objects, v.storeVolume(strconv.Itoa(i), node))
 	}
 	objects = append(objects, &corev1.Secret{ObjectMeta: v.meta(AuthorityName, "")})
@@ -102,11 +104,11 @@ func (c *Cluster) kept(ctx context.Context, o *Options) (out []entry, err error)
 	return entries(objects)
 }
 
-// delete deletes an object with what belongs to it, and returns when it is gone.
+// delete deletes an object and its dependents, and waits until it is gone.
 func (c *Cluster) delete(ctx context.Context, e entry, report func(Step)) error {
 	how := metav1.DeletePropagationBackground
 	if slices.Contains([]string{"DaemonSet", "StatefulSet", "Deployment", "Job"}, e.GetKind()) {
-		how = metav1.DeletePropagationForeground // it goes when its pods have gone
+		how = metav1.DeletePropagationForeground // wait for its pods too
 	}
 	err := c.of(e).Delete(ctx, e.GetName(), metav1.DeleteOptions{PropagationPolicy: &how})
 	switch {

@@ -11,7 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// storeService gives members their names. It has no address: clients and members connect to the nodes' addresses, which need no network of pods.
+// storeService gives the etcd members DNS names. It is headless: clients and
+// members connect to node IPs, which work without a pod network.
 func (v values) storeService() *corev1.Service {
 	return &corev1.Service{
 		ObjectMeta: v.meta(StoreName, storeComponent),
@@ -42,7 +43,7 @@ func (v values) budget(name, component string) runtime.Object {
 	return budget.Unstructured
 }
 
-// storeTolerations are the taints of nodes that members go to all the same.
+// storeTolerations lists the taints that etcd members tolerate.
 var storeTolerations = []corev1.Toleration{
 	{Key: corev1.TaintNodeNotReady, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule},
 	{Key: corev1.TaintNodeNetworkUnavailable, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule},
@@ -51,22 +52,23 @@ var storeTolerations = []corev1.Toleration{
 	{Key: "node-role.kubernetes.io/control-plane", Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule},
 }
 
-// store is the cluster's own etcd. Its pods are in their nodes' network, since pods have none before the agents, and agents want the store first; so they
-// have ports of nodes, and no two of them are on one.
+// store returns the StatefulSet of Causeway's etcd. It uses the host network,
+// because the pod network depends on the agents, which depend on etcd. Members
+// therefore bind node ports, and each needs its own node.
 func (v values) store() *appsv1.StatefulSet {
 	none, no := int64(0), false
 	host := "$(POD_NAME)." + StoreName + "." + v.namespace + ".svc"
 	var class *string
-	if v.storageClass != "" || v.onNodes { // no class, and not the default one
+	if v.storageClass != "" || v.onNodes { // for local disks, "" opts out of the default class
 		class = &v.storageClass
 	}
 	mayWrite := corev1.SecurityContext{
 		AllowPrivilegeEscalation: &no, RunAsUser: &none,
-		// A volume's root directory may be somebody else's.
+		// Another user may own the volume's root directory.
 		Capabilities: &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}, Add: []corev1.Capability{"DAC_OVERRIDE"}},
 	}
 	if v.onNodes {
-		mayWrite.SELinuxOptions = &corev1.SELinuxOptions{Type: "spc_t"} // which may write to the node; no other privilege comes with it
+		mayWrite.SELinuxOptions = &corev1.SELinuxOptions{Type: "spc_t"} // allows writing to the node, and grants no other privilege
 	}
 	probe := func(path string) corev1.ProbeHandler {
 		return corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Host: "127.0.0.1", Port: intstr.FromInt32(int32(v.ports.EtcdHealth)), Path: path}}
@@ -75,7 +77,7 @@ func (v values) store() *appsv1.StatefulSet {
 	set := &appsv1.StatefulSet{
 		ObjectMeta: v.meta(StoreName, storeComponent),
 		Spec: appsv1.StatefulSetSpec{
-			Replicas: &v.members, ServiceName: StoreName, PodManagementPolicy: appsv1.ParallelPodManagement, // None is ready before most are.
+			Replicas: &v.members, ServiceName: StoreName, PodManagementPolicy: appsv1.ParallelPodManagement, // No member is ready without a quorum.
 			Selector:       &metav1.LabelSelector{MatchLabels: selector(storeComponent)},
 			UpdateStrategy: appsv1.StatefulSetUpdateStrategy{Type: appsv1.RollingUpdateStatefulSetStrategyType},
 			VolumeClaimTemplates: []corev1.PersistentVolumeClaim{{
@@ -92,7 +94,8 @@ func (v values) store() *appsv1.StatefulSet {
 				Spec: corev1.PodSpec{
 					ServiceAccountName: StoreName, HostNetwork: true, DNSPolicy: corev1.DNSDefault, PriorityClassName: clusterCritical,
 					EnableServiceLinks: &no,
-					// A node is not ready before it has a network, which takes agents, which take the store.
+					// A node is not ready without a network, which needs the
+					// agents, which need etcd.
 					Tolerations: storeTolerations, NodeSelector: map[string]string{corev1.LabelOSStable: "linux"},
 					Affinity: &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{{
 						LabelSelector: &metav1.LabelSelector{MatchLabels: selector(storeComponent)}, TopologyKey: corev1.LabelHostname,
@@ -101,7 +104,8 @@ func (v values) store() *appsv1.StatefulSet {
 						Name: "etcd", Image: v.image, Command: []string{Program},
 						Args: append([]string{
 							"kvstore", "--name=$(POD_NAME)", "--data-dir=" + storeDataDir + "/data", "--cluster=" + v.clusterName, "--pki=" + pkiDir,
-							// The certificate is for the names and addresses here: members and this cluster's agents know the one, other clusters the other.
+							// The certificate covers these names and addresses. Members and
+							// local agents use the names, and other clusters the addresses.
 							"--listen-client=$(POD_IP):" + strconv.Itoa(int(v.ports.EtcdClient)), "--advertise-client=" + host + ":" + strconv.Itoa(int(v.ports.EtcdClient)),
 							"--listen-peer=$(POD_IP):" + strconv.Itoa(int(v.ports.EtcdPeer)), "--listen-health=127.0.0.1:" + strconv.Itoa(int(v.ports.EtcdHealth)),
 							"--initial-cluster=" + v.initialCluster, "--initial-cluster-token=" + v.storeToken,
@@ -112,7 +116,8 @@ func (v values) store() *appsv1.StatefulSet {
 							{Name: "client", ContainerPort: int32(v.ports.EtcdClient), HostPort: int32(v.ports.EtcdClient), Protocol: corev1.ProtocolTCP},
 							{Name: "peer", ContainerPort: int32(v.ports.EtcdPeer), HostPort: int32(v.ports.EtcdPeer), Protocol: corev1.ProtocolTCP},
 						},
-						// A member that waits for the others is alive, and not ready: probes begin to count when it has had its time for that.
+						// A member that waits for the others is alive but not ready.
+						// The startup probe gives it time for that.
 						StartupProbe:   &corev1.Probe{ProbeHandler: probe("/livez"), PeriodSeconds: 5, FailureThreshold: 120},
 						LivenessProbe:  &corev1.Probe{ProbeHandler: probe("/livez"), PeriodSeconds: 10, FailureThreshold: 6, TimeoutSeconds: 5},
 						ReadinessProbe: &corev1.Probe{ProbeHandler: probe("/readyz"), PeriodSeconds: 5, FailureThreshold: 3, TimeoutSeconds: 5},
@@ -129,7 +134,8 @@ func (v values) store() *appsv1.StatefulSet {
 						},
 					}},
 					Volumes: []corev1.Volume{
-						// The certificate for the members' names and addresses is made at each start, and its key is on no disk.
+						// The member's certificate is issued at each start, and its
+						// key never reaches a disk.
 						{Name: "pki", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}}},
 						{Name: "authority", VolumeSource: corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: AuthorityName, DefaultMode: &mode}}},
 					},
@@ -141,7 +147,8 @@ func (v values) store() *appsv1.StatefulSet {
 	return set
 }
 
-// apiEnv says where the API server is without the Service "kubernetes", which a pod has otherwise in the same variables.
+// apiEnv overrides the variables that normally point a pod at the Service
+// "kubernetes" with the API server's direct address.
 func (v values) apiEnv() []corev1.EnvVar {
 	if v.apiHost == "" {
 		return nil

@@ -14,10 +14,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Changing a store that runs, without taking its majority.
+// This file changes a running etcd cluster without losing its quorum.
 
-// movedMember returns the member that is to go to another node, or -1. It gets its
-// data from the others, so there have to be some, and only one may go at a time.
+// movedMember returns the member that moves to another node, or -1. It must get
+// its data from the other members, so there must be some, and only one may move
+// at a time.
 func (o *Options) movedMember(wanted *Options) (int, error) {
 	if slices.Equal(o.StoreNodes, wanted.StoreNodes) {
 		return -1, nil
@@ -38,8 +39,8 @@ func (o *Options) movedMember(wanted *Options) (int, error) {
 
 func memberName(i int) string { return StoreName + "-" + strconv.Itoa(i) }
 
-// checkStoreChange refuses what would stop a member that the store's majority needs.
-// Kubernetes replaces the members of a StatefulSet like ours without a look at the others.
+// checkStoreChange rejects a change that would stop a member needed for quorum.
+// Kubernetes replaces this StatefulSet's pods without checking the others.
 func (c *Cluster) checkStoreChange(ctx context.Context, has, o Options) error {
 	moved, err := has.movedMember(&o)
 	if err != nil {
@@ -61,10 +62,10 @@ func (c *Cluster) checkStoreChange(ctx context.Context, has, o Options) error {
 	return keepsMajority(has, o, moved, pods)
 }
 
-// keepsMajority is checkStoreChange's rule.
+// keepsMajority implements the rule of checkStoreChange.
 func keepsMajority(has, o Options, moved int, pods []corev1.Pod) error {
 	var away []string
-	restarts := false // a member that is ready; none is when a failed upgrade is taken back
+	restarts := false // whether a ready member restarts; none does in the rollback of a failed upgrade
 	for i := range o.Members {
 		j := slices.IndexFunc(pods, func(p corev1.Pod) bool { return p.Name == memberName(i) && isReady(&p) })
 		if j < 0 || i == moved {
@@ -91,11 +92,12 @@ func isReady(p *corev1.Pod) bool {
 	})
 }
 
-// vacateTimeout bounds the wait for a member to end: its node may not answer.
+// vacateTimeout limits the wait for a member to terminate, since its node may
+// be unresponsive.
 const vacateTimeout = 2 * time.Minute
 
-// vacate deletes a member's volume, whose node cannot be changed, with its claim and
-// its pod. The StatefulSet makes those two anew.
+// vacate deletes a member's volume, whose node is immutable, along with its
+// claim and pod. The StatefulSet recreates the claim and pod.
 func (c *Cluster) vacate(ctx context.Context, namespace string, volume entry, report func(Step)) error {
 	ctx, cancel := context.WithTimeout(ctx, vacateTimeout)
 	defer cancel()

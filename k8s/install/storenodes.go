@@ -16,24 +16,24 @@ import (
 	"causeway/k8s"
 )
 
-// In a new cluster of ModeCNI most volumes are made by pods that wait for a
-// network, which waits for the store, which waits for its volumes. So there
-// members have their data on the disks of nodes that are chosen once, in
-// volumes that are there from the start.
+// In a new ModeCNI cluster, most volume provisioners are pods that wait for the
+// network, which waits for etcd, which waits for its volumes. To break that
+// cycle, members keep their data on the disks of nodes chosen at installation,
+// in pre-created volumes.
 
-// storeVolume is that of member i, in a directory of a node. The token is in the
-// path, so that no later installation finds the data of a former one.
+// storeVolume returns member i's volume, a directory on a node. The path
+// includes the token, so that a later installation never finds this one's data.
 func (v values) storeVolume(i, node string) *corev1.PersistentVolume {
 	kind := corev1.HostPathDirectoryOrCreate
 	meta := v.clusterMeta(StoreName+"-"+i, storeComponent)
-	meta.Annotations = keptAnnotations() // as the claims stay
+	meta.Annotations = keptAnnotations() // because the claims are kept
 	return &corev1.PersistentVolume{
 		ObjectMeta: meta,
 		Spec: corev1.PersistentVolumeSpec{
 			Capacity:    corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(v.storageSize)},
 			AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, PersistentVolumeReclaimPolicy: corev1.PersistentVolumeReclaimRetain,
 			PersistentVolumeSource: corev1.PersistentVolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: v.storeDir(), Type: &kind}},
-			// Nobody else's claim gets it, and its claim no other.
+			// Bind the volume and its claim exclusively to each other.
 			ClaimRef: &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: v.namespace, Name: "data-" + StoreName + "-" + i},
 			NodeAffinity: &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
 				MatchExpressions: []corev1.NodeSelectorRequirement{{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{node}}},
@@ -42,7 +42,7 @@ func (v values) storeVolume(i, node string) *corev1.PersistentVolume {
 	}
 }
 
-// storeDir is where nodes have the data.
+// storeDir returns the data directory on nodes.
 func (v values) storeDir() string { return storeDir(v.storeToken) }
 
 func storeDir(token string) string { return stateDir + "/etcd/" + token }
@@ -103,19 +103,19 @@ func chooseNodes(nodes []corev1.Node, n int) (chosen []string) {
 	return chosen
 }
 
-// takesMember tells whether the store's pods may go to a node.
+// takesMember reports whether an etcd pod can be scheduled on a node.
 func takesMember(n *corev1.Node) bool {
 	if n.Spec.Unschedulable || n.Labels[corev1.LabelHostname] == "" || n.Labels[corev1.LabelOSStable] != "linux" {
 		return false
 	}
 	return !slices.ContainsFunc(n.Spec.Taints, func(taint corev1.Taint) bool {
 		passes := taint.Effect == corev1.TaintEffectPreferNoSchedule ||
-			taint.Key == corev1.TaintNodeNotReady // also as NoExecute, which a pod may stay with for some minutes
+			taint.Key == corev1.TaintNodeNotReady // even with NoExecute, which pods tolerate for some minutes
 		return !passes && !slices.ContainsFunc(storeTolerations, func(t corev1.Toleration) bool { return t.Key == taint.Key && t.Effect == taint.Effect })
 	})
 }
 
-// checkStoreNodes refuses nodes that there are not.
+// checkStoreNodes rejects nodes that do not exist.
 func checkStoreNodes(nodes []corev1.Node, o Options) error {
 	for _, name := range o.StoreNodes {
 		if !slices.ContainsFunc(nodes, func(n corev1.Node) bool { return n.Labels[corev1.LabelHostname] == name }) {

@@ -24,12 +24,12 @@ func (v values) tlsInspectionObjects() []runtime.Object {
 	return append([]runtime.Object{
 		&corev1.Secret{ObjectMeta: v.meta(inspection.RootName, controllerComponent)},
 		v.controllerClusterRole(inspectionRoleName, []rbacv1.PolicyRule{
-			// Which policies select a pod on a node.
+			// To find the policies that select a pod on a node.
 			rule("cilium.io", policies, "list", "watch"),
 			named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"), policies[0]+".cilium.io", policies[1]+".cilium.io"),
 			rule("", []string{"namespaces"}, "list", "watch"),
 			rule("", []string{"pods"}, "list"),
-			// What they refer to.
+			// The objects that those policies refer to.
 			rule("", []string{"secrets"}, "get"),
 			rule(gatewayGroup, []string{"referencegrants"}, "list"),
 			// The bundle, by server-side apply.

@@ -16,8 +16,9 @@ import (
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 )
 
-// scheme has the kinds that are installed or asked for. The clients that client-go has for all of Kubernetes' kinds bring these with their schemas, which each process of
-// this program would have to set up when it starts, whatever it is for. So typed objects go through the dynamic client here.
+// scheme holds only the kinds that are installed or read. client-go's typed
+// clients register every kind at startup, in every process of this binary, so
+// typed objects go through the dynamic client instead.
 var scheme = sync.OnceValue(func() *runtime.Scheme {
 	s := runtime.NewScheme()
 	for _, add := range []func(*runtime.Scheme) error{
@@ -28,19 +29,19 @@ var scheme = sync.OnceValue(func() *runtime.Scheme {
 	return s
 })
 
-// ofKind is an empty object of a kind that has a field or two here. The types of its group
-// would make the program larger by up to half a megabyte.
+// ofKind returns an empty unstructured object, for kinds of which few fields are
+// used. Importing their API group would add up to half a megabyte to the binary.
 func ofKind(apiVersion, kind string) entry {
 	return entry{&unstructured.Unstructured{Object: map[string]any{"apiVersion": apiVersion, "kind": kind}}}
 }
 
-// typed is a pointer to a type of Kubernetes' own.
+// typed is a pointer to a built-in Kubernetes type.
 type typed[T any] interface {
 	*T
 	runtime.Object
 }
 
-// setKind writes into an object what kind it is, as only a scheme knows it.
+// setKind sets an object's kind and API version from the scheme.
 func setKind(object runtime.Object) {
 	kinds, _, err := scheme().ObjectKinds(object)
 	if err != nil {
@@ -56,7 +57,7 @@ func withKinds(objects []runtime.Object) []runtime.Object {
 	return objects
 }
 
-// asEntry returns an object as it is sent.
+// asEntry converts a typed object to an entry.
 func asEntry(object runtime.Object) (entry, error) {
 	setKind(object)
 	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(object)
@@ -68,7 +69,7 @@ func fromEntry[T any](from *unstructured.Unstructured) (*T, error) {
 	return to, runtime.DefaultUnstructuredConverter.FromUnstructured(from.Object, to)
 }
 
-// getObject returns an object of the cluster; without a namespace, if its kind has none.
+// getObject fetches an object. namespace is empty for cluster-scoped kinds.
 func getObject[T any, P typed[T]](ctx context.Context, c *Cluster, namespace, name string) (*T, error) {
 	e, err := asEntry(P(new(T)))
 	if err != nil {
@@ -103,7 +104,7 @@ func listObjects[T any, P typed[T]](ctx context.Context, c *Cluster, namespace s
 	return all, nil
 }
 
-// createObject makes an object, and returns what the API server has made of it.
+// createObject creates an object and returns the API server's result.
 func createObject[T any, P typed[T]](ctx context.Context, c *Cluster, object P) (*T, error) {
 	e, err := asEntry(object)
 	if err != nil {
@@ -116,7 +117,7 @@ func createObject[T any, P typed[T]](ctx context.Context, c *Cluster, object P) 
 	return fromEntry[T](made)
 }
 
-// version of the API server, "v1.34.1".
+// version returns the API server's version, such as "v1.34.1".
 func (c *Cluster) version(ctx context.Context) (string, error) {
 	answer, err := c.core.Get().AbsPath("/version").DoRaw(ctx)
 	if err != nil {

@@ -11,13 +11,16 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// undoName is that of the DaemonSet which gives nodes back to the other CNI plugin, while Causeway is taken out of the cluster.
+// undoName names the DaemonSet that hands nodes back to the other CNI plugin
+// during an uninstall.
 const (
 	undoName      = "causeway-undo"
 	undoComponent = "undo"
 )
 
-// giveNodesBack returns when every node connects pods without Causeway, and what sees to that until it is deleted. With purge the store's data on nodes goes then.
+// giveNodesBack waits until every node can connect pods without Causeway. It
+// returns the DaemonSet that keeps it so until it is deleted. With purge,
+// deleting it also removes etcd's data from the nodes.
 func (c *Cluster) giveNodesBack(ctx context.Context, v values, purge bool, report func(Step)) (entry, error) {
 	undo := runtime.Object(v.undo(purge))
 	setKind(undo)
@@ -31,8 +34,9 @@ func (c *Cluster) giveNodesBack(ctx context.Context, v values, purge bool, repor
 	return all[0], c.waitFor(ctx, all[0], report)
 }
 
-// nodesToGiveBack tells whether agents have made nodes' network configurations,
-// and sets v's image to one that runs: the last that was chosen may be none.
+// nodesToGiveBack reports whether agents have written CNI configurations to
+// nodes. It also sets v's image to one that is known to run, because the
+// configured one may not exist.
 func (c *Cluster) nodesToGiveBack(ctx context.Context, v *values, report func(Step)) (bool, error) {
 	pods, err := listObjects[corev1.Pod](ctx, c, v.namespace, metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: AgentLabels()})})
 	if err != nil {
@@ -45,7 +49,7 @@ func (c *Cluster) nodesToGiveBack(ctx context.Context, v *values, report func(St
 				continue
 			}
 			if v.mode == ModeCNI && p.Annotations[annotationConfig] == "" {
-				old = true // before there was --if-other, there was no such annotation
+				old = true // releases before --if-other lack this annotation
 				continue
 			}
 			v.image = p.Spec.InitContainers[0].Image
@@ -58,8 +62,10 @@ func (c *Cluster) nodesToGiveBack(ctx context.Context, v *values, report func(St
 	return v.mode == ModeChained, nil
 }
 
-// undo has each node's network configuration be as it was before a container runs, and again when that ends. By then there are no agents, and what they have left in the kernel goes too: it would send
-// connections where a global Service's backends were, for as long as the node runs.
+// undo returns a DaemonSet that restores each node's CNI configuration before
+// its container starts, and again when it stops. By then the agents are gone,
+// so it also removes their kernel state, which would otherwise send connections
+// to stale backends of global Services until the node reboots.
 func (v values) undo(purge bool) *appsv1.DaemonSet {
 	yes, no := true, false
 	command := []string{Program, "prepare-node", "--undo", "--mode=" + v.mode, "--cni-conf-dir=" + v.cniConfDir}

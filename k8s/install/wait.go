@@ -24,7 +24,7 @@ import (
 // is done first, the error describes what was still pending.
 func (c *Cluster) Wait(ctx context.Context, o Options, report func(Step)) error {
 	v := o.values()
-	// The store first: no agent gets ready without it.
+	// Wait for etcd first: no agent becomes ready without it.
 	objects := []runtime.Object{v.store(), v.agent()}
 	if o.hasController() {
 		objects = append(objects, v.controller())
@@ -45,7 +45,8 @@ func (c *Cluster) Wait(ctx context.Context, o Options, report func(Step)) error 
 	return nil
 }
 
-// askInterval is how often pods are looked at that are waited for: what they say changes without their owner.
+// askInterval is the polling interval for pending pods, whose status changes
+// without a change to their owner.
 const askInterval = time.Second
 
 // podsPerSecond bounds the average rate at which those pods are listed, and
@@ -72,7 +73,7 @@ func transient(err error) bool {
 	return errors.As(err, new(net.Error)) || errors.Is(err, io.ErrUnexpectedEOF) || utilnet.IsHTTP2ConnectionLost(err)
 }
 
-// waitFor looks at one object until its pods are ready, and tells what is new.
+// waitFor polls one object until its pods are ready, and reports its progress.
 func (c *Cluster) waitFor(ctx context.Context, e entry, report func(Step)) error {
 	component := e.GetLabels()[labelComponent]
 	said := "no status seen"
@@ -101,7 +102,7 @@ func (c *Cluster) waitFor(ctx context.Context, e entry, report func(Step)) error
 	}
 }
 
-// look returns how far an object's pods are, and why not further.
+// look describes the rollout progress of an object's pods, and any cause of delay.
 func (c *Cluster) look(ctx context.Context, e entry, component string, last *diagnosis) (text string, done bool, err error) {
 	object, err := c.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
@@ -185,7 +186,9 @@ func progress(object *unstructured.Unstructured) (text string, done bool, err er
 	return fmt.Sprintf("%d of %d pods updated, %d ready", updated, want, ready), updated >= want && ready >= want, nil
 }
 
-// watch calls seen with an object as it is and whenever it changes, nil if there is none, until seen says that it is done or fails, or ctx ends.
+// watch calls seen with an object's current state and with every change, until
+// seen returns done or an error, or ctx ends. It passes nil if the object does
+// not exist.
 func (c *Cluster) watch(ctx context.Context, e entry, seen func(*unstructured.Unstructured) (done bool, err error)) error {
 	only := metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("metadata.name", e.GetName()).String()}
 	for {
@@ -217,7 +220,7 @@ func (c *Cluster) watch(ctx context.Context, e entry, seen func(*unstructured.Un
 	}
 }
 
-// follow returns when the watch ends, as they do from time to time, or seen is done.
+// follow passes a watch's events to seen, until seen is done or the watch expires.
 func follow(w watch.Interface, seen func(*unstructured.Unstructured) (bool, error)) (done bool, err error) {
 	for event := range w.ResultChan() {
 		object, ok := event.Object.(*unstructured.Unstructured)

@@ -50,7 +50,8 @@ func (k kind) in(version string) schema.GroupVersion {
 const irrelevantSecrets = "type!=helm.sh/release.v1,type!=kubernetes.io/service-account-token," +
 	"type!=kubernetes.io/dockercfg,type!=kubernetes.io/dockerconfigjson,type!=bootstrap.kubernetes.io/token"
 
-// kinds lists what the address pool needs and, with gateway, the translator.
+// kinds lists the resources that the address pool needs and, with gateway,
+// those of the translator.
 func kinds(gateway bool) []kind {
 	v1 := func(older ...string) []string { return append([]string{"v1"}, older...) }
 	all := []kind{
@@ -92,8 +93,8 @@ func newScheme(all []kind) *runtime.Scheme {
 	return s
 }
 
-// strip drops what the controller does not read. Kinds that it never writes
-// lose their resource version too, so that irrelevant updates compare equal.
+// strip drops the fields that the controller does not read. Kinds that it never
+// writes lose their resource version too, so that irrelevant updates compare equal.
 func strip(o Object) {
 	o.SetManagedFields(nil)
 	delete(o.GetAnnotations(), corev1.LastAppliedConfigAnnotation)

@@ -82,7 +82,7 @@ func (c *Client) Run(ctx context.Context) {
 	}, c.cache)
 }
 
-// Names returns those of the cached Peerings.
+// Names returns the names of the cached Peerings.
 func (c *Client) Names() []string { return c.cache.ListKeys() }
 
 // Get returns a copy of a cached Peering, or nil.

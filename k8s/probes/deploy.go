@@ -179,7 +179,7 @@ func (c *Cluster) awaitPod(ctx context.Context, p *connectivity.Pod) error {
 	return nil
 }
 
-// podState says what a pod is waiting for, and whether waiting is pointless.
+// podState describes why a pod is pending, and whether waiting is pointless.
 func podState(pod corev1.Pod) (state string, hopeless bool) {
 	for _, s := range pod.Status.ContainerStatuses {
 		switch ended, waiting := s.State.Terminated, s.State.Waiting; {

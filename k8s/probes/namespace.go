@@ -151,8 +151,8 @@ func (c *Cluster) Cleanup(ctx context.Context) (notes []string, err error) {
 	return append(notes, c.awaitDeletion(ctx, deleted)...), err
 }
 
-// sweep deletes those of the other runs' namespaces whose heartbeat has stopped.
-// It waits until it can tell.
+// sweep deletes the namespaces of other runs whose heartbeat has stopped. It
+// waits long enough to be sure.
 func (c *Cluster) sweep(ctx context.Context, includeKept bool) (deleted []string, err error) {
 	var silent []corev1.Namespace
 	err = poll(ctx, func() (bool, error) {

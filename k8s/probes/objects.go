@@ -25,7 +25,7 @@ const (
 	policyCluster = "io.cilium.k8s.policy.cluster"
 )
 
-// roles tell a cluster's two pods apart. Policies allow the first.
+// roles distinguish a cluster's two pods. Policies allow the first.
 var roles = [2]string{"a", "b"}
 
 // pod meets the "restricted" Pod Security level.

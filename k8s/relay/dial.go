@@ -13,8 +13,8 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// answerTimeout is how long an agent may take to begin, also one that has to notice
-// first that another is dead.
+// answerTimeout is how long an agent may take to accept, including the time
+// spent waiting for a dead agent's turn.
 const answerTimeout = 15 * time.Second
 
 // tidyTimeout bounds the deletion of a connection's object.
@@ -78,8 +78,8 @@ func Dial(ctx context.Context, cfg *rest.Config, kind Kind, node string) (net.Co
 	return &connection{near, done, cost}, nil
 }
 
-// connection waits for its object's end when it is closed, or a program that ends
-// would leave it to the agents.
+// connection's Close waits for the object's cleanup. Otherwise an exiting
+// process would leave that to the agents.
 type connection struct {
 	net.Conn
 	done <-chan struct{}

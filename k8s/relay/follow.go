@@ -71,7 +71,7 @@ func follow(ctx context.Context, from watch.Kind, seen, gone func(*session)) {
 	watch.Run(ctx, from, &seenBy{seen: seen, gone: gone})
 }
 
-// seenBy is where a reflector puts what it gets. One goroutine calls it.
+// seenBy is a reflector's store. Only one goroutine calls it.
 type seenBy struct {
 	seen, gone func(*session)
 	known      map[types.UID]*session

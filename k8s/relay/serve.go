@@ -19,15 +19,16 @@ import (
 )
 
 const (
-	// unanswered is the label of objects that no agent has taken yet. Agents see no others,
-	// or each would be sent what all connections say.
+	// unanswered labels the objects that no agent has accepted. Agents watch
+	// only these, or each would receive the traffic of every connection.
 	unanswered = Group + "/unanswered"
 	// mostServed limits an agent's connections per kind, so that readers cannot
 	// lock operators out.
 	mostServed = 32
-	// turnTime is what an agent waits for each of those that are to answer before it.
+	// turnTime is how long an agent waits for each agent that ranks before it.
 	turnTime = time.Second
-	// sweepEvery is how often objects are looked for that both ends have left.
+	// sweepEvery is the interval between scans for objects that both ends have
+	// abandoned.
 	sweepEvery = 3 * time.Minute
 	// abandonAfter is when an unanswered object is deleted: its client has given up.
 	abandonAfter = answerTimeout + 5*time.Second
@@ -43,7 +44,7 @@ type Server struct {
 	listeners map[Kind]*listener
 
 	mu    sync.Mutex
-	calls map[types.UID]context.CancelFunc // that may become this agent's
+	calls map[types.UID]context.CancelFunc // pending objects that this agent may accept
 }
 
 // NewServer returns the relay server for a node's agent. alive lists the
@@ -99,7 +100,7 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 }
 
-// ring is called for each state of an object that nobody has taken.
+// ring handles each version of an unanswered object.
 func (s *Server) ring(ctx context.Context, running *sync.WaitGroup, kind Kind, o *session) {
 	s.drop(o) // This version supersedes the last.
 	if o.Status.Node != "" {
@@ -134,7 +135,7 @@ func (s *Server) ring(ctx context.Context, running *sync.WaitGroup, kind Kind, o
 	})
 }
 
-// drop forgets a call. Who has taken it already goes on.
+// drop stops waiting to accept an object. An accepted connection continues.
 func (s *Server) drop(o *session) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -161,7 +162,7 @@ func (s *Server) turn(o *session) int {
 	return before
 }
 
-// take a call, unless another agent was faster, and serve it.
+// take accepts and serves a connection, unless another agent was faster.
 func (s *Server) take(ctx context.Context, kind Kind, o *session) error {
 	listener := s.listeners[kind]
 	defer listener.served.Add(-1)
@@ -178,7 +179,7 @@ func (s *Server) take(ctx context.Context, kind Kind, o *session) error {
 	mine := half{Node: s.node, Key: keys.public[:]}
 	taken := *o
 	taken.Status = mine
-	// It is refused if the object has changed since.
+	// This fails with a conflict if the object has changed.
 	if err := s.client.Put().Resource(string(kind)).Name(o.Name).SubResource("status").Body(taken.text(kind)).SetHeader("Content-Type", runtime.ContentTypeJSON).Do(ctx).Error(); err != nil {
 		return err
 	}
@@ -204,8 +205,8 @@ func (s *Server) take(ctx context.Context, kind Kind, o *session) error {
 	return err
 }
 
-// sweep deletes what neither end has touched since the last time, which left has. One
-// agent does it for all.
+// sweep deletes the objects that are unchanged since the previous sweep, whose
+// result is left. Only one agent sweeps.
 func (s *Server) sweep(ctx context.Context, left map[types.UID]string) map[types.UID]string {
 	now := map[types.UID]string{}
 	if nodes := s.alive(); len(nodes) > 0 && slices.Min(nodes) != s.node {
@@ -229,7 +230,7 @@ func (s *Server) sweep(ctx context.Context, left map[types.UID]string) map[types
 	return now
 }
 
-// listener has the connections that were taken.
+// listener delivers accepted connections.
 type listener struct {
 	conns chan net.Conn
 	ended chan struct{}

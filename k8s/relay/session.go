@@ -53,7 +53,7 @@ type session struct {
 	Status            half `json:"status,omitzero"`
 }
 
-// half is what one end says.
+// half is the part of the object that one end writes.
 type half struct {
 	// Node is the node whose agent should accept, or has accepted, the
 	// connection.
@@ -72,14 +72,15 @@ type half struct {
 	Beat int `json:"beat,omitempty"`
 }
 
-// What an end that is quiet says nevertheless, and when the other takes it for gone.
+// The heartbeat interval of an idle end, and the silence after which its peer
+// considers it gone.
 const (
 	beatEvery = 30 * time.Second
 	goneAfter = 2 * time.Minute
 )
 
 func (s *session) DeepCopyObject() runtime.Object {
-	c := *s // Nobody changes what its pointers lead to.
+	c := *s // The referenced data is never modified.
 	return &c
 }
 
@@ -107,7 +108,7 @@ func clientOf(cfg *rest.Config) (rest.Interface, error) {
 	cfg.APIPath, cfg.GroupVersion = "/apis", &version
 	cfg.ContentType, cfg.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
 	cfg.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
-	cfg.QPS = -1 // A connection waits for its other end at each step.
+	cfg.QPS = -1 // A connection is already paced by acknowledgements.
 	client, err := rest.RESTClientFor(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("kubernetes: %w", err)
@@ -115,12 +116,13 @@ func clientOf(cfg *rest.Config) (rest.Interface, error) {
 	return client, nil
 }
 
-// text of an object as the API server is sent it: client-go can't tell the two kinds apart.
+// text encodes the object as JSON. The kinds share one Go type, so client-go
+// cannot set the kind.
 func (s session) text(kind Kind) []byte {
 	s.APIVersion, s.Kind = Group+"/v1", kindNames[kind]
 	text, err := json.Marshal(s)
 	if err != nil {
-		panic(err) // It can be written.
+		panic(err) // Marshaling cannot fail.
 	}
 	return text
 }
@@ -151,7 +153,7 @@ func (s *session) patch(which string, h half, keepData bool) []byte {
 	}
 	text, err := json.Marshal(change)
 	if err != nil {
-		panic(err) // It can be written.
+		panic(err) // Marshaling cannot fail.
 	}
 	return text
 }

@@ -17,19 +17,19 @@ import (
 )
 
 const (
-	// partSize is the most that is said at once, in bytes, before it is compressed. An
-	// object of etcd has 1.5 MiB, and half a part more in base64.
+	// partSize is the maximum size of a part in bytes, before compression.
+	// Base64 adds a third, and etcd limits an object to 1.5 MiB.
 	partSize = 512 << 10
-	// gatherTime is waited for what belongs to a part, and for a part that a receipt can
-	// go along with.
+	// gatherTime is how long to wait for more data for a part, and for a part
+	// that can carry an acknowledgement.
 	gatherTime = 5 * time.Millisecond
 )
 
-// keys are one end's.
+// keys holds one end's encryption keys.
 type keys struct {
 	public, private *[32]byte
 	shared          [32]byte
-	asks            bool // It is the person's end.
+	asks            bool // true for the client
 }
 
 func newKeys(asks bool) (*keys, error) {
@@ -37,7 +37,7 @@ func newKeys(asks bool) (*keys, error) {
 	return &keys{public: public, private: private, asks: asks}, err
 }
 
-// meet the other end, which has this public key.
+// meet derives the shared key from the peer's public key.
 func (k *keys) meet(other []byte) error {
 	if len(other) != 32 {
 		return errors.New("the remote end sent no key")
@@ -46,7 +46,7 @@ func (k *keys) meet(other []byte) error {
 	return nil
 }
 
-// nonce is that of a part: no two of a connection have the same.
+// nonce returns a nonce that is unique to a part and direction.
 func nonce(part int, ofAsking bool) *[24]byte {
 	n := new([24]byte)
 	binary.BigEndian.PutUint64(n[:], uint64(part))
@@ -59,7 +59,7 @@ func nonce(part int, ofAsking bool) *[24]byte {
 func (k *keys) seal(part int, data []byte) []byte {
 	var small bytes.Buffer
 	w, _ := flate.NewWriter(&small, flate.DefaultCompression) // The level is valid.
-	_, _ = w.Write(data)                                      // It is a buffer.
+	_, _ = w.Write(data)                                      // Writing to a buffer cannot fail.
 	_ = w.Close()
 	return box.SealAfterPrecomputation(nil, small.Bytes(), nonce(part, k.asks), &k.shared)
 }
@@ -86,7 +86,7 @@ type putFunc func(ctx context.Context, h half, keepData bool) error
 type end struct {
 	keys *keys
 	mine half
-	// theirs are the states of the other half. Over is closed when the object is gone.
+	// theirs delivers the peer's half. over is closed when the object is deleted.
 	theirs <-chan half
 	over   <-chan struct{}
 	put    putFunc
@@ -94,7 +94,7 @@ type end struct {
 	maxPart int
 }
 
-// carry what local says to the other end, and back, until one of them ends.
+// carry relays data between local and the peer until either closes.
 func (e *end) carry(ctx context.Context, local net.Conn) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -106,8 +106,8 @@ func (e *end) carry(ctx context.Context, local net.Conn) error {
 	defer beat.Stop()
 	var (
 		theirs half
-		given  chan error       // a part is being given to local
-		due    <-chan time.Time // a receipt is
+		given  chan error       // non-nil while a part is being written to local
+		due    <-chan time.Time // fires when an acknowledgement is due
 		heard  = time.Now()
 		stored int // bytes of this end's data in the object
 	)
@@ -194,14 +194,15 @@ func (h half) after(old half) bool {
 	return h.Part > old.Part || h.Got > old.Got || h.Beat > old.Beat || h.Ended && !old.Ended
 }
 
-// readParts sends what is read, and closes parts at its end.
+// readParts sends the data from a connection in parts of at most limit bytes,
+// and closes parts at EOF or on error.
 func readParts(ctx context.Context, from net.Conn, limit int, parts chan<- []byte) {
 	defer close(parts)
 	for {
 		data := make([]byte, 4<<10)
 		n, err := from.Read(data)
 		data = data[:n]
-		for err == nil && len(data) < limit { // What follows at once goes along.
+		for err == nil && len(data) < limit { // Batch data that follows immediately.
 			_ = from.SetReadDeadline(time.Now().Add(gatherTime))
 			if len(data) == cap(data) {
 				data = append(data, make([]byte, min(len(data), limit-len(data)))...)[:len(data)]

@@ -50,7 +50,7 @@ func dial(ctx context.Context, a Agent, args ...string) (net.Conn, error) {
 	return nil, <-ended
 }
 
-// refusal says why there is no connection.
+// refusal explains why the connection failed.
 func refusal(a Agent, err error, said string) error {
 	said = strings.TrimSpace(said)
 	var exit *ExitError
@@ -65,14 +65,14 @@ func refusal(a Agent, err error, said string) error {
 	return fmt.Errorf("%s: %w", a, err)
 }
 
-// connection ends the command in the pod with itself.
+// connection stops the command in the pod when it is closed.
 type connection struct {
 	net.Conn
 	end context.CancelFunc
 }
 
-// endGrace is how long the command may take to end with its standard input. Cut
-// off at once, client-go would write of it to standard error.
+// endGrace is how long the command may take to exit after its stdin closes. If
+// it were canceled immediately, client-go would log an error to stderr.
 const endGrace = time.Second
 
 func (c *connection) Close() error {

@@ -28,7 +28,7 @@ import (
 	"causeway/k8s/install"
 )
 
-// agent is an Agent in one of some pods: the first that can be reached.
+// agent implements Agent with the first reachable pod of a list.
 type agent struct {
 	rest    *rest.Config
 	core    rest.Interface
@@ -170,7 +170,7 @@ func (a *agent) Run(ctx context.Context, args []string, stdin io.Reader, stdout,
 	}
 }
 
-// counter counts what is written.
+// counter counts the bytes written.
 type counter struct {
 	io.Writer
 	n int
@@ -182,7 +182,8 @@ func (c *counter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// exec runs a command in a pod, over WebSocket, or SPDY where the API server or a proxy before it has no other.
+// exec runs a command in a pod over WebSocket. It falls back to SPDY if the API
+// server or a proxy does not support that.
 func (a *agent) exec(ctx context.Context, pod types.NamespacedName, args []string, stdin io.Reader, stdout, stderr io.Writer) error {
 	request := a.core.Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("exec").
 		Param("container", cmp.Or(a.container, install.AgentContainer)).Param("stdin", strconv.FormatBool(stdin != nil)).Param("stdout", "true").Param("stderr", "true")
@@ -203,7 +204,7 @@ func (a *agent) exec(ctx context.Context, pod types.NamespacedName, args []strin
 	if err != nil {
 		return err
 	}
-	// client-go would print an error of its own when whoever asked has read enough.
+	// Otherwise client-go logs an error when the caller stops reading early.
 	ctx = klog.NewContext(ctx, logr.Discard())
 	err = executor.StreamWithContext(ctx, remotecommand.StreamOptions{Stdin: stdin, Stdout: stdout, Stderr: stderr})
 	var exit exec.CodeExitError

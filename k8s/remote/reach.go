@@ -61,7 +61,7 @@ func Reach(ctx context.Context, cfg *rest.Config, at Place) (net.Conn, error) {
 		at.Cluster, install.ReaderName, install.OperatorName, install.ReaderName)
 }
 
-// may asks the API server whether we may do something.
+// may asks the API server whether the user is authorized for an action.
 func may(ctx context.Context, core rest.Interface, what authorizationv1.ResourceAttributes) (bool, error) {
 	question, err := json.Marshal(authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &what}})
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 	"causeway/k8s/internal/crdwatch"
 )
 
-// Kind describes what to watch.
+// Kind describes a resource to watch.
 type Kind struct {
 	// Name is the resource, as in URLs.
 	Name string
