@@ -5,18 +5,20 @@ import (
 	"time"
 )
 
-// budget is a bucket of tokens, as Finagle has it: requests put a part of a token into it, a retry takes a whole one. So when all backends fail, retries do not multiply
-// what they have to bear.
+// budget is a retry token bucket, as in Finagle. Each request deposits a
+// fraction of a token and each retry takes a whole one, so retries cannot
+// multiply the load when all backends fail.
 type budget struct {
-	tokens atomic.Int64 // thousandths
-	last   atomic.Int64 // when time put some in, nanoseconds since 1970
+	tokens atomic.Int64 // in thousandths
+	last   atomic.Int64 // last refill, in Unix nanoseconds
 }
 
 const (
 	token = 1000
-	// leastRetries a second are always allowed: a service with few requests has retries too.
+	// leastRetries per second are always allowed, so that low-traffic services
+	// can retry too.
 	leastRetries = 10
-	// mostTokens bounds what a quiet time can save up, in tokens.
+	// mostTokens is the bucket's capacity.
 	mostTokens = 1000
 )
 
@@ -25,14 +27,15 @@ func (b *budget) begin(now time.Time) {
 	b.last.Store(now.UnixNano())
 }
 
-// arrived is called for each request.
+// arrived deposits percent of a token for a request.
 func (b *budget) arrived(percent int) {
 	if b.tokens.Load() < mostTokens*token {
 		b.tokens.Add(int64(percent) * token / 100)
 	}
 }
 
-// tick puts in what time brings, which is no more than a second's worth if it is not used.
+// tick refills the bucket at leastRetries per second. Refills stop once it
+// holds a second's worth.
 func (b *budget) tick(now time.Time) {
 	passed := now.UnixNano() - b.last.Swap(now.UnixNano())
 	if passed > 0 && b.tokens.Load() < leastRetries*token {

@@ -16,7 +16,8 @@ func ejectionTime(o *lb.L7Options, n int) time.Duration {
 	return max(o.EjectFor, min(longestEjection, time.Duration(n)*o.EjectFor))
 }
 
-// eject takes an endpoint that fails again and again out of the plan for a while, unless too many are out already.
+// eject temporarily removes a repeatedly failing endpoint from the plan, unless
+// too many are already ejected.
 func (p *Port) eject(e *Endpoint) {
 	p.table.mu.RLock()
 	defer p.table.mu.RUnlock()
@@ -42,7 +43,7 @@ func (p *Port) takeOut(e *Endpoint) bool {
 		return false
 	}
 	if !e.back.IsZero() && p.table.now().Sub(e.back) > longestEjection {
-		e.multiplier = 0 // It has been well for a long time.
+		e.multiplier = 0 // It has been healthy for a long time.
 	}
 	e.multiplier++
 	e.ejectedUntil.Store(p.table.now().Add(ejectionTime(o, e.multiplier)).UnixNano())
@@ -52,7 +53,7 @@ func (p *Port) takeOut(e *Endpoint) bool {
 	return true
 }
 
-// unwelcome is the error of a dial that says nothing about the backend.
+// unwelcome wraps a dial error that is not the backend's fault.
 type unwelcome struct{ error }
 
 func (u unwelcome) Unwrap() error { return u.error }

@@ -23,11 +23,13 @@ type Endpoint struct {
 	inARow    atomic.Int32 // failures since the last success
 	sick      atomic.Pointer[string]
 	ejections atomic.Uint64
-	// ejectedUntil is in nanoseconds since 1970; 0: it is not ejected.
+	// ejectedUntil is in Unix nanoseconds, or 0 if not ejected.
 	ejectedUntil atomic.Int64
-	// since is when it appeared, or came back; zero: long ago. Of the port's lock.
+	// since is when the endpoint was added or recovered. Zero means long ago.
+	// Port.mu guards it.
 	since time.Time
-	// multiplier is how many times as long as the first the last ejection was, back when that ended. Of the port's lock.
+	// multiplier is the last ejection's length as a multiple of the first, and
+	// back is when it ended. Port.mu guards both.
 	multiplier int
 	back       time.Time
 
@@ -38,8 +40,9 @@ type Endpoint struct {
 // Address returns the address to connect to.
 func (e *Endpoint) Address() netip.AddrPort { return e.address }
 
-// realAddress is the same in all clusters, which local names are not. Hashes go by
-// it, so that a key has one backend wherever its client is.
+// realAddress returns the address in the backend's own cluster. Unlike an alias
+// IP, it is the same everywhere, so a hash key maps to the same backend from
+// every cluster.
 func (e *Endpoint) realAddress() netip.AddrPort {
 	if real := e.Target().Real; real.IsValid() {
 		return netip.AddrPortFrom(real, e.address.Port())
@@ -117,7 +120,8 @@ func (e *Endpoint) condition() condition {
 	return healthy
 }
 
-// started is the part of its share that it may have by now, and whether there will be more.
+// started returns the fraction of its share that slow start allows the
+// endpoint, and whether that will still grow.
 func (e *Endpoint) started(slow time.Duration, now time.Time) (float64, bool) {
 	age := now.Sub(e.since)
 	if slow <= 0 || e.since.IsZero() || age >= slow {

@@ -55,8 +55,8 @@ func (p *plan) reachable(q *Query) *Endpoint {
 	})
 }
 
-// find returns an endpoint that will do, or nil. It samples at random first,
-// because a scan favors the endpoints that follow rejected ones.
+// find returns an endpoint that satisfies will, or nil. It samples at random
+// first, because a scan favors the endpoints that follow rejected ones.
 func (p *plan) find(q *Query, will func(*Endpoint) bool) *Endpoint {
 	chance := rand.NewPCG(q.Hash, 0)
 	if !q.Hashed {

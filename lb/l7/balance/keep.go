@@ -16,8 +16,8 @@ const (
 	kinds
 )
 
-// keeper has what others keep at an endpoint or a port, so that they need not look it
-// up for each request.
+// keeper caches other packages' values on an endpoint or port, which saves a
+// lookup per request.
 type keeper struct {
 	making sync.Mutex
 	kept   [kinds]atomic.Pointer[any]

@@ -4,11 +4,14 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Sizes of Maglev's table: primes, of at least about a hundred entries an endpoint, so that shares are within a few percent.
+// maglevSizes are prime table sizes. About a hundred entries per endpoint keep
+// the shares accurate to a few percent.
 var maglevSizes = []int{1021, 16381, 65537, 655373}
 
-// maglev makes the lookup table of "Maglev: A Fast and Reliable Software Network Load Balancer" (Eisenbud et al., NSDI 2016), section 3.4: every endpoint
-// fills entries in an order of its own, in turns. Each node makes the same one of the same endpoints. Weights decide how often an endpoint has a turn.
+// maglev builds the lookup table of "Maglev: A Fast and Reliable Software Network
+// Load Balancer" (Eisenbud et al., NSDI 2016), section 3.4. Endpoints take turns
+// filling entries, each in its own permutation, and weights set how often each gets
+// a turn. All nodes build the same table from the same endpoints.
 func maglev(endpoints []*Endpoint, weights []float64) []uint16 {
 	if len(endpoints) == 0 {
 		return nil

@@ -10,26 +10,30 @@ import (
 	"causeway/lb"
 )
 
-// plan is who gets how much of a port's requests, as of one moment. It is immutable.
+// plan is an immutable snapshot of each endpoint's share of a port's requests.
 type plan struct {
 	algorithm lb.L7Algorithm
-	// all endpoints, in the order of their addresses; preferred are those that get anything, fallback the others.
+	// all is sorted by address. preferred holds the endpoints that have a
+	// share, and fallback the others.
 	all, preferred, fallback []*Endpoint
-	// sequence has each preferred endpoint as often as its share, evenly spread: round_robin walks along it, the others choose a place by chance.
+	// sequence repeats each preferred endpoint in proportion to its share,
+	// evenly spread. round_robin iterates over it, and the other algorithms
+	// index it at random.
 	sequence []uint16
-	// maglev returns the table that hashes are looked up in. Unless the port hashes,
-	// it is built on first use.
+	// maglev returns the hash lookup table. Unless the port hashes, it is built
+	// on first use.
 	maglev func() []uint16
-	// starting: some endpoint does not have its whole share yet.
+	// starting means that some endpoint is still in slow start.
 	starting bool
 	// condition is that of the preferred endpoints.
 	condition condition
 }
 
 const (
-	// longestSequence bounds the sequence of unequal shares, and so how exact they are: within 1/4096 of all.
+	// longestSequence limits the sequence for unequal shares, which are
+	// therefore accurate to 1/4096 of the total.
 	longestSequence = 4096
-	// maxEndpoints that a plan can tell apart.
+	// maxEndpoints is the number of endpoints that a plan can index.
 	maxEndpoints = math.MaxUint16
 )
 
@@ -48,7 +52,7 @@ func newPlan(r *lb.Route, all []*Endpoint, own string, near []string, now time.T
 			p.fallback = append(p.fallback, e)
 		}
 	}
-	// Those that are well come first when all that were preferred have been tried.
+	// Once all preferred endpoints have been tried, healthy fallbacks come first.
 	slices.SortStableFunc(p.fallback, func(a, b *Endpoint) int { return cmp.Compare(a.condition(), b.condition()) })
 	p.sequence = interleave(weights)
 	p.maglev = sync.OnceValue(func() []uint16 { return maglev(p.preferred, weights) })
@@ -58,8 +62,8 @@ func newPlan(r *lb.Route, all []*Endpoint, own string, near []string, now time.T
 	return p
 }
 
-// fittest marks the endpoints that are in the best condition of all. Even if
-// that is not healthy, a request that may fail is better than one that must.
+// fittest marks the endpoints that are in the best available condition. Even if
+// that is unhealthy, a request that may fail is better than a certain failure.
 func fittest(all []*Endpoint) (usable []bool, best condition) {
 	// Each condition is read once, because failing requests change it.
 	conditions := make([]condition, len(all))
@@ -80,7 +84,8 @@ func (p *plan) at(n uint64) *Endpoint { return p.preferred[p.sequence[n%uint64(l
 func (p *plan) hashed(q *Query) (*Endpoint, error) {
 	table := p.maglev()
 	start := q.Hash % uint64(len(table))
-	// Somebody else's turn is found within a few entries, as they are spread at random.
+	// Entries are spread at random, so an untried endpoint is usually a few
+	// entries away.
 	for i := range uint64(min(len(table), 64)) {
 		e := p.preferred[table[(start+i)%uint64(len(table))]]
 		if !slices.Contains(q.Tried, e) {
@@ -90,7 +95,7 @@ func (p *plan) hashed(q *Query) (*Endpoint, error) {
 	return p.another(q.Tried, q.Hash)
 }
 
-// another finds an endpoint that was not tried yet.
+// another returns an endpoint that has not been tried.
 func (p *plan) another(tried []*Endpoint, start uint64) (*Endpoint, error) {
 	for i := range uint64(len(p.preferred)) {
 		e := p.preferred[(start+i)%uint64(len(p.preferred))]
@@ -109,7 +114,8 @@ func (p *plan) another(tried []*Endpoint, start uint64) (*Endpoint, error) {
 	return nil, ErrNoBackend
 }
 
-// interleave returns a sequence in which each index is as often as its weight wants, at even distances.
+// interleave returns a sequence in which each index appears in proportion to
+// its weight, evenly spaced.
 func interleave(weights []float64) []uint16 {
 	if len(weights) == 0 {
 		return nil
@@ -133,7 +139,8 @@ func interleave(weights []float64) []uint16 {
 	return sequence
 }
 
-// countsOf turns weights into how often each index is in the sequence: once if all are equal; otherwise by largest remainders, at least once.
+// countsOf converts weights to counts in the sequence. Equal weights get 1
+// each. Otherwise it uses the largest remainder method, with a minimum of 1.
 func countsOf(weights []float64) []int {
 	counts := make([]int, len(weights))
 	equal, sum := true, 0.0

@@ -23,16 +23,16 @@ type Port struct {
 	current atomic.Pointer[lb.Route]
 	gone    chan struct{}
 	plan    atomic.Pointer[plan]
-	next    atomic.Uint64 // the place in the plan's sequence
+	next    atomic.Uint64 // position in the plan's sequence
 	budget  budget
 	ticking atomic.Bool // it is in Table.ticking
 
 	mu        sync.Mutex
 	endpoints map[netip.AddrPort]*Endpoint
 	ejected   int
-	// near is the order of clusters by round trips that is in use.
+	// near is the current order of clusters by RTT.
 	near []string
-	// refreshed is when the plan was made last for the sake of slow starts.
+	// refreshed is when the plan was last rebuilt for slow start.
 	refreshed time.Time
 
 	keeper
@@ -42,7 +42,7 @@ func newPort(t *Table, r *lb.Route) *Port {
 	p := &Port{table: t, key: r.Port, gone: make(chan struct{}), endpoints: map[netip.AddrPort]*Endpoint{}}
 	p.current.Store(r)
 	p.plan.Store(&plan{})
-	// Proxies that begin together do not all begin with the same backend.
+	// Keep proxies that start together from all choosing the same backend first.
 	p.next.Store(rand.Uint64())
 	p.budget.begin(t.now())
 	return p
@@ -52,7 +52,8 @@ func newPort(t *Table, r *lb.Route) *Port {
 // the memory of the whole key.
 func addressOf(key lb.TargetKey) netip.AddrPort { return netip.AddrPortFrom(key.Address, key.Number) }
 
-// put takes a target. first tells that it belongs to the first state that this proxy reads, so that nobody knows how old the backend is.
+// put adds or updates a target. first means that it is part of the initial
+// sync, so the backend's age is unknown and slow start does not apply.
 func (p *Port) put(target *lb.Target, first bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -83,7 +84,8 @@ func (p *Port) drop(key lb.TargetKey) {
 	close(e.removed)
 }
 
-// rebuild makes the plan anew. The caller holds the table's lock, in either way.
+// rebuild recomputes the plan. The caller must hold Table.mu for reading or
+// writing.
 func (p *Port) rebuild() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -101,8 +103,8 @@ func (p *Port) rebuild() {
 	}
 }
 
-// needTicks has [Table.Tick] visit the port until it has settled. Visiting
-// thousands of quiet ports would cost a percent of a CPU.
+// needTicks makes [Table.Tick] visit the port until it has settled. Visiting
+// thousands of idle ports would cost a percent of a CPU.
 func (p *Port) needTicks() {
 	if p.ticking.Load() {
 		return
@@ -123,7 +125,7 @@ func (p *Port) settled() bool {
 	return p.ejected == 0 && !p.plan.Load().starting && p.budget.tokens.Load() >= leastRetries*token
 }
 
-// tick tells whether the plan has to be made anew.
+// tick advances the port's timers, and reports whether the plan needs a rebuild.
 func (p *Port) tick(now time.Time) bool {
 	p.budget.tick(now)
 	p.mu.Lock()
@@ -171,7 +173,7 @@ func (p *Port) HashKey() (header, cookie string) {
 // Hash hashes a header or cookie value for [Query].
 func Hash(value []byte) uint64 { return xxhash.Sum64(value) }
 
-// pick chooses whatever policies say.
+// pick chooses an endpoint without regard to policy.
 func (p *Port) pick(q *Query) (*Endpoint, error) {
 	if q.Only != nil && !slices.Contains(q.Tried, q.Only) {
 		return q.Only, nil

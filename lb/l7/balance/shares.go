@@ -7,14 +7,16 @@ import (
 	"causeway/lb"
 )
 
-// overprovisioned is how much more than its part each endpoint is trusted to take: a level with 72 % of its endpoints well still gets all of its requests.
-// The number, and the way in which what is missing spills over to the next level, are Envoy's ("Priority levels" in its load balancing documentation).
+// overprovisioned is the overprovisioning factor: a level with 72 % healthy
+// endpoints still gets all its requests. The value and the spillover to the next
+// level follow Envoy ("Priority levels" in its load balancing documentation).
 const overprovisioned = 1.4
 
-// leastStart is the part of its share that an endpoint begins with.
+// leastStart is the fraction of its share at which an endpoint begins slow start.
 const leastStart = 0.1
 
-// sharesOf returns each endpoint's part of the requests, not normalized, and whether some will have more later.
+// sharesOf returns each endpoint's unnormalized share of the requests, and
+// whether any is in slow start.
 func sharesOf(o *lb.L7Options, all []*Endpoint, usable []bool, own string, near []string, now time.Time) (shares []float64, starting bool) {
 	shares = make([]float64, len(all))
 	var loads []group
@@ -41,10 +43,10 @@ func sharesOf(o *lb.L7Options, all []*Endpoint, usable []bool, own string, near 
 	return shares, starting
 }
 
-// group is some endpoints and what they get of all requests, together.
+// group is a set of endpoints and their combined share of the requests.
 type group struct {
 	members int
-	// well are the indexes of its usable endpoints.
+	// well holds the indexes of the usable endpoints.
 	well   []int
 	weight float64
 	load   float64
@@ -57,7 +59,7 @@ func (g *group) add(i int, usable bool) {
 	}
 }
 
-// able is the part of its requests that the group can take, at most all.
+// able returns the fraction of its requests that the group can serve, at most 1.
 func (g *group) able() float64 {
 	if g.members == 0 {
 		return 0
@@ -65,7 +67,7 @@ func (g *group) able() float64 {
 	return min(1, overprovisioned*float64(len(g.well))/float64(g.members))
 }
 
-// spill gives each level what it can take of what those before it have left.
+// spill gives each level as much of the remaining load as it can serve.
 func spill(levels []group) []group {
 	left, given := 1.0, 0.0
 	for i := range levels {
@@ -81,7 +83,7 @@ func spill(levels []group) []group {
 	return levels
 }
 
-// levels sorts endpoints by how much their clusters are preferred.
+// levels groups endpoints by their cluster's priority.
 func levels(o *lb.L7Options, all []*Endpoint, usable []bool, own string, near []string) []group {
 	order := func(*lb.Target) int { return 0 }
 	switch {
@@ -109,7 +111,7 @@ func levels(o *lb.L7Options, all []*Endpoint, usable []bool, own string, near []
 	return list
 }
 
-// indexOf returns len(list) for what is not in it.
+// indexOf returns the index of s, or len(list) if it is absent.
 func indexOf(list []string, s string) int {
 	if i := slices.Index(list, s); i >= 0 {
 		return i
@@ -117,8 +119,9 @@ func indexOf(list []string, s string) int {
 	return len(list)
 }
 
-// weighted gives clusters their weights, each as far as it is able; what it can't take goes to the others by theirs. Those without a weight are for the case that
-// no cluster with one has anybody who is well.
+// weighted divides the load by cluster weight, scaled by each cluster's capacity.
+// The other clusters absorb any shortfall in proportion to their weights. Clusters
+// without a weight are used only if no weighted cluster has a usable endpoint.
 func weighted(o *lb.L7Options, all []*Endpoint, usable []bool) []group {
 	groups := make([]group, len(o.Weights)+1)
 	for i, w := range o.Weights {

@@ -21,9 +21,10 @@ type Table struct {
 	frontends map[netip.AddrPort]held[lb.Frontend]
 	services  map[lb.PortKey]*service
 	clients   map[netip.Addr]held[*Pod]
-	// trips are the clusters' round trips.
+	// trips holds the clusters' RTTs.
 	trips map[string]held[time.Duration]
-	// generation counts the whole states that have begun; what is of an older one goes when one is complete.
+	// generation counts the full syncs that have started. When one completes,
+	// entries of older generations are deleted.
 	generation int
 	synced     bool
 	change     chan struct{}
@@ -32,17 +33,17 @@ type Table struct {
 	ticking []*Port
 }
 
-// held is something of the state, and the whole state that has named it last.
+// held is a state entry, with the generation that last set it.
 type held[T any] struct {
 	it         T
 	generation int
 }
 
-// service is a port's route and targets, whichever came first.
+// service holds a port's route and targets, which may arrive in either order.
 type service struct {
 	route   *held[*lb.Route]
 	targets map[netip.AddrPort]held[*lb.Target]
-	live    *Port // as long as there is a route
+	live    *Port // nil without a route
 }
 
 // NewTable returns an empty table.
@@ -70,7 +71,7 @@ func (t *Table) Apply(updates []state.Update) {
 	t.change = make(chan struct{})
 }
 
-// take takes one update, and notes the ports that it changes.
+// take applies one update, and adds the ports that it changes to touched.
 func (t *Table) take(u *state.Update, touched map[*Port]struct{}) {
 	switch {
 	case u.Reset:
@@ -130,7 +131,8 @@ func (t *Table) putRoute(r *lb.Route, touched map[*Port]struct{}) {
 	touched[s.live] = struct{}{}
 }
 
-// dropRoute ends a port. What is under way on it goes on with the endpoints that it has.
+// dropRoute removes a port. Its in-flight requests continue with the existing
+// endpoints.
 func (t *Table) dropRoute(key lb.PortKey) {
 	s := t.services[key]
 	if s == nil || s.route == nil {
@@ -169,7 +171,7 @@ func (t *Table) tidy(key lb.PortKey, s *service) {
 	}
 }
 
-// forget removes what the whole state that is complete now has not named.
+// forget deletes the entries that the completed sync did not include.
 func (t *Table) forget(touched map[*Port]struct{}) {
 	for key, s := range t.services {
 		for _, target := range s.targets {
@@ -202,7 +204,7 @@ func (t *Table) touchAll(touched map[*Port]struct{}) {
 	}
 }
 
-// touchNearest notes the ports that depend on round trips.
+// touchNearest marks the ports that depend on RTTs.
 func (t *Table) touchNearest(touched map[*Port]struct{}) {
 	for _, s := range t.services {
 		if s.live != nil && s.route.it.Options.Affinity == lb.AffinityNearest {

@@ -23,9 +23,9 @@ const (
 	// Grace is how long an address stays allowed after its TTL expires, because
 	// many clients cache it longer.
 	Grace = time.Hour
-	// longestTTL is what resolvers take at most (RFC 8767, 4).
+	// longestTTL is the maximum TTL that resolvers accept (RFC 8767, 4).
 	longestTTL = 7 * 24 * time.Hour
-	// patience for an answer. Clients have asked again by then.
+	// patience is the response timeout. Clients have retried by then.
 	patience = 10 * time.Second
 )
 
@@ -45,7 +45,7 @@ type Proxy struct {
 	closed  bool
 }
 
-// verdict is what is needed of gate.Verdict.
+// verdict is the subset of gate.Verdict that the proxy uses.
 type verdict interface {
 	Allows(*policy.Said) bool
 	Refused()
@@ -53,7 +53,8 @@ type verdict interface {
 	Admit(name string, addresses []netip.Addr, lasting time.Duration) error
 }
 
-// judge tells whether a query may be passed on. If not, it returns the answer, if it has one.
+// judge reports whether a query may be forwarded. For a denied query it also
+// returns the response, if there is one.
 func judge(v verdict, query []byte) (allowed bool, refusal []byte) {
 	var m dns.Msg
 	var said policy.Said
@@ -70,7 +71,8 @@ func judge(v verdict, query []byte) (allowed bool, refusal []byte) {
 	return false, refusal
 }
 
-// learn admits the addresses of an answer, and returns it as the client is to get it.
+// learn admits the addresses of a response, and returns the response for the
+// client.
 func (p *Proxy) learn(v verdict, answer []byte) []byte {
 	var m dns.Msg
 	if m.Unpack(answer) != nil || !m.Response || len(m.Question) != 1 {
@@ -115,7 +117,8 @@ func addressesOf(record dns.RR) (all []net.IP) {
 	return all
 }
 
-// withoutECH takes out the keys with which a client would hide the server's name (RFC 9460).
+// withoutECH removes the ECH keys with which a client would hide the server
+// name (RFC 9460).
 func withoutECH(m *dns.Msg) (changed bool) {
 	for _, record := range m.Answer {
 		if r, ok := record.(*dns.HTTPS); ok {

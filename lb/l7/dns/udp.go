@@ -19,9 +19,10 @@ import (
 )
 
 const (
-	// mostWaiting queries of one pod; more get lost, as at any server.
+	// mostWaiting limits one pod's pending queries. Further ones are dropped,
+	// as by any server.
 	mostWaiting = 256
-	// lastQueries is how long a proxy that ends reads what has come already.
+	// lastQueries is how long a closing proxy keeps reading queued queries.
 	lastQueries = 200 * time.Millisecond
 )
 
@@ -49,7 +50,8 @@ func (p *Proxy) Listen(ctx context.Context, addresses []netip.Addr) error {
 	return nil
 }
 
-// shareAndFreeBind: the address is the node's by a route alone.
+// shareAndFreeBind sets SO_REUSEPORT, and IP_FREEBIND because the address is
+// local only through a route.
 func shareAndFreeBind(_, _ string, raw syscall.RawConn) (err error) {
 	failed := raw.Control(func(fd uintptr) {
 		err = errors.Join(unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1), unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1))
@@ -75,7 +77,7 @@ func (p *Proxy) read(ctx context.Context, socket *net.UDPConn, at netip.Addr) {
 	}
 }
 
-// count changes how many queries of a pod wait, unless that would be too many.
+// count adjusts a pod's pending queries, unless that would exceed mostWaiting.
 func (p *Proxy) count(pod netip.Addr, more int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -90,7 +92,7 @@ func (p *Proxy) count(pod netip.Addr, more int) bool {
 
 var buffers = sync.Pool{New: func() any { return new([dns.MaxMsgSize]byte) }}
 
-// serve answers one query. If the server does not, neither does it.
+// serve forwards one query. If the server does not respond, neither does the proxy.
 func (p *Proxy) serve(ctx context.Context, query []byte, from netip.AddrPort, at netip.Addr, answer func([]byte)) {
 	v := p.Gate.Detour(from, at, policy.UDP).Verdict(from)
 	if allowed, refusal := judge(v, query); !allowed {
@@ -118,7 +120,7 @@ func (p *Proxy) serve(ctx context.Context, query []byte, from netip.AddrPort, at
 				answer(p.learn(v, buffer[:n]))
 				return
 			}
-			answer(buffer[:n]) // The client knows what to think of it.
+			answer(buffer[:n]) // The client discards a wrong ID.
 		}
 	}
 	p.record(v, from, query, false)
@@ -130,7 +132,8 @@ func (p *Proxy) Close() {
 	p.closed = true
 	p.mu.Unlock()
 	for _, socket := range p.sockets {
-		// To close it would lose what waits in it. Connected to itself it gets nothing more.
+		// Closing the socket would drop its queue. Connected to itself, it
+		// receives nothing new.
 		if raw, err := socket.SyscallConn(); err == nil {
 			_ = raw.Control(func(fd uintptr) {
 				if self, err := unix.Getsockname(int(fd)); err == nil {

@@ -14,10 +14,10 @@ import (
 	"causeway/lb/l7/balance"
 )
 
-// maxAnswer bounds what is read of an answer, in bytes.
+// maxAnswer limits how much of a response is read, in bytes.
 const maxAnswer = 64 << 10
 
-// checkHTTP is well with a status of 200 to 399.
+// checkHTTP passes if the status is from 200 to 399.
 func checkHTTP(ctx context.Context, conn net.Conn, e *balance.Endpoint, path string, http2 bool) error {
 	transport := &http.Transport{
 		Protocols:              new(http.Protocols),
@@ -33,7 +33,7 @@ func checkHTTP(ctx context.Context, conn net.Conn, e *balance.Endpoint, path str
 		return fmt.Errorf("GET %s: %w", path, err)
 	}
 	request.Header.Set("User-Agent", userAgent)
-	answer, err := transport.RoundTrip(request) // redirects are answers too
+	answer, err := transport.RoundTrip(request) // does not follow redirects
 	if err != nil {
 		return checkError{fmt.Errorf("GET %s: %w", path, err), notServed}
 	}
@@ -62,14 +62,15 @@ func kindOfStatus(status int) failureKind {
 
 const userAgent = "causeway-health"
 
-// host is what a client of the service would write.
+// host returns the host name that a client of the service would send.
 func host(e *balance.Endpoint) string {
 	name := e.Port().Key().Service
 	return name.Name + "." + name.Namespace
 }
 
-// checkGRPC is well if grpc.health.v1.Health/Check answers SERVING
-// (https://github.com/grpc/grpc/blob/master/doc/health-checking.md). The message has one field each way, so that no stub is needed for it.
+// checkGRPC passes if grpc.health.v1.Health/Check returns SERVING
+// (https://github.com/grpc/grpc/blob/master/doc/health-checking.md). Each
+// message has a single field, so no generated stub is needed.
 func checkGRPC(ctx context.Context, conn net.Conn, e *balance.Endpoint, service string) error {
 	transport := &http.Transport{
 		Protocols:              new(http.Protocols),
@@ -123,7 +124,8 @@ func healthRequest(service string) []byte {
 	return append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message))), message...)
 }
 
-// healthAnswer reads the status of a length-prefixed HealthCheckResponse{status = 1}; 0 is UNKNOWN, also of what is no such message.
+// healthAnswer parses a length-prefixed HealthCheckResponse{status = 1}. It
+// returns 0 (UNKNOWN) for a malformed message.
 func healthAnswer(body []byte) uint64 {
 	if len(body) < 7 || body[0] != 0 || binary.BigEndian.Uint32(body[1:]) != uint32(len(body)-5) || body[5] != 1<<3 {
 		return 0

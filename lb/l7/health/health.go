@@ -20,17 +20,20 @@ import (
 )
 
 const (
-	// failuresToSick is how many checks in a row have to fail for a backend that was well. One that was never well is sick by its first failure. One success is
-	// enough to be well again.
+	// failuresToSick consecutive failures mark a healthy backend unhealthy. A
+	// backend that has never passed is marked at its first failure. One success
+	// restores it.
 	failuresToSick = 2
-	// jitter spreads checks, as part of the interval in both directions, so that the nodes of a mesh do not ask a backend all at once.
+	// jitter varies the interval by this fraction in both directions, so that a
+	// mesh's nodes do not all check a backend at once.
 	jitter = 0.1
-	// slower is how many intervals pass between checks of a quarantined backend: nobody is sent there anyway.
+	// slower is the number of intervals between checks of a quarantined
+	// backend, which gets no traffic anyway.
 	slower = 5
 	// rediscover is how many intervals pass between full checks of a port that
 	// follows another, in case it has started to serve the check.
 	rediscover = 30
-	// atOnce bounds the checks under way.
+	// atOnce limits concurrent checks.
 	atOnce = 256
 )
 
@@ -66,7 +69,7 @@ type runner struct {
 	pods    map[podKey]*pod
 }
 
-// begin has those endpoints of a port checked that are not yet, if its route wants it.
+// begin starts checking a port's new endpoints, if its route has a health check.
 func (r *runner) begin(ctx context.Context, p *balance.Port) {
 	if p.Route().Options.Health.Kind == lb.HealthNone {
 		return
@@ -86,14 +89,14 @@ func (r *runner) begin(ctx context.Context, p *balance.Port) {
 			leave()
 			r.mu.Unlock()
 			if unwanted {
-				// If checks are wanted again by now, Run has taken e for checked.
+				// Checks may have been re-enabled while Run still saw e as checked.
 				r.begin(ctx, p)
 			}
 		})
 	}
 }
 
-// watch checks one endpoint until it is removed or its route does not want it any more.
+// watch checks one endpoint until it is removed or its route disables checks.
 func (r *runner) watch(ctx context.Context, d *pod, p *probe) (unwanted bool) {
 	e, failures, ever := p.endpoint, 0, false
 	for {
@@ -138,7 +141,7 @@ func (r *runner) recheck(ctx context.Context, d *pod, p *probe, check lb.HealthC
 	return true, last
 }
 
-// check asks once.
+// check runs one health check.
 func (r *runner) check(ctx context.Context, e *balance.Endpoint, check lb.HealthCheck) error {
 	select {
 	case r.slots <- struct{}{}:
@@ -173,14 +176,15 @@ func (r *runner) check(ctx context.Context, e *balance.Endpoint, check lb.Health
 	case lb.HealthGRPC:
 		return checkGRPC(ctx, conn, e, check.Service)
 	}
-	return nil // That it can be connected to is what is asked.
+	return nil // A TCP check only needs the connection.
 }
 
 func pause(interval time.Duration) time.Duration {
 	return time.Duration(float64(interval) * (1 - jitter + 2*jitter*rand.Float64()))
 }
 
-// wait returns false if there is nothing to be checked any more.
+// wait sleeps for d. It returns false if the endpoint or port is removed, or
+// ctx ends.
 func wait(ctx context.Context, e *balance.Endpoint, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

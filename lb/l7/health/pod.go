@@ -12,7 +12,7 @@ import (
 	"causeway/lb/l7/balance"
 )
 
-// failureKind says what a failed check reveals about the port.
+// failureKind classifies a failed check by what it reveals about the port.
 type failureKind int
 
 const (

@@ -13,41 +13,44 @@ import (
 )
 
 const (
-	// maxCodes bounds the status codes that are told apart, of one cluster and protocol: a backend could make up 500.
+	// maxCodes limits the distinct status codes counted per cluster and
+	// protocol. A backend could invent 500 of them.
 	maxCodes = 40
-	// maxStatus is the first number that is no HTTP status; it counts "other".
+	// maxStatus is one above the highest HTTP status. Its counter is "other".
 	maxStatus = 600
-	// grpcCodes are those there are, 0 to 16; the one behind counts "other".
+	// grpcCodes is the number of gRPC codes, 0 to 16. The next counter is "other".
 	grpcCodes = 17
-	// maxReasons bounds the reasons of the proxy's own answers.
+	// maxReasons limits the distinct reasons for responses that the proxy
+	// generates.
 	maxReasons = 32
 )
 
-// portCounters is what is kept of a port.
+// portCounters holds a port's counters.
 type portCounters struct {
 	of       *balance.Port
-	requests atomic.Int64 // under way
+	requests atomic.Int64 // in flight
 	tcp      atomic.Int64
 	clusters sync.Map // name → *clusterCounters
 	reasons  sync.Map // reason → *atomic.Uint64
 	known    atomic.Int32
 }
 
-// clusterCounters is what is kept of a port's requests to one cluster; that named "" is of those which went to none.
+// clusterCounters counts a port's requests to one cluster. The cluster ""
+// counts requests that reached no backend.
 type clusterCounters struct {
 	codes            [4]atomic.Pointer[codes] // by protocol
 	took             histogram
 	retries, in, out atomic.Uint64
 }
 
-// codes counts answers.
+// codes counts responses by status.
 type codes struct {
 	known atomic.Int32
 	http  [maxStatus + 1]atomic.Uint64
 	grpc  [grpcCodes + 1]atomic.Uint64
 }
 
-// backendCounters is what is kept of an endpoint.
+// backendCounters holds an endpoint's counters.
 type backendCounters struct {
 	requests, failures atomic.Uint64
 	cluster            atomic.Pointer[namedCluster]
@@ -80,7 +83,8 @@ func (p *portCounters) cluster(name string) *clusterCounters {
 	return c.(*clusterCounters)
 }
 
-// clusterOf finds the counters of a backend's cluster where they were left at the last request.
+// clusterOf returns the counters of a backend's cluster, which it caches on the
+// backend.
 func (p *portCounters) clusterOf(e *balance.Endpoint, b *backendCounters) *clusterCounters {
 	name := e.Target().Cluster
 	if c := b.cluster.Load(); c != nil && c.port == p && c.name == name {
@@ -104,7 +108,7 @@ func (p *portCounters) count(r *exchange.Record) {
 		c = p.cluster("")
 	}
 	c.ofProtocol(r.Protocol).count(r)
-	if r.Protocol != exchange.TCP { // How long a connection lasts says nothing of its server.
+	if r.Protocol != exchange.TCP { // A connection's duration is not a latency.
 		c.took.add(r)
 	}
 	if r.Retries > 0 {
@@ -117,7 +121,7 @@ func (p *portCounters) count(r *exchange.Record) {
 	}
 }
 
-// failed by the backend, as far as one sees that by the answer.
+// failed reports whether the response indicates a backend failure.
 func failed(r *exchange.Record) bool {
 	return r.Protocol != exchange.TCP && (r.Status == 0 || r.Status >= 500 || r.GRPC == 14)
 }
@@ -157,7 +161,7 @@ func (c *codes) count(r *exchange.Record) {
 	c.http[status].Add(1)
 }
 
-// each counter that is not 0, by its name: see state.PortStats.Codes.
+// each calls do for every nonzero counter, named as in state.PortStats.Codes.
 func (c *codes) each(do func(code string, n uint64)) {
 	for status := range c.http {
 		if n := c.http[status].Load(); n > 0 {
@@ -188,7 +192,8 @@ func codeName(status int) string {
 	return fmt.Sprint(status)
 }
 
-// buckets of latencies: four for each doubling of a microsecond, so that a quantile is right within 19 %. The last one is without end.
+// buckets is the number of latency buckets: four per doubling, from 1 µs, so
+// quantiles are accurate to 19 %. The last bucket is unbounded.
 const buckets = 4 * 28
 
 // histogram counts latencies.
@@ -198,14 +203,14 @@ type histogram struct {
 	exemplars [buckets / 4]atomic.Pointer[exemplar]
 }
 
-// exemplar is one request of those in a doubling.
+// exemplar is a sampled request. A histogram keeps one per doubling.
 type exemplar struct {
 	trace string
 	took  time.Duration
 	at    time.Time
 }
 
-// bucket of a latency. Those below 4 µs are in the first ones.
+// bucket returns the bucket of a latency. Below 4 µs, buckets are linear.
 func bucket(took time.Duration) int {
 	us := uint64(max(took, 0) / time.Microsecond)
 	if us < 4 {
@@ -215,7 +220,7 @@ func bucket(took time.Duration) int {
 	return min((n-2)*4+int(us>>(n-3)&3), buckets-1)
 }
 
-// bound is a bucket's upper end, in microseconds.
+// bound returns a bucket's upper bound, in microseconds.
 func bound(bucket int) float64 {
 	if bucket < 4 {
 		return float64(bucket + 1)
@@ -228,14 +233,14 @@ func (h *histogram) add(r *exchange.Record) {
 	h.counts[b].Add(1)
 	h.sum.Add(int64(r.Took))
 	if trace, sampled := traceID(r.TraceParent); sampled {
-		// One a second of each is enough, and spares allocations.
+		// One exemplar per second is enough, and saves allocations.
 		if old := h.exemplars[b/4].Load(); old == nil || r.Began.Sub(old.at) > time.Second {
 			h.exemplars[b/4].Store(&exemplar{string(trace), r.Took, r.Began})
 		}
 	}
 }
 
-// quantile of all that h has counted, in milliseconds.
+// quantile returns the q-quantile of counts, in milliseconds.
 func quantile(counts *[buckets]uint64, q float64) float64 {
 	var all uint64
 	for _, n := range counts {

@@ -124,7 +124,7 @@ func (s *sums) addCluster(service, port, cluster string, c *clusterCounters) {
 	}
 }
 
-// Of the buckets those at a doubling are shown, from 256 µs to 16.8 s.
+// Only the buckets at each doubling from 256 µs to 16.8 s are exported.
 const firstShown, lastShown = 4*7 - 1, 4*23 - 1
 
 func (s *sums) send(to chan<- prometheus.Metric) {

@@ -39,7 +39,7 @@ type Config struct {
 type Observer struct {
 	cfg     Config
 	unknown atomic.Uint64
-	tracing *tracing // nil: there are no spans
+	tracing *tracing // nil if tracing is disabled
 
 	mu    sync.Mutex
 	ports map[*balance.Port]*portCounters
@@ -139,7 +139,7 @@ func (o *Observer) InFlight() (n int) {
 	return n
 }
 
-// livePorts drops what is kept of ports that are gone, and returns the others.
+// livePorts drops the counters of removed ports, and returns the others.
 func (o *Observer) livePorts() (list []*portCounters) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"causeway/lb/l7/state"
 )
 
-// tapQueue bounds the records that one reader has not read yet.
+// tapQueue limits one reader's unread records.
 const tapQueue = 1024
 
 // Tap streams one service's request records to one reader.
@@ -67,7 +67,8 @@ func show(taps []*Tap, r *exchange.Record) {
 	}
 }
 
-// record is what is shown of a request. Headers are not, nor what is behind the path's "?": they may hold secrets.
+// record returns the visible form of a request. It omits headers and the query
+// string, which may hold secrets.
 func record(r *exchange.Record) state.TapRecord {
 	key := r.Port.Key()
 	t := state.TapRecord{
@@ -113,7 +114,8 @@ func (o *Observer) log(r *exchange.Record) {
 	o.cfg.Log.Info("request", attrs...)
 }
 
-// traceID of a traceparent, and whether it is sampled (W3C Trace Context, 3.2: VERSION-TRACE-PARENT-FLAGS). Empty, if it is none.
+// traceID returns a traceparent's trace ID and sampled flag (W3C Trace Context,
+// 3.2: VERSION-TRACE-PARENT-FLAGS). The ID is empty if the header is invalid.
 func traceID(parent []byte) (trace []byte, sampled bool) {
 	if len(parent) < 55 || parent[2] != '-' || parent[35] != '-' || parent[52] != '-' {
 		return nil, false

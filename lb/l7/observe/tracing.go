@@ -17,13 +17,14 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// tracing makes spans of requests that have ended, and sends them in batches; what is too much for its queue is dropped.
+// tracing creates spans for finished requests and exports them in batches. It
+// drops spans when its queue is full.
 type tracing struct {
 	provider *sdk.TracerProvider
 	tracer   trace.Tracer
 }
 
-// closeTime bounds how long the last spans are tried to be sent.
+// closeTime limits the final flush of spans.
 const closeTime = 3 * time.Second
 
 func newTracing(cfg Config) (*tracing, error) {
@@ -31,7 +32,7 @@ func newTracing(cfg Config) (*tracing, error) {
 	if strings.Contains(cfg.OTLP, "://") {
 		to = []otlptracegrpc.Option{otlptracegrpc.WithEndpointURL(cfg.OTLP)}
 	}
-	exporter, err := otlptracegrpc.New(context.Background(), to...) // It connects by and by.
+	exporter, err := otlptracegrpc.New(context.Background(), to...) // It connects lazily.
 	if err != nil {
 		return nil, fmt.Errorf("spans can't be sent to %s: %w", cfg.OTLP, err)
 	}
@@ -77,7 +78,8 @@ func (t *tracing) span(r *exchange.Record) (started []byte) {
 	return nil
 }
 
-// attributes by the names of OpenTelemetry's semantic conventions.
+// attributes returns a span's attributes, named by OpenTelemetry's semantic
+// conventions.
 func attributes(r *exchange.Record) []attribute.KeyValue {
 	key := r.Port.Key()
 	list := []attribute.KeyValue{
@@ -101,7 +103,8 @@ func attributes(r *exchange.Record) []attribute.KeyValue {
 	return list
 }
 
-// parent that a traceparent names; one that is not valid is none.
+// parent parses a traceparent. It returns the zero SpanContext if the header is
+// invalid.
 func parent(header []byte) trace.SpanContext {
 	id, sampled := traceID(header)
 	if id == nil {

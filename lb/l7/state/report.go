@@ -7,16 +7,17 @@ import (
 	"causeway/lb"
 )
 
-// What a proxy answers at its admin socket, as JSON. The calls are
+// A proxy serves these calls on its admin socket, with JSON responses:
 //
 //	GET  /v1/proxy           ProxyStatus
 //	GET  /v1/ports           []PortStatus
-//	GET  /v1/tap?service=NAMESPACE/NAME[&sample=PERCENT]   TapRecord, one a line, until the caller goes
+//	GET  /v1/tap?service=NAMESPACE/NAME[&sample=PERCENT]   TapRecord, one per line, until the caller disconnects
 //	GET  /metrics            for Prometheus
 //	POST /v1/reset           takes []Outage, resets connections to those nodes, and returns their number for each
-//	POST /v1/drain           it takes no more connections, finishes what it has, and ends
+//	POST /v1/drain           stops accepting connections, finishes the open ones, and exits
 //
-// Who connects to the socket's path with ".fds" behind it is given the listeners (SCM_RIGHTS), one message with all.
+// A client that connects to the socket's path plus ".fds" receives all
+// listeners in one SCM_RIGHTS message.
 
 // ProxyStatus is the status of a proxy.
 type ProxyStatus struct {

@@ -33,7 +33,8 @@ func clusterOf(r *lb.Route) *cluster.Cluster {
 		OutlierDetection:     outliers(o),
 		HealthChecks:         checks(r),
 		CommonLbConfig: &cluster.Cluster_CommonLbConfig{
-			// What is quarantined gets nothing, however much of a service is.
+			// Disable panic mode, so that quarantined backends get no traffic
+			// however many there are.
 			HealthyPanicThreshold: &types.Percent{},
 			LocalityConfigSpecifier: &cluster.Cluster_CommonLbConfig_LocalityWeightedLbConfig_{
 				LocalityWeightedLbConfig: &cluster.Cluster_CommonLbConfig_LocalityWeightedLbConfig{}},
@@ -44,7 +45,8 @@ func clusterOf(r *lb.Route) *cluster.Cluster {
 	return c
 }
 
-// balance sets the policy. Clients take the first that they know of a list; gRPC's know no random choice.
+// balance sets the load balancing policy. Clients use the first policy in the
+// list that they support, and gRPC does not support random.
 func balance(c *cluster.Cluster, o lb.L7Options) {
 	switch o.Algorithm {
 	case lb.LeastRequest:
@@ -52,7 +54,7 @@ func balance(c *cluster.Cluster, o lb.L7Options) {
 	case lb.Hashed:
 		c.LbPolicy = cluster.Cluster_RING_HASH
 	case lb.Random:
-		c.CommonLbConfig = nil // it belongs to LbPolicy
+		c.CommonLbConfig = nil // it applies only to LbPolicy
 		c.LoadBalancingPolicy = policies(
 			policy("envoy.load_balancing_policies.random", &random.Random{}),
 			policy("envoy.load_balancing_policies.wrr_locality", &wrr.WrrLocality{
@@ -69,7 +71,7 @@ func policy(name string, config proto.Message) *cluster.LoadBalancingPolicy_Poli
 	return &cluster.LoadBalancingPolicy_Policy{TypedExtensionConfig: &core.TypedExtensionConfig{Name: name, TypedConfig: packed(config)}}
 }
 
-// protocols says what Envoy speaks to backends.
+// protocols returns the HTTP versions that Envoy uses to backends.
 func protocols(app lb.AppProtocol) *upstream.HttpProtocolOptions {
 	switch app {
 	case lb.AppHTTP1:
@@ -92,14 +94,15 @@ func breakers(o lb.L7Options) *cluster.CircuitBreakers {
 		Thresholds: []*cluster.CircuitBreakers_Thresholds{{
 			MaxConnections:     wrapperspb.UInt32(math.MaxInt32),
 			MaxPendingRequests: wrapperspb.UInt32(uint32(max(1, o.MaxPending))),
-			MaxRequests:        wrapperspb.UInt32(math.MaxInt32), // no limit of ours; 1024 without this
+			MaxRequests:        wrapperspb.UInt32(math.MaxInt32), // unlimited; the default is 1024
 			RetryBudget:        &cluster.CircuitBreakers_Thresholds_RetryBudget{BudgetPercent: &types.Percent{Value: float64(o.RetryBudget)}},
 		}},
 		PerHostThresholds: []*cluster.CircuitBreakers_Thresholds{{MaxConnections: wrapperspb.UInt32(uint32(o.MaxConnections))}},
 	}
 }
 
-// outliers eject by failures in a row, and by nothing else that clients would do by default.
+// outliers configures ejection by consecutive failures, and disables the
+// clients' other default criteria.
 func outliers(o lb.L7Options) *cluster.OutlierDetection {
 	if o.OutlierFailures == 0 || o.MaxEjected == 0 {
 		return nil
@@ -107,7 +110,7 @@ func outliers(o lb.L7Options) *cluster.OutlierDetection {
 	failures := wrapperspb.UInt32(uint32(o.OutlierFailures))
 	return &cluster.OutlierDetection{
 		ConsecutiveGatewayFailure: failures, EnforcingConsecutiveGatewayFailure: wrapperspb.UInt32(100),
-		EnforcingConsecutive_5Xx: wrapperspb.UInt32(0), // One broken page takes no backend away.
+		EnforcingConsecutive_5Xx: wrapperspb.UInt32(0), // One broken page must not eject a backend.
 		BaseEjectionTime:         durationpb.New(o.EjectFor),
 		MaxEjectionTime:          durationpb.New(max(o.EjectFor, 300*time.Second)),
 		MaxEjectionPercent:       wrapperspb.UInt32(uint32(o.MaxEjected)),
@@ -115,10 +118,12 @@ func outliers(o lb.L7Options) *cluster.OutlierDetection {
 	}
 }
 
-// checks are Envoy's to do; gRPC's clients do none of these.
+// checks returns the active health checks. Only Envoy runs them; gRPC clients
+// do not.
 func checks(r *lb.Route) []*core.HealthCheck {
 	h := r.Options.Health
-	// As the nodes' proxies ask. Envoy would say the cluster's name, which is no host.
+	// Use the same host as the node proxies. Envoy's default, the cluster name,
+	// is not a valid host.
 	host := r.Port.Service.Name + "." + r.Port.Service.Namespace
 	check := &core.HealthCheck{
 		Interval: durationpb.New(h.Interval), Timeout: durationpb.New(h.Timeout),

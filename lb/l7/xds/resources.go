@@ -26,7 +26,8 @@ import (
 // Set holds resources by type and name.
 type Set map[resource.Type]map[string]types.Resource
 
-// kinds are the types that are served, in the order in which new ones are made known: what is referred to comes first.
+// kinds lists the served types in the order of publication: referenced
+// resources come first.
 var kinds = []resource.Type{resource.ClusterType, resource.EndpointType, resource.RouteType, resource.ListenerType}
 
 // Resources builds the xDS resources. Each L7 port that is not opaque TCP gets
@@ -67,7 +68,7 @@ func Resources(rows Rows) Set {
 	return set
 }
 
-// ads says that a resource comes over the same stream.
+// ads returns the config source for resources on the same ADS stream.
 func ads() *core.ConfigSource {
 	return &core.ConfigSource{ResourceApiVersion: core.ApiVersion_V3, ConfigSourceSpecifier: &core.ConfigSource_Ads{Ads: &core.AggregatedConfigSource{}}}
 }
@@ -85,10 +86,10 @@ func routeOf(r *lb.Route) *route.RouteConfiguration {
 	o := r.Options
 	action := &route.RouteAction{
 		ClusterSpecifier: &route.RouteAction_Cluster{Cluster: r.Port.String()},
-		Timeout:          durationpb.New(o.Timeout), // 0 is none, to Envoy too
+		Timeout:          durationpb.New(o.Timeout), // 0 disables it in Envoy too
 		IdleTimeout:      durationpb.New(o.IdleTimeout),
 	}
-	if o.Timeout > 0 { // gRPC's clients read this one
+	if o.Timeout > 0 { // gRPC clients read this field instead
 		action.MaxStreamDuration = &route.RouteAction_MaxStreamDuration{MaxStreamDuration: durationpb.New(o.Timeout)}
 	}
 	if o.Retries > 0 {
@@ -136,7 +137,7 @@ func endpointsOf(rows *Rows, r *lb.Route, targets []lb.Target, checkAt map[netip
 			if port, ok := checkAt[t.Address]; ok {
 				e.GetEndpoint().HealthCheckConfig = &endpoint.Endpoint_HealthCheckConfig{PortValue: uint32(port)}
 			}
-			if t.Quarantined && usable { // better those than none
+			if t.Quarantined && usable { // if all are quarantined, use them anyway
 				e.HealthStatus = core.HealthStatus_UNHEALTHY
 			}
 			group.LbEndpoints = append(group.LbEndpoints, e)
@@ -146,7 +147,7 @@ func endpointsOf(rows *Rows, r *lb.Route, targets []lb.Target, checkAt map[netip
 	return out
 }
 
-// packed packs a message of ours, which cannot fail.
+// packed wraps one of our own messages in an Any, which cannot fail.
 func packed(m proto.Message) *anypb.Any {
 	a, err := anypb.New(m)
 	if err != nil {

@@ -18,7 +18,8 @@ type Rows struct {
 	RTT map[string]time.Duration
 }
 
-// locality is a cluster's part of a port's backends. Priorities count from 0 without a gap, as gRPC wants them.
+// locality holds one cluster's backends for a port. Priorities are contiguous
+// from 0, as gRPC requires.
 type locality struct {
 	cluster  string
 	priority int
@@ -26,7 +27,8 @@ type locality struct {
 	targets  []lb.Target
 }
 
-// localities puts backends into an order of use: a client takes those of the first priority that has healthy ones.
+// localities groups backends by cluster, sorted by priority. A client uses the
+// first priority that has healthy backends.
 func localities(rows *Rows, o lb.L7Options, targets []lb.Target) []locality {
 	byCluster := map[string][]lb.Target{}
 	for _, t := range targets {
@@ -74,7 +76,8 @@ func rank(rows *Rows, o lb.L7Options, cluster string) int {
 	return 0
 }
 
-// nearness is how many clusters are nearer, the own one among them; those of which nothing is known are last.
+// nearness returns the number of nearer clusters, including the local one.
+// Clusters with an unknown RTT come last.
 func nearness(rows *Rows, cluster string) int {
 	rtt, known := rows.RTT[cluster]
 	if !known {
@@ -89,7 +92,8 @@ func nearness(rows *Rows, cluster string) int {
 	return nearer
 }
 
-// weight of a cluster among those of its rank: as the service has it, else by its backends that may be used, so that each of them gets the same.
+// weight returns a cluster's weight within its rank: the configured weight, or
+// else its number of usable backends, which gives each backend an equal share.
 func weight(o lb.L7Options, cluster string, targets []lb.Target) int {
 	if w := named(o, cluster); w > 0 {
 		return w

@@ -19,12 +19,12 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Bounds of what clients may ask of a server.
+// Limits on clients.
 const (
 	maxRequest = 1 << 20 // bytes of one request, which may list resources by name
-	maxStreams = 16      // of one connection; a client needs one
-	// leastPing is how often a client may ask whether the connection is alive. Envoy's documentation
-	// proposes 30 s, clients of gRPC have at least 10 s.
+	maxStreams = 16      // per connection; a client needs one
+	// leastPing is the minimum interval between a client's keepalive pings.
+	// Envoy's documentation suggests 30 s, and gRPC clients use at least 10 s.
 	leastPing = 5 * time.Second
 )
 
@@ -32,7 +32,7 @@ const (
 // concurrently.
 type Server struct {
 	caches map[resource.Type]*cache.LinearCache
-	// delta has the endpoints for clients that speak delta: see forCluster.
+	// delta holds the endpoints for delta xDS clients; see forCluster.
 	delta *cache.LinearCache
 	mux   *cache.MuxCache
 	now   Set

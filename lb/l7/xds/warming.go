@@ -17,20 +17,21 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// warming finds out when a client asks for endpoints anew. Envoy does for each
-// cluster that has changed, also if the endpoints have not, and with the version that
-// it has. Without an answer it uses the cluster without any after 15 s.
+// warming detects when a client re-requests endpoints. Envoy does so for every
+// changed cluster, with the version that it already has, even if the endpoints
+// are unchanged. Without a response, it activates the cluster with no endpoints
+// after 15 s.
 //
-// Such a request looks like an acknowledgement. But each answer is acknowledged once.
+// Such a request looks like an ACK, but each response is acknowledged only once.
 type warming struct {
 	mu      sync.Mutex
 	streams map[int64]*exchange
 }
 
-// exchange is how far a stream has got with its endpoints.
+// exchange is the state of a stream's endpoint requests.
 type exchange struct {
-	sent, acknowledged string // answers, by their nonces
-	asked              bool   // anew, which is still to be answered
+	sent, acknowledged string // response nonces
+	asked              bool   // a repeated request awaits its response
 }
 
 func newWarming() *warming { return &warming{streams: map[int64]*exchange{}} }
@@ -47,7 +48,7 @@ func (w *warming) callbacks() server.Callbacks {
 	}
 }
 
-// request takes the version out of a request that is to be answered in any case.
+// request clears the version of a repeated request, which forces a response.
 func (w *warming) request(id int64, r *discovery.DiscoveryRequest) error {
 	if r.GetTypeUrl() != resource.EndpointType {
 		return nil
@@ -56,13 +57,13 @@ func (w *warming) request(id int64, r *discovery.DiscoveryRequest) error {
 	defer w.mu.Unlock()
 	e := w.streams[id]
 	if e == nil {
-		return nil // It is the first.
+		return nil // This is the first request.
 	}
 	if e.acknowledged == e.sent || r.GetResponseNonce() != e.sent {
 		e.asked = true
 	}
 	if r.GetResponseNonce() != e.sent {
-		return nil // It has crossed an answer, and is ignored. What acknowledges that comes next.
+		return nil // A stale request is ignored. The ACK of the response that it crossed follows.
 	}
 	e.acknowledged = e.sent
 	if e.asked {
@@ -83,7 +84,7 @@ func (w *warming) response(_ context.Context, id int64, _ *discovery.DiscoveryRe
 	w.streams[id].sent = r.GetNonce()
 }
 
-// warmingCache sends all that is asked for if a request has no version.
+// warmingCache sends all requested resources if a request has no version.
 type warmingCache struct{ *cache.LinearCache }
 
 func (c warmingCache) CreateWatch(r *cache.Request, s cache.Subscription, to chan cache.Response) (func(), error) {
@@ -93,13 +94,14 @@ func (c warmingCache) CreateWatch(r *cache.Request, s cache.Subscription, to cha
 	return c.LinearCache.CreateWatch(r, s, to)
 }
 
-// forgetful is a subscription to which nothing was sent.
+// forgetful is a subscription that reports no resources as sent.
 type forgetful struct{ cache.Subscription }
 
 func (forgetful) ReturnedResources() map[string]string { return map[string]string{} }
 
-// forCluster marks endpoints with the cluster that they are for. By delta Envoy does not ask for the endpoints of a
-// cluster that has changed, but waits for them all the same, and only what differs is sent.
+// forCluster tags endpoints with a hash of their cluster. With delta xDS, Envoy
+// waits for a changed cluster's endpoints without requesting them, and the
+// server sends only resources that differ.
 func forCluster(endpoints, its types.Resource) types.Resource {
 	raw, err := proto.MarshalOptions{Deterministic: true}.Marshal(its)
 	if err != nil {
