@@ -14,11 +14,12 @@ import (
 )
 
 const (
-	// acceptLoops of each listener: one finds the next connection while the other is being woken.
+	// acceptLoops is the number of goroutines per listener. One accepts the
+	// next connection while the other is being woken.
 	acceptLoops = 2
 	// frontendWait is how long a connection waits for its frontend to become known: the kernel may know of a service before the proxy does.
 	frontendWait = 2 * time.Second
-	// acceptPause is waited after a failure to accept, such as too many open files.
+	// acceptPause is the delay after an accept error, such as too many open files.
 	acceptPause = 50 * time.Millisecond
 )
 
@@ -60,7 +61,8 @@ func (p *proxy) acceptFrom(l net.Listener) {
 			case p.slots <- struct{}{}:
 				c.slot = true
 			case <-p.draining:
-				// It is accepted, so it is this proxy's to serve, if over the limit by as many as there are loops.
+				// The connection is already accepted, so serve it. That exceeds
+				// the limit by at most one per loop.
 			}
 		}
 		p.serving.Add(1)
@@ -72,14 +74,15 @@ func (p *proxy) acceptFrom(l net.Listener) {
 	}
 }
 
-// connection is a client's, from when it is accepted until it is closed. It is small, for there are many that do nothing.
+// connection is a client's connection from accept to close. It is kept small,
+// because many are idle.
 type connection struct {
 	client exchange.Client
-	rest   rest // what it was found to be when it became idle
-	slot   bool // it has one
+	rest   rest // its state when it became idle
+	slot   bool // it holds a connection slot
 
-	// Of the idleSet:
-	watched   bool // the kernel knows it
+	// Owned by the idleSet.
+	watched   bool // registered with epoll
 	idleSince time.Time
 }
 
@@ -102,7 +105,7 @@ func (p *proxy) serveConn(c *connection) {
 		case next == ended:
 			p.end(c)
 		case !p.idle.add(c):
-			c.client.Busy = true // so that a goroutine waits, as long as none else can
+			c.client.Busy = true // the idle set is unavailable, so wait in a goroutine
 			go p.serveConn(c)
 		}
 	}()
@@ -123,7 +126,7 @@ func (p *proxy) serveConn(c *connection) {
 	}
 }
 
-// end closes a connection that nobody serves any more.
+// end closes a connection that is no longer served.
 func (p *proxy) end(c *connection) {
 	c.client.Conn.Close()
 	if c.client.Idle != nil {
@@ -139,7 +142,7 @@ func (p *proxy) end(c *connection) {
 	p.serving.Done()
 }
 
-// speaks serves a connection again that was idle.
+// speaks resumes an idle connection.
 func (p *proxy) speaks(c *connection) {
 	c.client.Busy = time.Since(c.idleSince) < exchange.Pause
 	go p.serveConn(c)
@@ -173,8 +176,8 @@ func (p *proxy) serveNew(client *exchange.Client) rest {
 	return p.serveClient(client)
 }
 
-// identify finds out who a client is, and reports whether it is the node. Nobody
-// else may pass for the node, which reaches its pods whatever their policies say.
+// identify sets a client's identity, and reports whether it is the node. No other
+// client may pass for the node, which reaches its pods regardless of policy.
 func (p *proxy) identify(client *exchange.Client) (isNode bool) {
 	self, a := p.table.Self(), client.Address.Addr()
 	isPod := func() bool { client.Now = p.table.Pod(a); return client.Now != nil }
@@ -188,7 +191,8 @@ func (p *proxy) identify(client *exchange.Client) (isNode bool) {
 	return client.Now == nil && !stranger
 }
 
-// isLocal tells whether the node has an address: what it sends there comes from there.
+// isLocal reports whether a is an address of the node, by checking that it is
+// its own source address.
 func isLocal(a netip.Addr) bool {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 9))) // Nothing is sent.
 	if err != nil {
@@ -198,7 +202,8 @@ func isLocal(a netip.Addr) bool {
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap() == a
 }
 
-// await waits for the table to have something, which the kernel may know before.
+// await waits up to frontendWait until there returns true. The datapath may
+// have an update before the proxy does.
 func (p *proxy) await(there func() bool) bool {
 	if there() {
 		return true
@@ -218,7 +223,7 @@ func (p *proxy) await(there func() bool) bool {
 	}
 }
 
-// addrPort of a connection. Addresses of IPv4 on a socket for both families are those of IPv4.
+// addrPort converts a connection's address, unmapping IPv4 on dual-stack sockets.
 func addrPort(a net.Addr) netip.AddrPort {
 	tcp, ok := a.(*net.TCPAddr)
 	if !ok {
@@ -229,7 +234,7 @@ func addrPort(a net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(ap.Addr().Unmap().WithZone(""), ap.Port())
 }
 
-// reset closes a connection so that its client sees that nobody has served it.
+// reset closes a connection with a RST, so that the client sees a failure.
 func reset(conn net.Conn) {
 	transport.Abort(conn)
 	conn.Close()

@@ -22,7 +22,7 @@ import (
 	"causeway/lb/l7/state"
 )
 
-// admin is what answers at the admin sockets; state/report.go has the calls.
+// admin serves the admin sockets. state/report.go lists the calls.
 type admin struct {
 	http      *http.Server
 	listeners net.Listener
@@ -70,7 +70,8 @@ func (a *admin) close() {
 	}
 }
 
-// listenUnix listens at a path for the user alone. What a process that is no more has left there is removed.
+// listenUnix listens on a socket that only its owner can use. It removes a
+// stale socket first.
 func listenUnix(path string) (net.Listener, error) {
 	if conn, err := net.Dial("unix", path); err == nil {
 		conn.Close()
@@ -145,7 +146,8 @@ func (p *proxy) backendStatus(e *balance.Endpoint) state.BackendStatus {
 	return s
 }
 
-// tap writes a service's requests until its reader goes. What it reads too slowly is dropped; how many is in the trailer Dropped.
+// tap streams a service's requests until the reader disconnects. Records that
+// are read too slowly are dropped, and counted in the trailer Dropped.
 func (p *proxy) tap(w http.ResponseWriter, r *http.Request) {
 	namespace, name, ok := strings.Cut(r.FormValue("service"), "/")
 	percent, err := 100.0, error(nil)
@@ -178,7 +180,7 @@ func (p *proxy) tap(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// handOnListeners gives all listeners to who connects.
+// handOnListeners sends all listeners to each client that connects.
 func (p *proxy) handOnListeners(l net.Listener) {
 	for {
 		conn, err := l.Accept()
@@ -207,7 +209,7 @@ func (p *proxy) handOn(to *net.UnixConn) error {
 			continue
 		}
 		files = append(files, f)
-		// Fd() could make the socket a blocking one, for all who have it.
+		// Fd could make the socket blocking for every process that shares it.
 		if raw, err := f.SyscallConn(); err == nil {
 			raw.Control(func(fd uintptr) { fds = append(fds, int(fd)) }) //nolint:errcheck // The file is open.
 		}

@@ -35,5 +35,6 @@ func BuildIDOf(path string) (string, error) {
 	return hex.EncodeToString(sum.Sum(nil)[:16]), nil
 }
 
-// minBuildNote is the size in bytes of a note that says nothing: three numbers and the name "Go".
+// minBuildNote is the size in bytes of an empty note: three numbers and the
+// name "Go".
 const minBuildNote = 3*4 + 4

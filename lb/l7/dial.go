@@ -15,7 +15,8 @@ import (
 	"causeway/lb/l7/state"
 )
 
-// dial connects to a backend in the name of a pod: from the node's address for that, with the pod's identity in the connection's tag.
+// dial connects to a backend on behalf of a pod, from the node's source
+// address, and tags the socket with the pod's identity.
 func (p *proxy) dial(ctx context.Context, e *balance.Endpoint, pod state.Client) (net.Conn, error) {
 	if e.Port() == p.detours {
 		return p.dialOnward(ctx, "tcp", e.Address())
@@ -64,11 +65,12 @@ func sourceFor(sources []netip.Addr, backend netip.Addr) (netip.Addr, bool) {
 // prepare sets a socket's options before it is bound and connected.
 func prepare(fd int, source netip.Addr, self state.Self, identity uint32) error {
 	if source.IsValid() {
-		// The source's port is chosen when it is known where to, so that each backend has all ports.
+		// Defer the port choice until connect, so that the whole port range is
+		// available per backend.
 		if err := unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1); err != nil {
 			return optionError("IP_BIND_ADDRESS_NO_PORT", err)
 		}
-		// The address is the node's by a route alone.
+		// The address is local only through a route.
 		level, option, name := unix.SOL_IP, unix.IP_FREEBIND, "IP_FREEBIND"
 		if !source.Is4() {
 			level, option, name = unix.SOL_IPV6, unix.IPV6_FREEBIND, "IPV6_FREEBIND"
@@ -80,7 +82,7 @@ func prepare(fd int, source netip.Addr, self state.Self, identity uint32) error 
 	return tag(fd, self, identity)
 }
 
-// tag says by a socket's option in whose name it is, which the data path reads.
+// tag stores the client's identity in a socket option, which the datapath reads.
 func tag(fd int, self state.Self, identity uint32) error {
 	option, name, value := unix.SO_PRIORITY, "SO_PRIORITY", self.Priority
 	if value == 0 {
@@ -89,7 +91,7 @@ func tag(fd int, self state.Self, identity uint32) error {
 	if value == 0 {
 		return nil
 	}
-	// Both take unsigned numbers; their bits are what counts.
+	// Both options are unsigned, so only the bits matter.
 	if err := unroot.SetSocketOption(fd, option, int(int32(value|identity))); err != nil {
 		return optionError(name+" (it needs CAP_NET_ADMIN)", err)
 	}

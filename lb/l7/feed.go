@@ -23,18 +23,19 @@ import (
 )
 
 const (
-	// maxLine bounds a line of updates, in bytes.
+	// maxLine limits a line of updates, in bytes.
 	maxLine = 16 << 20
-	// The pauses between two tries to reach the agent.
+	// Bounds of the backoff between attempts to reach the agent.
 	firstPause, longestPause = 100 * time.Millisecond, 5 * time.Second
 )
 
-// feed brings the desired state to the table, and keeps what of it the table doesn't tell: the frontends of each port.
+// feed applies the desired state to the table. It also tracks each port's
+// frontends, which the table does not expose.
 type feed struct {
 	table    *balance.Table
 	policies func([]state.Update) error
 	log      *slog.Logger
-	synced   chan struct{} // closed when a whole state was read for the first time
+	synced   chan struct{} // closed after the first full sync
 
 	mu        sync.Mutex
 	once      bool
@@ -48,7 +49,8 @@ func newFeed(table *balance.Table, policies func([]state.Update) error, log *slo
 	return &feed{table: table, policies: policies, log: log, synced: make(chan struct{}), frontends: map[netip.AddrPort]lb.PortKey{}, changed: make(chan struct{})}
 }
 
-// follow reads the agent's state until ctx ends. With no agent the table stays as it is.
+// follow reads the agent's state until ctx ends. Without an agent, the table
+// keeps its last state.
 func (f *feed) follow(ctx context.Context, socket string) {
 	pause := firstPause
 	for ctx.Err() == nil {
@@ -68,7 +70,7 @@ func (f *feed) follow(ctx context.Context, socket string) {
 	}
 }
 
-// readAgent reads one stream to its end, and tells whether anything came.
+// readAgent reads one stream to its end, and reports whether it had any updates.
 func (f *feed) readAgent(ctx context.Context, socket string) (read bool, err error) {
 	transport := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		var d net.Dialer
@@ -98,7 +100,7 @@ func (f *feed) readAgent(ctx context.Context, socket string) (read bool, err err
 	return f.read(response.Body)
 }
 
-// readFile takes a file's updates. One without Synced is whole, too.
+// readFile applies a file's updates. The end of the file implies Synced.
 func (f *feed) readFile(name string) error {
 	file, err := os.Open(name)
 	if err != nil {
@@ -112,7 +114,7 @@ func (f *feed) readFile(name string) error {
 	return nil
 }
 
-// read takes lines to their end, which is io.EOF.
+// read applies lines of updates until an error, which is io.EOF at the end.
 func (f *feed) read(r io.Reader) (read bool, err error) {
 	lines := bufio.NewScanner(r)
 	lines.Buffer(nil, maxLine)
@@ -147,7 +149,7 @@ func (f *feed) apply(updates []state.Update) {
 	f.changed = make(chan struct{})
 }
 
-// keep what concerns frontends. f.mu is held.
+// keep tracks the updates that affect frontends. f.mu is held.
 func (f *feed) keep(u *state.Update) {
 	current := f.frontends
 	if f.fresh != nil {
@@ -188,14 +190,15 @@ func (f *feed) report(problem string) {
 	f.problem = problem
 }
 
-// status tells whether a whole state was read, and what is wrong, if anything is.
+// status reports whether the feed has synced, and its current problem, if any.
 func (f *feed) status() (synced bool, problem string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.once, f.problem
 }
 
-// all frontends by port, in their order, and a channel that is closed at the next change.
+// all returns the sorted frontends of each port, and a channel that is closed
+// at the next change.
 func (f *feed) all() (map[lb.PortKey][]netip.AddrPort, <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -82,7 +82,7 @@ func (p *proxy) reject(client *exchange.Client, reason string) rest {
 	return ended
 }
 
-// servePlain tells HTTP/1 from HTTP/2 with prior knowledge.
+// servePlain distinguishes HTTP/1 from HTTP/2 with prior knowledge.
 func (p *proxy) servePlain(client *exchange.Client) rest {
 	for sniff(client.Read) == unclear {
 		if p.readMore(client) != nil {
@@ -105,7 +105,7 @@ func (p *proxy) serveRouted(client *exchange.Client, http2 bool) rest {
 	}
 }
 
-// terminate completes a TLS handshake and serves what is inside.
+// terminate completes a TLS handshake and serves the decrypted connection.
 func (p *proxy) terminate(client *exchange.Client, router *filter.Conn) rest {
 	tcp, ok := client.Conn.(*net.TCPConn)
 	if !ok {
@@ -141,8 +141,8 @@ func (p *proxy) terminate(client *exchange.Client, router *filter.Conn) rest {
 	return p.serveRouted(client, session.NegotiatedProtocol == "h2")
 }
 
-// limitUnread has the kernel end a connection whose client accepts no data for
-// that long. Unlike a write deadline, it costs nothing per write.
+// limitUnread makes the kernel end a connection whose client accepts no data
+// for that long. Unlike a write deadline, it costs nothing per write.
 func limitUnread(conn net.Conn, timeout time.Duration) {
 	if raw := transport.SocketOf(conn).Raw; raw != nil && timeout > 0 {
 		// Both fail only if the connection is closed.

@@ -10,16 +10,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// idleSet has the clients' connections that nothing comes from for now. They have no goroutine: its stack, which
-// requests have grown, would be most of what they take. The kernel says which of them has something to be read.
+// idleSet watches idle client connections with epoll. They have no goroutine,
+// because its stack, grown by earlier requests, would be most of their memory.
 type idleSet struct {
-	fd    int      // the epoll instance's
-	epoll *os.File // the same, which Go's runtime waits for as for any other file
+	fd    int      // the epoll instance
+	epoll *os.File // fd, registered with Go's poller
 	raw   syscall.RawConn
 
 	mu     sync.Mutex
-	conns  map[int32]*connection // by their descriptors; nil: the set is closed
-	looked time.Time             // for those that were idle for too long
+	conns  map[int32]*connection // by descriptor; nil once the set is closed
+	looked time.Time             // last scan for expired connections
 }
 
 func newIdleSet() (*idleSet, error) {
@@ -39,7 +39,8 @@ func newIdleSet() (*idleSet, error) {
 	return s, nil
 }
 
-// add a connection. It returns false if the set is closed or the kernel watches no more: then it stays the caller's.
+// add takes over a connection. It returns false, leaving the connection to the
+// caller, if the set is closed or epoll rejects it.
 func (s *idleSet) add(c *connection) (added bool) {
 	socket, ok := c.client.Conn.(syscall.Conn)
 	if !ok {
@@ -59,7 +60,8 @@ func (s *idleSet) add(c *connection) (added bool) {
 		if c.watched {
 			operation = unix.EPOLL_CTL_MOD
 		}
-		// What is there already is told of as well. Then the kernel is silent until it is asked anew.
+		// This also fires for data that is already queued. After one event, the
+		// descriptor must be rearmed.
 		event := unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLRDHUP | unix.EPOLLONESHOT, Fd: int32(fd)}
 		if unix.EpollCtl(s.fd, operation, int(fd), &event) != nil {
 			return
@@ -71,7 +73,8 @@ func (s *idleSet) add(c *connection) (added bool) {
 	return added
 }
 
-// take out the connection with this descriptor, which is nil if it was taken before.
+// take removes and returns the connection with this descriptor, or nil if it
+// was already taken.
 func (s *idleSet) take(fd int32) *connection {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,7 +83,8 @@ func (s *idleSet) take(fd int32) *connection {
 	return c
 }
 
-// run hands over each connection that has something to be read or has closed, until the set is closed.
+// run calls speaks for each connection that becomes readable or closes, until
+// the set is closed.
 func (s *idleSet) run(speaks func(*connection)) error {
 	var events [64]unix.EpollEvent
 	var failed error
@@ -103,10 +107,11 @@ func (s *idleSet) run(speaks func(*connection)) error {
 			}
 		}
 	})
-	return failed // What Read returns says only that the set is closed.
+	return failed // Read's error only means that the set is closed.
 }
 
-// expired takes out those that were idle for as long as timeout, or up to a tenth longer. 0 is no timeout.
+// expired removes and returns the connections that have been idle for timeout,
+// up to a tenth late. 0 means no timeout.
 func (s *idleSet) expired(now time.Time, timeout time.Duration) (list []*connection) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,7 +128,7 @@ func (s *idleSet) expired(now time.Time, timeout time.Duration) (list []*connect
 	return list
 }
 
-// close the set, and take out all.
+// close closes the set and returns all its connections.
 func (s *idleSet) close() (list []*connection) {
 	s.mu.Lock()
 	for _, c := range s.conns {

@@ -35,7 +35,8 @@ const (
 // has no requests.
 const streamCheck = time.Second
 
-// inspect terminates a redirected connection's TLS, and serves what is inside.
+// inspect terminates a redirected connection's TLS, and serves the decrypted
+// connection.
 func (p *proxy) inspect(client *exchange.Client, rule *policy.Inspection, protocols []string) rest {
 	session := p.keys.Session(client, client.Guard.(*gate.Pass))
 	origin, err := p.terminateFor(client, session, rule, protocols)
@@ -111,7 +112,7 @@ func (p *proxy) dialOrigin(client *exchange.Client, cfg *tls.Config) (conn net.C
 }
 
 // failInspection records why a connection has ended before its first request,
-// and tells the client.
+// and sends the client an alert.
 func (p *proxy) failInspection(client *exchange.Client, name string, err error) {
 	reason, alert := errClientTLS, byte(0) // crypto/tls has sent that alert.
 	for known, code := range map[error]byte{

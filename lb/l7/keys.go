@@ -30,9 +30,9 @@ func (p *proxy) applyKeys(updates []state.Update) error {
 	return nil
 }
 
-// dropRoot first opens all that needs root. That includes the DNS sockets, which
-// are open by now: the next proxy starts as root, and can only share their port
-// if they belong to the same user.
+// dropRoot first opens everything that needs root. That includes the DNS
+// sockets, which are open by now: the next proxy starts as root, and can only
+// share their port if they belong to the same user.
 func (p *proxy) dropRoot() error {
 	if err := p.gate.Open(); err != nil {
 		return err

@@ -19,14 +19,16 @@ import (
 	"causeway/policy"
 )
 
-// detours is what connections are counted and logged under that a policy has led here.
+// detours is the port under which connections redirected by a policy are
+// counted and logged.
 var detours = lb.PortKey{Service: lb.Name{Namespace: "causeway", Name: "policy"}, Protocol: lb.TCP}
 
-// onwardTimeout bounds connecting to their servers, which may be anywhere in the world.
+// onwardTimeout limits connecting to their servers, which may be anywhere on
+// the internet.
 const onwardTimeout = 30 * time.Second
 
-// applyPolicies is called with updates before the proxy says that it has them: the one
-// before it stops answering DNS then.
+// applyPolicies applies updates before the proxy reports that it has synced,
+// because the previous proxy then stops serving DNS.
 func (p *proxy) applyPolicies(updates []state.Update) error {
 	p.gate.Apply(updates)
 	if self := p.table.Self(); self.Maps != "" {
@@ -41,8 +43,8 @@ func (p *proxy) isDetour(to netip.AddrPort) bool {
 	return to.Port() == policy.DetourPort && slices.Contains(p.table.Self().Sources, to.Addr())
 }
 
-// serveDetour serves a new connection that a policy has led here. The kernel leads on to
-// its server what is sent to where it comes from.
+// serveDetour serves a new connection that a policy has redirected. The
+// datapath forwards connections to its source address to the original server.
 func (p *proxy) serveDetour(client *exchange.Client) rest {
 	pass := p.gate.Detour(client.Address, client.Frontend.Addr(), policy.TCP)
 	verdict := pass.Verdict(client.Address)
@@ -59,7 +61,7 @@ func (p *proxy) serveDetour(client *exchange.Client) rest {
 	return p.serveClient(client)
 }
 
-// dialOnward connects to the server of a connection that a policy has led here.
+// dialOnward connects to the original server of a redirected connection.
 func (p *proxy) dialOnward(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
 	if p.cfg.DialOnward != nil {
 		return p.cfg.DialOnward(ctx, network)
@@ -68,7 +70,7 @@ func (p *proxy) dialOnward(ctx context.Context, network string, client netip.Add
 	return dialFrom(ctx, network, client, self, 0, onwardTimeout)
 }
 
-// narrowed tells whether policies go by what a client says.
+// narrowed reports whether L7 policy rules apply to a client.
 func narrowed(client *exchange.Client) bool {
 	pass, server := client.Guard.(*gate.Pass), client.Server
 	if all := client.Port.Endpoints(); server == nil && len(all) > 0 {
@@ -90,13 +92,13 @@ func mustSpeakFirst(client *exchange.Client) bool {
 // skip some other records before the ClientHello.
 func isTLSRecord(first byte) bool { return 20 <= first && first <= 23 }
 
-// Of TLS (RFC 8446, 5.1 and 6): what a client's first record begins with, and a record
-// with the fatal alert unrecognized_name.
+// The content type of a client's first TLS record, and a record with the fatal
+// alert unrecognized_name (RFC 8446, 5.1 and 6).
 const tlsHandshake = 22
 
 var unrecognizedName = []byte{21, 3, 3, 0, 2, 2, 112}
 
-// serveTLS inspects a connection or passes it on, if policies allow the name of its server.
+// serveTLS inspects or forwards a connection, if policy allows its server name.
 func (p *proxy) serveTLS(client *exchange.Client) rest {
 	setDeadline(client.Conn, p.cfg.Limits.HeaderTimeout)
 	hello, read, ok := readHello(client.Conn, client.Read)
@@ -118,11 +120,11 @@ type clientHello struct {
 	protocols  []string
 }
 
-// longestHello bounds what is read for a ClientHello, in bytes.
+// longestHello limits the bytes read for a ClientHello.
 const longestHello = 128 << 10
 
-// readHello has crypto/tls read a ClientHello, in however many packets, and returns with
-// it all that was read. ok is false if no valid ClientHello arrived.
+// readHello parses a ClientHello with crypto/tls, however many packets it spans,
+// and also returns all bytes read. ok is false if no valid ClientHello arrived.
 func readHello(conn net.Conn, begin []byte) (hello clientHello, read []byte, ok bool) {
 	var all bytes.Buffer
 	from := io.TeeReader(io.MultiReader(bytes.NewReader(begin), io.LimitReader(conn, longestHello)), &all)
@@ -136,7 +138,7 @@ func readHello(conn net.Conn, begin []byte) (hello clientHello, read []byte, ok 
 	return hello, all.Bytes(), ok
 }
 
-// listening is a connection on which nothing is said.
+// listening is a connection that discards writes.
 type listening struct {
 	net.Conn
 	from io.Reader

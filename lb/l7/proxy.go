@@ -28,12 +28,12 @@ import (
 // engine serves a client's connection to its end, and closes it. It returns true instead when the client is idle.
 type engine func(context.Context, *exchange.Env, *exchange.Client) (idle bool)
 
-// engines are variables of a proxy so that tests can look at what is handed to them.
+// engines holds a proxy's engines, which tests replace to observe their input.
 type engines struct{ http1, http2, translate engine }
 
 var theEngines = engines{http1.Serve, http2.Serve, translate.Serve}
 
-// proxy is one run.
+// proxy is the state of one Run.
 type proxy struct {
 	cfg     Config
 	engines engines
@@ -57,11 +57,11 @@ type proxy struct {
 	draining  chan struct{}
 	drainOnce sync.Once
 
-	// life ends when the connections that are left are cut.
+	// life is canceled to abort the remaining connections.
 	life context.Context
 	cut  context.CancelFunc
 
-	slots    chan struct{} // one is taken by each connection; nil: there may be any number
+	slots    chan struct{} // one per connection; nil means unlimited
 	accepts  sync.WaitGroup
 	serving  sync.WaitGroup
 	count    atomic.Int64
@@ -72,7 +72,7 @@ type proxy struct {
 
 	mu        sync.Mutex
 	listeners map[net.Listener]struct{}
-	conns     map[net.Conn]struct{} // that somebody serves
+	conns     map[net.Conn]struct{} // currently being served
 }
 
 func newProxy(cfg Config) (*proxy, error) {
@@ -126,7 +126,7 @@ func (p *proxy) run(ctx context.Context) error {
 
 	var work sync.WaitGroup
 	defer work.Wait()
-	working, stop := context.WithCancel(p.life) // The state is read as long as there are connections, also when draining.
+	working, stop := context.WithCancel(p.life) // Keep reading the state while connections drain.
 	defer stop()
 	failed := make(chan error, 1)
 	work.Go(func() {
@@ -152,7 +152,7 @@ func (p *proxy) run(ctx context.Context) error {
 		return p.finish(left)
 	case <-p.feed.synced:
 	}
-	// Connections wait in the backlog until it is known what they are to.
+	// Connections wait in the backlog until the first sync.
 	if p.cfg.Standalone {
 		work.Go(func() { p.listenToFrontends(working) })
 	}
@@ -170,7 +170,7 @@ func (p *proxy) run(ctx context.Context) error {
 	return p.finish(left)
 }
 
-// finish lets connections come to their end for so long, and then cuts them.
+// finish drains connections for at most left, and then aborts the rest.
 func (p *proxy) finish(left time.Duration) error {
 	p.drain()
 	p.stopAccepting()
@@ -195,7 +195,7 @@ func (p *proxy) finish(left time.Duration) error {
 	return nil
 }
 
-// drain tells all that this proxy is to finish.
+// drain signals that the proxy is draining.
 func (p *proxy) drain() { p.drainOnce.Do(func() { close(p.draining) }) }
 
 func (p *proxy) isDraining() bool {
@@ -207,7 +207,8 @@ func (p *proxy) isDraining() bool {
 	}
 }
 
-// stopAccepting closes this process's listeners. Sockets that others have too stay open, and so does their backlog.
+// stopAccepting closes this process's listeners. Sockets shared with other
+// processes stay open, with their backlog.
 func (p *proxy) stopAccepting() {
 	p.mu.Lock()
 	for l := range p.listeners {
@@ -233,10 +234,11 @@ func (p *proxy) closeConns() {
 	}
 }
 
-// tickEvery is how often the table is told the time.
+// tickEvery is the interval between calls of Table.Tick.
 const tickEvery = 100 * time.Millisecond
 
-// keepTime lets time pass for the table, and has backends asked whether they are well.
+// keepTime runs the periodic work: table and gate ticks, idle timeouts and
+// health checks.
 func (p *proxy) keepTime(ctx context.Context) {
 	var checks sync.WaitGroup
 	checks.Go(func() { health.Run(ctx, p.table, p.dialAsNode, p.cfg.Log) })
@@ -257,7 +259,7 @@ func (p *proxy) keepTime(ctx context.Context) {
 	}
 }
 
-// dialAsNode connects to a backend in this node's own name.
+// dialAsNode connects to a backend with the node's own identity.
 func (p *proxy) dialAsNode(ctx context.Context, e *balance.Endpoint) (net.Conn, error) {
 	return p.dial(ctx, e, state.Client{Identity: p.table.Self().HostIdentity})
 }

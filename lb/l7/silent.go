@@ -9,21 +9,22 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// serveSilent serves a client that has said nothing: with a backend at the other end
-// it is seen who speaks first.
+// serveSilent serves a client that has sent nothing, by connecting to a backend
+// to see which side speaks first.
 //
-// Pools of HTTP clients keep connections that they have not used yet, and a rollout
-// must not end those. So a backend that ends before either side has spoken is replaced.
-// Whether it was leaving can't be told then, as that news takes another way. It can at
-// the next such end: if the first is still in service, this is what the service does
-// with silent clients, and the client gets the end.
+// HTTP client pools hold unused connections, which a rollout must not close. So a
+// backend that closes before either side has spoken is replaced. Whether it was
+// terminating is not known yet, because that update arrives separately. It is known
+// at the next such close: if the first backend is still in service, the service
+// closes silent connections by design, and the close is forwarded to the client.
 func (p *proxy) serveSilent(client *exchange.Client) rest {
 	var hungUp *balance.Endpoint
 	for {
 		client.Conn.SetReadDeadline(time.Time{})
 		server, err := p.connect(client)
 		if err != nil {
-			// Trying took time. A request that has come meanwhile deserves an answer.
+			// Connecting took time. A request that arrived meanwhile should get
+			// a response.
 			if p.speaksWithin(client, exchange.Pause) == nil {
 				return p.serveSpeaker(client, nil)
 			}
@@ -55,7 +56,7 @@ func (p *proxy) serveSilent(client *exchange.Client) rest {
 	}
 }
 
-// firstWord waits until client or server says something or ends.
+// firstWord waits until the client or the server sends data or closes.
 func (p *proxy) firstWord(client *exchange.Client, s *server) (clientErr, serverErr error) {
 	longAgo := time.Unix(1, 0)
 	waited := make(chan struct{})
@@ -72,17 +73,17 @@ func (p *proxy) firstWord(client *exchange.Client, s *server) (clientErr, server
 	return clientErr, serverErr
 }
 
-// speaksWithin reads what a client says, if it does so in time.
+// speaksWithin reads the client's next bytes, with a timeout.
 func (p *proxy) speaksWithin(client *exchange.Client, wait time.Duration) error {
 	setDeadline(client.Conn, wait)
 	defer client.Conn.SetReadDeadline(time.Time{})
 	return p.readMore(client)
 }
 
-// stillOpen tells whether a connection is, after reading it has returned err.
+// stillOpen reports whether a connection is open after a read returned err.
 func stillOpen(err error) bool { return err == nil || errors.Is(err, os.ErrDeadlineExceeded) }
 
-// inService tells whether a backend is neither terminating nor gone.
+// inService reports whether a backend is neither terminating nor gone.
 func inService(e *balance.Endpoint) bool {
 	select {
 	case <-e.Removed():

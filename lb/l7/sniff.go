@@ -16,24 +16,26 @@ import (
 )
 
 const (
-	// serverFirstWait is how long a client may be silent until it is taken into account that its server may be the one to speak first.
+	// serverFirstWait is how long a client may be silent before the proxy
+	// considers that the server may speak first.
 	serverFirstWait = time.Second
-	// maxMethod bounds the methods that are taken for HTTP: the longest registered one has 17 letters (RFC 4437).
+	// maxMethod is the longest method accepted as HTTP. The longest registered
+	// one has 17 letters (RFC 4437).
 	maxMethod = 24
-	// sniffBytes are read at once: the whole head of most requests.
+	// sniffBytes is the read size. It fits the headers of most requests.
 	sniffBytes = 4 << 10
 )
 
 type speech int
 
 const (
-	unclear speech = iota // what is there so far may become HTTP
+	unclear speech = iota // the bytes so far could still be HTTP
 	speaksHTTP1
 	speaksHTTP2
 	speaksOther
 )
 
-// sniff says what a client speaks that begins so.
+// sniff detects a client's protocol from its first bytes.
 func sniff(begin []byte) speech {
 	if n := min(len(begin), len(http2.Preface)); string(begin[:n]) == http2.Preface[:n] {
 		if n == len(http2.Preface) {
@@ -52,12 +54,13 @@ func sniff(begin []byte) speech {
 	return unclear
 }
 
-// sniffTarget looks at what follows the method (RFC 9112, 3.2), as other protocols begin with a word in capitals too ("SET key value").
+// sniffTarget checks the request target (RFC 9112, 3.2), because other
+// protocols also start with an upper-case word ("SET key value").
 func sniffTarget(method string, rest []byte) speech {
 	switch {
 	case len(rest) == 0:
 		return unclear
-	case method == "CONNECT" && rest[0] != '{', // NATS says CONNECT {…}
+	case method == "CONNECT" && rest[0] != '{', // NATS sends CONNECT {…}
 		rest[0] == '/', rest[0] == '*' && method == "OPTIONS":
 		return speaksHTTP1
 	}
@@ -86,20 +89,20 @@ func mayBeTCP(client *exchange.Client) bool {
 	return client.Port.Route().App == lb.AppUnknown && !mustSpeakFirst(client)
 }
 
-// rest is what a connection is when no goroutine serves it.
+// rest is the state of a connection that no goroutine serves.
 type rest uint8
 
 const (
 	ended     rest = iota
-	silent         // its client has said nothing yet
-	idleHTTP1      // its client speaks HTTP/1, and has no request
-	idleHTTP2      // its client speaks HTTP/2, and has none
+	silent         // the client has sent nothing yet
+	idleHTTP1      // HTTP/1, between requests
+	idleHTTP2      // HTTP/2, without streams
 	// routedHTTP1 and routedHTTP2 are the same for a client that has a router.
 	routedHTTP1
 	routedHTTP2
 )
 
-// serveClient finds out what a client speaks, and has it served so.
+// serveClient detects a client's protocol and serves it.
 func (p *proxy) serveClient(client *exchange.Client) rest {
 	app := client.Port.Route().App
 	if mustSpeakFirst(client) {
@@ -127,7 +130,7 @@ func (p *proxy) serveClient(client *exchange.Client) rest {
 	}
 }
 
-// serveHTTP has an engine serve a client.
+// serveHTTP runs an engine for a client.
 func (p *proxy) serveHTTP(client *exchange.Client, serve engine) rest {
 	switch {
 	case !serve(p.life, p.env, client):
@@ -139,7 +142,8 @@ func (p *proxy) serveHTTP(client *exchange.Client, serve engine) rest {
 	}
 }
 
-// serveSpeaker serves a client that has said something. Server is the connection to a backend that is open already, or nil.
+// serveSpeaker serves a client that has sent data. server is an already open
+// backend connection, or nil.
 func (p *proxy) serveSpeaker(client *exchange.Client, server *server) rest {
 	if isTLSRecord(client.Read[0]) && narrowed(client) {
 		server.abandon()
@@ -154,7 +158,7 @@ func (p *proxy) serveSpeaker(client *exchange.Client, server *server) rest {
 	setDeadline(client.Conn, wait)
 	for speaks == unclear {
 		if err := p.readMore(client); err != nil {
-			speaks = speaksOther // With no more to come it is not HTTP. Its server may say what it thinks of it.
+			speaks = speaksOther // It is not HTTP, so leave it to the server.
 			break
 		}
 		speaks = sniff(client.Read)
@@ -178,14 +182,15 @@ func (p *proxy) serveSpeaker(client *exchange.Client, server *server) rest {
 	return ended
 }
 
-// between returns the engine for a client that speaks so, and backends that do as their port says; nil: it is not HTTP.
+// between returns the engine for a client's protocol and a port's, or nil if
+// the connection is not HTTP.
 func (e *engines) between(speaks speech, app lb.AppProtocol) engine {
 	switch app {
 	case lb.AppHTTP1:
 		if speaks == speaksHTTP2 {
 			return e.translate
 		}
-		return e.http1 // It says what is wrong with what is no HTTP.
+		return e.http1 // It rejects non-HTTP input with an error response.
 	case lb.AppHTTP2:
 		if speaks == speaksHTTP1 {
 			return e.translate
@@ -257,7 +262,7 @@ func readOnce(conn net.Conn) ([]byte, error) {
 	return buffer[:n], err
 }
 
-// setDeadline of reading; 0 is none.
+// setDeadline sets the read deadline; 0 clears it.
 func setDeadline(conn net.Conn, after time.Duration) {
 	if after == 0 {
 		conn.SetReadDeadline(time.Time{})

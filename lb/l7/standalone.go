@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// listenToFrontends has a listener on each frontend's own address, as they come and go.
+// listenToFrontends maintains a listener on each frontend's own address.
 func (p *proxy) listenToFrontends(ctx context.Context) {
 	open := map[netip.AddrPort]net.Listener{}
 	for {
@@ -56,7 +56,7 @@ func (p *proxy) listenToFrontends(ctx context.Context) {
 	}
 }
 
-// addListener accepts from l, too; it closes it if the proxy is draining.
+// addListener starts accepting from l, or closes it if the proxy is draining.
 func (p *proxy) addListener(l net.Listener) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

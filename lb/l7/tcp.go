@@ -20,11 +20,11 @@ const backendHandshake = 10 * time.Second
 type server struct {
 	conn     net.Conn
 	endpoint *balance.Endpoint
-	said     []byte // what was read of it already
+	said     []byte // bytes already read from it
 	route    any    // for the record
 }
 
-// abandon closes a connection to a backend that nothing was said on.
+// abandon closes an unused backend connection.
 func (s *server) abandon() {
 	if s != nil {
 		s.conn.Close()
@@ -32,7 +32,8 @@ func (s *server) abandon() {
 	}
 }
 
-// connect to a backend of the client's port, to another one if it can't be reached. What the connection is for ends with the endpoint's End.
+// connect connects to a backend of the client's port, and tries others on
+// failure. The caller must call End on the endpoint.
 func (p *proxy) connect(client *exchange.Client) (*server, error) {
 	port := client.Port
 	port.Arrived()
@@ -73,7 +74,7 @@ func (p *proxy) encrypt(s *server, cfg *tls.Config) error {
 	return err
 }
 
-// refuse resets a client that no backend can be found for.
+// refuse resets a client for which there is no backend.
 func (p *proxy) refuse(client *exchange.Client, err error) {
 	why := "no backend"
 	if err == balance.ErrForbidden {
@@ -89,7 +90,8 @@ func (p *proxy) refuse(client *exchange.Client, err error) {
 	reset(client.Conn)
 }
 
-// passOn lets client and backend speak to each other, whatever that is, until both have ended. Without a server it connects to one.
+// passOn forwards opaque TCP in both directions until both have ended. If s is
+// nil, it connects to a backend first.
 func (p *proxy) passOn(client *exchange.Client, s *server) {
 	if s == nil {
 		var err error
@@ -100,7 +102,7 @@ func (p *proxy) passOn(client *exchange.Client, s *server) {
 	}
 	defer s.conn.Close()
 	p.mu.Lock()
-	p.conns[s.conn] = struct{}{} // It is cut when the client's connections are.
+	p.conns[s.conn] = struct{}{} // so that it is aborted with the clients' connections
 	cut := p.life.Err() != nil
 	p.mu.Unlock()
 	defer func() {
@@ -127,8 +129,9 @@ func (p *proxy) passOn(client *exchange.Client, s *server) {
 	p.observer.End(&record)
 }
 
-// copyTo passes on what comes from one side, behind what was read of it before, and then its end. The kernel moves the bytes, if both are TCP (splice).
-// If it fails, both are at an end: neither may wait for what can't come.
+// copyTo writes before, copies one direction, and forwards its EOF. Between TCP
+// sockets, the kernel splices the data. On an error it resets both sides, so
+// that neither waits forever.
 func (p *proxy) copyTo(to, from net.Conn, before []byte) int64 {
 	first, err := to.Write(before)
 	var rest int64

@@ -5,32 +5,34 @@ import (
 	"io"
 )
 
-// phase of a request on a connection to a backend.
+// phase is the state of a request on a backend connection.
 type phase uint8
 
 const (
-	phaseSend   phase = iota // the request is to be sent
-	phaseAnswer              // a head of an answer is awaited
-	phaseBody                // the rest of a body is copied
+	phaseSend   phase = iota // sending the request
+	phaseAnswer              // waiting for response headers
+	phaseBody                // copying the rest of the response body
 )
 
 var (
-	// errStale: a kept connection was closed, or had said something unasked, before anything was sent on it.
+	// errStale means that a pooled connection was closed, or had unsolicited
+	// data, before anything was sent on it.
 	errStale = errors.New("the reused connection was closed")
-	// errEarly: the backend has closed before its answer was complete.
+	// errEarly means that the backend closed before its response was complete.
 	errEarly = errors.New("the backend closed early")
-	// errClientGone: the client can't be written to.
+	// errClientGone means that a write to the client failed.
 	errClientGone = errors.New("the client disconnected")
 )
 
-// ask sends a request, or as much of it as there is, and waits for an answer's head, which x.answer has then.
+// ask sends the available part of a request, and reads the response headers
+// into x.answer.
 func (u *upstream) ask(x *transfer, request []byte) error {
 	u.x, u.request, u.sent, u.err = x, request, 0, nil
 	u.phase = phaseSend
 	return u.run()
 }
 
-// next waits for the next head of an answer.
+// next reads the headers of the next response.
 func (u *upstream) next() error {
 	u.phase = phaseAnswer
 	if done, err := u.parse(0); done || err != nil {
@@ -46,7 +48,7 @@ func (u *upstream) run() error {
 	return u.err
 }
 
-// readable is called when there may be something to read, and returns whether the phase is over.
+// readable is the read callback. It reports whether the phase is over.
 func (u *upstream) readable(fd uintptr) bool {
 	switch u.phase {
 	case phaseSend:
@@ -54,13 +56,14 @@ func (u *upstream) readable(fd uintptr) bool {
 			u.err = errStale
 			return true
 		}
-		// What comes from here on is noticed by the poller, so that there is no need to look before it says so.
+		// The poller reports any data from here on, so there is no need to read
+		// before it does.
 		if err := u.send(fd); err != nil {
 			if u.sent == 0 {
 				u.err = err
 				return true
 			}
-			// It may have answered before it closed.
+			// The backend may have responded before it closed.
 		} else if u.x.afterSend != nil {
 			u.x.afterSend()
 		} else if u.x.uploads() {
@@ -83,7 +86,7 @@ func (u *upstream) send(fd uintptr) error {
 	return err
 }
 
-// readAnswer reads what there is, until it is a whole head.
+// readAnswer reads the available data until the response headers are complete.
 func (u *upstream) readAnswer(fd uintptr) bool {
 	x := u.x
 	for {
@@ -126,7 +129,8 @@ func (x *transfer) takeAnswerBuffer() *buffer {
 	return takeResponseBuffer()
 }
 
-// parse the head that the answer begins with, if it is there as a whole; seen bytes were looked at before.
+// parse parses the response headers if they are complete. The first seen bytes
+// have already been scanned.
 func (u *upstream) parse(seen int) (bool, error) {
 	x := u.x
 	if x.answer == nil || x.answer.len() == 0 {

@@ -12,10 +12,10 @@ import (
 // limit on the total: a long operation may keep sending 102 Processing.
 const maxInforming = 64
 
-// passInforming passes on answers of 1xx, and waits for the real one.
+// passInforming forwards 1xx responses, and waits for the final one.
 func (x *transfer) passInforming(u *upstream) error {
 	var window time.Time
-	continued := x.continued // by an earlier try
+	continued := x.continued // by an earlier attempt
 	for n := 0; x.ans.status < 200 && x.ans.status != http.StatusSwitchingProtocols; n++ {
 		if now := time.Now(); now.Sub(window) >= time.Second {
 			window, n = now, 0
@@ -59,7 +59,8 @@ func (x *transfer) lastOn(u *upstream) bool {
 	return x.ans.closing || x.ans.minor == 0 && (u.owner == nil || !x.ans.keepAlive || x.ans.chunked)
 }
 
-// pass the answer on whose head is there, and say what it was.
+// pass forwards the response whose headers have been parsed, and returns the
+// outcome.
 func (x *transfer) pass(e *balance.Endpoint, u *upstream) balance.Outcome {
 	if x.ans.status == http.StatusSwitchingProtocols {
 		return x.tunnel(u)
@@ -121,7 +122,7 @@ func (x *transfer) withHead(part []byte) []byte {
 	return x.answer.b[start : body+len(part)]
 }
 
-// broken ends an answer that has begun and can't be completed.
+// broken ends a response that has started and cannot be completed.
 func (x *transfer) broken(u *upstream, err error) balance.Outcome {
 	c := x.c
 	x.countOut()
@@ -131,7 +132,7 @@ func (x *transfer) broken(u *upstream, err error) balance.Outcome {
 	if err == errClientGone || p != nil || gone || u.left != present || x.toEnd || c.ctx.Err() != nil {
 		c.cutOff()
 	} else {
-		c.closing = true // By its length or chunks the client sees that the answer is cut. A reset could take from it what it has not read yet.
+		c.closing = true // The framing shows the client that the response is truncated. A reset could discard data that it has not read yet.
 	}
 	c.use(nil)
 	u.close()
@@ -153,7 +154,8 @@ func (x *transfer) broken(u *upstream, err error) balance.Outcome {
 	return balance.Failure
 }
 
-// beginBody finds how the answer's body is framed (RFC 9112, 6.3), and returns what is there of it.
+// beginBody determines the response body's framing (RFC 9112, 6.3), and returns
+// the part that has already arrived.
 func (x *transfer) beginBody() ([]byte, *problem) {
 	h := &x.ans
 	part := x.answer.bytes()[h.size:]
@@ -161,9 +163,9 @@ func (x *transfer) beginBody() ([]byte, *problem) {
 	switch {
 	case string(x.req.method) == http.MethodHead, h.status == http.StatusNoContent, h.status == http.StatusNotModified:
 		h.chunked = false
-	case h.chunked: // also of HTTP/1.0: then the backend's connection ends with it (RFC 9112, 6.1)
+	case h.chunked: // even in HTTP/1.0, where the connection is then not reused (RFC 9112, 6.1)
 		x.strip = x.req.minor == 0
-		x.toEnd = x.strip // For the client it ends with the connection.
+		x.toEnd = x.strip // The client's body then ends with the connection.
 		x.down = chunked{strip: x.strip, blanks: true}
 	case h.length >= 0:
 		x.left = h.length
@@ -175,7 +177,8 @@ func (x *transfer) beginBody() ([]byte, *problem) {
 	return part[:kept], p
 }
 
-// take the next bytes of the answer's body: n are its, of which kept are passed on, from p's beginning.
+// take consumes the next bytes of the response body. n bytes of p belong to the
+// body, and p[:kept] is forwarded.
 func (x *transfer) take(p []byte) (n, kept int, err *problem) {
 	switch {
 	case x.ans.chunked:
@@ -205,8 +208,9 @@ func (x *transfer) countOut() {
 	}
 }
 
-// copyBody passes on what there is of the answer's body, and returns whether that was all.
-// It does not splice: that saves the proxy no more than it costs the client and the backend.
+// copyBody forwards the available response body, and reports whether it is
+// finished. It does not splice, which costs the client and the backend as much
+// as it saves the proxy.
 func (u *upstream) copyBody(fd uintptr) bool {
 	x := u.x
 	c := x.c
@@ -254,7 +258,7 @@ func (u *upstream) copyBody(fd uintptr) bool {
 	}
 }
 
-// armBody bounds the time in which nothing moves, and the request as a whole.
+// armBody sets the earlier of the idle deadline and the request's deadline.
 func (x *transfer) armBody(b bound) {
 	x.c.arm(x.bodyLimit(), b)
 }
@@ -266,7 +270,7 @@ func (x *transfer) bodyLimit() time.Time {
 	return x.deadline()
 }
 
-// touch: something has moved. It does not bring back a deadline that has passed.
+// touch extends the idle deadline after progress, unless it has already fired.
 func (x *transfer) touch() {
 	c := x.c
 	d := c.deadline.Load()

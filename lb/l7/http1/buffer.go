@@ -2,7 +2,7 @@ package http1
 
 import "sync"
 
-// Buffers are of a few sizes, and shared by all connections: an idle one holds none.
+// Buffers come in a few sizes and are pooled, so an idle connection holds none.
 const (
 	smallBuffer   = 8 << 10
 	answerBuffer  = 8 << 10
@@ -11,18 +11,18 @@ const (
 )
 
 var (
-	bufferPools     [bufferClasses]sync.Pool // class i holds those of smallBuffer << i
+	bufferPools     [bufferClasses]sync.Pool // class i has size smallBuffer << i
 	responseBuffers sync.Pool
 )
 
-// buffer has bytes from r to w.
+// buffer holds the unread bytes b[r:w].
 type buffer struct {
 	b    []byte
 	r, w int
 	pool *sync.Pool // nil if it is too large to keep
 }
 
-// takeBuffer of at least size bytes.
+// takeBuffer returns a buffer of at least size bytes.
 func takeBuffer(size int) *buffer {
 	class := 0
 	for smallBuffer<<class < size && class < bufferClasses {
@@ -64,7 +64,8 @@ func (b *buffer) bytes() []byte { return b.b[b.r:b.w] }
 func (b *buffer) space() []byte { return b.b[b.w:] }
 func (b *buffer) len() int      { return b.w - b.r }
 
-// grown returns a buffer with the same bytes and more space: at least to hold size in all. What was b is released.
+// grown returns a buffer with the same contents and room for at least size
+// bytes in total. It may release b.
 func (b *buffer) grown(size int) *buffer {
 	if b.r > 0 && len(b.b) >= size {
 		b.w = copy(b.b, b.bytes())

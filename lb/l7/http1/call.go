@@ -18,7 +18,7 @@ import (
 // this engine's pools and parser. The caller enforces timeouts, by setting a
 // deadline on Conn. One goroutine calls the methods, and Close last.
 type Call struct {
-	c conn // only what a transfer needs of it
+	c conn // only the fields that a transfer needs
 	x transfer
 	u *upstream
 	e *balance.Endpoint
@@ -86,7 +86,7 @@ func newCall(env *exchange.Env, e *balance.Endpoint, u *upstream) *Call {
 func (c *Call) Conn() net.Conn { return c.u.conn }
 
 // Ask sends the start of a request, calls sent, and reads the first response's
-// headers. head tells whether the method is HEAD.
+// headers. head means that the method is HEAD.
 func (c *Call) Ask(request []byte, head bool, sent func()) error {
 	// The request counts as HTTP/1.0, which has the chunked framing removed.
 	if c.x.afterSend = sent; head {

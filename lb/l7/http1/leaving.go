@@ -6,38 +6,39 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mostAsked is how many clients are looked at in one sweep. It takes a system call
-// for each, and a proxy can have tens of thousands that wait.
+// mostAsked limits the clients polled in one sweep. Each takes a system call,
+// and tens of thousands may be waiting.
 const mostAsked = 1000
 
-// departure is how far a client has gone while its request was served.
+// departure is the state of a client's connection while its request is served.
 type departure uint8
 
 const (
 	present departure = iota
-	// halfClosed: it sends nothing more. It may have gone, or wait for its answer.
+	// halfClosed means that the client sent a FIN. It may have left, or may
+	// still await its response.
 	halfClosed
-	// departed: its connection was reset, or has failed.
+	// departed means that the connection was reset or has failed.
 	departed
 )
 
-// watchClient begins to watch for the client's end. All that it has sent is with
-// the backend now, and nobody reads from it until its answer is complete.
+// watchClient starts watching for the client to disconnect. The backend now has the
+// whole request, and nothing reads from the client until the response is complete.
 func (x *transfer) watchClient(u *upstream) {
 	if x.in.len() == x.taken && len(x.pipelined) == 0 {
 		x.c.served.Store(u)
 	}
 }
 
-// tellOfEnd passes the client's end on to the backend that works for it. A
-// half-closed connection is half-closed there, too: the backend sees what it would
-// see without a proxy, and decides whether it still answers.
+// tellOfEnd propagates a client's disconnect to its backend. A half-close is
+// forwarded as one, so the backend sees the same as without a proxy, and
+// decides whether to respond.
 func (c *conn) tellOfEnd(u *upstream) {
 	if c.Raw == nil {
 		return
 	}
-	// On TLS, looking means reading. The lock keeps the connection's goroutine from
-	// concluding meanwhile that nothing is buffered.
+	// On TLS, peeking means reading. The lock keeps the connection's goroutine
+	// from concluding meanwhile that nothing is buffered.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.served.Load() != u {
@@ -50,11 +51,11 @@ func (c *conn) tellOfEnd(u *upstream) {
 	}
 	u.left = left
 	if left == departed || !u.closeWrite() {
-		u.conn.SetDeadline(longAgo) // Closing would wait for whoever reads from it.
+		u.conn.SetDeadline(longAgo) // Close would wait for the reader.
 	}
 }
 
-// departure says how far the other side has gone.
+// departure polls the peer's side of the connection.
 func (l *link) departure(fd uintptr) departure {
 	p := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
 	if l.Encrypted() {
@@ -66,7 +67,7 @@ func (l *link) departure(fd uintptr) departure {
 	if p[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0 {
 		return departed
 	}
-	// Requests that nobody has read yet may stand before its end.
+	// Unread requests may precede the EOF.
 	switch l.Peek(fd) {
 	case nil, errAgain:
 		return present

@@ -6,7 +6,7 @@ import (
 	"causeway/lb/l7/internal/transport"
 )
 
-// link is a connection that is waited for without holding a buffer.
+// link is a connection that can wait for data without holding a buffer.
 type link struct {
 	conn net.Conn
 	// Raw is nil if conn is not a socket. Reads block then.
@@ -17,9 +17,11 @@ func newLink(c net.Conn) link { return link{c, transport.SocketOf(c)} }
 
 const noFD = ^uintptr(0)
 
-// loop calls f when there may be something to read, at first at once, until that returns true. It may return false only
-// when a read has found nothing, or before anything can have come. After a read that has found less than it could take it may, too, if somebody
-// looks again before long: the poller tells of a connection's end once only, maybe together with the data before it.
+// loop calls f once, and then whenever the connection may be readable, until f
+// returns true. f may return false only after a read found nothing, or before
+// any data can have arrived. It may also do so after a short read, provided
+// that something reads again soon: the poller reports EOF only once, possibly
+// together with the preceding data.
 func (l *link) loop(f func(fd uintptr) bool) error {
 	if l.Raw != nil {
 		return l.Raw.Read(f)
@@ -29,10 +31,10 @@ func (l *link) loop(f func(fd uintptr) bool) error {
 	return nil
 }
 
-// errAgain: there is nothing to read now.
+// errAgain means that a read would block.
 var errAgain = transport.ErrAgain
 
-// tryRead reads what is there, in loop's f.
+// tryRead reads the available data. Call it from loop's callback.
 func (l *link) tryRead(fd uintptr, p []byte) (int, error) {
 	if fd == noFD {
 		return l.conn.Read(p)
@@ -40,10 +42,12 @@ func (l *link) tryRead(fd uintptr, p []byte) (int, error) {
 	return l.Receive(fd, p)
 }
 
-// quiet: the other side has neither sent anything nor closed, as far as that can be seen without waiting.
+// quiet reports whether the peer has neither sent data nor closed, as far as a
+// non-blocking check can show.
 func (l *link) quiet(fd uintptr) bool { return fd == noFD || l.Peek(fd) == errAgain }
 
-// writeAt writes all of p. With a descriptor, which is only good in a loop's f, it is tried without Go's poller first.
+// writeAt writes all of p. Given a descriptor, which is valid only in loop's
+// callback, it first tries to bypass Go's poller.
 func (l *link) writeAt(fd uintptr, p []byte) (int, error) {
 	sent := 0
 	if fd != noFD {
@@ -52,11 +56,12 @@ func (l *link) writeAt(fd uintptr, p []byte) (int, error) {
 			return sent, err
 		}
 	}
-	n, err := l.conn.Write(p[sent:]) // It waits for room, and says what is wrong.
+	n, err := l.conn.Write(p[sent:]) // This blocks until there is room, and reports errors.
 	return sent + n, err
 }
 
-// hard makes the connection end by a reset when it is closed, so that the other side can't take what it has got for the whole.
+// hard makes Close send a reset, so that the peer cannot mistake partial data
+// for a complete message.
 func (l *link) hard() { transport.Abort(l.conn) }
 
 // closeWrite half-closes the connection, and reports whether it could.

@@ -2,13 +2,14 @@ package http1
 
 import "bytes"
 
-// Some servers write heads that are not as they should be, and all clients take them.
-// A proxy has to mend some of these faults (RFC 9112, 2.2, 5.1 and 5.2), and mends the
-// others to be as little noticed. Requests are never mended: who reads one otherwise
-// than its backend can be made to smuggle another (RFC 9112, 11.2).
+// Some servers send malformed headers that all clients accept. A proxy must repair
+// some of these faults (RFC 9112, 2.2, 5.1 and 5.2), and this one repairs the
+// others to stay transparent. Requests are never repaired, because parsing one
+// differently from the backend enables request smuggling (RFC 9112, 11.2).
 
-// findAnswerEnd returns where an answer's head ends that b begins with, or 0 while it is
-// not complete; seen bytes were looked at before. Lines may end in LF alone.
+// findAnswerEnd returns the end of the response head at the start of b, or 0 if
+// it is incomplete. The first seen bytes have already been scanned. Lines may
+// end in a bare LF.
 func findAnswerEnd(b []byte, seen int) int {
 	for at := max(seen-2, 0); ; {
 		i := bytes.IndexByte(b[at:], '\n')
@@ -25,8 +26,8 @@ func findAnswerEnd(b []byte, seen int) int {
 	}
 }
 
-// mendAnswer writes an answer's head anew: lines end in CR and LF, a field is on one
-// line, and no blank is before its colon.
+// mendAnswer returns a normalized response head: CRLF line ends, no folded
+// lines, and no whitespace before a colon.
 func mendAnswer(raw []byte) []byte {
 	mended := make([]byte, 0, len(raw)+len(raw)/8)
 	for at, n := 0, 0; at < len(raw); n++ {
@@ -34,7 +35,7 @@ func mendAnswer(raw []byte) []byte {
 		line := bytes.TrimSuffix(raw[at:end], headEnd[:1])
 		at = end + 1
 		if n > 1 && len(line) > 0 && (line[0] == ' ' || line[0] == '\t') {
-			mended = append(mended[:len(mended)-2], ' ') // It goes on with the field before.
+			mended = append(mended[:len(mended)-2], ' ') // It continues the previous field.
 			line = bytes.TrimLeft(line, " \t")
 		}
 		if name, value, found := bytes.Cut(line, []byte{':'}); n > 0 && found {

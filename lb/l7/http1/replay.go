@@ -41,7 +41,7 @@ func (r *replay) release() {
 	r.body = nil
 }
 
-// buffered is how many bytes of the body are in x.out.
+// buffered returns the number of body bytes in x.out.
 func (x *transfer) buffered() int { return x.taken - len(x.req.raw) + x.replayed }
 
 // replayable reports whether the proxy has all that it has read of the body.
@@ -58,8 +58,8 @@ func (x *transfer) claimBody() bool {
 	return x.up == nil || x.up.replay.state.CompareAndSwap(recording, claimed)
 }
 
-// rewind stops the upload of a failed try, whose backend connection is closed, and
-// appends what it has read to the request. It fails if the body is malformed.
+// rewind stops the upload of a failed attempt, whose backend connection is closed,
+// and appends the bytes it read to the request. It fails if the body is malformed.
 func (x *transfer) rewind() *problem {
 	up, c := x.up, x.c
 	if up == nil {

@@ -10,11 +10,11 @@ import (
 	"causeway/lb/l7/translate"
 )
 
-// safe to repeat: the body is there to be sent again, and the method is idempotent
-// or the route asks for retries.
+// safe reports whether the request may be retried: its body can be replayed,
+// and the method is idempotent or the route has a retry rule.
 func (x *transfer) safe() bool { return x.replayable() && (x.idempotent() || x.plan.Retry() != nil) }
 
-// idempotent: RFC 9110, 9.2.2.
+// idempotent reports whether the method is idempotent (RFC 9110, 9.2.2).
 func (x *transfer) idempotent() bool {
 	switch string(x.req.method) {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:
@@ -23,8 +23,8 @@ func (x *transfer) idempotent() bool {
 	return false
 }
 
-// connectAgainOrAnswer says that a request that could not be sent is to be sent to
-// another endpoint, unless it is too late: then it has answered the client.
+// connectAgainOrAnswer handles a failure to connect. It returns true to try
+// another endpoint, and false if it has ended the request instead.
 func (x *transfer) connectAgainOrAnswer(e *balance.Endpoint, err error) bool {
 	c := x.c
 	if c.ctx.Err() != nil {
@@ -57,9 +57,9 @@ func (x *transfer) connectAgainOrAnswer(e *balance.Endpoint, err error) bool {
 	return true
 }
 
-// askAgainOrAnswer says whether a request is sent again that no answer came to, or
-// a wrong one; stale: because a kept connection was closed. If it is not, it has
-// answered the client.
+// askAgainOrAnswer handles a missing or invalid response. It reports whether to
+// retry, and whether the cause was a stale pooled connection. If again is
+// false, it has ended the request.
 func (x *transfer) askAgainOrAnswer(e *balance.Endpoint, u *upstream, err error) (again, stale bool) {
 	c := x.c
 	late := c.timedOut()
@@ -116,8 +116,8 @@ func (x *transfer) askAgainOrAnswer(e *balance.Endpoint, u *upstream, err error)
 // maxRefusals limits the retries after an HTTP/2 backend has refused a stream.
 const maxRefusals = 5
 
-// judge sets x.failed for an attempt without a response, and returns what that
-// says about the backend.
+// judge sets x.failed for an attempt without a response, and returns the
+// backend's outcome.
 func (x *transfer) judge(e *balance.Endpoint, u *upstream, err error, late, began bool) balance.Outcome {
 	switch {
 	case late && x.uploading() && !exchange.NodeDown(e):
@@ -141,8 +141,8 @@ func (x *transfer) judge(e *balance.Endpoint, u *upstream, err error, late, bega
 	return balance.Failure
 }
 
-// dropForBetter drops an answer if another attempt may have a better one, and says
-// whether it has. If not, the client is still to get it.
+// dropForBetter discards a response if a retry may get a better one, and
+// reports whether it did. Otherwise the caller must forward the response.
 func (x *transfer) dropForBetter(e *balance.Endpoint, u *upstream) bool {
 	c, rule := x.c, x.plan.Retry()
 	wanted := unavailable(x.ans.status)
@@ -157,7 +157,7 @@ func (x *transfer) dropForBetter(e *balance.Endpoint, u *upstream) bool {
 	if rule == nil {
 		var err error
 		if x.next, err = x.record.Port.Pick(&x.query); err != nil {
-			return false // This is the best answer that there is.
+			return false // No other backend is left.
 		}
 	}
 	if !x.claimBody() {
@@ -184,7 +184,7 @@ func (x *transfer) mayResend() bool {
 	return true
 }
 
-// mayRepeat takes one more try from the route's rule, or else the port's budget.
+// mayRepeat takes a retry from the route's rule, or else from the port's budget.
 func (x *transfer) mayRepeat() bool {
 	if rule := x.plan.Retry(); rule != nil {
 		return x.redial.Retry(rule, x.limit)
@@ -196,7 +196,7 @@ func (x *transfer) mayRepeat() bool {
 	return true
 }
 
-// outcome is what a response says about its backend.
+// outcome classifies a response for outlier detection.
 func (h *head) outcome() balance.Outcome {
 	if unavailable(h.status) {
 		return balance.Failure

@@ -11,7 +11,7 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// conn is a client's connection. It is small, for there are many that do nothing.
+// conn is a client's connection. It is kept small, because many are idle.
 type conn struct {
 	link
 	watch
@@ -19,17 +19,17 @@ type conn struct {
 	env    *exchange.Env
 	client *exchange.Client
 	step   func(uintptr) bool
-	fd     uintptr // in step, else noFD
+	fd     uintptr // valid during step, and otherwise noFD
 
-	x       *transfer // what is there of a request; nil between requests
-	fresh   bool      // x has bytes that were not looked at
-	partial bool      // the request's body is not there as a whole: it is served outside of step
-	idle    bool      // no request is there, and none is waited for here
-	closing bool      // the connection ends
-	cutting bool      // at once, and so that nothing is taken for complete
+	x       *transfer // the current request; nil between requests
+	fresh   bool      // x has unparsed bytes
+	partial bool      // the body is incomplete, so the request is served outside step
+	idle    bool      // no request is pending, and this goroutine will not wait for one
+	closing bool      // close after this request
+	cutting bool      // close immediately, with a reset
 }
 
-// serve the connection to its end, or until it is idle.
+// serve serves the connection until it ends or is idle.
 func (c *conn) serve() (idle bool) {
 	if len(c.client.Read) > 0 {
 		c.x = c.begin()
@@ -71,11 +71,12 @@ func (c *conn) serve() (idle bool) {
 	return false
 }
 
-// readable is called when there may be something to read. It returns true when the connection ends or the request can't be served within.
+// readable is the read callback. It returns true when the connection ends or
+// the request must be served outside the callback.
 func (c *conn) readable(fd uintptr) bool {
 	c.idle, c.fd = false, fd
 	defer func() { c.fd = noFD }()
-	dry := false // The last read has found less than it could take.
+	dry := false // The last read was short.
 	for {
 		if c.fresh {
 			c.fresh = false
@@ -84,7 +85,7 @@ func (c *conn) readable(fd uintptr) bool {
 				return true
 			}
 			if dry && c.x.in.len() == 0 && !c.x.waited && !c.Buffered() {
-				return c.await() // Whoever waits looks again after a Pause.
+				return c.await() // The wait reads again after a Pause, so EOF is not missed.
 			}
 			continue
 		}
@@ -111,16 +112,17 @@ func (c *conn) readable(fd uintptr) bool {
 	}
 }
 
-// write to the client.
+// write writes to the client.
 func (c *conn) write(p []byte) (int, error) {
 	fd := c.fd
 	if c.timedOut() || c.ended.Load() {
-		fd = noFD // It is Go's poller that refuses then.
+		fd = noFD // Go's poller then returns the deadline error.
 	}
 	return c.writeAt(fd, p)
 }
 
-// await the client's next bytes, with a deadline and, between requests, without a buffer. It returns true if they are not to be waited for here.
+// await sets the deadline for the client's next bytes and, between requests,
+// releases the buffer. It returns true if this goroutine should not wait for them.
 func (c *conn) await() bool {
 	limits := &c.env.Limits
 	if c.x.in.len() > 0 {
@@ -141,7 +143,8 @@ func (c *conn) await() bool {
 	return false
 }
 
-// handle looks at what is there, and serves the request if its head is complete.
+// handle parses the buffered bytes, and serves the request if its headers are
+// complete.
 func (c *conn) handle() {
 	x := c.x
 	limits := &c.env.Limits
@@ -183,7 +186,7 @@ func (c *conn) handle() {
 		length := max(h.length, 0)
 		n = int(min(int64(n), length))
 		x.whole = int64(n) == length
-		// A short body is mostly on its way already.
+		// A short body is usually already in transit.
 		if !x.whole && !x.waited && !h.expects && int64(end)+length <= bodyBuffer {
 			x.waited = true
 			x.in = x.in.grown(end + int(length))
@@ -193,7 +196,7 @@ func (c *conn) handle() {
 	x.waited = false
 	x.taken = end + n
 	if !x.whole || x.asksUpgrade() {
-		c.partial = true // Somebody else reads from the client meanwhile, which can't be within a read.
+		c.partial = true // Another goroutine will read from the client, which is impossible inside a read callback.
 		return
 	}
 	c.exchange()
@@ -204,7 +207,7 @@ func (c *conn) observe(r *exchange.Record) {
 	c.env.Observer.End(r)
 }
 
-// refuse what is no request, or takes too long to become one.
+// refuse rejects a request whose headers are malformed or too slow.
 func (c *conn) refuse(p *problem) {
 	x := c.x
 	c.env.Observer.Begin(c.client.Port, exchange.HTTP1)
@@ -214,7 +217,7 @@ func (c *conn) refuse(p *problem) {
 	c.observe(&x.record)
 }
 
-// leaving: the connection ends with the next answer.
+// leaving reports whether the connection should close after the next response.
 func (c *conn) leaving() bool {
 	select {
 	case <-c.env.Draining:
@@ -228,20 +231,21 @@ func (c *conn) leaving() bool {
 	case <-c.client.Port.Gone():
 		return true
 	default:
-		// Backends that have come to speak HTTP/2 alone are for another engine.
+		// HTTP/2-only backends need another engine.
 		return c.ended.Load() || c.client.Port.Route().App == lb.AppHTTP2
 	}
 }
 
 const (
-	// lingerTime is how long a client may go on sending after its last answer, and
-	// lingerPause how long it may do nothing before it closes. They are nginx's. To close
-	// while it sends would take the answer from it.
+	// lingerTime is how long a client may keep sending after its last response,
+	// and lingerPause how long it may be silent before closing. The values are
+	// nginx's. Closing while the client sends would cause a reset, which can
+	// discard the response.
 	lingerTime  = 30 * time.Second
 	lingerPause = 5 * time.Second
 )
 
-// linger until the client has closed, too. What it still sends is thrown away.
+// linger discards input until the client closes too.
 func (c *conn) linger() {
 	if c.Raw == nil || c.ended.Load() || !c.closeWrite() {
 		return
@@ -265,7 +269,7 @@ func (c *conn) linger() {
 	})
 }
 
-// readUntil bounds reading from the client, unless the proxy ends.
+// readUntil sets the client's read deadline, unless the proxy is stopping.
 func (c *conn) readUntil(at time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -274,13 +278,15 @@ func (c *conn) readUntil(at time.Time) {
 	}
 }
 
-// cutOff ends the client's connection so that nothing is taken for complete. It is closed later: a socket can't be within a read of it.
+// cutOff makes the client's connection end with a reset, so that a partial
+// response does not look complete. The close comes later, because a socket
+// cannot be closed in its own read callback.
 func (c *conn) cutOff() {
 	c.closing, c.cutting = true, true
 	c.hard()
 }
 
-// failure is why a request has no backend's answer.
+// failure is the reason why a request got no response from a backend.
 type failure struct {
 	status int
 	text   string

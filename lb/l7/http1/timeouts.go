@@ -9,15 +9,16 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// sweepEvery is how often deadlines are looked at, and so how late they may come. A connection's own deadline would cost a timer's change at each request.
+// sweepEvery is the resolution of deadlines. Socket deadlines would cost a
+// timer update per request.
 const sweepEvery = 100 * time.Millisecond
 
-// bound says what a deadline cuts off.
+// bound selects the I/O that a deadline interrupts.
 type bound int64
 
 const (
 	boundClient bound = iota // reading from the client
-	boundTry                 // what goes on with the backend
+	boundTry                 // I/O with the backend
 	boundBoth
 )
 
@@ -28,23 +29,25 @@ const (
 
 var longAgo = time.Unix(1, 0)
 
-// watch is a connection's deadline: nanoseconds of the clock with a bound in the two lowest bits, or unbounded, or fired.
+// watch holds a connection's deadline: Unix nanoseconds with a bound in the two
+// lowest bits, or unbounded, or fired.
 type watch struct {
 	deadline atomic.Int64
-	ended    atomic.Bool // the context has: everything is cut
+	ended    atomic.Bool // the context has ended, so all I/O is interrupted
 	// stall is a second deadline, in force while an upload waits for the client. It
 	// is fired once the response has begun, because then the body may be unwanted.
 	stall atomic.Int64
-	// asked is the backend that is to begin its answer, if another can be asked instead: that is given up when its node is found to be dead.
+	// asked is the backend whose response is awaited, if the request can be
+	// retried. The attempt is abandoned if that backend's node dies.
 	asked atomic.Pointer[balance.Endpoint]
-	// served is the connection on which a backend has got the client's last request
-	// as a whole: from then on nobody reads from the client.
+	// served is the backend connection that has received the client's whole
+	// request. From then on, nothing reads from the client.
 	served atomic.Pointer[upstream]
-	mu     sync.Mutex // for whoever sets deadlines of the sockets, and what up is
-	up     *upstream  // that a request goes to
+	mu     sync.Mutex // guards up and the sockets' deadlines
+	up     *upstream  // the current request's backend connection
 }
 
-// arm sets the deadline in force from now on. A zero time is none.
+// arm replaces the deadline. A zero time means none.
 func (c *conn) arm(at time.Time, b bound) {
 	d := unbounded
 	if !at.IsZero() {
@@ -55,7 +58,8 @@ func (c *conn) arm(at time.Time, b bound) {
 	}
 }
 
-// rearm takes back what a deadline has done that came when it was no longer meant.
+// rearm clears the socket deadlines set by a deadline that fired after it
+// became obsolete.
 func (c *conn) rearm() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -68,10 +72,10 @@ func (c *conn) rearm() {
 	}
 }
 
-// timedOut: the deadline in force has passed.
+// timedOut reports whether the current deadline has fired.
 func (c *conn) timedOut() bool { return c.deadline.Load() == fired }
 
-// look cuts off what the deadline bounds, if it has passed.
+// look interrupts the bounded I/O if the deadline has passed.
 func (c *conn) look(now int64) {
 	d := c.deadline.Load()
 	if e := c.asked.Load(); e != nil && d != fired && exchange.NodeDown(e) {
@@ -112,7 +116,7 @@ func (c *conn) awaitBody(waiting bool) {
 	}
 }
 
-// giveUpOn ends the wait for a backend as if its time were over.
+// giveUpOn ends the wait for a backend as if it had timed out.
 func (c *conn) giveUpOn(e *balance.Endpoint, d int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -121,7 +125,7 @@ func (c *conn) giveUpOn(e *balance.Endpoint, d int64) {
 	}
 }
 
-// cut ends everything on the connection: the proxy ends.
+// cut interrupts all I/O on the connection when the proxy stops.
 func (c *conn) cut() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -132,7 +136,7 @@ func (c *conn) cut() {
 	}
 }
 
-// use says which connection to a backend the deadlines are for, or none.
+// use sets the backend connection that deadlines apply to. u may be nil.
 func (c *conn) use(u *upstream) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -143,14 +147,14 @@ func (c *conn) use(u *upstream) {
 	}
 }
 
-// sweeper looks at the deadlines of an environment's connections.
+// sweeper enforces the deadlines of an Env's connections.
 type sweeper struct {
 	mu      sync.Mutex
 	conns   map[*conn]struct{}
 	running bool
 }
 
-var sweepers sync.Map // of *exchange.Env
+var sweepers sync.Map // by *exchange.Env
 
 func sweeperOf(env *exchange.Env) *sweeper {
 	if s, ok := sweepers.Load(env); ok {
@@ -186,7 +190,7 @@ func (s *sweeper) run() {
 		asked := 0
 		for c := range s.conns {
 			c.look(now)
-			// The order of a map is random, so that each gets its turn.
+			// Map order is random, so every connection gets a turn.
 			if u := c.served.Load(); u != nil && asked < mostAsked {
 				asked++
 				c.tellOfEnd(u)
@@ -201,7 +205,7 @@ func (s *sweeper) run() {
 	}
 }
 
-// sooner of two times, of which zero is never.
+// sooner returns the earlier of two times, where zero means never.
 func sooner(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
@@ -209,7 +213,7 @@ func sooner(a, b time.Time) time.Time {
 	return a
 }
 
-// after is a time from now, or never.
+// after returns now+d, or the zero Time if d is not positive.
 func after(now time.Time, d time.Duration) time.Time {
 	if d <= 0 {
 		return time.Time{}

@@ -8,16 +8,17 @@ import (
 	"causeway/lb/l7/balance"
 )
 
-// tunnel passes on the switch of protocols, and then whatever both sides say, each until it closes.
+// tunnel forwards a 101 response, and then copies both directions until each
+// closes.
 func (x *transfer) tunnel(u *upstream) balance.Outcome {
 	c := x.c
-	// The client's end is copied from here on, behind what it has sent.
+	// From here on, the copy forwards the client's FIN, after its data.
 	c.use(u)
 	u.leavePool()
-	c.closing, c.cutting = true, true // When it is over, both sides have closed or are to see a reset.
+	c.closing, c.cutting = true, true // At the end, both sides have closed or must see a reset.
 	x.record.Status = x.ans.status
 	first := x.answer.bytes()[x.ans.size:]
-	x.limit, x.attemptLimit = time.Time{}, time.Time{} // It is not one request any more.
+	x.limit, x.attemptLimit = time.Time{}, time.Time{} // Request timeouts no longer apply.
 	x.armBody(boundBoth)
 	x.writeAnswer(first)
 	before := x.in.bytes()[x.taken:]
@@ -48,7 +49,7 @@ func (x *transfer) tunnel(u *upstream) balance.Outcome {
 	return balance.Success
 }
 
-// copyTunnel copies one direction, and passes its end on.
+// copyTunnel copies one direction, and forwards its EOF.
 func (x *transfer) copyTunnel(to, from *link, u *upstream, count *atomic.Int64) {
 	err := from.loop(func(fd uintptr) bool {
 		b := takeBuffer(answerBuffer)

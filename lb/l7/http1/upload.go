@@ -9,24 +9,25 @@ import (
 	"time"
 )
 
-// upload copies the rest of a request's body to a backend while the answer is awaited or passed on.
+// upload copies the rest of a request body to a backend while the response is
+// awaited or forwarded.
 type upload struct {
 	done chan struct{}
 	last atomic.Bool // the body's last bytes are being sent
-	left int64       // of a body with a length
+	left int64       // remaining bytes of a fixed-length body
 
 	replay replay
 
-	// Of the time after done:
+	// Valid after done is closed.
 	complete bool
 	problem  *problem // the client's body is malformed
 	gone     bool     // the client has closed
-	rest     []byte   // what the client sent behind the body
+	rest     []byte   // bytes that the client sent after the body
 
-	answering bool // under conn.mu: an answer is passed on
+	answering bool // under conn.mu: the response is being forwarded
 }
 
-// uploads: there is a body to copy that is not being copied yet.
+// uploads reports whether the body needs an upload that has not started.
 func (x *transfer) uploads() bool { return !x.whole && x.up == nil }
 
 func (x *transfer) startUpload(u *upstream) {
@@ -52,14 +53,14 @@ func (x *transfer) upload(u *upstream) {
 		up.gone = true
 	}
 	if up.problem != nil || up.gone {
-		u.conn.Close() // The backend must not take what it has got for the whole, and an answer is of no use any more.
+		u.conn.Close() // The backend must not take the partial body as complete, and its response is useless now.
 	}
 	if up.complete {
 		x.uploadedAll()
 	}
 }
 
-// uploadMore copies what there is, and returns whether that was all.
+// uploadMore copies the available body, and reports whether the upload is over.
 func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 	up, c := x.up, x.c
 	b := takeBuffer(bodyBuffer)
@@ -105,7 +106,7 @@ func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 		}
 		if _, err := u.conn.Write(into[:taken]); err != nil {
 			up.complete = false
-			return true // The backend wants no more; it may have answered.
+			return true // The backend stopped reading; it may have responded.
 		}
 		x.touch()
 		if up.complete {
@@ -114,7 +115,7 @@ func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 	}
 }
 
-// uploadedAll: from now on it is the backend that is waited for.
+// uploadedAll switches from the upload's deadline to that for the response.
 func (x *transfer) uploadedAll() {
 	c := x.c
 	c.mu.Lock()
@@ -138,7 +139,7 @@ func (x *transfer) uploadedAll() {
 	}
 }
 
-// answering: an answer is passed on from now on.
+// answering records that the response is being forwarded.
 func (x *transfer) answering() {
 	if x.up != nil {
 		x.c.mu.Lock()
@@ -148,14 +149,15 @@ func (x *transfer) answering() {
 	}
 }
 
-// lastWait is how long an answer waits for the end of sending what it may be the answer to.
+// lastWait is how long a response waits for the request's last write to return.
 const lastWait = 10 * time.Millisecond
 
 // challengeWait is how long an NTLM or Negotiate challenge waits for the rest of the
 // request. Passing it on earlier closes the connection that the handshake needs.
 const challengeWait = 5 * time.Second
 
-// settleUpload gives the upload time to see that it is over, as an answer may come before that does.
+// settleUpload waits briefly for the upload to finish, because the response can
+// arrive before its last write returns.
 func (x *transfer) settleUpload() {
 	if x.up == nil {
 		return
@@ -175,10 +177,10 @@ func (x *transfer) settleUpload() {
 	}
 }
 
-// uploading: the request's body is not yet sent.
+// uploading reports whether part of the request body is unsent.
 func (x *transfer) uploading() bool { return !x.uploaded() }
 
-// uploaded: the backend has got the whole request.
+// uploaded reports whether the whole request has been sent to the backend.
 func (x *transfer) uploaded() bool {
 	if x.up == nil {
 		return x.whole
@@ -191,7 +193,7 @@ func (x *transfer) uploaded() bool {
 	}
 }
 
-// uploadFault says whether the client's body is why a request failed.
+// uploadFault reports whether the upload failed because of the client.
 func (x *transfer) uploadFault() (malformed *problem, gone bool) {
 	if x.up == nil {
 		return nil, false
@@ -204,14 +206,16 @@ func (x *transfer) uploadFault() (malformed *problem, gone bool) {
 	}
 }
 
-// awaitUploadOf waits for the upload's end if that is what has closed the connection to the backend.
+// awaitUploadOf waits for the upload to finish if err shows that it closed the
+// backend connection.
 func (x *transfer) awaitUploadOf(err error) {
 	if x.up != nil && errors.Is(err, net.ErrClosed) {
 		<-x.up.done
 	}
 }
 
-// stopUpload ends what is not ended yet, and returns what the client has sent behind the body.
+// stopUpload stops a running upload, and returns the bytes that the client sent
+// after the body.
 func (x *transfer) stopUpload() []byte {
 	if x.up == nil {
 		return x.pipelined

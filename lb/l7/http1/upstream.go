@@ -23,36 +23,37 @@ type upstream struct {
 	pool  *pool    // nil once it belongs to one client
 	owner *private // set if that client is pinned
 	key   poolKey
-	since time.Time     // it is idle
-	idle  time.Duration // how long it may be, by what is known of the backend; 0: nothing is
-	used  bool          // it has answered a request before
+	since time.Time     // when it became idle
+	idle  time.Duration // idle timeout learned from the backend; 0 if unknown
+	used  bool          // it has served a request before
 	step  func(uintptr) bool
 
-	// Of the request under way:
+	// The current request.
 	x       *transfer
 	phase   phase
 	request []byte
 	sent    int
 	err     error
-	left    departure // of its client; under conn.mu as long as conn.up is this
+	left    departure // the client's state; under conn.mu while this is conn.up
 }
 
-// pool has an endpoint's connections. The latest one that became idle is used first, so that no more are kept than are needed.
+// pool holds an endpoint's connections. It reuses the most recently idle one
+// first, so that surplus connections expire.
 type pool struct {
 	mu      sync.Mutex
 	idle    map[poolKey][]*upstream
-	spare   int // idle ones in all
+	spare   int // total idle connections
 	open    int
-	waiting []chan *upstream // each gets a connection, or nil: it may open one
+	waiting []chan *upstream // each receives a connection, or nil to open one
 	minded  bool
-	closes  time.Duration // after which the backend was seen to close an idle connection; 0: never
+	closes  time.Duration // learned idle timeout of the backend; 0 if unknown
 }
 
 func newPool() any { return &pool{idle: map[poolKey][]*upstream{}} }
 
 func poolOf(e *balance.Endpoint) *pool { return e.Keep(balance.KeepHTTP1, newPool).(*pool) }
 
-// poolKey is what requests must have in common to share a connection.
+// poolKey holds the properties that requests must share to reuse a connection.
 type poolKey struct {
 	identity uint32
 	tls      *tls.Config
@@ -76,7 +77,8 @@ func (d *dialer) within(until time.Time) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(d.ctx, until)
 }
 
-// connect returns a connection to an endpoint: a kept one, unless a fresh one is asked for, or a new one. Until bounds the wait; zero: nothing does.
+// connect returns a pooled connection to an endpoint, or a new one if there is
+// none or fresh is set. until limits the wait unless it is zero.
 func (d *dialer) connect(e *balance.Endpoint, fresh bool, until time.Time) (*upstream, error) {
 	p, key := poolOf(e), d.key()
 	options := &e.Port().Route().Options
@@ -89,7 +91,7 @@ func (d *dialer) connect(e *balance.Endpoint, fresh bool, until time.Time) (*ups
 		p.mu.Unlock()
 		if u.expired() {
 			u.conn.Close()
-			return d.dial(p, e, until) // Its place is taken.
+			return d.dial(p, e, until) // Reuse its slot.
 		}
 		return u, nil
 	}
@@ -97,7 +99,7 @@ func (d *dialer) connect(e *balance.Endpoint, fresh bool, until time.Time) (*ups
 	case options.MaxConnections <= 0 || p.open < options.MaxConnections:
 		p.open++
 	case p.spare > 0:
-		p.evict() // Its place is taken.
+		p.evict() // Reuse its slot.
 	case len(p.waiting) >= options.MaxPending:
 		p.mu.Unlock()
 		return nil, ErrOverflow
@@ -131,7 +133,7 @@ func (p *pool) takeIdle(key poolKey) *upstream {
 // expired reports whether the backend may be about to close an idle connection.
 func (u *upstream) expired() bool { return u.idle > 0 && time.Since(u.since) >= u.idle }
 
-// wait for one's turn.
+// wait waits for a connection, or returns nil when the caller may open one.
 func (d *dialer) wait(p *pool, turn chan *upstream, until time.Time) (*upstream, error) {
 	ctx, cancel := d.within(until)
 	defer cancel()
@@ -176,7 +178,7 @@ func (d *dialer) dial(p *pool, e *balance.Endpoint, until time.Time) (*upstream,
 	return u, nil
 }
 
-// passOn gives the place of a connection that is no more to the first that waits. p.mu is held.
+// passOn gives a closed connection's slot to the first waiter. p.mu is held.
 func (p *pool) passOn() {
 	if len(p.waiting) == 0 {
 		p.open--
@@ -187,7 +189,7 @@ func (p *pool) passOn() {
 	turn <- nil
 }
 
-// evict closes an idle connection. p.mu is held, and its place is the caller's.
+// evict closes an idle connection, and leaves its slot to the caller. p.mu is held.
 func (p *pool) evict() {
 	for key, list := range p.idle {
 		if len(list) > 0 {
@@ -199,7 +201,7 @@ func (p *pool) evict() {
 	}
 }
 
-// close the connection for good.
+// close closes the connection and frees its slot.
 func (u *upstream) close() {
 	u.conn.Close()
 	u.leavePool()
@@ -218,7 +220,7 @@ func (u *upstream) leavePool() {
 	p.passOn()
 }
 
-// keep the connection for the next request.
+// keep returns the connection to its pool.
 func (u *upstream) keep(e *balance.Endpoint, now time.Time, idle time.Duration) {
 	if u.x.ans.idle != nil {
 		u.idle = u.x.keepFor
@@ -255,10 +257,11 @@ func (u *upstream) keep(e *balance.Endpoint, now time.Time, idle time.Duration) 
 	}
 }
 
-// mindEvery is how often idle connections are looked at.
+// mindEvery is the interval between checks of idle connections.
 const mindEvery = time.Second
 
-// mind closes connections that were idle for too long or that the backend has closed, and all when it is removed. It ends when none is left.
+// mind closes idle connections that have expired or that the backend has closed,
+// and all of them if the backend is removed. It returns when none is left.
 func (p *pool) mind(e *balance.Endpoint, idle time.Duration) {
 	tick := time.NewTicker(mindEvery)
 	defer tick.Stop()
@@ -300,12 +303,13 @@ func (p *pool) mind(e *balance.Endpoint, idle time.Duration) {
 	}
 }
 
-// idleMargin is how much sooner than its backend the proxy closes an idle
-// connection. A request that meets the backend's end on its way is lost, unless it
-// may be repeated. .NET's HttpClient and node's have the same.
+// idleMargin is how much earlier than its backend the proxy closes an idle
+// connection. A request that races with the backend's close is lost, unless it
+// can be retried. .NET's HttpClient and Node.js use the same margin.
 const idleMargin = time.Second
 
-// idleTime is how long a connection may be idle whose backend says "timeout=5, max=100".
+// idleTime returns the idle timeout for a Keep-Alive value such as "timeout=5,
+// max=100".
 func idleTime(keepAlive []byte) time.Duration {
 	for len(keepAlive) > 0 {
 		parameter, rest, _ := bytes.Cut(keepAlive, []byte{','})
@@ -323,17 +327,18 @@ func idleTime(keepAlive []byte) time.Duration {
 	return 0
 }
 
-// closedAfter learns from backends that do not say how long they keep a connection:
-// one was closed that was idle for age. Half of that is used, as it was noticed late.
-// p.mu is held.
+// closedAfter learns the idle timeout of a backend that does not announce one,
+// from a connection that it closed after age. It uses half of age, because the
+// close was noticed late. p.mu is held.
 func (p *pool) closedAfter(age time.Duration) {
-	// Much sooner than any server's default, it was rather started anew.
+	// A much shorter age than any server's default suggests a restart instead.
 	if age >= 2*time.Second && (p.closes == 0 || age/2 < p.closes) {
 		p.closes = age / 2
 	}
 }
 
-// gone: the backend has closed an idle connection, or says what nobody has asked for.
+// gone reports whether the backend has closed an idle connection or sent
+// unsolicited data.
 func (u *upstream) gone() bool {
 	if u.Raw == nil {
 		return false

@@ -9,7 +9,8 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// writeRequest writes into out what a backend is sent: the head without what is for this hop only, with who the client is, and what is there of the body.
+// writeRequest writes the backend's request into x.out: the headers without
+// hop-by-hop fields, the X-Forwarded headers, and the available body.
 func (x *transfer) writeRequest() {
 	if x.plan != nil {
 		x.writeRouted()
@@ -18,7 +19,8 @@ func (x *transfer) writeRequest() {
 	h := &x.req
 	body := x.in.bytes()[len(h.raw):x.taken]
 	out := takeBuffer(len(h.raw) + len(body) + 256)
-	// The line goes through as it is: a server may tell HTTP/1.0 and absolute targets from others.
+	// Forward the request line unchanged: servers may treat HTTP/1.0 and
+	// absolute targets differently.
 	if &h.target[0] != &starTarget[0] {
 		out = out.add(h.raw[h.line:h.lineEnd])
 	} else {
@@ -50,7 +52,8 @@ func (x *transfer) addConnection(out *buffer) *buffer {
 	return out
 }
 
-// addForwarded adds who the client is, and what it speaks unless that is said.
+// addForwarded adds X-Forwarded-For, and X-Forwarded-Proto unless the request
+// has it.
 func (x *transfer) addForwarded(out *buffer, proto bool) *buffer {
 	h := &x.req
 	out = out.addString("X-Forwarded-For: ")
@@ -69,13 +72,15 @@ func (x *transfer) addForwarded(out *buffer, proto bool) *buffer {
 	return out
 }
 
-// asksUpgrade: to HTTP/2 nobody is let: what it would carry could not be seen.
+// asksUpgrade reports whether the request has an upgrade to forward. Upgrades
+// to h2c are not forwarded, because the proxy could not see their requests.
 func (x *transfer) asksUpgrade() bool {
 	h := &x.req
 	return h.upgradeAsked && len(h.upgrade) > 0 && h.minor == 1 && !hasOption(h.upgrade, []byte("h2c")) && x.whole
 }
 
-// addFields adds those that are not left out, as few times as they lie together.
+// addFields copies the fields for which leftOut is false, with one copy per
+// contiguous run.
 func (h *head) addFields(out *buffer, leftOut func(*field) bool) *buffer {
 	from, to := h.lineEnd, h.lineEnd
 	for i := range h.fields {
@@ -95,7 +100,7 @@ func (h *head) addFields(out *buffer, leftOut func(*field) bool) *buffer {
 	return out
 }
 
-// writeAnswer writes into out what the client is sent: the head and part of the body.
+// writeAnswer writes the client's response headers and part of the body into x.out.
 func (x *transfer) writeAnswer(part []byte) {
 	h := &x.ans
 	x.out.release()
@@ -125,7 +130,8 @@ func (x *transfer) writeAnswer(part []byte) {
 	x.out = out.addString("\r\n").add(part)
 }
 
-// local answers by the proxy itself. The reason is what the client is told, and a constant for the record.
+// local sends a proxy-generated response. reason is both its body and a
+// constant for the record.
 func (x *transfer) local(status int, reason string) { x.respond(status, reason, []byte(reason+"\n")) }
 
 // respond sends a response of the proxy's own.

@@ -36,14 +36,14 @@ func (c *client) admit(b *batch, open, memory int) {
 	})
 }
 
-// acknowledged puts a raised limit into effect.
+// acknowledged puts a raised stream limit into effect.
 func (c *client) acknowledged() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.allowed = max(c.allowed, c.offered)
 }
 
-// memory is what the stream holds of its request and response, in bytes.
+// memory returns the bytes that the stream holds of its request and response.
 func (s *stream) memory() int {
 	size := s.headerSize + cap(s.body) + len(s.down.blocks)*maxFrame
 	if s.relay != nil {

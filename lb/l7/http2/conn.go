@@ -15,42 +15,45 @@ import (
 
 const (
 	readBytes = 32 << 10
-	// outFull is from where on no more DATA is put into an output buffer, outEnough from where on it is again.
+	// DATA is paused when an output buffer reaches outFull bytes, and resumes
+	// below outEnough.
 	outFull, outEnough = 128 << 10, 32 << 10
-	// outMost cuts a connection whose peer makes us say things that it does not read.
-	// Headers have no flow control, and a burst of requests or errors with large
-	// metadata has to fit.
+	// outMost is the output size at which a peer that does not read is
+	// disconnected. Headers have no flow control, so a burst of requests or
+	// errors with large metadata has to fit.
 	outMost = 32 << 20
-	// connWindow is what a client may send on all streams before it hears that it was
-	// taken, which is as soon as the data is in the streams' buffers. Of backends the
-	// streams' windows are bound enough: all clients have a part in their connections.
+	// Connection-level receive windows. A client's is replenished as soon as
+	// the data is in the streams' buffers. A backend connection is shared by
+	// all clients, so only its streams' windows limit it.
 	connWindow, backendWindow = 4 << 20, 1 << 30
 )
 
-// end is what differs between the connections of clients and those to backends. Its methods are called by the connection's reader, without a lock.
+// end is the behavior that differs between client and backend connections. The
+// connection's reader calls its methods without holding a lock.
 type end interface {
 	headers(b *batch, id uint32, last bool, fields []hpack.HeaderField, tooLarge bool) *fault
 	data(b *batch, id uint32, last bool, data []byte, padding int) *fault
 	reset(b *batch, id uint32, c code) *fault
 	goAway(b *batch, last uint32, c code)
-	settled(b *batch) // the peer's SETTINGS are in force
-	acknowledged()    // and ours
+	settled(b *batch) // the peer's SETTINGS have been applied
+	acknowledged()    // the peer has acknowledged our SETTINGS
 	pong(b *batch, data []byte)
-	unknown(id uint32) bool // whether no stream of this number has been begun
+	unknown(id uint32) bool // whether the stream was never opened
 	pump(b *batch, s *stream)
 	window(s *stream) *int64                              // under the stream's lock
-	number(s *stream) uint32                              // under the stream's lock; 0: it is not this connection's any more
-	faulty(b *batch, s *stream, id uint32, c code) *fault // the peer broke the rules on one stream
+	number(s *stream) uint32                              // under the stream's lock; 0 if it has left this connection
+	faulty(b *batch, s *stream, id uint32, c code) *fault // the peer caused a stream error
 }
 
-// conn is an HTTP/2 connection, of a client or to a backend. Locks are taken in the order stream, pool, connection; two of the same kind are never held at once.
+// conn is an HTTP/2 connection from a client or to a backend. Lock order:
+// stream, pool, connection. Two locks of the same kind are never held at once.
 type conn struct {
 	socket net.Conn
 	io     transport.Socket
 	end    end
 	limits *exchange.Limits
 
-	// Of the reader alone.
+	// Owned by the reader.
 	first    []byte
 	buf      []byte
 	r, w     int
@@ -60,63 +63,63 @@ type conn struct {
 	dec      *hpack.Decoder
 	fields   []hpack.HeaderField
 	listSize int
-	// What a header block may have, and how many frames it may be in.
+	// Limits on a header block's size, fields and frames.
 	headerBytes, headerFields, blockFrames int
-	blockBytes                             int // the most that a block may have before it is decoded; 0: any
+	blockBytes                             int // limit on the encoded block; 0 means none
 	tooLarge                               bool
-	block                                  []byte // a header block that is not whole
+	block                                  []byte // an incomplete header block
 	blockID                                uint32
 	blockLast                              bool
 	frames                                 int // of the block
-	available                              int // what the peer may send on all streams
+	available                              int // remaining connection-level receive window
 	unreturned                             int
-	greeted                                bool // the peer's SETTINGS came
-	pinged                                 bool // what was read last had a PING
-	spoken                                 bool // and a message, or a part of one
+	greeted                                bool // the peer's SETTINGS have arrived
+	pinged                                 bool // the last read had a PING
+	spoken                                 bool // the last read had HEADERS or DATA
 	chatter                                int
 	since                                  time.Time
 	began                                  time.Time    // when our SETTINGS were sent
-	credit                                 int          // frames that are no chatter, as messages have paid for them
+	credit                                 int          // control frames earned by messages, which are not overhead
 	grpcClient                             bool         // the peer has made a gRPC call
-	headBegan                              atomic.Int64 // when an unfinished block began, nanoseconds since 1970
+	headBegan                              atomic.Int64 // start of an incomplete block, in Unix nanoseconds
 
-	keepalive atomic.Bool  // the peer has sent a PING since the sweeper looked
-	heard     atomic.Bool  // something has come since the sweeper looked
-	trip      atomic.Int64 // to the peer and back, in nanoseconds; 0: it is not known yet
+	keepalive atomic.Bool  // the peer has sent a PING since the last sweep
+	heard     atomic.Bool  // data has arrived since the last sweep
+	trip      atomic.Int64 // RTT in nanoseconds; 0 if unknown
 
 	mu        sync.Mutex
 	out       output
 	spare     []byte
-	given     int64 // bytes that the socket may have had: not those of a write that failed
+	given     int64 // bytes handed to the socket, excluding failed writes
 	flushing  bool
 	writeFunc func(uintptr) bool
 	writing   []byte
 	wrote     int
 	writeErr  error
 	dead      bool
-	closing   bool // the writing side is shut when all is written
+	closing   bool // half-close once the output is written
 	enc       *encoder
-	tableSize uint32 // how much enc may refer to, in bytes
-	window    int64  // of the whole connection, for what is sent
-	initial   int64  // the peer's for new streams
+	tableSize uint32 // size of enc's dynamic table, in bytes
+	window    int64  // connection-level send window
+	initial   int64  // the peer's initial stream window
 	frameSize int
-	messages  int                  // HEADERS and DATA that were sent, since attend has looked
-	most      int                  // streams at once that the peer allows
-	blocked   map[*stream]struct{} // that wait for the connection's window, or for room in out
-	longWait  bool                 // one of them does so with a long head, whatever the window
+	messages  int                  // HEADERS and DATA frames sent since the last attend
+	most      int                  // the peer's limit on concurrent streams
+	blocked   map[*stream]struct{} // waiting for the connection window, or for room in out
+	longWait  bool                 // one of them has a large header block, which needs no window
 	streams   map[uint32]*stream
-	quiet     time.Time // since when there has been no stream
+	quiet     time.Time // when the last stream ended
 }
 
 type output struct{ buf []byte }
 
-// bulk is room for all that an output takes of DATA. Such buffers are used again, as
-// growing one costs more than filling it.
+// bulk is an output buffer with room for outFull bytes of DATA. Bulks are
+// pooled, because growing a buffer costs more than filling it.
 type bulk [outFull + 2*maxFrame]byte
 
 var bulks = sync.Pool{New: func() any { return new(bulk) }}
 
-// toBulk makes room for n bytes more of DATA, if they are many.
+// toBulk switches to a bulk buffer if a large DATA frame of n bytes does not fit.
 func (o *output) toBulk(n int) {
 	if n > maxFrame/2 && cap(o.buf)-len(o.buf) < n && cap(o.buf) < len(bulk{}) {
 		o.buf = append(bulks.Get().(*bulk)[:0], o.buf...)
@@ -154,7 +157,7 @@ func (c *conn) emit(f hpack.HeaderField) {
 	c.fields = append(c.fields, f)
 }
 
-// run reads and handles frames until the connection ends, and returns why it did.
+// run reads and handles frames until the connection ends, and returns the cause.
 func (c *conn) run() error {
 	var b batch
 	defer c.releaseBuffer()
@@ -165,8 +168,8 @@ func (c *conn) run() error {
 			b.touch(c)
 		}
 		if b.crowded() {
-			// Readers that are ready now add their frames to the same writes, which are
-			// half of what a call costs.
+			// Let other ready readers add their frames to the same writes,
+			// which are half the cost of a call.
 			runtime.Gosched()
 		}
 		b.flush()
@@ -194,7 +197,7 @@ func (c *conn) lastSeen() uint32 {
 	return 0
 }
 
-// fill reads once. With nothing left over it waits without holding a buffer.
+// fill reads once. If no partial frame is pending, it waits without a buffer.
 func (c *conn) fill() error {
 	if c.r == c.w {
 		c.r, c.w = 0, 0
@@ -252,7 +255,8 @@ func (c *conn) readReady(fd uintptr) bool {
 	return true
 }
 
-// batch is what a goroutine has to do when it holds no lock any more: write what it has put into output buffers, and give free places to streams that wait.
+// batch holds the work that a goroutine defers until it holds no locks: flushing
+// the connections that it wrote to, and giving free slots to waiting streams.
 type batch struct {
 	conns []*conn
 	pools []*pool
@@ -267,7 +271,7 @@ func (b *batch) touch(c *conn) {
 	b.conns = append(b.conns, c)
 }
 
-// crowded tells whether other calls are under way where the batch writes.
+// crowded reports whether other streams are active on the batch's connections.
 func (b *batch) crowded() bool {
 	if len(b.conns) != 1 {
 		return len(b.conns) > 1
@@ -285,7 +289,7 @@ func (b *batch) flush() {
 			b.pools = b.pools[:len(b.pools)-1]
 			p.serve(b)
 		}
-		// More connections can come behind the last one while they are gone through.
+		// The list can grow during the loop.
 		for i := 0; i < len(b.conns); i++ {
 			c := b.conns[i]
 			b.conns[i] = nil
@@ -297,8 +301,9 @@ func (b *batch) flush() {
 	}
 }
 
-// flush writes what the socket takes. Whoever comes while another writes leaves it
-// to that one. It tells whether there is room again for streams that wait for some.
+// flush writes as much as the socket accepts. If another goroutine is already
+// writing, it leaves the output to that one. It reports whether blocked streams
+// can resume.
 func (c *conn) flush() (resume bool) {
 	c.mu.Lock()
 	if c.flushing || c.dead || len(c.out.buf) == 0 && !c.closing {
@@ -333,11 +338,11 @@ func (c *conn) flush() (resume bool) {
 	return resume
 }
 
-// unwritten tells whether the writer has more to do. A GOAWAY may have been left to it
-// by a reader that has cleaned up since. mu is held.
+// unwritten reports whether the writer has more output. That can be a GOAWAY
+// from a reader that has since cleaned up. c.mu must be held.
 func (c *conn) unwritten() bool { return len(c.out.buf) > 0 && (!c.dead || c.closing) }
 
-// takeOutput returns what is to be written next. mu is held.
+// takeOutput removes and returns the pending output. c.mu must be held.
 func (c *conn) takeOutput() []byte {
 	taken := c.out.buf
 	c.out.buf, c.spare = c.spare[:0], nil
@@ -354,7 +359,7 @@ func (c *conn) keepSpare(b []byte) {
 	}
 }
 
-// written is called when all was. mu is held.
+// written is called when all output has been written. c.mu must be held.
 func (c *conn) written() {
 	c.flushing = false
 	if c.closing {
@@ -367,7 +372,8 @@ func (c *conn) written() {
 	}
 }
 
-// writeSome returns transport.ErrAgain if the socket has not taken all of p.
+// writeSome writes without blocking. It returns transport.ErrAgain after a
+// partial write.
 func (c *conn) writeSome(p []byte) (int, error) {
 	if c.io.Raw == nil {
 		return 0, transport.ErrAgain
@@ -384,7 +390,8 @@ func (c *conn) writeReady(fd uintptr) bool {
 	return true
 }
 
-// writeRest waits for the socket to take what it did not at once, and lets streams go on that waited for room.
+// writeRest finishes a partial write with blocking writes, and resumes the
+// streams that waited for room.
 func (c *conn) writeRest(taken []byte, n int) {
 	rest := taken[n:]
 	for {
@@ -404,7 +411,7 @@ func (c *conn) writeRest(taken []byte, n int) {
 		if resume {
 			c.resume(&b)
 		}
-		// This connection is still being written by us; others are flushed.
+		// This flushes only the other connections, since c.flushing is still set.
 		b.flush()
 		c.mu.Lock()
 		if !c.unwritten() {
@@ -418,7 +425,7 @@ func (c *conn) writeRest(taken []byte, n int) {
 	}
 }
 
-// cut ends the connection at once; its reader cleans up.
+// cut closes the connection immediately. Its reader cleans up.
 func (c *conn) cut() {
 	if c, ok := c.end.(*client); ok {
 		c.cut()
@@ -427,7 +434,8 @@ func (c *conn) cut() {
 	c.socket.Close()
 }
 
-// resume lets the streams go on that waited for the connection's window, or for room in its output.
+// resume pumps the streams that waited for the connection window or for room in
+// the output.
 func (c *conn) resume(b *batch) {
 	c.mu.Lock()
 	list := c.blocked
@@ -440,7 +448,7 @@ func (c *conn) resume(b *batch) {
 	}
 }
 
-// wait has s resumed when the connection can take more. mu is held.
+// wait blocks s until the connection can send more. c.mu must be held.
 func (c *conn) wait(s *stream) {
 	if c.blocked == nil {
 		c.blocked = map[*stream]struct{}{}
@@ -448,7 +456,7 @@ func (c *conn) wait(s *stream) {
 	c.blocked[s] = struct{}{}
 }
 
-// say puts a control frame into the output.
+// say appends a control frame to the output.
 func (c *conn) say(b *batch, frame func([]byte) []byte) {
 	c.mu.Lock()
 	if !c.dead {
@@ -458,7 +466,7 @@ func (c *conn) say(b *batch, frame func([]byte) []byte) {
 	b.touch(c)
 }
 
-// sendHeaders writes a header block. mu is held.
+// sendHeaders queues a header block. c.mu must be held.
 func (c *conn) sendHeaders(id uint32, fields []hpack.HeaderField, last bool) {
 	if c.dead {
 		return
@@ -490,7 +498,8 @@ func (c *conn) sendHeaders(id uint32, fields []hpack.HeaderField, last bool) {
 	}
 }
 
-// sendData writes as much as both windows allow, and returns how much. mu is held.
+// sendData queues as much data as both windows allow, and returns the byte
+// count. c.mu must be held.
 func (c *conn) sendData(s *stream, id uint32, data []byte, window *int64, last bool) (sent int) {
 	for len(data) > 0 {
 		if c.dead {
@@ -517,7 +526,7 @@ func (c *conn) sendData(s *stream, id uint32, data []byte, window *int64, last b
 	return sent
 }
 
-// forget takes a stream out of the connection's. mu is held.
+// forget removes a stream from the connection. c.mu must be held.
 func (c *conn) forget(id uint32) {
 	delete(c.streams, id)
 	if len(c.streams) == 0 {
@@ -525,7 +534,7 @@ func (c *conn) forget(id uint32) {
 	}
 }
 
-// die marks the connection as gone, and returns the streams that it had.
+// die marks the connection dead, and returns its streams.
 func (c *conn) die() []*stream {
 	c.mu.Lock()
 	defer c.mu.Unlock()

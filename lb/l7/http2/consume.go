@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// consume handles all whole frames that were read.
+// consume handles all complete frames in the read buffer.
 func (c *conn) consume(b *batch) *fault {
 	for c.w-c.r >= frameHead {
 		h := c.buf[c.r:c.w]
@@ -96,9 +96,9 @@ func (c *conn) frame(b *batch, kind, flags byte, id uint32, p []byte) *fault {
 	return c.chat()
 }
 
-// acknowledge answers a PING at once, unless a message has come with it: gRPC's peers
-// send one with each. Then what the message brings about takes the answer with it, or
-// the sweeper does: a write of its own would wake the peer twice.
+// acknowledge queues a PING ack. It is flushed immediately, unless the PING
+// came with a message, as gRPC peers send them. The ack then goes out with the
+// next write or sweep, because a separate write would wake the peer twice.
 func (c *conn) acknowledge(ping []byte) {
 	c.pinged = true
 	if !c.keepalive.Load() {
@@ -112,17 +112,18 @@ func (c *conn) acknowledge(ping []byte) {
 }
 
 const (
-	// chatterMost frames that bring nothing on are taken in chatterTime.
+	// A peer may send chatterMost overhead frames per chatterTime.
 	chatterMost = 10_000
 	chatterTime = 10 * time.Second
-	// attendants are the frames that each message may have with it before they
-	// are chatter. Real peers send one or two.
+	// attendants is the number of control frames allowed per message before
+	// they count as overhead. Real peers send one or two.
 	attendants = 4
 )
 
-// attend counts a frame that belongs to messages: gRPC's peers send a PING each
-// round trip while data comes in, to measure it, and all may send WINDOW_UPDATE
-// and RST_STREAM for a stream that has just ended (RFC 9113, 5.1).
+// attend counts a control frame that normally accompanies messages, as overhead
+// once the credit is used up. gRPC peers send one PING per RTT while receiving
+// data, and any peer may send WINDOW_UPDATE or RST_STREAM for a stream that has
+// just ended (RFC 9113, 5.1).
 func (c *conn) attend() *fault {
 	c.mu.Lock()
 	c.credit = min(c.credit+c.messages*attendants, chatterMost)
@@ -136,7 +137,7 @@ func (c *conn) attend() *fault {
 	return c.chat()
 }
 
-// chat counts frames that cost us something and bring nothing on.
+// chat counts a frame that costs work but makes no progress, and fails on a flood.
 func (c *conn) chat() *fault {
 	if c.chatter++; c.chatter > chatterMost {
 		if now := time.Now(); now.Sub(c.since) > chatterTime {
@@ -203,18 +204,19 @@ func (c *conn) onHeaders(b *batch, flags byte, id uint32, p []byte) *fault {
 	return c.addBlock(b, p, flags&flagEndHeaders != 0)
 }
 
-// How many frames a header block may be in, so that empty ones cost nothing for long. Up
-// to there, which is 1 MiB of a client and 4 of a backend, a block that is too large is
-// decoded all the same: who skips one can decode none that follow.
+// Limits on the frames per header block, which bound a flood of empty
+// CONTINUATION frames. Up to these limits, 1 MiB for a client and 4 MiB for a
+// backend, an oversized block is still decoded: skipping it would corrupt the
+// HPACK state for all later blocks.
 const requestFrames, answerFrames = 64, 256
 
-// addBlock takes a part of a header block, and when it is whole, what it says.
+// addBlock adds a header block fragment, and handles the block when it is complete.
 func (c *conn) addBlock(b *batch, p []byte, whole bool) *fault {
 	if c.frames++; c.frames > c.blockFrames || c.blockBytes > 0 && len(c.block) > c.blockBytes {
 		return &fault{codeCalm, "a header block that is too long"}
 	}
-	// The decoder keeps what it has read last: with a part of the buffer that a read
-	// filled it would keep all of that.
+	// Copy the fragment. The decoder retains its last input, which would pin
+	// the whole read buffer.
 	c.block = append(c.block, p...)
 	if !whole {
 		if c.frames == 1 {
@@ -246,7 +248,7 @@ func (c *conn) addBlock(b *batch, p []byte, whole bool) *fault {
 	return f
 }
 
-// aMethod is a header block that changes nothing: an entry of the static table.
+// aMethod is a header block without side effects: one static table entry.
 var aMethod = []byte{0x82}
 
 // forgetBlock frees the last header block.
@@ -283,8 +285,9 @@ func (c *conn) onSettings(b *batch, flags byte, id uint32, p []byte) *fault {
 			return f
 		}
 	}
-	// Others send meanwhile, and the peer may go by its old window until it has the
-	// acknowledgement. So a narrower one holds before that, and a wider one after.
+	// Other goroutines keep sending, and the peer may enforce its old window
+	// until it gets the ack. So apply a smaller window before the ack, and a
+	// larger one after.
 	if f := c.setInitial(b, min(window, c.initial)); f != nil {
 		return f
 	}
@@ -297,7 +300,7 @@ func (c *conn) onSettings(b *batch, flags byte, id uint32, p []byte) *fault {
 	return c.chat()
 }
 
-// set checks a setting, and puts it in force unless it is the window.
+// set validates a setting and applies it, except for the initial window.
 func (c *conn) set(name uint16, v uint32) *fault {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -323,7 +326,8 @@ func (c *conn) set(name uint16, v uint32) *fault {
 	return nil
 }
 
-// setInitial changes the window of new streams, and those of open ones by as much.
+// setInitial changes the initial stream window, and adjusts open streams by the
+// difference.
 func (c *conn) setInitial(b *batch, window int64) *fault {
 	more := window - c.initial
 	if more == 0 {
@@ -378,8 +382,9 @@ func (c *conn) onWindow(b *batch, id uint32, p []byte) *fault {
 	return nil
 }
 
-// widen changes a stream's window. What overflows is the stream's fault if stream is given, otherwise the connection's.
-// Without it the window is that of SETTINGS, and the stream waits for resume.
+// widen adds n to a stream's send window. For a WINDOW_UPDATE, stream is the
+// stream error code for an overflow. For SETTINGS it is nil: an overflow is
+// then a connection error, and the stream waits for resume.
 func (c *conn) widen(b *batch, s *stream, n int64, stream *code) *fault {
 	s.mu.Lock()
 	id := c.end.number(s)

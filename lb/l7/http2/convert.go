@@ -14,7 +14,7 @@ import (
 
 // This file converts a request to HTTP/1, and its response back (RFC 9113, 8.3.1).
 
-// scratch is the working memory of a goroutine of a relay.
+// scratch is the working memory of a relay goroutine.
 type scratch struct {
 	batch   batch
 	request []byte
@@ -81,8 +81,8 @@ func appendCookies(out []byte, fields []hpack.HeaderField) []byte {
 	return append(out, "\r\n"...)
 }
 
-// appendBody appends what has arrived of the body and was not sent in this attempt.
-// The stream's lock is held.
+// appendBody appends the body bytes not yet sent in this attempt. The stream's
+// lock is held.
 func (r *relay) appendBody(b *batch, out []byte) []byte {
 	s := r.s
 	if part := s.body[s.upOff:]; len(part) > 0 {

@@ -2,13 +2,13 @@ package http2
 
 import "golang.org/x/net/http2/hpack"
 
-// encoder is hpack's, with a short cut for fields that come again and again. hpack
-// looks each up in up to four maps, which is an eighth of what a call of gRPC costs.
+// encoder wraps hpack's encoder with a fast path for recurring fields. hpack looks
+// each field up in up to four maps, which is an eighth of the cost of a gRPC call.
 type encoder struct {
 	hpack *hpack.Encoder
 	out   *output
-	// known are fields that were written as one byte, their place in the table. All
-	// places move when the table changes.
+	// known caches the fields that encode to a one-byte index. Any change to
+	// the dynamic table invalidates it.
 	known []knownField
 }
 
@@ -19,8 +19,8 @@ type knownField struct {
 
 const mostKnown = 16
 
-// How a field begins that is in the table, is added to it, or follows a change of its
-// size (RFC 7541, 6).
+// First-byte patterns of an indexed field, a literal with indexing, and a table
+// size update (RFC 7541, 6).
 const indexed, indexing, sizeUpdate = 0x80, 0x40, 0x20
 
 func newEncoder(out *output) *encoder { return &encoder{hpack: hpack.NewEncoder(out), out: out} }
@@ -42,13 +42,13 @@ func (e *encoder) write(f *hpack.HeaderField) {
 	}
 }
 
-// limit says how large the peer lets the table be.
+// limit applies the peer's limit on the dynamic table size.
 func (e *encoder) limit(size uint32) {
 	e.hpack.SetMaxDynamicTableSizeLimit(size)
 	e.known = e.known[:0]
 }
 
-// restart has the peer forget what an earlier encoder has put into the table.
+// restart makes the peer clear the dynamic table of an earlier encoder.
 func (e *encoder) restart(size uint32) {
 	e.limit(size)
 	e.hpack.SetMaxDynamicTableSize(0)

@@ -2,8 +2,9 @@ package http2
 
 import "encoding/binary"
 
-// Frame types, flags and settings (RFC 9113, sections 6 and 6.5.2). Frames are read and written here and not by a Framer, as that has a buffer
-// and a reader of its own: here many frames are taken from one read and go into one write.
+// Frame types, flags and settings (RFC 9113, sections 6 and 6.5.2). This
+// package does not use http2.Framer, which has its own buffer and reader, so
+// that it can handle many frames per read and per write.
 const (
 	frameData byte = iota
 	frameHeaders
@@ -34,7 +35,7 @@ const (
 	settingHeaderList = 6
 )
 
-// code of an error (RFC 9113, section 7).
+// code is an HTTP/2 error code (RFC 9113, section 7).
 type code uint32
 
 const (
@@ -54,14 +55,14 @@ const (
 
 const (
 	frameHead     = 9
-	maxFrame      = 16 << 10 // what is read at most, and the least that a peer reads
+	maxFrame      = 16 << 10 // our maximum frame size, and the minimum of any peer
 	maxWindow     = 1<<31 - 1
 	defaultWindow = 65535
 	lastStreamID  = 1<<31 - 1
-	mostTable     = 4096 // bytes of fields that a header block may refer to (RFC 7541, 4.2)
+	mostTable     = 4096 // dynamic table size in bytes (RFC 7541, 4.2)
 )
 
-// fault ends a connection.
+// fault is a connection error.
 type fault struct {
 	code code
 	text string
@@ -105,7 +106,7 @@ func appendSettings(b []byte, pairs ...uint32) []byte {
 	return b
 }
 
-// unpad takes padding off a payload.
+// unpad removes a payload's padding.
 func unpad(flags byte, p []byte) ([]byte, *fault) {
 	if flags&flagPadded == 0 {
 		return p, nil

@@ -2,11 +2,11 @@ package http2
 
 import "sync"
 
-// held is the part of an answer that waits for its client, in blocks that are used
-// again: megabytes of a distant backend's are there for some milliseconds only.
+// held buffers response data that waits for the client. Its blocks are pooled,
+// because megabytes from a distant backend stay for only milliseconds.
 type held struct {
 	blocks []*block
-	begin  int // of what is left in the first block
+	begin  int // offset of the unsent data in the first block
 	size   int
 }
 
@@ -27,12 +27,12 @@ func (h *held) add(data []byte) {
 	}
 }
 
-// first is what comes next, in one piece.
+// first returns the next contiguous data.
 func (h *held) first() []byte {
 	return h.blocks[0][h.begin:min(maxFrame, h.begin+h.size)]
 }
 
-// drop forgets the first n bytes, which are no more than first has.
+// drop discards the first n bytes, at most len(h.first()).
 func (h *held) drop(n int) {
 	h.begin, h.size = h.begin+n, h.size-n
 	if h.begin < maxFrame && h.size > 0 {
@@ -46,7 +46,7 @@ func (h *held) drop(n int) {
 	}
 }
 
-// cut forgets the last n bytes.
+// cut discards the last n bytes.
 func (h *held) cut(n int) {
 	if h.size -= n; h.size == 0 {
 		h.clear()

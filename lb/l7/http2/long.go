@@ -2,15 +2,16 @@ package http2
 
 import "golang.org/x/net/http2/hpack"
 
-// Heads and trailers know no windows: whoever does not read them has them held here. The
-// usual ones are small and sent at once. Long ones, of errors with a stack trace for
-// example, wait for room in their client's output, and count among what is held for it.
+// Headers and trailers have no flow control, so they pile up here if a client
+// does not read. Ordinary ones are small and are sent immediately. Large ones,
+// such as errors with a stack trace, wait for room in the client's output, and
+// count against its memory limit.
 
-// longHead is from where on they are long, in bytes.
+// longHead is the size in bytes above which a header block is large.
 const longHead = 64 << 10
 
-// holdLong takes a long head's size from what may be held for the client, and for all. It
-// is given back with the stream's end. False: there is too much.
+// holdLong reserves memory for a large header block from the client's and the
+// global budget, until the stream ends. It returns false if either is exhausted.
 func (s *stream) holdLong(size int) bool {
 	c := s.c
 	c.mu.Lock()
@@ -25,7 +26,8 @@ func (s *stream) holdLong(size int) bool {
 	return true
 }
 
-// sendLong writes a head that may have to wait for room first. mu is held.
+// sendLong queues a header block. It returns false if the block must wait for
+// room. c.mu must be held.
 func (c *conn) sendLong(s *stream, fields []hpack.HeaderField, last bool) bool {
 	if s.long && len(c.out.buf) >= outFull {
 		c.wait(s)

@@ -2,11 +2,11 @@ package http2
 
 import "encoding/binary"
 
-// messages follows the gRPC messages in an answer, each of which has 5 bytes before it:
-// a flag and its length.
+// messages tracks gRPC message boundaries in a response. Each message has a
+// 5-byte prefix: a flag and its length.
 type messages struct {
-	begun int // bytes that have come of one that is not whole
-	size  int // of that one with its head; 0: the head is not whole either
+	begun int // bytes received of the current, incomplete message
+	size  int // its size with the prefix; 0 while the prefix is incomplete
 	head  [messageHead]byte
 }
 
@@ -30,11 +30,11 @@ func (m *messages) follow(data []byte) {
 	}
 }
 
-// halt prepares an answer for its backend's loss. A message of which the client has
-// nothing yet is forgotten. If it has a part of one, halved says so: gRPC's client for
-// Go takes any status behind that for an error of its own, Internal, and tells its
-// caller Unavailable only if its connection ends. So it does, once no other stream
-// needs it.
+// halt prepares a response for the loss of its backend. An incomplete message
+// is discarded if none of it has been sent to the client. Otherwise halt sets
+// halved. grpc-go reports any status after a partial message as Internal, and
+// reports Unavailable only if the connection closes. So the proxy closes the
+// connection once no other stream needs it.
 func (s *stream) halt() {
 	if !s.grpc || !s.committed || s.downEnd {
 		return
@@ -49,8 +49,8 @@ func (s *stream) halt() {
 	s.c.mu.Unlock()
 }
 
-// hangUp ends the client's connection with s, which is halved, unless another stream is
-// not. It tells whether it did. mu is held.
+// hangUp closes the client's connection if all its streams are halved, and
+// reports whether it did. c.mu must be held.
 func (c *client) hangUp() bool {
 	last := uint32(0)
 	for id, s := range c.streams {

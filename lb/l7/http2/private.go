@@ -34,5 +34,5 @@ func (s *stream) poolFor(e *balance.Endpoint) *pool {
 	}
 }
 
-// End has the sweeper retire the connections of a private pool.
+// End makes the sweeper retire the connections of a private pool.
 func (p *pool) End() { p.abandoned.Store(true) }

@@ -2,13 +2,13 @@ package http2
 
 import "time"
 
-// pulse is what the sweeper knows of whether a backend's connection is alive. One that
-// a firewall has forgotten, or whose node is cut off, looks open for many minutes.
+// pulse is the sweeper's liveness state for a backend connection. A connection that
+// a firewall has dropped, or whose node is cut off, looks open for many minutes.
 type pulse struct {
-	silent time.Time // since when the backend owes a sign of life; zero: it does not
-	asked  time.Time // when it was sent a PING that it has not answered; zero: it has
-	next   uint32    // the next stream's number when it was last looked at
-	pinged time.Time // when the last PING was sent, and the next stream's number then
+	silent time.Time // start of an unexpected silence, or zero
+	asked  time.Time // send time of the unanswered probe, or zero
+	next   uint32    // next stream ID at the last sweep
+	pinged time.Time // time of the last PING; upTo was the next stream ID then
 	upTo   uint32
 	pings  int // since the backend's last message
 	// wanted asks for a probe even if no PING may be sent: a client relies on
@@ -18,12 +18,12 @@ type pulse struct {
 }
 
 const (
-	// A connection whose PING is not answered gets no new streams after one more
-	// UpstreamSilence. Those that it has are given up after so many: a backend that
-	// is only busy may still answer them.
+	// A connection with an unanswered PING gets no new streams after one more
+	// UpstreamSilence. Its open streams are abandoned only after silencesMost
+	// of them, because a busy backend may still respond.
 	silencesMost = 6
-	// gRPC's servers end a connection at the fourth PING without a message of their
-	// own between them, not counting those that are 5 minutes apart.
+	// gRPC servers close a connection at the fourth PING without an intervening
+	// message of their own. PINGs that are 5 minutes apart do not count.
 	pingsMost  = 3
 	pingsApart = 6 * time.Minute
 )
@@ -34,14 +34,14 @@ func (u *upstream) speak() {
 	}
 }
 
-// watch sends a PING to a backend that says nothing, and leaves one that does not
-// answer it. next is the next stream's number, waits whether there are streams.
+// watch probes a silent backend, and abandons the connection if it does not
+// respond. next is the next stream ID, and waits is set if streams are open.
 func (u *upstream) watch(b *batch, now time.Time, next uint32, waits, gone bool) {
 	p, silence := &u.pulse, u.limits.UpstreamSilence
 	if u.heard.Swap(false) {
 		p.silent, p.asked = time.Time{}, time.Time{}
 	}
-	// Streams that began and ended without an answer count too.
+	// Streams that ended without a response count too.
 	if p.silent.IsZero() && (waits || next != p.next) {
 		p.silent = now
 	}

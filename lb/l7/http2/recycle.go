@@ -2,8 +2,8 @@ package http2
 
 import "golang.org/x/net/http2/hpack"
 
-// A routed client's streams are used again, because collecting them next to
-// thousands of routes would cost a twentieth of a request.
+// A routed client's streams are reused, because garbage-collecting them next to
+// thousands of routes would add a twentieth to the cost of a request.
 //
 // That is safe only within one connection, and only for a stream that has had
 // one relay and nothing else. Then the only stale references are those of the

@@ -20,14 +20,14 @@ type relay struct {
 	to http1.Destination
 
 	// Under the stream's lock.
-	moved    sync.Cond          // a body's bytes have come or gone, or the relay has stopped
-	cancel   context.CancelFunc // ends connecting, if that was necessary
+	moved    sync.Cond          // signaled when body bytes arrive or leave, or the relay stops
+	cancel   context.CancelFunc // cancels a dial in progress
 	conn     net.Conn           // nil before the request is sent, and after the response
 	chunked  bool
-	uploaded chan bool // tells whether the second goroutine has sent all; nil without one
+	uploaded chan bool // receives whether the upload goroutine sent everything; nil without one
 }
 
-// relayMemory is about what a relay's goroutine and buffers take, in bytes.
+// relayMemory estimates the size of a relay's goroutine and buffers, in bytes.
 const relayMemory = 24 << 10
 
 func (s *stream) startRelay(e *balance.Endpoint) {
@@ -86,7 +86,8 @@ func (r *relay) run(w *scratch) {
 	s := r.s
 	call, err := r.connect()
 	if err == nil {
-		// The connection is back in its pool before the client can ask again.
+		// The connection returns to its pool before the client can send another
+		// request.
 		call.Close(r.exchange(w, call))
 		r.recycle()
 	} else if r.lock() {
@@ -141,7 +142,7 @@ func (r *relay) exchange(w *scratch, call *http1.Call) (reuse bool) {
 
 func nothing() {}
 
-// inform passes a 1xx on, and reports whether the attempt continues.
+// inform forwards a 1xx response, and reports whether the attempt continues.
 func (r *relay) inform(w *scratch, call *http1.Call) bool {
 	fields, size := w.responseFields(call)
 	if !r.lock() {
@@ -155,8 +156,9 @@ func (r *relay) inform(w *scratch, call *http1.Call) bool {
 	return going
 }
 
-// pass gives the client what has been read of the response, which includes the
-// headers the first time. done: that was all. going: the attempt continues.
+// pass forwards the response data read so far, including the headers the first
+// time. done means that the response is complete, and going that the attempt
+// continues.
 func (r *relay) pass(w *scratch, call *http1.Call, first bool) (done, going bool) {
 	s, b := r.s, &w.batch
 	part, done := call.Body()
@@ -170,7 +172,7 @@ func (r *relay) pass(w *scratch, call *http1.Call, first bool) (done, going bool
 	}
 	defer s.mu.Unlock()
 	if done {
-		r.conn = nil // Stopping must not spoil it for the next request.
+		r.conn = nil // so that stop does not break it for the next request
 		if !s.upEnd {
 			r.uploaded = incomplete
 		}
@@ -182,7 +184,7 @@ func (r *relay) pass(w *scratch, call *http1.Call, first bool) (done, going bool
 	}
 	if done {
 		r.stop()
-		if s.downEnd { // The headers were all, and wait for the client.
+		if s.downEnd { // A headers-only response is waiting for the client.
 			return true, false
 		}
 	}
@@ -194,8 +196,8 @@ func (r *relay) pass(w *scratch, call *http1.Call, first bool) (done, going bool
 	return done, s.relay == r
 }
 
-// awaitClient waits until the client has taken what was read. It reports whether
-// the attempt continues.
+// awaitClient waits until the client has consumed the buffered response. It
+// reports whether the attempt continues.
 func (r *relay) awaitClient() bool {
 	s := r.s
 	s.mu.Lock()
@@ -206,7 +208,7 @@ func (r *relay) awaitClient() bool {
 	return s.relay == r
 }
 
-// fail retries the request or gives it up.
+// fail retries the request, or else fails it.
 func (r *relay) fail(b *batch, fault http1.Fault) {
 	if !r.lock() {
 		return
@@ -273,7 +275,7 @@ func (r *relay) upload(conn net.Conn) bool {
 			_, err = conn.Write(w.request)
 		}
 		if w.release(); err != nil {
-			return false // The backend wants no more; it may have responded.
+			return false // The backend stopped reading; it may have responded.
 		}
 	}
 	return true

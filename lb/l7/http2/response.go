@@ -86,7 +86,7 @@ func (s *stream) answerHead(b *batch, fields []hpack.HeaderField, size int, last
 	}
 }
 
-// ofBackendEnded gives the backend's place back when both directions have ended.
+// ofBackendEnded frees the backend's stream slot once both directions have ended.
 func (s *stream) ofBackendEnded(b *batch) {
 	if s.upEnd {
 		s.release(b)
@@ -116,7 +116,7 @@ func (s *stream) answerTrailers(b *batch, last bool, fields []hpack.HeaderField)
 	s.pumpDown(b, nil)
 }
 
-// broken ends a try whose backend does not keep to the protocol.
+// broken ends an attempt whose backend violated the protocol.
 func (s *stream) broken(b *batch) {
 	s.drop(b, codeProtocol)
 	s.outcome = balance.Failure

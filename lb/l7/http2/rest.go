@@ -8,11 +8,12 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// A client that does nothing for restAfter needs no goroutine, whose stack would be half
-// of what it takes. The sweeper sees that, and has the reader return.
+// restAfter is the idle time after which the sweeper makes a client's reader
+// return. The goroutine's stack would be half of an idle connection's memory.
 const restAfter = time.Second
 
-// sweepRest looks whether the client is to rest. mu is held.
+// sweepRest interrupts the reader of a client that has become idle. c.mu must
+// be held.
 func (c *client) sweepRest(now time.Time) {
 	since := c.quiet
 	if c.turned.After(since) {
@@ -29,11 +30,11 @@ type afterRun int
 
 const (
 	ends   afterRun = iota
-	goesOn          // run is to be called again
+	goesOn          // call run again
 	rests
 )
 
-// rest says what follows when run has returned.
+// rest decides how to continue after run has returned.
 func (c *client) rest(err error) afterRun {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -42,7 +43,7 @@ func (c *client) rest(err error) afterRun {
 	}
 	if c.closing {
 		c.resting = false
-		return goesOn // with the deadline that it has for that
+		return goesOn // under the deadline set for closing
 	}
 	c.socket.SetReadDeadline(time.Time{})
 	if c.leaving != 0 || c.flushing || len(c.out.buf) > 0 || len(c.streams) > 0 || c.r < c.w || c.blockID != 0 || c.io.Buffered() {
@@ -52,14 +53,14 @@ func (c *client) rest(err error) afterRun {
 		}
 		return goesOn
 	}
-	// What is left is little more than what the client's next fields may refer to.
+	// Keep little more than the HPACK decoder's table.
 	c.forgetBlock()
 	c.fields, c.out.buf, c.spare, c.streams, c.enc = nil, nil, nil, nil, nil
 	c.spareStreams, c.rested = nil, true
 	return rests
 }
 
-// wake is called when the client has said something again.
+// wake restores an idle client's state when it sends data again.
 func (c *client) wake(x *exchange.Client) {
 	c.first, x.Read = x.Read, nil
 	c.mu.Lock()
@@ -79,7 +80,8 @@ func (c *client) End() {
 	c.ended(nil)
 }
 
-// cut ends the connection at once. If no reader is there to clean up, the end wakes one.
+// cut closes the connection immediately. An idle client is only shut down,
+// which wakes a reader to clean up.
 func (c *client) cut() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -11,7 +11,8 @@ import (
 	"causeway/lb/l7/http1"
 )
 
-// again sends the request to another backend if it is all there. counts: it costs a retry.
+// again retries the request on another backend if it can be replayed, and
+// otherwise fails it. If counts is set, it charges a retry.
 func (s *stream) again(b *batch, o balance.Outcome, why *failure, counts bool) {
 	s.failed = why
 	if s.committed || !s.kept || counts && !s.charge() {
@@ -45,7 +46,7 @@ func (s *stream) retry(b *batch, delay time.Duration) {
 	}
 }
 
-// unconnected sends a request elsewhere that got no connection.
+// unconnected retries a request that got no connection on another backend.
 func (s *stream) unconnected(b *batch, err error) {
 	why, outcome := connectFailed, balance.OutcomeOf(err)
 	switch rule := s.plan().Retry(); {
@@ -59,13 +60,13 @@ func (s *stream) unconnected(b *batch, err error) {
 	s.again(b, outcome, why, false)
 }
 
-// mostForgiven refusals of a request do not keep it from the same backends. The
-// client hears of those that follow.
+// mostForgiven is the number of refusals after which a request may still return
+// to the same backends. Further refusals reach the client.
 const mostForgiven = 5
 
-// unprocessed sends a request again that the backend says it has not begun. Another
-// is asked first, but the same may take it as well, on a new connection for example
-// (RFC 9113, 8.7).
+// unprocessed retries a request that the backend reports as unprocessed. It
+// prefers another backend, but may use the same one, for example on a new
+// connection (RFC 9113, 8.7).
 func (s *stream) unprocessed(b *batch) {
 	s.refusals++
 	s.again(b, balance.Neutral, refused, false)
@@ -82,8 +83,9 @@ func (s *stream) idempotent() bool {
 // repeatable reports whether a request that may have been executed can be retried.
 func (s *stream) repeatable() bool { return s.idempotent() || s.plan().Retry() != nil }
 
-// retryAnswer begins another attempt instead of passing a response on, if that is
-// wanted and possible. unavailable tells whether it is gRPC's UNAVAILABLE.
+// retryAnswer starts another attempt instead of forwarding a response, if that
+// is configured and possible. unavailable means that the response is gRPC's
+// UNAVAILABLE.
 func (s *stream) retryAnswer(b *batch, fields []hpack.HeaderField, status int, unavailable bool) bool {
 	rule := s.plan().Retry()
 	switch {

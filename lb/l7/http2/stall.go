@@ -10,7 +10,7 @@ var bodyTooLate = &failure{408, 4, "body timeout", codeCancel}
 
 // stall tracks how long a stream has waited for its client.
 type stall struct {
-	since time.Duration // from the request's start; 0 while it does not wait
+	since time.Duration // since the request's start; 0 while not waiting
 	bytes int64         // of both bodies at that time
 }
 
@@ -35,7 +35,7 @@ func (s *stream) stalled(now time.Time) bool {
 	return false
 }
 
-// cutStalled ends a stalled stream, which says nothing about its backend.
+// cutStalled ends a stalled stream without blaming its backend.
 func (s *stream) cutStalled(b *batch) {
 	s.outcome, s.stall = balance.Neutral, stall{}
 	s.local(b, bodyTooLate)

@@ -14,23 +14,23 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// stream is a request and its answer.
+// stream is a request and its response.
 type stream struct {
 	mu sync.Mutex
 	streamState
-	spareRelay *relay // of its previous use
+	spareRelay *relay // from its previous use
 }
 
-// streamState is what is reset when a stream is used again.
+// streamState holds the fields that are reset when a stream is reused.
 type streamState struct {
 	c  *client
 	id uint32
 
-	// What parse has found.
+	// Set by parse.
 	method, path, scheme, authority, host, trace string
 	grpc, proto, private                         bool
 	forwarded                                    int
-	length, got                                  int64 // of the request's body; -1: not said
+	length, got                                  int64 // declared (-1 if unknown) and received request body bytes
 	timeout                                      time.Duration
 	fields                                       []hpack.HeaderField
 	headerSize                                   int
@@ -40,63 +40,63 @@ type streamState struct {
 	redial   exchange.Redial
 	deadline time.Time
 	tryUntil time.Time
-	retryAt  time.Duration // from the start, when a retry delayed by pushback is due; 0: none
-	moved    time.Time     // when bytes that wait last became fewer
-	attempts int           // retries that were taken from the budget
-	refusals int           // tries that backends have not processed
-	forgiven int           // of the refusals: those whose backends could be asked again
-	failed   *failure      // of the last try
+	retryAt  time.Duration // offset from the start at which a delayed retry is due, or 0
+	moved    time.Time     // last time that buffered bytes were sent
+	attempts int           // retries taken from the budget
+	refusals int           // attempts that backends refused unprocessed
+	forgiven int           // refusals whose backends may be tried again
+	failed   *failure      // of the last attempt
 	endpoint *balance.Endpoint
-	sure     bool // gossip held the endpoint's node for alive when it was chosen
+	sure     bool // the endpoint was not quarantined when chosen
 
 	route    *route             // nil without a router, and until its plan is complete
 	awaiting context.CancelFunc // set while the plan is incomplete
 
-	// The way to the backend.
-	clientEnd     bool // the client has sent all
-	gaveUp        bool // it will send no more, and has not sent all
+	// Request direction.
+	clientEnd     bool // the client has ended the request
+	gaveUp        bool // the client abandoned an incomplete body
 	body          []byte
 	someBody      [128]byte
-	upOff         int  // how much of body was sent in this try
-	kept          bool // body is all of the request's since its begin
-	upOutstanding int  // what the client has sent, and not been told that it may send again
+	upOff         int  // bytes of body sent in this attempt
+	kept          bool // body holds the request body from its start
+	upOutstanding int  // received bytes not yet returned to the client's window
 	upOwed        int
 	trailers      []hpack.HeaderField
 	up            *upstream
 	upID          uint32
-	upAt          int64 // where in all that its connection was to write the request begins
+	upAt          int64 // offset of the request in its connection's output
 	upWindow      int64
 	upEnd         bool
 	waiting       *pool
-	relay         *relay // in place of up, to an HTTP/1 backend
+	relay         *relay // replaces up for an HTTP/1 backend
 
-	// The way to the client.
-	committed       bool // the answer's head was passed on
-	downEnd         bool // the backend has sent all
-	halved          bool // the client has a part of a message whose rest is lost; under c.mu too
+	// Response direction.
+	committed       bool // the response headers were forwarded
+	downEnd         bool // the backend has ended the response
+	halved          bool // the client has a truncated gRPC message; also under c.mu
 	done            bool
 	downWindow      int64
 	down            held
-	downHead        []hpack.HeaderField // it waits
+	downHead        []hpack.HeaderField // waiting to be sent
 	downTrailers    []hpack.HeaderField
-	long            bool // one of these is
+	long            bool // downHead or downTrailers is large
 	downOutstanding int
 	downOwed        int
-	messages        messages      // of gRPC's, those that the backend has sent
-	downMore        int           // what the backend may send beyond the usual window
-	gaveBack        time.Duration // from the beginning until the backend was last told that it may send again, or before that until its first data was passed on
+	messages        messages      // gRPC framing of the backend's response
+	downMore        int           // extra window granted to the backend
+	gaveBack        time.Duration // offset from the start of the last window update to the backend, or else of the first forwarded data
 	answerLength    int64
 	answerGot       int64
 	outcome         balance.Outcome
 
-	stall stall // of the sweeper
+	stall stall // owned by the sweeper
 }
 
-// failure is an answer of our own.
+// failure is a response that the proxy generates.
 type failure struct {
 	status, grpc int
 	text         string
-	reset        code // where an answer that has begun is cut
+	reset        code // used if the response has already started
 }
 
 var (
@@ -109,13 +109,13 @@ var (
 	lost          = &failure{502, 14, "connection lost", codeInternal}
 	broken        = &failure{502, 14, "bad answer", codeInternal}
 	tooLate       = &failure{504, 4, "timeout", codeInternal}
-	// gRPC's clients say 13 of a head that is too large for them.
+	// gRPC clients report oversized headers as status 13 (INTERNAL).
 	answerTooLarge = &failure{502, 13, "response headers too large", codeInternal}
 	headTooLarge   = &failure{431, 8, "headers too large", codeInternal}
 	noConnect      = &failure{405, 12, "CONNECT refused", codeInternal}
 )
 
-// bytesOf is a string's bytes, which must not be changed.
+// bytesOf returns a string's bytes without copying. They must not be modified.
 func bytesOf(v string) []byte {
 	if v == "" {
 		return nil
@@ -130,7 +130,7 @@ func (s *stream) protocol() exchange.Protocol {
 	return exchange.HTTP2
 }
 
-// begin sends a new request on its way. mu is held, as in all that follows.
+// begin starts a new request. s.mu must be held, as for all the methods below.
 func (s *stream) begin(b *batch, route *route, tooLarge bool) {
 	c := s.c
 	r := &s.record
@@ -179,10 +179,10 @@ func shorter(a, b time.Duration) time.Duration {
 	return a
 }
 
-// late tells whether the time for the request is over.
+// late reports whether the request's deadline has passed.
 func (s *stream) late(now time.Time) bool { return !s.deadline.IsZero() && !now.Before(s.deadline) }
 
-// dispatch chooses a backend and sends what is there of the request.
+// dispatch chooses a backend and sends the request as far as it has arrived.
 func (s *stream) dispatch(b *batch) {
 	for {
 		e, err := s.redial.Pick(s.record.Port, &s.query)
@@ -218,7 +218,7 @@ func (s *stream) dispatch(b *batch) {
 	}
 }
 
-// leave gives the try up. The backend's stream is to be ended before.
+// leave abandons the attempt. The caller must end the backend's stream first.
 func (s *stream) leave(b *batch, o balance.Outcome) {
 	if s.endpoint != nil {
 		s.endpoint.End(o)
@@ -251,7 +251,7 @@ func (s *stream) drop(b *batch, why code) {
 	}
 }
 
-// release gives the backend's place to others.
+// release frees the backend's stream slot.
 func (s *stream) release(b *batch) {
 	if s.up != nil && s.upID != 0 {
 		s.up.release(b, s.upID)
@@ -259,7 +259,7 @@ func (s *stream) release(b *batch) {
 	}
 }
 
-// takeBody keeps a part of the request's body.
+// takeBody buffers part of the request body.
 func (s *stream) takeBody(data []byte) {
 	if len(s.body)+len(data) > streamWindow(s.c.limits) && s.upOff > 0 {
 		s.kept = false
@@ -273,7 +273,7 @@ func (s *stream) forgetSent() {
 	s.body, s.upOff = s.body[:n], 0
 }
 
-// pumpUp sends the backend what it may be sent.
+// pumpUp sends the backend as much of the request as flow control allows.
 func (s *stream) pumpUp(b *batch) {
 	if s.relay != nil {
 		s.relay.moved.Broadcast()
@@ -310,9 +310,10 @@ func (s *stream) pumpUp(b *batch) {
 	}
 }
 
-// giveBackUp tells the client that n bytes were passed on, when they are worth a frame.
+// giveBackUp returns n forwarded bytes to the client's window, once enough have
+// accumulated for a WINDOW_UPDATE.
 func (s *stream) giveBackUp(b *batch, n int) {
-	// What was sent in an earlier try was given back then.
+	// Bytes sent in an earlier attempt were already returned.
 	s.upOwed += min(n, s.upOutstanding-s.upOwed)
 	if s.clientEnd || s.upOwed < streamWindow(s.c.limits)/2 {
 		return
@@ -322,7 +323,8 @@ func (s *stream) giveBackUp(b *batch, n int) {
 	s.c.say(b, func(o []byte) []byte { return appendWindow(o, s.id, owed) })
 }
 
-// pumpDown sends the client what it may be sent: what waits, then data, of which the rest will wait.
+// pumpDown sends the client the buffered response and then data, as far as flow
+// control allows. It buffers the rest.
 func (s *stream) pumpDown(b *batch, data []byte) {
 	if s.done || !s.committed {
 		return
@@ -400,13 +402,13 @@ func (s *stream) giveBackDown(b *batch, n int) {
 	}
 }
 
-// answered is called when the client was sent the answer's end.
+// answered is called when the end of the response has been queued.
 func (s *stream) answered(b *batch) {
 	s.drop(b, codeCancel)
 	s.finish(b)
 }
 
-// finish makes the record.
+// finish records the request and releases its resources.
 func (s *stream) finish(b *batch) {
 	if s.done {
 		return
@@ -443,14 +445,15 @@ func (s *stream) finish(b *batch) {
 	}
 }
 
-// clientGone ends a stream whose client wants no more of it.
+// clientGone ends a stream that its client has abandoned.
 func (s *stream) clientGone(b *batch, why string) {
 	if s.done {
 		return
 	}
 	s.drop(b, codeCancel)
 	if s.halved && s.record.Local == "" {
-		// Its backend was lost first, and another stream of that has hung up.
+		// Its backend was lost first, and another of that backend's streams
+		// closed the connection.
 		s.record.Local, s.record.GRPC, s.outcome = lost.text, lost.grpc, balance.Failure
 	} else {
 		s.record.Local, s.outcome = why, balance.Neutral
@@ -461,7 +464,7 @@ func (s *stream) clientGone(b *batch, why string) {
 	s.finish(b)
 }
 
-// local answers in the backend's stead, or cuts an answer that has begun.
+// local sends a proxy-generated response, or aborts a response that has started.
 func (s *stream) local(b *batch, f *failure) { s.respond(b, f, []byte(f.text+"\n")) }
 
 // respond is local with a given body.

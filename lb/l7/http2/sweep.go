@@ -10,10 +10,11 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// sweepEvery is how exactly deadlines are kept.
+// sweepEvery is the resolution of all deadlines.
 const sweepEvery = 50 * time.Millisecond
 
-// sweeper looks after the deadlines of all connections, and whether they are to end, so that none needs a goroutine or a timer for that. It runs as long as there are any.
+// sweeper enforces the deadlines and shutdown of all connections, so that none
+// needs its own goroutine or timer. It runs while any connection exists.
 type sweeper struct {
 	mu        sync.Mutex
 	clients   map[*client]struct{}
@@ -99,7 +100,8 @@ func closed(c <-chan struct{}) bool {
 	}
 }
 
-// pongWithin is what a client without streams gets to answer the PING behind a GOAWAY.
+// pongWithin is how long a client without streams has to ack the PING that
+// follows a GOAWAY.
 const pongWithin = 2 * time.Second
 
 var longAgo = time.Unix(1, 0)
@@ -128,7 +130,7 @@ func (c *client) sweep(b *batch, now time.Time) {
 		b.touch(&c.conn)
 	}
 	idle := len(list) == 0 && c.limits.IdleTimeout > 0 && now.Sub(c.quiet) > c.limits.IdleTimeout
-	other := c.x.Port.Route().App == lb.AppHTTP1 // Backends that have come to speak that alone are for another engine.
+	other := c.x.Port.Route().App == lb.AppHTTP1 // HTTP/1-only backends need another engine.
 	// A gRPC channel has to lose its connection for wait-for-ready calls to wait.
 	backends := len(c.x.Port.Endpoints()) > 0
 	c.served = c.served || backends
@@ -141,7 +143,7 @@ func (c *client) sweep(b *batch, now time.Time) {
 		c.out.buf = appendPing(appendGoAway(c.out.buf, lastStreamID, codeNone, ""), false, drainPing[:])
 		b.touch(&c.conn)
 	case c.leaving == 1 && len(list) == 0 && now.Sub(c.turned) > pongWithin:
-		// It answers no PING, so it is not there any more, or does not matter.
+		// It does not ack the PING, so it is gone or not worth waiting for.
 		dead = true
 	}
 	c.sweepRest(now)
@@ -167,7 +169,8 @@ func (c *client) sweep(b *batch, now time.Time) {
 	c.shed(b, list, memory)
 }
 
-// pong is the answer to the PING behind a GOAWAY: what the client has begun before it knew has arrived.
+// pong handles the ack of the PING that follows a GOAWAY. It proves that all
+// streams opened before the client saw the GOAWAY have arrived.
 func (c *client) pong(b *batch, data []byte) {
 	if binary.BigEndian.Uint64(data) != binary.BigEndian.Uint64(drainPing[:]) {
 		return
@@ -223,9 +226,9 @@ func (s *stream) sweep(b *batch, now time.Time) {
 // unsent reports whether the attempt still waits for a connection.
 func (s *stream) unsent() bool { return s.waiting != nil || s.relay != nil && s.relay.conn == nil }
 
-// timeoutOutcome is what an expired deadline says about the backend. It says
-// nothing if the backend has responded, as to a watch with a deadline, or if no
-// connection exists yet, which may be the doing of a network policy.
+// timeoutOutcome classifies an expired deadline. It is neutral if the backend
+// has responded, as to a watch with a deadline, or if no connection exists yet,
+// which a network policy may cause.
 func (s *stream) timeoutOutcome() balance.Outcome {
 	if s.committed || s.unsent() && (s.waiting == nil || s.waiting.greeting.Load() == 0) {
 		return balance.Neutral

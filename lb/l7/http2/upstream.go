@@ -16,8 +16,8 @@ import (
 	"causeway/lb/l7/state"
 )
 
-// defaultStreams are those of a backend that does not say how many it takes, and
-// mostStreams of one that takes more.
+// defaultStreams is assumed until a backend's stream limit is known, and
+// mostStreams caps that limit.
 const defaultStreams, mostStreams = 100, 1000
 
 // upstream is a connection to a backend.
@@ -26,10 +26,10 @@ type upstream struct {
 	pool *pool
 	next uint32 // under conn.mu
 	gone bool   // no new streams; under conn.mu
-	high uint32 // the last that was begun, for the reader; under conn.mu
-	met  bool   // it has joined the pool; the reader's
+	high uint32 // highest stream ID opened; under conn.mu
+	met  bool   // it has joined the pool; owned by the reader
 
-	spoke atomic.Bool // HEADERS or DATA have come since the last PING
+	spoke atomic.Bool // HEADERS or DATA have arrived since the last PING
 	pulse pulse
 }
 
@@ -47,8 +47,8 @@ type pool struct {
 	greeting atomic.Int32 // established connections that wait for SETTINGS
 	mu       sync.Mutex
 	conns    []*upstream
-	dialing  int // connections that are being made, or wait for their backend's SETTINGS
-	streams  int // that the backend allows on a connection; 0: it is not known yet
+	dialing  int // connections that are being dialed or await SETTINGS
+	streams  int // the backend's stream limit per connection; 0 if unknown
 	pending  []*stream
 }
 
@@ -81,7 +81,8 @@ func (p *pool) tidy() {
 	}
 }
 
-// acquire begins a stream at the backend, or has it wait for a connection. False: too many wait. The stream's lock is held.
+// acquire opens a backend stream, or queues s for a connection. It returns
+// false if the queue is full. The stream's lock must be held.
 func (p *pool) acquire(b *batch, s *stream) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -120,7 +121,7 @@ func (p *pool) forget(s *stream) {
 	}
 }
 
-// serve gives places to those who wait. No lock is held.
+// serve gives free slots to queued streams. No lock may be held.
 func (p *pool) serve(b *batch) {
 	p.mu.Lock()
 	list := p.pending
@@ -139,9 +140,9 @@ func (p *pool) serve(b *batch) {
 	}
 }
 
-// dial makes a connection, and is its reader. No stream is begun before the backend's
-// SETTINGS have come: a server that stops drops the connections that it has not
-// greeted, and nobody could tell whether it has worked on what was sent on them.
+// dial opens a connection and becomes its reader. Streams wait for the backend's
+// SETTINGS, because a stopping server drops the connections that it has not
+// greeted, and it would then be unknown whether it had processed their requests.
 func (p *pool) dial() {
 	defer p.tidy()
 	conn, err := p.env.Connect(context.Background(), p.e, p.pod, p.tls)
@@ -179,8 +180,8 @@ func (p *pool) dial() {
 	sweeping.removeUpstream(u)
 }
 
-// unreached sends those who wait elsewhere, as a connection could not be made.
-// dialing is false if it failed later, in the HTTP/2 handshake.
+// unreached retries the queued streams elsewhere after a failure to connect.
+// dialing is false if the failure was in the HTTP/2 handshake.
 func (p *pool) unreached(err error, dialing bool) {
 	p.mu.Lock()
 	p.dialing--
@@ -240,7 +241,7 @@ func (u *upstream) release(b *batch, id uint32) {
 	}
 }
 
-// retire has the connection end with its last stream.
+// retire stops new streams, and closes the connection after the last one.
 func (u *upstream) retire(b *batch) {
 	u.mu.Lock()
 	u.gone = true
@@ -266,8 +267,8 @@ func (p *pool) without(u *upstream) {
 	}
 }
 
-// settled: the backend may take more streams now. A new connection joins the pool
-// when it takes any.
+// settled applies the backend's stream limit. A new connection joins the pool
+// once that limit is above 0.
 func (u *upstream) settled(b *batch) {
 	u.mu.Lock()
 	streams, gone := min(u.most, mostStreams), u.gone
@@ -289,8 +290,9 @@ func (u *upstream) settled(b *batch) {
 		_ = u.socket.SetReadDeadline(time.Time{}) // It fails only if the read does.
 		sweeping.addUpstream(u)
 	}
-	// Before the next frame: a GOAWAY is to count against those who wait, or they would
-	// dial a backend that always says so without end.
+	// Serve before reading the next frame, so that an immediate GOAWAY counts
+	// against the queued streams. Otherwise they would redial such a backend
+	// forever.
 	p.serve(b)
 }
 
@@ -301,7 +303,8 @@ func (u *upstream) ended() {
 	u.mu.Lock()
 	given := u.given
 	u.mu.Unlock()
-	// Those that are halved come last: by then the others are not in the way of their connections' end.
+	// Handle halved streams last, so that the others no longer keep their
+	// clients' connections open.
 	var halved []*stream
 	streams = slices.DeleteFunc(streams, func(s *stream) bool {
 		s.mu.Lock()
@@ -322,7 +325,7 @@ func (u *upstream) ended() {
 				// Only a request that a backend may have seen costs a retry.
 				s.again(&b, balance.Failure, lost, !unsent)
 			} else {
-				// The backend may have done what it was asked (RFC 9110, 9.2.2).
+				// The backend may have executed the request (RFC 9110, 9.2.2).
 				s.outcome = balance.Failure
 				s.local(&b, lost)
 			}
@@ -358,7 +361,7 @@ func (u *upstream) unknown(id uint32) bool {
 	return id%2 == 0 || id > u.high
 }
 
-// lock returns the stream that id is, locked; nil: there is none.
+// lock returns the stream with that ID, locked, or nil.
 func (u *upstream) lock(id uint32) *stream {
 	u.mu.Lock()
 	s := u.streams[id]
@@ -429,7 +432,8 @@ func (u *upstream) reset(b *batch, id uint32, c code) *fault {
 	}
 	defer s.mu.Unlock()
 	if c == codeNone && s.downEnd {
-		// The answer is whole; the rest of the request is not wanted (RFC 9113, 8.1).
+		// The response is complete, and the rest of the request is not needed
+		// (RFC 9113, 8.1).
 		s.release(b)
 		s.upEnd = true
 		return nil
@@ -441,7 +445,8 @@ func (u *upstream) reset(b *batch, id uint32, c code) *fault {
 	}
 	s.outcome = balance.Failure
 	if s.late(time.Now()) {
-		// A gRPC server knows the deadline too, and cancels the stream then. To the client that is its deadline, whoever is first to see it.
+		// A gRPC server knows the deadline too, and cancels the stream when it
+		// passes. The client must see a timeout, whichever side notices first.
 		s.outcome = s.timeoutOutcome()
 		s.local(b, tooLate)
 		return nil
@@ -454,8 +459,9 @@ func (u *upstream) reset(b *batch, id uint32, c code) *fault {
 	return nil
 }
 
-// resetBy is what a backend's reset means to the client: of gRPC by its table of HTTP/2's codes
-// (https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md), of others the same reset, if the answer has begun.
+// resetBy converts a backend's RST_STREAM to a failure. gRPC clients get the status
+// from the table in https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md.
+// Other clients get the same reset if the response has started.
 func resetBy(c code) *failure {
 	f := &failure{502, 13, "backend reset", c}
 	switch c {

@@ -6,27 +6,28 @@ import (
 )
 
 const (
-	// widestStream is how far the window of an answer grows beyond the usual one.
+	// widestStream limits the extra window of one response.
 	widestStream = 16 << 20
-	// widestClient bounds that for all streams of a client's connection, widestAll for
-	// all clients. So much more may have to be held for those that stop reading.
+	// widestClient limits the extra windows of one client connection, and
+	// widestAll those of all clients. That much more may be buffered for
+	// clients that stop reading.
 	widestClient, widestAll = 32 << 20, 256 << 20
-	// widestRate is what one answer may need, in bytes a second. With the round trip to
-	// the backend it says how wide its window has to be.
+	// widestRate is the target throughput of one response, in bytes per second.
+	// Multiplied by the backend's RTT, it gives the window needed.
 	widestRate = 400 << 20
-	// leap is how many times as wide a window gets at once.
+	// leap is the factor by which a window grows in one step.
 	leap = 16
-	// mostOwed is given back at once however wide the window is, so that the backend
-	// need not wait for it.
+	// mostOwed bytes trigger a window update however large the window is, so
+	// that the backend need not wait.
 	mostOwed = 256 << 10
 )
 
-// wideNow is what the backends of all clients may send beyond the usual windows, in bytes.
+// wideNow is the sum of all extra windows, in bytes.
 var wideNow atomic.Int64
 
-// adjust returns by how much a backend's window is to change, now that the client has
-// taken owed bytes. It grows if that took no longer than a round trip: then the backend
-// waits for the window, and not for the client.
+// adjust returns the change to a backend's window after the client has consumed
+// owed bytes. The window grows if that took at most one RTT, because the window
+// is then the bottleneck, not the client.
 func (s *stream) adjust(owed int) int {
 	now := s.moved.Sub(s.record.Began)
 	took := now - s.gaveBack
@@ -38,8 +39,8 @@ func (s *stream) adjust(owed int) int {
 	return s.widen(more, owed)
 }
 
-// widen has the backend's window exceed the usual one by more, within the bounds, and
-// returns the change. It can be narrowed by what is owed to the backend.
+// widen sets the backend's extra window to more, within the limits, and returns
+// the change. It can shrink the window by at most owed.
 func (s *stream) widen(more, owed int) int {
 	c := s.c
 	far := int(widestRate * time.Duration(s.up.trip.Load()) / time.Second)
@@ -49,11 +50,11 @@ func (s *stream) widen(more, owed int) int {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// A stream may have half of what the others leave, so that they come to equal parts.
+	// A stream may take half of the remainder, so that shares converge.
 	others, all := c.wide-s.downMore, int(wideNow.Load())-s.downMore
 	more = min(more, (widestClient-others)/2, (widestAll-all)/2)
 	if s.answerGot == 0 {
-		// Streams that may never need it leave a half to those that do.
+		// Streams without any response data leave half for those that need it.
 		more = min(more, widestClient/2-others)
 	}
 	more = max(more, s.downMore-owed, 0)
@@ -65,7 +66,8 @@ func (s *stream) widen(more, owed int) int {
 	return change
 }
 
-// beginWide gives a new stream the window that long answers to its client have come to.
+// beginWide gives a new stream the window that its client's large responses
+// have reached.
 func (s *stream) beginWide(b *batch) {
 	if s.up.trip.Load() < int64(nearby) {
 		return
@@ -81,10 +83,11 @@ func (s *stream) beginWide(b *batch) {
 	}
 }
 
-// nearby is a round trip in which the usual window is wide enough.
+// nearby is the RTT below which the default window suffices.
 const nearby = time.Second * defaultWindow / widestRate
 
-// narrow gives back what the stream has of the bounds. The client's lock is held.
+// narrow returns the stream's extra window to the budgets. The client's lock
+// must be held.
 func (s *stream) narrow() {
 	s.c.wide -= s.downMore
 	wideNow.Add(-int64(s.downMore))

@@ -10,7 +10,7 @@ import (
 // and growing its stack would add an eighth to the cost of a request.
 type worker struct {
 	next  chan *relay
-	round int // of crew.rounds, when it became idle
+	round int // crew.rounds when it became idle
 	scratch
 }
 
@@ -23,7 +23,8 @@ type crew struct {
 
 var workers crew
 
-// workerIdle is how often the workers that have been idle all the time are ended.
+// workerIdle is the interval at which workers that stayed idle throughout are
+// stopped.
 const workerIdle = 100 * time.Millisecond
 
 func (c *crew) run(r *relay) {

@@ -12,7 +12,8 @@ const copySize = 32 << 10
 
 var copyBuffers = sync.Pool{New: func() any { return new([copySize]byte) }}
 
-// pass gives the client the answer; an error is why it broke off.
+// pass forwards the response to the client. It returns the cause if the
+// response is truncated.
 func (c *call) pass(ctx context.Context, answer *http.Response) *failure {
 	c.settle()
 	c.body.commit()
@@ -51,7 +52,7 @@ func (c *call) passBody(ctx context.Context, answer *http.Response) *failure {
 	}
 	out := http.NewResponseController(c.w)
 	if answer.ContentLength < 0 {
-		_ = out.Flush() // The answer of a stream may begin long before its first message.
+		_ = out.Flush() // A streaming response may start long before its first message.
 	}
 	buffer := copyBuffers.Get().(*[copySize]byte)
 	defer copyBuffers.Put(buffer)

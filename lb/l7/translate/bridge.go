@@ -23,7 +23,7 @@ import (
 var (
 	// ErrOverflow means that the backend has no room for another request.
 	ErrOverflow error = overflow
-	// ErrUnprocessed means that the backend has not begun to work on a request.
+	// ErrUnprocessed means that the backend did not start processing a request.
 	ErrUnprocessed error = refused
 )
 
@@ -78,7 +78,7 @@ func (b *bridge) Read(p []byte) (int, error) {
 	return n, b.explain(err)
 }
 
-// explain returns the errors that a socket would.
+// explain converts pipe errors to those that a socket would return.
 func (b *bridge) explain(err error) error {
 	switch {
 	case err == io.EOF && b.unprocessed.Load():

@@ -13,9 +13,10 @@ import (
 )
 
 const (
-	// lingerTime is how long a client may go on sending after its last answer, and
-	// lingerPause how long it may do nothing before it closes. They are those of the
-	// engine http1. To close while it sends would take the answer from it.
+	// lingerTime is how long a client may keep sending after its last response,
+	// and lingerPause how long it may be silent before closing. The values
+	// match package http1. Closing while the client sends would cause a reset,
+	// which can discard the response.
 	lingerTime  = 30 * time.Second
 	lingerPause = 5 * time.Second
 )
@@ -25,11 +26,11 @@ var longAgo = time.Unix(1, 0)
 // conn is a client's connection.
 type conn struct {
 	net.Conn
-	read []byte // what was read of it already
-	// over: nothing more of what the client sends is wanted.
+	read []byte // bytes already read
+	// over means that further input is unwanted.
 	over atomic.Bool
-	// hard: it ends by a reset, so that an answer that was cut can't be taken for the
-	// whole.
+	// hard makes Close send a reset, so that a truncated response does not look
+	// complete.
 	hard atomic.Bool
 	// idle is set from the end of a response until net/http is seen to have a part
 	// of the next request, which it may have read ahead.
@@ -38,7 +39,7 @@ type conn struct {
 	deadlines atomic.Int32
 	// bufferSize is the size of net/http's read buffer.
 	bufferSize int
-	// resting: the server is done with it, and the client is not.
+	// resting means that net/http is done with the connection, but it stays open.
 	resting     bool
 	headTimeout time.Duration
 
@@ -67,7 +68,7 @@ func (c *conn) Read(p []byte) (int, error) {
 		c.read = c.read[n:]
 		return n, nil
 	}
-	// A server that was told of the end may ask again, but answers nothing more.
+	// net/http may read again after EOF, but serves no more requests.
 	if c.over.Load() || c.resting {
 		return 0, io.EOF
 	}
@@ -81,9 +82,8 @@ func (c *conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// begin reads what begins a request. If nothing comes for a while, the server is told
-// that the client has gone: what it needs for an idle connection is far more than the
-// proxy does.
+// begin reads the first bytes of a request. After a pause it reports EOF to
+// net/http, which needs far more memory for an idle connection than the proxy does.
 func (c *conn) begin(p []byte) (int, error) {
 	c.Conn.SetReadDeadline(time.Now().Add(exchange.Pause))
 	n, err := c.Conn.Read(p)
@@ -103,13 +103,13 @@ func (c *conn) begin(p []byte) (int, error) {
 	return n, err
 }
 
-// stopReading has the server take the client's request for ended.
+// stopReading makes net/http treat the request as ended.
 func (c *conn) stopReading() {
 	c.over.Store(true)
 	c.Conn.SetReadDeadline(longAgo)
 }
 
-// cut ends everything on the connection: the proxy ends, or an answer can't be finished.
+// cut interrupts all I/O, when the proxy stops or a response cannot be completed.
 func (c *conn) cut() {
 	c.hard.Store(true)
 	c.over.Store(true)

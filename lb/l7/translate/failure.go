@@ -10,11 +10,10 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// failure is an answer of the proxy's own, and the cause of a try that is given up.
+// failure is a proxy-generated response, and the cause of an abandoned attempt.
 type failure struct {
 	status, grpc int
-	// text is the reason that is counted, advice what the client is told instead, if
-	// that is more.
+	// text is the reason for metrics. advice, if set, replaces it in the response.
 	text, advice string
 }
 
@@ -25,7 +24,8 @@ func (f *failure) Error() string {
 	return f.text
 }
 
-// gRPC's statuses are those of https://github.com/grpc/grpc/blob/master/doc/statuscodes.md.
+// The gRPC statuses are from
+// https://github.com/grpc/grpc/blob/master/doc/statuscodes.md.
 var (
 	forbidden     = &failure{status: http.StatusForbidden, grpc: 7, text: "denied by policy"}
 	noBackend     = &failure{status: http.StatusServiceUnavailable, grpc: 14, text: "no backend"}
@@ -42,11 +42,11 @@ var (
 		advice: "the appProtocol of the service's port specifies HTTP/1 backends, but gRPC requires HTTP/2; if they support gRPC, set appProtocol: grpc"}
 	noWebSocket = &failure{status: http.StatusNotImplemented, grpc: 12, text: "WebSocket to HTTP/2",
 		advice: "the appProtocol of the service's port specifies HTTP/2 backends, but this WebSocket requires HTTP/1; if they support both, set appProtocol: http, or use one port for each"}
-	// clientGone is nobody's to read.
+	// clientGone is never sent.
 	clientGone = &failure{text: "client gone"}
 )
 
-// refusal of what can't be translated; nil: it can.
+// refusal returns the failure for a request that cannot be translated, or nil.
 func (c *call) refusal() *failure {
 	limit := c.env.Limits.HeaderFields
 	switch {
@@ -59,7 +59,7 @@ func (c *call) refusal() *failure {
 	case c.http2 && has(c.r.Header, "Connection", "upgrade") && has(c.r.Header, "Upgrade", "websocket"):
 		return noWebSocket
 	}
-	return nil // Other upgrades are offers, which nobody has to take (RFC 9110, 7.8).
+	return nil // Other upgrades may be ignored (RFC 9110, 7.8).
 }
 
 func fields(h http.Header) (n int) {
@@ -69,8 +69,8 @@ func fields(h http.Header) (n int) {
 	return n
 }
 
-// judge names why a try has no answer. unseen: its backend has not begun to work on
-// the request, so that it may be sent again whatever it asks for.
+// judge classifies an attempt without a response. unseen means that the backend
+// did not start processing the request, so any method may be retried.
 func (c *call) judge(ctx context.Context, err error) (why *failure, unseen bool) {
 	deadline, bounded := ctx.Deadline()
 	switch {
@@ -78,7 +78,7 @@ func (c *call) judge(ctx context.Context, err error) (why *failure, unseen bool)
 	case c.clientContext().Err() != nil, c.r.Context().Err() != nil && c.body.truncated():
 		return clientGone, false
 	case bounded && !time.Now().Before(deadline):
-		return tooLate, false // gRPC's servers know the deadline too, and may be first to end the stream.
+		return tooLate, false // gRPC servers know the deadline too, and may end the stream first.
 	case errors.As(err, &why):
 		return why, true
 	case unprocessed(err):
@@ -89,8 +89,8 @@ func (c *call) judge(ctx context.Context, err error) (why *failure, unseen bool)
 	return why, false
 }
 
-// unprocessed tells HTTP/2's errors that say so (RFC 9113, 8.7). The transport has no
-// value for the second.
+// unprocessed reports whether err is REFUSED_STREAM or a graceful GOAWAY (RFC
+// 9113, 8.7). The transport exports no error value for the latter.
 func unprocessed(err error) bool {
 	var stream http2.StreamError
 	return errors.As(err, &stream) && stream.Code == http2.ErrCodeRefusedStream || strings.Contains(err.Error(), "graceful shutdown GOAWAY")

@@ -9,8 +9,8 @@ import (
 	"causeway/lb/l7/balance"
 )
 
-// endToEnd copies the fields that are not for one hop only (RFC 9110, 7.6.1). Their
-// values are shared.
+// endToEnd copies all but the hop-by-hop fields (RFC 9110, 7.6.1). The values
+// are shared.
 func endToEnd(from http.Header) http.Header {
 	to := make(http.Header, len(from)+3)
 	for name, values := range from {
@@ -26,7 +26,8 @@ func endToEnd(from http.Header) http.Header {
 	return to
 }
 
-// options are the elements of a field's list, in lower case and without parameters.
+// options yields the elements of a list field, in lower case and without
+// parameters.
 func options(h http.Header, name string) func(func(string) bool) {
 	return func(yield func(string) bool) {
 		for _, list := range h[name] {
@@ -49,12 +50,12 @@ func has(h http.Header, name, option string) bool {
 	return false
 }
 
-// request is what a backend gets.
+// request builds the request for a backend.
 func (c *call) request(ctx context.Context, e *balance.Endpoint) *http.Request {
 	in := c.r
 	header := endToEnd(in.Header)
 	if _, ok := header["User-Agent"]; !ok {
-		header["User-Agent"] = nil // The transport would say that it is one.
+		header["User-Agent"] = nil // The transport would add its own.
 	}
 	if has(in.Header, "Te", "trailers") {
 		header["Te"] = []string{"trailers"}
@@ -72,7 +73,7 @@ func (c *call) request(ctx context.Context, e *balance.Endpoint) *http.Request {
 	}
 	host := in.Host
 	if host == "" && c.client.Frontend.IsValid() {
-		host = c.client.Frontend.String() // HTTP/1.0 needs none. A client would take what it has connected to.
+		host = c.client.Frontend.String() // HTTP/1.0 may omit Host. Use the address that the client dialed.
 	}
 	out := &http.Request{
 		Method: in.Method, URL: target(in, e.Address().String()), Host: host, Header: header,
@@ -81,13 +82,13 @@ func (c *call) request(ctx context.Context, e *balance.Endpoint) *http.Request {
 	if c.body != nil {
 		out.Body, out.Trailer = c.body.open(ctx)
 		if len(out.Trailer) > 0 && !c.http2 {
-			out.ContentLength = -1 // HTTP/1 has trailers behind chunks alone.
+			out.ContentLength = -1 // HTTP/1 has trailers only after chunks.
 		}
 	}
 	return out
 }
 
-// target passes a path on as it was written: url.URL would escape some of its characters.
+// target preserves the path as written, since url.URL would escape some characters.
 func target(in *http.Request, address string) *url.URL {
 	if path := in.RequestURI; path == "*" || strings.HasPrefix(path, "/") && !strings.HasPrefix(path, "//") {
 		return &url.URL{Scheme: "http", Host: address, Opaque: path}
@@ -96,14 +97,14 @@ func target(in *http.Request, address string) *url.URL {
 	return &url.URL{Scheme: "http", Host: address, Path: u.Path, RawPath: u.RawPath, RawQuery: u.RawQuery, ForceQuery: u.ForceQuery}
 }
 
-// answerFields are those of an answer that the client gets.
+// answerFields sets the client's response headers.
 func (c *call) answerFields(answer *http.Response) {
 	to := c.w.Header()
 	for name, values := range endToEnd(answer.Header) {
 		to[name] = values
 	}
 	if _, ok := to["Content-Type"]; !ok {
-		to["Content-Type"] = nil // The server would guess one.
+		to["Content-Type"] = nil // net/http would guess one.
 	}
 	for name := range answer.Trailer {
 		to.Add("Trailer", name)

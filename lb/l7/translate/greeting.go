@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// greeter is a new connection of HTTP/2 that tells when its backend has spoken. The
-// transport would send at once, and a server that stops drops the connections that
-// it has not greeted, with whatever was sent on them.
+// greeter wraps a new HTTP/2 connection to signal the backend's first bytes.
+// The transport would send immediately, but a stopping server drops the
+// connections that it has not greeted, along with their requests.
 type greeter struct {
 	net.Conn
-	spoken bool       // the reader's
-	first  chan error // of the first Read
+	spoken bool       // owned by the reader
+	first  chan error // result of the first Read
 }
 
 func newGreeter(conn net.Conn) *greeter { return &greeter{Conn: conn, first: make(chan error, 1)} }
@@ -26,8 +26,8 @@ func (g *greeter) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// wait returns when the backend has begun its SETTINGS, or why it has not. A limit
-// of 0 is none.
+// wait blocks until the backend's SETTINGS start to arrive. A limit of 0 means
+// none.
 func (g *greeter) wait(ctx context.Context, limit time.Duration) error {
 	if limit > 0 {
 		var cancel context.CancelFunc

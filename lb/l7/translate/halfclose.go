@@ -22,10 +22,11 @@ const (
 	probeWait = 250 * time.Millisecond
 )
 
-// presence tells an HTTP/1 client that has left from one that has half-closed and
-// awaits its responses. Both send a FIN, at which net/http cancels the request,
-// and HTTP/2 cannot pass a FIN on. Only a closed socket answers data with a reset,
-// so the first byte of the response, always "H", is sent ahead as a probe.
+// presence distinguishes an HTTP/1 client that has left from one that has
+// half-closed and awaits its responses. Both send a FIN, at which net/http
+// cancels the request, and HTTP/2 cannot pass a FIN on. Only a closed socket
+// answers data with a reset, so the first byte of the response, always "H", is
+// sent ahead as a probe.
 type presence struct {
 	ctx   context.Context // ends when the client has left
 	leave context.CancelFunc

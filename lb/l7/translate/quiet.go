@@ -8,25 +8,25 @@ import (
 	"time"
 )
 
-// quietTooLong is why an answer is cut in which nothing moves.
+// quietTooLong is the failure of a response that exceeds the idle timeout.
 var quietTooLong = &failure{status: http.StatusGatewayTimeout, grpc: 14, text: "quiet for too long"}
 
-// quiet ends a request in whose body and answer nothing moves for too long. HTTP/1
-// has no other sign of life. Nil bounds nothing.
+// quiet enforces the idle timeout on a request's body and response, since
+// HTTP/1 has no other liveness check. A nil *quiet enforces nothing.
 type quiet struct {
 	c      *call
 	limit  time.Duration
 	cancel context.CancelCauseFunc
 	timer  *time.Timer
-	last   atomic.Int64 // when something moved, in nanoseconds since 1970
-	answer atomic.Bool  // it has begun
+	last   atomic.Int64 // last progress, in Unix nanoseconds
+	answer atomic.Bool  // the response has started
 
-	mu   sync.Mutex // While it is held, the request's handler does not end.
+	mu   sync.Mutex // keeps the request's handler from returning while held
 	over bool
 }
 
-// watch begins with the request's body, which has to move. Between two sides of
-// HTTP/2 nothing is bounded.
+// watch starts the idle timer, initially for the request body. It returns nil
+// if there is no timeout or both sides use HTTP/2.
 func (c *call) watch(cancel context.CancelCauseFunc) *quiet {
 	limit := c.record.Port.Route().Options.IdleTimeout
 	if limit <= 0 || c.http2 && c.r.ProtoMajor == 2 {
@@ -35,7 +35,7 @@ func (c *call) watch(cancel context.CancelCauseFunc) *quiet {
 	q := &quiet{c: c, limit: limit, cancel: cancel}
 	q.moved()
 	q.timer = time.AfterFunc(time.Hour, q.look)
-	q.timer.Reset(limit) // Now look finds the timer.
+	q.timer.Reset(limit) // Start it only once q.timer is set, which look uses.
 	return q
 }
 
@@ -45,7 +45,7 @@ func (q *quiet) moved() {
 	}
 }
 
-// answering: from now on it is the answer that has to move.
+// answering switches the idle timer to the response.
 func (q *quiet) answering() {
 	if q != nil {
 		q.moved()

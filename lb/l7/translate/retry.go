@@ -9,11 +9,12 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// mostRefusals of a request are forgiven. The client hears of those that follow.
+// mostRefusals is the number of refusals that are retried. Further ones reach
+// the client.
 const mostRefusals = 5
 
-// mayRepeat tells whether a request without an answer may be sent again. What no
-// backend has seen costs none of them anything, so it needs no budget.
+// mayRepeat reports whether a request without a response may be retried. A
+// request that no backend has seen adds no load, so it needs no budget.
 func (c *call) mayRepeat(why *failure, unseen bool) bool {
 	switch {
 	case why == clientGone || why == bodyTooLate || !c.body.repeatable():
@@ -49,7 +50,7 @@ func (c *call) awaitPushback(ctx context.Context) bool {
 	}
 }
 
-// idempotent: RFC 9110, 9.2.2.
+// idempotent reports whether the method is idempotent (RFC 9110, 9.2.2).
 func (c *call) idempotent() bool {
 	switch c.r.Method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:
@@ -58,7 +59,7 @@ func (c *call) idempotent() bool {
 	return false
 }
 
-// unavailable tells answers that say the backend can't serve now.
+// unavailable reports whether a response means that the backend cannot serve now.
 func unavailable(answer *http.Response) bool {
 	switch answer.StatusCode {
 	case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
@@ -67,8 +68,9 @@ func unavailable(answer *http.Response) bool {
 	return answer.Header.Get("Grpc-Status") == "14"
 }
 
-// hasBetter tells whether another backend is asked instead of passing such an answer
-// on. A gRPC call may have had effects despite UNAVAILABLE, so its retry is opt-in.
+// hasBetter reports whether to retry on another backend instead of forwarding
+// such a response. A gRPC call may have had effects despite UNAVAILABLE, so its
+// retry is opt-in.
 func (c *call) hasBetter(ctx context.Context, e *balance.Endpoint, answer *http.Response) bool {
 	optedIn := c.record.Port.Route().Options.RetryUnavailable &&
 		isGRPC(c.r.Header.Get("Content-Type")) && answer.Header.Get("Grpc-Status") == "14"

@@ -9,24 +9,24 @@ import (
 	"sync"
 )
 
-// errGivenUp ends the reading of a try that is over.
+// errGivenUp ends the body reads of an abandoned attempt.
 var errGivenUp = errors.New("the attempt was abandoned")
 
-// source is a request's body, which may be sent more than once: what was read is kept
-// until the answer begins, up to a bound. Nil is an empty one.
+// source is a replayable request body. It buffers up to a limit until the
+// response starts. A nil *source is an empty body.
 type source struct {
 	of      *http.Request
-	trailer http.Header // what the request's head says that will follow; without values
+	trailer http.Header // announced trailer names, without values
 	limit   int
 	quiet   *quiet
-	ask     func() // the client for the body, as it waits for that; nil: it does not, or was asked
+	ask     func() // sends 100 Continue; nil if not expected or already sent
 
 	mu    sync.Mutex
 	moved *sync.Cond
-	// kept begins at the body's byte number first.
+	// kept starts at offset first of the body.
 	kept  []byte
 	first int64
-	// whole: nothing that was read has been dropped, and the answer has not begun.
+	// whole means that nothing has been dropped, and the response has not started.
 	whole   bool
 	reading bool
 	err     error
@@ -38,7 +38,7 @@ func newSource(r *http.Request, limit int) *source {
 	return s
 }
 
-// try is one sending of the body.
+// try is one attempt's reader of the body.
 type try struct {
 	from    *source
 	at      int64
@@ -46,15 +46,15 @@ type try struct {
 	over    bool
 }
 
-// open begins a sending from the body's first byte, while repeatable. It ends with
-// ctx at the latest. The trailer has its values when the body was read.
+// open returns a reader from the start of the body, which must be repeatable.
+// The reader closes when ctx ends. The trailer gets its values at EOF.
 func (s *source) open(ctx context.Context) (io.ReadCloser, http.Header) {
 	t := &try{from: s, trailer: maps.Clone(s.trailer)}
 	context.AfterFunc(ctx, func() { t.Close() })
 	return t, t.trailer
 }
 
-// repeatable tells whether the body can be sent once more.
+// repeatable reports whether the body can be replayed.
 func (s *source) repeatable() bool {
 	if s == nil {
 		return true
@@ -64,7 +64,7 @@ func (s *source) repeatable() bool {
 	return s.whole
 }
 
-// ended tells whether the client has sent all.
+// ended reports whether the client has sent the whole body.
 func (s *source) ended() bool {
 	if s == nil {
 		return true
@@ -84,7 +84,7 @@ func (s *source) truncated() bool {
 	return s.err != nil && s.err != io.EOF
 }
 
-// commit lets go of what was kept: the answer has begun.
+// commit stops buffering, because the response has started.
 func (s *source) commit() {
 	if s != nil {
 		s.mu.Lock()
@@ -93,7 +93,7 @@ func (s *source) commit() {
 	}
 }
 
-// count is how much of the body was read from the client.
+// count returns the number of body bytes read from the client.
 func (s *source) count() int64 {
 	if s == nil {
 		return 0
@@ -126,13 +126,13 @@ func (t *try) Read(p []byte) (int, error) {
 			return 0, s.err
 		case !s.reading:
 			s.reading = true
-			go s.fetch() // The client may take its time, and the try may end meanwhile.
+			go s.fetch() // The attempt may end while the client is silent.
 		}
 		s.moved.Wait()
 	}
 }
 
-// fetch reads from the client what there is.
+// fetch reads from the client once.
 func (s *source) fetch() {
 	buffer := copyBuffers.Get().(*[copySize]byte)
 	defer copyBuffers.Put(buffer)

@@ -18,8 +18,8 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// connectionBuffer is what all streams of an HTTP/2 client may have unread together,
-// in bytes; one has Limits.Buffer.
+// connectionBuffer limits the unread bytes of all streams of an HTTP/2 client.
+// Each stream has Limits.Buffer.
 const connectionBuffer = 16 << 20
 
 // maxStreams caps Limits.Streams. Here each stream costs several goroutines, its
@@ -41,8 +41,8 @@ func Serve(ctx context.Context, env *exchange.Env, client *exchange.Client) (idl
 	defer context.AfterFunc(ctx, conn.cut)()
 
 	var calls sync.WaitGroup
-	defer calls.Wait()           // Those of HTTP/2 may outlive their connection for a moment.
-	var http1, http2 atomic.Bool // what it has turned out to be
+	defer calls.Wait()           // HTTP/2 handlers may briefly outlive their connection.
+	var http1, http2 atomic.Bool // the detected protocol
 	only := &listener{conn: conn, ended: make(chan struct{})}
 	server := &http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -73,7 +73,7 @@ func Serve(ctx context.Context, env *exchange.Env, client *exchange.Client) (idl
 				close(only.ended)
 			}
 		},
-		ErrorLog: slog.NewLogLogger(env.Log.Handler(), slog.LevelDebug), // Clients may say what they like.
+		ErrorLog: slog.NewLogLogger(env.Log.Handler(), slog.LevelDebug), // Clients can cause these at will.
 	}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
@@ -84,8 +84,8 @@ func Serve(ctx context.Context, env *exchange.Env, client *exchange.Client) (idl
 		case <-ctx.Done():
 			return
 		}
-		// Clients of HTTP/2 are told by GOAWAY. A connection of HTTP/1 ends with its
-		// next answer, as Shutdown would take a request from it.
+		// Shutdown sends HTTP/2 clients a GOAWAY. On HTTP/1 it could drop a
+		// request, so those connections close after their next response instead.
 		if http2.Load() {
 			_ = server.Shutdown(ctx)
 		}
@@ -94,7 +94,7 @@ func Serve(ctx context.Context, env *exchange.Env, client *exchange.Client) (idl
 	return conn.resting
 }
 
-// leaving: the connection ends with the next answer.
+// leaving reports whether the connection should close after the next response.
 func leaving(env *exchange.Env, client *exchange.Client) bool {
 	select {
 	case <-env.Draining:
@@ -106,7 +106,7 @@ func leaving(env *exchange.Env, client *exchange.Client) bool {
 	}
 }
 
-// listener has one connection, and waits for its end then.
+// listener returns one connection, and then blocks until that has ended.
 type listener struct {
 	conn  net.Conn
 	taken bool

@@ -17,15 +17,15 @@ import (
 )
 
 const (
-	// http1Idle is how long a connection of HTTP/1 is kept without a request: less
-	// than any usual server does, so that no request meets its end.
+	// http1Idle is the idle timeout of HTTP/1 connections. It is below that of
+	// common servers, so that no request races with their close.
 	http1Idle = time.Second
-	// continueWait is how long a body waits for its backend's 100, which not all of
-	// them send.
+	// continueWait is how long a body waits for 100 Continue, which not all
+	// backends send.
 	continueWait = time.Second
-	// answerBuffer is what may be unread of an answer by HTTP/2, in bytes. A slow
-	// client makes the proxy hold that much, and a distant backend can send that much
-	// in a round trip.
+	// answerBuffer is the HTTP/2 receive window per response, in bytes. A slow
+	// client makes the proxy buffer that much, and a distant backend can send
+	// that much per RTT.
 	answerBuffer = 256 << 10
 	// pingTimeout gives a backend that is merely busy time to answer a PING.
 	pingTimeout = 30 * time.Second
@@ -46,23 +46,23 @@ type pool struct {
 
 	mu      sync.Mutex
 	conns   []*backend
-	open    int               // of conns, and those that are being made
+	open    int               // conns, plus those being dialed
 	making  map[connKind]bool // an HTTP/2 connection is being opened
-	waiting int               // requests, for one of them
+	waiting int               // requests waiting for a connection
 
 	// freed is closed when a connection may have become free. Its lock is the innermost.
 	freeing sync.Mutex
 	freed   chan struct{}
 }
 
-// connKind is what requests must have in common to share a connection.
+// connKind holds the properties that requests must share to reuse a connection.
 type connKind struct {
 	identity uint32
 	protocol exchange.Protocol
 	tls      *tls.Config
 }
 
-// backend is a connection.
+// backend is a connection to a backend.
 type backend struct {
 	*http.ClientConn
 	connKind
@@ -75,7 +75,7 @@ func poolOf(e *balance.Endpoint) *pool {
 	return e.Keep(balance.KeepTranslated, newPool).(*pool)
 }
 
-// take returns a connection to e on which the caller has a place for one request.
+// take returns a connection to e with a slot reserved for one request.
 func (p *pool) take(ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, kind connKind) (*backend, error) {
 	options := &e.Port().Route().Options
 	limit := options.MaxConnections
@@ -92,7 +92,7 @@ func (p *pool) take(ctx context.Context, env *exchange.Env, e *balance.Endpoint,
 		}
 		made := kind.protocol != exchange.HTTP1 && p.making[kind]
 		switch {
-		case made: // It will have room for many.
+		case made: // Wait for it: it will have many slots.
 		case limit <= 0 || p.open < limit || p.evict(kind):
 			return p.add(ctx, env, e, pod, kind)
 		case !waits && p.waiting >= options.MaxPending:
@@ -114,8 +114,8 @@ func (p *pool) take(ctx context.Context, env *exchange.Env, e *balance.Endpoint,
 	}
 }
 
-// free finds a connection with a place, and takes that. The latest comes first, so
-// that no more are kept than are needed. p.mu is held.
+// free reserves a slot on an existing connection. It prefers the newest, so
+// that surplus connections expire. p.mu is held.
 func (p *pool) free(kind connKind) *backend {
 	for i, b := range slices.Backward(p.conns) {
 		if p.private {
@@ -128,9 +128,9 @@ func (p *pool) free(kind connKind) *backend {
 	return nil
 }
 
-// evict closes an idle connection that the caller cannot use, to make place for
-// one that it can. One that became free since free looked stays: its signal
-// follows. p.mu is held.
+// evict closes an idle connection that the caller cannot use, to make room for
+// one that it can. It keeps one that became usable after free ran, because a
+// signal for that follows. p.mu is held.
 func (p *pool) evict(kind connKind) bool {
 	for _, b := range p.conns {
 		if b.InFlight() == 0 && (b.connKind != kind || b.Available() == 0) {
@@ -150,7 +150,7 @@ func (p *pool) remove(b *backend) {
 	}
 }
 
-// add makes a connection. p.mu is held, but not meanwhile.
+// add opens a connection. p.mu must be held, and is released during the dial.
 func (p *pool) add(ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, kind connKind) (*backend, error) {
 	http2 := kind.protocol != exchange.HTTP1
 	p.open++
@@ -224,7 +224,7 @@ func (p *pool) dial(ctx context.Context, env *exchange.Env, e *balance.Endpoint,
 	return b, nil
 }
 
-// keptFor is how long the connection may be idle from now on.
+// keptFor returns the connection's idle timeout.
 func (p *pool) keptFor(b *backend, env *exchange.Env, e *balance.Endpoint) time.Duration {
 	select {
 	case <-e.Removed():
@@ -244,7 +244,7 @@ func (p *pool) keptFor(b *backend, env *exchange.Env, e *balance.Endpoint) time.
 	return time.Hour
 }
 
-// nextFreed returns what the next signal closes.
+// nextFreed returns the channel that the next signal closes.
 func (p *pool) nextFreed() <-chan struct{} {
 	p.freeing.Lock()
 	defer p.freeing.Unlock()
