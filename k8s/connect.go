@@ -103,7 +103,8 @@ func Connect(cfg Config) (*Source, error) {
 	if s.leading, err = clientFor(rc, "/api", corev1.SchemeGroupVersion); err != nil {
 		return nil, err
 	}
-	rc.ContentType, rc.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON // custom resources do not support protobuf
+	// Custom resources do not support protobuf.
+	rc.ContentType, rc.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
 	if s.mcs, err = clientFor(rc, "/apis", v1beta1.SchemeGroupVersion); err != nil {
 		return nil, err
 	}

@@ -66,7 +66,8 @@ func (k knownSlice) compare(s *wireSlice, common shared, trusted bool) (now know
 	} else {
 		trusted = false // all rows change
 	}
-	if s.addressType == discoveryv1.AddressTypeIPv4 || s.addressType == discoveryv1.AddressTypeIPv6 { // FQDN slices cannot be load-balanced.
+	// FQDN slices cannot be load-balanced.
+	if s.addressType == discoveryv1.AddressTypeIPv4 || s.addressType == discoveryv1.AddressTypeIPv6 {
 		now.endpoints = make([]knownEndpoint, len(s.endpoints))
 	}
 	for i := range now.endpoints {

@@ -55,7 +55,8 @@ func (p *Policies) remember(ref policy.Ref, o *unstructured.Unstructured) {
 	}
 	known := knownPolicy{of: referenceTo(o), version: o.GetResourceVersion()}
 	if status, ok := o.Object["status"].(map[string]any); ok {
-		_ = runtime.DefaultUnstructuredConverter.FromUnstructured(status, &known.status) // An invalid status is overwritten.
+		// An invalid status is overwritten.
+		_ = runtime.DefaultUnstructuredConverter.FromUnstructured(status, &known.status)
 	}
 	p.known[ref] = known
 }

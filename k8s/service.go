@@ -59,7 +59,8 @@ func (r remark) refused() bool { return r.reason != ReasonUnsupported }
 func serviceRow(s *corev1.Service, former *lb.Service) (row lb.Service, remarks []remark, ok bool) {
 	_, others := s.Labels[labelServiceProxyName]
 	_, nobodys := s.Labels[labelHeadless]
-	nobodys = nobodys && s.Spec.ClusterIP != corev1.ClusterIPNone // A truly headless Service still needs a row for cross-cluster DNS.
+	// A truly headless Service still needs a row for cross-cluster DNS.
+	nobodys = nobodys && s.Spec.ClusterIP != corev1.ClusterIPNone
 	if s.Spec.Type == corev1.ServiceTypeExternalName || others || nobodys {
 		return lb.Service{}, nil, false
 	}

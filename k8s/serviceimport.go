@@ -154,7 +154,8 @@ func (m *multicluster) applyImport(ctx context.Context, name lb.Name, part strin
 	written.ManagedFields = nil
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if _, there := m.imports[lb.DerivedName(name)]; there { // otherwise it is new or was deleted, which the watch will report
+	// An uncached import is new or was deleted, which the watch will report.
+	if _, there := m.imports[lb.DerivedName(name)]; there {
 		m.imports[lb.DerivedName(name)] = written
 	}
 	return written, nil

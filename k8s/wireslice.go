@@ -20,7 +20,8 @@ type wireSlice struct {
 	endpoints   [][]byte // each a discoveryv1.Endpoint
 }
 
-// Fields of the messages EndpointSlice and EndpointSliceList, see k8s.io/api/discovery/v1/generated.proto.
+// Fields of the messages EndpointSlice and EndpointSliceList, see
+// k8s.io/api/discovery/v1/generated.proto.
 const (
 	sliceMetadata, sliceEndpoints, slicePorts, sliceAddressType = 1, 2, 3, 4
 

@@ -17,7 +17,8 @@ const MaxAppProtocol = 253 + 1 + 63
 // cleartext HTTP.
 var appProtocols = map[string]AppProtocol{
 	"http": AppHTTP, "http-alt": AppHTTP, "grpc-web": AppHTTP,
-	"kubernetes.io/ws": AppHTTP1, "ws": AppHTTP1, "causeway.io/http1": AppHTTP1, // WebSocket (RFC 6455) needs Upgrade, which HTTP/2 lacks.
+	// WebSocket (RFC 6455) needs Upgrade, which HTTP/2 lacks.
+	"kubernetes.io/ws": AppHTTP1, "ws": AppHTTP1, "causeway.io/http1": AppHTTP1,
 	"kubernetes.io/h2c": AppHTTP2, "h2c": AppHTTP2, "http2": AppHTTP2, "grpc": AppHTTP2,
 	"https": AppTCP, "tls": AppTCP, "tcp": AppTCP, "kubernetes.io/wss": AppTCP, "wss": AppTCP,
 	"amqp": AppTCP, "amqps": AppTCP, "cassandra": AppTCP, "domain": AppTCP, "dns": AppTCP, "ftp": AppTCP, "imap": AppTCP, "imaps": AppTCP,

@@ -90,7 +90,8 @@ type Service struct {
 	Annotations map[string]string `json:"annotations,omitempty"`
 }
 
-// BackendPort is a port that a backend listens on, matched to the service's port by name and protocol.
+// BackendPort is a port that a backend listens on, matched to the service's
+// port by name and protocol.
 type BackendPort struct {
 	Name     string   `json:"name,omitempty"`
 	Protocol Protocol `json:"protocol"`
@@ -187,7 +188,8 @@ type FrontendKey struct {
 	Outside bool `json:"outside,omitempty"`
 }
 
-// Frontend is a desired row of the frontends table: an address and port that this node translates.
+// Frontend is a desired row of the frontends table: an address and port that
+// this node translates.
 type Frontend struct {
 	FrontendKey
 	ServicePort PortKey `json:"target"`

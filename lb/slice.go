@@ -66,7 +66,8 @@ func OfClusterKey(key string) bool {
 // Key returns the slice's etcd key.
 func (s *Slice) Key() string { return SliceKey(s.Cluster, s.Service, s.Slice) }
 
-// Rows returns the slice's backends as rows of the backends table, in the slice's order. They share its Ports.
+// Rows returns the slice's backends as rows of the backends table, in the
+// slice's order. They share its Ports.
 func (s *Slice) Rows() []Backend {
 	rows := make([]Backend, len(s.Backends))
 	for i := range rows {

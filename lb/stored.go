@@ -12,8 +12,8 @@ import (
 // This file validates stored values. It is in lb, the lowest package that
 // stores any, so that identity's decoders can use it too.
 
-// MaxValue bounds a stored value, in bytes, as JSON. The largest that Causeway writes, a slice of
-// MaxSliceBackends, is about a fifth of it.
+// MaxValue bounds a stored value, in bytes, as JSON. The largest that Causeway
+// writes, a slice of MaxSliceBackends, is about a fifth of it.
 const MaxValue = 64 << 10
 
 // Unmarshal decodes one JSON document of at most [MaxValue] bytes into v. It

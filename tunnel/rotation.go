@@ -105,7 +105,8 @@ func (w *WireGuard) removeSlot(ctx context.Context, s *slot) error {
 		return fmt.Errorf("finding device %s: %w", s.name, err)
 	}
 	if link == nil || link.Attrs().Alias == wireGuardAlias {
-		if err := w.removeDevice(ctx, s, link); err != nil && !errors.Is(err, errHopeless) { // Leave foreign objects alone.
+		// errHopeless means a foreign process or socket, which is left alone.
+		if err := w.removeDevice(ctx, s, link); err != nil && !errors.Is(err, errHopeless) {
 			return err
 		}
 	}

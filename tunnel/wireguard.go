@@ -52,7 +52,8 @@ type WireGuardConfig struct {
 	Kind string
 	// MTU is the device MTU in bytes; see [WireGuardMTU].
 	MTU int
-	// VXLANPort is the UDP port of the packets that go through the devices; default DefaultPort.
+	// VXLANPort is the UDP port of the packets that go through the devices;
+	// default DefaultPort.
 	VXLANPort uint16
 	// Command runs a userspace device: this binary with its hidden subcommand.
 	Command []string
@@ -215,7 +216,8 @@ func newWireGuard(cfg WireGuardConfig) (_ *WireGuard, err error) {
 	return w, nil
 }
 
-// loadSlots reads which slots are in use and their keys. A node without any gets a key in slot 0.
+// loadSlots reads which slots are in use and their keys. A node without any
+// gets a key in slot 0.
 func (w *WireGuard) loadSlots() error {
 	state, err := loadSlotState(w.cfg.StateDir, w.log)
 	if err != nil {

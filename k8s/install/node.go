@@ -22,11 +22,15 @@ type hostPath struct {
 
 // hostPaths are the same on all nodes.
 var hostPaths = []hostPath{
-	{name: "bpf", path: "/sys/fs/bpf", kind: corev1.HostPathDirectoryOrCreate, propagation: corev1.MountPropagationBidirectional}, // pins outlive the agent, which mounts bpffs if needed
-	{name: "cgroup", path: "/sys/fs/cgroup", kind: corev1.HostPathDirectory, propagation: corev1.MountPropagationHostToContainer}, // for socket load balancing, and processes that outlive the agent
-	{name: "run", path: "/run/causeway", kind: corev1.HostPathDirectoryOrCreate},                                                  // the socket, for the CNI plugin
+	// Pins outlive the agent, which mounts bpffs if needed.
+	{name: "bpf", path: "/sys/fs/bpf", kind: corev1.HostPathDirectoryOrCreate, propagation: corev1.MountPropagationBidirectional},
+	// For socket load balancing, and for processes that outlive the agent.
+	{name: "cgroup", path: "/sys/fs/cgroup", kind: corev1.HostPathDirectory, propagation: corev1.MountPropagationHostToContainer},
+	// The agent's socket, for the CNI plugin.
+	{name: "run", path: "/run/causeway", kind: corev1.HostPathDirectoryOrCreate},
 	{name: "netns", path: "/run/netns", kind: corev1.HostPathDirectoryOrCreate, propagation: corev1.MountPropagationHostToContainer},
-	{name: "wireguard", path: "/run/wireguard", at: "/var/run/wireguard", kind: corev1.HostPathDirectoryOrCreate}, // sockets of userspace WireGuard, which outlives the agent
+	// Sockets of userspace WireGuard, which outlives the agent.
+	{name: "wireguard", path: "/run/wireguard", at: "/var/run/wireguard", kind: corev1.HostPathDirectoryOrCreate},
 	{name: "state", path: stateDir, kind: corev1.HostPathDirectoryOrCreate},
 }
 
@@ -34,7 +38,8 @@ var hostPaths = []hostPath{
 func (v values) hostPaths() []hostPath {
 	return append(hostPaths[:len(hostPaths):len(hostPaths)],
 		hostPath{name: binVolume, path: v.cniBinDir, kind: corev1.HostPathType(v.cniBinKind), init: true},
-		hostPath{name: confVolume, path: v.cniConfDir, kind: corev1.HostPathType(v.cniConfKind), init: true, agent: true}, // the agent follows the primary plugin's configuration
+		// The agent follows the primary plugin's configuration here.
+		hostPath{name: confVolume, path: v.cniConfDir, kind: corev1.HostPathType(v.cniConfKind), init: true, agent: true},
 	)
 }
 
@@ -112,7 +117,8 @@ func (v values) agent() *appsv1.DaemonSet {
 							"prepare-node", "--mode=" + v.mode, "--pki=" + pkiDir, "--cni-bin-dir=" + v.cniBinDir, "--cni-conf-dir=" + v.cniConfDir,
 						}, v.credentials.prepareArgs()...),
 						VolumeMounts: initMounts, TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
-						SecurityContext: &corev1.SecurityContext{Privileged: &yes}, // SELinux blocks unprivileged writes to the node
+						// SELinux blocks unprivileged writes to the node.
+						SecurityContext: &corev1.SecurityContext{Privileged: &yes},
 					}},
 					Containers: []corev1.Container{{
 						Name: AgentContainer, Image: v.image, Command: []string{Program}, Args: []string{"agent", "--config=" + configDir + "/agent.yaml", "--cni-conf-dir=" + v.cniConfDir},

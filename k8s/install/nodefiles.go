@@ -65,7 +65,8 @@ func PrepareNode(f NodeFiles, now time.Time) error {
 		return fmt.Errorf("prepare node: the CNI plugin: %w", err)
 	}
 	name := filepath.Join(f.ConfDir, configName)
-	if has, err := os.ReadFile(name); err != nil || !bytes.Equal(has, config) { // every write triggers the directory's watchers
+	// Skip needless writes, which would trigger the directory's watchers.
+	if has, err := os.ReadFile(name); err != nil || !bytes.Equal(has, config) {
 		if err := place(name, bytes.NewReader(config), 0o644); err != nil {
 			return fmt.Errorf("prepare node: the CNI configuration: %w", err)
 		}

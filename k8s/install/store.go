@@ -68,7 +68,8 @@ func (v values) store() *appsv1.StatefulSet {
 		Capabilities: &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}, Add: []corev1.Capability{"DAC_OVERRIDE"}},
 	}
 	if v.onNodes {
-		mayWrite.SELinuxOptions = &corev1.SELinuxOptions{Type: "spc_t"} // allows writing to the node, and grants no other privilege
+		// This allows writing to the node, and grants no other privilege.
+		mayWrite.SELinuxOptions = &corev1.SELinuxOptions{Type: "spc_t"}
 	}
 	probe := func(path string) corev1.ProbeHandler {
 		return corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Host: "127.0.0.1", Port: intstr.FromInt32(int32(v.ports.EtcdHealth)), Path: path}}
@@ -77,11 +78,13 @@ func (v values) store() *appsv1.StatefulSet {
 	set := &appsv1.StatefulSet{
 		ObjectMeta: v.meta(StoreName, storeComponent),
 		Spec: appsv1.StatefulSetSpec{
-			Replicas: &v.members, ServiceName: StoreName, PodManagementPolicy: appsv1.ParallelPodManagement, // No member is ready without a quorum.
+			// Members start in parallel, because none is ready without a quorum.
+			Replicas: &v.members, ServiceName: StoreName, PodManagementPolicy: appsv1.ParallelPodManagement,
 			Selector:       &metav1.LabelSelector{MatchLabels: selector(storeComponent)},
 			UpdateStrategy: appsv1.StatefulSetUpdateStrategy{Type: appsv1.RollingUpdateStatefulSetStrategyType},
 			VolumeClaimTemplates: []corev1.PersistentVolumeClaim{{
-				// The API server's defaults are spelled out. The list is atomic, so GitOps tools would report them as drift.
+				// The API server's defaults are spelled out. The list is
+				// atomic, so GitOps tools would report them as drift.
 				TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "PersistentVolumeClaim"},
 				ObjectMeta: metav1.ObjectMeta{Name: "data", Labels: labels(storeComponent)},
 				Spec: corev1.PersistentVolumeClaimSpec{

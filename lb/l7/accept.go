@@ -17,7 +17,8 @@ const (
 	// acceptLoops is the number of goroutines per listener. One accepts the
 	// next connection while the other is being woken.
 	acceptLoops = 2
-	// frontendWait is how long a connection waits for its frontend to become known: the kernel may know of a service before the proxy does.
+	// frontendWait is how long a connection waits for its frontend to become
+	// known: the kernel may know of a service before the proxy does.
 	frontendWait = 2 * time.Second
 	// acceptPause is the delay after an accept error, such as too many open files.
 	acceptPause = 50 * time.Millisecond
@@ -55,7 +56,8 @@ func (p *proxy) acceptFrom(l net.Listener) {
 			continue
 		}
 		c := &connection{client: exchange.Client{Conn: conn}}
-		// With all slots taken this loop stops here, and further connections wait in the kernel.
+		// With all slots taken this loop stops here, and further connections
+		// wait in the kernel.
 		if p.slots != nil {
 			select {
 			case p.slots <- struct{}{}:

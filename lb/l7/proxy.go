@@ -25,7 +25,8 @@ import (
 	"causeway/lb/l7/translate"
 )
 
-// engine serves a client's connection to its end, and closes it. It returns true instead when the client is idle.
+// engine serves a client's connection to its end, and closes it. It returns
+// true instead when the client is idle.
 type engine func(context.Context, *exchange.Env, *exchange.Client) (idle bool)
 
 // engines holds a proxy's engines, which tests replace to observe their input.

@@ -132,7 +132,9 @@ func (x *transfer) broken(u *upstream, err error) balance.Outcome {
 	if err == errClientGone || p != nil || gone || u.left != present || x.toEnd || c.ctx.Err() != nil {
 		c.cutOff()
 	} else {
-		c.closing = true // The framing shows the client that the response is truncated. A reset could discard data that it has not read yet.
+		// The framing shows the client that the response is truncated. A reset
+		// could discard data that it has not read yet.
+		c.closing = true
 	}
 	c.use(nil)
 	u.close()

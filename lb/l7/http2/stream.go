@@ -82,12 +82,14 @@ type streamState struct {
 	long            bool // downHead or downTrailers is large
 	downOutstanding int
 	downOwed        int
-	messages        messages      // gRPC framing of the backend's response
-	downMore        int           // extra window granted to the backend
-	gaveBack        time.Duration // offset from the start of the last window update to the backend, or else of the first forwarded data
-	answerLength    int64
-	answerGot       int64
-	outcome         balance.Outcome
+	messages        messages // gRPC framing of the backend's response
+	downMore        int      // extra window granted to the backend
+	// gaveBack is the time of the last window update to the backend, or else of
+	// the first forwarded data, relative to the request's start.
+	gaveBack     time.Duration
+	answerLength int64
+	answerGot    int64
+	outcome      balance.Outcome
 
 	stall stall // owned by the sweeper
 }

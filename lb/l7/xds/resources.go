@@ -44,7 +44,8 @@ func Resources(rows Rows) Set {
 		byPort[t.Port] = append(byPort[t.Port], t)
 	}
 	routes := slices.Clone(rows.Routes)
-	slices.SortFunc(routes, func(a, b lb.Route) int { return strings.Compare(a.Port.String(), b.Port.String()) }) // "…/TCP" before "…/TCP/IPv6"
+	// This sorts "…/TCP" before "…/TCP/IPv6".
+	slices.SortFunc(routes, func(a, b lb.Route) int { return strings.Compare(a.Port.String(), b.Port.String()) })
 	byService := map[lb.Name][]*lb.Route{}
 	for i, r := range routes {
 		byService[r.Port.Service] = append(byService[r.Port.Service], &routes[i])
