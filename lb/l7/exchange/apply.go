@@ -14,8 +14,8 @@ import (
 	"causeway/lb/l7/balance"
 )
 
-// This file holds what the engines share in carrying out a plan. Methods that
-// say so accept a nil plan, which stands for a connection without a router.
+// This file holds the engines' shared code for carrying out a plan. Where noted,
+// methods accept a nil plan, which stands for a connection without a router.
 
 // Complete calls Await, if that is set.
 func (p *Plan) Complete(ctx context.Context, r Message) {

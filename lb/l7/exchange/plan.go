@@ -91,7 +91,7 @@ type Edit struct {
 	Name, Value string
 }
 
-// EditOp is what an [Edit] does.
+// EditOp is the operation of an [Edit].
 type EditOp uint8
 
 const (

@@ -6,7 +6,8 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// The chunked transfer coding (RFC 9112, 7.1) is checked byte by byte and passed on as it is.
+// The chunked transfer coding (RFC 9112, 7.1) is validated byte by byte and
+// forwarded unchanged.
 
 const (
 	maxExtension = 256     // bytes after a chunk's size
@@ -23,7 +24,7 @@ type chunkState uint8
 
 const (
 	chunkSize  chunkState = iota
-	chunkBlank            // behind the size; it is left out
+	chunkBlank            // whitespace after the size, which is dropped
 	chunkExtension
 	chunkSizeLF
 	chunkData
@@ -33,7 +34,8 @@ const (
 	chunkDone
 )
 
-// chunked is where one is in a chunked body. Its zero value is a body's beginning.
+// chunked is the parser state of a chunked body. The zero value is the start of
+// a body.
 type chunked struct {
 	state   chunkState
 	digits  int
@@ -41,9 +43,11 @@ type chunked struct {
 	left    int64 // of a chunk
 	data    int64 // bytes of data so far, without the coding
 	trailer []byte
-	// blanks may be behind a chunk's size (RFC 9112, 7.1.1). They are not passed on.
+	// blanks allows whitespace after a chunk's size (RFC 9112, 7.1.1). It is
+	// not forwarded.
 	blanks bool
-	// strip leaves out all but the data. What is left of what feed is given is moved to its beginning; kept is how much that is.
+	// strip removes the framing. feed moves the bytes to forward to the start
+	// of its input, and sets kept to their number.
 	strip bool
 	kept  int
 	// mirror, if set, gets the data.
@@ -55,7 +59,8 @@ type chunked struct {
 
 func (c *chunked) done() bool { return c.state == chunkDone }
 
-// feed checks the next bytes of a body, and returns how many of them belong to it: all, unless it ends before.
+// feed validates the next bytes, and returns how many belong to the body: all
+// of them, unless the body ends first.
 func (c *chunked) feed(p []byte) (n int, err *problem) {
 	c.kept = 0
 	for n < len(p) && c.state != chunkDone {
@@ -87,7 +92,7 @@ func (c *chunked) feed(p []byte) (n int, err *problem) {
 	return n, nil
 }
 
-// next takes one byte of the coding.
+// next consumes one byte of framing.
 func (c *chunked) next(b byte) *problem {
 	switch c.state {
 	case chunkSize:
@@ -186,7 +191,8 @@ func (c *chunked) nextOfTrailer(b byte) *problem {
 	return nil
 }
 
-// validTrailer: they are fields, and none that says how the message is framed or where it goes (RFC 9110, 6.5.1).
+// validTrailer reports whether t has valid fields, none of which affects
+// framing or routing (RFC 9110, 6.5.1).
 func validTrailer(t []byte, screen *exchange.Plan) bool {
 	var h head
 	h.reset(t)

@@ -8,7 +8,8 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// problem is why a message is refused: with which status a request is, and what its client is told. An answer's is 502 always.
+// problem is the reason for rejecting a message, with the status and text for a
+// request's client. An invalid response always results in 502.
 type problem struct {
 	status int
 	text   string
@@ -36,7 +37,7 @@ var (
 	longTarget     = &problem{http.StatusRequestURITooLong, "the request target is too long"}
 )
 
-// kind of a field, as far as a proxy has to do with it.
+// kind classifies the header fields that the proxy handles specially.
 type kind uint8
 
 const (
@@ -66,13 +67,14 @@ var kinds = []struct {
 	{"host", hostField}, {"x-forwarded-for", forwardedFor}, {"x-forwarded-proto", forwardedProto}, {"traceparent", traceParent}, {"expect", expectField},
 }
 
-// kindsByLength spares most fields all comparisons.
+// kindsByLength lets most fields skip all name comparisons.
 var kindsByLength [24][]struct {
 	name string
 	kind kind
 }
 
-// Tables of the bytes that may be in a token (RFC 9110, 5.6.2), in a field's value (5.5), in a request target and in a host (RFC 3986, 2.2 and 3.2.2).
+// Tables of the bytes that may be in a token (RFC 9110, 5.6.2), in a field's
+// value (5.5), in a request target and in a host (RFC 3986, 2.2 and 3.2.2).
 var isToken, isValue, isTarget, isHost [256]bool
 
 func init() {
@@ -84,7 +86,7 @@ func init() {
 		in := func(set string) bool { return bytes.IndexByte([]byte(set), byte(c)) >= 0 }
 		isToken[c] = alphanumeric || in("!#$%&'*+-.^_`|~")
 		isValue[c] = c >= ' ' && c != 0x7f || c == '\t'
-		isTarget[c] = c > ' ' && c != 0x7f && c != '#' // What is not ASCII is sent by curl, and passed on by nginx as well.
+		isTarget[c] = c > ' ' && c != 0x7f && c != '#' // curl sends non-ASCII bytes, and nginx forwards them too.
 		isHost[c] = alphanumeric || in("-._~%!$&'()*+,;=:[]")
 	}
 }
@@ -100,7 +102,7 @@ func kindOf(name []byte) kind {
 	return endToEnd
 }
 
-// equalFold compares with a word in lower case, of ASCII only.
+// equalFold compares b with a lower-case ASCII string, ignoring case.
 func equalFold(b []byte, lower string) bool {
 	if len(b) != len(lower) {
 		return false
@@ -116,21 +118,22 @@ func equalFold(b []byte, lower string) bool {
 	return true
 }
 
-// field is where a field lies in a head.
+// field holds the offsets of a header field in a head.
 type field struct {
 	start, nameEnd, value, valueEnd, end int
 	kind                                 kind
-	drop                                 bool // it is not passed on
+	drop                                 bool // not forwarded
 }
 
-// head is a message's start line and fields, parsed where they lie.
+// head is a message's start line and fields, parsed in place.
 type head struct {
-	raw    []byte // with the empty line at its end
-	size   int    // of the head as it was sent, if raw is mended
+	raw    []byte // includes the final empty line
+	size   int    // size as received, which differs if raw was repaired
 	answer bool
 	mended bool
-	// blankName: a field's name has a blank. All clients take that, but Python's takes the
-	// head to end there, and so the body to end with the connection.
+	// blankName means that a field name contains a space. All clients accept
+	// that, but Python's ends the headers there, and so reads the body until
+	// the connection closes.
 	blankName bool
 	line      int // where the start line begins
 	lineEnd   int // where the first field begins
@@ -140,12 +143,12 @@ type head struct {
 	method, target []byte // of a request
 	authority      []byte // of a target in absolute form; nil: it has none
 	host           []byte
-	status         int // of an answer
+	status         int // of a response
 
 	length  int64 // Content-Length; -1: none
 	chunked bool
 
-	closing, keepAlive bool // Connection says close, keep-alive
+	closing, keepAlive bool // Connection has close, keep-alive
 	upgrade            []byte
 	trace              []byte
 	expects            bool
@@ -154,13 +157,15 @@ type head struct {
 	connectionBytes    int
 	hosts              int
 	idle               []byte // Keep-Alive: how long the other side keeps an idle connection
-	upgradeAsked       bool   // Connection says upgrade
+	upgradeAsked       bool   // Connection has upgrade
 	bindsConnection    bool   // it has credentials that authenticate the connection
 }
 
 var headEnd = []byte("\r\n\r\n")
 
-// findHead returns where the head ends that b begins with, or 0 while it is not complete; seen bytes were looked at before. A head that can never end well is found early.
+// findHead returns the end of the header block at the start of b, or 0 if it is
+// incomplete. The first seen bytes have already been scanned. A bare LF fails
+// early.
 func findHead(b []byte, seen int) (int, *problem) {
 	if i := bytes.Index(b[max(seen-3, 0):], headEnd); i >= 0 {
 		return max(seen-3, 0) + i + len(headEnd), nil
@@ -186,7 +191,7 @@ func (h *head) reset(raw []byte) {
 func (h *head) parseRequest(raw []byte, maxFields int) *problem {
 	h.reset(raw)
 	if raw[0] == '\r' && raw[1] == '\n' && len(raw) > 4 {
-		h.line = 2 // One empty line before a request is forgiven (RFC 9112, 2.2).
+		h.line = 2 // Ignore one empty line before a request (RFC 9112, 2.2).
 	}
 	at := h.line
 	for isToken[raw[at]] {
@@ -240,7 +245,7 @@ func (h *head) parseVersion(at int) *problem {
 
 func digit(c byte) bool { return c >= '0' && c <= '9' }
 
-// parseAnswer parses a whole head of an answer, mended if it has to be.
+// parseAnswer parses a complete response head, repairing it if necessary.
 func (h *head) parseAnswer(raw []byte, maxFields int) *problem {
 	h.reset(raw)
 	h.answer = true
@@ -276,7 +281,8 @@ func (h *head) parseAnswerFields(maxFields int) *problem {
 	return h.parseFields(maxFields)
 }
 
-// parseFields parses from lineEnd on. The head ends with an empty line, so that every loop ends at a CR.
+// parseFields parses from lineEnd on. The head ends with an empty line, so that
+// every loop ends at a CR.
 func (h *head) parseFields(maxFields int) *problem {
 	b, at := h.raw, h.lineEnd
 	for b[at] != '\r' {
@@ -332,7 +338,7 @@ func (h *head) parseFields(maxFields int) *problem {
 	return nil
 }
 
-// know takes what a proxy needs of a field.
+// know records a field that the proxy handles specially.
 func (h *head) know(f *field) *problem {
 	value := h.raw[f.value:f.valueEnd]
 	switch f.kind {
@@ -356,7 +362,7 @@ func (h *head) know(f *field) *problem {
 		if h.length < 0 {
 			return h.parseLength(value)
 		}
-		// An answer may say the same twice (RFC 9112, 6.3), its client is told once.
+		// A response may repeat the same length (RFC 9112, 6.3). Forward it once.
 		if !h.answer || !bytes.Equal(value, h.find("content-length")) {
 			return badLength
 		}
@@ -436,7 +442,8 @@ func (h *head) connection(value []byte) *problem {
 	return nil
 }
 
-// dropLength of a chunked answer: a proxy has to take it out (RFC 9112, 6.3).
+// dropLength removes Content-Length from a chunked response, as a proxy must
+// (RFC 9112, 6.3).
 func (h *head) dropLength() {
 	h.length = -1
 	for i := range h.fields {
@@ -446,7 +453,8 @@ func (h *head) dropLength() {
 	}
 }
 
-// dropNamed drops the fields that Connection names, but for those which say where a message goes and ends: nobody may have those taken away.
+// dropNamed drops the fields that Connection names, except those that route or
+// frame the message, which a peer must not be able to remove.
 func (h *head) dropNamed() {
 	for i := range h.fields {
 		f := &h.fields[i]
@@ -463,7 +471,7 @@ func (h *head) dropNamed() {
 	}
 }
 
-// hasOption: list has the option, in whatever case.
+// hasOption reports whether a comma-separated list contains option, ignoring case.
 func hasOption(list, option []byte) bool {
 	for len(list) > 0 {
 		o := list
@@ -497,7 +505,7 @@ func (h *head) checkTarget() *problem {
 		if len(h.authority) == 0 || !validHost(h.authority) {
 			return badHost
 		}
-		h.host = h.authority // What the Host field says is of no account then (RFC 9112, 3.2.2).
+		h.host = h.authority // It overrides the Host field (RFC 9112, 3.2.2).
 	}
 	return nil
 }
@@ -507,7 +515,8 @@ func validHost(host []byte) bool { return all(host, &isHost) }
 var rootTarget = []byte("/")
 var starTarget = []byte("*")
 
-// splitAbsolute splits a target in absolute form, so that the backend is sent one in origin form.
+// splitAbsolute splits a target in absolute form, so that the backend is sent
+// one in origin form.
 func (h *head) splitAbsolute() *problem {
 	scheme, rest, found := bytes.Cut(h.target, []byte("://"))
 	if !found || !equalFold(scheme, "http") && !equalFold(scheme, "https") {

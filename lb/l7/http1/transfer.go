@@ -10,26 +10,26 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// transfer is a request with its answer. It and its buffers are shared by all connections.
+// transfer is a request and its response. Transfers and their buffers are pooled.
 type transfer struct {
 	c        *conn
 	in       *buffer // from the client
 	out      *buffer // to a backend, then to the client
 	answer   *buffer // from a backend
-	seen     int     // bytes of in that have no head's end
+	seen     int     // bytes of in already scanned for the end of the headers
 	waited   bool    // the rest of a short body was waited for
 	req, ans head
 
-	whole  bool // the request's body is in out, so that it can be sent again
-	taken  int  // bytes of in that are the request's
+	whole  bool // out has the whole request body, so it can be resent
+	taken  int  // bytes of in that belong to the request
 	coding chunked
 	up     *upload
 
-	replayed  int    // bytes of the body that earlier tries have appended to out
-	pipelined []byte // what those tries read beyond the body
+	replayed  int    // body bytes that earlier attempts appended to out
+	pipelined []byte // bytes that those attempts read beyond the body
 	continued bool   // the client has been sent 100 Continue
 
-	down    chunked // of the answer's body
+	down    chunked // parses the response body
 	left    int64
 	toEnd   bool
 	strip   bool
@@ -49,7 +49,7 @@ type transfer struct {
 	attemptLimit time.Time     // of this attempt, including the response body
 	try          time.Duration // how long an attempt may wait for the response
 	refusals     int           // attempts that an HTTP/2 backend has not processed
-	quiet        time.Duration // how long nothing may move; 0: for ever
+	quiet        time.Duration // idle timeout; 0 means none
 	query        balance.Query
 	tried        [4]*balance.Endpoint
 	next         *balance.Endpoint // picked already
@@ -67,7 +67,7 @@ func (c *conn) begin() *transfer {
 	return x
 }
 
-// clear makes x ready for the connection's next request; its bytes stay.
+// clear resets x for the connection's next request, keeping its buffered input.
 func (x *transfer) clear() {
 	x.out.release()
 	x.answer.release()
@@ -87,7 +87,7 @@ func (x *transfer) release() {
 	transfers.Put(x)
 }
 
-// exchange serves a request whose head is there.
+// exchange serves a request whose headers have been parsed.
 func (c *conn) exchange() {
 	x := c.x
 	x.fill()
@@ -102,7 +102,7 @@ func (c *conn) exchange() {
 	x.end()
 }
 
-// fill the record with what the head says.
+// fill initializes the record and the query from the request's headers.
 func (x *transfer) fill() {
 	r, h := &x.record, &x.req
 	r.Protocol, r.Client, r.GRPC = exchange.HTTP1, x.c.client, -1
@@ -123,7 +123,7 @@ func (x *transfer) Path() []byte   { return x.req.target }
 
 func (x *transfer) Field(name string) []byte { return x.req.joined(name) }
 
-// hash what the route has hashed.
+// hash sets the query's hash from the route's header or cookie.
 func (x *transfer) hash() {
 	name, cookie := x.record.Port.HashKey()
 	var value []byte
@@ -139,7 +139,8 @@ func (x *transfer) hash() {
 	}
 }
 
-// run sends the request to a backend, to others if that is in vain and may be repeated, and passes an answer on.
+// run sends the request to a backend, retries where allowed, and forwards the
+// response.
 func (x *transfer) run() {
 	c, port := x.c, x.record.Port
 	options := &port.Route().Options
@@ -198,12 +199,12 @@ func (x *transfer) run() {
 		if !again {
 			return
 		}
-		// A kept connection that was closed says that its like may be, too.
+		// If one pooled connection was stale, the others may be too.
 		fresh = fresh || stale
 	}
 }
 
-// giveUp answers why there is no backend to turn to.
+// giveUp responds with the last failure when no backend is left.
 func (x *transfer) giveUp() {
 	f := x.failed
 	if f == nil {
@@ -218,7 +219,7 @@ func (x *transfer) deadline() time.Time { return sooner(x.limit, x.attemptLimit)
 // passed reports whether a deadline, which may be zero, has passed.
 func passed(deadline time.Time) bool { return !deadline.IsZero() && !time.Now().Before(deadline) }
 
-// longestWait is for a connection to a backend that has all that it may have.
+// longestWait limits the wait for a backend that is at its connection limit.
 const longestWait = 5 * time.Minute
 
 func (x *transfer) waitLimit(try time.Duration) time.Time {
@@ -228,7 +229,8 @@ func (x *transfer) waitLimit(try time.Duration) time.Time {
 	return sooner(x.deadline(), time.Now().Add(try))
 }
 
-// armTry bounds the wait for an answer. While the request's body is under way, it is bounded only to move.
+// armTry sets the deadline for the response. While the request body is still
+// being sent, the idle timeout applies instead of try.
 func (x *transfer) armTry(try time.Duration) {
 	if !x.whole {
 		x.armBody(boundBoth)
@@ -241,7 +243,7 @@ func (x *transfer) armTry(try time.Duration) {
 	x.c.arm(at, boundTry)
 }
 
-// end records the request, and makes way for the next.
+// end records the request and prepares for the next.
 func (x *transfer) end() {
 	c := x.c
 	rest := x.stopUpload()

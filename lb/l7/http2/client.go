@@ -14,7 +14,7 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// client is a client's connection.
+// client is an HTTP/2 connection from a client.
 type client struct {
 	conn
 	ctx     context.Context
@@ -24,15 +24,15 @@ type client struct {
 
 	pin atomic.Pointer[exchange.Pin] // set once, before the first private stream
 
-	// Of the reader.
+	// Owned by the reader.
 	last      uint32
 	resets    float64 // the level of countReset's bucket
 	lastReset time.Time
-	cutOff    []uint32 // the last streams that were ended by us, on which the client may still send
+	cutOff    []uint32 // streams that we reset recently, on which the client may still send
 	cutAt     int
 	cutUpTo   uint32 // the highest stream that no longer fits in cutOff
 
-	// Of the sweeper.
+	// Owned by the sweeper.
 	advertised int // the stream limit last sent
 	memory     int // bytes held for it at the last sweep
 
@@ -41,13 +41,13 @@ type client struct {
 	offered      int // the highest stream limit sent
 	spareStreams []*stream
 	served       bool      // its port has had a backend
-	resting      bool      // its reader is to return
-	rested       bool      // it has
-	leaving      int       // 0 no, 1 it was told, 2 the last stream is settled
-	turned       time.Time // when it was told; before that, when its reader was last called again
-	replied      int       // streams answered, which the reader takes
-	wide         int       // what its streams' backends may send beyond the usual window, in bytes
-	wont         int       // the most that one of them had of that
+	resting      bool      // its reader should return
+	rested       bool      // its reader has returned
+	leaving      int       // 0: open, 1: first GOAWAY sent, 2: final GOAWAY sent
+	turned       time.Time // time of the first GOAWAY, or else of the reader's last resumption
+	replied      int       // completed streams, consumed by countReset
+	wide         int       // extra window granted to its streams' backends, in bytes
+	wont         int       // largest extra window of any one stream
 }
 
 func readPreface(env *exchange.Env, x *exchange.Client) error {
@@ -86,7 +86,8 @@ func newClient(ctx context.Context, env *exchange.Env, x *exchange.Client) *clie
 	return c
 }
 
-// streamWindow is what may be sent on a stream before it was passed on. It is no less than what a peer may send before it knows.
+// streamWindow returns the bytes that a stream may buffer. It is at least the
+// default window, which a peer may use before it receives our SETTINGS.
 func streamWindow(l *exchange.Limits) int { return max(defaultWindow, l.Buffer) }
 
 func (c *client) greet() {
@@ -147,7 +148,7 @@ func (c *client) headers(b *batch, id uint32, last bool, fields []hpack.HeaderFi
 	s, route := c.newStream(fields)
 	s.id, s.clientEnd, s.headerSize = id, last, c.listSize
 	defer s.mu.Unlock()
-	s.done = true // for whoever remembers its previous use, until it is admitted
+	s.done = true // until admitted, for stale references from its previous use
 	if !s.parse() && !tooLarge {
 		return c.refuse(b, id, codeProtocol)
 	}
@@ -169,8 +170,8 @@ func (c *client) headers(b *batch, id uint32, last bool, fields []hpack.HeaderFi
 	return nil
 }
 
-// ignore leaves a stream alone that was begun when the client could not yet know that
-// the connection ends. The client learns it from GOAWAY, and begins it elsewhere.
+// ignore drops a stream that the client opened before it received our GOAWAY.
+// The GOAWAY makes the client retry it on another connection.
 func (c *client) ignore(id uint32) *fault {
 	c.mu.Lock()
 	c.forgetOpen(id)
@@ -178,7 +179,9 @@ func (c *client) ignore(id uint32) *fault {
 	return c.chat()
 }
 
-// over gives the client its place back as the answer's last frame goes into the output: it may begin another stream as soon as it reads that. The locks of s and c are held.
+// over frees the stream's slot as the response's last frame is queued, because
+// the client may open another stream as soon as it reads that frame. s.mu and
+// c.mu must be held.
 func (c *client) over(s *stream) {
 	c.replied++
 	if s.clientEnd || s.gaveUp {
@@ -188,7 +191,7 @@ func (c *client) over(s *stream) {
 	}
 }
 
-// abort resets a stream, and gives its place back. mu is held.
+// abort resets a stream and frees its slot. c.mu must be held.
 func (c *client) abort(id uint32, why code) {
 	if !c.dead {
 		c.out.buf = appendReset(c.out.buf, id, why)
@@ -196,7 +199,8 @@ func (c *client) abort(id uint32, why code) {
 	c.forgetOpen(id)
 }
 
-// forgetOpen gives the place of a stream back on which the client may still send. mu is held.
+// forgetOpen frees the slot of a stream on which the client may still send.
+// c.mu must be held.
 func (c *client) forgetOpen(id uint32) {
 	if len(c.cutOff) < mostCutOff {
 		c.cutOff = append(c.cutOff, id)
@@ -215,7 +219,7 @@ func (c *client) cutStream(b *batch, id uint32, why code) {
 	b.touch(&c.conn)
 }
 
-// refuse resets a stream that was never begun.
+// refuse resets a stream that was never admitted.
 func (c *client) refuse(b *batch, id uint32, why code) *fault {
 	c.cutStream(b, id, why)
 	return c.countReset(b)
@@ -225,7 +229,7 @@ func (c *client) refuse(b *batch, id uint32, why code) *fault {
 // on any older stream are ignored too.
 const mostCutOff = 1024
 
-// wasCut tells whether the client may not yet know that the stream is over.
+// wasCut reports whether the client may not know yet that the stream was reset.
 func (c *client) wasCut(id uint32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -270,12 +274,12 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 	bad := codeNone
 	s.got += int64(len(data))
 	if last && s.committed && s.got < s.length {
-		// With an answer there, the client has given up the rest, as curl does. The
-		// backend must not take what it has for all.
+		// The client has seen a response and abandoned the upload, as curl
+		// does. The backend must not take the partial body as complete.
 		s.gaveUp, last = true, false
 	}
 	switch {
-	case s.clientEnd: // also if the answer has ended just now
+	case s.clientEnd: // even if the response has just ended
 		bad = codeClosed
 	case s.done:
 		s.mu.Unlock()
@@ -320,8 +324,8 @@ func (c *client) reset(b *batch, id uint32, _ code) *fault {
 	return c.countReset(b)
 }
 
-// early tells whether a stream is too young, and has nothing of an answer yet, to be
-// given up by a client that meant it. A call with a short deadline ages faster.
+// early reports whether a stream has no response yet and is too young for a
+// legitimate cancellation. A short deadline lowers the threshold.
 func (s *stream) early(now time.Time) bool {
 	age := time.Second
 	if s.timeout > 0 {
@@ -338,7 +342,7 @@ func (c *client) faulty(b *batch, s *stream, id uint32, why code) *fault {
 	return c.countReset(b)
 }
 
-// ended cleans up when the connection is no more.
+// ended cleans up after the connection has closed.
 func (c *client) ended(err error) {
 	var b batch
 	for _, s := range c.die() {
@@ -352,7 +356,8 @@ func (c *client) ended(err error) {
 	}
 	var f *fault
 	if errors.As(err, &f) {
-		// What the client has sent meanwhile is read for a while, as a reset would keep it from reading why it was cut.
+		// Drain the client's input briefly. Closing with unread data would send
+		// a TCP reset, and the client could lose the GOAWAY.
 		c.socket.SetReadDeadline(time.Now().Add(time.Second))
 		io.CopyN(io.Discard, c.socket, 1<<20) //nolint:errcheck // It is closed anyway.
 	}

@@ -12,7 +12,8 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// nameByte tells which bytes a field's name may have: those of a token, but no upper case (RFC 9113, 8.2.1).
+// nameByte marks the bytes allowed in a field name: token characters except
+// upper case (RFC 9113, 8.2.1).
 var nameByte = func() (t [256]bool) {
 	for _, c := range "!#$%&'*+-.^_`|~0123456789abcdefghijklmnopqrstuvwxyz" {
 		t[c] = true
@@ -59,7 +60,8 @@ func validTrailers(fields []hpack.HeaderField) bool {
 	return true
 }
 
-// parse looks at a request's fields, and tells whether they are well-formed (RFC 9113, 8.3.1).
+// parse reads a request's fields, and reports whether they are well-formed (RFC
+// 9113, 8.3.1).
 func (s *stream) parse() bool {
 	s.length = -1
 	s.forwarded, s.proto = -1, false
@@ -124,7 +126,7 @@ func (s *stream) parse() bool {
 	return s.method != "" && s.scheme != "" && s.path != "" && (s.path[0] == '/' || s.path == "*" && s.method == "OPTIONS")
 }
 
-// hash what the route has hashed.
+// hash sets the query's hash from the route's header or cookie.
 func (s *stream) hash() {
 	header, cookie := s.record.Port.HashKey()
 	if header == "" && cookie == "" || s.query.Sticky {
@@ -168,7 +170,7 @@ func (s *stream) Field(name string) (value []byte) {
 	return value
 }
 
-// forward adds what a proxy has to say.
+// forward adds the X-Forwarded headers.
 func (s *stream) forward() {
 	if s.c.x.Server != nil {
 		return
@@ -188,7 +190,8 @@ func isGRPC(t string) bool {
 	return len(t) >= len(g) && t[:len(g)] == g && (len(t) == len(g) || t[len(g)] == '+' || t[len(g)] == ';')
 }
 
-// parseTimeout of gRPC over HTTP/2: up to 8 digits and a unit. 0: none.
+// parseTimeout parses a grpc-timeout value: up to 8 digits and a unit. 0 means
+// no timeout.
 func parseTimeout(v string) time.Duration {
 	if len(v) < 2 || len(v) > 9 {
 		return 0
@@ -222,7 +225,7 @@ func cookieValue(header, name string) (string, bool) {
 	return "", false
 }
 
-// parseAnswer returns the status of an answer's head; 0: it is not well-formed.
+// parseAnswer parses response headers. status is 0 if they are malformed.
 func parseAnswer(fields []hpack.HeaderField) (status int, length int64, grpc int) {
 	length, grpc = -1, -1
 	for i := range fields {

@@ -24,7 +24,7 @@ var (
 	tlsFailed    = &failure{503, 14, exchange.ErrHandshake.Error(), codeInternal}
 )
 
-// route is what a stream has only if its client has a router.
+// route is the extra state of a stream whose client has a router.
 type route struct {
 	plan     exchange.Plan
 	timeouts exchange.Timeouts

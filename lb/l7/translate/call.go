@@ -20,7 +20,7 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// call is a request with its answer.
+// call is a request and its response.
 type call struct {
 	env    *exchange.Env
 	client *exchange.Client
@@ -30,7 +30,7 @@ type call struct {
 
 	pin      *exchange.Pin // nil: it uses shared connections
 	grpc     bool
-	http2    bool    // what the backends speak
+	http2    bool    // the backends speak HTTP/2
 	body     *source // nil: there is none
 	quiet    *quiet
 	record   exchange.Record
@@ -38,12 +38,12 @@ type call struct {
 	redial   exchange.Redial
 	pushback time.Duration // the delay that a gRPC server asked for before a retry
 
-	sent      atomic.Bool // the head, of this try
-	again     int         // retries that were taken from the budget
-	refusals  int         // tries that backends have not begun to work on
-	cutOff    bool        // the answer can't be finished
-	informing sync.Mutex  // for whoever writes to w before that
-	informed  bool        // nobody may inform any more
+	sent      atomic.Bool // this attempt's headers were sent
+	again     int         // retries taken from the budget
+	refusals  int         // attempts that backends refused unprocessed
+	cutOff    bool        // the response cannot be completed
+	informing sync.Mutex  // guards writes to w before the final response
+	informed  bool        // no more 1xx responses may be sent
 }
 
 // Method implements [exchange.Request].
@@ -75,7 +75,7 @@ func (c *call) serve() {
 	case c.r.ProtoMajor == 2:
 		c.record.Protocol = exchange.HTTP2
 	default:
-		_ = http.NewResponseController(c.w).EnableFullDuplex() // An answer may begin while the body is sent.
+		_ = http.NewResponseController(c.w).EnableFullDuplex() // The response may start during the upload.
 	}
 	c.expectStatus()
 	c.env.Observer.Begin(port, c.record.Protocol)
@@ -130,7 +130,7 @@ func (c *call) protocol() exchange.Protocol {
 	return exchange.HTTP2
 }
 
-// speaksHTTP2 tells what a port's backends are spoken to.
+// speaksHTTP2 reports whether to use HTTP/2 to a port's backends.
 func speaksHTTP2(app lb.AppProtocol, r *http.Request) bool {
 	switch app {
 	case lb.AppHTTP2:
@@ -146,7 +146,7 @@ func isGRPC(contentType string) bool {
 	return ok && (rest == "" || rest[0] == '+' || rest[0] == ';')
 }
 
-// hash what the route has hashed.
+// hash sets the query's hash from the route's header or cookie.
 func (c *call) hash() {
 	header, cookie := c.record.Port.HashKey()
 	var value []byte
@@ -174,8 +174,9 @@ func (c *call) deadline(ctx context.Context) (context.Context, context.CancelFun
 	return context.WithTimeoutCause(ctx, limit, tooLate)
 }
 
-// grpcTimeout reads up to 8 digits and a unit
-// (https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md). 0: there is none.
+// grpcTimeout parses up to 8 digits and a unit
+// (https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md). 0 means no
+// timeout.
 func grpcTimeout(s string) time.Duration {
 	if len(s) < 2 || len(s) > 9 {
 		return 0
@@ -188,8 +189,7 @@ func grpcTimeout(s string) time.Duration {
 	return max(time.Duration(n)*unit, 1)
 }
 
-// run sends the request to a backend, and to others as long as that is in vain and
-// may be repeated.
+// run sends the request to a backend, and retries on others where allowed.
 func (c *call) run(ctx context.Context) {
 	var failed *failure
 	for {
@@ -214,8 +214,8 @@ func (c *call) run(ctx context.Context) {
 	}
 }
 
-// try asks one backend. If the request is to be sent to another it returns why;
-// otherwise the client has its answer.
+// try makes one attempt. It returns the failure if the request should be
+// retried, and nil once the client has its response.
 func (c *call) try(overall context.Context, e *balance.Endpoint) *failure {
 	e.Begin()
 	outcome := balance.Failure
@@ -266,11 +266,11 @@ func (c *call) try(overall context.Context, e *balance.Endpoint) *failure {
 	return nil
 }
 
-// lookEvery is how often it is seen whether a backend's node was found dead.
+// lookEvery is the interval between checks for a dead backend node.
 const lookEvery = 100 * time.Millisecond
 
-// boundTry gives the try up when its time is over, or when its backend's node is
-// found dead and another can be asked.
+// boundTry cancels the attempt when it times out, or when the backend's node
+// dies and the request is idempotent.
 func (c *call) boundTry(e *balance.Endpoint, cancel context.CancelCauseFunc) (stop func()) {
 	limit := c.record.Port.Route().Options.TryTimeout
 	sure := c.idempotent() && !exchange.NodeDown(e)
@@ -288,7 +288,7 @@ func (c *call) boundTry(e *balance.Endpoint, cancel context.CancelCauseFunc) (st
 				return
 			case <-late:
 				if !c.body.ended() {
-					late = time.After(limit) // It counts from the request's end.
+					late = time.After(limit) // The timeout starts at the end of the request.
 					continue
 				}
 				cancel(tooLate)
@@ -305,7 +305,7 @@ func (c *call) boundTry(e *balance.Endpoint, cancel context.CancelCauseFunc) (st
 	return func() { answered <- struct{}{} }
 }
 
-// ask sends the request and waits for the head of the answer.
+// ask sends the request and waits for the response headers.
 func (c *call) ask(ctx context.Context, e *balance.Endpoint) (*http.Response, error) {
 	pod := c.client.Who()
 	backend, err := c.pool(e).take(ctx, c.env, e, pod, connKind{identity: pod.Identity, protocol: c.protocol()})
@@ -317,11 +317,11 @@ func (c *call) ask(ctx context.Context, e *balance.Endpoint) (*http.Response, er
 	return backend.RoundTrip(c.request(ctx, e).WithContext(httptrace.WithClientTrace(ctx, trace)))
 }
 
-// inform passes a 1xx on.
+// inform forwards a 1xx response.
 func (c *call) inform(status int, fields textproto.MIMEHeader) error {
 	c.informing.Lock()
 	defer c.informing.Unlock()
-	// A 100 is said when the body is read. HTTP/1.0 knows none of them.
+	// askForBody sends the 100. HTTP/1.0 has no 1xx responses.
 	if c.informed || status == http.StatusContinue || !c.r.ProtoAtLeast(1, 1) {
 		return nil
 	}
@@ -335,8 +335,8 @@ func (c *call) inform(status int, fields textproto.MIMEHeader) error {
 	return nil
 }
 
-// askForBody says 100. The server would do so by itself when the body is read, but
-// maybe in the middle of what inform writes.
+// askForBody sends 100 Continue. net/http would do so when the body is read,
+// but that could interleave with inform's output.
 func (c *call) askForBody() {
 	c.informing.Lock()
 	defer c.informing.Unlock()
@@ -346,14 +346,14 @@ func (c *call) askForBody() {
 	}
 }
 
-// settle has the answer's head follow: what informs comes before it.
+// settle stops 1xx responses, so that the final headers can be written.
 func (c *call) settle() {
 	c.informing.Lock()
 	defer c.informing.Unlock()
 	c.informed = true
 }
 
-// end makes the record, and cuts an answer that can't be finished.
+// end records the request, and aborts a response that cannot be completed.
 func (c *call) end() {
 	c.record.Took = time.Since(c.record.Began)
 	c.record.In = c.body.count()
@@ -363,13 +363,13 @@ func (c *call) end() {
 		if http1 {
 			c.conn.cut()
 		}
-		panic(http.ErrAbortHandler) // What was passed on must not look whole.
+		panic(http.ErrAbortHandler) // The partial response must not look complete.
 	case http1 && !c.body.ended():
 		c.conn.stopReading()
 	}
 }
 
-// fail answers in the proxy's own name.
+// fail sends a proxy-generated response.
 func (c *call) fail(f *failure) {
 	c.settle()
 	c.record.Local = f.text
