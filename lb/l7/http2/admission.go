@@ -30,7 +30,7 @@ func (c *client) admit(b *batch, open, memory int) {
 		return
 	}
 	c.advertised = limit
-	c.say(b, func(o []byte) []byte {
+	c.queueControlFrame(b, func(o []byte) []byte {
 		c.offered = max(c.offered, limit)
 		return appendSettings(o, settingStreams, uint32(limit))
 	})

@@ -19,7 +19,7 @@ import (
 // TestBusyConnectionsLast sends more of the frames that come with messages than a
 // flood may have of them. gRPC's client and server send a PING for each message here.
 func TestBusyConnectionsLast(t *testing.T) {
-	const messages = chatterMost * 3 / 2
+	const messages = maxOverhead * 3 / 2
 	t.Run("one message at a time", func(t *testing.T) {
 		p := newProxy(t, nil, echoServer(t, nil))
 		s, err := p.dial().NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, "/test.Echo/Talk")

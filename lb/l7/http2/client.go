@@ -100,7 +100,7 @@ func (c *client) greet() {
 		pairs = append(pairs, settingHeaderList, uint32(l.HeaderBytes))
 	}
 	var b batch
-	c.say(&b, func(o []byte) []byte { return appendWindow(appendSettings(o, pairs...), 0, connWindow-defaultWindow) })
+	c.queueControlFrame(&b, func(o []byte) []byte { return appendWindow(appendSettings(o, pairs...), 0, connWindow-defaultWindow) })
 	b.flush()
 }
 
@@ -176,7 +176,7 @@ func (c *client) ignore(id uint32) *fault {
 	c.mu.Lock()
 	c.forgetOpen(id)
 	c.mu.Unlock()
-	return c.chat()
+	return c.countOverhead()
 }
 
 // over frees the stream's slot as the response's last frame is queued, because
@@ -312,7 +312,7 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 func (c *client) reset(b *batch, id uint32, _ code) *fault {
 	s := c.find(id)
 	if s == nil {
-		return c.attend()
+		return c.spendCredit()
 	}
 	s.mu.Lock()
 	early := s.early(time.Now())

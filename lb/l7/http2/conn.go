@@ -76,7 +76,7 @@ type conn struct {
 	greeted                                bool // the peer's SETTINGS have arrived
 	pinged                                 bool // the last read had a PING
 	spoken                                 bool // the last read had HEADERS or DATA
-	chatter                                int
+	overheadFrames                         int
 	since                                  time.Time
 	began                                  time.Time    // when our SETTINGS were sent
 	credit                                 int          // control frames earned by messages, which are not overhead
@@ -103,7 +103,7 @@ type conn struct {
 	window    int64  // connection-level send window
 	initial   int64  // the peer's initial stream window
 	frameSize int
-	messages  int                  // HEADERS and DATA frames sent since the last attend
+	messages  int                  // HEADERS and DATA frames sent since the last spendCredit
 	most      int                  // the peer's limit on concurrent streams
 	blocked   map[*stream]struct{} // waiting for the connection window, or for room in out
 	longWait  bool                 // one of them has a large header block, which needs no window
@@ -456,8 +456,8 @@ func (c *conn) wait(s *stream) {
 	c.blocked[s] = struct{}{}
 }
 
-// say appends a control frame to the output.
-func (c *conn) say(b *batch, frame func([]byte) []byte) {
+// queueControlFrame appends a control frame to the output.
+func (c *conn) queueControlFrame(b *batch, frame func([]byte) []byte) {
 	c.mu.Lock()
 	if !c.dead {
 		c.out.buf = frame(c.out.buf)

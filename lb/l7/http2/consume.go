@@ -48,11 +48,11 @@ func (c *conn) frame(b *batch, kind, flags byte, id uint32, p []byte) *fault {
 		case id == 0:
 			return &fault{codeProtocol, "PRIORITY of stream 0"}
 		case len(p) != 5:
-			c.say(b, func(o []byte) []byte { return appendReset(o, id, codeFrameSize) })
+			c.queueControlFrame(b, func(o []byte) []byte { return appendReset(o, id, codeFrameSize) })
 		case binary.BigEndian.Uint32(p)&lastStreamID == id:
-			c.say(b, func(o []byte) []byte { return appendReset(o, id, codeProtocol) })
+			c.queueControlFrame(b, func(o []byte) []byte { return appendReset(o, id, codeProtocol) })
 		}
-		return c.attend()
+		return c.spendCredit()
 	case frameReset:
 		switch {
 		case len(p) != 4:
@@ -80,7 +80,7 @@ func (c *conn) frame(b *batch, kind, flags byte, id uint32, p []byte) *fault {
 		default:
 			c.acknowledge(p)
 		}
-		return c.attend()
+		return c.spendCredit()
 	case frameGoAway:
 		switch {
 		case id != 0:
@@ -89,11 +89,11 @@ func (c *conn) frame(b *batch, kind, flags byte, id uint32, p []byte) *fault {
 			return &fault{codeFrameSize, "GOAWAY of a wrong length"}
 		}
 		c.end.goAway(b, binary.BigEndian.Uint32(p)&lastStreamID, code(binary.BigEndian.Uint32(p[4:])))
-		return c.chat()
+		return c.countOverhead()
 	case frameWindow:
 		return c.onWindow(b, id, p)
 	}
-	return c.chat()
+	return c.countOverhead()
 }
 
 // acknowledge queues a PING ack. It is flushed immediately, unless the PING
@@ -112,21 +112,21 @@ func (c *conn) acknowledge(ping []byte) {
 }
 
 const (
-	// A peer may send chatterMost overhead frames per chatterTime.
-	chatterMost = 10_000
-	chatterTime = 10 * time.Second
-	// attendants is the number of control frames allowed per message before
-	// they count as overhead. Real peers send one or two.
-	attendants = 4
+	// A peer may send maxOverhead overhead frames per overheadInterval.
+	maxOverhead      = 10_000
+	overheadInterval = 10 * time.Second
+	// creditPerMessage is the number of control frames allowed per message
+	// before they count as overhead. Real peers send one or two.
+	creditPerMessage = 4
 )
 
-// attend counts a control frame that normally accompanies messages, as overhead
-// once the credit is used up. gRPC peers send one PING per RTT while receiving
-// data, and any peer may send WINDOW_UPDATE or RST_STREAM for a stream that has
-// just ended (RFC 9113, 5.1).
-func (c *conn) attend() *fault {
+// spendCredit counts a control frame that normally accompanies messages, as
+// overhead once the credit is used up. gRPC peers send one PING per RTT while
+// receiving data, and any peer may send WINDOW_UPDATE or RST_STREAM for a
+// stream that has just ended (RFC 9113, 5.1).
+func (c *conn) spendCredit() *fault {
 	c.mu.Lock()
-	c.credit = min(c.credit+c.messages*attendants, chatterMost)
+	c.credit = min(c.credit+c.messages*creditPerMessage, maxOverhead)
 	c.messages = 0
 	full := len(c.out.buf) > outMost
 	c.mu.Unlock()
@@ -134,14 +134,15 @@ func (c *conn) attend() *fault {
 		c.credit--
 		return nil
 	}
-	return c.chat()
+	return c.countOverhead()
 }
 
-// chat counts a frame that costs work but makes no progress, and fails on a flood.
-func (c *conn) chat() *fault {
-	if c.chatter++; c.chatter > chatterMost {
-		if now := time.Now(); now.Sub(c.since) > chatterTime {
-			c.since, c.chatter = now, 0
+// countOverhead counts a frame that costs work but makes no progress, and fails
+// on a flood.
+func (c *conn) countOverhead() *fault {
+	if c.overheadFrames++; c.overheadFrames > maxOverhead {
+		if now := time.Now(); now.Sub(c.since) > overheadInterval {
+			c.since, c.overheadFrames = now, 0
 		} else {
 			return &fault{codeCalm, "too many frames that make no progress"}
 		}
@@ -165,7 +166,7 @@ func (c *conn) onData(b *batch, flags byte, id uint32, p []byte) *fault {
 	}
 	if c.unreturned += len(p); c.unreturned >= connWindow/4 {
 		n := c.unreturned
-		c.say(b, func(o []byte) []byte { return appendWindow(o, 0, n) })
+		c.queueControlFrame(b, func(o []byte) []byte { return appendWindow(o, 0, n) })
 		c.available, c.unreturned = c.available+n, 0
 	}
 	data, f := unpad(flags, p)
@@ -174,11 +175,11 @@ func (c *conn) onData(b *batch, flags byte, id uint32, p []byte) *fault {
 	}
 	last := flags&flagEndStream != 0
 	if len(data) == 0 && !last {
-		if f := c.attend(); f != nil {
+		if f := c.spendCredit(); f != nil {
 			return f
 		}
 	} else {
-		c.credit += attendants
+		c.credit += creditPerMessage
 	}
 	return c.end.data(b, id, last, data, len(p)-len(data))
 }
@@ -227,7 +228,7 @@ func (c *conn) addBlock(b *batch, p []byte, whole bool) *fault {
 	if c.frames > 1 {
 		c.headBegan.Store(0)
 	}
-	c.credit += attendants
+	c.credit += creditPerMessage
 	c.spoken = true
 	id := c.blockID
 	c.blockID = 0
@@ -272,7 +273,7 @@ func (c *conn) onSettings(b *batch, flags byte, id uint32, p []byte) *fault {
 		if c.trip.Load() == 0 {
 			c.trip.Store(int64(time.Since(c.began)))
 		}
-		return c.chat()
+		return c.countOverhead()
 	}
 	c.greeted = true
 	window := c.initial // Only the reader changes it.
@@ -291,13 +292,13 @@ func (c *conn) onSettings(b *batch, flags byte, id uint32, p []byte) *fault {
 	if f := c.setInitial(b, min(window, c.initial)); f != nil {
 		return f
 	}
-	c.say(b, func(o []byte) []byte { return appendHead(o, 0, frameSettings, flagAck, 0) })
+	c.queueControlFrame(b, func(o []byte) []byte { return appendHead(o, 0, frameSettings, flagAck, 0) })
 	if f := c.setInitial(b, window); f != nil {
 		return f
 	}
 	c.resume(b)
 	c.end.settled(b)
-	return c.chat()
+	return c.countOverhead()
 }
 
 // set validates a setting and applies it, except for the initial window.
@@ -358,7 +359,7 @@ func (c *conn) onWindow(b *batch, id uint32, p []byte) *fault {
 		s := c.streams[id]
 		c.mu.Unlock()
 		if s == nil {
-			return c.attend()
+			return c.spendCredit()
 		}
 		if n == 0 {
 			return c.end.faulty(b, s, id, codeProtocol)

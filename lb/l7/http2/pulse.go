@@ -64,13 +64,13 @@ func (u *upstream) watch(b *batch, now time.Time, next uint32, waits, gone bool)
 		if p.pings == 0 || p.pings < pingsMost && next != p.upTo || now.Sub(p.pinged) > pingsApart {
 			p.pings++
 			p.asked, p.pinged, p.upTo = now, now, next
-			u.say(b, func(o []byte) []byte { return appendPing(o, false, []byte("are you?")) })
+			u.queueControlFrame(b, func(o []byte) []byte { return appendPing(o, false, []byte("are you?")) })
 		} else if p.wanted {
 			// An empty SETTINGS frame must be acknowledged too (RFC 9113, 6.5.3),
 			// and does not count against a gRPC server's PING limit. Relaying the
 			// PINGs of all clients that share this connection would exceed it.
 			p.asked = now
-			u.say(b, func(o []byte) []byte { return appendSettings(o) })
+			u.queueControlFrame(b, func(o []byte) []byte { return appendSettings(o) })
 		}
 		p.wanted = false
 	}

@@ -249,7 +249,7 @@ func (s *stream) drop(b *batch, why code) {
 	if u := s.up; u != nil && s.upID != 0 {
 		id := s.upID
 		s.release(b)
-		u.say(b, func(o []byte) []byte { return appendReset(o, id, why) })
+		u.queueControlFrame(b, func(o []byte) []byte { return appendReset(o, id, why) })
 	}
 }
 
@@ -322,7 +322,7 @@ func (s *stream) giveBackUp(b *batch, n int) {
 	}
 	owed := s.upOwed
 	s.upOutstanding, s.upOwed = s.upOutstanding-owed, 0
-	s.c.say(b, func(o []byte) []byte { return appendWindow(o, s.id, owed) })
+	s.c.queueControlFrame(b, func(o []byte) []byte { return appendWindow(o, s.id, owed) })
 }
 
 // pumpDown sends the client the buffered response and then data, as far as flow
@@ -400,7 +400,7 @@ func (s *stream) giveBackDown(b *batch, n int) {
 	owed, id := s.downOwed, s.upID
 	s.downOutstanding, s.downOwed = s.downOutstanding-owed, 0
 	if owed += s.adjust(owed); owed > 0 {
-		s.up.say(b, func(o []byte) []byte { return appendWindow(o, id, owed) })
+		s.up.queueControlFrame(b, func(o []byte) []byte { return appendWindow(o, id, owed) })
 	}
 }
 

@@ -79,7 +79,7 @@ func (s *stream) beginWide(b *batch) {
 		return
 	}
 	if more, id := s.widen(wont, 0), s.upID; more > 0 {
-		s.up.say(b, func(o []byte) []byte { return appendWindow(o, id, more) })
+		s.up.queueControlFrame(b, func(o []byte) []byte { return appendWindow(o, id, more) })
 	}
 }
 
