@@ -23,9 +23,11 @@ const algorithmMaglev = "maglev"
 
 // annotationValues maps the known keys to their allowed values.
 var annotationValues = map[string][]string{
-	AnnotationGlobal:      {"true", "false"},
-	AnnotationShared:      {"true", "false"},
-	AnnotationAffinity:    {string(AffinityNone), string(AffinityLocal), string(AffinityRemote), string(AffinityNearest)},
+	AnnotationGlobal: {"true", "false"},
+	AnnotationShared: {"true", "false"},
+	AnnotationAffinity: {
+		string(AffinityNone), string(AffinityLocal), string(AffinityRemote), string(AffinityNearest),
+	},
 	AnnotationSyncSlices:  {"true", "false"},
 	AnnotationAlgorithm:   {string(Random), algorithmMaglev},
 	AnnotationL7:          {"enabled", "disabled"},
@@ -110,13 +112,15 @@ func checkAnnotation(annotations map[string]string, key string) error {
 	case !known:
 		for _, prefix := range annotationPrefixes {
 			if strings.HasPrefix(key, prefix) {
-				return fmt.Errorf("annotation %s is not known; the supported %s annotations are %s", quote(key), prefix, strings.Join(knownAnnotations(prefix), ", "))
+				return fmt.Errorf("annotation %s is not known; the supported %s annotations are %s",
+					quote(key), prefix, strings.Join(knownAnnotations(prefix), ", "))
 			}
 		}
 		return nil
 	}
 	if !slices.Contains(allowed, value) {
-		return fmt.Errorf("annotation %s has the value %s; allowed values are %s", key, quote(value), strings.Join(allowed, ", "))
+		return fmt.Errorf("annotation %s has the value %s; allowed values are %s",
+			key, quote(value), strings.Join(allowed, ", "))
 	}
 	return nil
 }
@@ -124,7 +128,8 @@ func checkAnnotation(annotations map[string]string, key string) error {
 // knownAnnotations lists the names that may follow the prefix.
 func knownAnnotations(prefix string) []string {
 	var known []string
-	for _, key := range append(slices.Collect(maps.Keys(annotationValues)), slices.Collect(maps.Keys(l7Annotations))...) {
+	for _, key := range append(slices.Collect(maps.Keys(annotationValues)),
+		slices.Collect(maps.Keys(l7Annotations))...) {
 		if name, ok := strings.CutPrefix(key, prefix); ok {
 			known = append(known, name)
 		}

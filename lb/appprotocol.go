@@ -21,9 +21,12 @@ var appProtocols = map[string]AppProtocol{
 	"kubernetes.io/ws": AppHTTP1, "ws": AppHTTP1, "causeway.io/http1": AppHTTP1,
 	"kubernetes.io/h2c": AppHTTP2, "h2c": AppHTTP2, "http2": AppHTTP2, "grpc": AppHTTP2,
 	"https": AppTCP, "tls": AppTCP, "tcp": AppTCP, "kubernetes.io/wss": AppTCP, "wss": AppTCP,
-	"amqp": AppTCP, "amqps": AppTCP, "cassandra": AppTCP, "domain": AppTCP, "dns": AppTCP, "ftp": AppTCP, "imap": AppTCP, "imaps": AppTCP,
-	"kafka": AppTCP, "ldap": AppTCP, "ldaps": AppTCP, "memcache": AppTCP, "memcached": AppTCP, "mongo": AppTCP, "mongodb": AppTCP,
-	"mqtt": AppTCP, "mysql": AppTCP, "nats": AppTCP, "postgres": AppTCP, "postgresql": AppTCP, "redis": AppTCP, "sip": AppTCP, "smtp": AppTCP,
+	"amqp": AppTCP, "amqps": AppTCP, "cassandra": AppTCP, "domain": AppTCP, "dns": AppTCP, "ftp": AppTCP,
+	"imap": AppTCP, "imaps": AppTCP,
+	"kafka": AppTCP, "ldap": AppTCP, "ldaps": AppTCP, "memcache": AppTCP, "memcached": AppTCP,
+	"mongo": AppTCP, "mongodb": AppTCP,
+	"mqtt": AppTCP, "mysql": AppTCP, "nats": AppTCP, "postgres": AppTCP, "postgresql": AppTCP,
+	"redis": AppTCP, "sip": AppTCP, "smtp": AppTCP,
 	"smtps": AppTCP, "ssh": AppTCP, "xmpp-client": AppTCP, "zookeeper": AppTCP,
 }
 
@@ -34,7 +37,8 @@ func ParseAppProtocol(s string) AppProtocol { return appProtocols[strings.ToLowe
 
 func checkAppProtocol(p ServicePort) error {
 	if len(p.AppProtocol) > MaxAppProtocol {
-		return fmt.Errorf("port %d/%s: appProtocol %s has %d bytes, at most %d are allowed", p.Port, p.Protocol, quote(p.AppProtocol), len(p.AppProtocol), MaxAppProtocol)
+		return fmt.Errorf("port %d/%s: appProtocol %s has %d bytes, at most %d are allowed",
+			p.Port, p.Protocol, quote(p.AppProtocol), len(p.AppProtocol), MaxAppProtocol)
 	}
 	return nil
 }

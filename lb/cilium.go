@@ -39,7 +39,9 @@ func NormalizeAnnotations(annotations map[string]string) (normalized map[string]
 		}
 		if instead != "" {
 			delete(normalized, key)
-			warnings = append(warnings, fmt.Sprintf("annotation %s is not implemented by Causeway: %s; the other annotations still apply", key, instead))
+			warnings = append(warnings,
+				fmt.Sprintf("annotation %s is not implemented by Causeway: %s; the other annotations still apply",
+					key, instead))
 		}
 	}
 	return normalized, warnings

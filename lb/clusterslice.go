@@ -46,14 +46,18 @@ func (b Backend) Speaks(at []Backend) bool {
 func ClusterSlice(backends []Backend) (Slice, error) {
 	first := backends[0]
 	s := Slice{
-		Cluster: first.Cluster, ClusterID: first.ClusterID, Service: first.Service, Slice: ClusterSliceName(first.Slice),
+		Cluster: first.Cluster, ClusterID: first.ClusterID, Service: first.Service,
+		Slice: ClusterSliceName(first.Slice),
 		Ports: first.Ports, Backends: make([]SliceBackend, 0, len(backends)),
 	}
 	for _, b := range backends {
 		if !slices.Equal(b.Ports, s.Ports) {
-			return Slice{}, fmt.Errorf("slice %s of %s: %s and %s listen on different ports", first.Slice, first.Service, first.Address, b.Address)
+			return Slice{}, fmt.Errorf("slice %s of %s: %s and %s listen on different ports",
+				first.Slice, first.Service, first.Address, b.Address)
 		}
-		s.Backends = append(s.Backends, SliceBackend{Address: b.Address, Endpoint: b.Endpoint, Node: b.Node, Terminating: b.Terminating, Hostname: b.Hostname})
+		s.Backends = append(s.Backends, SliceBackend{
+			Address: b.Address, Endpoint: b.Endpoint, Node: b.Node, Terminating: b.Terminating, Hostname: b.Hostname,
+		})
 	}
 	slices.SortFunc(s.Backends, func(a, b SliceBackend) int { return a.Address.Compare(b.Address) })
 	return s, nil

@@ -50,7 +50,8 @@ func decodeService(key string, value []byte) (Service, error) {
 		return Service{}, err
 	}
 	if want := (Name{parts[1], parts[2]}); s.Cluster != parts[0] || s.Name != want {
-		return Service{}, fmt.Errorf("the value is for %s in cluster %s, but the key is for %s in cluster %s", s.Name, s.Cluster, want, parts[0])
+		return Service{}, fmt.Errorf("the value is for %s in cluster %s, but the key is for %s in cluster %s",
+			s.Name, s.Cluster, want, parts[0])
 	}
 	return s, nil
 }
@@ -117,7 +118,8 @@ func checkReached(s Service) error {
 	}
 	for _, p := range s.Ports {
 		if p.Protocol == TCP && p.NodePort != 0 && p.NodePort == s.HealthCheckNodePort {
-			return fmt.Errorf("node port %d of port %d/%s is also the health check node port", p.NodePort, p.Port, p.Protocol)
+			return fmt.Errorf("node port %d of port %d/%s is also the health check node port",
+				p.NodePort, p.Port, p.Protocol)
 		}
 	}
 	return nil

@@ -16,11 +16,13 @@ var zstdMagic = []byte{0x28, 0xb5, 0x2f, 0xfd}
 // created lazily could not be shared between testing/synctest bubbles.
 var (
 	compressor = newCompressor()
-	expander   = made(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxMemory(MaxValue), zstd.WithDecoderMaxWindow(MaxValue)))
+	expander   = made(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
+		zstd.WithDecoderMaxMemory(MaxValue), zstd.WithDecoderMaxWindow(MaxValue)))
 )
 
 func newCompressor() *zstd.Encoder {
-	c := made(zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(MaxValue), zstd.WithLowerEncoderMem(true), zstd.WithEncoderLevel(zstd.SpeedFastest)))
+	c := made(zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(MaxValue),
+		zstd.WithLowerEncoderMem(true), zstd.WithEncoderLevel(zstd.SpeedFastest)))
 	c.EncodeAll(zstdMagic, nil)
 	return c
 }

@@ -10,7 +10,9 @@ const AnnotationDeadTimeout = "causeway.io/dead-backend-timeout"
 // DefaultDeadTimeout outlasts a short partition, which TCP survives.
 const DefaultDeadTimeout = 10 * time.Second
 
-var parseDeadTimeout = duration(time.Second, time.Hour, true, func(o *L7Options) *time.Duration { return &o.DeadTimeout })
+var parseDeadTimeout = duration(time.Second, time.Hour, true, func(o *L7Options) *time.Duration {
+	return &o.DeadTimeout
+})
 
 // DeadTimeout returns the service's [AnnotationDeadTimeout], or 0 if its
 // connections are never reset. A missing or invalid value yields the default.

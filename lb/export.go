@@ -135,7 +135,8 @@ func checkExportPorts(ports []ExportPort) error {
 			return err
 		}
 		if len(p.AppProtocol) > MaxAppProtocol {
-			return fmt.Errorf("port %s: appProtocol has %d bytes, at most %d are allowed", p, len(p.AppProtocol), MaxAppProtocol)
+			return fmt.Errorf("port %s: appProtocol has %d bytes, at most %d are allowed",
+				p, len(p.AppProtocol), MaxAppProtocol)
 		}
 		if slices.ContainsFunc(ports[:i], p.clashes) {
 			return fmt.Errorf("port %s has the same name or number as another port", p)
@@ -151,11 +152,14 @@ func (p ExportPort) clashes(q ExportPort) bool {
 
 // labelName matches label values, and label names without their prefix
 // (https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#syntax-and-character-set).
-var labelName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$`) })
+var labelName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$`)
+})
 
 func (e *Export) checkMetadata() error {
 	if len(e.Labels) > maxExported || len(e.Annotations) > maxExported {
-		return fmt.Errorf("%d labels and %d annotations are exported, at most %d of each are allowed", len(e.Labels), len(e.Annotations), maxExported)
+		return fmt.Errorf("%d labels and %d annotations are exported, at most %d of each are allowed",
+			len(e.Labels), len(e.Annotations), maxExported)
 	}
 	for key, value := range e.Labels {
 		if !isMetadataKey(key) || value != "" && !labelName().MatchString(value) {
@@ -168,7 +172,8 @@ func (e *Export) checkMetadata() error {
 		}
 	}
 	if size := len(encode(e)); size > maxExportSize {
-		return fmt.Errorf("it is %d bytes, at most %d are allowed: export fewer or shorter labels and annotations", size, maxExportSize)
+		return fmt.Errorf("it is %d bytes, at most %d are allowed: export fewer or shorter labels and annotations",
+			size, maxExportSize)
 	}
 	return nil
 }

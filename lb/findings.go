@@ -65,8 +65,10 @@ func Conflicts(view ServiceView, refused []Refusal) []string {
 			case !known:
 				first[p.Name] = declaration{s.Cluster, p}
 			case before.cluster != s.Cluster && (before.port.Protocol != p.Protocol || before.port.Port != p.Port):
-				conflicts = append(conflicts, fmt.Sprintf("%s is %d/%s in cluster %s and %d/%s in cluster %s%s", portTitle(p),
-					before.port.Port, before.port.Protocol, before.cluster, p.Port, p.Protocol, s.Cluster, unmerged(before.port, p)))
+				conflicts = append(conflicts,
+					fmt.Sprintf("%s is %d/%s in cluster %s and %d/%s in cluster %s%s", portTitle(p),
+						before.port.Port, before.port.Protocol, before.cluster, p.Port, p.Protocol,
+						s.Cluster, unmerged(before.port, p)))
 			}
 		}
 	}

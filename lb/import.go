@@ -66,15 +66,21 @@ func (i *Import) addPorts(cluster string, ports, first []ExportPort) (conflicts 
 		at := slices.IndexFunc(i.Ports, p.clashes)
 		switch {
 		case at >= 0 && i.Ports[at].serves(p) && i.Ports[at].AppProtocol != p.AppProtocol:
-			conflicts = append(conflicts, fmt.Sprintf("appProtocol %q of port %s in cluster %s is ignored because an older export has %q", p.AppProtocol, p, cluster, i.Ports[at].AppProtocol))
+			conflicts = append(conflicts,
+				fmt.Sprintf("appProtocol %q of port %s in cluster %s is ignored because an older export has %q",
+					p.AppProtocol, p, cluster, i.Ports[at].AppProtocol))
 		case at >= 0 && i.Ports[at].serves(p):
 		case at >= 0:
-			conflicts = append(conflicts, fmt.Sprintf("port %s of cluster %s is not served because an older export has %s", p, cluster, i.Ports[at]))
+			conflicts = append(conflicts,
+				fmt.Sprintf("port %s of cluster %s is not served because an older export has %s",
+					p, cluster, i.Ports[at]))
 		case len(i.Ports) == MaxPorts:
-			conflicts = append(conflicts, fmt.Sprintf("port %s of cluster %s is not served because the limit is %d ports", p, cluster, MaxPorts))
+			conflicts = append(conflicts,
+				fmt.Sprintf("port %s of cluster %s is not served because the limit is %d ports", p, cluster, MaxPorts))
 		default:
 			if i.Ports = append(i.Ports, p); !slices.Contains(first, p) {
-				conflicts = append(conflicts, fmt.Sprintf("port %s is served by %s but not by all clusters", p, cluster))
+				conflicts = append(conflicts,
+					fmt.Sprintf("port %s is served by %s but not by all clusters", p, cluster))
 			}
 		}
 	}
@@ -116,9 +122,18 @@ var exportProperties = []struct {
 		}
 		return fmt.Sprintf("%d s", e.SessionAffinity)
 	}},
-	{"InternalTrafficPolicyConflict", "internal traffic policy", func(e Export) string { return cmp.Or(e.InternalTrafficPolicy, "Cluster") }},
-	{"TrafficDistributionConflict", "traffic distribution", func(e Export) string { return cmp.Or(e.TrafficDistribution, "none") }},
-	{"IPFamilyConflict", "IP families", func(e Export) string { return fmt.Sprint(slices.Sorted(slices.Values(e.Families))) }},
+	{
+		"InternalTrafficPolicyConflict", "internal traffic policy",
+		func(e Export) string { return cmp.Or(e.InternalTrafficPolicy, "Cluster") },
+	},
+	{
+		"TrafficDistributionConflict", "traffic distribution",
+		func(e Export) string { return cmp.Or(e.TrafficDistribution, "none") },
+	},
+	{
+		"IPFamilyConflict", "IP families",
+		func(e Export) string { return fmt.Sprint(slices.Sorted(slices.Values(e.Families))) },
+	},
 	{"LabelsConflict", "exported labels", func(e Export) string { return fmt.Sprint(e.Labels) }},
 	{"AnnotationsConflict", "exported annotations", func(e Export) string { return fmt.Sprint(e.Annotations) }},
 }
@@ -138,7 +153,9 @@ func ExportedBackends(derived *Service, backends []Backend) (serving []Backend) 
 		listens := b.Ports
 		b.Ports = nil
 		for _, l := range listens {
-			i := slices.IndexFunc(export.Ports, func(p ExportPort) bool { return p.Name == l.Name && p.Protocol == l.Protocol })
+			i := slices.IndexFunc(export.Ports, func(p ExportPort) bool {
+				return p.Name == l.Name && p.Protocol == l.Protocol
+			})
 			if i >= 0 && slices.ContainsFunc(derived.Ports, func(d ServicePort) bool {
 				return export.Ports[i].serves(ExportPort{Name: d.Name, Protocol: d.Protocol, Port: d.Port})
 			}) {

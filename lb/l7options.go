@@ -54,17 +54,24 @@ var l7Annotations = map[string]l7Annotation{
 	AnnotationL7HealthTimeout: duration(10*time.Millisecond, 5*time.Minute, false, func(o *L7Options) *time.Duration {
 		return &o.Health.Timeout
 	}),
-	AnnotationL7Retries:         number(0, 10, "", func(o *L7Options) *int { return &o.Retries }),
-	AnnotationL7RetryBudget:     number(0, 100, "%", func(o *L7Options) *int { return &o.RetryBudget }),
-	AnnotationL7TryTimeout:      duration(time.Millisecond, 24*time.Hour, true, func(o *L7Options) *time.Duration { return &o.TryTimeout }),
-	AnnotationL7Timeout:         duration(time.Millisecond, 24*time.Hour, true, func(o *L7Options) *time.Duration { return &o.Timeout }),
-	AnnotationL7IdleTimeout:     duration(time.Second, 24*time.Hour, true, func(o *L7Options) *time.Duration { return &o.IdleTimeout }),
+	AnnotationL7Retries:     number(0, 10, "", func(o *L7Options) *int { return &o.Retries }),
+	AnnotationL7RetryBudget: number(0, 100, "%", func(o *L7Options) *int { return &o.RetryBudget }),
+	AnnotationL7TryTimeout: duration(time.Millisecond, 24*time.Hour, true, func(o *L7Options) *time.Duration {
+		return &o.TryTimeout
+	}),
+	AnnotationL7Timeout: duration(time.Millisecond, 24*time.Hour, true,
+		func(o *L7Options) *time.Duration { return &o.Timeout }),
+	AnnotationL7IdleTimeout: duration(time.Second, 24*time.Hour, true, func(o *L7Options) *time.Duration {
+		return &o.IdleTimeout
+	}),
 	AnnotationL7MaxConnections:  number(1, 1_000_000, "", func(o *L7Options) *int { return &o.MaxConnections }),
 	AnnotationL7MaxPending:      number(0, 1_000_000, "", func(o *L7Options) *int { return &o.MaxPending }),
 	AnnotationL7OutlierFailures: number(0, 1000, "", func(o *L7Options) *int { return &o.OutlierFailures }),
-	AnnotationL7EjectFor:        duration(100*time.Millisecond, time.Hour, false, func(o *L7Options) *time.Duration { return &o.EjectFor }),
-	AnnotationL7MaxEjected:      number(0, 100, "%", func(o *L7Options) *int { return &o.MaxEjected }),
-	AnnotationL7SlowStart:       duration(time.Millisecond, time.Hour, true, func(o *L7Options) *time.Duration { return &o.SlowStart }),
+	AnnotationL7EjectFor: duration(100*time.Millisecond, time.Hour, false,
+		func(o *L7Options) *time.Duration { return &o.EjectFor }),
+	AnnotationL7MaxEjected: number(0, 100, "%", func(o *L7Options) *int { return &o.MaxEjected }),
+	AnnotationL7SlowStart: duration(time.Millisecond, time.Hour, true,
+		func(o *L7Options) *time.Duration { return &o.SlowStart }),
 }
 
 // checkL7Annotation validates the value of one of l7Annotations.
@@ -100,7 +107,8 @@ func parseL7(annotations map[string]string, affinity Affinity) (L7Options, error
 // override the other.
 func checkTogether(annotations map[string]string, o L7Options) error {
 	both := func(a, b string) error {
-		return fmt.Errorf("annotations %s: %s and %s: %s contradict each other; remove one", a, quote(annotations[a]), b, quote(annotations[b]))
+		return fmt.Errorf("annotations %s: %s and %s: %s contradict each other; remove one",
+			a, quote(annotations[a]), b, quote(annotations[b]))
 	}
 	has := func(key string) bool { _, ok := annotations[key]; return ok }
 	switch {
@@ -113,7 +121,8 @@ func checkTogether(annotations map[string]string, o L7Options) error {
 	case has(AnnotationFailover) && o.Affinity != AffinityNone:
 		return both(AnnotationFailover, AnnotationAffinity)
 	case o.Timeout > 0 && o.TryTimeout > o.Timeout:
-		return fmt.Errorf("annotation %s: %s is longer than %s: %s; make it shorter", AnnotationL7TryTimeout, quote(annotations[AnnotationL7TryTimeout]),
+		return fmt.Errorf("annotation %s: %s is longer than %s: %s; make it shorter",
+			AnnotationL7TryTimeout, quote(annotations[AnnotationL7TryTimeout]),
 			AnnotationL7Timeout, quote(annotations[AnnotationL7Timeout]))
 	}
 	return nil
@@ -136,7 +145,8 @@ func withHealthDefaults(annotations map[string]string, o L7Options) (L7Options, 
 	}
 	if o.Health.Timeout > o.Health.Interval {
 		return L7Options{}, fmt.Errorf("annotation %s: %s is longer than %s: %s; a check must end before the next one begins", AnnotationL7HealthTimeout,
-			quote(annotations[AnnotationL7HealthTimeout]), AnnotationL7HealthInterval, quote(annotations[AnnotationL7HealthInterval]))
+			quote(annotations[AnnotationL7HealthTimeout]), AnnotationL7HealthInterval,
+			quote(annotations[AnnotationL7HealthInterval]))
 	}
 	return o, nil
 }

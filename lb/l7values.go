@@ -144,7 +144,8 @@ func parseHealth(o *L7Options, value string) error {
 	case kind == "tcp" && !more:
 		o.Health.Kind = HealthTCP
 	default:
-		return fmt.Errorf("http:/PATH with a URL-encoded path of at most %d bytes, grpc, grpc:SERVICE or tcp", maxHealthPath)
+		return fmt.Errorf("http:/PATH with a URL-encoded path of at most %d bytes, grpc, grpc:SERVICE or tcp",
+			maxHealthPath)
 	}
 	return nil
 }

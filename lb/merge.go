@@ -109,7 +109,8 @@ func (v ServiceView) sessionAffinity() uint32 {
 // their backends.
 func (v ServiceView) nodeLocal(b Backend) bool {
 	local := v.local()
-	return b.Cluster == v.Self && b.Node == v.Node && b.Node != "" && local != nil && (local.InternalLocal || local.ExternalLocal)
+	return b.Cluster == v.Self && b.Node == v.Node && b.Node != "" && local != nil &&
+		(local.InternalLocal || local.ExternalLocal)
 }
 
 // Targets returns the targets that the backends at one address of a cluster
@@ -151,12 +152,16 @@ func Targets(view ServiceView, at ...Backend) []Target {
 func (v ServiceView) targets(owner *Service, b Backend) []Target {
 	targets := make([]Target, 0, len(b.Ports))
 	for _, listen := range b.Ports {
-		i := slices.IndexFunc(owner.Ports, func(p ServicePort) bool { return p.Name == listen.Name && p.Protocol == listen.Protocol })
+		i := slices.IndexFunc(owner.Ports, func(p ServicePort) bool {
+			return p.Name == listen.Name && p.Protocol == listen.Protocol
+		})
 		if i < 0 {
 			continue
 		}
 		target := Target{
-			TargetKey:   TargetKey{Port: portKey(owner.Name, owner.Ports[i], b.Address), Address: b.Address, Number: listen.Port},
+			TargetKey: TargetKey{
+				Port: portKey(owner.Name, owner.Ports[i], b.Address), Address: b.Address, Number: listen.Port,
+			},
 			Cluster:     b.Cluster,
 			ClusterID:   b.ClusterID,
 			Node:        b.Node,
@@ -236,7 +241,10 @@ func Elect(self string, claims []Frontend) (Frontend, []Refusal) {
 }
 
 func lost(f, winner Frontend) Refusal {
-	return Refusal{f, fmt.Sprintf("%s is taken by service %s of cluster %s", f.FrontendKey, winner.ServicePort.Service, winner.Cluster)}
+	return Refusal{
+		f, fmt.Sprintf("%s is taken by service %s of cluster %s",
+			f.FrontendKey, winner.ServicePort.Service, winner.Cluster),
+	}
 }
 
 func compareFrontends(self string, a, b Frontend) int {

@@ -67,7 +67,10 @@ func settle(claims []claim, guarded bool) (accepted []Frontend, refused []Refusa
 			byKey[c.FrontendKey] = c.Frontend
 			accepted = append(accepted, c.Frontend)
 		case before.ServicePort != c.ServicePort:
-			refused = append(refused, Refusal{c.Frontend, fmt.Sprintf("%s already maps to port %s of the same service, as declared by cluster %s", c.FrontendKey, before.ServicePort.Port, before.Cluster)})
+			refused = append(refused, Refusal{
+				c.Frontend, fmt.Sprintf("%s already maps to port %s of the same service, as declared by cluster %s",
+					c.FrontendKey, before.ServicePort.Port, before.Cluster),
+			})
 		}
 	}
 	return accepted, refused

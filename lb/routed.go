@@ -48,7 +48,9 @@ func (v ServiceView) routedPorts(options L7Options) (ports []RoutedPort) {
 			for _, family := range s.families() {
 				key := PortKey{Service: s.Name, Port: p.key(), Protocol: TCP, Family: family}
 				if !slices.ContainsFunc(ports, func(r RoutedPort) bool { return r.Port == key }) {
-					ports = append(ports, RoutedPort{Route{Port: key, Number: p.Port, App: v.app(key), Options: options}, use})
+					ports = append(ports, RoutedPort{
+						Route{Port: key, Number: p.Port, App: v.app(key), Options: options}, use,
+					})
 				}
 			}
 		}
@@ -69,7 +71,10 @@ func (v ServiceView) routedOptions() (L7Options, *Problem) {
 		parsed.Route, err = parseL7(annotations, parsed.Affinity)
 	}
 	if err != nil {
-		return DefaultL7Options(), &Problem{s.Cluster, "routes", fmt.Sprintf("routes use the default load balancing, because %s are invalid: %v", source, err)}
+		return DefaultL7Options(), &Problem{
+			s.Cluster, "routes",
+			fmt.Sprintf("routes use the default load balancing, because %s are invalid: %v", source, err),
+		}
 	}
 	return parsed.Route, nil
 }
@@ -92,7 +97,8 @@ func (v ServiceView) routedAnnotations(governing *Service) (annotations map[stri
 		annotations = MergeExports(exports).Annotations
 	}
 	maps.DeleteFunc(annotations, func(key, _ string) bool {
-		return key != AnnotationAffinity && key != AnnotationAlgorithm && key != AnnotationL7Algorithm && !strings.HasPrefix(key, "causeway.io/")
+		return key != AnnotationAffinity && key != AnnotationAlgorithm && key != AnnotationL7Algorithm &&
+			!strings.HasPrefix(key, "causeway.io/")
 	})
 	return annotations, "the exportedAnnotations of ServiceExport " + name.String()
 }

@@ -17,7 +17,8 @@ func (v ServiceView) governing() *Service {
 	var first *Service
 	for i := range v.Declared {
 		s := &v.Declared[i]
-		if v.merged(s) && (first == nil || compareOwners(v.Self, s.ClusterID, s.Cluster, first.ClusterID, first.Cluster) < 0) {
+		if v.merged(s) &&
+			(first == nil || compareOwners(v.Self, s.ClusterID, s.Cluster, first.ClusterID, first.Cluster) < 0) {
 			first = s
 		}
 	}
@@ -38,11 +39,13 @@ func (v ServiceView) problems(on bool, problem *Problem) []Problem {
 		return []Problem{*problem}
 	}
 	s := v.governing()
-	if !on || s.SessionAffinity == 0 || !slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return p.Protocol == TCP }) {
+	if !on || s.SessionAffinity == 0 ||
+		!slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return p.Protocol == TCP }) {
 		return nil
 	}
 	return []Problem{{s.Cluster, "session affinity", fmt.Sprintf("sessionAffinity ClientIP has no effect on TCP ports while annotation %s is enabled, because requests are balanced instead of connections; "+
-		"set %s to send a client's requests to one backend, or set sessionAffinity to None", AnnotationL7, AnnotationL7Hash)}}
+		"set %s to send a client's requests to one backend, or set sessionAffinity to None",
+		AnnotationL7, AnnotationL7Hash)}}
 }
 
 // l7 returns the service's L7 options and whether L7 is on. An agent of another
@@ -64,7 +67,10 @@ func (v ServiceView) l7() (options L7Options, on bool, problem *Problem) {
 	}
 	parsed, err := ParseAnnotations(s.Annotations)
 	if err != nil {
-		return L7Options{}, false, &Problem{s.Cluster, "L7", fmt.Sprintf("it is balanced at L4 because its declaration in cluster %s is invalid: %v", s.Cluster, err)}
+		return L7Options{}, false, &Problem{
+			s.Cluster, "L7",
+			fmt.Sprintf("it is balanced at L4 because its declaration in cluster %s is invalid: %v", s.Cluster, err),
+		}
 	}
 	return parsed.Route, parsed.L7, nil
 }
@@ -92,7 +98,8 @@ func (v ServiceView) app(key PortKey) AppProtocol {
 	app := AppUnknown
 	for i := range v.Declared {
 		s := &v.Declared[i]
-		if !v.merged(s) || says != nil && compareOwners(v.Self, s.ClusterID, s.Cluster, says.ClusterID, says.Cluster) > 0 {
+		if !v.merged(s) ||
+			says != nil && compareOwners(v.Self, s.ClusterID, s.Cluster, says.ClusterID, says.Cluster) > 0 {
 			continue
 		}
 		for _, p := range s.portsWithProtocols() {

@@ -124,8 +124,10 @@ type Backend struct {
 
 // Equal reports whether all fields are equal.
 func (b Backend) Equal(c Backend) bool {
-	return b.Address == c.Address && b.Real == c.Real && b.Service == c.Service && b.Node == c.Node && b.Endpoint == c.Endpoint && b.Terminating == c.Terminating &&
-		b.Hostname == c.Hostname && b.Slice == c.Slice && b.Cluster == c.Cluster && b.ClusterID == c.ClusterID && slices.Equal(b.Ports, c.Ports) && b.Hints.Equal(c.Hints)
+	return b.Address == c.Address && b.Real == c.Real && b.Service == c.Service && b.Node == c.Node &&
+		b.Endpoint == c.Endpoint && b.Terminating == c.Terminating &&
+		b.Hostname == c.Hostname && b.Slice == c.Slice && b.Cluster == c.Cluster && b.ClusterID == c.ClusterID &&
+		slices.Equal(b.Ports, c.Ports) && b.Hints.Equal(c.Hints)
 }
 
 // ByAddress groups consecutive backends with the same cluster and address.
@@ -133,7 +135,9 @@ func ByAddress(backends []Backend) iter.Seq[[]Backend] {
 	return func(yield func([]Backend) bool) {
 		for len(backends) > 0 {
 			first := backends[0]
-			n := slices.IndexFunc(backends, func(b Backend) bool { return b.Address != first.Address || b.Cluster != first.Cluster })
+			n := slices.IndexFunc(backends, func(b Backend) bool {
+				return b.Address != first.Address || b.Cluster != first.Cluster
+			})
 			if n < 0 {
 				n = len(backends)
 			}

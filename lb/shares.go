@@ -128,7 +128,9 @@ func (s *Split) divide(eligible []Target) (parts [][]Target, fractions []float64
 	}
 	var total float64
 	for _, c := range listed {
-		part := slices.DeleteFunc(slices.Clone(eligible), func(t Target) bool { return t.Cluster != c.Name || t.Quarantined })
+		part := slices.DeleteFunc(slices.Clone(eligible), func(t Target) bool {
+			return t.Cluster != c.Name || t.Quarantined
+		})
 		switch {
 		case len(part) == 0:
 		case c.Weight == 0:

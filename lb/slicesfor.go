@@ -111,7 +111,8 @@ func backendPorts(ports []ServicePort) []BackendPort {
 // keepVersion copies the previous version to s if its contents are unchanged.
 func keepVersion(s Slice, previous []Slice) Slice {
 	for _, p := range previous {
-		if p.Slice == s.Slice && p.ClusterID == s.ClusterID && slices.Equal(p.Ports, s.Ports) && slices.Equal(p.Backends, s.Backends) {
+		if p.Slice == s.Slice && p.ClusterID == s.ClusterID && slices.Equal(p.Ports, s.Ports) &&
+			slices.Equal(p.Backends, s.Backends) {
 			s.Incarnation, s.Sequence = p.Incarnation, p.Sequence
 		}
 	}

@@ -31,7 +31,9 @@ func NewSources(ranges []netip.Prefix) Sources {
 // addresses. As in Kubernetes, ranges apply only to their own family: if all are of
 // the other family, every client is allowed. With no ranges at all, no client is.
 func (s *Service) sourcesAt(address netip.Addr) Sources {
-	own := slices.DeleteFunc(slices.Clone(s.SourceRanges), func(r netip.Prefix) bool { return FamilyOf(r.Addr()) != FamilyOf(address) })
+	own := slices.DeleteFunc(slices.Clone(s.SourceRanges), func(r netip.Prefix) bool {
+		return FamilyOf(r.Addr()) != FamilyOf(address)
+	})
 	if len(own) == 0 && len(s.SourceRanges) > 0 {
 		return ""
 	}

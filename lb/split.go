@@ -66,7 +66,10 @@ func (v ServiceView) l4() (l4Options, *Problem) {
 		parsed.Route, err = parseL7(relevant, parsed.Affinity)
 	}
 	if err != nil {
-		return o, &Problem{s.Cluster, "load balancing", fmt.Sprintf("connections use the default load balancing, because %s are invalid: %v", source, err)}
+		return o, &Problem{
+			s.Cluster, "load balancing",
+			fmt.Sprintf("connections use the default load balancing, because %s are invalid: %v", source, err),
+		}
 	}
 	if _, derived := s.DerivedOf(); derived && s.Cluster == v.Self {
 		o.affinity = l4Affinity(parsed.Affinity)

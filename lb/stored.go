@@ -53,7 +53,8 @@ func CheckEndpoint(endpoint string) error {
 		return err
 	}
 	if !isSubdomain(name) {
-		return fmt.Errorf("endpoint's name %s is not a DNS subdomain (1 to 253 of a-z, 0-9, \"-\" and \".\")", quote(name))
+		return fmt.Errorf("endpoint's name %s is not a DNS subdomain (1 to 253 of a-z, 0-9, \"-\" and \".\")",
+			quote(name))
 	}
 	return nil
 }

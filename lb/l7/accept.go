@@ -97,7 +97,9 @@ func (p *proxy) serveConn(c *connection) {
 	var next rest
 	defer func() {
 		if cause := recover(); cause != nil {
-			p.cfg.Log.Error("closed a connection after a panic in the proxy", "client", conn.RemoteAddr(), "frontend", conn.LocalAddr(), "fault", cause, "stack", string(debug.Stack()))
+			p.cfg.Log.Error("closed a connection after a panic in the proxy",
+				"client", conn.RemoteAddr(), "frontend", conn.LocalAddr(), "fault", cause,
+				"stack", string(debug.Stack()))
 			next = ended
 		}
 		p.mu.Lock()
@@ -183,7 +185,8 @@ func (p *proxy) serveNew(client *exchange.Client) rest {
 func (p *proxy) identify(client *exchange.Client) (isNode bool) {
 	self, a := p.table.Self(), client.Address.Addr()
 	isPod := func() bool { client.Now = p.table.Pod(a); return client.Now != nil }
-	stranger := !isPod() && self.WorldIdentity != 0 && a != client.Frontend.Addr() && !slices.Contains(self.Sources, a) && !isLocal(a)
+	stranger := !isPod() && self.WorldIdentity != 0 && a != client.Frontend.Addr() &&
+		!slices.Contains(self.Sources, a) && !isLocal(a)
 	if stranger && slices.ContainsFunc(self.Pods, func(pods netip.Prefix) bool { return pods.Contains(a) }) {
 		stranger = !p.await(isPod)
 	}

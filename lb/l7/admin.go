@@ -96,7 +96,8 @@ func (p *proxy) adminCalls() http.Handler {
 	if p.cfg.Gateway {
 		connections = prometheus.GaugeOpts{Name: "causeway_gateway_connections", Help: "Open client connections."}
 	}
-	registry.MustRegister(p.observer, prometheus.NewGaugeFunc(connections, func() float64 { return float64(p.count.Load()) }))
+	registry.MustRegister(p.observer,
+		prometheus.NewGaugeFunc(connections, func() float64 { return float64(p.count.Load()) }))
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/proxy", func(w http.ResponseWriter, _ *http.Request) { answer(w, p.status()) })
 	mux.HandleFunc("GET /v1/ports", func(w http.ResponseWriter, _ *http.Request) { answer(w, p.portStatus()) })
@@ -117,7 +118,10 @@ func answer(w http.ResponseWriter, v any) {
 }
 
 func (p *proxy) status() state.ProxyStatus {
-	s := state.ProxyStatus{PID: os.Getpid(), Version: p.cfg.Version, Started: p.started, Draining: p.isDraining(), Connections: int(p.count.Load()), InFlight: p.observer.InFlight()}
+	s := state.ProxyStatus{
+		PID: os.Getpid(), Version: p.cfg.Version, Started: p.started, Draining: p.isDraining(),
+		Connections: int(p.count.Load()), InFlight: p.observer.InFlight(),
+	}
 	var problem string
 	if s.Synced, problem = p.feed.status(); problem != "" {
 		s.Problems = append(s.Problems, problem)
@@ -130,7 +134,10 @@ func (p *proxy) portStatus() []state.PortStatus {
 	frontends, _ := p.feed.all()
 	list := []state.PortStatus{}
 	for _, port := range p.table.Ports() {
-		s := state.PortStatus{Route: *port.Route(), Frontends: frontends[port.Key()], Backends: []state.BackendStatus{}, Stats: p.observer.Stats(port)}
+		s := state.PortStatus{
+			Route: *port.Route(), Frontends: frontends[port.Key()], Backends: []state.BackendStatus{},
+			Stats: p.observer.Stats(port),
+		}
 		for _, e := range port.Endpoints() {
 			s.Backends = append(s.Backends, p.backendStatus(e))
 		}
@@ -141,7 +148,10 @@ func (p *proxy) portStatus() []state.PortStatus {
 
 func (p *proxy) backendStatus(e *balance.Endpoint) state.BackendStatus {
 	h := e.Health()
-	s := state.BackendStatus{Target: *e.Target(), Unhealthy: h.Unhealthy, Reason: h.Reason, Ejected: h.Ejected, InFlight: e.InFlight(), Ejections: h.Ejections}
+	s := state.BackendStatus{
+		Target: *e.Target(), Unhealthy: h.Unhealthy, Reason: h.Reason, Ejected: h.Ejected,
+		InFlight: e.InFlight(), Ejections: h.Ejections,
+	}
 	s.Requests, s.Failures = p.observer.Backend(e)
 	return s
 }

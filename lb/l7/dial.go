@@ -30,7 +30,9 @@ func (p *proxy) dial(ctx context.Context, e *balance.Endpoint, pod state.Client)
 	return conn, err
 }
 
-func dialFrom(ctx context.Context, network string, to netip.AddrPort, self state.Self, identity uint32, timeout time.Duration) (net.Conn, error) {
+func dialFrom(
+	ctx context.Context, network string, to netip.AddrPort, self state.Self, identity uint32, timeout time.Duration,
+) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: timeout}
 	source, found := sourceFor(self.Sources, to.Addr())
 	switch {

@@ -46,7 +46,10 @@ type feed struct {
 }
 
 func newFeed(table *balance.Table, policies func([]state.Update) error, log *slog.Logger) *feed {
-	return &feed{table: table, policies: policies, log: log, synced: make(chan struct{}), frontends: map[netip.AddrPort]lb.PortKey{}, changed: make(chan struct{})}
+	return &feed{
+		table: table, policies: policies, log: log, synced: make(chan struct{}),
+		frontends: map[netip.AddrPort]lb.PortKey{}, changed: make(chan struct{}),
+	}
 }
 
 // follow reads the agent's state until ctx ends. Without an agent, the table

@@ -183,7 +183,10 @@ func (p *proxy) serveStream(client *exchange.Client, to filter.Stream) rest {
 		p.cfg.Log.Debug("failed to connect to a backend", "port", to.Port.Key(), "error", err)
 	}
 	p.observer.Begin(client.Port, exchange.TCP)
-	p.observer.End(&exchange.Record{Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(), Local: to.Reason, Route: to.Route})
+	p.observer.End(&exchange.Record{
+		Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(),
+		Local: to.Reason, Route: to.Route,
+	})
 	reset(client.Conn)
 	return ended
 }

@@ -25,7 +25,8 @@ type idleSet struct {
 func newIdleSet() (*idleSet, error) {
 	fd, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	if err != nil {
-		return nil, fmt.Errorf("waiting for connections needs an epoll instance: %w", os.NewSyscallError("epoll_create1", err))
+		return nil, fmt.Errorf("waiting for connections needs an epoll instance: %w",
+			os.NewSyscallError("epoll_create1", err))
 	}
 	if err := unix.SetNonblock(fd, true); err != nil { // or else os.File would block a thread
 		unix.Close(fd)

@@ -63,7 +63,9 @@ func (p *proxy) inspect(client *exchange.Client, rule *policy.Inspection, protoc
 
 // terminateFor completes both handshakes, the server's first, so that the client
 // gets the protocol that the server has chosen. It replaces client.Conn.
-func (p *proxy) terminateFor(client *exchange.Client, session *inspect.Session, rule *policy.Inspection, protocols []string) (net.Conn, error) {
+func (p *proxy) terminateFor(
+	client *exchange.Client, session *inspect.Session, rule *policy.Inspection, protocols []string,
+) (net.Conn, error) {
 	handshake, err := session.Terminate(p.life, rule, protocols)
 	if err != nil {
 		return nil, err
@@ -116,7 +118,8 @@ func (p *proxy) dialOrigin(client *exchange.Client, cfg *tls.Config) (conn net.C
 func (p *proxy) failInspection(client *exchange.Client, name string, err error) {
 	reason, alert := errClientTLS, byte(0) // crypto/tls has sent that alert.
 	for known, code := range map[error]byte{
-		errOriginCertificate: alertBadCertificate, errOriginTLS: alertHandshakeFailure, errOriginConnect: alertInternalError,
+		errOriginCertificate: alertBadCertificate, errOriginTLS: alertHandshakeFailure,
+		errOriginConnect:       alertInternalError,
 		inspect.ErrUnavailable: alertInternalError, inspect.ErrRateLimited: alertInternalError,
 	} {
 		if errors.Is(err, known) {
@@ -125,7 +128,9 @@ func (p *proxy) failInspection(client *exchange.Client, name string, err error) 
 	}
 	p.keys.Warn("TLS inspection failed", "client", client.Address.Addr(), "serverName", name, "error", err)
 	p.observer.Begin(client.Port, exchange.TCP)
-	p.observer.End(&exchange.Record{Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(), Local: reason.Error()})
+	p.observer.End(&exchange.Record{
+		Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(), Local: reason.Error(),
+	})
 	if alert != 0 {
 		client.Conn.Write([]byte{21, 3, 3, 0, 2, 2, alert})
 	}

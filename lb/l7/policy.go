@@ -128,10 +128,11 @@ const longestHello = 128 << 10
 func readHello(conn net.Conn, begin []byte) (hello clientHello, read []byte, ok bool) {
 	var all bytes.Buffer
 	from := io.TeeReader(io.MultiReader(bytes.NewReader(begin), io.LimitReader(conn, longestHello)), &all)
-	_ = tls.Server(listening{conn, from}, &tls.Config{GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
-		hello, ok = clientHello{h.ServerName, h.SupportedProtos}, true
-		return nil, errors.ErrUnsupported
-	}}).Handshake() // It is meant to fail.
+	_ = tls.Server(listening{conn, from},
+		&tls.Config{GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
+			hello, ok = clientHello{h.ServerName, h.SupportedProtos}, true
+			return nil, errors.ErrUnsupported
+		}}).Handshake() // It is meant to fail.
 	if all.Len() < len(begin) {
 		return hello, begin, ok
 	}

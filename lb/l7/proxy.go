@@ -78,7 +78,10 @@ type proxy struct {
 
 func newProxy(cfg Config) (*proxy, error) {
 	records := proxyrecord.NewBuffer()
-	observer, err := observe.New(observe.Config{Records: records, Log: cfg.Log, AccessLog: cfg.AccessLog, OTLP: cfg.OTLP, TracePercent: cfg.TracePercent, Version: cfg.Version, Gateway: cfg.Gateway})
+	observer, err := observe.New(observe.Config{
+		Records: records, Log: cfg.Log, AccessLog: cfg.AccessLog, OTLP: cfg.OTLP, TracePercent: cfg.TracePercent,
+		Version: cfg.Version, Gateway: cfg.Gateway,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +91,8 @@ func newProxy(cfg Config) (*proxy, error) {
 		return nil, err
 	}
 	p := &proxy{
-		idle: idle, cfg: cfg, engines: theEngines, table: balance.NewTable(), observer: observer, records: records, started: time.Now(),
+		idle: idle, cfg: cfg, engines: theEngines, table: balance.NewTable(), observer: observer,
+		records: records, started: time.Now(),
 		draining: make(chan struct{}), accepted: make(chan struct{}),
 		listeners: map[net.Listener]struct{}{}, conns: map[net.Conn]struct{}{},
 	}

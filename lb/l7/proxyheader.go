@@ -24,7 +24,8 @@ const maxProxyLine = 107
 func expectsProxyHeader(at match.Frontend, peer netip.Addr) bool {
 	g := at.Gateway
 	return g.ProxyProtocol && !at.Internal &&
-		(len(g.TrustedProxies) == 0 || slices.ContainsFunc(g.TrustedProxies, func(p netip.Prefix) bool { return p.Contains(peer) }))
+		(len(g.TrustedProxies) == 0 ||
+			slices.ContainsFunc(g.TrustedProxies, func(p netip.Prefix) bool { return p.Contains(peer) }))
 }
 
 // readProxyHeader reads a header of version 1 or 2 and takes the client's
@@ -53,7 +54,8 @@ func readProxyHeader(client *exchange.Client) error {
 // one that arrives in parts. An error shows again in the parser.
 func awaitVersion1(r *bufio.Reader) {
 	for n := 1; n <= maxProxyLine; n++ {
-		if line, err := r.Peek(n); err != nil || line[0] != 'P' || line[n-1] == '\n' || n == len(proxyproto.SIGV1) && !bytes.Equal(line, proxyproto.SIGV1) {
+		if line, err := r.Peek(n); err != nil || line[0] != 'P' || line[n-1] == '\n' ||
+			n == len(proxyproto.SIGV1) && !bytes.Equal(line, proxyproto.SIGV1) {
 			return
 		}
 	}

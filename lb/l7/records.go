@@ -12,7 +12,9 @@ import (
 func (p *proxy) countRejection(client *exchange.Client, reason string) {
 	p.observer.Rejected(reason)
 	if p.records.Admit() {
-		p.records.Add(&proxyrecord.Record{End: time.Now(), Client: client.Address, Frontend: client.Frontend, Local: reason})
+		p.records.Add(&proxyrecord.Record{
+			End: time.Now(), Client: client.Address, Frontend: client.Frontend, Local: reason,
+		})
 	}
 }
 

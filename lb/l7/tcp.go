@@ -81,8 +81,11 @@ func (p *proxy) refuse(client *exchange.Client, err error) {
 		why = err.Error()
 	}
 	p.observer.Begin(client.Port, exchange.TCP)
-	p.observer.End(&exchange.Record{Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(), Local: why})
-	p.cfg.Log.Debug("reset a connection because no backend was reachable", "port", client.Port.Key(), "client", client.Address, "error", err)
+	p.observer.End(&exchange.Record{
+		Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(), Local: why,
+	})
+	p.cfg.Log.Debug("reset a connection because no backend was reachable",
+		"port", client.Port.Key(), "client", client.Address, "error", err)
 	if err == balance.ErrForbidden && len(client.Read) > 0 && client.Read[0] == tlsHandshake {
 		client.Conn.Write(unrecognizedName)
 		return
@@ -115,7 +118,10 @@ func (p *proxy) passOn(client *exchange.Client, s *server) {
 		return
 	}
 
-	record := exchange.Record{Protocol: exchange.TCP, Client: client, Port: client.Port, Endpoint: s.endpoint, GRPC: -1, Began: time.Now(), Route: s.route}
+	record := exchange.Record{
+		Protocol: exchange.TCP, Client: client, Port: client.Port, Endpoint: s.endpoint, GRPC: -1,
+		Began: time.Now(), Route: s.route,
+	}
 	p.observer.Begin(client.Port, exchange.TCP)
 	done := make(chan struct{})
 	go func() {

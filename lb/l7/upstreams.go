@@ -71,7 +71,8 @@ func (u *upstreams) reset(outages []state.Outage) []int {
 		if !dead {
 			continue
 		}
-		if timeout := c.port.Route().Options.DeadTimeout; timeout > 0 && outages[i].Lasted >= timeout && c.abortIfStalled(outages[i].Silence) {
+		if timeout := c.port.Route().Options.DeadTimeout; timeout > 0 && outages[i].Lasted >= timeout &&
+			c.abortIfStalled(outages[i].Silence) {
 			counts[i]++
 		}
 	}

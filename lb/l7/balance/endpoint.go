@@ -132,7 +132,9 @@ func (e *Endpoint) started(slow time.Duration, now time.Time) (float64, bool) {
 
 // Health returns the current health state.
 func (e *Endpoint) Health() Health {
-	h := Health{Quarantined: e.row.Load().Quarantined, Ejected: e.ejectedUntil.Load() != 0, Ejections: e.ejections.Load()}
+	h := Health{
+		Quarantined: e.row.Load().Quarantined, Ejected: e.ejectedUntil.Load() != 0, Ejections: e.ejections.Load(),
+	}
 	if reason := e.sick.Load(); reason != nil {
 		h.Unhealthy, h.Reason = true, *reason
 	}

@@ -131,7 +131,9 @@ func interleave(weights []float64) []uint16 {
 			turns = append(turns, turn{(float64(k) + 0.5) / float64(n), i})
 		}
 	}
-	slices.SortFunc(turns, func(a, b turn) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.index, b.index)) })
+	slices.SortFunc(turns, func(a, b turn) int {
+		return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.index, b.index))
+	})
 	sequence := make([]uint16, len(turns))
 	for i, t := range turns {
 		sequence[i] = uint16(t.index)

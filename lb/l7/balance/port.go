@@ -59,7 +59,9 @@ func (p *Port) put(target *lb.Target, first bool) {
 	defer p.mu.Unlock()
 	e := p.endpoints[addressOf(target.TargetKey)]
 	if e == nil {
-		e = &Endpoint{of: p, address: addressOf(target.TargetKey), removed: make(chan struct{}), reach: new(reachability)}
+		e = &Endpoint{
+			of: p, address: addressOf(target.TargetKey), removed: make(chan struct{}), reach: new(reachability),
+		}
 		if !first {
 			e.since = p.table.now()
 		}

@@ -70,7 +70,8 @@ func (e *Endpoint) timedOut(identity uint32) bool {
 	history := r.clients[identity]
 	admitted := history.admitted
 	history.timeouts++
-	if o.OutlierFailures > 0 && o.MaxEjected > 0 && history.timeouts >= o.OutlierFailures && !now.Before(history.until) {
+	if o.OutlierFailures > 0 && o.MaxEjected > 0 && history.timeouts >= o.OutlierFailures &&
+		!now.Before(history.until) {
 		history.ejections++
 		history.admitted, history.until = false, now.Add(ejectionTime(o, history.ejections))
 		r.until.Store(max(r.until.Load(), history.until.UnixNano()))

@@ -17,7 +17,9 @@ const leastStart = 0.1
 
 // sharesOf returns each endpoint's unnormalized share of the requests, and
 // whether any is in slow start.
-func sharesOf(o *lb.L7Options, all []*Endpoint, usable []bool, own string, near []string, now time.Time) (shares []float64, starting bool) {
+func sharesOf(
+	o *lb.L7Options, all []*Endpoint, usable []bool, own string, near []string, now time.Time,
+) (shares []float64, starting bool) {
 	shares = make([]float64, len(all))
 	var loads []group
 	if len(o.Weights) > 0 {
@@ -129,7 +131,9 @@ func weighted(o *lb.L7Options, all []*Endpoint, usable []bool) []group {
 	}
 	rest := len(o.Weights)
 	for i, e := range all {
-		at := slices.IndexFunc(o.Weights, func(w lb.ClusterWeight) bool { return w.Cluster == e.row.Load().Cluster && w.Weight > 0 })
+		at := slices.IndexFunc(o.Weights, func(w lb.ClusterWeight) bool {
+			return w.Cluster == e.row.Load().Cluster && w.Weight > 0
+		})
 		if at < 0 {
 			at = rest
 		}

@@ -83,7 +83,8 @@ func (t *Table) take(u *state.Update, touched map[*Port]struct{}) {
 		t.node = *u.Self
 		t.touchAll(touched)
 	case u.Frontend != nil:
-		t.frontends[netip.AddrPortFrom(u.Frontend.Address, u.Frontend.Port)] = held[lb.Frontend]{*u.Frontend, t.generation}
+		t.frontends[netip.AddrPortFrom(u.Frontend.Address,
+			u.Frontend.Port)] = held[lb.Frontend]{*u.Frontend, t.generation}
 	case u.FrontendGone != nil:
 		delete(t.frontends, netip.AddrPortFrom(u.FrontendGone.Address, u.FrontendGone.Port))
 	case u.Route != nil:

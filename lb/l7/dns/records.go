@@ -17,7 +17,8 @@ func (p *Proxy) record(v *gate.Verdict, from netip.AddrPort, message []byte, den
 	}
 	r := proxyrecord.Record{
 		Protocol: proxyrecord.DNSOverUDP, Redirected: true, Denied: denied, End: time.Now(),
-		Client: netip.AddrPortFrom(from.Addr(), 0), ClientIdentity: uint32(v.PodIdentity), Backend: netip.AddrPortFrom(v.Peer, v.Port),
+		Client: netip.AddrPortFrom(from.Addr(), 0), ClientIdentity: uint32(v.PodIdentity),
+		Backend: netip.AddrPortFrom(v.Peer, v.Port),
 	}
 	if !r.ParseDNS(message) {
 		return

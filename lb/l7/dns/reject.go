@@ -32,7 +32,8 @@ var searchSuffixes = []string{".cluster.local.", ".internal.", ".internal.clouda
 // is an allowed name followed by any domain.
 func fromSearchList(v verdict, name string) bool {
 	lower := strings.ToLower(name)
-	if strings.Contains(lower, ".svc.") || slices.ContainsFunc(searchSuffixes, func(s string) bool { return strings.HasSuffix(lower, s) }) {
+	if strings.Contains(lower, ".svc.") ||
+		slices.ContainsFunc(searchSuffixes, func(s string) bool { return strings.HasSuffix(lower, s) }) {
 		return true
 	}
 	for _, label := range dns.Split(name) {

@@ -79,7 +79,8 @@ func checkGRPC(ctx context.Context, conn net.Conn, e *balance.Endpoint, service 
 	}
 	transport.Protocols.SetUnencryptedHTTP2(true)
 	defer transport.CloseIdleConnections()
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+host(e)+"/grpc.health.v1.Health/Check", bytes.NewReader(healthRequest(service)))
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+host(e)+"/grpc.health.v1.Health/Check",
+		bytes.NewReader(healthRequest(service)))
 	if err != nil {
 		return fmt.Errorf("gRPC health: %w", err)
 	}
@@ -104,10 +105,16 @@ func checkGRPC(ctx context.Context, conn net.Conn, e *balance.Endpoint, service 
 		if status == "" || status == "5" || status == "12" { // not gRPC, NOT_FOUND, UNIMPLEMENTED
 			kind = notServed
 		}
-		return checkError{fmt.Errorf("gRPC health of service %q: HTTP status %d, gRPC status %q", service, answer.StatusCode, status), kind}
+		return checkError{
+			fmt.Errorf("gRPC health of service %q: HTTP status %d, gRPC status %q", service, answer.StatusCode, status),
+			kind,
+		}
 	}
 	if serving := healthAnswer(body); serving != 1 {
-		return checkError{fmt.Errorf("gRPC health of service %q: %s", service, servingNames[min(serving, uint64(len(servingNames)-1))]), reportedSick}
+		return checkError{
+			fmt.Errorf("gRPC health of service %q: %s",
+				service, servingNames[min(serving, uint64(len(servingNames)-1))]), reportedSick,
+		}
 	}
 	return nil
 }

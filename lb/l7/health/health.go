@@ -43,7 +43,10 @@ type Dial func(ctx context.Context, e *balance.Endpoint) (net.Conn, error)
 // Run probes the endpoints of every port that has a health check, until ctx is
 // canceled.
 func Run(ctx context.Context, table *balance.Table, dial Dial, log *slog.Logger) {
-	r := &runner{dial: dial, log: log, slots: make(chan struct{}, atOnce), checked: map[*balance.Endpoint]struct{}{}, pods: map[podKey]*pod{}}
+	r := &runner{
+		dial: dial, log: log, slots: make(chan struct{}, atOnce), checked: map[*balance.Endpoint]struct{}{},
+		pods: map[podKey]*pod{},
+	}
 	defer r.tasks.Wait()
 	for {
 		changed := table.Changed()
@@ -129,7 +132,8 @@ func (r *runner) watch(ctx context.Context, d *pod, p *probe) (unwanted bool) {
 func (r *runner) recheck(ctx context.Context, d *pod, p *probe, check lb.HealthCheck) (follows bool, err error) {
 	d.mu.Lock()
 	last := p.err
-	follows = p.check == check && kindOf(last) >= notServed && !p.serves() && slices.ContainsFunc(d.probes, (*probe).serves)
+	follows = p.check == check && kindOf(last) >= notServed && !p.serves() &&
+		slices.ContainsFunc(d.probes, (*probe).serves)
 	d.mu.Unlock()
 	if p.rounds++; !follows || p.rounds%rediscover == 0 {
 		return false, r.check(ctx, p.endpoint, check)

@@ -125,7 +125,8 @@ func (r *runner) setHealth(e *balance.Endpoint, err error) {
 	switch wasSick := e.Health().Unhealthy; {
 	case err != nil:
 		if !wasSick {
-			r.log.Warn("backend fails its health check", "service", e.Port().Key().String(), "backend", e.Address().String(), "error", err)
+			r.log.Warn("backend fails its health check",
+				"service", e.Port().Key().String(), "backend", e.Address().String(), "error", err)
 		}
 		e.SetHealthy(false, err.Error())
 	case wasSick:

@@ -75,7 +75,8 @@ func (x *transfer) pass(e *balance.Endpoint, u *upstream) balance.Outcome {
 		return balance.Failure
 	}
 	x.settleUpload()
-	if x.req.closing || x.req.minor == 0 && !x.req.keepAlive || x.toEnd || x.ans.blankName || x.uploading() || c.leaving() {
+	if x.req.closing || x.req.minor == 0 && !x.req.keepAlive || x.toEnd || x.ans.blankName ||
+		x.uploading() || c.leaving() {
 		c.closing = true
 	}
 	last := x.lastOn(u)

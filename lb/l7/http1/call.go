@@ -235,7 +235,8 @@ func (c *Call) Close(reuse bool) {
 	if unused := u.x == nil; unused {
 		u.x = x
 	} else {
-		reuse = reuse && x.ans.status >= http.StatusOK && x.bodyDone() && !x.surplus && !x.lastOn(u) && u.sent == len(u.request)
+		reuse = reuse && x.ans.status >= http.StatusOK && x.bodyDone() && !x.surplus && !x.lastOn(u) &&
+			u.sent == len(u.request)
 	}
 	if reuse {
 		u.keep(c.e, time.Now(), c.c.env.Limits.UpstreamIdle)

@@ -63,8 +63,10 @@ var kinds = []struct {
 	{"te", hopByHop}, {"keep-alive", keepAliveField}, {"proxy-connection", hopByHop},
 	// Clients do not know of this proxy, so proxy credentials are for the backend.
 	{"authorization", credentialsField}, {"proxy-authorization", credentialsField},
-	{"connection", connectionField}, {"upgrade", upgradeField}, {"content-length", lengthField}, {"transfer-encoding", encodingField},
-	{"host", hostField}, {"x-forwarded-for", forwardedFor}, {"x-forwarded-proto", forwardedProto}, {"traceparent", traceParent}, {"expect", expectField},
+	{"connection", connectionField}, {"upgrade", upgradeField}, {"content-length", lengthField},
+	{"transfer-encoding", encodingField},
+	{"host", hostField}, {"x-forwarded-for", forwardedFor}, {"x-forwarded-proto", forwardedProto},
+	{"traceparent", traceParent}, {"expect", expectField},
 }
 
 // kindsByLength lets most fields skip all name comparisons.
@@ -264,7 +266,8 @@ func (h *head) parseAnswerFields(maxFields int) *problem {
 		return badStatus
 	}
 	at := len("HTTP/1.1")
-	if len(raw) < at+6 || raw[at] != ' ' || !digit(raw[at+1]) || !digit(raw[at+2]) || !digit(raw[at+3]) || raw[at+1] == '0' {
+	if len(raw) < at+6 || raw[at] != ' ' || !digit(raw[at+1]) || !digit(raw[at+2]) || !digit(raw[at+3]) ||
+		raw[at+1] == '0' {
 		return badStatus
 	}
 	h.status = int(raw[at+1]-'0')*100 + int(raw[at+2]-'0')*10 + int(raw[at+3]-'0')

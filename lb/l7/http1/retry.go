@@ -105,7 +105,8 @@ func (x *transfer) askAgainOrAnswer(e *balance.Endpoint, u *upstream, err error)
 	outcome := x.judge(e, u, err, late, began)
 	e.End(outcome)
 	// A retry would not help a client that is too slow.
-	if !began && x.failed != malformed && x.failed != bodyTooLate && !passed(x.limit) && x.safe() && x.mayRepeat() && x.claimBody() {
+	if !began && x.failed != malformed && x.failed != bodyTooLate && !passed(x.limit) && x.safe() &&
+		x.mayRepeat() && x.claimBody() {
 		x.query.Tried = append(x.query.Tried, e)
 		return true, false
 	}
@@ -205,5 +206,6 @@ func (h *head) outcome() balance.Outcome {
 }
 
 func unavailable(status int) bool {
-	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
+	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable ||
+		status == http.StatusGatewayTimeout
 }

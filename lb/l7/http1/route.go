@@ -29,7 +29,8 @@ func (x *transfer) eachField(yield func(name, value []byte) bool) {
 	h := &x.req
 	for i := range h.fields {
 		f := &h.fields[i]
-		if !f.drop && f.kind != hostField && f.kind != encodingField && !yield(h.raw[f.start:f.nameEnd], h.raw[f.value:f.valueEnd]) {
+		if !f.drop && f.kind != hostField && f.kind != encodingField &&
+			!yield(h.raw[f.start:f.nameEnd], h.raw[f.value:f.valueEnd]) {
 			return
 		}
 	}

@@ -114,7 +114,8 @@ func (x *transfer) writeAnswer(part []byte) {
 		edits = nil
 	}
 	out = h.addFields(out, func(f *field) bool {
-		return f.drop || unframed && (f.kind == lengthField || f.kind == encodingField) || x.strip && f.kind == encodingField ||
+		return f.drop || unframed && (f.kind == lengthField || f.kind == encodingField) ||
+			x.strip && f.kind == encodingField ||
 			len(edits) > 0 && exchange.RemovesBytes(edits, h.raw[f.start:f.nameEnd])
 	})
 	out = addEdits(out, edits)

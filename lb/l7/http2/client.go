@@ -100,7 +100,9 @@ func (c *client) greet() {
 		pairs = append(pairs, settingHeaderList, uint32(l.HeaderBytes))
 	}
 	var b batch
-	c.queueControlFrame(&b, func(o []byte) []byte { return appendWindow(appendSettings(o, pairs...), 0, connWindow-defaultWindow) })
+	c.queueControlFrame(&b, func(o []byte) []byte {
+		return appendWindow(appendSettings(o, pairs...), 0, connWindow-defaultWindow)
+	})
 	b.flush()
 }
 

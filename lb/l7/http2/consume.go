@@ -19,7 +19,8 @@ func (c *conn) consume(b *batch) *fault {
 			return nil
 		}
 		c.r += frameHead + length
-		if f := c.frame(b, h[3], h[4], binary.BigEndian.Uint32(h[5:])&lastStreamID, h[frameHead:frameHead+length]); f != nil {
+		if f := c.frame(b, h[3], h[4], binary.BigEndian.Uint32(h[5:])&lastStreamID,
+			h[frameHead:frameHead+length]); f != nil {
 			return f
 		}
 	}

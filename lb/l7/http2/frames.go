@@ -71,7 +71,8 @@ type fault struct {
 func (f *fault) Error() string { return f.text }
 
 func appendHead(b []byte, length int, kind, flags byte, id uint32) []byte {
-	return append(b, byte(length>>16), byte(length>>8), byte(length), kind, flags, byte(id>>24), byte(id>>16), byte(id>>8), byte(id))
+	return append(b, byte(length>>16), byte(length>>8), byte(length), kind, flags, byte(id>>24),
+		byte(id>>16), byte(id>>8), byte(id))
 }
 
 func appendReset(b []byte, id uint32, c code) []byte {

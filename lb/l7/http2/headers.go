@@ -123,7 +123,8 @@ func (s *stream) parse() bool {
 	if s.method == "CONNECT" {
 		return s.path == "" && s.scheme == "" && s.authority != ""
 	}
-	return s.method != "" && s.scheme != "" && s.path != "" && (s.path[0] == '/' || s.path == "*" && s.method == "OPTIONS")
+	return s.method != "" && s.scheme != "" && s.path != "" &&
+		(s.path[0] == '/' || s.path == "*" && s.method == "OPTIONS")
 }
 
 // hash sets the query's hash from the route's header or cookie.
@@ -200,7 +201,9 @@ func parseTimeout(v string) time.Duration {
 	if err != nil {
 		return 0
 	}
-	unit := map[byte]time.Duration{'H': time.Hour, 'M': time.Minute, 'S': time.Second, 'm': time.Millisecond, 'u': time.Microsecond, 'n': 1}[v[len(v)-1]]
+	unit := map[byte]time.Duration{
+		'H': time.Hour, 'M': time.Minute, 'S': time.Second, 'm': time.Millisecond, 'u': time.Microsecond, 'n': 1,
+	}[v[len(v)-1]]
 	if unit == time.Hour && n > 1_000_000 {
 		return 0
 	}

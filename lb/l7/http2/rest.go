@@ -46,7 +46,8 @@ func (c *client) rest(err error) afterRun {
 		return goesOn // under the deadline set for closing
 	}
 	c.socket.SetReadDeadline(time.Time{})
-	if c.leaving != 0 || c.flushing || len(c.out.buf) > 0 || len(c.streams) > 0 || c.r < c.w || c.blockID != 0 || c.io.Buffered() {
+	if c.leaving != 0 || c.flushing || len(c.out.buf) > 0 || len(c.streams) > 0 || c.r < c.w ||
+		c.blockID != 0 || c.io.Buffered() {
 		c.resting = false
 		if c.leaving == 0 {
 			c.turned = time.Now()

@@ -79,7 +79,10 @@ func (s *stream) beginRouted(b *batch, r *route) {
 	// The connection's other streams go on meanwhile, and this one may end. So the
 	// router gets a copy of the request.
 	request := new(stream)
-	request.streamState = streamState{c: s.c, method: s.method, path: s.path, authority: s.authority, host: s.host, grpc: s.grpc, fields: slices.Clone(s.fields)}
+	request.streamState = streamState{
+		c: s.c, method: s.method, path: s.path, authority: s.authority, host: s.host, grpc: s.grpc,
+		fields: slices.Clone(s.fields),
+	}
 	ctx, cancel := context.WithCancel(s.c.ctx)
 	s.awaiting = cancel
 	go func() {
@@ -151,7 +154,10 @@ func (s *stream) rewrite() {
 	if p.TLS != nil {
 		scheme = "https"
 	}
-	pseudo := []hpack.HeaderField{{Name: ":method", Value: s.method}, {Name: ":scheme", Value: scheme}, {Name: ":path", Value: path}, {Name: ":authority", Value: host}}
+	pseudo := []hpack.HeaderField{
+		{Name: ":method", Value: s.method}, {Name: ":scheme", Value: scheme}, {Name: ":path", Value: path},
+		{Name: ":authority", Value: host},
+	}
 	if host == "" {
 		pseudo = pseudo[:3]
 	}
@@ -203,9 +209,13 @@ func (s *stream) localFields(f *failure, body []byte) []hpack.HeaderField {
 	if s.grpc {
 		fields[0].Value = "200"
 		// The edits come first, so that they cannot change the content type.
-		fields = slices.DeleteFunc(edit(fields, s.plan().ResponseEdits()), func(f hpack.HeaderField) bool { return f.Name == "content-type" })
+		fields = slices.DeleteFunc(edit(fields, s.plan().ResponseEdits()), func(f hpack.HeaderField) bool {
+			return f.Name == "content-type"
+		})
 		return append(fields, hpack.HeaderField{Name: "content-type", Value: "application/grpc"},
-			hpack.HeaderField{Name: "grpc-status", Value: strconv.Itoa(f.grpc)}, hpack.HeaderField{Name: "grpc-message", Value: f.text})
+			hpack.HeaderField{
+				Name: "grpc-status", Value: strconv.Itoa(f.grpc),
+			}, hpack.HeaderField{Name: "grpc-message", Value: f.text})
 	}
 	if len(body) > 0 {
 		fields = append(fields, hpack.HeaderField{Name: "content-type", Value: "text/plain"})
@@ -240,7 +250,8 @@ func (s *stream) overdue(now time.Time) bool {
 	if r == nil || s.endpoint == nil {
 		return false
 	}
-	return r.timeouts.Attempt > 0 && now.After(r.attemptLimit) || r.timeouts.Idle > 0 && now.Sub(s.moved) > r.timeouts.Idle
+	return r.timeouts.Attempt > 0 && now.After(r.attemptLimit) ||
+		r.timeouts.Idle > 0 && now.Sub(s.moved) > r.timeouts.Idle
 }
 
 // rejectBody ends a request whose body has exceeded the route's limit.

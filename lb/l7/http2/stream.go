@@ -485,7 +485,9 @@ func (s *stream) respond(b *batch, f *failure, body []byte) {
 			s.finish(b)
 			return
 		}
-		s.downTrailers = []hpack.HeaderField{{Name: "grpc-status", Value: strconv.Itoa(f.grpc)}, {Name: "grpc-message", Value: f.text}}
+		s.downTrailers = []hpack.HeaderField{
+			{Name: "grpc-status", Value: strconv.Itoa(f.grpc)}, {Name: "grpc-message", Value: f.text},
+		}
 		s.downEnd = true
 		s.pumpDown(b, nil)
 		return

@@ -113,7 +113,8 @@ func (c *client) sweep(b *batch, now time.Time) {
 		c.cut()
 		return
 	}
-	if at := c.headBegan.Load(); at != 0 && c.limits.HeaderTimeout > 0 && now.UnixNano()-at > int64(c.limits.HeaderTimeout) {
+	if at := c.headBegan.Load(); at != 0 && c.limits.HeaderTimeout > 0 &&
+		now.UnixNano()-at > int64(c.limits.HeaderTimeout) {
 		c.cut()
 		return
 	}

@@ -261,7 +261,10 @@ func quantile(counts *[buckets]uint64, q float64) float64 {
 // Stats returns a port's statistics.
 func (o *Observer) Stats(p *balance.Port) state.PortStats {
 	c := o.port(p)
-	s := state.PortStats{InFlight: int(c.requests.Load()), Codes: map[string]uint64{}, Clusters: map[string]uint64{}, Local: map[string]uint64{}}
+	s := state.PortStats{
+		InFlight: int(c.requests.Load()), Codes: map[string]uint64{}, Clusters: map[string]uint64{},
+		Local: map[string]uint64{},
+	}
 	var took [buckets]uint64
 	c.clusters.Range(func(name, value any) bool {
 		cluster := value.(*clusterCounters)

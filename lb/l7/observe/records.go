@@ -76,5 +76,6 @@ func setOriginal(out *proxyrecord.Record, s *policy.Sighting) {
 	if out.Ingress {
 		client, server, identity = s.Peer, s.Pod, s.PeerIdentity
 	}
-	out.Client, out.Backend, out.ClientIdentity = netip.AddrPortFrom(client, 0), netip.AddrPortFrom(server, s.Port), uint32(identity)
+	out.Client, out.Backend, out.ClientIdentity = netip.AddrPortFrom(client, 0), netip.AddrPortFrom(server,
+		s.Port), uint32(identity)
 }

@@ -19,22 +19,34 @@ type routeDescs struct{ requests, duration, retries, in, out, unmirrored *promet
 
 var (
 	gatewayDescs = routeDescs{
-		requests:   gatewayDesc("requests_total", "Completed requests, and with code `tcp`, connections of TCP and TLS routes.", "gateway", "route", "rule", "cluster", "code"),
-		duration:   gatewayDesc("request_duration_seconds", "Latency from the first request byte to the last response byte.", "gateway", "route", "rule"),
-		retries:    gatewayDesc("retries_total", "Request retries.", "gateway", "route", "rule"),
-		in:         gatewayDesc("received_bytes_total", "Body and TCP bytes received from clients.", "gateway", "route", "rule"),
-		out:        gatewayDesc("sent_bytes_total", "Body and TCP bytes sent to clients.", "gateway", "route", "rule"),
-		unmirrored: gatewayDesc("mirror_drops_total", "Copies of requests that exceeded a limit or did not reach their mirror."),
+		requests: gatewayDesc("requests_total",
+			"Completed requests, and with code `tcp`, connections of TCP and TLS routes.",
+			"gateway", "route", "rule", "cluster", "code"),
+		duration: gatewayDesc("request_duration_seconds",
+			"Latency from the first request byte to the last response byte.", "gateway", "route", "rule"),
+		retries: gatewayDesc("retries_total", "Request retries.", "gateway", "route", "rule"),
+		in: gatewayDesc("received_bytes_total", "Body and TCP bytes received from clients.",
+			"gateway", "route", "rule"),
+		out: gatewayDesc("sent_bytes_total", "Body and TCP bytes sent to clients.", "gateway", "route", "rule"),
+		unmirrored: gatewayDesc("mirror_drops_total",
+			"Copies of requests that exceeded a limit or did not reach their mirror."),
 	}
 	meshDescs = routeDescs{
-		requests:   desc("route_requests_total", "Completed requests to a Service that has routes.", "parent", "route", "rule", "cluster", "code"),
-		duration:   desc("route_request_duration_seconds", "Latency of requests to a Service that has routes.", "parent", "route", "rule"),
-		retries:    desc("route_retries_total", "Retries of requests to a Service that has routes.", "parent", "route", "rule"),
-		in:         desc("route_received_bytes_total", "Body bytes received from clients of a Service that has routes.", "parent", "route", "rule"),
-		out:        desc("route_sent_bytes_total", "Body bytes sent to clients of a Service that has routes.", "parent", "route", "rule"),
-		unmirrored: desc("route_mirror_drops_total", "Copies of requests that exceeded a limit or did not reach their mirror."),
+		requests: desc("route_requests_total", "Completed requests to a Service that has routes.",
+			"parent", "route", "rule", "cluster", "code"),
+		duration: desc("route_request_duration_seconds", "Latency of requests to a Service that has routes.",
+			"parent", "route", "rule"),
+		retries: desc("route_retries_total", "Retries of requests to a Service that has routes.",
+			"parent", "route", "rule"),
+		in: desc("route_received_bytes_total", "Body bytes received from clients of a Service that has routes.",
+			"parent", "route", "rule"),
+		out: desc("route_sent_bytes_total", "Body bytes sent to clients of a Service that has routes.",
+			"parent", "route", "rule"),
+		unmirrored: desc("route_mirror_drops_total",
+			"Copies of requests that exceeded a limit or did not reach their mirror."),
 	}
-	rejectedDesc = gatewayDesc("rejected_connections_total", "Connections closed before any request, by reason.", "reason")
+	rejectedDesc = gatewayDesc("rejected_connections_total",
+		"Connections closed before any request, by reason.", "reason")
 )
 
 // MirrorDropped counts a copy of a request that was not delivered.
@@ -104,7 +116,8 @@ func (o *Observer) collectRoutes(to chan<- prometheus.Metric) {
 			}
 		}
 		if all > 0 {
-			to <- withExemplars(prometheus.MustNewConstHistogram(d.duration, all, c.total.Seconds(), buckets, parent, route, r.rule), c.exemplars)
+			to <- withExemplars(prometheus.MustNewConstHistogram(d.duration, all, c.total.Seconds(),
+				buckets, parent, route, r.rule), c.exemplars)
 		}
 	}
 }

@@ -73,7 +73,8 @@ func record(r *exchange.Record) state.TapRecord {
 	key := r.Port.Key()
 	t := state.TapRecord{
 		Time: r.Began, Service: key.Service.String() + ":" + key.Port, Protocol: r.Protocol.String(),
-		Client: r.Client.Pod.Endpoint, Method: string(r.Method), Host: host(r.Host), Path: path(r.Path), Status: r.Status, Local: r.Local,
+		Client: r.Client.Pod.Endpoint, Method: string(r.Method), Host: host(r.Host), Path: path(r.Path),
+		Status: r.Status, Local: r.Local,
 		Retries: r.Retries, In: r.In, Out: r.Out, Took: float64(r.Took.Nanoseconds()) / 1e6,
 	}
 	if t.Client == "" {
@@ -103,14 +104,18 @@ func host(h []byte) string { return strings.ToValidUTF8(string(proxyrecord.Clean
 
 func (o *Observer) log(r *exchange.Record) {
 	t := record(r)
-	attrs := []any{"service", t.Service, "protocol", t.Protocol, "client", t.Client, "method", t.Method, "host", t.Host, "path", t.Path, "status", t.Status}
+	attrs := []any{
+		"service", t.Service, "protocol", t.Protocol, "client", t.Client, "method", t.Method, "host",
+		t.Host, "path", t.Path, "status", t.Status,
+	}
 	if t.Parent != "" {
 		attrs = append(attrs, "parent", t.Parent, "route", t.Route, "rule", t.Rule)
 	}
 	if t.GRPC != nil {
 		attrs = append(attrs, "grpc", *t.GRPC)
 	}
-	attrs = append(attrs, "local", t.Local, "backend", t.Backend, "cluster", t.Cluster, "retries", t.Retries, "bytesIn", t.In, "bytesOut", t.Out, "tookMs", t.Took, "trace", t.Trace)
+	attrs = append(attrs, "local", t.Local, "backend", t.Backend, "cluster", t.Cluster, "retries",
+		t.Retries, "bytesIn", t.In, "bytesOut", t.Out, "tookMs", t.Took, "trace", t.Trace)
 	o.cfg.Log.Info("request", attrs...)
 }
 

@@ -42,7 +42,8 @@ func newTracing(cfg Config) (*tracing, error) {
 func tracingTo(processor sdk.TracerProviderOption, cfg Config) *tracing {
 	provider := sdk.NewTracerProvider(processor,
 		sdk.WithSampler(sdk.ParentBased(sdk.TraceIDRatioBased(cfg.TracePercent/100))),
-		sdk.WithResource(resource.NewSchemaless(attribute.String("service.name", "causeway-l7-proxy"), attribute.String("service.version", cfg.Version))))
+		sdk.WithResource(resource.NewSchemaless(attribute.String("service.name", "causeway-l7-proxy"),
+			attribute.String("service.version", cfg.Version))))
 	return &tracing{provider, provider.Tracer("causeway/lb/l7")}
 }
 
@@ -83,19 +84,25 @@ func (t *tracing) span(r *exchange.Record) (started []byte) {
 func attributes(r *exchange.Record) []attribute.KeyValue {
 	key := r.Port.Key()
 	list := []attribute.KeyValue{
-		attribute.String("http.request.method", string(r.Method)), attribute.String("url.path", path(r.Path)), attribute.String("server.address", host(r.Host)),
-		attribute.Int("http.response.status_code", r.Status), attribute.String("client.address", r.Client.Address.Addr().String()),
-		attribute.String("causeway.service", key.Service.String()), attribute.String("causeway.port", key.Port), attribute.Int("http.request.resend_count", r.Retries),
+		attribute.String("http.request.method", string(r.Method)), attribute.String("url.path", path(r.Path)),
+		attribute.String("server.address", host(r.Host)),
+		attribute.Int("http.response.status_code", r.Status),
+		attribute.String("client.address", r.Client.Address.Addr().String()),
+		attribute.String("causeway.service", key.Service.String()), attribute.String("causeway.port", key.Port),
+		attribute.Int("http.request.resend_count", r.Retries),
 	}
 	if r.Protocol == exchange.GRPC {
 		service, method, _ := strings.Cut(strings.TrimPrefix(path(r.Path), "/"), "/")
-		list = append(list, attribute.String("rpc.system", "grpc"), attribute.String("rpc.service", service), attribute.String("rpc.method", method), attribute.Int("rpc.grpc.status_code", r.GRPC))
+		list = append(list, attribute.String("rpc.system", "grpc"), attribute.String("rpc.service", service),
+			attribute.String("rpc.method", method), attribute.Int("rpc.grpc.status_code", r.GRPC))
 	}
 	if r.Endpoint != nil {
-		list = append(list, attribute.String("network.peer.address", r.Endpoint.Address().String()), attribute.String("causeway.cluster", r.Endpoint.Target().Cluster))
+		list = append(list, attribute.String("network.peer.address", r.Endpoint.Address().String()),
+			attribute.String("causeway.cluster", r.Endpoint.Target().Cluster))
 	}
 	if route, _ := routeOf(r); route != nil {
-		list = append(list, attribute.String("causeway.route", label(route.route)), attribute.String("causeway.rule", route.rule))
+		list = append(list, attribute.String("causeway.route", label(route.route)),
+			attribute.String("causeway.rule", route.rule))
 	}
 	if r.Local != "" {
 		list = append(list, attribute.String("causeway.local", r.Local))

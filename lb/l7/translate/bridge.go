@@ -31,7 +31,10 @@ var (
 // connection for one request. That lets the HTTP/1 engine keep a routed client,
 // with one implementation of filters, timeouts and retries for both kinds of
 // backend. The first Write must hold all headers. ctx limits only the opening.
-func Open(ctx context.Context, env *exchange.Env, client *exchange.Client, e *balance.Endpoint, cfg *tls.Config, r exchange.Request) (net.Conn, error) {
+func Open(
+	ctx context.Context, env *exchange.Env, client *exchange.Client, e *balance.Endpoint, cfg *tls.Config,
+	r exchange.Request,
+) (net.Conn, error) {
 	pod, p := client.Who(), poolOf(e)
 	kind := connKind{identity: pod.Identity, protocol: exchange.HTTP2, tls: cfg}
 	if pin := client.Pin(); pin != nil {

@@ -181,7 +181,9 @@ func grpcTimeout(s string) time.Duration {
 	if len(s) < 2 || len(s) > 9 {
 		return 0
 	}
-	unit := map[byte]time.Duration{'H': time.Hour, 'M': time.Minute, 'S': time.Second, 'm': time.Millisecond, 'u': time.Microsecond, 'n': 1}[s[len(s)-1]]
+	unit := map[byte]time.Duration{
+		'H': time.Hour, 'M': time.Minute, 'S': time.Second, 'm': time.Millisecond, 'u': time.Microsecond, 'n': 1,
+	}[s[len(s)-1]]
 	n, err := strconv.ParseUint(s[:len(s)-1], 10, 32)
 	if err != nil || unit == 0 || n > uint64(1<<62)/uint64(unit) {
 		return 0
@@ -231,7 +233,8 @@ func (c *call) try(overall context.Context, e *balance.Endpoint) *failure {
 	}
 	if err != nil {
 		why, unseen := c.judge(ctx, err)
-		if outcome = balance.OutcomeOf(err); why == clientGone || why == bodyTooLate || why == overflow || why == refused {
+		if outcome = balance.OutcomeOf(err); why == clientGone || why == bodyTooLate ||
+			why == overflow || why == refused {
 			outcome = balance.Neutral
 		}
 		if errors.As(err, new(dialError)) {

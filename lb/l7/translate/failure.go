@@ -93,5 +93,6 @@ func (c *call) judge(ctx context.Context, err error) (why *failure, unseen bool)
 // 9113, 8.7). The transport exports no error value for the latter.
 func unprocessed(err error) bool {
 	var stream http2.StreamError
-	return errors.As(err, &stream) && stream.Code == http2.ErrCodeRefusedStream || strings.Contains(err.Error(), "graceful shutdown GOAWAY")
+	return errors.As(err, &stream) && stream.Code == http2.ErrCodeRefusedStream ||
+		strings.Contains(err.Error(), "graceful shutdown GOAWAY")
 }

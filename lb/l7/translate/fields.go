@@ -94,7 +94,9 @@ func target(in *http.Request, address string) *url.URL {
 		return &url.URL{Scheme: "http", Host: address, Opaque: path}
 	}
 	u := in.URL
-	return &url.URL{Scheme: "http", Host: address, Path: u.Path, RawPath: u.RawPath, RawQuery: u.RawQuery, ForceQuery: u.ForceQuery}
+	return &url.URL{
+		Scheme: "http", Host: address, Path: u.Path, RawPath: u.RawPath, RawQuery: u.RawQuery, ForceQuery: u.ForceQuery,
+	}
 }
 
 // answerFields sets the client's response headers.

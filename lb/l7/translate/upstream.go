@@ -76,7 +76,9 @@ func poolOf(e *balance.Endpoint) *pool {
 }
 
 // take returns a connection to e with a slot reserved for one request.
-func (p *pool) take(ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, kind connKind) (*backend, error) {
+func (p *pool) take(
+	ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, kind connKind,
+) (*backend, error) {
 	options := &e.Port().Route().Options
 	limit := options.MaxConnections
 	if p.private {
@@ -151,7 +153,9 @@ func (p *pool) remove(b *backend) {
 }
 
 // add opens a connection. p.mu must be held, and is released during the dial.
-func (p *pool) add(ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, kind connKind) (*backend, error) {
+func (p *pool) add(
+	ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, kind connKind,
+) (*backend, error) {
 	http2 := kind.protocol != exchange.HTTP1
 	p.open++
 	if http2 {
@@ -172,7 +176,9 @@ func (p *pool) add(ctx context.Context, env *exchange.Env, e *balance.Endpoint, 
 	return b, nil
 }
 
-func (p *pool) dial(ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, kind connKind) (*backend, error) {
+func (p *pool) dial(
+	ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, kind connKind,
+) (*backend, error) {
 	socket, err := env.Connect(ctx, e, pod, kind.tls)
 	if err != nil {
 		return nil, dialError{err}
@@ -190,7 +196,9 @@ func (p *pool) dial(ctx context.Context, env *exchange.Env, e *balance.Endpoint,
 		DisableCompression:     true,
 		MaxResponseHeaderBytes: int64(env.Limits.AnswerHeaderBytes),
 		ExpectContinueTimeout:  continueWait,
-		HTTP2:                  &http.HTTP2Config{SendPingTimeout: silence, PingTimeout: pingTimeout, MaxReceiveBufferPerStream: answerBuffer},
+		HTTP2: &http.HTTP2Config{
+			SendPingTimeout: silence, PingTimeout: pingTimeout, MaxReceiveBufferPerStream: answerBuffer,
+		},
 	}
 	transport.Protocols.SetHTTP1(!http2)
 	transport.Protocols.SetUnencryptedHTTP2(http2)

@@ -39,7 +39,9 @@ func clusterOf(r *lb.Route) *cluster.Cluster {
 			LocalityConfigSpecifier: &cluster.Cluster_CommonLbConfig_LocalityWeightedLbConfig_{
 				LocalityWeightedLbConfig: &cluster.Cluster_CommonLbConfig_LocalityWeightedLbConfig{}},
 		},
-		TypedExtensionProtocolOptions: map[string]*anypb.Any{"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": packed(protocols(r.App))},
+		TypedExtensionProtocolOptions: map[string]*anypb.Any{
+			"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": packed(protocols(r.App)),
+		},
 	}
 	balance(c, o)
 	return c
@@ -58,7 +60,8 @@ func balance(c *cluster.Cluster, o lb.L7Options) {
 		c.LoadBalancingPolicy = policies(
 			policy("envoy.load_balancing_policies.random", &random.Random{}),
 			policy("envoy.load_balancing_policies.wrr_locality", &wrr.WrrLocality{
-				EndpointPickingPolicy: policies(policy("envoy.load_balancing_policies.round_robin", &robin.RoundRobin{})),
+				EndpointPickingPolicy: policies(policy("envoy.load_balancing_policies.round_robin",
+					&robin.RoundRobin{})),
 			}))
 	}
 }
@@ -68,7 +71,9 @@ func policies(p ...*cluster.LoadBalancingPolicy_Policy) *cluster.LoadBalancingPo
 }
 
 func policy(name string, config proto.Message) *cluster.LoadBalancingPolicy_Policy {
-	return &cluster.LoadBalancingPolicy_Policy{TypedExtensionConfig: &core.TypedExtensionConfig{Name: name, TypedConfig: packed(config)}}
+	return &cluster.LoadBalancingPolicy_Policy{
+		TypedExtensionConfig: &core.TypedExtensionConfig{Name: name, TypedConfig: packed(config)},
+	}
 }
 
 // protocols returns the HTTP versions that Envoy uses to backends.
@@ -77,14 +82,20 @@ func protocols(app lb.AppProtocol) *upstream.HttpProtocolOptions {
 	case lb.AppHTTP1:
 		return &upstream.HttpProtocolOptions{UpstreamProtocolOptions: &upstream.HttpProtocolOptions_ExplicitHttpConfig_{
 			ExplicitHttpConfig: &upstream.HttpProtocolOptions_ExplicitHttpConfig{
-				ProtocolConfig: &upstream.HttpProtocolOptions_ExplicitHttpConfig_HttpProtocolOptions{HttpProtocolOptions: &core.Http1ProtocolOptions{}}}}}
+				ProtocolConfig: &upstream.HttpProtocolOptions_ExplicitHttpConfig_HttpProtocolOptions{
+					HttpProtocolOptions: &core.Http1ProtocolOptions{},
+				}}}}
 	case lb.AppHTTP2:
 		return &upstream.HttpProtocolOptions{UpstreamProtocolOptions: &upstream.HttpProtocolOptions_ExplicitHttpConfig_{
 			ExplicitHttpConfig: &upstream.HttpProtocolOptions_ExplicitHttpConfig{
-				ProtocolConfig: &upstream.HttpProtocolOptions_ExplicitHttpConfig_Http2ProtocolOptions{Http2ProtocolOptions: &core.Http2ProtocolOptions{}}}}}
+				ProtocolConfig: &upstream.HttpProtocolOptions_ExplicitHttpConfig_Http2ProtocolOptions{
+					Http2ProtocolOptions: &core.Http2ProtocolOptions{},
+				}}}}
 	}
 	return &upstream.HttpProtocolOptions{UpstreamProtocolOptions: &upstream.HttpProtocolOptions_UseDownstreamProtocolConfig{
-		UseDownstreamProtocolConfig: &upstream.HttpProtocolOptions_UseDownstreamHttpConfig{Http2ProtocolOptions: &core.Http2ProtocolOptions{}}}}
+		UseDownstreamProtocolConfig: &upstream.HttpProtocolOptions_UseDownstreamHttpConfig{
+			Http2ProtocolOptions: &core.Http2ProtocolOptions{},
+		}}}
 }
 
 // breakers allows at least one pending request. Envoy also queues the request
@@ -95,9 +106,13 @@ func breakers(o lb.L7Options) *cluster.CircuitBreakers {
 			MaxConnections:     wrapperspb.UInt32(math.MaxInt32),
 			MaxPendingRequests: wrapperspb.UInt32(uint32(max(1, o.MaxPending))),
 			MaxRequests:        wrapperspb.UInt32(math.MaxInt32), // unlimited; the default is 1024
-			RetryBudget:        &cluster.CircuitBreakers_Thresholds_RetryBudget{BudgetPercent: &types.Percent{Value: float64(o.RetryBudget)}},
+			RetryBudget: &cluster.CircuitBreakers_Thresholds_RetryBudget{
+				BudgetPercent: &types.Percent{Value: float64(o.RetryBudget)},
+			},
 		}},
-		PerHostThresholds: []*cluster.CircuitBreakers_Thresholds{{MaxConnections: wrapperspb.UInt32(uint32(o.MaxConnections))}},
+		PerHostThresholds: []*cluster.CircuitBreakers_Thresholds{
+			{MaxConnections: wrapperspb.UInt32(uint32(o.MaxConnections))},
+		},
 	}
 }
 
@@ -134,7 +149,9 @@ func checks(r *lb.Route) []*core.HealthCheck {
 		check.HealthChecker = &core.HealthCheck_HttpHealthCheck_{HttpHealthCheck: &core.HealthCheck_HttpHealthCheck{
 			Host: host, Path: h.Path, ExpectedStatuses: []*types.Int64Range{{Start: 200, End: 400}}}}
 	case lb.HealthGRPC:
-		check.HealthChecker = &core.HealthCheck_GrpcHealthCheck_{GrpcHealthCheck: &core.HealthCheck_GrpcHealthCheck{ServiceName: h.Service, Authority: host}}
+		check.HealthChecker = &core.HealthCheck_GrpcHealthCheck_{
+			GrpcHealthCheck: &core.HealthCheck_GrpcHealthCheck{ServiceName: h.Service, Authority: host},
+		}
 	case lb.HealthTCP:
 		check.HealthChecker = &core.HealthCheck_TcpHealthCheck_{TcpHealthCheck: &core.HealthCheck_TcpHealthCheck{}}
 	default:

@@ -57,7 +57,8 @@ func Resources(rows Rows) Set {
 		}
 		name := r.Port.String()
 		set[resource.ClusterType][name] = clusterOf(r)
-		set[resource.EndpointType][name] = endpointsOf(&rows, r, byPort[r.Port], healthPorts(r, byService[r.Port.Service], byPort))
+		set[resource.EndpointType][name] = endpointsOf(&rows, r, byPort[r.Port],
+			healthPorts(r, byService[r.Port.Service], byPort))
 		set[resource.RouteType][name] = routeOf(r)
 		for _, port := range []string{r.Port.Port, fmt.Sprint(r.Number)} {
 			address := r.Port.Service.String() + ":" + port
@@ -71,14 +72,22 @@ func Resources(rows Rows) Set {
 
 // ads returns the config source for resources on the same ADS stream.
 func ads() *core.ConfigSource {
-	return &core.ConfigSource{ResourceApiVersion: core.ApiVersion_V3, ConfigSourceSpecifier: &core.ConfigSource_Ads{Ads: &core.AggregatedConfigSource{}}}
+	return &core.ConfigSource{
+		ResourceApiVersion:    core.ApiVersion_V3,
+		ConfigSourceSpecifier: &core.ConfigSource_Ads{Ads: &core.AggregatedConfigSource{}},
+	}
 }
 
 func listenerOf(address, routes string) *listener.Listener {
 	manager := &hcm.HttpConnectionManager{
 		StatPrefix:     "causeway",
 		RouteSpecifier: &hcm.HttpConnectionManager_Rds{Rds: &hcm.Rds{ConfigSource: ads(), RouteConfigName: routes}},
-		HttpFilters:    []*hcm.HttpFilter{{Name: "envoy.filters.http.router", ConfigType: &hcm.HttpFilter_TypedConfig{TypedConfig: packed(&router.Router{})}}},
+		HttpFilters: []*hcm.HttpFilter{
+			{
+				Name:       "envoy.filters.http.router",
+				ConfigType: &hcm.HttpFilter_TypedConfig{TypedConfig: packed(&router.Router{})},
+			},
+		},
 	}
 	return &listener.Listener{Name: address, ApiListener: &listener.ApiListener{ApiListener: packed(manager)}}
 }
@@ -95,7 +104,9 @@ func routeOf(r *lb.Route) *route.RouteConfiguration {
 	}
 	if o.Retries > 0 {
 		// No handler has seen these requests, so any of them is safe to retry.
-		action.RetryPolicy = &route.RetryPolicy{RetryOn: "connect-failure,refused-stream", NumRetries: wrapperspb.UInt32(uint32(o.Retries))}
+		action.RetryPolicy = &route.RetryPolicy{
+			RetryOn: "connect-failure,refused-stream", NumRetries: wrapperspb.UInt32(uint32(o.Retries)),
+		}
 		if o.RetryUnavailable {
 			action.RetryPolicy.RetryOn += ",unavailable"
 		}
@@ -121,7 +132,9 @@ func routeOf(r *lb.Route) *route.RouteConfiguration {
 	}}}
 }
 
-func endpointsOf(rows *Rows, r *lb.Route, targets []lb.Target, checkAt map[netip.Addr]uint16) *endpoint.ClusterLoadAssignment {
+func endpointsOf(
+	rows *Rows, r *lb.Route, targets []lb.Target, checkAt map[netip.Addr]uint16,
+) *endpoint.ClusterLoadAssignment {
 	usable := slices.ContainsFunc(targets, func(t lb.Target) bool { return !t.Quarantined })
 	out := &endpoint.ClusterLoadAssignment{ClusterName: r.Port.String()}
 	for _, l := range localities(rows, r.Options, targets) {
@@ -132,7 +145,10 @@ func endpointsOf(rows *Rows, r *lb.Route, targets []lb.Target, checkAt map[netip
 		for _, t := range l.targets {
 			e := &endpoint.LbEndpoint{
 				HostIdentifier: &endpoint.LbEndpoint_Endpoint{Endpoint: &endpoint.Endpoint{Address: &core.Address{Address: &core.Address_SocketAddress{
-					SocketAddress: &core.SocketAddress{Address: t.Address.String(), PortSpecifier: &core.SocketAddress_PortValue{PortValue: uint32(t.Number)}}}}}},
+					SocketAddress: &core.SocketAddress{
+						Address:       t.Address.String(),
+						PortSpecifier: &core.SocketAddress_PortValue{PortValue: uint32(t.Number)},
+					}}}}},
 				HealthStatus: core.HealthStatus_HEALTHY,
 			}
 			if port, ok := checkAt[t.Address]; ok {

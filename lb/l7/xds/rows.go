@@ -39,7 +39,9 @@ func localities(rows *Rows, o lb.L7Options, targets []lb.Target) []locality {
 		slices.SortFunc(its, func(a, b lb.Target) int {
 			return cmp.Or(a.Address.Compare(b.Address), cmp.Compare(a.Number, b.Number))
 		})
-		out = append(out, locality{cluster: cluster, priority: rank(rows, o, cluster), weight: weight(o, cluster, its), targets: its})
+		out = append(out, locality{
+			cluster: cluster, priority: rank(rows, o, cluster), weight: weight(o, cluster, its), targets: its,
+		})
 	}
 	slices.SortFunc(out, func(a, b locality) int {
 		return cmp.Or(cmp.Compare(a.priority, b.priority), cmp.Compare(a.cluster, b.cluster))

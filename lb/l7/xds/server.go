@@ -43,7 +43,9 @@ const deltaEndpoints = "delta endpoints"
 
 // NewServer returns a Server without resources.
 func NewServer() *Server {
-	s := &Server{caches: map[resource.Type]*cache.LinearCache{}, delta: cache.NewLinearCache(resource.EndpointType), now: Set{}}
+	s := &Server{
+		caches: map[resource.Type]*cache.LinearCache{}, delta: cache.NewLinearCache(resource.EndpointType), now: Set{},
+	}
 	s.mux = &cache.MuxCache{
 		Classify: func(r *cache.Request) string { return r.GetTypeUrl() },
 		ClassifyDelta: func(r *cache.DeltaRequest) string {
@@ -117,7 +119,8 @@ func (s *Server) Set(set Set) error {
 
 // Serve serves xDS on listener until ctx is canceled.
 func (s *Server) Serve(ctx context.Context, listener net.Listener, config *tls.Config) error {
-	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(config)), grpc.MaxRecvMsgSize(maxRequest), grpc.MaxConcurrentStreams(maxStreams),
+	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(config)), grpc.MaxRecvMsgSize(maxRequest),
+		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: time.Minute, Timeout: 20 * time.Second}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: leastPing, PermitWithoutStream: true}))
 	discovery.RegisterAggregatedDiscoveryServiceServer(g, server.NewServer(ctx, s.mux, newWarming().callbacks()))

@@ -107,7 +107,9 @@ func forCluster(endpoints, its types.Resource) types.Resource {
 	if err != nil {
 		panic(fmt.Sprintf("xds: %T does not marshal: %v", its, err))
 	}
-	mark := &structpb.Struct{Fields: map[string]*structpb.Value{"cluster": structpb.NewStringValue(fmt.Sprintf("%x", xxhash.Sum64(raw)))}}
+	mark := &structpb.Struct{
+		Fields: map[string]*structpb.Value{"cluster": structpb.NewStringValue(fmt.Sprintf("%x", xxhash.Sum64(raw)))},
+	}
 	out := proto.CloneOf(endpoints.(*endpoint.ClusterLoadAssignment))
 	for _, l := range out.GetEndpoints() {
 		l.Metadata = &core.Metadata{FilterMetadata: map[string]*structpb.Struct{"causeway": mark}}

@@ -114,13 +114,15 @@ func send(fd uintptr, p []byte) (int, error) {
 // Recvfrom is the system call, for a non-blocking socket. It takes a third less
 // time than read(2) through Go's runtime, which prepares for a call that blocks.
 func Recvfrom(fd uintptr, p []byte, flags uintptr) (int, syscall.Errno) {
-	n, _, err := syscall.RawSyscall6(syscall.SYS_RECVFROM, fd, uintptr(unsafe.Pointer(unsafe.SliceData(p))), uintptr(len(p)), flags, 0, 0)
+	n, _, err := syscall.RawSyscall6(syscall.SYS_RECVFROM, fd, uintptr(unsafe.Pointer(unsafe.SliceData(p))),
+		uintptr(len(p)), flags, 0, 0)
 	return int(n), err
 }
 
 // Sendto is the counterpart of [Recvfrom].
 func Sendto(fd uintptr, p []byte) (int, syscall.Errno) {
 	const flags = syscall.MSG_DONTWAIT | syscall.MSG_NOSIGNAL
-	n, _, err := syscall.RawSyscall6(syscall.SYS_SENDTO, fd, uintptr(unsafe.Pointer(unsafe.SliceData(p))), uintptr(len(p)), flags, 0, 0)
+	n, _, err := syscall.RawSyscall6(syscall.SYS_SENDTO, fd, uintptr(unsafe.Pointer(unsafe.SliceData(p))),
+		uintptr(len(p)), flags, 0, 0)
 	return int(n), err
 }
