@@ -58,7 +58,9 @@ func isPrepared(device Device, ipv6 bool) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("list the addresses of %s: %w", device.Name, err)
 	}
-	if has := slices.ContainsFunc(addresses, func(a netlink.Addr) bool { return sameNet(a.IPNet, host(deviceAddress)) }); !has || !ipv6 {
+	if has := slices.ContainsFunc(addresses, func(a netlink.Addr) bool {
+		return sameNet(a.IPNet, host(deviceAddress))
+	}); !has || !ipv6 {
 		return has, nil
 	}
 	rules, rulesErr := dump(func() ([]netlink.Rule, error) {
@@ -74,7 +76,10 @@ func isPrepared(device Device, ipv6 bool) (bool, error) {
 }
 
 func boundRoute(device Device) *netlink.Route {
-	return &netlink.Route{LinkIndex: device.Index, Dst: &net.IPNet{IP: net.IPv6zero, Mask: net.CIDRMask(0, 128)}, Table: boundTable, Protocol: routeProtocol}
+	return &netlink.Route{
+		LinkIndex: device.Index, Dst: &net.IPNet{IP: net.IPv6zero, Mask: net.CIDRMask(0, 128)},
+		Table: boundTable, Protocol: routeProtocol,
+	}
 }
 
 func boundRule(device Device) *netlink.Rule {

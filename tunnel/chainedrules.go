@@ -50,7 +50,10 @@ func (c *ChainedRules) chain() chain {
 		for _, family := range []byte{unix.NFPROTO_IPV4, unix.NFPROTO_IPV6} {
 			rules = append(rules, slices.Concat(linkIs(expr.CmpOpEq, cmp.Or(c.Tunnel, DefaultName)+"\x00"), []expr.Any{
 				&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
-				&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(ctStatusDNAT), Xor: zero},
+				&expr.Bitwise{
+					SourceRegister: 1, DestRegister: 1, Len: 4,
+					Mask: binaryutil.NativeEndian.PutUint32(ctStatusDNAT), Xor: zero,
+				},
 				&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: zero},
 			}, toOwnSource(family)))
 		}

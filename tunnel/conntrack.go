@@ -33,7 +33,8 @@ func (f *Firewall) ConntrackDrops() (ConntrackDrops, error) {
 	}
 	defer conn.Close()
 	processors, err := conn.Execute(netlink.Message{
-		Header: netlink.Header{Type: getStats, Flags: netlink.Request | netlink.Dump}, Data: []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, 0},
+		Header: netlink.Header{Type: getStats, Flags: netlink.Request | netlink.Dump},
+		Data:   []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, 0},
 	})
 	if err != nil {
 		return ConntrackDrops{}, fmt.Errorf("reading conntrack's counters: %w", err)

@@ -93,7 +93,10 @@ func (s *slot) call(peers int, f func() error) error {
 	if stopped(s.process.pid) {
 		why = "is not responding because it is stopped"
 	}
-	return silence{fmt.Errorf("WireGuard process %d of %s %s; if this persists, it will be killed and restarted", s.process.pid, s.name, why)}
+	return silence{
+		fmt.Errorf("WireGuard process %d of %s %s; if this persists, it will be killed and restarted",
+			s.process.pid, s.name, why),
+	}
 }
 
 // stuck reports whether the slot's process has been unresponsive long enough to

@@ -47,7 +47,9 @@ const (
 // tracks handshakes.
 func deviceLogger(log io.Writer) *device.Logger {
 	c := &crossings{asked: map[*device.Peer]time.Time{}, again: map[*device.Peer]anotherHandshake{}}
-	return &device.Logger{Verbosef: c.follow, Errorf: func(format string, args ...any) { fmt.Fprintf(log, format+"\n", args...) }}
+	return &device.Logger{
+		Verbosef: c.follow, Errorf: func(format string, args ...any) { fmt.Fprintf(log, format+"\n", args...) },
+	}
 }
 
 // follow receives the library's verbose log messages.

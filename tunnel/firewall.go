@@ -175,7 +175,8 @@ func (f *Firewall) complete(conn *nftables.Conn) (bool, error) {
 		if err != nil {
 			return false, fmt.Errorf("listing the rules of %s: %w", c.name, err)
 		}
-		if len(rules) != len(c.rules) || slices.ContainsFunc(rules, func(r *nftables.Rule) bool { return string(r.UserData) != string(f.mark) }) {
+		if len(rules) != len(c.rules) ||
+			slices.ContainsFunc(rules, func(r *nftables.Rule) bool { return string(r.UserData) != string(f.mark) }) {
 			return false, nil
 		}
 	}
@@ -204,7 +205,10 @@ func chains(cfg FirewallConfig) []chain {
 		&expr.Notrack{},
 	})
 	all := []chain{
-		{"tunnel-in", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityRaw, []rule{tunnel}},
+		{
+			"tunnel-in", nftables.ChainTypeFilter, nftables.ChainHookPrerouting,
+			*nftables.ChainPriorityRaw, []rule{tunnel},
+		},
 		{"tunnel-out", nftables.ChainTypeFilter, nftables.ChainHookOutput, *nftables.ChainPriorityRaw, []rule{tunnel}},
 	}
 	if cfg.Chained != nil {
@@ -215,7 +219,8 @@ func chains(cfg FirewallConfig) []chain {
 	}
 	var rules []rule
 	for _, prefix := range cfg.Exclude {
-		rules = append(rules, slices.Concat(isFrom(cfg.PodLinks), isTo(prefix), []expr.Any{&expr.Verdict{Kind: expr.VerdictReturn}}))
+		rules = append(rules,
+			slices.Concat(isFrom(cfg.PodLinks), isTo(prefix), []expr.Any{&expr.Verdict{Kind: expr.VerdictReturn}}))
 	}
 	for _, protocol := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
 		rules = append(rules, slices.Concat(isFrom(cfg.PodLinks), protocolIs(protocol), []expr.Any{
@@ -232,11 +237,17 @@ func chains(cfg FirewallConfig) []chain {
 
 // isFrom matches packets whose input interface name starts with links.
 func isFrom(links string) []expr.Any {
-	return []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}, &expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte(links)}}
+	return []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1},
+		&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte(links)},
+	}
 }
 
 func protocolIs(protocol byte) []expr.Any {
-	return []expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, &expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte{protocol}}}
+	return []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
+		&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte{protocol}},
+	}
 }
 
 // isTo matches packets whose destination is in prefix.
@@ -272,7 +283,8 @@ func removeFirewall() error {
 	if err := removeForwarding(conn); err != nil {
 		return err
 	}
-	return errors.Join(removeTable(conn, tables, firewallTable), removeTable(conn, tables, gatewayTable), removeTable(conn, tables, proxiedTable))
+	return errors.Join(removeTable(conn, tables, firewallTable), removeTable(conn, tables, gatewayTable),
+		removeTable(conn, tables, proxiedTable))
 }
 
 // removeTable removes one of our tables if it is among those listed.

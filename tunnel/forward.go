@@ -58,7 +58,8 @@ func (f *Firewall) allowForwarding(conn *nftables.Conn) error {
 		for _, exprs := range [][]expr.Any{
 			append(isFrom(f.podLinks), accept...),
 			append([]expr.Any{
-				&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1}, &expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte(f.podLinks)},
+				&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
+				&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte(f.podLinks)},
 				&expr.Match{Name: "conntrack", Rev: 3, Info: back},
 			}, accept...),
 		} {
@@ -72,7 +73,9 @@ func (f *Firewall) allowForwarding(conn *nftables.Conn) error {
 }
 
 // forwardRules returns iptables' FORWARD chain, or nil, and our rules in it.
-func forwardRules(conn *nftables.Conn, family nftables.TableFamily) (chain *nftables.Chain, ours []*nftables.Rule, err error) {
+func forwardRules(
+	conn *nftables.Conn, family nftables.TableFamily,
+) (chain *nftables.Chain, ours []*nftables.Rule, err error) {
 	chains, err := conn.ListChainsOfTableFamily(family)
 	if err != nil {
 		return nil, nil, fmt.Errorf("list nftables chains: %w", explainNftables(err))

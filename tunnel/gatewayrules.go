@@ -96,15 +96,27 @@ func (cfg GatewayRulesConfig) chains(clusterIPs []netip.Addr) []chain {
 	switch {
 	case cfg.Chained:
 		return []chain{
-			{"cluster-ips", nftables.ChainTypeFilter, nftables.ChainHookOutput, *nftables.ChainPriorityRaw, untracked(clusterIPs)},
-			{"keep-source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, beforeOthers, []rule{cfg.keepSource(unix.NFPROTO_IPV4), cfg.keepSource(unix.NFPROTO_IPV6)}},
+			{
+				"cluster-ips", nftables.ChainTypeFilter, nftables.ChainHookOutput, *nftables.ChainPriorityRaw,
+				untracked(clusterIPs),
+			},
+			{
+				"keep-source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, beforeOthers,
+				[]rule{cfg.keepSource(unix.NFPROTO_IPV4), cfg.keepSource(unix.NFPROTO_IPV6)},
+			},
 		}
 	case cfg.NoMasquerade:
 		return nil
 	}
 	// The proxy connects from the pod network, which external backends cannot route to.
-	external := slices.Concat(isGateway(), linkIs(expr.CmpOpNeq, "lo\x00"), linkIs(expr.CmpOpNeq, DefaultName+"\x00"), linkIs(expr.CmpOpNeq, cfg.PodLinks))
-	return []chain{{"masquerade", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, beforeOthers, []rule{append(external, &expr.Masq{})}}}
+	external := slices.Concat(isGateway(), linkIs(expr.CmpOpNeq, "lo\x00"), linkIs(expr.CmpOpNeq, DefaultName+"\x00"),
+		linkIs(expr.CmpOpNeq, cfg.PodLinks))
+	return []chain{
+		{
+			"masquerade", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, beforeOthers,
+			[]rule{append(external, &expr.Masq{})},
+		},
+	}
 }
 
 // untracked exempts host processes' connections to cluster IPs from conntrack.
@@ -143,14 +155,21 @@ func addressField(is4 bool) (family byte, offset, size uint32) {
 // isGateway matches TCP only: a tunnel's outer packets keep the inner one's socket.
 func isGateway() []expr.Any {
 	return append(protocolIs(unix.IPPROTO_TCP),
-		&expr.Meta{Key: expr.MetaKeySKUID, Register: 1}, &expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: binaryutil.NativeEndian.PutUint32(routing.ProxyUID)})
+		&expr.Meta{Key: expr.MetaKeySKUID, Register: 1}, &expr.Cmp{
+			Register: 1, Op: expr.CmpOpEq, Data: binaryutil.NativeEndian.PutUint32(routing.ProxyUID),
+		})
 }
 
 // linkIs compares the start of the output interface's name.
 func linkIs(op expr.CmpOp, prefix string) []expr.Any {
-	return []expr.Any{&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1}, &expr.Cmp{Register: 1, Op: op, Data: []byte(prefix)}}
+	return []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1}, &expr.Cmp{Register: 1, Op: op, Data: []byte(prefix)},
+	}
 }
 
 func familyIs(family byte) []expr.Any {
-	return []expr.Any{&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, &expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte{family}}}
+	return []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1},
+		&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte{family}},
+	}
 }

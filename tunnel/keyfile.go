@@ -41,7 +41,8 @@ func loadKey(path string) (wgtypes.Key, error) {
 	}
 	key, err := parsePrivateKey(text)
 	if err != nil {
-		return wgtypes.Key{}, fmt.Errorf("WireGuard's private key %s: %w: restore it, or remove it to get a new one", path, err)
+		return wgtypes.Key{}, fmt.Errorf("WireGuard's private key %s: %w: restore it, or remove it to get a new one",
+			path, err)
 	}
 	return key, nil
 }

@@ -45,7 +45,9 @@ func NewLocalAddresses(node netip.Addr, podSides []netip.Addr) (*LocalAddresses,
 	if err != nil {
 		return nil, fmt.Errorf("opening a netlink socket: %w", err)
 	}
-	l := &LocalAddresses{handle: handle, podSides: podSides, frontends: make(map[lb.FrontendKey]routeKey), used: make(map[routeKey]int)}
+	l := &LocalAddresses{
+		handle: handle, podSides: podSides, frontends: make(map[lb.FrontendKey]routeKey), used: make(map[routeKey]int),
+	}
 	if err := l.setup(podSides); err != nil {
 		handle.Close()
 		return nil, err
@@ -113,7 +115,9 @@ func (l *LocalAddresses) Delete(_ context.Context, f lb.Frontend) error {
 }
 
 // Prune removes stale routes of synced clusters.
-func (l *LocalAddresses) Prune(_ context.Context, desired iter.Seq[lb.Frontend], synced func(identity.ClusterID) bool) error {
+func (l *LocalAddresses) Prune(
+	_ context.Context, desired iter.Seq[lb.Frontend], synced func(identity.ClusterID) bool,
+) error {
 	keep := make(map[routeKey]bool)
 	for f := range desired {
 		if f.L7 {
@@ -147,7 +151,9 @@ func (l *LocalAddresses) Keep(repairs *Repairs) error {
 		if h, ok := have[key]; ok && h.Src.Equal(want.Src) {
 			return
 		}
-		repairs.Do("route", "the local route for "+key.prefix.Addr().String()+", used by the L7 proxy", func() error { return l.handle.RouteReplace(want) })
+		repairs.Do("route", "the local route for "+key.prefix.Addr().String()+", used by the L7 proxy", func() error {
+			return l.handle.RouteReplace(want)
+		})
 	}
 	for _, a := range l.podSides {
 		route := l.route(podSideKey(a))
@@ -252,10 +258,13 @@ func (l *LocalAddresses) list() (map[routeKey]netlink.Route, error) {
 
 // routes returns all of this package's local routes.
 func (l *LocalAddresses) routes() (all []netlink.Route, err error) {
-	filter := &netlink.Route{LinkIndex: l.loopback, Protocol: routeProtocol, Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL}
+	filter := &netlink.Route{
+		LinkIndex: l.loopback, Protocol: routeProtocol, Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL,
+	}
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 		routes, err := dump(func() ([]netlink.Route, error) {
-			return l.handle.RouteListFiltered(family, filter, netlink.RT_FILTER_OIF|netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE)
+			return l.handle.RouteListFiltered(family, filter,
+				netlink.RT_FILTER_OIF|netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE)
 		})
 		if family == netlink.FAMILY_V6 && errors.Is(err, unix.EOPNOTSUPP) {
 			continue // The kernel has no IPv6.

@@ -22,8 +22,11 @@ type transaction struct {
 // add appends a message for the inet family (linux/netfilter/nf_tables.h).
 func (t *transaction) add(kind int, flags netlink.HeaderFlags, attrs ...netlink.Attribute) {
 	t.messages = append(t.messages, netlink.Message{
-		Header: netlink.Header{Type: netlink.HeaderType(unix.NFNL_SUBSYS_NFTABLES<<8 | kind), Flags: netlink.Request | netlink.Acknowledge | flags},
-		Data:   append([]byte{unix.NFPROTO_INET, unix.NFNETLINK_V0, 0, 0}, t.encode(attrs...)...),
+		Header: netlink.Header{
+			Type:  netlink.HeaderType(unix.NFNL_SUBSYS_NFTABLES<<8 | kind),
+			Flags: netlink.Request | netlink.Acknowledge | flags,
+		},
+		Data: append([]byte{unix.NFPROTO_INET, unix.NFNETLINK_V0, 0, 0}, t.encode(attrs...)...),
 	})
 }
 
@@ -55,8 +58,10 @@ func (t *transaction) deleteTable(name string) {
 
 func (t *transaction) addChain(table string, c chain) {
 	t.add(unix.NFT_MSG_NEWCHAIN, netlink.Create,
-		text(unix.NFTA_CHAIN_TABLE, table), text(unix.NFTA_CHAIN_NAME, c.name), text(unix.NFTA_CHAIN_TYPE, string(c.kind)),
-		t.nested(unix.NFTA_CHAIN_HOOK, number(unix.NFTA_HOOK_HOOKNUM, uint32(*c.hook)), number(unix.NFTA_HOOK_PRIORITY, uint32(c.priority))))
+		text(unix.NFTA_CHAIN_TABLE, table), text(unix.NFTA_CHAIN_NAME, c.name),
+		text(unix.NFTA_CHAIN_TYPE, string(c.kind)),
+		t.nested(unix.NFTA_CHAIN_HOOK, number(unix.NFTA_HOOK_HOOKNUM, uint32(*c.hook)),
+			number(unix.NFTA_HOOK_PRIORITY, uint32(c.priority))))
 }
 
 func (t *transaction) addRule(table, chain string, r rule, comment []byte) {
@@ -65,14 +70,17 @@ func (t *transaction) addRule(table, chain string, r rule, comment []byte) {
 		exprs = append(exprs, netlink.Attribute{Type: unix.NLA_F_NESTED | unix.NFTA_LIST_ELEM, Data: t.expression(e)})
 	}
 	t.add(unix.NFT_MSG_NEWRULE, netlink.Create|netlink.Append,
-		text(unix.NFTA_RULE_TABLE, table), text(unix.NFTA_RULE_CHAIN, chain), t.nested(unix.NFTA_RULE_EXPRESSIONS, exprs...),
+		text(unix.NFTA_RULE_TABLE, table), text(unix.NFTA_RULE_CHAIN, chain),
+		t.nested(unix.NFTA_RULE_EXPRESSIONS, exprs...),
 		netlink.Attribute{Type: unix.NFTA_RULE_USERDATA, Data: comment})
 }
 
 func (t *transaction) expression(e expr.Any) []byte {
 	if m, ok := e.(*expr.Masq); ok && m.ToPorts {
-		return t.encode(text(unix.NFTA_EXPR_NAME, "masq"), t.nested(unix.NFTA_EXPR_DATA, number(unix.NFTA_MASQ_FLAGS, expr.NF_NAT_RANGE_PROTO_SPECIFIED),
-			number(unix.NFTA_MASQ_REG_PROTO_MIN, m.RegProtoMin), number(unix.NFTA_MASQ_REG_PROTO_MAX, m.RegProtoMax)))
+		return t.encode(text(unix.NFTA_EXPR_NAME, "masq"),
+			t.nested(unix.NFTA_EXPR_DATA, number(unix.NFTA_MASQ_FLAGS, expr.NF_NAT_RANGE_PROTO_SPECIFIED),
+				number(unix.NFTA_MASQ_REG_PROTO_MIN, m.RegProtoMin),
+				number(unix.NFTA_MASQ_REG_PROTO_MAX, m.RegProtoMax)))
 	}
 	data, err := expr.Marshal(byte(nftables.TableFamilyINet), e)
 	t.err = errors.Join(t.err, err)
@@ -90,7 +98,10 @@ func (t *transaction) commit(space *namespace) error {
 	}
 	defer conn.Close()
 	edge := func(kind netlink.HeaderType) netlink.Message {
-		return netlink.Message{Header: netlink.Header{Type: kind, Flags: netlink.Request}, Data: []byte{0, unix.NFNETLINK_V0, 0, unix.NFNL_SUBSYS_NFTABLES}}
+		return netlink.Message{
+			Header: netlink.Header{Type: kind, Flags: netlink.Request},
+			Data:   []byte{0, unix.NFNETLINK_V0, 0, unix.NFNL_SUBSYS_NFTABLES},
+		}
 	}
 	all := append([]netlink.Message{edge(unix.NFNL_MSG_BATCH_BEGIN)}, t.messages...)
 	if _, err := conn.SendMessages(append(all, edge(unix.NFNL_MSG_BATCH_END))); err != nil {

@@ -44,7 +44,8 @@ func (p *peer) goesTo() netip.AddrPort {
 
 // same reports whether p and q have the same kernel configuration.
 func (p *peer) same(q *peer) bool {
-	return p.remote == q.remote && p.key == q.key && p.address == q.address && p.endpoint == q.endpoint && p.small == q.small
+	return p.remote == q.remote && p.key == q.key && p.address == q.address && p.endpoint == q.endpoint &&
+		p.small == q.small
 }
 
 // peers is the desired set of peers. Each key and tunnel address belongs to the
@@ -64,7 +65,10 @@ type peerNode struct {
 }
 
 func newPeers() *peers {
-	return &peers{nodes: map[identity.NodeName]*peerNode{}, byKey: map[identity.WireGuardKey]*peer{}, byAddress: map[netip.Addr]*peer{}}
+	return &peers{
+		nodes: map[identity.NodeName]*peerNode{}, byKey: map[identity.WireGuardKey]*peer{},
+		byAddress: map[netip.Addr]*peer{},
+	}
 }
 
 // own holds this node's keys and tunnel addresses, which no peer may claim.
@@ -162,7 +166,8 @@ func (p *peers) wanted(t identity.Tunnel, own own) (list []*peer, err error) {
 func (p *peers) mayHave(q *peer, beside []*peer, own own) error {
 	switch {
 	case !q.address.IsValid():
-		return fmt.Errorf("node %s has no tunnel address for slot %d: its first pod CIDR is missing or too small", q.node, q.remote)
+		return fmt.Errorf("node %s has no tunnel address for slot %d: its first pod CIDR is missing or too small",
+			q.node, q.remote)
 	case q.key == identity.WireGuardKey{}:
 		return fmt.Errorf("node %s has an all-zero WireGuard key in slot %d", q.node, q.remote)
 	case slices.Contains(own.keys, q.key):
@@ -177,7 +182,8 @@ func (p *peers) mayHave(q *peer, beside []*peer, own own) error {
 		if isMeshTunnel(q.address) {
 			return fmt.Errorf("nodes %s and %s have the same tunnel address, %s: give one of them a pod CIDR that differs in its second or third byte", q.node, o.node, q.address)
 		}
-		return fmt.Errorf("node %s claims the tunnel address %s, which belongs to node %s: their pod CIDRs overlap", q.node, q.address, o.node)
+		return fmt.Errorf("node %s claims the tunnel address %s, which belongs to node %s: their pod CIDRs overlap",
+			q.node, q.address, o.node)
 	}
 	for _, o := range beside {
 		if o.key == q.key || o.address == q.address {

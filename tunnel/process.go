@@ -44,7 +44,9 @@ const (
 
 // ensureProcess returns the device of the slot's userspace process, and starts
 // a new process if necessary.
-func (w *WireGuard) ensureProcess(ctx context.Context, s *slot, link netlink.Link, now time.Time) (netlink.Link, error) {
+func (w *WireGuard) ensureProcess(
+	ctx context.Context, s *slot, link netlink.Link, now time.Time,
+) (netlink.Link, error) {
 	pid, err := w.findProcess(s)
 	if err != nil {
 		return nil, err
@@ -108,7 +110,8 @@ func (w *WireGuard) arguments(s *slot) []string {
 func (w *WireGuard) isOurs(s *slot, pid int) bool {
 	args := companion.Command(pid)
 	n := len(w.cfg.Command) + 1
-	return len(w.cfg.Command) > 0 && len(args) >= n && args[n-1] == s.name && slices.Equal(args[1:n-1], w.cfg.Command[1:])
+	return len(w.cfg.Command) > 0 && len(args) >= n && args[n-1] == s.name &&
+		slices.Equal(args[1:n-1], w.cfg.Command[1:])
 }
 
 // startProcess starts a process and waits for its device. The process runs in
@@ -153,7 +156,8 @@ func (w *WireGuard) awaitProcess(ctx context.Context, s *slot, logFrom int64) (n
 	began := time.Now()
 	for {
 		if !alive(s.process.pid) {
-			return nil, fmt.Errorf("the userspace WireGuard process exited immediately: %s", w.words(s).LastWords(logFrom))
+			return nil, fmt.Errorf("the userspace WireGuard process exited immediately: %s",
+				w.words(s).LastWords(logFrom))
 		}
 		if pid, err := w.findProcess(s); err != nil {
 			return nil, err

@@ -43,7 +43,10 @@ func (l *LocalAddresses) Untrack() error {
 		}
 	}
 	chains := []chain{
-		{"from-pods", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityRaw, []rule{rules[1], rules[3]}},
+		{
+			"from-pods", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityRaw,
+			[]rule{rules[1], rules[3]},
+		},
 		{"from-node", nftables.ChainTypeFilter, nftables.ChainHookOutput, *nftables.ChainPriorityRaw, rules},
 	}
 	l.mu.Lock()
@@ -117,7 +120,9 @@ func (p *proxiedRules) isRight() bool {
 	return complete && err == nil
 }
 
-func (p *proxiedRules) change(a netip.Addr, how func(*nftables.Conn, *nftables.Set, []nftables.SetElement) error) error {
+func (p *proxiedRules) change(
+	a netip.Addr, how func(*nftables.Conn, *nftables.Set, []nftables.SetElement) error,
+) error {
 	conn, err := p.f.open()
 	if err != nil {
 		return err
@@ -156,7 +161,9 @@ func (p *proxiedRules) replace(addresses []netip.Addr) error {
 		}
 	}
 	for _, c := range p.f.chains {
-		added := conn.AddChain(&nftables.Chain{Name: c.name, Table: p.table, Type: c.kind, Hooknum: c.hook, Priority: &c.priority})
+		added := conn.AddChain(&nftables.Chain{
+			Name: c.name, Table: p.table, Type: c.kind, Hooknum: c.hook, Priority: &c.priority,
+		})
 		for _, r := range c.rules {
 			conn.AddRule(&nftables.Rule{Table: p.table, Chain: added, Exprs: r, UserData: p.f.mark})
 		}

@@ -46,7 +46,9 @@ func removeRouting(family int) error {
 		}
 	}
 	routes, err := dump(func() ([]netlink.Route, error) { // of all tables
-		return netlink.RouteListFiltered(family, &netlink.Route{Protocol: routeProtocol, Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
+		return netlink.RouteListFiltered(family, &netlink.Route{
+			Protocol: routeProtocol, Table: unix.RT_TABLE_UNSPEC,
+		}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 	})
 	if err != nil {
 		return errors.Join(append(errs, fmt.Errorf("listing routes: %w", err))...)

@@ -120,7 +120,8 @@ func (w *WireGuard) step(ctx context.Context, now time.Time) (next time.Time) {
 	}
 	if !w.saved.due.After(now) {
 		if err := w.saved.flush(w.peers); err != nil {
-			w.log.Error("failed to save the WireGuard peers; after a restart they are unknown until etcd has synced", "error", err)
+			w.log.Error("failed to save the WireGuard peers; after a restart they are unknown until etcd has synced",
+				"error", err)
 		}
 	}
 	if at := w.saved.due; !at.IsZero() && at.Before(next) {

@@ -61,7 +61,8 @@ func (d *damage) fought() bool { return d.times >= manyTimes }
 
 // fight returns advice for a contested object, to follow its name.
 func (d *damage) fight() string {
-	return fmt.Sprintf("is repeatedly removed or changed by another program, and is restored at most every %s: %s", d.truce, findOut(d.kind))
+	return fmt.Sprintf("is repeatedly removed or changed by another program, and is restored at most every %s: %s",
+		d.truce, findOut(d.kind))
 }
 
 // over reports whether the object has been stable long enough to reset the count.
@@ -80,7 +81,10 @@ type Repairs struct {
 }
 
 func newRepairs(log *slog.Logger) *Repairs {
-	return &Repairs{log: log, now: time.Now, counts: map[string]uint64{}, things: map[string]*damage{}, round: map[string][]string{}}
+	return &Repairs{
+		log: log, now: time.Now, counts: map[string]uint64{}, things: map[string]*damage{},
+		round: map[string][]string{},
+	}
 }
 
 // Do repairs a missing or modified object, and reports whether it is restored.
@@ -107,7 +111,8 @@ func (r *Repairs) Do(kind, thing string, repair func() error) bool {
 	case err != nil && (before == nil || before.Error() != err.Error()):
 		r.log.Error("failed to restore required network state; will retry", "what", thing, "error", err)
 	case err == nil && d.fought() && !fought:
-		r.log.Warn("another program keeps removing or changing required network state; restoring it less often", "what", thing, "times", d.times)
+		r.log.Warn("another program keeps removing or changing required network state; restoring it less often",
+			"what", thing, "times", d.times)
 	case err == nil && !fought:
 		r.round[kind] = append(r.round[kind], thing)
 	}
@@ -133,7 +138,8 @@ func (r *Repairs) settle() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for kind, things := range r.round {
-		r.log.Warn("restored network state that another program removed or changed", "what", kind, "number", len(things), "first", things[0])
+		r.log.Warn("restored network state that another program removed or changed",
+			"what", kind, "number", len(things), "first", things[0])
 	}
 	clear(r.round)
 	now := r.now()

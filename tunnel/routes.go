@@ -65,7 +65,8 @@ func NewRoutes(device Device, sources ...netip.Addr) (*Routes, error) {
 	}
 	return &Routes{
 		handle: handle, device: device.Index, mtu: device.MTU, sources: sources,
-		nodes: make(map[identity.NodeName]nodeRoutes), set: make(map[routeKey]int), users: make(map[routeKey]map[int]int),
+		nodes: make(map[identity.NodeName]nodeRoutes), set: make(map[routeKey]int),
+		users: make(map[routeKey]map[int]int),
 	}, nil
 }
 
@@ -113,7 +114,8 @@ func (r *Routes) replace(n identity.Tunnel, want nodeRoutes, also []routeKey) er
 			continue
 		}
 		if err := r.handle.RouteReplace(r.route(key, mtu)); err != nil {
-			errs = append(errs, fmt.Errorf("setting the route to %s of node %s/%s: %w", key.prefix, n.Cluster, n.Node, err))
+			errs = append(errs, fmt.Errorf("setting the route to %s of node %s/%s: %w",
+				key.prefix, n.Cluster, n.Node, err))
 			continue
 		}
 		r.set[key] = mtu
@@ -136,7 +138,9 @@ func (r *Routes) count(n nodeRoutes, by int) {
 }
 
 // Prune removes stale routes of synced clusters.
-func (r *Routes) Prune(_ context.Context, desired iter.Seq[identity.Tunnel], synced func(identity.ClusterID) bool) error {
+func (r *Routes) Prune(
+	_ context.Context, desired iter.Seq[identity.Tunnel], synced func(identity.ClusterID) bool,
+) error {
 	keep := make(map[routeKey]bool)
 	for n := range desired {
 		for _, key := range r.keys(n) {
@@ -174,7 +178,9 @@ func (r *Routes) Keep(repairs *Repairs) error {
 		if h, ok := have[key]; ok && h.MTU == want.MTU && h.Src.Equal(want.Src) {
 			continue
 		}
-		repairs.Do("route", "the route to pod CIDR "+key.prefix.String(), func() error { return r.handle.RouteReplace(want) })
+		repairs.Do("route", "the route to pod CIDR "+key.prefix.String(), func() error {
+			return r.handle.RouteReplace(want)
+		})
 	}
 	return nil
 }
@@ -260,7 +266,9 @@ func (r *Routes) route(key routeKey, mtu int) *netlink.Route {
 	} else {
 		route.MTU = max(mtu, smallMTU)
 	}
-	if i := slices.IndexFunc(r.sources, func(a netip.Addr) bool { return a.IsValid() && a.Is4() == addr.Is4() }); i >= 0 {
+	if i := slices.IndexFunc(r.sources, func(a netip.Addr) bool {
+		return a.IsValid() && a.Is4() == addr.Is4()
+	}); i >= 0 {
 		route.Src = r.sources[i].AsSlice()
 	}
 	return route

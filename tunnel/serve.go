@@ -31,10 +31,13 @@ func ServeWireGuard(ctx context.Context, name string, mtu int, vxlanPort uint16,
 
 // ServeWireGuardWith is like ServeWireGuard, and lets extend wrap the device's
 // UDP sockets.
-func ServeWireGuardWith(ctx context.Context, name string, mtu int, vxlanPort uint16, log io.Writer, extend func(conn.Bind) conn.Bind) error {
+func ServeWireGuardWith(
+	ctx context.Context, name string, mtu int, vxlanPort uint16, log io.Writer, extend func(conn.Bind) conn.Bind,
+) error {
 	link, err := openTUN(name, mtu, vxlanPort)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ENXIO) {
-		return fmt.Errorf("the kernel has no TUN support: load the module tun, and check that /dev/net/tun exists: %w", err)
+		return fmt.Errorf("the kernel has no TUN support: load the module tun, and check that /dev/net/tun exists: %w",
+			err)
 	}
 	if err != nil {
 		return fmt.Errorf("create TUN device %s: %w", name, err)

@@ -228,7 +228,8 @@ func (w *WireGuard) Renew(node identity.NodeName, since time.Time) {
 		for _, p := range n.peers {
 			x := s.sessions[p.key]
 			// Peers without a session are already being retried.
-			if !s.ready || x == nil || !x.shaken || x.handshake.After(since) || !s.goesFirst(p) && now.Sub(since) < letGoFirst+firstWait {
+			if !s.ready || x == nil || !x.shaken || x.handshake.After(since) ||
+				!s.goesFirst(p) && now.Sub(since) < letGoFirst+firstWait {
 				continue
 			}
 			list = append(list, w.addAgain(p, 1)...)

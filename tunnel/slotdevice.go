@@ -60,7 +60,8 @@ type slot struct {
 
 func (w *WireGuard) newSlot(number uint8, private wgtypes.Key, made time.Time) *slot {
 	return &slot{
-		number: number, private: private, public: identity.WireGuardKey(private.PublicKey()), made: made, name: w.cfg.deviceName(number),
+		number: number, private: private, public: identity.WireGuardKey(private.PublicKey()),
+		made: made, name: w.cfg.deviceName(number),
 		sessions: map[identity.WireGuardKey]*session{}, damages: map[string]*damage{},
 	}
 }
@@ -79,7 +80,8 @@ const retryAfter = 2 * time.Second
 func (w *WireGuard) bring(ctx context.Context, s *slot, now time.Time) error {
 	err := w.ensure(ctx, s, now)
 	if err != nil && ctx.Err() == nil && (s.problem == nil || s.problem.Error() != err.Error()) {
-		w.log.Error("WireGuard is not working; traffic that must be encrypted is dropped until it recovers", "device", s.name, "error", err)
+		w.log.Error("WireGuard is not working; traffic that must be encrypted is dropped until it recovers",
+			"device", s.name, "error", err)
 	}
 	if err == nil && s.problem != nil {
 		w.log.Info("WireGuard has recovered", "device", s.name)
@@ -141,7 +143,8 @@ func (w *WireGuard) take(s *slot, link netlink.Link) error {
 	// Without a link-local address, the link sends no router solicitations or
 	// multicast reports.
 	err := w.links.LinkSetIP6AddrGenMode(link, nl.IN6_ADDR_GEN_MODE_NONE)
-	if err != nil && !errors.Is(err, unix.EAFNOSUPPORT) && !errors.Is(err, unix.EOPNOTSUPP) && !errors.Is(err, unix.EINVAL) {
+	if err != nil && !errors.Is(err, unix.EAFNOSUPPORT) && !errors.Is(err, unix.EOPNOTSUPP) &&
+		!errors.Is(err, unix.EINVAL) {
 		return fmt.Errorf("disable IPv6 address generation on %s: %w", s.name, err)
 	}
 	if w.cfg.OnDevice != nil {
@@ -177,7 +180,8 @@ func (w *WireGuard) repaired(what string, s *slot, n int) {
 	d.note(nil, now)
 	s.truce = later(s.truce, now.Add(d.truce))
 	if !fought {
-		w.log.Warn("restored WireGuard settings that another program changed", "device", s.name, "what", what, "number", n)
+		w.log.Warn("restored WireGuard settings that another program changed",
+			"device", s.name, "what", what, "number", n)
 	}
 }
 
@@ -220,7 +224,10 @@ func (w *WireGuard) findDevice(s *slot) (netlink.Link, error) {
 		return nil, fmt.Errorf("finding device %s: %w", s.name, err)
 	}
 	if link.Attrs().Alias != wireGuardAlias {
-		return nil, hopeless{fmt.Errorf("device %s (%s) exists and is not Causeway's: rename or remove it, or configure another name", s.name, link.Type())}
+		return nil, hopeless{
+			fmt.Errorf("device %s (%s) exists and is not Causeway's: rename or remove it, or configure another name",
+				s.name, link.Type()),
+		}
 	}
 	return link, nil
 }
@@ -248,7 +255,9 @@ func (w *WireGuard) addKernelDevice(s *slot) (netlink.Link, error) {
 		return nil, hopeless{errors.New("the kernel has no WireGuard: load the module wireguard, or set encryption.kind to auto or userspace")}
 	}
 	if errors.Is(err, unix.EPERM) {
-		return nil, hopeless{fmt.Errorf("adding WireGuard device %s requires CAP_NET_ADMIN: run as root: %w", s.name, err)}
+		return nil, hopeless{
+			fmt.Errorf("adding WireGuard device %s requires CAP_NET_ADMIN: run as root: %w", s.name, err),
+		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("adding WireGuard device %s: %w", s.name, err)

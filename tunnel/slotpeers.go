@@ -43,7 +43,8 @@ func (w *WireGuard) configure(s *slot, now time.Time) error {
 // isAddressInUse reports whether err is EADDRINUSE. Userspace WireGuard returns
 // only the errno's number.
 func isAddressInUse(err error) bool {
-	return errors.Is(err, unix.EADDRINUSE) || err != nil && strings.Contains(err.Error(), fmt.Sprintf("errno=-%d", int(unix.EADDRINUSE)))
+	return errors.Is(err, unix.EADDRINUSE) ||
+		err != nil && strings.Contains(err.Error(), fmt.Sprintf("errno=-%d", int(unix.EADDRINUSE)))
 }
 
 // read returns the device's current state, and records the cost of the poll.
@@ -130,7 +131,8 @@ func (w *WireGuard) repairPeers(s *slot, device *wgtypes.Device, now time.Time) 
 
 // isRight reports whether the device's peer matches want, allowing for roaming.
 func (w *WireGuard) isRight(want *peer, have *wgtypes.Peer) bool {
-	if len(have.AllowedIPs) != 1 || have.PersistentKeepaliveInterval != w.cfg.Keepalive.Truncate(time.Second) || have.Endpoint == nil && want.endpoint.IsValid() {
+	if len(have.AllowedIPs) != 1 || have.PersistentKeepaliveInterval != w.cfg.Keepalive.Truncate(time.Second) ||
+		have.Endpoint == nil && want.endpoint.IsValid() {
 		return false
 	}
 	if want.relayed && want.endpoint.IsValid() && have.Endpoint.AddrPort().Addr().Unmap() != want.endpoint.Addr() {
@@ -145,7 +147,8 @@ func (w *WireGuard) isRight(want *peer, have *wgtypes.Peer) bool {
 func (w *WireGuard) peerConfig(p *peer, endpoint netip.AddrPort) wgtypes.PeerConfig {
 	keepalive := w.cfg.Keepalive
 	cfg := wgtypes.PeerConfig{
-		PublicKey: wgtypes.Key(p.key), ReplaceAllowedIPs: true, AllowedIPs: []net.IPNet{*host(p.address)}, PersistentKeepaliveInterval: &keepalive,
+		PublicKey: wgtypes.Key(p.key), ReplaceAllowedIPs: true, AllowedIPs: []net.IPNet{*host(p.address)},
+		PersistentKeepaliveInterval: &keepalive,
 	}
 	if endpoint.IsValid() {
 		cfg.Endpoint = net.UDPAddrFromAddrPort(endpoint)

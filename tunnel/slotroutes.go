@@ -129,7 +129,8 @@ func (w *WireGuard) ensureRules(s *slot) error {
 	}
 	missing := w.addresses(s)
 	for _, r := range have {
-		if i := slices.IndexFunc(missing, func(a netip.Addr) bool { return sameNet(r.Src, host(a)) }); i >= 0 && r.Dst == nil && r.Mark == 0 {
+		if i := slices.IndexFunc(missing, func(a netip.Addr) bool { return sameNet(r.Src, host(a)) }); i >= 0 &&
+			r.Dst == nil && r.Mark == 0 {
 			missing = slices.Delete(missing, i, i+1)
 			continue
 		}
@@ -184,7 +185,8 @@ func (w *WireGuard) wantedRoutes(s *slot) map[slotRoute]*netlink.Route {
 // peerRoutes returns a peer's routes in the slot's table.
 func (w *WireGuard) peerRoutes(s *slot, p *peer) []*netlink.Route {
 	route := netlink.Route{
-		LinkIndex: s.index, Dst: host(p.address), Table: slotTable + int(s.number), Protocol: routeProtocol, Scope: netlink.SCOPE_LINK, Type: unix.RTN_UNICAST,
+		LinkIndex: s.index, Dst: host(p.address), Table: slotTable + int(s.number), Protocol: routeProtocol,
+		Scope: netlink.SCOPE_LINK, Type: unix.RTN_UNICAST,
 	}
 	if p.address.Is6() {
 		route.Scope, route.Priority = netlink.SCOPE_UNIVERSE, 1024
@@ -204,7 +206,10 @@ func (w *WireGuard) unreachable(s *slot) *netlink.Route {
 	if w.cfg.Tunnel[s.number].Is6() {
 		dst = &net.IPNet{IP: net.IPv6zero, Mask: net.CIDRMask(0, 128)}
 	}
-	return &netlink.Route{Dst: dst, Table: slotTable + int(s.number), Protocol: routeProtocol, Type: unix.RTN_UNREACHABLE, Priority: unreachableMetric}
+	return &netlink.Route{
+		Dst: dst, Table: slotTable + int(s.number), Protocol: routeProtocol, Type: unix.RTN_UNREACHABLE,
+		Priority: unreachableMetric,
+	}
 }
 
 // listRoutes returns the routes in the slot's table.

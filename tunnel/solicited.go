@@ -79,7 +79,8 @@ func (a LinkAddress) add() error {
 }
 
 func (a LinkAddress) remove() error {
-	if err := a.request(unix.RTM_DELNEIGH, 0); err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ENODEV) {
+	if err := a.request(unix.RTM_DELNEIGH, 0); err != nil && !errors.Is(err, unix.ENOENT) &&
+		!errors.Is(err, unix.ENODEV) {
 		return fmt.Errorf("removing the proxy neighbor entry for %s on interface %d: %w", a.Address, a.Link, err)
 	}
 	return nil
@@ -89,7 +90,9 @@ func (a LinkAddress) remove() error {
 // an entry as ours.
 func (a LinkAddress) request(kind, flags int) error {
 	req := nl.NewNetlinkRequest(kind, flags|unix.NLM_F_ACK)
-	req.AddData(&netlink.Ndmsg{Family: unix.AF_INET6, Index: uint32(a.Link), State: netlink.NUD_PERMANENT, Flags: netlink.NTF_PROXY})
+	req.AddData(&netlink.Ndmsg{
+		Family: unix.AF_INET6, Index: uint32(a.Link), State: netlink.NUD_PERMANENT, Flags: netlink.NTF_PROXY,
+	})
 	req.AddData(nl.NewRtAttr(netlink.NDA_DST, a.Address.AsSlice()))
 	req.AddData(nl.NewRtAttr(netlink.NDA_PROTOCOL, []byte{routeProtocol}))
 	_, err := req.Execute(unix.NETLINK_ROUTE, 0)

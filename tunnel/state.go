@@ -44,7 +44,8 @@ func loadSlotState(dir string, log *slog.Logger) (slotState, error) {
 		return slotState{}, fmt.Errorf("read the WireGuard slot state: %w", err)
 	default:
 		if err := json.Unmarshal(data, &told); err != nil {
-			log.Warn("the WireGuard slot file is corrupt; using the existing keys", "file", filepath.Join(dir, slotsName), "error", err)
+			log.Warn("the WireGuard slot file is corrupt; using the existing keys",
+				"file", filepath.Join(dir, slotsName), "error", err)
 			told = slotState{}
 		}
 	}
@@ -158,7 +159,8 @@ func (w *WireGuard) loadPeers() {
 		state, err = decodePeers(data)
 	}
 	if err != nil {
-		w.log.Warn("cannot read the saved WireGuard peers; they will be restored from etcd", "file", w.saved.path, "error", err)
+		w.log.Warn("cannot read the saved WireGuard peers; they will be restored from etcd",
+			"file", w.saved.path, "error", err)
 		return
 	}
 	for _, t := range state.Nodes {

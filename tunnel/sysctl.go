@@ -81,7 +81,8 @@ func forwardIPv6() error {
 	}
 	for _, l := range links {
 		path := conf + l.Name() + "/accept_ra"
-		if old, err := os.ReadFile("/proc/sys/net/" + path); err == nil && strings.TrimSpace(string(old)) == "1" && l.Name() != "all" {
+		if old, err := os.ReadFile("/proc/sys/net/" + path); err == nil && strings.TrimSpace(string(old)) == "1" &&
+			l.Name() != "all" {
 			if err := setSysctl(path, "2"); err != nil {
 				return err
 			}

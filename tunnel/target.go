@@ -37,7 +37,9 @@ func (w *WireGuard) remove(t identity.Tunnel) error {
 }
 
 // Prune removes the peers and routes of stale nodes in synced clusters.
-func (w *WireGuard) Prune(_ context.Context, desired iter.Seq[identity.Tunnel], synced func(identity.ClusterID) bool) error {
+func (w *WireGuard) Prune(
+	_ context.Context, desired iter.Seq[identity.Tunnel], synced func(identity.ClusterID) bool,
+) error {
 	keep := map[identity.NodeName]bool{}
 	for t := range desired {
 		keep[t.NodeName()] = true

@@ -28,14 +28,16 @@ func KeepUnderlay(node netip.Addr, index, mtu int) func(*Repairs) error {
 			return errRestWaits
 		}
 		if !slices.Contains(indexes, index) {
-			return fmt.Errorf("%w: the node's address %s moved to another interface, with index %d instead of %d", ErrMoved, node, indexes[0], index)
+			return fmt.Errorf("%w: the node's address %s moved to another interface, with index %d instead of %d",
+				ErrMoved, node, indexes[0], index)
 		}
 		link, err := netlink.LinkByIndex(index)
 		if err != nil {
 			return fmt.Errorf("find the interface with the node's address %s: %w", node, err)
 		}
 		if link.Attrs().MTU != mtu {
-			return fmt.Errorf("%w: interface %s with the node's address has MTU %d instead of %d", ErrMoved, link.Attrs().Name, link.Attrs().MTU, mtu)
+			return fmt.Errorf("%w: interface %s with the node's address has MTU %d instead of %d",
+				ErrMoved, link.Attrs().Name, link.Attrs().MTU, mtu)
 		}
 		return nil
 	}

@@ -25,7 +25,9 @@ func (w *WireGuard) ensureUnlistedAddresses(s *slot) error {
 	isPlaceholder := func(a netlink.Addr) bool { return sameNet(a.IPNet, host(deviceAddress)) }
 	// The kernel flushes a device's routes when it loses its last address.
 	if !slices.ContainsFunc(assigned, isPlaceholder) {
-		if err := w.links.AddrReplace(link, &netlink.Addr{IPNet: host(deviceAddress), Scope: unix.RT_SCOPE_HOST}); err != nil {
+		if err := w.links.AddrReplace(link, &netlink.Addr{
+			IPNet: host(deviceAddress), Scope: unix.RT_SCOPE_HOST,
+		}); err != nil {
 			return fmt.Errorf("configure %s with address %s: %w", s.name, deviceAddress, err)
 		}
 	}
@@ -43,9 +45,13 @@ func (w *WireGuard) ensureUnlistedAddresses(s *slot) error {
 
 func (w *WireGuard) ensureLocalRoutes(s *slot) error {
 	// The metric keeps the route apart from the kernel's for an assigned address.
-	local := netlink.Route{LinkIndex: s.index, Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST, Protocol: routeProtocol, Priority: routeMetric}
+	local := netlink.Route{
+		LinkIndex: s.index, Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST,
+		Protocol: routeProtocol, Priority: routeMetric,
+	}
 	have, err := dump(func() ([]netlink.Route, error) {
-		return w.links.RouteListFiltered(netlink.FAMILY_V4, &local, netlink.RT_FILTER_OIF|netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
+		return w.links.RouteListFiltered(netlink.FAMILY_V4, &local,
+			netlink.RT_FILTER_OIF|netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 	})
 	if err != nil {
 		return fmt.Errorf("listing the local routes of %s: %w", s.name, err)

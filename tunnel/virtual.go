@@ -85,7 +85,9 @@ func (v *VirtualIPs) Keep(repairs *Repairs) error {
 	for a := range v.routed {
 		want := v.route(a)
 		if h, ok := have[a]; !ok || !h.Src.Equal(want.Src) {
-			repairs.Do("route", "the local route for Gateway address "+a.String(), func() error { return v.locals.handle.RouteReplace(want) })
+			repairs.Do("route", "the local route for Gateway address "+a.String(), func() error {
+				return v.locals.handle.RouteReplace(want)
+			})
 		}
 	}
 	return nil

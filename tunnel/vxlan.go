@@ -100,7 +100,8 @@ func ensureLink(cfg Config) (link netlink.Link, made bool, err error) {
 	}
 	if err == nil {
 		if old.Attrs().Alias != deviceAlias {
-			return nil, false, fmt.Errorf("device %s (%s) exists and is not Causeway's: rename or remove it", cfg.Name, old.Type())
+			return nil, false, fmt.Errorf("device %s (%s) exists and is not Causeway's: rename or remove it",
+				cfg.Name, old.Type())
 		}
 		if vxlan, ok := old.(*netlink.Vxlan); ok && vxlan.FlowBased && vxlan.Port == int(cfg.Port) {
 			return old, false, nil
@@ -122,7 +123,8 @@ func addLink(cfg Config, index int) (netlink.Link, error) {
 		return nil, fmt.Errorf("the kernel has no VXLAN: load the module vxlan: %w", err)
 	}
 	if errors.Is(err, unix.EEXIST) {
-		return nil, fmt.Errorf("another VXLAN device in external mode uses UDP port %d: %s: %w", cfg.Port, ChangePortAdvice, err)
+		return nil, fmt.Errorf("another VXLAN device in external mode uses UDP port %d: %s: %w",
+			cfg.Port, ChangePortAdvice, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("adding VXLAN device %s: %w", cfg.Name, err)
@@ -157,7 +159,8 @@ func configure(link netlink.Link, cfg Config) error {
 	}
 	err := netlink.LinkSetUp(link)
 	if errors.Is(err, unix.EADDRINUSE) {
-		return fmt.Errorf("UDP port %d is in use (see \"ip -d link show type vxlan\" and \"ss -lunp\"): %s: %w", cfg.Port, ChangePortAdvice, err)
+		return fmt.Errorf("UDP port %d is in use (see \"ip -d link show type vxlan\" and \"ss -lunp\"): %s: %w",
+			cfg.Port, ChangePortAdvice, err)
 	}
 	if err != nil {
 		return fmt.Errorf("setting %s up: %w", cfg.Name, err)

@@ -56,7 +56,8 @@ func (k *VXLANKeeper) Keep(r *Repairs) error {
 }
 
 func (k *VXLANKeeper) isRight(a *netlink.LinkAttrs) bool {
-	return a.Flags&net.FlagUp != 0 && a.RawFlags&unix.IFF_NOARP != 0 && a.MTU == k.cfg.MTU && a.HardwareAddr.String() == k.device.MAC
+	return a.Flags&net.FlagUp != 0 && a.RawFlags&unix.IFF_NOARP != 0 && a.MTU == k.cfg.MTU &&
+		a.HardwareAddr.String() == k.device.MAC
 }
 
 func (k *VXLANKeeper) configure(link netlink.Link) error {

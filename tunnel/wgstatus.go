@@ -67,16 +67,19 @@ func (w *WireGuard) Status() (WireGuardStatus, error) {
 		}
 		for _, what := range slices.Sorted(maps.Keys(s.damages)) {
 			if d := s.damages[what]; d.fought() && !d.over(time.Now()) {
-				status.Problems = append(status.Problems, fmt.Sprintf("the %s of WireGuard's device %s %s", what, s.name, d.fight()))
+				status.Problems = append(status.Problems,
+					fmt.Sprintf("the %s of WireGuard's device %s %s", what, s.name, d.fight()))
 			}
 		}
 		status.Devices = append(status.Devices, w.deviceStatus(s))
-		if s.control == nil || errors.Is(s.problem, errNoAnswer) || s.problem != nil && s.kind == KindUserspace && !alive(s.process.pid) {
+		if s.control == nil || errors.Is(s.problem, errNoAnswer) ||
+			s.problem != nil && s.kind == KindUserspace && !alive(s.process.pid) {
 			continue
 		}
 		device, err := s.device()
 		if errors.Is(err, fs.ErrNotExist) {
-			status.Problems = append(status.Problems, fmt.Sprintf("device %s is missing and is being recreated", s.name))
+			status.Problems = append(status.Problems,
+				fmt.Sprintf("device %s is missing and is being recreated", s.name))
 			continue
 		}
 		if errors.Is(err, errNoAnswer) {
@@ -93,7 +96,8 @@ func (w *WireGuard) Status() (WireGuardStatus, error) {
 
 func (w *WireGuard) deviceStatus(s *slot) WireGuardDevice {
 	d := WireGuardDevice{
-		Slot: s.number, Name: s.name, Kind: s.kind, Key: s.public, Port: w.cfg.Ports[s.number], Address: w.cfg.Tunnel[s.number], MTU: w.cfg.MTU, Made: s.made,
+		Slot: s.number, Name: s.name, Kind: s.kind, Key: s.public, Port: w.cfg.Ports[s.number],
+		Address: w.cfg.Tunnel[s.number], MTU: w.cfg.MTU, Made: s.made,
 	}
 	if s.kind == KindUserspace {
 		d.PID = s.process.pid
@@ -118,8 +122,9 @@ func (w *WireGuard) peerStatus(s *slot, device *wgtypes.Device) []WireGuardPeer 
 			continue // It is about to be removed.
 		}
 		status := WireGuardPeer{
-			Node: p.node, Slot: s.number, Remote: p.remote, Key: key, Received: uint64(have.ReceiveBytes), Transmitted: uint64(have.TransmitBytes),
-			Keepalive: have.PersistentKeepaliveInterval, Shaken: w.Shaken(p.node, s.number, p.remote),
+			Node: p.node, Slot: s.number, Remote: p.remote, Key: key, Received: uint64(have.ReceiveBytes),
+			Transmitted: uint64(have.TransmitBytes),
+			Keepalive:   have.PersistentKeepaliveInterval, Shaken: w.Shaken(p.node, s.number, p.remote),
 		}
 		if have.LastHandshakeTime.Unix() > 0 {
 			status.Handshake = have.LastHandshakeTime

@@ -134,7 +134,8 @@ func (cfg *WireGuardConfig) check() error {
 		return fmt.Errorf("WireGuard device name %s has %d characters with the slot's number; Linux allows %d: shorten it", cfg.deviceName(0), n, unix.IFNAMSIZ-1)
 	}
 	if !slices.Contains([]string{KindAuto, KindKernel, KindUserspace}, cfg.Kind) {
-		return fmt.Errorf("kind of WireGuard device %q is not one of %s, %s and %s", cfg.Kind, KindAuto, KindKernel, KindUserspace)
+		return fmt.Errorf("kind of WireGuard device %q is not one of %s, %s and %s",
+			cfg.Kind, KindAuto, KindKernel, KindUserspace)
 	}
 	if cfg.StateDir == "" {
 		return errors.New("WireGuard needs a directory for its keys, and none is configured")

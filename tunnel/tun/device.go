@@ -108,7 +108,9 @@ func (d *Device) Tunnels() bool { return d.offload.tunnel }
 
 // Counts returns the error counters.
 func (d *Device) Counts() Counts {
-	return Counts{Malformed: d.counts.malformed.Load(), Oversized: d.counts.oversized.Load(), Refused: d.counts.refused.Load()}
+	return Counts{
+		Malformed: d.counts.malformed.Load(), Oversized: d.counts.oversized.Load(), Refused: d.counts.refused.Load(),
+	}
 }
 
 // Close deletes the device, unblocks Read and closes the Events channel.

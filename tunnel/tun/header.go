@@ -43,7 +43,8 @@ type header struct {
 func decodeHeader(b []byte) header {
 	le := binary.LittleEndian
 	return header{
-		flags: b[0], gsoType: b[1], headers: le.Uint16(b[2:]), gsoSize: le.Uint16(b[4:]), checksumStart: le.Uint16(b[6:]),
+		flags: b[0], gsoType: b[1], headers: le.Uint16(b[2:]), gsoSize: le.Uint16(b[4:]),
+		checksumStart:  le.Uint16(b[6:]),
 		checksumOffset: le.Uint16(b[8:]), outerTransport: le.Uint16(b[20:]), innerNetwork: le.Uint16(b[22:]),
 	}
 }

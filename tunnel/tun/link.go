@@ -28,7 +28,10 @@ type link struct {
 // watchLink sets the interface's MTU and starts tracking it. It calls setMTU
 // before sending the MTU event.
 func watchLink(name string, mtu int, setMTU func(int)) (*link, error) {
-	l := &link{name: name, setMTU: setMTU, events: make(chan tun.Event, 4), quit: make(chan struct{}), done: make(chan struct{})}
+	l := &link{
+		name: name, setMTU: setMTU, events: make(chan tun.Event, 4), quit: make(chan struct{}),
+		done: make(chan struct{}),
+	}
 	if err := l.open(mtu); err != nil {
 		return nil, errors.Join(err, l.release())
 	}
@@ -123,7 +126,8 @@ func (l *link) concerns(b []byte) bool {
 func (l *link) look() bool {
 	flags, err1 := unix.NewIfreq(l.name)
 	mtu, err2 := unix.NewIfreq(l.name)
-	if errors.Join(err1, err2) != nil || unix.IoctlIfreq(l.socket, unix.SIOCGIFFLAGS, flags) != nil || unix.IoctlIfreq(l.socket, unix.SIOCGIFMTU, mtu) != nil {
+	if errors.Join(err1, err2) != nil || unix.IoctlIfreq(l.socket, unix.SIOCGIFFLAGS, flags) != nil ||
+		unix.IoctlIfreq(l.socket, unix.SIOCGIFMTU, mtu) != nil {
 		return true // Deleted or renamed. Read detects a deletion.
 	}
 	if now := int(mtu.Uint32()); now != l.mtu {

@@ -100,7 +100,8 @@ func (s *segments) describe(h header) bool {
 	if h.gsoType&gsoTunnel != 0 {
 		s.tunnel, s.checked = true, h.flags&tunnelChecksum != 0
 		s.outer, s.network = int(h.outerTransport), int(h.innerNetwork)
-		if s.network < s.outer+udpHeaderLength || !isIP(packet, 0, s.outer) || (packet[0]>>4 == 6) != (h.gsoType&gsoTunnel == gsoTunnel6) {
+		if s.network < s.outer+udpHeaderLength || !isIP(packet, 0, s.outer) ||
+			(packet[0]>>4 == 6) != (h.gsoType&gsoTunnel == gsoTunnel6) {
 			return false
 		}
 	}
@@ -175,7 +176,8 @@ func (s *segments) take(dst []byte) {
 	s.setNetwork(dst[s.network:], s.transport-s.network)
 	if s.tcp {
 		tcp := dst[s.transport:]
-		binary.BigEndian.PutUint32(tcp[tcpSequence:], binary.BigEndian.Uint32(tcp[tcpSequence:])+uint32(s.next-s.headers))
+		binary.BigEndian.PutUint32(tcp[tcpSequence:],
+			binary.BigEndian.Uint32(tcp[tcpSequence:])+uint32(s.next-s.headers))
 		if !first {
 			tcp[tcpFlags] &^= tcpCWR
 		}

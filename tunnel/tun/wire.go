@@ -44,7 +44,8 @@ func parse(packet []byte, port uint16) (w wire, ok bool) {
 	udp := packet[w.outer:]
 	vxlan, ethernet := udp[udpHeaderLength:], udp[udpHeaderLength+vxlanHeaderLength:]
 	// All VXLAN flags except "valid VNI" are reserved (RFC 7348, section 5).
-	if binary.BigEndian.Uint16(udp[2:]) != port || !udpFits(udp) || binary.BigEndian.Uint32(vxlan) != 0x08000000 || vxlan[7] != 0 {
+	if binary.BigEndian.Uint16(udp[2:]) != port || !udpFits(udp) ||
+		binary.BigEndian.Uint32(vxlan) != 0x08000000 || vxlan[7] != 0 {
 		return w, false
 	}
 	inner := packet[w.network:]
@@ -122,13 +123,15 @@ func parseIP(b []byte) (length int, protocol byte) {
 // may differ only in lengths, checksums, the IPv4 ID, and TCP's sequence number
 // and PSH flag.
 func (w *wire) follows(first *wire, n int) bool {
-	if w.headers != first.headers || w.network != first.network || w.transport != first.transport || w.tcp != first.tcp {
+	if w.headers != first.headers || w.network != first.network || w.transport != first.transport ||
+		w.tcp != first.tcp {
 		return false
 	}
 	a, b := first.packet, w.packet
 	udpA, udpB := a[w.outer:w.network], b[w.outer:w.network]
 	checksums := binary.BigEndian.Uint16(udpA[udpChecksum:]) != 0 == (binary.BigEndian.Uint16(udpB[udpChecksum:]) != 0)
-	return checksums && sameIP(a, b) && bytes.Equal(udpA[:udpLength], udpB[:udpLength]) && bytes.Equal(udpA[udpHeaderLength:], udpB[udpHeaderLength:]) &&
+	return checksums && sameIP(a, b) && bytes.Equal(udpA[:udpLength], udpB[:udpLength]) &&
+		bytes.Equal(udpA[udpHeaderLength:], udpB[udpHeaderLength:]) &&
 		sameIP(a[w.network:], b[w.network:]) && counts(a[w.network:], b[w.network:], n) &&
 		w.sameTransport(a[w.transport:w.headers], b[w.transport:w.headers])
 }
@@ -146,7 +149,8 @@ func sameIP(a, b []byte) bool {
 	if a[0]>>4 == 6 {
 		return bytes.Equal(a[:4], b[:4]) && bytes.Equal(a[6:ipv6HeaderLength], b[6:ipv6HeaderLength])
 	}
-	return bytes.Equal(a[:2], b[:2]) && bytes.Equal(a[6:10], b[6:10]) && bytes.Equal(a[12:ipv4HeaderLength], b[12:ipv4HeaderLength])
+	return bytes.Equal(a[:2], b[:2]) && bytes.Equal(a[6:10], b[6:10]) &&
+		bytes.Equal(a[12:ipv4HeaderLength], b[12:ipv4HeaderLength])
 }
 
 // counts reports whether ip's IPv4 ID is first's plus n, as it will be after
@@ -161,7 +165,8 @@ func counts(first, ip []byte, n int) bool {
 // valid verifies all checksums of the packet.
 func (w *wire) valid() bool {
 	return validIP(w.packet) && validIP(w.packet[w.network:]) &&
-		validTransport(w.packet, w.outer, protocolUDP) && validTransport(w.packet[w.network:], w.transport-w.network, w.protocol())
+		validTransport(w.packet, w.outer, protocolUDP) &&
+		validTransport(w.packet[w.network:], w.transport-w.network, w.protocol())
 }
 
 func (w *wire) protocol() byte {

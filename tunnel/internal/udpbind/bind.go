@@ -136,7 +136,9 @@ func (b *Bind) SetMark(mark uint32) error {
 		if s == nil {
 			continue
 		}
-		err := control(s.raw, func(fd int) error { return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MARK, int(mark)) })
+		err := control(s.raw, func(fd int) error {
+			return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MARK, int(mark))
+		})
 		if err != nil {
 			return err
 		}

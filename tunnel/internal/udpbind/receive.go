@@ -48,7 +48,9 @@ func newReceiver(s *socket) *receiver {
 	for i := range r.headers {
 		r.vectors[i].Base = &r.data[i][0]
 		r.vectors[i].SetLen(receiveSize)
-		r.headers[i].Msghdr = unix.Msghdr{Name: &r.from[i][0], Iov: &r.vectors[i], Iovlen: 1, Control: &r.controls[i].bytes()[0]}
+		r.headers[i].Msghdr = unix.Msghdr{
+			Name: &r.from[i][0], Iov: &r.vectors[i], Iovlen: 1, Control: &r.controls[i].bytes()[0],
+		}
 	}
 	return r
 }
