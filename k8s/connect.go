@@ -148,9 +148,11 @@ func fromKubeconfig(file, name string) (*rest.Config, error) {
 	if err != nil { // The parser's error may quote secrets from the file.
 		return nil, fmt.Errorf("kubernetes.kubeconfig %s is not a kubeconfig; run kubectl --kubeconfig %s config view for details", file, file)
 	}
-	rc, err := clientcmd.NewDefaultClientConfig(*loaded, &clientcmd.ConfigOverrides{CurrentContext: name}).ClientConfig()
+	rc, err := clientcmd.NewDefaultClientConfig(*loaded,
+		&clientcmd.ConfigOverrides{CurrentContext: name}).ClientConfig()
 	if err != nil {
-		return nil, fmt.Errorf("kubernetes.kubeconfig %s: %w; it has the contexts %s", file, err, strings.Join(slices.Sorted(maps.Keys(loaded.Contexts)), ", "))
+		return nil, fmt.Errorf("kubernetes.kubeconfig %s: %w; it has the contexts %s",
+			file, err, strings.Join(slices.Sorted(maps.Keys(loaded.Contexts)), ", "))
 	}
 	return rc, nil
 }

@@ -64,7 +64,10 @@ func (s *Source) Status() Status {
 	c := &s.api
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	status := Status{Connected: c.failed == nil && !c.answered.IsZero(), Synced: closed(s.synced), Server: s.server, Version: c.version}
+	status := Status{
+		Connected: c.failed == nil && !c.answered.IsZero(), Synced: closed(s.synced), Server: s.server,
+		Version: c.version,
+	}
 	if c.failed != nil {
 		status.LastError = c.failed.Error()
 	} else if kinds := slices.Sorted(maps.Keys(c.refused)); len(kinds) > 0 {

@@ -10,7 +10,9 @@ import (
 
 // PodDialer returns a TCP dialer that resolves the endpoints' names with
 // [PodResolver]. It returns nil if no endpoint names a pod of a headless Service.
-func PodDialer(cfg *rest.Config, endpoints []string) (func(ctx context.Context, address string) (net.Conn, error), error) {
+func PodDialer(
+	cfg *rest.Config, endpoints []string,
+) (func(ctx context.Context, address string) (net.Conn, error), error) {
 	for _, endpoint := range endpoints {
 		host, _, _ := net.SplitHostPort(strings.TrimPrefix(endpoint, "https://"))
 		if parts := strings.Split(host, "."); len(parts) == 4 && parts[3] == "svc" {

@@ -62,12 +62,14 @@ func (s *Source) Event(service lb.Name, kind EventKind, reason, message string) 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	uid, ok := s.services.known[service]
-	row, _, there := s.cfg.Tables.Services.Get(s.cfg.Tables.DB.ReadTxn(), s.cfg.Tables.Services.ByKey(s.cfg.Cluster+"/"+service.String()))
+	row, _, there := s.cfg.Tables.Services.Get(s.cfg.Tables.DB.ReadTxn(),
+		s.cfg.Tables.Services.ByKey(s.cfg.Cluster+"/"+service.String()))
 	if there {
 		if _, derived := row.Object.DerivedOf(); derived {
 			if e := s.joined.ownExport(service); e != nil {
 				s.events.record(corev1.ObjectReference{
-					APIVersion: v1beta1.GroupVersion.String(), Kind: v1beta1.ServiceExportKindName, Namespace: e.Namespace, Name: e.Name, UID: e.UID,
+					APIVersion: v1beta1.GroupVersion.String(), Kind: v1beta1.ServiceExportKindName,
+					Namespace: e.Namespace, Name: e.Name, UID: e.UID,
 				}, kind, reason, message, time.Now())
 			}
 			return
@@ -79,7 +81,9 @@ func (s *Source) Event(service lb.Name, kind EventKind, reason, message string) 
 }
 
 func serviceReference(name lb.Name, uid types.UID) corev1.ObjectReference {
-	return corev1.ObjectReference{APIVersion: "v1", Kind: "Service", Namespace: name.Namespace, Name: name.Name, UID: uid}
+	return corev1.ObjectReference{
+		APIVersion: "v1", Kind: "Service", Namespace: name.Namespace, Name: name.Name, UID: uid,
+	}
 }
 
 // warn records a remark as a warning Event on a Service. s.mu must be held.
@@ -92,7 +96,9 @@ func (r *recorder) record(of corev1.ObjectReference, kind EventKind, reason, mes
 		message = strings.ToValidUTF8(message[:maxEventMessage-len("…")], "") + "…"
 	}
 	e := &corev1.Event{
-		ObjectMeta:     metav1.ObjectMeta{Namespace: cmp.Or(of.Namespace, metav1.NamespaceDefault), Name: eventName(of, reason, message)},
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: cmp.Or(of.Namespace, metav1.NamespaceDefault), Name: eventName(of, reason, message),
+		},
 		InvolvedObject: of,
 		Type:           string(kind), Reason: reason, Message: message,
 		Source:         corev1.EventSource{Component: "causeway", Host: r.s.cfg.Node},
@@ -110,7 +116,8 @@ func (r *recorder) record(of corev1.ObjectReference, kind EventKind, reason, mes
 	case r.waiting <- e:
 		r.sent[key] = now
 	default:
-		r.s.cfg.Log.Warn("too many Events; dropping this one", "kind", of.Kind, "namespace", of.Namespace, "name", of.Name, "reason", reason, "message", message)
+		r.s.cfg.Log.Warn("too many Events; dropping this one",
+			"kind", of.Kind, "namespace", of.Namespace, "name", of.Name, "reason", reason, "message", message)
 	}
 }
 
@@ -149,9 +156,13 @@ func (r *recorder) write(ctx context.Context, e *corev1.Event) bool {
 	switch {
 	case err == nil, apierrors.IsAlreadyExists(err):
 		return true
-	case apierrors.ReasonForError(err) == metav1.StatusReasonUnknown, apierrors.IsTooManyRequests(err), apierrors.IsInternalError(err), apierrors.IsServiceUnavailable(err), apierrors.IsTimeout(err), apierrors.IsServerTimeout(err):
+	case apierrors.ReasonForError(err) == metav1.StatusReasonUnknown, apierrors.IsTooManyRequests(err),
+		apierrors.IsInternalError(err), apierrors.IsServiceUnavailable(err), apierrors.IsTimeout(err),
+		apierrors.IsServerTimeout(err):
 		return ctx.Err() != nil
 	}
-	r.s.cfg.Log.Warn("failed to create an Event", "service", e.InvolvedObject.Namespace+"/"+e.InvolvedObject.Name, "reason", e.Reason, "message", e.Message, "error", err)
+	r.s.cfg.Log.Warn("failed to create an Event",
+		"service", e.InvolvedObject.Namespace+"/"+e.InvolvedObject.Name, "reason", e.Reason,
+		"message", e.Message, "error", err)
 	return true
 }

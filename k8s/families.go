@@ -20,11 +20,13 @@ func clusterIPs(spec *corev1.ServiceSpec) ([]netip.Addr, error) {
 	wanted := spec.ClusterIPs
 	switch {
 	case len(wanted) > maxFamilies:
-		return nil, fmt.Errorf("spec.clusterIPs has %d addresses, at most one IPv4 and one IPv6 address are allowed", len(wanted))
+		return nil, fmt.Errorf("spec.clusterIPs has %d addresses, at most one IPv4 and one IPv6 address are allowed",
+			len(wanted))
 	case len(wanted) == 0 && spec.ClusterIP != "":
 		wanted = []string{spec.ClusterIP}
 	case len(wanted) > 0 && spec.ClusterIP != "" && wanted[0] != spec.ClusterIP:
-		return nil, fmt.Errorf("spec.clusterIP %.80q and the first of spec.clusterIPs %.80q differ", spec.ClusterIP, wanted[0])
+		return nil, fmt.Errorf("spec.clusterIP %.80q and the first of spec.clusterIPs %.80q differ",
+			spec.ClusterIP, wanted[0])
 	}
 	var ips []netip.Addr
 	for _, text := range wanted {
@@ -47,7 +49,8 @@ func clusterIPs(spec *corev1.ServiceSpec) ([]netip.Addr, error) {
 		ips = append(ips, ip)
 	}
 	if len(ips) == maxFamilies && lb.FamilyOf(ips[0]) == lb.FamilyOf(ips[1]) {
-		return nil, fmt.Errorf("spec.clusterIPs has two %s addresses; a Service has at most one per family", lb.FamilyOf(ips[0]))
+		return nil, fmt.Errorf("spec.clusterIPs has two %s addresses; a Service has at most one per family",
+			lb.FamilyOf(ips[0]))
 	}
 	return ips, nil
 }
@@ -65,7 +68,8 @@ func convertFamilies(spec *corev1.ServiceSpec, ips []netip.Addr) (lb.FamilyReque
 		case i == len(families):
 			families = append(families, family)
 		case families[i] != family:
-			return lb.FamilyRequest{}, fmt.Errorf("spec.clusterIPs[%d] %s is %s, but spec.ipFamilies[%d] %s", i, ip, family, i, families[i])
+			return lb.FamilyRequest{}, fmt.Errorf("spec.clusterIPs[%d] %s is %s, but spec.ipFamilies[%d] %s",
+				i, ip, family, i, families[i])
 		}
 	}
 	if len(families) == maxFamilies && families[0] == families[1] {
@@ -76,7 +80,8 @@ func convertFamilies(spec *corev1.ServiceSpec, ips []netip.Addr) (lb.FamilyReque
 	case p == nil && len(families) == maxFamilies:
 		request.Policy = lb.RequireDualStack
 	case p == nil:
-	case *p == corev1.IPFamilyPolicySingleStack || *p == corev1.IPFamilyPolicyPreferDualStack || *p == corev1.IPFamilyPolicyRequireDualStack:
+	case *p == corev1.IPFamilyPolicySingleStack || *p == corev1.IPFamilyPolicyPreferDualStack ||
+		*p == corev1.IPFamilyPolicyRequireDualStack:
 		request.Policy = lb.FamilyPolicy(*p)
 	default:
 		return lb.FamilyRequest{}, fmt.Errorf("spec.ipFamilyPolicy %.80q is not one of SingleStack, PreferDualStack and RequireDualStack", *p)

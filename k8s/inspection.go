@@ -110,12 +110,15 @@ func (in *Inspection) podsOn(ctx context.Context, node string) (all []policy.End
 		pod := &list.Items[i]
 		// A kubelet can create mirror pods with any labels, in any namespace.
 		_, mirror := pod.Annotations[corev1.MirrorPodAnnotationKey]
-		if mirror || pod.Spec.HostNetwork || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
+		if mirror || pod.Spec.HostNetwork || pod.Status.Phase == corev1.PodSucceeded ||
+			pod.Status.Phase == corev1.PodFailed {
 			continue
 		}
 		labels, err := podLabels(pod, passing)
 		if namespace, known := in.watched.namespace(pod.Namespace); err == nil && known {
-			all = append(all, policy.End{Kind: policy.Pod, Cluster: in.cfg.Cluster, Labels: labels, Namespace: namespace})
+			all = append(all, policy.End{
+				Kind: policy.Pod, Cluster: in.cfg.Cluster, Labels: labels, Namespace: namespace,
+			})
 		}
 	}
 	return all, nil
@@ -171,7 +174,8 @@ func (in inspectionObjects) Grants(_ context.Context, namespace string) (all []i
 		Items []struct{ Spec inspection.Grant }
 	}
 	for _, version := range []string{"v1beta1", "v1"} {
-		if err = in.get("/apis/gateway.networking.k8s.io/"+version+"/namespaces/"+namespace+"/referencegrants", &list); !apierrors.IsNotFound(err) {
+		if err = in.get("/apis/gateway.networking.k8s.io/"+version+"/namespaces/"+namespace+"/referencegrants",
+			&list); !apierrors.IsNotFound(err) {
 			break
 		}
 	}
@@ -190,7 +194,8 @@ func (in inspectionObjects) Root(ctx context.Context) (*inspection.Root, error) 
 	var secret corev1.Secret
 	switch err := in.get(secretPath(in.cfg.Namespace, inspection.RootName), &secret); {
 	case apierrors.IsNotFound(err):
-		return nil, inspection.Rejection("Secret " + in.cfg.Namespace + "/" + inspection.RootName + " does not exist: run clustermesh upgrade")
+		return nil, inspection.Rejection("Secret " + in.cfg.Namespace + "/" + inspection.RootName +
+			" does not exist: run clustermesh upgrade")
 	case err != nil:
 		return nil, err
 	case len(secret.Data) > 0:
@@ -205,7 +210,8 @@ func (in inspectionObjects) Root(ctx context.Context) (*inspection.Root, error) 
 		"data":     map[string][]byte{corev1.TLSCertKey: cert, corev1.TLSPrivateKeyKey: key},
 	})
 	if err == nil {
-		err = in.core.Patch(types.MergePatchType).AbsPath(secretPath(in.cfg.Namespace, inspection.RootName)).Body(patch).Do(ctx).Error()
+		err = in.core.Patch(types.MergePatchType).AbsPath(secretPath(in.cfg.Namespace, inspection.RootName)).
+			Body(patch).Do(ctx).Error()
 	}
 	in.mu.Lock()
 	delete(in.recent, secretPath(in.cfg.Namespace, inspection.RootName))

@@ -37,7 +37,8 @@ func (in *Inspection) publishBundles(ctx context.Context) {
 		var retry <-chan time.Time
 		if policies, err := in.watched.policies(); err != nil {
 			retry = time.After(bundleRetry)
-		} else if err := in.writeBundles(ctx, bundleNamespaces(in.cfg.Cluster, policies, in.watched.namespaces()), written); err != nil {
+		} else if err := in.writeBundles(ctx, bundleNamespaces(in.cfg.Cluster, policies, in.watched.namespaces()),
+			written); err != nil {
 			if retry = time.After(bundleRetry); err.Error() != logged && ctx.Err() == nil {
 				logged = err.Error()
 				in.cfg.Log.Warn("failed to publish the bundle for TLS inspection; will retry", "error", err)
@@ -71,7 +72,8 @@ func (in *Inspection) writeBundles(ctx context.Context, namespaces []string, wri
 		if written[name] {
 			continue
 		}
-		if err := in.applyBundle(ctx, name, root.Bundle()); err != nil && !apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause) {
+		if err := in.applyBundle(ctx, name, root.Bundle()); err != nil &&
+			!apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause) {
 			failed = errors.Join(failed, fmt.Errorf("namespace %s: %w", name, err))
 			continue
 		}
@@ -82,31 +84,40 @@ func (in *Inspection) writeBundles(ctx context.Context, namespaces []string, wri
 
 func (in *Inspection) applyBundle(ctx context.Context, namespace, bundle string) error {
 	body, err := json.Marshal(corev1.ConfigMap{
-		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "ConfigMap"},
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: inspection.BundleName, Labels: map[string]string{"causeway.io/bundle": "tls-inspection"}},
-		Data:       map[string]string{"ca.crt": bundle},
+		TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "ConfigMap"},
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: namespace, Name: inspection.BundleName,
+			Labels: map[string]string{"causeway.io/bundle": "tls-inspection"},
+		},
+		Data: map[string]string{"ca.crt": bundle},
 	})
 	if err != nil {
 		return err
 	}
 	return in.core.Patch(types.ApplyPatchType).Namespace(namespace).Resource("configmaps").Name(inspection.BundleName).
-		Param("fieldManager", "causeway-controller").Param("force", "true").Timeout(inspectionRequests).Body(body).Do(ctx).Error()
+		Param("fieldManager", "causeway-controller").Param("force", "true").Timeout(inspectionRequests).
+		Body(body).Do(ctx).Error()
 }
 
 // bundleNamespaces returns the sorted namespaces in which a rule with issued
 // certificates can select pods. It cannot go by the pods, which need the bundle
 // to start.
-func bundleNamespaces(cluster string, policies []*policy.Policy, namespaces map[string]inspectionObject) (all []string) {
+func bundleNamespaces(
+	cluster string, policies []*policy.Policy, namespaces map[string]inspectionObject,
+) (all []string) {
 	for _, p := range policies {
 		for _, spec := range p.Specs {
 			if len(inspection.Domains(slices.Collect(spec.Inspections()))) == 0 {
 				continue
 			}
 			subject := slices.DeleteFunc(slices.Clone(spec.Subject), func(r policy.Requirement) bool {
-				return r.Key != identity.NamespaceLabel && r.Key != policy.ClusterLabel && !strings.HasPrefix(r.Key, policy.NamespaceLabels)
+				return r.Key != identity.NamespaceLabel && r.Key != policy.ClusterLabel &&
+					!strings.HasPrefix(r.Key, policy.NamespaceLabels)
 			})
 			for name, o := range namespaces {
-				pod := policy.End{Cluster: cluster, Labels: map[string]string{identity.NamespaceLabel: name}, Namespace: o.labels}
+				pod := policy.End{
+					Cluster: cluster, Labels: map[string]string{identity.NamespaceLabel: name}, Namespace: o.labels,
+				}
 				if subject.Matches(pod.Label) {
 					all = append(all, name)
 				}

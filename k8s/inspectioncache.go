@@ -88,9 +88,13 @@ func (c *inspectionCache) namespaces() map[string]inspectionObject {
 }
 
 func (k *inspectionKind) run(ctx context.Context, client dynamic.Interface, core rest.Interface) {
-	resource := client.Resource(schema.GroupVersionResource{Group: k.Group, Version: k.Versions[0], Resource: k.Resource})
+	resource := client.Resource(schema.GroupVersionResource{
+		Group: k.Group, Version: k.Versions[0], Resource: k.Resource,
+	})
 	kind := watch.Kind{Name: k.Resource, Example: &unstructured.Unstructured{}, Listed: k.note, Watched: k.note, From: &cache.ListWatch{
-		ListWithContextFunc:  func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return resource.List(ctx, o) },
+		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+			return resource.List(ctx, o)
+		},
 		WatchFuncWithContext: resource.Watch,
 	}}
 	if k.Group != "" {

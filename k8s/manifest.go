@@ -86,7 +86,8 @@ func split(data []byte) ([][]byte, error) {
 		return nil, fmt.Errorf("the file's encoding does not match its byte order mark: %w", err)
 	}
 	// YAML may begin with a brace too, but hardly with a quoted key.
-	if rest, ok := bytes.CutPrefix(bytes.TrimSpace(data), []byte("{")); ok && bytes.HasPrefix(bytes.TrimSpace(rest), []byte(`"`)) && !bytes.Contains(data, []byte("\n---")) {
+	if rest, ok := bytes.CutPrefix(bytes.TrimSpace(data), []byte("{")); ok &&
+		bytes.HasPrefix(bytes.TrimSpace(rest), []byte(`"`)) && !bytes.Contains(data, []byte("\n---")) {
 		return splitJSON(data)
 	}
 	var documents [][]byte

@@ -163,10 +163,13 @@ func (m *mirror) all(read statedb.ReadTxn) {
 // list loads the existing EndpointSlices from the API server.
 func (m *mirror) list(ctx context.Context) error {
 	have := map[lb.Name]map[string]mirrored{}
-	options := metav1.ListOptions{LabelSelector: fmt.Sprintf("%s in (%s,%s)", discoveryv1.LabelManagedBy, ManagedBy, ExportedBy), Limit: 500}
+	options := metav1.ListOptions{
+		LabelSelector: fmt.Sprintf("%s in (%s,%s)", discoveryv1.LabelManagedBy, ManagedBy, ExportedBy), Limit: 500,
+	}
 	for {
 		var page discoveryv1.EndpointSliceList
-		if err := m.slices.Get().Resource("endpointslices").VersionedParams(&options, metav1.ParameterCodec).Do(ctx).Into(&page); err != nil {
+		if err := m.slices.Get().Resource("endpointslices").VersionedParams(&options, metav1.ParameterCodec).
+			Do(ctx).Into(&page); err != nil {
 			return err
 		}
 		for i := range page.Items {
@@ -249,7 +252,9 @@ func (m *mirror) want(read statedb.ReadTxn, name lb.Name, owner types.UID) map[s
 		if of, ok := derived.DerivedOf(); ok {
 			imported = of.Name
 			for _, b := range lb.ExportedBackends(derived, t.BackendsOf(read, of)) {
-				endpoints = append(endpoints, mirrorEndpoint{Backend: b, own: true, object: m.Source.names.object(b.Node)})
+				endpoints = append(endpoints, mirrorEndpoint{
+					Backend: b, own: true, object: m.Source.names.object(b.Node),
+				})
 			}
 		}
 	}
@@ -273,7 +278,8 @@ func (m *mirror) apply(ctx context.Context, s *discoveryv1.EndpointSlice) (*disc
 	var written discoveryv1.EndpointSlice
 	force := true
 	err := m.slices.Patch(types.ApplyPatchType).Namespace(s.Namespace).Resource("endpointslices").Name(s.Name).
-		VersionedParams(&metav1.PatchOptions{FieldManager: ManagedBy, Force: &force}, metav1.ParameterCodec).Body(body.Bytes()).Do(ctx).Into(&written)
+		VersionedParams(&metav1.PatchOptions{FieldManager: ManagedBy, Force: &force}, metav1.ParameterCodec).
+		Body(body.Bytes()).Do(ctx).Into(&written)
 	return &written, err
 }
 
@@ -291,7 +297,9 @@ type mirrorEndpoint struct {
 // per stored slice, family and set of ports, so each has at most 100 endpoints, and
 // an endpoint never moves when others change. The Service owns them, so they are
 // deleted with it. For a derived Service, imported names the multi-cluster service.
-func mirrorSlices(service lb.Name, owner types.UID, imported string, endpoints []mirrorEndpoint) map[string]*discoveryv1.EndpointSlice {
+func mirrorSlices(
+	service lb.Name, owner types.UID, imported string, endpoints []mirrorEndpoint,
+) map[string]*discoveryv1.EndpointSlice {
 	out := map[string]*discoveryv1.EndpointSlice{}
 	slices.SortFunc(endpoints, func(a, b mirrorEndpoint) int { return a.Address.Compare(b.Address) })
 	for _, e := range endpoints {
@@ -302,8 +310,13 @@ func mirrorSlices(service lb.Name, owner types.UID, imported string, endpoints [
 				TypeMeta: metav1.TypeMeta{APIVersion: discoveryv1.SchemeGroupVersion.String(), Kind: "EndpointSlice"},
 				ObjectMeta: metav1.ObjectMeta{
 					Namespace: service.Namespace, Name: name,
-					Labels:          map[string]string{discoveryv1.LabelServiceName: service.Name, discoveryv1.LabelManagedBy: ManagedBy, LabelSourceCluster: e.Cluster},
-					OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Service", Name: service.Name, UID: owner}},
+					Labels: map[string]string{
+						discoveryv1.LabelServiceName: service.Name, discoveryv1.LabelManagedBy: ManagedBy,
+						LabelSourceCluster: e.Cluster,
+					},
+					OwnerReferences: []metav1.OwnerReference{
+						{APIVersion: "v1", Kind: "Service", Name: service.Name, UID: owner},
+					},
 				},
 				AddressType: addressType(e.Address),
 				Ports:       mirrorPorts(e.Ports),
@@ -388,7 +401,8 @@ func mirrorName(service lb.Name, b lb.Backend) string {
 func hashOf(s *discoveryv1.EndpointSlice) uint64 {
 	hash := fnv.New64a()
 	put := func(format string, args ...any) { fmt.Fprintf(hash, format+"\x00", args...) }
-	put("%s %s %s %s", s.AddressType, s.Labels[LabelSourceCluster], s.Labels[v1beta1.LabelServiceName], s.Labels[labelServiceProxy])
+	put("%s %s %s %s",
+		s.AddressType, s.Labels[LabelSourceCluster], s.Labels[v1beta1.LabelServiceName], s.Labels[labelServiceProxy])
 	for _, o := range s.OwnerReferences {
 		put("%s", o.UID)
 	}
@@ -397,7 +411,9 @@ func hashOf(s *discoveryv1.EndpointSlice) uint64 {
 	}
 	for _, e := range s.Endpoints {
 		c := e.Conditions
-		put("%s %s %t %t %t %s %s", strings.Join(e.Addresses, ","), value(e.Hostname), value(c.Ready), value(c.Serving), value(c.Terminating), value(e.NodeName), value(e.TargetRef).Name)
+		put("%s %s %t %t %t %s %s",
+			strings.Join(e.Addresses, ","), value(e.Hostname), value(c.Ready), value(c.Serving),
+			value(c.Terminating), value(e.NodeName), value(e.TargetRef).Name)
 	}
 	return hash.Sum64()
 }

@@ -36,9 +36,10 @@ var errNotServed = errors.New("the API server does not serve ServiceImports")
 // writes its EndpointSlices.
 func (s *Source) Multicluster(ctx context.Context, cfg MirrorConfig) error {
 	for {
-		_, err := crdwatch.Retry(ctx, s.core, v1beta1.ServiceImportPluralName+"."+v1beta1.GroupName, func() ([]byte, error) {
-			return s.mcs.Get().AbsPath("/apis", v1beta1.GroupName, v1beta1.GroupVersion.Version).DoRaw(ctx)
-		})
+		_, err := crdwatch.Retry(ctx, s.core, v1beta1.ServiceImportPluralName+"."+v1beta1.GroupName,
+			func() ([]byte, error) {
+				return s.mcs.Get().AbsPath("/apis", v1beta1.GroupName, v1beta1.GroupVersion.Version).DoRaw(ctx)
+			})
 		if err == nil {
 			if err := s.multicluster(ctx, cfg); err != nil && !errors.Is(err, errNotServed) {
 				return err
@@ -76,8 +77,10 @@ type multicluster struct {
 
 func (s *Source) multicluster(ctx context.Context, cfg MirrorConfig) error {
 	m := &multicluster{
-		Source: s, cfg: cfg, wake: make(chan struct{}, 1), exports: map[lb.Name]*v1beta1.ServiceExport{}, imports: map[lb.Name]*v1beta1.ServiceImport{},
-		objects: map[lb.Name]*corev1.Service{}, namespaces: map[string]bool{}, dirty: map[lb.Name]struct{}{}, listed: map[string]bool{},
+		Source: s, cfg: cfg, wake: make(chan struct{}, 1), exports: map[lb.Name]*v1beta1.ServiceExport{},
+		imports: map[lb.Name]*v1beta1.ServiceImport{},
+		objects: map[lb.Name]*corev1.Service{}, namespaces: map[string]bool{}, dirty: map[lb.Name]struct{}{},
+		listed: map[string]bool{},
 	}
 	join := func(m *multicluster) {
 		s.mu.Lock()
@@ -97,7 +100,8 @@ func (m *multicluster) follow(ctx context.Context, tasks *errgroup.Group) {
 	follow(ctx, tasks, m.Source, m.mcs, keep(m, v1beta1.ServiceExportPluralName, m.exports))
 	follow(ctx, tasks, m.Source, m.mcs, keep(m, v1beta1.ServiceImportPluralName, m.imports))
 	follow(ctx, tasks, m.Source, m.core, kind[*corev1.Namespace]{
-		name: "namespaces", slim: func(n *corev1.Namespace) { n.ManagedFields, n.Labels, n.Annotations = nil, nil, nil },
+		name: "namespaces",
+		slim: func(n *corev1.Namespace) { n.ManagedFields, n.Labels, n.Annotations = nil, nil, nil },
 		put: func(_ statedb.WriteTxn, n *corev1.Namespace) error {
 			if m.namespaces[n.Name] = n.DeletionTimestamp == nil; m.namespaces[n.Name] {
 				m.markAll(n.Name)
@@ -121,7 +125,8 @@ func keep[T object](m *multicluster, name string, kept map[lb.Name]T) kind[T] {
 	put := func(_ statedb.WriteTxn, o T) error {
 		key := derivedName(o)
 		if has, known := kept[key]; known && has.GetUID() == o.GetUID() {
-			if order, err := resourceversion.CompareResourceVersion(has.GetResourceVersion(), o.GetResourceVersion()); err == nil && order > 0 {
+			if order, err := resourceversion.CompareResourceVersion(has.GetResourceVersion(),
+				o.GetResourceVersion()); err == nil && order > 0 {
 				return nil // the cache already has the result of a later write
 			}
 		}
@@ -167,7 +172,8 @@ func (m *multicluster) mark(key lb.Name) {
 // Source.mu must be held.
 func (m *multicluster) markAll(namespace string) {
 	for row := range m.Source.cfg.Tables.Services.All(m.Source.cfg.Tables.DB.ReadTxn()) {
-		if _, derived := row.Object.DerivedOf(); derived && (namespace == "" || row.Object.Name.Namespace == namespace) {
+		if _, derived := row.Object.DerivedOf(); derived &&
+			(namespace == "" || row.Object.Name.Namespace == namespace) {
 			m.mark(row.Object.Name)
 		}
 	}
@@ -271,7 +277,8 @@ func (m *multicluster) run(ctx context.Context) error {
 		case errors.Is(err, errNotServed):
 			return again, err
 		case err != nil && ctx.Err() == nil:
-			m.Source.cfg.Log.Warn("failed to reconcile some ServiceExports and ServiceImports; will retry", "error", err)
+			m.Source.cfg.Log.Warn("failed to reconcile some ServiceExports and ServiceImports; will retry",
+				"error", err)
 			return retry.next(), nil
 		}
 		retry = backoff{}

@@ -53,7 +53,8 @@ func (n *NodeAPI) Replicas(ctx context.Context) (map[string]string, error) {
 func (n *NodeAPI) PatchReplicas(ctx context.Context, entries map[string]*string) error {
 	patch, err := json.Marshal(map[string]any{"data": entries})
 	if err == nil {
-		err = n.core.Patch(types.MergePatchType).Namespace(n.namespace).Resource("configmaps").Name(nodeapi.DirectoryName).Body(patch).Do(ctx).Error()
+		err = n.core.Patch(types.MergePatchType).Namespace(n.namespace).Resource("configmaps").
+			Name(nodeapi.DirectoryName).Body(patch).Do(ctx).Error()
 	}
 	if err != nil {
 		return fmt.Errorf("write ConfigMap %s/%s: %w", n.namespace, nodeapi.DirectoryName, err)
@@ -72,7 +73,8 @@ func (n *NodeAPI) Authenticate(ctx context.Context, serviceAccount, token string
 	name, uid := review.User.Extra[extraPodName], review.User.Extra[extraPodUID]
 	switch {
 	case !review.Authenticated || !slices.Contains(review.Audiences, nodeapi.Audience):
-		return "", fmt.Errorf("%w: the token is invalid, has expired or lacks the audience %s", nodeapi.ErrDenied, nodeapi.Audience)
+		return "", fmt.Errorf("%w: the token is invalid, has expired or lacks the audience %s",
+			nodeapi.ErrDenied, nodeapi.Audience)
 	case review.User.Username != want:
 		return "", fmt.Errorf("%w: the token belongs to %s, not %s", nodeapi.ErrDenied, review.User.Username, want)
 	case len(name) != 1 || len(uid) != 1:
@@ -89,12 +91,15 @@ func (n *NodeAPI) Authenticate(ctx context.Context, serviceAccount, token string
 }
 
 func (n *NodeAPI) review(ctx context.Context, token string) (authenticationv1.TokenReviewStatus, error) {
-	review := authenticationv1.TokenReview{Spec: authenticationv1.TokenReviewSpec{Token: token, Audiences: []string{nodeapi.Audience}}}
+	review := authenticationv1.TokenReview{
+		Spec: authenticationv1.TokenReviewSpec{Token: token, Audiences: []string{nodeapi.Audience}},
+	}
 	body, err := json.Marshal(review)
 	if err != nil {
 		return review.Status, err
 	}
-	result := n.core.Post().AbsPath("/apis/authentication.k8s.io/v1/tokenreviews").SetHeader("Content-Type", runtime.ContentTypeJSON).Body(body).Do(ctx)
+	result := n.core.Post().AbsPath("/apis/authentication.k8s.io/v1/tokenreviews").
+		SetHeader("Content-Type", runtime.ContentTypeJSON).Body(body).Do(ctx)
 	if err := result.Error(); err != nil {
 		return review.Status, err
 	}
@@ -112,7 +117,8 @@ func (n *NodeAPI) livePod(ctx context.Context, namespace, name, uid string) (*co
 		return nil, nil
 	case err != nil:
 		return nil, fmt.Errorf("read pod %s/%s: %w", namespace, name, err)
-	case string(pod.UID) != uid, pod.Spec.NodeName == "", pod.Status.Phase == corev1.PodSucceeded, pod.Status.Phase == corev1.PodFailed:
+	case string(pod.UID) != uid, pod.Spec.NodeName == "", pod.Status.Phase == corev1.PodSucceeded,
+		pod.Status.Phase == corev1.PodFailed:
 		return nil, nil
 	}
 	return &pod, nil

@@ -25,7 +25,8 @@ type NodeObject struct {
 func (n *NodeAPI) Node(ctx context.Context, name string) (*NodeObject, error) {
 	// A list needs no permission that the controller's cache does not have.
 	var list corev1.NodeList
-	if err := n.core.Get().Resource("nodes").Param("fieldSelector", "metadata.name="+name).Do(ctx).Into(&list); err != nil {
+	if err := n.core.Get().Resource("nodes").Param("fieldSelector", "metadata.name="+name).Do(ctx).
+		Into(&list); err != nil {
 		return nil, fmt.Errorf("read Node %s: %w", name, err)
 	}
 	if len(list.Items) == 0 {
@@ -48,7 +49,8 @@ func (n *NodeAPI) Node(ctx context.Context, name string) (*NodeObject, error) {
 
 // NodeNames returns the names of all Nodes.
 func (n *NodeAPI) NodeNames(ctx context.Context) (names []string, err error) {
-	body, err := n.core.Get().Resource("nodes").SetHeader("Accept", "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json").DoRaw(ctx)
+	body, err := n.core.Get().Resource("nodes").SetHeader("Accept",
+		"application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json").DoRaw(ctx)
 	var list metav1.PartialObjectMetadataList
 	if err == nil {
 		err = json.Unmarshal(body, &list)
@@ -68,7 +70,8 @@ type RevokedNodes struct{ API *NodeAPI }
 // Load returns all entries.
 func (r RevokedNodes) Load(ctx context.Context) (map[string]string, error) {
 	var m corev1.ConfigMap
-	if err := r.API.core.Get().Namespace(r.API.namespace).Resource("configmaps").Name(RevokedNodesName).Do(ctx).Into(&m); err != nil {
+	if err := r.API.core.Get().Namespace(r.API.namespace).Resource("configmaps").Name(RevokedNodesName).
+		Do(ctx).Into(&m); err != nil {
 		return nil, fmt.Errorf("read ConfigMap %s/%s: %w", r.API.namespace, RevokedNodesName, err)
 	}
 	return m.Data, nil
@@ -78,7 +81,8 @@ func (r RevokedNodes) Load(ctx context.Context) (map[string]string, error) {
 func (r RevokedNodes) Save(ctx context.Context, node, record string) error {
 	patch, err := json.Marshal(map[string]any{"data": map[string]string{node: record}})
 	if err == nil {
-		err = r.API.core.Patch(types.MergePatchType).Namespace(r.API.namespace).Resource("configmaps").Name(RevokedNodesName).Body(patch).Do(ctx).Error()
+		err = r.API.core.Patch(types.MergePatchType).Namespace(r.API.namespace).Resource("configmaps").
+			Name(RevokedNodesName).Body(patch).Do(ctx).Error()
 	}
 	if err != nil {
 		return fmt.Errorf("write ConfigMap %s/%s: %w", r.API.namespace, RevokedNodesName, err)

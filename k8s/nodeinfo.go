@@ -36,7 +36,9 @@ func NodeIPs(ctx context.Context, cfg *rest.Config, name string) (NodeAddresses,
 	return readNode(ctx, cfg, name, nodeIPs)
 }
 
-func readNode(ctx context.Context, cfg *rest.Config, name string, read func(*corev1.Node) (NodeAddresses, error)) (NodeAddresses, error) {
+func readNode(
+	ctx context.Context, cfg *rest.Config, name string, read func(*corev1.Node) (NodeAddresses, error),
+) (NodeAddresses, error) {
 	core, err := CoreClient(cfg)
 	if err != nil {
 		return NodeAddresses{}, err
@@ -51,7 +53,8 @@ func readNode(ctx context.Context, cfg *rest.Config, name string, read func(*cor
 // nodeExternalIPs skips invalid entries: most clusters never use them.
 func nodeExternalIPs(node *corev1.Node) (ips []netip.Addr) {
 	for _, a := range node.Status.Addresses {
-		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeExternalIP && lb.CheckAddress(ip) == nil {
+		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeExternalIP &&
+			lb.CheckAddress(ip) == nil {
 			ips = append(ips, ip)
 		}
 	}

@@ -57,7 +57,8 @@ func (s *Source) HasNode(ctx context.Context, name string) (bool, error) {
 	}
 	// The name may be the label of a Node that has not been seen yet.
 	data, err := s.core.Get().Resource("nodes").Param("resourceVersion", "0").
-		SetHeader("Accept", "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json").Do(ctx).Raw()
+		SetHeader("Accept", "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json").
+		Do(ctx).Raw()
 	if err != nil {
 		return false, err
 	}

@@ -48,7 +48,9 @@ func (s *Source) sawNode(node *corev1.Node) {
 	now := OwnNode{}
 	if node != nil {
 		tainted := slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == taintToBeDeleted })
-		now = OwnNode{There: true, Zone: node.Labels[corev1.LabelTopologyZone], Leaving: tainted || node.DeletionTimestamp != nil}
+		now = OwnNode{
+			There: true, Zone: node.Labels[corev1.LabelTopologyZone], Leaving: tainted || node.DeletionTimestamp != nil,
+		}
 		now.Transit = node.Labels[LabelTransit] == "true"
 		for _, ip := range slices.Backward(nodeExternalIPs(node)) {
 			if ip.Is4() {

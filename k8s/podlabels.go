@@ -39,7 +39,8 @@ func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
 	labels := identity.Labels{identity.NamespaceLabel: pod.Namespace}
 	for key, value := range pod.Labels {
 		if key == identity.NamespaceLabel && value != pod.Namespace {
-			return nil, fmt.Errorf("label %s is %q, but the pod's namespace is %s; remove the label", key, value, pod.Namespace)
+			return nil, fmt.Errorf("label %s is %q, but the pod's namespace is %s; remove the label",
+				key, value, pod.Namespace)
 		}
 		ours := key == policy.ServiceAccountLabel || strings.HasPrefix(key, policy.PortLabels)
 		if !ours && (!passing[key] || used[key]) {
@@ -56,7 +57,8 @@ func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
 	add(policy.ServiceAccountLabel, pod.Spec.ServiceAccountName)
 	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
 		for _, p := range c.Ports {
-			key, value := policy.PortLabels+p.Name, policy.PortValue(string(cmp.Or(p.Protocol, corev1.ProtocolTCP)), int(p.ContainerPort))
+			key, value := policy.PortLabels+p.Name, policy.PortValue(string(cmp.Or(p.Protocol, corev1.ProtocolTCP)),
+				int(p.ContainerPort))
 			add(key, strings.TrimPrefix(labels[key]+"_"+value, "_"))
 		}
 	}

@@ -81,14 +81,20 @@ func (s *Source) RunningPods() (running []RunningPod, changed <-chan struct{}) {
 	defer s.mu.Unlock()
 	for key, pod := range s.pods.known {
 		if len(pod.addresses) > 0 {
-			running = append(running, RunningPod{Namespace: key.Namespace, Name: key.Name, UID: string(pod.uid), Addresses: pod.addresses, HostPorts: pod.hostPorts, Ending: pod.ending})
+			running = append(running, RunningPod{
+				Namespace: key.Namespace, Name: key.Name, UID: string(pod.uid), Addresses: pod.addresses,
+				HostPorts: pod.hostPorts, Ending: pod.ending,
+			})
 		}
 	}
 	return running, s.pods.changed
 }
 
 func newPods(s *Source) *pods {
-	return &pods{Source: s, known: map[types.NamespacedName]knownPod{}, changed: make(chan struct{}), listed: make(chan struct{})}
+	return &pods{
+		Source: s, known: map[types.NamespacedName]knownPod{}, changed: make(chan struct{}),
+		listed: make(chan struct{}),
+	}
 }
 
 // OnPodLabels registers f to be called when a pod on this node is first seen and
@@ -176,16 +182,22 @@ func (p *pods) put(_ statedb.WriteTxn, object *corev1.Pod) error {
 	slimPod(object)
 	labels, err := podLabels(object, p.used)
 	ports, left := hostPorts(object)
-	now := knownPod{object: object, uid: object.UID, labels: labels, err: err, addresses: runningAddresses(object), ending: object.DeletionTimestamp != nil, hostPorts: ports}
+	now := knownPod{
+		object: object, uid: object.UID, labels: labels, err: err, addresses: runningAddresses(object),
+		ending: object.DeletionTimestamp != nil, hostPorts: ports,
+	}
 	old, had := p.known[key]
-	same := had && old.uid == object.UID && old.err == nil && err == nil && maps.Equal(old.labels, labels) && workloadOf(old.object) == workloadOf(object)
+	same := had && old.uid == object.UID && old.err == nil && err == nil && maps.Equal(old.labels, labels) &&
+		workloadOf(old.object) == workloadOf(object)
 	p.known[key] = now
 	if same && slices.Equal(old.addresses, now.addresses) && old.ending == now.ending {
 		return nil
 	}
 	p.tellChanged()
 	if !had || old.uid != object.UID {
-		of := corev1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: object.Namespace, Name: object.Name, UID: object.UID}
+		of := corev1.ObjectReference{
+			APIVersion: "v1", Kind: "Pod", Namespace: object.Namespace, Name: object.Name, UID: object.UID,
+		}
 		for _, what := range left {
 			if !p.cfg.Chained { // otherwise the primary plugin serves host ports
 				p.events.record(of, EventWarning, ReasonUnsupported, what, time.Now())

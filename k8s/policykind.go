@@ -44,7 +44,9 @@ func newPolicyKind(p *Policies, t manifest.Type) *policyKind {
 func (k *policyKind) failure() error { return *k.failed.Load() }
 
 func (k *policyKind) in(version int) dynamic.NamespaceableResourceInterface {
-	return k.p.client.Resource(schema.GroupVersionResource{Group: k.Group, Version: k.Versions[version], Resource: k.Resource})
+	return k.p.client.Resource(schema.GroupVersionResource{
+		Group: k.Group, Version: k.Versions[version], Resource: k.Resource,
+	})
 }
 
 func (k *policyKind) served() dynamic.NamespaceableResourceInterface {
@@ -52,7 +54,9 @@ func (k *policyKind) served() dynamic.NamespaceableResourceInterface {
 }
 
 func (k *policyKind) list(ctx context.Context, o metav1.ListOptions) (*unstructured.UnstructuredList, error) {
-	return watch.FirstServed(&k.version, len(k.Versions), func(i int) (*unstructured.UnstructuredList, error) { return k.in(i).List(ctx, o) })
+	return watch.FirstServed(&k.version, len(k.Versions), func(i int) (*unstructured.UnstructuredList, error) {
+		return k.in(i).List(ctx, o)
+	})
 }
 
 // run watches the kind while it is needed. Its rows go with the watch, because
@@ -69,7 +73,9 @@ func (k *policyKind) run(ctx context.Context) {
 
 func (k *policyKind) watch(ctx context.Context) {
 	from := &cache.ListWatch{
-		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return k.list(ctx, o) },
+		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+			return k.list(ctx, o)
+		},
 		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (apiwatch.Interface, error) {
 			return k.served().Watch(ctx, o)
 		},

@@ -42,7 +42,10 @@ type policyStatus struct {
 }
 
 func referenceTo(o *unstructured.Unstructured) corev1.ObjectReference {
-	return corev1.ObjectReference{APIVersion: o.GetAPIVersion(), Kind: o.GetKind(), Namespace: o.GetNamespace(), Name: o.GetName(), UID: o.GetUID()}
+	return corev1.ObjectReference{
+		APIVersion: o.GetAPIVersion(), Kind: o.GetKind(), Namespace: o.GetNamespace(),
+		Name: o.GetName(), UID: o.GetUID(),
+	}
 }
 
 // remember records a policy's object, or forgets it if o is nil.
@@ -76,7 +79,10 @@ func (p *Policies) Tell(ctx context.Context, ref policy.Ref, conditions []Condit
 	})
 	changed := len(all) < len(known.status.Conditions)
 	for _, c := range conditions {
-		now := metav1.Condition{Type: p.s.cfg.conditionType(ref, c.Type), Status: metav1.ConditionFalse, Reason: c.Reason, Message: c.Message}
+		now := metav1.Condition{
+			Type: p.s.cfg.conditionType(ref, c.Type), Status: metav1.ConditionFalse, Reason: c.Reason,
+			Message: c.Message,
+		}
 		if c.True {
 			now.Status = metav1.ConditionTrue
 		}
@@ -87,9 +93,12 @@ func (p *Policies) Tell(ctx context.Context, ref policy.Ref, conditions []Condit
 	if !changed || ref.Kind == policy.KindNetworkPolicy {
 		return nil
 	}
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]string{"resourceVersion": known.version}, "status": policyStatus{all}})
+	patch, err := json.Marshal(map[string]any{
+		"metadata": map[string]string{"resourceVersion": known.version}, "status": policyStatus{all},
+	})
 	if err == nil {
-		_, err = p.kinds[ref.Kind].served().Namespace(ref.Namespace).Patch(ctx, ref.Name, types.MergePatchType, patch, metav1.PatchOptions{}, "status")
+		_, err = p.kinds[ref.Kind].served().Namespace(ref.Namespace).
+			Patch(ctx, ref.Name, types.MergePatchType, patch, metav1.PatchOptions{}, "status")
 	}
 	return err
 }
@@ -100,7 +109,9 @@ func (p *Policies) TellPod(namespace, name, reason, message string) {
 	pod, ok := p.s.pods.known[types.NamespacedName{Namespace: namespace, Name: name}]
 	p.s.mu.Unlock()
 	if ok {
-		p.warn(corev1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: namespace, Name: name, UID: pod.uid}, reason, message)
+		p.warn(corev1.ObjectReference{
+			APIVersion: "v1", Kind: "Pod", Namespace: namespace, Name: name, UID: pod.uid,
+		}, reason, message)
 	}
 }
 

@@ -41,7 +41,9 @@ func PodResolver(cfg *rest.Config, service, namespace string) (*net.Resolver, er
 	}), nil
 }
 
-func podResolver(service, namespace string, get func(ctx context.Context, name string) (*corev1.Pod, error)) *net.Resolver {
+func podResolver(
+	service, namespace string, get func(ctx context.Context, name string) (*corev1.Pod, error),
+) *net.Resolver {
 	p := &podNames{suffix: "." + service + "." + namespace + ".svc.", get: get, known: map[string]podAnswer{}}
 	return &net.Resolver{PreferGo: true, Dial: p.dial}
 }
@@ -101,16 +103,22 @@ func (p *podNames) answer(ctx context.Context, query []byte) ([]byte, error) {
 	}
 	found := p.find(ctx, pod)
 	reply := dnsmessage.Message{
-		Header:    dnsmessage.Header{ID: m.ID, Response: true, RecursionDesired: m.RecursionDesired, RecursionAvailable: true, RCode: found.code},
+		Header: dnsmessage.Header{
+			ID: m.ID, Response: true, RecursionDesired: m.RecursionDesired, RecursionAvailable: true, RCode: found.code,
+		},
 		Questions: m.Questions,
 	}
 	for _, a := range found.addresses {
 		header := dnsmessage.ResourceHeader{Name: q.Name, Type: q.Type, Class: dnsmessage.ClassINET}
 		switch {
 		case q.Type == dnsmessage.TypeA && a.Is4():
-			reply.Answers = append(reply.Answers, dnsmessage.Resource{Header: header, Body: &dnsmessage.AResource{A: a.As4()}})
+			reply.Answers = append(reply.Answers, dnsmessage.Resource{
+				Header: header, Body: &dnsmessage.AResource{A: a.As4()},
+			})
 		case q.Type == dnsmessage.TypeAAAA && a.Is6():
-			reply.Answers = append(reply.Answers, dnsmessage.Resource{Header: header, Body: &dnsmessage.AAAAResource{AAAA: a.As16()}})
+			reply.Answers = append(reply.Answers, dnsmessage.Resource{
+				Header: header, Body: &dnsmessage.AAAAResource{AAAA: a.As16()},
+			})
 		}
 	}
 	return reply.Pack()

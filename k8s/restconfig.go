@@ -26,14 +26,17 @@ func RESTConfig(kubeconfig, context string, inCluster bool) (*rest.Config, error
 		return cfg, nil
 	}
 	rules := rulesOf(kubeconfig)
-	cfg, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &clientcmd.ConfigOverrides{CurrentContext: context}).ClientConfig()
+	cfg, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules,
+		&clientcmd.ConfigOverrides{CurrentContext: context}).ClientConfig()
 	if err == nil {
 		return cfg, nil
 	}
 	if names, _ := Contexts(kubeconfig); context != "" && len(names) > 0 && !slices.Contains(names, context) {
-		return nil, fmt.Errorf("kubernetes: there is no context %q in the kubeconfig; it has %s", context, strings.Join(names, ", "))
+		return nil, fmt.Errorf("kubernetes: there is no context %q in the kubeconfig; it has %s",
+			context, strings.Join(names, ", "))
 	}
-	return nil, fmt.Errorf("kubernetes: %w: specify a file with --kubeconfig, and one of its contexts with --context", err)
+	return nil, fmt.Errorf("kubernetes: %w: specify a file with --kubeconfig, and one of its contexts with --context",
+		err)
 }
 
 func rulesOf(kubeconfig string) *clientcmd.ClientConfigLoadingRules {

@@ -65,10 +65,11 @@ func serviceRow(s *corev1.Service, former *lb.Service) (row lb.Service, remarks 
 		return lb.Service{}, nil, false
 	}
 	row = lb.Service{
-		Name:          lb.Name{Namespace: s.Namespace, Name: s.Name},
-		Affinity:      lb.AffinityNone,
-		Headless:      s.Spec.ClusterIP == corev1.ClusterIPNone,
-		InternalLocal: s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal,
+		Name:     lb.Name{Namespace: s.Namespace, Name: s.Name},
+		Affinity: lb.AffinityNone,
+		Headless: s.Spec.ClusterIP == corev1.ClusterIPNone,
+		InternalLocal: s.Spec.InternalTrafficPolicy != nil &&
+			*s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal,
 		ExternalLocal: s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
 
 		HealthCheckNodePort: uint16(s.Spec.HealthCheckNodePort),
@@ -203,10 +204,16 @@ func annotate(row *lb.Service, annotations map[string]string, former *lb.Service
 	case err == nil:
 		row.Global, row.Shared, row.Affinity, row.Annotations = options.Global, options.Shared, options.Affinity, ours
 	case former == nil:
-		remarks = append(remarks, remark{ReasonInvalidAnnotation, fmt.Sprintf("%v; all of the Service's annotations are ignored until this is fixed", err)})
+		remarks = append(remarks, remark{
+			ReasonInvalidAnnotation,
+			fmt.Sprintf("%v; all of the Service's annotations are ignored until this is fixed", err),
+		})
 	default:
 		row.Global, row.Shared, row.Affinity, row.Annotations = former.Global, former.Shared, former.Affinity, former.Annotations
-		remarks = append(remarks, remark{ReasonInvalidAnnotation, fmt.Sprintf("%v; the Service's previous annotations apply until this is fixed", err)})
+		remarks = append(remarks, remark{
+			ReasonInvalidAnnotation,
+			fmt.Sprintf("%v; the Service's previous annotations apply until this is fixed", err),
+		})
 	}
 	if !row.Global {
 		return remarks
@@ -231,7 +238,8 @@ func ourAnnotations(annotations map[string]string) map[string]string {
 		if slices.Contains(poolAnnotations, key) {
 			continue
 		}
-		if strings.HasPrefix(key, "service.cilium.io/") || strings.HasPrefix(key, "io.cilium/") || strings.HasPrefix(key, "causeway.io/") ||
+		if strings.HasPrefix(key, "service.cilium.io/") || strings.HasPrefix(key, "io.cilium/") ||
+			strings.HasPrefix(key, "causeway.io/") ||
 			strings.HasPrefix(key, "lbipam.cilium.io/") {
 			if ours == nil {
 				ours = map[string]string{}

@@ -54,15 +54,18 @@ func exportOf(e *v1beta1.ServiceExport, service *corev1.Service) exportState {
 	}
 	state.export = lb.Export{
 		Since: e.CreationTimestamp.Unix(), Headless: service.Spec.ClusterIP == corev1.ClusterIPNone,
-		InternalTrafficPolicy: string(value(service.Spec.InternalTrafficPolicy)), TrafficDistribution: value(service.Spec.TrafficDistribution),
-		Labels: e.Spec.ExportedLabels, Annotations: e.Spec.ExportedAnnotations,
+		InternalTrafficPolicy: string(value(service.Spec.InternalTrafficPolicy)),
+		TrafficDistribution:   value(service.Spec.TrafficDistribution),
+		Labels:                e.Spec.ExportedLabels, Annotations: e.Spec.ExportedAnnotations,
 		SessionAffinity: sessionAffinity(&service.Spec),
 	}
 	for _, f := range service.Spec.IPFamilies {
 		state.export.Families = append(state.export.Families, string(f))
 	}
 	for _, p := range service.Spec.Ports {
-		state.export.Ports = append(state.export.Ports, lb.ExportPort{Name: p.Name, Protocol: lb.Protocol(p.Protocol), Port: uint16(p.Port), AppProtocol: value(p.AppProtocol)})
+		state.export.Ports = append(state.export.Ports, lb.ExportPort{
+			Name: p.Name, Protocol: lb.Protocol(p.Protocol), Port: uint16(p.Port), AppProtocol: value(p.AppProtocol),
+		})
 	}
 	balanced := slices.ContainsFunc(state.export.Ports, func(p lb.ExportPort) bool { return p.Protocol != lb.SCTP })
 	if err := state.export.Check(); err != nil {
@@ -90,7 +93,8 @@ func (m *multicluster) report(ctx context.Context, e *v1beta1.ServiceExport, sta
 	}
 	written := &v1beta1.ServiceExport{}
 	status := newStatus(v1beta1.ServiceExportKindName, e, v1beta1.ServiceExportStatus{Conditions: now})
-	if err := apply(ctx, m.mcs, v1beta1.ServiceExportPluralName, "status", lb.Name{Namespace: e.Namespace, Name: e.Name}, status, written); err != nil {
+	if err := apply(ctx, m.mcs, v1beta1.ServiceExportPluralName, "status",
+		lb.Name{Namespace: e.Namespace, Name: e.Name}, status, written); err != nil {
 		if apierrors.IsNotFound(err) {
 			return nil // deleted concurrently
 		}
@@ -107,29 +111,41 @@ func (m *multicluster) report(ctx context.Context, e *v1beta1.ServiceExport, sta
 
 // conditions returns the ServiceExport's conditions, without timestamps.
 func (s *exportState) conditions() []metav1.Condition {
-	condition := func(kind v1beta1.ServiceExportConditionType, status metav1.ConditionStatus, reason v1beta1.ServiceExportConditionReason, message string) metav1.Condition {
+	condition := func(
+		kind v1beta1.ServiceExportConditionType, status metav1.ConditionStatus,
+		reason v1beta1.ServiceExportConditionReason, message string,
+	) metav1.Condition {
 		return metav1.Condition{Type: string(kind), Status: status, Reason: string(reason), Message: message}
 	}
 	if !s.valid() {
 		return []metav1.Condition{
 			condition(v1beta1.ServiceExportConditionValid, metav1.ConditionFalse, s.reason, s.invalid),
-			condition(v1beta1.ServiceExportConditionReady, metav1.ConditionFalse, v1beta1.ServiceExportReasonFailed, "the Service cannot be exported"),
-			condition(v1beta1.ServiceExportConditionConflict, metav1.ConditionFalse, v1beta1.ServiceExportReasonNoConflicts, ""),
+			condition(v1beta1.ServiceExportConditionReady, metav1.ConditionFalse, v1beta1.ServiceExportReasonFailed,
+				"the Service cannot be exported"),
+			condition(v1beta1.ServiceExportConditionConflict, metav1.ConditionFalse,
+				v1beta1.ServiceExportReasonNoConflicts, ""),
 		}
 	}
-	ready := condition(v1beta1.ServiceExportConditionReady, metav1.ConditionTrue, v1beta1.ServiceExportReasonExported, "")
+	ready := condition(v1beta1.ServiceExportConditionReady, metav1.ConditionTrue,
+		v1beta1.ServiceExportReasonExported, "")
 	if s.problem != nil {
-		ready = condition(v1beta1.ServiceExportConditionReady, metav1.ConditionFalse, v1beta1.ServiceExportReasonFailed, s.problem.Error())
+		ready = condition(v1beta1.ServiceExportConditionReady, metav1.ConditionFalse,
+			v1beta1.ServiceExportReasonFailed, s.problem.Error())
 	}
-	conflict := condition(v1beta1.ServiceExportConditionConflict, metav1.ConditionFalse, v1beta1.ServiceExportReasonNoConflicts, "")
+	conflict := condition(v1beta1.ServiceExportConditionConflict, metav1.ConditionFalse,
+		v1beta1.ServiceExportReasonNoConflicts, "")
 	if len(s.merged.Conflicts) > 0 {
 		var reasons, messages []string
 		for _, c := range s.merged.Conflicts {
 			reasons, messages = append(reasons, c.Reason), append(messages, c.Message)
 		}
-		conflict = condition(v1beta1.ServiceExportConditionConflict, metav1.ConditionTrue, v1beta1.ServiceExportConditionReason(strings.Join(reasons, ",")), strings.Join(messages, "; "))
+		conflict = condition(v1beta1.ServiceExportConditionConflict, metav1.ConditionTrue,
+			v1beta1.ServiceExportConditionReason(strings.Join(reasons, ",")), strings.Join(messages, "; "))
 	}
-	return []metav1.Condition{condition(v1beta1.ServiceExportConditionValid, metav1.ConditionTrue, v1beta1.ServiceExportReasonValid, ""), ready, conflict}
+	return []metav1.Condition{
+		condition(v1beta1.ServiceExportConditionValid, metav1.ConditionTrue, v1beta1.ServiceExportReasonValid, ""),
+		ready, conflict,
+	}
 }
 
 // maxConditionMessage limits a message to a readable length, in bytes. The API

@@ -51,7 +51,8 @@ func (m *multicluster) service(ctx context.Context, read statedb.ReadTxn, key lb
 	if imported != nil {
 		name = imported.Name
 		for _, c := range imported.Status.Clusters {
-			if _, known := exports[c.Cluster]; !known && c.Cluster != m.Source.cfg.Cluster && !m.cfg.Settled(c.Cluster) {
+			if _, known := exports[c.Cluster]; !known && c.Cluster != m.Source.cfg.Cluster &&
+				!m.cfg.Settled(c.Cluster) {
 				exports[c.Cluster] = lastKnown(imported) // it may still export; Changed fires once that is known
 			}
 		}
@@ -76,15 +77,22 @@ func (m *multicluster) service(ctx context.Context, read statedb.ReadTxn, key lb
 // export, so the import stays unchanged while an exporting cluster has not synced.
 func lastKnown(i *v1beta1.ServiceImport) lb.Export {
 	e := lb.Export{
-		Headless: i.Spec.Type == v1beta1.Headless, SessionAffinity: sessionAffinity(&corev1.ServiceSpec{SessionAffinity: i.Spec.SessionAffinity, SessionAffinityConfig: i.Spec.SessionAffinityConfig}),
-		InternalTrafficPolicy: string(value(i.Spec.InternalTrafficPolicy)), TrafficDistribution: value(i.Spec.TrafficDistribution), Labels: i.Labels, Annotations: maps.Clone(i.Annotations),
+		Headless: i.Spec.Type == v1beta1.Headless,
+		SessionAffinity: sessionAffinity(&corev1.ServiceSpec{
+			SessionAffinity: i.Spec.SessionAffinity, SessionAffinityConfig: i.Spec.SessionAffinityConfig,
+		}),
+		InternalTrafficPolicy: string(value(i.Spec.InternalTrafficPolicy)),
+		TrafficDistribution:   value(i.Spec.TrafficDistribution), Labels: i.Labels,
+		Annotations: maps.Clone(i.Annotations),
 	}
 	delete(e.Annotations, annotationDerived)
 	for _, f := range i.Spec.IPFamilies {
 		e.Families = append(e.Families, string(f))
 	}
 	for _, p := range i.Spec.Ports {
-		e.Ports = append(e.Ports, lb.ExportPort{Name: p.Name, Protocol: lb.Protocol(p.Protocol), Port: uint16(p.Port), AppProtocol: value(p.AppProtocol)})
+		e.Ports = append(e.Ports, lb.ExportPort{
+			Name: p.Name, Protocol: lb.Protocol(p.Protocol), Port: uint16(p.Port), AppProtocol: value(p.AppProtocol),
+		})
 	}
 	return e
 }
@@ -115,7 +123,9 @@ func (m *multicluster) withdraw(ctx context.Context, key lb.Name, imported *v1be
 }
 
 // provide creates or updates the local objects of an exported service.
-func (m *multicluster) provide(ctx context.Context, name lb.Name, state exportState, imported *v1beta1.ServiceImport) error {
+func (m *multicluster) provide(
+	ctx context.Context, name lb.Name, state exportState, imported *v1beta1.ServiceImport,
+) error {
 	if imported == nil { // Create the import first, as the derived Service's owner. Its IPs follow below.
 		derived, err := m.object(ctx, lb.DerivedName(name))
 		if err != nil {
@@ -138,7 +148,8 @@ func (m *multicluster) provide(ctx context.Context, name lb.Name, state exportSt
 	}
 	status := importStatus(imported, state.merged, err)
 	has := imported.Status
-	if sameConditions(has.Conditions, status.Conditions) && reflect.DeepEqual(has.Clusters, status.Clusters) && has.EndpointSliceObjects == status.EndpointSliceObjects {
+	if sameConditions(has.Conditions, status.Conditions) && reflect.DeepEqual(has.Clusters, status.Clusters) &&
+		has.EndpointSliceObjects == status.EndpointSliceObjects {
 		return err
 	}
 	_, failed := m.applyImport(ctx, name, "status", newStatus(v1beta1.ServiceImportKindName, imported, status))
@@ -146,7 +157,9 @@ func (m *multicluster) provide(ctx context.Context, name lb.Name, state exportSt
 }
 
 // applyImport writes a ServiceImport or its status, and returns the result.
-func (m *multicluster) applyImport(ctx context.Context, name lb.Name, part string, o any) (*v1beta1.ServiceImport, error) {
+func (m *multicluster) applyImport(
+	ctx context.Context, name lb.Name, part string, o any,
+) (*v1beta1.ServiceImport, error) {
 	written := &v1beta1.ServiceImport{}
 	if err := apply(ctx, m.mcs, v1beta1.ServiceImportPluralName, part, name, o, written); err != nil {
 		return nil, err
@@ -176,8 +189,10 @@ func serviceImport(name lb.Name, merged lb.Import, derived *corev1.Service) *v1b
 	maps.Copy(annotations, merged.Annotations)
 	annotations[annotationDerived] = lb.DerivedName(name).Name
 	o := &v1beta1.ServiceImport{
-		TypeMeta:   metav1.TypeMeta{APIVersion: v1beta1.GroupVersion.String(), Kind: v1beta1.ServiceImportKindName},
-		ObjectMeta: metav1.ObjectMeta{Namespace: name.Namespace, Name: name.Name, Labels: merged.Labels, Annotations: annotations},
+		TypeMeta: metav1.TypeMeta{APIVersion: v1beta1.GroupVersion.String(), Kind: v1beta1.ServiceImportKindName},
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: name.Namespace, Name: name.Name, Labels: merged.Labels, Annotations: annotations,
+		},
 		Spec: v1beta1.ServiceImportSpec{
 			Type: v1beta1.ClusterSetIP, Ports: []v1beta1.ServicePort{},
 			SessionAffinity: corev1.ServiceAffinityNone,
@@ -191,7 +206,10 @@ func serviceImport(name lb.Name, merged lb.Import, derived *corev1.Service) *v1b
 		o.Spec.SessionAffinity, o.Spec.SessionAffinityConfig = affinity(merged.SessionAffinity)
 	}
 	for _, p := range merged.Ports {
-		o.Spec.Ports = append(o.Spec.Ports, v1beta1.ServicePort{Name: p.Name, Protocol: corev1.Protocol(p.Protocol), Port: int32(p.Port), AppProtocol: pointer(p.AppProtocol)})
+		o.Spec.Ports = append(o.Spec.Ports, v1beta1.ServicePort{
+			Name: p.Name, Protocol: corev1.Protocol(p.Protocol), Port: int32(p.Port),
+			AppProtocol: pointer(p.AppProtocol),
+		})
 	}
 	switch {
 	case merged.Headless:
@@ -205,7 +223,8 @@ func serviceImport(name lb.Name, merged lb.Import, derived *corev1.Service) *v1b
 // sameImport reports whether has matches want, ignoring labels and annotations
 // that others added.
 func sameImport(has, want *v1beta1.ServiceImport) bool {
-	return reflect.DeepEqual(has.Spec, want.Spec) && contains(has.Labels, want.Labels) && contains(has.Annotations, want.Annotations)
+	return reflect.DeepEqual(has.Spec, want.Spec) && contains(has.Labels, want.Labels) &&
+		contains(has.Annotations, want.Annotations)
 }
 
 func contains(has, want map[string]string) bool {
@@ -222,7 +241,10 @@ func importStatus(imported *v1beta1.ServiceImport, merged lb.Import, err error) 
 	for _, c := range merged.Clusters {
 		status.Clusters = append(status.Clusters, v1beta1.ClusterStatus{Cluster: c})
 	}
-	ready := metav1.Condition{Type: string(v1beta1.ServiceImportConditionReady), Status: metav1.ConditionTrue, Reason: string(v1beta1.ServiceImportReasonReady)}
+	ready := metav1.Condition{
+		Type: string(v1beta1.ServiceImportConditionReady), Status: metav1.ConditionTrue,
+		Reason: string(v1beta1.ServiceImportReasonReady),
+	}
 	if err != nil {
 		ready.Status, ready.Reason, ready.Message = metav1.ConditionFalse, string(v1beta1.ServiceImportReasonIPFamilyNotSupported), err.Error()
 	}
@@ -235,7 +257,9 @@ func importStatus(imported *v1beta1.ServiceImport, merged lb.Import, err error) 
 var errNoFamily = errors.New("the API server assigned no cluster IP in the service's IP families")
 
 // derive creates or updates the derived Service, and returns it.
-func (m *multicluster) derive(ctx context.Context, name lb.Name, state exportState, owner types.UID) (*corev1.Service, error) {
+func (m *multicluster) derive(
+	ctx context.Context, name lb.Name, state exportState, owner types.UID,
+) (*corev1.Service, error) {
 	key := lb.DerivedName(name)
 	has, err := m.object(ctx, key)
 	if err != nil {
@@ -286,11 +310,19 @@ func derivedService(name lb.Name, state exportState, owner types.UID, family cor
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: key.Namespace, Name: key.Name, Labels: map[string]string{v1beta1.LabelServiceName: name.Name},
 			Annotations: map[string]string{
-				lb.AnnotationImport: name.Name, lb.AnnotationGlobal: "true", lb.AnnotationShared: fmt.Sprint(state.valid()), lb.AnnotationSyncSlices: "true",
+				lb.AnnotationImport: name.Name, lb.AnnotationGlobal: "true",
+				lb.AnnotationShared: fmt.Sprint(state.valid()), lb.AnnotationSyncSlices: "true",
 			},
-			OwnerReferences: []metav1.OwnerReference{{APIVersion: v1beta1.GroupVersion.String(), Kind: v1beta1.ServiceImportKindName, Name: name.Name, UID: owner}},
+			OwnerReferences: []metav1.OwnerReference{
+				{
+					APIVersion: v1beta1.GroupVersion.String(), Kind: v1beta1.ServiceImportKindName,
+					Name: name.Name, UID: owner,
+				},
+			},
 		},
-		Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeClusterIP, IPFamilyPolicy: pointer(corev1.IPFamilyPolicySingleStack)},
+		Spec: corev1.ServiceSpec{
+			Type: corev1.ServiceTypeClusterIP, IPFamilyPolicy: pointer(corev1.IPFamilyPolicySingleStack),
+		},
 	}
 	if state.valid() {
 		o.Annotations[lb.AnnotationExport] = lb.EncodeExport(state.export)
@@ -327,8 +359,10 @@ func sameDerived(has, want *corev1.Service) bool {
 		}
 		return out
 	}
-	return reflect.DeepEqual(ourAnnotations(has.Annotations), want.Annotations) && contains(has.Labels, want.Labels) && reflect.DeepEqual(ports(has), ports(want)) &&
-		(policy(has) == policy(want) || want.Spec.ClusterIP == corev1.ClusterIPNone) && sessionAffinity(&has.Spec) == sessionAffinity(&want.Spec)
+	return reflect.DeepEqual(ourAnnotations(has.Annotations), want.Annotations) &&
+		contains(has.Labels, want.Labels) && reflect.DeepEqual(ports(has), ports(want)) &&
+		(policy(has) == policy(want) || want.Spec.ClusterIP == corev1.ClusterIPNone) &&
+		sessionAffinity(&has.Spec) == sessionAffinity(&want.Spec)
 }
 
 func affinity(seconds uint32) (corev1.ServiceAffinity, *corev1.SessionAffinityConfig) {
@@ -336,7 +370,9 @@ func affinity(seconds uint32) (corev1.ServiceAffinity, *corev1.SessionAffinityCo
 		return corev1.ServiceAffinityNone, nil
 	}
 	timeout := int32(seconds)
-	return corev1.ServiceAffinityClientIP, &corev1.SessionAffinityConfig{ClientIP: &corev1.ClientIPConfig{TimeoutSeconds: &timeout}}
+	return corev1.ServiceAffinityClientIP, &corev1.SessionAffinityConfig{
+		ClientIP: &corev1.ClientIPConfig{TimeoutSeconds: &timeout},
+	}
 }
 
 func families(of []string) (out []corev1.IPFamily) {
@@ -348,7 +384,9 @@ func families(of []string) (out []corev1.IPFamily) {
 
 // apply creates or updates an object or its subresource part by server-side
 // apply, and decodes the result into written.
-func apply(ctx context.Context, client rest.Interface, resource, part string, name lb.Name, o any, written runtime.Object) error {
+func apply(
+	ctx context.Context, client rest.Interface, resource, part string, name lb.Name, o any, written runtime.Object,
+) error {
 	body, err := json.Marshal(o)
 	if err != nil {
 		return err
@@ -358,7 +396,8 @@ func apply(ctx context.Context, client rest.Interface, resource, part string, na
 	if part != "" {
 		request = request.SubResource(part)
 	}
-	err = request.VersionedParams(&metav1.PatchOptions{FieldManager: ManagedBy, Force: &force}, metav1.ParameterCodec).Body(body).Do(ctx).Into(written)
+	err = request.VersionedParams(&metav1.PatchOptions{FieldManager: ManagedBy, Force: &force}, metav1.ParameterCodec).
+		Body(body).Do(ctx).Into(written)
 	return explain(err, resource, name)
 }
 

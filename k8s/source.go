@@ -79,9 +79,14 @@ const (
 )
 
 func newSource(cfg Config) *Source {
-	s := &Source{cfg: cfg, api: contact{pace: usualPace}, synced: make(chan struct{}), first: map[string]func(statedb.WriteTxn) error{}, pace: rate.NewLimiter(changeRate, changeBurst)}
+	s := &Source{
+		cfg: cfg, api: contact{pace: usualPace}, synced: make(chan struct{}),
+		first: map[string]func(statedb.WriteTxn) error{}, pace: rate.NewLimiter(changeRate, changeBurst),
+	}
 	s.services = &services{Source: s, known: map[lb.Name]types.UID{}}
-	s.endpointSlices = &endpointSlices{Source: s, known: map[types.NamespacedName]knownSlice{}, shared: newShared(&s.names)}
+	s.endpointSlices = &endpointSlices{
+		Source: s, known: map[types.NamespacedName]knownSlice{}, shared: newShared(&s.names),
+	}
 	s.pods = newPods(s)
 	s.events = newRecorder(s)
 	return s
@@ -99,13 +104,16 @@ func (s *Source) Run(ctx context.Context) error {
 	tasks, ctx := errgroup.WithContext(ctx)
 	serviceOf := fmt.Sprintf("%s,%s!=%s", discoveryv1.LabelServiceName, discoveryv1.LabelManagedBy, ManagedBy)
 	follow(ctx, tasks, s, s.core, kind[*corev1.Service]{
-		name: "services", slim: slimService, all: s.services.all, put: s.services.put, drop: s.services.drop, tables: true,
+		name: "services", slim: slimService, all: s.services.all, put: s.services.put,
+		drop: s.services.drop, tables: true,
 	})
 	follow(ctx, tasks, s, s.wireSlices, kind[*wireSlice]{
-		name: "endpointslices", labels: serviceOf, slim: func(s *wireSlice) { slimMeta(&s.ObjectMeta) }, all: s.endpointSlices.all, put: s.endpointSlices.put, drop: s.endpointSlices.drop, tables: true,
+		name: "endpointslices", labels: serviceOf, slim: func(s *wireSlice) { slimMeta(&s.ObjectMeta) },
+		all: s.endpointSlices.all, put: s.endpointSlices.put, drop: s.endpointSlices.drop, tables: true,
 	})
 	follow(ctx, tasks, s, s.core, kind[*corev1.Pod]{
-		name: "pods", fields: fields.OneTermEqualSelector("spec.nodeName", s.cfg.Node), slim: slimPod, all: s.pods.all, put: s.pods.put, drop: s.pods.drop,
+		name: "pods", fields: fields.OneTermEqualSelector("spec.nodeName", s.cfg.Node), slim: slimPod,
+		all: s.pods.all, put: s.pods.put, drop: s.pods.drop,
 	})
 	follow(ctx, tasks, s, s.core, kind[*corev1.Node]{
 		name: "nodes", fields: fields.OneTermEqualSelector(metav1.ObjectNameField, s.cfg.Node), slim: slimNode,
@@ -326,7 +334,9 @@ func closed(c <-chan struct{}) bool {
 // The slim functions strip unused fields.
 
 func slimMeta(m *metav1.ObjectMeta) {
-	*m = metav1.ObjectMeta{Namespace: m.Namespace, Name: m.Name, UID: m.UID, ResourceVersion: m.ResourceVersion, Labels: m.Labels}
+	*m = metav1.ObjectMeta{
+		Namespace: m.Namespace, Name: m.Name, UID: m.UID, ResourceVersion: m.ResourceVersion, Labels: m.Labels,
+	}
 }
 
 func slimService(s *corev1.Service) {

@@ -40,7 +40,8 @@ func workloadOf(pod *corev1.Pod) string {
 		// The suffix is the scheduled minute since 1970, here from 2017 to
 		// 2065. A date such as 20260101 is below that range.
 		i := strings.LastIndexByte(owner.Name, '-')
-		if minute := owner.Name[i+1:]; i > 0 && len(minute) == 8 && strings.Trim(minute, "0123456789") == "" && minute >= "25" && minute < "5" {
+		if minute := owner.Name[i+1:]; i > 0 && len(minute) == 8 && strings.Trim(minute, "0123456789") == "" &&
+			minute >= "25" && minute < "5" {
 			return "CronJob/" + owner.Name[:i]
 		}
 	}

@@ -23,11 +23,13 @@ func (n *NodeAPI) ServiceAccountOf(ctx context.Context, node, namespace, name, u
 		return "", err
 	}
 	if pod == nil || pod.Spec.NodeName != node {
-		return "", fmt.Errorf("%w: pod %s/%s with UID %.40q is not running on node %s", nodeapi.ErrDenied, namespace, name, uid, node)
+		return "", fmt.Errorf("%w: pod %s/%s with UID %.40q is not running on node %s",
+			nodeapi.ErrDenied, namespace, name, uid, node)
 	}
 	// A kubelet can create mirror pods for itself in any namespace.
 	if _, mirror := pod.Annotations[corev1.MirrorPodAnnotationKey]; mirror || pod.Spec.ServiceAccountName == "" {
-		return "", fmt.Errorf("%w: pod %s/%s is a static pod or has no ServiceAccount", nodeapi.ErrDenied, namespace, name)
+		return "", fmt.Errorf("%w: pod %s/%s is a static pod or has no ServiceAccount",
+			nodeapi.ErrDenied, namespace, name)
 	}
 	return pod.Spec.ServiceAccountName, nil
 }
@@ -47,5 +49,6 @@ func (n *NodeAPI) PatchSecret(ctx context.Context, name, resourceVersion, key st
 	if err != nil {
 		return err
 	}
-	return n.core.Patch(types.MergePatchType).Namespace(n.namespace).Resource("secrets").Name(name).Body(patch).Do(ctx).Error()
+	return n.core.Patch(types.MergePatchType).Namespace(n.namespace).Resource("secrets").Name(name).
+		Body(patch).Do(ctx).Error()
 }

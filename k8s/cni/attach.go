@@ -103,5 +103,6 @@ func (c *call) endpoint(endpoints []api.Endpoint) (*api.Endpoint, error) {
 			return &ep, nil
 		}
 	}
-	return nil, types.NewError(types.ErrUnknownContainer, fmt.Sprintf("the agent has no pod with sandbox %s and interface %s", c.ContainerID, c.IfName), "")
+	return nil, types.NewError(types.ErrUnknownContainer,
+		fmt.Sprintf("the agent has no pod with sandbox %s and interface %s", c.ContainerID, c.IfName), "")
 }

@@ -39,7 +39,9 @@ func (c *call) addChained(ctx context.Context) error {
 // addressesOn returns the addresses of a pod's interface, the first of each family.
 func addressesOn(got *types100.Result, name string) (all []netip.Addr) {
 	for _, ip := range got.IPs {
-		if i := ip.Interface; i != nil && (*i < 0 || *i >= len(got.Interfaces) || got.Interfaces[*i].Name != name || got.Interfaces[*i].Sandbox == "") {
+		if i := ip.Interface; i != nil &&
+			(*i < 0 || *i >= len(got.Interfaces) || got.Interfaces[*i].Name != name ||
+				got.Interfaces[*i].Sandbox == "") {
 			continue
 		}
 		a, ok := netip.AddrFromSlice(ip.Address.IP)

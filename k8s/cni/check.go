@@ -36,7 +36,8 @@ func (p *Plugin) check(ctx context.Context, c *call) error {
 		return types.NewError(types.ErrInvalidNetNS, fmt.Sprintf("pod %s: %v", ep.ID(), err), "")
 	}
 	if all := faults(there, ep); len(all) > 0 {
-		return types.NewError(types.ErrInternal, fmt.Sprintf("pod %s: %s in %s %s", ep.ID(), c.IfName, c.Netns, strings.Join(all, ", ")), anew)
+		return types.NewError(types.ErrInternal, fmt.Sprintf("pod %s: %s in %s %s",
+			ep.ID(), c.IfName, c.Netns, strings.Join(all, ", ")), anew)
 	}
 	return nil
 }
@@ -71,7 +72,8 @@ func (c *call) reconciled(ctx context.Context) (*api.Endpoint, error) {
 		case "done":
 			return ep, nil
 		case "error":
-			return nil, types.NewError(types.ErrInternal, fmt.Sprintf("pod %s is not connected: %s", ep.ID(), ep.Status.Error), "")
+			return nil, types.NewError(types.ErrInternal,
+				fmt.Sprintf("pod %s is not connected: %s", ep.ID(), ep.Status.Error), "")
 		}
 	}
 	return nil, context.Cause(ctx)

@@ -99,7 +99,9 @@ func (p *Plugin) answer(verb string, args *skel.CmdArgs, do func(context.Context
 	log, closer := openLog(conf)
 	defer closer.Close()
 	log = log.With("command", verb, "container", args.ContainerID, "pid", os.Getpid())
-	log.Debug("called", "netns", args.Netns, "interface", args.IfName, "args", args.Args, "config", string(args.StdinData), "version", p.Version)
+	log.Debug("called",
+		"netns", args.Netns, "interface", args.IfName, "args", args.Args, "config", string(args.StdinData),
+		"version", p.Version)
 	client := api.NewClient(conf.Socket)
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), p.Patience)
@@ -176,7 +178,8 @@ func refusal(err error) *types.Error {
 	case errors.Is(err, fs.ErrPermission):
 		return types.NewError(types.ErrIOFailure, err.Error(), "")
 	case errors.Is(err, context.DeadlineExceeded):
-		return types.NewError(types.ErrTryAgainLater, "the agent did not respond in time", "check the agent with clustermesh status")
+		return types.NewError(types.ErrTryAgainLater, "the agent did not respond in time",
+			"check the agent with clustermesh status")
 	}
 	return types.NewError(types.ErrTryAgainLater, err.Error(), "")
 }

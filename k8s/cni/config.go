@@ -38,9 +38,15 @@ type Config struct {
 
 // ours lists the allowed configuration keys. Runtimes may add keys that start
 // with "cni.dev/".
-var ours = []string{"cniVersion", "name", "type", "capabilities", "runtimeConfig", "args", "ipMasq", "ipam", "dns", "prevResult", "chained", "socket", "logFile", "logLevel"}
+var ours = []string{
+	"cniVersion", "name", "type", "capabilities", "runtimeConfig", "args", "ipMasq", "ipam", "dns",
+	"prevResult", "chained", "socket", "logFile", "logLevel",
+}
 
-var levels = map[string]slog.Level{"": slog.LevelInfo, "debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError}
+var levels = map[string]slog.Level{
+	"": slog.LevelInfo, "debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn,
+	"error": slog.LevelError,
+}
 
 // decodeConfig parses the plugin's configuration. Errors are *types.Error.
 func decodeConfig(data []byte) (*Config, error) {
@@ -112,7 +118,8 @@ func podOf(args string) (*pod, error) {
 	}
 	if p.K8S_POD_NAMESPACE == "" || p.K8S_POD_NAME == "" {
 		return nil, types.NewError(types.ErrInvalidEnvironmentVariables,
-			fmt.Sprintf("CNI_ARGS %q do not identify a pod", args), "K8S_POD_NAMESPACE and K8S_POD_NAME are missing: only Kubernetes pods are supported")
+			fmt.Sprintf("CNI_ARGS %q do not identify a pod", args),
+			"K8S_POD_NAMESPACE and K8S_POD_NAME are missing: only Kubernetes pods are supported")
 	}
 	return p, nil
 }

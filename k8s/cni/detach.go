@@ -30,13 +30,15 @@ func (p *Plugin) del(ctx context.Context, c *call) error {
 	}
 	if c.Netns != "" && !c.conf.Chained { // in chained mode, the primary plugin removes it
 		if err := p.Remove(c.Netns, c.IfName); err != nil {
-			return types.NewError(types.ErrTryAgainLater, "the agent is not running, and removing the pod's interface without it failed: "+err.Error(), "")
+			return types.NewError(types.ErrTryAgainLater,
+				"the agent is not running, and removing the pod's interface without it failed: "+err.Error(), "")
 		}
 	}
 	// An agent that started in the meantime may have seen the link. A later one
 	// cannot, because agents open their socket before they list links.
 	if err = removeEndpoints(ctx, c, ours); errors.Is(err, api.ErrNoAgent) {
-		c.log.Info("the agent is not running; removed the pod's interface, and the agent will clean up when it starts", "netns", c.Netns)
+		c.log.Info("the agent is not running; removed the pod's interface, and the agent will clean up when it starts",
+			"netns", c.Netns)
 		return nil
 	}
 	return err
@@ -48,7 +50,9 @@ func (p *Plugin) gc(ctx context.Context, c *call) error {
 	for _, a := range c.conf.ValidAttachments {
 		valid[a] = true
 	}
-	return c.unlessSkipped(removeEndpoints(ctx, c, func(ep api.Endpoint) bool { return !ep.Found() && !valid[attachmentOf(ep)] }))
+	return c.unlessSkipped(removeEndpoints(ctx, c, func(ep api.Endpoint) bool {
+		return !ep.Found() && !valid[attachmentOf(ep)]
+	}))
 }
 
 // removeEndpoints asks the agent to delete the runtime-created endpoints that

@@ -65,7 +65,8 @@ func New(cfg *rest.Config, log *slog.Logger) (*Cache, error) {
 	if err != nil {
 		return nil, err
 	}
-	slices, err := client(cfg, discoveryv1.SchemeGroupVersion, &discoveryv1.EndpointSlice{}, &discoveryv1.EndpointSliceList{})
+	slices, err := client(cfg, discoveryv1.SchemeGroupVersion, &discoveryv1.EndpointSlice{},
+		&discoveryv1.EndpointSliceList{})
 	if err != nil {
 		return nil, err
 	}
@@ -76,8 +77,10 @@ func New(cfg *rest.Config, log *slog.Logger) (*Cache, error) {
 	}
 	c.kinds = map[*store]watch.Kind{
 		c.imports: {
-			Name: mcs.ServiceImportPluralName, Example: &mcs.ServiceImport{}, From: watch.From(imports, mcs.ServiceImportPluralName, "", ""),
-			CRD: mcs.ServiceImportPluralName + "." + mcs.GroupName, CRDClient: imports, EmptyIfAbsent: true, Listed: failed, ListFirst: true,
+			Name: mcs.ServiceImportPluralName, Example: &mcs.ServiceImport{},
+			From: watch.From(imports, mcs.ServiceImportPluralName, "", ""),
+			CRD:  mcs.ServiceImportPluralName + "." + mcs.GroupName, CRDClient: imports, EmptyIfAbsent: true,
+			Listed: failed, ListFirst: true,
 		},
 		c.slices: {
 			Name: "endpointslices", Example: &discoveryv1.EndpointSlice{}, Listed: failed, ListFirst: true,
@@ -145,7 +148,9 @@ func (c *Cache) Service(namespace, name string) (s clustersetdns.Service, ok boo
 		}
 	}
 	for _, p := range spec.Ports {
-		s.Ports = append(s.Ports, clustersetdns.Port{Name: p.Name, Protocol: string(p.Protocol), Number: uint16(p.Port)})
+		s.Ports = append(s.Ports, clustersetdns.Port{
+			Name: p.Name, Protocol: string(p.Protocol), Number: uint16(p.Port),
+		})
 	}
 	return s, true
 }
@@ -154,13 +159,18 @@ func readyEndpoints(slice *discoveryv1.EndpointSlice) (all []clustersetdns.Endpo
 	var ports []clustersetdns.Port
 	for _, p := range slice.Ports {
 		if p.Port != nil {
-			ports = append(ports, clustersetdns.Port{Name: ptr.Deref(p.Name, ""), Protocol: string(ptr.Deref(p.Protocol, "TCP")), Number: uint16(*p.Port)})
+			ports = append(ports, clustersetdns.Port{
+				Name: ptr.Deref(p.Name, ""), Protocol: string(ptr.Deref(p.Protocol, "TCP")), Number: uint16(*p.Port),
+			})
 		}
 	}
 	for _, e := range slice.Endpoints {
 		for _, text := range e.Addresses {
 			if ip, err := netip.ParseAddr(text); err == nil && ptr.Deref(e.Conditions.Ready, true) {
-				all = append(all, clustersetdns.Endpoint{Hostname: ptr.Deref(e.Hostname, ""), Cluster: slice.Labels[mcs.LabelSourceCluster], IP: ip, Ports: ports})
+				all = append(all, clustersetdns.Endpoint{
+					Hostname: ptr.Deref(e.Hostname, ""), Cluster: slice.Labels[mcs.LabelSourceCluster],
+					IP: ip, Ports: ports,
+				})
 			}
 		}
 	}

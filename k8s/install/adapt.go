@@ -143,7 +143,8 @@ func (c *Cluster) podRanges(ctx context.Context, s survey, services []netip.Pref
 	var pools []string
 	for _, pool := range s.pools {
 		uses, _, _ := unstructured.NestedStringSlice(pool.Object, "spec", "allowedUses")
-		if cidr, _, _ := unstructured.NestedString(pool.Object, "spec", "cidr"); len(s.blocks) > 0 && (len(uses) == 0 || slices.Contains(uses, "Workload")) {
+		if cidr, _, _ := unstructured.NestedString(pool.Object, "spec", "cidr"); len(s.blocks) > 0 &&
+			(len(uses) == 0 || slices.Contains(uses, "Workload")) {
 			pools = append(pools, cidr)
 		}
 	}
@@ -162,7 +163,8 @@ func (c *Cluster) podRanges(ctx context.Context, s survey, services []netip.Pref
 	info := identity.ClusterInfo{ServiceCIDRs: services}
 	usable := func(a netip.Addr) bool { return slices.Contains(info.Families(), identity.FamilyOf(a)) }
 	for _, text := range pools {
-		if cidr, err := netip.ParsePrefix(text); err == nil && usable(cidr.Addr()) && !slices.ContainsFunc(info.Ranges(), cidr.Overlaps) {
+		if cidr, err := netip.ParsePrefix(text); err == nil && usable(cidr.Addr()) &&
+			!slices.ContainsFunc(info.Ranges(), cidr.Overlaps) {
 			info.PodCIDRs = append(info.PodCIDRs, cidr.Masked())
 		}
 	}
@@ -216,8 +218,9 @@ func (c *Cluster) adaptStore(ctx context.Context, s survey, o *Options, f *Findi
 	members := cmp.Or(o.Members, DefaultMembers)
 	if chosen := chooseNodes(eligible, members); len(chosen) == members {
 		o.StoreNodes = chosen
-		f.Warnings = append(f.Warnings, fmt.Sprintf("there is no default StorageClass, so etcd stores its data on the disks of %s. "+
-			"If nodes are replaced regularly, install with --etcd-storage-class instead", someNodes(chosen)))
+		f.Warnings = append(f.Warnings,
+			fmt.Sprintf("there is no default StorageClass, so etcd stores its data on the disks of %s. "+
+				"If nodes are replaced regularly, install with --etcd-storage-class instead", someNodes(chosen)))
 	}
 	return nil
 }

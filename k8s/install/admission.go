@@ -27,7 +27,9 @@ func readerPolicy() runtime.Object {
 }
 
 func readerPolicyBinding() runtime.Object {
-	return admissionObject("ValidatingAdmissionPolicyBinding", map[string]any{"policyName": ReaderName, "validationActions": []any{"Deny"}})
+	return admissionObject("ValidatingAdmissionPolicyBinding", map[string]any{
+		"policyName": ReaderName, "validationActions": []any{"Deny"},
+	})
 }
 
 func admissionObject(kind string, spec map[string]any) runtime.Object {

@@ -19,14 +19,17 @@ import (
 // CheckAgentChange checks which nodes get an agent when options already exist.
 // It checks the platform after an uninstall that kept the options, and for a
 // new node selector. It rejects a change that takes the agent off a node.
-func (c *Cluster) CheckAgentChange(ctx context.Context, has, wanted Options, skipVirtual bool) (warnings []string, err error) {
+func (c *Cluster) CheckAgentChange(
+	ctx context.Context, has, wanted Options, skipVirtual bool,
+) (warnings []string, err error) {
 	_, err = getObject[appsv1.DaemonSet](ctx, c, has.Namespace, AgentName)
 	switch {
 	case apierrors.IsNotFound(err):
 		return c.CheckPlatform(ctx, wanted, skipVirtual)
 	case err != nil:
 		return nil, fmt.Errorf("the API server %s: %w", c.host, err)
-	case maps.Equal(has.Agent.NodeSelector, wanted.Agent.NodeSelector) && reflect.DeepEqual(has.Agent.Tolerations, wanted.Agent.Tolerations):
+	case maps.Equal(has.Agent.NodeSelector, wanted.Agent.NodeSelector) &&
+		reflect.DeepEqual(has.Agent.Tolerations, wanted.Agent.Tolerations):
 		return nil, nil
 	}
 	nodes, err := listObjects[corev1.Node](ctx, c, "", metav1.ListOptions{})

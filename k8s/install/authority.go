@@ -66,11 +66,15 @@ const restartedAt = "kubectl.kubernetes.io/restartedAt"
 // not trust each other. Agents then restart as in an upgrade.
 func (c *Cluster) ReplaceAuthority(ctx context.Context, o Options, a *pki.Authority, report func(Step)) error {
 	secret := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: o.Namespace, Name: AuthorityName}}
-	if err := patchObject(ctx, c, secret, map[string]any{"data": map[string][]byte{authorityCert: a.CertPEM(), authorityKey: a.KeyPEM()}}); err != nil {
+	if err := patchObject(ctx, c, secret, map[string]any{
+		"data": map[string][]byte{authorityCert: a.CertPEM(), authorityKey: a.KeyPEM()},
+	}); err != nil {
 		return err
 	}
 	report(Step{Object: "Secret " + o.Namespace + "/" + AuthorityName, Did: Configured})
-	members, err := listObjects[corev1.Pod](ctx, c, o.Namespace, metav1.ListOptions{LabelSelector: labelComponent + " in (" + storeComponent + "," + controllerComponent + ")"})
+	members, err := listObjects[corev1.Pod](ctx, c, o.Namespace, metav1.ListOptions{
+		LabelSelector: labelComponent + " in (" + storeComponent + "," + controllerComponent + ")",
+	})
 	if err != nil {
 		return fmt.Errorf("list the pods of etcd and the controller: %w", err)
 	}
@@ -84,9 +88,10 @@ func (c *Cluster) ReplaceAuthority(ctx context.Context, o Options, a *pki.Author
 		}
 	}
 	agents := &appsv1.DaemonSet{ObjectMeta: metav1.ObjectMeta{Namespace: o.Namespace, Name: AgentName}}
-	return patchObject(ctx, c, agents, map[string]any{"spec": map[string]any{"template": map[string]any{"metadata": map[string]any{
-		"annotations": map[string]string{restartedAt: time.Now().Format(time.RFC3339)},
-	}}}})
+	return patchObject(ctx, c, agents,
+		map[string]any{"spec": map[string]any{"template": map[string]any{"metadata": map[string]any{
+			"annotations": map[string]string{restartedAt: time.Now().Format(time.RFC3339)},
+		}}}})
 }
 
 // patchObject patches an existing object.
@@ -99,7 +104,8 @@ func patchObject[T any, P typed[T]](ctx context.Context, c *Cluster, object P, c
 	if err != nil {
 		return err
 	}
-	if _, err := c.of(e).Patch(ctx, e.GetName(), types.MergePatchType, patch, metav1.PatchOptions{FieldManager: FieldManager}); err != nil {
+	if _, err := c.of(e).Patch(ctx, e.GetName(), types.MergePatchType, patch,
+		metav1.PatchOptions{FieldManager: FieldManager}); err != nil {
 		return c.explain(e, err)
 	}
 	return nil

@@ -29,15 +29,22 @@ const clusterName = `required "clusterName is required: set it to the cluster's 
 // user input cannot inject YAML.
 func charted() (values, []replacement) {
 	v := values{
-		clusterName: "x-clusterName-x", clusterID: "x-clusterID-x", namespace: "x-namespace-x", image: "x-image-x", mode: "x-mode-x", podCIDRs: "x-podCIDRs-x",
-		serviceCIDRs: "x-serviceCIDRs-x", apiHost: "x-apiHost-x", apiPort: "x-apiPort-x", encryption: "x-encryption-x", logLevel: "x-logLevel-x", masquerade: "x-masquerade-x", chained: "x-chained-x", members: membersStandIn,
-		initialCluster: "x-initialCluster-x", storeEndpoints: "x-storeEndpoints-x", storageClass: "x-storageClass-x", storageSize: sizeStandIn, storeToken: "x-storeToken-x",
+		clusterName: "x-clusterName-x", clusterID: "x-clusterID-x", namespace: "x-namespace-x",
+		image: "x-image-x", mode: "x-mode-x", podCIDRs: "x-podCIDRs-x",
+		serviceCIDRs: "x-serviceCIDRs-x", apiHost: "x-apiHost-x", apiPort: "x-apiPort-x",
+		encryption: "x-encryption-x", logLevel: "x-logLevel-x", masquerade: "x-masquerade-x",
+		chained: "x-chained-x", members: membersStandIn,
+		initialCluster: "x-initialCluster-x", storeEndpoints: "x-storeEndpoints-x",
+		storageClass: "x-storageClass-x", storageSize: sizeStandIn, storeToken: "x-storeToken-x",
 		metricsListen: "x-metricsListen-x", metricsPort: portStandIn,
-		cniBinDir: "x-cniBinDir-x", cniConfDir: "x-cniConfDir-x", cniBinKind: "x-cniBinKind-x", cniConfKind: "x-cniConfKind-x",
-		config: "x-config-x", configHash: "x-configHash-x", onNodes: true,
+		cniBinDir: "x-cniBinDir-x", cniConfDir: "x-cniConfDir-x", cniBinKind: "x-cniBinKind-x",
+		cniConfKind: "x-cniConfKind-x",
+		config:      "x-config-x", configHash: "x-configHash-x", onNodes: true,
 		storeURLs: "x-storeURLs-x", controllerArgs: []string{"x-controllerArgs-x"},
-		flows: "x-flows-x", tracing: "x-tracing-x", flowVolumes: []corev1.Volume{{Name: "x-flowVolumes-x"}}, flowMounts: []corev1.VolumeMount{{Name: "x-flowVolumes-x"}},
-		credentials: credentials{shared: true, perNode: true}, nodeAPI: true, features: "x-features-x", workloadCASecret: "x-workloadCASecret-x",
+		flows: "x-flows-x", tracing: "x-tracing-x", flowVolumes: []corev1.Volume{{Name: "x-flowVolumes-x"}},
+		flowMounts:  []corev1.VolumeMount{{Name: "x-flowVolumes-x"}},
+		credentials: credentials{shared: true, perNode: true}, nodeAPI: true, features: "x-features-x",
+		workloadCASecret: "x-workloadCASecret-x",
 	}
 	var ports, settings []replacement
 	v.ports, ports = chartedPorts()
@@ -46,27 +53,36 @@ func charted() (values, []replacement) {
 	return v, slices.Concat(transitReplacements(), ports, []replacement{
 		// Fields that are omitted unless their value is set.
 		{regexp.MustCompile(`(?m)^( *)storageClassName: x-storageClass-x\n`), "$1{{- if or .Values.etcd.storageClass .Values.etcd.nodes }}\n${1}storageClassName: {{ .Values.etcd.storageClass | quote }}\n$1{{- end }}\n"},
-		{regexp.MustCompile(`(?m)^( *)seLinuxOptions:\n *type: spc_t\n`), "$1{{- if .Values.etcd.nodes }}\n${1}seLinuxOptions:\n$1  type: spc_t\n$1{{- end }}\n"},
+		{
+			regexp.MustCompile(`(?m)^( *)seLinuxOptions:\n *type: spc_t\n`),
+			"$1{{- if .Values.etcd.nodes }}\n${1}seLinuxOptions:\n$1  type: spc_t\n$1{{- end }}\n",
+		},
 		{regexp.MustCompile(`(?m)^( *)ports:\n( *)- containerPort: 55555\n( *)hostPort: 55555\n *name: metrics\n *protocol: TCP\n`),
 			"$1{{- with int .Values.metrics.port }}\n${1}ports:\n${2}- containerPort: {{ . }}\n${3}hostPort: {{ . }}\n${3}name: " + MetricsPortName + "\n${3}protocol: TCP\n$1{{- end }}\n"},
 		part("x-metricsListen-x", `with int .Values.metrics.port }}:{{ . }}{{ end`),
-		whole("x-cniBinDir-x", ".Values.cni.binDir"), whole("x-cniConfDir-x", ".Values.cni.confDir"), part("x-cniBinDir-x", ".Values.cni.binDir"), part("x-cniConfDir-x", ".Values.cni.confDir"),
-		part("x-cniBinKind-x", cniKindAction(".Values.cni.binDir", DefaultCNIBinDir)), part("x-cniConfKind-x", cniKindAction(".Values.cni.confDir", DefaultCNIConfDir)),
+		whole("x-cniBinDir-x", ".Values.cni.binDir"), whole("x-cniConfDir-x", ".Values.cni.confDir"),
+		part("x-cniBinDir-x", ".Values.cni.binDir"), part("x-cniConfDir-x", ".Values.cni.confDir"),
+		part("x-cniBinKind-x", cniKindAction(".Values.cni.binDir", DefaultCNIBinDir)),
+		part("x-cniConfKind-x", cniKindAction(".Values.cni.confDir", DefaultCNIConfDir)),
 		{regexp.MustCompile(`- x-storeNode-x`), "- {{ $$node | quote }}"}, part("x-storeIndex-x", "$$i"),
 		{regexp.MustCompile(`(?m)^( *)- name: KUBERNETES_SERVICE_HOST\n( *)value: x-apiHost-x\n *- name: KUBERNETES_SERVICE_PORT\n *value: x-apiPort-x\n`),
 			"$1{{- with .Values.apiServer.host }}\n$1- name: KUBERNETES_SERVICE_HOST\n${2}value: {{ . | quote }}\n$1- name: KUBERNETES_SERVICE_PORT\n${2}value: {{ $$.Values.apiServer.port | quote }}\n$1{{- end }}\n"},
 		{regexp.MustCompile(`(?m)^ *x-config-x$`), `    {{- include "causeway.agentConfig" . | nindent 4 }}`},
 		whole("x-configHash-x", `include "causeway.agentConfig" . | sha256sum`),
 		part("x-masquerade-x", `default dict .Values.masquerade | toJson`),
-		{regexp.MustCompile(`"x-clusterName-x"`), "{{ " + clusterName + " | quote }}"}, {regexp.MustCompile(`"x-logLevel-x"`), "{{ .Values.logLevel | quote }}"}, {regexp.MustCompile(`"x-encryption-x"`), `{{ include "causeway.encryption" . | quote }}`},
+		{regexp.MustCompile(`"x-clusterName-x"`), "{{ " + clusterName + " | quote }}"},
+		{regexp.MustCompile(`"x-logLevel-x"`), "{{ .Values.logLevel | quote }}"},
+		{regexp.MustCompile(`"x-encryption-x"`), `{{ include "causeway.encryption" . | quote }}`},
 		whole("x-image-x", ".Values.image"), whole("x-namespace-x", ".Release.Namespace"),
 		part("x-clusterName-x", clusterName),
-		part("x-clusterID-x", "int .Values.clusterID"), part("x-namespace-x", ".Release.Namespace"), part("x-mode-x", ".Values.mode"), part("x-chained-x", `eq .Values.mode "`+ModeChained+`"`),
+		part("x-clusterID-x", "int .Values.clusterID"), part("x-namespace-x", ".Release.Namespace"),
+		part("x-mode-x", ".Values.mode"), part("x-chained-x", `eq .Values.mode "`+ModeChained+`"`),
 		// "required" accepts an empty list.
 		part("x-podCIDRs-x", `default list .Values.podCIDRs | toJson`),
 		part("x-serviceCIDRs-x", `required "serviceCIDRs is required: set it to the cluster's Service CIDRs" (default nil .Values.serviceCIDRs) | toJson`),
 		part("77777Gi", ".Values.etcd.storageSize"), part("77777", "int .Values.etcd.members"),
-		part("x-initialCluster-x", `include "causeway.initialCluster" .`), part("x-storeEndpoints-x", `include "causeway.storeEndpoints" .`),
+		part("x-initialCluster-x", `include "causeway.initialCluster" .`),
+		part("x-storeEndpoints-x", `include "causeway.storeEndpoints" .`),
 		dnsReplacement(),
 		part("x-storeToken-x", "default .Release.Name .Values.etcd.token"),
 	}, controllerReplacements(), flowReplacements(), nodeAPIReplacements(), credentialsReplacements(), settings)
@@ -95,15 +111,18 @@ func Chart() (map[string][]byte, error) {
 		return nil, err
 	}
 	defaults := []byte(strings.Join([]string{
-		chartValues, setupValues, workloadValues, portValues(), credentialsValues, gatewayValues, limitValues, flowValues, workloadIdentityValues, tlsInspectionValues, dnsValues, transitValues,
+		chartValues, setupValues, workloadValues, portValues(), credentialsValues, gatewayValues,
+		limitValues, flowValues, workloadIdentityValues, tlsInspectionValues, dnsValues, transitValues,
 	}, ""))
 	schema, err := valuesSchema(defaults)
 	if err != nil {
 		return nil, err
 	}
 	files := map[string][]byte{
-		"Chart.yaml": []byte(chartHead), "values.yaml": defaults, "values.schema.json": schema, "templates/NOTES.txt": []byte(chartNotes),
-		"templates/_helpers.tpl": []byte(chartHelpers(config) + checkHelper() + workloadHelpers() + setupHelpers + gatewayHelpers + flowHelpers()),
+		"Chart.yaml": []byte(chartHead), "values.yaml": defaults, "values.schema.json": schema,
+		"templates/NOTES.txt": []byte(chartNotes),
+		"templates/_helpers.tpl": []byte(chartHelpers(config) + checkHelper() + workloadHelpers() +
+			setupHelpers + gatewayHelpers + flowHelpers()),
 	}
 	addDashboards(files)
 	for name, text := range monitoring() {
@@ -142,21 +161,24 @@ func template(e entry, condition string, replacements []replacement) (name strin
 	case e.GetKind() == "Job" && e.GetName() == setupName:
 		text = nameAfterSpec(text)
 	case isAdmission(e):
-		condition = fmt.Sprintf(`not (semverCompare ">=%s-0 <%s-0" .Capabilities.KubeVersion.Version)`, minimumVersion, admissionSince)
+		condition = fmt.Sprintf(`not (semverCompare ">=%s-0 <%s-0" .Capabilities.KubeVersion.Version)`,
+			minimumVersion, admissionSince)
 	}
 	if condition != "" {
 		text = fmt.Appendf(nil, "{{- if %s }}\n%s{{- end }}\n", condition, text)
 	}
 	if e.GetKind() == "PersistentVolume" { // one for each node
 		name = "persistentvolumes-etcd.yaml"
-		text = slices.Concat([]byte("{{- range $i, $node := .Values.etcd.nodes }}{{ with $ }}\n---\n"), text, []byte("{{- end }}{{ end }}\n"))
+		text = slices.Concat([]byte("{{- range $i, $node := .Values.etcd.nodes }}{{ with $ }}\n---\n"),
+			text, []byte("{{- end }}{{ end }}\n"))
 	}
 	return name, text, nil
 }
 
 // cniKindAction is [Options.cniKind] as an action.
 func cniKindAction(value, usual string) string {
-	return fmt.Sprintf(`ternary %q %q (or (eq .Values.mode %q) (ne %s %q))`, corev1.HostPathDirectory, corev1.HostPathDirectoryOrCreate, ModeChained, value, usual)
+	return fmt.Sprintf(`ternary %q %q (or (eq .Values.mode %q) (ne %s %q))`,
+		corev1.HostPathDirectory, corev1.HostPathDirectoryOrCreate, ModeChained, value, usual)
 }
 
 // templated replaces stand-ins with template actions.

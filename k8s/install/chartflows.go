@@ -42,8 +42,10 @@ func flowReplacements() []replacement {
 			`$1{{- range include "` + template + `" . | fromYamlArray }}` + "\n$1- {{ toJson . }}\n$1{{- end }}"}
 	}
 	return []replacement{
-		part("x-flows-x", `include "causeway.flows" . }}{{ include "causeway.hubble" .`), part("x-tracing-x", `include "causeway.tracing" .`),
-		items(`mountPath: ""\n *name: x-flowVolumes-x`, "causeway.flowMounts"), items("name: x-flowVolumes-x", "causeway.flowVolumes"),
+		part("x-flows-x", `include "causeway.flows" . }}{{ include "causeway.hubble" .`),
+		part("x-tracing-x", `include "causeway.tracing" .`),
+		items(`mountPath: ""\n *name: x-flowVolumes-x`, "causeway.flowMounts"),
+		items("name: x-flowVolumes-x", "causeway.flowVolumes"),
 	}
 }
 
@@ -58,8 +60,11 @@ func flowHelpers() string {
 		}
 		fmt.Fprintf(&settings, "{{ end }}{{ $_ := unset $otlp %q }}\n", s.value)
 		with := fmt.Sprintf(`{{- with and (dig "flows" "export" "otlp" "endpoint" "" $values) (dig "flows" "export" "otlp" %q "" $values) }}`, s.value)
-		fmt.Fprintf(&volumes, "%s\n- {name: %s, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}\n{{- end }}\n", with, s.volume)
-		fmt.Fprintf(&mounts, "%s\n- {name: %s, mountPath: %s, readOnly: true}\n{{- end }}\n", with, s.volume, secretsDir+s.volume)
+		fmt.Fprintf(&volumes,
+			"%s\n- {name: %s, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}\n{{- end }}\n",
+			with, s.volume)
+		fmt.Fprintf(&mounts, "%s\n- {name: %s, mountPath: %s, readOnly: true}\n{{- end }}\n", with,
+			s.volume, secretsDir+s.volume)
 	}
 	return hubbleHelper + `{{- define "causeway.flows" -}}
 {{- $flows := get .Values "flows" | default dict | deepCopy -}}
@@ -67,7 +72,8 @@ func flowHelpers() string {
 {{- $export := get $flows "export" | default dict -}}
 {{- $file := get $export "file" | default dict -}}
 {{- $otlp := get $export "otlp" | default dict -}}
-{{- with get $file "path" }}{{ $_ := set $file "path" (print "` + hostRoot + `" .) }}{{ else }}{{ $_ := unset $export "file" }}{{ end -}}
+{{- with get $file "path" }}{{ $_ := set $file "path" (print "` + hostRoot +
+		`" .) }}{{ else }}{{ $_ := unset $export "file" }}{{ end -}}
 {{- if not (get $otlp "endpoint") }}{{ $_ := unset $export "otlp" }}{{ end -}}
 {{- if and (get $otlp "insecure") (or (get $otlp "caSecret") (get $otlp "certSecret")) -}}
 {{- fail "flows.export.otlp.insecure disables TLS, so it cannot be combined with caSecret or certSecret" -}}

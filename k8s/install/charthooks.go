@@ -74,11 +74,16 @@ func (v values) hookParts() []chartPart {
 		{generatesAuthority, hook(setupEvents, 0, v.grant(setupName, setupName,
 			rule("", []string{"secrets"}, "create"), named(rule("", []string{"secrets"}, "get"), AuthorityName),
 			named(rule("apps", []string{"statefulsets"}, "get"), StoreName))...)},
-		{gatewayEnabled, grant(setupName+"-gateway", definitions(gatewayCRDNames(), "get", "list", "watch", "create", "patch"), class("create", "patch"))},
+		{
+			gatewayEnabled,
+			grant(setupName+"-gateway", definitions(gatewayCRDNames(), "get", "list", "watch", "create", "patch"),
+				class("create", "patch")),
+		},
 		// The CLI runs a Job when the gateway is disabled. A chart cannot know that
 		// it was enabled, so the controller deletes the generated Services.
 		{"not " + gatewayEnabled, []runtime.Object{
-			v.controllerClusterRole(ControllerName+"-leftovers", []rbacv1.PolicyRule{rule("", []string{"services"}, "delete")}),
+			v.controllerClusterRole(ControllerName+"-leftovers",
+				[]rbacv1.PolicyRule{rule("", []string{"services"}, "delete")}),
 			v.controllerClusterRoleBinding(ControllerName + "-leftovers"),
 		}},
 		// Plain "helm template" knows no kinds, and so omits this hook, which kubectl
@@ -88,7 +93,9 @@ func (v values) hookParts() []chartPart {
 }
 
 func (v values) setupJob() runtime.Object {
-	pod := v.unprivilegedPod("setup", []string{"prepare-cluster", "--namespace=" + v.namespace, "--cluster-name=" + v.clusterName, "x-setupArgs-x"})
+	pod := v.unprivilegedPod("setup", []string{
+		"prepare-cluster", "--namespace=" + v.namespace, "--cluster-name=" + v.clusterName, "x-setupArgs-x",
+	})
 	pod.ServiceAccountName = setupName
 	job := v.job(setupName, setupComponent, pod)
 	// After kubectl apply, a Job that expired would be drift, and nothing would repeat
@@ -104,8 +111,10 @@ func (v values) setupJob() runtime.Object {
 func nameAfterSpec(job []byte) []byte {
 	head, spec, _ := bytes.Cut(job, []byte("\nspec:\n"))
 	const include = `include "causeway.setupSpec" .`
-	head = bytes.Replace(head, []byte("name: "+setupName), []byte("name: "+setupName+"-{{ "+include+" | sha256sum | trunc 8 }}"), 1)
-	return fmt.Appendf(nil, "%s\n{{- %s }}\n{{- define \"causeway.setupSpec\" }}\nspec:\n%s{{- end }}\n", head, include, spec)
+	head = bytes.Replace(head, []byte("name: "+setupName),
+		[]byte("name: "+setupName+"-{{ "+include+" | sha256sum | trunc 8 }}"), 1)
+	return fmt.Appendf(nil, "%s\n{{- %s }}\n{{- define \"causeway.setupSpec\" }}\nspec:\n%s{{- end }}\n",
+		head, include, spec)
 }
 
 func (v values) cleanupHook() []runtime.Object {
@@ -123,7 +132,8 @@ func (v values) cleanupHook() []runtime.Object {
 func hook(events string, weight int, objects ...runtime.Object) []runtime.Object {
 	for _, object := range objects {
 		object.(interface{ SetAnnotations(map[string]string) }).SetAnnotations(map[string]string{
-			"helm.sh/hook": events, "helm.sh/hook-weight": fmt.Sprint(weight), "helm.sh/hook-delete-policy": "before-hook-creation,hook-succeeded",
+			"helm.sh/hook": events, "helm.sh/hook-weight": fmt.Sprint(weight),
+			"helm.sh/hook-delete-policy": "before-hook-creation,hook-succeeded",
 		})
 	}
 	return objects
@@ -133,6 +143,7 @@ func hook(events string, weight int, objects ...runtime.Object) []runtime.Object
 // users' data.
 func keptAnnotations() map[string]string {
 	return map[string]string{
-		"helm.sh/resource-policy": "keep", "argocd.argoproj.io/sync-options": "Prune=false,Delete=false", "kustomize.toolkit.fluxcd.io/prune": "disabled",
+		"helm.sh/resource-policy": "keep", "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
+		"kustomize.toolkit.fluxcd.io/prune": "disabled",
 	}
 }

@@ -70,7 +70,8 @@ const (
 	labelPattern    = `[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?`
 	quantityPattern = `([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[mkMGTPE]|[eE][0-9]+)?`
 	octetPattern    = `(25[0-5]|2[0-4][0-9]|1?[0-9]?[0-9])`
-	cidrPattern     = `(` + octetPattern + `\.){3}` + octetPattern + `/(3[0-2]|[12]?[0-9])|[0-9A-Fa-f]*:[0-9A-Fa-f:.]*/(12[0-8]|1[01][0-9]|[1-9]?[0-9])`
+	cidrPattern     = `(` + octetPattern + `\.){3}` + octetPattern +
+		`/(3[0-2]|[12]?[0-9])|[0-9A-Fa-f]*:[0-9A-Fa-f:.]*/(12[0-8]|1[01][0-9]|[1-9]?[0-9])`
 )
 
 // valueSchemas has the values for which a type is not enough.
@@ -78,27 +79,37 @@ func valueSchemas() map[string]jsonSchema {
 	optional := func(pattern string) jsonSchema { return matching("(" + pattern + ")?") }
 	port := schemaOf("", reflect.TypeFor[uint16]())
 	// "helm --set" turns digits into a number, which the templates convert back.
-	texts := jsonSchema{"type": "object", "additionalProperties": jsonSchema{"type": []string{"string", "number", "boolean"}}}
+	texts := jsonSchema{
+		"type": "object", "additionalProperties": jsonSchema{"type": []string{"string", "number", "boolean"}},
+	}
 	return map[string]jsonSchema{
-		"global":                    {"type": "object"},
-		"clusterName":               optional(labelPattern),
-		"clusterID":                 {"type": "integer", "minimum": 0, "maximum": 255},
-		"image":                     {"type": "string", "pattern": imageRef().String()},
-		"imagePullSecrets":          arrayOf(onlyKeys(jsonSchema{"name": matching(secretPattern)})),
-		"mode":                      oneOf(ModeCNI, ModeChained),
-		"apiServer.host":            optional(`[A-Za-z0-9.:-]+`),
-		"apiServer.port":            {"type": []string{"string", "integer"}, "pattern": "^" + portPattern + "?$", "minimum": 1, "maximum": 65535},
-		"encryption":                oneOf("", "all", "inter-cluster", "off", false), // YAML reads off as false.
-		"vxlanPort":                 port,
-		"ports.wireguard":           {"type": "array", "minItems": 2, "maxItems": 2, "items": jsonSchema{"type": "integer", "minimum": 1, "maximum": 65535}},
-		"bigTCP":                    oneOf("", "auto", "on", "off", true, false),
-		"logLevel":                  oneOf("debug", "info", "warn", "error"),
-		"metrics.port":              port,
-		"metrics.labels":            texts,
-		"cni.binDir":                {"type": "string", "pattern": dirPath().String()},
-		"cni.confDir":               {"type": "string", "pattern": dirPath().String()},
-		"etcd.members":              oneOf(1, 3, 5),
-		"etcd.nodes":                {"type": []string{"array", "null"}, "uniqueItems": true, "items": jsonSchema{"type": []string{"string", "integer"}}},
+		"global":           {"type": "object"},
+		"clusterName":      optional(labelPattern),
+		"clusterID":        {"type": "integer", "minimum": 0, "maximum": 255},
+		"image":            {"type": "string", "pattern": imageRef().String()},
+		"imagePullSecrets": arrayOf(onlyKeys(jsonSchema{"name": matching(secretPattern)})),
+		"mode":             oneOf(ModeCNI, ModeChained),
+		"apiServer.host":   optional(`[A-Za-z0-9.:-]+`),
+		"apiServer.port": {
+			"type": []string{"string", "integer"}, "pattern": "^" + portPattern + "?$", "minimum": 1, "maximum": 65535,
+		},
+		"encryption": oneOf("", "all", "inter-cluster", "off", false), // YAML reads off as false.
+		"vxlanPort":  port,
+		"ports.wireguard": {
+			"type": "array", "minItems": 2, "maxItems": 2,
+			"items": jsonSchema{"type": "integer", "minimum": 1, "maximum": 65535},
+		},
+		"bigTCP":         oneOf("", "auto", "on", "off", true, false),
+		"logLevel":       oneOf("debug", "info", "warn", "error"),
+		"metrics.port":   port,
+		"metrics.labels": texts,
+		"cni.binDir":     {"type": "string", "pattern": dirPath().String()},
+		"cni.confDir":    {"type": "string", "pattern": dirPath().String()},
+		"etcd.members":   oneOf(1, 3, 5),
+		"etcd.nodes": {
+			"type": []string{"array", "null"}, "uniqueItems": true,
+			"items": jsonSchema{"type": []string{"string", "integer"}},
+		},
 		"etcd.storageClass":         optional(secretPattern),
 		"etcd.storageSize":          matching(quantityPattern),
 		"etcd.token":                {"type": []string{"string", "integer"}, "pattern": `^[A-Za-z0-9._-]*$`},
@@ -150,7 +161,9 @@ func typeSchema(t reflect.Type) jsonSchema {
 	case reflect.TypeFor[corev1.ResourceRequirements]():
 		amounts := jsonSchema{}
 		for _, name := range resourceNames {
-			amounts[string(name)] = jsonSchema{"type": []string{"string", "number"}, "pattern": "^" + quantityPattern + "$", "minimum": 0}
+			amounts[string(name)] = jsonSchema{
+				"type": []string{"string", "number"}, "pattern": "^" + quantityPattern + "$", "minimum": 0,
+			}
 		}
 		return onlyKeys(jsonSchema{"requests": onlyKeys(amounts), "limits": onlyKeys(amounts)})
 	}
@@ -214,7 +227,9 @@ func jsonName(field reflect.StructField) string {
 // fieldAt returns a nested field by its dotted JSON name, or the zero Value.
 func fieldAt(v reflect.Value, value string) reflect.Value {
 	for name := range strings.SplitSeq(value, ".") {
-		i := slices.IndexFunc(reflect.VisibleFields(v.Type()), func(f reflect.StructField) bool { return jsonName(f) == name })
+		i := slices.IndexFunc(reflect.VisibleFields(v.Type()), func(f reflect.StructField) bool {
+			return jsonName(f) == name
+		})
 		if i < 0 {
 			return reflect.Value{}
 		}

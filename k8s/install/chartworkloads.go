@@ -49,12 +49,15 @@ func workloadActions(e entry) (replacements []replacement) {
 	// The field keeps its value unless the chart's value is set.
 	replace := func(in map[string]any, field, value, expression string) {
 		standIn := fmt.Sprintf("x-field%s-x", strings.Repeat("x", len(replacements)))
-		text := fmt.Sprintf("${1}{{- with %s }}\n${1}%s: {{ %s | toJson }}\n", strings.ReplaceAll(valueAt(value), "$", "$$"), field, expression)
+		text := fmt.Sprintf("${1}{{- with %s }}\n${1}%s: {{ %s | toJson }}\n",
+			strings.ReplaceAll(valueAt(value), "$", "$$"), field, expression)
 		if usual := jsonText(in[field]); usual != "null" {
 			text += fmt.Sprintf("${1}{{- else }}\n${1}%s: %s\n", field, usual)
 		}
 		in[field] = standIn
-		replacements = append(replacements, replacement{regexp.MustCompile(`(?m)^( *)` + field + `: ` + standIn + `$`), text + "${1}{{- end }}"})
+		replacements = append(replacements, replacement{
+			regexp.MustCompile(`(?m)^( *)` + field + `: ` + standIn + `$`), text + "${1}{{- end }}",
+		})
 	}
 	replace(pod, "imagePullSecrets", "imagePullSecrets", ".")
 	replace(pod, "tolerations", workload+".tolerations", `concat (include "causeway.tolerations" . | fromJsonArray) .`)
@@ -119,8 +122,10 @@ func checkHelper() string {
 {{- with and $port (get $users (toString $port)) }}{{ fail (printf "%s and %s are both port %d: change one of them" . $name $port) }}{{ end -}}
 {{- $_ := set $users (toString $port) $name -}}
 {{- end -}}
-{{- if not (or .Values.podCIDRs ` + valueAt("routeByAddress") + `) }}{{ fail "podCIDRs is required: set it to the cluster's pod CIDRs, or set routeByAddress" }}{{ end -}}
-{{- if and ` + valueAt("routeByAddress") + ` (ne .Values.mode "` + ModeChained + `") }}{{ fail "routeByAddress requires mode chained" }}{{ end -}}
+{{- if not (or .Values.podCIDRs ` + valueAt("routeByAddress") +
+		`) }}{{ fail "podCIDRs is required: set it to the cluster's pod CIDRs, or set routeByAddress" }}{{ end -}}
+{{- if and ` + valueAt("routeByAddress") + ` (ne .Values.mode "` + ModeChained +
+		`") }}{{ fail "routeByAddress requires mode chained" }}{{ end -}}
 {{- if and .Values.etcd.nodes (ne (len (default list .Values.etcd.nodes)) (int .Values.etcd.members)) }}{{ fail "etcd.nodes must list one node for each of etcd.members" }}{{ end -}}
 {{- if and .Values.etcd.nodes .Values.etcd.storageClass }}{{ fail "etcd.nodes and etcd.storageClass are mutually exclusive" }}{{ end -}}
 {{- if and (eq .Values.mode "` + ModeChained + `") (has (toString .Values.bigTCP) (list "on" "true")) }}{{ fail "bigTCP must be auto or off in chained mode" }}{{ end -}}

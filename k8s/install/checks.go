@@ -30,7 +30,8 @@ func (c *Cluster) CheckCluster(ctx context.Context, o Options) error {
 	if v, err := version.ParseGeneric(server); err != nil || v.LessThan(version.MustParseGeneric(minimumVersion)) {
 		return fmt.Errorf("the API server %s has version %s: at least %s is required", c.host, server, minimumVersion)
 	}
-	return errors.Join(c.checkPermissions(ctx, o), c.checkNetwork(ctx, o), c.checkAddresses(ctx, o), c.checkCilium(ctx, o), c.checkPorts(ctx, o), c.checkStore(ctx, o))
+	return errors.Join(c.checkPermissions(ctx, o), c.checkNetwork(ctx, o), c.checkAddresses(ctx, o),
+		c.checkCilium(ctx, o), c.checkPorts(ctx, o), c.checkStore(ctx, o))
 }
 
 // checkPermissions checks that the user may create each kind of object.
@@ -56,7 +57,11 @@ func (c *Cluster) checkPermissions(ctx context.Context, o Options) error {
 	var missing []string
 	for _, r := range wanted {
 		review := ofKind("authorization.k8s.io/v1", "SelfSubjectAccessReview")
-		review.Object["spec"] = map[string]any{"resourceAttributes": map[string]any{"verb": r.verb, "group": r.group, "resource": r.resource, "namespace": r.namespace}}
+		review.Object["spec"] = map[string]any{
+			"resourceAttributes": map[string]any{
+				"verb": r.verb, "group": r.group, "resource": r.resource, "namespace": r.namespace,
+			},
+		}
 		answer, err := c.of(review).Create(ctx, review.Unstructured, metav1.CreateOptions{})
 		if err != nil {
 			return fmt.Errorf("the API server %s: check RBAC permissions: %w", c.host, err)
@@ -119,7 +124,8 @@ func (c *Cluster) checkStorage(ctx context.Context, o Options) error {
 		names = append(names, class.GetName())
 	}
 	if o.StorageClass != "" {
-		return fmt.Errorf("there is no StorageClass %s for the etcd volumes: pass --etcd-storage-class with one of %s", o.StorageClass, orNone(names))
+		return fmt.Errorf("there is no StorageClass %s for the etcd volumes: pass --etcd-storage-class with one of %s",
+			o.StorageClass, orNone(names))
 	}
 	return fmt.Errorf("%w: pass --etcd-storage-class with one of %s", errNoDefaultClass, orNone(names))
 }
@@ -131,7 +137,8 @@ func (c *Cluster) checkNodes(ctx context.Context, o Options) error {
 		return fmt.Errorf("the API server %s: list Nodes: %w", c.host, err)
 	}
 	if n := len(nodes); n < o.Members {
-		return fmt.Errorf("the cluster has %d nodes, but the %d etcd members need one each: pass --etcd-members 1", n, o.Members)
+		return fmt.Errorf("the cluster has %d nodes, but the %d etcd members need one each: pass --etcd-members 1",
+			n, o.Members)
 	}
 	return checkStoreNodes(nodes, o)
 }

@@ -88,7 +88,8 @@ func (c *Cluster) checkCilium(ctx context.Context, o Options) error {
 	}
 	var errs []error
 	if mode := found.config["datapath-mode"]; strings.HasPrefix(mode, "netkit") || mode == "auto" {
-		errs = append(errs, fmt.Errorf("%s uses netkit interfaces where it can (datapath-mode: %s), but %s", found, mode, cilium.NetkitAdvice))
+		errs = append(errs, fmt.Errorf("%s uses netkit interfaces where it can (datapath-mode: %s), but %s",
+			found, mode, cilium.NetkitAdvice))
 	}
 	if v := found.version(); v != nil && v.LessThan(version.MajorMinor(1, 14)) {
 		errs = append(errs, fmt.Errorf("%s has version %s, whose socket programs exclude all others: upgrade it to 1.14 or later, and reboot the nodes", found, v))
@@ -97,7 +98,8 @@ func (c *Cluster) checkCilium(ctx context.Context, o Options) error {
 		errs = append(errs, fmt.Errorf("%s can give pods the addresses that Causeway reserves in a Node's pod CIDR: pass --route-by-address", found))
 	}
 	if slices.Contains(o.Ports.WireGuard, cilium.WireGuardPort) {
-		errs = append(errs, fmt.Errorf("%s needs UDP port %d for WireGuard: pass other --wireguard-ports", found, cilium.WireGuardPort))
+		errs = append(errs, fmt.Errorf("%s needs UDP port %d for WireGuard: pass other --wireguard-ports",
+			found, cilium.WireGuardPort))
 	}
 	evidence, err := c.ciliumMesh(ctx, found)
 	if evidence != "" {
@@ -142,14 +144,16 @@ func (a *ciliumAgents) warnings(cluster string) []string {
 	warnings := []string{fmt.Sprintf("traffic between clusters bypasses %s, its policies and its Hubble: Causeway enforces NetworkPolicy, "+
 		"CiliumNetworkPolicy and CiliumClusterwideNetworkPolicy for that traffic, but no other kind", a)}
 	if a.Name == gkeCiliumName {
-		warnings = append(warnings, "Google does not support third-party eBPF programs, such as Causeway's, on nodes with GKE Dataplane V2")
+		warnings = append(warnings,
+			"Google does not support third-party eBPF programs, such as Causeway's, on nodes with GKE Dataplane V2")
 	}
 	if a.config["enable-host-firewall"] == "true" {
 		warnings = append(warnings, "Cilium's host firewall is enabled: its policies must allow Causeway's ports from the nodes of all clusters")
 	}
 	if name := a.config["cluster-name"]; name != "" && name != "default" && name != cluster {
-		warnings = append(warnings, fmt.Sprintf("Cilium calls this cluster %q and Causeway %q, so they disagree about policies that select "+
-			"io.cilium.k8s.policy.cluster: use the same --cluster-name", name, cluster))
+		warnings = append(warnings,
+			fmt.Sprintf("Cilium calls this cluster %q and Causeway %q, so they disagree about policies that select "+
+				"io.cilium.k8s.policy.cluster: use the same --cluster-name", name, cluster))
 	}
 	return warnings
 }

@@ -35,11 +35,14 @@ func withCiliumSchemas(crds []byte) []byte {
 		top[name] = boundedList(opaqueSchema, 0)
 	}
 	policy := openObject(top)
-	policy["x-kubernetes-validations"] = []openAPI{{"rule": "has(self.spec) || has(self.specs)", "message": "spec or specs is required"}}
+	policy["x-kubernetes-validations"] = []openAPI{
+		{"rule": "has(self.spec) || has(self.specs)", "message": "spec or specs is required"},
+	}
 	cidr := openAPI{"type": "string", "anyOf": []openAPI{{"format": "cidr"}, {"format": "ipv4"}, {"format": "ipv6"}}}
 	group := openObject(properties{"spec": closedByCEL(properties{"externalCIDRs": listOf(cidr)})})
 	group["required"] = []string{"spec"}
-	return []byte(strings.NewReplacer("POLICY_SCHEMA", encode(policy), "GROUP_SCHEMA", encode(group)).Replace(string(crds)))
+	return []byte(strings.NewReplacer("POLICY_SCHEMA", encode(policy), "GROUP_SCHEMA", encode(group)).
+		Replace(string(crds)))
 }
 
 var (
@@ -54,10 +57,12 @@ func ciliumSpecSchema(maxRules int) openAPI {
 	subject, boolean := closedByCEL(selectorFields()), openAPI{"type": "boolean"}
 	spec := closedByCEL(properties{
 		"endpointSelector": subject, "nodeSelector": subject,
-		"ingress":           boundedList(ciliumRuleSchema("from", allowPortsSchema()), maxRules),
-		"ingressDeny":       boundedList(ciliumRuleSchema("from", closedObject(properties{"ports": portsSchema()})), maxRules),
-		"egress":            boundedList(ciliumRuleSchema("to", allowPortsSchema()), maxRules),
-		"egressDeny":        boundedList(ciliumRuleSchema("to", closedObject(properties{"ports": portsSchema()})), maxRules),
+		"ingress": boundedList(ciliumRuleSchema("from", allowPortsSchema()), maxRules),
+		"ingressDeny": boundedList(ciliumRuleSchema("from", closedObject(properties{"ports": portsSchema()})),
+			maxRules),
+		"egress": boundedList(ciliumRuleSchema("to", allowPortsSchema()), maxRules),
+		"egressDeny": boundedList(ciliumRuleSchema("to", closedObject(properties{"ports": portsSchema()})),
+			maxRules),
 		"enableDefaultDeny": closedByCEL(properties{"ingress": boolean, "egress": boolean}),
 		"description":       stringSchema, "labels": listOf(opaqueSchema), "log": opaqueSchema,
 	})
@@ -69,7 +74,8 @@ func selectorFields() properties {
 	return properties{
 		"matchLabels": opaqueSchema,
 		"matchExpressions": listOf(closedObject(properties{
-			"key": stringSchema, "operator": enumOf("In", "NotIn", "Exists", "DoesNotExist"), "values": listOf(stringSchema),
+			"key": stringSchema, "operator": enumOf("In", "NotIn", "Exists", "DoesNotExist"),
+			"values": listOf(stringSchema),
 		}, "key", "operator")),
 	}
 }
@@ -85,7 +91,8 @@ func ciliumRuleSchema(side string, ports openAPI) openAPI {
 			"remote-node", "kube-apiserver", "ingress", "init", "health", "unmanaged", "none")),
 		side + "CIDR": listOf(stringSchema),
 		side + "CIDRSet": listOf(closedObject(properties{
-			"cidr": stringSchema, "cidrGroupRef": stringSchema, "cidrGroupSelector": selector, "except": listOf(stringSchema),
+			"cidr": stringSchema, "cidrGroupRef": stringSchema, "cidrGroupSelector": selector,
+			"except": listOf(stringSchema),
 		})),
 		"toPorts":        listOf(ports),
 		"icmps":          listOf(closedObject(properties{"fields": listOf(icmp)})),
@@ -114,17 +121,22 @@ func portsSchema() openAPI {
 
 func allowPortsSchema() openAPI {
 	secret := closedObject(properties{"namespace": stringSchema, "name": stringSchema}, "name")
-	tls := closedObject(properties{"secret": secret, "trustedCA": stringSchema, "certificate": stringSchema, "privateKey": stringSchema}, "secret")
+	tls := closedObject(properties{
+		"secret": secret, "trustedCA": stringSchema, "certificate": stringSchema, "privateKey": stringSchema,
+	}, "secret")
 	header := closedObject(properties{
-		"name": stringSchema, "value": stringSchema, "mismatch": enumOf("", "LOG", "ADD", "DELETE", "REPLACE"), "secret": secret,
+		"name": stringSchema, "value": stringSchema,
+		"mismatch": enumOf("", "LOG", "ADD", "DELETE", "REPLACE"), "secret": secret,
 	}, "name")
 	request := closedObject(properties{
-		"method": stringSchema, "host": stringSchema, "path": stringSchema, "headers": listOf(stringSchema), "headerMatches": listOf(header),
+		"method": stringSchema, "host": stringSchema, "path": stringSchema, "headers": listOf(stringSchema),
+		"headerMatches": listOf(header),
 	})
 	return closedObject(properties{
 		"ports": portsSchema(), "serverNames": listOf(stringSchema),
 		"rules": closedObject(properties{
-			"http": listOf(request), "dns": fqdnsSchema(), "kafka": listOf(opaqueSchema), "l7proto": stringSchema, "l7": listOf(opaqueSchema),
+			"http": listOf(request), "dns": fqdnsSchema(), "kafka": listOf(opaqueSchema),
+			"l7proto": stringSchema, "l7": listOf(opaqueSchema),
 		}),
 		"listener": opaqueSchema, "terminatingTLS": tls, "originatingTLS": tls,
 	})

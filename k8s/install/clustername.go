@@ -53,7 +53,8 @@ func parseContext(context string) (cloudCluster, bool) {
 		return cloudCluster{name, f[3], f[4]}, ok
 	}
 	// USER@NAME.REGION.eksctl.io, where USER may be an email address
-	if f := strings.Split(context[strings.LastIndexByte(context, '@')+1:], "."); len(f) == 4 && f[2] == "eksctl" && f[3] == "io" {
+	if f := strings.Split(context[strings.LastIndexByte(context, '@')+1:], "."); len(f) == 4 &&
+		f[2] == "eksctl" && f[3] == "io" {
 		return cloudCluster{name: f[0], location: f[1]}, true
 	}
 	// gke_PROJECT_LOCATION_NAME
@@ -66,7 +67,9 @@ func parseContext(context string) (cloudCluster, bool) {
 // dnsLabel converts a name to a DNS label. One that is too long ends in a hash.
 func dnsLabel(name string) string {
 	const maxLength, hashLength = 63, 8
-	label := strings.Join(strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') }), "-")
+	label := strings.Join(strings.FieldsFunc(strings.ToLower(name), func(r rune) bool {
+		return (r < 'a' || r > 'z') && (r < '0' || r > '9')
+	}), "-")
 	if len(label) <= maxLength {
 		return label
 	}

@@ -19,7 +19,9 @@ const annotationConfig = "causeway.io/config"
 // agentConfig holds the settings common to all nodes. Each agent reads
 // node-specific ones from its Node.
 func (v values) agentConfig() *corev1.ConfigMap {
-	return &corev1.ConfigMap{ObjectMeta: v.meta(AgentName, agentComponent), Data: map[string]string{"agent.yaml": v.config + "\n"}}
+	return &corev1.ConfigMap{
+		ObjectMeta: v.meta(AgentName, agentComponent), Data: map[string]string{"agent.yaml": v.config + "\n"},
+	}
 }
 
 // An agentSetting copies an option to the agents' configuration. It is omitted
@@ -84,7 +86,8 @@ func (v values) agentYAML() string {
 		"encryption:",
 		"  mode: " + strconv.Quote(v.encryption),
 		"  cgroup: " + outlivingCgrp + "/wireguard" + more("encryption"),
-		"masquerade: " + v.masquerade + optional("gossip") + optional("peering") + optional("transit") + optional("maps") + optional("controlPorts"),
+		"masquerade: " + v.masquerade + optional("gossip") + optional("peering") + optional("transit") +
+			optional("maps") + optional("controlPorts"),
 		"metrics:",
 		"  listen: " + strconv.Quote(v.metricsListen),
 		"proxy:",
@@ -148,7 +151,9 @@ func chartedSettings(replacements *[]replacement) func(string, bool) string {
 			text = "{{ if " + anySet + " }}\n" + section + ":{{ end }}" + text
 		}
 		standIn := "x-settings" + section + "-x"
-		*replacements = append(*replacements, replacement{regexp.MustCompile(standIn), strings.ReplaceAll(text, "$", "$$")})
+		*replacements = append(*replacements, replacement{
+			regexp.MustCompile(standIn), strings.ReplaceAll(text, "$", "$$"),
+		})
 		return standIn
 	}
 }

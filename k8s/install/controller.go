@@ -68,27 +68,35 @@ func (o *Options) controllerObjects() []runtime.Object {
 
 // controller declares no port: replicas on one node share the node API's.
 func (v values) controller() *appsv1.Deployment {
-	pod := v.controllerPod(append([]string{healthFlag, "--cluster=" + v.clusterName, "--chained=" + v.chained}, v.controllerArgs...))
+	pod := v.controllerPod(append([]string{
+		healthFlag, "--cluster=" + v.clusterName, "--chained=" + v.chained,
+	}, v.controllerArgs...))
 	pod.PriorityClassName = clusterCritical
 	pod.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{
 		PreferredDuringSchedulingIgnoredDuringExecution: []corev1.WeightedPodAffinityTerm{{Weight: 100, PodAffinityTerm: corev1.PodAffinityTerm{
-			LabelSelector: &metav1.LabelSelector{MatchLabels: selector(controllerComponent)}, TopologyKey: corev1.LabelHostname,
+			LabelSelector: &metav1.LabelSelector{MatchLabels: selector(controllerComponent)},
+			TopologyKey:   corev1.LabelHostname,
 		}}},
 	}}
 	// etcd's nodes have the CA key already. Spreading the replicas weighs more.
 	pod.Affinity.PodAffinity = &corev1.PodAffinity{
 		PreferredDuringSchedulingIgnoredDuringExecution: []corev1.WeightedPodAffinityTerm{{Weight: 50, PodAffinityTerm: corev1.PodAffinityTerm{
-			LabelSelector: &metav1.LabelSelector{MatchLabels: selector(storeComponent)}, TopologyKey: corev1.LabelHostname,
+			LabelSelector: &metav1.LabelSelector{MatchLabels: selector(storeComponent)},
+			TopologyKey:   corev1.LabelHostname,
 		}}},
 	}
-	pod.Volumes = append(pod.Volumes, corev1.Volume{Name: "health", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}})
+	pod.Volumes = append(pod.Volumes, corev1.Volume{
+		Name: "health", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}},
+	})
 	c := &pod.Containers[0]
 	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "health", MountPath: healthDir})
 	if v.nodeAPI {
 		c.Env = append(c.Env, fieldEnv(nodeAPIEnv, "status.podIP"))
 	}
 	c.ReadinessProbe = &corev1.Probe{
-		ProbeHandler:  corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{Program, "controller", "ready", healthFlag}}},
+		ProbeHandler: corev1.ProbeHandler{
+			Exec: &corev1.ExecAction{Command: []string{Program, "controller", "ready", healthFlag}},
+		},
 		PeriodSeconds: 10, TimeoutSeconds: 10,
 	}
 	v.customize(controllerComponent, &pod)
@@ -98,7 +106,9 @@ func (v values) controller() *appsv1.Deployment {
 			Replicas: new(int32(2)),
 			Selector: &metav1.LabelSelector{MatchLabels: selector(controllerComponent)},
 			Strategy: appsv1.DeploymentStrategy{Type: appsv1.RollingUpdateDeploymentStrategyType},
-			Template: corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labels(controllerComponent)}, Spec: pod},
+			Template: corev1.PodTemplateSpec{
+				ObjectMeta: metav1.ObjectMeta{Labels: labels(controllerComponent)}, Spec: pod,
+			},
 		},
 	}
 }
@@ -122,8 +132,9 @@ func (v values) controllerPod(args []string) corev1.PodSpec {
 func (v values) unprivilegedPod(name string, args []string) corev1.PodSpec {
 	id := new(int64(controllerUID))
 	return corev1.PodSpec{
-		ServiceAccountName: ControllerName, HostNetwork: true, DNSPolicy: corev1.DNSDefault, EnableServiceLinks: new(false),
-		Tolerations: storeTolerations, NodeSelector: map[string]string{corev1.LabelOSStable: "linux"},
+		ServiceAccountName: ControllerName, HostNetwork: true, DNSPolicy: corev1.DNSDefault,
+		EnableServiceLinks: new(false),
+		Tolerations:        storeTolerations, NodeSelector: map[string]string{corev1.LabelOSStable: "linux"},
 		SecurityContext: &corev1.PodSecurityContext{
 			RunAsNonRoot: new(true), RunAsUser: id, RunAsGroup: id, FSGroup: id,
 			SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},

@@ -49,7 +49,8 @@ func (v values) job(name, component string, pod corev1.PodSpec) entry {
 	job.SetName(name)
 	job.SetLabels(labels(component))
 	job.Object["spec"] = map[string]any{
-		"template": template, "backoffLimit": int64(2), "activeDeadlineSeconds": int64(jobSeconds), "ttlSecondsAfterFinished": int64(600),
+		"template": template, "backoffLimit": int64(2), "activeDeadlineSeconds": int64(jobSeconds),
+		"ttlSecondsAfterFinished": int64(600),
 	}
 	return job
 }
@@ -101,7 +102,9 @@ func surplus(has, wanted Options) ([]entry, error) {
 // cleanUp stops the controller and runs the cleanup Job. It does nothing if the
 // controller's permissions are already gone.
 func (c *Cluster) cleanUp(ctx context.Context, v values, keptPool []string, report func(Step)) error {
-	all, err := entries(withKinds([]runtime.Object{v.controllerRoleBinding(), v.controller(), v.cleanupJob(poolArgs(keptPool)).Unstructured}))
+	all, err := entries(withKinds([]runtime.Object{
+		v.controllerRoleBinding(), v.controller(), v.cleanupJob(poolArgs(keptPool)).Unstructured,
+	}))
 	if err != nil {
 		return err
 	}

@@ -16,5 +16,7 @@ var ciliumDefinitions []byte
 // and ServiceImport, Cilium's policy kinds, and the resources that relay agent
 // connections through the API server.
 func CRDs() []byte {
-	return bytes.Join([][]byte{crd.ServiceExportCRD, crd.ServiceImportCRD, relay.Definitions, withCiliumSchemas(ciliumDefinitions)}, []byte("\n---\n"))
+	return bytes.Join([][]byte{
+		crd.ServiceExportCRD, crd.ServiceImportCRD, relay.Definitions, withCiliumSchemas(ciliumDefinitions),
+	}, []byte("\n---\n"))
 }

@@ -52,7 +52,9 @@ func (c *Cluster) CRDs(ctx context.Context, report func(Step)) ([]byte, error) {
 // definitionsToApply returns the CRDs to create or update, and reports the rest.
 // Those outside Causeway's own API group are shared with other software, so an
 // existing one is only updated if ours accepts it.
-func (c *Cluster) definitionsToApply(ctx context.Context, report func(Step), ours func(*unstructured.Unstructured) bool) ([]entry, error) {
+func (c *Cluster) definitionsToApply(
+	ctx context.Context, report func(Step), ours func(*unstructured.Unstructured) bool,
+) ([]entry, error) {
 	all, err := definitions()
 	if err != nil {
 		return nil, err
@@ -63,7 +65,9 @@ func (c *Cluster) definitionsToApply(ctx context.Context, report func(Step), our
 	return c.applicable(ctx, all, report, ours)
 }
 
-func (c *Cluster) applicable(ctx context.Context, all []entry, report func(Step), ours func(*unstructured.Unstructured) bool) (apply []entry, err error) {
+func (c *Cluster) applicable(
+	ctx context.Context, all []entry, report func(Step), ours func(*unstructured.Unstructured) bool,
+) (apply []entry, err error) {
 	for _, e := range all {
 		has, err := c.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 		switch {
@@ -133,7 +137,8 @@ func (c *Cluster) removeIfUnused(ctx context.Context, e entry, report func(Step)
 		reason = fmt.Sprintf("its objects cannot be listed (%v)", err)
 	}
 	report(Step{Object: e.String(), Did: Left, Text: fmt.Sprintf(
-		"warning: %s; before installing Cilium 1.17 or older, save them and run kubectl delete crd %s", reason, e.GetName())})
+		"warning: %s; before installing Cilium 1.17 or older, save them and run kubectl delete crd %s",
+		reason, e.GetName())})
 	return nil
 }
 
@@ -171,14 +176,17 @@ func specManagedBy(o *unstructured.Unstructured, managers ...string) (managed bo
 
 // onlyOurs reports whether nobody else has set any field outside the status.
 func onlyOurs(o *unstructured.Unstructured) bool {
-	return !slices.ContainsFunc(o.GetManagedFields(), func(f metav1.ManagedFieldsEntry) bool { return f.Manager != FieldManager && f.Subresource == "" })
+	return !slices.ContainsFunc(o.GetManagedFields(), func(f metav1.ManagedFieldsEntry) bool {
+		return f.Manager != FieldManager && f.Subresource == ""
+	})
 }
 
 // newer reports whether CRD a is from a later release of MCS-API or Gateway API
 // than b.
 func newer(a, b *unstructured.Unstructured) bool {
 	release := func(o *unstructured.Unstructured) *version.Version {
-		v, err := version.ParseGeneric(cmp.Or(o.GetLabels()[crd.ReleaseVersionLabel], o.GetAnnotations()[bundleVersionAnnotation]))
+		v, err := version.ParseGeneric(cmp.Or(o.GetLabels()[crd.ReleaseVersionLabel],
+			o.GetAnnotations()[bundleVersionAnnotation]))
 		if err != nil {
 			return version.MustParseGeneric("0.0")
 		}

@@ -55,7 +55,8 @@ func (c *Cluster) advertised(ctx context.Context, why error) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("the API server %s: EndpointSlice default/kubernetes: %w: %w", c.host, err, why)
 	}
-	if len(slice.Endpoints) != 1 || len(slice.Endpoints[0].Addresses) == 0 || len(slice.Ports) == 0 || slice.Ports[0].Port == nil {
+	if len(slice.Endpoints) != 1 || len(slice.Endpoints[0].Addresses) == 0 || len(slice.Ports) == 0 ||
+		slice.Ports[0].Port == nil {
 		return "", why
 	}
 	return net.JoinHostPort(slice.Endpoints[0].Addresses[0], strconv.Itoa(int(*slice.Ports[0].Port))), nil
@@ -109,7 +110,8 @@ func prefixes(texts []string) (out []netip.Prefix, err error) {
 func apiServer(host string) (string, error) {
 	u, err := url.Parse(host)
 	if err != nil || u.Hostname() == "" {
-		return "", fmt.Errorf("the API server's URL %q has no host: pass --api-server host:port, as nodes reach it", host)
+		return "", fmt.Errorf("the API server's URL %q has no host: pass --api-server host:port, as nodes reach it",
+			host)
 	}
 	if strings.Trim(u.Path, "/") != "" {
 		return "", fmt.Errorf("the kubeconfig's API server is at %s, behind a path-based proxy that agents cannot use: pass --api-server host:port, as nodes reach the API server directly", host)
@@ -122,7 +124,8 @@ func apiServer(host string) (string, error) {
 		return "", fmt.Errorf("the kubeconfig's API server is at %s, which %w", host, errLoopback)
 	}
 	if slices.Contains([]string{"", "0.0.0.0"}, name) {
-		return "", fmt.Errorf("the kubeconfig's API server %s is not a usable address: pass --api-server host:port", host)
+		return "", fmt.Errorf("the kubeconfig's API server %s is not a usable address: pass --api-server host:port",
+			host)
 	}
 	if strings.Contains(name, ":") {
 		name = "[" + name + "]"

@@ -62,7 +62,8 @@ func (v values) dnsObjects(clusterIP string) []runtime.Object {
 		&rbacv1.ClusterRole{ObjectMeta: v.clusterMeta(DNSName, dnsComponent), Rules: []rbacv1.PolicyRule{
 			rule(v1beta1.GroupName, []string{v1beta1.ServiceImportPluralName}, "list", "watch"),
 			rule("discovery.k8s.io", []string{"endpointslices"}, "list", "watch"),
-			named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"), v1beta1.ServiceImportPluralName+"."+v1beta1.GroupName),
+			named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"),
+				v1beta1.ServiceImportPluralName+"."+v1beta1.GroupName),
 		}},
 		&rbacv1.ClusterRoleBinding{
 			ObjectMeta: v.clusterMeta(DNSName, dnsComponent),
@@ -95,7 +96,8 @@ func (v values) dnsServer() *appsv1.Deployment {
 		{Name: "dns-tcp", ContainerPort: dnsPort, Protocol: corev1.ProtocolTCP},
 	}
 	c.ReadinessProbe = &corev1.Probe{
-		ProbeHandler: corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt32(dnsPort)}}, PeriodSeconds: 5, TimeoutSeconds: 5,
+		ProbeHandler:  corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt32(dnsPort)}},
+		PeriodSeconds: 5, TimeoutSeconds: 5,
 	}
 	v.customize(dnsComponent, &pod)
 	return &appsv1.Deployment{

@@ -81,21 +81,36 @@ const (
 var constraints = []constraint{
 	{value: "flows.buffer", flag: "--flow-buffer", least: 128, most: 1 << 20},
 	{value: "flows.metricSeries", flag: "--flow-metric-series", least: 64, most: 1 << 16},
-	{value: "flows.export.file.path", flag: "--flow-file", pattern: `(/[A-Za-z0-9_][A-Za-z0-9._-]*){2,}`, want: "the path of a file on nodes, such as /var/log/causeway/flows.json"},
-	{value: "flows.export.file.format", flag: "--flow-file-format", pattern: "hubble|causeway", want: "hubble or causeway"},
+	{
+		value: "flows.export.file.path", flag: "--flow-file", pattern: `(/[A-Za-z0-9_][A-Za-z0-9._-]*){2,}`,
+		want: "the path of a file on nodes, such as /var/log/causeway/flows.json",
+	},
+	{
+		value: "flows.export.file.format", flag: "--flow-file-format", pattern: "hubble|causeway",
+		want: "hubble or causeway",
+	},
 	{value: "flows.export.file.maxSize", flag: "--flow-file-size", least: 1, most: 1 << 20},
 	{value: "flows.export.file.maxBackups", flag: "--flow-file-backups", least: 1, most: 1 << 20},
-	{value: "flows.export.otlp.endpoint", flag: "--flow-otlp", pattern: hostPattern + ":" + portPattern, want: "HOST:PORT"},
+	{
+		value: "flows.export.otlp.endpoint", flag: "--flow-otlp", pattern: hostPattern + ":" + portPattern,
+		want: "HOST:PORT",
+	},
 	{value: "flows.export.otlp.caSecret", flag: "--flow-otlp-ca-secret", pattern: secretPattern, want: secretName},
 	{value: "flows.export.otlp.certSecret", flag: "--flow-otlp-cert-secret", pattern: secretPattern, want: secretName},
-	{value: "flows.export.otlp.headersSecret", flag: "--flow-otlp-headers-secret", pattern: secretPattern, want: secretName},
+	{
+		value: "flows.export.otlp.headersSecret", flag: "--flow-otlp-headers-secret",
+		pattern: secretPattern, want: secretName,
+	},
 	{value: "limits.addresses", flag: "--max-addresses", least: 64, most: 1 << 24},
 	{value: "limits.backends", flag: "--max-backends", least: 64, most: 1 << 24},
 	{value: "limits.frontends", flag: "--max-frontends", least: 64, most: 1 << 24},
 	{value: "limits.peerEntries", flag: "--max-peer-entries", least: 1000, most: 1 << 26},
 	{value: "hubble.port", flag: "--hubble-port", least: 0, most: 65535},
 	{value: "hubble.loopbackPort", flag: "--hubble-loopback-port", least: 0, most: 65535},
-	{value: "tracing.endpoint", flag: "--trace-otlp", pattern: "https?://" + hostPattern + ":" + portPattern, want: "http://HOST:PORT or https://HOST:PORT"},
+	{
+		value: "tracing.endpoint", flag: "--trace-otlp", pattern: "https?://" + hostPattern + ":" + portPattern,
+		want: "http://HOST:PORT or https://HOST:PORT",
+	},
 	{value: "tracing.sampleRate", flag: "--trace-sample-rate", least: 0, most: 1},
 }
 
@@ -209,14 +224,18 @@ func jsonText(value any) string {
 func (f Flows) volumes() (volumes []corev1.Volume, mounts []corev1.VolumeMount) {
 	if file := f.Export.File.Path; file != "" {
 		source := corev1.HostPathVolumeSource{Path: path.Dir(file), Type: new(corev1.HostPathDirectoryOrCreate)}
-		volumes = append(volumes, corev1.Volume{Name: exportVolume, VolumeSource: corev1.VolumeSource{HostPath: &source}})
+		volumes = append(volumes, corev1.Volume{
+			Name: exportVolume, VolumeSource: corev1.VolumeSource{HostPath: &source},
+		})
 		mounts = append(mounts, corev1.VolumeMount{Name: exportVolume, MountPath: hostRoot + source.Path})
 	}
 	for _, s := range otlpSecrets {
 		if name := fieldAt(reflect.ValueOf(f.Export.OTLP), s.value).String(); name != "" {
 			source := corev1.SecretVolumeSource{SecretName: name, Optional: new(true), DefaultMode: new(int32(0o400))}
 			volumes = append(volumes, corev1.Volume{Name: s.volume, VolumeSource: corev1.VolumeSource{Secret: &source}})
-			mounts = append(mounts, corev1.VolumeMount{Name: s.volume, MountPath: secretsDir + s.volume, ReadOnly: true})
+			mounts = append(mounts, corev1.VolumeMount{
+				Name: s.volume, MountPath: secretsDir + s.volume, ReadOnly: true,
+			})
 		}
 	}
 	return volumes, mounts

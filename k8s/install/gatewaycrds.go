@@ -54,7 +54,10 @@ func (c *Cluster) gatewayDefinitionsToApply(ctx context.Context, report func(Ste
 		return nil, err
 	}
 	if c.olderThan(ctx, tlsRouteSince) {
-		report(Step{Object: "CustomResourceDefinition " + tlsRouteCRD, Did: Left, Text: "warning: not installed, as it requires Kubernetes " + tlsRouteSince})
+		report(Step{
+			Object: "CustomResourceDefinition " + tlsRouteCRD, Did: Left,
+			Text: "warning: not installed, as it requires Kubernetes " + tlsRouteSince,
+		})
 		all = slices.DeleteFunc(all, func(e entry) bool { return e.GetName() == tlsRouteCRD })
 	}
 	return c.applicable(ctx, all, report, installedByUs)
@@ -97,7 +100,8 @@ func (c *Cluster) otherGatewayClass(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("listing GatewayClasses at %s: %w", c.host, err)
 	}
 	for _, class := range classes.Items {
-		if name, _, _ := unstructured.NestedString(class.Object, "spec", "controllerName"); name != gateway.ControllerName {
+		if name, _, _ := unstructured.NestedString(class.Object, "spec",
+			"controllerName"); name != gateway.ControllerName {
 			return class.GetName(), nil
 		}
 	}

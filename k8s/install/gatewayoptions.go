@@ -53,7 +53,8 @@ func (o *Options) checkGateway() error {
 		// Parse rejects overlapping entries.
 		_, alone := pool.Parse([]string{cidr})
 		if _, err := pool.Parse(append(slices.Clone(o.AddressPool), cidr)); err != nil && alone == nil {
-			return fmt.Errorf("--address-pool overlaps the cluster's CIDR %s: use free addresses of the nodes' network", cidr)
+			return fmt.Errorf("--address-pool overlaps the cluster's CIDR %s: use free addresses of the nodes' network",
+				cidr)
 		}
 	}
 	return nil

@@ -33,7 +33,8 @@ func holderRules() []rbacv1.PolicyRule {
 // must not ask an agent, which could lie to get a token.
 func operatorRules() []rbacv1.PolicyRule {
 	return []rbacv1.PolicyRule{
-		rule(relay.Group, []string{string(relay.ControllerCommands)}, "create", "get", "list", "watch", "patch", "delete"),
+		rule(relay.Group, []string{string(relay.ControllerCommands)}, "create", "get", "list", "watch",
+			"patch", "delete"),
 		named(rule("apps", []string{"deployments"}, "list"), ControllerName),
 	}
 }

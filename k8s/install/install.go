@@ -45,7 +45,8 @@ func (c *Cluster) Installed(ctx context.Context, namespace string) (*Options, er
 	}
 	o := &Options{}
 	if err := yaml.UnmarshalStrict([]byte(kept.Data[optionsKey]), o); err != nil {
-		return nil, fmt.Errorf("ConfigMap %s/%s has no options that this version can read: %w", namespace, OptionsName, err)
+		return nil, fmt.Errorf("ConfigMap %s/%s has no options that this version can read: %w",
+			namespace, OptionsName, err)
 	}
 	return o, nil
 }

@@ -58,8 +58,14 @@ func (p *Ports) Options() []PortOption {
 		{"holder", "holder-port", "the controller's peering service, within the cluster", 7968, &p.Holder, false},
 		{"workloadAPI", "workload-api-port", "the SPIFFE Workload API", 7967, &p.WorkloadAPI, false},
 		{"transit", "transit-port", "transit links from peers", transit.DefaultPort, &p.Transit, true},
-		{"transitCluster", "transit-cluster-port", "transit within the cluster", transit.DefaultClusterPort, &p.TransitCluster, true},
-		{"transitForward", "transit-forward-port", "transit on loopback", transit.DefaultForwardPort, &p.TransitForward, true},
+		{
+			"transitCluster", "transit-cluster-port", "transit within the cluster", transit.DefaultClusterPort,
+			&p.TransitCluster, true,
+		},
+		{
+			"transitForward", "transit-forward-port", "transit on loopback", transit.DefaultForwardPort,
+			&p.TransitForward, true,
+		},
 		{"healthz", "healthz-port", "load balancers' health checks, in cni mode", 10256, &p.Healthz, false},
 	}
 }

@@ -38,7 +38,8 @@ type monitor struct {
 }
 
 func (m Metrics) monitors() []monitor {
-	pods := fmt.Sprintf("selector:\n  matchLabels: %s\npodMetricsEndpoints:\n- port: %s", jsonText(AgentLabels()), MetricsPortName)
+	pods := fmt.Sprintf("selector:\n  matchLabels: %s\npodMetricsEndpoints:\n- port: %s",
+		jsonText(AgentLabels()), MetricsPortName)
 	return []monitor{
 		{"PodMonitor", AgentName, pods, "podmonitor-agent.yaml", "podMonitor", "--pod-monitor", m.PodMonitor},
 		{"PrometheusRule", "causeway", Rules, "prometheusrule.yaml", "rules", "--prometheus-rules", m.Rules},
@@ -94,7 +95,8 @@ metadata:
 spec:
   %s
 {{- end }}
-`, m.value, labelName, labelPartOf, valueAt("metrics.labels"), monitoringAPI, m.kind, m.name, escape.Replace(strings.TrimRight(m.spec, "\n")))
+`, m.value, labelName, labelPartOf, valueAt("metrics.labels"), monitoringAPI, m.kind, m.name,
+			escape.Replace(strings.TrimRight(m.spec, "\n")))
 	}
 	return files
 }

@@ -131,7 +131,8 @@ func (f NodeFiles) networks() (all []*netConfig, err error) {
 		return nil, err
 	}
 	return slices.DeleteFunc(files, func(c *netConfig) bool {
-		return slices.ContainsFunc(c.plugins, func(p any) bool { return isOurs(p) || isMultus(p) }) || len(c.plugins) == 1 && pluginType(c.plugins[0]) == "loopback"
+		return slices.ContainsFunc(c.plugins, func(p any) bool { return isOurs(p) || isMultus(p) }) ||
+			len(c.plugins) == 1 && pluginType(c.plugins[0]) == "loopback"
 	}), nil
 }
 
@@ -142,7 +143,9 @@ func (f NodeFiles) otherConfigs() (all []*netConfig, err error) {
 		return nil, fmt.Errorf("prepare node: %w", err)
 	}
 	for _, e := range entries { // sorted
-		if e.Name() == configName || e.Name() == lastConfigName || !slices.Contains([]string{".conf", ".conflist", ".json"}, filepath.Ext(e.Name())) || strings.HasPrefix(e.Name(), ".") {
+		if e.Name() == configName || e.Name() == lastConfigName ||
+			!slices.Contains([]string{".conf", ".conflist", ".json"}, filepath.Ext(e.Name())) ||
+			strings.HasPrefix(e.Name(), ".") {
 			continue
 		}
 		c, err := readNetConfig(filepath.Join(f.ConfDir, e.Name()))

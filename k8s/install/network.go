@@ -15,8 +15,10 @@ import (
 // networks maps DaemonSet names to the CNI plugins that they reveal, even
 // before the first pod runs.
 var networks = map[string]string{
-	"antrea-agent": "Antrea", "aws-node": "the AWS VPC CNI", "azure-cni": "Azure CNI", "calico-node": "Calico", "canal": "Canal", "cilium": "Cilium", "kindnet": "kindnet",
-	"kube-flannel": "Flannel", "kube-flannel-ds": "Flannel", "kube-router": "kube-router", "ovnkube-node": "OVN-Kubernetes", "rke2-canal": "Canal", "weave-net": "Weave Net",
+	"antrea-agent": "Antrea", "aws-node": "the AWS VPC CNI", "azure-cni": "Azure CNI", "calico-node": "Calico",
+	"canal": "Canal", "cilium": "Cilium", "kindnet": "kindnet",
+	"kube-flannel": "Flannel", "kube-flannel-ds": "Flannel", "kube-router": "kube-router",
+	"ovnkube-node": "OVN-Kubernetes", "rke2-canal": "Canal", "weave-net": "Weave Net",
 }
 
 // checkNetwork rejects ModeCNI in a cluster that already has a pod network.
@@ -35,7 +37,8 @@ func (c *Cluster) checkNetwork(ctx context.Context, o Options) error {
 			continue
 		}
 		if name, ok := networks[d.Name]; ok {
-			return anotherNetwork(fmt.Sprintf("this cluster already uses %s (DaemonSet %s/%s)", name, d.Namespace, d.Name))
+			return anotherNetwork(fmt.Sprintf("this cluster already uses %s (DaemonSet %s/%s)",
+				name, d.Namespace, d.Name))
 		}
 	}
 	if _, err := c.Installed(ctx, o.Namespace); ours || err == nil {
@@ -47,7 +50,8 @@ func (c *Cluster) checkNetwork(ctx context.Context, o Options) error {
 }
 
 func anotherNetwork(how string) error {
-	return fmt.Errorf("%s, and Causeway cannot be a second CNI plugin: pass --mode %s to keep the existing pod network", how, ModeChained)
+	return fmt.Errorf("%s, and Causeway cannot be a second CNI plugin: pass --mode %s to keep the existing pod network",
+		how, ModeChained)
 }
 
 // checkUnused rejects a cluster whose pod network comes from anything but an
@@ -59,13 +63,16 @@ func (c *Cluster) checkUnused(ctx context.Context) error {
 		return err
 	}
 	const some = 500 // enough to find one
-	pods, err := listObjects[corev1.Pod](ctx, c, metav1.NamespaceAll, metav1.ListOptions{FieldSelector: "status.phase=Running", Limit: some})
+	pods, err := listObjects[corev1.Pod](ctx, c, metav1.NamespaceAll, metav1.ListOptions{
+		FieldSelector: "status.phase=Running", Limit: some,
+	})
 	if err != nil {
 		return fmt.Errorf("the API server %s: list Pods to detect another CNI plugin: %w", c.host, err)
 	}
 	for _, p := range pods {
 		if !p.Spec.HostNetwork && p.Status.PodIP != "" && former.Before(p.CreationTimestamp.Time) {
-			return anotherNetwork(fmt.Sprintf("this cluster already has a pod network (%s/%s has the address %s)", p.Namespace, p.Name, p.Status.PodIP))
+			return anotherNetwork(fmt.Sprintf("this cluster already has a pod network (%s/%s has the address %s)",
+				p.Namespace, p.Name, p.Status.PodIP))
 		}
 	}
 	if !former.IsZero() {
@@ -100,7 +107,8 @@ func (c *Cluster) purgedAt(ctx context.Context) (at time.Time, err error) {
 	}
 	if text := system.Annotations[annotationPurged]; text != "" {
 		if at, err = time.Parse(time.RFC3339, text); err != nil {
-			return at, fmt.Errorf("the annotation %s of the Namespace %s is not a timestamp: remove it: %w", annotationPurged, metav1.NamespaceSystem, err)
+			return at, fmt.Errorf("the annotation %s of the Namespace %s is not a timestamp: remove it: %w",
+				annotationPurged, metav1.NamespaceSystem, err)
 		}
 	}
 	return at, nil
@@ -109,7 +117,8 @@ func (c *Cluster) purgedAt(ctx context.Context) (at time.Time, err error) {
 // markPurged sets annotationPurged for a later installation.
 func (c *Cluster) markPurged(ctx context.Context) error {
 	system := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
-		Name: metav1.NamespaceSystem, Annotations: map[string]string{annotationPurged: time.Now().UTC().Format(time.RFC3339)},
+		Name:        metav1.NamespaceSystem,
+		Annotations: map[string]string{annotationPurged: time.Now().UTC().Format(time.RFC3339)},
 	}}
 	e, err := asEntry(system)
 	if err != nil {

@@ -23,12 +23,21 @@ type hostPath struct {
 // hostPaths are the same on all nodes.
 var hostPaths = []hostPath{
 	// Pins outlive the agent, which mounts bpffs if needed.
-	{name: "bpf", path: "/sys/fs/bpf", kind: corev1.HostPathDirectoryOrCreate, propagation: corev1.MountPropagationBidirectional},
+	{
+		name: "bpf", path: "/sys/fs/bpf", kind: corev1.HostPathDirectoryOrCreate,
+		propagation: corev1.MountPropagationBidirectional,
+	},
 	// For socket load balancing, and for processes that outlive the agent.
-	{name: "cgroup", path: "/sys/fs/cgroup", kind: corev1.HostPathDirectory, propagation: corev1.MountPropagationHostToContainer},
+	{
+		name: "cgroup", path: "/sys/fs/cgroup", kind: corev1.HostPathDirectory,
+		propagation: corev1.MountPropagationHostToContainer,
+	},
 	// The agent's socket, for the CNI plugin.
 	{name: "run", path: "/run/causeway", kind: corev1.HostPathDirectoryOrCreate},
-	{name: "netns", path: "/run/netns", kind: corev1.HostPathDirectoryOrCreate, propagation: corev1.MountPropagationHostToContainer},
+	{
+		name: "netns", path: "/run/netns", kind: corev1.HostPathDirectoryOrCreate,
+		propagation: corev1.MountPropagationHostToContainer,
+	},
 	// Sockets of userspace WireGuard, which outlives the agent.
 	{name: "wireguard", path: "/run/wireguard", at: "/var/run/wireguard", kind: corev1.HostPathDirectoryOrCreate},
 	{name: "state", path: stateDir, kind: corev1.HostPathDirectoryOrCreate},
@@ -39,7 +48,9 @@ func (v values) hostPaths() []hostPath {
 	return append(hostPaths[:len(hostPaths):len(hostPaths)],
 		hostPath{name: binVolume, path: v.cniBinDir, kind: corev1.HostPathType(v.cniBinKind), init: true},
 		// The agent follows the primary plugin's configuration here.
-		hostPath{name: confVolume, path: v.cniConfDir, kind: corev1.HostPathType(v.cniConfKind), init: true, agent: true},
+		hostPath{
+			name: confVolume, path: v.cniConfDir, kind: corev1.HostPathType(v.cniConfKind), init: true, agent: true,
+		},
 	)
 }
 
@@ -61,18 +72,30 @@ func (v values) agent() *appsv1.DaemonSet {
 	unavailable := intstr.FromString("10%")
 	grace := int64(10)
 	volumes := []corev1.Volume{
-		{Name: "config", VolumeSource: corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: corev1.LocalObjectReference{Name: AgentName}}}},
+		{
+			Name: "config",
+			VolumeSource: corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{
+				LocalObjectReference: corev1.LocalObjectReference{Name: AgentName},
+			}},
+		},
 	}
 	mounts := []corev1.VolumeMount{{Name: "config", MountPath: configDir, ReadOnly: true}}
 	initMounts := []corev1.VolumeMount{{Name: "state", MountPath: stateDir}}
 	if v.credentials.shared {
 		secret := corev1.SecretVolumeSource{SecretName: AuthorityName, DefaultMode: &authorityMode}
-		volumes = append(volumes, corev1.Volume{Name: sharedAuthorityVolume, VolumeSource: corev1.VolumeSource{Secret: &secret}})
-		initMounts = append(initMounts, corev1.VolumeMount{Name: sharedAuthorityVolume, MountPath: authorityDir, ReadOnly: true})
+		volumes = append(volumes, corev1.Volume{
+			Name: sharedAuthorityVolume, VolumeSource: corev1.VolumeSource{Secret: &secret},
+		})
+		initMounts = append(initMounts, corev1.VolumeMount{
+			Name: sharedAuthorityVolume, MountPath: authorityDir, ReadOnly: true,
+		})
 	}
 	for _, h := range v.hostPaths() {
 		kind := h.kind
-		volumes = append(volumes, corev1.Volume{Name: h.name, VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: h.path, Type: &kind}}})
+		volumes = append(volumes, corev1.Volume{
+			Name:         h.name,
+			VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: h.path, Type: &kind}},
+		})
 		mount := corev1.VolumeMount{Name: h.name, MountPath: cmp.Or(h.at, h.path)}
 		if h.propagation != "" {
 			propagation := h.propagation
@@ -93,7 +116,8 @@ func (v values) agent() *appsv1.DaemonSet {
 		Spec: appsv1.DaemonSetSpec{
 			Selector: &metav1.LabelSelector{MatchLabels: selector(agentComponent)},
 			UpdateStrategy: appsv1.DaemonSetUpdateStrategy{
-				Type: appsv1.RollingUpdateDaemonSetStrategyType, RollingUpdate: &appsv1.RollingUpdateDaemonSet{MaxUnavailable: &unavailable},
+				Type:          appsv1.RollingUpdateDaemonSetStrategyType,
+				RollingUpdate: &appsv1.RollingUpdateDaemonSet{MaxUnavailable: &unavailable},
 			},
 			// Let the other agents learn of a new agent's changes before the
 			// next one is replaced.
@@ -102,10 +126,13 @@ func (v values) agent() *appsv1.DaemonSet {
 				ObjectMeta: metav1.ObjectMeta{
 					Labels: labels(agentComponent),
 					// The default container for "kubectl logs" and "kubectl exec".
-					Annotations: map[string]string{"kubectl.kubernetes.io/default-container": AgentContainer, annotationConfig: v.configHash},
+					Annotations: map[string]string{
+						"kubectl.kubernetes.io/default-container": AgentContainer, annotationConfig: v.configHash,
+					},
 				},
 				Spec: corev1.PodSpec{
-					ServiceAccountName: AgentName, HostNetwork: true, HostPID: true, DNSPolicy: corev1.DNSDefault, PriorityClassName: nodeCritical,
+					ServiceAccountName: AgentName, HostNetwork: true, HostPID: true,
+					DNSPolicy: corev1.DNSDefault, PriorityClassName: nodeCritical,
 					EnableServiceLinks: &no, TerminationGracePeriodSeconds: &grace,
 					Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}}, Affinity: realNodes(),
 					NodeSelector: map[string]string{
@@ -114,23 +141,35 @@ func (v values) agent() *appsv1.DaemonSet {
 					InitContainers: []corev1.Container{{
 						Name: "prepare", Image: v.image, Command: []string{Program},
 						Args: append([]string{
-							"prepare-node", "--mode=" + v.mode, "--pki=" + pkiDir, "--cni-bin-dir=" + v.cniBinDir, "--cni-conf-dir=" + v.cniConfDir,
+							"prepare-node", "--mode=" + v.mode, "--pki=" + pkiDir, "--cni-bin-dir=" + v.cniBinDir,
+							"--cni-conf-dir=" + v.cniConfDir,
 						}, v.credentials.prepareArgs()...),
-						VolumeMounts: initMounts, TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
+						VolumeMounts:             initMounts,
+						TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 						// SELinux blocks unprivileged writes to the node.
 						SecurityContext: &corev1.SecurityContext{Privileged: &yes},
 					}},
 					Containers: []corev1.Container{{
-						Name: AgentContainer, Image: v.image, Command: []string{Program}, Args: []string{"agent", "--config=" + configDir + "/agent.yaml", "--cni-conf-dir=" + v.cniConfDir},
+						Name: AgentContainer, Image: v.image, Command: []string{Program},
+						Args: []string{
+							"agent", "--config=" + configDir + "/agent.yaml", "--cni-conf-dir=" + v.cniConfDir,
+						},
 						Env: append(v.apiEnv(), fieldEnv("NODE_NAME", "spec.nodeName")), Ports: v.metricsPorts(),
 						// An agent that waits for etcd, as in a new cluster, counts as
 						// alive.
-						StartupProbe:    &corev1.Probe{ProbeHandler: alive, PeriodSeconds: 5, TimeoutSeconds: 5, FailureThreshold: 240},
-						LivenessProbe:   &corev1.Probe{ProbeHandler: alive, PeriodSeconds: 30, TimeoutSeconds: 10, FailureThreshold: 4},
-						ReadinessProbe:  &corev1.Probe{ProbeHandler: alive, PeriodSeconds: 15, TimeoutSeconds: 10, FailureThreshold: 2},
+						StartupProbe: &corev1.Probe{
+							ProbeHandler: alive, PeriodSeconds: 5, TimeoutSeconds: 5, FailureThreshold: 240,
+						},
+						LivenessProbe: &corev1.Probe{
+							ProbeHandler: alive, PeriodSeconds: 30, TimeoutSeconds: 10, FailureThreshold: 4,
+						},
+						ReadinessProbe: &corev1.Probe{
+							ProbeHandler: alive, PeriodSeconds: 15, TimeoutSeconds: 10, FailureThreshold: 2,
+						},
 						SecurityContext: &corev1.SecurityContext{Privileged: &yes},
 						Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{
-							corev1.ResourceCPU: resource.MustParse("50m"), corev1.ResourceMemory: resource.MustParse("128Mi"),
+							corev1.ResourceCPU:    resource.MustParse("50m"),
+							corev1.ResourceMemory: resource.MustParse("128Mi"),
 						}},
 						VolumeMounts: mounts, TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 					}},
@@ -150,5 +189,7 @@ func (v values) metricsPorts() []corev1.ContainerPort {
 	if v.metricsPort == 0 {
 		return nil
 	}
-	return []corev1.ContainerPort{{Name: MetricsPortName, ContainerPort: v.metricsPort, HostPort: v.metricsPort, Protocol: corev1.ProtocolTCP}}
+	return []corev1.ContainerPort{
+		{Name: MetricsPortName, ContainerPort: v.metricsPort, HostPort: v.metricsPort, Protocol: corev1.ProtocolTCP},
+	}
 }

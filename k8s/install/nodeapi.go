@@ -27,7 +27,8 @@ func (o *Options) hasNodeAPI() bool {
 }
 
 // nodeAPIEnabled is hasNodeAPI as a chart condition.
-const nodeAPIEnabled = "(or " + nodeCredentialsEnabled + " " + workloadIdentityEnabled + " " + tlsInspectionEnabled + ")"
+const nodeAPIEnabled = "(or " + nodeCredentialsEnabled + " " + workloadIdentityEnabled + " " +
+	tlsInspectionEnabled + ")"
 
 // NodeAPIObjects returns the ConfigMap and RBAC objects of the node API.
 func NodeAPIObjects(namespace string) []runtime.Object {
@@ -50,7 +51,8 @@ func (v values) nodeAPIObjects() []runtime.Object {
 		}),
 		v.controllerClusterRoleBinding(nodeAPIName),
 	}
-	all = append(all, v.grant(nodeAPIName, ControllerName, named(directory("get", "patch"), nodeAPIName, k8s.RevokedNodesName))...)
+	all = append(all,
+		v.grant(nodeAPIName, ControllerName, named(directory("get", "patch"), nodeAPIName, k8s.RevokedNodesName))...)
 	return append(all, v.grant(nodeAPIName+"-client", AgentName, directory("get"))...)
 }
 
@@ -61,18 +63,26 @@ func (v values) grant(name, serviceAccount string, rules ...rbacv1.PolicyRule) [
 		&rbacv1.RoleBinding{
 			ObjectMeta: v.meta(name, controllerComponent),
 			RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: name},
-			Subjects:   []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Name: serviceAccount, Namespace: v.namespace}},
+			Subjects: []rbacv1.Subject{
+				{Kind: rbacv1.ServiceAccountKind, Name: serviceAccount, Namespace: v.namespace},
+			},
 		},
 	}
 }
 
 // withNodeToken adds the agent's token for the node API, if that is in use.
-func (v values) withNodeToken(volumes []corev1.Volume, mounts []corev1.VolumeMount) ([]corev1.Volume, []corev1.VolumeMount) {
+func (v values) withNodeToken(
+	volumes []corev1.Volume, mounts []corev1.VolumeMount,
+) ([]corev1.Volume, []corev1.VolumeMount) {
 	if !v.nodeAPI {
 		return volumes, mounts
 	}
-	token := corev1.ServiceAccountTokenProjection{Audience: nodeapi.Audience, ExpirationSeconds: new(int64(3600)), Path: "token"}
-	source := corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{{ServiceAccountToken: &token}}}}
+	token := corev1.ServiceAccountTokenProjection{
+		Audience: nodeapi.Audience, ExpirationSeconds: new(int64(3600)), Path: "token",
+	}
+	source := corev1.VolumeSource{
+		Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{{ServiceAccountToken: &token}}},
+	}
 	return append(volumes, corev1.Volume{Name: tokenVolume, VolumeSource: source}),
 		append(mounts, corev1.VolumeMount{Name: tokenVolume, MountPath: tokenDir, ReadOnly: true})
 }
@@ -93,13 +103,18 @@ func (o *Options) featureText() (text string) {
 
 func nodeAPIReplacements() []replacement {
 	optional := func(lines string) replacement {
-		return replacement{regexp.MustCompile(`(?m)^( *)` + lines), "$1{{- if " + nodeAPIEnabled + " }}\n$0$1{{- end }}\n"}
+		return replacement{
+			regexp.MustCompile(`(?m)^( *)` + lines), "$1{{- if " + nodeAPIEnabled + " }}\n$0$1{{- end }}\n",
+		}
 	}
 	return []replacement{
 		optional(`- name: ` + tokenVolume + `\n(?:.*\n){5} *path: token\n`),
 		optional(`- mountPath: ` + tokenDir + `\n.*\n.*\n`),
 		optional(`- name: ` + nodeAPIEnv + `\n(?:.*\n){4}`),
 		part("x-features-x", "if "+nodeAPIEnabled+" }}"+nodeAPIText("{{ .Release.Namespace | quote }}")+"{{ end"),
-		{regexp.MustCompile(`x-workloadCASecret-x`), `{{ default "` + WorkloadCAName + `" .Values.workloadIdentity.caSecret | quote }}`},
+		{
+			regexp.MustCompile(`x-workloadCASecret-x`),
+			`{{ default "` + WorkloadCAName + `" .Values.workloadIdentity.caSecret | quote }}`,
+		},
 	}
 }

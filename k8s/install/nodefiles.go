@@ -137,7 +137,8 @@ func readAuthority(dir string) (*pki.Authority, error) {
 	for i, name := range []string{authorityCert, authorityKey} {
 		content, err := os.ReadFile(filepath.Join(dir, name))
 		if err != nil {
-			return nil, fmt.Errorf("prepare node: the cluster's CA: %w: the Secret %s must have %s and %s", err, AuthorityName, authorityCert, authorityKey)
+			return nil, fmt.Errorf("prepare node: the cluster's CA: %w: the Secret %s must have %s and %s",
+				err, AuthorityName, authorityCert, authorityKey)
 		}
 		read[i] = content
 	}

@@ -110,11 +110,14 @@ type values struct {
 
 func (o *Options) values() values {
 	v := values{
-		clusterName: o.ClusterName, clusterID: strconv.Itoa(int(o.ClusterID)), namespace: o.Namespace, image: o.Image, mode: o.Mode,
-		podCIDRs: list(texts(o.PodCIDRs)), serviceCIDRs: list(texts(o.ServiceCIDRs)), encryption: string(o.Encryption), logLevel: cmp.Or(o.LogLevel, "info"), masquerade: o.Masquerade.text(),
-		ports: o.Ports.WithDefaults(), pullSecrets: o.ImagePullSecrets, workloads: o.Workloads(), settings: o.settingsText,
-		chained: strconv.FormatBool(o.Mode == ModeChained),
-		members: int32(o.Members), storageClass: o.StorageClass, storageSize: o.StorageSize, storeToken: o.StoreToken,
+		clusterName: o.ClusterName, clusterID: strconv.Itoa(int(o.ClusterID)), namespace: o.Namespace,
+		image: o.Image, mode: o.Mode,
+		podCIDRs: list(texts(o.PodCIDRs)), serviceCIDRs: list(texts(o.ServiceCIDRs)),
+		encryption: string(o.Encryption), logLevel: cmp.Or(o.LogLevel, "info"), masquerade: o.Masquerade.text(),
+		ports: o.Ports.WithDefaults(), pullSecrets: o.ImagePullSecrets, workloads: o.Workloads(),
+		settings: o.settingsText,
+		chained:  strconv.FormatBool(o.Mode == ModeChained),
+		members:  int32(o.Members), storageClass: o.StorageClass, storageSize: o.StorageSize, storeToken: o.StoreToken,
 	}
 	v.metricsPort = DefaultMetricsPort
 	if o.MetricsPort != nil {
@@ -135,7 +138,8 @@ func (o *Options) values() values {
 	}
 	v.initialCluster, v.storeEndpoints = strings.Join(initial, ","), list(endpoints)
 	v.storeURLs, v.controllerArgs = strings.Join(endpoints, ","), o.controllerArgs()
-	v.onNodes, v.cniBinDir, v.cniConfDir = len(o.StoreNodes) > 0, cmp.Or(o.CNIBinDir, DefaultCNIBinDir), cmp.Or(o.CNIConfDir, DefaultCNIConfDir)
+	v.onNodes, v.cniBinDir, v.cniConfDir = len(o.StoreNodes) > 0, cmp.Or(o.CNIBinDir,
+		DefaultCNIBinDir), cmp.Or(o.CNIConfDir, DefaultCNIConfDir)
 	v.cniBinKind, v.cniConfKind = o.cniKind(v.cniBinDir, DefaultCNIBinDir), o.cniKind(v.cniConfDir, DefaultCNIConfDir)
 	v.flows, v.tracing = o.Flows.flowsText()+o.Hubble.configText(), o.Tracing.proxyText()
 	v.flowVolumes, v.flowMounts = o.Flows.volumes()
@@ -203,7 +207,8 @@ func (v values) objects() []runtime.Object {
 		v.serviceAccount(AgentName, agentComponent), v.agentClusterRole(), v.agentClusterRoleBinding(),
 		v.serviceAccount(StoreName, storeComponent), v.storeRole(), v.storeRoleBinding(),
 		readerPolicy(), readerPolicyBinding(),
-		v.personClusterRole(ReaderName, relay.Queries), v.personClusterRole(OperatorName, relay.Queries, relay.Commands),
+		v.personClusterRole(ReaderName, relay.Queries),
+		v.personClusterRole(OperatorName, relay.Queries, relay.Commands),
 		v.agentConfig(),
 		v.storeService(), v.storeBudget(), v.store(),
 		v.agent(), v.peeringService(),
@@ -251,7 +256,8 @@ func (v values) priorityQuota() *corev1.ResourceQuota {
 		Spec: corev1.ResourceQuotaSpec{
 			Hard: corev1.ResourceList{corev1.ResourcePods: resource.MustParse("1000000")}, // more than there are nodes
 			ScopeSelector: &corev1.ScopeSelector{MatchExpressions: []corev1.ScopedResourceSelectorRequirement{{
-				ScopeName: corev1.ResourceQuotaScopePriorityClass, Operator: corev1.ScopeSelectorOpIn, Values: []string{nodeCritical, clusterCritical},
+				ScopeName: corev1.ResourceQuotaScopePriorityClass, Operator: corev1.ScopeSelectorOpIn,
+				Values: []string{nodeCritical, clusterCritical},
 			}}},
 		},
 	}
@@ -269,7 +275,12 @@ func (v values) peeringService() *corev1.Service {
 		ObjectMeta: v.meta(PeeringName, agentComponent),
 		Spec: corev1.ServiceSpec{
 			Selector: selector(agentComponent),
-			Ports:    []corev1.ServicePort{{Name: "peering", Port: int32(v.ports.Peering), TargetPort: intstr.FromInt32(int32(v.ports.Peering)), Protocol: corev1.ProtocolTCP}},
+			Ports: []corev1.ServicePort{
+				{
+					Name: "peering", Port: int32(v.ports.Peering), TargetPort: intstr.FromInt32(int32(v.ports.Peering)),
+					Protocol: corev1.ProtocolTCP,
+				},
+			},
 		},
 	}
 }

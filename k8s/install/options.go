@@ -167,7 +167,9 @@ func setDefault[T comparable](field *T, value T) {
 var (
 	// imageRef roughly matches an image name with a tag or digest. The kubelet
 	// validates the rest.
-	imageRef  = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/:@-]{0,254}$`) })
+	imageRef = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/:@-]{0,254}$`)
+	})
 	dirPath   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(/[A-Za-z0-9][A-Za-z0-9._-]*)+$`) })
 	tokenText = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9-]{8,64}$`) })
 )
@@ -187,7 +189,10 @@ func (o *Options) Check() error {
 	if err := o.checkDNS(); err != nil {
 		return err
 	}
-	info := identity.ClusterInfo{Name: o.ClusterName, ID: max(o.ClusterID, 1), Version: "any", PodCIDRs: o.PodCIDRs, ServiceCIDRs: o.ServiceCIDRs}
+	info := identity.ClusterInfo{
+		Name: o.ClusterName, ID: max(o.ClusterID, 1), Version: "any", PodCIDRs: o.PodCIDRs,
+		ServiceCIDRs: o.ServiceCIDRs,
+	}
 	if o.RouteByAddress {
 		info = identity.ByAddressCluster(info)
 	}
@@ -244,7 +249,8 @@ func (o *Options) Check() error {
 		return err
 	}
 	if o.APIServer != "" {
-		if host, port, err := net.SplitHostPort(o.APIServer); err != nil || host == "" || port == "" || strings.ContainsAny(o.APIServer, " \"'/\\") {
+		if host, port, err := net.SplitHostPort(o.APIServer); err != nil || host == "" || port == "" ||
+			strings.ContainsAny(o.APIServer, " \"'/\\") {
 			return fmt.Errorf("--api-server %q: want host:port, as nodes reach it", o.APIServer)
 		}
 	}
@@ -259,8 +265,10 @@ func (o *Options) Check() error {
 			return err
 		}
 	}
-	if n := len(o.StoreNodes); n != 0 && (n != o.Members || n != len(slices.Compact(slices.Sorted(slices.Values(o.StoreNodes))))) {
-		return fmt.Errorf("--etcd-nodes %s: the %d etcd members need one node each: list as many as --etcd-members", strings.Join(o.StoreNodes, ","), o.Members)
+	if n := len(o.StoreNodes); n != 0 &&
+		(n != o.Members || n != len(slices.Compact(slices.Sorted(slices.Values(o.StoreNodes))))) {
+		return fmt.Errorf("--etcd-nodes %s: the %d etcd members need one node each: list as many as --etcd-members",
+			strings.Join(o.StoreNodes, ","), o.Members)
 	}
 	if len(o.StoreNodes) > 0 && o.StorageClass != "" {
 		return errors.New("--etcd-nodes and --etcd-storage-class are mutually exclusive: the data is either on the nodes' disks or in volumes of a class")
@@ -283,11 +291,23 @@ func (o *Options) CheckChange(wanted *Options) error {
 		{"--cluster-name", o.ClusterName, wanted.ClusterName, "its identities, keys and peers use that name"},
 		{"--namespace", o.Namespace, wanted.Namespace, "it contains the etcd volumes"},
 		{"--mode", o.Mode, wanted.Mode, "running pods were set up in that mode"},
-		{"--route-by-address", fmt.Sprint(o.RouteByAddress), fmt.Sprint(wanted.RouteByAddress), "nodes and peers route by it"},
-		{"--etcd-members", fmt.Sprint(o.Members), fmt.Sprint(wanted.Members), "etcd members cannot be added or removed through the manifest"},
-		{"--etcd-peer-port", fmt.Sprint(o.Ports.WithDefaults().EtcdPeer), fmt.Sprint(wanted.Ports.WithDefaults().EtcdPeer), "etcd has stored its members' URLs"},
+		{
+			"--route-by-address", fmt.Sprint(o.RouteByAddress), fmt.Sprint(wanted.RouteByAddress),
+			"nodes and peers route by it",
+		},
+		{
+			"--etcd-members", fmt.Sprint(o.Members), fmt.Sprint(wanted.Members),
+			"etcd members cannot be added or removed through the manifest",
+		},
+		{
+			"--etcd-peer-port", fmt.Sprint(o.Ports.WithDefaults().EtcdPeer),
+			fmt.Sprint(wanted.Ports.WithDefaults().EtcdPeer), "etcd has stored its members' URLs",
+		},
 		{"--etcd-storage-class", o.StorageClass, wanted.StorageClass, "the volumes already exist"},
-		{"--etcd-storage-size", o.StorageSize, wanted.StorageSize, "the volumes already exist: resize their claims instead"},
+		{
+			"--etcd-storage-size", o.StorageSize, wanted.StorageSize,
+			"the volumes already exist: resize their claims instead",
+		},
 	} {
 		if f.has != f.wants {
 			return fmt.Errorf("%s: cannot change the installed value %q to %q: %s; uninstall with --purge first, which disconnects all other clusters", f.flag, f.has, f.wants, f.why)

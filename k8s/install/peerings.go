@@ -47,7 +47,9 @@ func (c *Cluster) keepPeerings(ctx context.Context, remove []entry, report func(
 	if apierrors.IsNotFound(err) || err == nil && len(list.Items) == 0 {
 		return remove
 	}
-	report(Step{Object: "CustomResourceDefinition " + peerings.CRDName, Did: Left, Text: "it has objects; --purge deletes it"})
+	report(Step{
+		Object: "CustomResourceDefinition " + peerings.CRDName, Did: Left, Text: "it has objects; --purge deletes it",
+	})
 	return slices.DeleteFunc(remove, func(e entry) bool { return e.GetName() == peerings.CRDName })
 }
 
@@ -84,7 +86,9 @@ func (c *Cluster) PeeringEnd(ctx context.Context, namespace string) (end Peering
 			return end, fmt.Errorf("ConfigMap %s/%s: %w", namespace, AgentName, err)
 		}
 	}
-	nodes, err := listObjects[corev1.Node](ctx, c, "", metav1.ListOptions{LabelSelector: corev1.LabelOSStable + "=linux"})
+	nodes, err := listObjects[corev1.Node](ctx, c, "", metav1.ListOptions{
+		LabelSelector: corev1.LabelOSStable + "=linux",
+	})
 	if err != nil {
 		return end, fmt.Errorf("the API server %s: list Nodes: %w", c.host, err)
 	}
@@ -114,7 +118,8 @@ func (c *Cluster) PeeringEnd(ctx context.Context, namespace string) (end Peering
 		each = append(each, &nodes[i])
 	}
 	if end.Transit = peerings.TransitAddresses(service, each); len(end.Transit) == 0 {
-		return end, fmt.Errorf("the Service %s/%s has no address yet: wait for its load balancer", namespace, k8s.TransitService)
+		return end, fmt.Errorf("the Service %s/%s has no address yet: wait for its load balancer",
+			namespace, k8s.TransitService)
 	}
 	return end, nil
 }
@@ -129,7 +134,10 @@ func PeeringManifests(namespace string, ends [2]PeeringEnd) (manifests [2][]byte
 	shared := rand.Text() + rand.Text()
 	for i, own := range ends {
 		peer := ends[1-i]
-		d := peering.Declaration{Peer: peer.Name, Endpoints: peer.Endpoints, TransitEndpoints: peer.Transit, Path: peer.Path, Secret: []byte(shared)}
+		d := peering.Declaration{
+			Peer: peer.Name, Endpoints: peer.Endpoints, TransitEndpoints: peer.Transit, Path: peer.Path,
+			Secret: []byte(shared),
+		}
 		if invalid := d.Check(own.Name); invalid != nil {
 			return manifests, fmt.Errorf("the Peering for cluster %q: %s", peer.Name, invalid.Message)
 		}

@@ -22,10 +22,14 @@ const minimumKernel = "6.1"
 func realNodes() *corev1.Affinity {
 	var term corev1.NodeSelectorTerm
 	for _, v := range k8s.VirtualNodes {
-		term.MatchExpressions = append(term.MatchExpressions, corev1.NodeSelectorRequirement{Key: v.Label, Operator: corev1.NodeSelectorOpNotIn, Values: []string{v.Value}})
+		term.MatchExpressions = append(term.MatchExpressions, corev1.NodeSelectorRequirement{
+			Key: v.Label, Operator: corev1.NodeSelectorOpNotIn, Values: []string{v.Value},
+		})
 	}
 	return &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{
-		RequiredDuringSchedulingIgnoredDuringExecution: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{term}},
+		RequiredDuringSchedulingIgnoredDuringExecution: &corev1.NodeSelector{
+			NodeSelectorTerms: []corev1.NodeSelectorTerm{term},
+		},
 	}}
 }
 
@@ -62,20 +66,23 @@ func (s survey) checkPlatform(o Options, skipVirtual bool) (warnings []string, e
 			continue
 		}
 		usable++
-		if v, err := version.ParseGeneric(n.Status.NodeInfo.KernelVersion); err == nil && v.LessThan(version.MustParseGeneric(minimumKernel)) {
+		if v, err := version.ParseGeneric(n.Status.NodeInfo.KernelVersion); err == nil &&
+			v.LessThan(version.MustParseGeneric(minimumKernel)) {
 			old = append(old, fmt.Sprintf("%s (Linux %s)", n.Name, n.Status.NodeInfo.KernelVersion))
 		}
 	}
 	var errs []error
 	if len(old) > 0 {
 		errs = append(errs, fmt.Errorf("the kernel is too old on %s: the agent needs Linux %s or later; "+
-			"use a newer node image, such as Amazon Linux 2023, Azure Linux 3 or Ubuntu 24.04", someNodes(old), minimumKernel))
+			"use a newer node image, such as Amazon Linux 2023, Azure Linux 3 or Ubuntu 24.04",
+			someNodes(old), minimumKernel))
 	}
 	for _, what := range slices.Sorted(maps.Keys(left)) {
 		fact := fmt.Sprintf("%s, used by %s, cannot run Causeway's agent", what, someNodes(left[what]))
 		switch {
 		case usable == 0:
-			errs = append(errs, fmt.Errorf("%s, and no other node can: add Linux nodes that allow privileged DaemonSets", fact))
+			errs = append(errs,
+				fmt.Errorf("%s, and no other node can: add Linux nodes that allow privileged DaemonSets", fact))
 		case what != k8s.Windows && !skipVirtual:
 			errs = append(errs, fmt.Errorf("%s, so pods there could neither reach other clusters nor serve them: move those pods, or pass --skip-virtual-nodes to accept this", fact))
 		default:

@@ -17,5 +17,6 @@ func (c *Cluster) PolicyWarning(ctx context.Context) string {
 		return ""
 	}
 	return fmt.Sprintf("there are NetworkPolicies, such as %s/%s, and Causeway enforces them: their selectors allow no pod of another cluster "+
-		"unless they name it; clustermesh policy drops shows what they deny", found.Items[0].GetNamespace(), found.Items[0].GetName())
+		"unless they name it; clustermesh policy drops shows what they deny", found.Items[0].GetNamespace(),
+		found.Items[0].GetName())
 }

@@ -51,7 +51,8 @@ func userOf(used []portUse, port int) string {
 // freePort returns the first port from port on that neither a plugin nor the
 // installation uses.
 func (o *Options) freePort(used []portUse, port int) uint16 {
-	for userOf(used, port) != "" || slices.ContainsFunc(o.listeners(), func(l listener) bool { return l.port == port }) {
+	for userOf(used, port) != "" ||
+		slices.ContainsFunc(o.listeners(), func(l listener) bool { return l.port == port }) {
 		port++
 	}
 	return uint16(port)
@@ -75,7 +76,8 @@ func (c *Cluster) checkPorts(ctx context.Context, o Options) error {
 		case u.port == vxlan:
 			return fmt.Errorf("UDP port %d is used by %s, so Causeway cannot use it for VXLAN: choose another, such as --vxlan-port %d", vxlan, u.user, o.freePort(used, otherVXLANPort))
 		case i >= 0:
-			return fmt.Errorf("UDP port %d is used by %s, and Causeway's agents need it too: choose another with %s", u.port, u.user, own[i].flag)
+			return fmt.Errorf("UDP port %d is used by %s, and Causeway's agents need it too: choose another with %s",
+				u.port, u.user, own[i].flag)
 		}
 	}
 	return nil
@@ -169,7 +171,9 @@ func configuredPorts(daemonSet string, config map[string]string) (ports []int) {
 			TunnelPort int
 		}
 		_ = yaml.Unmarshal([]byte(config["antrea-agent.conf"]), &antrea)
-		if usual, udp := map[string]int{"": genevePort, "geneve": genevePort, "vxlan": ianaVXLANPort}[antrea.TunnelType]; udp {
+		if usual, udp := map[string]int{
+			"": genevePort, "geneve": genevePort, "vxlan": ianaVXLANPort,
+		}[antrea.TunnelType]; udp {
 			return []int{cmp.Or(antrea.TunnelPort, usual)}
 		}
 	case "cilium":
@@ -193,7 +197,9 @@ func configuredPorts(daemonSet string, config map[string]string) (ports []int) {
 
 // calicoPorts returns Calico's VXLAN ports if it uses VXLAN. Felix prefers its
 // environment to a node's FelixConfiguration, and that to the default one.
-func (c *Cluster) calicoPorts(ctx context.Context, daemons []appsv1.DaemonSet, nodes []corev1.Node) (used []portUse, err error) {
+func (c *Cluster) calicoPorts(
+	ctx context.Context, daemons []appsv1.DaemonSet, nodes []corev1.Node,
+) (used []portUse, err error) {
 	pools, err := c.calicoObjects(ctx, "IPPool")
 	if err != nil {
 		return nil, err
@@ -251,7 +257,8 @@ func calicoVXLAN(pools, configs []unstructured.Unstructured, nodes []corev1.Node
 		}
 	}
 	for _, n := range nodes {
-		if n.Annotations["projectcalico.org/IPv4VXLANTunnelAddr"] != "" || n.Annotations["projectcalico.org/IPv6VXLANTunnelAddr"] != "" {
+		if n.Annotations["projectcalico.org/IPv4VXLANTunnelAddr"] != "" ||
+			n.Annotations["projectcalico.org/IPv6VXLANTunnelAddr"] != "" {
 			return "Node " + n.Name
 		}
 	}

@@ -99,7 +99,8 @@ func (c *Cluster) StopGateway(ctx context.Context, namespace string, report func
 		return c.explain(controller, err)
 	}
 	if err == nil && slices.ContainsFunc(has.GetManagedFields(), func(f metav1.ManagedFieldsEntry) bool {
-		return f.Manager == "kubectl-client-side-apply" || f.Manager == "kubectl" && f.Operation == metav1.ManagedFieldsOperationApply
+		return f.Manager == "kubectl-client-side-apply" ||
+			f.Manager == "kubectl" && f.Operation == metav1.ManagedFieldsOperationApply
 	}) {
 		return fmt.Errorf("%s was applied with kubectl, so it stays: render the chart without --validate and --api-versions, or delete the Deployment first", controller)
 	}

@@ -17,7 +17,9 @@ const (
 )
 
 func (v values) personClusterRole(name string, kinds ...relay.Kind) *rbacv1.ClusterRole {
-	rule := rbacv1.PolicyRule{APIGroups: []string{relay.Group}, Verbs: []string{"create", "get", "list", "watch", "patch"}}
+	rule := rbacv1.PolicyRule{
+		APIGroups: []string{relay.Group}, Verbs: []string{"create", "get", "list", "watch", "patch"},
+	}
 	if name == OperatorName {
 		// This verb also exempts a user from readerPolicy.
 		rule.Verbs = append(rule.Verbs, "delete")
@@ -39,37 +41,83 @@ func AgentRules() []rbacv1.PolicyRule {
 	return []rbacv1.PolicyRule{
 		// k8s.Source: Services and EndpointSlices become rows, pod labels give
 		// identities, Namespaces are needed for imports, and Nodes give zones.
-		{APIGroups: []string{""}, Resources: []string{"services", "namespaces", "pods", "nodes"}, Verbs: []string{"list", "watch"}},
-		{APIGroups: []string{"discovery.k8s.io"}, Resources: []string{"endpointslices"}, Verbs: []string{"list", "watch"}},
+		{
+			APIGroups: []string{""}, Resources: []string{"services", "namespaces", "pods", "nodes"},
+			Verbs: []string{"list", "watch"},
+		},
+		{
+			APIGroups: []string{"discovery.k8s.io"}, Resources: []string{"endpointslices"},
+			Verbs: []string{"list", "watch"},
+		},
 		// nodeinfo.go reads the agent's address and pod CIDRs from its Node,
 		// resolver.go reads etcd's addresses from its pods, and
 		// Source.Multicluster reads a Service before writing it.
 		{APIGroups: []string{""}, Resources: []string{"nodes", "pods", "services"}, Verbs: []string{"get"}},
 		// Source.Mirror, on the leader agent, writes the remote endpoints of global
 		// services. Server-side apply needs "patch", and "create" for new objects.
-		{APIGroups: []string{"discovery.k8s.io"}, Resources: []string{"endpointslices"}, Verbs: []string{"create", "patch", "delete"}},
+		{
+			APIGroups: []string{"discovery.k8s.io"}, Resources: []string{"endpointslices"},
+			Verbs: []string{"create", "patch", "delete"},
+		},
 		// Problems with a Service are reported as Events on it.
 		{APIGroups: []string{""}, Resources: []string{"events"}, Verbs: []string{"create"}},
 		// Source.Multicluster, on the leader agent, reads ServiceExports, and
 		// writes ServiceImports and their derived Services.
-		{APIGroups: []string{v1beta1.GroupName}, Resources: []string{v1beta1.ServiceExportPluralName}, Verbs: []string{"list", "watch"}},
-		{APIGroups: []string{v1beta1.GroupName}, Resources: []string{v1beta1.ServiceImportPluralName}, Verbs: []string{"list", "watch", "create", "patch", "delete"}},
-		{APIGroups: []string{v1beta1.GroupName}, Resources: []string{v1beta1.ServiceExportPluralName + "/status", v1beta1.ServiceImportPluralName + "/status"}, Verbs: []string{"patch"}},
+		{
+			APIGroups: []string{v1beta1.GroupName}, Resources: []string{v1beta1.ServiceExportPluralName},
+			Verbs: []string{"list", "watch"},
+		},
+		{
+			APIGroups: []string{v1beta1.GroupName}, Resources: []string{v1beta1.ServiceImportPluralName},
+			Verbs: []string{"list", "watch", "create", "patch", "delete"},
+		},
+		{
+			APIGroups: []string{v1beta1.GroupName},
+			Resources: []string{
+				v1beta1.ServiceExportPluralName + "/status", v1beta1.ServiceImportPluralName + "/status",
+			}, Verbs: []string{"patch"},
+		},
 		{APIGroups: []string{""}, Resources: []string{"services"}, Verbs: []string{"create", "patch", "delete"}},
 		// k8s.Policies: all agents enforce them, and the leader writes their
 		// status.
-		{APIGroups: []string{"networking.k8s.io"}, Resources: []string{"networkpolicies"}, Verbs: []string{"list", "watch"}},
-		{APIGroups: []string{"policy.networking.k8s.io"}, Resources: []string{"clusternetworkpolicies"}, Verbs: []string{"list", "watch"}},
-		{APIGroups: []string{"policy.networking.k8s.io"}, Resources: []string{"clusternetworkpolicies/status"}, Verbs: []string{"patch"}},
-		{APIGroups: []string{"cilium.io"}, Resources: []string{"ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies", "ciliumcidrgroups"}, Verbs: []string{"list", "watch"}},
-		{APIGroups: []string{"cilium.io"}, Resources: []string{"ciliumnetworkpolicies/status", "ciliumclusterwidenetworkpolicies/status"}, Verbs: []string{"patch"}},
+		{
+			APIGroups: []string{"networking.k8s.io"}, Resources: []string{"networkpolicies"},
+			Verbs: []string{"list", "watch"},
+		},
+		{
+			APIGroups: []string{"policy.networking.k8s.io"}, Resources: []string{"clusternetworkpolicies"},
+			Verbs: []string{"list", "watch"},
+		},
+		{
+			APIGroups: []string{"policy.networking.k8s.io"}, Resources: []string{"clusternetworkpolicies/status"},
+			Verbs: []string{"patch"},
+		},
+		{
+			APIGroups: []string{"cilium.io"},
+			Resources: []string{"ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies", "ciliumcidrgroups"},
+			Verbs:     []string{"list", "watch"},
+		},
+		{
+			APIGroups: []string{"cilium.io"},
+			Resources: []string{"ciliumnetworkpolicies/status", "ciliumclusterwidenetworkpolicies/status"},
+			Verbs:     []string{"patch"},
+		},
 		// relay.Server: connections from users who may not exec.
-		{APIGroups: []string{relay.Group}, Resources: []string{string(relay.Queries), string(relay.Commands)}, Verbs: []string{"list", "watch", "delete"}},
-		{APIGroups: []string{relay.Group}, Resources: []string{string(relay.Queries) + "/status", string(relay.Commands) + "/status"}, Verbs: []string{"update", "patch"}},
+		{
+			APIGroups: []string{relay.Group}, Resources: []string{string(relay.Queries), string(relay.Commands)},
+			Verbs: []string{"list", "watch", "delete"},
+		},
+		{
+			APIGroups: []string{relay.Group},
+			Resources: []string{string(relay.Queries) + "/status", string(relay.Commands) + "/status"},
+			Verbs:     []string{"update", "patch"},
+		},
 		// crdwatch: agents wait for these CRDs while they are not installed.
 		{APIGroups: []string{"apiextensions.k8s.io"}, Resources: []string{"customresourcedefinitions"}, Verbs: []string{"watch"}, ResourceNames: []string{
-			"serviceexports." + v1beta1.GroupName, "serviceimports." + v1beta1.GroupName, "clusternetworkpolicies.policy.networking.k8s.io",
-			"ciliumnetworkpolicies.cilium.io", "ciliumclusterwidenetworkpolicies.cilium.io", "ciliumcidrgroups.cilium.io",
+			"serviceexports." + v1beta1.GroupName, "serviceimports." + v1beta1.GroupName,
+			"clusternetworkpolicies.policy.networking.k8s.io",
+			"ciliumnetworkpolicies.cilium.io", "ciliumclusterwidenetworkpolicies.cilium.io",
+			"ciliumcidrgroups.cilium.io",
 			string(relay.Queries) + "." + relay.Group, string(relay.Commands) + "." + relay.Group,
 		}},
 		// No Leases: the leader is elected in Causeway's own etcd, which works
@@ -99,7 +147,9 @@ func (v values) storeRole() *rbacv1.Role {
 	}
 	return &rbacv1.Role{
 		ObjectMeta: v.meta(StoreName, storeComponent),
-		Rules:      []rbacv1.PolicyRule{{APIGroups: []string{""}, Resources: []string{"pods"}, ResourceNames: members, Verbs: []string{"get"}}},
+		Rules: []rbacv1.PolicyRule{
+			{APIGroups: []string{""}, Resources: []string{"pods"}, ResourceNames: members, Verbs: []string{"get"}},
+		},
 	}
 }
 

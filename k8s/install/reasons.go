@@ -27,7 +27,9 @@ type warnings map[string]string
 
 // warningsOf returns the latest warning for each object in a namespace.
 func (c *Cluster) warningsOf(ctx context.Context, namespace string) (warnings, error) {
-	events, err := listObjects[corev1.Event](ctx, c, namespace, metav1.ListOptions{FieldSelector: "type=" + corev1.EventTypeWarning})
+	events, err := listObjects[corev1.Event](ctx, c, namespace, metav1.ListOptions{
+		FieldSelector: "type=" + corev1.EventTypeWarning,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("the Events of %s at %s: %w", namespace, c.host, err)
 	}
@@ -63,7 +65,9 @@ func reasons(pods []corev1.Pod, w warnings) string {
 	var all []string
 	for i := range pods {
 		why := reason(&pods[i], w["Pod/"+pods[i].Name])
-		if why == "" && slices.ContainsFunc(pods[i].Status.ContainerStatuses, func(s corev1.ContainerStatus) bool { return !s.Ready }) {
+		if why == "" &&
+			slices.ContainsFunc(pods[i].Status.ContainerStatuses,
+				func(s corev1.ContainerStatus) bool { return !s.Ready }) {
 			why = w["Probe/"+pods[i].Name]
 		}
 		if why != "" {

@@ -86,7 +86,9 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 // and the namespace.
 func (c *Cluster) kept(ctx context.Context, o *Options) (out []entry, err error) {
 	v := o.values()
-	claims, err := listObjects[corev1.PersistentVolumeClaim](ctx, c, v.namespace, metav1.ListOptions{LabelSelector: labelComponent + "=" + storeComponent})
+	claims, err := listObjects[corev1.PersistentVolumeClaim](ctx, c, v.namespace, metav1.ListOptions{
+		LabelSelector: labelComponent + "=" + storeComponent,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +119,9 @@ func (c *Cluster) delete(ctx context.Context, e entry, report func(Step)) error 
 	case err != nil:
 		return c.explain(e, err)
 	}
-	if err := c.watch(ctx, e, func(object *unstructured.Unstructured) (bool, error) { return object == nil, nil }); err != nil {
+	if err := c.watch(ctx, e, func(object *unstructured.Unstructured) (bool, error) {
+		return object == nil, nil
+	}); err != nil {
 		return err
 	}
 	report(Step{Object: e.String(), Did: Deleted})

@@ -41,7 +41,9 @@ func (c *Cluster) detectServiceCIDRs(ctx context.Context, o *Options) error {
 	return nil
 }
 
-var validRange = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`range of valid IPs is ([0-9a-f.:]+/[0-9]+)`) })
+var validRange = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`range of valid IPs is ([0-9a-f.:]+/[0-9]+)`)
+})
 
 // askAllocator finds the Service CIDRs of a managed cluster before Kubernetes
 // 1.33, which no object holds. The API server names them when it rejects a
@@ -56,7 +58,8 @@ func (c *Cluster) askAllocator(ctx context.Context) (cidrs []netip.Prefix) {
 			_, err = c.of(e).Create(ctx, e.Unstructured, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		}
 		if match := validRange().FindStringSubmatch(fmt.Sprint(err)); match != nil {
-			if cidr, err := netip.ParsePrefix(match[1]); err == nil && cidr.Addr().Is4() == netip.MustParseAddr(outside).Is4() {
+			if cidr, err := netip.ParsePrefix(match[1]); err == nil &&
+				cidr.Addr().Is4() == netip.MustParseAddr(outside).Is4() {
 				cidrs = append(cidrs, cidr)
 			}
 		}

@@ -19,8 +19,14 @@ func (v values) storeService() *corev1.Service {
 		Spec: corev1.ServiceSpec{
 			ClusterIP: corev1.ClusterIPNone, Selector: selector(storeComponent), PublishNotReadyAddresses: true,
 			Ports: []corev1.ServicePort{
-				{Name: "client", Port: int32(v.ports.EtcdClient), TargetPort: intstr.FromInt32(int32(v.ports.EtcdClient)), Protocol: corev1.ProtocolTCP},
-				{Name: "peer", Port: int32(v.ports.EtcdPeer), TargetPort: intstr.FromInt32(int32(v.ports.EtcdPeer)), Protocol: corev1.ProtocolTCP},
+				{
+					Name: "client", Port: int32(v.ports.EtcdClient),
+					TargetPort: intstr.FromInt32(int32(v.ports.EtcdClient)), Protocol: corev1.ProtocolTCP,
+				},
+				{
+					Name: "peer", Port: int32(v.ports.EtcdPeer), TargetPort: intstr.FromInt32(int32(v.ports.EtcdPeer)),
+					Protocol: corev1.ProtocolTCP,
+				},
 			},
 		},
 	}
@@ -39,17 +45,28 @@ func (v values) budget(name, component string) runtime.Object {
 	for key, value := range selector(component) {
 		members[key] = value
 	}
-	budget.Object["spec"] = map[string]any{"maxUnavailable": int64(1), "selector": map[string]any{"matchLabels": members}}
+	budget.Object["spec"] = map[string]any{
+		"maxUnavailable": int64(1), "selector": map[string]any{"matchLabels": members},
+	}
 	return budget.Unstructured
 }
 
 // storeTolerations lists the taints that etcd members tolerate.
 var storeTolerations = []corev1.Toleration{
 	{Key: corev1.TaintNodeNotReady, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule},
-	{Key: corev1.TaintNodeNetworkUnavailable, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule},
+	{
+		Key: corev1.TaintNodeNetworkUnavailable, Operator: corev1.TolerationOpExists,
+		Effect: corev1.TaintEffectNoSchedule,
+	},
 	// The cloud controller that removes this taint may need the pod network.
-	{Key: "node.cloudprovider.kubernetes.io/uninitialized", Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule},
-	{Key: "node-role.kubernetes.io/control-plane", Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule},
+	{
+		Key: "node.cloudprovider.kubernetes.io/uninitialized", Operator: corev1.TolerationOpExists,
+		Effect: corev1.TaintEffectNoSchedule,
+	},
+	{
+		Key: "node-role.kubernetes.io/control-plane", Operator: corev1.TolerationOpExists,
+		Effect: corev1.TaintEffectNoSchedule,
+	},
 }
 
 // store returns the StatefulSet of Causeway's etcd. It uses the host network,
@@ -72,7 +89,11 @@ func (v values) store() *appsv1.StatefulSet {
 		mayWrite.SELinuxOptions = &corev1.SELinuxOptions{Type: "spc_t"}
 	}
 	probe := func(path string) corev1.ProbeHandler {
-		return corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Host: "127.0.0.1", Port: intstr.FromInt32(int32(v.ports.EtcdHealth)), Path: path}}
+		return corev1.ProbeHandler{
+			HTTPGet: &corev1.HTTPGetAction{
+				Host: "127.0.0.1", Port: intstr.FromInt32(int32(v.ports.EtcdHealth)), Path: path,
+			},
+		}
 	}
 	mode := int32(0o400)
 	set := &appsv1.StatefulSet{
@@ -88,44 +109,66 @@ func (v values) store() *appsv1.StatefulSet {
 				TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "PersistentVolumeClaim"},
 				ObjectMeta: metav1.ObjectMeta{Name: "data", Labels: labels(storeComponent)},
 				Spec: corev1.PersistentVolumeClaimSpec{
-					AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, StorageClassName: class, VolumeMode: new(corev1.PersistentVolumeFilesystem),
-					Resources: corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(v.storageSize)}},
+					AccessModes:      []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
+					StorageClassName: class, VolumeMode: new(corev1.PersistentVolumeFilesystem),
+					Resources: corev1.VolumeResourceRequirements{
+						Requests: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(v.storageSize)},
+					},
 				},
 			}},
 			Template: corev1.PodTemplateSpec{
 				ObjectMeta: metav1.ObjectMeta{Labels: labels(storeComponent)},
 				Spec: corev1.PodSpec{
-					ServiceAccountName: StoreName, HostNetwork: true, DNSPolicy: corev1.DNSDefault, PriorityClassName: clusterCritical,
+					ServiceAccountName: StoreName, HostNetwork: true, DNSPolicy: corev1.DNSDefault,
+					PriorityClassName:  clusterCritical,
 					EnableServiceLinks: &no,
 					// A node is not ready without a network, which needs the
 					// agents, which need etcd.
 					Tolerations: storeTolerations, NodeSelector: map[string]string{corev1.LabelOSStable: "linux"},
 					Affinity: &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{{
-						LabelSelector: &metav1.LabelSelector{MatchLabels: selector(storeComponent)}, TopologyKey: corev1.LabelHostname,
+						LabelSelector: &metav1.LabelSelector{MatchLabels: selector(storeComponent)},
+						TopologyKey:   corev1.LabelHostname,
 					}}}},
 					Containers: []corev1.Container{{
 						Name: "etcd", Image: v.image, Command: []string{Program},
 						Args: append([]string{
-							"kvstore", "--name=$(POD_NAME)", "--data-dir=" + storeDataDir + "/data", "--cluster=" + v.clusterName, "--pki=" + pkiDir,
+							"kvstore", "--name=$(POD_NAME)", "--data-dir=" + storeDataDir + "/data",
+							"--cluster=" + v.clusterName, "--pki=" + pkiDir,
 							// The certificate covers these names and addresses. Members and
 							// local agents use the names, and other clusters the addresses.
-							"--listen-client=$(POD_IP):" + strconv.Itoa(int(v.ports.EtcdClient)), "--advertise-client=" + host + ":" + strconv.Itoa(int(v.ports.EtcdClient)),
-							"--listen-peer=$(POD_IP):" + strconv.Itoa(int(v.ports.EtcdPeer)), "--listen-health=127.0.0.1:" + strconv.Itoa(int(v.ports.EtcdHealth)),
+							"--listen-client=$(POD_IP):" + strconv.Itoa(int(v.ports.EtcdClient)),
+							"--advertise-client=" + host + ":" + strconv.Itoa(int(v.ports.EtcdClient)),
+							"--listen-peer=$(POD_IP):" + strconv.Itoa(int(v.ports.EtcdPeer)),
+							"--listen-health=127.0.0.1:" + strconv.Itoa(int(v.ports.EtcdHealth)),
 							"--initial-cluster=" + v.initialCluster, "--initial-cluster-token=" + v.storeToken,
 							"--resolve-pods-of=" + StoreName + "." + v.namespace,
 						}, v.credentials.storeArgs()...),
-						Env: append(v.apiEnv(), fieldEnv("POD_NAME", "metadata.name"), fieldEnv("POD_IP", "status.podIP")),
+						Env: append(v.apiEnv(), fieldEnv("POD_NAME", "metadata.name"),
+							fieldEnv("POD_IP", "status.podIP")),
 						Ports: []corev1.ContainerPort{
-							{Name: "client", ContainerPort: int32(v.ports.EtcdClient), HostPort: int32(v.ports.EtcdClient), Protocol: corev1.ProtocolTCP},
-							{Name: "peer", ContainerPort: int32(v.ports.EtcdPeer), HostPort: int32(v.ports.EtcdPeer), Protocol: corev1.ProtocolTCP},
+							{
+								Name: "client", ContainerPort: int32(v.ports.EtcdClient),
+								HostPort: int32(v.ports.EtcdClient), Protocol: corev1.ProtocolTCP,
+							},
+							{
+								Name: "peer", ContainerPort: int32(v.ports.EtcdPeer),
+								HostPort: int32(v.ports.EtcdPeer), Protocol: corev1.ProtocolTCP,
+							},
 						},
 						// A member that waits for the others is alive but not ready.
 						// The startup probe gives it time for that.
-						StartupProbe:   &corev1.Probe{ProbeHandler: probe("/livez"), PeriodSeconds: 5, FailureThreshold: 120},
-						LivenessProbe:  &corev1.Probe{ProbeHandler: probe("/livez"), PeriodSeconds: 10, FailureThreshold: 6, TimeoutSeconds: 5},
-						ReadinessProbe: &corev1.Probe{ProbeHandler: probe("/readyz"), PeriodSeconds: 5, FailureThreshold: 3, TimeoutSeconds: 5},
+						StartupProbe: &corev1.Probe{
+							ProbeHandler: probe("/livez"), PeriodSeconds: 5, FailureThreshold: 120,
+						},
+						LivenessProbe: &corev1.Probe{
+							ProbeHandler: probe("/livez"), PeriodSeconds: 10, FailureThreshold: 6, TimeoutSeconds: 5,
+						},
+						ReadinessProbe: &corev1.Probe{
+							ProbeHandler: probe("/readyz"), PeriodSeconds: 5, FailureThreshold: 3, TimeoutSeconds: 5,
+						},
 						Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{
-							corev1.ResourceCPU: resource.MustParse("100m"), corev1.ResourceMemory: resource.MustParse("128Mi"),
+							corev1.ResourceCPU:    resource.MustParse("100m"),
+							corev1.ResourceMemory: resource.MustParse("128Mi"),
 						}},
 						SecurityContext:          &mayWrite,
 						TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
@@ -139,8 +182,18 @@ func (v values) store() *appsv1.StatefulSet {
 					Volumes: []corev1.Volume{
 						// The member's certificate is issued at each start, and its
 						// key never reaches a disk.
-						{Name: "pki", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}}},
-						{Name: "authority", VolumeSource: corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: AuthorityName, DefaultMode: &mode}}},
+						{
+							Name: "pki",
+							VolumeSource: corev1.VolumeSource{
+								EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory},
+							},
+						},
+						{
+							Name: "authority",
+							VolumeSource: corev1.VolumeSource{
+								Secret: &corev1.SecretVolumeSource{SecretName: AuthorityName, DefaultMode: &mode},
+							},
+						},
 					},
 				},
 			},
@@ -156,9 +209,15 @@ func (v values) apiEnv() []corev1.EnvVar {
 	if v.apiHost == "" {
 		return nil
 	}
-	return []corev1.EnvVar{{Name: "KUBERNETES_SERVICE_HOST", Value: v.apiHost}, {Name: "KUBERNETES_SERVICE_PORT", Value: v.apiPort}}
+	return []corev1.EnvVar{
+		{Name: "KUBERNETES_SERVICE_HOST", Value: v.apiHost}, {Name: "KUBERNETES_SERVICE_PORT", Value: v.apiPort},
+	}
 }
 
 func fieldEnv(name, path string) corev1.EnvVar {
-	return corev1.EnvVar{Name: name, ValueFrom: &corev1.EnvVarSource{FieldRef: &corev1.ObjectFieldSelector{APIVersion: "v1", FieldPath: path}}}
+	return corev1.EnvVar{
+		Name: name, ValueFrom: &corev1.EnvVarSource{
+			FieldRef: &corev1.ObjectFieldSelector{APIVersion: "v1", FieldPath: path},
+		},
+	}
 }

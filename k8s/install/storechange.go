@@ -24,13 +24,15 @@ func (o *Options) movedMember(wanted *Options) (int, error) {
 		return -1, nil
 	}
 	refuse := func(why string) (int, error) {
-		return -1, fmt.Errorf("--etcd-nodes: cannot change the installed value %q to %q: %s", strings.Join(o.StoreNodes, ","), strings.Join(wanted.StoreNodes, ","), why)
+		return -1, fmt.Errorf("--etcd-nodes: cannot change the installed value %q to %q: %s",
+			strings.Join(o.StoreNodes, ","), strings.Join(wanted.StoreNodes, ","), why)
 	}
 	if len(o.StoreNodes) < 2 {
 		return refuse("the data cannot be moved; uninstall with --purge first, which disconnects all other clusters")
 	}
 	for i := range min(len(o.StoreNodes), len(wanted.StoreNodes)) {
-		if slices.Equal(o.StoreNodes[:i], wanted.StoreNodes[:i]) && slices.Equal(o.StoreNodes[i+1:], wanted.StoreNodes[i+1:]) {
+		if slices.Equal(o.StoreNodes[:i], wanted.StoreNodes[:i]) &&
+			slices.Equal(o.StoreNodes[i+1:], wanted.StoreNodes[i+1:]) {
 			return i, nil
 		}
 	}
@@ -55,7 +57,9 @@ func (c *Cluster) checkStoreChange(ctx context.Context, has, o Options) error {
 			return err
 		}
 	}
-	pods, err := listObjects[corev1.Pod](ctx, c, o.Namespace, metav1.ListOptions{LabelSelector: labelComponent + "=" + storeComponent})
+	pods, err := listObjects[corev1.Pod](ctx, c, o.Namespace, metav1.ListOptions{
+		LabelSelector: labelComponent + "=" + storeComponent,
+	})
 	if err != nil {
 		return fmt.Errorf("the API server %s: list the etcd Pods: %w", c.host, err)
 	}
@@ -81,7 +85,8 @@ func keepsMajority(has, o Options, moved int, pods []corev1.Pod) error {
 		return fmt.Errorf("without %s etcd has no quorum to copy the moved member's data from: restore the other members first", strings.Join(away, " and "))
 	case restarts && len(away) > 0 && left == majority:
 		return fmt.Errorf("etcd would lose quorum while its members are replaced, because it is running without %s: restore that first, "+
-			"or move it with --etcd-nodes and change nothing else; --check=false proceeds anyway", strings.Join(away, " and "))
+			"or move it with --etcd-nodes and change nothing else; --check=false proceeds anyway",
+			strings.Join(away, " and "))
 	}
 	return nil
 }
@@ -101,7 +106,9 @@ const vacateTimeout = 2 * time.Minute
 func (c *Cluster) vacate(ctx context.Context, namespace string, volume entry, report func(Step)) error {
 	ctx, cancel := context.WithTimeout(ctx, vacateTimeout)
 	defer cancel()
-	for _, object := range [][2]string{{"PersistentVolumeClaim", "data-" + volume.GetName()}, {"Pod", volume.GetName()}} {
+	for _, object := range [][2]string{
+		{"PersistentVolumeClaim", "data-" + volume.GetName()}, {"Pod", volume.GetName()},
+	} {
 		e := ofKind("v1", object[0])
 		e.SetNamespace(namespace)
 		e.SetName(object[1])

@@ -30,13 +30,21 @@ func (v values) storeVolume(i, node string) *corev1.PersistentVolume {
 	return &corev1.PersistentVolume{
 		ObjectMeta: meta,
 		Spec: corev1.PersistentVolumeSpec{
-			Capacity:    corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(v.storageSize)},
-			AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, PersistentVolumeReclaimPolicy: corev1.PersistentVolumeReclaimRetain,
-			PersistentVolumeSource: corev1.PersistentVolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: v.storeDir(), Type: &kind}},
+			Capacity:                      corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(v.storageSize)},
+			AccessModes:                   []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
+			PersistentVolumeReclaimPolicy: corev1.PersistentVolumeReclaimRetain,
+			PersistentVolumeSource: corev1.PersistentVolumeSource{
+				HostPath: &corev1.HostPathVolumeSource{Path: v.storeDir(), Type: &kind},
+			},
 			// Bind the volume and its claim exclusively to each other.
-			ClaimRef: &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: v.namespace, Name: "data-" + StoreName + "-" + i},
+			ClaimRef: &corev1.ObjectReference{
+				APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: v.namespace,
+				Name: "data-" + StoreName + "-" + i,
+			},
 			NodeAffinity: &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
-				MatchExpressions: []corev1.NodeSelectorRequirement{{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{node}}},
+				MatchExpressions: []corev1.NodeSelectorRequirement{
+					{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{node}},
+				},
 			}}}},
 		},
 	}
@@ -111,7 +119,10 @@ func takesMember(n *corev1.Node) bool {
 	return !slices.ContainsFunc(n.Spec.Taints, func(taint corev1.Taint) bool {
 		passes := taint.Effect == corev1.TaintEffectPreferNoSchedule ||
 			taint.Key == corev1.TaintNodeNotReady // even with NoExecute, which pods tolerate for some minutes
-		return !passes && !slices.ContainsFunc(storeTolerations, func(t corev1.Toleration) bool { return t.Key == taint.Key && t.Effect == taint.Effect })
+		return !passes &&
+			!slices.ContainsFunc(storeTolerations, func(t corev1.Toleration) bool {
+				return t.Key == taint.Key && t.Effect == taint.Effect
+			})
 	})
 }
 

@@ -26,7 +26,8 @@ func (v values) tlsInspectionObjects() []runtime.Object {
 		v.controllerClusterRole(inspectionRoleName, []rbacv1.PolicyRule{
 			// To find the policies that select a pod on a node.
 			rule("cilium.io", policies, "list", "watch"),
-			named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"), policies[0]+".cilium.io", policies[1]+".cilium.io"),
+			named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"),
+				policies[0]+".cilium.io", policies[1]+".cilium.io"),
 			rule("", []string{"namespaces"}, "list", "watch"),
 			rule("", []string{"pods"}, "list"),
 			// The objects that those policies refer to.
@@ -36,7 +37,8 @@ func (v values) tlsInspectionObjects() []runtime.Object {
 			named(rule("", []string{"configmaps"}, "create", "patch"), inspection.BundleName),
 		}),
 		v.controllerClusterRoleBinding(inspectionRoleName),
-	}, v.grant(inspectionRoleName, ControllerName, named(rule("", []string{"secrets"}, "patch"), inspection.RootName))...)
+	}, v.grant(inspectionRoleName, ControllerName,
+		named(rule("", []string{"secrets"}, "patch"), inspection.RootName))...)
 }
 
 func (o *Options) tlsInspectionArgs() []string {

@@ -47,13 +47,16 @@ type Transit struct {
 const hostPortPattern = `([A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\]):` + portPattern
 
 func (t Transit) check() error {
-	if !slices.Contains([]corev1.ServiceType{"", corev1.ServiceTypeLoadBalancer, corev1.ServiceTypeNodePort}, t.Service) {
+	if !slices.Contains([]corev1.ServiceType{
+		"", corev1.ServiceTypeLoadBalancer, corev1.ServiceTypeNodePort,
+	}, t.Service) {
 		return fmt.Errorf("--transit %q: want loadbalancer, nodeport or off", t.Service)
 	}
 	if t.Service == "" && (t.ServicePort != 0 || t.TCPOnly || len(t.Annotations) > 0) {
 		return errors.New("--transit-service-port, --transit-tcp-only and --transit-annotation require --transit")
 	}
-	if problems := apivalidation.ValidateAnnotations(t.Annotations, field.NewPath("--transit-annotation")); len(problems) > 0 {
+	if problems := apivalidation.ValidateAnnotations(t.Annotations,
+		field.NewPath("--transit-annotation")); len(problems) > 0 {
 		return problems[0]
 	}
 	shape := regexp.MustCompile("^" + hostPortPattern + "$")
@@ -76,13 +79,17 @@ func (o *Options) transitObjects() []runtime.Object {
 // transitObjects has a Service without a selector. The controller writes its
 // endpoints, which stay while an agent restarts, as the relay does.
 func (v values) transitObjects(t Transit) []runtime.Object {
-	service := &corev1.Service{ObjectMeta: v.meta(k8s.TransitService, transitComponent), Spec: corev1.ServiceSpec{Type: t.Service}}
+	service := &corev1.Service{
+		ObjectMeta: v.meta(k8s.TransitService, transitComponent), Spec: corev1.ServiceSpec{Type: t.Service},
+	}
 	service.Annotations = t.Annotations
 	// A load balancer then checks which nodes to use. A node port must work on all.
 	if t.Service != corev1.ServiceTypeNodePort {
 		service.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 	}
-	port := corev1.ServicePort{Port: int32(cmp.Or(t.ServicePort, v.ports.Transit)), TargetPort: intstr.FromInt32(int32(v.ports.Transit))}
+	port := corev1.ServicePort{
+		Port: int32(cmp.Or(t.ServicePort, v.ports.Transit)), TargetPort: intstr.FromInt32(int32(v.ports.Transit)),
+	}
 	port.Name, port.Protocol = "tcp", corev1.ProtocolTCP
 	service.Spec.Ports = []corev1.ServicePort{port}
 	if !t.TCPOnly {
@@ -96,7 +103,9 @@ func (v values) transitObjects(t Transit) []runtime.Object {
 		&rbacv1.RoleBinding{
 			ObjectMeta: v.meta(k8s.TransitService, transitComponent),
 			RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: k8s.TransitService},
-			Subjects:   []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Name: ControllerName, Namespace: v.namespace}},
+			Subjects: []rbacv1.Subject{
+				{Kind: rbacv1.ServiceAccountKind, Name: ControllerName, Namespace: v.namespace},
+			},
 		},
 		service,
 	}
@@ -122,7 +131,8 @@ const transitPortStandIn = 54399
 
 func (v values) transitPart() chartPart {
 	return chartPart{"(.Values.transit).service", v.transitObjects(Transit{
-		Service: "x-transitService-x", ServicePort: transitPortStandIn, Annotations: map[string]string{"x-transitAnnotations-x": ""},
+		Service: "x-transitService-x", ServicePort: transitPortStandIn,
+		Annotations: map[string]string{"x-transitAnnotations-x": ""},
 	})}
 }
 
@@ -135,7 +145,8 @@ func transitReplacements() []replacement {
 			"${1}{{- if eq .Values.transit.service \"LoadBalancer\" }}\n${0}\n${1}{{- end }}"},
 		{regexp.MustCompile(fmt.Sprintf(`(?m)^( *)- name: udp\n *port: %d\n.*\n.*$`, transitPortStandIn)),
 			"${1}{{- if not .Values.transit.tcpOnly }}\n${0}\n${1}{{- end }}"},
-		action(strconv.Itoa(transitPortStandIn), valueAt("transit.servicePort")+" | int | default "+portAt("ports.transit", transit.DefaultPort)),
+		action(strconv.Itoa(transitPortStandIn),
+			valueAt("transit.servicePort")+" | int | default "+portAt("ports.transit", transit.DefaultPort)),
 		whole("x-transitService-x", ".Values.transit.service"),
 	}
 }

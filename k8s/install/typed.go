@@ -84,7 +84,9 @@ func getObject[T any, P typed[T]](ctx context.Context, c *Cluster, namespace, na
 }
 
 // listObjects returns the objects of a namespace, or of all.
-func listObjects[T any, P typed[T]](ctx context.Context, c *Cluster, namespace string, o metav1.ListOptions) (all []T, err error) {
+func listObjects[T any, P typed[T]](
+	ctx context.Context, c *Cluster, namespace string, o metav1.ListOptions,
+) (all []T, err error) {
 	e, err := asEntry(P(new(T)))
 	if err != nil {
 		return nil, err

@@ -38,7 +38,9 @@ func (c *Cluster) giveNodesBack(ctx context.Context, v values, purge bool, repor
 // nodes. It also sets v's image to one that is known to run, because the
 // configured one may not exist.
 func (c *Cluster) nodesToGiveBack(ctx context.Context, v *values, report func(Step)) (bool, error) {
-	pods, err := listObjects[corev1.Pod](ctx, c, v.namespace, metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: AgentLabels()})})
+	pods, err := listObjects[corev1.Pod](ctx, c, v.namespace, metav1.ListOptions{
+		LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: AgentLabels()}),
+	})
 	if err != nil {
 		return false, fmt.Errorf("the agents' pods at %s: %w", c.host, err)
 	}
@@ -83,7 +85,10 @@ func (v values) undo(purge bool) *appsv1.DaemonSet {
 			continue
 		}
 		kind := h.kind
-		volumes = append(volumes, corev1.Volume{Name: h.name, VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: h.path, Type: &kind}}})
+		volumes = append(volumes, corev1.Volume{
+			Name:         h.name,
+			VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: h.path, Type: &kind}},
+		})
 		mounts = append(mounts, corev1.VolumeMount{Name: h.name, MountPath: h.path})
 	}
 	set := &appsv1.DaemonSet{
@@ -93,11 +98,14 @@ func (v values) undo(purge bool) *appsv1.DaemonSet {
 			Template: corev1.PodTemplateSpec{
 				ObjectMeta: metav1.ObjectMeta{Labels: labels(undoComponent)},
 				Spec: corev1.PodSpec{
-					HostNetwork: true, AutomountServiceAccountToken: &no, EnableServiceLinks: &no, PriorityClassName: nodeCritical,
-					Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}}, Affinity: realNodes(),
-					NodeSelector: map[string]string{corev1.LabelOSStable: "linux"},
+					HostNetwork: true, AutomountServiceAccountToken: &no, EnableServiceLinks: &no,
+					PriorityClassName: nodeCritical,
+					Tolerations:       []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
+					Affinity:          realNodes(),
+					NodeSelector:      map[string]string{corev1.LabelOSStable: "linux"},
 					InitContainers: []corev1.Container{{
-						Name: "undo", Image: v.image, Command: command, VolumeMounts: mounts, SecurityContext: &corev1.SecurityContext{Privileged: &yes},
+						Name: "undo", Image: v.image, Command: command, VolumeMounts: mounts,
+						SecurityContext: &corev1.SecurityContext{Privileged: &yes},
 					}},
 					Containers: []corev1.Container{{
 						Name: "stay", Image: v.image, Command: atEnd, VolumeMounts: mounts,

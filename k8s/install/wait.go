@@ -85,7 +85,8 @@ func (c *Cluster) waitFor(ctx context.Context, e entry, report func(Step)) error
 		}
 		switch {
 		case ctx.Err() != nil:
-			return fmt.Errorf("%s: not ready in time (%s): see more with kubectl -n %s describe pods -l %s=%s", e, said, e.GetNamespace(), labelComponent, component)
+			return fmt.Errorf("%s: not ready in time (%s): see more with kubectl -n %s describe pods -l %s=%s",
+				e, said, e.GetNamespace(), labelComponent, component)
 		case err != nil:
 			return err
 		case done:
@@ -103,7 +104,9 @@ func (c *Cluster) waitFor(ctx context.Context, e entry, report func(Step)) error
 }
 
 // look describes the rollout progress of an object's pods, and any cause of delay.
-func (c *Cluster) look(ctx context.Context, e entry, component string, last *diagnosis) (text string, done bool, err error) {
+func (c *Cluster) look(
+	ctx context.Context, e entry, component string, last *diagnosis,
+) (text string, done bool, err error) {
 	object, err := c.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return "", false, fmt.Errorf("%s was deleted while waiting for its pods", e)
@@ -132,7 +135,9 @@ func (c *Cluster) look(ctx context.Context, e entry, component string, last *dia
 
 // diagnose lists an object's pods and their Events.
 func (c *Cluster) diagnose(ctx context.Context, e entry, component string) (diagnosis, error) {
-	pods, err := listObjects[corev1.Pod](ctx, c, e.GetNamespace(), metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: selector(component)})})
+	pods, err := listObjects[corev1.Pod](ctx, c, e.GetNamespace(), metav1.ListOptions{
+		LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: selector(component)}),
+	})
 	if err != nil {
 		return diagnosis{}, fmt.Errorf("the pods of %s at %s: %w", e, c.host, err)
 	}
@@ -189,7 +194,9 @@ func progress(object *unstructured.Unstructured) (text string, done bool, err er
 // watch calls seen with an object's current state and with every change, until
 // seen returns done or an error, or ctx ends. It passes nil if the object does
 // not exist.
-func (c *Cluster) watch(ctx context.Context, e entry, seen func(*unstructured.Unstructured) (done bool, err error)) error {
+func (c *Cluster) watch(
+	ctx context.Context, e entry, seen func(*unstructured.Unstructured) (done bool, err error),
+) error {
 	only := metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("metadata.name", e.GetName()).String()}
 	for {
 		list, err := c.of(e).List(ctx, only)

@@ -93,7 +93,8 @@ workloadIdentity:
 
 // workloadIdentityArgs is [WorkloadIdentity.controllerArgs] as a template.
 const workloadIdentityArgs = `{{ if ` + workloadIdentityEnabled + ` }}` +
-	`{{ if eq .Values.mode "` + ModeChained + `" }}{{ fail "workloadIdentity is not supported in chained mode" }}{{ end }}` +
+	`{{ if eq .Values.mode "` + ModeChained +
+	`" }}{{ fail "workloadIdentity is not supported in chained mode" }}{{ end }}` +
 	` --trust-domain={{ nospace .Values.clusterName }}.` + meshName +
 	`{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}` +
 	`{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}`

@@ -32,7 +32,8 @@ func (o *Options) Workloads() map[string]*Workload {
 // workloadOf maps the component label of a pod to a key of [Options.Workloads].
 var workloadOf = map[string]string{
 	agentComponent: "agent", undoComponent: "agent", storeComponent: "etcd",
-	controllerComponent: "controller", setupComponent: "controller", cleanupComponent: "controller", dnsComponent: "controller",
+	controllerComponent: "controller", setupComponent: "controller", cleanupComponent: "controller",
+	dnsComponent: "controller",
 }
 
 // customize applies the user's settings to a component's pod. The chart does
@@ -99,7 +100,8 @@ func (w *Workload) check() error {
 	for _, list := range []corev1.ResourceList{w.Resources.Requests, w.Resources.Limits} {
 		for name, amount := range list {
 			if !slices.Contains(resourceNames, name) || amount.Sign() < 0 {
-				return fmt.Errorf("resources %s=%s: want a positive amount of cpu, memory or ephemeral-storage", name, &amount)
+				return fmt.Errorf("resources %s=%s: want a positive amount of cpu, memory or ephemeral-storage",
+					name, &amount)
 			}
 		}
 	}
@@ -125,7 +127,9 @@ func (w *Workload) check() error {
 
 var (
 	resourceNames = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage}
-	taintEffects  = []corev1.TaintEffect{"", corev1.TaintEffectNoSchedule, corev1.TaintEffectPreferNoSchedule, corev1.TaintEffectNoExecute}
+	taintEffects  = []corev1.TaintEffect{
+		"", corev1.TaintEffectNoSchedule, corev1.TaintEffectPreferNoSchedule, corev1.TaintEffectNoExecute,
+	}
 )
 
 func checkLabels(flag string, labels map[string]string) error {
@@ -164,7 +168,9 @@ func (w *Workload) SetTolerations(taints []string) {
 	for _, taint := range taints {
 		pair, effect, _ := strings.Cut(taint, ":")
 		key, value, hasValue := strings.Cut(pair, "=")
-		t := corev1.Toleration{Key: key, Operator: corev1.TolerationOpExists, Value: value, Effect: corev1.TaintEffect(effect)}
+		t := corev1.Toleration{
+			Key: key, Operator: corev1.TolerationOpExists, Value: value, Effect: corev1.TaintEffect(effect),
+		}
 		if hasValue || key == "" {
 			t.Operator = corev1.TolerationOpEqual
 		} else if key == "*" {

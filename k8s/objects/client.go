@@ -109,7 +109,9 @@ func (c *Client) Run(ctx context.Context) {
 		tasks.Go(func() { watch.Run(ctx, k, r) })
 	}
 	if c.cfg.Gateway {
-		tasks.Go(func() { crdwatch.Follow(ctx, c.core(), "gatewayclasses."+gatewayv1.GroupName, c.noteBundle, func() {}) })
+		tasks.Go(func() {
+			crdwatch.Follow(ctx, c.core(), "gatewayclasses."+gatewayv1.GroupName, c.noteBundle, func() {})
+		})
 	}
 	tasks.Wait()
 }
@@ -187,7 +189,8 @@ func (r *resource) noteList(err error) {
 	switch log := r.c.cfg.Log; {
 	case apierrors.IsNotFound(err) && !r.absent:
 		r.absent = true
-		log.Warn("a CRD is not installed or serves no supported version; waiting for it", "crd", r.resource+"."+r.group, "versions", r.versions)
+		log.Warn("a CRD is not installed or serves no supported version; waiting for it",
+			"crd", r.resource+"."+r.group, "versions", r.versions)
 	case err == nil && r.absent:
 		r.absent = false
 		log.Info("a CRD is now served", "crd", r.resource+"."+r.group, "version", r.versions[r.served.Load()])

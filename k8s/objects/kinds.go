@@ -67,7 +67,10 @@ func kinds(gateway bool) []kind {
 		{&corev1.ConfigMap{}, &corev1.ConfigMapList{}, "configmaps", "", v1(), ""},
 		{&corev1.Namespace{}, &corev1.NamespaceList{}, "namespaces", "", v1(), ""},
 		{&networkingv1.Ingress{}, &networkingv1.IngressList{}, "ingresses", networkingv1.GroupName, v1(), ""},
-		{&networkingv1.IngressClass{}, &networkingv1.IngressClassList{}, "ingressclasses", networkingv1.GroupName, v1(), ""},
+		{
+			&networkingv1.IngressClass{}, &networkingv1.IngressClassList{}, "ingressclasses",
+			networkingv1.GroupName, v1(), "",
+		},
 		{&gatewayv1.GatewayClass{}, &gatewayv1.GatewayClassList{}, "gatewayclasses", group, v1("v1beta1"), ""},
 		{&gatewayv1.Gateway{}, &gatewayv1.GatewayList{}, "gateways", group, v1("v1beta1"), ""},
 		{&gatewayv1.ListenerSet{}, &gatewayv1.ListenerSetList{}, "listenersets", group, v1(), ""},
@@ -76,9 +79,18 @@ func kinds(gateway bool) []kind {
 		{&gatewayv1.TLSRoute{}, &gatewayv1.TLSRouteList{}, "tlsroutes", group, v1("v1alpha3", "v1alpha2"), ""},
 		{&gatewayv1.TCPRoute{}, &gatewayv1.TCPRouteList{}, "tcproutes", group, v1("v1alpha2"), ""},
 		{&gatewayv1.UDPRoute{}, &gatewayv1.UDPRouteList{}, "udproutes", group, v1("v1alpha2"), ""},
-		{&gatewayv1.BackendTLSPolicy{}, &gatewayv1.BackendTLSPolicyList{}, "backendtlspolicies", group, v1("v1alpha3"), ""},
-		{&gatewayv1.ReferenceGrant{}, &gatewayv1.ReferenceGrantList{}, "referencegrants", group, v1("v1beta1", "v1alpha2"), ""},
-		{&mcs.ServiceImport{}, &mcs.ServiceImportList{}, "serviceimports", mcs.GroupName, []string{"v1beta1", "v1alpha1"}, ""},
+		{
+			&gatewayv1.BackendTLSPolicy{}, &gatewayv1.BackendTLSPolicyList{}, "backendtlspolicies",
+			group, v1("v1alpha3"), "",
+		},
+		{
+			&gatewayv1.ReferenceGrant{}, &gatewayv1.ReferenceGrantList{}, "referencegrants", group,
+			v1("v1beta1", "v1alpha2"), "",
+		},
+		{
+			&mcs.ServiceImport{}, &mcs.ServiceImportList{}, "serviceimports", mcs.GroupName,
+			[]string{"v1beta1", "v1alpha1"}, "",
+		},
 	}...)
 }
 
@@ -98,10 +110,14 @@ func newScheme(all []kind) *runtime.Scheme {
 func strip(o Object) {
 	o.SetManagedFields(nil)
 	delete(o.GetAnnotations(), corev1.LastAppliedConfigAnnotation)
-	meta := metav1.ObjectMeta{Namespace: o.GetNamespace(), Name: o.GetName(), UID: o.GetUID(), CreationTimestamp: o.GetCreationTimestamp()}
+	meta := metav1.ObjectMeta{
+		Namespace: o.GetNamespace(), Name: o.GetName(), UID: o.GetUID(), CreationTimestamp: o.GetCreationTimestamp(),
+	}
 	switch o := o.(type) {
 	case *corev1.Secret:
-		*o = corev1.Secret{ObjectMeta: meta, Type: o.Type, Data: only(o.Data, corev1.TLSCertKey, corev1.TLSPrivateKeyKey, "ca.crt")}
+		*o = corev1.Secret{
+			ObjectMeta: meta, Type: o.Type, Data: only(o.Data, corev1.TLSCertKey, corev1.TLSPrivateKeyKey, "ca.crt"),
+		}
 	case *corev1.ConfigMap:
 		*o = corev1.ConfigMap{ObjectMeta: meta, Data: only(o.Data, "ca.crt"), BinaryData: only(o.BinaryData, "ca.crt")}
 	case *corev1.Namespace:
@@ -110,7 +126,9 @@ func strip(o Object) {
 	case *corev1.Node:
 		meta.Labels, meta.DeletionTimestamp = o.Labels, o.DeletionTimestamp
 		status := corev1.NodeStatus{Addresses: o.Status.Addresses}
-		if i := slices.IndexFunc(o.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type == corev1.NodeReady }); i >= 0 {
+		if i := slices.IndexFunc(o.Status.Conditions, func(c corev1.NodeCondition) bool {
+			return c.Type == corev1.NodeReady
+		}); i >= 0 {
 			status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: o.Status.Conditions[i].Status}}
 		}
 		*o = corev1.Node{ObjectMeta: meta, Spec: corev1.NodeSpec{Unschedulable: o.Spec.Unschedulable}, Status: status}

@@ -36,7 +36,9 @@ func (c *Client) PatchStatus(ctx context.Context, o Object) error {
 
 // DeleteService deletes a Service, but not a newer one of the same name.
 func (c *Client) DeleteService(ctx context.Context, s Object) error {
-	err := send(ctx, c.core().Delete().Namespace(s.GetNamespace()).Resource("services").Name(s.GetName()).SetHeader("Content-Type", runtime.ContentTypeJSON),
+	err := send(ctx,
+		c.core().Delete().Namespace(s.GetNamespace()).Resource("services").Name(s.GetName()).
+			SetHeader("Content-Type", runtime.ContentTypeJSON),
 		metav1.NewPreconditionDeleteOptions(string(s.GetUID())))
 	if superseded(err) {
 		return nil
@@ -46,12 +48,15 @@ func (c *Client) DeleteService(ctx context.Context, s Object) error {
 
 // apply creates or updates an object by forced server-side apply.
 func (c *Client) apply(ctx context.Context, apiPath, resource string, o Object) error {
-	return send(ctx, c.core().Patch(types.ApplyPatchType).AbsPath(apiPath).Namespace(o.GetNamespace()).Resource(resource).Name(o.GetName()).
-		Param("fieldManager", FieldManager).Param("force", "true"), o)
+	return send(ctx,
+		c.core().Patch(types.ApplyPatchType).AbsPath(apiPath).Namespace(o.GetNamespace()).Resource(resource).
+			Name(o.GetName()).
+			Param("fieldManager", FieldManager).Param("force", "true"), o)
 }
 
 func (c *Client) createEvent(ctx context.Context, e *corev1.Event) error {
-	return send(ctx, c.core().Post().Namespace(e.Namespace).Resource("events").SetHeader("Content-Type", runtime.ContentTypeJSON), e)
+	return send(ctx,
+		c.core().Post().Namespace(e.Namespace).Resource("events").SetHeader("Content-Type", runtime.ContentTypeJSON), e)
 }
 
 func (c *Client) core() rest.Interface { return c.resources[routing.KindService].client() }

@@ -108,7 +108,8 @@ func (w *Writer) ownerOf(s *corev1.Service) (owner Object, orphaned bool) {
 		return nil, false
 	}
 	for _, namespace := range []string{s.Namespace, ""} {
-		if o := w.c.Get(routing.ID{Kind: ref.Kind, Namespace: namespace, Name: ref.Name}); o != nil && o.GetUID() == ref.UID {
+		if o := w.c.Get(routing.ID{Kind: ref.Kind, Namespace: namespace, Name: ref.Name}); o != nil &&
+			o.GetUID() == ref.UID {
 			return o, false
 		}
 	}
@@ -152,20 +153,25 @@ func (w *Writer) Warn(o Object, reason, message string) {
 	event := &corev1.Event{
 		ObjectMeta: metav1.ObjectMeta{Namespace: cmp.Or(id.Namespace, metav1.NamespaceDefault), Name: name},
 		InvolvedObject: corev1.ObjectReference{
-			APIVersion: r.client().APIVersion().String(), Kind: id.Kind, Namespace: id.Namespace, Name: id.Name, UID: o.GetUID(),
+			APIVersion: r.client().APIVersion().String(), Kind: id.Kind, Namespace: id.Namespace,
+			Name: id.Name, UID: o.GetUID(),
 		},
-		Type: corev1.EventTypeWarning, Reason: reason, Message: message, FirstTimestamp: now, LastTimestamp: now, Count: 1,
-		Source: corev1.EventSource{Component: "causeway"}, ReportingController: "causeway.io/controller", ReportingInstance: w.c.cfg.Instance,
+		Type: corev1.EventTypeWarning, Reason: reason, Message: message, FirstTimestamp: now,
+		LastTimestamp: now, Count: 1,
+		Source: corev1.EventSource{Component: "causeway"}, ReportingController: "causeway.io/controller",
+		ReportingInstance: w.c.cfg.Instance,
 	}
 	if w.repeated(IDOf(event), now.Time) {
 		return
 	}
 	w.events.put(IDOf(event), func(ctx context.Context) error {
 		switch err := w.c.createEvent(ctx, event); {
-		case apierrors.IsAlreadyExists(err), apierrors.IsNotFound(err), apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
+		case apierrors.IsAlreadyExists(err), apierrors.IsNotFound(err),
+			apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
 			return nil
 		case rejected(err), apierrors.IsForbidden(err):
-			w.c.cfg.Log.Warn("the API server rejected an Event", "object", id.String(), "reason", reason, "message", message, "error", err)
+			w.c.cfg.Log.Warn("the API server rejected an Event",
+				"object", id.String(), "reason", reason, "message", message, "error", err)
 			return nil
 		default:
 			return err

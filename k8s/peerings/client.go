@@ -66,17 +66,21 @@ func NewClient(cfg *rest.Config, namespace string, log *slog.Logger) (*Client, e
 		return nil, err
 	}
 	return &Client{
-		namespace: namespace, log: log, core: core, cache: cache.NewStore(cache.MetaNamespaceKeyFunc), secrets: map[string]secret{},
-		api: api.Resource(schema.FromAPIVersionAndKind(APIVersion, Kind).GroupVersion().WithResource(Resource)),
+		namespace: namespace, log: log, core: core, cache: cache.NewStore(cache.MetaNamespaceKeyFunc),
+		secrets: map[string]secret{},
+		api:     api.Resource(schema.FromAPIVersionAndKind(APIVersion, Kind).GroupVersion().WithResource(Resource)),
 	}, nil
 }
 
 // Run keeps the cache current until ctx ends.
 func (c *Client) Run(ctx context.Context) {
 	watch.Run(ctx, watch.Kind{
-		Name: Resource, Example: &unstructured.Unstructured{}, CRD: CRDName, CRDClient: c.core, EmptyIfAbsent: true, ListFirst: true,
+		Name: Resource, Example: &unstructured.Unstructured{}, CRD: CRDName, CRDClient: c.core,
+		EmptyIfAbsent: true, ListFirst: true,
 		From: &cache.ListWatch{
-			ListWithContextFunc:  func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return c.api.List(ctx, o) },
+			ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+				return c.api.List(ctx, o)
+			},
 			WatchFuncWithContext: c.api.Watch,
 		},
 	}, c.cache)
@@ -92,7 +96,8 @@ func (c *Client) Get(name string) *Peering {
 		return nil
 	}
 	p := &Peering{}
-	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(object.(*unstructured.Unstructured).Object, p); err != nil {
+	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(object.(*unstructured.Unstructured).Object,
+		p); err != nil {
 		c.log.Warn("cannot read a Peering", "name", name, "error", err)
 		return nil
 	}
@@ -150,7 +155,9 @@ func (c *Client) secret(ctx context.Context, name string) secret {
 
 // Deleted reports whether the API server confirms that there is no such Peering.
 func (c *Client) Deleted(ctx context.Context, peer string) bool {
-	list, err := c.api.List(ctx, metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("metadata.name", peer).String()})
+	list, err := c.api.List(ctx, metav1.ListOptions{
+		FieldSelector: fields.OneTermEqualSelector("metadata.name", peer).String(),
+	})
 	return err == nil && len(list.Items) == 0 || apierrors.IsNotFound(err)
 }
 
@@ -166,7 +173,8 @@ func (c *Client) SetStatus(ctx context.Context, p *Peering, status Status) error
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if _, err := c.api.Patch(ctx, p.Name, types.MergePatchType, patch, metav1.PatchOptions{}, "status"); err != nil && !apierrors.IsNotFound(err) {
+	if _, err := c.api.Patch(ctx, p.Name, types.MergePatchType, patch, metav1.PatchOptions{}, "status"); err != nil &&
+		!apierrors.IsNotFound(err) {
 		return fmt.Errorf("write the status of Peering %s: %w", p.Name, err)
 	}
 	p.Status = status

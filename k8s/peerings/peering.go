@@ -68,14 +68,18 @@ type Status struct {
 func (p *Peering) StatusFor(s peering.Standing, invalid *peering.Standing) Status {
 	status := Status{ObservedGeneration: p.Generation, Conditions: slices.Clone(p.Status.Conditions)}
 	set := func(kind string, holds bool, why peering.Standing) {
-		c := metav1.Condition{Type: kind, Status: metav1.ConditionFalse, Reason: why.Reason, Message: why.Message, ObservedGeneration: p.Generation}
+		c := metav1.Condition{
+			Type: kind, Status: metav1.ConditionFalse, Reason: why.Reason, Message: why.Message,
+			ObservedGeneration: p.Generation,
+		}
 		if holds {
 			c.Status = metav1.ConditionTrue
 		}
 		meta.SetStatusCondition(&status.Conditions, c)
 	}
 	set(Ready, s.Reason == peering.ReasonConnected, s)
-	set(Accepted, invalid == nil, *cmp.Or(invalid, &peering.Standing{Reason: Accepted, Message: "the spec and the Secret are valid"}))
+	set(Accepted, invalid == nil,
+		*cmp.Or(invalid, &peering.Standing{Reason: Accepted, Message: "the spec and the Secret are valid"}))
 	if s.PeerID != 0 {
 		status.ClusterID = new(int64(s.PeerID))
 		if s.Path != "" {

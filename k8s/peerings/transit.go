@@ -54,7 +54,9 @@ func TransitAddresses(s *corev1.Service, nodes []*corev1.Node) (all []string) {
 // nodeAddresses returns an address of each ready node that has one and can run an
 // agent, by node name.
 func nodeAddresses(nodes []*corev1.Node, kind corev1.NodeAddressType, ipv6 bool) (all []string) {
-	for _, n := range slices.SortedFunc(slices.Values(nodes), func(a, b *corev1.Node) int { return cmp.Compare(a.Name, b.Name) }) {
+	for _, n := range slices.SortedFunc(slices.Values(nodes), func(a, b *corev1.Node) int {
+		return cmp.Compare(a.Name, b.Name)
+	}) {
 		ready := slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 		})

@@ -68,12 +68,14 @@ func Open(cfg *rest.Config, o Options) (*Cluster, error) {
 // FindAgents looks for the installation. It must precede DialAgent and Deploy.
 func (c *Cluster) FindAgents(ctx context.Context) error {
 	var pods corev1.PodList
-	err := c.core.Get().Resource("pods").Param("labelSelector", labels.SelectorFromSet(install.AgentLabels()).String()).Do(ctx).Into(&pods)
+	err := c.core.Get().Resource("pods").Param("labelSelector", labels.SelectorFromSet(install.AgentLabels()).String()).
+		Do(ctx).Into(&pods)
 	if err != nil {
 		return fmt.Errorf("find the agents at %s: %w", c.rest.Host, err)
 	}
 	if c.agents = pods.Items; len(c.agents) == 0 && c.Image == "" {
-		return fmt.Errorf("%w: run clustermesh install, or specify --image if the agents do not run in pods", remote.ErrNotInstalled)
+		return fmt.Errorf("%w: run clustermesh install, or specify --image if the agents do not run in pods",
+			remote.ErrNotInstalled)
 	}
 	return nil
 }
@@ -129,7 +131,8 @@ func (c *Cluster) create(ctx context.Context, groupVersion, resource string, obj
 
 func explain(action string, err error) error {
 	if apierrors.IsForbidden(err) {
-		return fmt.Errorf("%s: %w; docs/use/connectivity.md lists what RBAC and admission policies must allow", action, err)
+		return fmt.Errorf("%s: %w; docs/use/connectivity.md lists what RBAC and admission policies must allow",
+			action, err)
 	}
 	return fmt.Errorf("%s: %w", action, err)
 }

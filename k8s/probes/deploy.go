@@ -36,7 +36,9 @@ func (c *Cluster) Deploy(ctx context.Context, plan connectivity.Plan) (d connect
 		return d, err
 	}
 	// Kubernetes creates the default ServiceAccount only some time later.
-	if err := c.create(ctx, "", "serviceaccounts", &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: accountName}}); err != nil {
+	if err := c.create(ctx, "", "serviceaccounts", &corev1.ServiceAccount{
+		ObjectMeta: metav1.ObjectMeta{Name: accountName},
+	}); err != nil {
 		return d, err
 	}
 	agent := newest(c.agents)
@@ -56,7 +58,8 @@ func (c *Cluster) Deploy(ctx context.Context, plan connectivity.Plan) (d connect
 		return d, err
 	}
 	if agent.Namespace != "" {
-		d.ClustersetDNS = c.core.Get().Namespace(agent.Namespace).Resource("services").Name(install.DNSName).Do(ctx).Error() == nil
+		d.ClustersetDNS = c.core.Get().Namespace(agent.Namespace).Resource("services").Name(install.DNSName).
+			Do(ctx).Error() == nil
 	}
 	for i := range d.Pods {
 		if err := c.awaitPod(ctx, &d.Pods[i]); err != nil {
@@ -94,7 +97,9 @@ func imageOf(agent corev1.Pod) string {
 
 // copyPullSecrets copies an agent's pull secrets, because a pod can use only
 // those of its own namespace. Like the kubelet, it ignores missing ones.
-func (c *Cluster) copyPullSecrets(ctx context.Context, agent corev1.Pod) (copied []corev1.LocalObjectReference, err error) {
+func (c *Cluster) copyPullSecrets(
+	ctx context.Context, agent corev1.Pod,
+) (copied []corev1.LocalObjectReference, err error) {
 	for _, ref := range agent.Spec.ImagePullSecrets {
 		if ref.Name == "" || slices.Contains(copied, ref) {
 			continue
@@ -108,7 +113,9 @@ func (c *Cluster) copyPullSecrets(ctx context.Context, agent corev1.Pod) (copied
 			continue
 		}
 		// A tool that replicates pull secrets may have been faster.
-		err = c.create(ctx, "", "secrets", &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: s.Name}, Type: s.Type, Data: s.Data})
+		err = c.create(ctx, "", "secrets", &corev1.Secret{
+			ObjectMeta: metav1.ObjectMeta{Name: s.Name}, Type: s.Type, Data: s.Data,
+		})
 		if err != nil && !apierrors.IsAlreadyExists(err) {
 			return nil, err
 		}
@@ -154,7 +161,8 @@ func (c *Cluster) awaitPod(ctx context.Context, p *connectivity.Pod) error {
 	state := "not created"
 	err := poll(ctx, func() (bool, error) {
 		pod = corev1.Pod{}
-		if err := c.core.Get().Namespace(c.plan.Namespace).Resource("pods").Name(p.Name).Do(ctx).Into(&pod); err != nil {
+		if err := c.core.Get().Namespace(c.plan.Namespace).Resource("pods").Name(p.Name).Do(ctx).
+			Into(&pod); err != nil {
 			if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
 				return false, err
 			}
@@ -184,13 +192,17 @@ func podState(pod corev1.Pod) (state string, hopeless bool) {
 	for _, s := range pod.Status.ContainerStatuses {
 		switch ended, waiting := s.State.Terminated, s.State.Waiting; {
 		case ended != nil && strings.Contains(ended.Message, "unknown command"):
-			return "the image " + s.Image + " is too old for this test: run clustermesh upgrade, or specify a newer --image", true
+			return "the image " + s.Image +
+				" is too old for this test: run clustermesh upgrade, or specify a newer --image", true
 		case ended != nil:
-			return fmt.Sprintf("exited with code %d: %s", ended.ExitCode, cmp.Or(strings.TrimSpace(ended.Message), ended.Reason)), true
-		case waiting != nil && slices.Contains([]string{"ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull"}, waiting.Reason):
+			return fmt.Sprintf("exited with code %d: %s",
+				ended.ExitCode, cmp.Or(strings.TrimSpace(ended.Message), ended.Reason)), true
+		case waiting != nil &&
+			slices.Contains([]string{"ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull"}, waiting.Reason):
 			return waiting.Message + ": check --image and the agents' image pull secrets", true
 		case waiting != nil:
-			return cmp.Or(waiting.Message, waiting.Reason) + " on " + pod.Spec.NodeName + "; repeat with --keep and read the pod's Events", false
+			return cmp.Or(waiting.Message, waiting.Reason) + " on " + pod.Spec.NodeName +
+				"; repeat with --keep and read the pod's Events", false
 		}
 	}
 	if pod.Status.Phase == corev1.PodFailed {

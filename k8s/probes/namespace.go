@@ -85,9 +85,11 @@ func (c *Cluster) heartbeat(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case now := <-tick:
-			patch := fmt.Sprintf(`{"metadata":{"annotations":{%q:%q}}}`, annotationHeartbeat, now.UTC().Format(time.RFC3339))
+			patch := fmt.Sprintf(`{"metadata":{"annotations":{%q:%q}}}`,
+				annotationHeartbeat, now.UTC().Format(time.RFC3339))
 			// The next beat retries.
-			c.core.Patch(types.MergePatchType).Resource("namespaces").Name(c.plan.Namespace).Timeout(2 * heartbeatInterval).Body([]byte(patch)).Do(ctx)
+			c.core.Patch(types.MergePatchType).Resource("namespaces").Name(c.plan.Namespace).
+				Timeout(2 * heartbeatInterval).Body([]byte(patch)).Do(ctx)
 		}
 	}
 }
@@ -102,7 +104,8 @@ func (c *Cluster) Finish(ctx context.Context) (notes []string, err error) {
 	if c.plan.Keep {
 		notes = append(notes, "kept namespace "+c.plan.Namespace+"; delete it with clustermesh connectivity cleanup")
 	} else if err := c.deleteOwn(ctx); err != nil {
-		return nil, fmt.Errorf("namespace %s remains; delete it with clustermesh connectivity cleanup: %w", c.plan.Namespace, err)
+		return nil, fmt.Errorf("namespace %s remains; delete it with clustermesh connectivity cleanup: %w",
+			c.plan.Namespace, err)
 	} else {
 		deleted = append(deleted, c.plan.Namespace)
 	}
@@ -120,7 +123,8 @@ func (c *Cluster) deleteOwn(ctx context.Context) error {
 	var last error
 	err := poll(ctx, func() (bool, error) {
 		var ns corev1.Namespace
-		if last = c.core.Get().Resource("namespaces").Name(c.plan.Namespace).Do(ctx).Into(&ns); last == nil && isRun(ns) {
+		if last = c.core.Get().Resource("namespaces").Name(c.plan.Namespace).Do(ctx).Into(&ns); last == nil &&
+			isRun(ns) {
 			last = c.delete(ctx, ns.Name, metav1.Preconditions{UID: &ns.UID})
 		}
 		if apierrors.IsForbidden(last) {
@@ -135,7 +139,8 @@ func (c *Cluster) deleteOwn(ctx context.Context) error {
 }
 
 func (c *Cluster) delete(ctx context.Context, name string, only metav1.Preconditions) error {
-	return c.core.Delete().Resource("namespaces").Name(name).Body(&metav1.DeleteOptions{Preconditions: &only}).Do(ctx).Error()
+	return c.core.Delete().Resource("namespaces").Name(name).
+		Body(&metav1.DeleteOptions{Preconditions: &only}).Do(ctx).Error()
 }
 
 // Cleanup deletes the namespaces of kept and killed runs, and leaves those of

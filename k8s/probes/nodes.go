@@ -21,12 +21,17 @@ func candidates(nodes []corev1.Node, agents []corev1.Pod) (sets [2][]corev1.Node
 	for _, a := range agents {
 		hasAgent[a.Spec.NodeName] = true
 	}
-	usable := slices.DeleteFunc(slices.Clone(nodes), func(n corev1.Node) bool { return !schedulable(n) || len(agents) > 0 && !hasAgent[n.Name] })
-	if plain := slices.DeleteFunc(slices.Clone(usable), func(n corev1.Node) bool { return len(tolerations(n)) > 0 }); len(plain) >= 2 {
+	usable := slices.DeleteFunc(slices.Clone(nodes), func(n corev1.Node) bool {
+		return !schedulable(n) || len(agents) > 0 && !hasAgent[n.Name]
+	})
+	if plain := slices.DeleteFunc(slices.Clone(usable), func(n corev1.Node) bool {
+		return len(tolerations(n)) > 0
+	}); len(plain) >= 2 {
 		usable = plain
 	}
 	slices.SortFunc(usable, func(a, b corev1.Node) int {
-		return cmp.Or(cmp.Compare(a.Labels[corev1.LabelTopologyZone], b.Labels[corev1.LabelTopologyZone]), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(a.Labels[corev1.LabelTopologyZone], b.Labels[corev1.LabelTopologyZone]),
+			cmp.Compare(a.Name, b.Name))
 	})
 	switch len(usable) {
 	case 0:
@@ -65,8 +70,12 @@ func onOneOf(nodes []corev1.Node) *corev1.Affinity {
 	var selector corev1.NodeSelector
 	for _, n := range nodes { // a field selector takes only one value
 		selector.NodeSelectorTerms = append(selector.NodeSelectorTerms, corev1.NodeSelectorTerm{
-			MatchFields: []corev1.NodeSelectorRequirement{{Key: "metadata.name", Operator: corev1.NodeSelectorOpIn, Values: []string{n.Name}}},
+			MatchFields: []corev1.NodeSelectorRequirement{
+				{Key: "metadata.name", Operator: corev1.NodeSelectorOpIn, Values: []string{n.Name}},
+			},
 		})
 	}
-	return &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: &selector}}
+	return &corev1.Affinity{
+		NodeAffinity: &corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: &selector},
+	}
 }

@@ -32,7 +32,9 @@ var roles = [2]string{"a", "b"}
 func (c *Cluster) pod(role, image string, nodes []corev1.Node) *corev1.Pod {
 	name, id := c.plan.Cluster+"-"+role, new(int64(probeUID))
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{labelCluster: c.plan.Cluster, labelRole: role}},
+		ObjectMeta: metav1.ObjectMeta{
+			Name: name, Labels: map[string]string{labelCluster: c.plan.Cluster, labelRole: role},
+		},
 		Spec: corev1.PodSpec{
 			Hostname: name, Subdomain: c.exported(),
 			ServiceAccountName: accountName, AutomountServiceAccountToken: new(false), EnableServiceLinks: new(false),
@@ -46,7 +48,9 @@ func (c *Cluster) pod(role, image string, nodes []corev1.Node) *corev1.Pod {
 				Name: containerName, Image: image, Command: []string{install.Program},
 				Args: []string{"connectivity", "serve", c.plan.Namespace + "/" + name},
 				ReadinessProbe: &corev1.Probe{
-					ProbeHandler:  corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt32(probe.Port)}},
+					ProbeHandler: corev1.ProbeHandler{
+						TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt32(probe.Port)},
+					},
 					PeriodSeconds: 1, TimeoutSeconds: 5, FailureThreshold: 30,
 				},
 				SecurityContext: &corev1.SecurityContext{
@@ -54,8 +58,13 @@ func (c *Cluster) pod(role, image string, nodes []corev1.Node) *corev1.Pod {
 					Capabilities: &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}},
 				},
 				Resources: corev1.ResourceRequirements{
-					Requests: corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("10m"), corev1.ResourceMemory: resource.MustParse("32Mi")},
-					Limits:   corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("1"), corev1.ResourceMemory: resource.MustParse("256Mi")},
+					Requests: corev1.ResourceList{
+						corev1.ResourceCPU:    resource.MustParse("10m"),
+						corev1.ResourceMemory: resource.MustParse("32Mi"),
+					},
+					Limits: corev1.ResourceList{
+						corev1.ResourceCPU: resource.MustParse("1"), corev1.ResourceMemory: resource.MustParse("256Mi"),
+					},
 				},
 				TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 			}},
@@ -95,7 +104,9 @@ func service(s connectivity.Service) *corev1.Service {
 	if s.L7 {
 		o.Annotations["service.cilium.io/lb-l7"] = "enabled"
 	} else {
-		o.Spec.Ports = append(o.Spec.Ports, corev1.ServicePort{Name: "udp", Port: probe.Port, Protocol: corev1.ProtocolUDP})
+		o.Spec.Ports = append(o.Spec.Ports, corev1.ServicePort{
+			Name: "udp", Port: probe.Port, Protocol: corev1.ProtocolUDP,
+		})
 	}
 	return o
 }
@@ -113,14 +124,18 @@ func policy(peers []string) *networkingv1.NetworkPolicy {
 		return append(tcp(other), port(corev1.ProtocolTCP, probe.Port), port(corev1.ProtocolUDP, probe.Port))
 	}
 	allowed := []networkingv1.NetworkPolicyPeer{{PodSelector: &metav1.LabelSelector{
-		MatchLabels:      map[string]string{labelRole: roles[0]},
-		MatchExpressions: []metav1.LabelSelectorRequirement{{Key: policyCluster, Operator: metav1.LabelSelectorOpIn, Values: peers}},
+		MatchLabels: map[string]string{labelRole: roles[0]},
+		MatchExpressions: []metav1.LabelSelectorRequirement{
+			{Key: policyCluster, Operator: metav1.LabelSelectorOpIn, Values: peers},
+		},
 	}}}
 	return &networkingv1.NetworkPolicy{
 		ObjectMeta: metav1.ObjectMeta{Name: "probe"},
 		Spec: networkingv1.NetworkPolicySpec{
 			PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress, networkingv1.PolicyTypeEgress},
-			Ingress:     []networkingv1.NetworkPolicyIngressRule{{Ports: open(probe.EgressPort)}, {From: allowed, Ports: tcp(probe.IngressPort)}},
+			Ingress: []networkingv1.NetworkPolicyIngressRule{
+				{Ports: open(probe.EgressPort)}, {From: allowed, Ports: tcp(probe.IngressPort)},
+			},
 			Egress: []networkingv1.NetworkPolicyEgressRule{
 				{Ports: append(open(probe.IngressPort), port(corev1.ProtocolUDP, 53), port(corev1.ProtocolTCP, 53))},
 				{To: allowed, Ports: tcp(probe.EgressPort)},

@@ -44,7 +44,8 @@ func Dial(ctx context.Context, cfg *rest.Config, kind Kind, node string) (net.Co
 	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	cost := budget{rate.NewLimiter(pollRate, queryBurst)}
 	e := &end{keys: keys, mine: mine, maxPart: newBudget(kind).maxPart(), put: func(ctx context.Context, h half, keepData bool) error {
-		return client.Patch(types.MergePatchType).Resource(string(kind)).Name(object.Name).Body(object.patch("spec", h, keepData)).Do(ctx).Error()
+		return client.Patch(types.MergePatchType).Resource(string(kind)).Name(object.Name).
+			Body(object.patch("spec", h, keepData)).Do(ctx).Error()
 	}}
 	if object.inSlot() {
 		e.maxPart = slotPartSize

@@ -23,7 +23,8 @@ const retryMost = time.Minute
 func selecting(client rest.Interface, kind Kind, labels, fields string) watch.Kind {
 	return watch.Kind{
 		Name: string(kind), Example: &session{}, From: watch.From(client, string(kind), labels, fields),
-		Backoff: &wait.Backoff{Duration: 100 * time.Millisecond, Cap: retryMost, Steps: 12, Factor: 2, Jitter: 1}, ListFirst: true,
+		Backoff:   &wait.Backoff{Duration: 100 * time.Millisecond, Cap: retryMost, Steps: 12, Factor: 2, Jitter: 1},
+		ListFirst: true,
 	}
 }
 
@@ -37,7 +38,9 @@ func unansweredOf(client rest.Interface, kind Kind, served func(bool)) watch.Kin
 
 // followPeer watches one object until ctx ends, and charges each version to b.
 // It returns the peer's latest half, and a channel that closes on deletion.
-func followPeer(ctx context.Context, client rest.Interface, kind Kind, object *session, b budget, peer func(*session) half) (<-chan half, <-chan struct{}) {
+func followPeer(
+	ctx context.Context, client rest.Interface, kind Kind, object *session, b budget, peer func(*session) half,
+) (<-chan half, <-chan struct{}) {
 	latest, deleted := make(chan half, 1), make(chan struct{})
 	markDeleted := sync.OnceFunc(func() { close(deleted) })
 	from := selecting(client, kind, "", fields.OneTermEqualSelector(metav1.ObjectNameField, object.Name).String())

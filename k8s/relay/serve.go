@@ -64,7 +64,10 @@ func newServer(cfg *rest.Config, node string, alive func() []string, log *slog.L
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{node: node, alive: alive, log: log, client: client, listeners: map[Kind]*listener{}, calls: map[types.UID]context.CancelFunc{}}
+	s := &Server{
+		node: node, alive: alive, log: log, client: client, listeners: map[Kind]*listener{},
+		calls: map[types.UID]context.CancelFunc{},
+	}
 	for _, kind := range kinds {
 		s.listeners[kind] = &listener{conns: make(chan net.Conn), ended: make(chan struct{})}
 	}
@@ -180,7 +183,8 @@ func (s *Server) take(ctx context.Context, kind Kind, o *session) error {
 	taken := *o
 	taken.Status = mine
 	// This fails with a conflict if the object has changed.
-	if err := s.client.Put().Resource(string(kind)).Name(o.Name).SubResource("status").Body(taken.text(kind)).SetHeader("Content-Type", runtime.ContentTypeJSON).Do(ctx).Error(); err != nil {
+	if err := s.client.Put().Resource(string(kind)).Name(o.Name).SubResource("status").Body(taken.text(kind)).
+		SetHeader("Content-Type", runtime.ContentTypeJSON).Do(ctx).Error(); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -189,7 +193,8 @@ func (s *Server) take(ctx context.Context, kind Kind, o *session) error {
 	cost := newBudget(kind)
 	cost.charge(o)
 	e := &end{keys: keys, mine: mine, maxPart: cost.maxPart(), put: cost.throttle(func(ctx context.Context, h half, keepData bool) error {
-		return s.client.Patch(types.MergePatchType).Resource(string(kind)).Name(o.Name).SubResource("status").Body(o.patch("status", h, keepData)).Do(ctx).Error()
+		return s.client.Patch(types.MergePatchType).Resource(string(kind)).Name(o.Name).SubResource("status").
+			Body(o.patch("status", h, keepData)).Do(ctx).Error()
 	})}
 	e.theirs, e.over = followPeer(ctx, s.client, kind, o, cost, func(o *session) half { return o.Spec })
 	near, far := net.Pipe()

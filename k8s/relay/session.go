@@ -35,7 +35,9 @@ const (
 	ControllerCommands Kind = "controllercommands"
 )
 
-var kindNames = map[Kind]string{Queries: "AgentQuery", Commands: "AgentCommand", ControllerCommands: "ControllerCommand"}
+var kindNames = map[Kind]string{
+	Queries: "AgentQuery", Commands: "AgentCommand", ControllerCommands: "ControllerCommand",
+}
 
 // Group is the API group of all kinds.
 const Group = "causeway.io"

@@ -81,7 +81,8 @@ func restrictedUser(ctx context.Context, client rest.Interface, kind Kind) (stri
 		}
 	}
 	review := func(path, request string) error {
-		body, err := client.Post().AbsPath(path).SetHeader("Content-Type", runtime.ContentTypeJSON).Body([]byte(request)).DoRaw(ctx)
+		body, err := client.Post().AbsPath(path).SetHeader("Content-Type", runtime.ContentTypeJSON).
+			Body([]byte(request)).DoRaw(ctx)
 		if err != nil {
 			return fmt.Errorf("look up the current user: %s: %w", path, err)
 		}

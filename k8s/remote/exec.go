@@ -67,7 +67,8 @@ func FindAgent(ctx context.Context, cfg *rest.Config, at Place) (Agent, error) {
 		return nil, fmt.Errorf("agents of %s at %s: %w", at.Cluster, cfg.Host, err)
 	}
 	if len(pods) == 0 {
-		return nil, fmt.Errorf("%w in %s: run clustermesh install, or specify another --namespace", ErrNotInstalled, at.Cluster)
+		return nil, fmt.Errorf("%w in %s: run clustermesh install, or specify another --namespace",
+			ErrNotInstalled, at.Cluster)
 	}
 	a := &agent{rest: cfg, core: core, cluster: at.Cluster}
 	var nodes []string
@@ -80,11 +81,16 @@ func FindAgent(ctx context.Context, cfg *rest.Config, at Place) (Agent, error) {
 	switch {
 	case len(a.pods) > 0:
 		return a, nil
-	case at.Node != "" && !slices.ContainsFunc(nodes, func(n string) bool { return identity.NodeLabel(n) == identity.NodeLabel(at.Node) }):
+	case at.Node != "" &&
+		!slices.ContainsFunc(nodes, func(n string) bool {
+			return identity.NodeLabel(n) == identity.NodeLabel(at.Node)
+		}):
 		slices.Sort(nodes)
-		return nil, fmt.Errorf("%w on node %q of %s; agents run on %s", ErrNotInstalled, at.Node, at.Cluster, strings.Join(nodes, ", "))
+		return nil, fmt.Errorf("%w on node %q of %s; agents run on %s",
+			ErrNotInstalled, at.Node, at.Cluster, strings.Join(nodes, ", "))
 	}
-	return nil, fmt.Errorf("none of the %d agents of %s is ready: check kubectl -n %s get pods", len(pods), at.Cluster, pods[0].Namespace)
+	return nil, fmt.Errorf("none of the %d agents of %s is ready: check kubectl -n %s get pods",
+		len(pods), at.Cluster, pods[0].Namespace)
 }
 
 // agentPods returns the agent's pods on at.Node or, if there are none, all agents'
@@ -96,7 +102,8 @@ func agentPods(ctx context.Context, core rest.Interface, at Place) (pods []corev
 	}
 	for _, namespace := range namespaces {
 		if node := nodeNames.objectName(at); node != "" {
-			pods, err = podsOn(ctx, core, namespace, install.AgentLabels(), fields.OneTermEqualSelector("spec.nodeName", node))
+			pods, err = podsOn(ctx, core, namespace, install.AgentLabels(),
+				fields.OneTermEqualSelector("spec.nodeName", node))
 			if err != nil || len(pods) > 0 {
 				return pods, err
 			}
@@ -130,11 +137,15 @@ func (c *nodeNameCache) objectName(at Place) string {
 	return at.Node
 }
 
-func podsOf(ctx context.Context, core rest.Interface, namespace string, selector map[string]string) ([]corev1.Pod, error) {
+func podsOf(
+	ctx context.Context, core rest.Interface, namespace string, selector map[string]string,
+) ([]corev1.Pod, error) {
 	return podsOn(ctx, core, namespace, selector, fields.Everything())
 }
 
-func podsOn(ctx context.Context, core rest.Interface, namespace string, selector map[string]string, where fields.Selector) ([]corev1.Pod, error) {
+func podsOn(
+	ctx context.Context, core rest.Interface, namespace string, selector map[string]string, where fields.Selector,
+) ([]corev1.Pod, error) {
 	request := core.Get().NamespaceIfScoped(namespace, namespace != corev1.NamespaceAll).Resource("pods").
 		Param("labelSelector", labels.SelectorFromSet(selector).String())
 	if !where.Empty() {
@@ -184,9 +195,13 @@ func (c *counter) Write(b []byte) (int, error) {
 
 // exec runs a command in a pod over WebSocket. It falls back to SPDY if the API
 // server or a proxy does not support that.
-func (a *agent) exec(ctx context.Context, pod types.NamespacedName, args []string, stdin io.Reader, stdout, stderr io.Writer) error {
+func (a *agent) exec(
+	ctx context.Context, pod types.NamespacedName, args []string, stdin io.Reader, stdout, stderr io.Writer,
+) error {
 	request := a.core.Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("exec").
-		Param("container", cmp.Or(a.container, install.AgentContainer)).Param("stdin", strconv.FormatBool(stdin != nil)).Param("stdout", "true").Param("stderr", "true")
+		Param("container", cmp.Or(a.container, install.AgentContainer)).
+		Param("stdin", strconv.FormatBool(stdin != nil)).
+		Param("stdout", "true").Param("stderr", "true")
 	for _, part := range append([]string{install.Program}, args...) {
 		request.Param("command", part)
 	}

@@ -20,7 +20,9 @@ import (
 // reachHolder connects to the controller's admin API. isHolder is false if the
 // cluster has shared credentials. Only the API server is asked about that: an
 // agent could lie to get the request's secrets.
-func reachHolder(ctx context.Context, cfg *rest.Config, core rest.Interface, at Place, mayExec bool) (conn net.Conn, isHolder bool, err error) {
+func reachHolder(
+	ctx context.Context, cfg *rest.Config, core rest.Interface, at Place, mayExec bool,
+) (conn net.Conn, isHolder bool, err error) {
 	if mayExec {
 		conn, isHolder, err = execHolder(ctx, cfg, core, at)
 	} else if isHolder, err = deployedAsHolder(ctx, core, at.Namespace); isHolder {
@@ -32,7 +34,9 @@ func reachHolder(ctx context.Context, cfg *rest.Config, core rest.Interface, at 
 	return conn, isHolder, nil
 }
 
-func execHolder(ctx context.Context, cfg *rest.Config, core rest.Interface, at Place) (conn net.Conn, isHolder bool, err error) {
+func execHolder(
+	ctx context.Context, cfg *rest.Config, core rest.Interface, at Place,
+) (conn net.Conn, isHolder bool, err error) {
 	agents, err := agentPods(ctx, core, at)
 	if err != nil || len(agents) == 0 {
 		return nil, false, nil // FindAgent explains it.
@@ -68,7 +72,8 @@ func deployedAsHolder(ctx context.Context, core rest.Interface, namespace string
 	if namespace != "" {
 		path = "/apis/apps/v1/namespaces/" + namespace + "/deployments"
 	}
-	text, err := core.Get().AbsPath(path).Param("fieldSelector", "metadata.name="+install.ControllerName).SetHeader("Accept", "application/json").DoRaw(ctx)
+	text, err := core.Get().AbsPath(path).Param("fieldSelector", "metadata.name="+install.ControllerName).
+		SetHeader("Accept", "application/json").DoRaw(ctx)
 	if apierrors.IsForbidden(err) {
 		return false, nil
 	}
@@ -81,6 +86,7 @@ func deployedAsHolder(ctx context.Context, core rest.Interface, namespace string
 
 func holdsCA(pod corev1.PodSpec) bool {
 	return slices.ContainsFunc(pod.Containers, func(c corev1.Container) bool {
-		return slices.Contains(c.Args, install.NodeCredentialsFlag) || slices.Contains(c.Args, install.NodeCredentialsFlag+"=true")
+		return slices.Contains(c.Args, install.NodeCredentialsFlag) ||
+			slices.Contains(c.Args, install.NodeCredentialsFlag+"=true")
 	})
 }

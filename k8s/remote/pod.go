@@ -13,5 +13,8 @@ func InPod(cfg *rest.Config, namespace, pod, container string) (Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &agent{rest: cfg, core: core, cluster: cfg.Host, container: container, pods: []types.NamespacedName{{Namespace: namespace, Name: pod}}}, nil
+	return &agent{
+		rest: cfg, core: core, cluster: cfg.Host, container: container,
+		pods: []types.NamespacedName{{Namespace: namespace, Name: pod}},
+	}, nil
 }

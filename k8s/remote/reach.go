@@ -27,7 +27,9 @@ func Reach(ctx context.Context, cfg *rest.Config, at Place) (net.Conn, error) {
 		return nil, err
 	}
 	namespace := cmp.Or(at.Namespace, install.DefaultNamespace)
-	run, err := may(ctx, core, authorizationv1.ResourceAttributes{Verb: "create", Resource: "pods", Subresource: "exec", Namespace: namespace})
+	run, err := may(ctx, core, authorizationv1.ResourceAttributes{
+		Verb: "create", Resource: "pods", Subresource: "exec", Namespace: namespace,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("%s at %s: %w", at.Cluster, cfg.Host, err)
 	}
@@ -48,7 +50,9 @@ func Reach(ctx context.Context, cfg *rest.Config, at Place) (net.Conn, error) {
 			at.Cluster, ErrExecRequired, namespace, install.ReaderName, install.OperatorName)
 	}
 	for _, kind := range []relay.Kind{relay.Commands, relay.Queries} {
-		if ask, err := may(ctx, core, authorizationv1.ResourceAttributes{Verb: "create", Group: relay.Group, Resource: string(kind)}); err != nil || !ask {
+		if ask, err := may(ctx, core, authorizationv1.ResourceAttributes{
+			Verb: "create", Group: relay.Group, Resource: string(kind),
+		}); err != nil || !ask {
 			continue
 		}
 		conn, err := relay.Dial(ctx, cfg, kind, at.Node)
@@ -63,7 +67,9 @@ func Reach(ctx context.Context, cfg *rest.Config, at Place) (net.Conn, error) {
 
 // may asks the API server whether the user is authorized for an action.
 func may(ctx context.Context, core rest.Interface, what authorizationv1.ResourceAttributes) (bool, error) {
-	question, err := json.Marshal(authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &what}})
+	question, err := json.Marshal(authorizationv1.SelfSubjectAccessReview{
+		Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &what},
+	})
 	if err != nil {
 		return false, err
 	}

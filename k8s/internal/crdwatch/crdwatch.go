@@ -66,7 +66,9 @@ func Retry[T any](ctx context.Context, client rest.Interface, name string, try f
 
 // Follow calls changed for each new version of the CRD, and interrupted at each
 // end of the watch, until ctx ends.
-func Follow(ctx context.Context, client rest.Interface, name string, changed func(*metav1.ObjectMeta), interrupted func()) {
+func Follow(
+	ctx context.Context, client rest.Interface, name string, changed func(*metav1.ObjectMeta), interrupted func(),
+) {
 	version, delay := "", firstRetry
 	for {
 		start := time.Now()

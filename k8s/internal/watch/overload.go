@@ -25,7 +25,8 @@ type overload struct{ since time.Time }
 // pause records the outcome of a request, and waits until the next is allowed.
 func (o *overload) pause(ctx context.Context, err error) {
 	var answer apierrors.APIStatus
-	if !errors.As(err, &answer) || answer.Status().Code != http.StatusTooManyRequests && answer.Status().Code < http.StatusInternalServerError {
+	if !errors.As(err, &answer) ||
+		answer.Status().Code != http.StatusTooManyRequests && answer.Status().Code < http.StatusInternalServerError {
 		o.since = time.Time{}
 		return
 	}

@@ -61,7 +61,8 @@ func Run(ctx context.Context, k Kind, store cache.ReflectorStore) {
 		backoff = &wait.Backoff{Duration: firstRetry, Cap: lastRetry, Steps: 10, Factor: 2, Jitter: 1}
 	}
 	from := listWatch{&cache.ListWatch{ListWithContextFunc: s.list, WatchFuncWithContext: s.watch}, k.ListFirst}
-	cache.NewReflectorWithOptions(from, k.Example, store, cache.ReflectorOptions{Name: k.Name, Backoff: backoff}).RunWithContext(ctx)
+	cache.NewReflectorWithOptions(from, k.Example, store, cache.ReflectorOptions{Name: k.Name, Backoff: backoff}).
+		RunWithContext(ctx)
 }
 
 // From returns a client for the objects of all namespaces that match the
