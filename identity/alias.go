@@ -112,7 +112,7 @@ func (as Aliases) LocalNode(n Node) (Node, error) {
 // Ranges returns the cluster's pod CIDRs followed by its service CIDRs.
 func (c ClusterInfo) Ranges() []netip.Prefix { return slices.Concat(c.PodCIDRs, c.ServiceCIDRs) }
 
-// moveInto returns the address of a range that has the host bits of a.
+// moveInto returns the address in p that has the host bits of a.
 func moveInto(p netip.Prefix, a netip.Addr) netip.Addr {
 	if !p.IsValid() {
 		return netip.Addr{}
@@ -149,7 +149,8 @@ func CheckAliasPool(pool []netip.Prefix) error {
 	for i, p := range pool {
 		first := p
 		if p.Addr().Is6() && p == p.Masked() && p.Bits() >= 8 {
-			first = netip.PrefixFrom(p.Addr(), max(p.Bits(), widestIPv6)) // a pool is wider than what it names
+			// A pool may be wider than the CIDRs that it aliases.
+			first = netip.PrefixFrom(p.Addr(), max(p.Bits(), widestIPv6))
 		}
 		if err := checkPrefix(first); err != nil {
 			return err

@@ -24,25 +24,26 @@ type Allocator struct {
 	registry registry
 	log      *slog.Logger
 
-	mu   sync.Mutex // guards uses and each use's waiting; never held during a request
+	mu   sync.Mutex // guards uses and use.waiting; never held during a request
 	uses map[string]*use
 
-	// observed is set by the first Observe. touched are the keys that have changed
-	// since the last Reconcile, and recheck is set if any may have. Guarded by mu.
+	// observed is set by the first Observe. touched holds the keys that have
+	// changed since the last Reconcile, and recheck is set if any key may have
+	// changed. All are guarded by mu.
 	observed, recheck bool
 	touched           map[string]bool
 
 	sweep   sync.Mutex       // serializes Sweep, guards orphans
-	orphans map[Number]int64 // without references at the last pass, with the revision of their key
+	orphans map[Number]int64 // key revisions of the identities unreferenced in the last sweep
 }
 
-// use is this node's use of one set of labels.
+// use tracks this node's use of one label set.
 type use struct {
 	labels  Labels
-	turn    chan struct{} // capacity 1; who fills it may do requests for these labels, and change what follows
-	waiting int           // who has the turn or wants it; guarded by Allocator.mu
+	turn    chan struct{} // lock of capacity 1; guards etcd requests for labels and the fields below
+	waiting int           // goroutines that hold or await turn; guarded by Allocator.mu
 
-	number Number // 0 before it is known and after it was given back; without users: to be given back
+	number Number // 0 if unknown or released; a release is pending if count is 0
 	count  int    // local users
 	stored bool   // this process has written the reference
 }
@@ -119,7 +120,8 @@ func (a *Allocator) Release(ctx context.Context, labels Labels) error {
 	return a.giveBack(ctx, u)
 }
 
-// giveBack removes the node's reference. The number of what it couldn't give back stays set, for Reconcile.
+// giveBack deletes the node's reference. On failure u.number stays set, so that
+// Reconcile retries.
 func (a *Allocator) giveBack(ctx context.Context, u *use) error {
 	if err := a.registry.unref(ctx, u.number); err != nil {
 		return fmt.Errorf("releasing identity %d of %s: %w", uint32(u.number), u.labels, err)
@@ -258,7 +260,7 @@ func (a *Allocator) Sweep(ctx context.Context) (int, error) {
 	return collected, nil
 }
 
-// take waits for the turn to work on labels; leave must follow.
+// take locks the use of labels. The caller must unlock it with leave.
 func (a *Allocator) take(ctx context.Context, labels Labels) (*use, error) {
 	if err := CheckLabels(labels); err != nil {
 		return nil, fmt.Errorf("identity of %s: %w", quote(labels.String()), err)
@@ -284,7 +286,7 @@ func (a *Allocator) take(ctx context.Context, labels Labels) (*use, error) {
 	}
 }
 
-// leave passes the turn on.
+// leave unlocks u.
 func (a *Allocator) leave(u *use) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -292,8 +294,9 @@ func (a *Allocator) leave(u *use) {
 	a.forget(u)
 }
 
-// forget counts one less who waits, and drops a use that nobody needs. A use that somebody waits for is never
-// dropped, so number may be read without the turn once nobody waits. Needs mu.
+// forget decrements u.waiting and drops u if it is no longer needed. A use with
+// waiters is never dropped, so number can be read without holding turn once
+// there are none. The caller must hold mu.
 func (a *Allocator) forget(u *use) {
 	u.waiting--
 	if u.waiting == 0 && u.count == 0 && u.number == 0 {

@@ -43,14 +43,15 @@ func CheckLabels(labels Labels) error {
 	return nil
 }
 
-// Bounds of prefixes: an IPv4 range may be as wide as 10.0.0.0/8, an IPv6 range as what a provider gets. The narrowest IPv6 range has 8
-// addresses, of which half are the node's own.
+// Prefix length limits. An IPv4 CIDR may be as wide as 10.0.0.0/8, and an IPv6
+// CIDR as wide as a provider's allocation. The narrowest IPv6 CIDR has 8
+// addresses, half of which are reserved for the node.
 const (
 	widestIPv4, widestIPv6 = 8, 32
 	narrowestIPv6          = 125
 )
 
-// checkPrefix refuses a prefix that endpoints or services cannot have addresses from.
+// checkPrefix rejects a prefix that cannot be a pod or service CIDR.
 func checkPrefix(p netip.Prefix) error {
 	widest := widestIPv6
 	if p.Addr().Is4() {
@@ -72,7 +73,7 @@ func checkPrefix(p netip.Prefix) error {
 	return nil
 }
 
-// checkPodCIDRs wants 1 to MaxPodCIDRs prefixes that don't overlap.
+// checkPodCIDRs requires 1 to MaxPodCIDRs disjoint prefixes.
 func checkPodCIDRs(prefixes []netip.Prefix) error {
 	if len(prefixes) == 0 || len(prefixes) > MaxPodCIDRs {
 		return fmt.Errorf("%d pod CIDRs, 1 to %d are allowed", len(prefixes), MaxPodCIDRs)
@@ -113,7 +114,7 @@ func checkPlain(what, s string) error {
 	return nil
 }
 
-// containsAddr tells whether one of the prefixes has the address.
+// containsAddr reports whether any of the prefixes contains a.
 func containsAddr(prefixes []netip.Prefix, a netip.Addr) bool {
 	for _, p := range prefixes {
 		if p.Contains(a) {
@@ -123,7 +124,7 @@ func containsAddr(prefixes []netip.Prefix, a netip.Addr) bool {
 	return false
 }
 
-// containsPrefix tells whether all of p lies in one of the prefixes.
+// containsPrefix reports whether one of the prefixes contains all of p.
 func containsPrefix(prefixes []netip.Prefix, p netip.Prefix) bool {
 	for _, outer := range prefixes {
 		if outer.Bits() <= p.Bits() && outer.Contains(p.Addr()) {
@@ -133,7 +134,7 @@ func containsPrefix(prefixes []netip.Prefix, p netip.Prefix) bool {
 	return false
 }
 
-// quote shows s in an error, shortened if someone stored a novel.
+// quote quotes s for an error message, truncating it if it is long.
 func quote(s string) string {
 	if len(s) > 80 {
 		s = s[:80] + "…"

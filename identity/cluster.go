@@ -113,7 +113,8 @@ func CheckCluster(c ClusterInfo) error {
 	return nil
 }
 
-// checkServiceCIDRs wants one or two ranges, of different families, that overlap no pod CIDR.
+// checkServiceCIDRs requires one or two CIDRs, of different families, that
+// overlap no pod CIDR.
 func checkServiceCIDRs(c ClusterInfo) error {
 	if len(c.ServiceCIDRs) == 0 || len(c.ServiceCIDRs) > 2 {
 		return fmt.Errorf("%d service CIDRs; want one, or one IPv4 and one IPv6", len(c.ServiceCIDRs))

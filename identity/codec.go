@@ -13,8 +13,9 @@ import (
 	"causeway/lb"
 )
 
-// The stored forms are JSON objects of their own, so that a row of a table may grow without
-// changing what other clusters read. docs/develop/formats.md is their reference.
+// The stored forms are separate JSON types, so that a table row can gain fields
+// without changing the format that other clusters read. They are documented in
+// docs/develop/formats.md.
 
 // storedNode is the value at NodeKey.
 type storedNode struct {
@@ -35,7 +36,7 @@ type storedNode struct {
 	// Encryption and Aliased were also added after version 1 of the format.
 	Encryption Encryption `json:"encryption,omitempty"`
 	Aliased    []int      `json:"aliased,omitempty"`
-	// So were Gateways, Subnets and EtcdProxy.
+	// Gateways, Subnets and EtcdProxy were also added after version 1.
 	Gateways  bool           `json:"gateways,omitempty"`
 	Subnets   []netip.Prefix `json:"subnets,omitempty"`
 	EtcdProxy bool           `json:"etcdProxy,omitempty"`
@@ -111,7 +112,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 		return Node{}, err
 	}
 	if len(n.GossipKey) == 0 {
-		n.GossipKey = nil // as one that was left out
+		n.GossipKey = nil // treat empty as omitted
 	}
 	if len(n.Transit.Key) == 0 {
 		n.Transit.Key = nil
@@ -210,7 +211,7 @@ func checkNodeCIDRs(n Node) error {
 	if err := checkPodCIDRs(n.PodCIDRs); err != nil {
 		return err
 	}
-	// The first addresses of the range are the node's own.
+	// The first addresses of the CIDR are reserved for the node.
 	if p := n.PodCIDRs[0]; p.Addr().BitLen()-p.Bits() < 3 {
 		return fmt.Errorf("pod CIDR %s is too small: a node's first CIDR needs at least 8 addresses", p)
 	}
@@ -220,7 +221,7 @@ func checkNodeCIDRs(n Node) error {
 	return nil
 }
 
-// check refuses a version that no agent has written.
+// check rejects a version without an incarnation, which no agent writes.
 func (v Version) check() error {
 	if v.Incarnation == 0 {
 		return errors.New("incarnation is missing")
@@ -228,7 +229,8 @@ func (v Version) check() error {
 	return nil
 }
 
-// EncodeAddress returns the stored form of a, which must be a single address, for AddressKey.
+// EncodeAddress returns the stored form of a, which must be a single address,
+// for AddressKey.
 func EncodeAddress(a Address) []byte {
 	return encode(storedAddress{
 		IP: a.Prefix.Addr(), Identity: a.Identity, Node: a.Node, Endpoint: a.Endpoint, Workload: a.Workload, Claimed: a.Claimed, Version: a.Version,
@@ -265,7 +267,7 @@ func decodeAddress(key string, value []byte) (Address, error) {
 		return Address{}, fmt.Errorf("the value is for address %s, but the key is for %s", s.IP, quote(parts[1]))
 	}
 	if s.Workload != "" && !validWorkload(s.Workload) {
-		s.Workload = "" // It is only displayed, so it must not cost the pod its route.
+		s.Workload = "" // display only, so an invalid value must not cost the pod its route
 	}
 	return Address{
 		Cluster: parts[0], ClusterID: s.Identity.Cluster(), Prefix: netip.PrefixFrom(s.IP, s.IP.BitLen()),
@@ -324,8 +326,9 @@ func DecodeIdentity(key string, value []byte) (Identity, error) {
 	return i, nil
 }
 
-// decodeLabels reads the identity stored under a LabelsKey. That the key is the hash of the labels
-// is not checked: two labels with one hash are for the Allocator to notice.
+// decodeLabels decodes the identity stored under a LabelsKey. It does not check
+// that the key is the hash of the labels: the Allocator detects hash
+// collisions.
 func decodeLabels(key string, value []byte) (Identity, error) {
 	i, err := decodeIdentity(key, value)
 	if err != nil {
@@ -355,19 +358,20 @@ func decodeIdentity(key string, value []byte) (Identity, error) {
 	return Identity{Cluster: parts[0], Number: s.Number, Labels: s.Labels}, nil
 }
 
-// entryName is the part of a key that tells the entry from others of its kind, for errors.
+// entryName returns the part of a key that identifies the entry within its
+// kind, for error messages.
 func entryName(key, kind string) string {
 	rest, found := strings.CutPrefix(key, kv.Prefix+kind)
 	if !found || len(rest) > 200 {
 		return quote(key)
 	}
 	if _, name, ok := strings.Cut(rest, "/"); ok && kind == "addresses/" {
-		return name // the channel says the cluster
+		return name // the channel identifies the cluster
 	}
 	return rest
 }
 
-// encode marshals rows of strings, numbers and addresses, which cannot fail.
+// encode marshals a row of strings, numbers and addresses, which cannot fail.
 func encode(row any) []byte {
 	value, err := json.Marshal(row)
 	if err != nil {

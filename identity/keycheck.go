@@ -8,9 +8,10 @@ import (
 	"slices"
 )
 
-// lowOrder are the points of Curve25519, little-endian, whose secret shared with any key is zero, so that everybody knows it. Those are
-// the ones with canonical encodings, from https://cr.yp.to/ecdh.html ("How do I validate Curve25519 public keys?"); RFC 7748, section 6.1, has
-// implementations refuse what comes of them.
+// lowOrder lists the canonical little-endian encodings of the Curve25519 points
+// whose shared secret with any key is zero, and therefore public. The list is
+// from https://cr.yp.to/ecdh.html ("How do I validate Curve25519 public
+// keys?"). RFC 7748, section 6.1, describes rejecting the resulting secret.
 var lowOrder = []WireGuardKey{
 	{},
 	{1},
@@ -19,7 +20,7 @@ var lowOrder = []WireGuardKey{
 	keyOf("ecffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f"), // -1
 }
 
-// fieldPrime is 2^255 - 19, big-endian. The public keys that there are, are less.
+// fieldPrime is 2^255 - 19, big-endian. Canonical public keys are smaller.
 var fieldPrime = reversed(keyOf("edffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f"))
 
 // Check rejects invalid public keys: low-order points, including all zeros,
@@ -58,7 +59,8 @@ const (
 	MaxNodeMTU = 65535
 )
 
-// checkTunnelKeys wants at most one key a slot, all different.
+// checkTunnelKeys requires at most one key per slot, with distinct keys and
+// ports.
 func checkTunnelKeys(keys []TunnelKey) error {
 	if len(keys) > TunnelSlots {
 		return fmt.Errorf("%d tunnel keys, at most %d are allowed", len(keys), TunnelSlots)

@@ -86,5 +86,6 @@ func splitKey(key, prefix string, n int) ([]string, error) {
 	return parts, nil
 }
 
-// decimal is the number in digits, where String has names for reserved ones.
+// decimal formats n as digits. Unlike String, it does so for reserved
+// identities too.
 func decimal(n Number) string { return strconv.FormatUint(uint64(n), 10) }

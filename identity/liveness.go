@@ -51,7 +51,8 @@ const (
 	Unreachable           ReachState = "unreachable"        // most local speakers get no response
 )
 
-// Reach is a row of the clusters table: whether another cluster can be reached from this one.
+// Reach is a row of the clusters table: whether another cluster can be reached
+// from this one.
 type Reach struct {
 	Cluster string     `json:"cluster"`
 	State   ReachState `json:"state"`

@@ -74,7 +74,8 @@ func (c Channel) CheckNode(n Node) error {
 	return nil
 }
 
-// checkRivals looks for other nodes that have what n claims.
+// checkRivals returns an error if another node already has n's name, address,
+// tunnel key or CIDR.
 func (c Channel) checkRivals(n Node) error {
 	if same, ok := c.Nodes.ByName(n.NodeName()); ok && same.Instance != n.Instance {
 		return fmt.Errorf("the name belongs to another machine (address %s, instance %s; this one is %s, instance %s): rename one of them",
@@ -158,9 +159,11 @@ func (c Channel) CheckSlice(s lb.Slice, owner Node) error {
 	return nil
 }
 
-// checkBackend holds a backend that its cluster, and no node, vouches for to what a node could have said: it is a pod's address of that cluster and, if it
-// names a node, one of that node's. So a peer's service leads to nothing but the peer's own pods: not to another cluster's, nor to any machine that
-// only this cluster can reach.
+// checkBackend applies the rules for a node's backends to a backend of a
+// cluster-owned slice. The address must be in the cluster's pod CIDRs and, if
+// the backend names a node, belong to that node. A peer's service can therefore
+// lead only to the peer's own pods, and not to another cluster's pods or to a
+// machine that only this cluster can reach.
 func (c Channel) checkBackend(what string, address netip.Addr, node string) error {
 	if !containsAddr(c.PodCIDRs, address) {
 		return fmt.Errorf("%s: address %s is outside of cluster %s's pod CIDRs %v: only its pods can be backends for other clusters", what, address, c.Cluster, c.PodCIDRs)
@@ -198,7 +201,8 @@ func (c Channel) checkNumber(what string, n Number) error {
 	return nil
 }
 
-// checkOwner checks that the owner is the node which an entry names, and may give out the address.
+// checkOwner checks that owner is the node named by the entry, and that it may
+// assign the address.
 func (c Channel) checkOwner(what string, a netip.Addr, cluster, node string, owner Node) error {
 	if want := (NodeName{cluster, node}); owner.NodeName() != want {
 		return fmt.Errorf("%s: its node %s is not known", what, want)

@@ -34,10 +34,10 @@ func (n *Node) MeshTunnelAddress(slot uint8) netip.Addr {
 		return netip.AddrFrom16(a)
 	}
 	a := pods.As4()
-	// What ranges smaller than a /24 have in their last byte takes the place of
-	// the highest bits, which are the same in all of the cluster.
+	// For CIDRs smaller than a /24, the last byte is folded into the highest
+	// bits, which are the same throughout the cluster.
 	node := uint32(a[1]^a[3])<<8 | uint32(a[2])
-	// IDs count from 0 here, or the last address would be the broadcast address.
+	// Count IDs from 0, or the last address would be the broadcast address.
 	binary.BigEndian.PutUint32(a[:], 0xfe000000|uint32(n.ClusterID-1)<<17|node<<1|uint32(slot))
 	return netip.AddrFrom4(a)
 }

@@ -17,19 +17,21 @@ import (
 // ErrExhausted means that all of a cluster's identities are in use.
 var ErrExhausted = errors.New("no identity is free: all 65280 of the cluster are in use; use fewer distinct label sets")
 
-// maxAttempts bounds how often a write is tried again because somebody else was faster. Each lost race
-// means that another node got its number, so that this many in a row mean something else.
+// maxAttempts limits the retries of a write after a conflict. Each conflict
+// means that another node made progress, so this many in a row indicate a
+// different problem.
 const maxAttempts = 64
 
-// locals is how many numbers a cluster has.
+// locals is the number of identities that a cluster can allocate.
 const locals = uint32(MaxLocal - MinLocal + 1)
 
-// registry is a cluster's identities in its store, as one node reads and changes them. It has no state
-// of its own. Three kinds of keys make an identity, and only transactions change them:
+// registry reads and writes a cluster's identities in etcd on behalf of one
+// node. It is stateless. An identity consists of three kinds of keys, which are
+// changed only in transactions:
 //
-//	ids/NUMBER         → labels, for those who follow the cluster
-//	labels/HASH        → number, for those who look for theirs
-//	refs/NUMBER/NODE   a node uses it; leased
+//	ids/NUMBER        → labels, for agents that watch the cluster
+//	labels/HASH       → number, for lookups by labels
+//	refs/NUMBER/NODE  a node's reference; leased
 type registry struct {
 	store   kv.Store
 	cluster string
@@ -37,8 +39,10 @@ type registry struct {
 	node    string
 }
 
-// settle finds the number of labels or gives them one, preferably preferred (0: no wish), and stores
-// the node's reference. With an error it may return a number too: the node may have a reference to it.
+// settle looks up or allocates the identity for labels, and stores the node's
+// reference. It tries to allocate preferred first, unless that is 0. It may
+// return a number with an error, in which case the reference may have been
+// written.
 func (r registry) settle(ctx context.Context, labels Labels, preferred Number) (Number, error) {
 	candidate, held := preferred, preferred != 0
 	if !held {
@@ -63,13 +67,14 @@ func (r registry) settle(ctx context.Context, labels Labels, preferred Number) (
 		if !errors.Is(err, kv.ErrConflict) {
 			return candidate, err
 		}
-		taken = true // or the labels got a number meanwhile, then join will do
+		taken = true // or the labels were allocated meanwhile, and the next join succeeds
 	}
 	return 0, fmt.Errorf("gave up after %d conflicts in etcd", maxAttempts)
 }
 
-// join adds the node's reference to the number that the labels have: ErrNotFound if they have none, ErrConflict
-// if that changed in between.
+// join adds the node's reference to the existing identity for labels. It
+// returns ErrNotFound if there is none, and ErrConflict if it changed
+// concurrently.
 func (r registry) join(ctx context.Context, labels Labels) (Number, error) {
 	entry, found, err := r.lookup(ctx, labels)
 	if err != nil {
@@ -81,7 +86,7 @@ func (r registry) join(ctx context.Context, labels Labels) (Number, error) {
 	return found.Number, err
 }
 
-// lookup reads the number that labels have.
+// lookup reads the identity for labels.
 func (r registry) lookup(ctx context.Context, labels Labels) (kv.Entry, Identity, error) {
 	entry, err := r.store.Get(ctx, LabelsKey(r.cluster, labels))
 	if err != nil {
@@ -99,9 +104,10 @@ func (r registry) lookup(ctx context.Context, labels Labels) (kv.Entry, Identity
 	return entry, found, nil
 }
 
-// create gives labels the number n: ErrConflict if they have one or n is taken. References to a number that
-// nobody has are those of nodes that are about to store it again, after the store lost it; so who
-// does not hold n itself leaves it to them.
+// create allocates n to labels. It returns ErrConflict if the labels already
+// have an identity or n is taken. References to an unallocated number belong to
+// nodes that are about to restore it after etcd lost data, so n also counts as
+// taken then, unless this node holds it.
 func (r registry) create(ctx context.Context, labels Labels, n Number, held bool) error {
 	value := EncodeIdentity(Identity{Number: n, Labels: labels})
 	conditions := []kv.Condition{
@@ -125,8 +131,9 @@ func (r registry) ref(n Number) kv.Op {
 	return kv.Op{Kind: kv.OpPut, Key: RefKey(r.cluster, n, r.node), Value: value, Leased: true}
 }
 
-// first is the number that labels get unless it is taken. It depends on them alone, so that labels which
-// come back, even after the store lost everything, tend to get the number that they had.
+// first returns the first candidate identity for labels. It depends only on the
+// labels, so that they tend to get the same number again, even after etcd has
+// lost all its data.
 func (r registry) first(labels Labels) Number {
 	sum := sha256.Sum256([]byte(labels.String()))
 	return r.nth(binary.BigEndian.Uint32(sum[:]) % locals)
@@ -134,7 +141,8 @@ func (r registry) first(labels Labels) Number {
 
 func (r registry) nth(i uint32) Number { return Compose(r.id, uint16(MinLocal)+uint16(i%locals)) }
 
-// free looks for a number that nobody has or refers to, from the labels' first one on.
+// free returns a number that is neither allocated nor referenced, searching
+// from the labels' first candidate.
 func (r registry) free(ctx context.Context, labels Labels) (Number, error) {
 	entries, err := r.store.List(ctx, IdentitiesPrefix(r.cluster))
 	if err != nil {
@@ -168,7 +176,7 @@ func (r registry) numberOf(key string) (Number, bool) {
 	return Number(n), err == nil
 }
 
-// agrees tells whether the store has labels under number n, with the node's reference.
+// agrees reports whether etcd maps labels to n and has the node's reference.
 func (r registry) agrees(ctx context.Context, labels Labels, n Number) (bool, error) {
 	_, found, err := r.lookup(ctx, labels)
 	if err == nil && found.Number == n {
@@ -201,7 +209,7 @@ func (r registry) collect(ctx context.Context, labels Labels, n Number) error {
 			{Kind: kv.OpDelete, Key: IdentityKey(r.cluster, n)},
 		})
 	if errors.Is(err, kv.ErrConflict) {
-		return nil // somebody uses it
+		return nil // still in use
 	}
 	return err
 }
@@ -214,10 +222,10 @@ func (r registry) unreferenced(n Number) kv.Condition {
 type orphan struct {
 	Identity
 	revision       int64 // of its ids/ key
-	labelsRevision int64 // of its labels/ key; 0 if that is missing or leads to another number
+	labelsRevision int64 // of its labels/ key; 0 if that is missing or maps to another number
 }
 
-// orphans lists the identities without references, by number.
+// orphans lists the identities without references, sorted by number.
 func (r registry) orphans(ctx context.Context) ([]orphan, error) {
 	entries, err := r.store.List(ctx, IdentitiesPrefix(r.cluster))
 	if err != nil {
@@ -235,7 +243,7 @@ func (r registry) orphans(ctx context.Context) ([]orphan, error) {
 	for _, e := range entries {
 		i, err := DecodeIdentity(e.Key, e.Value)
 		if err != nil || referred[i.Number] {
-			continue // who follows the store reports what doesn't decode
+			continue // watchers report undecodable entries
 		}
 		o := orphan{Identity: i, revision: e.Revision}
 		if l, ok := byKey[LabelsKey(r.cluster, i.Labels)]; ok {
@@ -249,7 +257,8 @@ func (r registry) orphans(ctx context.Context) ([]orphan, error) {
 	return found, nil
 }
 
-// remove deletes an orphan; false if it isn't one any more.
+// remove deletes an orphan. It returns false if the identity has since been
+// referenced or changed.
 func (r registry) remove(ctx context.Context, o orphan) (bool, error) {
 	conditions := []kv.Condition{r.unreferenced(o.Number), {Key: IdentityKey(r.cluster, o.Number), Revision: o.revision}}
 	ops := []kv.Op{{Kind: kv.OpDelete, Key: IdentityKey(r.cluster, o.Number)}}

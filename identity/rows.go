@@ -119,8 +119,8 @@ type Node struct {
 	Local bool `json:"local,omitempty"`
 }
 
-// NodeTransit is what a node's own cluster needs to relay traffic for it, or
-// through it.
+// NodeTransit holds the data that a node's own cluster needs to relay traffic
+// for it or through it.
 type NodeTransit struct {
 	// Key is the X25519 public key that authenticates the node.
 	Key []byte `json:"key,omitempty"`
@@ -153,7 +153,8 @@ type Address struct {
 	// Node owns the prefix. Packets are sent to its underlay IP, NodeAddress.
 	Node        string     `json:"node"`
 	NodeAddress netip.Addr `json:"nodeAddress"`
-	// Endpoint is "namespace/name" of the pod; empty for a node's own address or its pod CIDR.
+	// Endpoint is "namespace/name" of the pod; empty for a node's own address
+	// or its pod CIDR.
 	Endpoint string `json:"endpoint,omitempty"`
 	// Workload is as in [Endpoint]. Earlier releases do not publish it.
 	Workload string `json:"workload,omitempty"`
@@ -213,7 +214,9 @@ type Endpoint struct {
 // ID returns "namespace/name".
 func (e *Endpoint) ID() string { return e.Namespace + "/" + e.Name }
 
-// foundSandbox begins the Sandbox of a pod that was found running, so that no container runtime has said what it calls it. The pod's UID follows.
+// foundSandbox is the Sandbox prefix of a pod that was discovered already
+// running, whose sandbox ID no container runtime has reported. The pod's UID
+// follows.
 const foundSandbox = "found-"
 
 // FoundSandbox returns the placeholder Sandbox for a pod that was discovered

@@ -133,7 +133,7 @@ func (n *Node) TunnelAddress(slot uint8) netip.Addr {
 		a = a.Next()
 	}
 	if !n.PodCIDRs[0].Contains(a) {
-		return netip.Addr{} // too small a range: it is another node's
+		return netip.Addr{} // the CIDR is too small, and this address is another node's
 	}
 	return a
 }
@@ -142,8 +142,11 @@ func (n *Node) TunnelAddress(slot uint8) netip.Addr {
 // CIDR, because only 27 bits are available to distinguish nodes.
 const MinChainedIPv4 = 27
 
-// chainedTunnelAddress returns an address that no other node has, as no other has the pod range. Of IPv4 it is in 240.0.0.0/4, which is nobody's (RFC 1112, section 4): the range's
-// first 27 bits, then the slot. Of IPv6 it is near the end of the range, which is too large for pods to get there.
+// chainedTunnelAddress derives a tunnel address from the node's pod CIDR, which
+// makes it unique. An IPv4 address is in the reserved 240.0.0.0/4 (RFC 1112,
+// section 4), and consists of the CIDR's first 27 bits and the slot. An IPv6
+// address is near the end of the CIDR, which is too large for pod allocation to
+// reach it.
 func chainedTunnelAddress(pods netip.Prefix, slot uint8) netip.Addr {
 	if pods.Addr().Is4() {
 		if pods.Bits() > MinChainedIPv4 {

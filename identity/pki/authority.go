@@ -128,7 +128,7 @@ func (a *Authority) CertPEM() []byte { return encode(pemCert, a.Cert.Raw) }
 func (a *Authority) KeyPEM() []byte {
 	der, err := x509.MarshalPKCS8PrivateKey(a.key)
 	if err != nil {
-		panic(err) // a key that was parsed or made, and that can't be written
+		panic(err) // a parsed or generated key always marshals
 	}
 	return encode(pemKey, der)
 }
@@ -153,7 +153,7 @@ func (a *Authority) Issue(r Request, now time.Time) (Pair, error) {
 	return Pair{Cert: cert, Key: encode(pemKey, der)}, nil
 }
 
-// issue makes a certificate for a public key.
+// issue issues a certificate for a public key.
 func (a *Authority) issue(key crypto.PublicKey, r Request, now time.Time) ([]byte, error) {
 	if err := r.check(); err != nil {
 		return nil, err
@@ -178,7 +178,7 @@ func (a *Authority) issue(key crypto.PublicKey, r Request, now time.Time) ([]byt
 	template.KeyUsage = x509.KeyUsageDigitalSignature
 	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 	if r.Server {
-		// etcd shows its own certificate as a client too, to itself.
+		// etcd also uses its server certificate to connect to itself.
 		template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 		template.DNSNames, template.IPAddresses = splitHosts(r.Hosts)
 	}
@@ -189,7 +189,8 @@ func (a *Authority) issue(key crypto.PublicKey, r Request, now time.Time) ([]byt
 	return encode(pemCert, cert.Raw), nil
 }
 
-// userName is what a common name may be: it is a user's name in etcd or Kubernetes, and ends up in messages and logs.
+// userName matches valid common names. A common name is a user name in etcd or
+// Kubernetes, and appears in messages and logs.
 var userName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$`) })
 
 func (r Request) check() error {
@@ -226,7 +227,7 @@ func splitHosts(hosts []string) (names []string, addresses []net.IP) {
 	return names, addresses
 }
 
-// newTemplate is what all certificates have in common.
+// newTemplate returns the fields that all certificates share.
 func newTemplate(commonName string, now time.Time, validity time.Duration) (*x509.Certificate, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
@@ -260,7 +261,8 @@ func newKey() (*ecdsa.PrivateKey, error) {
 	return key, nil
 }
 
-// parseKey reads a private key. Its errors say nothing of what is wrong inside, which could be part of a key.
+// parseKey parses a private key. Its errors omit the parser's details, which
+// could leak part of the key.
 func parseKey(text []byte) (crypto.Signer, error) {
 	der, err := block(text, "private key", pemKey, "EC PRIVATE KEY", "RSA PRIVATE KEY")
 	if err != nil {
@@ -281,7 +283,7 @@ func parseKey(text []byte) (crypto.Signer, error) {
 	return nil, errors.New("pki: private key: corrupt, encrypted or of an unknown type: want PKCS #8 without a password")
 }
 
-// sameKey compares public keys, which all of crypto's know how to.
+// sameKey compares public keys. All key types in crypto implement Equal.
 func sameKey(a, b crypto.PublicKey) bool {
 	comparable, ok := a.(interface{ Equal(crypto.PublicKey) bool })
 	return ok && comparable.Equal(b)

@@ -23,7 +23,7 @@ const (
 	FileAgent     = "agent"  // agent certificate, distributed to every node with ca.crt
 )
 
-// localHosts are in every server's certificate, for tools on the machine itself.
+// localHosts are added to every server certificate, for local tools.
 var localHosts = []string{"localhost", "127.0.0.1", "::1"}
 
 // Ensure creates any missing credentials in dir: the cluster's CA, the etcd
@@ -56,7 +56,7 @@ func RemoveAgent(dir string) error {
 	return nil
 }
 
-// leaf is a certificate that a directory keeps under a base name.
+// leaf is a certificate stored in a directory under a base name.
 type leaf struct {
 	name    string
 	request Request
@@ -96,7 +96,8 @@ func ensure(dir, cluster string, now time.Time, leaves ...leaf) (*Authority, err
 	return authority, nil
 }
 
-// serverHosts are the hosts that a server's certificate can be for, and the machine's own.
+// serverHosts returns hosts plus localHosts, without duplicates and wildcard
+// listen addresses.
 func serverHosts(hosts []string) (all []string) {
 	for _, host := range slices.Concat(hosts, localHosts) {
 		address, err := netip.ParseAddr(host)
@@ -108,7 +109,8 @@ func serverHosts(hosts []string) (all []string) {
 	return all
 }
 
-// ensureAuthority reads the authority, or makes it if neither its certificate nor its key is there.
+// ensureAuthority loads the CA, or creates it if neither its certificate nor
+// its key exists.
 func ensureAuthority(dir, cluster string, now time.Time) (*Authority, error) {
 	f := filesOf(dir, FileAuthority)
 	if err := checkSecret(f.key); err != nil {
@@ -159,7 +161,7 @@ func (f files) authority(p Pair) (*Authority, error) {
 	return a, nil
 }
 
-// checkSecret refuses a private key that others on the machine can read.
+// checkSecret rejects a private key file that other users can access.
 func checkSecret(file string) error {
 	info, err := os.Stat(file)
 	switch {
@@ -173,7 +175,7 @@ func checkSecret(file string) error {
 	return nil
 }
 
-// ensure makes the pair anew if what is there will not do.
+// ensure reissues the pair unless the existing one is still usable.
 func (f files) ensure(a *Authority, r Request, now time.Time) error {
 	p, err := f.read()
 	if err != nil {
@@ -188,10 +190,11 @@ func (f files) ensure(a *Authority, r Request, now time.Time) error {
 	return WriteFiles(f.cert, f.key, p)
 }
 
-// private tells whether nobody else can read the key.
+// private reports whether only the owner can read the key.
 func (f files) private() bool { return checkSecret(f.key) == nil }
 
-// serves tells whether a pair is what Issue would make of the request, and still good for a while.
+// serves reports whether p satisfies the request, was signed by a, and is not
+// due for renewal.
 func (a *Authority) serves(p Pair, r Request, now time.Time) bool {
 	cert, err := ParseCert(p.Cert)
 	if err != nil || !fits(p) || cert.CheckSignatureFrom(a.Cert) != nil || cert.Subject.CommonName != r.User || a.due(cert, now) {
@@ -208,7 +211,9 @@ func (a *Authority) serves(p Pair, r Request, now time.Time) bool {
 	return true
 }
 
-// due is Due, except for a certificate that ends with its authority: another one would not hold for longer.
+// due is like Due, but exempts a certificate that expires with its CA, because
+// a new one would not last longer. A certificate that is not yet valid is also
+// due.
 func (a *Authority) due(cert *x509.Certificate, now time.Time) bool {
 	return now.Before(cert.NotBefore) || Due(cert, now) && cert.NotAfter.Before(a.Cert.NotAfter)
 }
@@ -226,7 +231,8 @@ func hasHost(cert *x509.Certificate, host string) bool {
 	return false
 }
 
-// mustBeThere refuses a directory with somebody else's authority that lacks what only that can make.
+// mustBeThere returns an error if the pair is missing or invalid. It is used
+// with an external CA, where the pair cannot be issued locally.
 func (f files) mustBeThere(dir string) error {
 	p, err := f.read()
 	if err != nil {

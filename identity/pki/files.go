@@ -10,7 +10,7 @@ import (
 	"causeway/internal/atomicfile"
 )
 
-// newSuffix is what a file is written under before it takes the place of the old one.
+// newSuffix marks a file that is about to replace the existing one.
 const newSuffix = ".new"
 
 // WriteFiles replaces a certificate and its key together, giving the key mode
@@ -35,7 +35,7 @@ func WriteFiles(certFile, keyFile string, p Pair) error {
 	return nil
 }
 
-// writeNew writes a file beside the one that it will replace.
+// writeNew writes the replacement for file next to it.
 func writeNew(file string, content []byte, mode fs.FileMode) error {
 	if err := atomicfile.Write(file+newSuffix, content, mode); err != nil {
 		return fmt.Errorf("pki: write %s: %w", file, err)
@@ -43,14 +43,15 @@ func writeNew(file string, content []byte, mode fs.FileMode) error {
 	return nil
 }
 
-// files are a certificate's and its key's.
+// files holds the paths of a certificate and its key.
 type files struct{ cert, key string }
 
 func filesOf(dir, name string) files {
 	return files{filepath.Join(dir, name+".crt"), filepath.Join(dir, name+".key")}
 }
 
-// read returns the pair, after finishing a replacement that was cut short. What is missing is empty.
+// read returns the pair, first completing an interrupted replacement. A missing
+// file yields a nil field.
 func (f files) read() (Pair, error) {
 	cert, err := readIfThere(f.cert)
 	if err != nil {
@@ -77,7 +78,7 @@ func (f files) read() (Pair, error) {
 	return Pair{Cert: next, Key: key}, nil
 }
 
-// fits tells whether the key is the certificate's.
+// fits reports whether the key matches the certificate.
 func fits(p Pair) bool {
 	_, err := p.TLS()
 	return err == nil

@@ -41,7 +41,7 @@ const (
 	LeafValidity      = 90 * 24 * time.Hour
 )
 
-// backdate is how long before now certificates begin to hold, since clocks differ.
+// backdate is how far NotBefore is set in the past, to allow for clock skew.
 const backdate = time.Hour
 
 // Types of PEM blocks.
@@ -51,7 +51,8 @@ const (
 	pemRequest = "CERTIFICATE REQUEST"
 )
 
-// maxPEM is the longest text that is read, in bytes: the largest real ones, RSA keys and chains, have some 10 KB.
+// maxPEM limits PEM input, in bytes. The largest real inputs, RSA keys and
+// chains, are about 10 KB.
 const maxPEM = 64 << 10
 
 // Fingerprint is the SHA-256 of a certificate's DER form.
@@ -95,7 +96,8 @@ func Due(cert *x509.Certificate, now time.Time) bool {
 	return cert.NotAfter.Sub(now) < cert.NotAfter.Sub(cert.NotBefore)/3
 }
 
-// block returns the DER of the first block of one of the types in a PEM text. Its errors tell nothing of what is in the text.
+// block returns the DER of the first PEM block that has one of the types. Its
+// errors never include the input.
 func block(text []byte, what string, types ...string) ([]byte, error) {
 	if len(text) > maxPEM {
 		return nil, fmt.Errorf("pki: %s: %d bytes is too large: want at most %d", what, len(text), maxPEM)

@@ -17,7 +17,7 @@ func NewRequest() (request, key []byte, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	// The subject is the signer's to say; an empty one shows that.
+	// The subject is empty because the signer chooses it.
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{}}, made)
 	if err != nil {
 		return nil, nil, fmt.Errorf("pki: create a CSR: %w", err)

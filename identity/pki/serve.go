@@ -80,8 +80,8 @@ func (s *ServerTLS) issue(ctx context.Context) (*tls.Certificate, *x509.Certific
 	return s.cert, s.issuer, nil
 }
 
-// request is issue with Sign. A certificate that is due stays in use while the
-// signer is unavailable.
+// request is like issue, but uses Sign. A certificate that is due for renewal
+// stays in use while the signer is unavailable.
 func (s *ServerTLS) request(ctx context.Context) (*tls.Certificate, *x509.Certificate, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

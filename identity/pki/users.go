@@ -11,7 +11,8 @@ import (
 const (
 	peerPrefix = "peer-"
 	nodePrefix = "node:"
-	// randomLength is the number of base32 characters that end a peer's user: 40 bits, so that no name comes twice.
+	// randomLength is the number of random base32 characters at the end of a
+	// user name. Their 40 bits keep names from repeating.
 	randomLength = 8
 )
 
