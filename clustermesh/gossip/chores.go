@@ -10,7 +10,7 @@ import (
 	"causeway/identity"
 )
 
-// chores are what need not be done at once.
+// chores does the periodic work that is not urgent.
 func (g *Gossip) chores(now time.Time) {
 	g.joinMissing()
 	g.changeRole(now)
@@ -44,7 +44,8 @@ func (g *Gossip) noNews(d *Delta, now time.Time) bool {
 	return g.Settled(d.entry())
 }
 
-// dropEarlierLives takes away what nodes had before their agents started again and did not tell anew.
+// dropEarlierLives withdraws entries from a node's earlier incarnations that
+// its restarted agent has not published again.
 func (g *Gossip) dropEarlierLives(now time.Time) {
 	for name, c := range g.complete {
 		if now.Sub(c.at) < settleTime {
@@ -62,7 +63,8 @@ func (g *Gossip) dropEarlierLives(now time.Time) {
 	}
 }
 
-// joinMissing meets nodes that should be in the pools and are not: a few at a time, so that many do not meet one.
+// joinMissing joins nodes that are missing from the pools. It joins a few at a
+// time, so that no node is contacted by many at once.
 func (g *Gossip) joinMissing() {
 	if p := g.pools[clusterPool]; p != nil {
 		g.meet(p, g.Port, g.absent(p, func(n identity.NodeName) bool { return n.Cluster == g.Self.Cluster }), 3)
@@ -83,7 +85,8 @@ func (g *Gossip) joinMissing() {
 	g.meet(p, g.MeshPort, g.absent(p, func(n identity.NodeName) bool { return n.Cluster == g.Self.Cluster && g.facts[n].Speaker }), 2)
 }
 
-// speakersFirst puts the nodes of a cluster first that say that they are speakers, and then those that are if all of its nodes are alive.
+// speakersFirst sorts a cluster's nodes: first the announced speakers, then
+// those that would be speakers if all nodes were alive.
 func (g *Gossip) speakersFirst(cluster string, names []identity.NodeName) []identity.NodeName {
 	var all []identity.NodeName
 	for name := range g.book {
@@ -105,7 +108,8 @@ func (g *Gossip) speakersFirst(cluster string, names []identity.NodeName) []iden
 	return names
 }
 
-// absent are the nodes that are no members, in random order; those that are known to be dead are rarely among them.
+// absent returns the nodes that are not members of p, in random order. Suspect
+// and dead nodes are included only one time in five.
 func (g *Gossip) absent(p *pool, of func(identity.NodeName) bool) (names []identity.NodeName) {
 	members := p.snapshot()
 	for name := range g.book {

@@ -13,18 +13,18 @@ import (
 	"causeway/identity"
 )
 
-// Kinds of keys that deltas have. Those of nodes' entries are the keys of the store without its prefix; the others
-// are gossip's own, and in no store.
+// Kinds of delta keys. A node's entries use their etcd keys without the prefix.
+// The other kinds exist only in gossip.
 const (
 	kindAddress = "addresses" // addresses/CLUSTER/IP
 	kindClaim   = "claims"    // claims/CLUSTER/NODE/IP
 	kindSlice   = "slices"    // slices/CLUSTER/NAMESPACE/SERVICE/SLICE
-	kindFacts   = "facts"     // facts/CLUSTER/NODE: what a node says of itself
-	kindVerdict = "verdicts"  // verdicts/CLUSTER/NODE: what a cluster says of a node's life
+	kindFacts   = "facts"     // facts/CLUSTER/NODE: a node's own state
+	kindVerdict = "verdicts"  // verdicts/CLUSTER/NODE: a node's liveness, decided by its cluster
 	kindKeyring = "keyring"   // keyring: the mesh's gossip keys
 )
 
-// Bounds of a delta, in bytes. A value of the store has at most 64 KiB.
+// Size limits of a delta, in bytes. An etcd value is at most 64 KiB.
 const (
 	maxKey   = 600
 	maxValue = 64 << 10
@@ -62,7 +62,7 @@ func (d *Delta) Signer() identity.NodeName {
 	return identity.NodeName{Cluster: d.Cluster, Node: d.Node}
 }
 
-// newer tells whether d replaces old.
+// newer reports whether d replaces old.
 func (d *Delta) newer(old *Delta) bool {
 	if v, w := d.Version(), old.Version(); v != w {
 		return v.Newer(w)
@@ -70,7 +70,8 @@ func (d *Delta) newer(old *Delta) bool {
 	return d.Withdrawn && !old.Withdrawn
 }
 
-// kind and subject split the key: facts/east/node1 is of kind facts, about east/node1.
+// kind and subject split the key: facts/east/node1 has kind facts and subject
+// east/node1.
 func (d *Delta) kind() string {
 	kind, _, _ := strings.Cut(d.Key, "/")
 	return kind
@@ -84,7 +85,7 @@ func (d *Delta) subject() (identity.NodeName, bool) {
 	return identity.NodeName{Cluster: parts[1], Node: parts[2]}, true
 }
 
-// about returns the cluster that the key is of; empty for the mesh's own.
+// about returns the cluster in the key, or "" for a mesh-wide key.
 func (d *Delta) about() string {
 	parts := strings.SplitN(d.Key, "/", 3)
 	if len(parts) < 3 {
@@ -93,7 +94,7 @@ func (d *Delta) about() string {
 	return parts[1]
 }
 
-// signingContext keeps signatures of deltas from meaning anything elsewhere.
+// signingContext provides domain separation for delta signatures.
 const signingContext = "causeway gossip delta v1\x00"
 
 func (d *Delta) signed() []byte {
@@ -114,7 +115,8 @@ func (d *Delta) verify(key ed25519.PublicKey) error {
 	return nil
 }
 
-// may tells why the signer may not say this: a node speaks for its own entries, and its cluster's nodes for each other's lives.
+// may returns an error if the signer may not publish d. A node may publish its
+// own entries, and verdicts on the nodes of its cluster.
 func (d *Delta) may() error {
 	if len(d.Key) > maxKey || len(d.Value) > maxValue {
 		return fmt.Errorf("%.60q: too long (key %d bytes, value %d)", d.Key, len(d.Key), len(d.Value))
@@ -127,7 +129,7 @@ func (d *Delta) may() error {
 	}
 	switch d.kind() {
 	case kindAddress:
-		return nil // whose it is depends on the signer's ranges: mayBeAt
+		return nil // ownership depends on the signer's pod CIDRs; see mayBeAt
 	case kindClaim:
 		if !strings.HasPrefix(d.Key, kindClaim+"/"+d.Signer().String()+"/") {
 			return fmt.Errorf("%.100q: node %s may only publish its own entries", d.Key, d.Signer())
@@ -150,7 +152,8 @@ func (d *Delta) may() error {
 	return fmt.Errorf("%.60q: unknown kind, from a newer version", d.Key)
 }
 
-// mayBeAt tells why an address is not one that the signer may have, whose pod ranges these are; other entries may be anywhere.
+// mayBeAt returns an error if d is an address outside ranges, the signer's pod
+// CIDRs. It accepts all other kinds.
 func (d *Delta) mayBeAt(ranges []netip.Prefix) error {
 	if d.kind() != kindAddress {
 		return nil
@@ -162,7 +165,8 @@ func (d *Delta) mayBeAt(ranges []netip.Prefix) error {
 	return nil
 }
 
-// ofCluster tells whether the entry is a slice that is a cluster's and no node's. Who signs it may be another node each time.
+// ofCluster reports whether d is a cluster-owned slice, whose signer may differ
+// between versions.
 func (d *Delta) ofCluster() bool {
 	return d.kind() == kindSlice && strings.HasPrefix(d.Key[strings.LastIndex(d.Key, "/")+1:], "_")
 }
@@ -178,7 +182,8 @@ func (d *Delta) maySlice() error {
 	return nil
 }
 
-// The encoding is deterministic, since signatures are over it, and the decoding strict and bounded.
+// Encoding is deterministic because signatures cover it. Decoding is strict and
+// bounded.
 var encMode, decMode = modes()
 
 func modes() (cbor.EncMode, cbor.DecMode) {

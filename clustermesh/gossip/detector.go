@@ -12,37 +12,44 @@ import (
 	"causeway/identity"
 )
 
-// detector finds out who is alive, from what memberlist and echoes say. It has no clock, no network and no locks:
-// what happens and the time are its input, what to do its output (actions). So whole meshes of detectors run in a test.
+// detector determines liveness from memberlist events and echo replies. It has
+// no clock, network or locks: events and the time are its inputs, and actions
+// are its output. Tests can therefore run a whole mesh of detectors.
 type detector struct {
 	self   identity.NodeName
 	timing Timing
-	// targets are the nodes that echoes have been sent to, or that others may ask about, of all clusters.
+	// targets holds the nodes, of any cluster, that this node has probed or
+	// that others may ask about.
 	targets  map[identity.NodeName]*target
 	clusters map[string]*remote
-	// nonce of the next echo. It begins anywhere, so that answers to a former agent are not taken for ours.
+	// nonce counts echoes. It starts at a random value, so that replies to a
+	// previous agent are ignored.
 	nonce uint64
 }
 
-// target is a node that is looked at.
+// target is a monitored node.
 type target struct {
 	address netip.Addr
-	// member of the cluster's pool; otherwise missing since then.
+	// member is true if the node is in the cluster pool. Otherwise missing is
+	// when it left.
 	member  bool
 	missing time.Time
-	// silent since it has certainly not answered: since the first probe or echo that it did not, not since it last did.
-	// Zero: it has answered all. echoes have gone unanswered since.
+	// silent is the time of the first unanswered probe or echo, not of the last
+	// reply, and is zero if all were answered. echoes counts the unanswered
+	// echoes since then.
 	silent   time.Time
 	echoes   uint32
 	answered time.Time
 	sent     time.Time
 	nonces   [32]sentEcho
 	rtt      time.Duration
-	// watched until then because somebody asked, who gets to know at these addresses.
+	// watched is how long to monitor the node on behalf of other nodes. askers
+	// holds their reply addresses.
 	watched time.Time
 	askers  map[string]time.Time
 	told    time.Time
-	// others are the last observations of other nodes; asked when they were last begged for them.
+	// others holds other nodes' latest observations. asked is when they were
+	// last requested.
 	others map[identity.NodeName]report
 	asked  time.Time
 }
@@ -52,53 +59,60 @@ type sentEcho struct {
 	at    time.Time
 }
 
-// report is an observation with the time when it came.
+// report is an observation with its arrival time.
 type report struct {
 	observation
 	at time.Time
 }
 
-// remote is another cluster, as a speaker sees it.
+// remote is a speaker's view of another cluster.
 type remote struct {
-	// life is the last sign of it, or when looking began; silent as of a target.
+	// life is the time of the last reply, or when monitoring began. silent is
+	// as in target.
 	life    time.Time
 	heard   bool
 	silent  time.Time
 	echoes  uint32
 	sent    time.Time
 	members int
-	missing time.Time // since when members is 0
-	// examined until then: a member of it has just died.
+	missing time.Time // when members dropped to 0
+	// examined is the end of the close monitoring that follows a member's
+	// death.
 	examined time.Time
 	vote     identity.ReachState
 	rtt      time.Duration
-	// lost are its nodes that answer no echo while others of it do, and no agent of its own is there to say so.
+	// lost lists the nodes that ignore echoes while others in the cluster
+	// reply, if the cluster has no agent left to report that.
 	lost []string
 }
 
-// world is what a detector is told of everything else, at each tick.
+// world is the external state that the detector receives on each tick.
 type world struct {
-	// nodes of the own cluster that its store names.
+	// nodes holds the local cluster's nodes, from etcd.
 	nodes map[identity.NodeName]nodeInfo
-	// live nodes of the own cluster's pool, this one too.
+	// live lists the members of the cluster pool, including this node.
 	live []identity.NodeName
-	// helpers are members of the mesh pool of other clusters, who may be asked if nobody of the own one can.
+	// helpers lists other clusters' members of the mesh pool. They are asked
+	// for observations if no local node is available.
 	helpers []identity.NodeName
-	// samples of other clusters' nodes for a speaker to send echoes to; nil if this node is no speaker.
+	// samples holds the nodes in other clusters to which a speaker sends
+	// echoes. It is nil if this node is not a speaker.
 	samples map[string]map[identity.NodeName]netip.Addr
 	// cutOff are the unreachable clusters whose transit link is down. No echo can
 	// reach them before it is back.
 	cutOff []string
 }
 
-// nodeInfo is a node with the verdict on it that is in force.
+// nodeInfo is a node with its current verdict.
 type nodeInfo struct {
 	address netip.Addr
 	verdict identity.LivenessState
 	since   time.Time
-	// private is what this node alone says of it, with nobody there to agree; empty if there is no such thing.
+	// private is this node's unconfirmed verdict, reached with no other node
+	// available to agree. It is empty if there is none.
 	private identity.LivenessState
-	// draining, and stopping (its agent's end was announced), are what it has said of itself last.
+	// draining and stopping are from the node's latest facts. stopping means
+	// that its agent announced its shutdown.
 	draining, stopping bool
 }
 
@@ -113,14 +127,15 @@ type (
 		back string
 		observation
 	}
-	// issue says that a verdict has changed. Alone: nobody could be asked, so it is this node's private opinion.
+	// issue reports a changed verdict. If alone is true, no other node could be
+	// asked, and the verdict is private to this node.
 	issue struct {
 		subject identity.NodeName
 		state   identity.LivenessState
 		reason  string
 		alone   bool
 	}
-	// voteOn says that a speaker's vote on a cluster has changed.
+	// voteOn reports that a speaker's vote on a cluster has changed.
 	voteOn struct {
 		cluster string
 		state   identity.ReachState
@@ -143,14 +158,15 @@ func (d *detector) target(name identity.NodeName, now time.Time) *target {
 	return t
 }
 
-// joined and gone are what memberlist says of the own cluster's pool.
+// joined handles a memberlist join in the cluster pool.
 func (d *detector) joined(name identity.NodeName, now time.Time) {
 	t := d.target(name, now)
 	t.member = true
 	t.alive()
 }
 
-// A member that is gone, and did not say so, has been silent for some time (accused) already.
+// gone handles a member's departure from the cluster pool. One that left
+// unannounced has already been silent for the duration accused.
 func (d *detector) gone(name identity.NodeName, accused time.Duration, now time.Time) {
 	t := d.target(name, now)
 	if t.member {
@@ -159,10 +175,11 @@ func (d *detector) gone(name identity.NodeName, accused time.Duration, now time.
 	t.member, t.missing = false, now
 }
 
-// alive notes a sign of life.
+// alive records a sign of life.
 func (t *target) alive() { t.silent, t.echoes = time.Time{}, 0 }
 
-// silence is how long something has certainly not answered.
+// silence returns the time since the first unanswered probe, or 0 if there is
+// none.
 func silence(since, now time.Time) time.Duration {
 	if since.IsZero() {
 		return 0
@@ -170,7 +187,8 @@ func silence(since, now time.Time) time.Duration {
 	return now.Sub(since)
 }
 
-// meshMembers is what memberlist says of another cluster's members in the mesh pool; died: one of them has just gone.
+// meshMembers records the number of another cluster's members in the mesh pool.
+// died is true if one has just left.
 func (d *detector) meshMembers(cluster string, members int, died bool, now time.Time) {
 	r := d.remote(cluster, now)
 	if members == 0 && r.members > 0 {
@@ -182,7 +200,7 @@ func (d *detector) meshMembers(cluster string, members int, died bool, now time.
 	}
 }
 
-// meshAlive notes that a node of another cluster has answered a probe.
+// meshAlive records that a node in another cluster has answered a probe.
 func (d *detector) meshAlive(cluster string, rtt time.Duration, now time.Time) {
 	d.remote(cluster, now).alive(rtt, now)
 }
@@ -201,7 +219,8 @@ func (r *remote) alive(rtt time.Duration, now time.Time) {
 	r.rtt = smooth(r.rtt, rtt)
 }
 
-// smooth is the moving average that TCP uses (RFC 6298), from the first measurement on.
+// smooth updates TCP's moving average (RFC 6298), which starts at the first
+// measurement.
 func smooth(old, measured time.Duration) time.Duration {
 	if old == 0 || measured == 0 {
 		return max(old, measured)
@@ -209,7 +228,7 @@ func smooth(old, measured time.Duration) time.Duration {
 	return old + (measured-old)/8
 }
 
-// answer notes an echo that came back. Only those that were sent count.
+// answer records an echo reply. It ignores replies that match no sent echo.
 func (d *detector) answer(from netip.Addr, nonce uint64, now time.Time) {
 	for name, t := range d.targets {
 		if t.address != from {
@@ -230,17 +249,17 @@ func (d *detector) answer(from netip.Addr, nonce uint64, now time.Time) {
 	}
 }
 
-// askedAbout has a node looked at for somebody else.
+// askedAbout starts monitoring a node on behalf of another node.
 func (d *detector) askedAbout(subject identity.NodeName, address netip.Addr, back string, now time.Time) {
 	t := d.target(subject, now)
 	if now.Sub(t.sent) > time.Second {
-		t.echoes = 0 // looking begins now
+		t.echoes = 0 // monitoring starts now
 	}
 	t.address, t.watched = address, now.Add(time.Second)
 	t.askers[back] = now.Add(time.Second)
 }
 
-// observed notes what another node sees.
+// observed records another node's observation.
 func (d *detector) observed(o observation, now time.Time) {
 	t := d.target(o.Subject, now)
 	if old, ok := t.others[o.From]; !ok || o.Stamp > old.Stamp {
@@ -248,7 +267,8 @@ func (d *detector) observed(o observation, now time.Time) {
 	}
 }
 
-// forget drops all that is known of a cluster, and what its nodes have said of this one's or asked about them.
+// forget drops all state about a cluster, including its nodes' observations and
+// requests about local nodes.
 func (d *detector) forget(cluster string, now time.Time) {
 	delete(d.clusters, cluster)
 	dropOf(d.targets, cluster)
@@ -258,10 +278,11 @@ func (d *detector) forget(cluster string, now time.Time) {
 	}
 }
 
-// forgetAfter is how long a node of another cluster is remembered that no echo is sent to any more.
+// forgetAfter is how long another cluster's node is remembered after the last
+// echo to it.
 const forgetAfter = time.Minute
 
-// tick returns what is to be done now.
+// tick returns the actions that are due.
 func (d *detector) tick(w world, now time.Time) (actions []any) {
 	for _, name := range d.unwell(w) {
 		actions = d.node(name, w, now, actions)
@@ -285,7 +306,8 @@ func compareNames(a, b identity.NodeName) int {
 	return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Node, b.Node))
 }
 
-// unwell returns the nodes that are not members, or not said to be alive, in order.
+// unwell returns, sorted, the nodes that are not members or not considered
+// alive.
 func (d *detector) unwell(w world) (names []identity.NodeName) {
 	for name, info := range w.nodes {
 		t := d.targets[name]
@@ -297,7 +319,7 @@ func (d *detector) unwell(w world) (names []identity.NodeName) {
 	return names
 }
 
-// busy tells whether there is anybody to look at closely.
+// busy reports whether any node or cluster needs close monitoring.
 func (d *detector) busy(w world, now time.Time) bool {
 	for _, t := range d.targets {
 		if now.Before(t.watched) {
@@ -312,27 +334,32 @@ func (d *detector) busy(w world, now time.Time) bool {
 	return len(d.unwell(w)) > 0
 }
 
-// examine tells whether memberlist's probes are not enough to know how the cluster is.
+// examine reports whether memberlist's probes are insufficient to determine the
+// cluster's state.
 func (r *remote) examine(now time.Time) bool {
 	return r.members == 0 || now.Before(r.examined) || r.vote == identity.Unreachable || r.vote == identity.ReachControlPlaneDown
 }
 
-// stale tells that no member of the cluster has answered this node itself lately. That memberlist finds them alive says
-// nothing of this node's own way to them: others may have asked in its stead. With many clusters it takes long until each
-// has had its turn, and so a longer time counts, or speakers would do nothing but send echoes.
+// stale reports whether no member of the cluster has recently answered this
+// node directly. memberlist may find them alive through indirect probes, which
+// prove nothing about this node's own path. With many clusters, each is probed
+// less often, so the threshold grows to keep speakers from sending echoes
+// constantly.
 func (r *remote) stale(clusters int, now time.Time, timing Timing) bool {
 	return now.Sub(r.life) > timing.ClusterStale*time.Duration(max(clusters, staleClusters))/staleClusters
 }
 
-// staleClusters is up to how many other clusters Timing.ClusterStale counts as it is.
+// staleClusters is the number of peers above which Timing.ClusterStale is
+// scaled up.
 const staleClusters = 64
 
-// node looks at one node of the own cluster, if this node is one of those that have to.
+// node evaluates one node of the local cluster, if this node is one of its
+// watchers.
 func (d *detector) node(name identity.NodeName, w world, now time.Time, actions []any) []any {
 	info, t := w.nodes[name], d.target(name, now)
 	t.address = info.address
 	if !slices.Contains(watchersOf(name, w.live), d.self) {
-		if t.member && info.private != "" { // No watcher knows of this opinion, so none would correct it.
+		if t.member && info.private != "" { // no watcher knows this private verdict, so none would correct it
 			actions = append(actions, issue{subject: name, state: info.verdict, alone: true})
 		}
 		return actions
@@ -347,7 +374,8 @@ func (d *detector) node(name identity.NodeName, w world, now time.Time, actions 
 	case info.private != "" && available == 0:
 		in = info.private
 	case info.private != "":
-		actions = append(actions, issue{subject: name, state: in, alone: true}) // an opinion that others can be asked about now
+		// Others can be asked now, so drop the private verdict.
+		actions = append(actions, issue{subject: name, state: in, alone: true})
 	}
 	state, reason := judge(findings{
 		Missing: now.Sub(t.missing), Announced: info.stopping, Draining: info.draining,
@@ -360,12 +388,12 @@ func (d *detector) node(name identity.NodeName, w world, now time.Time, actions 
 	return actions
 }
 
-// answers tells whether echoes come back.
+// answers reports whether the target replies to echoes.
 func (t *target) answers(timing Timing, now time.Time) bool {
 	return !t.answered.IsZero() && t.echoes < timing.Echoes && now.Sub(t.answered) < timing.Silence
 }
 
-// pace is the time between two echoes to a node of the own cluster.
+// pace returns the interval between echoes to a node of the local cluster.
 func (d *detector) pace(verdict identity.LivenessState, t *target) time.Duration {
 	switch {
 	case verdict == identity.NodeSuspect, verdict == identity.NodeDead, verdict == identity.NodeLeft:
@@ -376,7 +404,7 @@ func (d *detector) pace(verdict identity.LivenessState, t *target) time.Duration
 	return d.timing.Urgent
 }
 
-// echo sends one if it is due.
+// echo sends an echo if one is due.
 func (d *detector) echo(name identity.NodeName, t *target, pace time.Duration, now time.Time, actions []any) []any {
 	if now.Sub(t.sent) < pace || !t.address.IsValid() {
 		return actions
@@ -394,14 +422,15 @@ func (d *detector) echo(name identity.NodeName, t *target, pace time.Duration, n
 	return append(actions, sendEcho{t.address, d.nonce})
 }
 
-// count notes an echo that has not come back yet.
+// count records an unanswered echo.
 func (t *target) count(now time.Time) {
 	if t.echoes++; t.silent.IsZero() {
 		t.silent = now
 	}
 }
 
-// askOthers begs other nodes to look too while a verdict may be coming, and returns what they said lately.
+// askOthers asks other nodes to probe the target while a verdict is possible,
+// and returns their recent observations.
 func (d *detector) askOthers(name identity.NodeName, t *target, w world, now time.Time, actions *[]any) (fresh []otherFinding, available int) {
 	candidates := slices.DeleteFunc(slices.Clone(w.live), func(n identity.NodeName) bool { return n == d.self || n == name })
 	if len(candidates) == 0 {
@@ -427,7 +456,7 @@ func (d *detector) askOthers(name identity.NodeName, t *target, w world, now tim
 	return fresh, len(asked)
 }
 
-// report tells those who asked what this node sees.
+// report sends this node's observation to the nodes that asked for it.
 func (d *detector) report(name identity.NodeName, t *target, now time.Time, actions []any) []any {
 	if now.Sub(t.told) < d.timing.Urgent {
 		return actions
@@ -445,10 +474,12 @@ func (d *detector) report(name identity.NodeName, t *target, now time.Time, acti
 	return actions
 }
 
-// soonBack is for how long a cluster without members in the mesh pool gets echoes at the urgent pace, so that it is in service as soon as it is back.
+// soonBack is how long a cluster without members in the mesh pool gets echoes
+// at the urgent interval, so that it returns to service as soon as it recovers.
 const soonBack = time.Minute
 
-// cluster looks at another cluster, as its own cluster's speaker. While its members are all well, memberlist's probes are enough.
+// cluster evaluates another cluster, on a speaker. While all its members are
+// healthy, memberlist's probes suffice.
 func (d *detector) cluster(name string, w world, now time.Time, actions []any) []any {
 	r, samples := d.remote(name, now), w.samples[name]
 	examine, stale := r.examine(now), r.stale(len(w.samples), now, d.timing)
@@ -460,7 +491,7 @@ func (d *detector) cluster(name string, w world, now time.Time, actions []any) [
 		r.sent = now
 		asked := slices.SortedFunc(maps.Keys(samples), compareNames)
 		if !examine && r.echoes == 0 && len(asked) > 0 {
-			asked = asked[rand.IntN(len(asked)):][:1] // most likely it is just not its turn to be probed
+			asked = asked[rand.IntN(len(asked)):][:1] // memberlist has probably just not probed it yet
 		}
 		for _, node := range asked {
 			t := d.target(node, now)
@@ -469,7 +500,7 @@ func (d *detector) cluster(name string, w world, now time.Time, actions []any) [
 		}
 	}
 	if len(samples) == 0 {
-		return actions // nothing is known of it that could be in service
+		return actions // it has no known node that could be in service
 	}
 	state := judgeCluster(reachability{
 		Members: r.members, Missing: now.Sub(r.missing), Silence: silence(r.silent, now), Echoes: r.echoes, Heard: r.heard, Now: r.vote,
@@ -485,7 +516,8 @@ func (d *detector) cluster(name string, w world, now time.Time, actions []any) [
 	return actions
 }
 
-// lostIn returns the nodes of a cluster without agents that do not answer: nobody but its peers can notice.
+// lostIn returns the unresponsive nodes of a cluster without running agents.
+// Only its peers can detect them.
 func (d *detector) lostIn(samples map[identity.NodeName]netip.Addr, state identity.ReachState, now time.Time) (lost []string) {
 	if state != identity.ReachControlPlaneDown {
 		return nil
@@ -499,7 +531,7 @@ func (d *detector) lostIn(samples map[identity.NodeName]netip.Addr, state identi
 	return lost
 }
 
-// suspicion says in words what is odd about a node, for status.
+// suspicion describes why a node is under suspicion, for status output.
 func (d *detector) suspicion(name identity.NodeName, now time.Time) string {
 	t := d.targets[name]
 	if t == nil || t.member || name.Cluster != d.self.Cluster || t.sent.Before(now.Add(-2*d.timing.Slow)) {

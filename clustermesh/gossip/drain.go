@@ -35,5 +35,6 @@ func (g *Gossip) Drain(on bool) (told int) {
 	return told
 }
 
-// drainMembers bounds the members of each pool that are told of a drain directly.
+// drainMembers limits the members of each pool that are notified of a drain
+// directly.
 const drainMembers = 64

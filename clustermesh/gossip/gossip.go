@@ -71,7 +71,7 @@ type Config struct {
 	// holes. If nil, a zero net.Dialer is used.
 	Dialer *net.Dialer
 	Log    *slog.Logger
-	// transport is for tests; nil is the network.
+	// transport replaces the network in tests.
 	transport func(netip.AddrPort, answerFunc) memberlist.Transport
 }
 
@@ -89,27 +89,31 @@ func (d *Delta) entry() Entry {
 	return Entry{Node: d.Signer(), Key: d.Key, Version: d.Version(), Withdrawn: d.Withdrawn, Value: d.Value}
 }
 
-// How often what is done.
+// Intervals of the gossip loop.
 const (
-	// step is the time between two looks at who does not answer, idle the same while everybody does.
+	// stepInterval is the time between detector steps while a node is
+	// unresponsive, and idleInterval while none is.
 	stepInterval = 30 * time.Millisecond
 	idleInterval = 200 * time.Millisecond
-	// chores: joining who is missing, retiring what is no news.
+	// choresInterval is the time between runs of chores.
 	choresInterval = time.Second
-	// newsTime is how long an entry that the store has is still told to who asks; aliveTime the same for a verdict
-	// that all is well again.
+	// newsTime is the minimum time that an entry stays available to pulls, even
+	// if etcd has it. aliveTime is the same for an alive verdict.
 	newsTime  = time.Minute
 	aliveTime = 10 * time.Minute
-	// settleTime is how long the entries of a node's earlier life outlast the news that those of its new one are complete.
+	// settleTime is how long entries from a node's previous incarnation are
+	// kept after it announces that its new entries are complete.
 	settleTime = 3 * time.Second
-	// startTime is how long a new agent waits for its pool before it takes on tasks in it.
+	// startTime is how long a new agent waits for its pool to form before it
+	// acts as a watcher or speaker.
 	startTime = 500 * time.Millisecond
 )
 
-// maxTransitions bounds the memory of what has changed.
+// maxTransitions limits the history of state changes.
 const maxTransitions = 20
 
-// urgentMembers is how many members get urgent news at once, ahead of the rounds of gossip.
+// urgentMembers is the number of members that get an urgent update immediately,
+// ahead of the gossip rounds.
 const urgentMembers = 16
 
 // Gossip manages a node's membership in its cluster pool and, if the node is a
@@ -117,31 +121,36 @@ const urgentMembers = 16
 type Gossip struct {
 	Config
 	inbox *inbox
-	work  chan struct{} // something was asked of the loop
+	work  chan struct{} // wakes the loop
 	ring  *memberlist.Keyring
-	// admitted are the nodes that pools may hold; ack what rides on answers to probes. Both are read with memberlist's locks held.
+	// admitted holds the nodes allowed in the pools, and ack the payload of
+	// probe responses. Both are read with memberlist's locks held.
 	admitted atomic.Pointer[admission]
 	ack      atomic.Pointer[[]byte]
 	coord    *coordinate.Client
 	answers  answers
 
-	// mu is for all that follows, and Peers. It is taken before any lock of memberlist's, and what memberlist calls with its own held
-	// (admit, the members' comings and goings) does not take it. Nothing is sent while it is held: see later.
+	// mu guards Peers and the fields below. It is taken before any memberlist
+	// lock, so callbacks that memberlist makes with its locks held (admit,
+	// joins and leaves) must not take it. Nothing is sent while it is held; see
+	// Gossip.later.
 	mu       sync.Mutex
 	pools    map[string]*pool
 	ledger   *ledger
 	detector *detector
-	// nodes are all that the stores name, and book those of them that are of the own cluster or a peer's.
+	// nodes holds all nodes known from etcd, and book those of the local
+	// cluster and its peers.
 	nodes    []identity.Node
 	book     map[identity.NodeName]identity.Node
 	ownNodes []identity.NodeName // those in book that are in this cluster
 	facts    map[identity.NodeName]factsOf
 	verdicts map[identity.NodeName]verdict
-	// private are verdicts that nobody could be asked about.
+	// private holds verdicts that no other node could confirm.
 	private map[identity.NodeName]verdict
-	// early are deltas whose signer is not in the book yet.
+	// early holds deltas whose signer is not in book yet.
 	early map[string]Delta
-	// keys are the ring's, as of ringAt (see Ring). ringNews is closed, and replaced, when another node's may have changed.
+	// keys is the keyring as of ringAt (see Ring). ringNews is closed and
+	// replaced when another node's keys may have changed.
 	keys     [][]byte
 	ringAt   uint64
 	ringNews chan struct{}
@@ -151,23 +160,25 @@ type Gossip struct {
 	started  time.Time
 	stepped  time.Time
 	chored   time.Time
-	hurried  time.Time // until then chores are done more often: there is a new peer
-	measured time.Time // when the mesh pool's timeouts were right last
-	told     time.Time // when round trips were told last
+	hurried  time.Time // chores run more often until then, after a peer was added
+	measured time.Time // when the mesh pool's timeouts last matched the RTT
+	told     time.Time // when RTTs were last published
 	dirty    bool
-	forgot   bool // rows have gone that the last review had
+	forgot   bool // rows were removed since the last review
 	rows     map[identity.NodeName]identity.Liveness
 	reaches  map[string]identity.Reach
-	// unvoted says since when no speaker has a vote on a cluster that was reachable.
+	// unvoted records since when no speaker has had a vote on a previously
+	// reachable cluster.
 	unvoted  map[string]time.Time
 	history  []Transition
 	complete map[identity.NodeName]completed
-	// sampled are the samples of each cluster, until something changes that they are chosen by.
+	// sampled caches the result of samples for each cluster.
 	sampled map[string]map[identity.NodeName]netip.Addr
-	// closing are pools that take their leave, which may last a second; no new one may take their port meanwhile.
+	// closing holds the pools that are being left, which may take a second.
+	// Their ports cannot be reused meanwhile.
 	closing map[string]bool
 	closers sync.WaitGroup
-	// out are calls to be made without mu.
+	// out holds calls to make after releasing mu.
 	out []func()
 }
 
@@ -268,7 +279,7 @@ func (g *Gossip) open(name string, port uint16, profile Profile) (*pool, error) 
 	})
 }
 
-// listen opens a port, at which probes are answered too.
+// listen opens a gossip port, which also responds to Probe.
 func (g *Gossip) listen(at netip.AddrPort, log *stdlog.Logger) (memberlist.Transport, error) {
 	if g.transport != nil {
 		return g.transport(at, g.answerProbe), nil
@@ -276,7 +287,8 @@ func (g *Gossip) listen(at netip.AddrPort, log *stdlog.Logger) (memberlist.Trans
 	return listenAt(at, g.answerProbe, g.Dialer, log)
 }
 
-// admit accepts only nodes that their cluster's store names, at the address that it names.
+// admit accepts only nodes listed in their cluster's etcd, at the listed
+// address.
 func (g *Gossip) admit(pool string) func(identity.NodeName, netip.Addr) error {
 	return func(name identity.NodeName, address netip.Addr) error {
 		if pool == clusterPool && name.Cluster != g.Self.Cluster {
@@ -293,7 +305,7 @@ func (g *Gossip) admit(pool string) func(identity.NodeName, netip.Addr) error {
 	}
 }
 
-// stop says that the agent ends as planned, and leaves the pools.
+// stop announces a graceful shutdown and leaves the pools.
 func (g *Gossip) stop() error {
 	g.mu.Lock()
 	g.own.Stopping = true
@@ -316,7 +328,8 @@ func (g *Gossip) stop() error {
 	return errors.Join(errs...)
 }
 
-// once looks at all that has happened, does what follows, and returns when to look again at the latest.
+// once runs one iteration of the loop, and returns the maximum delay until the
+// next.
 func (g *Gossip) once(now time.Time) time.Duration {
 	g.mu.Lock()
 	for _, e := range g.inbox.take() {
@@ -354,10 +367,10 @@ func (g *Gossip) takeOut() []func() {
 	return out
 }
 
-// later has f called without the lock.
+// later queues f to be called after mu is released.
 func (g *Gossip) later(f func()) { g.out = append(g.out, f) }
 
-// wakeUp has the loop look at what has been asked of it.
+// wakeUp wakes the loop without blocking.
 func (g *Gossip) wakeUp() {
 	select {
 	case g.work <- struct{}{}:
@@ -389,7 +402,7 @@ func (g *Gossip) SetNodes(nodes []identity.Node) {
 	for _, d := range early {
 		g.receive(d, "", time.Now())
 	}
-	g.chored = time.Time{} // there may be somebody new to join
+	g.chored = time.Time{} // there may be new nodes to join
 	g.dirty = true
 	g.wakeUp()
 }

@@ -49,8 +49,8 @@ func DefaultTiming() Timing {
 	}
 }
 
-// findings is all that a verdict on a node depends on: what memberlist says, what echoes say, here and
-// elsewhere, and what was said before.
+// findings holds all inputs to a verdict on a node: its memberlist state, local
+// and remote echo results, and the current verdict.
 type findings struct {
 	// Member is true if the node is in the cluster pool. Otherwise Missing is
 	// how long it has been absent, and Announced is true if it left gracefully.
@@ -78,9 +78,10 @@ type otherFinding struct {
 	Echoes  uint32
 }
 
-// judge returns the verdict that follows from findings, and why; the state is Now if nothing changes. It is the one
-// place that decides on a node's life. An agent's death is not the node's: as long as anybody gets an echo back from
-// the data path, the node is in service.
+// judge returns the verdict for findings and its reason, or f.Now if nothing
+// changes. It is the only place that decides a node's liveness. An agent
+// failure is not a node failure: the node stays in service as long as any node
+// gets an echo reply from its datapath.
 func judge(f findings, t Timing) (identity.LivenessState, string) {
 	switch {
 	case f.Member:
@@ -103,7 +104,8 @@ func judge(f findings, t Timing) (identity.LivenessState, string) {
 	return f.Now, ""
 }
 
-// judgeAgent is for a node whose data path answers while it is not in its pool.
+// judgeAgent decides on a node that is not in its pool but whose datapath
+// responds.
 func judgeAgent(f findings, t Timing) (identity.LivenessState, string) {
 	if f.Now == identity.NodeAlive && !f.Announced && f.Missing < t.Patience {
 		return f.Now, ""
@@ -114,7 +116,8 @@ func judgeAgent(f findings, t Timing) (identity.LivenessState, string) {
 	return identity.NodeAgentDown, "its agent does not respond, but its datapath does"
 }
 
-// confirmed tells whether the silence is not this node's alone: another node gets no answer either, and none does get one.
+// confirmed reports whether another node also gets no response, and none gets
+// one. It is also true if no other node is available.
 func (f findings) confirmed(t Timing) bool {
 	agree := 0
 	for _, o := range f.Others {
@@ -136,7 +139,7 @@ func (f findings) silence() string {
 	return fmt.Sprintf("no response from its agent or datapath for %.1f s; %s", f.Silence.Seconds(), others)
 }
 
-// reachability is all that a speaker's vote on a cluster depends on.
+// reachability holds all inputs to a speaker's vote on a cluster.
 type reachability struct {
 	// Members is the number of the cluster's nodes in the mesh pool. If it is
 	// 0, Missing is how long there have been none.
@@ -151,7 +154,8 @@ type reachability struct {
 	Now     identity.ReachState
 }
 
-// judgeCluster returns a speaker's vote on a cluster. What the cluster's store or API says does not count.
+// judgeCluster returns a speaker's vote on a cluster. The state of the
+// cluster's etcd and API is irrelevant.
 func judgeCluster(r reachability, t Timing) identity.ReachState {
 	patience := t.ClusterSilence
 	if !r.Heard {

@@ -20,16 +20,16 @@ import (
 	"causeway/internal/atomicfile"
 )
 
-// maxKeys bounds the keys of a ring. Two are enough to change from one to the other.
+// maxKeys limits the size of the keyring. A rotation needs two keys.
 const maxKeys = 8
 
-// keySize of a gossip key, in bytes: AES-256.
+// keySize is the size of a gossip key in bytes, for AES-256.
 const keySize = 32
 
 // NewKey generates a random gossip key.
 func NewKey() []byte {
 	key := make([]byte, keySize)
-	_, _ = rand.Read(key) // never fails: crypto/rand ends the program instead
+	_, _ = rand.Read(key) // never fails: crypto/rand crashes the program instead
 	return key
 }
 
@@ -49,7 +49,7 @@ func ParseKey(text string) ([]byte, error) {
 	return key, nil
 }
 
-// keyFile holds the ring, the key that encrypts first.
+// keyFile is the path of the file that holds the keyring, primary key first.
 type keyFile string
 
 func (f keyFile) read() (ring Ring, err error) {
@@ -68,7 +68,7 @@ func (f keyFile) read() (ring Ring, err error) {
 	for n := 1; lines.Scan(); n++ {
 		line := strings.TrimSpace(lines.Text())
 		if at, is := strings.CutPrefix(line, changedLine); is {
-			// Anything else in such a comment is people's.
+			// A line without a valid time is an ordinary comment.
 			if at, err := strconv.ParseUint(at, 10, 64); err == nil && at <= maxRingAt {
 				ring.At = at
 			}
@@ -84,10 +84,12 @@ func (f keyFile) read() (ring Ring, err error) {
 	return ring, checkKeys(ring.Keys)
 }
 
-// changedLine starts the comment that says since when the ring is as it is: Ring.At. Earlier versions skip it.
+// changedLine starts the comment that records Ring.At. Earlier versions ignore
+// it.
 const changedLine = "# changed "
 
-// readOrMake makes a file with one new key if there is none.
+// readOrMake reads the keyring, creating the file with one new key if it is
+// missing.
 func (f keyFile) readOrMake() (Ring, error) {
 	ring, err := f.read()
 	if !errors.Is(err, fs.ErrNotExist) {
@@ -100,7 +102,7 @@ func (f keyFile) readOrMake() (Ring, error) {
 	return ring, nil
 }
 
-// write replaces the file at once.
+// write replaces the file atomically.
 func (f keyFile) write(ring Ring) error {
 	var text strings.Builder
 	if ring.At > 0 {
@@ -133,7 +135,8 @@ func checkKeys(keys [][]byte) error {
 	return nil
 }
 
-// applyKeys makes a ring hold these keys, the first to encrypt with, and no others.
+// applyKeys replaces the contents of ring with keys, the first of which becomes
+// the primary key.
 func applyKeys(ring *memberlist.Keyring, keys [][]byte) error {
 	for _, key := range keys {
 		if err := ring.AddKey(key); err != nil {
@@ -153,7 +156,7 @@ func applyKeys(ring *memberlist.Keyring, keys [][]byte) error {
 	return nil
 }
 
-// fingerprints names keys in order.
+// fingerprints returns the keys' fingerprints, in order.
 func fingerprints(keys [][]byte) []string {
 	out := make([]string, len(keys))
 	for i, key := range keys {

@@ -11,12 +11,14 @@ import (
 	"causeway/identity"
 )
 
-// maxEntries bounds what one node may have in the ledger, so that a peer cannot fill an agent's memory. A node has
-// an address for each of its pods, and one or a few slices for each service of theirs.
+// maxEntries limits each node's entries in the ledger, so that a peer cannot
+// exhaust an agent's memory. A node has an address for each of its pods, and
+// one or a few slices for each of their services.
 const maxEntries = 8192
 
-// ledger holds the newest delta of every key that is still news: until the store has it too. It is how members that
-// missed something find out. It knows no time, signature or network.
+// ledger holds the newest delta of each key until etcd has it too, so that
+// members can recover updates that they missed. It does not read the clock,
+// verify signatures or use the network.
 type ledger struct {
 	entries map[string]*entry
 	count   map[identity.NodeName]int // by signer
@@ -24,7 +26,7 @@ type ledger struct {
 
 type entry struct {
 	Delta
-	at   time.Time // when it came
+	at   time.Time // arrival time
 	hash uint64
 }
 
@@ -40,13 +42,13 @@ func (l *ledger) get(key string) *Delta {
 	return nil
 }
 
-// news tells whether d is newer than what is known.
+// news reports whether d is newer than the stored delta.
 func (l *ledger) news(d *Delta) bool {
 	old := l.get(d.Key)
 	return old == nil || d.newer(old)
 }
 
-// put keeps d, which must be news.
+// put stores d, which must be newer than the stored delta.
 func (l *ledger) put(d Delta, now time.Time) error {
 	signer := d.Signer()
 	old := l.entries[d.Key]
@@ -71,7 +73,7 @@ func (l *ledger) drop(key string) {
 	delete(l.entries, key)
 }
 
-// forget drops all that nodes of a cluster have signed.
+// forget drops all deltas signed by a cluster's nodes.
 func (l *ledger) forget(cluster string) {
 	for key, e := range l.entries {
 		if e.Cluster == cluster {
@@ -80,7 +82,8 @@ func (l *ledger) forget(cluster string) {
 	}
 }
 
-// retire drops the entries that done says are no news any more, among those that came before a time.
+// retire drops the entries that arrived before the given time and for which
+// done returns true.
 func (l *ledger) retire(before time.Time, done func(*Delta) bool) {
 	for key, e := range l.entries {
 		if e.at.Before(before) && done(&e.Delta) {
@@ -112,7 +115,8 @@ func (l *ledger) digests(share func(*Delta) bool) []digest {
 	return out
 }
 
-// lacking returns the signers of whom another member has something else than this one.
+// lacking returns the signers for which another member's digest differs from
+// this node's.
 func (l *ledger) lacking(theirs []digest, share func(*Delta) bool) (signers []identity.NodeName) {
 	ours := map[identity.NodeName]digest{}
 	for _, d := range l.digests(share) {

@@ -15,7 +15,7 @@ import (
 // peer is on an indirect path. Such a node is found by its name, and addressed
 // by its stand-in, so that gossip with it goes through the encrypted tunnel.
 
-// locate returns where to send what is meant for a member that advertises
+// locate returns the address at which to reach a member that advertises
 // ADDRESS:PORT.
 func (a *admission) locate(name identity.NodeName, advertised string) (string, error) {
 	if !a.indirect[name.Cluster] {
@@ -38,12 +38,13 @@ func (g *Gossip) locate(name identity.NodeName, advertised string) (string, erro
 
 // backOf returns where to send the response to a node's message with this Back.
 func (g *Gossip) backOf(from identity.NodeName, back string) string {
-	at, _ := g.locate(from, back) // An empty address gets no response.
+	at, _ := g.locate(from, back) // an empty address gets no response
 	return at
 }
 
 // sender returns the node that sent a state, or the zero name for an earlier
-// release. It is named by a first digest without entries, which those ignore.
+// release. The sender is encoded as a first digest without entries, which
+// earlier releases ignore.
 func (s *state) sender() identity.NodeName {
 	if len(s.Digests) == 0 || s.Digests[0].Count > 0 {
 		return identity.NodeName{}
@@ -52,7 +53,7 @@ func (s *state) sender() identity.NodeName {
 }
 
 // pullBack returns the Back of a pull. A node on an indirect path gets this
-// node's name, because it cannot tell the sender by the address.
+// node's name, because it cannot identify the sender by address.
 func (g *Gossip) pullBack(pool string, to identity.NodeName) string {
 	if g.admitted.Load().indirect[to.Cluster] {
 		return g.Self.String()
@@ -68,7 +69,7 @@ func (g *Gossip) pulledBy(p pull) string {
 	return p.Back
 }
 
-// byName is a transport that locates the members that memberlist names.
+// byName is a transport that resolves members by their memberlist names.
 type byName struct {
 	memberlist.Transport
 	locate func(identity.NodeName, string) (string, error)
@@ -78,7 +79,7 @@ func (t byName) address(a memberlist.Address) (string, error) {
 	if name, err := parseName(a.Name); err == nil {
 		return t.locate(name, a.Addr)
 	}
-	return a.Addr, nil // from this package, which has located it
+	return a.Addr, nil // already located by this package
 }
 
 // WriteToAddress sends a packet to a member.

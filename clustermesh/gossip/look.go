@@ -8,7 +8,7 @@ import (
 	"causeway/identity"
 )
 
-// publicState is the verdict on a node; without any, all is well.
+// publicState returns the gossiped verdict on a node. The default is alive.
 func (g *Gossip) publicState(name identity.NodeName) identity.LivenessState {
 	return cmp.Or(g.verdicts[name].State, identity.NodeAlive)
 }
@@ -17,7 +17,8 @@ func (g *Gossip) stateOf(name identity.NodeName) identity.LivenessState {
 	return cmp.Or(g.private[name].State, g.publicState(name))
 }
 
-// step lets the detector look at who does not answer. It tells whether there is anybody.
+// step runs the detector. It reports whether any node or cluster needs close
+// monitoring.
 func (g *Gossip) step(now time.Time) bool {
 	if now.Sub(g.stepped) < stepInterval/2 {
 		return true
@@ -62,7 +63,7 @@ func (g *Gossip) act(action any, now time.Time) {
 	}
 }
 
-// poolOf returns the pool that an address is of, by its port.
+// poolOf returns the pool that an address belongs to, by its port.
 func (g *Gossip) poolOf(address string) *pool {
 	if at, err := netip.ParseAddrPort(address); err == nil && at.Port() == g.MeshPort {
 		return g.pools[meshPool]
@@ -83,7 +84,7 @@ func (g *Gossip) askFor(a askFor) {
 	g.later(func() { p.send(netip.AddrPortFrom(n.Address, port).String(), msg) })
 }
 
-// world is what the detector needs to know of the rest.
+// world returns the detector's input for one tick.
 func (g *Gossip) world(now time.Time) world {
 	w := world{nodes: map[identity.NodeName]nodeInfo{}, live: g.live()}
 	for _, name := range g.ownNodes {
@@ -97,7 +98,7 @@ func (g *Gossip) world(now time.Time) world {
 		}
 	}
 	if now.Sub(g.started) < startTime {
-		w.nodes = nil // who is not in the pool yet may be about to join
+		w.nodes = nil // missing nodes may be about to join
 	}
 	p := g.pools[meshPool]
 	if p == nil {
@@ -125,7 +126,7 @@ func (g *Gossip) current(name identity.NodeName) verdict {
 	return g.verdicts[name]
 }
 
-// live are the members of the own cluster's pool, this node included.
+// live returns the members of the cluster pool, including this node.
 func (g *Gossip) live() []identity.NodeName {
 	live := []identity.NodeName{g.Self}
 	if p := g.pools[clusterPool]; p != nil {
@@ -139,14 +140,15 @@ func (g *Gossip) live() []identity.NodeName {
 	return live
 }
 
-// sampleSize is how many nodes of another cluster get an echo: its speakers, and some that have another fate; all of them, up to
-// a bound, get one if the cluster has no agent left that would notice when one of them dies.
+// sampleSize is the number of nodes in another cluster that get echoes: its
+// speakers, and some other nodes that may fail independently. If the cluster
+// has no agent left to detect failures, up to sampleAll nodes get them.
 const (
 	sampleSize = 5
 	sampleAll  = 256
 )
 
-// samples are the nodes of another cluster whose data path stands for the whole of it.
+// samples returns the nodes whose datapaths represent another cluster.
 func (g *Gossip) samples(cluster string) map[identity.NodeName]netip.Addr {
 	if known, ok := g.sampled[cluster]; ok {
 		return known

@@ -6,15 +6,16 @@ import (
 	"causeway/identity"
 )
 
-// Messages between members, beside memberlist's own. The first byte says which; the rest is CBOR.
+// Types of the messages that members exchange besides memberlist's own. The
+// type is the first byte, and the rest is CBOR.
 const (
-	msgDeltas      = 'd' // []Delta: news
-	msgAsk         = 'a' // ask: please probe a node and say what you see
-	msgObservation = 'o' // observation: the answer
-	msgPull        = 'p' // pull: what I lack of these nodes' entries
+	msgDeltas      = 'd' // []Delta: updates
+	msgAsk         = 'a' // ask: a request to probe a node
+	msgObservation = 'o' // observation: the response to an ask
+	msgPull        = 'p' // pull: a request for some signers' entries
 )
 
-// ask begs another node to probe the subject's data path for a while.
+// ask requests that another node probe the subject's datapath for a while.
 type ask struct {
 	_       struct{} `cbor:",toarray"`
 	From    identity.NodeName
@@ -23,7 +24,8 @@ type ask struct {
 	Back string
 }
 
-// observation is what a node's own echoes say of another node. Times are durations, since clocks differ.
+// observation is the result of a node's echoes to another node. It does not
+// depend on synchronized clocks.
 type observation struct {
 	_        struct{} `cbor:",toarray"`
 	From     identity.NodeName
@@ -55,7 +57,7 @@ func (o *observation) verify(key ed25519.PublicKey) error {
 	return nil
 }
 
-// pull asks for entries of these signers that differ.
+// pull requests the entries of the signers whose digests differ.
 type pull struct {
 	_ struct{} `cbor:",toarray"`
 	// Back is the reply address or, on an indirect path, CLUSTER/NODE.
@@ -63,7 +65,7 @@ type pull struct {
 	Signers []identity.NodeName
 }
 
-// digest is what a member has of one signer's entries.
+// digest summarizes a member's copy of one signer's entries.
 type digest struct {
 	_      struct{} `cbor:",toarray"`
 	Signer identity.NodeName
@@ -73,7 +75,7 @@ type digest struct {
 	Hash uint64
 }
 
-// state is what two members exchange at times, to find what news has missed.
+// state is exchanged in a push/pull sync, to find updates that gossip missed.
 type state struct {
 	_       struct{} `cbor:",toarray"`
 	Back    string

@@ -35,29 +35,35 @@ func (g *Gossip) SetPeers(clusters []string) {
 	g.wakeUp()
 }
 
-// hurryTime is how long after a cluster has become a peer this node looks for a way into its pool more often.
+// hurryTime is how long this node tries to join mesh pool members more often
+// after a peer is added.
 const hurryTime = 10 * time.Second
 
-// ours tells whether what a cluster's nodes say counts: it is the own one or a peer.
+// ours reports whether cluster is the local cluster or a peer. Messages from
+// other clusters are ignored.
 func (g *Gossip) ours(cluster string) bool {
 	return cluster == g.Self.Cluster || slices.Contains(g.Peers, cluster)
 }
 
 func (g *Gossip) isPeer(cluster string) bool { return cluster != g.Self.Cluster && g.ours(cluster) }
 
-// admission is which nodes there are, for what is asked with memberlist's locks held.
+// admission is a snapshot of the known nodes, for callbacks that run with
+// memberlist's locks held.
 type admission struct {
-	// nodes that pools may hold, with the IPs that they advertise: of the own
-	// cluster and its peers.
+	// nodes maps the nodes allowed in the pools, those of the local cluster and
+	// its peers, to their advertised IPs.
 	nodes map[identity.NodeName]netip.Addr
-	// indirect are the clusters on an indirect path, and standIns their nodes.
+	// indirect holds the clusters on an indirect path, and standIns their
+	// nodes' stand-in addresses.
 	indirect map[string]bool
 	standIns map[identity.NodeName]netip.Addr
-	// addresses of all nodes that any store names, whose questions are answered (probe.go).
+	// addresses holds the IPs of all nodes in any etcd. Their probes are
+	// answered (probe.go).
 	addresses map[netip.Addr]bool
 }
 
-// knowNodes derives from the nodes in the stores those that count, since they are of the own cluster or a peer's.
+// knowNodes rebuilds book and admitted from the nodes of the local cluster and
+// its peers.
 func (g *Gossip) knowNodes() {
 	a := &admission{nodes: make(map[identity.NodeName]netip.Addr, len(g.nodes)), addresses: make(map[netip.Addr]bool, len(g.nodes))}
 	a.indirect, a.standIns = map[string]bool{}, map[identity.NodeName]netip.Addr{}
@@ -79,7 +85,8 @@ func (g *Gossip) knowNodes() {
 	g.admitted.Store(a)
 }
 
-// forget drops all that is known of a cluster that is no peer any more, so that it starts anew if it comes back.
+// forget drops all state about a former peer, so that it starts afresh if it
+// returns.
 func (g *Gossip) forget(cluster string, now time.Time) {
 	for name := range g.book {
 		if name.Cluster == cluster {
@@ -103,7 +110,7 @@ func (g *Gossip) forget(cluster string, now time.Time) {
 	delete(g.own.RTTs, cluster)
 	delete(g.own.Silent, cluster)
 	g.own.Blocked = slices.DeleteFunc(slices.Clone(g.own.Blocked), func(c string) bool { return c == cluster })
-	for name, f := range g.facts { // what the own speakers said of it; they say nothing of it any more
+	for name, f := range g.facts { // local speakers no longer report on it
 		if name.Cluster == g.Self.Cluster {
 			delete(f.Votes, cluster)
 			delete(f.RTTs, cluster)
@@ -125,7 +132,8 @@ func dropOf[V any](m map[identity.NodeName]V, cluster string) {
 	maps.DeleteFunc(m, func(n identity.NodeName, _ V) bool { return n.Cluster == cluster })
 }
 
-// catchUp exchanges states with some of the own cluster: what they have heard of a new peer before this node knew that it is one was not listened to.
+// catchUp syncs state with some local nodes, because this node ignored their
+// updates about a new peer until it knew of that peer.
 func (g *Gossip) catchUp() {
 	p := g.pools[clusterPool]
 	if p == nil {

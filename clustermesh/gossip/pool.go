@@ -26,7 +26,7 @@ const (
 	meshPool    = "mesh"
 )
 
-// poolConfig is what a pool needs.
+// poolConfig configures a pool.
 type poolConfig struct {
 	name    string
 	label   string
@@ -35,11 +35,12 @@ type poolConfig struct {
 	port    uint16
 	profile Profile
 	ring    *memberlist.Keyring
-	// admit tells why a node may not be a member; nil if it may.
+	// admit returns an error if a node may not be a member.
 	admit func(name identity.NodeName, address netip.Addr) error
 	// locate returns where a member that advertises ADDRESS:PORT is reached.
 	locate func(name identity.NodeName, advertised string) (string, error)
-	// state and payload are what is said to other members, at an exchange and with every answer to a probe.
+	// state and payload return the data sent in a push/pull sync and in each
+	// probe response.
 	state   func(pool string) []byte
 	payload func() []byte
 	inbox   *inbox
@@ -48,7 +49,7 @@ type poolConfig struct {
 	log       *slog.Logger
 }
 
-// pool is one memberlist. What happens in it goes to the inbox.
+// pool wraps one memberlist and sends its events to the inbox.
 type pool struct {
 	poolConfig
 	list  *memberlist.Memberlist
@@ -56,30 +57,30 @@ type pool struct {
 
 	mu      sync.Mutex
 	members map[identity.NodeName]member
-	met     map[string]bool      // clusters that memberlist has had members of
-	stale   bool                 // it has members that were forgotten here
-	joining map[string]time.Time // addresses that a Join is under way to
+	met     map[string]bool      // clusters that have had members in memberlist
+	stale   bool                 // memberlist has members that were removed from members
+	joining map[string]time.Time // addresses with a Join in progress
 	busy    sync.WaitGroup
 }
 
-// member is what is known of one.
+// member is the state of one pool member.
 type member struct {
 	address string
 	joined  time.Time
-	lastAck time.Time // over UDP, of a probe of ours
+	lastAck time.Time // last UDP response to a probe from this node
 	rtt     time.Duration
 }
 
-// event is something that happened in a pool.
+// event is an input to the gossip loop.
 type event struct {
 	pool string
 	at   time.Time
-	// joined, left and acked name a member.
+	// For evJoined, evLeft and evAcked, node is the member.
 	kind    eventKind
 	node    identity.NodeName
 	rtt     time.Duration
 	payload []byte // of an ack, a message or a state
-	// address and nonce are of an echo that came back.
+	// address and nonce identify an echo reply.
 	address netip.Addr
 	nonce   uint64
 }
@@ -95,11 +96,13 @@ const (
 	evEcho
 )
 
-// maxInbox bounds the messages that wait to be looked at; more are lost, as on the network, and found by the next
-// exchange. Members' comings and goings are never lost.
+// maxInbox limits the queued events. Further messages are dropped, as on a
+// network, and recovered by the next push/pull sync. Joins and leaves are never
+// dropped.
 const maxInbox = 8192
 
-// inbox gathers events for the one goroutine that looks at them. It never blocks: memberlist calls with its locks held.
+// inbox queues events for the gossip loop. It never blocks, because memberlist
+// calls it with its locks held.
 type inbox struct {
 	mu     sync.Mutex
 	events []event
@@ -118,7 +121,7 @@ func (b *inbox) push(e event) {
 	}
 	b.mu.Unlock()
 	if e.kind == evAcked {
-		return // nothing follows from it at once, and most of what happens is that
+		return // acks are frequent and need no immediate action
 	}
 	select {
 	case b.wake <- struct{}{}:
@@ -159,7 +162,8 @@ func openPool(cfg poolConfig) (*pool, error) {
 	return p, nil
 }
 
-// close leaves the pool: announced, or as if the agent had been killed. Then its port is free; what was being sent ends later, as busy tells.
+// close leaves the pool, either gracefully or as if the agent had been killed.
+// The port is free when it returns. Use busy to wait for sends in progress.
 func (p *pool) close(announce bool) error {
 	if announce && p.size() > 1 {
 		if err := p.list.Leave(time.Second); err != nil {
@@ -169,7 +173,8 @@ func (p *pool) close(announce bool) error {
 	return p.list.Shutdown()
 }
 
-// forget drops the members of a cluster, and returns them. memberlist still has them: see holds.
+// forget removes and returns a cluster's members. memberlist still has them;
+// see holds.
 func (p *pool) forget(cluster string) (names []identity.NodeName) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -183,8 +188,9 @@ func (p *pool) forget(cluster string) (names []identity.NodeName) {
 	return names
 }
 
-// holds tells whether memberlist may have members of other clusters than these, or such as were forgotten: of them it would not tell anew, should their
-// cluster be a peer again already.
+// holds reports whether memberlist may have members of a cluster for which than
+// returns false, or members that were forgotten. memberlist would not report
+// those as joining if their cluster became a peer again.
 func (p *pool) holds(than func(cluster string) bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -205,7 +211,7 @@ func (p *pool) size() int {
 	return len(p.members)
 }
 
-// snapshot returns the members now, this node included.
+// snapshot returns the current members, including this node.
 func (p *pool) snapshot() map[identity.NodeName]member {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -223,7 +229,8 @@ func (p *pool) has(name identity.NodeName) bool {
 	return ok
 }
 
-// join meets a node that is no member, in the background: TCP may take a while. At most one attempt per address is under way.
+// join contacts a non-member in the background, because TCP may be slow. At
+// most one attempt per address is in progress.
 func (p *pool) join(address netip.Addr, port uint16) {
 	at := netip.AddrPortFrom(address, port).String()
 	p.mu.Lock()
@@ -238,7 +245,7 @@ func (p *pool) join(address netip.Addr, port uint16) {
 			defer p.mu.Unlock()
 			delete(p.joining, at)
 		}()
-		// The name is not checked by the network's transport; memberlist only wants one.
+		// memberlist requires a name, but the transport does not check it.
 		if _, err := p.list.Join([]string{at + "/" + at}); err != nil {
 			p.log.Debug("failed to join the pool through a node", "pool", p.name, "node", at, "error", err)
 		}
@@ -246,19 +253,20 @@ func (p *pool) join(address netip.Addr, port uint16) {
 }
 
 const (
-	// packetSize is the most that gossip puts into a UDP packet, in bytes. With all
-	// headers it fits into what IPv6 needs of every path, 1280 bytes (RFC 8200), so
-	// paths that lose larger packets without a word lose none of it.
+	// packetSize is the maximum UDP payload of gossip, in bytes. With all
+	// headers it fits IPv6's minimum MTU of 1280 bytes (RFC 8200), so path MTU
+	// black holes do not affect it.
 	packetSize = 1200
-	// maxPacket is the largest message that surely fits into such a packet beside
-	// memberlist's headers, encryption and the longest label, in bytes. Members of
-	// earlier releases send messages of up to 1200 bytes in larger packets, which
-	// are taken as well.
+	// maxPacket is the largest message, in bytes, that is certain to fit in a
+	// packet with memberlist's headers, encryption and the longest label.
+	// Earlier releases send messages of up to 1200 bytes in larger packets,
+	// which are also accepted.
 	maxPacket = 1000
 )
 
-// broadcast spreads a message by gossip; a newer one of the same name takes its place. One that fits no packet goes to a
-// few members by TCP, who hand it on the same way.
+// broadcast gossips a message, replacing a queued one with the same name. A
+// message too large for a packet is sent by TCP to a few members, which forward
+// it in the same way.
 func (p *pool) broadcast(name string, msg []byte) {
 	if len(msg) <= maxPacket {
 		p.queue.QueueBroadcast(&broadcast{name, msg})
@@ -269,7 +277,7 @@ func (p *pool) broadcast(name string, msg []byte) {
 	}
 }
 
-// push sends a message to a number of members at once, ahead of the rounds of gossip.
+// push sends a message to some members immediately, ahead of the gossip rounds.
 func (p *pool) push(msg []byte, members int) {
 	if len(msg) > maxPacket {
 		return
@@ -297,7 +305,8 @@ func (p *pool) send(address string, msg []byte) {
 	}
 }
 
-// reliable sends by TCP. It tells whether that worked; a member that does not take it finds out at the next exchange.
+// reliable sends a message by TCP and reports whether it succeeded. A member
+// that misses it catches up in the next push/pull sync.
 func (p *pool) reliable(address string, msg []byte) bool {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -314,8 +323,9 @@ func (p *pool) reliable(address string, msg []byte) bool {
 	return true
 }
 
-// udpBlocked lists the members that have answered none of this node's probes over UDP for long, although memberlist,
-// which asks over TCP and through others too, finds them alive.
+// udpBlocked lists the members that have not answered this node's UDP probes
+// for a long time, although memberlist finds them alive through TCP or indirect
+// probes.
 func (p *pool) udpBlocked(now time.Time) (blocked []identity.NodeName) {
 	members := p.snapshot()
 	patience := max(4*time.Second, 5*time.Duration(len(members))*p.profile.ProbeInterval)
@@ -332,7 +342,8 @@ func (p *pool) udpBlocked(now time.Time) (blocked []identity.NodeName) {
 	return blocked
 }
 
-// broadcast is memberlist's: see there. Those of one name replace each other.
+// broadcast implements memberlist.NamedBroadcast. Broadcasts with the same name
+// replace each other.
 type broadcast struct {
 	name string
 	msg  []byte
@@ -346,9 +357,9 @@ func (b *broadcast) Finished()       {}
 // by name.
 func (b *broadcast) Invalidates(memberlist.Broadcast) bool { return false }
 
-// What follows is called by memberlist.
+// The methods below implement memberlist's delegates.
 
-// maxQueue bounds the broadcasts that wait to be sent.
+// maxQueue limits the queued broadcasts.
 const maxQueue = 4096
 
 // NodeMeta returns nil. Member metadata is sent in signed facts records
@@ -384,7 +395,7 @@ func (p *pool) NotifyJoin(n *memberlist.Node) {
 	}
 	now := time.Now()
 	address, err := p.locate(name, n.Address())
-	gone := err != nil || p.NotifyAlive(n) != nil // its cluster, just now
+	gone := err != nil || p.NotifyAlive(n) != nil // its cluster has just been removed
 	p.mu.Lock()
 	p.met[name.Cluster] = true
 	p.stale = p.stale || gone
@@ -459,8 +470,8 @@ func parseName(s string) (identity.NodeName, error) {
 	return identity.NodeName{Cluster: cluster, Node: node}, nil
 }
 
-// logWriter hands memberlist's lines to the agent's log. Its own warnings are about single packets and members, of which
-// status says more, so they are for debugging.
+// logWriter forwards memberlist's log lines at debug level. Its warnings
+// concern single packets and members, which status describes better.
 type logWriter struct{ log *slog.Logger }
 
 func (w logWriter) Write(line []byte) (int, error) {

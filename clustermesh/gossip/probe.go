@@ -14,9 +14,12 @@ import (
 	"time"
 )
 
-// A probe is a packet of 32 bytes to a gossip port: the magic, a byte that says whether it is a question or the answer, and 23 that whoever asks has chosen.
-// It is not encrypted, and says nothing. The answer is as long as the question and goes only to nodes, so nobody gains by asking in another's name.
-// memberlist's own packets begin with the byte 244, since they have a label.
+// A probe is a 32-byte packet to a gossip port: the magic, a byte that marks it
+// as a request or response, and 23 bytes chosen by the sender. It is
+// unencrypted and carries no information. The response is no larger than the
+// request and goes only to known nodes, so spoofing gains nothing. Probes
+// cannot be confused with memberlist's packets, which are labeled and so begin
+// with the byte 244.
 const (
 	probeMagic    = "cwprobe\x01"
 	probeSize     = 32
@@ -28,7 +31,8 @@ const (
 // listening on the port.
 var ErrNobodyListens = errors.New("the port is reachable but nothing is listening")
 
-// How often a probe is sent, and how long an answer to the last is waited for at most.
+// The number of probes, the interval between them, and the timeout for the last
+// one.
 const (
 	probeAttempts = 3
 	probePause    = 200 * time.Millisecond
@@ -83,7 +87,8 @@ func probeFailed(to netip.AddrPort, err error) error {
 	return fmt.Errorf("gossip probe of %s: %w", to, err)
 }
 
-// awaitAnswer reads until an answer comes, and returns which of the questions it is to.
+// awaitAnswer waits for a response, and returns its arrival time and the
+// attempt that it belongs to.
 func (g *Gossip) awaitAnswer(ctx context.Context, conn net.Conn, nonce []byte, until time.Time) (time.Time, byte, error) {
 	if err := conn.SetReadDeadline(until); err != nil {
 		return time.Time{}, 0, err
@@ -102,14 +107,14 @@ func (g *Gossip) awaitAnswer(ctx context.Context, conn net.Conn, nonce []byte, u
 	return time.Time{}, 0, ctx.Err()
 }
 
-// answers bounds the answers to probes, over all ports of this node together.
+// answers rate-limits probe responses across all of this node's ports.
 type answers struct {
 	mu   sync.Mutex
 	last [maxAnswers]time.Time
 	next int
 }
 
-// maxAnswers is how many probes are answered in any second.
+// maxAnswers is the maximum number of probe responses in any second.
 const maxAnswers = 100
 
 func (a *answers) allow(now time.Time) bool {
@@ -123,7 +128,8 @@ func (a *answers) allow(now time.Time) bool {
 	return true
 }
 
-// answerProbe returns the answer to a packet, which takes its place, if it is a probe that is to be answered; probe tells whether it is one at all.
+// answerProbe reports whether packet is a probe. If it should be answered, the
+// response overwrites packet and is returned.
 func (g *Gossip) answerProbe(packet []byte, from netip.Addr) (answer []byte, probe bool) {
 	if len(packet) != probeSize || !bytes.HasPrefix(packet, []byte(probeMagic)) {
 		return nil, false

@@ -59,7 +59,8 @@ func (p Profile) Accused(members int) time.Duration {
 	return p.ProbeInterval + time.Duration(refute) - 50*time.Millisecond
 }
 
-// meshTimeouts are the probe timeouts that a mesh pool may have: it takes the smallest that is at least three round trips.
+// meshTimeouts lists the possible probe timeouts of a mesh pool. The pool uses
+// the smallest that is at least three RTTs.
 var meshTimeouts = []time.Duration{80 * time.Millisecond, 160 * time.Millisecond, 320 * time.Millisecond, 640 * time.Millisecond, 1280 * time.Millisecond}
 
 // MeshProfile returns the profile for the pool of all clusters' speakers, given
@@ -85,6 +86,7 @@ func (p Profile) Apply(c *memberlist.Config) {
 	c.GossipInterval, c.GossipNodes, c.PushPullInterval = p.GossipInterval, p.GossipNodes, p.PushPullInterval
 	c.RetransmitMult = p.RetransmitMult
 	c.TCPTimeout = max(2*time.Second, 10*p.ProbeTimeout)
-	// Compressing packets of a hundred bytes takes most of the time of sending them, and gains nothing.
+	// Compression dominates the cost of sending these hundred-byte packets, and
+	// gains nothing.
 	c.EnableCompression = false
 }

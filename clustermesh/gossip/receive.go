@@ -11,7 +11,6 @@ import (
 	"causeway/identity"
 )
 
-// handle looks at one event.
 func (g *Gossip) handle(e event) {
 	switch e.kind {
 	case evJoined:
@@ -109,7 +108,8 @@ func (c *coordinateWire) coordinate() *coordinate.Coordinate {
 	return &coordinate.Coordinate{Vec: c.Vec, Error: c.Error, Adjustment: c.Adjustment, Height: c.Height}
 }
 
-// rejoin meets a node of the own cluster whose data path answers although it is no member: its agent may be back.
+// rejoin contacts a local node that is not a member but whose datapath
+// responds, because its agent may be back.
 func (g *Gossip) rejoin(address netip.Addr) {
 	p := g.pools[clusterPool]
 	for name, n := range g.book {
@@ -122,7 +122,7 @@ func (g *Gossip) rejoin(address netip.Addr) {
 	}
 }
 
-// message looks at a message of another member.
+// message handles a message from another member.
 func (g *Gossip) message(e event) {
 	if len(e.payload) < 2 {
 		return
@@ -178,7 +178,7 @@ func (g *Gossip) observed(o observation, now time.Time) {
 	g.detector.observed(o, now)
 }
 
-// chunk bounds the size of one answer to a pull, in bytes.
+// chunk limits the size of one response to a pull, in bytes.
 const chunk = 256 << 10
 
 func (g *Gossip) pulled(pool string, p pull) {
@@ -209,7 +209,8 @@ func (g *Gossip) reply(pool, address string, msg []byte) {
 	g.later(func() { p.busy.Go(func() { p.reliable(address, msg) }) })
 }
 
-// knownAddress tells whether an address is one of the mesh's nodes', so that nobody has this node talk to strangers.
+// knownAddress reports whether address is a gossip port of a mesh node, so that
+// a message cannot make this node send to arbitrary hosts.
 func (g *Gossip) knownAddress(address string) bool {
 	at, err := netip.ParseAddrPort(address)
 	if err != nil || at.Port() != g.Port && at.Port() != g.MeshPort {
@@ -223,10 +224,11 @@ func (g *Gossip) knownAddress(address string) bool {
 	return false
 }
 
-// maxEarly bounds the deltas that wait for their signer's entry.
+// maxEarly limits the deltas that wait for their signer's node entry.
 const maxEarly = 4096
 
-// receive takes a delta from another member, if it is news and its signer may say so, and hands it on.
+// receive applies and forwards a delta from another member, if it is new and
+// its signer is authorized.
 func (g *Gossip) receive(d Delta, via string, now time.Time) {
 	if !g.ours(d.Cluster) || !g.ledger.news(&d) {
 		return
@@ -261,7 +263,8 @@ func (g *Gossip) receive(d Delta, via string, now time.Time) {
 	g.spread(d, via, urgent)
 }
 
-// urgent tells whether backends' being in service follows from a delta, or the next step of changing keys.
+// urgent reports whether a delta affects which backends are in service, or the
+// next step of a key rotation.
 func (g *Gossip) urgent(d *Delta) bool {
 	if d.kind() != kindFacts {
 		return d.kind() == kindVerdict || d.kind() == kindKeyring
@@ -270,10 +273,11 @@ func (g *Gossip) urgent(d *Delta) bool {
 	return err == nil && urgentFacts(g.facts[d.Signer()].facts, f)
 }
 
-// errNoNews says that an entry is known by other ways already, and need not be handed on.
+// errNoNews means that an entry is already known from another source and need
+// not be forwarded.
 var errNoNews = errors.New("no news")
 
-// accept lets a delta have its effect.
+// accept applies a delta.
 func (g *Gossip) accept(d Delta, now time.Time) error {
 	switch d.kind() {
 	case kindFacts:
@@ -296,12 +300,13 @@ func (g *Gossip) accept(d Delta, now time.Time) error {
 
 func (g *Gossip) acceptFacts(d Delta, f facts, now time.Time) error {
 	if d.Signer() == g.Self {
-		return errNoNews // of an earlier life
+		return errNoNews // from a previous incarnation
 	}
 	if g.facts[d.Signer()].Speaker != f.Speaker {
 		g.sampled = nil
 	}
-	// Most facts are round trips, of clusters that are none of this node's: no row follows from them.
+	// Most updates from other clusters only change RTTs, which affect no row
+	// here.
 	g.dirty = g.dirty || d.Cluster == g.Self.Cluster || urgentFacts(g.facts[d.Signer()].facts, f)
 	if d.Cluster == g.Self.Cluster && !slices.Equal(g.facts[d.Signer()].Keys, f.Keys) {
 		defer g.toldRing()
@@ -319,13 +324,13 @@ func (g *Gossip) acceptVerdict(d Delta, v verdict, now time.Time) error {
 	delete(g.private, subject)
 	g.dirty = true
 	if subject == g.Self && v.State != identity.NodeAlive {
-		// Whoever says so is told better, after this has been kept.
+		// Refute the verdict once it is in the ledger.
 		g.later(func() { g.refute() })
 	}
 	return nil
 }
 
-// refute says that this node is alive.
+// refute announces that this node is alive.
 func (g *Gossip) refute() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -340,13 +345,14 @@ func (g *Gossip) acceptEntry(d Delta) error {
 	known, gone := g.Known(e)
 	if d.Signer() == g.Self {
 		if !known && !d.Withdrawn {
-			// Somebody still holds what this node does not have any more.
+			// Another member holds an entry that this node no longer has.
 			g.tell(Delta{Key: d.Key, Incarnation: d.Incarnation, Sequence: d.Sequence, Withdrawn: true}, false, time.Now())
 		}
 		return errNoNews
 	}
 	if gone && !d.Withdrawn && d.Cluster == g.Self.Cluster {
-		// Its owner knows better, and says so to everybody.
+		// Send the stale entry to its owner, which then withdraws it
+		// everywhere.
 		g.reply(clusterPool, netip.AddrPortFrom(g.book[d.Signer()].Address, g.Port).String(), message(msgDeltas, []Delta{d}))
 	}
 	if known || !d.ofCluster() && d.Incarnation < g.complete[d.Signer()].incarnation {

@@ -7,7 +7,8 @@ import (
 	"causeway/identity"
 )
 
-// facts is what a node says of itself. Those of most nodes stay within their cluster: a mesh has too many.
+// facts is the state that a node publishes about itself. Most nodes' facts stay
+// within their cluster, because a mesh has too many nodes.
 type facts struct {
 	Speaker bool `cbor:"1,keyasint,omitempty"`
 	// Draining is true if the node's backends must get no new connections.
@@ -41,15 +42,17 @@ type facts struct {
 	Complete bool `cbor:"10,keyasint,omitempty"`
 }
 
-// coordinateWire is a coordinate.Coordinate.
+// coordinateWire is the wire form of a coordinate.Coordinate.
 type coordinateWire struct {
 	_                         struct{} `cbor:",toarray"`
 	Vec                       []float64
 	Error, Adjustment, Height float64
 }
 
-// verdict is what a cluster says of the life of one of its nodes. A newer epoch wins; within one the more
-// severe state does, which is the sequence. So accusations need no order, and only who has evidence of life opens a new epoch.
+// verdict is a cluster's decision on the liveness of one of its nodes. A newer
+// epoch wins, and within an epoch the more severe state does, which is encoded
+// as the sequence. Accusations therefore need no ordering, and only evidence of
+// life starts a new epoch.
 type verdict struct {
 	State  identity.LivenessState `cbor:"1,keyasint"`
 	Reason string                 `cbor:"2,keyasint,omitempty"`
@@ -57,7 +60,7 @@ type verdict struct {
 	Since int64 `cbor:"3,keyasint"`
 }
 
-// maxReason bounds a verdict's reason, in bytes.
+// maxReason limits a verdict's reason, in bytes.
 const maxReason = 300
 
 // severity orders states within an epoch.
@@ -91,8 +94,9 @@ func decodeVerdict(d *Delta) (v verdict, err error) {
 	return v, nil
 }
 
-// newVerdict returns a verdict in a new epoch: after the last one, and in step with clocks, so that it is newer than
-// those that were forgotten. One that only turns more severe stays in its epoch.
+// newVerdict returns the delta for a verdict. A more severe verdict stays in
+// the current epoch. Any other starts a later one, based on the clock so that
+// it also supersedes verdicts that were forgotten.
 func newVerdict(subject identity.NodeName, old *Delta, v verdict, now time.Time) Delta {
 	d := Delta{Key: verdictKey(subject), Incarnation: uint64(now.UnixMilli()), Sequence: severity[v.State], Value: encode(v)}
 	if old != nil {

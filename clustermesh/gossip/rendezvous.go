@@ -14,8 +14,10 @@ import (
 // tolerates one failed and one slow speaker.
 const Speakers = 3
 
-// choose returns the k candidates that rank highest for a purpose, by rendezvous hashing (Thaler and Ravishankar, 1998):
-// whoever has the same candidates chooses the same, and one candidate more or less changes as little as possible.
+// choose returns the k candidates that rank highest for a purpose, by
+// rendezvous hashing (Thaler and Ravishankar, 1998). Nodes with the same
+// candidates get the same result, and adding or removing a candidate changes it
+// minimally.
 func choose(purpose string, candidates []identity.NodeName, k int) []identity.NodeName {
 	type ranked struct {
 		name  identity.NodeName
@@ -40,7 +42,8 @@ func speakersOf(live []identity.NodeName) []identity.NodeName {
 	return choose("speaker", live, Speakers)
 }
 
-// watchersOf chooses who watches a node that does not answer, among the live nodes of its cluster.
+// watchersOf chooses the live nodes that monitor an unresponsive node in their
+// cluster.
 func watchersOf(subject identity.NodeName, live []identity.NodeName) []identity.NodeName {
 	return choose("watcher of "+subject.String(), live, 2)
 }

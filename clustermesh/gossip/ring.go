@@ -15,7 +15,7 @@ type Ring struct {
 	Keys [][]byte
 }
 
-// clone keeps the ring's keys from whoever it is handed to.
+// clone returns a deep copy, so that callers cannot modify the keys.
 func (r Ring) clone() Ring {
 	keys := make([][]byte, len(r.Keys))
 	for i, key := range r.Keys {
@@ -24,7 +24,8 @@ func (r Ring) clone() Ring {
 	return Ring{At: r.At, Keys: keys}
 }
 
-// maxRingAt is the end of the year 9999. A ring from later could never be changed again.
+// maxRingAt is the end of the year 9999. A later keyring could never be
+// replaced.
 const maxRingAt = 253402300799999
 
 func (r Ring) check() error {
@@ -63,7 +64,7 @@ func (g *Gossip) LearnRing(r Ring) error {
 		g.ledger.drop(kindKeyring)
 	}
 	g.measure(time.Now())
-	g.chored = time.Time{} // who could not be understood may be now
+	g.chored = time.Time{} // nodes whose messages could not be decrypted may now be joined
 	g.wakeUp()
 	return nil
 }
@@ -96,13 +97,14 @@ func (g *Gossip) AdoptRing(ctx context.Context, keys [][]byte) error {
 	}
 	err = g.changeKeysWhen(ctx, "encrypt with the new key", g.usesOther(wanted[0]), func([][]byte) ([][]byte, error) { return wanted, nil })
 	if err != nil {
-		// Some may encrypt with the new key already, and must be understood until they have heard of this.
+		// Some nodes may already encrypt with the new key, so keep accepting it
+		// until they learn of the rollback.
 		return g.takeBack(err, func([][]byte) ([][]byte, error) { return append(slices.Clone(own), added...), nil })
 	}
 	return nil
 }
 
-// takeBack undoes a change of keys that failed.
+// takeBack rolls back a failed key change.
 func (g *Gossip) takeBack(reason error, change func([][]byte) ([][]byte, error)) error {
 	if err := g.changeKeys(change); err != nil {
 		return fmt.Errorf("%w; restoring the previous keys also failed: %w", reason, err)
@@ -110,7 +112,8 @@ func (g *Gossip) takeBack(reason error, change func([][]byte) ([][]byte, error))
 	return reason
 }
 
-// lacksKeys and usesOther name a live node of the own cluster that does not have all of these keys, or does not encrypt with this one.
+// lacksKeys and usesOther return functions that name a live local node that
+// lacks one of the keys or has another primary key, respectively.
 func (g *Gossip) lacksKeys(keys [][]byte) func() string {
 	wanted := fingerprints(keys)
 	return func() string {
@@ -127,7 +130,7 @@ func (g *Gossip) usesOther(key []byte) func() string {
 	}
 }
 
-// changeKeysWhen changes the ring as soon as lacking names nobody any more.
+// changeKeysWhen changes the keyring as soon as lacking returns no node.
 func (g *Gossip) changeKeysWhen(ctx context.Context, what string, lacking func() string, change func([][]byte) ([][]byte, error)) error {
 	for {
 		g.mu.Lock()
@@ -147,13 +150,13 @@ func (g *Gossip) changeKeysWhen(ctx context.Context, what string, lacking func()
 	}
 }
 
-// toldRing wakes whoever waits for other nodes' keys.
+// toldRing wakes the goroutines that wait for other nodes' keys.
 func (g *Gossip) toldRing() {
 	close(g.ringNews)
 	g.ringNews = make(chan struct{})
 }
 
-// ringChanged tells of a change that was made here; nil is none.
+// ringChanged reports a local change to RingChanged, unless r is nil.
 func (g *Gossip) ringChanged(r *Ring) {
 	if r != nil && g.RingChanged != nil {
 		g.RingChanged(*r)
@@ -162,7 +165,7 @@ func (g *Gossip) ringChanged(r *Ring) {
 
 func equalKeys(a, b [][]byte) bool { return slices.EqualFunc(a, b, bytes.Equal) }
 
-// minus returns the keys that others lacks.
+// minus returns the keys that are not in others.
 func minus(keys, others [][]byte) (rest [][]byte) {
 	for _, key := range keys {
 		if !slices.ContainsFunc(others, func(other []byte) bool { return bytes.Equal(other, key) }) {

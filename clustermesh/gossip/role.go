@@ -8,8 +8,9 @@ import (
 	"causeway/identity"
 )
 
-// changeRole has this node join or leave the mesh pool, as the choice among its cluster's live nodes has it. Nobody
-// decides it for others: who knows the same members chooses the same.
+// changeRole joins or leaves the mesh pool, depending on whether this node is a
+// speaker. Each node decides for itself, and nodes that know the same members
+// agree.
 func (g *Gossip) changeRole(now time.Time) {
 	if now.Sub(g.started) < startTime && !g.chosenByAll() {
 		return
@@ -31,8 +32,10 @@ func (g *Gossip) changeRole(now time.Time) {
 	}
 }
 
-// chosenByAll tells whether this node is a speaker whoever else of its cluster is alive: fewer candidates take nobody out of the choice. It can't tell before
-// the cluster's nodes are known, which come all at once: an agent that knows of nobody else would always choose itself.
+// chosenByAll reports whether this node is a speaker no matter which other
+// nodes are alive, which holds if it is one with all of them as candidates. It
+// returns false until the cluster's nodes are known, which happens all at once,
+// because an agent that knows no other node would always choose itself.
 func (g *Gossip) chosenByAll() bool {
 	all := []identity.NodeName{g.Self}
 	for name := range g.book {
@@ -43,8 +46,9 @@ func (g *Gossip) chosenByAll() bool {
 	return len(all) > 1 && slices.Contains(speakersOf(all), g.Self)
 }
 
-// candidates are the live nodes, and those that memberlist has given up just now: most of these are back at once, and
-// a speaker should not change for that.
+// candidates returns the live nodes and those that memberlist has just declared
+// dead. Most of the latter return at once, and the speakers should not change
+// for that.
 func (g *Gossip) candidates(now time.Time) []identity.NodeName {
 	names := g.live()
 	for name := range g.book {
@@ -60,7 +64,7 @@ func (g *Gossip) candidates(now time.Time) []identity.NodeName {
 func (g *Gossip) openMesh(now time.Time) {
 	p, err := g.open(meshPool, g.MeshPort, MeshProfile(g.farthest()))
 	if err != nil {
-		// Shown by status, and tried again with the next chores.
+		// Status shows the error, and the next chores retry.
 		g.problem[meshPool] = err.Error()
 		return
 	}
@@ -69,14 +73,16 @@ func (g *Gossip) openMesh(now time.Time) {
 	g.own.Speaker, g.own.Shared = true, true
 	g.tellFacts(now)
 	for cluster := range g.detector.clusters {
-		g.detector.meshMembers(cluster, 0, false, now) // an earlier pool's do not count
+		g.detector.meshMembers(cluster, 0, false, now) // an earlier pool's members do not count
 	}
 	g.joinMissing()
 }
 
-// renewMesh opens the mesh pool anew, without the members of a cluster that is no peer any more. memberlist has no way to drop
-// a member but to call it dead, which it would tell everybody, the others' peers too. Nothing is announced: others
-// have lost a few packets when this node is back, long before they miss it. The members that are left out are refused from now on.
+// renewMesh reopens the mesh pool to drop the members of a former peer.
+// memberlist can only drop a member by declaring it dead, which would spread to
+// clusters that still peer with it. The departure is not announced: this node
+// is back after a few lost packets, long before others declare it dead. The
+// dropped members are rejected from then on.
 func (g *Gossip) renewMesh(p *pool) {
 	g.Log.Info("reopening the mesh gossip pool because a cluster left")
 	g.closePool(p, false)
@@ -89,14 +95,15 @@ func (g *Gossip) closeMesh(now time.Time) {
 	clear(g.own.RTTs)
 	clear(g.own.Silent)
 	g.own.Coordinate, g.own.ClusterKeys, g.own.Blocked = nil, nil, nil
-	g.tellFacts(now) // through the mesh too, before it is left
+	g.tellFacts(now) // before leaving, so that the mesh pool gets it too
 	clear(g.detector.clusters)
 	if p != nil {
 		g.closePool(p, true)
 	}
 }
 
-// closePool leaves a pool in the background, which takes up to a second if it is announced.
+// closePool leaves a pool in the background. A graceful leave takes up to a
+// second.
 func (g *Gossip) closePool(p *pool, announce bool) {
 	delete(g.pools, p.name)
 	g.closing[p.name] = true
@@ -111,7 +118,7 @@ func (g *Gossip) closePool(p *pool, announce bool) {
 	})
 }
 
-// closed lets another pool take the port.
+// closed allows a new pool to use the port.
 func (g *Gossip) closed(pool string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -120,23 +127,23 @@ func (g *Gossip) closed(pool string) {
 	g.wakeUp()
 }
 
-// adaptMesh opens the mesh pool anew where the round trip has changed so much that its timeouts are wrong.
+// adaptMesh reopens the mesh pool if its timeouts no longer suit the RTT.
 func (g *Gossip) adaptMesh(p *pool, now time.Time) {
 	wanted := MeshProfile(g.farthest())
 	if wanted == p.profile {
 		g.measured = now
 		return
 	}
-	// Not for a moment's slowness.
+	// Ignore transient changes in latency.
 	if now.Sub(g.measured) < 10*time.Second {
 		return
 	}
 	g.Log.Info("adjusted the probe timeout to the mesh's RTT", "probeTimeout", wanted.ProbeTimeout, "before", p.profile.ProbeTimeout)
 	g.measured = now
-	g.closePool(p, true) // the chores open it again
+	g.closePool(p, true) // chores reopens it
 }
 
-// farthest is the round trip to the farthest cluster; 0 if none is known.
+// farthest returns the RTT to the farthest cluster, or 0 if none is known.
 func (g *Gossip) farthest() (rtt time.Duration) {
 	for _, r := range g.detector.clusters {
 		rtt = max(rtt, r.rtt)
@@ -144,10 +151,11 @@ func (g *Gossip) farthest() (rtt time.Duration) {
 	return rtt
 }
 
-// measureInterval is how often a speaker tells of round trips and coordinates that have changed: they change all the time.
+// measureInterval is how often a speaker publishes its RTTs and coordinate,
+// which change constantly.
 const measureInterval = 30 * time.Second
 
-// measure tells of the keys that are in use and, now and then, of round trips and coordinates.
+// measure publishes the keys in use and, periodically, the RTTs and coordinate.
 func (g *Gossip) measure(now time.Time) {
 	g.own.Keys = fingerprints(g.keys)
 	if g.own.Speaker {
@@ -172,7 +180,8 @@ func (g *Gossip) measureRTTs(now time.Time) {
 	}
 }
 
-// blockedClusters are those that have members in the mesh pool of which none answers this node over UDP.
+// blockedClusters returns the clusters that have members in the mesh pool, none
+// of which responds to this node over UDP.
 func (g *Gossip) blockedClusters(now time.Time) (clusters []string) {
 	p := g.pools[meshPool]
 	if p == nil {

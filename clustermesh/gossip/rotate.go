@@ -8,7 +8,8 @@ import (
 	"causeway/identity"
 )
 
-// heldByAll are the keys that every live node of the cluster holds, the first being the one that all encrypt with, if they do.
+// heldByAll returns the fingerprints of the keys that all live nodes in the
+// cluster hold. The first is their common primary key, or mixed.
 func (g *Gossip) heldByAll() []string {
 	held := fingerprints(g.keys)
 	for _, name := range g.live() {
@@ -24,7 +25,7 @@ func (g *Gossip) heldByAll() []string {
 	return held
 }
 
-// mixed stands where nodes of a cluster do not all encrypt with the same key.
+// mixed replaces the primary key if a cluster's nodes disagree on it.
 const mixed = "mixed"
 
 // AddKey makes every node in the mesh accept an additional key. It is the first
@@ -79,7 +80,8 @@ func indexOf(keys [][]byte, fingerprint string) (int, error) {
 	return i, nil
 }
 
-// without names the live nodes whose keys do not satisfy ok: those of the own cluster, and other clusters by their speakers.
+// without names a live local node, or a peer as reported by its speakers, whose
+// keys do not satisfy ok. It returns "" if there is none.
 func (g *Gossip) without(ok func(held []string) bool) string {
 	if name := g.liveWithout(ok); name != "" {
 		return name
@@ -92,7 +94,7 @@ func (g *Gossip) without(ok func(held []string) bool) string {
 	return ""
 }
 
-// liveWithout names a live node of the own cluster whose keys do not satisfy ok.
+// liveWithout names a live local node whose keys do not satisfy ok.
 func (g *Gossip) liveWithout(ok func(held []string) bool) string {
 	for _, name := range g.live() {
 		if !ok(g.facts[name].Keys) {
@@ -102,7 +104,7 @@ func (g *Gossip) liveWithout(ok func(held []string) bool) string {
 	return ""
 }
 
-// changeKeys changes the ring here, and by gossip everywhere.
+// changeKeys changes the local keyring and gossips the change.
 func (g *Gossip) changeKeys(change func([][]byte) ([][]byte, error)) error {
 	g.mu.Lock()
 	changed, err := g.changeKeysLocked(change)
@@ -145,11 +147,12 @@ func (g *Gossip) setRing(r Ring) error {
 	return nil
 }
 
-// maxRingSkew is how far ahead another node may date the keys. A rotation must be
-// dated later, and etcd rejects one that is further ahead than this.
+// maxRingSkew is how far in the future another node's keyring may be dated. A
+// rotation must be dated later still, and etcd rejects one that is further
+// ahead than this.
 const maxRingSkew = 30 * time.Minute
 
-// acceptKeys takes over the ring that another node has changed, unless this node's is newer.
+// acceptKeys installs another node's keyring, unless the local one is newer.
 func (g *Gossip) acceptKeys(d Delta) error {
 	var keys [][]byte
 	if err := decode(d.Value, &keys); err != nil {
@@ -161,7 +164,7 @@ func (g *Gossip) acceptKeys(d Delta) error {
 	}
 	switch {
 	case r.At < g.ringAt:
-		return errNoNews // this node has a newer one, from its file or the store
+		return errNoNews // this node has a newer keyring, from its file or etcd
 	case r.At == g.ringAt:
 		return nil
 	case r.At > uint64(time.Now().Add(maxRingSkew).UnixMilli()):

@@ -14,16 +14,19 @@ import (
 )
 
 const (
-	// largestPacket is what UDP can carry, in bytes.
+	// largestPacket is an upper bound on a UDP payload, in bytes.
 	largestPacket = 1 << 16
-	// receiveBuffer is what the kernel is asked to keep of packets that have not been read, in bytes: bursts come while the node is busy.
+	// receiveBuffer is the socket's receive buffer size, in bytes. It absorbs
+	// bursts while the node is busy.
 	receiveBuffer = 2 << 20
-	// firstPause and longestPause are waited after a read or an accept that has failed: what is wrong may last.
+	// firstPause and longestPause bound the backoff after a failed read or
+	// accept, whose cause may persist.
 	firstPause, longestPause = 5 * time.Millisecond, time.Second
 )
 
-// socket is a gossip port, UDP and TCP, for memberlist. It reads into one buffer and keeps as much as has come: memberlist's own
-// transport makes a buffer of 64 KiB for each packet, which was most of the garbage of an idle agent.
+// socket is a memberlist transport on a UDP and TCP port. It reads into one
+// buffer and copies only the bytes received. memberlist's own transport
+// allocates 64 KiB per packet, which would be most of an idle agent's garbage.
 type socket struct {
 	at      netip.AddrPort
 	udp     packetConn
@@ -38,15 +41,16 @@ type socket struct {
 	ended   sync.WaitGroup
 }
 
-// packetConn is what a socket needs of a [net.UDPConn].
+// packetConn is the subset of [net.UDPConn] that a socket uses.
 type packetConn interface {
 	ReadFromUDPAddrPort([]byte) (int, netip.AddrPort, error)
 	WriteToUDPAddrPort([]byte, netip.AddrPort) (int, error)
 	Close() error
 }
 
-// answerFunc returns what to send back to where a packet came from, if anything, and whether the packet was not memberlist's.
-// It may write into the packet.
+// answerFunc returns the response to a packet, if any, and whether it has
+// consumed the packet, which memberlist then does not see. It may modify the
+// packet.
 type answerFunc func(packet []byte, from netip.Addr) (answer []byte, taken bool)
 
 // listenAt opens the port at an address of this node.
@@ -85,7 +89,7 @@ func (s *socket) readPackets() {
 		at := time.Now()
 		if answer, taken := s.answer(buf[:n], from.Addr().Unmap()); taken {
 			if answer != nil {
-				_, _ = s.udp.WriteToUDPAddrPort(answer, from) // It may get lost on the way as well as here.
+				_, _ = s.udp.WriteToUDPAddrPort(answer, from) // equivalent to packet loss
 			}
 			return nil
 		}
@@ -115,7 +119,8 @@ func (s *socket) acceptStreams() {
 	})
 }
 
-// untilClosed repeats a step until Shutdown. After one that has failed it pauses, ever longer, until one succeeds.
+// untilClosed repeats step until Shutdown, with exponential backoff after
+// failures.
 func (s *socket) untilClosed(what string, step func() error) {
 	var pause time.Duration
 	for {
@@ -139,7 +144,7 @@ func (s *socket) untilClosed(what string, step func() error) {
 	}
 }
 
-// What follows is called by memberlist.
+// The methods below implement memberlist.Transport.
 
 // FinalAdvertiseAddr returns the address advertised to other members.
 func (s *socket) FinalAdvertiseAddr(string, int) (net.IP, int, error) {

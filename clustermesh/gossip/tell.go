@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// tell signs a delta of this node's, keeps it and spreads it.
+// tell signs, stores and gossips one of this node's deltas.
 func (g *Gossip) tell(d Delta, urgent bool, now time.Time) {
 	d.Cluster, d.Node = g.Self.Cluster, g.Self.Node
 	d.sign(g.SigningKey)
@@ -21,7 +21,7 @@ func (g *Gossip) tell(d Delta, urgent bool, now time.Time) {
 	g.spread(d, "", urgent)
 }
 
-// tellFacts tells what this node says of itself, if that has changed.
+// tellFacts gossips this node's facts if they have changed.
 func (g *Gossip) tellFacts(now time.Time) {
 	value := encode(&g.own)
 	if old := g.ledger.get(factsKey(g.Self)); old != nil && string(old.Value) == string(value) {
@@ -34,7 +34,8 @@ func (g *Gossip) tellFacts(now time.Time) {
 	g.tell(Delta{Key: factsKey(g.Self), Incarnation: g.Incarnation, Sequence: g.sequence, Value: value}, urgent, now)
 }
 
-// urgentFacts tells whether something has changed that backends' being in service follows from, or the next step of changing keys.
+// urgentFacts reports whether a change of facts affects which backends are in
+// service, or the next step of a key rotation.
 func urgentFacts(old, now facts) bool {
 	return old.Draining != now.Draining || old.Stopping != now.Stopping || old.Speaker != now.Speaker || !slices.Equal(old.Keys, now.Keys) ||
 		!maps.Equal(old.Votes, now.Votes) || !maps.EqualFunc(old.Silent, now.Silent, slices.Equal)
@@ -45,7 +46,8 @@ func cloneFacts(f facts) facts {
 	return f
 }
 
-// spread sends a delta on: by gossip in both tiers, and what is urgent at once to some of those that it did not come from.
+// spread gossips a delta in both pools. An urgent delta is also pushed
+// immediately to some members of each pool that it did not come from.
 func (g *Gossip) spread(d Delta, via string, urgent bool) {
 	msg := message(msgDeltas, []Delta{d})
 	for name, p := range g.pools {
@@ -61,7 +63,7 @@ func (g *Gossip) spread(d Delta, via string, urgent bool) {
 	}
 }
 
-// share tells which deltas a pool's members exchange.
+// share returns the filter for the deltas that a pool's members exchange.
 func (g *Gossip) share(pool string) func(*Delta) bool {
 	return func(d *Delta) bool {
 		if pool == clusterPool || d.kind() != kindFacts {
@@ -72,7 +74,7 @@ func (g *Gossip) share(pool string) func(*Delta) bool {
 	}
 }
 
-// state is this node's side of a full exchange.
+// state returns this node's side of a push/pull sync.
 func (g *Gossip) state(pool string) []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -80,7 +82,7 @@ func (g *Gossip) state(pool string) []byte {
 	return encode(&state{Back: g.back(pool), Digests: append(sender, g.ledger.digests(g.share(pool))...)})
 }
 
-// back is where this node gets messages of a pool.
+// back returns this node's reply address in a pool.
 func (g *Gossip) back(pool string) string {
 	port := g.Port
 	if pool == meshPool {
@@ -89,7 +91,8 @@ func (g *Gossip) back(pool string) string {
 	return netip.AddrPortFrom(g.Address, port).String()
 }
 
-// issue says what the cluster makes of a node, or what this node alone does.
+// issue gossips a verdict on a node, or records it privately if it is
+// unconfirmed.
 func (g *Gossip) issue(i issue, now time.Time) {
 	g.dirty = true
 	v := verdict{State: i.state, Reason: i.reason, Since: now.UnixMilli()}

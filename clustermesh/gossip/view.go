@@ -12,7 +12,8 @@ import (
 	"causeway/identity"
 )
 
-// review derives the rows from all that is known, notes what has changed, and tells whether anything has.
+// review recomputes the rows, records transitions, and reports whether anything
+// has changed.
 func (g *Gossip) review(now time.Time) bool {
 	view := g.view()
 	nodes, clusters := Quarantine(view)
@@ -43,8 +44,8 @@ func (g *Gossip) review(now time.Time) bool {
 	return changed
 }
 
-// linkDownReason is why a peer is unreachable if its link is lost. That looks the
-// same as the failure of the whole cluster.
+// linkDownReason is the reason given for an unreachable peer whose link is
+// down, which is indistinguishable from a failure of the whole cluster.
 const linkDownReason = "the transit link to it is down, so the state of its nodes is unknown"
 
 // lostLinks returns the unreachable clusters whose transit link is down, and
@@ -59,7 +60,7 @@ func (g *Gossip) lostLinks(unreachable map[string]string) map[string]bool {
 	return lost
 }
 
-// described is a state for people.
+// described formats a state for display.
 func described(l identity.Liveness) string {
 	state := string(cmp.Or(l.State, identity.NodeAlive))
 	if l.Draining {
@@ -73,7 +74,7 @@ func (g *Gossip) note(t Transition) {
 	g.history = g.history[:min(len(g.history), maxTransitions)]
 }
 
-// view is what the quarantine follows from.
+// view returns the input to Quarantine.
 func (g *Gossip) view() View {
 	v := View{Self: g.Self, Nodes: map[identity.NodeName]NodeView{}, Votes: map[string][]identity.ReachState{}, Silent: map[identity.NodeName]int{}}
 	for name := range g.book {
@@ -123,11 +124,13 @@ func (g *Gossip) row(name identity.NodeName, quarantined, cluster string) identi
 	return row
 }
 
-// holdTime is how long a cluster that was reachable stays so without a vote: speakers that begin anew together have not looked yet, and
-// what they said before is replaced one after the other.
+// holdTime is how long a reachable cluster keeps that state without any vote.
+// Speakers that restart together lose their old votes before they have probed
+// again.
 const holdTime = 3 * time.Second
 
-// hold returns the state of a cluster that was reachable, and that no speaker has a vote on now.
+// hold returns the state of a previously reachable cluster on which no speaker
+// has a vote.
 func (g *Gossip) hold(cluster string, now time.Time) identity.ReachState {
 	since, held := g.unvoted[cluster]
 	if !held {
@@ -176,7 +179,7 @@ func (g *Gossip) reach(cluster string, votes []identity.ReachState, quarantined 
 	return r
 }
 
-// snapshot returns the rows in order.
+// snapshot returns the rows, sorted.
 func (g *Gossip) snapshot() (rows []identity.Liveness, reaches []identity.Reach) {
 	for _, name := range slices.SortedFunc(maps.Keys(g.rows), compareNames) {
 		rows = append(rows, g.rows[name])
@@ -270,7 +273,7 @@ func (g *Gossip) Overview() Overview {
 	}
 	o.Blocked = g.blockedBy()
 	for _, cluster := range slices.Sorted(maps.Keys(o.Blocked)) {
-		// A speaker says itself which members do not answer it.
+		// This node's own blocked members were reported above.
 		if others := slices.DeleteFunc(slices.Clone(o.Blocked[cluster]), func(n string) bool { return n == g.Self.Node }); len(others) > 0 {
 			o.Problems = append(o.Problems, fmt.Sprintf("gossip with cluster %s works only over TCP, according to %s: allow UDP port %d in both directions",
 				cluster, strings.Join(others, ", "), g.MeshPort))
@@ -296,7 +299,7 @@ func (p *pool) view(now time.Time) (PoolView, []string) {
 	return v, problems
 }
 
-// allMembers are those of all pools that this node is in.
+// allMembers returns the members of all pools that this node is in.
 func (g *Gossip) allMembers() map[identity.NodeName]member {
 	all := map[identity.NodeName]member{}
 	for _, p := range g.pools {
@@ -323,7 +326,8 @@ func (g *Gossip) overviewOf(row identity.Liveness, members map[identity.NodeName
 	return o
 }
 
-// rtt to a node, as measured by probes or echoes, or estimated from coordinates.
+// rtt returns the RTT to a node, measured by probes or echoes, or estimated
+// from coordinates.
 func (g *Gossip) rtt(name identity.NodeName, members map[identity.NodeName]member) time.Duration {
 	if name == g.Self {
 		return 0
@@ -340,7 +344,7 @@ func (g *Gossip) rtt(name identity.NodeName, members map[identity.NodeName]membe
 	return 0
 }
 
-// blockedBy gathers what the own cluster's speakers say of the way to others over UDP.
+// blockedBy returns, by peer, the local speakers that cannot reach it over UDP.
 func (g *Gossip) blockedBy() map[string][]string {
 	by := map[string][]string{}
 	for _, name := range g.live() {
@@ -378,7 +382,7 @@ func (g *Gossip) keyViews() (keys []KeyView) {
 	return keys
 }
 
-// lifeProblems says which nodes and clusters are not as they should be.
+// lifeProblems describes the unhealthy nodes and clusters.
 func (g *Gossip) lifeProblems(rows []identity.Liveness, reaches []identity.Reach) (problems []string) {
 	for _, r := range reaches {
 		switch r.State {

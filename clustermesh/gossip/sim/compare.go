@@ -58,7 +58,7 @@ func Compare(ctx context.Context, o Options, most int) (all []Measured, err erro
 	return all, nil
 }
 
-// modelOf returns what the model says of one pool.
+// modelOf returns the model's results for one pool.
 func (o Options) modelOf(n int, loss float64) Measured {
 	row := Row{Nodes: n, Clusters: 1, Loss: loss, Trials: o.Trials}
 	w := o.mesh(&row)
@@ -78,7 +78,8 @@ func (o Options) modelOf(n int, loss float64) Measured {
 	}
 }
 
-// experiment is some pools of real members, which sit idle for a while, and in which then some die one after the other.
+// experiment runs pools of real members, which are idle for a while before some
+// are killed one at a time.
 type experiment struct {
 	members, pools int
 	deaths         int // in each pool
@@ -87,7 +88,7 @@ type experiment struct {
 	profile        gossip.Profile
 }
 
-// outcome is what all pools of an experiment did.
+// outcome accumulates the results of all pools in an experiment.
 type outcome struct {
 	mu             sync.Mutex
 	first, last    []time.Duration
@@ -127,7 +128,8 @@ func (e experiment) runPool(ctx context.Context, out *outcome) error {
 		return err
 	}
 	for range e.deaths {
-		// Members that missed a probe probe more slowly for a while, by Lifeguard's awareness. Deaths are far apart here.
+		// After a missed probe, Lifeguard makes members probe more slowly for a
+		// while. Space the failures so that they are independent.
 		if err := sleep(ctx, 3*time.Second); err != nil {
 			return err
 		}
@@ -157,7 +159,7 @@ func (e experiment) watchIdle(ctx context.Context, p *pool, out *outcome) error 
 	return nil
 }
 
-// measured sorts what it is given.
+// measured returns the quantiles of durations.
 func measured(took []time.Duration) Quantiles {
 	at := make([]float64, len(took))
 	for i, d := range took {

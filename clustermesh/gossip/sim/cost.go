@@ -8,33 +8,33 @@ import (
 	"causeway/clustermesh/gossip"
 )
 
-// Sizes in bytes on the wire with IPv4 and UDP headers, encrypted and labelled, as members of the real engine send them;
-// TestModelAgreesWithRealMembers holds them.
+// Wire sizes in bytes of real members' messages, including IPv4 and UDP
+// headers, encryption and label. TestModelAgreesWithRealMembers checks them.
 const (
-	pingBytes     = 164                           // also the request of an indirect one
+	pingBytes     = 164                           // also an indirect ping request
 	ackBytes      = 195                           // with a network coordinate
-	stateBytes    = 123                           // of one member in an exchange of states
-	exchangeBytes = 40                            // of each side of an exchange besides
-	newsBytes     = 100                           // one verdict or delta, signed by nobody: who sends it in whose name is checked by name
-	packetBytes   = headerBytes + 1 + 12 + 16 + 6 // around news that travels alone: version, nonce, tag, label
+	stateBytes    = 123                           // per member in a push/pull sync
+	exchangeBytes = 40                            // overhead per side of a push/pull sync
+	newsBytes     = 100                           // one verdict or delta, not counting a signature
+	packetBytes   = headerBytes + 1 + 12 + 16 + 6 // overhead of an update sent alone: version, nonce, tag, label
 	tcpPingBytes  = 300
 	echoBytes     = 50 + 20 + 8 + 24 // in the tunnel, with its headers
 )
 
-// traffic is what a member sends in a second while nothing changes.
+// traffic is a member's steady-state send rate, per second.
 type traffic struct{ packets, bytes float64 }
 
 // idle returns a member's traffic in one pool.
 func (m medium) idle() traffic {
 	probes := 1 / m.ProbeInterval.Seconds()
 	got := 1 - m.loss
-	indirect := probes * (1 - got*got) // a direct one failed
+	indirect := probes * (1 - got*got) // after a failed direct probe
 	helpers := float64(min(indirectChecks, max(0, m.members-2)))
-	// To each helper a request; what of these arrives becomes a ping, and what of the answers arrives is passed on. A
-	// helper without an answer says so.
+	// Each helper gets a request. A request that arrives becomes a ping, and an
+	// ack that arrives is relayed. A helper without an ack sends a NACK.
 	pings := probes + indirect*helpers*(1+got)
 	acks := probes*got + indirect*helpers*got*(got+1)
-	exchanges := 1 / m.pushPull().Seconds() // one of its own and, in the mean, one of another's
+	exchanges := 1 / m.pushPull().Seconds() // one of its own and, on average, one of another member's
 	state := 2 * exchanges * (exchangeBytes + stateBytes*float64(m.members))
 	return traffic{
 		packets: pings + acks,
@@ -44,22 +44,23 @@ func (m medium) idle() traffic {
 
 // perChange returns how many bytes a member sends for one change that reaches everyone.
 func (m medium) perChange() float64 {
-	alone := float64(m.fan()) / m.perTick() // of the copies; the others ride on probes and answers
+	alone := float64(m.fan()) / m.perTick() // fraction of copies; the rest piggyback on probes and acks
 	return float64(m.copies()) * (newsBytes + alone*packetBytes)
 }
 
-// suspicions returns how often a live member is suspected, per second: all that probe it together send as many probes as one
-// member does. A probe fails when the direct one, each indirect one and TCP do.
+// suspicions returns how often a live member is suspected, per second. It
+// receives as many probes as one member sends. A probe fails if the direct
+// probe, all indirect probes and the TCP probe fail.
 func (m medium) suspicions() float64 {
 	got := 1 - m.loss
 	direct := 1 - math.Pow(got, 2)
 	helped := math.Pow(1-math.Pow(got, 4), float64(min(indirectChecks, max(0, m.members-2))))
-	tcp := 1 - math.Pow(got, 4) // SYN, its answer, ping, ack: what is sent again comes too late
+	tcp := 1 - math.Pow(got, 4) // SYN, SYN-ACK, ping, ack; retransmissions arrive too late
 	return direct * helped * tcp / m.ProbeInterval.Seconds()
 }
 
-// wronged returns the probability that a live member which is suspected is declared dead by anyone before that one hears
-// the refutation.
+// wronged returns the probability that some member declares a live suspect dead
+// before it receives the refutation.
 func (m medium) wronged(r *rand.Rand) float64 {
 	heard := spread(r, m, []seed{{0, 1}})
 	victim := 1
@@ -76,8 +77,9 @@ func (m medium) wronged(r *rand.Rand) float64 {
 	return 1 - right
 }
 
-// unanswered is the probability that all echoes of a live node get lost that a verdict takes at least: two watchers' round
-// trips, each lost for itself.
+// unanswered returns the probability of losing the minimum number of echoes
+// that a verdict on a live node requires. The two watchers' round trips are
+// lost independently.
 func (m medium) unanswered(t gossip.Timing) float64 {
 	echoes := t.Echoes
 	if m.live > 2 {

@@ -8,35 +8,39 @@ import (
 	"causeway/clustermesh/gossip"
 )
 
-// What turns an accusation into a verdict, besides gossip.Timing; clustermesh/gossip has the same.
+// Parameters that turn an accusation into a verdict, besides gossip.Timing.
+// They match clustermesh/gossip.
 const (
-	watchers      = 2                     // of a node; they are chosen by rendezvous, so they are any two
-	stepInterval  = 30 * time.Millisecond // between two looks of a watcher that has something to look at
-	urgentMembers = 16                    // that who issues a verdict, or carries it to another tier, tells at once
+	watchers      = 2                     // per node; effectively random, by rendezvous hashing
+	stepInterval  = 30 * time.Millisecond // between a busy watcher's steps
+	urgentMembers = 16                    // notified at once when a verdict is issued or enters another pool
 )
 
-// accusation is how a pool comes to call members dead that are.
+// accusation models how a pool declares failed members dead.
 type accusation struct {
-	heard *curve // of the suspicion
-	dead  *curve // of the declaration of death
+	heard *curve // spread of the suspicion
+	dead  *curve // spread of the declaration of death
 }
 
-// first returns when the first member declares it: it was the first that suspected.
+// first returns the step of the first declaration of death, by the first member
+// that suspected.
 func (a *accusation) first() int { return a.dead.first }
 
-// accuse simulates what follows when some members of a pool die at step 0. m.live must not count them.
+// accuse simulates the failure of some pool members at step 0. m.live must
+// exclude them.
 func accuse(r *rand.Rand, m medium, dead int) *accusation {
 	failed := missed(r, m, dead)
 	a := &accusation{}
 	for i := range failed {
-		failed[i].at += steps(m.ProbeInterval) // until then there may be an answer, indirectly or over TCP
+		failed[i].at += steps(m.ProbeInterval) // an indirect or TCP probe may succeed until then
 	}
 	a.heard = spread(r, m, failed)
 	a.dead = spread(r, m, a.heard.later(steps(m.suspicion())))
 	return a
 }
 
-// later returns the curve as seeds, all that much later: each suspicion runs out by itself.
+// later returns the curve as seeds delayed by the given steps, because each
+// member's suspicion times out independently.
 func (c *curve) later(by int) (seeds []seed) {
 	before := 0
 	for i, known := range c.known {
@@ -48,11 +52,12 @@ func (c *curve) later(by int) (seeds []seed) {
 	return seeds
 }
 
-// few is up to how many members each one's probes are drawn; of more, only how many hit a dead one.
+// few is the largest pool for which each member's probes are sampled. For
+// larger pools, only the number of probes to dead members is.
 const few = 2000
 
-// missed returns when probes are sent to the dead members that start a suspicion: the first, and those until its failure
-// has gone round.
+// missed returns the times of the probes to dead members that start a
+// suspicion: the first, and those sent before news of its failure has spread.
 func missed(r *rand.Rand, m medium, dead int) []seed {
 	interval := steps(m.ProbeInterval)
 	if m.live <= few {
@@ -82,8 +87,8 @@ func firstProbes(r *rand.Rand, m medium, dead, interval int) []int {
 	return out
 }
 
-// turns returns how many probes of others come before the one of a given member, of so many: all are probed in an order
-// that is shuffled after each round.
+// turns returns the number of probes that precede the one to a given member.
+// The other members are probed in an order that is shuffled after each round.
 func turns(r *rand.Rand, others int) int {
 	next, victim := r.IntN(others), r.IntN(others)
 	if victim >= next {
@@ -92,7 +97,7 @@ func turns(r *rand.Rand, others int) int {
 	return others - next + r.IntN(others)
 }
 
-// merge makes seeds of ascending steps, up to window after the first.
+// merge converts ascending steps to seeds, up to window after the first.
 func merge(at []int, window int) (seeds []seed) {
 	for _, x := range at {
 		switch last := len(seeds) - 1; {
@@ -107,8 +112,9 @@ func merge(at []int, window int) (seeds []seed) {
 	return seeds
 }
 
-// verdict returns when a dead node is one for sure: when the first of its watchers has known of the accusation for as long as
-// the data path's silence takes, and the other has said that it gets no answer either.
+// verdict returns the step at which a node's failure is confirmed: the first of
+// its watchers has known of the accusation for the required datapath silence,
+// and the other has reported no response either.
 func verdict(r *rand.Rand, m medium, t gossip.Timing, a *accusation) int {
 	heard := m.live
 	for _, rank := range distinct(r, watchers, m.live) {
@@ -117,7 +123,7 @@ func verdict(r *rand.Rand, m medium, t gossip.Timing, a *accusation) int {
 	// The first echo is sent at once, and the last counts as soon as it is sent.
 	echoes := time.Duration(t.Echoes-1) * (t.Urgent + stepInterval - 1) / stepInterval * stepInterval
 	at := a.dead.at(heard) + steps(max(t.Silence-m.Accused(m.members), echoes)) + r.IntN(steps(stepInterval))
-	for m.live > 1 && r.Float64() < m.loss { // the other's report gets lost; there is one with each of its echoes
+	for m.live > 1 && r.Float64() < m.loss { // the other watcher's report is lost; it sends one per echo
 		at += steps(t.Urgent)
 	}
 	return at

@@ -9,16 +9,18 @@ import (
 	"causeway/clustermesh/gossip"
 )
 
-// What clustermesh/gossip does in the mesh, besides gossip.Timing.
+// Parameters of the mesh pool, besides gossip.Timing. They match
+// clustermesh/gossip.
 const (
 	speakersPerCluster = 3 // nodes that are in the mesh pool
 	sampleSize         = 5 // nodes of another cluster that a speaker sends echoes to
-	// lookInterval is the longest time between two looks of a speaker that has nothing to look at: whatever comes in, as
-	// each answer to its probes does, makes it look.
+	// lookInterval is the longest time between an idle speaker's steps. Any
+	// incoming event, such as a probe response, triggers one.
 	lookInterval = 100 * time.Millisecond
 )
 
-// mesh is clusters as the model sees them: alike but for one node more or less.
+// mesh models clusters that are identical, except that their sizes may differ
+// by one node.
 type mesh struct {
 	nodes, clusters int
 	loss            float64
@@ -41,7 +43,7 @@ func (w mesh) pool(cluster, dead int) medium {
 	return medium{Profile: w.cluster, members: n, live: n - dead, loss: w.loss, delay: w.delay}
 }
 
-// news is the pool for what we carry through it ourselves.
+// news returns the medium for Causeway's own updates.
 func (m medium) news() medium {
 	m.urgent = urgentMembers
 	return m
@@ -54,12 +56,12 @@ func (w mesh) speakerPool(dead int) medium {
 	return medium{Profile: w.mesh, members: n, live: n - dead, loss: w.loss, delay: w.far}
 }
 
-// nodeDeath is what follows when a node of the first cluster dies at step 0.
+// nodeDeath is the result of a node in the first cluster failing at step 0.
 type nodeDeath struct {
-	accused, accusedAll int  // first and last member of its pool that declares it dead
-	verdict             int  // it is dead for sure
-	everywhere          int  // the last node of the mesh knows that
-	missed              bool // gossip has not reached everyone by itself
+	accused, accusedAll int  // first and last declaration of death in its pool
+	verdict             int  // the failure is confirmed
+	everywhere          int  // the last node in the mesh learns of it
+	missed              bool // gossip alone did not reach every node
 }
 
 func (w mesh) killNode(r *rand.Rand) nodeDeath {
@@ -79,11 +81,12 @@ func (d *nodeDeath) reach(c *curve) {
 	d.missed = d.missed || len(c.late) > 0
 }
 
-// toOthers carries what goes round in the first cluster to the last node of all others.
+// toOthers propagates an update from the first cluster to all nodes of the
+// others.
 func (w mesh) toOthers(r *rand.Rand, own *curve, d *nodeDeath) {
 	k := w.speakers()
 	between := spread(r, w.speakerPool(0).news(), seedsOf(own, distinct(r, k, w.size(0)-1)))
-	// The first that hears it in the mesh pool is certainly one of the first cluster's.
+	// The first mesh pool member to learn it is always in the first cluster.
 	ranks := r.Perm(w.clusters*k - 1)
 	for i := range ranks {
 		ranks[i]++
@@ -94,7 +97,8 @@ func (w mesh) toOthers(r *rand.Rand, own *curve, d *nodeDeath) {
 	}
 }
 
-// seedsOf returns when the members of these ranks know, as seeds of another pool that they belong to as well.
+// seedsOf returns the times at which the members with these ranks learn an
+// update, as seeds for another pool that they are also in.
 func seedsOf(c *curve, ranks []int) []seed {
 	at := make([]int, len(ranks))
 	for i, rank := range ranks {
@@ -104,10 +108,10 @@ func seedsOf(c *curve, ranks []int) []seed {
 	return merge(at, at[len(at)-1])
 }
 
-// clusterDeath is what follows when all nodes of a cluster die at step 0.
+// clusterDeath is the result of all nodes in a cluster failing at step 0.
 type clusterDeath struct {
-	verdict    int // the first of the others has a majority of its speakers
-	everywhere int // the last node of the others knows
+	verdict    int // the first other cluster has a majority of speaker votes
+	everywhere int // the last node in the other clusters learns of it
 }
 
 func (w mesh) killCluster(r *rand.Rand) clusterDeath {
@@ -119,7 +123,8 @@ func (w mesh) killCluster(r *rand.Rand) clusterDeath {
 	for c := 1; c < w.clusters; c++ {
 		votes := make([]int, k)
 		for i, rank := range ranks[(c-1)*k : c*k] {
-			// It sends an echo when it hears of a member's death, or when it misses the answers to its own probes.
+			// A speaker sends an echo when it learns of a member's death, or
+			// when its own probes go unanswered.
 			asked := min(a.dead.at(rank), w.stale(r, m))
 			votes[i] = asked + steps(w.timing.ClusterSilence) + r.IntN(steps(stepInterval))
 		}
@@ -133,27 +138,31 @@ func (w mesh) killCluster(r *rand.Rand) clusterDeath {
 	return d
 }
 
-// stale returns when a speaker first sends an echo to a cluster that dies at step 0 because no member of it has answered
-// its probes for ClusterStale. If they have not had their turn for long, echoes have come back in their stead.
+// stale returns when a speaker first sends an echo to a cluster that fails at
+// step 0, because no member has answered its probes for ClusterStale. If the
+// members had not been probed for a long time, echo replies count instead.
 func (w mesh) stale(r *rand.Rand, m medium) int {
 	interval, after := steps(m.ProbeInterval), steps(w.timing.ClusterStale)
 	look := r.IntN(steps(lookInterval))
 	ago := r.IntN(interval) + interval*geometric(r, w.answered(m))
-	return w.far - ago%(after+look+2*w.far) + after + look // what was answered before the death arrives after it
+	return w.far - ago%(after+look+2*w.far) + after + look // replies sent before the failure arrive after it
 }
 
-// answered is the share of a speaker's probes that a member of one given other cluster answers.
+// answered returns the fraction of a speaker's probes that are answered by
+// members of one given other cluster.
 func (w mesh) answered(m medium) float64 {
 	return float64(w.speakers()) / float64(m.members-1) * (1 - w.loss) * (1 - w.loss)
 }
 
-// echoes returns how many echoes and answers a speaker sends in a second while all clusters are well. It asks one node of a cluster
-// whenever no member of that has had its turn for ClusterStale, and after a loss all of its sample.
+// echoes returns the echoes and replies that a speaker sends per second while
+// all clusters are healthy. It sends to one node of a cluster whenever no
+// member has been probed for ClusterStale, and to its whole sample after a
+// loss.
 func (w mesh) echoes() float64 {
 	m := w.speakerPool(0)
 	period := w.timing.ClusterStale + lookInterval/2 + 2*time.Duration(w.far)*step
 	turn, often := w.answered(m), 0.0 // often: per answered probe
-	for n := 1.0; n <= 1000; n++ {    // of 255 clusters, nothing of note is left after a few hundred
+	for n := 1.0; n <= 1000; n++ {    // with 255 clusters, terms are negligible after a few hundred
 		often += math.Pow(1-turn, math.Floor(n*float64(period)/float64(m.ProbeInterval)))
 	}
 	sample := float64(min(sampleSize, w.nodes/w.clusters))

@@ -15,23 +15,24 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// What a network does to packets that memberlist's own mock does not: it loses, delays and counts them, and a member that
-// does not read blocks nobody else.
+// Unlike memberlist's mock, this network loses, delays and counts packets, and
+// a member that does not read blocks no other.
 const (
-	// headerBytes is what IPv4 and UDP add to each packet; links add more.
+	// headerBytes is the IPv4 and UDP overhead per packet, without link-layer
+	// headers.
 	headerBytes = 20 + 8
-	// queuedPackets is how many packets a member may have unread. A socket's buffer is bounded as well: what does not
-	// fit is lost.
+	// queuedPackets limits a member's unread packets. As with a socket buffer,
+	// further packets are dropped.
 	queuedPackets = 1024
-	// A lost SYN is sent again after a second, a lost segment after 200 ms at the earliest: Linux's TCP_TIMEOUT_INIT and
-	// TCP_RTO_MIN.
+	// A lost SYN is retransmitted after a second, and a lost segment after at
+	// least 200 ms: Linux's TCP_TIMEOUT_INIT and TCP_RTO_MIN.
 	lostSYN     = time.Second
 	lostSegment = 200 * time.Millisecond
 )
 
-// network joins the members of one pool in memory.
+// network connects the members of one pool in memory.
 type network struct {
-	loss  atomic.Uint64 // share of packets that get lost, each for itself; the bits of a float64
+	loss  atomic.Uint64 // independent loss probability per packet, as float64 bits
 	delay time.Duration // one way
 
 	mu    sync.RWMutex
@@ -45,7 +46,8 @@ func newNetwork(delay time.Duration) *network {
 
 func (n *network) lose(share float64) { n.loss.Store(math.Float64bits(share)) }
 
-// transport is one member's end of a network. Its counters are what the member has sent.
+// transport is one member's end of a network. It counts the member's outgoing
+// traffic.
 type transport struct {
 	net     *network
 	name    string
@@ -77,7 +79,7 @@ func (n *network) join(name string) *transport {
 	return t
 }
 
-// find returns the member that an address names, which may be silent by now.
+// find returns the member at an address, which may have been killed.
 func (n *network) find(a memberlist.Address) (*transport, error) {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
@@ -88,20 +90,21 @@ func (n *network) find(a memberlist.Address) (*transport, error) {
 	return t, nil
 }
 
-// loses tells whether the next packet gets lost.
+// loses reports whether the next packet is lost.
 func (n *network) loses() bool {
 	loss := math.Float64frombits(n.loss.Load())
 	return loss > 0 && rand.Float64() < loss
 }
 
-// losesRoundTrip tells whether the next packet gets lost, or the answer to it.
+// losesRoundTrip reports whether the next packet or its response is lost.
 func (n *network) losesRoundTrip() bool {
 	there, back := n.loses(), n.loses()
 	return there || back
 }
 
-// kill makes the member silent: neither what it sends nor what it is sent arrives any more. Only who is connected to it
-// is told, so that nobody waits for it who set no deadline; a machine that is gone would not even do that.
+// kill drops all further traffic to and from the member. Unlike a real failure,
+// it also closes open connections, so that a peer without a deadline does not
+// block forever.
 func (t *transport) kill() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -111,11 +114,11 @@ func (t *transport) kill() {
 	t.dead = true
 	close(t.done)
 	for s := range t.conns {
-		_ = s.Conn.Close() // a pipe's never fails
+		_ = s.Conn.Close() // closing a pipe never fails
 	}
 }
 
-// own makes a connection end with the member.
+// own registers a connection to be closed when the member is killed.
 func (t *transport) own(c net.Conn) *stream {
 	s := &stream{Conn: c, end: t}
 	t.mu.Lock()
@@ -171,7 +174,7 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	if t.net.loses() {
 		return now, nil
 	}
-	packet := append([]byte(nil), b...) // memberlist may use its buffer again
+	packet := append([]byte(nil), b...) // memberlist may reuse its buffer
 	time.AfterFunc(t.net.delay, func() { to.receive(packet, t.addr) })
 	return now, nil
 }
@@ -212,7 +215,7 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	}
 }
 
-// sleep waits, unless the member is killed before.
+// sleep waits for d, or until the member is killed.
 func (t *transport) sleep(d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -227,7 +230,7 @@ type stream struct {
 	net.Conn
 	end      *transport
 	wrote    atomic.Bool
-	deadline atomic.Int64 // in nanoseconds since 1970; 0 is none
+	deadline atomic.Int64 // in Unix nanoseconds; 0 means none
 }
 
 func (s *stream) SetDeadline(at time.Time) error {
@@ -243,7 +246,8 @@ func (s *stream) Write(b []byte) (int, error) {
 	return s.Conn.Write(b)
 }
 
-// firstDelay is never longer than the deadline allows; the write then fails by itself.
+// firstDelay returns the delay of the first write. It is capped at the
+// deadline, after which the write fails by itself.
 func (s *stream) firstDelay() time.Duration {
 	wait := s.end.net.delay
 	if s.end.net.loses() {
@@ -255,6 +259,6 @@ func (s *stream) firstDelay() time.Duration {
 	return wait
 }
 
-// name returns a member's name of the usual length. It has no slash: memberlist takes what is before one for the name of a
-// member to join, and the rest for its address.
+// name returns a member name of typical length. It has no slash, which
+// memberlist's Join treats as the separator between name and address.
 func name(i int) string { return "east.node-" + strconv.Itoa(10000+i) }

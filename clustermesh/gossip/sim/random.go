@@ -5,8 +5,10 @@ import (
 	"math/rand/v2"
 )
 
-// binomial returns how many of n independent trials of probability p succeed. It takes time for each success when these are
-// few; when they are many it rounds a normal variable, which then differs by less than the model's other simplifications.
+// binomial samples the number of successes in n independent trials with
+// probability p. For few successes it is exact and takes time proportional to
+// their number. For many it rounds a normal variable, whose error is smaller
+// than the model's other simplifications.
 func binomial(r *rand.Rand, n int, p float64) int {
 	switch {
 	case n <= 0 || p <= 0:
@@ -23,7 +25,8 @@ func binomial(r *rand.Rand, n int, p float64) int {
 	return int(min(max(x, 0), float64(n)))
 }
 
-// byWaiting jumps from success to success: the trials between two have a geometric distribution.
+// byWaiting counts successes by sampling the geometrically distributed gaps
+// between them.
 func byWaiting(r *rand.Rand, n int, p float64) (successes int) {
 	scale := 1 / math.Log1p(-p)
 	for at := 0.0; ; successes++ {
@@ -34,12 +37,14 @@ func byWaiting(r *rand.Rand, n int, p float64) (successes int) {
 	}
 }
 
-// geometric returns how many independent trials of probability p fail before the first that succeeds.
+// geometric returns how many independent trials of probability p fail before
+// the first that succeeds.
 func geometric(r *rand.Rand, p float64) int {
 	return int(math.Log(1-r.Float64()) / math.Log1p(-p))
 }
 
-// distinct returns k different numbers below n in random order; k must be much smaller than n, or n be small.
+// distinct returns k different numbers below n in random order; k must be much
+// smaller than n, or n be small.
 func distinct(r *rand.Rand, k, n int) []int {
 	if n <= 4*k {
 		return r.Perm(n)[:min(k, n)]

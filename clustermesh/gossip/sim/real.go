@@ -13,13 +13,13 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Sizes in bytes of what members of ours carry besides what memberlist itself does.
+// Sizes in bytes of the data that Causeway adds to memberlist's messages.
 const (
-	ackPayload = 110 // a network coordinate, in each answer to a probe
-	metaBytes  = 32  // of a member, in each exchange of states
+	ackPayload = 110 // a network coordinate, in each probe response
+	metaBytes  = 32  // per member, in each push/pull sync
 )
 
-// pool is real members of memberlist on one network.
+// pool is a set of real memberlist members on one network.
 type pool struct {
 	net     *network
 	members []*member
@@ -31,16 +31,16 @@ type member struct {
 	transport *transport
 }
 
-// deaths notes which members were declared dead by whom, and when last.
+// deaths records which members were declared dead, by which others, and when.
 type deaths struct {
 	mu       sync.Mutex
 	told     map[string]map[string]time.Time // accused → accuser → when
 	last     map[string]time.Time            // accused → when
-	episodes int                             // declarations of one member that are close together count once
-	news     chan struct{}                   // has room for one: there is more in told
+	episodes int                             // declarations about one member in quick succession count once
+	news     chan struct{}                   // capacity 1; signals a change in told
 }
 
-// together is how long after a declaration others may still follow from it.
+// together is the longest gap between declarations in the same episode.
 const together = 2 * time.Second
 
 func newDeaths() *deaths {
@@ -64,7 +64,7 @@ func (d *deaths) note(accused, by string) {
 	}
 }
 
-// events is what memberlist tells one member.
+// events receives one member's memberlist events.
 type events struct {
 	of  string
 	log *deaths
@@ -74,7 +74,7 @@ func (e events) NotifyJoin(*memberlist.Node)    {}
 func (e events) NotifyUpdate(*memberlist.Node)  {}
 func (e events) NotifyLeave(n *memberlist.Node) { e.log.note(n.Name, e.of) }
 
-// load stands for what our members say of themselves, in bytes that don't compress.
+// load simulates Causeway's payloads with incompressible bytes.
 type load struct{}
 
 // noise returns n random bytes.
@@ -94,11 +94,13 @@ func (load) GetBroadcasts(int, int) [][]byte                            { return
 func (load) LocalState(bool) []byte                                     { return nil }
 func (load) MergeRemoteState([]byte, bool)                              {}
 
-// newPool starts n members that know each other, on a network that loses nothing yet. It must be closed.
+// newPool starts n members that know each other, on a network that loses
+// nothing yet. It must be closed.
 func newPool(ctx context.Context, n int, delay time.Duration, profile gossip.Profile) (*pool, error) {
 	p := &pool{net: newNetwork(delay), log: newDeaths()}
 	for i := range n {
-		// memberlist's tickers start with the member. Those of nodes have nothing to do with each other.
+		// memberlist's tickers start with the member. Stagger them, as they are
+		// on real nodes.
 		err := sleep(ctx, rand.N(profile.GossipInterval))
 		if err == nil {
 			err = p.add(name(i), profile)
@@ -111,14 +113,14 @@ func newPool(ctx context.Context, n int, delay time.Duration, profile gossip.Pro
 	return p, nil
 }
 
-// add starts one member, which joins by one of those that are there.
+// add starts one member, which joins through an existing one.
 func (p *pool) add(name string, profile gossip.Profile) error {
 	t := p.net.join(name)
 	c := memberlist.DefaultLANConfig()
 	profile.Apply(c)
 	c.Name, c.Label, c.Transport, c.LogOutput = name, "mesh", t, io.Discard
 	c.Events, c.Ping, c.Delegate, c.RequireNodeNames = events{name, p.log}, load{}, load{}, true
-	c.SecretKey = make([]byte, 32) // any key: all that counts is that there is one
+	c.SecretKey = make([]byte, 32) // enables encryption; the value is irrelevant
 	m, err := memberlist.Create(c)
 	if err != nil {
 		return fmt.Errorf("start member %s: %w", name, err)
@@ -130,7 +132,8 @@ func (p *pool) add(name string, profile gossip.Profile) error {
 	return p.joinAny(m, name)
 }
 
-// joinAny has a member join by one of the others. On a busy machine some do not answer in time.
+// joinAny joins m through a random member. It retries, because on a busy
+// machine some do not respond in time.
 func (p *pool) joinAny(m *memberlist.Memberlist, name string) (err error) {
 	for range 10 {
 		seed := p.members[rand.IntN(len(p.members)-1)].transport
@@ -141,7 +144,8 @@ func (p *pool) joinAny(m *memberlist.Memberlist, name string) (err error) {
 	return fmt.Errorf("join member %s: %w", name, err)
 }
 
-// settling is how long members may take to know each other; on a machine that keeps up they take a second.
+// settling is the timeout for members to discover each other, which normally
+// takes a second.
 const settling = time.Minute
 
 // settle waits until every member knows all of them.
@@ -157,7 +161,8 @@ func (p *pool) settle(ctx context.Context) error {
 			}
 		}
 	}
-	// The news of who joined goes on for a while after all have heard it, and is no idle traffic.
+	// Join messages keep circulating after all members have them, and must not
+	// count as idle traffic.
 	return sleep(ctx, 3*time.Second)
 }
 
@@ -172,10 +177,12 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// unheard is how long the last member may take to hear of a death; an exchange of states has come by then.
+// unheard is the timeout for the last member to learn of a death. A push/pull
+// sync has happened by then.
 const unheard = 30 * time.Second
 
-// kill silences the last member and returns how long the first of the others took to declare it dead, and the last.
+// kill kills the last member, and returns how long the first and the last of
+// the others took to declare it dead.
 func (p *pool) kill(ctx context.Context) (first, all time.Duration, err error) {
 	last := len(p.members) - 1
 	victim := p.members[last]
@@ -194,7 +201,7 @@ func (p *pool) kill(ctx context.Context) (first, all time.Duration, err error) {
 		}
 		select {
 		case <-p.log.news:
-		case <-deadline.C: // who had declared it dead by mistake just before does not do so again
+		case <-deadline.C: // a member that had just wrongly declared it dead does not do so again
 			return first, all, nil
 		case <-ctx.Done():
 			return 0, 0, ctx.Err()
@@ -202,7 +209,8 @@ func (p *pool) kill(ctx context.Context) (first, all time.Duration, err error) {
 	}
 }
 
-// since returns how long after at the accused was first and last declared dead, and by how many others.
+// since returns how long after at the accused was first and last declared dead,
+// and by how many others.
 func (d *deaths) since(accused string, at time.Time) (first, last time.Duration, known int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -219,14 +227,15 @@ func (d *deaths) since(accused string, at time.Time) (first, last time.Duration,
 	return first, last, known
 }
 
-// accusations returns how often a member was declared dead by anybody.
+// accusations returns the number of episodes in which a member was declared
+// dead.
 func (d *deaths) accusations() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.episodes
 }
 
-// traffic is what members have sent since they started.
+// traffic returns the total that the members have sent.
 func (p *pool) traffic() (packets, bytes int64) {
 	for _, m := range p.members {
 		packets += m.transport.sent.Load()
@@ -237,6 +246,6 @@ func (p *pool) traffic() (packets, bytes int64) {
 
 func (p *pool) close() {
 	for _, m := range p.members {
-		_ = m.Shutdown() // this transport has nothing that could fail
+		_ = m.Shutdown() // this transport never fails
 	}
 }

@@ -172,7 +172,8 @@ func (o Options) combinations() (rows []Row) {
 	return rows
 }
 
-// Run returns a row for each combination, in the order of Options. It ends early with the context's error.
+// Run returns a row for each combination, in the order of Options. If ctx is
+// done, it returns the context's error.
 func Run(ctx context.Context, o Options) ([]Row, error) {
 	if err := o.Check(); err != nil {
 		return nil, err
@@ -201,8 +202,8 @@ func (o Options) mesh(row *Row) mesh {
 	}
 }
 
-// simulate fills in a row. Its random numbers depend on nothing but the seed and the combination, so that rows can be simulated
-// in any order, and alone.
+// simulate fills in a row. Its random numbers depend only on the seed and the
+// combination, so rows can be simulated independently and in any order.
 func (o Options) simulate(ctx context.Context, row *Row) error {
 	r := rand.New(rand.NewPCG(o.Seed, uint64(row.Nodes)<<32|uint64(row.Clusters)<<16|uint64(row.Loss*10_000)))
 	w := o.mesh(row)
@@ -244,8 +245,8 @@ func (w mesh) costs(row *Row) {
 	row.BytesPerChange = m.news().perChange()
 }
 
-// mistakes fills in how often a live node is taken for dead. wronged is the sum over all trials of the probability that one which is
-// suspected is declared dead.
+// mistakes fills in the false positive rates. wronged is the sum, over all
+// trials, of the probability that a live suspect is declared dead.
 func (w mesh) mistakes(row *Row, wronged float64) {
 	m := w.pool(0, 0)
 	perSecond := m.suspicions() * wronged / float64(row.Trials)
@@ -253,14 +254,15 @@ func (w mesh) mistakes(row *Row, wronged float64) {
 	row.FalseQuarantinesPerDay = perSecond * m.unanswered(w.timing) * day
 }
 
-// quantiles sorts what it is given, in steps.
+// quantiles returns the quantiles of times given in steps. It sorts at in
+// place.
 func quantiles(at []int) Quantiles {
 	slices.Sort(at)
 	ms := float64(step / time.Millisecond)
 	return Quantiles{P50: ms * float64(quantile(at, 0.50)), P99: ms * float64(quantile(at, 0.99))}
 }
 
-// quantile returns the smallest of sorted values that at least that share of them does not exceed.
+// quantile returns the nearest-rank quantile of sorted values.
 func quantile[T int | float64](sorted []T, share float64) T {
 	i := int(math.Ceil(share*float64(len(sorted)))) - 1
 	return sorted[min(max(i, 0), len(sorted)-1)]

@@ -10,44 +10,47 @@ import (
 	"causeway/clustermesh/gossip"
 )
 
-// step is the model's resolution. All that happens within one happens at once.
+// step is the model's time resolution. Events within a step are simultaneous.
 const step = 5 * time.Millisecond
 
-// steps returns how many steps last at least d.
+// steps converts d to steps, rounding up.
 func steps(d time.Duration) int { return int((d + step - 1) / step) }
 
-// What memberlist.DefaultLANConfig sets and no profile changes.
+// Settings from memberlist.DefaultLANConfig that no profile changes.
 const (
 	indirectChecks    = 3
-	pushPullThreshold = 32 // members, above which memberlist exchanges states less often
+	pushPullThreshold = 32 // pool size above which push/pull syncs become less frequent
 )
 
-// medium is a pool as news sees it.
+// medium describes a pool through which an update spreads.
 type medium struct {
 	gossip.Profile
-	members int     // as memberlist counts them: also those that died lately
-	live    int     // who can learn something and tell it
-	loss    float64 // of a packet, each for itself
+	members int     // as counted by memberlist, including recently failed members
+	live    int     // members that can receive and forward updates
+	loss    float64 // independent probability per packet
 	delay   int     // one way, in steps; at least one
-	urgent  int     // members that a seed tells at once
-	// exhaust has a spreading go on after everyone knows, until nobody tells any more: how unlikely it was that somebody
-	// would be left out shows only then.
+	urgent  int     // members that a seed notifies immediately
+	// exhaust continues the simulation after all members have the update, until
+	// none retransmits it. Only then is the probability of missing a member
+	// known.
 	exhaust bool
 }
 
-// copies is how often a member sends one piece of news: memberlist's retransmitLimit.
+// copies returns how many times a member sends an update: memberlist's
+// retransmitLimit.
 func (m medium) copies() int {
 	return m.RetransmitMult * int(math.Ceil(math.Log10(float64(m.members+1))))
 }
 
-// suspicion is how long a suspect has to refute: memberlist's suspicionTimeout, the minimum of which applies from the start
-// while SuspicionMult is 2 or less.
+// suspicion is how long a suspect has to refute: memberlist's suspicionTimeout,
+// the minimum of which applies from the start while SuspicionMult is 2 or less.
 func (m medium) suspicion() time.Duration {
 	scale := math.Max(1, math.Log10(math.Max(1, float64(m.members))))
 	return time.Duration(float64(m.SuspicionMult) * scale * float64(m.ProbeInterval))
 }
 
-// pushPull is the time between two of a member's exchanges of states: memberlist's pushPullScale.
+// pushPull returns the interval between a member's push/pull syncs:
+// memberlist's pushPullScale.
 func (m medium) pushPull() time.Duration {
 	if m.members <= pushPullThreshold {
 		return m.PushPullInterval
@@ -56,21 +59,23 @@ func (m medium) pushPull() time.Duration {
 	return time.Duration(scale) * m.PushPullInterval
 }
 
-// seed is members that learn the news by themselves, not by gossip.
+// seed is a group of members that learn an update by themselves, not by gossip.
 type seed struct{ at, members int }
 
-// curve says how many members know, step by step. Members are alike, so that the order in which they learn is any order:
-// of the one that learns as the r-th, curve.at(r) is when.
+// curve records how many members have an update at each step. Members are
+// interchangeable, so they are identified by rank: the r-th to learn it does so
+// at curve.at(r).
 type curve struct {
 	first int   // step of known[0]
 	known []int // how many know at the end of each step
-	// missing is the logarithm of the probability that a given member has not been sent the news by the end of each step, by the
-	// packets that there were.
+	// missing is the log probability, given the packets sent, that a given
+	// member has not received the update by the end of each step.
 	missing []float64
-	late    []int // steps at which those whom gossip missed learn by an exchange of states, ascending
+	late    []int // steps at which members missed by gossip learn it by push/pull, ascending
 }
 
-// at returns when the member of that rank learns, from 0 on.
+// at returns the step at which the member with the given zero-based rank learns
+// the update.
 func (c *curve) at(rank int) int {
 	i := sort.SearchInts(c.known, rank+1)
 	if i < len(c.known) {
@@ -83,18 +88,18 @@ func (c *curve) at(rank int) int {
 	return c.late[rank-by]
 }
 
-// unaware is the probability that a given member has not heard by gossip at the end of a step. It is known also where nobody of so
-// many was left out.
+// unaware returns the probability that gossip has not reached a given member by
+// the end of a step. It is defined even if no member was missed in this run.
 func (c *curve) unaware(at, members int) float64 {
 	i := min(at-c.first, len(c.missing)-1)
 	if i < 0 {
 		return 1
 	}
-	// One of the senders was the member itself, if it has heard.
+	// If the member has the update, it was one of the senders.
 	return math.Exp(c.missing[i] * float64(members-1) / float64(members))
 }
 
-// last returns when everyone knows.
+// last returns the step at which the last member learns the update.
 func (c *curve) last() int {
 	if len(c.late) > 0 {
 		return c.late[len(c.late)-1]
@@ -102,10 +107,11 @@ func (c *curve) last() int {
 	return c.first + len(c.known) - 1
 }
 
-// sends is the packets of one step: [b] is how many members sent to b different ones.
+// sends counts one step's packets. Element b is the number of members that sent
+// to b distinct targets.
 type sends [maxFan + 1]int
 
-// maxFan is the most members that one member sends to at once.
+// maxFan is the maximum number of targets to which a member sends at once.
 const maxFan = 16
 
 func (s *sends) add(o sends) {
@@ -121,31 +127,35 @@ func (s *sends) total() (packets int) {
 	return packets
 }
 
-// spreading is one piece of news on its way through a pool, step by step. It counts members instead of following each, so
-// that a million cost what a hundred do. memberlist's rules: every GossipInterval, each at a moment of its own, a member
-// that has news sends it to GossipNodes members; its probes and answers carry it as well; after copies() it stops.
+// spreading simulates one update's propagation through a pool, step by step. It
+// counts members instead of tracking each, so a million cost the same as a
+// hundred.
+//
+// It follows memberlist's rules. Every GossipInterval, at its own phase, a
+// member with the update sends it to GossipNodes members. Probes and acks carry
+// it too. The member stops after copies() transmissions.
 type spreading struct {
 	m        medium
 	r        *rand.Rand
 	unknown  int
-	cohorts  [][]int // [phase of the gossip tick][ticks since it was learnt] members
+	cohorts  [][]int // member counts, by [gossip tick phase][ticks since learning]
 	active   int     // members in cohorts
-	flying   []sends // by step of arrival, a ring
+	flying   []sends // ring buffer, by step of arrival
 	inFlight int
-	hit      []uint64 // a bit for each that did not know before this step, if there are few
-	missing  float64  // logarithm of the probability that a given member has not been hit
+	hit      []uint64 // bitmap of members first reached in this step; small pools only
+	missing  float64  // log probability that a given member has not been reached
 }
 
-// spread returns how news goes round that its seeds learn at their times; these must be ascending. A seed that has heard
-// it by then changes nothing.
+// spread simulates the propagation of an update from seeds, which must be in
+// ascending order of time. A seed that already has the update has no effect.
 func spread(r *rand.Rand, m medium, seeds []seed) *curve {
 	s := newSpreading(r, m)
 	c := &curve{first: seeds[0].at, known: make([]int, 0, 128)}
-	due := 0 // seeds whose time has come, in members
+	due := 0 // members in the seeds processed so far
 	for at := c.first; (s.unknown > 0 || m.exhaust) && (s.busy() || len(seeds) > 0 && seeds[0].at <= at+patience); at++ {
 		learnt := s.arrive(at)
 		for len(seeds) > 0 && seeds[0].at <= at {
-			// Those that were due earlier know; of the others, any may have heard.
+			// Earlier seeds have the update. Any other member may have it too.
 			fresh := s.still(seeds[0].members, due)
 			s.unknown -= fresh
 			due += seeds[0].members
@@ -162,11 +172,13 @@ func spread(r *rand.Rand, m medium, seeds []seed) *curve {
 	return c
 }
 
-// patience is for how many steps a spreading that has come to rest waits for its next seed. One that comes later is
-// late because an exchange of states told it, which reaches all others as soon.
+// patience is the number of steps that a stalled simulation waits for its next
+// seed. A later seed learned the update by a push/pull sync, which reaches all
+// other members just as soon.
 const patience = 200
 
-// bitmapped is up to how many members it is noted who was hit in a step; among more, hardly anybody is hit twice.
+// bitmapped is the largest pool for which the members reached in a step are
+// tracked individually. In larger pools, duplicates are rare.
 const bitmapped = 4096
 
 func newSpreading(r *rand.Rand, m medium) *spreading {
@@ -182,23 +194,24 @@ func newSpreading(r *rand.Rand, m medium) *spreading {
 	return s
 }
 
-// busy tells whether the news is still on its way.
+// busy reports whether the update is still spreading.
 func (s *spreading) busy() bool { return s.active > 0 || s.inFlight > 0 }
 
-// phases is how many moments there are for a gossip tick.
+// phases returns the number of steps at which a gossip tick can fall.
 func (m medium) phases() int { return max(1, int(m.GossipInterval/step)) }
 
-// perTick is how many copies leave a member in one GossipInterval: by its tick, and with its probes and answers.
+// perTick returns the copies that a member sends per GossipInterval, in its
+// gossip tick and with its probes and acks.
 func (m medium) perTick() float64 {
 	return float64(m.fan()) + 2*float64(m.GossipInterval)/float64(m.ProbeInterval)
 }
 
 func (m medium) fan() int { return min(m.GossipNodes, m.members-1, maxFan) }
 
-// ticks is how many ticks a member tells news for.
+// ticks returns the number of ticks for which a member retransmits an update.
 func (m medium) ticks() int { return int(math.Ceil(float64(m.copies()) / m.perTick())) }
 
-// still returns how many of some members that were not due before do not know yet.
+// still returns how many members of a new seed do not have the update yet.
 func (s *spreading) still(members, due int) int {
 	others := s.m.live - due
 	if others <= 0 {
@@ -207,7 +220,8 @@ func (s *spreading) still(members, due int) int {
 	return min(s.unknown, binomial(s.r, members, float64(s.unknown)/float64(others)))
 }
 
-// arrive has the packets of this step received, and returns how many learn by them.
+// arrive delivers this step's packets, and returns the number of members that
+// learn the update from them.
 func (s *spreading) arrive(at int) (learnt int) {
 	slot := at % len(s.flying)
 	packets := s.flying[slot]
@@ -229,7 +243,8 @@ func (s *spreading) arrive(at int) (learnt int) {
 	return learnt
 }
 
-// missed is the logarithm of the probability that none of the packets reaches a given member.
+// missed returns the log probability that none of the packets reaches a given
+// member.
 func (s *spreading) missed(packets sends) (log float64) {
 	for b, n := range packets {
 		if n > 0 {
@@ -239,7 +254,8 @@ func (s *spreading) missed(packets sends) (log float64) {
 	return log
 }
 
-// hits draws the packets' targets, and returns how many different members of those that did not know were hit.
+// hits samples the packets' targets, and returns the number of members reached
+// for the first time.
 func (s *spreading) hits(packets sends) (learnt int) {
 	clear(s.hit)
 	for b, n := range packets {
@@ -250,7 +266,8 @@ func (s *spreading) hits(packets sends) (learnt int) {
 	return learnt
 }
 
-// sendTo draws different targets for the packets of one member, and returns how many of them are hit for the first time.
+// sendTo samples distinct targets for one member's packets, and returns the
+// number reached for the first time.
 func (s *spreading) sendTo(packets int) (learnt int) {
 	var targets [maxFan]int
 	for i := 0; i < packets; {
@@ -261,7 +278,7 @@ func (s *spreading) sendTo(packets int) (learnt int) {
 		targets[i] = target
 		i++
 		if target >= s.unknown || s.m.loss > 0 && s.r.Float64() < s.m.loss {
-			continue // it knows, or is dead, or hears nothing
+			continue // the target knows or is dead, or the packet is lost
 		}
 		if bit := uint64(1) << (target % 64); s.hit[target/64]&bit == 0 {
 			s.hit[target/64] |= bit
@@ -271,7 +288,8 @@ func (s *spreading) sendTo(packets int) (learnt int) {
 	return learnt
 }
 
-// send has the members gossip whose tick it is, and some of the others probe or answer.
+// send simulates the gossip of members whose tick is due, and the probes and
+// acks of some others.
 func (s *spreading) send(at int) {
 	var out sends
 	out[1] = binomial(s.r, s.active, 2*float64(step)/float64(s.m.ProbeInterval))
@@ -284,11 +302,12 @@ func (s *spreading) send(at int) {
 		}
 	}
 	cohort[0] = 0
-	// The oldest have now sent their last copies; all others have moved on by one tick.
+	// The oldest cohort has sent its last copies, and the others have advanced
+	// by one tick.
 	s.fly(at, out)
 }
 
-// push has members tell at once what is urgent.
+// push simulates members sending an urgent update immediately.
 func (s *spreading) push(at, members int) {
 	if s.m.urgent > 0 {
 		var out sends
@@ -302,7 +321,8 @@ func (s *spreading) fly(at int, out sends) {
 	s.flying[(at+s.m.delay)%len(s.flying)].add(out)
 }
 
-// tick returns what members send at their tick after k others.
+// tick returns the packets that members send in their k-th tick, counting from
+// 0.
 func (s *spreading) tick(k, members int) (out sends) {
 	if members == 0 {
 		return out
@@ -318,7 +338,8 @@ func (s *spreading) tick(k, members int) (out sends) {
 	return out
 }
 
-// begin spreads those who have just learnt the news over the phases of their ticks, which nobody has agreed upon.
+// begin assigns random tick phases to members that have just learned the
+// update.
 func (s *spreading) begin(members int) {
 	s.active += members
 	left := len(s.cohorts) // phases
@@ -332,8 +353,9 @@ func (s *spreading) begin(members int) {
 	}
 }
 
-// exchange returns when those that gossip has missed learn by an exchange of states: at their own next one, or when
-// somebody chooses them for one.
+// exchange returns the steps at which members missed by gossip learn the
+// update, by their own next push/pull sync or one that another member starts
+// with them.
 func (s *spreading) exchange(from int) (late []int) {
 	interval := float64(s.m.pushPull()) / float64(step)
 	for range s.unknown {
