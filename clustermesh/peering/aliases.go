@@ -15,14 +15,16 @@ import (
 	"causeway/kvstore"
 )
 
-// Keeping local names in the records of peers. The rules are in choose.go.
+// This file stores aliases in peer records. The allocation rules are in
+// choose.go.
 
-// namingKey is there while local names are chosen. Whoever writes a choice deletes
-// it, on the condition that it is still the one from before the records were read.
-// So of two choices at a time one is made again, and nobody waits for a node that died.
+// namingKey exists while aliases are being allocated. The transaction that
+// stores an allocation deletes it, on the condition that it is unchanged since
+// before the records were read. Of two concurrent allocations one is therefore
+// retried, and no node ever waits for one that has died.
 const namingKey = kvstore.PrivatePrefix + "naming"
 
-// setAliases gives a record its aliases, and their sum.
+// setAliases sets the record's aliases and their checksum.
 func (p *Peer) setAliases(aliases identity.Aliases) {
 	p.Aliases, p.AliasesSum = aliases, aliasesSum(p.Name(), aliases)
 }
@@ -62,10 +64,11 @@ func (p *Peer) Settled(now, self identity.ClusterInfo) bool {
 		!slices.ContainsFunc(p.Aliases.LocalRanges(now.Ranges()), func(r netip.Prefix) bool { return overlapsAny(r, self.Ranges()) })
 }
 
-// noNameError says why a peer's ranges can get no local names.
+// noNameError explains why a peer's CIDRs cannot be given aliases.
 type noNameError struct{ error }
 
-// aliasesFor chooses the aliases of a cluster, beside the records of all others.
+// aliasesFor allocates a cluster's aliases, given the records of all other
+// peers.
 func (s *Service) aliasesFor(ctx context.Context, before Peer, now side) (identity.Aliases, error) {
 	plan := addressPlan{self: s.Cluster(), pool: s.Aliases, networks: now.networks()}
 	entries, err := s.Store.List(ctx, PeersPrefix)
@@ -99,8 +102,8 @@ func (s *Service) aliasesFor(ctx context.Context, before Peer, now side) (identi
 	return aliases, nil
 }
 
-// networks returns what is known to be in use around a cluster: its machines, and
-// the ranges of its peers, which may be joined next.
+// networks returns the networks known to be in use around a cluster: its
+// machines' addresses, and the CIDRs of its peers, which may be connected next.
 func (s side) networks() (all []Network) {
 	for _, a := range addressesOf(slices.Concat(s.store, s.endpoints, s.exposure.PublicStore, s.exposure.PublicEndpoints, s.exposure.Transit)) {
 		all = append(all, Network{netip.PrefixFrom(a, a.BitLen()), "cluster " + s.info.Name + " is reachable at this address"})
@@ -113,7 +116,7 @@ func (s side) networks() (all []Network) {
 	return all
 }
 
-// addressesOf returns the addresses of those endpoints that are no names.
+// addressesOf returns the IPs of the endpoints that are not DNS names.
 func addressesOf(endpoints []string) (all []netip.Addr) {
 	for _, endpoint := range endpoints {
 		if at, err := netip.ParseAddrPort(strings.TrimPrefix(endpoint, "https://")); err == nil {
@@ -123,11 +126,11 @@ func addressesOf(endpoints []string) (all []netip.Addr) {
 	return all
 }
 
-// tryAliases returns the aliases that a new peer would get, or the conflict that it
-// can get none. It writes nothing.
+// tryAliases returns the aliases that a new peer would get, or the conflict
+// that prevents them. It writes nothing.
 func (s *Service) tryAliases(ctx context.Context, own, peer side) (aliases identity.Aliases, conflicts []string, err error) {
 	if len(rangeConflicts(own, peer)) > 0 {
-		return nil, nil, nil // which says why
+		return nil, nil, nil // rangeConflicts reports the reason
 	}
 	aliases, err = s.aliasesFor(ctx, Peer{Path: cmp.Or(own.path, peer.path).path()}, peer)
 	if errors.As(err, new(noNameError)) {
@@ -136,13 +139,13 @@ func (s *Service) tryAliases(ctx context.Context, own, peer side) (aliases ident
 	return aliases, nil, err
 }
 
-// writeNamed gives a record the ranges of now with their aliases, and writes it
-// together with ops if the conditions hold.
+// writeNamed updates a record with the CIDRs in now and their aliases, and
+// writes it together with ops if the conditions hold.
 func (s *Service) writeNamed(ctx context.Context, p *Peer, now side, conds []kvstore.Condition, ops ...kvstore.Op) error {
 	before := *p
 	p.Cluster.PodCIDRs, p.Cluster.ServiceCIDRs = now.info.PodCIDRs, now.info.ServiceCIDRs
 	if p.Cluster.ByAddress() != now.info.ByAddress() {
-		p.Cluster.Capabilities = now.info.Capabilities // They decide which CIDRs are valid.
+		p.Cluster.Capabilities = now.info.Capabilities // they determine which CIDRs are valid
 	}
 	for {
 		mark, err := s.beginNaming(ctx)
@@ -164,7 +167,8 @@ func (s *Service) writeNamed(ctx context.Context, p *Peer, now side, conds []kvs
 	}
 }
 
-// beginNaming returns the condition that nobody has chosen names from now on.
+// beginNaming returns a condition that holds until another allocation is
+// stored.
 func (s *Service) beginNaming(ctx context.Context) (kvstore.Condition, error) {
 	for {
 		if err := s.Store.Create(ctx, namingKey, []byte("{}")); err != nil && !errors.Is(err, kvstore.ErrConflict) {
@@ -176,8 +180,8 @@ func (s *Service) beginNaming(ctx context.Context) (kvstore.Condition, error) {
 	}
 }
 
-// endNaming gives up a choice, and tells whether somebody else was quicker. A key
-// that stays because the store is away goes with the next choice.
+// endNaming abandons an allocation, and reports whether another one was stored
+// first. If etcd is unavailable, the next allocation deletes the key.
 func (s *Service) endNaming(ctx context.Context, mark kvstore.Condition) (overtaken bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 	defer cancel()
@@ -205,14 +209,14 @@ func (s *Service) Settle(ctx context.Context, known Peer, now identity.ClusterIn
 		p.Aliases = known.Aliases
 	}
 	peer := side{info: now, store: p.StoreEndpoints, endpoints: p.Endpoints}
-	// Without a write first: most agents come after the one that did it.
+	// Check before writing, because another agent has usually done the work.
 	aliases, err := s.aliasesFor(ctx, p.Peer, peer)
 	if err != nil || slices.Equal(aliases, stored) && p.Settled(now, s.Cluster()) {
 		return err
 	}
 	err = s.writeNamed(ctx, &p.Peer, peer, []kvstore.Condition{{Key: PeerKey(p.Name()), Revision: p.revision}})
 	if errors.Is(err, kvstore.ErrConflict) {
-		return nil // The record has changed, and is looked at again for that.
+		return nil // the change to the record triggers another call
 	}
 	return err
 }

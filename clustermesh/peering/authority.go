@@ -13,10 +13,11 @@ import (
 	"causeway/kvstore"
 )
 
-// rootValidity is how long a certificate of the user root holds. It is made when it is needed, and kept nowhere.
+// rootValidity is the lifetime of a root certificate, which is issued on demand
+// and never stored.
 const rootValidity = 10 * time.Minute
 
-// storedAuthority is the value of AuthorityKey: PEM.
+// storedAuthority is the value at AuthorityKey. Its fields are PEM.
 type storedAuthority struct {
 	Cert string `json:"cert"`
 	Key  string `json:"key"`
@@ -26,7 +27,7 @@ type storedAuthority struct {
 func EncodeAuthority(a *pki.Authority) []byte {
 	value, err := json.Marshal(storedAuthority{string(a.CertPEM()), string(a.KeyPEM())})
 	if err != nil {
-		panic(err) // two strings
+		panic(err) // two strings always marshal
 	}
 	return value
 }
@@ -34,7 +35,7 @@ func EncodeAuthority(a *pki.Authority) []byte {
 // DecodeAuthority decodes a CA from its stored form.
 func DecodeAuthority(value []byte) (*pki.Authority, error) {
 	var stored storedAuthority
-	// json's errors quote what is wrong, which could be a part of the key.
+	// JSON errors quote the input, which could leak part of the key.
 	if json.Unmarshal(value, &stored) != nil {
 		return nil, fmt.Errorf("%s: not a JSON object with a certificate and a key", AuthorityKey)
 	}
@@ -57,13 +58,14 @@ func StoreAuthority(ctx context.Context, store kvstore.Store, a *pki.Authority) 
 		return err
 	}
 	err = store.Create(ctx, AuthorityKey, EncodeAuthority(a))
-	if errors.Is(err, kvstore.ErrConflict) { // somebody else was faster
+	if errors.Is(err, kvstore.ErrConflict) { // created concurrently
 		_, err = checkAuthority(ctx, store, a)
 	}
 	return err
 }
 
-// checkAuthority tells whether the store has the authority; ErrOtherAuthority says that it has another one.
+// checkAuthority reports whether etcd holds the CA. It returns
+// ErrOtherAuthority if etcd holds a different one.
 func checkAuthority(ctx context.Context, store kvstore.Store, a *pki.Authority) (stored bool, err error) {
 	entry, err := store.Get(ctx, AuthorityKey)
 	switch {
@@ -110,7 +112,8 @@ func PrepareStore(ctx context.Context, root kvstore.Config, a *pki.Authority) (e
 	if err := a.Try(serverName("cluster"), time.Now()); err != nil {
 		return err
 	}
-	// First, since it fails at once, and with the reason, if the store is not there.
+	// This comes first because it fails at once, with the reason, if etcd is
+	// unreachable.
 	access, err := kvstore.OpenAccess(ctx, root)
 	if err != nil {
 		return err
@@ -125,7 +128,8 @@ func PrepareStore(ctx context.Context, root kvstore.Config, a *pki.Authority) (e
 	if err != nil {
 		return err
 	}
-	// Before that everybody with a certificate could read the key.
+	// Until authentication is enabled, any client with a certificate could read
+	// the key.
 	if err := access.Prepare(ctx, pki.UserAgent); err != nil {
 		return err
 	}

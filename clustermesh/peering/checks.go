@@ -17,10 +17,12 @@ import (
 	"causeway/tunnel/transit"
 )
 
-// probeTimeout of each step toward an endpoint. A path that takes longer is of no use for etcd either.
+// probeTimeout limits each step of a probe. A slower path is unusable for etcd
+// too.
 const probeTimeout = 3 * time.Second
 
-// probe is one walk to an endpoint: the name, TCP, TLS. Each step is reported as it ends, and what is not tried any more as skipped.
+// probe checks one endpoint in steps: name resolution, TCP and TLS. It reports
+// each step when it ends, and the steps after a failure as skipped.
 type probe struct {
 	s        *Service
 	from, to string
@@ -29,7 +31,8 @@ type probe struct {
 	report   func(Check)
 }
 
-// open returns the connection, on which nothing has been sent yet; or why there is none.
+// open runs the steps and returns the connection, on which no request has been
+// sent.
 func (p probe) open(ctx context.Context) (*tls.Conn, error) {
 	host, port, err := net.SplitHostPort(p.endpoint)
 	if err != nil {
@@ -48,7 +51,7 @@ func (p probe) open(ctx context.Context) (*tls.Conn, error) {
 	return p.secure(ctx, conn)
 }
 
-// step runs a part of the walk for as long as it may take, and reports it.
+// step runs one step with probeTimeout and reports its result.
 func (p probe) step(ctx context.Context, name string, do func(context.Context) (detail string, err error)) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -117,10 +120,10 @@ func (p probe) secure(ctx context.Context, conn net.Conn) (secured *tls.Conn, er
 	return secured, nil
 }
 
-// shakeHands finds out who is at the other end. A server that wants a certificate
-// when there is none yet refuses the client after having proved who it is itself.
-// Over TLS 1.3 the client's handshake is complete by then, over TLS 1.2 it is not,
-// which must not count as a failure.
+// shakeHands runs a TLS handshake to authenticate the server. A server that
+// requires a client certificate, when there is none yet, rejects the client
+// after presenting its own. With TLS 1.3 the client's handshake is complete by
+// then. With TLS 1.2 it fails, and that error is ignored.
 func shakeHands(ctx context.Context, conn net.Conn, config *tls.Config) (secured *tls.Conn, server tls.ConnectionState, err error) {
 	config = config.Clone()
 	verify, wanted := config.VerifyConnection, false
@@ -147,7 +150,8 @@ func shakeHands(ctx context.Context, conn net.Conn, config *tls.Config) (secured
 	return secured, server, err
 }
 
-// probeStore walks to the endpoints of a cluster's etcd until one works. Without a certificate of it yet there is nothing that could be read.
+// probeStore probes the endpoints of a cluster's etcd until one works. It reads
+// nothing, because it has no client certificate yet.
 func (s *Service) probeStore(ctx context.Context, from string, of side, report func(Check)) error {
 	authority, err := pki.ParseCert(of.pem)
 	if err != nil {
@@ -171,12 +175,12 @@ func (s *Service) probeStore(ctx context.Context, from string, of side, report f
 	return nil
 }
 
-// probeTransit connects to a cluster's transit port. Without a key for it, TCP is
-// all that can be tried.
+// probeTransit connects to a cluster's transit port. Without a key, it can
+// check only TCP.
 func (s *Service) probeTransit(ctx context.Context, cluster string, endpoints []string, report func(Check)) error {
 	return probeAny(ctx, endpoints, report, func(ctx context.Context, endpoint string, report func(Check)) (net.Conn, error) {
 		p := probe{s, s.Self.Cluster, cluster, endpoint, nil, report}
-		host, port, _ := net.SplitHostPort(endpoint) // parseSide has checked it
+		host, port, _ := net.SplitHostPort(endpoint) // validated by parseSide
 		addresses, err := p.resolve(ctx, host)
 		if err != nil {
 			return nil, err
@@ -185,7 +189,8 @@ func (s *Service) probeTransit(ctx context.Context, cluster string, endpoints []
 	})
 }
 
-// probeAny tries endpoints until one works, and otherwise returns the first one's error.
+// probeAny tries endpoints until one works, and otherwise returns the first
+// one's error.
 func probeAny(ctx context.Context, endpoints []string, report func(Check), open func(context.Context, string, func(Check)) (net.Conn, error)) error {
 	type attempt struct {
 		checks []Check
@@ -212,7 +217,7 @@ func probeAny(ctx context.Context, endpoints []string, report func(Check), open 
 	return attempts[0].err
 }
 
-// checkError is a check that has failed.
+// checkError is a failed check.
 type checkError struct {
 	Check
 	err error
@@ -228,7 +233,7 @@ func (e *checkError) Error() string {
 
 func (e *checkError) Unwrap() error { return e.err }
 
-// causeOf says what the likely reason of a failure is, and what to do.
+// causeOf returns the likely cause of a failure and its fix.
 func causeOf(check string, err error) string {
 	var invalid x509.CertificateInvalidError
 	var unknown x509.UnknownAuthorityError

@@ -10,7 +10,7 @@ import (
 	"causeway/identity"
 )
 
-// Choosing local names for a peer's ranges: rules, without I/O.
+// This file has the rules for allocating aliases. It does no I/O.
 
 // DefaultAliases lists the default alias pool CIDRs, in allocation order. From
 // 100.64.0.0/10 (RFC 6598) it excludes 100.96.0.0/13, which contains the DNS
@@ -24,7 +24,8 @@ var DefaultAliases = []netip.Prefix{
 // with EKS custom networking.
 var vpcSubnets = netip.MustParsePrefix("100.64.0.0/11")
 
-// maxAliases of one peer, so that one whose ranges keep growing fills no record.
+// maxAliases limits one peer's aliases, so that ever-growing CIDRs cannot fill
+// its record.
 const maxAliases = 64
 
 // Network is a CIDR in use outside the mesh.
@@ -35,15 +36,16 @@ type Network struct {
 	Use string
 }
 
-// addressPlan is what addresses mean in this cluster, but for one peer's.
+// addressPlan describes the addresses in use in this cluster, apart from those
+// of the peer that needs aliases.
 type addressPlan struct {
 	self identity.ClusterInfo
 	// others are the other peers.
 	others []Peer
-	// pool has the local names, of which none may overlap one of networks.
+	// pool holds the CIDRs for aliases. No alias may overlap one of networks.
 	pool     []netip.Prefix
 	networks []Network
-	// local are those of networks that this cluster uses.
+	// local is the subset of networks that this cluster uses.
 	local []Network
 }
 
@@ -66,22 +68,22 @@ func (p *addressPlan) usablePool() []netip.Prefix {
 	return pool
 }
 
-// taken returns the ranges that are another cluster's here.
+// taken returns the CIDRs used locally by this cluster and the other peers.
 func (p *addressPlan) taken() []netip.Prefix {
 	all := p.self.Ranges()
 	for _, other := range p.others {
 		all = append(all, other.Aliases.LocalRanges(other.Cluster.Ranges())...)
 		for _, a := range other.Aliases {
-			all = append(all, a.Local) // all of it, even if its range has shrunk
+			all = append(all, a.Local) // the whole alias, even if the real CIDR has shrunk
 		}
 	}
 	return all
 }
 
-// choose returns the aliases of a peer that has the ranges of now. What it had
-// before keeps its names, unless this cluster's own ranges have grown over them.
-// A range needs an alias if it is taken, if it hides a local network, or if either
-// cluster is routed by address.
+// choose returns the aliases for a peer whose current CIDRs are in now.
+// Existing aliases are kept, unless this cluster's own CIDRs have grown over
+// them. A CIDR needs an alias if it is taken, if it hides a local network, or
+// if either cluster is routed by address.
 func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases identity.Aliases, err error) {
 	taken, always, limit := p.taken(), p.self.AliasesAll(now), maxAliases
 	if now.ByAddress() {
@@ -89,7 +91,8 @@ func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases ide
 	}
 	for _, a := range before.Aliases {
 		needsName := !a.Local.IsValid() && overlapsAny(a.Real, now.PodCIDRs)
-		// A discovered range that is missing will be back: its etcd was restored.
+		// A discovered CIDR is missing only after an etcd restore, and will
+		// return.
 		if (now.ByAddress() || overlapsAny(a.Real, now.Ranges())) && !overlapsAny(a.Local, taken) && !needsName {
 			aliases, taken = append(aliases, a), append(taken, a.Local)
 		}
@@ -113,13 +116,13 @@ func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases ide
 	return aliases, nil
 }
 
-// wideServices is the prefix length below which a service range of IPv4 gets a name
-// only if as much room is left. kubeadm's is a /12, and a few of those would leave
-// nothing for pods, while clients reach a global service at their own cluster's
-// address anyway.
+// wideServices is the prefix length below which an IPv4 service CIDR gets an
+// alias only if as much space remains afterwards. kubeadm's default is a /12,
+// and a few of those would leave no space for pods. Clients reach a global
+// service at its local cluster IP anyway.
 const wideServices = 16
 
-// name returns a free range for one of a cluster.
+// name allocates an alias for one of a cluster's CIDRs.
 func (p *addressPlan) name(of identity.ClusterInfo, real netip.Prefix, pods bool, taken []netip.Prefix) (netip.Prefix, error) {
 	if pods && !slices.Contains(of.Capabilities, identity.CapabilityAliases) {
 		return netip.Prefix{}, fmt.Errorf("pod CIDR %s of cluster %s overlaps another cluster's, and its agents are too old to support aliases: upgrade Causeway in %[2]s", real, of.Name)
@@ -136,8 +139,8 @@ func (p *addressPlan) name(of identity.ClusterInfo, real netip.Prefix, pods bool
 	return local, nil
 }
 
-// free returns the pool's first free range of the family and size of another; an
-// invalid one if there is none.
+// free returns the pool's first free CIDR with the family and size of like, or
+// an invalid prefix if there is none.
 func (p *addressPlan) free(like netip.Prefix, taken []netip.Prefix) netip.Prefix {
 	taken = slices.Concat(taken, identity.MeshTunnelRanges)
 	for _, n := range p.networks {
@@ -156,7 +159,8 @@ func (p *addressPlan) free(like netip.Prefix, taken []netip.Prefix) netip.Prefix
 	return netip.Prefix{}
 }
 
-// noRoom says that the pool is full, and what of it is not the mesh's.
+// noRoom returns the error for a full pool, naming networks outside the mesh
+// that occupy it.
 func (p *addressPlan) noRoom(cluster string, real netip.Prefix) error {
 	pool := slices.DeleteFunc(p.usablePool(), func(q netip.Prefix) bool { return q.Addr().Is4() != real.Addr().Is4() })
 	networks := slices.DeleteFunc(slices.Clone(p.networks), func(n Network) bool { return !overlapsAny(n.Range, pool) })

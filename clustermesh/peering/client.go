@@ -21,11 +21,11 @@ import (
 )
 
 const (
-	// askTimeout bounds a question to a peer.
+	// askTimeout limits a request to a peer.
 	askTimeout = 3 * time.Second
-	// stagger is how long an endpoint gets before the next one is tried beside it.
+	// stagger is the delay before the next endpoint is tried in parallel.
 	stagger = 100 * time.Millisecond
-	// maxVerify bounds a round of checks that a peer is asked for.
+	// maxVerify limits a round of checks requested by a peer.
 	maxVerify = time.Minute
 )
 
@@ -41,7 +41,8 @@ type link struct {
 	trusted func() error
 }
 
-// over speaks gRPC over a connection that is secured already. There is no other: when it ends, requests fail.
+// over returns a gRPC client on an established TLS connection. It never
+// reconnects: requests fail once the connection ends.
 func over(secured *tls.Conn, cluster string, options ...grpc.DialOption) (*link, error) {
 	var once sync.Once
 	conn, err := grpc.NewClient("passthrough:///"+serverName(cluster), append(options,
@@ -53,7 +54,7 @@ func over(secured *tls.Conn, cluster string, options ...grpc.DialOption) (*link,
 			}
 			return taken, nil
 		}),
-		grpc.WithTransportCredentials(insecure.NewCredentials()), // TLS is there already: the caller has checked who it is
+		grpc.WithTransportCredentials(insecure.NewCredentials()), // the caller has already verified the TLS connection
 		grpc.WithAuthority(serverName(cluster)), grpc.WithDisableServiceConfig(), grpc.WithDisableRetry(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage)),
 	)...)
@@ -66,10 +67,10 @@ func over(secured *tls.Conn, cluster string, options ...grpc.DialOption) (*link,
 
 func (l *link) Close() {
 	l.conn.Close()
-	l.secured.Close() // it never became gRPC's if nothing was asked
+	l.secured.Close() // gRPC has not taken it over if no request was made
 }
 
-// inOneLine joins errors as one sentence has them.
+// inOneLine joins errors with semicolons, omitting duplicates.
 func inOneLine(errs []error) error {
 	all := errs[0]
 	for _, err := range errs[1:] {
@@ -80,7 +81,8 @@ func inOneLine(errs []error) error {
 	return all
 }
 
-// reach opens a connection to the first endpoint that answers as who it should be. One that hangs costs no more than stagger.
+// reach connects to the first endpoint that authenticates as who. An endpoint
+// that hangs adds at most stagger.
 func (s *Service) reach(ctx context.Context, who pinned, endpoints []string, options ...grpc.DialOption) (*link, error) {
 	if len(endpoints) == 0 {
 		return nil, fmt.Errorf("no endpoint of cluster %s is known", who.cluster)
@@ -112,7 +114,7 @@ func (s *Service) reach(ctx context.Context, who pinned, endpoints []string, opt
 		select {
 		case r := <-results:
 			if r.err == nil {
-				defer func() { // of those that came second
+				defer func() { // close the connections that lost the race
 					cancel()
 					tries.Wait()
 					for len(results) > 0 {
@@ -141,7 +143,7 @@ func (s *Service) reach(ctx context.Context, who pinned, endpoints []string, opt
 	}
 }
 
-// link speaks gRPC over a connection that was opened with p.tls.
+// link returns a gRPC client on a connection that was opened with p.tls.
 func (p pinned) link(conn *tls.Conn, options ...grpc.DialOption) (*link, error) {
 	state := conn.ConnectionState()
 	if p.prover != nil {
@@ -176,14 +178,17 @@ func (s *Service) dialTLS(ctx context.Context, who pinned, endpoint string) (*tl
 	return secured, nil
 }
 
-// anyAgent stands for an endpoint where the peer's transit node chooses it.
+// anyAgent is a placeholder endpoint that lets the peer's transit node choose
+// an agent.
 const anyAgent = "transit"
 
-// endpointsOf a peer: those of the record first, then where else it has been seen.
+// endpointsOf returns a peer's API endpoints: those in its record, then those
+// of its other known nodes.
 func (s *Service) endpointsOf(p Peer) []string {
 	endpoints := slices.Clone(p.Endpoints)
 	if p.ByTransit() {
-		// A transit node picks an agent, its own first. The second try is for one that hangs.
+		// A transit node picks an agent, its own first. The second try is for
+		// one that hangs.
 		return []string{anyAgent, endpoints[rand.N(len(endpoints))]}
 	}
 	if s.Known != nil {
@@ -196,7 +201,8 @@ func (s *Service) endpointsOf(p Peer) []string {
 	return endpoints[:min(len(endpoints), 2*maxEndpoints)]
 }
 
-// call asks a peer something, with the certificate of its record.
+// call sends a request to a peer, authenticated with the certificate in its
+// record.
 func (s *Service) call(ctx context.Context, p Peer, ask func(*link) error) error {
 	return s.callAt(ctx, p, s.dialerOf(p, ServiceAPI), s.endpointsOf(p), ask)
 }
@@ -208,7 +214,7 @@ func (s *Service) callAt(ctx context.Context, p Peer, dial DialFunc, endpoints [
 	}
 	who.dial = dial
 	if end := who.cert.Leaf.NotAfter; s.Now().After(end) {
-		// The peer would only end the connection.
+		// The peer would just close the connection, without a reason.
 		return fmt.Errorf("this cluster's certificate for cluster %s expired at %s: reconnect with a new token from %s", p.Name(), stamp(end), p.Name())
 	}
 	if serving, err := s.serverTLS(nil); err == nil { // an agent with node credentials has no proof
@@ -222,7 +228,8 @@ func (s *Service) callAt(ctx context.Context, p Peer, dial DialFunc, endpoints [
 	return fromPeer(p.Name(), ask(l))
 }
 
-// ask is call, and believes a peer that says it has disconnected this cluster.
+// ask is like call, but also acts on a response that the peer has disconnected
+// this cluster.
 func (s *Service) ask(ctx context.Context, p Peer, ask func(*link) error) error {
 	err := s.call(ctx, p, ask)
 	switch left := errors.Is(err, ErrLeft); {
@@ -236,9 +243,10 @@ func (s *Service) ask(ctx context.Context, p Peer, ask func(*link) error) error 
 	return err
 }
 
-// askNode is ask for a request that any agent of the peer can answer. If the
-// peer has node credentials, it goes to an agent directly, so that it does not
-// depend on the peer's CA holder. Only the holder is believed about a disconnect.
+// askNode is like ask, for a request that any of the peer's agents can answer.
+// If the peer has node credentials, the request goes directly to an agent, so
+// that it does not depend on the peer's CA holder. Only the holder is trusted
+// to report a disconnect.
 func (s *Service) askNode(ctx context.Context, p Peer, ask func(*link) error) error {
 	if !p.Restricted {
 		return s.ask(ctx, p, ask)
@@ -257,7 +265,7 @@ func (s *Service) askNode(ctx context.Context, p Peer, ask func(*link) error) er
 	return s.ask(ctx, p, ask)
 }
 
-// reachNodeOf connects to the server that runs on a peer's nodes themselves.
+// reachNodeOf connects to the node server of one of a peer's agents.
 func (s *Service) reachNodeOf(ctx context.Context, p Peer, options ...grpc.DialOption) (*link, error) {
 	who, err := pinOf(p)
 	if err != nil {
@@ -267,11 +275,12 @@ func (s *Service) reachNodeOf(ctx context.Context, p Peer, options ...grpc.DialO
 	return s.reach(ctx, who, s.endpointsOf(p), options...)
 }
 
-// peerLeft takes the rights of a peer that has disconnected this cluster. If that fails, whoever asks next does it.
+// peerLeft revokes the access of a peer that has disconnected this cluster. If
+// that fails, the next request to the peer tries again.
 func (s *Service) peerLeft(ctx context.Context, p Peer) {
 	now, found, err := s.record(ctx, p.Name())
 	if err != nil || !found || now.State == Left || now.User != p.User {
-		return // it is of another connection by now
+		return // the record may belong to a newer connection
 	}
 	if err := s.left(ctx, now); err != nil {
 		s.Log.Warn("failed to record that a peer disconnected this cluster", "cluster", p.Name(), "error", err)
@@ -307,11 +316,12 @@ func (s *Service) AskChecks(ctx context.Context, peer Peer, report func(Check)) 
 	return s.askNode(ctx, peer, func(l *link) error { return s.remoteVerify(ctx, l, false, report) })
 }
 
-// remoteVerify has the other side make its checks. With wait it goes on until all are well or ctx is about to end.
+// remoteVerify asks the peer to run its checks. With wait, the peer retries
+// until all pass or ctx is about to expire.
 func (s *Service) remoteVerify(ctx context.Context, l *link, wait bool, report func(Check)) error {
 	req := &VerifyRequest{Wait: wait}
 	if deadline, ok := ctx.Deadline(); ok {
-		req.Timeout = max(1, (time.Until(deadline) - time.Second/2).Milliseconds()) // so that it can say what it has found
+		req.Timeout = max(1, (time.Until(deadline) - time.Second/2).Milliseconds()) // leave time to report the results
 	}
 	stream, err := l.Verify(ctx, req)
 	if err != nil {

@@ -10,15 +10,15 @@ import (
 	"causeway/identity/pki"
 )
 
-// side is what a cluster says of itself when two are about to be joined. What follows from two of them is found on both
-// sides, before anything is written.
+// side is a cluster's description of itself during a connect. Both clusters
+// check the two sides for conflicts before anything is written.
 type side struct {
 	protocol  uint32
 	mesh      string
 	info      identity.ClusterInfo
 	peers     []known
 	authority pki.Fingerprint
-	pem       []byte // of the authority
+	pem       []byte // CA certificate
 	store     []string
 	endpoints []string
 	ring      []byte   // the SHA-256 of the first gossip key
@@ -33,7 +33,7 @@ type side struct {
 	leads bool
 }
 
-// known is a cluster that a side has a record of.
+// known is a cluster for which a side has a peer record.
 type known struct {
 	info        identity.ClusterInfo
 	state       State
@@ -45,10 +45,12 @@ type known struct {
 	endpoints   []string // known only on the side that has the record, and only on the direct path
 }
 
-// joiningFor is how long a peer may take to be connected; after that a record of it may be replaced.
+// joiningFor is how long a peer may stay Joining before its record may be
+// replaced.
 const joiningFor = 2 * time.Minute
 
-// replaceable tells whether a new connection may take the place of a record, without a disconnect first.
+// replaceable reports whether a new connection may replace a record without a
+// disconnect.
 func replaceable(p Peer, now time.Time) bool {
 	if p.State == Left || p.State == Joining && now.Sub(p.Since) > joiningFor || now.After(p.UserExpires) {
 		return true
@@ -123,8 +125,9 @@ func nameConflicts(joiner, issuer side) (all []string) {
 		all = append(all, fmt.Sprintf("cluster %s is connected with another cluster called %s: give this one another cluster.name, or run in %s: clustermesh disconnect %s",
 			theirs, ours, theirs, ours))
 	}
-	// Otherwise the record there is of a connection that this cluster has ended without the other knowing. That it is the same cluster
-	// it proves by what its authority signs.
+	// Otherwise the issuer's record is of a connection that this cluster ended
+	// without the issuer's knowledge. The CA's signature proves that it is the
+	// same cluster.
 	return all
 }
 
@@ -151,12 +154,13 @@ func idConflicts(joiner, issuer side) (all []string) {
 	return all
 }
 
-// anotherID says how a cluster gets another ID. One that is configured is not changed under its feet.
+// anotherID explains how to change a cluster's ID. A configured ID is never
+// changed automatically.
 func anotherID(cluster string, free identity.ClusterID) string {
 	return fmt.Sprintf("leave cluster.id out of the configuration of %s's agents and start them again, one after the other; then it takes one that is free (such as %d) when it joins", cluster, free)
 }
 
-// freeID returns the smallest ID that no cluster of either side has; 0 if there is none.
+// freeID returns the smallest ID unused on both sides, or 0 if there is none.
 func freeID(joiner, issuer side) identity.ClusterID {
 	taken := map[int]bool{}
 	for _, c := range slices.Concat(joiner.others(side{}), issuer.others(side{})) {
@@ -170,11 +174,13 @@ func freeID(joiner, issuer side) identity.ClusterID {
 	return 0
 }
 
-// nodesAreUnique is the rule of the direct path that aliases do not lift.
+// nodesAreUnique states the requirement of the direct path that aliases do not
+// remove.
 const nodesAreUnique = "pod and service ranges may overlap, but nodes' own addresses have to be unique in the mesh"
 
-// nodeConflicts looks at the nodes that both sides name, which for an older release
-// are only a few. Agents reject the others when they read of them.
+// nodeConflicts checks the node addresses that both sides list. An older
+// release lists only a few, and agents reject the other conflicting nodes when
+// they read their entries.
 func nodeConflicts(joiner, issuer side) (all []string) {
 	for _, at := range joiner.endpoints {
 		if slices.Contains(issuer.endpoints, at) {
@@ -189,7 +195,7 @@ func nodeConflicts(joiner, issuer side) (all []string) {
 		nodes := addressesOf(pair[0].endpoints)
 		for _, r := range ranges(pair[1].info) {
 			if pair[1].info.ByAddress() && slices.Contains(pair[1].info.PodCIDRs, r.prefix) {
-				continue // Its pods share their subnets with other machines.
+				continue // its pods share their subnets with other machines
 			}
 			if i := slices.IndexFunc(nodes, r.prefix.Contains); i >= 0 {
 				all = append(all, fmt.Sprintf("%s has a node at %s, in %s %s of %s: %s, so give the nodes another network",
@@ -200,8 +206,8 @@ func nodeConflicts(joiner, issuer side) (all []string) {
 	return all
 }
 
-// predecessors names the peers of a side on whose machines a newcomer is: mostly a
-// cluster that was built anew under another name.
+// predecessors reports the peers of a side whose machines a newcomer uses.
+// Usually the newcomer is such a peer, rebuilt under another name.
 func predecessors(newcomer, of side) (all []string) {
 	for _, k := range of.peers {
 		i := slices.IndexFunc(k.endpoints, func(at string) bool { return slices.Contains(newcomer.endpoints, at) })
@@ -213,8 +219,9 @@ func predecessors(newcomer, of side) (all []string) {
 	return all
 }
 
-// rangeConflicts: ranges that overlap get local names, unless one side's agents are
-// too old for that. Those compare each cluster of the one side with each of the other.
+// rangeConflicts reports overlapping CIDRs only if one side's agents are too
+// old for aliases. Like those agents, it then compares each cluster on one side
+// with each on the other.
 func rangeConflicts(joiner, issuer side) (all []string) {
 	old := joiner.info
 	if slices.Contains(old.Capabilities, identity.CapabilityAliases) {
@@ -226,7 +233,7 @@ func rangeConflicts(joiner, issuer side) (all []string) {
 	for _, a := range joiner.others(issuer) {
 		for _, b := range issuer.others(joiner) {
 			if a.Name == b.Name {
-				continue // the same cluster; two of one name are told elsewhere
+				continue // the same cluster; name conflicts are reported elsewhere
 			}
 			for _, x := range ranges(a) {
 				for _, y := range ranges(b) {
@@ -274,7 +281,8 @@ func capabilityConflicts(joiner, issuer side) (all []string) {
 	return all
 }
 
-// meshConflicts: a cluster joins a mesh, but two meshes don't become one, since each has gossip keys of its own.
+// meshConflicts rejects merging two meshes, because each has its own gossip
+// keys. Only a cluster without other peers can join a mesh.
 func meshConflicts(joiner, issuer side) (all []string) {
 	if joiner.leads {
 		if len(issuer.others(joiner)) > 1 {
@@ -283,7 +291,7 @@ func meshConflicts(joiner, issuer side) (all []string) {
 		return nil
 	}
 	if len(joiner.ring) > 0 && slices.Equal(joiner.ring, issuer.ring) {
-		return nil // they are of one mesh already
+		return nil // already in the same mesh
 	}
 	for _, p := range joiner.peers {
 		known := slices.ContainsFunc(issuer.peers, func(k known) bool { return k.authority == p.authority && k.state != Left })
@@ -308,7 +316,8 @@ func (s side) peer(name string) (known, bool) {
 	return s.peers[i], true
 }
 
-// others returns the clusters of a side, itself first, without another side's own and without those that have left.
+// others returns a side's own cluster followed by its peers, except for than
+// and those that have left.
 func (s side) others(than side) []identity.ClusterInfo {
 	all := []identity.ClusterInfo{s.info}
 	for _, k := range s.peers {
@@ -319,5 +328,5 @@ func (s side) others(than side) []identity.ClusterInfo {
 	return all
 }
 
-// stamp writes a time for people.
+// stamp formats a time for display.
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }

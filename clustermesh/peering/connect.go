@@ -16,11 +16,13 @@ import (
 )
 
 const (
-	// maxSkew of two clusters' clocks. Certificates and tokens are only as good as the clocks that they are compared with.
+	// maxSkew is the maximum clock skew between two clusters. The validity of
+	// certificates and tokens depends on their clocks.
 	maxSkew = 30 * time.Second
-	// verifyFor bounds how long packets may take to make the round trip after trust is exchanged.
+	// verifyFor limits the wait for a round trip after certificates are
+	// exchanged.
 	verifyFor = 45 * time.Second
-	// joinTimeout bounds a single request of the exchange.
+	// joinTimeout limits a single request of the exchange.
 	joinTimeout = 10 * time.Second
 )
 
@@ -56,7 +58,7 @@ func (s *Service) Connect(ctx context.Context, token string, o ConnectOptions, r
 	defer lock.release(ctx)
 	var reporting sync.Mutex
 	began := time.Now()
-	ordered := func(e Event) { // checks of both sides end at any time
+	ordered := func(e Event) { // checks from both sides finish concurrently
 		reporting.Lock()
 		defer reporting.Unlock()
 		e.At = time.Since(began)
@@ -72,7 +74,7 @@ func (s *Service) Connect(ctx context.Context, token string, o ConnectOptions, r
 	return s.connectPeersOf(ctx, c, lock)
 }
 
-// connect is one cluster being joined.
+// connect is the state of an attempt to join one cluster.
 type connect struct {
 	s        *Service
 	token    Token
@@ -80,25 +82,26 @@ type connect struct {
 	choice   PathChoice
 	report   func(Event)
 	began    time.Time
-	link     *link // with the token, until trust is exchanged
+	link     *link // authenticated by the token, until certificates are exchanged
 	endpoint string
 	own      side
 	issuer   side
-	// request is the issuer's, for its user in the own store.
+	// request is the issuer's CSR for its user in the local etcd.
 	request []byte
-	// aliases are those that the issuer's ranges will get, if nothing changes meanwhile.
+	// aliases are those that the issuer's CIDRs will get, unless something
+	// changes meanwhile.
 	aliases identity.Aliases
 	peer    Peer
 	undo    undo
-	// rejected says why better paths are not used. fallbacks are the worse ones,
-	// whose trials may still be running.
+	// rejected explains why better paths are not used. fallbacks holds the
+	// worse paths, whose trials may still be running.
 	rejected  []error
 	fallbacks []*trial
 	trials    sync.WaitGroup
 	linkKey   LinkKey
 }
 
-// run joins the cluster, or leaves nothing.
+// run joins the cluster, and rolls back on failure.
 func (c *connect) run(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
@@ -151,7 +154,7 @@ func (c *connect) checked(stage Stage) func(Check) {
 	return func(check Check) { c.report(Event{Stage: stage, Peer: c.token.Cluster, Check: &check}) }
 }
 
-// preflight finds all that is in the way. It writes nothing.
+// preflight finds all obstacles to connecting. It writes nothing.
 func (c *connect) preflight(ctx context.Context) (err error) {
 	if c.own, err = c.s.side(ctx); err != nil {
 		return err
@@ -160,7 +163,8 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 		return err
 	}
 	if now := c.s.Now(); now.After(c.token.Expires) {
-		// The issuer's clock decides. If it says otherwise, the clock check does too.
+		// The issuer's clock decides. If the clocks disagree, the clock check
+		// reports it.
 		c.notice(StagePreflight, "the token expired %s ago according to this node's clock", now.Sub(c.token.Expires).Round(time.Second))
 	}
 	if err := c.dial(ctx); err != nil {
@@ -178,7 +182,8 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 	return err
 }
 
-// refuseLocally tells what nobody has to be asked for.
+// refuseLocally returns the conflicts that can be detected without contacting
+// the issuer.
 func (c *connect) refuseLocally() error {
 	switch t := c.token; {
 	case t.Authority == c.own.authority:
@@ -195,7 +200,7 @@ func (c *connect) credential() *Credential {
 	return &Credential{Id: c.token.ID, Secret: c.token.Secret}
 }
 
-// look asks who is there, and compares clocks.
+// look requests the issuer's description and compares clocks.
 func (c *connect) look(ctx context.Context) (*LookResponse, error) {
 	began := time.Now()
 	answer, err := c.ask(ctx, c.own, false)
@@ -206,7 +211,7 @@ func (c *connect) look(ctx context.Context) (*LookResponse, error) {
 	if c.issuer, err = c.readIssuer(answer); err != nil {
 		return nil, err
 	}
-	if slices.Contains(c.token.Transit, c.endpoint) { // It may come from a Peering, or be outdated.
+	if slices.Contains(c.token.Transit, c.endpoint) { // it may come from a Peering, or be outdated
 		c.issuer.exposure.Transit = merged([]string{c.endpoint}, c.issuer.exposure.Transit)
 	}
 	c.request, c.isolated = answer.GetRequest(), c.isolated || answer.GetIsolated()
@@ -218,7 +223,8 @@ func (c *connect) look(ctx context.Context) (*LookResponse, error) {
 // restarted.
 var ErrRenumbered = errors.New("the cluster is changing its ID and its agents are restarting; connect again with the same token")
 
-// otherID returns the ID that the own cluster can take if its ID is all that is in the way, and was assigned; otherwise 0.
+// otherID returns a new ID for the local cluster if its ID is the only conflict
+// and was assigned automatically. Otherwise it returns 0.
 func (c *connect) otherID(all []string) identity.ClusterID {
 	free := freeID(c.own, c.issuer)
 	if c.s.Renumber == nil || len(all) == 0 || free == 0 {
@@ -262,7 +268,8 @@ func (c *connect) ask(ctx context.Context, own side, probe bool) (*LookResponse,
 	return answer, fromPeer(c.token.Cluster, err)
 }
 
-// readIssuer reads who has answered, and refuses another than the token is of.
+// readIssuer parses the issuer's description, and rejects a cluster that does
+// not match the token.
 func (c *connect) readIssuer(answer *LookResponse) (side, error) {
 	if got := answer.GetIssuer().GetProtocol(); got != Protocol {
 		return side{}, errors.New(protocolConflict(c.s.Self.Cluster, Protocol, c.token.Cluster, got))
@@ -297,7 +304,7 @@ func (c *connect) checkClock(theirs time.Time, rtt time.Duration) error {
 	return nil
 }
 
-// plan says what will be done.
+// plan reports the planned changes.
 func (c *connect) plan() {
 	i := c.issuer.info
 	c.say(StagePlan, "%s has cluster ID %d, pod CIDR %s, service CIDR %s, version %s", i.Name, i.ID, joined(i.PodCIDRs), joined(i.ServiceCIDRs), i.Version)
@@ -332,7 +339,7 @@ func (c *connect) plan() {
 	}
 }
 
-// planAliases says which ranges get local names.
+// planAliases reports which CIDRs get aliases.
 func (c *connect) planAliases() {
 	i := c.issuer.info
 	if c.own.info.AliasesAll(i) {
@@ -354,21 +361,21 @@ func (c *connect) planAliases() {
 	}
 }
 
-// verify sees packets make the round trip in both directions.
+// verify checks that packets make the round trip in both directions.
 func (c *connect) verify(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, verifyFor)
 	defer cancel()
 	var fallingBack sync.Mutex
 	report := func(check Check) {
 		if errors.Is(ctx.Err(), context.Canceled) {
-			return // It failed for that reason.
+			return // the check failed because it was canceled
 		}
 		c.checked(StageVerify)(check)
 		if check.Outcome == Failed {
 			fallingBack.Lock()
 			defer fallingBack.Unlock()
 			if _, ok := c.nextPath(); ok {
-				cancel() // The other checks would only delay the next path.
+				cancel() // the other checks would only delay the next path
 			}
 		}
 	}
@@ -379,7 +386,7 @@ func (c *connect) verify(ctx context.Context) error {
 	here := c.s.Verify(ctx, c.peer, true, report)
 	if here != nil {
 		here = fmt.Errorf("as seen from cluster %s: %w", c.s.Self.Cluster, here)
-		cancel() // what the other side finds after that changes nothing
+		cancel() // the peer's remaining results no longer matter
 	}
 	theirs := <-there
 	if here != nil && (errors.Is(theirs, context.Canceled) || codeOf(theirs) == codes.Canceled) {
@@ -391,7 +398,7 @@ func (c *connect) verify(ctx context.Context) error {
 	return nil
 }
 
-// confirm makes both records say that the clusters are connected.
+// confirm marks both records as Connected.
 func (c *connect) confirm(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
@@ -412,7 +419,7 @@ func (c *connect) confirm(ctx context.Context) error {
 	return c.s.connected(ctx, p)
 }
 
-// joined lists prefixes for people.
+// joined formats prefixes as a comma-separated list.
 func joined(prefixes []netip.Prefix) string {
 	texts := make([]string, len(prefixes))
 	for i, p := range prefixes {

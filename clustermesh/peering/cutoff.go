@@ -17,8 +17,9 @@ const (
 	// Unfinished work is retried after retrySoon, doubling up to retryRarely.
 	retrySoon   = time.Second
 	retryRarely = 30 * time.Second
-	// reassertEvery is how often peers are told again to restrict this cluster,
-	// because an agent of an older release drops that when it rewrites a record.
+	// reassertEvery is how often peers are asked again to restrict this
+	// cluster, because an agent of an older release drops the restriction when
+	// it rewrites a record.
 	reassertEvery = time.Hour
 )
 
@@ -27,7 +28,8 @@ type CutOffResult struct {
 	// Peer is empty for the rotation of the gossip keys.
 	Peer string `json:"peer,omitempty"`
 	Done bool   `json:"done"`
-	// Detail is a sentence on what was done, or what remains and why.
+	// Detail describes in one sentence the work done, or the work remaining and
+	// why.
 	Detail string `json:"detail"`
 }
 
@@ -97,7 +99,7 @@ func (h *Holder) locked(ctx context.Context, do func() error) error {
 	}
 }
 
-// keepUp converts existing connections and finishes what CutOff could not.
+// keepUp converts existing connections and completes partial CutOff calls.
 func (h *Holder) keepUp(ctx context.Context) error {
 	var asserted time.Time
 	for delay := retrySoon; ; delay = min(2*delay, retryRarely) {
@@ -121,7 +123,8 @@ func (h *Holder) keepUp(ctx context.Context) error {
 	}
 }
 
-// needsUpkeep leaves out a peer that is joining, whose connect writes the record.
+// needsUpkeep excludes a joining peer, whose record the connect is still
+// writing.
 func (h *Holder) needsUpkeep(p Peer, all bool) bool {
 	return !p.Exposed.IsZero() || p.State == Connected && (all || p.Access != AccessRead || p.Seal != h.seal(p))
 }

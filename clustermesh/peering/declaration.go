@@ -29,12 +29,14 @@ type Declaration struct {
 	Path PathChoice
 	// Unreachable is true if the last attempt to contact the peer failed.
 	Unreachable bool
-	// Secret is the same in both clusters. SecretErr says why there is none.
+	// Secret is the same in both clusters. SecretErr explains why it is
+	// missing.
 	Secret    []byte
 	SecretErr error
 	// Version changes whenever the declaration is edited or created again.
 	Version string
-	// Problem is the last reported failure to join the peer, which is told.
+	// Problem is the last reported failure to join the peer. It is sent to the
+	// peer.
 	Problem string
 }
 
@@ -46,8 +48,9 @@ type Declarations interface {
 	Deleted(ctx context.Context, peer string) bool
 }
 
-// MinSecretSize is the least length of a shared secret, in bytes. Whoever answers
-// at a peer's address gets a proof, and can test guesses against it offline.
+// MinSecretSize is the minimum length of a shared secret, in bytes. Any server
+// at a peer's address receives a proof, and can test guesses against it
+// offline.
 const MinSecretSize = 32
 
 // Reasons of a [Standing].
@@ -72,10 +75,10 @@ const (
 
 // Standing is the state of a declared connection.
 type Standing struct {
-	// Reason is ReasonConnected only while the connection works. Message says what
-	// to do otherwise.
+	// Reason is ReasonConnected only while the connection works. Otherwise
+	// Message gives the fix.
 	Reason, Message string
-	// PeerID is 0 unless the clusters are connected, be it with problems.
+	// PeerID is 0 unless the clusters are connected, even if degraded.
 	PeerID identity.ClusterID
 	// Path is set with PeerID.
 	Path PathChoice
@@ -149,7 +152,7 @@ const declaredPrefix = kvstore.PrivatePrefix + "declared/"
 // checkUndeclared rejects a disconnect that a declaration would undo.
 func (s *Service) checkUndeclared(ctx context.Context, peer string) error {
 	if s.delegates() {
-		return nil // A node can neither read the key nor disconnect.
+		return nil // a node can neither read the key nor disconnect
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()

@@ -18,9 +18,10 @@ import (
 	"causeway/kvstore"
 )
 
-// An agent's side of the CA holders: finding them, and calling one.
+// This file has the agent's side of the CA holders: discovery and calls.
 
-// HoldersPrefix has what CA holders tell agents. Nodes may only read it.
+// HoldersPrefix contains the data that CA holders publish for agents. Nodes may
+// only read it.
 const HoldersPrefix = kvstore.PrivatePrefix + "holders/"
 
 const (
@@ -40,7 +41,7 @@ type holders struct {
 	replicas map[string]string
 	rotation *rotation
 	guests   map[string]Guest // by key
-	// transit is what PublishTransit has written.
+	// transit holds the addresses written by PublishTransit.
 	transit []string
 }
 
@@ -60,7 +61,7 @@ func (s *Service) watchHolders(ctx context.Context) error {
 				h.rotation = nil
 			case e.Key == rotationKey:
 				h.rotation = new(rotation)
-				_ = json.Unmarshal(e.Value, h.rotation) // the key alone says that one is due
+				_ = json.Unmarshal(e.Value, h.rotation) // even with a bad value, the key means that a rotation is due
 			case gone:
 				delete(h.replicas, e.Key)
 			case strings.HasPrefix(e.Key, replicasPrefix):

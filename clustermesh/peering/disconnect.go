@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	// tellFor is how long a peer has to acknowledge that it is disconnected.
+	// tellFor is how long a peer has to acknowledge a disconnect.
 	tellFor = 400 * time.Millisecond
-	// forgetFor bounds waiting until nothing of the peer is in force. It goes on in
-	// the background whatever comes of it. A node that is only busy is to be done
-	// within it, or a disconnect that has worked would be reported as failed.
+	// forgetFor limits the wait for this node to remove a peer's state. Removal
+	// continues in the background after a timeout. It must be long enough for a
+	// busy node, or a successful disconnect would be reported as failed.
 	forgetFor = 5 * time.Second
 )
 
@@ -55,7 +55,7 @@ func (s *Service) disconnect(ctx context.Context, name string, force bool) (Disc
 	go func() { told <- s.tellDisconnected(ctx, p.Peer, force) }()
 	reason := sync.OnceValue(func() error { return <-told })
 	if p.ByTransit() {
-		_ = reason() // The record keeps the link up that the call needs.
+		_ = reason() // the record keeps up the link that the call needs
 	}
 	err = s.remove(ctx, p.Peer)
 	if reason := reason(); reason == nil {
@@ -78,7 +78,8 @@ func (s *Service) disconnect(ctx context.Context, name string, force bool) (Disc
 	return done, nil
 }
 
-// remove takes the peer's rights first, so that a failure leaves a record to try again with.
+// remove revokes the peer's user before deleting its record, so that a failure
+// leaves a record to retry with.
 func (s *Service) remove(ctx context.Context, p Peer) error {
 	if err := s.revoke(ctx, p.User); err != nil {
 		return fmt.Errorf("disconnect %s: the peer record remains, try again: %w", p.Name(), err)
@@ -94,13 +95,13 @@ func (s *Service) tellDisconnected(ctx context.Context, p Peer, force bool) erro
 		return errors.New("notification was skipped")
 	}
 	if p.State == Left {
-		return nil // it has left first, and knows
+		return nil // the peer disconnected first
 	}
 	patience := s.tellFor
-	if p.Restricted { // The call takes a second hop, to the peer's CA holder.
+	if p.Restricted { // the call takes a second hop, to the peer's CA holder
 		patience *= 2
 	}
-	if p.ByTransit() { // So it does through each cluster's transit nodes.
+	if p.ByTransit() { // the call passes through each cluster's transit nodes
 		patience *= 2
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
@@ -108,7 +109,8 @@ func (s *Service) tellDisconnected(ctx context.Context, p Peer, force bool) erro
 	return s.tellLeave(ctx, p, false)
 }
 
-// tellLeave tells a peer that this cluster has disconnected it. That it knows of no connection is as well.
+// tellLeave notifies a peer that this cluster has disconnected it. It also
+// succeeds if the peer knows of no connection.
 func (s *Service) tellLeave(ctx context.Context, p Peer, undo bool) error {
 	err := s.call(ctx, p, func(l *link) error {
 		if p.ByTransit() {

@@ -13,8 +13,8 @@ import (
 // Nodes forward peers' etcds to each other on the peering port. This file only
 // authenticates those connections; Config.ServeEtcdProxy serves them.
 const (
-	// A node opens one connection for each peer that a proxy forwards. With shared
-	// credentials, nodes cannot be told apart.
+	// A node opens one connection for each peer that a proxy forwards. With
+	// shared credentials, nodes are indistinguishable.
 	maxProxyConnectionsPerNode = 512
 	maxProxyConnections        = 16384
 	// proxyRevokedWithin is how long a revoked node's connections may continue.

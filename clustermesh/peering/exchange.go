@@ -13,21 +13,23 @@ import (
 	"causeway/kvstore"
 )
 
-// The joiner's part of exchanging trust: what is written, and how it is taken back.
+// This file has the joiner's part of the certificate exchange, and its
+// rollback.
 
-// undo takes back what was written, the newest first.
+// undo holds rollback steps, which run in reverse order.
 type undo []func(context.Context) error
 
 func (u *undo) add(back func(context.Context) error) { *u = append(*u, back) }
 
-// takeBack leaves nothing of a connect that failed.
+// takeBack rolls back a failed connect.
 func (c *connect) takeBack(ctx context.Context, why error) {
 	if len(c.undo) == 0 {
 		return
 	}
 	c.say(StageUndo, "rolling back after a failure: %s", plain(why.Error()))
 	for i := len(c.undo) - 1; i >= 0; i-- {
-		// Each has time of its own: that the peer does not answer must not keep the own store from being cleaned.
+		// Each step has its own timeout, so that an unresponsive peer does not
+		// prevent cleaning up the local etcd.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 		if err := c.undo[i](ctx); err != nil {
 			c.s.Log.Warn("failed to fully roll back a failed connect", "cluster", c.token.Cluster, "error", err)
@@ -38,7 +40,8 @@ func (c *connect) takeBack(ctx context.Context, why error) {
 	c.undo = nil
 }
 
-// join exchanges trust: the peer gets a user here, this cluster one there.
+// join exchanges certificates and creates a user for each cluster in the
+// other's etcd.
 func (c *connect) join(ctx context.Context) error {
 	old, replaces, err := c.s.record(ctx, c.token.Cluster)
 	if err != nil {
@@ -50,7 +53,8 @@ func (c *connect) join(ctx context.Context) error {
 	}
 	user := pki.PeerUser(c.issuer.info.Name)
 	err = c.s.administer(ctx, func(access Administrator) error {
-		c.undo.add(func(ctx context.Context) error { return c.s.revoke(ctx, user) }) // even if it is not known whether it was made
+		// Revoke even if the outcome of GrantRead is unknown.
+		c.undo.add(func(ctx context.Context) error { return c.s.revoke(ctx, user) })
 		return access.GrantRead(ctx, user, kvstore.Prefix)
 	})
 	if err != nil {
@@ -74,8 +78,8 @@ func (c *connect) join(ctx context.Context) error {
 	return c.adopt(ctx, answer.GetKeys())
 }
 
-// tellUndo has the issuer forget this cluster. Without a transit link, it goes
-// the way that the token took.
+// tellUndo asks the issuer to forget this cluster. For a transit peer, it first
+// tries the token's endpoint, because the link may not be up.
 func (c *connect) tellUndo(ctx context.Context) error {
 	if !c.peer.ByTransit() {
 		return c.s.tellLeave(ctx, c.peer, true)
@@ -98,8 +102,8 @@ func (c *connect) tellUndo(ctx context.Context) error {
 	return c.s.tellLeave(ctx, c.peer, true)
 }
 
-// exchange signs what the issuer has asked for, and asks for the own certificate. If the node that answers is not the one that was
-// looked at, it is looked at once more.
+// exchange signs the issuer's CSR and requests this cluster's certificate. If a
+// different node responds than the one that handled Look, it repeats Look once.
 func (c *connect) exchange(ctx context.Context, authority *pki.Authority, user string) (answer *JoinResponse, key []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
@@ -137,7 +141,7 @@ func (c *connect) exchange(ctx context.Context, authority *pki.Authority, user s
 	}
 }
 
-// trust makes the record of what the issuer has answered.
+// trust builds the peer record from the issuer's response.
 func (c *connect) trust(answer *JoinResponse, key []byte, user string) error {
 	authority, err := pki.ParseAuthorityCert(c.issuer.pem)
 	if err != nil {
@@ -163,7 +167,8 @@ func (c *connect) trust(answer *JoinResponse, key []byte, user string) error {
 	return nil
 }
 
-// write writes the own record, unless another command has written one meanwhile.
+// write stores the peer record, unless another command has written one
+// meanwhile.
 func (c *connect) write(ctx context.Context, old stored, replaces bool) error {
 	key := PeerKey(c.peer.Name())
 	err := c.s.writeNamed(ctx, &c.peer, c.issuer, []kvstore.Condition{{Key: key, Revision: old.revision}})
@@ -180,7 +185,8 @@ func (c *connect) write(ctx context.Context, old stored, replaces bool) error {
 	return nil
 }
 
-// deleteRecord deletes the record of a connection, if it is still of that one.
+// deleteRecord deletes a peer's record if it still belongs to the same
+// connection.
 func (s *Service) deleteRecord(ctx context.Context, of Peer) error {
 	p, found, err := s.record(ctx, of.Name())
 	if err != nil || !found || p.Connection() != of.Connection() {
@@ -188,13 +194,13 @@ func (s *Service) deleteRecord(ctx context.Context, of Peer) error {
 	}
 	key := PeerKey(of.Name())
 	err = s.Store.Txn(ctx, []kvstore.Condition{{Key: key, Revision: p.revision}}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: key}, {Kind: kvstore.OpDelete, Key: newStoreKey}})
-	if errors.Is(err, kvstore.ErrConflict) { // a renewal came in between
+	if errors.Is(err, kvstore.ErrConflict) { // concurrent renewal
 		return s.deleteRecord(ctx, of)
 	}
 	return err
 }
 
-// adopt takes over the gossip keys of the mesh.
+// adopt switches to the mesh's gossip keys.
 func (c *connect) adopt(ctx context.Context, keys [][]byte) error {
 	own := c.s.Ring().Keys
 	if len(own) > 0 && string(own[0]) == string(keys[0]) {
@@ -215,7 +221,8 @@ func reasonIn(err error) Refusal_Reason {
 	return Refusal_UNKNOWN
 }
 
-// codeOf returns what kind of answer a peer has given; OK if err is none.
+// codeOf returns the gRPC code of a peer's error, or OK if err did not come
+// from a peer.
 func codeOf(err error) codes.Code {
 	var e *remoteError
 	if errors.As(err, &e) {

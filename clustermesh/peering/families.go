@@ -10,8 +10,9 @@ import (
 	"causeway/identity"
 )
 
-// encryptionConflicts: what one cluster encrypts the other must be able to read, and nothing may be sent in the clear that one of them wants
-// encrypted. What they do among their own nodes is their own affair.
+// encryptionConflicts checks that each cluster can decrypt the other's traffic,
+// and that no traffic is sent in plaintext if either requires encryption.
+// Encryption within a cluster is irrelevant.
 func encryptionConflicts(joiner, issuer side) []string {
 	if joiner.info.Agrees(issuer.info) {
 		return nil
@@ -24,7 +25,8 @@ func encryptionConflicts(joiner, issuer side) []string {
 		encrypts.Name, encrypts.EncryptionMode(), plain.Name, plain.EncryptionMode())}
 }
 
-// familyConflicts: without an address family in common nobody of the one reaches anybody of the other.
+// familyConflicts checks that the clusters' pods, and their endpoints, have an
+// IP family in common.
 func familyConflicts(joiner, issuer side) (all []string) {
 	a, b := podFamilies(joiner.info), podFamilies(issuer.info)
 	if !a.meets(b) {
@@ -39,7 +41,7 @@ func familyConflicts(joiner, issuer side) (all []string) {
 	return all
 }
 
-// families of addresses that there are.
+// families is a set of IP families.
 type families struct{ v4, v6 bool }
 
 func (f families) meets(g families) bool { return f.v4 && g.v4 || f.v6 && g.v6 }
@@ -67,7 +69,7 @@ func (f *families) add(a netip.Addr) {
 func podFamilies(c identity.ClusterInfo) (f families) {
 	ranges := c.PodCIDRs
 	if c.ByAddress() {
-		ranges = c.ServiceCIDRs // It may have no pods yet.
+		ranges = c.ServiceCIDRs // it may have no pods yet
 	}
 	for _, p := range ranges {
 		f.add(p.Addr())
@@ -75,7 +77,8 @@ func podFamilies(c identity.ClusterInfo) (f families) {
 	return f
 }
 
-// endpointFamilies returns those of the addresses that a cluster is reached at; none if one of them is a name, which may be anything.
+// endpointFamilies returns the IP families of a cluster's endpoints, or none if
+// one is a DNS name, which may resolve to either.
 func endpointFamilies(s side) (f families) {
 	for _, endpoint := range slices.Concat(s.store, s.endpoints) {
 		host, _, err := net.SplitHostPort(strings.TrimPrefix(endpoint, "https://"))

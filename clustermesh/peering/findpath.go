@@ -44,7 +44,7 @@ func (c *connect) dial(ctx context.Context) (err error) {
 	}, func(late attempt) { late.conn.Close() })
 	last := attempts[len(attempts)-1]
 	if ok && slices.Contains(c.token.Transit, last.endpoint) {
-		attempts = []attempt{last} // Behind NAT, the others were bound to fail.
+		attempts = []attempt{last} // behind NAT, the other attempts were bound to fail
 	}
 	var cause error
 	for _, a := range attempts {
@@ -101,8 +101,9 @@ func (p probe) openAsGuest(ctx context.Context, key []byte) (*tls.Conn, error) {
 	return p.secure(ctx, conn)
 }
 
-// enterAsGuest retries for up to twice probeTimeout while something responds. A new
-// guest key takes a moment to reach the transit nodes, and a load balancer to find them.
+// enterAsGuest retries for up to twice probeTimeout while something responds. A
+// new guest key takes a moment to reach the transit nodes, and a load balancer
+// to find them.
 func (s *Service) enterAsGuest(ctx context.Context, endpoint string, key []byte) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
 	defer cancel()
@@ -150,7 +151,7 @@ func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
 		case fewest == nil || len(all) < len(fewest):
 			fewest, c.own.path = all, path
 		}
-		fact, _, _ := strings.Cut(all[0], ": ") // The remedy is moot if another path works.
+		fact, _, _ := strings.Cut(all[0], ": ") // the fix is irrelevant if another path works
 		c.rejected = append(c.rejected, fmt.Errorf("%s: %s", path, fact))
 	}
 	if len(viable) == 0 {
@@ -186,11 +187,11 @@ func (c *connect) asOn(path PathChoice) side {
 	return own
 }
 
-// conflictsOn returns what both clusters find against a path.
+// conflictsOn returns the conflicts that either cluster finds on a path.
 func (c *connect) conflictsOn(ctx context.Context, path PathChoice, answer *LookResponse) (all []string, err error) {
 	own := c.asOn(path)
 	if obstacle := pathObstacle(own, c.issuer, path); obstacle != "" {
-		return []string{obstacle}, nil // An older issuer would describe the direct path.
+		return []string{obstacle}, nil // an older issuer would describe the direct path
 	}
 	if path != ChooseDirect || own.leads {
 		if answer, err = c.ask(ctx, own, false); err != nil {
@@ -210,8 +211,8 @@ func (c *connect) conflictsOn(ctx context.Context, path PathChoice, answer *Look
 	return all, nil
 }
 
-// resolveConflicts changes a cluster ID if that is all it takes, and otherwise
-// returns the conflicts of c.own.path as an error.
+// resolveConflicts changes a cluster ID if that resolves all conflicts, and
+// otherwise returns the conflicts of c.own.path as an error.
 func (c *connect) resolveConflicts(ctx context.Context, all []string) error {
 	ids := idConflicts(c.own, c.issuer)
 	if c.own.leads && len(except(all, ids)) == 0 {
@@ -315,7 +316,7 @@ func (c *connect) probeAPI(ctx context.Context, report func(Check)) error {
 	return nil
 }
 
-// probeBack has the issuer try this cluster's etcd, or its transit port.
+// probeBack asks the issuer to probe this cluster's etcd or transit port.
 func (c *connect) probeBack(ctx context.Context, report func(Check)) error {
 	answer, err := c.ask(ctx, c.own, true)
 	if err != nil {
@@ -324,7 +325,8 @@ func (c *connect) probeBack(ctx context.Context, report func(Check)) error {
 	return c.reportProbes(answer, report)
 }
 
-// reportProbes passes on what the issuer has tried, and returns why it failed.
+// reportProbes reports the issuer's probes, and returns an error if none
+// succeeded.
 func (c *connect) reportProbes(answer *LookResponse, report func(Check)) error {
 	what, final, targets := "etcd", CheckTLS, c.own.on(c.own.path.path()).store
 	if c.own.path.byTransit() {
@@ -349,7 +351,7 @@ func (c *connect) reportProbes(answer *LookResponse, report func(Check)) error {
 	return fmt.Errorf("cluster %s cannot reach this cluster's %s: %w", c.token.Cluster, what, failed)
 }
 
-// planPath says which path is used, and why not a better one.
+// planPath reports the chosen path, and why better ones were rejected.
 func (c *connect) planPath() {
 	for _, why := range c.rejected {
 		c.say(StagePlan, "rejected path %s", plain(why.Error()))
@@ -442,8 +444,8 @@ func (c *connect) linkKeyMessage() *TransitKey {
 // linkFor bounds the start of the transit processes and their first link.
 const linkFor = 15 * time.Second
 
-// callPeer calls the cluster being joined. It waits for a transit link, which each
-// node starts to use in its own time.
+// callPeer calls the cluster being joined. It retries while a transit link
+// comes up, because nodes start using the link at different times.
 func (c *connect) callPeer(ctx context.Context, ask func(*link) error) error {
 	for began := time.Now(); ; {
 		reached := !c.peer.ByTransit()

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// flowConnectTimeout bounds connecting, and then the first response. It is
-	// what a dead node or cluster adds to a query.
+	// flowConnectTimeout bounds connecting, and then the first response. A dead
+	// node or cluster delays a query by this long.
 	flowConnectTimeout = 1500 * time.Millisecond
 	// flowReuseTimeout bounds the first response on a pooled connection, whose
 	// node may have died. A new connection is tried next.

@@ -109,7 +109,8 @@ func (p *flowPool) put(t *flowTarget, broken bool) {
 	}
 }
 
-// expireIn retires t later, unless it is then a connection in use. p.mu must be held.
+// expireIn retires t after d, unless it is then a connection in use. p.mu must
+// be held.
 func (p *flowPool) expireIn(t *flowTarget, d time.Duration) {
 	if t.expiry != nil {
 		t.expiry.Reset(d)

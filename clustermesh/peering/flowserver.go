@@ -22,7 +22,7 @@ func flowsNotServed() error {
 	return refuse(codes.Unimplemented, Refusal_UNKNOWN, "flows are not served")
 }
 
-// flowRejecter tells a client why its connection was not admitted.
+// flowRejecter reports to a client why its connection was not admitted.
 type flowRejecter struct {
 	UnimplementedFlowsServer
 	*Service
@@ -80,8 +80,9 @@ func (f flowServer) Read(req *FlowRequest, stream grpc.ServerStreamingServer[Flo
 	return nil
 }
 
-// sendBatches sends items as they come until the channel is closed. Its first
-// batch is empty, so that the client can tell a slow query from a dead node.
+// sendBatches sends items as they arrive until the channel is closed. Its first
+// batch is empty, so that the client can distinguish a slow query from a dead
+// node.
 func sendBatches(stream grpc.ServerStreamingServer[FlowBatch], items <-chan []byte) error {
 	idle := time.NewTimer(flowHeartbeat)
 	defer idle.Stop()

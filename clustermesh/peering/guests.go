@@ -38,7 +38,8 @@ type Guest struct {
 	Expires time.Time `json:"expires"`
 }
 
-// never is the expiry of a Peering's guest, which is deleted with the Peering.
+// never is the expiry of a Peering's guest, which is deleted with the Peering
+// instead.
 var never = time.Date(2200, time.January, 1, 0, 0, 0, 0, time.UTC)
 
 func guestKey(secret []byte) []byte {
@@ -118,7 +119,8 @@ func (s *Service) forgetGuests(ctx context.Context, gone func(Guest) bool) error
 	return nil
 }
 
-// admitDeclared makes the declared peers, and no former ones, guests.
+// admitDeclared makes the declared peers guests, and removes the guests of
+// former ones.
 func (s *Service) admitDeclared(ctx context.Context, all []Declaration) error {
 	declared := map[string]bool{}
 	for _, d := range all {

@@ -47,9 +47,10 @@ type HolderConfig struct {
 	Log      *slog.Logger
 }
 
-// Holder is the Service of a process that has the CA key but is not an agent: the
-// controller, or clustermesh kvstore. A cluster may have several. It asks an agent
-// for whatever needs a node, and does not trust that agent with admission.
+// Holder is the Service of a process that has the CA key but is not an agent:
+// the controller, or clustermesh kvstore. A cluster may have several. It calls
+// an agent for any work that needs a node, but does not trust that agent with
+// admission decisions.
 type Holder struct {
 	*Service
 	// Declarations, if not nil, lets declared peers pair. Set it before Run.
@@ -58,7 +59,7 @@ type Holder struct {
 	cfg    HolderConfig
 	agents agents
 	stores storeHosts
-	// wake asks for a round of upkeep.
+	// wake requests a round of upkeep.
 	wake chan struct{}
 
 	mu    sync.Mutex
@@ -136,7 +137,8 @@ func (h *Holder) announce(ctx context.Context, address string) error {
 	return nil
 }
 
-// release gives up a key even if ctx is done. If that fails, its lease expires.
+// release releases a held key even if ctx is done. If that fails, its lease
+// expires.
 func release(ctx context.Context, held *kvstore.Held) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
@@ -187,7 +189,7 @@ func (h *Holder) follows(cluster, user string) bool {
 	return slices.ContainsFunc(h.peers, func(p Peer) bool { return p.Name() == cluster && p.User == user && p.State != Left })
 }
 
-// verifyMargin is how much earlier than its caller an agent gives up.
+// verifyMargin is how much earlier than its caller an agent times out.
 const verifyMargin = 200 * time.Millisecond
 
 func (h *Holder) verify(ctx context.Context, p Peer, wait bool, report func(Check)) error {

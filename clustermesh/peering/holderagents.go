@@ -103,8 +103,8 @@ func (a *agents) ofPeer(cluster string) []string {
 	return a.peers[cluster]
 }
 
-// learnPeer asks an agent where a peer's nodes are, for the case that all those
-// in its record have been replaced. A wrong answer fails the TLS handshake.
+// learnPeer asks an agent for a peer's node addresses, in case all those in its
+// record have been replaced. A wrong address fails the TLS handshake.
 func (h *Holder) learnPeer(ctx context.Context, cluster string) {
 	var known []string
 	if h.askAgent(ctx, methodKnown, cluster, into(&known)) != nil {

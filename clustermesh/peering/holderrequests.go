@@ -19,8 +19,8 @@ import (
 	"causeway/kvstore"
 )
 
-// What agents ask of a CA holder. A node may be compromised, so a request only
-// names a peer, and the holder gets the facts from that peer.
+// This file handles agents' requests to a CA holder. A node may be compromised,
+// so a request only names a peer, and the holder gets the facts from that peer.
 
 func (h *Holder) holderMethods() localServer {
 	about := func(name string, do func(context.Context, Peer) error) localMethod {
@@ -54,15 +54,15 @@ func (h *Holder) holderMethods() localServer {
 	}}
 }
 
-// hintPause is the least time between the starts of two runs of one request,
-// because every node notices the same change.
+// hintPause is the minimum interval between the starts of two runs of one
+// request, because every node notices the same change.
 const hintPause = 500 * time.Millisecond
 
-// hints merges equal requests.
+// hints coalesces identical requests.
 type hints struct{ byKey sync.Map }
 
 type hint struct {
-	turn  chan struct{} // holds a token during a run
+	turn  chan struct{} // lock of capacity 1, held during a run
 	began time.Time
 	err   error
 }

@@ -12,8 +12,9 @@ import (
 	"causeway/identity/pki"
 )
 
-// Introductions: who joins a cluster joins its peers too. The cluster that both are connected with gets a token of the one and hands
-// it to the other, over connections that are proven on both sides.
+// A cluster that joins another also joins its peers. The cluster connected to
+// both introduces them: it obtains a token from one and passes it to the other,
+// over mutually authenticated connections.
 
 // connectPeersOf joins the peers of a cluster that has just been joined.
 func (s *Service) connectPeersOf(ctx context.Context, c *connect, lock *connectLock) error {
@@ -79,7 +80,8 @@ func (s *Service) connectIntroduced(ctx context.Context, by *connect, k known) e
 	case !dialsOnly || !k.byTransit && !by.peer.ByTransit():
 		return err
 	}
-	// One of the two is behind NAT, so this is how they were set up, and no failure.
+	// One of the clusters is behind NAT, so this follows from their setup and
+	// is not a failure.
 	why := fmt.Sprintf("neither it nor %s exposes a transit port: %s, and connect them with a token from that cluster", s.Self.Cluster, howToExpose)
 	if !slices.Contains(k.info.Capabilities, CapabilityPaths) {
 		why = tooOldForPaths(k.info)
@@ -126,7 +128,8 @@ func (v *server) Introduce(ctx context.Context, req *IntroduceRequest) (*Introdu
 	return &IntroduceResponse{Token: text}, nil
 }
 
-// invitation asks a peer for a token for another one, and refuses a token that is not the peer's own.
+// invitation asks a peer for a token for another cluster, and rejects a token
+// that is not the peer's own.
 func (s *Service) invitation(ctx context.Context, to Peer, cluster string) (text string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()

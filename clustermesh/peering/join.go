@@ -15,16 +15,18 @@ import (
 	"causeway/kvstore"
 )
 
-// The issuer's part of a connect: Look and Join.
+// This file has the issuer's part of a connect: Look and Join.
 
 const (
-	// probing bounds what an issuer tries before it answers a Look.
+	// probing limits the issuer's probes during a Look.
 	probing = 2 * time.Second
-	// undoing bounds taking back what was written, after what it was for has ended.
+	// undoing limits a rollback, which runs after the operation's context has
+	// ended.
 	undoing = 3 * time.Second
 )
 
-// pending holds the keys of requests that this cluster waits for certificates of, in memory only, by the token's ID.
+// pending holds this cluster's outstanding CSRs and their keys, by token ID.
+// They are kept only in memory.
 type pending struct {
 	mu   sync.Mutex
 	keys map[string]pendingKey
@@ -35,7 +37,7 @@ type pendingKey struct {
 	expires      time.Time
 }
 
-// request returns the request that belongs to a token, and makes it the first time.
+// request returns the CSR for a token, creating it on first use.
 func (p *pending) request(t TokenRecord, now time.Time) ([]byte, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -71,10 +73,11 @@ func (p *pending) drop(id string) {
 	delete(p.keys, id)
 }
 
-// errNoRing says that this node has only begun: the gossip keys that it made for itself must not reach others.
+// errNoRing means that this node has just started. The gossip keys that it
+// generated locally must not be given to other clusters.
 var errNoRing = errors.New("this node has not read the cluster's gossip keys from etcd yet; try again")
 
-// side says what this cluster is, and what it knows.
+// side returns the description of this cluster and its peers.
 func (s *Service) side(ctx context.Context) (side, error) {
 	authority, err := s.Authority(ctx)
 	if err != nil {
@@ -97,14 +100,14 @@ func (s *Service) side(ctx context.Context) (side, error) {
 	for _, e := range entries {
 		p, err := DecodePeer(e.Key, e.Value)
 		if err != nil {
-			return side{}, err // what it says may be in the way
+			return side{}, err // the unreadable record may hide a conflict
 		}
 		cert, err := pki.ParseCert([]byte(p.Authority))
 		if err != nil {
 			return side{}, err
 		}
 		if p.Path.Indirect() {
-			p.Endpoints = nil // Its node IPs may be anyone's.
+			p.Endpoints = nil // its node IPs need not be unique
 		}
 		me.peers = append(me.peers, known{
 			info: p.Cluster, state: p.State, since: p.Since, replaceable: replaceable(p, s.Now()), authority: pki.FingerprintOf(cert),
@@ -114,8 +117,8 @@ func (s *Service) side(ctx context.Context) (side, error) {
 	return me, nil
 }
 
-// greet checks the token and what the joiner says, and returns both sides. It
-// completes v, which must belong to one request.
+// greet validates the token and the joiner's description, and returns both
+// sides. It modifies v, which must belong to one request.
 func (v *server) greet(ctx context.Context, c *Credential, m *Side) (t presented, joiner, issuer side, err error) {
 	if m.GetProtocol() != Protocol {
 		name := plain(m.GetCluster().GetName())
@@ -226,13 +229,14 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 	}
 	if len(issuer.exposure.Transit) > 0 {
 		guest := putGuest(t.ID, req.GetToken().GetSecret(), v.Now().Add(guestLinger))
-		_ = v.Store.Put(ctx, guest.Key, guest.Value) // If that fails, it expires with the token.
+		_ = v.Store.Put(ctx, guest.Key, guest.Value) // on failure, the guest expires with the token
 	}
 	v.Log.Info("a cluster is joining", "cluster", joiner.info.Name, "token", t.ID, "from", remoteAddr(ctx))
 	return answer, nil
 }
 
-// trusted makes a record of a joiner, which has signed a certificate for a key of this cluster.
+// trusted builds the record of a joiner that has signed a certificate for this
+// cluster's key.
 func (v *server) trusted(joiner side, cert, key []byte) (Peer, error) {
 	authority, err := pki.ParseAuthorityCert(joiner.pem)
 	if err != nil {
@@ -253,11 +257,12 @@ func (v *server) trusted(joiner side, cert, key []byte) (Peer, error) {
 	}, nil
 }
 
-// errBadRequest says that a joiner's request for a certificate was refused.
+// errBadRequest means that a joiner's CSR was rejected.
 var errBadRequest = errors.New("the CSR was rejected")
 
-// admit gives the joiner its user and certificate, and writes the record of it together with the token's, so that a token is used exactly if
-// there is a record. On failure nothing is left.
+// admit creates the joiner's user and certificate. It writes the peer record
+// and consumes the token in one transaction, so that a token is used if and
+// only if there is a record. It rolls back on failure.
 func (v *server) admit(ctx context.Context, access Administrator, t presented, joiner side, p Peer, request []byte) (cert []byte, err error) {
 	authority, err := v.Authority(ctx)
 	if err != nil {
@@ -295,7 +300,8 @@ func (v *server) admit(ctx context.Context, access Administrator, t presented, j
 	return cert, nil
 }
 
-// joinFailed says why, to the joiner: mostly that somebody else was quicker.
+// joinFailed converts err into the response for the joiner. The usual cause is
+// a concurrent join.
 func (v *server) joinFailed(ctx context.Context, req *JoinRequest, cluster string, err error) error {
 	if errors.Is(err, errBadRequest) {
 		return refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", plain(err.Error()))

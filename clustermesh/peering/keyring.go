@@ -24,7 +24,7 @@ const (
 	rotationKey = HoldersPrefix + "rotation"
 	// keyringTimeout bounds one step of a rotation in the whole mesh.
 	keyringTimeout = 15 * time.Second
-	// maxRingKeys is gossip's limit.
+	// maxRingKeys is gossip's limit on the keyring.
 	maxRingKeys = 8
 )
 
@@ -117,7 +117,8 @@ func (c controlServer) Keyring(ctx context.Context, req *KeyringRequest) (*Keyri
 	return &KeyringResponse{}, nil
 }
 
-// spreadRing applies one step here, and in the peers that nobody else covers.
+// spreadRing applies one step locally, and in the peers that no other cluster
+// covers.
 func (s *Service) spreadRing(ctx context.Context, req *KeyringRequest) error {
 	peers, err := s.listPeers(ctx)
 	if err != nil {
@@ -169,7 +170,7 @@ func (s *Service) applyRing(ctx context.Context, ring StoredRing) error {
 		old, revision, err := s.readRing(ctx)
 		switch {
 		case err != nil:
-		case old.At == ring.At && slices.EqualFunc(old.Keys, ring.Keys, bytes.Equal): // it came by two paths
+		case old.At == ring.At && slices.EqualFunc(old.Keys, ring.Keys, bytes.Equal): // it arrived by two paths
 		case old.At >= ring.At:
 			err = fmt.Errorf("the gossip keys of cluster %s were changed at the same time", s.Self.Cluster)
 		default:

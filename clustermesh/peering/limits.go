@@ -13,26 +13,27 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// What anybody who reaches the port can make this node spend. Connections beyond are closed at once, so that a few
-// that are held open don't keep peers waiting.
+// Limits on the resources that any client of the port can consume. Excess
+// connections are closed at once, so that a few idle ones cannot keep peers
+// waiting.
 const (
 	maxConnections           = 128
 	maxConnectionsPerAddress = 16
 	// maxConnectionsFromSelf is for the node's transit process, which opens the
 	// connections of all nodes of all transit peers.
 	maxConnectionsFromSelf = 96
-	maxStreams             = 16 // of a connection
+	maxStreams             = 16 // per connection
 	maxMessage             = 256 << 10
 	// firstRequest bounds the TLS handshake and the first request together.
 	firstRequest = 5 * time.Second
 	idleAfter    = 2 * time.Minute
-	// maxAge ends connections that are kept busy by a request that never ends.
+	// maxAge closes connections that a never-ending request keeps busy.
 	maxAge       = 10 * time.Minute
 	maxVerifying = 2
-	// maxFailures of tokens in a minute, for each address.
+	// maxFailures limits the rejected tokens per address within failuresWithin.
 	maxFailures     = 8
 	failuresWithin  = time.Minute
-	maxFailedSource = 1024 // addresses that are remembered
+	maxFailedSource = 1024 // addresses tracked
 )
 
 func serverLimits(first *firstRequests) []grpc.ServerOption {
@@ -55,10 +56,11 @@ func serverLimits(first *firstRequests) []grpc.ServerOption {
 	}
 }
 
-// firstRequests closes connections that no complete request has come over in time.
+// firstRequests closes connections that do not deliver a complete request in
+// time.
 type firstRequests struct {
 	mu      sync.Mutex
-	waiting map[string]*time.Timer // by the remote address
+	waiting map[string]*time.Timer // by remote address
 }
 
 func newFirstRequests() *firstRequests { return &firstRequests{waiting: map[string]*time.Timer{}} }
@@ -78,14 +80,15 @@ func (f *firstRequests) forget(remote string) {
 	}
 }
 
-// came says that a complete request has come over the connection of ctx.
+// came records that a complete request has arrived on the connection of ctx.
 func (f *firstRequests) came(ctx context.Context) {
 	if from, ok := peer.FromContext(ctx); ok {
 		f.forget(from.Addr.String())
 	}
 }
 
-// firstMessage is a stream whose request counts when it has been read, not when it has begun.
+// firstMessage is a stream whose request counts once it has been read, not when
+// the stream opens.
 type firstMessage struct {
 	grpc.ServerStream
 	first *firstRequests
@@ -99,7 +102,8 @@ func (m *firstMessage) RecvMsg(message any) error {
 	return err
 }
 
-// limitedListener closes connections that are too many. netutil.LimitListener would leave them waiting, and does not look at who opens them.
+// limitedListener closes excess connections. netutil.LimitListener would leave
+// them waiting, and has no limit per source.
 type limitedListener struct {
 	net.Listener
 	first *firstRequests
@@ -169,11 +173,12 @@ func (c *limitedConn) Close() error {
 // releaseSlot stops counting a connection that another server has taken over.
 func (c *limitedConn) releaseSlot() { c.release() }
 
-// sourceOf is what limits count by: an IPv4 address, or the /64 that a single machine has of IPv6.
+// sourceOf returns the key for per-source limits: an IPv4 address, or an IPv6
+// /64, because one machine may have all of it.
 func sourceOf(remote net.Addr) netip.Prefix {
 	from, err := netip.ParseAddrPort(remote.String())
 	if err != nil {
-		return netip.Prefix{} // all those together
+		return netip.Prefix{} // all such sources share one limit
 	}
 	address := from.Addr().Unmap().WithZone("")
 	bits := 32
@@ -184,7 +189,7 @@ func sourceOf(remote net.Addr) netip.Prefix {
 	return prefix
 }
 
-// attempts counts the tokens of each source that were refused lately.
+// attempts counts each source's recently rejected tokens.
 type attempts struct {
 	mu     sync.Mutex
 	failed map[netip.Prefix][]time.Time
@@ -206,12 +211,13 @@ func (a *attempts) fail(source netip.Prefix, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.failed == nil || len(a.failed) >= maxFailedSource {
-		a.failed = map[netip.Prefix][]time.Time{} // who has that many addresses is not stopped by counting them
+		a.failed = map[netip.Prefix][]time.Time{} // counting cannot stop a client with this many addresses
 	}
 	a.failed[source] = append(a.recent(source, now), now)
 }
 
-// recent forgets what is long ago, and returns the rest. The caller holds mu.
+// recent drops a source's expired failures and returns the rest. The caller
+// must hold mu.
 func (a *attempts) recent(source netip.Prefix, now time.Time) []time.Time {
 	times := a.failed[source]
 	for len(times) > 0 && now.Sub(times[0]) > failuresWithin {

@@ -33,7 +33,7 @@ const (
 	methodAdopt       = "adopt"        // keys → gossip.Ring
 	methodRingApplied = "ring-applied" // keys
 
-	// An agent calls these on a CA holder, which believes only the peer itself.
+	// An agent calls these on a CA holder, which trusts only the peer itself.
 	methodCheck    = "check"    // peer
 	methodRelocate = "relocate" // peer
 	methodSettle   = "settle"   // peer
@@ -42,7 +42,7 @@ const (
 	methodSign     = "sign"     // signCall → certificate
 )
 
-// Description is what a CA holder learns from an agent.
+// Description is the data that a CA holder gets from an agent.
 type Description struct {
 	Mesh           string               `json:"mesh"`
 	Cluster        identity.ClusterInfo `json:"cluster"`
@@ -115,7 +115,7 @@ func (l localServer) Call(req *LocalRequest, stream grpc.ServerStreamingServer[L
 	err := handle(stream.Context(), req.GetJson(), func(item any) {
 		sending.Lock()
 		defer sending.Unlock()
-		_ = stream.Send(&LocalResponse{Json: encode(item)}) // if nobody listens, ctx ends
+		_ = stream.Send(&LocalResponse{Json: encode(item)}) // if the client is gone, ctx is canceled
 	})
 	if err != nil {
 		return status.Error(codes.Aborted, err.Error())

@@ -14,11 +14,12 @@ import (
 	"causeway/kvstore"
 )
 
-// A cluster outlives its nodes: one upgrade of a node pool replaces every address
-// that its peers were told when they joined. They ask it where it is now, at any
-// node of it that they know.
+// A cluster outlives its nodes: one node pool upgrade replaces every address
+// that its peers recorded when they connected. Peers therefore query its
+// current endpoints, at any of its nodes that they know.
 
-// ownStoreEndpoints are where others reach this cluster's store, as many as fit.
+// ownStoreEndpoints returns up to maxEndpoints endpoints at which peers reach
+// this cluster's etcd.
 func (s *Service) ownStoreEndpoints(ctx context.Context) (store []string, err error) {
 	store = s.StoreEndpoints
 	if s.Resolve != nil {
@@ -87,7 +88,7 @@ func (s *Service) Relocate(ctx context.Context, name string) error {
 	if s.delegates() {
 		return s.askHolder(ctx, methodRelocate, name, nil)
 	}
-	own, _ := s.describe(ctx) // Without an agent, the peer's endpoints can still be queried.
+	own, _ := s.describe(ctx) // without an agent, the peer's endpoints can still be queried
 	return s.relocate(ctx, name, own.OwnTransit())
 }
 
@@ -150,7 +151,7 @@ func (s *Service) moveEndpoints(ctx context.Context, p *Peer, told *LocateRespon
 	if err != nil {
 		return err
 	}
-	// In parallel: four rounds of probes with a dead node each outlast ctx.
+	// Probe in parallel: four rounds, each with a dead node, would outlast ctx.
 	var store []string
 	var probes sync.WaitGroup
 	probes.Go(func() {
@@ -176,10 +177,11 @@ func untold(Check) {}
 // preferences for its own transit nodes, and need no probes.
 func (s *Service) moveTransit(ctx context.Context, p *Peer, told *LocateResponse) {
 	p.StoreEndpoints = withNew(p.StoreEndpoints, told.GetStoreEndpoints())
-	if len(except(p.Endpoints, told.GetEndpoints())) == len(p.Endpoints) { // Each agent names other nodes.
+	if len(except(p.Endpoints, told.GetEndpoints())) == len(p.Endpoints) { // each agent lists different nodes
 		p.Endpoints = told.GetEndpoints()
 	}
-	// A new load balancer may not work yet, so the old address stays while it does.
+	// A new load balancer may not work yet, so keep old addresses while they
+	// respond.
 	kept := answering(except(p.Transit.Addresses, told.GetTransit()), func(at string) bool {
 		return s.probeTransit(ctx, p.Name(), []string{at}, untold) == nil
 	})
@@ -230,16 +232,17 @@ func withNew(recorded, told []string) []string {
 	return recorded
 }
 
-// merged returns as many endpoints as fit, those of first before the others.
+// merged returns first followed by then, without duplicates, up to
+// maxEndpoints.
 func merged(first, then []string) []string {
 	all := slices.Concat(first, except(then, first))
 	return all[:min(len(all), maxEndpoints)]
 }
 
-// moved returns the endpoints that a record is to have. It changes only if one of
-// its own is silent, and takes only those that show the peer's certificate. So
-// nodes that tell different lists do not make it flap, and a peer cannot name
-// somebody else's address.
+// moved returns a record's new endpoints. The list changes only if a recorded
+// endpoint is unresponsive, and gains only endpoints that present the peer's
+// certificate. Nodes that report different lists therefore do not make it flap,
+// and a peer cannot supply another party's address.
 func moved(recorded, told []string, answers func(endpoint string) bool) []string {
 	fresh := except(slices.Compact(slices.Sorted(slices.Values(told))), recorded)
 	if len(fresh) == 0 {
@@ -252,13 +255,13 @@ func moved(recorded, told []string, answers func(endpoint string) bool) []string
 	if fresh = answering(fresh, answers); len(fresh) == 0 {
 		return recorded
 	}
-	// One that is silent and still told may only be restarting.
+	// An unresponsive endpoint that is still advertised may just be restarting.
 	away := except(except(recorded, well), except(recorded, told))
 	all := slices.Concat(well, fresh, away)
 	return all[:min(len(all), maxEndpoints)]
 }
 
-// answering asks all endpoints at once, and returns those that answer.
+// answering probes all endpoints concurrently, and returns those that respond.
 func answering(endpoints []string, answers func(string) bool) []string {
 	well := make([]string, len(endpoints))
 	var asked sync.WaitGroup

@@ -10,7 +10,8 @@ import (
 	"causeway/kvstore"
 )
 
-// connectingKey is there while a connect runs in this cluster, so that there is one at a time, whichever node runs it.
+// connectingKey exists while a connect runs on any node of this cluster, so
+// that only one runs at a time.
 const connectingKey = kvstore.PrivatePrefix + "connecting"
 
 // connecting is the value at connectingKey.
@@ -19,7 +20,8 @@ type connecting struct {
 	At   time.Time `json:"at"`
 }
 
-// connectLock is held by a connect. It hangs on no lease, since these outlive a process by far: one that is older than joiningFor is taken over.
+// connectLock is held during a connect. It has no lease, because leases far
+// outlive a process. Instead, a lock older than joiningFor is taken over.
 type connectLock struct {
 	s        *Service
 	revision int64
@@ -43,7 +45,7 @@ func busy(other connecting, now time.Time) error {
 	return fmt.Errorf("node %s has been running a connect for %s: wait for it to finish", plain(other.Node), now.Sub(other.At).Abs().Round(time.Second))
 }
 
-// refresh takes the lock, or says that it is still needed.
+// refresh acquires or renews the lock.
 func (l *connectLock) refresh(ctx context.Context) error {
 	value := encode(connecting{l.s.Self.Node, l.s.Now().UTC()})
 	err := l.s.Store.Txn(ctx, []kvstore.Condition{{Key: connectingKey, Revision: l.revision}}, []kvstore.Op{{Kind: kvstore.OpPut, Key: connectingKey, Value: value}})

@@ -48,7 +48,7 @@ func (h pathsServer) meet(stream meetStream, run func(context.Context, *connect,
 		if e.Notice || e.Stage == StageDone {
 			sending.Lock()
 			defer sending.Unlock()
-			_ = stream.Send(&MeetEvent{Text: e.Text}) // if nobody listens, ctx ends
+			_ = stream.Send(&MeetEvent{Text: e.Text}) // if the client is gone, ctx is canceled
 		}
 	}}
 	if by.own, err = s.side(ctx); err != nil {
@@ -86,7 +86,7 @@ func (h pathsServer) MeetPeers(req *MeetPeersRequest, stream meetStream) error {
 	})
 }
 
-// Forward has another peer use the caller's token.
+// Forward asks another peer to use the caller's token.
 func (h pathsServer) Forward(req *ForwardRequest, stream meetStream) error {
 	ctx, cancel := context.WithTimeout(stream.Context(), meetFor)
 	defer cancel()
@@ -107,7 +107,7 @@ func (h pathsServer) Forward(req *ForwardRequest, stream meetStream) error {
 	return nil
 }
 
-// maxMeetEvents bounds what a peer can print on the user's terminal.
+// maxMeetEvents limits the output that a peer can send to the user's terminal.
 const maxMeetEvents = 16 * maxPeers
 
 func receiveMeet(events grpc.ServerStreamingClient[MeetEvent], err error, show func(string)) error {
@@ -130,7 +130,7 @@ func (c *connect) relayed(cluster string) func(string) {
 	}
 }
 
-// invite has a peer of c's peer connect to this cluster.
+// invite asks a peer of c's peer to connect to this cluster.
 func (c *connect) invite(ctx context.Context, name string) error {
 	s := c.s
 	t, err := s.makeToken(ctx, TokenOptions{TTL: introductionTTL}, name)
@@ -144,7 +144,7 @@ func (c *connect) invite(ctx context.Context, name string) error {
 	if err != nil {
 		tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 		defer cancel()
-		_ = s.DeleteToken(tidy, t.ID) // If that fails, it expires.
+		_ = s.DeleteToken(tidy, t.ID) // on failure, the token expires
 		return err
 	}
 	p, found, err := s.record(ctx, name)
@@ -157,7 +157,8 @@ func (c *connect) invite(ctx context.Context, name string) error {
 	return err
 }
 
-// introduceOwnPeers has the issuer connect to the peers of a joiner that leads.
+// introduceOwnPeers asks the issuer to connect to the peers of a joiner that
+// leads.
 func (c *connect) introduceOwnPeers(ctx context.Context) error {
 	req := &MeetPeersRequest{}
 	for _, k := range c.own.peers {
@@ -178,7 +179,7 @@ func (c *connect) introduceOwnPeers(ctx context.Context) error {
 	return nil
 }
 
-// canInvite reports whether c's peer can have its peer k dial this cluster.
+// canInvite reports whether c's peer can ask its peer k to dial this cluster.
 func (c *connect) canInvite(k known) bool {
 	return len(c.own.exposure.Transit) > 0 &&
 		slices.Contains(k.info.Capabilities, CapabilityPaths) && slices.Contains(c.peer.Cluster.Capabilities, CapabilityPaths)

@@ -17,15 +17,16 @@ import (
 	"causeway/identity/pki"
 )
 
-// A node without the CA key proves itself with the Ed25519 key in its etcd entry,
-// which only it can write. Removing the entry thus revokes the node in its own
-// cluster and in all peers, with no revocation list.
+// A node without the CA key authenticates with the Ed25519 key in its etcd
+// entry, which only it can write. Removing the entry therefore revokes the node
+// in its own cluster and in all peers, with no revocation list.
 
 // NodeConfig is an agent's part of a [Config].
 type NodeConfig struct {
 	// Lookup returns a node of this cluster or of a peer.
 	Lookup func(identity.NodeName) (identity.Node, bool)
-	// Describe returns what only agents know about the cluster.
+	// Describe returns the part of the cluster's description that only agents
+	// know.
 	Describe func(ctx context.Context) Description
 	// RingApplied returns when all live nodes of the cluster have these gossip
 	// keys and encrypt with the first.
@@ -34,7 +35,7 @@ type NodeConfig struct {
 	Credentials *NodeCredentials
 }
 
-// NodeCredentials is what an agent has instead of the CA key.
+// NodeCredentials authenticate an agent that has no CA key.
 type NodeCredentials struct {
 	ca   *x509.Certificate
 	cert tls.Certificate

@@ -14,11 +14,11 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// The node server has what only this node can answer: flows, its view of a peer,
-// and the CA holder's questions. Flow streams last for hours, and every node may
-// open one. They share the peering port, but after the TLS handshake an authorized
-// connection moves to a second gRPC server with its own limits, so it cannot
-// starve the peering API.
+// The node server handles the requests that only this node can answer: flows,
+// its view of a peer, and the CA holder's calls. Flow streams last for hours,
+// and every node may open one. They share the peering port, but after the TLS
+// handshake an authorized connection moves to a second gRPC server with its own
+// limits, so it cannot starve the peering API.
 const (
 	maxOwnFlowConnections  = 512
 	maxPeerFlowConnections = 32 // for each peer

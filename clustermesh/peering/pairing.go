@@ -17,8 +17,8 @@ import (
 	"causeway/identity/pki"
 )
 
-// Pairing trades a proof of a shared secret for a token. It lets two clusters
-// connect although neither knows the other's CA.
+// Pairing exchanges a proof of a shared secret for a token. It lets two
+// clusters connect although neither knows the other's CA.
 
 const (
 	pairLabel = "EXPORTER-causeway-pairing-v1"
@@ -34,9 +34,9 @@ type party struct {
 	authority pki.Fingerprint
 }
 
-// pairProofs returns what the client and the server send to show that they have
-// the secret. The TLS exporter makes the proofs useless on another connection,
-// such as an interceptor's.
+// pairProofs returns the client's and the server's proofs that they have the
+// secret. The TLS exporter makes the proofs useless on another connection, such
+// as an interceptor's.
 func pairProofs(secret []byte, conn *tls.ConnectionState, client, server party) (ofClient, ofServer []byte, err error) {
 	if !conn.HandshakeComplete {
 		return nil, nil, errors.New("the connection does not use TLS")
@@ -124,7 +124,7 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 	}
 	tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 	defer cancel()
-	_ = h.DeleteToken(tidy, token.ID) // If that fails, it expires.
+	_ = h.DeleteToken(tidy, token.ID) // on failure, the token expires
 	return err
 }
 

@@ -43,7 +43,8 @@ func (c PathChoice) Check() error {
 
 func (c PathChoice) auto() bool { return c == "" || c == ChooseAuto }
 
-// path returns what a record stores, which is empty for the direct path.
+// path returns the value stored in a record, which is empty for the direct
+// path.
 func (c PathChoice) path() identity.Path {
 	switch c {
 	case ChoosePublic:
@@ -269,7 +270,7 @@ func shouldLead(joiner, issuer side, fixedID bool) bool {
 
 // NoPathError means that two clusters cannot reach each other. Nothing was changed.
 type NoPathError struct {
-	// Err says what was tried, and Advice what to open or expose.
+	// Err describes the attempts, and Advice the ports to open or expose.
 	Err    error
 	Advice string
 }
@@ -283,7 +284,7 @@ func (e *NoPathError) Error() string {
 
 func (e *NoPathError) Unwrap() error { return e.Err }
 
-// tokenAdvice says what to do if nothing responds at a token's addresses.
+// tokenAdvice returns the fix for when none of a token's addresses responds.
 func tokenAdvice(own side, t Token) string {
 	switch {
 	case len(t.Transit) > 0:
@@ -295,7 +296,7 @@ func tokenAdvice(own side, t Token) string {
 	return "if the clusters' nodes cannot reach each other, one cluster needs a transit port: " + howToExpose + ", and create the token in that cluster"
 }
 
-// pathAdvice says what to do if the issuer responds, but no path works.
+// pathAdvice returns the fix for when the issuer responds but no path works.
 func pathAdvice(joiner, issuer side, choice PathChoice) string {
 	if !choice.auto() {
 		return ""

@@ -69,7 +69,7 @@ func (h pathsServer) Depart(req *LeaveRequest, stream grpc.ServerStreamingServer
 		return err
 	}
 	if stream.Send(&LeaveResponse{}) == nil {
-		pause(stream.Context(), time.Second) // The caller hangs up when it has the response.
+		pause(stream.Context(), time.Second) // the caller hangs up once it has the response
 	}
 	return h.v.leave(stream.Context(), p, req.GetUndo())
 }
@@ -82,7 +82,8 @@ func depart(ctx context.Context, l *link, req *LeaveRequest) error {
 	return err
 }
 
-// Renumber takes a free ID for a joiner that leads, if nothing else is in the way.
+// Renumber switches to a free ID for a joiner that leads, if the ID is the only
+// conflict.
 func (h pathsServer) Renumber(ctx context.Context, req *RenumberRequest) (*RenumberResponse, error) {
 	v := &server{Service: h.v.Service}
 	_, joiner, issuer, err := v.greet(ctx, req.GetToken(), req.GetJoiner())
@@ -109,7 +110,7 @@ func (h pathsServer) Renumber(ctx context.Context, req *RenumberRequest) (*Renum
 // errIssuerRenumbered means that preflight must start over.
 var errIssuerRenumbered = errors.New("the other cluster has changed its ID")
 
-// renumberIssuer has the issuer change its ID, and waits for its agents.
+// renumberIssuer asks the issuer to change its ID, and waits for its agents.
 func (c *connect) renumberIssuer(ctx context.Context, conflicts []string) error {
 	ctx, cancel := context.WithTimeout(ctx, renumberFor)
 	defer cancel()
@@ -148,7 +149,7 @@ func (v *server) follow(ctx context.Context, joiner string, keys [][]byte) error
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 	defer cancel()
-	if p, found, _ := v.record(ctx, joiner); found { // Otherwise the record expires.
+	if p, found, _ := v.record(ctx, joiner); found { // otherwise the record expires
 		err = errors.Join(err, v.left(ctx, p))
 	}
 	return refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "it cannot switch to the gossip keys of %s's mesh: %s", joiner, plain(err.Error()))

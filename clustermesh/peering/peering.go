@@ -2,10 +2,10 @@
 // inter-cluster API and peer records. Each cluster stores its peer records
 // (records.go) in its own etcd.
 //
-// With shared credentials, every agent has the CA key and runs a full [Service].
-// With node credentials, only a [Holder] has the key (holder.go). An agent's
-// Service then passes the API's connections through to it (passthrough.go), and
-// serves only what is local to its node (nodeserver.go).
+// With shared credentials, every agent has the CA key and runs a full
+// [Service]. With node credentials, only a [Holder] has the key (holder.go). An
+// agent's Service then passes the API's connections through to it
+// (passthrough.go), and serves only node-local requests (nodeserver.go).
 package peering
 
 import (
@@ -99,7 +99,7 @@ type Peer struct {
 
 	// The remaining fields are set only in a cluster with node credentials.
 
-	// Access is what the peer lets Cert do.
+	// Access is the access that the peer grants to Cert.
 	Access Access `json:"access,omitempty"`
 	// Exposed is when a node that knows Key was revoked. It is cleared once the
 	// peer has replaced the certificate and its user.
@@ -211,7 +211,7 @@ type Report struct {
 	// State is the requesting cluster's state in the reporting cluster's
 	// records.
 	State State
-	// Transport is what a transit peer's traffic currently uses. It is not sent to
+	// Transport is the current transport to a transit peer. It is not sent to
 	// the peer.
 	Transport string
 }
@@ -250,8 +250,9 @@ type Config struct {
 	Resolve   func(ctx context.Context, endpoints []string) ([]string, error)
 	Address   netip.AddrPort
 	Endpoints func() []string
-	// Exposure, if not nil, describes the cluster for indirect paths. Its Transit
-	// is ignored: that is TransitEndpoints, or else what [PublishTransit] has set.
+	// Exposure, if not nil, describes the cluster for indirect paths. Its
+	// Transit is ignored in favor of TransitEndpoints, or else the addresses
+	// set by [PublishTransit].
 	Exposure         func(ctx context.Context) Exposure
 	TransitEndpoints []string
 	// DialTransit opens a stream to ServiceStore or ServiceAPI of a transit peer,
@@ -324,13 +325,13 @@ type shared struct {
 	renewals renewals
 	hints    hints
 	pool     flowPool
-	// verifying has a place for each Verify that may run for peers at a time.
+	// verifying is a semaphore that limits concurrent Verify calls from peers.
 	verifying chan struct{}
-	// dialer opens connections to peers; tests of what others send have none.
+	// dialer opens connections to peers. Tests of untrusted input disable it.
 	dialer func(ctx context.Context, network, address string) (net.Conn, error)
 	// guestDialer opens a stream to the peering API behind a transit port.
 	guestDialer func(ctx context.Context, endpoint string, key []byte) (net.Conn, error)
-	// tellFor and rekeyPause are as the constants, except in tests.
+	// tellFor and rekeyPause equal the constants, except in tests.
 	tellFor, rekeyPause time.Duration
 }
 

@@ -17,10 +17,10 @@ import (
 	"causeway/identity/pki"
 )
 
-// Every node has the certificate that a peer issued, because it reads the peer's
-// etcd. To tell the CA holder from a node, the holder signs each connection with
-// the key of its peering API certificate. The peer checks that against the CA in
-// its record. Older releases ignore the metadata.
+// Every node has the certificate that a peer issued, because it reads the
+// peer's etcd. To distinguish itself from a node, the CA holder signs each
+// connection with the key of its peering API certificate. The peer checks that
+// against the CA in its record. Older releases ignore the metadata.
 const (
 	proofCertKey      = "causeway-proof-cert-bin"
 	proofSignatureKey = "causeway-proof-signature-bin"

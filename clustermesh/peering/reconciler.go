@@ -29,7 +29,7 @@ type Reconciler struct {
 	tracked map[string]*tracked
 }
 
-// tracked is what a Reconciler remembers about a declaration.
+// tracked is a Reconciler's state for one declaration.
 type tracked struct {
 	Declaration
 	// record is the state of the peer's record, or empty for none.
@@ -204,7 +204,7 @@ func (r *Reconciler) meet(ctx context.Context, t *tracked) {
 		switch {
 		case compareRanks(answer.GetRank(), t.Peer, own, self) > 0 || answer.GetCannotDial() && len(t.TransitEndpoints) > 0:
 			t.rank = new(answer.GetRank())
-			if t.pause == 0 { // A retry keeps showing the last failure.
+			if t.pause == 0 { // a retry keeps showing the last failure
 				t.last = *standing(ReasonConnecting, "joining cluster %s", t.Peer)
 			}
 		case answer.GetProblem() != "":

@@ -85,7 +85,8 @@ func checkPeer(p Peer) error {
 	return checkPath(p)
 }
 
-// checkStoreEndpoints refuses what is not etcd's with TLS.
+// checkStoreEndpoints rejects etcd endpoints that are not HOST:PORT, with an
+// optional https:// prefix.
 func checkStoreEndpoints(endpoints []string) error { return checkEndpoints(storeHostPorts(endpoints)) }
 
 func storeHostPorts(endpoints []string) []string {
@@ -116,7 +117,7 @@ type TokenRecord struct {
 	UsedAt       time.Time `json:"usedAt,omitzero"`
 }
 
-// recordOf returns what is kept of a token.
+// recordOf returns the stored record for a token.
 func recordOf(t Token) TokenRecord {
 	sum := sha256.Sum256(t.Secret)
 	return TokenRecord{ID: t.ID, Expires: t.Expires, Secret: sum[:]}
@@ -145,7 +146,8 @@ func decodeTokenRecord(key string, value []byte) (TokenRecord, error) {
 	return r, nil
 }
 
-// encode marshals rows of strings, numbers and times of this millennium, which cannot fail.
+// encode marshals a row of strings, numbers and times in this millennium, which
+// cannot fail.
 func encode(row any) []byte {
 	value, err := json.Marshal(row)
 	if err != nil {
@@ -199,7 +201,7 @@ func WatchPeers(ctx context.Context, store kvstore.Store) <-chan Peers {
 	return lists
 }
 
-// peersWatch gathers records from a watch.
+// peersWatch accumulates records from a watch.
 type peersWatch struct {
 	peers    map[string]Peer
 	revision int64
@@ -213,7 +215,7 @@ func (w *peersWatch) all() Peers {
 }
 
 func (w *peersWatch) apply(batch kvstore.Batch) {
-	// A store's revision only goes back if it is another one, or an older copy.
+	// The revision decreases only if etcd was replaced or restored.
 	lost := batch.Listed && batch.Revision < w.revision
 	w.revision = batch.Revision
 	w.lost = w.lost || lost

@@ -10,7 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// refuse makes the error of a request: code and reason for programs, the sentence for people.
+// refuse returns the error for a rejected request, with a code and reason for
+// programs and a message for users.
 func refuse(code codes.Code, reason Refusal_Reason, format string, args ...any) error {
 	made := status.New(code, fmt.Sprintf(format, args...))
 	if with, err := made.WithDetails(&Refusal{Reason: reason}); err == nil {
@@ -19,7 +20,7 @@ func refuse(code codes.Code, reason Refusal_Reason, format string, args ...any) 
 	return made.Err()
 }
 
-// reasonOf returns what an answer gives as its reason.
+// reasonOf returns the Refusal reason in a gRPC error.
 func reasonOf(err error) Refusal_Reason {
 	for _, detail := range status.Convert(err).Details() {
 		if r, ok := detail.(*Refusal); ok {
@@ -29,7 +30,7 @@ func reasonOf(err error) Refusal_Reason {
 	return Refusal_UNKNOWN
 }
 
-// remoteError is what a peer's agent has answered, or why it has not.
+// remoteError is an error returned by a peer's agent, or a failure to reach it.
 type remoteError struct {
 	cluster string
 	reason  Refusal_Reason
@@ -49,7 +50,8 @@ func (e *remoteError) Error() string {
 
 func (e *remoteError) Is(target error) bool { return target == ErrLeft && e.reason == Refusal_LEFT }
 
-// fromPeer makes an error of what a cluster's agent has answered. What it says is shown to people, so it must not play tricks on their terminal.
+// fromPeer wraps an error from a peer's agent. The message is shown to users,
+// so it is sanitized for terminals.
 func fromPeer(cluster string, err error) error {
 	if err == nil {
 		return nil
@@ -62,10 +64,10 @@ func fromPeer(cluster string, err error) error {
 	return &remoteError{cluster: cluster, reason: reasonOf(err), code: s.Code(), message: plain(s.Message())}
 }
 
-// maxSentence bounds what is shown of what another cluster says, in bytes.
+// maxSentence limits displayed text from another cluster, in bytes.
 const maxSentence = 1000
 
-// plain returns text that another cluster sent, as one line that can be shown.
+// plain sanitizes text from another cluster into one printable line.
 func plain(text string) string {
 	if len(text) > maxSentence {
 		text = text[:maxSentence] + "…"

@@ -44,7 +44,7 @@ func linkKeyOf(path PathChoice, m *TransitKey) (LinkKey, error) {
 // rekeyed returns the keys after a step: the one in use, then the others, newest first.
 func rekeyed(keys []LinkKey, step RekeyRequest_Step, key LinkKey) []LinkKey {
 	if !slices.ContainsFunc(keys, func(k LinkKey) bool { return k.ID <= key.ID }) {
-		return keys // A newer replacement has finished.
+		return keys // a newer replacement has finished
 	}
 	used := keys[0]
 	if step != RekeyRequest_ACCEPT && key.ID > used.ID {

@@ -15,17 +15,18 @@ import (
 )
 
 const (
-	// renewEvery is how often is looked whether certificates are due, plus up to as much again, so that the nodes of a cluster don't
-	// all do it at once. A month of life is left then.
+	// renewEvery is the interval between checks for due certificates, which
+	// then have a month left. Up to the same again is added as jitter, so that
+	// a cluster's nodes do not all renew at once.
 	renewEvery = time.Hour
-	// renewSoon is when it is looked for the first time.
+	// renewSoon is the average delay before the first check.
 	renewSoon = time.Minute
 )
 
-// renewals remembers what went wrong.
+// renewals records failed renewals.
 type renewals struct {
 	mu       sync.Mutex
-	problems map[string]string // by the peer
+	problems map[string]string // by peer
 }
 
 func (r *renewals) set(peer string, err error) {
@@ -55,7 +56,8 @@ func (s *Service) Problems() (all []string) {
 	return all
 }
 
-// renewAll renews what is due, until ctx ends. Every agent does it; the first one's write is what counts.
+// renewAll renews due certificates until ctx is done. Every agent runs it, and
+// the first write wins.
 func (s *Service) renewAll(ctx context.Context) error {
 	next := time.NewTimer(renewSoon/2 + rand.N(renewSoon))
 	defer next.Stop()
@@ -74,12 +76,12 @@ func (s *Service) renewAll(ctx context.Context) error {
 func (s *Service) renewDue(ctx context.Context) {
 	entries, err := s.Store.List(ctx, PeersPrefix)
 	if err != nil {
-		return // the store's own status says so
+		return // reported by the store's status
 	}
 	for _, e := range entries {
 		p, err := DecodePeer(e.Key, e.Value)
 		if err != nil || p.State == Left {
-			continue // who watches the records tells
+			continue // reported by the watcher of the records
 		}
 		if cert, err := pki.ParseCert([]byte(p.Cert)); err == nil && pki.Due(cert, s.Now()) {
 			if err := s.Renew(ctx, p.Name()); err != nil {
@@ -154,7 +156,8 @@ func (p *Peer) issued(cert, key []byte, cluster string, now time.Time) (pki.Pair
 	return pair, err
 }
 
-// renewed is issued, and requires the same user, since that is what the peer's etcd knows.
+// renewed is like issued, but also requires the same user, because the peer's
+// etcd knows only that one.
 func (p *Peer) renewed(cert, key []byte, cluster string, now time.Time) (pki.Pair, error) {
 	got := userIn(string(cert))
 	if of, _ := pki.ClusterOf(got); of == cluster && got != p.OwnUser() { // issued rejects other users
@@ -174,7 +177,8 @@ func userIn(cert string) string {
 	return leaf.Subject.CommonName
 }
 
-// renewedByOther accepts that another agent was quicker, or that the peer has had its own renewed meanwhile.
+// renewedByOther handles a write conflict: either another agent renewed first,
+// or the peer's own renewal changed the record.
 func (s *Service) renewedByOther(ctx context.Context, tried stored) error {
 	now, found, err := s.record(ctx, tried.Name())
 	if err != nil || !found || now.User != tried.User {

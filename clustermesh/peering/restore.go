@@ -41,8 +41,9 @@ func (s *Service) Restore(ctx context.Context, peers []Peer) error {
 const newStoreKey = kvstore.PrivatePrefix + "new-store"
 
 // RestorePeer calls write, which restores p's record from a backup, and makes
-// the etcd users match the resulting record: etcd stores users apart from keys.
-// overwrite says whether write replaces an existing record. It is idempotent.
+// the etcd users match the resulting record, because etcd stores users apart
+// from keys. overwrite is true if write replaces an existing record. It is
+// idempotent.
 func (s *Service) RestorePeer(ctx context.Context, p Peer, overwrite bool, write func() error) error {
 	return s.administer(ctx, func(access Administrator) error {
 		old, found, err := s.record(ctx, p.Name())

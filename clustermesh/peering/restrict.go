@@ -12,8 +12,8 @@ import (
 	"causeway/kvstore"
 )
 
-// Access is what a peer lets this cluster's certificate do. Every node has that
-// certificate. It is empty until the peer has been asked.
+// Access is the access that a peer grants to this cluster's certificate, which
+// every node has. It is empty until the peer has been asked.
 type Access string
 
 const (
@@ -110,14 +110,14 @@ func (s *Service) replaceUser(ctx context.Context, p stored, request []byte) (ce
 	return cert, err
 }
 
-// restrictTimeout is what a dead peer adds to a revocation.
+// restrictTimeout is the delay that a dead peer adds to a revocation.
 const restrictTimeout = 6 * time.Second
 
 // errOlderPeer means that a peer's release lacks the service Control.
 var errOlderPeer = errors.New("it runs an older release")
 
-// restrict has a peer limit this cluster's certificate to reading, and replace it
-// if a revoked node knows it. The caller holds upkeepKey.
+// restrict asks a peer to limit this cluster's certificate to reading, and to
+// replace it if a revoked node knows it. The caller holds upkeepKey.
 func (h *Holder) restrict(ctx context.Context, p Peer) error {
 	if p.Transit == nil || p.Exposed.IsZero() {
 		return h.restrictUser(ctx, p, true)

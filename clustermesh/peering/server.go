@@ -19,13 +19,13 @@ import (
 	"causeway/kvstore"
 )
 
-// server is the API as other clusters see it.
+// server implements the peering API for other clusters.
 type server struct {
 	UnimplementedPeeringServer
 	*Service
 }
 
-// serve serves the API until ctx ends.
+// serve serves the API until ctx is done.
 func (s *Service) serve(ctx context.Context, listener net.Listener) error {
 	first := newFirstRequests()
 	var creds credentials.TransportCredentials = credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: s.selectTLS})
@@ -45,16 +45,16 @@ func (s *Service) serve(ctx context.Context, listener net.Listener) error {
 		RegisterControlServer(g, controlServer{v: &server{Service: s}})
 		RegisterPathsServer(g, pathsServer{v: &server{Service: s}})
 	}
-	stop := context.AfterFunc(ctx, g.Stop) // which waits for handlers, whose contexts it ends
+	stop := context.AfterFunc(ctx, g.Stop) // Stop cancels the handlers and waits for them
 	err := g.Serve(limitListener(listener, first))
 	if !stop() || err == nil {
-		g.Stop() // AfterFunc's may not have ended yet
+		g.Stop() // the Stop in AfterFunc may still be running
 		return nil
 	}
 	return fmt.Errorf("serve the peering API at %s: %w", listener.Addr(), err)
 }
 
-// remoteAddr returns who has sent the request of ctx.
+// remoteAddr returns the client address of the request in ctx.
 func remoteAddr(ctx context.Context) net.Addr {
 	if from, ok := peer.FromContext(ctx); ok {
 		return from.Addr
@@ -62,7 +62,8 @@ func remoteAddr(ctx context.Context) net.Addr {
 	return &net.TCPAddr{}
 }
 
-// ownStoreFailed is for requests that this cluster cannot answer, whoever asks. What is in the store is not the peer's business.
+// ownStoreFailed returns the error for a request that failed for a local
+// reason. It hides the details, which may reveal the contents of etcd.
 func (s *Service) ownStoreFailed(err error) error {
 	s.Log.Warn("failed to handle a peer's request", "error", err)
 	if errors.Is(err, errNoRing) {
@@ -86,7 +87,7 @@ type stored struct {
 	revision int64
 }
 
-// record returns what is known of a peer; found is false if nothing is.
+// record reads a peer's record. found is false if there is none.
 func (s *Service) record(ctx context.Context, cluster string) (p stored, found bool, err error) {
 	entry, err := s.Store.Get(ctx, PeerKey(cluster))
 	if errors.Is(err, kvstore.ErrNotFound) {
@@ -100,7 +101,7 @@ func (s *Service) record(ctx context.Context, cluster string) (p stored, found b
 	return p, err == nil, err
 }
 
-// swap writes a record if it is still the one that was read.
+// swap writes a record if it has not changed since it was read.
 func (s *Service) swap(ctx context.Context, p stored) error {
 	if s.restricted() {
 		p.Seal = s.holder.seal(p.Peer)
@@ -144,7 +145,7 @@ func tlsStateOf(ctx context.Context) *tls.ConnectionState {
 	return &tls.ConnectionState{}
 }
 
-// controller is caller for a request that changes something. It rejects the
+// controller is like caller, for a request that changes state. It rejects the
 // nodes of a peer with node credentials.
 func (v *server) controller(ctx context.Context) (stored, error) {
 	p, err := v.caller(ctx)
@@ -154,7 +155,8 @@ func (v *server) controller(ctx context.Context) (stored, error) {
 	return p, err
 }
 
-// caller returns the record of the peer that a request is from, by the certificate that this cluster's authority has signed for it.
+// caller returns the record of the peer that sent a request, identified by the
+// certificate that this cluster's CA signed for it.
 func (v *server) caller(ctx context.Context) (stored, error) {
 	p, err := v.connectionOf(ctx)
 	if err == nil && p.User != userOf(ctx) {
@@ -163,7 +165,7 @@ func (v *server) caller(ctx context.Context) (stored, error) {
 	return p, err
 }
 
-// connectionOf is caller, but also accepts a user that has been replaced.
+// connectionOf is like caller, but also accepts a user that has been replaced.
 func (v *server) connectionOf(ctx context.Context) (stored, error) {
 	user := userOf(ctx)
 	if user == "" {
@@ -207,7 +209,7 @@ func (v *server) Confirm(ctx context.Context, _ *ConfirmRequest) (*ConfirmRespon
 	return &ConfirmResponse{}, nil
 }
 
-// connected says in a record that the peer is.
+// connected marks a record as Connected.
 func (s *Service) connected(ctx context.Context, p stored) error {
 	if p.State == Connected {
 		return nil
@@ -238,11 +240,11 @@ func (v *server) Verify(req *VerifyRequest, stream grpc.ServerStreamingServer[Ve
 	case <-ctx.Done():
 		return refuse(codes.ResourceExhausted, Refusal_UNKNOWN, "it is busy running checks for other peers; try again")
 	}
-	var sending sync.Mutex // a stream takes one message at a time
+	var sending sync.Mutex // Send is not safe for concurrent use
 	failed := v.Service.Verify(ctx, p.Peer, req.GetWait(), func(c Check) {
 		sending.Lock()
 		defer sending.Unlock()
-		_ = stream.Send(&VerifyEvent{Check: checkMessage(c)}) // if nobody listens, ctx ends
+		_ = stream.Send(&VerifyEvent{Check: checkMessage(c)}) // if the client is gone, ctx is canceled
 	})
 	sending.Lock()
 	defer sending.Unlock()
@@ -316,7 +318,7 @@ func (v *server) Leave(ctx context.Context, req *LeaveRequest) (*LeaveResponse, 
 
 func (v *server) leave(ctx context.Context, p stored, undo bool) error {
 	if undo {
-		p.State = Joining // nothing has to be remembered
+		p.State = Joining // so that left deletes the record
 	}
 	// The caller waits for less than a second, and does not call again.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
@@ -327,9 +329,10 @@ func (v *server) leave(ctx context.Context, p stored, undo bool) error {
 	return nil
 }
 
-// left takes a peer's rights, and says in the record that it has left; one that was never connected is forgotten.
+// left revokes a peer's user and marks its record as Left. The record of a peer
+// that never connected is deleted.
 func (s *Service) left(ctx context.Context, p stored) error {
-	// First, so that a record which says so is never wrong.
+	// Revoke first, so that a peer marked as Left never has access.
 	if err := s.revoke(ctx, p.User); err != nil {
 		return err
 	}
@@ -342,7 +345,7 @@ func (s *Service) left(ctx context.Context, p stored) error {
 	return s.swap(ctx, p)
 }
 
-// administer does something in the own store as root.
+// administer calls do with root access to the local etcd.
 func (s *Service) administer(ctx context.Context, do func(Administrator) error) error {
 	authority, err := s.Authority(ctx)
 	if err != nil {

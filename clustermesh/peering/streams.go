@@ -92,7 +92,7 @@ func (h *Holder) dialThroughAgent(ctx context.Context, to *EgressMessage) (net.C
 	stop := context.AfterFunc(ctx, l.Close)
 	stream, err := NewEgressClient(l.conn).Open(context.WithoutCancel(ctx))
 	if err == nil {
-		_ = stream.Send(to) // Recv reports the failure.
+		_ = stream.Send(to) // Recv reports any failure
 		_, err = stream.Recv()
 	}
 	if !stop() {
@@ -101,7 +101,7 @@ func (h *Holder) dialThroughAgent(ctx context.Context, to *EgressMessage) (net.C
 	if err != nil {
 		l.Close()
 		h.agents.mu.Lock()
-		h.agents.last = "" // Another agent may have a link.
+		h.agents.last = "" // another agent may have a link
 		h.agents.mu.Unlock()
 		return nil, errors.New(plain(status.Convert(err).Message()))
 	}

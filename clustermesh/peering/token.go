@@ -24,7 +24,7 @@ import (
 	"causeway/lb"
 )
 
-// TokenPrefix begins every token; the digit is the version of its format.
+// TokenPrefix begins every token. The digit is the format version.
 const TokenPrefix = "cm1."
 
 const (
@@ -32,7 +32,7 @@ const (
 	maxEndpoints = 8
 	secretSize   = 32 // bytes
 	idSize       = 8  // bytes
-	checksumSize = 4  // bytes: enough to notice what was mistyped, and nothing that a forger could not make
+	checksumSize = 4  // bytes; detects typos, not forgery
 )
 
 // Token is a single-use credential that lets one cluster join another. It
@@ -56,7 +56,8 @@ type Token struct {
 }
 
 // transitMark precedes the transit addresses among a token's endpoints. Older
-// releases take them all for API endpoints, which they try last and in vain.
+// releases treat them all as API endpoints, which they try last and without
+// success.
 const transitMark = "transit.invalid:1"
 
 // setEndpoints gives the token as many addresses of each kind as fit.
@@ -70,7 +71,8 @@ func (t *Token) setEndpoints(direct, public, transit []string) {
 	t.Endpoints = slices.Concat(direct, public[:min(len(public), room-len(direct))])
 }
 
-// encodedToken is what a token is made of, as an array in deterministic CBOR (RFC 8949).
+// encodedToken is a token's wire form, an array in deterministic CBOR (RFC
+// 8949).
 type encodedToken struct {
 	_         struct{} `cbor:",toarray"`
 	Mesh      string
@@ -82,18 +84,19 @@ type encodedToken struct {
 	Expires   int64 // Unix seconds
 }
 
-// newToken returns a token with a new ID and secret, which the caller fills in.
+// newToken returns a token with a new ID and secret. The caller fills in the
+// rest.
 func newToken() Token {
 	id, secret := make([]byte, idSize), make([]byte, secretSize)
-	_, _ = rand.Read(id) // never fails: crypto/rand ends the program instead
+	_, _ = rand.Read(id) // never fails: crypto/rand crashes the program instead
 	_, _ = rand.Read(secret)
 	return Token{ID: idEncoding.EncodeToString(id), Secret: secret}
 }
 
-// idEncoding makes IDs that can be said on the phone, and be part of a key.
+// idEncoding produces IDs that are easy to read aloud and valid in an etcd key.
 var idEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
-// checkID refuses what is no token's ID.
+// checkID rejects a malformed token ID.
 func checkID(id string) error {
 	raw, err := idEncoding.DecodeString(id)
 	if err != nil || len(raw) != idSize || idEncoding.EncodeToString(raw) != id {
@@ -114,7 +117,7 @@ func (t Token) String() string {
 		Mesh: t.Mesh, Cluster: t.Cluster, ID: id, Secret: t.Secret, Authority: t.Authority[:], Endpoints: endpoints, Expires: t.Expires.Unix(),
 	})
 	if err != nil {
-		panic(fmt.Sprintf("peering: a token does not marshal: %v", err)) // strings, bytes and numbers always do
+		panic(fmt.Sprintf("peering: a token does not marshal: %v", err)) // strings, bytes and numbers always marshal
 	}
 	sum := sha256.Sum256(body)
 	return TokenPrefix + base64.RawURLEncoding.EncodeToString(append(body, sum[:checksumSize]...))
@@ -125,7 +128,7 @@ func (t Token) LogValue() slog.Value {
 	return slog.GroupValue(slog.String("id", t.ID), slog.String("cluster", t.Cluster))
 }
 
-// Errors of ParseToken; none shows any part of the text.
+// Errors from ParseToken. None includes any part of the input.
 var (
 	errNoToken  = fmt.Errorf("not a token: expected a single line that begins with %q, as printed by clustermesh token create", TokenPrefix)
 	errNewToken = errors.New("the token is from a newer Causeway version: upgrade this cluster, or create a token with this version")
@@ -170,7 +173,7 @@ func ParseToken(text string) (Token, error) {
 func decodeToken(body []byte) (Token, error) {
 	var e encodedToken
 	if err := tokenDecoding.Unmarshal(body, &e); err != nil {
-		return Token{}, errors.New("invalid contents") // CBOR's own errors may quote
+		return Token{}, errors.New("invalid contents") // CBOR errors may quote the secret
 	}
 	if len(e.ID) != idSize || len(e.Secret) != secretSize || len(e.Authority) != len(pki.Fingerprint{}) {
 		return Token{}, errors.New("its ID, secret or fingerprint has the wrong length")
@@ -197,7 +200,7 @@ func decodeToken(body []byte) (Token, error) {
 	return t, nil
 }
 
-// checkMesh refuses names of meshes that could not be shown in an error.
+// checkMesh rejects mesh names that are unsafe to show in an error.
 func checkMesh(mesh string) error {
 	if !meshName().MatchString(mesh) {
 		return fmt.Errorf("mesh name %.40q is not 1 to 64 letters, digits and -_.+", mesh)
@@ -207,10 +210,11 @@ func checkMesh(mesh string) error {
 
 var (
 	meshName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9._+-]{1,64}$`) })
-	hostName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}$`) }) // as resolvers take them, which is more than RFC 1123 allows
+	// hostName matches the names that resolvers accept, a superset of RFC 1123.
+	hostName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}$`) })
 )
 
-// checkEndpoints refuses a list of endpoints that is empty, too long, or has one that is not host:port.
+// checkEndpoints requires 1 to maxEndpoints endpoints of the form host:port.
 func checkEndpoints(endpoints []string) error {
 	if len(endpoints) == 0 || len(endpoints) > maxEndpoints {
 		return fmt.Errorf("%d endpoints: there must be 1 to %d", len(endpoints), maxEndpoints)
@@ -235,7 +239,8 @@ func checkEndpoint(endpoint string) error {
 	return nil
 }
 
-// The encoding is deterministic and the decoding strict, so that there is one text for a token.
+// Encoding is deterministic and decoding is strict, so that a token has exactly
+// one text form.
 var tokenEncoding, tokenDecoding = tokenModes()
 
 func tokenModes() (cbor.EncMode, cbor.DecMode) {

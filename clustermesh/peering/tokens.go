@@ -18,11 +18,13 @@ import (
 const (
 	minTTL = 10 * time.Second
 	maxTTL = 24 * time.Hour
-	// introductionTTL of tokens that are made for one cluster and handed over by a program.
+	// introductionTTL is the lifetime of a token that is created for one
+	// cluster and handed over automatically.
 	introductionTTL = 5 * time.Minute
-	// rememberTokens that were used or have expired, so that who comes late is told why.
+	// rememberTokens is how long used and expired tokens are kept, so that a
+	// late client gets the reason for the rejection.
 	rememberTokens = time.Hour
-	// maxTokens that are remembered.
+	// maxTokens limits the stored token records.
 	maxTokens = 256
 )
 
@@ -48,7 +50,8 @@ func (s *Service) CreateToken(ctx context.Context, o TokenOptions) (Token, error
 	return s.makeToken(ctx, o, "")
 }
 
-// makeToken makes a token for one cluster only, or for any if that is empty.
+// makeToken creates a token for the cluster named only, or for any cluster if
+// only is empty.
 func (s *Service) makeToken(ctx context.Context, o TokenOptions, only string) (Token, error) {
 	authority, err := s.Authority(ctx)
 	if err != nil {
@@ -84,13 +87,15 @@ func (s *Service) makeToken(ctx context.Context, o TokenOptions, only string) (T
 	return t, nil
 }
 
-// ownEndpoints are where others reach this cluster's API, as many as fit.
+// ownEndpoints returns up to maxEndpoints endpoints at which peers reach this
+// cluster's API.
 func (s *Service) ownEndpoints() []string {
 	endpoints := slices.Clone(s.Endpoints())
 	return endpoints[:min(len(endpoints), maxEndpoints)]
 }
 
-// forgetTokens deletes those that nobody will ask for any more.
+// forgetTokens deletes old token records and expired guests. It fails if
+// maxTokens remain.
 func (s *Service) forgetTokens(ctx context.Context) error {
 	entries, err := s.Store.List(ctx, tokensPrefix)
 	if err != nil {
@@ -116,8 +121,8 @@ func (s *Service) forgetTokens(ctx context.Context) error {
 	return s.forgetGuests(ctx, func(g Guest) bool { return s.Now().After(g.Expires) })
 }
 
-// forgetUsedBy deletes the records of tokens that a cluster has used before its newest one: who joins again and again leaves no more than one. That
-// it fails changes nothing but that.
+// forgetUsedBy deletes the records of a cluster's used tokens except the
+// newest, so that repeated joins leave only one. A failure is harmless.
 func (s *Service) forgetUsedBy(ctx context.Context, cluster, newest string) {
 	records, err := s.Tokens(ctx)
 	for _, r := range records {
@@ -130,7 +135,7 @@ func (s *Service) forgetUsedBy(ctx context.Context, cluster, newest string) {
 	}
 }
 
-// forgotten is when nothing has to be known of it any more.
+// forgotten returns the time at which the record may be deleted.
 func (r TokenRecord) forgotten() time.Time {
 	if !r.UsedAt.IsZero() {
 		return r.UsedAt.Add(rememberTokens)
@@ -180,17 +185,17 @@ func (s *Service) DeleteToken(ctx context.Context, id string) error {
 	return nil
 }
 
-// presented is a token's record, as somebody has shown the token.
+// presented is the record of a token that a client has presented.
 type presented struct {
 	TokenRecord
 	revision int64
 }
 
-// present checks a token that somebody shows. Its error is the request's.
+// present validates a client's token. Its error is suitable as the response.
 func (s *Service) present(ctx context.Context, c *Credential, cluster string) (presented, error) {
 	source := sourceOf(remoteAddr(ctx))
 	if err := s.attempts.allowed(source, s.Now()); err != nil {
-		// Not logged: each of those before was, and there is no end to these.
+		// Not logged: the earlier failures were, and these are unbounded.
 		return presented{}, refuse(codes.ResourceExhausted, Refusal_TOKEN, "%s", err)
 	}
 	p, wrong, err := s.findToken(ctx, c)
@@ -208,7 +213,8 @@ func (s *Service) present(ctx context.Context, c *Credential, cluster string) (p
 	return presented{}, refuse(codes.PermissionDenied, Refusal_TOKEN, "%s", wrong)
 }
 
-// findToken returns the record of a token, or what is wrong with it. The error is the own store's.
+// findToken returns a token's record, or the reason that the token is invalid.
+// An error is a failure of the local etcd.
 func (s *Service) findToken(ctx context.Context, c *Credential) (p presented, wrong string, err error) {
 	const unknown = "unknown token: it was deleted, or created by another cluster; create a new one"
 	if checkID(c.GetId()) != nil || len(c.GetSecret()) != secretSize {
@@ -228,7 +234,7 @@ func (s *Service) findToken(ctx context.Context, c *Credential) (p presented, wr
 	sum := sha256.Sum256(c.GetSecret())
 	switch now := s.Now(); {
 	case subtle.ConstantTimeCompare(sum[:], r.Secret) != 1:
-		return p, unknown, nil // who guesses IDs must not learn that he has found one
+		return p, unknown, nil // do not reveal that a guessed ID exists
 	case r.UsedBy != "":
 		return p, fmt.Sprintf("the token was already used by cluster %s at %s: tokens are single-use, so create a new one", r.UsedBy, stamp(r.UsedAt)), nil
 	case !now.Before(r.Expires):
@@ -237,12 +243,12 @@ func (s *Service) findToken(ctx context.Context, c *Credential) (p presented, wr
 	return presented{r, entry.Revision}, "", nil
 }
 
-// usedBy returns the write that makes a token used.
+// usedBy returns the conditional write that marks a token as used.
 func (p presented) usedBy(cluster string, now time.Time) (kvstore.Condition, kvstore.Op) {
 	p.UsedBy, p.UsedAt = cluster, now
 	key := tokenKey(p.ID)
 	return kvstore.Condition{Key: key, Revision: p.revision}, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: encodeTokenRecord(p.TokenRecord)}
 }
 
-// checkClusterName is for names that came from elsewhere and become part of a key.
+// checkClusterName validates an untrusted name that becomes part of a key.
 func checkClusterName(name string) error { return lb.CheckName("cluster", name) }

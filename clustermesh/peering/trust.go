@@ -13,17 +13,20 @@ import (
 	"causeway/kvstore"
 )
 
-// serverName is what a cluster's agents call themselves on the API, in certificates that only its authority signs.
+// serverName returns the name in a cluster's peering API certificates, which
+// only its CA signs.
 func serverName(cluster string) string { return "peering." + cluster + ".causeway" }
 
-// servingValidity of the certificate that the API is served with. It is made by every agent for itself, in memory.
+// servingValidity is the lifetime of the API's server certificate. Each agent
+// issues its own and keeps it in memory.
 const servingValidity = 24 * time.Hour
 
-// trust is this cluster's authority as the store has it, and what is made of it.
+// trust holds this cluster's CA, as stored in etcd, and the server TLS
+// configuration derived from it.
 type trust struct {
 	mu        sync.Mutex
 	authority *pki.Authority
-	serving   *tls.Config // made with the authority; nil if it has changed since
+	serving   *tls.Config // nil after the CA has changed
 	leaf      *x509.Certificate
 }
 
@@ -49,12 +52,12 @@ func (s *Service) Authority(ctx context.Context) (*pki.Authority, error) {
 	return DecodeAuthority(entry.Value)
 }
 
-// watchAuthority keeps the authority as the store has it.
+// watchAuthority keeps the cached CA in sync with etcd.
 func (s *Service) watchAuthority(ctx context.Context) error {
 	for batch := range s.Store.Watch(ctx, AuthorityKey) {
 		for _, e := range batch.Events {
 			if e.Key != AuthorityKey || e.Kind == kvstore.EventDelete {
-				continue // who took it away has to bring another; until then the last one serves
+				continue // keep the last CA until a replacement is stored
 			}
 			authority, err := DecodeAuthority(e.Value)
 			if err != nil {
@@ -69,7 +72,9 @@ func (s *Service) watchAuthority(ctx context.Context) error {
 	return nil
 }
 
-// serverTLS returns what the API is served with now, for tls.Config.GetConfigForClient. The certificate is made anew when it is due or the authority is another.
+// serverTLS returns the API's current TLS configuration, for
+// tls.Config.GetConfigForClient. The certificate is reissued when it is due or
+// the CA has changed.
 func (s *Service) serverTLS(*tls.ClientHelloInfo) (*tls.Config, error) {
 	t := &s.trust
 	t.mu.Lock()
@@ -92,13 +97,13 @@ func (s *Service) serverTLS(*tls.ClientHelloInfo) (*tls.Config, error) {
 	if t.leaf, err = pki.ParseCert(pair.Cert); err != nil {
 		return nil, err
 	}
-	cert.Certificate = append(cert.Certificate[:1:1], t.authority.Cert.Raw) // the client has nothing but the authority's fingerprint
+	cert.Certificate = append(cert.Certificate[:1:1], t.authority.Cert.Raw) // the client has only the CA's fingerprint
 	own := x509.NewCertPool()
 	own.AddCert(t.authority.Cert)
 	t.serving = &tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{cert}, NextProtos: []string{"h2"}, Time: s.Now,
 		ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: own,
-		// A resumed session would carry a certificate that has ended since.
+		// A resumed session could carry a certificate that has since expired.
 		SessionTicketsDisabled: true,
 	}
 	return t.serving, nil
@@ -112,20 +117,22 @@ func (s *Service) ServingCert() *x509.Certificate {
 	return s.trust.leaf
 }
 
-// pinned is a cluster as it is known before anything is sent to it: by the fingerprint of its authority.
+// pinned identifies a cluster by the fingerprint of its CA, so that it is
+// authenticated before any request is sent.
 type pinned struct {
 	cluster   string
 	authority pki.Fingerprint
-	by        string // what names the fingerprint: "token" or "record"
+	by        string // source of the fingerprint, such as "token" or "record"
 	// self, if set, is this cluster's CA, for a better error.
 	self pki.Fingerprint
 	// dial, if not nil, replaces a TCP connection.
 	dial DialFunc
 	// anyAuthority accepts every CA, for a caller that authenticates the server itself.
 	anyAuthority bool
-	// cert is this cluster's there; nil if it has none yet.
+	// cert is this cluster's client certificate for the server, or nil if it
+	// has none yet.
 	cert *tls.Certificate
-	// flows selects the server on the node itself, which has the flows.
+	// flows selects the node server, which serves flows.
 	flows bool
 	// isNode, if not nil, also accepts a node's self-signed certificate.
 	isNode func(*x509.Certificate) error
@@ -133,11 +140,13 @@ type pinned struct {
 	prover *tls.Certificate
 }
 
-// tls returns what a connection to an endpoint is made with. It fails before anything but a ClientHello is sent if the server is somebody else.
+// tls returns the client configuration for an endpoint. If the server is not
+// the pinned cluster, the handshake fails with only the ClientHello sent.
 func (p pinned) tls(endpoint string, now func() time.Time) *tls.Config {
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS13, ServerName: serverName(p.cluster), NextProtos: []string{"h2"}, Time: now,
-		// There is no system-wide authority to ask: VerifyConnection does it, by the fingerprint.
+		// The system roots do not apply. VerifyConnection checks the CA's
+		// fingerprint instead.
 		InsecureSkipVerify: true,
 		VerifyConnection:   func(state tls.ConnectionState) error { return p.verify(endpoint, state.PeerCertificates, now()) },
 	}
@@ -145,16 +154,18 @@ func (p pinned) tls(endpoint string, now func() time.Time) *tls.Config {
 		config.ServerName = flowServerName(p.cluster)
 	}
 	if p.cert != nil {
-		// Certificates would be left out silently if the server has another authority, which it tells us better itself.
+		// Config.Certificates would be silently omitted if the server asks for
+		// another CA. Sending it anyway yields a clearer error.
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return p.cert, nil }
 	}
 	return config
 }
 
-// errOther says that a server's authority is not the one that was named.
+// errOther means that a server's CA is not the pinned one.
 var errOther = errors.New("CA mismatch")
 
-// errOwnNode says that an address of another cluster is also one of this cluster.
+// errOwnNode means that another cluster's address leads to a node of this
+// cluster.
 var errOwnNode = errors.New("a node of this cluster")
 
 func (p pinned) verify(endpoint string, chain []*x509.Certificate, now time.Time) error {
@@ -183,7 +194,7 @@ func (p pinned) verify(endpoint string, chain []*x509.Certificate, now time.Time
 	return nil
 }
 
-// pinOf is how a peer is known by its record.
+// pinOf returns the pin and client certificate from a peer's record.
 func pinOf(p Peer) (pinned, error) {
 	authority, err := pki.ParseCert([]byte(p.Authority))
 	if err != nil {
@@ -196,7 +207,8 @@ func pinOf(p Peer) (pinned, error) {
 	return pinned{cluster: p.Name(), authority: pki.FingerprintOf(authority), by: "record", cert: &cert}, nil
 }
 
-// checkSigned refuses a certificate (PEM) that an authority has not signed for a client, for a user of this cluster there, and returns it.
+// checkSigned parses a PEM certificate, and verifies that authority signed it
+// as a client certificate for one of cluster's users.
 func checkSigned(cert []byte, authority *x509.Certificate, cluster string, now time.Time) (*x509.Certificate, error) {
 	leaf, err := pki.ParseCert(cert)
 	if err != nil {

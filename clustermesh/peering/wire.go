@@ -14,7 +14,8 @@ import (
 	"causeway/identity/pki"
 )
 
-// The messages of the API and the types of this package. What comes from others is checked here, and only here.
+// This file converts between API messages and this package's types. Input from
+// other clusters is validated here, and only here.
 
 func clusterMessage(c identity.ClusterInfo) *Cluster {
 	m := &Cluster{Name: c.Name, Id: uint32(c.ID), Encryption: string(c.Encryption), Version: c.Version, Capabilities: c.Capabilities}
@@ -93,10 +94,10 @@ func (s side) message() *Side {
 	return m
 }
 
-// maxPeers of a cluster: there are no more IDs.
+// maxPeers is the maximum number of peers, limited by the range of cluster IDs.
 const maxPeers = 255
 
-// parseSide reads what a cluster says of itself.
+// parseSide parses and validates a cluster's description.
 func parseSide(m *Side) (s side, err error) {
 	s = side{protocol: m.GetProtocol(), mesh: m.GetMesh(), store: m.GetStoreEndpoints(), endpoints: m.GetEndpoints(), ring: m.GetRing(), requires: m.GetRequires()}
 	s.restricted, s.restricts = m.GetRestricted(), m.GetRestricts()
@@ -140,7 +141,8 @@ func parseSide(m *Side) (s side, err error) {
 	return s, nil
 }
 
-// ringOf names the key that a ring encrypts with, without telling it.
+// ringOf returns a hash that identifies a keyring's primary key without
+// revealing it.
 func ringOf(r gossip.Ring) []byte {
 	if len(r.Keys) == 0 {
 		return nil
@@ -149,7 +151,7 @@ func ringOf(r gossip.Ring) []byte {
 	return sum[:]
 }
 
-// checkKeys refuses what are no gossip keys.
+// checkKeys rejects invalid gossip keys.
 func checkKeys(keys [][]byte) error {
 	if len(keys) == 0 || len(keys) > 8 {
 		return fmt.Errorf("it sent %d gossip keys instead of 1 to 8", len(keys))
@@ -168,7 +170,8 @@ func checkMessage(c Check) *CheckResult {
 	}
 }
 
-// check reads a check that a peer has made; it says so, whatever else it claims.
+// check converts a peer's check result. It sets From and To itself, regardless
+// of the message.
 func (m *CheckResult) check(by, toward string) Check {
 	c := Check{
 		Name: plain(m.GetName()), From: by, To: toward, Target: plain(m.GetTarget()), Detail: plain(m.GetDetail()), Cause: plain(m.GetCause()),
