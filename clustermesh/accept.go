@@ -19,7 +19,8 @@ import (
 	"causeway/policy"
 )
 
-// put judges an entry and writes its rows, or says why not.
+// put validates an entry and writes its rows, or records why it was not
+// accepted.
 func (f *Follower) put(txn statedb.WriteTxn, key string, value []byte) {
 	f.forgetWaiting(key)
 	if f.isOwn(key, value) {
@@ -41,13 +42,15 @@ func (f *Follower) put(txn statedb.WriteTxn, key string, value []byte) {
 		if f.Refusals.Add(f.Cluster, key, err) {
 			f.Log.Warn("entry rejected", "cluster", f.Cluster, "key", key, "reason", err)
 		}
-		// What stood there before was the owner's word; a bad newer one does not remove it.
+		// An invalid update does not remove the owner's earlier, valid entry.
 		f.wait(key, value, nil)
 	}
 }
 
-// isOwn tells whether an entry is in this node's name: the node itself knows better what is true. An address is
-// the node's that its value names, so that a node with a wrong pod range takes nothing for its own.
+// isOwn reports whether an entry belongs to this node, which is the source of
+// truth for its own entries. An address belongs to the node named in its value,
+// so that a node with a wrong pod CIDR does not take over other nodes'
+// addresses.
 func (f *Follower) isOwn(key string, value []byte) bool {
 	if !f.local {
 		return false
@@ -60,7 +63,7 @@ func (f *Follower) isOwn(key string, value []byte) bool {
 	return ok && node == f.Self.Node
 }
 
-// accept writes the rows of an entry that the channel may speak for.
+// accept writes an entry's rows if the channel may publish it.
 func (f *Follower) accept(txn statedb.WriteTxn, key string, value []byte) error {
 	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kv.Prefix), "/")
 	switch kind {
@@ -94,7 +97,7 @@ func (f *Follower) accept(txn statedb.WriteTxn, key string, value []byte) error 
 	case "numbers":
 		return nil // reservations only: the node entries have the numbers
 	case "clusterips":
-		return nil // the reservations of this cluster's own service addresses: agent/services/declare.go
+		return nil // the cluster's own cluster IP reservations; see agent/services/declare.go
 	}
 	return fmt.Errorf("unknown entry kind %q: written by a newer version, or manually", kind)
 }
@@ -134,10 +137,11 @@ func (f *Follower) acceptCluster(txn statedb.WriteTxn, key string, value []byte)
 	return cmp.Or(f.updateRanges(txn), pending)
 }
 
-// checkNobodyLivesIn refuses ranges that have a node of another cluster in them: its packets would be drawn into the tunnel.
+// checkNobodyLivesIn rejects CIDRs that contain another cluster's node, whose
+// traffic would otherwise be routed into the tunnel.
 func (f *Follower) checkNobodyLivesIn(txn statedb.ReadTxn, info identity.ClusterInfo) error {
 	if f.Claims.Self().AliasesAll(info) {
-		return nil // Only aliases of its ranges are routed.
+		return nil // only aliases of its CIDRs are routed
 	}
 	ranges := f.routedRanges(info)
 	for row := range f.Tables.Nodes.All(txn) {
@@ -154,12 +158,14 @@ func (f *Follower) checkNobodyLivesIn(txn statedb.ReadTxn, info identity.Cluster
 	return nil
 }
 
-// channel says what this store may speak for, beside the nodes that are known already.
+// channel returns the scope that this etcd is authorized for, given the nodes
+// accepted so far.
 func (f *Follower) channel(txn statedb.ReadTxn) identity.Channel {
 	return identity.Channel{Cluster: f.Cluster, ID: f.ID, PodCIDRs: f.pods, ByAddress: f.info.ByAddress(), Nodes: f.Tables.KnownNodes(txn)}
 }
 
-// owner returns the node that an entry hangs on; an entry that comes before its node waits.
+// owner returns the node that owns an entry, or errWaits if the entry has
+// arrived before its node.
 func (f *Follower) owner(txn statedb.ReadTxn, node string) (identity.Node, error) {
 	row, _, ok := f.Tables.Nodes.Get(txn, f.Tables.Nodes.ByKey(f.Cluster+"/"+node))
 	if !ok {
@@ -168,8 +174,9 @@ func (f *Follower) owner(txn statedb.ReadTxn, node string) (identity.Node, error
 	return row.Object, nil
 }
 
-// mayHave tells whether a node may have a second address. No peer's may, as nothing shows whose it
-// is, and none that pods or services have: what is sent to those would go to the node.
+// mayHave reports whether a node may have other as its second address. A peer's
+// node may not, because nothing proves ownership. Pod and service addresses are
+// excluded too, because their traffic would go to the node.
 func (f *Follower) mayHave(other netip.Addr) bool {
 	if !f.local || !other.IsValid() {
 		return false
@@ -201,7 +208,8 @@ func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) er
 	}
 	old, _, had := f.Tables.Nodes.Get(txn, f.Tables.Nodes.ByKey(f.Tables.Nodes.Key(node)))
 	if had && f.listing && old.Object.Instance != node.Instance && node.Newer(old.Object.Version) {
-		// A listing does not show that the name was free in between; the store gave it to nobody before that.
+		// A listing does not show the deletion in between, but the new machine
+		// could only claim the name after it became free.
 		if err := f.deleteNode(txn, node.Name); err != nil {
 			return err
 		}
@@ -228,7 +236,7 @@ func (f *Follower) acceptIdentity(txn statedb.WriteTxn, key string, value []byte
 		return f.acceptDrain(txn, key, value)
 	}
 	if !strings.HasPrefix(key, identity.IDsPrefix(f.Cluster)) {
-		return nil // the allocator's own bookkeeping: labels and references
+		return nil // labels and references are only for the allocator
 	}
 	id, err := identity.DecodeIdentity(key, value)
 	if err != nil {
@@ -286,7 +294,7 @@ func (f *Follower) acceptService(txn statedb.WriteTxn, key string, value []byte)
 		return nil
 	}
 	if !f.local && !service.Global {
-		// Another cluster's own affair.
+		// The service is local to the peer.
 		return table.Remove(txn, f.Tables.Services, f.Tables.Services.Key(service))
 	}
 	if err := f.renameService(&service); err != nil {
@@ -325,12 +333,13 @@ func (f *Follower) acceptSlice(txn statedb.WriteTxn, key string, value []byte) e
 		return err
 	}
 	if early != nil {
-		f.accepted.add(key) // as far as it goes
+		f.accepted.add(key) // partially
 	}
 	return early
 }
 
-// acceptVersion is acceptSlice for a slice of which nothing but its version is followed.
+// acceptVersion is acceptSlice for a slice of which only the version is
+// tracked.
 func (f *Follower) acceptVersion(key string, value []byte) error {
 	version, ok := identity.VersionOf(value)
 	if !ok {
@@ -340,7 +349,8 @@ func (f *Follower) acceptVersion(key string, value []byte) error {
 	return nil
 }
 
-// noteVersion notes that of an accepted slice or claim, unless there was a newer one.
+// noteVersion records the version of an accepted slice or claim. It returns
+// false if a newer version is already known.
 func (f *Follower) noteVersion(key string, version identity.Version) bool {
 	if f.slices[key].Newer(version) {
 		return false
@@ -351,8 +361,10 @@ func (f *Follower) noteVersion(key string, version identity.Version) bool {
 	return true
 }
 
-// withoutUnknown takes the backends out of a slice that is the cluster's whose nodes have not come yet: one node without an agent keeps nobody
-// else's pods from serving. It returns what the slice waits for then.
+// withoutUnknown removes the backends whose nodes are not known yet from a
+// cluster-owned slice, so that one node without an agent does not take the
+// other nodes' pods out of service. If it removes any, it returns the reason to
+// wait.
 func (f *Follower) withoutUnknown(txn statedb.ReadTxn, slice *lb.Slice) (early error) {
 	if !slice.OfCluster() {
 		return nil

@@ -8,10 +8,11 @@ import (
 	"causeway/lb"
 )
 
-// A peer's entries have its real addresses, and the tables their local names. An
-// entry is renamed first and judged then, against the rows that are there.
+// A peer's entries contain its real addresses, and the tables contain their
+// aliases. An entry is translated first, and then validated against the
+// existing rows.
 
-// aliases returns those that the cluster's entry was accepted with.
+// aliases returns the aliases with which the cluster entry was accepted.
 func (f *Follower) aliases() identity.Aliases {
 	if as := f.renaming.Load(); as != nil {
 		return *as
@@ -19,8 +20,9 @@ func (f *Follower) aliases() identity.Aliases {
 	return nil
 }
 
-// localName returns what an address in an entry is called here. An address that is
-// a local name already is not the peer's: two entries would have one row.
+// localName translates an address in an entry to the address used locally. It
+// rejects an address that is itself an alias, because two entries would then
+// map to one row.
 func (f *Follower) localName(real netip.Addr) (netip.Addr, error) {
 	as := f.aliases()
 	local := as.Local(real)
@@ -30,7 +32,7 @@ func (f *Follower) localName(real netip.Addr) (netip.Addr, error) {
 	return local, nil
 }
 
-// addressRow returns the key in the addresses table of an address in a stored key.
+// addressRow returns the addresses table's key for an IP from an etcd key.
 func (f *Follower) addressRow(text string) (string, error) {
 	ip, err := netip.ParseAddr(text)
 	if err == nil {
@@ -53,9 +55,10 @@ func (f *Follower) renameAddress(a *identity.Address) error {
 	return err
 }
 
-// renameService leaves out cluster IPs that have no name here. For a peer that is fully
-// aliased or in another network, that includes all outside the peer's service
-// CIDRs, which may be other machines' addresses.
+// renameService translates cluster IPs, and omits those without a local
+// equivalent. For a peer that is fully aliased or in another network, it also
+// omits those outside the peer's service CIDRs, which may be other machines'
+// addresses.
 func (f *Follower) renameService(s *lb.Service) error {
 	kept := s.ClusterIPs[:0]
 	for _, ip := range s.ClusterIPs {

@@ -88,9 +88,10 @@ func (f *Follower) deleteClaim(txn statedb.WriteTxn, key string) error {
 	return table.DropClaim(txn, f.Tables, node, f.aliases().Local(real))
 }
 
-// withoutUnroutable removes the backends that the mesh cannot reach from a slice
-// with real addresses, and returns what the slice waits for. A node's own IP may
-// be in a pod range, but is never routed. A backend in a new range waits alone.
+// withoutUnroutable removes the backends that the mesh cannot reach from a
+// slice with real addresses, and returns the reason to wait, if any. A node's
+// own IP may be in a pod CIDR, but is never routed. A backend in a new CIDR
+// waits without holding back the others.
 func (f *Follower) withoutUnroutable(txn statedb.ReadTxn, slice *lb.Slice) (early error) {
 	if !f.info.ByAddress() {
 		return nil
@@ -110,8 +111,8 @@ func (f *Follower) withoutUnroutable(txn statedb.ReadTxn, slice *lb.Slice) (earl
 }
 
 // checkPodBackend returns an error unless b is a pod on the pod network. The
-// ranges of a cluster that is routed by address cannot tell, because they also
-// contain nodes and other machines.
+// CIDRs of a cluster that is routed by address cannot decide this, because they
+// also contain nodes and other machines.
 func checkPodBackend(nodes identity.Nodes, b lb.Backend) error {
 	if b.Node == "" || b.Endpoint == "" {
 		return fmt.Errorf("slice %s: address %s is not a pod's: only pods can be backends for other clusters", b.Slice, b.Address)

@@ -18,13 +18,13 @@ type Claims struct {
 	self     identity.ClusterInfo
 	mu       sync.Mutex
 	clusters map[string]identity.ClusterInfo
-	// real are the clusters as they call their ranges.
+	// real holds the clusters with their real CIDRs, without aliases.
 	real    map[string]identity.ClusterInfo
 	aliases map[string]identity.Aliases
 	changes int
 }
 
-// errOverlap says that a range is another cluster's too.
+// errOverlap means that a CIDR overlaps another cluster's.
 var errOverlap = errors.New("waiting for an alias")
 
 // NewClaims returns a Claims that contains only the local cluster.
@@ -82,7 +82,7 @@ func (c *Claims) SetAliases(cluster string, aliases identity.Aliases) bool {
 	return true
 }
 
-// aliasesOf returns what SetAliases has noted.
+// aliasesOf returns the aliases recorded by SetAliases.
 func (c *Claims) aliasesOf(cluster string) identity.Aliases {
 	c.mu.Lock()
 	defer c.mu.Unlock()

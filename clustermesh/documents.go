@@ -7,11 +7,11 @@ import (
 	"causeway/policy"
 )
 
-// acceptDocument takes the labels of a peer's namespace, or a policy that it shares with
-// this cluster. Whether that counts is for who puts policies in force to say.
+// acceptDocument stores a peer's namespace labels, or a policy that the peer
+// shares with this cluster. The policy enforcer decides whether it applies.
 func (f *Follower) acceptDocument(txn statedb.WriteTxn, path string, value []byte) error {
 	if f.local {
-		return nil // The own ones come from where they were declared.
+		return nil // local documents come from where they were declared
 	}
 	d, err := policy.DecodeDocument(f.Cluster, path, value)
 	if err != nil {
@@ -20,7 +20,8 @@ func (f *Follower) acceptDocument(txn statedb.WriteTxn, path string, value []byt
 	if d.Kind != policy.KindNamespace && (!d.IsPolicy() || !d.SharedWith(f.Self.Cluster)) {
 		return f.deleteDocument(txn, path)
 	}
-	// Also if it is there already: by the new row one that was kept is known to hold still.
+	// Insert even an unchanged document: the new row confirms that a copy
+	// restored from disk is still current.
 	_, _, err = f.Tables.Documents.Insert(txn, table.NewRow(d))
 	return err
 }

@@ -7,7 +7,7 @@ import (
 	"causeway/identity"
 )
 
-// acceptDrain takes the entry at the cluster's own [identity.DrainKey].
+// acceptDrain stores the entry at the cluster's [identity.DrainKey].
 func (f *Follower) acceptDrain(txn statedb.WriteTxn, key string, value []byte) error {
 	drain, err := identity.DecodeDrain(key, value)
 	if err != nil {

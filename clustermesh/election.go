@@ -14,27 +14,32 @@ import (
 	"causeway/lb"
 )
 
-// Keys of the election, for the cluster's own agents alone.
+// Election keys, which only the cluster's own agents can read.
 const (
 	electionPrefix = kv.PrivatePrefix + "exporter/"
-	// leaderKey says who publishes the cluster's services, and is there as long as that one has contact with the store.
+	// leaderKey names the agent that publishes the cluster's services. It
+	// exists as long as that agent keeps its lease.
 	leaderKey = electionPrefix + "leader"
-	// termKey says who did last, and stays: terms only grow.
+	// termKey records the latest leader. It is not leased, so that terms only
+	// increase.
 	termKey = electionPrefix + "term"
 )
 
 const (
-	// leaderTTL is how long the leader's key outlives contact with it. Gossip is quicker: who sees the leader's agent dead need not wait.
+	// leaderTTL is the lease of leaderKey. An agent that learns by gossip that
+	// the leader is dead does not wait for it to expire.
 	leaderTTL = 15 * time.Second
-	// campaignSpread is the time, for each node of the cluster, within which the agents become candidates, each at a moment of its own: the first is
-	// elected before most of the others have asked. maxCampaignSpread bounds it.
+	// campaignSpread is the per-node share of the window in which agents start
+	// their campaigns at random times, so that the first is elected before most
+	// others try. maxCampaignSpread limits the window.
 	campaignSpread    = 2 * time.Millisecond
 	maxCampaignSpread = 2 * time.Second
-	// campaignPause is the time between two attempts of one agent, and how long one that was replaced leaves others the chance.
+	// campaignPause is the delay between one agent's campaigns. It also lets
+	// other agents go first after a leader is replaced.
 	campaignPause = 2 * time.Second
 )
 
-// errElectionEnded says that the store was closed.
+// errElectionEnded means that the store was closed.
 var errElectionEnded = fmt.Errorf("watch the exporter election: %w", kv.ErrClosed)
 
 // leadership is the value of leaderKey, and of termKey.
@@ -57,7 +62,8 @@ func (l leadership) encode() []byte {
 	return value
 }
 
-// decodeLeadership reads a leadership; of what can't be read there is no node, so nobody has to wait for it.
+// decodeLeadership decodes a leadership. An undecodable value yields one
+// without a node, so that no agent waits for it.
 func decodeLeadership(e kv.Entry) leadership {
 	l := leadership{}
 	if err := lb.Unmarshal(e.Value, &l); err != nil {
@@ -67,14 +73,14 @@ func decodeLeadership(e kv.Entry) leadership {
 	return l
 }
 
-// election is what an agent knows of it.
+// election is an agent's view of the election.
 type election struct {
 	known  bool
-	leader leadership // its revision is 0 if there is none
-	term   uint64     // the highest that was seen, even in a store that is lost
+	leader leadership // revision is 0 if there is no leader
+	term   uint64     // highest term seen, even if etcd has since lost its data
 }
 
-// see takes what has happened to the keys.
+// see applies watch events for the election keys.
 func (e *election) see(batch kv.Batch) {
 	e.known = e.known || batch.Listed
 	for _, ev := range batch.Events {
@@ -83,7 +89,7 @@ func (e *election) see(batch kv.Batch) {
 			l = decodeLeadership(ev.Entry)
 			e.term = max(e.term, l.Term)
 		}
-		// A late word of who led before this agent counts no more.
+		// Ignore late events about a leader that preceded this agent.
 		if ev.Key == leaderKey && (batch.Listed || ev.Revision > e.leader.revision) {
 			e.leader = l
 		}
@@ -97,7 +103,7 @@ func (e *Exporter) Run(ctx context.Context) error {
 	synced := e.Synced
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	candidate := false // the timer is set
+	candidate := false // whether the timer is set
 	var notBefore time.Time
 	for {
 		open, changed := e.open()
@@ -139,8 +145,9 @@ func (e *Exporter) Run(ctx context.Context) error {
 	}
 }
 
-// open tells whether there is nobody who publishes the cluster's services, or nobody who still can: its node is dead or gone, or its agent is, or it is this
-// agent's earlier life. Changed closes when that may be otherwise.
+// open reports whether this agent may campaign: there is no leader, the
+// leader's node is dead or has left, its agent is down, or it is this agent's
+// previous run. The channel is closed when the leader's liveness changes.
 func (e *Exporter) open() (open bool, changed <-chan struct{}) {
 	t, leader := e.Tables, e.election.leader
 	row, _, changed, ok := t.Liveness.GetWatch(t.DB.ReadTxn(), t.Liveness.ByKey(identity.NodeName{Cluster: e.Cluster.Name, Node: leader.Node}.String()))
@@ -159,7 +166,8 @@ func (e *Exporter) open() (open bool, changed <-chan struct{}) {
 	return false, changed
 }
 
-// spread is the time within which this cluster's agents become candidates.
+// spread returns the window in which the cluster's agents start their
+// campaigns.
 func (e *Exporter) spread() time.Duration {
 	t := e.Tables
 	nodes := 1
@@ -175,11 +183,12 @@ func (e *Exporter) showLeader() {
 	l := e.election.leader
 	e.state.Leader, e.state.Since = l.Node, l.Since
 	if l.Node != "" && l.Node != e.Node {
-		e.state.LastError = "" // it is the leader's to say
+		e.state.LastError = "" // only the leader reports errors
 	}
 }
 
-// campaign tries to be elected, with a term that is later than all before.
+// campaign tries to become the leader, with a term higher than all earlier
+// ones.
 func (e *Exporter) campaign(ctx context.Context) (held *kv.Held, term uint64, err error) {
 	if err := available(e.Store); err != nil {
 		return nil, 0, err
@@ -213,7 +222,7 @@ func (e *Exporter) campaign(ctx context.Context) (held *kv.Held, term uint64, er
 	return held, l.Term, nil
 }
 
-// serve publishes for as long as this agent is who does, and lets somebody else do so then.
+// serve publishes while this agent is the leader, and then resigns.
 func (e *Exporter) serve(ctx context.Context, held *kv.Held, term uint64, elections <-chan kv.Batch) error {
 	e.setState(ExporterState{Leader: e.Node, Self: true, Since: e.election.leader.Since})
 	e.Log.Info("this agent is now the service exporter", "term", term)
@@ -241,7 +250,8 @@ func (e *Exporter) serve(ctx context.Context, held *kv.Held, term uint64, electi
 	return err
 }
 
-// checkStore tells why nothing must be written into the store: it is not known to be this cluster's.
+// checkStore returns an error unless the etcd is known to belong to this
+// cluster. Nothing may be written to it otherwise.
 func (e *Exporter) checkStore(ctx context.Context) error {
 	entry, err := e.Store.Get(ctx, identity.ClusterKey)
 	if err != nil {

@@ -22,18 +22,20 @@ import (
 )
 
 const (
-	// exportOps and exportBytes bound one transaction, well within etcd's limits.
+	// exportOps and exportBytes limit one transaction, well within etcd's
+	// limits.
 	exportOps   = 100
 	exportBytes = 512 << 10
-	// exportRate is how many transactions there are in a second at most, and exportBurst how many without a pause: enough for a large cluster's first writing.
+	// exportRate limits transactions per second. exportBurst is large enough
+	// for a large cluster's initial export.
 	exportRate  = 100
 	exportBurst = 20
 )
 
-// item is what is published under one key: a service, or a slice of it.
+// item identifies the contents of one key: a service or one of its slices.
 type item struct {
 	service lb.Name
-	slice   string // as rows of the cluster's own name it; "" for the service
+	slice   string // name in the local cluster's rows; empty for the service itself
 }
 
 func (i item) key(cluster string) string {
@@ -43,7 +45,8 @@ func (i item) key(cluster string) string {
 	return lb.SliceKey(cluster, i.service, lb.ClusterSliceName(i.slice))
 }
 
-// compare orders items for writing: services before slices, which are no use without them.
+// compare orders items for writing. Services come before their slices, which
+// are unusable without them.
 func (i item) compare(j item) int {
 	if (i.slice == "") != (j.slice == "") {
 		return strings.Compare(i.slice, j.slice)
@@ -51,7 +54,8 @@ func (i item) compare(j item) int {
 	return strings.Compare(i.key(""), j.key(""))
 }
 
-// itemOf is the inverse of key; false for a key that no exporter writes.
+// itemOf is the inverse of key. It returns false for a key that no exporter
+// writes.
 func itemOf(cluster, key string) (item, bool) {
 	if rest, ok := strings.CutPrefix(key, lb.ServicesPrefix(cluster)); ok {
 		namespace, name, ok := strings.Cut(rest, "/")
@@ -66,13 +70,14 @@ func itemOf(cluster, key string) (item, bool) {
 	return item{lb.Name{Namespace: parts[0], Name: parts[1]}, slice}, ok && slice != ""
 }
 
-// sighting is what the store was seen to have of an item: sightOf its value.
+// sighting is an item's value as observed in etcd, hashed by sightOf.
 type sighting struct {
 	item
 	value uint64
 }
 
-// absent is the sight and the content of what is not there, and unknown the content of what has to be written anew whatever it is.
+// Special hashes: absent stands for a missing key, and unknown for content that
+// must be rewritten in any case.
 const (
 	absent  uint64 = 0
 	unknown uint64 = math.MaxUint64
@@ -85,7 +90,8 @@ func sightOf(there bool, value []byte) uint64 {
 	return min(max(xxhash.Sum64(value), absent+1), unknown-1)
 }
 
-// export is what an elected agent knows of what it publishes. All of it belongs to one goroutine, and ends with the term.
+// export is the leader's publishing state for one term. It is owned by one
+// goroutine.
 type export struct {
 	*Exporter
 	fence    kv.Condition
@@ -93,26 +99,32 @@ type export struct {
 	sequence uint64
 	services statedb.ChangeIterator[*table.Row[lb.Service]]
 	backends statedb.ChangeIterator[*table.Row[lb.Backend]]
-	limit    *rate.Limiter // of transactions
+	limit    *rate.Limiter // limits transactions
 
-	// shared has the slices that there are of each service whose backends are shared.
+	// shared holds the slice names of each service whose backends are shared.
 	shared map[lb.Name]map[string]struct{}
-	// dirty items may be another in the tables than in the store.
+	// dirty holds the items that may differ between the tables and etcd.
 	dirty map[item]struct{}
-	// stored is the content, without the version, of what is in the store, or may be.
+	// stored holds the content hash, without the version, of each item that is
+	// or may be in etcd.
 	stored map[item]uint64
-	// written are the sights of what this agent has written, oldest first, and that were not seen in the store yet.
+	// written holds the hashes of this agent's writes that the watch has not
+	// delivered yet, oldest first.
 	written map[item][]uint64
-	// problems are why items are not published, or not all of them.
+	// problems explains why items are unpublished or incomplete.
 	problems map[item]error
-	// told is the content of slices as gossip was told it, unknown if another agent did: the store has not taken it yet, and gets a newer version
-	// of it in any case.
+	// told holds the content hash of slices sent by gossip, or unknown if
+	// another agent sent them. etcd does not have them yet, so a newer version
+	// is written in any case.
 	told map[item]uint64
-	// compared: stored is what the store said; read: it was at some time. marked: that all is published was said since.
+	// compared is true if stored reflects a current listing of etcd, and read
+	// if etcd was ever listed. marked is true if the sync marker was written
+	// after the last listing.
 	compared, read, marked bool
 }
 
-// maxWritten bounds the sights that are kept of an item. If there are more, an older one counts as another's, and the item is written once more.
+// maxWritten limits the hashes in export.written per item. A write whose hash
+// was dropped is taken for another writer's, and the item is rewritten.
 const maxWritten = 16
 
 func newExport(e *Exporter, revision int64, term uint64) (*export, error) {
@@ -143,10 +155,11 @@ func (x *export) close() {
 	x.backends.Close()
 }
 
-// changed are what closes when the tables say something else.
+// changed holds channels that are closed when the tables change.
 type changed struct{ services, backends <-chan struct{} }
 
-// step brings the store to what the tables say. It returns what closes when they say something else.
+// step updates etcd to match the tables. It returns channels that are closed
+// when the tables change again.
 func (x *export) step(ctx context.Context) (more changed, err error) {
 	seen, relisted := x.observed()
 	if relisted {
@@ -176,7 +189,7 @@ func (x *export) step(ctx context.Context) (more changed, err error) {
 	return more, err
 }
 
-// gather notes what has changed in the tables.
+// gather marks the items that have changed in the tables as dirty.
 func (x *export) gather() changed {
 	read := x.Tables.DB.ReadTxn()
 	services, moreServices := x.services.Next(read)
@@ -195,7 +208,7 @@ func (x *export) gather() changed {
 	return changed{moreServices, moreBackends}
 }
 
-// share begins or ends to publish the backends of a service.
+// share starts or stops publishing a service's backends.
 func (x *export) share(read statedb.ReadTxn, name lb.Name, shared bool) {
 	were, was := x.shared[name]
 	switch {
@@ -212,7 +225,8 @@ func (x *export) share(read statedb.ReadTxn, name lb.Name, shared bool) {
 	}
 }
 
-// moved notes that the slice of a backend has changed, and those that have its address too: which of them tells others of it may have changed.
+// moved marks a changed backend's slice as dirty, along with other slices that
+// contain its address, because a different one may now export it.
 func (x *export) moved(read statedb.ReadTxn, b lb.Backend) {
 	if _, shared := x.shared[b.Service]; !shared {
 		return
@@ -223,13 +237,14 @@ func (x *export) moved(read statedb.ReadTxn, b lb.Backend) {
 	}
 }
 
-// touch notes that a slice of a shared service may have changed.
+// touch marks a slice of a shared service as dirty.
 func (x *export) touch(b lb.Backend) {
 	x.shared[b.Service][b.Slice] = struct{}{}
 	x.dirty[item{b.Service, b.Slice}] = struct{}{}
 }
 
-// see looks at what the store has of an item: if that is not what this agent wrote, somebody else did, and it is put right.
+// see handles an item observed in etcd. A value that this agent did not write
+// is marked dirty, so that it is restored.
 func (x *export) see(s sighting) {
 	if i := slices.Index(x.written[s.item], s.value); i >= 0 {
 		if x.written[s.item] = x.written[s.item][i+1:]; len(x.written[s.item]) == 0 {
@@ -248,7 +263,7 @@ func (x *export) see(s sighting) {
 	}
 }
 
-// compare reads what the store has, and has everything looked at.
+// compare lists the exported keys in etcd and marks all items as dirty.
 func (x *export) compare(ctx context.Context) error {
 	stored := map[item]uint64{}
 	for _, prefix := range []string{lb.ServicesPrefix(x.Cluster.Name), lb.SlicesPrefix(x.Cluster.Name)} {
@@ -275,7 +290,7 @@ func (x *export) compare(ctx context.Context) error {
 	return nil
 }
 
-// contentOf returns what the content of a stored entry is compared by.
+// contentOf returns the content hash of a stored entry.
 func contentOf(e kv.Entry) uint64 {
 	if !lb.OfClusterKey(e.Key) {
 		return sightOf(true, e.Value)
@@ -296,8 +311,10 @@ func contentOfSlice(s lb.Slice) uint64 {
 	return sightOf(true, value)
 }
 
-// flush writes what is dirty and differs: first what comes, services before their slices, then what goes, the other way round. So nobody has a slice
-// without its service, nor misses a backend that only moves from one slice to another.
+// flush writes the dirty items that differ from etcd. Puts come first, services
+// before their slices, and deletions follow in reverse order. Readers therefore
+// never see a slice without its service, or miss a backend that moves between
+// slices.
 func (x *export) flush(ctx context.Context) error {
 	var puts, deletes []item
 	read := x.Tables.DB.ReadTxn()
@@ -322,15 +339,15 @@ func (x *export) flush(ctx context.Context) error {
 	return x.writeBatch(ctx, &batch)
 }
 
-// tellNews tells gossip of the slices that are dirty, since the store can't be told.
+// tellNews sends the dirty slices by gossip while etcd is unavailable.
 func (x *export) tellNews(ctx context.Context) error {
 	if !x.read {
-		return nil // everything would be news
+		return nil // without a listing, every slice would look new
 	}
 	read := x.Tables.DB.ReadTxn()
 	for it := range x.dirty {
 		if it.slice == "" {
-			continue // of services gossip carries nothing
+			continue // gossip does not carry services
 		}
 		value, content, _ := x.build(read, it)
 		if last, told := x.told[it]; told && last == content || !told && x.holds(it, content) {
@@ -348,12 +365,12 @@ func (x *export) tellNews(ctx context.Context) error {
 	return nil
 }
 
-// holds tells whether the store has this content of an item.
+// holds reports whether etcd has the given content for an item.
 func (x *export) holds(it item, content uint64) bool {
-	return x.stored[it] == content // absent is what the map says of what it does not have
+	return x.stored[it] == content // a missing item yields absent
 }
 
-// wanted tells whether there is something to publish of an item.
+// wanted reports whether an item should be published.
 func (x *export) wanted(read statedb.ReadTxn, it item) bool {
 	t := x.Tables
 	if it.slice == "" {
@@ -368,7 +385,7 @@ func (x *export) wanted(read statedb.ReadTxn, it item) bool {
 	return shared && ok
 }
 
-// exportBatch is one transaction in the making.
+// exportBatch accumulates one transaction.
 type exportBatch struct {
 	ops      []kv.Op
 	items    []item
@@ -378,7 +395,7 @@ type exportBatch struct {
 
 func (b *exportBatch) full() bool { return len(b.ops) >= exportOps || b.bytes >= exportBytes }
 
-// add brings an item into the batch if the store has something else of it.
+// add adds an item to the batch if it differs from etcd.
 func (x *export) add(read statedb.ReadTxn, it item, batch *exportBatch) {
 	value, content, err := x.build(read, it)
 	if err != nil {
@@ -398,7 +415,8 @@ func (x *export) add(read statedb.ReadTxn, it item, batch *exportBatch) {
 	batch.bytes += len(op.Key) + len(value)
 }
 
-// build returns what is to be stored of an item, nil if nothing is, and the content that it is compared by. The error says what is left out, and why.
+// build returns an item's value and content hash. The value is nil if the item
+// should not be stored. The error explains any omission.
 func (x *export) build(read statedb.ReadTxn, it item) (value []byte, content uint64, err error) {
 	if !x.wanted(read, it) {
 		return nil, absent, nil
@@ -416,7 +434,7 @@ func (x *export) build(read statedb.ReadTxn, it item) (value []byte, content uin
 	return value, sightOf(true, value), nil
 }
 
-// buildSlice leaves out what other clusters would refuse with the whole slice.
+// buildSlice omits backends that would make peers reject the whole slice.
 func (x *export) buildSlice(read statedb.ReadTxn, it item) (value []byte, content uint64, left error) {
 	t := x.Tables
 	channel := identity.Channel{Cluster: x.Cluster.Name, ID: x.Cluster.ID, PodCIDRs: x.Cluster.PodCIDRs, Nodes: t.KnownNodes(read)}
@@ -451,7 +469,7 @@ func (x *export) buildSlice(read statedb.ReadTxn, it item) (value []byte, conten
 	return lb.EncodeSlice(slice), content, left
 }
 
-// writeBatch writes what has been gathered, and notes what the store has then.
+// writeBatch commits the batch and records the resulting contents of etcd.
 func (x *export) writeBatch(ctx context.Context, batch *exportBatch) error {
 	if len(batch.ops) == 0 {
 		return nil
@@ -483,7 +501,7 @@ func (x *export) writeBatch(ctx context.Context, batch *exportBatch) error {
 	return err
 }
 
-// write does one transaction, if this agent still is who publishes.
+// write commits one transaction, provided that this agent is still the leader.
 func (x *export) write(ctx context.Context, ops []kv.Op) error {
 	err := x.Store.Txn(ctx, []kv.Condition{x.fence}, ops)
 	if errors.Is(err, kv.ErrConflict) {
@@ -492,7 +510,8 @@ func (x *export) write(ctx context.Context, ops []kv.Op) error {
 	return err
 }
 
-// problem says what is not published, although it should be; nil if all is.
+// problem describes the items that could not be published, or returns nil if
+// there are none.
 func (x *export) problem() error {
 	if len(x.problems) == 0 {
 		return nil

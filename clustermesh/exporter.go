@@ -45,15 +45,17 @@ type ExporterConfig struct {
 type Exporter struct {
 	ExporterConfig
 	election election
-	// wake is told when something was observed.
+	// wake is signaled by Observe.
 	wake chan struct{}
 
 	mu    sync.Mutex
 	state ExporterState
-	// seen is what the store was seen to be changed to while this agent leads, and nobody has looked at; relisted, that a listing may have hidden some.
+	// seen holds the unprocessed etcd changes observed while this agent leads.
+	// relisted is true if a listing may have hidden some changes.
 	seen     []sighting
 	relisted bool
-	// news are the slices of which gossip has a newer version than the store, whoever told it: who publishes next writes them once more.
+	// news holds the slices for which gossip, from any agent, has a newer
+	// version than etcd. The next leader rewrites them.
 	news map[item]identity.Version
 }
 
@@ -107,7 +109,7 @@ func (e *Exporter) Observe(batch kv.Batch) {
 	}
 }
 
-// observed takes what was observed since the last call.
+// observed returns and clears the changes observed since the last call.
 func (e *Exporter) observed() (seen []sighting, relisted bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -126,10 +128,13 @@ func (e *Exporter) Settled(key string) bool {
 	return !news
 }
 
-// maxNews bounds the slices that are remembered to be news. Of more the store gets what changes next.
+// maxNews limits Exporter.news. Further slices reach etcd with their next
+// change.
 const maxNews = 8192
 
-// noteNews notes what gossip has that the store has not, and what the store has got. Only what the store says has a revision. Needs mu.
+// noteNews records the slices that gossip has but etcd lacks, and clears those
+// that etcd has received. Only batches from etcd have a revision. The caller
+// must hold mu.
 func (e *Exporter) noteNews(batch kv.Batch) {
 	for _, ev := range batch.Events {
 		it, ok := itemOf(e.Cluster.Name, ev.Key)
@@ -146,7 +151,7 @@ func (e *Exporter) noteNews(batch kv.Batch) {
 	}
 }
 
-// tell hands news of a slice to gossip, and notes that the store does not have them.
+// tell sends a slice update by gossip, and records that etcd lacks it.
 func (e *Exporter) tell(it item, n News) {
 	e.mu.Lock()
 	e.news[it] = n.Version
@@ -154,14 +159,14 @@ func (e *Exporter) tell(it item, n News) {
 	e.Tell(n)
 }
 
-// settle notes that the store has what gossip has, or something newer.
+// settle records that etcd has the gossiped version or a newer one.
 func (e *Exporter) settle(it item) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	delete(e.news, it)
 }
 
-// unsettled returns the slices of which gossip has something else than the store.
+// unsettled returns the slices for which gossip and etcd differ.
 func (e *Exporter) unsettled() []item {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -177,23 +182,25 @@ func (e *Exporter) setError(err error) {
 	}
 }
 
-// errDeposed says that another agent publishes now, or may.
+// errDeposed means that another agent is, or may become, the leader.
 var errDeposed = errors.New("this agent is no longer the service exporter according to etcd")
 
-// What the tables and the store's watch tell is looked at when they do. Beside that, what could not be published is tried again every problemInterval, since
-// the reason may be a node's, and everything is compared every compareInterval: with 100,000 endpoints that takes a processor for more than a second.
+// Changes in the tables and in etcd are handled as they happen. In addition,
+// items that could not be published are retried every problemInterval, because
+// the cause may be a node entry. All items are compared every compareInterval,
+// which takes more than a second of CPU with 100,000 endpoints.
 const (
 	problemInterval = 5 * time.Minute
 	compareInterval = time.Hour
 )
 
-// Pauses between two attempts to write: the first, doubled each time, up to the longest.
+// Bounds of the exponential backoff between failed writes.
 const (
 	firstExportPause   = 50 * time.Millisecond
 	longestExportPause = 2 * time.Second
 )
 
-// lead publishes until another agent does, or ctx ends.
+// lead publishes until another agent takes over or ctx is done.
 func (e *Exporter) lead(ctx context.Context, held *kv.Held, term uint64, elections <-chan kv.Batch) error {
 	x, err := newExport(e, held.Revision, term)
 	if err != nil {
@@ -239,18 +246,19 @@ func (e *Exporter) lead(ctx context.Context, held *kv.Held, term uint64, electio
 				return errDeposed
 			}
 		case <-lost:
-			// A node that etcd denies, such as a revoked one, has a successor too.
+			// If etcd is reachable, or denies only this node (for example after
+			// revocation), another agent can be elected.
 			if s := e.Store.Status(); s.Connected || s.Denied {
 				return fmt.Errorf("%w: its lease expired", errDeposed)
 			}
-			lost = nil // nobody else can be elected where the store is away for all, and who was is who tells gossip
+			lost = nil // etcd is down, so there is no successor: keep publishing by gossip
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-// report says how the publishing is.
+// report updates the exporter's state after a step.
 func (e *Exporter) report(x *export, err error) {
 	if err == nil {
 		err = x.problem()

@@ -26,8 +26,9 @@ import (
 	"causeway/internal/kv"
 )
 
-// orphanGrace is how long entries of a node outlive the loss of a whole store once the
-// node has published anew, so that what it is still writing is not taken for gone.
+// orphanGrace is how long a node's missing entries are kept after etcd has lost
+// its data and the node has published again, so that entries still being
+// written are not taken for deleted.
 const orphanGrace = 30 * time.Second
 
 // FollowerConfig specifies the etcd to watch and the tables to update.
@@ -80,48 +81,58 @@ type Follower struct {
 	FollowerConfig
 	local bool
 
-	// info is what the cluster says about itself; nothing else is accepted before it is known.
+	// info is the cluster entry. Entries that depend on it wait until it is
+	// known.
 	info *identity.ClusterInfo
-	// pods are its pod ranges as they are called here, by renaming, which gossip reads too.
+	// pods holds the cluster's pod CIDRs with the aliases in renaming applied.
+	// Gossip also reads renaming.
 	pods     []netip.Prefix
 	renaming atomic.Pointer[identity.Aliases]
 	// ranges is Node.Ranges for its nodes, if it is routed by address.
 	ranges identity.Aliases
-	// accepted are the keys whose rows are in the tables.
+	// accepted holds the keys whose rows are in the tables.
 	accepted keySet
-	// waiting are entries that were not accepted, refused or too early, with their values, so
-	// that they can be judged again when what they depend on changes.
+	// waiting holds rejected entries and those that arrived too early, so that
+	// they can be validated again when their dependencies change.
 	waiting      map[string]waitingEntry
 	waitingBytes int
-	// own are the keys that the own cluster's store holds in this node's name.
+	// own holds this node's keys in the local etcd.
 	own map[string]struct{}
-	// changed is set when something that waiting entries may depend on has changed; others has changed when that
-	// came from elsewhere.
+	// changed is set when a dependency of waiting entries may have changed.
+	// others detects such changes in other clusters.
 	changed bool
 	others  others
-	// slices are the versions of accepted slices and claims; rows of nodes and addresses have their own.
+	// slices holds the versions of accepted slices and claims. Node and address
+	// rows carry their own.
 	slices map[string]identity.Version
-	// revision of the store that the last batch brought, listing: the batch being applied is one.
+	// revision is the etcd revision of the last batch. listing is true while a
+	// listing is being applied.
 	revision int64
 	listing  bool
-	// disputed are own keys that the batch shows as somebody else left them.
+	// disputed holds this node's keys that another writer changed in this
+	// batch.
 	disputed []string
-	// ownDue: Own has not been told about the last listing with the cluster known.
+	// ownDue is true if Own must be called again once the cluster entry is
+	// known.
 	ownDue bool
-	// empty: the first listing did not even have the cluster's entry. syncAt is when it counts as read in full then.
+	// empty is true if the first listing lacked the cluster entry. Synced is
+	// then delayed until syncAt.
 	empty  bool
 	syncAt time.Time
-	// marks are the nodes whose synced mark is in the store, and identity.ServicesMark if the cluster's is.
+	// marks records when each node's sync marker was seen in etcd. The
+	// cluster's marker is under identity.ServicesMark.
 	marks map[string]time.Time
-	// orphans are entries whose store was lost: gone from it, but not by their owner's will.
+	// orphans holds entries that vanished because etcd lost its data, and not
+	// because their owners deleted them.
 	orphans map[string]struct{}
 
-	// news wakes the loop when gossip has offered something.
+	// news wakes Run when gossip has offered an update.
 	news chan struct{}
 
 	mu sync.Mutex
-	// offered is what gossip has brought and nobody has looked at; pending what the store has not shown yet; gone what
-	// was deleted lately. slices, above, is written under mu too, since Known asks for it.
+	// offered holds unprocessed gossip updates, pending those that etcd has not
+	// delivered yet, and gone recent deletions. Writes to slices, above, also
+	// hold mu, because Known reads it.
 	offered   []News
 	pending   map[string]pendingNews
 	gone      map[string]goneEntry
@@ -214,7 +225,7 @@ func (f *Follower) Run(ctx context.Context) error {
 	}
 }
 
-// apply brings the tables to what the batch says, in one transaction.
+// apply applies a batch to the tables in one transaction.
 func (f *Follower) apply(batch kv.Batch) {
 	lost := f.noteLoss(batch)
 	f.listing = batch.Listed
@@ -229,15 +240,15 @@ func (f *Follower) apply(batch kv.Batch) {
 		}
 		switch {
 		case c.Kind == kv.EventPut && !f.storePut(c.Key, c.Value):
-			// Gossip has said meanwhile that it is gone, and the store is about to.
+			// Gossip has already withdrawn the entry, and etcd will follow.
 		case c.Kind == kv.EventPut:
 			if c.renewed && !lost && f.info != nil {
-				f.delete(txn, c.Key) // the owner's older word counts no more, whatever its version
+				f.delete(txn, c.Key) // the deleted entry no longer counts, whatever its version
 			}
 			delete(f.orphans, c.Key)
 			f.put(txn, c.Key, c.Value)
 		case (lost || f.info == nil) && f.holds(c.Key):
-			// The store was emptied or restored. Its owners have withdrawn nothing.
+			// etcd was wiped or restored. The owner did not withdraw the entry.
 			f.orphans[c.Key] = struct{}{}
 		case f.storeDelete(c.Key, time.Now()):
 			f.delete(txn, c.Key)
@@ -248,7 +259,7 @@ func (f *Follower) apply(batch kv.Batch) {
 	f.report(batch)
 }
 
-// reportExported hands on what the store says of what the cluster has for others.
+// reportExported passes the events for exported keys to Exported.
 func (f *Follower) reportExported(batch kv.Batch) {
 	if f.Exported == nil {
 		return
@@ -259,11 +270,12 @@ func (f *Follower) reportExported(batch kv.Batch) {
 	}
 }
 
-// holds tells whether the tables have the key's rows.
+// holds reports whether the tables have the key's rows.
 func (f *Follower) holds(key string) bool { return f.accepted.has(key) }
 
-// noteLoss tells, before anything of a batch is applied, whether the store was emptied or restored, which decides
-// how the batch's deletions are read: its revision went back, or it lost its own name.
+// noteLoss reports whether etcd was wiped or restored: its revision went back,
+// or the cluster entry was deleted. It runs before the batch is applied,
+// because the result determines how deletions are handled.
 func (f *Follower) noteLoss(batch kv.Batch) bool {
 	lost := batch.Listed && batch.Revision < f.revision
 	f.revision = batch.Revision
@@ -279,7 +291,8 @@ func (f *Follower) noteLoss(batch kv.Batch) bool {
 	return lost
 }
 
-// noteDispute notes a key that this node has written, and that somebody else has changed or deleted since.
+// noteDispute records a key that this node published and another writer has
+// since changed or deleted.
 func (f *Follower) noteDispute(c change) {
 	if !f.local || f.Disputed == nil {
 		return
@@ -293,8 +306,8 @@ func (f *Follower) noteDispute(c change) {
 	}
 }
 
-// dropOrphans removes what nodes, and whoever publishes the cluster's services, have not renewed although they have published again after the loss of
-// their store.
+// dropOrphans removes the entries that their owners, nodes or the exporter, did
+// not restore when they published again after etcd lost its data.
 func (f *Follower) dropOrphans(now time.Time) {
 	if len(f.orphans) == 0 || f.info == nil {
 		return
@@ -315,7 +328,8 @@ func (f *Follower) dropOrphans(now time.Time) {
 	f.report(kv.Batch{})
 }
 
-// settle says that the store has been read in full, once its owners had time to fill it.
+// settle calls Synced for an initially empty etcd, once the nodes have had time
+// to fill it.
 func (f *Follower) settle(now time.Time) {
 	if f.syncAt.IsZero() || now.Before(f.syncAt) {
 		return
@@ -326,11 +340,12 @@ func (f *Follower) settle(now time.Time) {
 	}
 }
 
-// report says what has come of a batch, to status and to whom it concerns. No locks are held.
+// report updates the state after a batch, and runs the callbacks with no locks
+// held.
 func (f *Follower) report(batch kv.Batch) {
 	f.mu.Lock()
 	announced := f.cluster != f.info
-	// An empty store has said nothing: there is no sync without the cluster's own entry.
+	// An empty etcd does not count as synced until the cluster entry appears.
 	f.empty = f.empty || batch.Listed && !f.listed && f.info == nil
 	f.listed = f.listed || batch.Listed
 	first := !f.synced && f.listed && f.info != nil
@@ -352,7 +367,7 @@ func (f *Follower) report(batch kv.Batch) {
 	}
 }
 
-// reportOwn says what the own cluster's store holds in this node's name.
+// reportOwn passes this node's keys in the local etcd to Own and Disputed.
 func (f *Follower) reportOwn(listed bool) {
 	if !f.local {
 		return
@@ -368,7 +383,7 @@ func (f *Follower) reportOwn(listed bool) {
 	}
 }
 
-// ownKeys lists the keys that the store holds in this node's name.
+// ownKeys lists this node's keys in etcd.
 func (f *Follower) ownKeys() []string {
 	keys := slices.Sorted(maps.Keys(f.own))
 	if f.info != nil {
@@ -377,7 +392,7 @@ func (f *Follower) ownKeys() []string {
 	return keys
 }
 
-// acceptHeartbeat notes when the channel last carried a new heartbeat, by this node's own clock.
+// acceptHeartbeat records when the last heartbeat arrived, by the local clock.
 func (f *Follower) acceptHeartbeat(key string, value []byte) error {
 	beat, err := identity.DecodeHeartbeat(key, value)
 	if err != nil {
@@ -385,26 +400,27 @@ func (f *Follower) acceptHeartbeat(key string, value []byte) error {
 	}
 	f.mu.Lock()
 	f.heartbeat = time.Now()
-	if !f.listing { // one that was there before may have been for long
+	if !f.listing { // a listed heartbeat may be old
 		f.ahead = beat.At.Sub(f.heartbeat)
 	}
 	f.mu.Unlock()
 	return nil
 }
 
-// change is what has become of a key in a batch.
+// change is a batch's net effect on one key.
 type change struct {
 	kv.Event
-	// renewed: an entry that belongs to a node was deleted, and then written anew.
+	// renewed is true if a node's entry was deleted and then written again.
 	renewed bool
 	// skipped is the last value that the batch wrote to such an entry, if it then
 	// deleted the entry.
 	skipped []byte
 }
 
-// changesOf yields a batch's changes in the order of newest. A listing has each
-// key once and may have a million, so it is sorted without a copy of its events,
-// and each is cleared after use, so that it can be freed while the tables grow.
+// changesOf yields a batch's changes in the same order as newest. A listing has
+// each key once and may have a million keys, so it is sorted without copying
+// the events. Each event is cleared after use, so that its memory can be freed
+// while the tables grow.
 func changesOf(batch kv.Batch) iter.Seq[change] {
 	if !batch.Listed {
 		return slices.Values(newest(batch.Events))
@@ -426,8 +442,8 @@ func changesOf(batch kv.Batch) iter.Seq[change] {
 	}
 }
 
-// newest keeps the last event of every key, in an order in which what others depend on comes
-// first: the cluster, its nodes, then the rest.
+// newest returns the last event of each key, in dependency order: the cluster,
+// its nodes, then the rest.
 func newest(events []kv.Event) []change {
 	last := make(map[string]int, len(events))
 	deleted, written := map[string]bool{}, map[string][]byte{}
@@ -452,13 +468,14 @@ func newest(events []kv.Event) []change {
 	return out
 }
 
-// ofNode tells whether an entry has a version.
+// ofNode reports whether key is of a kind that has versioned entries.
 func ofNode(key string) bool {
 	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kv.Prefix), "/")
 	return kind == "nodes" || kind == "addresses" || kind == "claims" || kind == "slices"
 }
 
-// rank orders puts from the cluster down to addresses and deletions the other way round, puts first.
+// rank orders puts before deletions. Puts are in dependency order, and
+// deletions in reverse.
 func rank(ev kv.Event) int {
 	if ev.Kind == kv.EventDelete {
 		return 20 - rankKey(ev.Key)
@@ -468,7 +485,7 @@ func rank(ev kv.Event) int {
 
 var kindRanks = map[string]int{"cluster": 0, "numbers": 1, "nodes": 2, "identities": 3, "services": 4, "addresses": 5, "claims": 5, "slices": 6, "synced": 7}
 
-// rankKey orders keys by what others depend on.
+// rankKey ranks a key after the keys that it depends on.
 func rankKey(key string) int {
 	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kv.Prefix), "/")
 	r, ok := kindRanks[kind]

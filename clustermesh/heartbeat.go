@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	// heartbeatInterval is how old a cluster's heartbeat may get before some node writes the next one. A
-	// follower that is connected but sees none for a few of them knows that what it reads is stale.
+	// heartbeatInterval is the age at which a cluster's heartbeat is renewed. A
+	// connected follower that sees none for several intervals knows that its
+	// data is stale.
 	heartbeatInterval = 5 * time.Second
 	heartbeatTick     = heartbeatInterval / 5
 )
@@ -46,8 +47,8 @@ func BeatInTurn(ctx context.Context, store kv.Store, node string, now func() tim
 		if overdue++; rank > 0 && overdue <= 1+bits.Len(uint(rank)) {
 			continue
 		}
-		// A failure shows as the store's own status. While all writes fail, as when
-		// etcd is full, a node retries as rarely as its rank is high.
+		// The store reports failures in its own status. While all writes fail,
+		// as when etcd is full, nodes with a higher rank retry less often.
 		if store.Put(ctx, identity.HeartbeatKey, identity.EncodeHeartbeat(identity.Heartbeat{At: now(), Node: node})) != nil {
 			overdue = -min(rank, 300)
 		}

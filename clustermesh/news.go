@@ -31,17 +31,18 @@ type News struct {
 	Value     []byte
 }
 
-// goneTime is how long the version of a deleted entry is remembered, so that late news of it is not taken for new. Gossip
-// keeps no entry for longer that the store has.
+// goneTime is how long the version of a deleted entry is remembered, so that
+// late gossip does not restore it. Gossip keeps no entry for longer once etcd
+// has it.
 const goneTime = 10 * time.Minute
 
-// maxGone bounds the deleted entries that are remembered of a channel; beyond, the oldest may come back until their owner
-// hears of it.
+// maxGone limits the deleted entries remembered per channel. Beyond it, late
+// gossip may restore an entry until its owner notices.
 const maxGone = 100_000
 
-// pendingNews is what gossip has brought and the store has not shown yet.
+// pendingNews is a gossip update that etcd has not delivered yet.
 type pendingNews struct {
-	node string // whose it is; "" if it is the cluster's
+	node string // owner; empty for a cluster-owned slice
 	identity.Version
 	withdrawn bool
 	at        time.Time
@@ -89,7 +90,8 @@ func (f *Follower) Known(key string, v identity.Version, withdrawn bool) (known,
 	return ok && !v.Newer(held), false
 }
 
-// version returns that of the rows that the tables have of a key. Needs mu.
+// version returns the version of a key's rows in the tables. The caller must
+// hold mu.
 func (f *Follower) version(txn statedb.ReadTxn, key string) (identity.Version, bool) {
 	if v, ok := f.slices[key]; ok {
 		return v, true
@@ -109,7 +111,7 @@ func (f *Follower) version(txn statedb.ReadTxn, key string) (identity.Version, b
 	return row.Object.Version, true
 }
 
-// applyNews brings the tables to what gossip says, as far as that is newer.
+// applyNews applies the queued gossip updates that are newer than the tables.
 func (f *Follower) applyNews(now time.Time) {
 	f.mu.Lock()
 	offered := f.offered
@@ -132,7 +134,7 @@ func (f *Follower) applyNews(now time.Time) {
 
 func (f *Follower) applyOne(txn statedb.WriteTxn, n News, now time.Time) error {
 	if f.local && n.Node == f.Self.Node {
-		return nil // the node itself knows better
+		return nil // this node is the source of truth for its own entries
 	}
 	if known, _ := f.Known(n.Key, n.Version, n.Withdrawn); known {
 		return nil
@@ -158,13 +160,13 @@ func (f *Follower) applyOne(txn statedb.WriteTxn, n News, now time.Time) error {
 	defer f.mu.Unlock()
 	p := pendingNews{n.Node, n.Version, n.Withdrawn, now}
 	if lb.OfClusterKey(n.Key) {
-		p.node = "" // it does not go with the node that told it
+		p.node = "" // the slice outlives the node that sent it
 	}
 	f.pending[n.Key] = p
 	return nil
 }
 
-// event is what the news would be if the store brought them.
+// event returns the equivalent etcd event.
 func (n News) event() kv.Event {
 	ev := kv.Event{Kind: kv.EventPut, Entry: kv.Entry{Key: n.Key, Value: n.Value}}
 	if n.Withdrawn {
@@ -173,7 +175,7 @@ func (n News) event() kv.Event {
 	return ev
 }
 
-// check tells whether the value is what the news says it is: the entry of the node that signed, of that version.
+// check verifies that the value matches the update's signer and version.
 func (n News) check() error {
 	var node string
 	var v identity.Version
@@ -201,7 +203,8 @@ func (n News) check() error {
 	return nil
 }
 
-// storePut tells whether an entry that the store shows shall be taken: not if gossip has already said that it is gone.
+// storePut reports whether to apply a put from etcd. It returns false if gossip
+// has already withdrawn the entry.
 func (f *Follower) storePut(key string, value []byte) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -212,7 +215,7 @@ func (f *Follower) storePut(key string, value []byte) bool {
 	}
 	stored, ok := identity.VersionOf(value)
 	if !ok {
-		return true // it is refused with the reason
+		return true // rejected later, with a reason
 	}
 	if pending && p.withdrawn && !stored.Newer(p.Version) {
 		return false
@@ -226,8 +229,8 @@ func (f *Follower) storePut(key string, value []byte) bool {
 	return true
 }
 
-// storeDelete tells whether an entry that the store has no more shall go: not if gossip has brought a newer one, which
-// the store is about to get.
+// storeDelete reports whether to apply a deletion from etcd. It returns false
+// if gossip has delivered a newer version, which etcd is about to receive.
 func (f *Follower) storeDelete(key string, now time.Time) bool {
 	f.mu.Lock()
 	p, pending := f.pending[key]
@@ -245,25 +248,26 @@ func (f *Follower) storeDelete(key string, now time.Time) bool {
 	return true
 }
 
-// remember notes that an entry of this version is gone.
+// remember records that version v of an entry was deleted.
 func (f *Follower) remember(key string, v identity.Version, now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	// Gossip may have withdrawn a later version than the store has reached.
+	// Gossip may have withdrawn a later version than etcd has delivered.
 	if len(f.gone) < maxGone && !f.gone[key].Newer(v) {
 		f.gone[key] = goneEntry{v, now}
 	}
 }
 
-// storeSkipped notes a value that the store wrote and deleted within one batch.
-// Gossip of that version must not outlive the deletion.
+// storeSkipped notes a value that was written and deleted within one etcd
+// batch. Gossip of that version must not outlive the deletion.
 func (f *Follower) storeSkipped(key string, value []byte, now time.Time) {
 	if v, ok := identity.VersionOf(value); ok && f.storePut(key, value) {
 		f.remember(key, v, now)
 	}
 }
 
-// forget drops what need not be remembered any more: old deletions, and those of entries that the store never had.
+// forget expires old deletions, and pending withdrawals of entries that etcd
+// never had.
 func (f *Follower) forget(now time.Time) {
 	connected := f.Store.Status().Connected
 	f.mu.Lock()
@@ -274,7 +278,7 @@ func (f *Follower) forget(now time.Time) {
 	})
 }
 
-// newsOf lists the entries of a node that only gossip has brought.
+// newsOf lists a node's entries that only gossip has delivered.
 func (f *Follower) newsOf(node string) []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -288,7 +292,7 @@ func (f *Follower) newsOf(node string) []string {
 	return keys
 }
 
-// dropNews removes the entries of a node that the store never had: they go with the node.
+// dropNews removes a deleted node's entries that never reached etcd.
 func (f *Follower) dropNews(txn statedb.WriteTxn, node string) {
 	for _, key := range f.newsOf(node) {
 		f.delete(txn, key)

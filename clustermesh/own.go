@@ -33,11 +33,11 @@ type OwnConfig struct {
 type Own struct {
 	OwnConfig
 	sequence uint64
-	// slices are those that this node offers now, by service.
+	// slices holds the slices that this node publishes, by service.
 	slices map[lb.Name][]lb.Slice
-	// addresses that endpoints were seen with, by their IDs.
+	// addresses holds the last seen addresses of each endpoint, by ID.
 	addresses map[string][]netip.Addr
-	// dirty are the services whose backends are to be looked at.
+	// dirty holds the services whose backends must be recomputed.
 	dirty  map[lb.Name]struct{}
 	follow *table.Follow
 }
@@ -147,8 +147,8 @@ func (l *Own) Run(ctx context.Context) error {
 	})
 }
 
-// endpoint brings the address rows and publications of one endpoint up to date, and notes the services
-// that it concerns.
+// endpoint updates one endpoint's address rows and publications, and marks the
+// affected services as dirty.
 func (l *Own) endpoint(read statedb.ReadTxn, ep identity.Endpoint, gone bool, dirty map[lb.Name]struct{}) error {
 	former, now := l.addresses[ep.ID()], validAddresses(ep)
 	for name, held := range l.slices {
@@ -170,7 +170,8 @@ func (l *Own) endpoint(read statedb.ReadTxn, ep identity.Endpoint, gone bool, di
 		if !gone && slices.Contains(now, a) {
 			continue
 		}
-		// Also what it had before, if it was deleted and added again before that was seen.
+		// This includes former addresses, in case the endpoint was deleted and
+		// added again between two passes.
 		if err := l.withdraw(txn, ep, a); err != nil {
 			return err
 		}
@@ -186,7 +187,7 @@ func (l *Own) endpoint(read statedb.ReadTxn, ep identity.Endpoint, gone bool, di
 	return nil
 }
 
-// noteMatching notes the services whose selector an endpoint matches.
+// noteMatching marks the services that select ep as dirty.
 func (l *Own) noteMatching(read statedb.ReadTxn, ep identity.Endpoint, dirty map[lb.Name]struct{}) {
 	for row := range l.Tables.Services.Prefix(read, l.Tables.Services.ByKey(l.Node.Cluster+"/"+ep.Namespace+"/")) {
 		if ep.Labels.Matches(row.Object.Selector) {
@@ -199,8 +200,8 @@ func validAddresses(ep identity.Endpoint) []netip.Addr {
 	return slices.DeleteFunc(ep.Addresses(), func(a netip.Addr) bool { return !a.IsValid() })
 }
 
-// offer writes the row and the publication of an endpoint's address, unless they are as they should be: a status of the
-// endpoint's may have changed, and not the endpoint.
+// offer writes the row and the publication for an endpoint's address, unless
+// they are up to date, as when only the endpoint's status has changed.
 func (l *Own) offer(txn statedb.WriteTxn, ep identity.Endpoint, a netip.Addr) error {
 	t := l.Tables
 	row := identity.Address{
@@ -225,7 +226,7 @@ func (l *Own) offer(txn statedb.WriteTxn, ep identity.Endpoint, a netip.Addr) er
 	return l.publish(txn, identity.AddressKey(l.Node.Cluster, a), identity.EncodeAddress(row), true)
 }
 
-// withdraw takes back what offer wrote, unless the address is another endpoint's by now.
+// withdraw undoes offer, unless the address now belongs to another endpoint.
 func (l *Own) withdraw(txn statedb.WriteTxn, ep identity.Endpoint, a netip.Addr) error {
 	if l.Node.Numbered() {
 		return l.withdrawClaim(txn, ep, a)
@@ -241,7 +242,7 @@ func (l *Own) withdraw(txn statedb.WriteTxn, ep identity.Endpoint, a netip.Addr)
 	return table.Remove(txn, t.Publications, identity.AddressKey(l.Node.Cluster, a))
 }
 
-// holdsBackend tells whether one of the addresses is a backend of the slices.
+// holdsBackend reports whether any of the addresses is a backend in the slices.
 func holdsBackend(held []lb.Slice, addresses []netip.Addr) bool {
 	for _, slice := range held {
 		for _, backend := range slice.Backends {
@@ -269,7 +270,7 @@ func (l *Own) service(read statedb.ReadTxn, name lb.Name) error {
 	for i, slice := range want {
 		delete(had, slice.Slice)
 		if slice.Incarnation != 0 {
-			continue // as it was
+			continue // unchanged
 		}
 		version := l.next()
 		slice.Incarnation, slice.Sequence = version.Incarnation, version.Sequence
@@ -310,8 +311,8 @@ func (l *Own) endpointViews(read statedb.ReadTxn, service lb.Service) []lb.Endpo
 	return views
 }
 
-// repair compares what the store holds in this node's name with what it should: what is missing is
-// written again; what is left over from before goes, once it is complete what should be.
+// repair compares this node's keys in etcd with its publications. It
+// republishes missing keys and, if complete is true, deletes stale ones.
 func (l *Own) repair(keys []string, complete bool) error {
 	t := l.Tables
 	txn := t.DB.WriteTxn(t.Publications)
@@ -338,7 +339,8 @@ func (l *Own) repair(keys []string, complete bool) error {
 	}
 	for _, key := range slices.Sorted(maps.Keys(stored)) {
 		l.Log.Info("removed a stale entry from this node's previous run", "key", key)
-		// Inserted and deleted at once, so that the table's reconciler sees the deletion and retries it.
+		// Insert and then delete the row, so that the reconciler sees a
+		// deletion and retries it.
 		if _, err := table.Put(txn, t.Publications, table.Publication{Key: key}, table.Equal); err != nil {
 			return err
 		}
@@ -350,8 +352,9 @@ func (l *Own) repair(keys []string, complete bool) error {
 	return nil
 }
 
-// inOrder puts the cluster's entry first, so that a store that is another cluster's gets no other, and the node's mark,
-// which says that everything is there, last.
+// inOrder sorts the cluster entry first, so that nothing else is written to
+// another cluster's etcd, and the node's sync marker last, because it announces
+// that all entries are present.
 func inOrder(publications []*table.Row[table.Publication]) []*table.Row[table.Publication] {
 	slices.SortStableFunc(publications, func(a, b *table.Row[table.Publication]) int { return rankKey(a.Object.Key) - rankKey(b.Object.Key) })
 	return publications
@@ -362,7 +365,7 @@ func (l *Own) publish(txn statedb.WriteTxn, key string, value []byte, leased boo
 	return err
 }
 
-// next returns the version of the node's next writing.
+// next returns the version for the node's next write.
 func (l *Own) next() identity.Version {
 	l.sequence++
 	return identity.Version{Incarnation: l.Node.Incarnation, Sequence: l.sequence}

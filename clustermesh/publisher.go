@@ -15,7 +15,8 @@ import (
 // ErrNameTaken means that another machine is using this node's name.
 var ErrNameTaken = errors.New("node name is taken")
 
-// errUnclaimed holds other entries back until the node's name is known to be this machine's.
+// errUnclaimed holds back other entries until this machine owns the node's
+// name.
 var errUnclaimed = errors.New("waiting for this node to claim its name in etcd")
 
 // Publisher is the reconciler target that writes the publications table to the
@@ -32,10 +33,11 @@ type Publisher struct {
 	// number. It must not block.
 	NumberTaken func()
 
-	// ours: the store is this cluster's; claimed: the node's name in it is this machine's.
+	// ours is true if the etcd belongs to this cluster, and claimed if this
+	// machine owns the node's name in it.
 	ours, claimed bool
-	// reserved is true once the node's number is this machine's. ranges are pod
-	// ranges that the cluster entry is known to have.
+	// reserved is true once this machine owns the node's number. ranges holds
+	// the pod CIDRs that the cluster entry is known to have.
 	reserved bool
 	ranges   []netip.Prefix
 }
@@ -75,8 +77,9 @@ func (p *Publisher) Update(ctx context.Context, pub table.Publication) error {
 	return p.Store.Put(ctx, pub.Key, []byte(pub.Value))
 }
 
-// available fails at once while the store is not there: each request would wait for it, and the hundreds that a long outage
-// gathers would have their say only one after the other.
+// available returns an error at once if etcd is disconnected. Otherwise the
+// hundreds of requests that a long outage accumulates would each time out in
+// turn.
 func available(store kv.Store) error {
 	if s := store.Status(); !s.Connected {
 		return fmt.Errorf("%w: %s", kv.ErrUnavailable, s.LastError)
@@ -84,9 +87,9 @@ func available(store kv.Store) error {
 	return nil
 }
 
-// claim writes the node's entry, if the name is free or this very machine's from an earlier start. It is written on that
-// condition, so that of two machines one gets the name, and one that was away for longer than its lease does not
-// take it back.
+// claim writes the node's entry if the name is free or already belongs to this
+// machine. The write is conditional, so that only one of two machines gets the
+// name, and a machine whose lease has expired cannot take it back from another.
 func (p *Publisher) claim(ctx context.Context, pub table.Publication) error {
 	held, err := p.Store.Get(ctx, pub.Key)
 	switch {
@@ -109,7 +112,8 @@ func (p *Publisher) claim(ctx context.Context, pub table.Publication) error {
 	return err
 }
 
-// updateCluster writes what the cluster says about itself, unless the store is another cluster's.
+// updateCluster writes the cluster entry, unless the etcd belongs to another
+// cluster.
 func (p *Publisher) updateCluster(ctx context.Context, pub table.Publication) error {
 	err := p.Store.Create(ctx, pub.Key, []byte(pub.Value))
 	if !errors.Is(err, kv.ErrConflict) {

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// rosterPause is the least time between two updates of a Roster.
+	// rosterPause is the minimum interval between updates of a Roster.
 	rosterPause = 200 * time.Millisecond
-	// minShared is the number of nodes from which they share their watches on peers.
-	// With fewer, each would be a proxy for itself.
+	// minShared is the minimum number of nodes for sharing watches on peers.
+	// With fewer, each node would be its own proxy.
 	minShared = 3
 )
 

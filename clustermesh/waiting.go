@@ -10,26 +10,29 @@ import (
 	"causeway/internal/kv"
 )
 
-// maxWaiting bounds the values kept of entries that were not accepted, in bytes for each channel,
-// so that a peer cannot fill an agent's memory with entries that nobody will ever accept.
+// maxWaiting limits the bytes of unaccepted entries kept per channel, so that a
+// peer cannot exhaust an agent's memory with entries that will never be
+// accepted.
 const maxWaiting = 16 << 20
 
-// waitPatience is how long an entry may wait in silence: entries that are written together may arrive in any
-// order. One that waits for longer is shown among the refusals.
+// waitPatience is how long an entry may wait before it is reported as rejected.
+// Entries that are written together may arrive in any order.
 const waitPatience = 2 * time.Second
 
-// errWaits says that an entry cannot be judged yet: what it depends on has not been seen.
+// errWaits means that an entry cannot be validated yet, because an entry that
+// it depends on has not arrived.
 var errWaits = errors.New("waiting for a missing entry")
 
 // waitingEntry is an entry that was not accepted.
 type waitingEntry struct {
 	value []byte
-	// reason to show if it is early and still waits after a while; nil once it is shown.
+	// reason is reported if an early entry still waits after waitPatience. It
+	// is nil once reported.
 	reason error
 	since  time.Time
 }
 
-// wait keeps an entry that was not accepted, to be judged again.
+// wait keeps an unaccepted entry, to validate it again later.
 func (f *Follower) wait(key string, value []byte, reason error) {
 	if f.waitingBytes+len(key)+len(value) > maxWaiting {
 		f.Refusals.Add(f.Cluster, key, fmt.Errorf("more than %d MiB of this cluster's entries are rejected or waiting; this one is re-evaluated when it changes", maxWaiting>>20))
@@ -39,7 +42,7 @@ func (f *Follower) wait(key string, value []byte, reason error) {
 	f.waitingBytes += len(key) + len(value)
 }
 
-// showWaiting says of entries that have waited for long what they wait for.
+// showWaiting reports the entries that have waited for at least waitPatience.
 func (f *Follower) showWaiting(now time.Time) {
 	for key, w := range f.waiting {
 		if w.reason == nil || now.Sub(w.since) < waitPatience {
@@ -58,8 +61,8 @@ func (f *Follower) forgetWaiting(key string) {
 	}
 }
 
-// judgeAgain looks once more at what was not accepted, if something that it may depend on has changed. What that
-// changes in turn is seen by the next tick.
+// judgeAgain retries the waiting entries if a dependency may have changed.
+// Changes that this causes in turn are handled on the next tick.
 func (f *Follower) judgeAgain(txn statedb.WriteTxn) {
 	if !f.changed {
 		return
@@ -74,7 +77,8 @@ func (f *Follower) judgeAgain(txn statedb.WriteTxn) {
 	}
 }
 
-// judgeForOthers judges again what stood against nodes or ranges of other clusters, if those have changed.
+// judgeForOthers retries the waiting entries if any cluster's nodes or CIDRs
+// have changed, which may have resolved a conflict.
 func (f *Follower) judgeForOthers() {
 	seen := others{nodes: f.Tables.Nodes.Revision(f.Tables.DB.ReadTxn()), claims: f.Claims.Changes()}
 	if seen == f.others && !f.changed {
@@ -92,7 +96,7 @@ func (f *Follower) judgeForOthers() {
 	f.report(kv.Batch{})
 }
 
-// others is how far what the channels of all clusters share had come.
+// others is the version of the state that all clusters' channels share.
 type others struct {
 	nodes  statedb.Revision
 	claims int

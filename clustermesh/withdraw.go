@@ -57,7 +57,8 @@ func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 	}
 }
 
-// deleteNode removes a node with what follows from it. Its pods' addresses are entries of their own.
+// deleteNode removes a node and the rows derived from it. Its pods' addresses
+// are separate entries.
 func (f *Follower) deleteNode(txn statedb.WriteTxn, node string) error {
 	f.changed = true
 	f.dropNews(txn, node)
@@ -80,8 +81,9 @@ func (f *Follower) deleteAddress(txn statedb.WriteTxn, text string) error {
 	return table.Remove(txn, f.Tables.Addresses, key)
 }
 
-// ownerNode returns the node that owns a key: those of nodes, addresses, claims, slices that are not the cluster's, and marks.
-// An address's node is only in its value, and looked up among the rows.
+// ownerNode returns the node that owns a node entry, address, claim, node-owned
+// slice or sync marker. An address key does not contain the node, so it is
+// looked up in the table.
 func (f *Follower) ownerNode(key string) (string, bool) {
 	parts := strings.Split(strings.TrimPrefix(key, kv.Prefix), "/")
 	switch {
@@ -100,8 +102,8 @@ func (f *Follower) ownerNode(key string) (string, bool) {
 	return "", false
 }
 
-// markOf returns the name in the mark whose writer says that it has written all of its entries, the key's among them: a node, or
-// whoever publishes the cluster's services.
+// markOf returns the name of the sync marker that covers key: its owning node,
+// or identity.ServicesMark.
 func (f *Follower) markOf(key string) (string, bool) {
 	if lb.OfClusterKey(key) || strings.HasPrefix(key, lb.ServicesPrefix(f.Cluster)) || strings.HasPrefix(key, policy.ExportPrefix(f.Cluster)) ||
 		key == identity.DrainKey(f.Cluster) {
@@ -110,12 +112,13 @@ func (f *Follower) markOf(key string) (string, bool) {
 	return f.ownerNode(key)
 }
 
-// elsewhere tells whether what the key is of comes into the tables by another way than the store.
+// elsewhere reports whether the key's rows come from a source other than etcd.
 func (f *Follower) elsewhere(key string) bool {
 	return f.Exported != nil && exported(f.Cluster, key)
 }
 
-// exported tells whether a key is of what a cluster of Kubernetes has in its store for others: services, and slices that are the cluster's.
+// exported reports whether a key is one that a Kubernetes cluster exports to
+// its peers: a service or a cluster-owned slice.
 func exported(cluster, key string) bool {
 	return strings.HasPrefix(key, lb.ServicesPrefix(cluster)) || strings.HasPrefix(key, lb.SlicesPrefix(cluster)) && lb.OfClusterKey(key)
 }
