@@ -58,28 +58,31 @@ import (
 // version" prints the build version.
 const Version = "0.1.0"
 
-// How often this node makes its identities agree with the store, and how often a node of the cluster
-// collects those that nobody uses: two passes find one, so that is also the outage that it survives.
+// identityInterval is how often this node reconciles its identities with etcd.
+// sweepInterval is how often one node in the cluster collects unused
+// identities. Collection takes two sweeps, so an identity survives an outage of
+// that length.
 const (
 	identityInterval = 30 * time.Second
 	sweepInterval    = 5 * time.Minute
 )
 
-// agent is what Run wires together.
+// agent holds the components that Run wires together.
 type agent struct {
 	cfg      Config
 	log      *slog.Logger
 	tables   *table.Tables
 	refusals *table.Refusals
 	claims   *clustermesh.Claims
-	// assigned: the cluster's ID is not configured.
+	// assigned is true if the cluster ID is not configured.
 	assigned     bool
 	device       tunnel.Device
 	datapath     *datapath.Datapath
 	kernelRoutes *tunnel.Routes
-	// firewall is what nftables does for pods.
+	// firewall manages the nftables rules for pods.
 	firewall *tunnel.Firewall
-	// locals are the addresses of services that the node's L7 proxy answers at.
+	// locals manages the service addresses on which the node's L7 proxy accepts
+	// connections.
 	locals   *tunnel.LocalAddresses
 	upkeep   *tunnel.Upkeep
 	bigTCP   *bigtcp.Keeper
@@ -101,40 +104,47 @@ type agent struct {
 	// drainer drains the whole cluster. releaseDrained ends the balancer's HoldDrained.
 	drainer        *clusterdrain.Drainer
 	releaseDrained func()
-	// kubernetes is where this cluster's services come from; nil if they are declared by the local API.
+	// kubernetes is the source of this cluster's services. It is nil if they
+	// are declared through the local API.
 	kubernetes *k8s.Source
-	// nodeAPI calls the controller or, without Kubernetes, the CA holder; nil unless it is configured.
+	// nodeAPI calls the controller or, without Kubernetes, the CA holder; nil
+	// unless it is configured.
 	nodeAPI     *nodeapi.Client
 	credentials credentialParts
-	// workloads is nil unless workload identity is enabled. issuer is also nil on Kubernetes.
+	// workloads is nil unless workload identity is enabled. issuer is also nil
+	// on Kubernetes.
 	workloads *workloads.Server
 	issuer    *svid.Issuer
-	// exporter publishes what of them is for other clusters, if this agent is elected to; nil without kubernetes.
+	// exporter publishes global services to peers if this agent is elected. It
+	// is nil without Kubernetes.
 	exporter *clustermesh.Exporter
-	// peering serves the API between clusters, and joins and leaves them.
+	// peering serves the inter-cluster API, and connects and disconnects peers.
 	peering         *peering.Service
 	peeringListener net.Listener
 	clock           clock
-	// resolver knows the names of the store's pods; nil if the store is none of Kubernetes'.
+	// resolver resolves the names of etcd's pods. It is nil if etcd does not
+	// run in Kubernetes.
 	resolver *net.Resolver
-	// life is gossip, echo what it asks the data path with, signingKey what it signs with.
+	// life runs gossip, which probes datapaths with echo and signs with
+	// signingKey.
 	life       *gossiper
 	echo       *datapath.Echo
 	signingKey ed25519.PrivateKey
 	// ownListed is closed when the tables have the local etcd's first listing.
 	ownListed chan struct{}
-	// ringChanged gets a token when the gossip keys were changed on this node.
+	// ringChanged is signaled when the gossip keys are changed on this node.
 	ringChanged chan struct{}
-	// settledChanged each get a token when settled may say something else of a cluster; nil without Kubernetes.
+	// settledChanged are signaled when the result of channels.Settled may have
+	// changed. They are nil without Kubernetes.
 	settledChanged [2]chan struct{}
-	// gatewayPath leads connections to the gateway proxy.
+	// gatewayPath directs connections to the gateway proxy.
 	gatewayPath *gatewaypath.Path
-	// ports knows by which ports packets get to nodes.
+	// ports tracks the UDP ports that tunnels to other nodes use.
 	ports *tunnels.Ports
 	// gatewayRows is the source of the gateway tables.
 	gatewayRows    *gatewayrows.Rows
 	gatewayProxies *proxy.Proxies
-	// gatewayObjects holds what "clustermesh gateway apply" stored.
+	// gatewayObjects holds the objects stored by "clustermesh gateway apply".
 	gatewayObjects *gatewayobjects.Objects
 	flows          flowParts
 	flowMetrics    *prometheus.Registry
@@ -142,7 +152,7 @@ type agent struct {
 	cilium         ciliumSigns
 
 	// number is the node's number if the cluster is routed by address.
-	// numberTaken gets a token if another node has it.
+	// numberTaken is signaled if another node has it.
 	number      uint16
 	numberTaken chan struct{}
 
@@ -152,10 +162,18 @@ type agent struct {
 	ranges sync.Mutex
 }
 
-// runOnce is Run until the network below changes. Read it as the wiring. Sources write tables: the local API through pods and services, or Kubernetes in its place, the
-// followers (this cluster's store and, as the records of peers have it, each peer's), gossip (who is alive, and news to the followers), local (what this
-// node owns), balance (what it translates). Reconcilers
-// read tables and make one target agree each: BPF maps, routes, the store.
+// runOnce runs the agent until ctx is done or a restart is needed, as when the
+// underlay changes. It wires all components together.
+//
+// Sources write tables:
+//   - the local API (through pods and services), or Kubernetes instead
+//   - the followers of the local etcd and of each peer's
+//   - gossip: liveness, and updates for the followers
+//   - local: the entries that this node owns
+//   - balancer: the services that this node translates
+//
+// Reconcilers read tables, and each updates one target: BPF maps, routes or
+// etcd.
 func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	cfg.setDefaults()
 	if err := cfg.check(); err != nil {
@@ -173,7 +191,8 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, a.tables.DB.Stop()) }()
-	// First of all: a second agent must not touch what a live one works on.
+	// Listen first, so that a second agent fails before it touches a running
+	// one's state.
 	listener, err := server.Listen(cfg.Socket)
 	if err != nil {
 		return err
@@ -289,7 +308,8 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	a.reconcilers.AskAs(api.ProblemListen, metrics.Problems)
 
 	tasks, ctx := errgroup.WithContext(ctx)
-	// Before all else: the others have sessions with this node's earlier life, and hear of this one when it asks them.
+	// Start this first: other nodes have WireGuard sessions with the previous
+	// run, and learn of this one only when it contacts them.
 	tasks.Go(func() error { return a.enc.Run(ctx) })
 	if err := a.followPeers(ctx, tasks); err != nil {
 		return errors.Join(err, tasks.Wait())
@@ -323,7 +343,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	a.startPeering(ctx, tasks)
 	tasks.Go(func() error { return a.watchCarrier(ctx) })
 	tasks.Go(func() error { return a.keepUp(ctx) })
-	if !cfg.Cluster.Chained { // else the ways within the cluster are another CNI plugin's
+	if !cfg.Cluster.Chained { // otherwise another CNI plugin carries traffic within the cluster
 		tasks.Go(func() error { return own.Run(ctx) })
 	}
 	tasks.Go(func() error { return a.datapath.KeepFilters(ctx) })
@@ -342,11 +362,12 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	return tasks.Wait()
 }
 
-// carrierPause is the time after which the link is watched again if that failed: a burst of changes may overflow the kernel's
-// queue of news.
+// carrierPause is the delay before a failed link watch is retried. A burst of
+// changes can overflow the kernel's event queue.
 const carrierPause = time.Second
 
-// watchCarrier has the node be heard again as soon as its link is back. It is a help, not a condition: packets flow without it.
+// watchCarrier makes the node reachable as soon as its link recovers. It is
+// only an optimization: packets flow without it.
 func (a *agent) watchCarrier(ctx context.Context) error {
 	for {
 		err := tunnel.WatchCarrier(ctx, a.cfg.Node.Address)
@@ -362,12 +383,13 @@ func (a *agent) watchCarrier(ctx context.Context) error {
 	}
 }
 
-// setupKernel makes the tunnel's devices and loads the programs, or takes over those that are there. The programs come first: their guard
-// lets nothing leave in the clear that should be encrypted.
+// setupKernel creates the tunnel devices and loads the BPF programs, or adopts
+// existing ones. The programs come before encryption is set up, because their
+// guard keeps traffic that requires encryption from leaving in plaintext.
 func (a *agent) setupKernel(ctx context.Context) (err error) {
 	mtu, index, err := a.underlay()
 	if err != nil {
-		return cmp.Or(datapath.Check(), err) // an unfit machine is the first thing to know
+		return cmp.Or(datapath.Check(), err) // report an unsupported machine first
 	}
 	// WireGuard's process takes longer to start than the programs to load.
 	prepared := a.prepareEncryption(ctx, mtu)
@@ -426,7 +448,8 @@ func (a *agent) setupKernel(ctx context.Context) (err error) {
 	return nil
 }
 
-// underlay looks at the link between the nodes: how large packets of pods may be on it, and its interface index.
+// underlay returns the pod MTUs and the interface index of the link between
+// nodes.
 func (a *agent) underlay() (mtu tunnels.MTUs, index int, err error) {
 	node, self := a.cfg.Node.Address, a.self()
 	if index, mtu.Underlay, err = tunnel.FindUnderlay(node); err != nil {
@@ -443,7 +466,7 @@ func (a *agent) underlay() (mtu tunnels.MTUs, index int, err error) {
 	return mtu, index, nil
 }
 
-// dial opens the own store, which need not answer now.
+// dial creates the client for the local etcd, which need not be reachable yet.
 func (a *agent) dial(ctx context.Context) error {
 	k, name := a.cfg.KVStore, a.cfg.Cluster.Name
 	if err := a.setupResolver(); err != nil {
@@ -460,10 +483,11 @@ func (a *agent) dial(ctx context.Context) error {
 	return nil
 }
 
-// own is the channel of this node's own cluster.
+// own returns the local cluster's channel.
 func (a *agent) own() *peers.Channel { return a.channels.Own() }
 
-// setupSources makes what writes tables, and lets this node and its endpoints of an earlier life appear in them.
+// setupSources creates the sources that write tables, and adds this node to
+// them.
 func (a *agent) setupSources() (err error) {
 	instance, err := loadInstance(filepath.Join(a.cfg.StateDir, "instance"))
 	if err != nil {
@@ -496,12 +520,13 @@ func (a *agent) setupSources() (err error) {
 	}
 	a.balancer = services.New(a.tables, a.node, services.Guard(a.cfg.Cluster.Name, a.tables, a.claims, a.channels.StoreAt), a.refusals)
 	a.setupChainedL7()
-	a.serveLinks() // Before frontends are derived: those that are there from before stay.
+	a.serveLinks() // before frontends are derived, so that existing ones are kept
 	a.alloc = identity.NewAllocator(a.own().Store, a.cfg.Cluster.Name, a.cfg.Cluster.ID, a.cfg.Node.Name, a.log)
 	return nil
 }
 
-// setupPods makes the source of this node's pods, and lets those of an earlier life appear in the tables.
+// setupPods creates the source of this node's pods, and restores the pods saved
+// before the restart.
 func (a *agent) setupPods() error {
 	own := a.own().Store
 	cfg := pods.Config{
@@ -521,7 +546,8 @@ func (a *agent) setupPods() error {
 	return a.pods.Restore()
 }
 
-// loadInstance returns what tells this machine from another one of the same name.
+// loadInstance returns the ID that distinguishes this machine from another with
+// the same name. It creates the ID on first use.
 func loadInstance(file string) (string, error) {
 	data, err := os.ReadFile(file)
 	if instance := strings.TrimSpace(string(data)); err == nil && instance != "" {
@@ -534,8 +560,9 @@ func loadInstance(file string) (string, error) {
 	return instance, statefile.Write(file, []byte(instance+"\n"))
 }
 
-// nextIncarnation is the time, or more than the last one if the clock went back since: what this node says
-// from now on must count more than all that it has said before.
+// nextIncarnation returns the current time, or the last incarnation plus one if
+// the clock has gone back, so that this node's new entries supersede all its
+// earlier ones.
 func nextIncarnation(file string, now time.Time) (uint64, error) {
 	next := uint64(now.UnixNano())
 	data, err := os.ReadFile(file)
@@ -548,7 +575,8 @@ func nextIncarnation(file string, now time.Time) (uint64, error) {
 	return next, statefile.Write(file, []byte(strconv.FormatUint(next, 10)+"\n"))
 }
 
-// reconcile starts the loops that make the kernel and the store agree with the tables.
+// reconcile starts the reconcilers that apply the tables to the kernel and
+// etcd.
 func (a *agent) reconcile(ctx context.Context, tasks *errgroup.Group) {
 	d, t := a.datapath, a.tables
 	start(ctx, tasks, a, "tunnels", t.Tunnels, reconcile.Chain[identity.Tunnel]{a.enc, d.Tunnels(), a.kernelRoutes}, tunnels.Moved)
@@ -563,8 +591,8 @@ func (a *agent) reconcile(ctx context.Context, tasks *errgroup.Group) {
 	}, nil)
 }
 
-// start runs a reconciler, and lets it prune now (what is of clusters that are followed no more) and whenever a
-// channel has synced.
+// start runs a reconciler. It prunes immediately, to remove the state of
+// clusters that are no longer watched, and again whenever a channel has synced.
 func start[T any](ctx context.Context, tasks *errgroup.Group, a *agent, name string, rows table.Table[T], target reconcile.Target[T], moved func(old, now T) bool) {
 	r := reconcile.New(name, a.tables, rows, target, a.channels.IsSynced, a.log)
 	r.Moved = moved
@@ -575,7 +603,7 @@ func start[T any](ctx context.Context, tasks *errgroup.Group, a *agent, name str
 	tasks.Go(func() error { return r.Run(ctx) })
 }
 
-// wakeUp gives a token to who waits for one, unless there is one already.
+// wakeUp signals the channel without blocking.
 func wakeUp(tokens chan struct{}) {
 	select {
 	case tokens <- struct{}{}:
@@ -583,7 +611,7 @@ func wakeUp(tokens chan struct{}) {
 	}
 }
 
-// api returns what answers the local API.
+// api returns the local API's server.
 func (a *agent) api() *server.Server {
 	return server.New(server.Rooms{
 		Node: a.node, Version: Version, Config: a.cfg, Now: a.clock.Now,
@@ -605,7 +633,8 @@ func (a *agent) api() *server.Server {
 	})
 }
 
-// maintainIdentities makes the store agree with the identities in use, and collects what nobody uses.
+// maintainIdentities periodically reconciles this node's identities with etcd,
+// and collects unused ones.
 func (a *agent) maintainIdentities(ctx context.Context) error {
 	agree := time.NewTicker(identityInterval)
 	defer agree.Stop()

@@ -7,8 +7,8 @@ import (
 	"causeway/tunnel"
 )
 
-// networks returns what no local name of a peer's range may hide: the nodes of all
-// clusters, and whatever this node is told or has a route to.
+// networks returns the networks that an alias must not hide: the nodes of all
+// clusters, this node's routes, and masquerade.exclude.
 func (a *agent) networks() (all []peering.Network, err error) {
 	routes, err := tunnel.ForeignRoutes()
 	if err != nil {
@@ -23,7 +23,7 @@ func (a *agent) networks() (all []peering.Network, err error) {
 	for row := range a.tables.Nodes.All(a.tables.DB.ReadTxn()) {
 		n := row.Object
 		if n.Path.Indirect() {
-			continue // Its address is a stand-in.
+			continue // its address is a stand-in
 		}
 		for _, at := range []netip.Addr{n.Address, n.OtherAddress} {
 			if at.IsValid() {

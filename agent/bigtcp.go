@@ -45,9 +45,9 @@ func (a *agent) keepBigTCP(r *tunnel.Repairs) error {
 	return err
 }
 
-// encryptedTunnels says in a clause what this node encrypts, if anything. It
-// reads the configuration and the peers first, because a starting agent has no
-// tunnels yet.
+// encryptedTunnels describes in a clause which tunnels this node encrypts, or
+// returns "" if none. It reads the configuration and the peers first, because a
+// starting agent has no tunnels yet.
 func (a *agent) encryptedTunnels() string {
 	mode := a.cfg.Encryption.Mode
 	if mode == identity.EncryptAll {

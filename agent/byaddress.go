@@ -34,7 +34,7 @@ func (c *Config) checkByAddress() error {
 func (a *agent) clusterInfo() identity.ClusterInfo {
 	info := a.claims.Self()
 	nodes := a.tables.Nodes
-	var unnumbered, direct bool // some node supports no more
+	var unnumbered, direct bool // whether some node lacks numbered or indirect path support
 	for row := range nodes.Prefix(a.tables.DB.ReadTxn(), nodes.ByKey(info.Name+"/")) {
 		unnumbered, direct = unnumbered || !row.Object.AcceptsNumbered, direct || len(row.Object.Transit.Key) == 0
 	}
@@ -74,7 +74,7 @@ func (a *agent) findNodeNumber(ctx context.Context) error {
 	return statefile.Write(a.nodeNumberFile(), fmt.Appendf(nil, "%d\n", a.number))
 }
 
-// watchNodeNumber ends the agent if another node has its number, so that it
+// watchNodeNumber stops the agent if another node has its number, so that it
 // restarts with a new one.
 func (a *agent) watchNodeNumber(ctx context.Context) error {
 	select {

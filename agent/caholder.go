@@ -12,7 +12,8 @@ import (
 	"causeway/internal/caholder"
 )
 
-// peeringNode returns what a CA holder and other nodes need of this agent.
+// peeringNode returns the callbacks through which a CA holder and other nodes
+// use this agent.
 func (a *agent) peeringNode() (*peering.NodeConfig, error) {
 	started := time.Now()
 	node := &peering.NodeConfig{
@@ -44,8 +45,8 @@ func (a *agent) peeringNode() (*peering.NodeConfig, error) {
 	return node, err
 }
 
-// caHolderHint says where to run the commands that need the CA key. It is empty
-// if this agent runs them.
+// caHolderHint explains where to run the commands that need the CA key. It is
+// empty if this agent runs them.
 func (a *agent) caHolderHint() string {
 	switch {
 	case !a.cfg.nodeCredentials():

@@ -25,7 +25,7 @@ func (a *agent) vxlanName() string {
 	return tunnel.DefaultName
 }
 
-// ciliumSigns is what a node shows of Cilium.
+// ciliumSigns is the evidence of Cilium on a node.
 type ciliumSigns struct {
 	// primary means that Cilium connects the pods.
 	primary bool
@@ -34,7 +34,8 @@ type ciliumSigns struct {
 }
 
 // present also covers a Cilium that is starting for the first time. Older
-// releases get no further while we have programs on the root cgroup.
+// Cilium releases cannot finish starting while Causeway has programs on the
+// root cgroup.
 func (s ciliumSigns) present() bool { return s.primary || s.hostIndex != 0 }
 
 // findCilium looks for Cilium on a node in chained mode.
@@ -62,8 +63,9 @@ func (c *Config) findCilium() (signs ciliumSigns, netkit bool, err error) {
 	return signs, netkit, nil
 }
 
-// adaptToCilium changes the defaults that conflict with Cilium, and rejects what
-// cannot work. It runs before the agent changes anything on the node.
+// adaptToCilium changes the defaults that conflict with Cilium, and rejects
+// unsupported configurations. It runs before the agent changes anything on the
+// node.
 func (a *agent) adaptToCilium() error {
 	signs, netkit, err := a.cfg.findCilium()
 	if a.cilium = signs; err != nil {

@@ -11,13 +11,15 @@ import (
 // because Linux has no per-namespace wall clock. Do not set it on a real node.
 const ClockOffsetEnv = "CAUSEWAY_CLOCK_OFFSET"
 
-// clock is the wall clock of an agent: all that compares times with other machines', or with certificates, takes them from here.
+// clock is the agent's wall clock. Every time that is compared with another
+// machine's, or with a certificate, comes from it.
 type clock struct {
-	// offset is how far it is ahead of the machine's.
+	// offset is how far the clock is ahead of the machine's.
 	offset time.Duration
 }
 
-// newClock returns the machine's clock, or one that is wrong as ClockOffsetEnv says.
+// newClock returns the machine's clock, offset by ClockOffsetEnv if that is
+// set.
 func newClock() (clock, error) {
 	text := os.Getenv(ClockOffsetEnv)
 	if text == "" {

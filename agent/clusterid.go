@@ -23,14 +23,16 @@ import (
 var ErrRenumbered = errors.New("the cluster ID has changed")
 
 const (
-	// idPause is the time between two questions to a store that does not say the cluster's ID, idPatience how long one that this
-	// node remembers is asked for to be confirmed.
+	// idPause is the interval between attempts to read the cluster ID from
+	// etcd, and idPatience the timeout of each. After one timeout, a saved ID
+	// is used.
 	idPause    = time.Second
 	idPatience = 2 * time.Second
 )
 
-// findClusterID finds the cluster's ID if the configuration has none: as the store says, or as this node remembers it if the store is away, or as the first node
-// chooses it by chance, so that two clusters which are joined later rarely have the same.
+// findClusterID determines the cluster ID if none is configured. It uses the ID
+// in etcd, or the saved one if etcd is unavailable. The first node chooses it
+// at random, so that clusters connected later rarely have the same ID.
 func (a *agent) findClusterID(ctx context.Context) error {
 	if a.cfg.Cluster.ID != 0 {
 		return nil
@@ -71,7 +73,7 @@ func parseClusterID(text string) (identity.ClusterID, error) {
 	return identity.ClusterID(n), nil
 }
 
-// setClusterID takes an ID for the cluster's, and remembers it.
+// setClusterID sets and saves the cluster ID.
 func (a *agent) setClusterID(text string) error {
 	id, err := parseClusterID(text)
 	if err != nil {
@@ -81,7 +83,8 @@ func (a *agent) setClusterID(text string) error {
 	return statefile.Write(a.clusterIDFile(), []byte(strconv.Itoa(int(id))+"\n"))
 }
 
-// storedClusterID returns what the store keeps for the purpose, or what the cluster has said of itself before that was kept; if there is neither, the ID is chosen now.
+// storedClusterID returns the ID assigned in etcd. If there is none, it stores
+// the ID from an existing cluster entry, or else a random one.
 func (a *agent) storedClusterID(ctx context.Context) (string, error) {
 	store := a.own().Store
 	entry, err := store.Get(ctx, caholder.ClusterIDKey)
@@ -107,7 +110,7 @@ func (a *agent) storedClusterID(ctx context.Context) (string, error) {
 	return string(entry.Value), err
 }
 
-// watchClusterID ends the agent when the cluster is assigned another ID.
+// watchClusterID stops the agent when the cluster is assigned a new ID.
 func (a *agent) watchClusterID(ctx context.Context) error {
 	if !a.assigned {
 		return nil

@@ -9,7 +9,7 @@ import (
 	"causeway/flow"
 )
 
-// setupCollector creates what turns the datapath's events and the proxies'
+// setupCollector creates the collector that turns datapath events and proxy
 // records into flow records. It needs the policies.
 func (a *agent) setupCollector() (err error) {
 	if a.flows.node == nil {
@@ -28,8 +28,8 @@ func (a *agent) setupCollector() (err error) {
 	return err
 }
 
-// collectFlows runs until ctx ends. A failure to read flows does not stop the
-// agent, because forwarding does not depend on them.
+// collectFlows runs until ctx is done. A failure to read flows does not stop
+// the agent, because forwarding does not depend on them.
 func (a *agent) collectFlows(ctx context.Context) error {
 	c := a.flows.collector
 	if c == nil {

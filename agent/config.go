@@ -316,7 +316,7 @@ type KubernetesConfig struct {
 	Healthz string `json:"healthz,omitempty"`
 }
 
-// Enabled tells whether the node is one of a Kubernetes cluster.
+// Enabled reports whether the node is part of a Kubernetes cluster.
 func (k KubernetesConfig) Enabled() bool { return k.InCluster || k.Kubeconfig != "" }
 
 // HubbleConfig configures the listeners of Hubble's API.

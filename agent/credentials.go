@@ -124,9 +124,10 @@ func (a *agent) setupCredentials(ctx context.Context) (err error) {
 	return err
 }
 
-// keepCredentials returns a context that ends when the node has new credentials. It
-// must run before anything waits for etcd, which may reject the present ones. The
-// function stops it, and returns [nodecreds.ErrChanged] in that case.
+// keepCredentials returns a context that is canceled when the node has new
+// credentials. It must run before anything waits for etcd, which may reject the
+// current ones. The returned function stops it, and returns
+// [nodecreds.ErrChanged] in that case.
 func (a *agent) keepCredentials(ctx context.Context) (context.Context, func() error) {
 	ctx, cancel := context.WithCancel(ctx)
 	tasks, ctx := errgroup.WithContext(ctx)
@@ -163,7 +164,7 @@ func (a *agent) credentialsStatus() (out api.OwnCredentials) {
 	if mode := a.credentials.mode.Load(); mode != nil {
 		out.Mode = *mode
 	}
-	text, _ := os.ReadFile(a.cfg.KVStore.CertFile) // etcd's status reports a missing file.
+	text, _ := os.ReadFile(a.cfg.KVStore.CertFile) // etcd's status reports a missing file
 	if cert, err := pki.ParseCert(text); err == nil {
 		out.User, out.Expires = cert.Subject.CommonName, cert.NotAfter
 	}

@@ -10,14 +10,15 @@ import (
 	"causeway/internal/nodecreds"
 )
 
-// departedEvery is how often the nodes are gone through that do not answer.
+// departedEvery is how often unresponsive nodes are checked.
 const departedEvery = 2 * time.Second
 
-// departedAskers is how many agents ask the API server about them.
+// departedAskers is the number of agents that query the API server about them.
 const departedAskers = 2
 
-// forgetDeparted has all clusters forget nodes that Kubernetes has no more and that do
-// not answer. Their entries would stay until their leases end, and be taken for trouble.
+// forgetDeparted removes unresponsive nodes whose Node object was deleted from
+// all clusters. Otherwise their entries would remain until their leases expire,
+// and be reported as failures.
 func (a *agent) forgetDeparted(ctx context.Context) error {
 	tick := time.NewTicker(departedEvery)
 	defer tick.Stop()
@@ -41,7 +42,7 @@ func (a *agent) forgetDeparted(ctx context.Context) error {
 	}
 }
 
-// silentNodes are those of this cluster that gossip has lost.
+// silentNodes returns the local cluster's nodes that gossip has lost.
 func (a *agent) silentNodes() (nodes []identity.Node) {
 	txn := a.tables.DB.ReadTxn()
 	for row := range a.tables.Nodes.All(txn) {
@@ -53,14 +54,15 @@ func (a *agent) silentNodes() (nodes []identity.Node) {
 	return nodes
 }
 
-// answers tells whether gossip has a node for alive, or does not know yet.
+// answers reports whether gossip considers a node alive or suspect, or has no
+// verdict yet.
 func (a *agent) answers(n identity.NodeName) bool {
 	life, _, known := a.tables.Liveness.Get(a.tables.DB.ReadTxn(), a.tables.Liveness.ByKey(n.String()))
 	return !known || life.Object.State == identity.NodeAlive || life.Object.State == identity.NodeSuspect
 }
 
-// forgetNode withdraws what a node of this cluster has written for all others. If its
-// agent is there after all, that writes it again.
+// forgetNode deletes the entries of a node in this cluster. If its agent is
+// running after all, it publishes them again.
 func (a *agent) forgetNode(ctx context.Context, name string) error {
 	of := identity.NodeName{Cluster: a.cfg.Cluster.Name, Node: name}
 	if _, _, known := a.tables.Nodes.Get(a.tables.DB.ReadTxn(), a.tables.Nodes.ByKey(of.String())); !known {

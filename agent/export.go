@@ -11,7 +11,7 @@ import (
 	"causeway/k8s"
 )
 
-// setupExporter makes this agent's part in publishing the services of Kubernetes that are for other clusters.
+// setupExporter creates this agent's exporter of global Kubernetes services.
 func (a *agent) setupExporter() {
 	if a.kubernetes == nil {
 		return
@@ -30,7 +30,7 @@ func (a *agent) setupExporter() {
 	a.reconcilers.AskAs(api.ProblemExport, func() []string { return exporterProblems(a.exporter.State()) })
 }
 
-// leading is what one agent of a cluster does besides publishing, until ctx ends.
+// leading runs the leader's tasks other than exporting, until ctx is done.
 func (a *agent) leading(ctx context.Context) {
 	tasks, ctx := errgroup.WithContext(ctx)
 	f := &services.Findings{Tables: a.tables, View: a.balancer.View, Tell: a.kubernetes.Event, Grace: services.FindingGrace}
@@ -48,14 +48,14 @@ func (a *agent) leading(ctx context.Context) {
 	}
 }
 
-// export runs it.
+// export starts the exporter, if there is one.
 func (a *agent) export(ctx context.Context, tasks *errgroup.Group) {
 	if a.exporter != nil {
 		tasks.Go(func() error { return a.exporter.Run(ctx) })
 	}
 }
 
-// exporterProblems says what is not published.
+// exporterProblems describes the services that could not be exported.
 func exporterProblems(s clustermesh.ExporterState) []string {
 	if s.LastError == "" {
 		return nil

@@ -23,8 +23,8 @@ func (a *agent) newFanout(store *flow.Store) *fanout.Mesh {
 	})
 }
 
-// flowNodes lists a cluster's nodes. One whose agent is down is still tried: it
-// refuses the connection at once, and may be back before gossip says so.
+// flowNodes lists a cluster's nodes. A node whose agent is down is still tried:
+// it refuses the connection at once, and may be back before gossip reports it.
 func (a *agent) flowNodes(cluster string) (nodes []fanout.Node) {
 	txn := a.tables.DB.ReadTxn()
 	for row := range a.tables.Nodes.All(txn) {

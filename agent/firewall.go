@@ -9,7 +9,7 @@ import (
 	"causeway/tunnel"
 )
 
-// enabled tells whether pods' packets to outside of the mesh get this node's address.
+// enabled reports whether pod traffic that leaves the mesh is masqueraded.
 func (m MasqueradeConfig) enabled() bool { return m.Enabled == nil || *m.Enabled }
 
 func (c *Config) checkMasquerade() error {
@@ -35,12 +35,14 @@ func (c *Config) checkMasquerade() error {
 	return nil
 }
 
-// setupFirewall has it in force before any pod is connected, so that none is heard outside by an address that nobody can answer. What fails is tried again by the upkeep, which tells of it: an
-// agent does the rest of its work all the same.
+// setupFirewall installs the rules before any pod is connected, so that no
+// packet leaves with an unroutable pod address. A failure does not stop the
+// agent: the upkeep retries and reports it.
 func (a *agent) setupFirewall() (err error) {
 	cfg := tunnel.FirewallConfig{VXLANPort: a.cfg.Node.VXLANPort, NoMasquerade: !a.cfg.Masquerade.enabled()}
 	if !a.cfg.Cluster.Chained {
-		// To what is the cluster's own, and not known yet, nothing goes in another name.
+		// Never masquerade traffic to the cluster's own CIDRs, even to
+		// addresses that are not known yet.
 		cfg.PodLinks, cfg.Exclude = pods.LinkPrefix, slices.Concat(a.cfg.Cluster.PodCIDRs, a.cfg.Cluster.ServiceCIDRs, a.cfg.Masquerade.Exclude)
 	} else {
 		self := a.self()

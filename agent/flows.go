@@ -37,7 +37,8 @@ type flowParts struct {
 	sinks []func(*flow.Record)
 	// collector writes to node and the sinks. It is nil if flows are off.
 	collector *flows.Collector
-	// named is closed when the tables are complete enough to name what is recorded.
+	// named is closed when the tables are complete enough to name the ends of
+	// flows.
 	named chan struct{}
 }
 

@@ -15,7 +15,7 @@ import (
 	"causeway/tunnel/transit"
 )
 
-// newFollower returns what follows a channel into the tables.
+// newFollower returns the Follower that applies a channel to the tables.
 func (a *agent) newFollower(ctx context.Context, c *peers.Channel) *clustermesh.Follower {
 	cfg := clustermesh.FollowerConfig{
 		Cluster: c.Cluster, ID: c.ID, Path: c.Peer().Path, Self: identity.NodeName{Cluster: a.cfg.Cluster.Name, Node: a.cfg.Node.Name},
@@ -43,7 +43,7 @@ func (a *agent) newFollower(ctx context.Context, c *peers.Channel) *clustermesh.
 	return clustermesh.NewFollower(cfg)
 }
 
-// followOwn starts following this cluster's store.
+// followOwn starts watching the local etcd.
 func (a *agent) followOwn(ctx context.Context, tasks *errgroup.Group) {
 	own := a.own()
 	tasks.Go(func() error { return own.Follower.Run(ctx) })
@@ -52,14 +52,15 @@ func (a *agent) followOwn(ctx context.Context, tasks *errgroup.Group) {
 		return clustermesh.BeatInTurn(ctx, own.Store, a.cfg.Node.Name, a.clock.Now, func() time.Duration {
 			state := own.Follower.State()
 			if state.Info == nil {
-				return 0 // not known to be this cluster's store
+				return 0 // not yet known to be this cluster's etcd
 			}
 			return time.Since(state.Heartbeat)
 		}, a.roster.Rank)
 	})
 }
 
-// followPeers starts following the peers' stores: those of the agent's earlier life at once, and then as the records have it.
+// followPeers starts watching the peers' etcds: those saved by the previous run
+// at once, and then those in the peer records.
 func (a *agent) followPeers(ctx context.Context, tasks *errgroup.Group) error {
 	a.own().Follower = a.newFollower(ctx, a.own())
 	k := a.cfg.KVStore
@@ -80,14 +81,14 @@ func (a *agent) followPeers(ctx context.Context, tasks *errgroup.Group) error {
 	return nil
 }
 
-// peersChanged brings what depends on who is a peer into step.
+// peersChanged updates the state that depends on the set of peers.
 func (a *agent) peersChanged() {
 	a.transit.Kick()
 	a.rangesChanged()
 	a.reconcilers.Prune()
 }
 
-// storeSynced notes that a channel's store has been read in full.
+// storeSynced handles the completion of a channel's initial listing.
 func (a *agent) storeSynced(ctx context.Context, c *peers.Channel) {
 	if c.Local {
 		a.ownStoreSynced(ctx)
@@ -96,8 +97,9 @@ func (a *agent) storeSynced(ctx context.Context, c *peers.Channel) {
 	a.markSynced(ctx, c.ID)
 }
 
-// markSynced notes that a cluster's entries have been read in full: what is left of it in the kernel from
-// before, and not in the tables once all that follows from the entries is in them too, is stale.
+// markSynced marks a cluster as synced once all rows derived from its entries
+// are in the tables. Any of its kernel state that is not in the tables is then
+// stale.
 func (a *agent) markSynced(ctx context.Context, id identity.ClusterID) {
 	a.local.After(ctx, func() {
 		a.balancer.After(ctx, func() {
@@ -106,15 +108,16 @@ func (a *agent) markSynced(ctx context.Context, id identity.ClusterID) {
 	})
 }
 
-// prune has what is stale of a cluster removed.
+// prune triggers the removal of a cluster's stale state.
 func (a *agent) prune(id identity.ClusterID) {
 	a.channels.SetSynced(id)
 	a.transit.Kick()
 	a.reconcilers.Prune()
 }
 
-// rangesChanged makes the mesh's ranges unreachable but for what is known in them, and judges again which
-// addresses services may have. Until every cluster has said its own, the ranges of the agent's earlier life stay too.
+// rangesChanged blackholes the mesh's CIDRs, so that only known addresses in
+// them are reachable, and rechecks which addresses services may have. The
+// previous run's CIDRs are kept until every cluster has announced its own.
 func (a *agent) rangesChanged() {
 	a.balancer.RecheckAddresses()
 	a.ranges.Lock()

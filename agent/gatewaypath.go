@@ -10,8 +10,9 @@ import (
 	"causeway/tunnel"
 )
 
-// setupGatewayPath creates what directs Gateways' addresses to the gateway proxy
-// and announces load balancer addresses. The caller must close the result.
+// setupGatewayPath creates the component that directs Gateways' addresses to
+// the gateway proxy and announces load balancer addresses. The caller must
+// close the result.
 func (a *agent) setupGatewayPath() (io.Closer, error) {
 	routes, err := tunnel.NewVirtualIPs(a.locals)
 	if err != nil {

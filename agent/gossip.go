@@ -28,21 +28,25 @@ import (
 	"causeway/lb"
 )
 
-// gossiper is what joins gossip to the tables: it is a channel like the stores, and the source of who is alive.
+// gossiper connects gossip to the tables. It is a channel for entries, like
+// etcd, and the source of node liveness.
 type gossiper struct {
 	tables   *table.Tables
 	self     identity.NodeName
 	gossip   *gossip.Gossip
 	follower func(cluster string) *clustermesh.Follower
-	// exporter publishes the cluster's slices; nil if they are no one's but nodes'.
+	// exporter publishes cluster-owned slices. It is nil if all slices belong
+	// to nodes.
 	exporter *clustermesh.Exporter
-	// drained is a file that is there while the node is drained, so that it stays so over restarts.
+	// drained is the path of a file that exists while the node is drained, so
+	// that a drain survives restarts.
 	drained string
-	// complete gets a token when all that this node has is in the publications table.
+	// complete is signaled when all of this node's entries are in the
+	// publications table.
 	complete chan struct{}
 
 	mu      sync.Mutex
-	problem string // of writing the tables
+	problem string // last error from writing the tables
 
 	// updating guards the last reports of gossip and of watchRevoked.
 	updating       sync.Mutex
@@ -50,7 +54,7 @@ type gossiper struct {
 	clusters       []identity.Reach
 }
 
-// setupGossip makes this node's part in gossip.
+// setupGossip creates this node's gossip member.
 func (a *agent) setupGossip() error {
 	c := a.cfg.Gossip
 	l := &gossiper{
@@ -87,7 +91,7 @@ func (a *agent) setupGossip() error {
 	return err
 }
 
-// startGossip runs this node's part in gossip.
+// startGossip starts gossip and its tasks.
 func (a *agent) startGossip(ctx context.Context, tasks *errgroup.Group) {
 	a.reconcilers.AskAs(api.ProblemGossip, a.life.problems)
 	tasks.Go(func() error { return a.life.gossip.Run(ctx) })
@@ -100,7 +104,8 @@ func publicKey(key ed25519.PrivateKey) []byte {
 	return key.Public().(ed25519.PublicKey)
 }
 
-// loadSigningKey returns the key that this node signs its gossip with, made once and kept from everybody else.
+// loadSigningKey returns the private key with which this node signs gossip. It
+// creates the key on first use.
 func loadSigningKey(file string) (ed25519.PrivateKey, error) {
 	seed, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -117,7 +122,7 @@ func loadSigningKey(file string) (ed25519.PrivateKey, error) {
 	return ed25519.NewKeyFromSeed(seed), nil
 }
 
-// runEchoes hands over the echoes that come back.
+// runEchoes dispatches echo replies to links and gossip.
 func (a *agent) runEchoes(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { _ = a.echo.Close() })
 	defer stop()
@@ -133,7 +138,7 @@ func (a *agent) runEchoes(ctx context.Context) error {
 	return nil
 }
 
-// follow tells gossip of the nodes in the stores, and of what this node publishes.
+// follow passes the known nodes and this node's publications to gossip.
 func (l *gossiper) follow(ctx context.Context) error {
 	t := l.tables
 	moved, complete := true, false
@@ -167,7 +172,7 @@ func (l *gossiper) follow(ctx context.Context) error {
 	})
 }
 
-// publish tells of an entry of this node's.
+// publish gossips one of this node's entries.
 func (l *gossiper) publish(p table.Publication, gone bool) {
 	e, ok := entryOf(p)
 	if !ok {
@@ -180,12 +185,13 @@ func (l *gossiper) publish(p table.Publication, gone bool) {
 	l.gossip.Publish(e)
 }
 
-// tell tells of a slice that is the cluster's, which this node publishes.
+// tell gossips a cluster-owned slice that this node exports.
 func (l *gossiper) tell(n clustermesh.News) {
 	l.gossip.Publish(gossip.Entry{Node: l.self, Key: strings.TrimPrefix(n.Key, kvstore.Prefix), Version: n.Version, Withdrawn: n.Withdrawn, Value: n.Value})
 }
 
-// entryOf returns what gossip tells of a publication: only addresses, claims and slices.
+// entryOf converts a publication to a gossip entry. Only addresses, claims and
+// slices are gossiped.
 func entryOf(p table.Publication) (e gossip.Entry, ok bool) {
 	key := strings.TrimPrefix(p.Key, kvstore.Prefix)
 	if kind, _, _ := strings.Cut(key, "/"); kind != "addresses" && kind != "claims" && kind != "slices" || p.Value == "" {
@@ -195,7 +201,7 @@ func entryOf(p table.Publication) (e gossip.Entry, ok bool) {
 	return e, lb.Unmarshal(e.Value, &e.Version) == nil
 }
 
-// deliver hands news to the follower of the cluster that it is of.
+// deliver passes an update to the follower of its cluster.
 func (l *gossiper) deliver(e gossip.Entry) {
 	if f := l.follower(e.Node.Cluster); f != nil {
 		f.Offer(clustermesh.News{Node: e.Node.Node, Key: kvstore.Prefix + e.Key, Version: e.Version, Withdrawn: e.Withdrawn, Value: e.Value})
@@ -216,7 +222,7 @@ func (l *gossiper) settled(e gossip.Entry) bool {
 
 func (l *gossiper) known(e gossip.Entry) (known, gone bool) {
 	if e.Node == l.self && lb.OfClusterKey(kvstore.Prefix+e.Key) {
-		return true, false // if it is not so any more, that is for whoever publishes now to say
+		return true, false // only the current exporter may withdraw it
 	}
 	if e.Node == l.self {
 		_, _, ok := l.tables.Publications.Get(l.tables.DB.ReadTxn(), l.tables.Publications.ByKey(kvstore.Prefix+e.Key))
@@ -224,12 +230,12 @@ func (l *gossiper) known(e gossip.Entry) (known, gone bool) {
 	}
 	f := l.follower(e.Node.Cluster)
 	if f == nil {
-		return true, false // of a cluster that is not followed
+		return true, false // the cluster is not watched
 	}
 	return f.Known(kvstore.Prefix+e.Key, e.Version, e.Withdrawn)
 }
 
-// changed writes who is alive, and which clusters can be reached, into the tables.
+// changed writes node liveness and cluster reachability to the tables.
 func (l *gossiper) changed(nodes []identity.Liveness, clusters []identity.Reach) {
 	l.update(func(l *gossiper) { l.nodes, l.clusters = nodes, clusters })
 }
@@ -262,7 +268,7 @@ func (l *gossiper) write(nodes []identity.Liveness, clusters []identity.Reach) e
 	return nil
 }
 
-// replace makes a table hold these objects and no others.
+// replace sets the contents of a table to objects.
 func replace[T any](txn statedb.WriteTxn, rows table.Table[T], objects []T) error {
 	want := map[string]struct{}{}
 	for _, o := range objects {
@@ -282,7 +288,7 @@ func replace[T any](txn statedb.WriteTxn, rows table.Table[T], objects []T) erro
 	return nil
 }
 
-// problems says what is wrong with gossip and with those that it watches.
+// problems describes problems with gossip and with the nodes that it monitors.
 func (l *gossiper) problems() []string {
 	problems := l.gossip.Overview().Problems
 	l.mu.Lock()
@@ -293,7 +299,7 @@ func (l *gossiper) problems() []string {
 	return problems
 }
 
-// drain takes this node's backends out of service everywhere, or back, and remembers it.
+// drain drains or undrains this node across the mesh, and persists the state.
 func (l *gossiper) drain(on bool) (told int, err error) {
 	if on {
 		err = statefile.Write(l.drained, []byte(time.Now().UTC().Format(time.RFC3339)+"\n"))

@@ -12,7 +12,8 @@ import (
 	"causeway/k8s/relay"
 )
 
-// setupKubernetes makes the source of this cluster's services, if they are Kubernetes'. Its API server need not answer now.
+// setupKubernetes creates the source of this cluster's services, if they come
+// from Kubernetes. The API server need not be reachable yet.
 func (a *agent) setupKubernetes(ctx context.Context) (err error) {
 	k := a.cfg.Kubernetes
 	if !k.Enabled() {
@@ -29,14 +30,14 @@ func (a *agent) setupKubernetes(ctx context.Context) (err error) {
 	a.kubernetes.OnNode(func(n k8s.OwnNode) {
 		a.balancer.SetZone(n.Zone)
 		a.transit.Kick()
-		if n.There && a.cfg.Node.fromObject { // A cloud may assign or replace the ExternalIP at any time.
+		if n.There && a.cfg.Node.fromObject { // a cloud may assign or replace the ExternalIP at any time
 			a.local.SetPublicAddress(ctx, a.cfg.publicAddress([]netip.Addr{n.ExternalIPv4, n.ExternalIPv6}))
 		}
 	})
 	return nil
 }
 
-// followKubernetes starts following the API server.
+// followKubernetes starts watching the API server.
 func (a *agent) followKubernetes(ctx context.Context, tasks *errgroup.Group) {
 	if a.kubernetes == nil {
 		return
@@ -44,7 +45,7 @@ func (a *agent) followKubernetes(ctx context.Context, tasks *errgroup.Group) {
 	tasks.Go(func() error { return a.kubernetes.Run(ctx) })
 	tasks.Go(func() error { return a.answerFromAfar(ctx) })
 	if a.cfg.Cluster.Chained {
-		return // Load balancers ask kube-proxy.
+		return // kube-proxy serves load balancers' health checks
 	}
 	last := health.ReadAnswers(a.cfg.Socket, a.log)
 	checks, health := health.New(a.tables, a.node.NodeName(), a.kubernetes.Synced(), last, a.log), health.NewNode(a.cfg.Kubernetes.Healthz, a.tables, a.kubernetes, last, a.log)
@@ -53,7 +54,7 @@ func (a *agent) followKubernetes(ctx context.Context, tasks *errgroup.Group) {
 	tasks.Go(func() error { return health.Run(ctx) })
 }
 
-// answerFromAfar answers people who reach the agent through the API server.
+// answerFromAfar serves users who reach the agent through the API server.
 func (a *agent) answerFromAfar(ctx context.Context) error {
 	alive := func() (names []string) {
 		for _, n := range a.nodesOf(a.cfg.Cluster.Name) {
@@ -73,15 +74,16 @@ func (a *agent) answerFromAfar(ctx context.Context) error {
 	return tasks.Wait()
 }
 
-// ownStoreSynced notes that this cluster's store has been read in full. Where its services are Kubernetes', what is left of them in the kernel
-// from before, when the agent did not run, is not known to be stale until Kubernetes has been read too.
+// ownStoreSynced handles the completion of the local etcd's initial listing. If
+// services come from Kubernetes, their kernel state from the previous run is
+// not known to be stale until Kubernetes has synced too.
 func (a *agent) ownStoreSynced(ctx context.Context) {
 	a.local.After(ctx, func() { wakeUp(a.life.complete) })
 	if a.kubernetes == nil {
 		a.markSynced(ctx, a.cfg.Cluster.ID)
 		return
 	}
-	go func() { // the caller goes on following the store
+	go func() { // do not block the follower
 		for _, complete := range []<-chan struct{}{a.kubernetes.Synced(), a.pods.HostPorts()} {
 			select {
 			case <-complete:

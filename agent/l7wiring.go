@@ -10,8 +10,9 @@ import (
 	"causeway/lb/l7"
 )
 
-// peersGrace is how long proxies that come anew wait for the stores of other clusters to be read after the agent's start: one that is away must not
-// keep this cluster's requests waiting.
+// peersGrace is how long after the agent's start new proxies wait for peers'
+// etcds to be read. An unreachable peer must not hold up this cluster's
+// requests.
 const peersGrace = 15 * time.Second
 
 // setupProxies creates the supervisors of this node's L7 proxy and gateway proxy.
@@ -46,7 +47,7 @@ func (a *agent) setupProxies() (err error) {
 		for range routes {
 			return true, changed
 		}
-		for row := range a.tables.Sets.All(a.tables.DB.ReadTxn()) { // looked at with each tick
+		for row := range a.tables.Sets.All(a.tables.DB.ReadTxn()) { // not watched; checked on each tick
 			if row.Object.NeedsProxy() {
 				return true, changed
 			}
@@ -69,7 +70,7 @@ func (a *agent) l7View() *proxy.View {
 	}
 }
 
-// Feed returns what tells proxies the state.
+// l7Feed returns the feed that sends state to proxies.
 func (a *agent) l7Feed(started time.Time) *proxy.Feed {
 	self := proxy.SelfOf(a.node)
 	self.Maps, self.Flows = a.cfg.BPFFS, a.cfg.Flows.On()
@@ -96,7 +97,8 @@ func (a *agent) storesRead(knows bool, started time.Time) bool {
 	return true
 }
 
-// roundTrips to other clusters: on the way of pods' packets if that was measured, else that of gossip.
+// roundTrips returns the RTT to each peer: that of the pod path if it was
+// measured, or else that of gossip.
 func (a *agent) roundTrips() map[string]time.Duration {
 	rtts := map[string]time.Duration{}
 	for row := range a.tables.Reaches.All(a.tables.DB.ReadTxn()) {

@@ -13,15 +13,16 @@ import (
 	"causeway/tunnel/transit"
 )
 
-// defaultBPFFS is where agents pin what is to outlive them, if their configuration doesn't say otherwise.
+// defaultBPFFS is the default directory for the pinned BPF objects that outlive
+// an agent.
 const defaultBPFFS = "/sys/fs/bpf/causeway"
 
 const defaultStateDir = "/var/lib/causeway"
 
 // LeaveNode removes the BPF programs, maps, devices and routes that outlive an
 // agent, and stops the transit process. It assumes the default paths, and fails
-// if an agent is running. In chained mode, pod interfaces are left intact. In CNI mode, pods
-// lose connectivity.
+// if an agent is running. In chained mode, pod interfaces are left intact. In
+// CNI mode, pods lose connectivity.
 func LeaveNode() error {
 	if conn, err := net.Dial("unix", api.DefaultSocket); err == nil {
 		_ = conn.Close()

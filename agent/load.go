@@ -81,7 +81,8 @@ func (c *Config) setDefaults() {
 	c.setTransitDefaults()
 }
 
-// hostName is the machine's name without its domain, as a label; empty if it has none.
+// hostName returns the machine's lower-case host name without its domain, or ""
+// if it has none.
 func hostName() string {
 	name, _ := os.Hostname()
 	name, _, _ = strings.Cut(name, ".")
@@ -95,11 +96,11 @@ func setDefault[T comparable](field *T, value T) {
 	}
 }
 
-// check refuses what cannot work, before anything is touched.
+// check validates the configuration before anything on the node is changed.
 func (c *Config) check() error {
 	info := c.info()
 	if info.ID == 0 {
-		info.ID = 1 // it is found later
+		info.ID = 1 // the real ID is determined later
 	}
 	if err := identity.CheckCluster(info); err != nil {
 		return fmt.Errorf("cluster: %w", err)
@@ -184,7 +185,7 @@ func (c *Config) check() error {
 	return nil
 }
 
-// checkChained refuses what cannot be behind another CNI plugin.
+// checkChained rejects settings that do not work behind another CNI plugin.
 func (c *Config) checkChained() error {
 	switch pods := c.Node.PodCIDRs; {
 	case !c.Cluster.Chained:
@@ -199,7 +200,8 @@ func (c *Config) checkChained() error {
 	return nil
 }
 
-// checkAddress wants an address, of either family, that is nobody's but the node's.
+// checkAddress validates the node's addresses, which must be outside the
+// cluster's CIDRs.
 func (c *Config) checkAddress() error {
 	if err := lb.CheckAddress(c.Node.Address); err != nil {
 		return fmt.Errorf("node.address: %w; want this node's IPv4 or IPv6 address on the underlay", err)
@@ -236,7 +238,7 @@ func (c *Config) exclusiveRanges() []netip.Prefix {
 	return slices.Concat(c.Cluster.PodCIDRs, c.Cluster.ServiceCIDRs)
 }
 
-// checkPodCIDRs wants one range, or one of each family, in the cluster's.
+// checkPodCIDRs requires one CIDR, or one of each family, within the cluster's.
 func (c *Config) checkPodCIDRs() error {
 	if c.Cluster.RouteByAddress {
 		return c.checkByAddress()
@@ -296,10 +298,10 @@ func (c *Config) checkProxy() error {
 	return proxy.CheckDir(c.proxyDir())
 }
 
-// peersDir keeps what the records of peers say.
+// peersDir holds the saved peer records.
 func (c *Config) peersDir() string { return filepath.Join(c.StateDir, "peers") }
 
-// proxyDir is where the proxy's sockets and its log are.
+// proxyDir holds the proxy's sockets and log.
 func (c *Config) proxyDir() string { return filepath.Join(c.StateDir, "proxy") }
 
 func (g GossipConfig) check() error {
@@ -351,7 +353,7 @@ func holds(ranges []netip.Prefix, p netip.Prefix) bool {
 	return false
 }
 
-// capabilities of agents of this version, for other clusters to require.
+// capabilities lists the features of this release that peers may require.
 var capabilities = []string{
 	"ipv4", capabilityIPv6, "vxlan", capabilityWireGuard, identity.CapabilityAsked, identity.CapabilityAliases,
 	identity.CapabilityNodeVXLANPort, identity.CapabilityRouteByAddress, peering.CapabilityPaths,
@@ -359,14 +361,17 @@ var capabilities = []string{
 }
 
 const (
-	// capabilityIPv6 is that of agents which carry IPv6 packets of pods, over either family, and translate services' IPv6 addresses.
+	// capabilityIPv6 indicates that agents carry pods' IPv6 packets, over
+	// either family, and translate IPv6 service addresses.
 	capabilityIPv6 = "ipv6"
-	// capabilityWireGuard is that of agents which have keys, and send and take packets in WireGuard.
+	// capabilityWireGuard indicates that agents have WireGuard keys, and send
+	// and receive encrypted packets.
 	capabilityWireGuard = "wireguard"
 )
 
-// requires are the capabilities that a cluster must have to be joined with this one: no more than this one makes use of, so that older
-// clusters can be joined with those that are like them.
+// requires returns the capabilities that a peer must have. It lists only those
+// that this cluster uses, so that older clusters can connect to similarly
+// configured ones.
 func (c *Config) requires() []string {
 	all := []string{"ipv4", "vxlan"}
 	used := slices.Concat(c.Cluster.PodCIDRs, c.Cluster.ServiceCIDRs, []netip.Prefix{netip.PrefixFrom(c.Node.Address, c.Node.Address.BitLen())})
@@ -382,7 +387,7 @@ func (c *Config) requires() []string {
 	return all
 }
 
-// info is the cluster as configured. See also agent.clusterInfo.
+// info returns the cluster as configured. See also agent.clusterInfo.
 func (c *Config) info() identity.ClusterInfo {
 	info := identity.ClusterInfo{
 		Name: c.Cluster.Name, ID: c.Cluster.ID, PodCIDRs: c.Cluster.PodCIDRs, ServiceCIDRs: c.Cluster.ServiceCIDRs, Encryption: c.Encryption.Mode,

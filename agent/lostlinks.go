@@ -17,8 +17,8 @@ func (a *agent) linkDown(cluster string) bool {
 	return false
 }
 
-// watchTransitLinks tells gossip when a transit link is lost or restored, and
-// repeats the WireGuard handshakes that were sent while it was down.
+// watchTransitLinks notifies gossip when a transit link is lost or restored,
+// and repeats the WireGuard handshakes that were sent while it was down.
 func (a *agent) watchTransitLinks(ctx context.Context) error {
 	var before transit.Status
 	for {

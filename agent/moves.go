@@ -8,7 +8,7 @@ import (
 	"causeway/agent/internal/moves"
 )
 
-// followMoves does this node's part for pod addresses that move between nodes.
+// followMoves handles pod addresses that move between nodes.
 func (a *agent) followMoves(ctx context.Context) error {
 	kernel, err := a.datapath.OpenMoves()
 	if err != nil {

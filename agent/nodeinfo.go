@@ -13,9 +13,10 @@ import (
 )
 
 const (
-	// nodeNameEnv is what a pod's manifest gives the name of its node in, by the downward API.
+	// nodeNameEnv names the environment variable that holds the node's name,
+	// set by the downward API.
 	nodeNameEnv = "NODE_NAME"
-	// nodeInfoTimeout bounds the one question that comes before anything else.
+	// nodeInfoTimeout limits the request for the Node object at startup.
 	nodeInfoTimeout = 30 * time.Second
 )
 
@@ -37,7 +38,7 @@ func (c *Config) publicAddress(externalIPs []netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// fillFromNode completes what is this node's own by its Node of Kubernetes.
+// fillFromNode fills in the node's missing settings from its Kubernetes Node.
 func (c *Config) fillFromNode() error {
 	if !c.Kubernetes.Enabled() {
 		return nil
@@ -45,7 +46,7 @@ func (c *Config) fillFromNode() error {
 	setDefault(&c.Node.Name, os.Getenv(nodeNameEnv))
 	c.Node.object, c.Node.Name = c.nodeObject(), identity.NodeLabel(c.Node.Name)
 	if c.Node.Name == "" || c.Node.Address.IsValid() && (len(c.Node.PodCIDRs) > 0 || c.Cluster.RouteByAddress) {
-		return nil // check says that there is no name
+		return nil // check reports a missing name
 	}
 	rest, err := k8s.RESTConfig(c.Kubernetes.Kubeconfig, c.Kubernetes.Context, c.Kubernetes.InCluster)
 	if err != nil {
@@ -63,7 +64,8 @@ func (c *Config) fillFromNode() error {
 	}
 	if !c.Node.Address.IsValid() {
 		c.Node.Address = info.Address
-		// Some clouds give nodes addresses out of their pods' range. Such a one is left to the cloud.
+		// Some clouds give nodes an address from their pod CIDR. Ignore such an
+		// address.
 		if !slices.ContainsFunc(c.exclusiveRanges(), func(p netip.Prefix) bool { return p.Contains(info.OtherAddress) }) {
 			setDefault(&c.Node.OtherAddress, info.OtherAddress)
 		}

@@ -9,16 +9,20 @@ import (
 )
 
 const (
-	// linksPause lets changes of links and addresses come together: a pod's link alone is told of several times.
+	// linksPause coalesces link and address changes. A single pod's link causes
+	// several events.
 	linksPause = 100 * time.Millisecond
-	// linksAgain is after how long what could not be watched, or served, is tried again.
+	// linksAgain is the retry interval after a failure to watch or attach to
+	// links.
 	linksAgain = 3 * time.Second
 )
 
-// loopbacks are where a node's processes get to node ports too, as with kube-proxy.
+// loopbacks are the extra addresses at which local processes reach node ports,
+// as with kube-proxy.
 var loopbacks = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
 
-// followLinks has clients outside of the cluster be answered at all addresses of the node, by all of its links, as these come and go, until ctx ends.
+// followLinks serves external clients on all of the node's addresses and links
+// as they change, until ctx is done.
 func (a *agent) followLinks(ctx context.Context) error {
 	changed, again := make(chan struct{}, 1), make(<-chan time.Time)
 	go a.watchLinks(ctx, changed)
@@ -41,7 +45,8 @@ func (a *agent) followLinks(ctx context.Context) error {
 	}
 }
 
-// serveLinks looks at the links and addresses that there are now. Returns false if it is to be tried again.
+// serveLinks attaches to the current links and records their addresses. It
+// returns false if it should be retried.
 func (a *agent) serveLinks() bool {
 	addresses, err := a.datapath.ServeLinks()
 	if err != nil {
@@ -53,7 +58,7 @@ func (a *agent) serveLinks() bool {
 	return err == nil
 }
 
-// watchLinks gives a token whenever links or addresses may have changed.
+// watchLinks signals changed whenever links or addresses may have changed.
 func (a *agent) watchLinks(ctx context.Context, changed chan struct{}) {
 	for ctx.Err() == nil {
 		if err := datapath.WatchLinks(ctx, func() { wakeUp(changed) }); err != nil {

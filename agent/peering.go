@@ -18,10 +18,11 @@ import (
 	"causeway/kvstore"
 )
 
-// maxTokenEndpoints is how many nodes a token names: one that is down must not make it worthless.
+// maxTokenEndpoints is the number of nodes listed in a token, so that it stays
+// usable if one is down.
 const maxTokenEndpoints = 4
 
-// setupPeering makes this node's part in the API between clusters.
+// setupPeering creates this node's peering service.
 func (a *agent) setupPeering() error {
 	c := a.cfg
 	address := netip.AddrPortFrom(c.Node.Address, c.Peering.Port)
@@ -58,7 +59,8 @@ func (a *agent) setupPeering() error {
 	return nil
 }
 
-// startPeering serves the API, and keeps keys and certificates young.
+// startPeering serves the peering API, syncs the gossip keys and renews
+// certificates.
 func (a *agent) startPeering(ctx context.Context, tasks *errgroup.Group) {
 	a.reconcilers.AskAs(api.ProblemAliasConflict, a.peers.Problems)
 	a.reconcilers.AskAs(api.ProblemCertificate, a.peers.Certs.Problems, a.peering.Problems)
@@ -68,8 +70,8 @@ func (a *agent) startPeering(ctx context.Context, tasks *errgroup.Group) {
 	tasks.Go(func() error { return a.peers.Certs.Run(ctx) })
 }
 
-// peeringEndpoints are where this cluster's agents serve the API: as configured, or at the addresses of nodes that are in
-// service, this one first.
+// peeringEndpoints returns this cluster's peering API endpoints: the configured
+// ones, or else those of live nodes, this node first.
 func (a *agent) peeringEndpoints() []string {
 	if len(a.cfg.Peering.Endpoints) > 0 {
 		return a.cfg.Peering.Endpoints
@@ -103,7 +105,7 @@ func (a *agent) nodesOf(cluster string) (nodes []identity.Node) {
 	return nodes
 }
 
-// administer connects to the own store as root.
+// administer connects to the local etcd as root.
 func (a *agent) administer(ctx context.Context, authority *pki.Authority) (peering.Administrator, error) {
 	root, err := peering.RootConfig(a.cfg.KVStore.Endpoints, authority, a.clock.Now())
 	if err != nil {
@@ -117,10 +119,12 @@ func (a *agent) administer(ctx context.Context, authority *pki.Authority) (peeri
 	return access, nil
 }
 
-// forgottenPause is how often the kernel is looked at for what is left of a cluster.
+// forgottenPause is the interval at which forgotten polls for a cluster's
+// remaining state.
 const forgottenPause = 10 * time.Millisecond
 
-// forgotten waits until nothing of a cluster is in force on this node.
+// forgotten waits until all of a cluster's state has been removed from this
+// node.
 func (a *agent) forgotten(ctx context.Context, cluster string) error {
 	for {
 		left, err := a.leftOf(cluster)
@@ -135,7 +139,7 @@ func (a *agent) forgotten(ctx context.Context, cluster string) error {
 	}
 }
 
-// leftOf says what of a cluster is still there.
+// leftOf names a part of a cluster's state that remains, or returns "".
 func (a *agent) leftOf(cluster string) (string, error) {
 	if a.channels.Get(cluster) != nil {
 		return "its etcd connection", nil
@@ -154,7 +158,8 @@ func (a *agent) leftOf(cluster string) (string, error) {
 	return a.leftInKernel()
 }
 
-// leftInKernel says what is in the kernel of clusters that are followed no more.
+// leftInKernel names kernel state that remains of clusters that are no longer
+// watched, or returns "".
 func (a *agent) leftInKernel() (string, error) {
 	addresses, err1 := a.datapath.ListAddresses()
 	frontends, err2 := a.datapath.ListFrontends()

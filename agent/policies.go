@@ -16,7 +16,7 @@ import (
 	"causeway/internal/nodeapi"
 )
 
-// setupPolicies makes what puts network policies in force.
+// setupPolicies creates the network policy enforcer.
 func (a *agent) setupPolicies() (err error) {
 	a.setupInspection()
 	cfg := policies.Config{
@@ -67,8 +67,8 @@ func (a *agent) noTransit() bool {
 	return a.cilium.primary || self.Numbered()
 }
 
-// ports returns those on which a node renews its certificate and serves peers,
-// and etcd keeps its quorum.
+// ports returns the ports for certificate renewal, the CA holder and etcd's
+// quorum.
 func (c ControlPortsConfig) ports() []uint16 {
 	ports := []uint16{cmp.Or(c.NodeAPI, nodeapi.Port), cmp.Or(c.Holder, peering.DefaultHolderPort)}
 	if c.EtcdPeer != 0 {
@@ -77,8 +77,8 @@ func (c ControlPortsConfig) ports() []uint16 {
 	return ports
 }
 
-// storePorts returns the ports of the own etcd, and those that others have by default:
-// etcd's, and those of "clustermesh install", each for clients and for members.
+// storePorts returns the local etcd's ports, and the default client and member
+// ports of etcd and of "clustermesh install", which peers may use.
 func storePorts(endpoints []string) []uint16 {
 	ports := []uint16{2379, 2380, 7961, 7962}
 	for _, e := range endpoints {

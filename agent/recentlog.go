@@ -6,11 +6,11 @@ import (
 	"sync"
 )
 
-// maxRecentLog is how much of the end of the log is kept for bug reports, in bytes.
+// maxRecentLog is the size of the log tail kept for bug reports, in bytes.
 const maxRecentLog = 512 << 10
 
-// recentLog is a log's handler that keeps the end of what it writes: who runs in a pod
-// can't read what became of it.
+// recentLog is a log handler that keeps the tail of its output, because a
+// process in a pod cannot read its own log.
 type recentLog struct {
 	slog.Handler
 	end *logEnd
@@ -23,7 +23,7 @@ func NewLogHandler(w io.Writer, level slog.Level) slog.Handler {
 	return recentLog{slog.NewTextHandler(end, &slog.HandlerOptions{Level: level}), end}
 }
 
-// logEnd passes on what is written, and keeps the last of it.
+// logEnd forwards writes and keeps their tail.
 type logEnd struct {
 	to io.Writer
 
@@ -40,7 +40,7 @@ func (l *logEnd) Write(line []byte) (int, error) {
 	return l.to.Write(line)
 }
 
-// recent returns what a logger's handler has kept, if it is a recentLog.
+// recent returns the tail kept by a logger's handler, if that is a recentLog.
 func recent(log *slog.Logger) []byte {
 	h, ok := log.Handler().(recentLog)
 	if !ok {

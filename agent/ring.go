@@ -14,17 +14,19 @@ import (
 	"causeway/lb"
 )
 
-// ringInterval is how often it is looked whether the store has the newest ring.
+// ringInterval is how often this node checks that etcd has the newest keyring.
 const ringInterval = 30 * time.Second
 
-// syncRing keeps the ring of this node in step with that of the store, until ctx ends. The newer one wins.
+// syncRing keeps this node's keyring in sync with the one in etcd, until ctx is
+// done. The newer one wins.
 func (a *agent) syncRing(ctx context.Context) error {
 	store := a.own().Store
 	watch := store.Watch(ctx, peering.RingKey)
-	// What was changed on a node of another cluster came by gossip, and nobody has put it into this store.
+	// A change made in another cluster arrives by gossip, so no node has
+	// written it to this etcd.
 	tick := time.NewTicker(ringInterval)
 	defer tick.Stop()
-	var stored uint64 // when the ring that etcd has was changed
+	var stored uint64 // change time of the keyring in etcd
 	for {
 		select {
 		case <-tick.C:
@@ -50,7 +52,7 @@ func (a *agent) syncRing(ctx context.Context) error {
 
 func (a *agent) followRing(ctx context.Context, batch kvstore.Batch) {
 	if batch.Listed && len(batch.Events) == 0 {
-		a.offerRing(ctx) // there is none: this may be the cluster's first node
+		a.offerRing(ctx) // etcd has none: this may be the cluster's first node
 	}
 	for _, ev := range batch.Events {
 		if ev.Kind == kvstore.EventDelete {
@@ -63,7 +65,7 @@ func (a *agent) followRing(ctx context.Context, batch kvstore.Batch) {
 	}
 }
 
-// ringProblems says that the node has no ring yet that its cluster agrees on.
+// ringProblems reports that the node does not have its cluster's keyring yet.
 func (a *agent) ringProblems() []string {
 	if a.life.gossip.Ring().At > 0 {
 		return nil
@@ -79,7 +81,7 @@ func (a *agent) learnRing(value []byte) error {
 	return a.life.gossip.LearnRing(gossip.Ring{At: stored.At, Keys: stored.Keys})
 }
 
-// offerRing puts this node's ring into a store that has none.
+// offerRing writes this node's keyring to etcd if there is none.
 func (a *agent) offerRing(ctx context.Context) {
 	ring := a.life.gossip.Ring()
 	if ring.At == 0 {
@@ -92,13 +94,14 @@ func (a *agent) offerRing(ctx context.Context) {
 	if err != nil && !errors.Is(err, kvstore.ErrConflict) && ctx.Err() == nil {
 		a.log.Warn("failed to write the mesh's gossip keys to etcd", "error", err)
 	}
-	// It comes back by the watch.
+	// The stored keyring arrives through the watch.
 }
 
-// ringAttempts bounds how often a changed ring is tried to be stored while others change it too.
+// ringAttempts limits the attempts to store a keyring during concurrent
+// changes.
 const ringAttempts = 5
 
-// storeRing puts a ring that was changed on this node into the store, unless that has a newer one.
+// storeRing writes this node's keyring to etcd, unless etcd has a newer one.
 func (a *agent) storeRing(ctx context.Context, ring gossip.Ring) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

@@ -11,7 +11,8 @@ import (
 	"causeway/k8s"
 )
 
-// podName splits a name that cluster DNS has for a pod of a headless Service, POD.SERVICE.NAMESPACE.svc.
+// podName parses the DNS name of a headless Service's pod,
+// POD.SERVICE.NAMESPACE.svc.
 func podName(host string) (service, namespace string, ok bool) {
 	parts := strings.Split(host, ".")
 	if len(parts) != 4 || parts[3] != "svc" {
@@ -20,7 +21,8 @@ func podName(host string) (service, namespace string, ok bool) {
 	return parts[1], parts[2], true
 }
 
-// setupResolver has names of the store's pods resolved by the API server: cluster DNS, and the way to it, may not be there without this agent.
+// setupResolver resolves the names of etcd's pods through the API server,
+// because cluster DNS may be unreachable until this agent runs.
 func (a *agent) setupResolver() error {
 	if !a.cfg.Kubernetes.Enabled() {
 		return nil
@@ -41,7 +43,7 @@ func (a *agent) setupResolver() error {
 	return nil
 }
 
-// storeDialer is how the own store is connected to; nil is the net package's way.
+// storeDialer returns the dialer for the local etcd, or nil for the default.
 func (a *agent) storeDialer() func(ctx context.Context, address string) (net.Conn, error) {
 	if a.resolver == nil {
 		return nil
@@ -61,8 +63,9 @@ func endpointHost(endpoint string) string {
 	return host
 }
 
-// resolveEndpoints puts the addresses of the store's pods in place of their names, which other clusters don't know. A pod that is nowhere at the moment is left
-// out, unless all are.
+// resolveEndpoints replaces the names of etcd's pods, which other clusters
+// cannot resolve, with their addresses. It omits pods without an address, and
+// fails if no endpoint remains.
 func (a *agent) resolveEndpoints(ctx context.Context, endpoints []string) (out []string, err error) {
 	var lost error
 	for _, endpoint := range endpoints {

@@ -52,7 +52,7 @@ func (a *agent) setupTransit() (err error) {
 	return err
 }
 
-// transitEntry returns what the node publishes about transit at startup.
+// transitEntry returns the transit settings that the node publishes at startup.
 func (a *agent) transitEntry() identity.NodeTransit {
 	entry := identity.NodeTransit{Key: a.transit.PublicKey(), Port: a.cfg.Transit.ClusterPort}
 	switch selected, before := a.cfg.Transit.Node, a.transit.Config(); {
@@ -61,7 +61,8 @@ func (a *agent) transitEntry() identity.NodeTransit {
 	case selected != nil:
 		entry.Port = 0
 	case before != nil && a.cfg.Kubernetes.Enabled():
-		// Until the Node's label is read, so that a restart moves no links.
+		// Keep the previous role until the Node's label is read, so that a
+		// restart moves no links.
 		entry.Preferred = slices.ContainsFunc(before.Relays, func(m transit.Member) bool { return m.Name == a.cfg.Node.Name && m.Preferred })
 	}
 	return entry

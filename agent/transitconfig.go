@@ -16,7 +16,7 @@ const (
 	// transitLookup how long that may take.
 	transitRefresh = 15 * time.Second
 	transitLookup  = 2 * time.Second
-	// transitPause is the least time between two configurations.
+	// transitPause is the minimum interval between two configurations.
 	transitPause = 20 * time.Millisecond
 	// transitAPIs is how many agents a transit node tries for the peering API.
 	transitAPIs = 8
@@ -126,7 +126,8 @@ func (c *transitConfigurer) derive(ctx context.Context, peers []transit.Peer) *t
 	return cfg
 }
 
-// addCluster adds the transit nodes and, if this node is one, what it serves.
+// addCluster adds the transit nodes and, if this node is one, the nodes,
+// services and guests that it serves.
 func (c *transitConfigurer) addCluster(ctx context.Context, cfg *transit.Config) {
 	txn, t := c.tables.DB.ReadTxn(), c.tables
 	var candidates []transit.Candidate

@@ -13,14 +13,18 @@ import (
 )
 
 const (
-	// udpPause is the least time between two looks at the UDP sockets that are connected to services: while many backends change, one look is for all of them.
+	// udpPause is the minimum interval between scans of the UDP sockets
+	// connected to services, so that one scan covers many backend changes.
 	udpPause = 100 * time.Millisecond
-	// udpPatience is the time after which sockets are looked at again that are with a backend which is about to go.
+	// udpPatience is the interval for rechecking sockets whose backend is about
+	// to be removed.
 	udpPatience = time.Second
 )
 
-// followUDPSockets gives connected UDP sockets another backend when theirs is gone, until ctx ends. What has changed while no agent ran is put right
-// with the first look, and with those that follow when the tables are written to the kernel.
+// followUDPSockets moves connected UDP sockets to another backend when theirs
+// is removed, until ctx is done. Changes made while no agent was running are
+// handled by the first scan, and by those triggered when the tables are written
+// to the kernel.
 func (a *agent) followUDPSockets(ctx context.Context) error {
 	sockets := a.datapath.UDPSockets()
 	for {
@@ -54,8 +58,10 @@ func (a *agent) followUDPSockets(ctx context.Context) error {
 	}
 }
 
-// stillServed tells whether a socket's backend answers, though it gets nothing new: it is terminating, on a node that is alive, or by its hints it is meant for other
-// nodes by now. Clients stay with such a one until it ends, as those of TCP do.
+// stillServed reports whether a socket's backend still responds, although it
+// gets no new connections: it is terminating on a live node, or its topology
+// hints now assign it to other nodes. Clients stay with such a backend until it
+// is gone, as TCP clients do.
 func (a *agent) stillServed(l datapath.LostSocket) bool {
 	if l.Displaced {
 		return false
@@ -65,7 +71,7 @@ func (a *agent) stillServed(l datapath.LostSocket) bool {
 		FrontendKey: lb.FrontendKey{Address: l.Service.Addr(), Port: l.Service.Port(), Protocol: lb.UDP},
 	})))
 	if !ok {
-		return l.Quarantined // not known yet, as after a start
+		return l.Quarantined // not known yet, as after a restart
 	}
 	port := frontend.Object.ServicePort
 	if !l.Quarantined && port.Near == lb.Anywhere {

@@ -26,8 +26,8 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 	}
 }
 
-// setupUpkeep has everything looked after that this agent puts into the kernel and
-// that other programs may remove. WireGuard and its routes look after themselves.
+// setupUpkeep registers the kernel state that other programs may remove and
+// that this agent repairs. WireGuard and its routes repair themselves.
 func (a *agent) setupUpkeep(device tunnel.Config, underlay, index int) (err error) {
 	if a.upkeep, err = tunnel.NewUpkeep(a.log); err != nil {
 		return err
@@ -41,7 +41,7 @@ func (a *agent) setupUpkeep(device tunnel.Config, underlay, index int) (err erro
 	}
 	a.upkeep.Add(tunnel.NewVXLANKeeper(device, a.device, a.datapath.AttachTunnel).Keep)
 	if self := a.self(); self.Numbered() {
-		// Now too, or the first pass would count it as a repair.
+		// Apply it now, or the first pass would count it as a repair.
 		if err := tunnel.PrepareForProxies(a.device, self.HasIPv6()); err != nil {
 			return err
 		}
@@ -55,8 +55,8 @@ func (a *agent) setupUpkeep(device tunnel.Config, underlay, index int) (err erro
 	return nil
 }
 
-// keepUp looks after it until ctx ends. The error is one that has the agent begin
-// anew.
+// keepUp repairs kernel state until ctx is done. It returns an error only if
+// the agent must restart.
 func (a *agent) keepUp(ctx context.Context) error {
 	for {
 		err := a.upkeep.Run(ctx)
@@ -71,7 +71,7 @@ func (a *agent) keepUp(ctx context.Context) error {
 	}
 }
 
-// pause waits, but not beyond ctx.
+// pause waits for d, or until ctx is done.
 func pause(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):

@@ -16,18 +16,21 @@ import (
 	"causeway/tunnel/transit"
 )
 
-// prepareEncryption has WireGuard's devices made, without keys, while the
-// programs are loaded. What it returns waits for that, and may be called again.
+// prepareEncryption creates the WireGuard devices, without keys, while the BPF
+// programs load. The returned function waits for that, and may be called more
+// than once.
 func (a *agent) prepareEncryption(ctx context.Context, mtu tunnels.MTUs) (wait func()) {
 	cfg, err := a.wireGuardConfig(mtu)
 	if err != nil || a.cfg.Encryption.Mode == identity.EncryptOff {
-		return func() {} // setupEncryption tells of the error
+		return func() {} // setupEncryption reports the error
 	}
 	return tunnel.PrepareWireGuard(ctx, cfg)
 }
 
-// setupEncryption makes WireGuard, before any store is read, so that sessions are there before it is known whom they are for. If this node wants nothing
-// encrypted, it takes over what an earlier life of it has left: other nodes may want it.
+// setupEncryption opens WireGuard before any etcd is read, so that sessions
+// exist before their nodes are known. If this node does not require encryption,
+// it still adopts the devices of a previous run, because other nodes may
+// require it.
 func (a *agent) setupEncryption(ctx context.Context, mtu tunnels.MTUs) error {
 	cfg, err := a.wireGuardConfig(mtu)
 	if err != nil {
@@ -41,13 +44,13 @@ func (a *agent) setupEncryption(ctx context.Context, mtu tunnels.MTUs) error {
 	if err != nil {
 		return err
 	}
-	every, _ := time.ParseDuration(a.cfg.Encryption.RotateEvery) // checked with the configuration
+	every, _ := time.ParseDuration(a.cfg.Encryption.RotateEvery) // validated with the configuration
 	a.enc = tunnels.NewEncryption(tunnels.Config{
 		Tables: a.tables, Node: a.self(), Mode: a.cfg.Encryption.Mode, MTU: mtu, Before: before, Every: every, Log: a.log,
 		Open: func(ctx context.Context) (tunnels.WireGuard, error) {
 			wg, err := tunnel.OpenWireGuard(ctx, cfg)
 			if err != nil {
-				return nil, err // not a nil *WireGuard in an interface
+				return nil, err // avoid a nil *WireGuard in an interface
 			}
 			return wg, nil
 		},
@@ -63,7 +66,8 @@ func (a *agent) setupEncryption(ctx context.Context, mtu tunnels.MTUs) error {
 	return nil
 }
 
-// tunnelsBefore returns how packets get to nodes, as an earlier agent has left it.
+// tunnelsBefore returns the tunnel mode for each node, as left in the kernel by
+// the previous agent.
 func (a *agent) tunnelsBefore() (map[netip.Addr]identity.TunnelMode, error) {
 	entries, err := a.datapath.ListNodes()
 	if err != nil {
@@ -78,7 +82,7 @@ func (a *agent) tunnelsBefore() (map[netip.Addr]identity.TunnelMode, error) {
 	return before, nil
 }
 
-// wireGuardConfig is what the configuration says of WireGuard.
+// wireGuardConfig returns the WireGuard settings from the configuration.
 func (a *agent) wireGuardConfig(mtu tunnels.MTUs) (tunnel.WireGuardConfig, error) {
 	c, self := a.cfg.Encryption, a.self()
 	program, err := os.Executable()
@@ -90,14 +94,14 @@ func (a *agent) wireGuardConfig(mtu tunnels.MTUs) (tunnel.WireGuardConfig, error
 		Command: []string{program, "wireguard"}, MTU: tunnel.WireGuardMTU(mtu.Underlay, a.cfg.Node.Address), VXLANPort: a.cfg.Node.VXLANPort, Log: a.log,
 		Unlisted: a.cfg.Cluster.Chained, TransitDir: a.cfg.transitDir(),
 	}
-	cfg.Keepalive, _ = time.ParseDuration(c.Keepalive) // checked with the configuration
+	cfg.Keepalive, _ = time.ParseDuration(c.Keepalive) // validated with the configuration
 	for slot := range uint8(identity.TunnelSlots) {
 		cfg.Tunnel[slot], cfg.MeshTunnel[slot], cfg.Ports[slot] = self.TunnelAddress(slot), self.MeshTunnelAddress(slot), c.Ports[slot]
 	}
 	return cfg, nil
 }
 
-// self is this node as far as the configuration has it.
+// self returns this node as described by the configuration.
 func (a *agent) self() identity.Node {
 	self := identity.Node{
 		Cluster: a.cfg.Cluster.Name, ClusterID: a.cfg.Cluster.ID, Name: a.cfg.Node.Name, Address: a.cfg.Node.Address, PodCIDRs: a.cfg.Node.PodCIDRs,
@@ -109,7 +113,8 @@ func (a *agent) self() identity.Node {
 	return self
 }
 
-// keysArePublished tells whether the store has this node's keys as they are, and has been read in full.
+// keysArePublished reports whether the local etcd has synced and holds this
+// node's current keys.
 func (a *agent) keysArePublished() bool {
 	if !a.channels.IsSynced(a.cfg.Cluster.ID) {
 		return false

@@ -95,7 +95,7 @@ func (a *agent) setupIssuer(cfg *workloads.Config) error {
 		if err := store.RequestRotation(ctx); err != nil {
 			return api.Unavailable("cannot request a rotation: %w", err)
 		}
-		_ = a.issuer.Sync(ctx) // It only makes the response current; every agent retries.
+		_ = a.issuer.Sync(ctx) // only freshens the response; every agent retries
 		return nil
 	}
 	return err
