@@ -70,7 +70,8 @@ func (d *Drainer) Restore() error {
 	return nil
 }
 
-// current returns the cluster's row, and a channel that closes when it may have changed.
+// current returns the cluster's row, and a channel that closes when it may have
+// changed.
 func (d *Drainer) current() (identity.Drain, <-chan struct{}) {
 	rows, changed := d.Tables.Drains.AllWatch(d.Tables.DB.ReadTxn())
 	for row := range rows {
@@ -165,7 +166,7 @@ func (d *Drainer) Set(ctx context.Context, cluster string, on bool) (*api.Cluste
 	return result, nil
 }
 
-// store writes the entry, unless it says the same already.
+// store writes the entry, unless it already has the requested state.
 func (d *Drainer) store(ctx context.Context, on bool) (changed bool, err error) {
 	entry, err := d.Store.Get(ctx, d.key())
 	if err != nil && !errors.Is(err, kv.ErrNotFound) {

@@ -74,7 +74,8 @@ func (m *Mesh) readRequest(peer string, encoded []byte) (req request, err error)
 	return req, nil
 }
 
-// answerForCluster responds to a peer with what all of this cluster's nodes have.
+// answerForCluster responds to a peer with the data of all of this cluster's
+// nodes.
 func (m *Mesh) answerForCluster(ctx context.Context, req request, yield func(message) error) error {
 	if req.Operation != observe {
 		summary, err := m.summarize(ctx, flow.Cluster, req)

@@ -62,7 +62,7 @@ func (m *Mesh) follow(ctx context.Context, scope flow.Scope, req request, merge 
 	return merge(ctx, streams, joining)
 }
 
-// pause reports whether ctx has outlasted d.
+// pause waits for d, and returns false if ctx is done first.
 func pause(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -208,7 +208,7 @@ func interleave(ctx context.Context, streams []flow.Stream, joining <-chan flow.
 			if err := s.Run(ctx, func(item flow.Item) error { return send(&item) }); err != nil && ctx.Err() == nil {
 				_ = send(&flow.Item{Nodes: []flow.NodeState{{Node: s.Node, Error: err.Error()}}})
 			}
-			_ = send(nil) // fails only if nobody counts any longer
+			_ = send(nil) // fails only after the receiver has returned
 		})
 	}
 	for _, s := range streams {

@@ -14,7 +14,7 @@ import (
 	"causeway/identity"
 )
 
-// Limits of what is accepted from a peer.
+// Limits on the data accepted from a peer.
 const (
 	maxNodes      = 5000 // Kubernetes' own limit
 	maxName       = 253
@@ -66,8 +66,8 @@ func (o owner) hasIP(ip netip.Addr) bool {
 	return slices.ContainsFunc(o.ranges, func(p netip.Prefix) bool { return p.Contains(ip) }) || o.nodeIPs()[ip]
 }
 
-// validator passes on what is acceptable in one response of a peer. The peer
-// may speak only for its own nodes, and only of its traffic with this cluster.
+// validator filters one response from a peer. The peer may report only for its
+// own nodes, and only on its traffic with this cluster.
 type validator struct {
 	req        request
 	matcher    *flow.Matcher
@@ -180,7 +180,7 @@ func (v *validator) record(r *flow.Record) bool {
 	if !v.peer.owns(*theirs) || !v.self.owns(*ours) || !plausible(r.Time) || !wellFormed(r) || !v.node(&r.Node) {
 		return false
 	}
-	// The peer cannot speak for this cluster's end. Only its gateway's requests
+	// The peer cannot report on this cluster's end. Only its gateway's requests
 	// enter it (ingress) on their way here.
 	if r.Kind != flow.KindRequest || r.Direction != flow.Ingress {
 		r.Direction = direction

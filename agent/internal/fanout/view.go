@@ -9,8 +9,9 @@ import (
 	"causeway/identity"
 )
 
-// view is what a peer may see of this node: traffic between its cluster and
-// this one. A nil view is this cluster's, and hides nothing.
+// view restricts this node's data to the part that a peer may see: traffic
+// between its cluster and this one. A nil view is this cluster's, and hides
+// nothing.
 type view struct {
 	peer, self    reader
 	aliases       identity.Aliases
@@ -70,7 +71,7 @@ func (v *view) record(r *flow.Record) *flow.Record {
 	case v.self.owns(*ours):
 		*ours = localized(*ours, v.self.Name, v.aliases)
 	case ours.Cluster == "" && ours.Identity.Reserved():
-		// An external client of a gateway or node port is not the peer's to know.
+		// Hide external clients of a gateway or node port from the peer.
 		*ours = flow.End{Identity: identity.World, Who: &flow.Who{Cluster: v.self.Name, Workload: identity.World.String()}}
 	default:
 		return nil // a third cluster

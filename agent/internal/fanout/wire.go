@@ -20,7 +20,7 @@ const (
 	states  operation = "nodes"
 )
 
-// request is what one agent sends to another. The query's scope is ignored.
+// request is a query from one agent to another. The query's scope is ignored.
 type request struct {
 	Operation operation     `json:"operation"`
 	Query     flow.Query    `json:"query,omitzero"`

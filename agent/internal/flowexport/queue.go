@@ -54,7 +54,8 @@ func (q *queue) add(r *flow.Record) {
 	}
 }
 
-// run writes batches until stop is closed, and then what is left, without retries.
+// run writes batches until stop is closed, and then flushes the queue without
+// retries.
 func (q *queue) run(ctx context.Context, stop <-chan struct{}) {
 	defer q.writer.close()
 	batch, delay := make([]*flow.Record, 0, batchLength), firstRetry
@@ -103,7 +104,8 @@ func sleep(d time.Duration, stop <-chan struct{}) bool {
 	}
 }
 
-// write fills the batch from the queue, and returns what must be retried.
+// write fills the batch from the queue and writes it. It returns the records to
+// retry.
 func (q *queue) write(ctx context.Context, batch []*flow.Record) []*flow.Record {
 	for len(batch) < batchLength && len(q.records) > 0 {
 		batch = append(batch, <-q.records)

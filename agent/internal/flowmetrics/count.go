@@ -117,8 +117,9 @@ func (u *update) icmp() {
 	}
 }
 
-// clusters counts what the record's own end has sent and received. Both ends
-// see a connection, so a sum over all nodes has each byte once per metric.
+// clusters counts the bytes that the record's own end has sent and received.
+// Both ends see a connection, so a sum over all nodes has each byte once per
+// metric.
 func (u *update) clusters() {
 	r, client, server := u.r, u.forth.ends[0].Cluster, u.forth.ends[1].Cluster
 	if client == "" || server == "" {

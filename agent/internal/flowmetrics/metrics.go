@@ -25,8 +25,8 @@ type metric struct {
 	reversed bool
 }
 
-// endLabels take the place of ENDS. source and destination are what Hubble's
-// "workload|reserved-identity" context gives.
+// endLabels take the place of ENDS. source and destination match Hubble's
+// "workload|reserved-identity" context.
 var endLabels = []string{
 	"source", "source_namespace", "source_workload", "source_cluster",
 	"destination", "destination_namespace", "destination_workload", "destination_cluster",

@@ -55,7 +55,7 @@ func (c *Collector) addEvent(e *datapath.FlowEvent) {
 	c.batch = append(c.batch, r)
 }
 
-// observed returns a record with what all kinds of events have.
+// observed returns a record with the fields that all kinds of events share.
 func (c *Collector) observed(e *datapath.FlowEvent) *flow.Record {
 	ns, protocol := &c.names, policy.Protocol(e.Protocol)
 	r := &flow.Record{

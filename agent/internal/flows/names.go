@@ -30,7 +30,7 @@ type endKey struct {
 	identity identity.Number
 }
 
-// resolved is who has an IP as of a revision.
+// resolved is the owner of an IP as of a revision.
 type resolved struct {
 	who      *flow.Who
 	identity identity.Number

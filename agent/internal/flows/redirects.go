@@ -16,7 +16,7 @@ const (
 
 // redirects finds the Service for the requests of connections that an egress
 // policy redirected to the proxy. The proxy sees only the backend. The datapath
-// knows what the client dialed, but its event may arrive later.
+// knows the address that the client dialed, but its event may arrive later.
 type redirects struct {
 	// services has nil for a client that dialed the backend itself.
 	services cache[redirectKey, *flow.Service]

@@ -16,7 +16,7 @@ func sortedRefs(needs map[policy.Ref][]*policy.Inspection) []policy.Ref {
 	return slices.SortedFunc(maps.Keys(needs), func(a, b policy.Ref) int { return cmp.Compare(a.Key(), b.Key()) })
 }
 
-// Status returns what this node lacks. It contains no keys.
+// Status describes the keys that this node lacks. It contains no key material.
 func (k *Keeper) Status() (s inspection.Status) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -2,8 +2,8 @@
 // address, where an address can pass to a pod on any node.
 //
 // While this agent runs, it holds a lease that stops other nodes from replacing
-// its address entries. When another node's agent is down, this one tells that
-// node's datapath directly about the pods that start and end here.
+// its address entries. When another node's agent is down, this one notifies
+// that node's datapath directly of the pods that start and stop here.
 package moves
 
 import (
@@ -39,7 +39,7 @@ type Datapath interface {
 	Announce(podSide, pod netip.Addr, id identity.Number) error
 }
 
-// Config is what [Run] needs.
+// Config holds the dependencies of [Run].
 type Config struct {
 	Tables   *table.Tables
 	Datapath Datapath
@@ -163,7 +163,8 @@ func (m *mover) withoutAgent(read statedb.ReadTxn) (all []netip.Addr) {
 		if row.Object.State != identity.ReachControlPlaneDown {
 			continue
 		}
-		for node := range t.Nodes.Prefix(read, t.Nodes.ByKey(row.Object.Cluster+"/")) { // Nobody is left to report them.
+		// No agent is left to report them.
+		for node := range t.Nodes.Prefix(read, t.Nodes.ByKey(row.Object.Cluster+"/")) {
 			down[node.Object.NodeName()] = node.Object.PodSide()
 		}
 	}

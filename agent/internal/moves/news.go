@@ -9,7 +9,7 @@ import (
 )
 
 // news records which of this node's pod addresses have recently changed owner.
-// A change of labels is none: the pod stays the backend that it was.
+// A label change does not count, because the pod is still the same backend.
 type news struct {
 	pods    map[string]identity.Endpoint
 	owners  map[netip.Addr]string

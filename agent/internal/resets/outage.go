@@ -12,8 +12,9 @@ import (
 	"causeway/lb"
 )
 
-// outage is a dead node. It keeps what identifies connections to the node, because
-// Kubernetes may remove the backends, or the node, before the timeout.
+// outage is a dead node. It keeps the data that identifies connections to the
+// node, because Kubernetes may remove the backends, or the node, before the
+// timeout.
 type outage struct {
 	Node  identity.NodeName `json:"node"`
 	Since time.Time         `json:"since"`
@@ -35,8 +36,8 @@ type outage struct {
 	restored, removed bool
 }
 
-// collect adds what the tables have about the node. It costs as much as the node has
-// backends.
+// collect adds the node's addresses and timeouts from the tables. Its cost is
+// proportional to the node's backends.
 func (o *outage) collect(read statedb.ReadTxn, t *table.Tables, views *views) {
 	prefixes := newPrefixIndex()
 	for _, p := range o.Prefixes {

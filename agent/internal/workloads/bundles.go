@@ -57,7 +57,7 @@ func (s *Server) refreshTrust(ctx context.Context) bool {
 	return problem == ""
 }
 
-// setBundle needs mu.
+// setBundle stores a cluster's bundle. The caller must hold mu.
 func (s *Server) setBundle(cluster string, b svid.Bundle) {
 	if s.bundles[cluster].Equal(b) {
 		return
@@ -70,8 +70,8 @@ func (s *Server) setBundle(cluster string, b svid.Bundle) {
 	s.notify()
 }
 
-// dropUntrusted has SVIDs reissued at once if their CA was replaced without a
-// rotation. It needs mu.
+// dropUntrusted triggers the immediate reissue of SVIDs whose CA was replaced
+// without a rotation. The caller must hold mu.
 func (s *Server) dropUntrusted() {
 	for _, p := range s.pods {
 		if p.credential == nil {
@@ -83,7 +83,7 @@ func (s *Server) dropUntrusted() {
 	}
 }
 
-// followPeers watches the bundle of each peer for as long as it is one.
+// followPeers watches each peer's bundle for as long as the peer is connected.
 func (s *Server) followPeers(ctx context.Context) {
 	type watch struct {
 		etcd   kv.Store

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// What one pod can make the agent hold.
+// Limits on the resources that one pod can consume.
 const (
 	maxConnectionsPerPod    = 32
 	maxStreamsPerConnection = 8

@@ -34,8 +34,8 @@ type credential struct {
 
 func (c *credential) expires() time.Time { return c.certs[0].NotAfter }
 
-// startRenewing keeps a pod's SVID fresh from its first request on, so that half
-// a lifetime remains when the controller fails. It needs mu.
+// startRenewing keeps a pod's SVID fresh from its first request on, so that
+// half a lifetime remains when the controller fails. The caller must hold mu.
 func (s *Server) startRenewing(p *pod) {
 	if !p.renewing {
 		p.renewing = true

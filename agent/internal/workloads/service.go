@@ -74,7 +74,7 @@ func (s *Server) svidResponse(p *pod) (proto.Message, time.Duration, error) {
 	case errors.Is(p.failure, svid.ErrDenied):
 		return nil, 0, status.Error(codes.PermissionDenied, p.failure.Error())
 	case p.failure != nil:
-		// The cause names Secrets and addresses that are not the pod's business.
+		// The cause names Secrets and addresses that the pod must not see.
 		return nil, 0, status.Error(codes.Unavailable, "no SVID can be issued now; see clustermesh status on this pod's node")
 	default:
 		return nil, time.Hour, nil
@@ -95,7 +95,8 @@ func (s *Server) bundlesResponse(*pod) (proto.Message, time.Duration, error) {
 	return &workload.X509BundlesResponse{Bundles: s.encodedBundles()}, time.Hour, nil
 }
 
-// encodedBundles returns the bundles by the trust domain's SPIFFE ID. It needs mu.
+// encodedBundles returns the bundles by the trust domain's SPIFFE ID. The
+// caller must hold mu.
 func (s *Server) encodedBundles() map[string][]byte {
 	all := map[string][]byte{}
 	for _, b := range s.bundles {

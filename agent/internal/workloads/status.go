@@ -13,7 +13,7 @@ import (
 	"causeway/internal/svid"
 )
 
-// Problems returns what keeps pods from getting SVIDs or bundles.
+// Problems describes failures that keep pods from getting SVIDs or bundles.
 func (s *Server) Problems() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -151,7 +151,7 @@ func subjectOf(ep *identity.Endpoint) (svid.Pod, string) {
 	return subject, fmt.Sprintf("%x", sum[:16])
 }
 
-// notify wakes streams and renewals. It needs mu.
+// notify wakes streams and renewals. The caller must hold mu.
 func (s *Server) notify() {
 	close(s.changed)
 	s.changed = make(chan struct{})
