@@ -55,7 +55,8 @@ func (c *Client) Restore(ctx context.Context, b *Backup, overwrite bool) (*Resto
 	return out, c.patiently(ctx, path, b, out)
 }
 
-// patiently posts what may take as long as the store takes.
+// patiently posts a request without a response timeout, for operations that
+// wait for etcd.
 func (c *Client) patiently(ctx context.Context, path string, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {

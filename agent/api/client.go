@@ -26,10 +26,11 @@ func OptionalMarker(socket string) string { return socket + ".optional" }
 
 const (
 	dialTimeout = 2 * time.Second
-	// answerTimeout bounds the wait for an answer to begin. Connecting an endpoint waits for
-	// the store and for the kernel, so it is well above the agent's own limits.
+	// answerTimeout limits the wait for response headers. Adding an endpoint
+	// waits for etcd and the kernel, so it is well above the agent's own
+	// timeouts.
 	answerTimeout = 30 * time.Second
-	// maxErrorBody is as much of a failed answer as is read, in bytes.
+	// maxErrorBody limits the bytes read from an error response.
 	maxErrorBody = 64 << 10
 )
 
@@ -42,7 +43,8 @@ const (
 type Client struct {
 	socket string
 	http   *http.Client
-	// patient is http without answerTimeout, for what takes as long as other clusters take: only its caller's context bounds it.
+	// patient is like http without answerTimeout, for requests that wait for
+	// other clusters. Only the caller's context limits them.
 	patient *http.Client
 }
 
@@ -59,8 +61,8 @@ func NewDialingClient(where string, dial func(context.Context) (net.Conn, error)
 	return &Client{socket: where, http: dialing(dial, answerTimeout), patient: dialing(dial, 0)}
 }
 
-// dialing returns an HTTP client that connects by dial, whatever the address, and waits so long for an answer to begin; 0 is
-// for ever.
+// dialing returns an HTTP client that connects with dial, regardless of the
+// address. timeout limits the wait for response headers; 0 means no limit.
 func dialing(dial func(context.Context) (net.Conn, error), timeout time.Duration) *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		DialContext:           func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
@@ -237,7 +239,7 @@ func get[T any](ctx context.Context, c *Client, path string) (T, error) {
 	return out, err
 }
 
-// send sends in as JSON, and decodes the answer into out unless that is nil.
+// send sends in as JSON, and decodes the response into out unless that is nil.
 func (c *Client) send(ctx context.Context, method, path string, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {
@@ -269,7 +271,7 @@ func watch[T any](ctx context.Context, c *Client, path string) iter.Seq2[T, erro
 	}
 }
 
-// streamError says why a watch ended.
+// streamError explains why a watch ended.
 func (c *Client) streamError(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil:
@@ -280,12 +282,12 @@ func (c *Client) streamError(ctx context.Context, err error) error {
 	return fmt.Errorf("reading from the agent at %s: %w", c.socket, err)
 }
 
-// hungUp tells whether the agent has closed the connection.
+// hungUp reports whether the agent has closed the connection.
 func hungUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// do sends a request and decodes the answer into out, unless that is nil.
+// do sends a request and decodes the response into out, unless that is nil.
 func (c *Client) do(ctx context.Context, method, path, contentType string, body []byte, out any) error {
 	resp, err := c.open(ctx, method, path, contentType, body)
 	if err != nil {
@@ -301,12 +303,13 @@ func (c *Client) do(ctx context.Context, method, path, contentType string, body 
 	return nil
 }
 
-// open sends a request and returns the answer if it is 2xx; the caller closes its body.
+// open sends a request and returns the response if it is 2xx. The caller must
+// close its body.
 func (c *Client) open(ctx context.Context, method, path, contentType string, body []byte) (*http.Response, error) {
 	return c.openWith(ctx, c.http, method, path, contentType, body)
 }
 
-// openWith is open with one of the two HTTP clients.
+// openWith is like open, with the given HTTP client.
 func (c *Client) openWith(ctx context.Context, with *http.Client, method, path, contentType string, body []byte) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, "http://agent"+path, bytes.NewReader(body))
 	if err != nil {
@@ -326,7 +329,7 @@ func (c *Client) openWith(ctx context.Context, with *http.Client, method, path, 
 	return resp, nil
 }
 
-// sendError says what a failed exchange means, and what to do about it.
+// sendError explains a failed request and its fix.
 func (c *Client) sendError(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil:
@@ -338,14 +341,14 @@ func (c *Client) sendError(ctx context.Context, err error) error {
 	case errors.Is(err, os.ErrPermission):
 		return fmt.Errorf("cannot open the agent socket %s: run as root: %w", c.socket, syscall.EACCES)
 	}
-	var urlErr *url.Error // its text repeats method and made-up host
+	var urlErr *url.Error // its text repeats the method and a placeholder host
 	if errors.As(err, &urlErr) {
 		err = urlErr.Err
 	}
 	return fmt.Errorf("query the agent at %s: %w", c.socket, err)
 }
 
-// refusal reads the *Error out of an answer that isn't 2xx.
+// refusal decodes the *Error from a non-2xx response.
 func refusal(resp *http.Response) error {
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
 	e := &Error{Status: resp.StatusCode}

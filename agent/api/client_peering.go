@@ -49,7 +49,7 @@ func (c *Client) Connect(ctx context.Context, req ConnectRequest) iter.Seq2[Conn
 			again := time.Time{}
 			for event, err := range stream[ConnectEvent](ctx, c, PathConnect, req) {
 				if err != nil && !again.IsZero() && ctx.Err() == nil {
-					break // it begins anew, as it has said
+					break // the agent is restarting, as announced
 				}
 				if err == nil && event.Stage == StageRenumber && event.Error == "" {
 					again = time.Now()
@@ -72,13 +72,14 @@ func (c *Client) Connect(ctx context.Context, req ConnectRequest) iter.Seq2[Conn
 	}
 }
 
-// How long an agent is waited for that begins anew, and how often it is asked.
+// The timeout and polling interval for a restarting agent.
 const (
 	anewTimeout = 20 * time.Second
 	anewPause   = 50 * time.Millisecond
 )
 
-// waitAnew waits until the agent has begun anew after a time, and is in step with its store.
+// waitAnew waits until the agent has restarted after the given time and has
+// synced with its etcd.
 func (c *Client) waitAnew(ctx context.Context, after time.Time) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, anewTimeout, fmt.Errorf("the agent at %s was restarting with a new cluster ID and was not ready within %s: check its log, then connect again", c.socket, anewTimeout))
 	defer cancel()
@@ -195,7 +196,7 @@ func (c *Client) BundleWithProfile(ctx context.Context, w io.Writer, cpu time.Du
 	return nil
 }
 
-// failing remembers the error of a reader, so that it can be told from the writer's.
+// failing records a reader's error, to distinguish it from the writer's.
 type failing struct {
 	io.Reader
 	err error
@@ -212,7 +213,8 @@ func (f *failing) Read(p []byte) (int, error) {
 // named returns the path of an object that has no namespace.
 func named(collection, name string) string { return collection + "/" + url.PathEscape(name) }
 
-// stream sends in, and yields each document of the answer until that ends. Unlike a watch it ends by itself.
+// stream posts in, and yields each document of the response. Unlike a watch,
+// the response ends by itself.
 func stream[T any](ctx context.Context, c *Client, path string, in any) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var zero T
@@ -243,7 +245,7 @@ func stream[T any](ctx context.Context, c *Client, path string, in any) iter.Seq
 	}
 }
 
-// cutOff says why an answer ended in the middle.
+// cutOff explains why a response was truncated.
 func (c *Client) cutOff(ctx context.Context, err error, doing string) error {
 	switch {
 	case ctx.Err() != nil:

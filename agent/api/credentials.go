@@ -61,7 +61,7 @@ type NodeCredential struct {
 	PodCIDRs  []netip.Prefix `json:"podCIDRs,omitempty"`
 	Expires   time.Time      `json:"expires,omitzero"`
 	Revoked   time.Time      `json:"revoked,omitzero"`
-	// Pending says which step of a revocation is still being retried.
+	// Pending names the step of a revocation that is still being retried.
 	Pending string `json:"pending,omitempty"`
 	// Steps describes the replacement of shared secrets, in the response to RevokeNode.
 	Steps []string `json:"steps,omitempty"`

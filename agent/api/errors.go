@@ -14,7 +14,7 @@ func (e *Error) Is(target error) bool {
 	return target == ErrNotFound && e.Status == http.StatusNotFound
 }
 
-// failure is an error that says what kind of answer it is to the one who asked.
+// failure is an error with an HTTP status code.
 type failure struct {
 	status int
 	err    error
@@ -56,7 +56,7 @@ func Unsupported(format string, args ...any) error {
 // StatusOf returns the HTTP status code for err.
 func StatusOf(err error) int {
 	var f *failure
-	var away interface{ Unavailable() bool } // as a store's that does not answer
+	var away interface{ Unavailable() bool } // such as an unreachable etcd
 	switch {
 	case errors.As(err, &f):
 		return f.status

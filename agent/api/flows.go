@@ -9,7 +9,8 @@ import (
 )
 
 // Flow aggregates the traffic from one source to one destination. A node counts
-// what its pods receive, and what it sends to others than its cluster's pods.
+// the traffic that its pods receive, and the traffic that it sends to
+// destinations other than its cluster's pods.
 type Flow struct {
 	From FlowEnd `json:"from"`
 	To   FlowEnd `json:"to"`

@@ -114,7 +114,8 @@ type GatewayAnswer struct {
 	Backends []GatewayBackend `json:"backends,omitempty"`
 	// Served is set if the request gets a redirect or may reach an endpoint.
 	Served bool `json:"served"`
-	// Status is set if the gateway responds itself, and Outcome says it in words.
+	// Status is set if the gateway responds itself. Outcome describes the
+	// result in words.
 	Status  int    `json:"status,omitempty"`
 	Outcome string `json:"outcome"`
 }

@@ -20,7 +20,8 @@ const (
 )
 
 // ObserveLine is one line of the response at PathObserve. The last line has End
-// or Error, so that a client can tell a complete response from a truncated one.
+// or Error, so that a client can distinguish a complete response from a
+// truncated one.
 type ObserveLine struct {
 	flow.Item
 	End   bool   `json:"end,omitempty"`

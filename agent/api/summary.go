@@ -26,7 +26,7 @@ type GlobalService struct {
 	Serving *Serving `json:"serving,omitempty"`
 }
 
-// Serving says which clusters get a node's new connections to a service.
+// Serving lists the clusters that get a node's new connections to a service.
 type Serving struct {
 	Clusters []string `json:"clusters"`
 	// Reason is a short phrase, such as "local affinity".

@@ -24,13 +24,14 @@ type Answers struct {
 	said map[string]lastAnswer
 }
 
-// lastAnswer is what was said at one port.
+// lastAnswer is the last response on one port.
 type lastAnswer struct {
 	Port      uint16 `json:"port,omitempty"`
 	Endpoints int    `json:"endpoints"`
 }
 
-// nodeAnswer is the key of what was said of the node itself; others are services' names.
+// nodeAnswer is the key of the node's own response. The other keys are service
+// names.
 const nodeAnswer = "node"
 
 // ReadAnswers loads the responses saved by a previous agent with the same
@@ -44,7 +45,7 @@ func ReadAnswers(socket string, log *slog.Logger) *Answers {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		log.Warn("load balancer health checks are not served until Kubernetes has synced", "file", l.file, "error", err)
 	}
-	if l.said == nil { // the file says null
+	if l.said == nil { // the file contains null
 		l.said = map[string]lastAnswer{}
 	}
 	return l
@@ -63,7 +64,8 @@ func (l *Answers) get(key string) (lastAnswer, bool) {
 	return a, ok
 }
 
-// set notes what is said from now on, and forget that nothing is. Both write the file only if that is news.
+// set records a response, and forget removes one. Both write the file only
+// after a change.
 func (l *Answers) set(key string, a lastAnswer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -28,9 +28,10 @@ import (
 )
 
 const (
-	// healthCheckRetry is after how long a port is tried again that could not be listened on.
+	// healthCheckRetry is the retry interval for a port that could not be
+	// opened.
 	healthCheckRetry = 5 * time.Second
-	// healthCheckTimeout bounds a request, which has nothing to say.
+	// healthCheckTimeout limits reading a request and writing its response.
 	healthCheckTimeout = 5 * time.Second
 )
 
@@ -43,18 +44,19 @@ type Checks struct {
 	node    string
 	// listen opens a TCP port of the node.
 	listen func(port uint16) (net.Listener, error)
-	// synced is closed when the tables have all services and backends: before, the ports are open that were, and say what they said.
+	// synced is closed when the tables have all services and backends. Until
+	// then, the previous agent's ports and responses are served.
 	synced <-chan struct{}
 	last   *Answers
 	log    *slog.Logger
 
-	// wanted are the ports of services, open the servers there are.
+	// wanted holds each service's port, and open the running servers.
 	wanted map[lb.Name]uint16
 	open   map[lb.Name]*healthCheck
 	served sync.WaitGroup
 
 	mu sync.Mutex
-	// failed are why ports are not open.
+	// failed explains why ports could not be opened.
 	failed map[uint16]string
 }
 
@@ -95,7 +97,8 @@ func (h *Checks) Run(ctx context.Context) error {
 	})
 }
 
-// resume opens the ports that a former agent had open, until the tables say which there are. It returns false if ctx ends before.
+// resume serves the previous agent's ports until the tables are synced. It
+// returns false if ctx is done first.
 func (h *Checks) resume(ctx context.Context) bool {
 	for key, said := range h.last.all() {
 		if namespace, name, ok := strings.Cut(key, "/"); ok && said.Port != 0 {
@@ -118,14 +121,14 @@ func (h *Checks) resume(ctx context.Context) bool {
 	return true
 }
 
-// close ends all servers. What they said is kept.
+// close stops all servers, but keeps their saved responses.
 func (h *Checks) close() {
 	for _, check := range h.open {
 		check.server.Close()
 	}
 }
 
-// want notes which port the service is to have.
+// want records the service's desired port.
 func (h *Checks) want(s lb.Service, deleted bool) {
 	if deleted || s.HealthCheckNodePort == 0 {
 		delete(h.wanted, s.Name)
@@ -135,11 +138,13 @@ func (h *Checks) want(s lb.Service, deleted bool) {
 	h.wanted[s.Name] = s.HealthCheckNodePort
 }
 
-// step closes what is not wanted any more, and opens what is: a port may be another service's by now. It tells whether all are open.
+// step closes the ports that are no longer wanted and then opens the missing
+// ones, because a port may have moved to another service. It reports whether
+// all are open.
 func (h *Checks) step() bool {
 	for name, check := range h.open {
 		if h.wanted[name] != check.port {
-			check.server.Close() // Who has a connection asks again.
+			check.server.Close() // connected clients will retry
 			delete(h.open, name)
 		}
 	}
@@ -186,14 +191,15 @@ func (h *Checks) serve(name lb.Name, port uint16, listener net.Listener) {
 	})
 }
 
-// healthCheckAnswer has the form that kube-proxy's has.
+// healthCheckAnswer has the same format as kube-proxy's response.
 type healthCheckAnswer struct {
 	Service             lb.Name `json:"service"`
 	LocalEndpoints      int     `json:"localEndpoints"`
 	ServiceProxyHealthy bool    `json:"serviceProxyHealthy"`
 }
 
-// answer says 200 to whatever is asked if the node has a backend that takes new connections, and else 503.
+// answer responds to any request with 200 if the node has a backend that
+// accepts new connections, and otherwise with 503.
 func (h *Checks) answer(w http.ResponseWriter, name lb.Name, port uint16) {
 	said, _ := h.last.get(name.String())
 	n := said.Endpoints
@@ -207,7 +213,8 @@ func (h *Checks) answer(w http.ResponseWriter, name lb.Name, port uint16) {
 	if n == 0 {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
-	_ = json.NewEncoder(w).Encode(healthCheckAnswer{Service: name, LocalEndpoints: n, ServiceProxyHealthy: true}) // Who has hung up gets none.
+	// Encode fails only if the client is gone.
+	_ = json.NewEncoder(w).Encode(healthCheckAnswer{Service: name, LocalEndpoints: n, ServiceProxyHealthy: true})
 }
 
 func isClosed(c <-chan struct{}) bool {
@@ -219,7 +226,8 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// localBackends counts the pods of a node among backends that take new connections. One with two addresses counts once.
+// localBackends counts a node's pods among the backends that accept new
+// connections. A pod with two addresses counts once.
 func localBackends(backends []lb.Backend, cluster, node string) int {
 	pods := make(map[string]struct{})
 	for _, b := range backends {

@@ -20,9 +20,10 @@ import (
 const (
 	// DefaultAddress is the address of kube-proxy's health endpoint.
 	DefaultAddress = ":10256"
-	// healthzOff is the setting with which nobody is answered.
+	// healthzOff is the setting that disables the endpoint.
 	healthzOff = "off"
-	// healthzPatience is how long a change may wait for the kernel until the node is not healthy, as with kube-proxy.
+	// healthzPatience is how long a change may remain unapplied before the node
+	// is unhealthy, as in kube-proxy.
 	healthzPatience = time.Minute
 )
 
@@ -32,14 +33,15 @@ const (
 type Node struct {
 	address string
 	tables  *table.Tables
-	// synced is closed when the tables have all services, node tells what Kubernetes says of the node.
+	// synced is closed when the tables have all services. node returns the
+	// node's state in Kubernetes.
 	synced <-chan struct{}
 	node   func() (k8s.OwnNode, bool)
 	last   *Answers
 	log    *slog.Logger
 
 	mu     sync.Mutex
-	failed string // why nobody is answered
+	failed string // why the endpoint is unavailable
 }
 
 // NewNode returns a node health server for the given address.
@@ -90,7 +92,7 @@ func (p *Node) serve(ctx context.Context, listener net.Listener) error {
 	return nil
 }
 
-// fail notes why the address is not listened at; nil if it is.
+// fail records a listen error, or clears it if err is nil.
 func (p *Node) fail(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -115,7 +117,7 @@ func (p *Node) Problems() []string {
 	return []string{p.failed}
 }
 
-// proxyHealthAnswer has the form that kube-proxy's has.
+// proxyHealthAnswer has the same format as kube-proxy's response.
 type proxyHealthAnswer struct {
 	LastUpdated  time.Time `json:"lastUpdated"`
 	CurrentTime  time.Time `json:"currentTime"`
@@ -143,10 +145,12 @@ func (p *Node) answer(w http.ResponseWriter, health proxyHealthAnswer, well bool
 	if !well {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
-	_ = json.NewEncoder(w).Encode(health) // Who has hung up gets none.
+	_ = json.NewEncoder(w).Encode(health) // fails only if the client is gone
 }
 
-// health tells whether the kernel has what services say, or nearly. Before they are known it has what a former agent left, if there was one.
+// health reports whether the kernel is up to date with the services, within
+// healthzPatience. Before they are synced, the node is healthy if a previous
+// agent left it so.
 func (p *Node) health() proxyHealthAnswer {
 	now := time.Now()
 	health := proxyHealthAnswer{LastUpdated: now, CurrentTime: now, Healthy: true}
@@ -166,7 +170,8 @@ func (p *Node) health() proxyHealthAnswer {
 	return health
 }
 
-// eligible tells whether the node stays: not if it is deleted, or will be by whoever scales the cluster.
+// eligible reports whether the node is staying. It is false if the Node is
+// deleted, or about to be deleted by an autoscaler.
 func (p *Node) eligible() bool {
 	node, known := p.node()
 	return !known || node.There && !node.Leaving

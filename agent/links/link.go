@@ -9,24 +9,24 @@ import (
 	"causeway/identity"
 )
 
-// How the data path to a peer is watched: a few of its nodes are asked by echoes
-// on the way of pods' packets.
+// The data path to a peer is monitored by sending echoes to a few of its nodes,
+// on the same path as pod traffic.
 const (
-	// echoInterval is the time between two volleys to a peer, as long as there
-	// are at most echoPeers; with more of them it grows, so that what a node
-	// sends does not grow with the mesh.
+	// echoInterval is the time between volleys to a peer, for up to echoPeers
+	// peers. With more peers it grows, so that a node's probe traffic does not
+	// grow with the mesh.
 	echoInterval = 300 * time.Millisecond
 	echoPeers    = 8
-	// echoNodes of a peer are asked in turn.
+	// echoNodes is the number of a peer's nodes that are probed in turn.
 	echoNodes = 2
-	// echoWindow is how many of the last echoes loss is counted over.
+	// echoWindow is the number of recent echoes over which loss is computed.
 	echoWindow = 60
-	// echoPatience is how long the data path may be silent before it counts as
-	// broken: so long, or so many intervals.
+	// echoPatience is how long the data path may go without a reply before it
+	// counts as broken, or echoIntervals intervals if that is longer.
 	echoPatience  = 3 * time.Second
 	echoIntervals = 3
-	// echoTimeout is how long an answer may take. Until the first one, which is
-	// waited for, questions follow faster.
+	// echoTimeout is the timeout for a reply. Until the first reply, which
+	// callers wait for, firstTimeout and firstInterval make probing faster.
 	echoTimeout   = time.Second
 	firstTimeout  = 200 * time.Millisecond
 	firstInterval = 50 * time.Millisecond
@@ -44,40 +44,43 @@ type link struct {
 	state linkState
 }
 
-// linkState is what is known of the data path to a peer.
+// linkState is the measured state of the data path to a peer.
 type linkState struct {
-	// opened is when it was first looked at.
+	// opened is when monitoring began.
 	opened time.Time
-	// last is when an echo was answered, rtt its round trip; tried when the last
-	// one was sent, and to whom.
+	// last is the time of the last reply, and rtt its RTT. tried and node are
+	// the time and target of the last echo.
 	last, tried time.Time
 	rtt         time.Duration
 	node        identity.Node
-	// window are the outcomes of the last small echoes, the newest last.
+	// window holds the results of the recent small echoes, newest last.
 	window []echoed
-	// heard are those of the nodes that are asked which have answered once.
+	// heard lists the probed nodes that have replied at least once.
 	heard    []identity.NodeName
 	interval time.Duration
 
-	// mtu is the largest packet that is known to get through, in bytes; 0 if that is not known.
+	// mtu is the largest packet size known to be delivered, in bytes, or 0 if
+	// unknown.
 	mtu int
-	// limit is what packets toward the peer are kept to, in bytes, since larger
-	// ones do not get through; 0 if all do.
+	// limit is the size in bytes to which packets to the peer are restricted,
+	// because larger ones are dropped. It is 0 if there is no restriction.
 	limit int
-	// changed is when the limit did, before what packets were kept to until then.
+	// changed is when limit last changed, and before is the size limit until
+	// then.
 	changed time.Time
 	before  int
-	// tooNarrow: not even packets of smallestMTU get through, but small ones do.
+	// tooNarrow is true if small packets are delivered, but not those of
+	// smallestMTU.
 	tooNarrow bool
 }
 
-// echoed is what came of an echo to a node.
+// echoed is the result of one echo to a node.
 type echoed struct {
 	node identity.NodeName
 	ok   bool
 }
 
-// loss of the window, in percent.
+// loss returns the packet loss in the window, in percent.
 func (s linkState) loss() float64 {
 	if len(s.window) == 0 {
 		return 0
@@ -89,13 +92,14 @@ func (s linkState) loss() float64 {
 		}
 	}
 	if lost == 1 && len(s.window) > 1 {
-		// Any packet may be lost. One must not weigh more because a link is new.
+		// Any packet may be lost. A single loss must not weigh more on a new
+		// link.
 		return 100.0 / echoWindow
 	}
 	return 100 * float64(lost) / float64(len(s.window))
 }
 
-// silent tells whether the data path has been silent for too long.
+// silent reports whether the data path has gone too long without a reply.
 func (s linkState) silent(now time.Time) bool {
 	since := s.last
 	if since.Before(s.opened) {
@@ -104,9 +108,9 @@ func (s linkState) silent(now time.Time) bool {
 	return now.Sub(since) > max(echoPatience, echoIntervals*s.interval)
 }
 
-// run asks until ctx ends. The first echoes follow each other fast, until one has been answered.
+// run probes until ctx is done, at a faster rate until the first reply.
 func (l *link) run(ctx context.Context) {
-	var silent time.Time // since when it is known to be
+	var silent time.Time // when the link was found to be silent
 	for n := 0; ; n++ {
 		interval := l.interval()
 		nodes := l.NodesToAsk(l.cluster)
@@ -127,12 +131,12 @@ func (l *link) run(ctx context.Context) {
 	}
 }
 
-// renewAfter is how long a link has to be known as silent before new handshakes are
-// made: by then gossip knows whether anything gets through.
+// renewAfter is how long a link must be known as silent before new handshakes
+// are started. By then gossip has shown whether any traffic gets through.
 const renewAfter = 5 * time.Second
 
-// renewIfSilent has new handshakes made with nodes that don't answer: it may
-// help, and shows which port is closed. It returns since when the link is known
+// renewIfSilent starts new handshakes with unresponsive nodes, which may fix
+// the link and shows which port is blocked. It returns when the link was found
 // to be silent.
 func (l *link) renewIfSilent(nodes []identity.Node, since time.Time) time.Time {
 	now := time.Now()
@@ -151,7 +155,7 @@ func (l *link) renewIfSilent(nodes []identity.Node, since time.Time) time.Time {
 	return since
 }
 
-// round asks one node by an echo as large as packets to it may be, and a small one.
+// round probes one node with a small echo and one of the largest allowed size.
 func (l *link) round(ctx context.Context, node identity.Node, interval time.Duration) {
 	begun, size, timeout := time.Now(), l.sizeFor(node), echoTimeout
 	if l.snapshot().last.IsZero() {
@@ -163,7 +167,7 @@ func (l *link) round(ctx context.Context, node identity.Node, interval time.Dura
 	}
 	l.note(node, begun, interval, v)
 	if v.err == nil && !v.through[0] {
-		// Once more, as any packet may be lost.
+		// Retry once, because any packet may be lost.
 		v = l.volley(ctx, node, []int{size}, timeout)
 		if v.err == nil && !v.through[0] {
 			l.lower(ctx, node, size)
@@ -174,7 +178,7 @@ func (l *link) round(ctx context.Context, node identity.Node, interval time.Dura
 	}
 }
 
-// note keeps what came of a volley.
+// note records the result of a volley.
 func (l *link) note(node identity.Node, begun time.Time, interval time.Duration, v volley) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -182,8 +186,8 @@ func (l *link) note(node identity.Node, begun time.Time, interval time.Duration,
 	s.tried, s.node, s.interval = begun, node, interval
 	name := node.NodeName()
 	if v.heard() && !slices.Contains(s.heard, name) {
-		// What was sent before a node knew of this one was not lost on the way, and
-		// each node learns it by itself.
+		// Echoes sent before a node knew of this one were not lost in transit.
+		// Each node learns of it separately.
 		s.window = slices.DeleteFunc(s.window, func(e echoed) bool { return e.node == name || s.last.IsZero() })
 		s.heard = append(s.heard, name)
 	}
@@ -196,8 +200,8 @@ func (l *link) note(node identity.Node, begun time.Time, interval time.Duration,
 	}
 }
 
-// askOnly forgets what came of echoes to other nodes: one that has died says nothing of
-// the way to its cluster.
+// askOnly discards the results for nodes other than these, because a dead node
+// is no evidence about the path to its cluster.
 func (l *link) askOnly(nodes []identity.Node) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -22,10 +22,11 @@ import (
 	"causeway/identity"
 )
 
-// echoGrace is how long larger echoes may come after the smallest of a volley, which is sent last.
+// echoGrace is how long replies to larger echoes may arrive after the reply to
+// the smallest of a volley, which is sent last.
 const echoGrace = 30 * time.Millisecond
 
-// asker sends echoes: datapath.Echo.
+// asker sends echoes. It is implemented by datapath.Echo.
 type asker interface {
 	Send(node netip.Addr, nonce uint64) error
 	SendPods(podSide netip.Addr, nonce uint64, size int) error
@@ -67,11 +68,11 @@ type Links struct {
 // sent is an echo that may still be answered.
 type sent struct {
 	at       time.Time
-	index    int            // in its volley
-	answered chan<- arrival // has room
+	index    int            // within its volley
+	answered chan<- arrival // buffered, so that sends never block
 }
 
-// arrival of an answer.
+// arrival is the reply to an echo.
 type arrival struct {
 	index int
 	rtt   time.Duration
@@ -96,7 +97,7 @@ func (ls *Links) Open(cluster string) {
 	}()
 }
 
-// get returns the link to a cluster; nil if none is open.
+// get returns the link to a cluster, or nil if none is open.
 func (ls *Links) get(cluster string) *link {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -136,14 +137,14 @@ func (ls *Links) Answered(a datapath.EchoAnswer) bool {
 	return true
 }
 
-// interval between two volleys to a peer.
+// interval returns the time between two volleys to a peer.
 func (ls *Links) interval() time.Duration {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	return max(echoInterval, echoInterval*time.Duration(len(ls.links))/echoPeers)
 }
 
-// errNoAnswer says that an echo was not answered in time.
+// errNoAnswer means that an echo timed out.
 var errNoAnswer error = noAnswer{}
 
 type noAnswer struct{}
@@ -154,7 +155,8 @@ func (noAnswer) Error() string { return "no response" }
 // from a send error.
 func (noAnswer) Is(target error) bool { return target == os.ErrDeadlineExceeded }
 
-// send sends an echo whose answer comes on a channel, until forget.
+// send sends an echo. Its reply is delivered on s.answered until forget is
+// called.
 func (ls *Links) send(s *sent, send func(nonce uint64) error) (nonce uint64, err error) {
 	nonce, s.at = rand.Uint64(), time.Now()
 	ls.mu.Lock()
@@ -182,7 +184,7 @@ func (ls *Links) AskPods(ctx context.Context, n identity.Node, timeout time.Dura
 	return ls.ask(ctx, timeout, func(nonce uint64) error { return ls.cfg.Echo.SendPods(n.PodSide(), nonce, 0) })
 }
 
-// ask sends an echo and waits for the answer.
+// ask sends an echo and waits for the reply.
 func (ls *Links) ask(ctx context.Context, timeout time.Duration, send func(nonce uint64) error) (time.Duration, error) {
 	answered := make(chan arrival, 1)
 	nonce, err := ls.send(&sent{answered: answered}, send)
@@ -202,30 +204,30 @@ func (ls *Links) ask(ctx context.Context, timeout time.Duration, send func(nonce
 	}
 }
 
-// volley is what came of echoes that were sent to a node together.
+// volley is the result of echoes that were sent to a node together.
 type volley struct {
-	// through tells of each size whether its echo was answered.
+	// through records for each size whether its echo was answered.
 	through []bool
-	// rtt of the smallest possible echo, which goes with each volley, and err,
-	// why it has no answer: then the others' silence says nothing of sizes.
+	// rtt is the RTT of the minimum-size echo that every volley includes. err
+	// is set if it got no reply, in which case the other losses are no evidence
+	// about sizes.
 	rtt time.Duration
 	err error
 	// repeated is true if that echo was lost, and rtt is that of its repetition.
 	repeated bool
 }
 
-// heard tells whether anything was answered.
+// heard reports whether any echo was answered.
 func (v volley) heard() bool { return v.err == nil || slices.Contains(v.through, true) }
 
-// volley sends echoes of some sizes, in bytes and descending order, from this
-// node's pod side to another's, and the smallest possible one after them, and
-// waits for the answers. On their way packets hardly overtake each other, so those
-// that are not there a moment after the smallest one were lost, however slow the
-// way is.
+// volley sends echoes of the given sizes (in bytes, in descending order)
+// between two nodes' pod-side addresses, followed by a minimum-size echo, and
+// waits for the replies. Packets are rarely reordered, so echoes still missing
+// shortly after the smallest were lost, however high the latency.
 //
-// With UDP segmentation offload, a packet may travel in one buffer with a larger
-// one before it, and be dropped with it. So the sizes go in ascending order, and
-// the smallest echo is repeated alone if it is overdue.
+// With UDP segmentation offload, a packet may travel in one buffer with a
+// larger one before it, and be dropped with it. So the sizes are sent in
+// ascending order, and the smallest echo is repeated alone if it is overdue.
 func (ls *Links) volley(ctx context.Context, node identity.Node, sizes []int, timeout time.Duration) volley {
 	v := volley{through: make([]bool, len(sizes)), err: fmt.Errorf("%w within %s", errNoAnswer, timeout)}
 	smallest, repeat := len(sizes), len(sizes)+1 // indexes
@@ -238,7 +240,8 @@ func (ls *Links) volley(ctx context.Context, node identity.Node, sizes []int, ti
 		return err
 	}
 	for i, size := range slices.Backward(sizes) {
-		if err := send(i, size); err != nil && !errors.Is(err, syscall.EMSGSIZE) { // that would be too large for this node's own device
+		// EMSGSIZE means that the probe is too large for the local device.
+		if err := send(i, size); err != nil && !errors.Is(err, syscall.EMSGSIZE) {
 			v.err = err
 			return v
 		}
@@ -261,7 +264,7 @@ func (ls *Links) volley(ctx context.Context, node identity.Node, sizes []int, ti
 				timer.Reset(max(echoGrace, a.rtt/2))
 			}
 		case <-overdue.C:
-			_ = send(repeat, 0) // If that fails, the volley times out.
+			_ = send(repeat, 0) // on failure, the volley times out
 		case <-timer.C:
 			return v
 		case <-ctx.Done():

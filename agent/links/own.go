@@ -12,16 +12,17 @@ import (
 	"causeway/identity"
 )
 
-// The way of pods' packets within a cluster is watched too: no peer is there whom
-// `peers` could show, and gossip goes on where a firewall drops nothing but tunnels.
+// The pod path within a cluster is monitored too. `peers` does not cover it,
+// and gossip keeps working if a firewall drops only tunnel traffic.
 const (
 	ownInterval = 2 * time.Second
-	// ownTimeout is how long an answer may take.
+	// ownTimeout is the timeout for a reply.
 	ownTimeout = time.Second
-	// ownPatience is how long a node that is alive may answer no echo.
+	// ownPatience is how long a live node may go without replying to an echo.
 	ownPatience = 6 * time.Second
-	// ownPorts is after how many rounds gossip's TCP port is tried, if it was open, and
-	// ownTries how often in a row it has to be closed.
+	// ownPorts is the number of rounds between probes of gossip's TCP port
+	// while it is open. ownTries is the number of consecutive failures after
+	// which it is reported.
 	ownPorts = 3
 	ownTries = 2
 )
@@ -41,12 +42,13 @@ type Own struct {
 	paths map[identity.NodeName]*ownPath
 }
 
-// ownPath is the way to one node.
+// ownPath is the path to one node.
 type ownPath struct {
 	node identity.Node
-	// heard is when an echo was answered last, or the watching began; silent since when it is known that none is.
+	// heard is the time of the last reply, or when monitoring began. silent is
+	// when the path was found to be unresponsive.
 	heard, silent time.Time
-	// closed counts the tries in a row in which gossip's TCP port did not answer.
+	// closed counts the consecutive failed probes of gossip's TCP port.
 	closed int
 }
 
@@ -104,7 +106,7 @@ func (o *Own) ask(ctx context.Context, p *ownPath) {
 	}
 }
 
-// isInDoubt tells whether gossip's port did not answer when it was last tried.
+// isInDoubt reports whether the last probe of gossip's port failed.
 func (o *Own) isInDoubt(p *ownPath) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	"causeway/identity"
 )
 
-// newsTime is how long a change that is no problem is told as new.
+// newsTime is how long a harmless change is reported as new.
 const newsTime = 10 * time.Minute
 
 // Path returns the state of the data path to a peer. If gossips is true, a
@@ -50,11 +50,11 @@ func (ls *Links) Path(cluster string, gossips bool) api.Path {
 	return path
 }
 
-// minMTUIPv6 is what IPv6 needs of every path, in bytes (RFC 8200, section 5).
+// minMTUIPv6 is IPv6's minimum path MTU, in bytes (RFC 8200, section 5).
 const minMTUIPv6 = 1280
 
-// narrowNote says what packets toward a peer are kept to, and since when that is
-// so; nothing if it was never otherwise.
+// narrowNote describes the size limit for packets to a peer and when it
+// changed. It is empty if there is no limit and no recent change.
 func narrowNote(s linkState, full int) string {
 	switch {
 	case s.limit > 0:

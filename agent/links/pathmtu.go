@@ -8,41 +8,43 @@ import (
 	"causeway/identity"
 )
 
-// Path MTU toward a peer. Routers of the underlay may lose what is too large
-// without a word, and what they say is not authenticated, so it is measured: by
-// echoes as large as pods' packets may be, with each round. When two in a row are
-// lost, and small ones are not, the size that gets through is searched at once,
-// and packets toward that cluster are kept to it.
+// The path MTU to a peer is measured, because underlay routers may drop large
+// packets silently, and their ICMP errors are unauthenticated. Each round sends
+// an echo of the largest pod packet size. If two in a row are lost while small
+// ones are not, the path MTU is searched for at once, and packets to that
+// cluster are limited to it.
 const (
-	// smallestMTU is the least that IPv4 may be sent over everywhere, RFC 791 and
-	// common sense; below it nothing is searched.
+	// smallestMTU is the size that every IPv4 host must accept (RFC 791). The
+	// search goes no lower.
 	smallestMTU = 576
-	// ladderSteps is about how many sizes are tried at the same time. Three
-	// ladders find a size to the byte.
+	// ladderSteps is the approximate number of sizes probed at once. Three
+	// ladders find the exact size.
 	ladderSteps = 10
-	// ladderTries is how often a ladder is sent if nothing of it is answered.
+	// ladderTries is the number of attempts at a ladder that gets no reply.
 	ladderTries = 3
-	// ladderTimeout is the least time that a ladder is waited for; with a slow
-	// way it is ladderRTTs round trips.
+	// ladderTimeout is the minimum timeout for a ladder. On a slow path it is
+	// ladderRTTs round trips.
 	ladderTimeout = 250 * time.Millisecond
 	ladderRTTs    = 3
-	// searchInterval is the least time between two searches: what is lost by
-	// chance must not set them off again and again.
+	// searchInterval is the minimum time between searches, so that random loss
+	// does not trigger them constantly.
 	searchInterval = time.Second
-	// widenInterval is the time between two tries whether packets of full size
-	// get through again; with each of widenSearch, sizes between are searched.
+	// widenInterval is the time between checks of whether full-size packets are
+	// delivered again. Every widenSearch-th check also searches the sizes in
+	// between.
 	widenInterval = 5 * time.Second
 	widenSearch   = 6
 )
 
-// width is what a link remembers of measuring, for its own goroutine alone.
+// width is a link's path MTU search state. Only the link's goroutine uses it.
 type width struct {
 	searched, widened time.Time
 	tries             int
-	narrowest         identity.NodeName // that the limit is of
+	narrowest         identity.NodeName // the node for which the limit was measured
 }
 
-// mtuTo is the largest packet that this node would send to another.
+// mtuTo returns the size of the largest packet that this node would send to
+// another.
 func (ls *Links) mtuTo(node identity.Node) int {
 	if ls.cfg.MTUTo == nil {
 		return ls.cfg.MTU
@@ -50,8 +52,7 @@ func (ls *Links) mtuTo(node identity.Node) int {
 	return ls.cfg.MTUTo(node)
 }
 
-// fullFor is how large packets to a node are at most: this node's, or the other's
-// if its own link is smaller.
+// fullFor returns the full MTU to a node: the smaller of the two nodes' MTUs.
 func (l *link) fullFor(node identity.Node) int {
 	if node.MTU > 0 {
 		return min(l.mtuTo(node), node.MTU)
@@ -59,7 +60,7 @@ func (l *link) fullFor(node identity.Node) int {
 	return l.mtuTo(node)
 }
 
-// sizeFor is how large packets to a node may be now.
+// sizeFor returns the current maximum packet size to a node.
 func (l *link) sizeFor(node identity.Node) int {
 	if limit := l.snapshot().limit; limit > 0 {
 		return min(limit, l.fullFor(node))
@@ -67,14 +68,15 @@ func (l *link) sizeFor(node identity.Node) int {
 	return l.fullFor(node)
 }
 
-// carries notes that packets of a size get through.
+// carries records that packets of a size are delivered.
 func (l *link) carries(size int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.state.mtu, l.state.tooNarrow = max(l.state.mtu, size), false
 }
 
-// lower searches the size that gets through to a node, and keeps packets toward its cluster to it.
+// lower searches for the path MTU to a node, and limits packets to its cluster
+// accordingly.
 func (l *link) lower(ctx context.Context, node identity.Node, lost int) {
 	now := time.Now()
 	if now.Sub(l.width.searched) < searchInterval {
@@ -83,7 +85,7 @@ func (l *link) lower(ctx context.Context, node identity.Node, lost int) {
 	l.width.searched = now
 	mtu, err := l.search(ctx, node, smallestMTU-1, lost, l.ladderTimeout())
 	switch {
-	case err != nil || mtu == lost: // the way is not clear now, or it was chance
+	case err != nil || mtu == lost: // the path is down, or the loss was random
 	case mtu == 0:
 		l.mu.Lock()
 		l.state.tooNarrow = true
@@ -94,7 +96,7 @@ func (l *link) lower(ctx context.Context, node identity.Node, lost int) {
 	}
 }
 
-// limit has packets toward the peer kept to a size; 0: to none.
+// limit restricts packets to the peer to mtu bytes. 0 removes the limit.
 func (l *link) limit(mtu int) {
 	l.mu.Lock()
 	s := &l.state
@@ -110,8 +112,8 @@ func (l *link) limit(mtu int) {
 	l.tell(l.cluster, mtu)
 }
 
-// widen tries now and then whether larger packets get through again to the node
-// that the limit is of.
+// widen periodically checks whether larger packets reach the node that caused
+// the limit again.
 func (l *link) widen(ctx context.Context, nodes []identity.Node) {
 	limit, now := l.snapshot().limit, time.Now()
 	if limit == 0 || now.Sub(l.width.widened) < widenInterval {
@@ -136,7 +138,7 @@ func (l *link) widen(ctx context.Context, nodes []identity.Node) {
 	}
 }
 
-// surely tells whether a size gets through twice.
+// surely reports whether a size is delivered twice in a row.
 func (l *link) surely(ctx context.Context, node identity.Node, size int) bool {
 	for range 2 {
 		if v := l.volley(ctx, node, []int{size}, echoTimeout); v.err != nil || !v.through[0] {
@@ -150,7 +152,8 @@ func (l *link) ladderTimeout() time.Duration {
 	return min(max(ladderTimeout, ladderRTTs*l.snapshot().rtt), echoTimeout)
 }
 
-// measureTries is how often packets of full size are sent before a smaller one is searched.
+// measureTries is the number of attempts at full size before searching for a
+// smaller one.
 const measureTries = 3
 
 // Measure probes the path MTU for pod traffic to the given nodes of a cluster.
@@ -174,11 +177,10 @@ func (ls *Links) Measure(ctx context.Context, nodes []identity.Node, timeout tim
 	return through, lost, err
 }
 
-// search returns the largest packet of pods that gets through to a node, in
-// bytes, of those that are larger than one and at most as large as another: by
-// ladders of sizes, each between two steps of the one before. It returns the
-// smaller bound if none does, or 0 if that was not searched either, as it is less
-// than smallestMTU. An error means that nothing came back at all.
+// search returns the largest pod packet size in (above, most] that reaches a
+// node, in bytes. It probes ladders of sizes, each between two steps of the
+// previous one. If no size is delivered, it returns above, or 0 if that is
+// below smallestMTU. An error means that no probe got a reply.
 func (ls *Links) search(ctx context.Context, node identity.Node, above, most int, timeout time.Duration) (int, error) {
 	for {
 		sizes := ladder(above, most)
@@ -199,8 +201,8 @@ func (ls *Links) search(ctx context.Context, node identity.Node, above, most int
 	}
 }
 
-// ladder sends a volley until the smallest echo of one was answered, so that it
-// says something of sizes.
+// ladder repeats a volley until its smallest echo is answered, so that the
+// result is evidence about sizes.
 func (ls *Links) ladder(ctx context.Context, node identity.Node, sizes []int, timeout time.Duration) (v volley, err error) {
 	for range ladderTries {
 		if v = ls.volley(ctx, node, sizes, timeout); v.err == nil || ctx.Err() != nil {
@@ -210,8 +212,8 @@ func (ls *Links) ladder(ctx context.Context, node identity.Node, sizes []int, ti
 	return v, v.err
 }
 
-// ladder returns about ladderSteps sizes that are larger than one and at most as
-// large as another, both ends included, the largest first.
+// ladder returns about ladderSteps sizes from most down to above+1, including
+// both.
 func ladder(above, most int) (sizes []int) {
 	step := (most - above + ladderSteps - 1) / ladderSteps
 	for size := most; size > above+1; size -= step {

@@ -72,7 +72,7 @@ func Of(views []View) *Mesh {
 			b.mesh.Problems = append(b.mesh.Problems, fmt.Sprintf("%s: %v", v.From, v.Err))
 		}
 	}
-	// What a cluster says of itself counts more than what others say of it.
+	// A cluster's own report takes precedence over its peers'.
 	for _, v := range views {
 		if v.Status != nil {
 			b.takeOwn(v.Status)
@@ -96,7 +96,7 @@ func Of(views []View) *Mesh {
 type builder struct {
 	mesh     Mesh
 	clusters map[string]*Cluster
-	own      map[string]bool // clusters that were asked
+	own      map[string]bool // clusters whose own agents were queried
 }
 
 func (b *builder) cluster(name string) *Cluster {
@@ -168,7 +168,7 @@ func linkOf(p *api.Peer, path *api.Path) Link {
 	return link
 }
 
-// listed joins names for people: "a, b and c".
+// listed joins names for display: "a, b and c".
 func listed(names []string) string {
 	if len(names) < 2 {
 		return strings.Join(names, "")

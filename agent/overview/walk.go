@@ -38,7 +38,7 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 	default:
 		steps = append(steps, Step{"global", true, "no: the service is local to its cluster"})
 	}
-	problem := "" // that is not the ports'
+	problem := "" // other than mismatched ports
 	if differ := lb.PortsDiffer(s.Declared); differ != "" {
 		steps = append(steps, Step{"ports", false, differ})
 	} else {

@@ -12,22 +12,24 @@ import (
 )
 
 const (
-	// settleEvery is about how often records are compared with the peers' ranges,
-	// which takes no I/O; settleAgain is the pause after a record was found behind.
+	// settleEvery is roughly how often records are compared with the peers'
+	// CIDRs, which needs no I/O. settleAgain is the delay before another
+	// attempt to update an outdated record.
 	settleEvery = time.Second
 	settleAgain = 10 * time.Second
-	// networksEvery is how often this node's routes are compared with local names.
+	// networksEvery is how often this node's routes are checked against the
+	// aliases.
 	networksEvery = 10 * time.Second
 )
 
 // AliasedBefore returns the Node.Aliased value that the previous agent persisted
 // in dir. Starting without it would make the node's tunnels flap.
 func AliasedBefore(dir string) ([]int, error) {
-	records, err := readKept(dir, slog.New(slog.DiscardHandler)) // Restore tells
+	records, err := readKept(dir, slog.New(slog.DiscardHandler)) // Restore logs the errors
 	return aliased(records), err
 }
 
-// aliased returns the IDs of the peers whose pods have local names, in order.
+// aliased returns the sorted IDs of the peers whose pods have aliases.
 func aliased(records []peering.Peer) (ids []int) {
 	for _, r := range records {
 		if r.State != peering.Left && r.CheckAliases() == nil && r.HasPodAliases() {
@@ -38,9 +40,9 @@ func aliased(records []peering.Peer) (ids []int) {
 	return ids
 }
 
-// withTrustedAliases returns a record with the aliases that are in force here in
-// the place of its own, if those were changed by hand, or were dropped by an agent
-// that does not know of aliases.
+// withTrustedAliases replaces a record's aliases with those in use on this
+// node, if they were edited manually or dropped by an agent that predates
+// aliases.
 func (p *Peers) withTrustedAliases(record peering.Peer) peering.Peer {
 	var known peering.Peer
 	c := p.cfg.Channels.Get(record.Name())
@@ -61,13 +63,13 @@ func (p *Peers) withTrustedAliases(record peering.Peer) peering.Peer {
 	return record
 }
 
-// keepAliases has ranges that come later get their local names, and looks for
-// networks that local names hide, until ctx ends.
+// keepAliases allocates aliases for peers' new CIDRs, and looks for networks
+// that aliases hide, until ctx is done.
 func (p *Peers) keepAliases(ctx context.Context) {
 	var looked time.Time
 	for {
 		select {
-		case <-time.After(settleEvery/2 + rand.N(settleEvery)): // not all nodes at once
+		case <-time.After(settleEvery/2 + rand.N(settleEvery)): // jitter, so that nodes take turns
 		case <-ctx.Done():
 			return
 		}
@@ -82,7 +84,7 @@ func (p *Peers) keepAliases(ctx context.Context) {
 	}
 }
 
-// settle has a peer's record brought to the ranges that the peer has now.
+// settle updates a peer's record with the peer's current CIDRs.
 func (p *Peers) settle(ctx context.Context, c *Channel) {
 	record, state := c.Peer(), c.Follower.State()
 	key := peering.PeerKey(c.Cluster) + "/aliases"
@@ -99,8 +101,8 @@ func (p *Peers) settle(ctx context.Context, c *Channel) {
 	}
 }
 
-// findHidden says which networks of this node lie in local names. The node that
-// chose them may have other routes, and routes come later.
+// findHidden describes this node's networks that overlap aliases. The node that
+// allocated them may have had other routes, and routes can be added later.
 func (p *Peers) findHidden(channels []*Channel) (problems []string) {
 	if !slices.ContainsFunc(channels, func(c *Channel) bool { return len(c.Peer().Aliases) > 0 }) {
 		return nil

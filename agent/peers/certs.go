@@ -16,11 +16,11 @@ import (
 	"causeway/identity/pki"
 )
 
-// certInterval is how often it is looked whether this node's certificate is
-// due. Those at peers are peering's to renew.
+// certInterval is how often this node checks whether its certificate is due.
+// Package peering renews the certificates for peers.
 const certInterval = time.Hour
 
-// Names of certificates, as api.Cert has them; those at peers are called "peer
+// Certificate names, as in api.Cert. A certificate for a peer is named "peer
 // NAME".
 const (
 	certAuthority = "authority"
@@ -34,7 +34,7 @@ type Certs struct {
 	cfg Config
 
 	mu      sync.Mutex
-	problem string // of renewing this node's own
+	problem string // last error from renewing this node's certificate
 }
 
 // Run renews this node's certificate before it expires, until ctx is done.
@@ -53,9 +53,9 @@ func (c *Certs) Run(ctx context.Context) error {
 	}
 }
 
-// renewOwn has the cluster's authority, whose key the store keeps for the
-// cluster's own nodes, sign a new certificate for this node, if the one that it
-// has is due, or at once. The connection takes it up by itself.
+// renewOwn issues a new certificate for this node if the current one is due, or
+// if now is true. It signs with the cluster's CA key from etcd, unless RenewOwn
+// is set. The etcd client picks up the new files by itself.
 func (c *Certs) renewOwn(ctx context.Context, now bool) (err error) {
 	defer func() {
 		c.mu.Lock()

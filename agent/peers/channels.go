@@ -25,15 +25,16 @@ type Channel struct {
 	Store    kvstore.Store
 	Follower *clustermesh.Follower
 
-	// What follows is a peer's alone. end stops the follower, and done closes
-	// when it has ended.
+	// The remaining fields are set only for a peer. end stops the follower, and
+	// done is closed when it has stopped.
 	end   context.CancelFunc
 	done  chan struct{}
 	conns *connections
 	// sharedAs names the etcd to the nodes that this one forwards it to.
 	sharedAs string
-	// dropped: the store's record has lost its aliases. settled is when keepAliases,
-	// whose it is, last had the record mended.
+	// dropped is true if the stored record has lost its aliases. settled, which
+	// only keepAliases uses, is the time of the last attempt to update the
+	// record.
 	dropped atomic.Bool
 	settled time.Time
 	// settledFor are the pod CIDRs of that attempt. New ones need not wait.
@@ -63,15 +64,15 @@ type Channels struct {
 
 	mu    sync.Mutex
 	peers map[string]*Channel
-	// left are the records of peers that have disconnected this cluster:
-	// nothing of them is followed.
+	// left holds the records of peers that have disconnected this cluster. They
+	// are not watched.
 	left map[string]peering.Peer
-	// known: the records have been read, from the store or from what was kept
-	// of it, so that a cluster that is not among the peers is none.
+	// known is true once the records have been read from etcd or disk, so that
+	// a cluster missing from peers is certainly not a peer.
 	known bool
-	// stores are the addresses of the stores that are followed, and whose they are.
+	// stores maps the IPs of the watched etcds to their clusters.
 	stores map[netip.Addr]string
-	// synced are the clusters of whose entries all is in the tables.
+	// synced holds the clusters whose entries are all in the tables.
 	synced map[identity.ClusterID]bool
 }
 
@@ -179,19 +180,19 @@ func (c *Channels) remove(cluster string) {
 	c.noteStores()
 }
 
-// forgetSynced notes that a cluster is followed no more: what comes when it is
-// followed again is read anew.
+// forgetSynced records that a cluster is no longer watched, so that it must
+// sync again if it returns.
 func (c *Channels) forgetSynced(id identity.ClusterID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.synced, id)
 }
 
-// noteStores gathers the stores' addresses anew.
+// noteStores rebuilds c.stores.
 func (c *Channels) noteStores() {
 	c.stores = map[netip.Addr]string{}
 	note := func(ch *Channel) {
-		if t := ch.Peer().Transit; t != nil { // etcd's own IPs mean nothing here
+		if t := ch.Peer().Transit; t != nil { // etcd's own IPs are meaningless in this network
 			for _, endpoint := range t.Addresses {
 				if at, err := netip.ParseAddrPort(endpoint); err == nil {
 					c.stores[at.Addr()] = ch.Cluster
@@ -223,7 +224,7 @@ func (c *Channels) StoreAt(ip netip.Addr) (cluster string, ok bool) {
 	return cluster, ok
 }
 
-// setLeft notes which peers have left, and that the records are known.
+// setLeft records the peers that have left, and that the records are known.
 func (c *Channels) setLeft(left map[string]peering.Peer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

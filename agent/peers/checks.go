@@ -10,35 +10,37 @@ import (
 	"causeway/identity"
 )
 
-// checkTimeout bounds one try of a check, checkPause is the time between two,
-// and checkPatience how long one is tried again.
+// checkTimeout limits one attempt at a check, checkPause is the delay between
+// attempts, and checkPatience is how long a check is retried.
 const (
 	checkTimeout  = 1500 * time.Millisecond
 	checkPause    = 50 * time.Millisecond
 	checkPatience = 4 * time.Second
 )
 
-// linkCheck is one thing that is tried between this cluster and a peer. try
-// returns what was asked, what came of it, and the error with its likely cause.
+// linkCheck is one connectivity check between this cluster and a peer. try
+// makes one attempt.
 type linkCheck struct {
 	name string
 	try  func(ctx context.Context) tried
-	// needs are checks that this one cannot do without.
+	// needs lists the checks that must pass first.
 	needs []string
 	// patience replaces checkPatience if it is longer.
 	patience time.Duration
 }
 
-// tried is what came of one try.
+// tried is the result of one attempt: its target and detail, or the error and
+// its likely cause.
 type tried struct {
 	target, detail string
 	err            error
 	cause          string
-	// node that was asked, if it was one.
+	// node is the probed node, if any.
 	node *identity.Node
-	// skipped: there was nothing to try.
+	// skipped is true if the check does not apply.
 	skipped bool
-	// going: it is not well yet, and getting there: it takes as long as it takes.
+	// going is true if the check fails but is making progress. It is then
+	// retried beyond its patience.
 	going bool
 }
 
@@ -84,8 +86,8 @@ func inBrackets(target string) string {
 	return " (" + target + ")"
 }
 
-// attempt tries a check, with wait again and again until it is well or
-// checkPatience is over.
+// attempt runs a check. With wait, it retries until the check passes or its
+// patience runs out.
 func attempt(ctx context.Context, c linkCheck, wait bool) tried {
 	patience := time.NewTimer(max(checkPatience, c.patience))
 	defer patience.Stop()
@@ -108,7 +110,7 @@ func attempt(ctx context.Context, c linkCheck, wait bool) tried {
 	}
 }
 
-// linkChecks lists the checks in the order in which things depend on each other.
+// linkChecks lists the checks in dependency order.
 func linkChecks(cfg Config, peer peering.Peer, wait bool) []linkCheck {
 	l := &linkProbe{cfg: cfg, peer: peer}
 	tunnel := linkCheck{name: peering.CheckTunnel, try: l.tunnel}

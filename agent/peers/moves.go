@@ -10,16 +10,18 @@ import (
 )
 
 const (
-	// locateEvery is how often a peer whose store answers is asked where it is:
-	// members that move one by one are known before the last has gone.
+	// locateEvery is how often the endpoints of a peer with a working etcd are
+	// queried, so that members that move one by one are learned before the last
+	// has gone.
 	locateEvery = 5 * time.Minute
-	// One whose store is away is asked after locateSoon, and then ever more
-	// rarely, since several nodes ask.
+	// A peer whose etcd is unreachable is queried after locateSoon, and then
+	// with backoff, because several nodes do so.
 	locateSoon   = 2 * time.Second
 	locateRarely = 30 * time.Second
 )
 
-// followMoves keeps a peer's record at the addresses that it has, until ctx ends.
+// followMoves keeps the endpoints in a peer's record up to date, until ctx is
+// done.
 func (p *Peers) followMoves(ctx context.Context, c *Channel) {
 	asked, whileAway := time.Now(), locateSoon
 	var told []string // this cluster's transit addresses, as last sent
@@ -36,7 +38,7 @@ func (p *Peers) followMoves(ctx context.Context, c *Channel) {
 		}
 		var own []string
 		if c.Peer().Transit != nil && c.Peer().State == peering.Connected {
-			// The peer must hear of a new address while the old one still works.
+			// The peer must learn a new address while the old one still works.
 			if own = p.cfg.OwnTransit(); !slices.Equal(own, told) {
 				due = min(due, retell)
 			}
@@ -45,7 +47,7 @@ func (p *Peers) followMoves(ctx context.Context, c *Channel) {
 			continue
 		}
 		if err := p.cfg.Peering.Relocate(ctx, c.Cluster); err != nil {
-			// Status tells of a peer that does not answer.
+			// Status already reports an unresponsive peer.
 			p.cfg.Log.Debug("failed to query a peer's endpoints", "peer", c.Cluster, "error", err)
 			retell = min(max(2*retell, locateSoon), locateRarely)
 		} else {

@@ -35,10 +35,11 @@ import (
 type Peers struct {
 	cfg   Config
 	Certs *Certs
-	// ctx ends with the agent, and asking is what goes on in the background then.
+	// ctx is canceled when the agent stops. asking tracks the background
+	// queries.
 	ctx    context.Context
 	asking sync.WaitGroup
-	// hidden says which networks of this node lie in local names.
+	// hidden describes this node's networks that overlap aliases.
 	hidden atomic.Pointer[[]string]
 
 	// sharing guards roster, which is nil until Share is called.
@@ -47,7 +48,7 @@ type Peers struct {
 
 	mu      sync.Mutex
 	reports map[string]*report
-	ended   bool // none is asked any more
+	ended   bool // no new queries may start
 }
 
 // New returns an empty Peers whose watches last until ctx is done.
@@ -55,7 +56,7 @@ func New(ctx context.Context, cfg Config) *Peers {
 	return &Peers{cfg: cfg, ctx: ctx, Certs: &Certs{cfg: cfg}, reports: map[string]*report{}}
 }
 
-// Files of a peer, beside each other.
+// The files in a peer's directory.
 const (
 	peerRecordFile    = "record.json"
 	peerAuthorityFile = "ca.crt"
@@ -72,7 +73,7 @@ func (p *Peers) Restore() error {
 	return err
 }
 
-// readKept returns the records that are in the files; nil if none were ever kept.
+// readKept returns the records saved on disk, or nil if none were ever saved.
 func readKept(dir string, log *slog.Logger) ([]peering.Peer, error) {
 	dirs, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -85,7 +86,7 @@ func readKept(dir string, log *slog.Logger) ([]peering.Peer, error) {
 	for _, d := range dirs {
 		data, err := os.ReadFile(filepath.Join(dir, d.Name(), peerRecordFile))
 		if errors.Is(err, fs.ErrNotExist) {
-			continue // it was written or removed only in part; the store has it, if it is a peer
+			continue // partly written or removed; etcd has the record if it is a peer
 		}
 		if err != nil {
 			return nil, fmt.Errorf("peers: %w", err)
@@ -100,8 +101,8 @@ func readKept(dir string, log *slog.Logger) ([]peering.Peer, error) {
 	return records, nil
 }
 
-// restorePause is the time between two attempts to put back what the own store
-// has lost.
+// restorePause is the delay between attempts to restore the records that the
+// local etcd has lost.
 const restorePause = 2 * time.Second
 
 // Run watches the peer records until ctx is done, then closes the channels and
@@ -120,7 +121,7 @@ func (p *Peers) followRecords(ctx context.Context) {
 	lists := peering.WatchPeers(ctx, p.cfg.Channels.own.Store)
 	again := time.NewTimer(0)
 	<-again.C
-	var lost []peering.Peer // what the store has to get back
+	var lost []peering.Peer // records to restore to etcd
 	var damaged map[string]error
 	for open := true; open; {
 		select {
@@ -147,7 +148,7 @@ func (p *Peers) followRecords(ctx context.Context) {
 	}
 }
 
-// showDamaged has status list the records that cannot be read now, and no others.
+// showDamaged updates the list of unreadable records in status.
 func (p *Peers) showDamaged(before, now map[string]error) {
 	for key := range before {
 		if now[key] == nil {
@@ -159,7 +160,7 @@ func (p *Peers) showDamaged(before, now map[string]error) {
 	}
 }
 
-// apply brings the channels to what the records say.
+// apply updates the channels to match the records.
 func (p *Peers) apply(records peering.Peers) {
 	wanted, left := map[string]peering.Peer{}, map[string]peering.Peer{}
 	for _, record := range records.List {
@@ -190,12 +191,12 @@ func (p *Peers) apply(records peering.Peers) {
 	p.cfg.Changed()
 }
 
-// anotherStore tells whether a peer was connected anew, or on another path.
+// anotherStore reports whether a peer was reconnected or has changed its path.
 func anotherStore(old, now peering.Peer) bool {
 	return old.Authority != now.Authority || old.Connection() != now.Connection() || old.Path != now.Path
 }
 
-// follow begins to follow a peer, or takes over what has changed in its record.
+// follow starts watching a peer, or applies the changes in its record.
 func (p *Peers) follow(record peering.Peer) error {
 	files, err := p.writeFiles(record)
 	if err != nil {
@@ -208,10 +209,10 @@ func (p *Peers) follow(record peering.Peer) error {
 			}
 		}
 		if old := c.Peer(); old.OwnUser() != record.OwnUser() {
-			c.conns.closeAll() // etcd knows a client by the certificate that it connected with
+			c.conns.closeAll() // etcd identifies a client by the certificate that it connected with
 		}
 		c.setPeer(record)
-		p.cfg.Channels.put(c) // which notes the addresses
+		p.cfg.Channels.put(c) // refreshes the etcd addresses
 		return p.putRow(record)
 	}
 	conns := &connections{via: p.cfg.dialStore(record)}
@@ -230,7 +231,7 @@ func (p *Peers) follow(record peering.Peer) error {
 	if err := p.putRow(record); err != nil {
 		return errors.Join(err, store.Close())
 	}
-	p.cfg.Claims.SetAliases(c.Cluster, record.Aliases) // it holds nothing yet
+	p.cfg.Claims.SetAliases(c.Cluster, record.Aliases) // cannot fail: it has no claims yet
 	c.Follower = p.cfg.Follow(p.ctx, c)
 	p.cfg.Links.Open(c.Cluster)
 	var ctx context.Context
@@ -250,11 +251,11 @@ func (p *Peers) follow(record peering.Peer) error {
 	return nil
 }
 
-// bytesPerEntry bounds the memory of a peer's entries together with their
-// number: entries of ours have 200 to 4000 bytes.
+// bytesPerEntry, times the entry quota, limits the memory of a peer's entries.
+// Real entries have 200 to 4000 bytes.
 const bytesPerEntry = 2048
 
-// putRow says in the tables who is a peer, ahead of all that is of it.
+// putRow writes a peer's row. It must precede all other rows of that peer.
 func (p *Peers) putRow(record peering.Peer) error {
 	txn := p.cfg.Tables.DB.WriteTxn(p.cfg.Tables.Peers)
 	defer txn.Abort()
@@ -270,7 +271,7 @@ func (p *Peers) putRow(record peering.Peer) error {
 	return nil
 }
 
-// stop ends a channel; what came by it stays.
+// stop closes a channel and keeps its rows.
 func (p *Peers) stop(c *Channel) {
 	c.end()
 	<-c.done
@@ -280,12 +281,12 @@ func (p *Peers) stop(c *Channel) {
 	}
 }
 
-// forget ends a channel, and removes all that came by it: rows, and what
-// follows from them in the kernel and in gossip.
+// forget closes a channel, and removes its rows and the kernel and gossip state
+// derived from them.
 func (p *Peers) forget(c *Channel) {
 	p.stop(c)
 	p.cfg.Channels.remove(c.Cluster)
-	p.cfg.Gossip.SetPeers(p.cfg.Channels.Names()) // first, so that nobody mourns the nodes that go now
+	p.cfg.Gossip.SetPeers(p.cfg.Channels.Names()) // first, so that gossip does not report the removed nodes as failed
 	if err := clustermesh.Forget(p.cfg.Tables, c.Cluster); err != nil {
 		p.cfg.Log.Error("failed to remove a former peer's entries from the tables", "peer", c.Cluster, "error", err)
 	}
@@ -295,14 +296,14 @@ func (p *Peers) forget(c *Channel) {
 	p.cfg.Log.Info("stopped watching a cluster", "cluster", c.Cluster)
 }
 
-// file returns where something of a peer is kept.
+// file returns the path of one of a peer's files.
 func (c *Config) file(cluster, name string) string { return filepath.Join(c.Dir, cluster, name) }
 
-// writeFiles keeps what a record says, the secret parts for root alone, and
-// returns where.
+// writeFiles saves a record and its credentials, readable only by root. The
+// returned function gives a file's path.
 func (p *Peers) writeFiles(record peering.Peer) (path func(file string) string, err error) {
 	path = func(file string) string { return p.cfg.file(record.Name(), file) }
-	// The record comes last: what it says can be used then.
+	// Write the record last, so that its presence implies the other files.
 	for _, f := range []struct{ name, text string }{
 		{peerAuthorityFile, record.Authority}, {peerKeyFile, record.Key}, {peerCertFile, record.Cert},
 		{peerRecordFile, string(peering.EncodePeer(record))},
@@ -317,11 +318,11 @@ func (p *Peers) writeFiles(record peering.Peer) (path func(file string) string, 
 	return path, nil
 }
 
-// removeFiles removes what is kept of clusters that are no peers.
+// removeFiles deletes the files of clusters that are no longer peers.
 func (p *Peers) removeFiles(keep map[string]peering.Peer) {
 	dirs, err := os.ReadDir(p.cfg.Dir)
 	if err != nil {
-		return // there are none
+		return // nothing was saved
 	}
 	for _, d := range dirs {
 		if _, ok := keep[d.Name()]; ok || strings.HasPrefix(d.Name(), ".") {

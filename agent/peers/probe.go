@@ -21,14 +21,14 @@ import (
 	"causeway/internal/hedge"
 )
 
-// linkProbe tries one link.
+// linkProbe runs the checks for one peer.
 type linkProbe struct {
 	cfg   Config
 	peer  peering.Peer
-	ahead time.Duration // its clock, as api has found
+	ahead time.Duration // the peer's clock offset, measured by api
 }
 
-// stores are the host:ports of the peer's etcd.
+// stores returns the peer's etcd endpoints as host:port.
 func (l *linkProbe) stores() (hosts []string) {
 	for _, e := range l.peer.StoreEndpoints {
 		if u, err := url.Parse(e); err == nil && u.Host != "" {
@@ -105,10 +105,11 @@ func dialTCP(ctx context.Context, address string) tried {
 	return t
 }
 
-// errDropped says that a TCP port has not answered at all.
+// errDropped means that a TCP connection got no response at all.
 var errDropped = errors.New("no response")
 
-// tls shakes hands with the peer's etcd, with this cluster's certificate there.
+// tls runs a handshake with the peer's etcd, using this cluster's client
+// certificate.
 func (l *linkProbe) tls(ctx context.Context) tried {
 	return tryAny(ctx, l.stores(), l.handshake)
 }
@@ -201,7 +202,7 @@ func (l *linkProbe) store(ctx context.Context) tried {
 	return t
 }
 
-// api asks the peer's agents how they see the link.
+// api requests the peer's view of the connection from its agents.
 func (l *linkProbe) api(ctx context.Context) tried {
 	t := tried{target: strings.Join(l.peer.Endpoints, ",")}
 	if l.peer.ByTransit() {
@@ -229,7 +230,7 @@ func (l *linkProbe) api(ctx context.Context) tried {
 	return t
 }
 
-// clock compares the peer's clock, which api has asked for, with this node's.
+// clock checks the clock offset that api has measured.
 func (l *linkProbe) clock(context.Context) tried {
 	skew := l.ahead.Abs()
 	if skew > maxSkew {
@@ -238,8 +239,8 @@ func (l *linkProbe) clock(context.Context) tried {
 	return tried{detail: "differs by " + skew.Round(time.Millisecond).String()}
 }
 
-// speakers are the nodes of the peer that are in the mesh's pool as far as is
-// known, or any.
+// speakers returns the peer's probed nodes that are known to be in the mesh
+// pool, or else all of them.
 func (l *linkProbe) speakers() (nodes []identity.Node) {
 	names := l.cfg.Gossip.Overview().Speakers[l.peer.Name()]
 	for _, n := range l.nodes() {
@@ -253,7 +254,7 @@ func (l *linkProbe) speakers() (nodes []identity.Node) {
 	return nodes
 }
 
-// nodes of the peer that are known, those first that this node asks anyway.
+// nodes returns the peer's nodes that this node already probes.
 func (l *linkProbe) nodes() []identity.Node { return l.cfg.Links.NodesToAsk(l.peer.Name()) }
 
 var errNoNode = errors.New("no node of the peer is known")
@@ -289,8 +290,8 @@ func (l *linkProbe) gossipUDP(ctx context.Context) tried {
 	})
 }
 
-// closedTCP names the TCP ports of the peer at which none of its nodes answers,
-// not even to refuse.
+// closedTCP names the peer's TCP ports on which no node responds, not even with
+// a reset.
 func (l *linkProbe) closedTCP(ctx context.Context) (ports []string) {
 	if l.peer.ByTransit() {
 		return nil

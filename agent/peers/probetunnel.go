@@ -11,22 +11,22 @@ import (
 	"causeway/identity"
 )
 
-// How the data path to a peer is tried: by echoes, since a UDP port that
-// something drops does not answer by itself, and WireGuard none but who has a
-// key.
+// The data path to a peer is checked with echoes, because a filtered UDP port
+// gives no response, and WireGuard responds only to senders with a key.
 
-// tunnelTries is how often an echo is sent before the tunnel counts as closed.
+// tunnelTries is the number of failed echoes after which the tunnel counts as
+// blocked.
 const tunnelTries = 3
 
-// tunnel sends echoes from this node's address to another's, by the tunnel.
+// tunnel sends echoes between node addresses through the tunnel.
 func (l *linkProbe) tunnel(ctx context.Context) tried {
 	return l.echoes(ctx, l.cfg.Links.Ask, func(n identity.Node) string {
 		return l.cfg.Ports.Of(n) + " is dropped between the clusters: open it between all nodes, in both directions"
 	})
 }
 
-// wireGuard is the same where the tunnel is encrypted: an echo comes back only
-// by a session, and only if what comes out of WireGuard is let in.
+// wireGuard is like tunnel, for an encrypted tunnel. A reply needs a session,
+// and a host firewall that admits the decrypted packets.
 func (l *linkProbe) wireGuard(ctx context.Context) tried {
 	t := l.echoes(ctx, l.cfg.Links.Ask, l.cfg.Ports.WhyNoSession)
 	if !errors.Is(t.err, os.ErrDeadlineExceeded) || t.node == nil || !l.cfg.Ports.TryWireGuard(ctx, *t.node) {
@@ -38,7 +38,7 @@ func (l *linkProbe) wireGuard(ctx context.Context) tried {
 	return t
 }
 
-// pods sends echoes from a pod-side address to another.
+// pods sends echoes between pod-side addresses.
 func (l *linkProbe) pods(ctx context.Context) tried {
 	return l.echoes(ctx, l.cfg.Links.AskPods, func(identity.Node) string {
 		return "the tunnel carries node traffic but not pod traffic: the pod CIDRs may not be applied yet; check clustermesh bpf drops on both sides"
@@ -67,8 +67,8 @@ func (l *linkProbe) echoes(ctx context.Context, ask func(context.Context, identi
 	return t
 }
 
-// mtu sends packets as large as those of pods. A way that takes smaller ones
-// alone is well, since packets toward the peer are kept to that.
+// mtu sends packets of the full pod MTU. A smaller path MTU passes, because
+// packets to the peer are limited to it.
 func (l *linkProbe) mtu(ctx context.Context) tried {
 	nodes := l.nodes()
 	if len(nodes) == 0 {

@@ -7,34 +7,34 @@ import (
 	"causeway/clustermesh/peering"
 )
 
-// What a peer says of the link is asked for when somebody wants to know.
+// A peer's report on the connection is fetched on demand.
 const (
-	// reportFresh is how old its last word may be for it not to be asked again,
-	// reportStale how old for it to count for nothing.
+	// reportFresh is the age up to which a report is reused, and reportStale
+	// the age at which it is ignored.
 	reportFresh = 2 * time.Second
 	reportStale = 10 * time.Second
-	// reportWait bounds how long a status waits for a first word, or a new one
-	// in place of a stale one, reportTimeout how long the peer may take.
+	// reportWait limits how long status waits for a report to replace a missing
+	// or stale one. reportTimeout limits the request.
 	reportWait    = 800 * time.Millisecond
 	reportTimeout = 3 * time.Second
 )
 
-// report is a peer's last word on the link.
+// report is a peer's latest report on the connection.
 type report struct {
-	of    string // the user that the peer was asked as: another connection is another link
+	of    string // the peer's user, which identifies the connection
 	word  peering.Report
 	err   error
 	began time.Time // the start of the last query
-	asked time.Time // the last answer, or failure
-	heard time.Time // the last answer
+	asked time.Time // the last response or failure
+	heard time.Time // the last response
 	ahead time.Duration
-	// closed counts for each TCP port, in words, how often in a row it has not
-	// answered.
+	// closed counts the consecutive failed probes of each TCP port, by its
+	// description.
 	closed  map[string]int
-	running chan struct{} // closed when the question that is under way has been answered; nil if none is
+	running chan struct{} // closed when the query in progress ends; nil if there is none
 }
 
-// stale tells whether the last word is too old to count.
+// stale reports whether the last response is too old to use.
 func (r *report) stale() bool { return time.Since(r.heard) > reportStale }
 
 // refresh queries the peers whose last report is old, and waits briefly for the
@@ -57,9 +57,10 @@ func (p *Peers) refresh(all []*Channel) {
 	}
 }
 
-// start asks a peer unless it has been asked just now. It returns what closes
-// when it has answered, and whether that is worth waiting for: its last word
-// counts for nothing any more, or it has answered well so far, so it will soon.
+// start queries a peer unless it was queried just now. It returns a channel
+// that is closed when the query ends, and whether that is worth waiting for:
+// either the last report is stale, or the last query succeeded, so this one
+// should be quick.
 func (p *Peers) start(c *Channel) (running chan struct{}, needed bool) {
 	peer := c.Peer()
 	p.mu.Lock()
@@ -81,7 +82,7 @@ func (p *Peers) start(c *Channel) (running chan struct{}, needed bool) {
 	return r.running, r.stale() || r.err == nil
 }
 
-// fetch asks a peer.
+// fetch queries a peer and probes its TCP ports.
 func (p *Peers) fetch(peer peering.Peer, r *report) {
 	ctx, cancel := context.WithTimeout(p.ctx, reportTimeout)
 	defer cancel()
@@ -110,7 +111,7 @@ func (p *Peers) fetch(peer peering.Peer, r *report) {
 	r.running = nil
 }
 
-// lastReport returns what a peer has said last.
+// lastReport returns a peer's latest report.
 func (p *Peers) lastReport(peer peering.Peer) report {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -150,9 +151,8 @@ func (p *Peers) recheckPorts(c *Channel) {
 	}
 }
 
-// watchDenied asks peers whose stores do not let this cluster read any more
-// whether they have left, until ctx ends. What follows from that is written
-// into the records by who asks.
+// watchDenied asks peers whose etcds deny access whether they have disconnected
+// this cluster, until ctx is done. The query itself updates the record.
 func (p *Peers) watchDenied(ctx context.Context) {
 	tick := time.NewTicker(reportFresh)
 	defer tick.Stop()
@@ -170,8 +170,7 @@ func (p *Peers) watchDenied(ctx context.Context) {
 	}
 }
 
-// wait waits at the agent's end, which ctx has told, for the questions that are
-// under way.
+// wait waits for the queries in progress, after ctx is done.
 func (p *Peers) wait() {
 	p.mu.Lock()
 	p.ended = true

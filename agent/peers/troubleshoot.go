@@ -10,7 +10,7 @@ import (
 	"causeway/clustermesh/peering"
 )
 
-// troubleshootTimeout bounds a walk along all connections with one peer.
+// troubleshootTimeout limits all checks for one peer.
 const troubleshootTimeout = 9500 * time.Millisecond
 
 // Troubleshoot checks the connection to a peer in both directions and sends each
@@ -40,7 +40,8 @@ func (p *Peers) Troubleshoot(ctx context.Context, c *Channel, send func(peering.
 		verdict = "the return path is unknown because no agent of " + c.Cluster + " could be queried: " + back.Error()
 	}
 	if verdict == "" {
-		// What checks do not see, such as entries that are refused.
+		// Include problems that the checks do not cover, such as rejected
+		// entries.
 		if shown := p.show(c, p.cfg.Gossip.Overview(), true); len(shown.Why) > 0 {
 			verdict = shown.Why[0]
 		}
@@ -48,7 +49,7 @@ func (p *Peers) Troubleshoot(ctx context.Context, c *Channel, send func(peering.
 	return verdict
 }
 
-// checkOwn looks at what everything else needs: the own store.
+// checkOwn checks the local etcd, on which everything else depends.
 func (p *Peers) checkOwn() peering.Check {
 	name := p.cfg.Self.Cluster
 	check := peering.Check{Name: peering.CheckStore, From: name, To: name, Target: strings.Join(p.cfg.Endpoints, ","), Outcome: peering.OK, Detail: "the local etcd responds"}
@@ -58,16 +59,16 @@ func (p *Peers) checkOwn() peering.Check {
 	return check
 }
 
-// checkOrder is the order of checks: what others depend on comes first, and of
-// the two directions' same check the own one.
+// checkOrder is the order in which failures are reported. Prerequisites come
+// first, and for the same check, this cluster's direction does.
 var checkOrder = []string{
 	peering.CheckTransit, peering.CheckName, peering.CheckTCP, peering.CheckMTU, peering.CheckClock, peering.CheckTLS, peering.CheckStore, peering.CheckAPI,
 	peering.CheckGossipTCP, peering.CheckGossipUDP, peering.CheckTunnel, peering.CheckWireGuard, peering.CheckPods,
 }
 
-// firstBroken says what is broken first and why, in a sentence; empty if
-// nothing is. A wrong clock makes certificates look expired, so it is told
-// before those.
+// firstBroken describes the first failure and its cause in one sentence, or
+// returns "". A wrong clock makes certificates look expired, so it is reported
+// before them.
 func firstBroken(checks []peering.Check) string {
 	slices.SortStableFunc(checks, func(a, b peering.Check) int { return distance(a) - distance(b) })
 	for _, name := range checkOrder {
@@ -84,7 +85,7 @@ func firstBroken(checks []peering.Check) string {
 	return ""
 }
 
-// distance is 0 for what is tried within a cluster, which all else needs.
+// distance is 0 for a check within a cluster, on which all others depend.
 func distance(c peering.Check) int {
 	if c.From == c.To {
 		return 0

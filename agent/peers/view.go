@@ -18,8 +18,8 @@ import (
 	"causeway/identity/pki"
 )
 
-// maxSkew is how far apart the clocks of two clusters may be: certificates and
-// tokens are judged by them.
+// maxSkew is the maximum clock skew between two clusters. The validity of
+// certificates and tokens depends on their clocks.
 const maxSkew = 30 * time.Second
 
 // List returns all peers, including those that have left.
@@ -36,7 +36,7 @@ func (p *Peers) List() []api.Peer {
 	return out
 }
 
-// leftPeer shows a peer that has disconnected this cluster.
+// leftPeer describes a peer that has disconnected this cluster.
 func leftPeer(p peering.Peer) api.Peer {
 	return api.Peer{
 		Name: p.Name(), ID: p.Cluster.ID, State: string(peering.Left), Since: p.Since, StoreEndpoints: p.StoreEndpoints, Endpoints: p.Endpoints,
@@ -45,8 +45,8 @@ func leftPeer(p peering.Peer) api.Peer {
 	}
 }
 
-// show shows a peer. The order of the reasons is that in which things depend on
-// each other. With theirs, what the peer says counts too.
+// show describes a peer, with its problems in dependency order. If theirs is
+// true, it includes the peer's own report.
 func (p *Peers) show(c *Channel, overview gossip.Overview, theirs bool) api.Peer {
 	record, store, follower := c.Peer(), c.Store.Status(), c.Follower.State()
 	out := api.Peer{
@@ -128,8 +128,8 @@ func (p *Peers) clockProblem(cluster string, skew time.Duration) string {
 	return fmt.Sprintf("clock: cluster %s is %s %s this node; synchronize the clocks, for example with NTP", cluster, skew.Abs().Round(time.Second), which)
 }
 
-// certProblem says what is wrong with this cluster's certificate at a peer, or
-// the peer's here.
+// certProblem describes a problem with this cluster's certificate for a peer,
+// or with the peer's for this cluster.
 func (p *Peers) certProblem(record peering.Peer, out *api.Peer) string {
 	cert, err := pki.ParseCert([]byte(record.Cert))
 	if err != nil {
@@ -146,7 +146,7 @@ func (p *Peers) certProblem(record peering.Peer, out *api.Peer) string {
 	return ""
 }
 
-// expired says in words that a certificate is not valid now; empty if it is.
+// expired explains why a certificate is not valid now, or returns "".
 func expired(cert *x509.Certificate, now time.Time) string {
 	switch {
 	case now.After(cert.NotAfter):
@@ -157,15 +157,15 @@ func expired(cert *x509.Certificate, now time.Time) string {
 	return ""
 }
 
-// storeProblem says what is wrong with reading a peer's store. One whose disk fills
-// up is read all the same.
+// storeProblem describes a problem with reading a peer's etcd. It omits
+// findings, such as a filling disk, that do not prevent reads.
 func (p *Peers) storeProblem(c *Channel) string {
 	store, problems := c.State(p.cfg.Refusals, c.Peer().Since)
 	return strings.Join(problems[len(store.Findings):], "; ")
 }
 
-// gossipPlane says how gossip with a peer is. A node that is no speaker knows
-// it from those of its cluster.
+// gossipPlane returns the health of gossip with a peer. A node that is not a
+// speaker relies on its cluster's speakers.
 func (p *Peers) gossipPlane(cluster string, o gossip.Overview) api.Plane {
 	speakers := o.Speakers[cluster]
 	var members, blocked []string
@@ -205,11 +205,11 @@ func (p *Peers) gossipPlane(cluster string, o gossip.Overview) api.Plane {
 	return api.Plane{OK: true, Detail: "not checked yet"}
 }
 
-// closedTries is how often in a row a TCP port has to be silent to be called
-// closed: an answer may be lost, or late.
+// closedTries is the number of consecutive timeouts after which a TCP port
+// counts as blocked. A single response may be lost or late.
 const closedTries = 2
 
-// in says how the data path from a peer is, as that has said.
+// in returns the state of the data path from a peer, as the peer reports it.
 func (p *Peers) in(c *Channel, last report) api.Path {
 	path := api.Path{Last: -1}
 	switch {
@@ -226,7 +226,7 @@ func (p *Peers) in(c *Channel, last report) api.Path {
 	}
 	w := last.word
 	if w.RTT == 0 && len(w.Problems) == 0 {
-		return path // it has only begun to look
+		return path // the peer has only just started probing
 	}
 	path.Known, path.RTT, path.Loss, path.MTU, path.From = true, api.Milliseconds(w.RTT), w.Loss, w.MTU, w.Node.String()
 	if w.RTT > 0 {
@@ -256,8 +256,8 @@ func reportedBy(via []string) string {
 	return " (reported by " + strings.Join(via, ", ") + ")"
 }
 
-// staleHeartbeat is the age of a heartbeat at which what comes through a
-// connected channel is called stale.
+// staleHeartbeat is the heartbeat age at which a connected channel counts as
+// stale.
 const staleHeartbeat = 20 * time.Second
 
 // State returns the channel's status and problems, with etcd findings first.

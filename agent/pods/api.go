@@ -33,7 +33,7 @@ func (p *Pods) post(w http.ResponseWriter, r *http.Request) {
 	ep, err := p.add(r.Context(), req)
 	added := api.Endpoint{Endpoint: ep}
 	for _, a := range ep.Addresses() {
-		if !ep.Chained { // whose routes are another plugin's
+		if !ep.Chained { // otherwise another plugin owns the routes
 			added.Gateways = append(added.Gateways, datapath.PodGateway(a))
 		}
 	}
@@ -59,7 +59,7 @@ func (p *Pods) del(w http.ResponseWriter, r *http.Request) {
 	api.Answer(w, struct{}{}, p.delete(r.Context(), id))
 }
 
-// add connects a pod by the way for its kind.
+// add connects a pod through the entry point for its kind.
 func (p *Pods) add(ctx context.Context, req api.EndpointRequest) (identity.Endpoint, error) {
 	ep, err := checkEndpoint(req)
 	if err == nil {
@@ -76,7 +76,8 @@ func (p *Pods) add(ctx context.Context, req api.EndpointRequest) (identity.Endpo
 	return p.addSandbox(ctx, ep)
 }
 
-// addDeclared connects a network namespace as a pod whose labels the request says.
+// addDeclared connects a network namespace as a pod with the labels in the
+// request.
 func (p *Pods) addDeclared(ctx context.Context, ep identity.Endpoint) (identity.Endpoint, error) {
 	if old, ok := p.get(ep.ID()); ok {
 		return ep, api.Conflict("endpoint %s already exists, with address %s", ep.ID(), listed(old.Addresses()))
@@ -87,7 +88,7 @@ func (p *Pods) addDeclared(ctx context.Context, ep identity.Endpoint) (identity.
 	return p.connect(ctx, ep, p.makeLink)
 }
 
-// setState changes what an endpoint is good for.
+// setState changes an endpoint's state.
 func (p *Pods) setState(id string, state identity.EndpointState) (identity.Endpoint, error) {
 	if !validState(state) {
 		return identity.Endpoint{}, api.Invalid("state %q: want ready, not-ready or terminating", state)

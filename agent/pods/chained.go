@@ -11,13 +11,11 @@ import (
 	"causeway/identity"
 )
 
-// Where another CNI plugin connects the pods (cluster.chained), an endpoint is
-// made of the link and the addresses that it has given. They are its to take
-// away.
+// In chained mode (cluster.chained), an endpoint uses the interface and
+// addresses that another CNI plugin has created. That plugin also removes them.
 
-// addChained connects a pod that another plugin has given its link and addresses,
-// before the container runtime has asked for it here. The same sandbox with the
-// same addresses gets the same answer.
+// addChained connects a pod to which another plugin has already given an
+// interface and addresses. It is idempotent for the same sandbox and addresses.
 func (p *Pods) addChained(ctx context.Context, ep identity.Endpoint) (identity.Endpoint, error) {
 	old, err := p.former(ep)
 	switch {
@@ -35,7 +33,7 @@ func (p *Pods) addChained(ctx context.Context, ep identity.Endpoint) (identity.E
 	return p.connectLabelled(ctx, ep, p.link)
 }
 
-// chainedLinks finds pods' links, and leaves them as they are.
+// chainedLinks finds pods' interfaces, but never modifies them.
 type chainedLinks struct{}
 
 func (chainedLinks) Create(ep identity.Endpoint) (datapath.PodLink, error) {
@@ -53,15 +51,14 @@ func (chainedLinks) Delete(string) error { return nil }
 // Keep does nothing, because the primary CNI plugin manages the interfaces.
 func (chainedLinks) Keep([]identity.Endpoint, Repair) error { return nil }
 
-// isAnother tells whether a link is not the one that an endpoint was connected
-// by, but has its name. An address that differs says nothing by itself:
-// systemd-udevd changes that of a link which another plugin has made, some
-// milliseconds later.
+// isAnother reports whether link has the name of an endpoint's interface but is
+// a different one. A different MAC alone proves nothing: systemd-udevd changes
+// the MAC of another plugin's interface a few milliseconds after its creation.
 func isAnother(link datapath.PodLink, ep identity.Endpoint) bool {
 	return link.HostMAC != ep.HostMAC && link.IfIndex != ep.IfIndex
 }
 
-// withLink returns an endpoint with what is known of its link.
+// withLink returns ep with the details of its interface.
 func withLink(ep identity.Endpoint, link datapath.PodLink) identity.Endpoint {
 	ep.IfIndex, ep.HostMAC, ep.MAC = link.IfIndex, link.HostMAC, link.MAC
 	if ep.Chained {
@@ -70,7 +67,8 @@ func withLink(ep identity.Endpoint, link datapath.PodLink) identity.Endpoint {
 	return ep
 }
 
-// setGiven sets the addresses that another plugin has given a pod, one of each family at most.
+// setGiven sets the addresses that another plugin has assigned to a pod, at
+// most one per family.
 func setGiven(ep *identity.Endpoint, given []netip.Addr) error {
 	given = slices.SortedFunc(slices.Values(given), netip.Addr.Compare) // IPv4 before IPv6
 	if len(given) > 2 || len(given) == 2 && given[0].Is4() == given[1].Is4() {
@@ -83,7 +81,8 @@ func setGiven(ep *identity.Endpoint, given []netip.Addr) error {
 	return nil
 }
 
-// checkChained refuses a pod that is connected in another way than those of this cluster.
+// checkChained rejects a pod that does not match the cluster's mode, or has an
+// address that this node cannot have.
 func (p *Pods) checkChained(ep identity.Endpoint) error {
 	switch {
 	case p.cfg.Node.Chained && !ep.Chained:
@@ -107,8 +106,8 @@ func (p *Pods) checkChained(ep identity.Endpoint) error {
 	return nil
 }
 
-// replaceOwners removes endpoints that have an address which the other plugin has
-// given to another pod since: they are gone, and nobody has told.
+// replaceOwners removes the endpoints whose addresses the other plugin has
+// reassigned to ep. Those pods were deleted without notice.
 func (p *Pods) replaceOwners(ctx context.Context, ep identity.Endpoint) error {
 	p.mu.Lock()
 	holders := p.holders(ep.Addresses())
@@ -124,7 +123,8 @@ func (p *Pods) replaceOwners(ctx context.Context, ep identity.Endpoint) error {
 	return errors.Join(errs...)
 }
 
-// holders returns the endpoints that have one of the addresses. Needs mu.
+// holders returns the endpoints that have any of the addresses. The caller must
+// hold mu.
 func (p *Pods) holders(addresses []netip.Addr) (holders []identity.Endpoint) {
 	for _, ep := range p.byID {
 		if slices.ContainsFunc(ep.Addresses(), func(a netip.Addr) bool { return slices.Contains(addresses, a) }) {

@@ -16,14 +16,13 @@ import (
 	"causeway/k8s"
 )
 
-// Where another CNI plugin connects the pods, there are some from before the
-// cluster had Causeway, which no container runtime will ever ask to connect. They
-// are found running, and connected to other clusters all the same: nobody has to
-// start them anew.
+// In chained mode, some pods predate Causeway's installation, so no container
+// runtime will ever add them. They are discovered while running and connected
+// to other clusters, without a restart.
 
-// A pod that is not connected is looked for foundPause after it was seen, as its
-// container runtime may be about to ask for it; then, if it is not found, again
-// after twice as long each time, up to foundPauseMost.
+// foundPause is the delay before looking for an unconnected pod's interface,
+// because its container runtime may be about to add it. After a failure the
+// delay doubles, up to foundPauseMost.
 var foundPause = time.Second // a variable for tests
 
 const foundPauseMost = time.Minute
@@ -31,10 +30,11 @@ const foundPauseMost = time.Minute
 // recheckPause is the interval between checks of the pods' interfaces.
 const recheckPause = 5 * time.Second
 
-// foundPods are pods that ran before, and are not connected yet. Safe for concurrent use.
+// foundPods tracks the running pods that could not be connected. It is safe for
+// concurrent use.
 type foundPods struct {
 	mu sync.Mutex
-	// failed says why, by endpoint ID.
+	// failed holds the reasons, by endpoint ID.
 	failed map[string]error
 }
 
@@ -53,8 +53,8 @@ func (f *foundPods) problems() (problems []string) {
 	return problems
 }
 
-// connectFound connects pods that run and that nobody asks for, until ctx ends,
-// and forgets those of them that are gone.
+// connectFound connects running pods that no container runtime adds, and
+// removes them when they are gone, until ctx is done.
 func (p *Pods) connectFound(ctx context.Context) error {
 	if !p.cfg.Node.Chained || p.cfg.Kubernetes == nil {
 		return nil
@@ -75,7 +75,7 @@ func (p *Pods) connectFound(ctx context.Context) error {
 		var again <-chan time.Time
 		if len(missing) > 0 {
 			again = time.After(pause)
-		} else if p.cfg.OutsideChain { // Nobody reports a deleted or recreated interface.
+		} else if p.cfg.OutsideChain { // nothing reports a deleted or recreated interface
 			again = time.After(recheckPause)
 		}
 		if len(failed) > 0 {
@@ -91,9 +91,9 @@ func (p *Pods) connectFound(ctx context.Context) error {
 	}
 }
 
-// notConnected returns the pods without an endpoint. One that ends is about to
-// lose its link, and where an endpoint has the address of another pod, that one
-// is gone.
+// notConnected returns the pods without an endpoint. It omits terminating pods,
+// which are about to lose their interface, and pods whose address an endpoint
+// has, which are gone.
 func (p *Pods) notConnected(running []k8s.RunningPod) (missing []k8s.RunningPod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -106,7 +106,7 @@ func (p *Pods) notConnected(running []k8s.RunningPod) (missing []k8s.RunningPod)
 	return missing
 }
 
-// connectAll connects pods, and returns why not, by endpoint ID.
+// connectAll connects pods, and returns the errors by endpoint ID.
 func (p *Pods) connectAll(ctx context.Context, pods []k8s.RunningPod) map[string]error {
 	failed := map[string]error{}
 	if len(pods) == 0 {
@@ -137,8 +137,8 @@ func (p *Pods) connectAll(ctx context.Context, pods []k8s.RunningPod) map[string
 	return failed
 }
 
-// addFound connects a pod that another plugin has connected, and that no
-// container runtime asks for.
+// addFound connects a running pod that another plugin has set up and no
+// container runtime adds.
 func (p *Pods) addFound(ctx context.Context, pod k8s.RunningPod, at datapath.PodPlace) error {
 	ep, err := checkEndpoint(api.EndpointRequest{
 		Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID, Sandbox: identity.FoundSandbox(pod.UID), NetNS: at.NetNS, Interface: at.Interface, Addresses: pod.Addresses,
@@ -159,8 +159,9 @@ func (p *Pods) addFound(ctx context.Context, pod k8s.RunningPod, at datapath.Pod
 	return nil
 }
 
-// linkFound is the place of a pod that was found, unless another one has an
-// address of it: a container runtime knows better whose that is.
+// linkFound is the place function for a discovered pod. It fails if another
+// endpoint has one of the pod's addresses, because the container runtime is
+// more authoritative.
 func (p *Pods) linkFound(ep identity.Endpoint) (identity.Endpoint, error) {
 	if len(p.holders(ep.Addresses())) > 0 {
 		return ep, api.Conflict("an address of %s belongs to another endpoint", ep.ID())
@@ -168,8 +169,8 @@ func (p *Pods) linkFound(ep identity.Endpoint) (identity.Endpoint, error) {
 	return p.link(ep)
 }
 
-// forgetFound forgets pods that were found and whose links are gone, as their
-// container runtime may not tell, and those that now have other addresses.
+// forgetFound removes discovered pods whose interfaces are gone, which their
+// container runtime may not report, or whose addresses have changed.
 func (p *Pods) forgetFound(ctx context.Context, running []k8s.RunningPod) error {
 	p.mu.Lock()
 	found := slices.DeleteFunc(slices.Collect(maps.Values(p.byID)), func(ep identity.Endpoint) bool { return !ep.Found() })

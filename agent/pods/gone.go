@@ -10,19 +10,22 @@ import (
 	"causeway/identity"
 )
 
-// A pod that went while no agent ran may still have its link when the next one starts:
-// the kernel removes it some time after the last user of the pod's namespace has let
-// go, and nobody will tell of that pod again.
+// A pod that was deleted while no agent was running may still have its
+// interface when the next agent starts. The kernel removes it some time after
+// the last reference to the pod's namespace is gone, and nothing reports that
+// pod again.
 
-// doubt notes a restored pod whose namespace is not there. That alone is no proof,
-// since this agent may not see the path that an earlier one was told. Needs mu.
+// doubt records a restored pod whose namespace is missing. That alone is no
+// proof, because this agent may not see the path that an earlier one was given.
+// The caller must hold mu.
 func (p *Pods) doubt(ep identity.Endpoint) {
 	if _, err := os.Stat(ep.NetNS); errors.Is(err, fs.ErrNotExist) {
 		p.doubted = append(p.doubted, ep)
 	}
 }
 
-// followDoubted disconnects such pods when their links go too, until ctx ends.
+// followDoubted disconnects such pods when their interfaces disappear too,
+// until ctx is done.
 func (p *Pods) followDoubted(ctx context.Context) error {
 	for {
 		select {
@@ -41,7 +44,7 @@ func (p *Pods) disconnectGone(ctx context.Context) {
 	for _, ep := range doubted {
 		was, err := p.disconnect(ctx, ep.ID(), func(now identity.Endpoint) bool {
 			if !now.Created.Equal(ep.Created) {
-				return false // another pod has the name by now
+				return false // another pod has the name now
 			}
 			_, there, err := p.findLink(now)
 			return err == nil && !there

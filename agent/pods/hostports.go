@@ -12,19 +12,23 @@ import (
 	"causeway/lb"
 )
 
-// hostPorts has this node answer at its pods' host ports. For each pod that has some there is a service in this node's tables alone, without a cluster IP, of which the ports are the node's and the pod is
-// the backend: all else follows as for node ports.
+// hostPorts serves the host ports of this node's pods. Each pod that has any
+// gets a service that exists only in this node's tables. It has no cluster IP,
+// the host ports as node ports, and the pod as its backend, so the node port
+// logic does the rest.
 type hostPorts struct {
 	tables    *table.Tables
 	source    kubernetes
 	cluster   string
 	clusterID uint8
 	node      string
-	// others: another CNI plugin connects the pods, and answers at their host ports.
+	// others is true if another CNI plugin connects the pods and serves their
+	// host ports.
 	others bool
-	// have are the slices of the services that there are.
+	// have holds the slice of each existing service.
 	have map[lb.Name]lb.Slice
-	// complete is closed when the tables have the host ports of all pods that there were at the start.
+	// complete is closed when the tables have the host ports of all pods that
+	// existed at startup.
 	complete chan struct{}
 }
 
@@ -35,7 +39,8 @@ func newHostPorts(tables *table.Tables, source kubernetes, node identity.Node) *
 	}
 }
 
-// hostPortService is the service of a pod. No Service of Kubernetes has a dot in its name.
+// hostPortService returns the name of a pod's service. The dot keeps it from
+// colliding with a Kubernetes Service.
 func hostPortService(p k8s.RunningPod) lb.Name {
 	return lb.Name{Namespace: p.Namespace, Name: "host-ports." + p.Name}
 }
@@ -102,7 +107,7 @@ func (h *hostPorts) rows(p k8s.RunningPod) (lb.Service, lb.Slice) {
 	slice := lb.Slice{Cluster: h.cluster, ClusterID: h.clusterID, Service: service.Name, Slice: h.node, Node: h.node}
 	for _, port := range p.HostPorts {
 		name := fmt.Sprintf("%d-%s", port.Port, port.Protocol)
-		if port.Address.IsValid() { // Another port may have the number at another address.
+		if port.Address.IsValid() { // another port may have the same number at another address
 			name += "-" + port.Address.String()
 		}
 		service.Ports = append(service.Ports, lb.ServicePort{

@@ -8,15 +8,17 @@ import (
 	"causeway/identity"
 )
 
-// addressPool gives out the addresses of one of a node's pod ranges. Not safe for concurrent use.
+// addressPool allocates addresses from one of a node's pod CIDRs. It is not
+// safe for concurrent use.
 type addressPool struct {
 	cidr netip.Prefix
-	// first is the first address that a pod may get: those before it are the
-	// network's and the node's own.
+	// first is the first address that a pod may get. Earlier ones are the
+	// network address and the node's own.
 	first netip.Addr
 	used  map[netip.Addr]bool
-	// last is the address taken last: one that was given back rests as long as
-	// possible, so that packets still under way to its former owner find nobody.
+	// last is the most recently allocated address. Allocation continues from
+	// it, so that a freed address is reused as late as possible, and in-flight
+	// packets for its former owner reach no other pod.
 	last netip.Addr
 }
 
@@ -29,9 +31,9 @@ func newAddressPool(cidr netip.Prefix, reserved int) *addressPool {
 	return &addressPool{cidr: cidr, first: first, used: map[netip.Addr]bool{}, last: cidr.Addr()}
 }
 
-// next returns the next address that nobody has. The reserved ones and the
-// range's last, which is IPv4's broadcast address, are never given. It looks at
-// no more addresses than are taken, however large the range is.
+// next returns the next free address. It never returns a reserved address or
+// the CIDR's last, which is the broadcast address in IPv4. Its cost depends on
+// the number of allocated addresses, not on the size of the CIDR.
 func (p *addressPool) next() (netip.Addr, error) {
 	candidate := p.last
 	for range len(p.used) + 1 {
@@ -48,16 +50,16 @@ func (p *addressPool) next() (netip.Addr, error) {
 
 func (p *addressPool) take(a netip.Addr) { p.used[a], p.last = true, a }
 
-// reserves tells whether an address of the range is one that no pod gets any more.
+// reserves reports whether a is one of the CIDR's reserved addresses.
 func (p *addressPool) reserves(a netip.Addr) bool { return p.cidr.Contains(a) && a.Less(p.first) }
 
-// addressPools has a pool for each of a node's pod ranges, which are of different
-// families; a pod gets an address of each.
+// addressPools has a pool for each of a node's pod CIDRs, which are of
+// different families. A pod gets an address from each.
 type addressPools []*addressPool
 
-// newAddressPools reserves the addresses at which the node itself is on the pods'
-// side. Those are all in the first range; in the second one only the first two
-// are left out, which many take for the network's own and its gateway.
+// newAddressPools reserves the node's own addresses on the pod network, which
+// are all in the first CIDR. In the second, only the first two addresses are
+// reserved, which are commonly assumed to be the network and gateway addresses.
 func newAddressPools(cidrs []netip.Prefix) addressPools {
 	var pools addressPools
 	for i, cidr := range cidrs {
@@ -70,7 +72,8 @@ func newAddressPools(cidrs []netip.Prefix) addressPools {
 	return pools
 }
 
-// next gives an endpoint an address of each range. They are free for others until take.
+// next sets an address from each CIDR in ep. They remain free until take is
+// called.
 func (p addressPools) next(ep *identity.Endpoint) error {
 	var addresses []netip.Addr
 	for _, pool := range p {
@@ -104,7 +107,7 @@ func (p addressPools) give(addresses []netip.Addr) {
 	}
 }
 
-// of returns the pool whose range has the address, or nil.
+// of returns the pool whose CIDR contains a, or nil.
 func (p addressPools) of(a netip.Addr) *addressPool {
 	for _, pool := range p {
 		if pool.cidr.Contains(a) {

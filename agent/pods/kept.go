@@ -16,8 +16,8 @@ import (
 	"causeway/identity"
 )
 
-// adoptPatience is how long an endpoint of an earlier life waits for an identity of a
-// cluster that has another ID now.
+// adoptPatience limits the wait for a restored endpoint's new identity after
+// the cluster ID has changed.
 const adoptPatience = 2 * time.Second
 
 // Restore restores the previous agent's endpoints whose interfaces still exist.
@@ -51,8 +51,8 @@ func (p *Pods) Restore() error {
 	return p.save()
 }
 
-// readopt returns the identity of an endpoint of an earlier life: the one that it
-// had, or a new one if the cluster has been assigned another ID since.
+// readopt returns a restored endpoint's identity: its previous one, or a new
+// one if the cluster ID has changed.
 func (p *Pods) readopt(ep identity.Endpoint) (identity.Number, error) {
 	if ep.Identity.Cluster() == p.cfg.Node.ClusterID {
 		return p.cfg.Identities.Adopt(context.Background(), ep.Labels, ep.Identity)
@@ -62,9 +62,9 @@ func (p *Pods) readopt(ep identity.Endpoint) (identity.Number, error) {
 	return p.cfg.Identities.Allocate(ctx, ep.Labels)
 }
 
-// withinRanges takes from a kept endpoint what the node's ranges do not have any
-// more. One that has an address of one range only, since it is older than the
-// other range, stays as it is: its pod is not changed while it runs.
+// withinRanges removes a restored endpoint's second address if it is no longer
+// in the node's CIDRs. An endpoint that predates the second CIDR keeps its
+// single address, because a running pod is not modified.
 func (p *Pods) withinRanges(ep identity.Endpoint) identity.Endpoint {
 	if ep.Address6.IsValid() && !p.mayHave(ep.Address6) {
 		p.cfg.Log.Warn("removed an endpoint address that is no longer in this node's pod CIDRs", "endpoint", ep.ID(), "address", ep.Address6)
@@ -76,16 +76,16 @@ func (p *Pods) withinRanges(ep identity.Endpoint) identity.Endpoint {
 	return ep
 }
 
-// restore brings back one endpoint; false if its link is gone. An error says that
-// this is not known, so that nothing may be forgotten.
+// restore restores one endpoint. It returns false if the interface is gone. An
+// error means that this is unknown, so the endpoint must not be forgotten.
 func (p *Pods) restore(ep identity.Endpoint) (bool, error) {
 	link, ok, err := p.findLink(ep)
 	if err != nil || !ok {
 		return false, err
 	}
-	ep.IfIndex = link.IfIndex // the pod's MAC is only seen from inside of it
+	ep.IfIndex = link.IfIndex // the pod's MAC is visible only inside its namespace
 	if ep.Chained || ep.HostMAC == "" {
-		ep.HostMAC = link.HostMAC // what another plugin's link has is its own affair
+		ep.HostMAC = link.HostMAC // another plugin may change its interface's MAC
 	}
 	if err := p.links.Repair(ep); err != nil {
 		p.cfg.Log.Warn("failed to repair an endpoint's interface", "endpoint", ep.ID(), "error", err)
@@ -109,9 +109,9 @@ func (p *Pods) Problems() []string {
 	return slices.Concat(p.tunnelAddresses(), p.relabels.problems(), p.found.problems())
 }
 
-// tunnelAddresses tells which pods have an address from before it was the end of
-// a tunnel: other pods reach them all the same, but the node takes the address
-// for its own. Needs mu.
+// tunnelAddresses describes the pods whose address was later reserved as a
+// tunnel address. Other pods still reach them, but the node treats the address
+// as its own. The caller must hold mu.
 func (p *Pods) tunnelAddresses() (problems []string) {
 	if !p.cfg.Encrypted || p.cfg.Node.Chained {
 		return nil
@@ -127,7 +127,7 @@ func (p *Pods) tunnelAddresses() (problems []string) {
 	return problems
 }
 
-// save writes the endpoints down, so that either the old or the new file is there.
+// save writes the endpoints to disk atomically.
 func (p *Pods) save() error {
 	kept := make([]identity.Endpoint, 0, len(p.byID))
 	for _, id := range slices.Sorted(maps.Keys(p.byID)) {

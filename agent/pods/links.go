@@ -8,7 +8,8 @@ import (
 	"causeway/identity"
 )
 
-// podLinks makes the links between the node and its pods; datapath's functions but in tests.
+// podLinks manages the interfaces between the node and its pods. Outside tests
+// it calls package datapath.
 type podLinks interface {
 	Create(ep identity.Endpoint) (datapath.PodLink, error)
 	// Find looks up an interface by its host-side name and reports whether it
@@ -36,7 +37,7 @@ func (p *Pods) KeepLinks(repair Repair) error {
 	return p.links.Keep(slices.Collect(maps.Values(p.byID)), repair)
 }
 
-// findLink returns the link that a pod was connected by; false if it is there no more.
+// findLink returns a pod's interface, or false if it no longer exists.
 func (p *Pods) findLink(ep identity.Endpoint) (datapath.PodLink, bool, error) {
 	link, ok, err := p.links.Find(ep.HostLink)
 	if p.cfg.Node.Numbered() && link.IfIndex != ep.IfIndex {

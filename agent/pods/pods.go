@@ -26,14 +26,16 @@ import (
 	"causeway/identity"
 )
 
-// identityTimeout bounds how long a new endpoint waits for the store to give its labels a number.
+// identityTimeout limits how long a new endpoint waits for etcd to allocate its
+// identity.
 var identityTimeout = 5 * time.Second // a variable for tests
 
-// knownIdentityTimeout is the same where another node of the cluster uses the labels already.
+// knownIdentityTimeout replaces it if another node in the cluster already uses
+// the labels.
 const knownIdentityTimeout = time.Second
 
-// releaseTimeout bounds how long the last user of an identity waits for the store
-// to take it back. The agent tries again later.
+// releaseTimeout limits the etcd request that releases an identity. The agent
+// retries later.
 const releaseTimeout = 5 * time.Second
 
 // LinkPrefix is the name prefix of the pods' host-side interfaces.
@@ -70,21 +72,22 @@ type Config struct {
 type Pods struct {
 	cfg   Config
 	links podLinks
-	// found are pods that ran before the agent came.
+	// found tracks pods that were running before the agent was installed.
 	found foundPods
-	// relabels are the labels that pods of Kubernetes have now, as far as their
-	// endpoints may not have them yet.
+	// relabels holds Kubernetes pods' current labels until their endpoints have
+	// them.
 	relabels relabels
 	// hostPorts is nil without Kubernetes.
 	hostPorts *hostPorts
-	// linksChanged gets a token when a pod's link may have gone.
+	// linksChanged is signaled when a pod's interface may have been removed.
 	linksChanged chan struct{}
 
 	mu sync.Mutex
-	// byID are the endpoints that exist, pools have their addresses.
+	// byID holds the existing endpoints, and pools their addresses.
 	byID  map[string]identity.Endpoint
 	pools addressPools
-	// doubted are those that had no namespace any more when they were restored.
+	// doubted holds the endpoints whose namespace was missing when they were
+	// restored.
 	doubted []identity.Endpoint
 }
 
@@ -125,12 +128,13 @@ func (p *Pods) HostPorts() <-chan struct{} {
 	return p.hostPorts.complete
 }
 
-// place gives a pod its link, and addresses if it has none. It is called with mu held.
+// place gives a pod its interface, and addresses if it has none. It is called
+// with mu held.
 type place func(ep identity.Endpoint) (identity.Endpoint, error)
 
-// connect is where every way in ends: a pod whose labels are known gets an identity, its
-// place and its row. It returns when the pod's packets can flow. If they cannot, or if
-// who asked waits no more, nothing stays.
+// connect is the common path of all entry points. It gives a pod with known
+// labels an identity, an interface and a row, and returns once the pod can send
+// and receive. It rolls back on failure or if ctx is done.
 func (p *Pods) connect(ctx context.Context, ep identity.Endpoint, at place) (_ identity.Endpoint, err error) {
 	ep.Identity, err = p.allocate(ctx, ep.Labels)
 	if err != nil {
@@ -147,7 +151,7 @@ func (p *Pods) connect(ctx context.Context, ep identity.Endpoint, at place) (_ i
 	return ep, nil
 }
 
-// enter gives a pod its place, and writes it down.
+// enter sets up a pod's interface with at, and records the pod.
 func (p *Pods) enter(ep identity.Endpoint, at place) (_ identity.Endpoint, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -167,8 +171,8 @@ func (p *Pods) enter(ep identity.Endpoint, at place) (_ identity.Endpoint, err e
 	return ep, nil
 }
 
-// put writes a pod down as it is now: in the file first, so that no row is forgotten
-// by the next agent. Needs mu.
+// put records a pod's current state. It writes the file first, so that the next
+// agent knows every row. The caller must hold mu.
 func (p *Pods) put(ep identity.Endpoint) error {
 	p.byID[ep.ID()] = ep
 	if err := p.save(); err != nil {
@@ -177,7 +181,7 @@ func (p *Pods) put(ep identity.Endpoint) error {
 	return p.insert(ep)
 }
 
-// makeLink is the place of a pod that Causeway connects itself.
+// makeLink is the place function for a pod that Causeway connects itself.
 func (p *Pods) makeLink(ep identity.Endpoint) (identity.Endpoint, error) {
 	if err := p.pools.next(&ep); err != nil {
 		return ep, err
@@ -197,7 +201,7 @@ func (p *Pods) link(ep identity.Endpoint) (identity.Endpoint, error) {
 	return withLink(ep, link), nil
 }
 
-// listed names addresses for people.
+// listed formats addresses as a comma-separated list.
 func listed(addresses []netip.Addr) string {
 	texts := make([]string, len(addresses))
 	for i, a := range addresses {
@@ -213,13 +217,15 @@ func checkNetNS(path string) error {
 	return nil
 }
 
-// hostLink names the node's end of a pod's veth: link names hold 15 bytes.
+// hostLink returns the name of the host side of a pod's veth. Interface names
+// are limited to 15 bytes.
 func hostLink(id string) string {
 	sum := sha256.Sum256([]byte(id))
 	return LinkPrefix + hex.EncodeToString(sum[:])[:12]
 }
 
-// undo takes back an endpoint that was added in vain, unless it was deleted meanwhile.
+// undo removes an endpoint after a failed add, unless it has been deleted
+// meanwhile.
 func (p *Pods) undo(ctx context.Context, ep identity.Endpoint) error {
 	_, err := p.disconnect(ctx, ep.ID(), func(now identity.Endpoint) bool {
 		return now.Address == ep.Address && now.Created.Equal(ep.Created)
@@ -227,8 +233,8 @@ func (p *Pods) undo(ctx context.Context, ep identity.Endpoint) error {
 	return err
 }
 
-// disconnect removes everything of an endpoint if it is there and the one that is
-// meant, which it returns. What it had is free again.
+// disconnect removes an endpoint and frees its resources, if it exists and
+// meant returns true for it. It reports whether it did.
 func (p *Pods) disconnect(ctx context.Context, id string, meant func(identity.Endpoint) bool) (was bool, err error) {
 	p.mu.Lock()
 	ep, ok := p.byID[id]
@@ -243,24 +249,23 @@ func (p *Pods) disconnect(ctx context.Context, id string, meant func(identity.En
 	return true, err
 }
 
-// release gives back one use of an identity. Who asked may be gone by now: the
-// use is over all the same.
+// release releases one reference to an identity, even if ctx is done.
 func (p *Pods) release(ctx context.Context, labels identity.Labels) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
 	if err := p.cfg.Identities.Release(ctx, labels); err != nil {
-		// The agent tries again, in maintainIdentities.
+		// The agent retries in maintainIdentities.
 		p.cfg.Log.Info("identity not released yet", "labels", labels.String(), "error", err)
 	}
 }
 
-// allocate returns the identity of labels: from the store, or while that is away
-// from what is known. Whoever has that to fall back on waits less.
+// allocate returns the identity for labels, from etcd or, while that is
+// unavailable, from the tables. The timeout is shorter if that fallback exists.
 func (p *Pods) allocate(ctx context.Context, labels identity.Labels) (identity.Number, error) {
 	timeout, t := identityTimeout, p.cfg.Tables
 	known, isKnown := t.IdentityOf(t.DB.ReadTxn(), p.cfg.Node.Cluster, labels)
 	if isKnown && p.cfg.Away != nil && p.cfg.Away() {
-		return p.cfg.Identities.Adopt(ctx, labels, known) // the store would only keep it waiting
+		return p.cfg.Identities.Adopt(ctx, labels, known) // a request would only time out
 	}
 	if isKnown {
 		timeout = min(timeout, knownIdentityTimeout)
@@ -333,14 +338,15 @@ func (p *Pods) waitReady(ctx context.Context, ep identity.Endpoint) error {
 	return p.cfg.Admit(ctx, ep)
 }
 
-// waitReconciled returns when the kernel has the endpoint, or says why not.
+// waitReconciled waits until the endpoint is programmed in the kernel, or
+// returns the reason that it cannot be.
 func (p *Pods) waitReconciled(ctx context.Context, ep identity.Endpoint) error {
 	id, t := ep.ID(), p.cfg.Tables
 	for {
 		answers := t.Endpoints.Answers()
 		row, _, changed, ok := t.Endpoints.GetWatch(t.DB.ReadTxn(), t.Endpoints.ByKey(id))
 		switch {
-		case !ok || row.Object.Address != ep.Address: // or added again since
+		case !ok || row.Object.Address != ep.Address: // deleted, or deleted and added again
 			return api.Missing("endpoint %s was deleted concurrently", id)
 		case row.Status().Kind == table.Done:
 			return nil

@@ -11,7 +11,8 @@ import (
 	"causeway/identity"
 )
 
-// relabelPause is the time after which an identity for a pod's new labels is asked for again.
+// relabelPause is the retry interval for allocating the identity of a pod's new
+// labels.
 var relabelPause = 5 * time.Second // a variable for tests
 
 // Relabel queues a Kubernetes pod's current labels. If they changed, Run updates
@@ -22,7 +23,8 @@ func (p *Pods) Relabel(namespace, name string, labels identity.Labels) {
 	p.relabels.put(namespace+"/"+name, withNamespace(labels, namespace))
 }
 
-// followLabels gives endpoints whose labels have changed the identity of those, until ctx ends.
+// followLabels updates the identities of endpoints whose labels have changed,
+// until ctx is done.
 func (p *Pods) followLabels(ctx context.Context) error {
 	for {
 		var again <-chan time.Time
@@ -38,7 +40,7 @@ func (p *Pods) followLabels(ctx context.Context) error {
 	}
 }
 
-// relabelAll tells whether all endpoints have the identity of their labels.
+// relabelAll processes the queued labels, and reports whether all succeeded.
 func (p *Pods) relabelAll(ctx context.Context) bool {
 	all := true
 	for id, labels := range p.relabels.list() {
@@ -68,9 +70,9 @@ func (p *Pods) relabel(ctx context.Context, id string, labels identity.Labels) e
 	return p.switchIdentity(ctx, ep, labels, number)
 }
 
-// switchIdentity gives an endpoint other labels and their identity, of which one
-// use is counted already. That of the former ones is given back, or, if the
-// endpoint is gone meanwhile, this one.
+// switchIdentity gives an endpoint new labels and their identity, for which the
+// caller holds a reference. It releases the old identity, or the new one if the
+// endpoint is gone.
 func (p *Pods) switchIdentity(ctx context.Context, old identity.Endpoint, labels identity.Labels, number identity.Number) error {
 	p.mu.Lock()
 	ep, ok := p.byID[old.ID()]
@@ -83,10 +85,10 @@ func (p *Pods) switchIdentity(ctx context.Context, old identity.Endpoint, labels
 	p.cfg.Log.Info("pod labels changed", "endpoint", ep.ID(), "labels", labels.String(), "identity", number, "before", ep.Identity)
 	ep.Labels, ep.Identity = labels, number
 	p.byID[ep.ID()] = ep
-	p.relabels.done(ep.ID(), labels) // before anybody sees the row
+	p.relabels.done(ep.ID(), labels) // before the row becomes visible
 	err := p.insert(ep)
 	if failed := p.save(); failed != nil {
-		// After a restart the source says again which labels it has.
+		// The source reports the labels again after a restart.
 		p.cfg.Log.Error("failed to save a pod's new labels; they will be lost on restart", "endpoint", ep.ID(), "error", failed)
 	}
 	p.mu.Unlock()
@@ -94,11 +96,11 @@ func (p *Pods) switchIdentity(ctx context.Context, old identity.Endpoint, labels
 	return err
 }
 
-// relabels are labels of endpoints, by their IDs, that wait for an identity. It
-// has a lock of its own, since that of endpoints is held while links are made.
-// Safe for concurrent use.
+// relabels holds the labels that wait for an identity, by endpoint ID. It has
+// its own lock, because Pods.mu is held while interfaces are created. It is
+// safe for concurrent use.
 type relabels struct {
-	// more gets a token when there is something to do.
+	// more is signaled when there is work.
 	more chan struct{}
 
 	mu     sync.Mutex
@@ -107,7 +109,7 @@ type relabels struct {
 
 type relabelling struct {
 	labels identity.Labels
-	err    error // of the last try
+	err    error // from the last attempt
 }
 
 func newRelabels() relabels {
@@ -140,7 +142,7 @@ func (r *relabels) list() map[string]identity.Labels {
 	return all
 }
 
-// done forgets labels that have their identity, unless they have changed again.
+// done removes labels that have been applied, unless they have changed again.
 func (r *relabels) done(id string, labels identity.Labels) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -149,7 +151,8 @@ func (r *relabels) done(id string, labels identity.Labels) {
 	}
 }
 
-// fail notes why labels have no identity; true the first time.
+// fail records why labels could not be applied. It returns true for the first
+// failure.
 func (r *relabels) fail(id string, labels identity.Labels, err error) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -161,7 +164,7 @@ func (r *relabels) fail(id string, labels identity.Labels, err error) bool {
 	return now.err == nil
 }
 
-// problems tells which pods have the identity of labels that they have no more.
+// problems describes the pods that still have the identity of their old labels.
 func (r *relabels) problems() (problems []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"causeway/k8s"
 )
 
-// kubernetes knows the pods that Kubernetes has for this node: a k8s.Source.
+// kubernetes provides this node's pods. It is implemented by k8s.Source.
 type kubernetes interface {
 	// PodLabels returns a pod's identity labels. It waits until the pod is known,
 	// with a matching UID if uid is non-empty. If ctx is done first, the error
@@ -26,14 +26,15 @@ type kubernetes interface {
 	PodsListed() <-chan struct{}
 }
 
-// podPatience is how long a request waits for the API server's word on its pod. A
-// CNI plugin asks again.
+// podPatience is how long a request waits for its pod to appear in the API
+// server. The CNI plugin retries.
 const podPatience = 5 * time.Second
 
-// containerID is what the CNI specification allows for CNI_CONTAINERID, within bounds.
+// containerID matches the CNI specification's format for CNI_CONTAINERID, with
+// a length limit.
 var containerID = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][-A-Za-z0-9_.]{0,255}$`) })
 
-// checkSandbox refuses what a pod of Kubernetes cannot be asked for with.
+// checkSandbox validates a request for a Kubernetes pod.
 func checkSandbox(req api.EndpointRequest) error {
 	switch {
 	case !containerID().MatchString(req.Sandbox):
@@ -46,10 +47,11 @@ func checkSandbox(req api.EndpointRequest) error {
 	return nil
 }
 
-// noKubernetes says why there are no pods of Kubernetes.
+// noKubernetes explains why Kubernetes pods cannot be added.
 const noKubernetes = "this node's agent is not connected to Kubernetes and cannot look up pod labels; set kubernetes.kubeconfig or kubernetes.inCluster in its configuration"
 
-// whyNoSandboxes says why no pod of Kubernetes could be added now; empty if one could.
+// whyNoSandboxes explains why no Kubernetes pod can be added now, or returns
+// "".
 func (p *Pods) whyNoSandboxes() string {
 	if p.cfg.Kubernetes == nil {
 		return noKubernetes
@@ -57,7 +59,7 @@ func (p *Pods) whyNoSandboxes() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.cfg.Node.Chained {
-		return "" // addresses are the other plugin's to give
+		return "" // the other plugin allocates addresses
 	}
 	if err := p.pools.next(new(identity.Endpoint)); err != nil {
 		return err.Error()
@@ -65,9 +67,8 @@ func (p *Pods) whyNoSandboxes() string {
 	return ""
 }
 
-// addSandbox connects a pod that a container runtime has made a sandbox for, and
-// that gets its link and addresses here. The same sandbox again gets the same
-// answer.
+// addSandbox connects a container runtime's sandbox, creating its interface and
+// addresses. It is idempotent for the same sandbox.
 func (p *Pods) addSandbox(ctx context.Context, ep identity.Endpoint) (identity.Endpoint, error) {
 	old, err := p.former(ep)
 	switch {
@@ -82,8 +83,8 @@ func (p *Pods) addSandbox(ctx context.Context, ep identity.Endpoint) (identity.E
 	return p.connectLabelled(ctx, ep, p.makeLink)
 }
 
-// former returns the pod of Kubernetes that has the name of another one, which
-// may be the same; a zero one if there is none.
+// former returns the existing Kubernetes pod with ep's name, which may be ep
+// itself, or the zero value.
 func (p *Pods) former(ep identity.Endpoint) (identity.Endpoint, error) {
 	if p.cfg.Kubernetes == nil {
 		return ep, api.Unsupported("pod %s: %s", ep.ID(), noKubernetes)
@@ -95,8 +96,8 @@ func (p *Pods) former(ep identity.Endpoint) (identity.Endpoint, error) {
 	return old, nil
 }
 
-// succeed returns a pod with its labels, and takes away what had its name before.
-// That is a pod that is gone: there is one of a name at a time.
+// succeed returns ep with its labels, and removes the previous pod with that
+// name. That pod must be gone, because names are unique at any time.
 func (p *Pods) succeed(ctx context.Context, old, ep identity.Endpoint) (identity.Endpoint, error) {
 	if err := checkNetNS(ep.NetNS); err != nil {
 		return ep, err
@@ -115,7 +116,7 @@ func (p *Pods) succeed(ctx context.Context, old, ep identity.Endpoint) (identity
 	return ep, nil
 }
 
-// connectLabelled connects a pod of Kubernetes, whose labels may change meanwhile.
+// connectLabelled connects a Kubernetes pod, whose labels may change meanwhile.
 func (p *Pods) connectLabelled(ctx context.Context, ep identity.Endpoint, at place) (identity.Endpoint, error) {
 	ep.Workload = p.workloadOf(ep)
 	ep, err := p.connect(ctx, ep, at)
@@ -126,21 +127,20 @@ func (p *Pods) connectLabelled(ctx context.Context, ep identity.Endpoint, at pla
 	return ep, nil
 }
 
-// catchUp relabels an endpoint whose pod's labels changed before it was there to
-// be relabelled. It looks until nothing has changed since: what changes from then
-// on, Relabel is called for.
+// catchUp applies label changes that happened before the endpoint existed. It
+// repeats until the labels are stable. Later changes arrive through Relabel.
 func (p *Pods) catchUp(ctx context.Context, ep identity.Endpoint) {
 	for said := ep.Labels; ; {
 		now, err := p.podLabels(ctx, ep)
 		if err != nil || maps.Equal(now, said) {
-			return // without an answer the pod is gone, or about to be
+			return // an error means that the pod is gone, or about to be
 		}
 		p.Relabel(ep.Namespace, ep.Name, now)
 		said = now
 	}
 }
 
-// podLabels returns the labels of a pod of Kubernetes, within podPatience.
+// podLabels returns a Kubernetes pod's labels, waiting up to podPatience.
 func (p *Pods) podLabels(ctx context.Context, ep identity.Endpoint) (identity.Labels, error) {
 	ctx, cancel := context.WithTimeout(ctx, podPatience)
 	defer cancel()
@@ -162,8 +162,8 @@ func withNamespace(labels identity.Labels, namespace string) identity.Labels {
 	return all
 }
 
-// addAgain is the answer to a sandbox that is connected already. Its link is made
-// again if somebody has removed it.
+// addAgain handles a sandbox that is already connected. It recreates the
+// interface if that was removed.
 func (p *Pods) addAgain(ctx context.Context, old, ep identity.Endpoint) (identity.Endpoint, error) {
 	if old.NetNS != ep.NetNS || old.Interface != ep.Interface {
 		return ep, api.Conflict("sandbox %s of pod %s is already connected, as %s in %s: a pod can have only one Causeway interface", ep.Sandbox, ep.ID(), old.Interface, old.NetNS)
@@ -193,8 +193,8 @@ func (p *Pods) connectAgain(old identity.Endpoint) (identity.Endpoint, error) {
 	return ep, p.put(ep)
 }
 
-// deleteSandbox disconnects a pod of Kubernetes if it is there and of that
-// sandbox; otherwise there is nothing to do.
+// deleteSandbox disconnects a Kubernetes pod if it exists and has that sandbox,
+// and otherwise does nothing.
 func (p *Pods) deleteSandbox(ctx context.Context, id, sandbox string) error {
 	_, err := p.disconnect(ctx, id, func(ep identity.Endpoint) bool { return ep.Sandbox == sandbox })
 	return err

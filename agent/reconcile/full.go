@@ -10,27 +10,27 @@ import (
 const (
 	// roomRetry is the interval at which rows that found no room are retried.
 	roomRetry = 500 * time.Millisecond
-	// roomProbes is how many of them may fail before a round ends. There may be a
-	// million, and most fail for the same reason as the first.
+	// roomProbes is the number of failures that ends a retry round. There may
+	// be a million rows, and most fail for the same reason as the first.
 	roomProbes = 16
 )
 
 // fullError is an error of a target that has no room for a row.
 type fullError interface {
 	error
-	// Full names what is full.
+	// Full names the full map.
 	Full() string
 }
 
 // overflow holds the rows that found no room. Unlike other failures, they cost
 // nothing per change and are not logged one by one.
 type overflow struct {
-	// keys maps each row's key to what was full.
+	// keys maps each row's key to the name of the full map.
 	keys map[string]string
 	due  time.Time
 }
 
-// Overflow returns how many rows are waiting for room, by what is full.
+// Overflow returns the number of rows that are waiting for room, by map name.
 func (r *Reconciler[T]) Overflow() map[string]int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -59,7 +59,7 @@ func (r *Reconciler[T]) noteRoom(key string, err error) bool {
 	}
 	if is == "" {
 		if len(r.overflow.keys) == 0 {
-			r.overflow = overflow{} // A Go map never shrinks.
+			r.overflow = overflow{} // a Go map never shrinks
 		}
 		return false
 	}
@@ -84,14 +84,14 @@ func (r *Reconciler[T]) retryOverflow(ctx context.Context) (done []outcome[T]) {
 	for key := range r.overflow.keys {
 		row, _, ok := r.table.Get(read, r.table.ByKey(key))
 		if !ok {
-			continue // Its deletion is among the next changes.
+			continue // its deletion is among the next changes
 		}
 		done = append(done, r.update(ctx, row))
 		if done[len(done)-1].err != nil {
 			failures++
 		}
 		if len(done) == answerBatch {
-			r.overflow.due = now // after the changes that are waiting
+			r.overflow.due = now // continue after the pending changes
 		}
 		if failures == roomProbes || len(done) == answerBatch {
 			break

@@ -45,7 +45,8 @@ func (g *Group) OnOverflow(overflow func() map[string]int) {
 	g.overflows = append(g.overflows, overflow)
 }
 
-// Overflow returns how many rows of all reconcilers wait for room, by what is full.
+// Overflow returns the number of rows that wait for room in all reconcilers, by
+// map name.
 func (g *Group) Overflow() map[string]int {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -27,8 +27,8 @@ const (
 	LongestRetry = 2 * time.Second
 )
 
-// answerBatch bounds the rows that wait for their status. After the first listing
-// a table may have a million changes.
+// answerBatch limits the rows whose status has not been written yet. After the
+// first listing a table may have a million changes.
 const answerBatch = 4096
 
 // Target is the state that a reconciler syncs with a table, such as a BPF map,
@@ -50,7 +50,7 @@ type Reconciler[T any] struct {
 	table  table.Table[T]
 	db     *statedb.DB
 	target Target[T]
-	// prune asks for a pruning; synced tells whose entries may go.
+	// prune requests a prune. synced reports whose entries may be removed.
 	prune  chan struct{}
 	synced func(identity.ClusterID) bool
 	// Moved reports whether two versions of a row map to different target
@@ -62,18 +62,19 @@ type Reconciler[T any] struct {
 	log     *slog.Logger
 
 	failed map[string]*failure[T]
-	// retried is when failures were last looked at.
+	// retried is when failures were last retried.
 	retried  time.Time
 	overflow overflow
 
 	mu sync.Mutex
-	// undone says what remains in the target although no row shows it: deletions and prunings that failed.
+	// undone and unpruned describe failed deletions and prunes, which leave
+	// entries in the target that no row shows.
 	undone, unpruned string
-	// overflowing counts the rows in overflow, by what is full.
+	// overflowing counts the rows in overflow, by map name.
 	overflowing map[string]int
 }
 
-// failure is a row whose target did not agree yet.
+// failure is a row that could not be applied to the target.
 type failure[T any] struct {
 	object  T
 	deleted bool
@@ -136,7 +137,7 @@ func (r *Reconciler[T]) Run(ctx context.Context) error {
 	}
 }
 
-// outcome is what a target said of a row.
+// outcome is the result of applying a row.
 type outcome[T any] struct {
 	row *table.Row[T]
 	err error
@@ -152,7 +153,8 @@ func (r *Reconciler[T]) change(ctx context.Context, change statedb.Change[*table
 		return done
 	}
 	if old := r.failed[key]; old != nil && old.deleted {
-		// What could not be deleted is wanted again; the update overwrites it, or deletes it if it has moved.
+		// A row whose deletion failed exists again. The update overwrites the
+		// old entry, or deletes it if the row has moved.
 		delete(r.failed, key)
 	}
 	return append(done, r.update(ctx, row))
@@ -172,7 +174,7 @@ func (r *Reconciler[T]) update(ctx context.Context, row *table.Row[T]) outcome[T
 	return outcome[T]{row, err}
 }
 
-// remove deletes what a row was, and tries again later if that fails.
+// remove deletes a row's entry, and schedules a retry on failure.
 func (r *Reconciler[T]) remove(ctx context.Context, key string, object T) {
 	err := r.leave(ctx, key, object)
 	if err == nil {
@@ -186,8 +188,9 @@ func (r *Reconciler[T]) remove(ctx context.Context, key string, object T) {
 	delete(r.applied, key)
 }
 
-// leave deletes what the row was before in the target, if it has moved from there, and notes where it is now. Changes do
-// not show that: a row that was deleted and inserted again meanwhile is one change.
+// leave deletes a row's previous entry if the row has moved, and records the
+// current one. The change stream does not show moves: a row that was deleted
+// and reinserted appears as one change.
 func (r *Reconciler[T]) leave(ctx context.Context, key string, now T) error {
 	if r.Moved == nil {
 		return nil
@@ -213,7 +216,7 @@ func (r *Reconciler[T]) fail(key string, object T, deleted bool, err error) {
 	f.pause = min(2*f.pause, LongestRetry)
 }
 
-// noteUndone says for status which deletions have failed so far.
+// noteUndone records the failed deletions for status.
 func (r *Reconciler[T]) noteUndone() {
 	count, first := 0, ""
 	for key, f := range r.failed {
@@ -239,8 +242,8 @@ func (r *Reconciler[T]) Problems() []string {
 	return slices.DeleteFunc([]string{r.undone, r.unpruned}, func(s string) bool { return s == "" })
 }
 
-// untilRetry is how long it is until the next retry is due. Many failures are looked at together, at most every
-// firstRetry, as each look costs as much as there are failures.
+// untilRetry returns the time until the next retry. Retries are batched, at
+// most one pass per firstRetry, because each pass visits all failures.
 func (r *Reconciler[T]) untilRetry() time.Duration {
 	wait := time.Hour
 	if len(r.overflow.keys) > 0 {
@@ -279,15 +282,16 @@ func (r *Reconciler[T]) retry(ctx context.Context) []outcome[T] {
 	return done
 }
 
-// retrySoon has every failure tried again at once: the target has begun to agree, and what some rows waited for
-// (a store that answers, the node's name in it) is there for the others too.
+// retrySoon resets the backoff of all failures. One success suggests that a
+// shared cause, such as an etcd outage or an unclaimed node name, is resolved.
 func (r *Reconciler[T]) retrySoon(now time.Time) {
 	for _, f := range r.failed {
 		f.next, f.pause = now, firstRetry
 	}
 }
 
-// answer says of rows how far they got. If a source has written them anew since, that is another row.
+// answer sets the rows' statuses. A row that a source has rewritten since is a
+// different Row, and is unaffected.
 func (r *Reconciler[T]) answer(done []outcome[T]) {
 	if len(done) == 0 {
 		return
@@ -311,7 +315,8 @@ func (r *Reconciler[T]) answer(done []outcome[T]) {
 }
 
 func (r *Reconciler[T]) runPrune(ctx context.Context) {
-	// Whose entries may go is settled before the table is read: one that has synced since may have rows that this reading lacks.
+	// Snapshot the synced clusters before reading the table. A cluster that
+	// syncs afterwards may have rows that this read lacks.
 	var settled [math.MaxUint8 + 1]bool
 	for id := range settled {
 		settled[id] = r.synced(identity.ClusterID(id))

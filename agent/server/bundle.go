@@ -21,14 +21,13 @@ import (
 	"causeway/agent/api"
 )
 
-// maxBundleLog is how much of the end of the agent's log goes into a bundle, in
-// bytes.
+// maxBundleLog is the size of the log tail in a bundle, in bytes.
 const maxBundleLog = 4 << 20
 
-// bundle writes what is needed to understand a problem on this node as a
-// gzipped tar: state, tables, maps, counters, the agent's own metrics and log.
-// Nothing secret is in it: it has what the API shows, which holds no key, and
-// the log with what looks like a secret blacked out.
+// bundle writes this node's diagnostics as a gzipped tar: state, tables, maps,
+// counters, and the agent's own metrics and log. It contains no secrets: the
+// API data has no keys, and anything in the log that looks like a secret is
+// redacted.
 func (s *Server) bundle(w http.ResponseWriter, r *http.Request) {
 	cpu, err := cpuProfileOf(r)
 	if err != nil {
@@ -42,7 +41,7 @@ func (s *Server) bundle(w http.ResponseWriter, r *http.Request) {
 	b := &bundle{tar: tar.NewWriter(packed), dir: name, at: time.Now()}
 	b.addProfiles(r.Context(), cpu)
 	s.fill(b)
-	// An error now can only cut the tar short, which its reader notices.
+	// An error now can only truncate the archive, which the reader detects.
 	if err := b.tar.Close(); err != nil || b.err != nil {
 		return
 	}
@@ -56,7 +55,7 @@ type bundle struct {
 	err error
 }
 
-// add writes a file. What could not be gathered is said in its place.
+// add writes a file, or NAME.error if its data could not be collected.
 func (b *bundle) add(name string, data []byte, err error) {
 	if err != nil {
 		name, data = name+".error", []byte(err.Error()+"\n")
@@ -77,7 +76,7 @@ func (b *bundle) addJSON(name string, v any, err error) {
 	b.add(name+".json", append(data, '\n'), err)
 }
 
-// addList adds what a listing of the API shows.
+// addList adds the result of an API listing.
 func addList[T any](b *bundle, name string, of listing[T]) {
 	v, _, err := of()
 	b.addJSON(name, v, err)
@@ -144,8 +143,8 @@ log.txt          the end of the agent's log, if available
 gateway-log.txt  the end of the gateway proxy's log, if one has run; an access log has client IPs, hosts and paths
 `
 
-// publications lists what this node keeps in the store by key: values are in
-// the store.
+// publications returns the status of each key that this node publishes. The
+// values are in etcd.
 func (s *Server) publications() map[string]string {
 	out := map[string]string{}
 	for row := range s.Tables.Publications.All(s.read()) {
@@ -157,7 +156,7 @@ func (s *Server) publications() map[string]string {
 	return out
 }
 
-// metrics of the agent's process.
+// metrics returns runtime statistics of the agent's process.
 func (s *Server) metrics() map[string]any {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
@@ -181,13 +180,14 @@ func goroutines() []byte {
 	return []byte(text.String())
 }
 
-// secrets are what looks like one in a log: nothing of ours writes any, and a
-// bundle goes to others.
+// secrets matches tokens and keys in a log. Causeway logs none, but bundles are
+// shared with others.
 var secrets = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`cm1\.[A-Za-z0-9_-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*-----END [A-Z ]*PRIVATE KEY-----|\b[A-Za-z0-9+/]{43}=`)
 })
 
-// addLog adds the end of the agent's log: of its file, which has that of earlier lives too, or else what this life has said.
+// addLog adds the tail of the agent's log: from its file, which includes
+// earlier runs, or else from memory.
 func (s *Server) addLog(b *bundle) {
 	path, err := os.Readlink("/proc/self/fd/2")
 	if err != nil || !filepath.IsAbs(path) {
@@ -198,7 +198,7 @@ func (s *Server) addLog(b *bundle) {
 	b.add("log.txt", secrets().ReplaceAll(data, []byte("[removed]")), err)
 }
 
-// tailOf returns at most so many bytes of the end of a file.
+// tailOf returns up to most bytes from the end of a file.
 func tailOf(path string, most int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {

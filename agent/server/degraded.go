@@ -8,7 +8,8 @@ import (
 	"causeway/clustermesh/peering"
 )
 
-// lossy is from how much loss on the way to a peer is worth a look, in percent.
+// lossy is the packet loss to or from a peer at which it is reported, in
+// percent.
 const lossy = 2
 
 // addDegraded adds the impairments that do not count as problems.
@@ -21,7 +22,7 @@ func addDegraded(s *api.Status) {
 	for i := range s.Peers {
 		p := &s.Peers[i]
 		if p.State != string(peering.Connected) {
-			continue // which is a problem, or wanted
+			continue // either reported as a problem, or intended
 		}
 		if p.Out.Loss >= lossy {
 			s.AddDegraded(api.ProblemPacketLoss, fmt.Sprintf("%.0f%% packet loss to cluster %s: check the network between the clusters", p.Out.Loss, p.Name))

@@ -9,10 +9,10 @@ import (
 	"causeway/datapath"
 )
 
-// encryptionDrops are the reasons for drops that have to do with encryption.
+// encryptionDrops lists the drop reasons related to encryption.
 var encryptionDrops = []string{datapath.DropNoNode, datapath.DropUnencrypted, datapath.DropCleartext, datapath.DropNotVXLAN, datapath.DropUnknownNode}
 
-// encryption shows how packets between this node and the others are encrypted.
+// encryption returns the state of encryption between this node and the others.
 func (s *Server) encryption() (api.Encryption, []<-chan struct{}, error) {
 	drops, err := s.Datapath.Drops()
 	out := s.Encryption.State(s.read())
@@ -27,9 +27,9 @@ func (s *Server) encryption() (api.Encryption, []<-chan struct{}, error) {
 	return out, nil, nil
 }
 
-// rotate answers requests to change this node's key.
+// rotate handles requests to rotate this node's key.
 func (s *Server) rotate(w http.ResponseWriter, r *http.Request) {
-	// The change has to be finished whether or not who asked for it waits.
+	// The rotation must proceed even if the client disconnects.
 	key, joined, err := s.Encryption.Rotate(context.WithoutCancel(r.Context()))
 	api.Answer(w, api.RotateResult{Key: key.Key, Joined: joined}, err)
 }

@@ -12,8 +12,8 @@ import (
 	"causeway/lb"
 )
 
-// bpfLB shows the frontends as they stand in the kernel, with the names that
-// the tables know.
+// bpfLB returns the frontends in the kernel, annotated with names from the
+// tables.
 func (s *Server) bpfLB() ([]api.BPFFrontend, []<-chan struct{}, error) {
 	entries, err := s.Datapath.ListFrontends()
 	if err != nil {
@@ -37,7 +37,7 @@ func (s *Server) bpfLB() ([]api.BPFFrontend, []<-chan struct{}, error) {
 	return out, nil, nil
 }
 
-// bpfBackends is never nil: the API has lists, not null.
+// bpfBackends never returns nil, so that the API has a list instead of null.
 func (s *Server) bpfBackends(txn statedb.ReadTxn, clusters map[identity.ClusterID]string, entries []datapath.BackendEntry) []api.BPFBackend {
 	out := make([]api.BPFBackend, 0, len(entries))
 	for _, b := range entries {
@@ -56,7 +56,7 @@ func (s *Server) bpfBackends(txn statedb.ReadTxn, clusters map[identity.ClusterI
 	return out
 }
 
-// bpfAddresses shows the address entries as they stand in the kernel.
+// bpfAddresses returns the address entries in the kernel.
 func (s *Server) bpfAddresses() ([]api.BPFAddress, []<-chan struct{}, error) {
 	entries, err := s.Datapath.ListAddresses()
 	if err != nil {
@@ -85,16 +85,14 @@ func (s *Server) bpfAddresses() ([]api.BPFAddress, []<-chan struct{}, error) {
 	return out, nil, nil
 }
 
-// Reasons for drops that the kernel's conntrack counts, besides those of our
-// programs.
+// Drop reasons counted by the kernel's conntrack, not by the BPF programs.
 const (
 	dropNoPort        = "no port of the node is left for a connection to that address"
 	dropConntrackFull = "conntrack is full (net.netfilter.nf_conntrack_max)"
 )
 
-// bpfDrops shows the drop counters that have counted, and those of the kernel's
-// conntrack, which knows no bytes.
-// explainedDrops are the drops, with the latest that policies have denied.
+// explainedDrops returns the non-zero drop counters, including conntrack's,
+// which have no byte counts. It adds the flows most recently denied by policy.
 func (s *Server) explainedDrops() ([]api.BPFDrop, []<-chan struct{}, error) {
 	const most = 20
 	drops, _, err := s.bpfDrops()
@@ -118,8 +116,8 @@ func (s *Server) bpfDrops() ([]api.BPFDrop, []<-chan struct{}, error) {
 	for _, d := range drops {
 		out = append(out, api.BPFDrop{Reason: d.Reason, Direction: d.Direction, Packets: d.Packets, Bytes: d.Bytes})
 	}
-	// A kernel without the module nf_conntrack_netlink has no such counters;
-	// the others are worth seeing all the same.
+	// A kernel without the nf_conntrack_netlink module lacks these counters.
+	// The others are still useful.
 	conntrack, _ := s.ConntrackDrops()
 	if conntrack.NoPort > 0 {
 		out = append(out, api.BPFDrop{Reason: dropNoPort, Direction: "egress", Packets: conntrack.NoPort})

@@ -8,7 +8,7 @@ import (
 	"causeway/identity"
 )
 
-// members is what this node knows of the life of all others.
+// members returns this node's view of all nodes' liveness.
 func (s *Server) members() (api.Members, []<-chan struct{}, error) {
 	read := s.read()
 	_, c1 := s.Tables.Liveness.AllWatch(read)
@@ -53,13 +53,13 @@ func pool(p gossip.PoolView, self identity.NodeName) api.Pool {
 	return out
 }
 
-// drain answers requests to take this node's backends out of service, or back.
+// drain handles requests to drain or undrain this node.
 func (s *Server) drain(on bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		told, err := s.Drain(on)
 		backends := 0
 		for _, row := range s.Tables.TargetsAt(s.read(), s.Node.NodeName()) {
-			if row.Object.Port.Whole() { // The others are each one of these, too.
+			if row.Object.Port.Whole() { // the other targets duplicate these
 				backends++
 			}
 		}
@@ -67,8 +67,8 @@ func (s *Server) drain(on bool) http.HandlerFunc {
 	}
 }
 
-// keyring answers requests about the mesh's gossip keys. No answer and no error
-// holds a key.
+// keyring handles requests about the mesh's gossip keys. Responses and errors
+// never contain a key.
 func (s *Server) keyring(w http.ResponseWriter, r *http.Request) {
 	var req api.KeyringRequest
 	if err := api.Decode(r, &req); err != nil {

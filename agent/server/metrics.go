@@ -14,8 +14,8 @@ import (
 	"causeway/identity"
 )
 
-// Metrics. Labels are bounded: nodes and clusters are those of the mesh, all
-// else is a fixed set of words.
+// Metrics. Label cardinality is bounded: nodes and clusters are those of the
+// mesh, and all other values come from fixed sets.
 var (
 	metricInfo         = describe("info", "Agent version and configuration. Always 1.", "cluster", "node", "version", "encryption", "device_kind")
 	metricProblems     = describe("problems", "Number of problems reported by clustermesh status.")
@@ -57,7 +57,7 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("causeway_"+name, help, labels, nil)
 }
 
-// snapshot is what metrics are made of: what the API shows.
+// snapshot is the API state from which metrics are derived.
 type snapshot struct {
 	status     api.Status
 	encryption api.Encryption
@@ -70,7 +70,7 @@ type snapshot struct {
 	workloads  *api.WorkloadIdentity
 }
 
-// collector makes metrics of a snapshot, whenever they are asked for.
+// collector derives metrics from a new snapshot on each scrape.
 type collector struct{ take func() (snapshot, error) }
 
 // Describe implements prometheus.Collector.
@@ -183,8 +183,8 @@ func (e emitter) encryption(s snapshot) {
 	}
 }
 
-// metricsHandler answers with metrics in Prometheus' text format, those of the
-// agent's process and of more processes among them.
+// metricsHandler serves metrics in Prometheus' text format, including those of
+// the agent's process and those returned by more.
 func metricsHandler(take func() (snapshot, error), more ...func() []*dto.MetricFamily) http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collector{take}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -197,11 +197,11 @@ func metricsHandler(take func() (snapshot, error), more ...func() []*dto.MetricF
 	}
 	return promhttp.HandlerFor(all, promhttp.HandlerOpts{
 		ErrorHandling: promhttp.HTTPErrorOnError, MaxRequestsInFlight: 4,
-		EnableOpenMetrics: true, // Prometheus asks for it, and only it has exemplars.
+		EnableOpenMetrics: true, // Prometheus requests it, and exemplars need it
 	})
 }
 
-// snapshot takes what metrics are made of.
+// snapshot collects the state for metrics.
 func (s *Server) snapshot() (out snapshot, err error) {
 	out.now = time.Now()
 	if out.status, _, err = s.status(); err != nil {

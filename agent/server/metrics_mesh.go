@@ -10,7 +10,7 @@ import (
 	"causeway/lb"
 )
 
-// Metrics of what joins clusters.
+// Metrics about peers, etcd, certificates and global services.
 var (
 	metricRoundTrip = describe("peer_round_trip_seconds", "Probe round-trip time to a peer over the pod network.", "cluster")
 	metricLost      = describe("peer_lost_ratio", "Fraction of recent probes lost to (out) or from (in) a peer.", "cluster", "direction")
@@ -38,7 +38,8 @@ func inService(txn statedb.ReadTxn, tables *table.Tables) map[servedFrom]int {
 	if len(counts) == 0 {
 		return nil
 	}
-	// A backend of several ports is one, and so is one with an address of each family.
+	// A backend counts once, even with several ports or an address in each
+	// family.
 	type family struct {
 		of servedFrom
 		is lb.Family
@@ -51,7 +52,7 @@ func inService(txn statedb.ReadTxn, tables *table.Tables) map[servedFrom]int {
 		seen    []string // clusters that have address
 	)
 	for t := range tables.Targets.Objects(txn) {
-		if t.Port.Service != service { // Targets are sorted by service, then address.
+		if t.Port.Service != service { // targets are sorted by service, then address
 			service, name = t.Port.Service, t.Port.Service.String()
 			address = netip.Addr{}
 		}
@@ -99,7 +100,7 @@ func (e emitter) mesh(s snapshot) {
 		}
 	}
 	for _, c := range s.certs {
-		if !c.NotAfter.IsZero() { // else it could not be read, which is a problem
+		if !c.NotAfter.IsZero() { // zero if unreadable, which is reported as a problem
 			e.gauge(metricCerts, float64(c.NotAfter.Unix()), c.Name)
 		}
 	}

@@ -11,11 +11,10 @@ import (
 	"time"
 )
 
-// metricsTimeout bounds how long who asks for metrics may take to say so, and
-// to read them.
+// metricsTimeout limits reading a scrape request and writing its response.
 const metricsTimeout = 10 * time.Second
 
-// portRetry is how often a port is tried that another program has.
+// portRetry is the retry interval for a port that is in use.
 const portRetry = 5 * time.Second
 
 // MetricsPort is the Prometheus metrics listener. A port conflict is not fatal,
@@ -82,7 +81,7 @@ func (p *MetricsPort) serve(ctx context.Context, handler http.Handler, retry tim
 		case <-ctx.Done():
 			return nil
 		case <-time.After(retry):
-			_ = p.open() // Problems says it
+			_ = p.open() // Problems reports the error
 		}
 	}
 	if p.listener == nil {

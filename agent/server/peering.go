@@ -7,7 +7,7 @@ import (
 	"causeway/internal/caholder"
 )
 
-// handlePeering adds what the local API has of peering.
+// handlePeering registers the peering routes of the local API.
 func (s *Server) handlePeering(mux *http.ServeMux) {
 	list(mux, api.PathPeers, func() ([]api.Peer, []<-chan struct{}, error) { return s.peers(), nil, nil })
 	list(mux, api.PathCerts, func() ([]api.Cert, []<-chan struct{}, error) { return s.Certs.List(), nil, nil })

@@ -11,7 +11,7 @@ import (
 	"causeway/agent/api"
 )
 
-// cpuProfileOf returns how long a bundle's CPU profile is to take.
+// cpuProfileOf returns the requested duration of a bundle's CPU profile.
 func cpuProfileOf(r *http.Request) (time.Duration, error) {
 	text := r.URL.Query().Get("cpuProfile")
 	if text == "" {
@@ -31,7 +31,7 @@ func (b *bundle) addProfiles(ctx context.Context, cpu time.Duration) {
 		profile, err := cpuProfile(ctx, cpu)
 		b.add("cpu.pprof", profile, err)
 	}
-	runtime.GC() // A heap profile is as of the last collection.
+	runtime.GC() // a heap profile reflects the last collection
 	var heap bytes.Buffer
 	err := pprof.Lookup("heap").WriteTo(&heap, 0)
 	b.add("heap.pprof", heap.Bytes(), err)

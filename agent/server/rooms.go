@@ -53,7 +53,8 @@ type Rooms struct {
 	Observer flow.Observer
 	// Pods registers its own handlers for this node's pods.
 	Pods interface{ Handle(*http.ServeMux) }
-	// ClusterDrain registers the handlers of "clustermesh drain --cluster". It may be nil.
+	// ClusterDrain registers the handlers of "clustermesh drain --cluster". It
+	// may be nil.
 	ClusterDrain interface{ Handle(*http.ServeMux) }
 	// Gateways register the handlers of "clustermesh gateway".
 	Gateways []interface{ Handle(*http.ServeMux) }
@@ -73,8 +74,8 @@ type Rooms struct {
 	// Forget removes a decommissioned node of this cluster from the mesh.
 	Forget func(ctx context.Context, node string) error
 	Store  Store
-	// CAHolder is set if the node has no CA key. It says where to run the commands
-	// that need the key, and Peering and Store are not used.
+	// CAHolder is set if the node has no CA key. It explains where to run the
+	// commands that need the key, and Peering and Store are not used.
 	CAHolder string
 	// Credentials describes this node's etcd client certificate.
 	Credentials func() api.OwnCredentials

@@ -25,11 +25,11 @@ import (
 	"causeway/lb"
 )
 
-// shutdownGrace bounds how long requests that are under way may take to end
-// when the agent does.
+// shutdownGrace is how long in-flight requests may take to finish when the
+// agent stops.
 const shutdownGrace = 3 * time.Second
 
-// watchPause bounds how often a watched list is sent again.
+// watchPause is the minimum interval between updates of a watched list.
 const watchPause = 100 * time.Millisecond
 
 // Server serves the local API. Anyone who can open the socket has full access,
@@ -99,8 +99,8 @@ func (s *Server) handler() http.Handler {
 	return mux
 }
 
-// listing returns the newest state and a channel that closes when it may have
-// changed; without one the state is looked at again every second.
+// listing returns the current state and channels that are closed when it may
+// have changed. Without channels, the state is polled every second.
 type listing[T any] func() (T, []<-chan struct{}, error)
 
 // list serves a listing: once, or with ?watch=true again whenever it changes.
@@ -118,7 +118,7 @@ func list[T any](mux *http.ServeMux, path string, of listing[T]) {
 func stream[T any](w http.ResponseWriter, r *http.Request, of listing[T]) {
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	out := http.NewResponseController(w)
-	// Who asked and does not read holds nobody up at the end.
+	// A client that has stopped reading must not delay shutdown.
 	defer context.AfterFunc(r.Context(), func() { _ = out.SetWriteDeadline(time.Now()) })()
 	var last []byte
 	for {
@@ -142,8 +142,8 @@ func stream[T any](w http.ResponseWriter, r *http.Request, of listing[T]) {
 	}
 }
 
-// waitChange returns true when something may have changed, false when ctx has
-// ended.
+// waitChange returns true when something may have changed, and false when ctx
+// is done.
 func waitChange(ctx context.Context, changed []<-chan struct{}) bool {
 	longest := time.Second
 	if len(changed) > 0 {
@@ -153,8 +153,7 @@ func waitChange(ctx context.Context, changed []<-chan struct{}) bool {
 	defer cancel()
 	set := statedb.NewWatchSet()
 	set.Add(changed...)
-	// The wait itself lets changes gather for a moment, so that a burst of them
-	// is sent once.
+	// Wait coalesces changes for watchPause, so that a burst is sent once.
 	_, _ = set.Wait(ctx, watchPause)
 	return ctx.Err() == nil || errors.Is(context.Cause(ctx), errTick)
 }
@@ -181,8 +180,8 @@ func (s *Server) deleteService(w http.ResponseWriter, r *http.Request) {
 	api.Answer(w, struct{}{}, s.Services.Delete(r.Context(), name))
 }
 
-// serve answers on the listener until ctx ends, and returns when the requests
-// that were under way have ended too: what they work with is closed after that.
+// serve serves on listener until ctx is done. It waits for in-flight requests,
+// because their dependencies are closed after it returns.
 func serve(ctx context.Context, listener net.Listener, handler http.Handler) error {
 	var running sync.WaitGroup
 	srv := &http.Server{
@@ -200,8 +199,8 @@ func serve(ctx context.Context, listener net.Listener, handler http.Handler) err
 		return err
 	case <-ctx.Done():
 	}
-	// The requests' contexts have ended with ctx. Who does not let go in time
-	// loses the connection.
+	// The requests' contexts are canceled with ctx. Connections that do not
+	// finish in time are closed.
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownGrace)
 	defer cancel()
 	if err := srv.Shutdown(grace); err != nil {

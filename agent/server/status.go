@@ -21,8 +21,8 @@ import (
 	"causeway/tunnel"
 )
 
-// stuckPending is how long a row may wait for its target before something must
-// be wrong with it.
+// stuckPending is how long a row may stay pending before it is reported as a
+// problem.
 const stuckPending = 20 * time.Second
 
 func (s *Server) read() statedb.ReadTxn { return s.Tables.DB.ReadTxn() }
@@ -55,7 +55,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 		out.AddProblems(api.ProblemDatapath, "cannot read the drop counters: "+err.Error())
 	}
 	for _, d := range drops {
-		if d.Reason != datapath.DropIPv6LinkLocal { // every kernel's small talk when a link comes up
+		if d.Reason != datapath.DropIPv6LinkLocal { // normal traffic when a link comes up
 			out.Datapath.Drops += d.Packets
 		}
 	}
@@ -63,7 +63,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 		state, problems := c.State(s.Refusals, s.started)
 		out.Stores = append(out.Stores, state)
 		if !c.Local {
-			problems = state.Findings // The others are said of the peer.
+			problems = state.Findings // the rest are reported as the peer's problems
 		}
 		out.AddProblems(api.ProblemEtcd, problems...)
 	}
@@ -72,7 +72,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	addTransitProblems(&out)
 	for _, p := range out.Peers {
 		if p.State == string(peering.Left) {
-			continue // shown, and nothing that is wanted is missing: it is for people to take note of, by disconnecting it too
+			continue // listed, but not a problem: the operator should disconnect it here too
 		}
 		for _, why := range p.Why {
 			out.AddProblems(api.ProblemPeer, fmt.Sprintf("peer %s is %s: %s", p.Name, p.State, why))
@@ -98,7 +98,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	entries := 0
 	for _, r := range s.Refusals.List() {
 		out.Refusals = append(out.Refusals, api.Refusal{Cluster: r.Cluster, Key: r.Key, Reason: r.Reason, Count: r.Count, Last: r.Last})
-		if r.Key != services.RefusedApply { // which changed nothing: nothing is wrong with the mesh
+		if r.Key != services.RefusedApply { // a rejected apply changed nothing in the mesh
 			entries++
 		}
 	}
@@ -127,7 +127,8 @@ func (s *Server) componentProblems(out *api.Status) {
 	}
 }
 
-// count counts the tables' rows, and says which have not got where they should.
+// count counts the tables' rows, and describes those that are stuck or have
+// failed.
 func (s *Server) count(txn statedb.ReadTxn, into map[string]api.Table) []string {
 	t := s.Tables
 	var problems []string
@@ -152,8 +153,8 @@ func (s *Server) count(txn statedb.ReadTxn, into map[string]api.Table) []string 
 	return problems
 }
 
-// countRows counts one table; only one with a target has rows that can be
-// pending or fail.
+// countRows counts one table's rows. Only a table with a target has pending or
+// failed rows.
 func countRows[T any](txn statedb.ReadTxn, rows table.Table[T], into map[string]api.Table, target bool) []string {
 	count := api.Table{Rows: rows.NumObjects(txn)}
 	if into[rows.Name()] = count; !target {
@@ -185,8 +186,8 @@ func countRows[T any](txn statedb.ReadTxn, rows table.Table[T], into map[string]
 	return append(problems, fmt.Sprintf("%d of %d %s could not be applied, including %s", count.Errors, count.Rows, rows.Name(), first))
 }
 
-// failOpen says of which services all backends would be quarantined, so that
-// none is.
+// failOpen describes the services that fail open because all their backends
+// would be quarantined.
 func failOpen(txn statedb.ReadTxn, tables *table.Tables) (problems []string) {
 	out := map[lb.PortKey]int{}
 	for t := range tables.Targets.Objects(txn) {
@@ -215,10 +216,10 @@ func countTargets(txn statedb.ReadTxn, tables *table.Tables, port lb.PortKey, li
 	return n
 }
 
-// oneFamily says which addresses of the cluster's own services have no backend
-// of their family, while there are some of the other: who connects to them is
-// refused, though the service is well to see. Other clusters' addresses are
-// their own nodes' to complain of.
+// oneFamily describes the local services' addresses that have no backend in
+// their IP family, although the other family has some. Connections to them are
+// refused while the service looks healthy. Other clusters report their own
+// addresses.
 func oneFamily(txn statedb.ReadTxn, tables *table.Tables, cluster string) (problems []string) {
 	for f := range tables.Frontends.Objects(txn) {
 		if f.Cluster != cluster || f.Outside || countTargets(txn, tables, f.ServicePort, 1) > 0 {
@@ -241,7 +242,7 @@ func rowStatus(s table.Status) api.RowStatus {
 	return api.RowStatus{Kind: string(s.Kind), Error: s.Error, At: s.At}
 }
 
-// collect turns a table's rows into what the API shows of them.
+// collect converts a table's rows to their API form.
 func collect[T, A any](rows table.Table[T], txn statedb.ReadTxn, show func(*table.Row[T]) A) ([]A, []<-chan struct{}, error) {
 	answers := rows.Answers()
 	all, changed := rows.AllWatch(txn)
@@ -281,7 +282,7 @@ func (s *Server) addresses() ([]api.Address, []<-chan struct{}, error) {
 		a := api.Address{Address: r.Object, Status: rowStatus(r.Status())}
 		real := s.Tables.RealAddress(txn, a.Cluster, a.Prefix.Addr())
 		switch {
-		case !a.Prefix.IsSingleIP(): // A pod CIDR may begin with its node's stand-in.
+		case !a.Prefix.IsSingleIP(): // a pod CIDR may begin with its node's stand-in
 			real = s.Tables.RealPodAddress(txn, a.Cluster, a.Prefix.Addr())
 		case a.Identity == identity.RemoteNode && a.Cluster != s.Node.Cluster && a.Prefix.Addr() != a.NodeAddress:
 			real = a.NodeAddress // see Node.AddressAliases
@@ -332,7 +333,7 @@ func (s *Server) services() ([]api.Service, []<-chan struct{}, error) {
 	return out, append(answered, c1, c2, c3, c4), nil
 }
 
-// listed lists addresses or prefixes for people.
+// listed formats addresses or prefixes as a comma-separated list.
 func listed[T fmt.Stringer](list []T) string {
 	texts := make([]string, len(list))
 	for i, v := range list {

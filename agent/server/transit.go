@@ -53,8 +53,8 @@ func withTransit(peers []api.Peer, status *transit.Status) []api.Peer {
 	return peers
 }
 
-// addTransitProblems reports what is wrong apart from lost links, which are
-// problems of their peers.
+// addTransitProblems reports transit problems other than lost links, which are
+// reported for their peers.
 func addTransitProblems(s *api.Status) {
 	if s.Transit == nil {
 		return

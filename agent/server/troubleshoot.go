@@ -10,7 +10,7 @@ import (
 	"causeway/internal/caholder"
 )
 
-// troubleshoot answers requests to walk the connections with one peer, or all.
+// troubleshoot handles requests to check the connection to one peer or to all.
 func (s *Server) troubleshoot(w http.ResponseWriter, r *http.Request) {
 	var req api.TroubleshootRequest
 	if err := api.Decode(r, &req); err != nil {

@@ -13,27 +13,29 @@ import (
 	"causeway/lb"
 )
 
-// plan is what an apply writes, and on which conditions: every service with the reservations of its addresses.
+// plan is the transaction for an apply: the services, their address
+// reservations, and the conditions.
 type plan struct {
 	*Declarer
 	conds   []kv.Condition
 	ops     []kv.Op
 	results []api.ServiceResult
-	// used are the addresses that somebody has; nil until an address is asked for.
+	// used holds the addresses in use. It is nil until an address is needed.
 	used map[netip.Addr]reservation
 }
 
-// reservation of an address for a service.
+// reservation records which service has an address.
 type reservation struct {
 	owner string // "namespace/name"
-	// revision of the reservation's key; 0 if the store has none.
+	// revision is that of the reservation's key, or 0 if etcd has none.
 	revision int64
-	// known: a service is known by the address, and nothing else. The store may have lost the reservation, or the
-	// service was deleted a moment ago: nobody gets the address who does not ask for it.
+	// known is true if only the tables show a service with the address. Either
+	// etcd lost the reservation or the service was just deleted, so the address
+	// is given out only on explicit request.
 	known bool
 }
 
-// add plans one service.
+// add adds one service to the plan.
 func (p *plan) add(ctx context.Context, wanted k8s.Declaration) error {
 	service := wanted.Service
 	key := lb.ServiceKey(service.Cluster, service.Name)
@@ -42,7 +44,7 @@ func (p *plan) add(ctx context.Context, wanted k8s.Declaration) error {
 		return err
 	}
 	old, oldErr := lb.DecodeService(key, held.Value)
-	exists := err == nil && oldErr == nil // what cannot be read is written over
+	exists := err == nil && oldErr == nil // an unreadable entry is overwritten
 	p.conds = append(p.conds, kv.Condition{Key: key, Revision: held.Revision})
 	if service.ClusterIPs, err = p.addresses(ctx, wanted, old.ClusterIPs); err != nil {
 		return err
@@ -66,12 +68,15 @@ func (p *plan) add(ctx context.Context, wanted k8s.Declaration) error {
 	return nil
 }
 
-// addresses returns the service's cluster IPs, one of each family that it wants: that which it asks for, that which it has had, or a free
-// one of the cluster's range. It plans their reservations, and to give up what the service has had besides.
+// addresses returns the service's cluster IPs, one for each requested family:
+// the requested address, else its previous one, else a free one from the
+// cluster's CIDR. It plans their reservations, and the release of the service's
+// other addresses.
 func (p *plan) addresses(ctx context.Context, wanted k8s.Declaration, had []netip.Addr) ([]netip.Addr, error) {
 	request := wanted.Families
 	if len(request.Families) == 0 && len(had) > 0 {
-		request.Families = []lb.Family{lb.FamilyOf(had[0])} // the first one stays the first, whatever becomes of the cluster's ranges
+		// Keep the primary family even if the cluster's CIDRs change.
+		request.Families = []lb.Family{lb.FamilyOf(had[0])}
 		if _, err := request.Resolve(p.Cluster.ServiceCIDRs); err != nil {
 			request.Families = nil
 		}
@@ -107,7 +112,8 @@ func (p *plan) addresses(ctx context.Context, wanted k8s.Declaration, had []neti
 	return ips, nil
 }
 
-// reserve plans one address of the service: ip, or if that is invalid a free one of the cluster's range of the family.
+// reserve plans the reservation of ip or, if ip is invalid, of a free address
+// in the cluster's CIDR for the family.
 func (p *plan) reserve(service lb.Service, family lb.Family, ip netip.Addr) (netip.Addr, error) {
 	var err error
 	if ip.IsValid() {
@@ -125,7 +131,8 @@ func (p *plan) reserve(service lb.Service, family lb.Family, ip netip.Addr) (net
 	return ip, nil
 }
 
-// choose returns a free address of the cluster's range of a family, which it has.
+// choose returns a free address from the cluster's CIDR for a family, which
+// must exist.
 func (p *plan) choose(service lb.Service, family lb.Family) (netip.Addr, error) {
 	i := slices.IndexFunc(p.Cluster.ServiceCIDRs, func(r netip.Prefix) bool { return lb.FamilyOf(r.Addr()) == family })
 	ip, err := lb.AllocateClusterIP(p.Cluster.ServiceCIDRs[i], service.Name, func(ip netip.Addr) bool {
@@ -138,7 +145,8 @@ func (p *plan) choose(service lb.Service, family lb.Family) (netip.Addr, error) 
 	return ip, nil
 }
 
-// checkIP tells why a service cannot have an address that it asks for.
+// checkIP returns an error if a service cannot have the address that it
+// requests.
 func (p *plan) checkIP(service lb.Service, ip netip.Addr) error {
 	if reason := p.Guard(service.Cluster, ip); reason != "" {
 		return api.Conflict("service %s: clusterIP %s: %s; choose another, or omit it to get a free one", service.Name, ip, reason)
@@ -149,7 +157,8 @@ func (p *plan) checkIP(service lb.Service, ip netip.Addr) error {
 	return nil
 }
 
-// free plans to give up the addresses that are reserved for a service, but for those that it keeps. Within the plan nobody gets them.
+// free plans the release of a service's reserved addresses, except those in
+// keep. They are not reused within the same plan.
 func (p *plan) free(name lb.Name, keep []netip.Addr) {
 	for ip, r := range p.used {
 		if r.owner == name.String() && r.revision != 0 && !slices.Contains(keep, ip) {
@@ -158,7 +167,8 @@ func (p *plan) free(name lb.Name, keep []netip.Addr) {
 	}
 }
 
-// read reads which addresses are whose: those that are reserved, and those that services are known by.
+// read loads the addresses in use: those reserved in etcd, and those of the
+// services in the tables.
 func (p *plan) read(ctx context.Context) error {
 	if p.used != nil {
 		return nil

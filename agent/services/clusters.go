@@ -20,7 +20,7 @@ const rttFloor = time.Millisecond
 type clusters struct {
 	peers   map[string]uint8 // IDs by name
 	drained map[string]bool
-	// held keeps drained targets quarantined until released gets a token.
+	// held keeps drained targets quarantined until released is signaled.
 	held     bool
 	released chan struct{}
 	// nearest orders the peers in rtts.

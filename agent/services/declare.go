@@ -15,14 +15,16 @@ import (
 	"causeway/lb"
 )
 
-// applyAttempts bounds how often an apply is tried again when another node changed the same service or
-// took the same address in the meantime.
+// applyAttempts limits the retries of an apply after another node has
+// concurrently changed the same service or taken the same address.
 const applyAttempts = 8
 
-// maxApplyOps bounds the writes of one apply, so that all of a file is in force or nothing: kv.Store.Txn.
+// maxApplyOps limits the writes of one apply to one transaction, so that a file
+// is applied atomically; see kv.Store.Txn.
 const maxApplyOps = 128
 
-// programmed is how long an apply waits for this node's own kernel before it answers.
+// programmed is how long an apply waits for this node's kernel before it
+// responds.
 var programmed = 2 * time.Second
 
 // Declarer applies and deletes this cluster's services. Services are
@@ -81,7 +83,8 @@ func (s *Declarer) applyAll(ctx context.Context, manifests []byte) ([]api.Servic
 	return nil, api.Conflict("too many concurrent changes to these services or their addresses: %w", err)
 }
 
-// tryApply writes the services together with the reservations of their addresses, if none has changed meanwhile.
+// tryApply writes the services together with the reservations of their
+// addresses, if none has changed meanwhile.
 func (s *Declarer) tryApply(ctx context.Context, wanted []k8s.Declaration) ([]api.ServiceResult, error) {
 	p := &plan{Declarer: s}
 	for _, service := range wanted {
@@ -132,8 +135,9 @@ func (s *Declarer) tryDelete(ctx context.Context, name lb.Name) error {
 	return s.Store.Txn(ctx, p.conds, p.ops)
 }
 
-// waitProgrammed returns when this node's kernel has the service's frontends, or after a while: the
-// service is declared either way, and its status shows what is missing.
+// waitProgrammed waits until this node's kernel has the service's frontends, or
+// until a timeout. The service is declared either way, and its status shows any
+// missing part.
 func (s *Declarer) waitProgrammed(ctx context.Context, name lb.Name) {
 	ctx, cancel := context.WithTimeout(ctx, programmed)
 	defer cancel()
@@ -163,5 +167,5 @@ func reservationKey(cluster string, ip netip.Addr) string {
 	return reservationPrefix(cluster) + ip.String()
 }
 
-// errFromKubernetes says why the local API declares no services.
+// errFromKubernetes explains why the local API cannot declare services.
 var errFromKubernetes = errors.New("this cluster's services come from Kubernetes: use kubectl apply and kubectl delete")

@@ -29,29 +29,33 @@ import (
 // backend change updates only that backend's targets.
 type Deriver struct {
 	tables *table.Tables
-	// node is the agent's own.
+	// node is the local node.
 	node identity.Node
-	// guard says which addresses no remote service may have: a pod's or a node's.
+	// guard rejects the addresses that a service may not have, such as a pod's
+	// or a node's.
 	guard lb.Guard
-	// refusals gets the frontends that may not be.
+	// refusals records the rejected frontends.
 	refusals *table.Refusals
 
-	// claims are all services that want a frontend; lb.Elect chooses among them.
+	// claims holds all services' claims to each frontend. lb.Elect chooses
+	// among them.
 	claims map[lb.FrontendKey][]lb.Frontend
-	// claimed are the frontends that each service wants, refused those that it may not want.
+	// claimed holds the frontends that each service claims, and refused its
+	// rejections.
 	claimed map[lb.Name][]lb.FrontendKey
 	refused map[lb.Name]map[refusedKey]struct{}
-	// standings of the ports that have a target which is not down.
+	// standings covers the ports that have a target that is not down.
 	standings map[lb.PortKey]*standing
-	// hints of the own cluster's ready targets, by port; near are the ports of which a part is used for them, and turned the services that have to be looked at
-	// because that has changed.
+	// hints counts the topology hints of the local cluster's ready targets, by
+	// port. near holds the ports for which hints select a subset, and turned
+	// the services for which that selection has changed.
 	hints  map[lb.PortKey]*lb.HintCount
 	near   map[lb.PortKey]lb.Near
 	turned map[lb.Name]struct{}
-	// zone of the node.
+	// zone is the node's topology zone.
 	zone atomic.Pointer[string]
 
-	// addresses are those of the node at which node ports are answered.
+	// addresses are the node addresses that serve node ports.
 	addresses atomic.Pointer[[]netip.Addr]
 
 	// reserved holds the agent's own TCP listeners that no service may take over.
@@ -61,26 +65,27 @@ type Deriver struct {
 	globalL7        bool
 	shadowL7        bool
 
-	// uses and udp hold what gateway rows ask of services.
+	// uses and udp track how gateway rows use services.
 	uses *uses
 	udp  *udpGateways
 
 	clusters *clusters
 
 	follow *table.Follow
-	// recheck gets a token when all services are to be derived again, and reguard
-	// when only their frontends are. unguarded is set until those are.
+	// recheck is signaled to derive all services again, and reguard to derive
+	// only their frontends. unguarded is set until the latter is done.
 	recheck, reguard chan struct{}
 	unguarded        bool
 	// down has the nodes that may have a target with NodeDown.
 	down map[identity.NodeName]struct{}
-	// What has changed since the last step: services as a whole, single backends, and nodes whose targets get new connections again, or none any more.
+	// Changes since the last step: whole services, single backends, and nodes
+	// whose quarantine may have changed.
 	dirty map[lb.Name]struct{}
 	moved []lb.Backend
 	lives []identity.NodeName
 }
 
-// refusedKey is how what is refused of a service is named in the record of refusals.
+// refusedKey identifies one of a service's rejections in refusals.
 type refusedKey struct{ cluster, key string }
 
 // New returns a Deriver for a node. guard rejects addresses that services must
@@ -120,7 +125,7 @@ func (b *Deriver) SetPolicyFrontends(needed bool) {
 	}
 }
 
-// After runs f once everything that is in the tables now has been derived from.
+// After runs f once all rows currently in the tables have been processed.
 func (b *Deriver) After(ctx context.Context, f func()) { b.follow.After(ctx, f) }
 
 // Recheck schedules re-evaluation of all services and their backends. It never
@@ -138,8 +143,9 @@ func signal(tokens chan struct{}) {
 	}
 }
 
-// inputs are the tables that others follow from. Services come first: a backend of one that is looked at as a whole is of no interest. Nodes count as the guard
-// refuses their addresses.
+// inputs returns the watcher of the source tables. Services come first, so that
+// backend changes can be skipped for a service that is derived as a whole.
+// Nodes matter because the guard rejects their addresses.
 func (b *Deriver) inputs() *table.Follow {
 	t := b.tables
 	return table.NewFollow(t,
@@ -190,7 +196,7 @@ func (b *Deriver) inputs() *table.Follow {
 // Run keeps the derived tables up to date until ctx is done.
 func (b *Deriver) Run(ctx context.Context) error { return b.follow.Run(ctx, b.step) }
 
-// step writes what follows from what has changed.
+// step updates the derived tables after a batch of changes.
 func (b *Deriver) step(read statedb.ReadTxn) (again time.Time, err error) {
 	now := time.Now()
 	again = b.uses.expire(now, b.dirty)
@@ -231,7 +237,7 @@ func (b *Deriver) step(read statedb.ReadTxn) (again time.Time, err error) {
 		}
 	}
 	txn.Commit()
-	b.dirty = map[lb.Name]struct{}{} // A cleared map would keep the size of a full sync.
+	b.dirty = map[lb.Name]struct{}{} // a cleared map would keep the size of a full sync
 	clear(b.udp.dirty)
 	b.moved, b.lives = nil, nil
 	return again, nil
@@ -262,7 +268,8 @@ func compareNames(a, b lb.Name) int {
 	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 }
 
-// nodesOf appends the nodes of a cluster, and the one without a name, on which those backends are that are on none.
+// nodesOf appends a cluster's nodes, and the unnamed node that stands for
+// backends without one.
 func (b *Deriver) nodesOf(read statedb.ReadTxn, cluster string, nodes []identity.NodeName) []identity.NodeName {
 	nodes = append(nodes, identity.NodeName{Cluster: cluster})
 	for row := range b.tables.Nodes.Prefix(read, b.tables.Nodes.ByKey(cluster+"/")) {
@@ -271,8 +278,9 @@ func (b *Deriver) nodesOf(read statedb.ReadTxn, cluster string, nodes []identity
 	return nodes
 }
 
-// quarantine brings the targets on a node into step with its life. It costs as much as the node has backends, whatever
-// the size of their services.
+// quarantine updates the targets on a node to match its liveness. Its cost is
+// proportional to the node's backends, regardless of the size of their
+// services.
 func (b *Deriver) quarantine(txn statedb.WriteTxn, node identity.NodeName) error {
 	down := b.tables.Quarantined(txn, node)
 	if _, was := b.down[node]; !down && !was {
@@ -320,7 +328,7 @@ func (b *Deriver) putTargets(txn statedb.WriteTxn, view lb.ServiceView, backends
 	return want, nil
 }
 
-// servicesAt marks the services that want an address.
+// servicesAt marks the services that claim an address as dirty.
 func (b *Deriver) servicesAt(read statedb.ReadTxn, ip netip.Addr) {
 	for service := range b.tables.ServicesAt(read, ip) {
 		b.dirty[service.Name] = struct{}{}
@@ -335,7 +343,7 @@ func (b *Deriver) View(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	}
 }
 
-// service brings everything of a service up to date.
+// service updates all derived rows of a service.
 func (b *Deriver) service(txn statedb.WriteTxn, name lb.Name) error {
 	t := b.tables
 	view := b.nearView(txn, name)
@@ -349,7 +357,8 @@ func (b *Deriver) service(txn statedb.WriteTxn, name lb.Name) error {
 	return b.dropTargets(txn, t.TargetsOf(txn, name), want)
 }
 
-// lead brings into step what leads to a service's targets.
+// lead updates the rows that lead to a service's targets: frontends, routed
+// ports and routes.
 func (b *Deriver) lead(txn statedb.WriteTxn, name lb.Name, view lb.ServiceView) error {
 	resolved := lb.Resolve(view, b.guard)
 	b.clusters.follow(name, resolved)
@@ -365,7 +374,7 @@ func (b *Deriver) lead(txn statedb.WriteTxn, name lb.Name, view lb.ServiceView) 
 	return b.routes(txn, name, resolved)
 }
 
-// backend brings the targets at the address of a backend up to date, which has changed or is gone.
+// backend updates the targets at the address of a changed or deleted backend.
 func (b *Deriver) backend(txn statedb.WriteTxn, backend lb.Backend) error {
 	t := b.tables
 	view := b.nearView(txn, backend.Service)
@@ -395,8 +404,8 @@ func (b *Deriver) dropTargets(txn statedb.WriteTxn, have []*table.Row[lb.Target]
 	return nil
 }
 
-// frontends brings the addresses of a service up to date. An address that several services claim is
-// the one's that lb.Elect chooses; the others get it when that one goes.
+// frontends updates a service's frontends. If several services claim an
+// address, lb.Elect chooses one, and another takes over when that one is gone.
 func (b *Deriver) frontends(txn statedb.WriteTxn, name lb.Name, resolved lb.Resolution) error {
 	for r := range b.refused[name] {
 		b.refusals.Clear(r.cluster, r.key)
@@ -435,7 +444,7 @@ func (b *Deriver) unclaim(key lb.FrontendKey, name lb.Name) {
 	b.claims[key] = slices.DeleteFunc(b.claims[key], func(f lb.Frontend) bool { return f.ServicePort.Service == name })
 }
 
-// routes brings into step how a service's ports are balanced at L7.
+// routes updates the L7 routes of a service's ports.
 func (b *Deriver) routes(txn statedb.WriteTxn, name lb.Name, resolved lb.Resolution) error {
 	t := b.tables
 	want := map[string]struct{}{}
@@ -461,7 +470,7 @@ func (b *Deriver) routes(txn statedb.WriteTxn, name lb.Name, resolved lb.Resolut
 
 func sameRoute(a, b lb.Route) bool { return reflect.DeepEqual(a, b) }
 
-// elect gives a frontend to one of those that claim it.
+// elect assigns a frontend to one of the services that claim it.
 func (b *Deriver) elect(txn statedb.WriteTxn, key lb.FrontendKey) error {
 	if len(b.claims[key]) == 0 {
 		delete(b.claims, key)
@@ -481,7 +490,8 @@ func (b *Deriver) refuse(name lb.Name, r lb.Refusal) {
 	b.remember(name, r.Cluster, refusalKey(r.Frontend), r.Reason)
 }
 
-// remember shows what is refused of a service, until the service is looked at again.
+// remember records a rejection for a service, until the service is derived
+// again.
 func (b *Deriver) remember(name lb.Name, cluster, key, reason string) {
 	b.refusals.Add(cluster, key, errors.New(reason))
 	if b.refused[name] == nil {

@@ -28,16 +28,18 @@ type Findings struct {
 	Tell   func(service lb.Name, kind k8s.EventKind, reason, message string)
 	Grace  time.Duration
 
-	// standing is what is wrong, by service and reason; due what of it has not been told.
+	// standing holds the current problems, by service and reason. due holds
+	// those that have not been reported yet.
 	standing map[lb.Name]map[string]*finding
 	due      map[*finding]lb.Name
 }
 
-// finding is something that is wrong.
+// finding is a problem with a service.
 type finding struct {
 	reason, message string
 	since           time.Time
-	// told: its author has been, if in other words.
+	// told is true once the problem has been reported, even with another
+	// message.
 	told bool
 }
 
@@ -65,10 +67,10 @@ func (f *Findings) Run(ctx context.Context) error {
 	})
 }
 
-// look brings what is known to be wrong with a service up to date.
+// look updates a service's problems.
 func (f *Findings) look(read statedb.ReadTxn, name lb.Name, now time.Time) {
 	view := f.View(read, name)
-	resolved := lb.Resolve(view, nil) // what is wrong on some nodes alone is in their status
+	resolved := lb.Resolve(view, nil) // no guard: node-specific problems are in each node's status
 	for i, r := range resolved.Refused {
 		if real := f.Tables.RealAddress(read, r.Cluster, r.Address); real.IsValid() {
 			resolved.Refused[i].Reason += fmt.Sprintf(" (%s is the alias of %s's %s)", r.Address, r.Cluster, real)
@@ -86,7 +88,7 @@ func (f *Findings) look(read statedb.ReadTxn, name lb.Name, now time.Time) {
 		k8s.ReasonUnsupported:      strings.Join(problems, "; "),
 	}
 	if own := view.Of(view.Self); own != nil {
-		if _, derived := own.DerivedOf(); derived { // what is wrong with it otherwise is in its ServiceExport's conditions
+		if _, derived := own.DerivedOf(); derived { // its ServiceExport's conditions report these
 			wrong[k8s.ReasonConflict], wrong[k8s.ReasonUnsupported] = "", ""
 		}
 	}
@@ -109,7 +111,7 @@ func (f *Findings) look(read statedb.ReadTxn, name lb.Name, now time.Time) {
 	}
 }
 
-// over forgets what is wrong no more.
+// over removes a resolved problem, and reports a recovery if needed.
 func (f *Findings) over(name lb.Name, old *finding, declared bool) {
 	delete(f.due, old)
 	delete(f.standing[name], old.reason)
@@ -121,7 +123,8 @@ func (f *Findings) over(name lb.Name, old *finding, declared bool) {
 	}
 }
 
-// tellDue tells of what has been wrong for long enough, and returns when there is more to tell, if it knows of any.
+// tellDue reports the problems that have lasted for Grace. It returns when the
+// next one is due, or the zero time.
 func (f *Findings) tellDue(now time.Time) (next time.Time) {
 	for found, name := range f.due {
 		if due := found.since.Add(f.Grace); due.After(now) {
@@ -131,7 +134,7 @@ func (f *Findings) tellDue(now time.Time) (next time.Time) {
 			continue
 		}
 		message := found.message
-		if found.reason == k8s.ReasonNoHealthyBackend { // of which each time is an Event
+		if found.reason == k8s.ReasonNoHealthyBackend { // the time makes each outage a separate Event
 			message = fmt.Sprintf("%s since %s", message, moment(found.since))
 		}
 		f.Tell(name, k8s.EventWarning, found.reason, message)

@@ -9,7 +9,7 @@ import (
 	"causeway/lb"
 )
 
-// sharedRange is IPv4's other private range, of RFC 6598.
+// sharedRange is the shared address space of RFC 6598.
 var sharedRange = netip.MustParsePrefix("100.64.0.0/10")
 
 // Guard returns an lb.Guard that rejects pod, node and etcd IPs as service
@@ -28,7 +28,7 @@ func Guard(self string, tables *table.Tables, claims *clustermesh.Claims, storeA
 			return "it is the address of cluster " + owner + "'s etcd"
 		}
 		if cluster == self {
-			return "" // whoever may declare services here may choose
+			return "" // local users are trusted to choose any address
 		}
 		if other, prefix, ok := claims.Foreign(cluster, ip); ok {
 			return fmt.Sprintf("it is inside the CIDR %s of cluster %s", prefix, other)

@@ -29,7 +29,9 @@ func (b *Deriver) nearView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	return view
 }
 
-// countHints counts a ready target of the own cluster in or out. If another part of its port's targets is to be used from now on, its service is turned.
+// countHints adds (n = 1) or removes (n = -1) a ready local target from its
+// port's hint count. If that changes the subset of targets to use, it marks the
+// service as turned.
 func (b *Deriver) countHints(t lb.Target, n int) {
 	if !t.Local || !t.Port.Whole() {
 		return
@@ -53,12 +55,13 @@ func (b *Deriver) countHints(t lb.Target, n int) {
 	b.turned[t.Port.Service] = struct{}{}
 }
 
-// turn leads the clients of services to the part of their targets that is to be
-// used now. The parts are there already, but for other clusters' backends.
+// turn points the frontends of turned services at the subset of targets that is
+// now in use. The subsets already exist, except for other clusters' backends.
 //
-// Writing those may turn the service once more, as txn can have backends of which
-// this step was not told. No later step would notice: it finds their targets
-// written. After one pass all of txn's are counted, so a second is enough.
+// Writing those may turn the service again, because txn can have backends that
+// this step was not notified of. No later step would notice, because it finds
+// their targets already written. After one pass all of txn's backends are
+// counted, so a second pass is enough.
 func (b *Deriver) turn(txn statedb.WriteTxn) error {
 	for range 2 {
 		names := slices.Collect(maps.Keys(b.turned))

@@ -82,7 +82,9 @@ func (w FrontendsFirst) Delete(ctx context.Context, t lb.Target) error {
 	return nil
 }
 
-// turn applies a frontend that leads away from a port. Its own reconciler may do the same, or have a newer row by now: the newest must be what is applied last.
+// turn applies a frontend that no longer leads to the port from. The frontend's
+// own reconciler may do the same, or have a newer row by now, so turn repeats
+// until it has applied the newest.
 func (w FrontendsFirst) turn(ctx context.Context, row *table.Row[lb.Frontend], from lb.PortKey) error {
 	if row.Object.ServicePort == from || !w.Frontends.LeadsTo(row.Object.FrontendKey, from) {
 		return nil

@@ -145,7 +145,7 @@ func (b *Deriver) quarantineTier(txn statedb.WriteTxn, port lb.PortKey, of tier,
 		for _, t := range b.standings[port].terminating {
 			targets = append(targets, t)
 		}
-	case tierDrained: // They can be a whole cluster's, so standing does not copy them.
+	case tierDrained: // possibly a whole cluster's, so standing does not copy them
 		if b.clusters.held {
 			return nil
 		}

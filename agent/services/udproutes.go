@@ -25,7 +25,7 @@ const (
 	udpStartup = 15 * time.Second
 )
 
-// udpGateways tracks what the UDP listeners of Gateways depend on.
+// udpGateways tracks the dependencies of Gateways' UDP listeners.
 type udpGateways struct {
 	listeners map[routing.ID]*routing.Listeners // those with a UDP listener
 	routes    map[routing.ID]*routing.Route

@@ -14,7 +14,7 @@ import (
 	"causeway/identity"
 )
 
-// sessionPause is how long changes of sessions gather before they are looked at: a node that comes back has many at once.
+// sessionPause coalesces session changes. A returning node causes many at once.
 const sessionPause = 20 * time.Millisecond
 
 // Deriver derives the tunnel table from the node table, this node's keys, the
@@ -25,38 +25,46 @@ type Deriver struct {
 	enc    *Encryption
 
 	follow *table.Follow
-	// dirty are the nodes whose rows are to be derived anew.
+	// dirty holds the nodes whose rows must be derived again.
 	dirty map[identity.NodeName]struct{}
-	// unsettled are the nodes whose tunnel may move to other keys by a session that comes or goes; settle is when that is looked at next, zero if no session has changed.
+	// unsettled holds the nodes whose tunnel may switch keys when a session is
+	// established or lost. settle is when they are next derived, or zero if no
+	// session has changed.
 	unsettled map[identity.NodeName]struct{}
-	// encrypted are the nodes to which packets are, or should be.
+	// encrypted holds the nodes to which traffic is, or should be, encrypted.
 	encrypted map[identity.NodeName]struct{}
 	settle    time.Time
-	// turns has of each node whether packets there are to be encrypted, and since when; turning are those that it has changed for lately.
+	// turns records for each node whether traffic must be encrypted, and since
+	// when. turning holds the nodes for which that changed recently.
 	turns   map[identity.NodeName]turn
 	turning map[identity.NodeName]struct{}
-	// before is how packets got to nodes when the agent began, for those that it has not seen since.
+	// before holds the tunnel modes at the agent's start, for the nodes that it
+	// has not seen since.
 	before map[netip.Addr]identity.TunnelMode
 	began  time.Time
 	// aliased is Node.Aliased of this node.
 	aliased []int
 
 	mu sync.Mutex
-	// paths are the largest packets of pods that get to each cluster, in bytes, as measured; changed those that are to be looked at.
+	// paths holds the measured path MTU for pod traffic to each cluster, in
+	// bytes. changed holds the clusters with unprocessed updates.
 	paths   map[string]int
 	changed map[string]struct{}
 }
 
-// turn is the last time that encryption was turned on or off for a node; zero: it was not.
+// turn records when encryption was last turned on or off for a node. The time
+// is zero if it never was.
 type turn struct {
 	encrypted bool
 	at        time.Time
 }
 
-// turnPause is how long after another a node is looked at for which encryption was just turned on or off.
+// turnPause is the interval for rechecking a node for which encryption was just
+// turned on or off.
 const turnPause = 500 * time.Millisecond
 
-// beforeTime is how long after its start an agent takes over how packets got to a node.
+// beforeTime is how long after its start an agent uses the previous tunnel
+// modes.
 const beforeTime = time.Minute
 
 // New returns a Deriver for the tunnel table.
@@ -86,7 +94,7 @@ func New(tables *table.Tables, enc *Encryption) *Deriver {
 	return t
 }
 
-// allChanged has the rows of all nodes derived anew.
+// allChanged marks all nodes as dirty.
 func (t *Deriver) allChanged(read statedb.ReadTxn) error {
 	for row := range t.tables.Nodes.All(read) {
 		t.dirty[row.Object.NodeName()] = struct{}{}
@@ -181,7 +189,9 @@ func (t *Deriver) put(txn statedb.WriteTxn, rules tunnelRules, n identity.Node) 
 	return err
 }
 
-// turned returns how long ago encryption was turned on or off for a node. What the kernel did when the agent started tells whether that was a change.
+// turned returns how long ago encryption was turned on or off for a node. For a
+// node seen for the first time, the kernel state at the agent's start shows
+// whether it changed.
 func (t *Deriver) turned(rules tunnelRules, n identity.Node) time.Duration {
 	name, encrypts := n.NodeName(), rules.encrypts(n)
 	last, known := t.turns[name]
@@ -190,7 +200,7 @@ func (t *Deriver) turned(rules tunnelRules, n identity.Node) time.Duration {
 		if was, there := t.before[n.Address]; there && time.Since(t.began) < beforeTime {
 			last.encrypted = was == identity.TunnelWireGuard
 		}
-		delete(t.before, n.Address) // a node that goes and comes again is a new one
+		delete(t.before, n.Address) // a node that leaves and returns counts as new
 	}
 	if last.encrypted != encrypts {
 		last = turn{encrypts, time.Now()}
@@ -199,7 +209,7 @@ func (t *Deriver) turned(rules tunnelRules, n identity.Node) time.Duration {
 	return time.Since(last.at)
 }
 
-// pathsChanged marks the nodes of the clusters to which other packets get now.
+// pathsChanged marks the nodes of clusters whose path MTU has changed as dirty.
 func (t *Deriver) pathsChanged(read statedb.ReadTxn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -43,7 +43,8 @@ type WireGuard interface {
 
 var _ WireGuard = (*tunnel.WireGuard)(nil)
 
-// reopenPause is how long after a failure WireGuard is opened again, or its upkeep begun again: a problem that is mended is gone in 5 s.
+// reopenPause is the delay before WireGuard is reopened, or its upkeep
+// restarted, after a failure. A fixed problem clears within 5 s.
 const reopenPause = 2 * time.Second
 
 // Config configures encryption on this node.
@@ -79,13 +80,13 @@ type Encryption struct {
 	cfg Config
 
 	mu sync.Mutex
-	// wg is nil while there is none; missing says why, if there should be one.
+	// wg is nil while WireGuard is not open. missing explains why.
 	wg      WireGuard
 	missing error
 	rotator *rotator
 	changes chan struct{}
-	// asked: another node wants packets encrypted, or this one does. Turned is closed when
-	// that changes.
+	// asked is true if this node or another requires encryption. turned is
+	// closed when that changes.
 	asked  bool
 	turned chan struct{}
 }
@@ -115,7 +116,7 @@ func (e *Encryption) Open(ctx context.Context) {
 	e.notify()
 }
 
-// ask notes whether packets to any node are to be encrypted.
+// ask records whether traffic to any node must be encrypted.
 func (e *Encryption) ask(asked bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -126,20 +127,21 @@ func (e *Encryption) ask(asked bool) {
 	}
 }
 
-// isAsked tells whether WireGuard is needed, until the channel is closed.
+// isAsked reports whether WireGuard is needed. The channel is closed when that
+// changes.
 func (e *Encryption) isAsked() (bool, <-chan struct{}) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.asked, e.turned
 }
 
-// notify tells who derives from this node's keys that they have changed. The caller holds e.mu.
+// notify signals that this node's keys have changed. The caller must hold e.mu.
 func (e *Encryption) notify() {
 	close(e.changes)
 	e.changes = make(chan struct{})
 }
 
-// keysChanged has what follows from this node's keys follow: the tunnels, and what is published.
+// keysChanged updates the tunnels and the published keys after a key change.
 func (e *Encryption) keysChanged(ctx context.Context) {
 	e.mu.Lock()
 	e.notify()
@@ -147,14 +149,15 @@ func (e *Encryption) keysChanged(ctx context.Context) {
 	e.cfg.Publish(ctx, e.Keys())
 }
 
-// changed returns a channel that is closed when this node's keys have changed since.
+// changed returns a channel that is closed when this node's keys change.
 func (e *Encryption) changed() <-chan struct{} {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.changes
 }
 
-// sessionsChanged returns a channel that is closed when a session came or went since; nil if there can be none.
+// sessionsChanged returns a channel that is closed when a session is
+// established or lost, or nil without WireGuard.
 func (e *Encryption) sessionsChanged() <-chan struct{} {
 	if wg, _, _ := e.current(); wg != nil {
 		return wg.Changed()
@@ -162,7 +165,7 @@ func (e *Encryption) sessionsChanged() <-chan struct{} {
 	return nil
 }
 
-// current returns WireGuard, or why there is none.
+// current returns WireGuard, or the reason that it is missing.
 func (e *Encryption) current() (WireGuard, *rotator, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -183,7 +186,7 @@ func (e *Encryption) Keys() []identity.TunnelKey {
 	return nil
 }
 
-// rules are what tunnels follow from as it is now.
+// rules returns the current inputs for deriving tunnels.
 func (e *Encryption) rules() tunnelRules {
 	wg, rotator, missing := e.current()
 	r := tunnelRules{self: e.cfg.Node, mode: e.cfg.Mode, mtu: e.cfg.MTU}
@@ -211,8 +214,8 @@ func (e *Encryption) MTUTo(n identity.Node) int {
 	return e.MTU()
 }
 
-// unneededTime is how long WireGuard stays that nobody needs any more: who restarts has
-// nodes that want it a moment later.
+// unneededTime is how long WireGuard is kept once no node needs it. After a
+// restart, the nodes that require it become known a moment later.
 const unneededTime = time.Minute
 
 // Run maintains WireGuard and rotates its key until ctx is done. If encryption
@@ -247,7 +250,7 @@ func (e *Encryption) Run(ctx context.Context) error {
 	return nil
 }
 
-// whileNeeded runs do until WireGuard was not needed for a while.
+// whileNeeded runs do until WireGuard has been unneeded for unneededTime.
 func (e *Encryption) whileNeeded(ctx context.Context, do func(context.Context)) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -274,7 +277,7 @@ func (e *Encryption) whileNeeded(ctx context.Context, do func(context.Context)) 
 	}
 }
 
-// end takes WireGuard away.
+// end tears down WireGuard.
 func (e *Encryption) end(ctx context.Context, wg WireGuard) {
 	e.mu.Lock()
 	e.wg, e.rotator, e.missing = nil, nil, errNotOpened
@@ -286,7 +289,7 @@ func (e *Encryption) end(ctx context.Context, wg WireGuard) {
 	}
 }
 
-// upkeep runs until ctx ends.
+// upkeep runs WireGuard's reconciler and the key rotator until ctx is done.
 func (e *Encryption) upkeep(ctx context.Context, wg WireGuard, rotator *rotator) {
 	done := make(chan struct{})
 	go func() {
@@ -367,7 +370,8 @@ func (e *Encryption) Retry(cluster string) {
 	}
 }
 
-// isReached tells whether nothing is known against a node and the way to its cluster.
+// isReached reports whether neither a node nor the path to its cluster is known
+// to be down.
 func (e *Encryption) isReached(node identity.NodeName) bool {
 	t, txn := e.cfg.Tables, e.cfg.Tables.DB.ReadTxn()
 	life, _, known := t.Liveness.Get(txn, t.Liveness.ByKey(node.String()))
@@ -387,7 +391,7 @@ func (e *Encryption) WireGuardStatus() (tunnel.WireGuardStatus, error) {
 	return wg.Status()
 }
 
-// errOff says that there is no key to change.
+// errOff means that there is no key to rotate.
 var errOff = errors.New("there is no key to rotate: encryption.mode is off in this cluster")
 
 // Rotate starts rotating this node's key, or joins a rotation in progress.

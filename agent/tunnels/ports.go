@@ -29,8 +29,8 @@ type Ports struct {
 	Renew func(node identity.NodeName, since time.Time)
 }
 
-// renewPatience is how long a check waits for a handshake, renewPause how often
-// it looks.
+// renewPatience is how long a check waits for a handshake, and renewPause is
+// its polling interval.
 const (
 	renewPatience = 3 * time.Second
 	renewPause    = 100 * time.Millisecond
@@ -93,7 +93,7 @@ func (p *Ports) Closed(n identity.Node, heard time.Time) string {
 	return p.Of(n)
 }
 
-// passWireGuard tells whether there was a handshake with a node since a moment.
+// passWireGuard reports whether there was a handshake with a node after since.
 func (p *Ports) passWireGuard(n identity.Node, since time.Time) bool {
 	return p.Encrypts(n) && p.sessionWith(n.NodeName()).last.After(since)
 }
@@ -142,7 +142,7 @@ func (p *Ports) WhyNoSession(n identity.Node) string {
 	return p.sessionWith(n.NodeName()).text(n.NodeName(), p.Of(n)+are, open)
 }
 
-// sessionWith says how this node's encrypted tunnel to another one is.
+// sessionWith returns the state of the WireGuard session with a node.
 func (p *Ports) sessionWith(node identity.NodeName) (s session) {
 	if p.Status == nil {
 		return s
@@ -163,16 +163,16 @@ func (p *Ports) sessionWith(node identity.NodeName) (s session) {
 	return s
 }
 
-// session is what WireGuard knows of another node.
+// session is WireGuard's state for another node.
 type session struct {
 	known    bool
-	problems []string  // of this node's
-	last     time.Time // handshake
-	heard    bool      // something came from the node at all
+	problems []string  // with this node's WireGuard
+	last     time.Time // last handshake
+	heard    bool      // whether any packet has arrived from the node
 }
 
-// text says what keeps packets from getting there and back: that ports are
-// dropped, and what to do then, are given.
+// text explains why packets do not make the round trip. dropped describes the
+// dropped traffic, and open gives the fix.
 func (s session) text(node identity.NodeName, dropped, open string) string {
 	switch {
 	case len(s.problems) > 0:

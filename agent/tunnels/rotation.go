@@ -14,34 +14,42 @@ import (
 	"causeway/identity"
 )
 
-// How a change of the key goes on.
+// Timing of key rotation.
 const (
-	// rotationQuiet is how long nothing may have come in by the old key before it is taken to be out of use.
+	// rotationQuiet is how long the old key must receive no traffic before it
+	// counts as unused.
 	rotationQuiet = 3 * time.Second
-	// rotationLook is how often it is looked whether anything came in.
+	// rotationLook is how often the old key's traffic is checked.
 	rotationLook = 500 * time.Millisecond
-	// rotationRetry is the time after which what failed is tried again.
+	// rotationRetry is the retry interval after a failure.
 	rotationRetry = 5 * time.Second
-	// rotationPatience is how long a change may wait for other nodes before that is a problem.
+	// rotationPatience is how long a rotation may wait for other nodes before
+	// it is reported as a problem.
 	rotationPatience = 5 * time.Minute
-	// rotationJitter is the part of the time between two changes by which they are early or late, so that the nodes of a mesh spread.
+	// rotationJitter is the share of the rotation interval by which a rotation
+	// may be early or late, so that a mesh's nodes do not rotate together.
 	rotationJitter = 10 // percent
 )
 
-// Steps of a change, as the API names them.
+// Steps of a rotation, as named in the API.
 const (
-	stepMoving   = "moving"   // tunnels move to the new key, each as soon as it has a session
-	stepQuieting = "quieting" // the others move to it too, until nothing comes in by the old one
+	stepMoving   = "moving"   // each tunnel switches to the new key once it has a session
+	stepQuieting = "quieting" // other nodes switch too, until the old key receives nothing
 )
 
-// rotator changes this node's key without losing a packet: a new one beside the old one, published; each tunnel moves when it has a session;
-// then the new one is preferred, so that the others move too; and when nothing comes in by the old one any more, that ends. What it has
-// to do next follows from the keys there are, so a restart at any point changes nothing.
+// rotator rotates this node's key without packet loss:
+//  1. It publishes a new key alongside the old one.
+//  2. Each tunnel switches to the new key once it has a session.
+//  3. The new key becomes preferred, so that other nodes switch too.
+//  4. The old key is removed once it receives no more traffic.
+//
+// The next step follows from the existing keys, so a restart at any point is
+// harmless.
 type rotator struct {
 	enc *Encryption
 	wg  WireGuard
 
-	// acting serializes what changes keys.
+	// acting serializes key changes.
 	acting sync.Mutex
 
 	mu     sync.Mutex
@@ -50,19 +58,20 @@ type rotator struct {
 	wake   chan struct{}
 }
 
-// rotationState is what is known of a change.
+// rotationState is the state of a rotation.
 type rotationState struct {
-	// step is empty if none is going on.
+	// step is empty if no rotation is in progress.
 	step  string
 	since time.Time
-	// waiting says whom the change waits for, and since when.
+	// waiting holds the nodes that the rotation waits for, and since when.
 	waiting map[identity.NodeName]waiting
-	store   bool // it waits for the store to have the keys
-	// received is what the old slot's device had received when that last changed, at quiet; byPeer the same of each peer.
+	store   bool // waiting for the keys to be written to etcd
+	// received is the old slot's receive counter, which last changed at quiet.
+	// byPeer holds the counter for each peer.
 	received uint64
 	quiet    time.Time
 	byPeer   map[identity.NodeName]uint64
-	// problem is what failed, to be tried again at retry.
+	// problem describes the last failure, which is retried at retry.
 	problem string
 	retry   time.Time
 	done    uint64
@@ -88,7 +97,7 @@ func newRotator(enc *Encryption, wg WireGuard) *rotator {
 	return r
 }
 
-// made returns when each slot's key was made.
+// made returns the creation time of each slot's key.
 func (r *rotator) made() map[uint8]time.Time {
 	made := map[uint8]time.Time{}
 	status, err := r.wg.Status()
@@ -141,7 +150,7 @@ func (r *rotator) Rotate(ctx context.Context) (key identity.TunnelKey, joined bo
 	return key, false, err
 }
 
-// begin makes the new key. The caller holds acting.
+// begin creates the new key. The caller must hold acting.
 func (r *rotator) begin(ctx context.Context) (identity.TunnelKey, error) {
 	key, err := r.wg.Begin(ctx)
 	if err != nil {
@@ -156,8 +165,9 @@ func (r *rotator) begin(ctx context.Context) (identity.TunnelKey, error) {
 	return key, nil
 }
 
-// advance does what can be done now. It returns a channel that closes when tunnels have got into force, if that matters, and how long it takes at
-// most until there is something to do again.
+// advance takes the next possible step. It returns a channel that is closed
+// when tunnel rows have been applied, if that matters, and the maximum delay
+// until the next call.
 func (r *rotator) advance(ctx context.Context) (rows <-chan struct{}, look time.Duration) {
 	r.acting.Lock()
 	defer r.acting.Unlock()
@@ -188,7 +198,7 @@ func (r *rotator) advance(ctx context.Context) (rows <-chan struct{}, look time.
 	return rows, look
 }
 
-// note keeps what failed for status.
+// note records a failure for status, or clears it.
 func (r *rotator) note(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -207,7 +217,7 @@ func (r *rotator) ended() {
 	}
 }
 
-// goOn goes on with a change: two keys are in use.
+// goOn continues a rotation in which both keys exist.
 func (r *rotator) goOn(ctx context.Context, keys []identity.TunnelKey) (rows <-chan struct{}, look time.Duration, err error) {
 	wanted := r.wantedSlot()
 	old := 1 - wanted
@@ -236,8 +246,10 @@ func (r *rotator) goOn(ctx context.Context, keys []identity.TunnelKey) (rows <-c
 	return nil, rotationLook, nil
 }
 
-// lagging returns the nodes that this one still sends to by the old key, and why. Those that have no session by it either are dead, and
-// will find the new key in the store when they come back. An agent that has just begun may not have read of some nodes yet; WireGuard knows them.
+// lagging returns the nodes to which this node still sends with the old key,
+// and why. Nodes without a session on the old key either are dead, and will
+// read the new key from etcd when they return. An agent that has just started
+// may not have read all nodes yet, so WireGuard's peers are checked too.
 func (r *rotator) lagging(old uint8) (map[identity.NodeName]string, <-chan struct{}, error) {
 	lag := map[identity.NodeName]string{}
 	t := r.enc.cfg.Tables
@@ -283,7 +295,8 @@ func (r *rotator) dead(name identity.NodeName, keys []identity.TunnelKey, old ui
 	return !slices.ContainsFunc(keys, func(k identity.TunnelKey) bool { return r.wg.Shaken(name, old, k.Slot) })
 }
 
-// quiet tells whether nothing has come in by the old key for long enough, since the others could know that the new one is preferred.
+// quiet reports whether the old key has received nothing for rotationQuiet,
+// counted from when other nodes could know that the new key is preferred.
 func (r *rotator) quiet(old uint8) bool {
 	lag := map[identity.NodeName]string{}
 	t := r.enc.cfg.Tables
@@ -311,7 +324,8 @@ func (r *rotator) quiet(old uint8) bool {
 	return calm >= rotationQuiet
 }
 
-// senders are the nodes of which something has come in by a slot since the last call.
+// senders returns the nodes from which a slot has received traffic since the
+// last call.
 func (r *rotator) senders(slot uint8) map[identity.NodeName]struct{} {
 	now, out := map[identity.NodeName]uint64{}, map[identity.NodeName]struct{}{}
 	status, err := r.wg.Status()
@@ -334,7 +348,8 @@ func (r *rotator) senders(slot uint8) map[identity.NodeName]struct{} {
 	return out
 }
 
-// wait notes whom the change waits for; who was waited for before has the same since.
+// wait records the nodes that the rotation waits for, keeping the start times
+// of those it already waited for.
 func (r *rotator) wait(step string, lag map[identity.NodeName]string, store bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -356,7 +371,8 @@ func (r *rotator) wait(step string, lag map[identity.NodeName]string, store bool
 	}
 }
 
-// due is when a key is changed; zero: never. The jitter follows from the key, so that it is the same after a restart.
+// due returns when a key must be rotated, or the zero time for never. The
+// jitter derives from the key, so it is the same after a restart.
 func (r *rotator) due(key identity.TunnelKey) time.Time {
 	made := r.made()[key.Slot]
 	if r.enc.cfg.Every == 0 || made.IsZero() {
@@ -367,7 +383,8 @@ func (r *rotator) due(key identity.TunnelKey) time.Time {
 	return made.Add(r.enc.cfg.Every - span/2 + part)
 }
 
-// status says how a change goes, nil if there is none, and what is wrong.
+// status returns the rotation in progress or nil, the number of completed
+// rotations, and any problems.
 func (r *rotator) status() (rotation *api.Rotation, done uint64, problems []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

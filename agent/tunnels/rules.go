@@ -10,16 +10,18 @@ import (
 	"causeway/identity"
 )
 
-// pair are the slots of the keys that packets go between: this node's, and the other's.
+// pair holds the key slots at the two ends of a tunnel.
 type pair struct{ local, remote uint8 }
 
-// tunnelRules is what the tunnels to all nodes follow from. It is a value, and pure.
+// tunnelRules holds the inputs for deriving all tunnels. It is a value with
+// pure methods.
 type tunnelRules struct {
 	self identity.Node
 	mode identity.Encryption
-	// slots of this node's keys, the one that tunnels are to use first; none if it has no WireGuard device.
+	// slots lists this node's key slots, starting with the one that tunnels
+	// should use. It is empty without a WireGuard device.
 	slots []uint8
-	// missing says why it has none, where it should have one.
+	// missing explains why there is no WireGuard device.
 	missing string
 	mtu     MTUs
 }
@@ -37,7 +39,7 @@ func (m MTUs) Of(mode identity.Encryption) int {
 	return m.Plain
 }
 
-// Between returns the MTU of packets to other clusters.
+// between returns the MTU of packets to other clusters.
 func (m MTUs) between(mode identity.Encryption) int {
 	if mode.Covers(false) {
 		return m.Encrypted
@@ -54,8 +56,9 @@ func (m MTUs) indirect(n identity.Node) int {
 	return min(m.Encrypted, cmp.Or(n.MTU, m.Encrypted)) - (m.Encrypted - m.Transit)
 }
 
-// derive returns the row of a node: how packets get there. before is its row as it is, or nil; turned is how long ago encryption was turned on or
-// off; path is the largest packet that gets to its cluster, 0 if not known; shaken tells whether there is a session between two slots.
+// derive returns a node's tunnel row. before is its current row, or nil. turned
+// is how long ago encryption was turned on or off. path is the path MTU to its
+// cluster, or 0 if unknown. shaken reports whether two slots have a session.
 func (r *tunnelRules) derive(n identity.Node, before *identity.Tunnel, turned time.Duration, path int, shaken func(pair) bool) identity.Tunnel {
 	row := identity.Tunnel{
 		Cluster: n.Cluster, ClusterID: n.ClusterID, Node: n.Name, Mode: identity.TunnelPlain, Address: n.Address, PodCIDRs: n.PodCIDRs, Keys: n.TunnelKeys,
@@ -93,14 +96,18 @@ func (r *tunnelRules) derive(n identity.Node, before *identity.Tunnel, turned ti
 	return row
 }
 
-// turnTime is how long a node's packets are taken encrypted and plain after encryption was turned on or off, and how long at most they are still
-// sent as before.
+// turnTime is how long both encrypted and plain packets are accepted from a
+// node after encryption is turned on or off. It also limits how long packets
+// are still sent in the previous mode.
 const turnTime = 10 * time.Second
 
-// tellTime is how long it takes at most until the other node has heard that nobody wants encryption any more, and takes plain packets.
+// tellTime is the maximum time for the other node to learn that encryption is
+// no longer required, and to accept plain packets.
 const tellTime = 3 * time.Second
 
-// waits tells whether what is sent to a node goes on as before encryption was turned on or off: until there is a session, or the other node knows.
+// waits reports whether to keep sending in the previous mode after encryption
+// was turned on or off: until there is a session, or until the other node
+// knows.
 func (r *tunnelRules) waits(n identity.Node, encrypted bool, turned time.Duration, shaken func(pair) bool) bool {
 	if !encrypted {
 		return turned < tellTime && r.closed(n, true) == ""
@@ -115,12 +122,13 @@ func (r *tunnelRules) waits(n identity.Node, encrypted bool, turned time.Duratio
 	return r.closed(n, false) == ""
 }
 
-// encrypts tells whether packets between this node and another are encrypted: if one of them wants it.
+// encrypts reports whether traffic between this node and n is encrypted, which
+// it is if either requires it.
 func (r *tunnelRules) encrypts(n identity.Node) bool {
 	return r.mode.Covers(n.Cluster == r.self.Cluster) || n.Wants(r.self.Cluster, r.mode)
 }
 
-// closed says why nothing may be sent to a node; empty if it may.
+// closed explains why nothing may be sent to a node, or returns "".
 func (r *tunnelRules) closed(n identity.Node, encrypted bool) string {
 	switch {
 	case r.self.Numbered() && !n.Numbered() && !n.AcceptsNumbered:
@@ -139,7 +147,7 @@ func (r *tunnelRules) closed(n identity.Node, encrypted bool) string {
 	return ""
 }
 
-// pairOf returns the slots that a node's row goes between, or nil.
+// pairOf returns the slots that a node's row uses, or nil.
 func (r *tunnelRules) pairOf(n identity.Node, row *identity.Tunnel) *pair {
 	if row == nil || row.Mode != identity.TunnelWireGuard {
 		return nil
@@ -154,13 +162,14 @@ func (r *tunnelRules) pairOf(n identity.Node, row *identity.Tunnel) *pair {
 	return nil
 }
 
-// choose returns the slots to send between: those that both sides prefer (the first ones) as soon as they have a session, and until then those
-// in use, as long as there is one between them; then any that have one. Without any session it stays as it is, so that what waits for one
-// does not move to and fro.
+// choose returns the slots to use. In order of preference, that is the pair
+// that both sides prefer (their first slots), the current pair, or any other,
+// as long as it has a session. Without any session the current pair is kept, so
+// that a tunnel that waits for one does not flap.
 func choose(locals, remotes []uint8, current *pair, shaken func(pair) bool) pair {
 	preferred := pair{locals[0], remotes[0]}
 	if current != nil && !(slices.Contains(locals, current.local) && slices.Contains(remotes, current.remote)) {
-		current = nil // a key of it is gone
+		current = nil // one of its keys is gone
 	}
 	switch {
 	case current == nil && len(locals) == 1 && len(remotes) == 1, shaken(preferred):

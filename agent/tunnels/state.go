@@ -14,7 +14,8 @@ import (
 	"causeway/tunnel"
 )
 
-// sessionPatience is how long after a tunnel is in force it may be without any handshake before that is a problem.
+// sessionPatience is how long an applied tunnel may go without a first
+// handshake before it is reported as a problem.
 const sessionPatience = 10 * time.Second
 
 // State returns the encryption state, without the datapath counters.
@@ -75,7 +76,7 @@ func devicesOf(status tunnel.WireGuardStatus, keys []identity.TunnelKey) []api.W
 	return devices
 }
 
-// nodeOf is a node's tunnel with what WireGuard says of its peers.
+// nodeOf combines a node's tunnel row with the state of its WireGuard peers.
 func (e *Encryption) nodeOf(row *table.Row[identity.Tunnel], peers []tunnel.WireGuardPeer) api.EncryptionNode {
 	t, status := row.Object, row.Status()
 	n := api.EncryptionNode{Cluster: t.Cluster, Node: t.Node, Mode: t.Mode, Why: t.Why, MTU: t.MTU, Status: api.RowStatus{Kind: string(status.Kind), Error: status.Error, At: status.At}}
@@ -93,7 +94,8 @@ func (e *Encryption) nodeOf(row *table.Row[identity.Tunnel], peers []tunnel.Wire
 	return n
 }
 
-// nodeProblems says which tunnels are closed or have no session, the first one of each with the reason.
+// nodeProblems describes the tunnels that are closed or have no session, with
+// the reason for the first of each kind.
 func (e *Encryption) nodeProblems(txn statedb.ReadTxn, nodes []api.EncryptionNode) (problems []string) {
 	var closed, silent, relayed []api.EncryptionNode
 	for _, n := range nodes {
