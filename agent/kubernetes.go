@@ -43,7 +43,7 @@ func (a *agent) followKubernetes(ctx context.Context, tasks *errgroup.Group) {
 		return
 	}
 	tasks.Go(func() error { return a.kubernetes.Run(ctx) })
-	tasks.Go(func() error { return a.answerFromAfar(ctx) })
+	tasks.Go(func() error { return a.serveRemoteUsers(ctx) })
 	if a.cfg.Cluster.Chained {
 		return // kube-proxy serves load balancers' health checks
 	}
@@ -54,8 +54,8 @@ func (a *agent) followKubernetes(ctx context.Context, tasks *errgroup.Group) {
 	tasks.Go(func() error { return health.Run(ctx) })
 }
 
-// answerFromAfar serves users who reach the agent through the API server.
-func (a *agent) answerFromAfar(ctx context.Context) error {
+// serveRemoteUsers serves users who reach the agent through the API server.
+func (a *agent) serveRemoteUsers(ctx context.Context) error {
 	alive := func() (names []string) {
 		for _, n := range a.nodesOf(a.cfg.Cluster.Name) {
 			names = append(names, n.Name)

@@ -110,7 +110,7 @@ func (f *Follower) acceptCluster(txn statedb.WriteTxn, key string, value []byte)
 	if err := (identity.Channel{Cluster: f.Cluster, ID: f.ID}).CheckCluster(info); err != nil {
 		return fmt.Errorf("%w; check the etcd endpoints configured for cluster %s", err, f.Cluster)
 	}
-	if err := f.checkNobodyLivesIn(txn, info); err != nil {
+	if err := f.checkNoForeignNodes(txn, info); err != nil {
 		return err
 	}
 	usable, pending := info, error(nil)
@@ -137,9 +137,9 @@ func (f *Follower) acceptCluster(txn statedb.WriteTxn, key string, value []byte)
 	return cmp.Or(f.updateRanges(txn), pending)
 }
 
-// checkNobodyLivesIn rejects CIDRs that contain another cluster's node, whose
+// checkNoForeignNodes rejects CIDRs that contain another cluster's node, whose
 // traffic would otherwise be routed into the tunnel.
-func (f *Follower) checkNobodyLivesIn(txn statedb.ReadTxn, info identity.ClusterInfo) error {
+func (f *Follower) checkNoForeignNodes(txn statedb.ReadTxn, info identity.ClusterInfo) error {
 	if f.Claims.Self().AliasesAll(info) {
 		return nil // only aliases of its CIDRs are routed
 	}

@@ -176,7 +176,7 @@ func TestPeerCannotCaptureAVPCAddress(t *testing.T) {
 			}
 			m.follower.Claims.SetAliases("west", vpcAliases)
 			for range 2 {
-				m.follower.judgeForOthers()
+				m.follower.retryConflicts()
 			}
 			if m.ownerOf("100.104.0.99") != "node1" || !slices.Equal(m.backends(), []string{"100.104.0.98@node1"}) {
 				t.Errorf("the pod and backend are missing at their aliases: %v", m.refusals.List())
@@ -212,7 +212,7 @@ func TestNewRangeWaitsAloneForItsAlias(t *testing.T) {
 	if !m.follower.Claims.SetAliases("west", slices.Concat(vpcAliases, aliasList("10.8.0.0/16", "100.106.0.0/16"))) {
 		t.Fatal("a new alias would cut off the peer")
 	}
-	m.follower.judgeForOthers()
+	m.follower.retryConflicts()
 	if m.ownerOf("100.106.1.7") != "node1" || len(m.backends()) != 2 || len(m.follower.waiting) > 0 || m.follower.State().Overlaps {
 		t.Errorf("after the alias: backends %v, %d entries wait", m.backends(), len(m.follower.waiting))
 	}

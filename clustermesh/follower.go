@@ -218,7 +218,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		case now := <-tick.C:
 			f.forget(now)
 			f.dropOrphans(now)
-			f.judgeForOthers()
+			f.retryConflicts()
 			f.showWaiting(now)
 			f.settle(now)
 		}
@@ -254,7 +254,7 @@ func (f *Follower) apply(batch kv.Batch) {
 			f.delete(txn, c.Key)
 		}
 	}
-	f.judgeAgain(txn)
+	f.retryWaiting(txn)
 	txn.Commit()
 	f.report(batch)
 }

@@ -127,7 +127,7 @@ func (f *Follower) applyNews(now time.Time) {
 			f.Refusals.AddMessage(f.Cluster, n.Key, fmt.Errorf("via gossip: %w", err))
 		}
 	}
-	f.judgeAgain(txn)
+	f.retryWaiting(txn)
 	txn.Commit()
 	f.report(kv.Batch{})
 }

@@ -61,9 +61,9 @@ func (f *Follower) forgetWaiting(key string) {
 	}
 }
 
-// judgeAgain retries the waiting entries if a dependency may have changed.
+// retryWaiting retries the waiting entries if a dependency may have changed.
 // Changes that this causes in turn are handled on the next tick.
-func (f *Follower) judgeAgain(txn statedb.WriteTxn) {
+func (f *Follower) retryWaiting(txn statedb.WriteTxn) {
 	if !f.changed {
 		return
 	}
@@ -77,9 +77,9 @@ func (f *Follower) judgeAgain(txn statedb.WriteTxn) {
 	}
 }
 
-// judgeForOthers retries the waiting entries if any cluster's nodes or CIDRs
+// retryConflicts retries the waiting entries if any cluster's nodes or CIDRs
 // have changed, which may have resolved a conflict.
-func (f *Follower) judgeForOthers() {
+func (f *Follower) retryConflicts() {
 	seen := others{nodes: f.Tables.Nodes.Revision(f.Tables.DB.ReadTxn()), claims: f.Claims.Changes()}
 	if seen == f.others && !f.changed {
 		return
@@ -91,7 +91,7 @@ func (f *Follower) judgeForOthers() {
 	}
 	txn := f.write()
 	defer txn.Abort()
-	f.judgeAgain(txn)
+	f.retryWaiting(txn)
 	txn.Commit()
 	f.report(kv.Batch{})
 }

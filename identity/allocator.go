@@ -117,12 +117,12 @@ func (a *Allocator) Release(ctx context.Context, labels Labels) error {
 	if u.count > 0 {
 		return nil
 	}
-	return a.giveBack(ctx, u)
+	return a.releaseRef(ctx, u)
 }
 
-// giveBack deletes the node's reference. On failure u.number stays set, so that
+// releaseRef deletes the node's reference. On failure u.number stays set, so that
 // Reconcile retries.
-func (a *Allocator) giveBack(ctx context.Context, u *use) error {
+func (a *Allocator) releaseRef(ctx context.Context, u *use) error {
 	if err := a.registry.unref(ctx, u.number); err != nil {
 		return fmt.Errorf("releasing identity %d of %s: %w", uint32(u.number), u.labels, err)
 	}
@@ -205,7 +205,7 @@ func (a *Allocator) reconcile(ctx context.Context, labels Labels, doubtful func(
 	case u.number == 0:
 		return nil, nil
 	case u.count == 0:
-		return nil, a.giveBack(ctx, u)
+		return nil, a.releaseRef(ctx, u)
 	case u.stored && !doubtful(labels, u.number):
 		return nil, nil
 	case u.stored:

@@ -68,15 +68,15 @@ func (c Channel) CheckNode(n Node) error {
 	if c.Nodes == nil {
 		return nil
 	}
-	if err := c.checkRivals(n); err != nil {
+	if err := c.checkConflicts(n); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return nil
 }
 
-// checkRivals returns an error if another node already has n's name, address,
+// checkConflicts returns an error if another node already has n's name, address,
 // tunnel key or CIDR.
-func (c Channel) checkRivals(n Node) error {
+func (c Channel) checkConflicts(n Node) error {
 	if same, ok := c.Nodes.ByName(n.NodeName()); ok && same.Instance != n.Instance {
 		return fmt.Errorf("the name belongs to another machine (address %s, instance %s; this one is %s, instance %s): rename one of them",
 			same.OwnAddress(), same.Instance, n.OwnAddress(), n.Instance)

@@ -63,7 +63,7 @@ func (c *Client) Connect(ctx context.Context, req ConnectRequest) iter.Seq2[Conn
 				yield(ConnectEvent{}, fmt.Errorf("the agent at %s stopped in the middle of connecting: check clustermesh peers, then connect again", c.socket))
 				return
 			}
-			if err := c.waitAnew(ctx, again); err != nil {
+			if err := c.awaitRestart(ctx, again); err != nil {
 				yield(ConnectEvent{}, err)
 				return
 			}
@@ -78,9 +78,9 @@ const (
 	anewPause   = 50 * time.Millisecond
 )
 
-// waitAnew waits until the agent has restarted after the given time and has
+// awaitRestart waits until the agent has restarted after the given time and has
 // synced with its etcd.
-func (c *Client) waitAnew(ctx context.Context, after time.Time) error {
+func (c *Client) awaitRestart(ctx context.Context, after time.Time) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, anewTimeout, fmt.Errorf("the agent at %s was restarting with a new cluster ID and was not ready within %s: check its log, then connect again", c.socket, anewTimeout))
 	defer cancel()
 	for {

@@ -192,7 +192,7 @@ func (r *rotator) advance(ctx context.Context) (rows <-chan struct{}, look time.
 		_, err = r.begin(ctx)
 		look = rotationLook
 	default:
-		rows, look, err = r.goOn(ctx, keys)
+		rows, look, err = r.continueRotation(ctx, keys)
 	}
 	r.note(err)
 	return rows, look
@@ -217,8 +217,8 @@ func (r *rotator) ended() {
 	}
 }
 
-// goOn continues a rotation in which both keys exist.
-func (r *rotator) goOn(ctx context.Context, keys []identity.TunnelKey) (rows <-chan struct{}, look time.Duration, err error) {
+// continueRotation advances a rotation in which both keys exist.
+func (r *rotator) continueRotation(ctx context.Context, keys []identity.TunnelKey) (rows <-chan struct{}, look time.Duration, err error) {
 	wanted := r.wantedSlot()
 	old := 1 - wanted
 	lag, rows, err := r.lagging(old)

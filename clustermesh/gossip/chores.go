@@ -14,7 +14,7 @@ import (
 func (g *Gossip) chores(now time.Time) {
 	g.joinMissing()
 	g.changeRole(now)
-	g.dropEarlierLives(now)
+	g.dropOldIncarnations(now)
 	g.ledger.retire(now.Add(-newsTime), func(d *Delta) bool { return g.noNews(d, now) })
 	for name := range g.verdicts {
 		if _, known := g.book[name]; !known {
@@ -44,9 +44,9 @@ func (g *Gossip) noNews(d *Delta, now time.Time) bool {
 	return g.Settled(d.entry())
 }
 
-// dropEarlierLives withdraws entries from a node's earlier incarnations that
+// dropOldIncarnations withdraws entries from a node's earlier incarnations that
 // its restarted agent has not published again.
-func (g *Gossip) dropEarlierLives(now time.Time) {
+func (g *Gossip) dropOldIncarnations(now time.Time) {
 	for name, c := range g.complete {
 		if now.Sub(c.at) < settleTime {
 			continue

@@ -41,7 +41,7 @@ func (g *Gossip) joined(e event) {
 	g.dirty = true
 	if e.pool == clusterPool {
 		g.detector.joined(e.node, e.at)
-		g.toldRing()
+		g.notifyRing()
 		return
 	}
 	if g.isPeer(e.node.Cluster) {
@@ -57,7 +57,7 @@ func (g *Gossip) left(e event) {
 			accused = p.profile.Accused(p.size() + 1)
 		}
 		g.detector.gone(e.node, accused, e.at)
-		g.toldRing()
+		g.notifyRing()
 		return
 	}
 	if g.isPeer(e.node.Cluster) {
@@ -309,7 +309,7 @@ func (g *Gossip) acceptFacts(d Delta, f facts, now time.Time) error {
 	// here.
 	g.dirty = g.dirty || d.Cluster == g.Self.Cluster || urgentFacts(g.facts[d.Signer()].facts, f)
 	if d.Cluster == g.Self.Cluster && !slices.Equal(g.facts[d.Signer()].Keys, f.Keys) {
-		defer g.toldRing()
+		defer g.notifyRing()
 	}
 	g.facts[d.Signer()] = factsOf{f, d.Incarnation}
 	if c := g.complete[d.Signer()]; f.Complete && c.incarnation < d.Incarnation {

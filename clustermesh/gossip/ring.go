@@ -93,19 +93,19 @@ func (g *Gossip) AdoptRing(ctx context.Context, keys [][]byte) error {
 		return append(slices.Clone(wanted), minus(now, wanted)...), nil
 	})
 	if err != nil {
-		return g.takeBack(err, func(now [][]byte) ([][]byte, error) { return minus(now, added), nil })
+		return g.rollBack(err, func(now [][]byte) ([][]byte, error) { return minus(now, added), nil })
 	}
 	err = g.changeKeysWhen(ctx, "encrypt with the new key", g.usesOther(wanted[0]), func([][]byte) ([][]byte, error) { return wanted, nil })
 	if err != nil {
 		// Some nodes may already encrypt with the new key, so keep accepting it
 		// until they learn of the rollback.
-		return g.takeBack(err, func([][]byte) ([][]byte, error) { return append(slices.Clone(own), added...), nil })
+		return g.rollBack(err, func([][]byte) ([][]byte, error) { return append(slices.Clone(own), added...), nil })
 	}
 	return nil
 }
 
-// takeBack rolls back a failed key change.
-func (g *Gossip) takeBack(reason error, change func([][]byte) ([][]byte, error)) error {
+// rollBack undoes a failed key change.
+func (g *Gossip) rollBack(reason error, change func([][]byte) ([][]byte, error)) error {
 	if err := g.changeKeys(change); err != nil {
 		return fmt.Errorf("%w; restoring the previous keys also failed: %w", reason, err)
 	}
@@ -150,8 +150,8 @@ func (g *Gossip) changeKeysWhen(ctx context.Context, what string, lacking func()
 	}
 }
 
-// toldRing wakes the goroutines that wait for other nodes' keys.
-func (g *Gossip) toldRing() {
+// notifyRing wakes the goroutines that wait for other nodes' keys.
+func (g *Gossip) notifyRing() {
 	close(g.ringNews)
 	g.ringNews = make(chan struct{})
 }

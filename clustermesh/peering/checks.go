@@ -108,7 +108,7 @@ func (p probe) connect(ctx context.Context, addresses []string, port string) (co
 func (p probe) secure(ctx context.Context, conn net.Conn) (secured *tls.Conn, err error) {
 	err = p.step(ctx, CheckTLS, func(ctx context.Context) (string, error) {
 		var server tls.ConnectionState
-		if secured, server, err = shakeHands(ctx, conn, p.config); err != nil {
+		if secured, server, err = tlsHandshake(ctx, conn, p.config); err != nil {
 			return "", err
 		}
 		return fmt.Sprintf("%s, valid until %s", tls.VersionName(server.Version), stamp(server.PeerCertificates[0].NotAfter)), nil
@@ -120,11 +120,11 @@ func (p probe) secure(ctx context.Context, conn net.Conn) (secured *tls.Conn, er
 	return secured, nil
 }
 
-// shakeHands runs a TLS handshake to authenticate the server. A server that
+// tlsHandshake runs a TLS handshake to authenticate the server. A server that
 // requires a client certificate, when there is none yet, rejects the client
 // after presenting its own. With TLS 1.3 the client's handshake is complete by
 // then. With TLS 1.2 it fails, and that error is ignored.
-func shakeHands(ctx context.Context, conn net.Conn, config *tls.Config) (secured *tls.Conn, server tls.ConnectionState, err error) {
+func tlsHandshake(ctx context.Context, conn net.Conn, config *tls.Config) (secured *tls.Conn, server tls.ConnectionState, err error) {
 	config = config.Clone()
 	verify, wanted := config.VerifyConnection, false
 	config.VerifyConnection = func(state tls.ConnectionState) error {

@@ -70,8 +70,8 @@ func (l *link) Close() {
 	l.secured.Close() // gRPC has not taken it over if no request was made
 }
 
-// inOneLine joins errors with semicolons, omitting duplicates.
-func inOneLine(errs []error) error {
+// joinErrors joins errors with semicolons, omitting duplicates.
+func joinErrors(errs []error) error {
 	all := errs[0]
 	for _, err := range errs[1:] {
 		if !strings.Contains(all.Error(), err.Error()) {
@@ -130,7 +130,7 @@ func (s *Service) reach(ctx context.Context, who pinned, endpoints []string, opt
 				return l, err
 			}
 			if failed = append(failed, r.err); len(failed) == len(endpoints) {
-				return nil, fmt.Errorf("cluster %s cannot be reached: %w", who.cluster, inOneLine(failed))
+				return nil, fmt.Errorf("cluster %s cannot be reached: %w", who.cluster, joinErrors(failed))
 			}
 			if next < len(endpoints) {
 				try()

@@ -127,7 +127,7 @@ func (c *connect) run(ctx context.Context) (err error) {
 		err = c.confirm(ctx)
 	}
 	if err != nil {
-		c.takeBack(ctx, err)
+		c.rollBack(ctx, err)
 		return err
 	}
 	c.done(ctx, c.peer)

@@ -21,8 +21,8 @@ type undo []func(context.Context) error
 
 func (u *undo) add(back func(context.Context) error) { *u = append(*u, back) }
 
-// takeBack rolls back a failed connect.
-func (c *connect) takeBack(ctx context.Context, why error) {
+// rollBack undoes a failed connect.
+func (c *connect) rollBack(ctx context.Context, why error) {
 	if len(c.undo) == 0 {
 		return
 	}

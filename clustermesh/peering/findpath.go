@@ -172,7 +172,7 @@ func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
 	c.reportTrials(trials...)
 	err := trials[0].err
 	if len(c.rejected) > 1 {
-		err = fmt.Errorf("no path to cluster %s works: %w", c.token.Cluster, inOneLine(c.rejected))
+		err = fmt.Errorf("no path to cluster %s works: %w", c.token.Cluster, joinErrors(c.rejected))
 	}
 	if ctx.Err() != nil {
 		return err

@@ -140,7 +140,7 @@ func (s *Service) spreadRing(ctx context.Context, req *KeyringRequest) error {
 	}
 	calls.Wait()
 	if errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil }); len(errs) > 0 {
-		return inOneLine(errs)
+		return joinErrors(errs)
 	}
 	return nil
 }

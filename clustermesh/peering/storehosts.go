@@ -76,7 +76,7 @@ func (h *Holder) storeCertAt(ctx context.Context, endpoint string) *x509.Certifi
 	defer conn.Close()
 	roots := x509.NewCertPool()
 	roots.AddCert(h.cfg.Authority.Cert)
-	_, state, err := shakeHands(ctx, conn, &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: hostOf(endpoint), NextProtos: []string{"h2"}, Time: h.Now})
+	_, state, err := tlsHandshake(ctx, conn, &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: hostOf(endpoint), NextProtos: []string{"h2"}, Time: h.Now})
 	if err != nil || state.PeerCertificates[0].Subject.CommonName == nodeServerUser {
 		return nil
 	}

@@ -85,7 +85,7 @@ func ensure(dir, cluster string, now time.Time, leaves ...leaf) (*Authority, err
 	for _, leaf := range leaves {
 		f := filesOf(dir, leaf.name)
 		if authority == nil {
-			err = f.mustBeThere(dir)
+			err = f.requireExisting(dir)
 		} else {
 			err = f.ensure(authority, leaf.request, now)
 		}
@@ -231,9 +231,9 @@ func hasHost(cert *x509.Certificate, host string) bool {
 	return false
 }
 
-// mustBeThere returns an error if the pair is missing or invalid. It is used
+// requireExisting returns an error if the pair is missing or invalid. It is used
 // with an external CA, where the pair cannot be issued locally.
-func (f files) mustBeThere(dir string) error {
+func (f files) requireExisting(dir string) error {
 	p, err := f.read()
 	if err != nil {
 		return err
