@@ -23,8 +23,11 @@ var nodeOnly = []string{
 	"golang.zx2c4.com/wireguard", "github.com/envoyproxy",
 }
 
-// portable lists the exceptions: transit's types and its protocol.
-var portable = []string{module + "/tunnel/transit", module + "/tunnel/transit/internal/wire", "golang.zx2c4.com/wireguard/replay"}
+// portable lists the exceptions: transit's client and its protocols.
+var portable = []string{
+	module + "/tunnel/transit", module + "/tunnel/transit/internal/wire", module + "/tunnel/transit/internal/privileged",
+	"golang.zx2c4.com/wireguard/replay",
+}
 
 func isNodeOnly(path string) bool {
 	if slices.Contains(portable, path) {
