@@ -30,7 +30,8 @@ func (p *Policies) newExplainer(ctx context.Context, now *inForce, peer string) 
 	v := p.cfg.view()
 	return &explainer{
 		Policies: p, view: v, now: now, peer: peer,
-		routes: sync.OnceValue(v.index), nodeReports: sync.OnceValue(func() map[string]report { return p.addressReports(ctx) }),
+		routes:      sync.OnceValue(v.index),
+		nodeReports: sync.OnceValue(func() map[string]report { return p.addressReports(ctx) }),
 	}
 }
 
@@ -67,7 +68,8 @@ func (e *explainer) answers(ctx context.Context, from place, ways []way) (all []
 			return nil, err
 		}
 		if !slices.ContainsFunc(all, func(had api.PolicyAnswer) bool {
-			return had.To == a.To && had.Port == a.Port && had.Allowed == a.Allowed && had.Egress.Why == a.Egress.Why && had.Ingress.Why == a.Ingress.Why
+			return had.To == a.To && had.Port == a.Port && had.Allowed == a.Allowed &&
+				had.Egress.Why == a.Egress.Why && had.Ingress.Why == a.Ingress.Why
 		}) {
 			all = append(all, a)
 		}
@@ -78,7 +80,10 @@ func (e *explainer) answers(ctx context.Context, from place, ways []way) (all []
 // answer shows the first denial in each direction, or else the last verdict.
 func (e *explainer) answer(ctx context.Context, from place, w way) (api.PolicyAnswer, error) {
 	unchecked := api.PolicySide{Allowed: true, Why: "no backend gets the connection"}
-	a := api.PolicyAnswer{From: from.name, To: w.to, Port: w.port, Protocol: w.leg.Protocol, Via: w.via, AskNode: w.askNode, Egress: unchecked, Ingress: unchecked}
+	a := api.PolicyAnswer{
+		From: from.name, To: w.to, Port: w.port, Protocol: w.leg.Protocol,
+		Via: w.via, AskNode: w.askNode, Egress: unchecked, Ingress: unchecked,
+	}
 	for _, c := range w.checks {
 		shown := &a.Egress
 		if c.Direction == policy.Ingress {
@@ -133,7 +138,7 @@ func (e *explainer) side(ctx context.Context, c check) (api.PolicySide, error) {
 	case cluster == "" || cluster == e.cluster:
 		return e.judge(c.sideQuestion)
 	case e.peer != "" && cluster != e.peer: // A peer must not learn a third cluster's policies from this one.
-		return api.PolicySide{Allowed: true, Why: "not evaluated, because a backend is in a third cluster: ask cluster " + e.cluster}, nil
+		return api.PolicySide{Allowed: true, Why: "a third cluster decides this: ask cluster " + e.cluster}, nil
 	}
 	a, err := e.ask(ctx, cluster, question{Side: &c.sideQuestion})
 	switch {

@@ -68,7 +68,8 @@ func (e *explainer) frontendAt(to, from place, q api.PolicyQuestion) *lb.Fronten
 	// its host ports.
 	for _, own := range append([]netip.Addr{e.cfg.Node.Address, e.cfg.Node.OtherAddress}, e.hostAddresses()...) {
 		f := e.frontendWith(own, q, outside)
-		if f != nil && own.Is6() == to.Address.Is6() && !e.isExternalIP(f) && !strings.HasPrefix(f.ServicePort.Service.Name, "host-ports.") {
+		if f != nil && own.Is6() == to.Address.Is6() && !e.isExternalIP(f) &&
+			!strings.HasPrefix(f.ServicePort.Service.Name, "host-ports.") {
 			return f
 		}
 	}

@@ -42,7 +42,8 @@ func (v view) gatewayAt(to place, q api.PolicyQuestion) *routing.Gateway {
 		g := row.Object
 		hasAddress := slices.Contains(g.Addresses, to.Address) && (ofNode || !slices.Contains(g.NodeIPs, to.Address))
 		if slices.ContainsFunc(g.Ports, func(p routing.Port) bool {
-			return p.Protocol == lb.TCP && (p.Number == q.Port && (hasAddress || ofNode && g.OnNodes) || ofNode && p.NodePort != 0 && p.NodePort == q.Port)
+			return p.Protocol == lb.TCP && (p.Number == q.Port && (hasAddress || ofNode && g.OnNodes) ||
+				ofNode && p.NodePort != 0 && p.NodePort == q.Port)
 		}) {
 			return g
 		}
@@ -65,7 +66,8 @@ func (e *explainer) toGateway(w way, g *routing.Gateway, to, owner place) []way 
 	for _, node := range nodes {
 		w = w.entering(node, port)
 	}
-	if len(g.SourceRanges) > 0 && !slices.Contains(g.ClusterIPs, owner.Address) && !routing.Contains(g.SourceRanges, w.from.Address) {
+	if len(g.SourceRanges) > 0 && !slices.Contains(g.ClusterIPs, owner.Address) &&
+		!routing.Contains(g.SourceRanges, w.from.Address) {
 		return []way{w.rejecting("%s is not in the source ranges of %s", w.from.Address, g.ID)}
 	}
 	w = w.forwarding(owner.Address)
@@ -172,14 +174,20 @@ func hasHostname(hostnames []string, name string) bool {
 func (v view) gatewaysServing(name string, q api.PolicyQuestion) (all []netip.Addr) {
 	for row := range v.Gateways.All(v.read) {
 		g := row.Object
-		i := slices.IndexFunc(g.Addresses, func(a netip.Addr) bool { return a.Is6() == q.IPv6 && !slices.Contains(g.ClusterIPs, a) })
+		i := slices.IndexFunc(g.Addresses, func(a netip.Addr) bool {
+			return a.Is6() == q.IPv6 && !slices.Contains(g.ClusterIPs, a)
+		})
 		if i < 0 || q.Protocol != string(lb.TCP) {
 			continue
 		}
 		attached := v.listenersAt(match.Port{Gateway: g.ID, Number: q.Port})
 		for route := range v.GatewayRoutes.All(v.read) {
-			inRule := slices.ContainsFunc(route.Object.Rules, func(r routing.Rule) bool { return hasHostname([]string{r.Host}, name) })
-			if slices.ContainsFunc(route.Object.Parents, func(p routing.Parent) bool { return attached(p) && (inRule || hasHostname(p.Hostnames, name)) }) {
+			inRule := slices.ContainsFunc(route.Object.Rules, func(r routing.Rule) bool {
+				return hasHostname([]string{r.Host}, name)
+			})
+			if slices.ContainsFunc(route.Object.Parents, func(p routing.Parent) bool {
+				return attached(p) && (inRule || hasHostname(p.Hostnames, name))
+			}) {
 				all = append(all, g.Addresses[i])
 				break
 			}

@@ -71,7 +71,10 @@ func (e *explainer) judge(q sideQuestion) (s api.PolicySide, err error) {
 			peer.Kind = policy.Host
 		}
 	}
-	c := policy.Connection{From: from.End, To: to.End, Protocol: policy.Protocols[q.Protocol], Port: q.Port, Authenticated: authenticated, Said: q.said()}
+	c := policy.Connection{
+		From: from.End, To: to.End, Protocol: policy.Protocols[q.Protocol], Port: q.Port,
+		Authenticated: authenticated, Said: q.said(),
+	}
 	// A numbered node's proxies bypass the primary plugin within the cluster too.
 	tunneled := e.cfg.Node.Numbered() && (q.Proxied || d == policy.Ingress && from.Kind == policy.Gateway)
 	decide := func(policies []*policy.Policy) api.PolicySide {
@@ -91,7 +94,8 @@ func (e *explainer) judge(q sideQuestion) (s api.PolicySide, err error) {
 // the primary addresses of other nodes are reached through the tunnel.
 func (p *Policies) isMasqueraded(from, to *place) bool {
 	secondary := to.Kind == policy.RemoteNode && to.identity == identity.Unknown
-	return secondary && from.Kind == policy.Pod && from.node != to.node && p.cfg.Masquerades != nil && p.cfg.Masquerades(to.Address)
+	return secondary && from.Kind == policy.Pod && from.node != to.node &&
+		p.cfg.Masquerades != nil && p.cfg.Masquerades(to.Address)
 }
 
 // asRelayed changes a client into what its backend sees behind a node port or an
@@ -102,7 +106,8 @@ func (v view) asRelayed(from, to *place, relayName string) (authenticated bool) 
 	switch {
 	case from.Kind != policy.Pod:
 		// A peer may not claim the address of another cluster's node.
-		disbelieved := relay.node.Cluster != v.cluster && from.identity != identity.Unknown && from.node.Cluster != relay.node.Cluster
+		disbelieved := relay.node.Cluster != v.cluster && from.identity != identity.Unknown &&
+			from.node.Cluster != relay.node.Cluster
 		from.End, from.node = policy.End{Kind: policy.World, Address: from.Address}, identity.NodeName{}
 		if disbelieved {
 			from.Within = policy.Anywhere(to.Address)
@@ -118,7 +123,9 @@ func (v view) asRelayed(from, to *place, relayName string) (authenticated bool) 
 
 func (v view) isAliased(p *place) bool {
 	peer, _ := get(v, v.Peers, table.Peer{Name: p.Cluster})
-	return slices.ContainsFunc(peer.Aliases, func(a identity.Alias) bool { return a.Local != a.Real && a.Local.Contains(p.Address) })
+	return slices.ContainsFunc(peer.Aliases, func(a identity.Alias) bool {
+		return a.Local != a.Real && a.Local.Contains(p.Address)
+	})
 }
 
 // behindProxy returns what a backend knows of the address of a client of a
@@ -135,7 +142,9 @@ func (v view) behindProxy(from *place, backend netip.Addr) netip.Prefix {
 
 // decide fills in a side's verdict. As in the kernel, a name that the client has
 // not resolved yet counts only if it can resolve it through the proxy.
-func (v view) decide(s api.PolicySide, policies []*policy.Policy, d policy.Direction, c policy.Connection, resolved []string) api.PolicySide {
+func (v view) decide(
+	s api.PolicySide, policies []*policy.Policy, d policy.Direction, c policy.Connection, resolved []string,
+) api.PolicySide {
 	asked := c.To.Names
 	if d == policy.Egress && len(asked) == 0 {
 		c.To.Names = resolved
@@ -144,7 +153,8 @@ func (v view) decide(s api.PolicySide, policies []*policy.Policy, d policy.Direc
 	if verdict.Allowed && d == policy.Egress && len(asked) > 0 && !v.resolvesThroughProxy(policies, c.From, asked[0]) {
 		c.To.Names = nil
 		if verdict = policy.Decide(policies, d, &c); !verdict.Allowed {
-			s.Nearly = []string{"toFQDNs matches " + asked[0] + ", but no rules.dns allows the query, so its addresses are never learned"}
+			s.Nearly = []string{"toFQDNs matches " + asked[0] +
+				", but no rules.dns allows the query, so its addresses are never learned"}
 		}
 	}
 	describe(&s, verdict)

@@ -137,7 +137,8 @@ func (e *explainer) toAddress(w way, to place) ([]way, error) {
 // toFrontend follows a connection that the client's own node balances.
 func (e *explainer) toFrontend(w way, f *lb.Frontend) ([]way, error) {
 	w.leg.Proxied = f.L7
-	targets, foreign := e.targets(f.ServicePort, w.from.node.Node), w.from.node.Cluster != "" && w.from.node.Cluster != e.cluster
+	targets := e.targets(f.ServicePort, w.from.node.Node)
+	foreign := w.from.node.Cluster != "" && w.from.node.Cluster != e.cluster
 	if foreign && w.from.node.Node != "" {
 		w.askNode = w.from.node.String() // Its own cluster's Service and routes apply.
 	}
@@ -154,7 +155,8 @@ func (e *explainer) fromOutside(w way, f *lb.Frontend, to, owner place) ([]way, 
 	if w.from, err = e.asReceived(w.from, owner); err != nil {
 		return nil, err
 	}
-	if ranges, _ := f.Sources.Ranges(); f.Sources != "" && w.from.Kind != policy.Pod && !routing.Contains(ranges, w.from.Address) {
+	ranges, _ := f.Sources.Ranges() // An invalid list admits nobody.
+	if f.Sources != "" && w.from.Kind != policy.Pod && !routing.Contains(ranges, w.from.Address) {
 		return []way{w.rejecting("%s is not in the source ranges of %s", w.from.Address, service)}, nil
 	}
 	node, known := e.receiver(owner)
@@ -237,7 +239,8 @@ func (v view) targets(key lb.PortKey, node string) (all []netip.AddrPort) {
 	})
 	for _, b := range v.BackendsFrom(v.read, v.cluster, key.Service) {
 		for _, p := range b.Ports {
-			if i >= 0 && p.Name == s.Ports[i].Name && p.Protocol == key.Protocol && lb.FamilyOf(b.Address) == key.Family && cmp.Or(node, b.Node) == b.Node {
+			if i >= 0 && p.Name == s.Ports[i].Name && p.Protocol == key.Protocol &&
+				lb.FamilyOf(b.Address) == key.Family && cmp.Or(node, b.Node) == b.Node {
 				all = append(all, netip.AddrPortFrom(b.Address, p.Port))
 			}
 		}

@@ -32,15 +32,18 @@ func (n *testNode) wantWays(question, want string) []api.PolicyAnswer {
 
 // service adds one named after a pod, with the port 80.
 func (n *testNode) service(pod identity.Endpoint) lb.PortKey {
-	key := lb.PortKey{Service: lb.Name{Namespace: "default", Name: pod.Name}, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
-	put(n, n.tables.Targets, lb.Target{TargetKey: lb.TargetKey{Port: key, Address: pod.Address, Number: 8080}, Cluster: "east"})
+	name := lb.Name{Namespace: "default", Name: pod.Name}
+	key := lb.PortKey{Service: name, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
+	put(n, n.tables.Targets, lb.Target{TargetKey: lb.TargetKey{Port: key, Address: pod.Address, Number: 8080}})
 	return key
 }
 
 func (n *testNode) node(name, address string) {
 	a := netip.MustParseAddr(address)
 	put(n, n.tables.Nodes, identity.Node{Cluster: "east", Name: name, Address: a, Local: name == "node1"})
-	put(n, n.tables.Addresses, identity.Address{Cluster: "east", Prefix: whole(a), Identity: identity.RemoteNode, Node: name})
+	put(n, n.tables.Addresses, identity.Address{
+		Cluster: "east", Prefix: whole(a), Identity: identity.RemoteNode, Node: name,
+	})
 }
 
 // route sends /admin to other, /old there as /admin, and the rest to own.
@@ -53,8 +56,10 @@ func (n *testNode) route(parent routing.Parent, own, other lb.PortKey) {
 	put(n, n.tables.GatewayRoutes, &routing.Route{
 		ID: routing.ID{Kind: routing.KindHTTPRoute, Namespace: "default", Name: "shop"}, Parents: []routing.Parent{parent},
 		Rules: []routing.Rule{
-			{Matches: under("/admin"), Backends: to(other)}, {Matches: under("/old"), Filters: []routing.Filter{rewrite}, Backends: to(other)},
-			{Matches: under("/moved"), Filters: []routing.Filter{{Redirect: &routing.Redirect{Status: 301}}}}, {Backends: to(own)},
+			{Matches: under("/admin"), Backends: to(other)},
+			{Matches: under("/old"), Filters: []routing.Filter{rewrite}, Backends: to(other)},
+			{Matches: under("/moved"), Filters: []routing.Filter{{Redirect: &routing.Redirect{Status: 301}}}},
+			{Backends: to(own)},
 		},
 	})
 }
@@ -65,7 +70,8 @@ func TestExplainFollowsMeshRoutes(t *testing.T) {
 	onNode(t, func(n *testNode) {
 		_, friend, foe := n.threePods()
 		own, other, ip := n.service(friend), n.service(foe), netip.MustParseAddr("10.96.0.5")
-		put(n, n.tables.Frontends, lb.Frontend{FrontendKey: lb.FrontendKey{Address: ip, Port: 80, Protocol: lb.TCP}, ServicePort: own, L7: true, Routed: true})
+		key := lb.FrontendKey{Address: ip, Port: 80, Protocol: lb.TCP}
+		put(n, n.tables.Frontends, lb.Frontend{FrontendKey: key, ServicePort: own, L7: true, Routed: true})
 		n.route(routing.Parent{Service: routing.ServicePort{Service: own.Service, Port: "80"}}, own, other)
 		n.apply(cnp("foe", onlyAdmin))
 		n.wantWays("client service/friend 80 GET /old/x?y", "+foe")
@@ -76,7 +82,8 @@ func TestExplainFollowsMeshRoutes(t *testing.T) {
 		n.wantWays("client service/friend 80 GET /moved", "+service/friend")
 		n.wantWays("client service/friend 80", "+friend -foe")
 		n.apply(cnp("client", "egress: [{toEndpoints: [{matchLabels: {app: foe}}]}]"))
-		if a := n.wantWays("client service/friend 80 GET /admin/x", "-foe"); !strings.Contains(fmt.Sprint(a), "parent Service") {
+		a := n.wantWays("client service/friend 80 GET /admin/x", "-foe")
+		if !strings.Contains(fmt.Sprint(a), "parent Service") {
 			n.Errorf("the reason does not name the parent Service: %+v", a)
 		}
 	})
@@ -91,8 +98,10 @@ func TestExplainFollowsGateways(t *testing.T) {
 			ID: id, Addresses: []netip.Addr{ip}, Ports: []routing.Port{{Protocol: lb.TCP, Number: 80, NodePort: 30080}},
 			SourceRanges: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24"), netip.MustParsePrefix("10.0.0.0/8")},
 		})
-		put(n, n.tables.GatewayListeners, &routing.Listeners{ID: id, Gateway: id, Listeners: []routing.Listener{{Name: "http", Protocol: routing.HTTP, Port: 80}}})
-		n.route(routing.Parent{Listener: routing.ListenerKey{Of: id, Name: "http"}, Hostnames: []string{"shop.example"}}, n.service(friend), n.service(foe))
+		listeners := []routing.Listener{{Name: "http", Protocol: routing.HTTP, Port: 80}}
+		put(n, n.tables.GatewayListeners, &routing.Listeners{ID: id, Gateway: id, Listeners: listeners})
+		n.route(routing.Parent{Listener: routing.ListenerKey{Of: id, Name: "http"}, Hostnames: []string{"shop.example"}},
+			n.service(friend), n.service(foe))
 		n.apply(cnp("friend", "ingress: [{fromEntities: [world]}]"))
 		n.wantWays("198.51.100.10 192.0.2.1 80", "+foe -friend")
 		n.wantWays("198.51.100.10 node/node1 30080", "+foe -friend")
@@ -107,7 +116,8 @@ func TestExplainFollowsGateways(t *testing.T) {
 		n.apply(cnp("client", "egress: [{toEntities: [ingress]}, "+anyQuery+"]"))
 		n.wantWays("client shop.example 80 GET /admin", "+foe")
 
-		n.apply("{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: firewall}, spec: {nodeSelector: {}, ingress: [{fromEntities: [cluster]}]}}")
+		n.apply("{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: firewall}, " +
+			"spec: {nodeSelector: {}, ingress: [{fromEntities: [cluster]}]}}")
 		n.wantWays("198.51.100.10 192.0.2.1 80", "-foe -friend")
 	})
 }
@@ -119,10 +129,11 @@ func TestExplainFollowsNodePorts(t *testing.T) {
 		n.node("node2", "172.29.1.12")
 		for _, outside := range []bool{false, true} {
 			put(n, n.tables.Frontends, lb.Frontend{
-				FrontendKey: lb.FrontendKey{Address: n.config.Node.Address, Port: 30080, Protocol: lb.TCP, Outside: outside}, ServicePort: n.service(friend),
+				FrontendKey: lb.FrontendKey{Address: n.config.Node.Address, Port: 30080, Protocol: lb.TCP, Outside: outside},
+				ServicePort: n.service(friend),
 			})
 		}
-		n.apply(cnp("friend", "ingress: [{fromCIDR: [198.51.100.0/24]}, {fromEndpoints: [{}]}, {fromEntities: [remote-node]}]"))
+		n.apply(cnp("friend", "ingress: [{fromCIDR: [198.51.100.0/24]}, {fromEntities: [cluster]}]"))
 		n.wantWays("198.51.100.10 node/node2 30080", "+friend")
 		n.wantWays("203.0.113.1 172.29.1.12 30080", "-friend")
 		n.wantWays("node/node2 node/node1 30080", "-friend") // It arrives as world.
@@ -138,7 +149,8 @@ func TestExplainUsesResolvedNames(t *testing.T) {
 		n.apply(cnp("client", "egress: [{toFQDNs: [{matchName: login.example}]}, {toCIDR: [203.0.113.0/24]}]"))
 		n.wantWays("client 192.0.2.1 80", "-192.0.2.1")
 		n.kernel.resolved = map[netip.Addr][]string{
-			netip.MustParseAddr("192.0.2.1"): {"api.example.", "login.example."}, netip.MustParseAddr("203.0.113.1"): {"cdn.example."},
+			netip.MustParseAddr("192.0.2.1"):   {"api.example.", "login.example."},
+			netip.MustParseAddr("203.0.113.1"): {"cdn.example."},
 		}
 		n.wantWays("client 192.0.2.1 80", "+192.0.2.1")
 		n.wantWays("client api.example 80", "+api.example")

@@ -62,7 +62,9 @@ Exit codes:
 
 // explainPolicy asks again at the client's node if that knows more. If it is out
 // of reach, the first answers stand, and say which node to ask.
-func (e *env) explainPolicy(ctx context.Context, cmd *cobra.Command, c *api.Client, q api.PolicyQuestion) ([]api.PolicyAnswer, error) {
+func (e *env) explainPolicy(
+	ctx context.Context, cmd *cobra.Command, c *api.Client, q api.PolicyQuestion,
+) ([]api.PolicyAnswer, error) {
 	answers, err := c.ExplainPolicy(ctx, q)
 	i := slices.IndexFunc(answers, func(a api.PolicyAnswer) bool { return a.AskNode != "" })
 	if err != nil || i < 0 {
@@ -106,7 +108,8 @@ func printPolicyAnswers(p *printer, all []api.PolicyAnswer) {
 			p.printf("  %-8s %s\n", "via", printable(step))
 		}
 		if a.AskNode != "" {
-			p.printf("  %-8s only the agent of %s knows the client's DNS responses and routes; ask there for an exact verdict\n", "note", printable(a.AskNode))
+			p.printf("  %-8s only %s knows the client's DNS responses and routes; ask there for an exact verdict\n",
+				"note", printable(a.AskNode))
 		}
 		for i, s := range []api.PolicySide{a.Egress, a.Ingress} {
 			where := ""

@@ -91,11 +91,13 @@ func newDiffBed(t *testing.T, o testbed.Options) *diffBed {
 func (b *diffBed) addCluster(cluster string) {
 	manifests := []string{"{apiVersion: v1, kind: Namespace, metadata: {name: blue, labels: {team: x}}}"}
 	for _, namespace := range []string{"red", "blue"} {
-		manifests = append(manifests, secretWith("origin, namespace: "+namespace, "ca.crt", b.origin.ca), b.terminating.secret("pair, namespace: "+namespace))
+		manifests = append(manifests, secretWith("origin, namespace: "+namespace, "ca.crt", b.origin.ca),
+			b.terminating.secret("pair, namespace: "+namespace))
 	}
 	b.apply(cluster, manifests...)
 	for i, node := range b.nodesOf(cluster) {
-		b.nodes = append(b.nodes, b.serving(&diffPeer{party: b.node(cluster, i), cluster: cluster, node: node, sockets: b.nodeSockets(cluster, node)}))
+		p := &diffPeer{party: b.node(cluster, i), cluster: cluster, node: node, sockets: b.nodeSockets(cluster, node)}
+		b.nodes = append(b.nodes, b.serving(p))
 		client := b.bed.Client(cluster, node)
 		b.Cleanup(client.Close)
 		b.agents[cluster+"/"+node] = client
@@ -127,9 +129,8 @@ func (b *diffBed) serving(p *diffPeer) *diffPeer {
 		if port == httpsPort {
 			tcp = tls.NewListener(tcp, &tls.Config{Certificates: []tls.Certificate{pair}})
 		}
-		s := &http.Server{ErrorLog: log.New(io.Discard, "", 0), Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			io.WriteString(w, p.name)
-		})}
+		respond := func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, p.name) }
+		s := &http.Server{ErrorLog: log.New(io.Discard, "", 0), Handler: http.HandlerFunc(respond)}
 		go s.Serve(tcp)
 		b.Cleanup(func() { s.Close() })
 		go func() {
@@ -149,7 +150,8 @@ func (b *diffBed) serving(p *diffPeer) *diffPeer {
 func (b *diffBed) serveZone() {
 	first, second := b.target(b.outsiders[0].name), b.target(b.outsiders[1].name)
 	b.zone = map[string]*diffTarget{
-		"api": first, "login": first, "cdn": second, "files": second, "gateway": b.target("Gateway web"), "pod": b.target(b.named("c").name),
+		"api": first, "login": first, "cdn": second, "files": second,
+		"gateway": b.target("Gateway web"), "pod": b.target(b.named("c").name),
 	}
 	handler := dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) {
 		response, q := new(dns.Msg).SetReply(query), query.Question[0]

@@ -3,6 +3,7 @@ package e2e
 import (
 	"fmt"
 	"maps"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -34,8 +35,10 @@ const (
 // casesPerRound is the number of cases of each kind. A pod's kind depends on the
 // client, so those are drawn together.
 var casesPerRound = map[string]int{
-	"": 36, kindNode: 10, kindExternalHost: 12, kindSharedIP: 36, kindClusterName: 8, kindClusterIP: 12, kindL7Service: 8,
-	kindRouteToService: 8, kindRouteRewrite: 8, kindNodePort: 24, kindPoolAnnouncer: 10, kindPoolElsewhere: 20, kindGateway: 16, kindNodeGateway: 10,
+	"": 36, kindNode: 10, kindExternalHost: 12,
+	kindSharedIP: 36, kindClusterName: 8, kindClusterIP: 12, kindL7Service: 8,
+	kindRouteToService: 8, kindRouteRewrite: 8, kindNodePort: 24,
+	kindPoolAnnouncer: 10, kindPoolElsewhere: 20, kindGateway: 16, kindNodeGateway: 10,
 }
 
 // diffContent is what a client sends.
@@ -66,6 +69,8 @@ type diffCase struct {
 	host, method, path string
 	// fromText and toText are explain's arguments, and agent is whom it asks.
 	fromText, toText, agent string
+	// byCLI runs the command, which finds the right agent by itself.
+	byCLI bool
 }
 
 func (c diffCase) question() api.PolicyQuestion {
@@ -83,24 +88,33 @@ func (c diffCase) question() api.PolicyQuestion {
 	return q
 }
 
-// String includes the command that asks the same question.
-func (c diffCase) String() string {
+// command returns the CLI's arguments for the same question.
+func (c diffCase) command() []string {
 	q := c.question()
-	to := q.To
-	if strings.Contains(to, ":") {
-		to = "[" + to + "]"
-	}
-	text := fmt.Sprintf("%s from %s to %s, %s\n    clustermesh policy explain --node %s %s %s:%d/%s",
-		c.content, c.from.name, c.target, c.to, c.agent, q.From, to, q.Port, q.Protocol)
-	for _, flag := range [][2]string{{"request", q.Request}, {"header", strings.Join(q.Headers, "")}, {"server-name", q.ServerName}, {"query", q.Query}} {
+	to := net.JoinHostPort(q.To, fmt.Sprint(q.Port, "/", q.Protocol))
+	argv := []string{"clustermesh", "policy", "explain", "--node", c.agent, q.From, to}
+	for _, flag := range [][2]string{
+		{"--request", q.Request}, {"--header", strings.Join(q.Headers, "")},
+		{"--server-name", q.ServerName}, {"--query", q.Query},
+	} {
 		if flag[1] != "" {
-			text += fmt.Sprintf(" --%s '%s'", flag[0], flag[1])
+			argv = append(argv, flag[:]...)
 		}
 	}
 	if q.IPv6 {
-		text += " -6"
+		argv = append(argv, "-6")
 	}
-	return text
+	return argv
+}
+
+func (c diffCase) String() string {
+	argv := c.command()
+	for i, arg := range argv {
+		if strings.ContainsAny(arg, " [") {
+			argv[i] = "'" + arg + "'"
+		}
+	}
+	return fmt.Sprintf("%s from %s to %s, %s\n    %s", c.content, c.from.name, c.target, c.to, strings.Join(argv, " "))
 }
 
 // diffDice draws policies and cases for a bed.
@@ -125,7 +139,8 @@ func (d diffDice) lookups() (all []diffCase) {
 		for _, name := range slices.Sorted(maps.Keys(b.zone)) {
 			if d.chance(60) && (inEast(from) || name != "gateway") {
 				all = append(all, diffCase{
-					kind: kindDNS, from: from, target: b.dns.name, to: netip.AddrPortFrom(server, 53), content: sendsQuery, host: name + diffDomain,
+					kind: kindDNS, from: from, target: b.dns.name, to: netip.AddrPortFrom(server, 53),
+					content: sendsQuery, host: name + diffDomain,
 					fromText: from.name, toText: b.dns.name, agent: from.cluster + "/" + from.node,
 				})
 			}
@@ -137,10 +152,13 @@ func (d diffDice) lookups() (all []diffCase) {
 func (d diffDice) cases() (all []diffCase) {
 	for _, kind := range slices.Sorted(maps.Keys(casesPerRound)) {
 		targets := slices.DeleteFunc(slices.Clone(d.bed.targets), func(t *diffTarget) bool { return t.kind != kind })
-		for range casesPerRound[kind] {
+		for i := range casesPerRound[kind] {
 			switch kind {
 			case kindSharedIP:
 				all = append(all, d.caseOfName(kind, pick(d, d.bed.resolvers), pick(d, diffNames)))
+				if last := &all[len(all)-1]; i < 2 {
+					last.byCLI, last.agent = true, last.from.cluster+"/"+d.of("node1", "node2")
+				}
 			case kindClusterName:
 				all = append(all, d.caseOfName(kind, pick(d, d.bed.resolvers[:2]), d.of("gateway", "gateway", "pod")))
 			default:
@@ -166,7 +184,8 @@ func (d diffDice) caseOf(from *diffPeer, t *diffTarget) diffCase {
 	if d.chance(25) && from.isPod() && t.address(!ipv6).IsValid() {
 		ipv6 = !ipv6
 	}
-	contents := slices.DeleteFunc([]diffContent{sendsTCP, sendsUDP, sendsHTTP, sendsHTTP, sendsHTTPS, sendsHTTPS}, func(c diffContent) bool { return t.ports[c] == 0 })
+	contents := []diffContent{sendsTCP, sendsUDP, sendsHTTP, sendsHTTP, sendsHTTPS, sendsHTTPS}
+	contents = slices.DeleteFunc(contents, func(c diffContent) bool { return t.ports[c] == 0 })
 	c := newDiffCase(from, t, pick(d, contents), ipv6)
 	c.host, c.method, c.path = pick(d, diffNames)+diffDomain, pick(d, diffMethods), pick(d, diffPaths)
 	if d.chance(50) && t.alias != "" {

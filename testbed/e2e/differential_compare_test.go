@@ -1,15 +1,17 @@
 package e2e
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"causeway/agent/api"
+	"causeway/testbed"
 	"causeway/testbed/internal/host"
 )
 
@@ -23,8 +25,10 @@ const (
 )
 
 var diffKinds = []string{
-	kindSameNode, kindOtherNode, kindOtherCluster, kindNode, kindExternalHost, kindSharedIP, kindClusterName, kindClusterIP, kindL7Service,
-	kindRouteToService, kindRouteRewrite, kindNodePort, kindPoolAnnouncer, kindPoolElsewhere, kindGateway, kindNodeGateway, kindDNS,
+	kindSameNode, kindOtherNode, kindOtherCluster, kindNode, kindExternalHost,
+	kindSharedIP, kindClusterName, kindClusterIP, kindL7Service,
+	kindRouteToService, kindRouteRewrite, kindNodePort,
+	kindPoolAnnouncer, kindPoolElsewhere, kindGateway, kindNodeGateway, kindDNS,
 	kindExternalClient, kindNodeClient, kindIPv4, kindIPv6,
 	string(sendsTCP), string(sendsUDP), string(sendsHTTP), string(sendsHTTPS), kindInspected,
 	"NetworkPolicy", "CiliumNetworkPolicy", "CiliumClusterwideNetworkPolicy", "ClusterNetworkPolicy",
@@ -70,7 +74,8 @@ func (v *verdicts) kinds() []string {
 	}
 	for _, a := range v.answers {
 		for _, side := range []api.PolicySide{a.Egress, a.Ingress} {
-			if kind, _, _ := strings.Cut(side.Policy, " "); side.Allowed == (v.result.responder != "") && !slices.Contains(kinds, kind) {
+			kind, _, _ := strings.Cut(side.Policy, " ")
+			if side.Allowed == (v.result.responder != "") && !slices.Contains(kinds, kind) {
 				kinds = append(kinds, kind)
 			}
 		}
@@ -85,7 +90,8 @@ func (v *verdicts) String() string {
 	}
 	word := map[bool]string{true: "allowed", false: "denied"}
 	for _, a := range v.answers {
-		text += fmt.Sprintf("\n    explain: %s to %s:%d\n      egress: %s\n      ingress: %s", word[a.Allowed], a.To, a.Port, a.Egress.Why, a.Ingress.Why)
+		text += fmt.Sprintf("\n    explain: %s to %s:%d\n      egress: %s\n      ingress: %s",
+			word[a.Allowed], a.To, a.Port, a.Egress.Why, a.Ingress.Why)
 	}
 	return text
 }
@@ -100,7 +106,7 @@ func describeMismatches(all []*verdicts) string {
 			lines = append(lines, v.String())
 		}
 	}
-	return strings.Join(append(lines, fmt.Sprintf("%d of this round's %d mismatches are shown", len(lines), len(all))), "\n")
+	return strings.Join(append(lines, fmt.Sprintf("%d of %d mismatches shown", len(lines), len(all))), "\n")
 }
 
 type tally struct{ allowed, denied, mismatched int }
@@ -149,8 +155,9 @@ func (c *comparison) explain(cases []diffCase) (all []*verdicts) {
 			var err error
 			// A peer may be too slow to respond in time.
 			for until, pace := time.Now().Add(mayTake), newPatience(); ; {
-				v.answers, err = b.agents[v.agent].ExplainPolicy(b.Context(), v.question())
-				if api.StatusOf(err) != http.StatusServiceUnavailable || time.Now().After(until) || pace.pause(b.Context()) != nil {
+				v.answers, err = b.ask(one)
+				if err == nil || !strings.Contains(err.Error(), "query cluster") ||
+					time.Now().After(until) || pace.pause(b.Context()) != nil {
 					break
 				}
 			}
@@ -163,6 +170,22 @@ func (c *comparison) explain(cases []diffCase) (all []*verdicts) {
 	}
 	asking.Wait()
 	return all
+}
+
+func (b *diffBed) ask(c diffCase) (answers []api.PolicyAnswer, err error) {
+	if !c.byCLI {
+		return b.agents[c.agent].ExplainPolicy(b.Context(), c.question())
+	}
+	var out, errs bytes.Buffer
+	argv := append(c.command(), "--dir", b.bed.Dir(), "-o", "json")
+	code, err := b.bed.Exec(b.Context(), testbed.Target{}, argv, testbed.Stdio{Out: &out, Err: &errs})
+	if err != nil || json.Unmarshal(out.Bytes(), &answers) != nil {
+		return nil, fmt.Errorf("exit code %d, %v: %s", code, err, &errs)
+	}
+	if denied := slices.ContainsFunc(answers, func(a api.PolicyAnswer) bool { return !a.Allowed }); denied != (code == 1) {
+		return nil, fmt.Errorf("exit code %d for %s", code, &out)
+	}
+	return answers, nil
 }
 
 // probe sends all cases at once. One that explain allows is repeated until it gets
@@ -211,7 +234,9 @@ func (c *comparison) count(v *verdicts) {
 
 // unexercised returns the kinds that were not both allowed and denied.
 func (c *comparison) unexercised() []string {
-	return slices.DeleteFunc(slices.Clone(diffKinds), func(kind string) bool { return c.byKind[kind].allowed > 0 && c.byKind[kind].denied > 0 })
+	return slices.DeleteFunc(slices.Clone(diffKinds), func(kind string) bool {
+		return c.byKind[kind].allowed > 0 && c.byKind[kind].denied > 0
+	})
 }
 
 func (c *comparison) String() string {

@@ -15,7 +15,8 @@ type diffPolicies struct {
 }
 
 func (p diffPolicies) String() string {
-	return fmt.Sprintf("policies of east:\n%s\npolicies of west:\n%s", policyFileOf(p.byCluster["east"]).Manifests, policyFileOf(p.byCluster["west"]).Manifests)
+	return fmt.Sprintf("policies of east:\n%s\npolicies of west:\n%s",
+		policyFileOf(p.byCluster["east"]).Manifests, policyFileOf(p.byCluster["west"]).Manifests)
 }
 
 func (d diffDice) policySet() diffPolicies {
@@ -59,7 +60,8 @@ func (d diffDice) inNamespace(name string) string {
 }
 
 func (d diffDice) subject() string {
-	return d.of("{}", "{matchLabels: {tier: web}}", "{matchLabels: {tier: db}}", "{matchExpressions: [{key: app, operator: In, values: [a, c, e]}]}")
+	return d.of("{}", "{matchLabels: {tier: web}}", "{matchLabels: {tier: db}}",
+		"{matchExpressions: [{key: app, operator: In, values: [a, c, e]}]}")
 }
 
 func (d diffDice) podSelector() string {
@@ -102,11 +104,14 @@ func (d diffDice) plainCIDR() string {
 
 func (d diffDice) networkPolicy(name string) string {
 	port := func() string {
-		return d.of("{protocol: TCP}", "{protocol: UDP}", "{port: 6001}", "{port: web}", "{port: 8000, endPort: 9001}", "{port: 8443}", "{port: 30000, endPort: 30125}")
+		return d.of("{protocol: TCP}", "{protocol: UDP}", "{port: 6001}", "{port: web}",
+			"{port: 8000, endPort: 9001}", "{port: 8443}", "{port: 30000, endPort: 30125}")
 	}
 	peer := func() string {
-		return d.of("{podSelector: "+d.podSelector()+"}", "{podSelector: "+d.podSelector()+", namespaceSelector: "+d.namespaces()+"}",
-			"{ipBlock: "+d.cidrWithExceptions()+"}", "{ipBlock: "+d.cidrWithExceptions()+"}", "{namespaceSelector: {matchLabels: {causeway.io/entity: ingress}}}")
+		return d.of("{podSelector: "+d.podSelector()+"}",
+			"{podSelector: "+d.podSelector()+", namespaceSelector: "+d.namespaces()+"}",
+			"{ipBlock: "+d.cidrWithExceptions()+"}", "{ipBlock: "+d.cidrWithExceptions()+"}",
+			"{namespaceSelector: {matchLabels: {causeway.io/entity: ingress}}}")
 	}
 	rules := func(side string) string {
 		return d.list(1, 3, func() string {
@@ -114,17 +119,20 @@ func (d diffDice) networkPolicy(name string) string {
 		})
 	}
 	ingress := "policyTypes: [Ingress], ingress: " + rules("from")
-	return written("NetworkPolicy", d.inNamespace(name), "podSelector: "+d.subject()+", "+d.of(ingress, ingress, "policyTypes: [Egress], egress: "+rules("to")))
+	return written("NetworkPolicy", d.inNamespace(name),
+		"podSelector: "+d.subject()+", "+d.of(ingress, ingress, "policyTypes: [Egress], egress: "+rules("to")))
 }
 
 func (d diffDice) entity() string {
-	return d.of("all", "world", "world", "world-ipv4", "world-ipv6", "cluster", "cluster-mesh", "host", "remote-node", "ingress", "ingress")
+	return d.of("all", "world", "world", "world-ipv4", "world-ipv6",
+		"cluster", "cluster-mesh", "host", "remote-node", "ingress", "ingress")
 }
 
 // ciliumPeers takes the side "from" or "to".
 func (d diffDice) ciliumPeers(side string) string {
 	peers := []string{
-		"Endpoints: " + d.list(1, 2, d.podSelector), "Entities: " + d.list(1, 3, d.entity), "Entities: " + d.list(1, 3, d.entity),
+		"Endpoints: " + d.list(1, 2, d.podSelector),
+		"Entities: " + d.list(1, 3, d.entity), "Entities: " + d.list(1, 3, d.entity),
 		"CIDR: " + d.list(1, 2, d.plainCIDR), "CIDRSet: " + d.list(1, 2, d.cidrWithExceptions),
 		"Nodes: [{matchLabels: {kubernetes.io/hostname: " + d.of("node1", "node2") + "}}]",
 	}
@@ -136,7 +144,8 @@ func (d diffDice) ciliumPeers(side string) string {
 
 func (d diffDice) ciliumRules(side string, most int) string {
 	port := func() string {
-		return d.of(`{port: "6001"}`, `{port: "6001", protocol: UDP}`, `{port: "8080", protocol: TCP}`, `{port: "8000", endPort: 9001}`, `{port: "8443"}`)
+		return d.of(`{port: "6001"}`, `{port: "6001", protocol: UDP}`, `{port: "8080", protocol: TCP}`,
+			`{port: "8000", endPort: 9001}`, `{port: "8443"}`)
 	}
 	return d.list(1, most, func() string {
 		return "{" + d.ciliumPeers(side) + d.of("", ", toPorts: [{ports: "+d.list(1, 3, port)+"}]") + "}"
@@ -153,7 +162,8 @@ func (d diffDice) direction() (direction, side string) {
 func (d diffDice) ciliumSpec() string {
 	direction, side := d.direction()
 	allow, deny := direction+": "+d.ciliumRules(side, 4), direction+"Deny: "+d.ciliumRules(side, 2)
-	return d.of(allow, allow+", "+deny, direction+": [{"+side+"Entities: [all]}], "+deny, deny+", enableDefaultDeny: {ingress: false, egress: false}")
+	return d.of(allow, allow+", "+deny, direction+": [{"+side+"Entities: [all]}], "+deny,
+		deny+", enableDefaultDeny: {ingress: false, egress: false}")
 }
 
 func (d diffDice) ciliumPolicy(name string) string {
@@ -173,18 +183,22 @@ func (d diffDice) clusterwidePolicy(name string) string {
 }
 
 func (d diffDice) hostFirewall() string {
-	return written("CiliumClusterwideNetworkPolicy", "firewall", "nodeSelector: {matchLabels: {kubernetes.io/hostname: "+d.of("node1", "node2")+"}}, "+d.ciliumSpec())
+	return written("CiliumClusterwideNetworkPolicy", "firewall",
+		"nodeSelector: {matchLabels: {kubernetes.io/hostname: "+d.of("node1", "node2")+"}}, "+d.ciliumSpec())
 }
 
 func (d diffDice) httpRules() string {
 	return "rules: {http: " + d.list(1, 2, func() string {
-		return d.of("{method: GET}", "{method: GET}", `{path: "/admin/.*"}`, `{path: "/(old|public)/.*"}`, `{method: DELETE, path: "/.*/x"}`,
+		return d.of("{method: GET}", "{method: GET}", `{path: "/admin/.*"}`, `{path: "/(old|public)/.*"}`,
+			`{method: DELETE, path: "/.*/x"}`,
 			`{host: "(api|cdn)\\..*"}`, `{headers: ["X-Role: admin"]}`)
 	}) + "}"
 }
 
 func (d diffDice) serverNames() string {
-	return "serverNames: " + d.list(1, 2, func() string { return `"` + pick(d, append([]string{"*"}, diffNames...)) + diffDomain + `"` })
+	return "serverNames: " + d.list(1, 2, func() string {
+		return `"` + pick(d, append([]string{"*"}, diffNames...)) + diffDomain + `"`
+	})
 }
 
 const (
@@ -219,7 +233,8 @@ func (d diffDice) fqdnPolicy(pod *diffPeer) string {
 	rules := []string{`{toEntities: [cluster-mesh], toPorts: [{ports: [{port: "53"}], rules: {dns: [` + queries + `]}}]}`}
 	for _, name := range append([]string{"gateway", "pod"}, diffNames...) {
 		name += diffDomain
-		inspected := ", toPorts: [{" + atHTTPSPort + certificate + originating + "serverNames: [" + name + "], " + d.httpRules() + "}]"
+		inspected := ", toPorts: [{" + atHTTPSPort + certificate + originating +
+			"serverNames: [" + name + "], " + d.httpRules() + "}]"
 		ports := d.of("", `, toPorts: [{ports: [{port: "8443"}]}]`, inspected, inspected, inspected,
 			", toPorts: [{"+atHTTPSPort+"serverNames: ["+name+"]}]", ", toPorts: [{"+atHTTPPort+d.httpRules()+"}]")
 		if d.chance(80) {
@@ -229,7 +244,8 @@ func (d diffDice) fqdnPolicy(pod *diffPeer) string {
 	if d.chance(70) {
 		rules = append(rules, "{toEntities: ["+d.of("cluster", "cluster-mesh", "ingress")+"]}")
 	}
-	return written("CiliumNetworkPolicy", metadata, "endpointSelector: {matchLabels: {app: "+parts[2]+"}}, egress: [\n  "+strings.Join(rules, ",\n  ")+"]")
+	return written("CiliumNetworkPolicy", metadata,
+		"endpointSelector: {matchLabels: {app: "+parts[2]+"}}, egress: [\n  "+strings.Join(rules, ",\n  ")+"]")
 }
 
 // tieredPolicy returns a ClusterNetworkPolicy.
@@ -240,7 +256,8 @@ func (d diffDice) tieredPolicy(name string) string {
 	rules := func(peers func(action string) string) string {
 		return d.list(1, 3, func() string {
 			action := d.of("Accept", "Deny", "Pass")
-			protocols := d.of("", "", "{tcp: {destinationPort: {number: 8080}}}", "{udp: {destinationPort: {range: {start: 6000, end: 6001}}}}")
+			protocols := d.of("", "", "{tcp: {destinationPort: {number: 8080}}}",
+				"{udp: {destinationPort: {range: {start: 6000, end: 6001}}}}")
 			return "{action: " + action + ", " + peers(action) + ", protocols: [" + protocols + "]}"
 		})
 	}
@@ -252,6 +269,7 @@ func (d diffDice) tieredPolicy(name string) string {
 		}
 		return "to: [" + pick(d, peers) + "]"
 	})
-	return written("ClusterNetworkPolicy", name, fmt.Sprintf("tier: %s, priority: %d, subject: %s, ingress: %s, egress: %s",
-		d.of("Admin", "Baseline"), d.IntN(2), pods(d.subject()), ingress, egress))
+	return written("ClusterNetworkPolicy", name,
+		fmt.Sprintf("tier: %s, priority: %d, subject: %s, ingress: %s, egress: %s",
+			d.of("Admin", "Baseline"), d.IntN(2), pods(d.subject()), ingress, egress))
 }

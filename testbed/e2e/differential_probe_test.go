@@ -72,7 +72,9 @@ func (b *diffBed) probe(ctx context.Context, c diffCase) (r probeResult) {
 		}
 	case sendsHTTPS:
 		// The certificate only shows who has terminated TLS.
-		secure := tls.Client(conn, &tls.Config{ServerName: c.host, InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}})
+		secure := tls.Client(conn, &tls.Config{
+			ServerName: c.host, InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519},
+		})
 		if r.err = secure.Handshake(); r.err == nil {
 			origin, _ := pem.Decode([]byte(b.origin.cert))
 			r.inspected = !slices.Equal(secure.ConnectionState().PeerCertificates[0].Raw, origin.Bytes)

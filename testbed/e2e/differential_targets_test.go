@@ -55,7 +55,10 @@ func (p diffPorts) byContent() map[diffContent]uint16 {
 
 func (b *diffBed) addTargets() {
 	for _, p := range b.clients() {
-		t := &diffTarget{name: p.name, addresses: p.addresses(), ports: ownPorts().byContent(), peer: p, backends: []*diffPeer{p}, admits: inMesh}
+		t := &diffTarget{
+			name: p.name, addresses: p.addresses(), ports: ownPorts().byContent(),
+			peer: p, backends: []*diffPeer{p}, admits: inMesh,
+		}
 		switch {
 		case p.isPod():
 			t.alias = p.name
@@ -105,6 +108,7 @@ func (b *diffBed) addServices() []diffService {
 		return all
 	}
 	asItIs := func(*lb.Service) {}
+	onlyLocal := func(s *lb.Service) { s.ExternalLocal, s.ExternalIPs = true, nil }
 	onlyOneClient := func(s *lb.Service) {
 		client := b.outsiders[0].addresses()[0]
 		s.RestrictedIPs, s.SourceRanges = s.ExternalIPs, []netip.Prefix{netip.PrefixFrom(client, client.BitLen())}
@@ -113,7 +117,7 @@ func (b *diffBed) addServices() []diffService {
 		{"a", kindClusterIP, "app: a", "", 100, pods("a"), asItIs},
 		{"b", kindClusterIP, "app: b", "", 110, pods("b"), asItIs},
 		{"c", kindClusterIP, "app: c", "", 120, pods("c"), onlyOneClient},
-		{"d", kindClusterIP, "app: d", "", 130, pods("d"), func(s *lb.Service) { s.ExternalLocal, s.ExternalIPs = true, nil }},
+		{"d", kindClusterIP, "app: d", "", 130, pods("d"), onlyLocal},
 		{"far", kindClusterIP, "app: e", global, 140, pods("e"), asItIs},
 		{"shared", kindClusterIP, `shared: "yes"`, global, 150, pods("a", "b", "e"), nil},
 		{"balanced", kindL7Service, `shared: "yes"`, global + ", " + throughProxy, 160, pods("a", "b", "e"), nil},
@@ -161,7 +165,8 @@ func (b *diffBed) expose(s diffService) {
 	backend := s.backends[0]
 	for _, node := range b.nodes[:2] {
 		b.targets = append(b.targets, &diffTarget{
-			name: "node port of " + s.name + " at " + node.name, kind: kindNodePort, addresses: node.addresses(), alias: node.name,
+			name: "node port of " + s.name + " at " + node.name, kind: kindNodePort,
+			addresses: node.addresses(), alias: node.name,
 			ports: portsAt(nodePorts + s.port).byContent(), backends: s.backends, admits: anyClient,
 			restricted: row.ExternalLocal && node.node != backend.node,
 		})
@@ -195,27 +200,38 @@ func (b *diffBed) announcePoolIP() {
 
 func (b *diffBed) addGateways() {
 	object := func(kind, name, spec string) string {
-		return fmt.Sprintf("{apiVersion: gateway.networking.k8s.io/v1, kind: %s, metadata: {name: %s, namespace: red}, spec: {%s}}", kind, name, spec)
+		return fmt.Sprintf("{apiVersion: gateway.networking.k8s.io/v1, kind: %s, "+
+			"metadata: {name: %s, namespace: red}, spec: {%s}}", kind, name, spec)
 	}
 	const (
-		toA, toB, toFar = "backendRefs: [{name: a, port: 101}]", "backendRefs: [{name: b, port: 111}]", "backendRefs: [{name: far, port: 141}]"
-		admin, old, far = "matches: [{path: {value: /admin}}], ", "matches: [{path: {value: /old}}], ", "matches: [{path: {value: /public}}], "
-		toAdmin         = "filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /admin}}}], "
-		withRole        = "filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-Role, value: admin}]}}], "
-		toRenamed       = "backendRefs: [{name: renamed, port: 181}]"
+		toA, toB   = "backendRefs: [{name: a, port: 101}]", "backendRefs: [{name: b, port: 111}]"
+		toFar      = "backendRefs: [{name: far, port: 141}]"
+		admin, old = "matches: [{path: {value: /admin}}], ", "matches: [{path: {value: /old}}], "
+		far        = "matches: [{path: {value: /public}}], "
+		toAdmin    = "filters: [{type: URLRewrite, " +
+			"urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /admin}}}], "
+		withRole = "filters: [{type: RequestHeaderModifier, " +
+			"requestHeaderModifier: {set: [{name: X-Role, value: admin}]}}], "
+		toRenamed = "backendRefs: [{name: renamed, port: 181}]"
 	)
 	rules := func(all ...string) string { return "rules: [{" + strings.Join(all, "}, {") + "}]" }
 	_, err := b.agents["east/node1"].ApplyGatewayObjects(b.Context(), policyFileOf([]string{
 		b.origin.secret("gateway, namespace: red"),
 		object("Gateway", "web", fmt.Sprintf(`gatewayClassName: causeway, addresses: [{value: "%s"}], listeners: [
-  {name: http, protocol: HTTP, port: %d}, {name: https, protocol: HTTPS, port: %d, tls: {certificateRefs: [{name: gateway}]}},
-  {name: tcp, protocol: TCP, port: %d}, {name: udp, protocol: UDP, port: %[4]d}]`, b.gatewayIP, httpPort, httpsPort, plainPort)),
+  {name: http, protocol: HTTP, port: %d},
+  {name: https, protocol: HTTPS, port: %d, tls: {certificateRefs: [{name: gateway}]}},
+  {name: tcp, protocol: TCP, port: %d}, {name: udp, protocol: UDP, port: %[4]d}]`,
+			b.gatewayIP, httpPort, httpsPort, plainPort)),
 		object("Gateway", "nodes", `gatewayClassName: causeway, listeners: [
   {name: http, protocol: HTTP, port: 9001}, {name: tls, protocol: TLS, port: 9002, tls: {mode: Passthrough}}]`),
-		object("HTTPRoute", "web", "parentRefs: [{name: web}, {name: nodes, sectionName: http}], "+rules(toA, admin+toB, old+toAdmin+toA, far+withRole+toFar)),
-		object("TCPRoute", "tcp", "parentRefs: [{name: web, sectionName: tcp}], "+rules("backendRefs: [{name: b, port: 110}]")),
-		object("UDPRoute", "udp", "parentRefs: [{name: web, sectionName: udp}], "+rules("backendRefs: [{name: a, port: 100}]")),
-		object("TLSRoute", "tls", `parentRefs: [{name: nodes, sectionName: tls}], hostnames: ["*`+diffDomain+`"], `+rules("backendRefs: [{name: b, port: 112}]")),
+		object("HTTPRoute", "web", "parentRefs: [{name: web}, {name: nodes, sectionName: http}], "+
+			rules(toA, admin+toB, old+toAdmin+toA, far+withRole+toFar)),
+		object("TCPRoute", "tcp", "parentRefs: [{name: web, sectionName: tcp}], "+
+			rules("backendRefs: [{name: b, port: 110}]")),
+		object("UDPRoute", "udp", "parentRefs: [{name: web, sectionName: udp}], "+
+			rules("backendRefs: [{name: a, port: 100}]")),
+		object("TLSRoute", "tls", `parentRefs: [{name: nodes, sectionName: tls}], hostnames: ["*`+diffDomain+`"], `+
+			rules("backendRefs: [{name: b, port: 112}]")),
 		object("HTTPRoute", "split", `parentRefs: [{group: "", kind: Service, name: split, port: 171}], `+
 			rules("backendRefs: [{name: split, port: 171}]", admin+toB, far+withRole+toFar)),
 		object("HTTPRoute", "renamed", `parentRefs: [{group: "", kind: Service, name: renamed, port: 181}], `+
@@ -224,7 +240,8 @@ func (b *diffBed) addGateways() {
 	b.must(err)
 	backends := []*diffPeer{b.named("b")}
 	b.targets = append(b.targets, &diffTarget{
-		name: "Gateway web", kind: kindGateway, addresses: []netip.Addr{b.gatewayIP}, ports: ownPorts().byContent(), backends: backends, admits: anyClient,
+		name: "Gateway web", kind: kindGateway, addresses: []netip.Addr{b.gatewayIP},
+		ports: ownPorts().byContent(), backends: backends, admits: anyClient,
 	})
 	for _, node := range b.nodes[:2] {
 		b.targets = append(b.targets, &diffTarget{

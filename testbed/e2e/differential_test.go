@@ -32,7 +32,9 @@ func TestExplainAgreesWithPacketsAtLength(t *testing.T) {
 	testenv.Release(t, testenv.Policy)
 	t.Run("IPv4", func(t *testing.T) { runDifferential(t, testbed.Options{}, 2, 60) })
 	t.Run("IPv6", func(t *testing.T) { runDifferential(t, testbed.Options{Underlay: testbed.UnderlayIPv6}, 3, 30) })
-	t.Run("unencrypted", func(t *testing.T) { runDifferential(t, testbed.Options{Encryption: identity.EncryptOff}, 4, 20) })
+	t.Run("unencrypted", func(t *testing.T) {
+		runDifferential(t, testbed.Options{Encryption: identity.EncryptOff}, 4, 20)
+	})
 }
 
 // extraRounds may be added until every kind of case was both allowed and denied,
@@ -51,7 +53,10 @@ func runDifferential(t *testing.T, o testbed.Options, seed, rounds uint64) {
 	b := newDiffBed(t, o)
 	t.Logf("the test-bed is ready after %v", time.Since(began).Round(time.Second))
 	c := newComparison(b)
-	for round := uint64(1); round <= rounds || round <= rounds+extraRounds && !t.Failed() && len(c.unexercised()) > 0; round++ {
+	for round := uint64(1); round <= rounds+extraRounds; round++ {
+		if round > rounds && (t.Failed() || len(c.unexercised()) == 0) {
+			break
+		}
 		// A round does not depend on how many numbers the earlier ones have drawn.
 		dice := diffDice{policyDice{rand.New(rand.NewPCG(seed, round))}, b}
 		policies := dice.policySet()
