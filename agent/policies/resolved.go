@@ -24,12 +24,16 @@ func (e *explainer) resolved(w way) (way, map[netip.Addr][]string, error) {
 			return w, nil, api.Unavailable("read the DNS responses of %s: %w", from.name, err)
 		}
 		return w, names, nil
-	default:
-		if rules, implicit := dnsRules(e.now.policies, &from.End); from.Cluster != e.cluster || implicit || len(rules) > 0 {
-			w.askNode = from.node.String()
-		}
+	case w.leg.host != "" || from.Cluster != e.cluster || hasFQDNRule(e.now.policies, &from.End):
+		w.askNode = from.node.String() // Its responses outlast the DNS rule.
 	}
 	return w, nil, nil
+}
+
+func hasFQDNRule(policies []*policy.Policy, pod *policy.End) bool {
+	return slices.ContainsFunc(policy.Selecting(policies, pod), func(p *policy.Policy) bool {
+		return hasRule(p, isFQDNRule)
+	})
 }
 
 func (e *explainer) withResolvedNames(w way, a netip.Addr) (way, error) {

@@ -19,6 +19,7 @@ const (
 	kindNode           = "node"
 	kindExternalHost   = "external host"
 	kindSharedIP       = "name that shares its IP"
+	kindContestedName  = "inspected name, IP shared with L4 name"
 	kindClusterName    = "name of a Gateway or pod"
 	kindClusterIP      = "cluster IP"
 	kindL7Service      = "cluster IP with lb-l7"
@@ -27,6 +28,7 @@ const (
 	kindNodePort       = "node port"
 	kindPoolAnnouncer  = "pool address, backend on the announcer"
 	kindPoolElsewhere  = "pool address, backend elsewhere"
+	kindRelayedCIDR    = "external client by CIDR after SNAT"
 	kindGateway        = "Gateway at its own address"
 	kindNodeGateway    = "Gateway on the nodes"
 	kindDNS            = "DNS server"
@@ -36,7 +38,7 @@ const (
 // client, so those are drawn together.
 var casesPerRound = map[string]int{
 	"": 36, kindNode: 10, kindExternalHost: 12,
-	kindSharedIP: 36, kindClusterName: 8, kindClusterIP: 12, kindL7Service: 8,
+	kindSharedIP: 24, kindClusterName: 8, kindClusterIP: 12, kindL7Service: 8,
 	kindRouteToService: 8, kindRouteRewrite: 8, kindNodePort: 24,
 	kindPoolAnnouncer: 10, kindPoolElsewhere: 20, kindGateway: 16, kindNodeGateway: 10,
 }
@@ -53,10 +55,19 @@ const (
 )
 
 var (
+	// diffNames are pairs of names that share an IP.
 	diffNames   = []string{"api", "login", "cdn", "files"}
 	diffMethods = []string{"GET", "DELETE"}
 	diffPaths   = []string{"/", "/admin/x", "/old/x", "/public/x"}
 )
+
+// siblingOf returns the other name at a name's IP, or "".
+func siblingOf(name string) string {
+	if i := slices.Index(diffNames, name); i >= 0 {
+		return diffNames[i^1]
+	}
+	return ""
+}
 
 // diffCase is one connection, and how explain is asked about it.
 type diffCase struct {
@@ -149,7 +160,8 @@ func (d diffDice) lookups() (all []diffCase) {
 	return all
 }
 
-func (d diffDice) cases() (all []diffCase) {
+func (d diffDice) cases() []diffCase {
+	all := slices.Concat(d.contestedCases(), d.relayedCases())
 	for _, kind := range slices.Sorted(maps.Keys(casesPerRound)) {
 		targets := slices.DeleteFunc(slices.Clone(d.bed.targets), func(t *diffTarget) bool { return t.kind != kind })
 		for i := range casesPerRound[kind] {
@@ -165,6 +177,39 @@ func (d diffDice) cases() (all []diffCase) {
 				target := pick(d, targets)
 				all = append(all, d.caseOf(d.clientOf(target), target))
 			}
+		}
+	}
+	return all
+}
+
+// contestedCases sends HTTPS to the contested names whose siblings are known too.
+func (d diffDice) contestedCases() (all []diffCase) {
+	b := d.bed
+	for _, from := range b.resolvers {
+		for _, name := range slices.Repeat(b.applied.contested[from], 4) {
+			c := d.caseOfName(kindSharedIP, from, name)
+			c.content, c.to = sendsHTTPS, netip.AddrPortFrom(c.to.Addr(), httpsPort)
+			if from.resolved[diffName{c.host, b.ipv6()}] && from.resolved[diffName{siblingOf(name) + diffDomain, b.ipv6()}] {
+				c.kind = kindContestedName
+			}
+			all = append(all, c)
+		}
+	}
+	return all
+}
+
+// relayedCases has external clients reach pods under a clientRangePolicy through
+// another node.
+func (d diffDice) relayedCases() (all []diffCase) {
+	for _, t := range d.bed.targets {
+		if t.kind != kindPoolElsewhere || !strings.Contains(t.backends[0].name, "/red/") ||
+			!slices.Contains(d.bed.applied.withRanges, t.backends[0].cluster) {
+			continue
+		}
+		for _, from := range d.bed.outsiders {
+			c := d.caseOf(from, t)
+			c.kind = kindRelayedCIDR
+			all = append(all, c)
 		}
 	}
 	return all

@@ -29,7 +29,7 @@ var diffKinds = []string{
 	kindSharedIP, kindClusterName, kindClusterIP, kindL7Service,
 	kindRouteToService, kindRouteRewrite, kindNodePort,
 	kindPoolAnnouncer, kindPoolElsewhere, kindGateway, kindNodeGateway, kindDNS,
-	kindExternalClient, kindNodeClient, kindIPv4, kindIPv6,
+	kindContestedName, kindRelayedCIDR, kindExternalClient, kindNodeClient, kindIPv4, kindIPv6,
 	string(sendsTCP), string(sendsUDP), string(sendsHTTP), string(sendsHTTPS), kindInspected,
 	"NetworkPolicy", "CiliumNetworkPolicy", "CiliumClusterwideNetworkPolicy", "ClusterNetworkPolicy",
 }

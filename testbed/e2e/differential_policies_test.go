@@ -12,6 +12,10 @@ type diffPolicies struct {
 	byCluster map[string][]string
 	// withDNS lists the pods whose queries go through the DNS proxy.
 	withDNS []*diffPeer
+	// withRanges lists the clusters that have a clientRangePolicy.
+	withRanges []string
+	// contested lists each pod's inspected names whose IP another name allows at L4.
+	contested map[*diffPeer][]string
 }
 
 func (p diffPolicies) String() string {
@@ -20,7 +24,7 @@ func (p diffPolicies) String() string {
 }
 
 func (d diffDice) policySet() diffPolicies {
-	set := diffPolicies{byCluster: map[string][]string{}}
+	set := diffPolicies{byCluster: map[string][]string{}, contested: map[*diffPeer][]string{}}
 	kinds := []func(name string) string{
 		d.networkPolicy, d.networkPolicy, d.ciliumPolicy, d.ciliumPolicy, d.l7Policy, d.l7Policy, d.authenticatingPolicy,
 		d.clusterwidePolicy, d.tieredPolicy,
@@ -33,13 +37,22 @@ func (d diffDice) policySet() diffPolicies {
 			}
 			set.byCluster[cluster] = append(set.byCluster[cluster], pick(d, kinds)(name))
 		}
+		if d.chance(50) {
+			set.byCluster[cluster] = append(set.byCluster[cluster], d.clientRangePolicy())
+			set.withRanges = append(set.withRanges, cluster)
+		}
 		if d.chance(25) {
 			set.byCluster[cluster] = append(set.byCluster[cluster], d.hostFirewall())
 		}
 	}
 	for _, pod := range d.bed.resolvers {
 		if d.chance(80) {
-			set.byCluster[pod.cluster] = append(set.byCluster[pod.cluster], d.fqdnPolicy(pod))
+			for pair := range slices.Chunk(diffNames, 2) {
+				if d.chance(50) {
+					set.contested[pod] = append(set.contested[pod], pick(d, pair))
+				}
+			}
+			set.byCluster[pod.cluster] = append(set.byCluster[pod.cluster], d.fqdnPolicy(pod, set.contested[pod]))
 			set.withDNS = append(set.withDNS, pod)
 		}
 	}
@@ -121,6 +134,25 @@ func (d diffDice) networkPolicy(name string) string {
 	ingress := "policyTypes: [Ingress], ingress: " + rules("from")
 	return written("NetworkPolicy", d.inNamespace(name),
 		"podSelector: "+d.subject()+", "+d.of(ingress, ingress, "policyTypes: [Egress], egress: "+rules("to")))
+}
+
+// clientRangePolicy has CIDRs that tell external clients from the addresses that
+// source NAT and proxies replace them with.
+func (d diffDice) clientRangePolicy() string {
+	b := d.bed
+	all, pods, client := "'0.0.0.0/0'", "'10.0.0.0/8'", pick(d, b.outsiders).addresses()[0]
+	if b.ipv6() {
+		all, pods = "'::/0'", "'fd00:10::/32'"
+	}
+	one := fmt.Sprintf("'%s/%d'", client, client.BitLen())
+	if d.chance(50) {
+		block := d.of(pods, one, all+", except: ["+one+"]")
+		return written("NetworkPolicy", "ranges, namespace: red",
+			"podSelector: {}, ingress: [{from: [{ipBlock: {cidr: "+block+"}}]}]")
+	}
+	return written("CiliumNetworkPolicy", "ranges, namespace: red", "endpointSelector: {}, "+d.of(
+		"ingress: [{fromCIDR: ["+d.of(pods, one)+"]}, {fromEntities: [cluster]}]",
+		"ingress: [{fromEntities: [all]}], ingressDeny: [{fromCIDR: ["+d.of(pods, one)+"]}]"))
 }
 
 func (d diffDice) entity() string {
@@ -223,7 +255,7 @@ func (d diffDice) l7Policy(name string) string {
 }
 
 // fqdnPolicy gives names that share an IP different rules.
-func (d diffDice) fqdnPolicy(pod *diffPeer) string {
+func (d diffDice) fqdnPolicy(pod *diffPeer, contested []string) string {
 	parts := strings.Split(pod.name, "/")
 	metadata, certificate := "names-"+parts[2]+", namespace: "+parts[1], terminating
 	if d.chance(50) {
@@ -232,12 +264,19 @@ func (d diffDice) fqdnPolicy(pod *diffPeer) string {
 	queries := d.of(`{matchPattern: "*"}`, `{matchPattern: "*`+diffDomain+`"}`, `{matchPattern: "*i*`+diffDomain+`"}`)
 	rules := []string{`{toEntities: [cluster-mesh], toPorts: [{ports: [{port: "53"}], rules: {dns: [` + queries + `]}}]}`}
 	for _, name := range append([]string{"gateway", "pod"}, diffNames...) {
+		isContested, isSibling := slices.Contains(contested, name), slices.Contains(contested, siblingOf(name))
 		name += diffDomain
 		inspected := ", toPorts: [{" + atHTTPSPort + certificate + originating +
 			"serverNames: [" + name + "], " + d.httpRules() + "}]"
-		ports := d.of("", `, toPorts: [{ports: [{port: "8443"}]}]`, inspected, inspected, inspected,
+		atL4 := d.of("", `, toPorts: [{ports: [{port: "8443"}]}]`)
+		ports := d.of(atL4, atL4, inspected, inspected,
 			", toPorts: [{"+atHTTPSPort+"serverNames: ["+name+"]}]", ", toPorts: [{"+atHTTPPort+d.httpRules()+"}]")
-		if d.chance(80) {
+		if isContested {
+			ports = inspected
+		} else if isSibling {
+			ports = atL4
+		}
+		if d.chance(80) || isContested || isSibling {
 			rules = append(rules, "{toFQDNs: [{matchName: "+name+"}]"+ports+"}")
 		}
 	}

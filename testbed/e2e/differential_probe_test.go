@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -34,7 +35,7 @@ func (r probeResult) String() string {
 	if r.responder != "" {
 		return "a response from " + r.responder
 	}
-	if errors.Is(r.err, net.ErrClosed) || errors.Is(r.err, context.DeadlineExceeded) {
+	if errors.Is(r.err, net.ErrClosed) || errors.Is(r.err, context.Canceled) || os.IsTimeout(r.err) {
 		return "no response"
 	}
 	return fmt.Sprint("rejected: ", r.err)
