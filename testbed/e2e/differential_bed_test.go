@@ -90,8 +90,10 @@ func newDiffBed(t *testing.T, o testbed.Options) *diffBed {
 
 func (b *diffBed) addCluster(cluster string) {
 	manifests := []string{"{apiVersion: v1, kind: Namespace, metadata: {name: blue, labels: {team: x}}}"}
+	// If both ends inspect, the client's proxy gets the terminating certificate.
+	trusted := b.origin.ca + b.terminating.ca
 	for _, namespace := range []string{"red", "blue"} {
-		manifests = append(manifests, secretWith("origin, namespace: "+namespace, "ca.crt", b.origin.ca),
+		manifests = append(manifests, secretWith("origin, namespace: "+namespace, "ca.crt", trusted),
 			b.terminating.secret("pair, namespace: "+namespace))
 	}
 	b.apply(cluster, manifests...)
