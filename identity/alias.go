@@ -101,7 +101,9 @@ func (as Aliases) LocalCluster(c ClusterInfo) ClusterInfo {
 func (as Aliases) LocalNode(n Node) (Node, error) {
 	local := as.LocalRanges(n.PodCIDRs)
 	if !slices.EqualFunc(local, n.PodCIDRs, func(l, r netip.Prefix) bool { return l.Bits() == r.Bits() }) {
-		return n, fmt.Errorf("node entry %s: only some of its pod CIDRs %v have an alias; disconnect and reconnect the clusters", n.NodeName(), n.PodCIDRs)
+		return n, fmt.Errorf(
+			"node entry %s: only some of its pod CIDRs %v have an alias; disconnect and reconnect the clusters",
+			n.NodeName(), n.PodCIDRs)
 	}
 	if !slices.Equal(local, n.PodCIDRs) {
 		n.PodCIDRs, n.RealPodCIDRs = local, n.PodCIDRs
@@ -141,7 +143,8 @@ func SplitRange(p netip.Prefix, by []netip.Prefix) []netip.Prefix {
 	raw := p.Addr().AsSlice()
 	raw[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
 	upper, _ := netip.AddrFromSlice(raw)
-	return append(SplitRange(netip.PrefixFrom(p.Addr(), p.Bits()+1), inside), SplitRange(netip.PrefixFrom(upper, p.Bits()+1), inside)...)
+	return append(SplitRange(netip.PrefixFrom(p.Addr(), p.Bits()+1), inside),
+		SplitRange(netip.PrefixFrom(upper, p.Bits()+1), inside)...)
 }
 
 // CheckAliasPool validates the CIDRs from which aliases are allocated.

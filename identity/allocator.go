@@ -86,7 +86,8 @@ func (a *Allocator) Allocate(ctx context.Context, labels Labels) (Number, error)
 // differs from n if this node already uses another one for the labels.
 func (a *Allocator) Adopt(ctx context.Context, labels Labels, n Number) (Number, error) {
 	if !n.Valid() || n.Cluster() != a.registry.id {
-		return 0, fmt.Errorf("adopting identity %d for %s: it does not belong to cluster %d", uint32(n), labels, a.registry.id)
+		return 0, fmt.Errorf("adopting identity %d for %s: it does not belong to cluster %d",
+			uint32(n), labels, a.registry.id)
 	}
 	u, err := a.take(ctx, labels)
 	if err != nil {
@@ -129,7 +130,8 @@ func (a *Allocator) releaseRef(ctx context.Context, u *use) error {
 	n := u.number
 	u.number, u.stored = 0, false
 	if err := a.registry.collect(ctx, u.labels, n); err != nil {
-		a.log.Debug("failed to delete an unreferenced identity; a later sweep will collect it", "identity", n, "error", err)
+		a.log.Debug("failed to delete an unreferenced identity; a later sweep will collect it",
+			"identity", n, "error", err)
 	}
 	return nil
 }
@@ -155,7 +157,8 @@ func (a *Allocator) Observe(batch kv.Batch) {
 	identities, refs, own := IdentitiesPrefix(a.registry.cluster), refsPrefix(a.registry.cluster), "/"+a.registry.node
 	for _, ev := range batch.Events {
 		isRef := strings.HasPrefix(ev.Key, refs)
-		if isRef && ev.Kind == kv.EventDelete && strings.HasSuffix(ev.Key, own) || !isRef && strings.HasPrefix(ev.Key, identities) {
+		if isRef && ev.Kind == kv.EventDelete && strings.HasSuffix(ev.Key, own) ||
+			!isRef && strings.HasPrefix(ev.Key, identities) {
 			a.touched[ev.Key] = true
 		}
 	}
@@ -176,7 +179,8 @@ func (a *Allocator) Reconcile(ctx context.Context) ([]Renumbered, error) {
 	a.recheck, a.touched = false, map[string]bool{}
 	a.mu.Unlock()
 	doubtful := func(labels Labels, n Number) bool {
-		return all || touched[LabelsKey(a.registry.cluster, labels)] || touched[RefKey(a.registry.cluster, n, a.registry.node)]
+		return all || touched[LabelsKey(a.registry.cluster, labels)] ||
+			touched[RefKey(a.registry.cluster, n, a.registry.node)]
 	}
 
 	var changes []Renumbered
@@ -195,7 +199,9 @@ func (a *Allocator) Reconcile(ctx context.Context) ([]Renumbered, error) {
 	return changes, nil
 }
 
-func (a *Allocator) reconcile(ctx context.Context, labels Labels, doubtful func(Labels, Number) bool) (*Renumbered, error) {
+func (a *Allocator) reconcile(
+	ctx context.Context, labels Labels, doubtful func(Labels, Number) bool,
+) (*Renumbered, error) {
 	u, err := a.take(ctx, labels)
 	if err != nil {
 		return nil, err
@@ -225,7 +231,8 @@ func (a *Allocator) reconcile(ctx context.Context, labels Labels, doubtful func(
 	}
 	a.log.Warn("identity has changed", "labels", labels, "old", old, "new", n)
 	if err := a.registry.unref(ctx, old); err != nil {
-		a.log.Debug("failed to delete the reference to the old identity; it expires with its lease", "identity", old, "error", err)
+		a.log.Debug("failed to delete the reference to the old identity; it expires with its lease",
+			"identity", old, "error", err)
 	}
 	return &Renumbered{Labels: labels, Old: old, New: n}, nil
 }

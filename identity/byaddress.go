@@ -98,7 +98,8 @@ func (c ClusterInfo) WithPodRanges(ranges []netip.Prefix) ClusterInfo {
 	for _, p := range ranges {
 		taken := c.Ranges()
 		for _, part := range SplitRange(p, taken) {
-			if len(c.PodCIDRs) < MaxPodRanges && checkPrefix(part) == nil && !slices.ContainsFunc(taken, part.Overlaps) {
+			if len(c.PodCIDRs) < MaxPodRanges && checkPrefix(part) == nil &&
+				!slices.ContainsFunc(taken, part.Overlaps) {
 				c.PodCIDRs = append(slices.Clip(c.PodCIDRs), part)
 			}
 		}

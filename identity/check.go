@@ -21,7 +21,9 @@ var (
 	labelKey = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^([A-Za-z0-9][-A-Za-z0-9.]{0,252}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$`)
 	})
-	labelValue  = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$`) })
+	labelValue = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$`)
+	})
 	plainString = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[-A-Za-z0-9_.+]{1,64}$`) })
 )
 
@@ -37,7 +39,8 @@ func CheckLabels(labels Labels) error {
 			return fmt.Errorf("label key %s does not have the Kubernetes format [PREFIX/]NAME", quote(key))
 		}
 		if !labelValue().MatchString(value) {
-			return fmt.Errorf("label %s has the value %s, which is not a valid Kubernetes label value (at most 63 letters, digits, \"-\", \"_\" and \".\")", key, quote(value))
+			return fmt.Errorf("label %s has the value %s, which is not a valid Kubernetes label value (at most 63 letters, digits, \"-\", \"_\" and \".\")",
+				key, quote(value))
 		}
 	}
 	return nil

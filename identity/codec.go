@@ -73,9 +73,11 @@ type storedIdentity struct {
 func EncodeNode(n Node) []byte {
 	return encode(storedNode{
 		Cluster: n.Cluster, ClusterID: n.ClusterID, Name: n.Name, Address: n.Address, OtherAddress: n.OtherAddress,
-		PodCIDRs: n.PodCIDRs, Instance: n.Instance, GossipKey: n.GossipKey, TunnelKeys: n.TunnelKeys, MTU: n.MTU, Encryption: n.Encryption, Chained: n.Chained,
+		PodCIDRs: n.PodCIDRs, Instance: n.Instance, GossipKey: n.GossipKey, TunnelKeys: n.TunnelKeys, MTU: n.MTU,
+		Encryption: n.Encryption, Chained: n.Chained,
 		Aliased: n.Aliased, Gateways: n.Gateways, Subnets: n.Subnets, EtcdProxy: n.EtcdProxy, Version: n.Version,
-		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort, VXLANPort: n.VXLANPort,
+		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort,
+		VXLANPort:     n.VXLANPort,
 		PublicAddress: n.PublicAddress, Transit: n.Transit,
 	})
 }
@@ -103,9 +105,11 @@ func decodeNode(key string, value []byte) (Node, error) {
 	}
 	n := Node{
 		Cluster: s.Cluster, ClusterID: s.ClusterID, Name: s.Name, Address: s.Address, OtherAddress: s.OtherAddress,
-		PodCIDRs: s.PodCIDRs, Instance: s.Instance, GossipKey: s.GossipKey, TunnelKeys: s.TunnelKeys, MTU: s.MTU, Encryption: s.Encryption, Chained: s.Chained,
+		PodCIDRs: s.PodCIDRs, Instance: s.Instance, GossipKey: s.GossipKey, TunnelKeys: s.TunnelKeys, MTU: s.MTU,
+		Encryption: s.Encryption, Chained: s.Chained,
 		Aliased: s.Aliased, Gateways: s.Gateways, Subnets: s.Subnets, EtcdProxy: s.EtcdProxy, Version: s.Version,
-		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort, VXLANPort: s.VXLANPort,
+		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort,
+		VXLANPort:     s.VXLANPort,
 		PublicAddress: s.PublicAddress, Transit: s.Transit,
 	}
 	if err := checkNode(n); err != nil {
@@ -132,7 +136,8 @@ func decodeNode(key string, value []byte) (Node, error) {
 		n.Subnets = nil
 	}
 	if n.Cluster != parts[0] || n.Name != parts[1] {
-		return Node{}, fmt.Errorf("the value is for node %s/%s, but the key is for node %s/%s", n.Cluster, n.Name, parts[0], parts[1])
+		return Node{}, fmt.Errorf("the value is for node %s/%s, but the key is for node %s/%s",
+			n.Cluster, n.Name, parts[0], parts[1])
 	}
 	return n, nil
 }
@@ -184,7 +189,8 @@ func checkNode(n Node) error {
 		}
 	}
 	if len(n.GossipKey) != 0 && len(n.GossipKey) != ed25519.PublicKeySize {
-		return fmt.Errorf("gossip key of %d bytes; an Ed25519 public key has %d", len(n.GossipKey), ed25519.PublicKeySize)
+		return fmt.Errorf("gossip key of %d bytes; an Ed25519 public key has %d",
+			len(n.GossipKey), ed25519.PublicKeySize)
 	}
 	if size := len(n.Transit.Key); size != 0 && size != transitKeySize {
 		return fmt.Errorf("transit key of %d bytes; an X25519 public key has %d", size, transitKeySize)
@@ -233,7 +239,8 @@ func (v Version) check() error {
 // for AddressKey.
 func EncodeAddress(a Address) []byte {
 	return encode(storedAddress{
-		IP: a.Prefix.Addr(), Identity: a.Identity, Node: a.Node, Endpoint: a.Endpoint, Workload: a.Workload, Claimed: a.Claimed, Version: a.Version,
+		IP: a.Prefix.Addr(), Identity: a.Identity, Node: a.Node, Endpoint: a.Endpoint, Workload: a.Workload,
+		Claimed: a.Claimed, Version: a.Version,
 	})
 }
 
@@ -271,7 +278,8 @@ func decodeAddress(key string, value []byte) (Address, error) {
 	}
 	return Address{
 		Cluster: parts[0], ClusterID: s.Identity.Cluster(), Prefix: netip.PrefixFrom(s.IP, s.IP.BitLen()),
-		Identity: s.Identity, Node: s.Node, Endpoint: s.Endpoint, Workload: s.Workload, Claimed: s.Claimed, Version: s.Version,
+		Identity: s.Identity, Node: s.Node, Endpoint: s.Endpoint, Workload: s.Workload, Claimed: s.Claimed,
+		Version: s.Version,
 	}, nil
 }
 
@@ -303,7 +311,8 @@ func validWorkload(text string) bool {
 
 func checkNumber(n Number) error {
 	if !n.Valid() {
-		return fmt.Errorf("identity %d is outside the allocatable range (24 bits: cluster 1 to 255, then %d to %d)", uint32(n), MinLocal, MaxLocal)
+		return fmt.Errorf("identity %d is outside the allocatable range (24 bits: cluster 1 to 255, then %d to %d)",
+			uint32(n), MinLocal, MaxLocal)
 	}
 	return nil
 }

@@ -55,7 +55,8 @@ func (c Channel) CheckNode(n Node) error {
 		return err
 	}
 	if n.Numbered() != c.ByAddress {
-		return fmt.Errorf("%s: its cluster.routeByAddress setting differs from cluster %s's; use the same on all nodes", what, c.Cluster)
+		return fmt.Errorf("%s: its cluster.routeByAddress setting differs from cluster %s's; use the same on all nodes",
+			what, c.Cluster)
 	}
 	for _, p := range n.PodCIDRs {
 		if !containsPrefix(c.PodCIDRs, p) {
@@ -83,13 +84,19 @@ func (c Channel) checkConflicts(n Node) error {
 	}
 	if rival, ok := c.Nodes.ByAddress(n.Address); ok && rival.NodeName() != n.NodeName() {
 		if n.Path.Indirect() {
-			return fmt.Errorf("its stand-in address %s is already used by node %s: they need different pod CIDRs or node numbers", n.Address, rival.NodeName())
+			return fmt.Errorf(
+				"its stand-in address %s is already used by node %s: they need different pod CIDRs or node numbers",
+				n.Address, rival.NodeName())
 		}
-		return fmt.Errorf("address %s is already used by node %s: node addresses must be unique in the mesh, so change one of them", n.Address, rival.NodeName())
+		return fmt.Errorf(
+			"address %s is already used by node %s: node addresses must be unique in the mesh, so change one of them",
+			n.Address, rival.NodeName())
 	}
 	for _, k := range n.TunnelKeys {
 		if rival, ok := c.Nodes.ByKey(k.Key); ok && rival.NodeName() != n.NodeName() {
-			return fmt.Errorf("tunnel key %s is already used by node %s; a cloned node must start with an empty state directory", k.Key, rival.NodeName())
+			return fmt.Errorf(
+				"tunnel key %s is already used by node %s; a cloned node must start with an empty state directory",
+				k.Key, rival.NodeName())
 		}
 	}
 	for _, p := range n.Routed() {
@@ -166,7 +173,9 @@ func (c Channel) CheckSlice(s lb.Slice, owner Node) error {
 // machine that only this cluster can reach.
 func (c Channel) checkBackend(what string, address netip.Addr, node string) error {
 	if !containsAddr(c.PodCIDRs, address) {
-		return fmt.Errorf("%s: address %s is outside of cluster %s's pod CIDRs %v: only its pods can be backends for other clusters", what, address, c.Cluster, c.PodCIDRs)
+		return fmt.Errorf(
+			"%s: address %s is outside of cluster %s's pod CIDRs %v: only its pods can be backends for other clusters",
+			what, address, c.Cluster, c.PodCIDRs)
 	}
 	if node == "" || c.Nodes == nil {
 		return nil
@@ -214,7 +223,8 @@ func (c Channel) checkOwner(what string, a netip.Addr, cluster, node string, own
 		return nil
 	}
 	if !containsAddr(owner.PodCIDRs, a) {
-		return fmt.Errorf("%s: address %s is outside of node %s's pod CIDRs %v", what, a, owner.NodeName(), owner.PodCIDRs)
+		return fmt.Errorf("%s: address %s is outside of node %s's pod CIDRs %v",
+			what, a, owner.NodeName(), owner.PodCIDRs)
 	}
 	return nil
 }

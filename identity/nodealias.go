@@ -12,11 +12,16 @@ func (n *Node) AddressAliases() (aliases Aliases) {
 		return nil
 	}
 	if n.RealAddress.IsValid() {
-		return Aliases{{Real: netip.PrefixFrom(n.RealAddress, n.RealAddress.BitLen()), Local: netip.PrefixFrom(n.Address, n.Address.BitLen())}}
+		return Aliases{{
+			Real:  netip.PrefixFrom(n.RealAddress, n.RealAddress.BitLen()),
+			Local: netip.PrefixFrom(n.Address, n.Address.BitLen()),
+		}}
 	}
 	for _, real := range []netip.Addr{n.Address, n.OtherAddress} {
 		if local := n.addressAlias(FamilyOf(real)); real.IsValid() && local.IsValid() {
-			aliases = append(aliases, Alias{Real: netip.PrefixFrom(real, real.BitLen()), Local: netip.PrefixFrom(local, local.BitLen())})
+			aliases = append(aliases, Alias{
+				Real: netip.PrefixFrom(real, real.BitLen()), Local: netip.PrefixFrom(local, local.BitLen()),
+			})
 		}
 	}
 	return aliases

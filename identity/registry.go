@@ -97,9 +97,11 @@ func (r registry) lookup(ctx context.Context, labels Labels) (kv.Entry, Identity
 	case err != nil:
 		return entry, found, err
 	case !maps.Equal(found.Labels, labels):
-		return entry, found, fmt.Errorf("key %s holds different labels (%s): a hash collision, or a manual edit", entry.Key, found.Labels)
+		return entry, found, fmt.Errorf("key %s holds different labels (%s): a hash collision, or a manual edit",
+			entry.Key, found.Labels)
 	case found.Number.Cluster() != r.id:
-		return entry, found, fmt.Errorf("key %s: identity %d belongs to cluster %d, not %d", entry.Key, uint32(found.Number), found.Number.Cluster(), r.id)
+		return entry, found, fmt.Errorf("key %s: identity %d belongs to cluster %d, not %d",
+			entry.Key, uint32(found.Number), found.Number.Cluster(), r.id)
 	}
 	return entry, found, nil
 }
@@ -260,7 +262,9 @@ func (r registry) orphans(ctx context.Context) ([]orphan, error) {
 // remove deletes an orphan. It returns false if the identity has since been
 // referenced or changed.
 func (r registry) remove(ctx context.Context, o orphan) (bool, error) {
-	conditions := []kv.Condition{r.unreferenced(o.Number), {Key: IdentityKey(r.cluster, o.Number), Revision: o.revision}}
+	conditions := []kv.Condition{
+		r.unreferenced(o.Number), {Key: IdentityKey(r.cluster, o.Number), Revision: o.revision},
+	}
 	ops := []kv.Op{{Kind: kv.OpDelete, Key: IdentityKey(r.cluster, o.Number)}}
 	if o.labelsRevision != 0 {
 		key := LabelsKey(r.cluster, o.Labels)

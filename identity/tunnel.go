@@ -154,7 +154,8 @@ func chainedTunnelAddress(pods netip.Prefix, slot uint8) netip.Addr {
 		}
 		base := pods.Addr().As4()
 		var a [4]byte
-		binary.BigEndian.PutUint32(a[:], 0xf0000000|binary.BigEndian.Uint32(base[:])>>(32-MinChainedIPv4)<<1|uint32(slot))
+		binary.BigEndian.PutUint32(a[:],
+			0xf0000000|binary.BigEndian.Uint32(base[:])>>(32-MinChainedIPv4)<<1|uint32(slot))
 		return netip.AddrFrom4(a)
 	}
 	a := pods.Addr().As16()
@@ -248,15 +249,23 @@ func (t *Tunnel) PodSides() []netip.Addr { return t.node().PodSides() }
 
 // node returns the fields of the Node that its addresses derive from.
 func (t *Tunnel) node() *Node {
-	return &Node{ClusterID: t.ClusterID, PodCIDRs: t.PodCIDRs, RealPodCIDRs: t.RealPodCIDRs, Chained: t.Chained, Number: t.Number, Families: t.Families}
+	return &Node{
+		ClusterID: t.ClusterID, PodCIDRs: t.PodCIDRs, RealPodCIDRs: t.RealPodCIDRs, Chained: t.Chained,
+		Number: t.Number, Families: t.Families,
+	}
 }
 
 // Equal reports whether two rows are equal.
 func (t Tunnel) Equal(other Tunnel) bool {
-	return t.Cluster == other.Cluster && t.ClusterID == other.ClusterID && t.Node == other.Node && t.Mode == other.Mode && t.Why == other.Why &&
+	return t.Cluster == other.Cluster && t.ClusterID == other.ClusterID && t.Node == other.Node &&
+		t.Mode == other.Mode && t.Why == other.Why &&
 		t.Address == other.Address && slices.Equal(t.PodCIDRs, other.PodCIDRs) && slices.Equal(t.Keys, other.Keys) &&
-		t.Local == other.Local && t.Remote == other.Remote && t.MTU == other.MTU && t.Either == other.Either && t.Self == other.Self && t.VXLANPort == other.VXLANPort &&
-		t.Chained == other.Chained && t.Gateways == other.Gateways && t.Unrouted == other.Unrouted && t.Mesh == other.Mesh && slices.Equal(t.RealPodCIDRs, other.RealPodCIDRs) &&
-		t.Number == other.Number && slices.Equal(t.Families, other.Families) && slices.Equal(t.Ranges, other.Ranges) && t.AddressAliased == other.AddressAliased &&
-		t.OtherAddress == other.OtherAddress && t.Path == other.Path && t.RealAddress == other.RealAddress && t.PublicAddress == other.PublicAddress
+		t.Local == other.Local && t.Remote == other.Remote && t.MTU == other.MTU && t.Either == other.Either &&
+		t.Self == other.Self && t.VXLANPort == other.VXLANPort &&
+		t.Chained == other.Chained && t.Gateways == other.Gateways && t.Unrouted == other.Unrouted &&
+		t.Mesh == other.Mesh && slices.Equal(t.RealPodCIDRs, other.RealPodCIDRs) &&
+		t.Number == other.Number && slices.Equal(t.Families, other.Families) && slices.Equal(t.Ranges, other.Ranges) &&
+		t.AddressAliased == other.AddressAliased &&
+		t.OtherAddress == other.OtherAddress && t.Path == other.Path && t.RealAddress == other.RealAddress &&
+		t.PublicAddress == other.PublicAddress
 }

@@ -112,9 +112,13 @@ func (a *Authority) Try(serverName string, now time.Time) error {
 	roots := x509.NewCertPool()
 	roots.AddCert(a.Cert)
 	for _, usage := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
-		_, err := cert.Verify(x509.VerifyOptions{Roots: roots, DNSName: serverName, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage}})
+		_, err := cert.Verify(x509.VerifyOptions{
+			Roots: roots, DNSName: serverName, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage},
+		})
 		if err != nil {
-			return fmt.Errorf("pki: CA: certificates signed by %q would be rejected: %w: use a CA without name or usage constraints", a.Cert.Subject, err)
+			return fmt.Errorf(
+				"pki: CA: certificates signed by %q would be rejected: %w: use a CA without name or usage constraints",
+				a.Cert.Subject, err)
 		}
 	}
 	return nil
@@ -159,7 +163,8 @@ func (a *Authority) issue(key crypto.PublicKey, r Request, now time.Time) ([]byt
 		return nil, err
 	}
 	if !now.Before(a.Cert.NotAfter) {
-		return nil, fmt.Errorf("pki: certificate for %q: the CA expired on %s: create a new one", r.User, a.Cert.NotAfter.Format(time.RFC3339))
+		return nil, fmt.Errorf("pki: certificate for %q: the CA expired on %s: create a new one",
+			r.User, a.Cert.NotAfter.Format(time.RFC3339))
 	}
 	if r.Validity == 0 {
 		r.Validity = LeafValidity
@@ -191,29 +196,35 @@ func (a *Authority) issue(key crypto.PublicKey, r Request, now time.Time) ([]byt
 
 // userName matches valid common names. A common name is a user name in etcd or
 // Kubernetes, and appears in messages and logs.
-var userName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$`) })
+var userName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$`)
+})
 
 func (r Request) check() error {
 	switch {
 	case !userName().MatchString(r.User):
-		return fmt.Errorf("pki: user %.130q: want 1 to 128 letters, digits, dots, colons, hyphens and underscores", r.User)
+		return fmt.Errorf("pki: user %.130q: want 1 to 128 letters, digits, dots, colons, hyphens and underscores",
+			r.User)
 	case r.Validity < 0:
 		return fmt.Errorf("pki: certificate for %q: the validity %s is negative", r.User, r.Validity)
 	case r.Server && len(r.Hosts) == 0:
-		return fmt.Errorf("pki: certificate for the server %q: no host: specify at least one DNS name or IP address", r.User)
+		return fmt.Errorf("pki: certificate for the server %q: no host: specify at least one DNS name or IP address",
+			r.User)
 	case !r.Server && len(r.Hosts) > 0:
 		return fmt.Errorf("pki: certificate for %q: a client certificate cannot have hosts", r.User)
 	}
 	for _, host := range r.Hosts {
 		if _, err := netip.ParseAddr(host); err != nil && !hostName().MatchString(host) {
-			return fmt.Errorf("pki: certificate for %q: host %.255q is neither an IP address nor a DNS name", r.User, host)
+			return fmt.Errorf("pki: certificate for %q: host %.255q is neither an IP address nor a DNS name",
+				r.User, host)
 		}
 	}
 	return nil
 }
 
 var hostName = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^(\*\.)?[A-Za-z0-9_]([A-Za-z0-9_-]{0,62}[A-Za-z0-9])?(\.[A-Za-z0-9_]([A-Za-z0-9_-]{0,62}[A-Za-z0-9])?)*$`)
+	return regexp.MustCompile(
+		`^(\*\.)?[A-Za-z0-9_]([A-Za-z0-9_-]{0,62}[A-Za-z0-9])?(\.[A-Za-z0-9_]([A-Za-z0-9_-]{0,62}[A-Za-z0-9])?)*$`)
 })
 
 func splitHosts(hosts []string) (names []string, addresses []net.IP) {
@@ -241,7 +252,9 @@ func newTemplate(commonName string, now time.Time, validity time.Duration) (*x50
 	}, nil
 }
 
-func create(template, parent *x509.Certificate, public crypto.PublicKey, signer crypto.Signer) (*x509.Certificate, error) {
+func create(
+	template, parent *x509.Certificate, public crypto.PublicKey, signer crypto.Signer,
+) (*x509.Certificate, error) {
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, public, signer)
 	if err != nil {
 		return nil, fmt.Errorf("pki: sign the certificate of %q: %w", template.Subject.CommonName, err)
@@ -280,7 +293,8 @@ func parseKey(text []byte) (crypto.Signer, error) {
 	if key, err := x509.ParsePKCS1PrivateKey(der); err == nil {
 		return key, nil
 	}
-	return nil, errors.New("pki: private key: corrupt, encrypted or of an unknown type: want PKCS #8 without a password")
+	return nil, errors.New(
+		"pki: private key: corrupt, encrypted or of an unknown type: want PKCS #8 without a password")
 }
 
 // sameKey compares public keys. All key types in crypto implement Equal.

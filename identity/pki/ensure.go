@@ -123,7 +123,9 @@ func ensureAuthority(dir, cluster string, now time.Time) (*Authority, error) {
 	case p.Key == nil && p.Cert != nil:
 		return nil, nil
 	case p.Key != nil && p.Cert == nil:
-		return nil, fmt.Errorf("pki: %s exists but %s does not: restore the certificate, or remove the key to create a new CA", f.key, f.cert)
+		return nil, fmt.Errorf(
+			"pki: %s exists but %s does not: restore the certificate, or remove the key to create a new CA",
+			f.key, f.cert)
 	case p.Key != nil:
 		return f.authority(p)
 	}
@@ -147,7 +149,8 @@ func ReadAuthority(certFile, keyFile string) (*Authority, error) {
 	}
 	for file, content := range map[string][]byte{f.cert: p.Cert, f.key: p.Key} {
 		if content == nil {
-			return nil, fmt.Errorf("pki: %s: no such file: specify the PEM files of the cluster's CA certificate and key", file)
+			return nil, fmt.Errorf(
+				"pki: %s: no such file: specify the PEM files of the cluster's CA certificate and key", file)
 		}
 	}
 	return f.authority(p)
@@ -170,7 +173,8 @@ func checkSecret(file string) error {
 	case err != nil:
 		return fmt.Errorf("pki: %w", err)
 	case info.Mode().Perm()&0o077 != 0:
-		return fmt.Errorf("pki: %s has mode %04o, so others can read it: run chmod 600 %s, and create a new CA if the key may have leaked", file, info.Mode().Perm(), file)
+		return fmt.Errorf("pki: %s has mode %04o, so others can read it: run chmod 600 %s, and create a new CA if the key may have leaked",
+			file, info.Mode().Perm(), file)
 	}
 	return nil
 }
@@ -197,7 +201,8 @@ func (f files) private() bool { return checkSecret(f.key) == nil }
 // due for renewal.
 func (a *Authority) serves(p Pair, r Request, now time.Time) bool {
 	cert, err := ParseCert(p.Cert)
-	if err != nil || !fits(p) || cert.CheckSignatureFrom(a.Cert) != nil || cert.Subject.CommonName != r.User || a.due(cert, now) {
+	if err != nil || !fits(p) || cert.CheckSignatureFrom(a.Cert) != nil || cert.Subject.CommonName != r.User ||
+		a.due(cert, now) {
 		return false
 	}
 	if r.Server && !slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageServerAuth) {

@@ -115,7 +115,8 @@ func (s *ServerTLS) renewSigned(ctx context.Context) error {
 
 func (s *ServerTLS) checkClient(state tls.ConnectionState) error {
 	if len(state.PeerCertificates) == 0 || !slices.Contains(s.Clients, state.PeerCertificates[0].Subject.CommonName) {
-		return fmt.Errorf("the certificate is not for one of the users %v: create one with \"clustermesh certs issue\"", s.Clients)
+		return fmt.Errorf("the certificate is not for one of the users %v: create one with \"clustermesh certs issue\"",
+			s.Clients)
 	}
 	return nil
 }

@@ -17,8 +17,10 @@ const (
 )
 
 var (
-	clusterName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`) })
-	randomEnd   = regexp.MustCompile(`^[a-z2-7]{8}$`)
+	clusterName = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+	})
+	randomEnd = regexp.MustCompile(`^[a-z2-7]{8}$`)
 )
 
 // PeerUser returns a new user name for a peer, of the form peer-CLUSTER-RANDOM.
