@@ -151,7 +151,9 @@ func (f *Follower) checkNoForeignNodes(txn statedb.ReadTxn, info identity.Cluste
 		}
 		for _, p := range ranges {
 			if p.Contains(node.Address) {
-				return fmt.Errorf("cluster %s: CIDR %s contains the address %s of node %s; give the cluster a different CIDR", info.Name, p, node.Address, node.NodeName())
+				return fmt.Errorf(
+					"cluster %s: CIDR %s contains the address %s of node %s; give the cluster a different CIDR",
+					info.Name, p, node.Address, node.NodeName())
 			}
 		}
 	}
@@ -161,7 +163,9 @@ func (f *Follower) checkNoForeignNodes(txn statedb.ReadTxn, info identity.Cluste
 // channel returns the scope that this etcd is authorized for, given the nodes
 // accepted so far.
 func (f *Follower) channel(txn statedb.ReadTxn) identity.Channel {
-	return identity.Channel{Cluster: f.Cluster, ID: f.ID, PodCIDRs: f.pods, ByAddress: f.info.ByAddress(), Nodes: f.Tables.KnownNodes(txn)}
+	return identity.Channel{
+		Cluster: f.Cluster, ID: f.ID, PodCIDRs: f.pods, ByAddress: f.info.ByAddress(), Nodes: f.Tables.KnownNodes(txn),
+	}
 }
 
 // owner returns the node that owns an entry, or errWaits if the entry has
@@ -198,7 +202,9 @@ func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) er
 		return err
 	}
 	if other, prefix, ok := f.Claims.Foreign(f.Cluster, node.Address); ok {
-		return fmt.Errorf("node entry %s: address %s is in CIDR %s of cluster %s: node addresses must be unique in the mesh", node.NodeName(), node.Address, prefix, other)
+		return fmt.Errorf(
+			"node entry %s: address %s is in CIDR %s of cluster %s: node addresses must be unique in the mesh",
+			node.NodeName(), node.Address, prefix, other)
 	}
 	if !f.mayHave(node.OtherAddress) {
 		node.OtherAddress = netip.Addr{}
@@ -255,7 +261,8 @@ func (f *Follower) acceptAddress(txn statedb.WriteTxn, key string, value []byte)
 		return err
 	}
 	if f.info.ByAddress() {
-		return fmt.Errorf("address entry %s: cluster %s is routed by address, so its nodes must publish claims", address.Prefix.Addr(), f.Cluster)
+		return fmt.Errorf("address entry %s: cluster %s is routed by address, so its nodes must publish claims",
+			address.Prefix.Addr(), f.Cluster)
 	}
 	if err := f.admitAddress(txn, &address); err != nil {
 		return err

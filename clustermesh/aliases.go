@@ -27,7 +27,8 @@ func (f *Follower) localName(real netip.Addr) (netip.Addr, error) {
 	as := f.aliases()
 	local := as.Local(real)
 	if of, taken := as.Real(real); taken && local == real {
-		return local, fmt.Errorf("address %s does not belong to cluster %s: it is the alias of that cluster's %s", real, f.Cluster, of)
+		return local, fmt.Errorf("address %s does not belong to cluster %s: it is the alias of that cluster's %s",
+			real, f.Cluster, of)
 	}
 	return local, nil
 }

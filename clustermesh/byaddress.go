@@ -98,7 +98,8 @@ func (f *Follower) withoutUnroutable(txn statedb.ReadTxn, slice *lb.Slice) (earl
 	}
 	nodes := f.Tables.KnownNodes(txn)
 	slice.Backends = slices.DeleteFunc(slice.Backends, func(b lb.SliceBackend) bool {
-		if n, ok := nodes.ByName(identity.NodeName{Cluster: f.Cluster, Node: b.Node}); ok && n.OwnAddress() == b.Address {
+		if n, ok := nodes.ByName(identity.NodeName{Cluster: f.Cluster, Node: b.Node}); ok &&
+			n.OwnAddress() == b.Address {
 			return true
 		}
 		err := f.awaitRange(b.Address)
@@ -115,10 +116,13 @@ func (f *Follower) withoutUnroutable(txn statedb.ReadTxn, slice *lb.Slice) (earl
 // also contain nodes and other machines.
 func checkPodBackend(nodes identity.Nodes, b lb.Backend) error {
 	if b.Node == "" || b.Endpoint == "" {
-		return fmt.Errorf("slice %s: address %s is not a pod's: only pods can be backends for other clusters", b.Slice, b.Address)
+		return fmt.Errorf("slice %s: address %s is not a pod's: only pods can be backends for other clusters",
+			b.Slice, b.Address)
 	}
-	if n, ok := nodes.ByName(identity.NodeName{Cluster: b.Cluster, Node: b.Node}); ok && (b.Address == n.Address || b.Address == n.OtherAddress) {
-		return fmt.Errorf("slice %s: pod %s uses the host network, so it cannot be a backend for other clusters", b.Slice, b.Endpoint)
+	if n, ok := nodes.ByName(identity.NodeName{Cluster: b.Cluster, Node: b.Node}); ok &&
+		(b.Address == n.Address || b.Address == n.OtherAddress) {
+		return fmt.Errorf("slice %s: pod %s uses the host network, so it cannot be a backend for other clusters",
+			b.Slice, b.Endpoint)
 	}
 	return nil
 }

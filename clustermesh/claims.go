@@ -74,7 +74,8 @@ func (c *Claims) SetAliases(cluster string, aliases identity.Aliases) bool {
 	if slices.Equal(c.aliases[cluster], aliases) {
 		return true
 	}
-	if real, held := c.real[cluster]; held && !slices.Equal(aliases.LocalRanges(real.Ranges()), c.clusters[cluster].Ranges()) {
+	if real, held := c.real[cluster]; held &&
+		!slices.Equal(aliases.LocalRanges(real.Ranges()), c.clusters[cluster].Ranges()) {
 		return false
 	}
 	c.aliases[cluster] = aliases
@@ -94,8 +95,10 @@ func (c *Claims) aliasesOf(cluster string) identity.Aliases {
 // incompatible with the local cluster's, because one side would send plaintext
 // where the other requires encryption.
 func (c *Claims) Claim(info identity.ClusterInfo) error {
-	if ours, theirs := c.self.EncryptionMode(), info.EncryptionMode(); info.Name != c.self.Name && !c.self.Agrees(info) {
-		return fmt.Errorf("cluster %s: its encryption.mode is %s, but cluster %s uses %s; set both to all or inter-cluster, or both to off", info.Name, theirs, c.self.Name, ours)
+	if ours, theirs := c.self.EncryptionMode(), info.EncryptionMode(); info.Name != c.self.Name &&
+		!c.self.Agrees(info) {
+		return fmt.Errorf("cluster %s: its encryption.mode is %s, but cluster %s uses %s; set both to all or inter-cluster, or both to off",
+			info.Name, theirs, c.self.Name, ours)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -110,7 +113,8 @@ func (c *Claims) Claim(info identity.ClusterInfo) error {
 	ranges := local.Ranges()
 	for i := range ranges {
 		if a, b, ok := overlap(ranges[:i], ranges[i:i+1]); ok {
-			return fmt.Errorf("cluster %s: its CIDRs map to %s and %s here, which overlap; %w", info.Name, a, b, errOverlap)
+			return fmt.Errorf("cluster %s: its CIDRs map to %s and %s here, which overlap; %w",
+				info.Name, a, b, errOverlap)
 		}
 	}
 	for name, other := range c.clusters {
@@ -118,7 +122,8 @@ func (c *Claims) Claim(info identity.ClusterInfo) error {
 			continue
 		}
 		if other.ID == info.ID {
-			return fmt.Errorf("cluster %s: ID %d is already used by cluster %s; change the ID of one of them", info.Name, info.ID, name)
+			return fmt.Errorf("cluster %s: ID %d is already used by cluster %s; change the ID of one of them",
+				info.Name, info.ID, name)
 		}
 		if a, b, ok := overlap(ranges, other.Ranges()); ok && !discovered {
 			return fmt.Errorf("cluster %s: CIDR %s overlaps %s of cluster %s; %w", info.Name, a, b, name, errOverlap)

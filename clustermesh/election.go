@@ -150,7 +150,9 @@ func (e *Exporter) Run(ctx context.Context) error {
 // previous run. The channel is closed when the leader's liveness changes.
 func (e *Exporter) open() (open bool, changed <-chan struct{}) {
 	t, leader := e.Tables, e.election.leader
-	row, _, changed, ok := t.Liveness.GetWatch(t.DB.ReadTxn(), t.Liveness.ByKey(identity.NodeName{Cluster: e.Cluster.Name, Node: leader.Node}.String()))
+	row, _, changed, ok := t.Liveness.GetWatch(t.DB.ReadTxn(), t.Liveness.ByKey(identity.NodeName{
+		Cluster: e.Cluster.Name, Node: leader.Node,
+	}.String()))
 	switch {
 	case !e.election.known:
 		return false, changed
@@ -197,7 +199,8 @@ func (e *Exporter) campaign(ctx context.Context) (held *kv.Held, term uint64, er
 		return nil, 0, err
 	}
 	if old := e.election.leader; old.revision != 0 {
-		err := e.Store.Txn(ctx, []kv.Condition{{Key: leaderKey, Revision: old.revision}}, []kv.Op{{Kind: kv.OpDelete, Key: leaderKey}})
+		err := e.Store.Txn(ctx, []kv.Condition{{Key: leaderKey, Revision: old.revision}},
+			[]kv.Op{{Kind: kv.OpDelete, Key: leaderKey}})
 		if err != nil {
 			return nil, 0, err
 		}
@@ -208,12 +211,17 @@ func (e *Exporter) campaign(ctx context.Context) (held *kv.Held, term uint64, er
 		return nil, 0, err
 	}
 	now := time.Now()
-	l := leadership{Node: e.Node, Since: now.UTC(), Term: max(uint64(now.UnixNano()), e.election.term+1, decodeLeadership(last).Term+1)}
+	l := leadership{
+		Node: e.Node, Since: now.UTC(),
+		Term: max(uint64(now.UnixNano()), e.election.term+1, decodeLeadership(last).Term+1),
+	}
 	if held, err = e.Store.Hold(ctx, leaderKey, l.encode(), leaderTTL); err != nil {
 		return nil, 0, err
 	}
 	l.revision = held.Revision
-	err = e.Store.Txn(ctx, []kv.Condition{{Key: leaderKey, Revision: held.Revision}, {Key: termKey, Revision: last.Revision}},
+	err = e.Store.Txn(ctx, []kv.Condition{
+		{Key: leaderKey, Revision: held.Revision}, {Key: termKey, Revision: last.Revision},
+	},
 		[]kv.Op{{Kind: kv.OpPut, Key: termKey, Value: l.encode()}})
 	if err != nil {
 		return nil, 0, errors.Join(err, held.Release(ctx))

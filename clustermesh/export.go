@@ -129,8 +129,10 @@ const maxWritten = 16
 
 func newExport(e *Exporter, revision int64, term uint64) (*export, error) {
 	x := &export{
-		Exporter: e, fence: kv.Condition{Key: leaderKey, Revision: revision}, term: term, limit: rate.NewLimiter(exportRate, exportBurst),
-		shared: map[lb.Name]map[string]struct{}{}, dirty: map[item]struct{}{}, stored: map[item]uint64{}, written: map[item][]uint64{}, told: map[item]uint64{}, problems: map[item]error{},
+		Exporter: e, fence: kv.Condition{Key: leaderKey, Revision: revision}, term: term,
+		limit:  rate.NewLimiter(exportRate, exportBurst),
+		shared: map[lb.Name]map[string]struct{}{}, dirty: map[item]struct{}{}, stored: map[item]uint64{},
+		written: map[item][]uint64{}, told: map[item]uint64{}, problems: map[item]error{},
 	}
 	for _, it := range e.unsettled() {
 		x.told[it] = unknown
@@ -184,7 +186,9 @@ func (x *export) step(ctx context.Context) (more changed, err error) {
 		return more, nil
 	}
 	beat := identity.EncodeHeartbeat(identity.Heartbeat{At: time.Now(), Node: x.Node})
-	err = x.write(ctx, []kv.Op{{Kind: kv.OpPut, Key: identity.SyncedKey(x.Cluster.Name, identity.ServicesMark), Value: beat}})
+	err = x.write(ctx, []kv.Op{{
+		Kind: kv.OpPut, Key: identity.SyncedKey(x.Cluster.Name, identity.ServicesMark), Value: beat,
+	}})
 	x.marked = err == nil
 	return more, err
 }
@@ -360,7 +364,10 @@ func (x *export) tellNews(ctx context.Context) error {
 			x.sequence++
 		}
 		x.told[it] = content
-		x.tell(it, News{Node: x.Node, Key: it.key(x.Cluster.Name), Version: identity.Version{Incarnation: x.term, Sequence: x.sequence}, Withdrawn: value == nil, Value: value})
+		x.tell(it, News{
+			Node: x.Node, Key: it.key(x.Cluster.Name),
+			Version: identity.Version{Incarnation: x.term, Sequence: x.sequence}, Withdrawn: value == nil, Value: value,
+		})
 	}
 	return nil
 }
@@ -437,7 +444,9 @@ func (x *export) build(read statedb.ReadTxn, it item) (value []byte, content uin
 // buildSlice omits backends that would make peers reject the whole slice.
 func (x *export) buildSlice(read statedb.ReadTxn, it item) (value []byte, content uint64, left error) {
 	t := x.Tables
-	channel := identity.Channel{Cluster: x.Cluster.Name, ID: x.Cluster.ID, PodCIDRs: x.Cluster.PodCIDRs, Nodes: t.KnownNodes(read)}
+	channel := identity.Channel{
+		Cluster: x.Cluster.Name, ID: x.Cluster.ID, PodCIDRs: x.Cluster.PodCIDRs, Nodes: t.KnownNodes(read),
+	}
 	check := channel.CheckBackend
 	if x.Cluster.ByAddress() {
 		check = func(b lb.Backend) error { return checkPodBackend(channel.Nodes, b) }

@@ -190,7 +190,8 @@ func (f *Follower) State() State {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return State{
-		Synced: f.synced, Accepted: f.count, Heartbeat: f.heartbeat, Ahead: f.ahead, Lost: f.lost, Held: f.held, Info: f.cluster,
+		Synced: f.synced, Accepted: f.count, Heartbeat: f.heartbeat, Ahead: f.ahead, Lost: f.lost,
+		Held: f.held, Info: f.cluster,
 		Announced: f.announced, Overlaps: f.overlaps,
 	}
 }
@@ -264,7 +265,9 @@ func (f *Follower) reportExported(batch kv.Batch) {
 	if f.Exported == nil {
 		return
 	}
-	batch.Events = slices.DeleteFunc(slices.Clone(batch.Events), func(ev kv.Event) bool { return !exported(f.Cluster, ev.Key) })
+	batch.Events = slices.DeleteFunc(slices.Clone(batch.Events), func(ev kv.Event) bool {
+		return !exported(f.Cluster, ev.Key)
+	})
 	if batch.Listed || len(batch.Events) > 0 {
 		f.Exported(batch)
 	}
@@ -285,7 +288,8 @@ func (f *Follower) noteLoss(batch kv.Batch) bool {
 		}
 	}
 	if lost {
-		f.Log.Warn("etcd was wiped or restored; keeping missing entries until their owners republish them", "cluster", f.Cluster, "entries", len(f.accepted))
+		f.Log.Warn("etcd was wiped or restored; keeping missing entries until their owners republish them",
+			"cluster", f.Cluster, "entries", len(f.accepted))
 		clear(f.marks)
 	}
 	return lost
@@ -483,7 +487,10 @@ func rank(ev kv.Event) int {
 	return rankKey(ev.Key)
 }
 
-var kindRanks = map[string]int{"cluster": 0, "numbers": 1, "nodes": 2, "identities": 3, "services": 4, "addresses": 5, "claims": 5, "slices": 6, "synced": 7}
+var kindRanks = map[string]int{
+	"cluster": 0, "numbers": 1, "nodes": 2, "identities": 3, "services": 4, "addresses": 5, "claims": 5, "slices": 6,
+	"synced": 7,
+}
 
 // rankKey ranks a key after the keys that it depends on.
 func rankKey(key string) int {

@@ -12,7 +12,8 @@ import (
 // Forget removes all rows of a cluster that is no longer watched. Its Follower
 // must have stopped.
 func Forget(t *table.Tables, cluster string) error {
-	txn := t.DB.WriteTxn(t.Nodes, t.Identities, t.Addresses, t.Claims, t.Services, t.Backends, t.Documents, t.Drains, t.Peers)
+	txn := t.DB.WriteTxn(t.Nodes, t.Identities, t.Addresses, t.Claims, t.Services, t.Backends, t.Documents,
+		t.Drains, t.Peers)
 	defer txn.Abort()
 	for _, forget := range []func() error{
 		func() error {

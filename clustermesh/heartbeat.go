@@ -28,7 +28,9 @@ func Beat(ctx context.Context, store kv.Store, node string, now func() time.Time
 // BeatInTurn is Beat for a node with a [Roster.Rank]. Nodes of a higher rank wait
 // longer, so that one writes each heartbeat, and not all whose timers fire before
 // they see it. Every write goes to every node of the mesh.
-func BeatInTurn(ctx context.Context, store kv.Store, node string, now func() time.Time, age func() time.Duration, rank func() int) error {
+func BeatInTurn(
+	ctx context.Context, store kv.Store, node string, now func() time.Time, age func() time.Duration, rank func() int,
+) error {
 	tick := time.NewTicker(heartbeatTick)
 	defer tick.Stop()
 	// overdue counts the ticks at which etcd was reachable and the heartbeat old.
@@ -49,7 +51,8 @@ func BeatInTurn(ctx context.Context, store kv.Store, node string, now func() tim
 		}
 		// The store reports failures in its own status. While all writes fail,
 		// as when etcd is full, nodes with a higher rank retry less often.
-		if store.Put(ctx, identity.HeartbeatKey, identity.EncodeHeartbeat(identity.Heartbeat{At: now(), Node: node})) != nil {
+		if store.Put(ctx, identity.HeartbeatKey,
+			identity.EncodeHeartbeat(identity.Heartbeat{At: now(), Node: node})) != nil {
 			overdue = -min(rank, 300)
 		}
 	}

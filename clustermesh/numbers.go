@@ -27,7 +27,9 @@ func FreeNumber(cluster string, reserved []kv.Entry) (uint16, error) {
 			return number, nil
 		}
 	}
-	return 0, fmt.Errorf("all %d node numbers of cluster %s are in use; remove departed nodes with clustermesh node forget", identity.MaxNodeNumber, cluster)
+	return 0, fmt.Errorf(
+		"all %d node numbers of cluster %s are in use; remove departed nodes with clustermesh node forget",
+		identity.MaxNodeNumber, cluster)
 }
 
 // reserve writes the node's number, if it is free or already this machine's.

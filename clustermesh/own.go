@@ -45,7 +45,10 @@ type Own struct {
 // NewOwn returns an Own. It writes only the node's own entry until Run is
 // called.
 func NewOwn(cfg OwnConfig) (*Own, error) {
-	l := &Own{OwnConfig: cfg, slices: map[lb.Name][]lb.Slice{}, addresses: map[string][]netip.Addr{}, dirty: map[lb.Name]struct{}{}}
+	l := &Own{
+		OwnConfig: cfg, slices: map[lb.Name][]lb.Slice{}, addresses: map[string][]netip.Addr{},
+		dirty: map[lb.Name]struct{}{},
+	}
 	l.Node.Local, l.sequence = true, cfg.Node.Sequence
 	if l.Node.Numbered() {
 		l.Node.Ranges = identity.Aliases(nil).Pairs(cfg.Cluster.PodCIDRs)
@@ -80,11 +83,13 @@ func (l *Own) putNode() error {
 	}
 	if l.Node.Numbered() {
 		owner := identity.NumberOwner{Node: l.Node.Name, Instance: l.Node.Instance}
-		if err := l.publish(txn, identity.NumberKey(l.Node.Cluster, l.Node.Number), identity.EncodeNumber(owner), true); err != nil {
+		if err := l.publish(txn, identity.NumberKey(l.Node.Cluster, l.Node.Number), identity.EncodeNumber(owner),
+			true); err != nil {
 			return err
 		}
 	}
-	if err := l.publish(txn, identity.NodeKey(l.Node.Cluster, l.Node.Name), identity.EncodeNode(l.Node), true); err != nil {
+	if err := l.publish(txn, identity.NodeKey(l.Node.Cluster, l.Node.Name), identity.EncodeNode(l.Node),
+		true); err != nil {
 		return err
 	}
 	txn.Commit()
@@ -207,7 +212,8 @@ func (l *Own) offer(txn statedb.WriteTxn, ep identity.Endpoint, a netip.Addr) er
 	row := identity.Address{
 		Cluster: l.Node.Cluster, ClusterID: l.Node.ClusterID,
 		Prefix:   netip.PrefixFrom(a, a.BitLen()),
-		Identity: ep.Identity, Node: l.Node.Name, NodeAddress: l.Node.Address, Endpoint: ep.ID(), Workload: ep.Workload, Local: true,
+		Identity: ep.Identity, Node: l.Node.Name, NodeAddress: l.Node.Address, Endpoint: ep.ID(),
+		Workload: ep.Workload, Local: true,
 	}
 	if l.Node.Numbered() {
 		row.Claimed = ep.Claimed
@@ -356,12 +362,16 @@ func (l *Own) repair(keys []string, complete bool) error {
 // another cluster's etcd, and the node's sync marker last, because it announces
 // that all entries are present.
 func inOrder(publications []*table.Row[table.Publication]) []*table.Row[table.Publication] {
-	slices.SortStableFunc(publications, func(a, b *table.Row[table.Publication]) int { return rankKey(a.Object.Key) - rankKey(b.Object.Key) })
+	slices.SortStableFunc(publications, func(a, b *table.Row[table.Publication]) int {
+		return rankKey(a.Object.Key) - rankKey(b.Object.Key)
+	})
 	return publications
 }
 
 func (l *Own) publish(txn statedb.WriteTxn, key string, value []byte, leased bool) error {
-	_, err := table.Put(txn, l.Tables.Publications, table.Publication{Key: key, Value: string(value), Leased: leased}, table.Equal)
+	_, err := table.Put(txn, l.Tables.Publications, table.Publication{
+		Key: key, Value: string(value), Leased: leased,
+	}, table.Equal)
 	return err
 }
 

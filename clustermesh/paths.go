@@ -26,7 +26,8 @@ func (f *Follower) locateNode(txn statedb.ReadTxn, n identity.Node) (identity.No
 		}
 	}
 	if at := n.Location(); at.IsValid() && inRanges(f.Claims.Ranges(), at) {
-		return n, fmt.Errorf("node entry %s: it would be reached at %s, which is a pod or Service address here: set its node.publicAddress to its public IP", n.NodeName(), at)
+		return n, fmt.Errorf("node entry %s: it would be reached at %s, which is a pod or Service address here: set its node.publicAddress to its public IP",
+			n.NodeName(), at)
 	}
 	return n, nil
 }

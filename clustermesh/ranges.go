@@ -38,11 +38,14 @@ func (p *Publisher) cover(ctx context.Context, ip netip.Addr) error {
 			return err
 		}
 		if !stored.ByAddress() {
-			return errors.New("other nodes of the cluster do not have cluster.routeByAddress; use the same setting on all nodes")
+			return errors.New(
+				"other nodes of the cluster do not have cluster.routeByAddress; use the same setting on all nodes")
 		}
 		grown, ok := stored.WithPodAddress(ip)
 		if !ok {
-			return fmt.Errorf("cannot announce a pod CIDR for %s: it is in a service CIDR, or the cluster already has %d pod CIDRs", ip, identity.MaxPodRanges)
+			return fmt.Errorf(
+				"cannot announce a pod CIDR for %s: it is in a service CIDR, or the cluster already has %d pod CIDRs",
+				ip, identity.MaxPodRanges)
 		}
 		if !slices.Equal(grown.PodCIDRs, stored.PodCIDRs) {
 			err = p.Store.CompareAndSwap(ctx, held.Key, held.Revision, identity.EncodeCluster(grown))

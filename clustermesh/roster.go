@@ -96,7 +96,9 @@ func (r *Roster) Nodes() int { return len(*r.live.Load()) }
 
 // Rank returns how many live agents come before this one. It is 0 for the first.
 func (r *Roster) Rank() int {
-	rank, _ := slices.BinarySearchFunc(*r.live.Load(), r.self.Node, func(n rosterNode, name string) int { return cmp.Compare(n.name, name) })
+	rank, _ := slices.BinarySearchFunc(*r.live.Load(), r.self.Node, func(n rosterNode, name string) int {
+		return cmp.Compare(n.name, name)
+	})
 	return rank
 }
 

@@ -35,7 +35,8 @@ type waitingEntry struct {
 // wait keeps an unaccepted entry, to validate it again later.
 func (f *Follower) wait(key string, value []byte, reason error) {
 	if f.waitingBytes+len(key)+len(value) > maxWaiting {
-		f.Refusals.Add(f.Cluster, key, fmt.Errorf("more than %d MiB of this cluster's entries are rejected or waiting; this one is re-evaluated when it changes", maxWaiting>>20))
+		f.Refusals.Add(f.Cluster, key, fmt.Errorf("more than %d MiB of this cluster's entries are rejected or waiting; this one is re-evaluated when it changes",
+			maxWaiting>>20))
 		return
 	}
 	f.waiting[key] = waitingEntry{value: value, reason: reason, since: time.Now()}

@@ -48,7 +48,9 @@ func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 	case parts[0] == "services" && len(parts) == 4:
 		err = table.Remove(txn, f.Tables.Services, f.Cluster+"/"+parts[2]+"/"+parts[3])
 	case parts[0] == "slices" && len(parts) == 5:
-		err = table.DropSlice(txn, f.Tables, lb.Slice{Cluster: f.Cluster, Service: lb.Name{Namespace: parts[2], Name: parts[3]}, Slice: parts[4]})
+		err = table.DropSlice(txn, f.Tables, lb.Slice{
+			Cluster: f.Cluster, Service: lb.Name{Namespace: parts[2], Name: parts[3]}, Slice: parts[4],
+		})
 	case parts[0] == "synced" && len(parts) == 3:
 		delete(f.marks, parts[2])
 	}
@@ -105,7 +107,8 @@ func (f *Follower) ownerNode(key string) (string, bool) {
 // markOf returns the name of the sync marker that covers key: its owning node,
 // or identity.ServicesMark.
 func (f *Follower) markOf(key string) (string, bool) {
-	if lb.OfClusterKey(key) || strings.HasPrefix(key, lb.ServicesPrefix(f.Cluster)) || strings.HasPrefix(key, policy.ExportPrefix(f.Cluster)) ||
+	if lb.OfClusterKey(key) || strings.HasPrefix(key, lb.ServicesPrefix(f.Cluster)) ||
+		strings.HasPrefix(key, policy.ExportPrefix(f.Cluster)) ||
 		key == identity.DrainKey(f.Cluster) {
 		return identity.ServicesMark, true
 	}
@@ -120,7 +123,8 @@ func (f *Follower) elsewhere(key string) bool {
 // exported reports whether a key is one that a Kubernetes cluster exports to
 // its peers: a service or a cluster-owned slice.
 func exported(cluster, key string) bool {
-	return strings.HasPrefix(key, lb.ServicesPrefix(cluster)) || strings.HasPrefix(key, lb.SlicesPrefix(cluster)) && lb.OfClusterKey(key)
+	return strings.HasPrefix(key, lb.ServicesPrefix(cluster)) ||
+		strings.HasPrefix(key, lb.SlicesPrefix(cluster)) && lb.OfClusterKey(key)
 }
 
 // addressOwner returns the node that an accepted address belongs to.

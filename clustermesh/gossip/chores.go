@@ -52,7 +52,8 @@ func (g *Gossip) dropOldIncarnations(now time.Time) {
 			continue
 		}
 		for _, d := range g.ledger.of([]identity.NodeName{name}, func(d *Delta) bool {
-			return (d.kind() == kindAddress || d.kind() == kindClaim || d.kind() == kindSlice && !d.ofCluster()) && d.Incarnation < c.incarnation
+			return (d.kind() == kindAddress || d.kind() == kindClaim || d.kind() == kindSlice && !d.ofCluster()) &&
+				d.Incarnation < c.incarnation
 		}) {
 			g.ledger.drop(d.Key)
 			if e := d.entry(); !d.Withdrawn && !g.Settled(e) {
@@ -75,14 +76,18 @@ func (g *Gossip) joinMissing() {
 	}
 	members := p.snapshot()
 	for _, cluster := range g.Peers {
-		met := slices.ContainsFunc(slices.Collect(maps.Keys(members)), func(n identity.NodeName) bool { return n.Cluster == cluster })
+		met := slices.ContainsFunc(slices.Collect(maps.Keys(members)), func(n identity.NodeName) bool {
+			return n.Cluster == cluster
+		})
 		if met {
 			continue
 		}
 		candidates := g.absent(p, func(n identity.NodeName) bool { return n.Cluster == cluster })
 		g.meet(p, g.MeshPort, g.speakersFirst(cluster, candidates), 3)
 	}
-	g.meet(p, g.MeshPort, g.absent(p, func(n identity.NodeName) bool { return n.Cluster == g.Self.Cluster && g.facts[n].Speaker }), 2)
+	g.meet(p, g.MeshPort, g.absent(p, func(n identity.NodeName) bool {
+		return n.Cluster == g.Self.Cluster && g.facts[n].Speaker
+	}), 2)
 }
 
 // speakersFirst sorts a cluster's nodes: first the announced speakers, then

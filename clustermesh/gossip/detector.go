@@ -145,7 +145,8 @@ type (
 
 func newDetector(self identity.NodeName, timing Timing) *detector {
 	return &detector{
-		self: self, timing: timing, targets: map[identity.NodeName]*target{}, clusters: map[string]*remote{}, nonce: rand.Uint64() >> 1,
+		self: self, timing: timing, targets: map[identity.NodeName]*target{}, clusters: map[string]*remote{},
+		nonce: rand.Uint64() >> 1,
 	}
 }
 
@@ -337,7 +338,8 @@ func (d *detector) busy(w world, now time.Time) bool {
 // examine reports whether memberlist's probes are insufficient to determine the
 // cluster's state.
 func (r *remote) examine(now time.Time) bool {
-	return r.members == 0 || now.Before(r.examined) || r.vote == identity.Unreachable || r.vote == identity.ReachControlPlaneDown
+	return r.members == 0 || now.Before(r.examined) || r.vote == identity.Unreachable ||
+		r.vote == identity.ReachControlPlaneDown
 }
 
 // stale reports whether no member of the cluster has recently answered this
@@ -431,8 +433,12 @@ func (t *target) count(now time.Time) {
 
 // askOthers asks other nodes to probe the target while a verdict is possible,
 // and returns their recent observations.
-func (d *detector) askOthers(name identity.NodeName, t *target, w world, now time.Time, actions *[]any) (fresh []otherFinding, available int) {
-	candidates := slices.DeleteFunc(slices.Clone(w.live), func(n identity.NodeName) bool { return n == d.self || n == name })
+func (d *detector) askOthers(
+	name identity.NodeName, t *target, w world, now time.Time, actions *[]any,
+) (fresh []otherFinding, available int) {
+	candidates := slices.DeleteFunc(slices.Clone(w.live), func(n identity.NodeName) bool {
+		return n == d.self || n == name
+	})
 	if len(candidates) == 0 {
 		candidates = w.helpers
 	}
@@ -503,7 +509,8 @@ func (d *detector) cluster(name string, w world, now time.Time, actions []any) [
 		return actions // it has no known node that could be in service
 	}
 	state := judgeCluster(reachability{
-		Members: r.members, Missing: now.Sub(r.missing), Silence: silence(r.silent, now), Echoes: r.echoes, Heard: r.heard, Now: r.vote,
+		Members: r.members, Missing: now.Sub(r.missing), Silence: silence(r.silent, now), Echoes: r.echoes,
+		Heard: r.heard, Now: r.vote,
 	}, d.timing)
 	if !examine && !stale && r.members > 0 && r.heard {
 		state = identity.Reachable
@@ -518,12 +525,15 @@ func (d *detector) cluster(name string, w world, now time.Time, actions []any) [
 
 // lostIn returns the unresponsive nodes of a cluster without running agents.
 // Only its peers can detect them.
-func (d *detector) lostIn(samples map[identity.NodeName]netip.Addr, state identity.ReachState, now time.Time) (lost []string) {
+func (d *detector) lostIn(
+	samples map[identity.NodeName]netip.Addr, state identity.ReachState, now time.Time,
+) (lost []string) {
 	if state != identity.ReachControlPlaneDown {
 		return nil
 	}
 	for name := range samples {
-		if t := d.targets[name]; t != nil && silence(t.silent, now) >= d.timing.ClusterSilence && t.echoes >= d.timing.Echoes {
+		if t := d.targets[name]; t != nil && silence(t.silent, now) >= d.timing.ClusterSilence &&
+			t.echoes >= d.timing.Echoes {
 			lost = append(lost, name.Node)
 		}
 	}
@@ -540,5 +550,6 @@ func (d *detector) suspicion(name identity.NodeName, now time.Time) string {
 	if t.answers(d.timing, now) {
 		return fmt.Sprintf("not in the pool for %.1f s; its datapath responds", now.Sub(t.missing).Seconds())
 	}
-	return fmt.Sprintf("not in the pool for %.1f s; no reply to this node's last %d probes", now.Sub(t.missing).Seconds(), t.echoes)
+	return fmt.Sprintf("not in the pool for %.1f s; no reply to this node's last %d probes",
+		now.Sub(t.missing).Seconds(), t.echoes)
 }

@@ -222,14 +222,19 @@ func New(cfg Config) (*Gossip, error) {
 		return nil, err
 	}
 	g := &Gossip{
-		Config: cfg, inbox: newInbox(), work: make(chan struct{}, 1), ring: ring, coord: coord, keys: had.Keys, ringAt: had.At, ringNews: make(chan struct{}),
+		Config: cfg, inbox: newInbox(), work: make(chan struct{}, 1), ring: ring, coord: coord, keys: had.Keys,
+		ringAt: had.At, ringNews: make(chan struct{}),
 		pools: map[string]*pool{}, ledger: newLedger(), detector: newDetector(cfg.Self, cfg.Timing),
 		book: map[identity.NodeName]identity.Node{}, facts: map[identity.NodeName]factsOf{},
 		verdicts: map[identity.NodeName]verdict{}, private: map[identity.NodeName]verdict{}, early: map[string]Delta{},
-		problem: map[string]string{}, rows: map[identity.NodeName]identity.Liveness{}, reaches: map[string]identity.Reach{}, unvoted: map[string]time.Time{},
+		problem: map[string]string{}, rows: map[identity.NodeName]identity.Liveness{},
+		reaches: map[string]identity.Reach{}, unvoted: map[string]time.Time{},
 		complete: map[identity.NodeName]completed{}, closing: map[string]bool{}, dirty: true,
 	}
-	g.own = facts{Draining: cfg.Draining, Shared: cfg.Draining, Votes: map[string]identity.ReachState{}, RTTs: map[string]uint32{}, Silent: map[string][]string{}}
+	g.own = facts{
+		Draining: cfg.Draining, Shared: cfg.Draining, Votes: map[string]identity.ReachState{},
+		RTTs: map[string]uint32{}, Silent: map[string][]string{},
+	}
 	g.knowNodes()
 	g.setAck()
 	return g, nil
@@ -275,7 +280,8 @@ func (g *Gossip) open(name string, port uint16, profile Profile) (*pool, error) 
 	}
 	return openPool(poolConfig{
 		name: name, label: label, self: g.Self, address: g.Address, port: port, profile: profile, ring: g.ring,
-		admit: g.admit(name), locate: g.locate, state: g.state, payload: func() []byte { return *g.ack.Load() }, inbox: g.inbox, transport: g.listen, log: g.Log,
+		admit: g.admit(name), locate: g.locate, state: g.state, payload: func() []byte { return *g.ack.Load() },
+		inbox: g.inbox, transport: g.listen, log: g.Log,
 	})
 }
 
@@ -412,7 +418,8 @@ func (g *Gossip) SetNodes(nodes []identity.Node) {
 func (g *Gossip) Publish(e Entry) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.tell(Delta{Key: e.Key, Incarnation: e.Incarnation, Sequence: e.Sequence, Withdrawn: e.Withdrawn, Value: e.Value}, false, time.Now())
+	g.tell(Delta{Key: e.Key, Incarnation: e.Incarnation, Sequence: e.Sequence, Withdrawn: e.Withdrawn, Value: e.Value},
+		false, time.Now())
 	g.wakeUp()
 }
 

@@ -44,8 +44,10 @@ type Timing struct {
 func DefaultTiming() Timing {
 	return Timing{
 		Silence: 1100 * time.Millisecond, Patience: 1500 * time.Millisecond, Dead: 5 * time.Second,
-		ClusterSilence: 1500 * time.Millisecond, ClusterStart: 6 * time.Second, ClusterStale: time.Second, Echoes: 4, OtherEchoes: 3,
-		Urgent: 80 * time.Millisecond, Calm: 200 * time.Millisecond, Slow: 400 * time.Millisecond, Fresh: 500 * time.Millisecond,
+		ClusterSilence: 1500 * time.Millisecond, ClusterStart: 6 * time.Second, ClusterStale: time.Second,
+		Echoes: 4, OtherEchoes: 3,
+		Urgent: 80 * time.Millisecond, Calm: 200 * time.Millisecond, Slow: 400 * time.Millisecond,
+		Fresh: 500 * time.Millisecond,
 	}
 }
 

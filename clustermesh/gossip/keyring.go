@@ -44,7 +44,9 @@ func Fingerprint(key []byte) string {
 func ParseKey(text string) ([]byte, error) {
 	key, err := base64.StdEncoding.DecodeString(strings.TrimSpace(text))
 	if err != nil || len(key) != keySize {
-		return nil, fmt.Errorf("a gossip key must be %d bytes in base64; generate one with: head -c %d /dev/urandom | base64", keySize, keySize)
+		return nil, fmt.Errorf(
+			"a gossip key must be %d bytes in base64; generate one with: head -c %d /dev/urandom | base64",
+			keySize, keySize)
 	}
 	return key, nil
 }
@@ -58,7 +60,8 @@ func (f keyFile) read() (ring Ring, err error) {
 		return ring, fmt.Errorf("gossip keys: %w", err)
 	}
 	if info.Mode().Perm()&0o077 != 0 {
-		return ring, fmt.Errorf("gossip keys: %s is readable by other users (mode %04o); run chmod 600 on it", f, info.Mode().Perm())
+		return ring, fmt.Errorf("gossip keys: %s is readable by other users (mode %04o); run chmod 600 on it",
+			f, info.Mode().Perm())
 	}
 	data, err := os.ReadFile(string(f))
 	if err != nil {

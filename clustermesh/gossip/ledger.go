@@ -53,7 +53,8 @@ func (l *ledger) put(d Delta, now time.Time) error {
 	signer := d.Signer()
 	old := l.entries[d.Key]
 	if (old == nil || old.Signer() != signer) && l.count[signer] >= maxEntries {
-		return fmt.Errorf("%s: node %s has reached the limit of %d entries that are not in etcd yet", d.Key, signer, maxEntries)
+		return fmt.Errorf("%s: node %s has reached the limit of %d entries that are not in etcd yet",
+			d.Key, signer, maxEntries)
 	}
 	l.drop(d.Key)
 	l.count[signer]++

@@ -65,7 +65,9 @@ type admission struct {
 // knowNodes rebuilds book and admitted from the nodes of the local cluster and
 // its peers.
 func (g *Gossip) knowNodes() {
-	a := &admission{nodes: make(map[identity.NodeName]netip.Addr, len(g.nodes)), addresses: make(map[netip.Addr]bool, len(g.nodes))}
+	a := &admission{
+		nodes: make(map[identity.NodeName]netip.Addr, len(g.nodes)), addresses: make(map[netip.Addr]bool, len(g.nodes)),
+	}
 	a.indirect, a.standIns = map[string]bool{}, map[identity.NodeName]netip.Addr{}
 	clear(g.book)
 	g.sampled, g.ownNodes = nil, nil

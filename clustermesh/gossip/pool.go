@@ -138,7 +138,10 @@ func (b *inbox) take() []event {
 }
 
 func openPool(cfg poolConfig) (*pool, error) {
-	p := &pool{poolConfig: cfg, members: map[identity.NodeName]member{}, met: map[string]bool{}, joining: map[string]time.Time{}}
+	p := &pool{
+		poolConfig: cfg, members: map[identity.NodeName]member{}, met: map[string]bool{},
+		joining: map[string]time.Time{},
+	}
 	p.queue = &memberlist.TransmitLimitedQueue{NumNodes: p.size, RetransmitMult: cfg.profile.RetransmitMult}
 	c := memberlist.DefaultLANConfig()
 	cfg.profile.Apply(c)
@@ -440,7 +443,8 @@ func (p *pool) NotifyAlive(n *memberlist.Node) error {
 
 // NotifyConflict logs that two nodes have the same name.
 func (p *pool) NotifyConflict(existing, other *memberlist.Node) {
-	p.log.Warn("two gossip nodes have the same name; rename one of them", "pool", p.name, "name", existing.Name, "address", existing.Address(), "other", other.Address())
+	p.log.Warn("two gossip nodes have the same name; rename one of them",
+		"pool", p.name, "name", existing.Name, "address", existing.Address(), "other", other.Address())
 }
 
 // AckPayload returns the payload to piggyback on probe responses.

@@ -68,12 +68,14 @@ func (g *Gossip) Probe(ctx context.Context, to netip.AddrPort) (time.Duration, e
 		case err == nil && int(answered) <= n:
 			return max(at.Sub(sent[answered]), 1), nil
 		case ctx.Err() != nil:
-			return 0, fmt.Errorf("gossip probe of %s: no response to %d packets: %w; UDP is blocked in at least one direction, or that node has not learned of %s from etcd", to, n+1, ctx.Err(), g.Address)
+			return 0, fmt.Errorf("gossip probe of %s: no response to %d packets: %w; UDP is blocked in at least one direction, or that node has not learned of %s from etcd",
+				to, n+1, ctx.Err(), g.Address)
 		case err != nil && !errors.Is(err, os.ErrDeadlineExceeded):
 			return 0, probeFailed(to, err)
 		}
 	}
-	return 0, fmt.Errorf("gossip probe of %s: no response to %d packets; UDP is blocked in at least one direction, or that node has not learned of %s from etcd", to, len(sent), g.Address)
+	return 0, fmt.Errorf("gossip probe of %s: no response to %d packets; UDP is blocked in at least one direction, or that node has not learned of %s from etcd",
+		to, len(sent), g.Address)
 }
 
 func probePacket(kind, attempt byte, nonce []byte) []byte {
@@ -89,7 +91,9 @@ func probeFailed(to netip.AddrPort, err error) error {
 
 // awaitAnswer waits for a response, and returns its arrival time and the
 // attempt that it belongs to.
-func (g *Gossip) awaitAnswer(ctx context.Context, conn net.Conn, nonce []byte, until time.Time) (time.Time, byte, error) {
+func (g *Gossip) awaitAnswer(
+	ctx context.Context, conn net.Conn, nonce []byte, until time.Time,
+) (time.Time, byte, error) {
 	if err := conn.SetReadDeadline(until); err != nil {
 		return time.Time{}, 0, err
 	}

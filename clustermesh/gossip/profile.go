@@ -61,7 +61,10 @@ func (p Profile) Accused(members int) time.Duration {
 
 // meshTimeouts lists the possible probe timeouts of a mesh pool. The pool uses
 // the smallest that is at least three RTTs.
-var meshTimeouts = []time.Duration{80 * time.Millisecond, 160 * time.Millisecond, 320 * time.Millisecond, 640 * time.Millisecond, 1280 * time.Millisecond}
+var meshTimeouts = []time.Duration{
+	80 * time.Millisecond, 160 * time.Millisecond, 320 * time.Millisecond, 640 * time.Millisecond,
+	1280 * time.Millisecond,
+}
 
 // MeshProfile returns the profile for the pool of all clusters' speakers, given
 // the RTT to the farthest one.

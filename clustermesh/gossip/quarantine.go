@@ -46,13 +46,15 @@ func Quarantine(v View) (nodes map[identity.NodeName]string, clusters map[string
 		default:
 			votes := v.Votes[name.Cluster]
 			if state, _ := Reach(votes); state == identity.ReachControlPlaneDown && v.Silent[name]*2 > len(votes) {
-				nodes[name] = fmt.Sprintf("it does not respond to %d of this cluster's %d speakers, and its own cluster has no agent left to report it", v.Silent[name], len(votes))
+				nodes[name] = fmt.Sprintf("it does not respond to %d of this cluster's %d speakers, and its own cluster has no agent left to report it",
+					v.Silent[name], len(votes))
 			}
 		}
 	}
 	for cluster, votes := range v.Votes {
 		if state, against := Reach(votes); cluster != v.Self.Cluster && state == identity.Unreachable {
-			clusters[cluster] = fmt.Sprintf("none of its nodes responds to %d of this cluster's %d speakers", against, len(votes))
+			clusters[cluster] = fmt.Sprintf("none of its nodes responds to %d of this cluster's %d speakers",
+				against, len(votes))
 		}
 	}
 	return nodes, clusters

@@ -30,9 +30,13 @@ func (g *Gossip) handle(e event) {
 			g.Log.Debug("invalid state exchange", "error", err)
 			return
 		}
-		lacking := slices.DeleteFunc(g.ledger.lacking(s.Digests, g.share(e.pool)), func(n identity.NodeName) bool { return !g.ours(n.Cluster) })
+		lacking := slices.DeleteFunc(g.ledger.lacking(s.Digests, g.share(e.pool)), func(n identity.NodeName) bool {
+			return !g.ours(n.Cluster)
+		})
 		if len(lacking) > 0 {
-			g.reply(e.pool, g.backOf(s.sender(), s.Back), message(msgPull, &pull{Back: g.pullBack(e.pool, s.sender()), Signers: lacking}))
+			g.reply(e.pool, g.backOf(s.sender(), s.Back), message(msgPull, &pull{
+				Back: g.pullBack(e.pool, s.sender()), Signers: lacking,
+			}))
 		}
 	}
 }
@@ -346,14 +350,16 @@ func (g *Gossip) acceptEntry(d Delta) error {
 	if d.Signer() == g.Self {
 		if !known && !d.Withdrawn {
 			// Another member holds an entry that this node no longer has.
-			g.tell(Delta{Key: d.Key, Incarnation: d.Incarnation, Sequence: d.Sequence, Withdrawn: true}, false, time.Now())
+			g.tell(Delta{Key: d.Key, Incarnation: d.Incarnation, Sequence: d.Sequence, Withdrawn: true},
+				false, time.Now())
 		}
 		return errNoNews
 	}
 	if gone && !d.Withdrawn && d.Cluster == g.Self.Cluster {
 		// Send the stale entry to its owner, which then withdraws it
 		// everywhere.
-		g.reply(clusterPool, netip.AddrPortFrom(g.book[d.Signer()].Address, g.Port).String(), message(msgDeltas, []Delta{d}))
+		g.reply(clusterPool, netip.AddrPortFrom(g.book[d.Signer()].Address, g.Port).String(),
+			message(msgDeltas, []Delta{d}))
 	}
 	if known || !d.ofCluster() && d.Incarnation < g.complete[d.Signer()].incarnation {
 		return errNoNews

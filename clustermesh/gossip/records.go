@@ -65,7 +65,8 @@ const maxReason = 300
 
 // severity orders states within an epoch.
 var severity = map[identity.LivenessState]uint64{
-	identity.NodeAlive: 0, identity.NodeAgentDown: 1, identity.NodeSuspect: 2, identity.NodeDead: 3, identity.NodeLeft: 4,
+	identity.NodeAlive: 0, identity.NodeAgentDown: 1, identity.NodeSuspect: 2, identity.NodeDead: 3,
+	identity.NodeLeft: 4,
 }
 
 func decodeFacts(d *Delta) (f facts, err error) {
@@ -75,7 +76,8 @@ func decodeFacts(d *Delta) (f facts, err error) {
 	if err := decode(d.Value, &f); err != nil {
 		return f, fmt.Errorf("%s: %w", d.Key, err)
 	}
-	if len(f.Votes) > 255 || len(f.Silent) > 255 || len(f.RTTs) > 255 || len(f.Blocked) > 255 || len(f.Keys) > maxKeys || len(f.ClusterKeys) > maxKeys {
+	if len(f.Votes) > 255 || len(f.Silent) > 255 || len(f.RTTs) > 255 || len(f.Blocked) > 255 ||
+		len(f.Keys) > maxKeys || len(f.ClusterKeys) > maxKeys {
 		return f, fmt.Errorf("%s: exceeds the limits of a mesh", d.Key)
 	}
 	return f, nil
@@ -98,7 +100,9 @@ func decodeVerdict(d *Delta) (v verdict, err error) {
 // the current epoch. Any other starts a later one, based on the clock so that
 // it also supersedes verdicts that were forgotten.
 func newVerdict(subject identity.NodeName, old *Delta, v verdict, now time.Time) Delta {
-	d := Delta{Key: verdictKey(subject), Incarnation: uint64(now.UnixMilli()), Sequence: severity[v.State], Value: encode(v)}
+	d := Delta{
+		Key: verdictKey(subject), Incarnation: uint64(now.UnixMilli()), Sequence: severity[v.State], Value: encode(v),
+	}
 	if old != nil {
 		if d.Sequence > old.Sequence {
 			d.Incarnation = old.Incarnation

@@ -85,7 +85,9 @@ func (g *Gossip) AdoptRing(ctx context.Context, keys [][]byte) error {
 		return nil
 	}
 	added := minus(wanted, own)
-	err := g.changeKeys(func(now [][]byte) ([][]byte, error) { return append(slices.Clone(now), minus(wanted, now)...), nil })
+	err := g.changeKeys(func(now [][]byte) ([][]byte, error) {
+		return append(slices.Clone(now), minus(wanted, now)...), nil
+	})
 	if err != nil {
 		return err
 	}
@@ -95,7 +97,9 @@ func (g *Gossip) AdoptRing(ctx context.Context, keys [][]byte) error {
 	if err != nil {
 		return g.rollBack(err, func(now [][]byte) ([][]byte, error) { return minus(now, added), nil })
 	}
-	err = g.changeKeysWhen(ctx, "encrypt with the new key", g.usesOther(wanted[0]), func([][]byte) ([][]byte, error) { return wanted, nil })
+	err = g.changeKeysWhen(ctx, "encrypt with the new key", g.usesOther(wanted[0]), func([][]byte) ([][]byte, error) {
+		return wanted, nil
+	})
 	if err != nil {
 		// Some nodes may already encrypt with the new key, so keep accepting it
 		// until they learn of the rollback.
@@ -131,7 +135,9 @@ func (g *Gossip) usesOther(key []byte) func() string {
 }
 
 // changeKeysWhen changes the keyring as soon as lacking returns no node.
-func (g *Gossip) changeKeysWhen(ctx context.Context, what string, lacking func() string, change func([][]byte) ([][]byte, error)) error {
+func (g *Gossip) changeKeysWhen(
+	ctx context.Context, what string, lacking func() string, change func([][]byte) ([][]byte, error),
+) error {
 	for {
 		g.mu.Lock()
 		news, who := g.ringNews, lacking()
@@ -145,7 +151,8 @@ func (g *Gossip) changeKeysWhen(ctx context.Context, what string, lacking func()
 		select {
 		case <-news:
 		case <-ctx.Done():
-			return fmt.Errorf("gossip keys: node %s does not %s: %w; run clustermesh status there", who, what, ctx.Err())
+			return fmt.Errorf("gossip keys: node %s does not %s: %w; run clustermesh status there",
+				who, what, ctx.Err())
 		}
 	}
 }

@@ -53,7 +53,8 @@ func (g *Gossip) candidates(now time.Time) []identity.NodeName {
 	names := g.live()
 	for name := range g.book {
 		t := g.detector.targets[name]
-		if name.Cluster == g.Self.Cluster && name != g.Self && t != nil && !t.member && now.Sub(t.missing) < g.Timing.Patience &&
+		if name.Cluster == g.Self.Cluster && name != g.Self && t != nil && !t.member &&
+			now.Sub(t.missing) < g.Timing.Patience &&
 			now.Sub(g.started) > 2*g.Timing.Patience && g.stateOf(name) == identity.NodeAlive {
 			names = append(names, name)
 		}
@@ -138,7 +139,8 @@ func (g *Gossip) adaptMesh(p *pool, now time.Time) {
 	if now.Sub(g.measured) < 10*time.Second {
 		return
 	}
-	g.Log.Info("adjusted the probe timeout to the mesh's RTT", "probeTimeout", wanted.ProbeTimeout, "before", p.profile.ProbeTimeout)
+	g.Log.Info("adjusted the probe timeout to the mesh's RTT",
+		"probeTimeout", wanted.ProbeTimeout, "before", p.profile.ProbeTimeout)
 	g.measured = now
 	g.closePool(p, true) // chores reopens it
 }

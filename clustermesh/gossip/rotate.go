@@ -46,7 +46,8 @@ func (g *Gossip) UseKey(fingerprint string) error {
 			return nil, err
 		}
 		if lacking := g.without(func(held []string) bool { return slices.Contains(held, fingerprint) }); lacking != "" {
-			return nil, fmt.Errorf("not all nodes have key %s yet: %s; wait, or see: clustermesh members", fingerprint, lacking)
+			return nil, fmt.Errorf("not all nodes have key %s yet: %s; wait, or see: clustermesh members",
+				fingerprint, lacking)
 		}
 		used := keys[i]
 		return append([][]byte{used}, slices.Delete(slices.Clone(keys), i, i+1)...), nil
@@ -66,7 +67,8 @@ func (g *Gossip) RemoveKey(fingerprint string) error {
 		}
 		first := Fingerprint(keys[0])
 		if using := g.without(func(held []string) bool { return len(held) > 0 && held[0] == first }); using != "" {
-			return nil, fmt.Errorf("not all nodes encrypt with %s yet: %s; wait, or see: clustermesh members", first, using)
+			return nil, fmt.Errorf("not all nodes encrypt with %s yet: %s; wait, or see: clustermesh members",
+				first, using)
 		}
 		return slices.Delete(slices.Clone(keys), i, i+1), nil
 	})

@@ -69,7 +69,9 @@ func listenAt(at netip.AddrPort, answer answerFunc, dialer *net.Dialer, log *std
 	return newSocket(at, udp, tcp, answer, dialer, log), nil
 }
 
-func newSocket(at netip.AddrPort, udp packetConn, tcp net.Listener, answer answerFunc, dialer *net.Dialer, log *stdlog.Logger) *socket {
+func newSocket(
+	at netip.AddrPort, udp packetConn, tcp net.Listener, answer answerFunc, dialer *net.Dialer, log *stdlog.Logger,
+) *socket {
 	s := &socket{
 		at: at, udp: udp, tcp: tcp, answer: answer, dialer: dialer, log: log,
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), done: make(chan struct{}),
@@ -97,7 +99,9 @@ func (s *socket) readPackets() {
 			return nil
 		}
 		select {
-		case s.packets <- &memberlist.Packet{Buf: bytes.Clone(buf[:n]), From: net.UDPAddrFromAddrPort(from), Timestamp: at}:
+		case s.packets <- &memberlist.Packet{
+			Buf: bytes.Clone(buf[:n]), From: net.UDPAddrFromAddrPort(from), Timestamp: at,
+		}:
 		case <-s.done:
 		}
 		return nil

@@ -37,7 +37,8 @@ func (g *Gossip) tellFacts(now time.Time) {
 // urgentFacts reports whether a change of facts affects which backends are in
 // service, or the next step of a key rotation.
 func urgentFacts(old, now facts) bool {
-	return old.Draining != now.Draining || old.Stopping != now.Stopping || old.Speaker != now.Speaker || !slices.Equal(old.Keys, now.Keys) ||
+	return old.Draining != now.Draining || old.Stopping != now.Stopping || old.Speaker != now.Speaker ||
+		!slices.Equal(old.Keys, now.Keys) ||
 		!maps.Equal(old.Votes, now.Votes) || !maps.EqualFunc(old.Silent, now.Silent, slices.Equal)
 }
 

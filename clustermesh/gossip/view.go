@@ -31,12 +31,17 @@ func (g *Gossip) review(now time.Time) bool {
 	for name, row := range rows {
 		old, had := g.rows[name]
 		if from := cmp.Or(old.State, identity.NodeAlive); from != row.State || had && old.Draining != row.Draining {
-			g.note(Transition{At: now, Subject: name.String(), From: described(old), To: described(row), Reason: row.Reason, By: row.By})
+			g.note(Transition{
+				At: now, Subject: name.String(), From: described(old), To: described(row), Reason: row.Reason,
+				By: row.By,
+			})
 		}
 	}
 	for cluster, r := range reaches {
 		if old := g.reaches[cluster]; old.State != r.State && old.State != "" {
-			g.note(Transition{At: now, Subject: cluster, From: string(old.State), To: string(r.State), Reason: r.Reason})
+			g.note(Transition{
+				At: now, Subject: cluster, From: string(old.State), To: string(r.State), Reason: r.Reason,
+			})
 		}
 	}
 	changed := g.forgot || !reflect.DeepEqual(rows, g.rows) || !reflect.DeepEqual(reaches, g.reaches)
@@ -76,7 +81,10 @@ func (g *Gossip) note(t Transition) {
 
 // view returns the input to Quarantine.
 func (g *Gossip) view() View {
-	v := View{Self: g.Self, Nodes: map[identity.NodeName]NodeView{}, Votes: map[string][]identity.ReachState{}, Silent: map[identity.NodeName]int{}}
+	v := View{
+		Self: g.Self, Nodes: map[identity.NodeName]NodeView{}, Votes: map[string][]identity.ReachState{},
+		Silent: map[identity.NodeName]int{},
+	}
 	for name := range g.book {
 		v.Nodes[name] = NodeView{State: g.stateOf(name), Draining: g.facts[name].Draining, Known: true}
 	}
@@ -275,7 +283,8 @@ func (g *Gossip) Overview() Overview {
 	for _, cluster := range slices.Sorted(maps.Keys(o.Blocked)) {
 		// This node's own blocked members were reported above.
 		if others := slices.DeleteFunc(slices.Clone(o.Blocked[cluster]), func(n string) bool { return n == g.Self.Node }); len(others) > 0 {
-			o.Problems = append(o.Problems, fmt.Sprintf("gossip with cluster %s works only over TCP, according to %s: allow UDP port %d in both directions",
+			o.Problems = append(o.Problems, fmt.Sprintf(
+				"gossip with cluster %s works only over TCP, according to %s: allow UDP port %d in both directions",
 				cluster, strings.Join(others, ", "), g.MeshPort))
 		}
 	}
@@ -291,9 +300,12 @@ func (p *pool) view(now time.Time) (PoolView, []string) {
 	for _, name := range slices.SortedFunc(maps.Keys(members), compareNames) {
 		m := members[name]
 		is := slices.Contains(blocked, name)
-		v.Members = append(v.Members, MemberView{Node: name, Address: m.address, RTT: m.rtt, LastAck: m.lastAck, UDPBlocked: is})
+		v.Members = append(v.Members, MemberView{
+			Node: name, Address: m.address, RTT: m.rtt, LastAck: m.lastAck, UDPBlocked: is,
+		})
 		if is {
-			problems = append(problems, fmt.Sprintf("gossip with %s works only over TCP: allow UDP to and from %s", name, m.address))
+			problems = append(problems, fmt.Sprintf("gossip with %s works only over TCP: allow UDP to and from %s",
+				name, m.address))
 		}
 	}
 	return v, problems
@@ -387,17 +399,21 @@ func (g *Gossip) lifeProblems(rows []identity.Liveness, reaches []identity.Reach
 	for _, r := range reaches {
 		switch r.State {
 		case identity.Unreachable:
-			problems = append(problems, fmt.Sprintf("cluster %s is unreachable: %s; its backends get no new connections", r.Cluster, r.Reason))
+			problems = append(problems,
+				fmt.Sprintf("cluster %s is unreachable: %s; its backends get no new connections", r.Cluster, r.Reason))
 		case identity.ReachControlPlaneDown:
-			problems = append(problems, fmt.Sprintf("cluster %s: %s, so its backends stay in service", r.Cluster, r.Reason))
+			problems = append(problems, fmt.Sprintf("cluster %s: %s, so its backends stay in service",
+				r.Cluster, r.Reason))
 		}
 	}
 	for _, row := range rows {
 		switch row.State {
 		case identity.NodeSuspect, identity.NodeDead:
-			problems = append(problems, fmt.Sprintf("node %s is %s: %s; its backends get no new connections", row.NodeName(), row.State, row.Reason))
+			problems = append(problems, fmt.Sprintf("node %s is %s: %s; its backends get no new connections",
+				row.NodeName(), row.State, row.Reason))
 		case identity.NodeAgentDown:
-			problems = append(problems, fmt.Sprintf("node %s: agent-down, %s, so its backends stay in service", row.NodeName(), row.Reason))
+			problems = append(problems, fmt.Sprintf("node %s: agent-down, %s, so its backends stay in service",
+				row.NodeName(), row.Reason))
 		}
 	}
 	return problems

@@ -50,7 +50,9 @@ func (p *Peer) CheckAliases() error {
 
 // HasPodAliases reports whether any of the peer's pod CIDRs has an alias.
 func (p *Peer) HasPodAliases() bool {
-	return slices.ContainsFunc(p.Aliases, func(a identity.Alias) bool { return overlapsAny(a.Real, p.Cluster.PodCIDRs) })
+	return slices.ContainsFunc(p.Aliases, func(a identity.Alias) bool {
+		return overlapsAny(a.Real, p.Cluster.PodCIDRs)
+	})
 }
 
 // Settled reports whether the record matches the peer's current CIDRs and, with
@@ -61,7 +63,9 @@ func (p *Peer) Settled(now, self identity.ClusterInfo) bool {
 		return false
 	}
 	return slices.Equal(p.Cluster.PodCIDRs, now.PodCIDRs) && slices.Equal(p.Cluster.ServiceCIDRs, now.ServiceCIDRs) &&
-		!slices.ContainsFunc(p.Aliases.LocalRanges(now.Ranges()), func(r netip.Prefix) bool { return overlapsAny(r, self.Ranges()) })
+		!slices.ContainsFunc(p.Aliases.LocalRanges(now.Ranges()), func(r netip.Prefix) bool {
+			return overlapsAny(r, self.Ranges())
+		})
 }
 
 // noNameError explains why a peer's CIDRs cannot be given aliases.
@@ -105,8 +109,11 @@ func (s *Service) aliasesFor(ctx context.Context, before Peer, now side) (identi
 // networks returns the networks known to be in use around a cluster: its
 // machines' addresses, and the CIDRs of its peers, which may be connected next.
 func (s side) networks() (all []Network) {
-	for _, a := range addressesOf(slices.Concat(s.store, s.endpoints, s.exposure.PublicStore, s.exposure.PublicEndpoints, s.exposure.Transit)) {
-		all = append(all, Network{netip.PrefixFrom(a, a.BitLen()), "cluster " + s.info.Name + " is reachable at this address"})
+	for _, a := range addressesOf(slices.Concat(s.store, s.endpoints, s.exposure.PublicStore,
+		s.exposure.PublicEndpoints, s.exposure.Transit)) {
+		all = append(all, Network{
+			netip.PrefixFrom(a, a.BitLen()), "cluster " + s.info.Name + " is reachable at this address",
+		})
 	}
 	for _, k := range s.peers {
 		for _, r := range k.info.Ranges() {
@@ -128,7 +135,9 @@ func addressesOf(endpoints []string) (all []netip.Addr) {
 
 // tryAliases returns the aliases that a new peer would get, or the conflict
 // that prevents them. It writes nothing.
-func (s *Service) tryAliases(ctx context.Context, own, peer side) (aliases identity.Aliases, conflicts []string, err error) {
+func (s *Service) tryAliases(
+	ctx context.Context, own, peer side,
+) (aliases identity.Aliases, conflicts []string, err error) {
 	if len(rangeConflicts(own, peer)) > 0 {
 		return nil, nil, nil // rangeConflicts reports the reason
 	}
@@ -141,7 +150,9 @@ func (s *Service) tryAliases(ctx context.Context, own, peer side) (aliases ident
 
 // writeNamed updates a record with the CIDRs in now and their aliases, and
 // writes it together with ops if the conditions hold.
-func (s *Service) writeNamed(ctx context.Context, p *Peer, now side, conds []kvstore.Condition, ops ...kvstore.Op) error {
+func (s *Service) writeNamed(
+	ctx context.Context, p *Peer, now side, conds []kvstore.Condition, ops ...kvstore.Op,
+) error {
 	before := *p
 	p.Cluster.PodCIDRs, p.Cluster.ServiceCIDRs = now.info.PodCIDRs, now.info.ServiceCIDRs
 	if p.Cluster.ByAddress() != now.info.ByAddress() {
@@ -156,7 +167,9 @@ func (s *Service) writeNamed(ctx context.Context, p *Peer, now side, conds []kvs
 		if err == nil {
 			p.setAliases(aliases)
 			err = s.Store.Txn(ctx, append(slices.Clip(conds), mark), append(slices.Clip(ops),
-				kvstore.Op{Kind: kvstore.OpPut, Key: PeerKey(p.Name()), Value: EncodePeer(*p)}, kvstore.Op{Kind: kvstore.OpDelete, Key: namingKey}))
+				kvstore.Op{Kind: kvstore.OpPut, Key: PeerKey(p.Name()), Value: EncodePeer(*p)}, kvstore.Op{
+					Kind: kvstore.OpDelete, Key: namingKey,
+				}))
 		}
 		if err == nil {
 			return nil

@@ -42,5 +42,6 @@ func (c *connect) noticeAllAliased() {
 	}
 	c.notice(StagePlan, "%s has no pod CIDRs per node, and may share its subnets with other machines: %s and %s will reach each other's pods only at alias IPs",
 		shared, own.Name, peer.Name)
-	c.notice(StagePlan, "aliases for %s in %s: %v; see clustermesh peers for later ones", peer.Name, own.Name, c.aliases)
+	c.notice(StagePlan, "aliases for %s in %s: %v; see clustermesh peers for later ones",
+		peer.Name, own.Name, c.aliases)
 }

@@ -57,7 +57,10 @@ func (p probe) step(ctx context.Context, name string, do func(context.Context) (
 	defer cancel()
 	began := time.Now()
 	detail, err := do(ctx)
-	c := Check{Name: name, From: p.from, To: p.to, Target: p.endpoint + "/tcp", Outcome: OK, Detail: detail, Took: time.Since(began)}
+	c := Check{
+		Name: name, From: p.from, To: p.to, Target: p.endpoint + "/tcp", Outcome: OK, Detail: detail,
+		Took: time.Since(began),
+	}
 	if err != nil {
 		c.Outcome, c.Detail, c.Cause = Failed, plain(err.Error()), causeOf(name, err)
 		p.report(c)
@@ -75,7 +78,10 @@ func (p probe) skip(names ...string) {
 
 func (p probe) resolve(ctx context.Context, host string) (addresses []string, err error) {
 	if net.ParseIP(host) != nil {
-		p.report(Check{Name: CheckName, From: p.from, To: p.to, Target: p.endpoint + "/tcp", Outcome: Skipped, Detail: "already an IP address"})
+		p.report(Check{
+			Name: CheckName, From: p.from, To: p.to, Target: p.endpoint + "/tcp", Outcome: Skipped,
+			Detail: "already an IP address",
+		})
 		return []string{host}, nil
 	}
 	err = p.step(ctx, CheckName, func(ctx context.Context) (string, error) {
@@ -111,7 +117,8 @@ func (p probe) secure(ctx context.Context, conn net.Conn) (secured *tls.Conn, er
 		if secured, server, err = tlsHandshake(ctx, conn, p.config); err != nil {
 			return "", err
 		}
-		return fmt.Sprintf("%s, valid until %s", tls.VersionName(server.Version), stamp(server.PeerCertificates[0].NotAfter)), nil
+		return fmt.Sprintf("%s, valid until %s", tls.VersionName(server.Version),
+			stamp(server.PeerCertificates[0].NotAfter)), nil
 	})
 	if err != nil {
 		conn.Close()
@@ -124,7 +131,9 @@ func (p probe) secure(ctx context.Context, conn net.Conn) (secured *tls.Conn, er
 // requires a client certificate, when there is none yet, rejects the client
 // after presenting its own. With TLS 1.3 the client's handshake is complete by
 // then. With TLS 1.2 it fails, and that error is ignored.
-func tlsHandshake(ctx context.Context, conn net.Conn, config *tls.Config) (secured *tls.Conn, server tls.ConnectionState, err error) {
+func tlsHandshake(
+	ctx context.Context, conn net.Conn, config *tls.Config,
+) (secured *tls.Conn, server tls.ConnectionState, err error) {
 	config = config.Clone()
 	verify, wanted := config.VerifyConnection, false
 	config.VerifyConnection = func(state tls.ConnectionState) error {
@@ -160,7 +169,10 @@ func (s *Service) probeStore(ctx context.Context, from string, of side, report f
 	roots := x509.NewCertPool()
 	roots.AddCert(authority)
 	err = probeAny(ctx, storeHostPorts(of.store), report, func(ctx context.Context, endpoint string, report func(Check)) (net.Conn, error) {
-		config := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: hostOf(endpoint), NextProtos: []string{"h2"}, Time: s.Now}
+		config := &tls.Config{
+			MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: hostOf(endpoint), NextProtos: []string{"h2"},
+			Time: s.Now,
+		}
 		if len(of.storeNames) > 0 {
 			config.InsecureSkipVerify = true
 			config.VerifyConnection = func(state tls.ConnectionState) error {
@@ -191,7 +203,10 @@ func (s *Service) probeTransit(ctx context.Context, cluster string, endpoints []
 
 // probeAny tries endpoints until one works, and otherwise returns the first
 // one's error.
-func probeAny(ctx context.Context, endpoints []string, report func(Check), open func(context.Context, string, func(Check)) (net.Conn, error)) error {
+func probeAny(
+	ctx context.Context, endpoints []string, report func(Check),
+	open func(context.Context, string, func(Check)) (net.Conn, error),
+) error {
 	type attempt struct {
 		checks []Check
 		err    error

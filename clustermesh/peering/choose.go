@@ -109,7 +109,9 @@ func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases ide
 			}
 			aliases, taken = append(aliases, identity.Alias{Real: part, Local: local}), append(taken, local)
 			if len(aliases) > limit {
-				return nil, fmt.Errorf("cluster %s would need more than %d aliases: disconnect and reconnect it to get one alias per CIDR", now.Name, limit)
+				return nil, fmt.Errorf(
+					"cluster %s would need more than %d aliases: disconnect and reconnect it to get one alias per CIDR",
+					now.Name, limit)
 			}
 		}
 	}
@@ -123,9 +125,12 @@ func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases ide
 const wideServices = 16
 
 // name allocates an alias for one of a cluster's CIDRs.
-func (p *addressPlan) name(of identity.ClusterInfo, real netip.Prefix, pods bool, taken []netip.Prefix) (netip.Prefix, error) {
+func (p *addressPlan) name(
+	of identity.ClusterInfo, real netip.Prefix, pods bool, taken []netip.Prefix,
+) (netip.Prefix, error) {
 	if pods && !slices.Contains(of.Capabilities, identity.CapabilityAliases) {
-		return netip.Prefix{}, fmt.Errorf("pod CIDR %s of cluster %s overlaps another cluster's, and its agents are too old to support aliases: upgrade Causeway in %[2]s", real, of.Name)
+		return netip.Prefix{}, fmt.Errorf("pod CIDR %s of cluster %s overlaps another cluster's, and its agents are too old to support aliases: upgrade Causeway in %[2]s",
+			real, of.Name)
 	}
 	local := p.free(real, taken)
 	if !pods && real.Addr().Is4() && real.Bits() < wideServices {

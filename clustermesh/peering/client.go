@@ -83,7 +83,9 @@ func joinErrors(errs []error) error {
 
 // reach connects to the first endpoint that authenticates as who. An endpoint
 // that hangs adds at most stagger.
-func (s *Service) reach(ctx context.Context, who pinned, endpoints []string, options ...grpc.DialOption) (*link, error) {
+func (s *Service) reach(
+	ctx context.Context, who pinned, endpoints []string, options ...grpc.DialOption,
+) (*link, error) {
 	if len(endpoints) == 0 {
 		return nil, fmt.Errorf("no endpoint of cluster %s is known", who.cluster)
 	}
@@ -215,7 +217,8 @@ func (s *Service) callAt(ctx context.Context, p Peer, dial DialFunc, endpoints [
 	who.dial = dial
 	if end := who.cert.Leaf.NotAfter; s.Now().After(end) {
 		// The peer would just close the connection, without a reason.
-		return fmt.Errorf("this cluster's certificate for cluster %s expired at %s: reconnect with a new token from %s", p.Name(), stamp(end), p.Name())
+		return fmt.Errorf("this cluster's certificate for cluster %s expired at %s: reconnect with a new token from %s",
+			p.Name(), stamp(end), p.Name())
 	}
 	if serving, err := s.serverTLS(nil); err == nil { // an agent with node credentials has no proof
 		who.prover = &serving.Certificates[0]
@@ -298,9 +301,11 @@ func (s *Service) Ask(ctx context.Context, peer Peer) (report Report, err error)
 			return err
 		}
 		report = Report{
-			At: time.UnixMilli(r.GetAt()).UTC(), Node: identity.NodeName{Cluster: peer.Name(), Node: plain(r.GetNode())},
-			RTT: max(0, time.Duration(r.GetRtt())), Last: max(0, time.Duration(r.GetLast())), Loss: min(100, max(0, r.GetLoss())),
-			MTU: int(min(1<<16, max(0, r.GetMtu()))), State: State(plain(r.GetState())),
+			At:   time.UnixMilli(r.GetAt()).UTC(),
+			Node: identity.NodeName{Cluster: peer.Name(), Node: plain(r.GetNode())},
+			RTT:  max(0, time.Duration(r.GetRtt())), Last: max(0, time.Duration(r.GetLast())),
+			Loss: min(100, max(0, r.GetLoss())),
+			MTU:  int(min(1<<16, max(0, r.GetMtu()))), State: State(plain(r.GetState())),
 		}
 		for _, problem := range r.GetProblems()[:min(len(r.GetProblems()), 16)] {
 			report.Problems = append(report.Problems, plain(problem))

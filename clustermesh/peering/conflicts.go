@@ -74,7 +74,9 @@ func conflicts(joiner, issuer side) (all []string) {
 		return []string{sameAuthority(ours, theirs)}
 	}
 	if joiner.mesh != issuer.mesh {
-		all = append(all, fmt.Sprintf("cluster %s is of mesh %s and cluster %s of mesh %s: give both the same gossip.mesh", ours, joiner.mesh, theirs, issuer.mesh))
+		all = append(all, fmt.Sprintf(
+			"cluster %s is of mesh %s and cluster %s of mesh %s: give both the same gossip.mesh",
+			ours, joiner.mesh, theirs, issuer.mesh))
 	}
 	all = append(all, nameConflicts(joiner, issuer)...)
 	all = append(all, idConflicts(joiner, issuer)...)
@@ -96,9 +98,11 @@ func conflicts(joiner, issuer side) (all []string) {
 
 func sameAuthority(joiner, issuer string) string {
 	if joiner == issuer {
-		return fmt.Sprintf("the token is of this very cluster, %s: run connect in the cluster that is to be joined with it", joiner)
+		return fmt.Sprintf(
+			"the token is of this very cluster, %s: run connect in the cluster that is to be joined with it", joiner)
 	}
-	return fmt.Sprintf("clusters %s and %s have the same certificate authority, so each could take itself for the other: give one of them another", joiner, issuer)
+	return fmt.Sprintf("clusters %s and %s have the same certificate authority, so each could take itself for the other: give one of them another",
+		joiner, issuer)
 }
 
 func protocolConflict(joiner string, protocol uint32, issuer string, of uint32) string {
@@ -106,7 +110,9 @@ func protocolConflict(joiner string, protocol uint32, issuer string, of uint32) 
 	if protocol > of {
 		older = issuer
 	}
-	return fmt.Sprintf("cluster %s speaks version %d of the peering protocol and cluster %s version %d: update Causeway in %s", joiner, protocol, issuer, of, older)
+	return fmt.Sprintf(
+		"cluster %s speaks version %d of the peering protocol and cluster %s version %d: update Causeway in %s",
+		joiner, protocol, issuer, of, older)
 }
 
 func nameConflicts(joiner, issuer side) (all []string) {
@@ -133,16 +139,19 @@ func nameConflicts(joiner, issuer side) (all []string) {
 
 func alreadyConnected(k known, with, name string) string {
 	if k.state == Joining {
-		return fmt.Sprintf("this cluster is being connected with %s since %s: wait for that, or try again %s later", with, stamp(k.since), joiningFor)
+		return fmt.Sprintf("this cluster is being connected with %s since %s: wait for that, or try again %s later",
+			with, stamp(k.since), joiningFor)
 	}
-	return fmt.Sprintf("already connected with %s since %s: disconnect first, with clustermesh disconnect %s", with, stamp(k.since), name)
+	return fmt.Sprintf("already connected with %s since %s: disconnect first, with clustermesh disconnect %s",
+		with, stamp(k.since), name)
 }
 
 func idConflicts(joiner, issuer side) (all []string) {
 	free := freeID(joiner, issuer)
 	for _, c := range issuer.others(joiner) {
 		if c.ID == joiner.info.ID {
-			all = append(all, fmt.Sprintf("cluster ID %d of %s is taken by %s: %s", c.ID, joiner.info.Name, c.Name, anotherID(joiner.info.Name, free)))
+			all = append(all, fmt.Sprintf("cluster ID %d of %s is taken by %s: %s",
+				c.ID, joiner.info.Name, c.Name, anotherID(joiner.info.Name, free)))
 		}
 	}
 	for _, c := range joiner.others(issuer)[1:] {
@@ -157,7 +166,8 @@ func idConflicts(joiner, issuer side) (all []string) {
 // anotherID explains how to change a cluster's ID. A configured ID is never
 // changed automatically.
 func anotherID(cluster string, free identity.ClusterID) string {
-	return fmt.Sprintf("leave cluster.id out of the configuration of %s's agents and start them again, one after the other; then it takes one that is free (such as %d) when it joins", cluster, free)
+	return fmt.Sprintf("leave cluster.id out of the configuration of %s's agents and start them again, one after the other; then it takes one that is free (such as %d) when it joins",
+		cluster, free)
 }
 
 // freeID returns the smallest ID unused on both sides, or 0 if there is none.
@@ -184,11 +194,15 @@ const nodesAreUnique = "pod and service ranges may overlap, but nodes' own addre
 func nodeConflicts(joiner, issuer side) (all []string) {
 	for _, at := range joiner.endpoints {
 		if slices.Contains(issuer.endpoints, at) {
-			return []string{fmt.Sprintf("both %s and %s have a node at %s: %s, so give the nodes of one cluster another network", joiner.info.Name, issuer.info.Name, at, nodesAreUnique)}
+			return []string{fmt.Sprintf(
+				"both %s and %s have a node at %s: %s, so give the nodes of one cluster another network",
+				joiner.info.Name, issuer.info.Name, at, nodesAreUnique)}
 		}
 	}
 	if at, ok := sharedNode(joiner.exposure, issuer.exposure); ok {
-		return []string{fmt.Sprintf("both %s and %s have a node at %s: %s, so give the nodes of one cluster another network", joiner.info.Name, issuer.info.Name, at, nodesAreUnique)}
+		return []string{fmt.Sprintf(
+			"both %s and %s have a node at %s: %s, so give the nodes of one cluster another network",
+			joiner.info.Name, issuer.info.Name, at, nodesAreUnique)}
 	}
 	for _, pair := range [][2]side{{joiner, issuer}, {issuer, joiner}} {
 		all = append(all, predecessors(pair[0], pair[1])...)
@@ -198,8 +212,9 @@ func nodeConflicts(joiner, issuer side) (all []string) {
 				continue // its pods share their subnets with other machines
 			}
 			if i := slices.IndexFunc(nodes, r.prefix.Contains); i >= 0 {
-				all = append(all, fmt.Sprintf("%s has a node at %s, in %s %s of %s: %s, so give the nodes another network",
-					pair[0].info.Name, nodes[i], r.kind, r.prefix, pair[1].info.Name, nodesAreUnique))
+				all = append(all,
+					fmt.Sprintf("%s has a node at %s, in %s %s of %s: %s, so give the nodes another network",
+						pair[0].info.Name, nodes[i], r.kind, r.prefix, pair[1].info.Name, nodesAreUnique))
 			}
 		}
 	}
@@ -273,7 +288,8 @@ func capabilityConflicts(joiner, issuer side) (all []string) {
 				all = append(all, fmt.Sprintf("the nodes of cluster %s have no pod CIDRs, and some or all nodes of cluster %s run a release that cannot reach such nodes: upgrade Causeway on all nodes of %[2]s",
 					needs.info.Name, has.info.Name))
 			default:
-				all = append(all, fmt.Sprintf("cluster %s lacks %s, which cluster %s needs of its peers: update or configure all nodes of %s",
+				all = append(all, fmt.Sprintf(
+					"cluster %s lacks %s, which cluster %s needs of its peers: update or configure all nodes of %s",
 					has.info.Name, capability, needs.info.Name, has.info.Name))
 			}
 		}
@@ -286,7 +302,8 @@ func capabilityConflicts(joiner, issuer side) (all []string) {
 func meshConflicts(joiner, issuer side) (all []string) {
 	if joiner.leads {
 		if len(issuer.others(joiner)) > 1 {
-			return []string{fmt.Sprintf("cluster %s has peers, so it cannot join the mesh of %s", issuer.info.Name, joiner.info.Name)}
+			return []string{fmt.Sprintf("cluster %s has peers, so it cannot join the mesh of %s",
+				issuer.info.Name, joiner.info.Name)}
 		}
 		return nil
 	}
@@ -294,7 +311,9 @@ func meshConflicts(joiner, issuer side) (all []string) {
 		return nil // already in the same mesh
 	}
 	for _, p := range joiner.peers {
-		known := slices.ContainsFunc(issuer.peers, func(k known) bool { return k.authority == p.authority && k.state != Left })
+		known := slices.ContainsFunc(issuer.peers, func(k known) bool {
+			return k.authority == p.authority && k.state != Left
+		})
 		if p.state == Left || known || p.authority == issuer.authority {
 			continue
 		}
@@ -303,7 +322,9 @@ func meshConflicts(joiner, issuer side) (all []string) {
 			return []string{fmt.Sprintf("cluster %s is in a mesh with %s, and %s in another: meshes don't merge, so disconnect %s from its peers first, and then connect it",
 				ours, p.info.Name, theirs, ours)}
 		}
-		return []string{fmt.Sprintf("cluster %s is in a mesh with %s already: create the token there, in %s, and run connect in %s instead", ours, p.info.Name, ours, theirs)}
+		return []string{fmt.Sprintf(
+			"cluster %s is in a mesh with %s already: create the token there, in %s, and run connect in %s instead",
+			ours, p.info.Name, ours, theirs)}
 	}
 	return nil
 }

@@ -137,7 +137,8 @@ func (c *connect) run(ctx context.Context) (err error) {
 // done reports a new connection.
 func (c *connect) done(ctx context.Context, p Peer) {
 	path := c.s.pathWords(ctx, p)
-	text := fmt.Sprintf("connected with %s (ID %d) in %s, path: %s", p.Name(), p.Cluster.ID, time.Since(c.began).Round(100*time.Millisecond), path)
+	text := fmt.Sprintf("connected with %s (ID %d) in %s, path: %s",
+		p.Name(), p.Cluster.ID, time.Since(c.began).Round(100*time.Millisecond), path)
 	c.report(Event{Stage: StageDone, Peer: p.Name(), Text: text, Path: p.Choice(), Notice: p.Path.Indirect()})
 }
 
@@ -165,7 +166,8 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 	if now := c.s.Now(); now.After(c.token.Expires) {
 		// The issuer's clock decides. If the clocks disagree, the clock check
 		// reports it.
-		c.notice(StagePreflight, "the token expired %s ago according to this node's clock", now.Sub(c.token.Expires).Round(time.Second))
+		c.notice(StagePreflight, "the token expired %s ago according to this node's clock",
+			now.Sub(c.token.Expires).Round(time.Second))
 	}
 	if err := c.dial(ctx); err != nil {
 		return err
@@ -189,7 +191,8 @@ func (c *connect) refuseLocally() error {
 	case t.Authority == c.own.authority:
 		return errors.New(sameAuthority(c.s.Self.Cluster, t.Cluster))
 	case t.Mesh != c.s.Mesh:
-		return fmt.Errorf("the token is for mesh %s, but this cluster is in mesh %s: set the same gossip.mesh in both", t.Mesh, c.s.Mesh)
+		return fmt.Errorf("the token is for mesh %s, but this cluster is in mesh %s: set the same gossip.mesh in both",
+			t.Mesh, c.s.Mesh)
 	case t.Cluster == c.s.Self.Cluster:
 		return fmt.Errorf("both clusters are named %s: change cluster.name in one of them", t.Cluster)
 	}
@@ -221,7 +224,8 @@ func (c *connect) look(ctx context.Context) (*LookResponse, error) {
 // ErrRenumbered means that the local cluster is switching to a new ID because
 // its current one is taken. Retry with the same token after the agents have
 // restarted.
-var ErrRenumbered = errors.New("the cluster is changing its ID and its agents are restarting; connect again with the same token")
+var ErrRenumbered = errors.New(
+	"the cluster is changing its ID and its agents are restarting; connect again with the same token")
 
 // otherID returns a new ID for the local cluster if its ID is the only conflict
 // and was assigned automatically. Otherwise it returns 0.
@@ -243,7 +247,9 @@ func (c *connect) otherID(all []string) identity.ClusterID {
 }
 
 func (c *connect) renumber(ctx context.Context, id identity.ClusterID) error {
-	c.say(StageRenumber, "cluster ID %d of %s is already used in the mesh of %s: switching to ID %d and restarting the agents", c.own.info.ID, c.own.info.Name, c.token.Cluster, id)
+	c.say(StageRenumber,
+		"cluster ID %d of %s is already used in the mesh of %s: switching to ID %d and restarting the agents",
+		c.own.info.ID, c.own.info.Name, c.token.Cluster, id)
 	if err := c.s.Renumber(ctx, id); err != nil {
 		return err
 	}
@@ -279,7 +285,8 @@ func (c *connect) readIssuer(answer *LookResponse) (side, error) {
 		return side{}, fmt.Errorf("cluster %s sent invalid cluster information: %w", c.token.Cluster, err)
 	}
 	if issuer.info.Name != c.token.Cluster || issuer.authority != c.token.Authority {
-		return side{}, fmt.Errorf("the token is from cluster %s, but cluster %s responded at %s", c.token.Cluster, issuer.info.Name, c.endpoint)
+		return side{}, fmt.Errorf("the token is from cluster %s, but cluster %s responded at %s",
+			c.token.Cluster, issuer.info.Name, c.endpoint)
 	}
 	return issuer, nil
 }
@@ -295,7 +302,9 @@ func (c *connect) checkClock(theirs time.Time, rtt time.Duration) error {
 		Detail: fmt.Sprintf("%s's clock is %s %s this node's", c.token.Cluster, skew.Round(time.Millisecond), ahead),
 	}
 	if skew > maxSkew {
-		check.Outcome, check.Cause = Failed, fmt.Sprintf("certificates and tokens require clocks within %s of each other: synchronize them, for example with NTP", maxSkew)
+		check.Outcome, check.Cause = Failed, fmt.Sprintf(
+			"certificates and tokens require clocks within %s of each other: synchronize them, for example with NTP",
+			maxSkew)
 	}
 	c.checked(StagePreflight)(check)
 	if check.Outcome != OK {
@@ -307,10 +316,12 @@ func (c *connect) checkClock(theirs time.Time, rtt time.Duration) error {
 // plan reports the planned changes.
 func (c *connect) plan() {
 	i := c.issuer.info
-	c.say(StagePlan, "%s has cluster ID %d, pod CIDR %s, service CIDR %s, version %s", i.Name, i.ID, joined(i.PodCIDRs), joined(i.ServiceCIDRs), i.Version)
+	c.say(StagePlan, "%s has cluster ID %d, pod CIDR %s, service CIDR %s, version %s",
+		i.Name, i.ID, joined(i.PodCIDRs), joined(i.ServiceCIDRs), i.Version)
 	c.planPath()
 	c.planAliases()
-	c.say(StagePlan, "%s and %s each get a user in the other's etcd, with read-only access to its exports", c.own.info.Name, i.Name)
+	c.say(StagePlan, "%s and %s each get a user in the other's etcd, with read-only access to its exports",
+		c.own.info.Name, i.Name)
 	if c.s.accessAt(c.issuer) == AccessFull {
 		c.notice(StagePlan, "%s", FullAccessWarning(i.Name))
 	}
@@ -335,7 +346,8 @@ func (c *connect) plan() {
 		c.say(StagePlan, "peers of %s that will be connected next: %s", i.Name, strings.Join(joined, ", "))
 	}
 	if len(apart) > 0 {
-		c.notice(StagePlan, "peers of %s that will not be connected because of isolation: %s", i.Name, strings.Join(apart, ", "))
+		c.notice(StagePlan, "peers of %s that will not be connected because of isolation: %s",
+			i.Name, strings.Join(apart, ", "))
 	}
 }
 
@@ -348,16 +360,20 @@ func (c *connect) planAliases() {
 	}
 	for _, a := range c.aliases {
 		if a.Local.IsValid() {
-			c.notice(StagePlan, "%s of %s overlaps another cluster's CIDR: %s will use the alias %s", a.Real, i.Name, c.own.info.Name, a.Local)
+			c.notice(StagePlan, "%s of %s overlaps another cluster's CIDR: %s will use the alias %s",
+				a.Real, i.Name, c.own.info.Name, a.Local)
 		} else {
 			c.notice(StagePlan, "%s of %s overlaps another cluster's CIDR and is too large for an alias: clients in %s reach global services through their own cluster's IPs",
 				a.Real, i.Name, c.own.info.Name)
 		}
 	}
 	if slices.ContainsFunc(c.issuer.others(c.own), func(other identity.ClusterInfo) bool {
-		return slices.ContainsFunc(other.Ranges(), func(r netip.Prefix) bool { return overlapsAny(r, c.own.info.Ranges()) })
+		return slices.ContainsFunc(other.Ranges(), func(r netip.Prefix) bool {
+			return overlapsAny(r, c.own.info.Ranges())
+		})
 	}) {
-		c.notice(StagePlan, "%s will assign aliases to the overlapping CIDRs of %s: see clustermesh peers there", i.Name, c.own.info.Name)
+		c.notice(StagePlan, "%s will assign aliases to the overlapping CIDRs of %s: see clustermesh peers there",
+			i.Name, c.own.info.Name)
 	}
 }
 
@@ -393,7 +409,8 @@ func (c *connect) verify(ctx context.Context) error {
 		theirs = nil
 	}
 	if err := errors.Join(here, theirs); err != nil {
-		return fmt.Errorf("exchanged certificates with cluster %s, but the connection does not work: %w", c.peer.Name(), err)
+		return fmt.Errorf("exchanged certificates with cluster %s, but the connection does not work: %w",
+			c.peer.Name(), err)
 	}
 	return nil
 }

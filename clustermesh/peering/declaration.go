@@ -90,17 +90,21 @@ func standing(reason, format string, args ...any) *Standing {
 
 // Check returns why the cluster named self cannot use d, or nil.
 func (d Declaration) Check(self string) *Standing {
-	if err := errors.Join(checkClusterName(d.Peer), checkOptionalEndpoints(d.endpoints()), checkOptionalEndpoints(d.transit()), d.Path.Check()); err != nil {
+	if err := errors.Join(checkClusterName(d.Peer), checkOptionalEndpoints(d.endpoints()),
+		checkOptionalEndpoints(d.transit()), d.Path.Check()); err != nil {
 		return standing(ReasonInvalidSpec, "%s", err)
 	}
 	distinct := len(slices.Compact(slices.Sorted(slices.Values(d.Secret))))
 	switch {
 	case d.Peer == self:
-		return standing(ReasonInvalidSpec, "%s is this cluster: a Peering must have the name of the other cluster", self)
+		return standing(ReasonInvalidSpec, "%s is this cluster: a Peering must have the name of the other cluster",
+			self)
 	case d.SecretErr != nil:
 		return standing(ReasonSecretMissing, "%s", d.SecretErr)
 	case len(d.Secret) < MinSecretSize || distinct < 8:
-		return standing(ReasonSecretTooWeak, "the shared secret must have at least %d random characters: generate one with openssl rand -base64 32", MinSecretSize)
+		return standing(ReasonSecretTooWeak,
+			"the shared secret must have at least %d random characters: generate one with openssl rand -base64 32",
+			MinSecretSize)
 	}
 	return nil
 }
@@ -134,7 +138,8 @@ func contactFailed(self, peer string, left bool, err error) *Standing {
 	case code == codes.NotFound:
 		return standing(ReasonWaitingForPeer, "cluster %s has no Peering named %s yet: create it there", peer, self)
 	case code == codes.FailedPrecondition:
-		return standing(ReasonWaitingForPeer, "the Peering %s in cluster %s is not accepted: see its status there", self, peer)
+		return standing(ReasonWaitingForPeer, "the Peering %s in cluster %s is not accepted: see its status there",
+			self, peer)
 	case code == codes.Aborted:
 		return standing(ReasonWaitingForPeer, "cluster %s is busy with another connect", peer)
 	case code == codes.PermissionDenied || code == codes.ResourceExhausted || errors.Is(err, errWrongProof):

@@ -89,7 +89,8 @@ func (h *holders) problems() (all []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.listed && len(h.replicas) == 0 {
-		all = append(all, errNoHolder.Error()+": traffic is unaffected, but clusters cannot connect or disconnect, and certificates are not renewed")
+		all = append(all, errNoHolder.Error()+
+			": traffic is unaffected, but clusters cannot connect or disconnect, and certificates are not renewed")
 	}
 	if r := h.rotation; r != nil && r.Problem != "" {
 		all = append(all, "a revoked node still knows the gossip keys, and rotating them is retried: "+r.Problem)

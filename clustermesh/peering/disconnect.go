@@ -85,7 +85,9 @@ func (s *Service) remove(ctx context.Context, p Peer) error {
 		return fmt.Errorf("disconnect %s: the peer record remains, try again: %w", p.Name(), err)
 	}
 	if err := s.deleteRecord(ctx, p); err != nil {
-		return fmt.Errorf("disconnect %s: its etcd user was revoked, but the peer record could not be deleted, try again: %w", p.Name(), err)
+		return fmt.Errorf(
+			"disconnect %s: its etcd user was revoked, but the peer record could not be deleted, try again: %w",
+			p.Name(), err)
 	}
 	return nil
 }

@@ -104,7 +104,9 @@ func (c *connect) tellUndo(ctx context.Context) error {
 
 // exchange signs the issuer's CSR and requests this cluster's certificate. If a
 // different node responds than the one that handled Look, it repeats Look once.
-func (c *connect) exchange(ctx context.Context, authority *pki.Authority, user string) (answer *JoinResponse, key []byte, err error) {
+func (c *connect) exchange(
+	ctx context.Context, authority *pki.Authority, user string,
+) (answer *JoinResponse, key []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	request, key, err := pki.NewRequest()
@@ -160,7 +162,8 @@ func (c *connect) trust(answer *JoinResponse, key []byte, user string) error {
 	}
 	c.peer = Peer{
 		Cluster: c.issuer.info, State: Joining, Since: c.s.Now(),
-		Authority: string(c.issuer.pem), Cert: string(pair.Cert), Key: string(pair.Key), User: user, UserExpires: c.peer.UserExpires, Isolated: c.isolated,
+		Authority: string(c.issuer.pem), Cert: string(pair.Cert), Key: string(pair.Key), User: user,
+		UserExpires: c.peer.UserExpires, Isolated: c.isolated,
 		Restricted: c.issuer.restricted, Access: c.s.accessAt(c.issuer),
 	}
 	c.peer.setPath(c.own.path, c.issuer, c.linkKey)
@@ -173,7 +176,8 @@ func (c *connect) write(ctx context.Context, old stored, replaces bool) error {
 	key := PeerKey(c.peer.Name())
 	err := c.s.writeNamed(ctx, &c.peer, c.issuer, []kvstore.Condition{{Key: key, Revision: old.revision}})
 	if errors.Is(err, kvstore.ErrConflict) {
-		return fmt.Errorf("another command is connecting or disconnecting peer %s; try again with a new token", c.peer.Name())
+		return fmt.Errorf("another command is connecting or disconnecting peer %s; try again with a new token",
+			c.peer.Name())
 	}
 	c.undo.add(func(ctx context.Context) error { return c.s.deleteRecord(ctx, c.peer) })
 	if err != nil {
@@ -193,7 +197,9 @@ func (s *Service) deleteRecord(ctx context.Context, of Peer) error {
 		return err
 	}
 	key := PeerKey(of.Name())
-	err = s.Store.Txn(ctx, []kvstore.Condition{{Key: key, Revision: p.revision}}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: key}, {Kind: kvstore.OpDelete, Key: newStoreKey}})
+	err = s.Store.Txn(ctx, []kvstore.Condition{{Key: key, Revision: p.revision}}, []kvstore.Op{
+		{Kind: kvstore.OpDelete, Key: key}, {Kind: kvstore.OpDelete, Key: newStoreKey},
+	})
 	if errors.Is(err, kvstore.ErrConflict) { // concurrent renewal
 		return s.deleteRecord(ctx, of)
 	}

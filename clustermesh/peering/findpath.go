@@ -32,16 +32,17 @@ func (c *connect) dial(ctx context.Context) (err error) {
 		checks   []Check
 		err      error
 	}
-	attempts, ok := hedge.First(ctx, slices.Concat(direct, c.token.Transit), func(ctx context.Context, endpoint string) (a attempt, ok bool) {
-		a.endpoint = endpoint
-		p := c.apiProbe(endpoint, func(check Check) { a.checks = append(a.checks, check) })
-		if slices.Contains(c.token.Transit, endpoint) {
-			a.conn, a.err = p.openAsGuest(ctx, guestKey(c.token.Secret))
-		} else {
-			a.conn, a.err = p.open(ctx)
-		}
-		return a, a.err == nil
-	}, func(late attempt) { late.conn.Close() })
+	attempts, ok := hedge.First(ctx,
+		slices.Concat(direct, c.token.Transit), func(ctx context.Context, endpoint string) (a attempt, ok bool) {
+			a.endpoint = endpoint
+			p := c.apiProbe(endpoint, func(check Check) { a.checks = append(a.checks, check) })
+			if slices.Contains(c.token.Transit, endpoint) {
+				a.conn, a.err = p.openAsGuest(ctx, guestKey(c.token.Secret))
+			} else {
+				a.conn, a.err = p.open(ctx)
+			}
+			return a, a.err == nil
+		}, func(late attempt) { late.conn.Close() })
 	last := attempts[len(attempts)-1]
 	if ok && slices.Contains(c.token.Transit, last.endpoint) {
 		attempts = []attempt{last} // behind NAT, the other attempts were bound to fail
@@ -231,7 +232,9 @@ func (c *connect) resolveConflicts(ctx context.Context, all []string) error {
 func (c *connect) startTrial(ctx context.Context, path PathChoice) *trial {
 	t := &trial{path: path, done: make(chan struct{})}
 	// The connect changes its fields while a fallback's trial is still running.
-	snapshot := &connect{s: c.s, token: c.token, link: c.link, endpoint: c.endpoint, own: c.asOn(path), issuer: c.issuer}
+	snapshot := &connect{
+		s: c.s, token: c.token, link: c.link, endpoint: c.endpoint, own: c.asOn(path), issuer: c.issuer,
+	}
 	c.trials.Go(func() {
 		defer close(t.done)
 		t.checks, t.err = snapshot.tryPath(ctx)
@@ -346,7 +349,8 @@ func (c *connect) reportProbes(answer *LookResponse, report func(Check)) error {
 	case reached:
 		return nil
 	case failed == nil:
-		return fmt.Errorf("cluster %s did not report within %s whether it can reach this cluster's %s at %s", c.token.Cluster, probing, what, strings.Join(targets, ", "))
+		return fmt.Errorf("cluster %s did not report within %s whether it can reach this cluster's %s at %s",
+			c.token.Cluster, probing, what, strings.Join(targets, ", "))
 	}
 	return fmt.Errorf("cluster %s cannot reach this cluster's %s: %w", c.token.Cluster, what, failed)
 }
@@ -364,7 +368,8 @@ func (c *connect) planPath() {
 		c.notice(StagePlan, "path: public, between the nodes' public addresses, with encryption")
 		for _, s := range []side{c.own, c.issuer} {
 			if partlyPublic(s.exposure) {
-				c.notice(StagePlan, "%d of %s's nodes have no public address, and must be reachable at their node IPs", s.exposure.PrivateNodes, s.info.Name)
+				c.notice(StagePlan, "%d of %s's nodes have no public address, and must be reachable at their node IPs",
+					s.exposure.PrivateNodes, s.info.Name)
 			}
 		}
 	default:
@@ -415,7 +420,9 @@ func (c *connect) reroute(ctx context.Context, path PathChoice) error {
 	defer cancel()
 	c.own.path = path
 	err := c.s.call(ctx, c.peer, func(l *link) error {
-		_, err := NewPathsClient(l.conn).Reroute(ctx, &RerouteRequest{Joiner: c.own.message(), LinkKey: c.linkKeyMessage()})
+		_, err := NewPathsClient(l.conn).Reroute(ctx, &RerouteRequest{
+			Joiner: c.own.message(), LinkKey: c.linkKeyMessage(),
+		})
 		return err
 	})
 	if err != nil {

@@ -36,7 +36,9 @@ var (
 // AskNodeFlows sends a flow request to an agent of this cluster, at host:port,
 // and passes each item of the response to receive. Its errors do not name the
 // node.
-func (s *Service) AskNodeFlows(ctx context.Context, endpoint string, request []byte, receive func(item []byte) error) error {
+func (s *Service) AskNodeFlows(
+	ctx context.Context, endpoint string, request []byte, receive func(item []byte) error,
+) error {
 	return s.askFlows(ctx, "node "+endpoint, request, receive, func(ctx context.Context) (*link, error) {
 		own, err := s.pinOwn()
 		if err != nil {
@@ -59,7 +61,8 @@ func (s *Service) AskPeerFlows(ctx context.Context, p Peer, request []byte, rece
 			return nil, err
 		}
 		if end := who.cert.Leaf.NotAfter; s.Now().After(end) {
-			return nil, fmt.Errorf("this cluster's certificate for it expired at %s: reconnect with a new token", stamp(end))
+			return nil, fmt.Errorf("this cluster's certificate for it expired at %s: reconnect with a new token",
+				stamp(end))
 		}
 		l, err := s.reachNodeOf(ctx, p, flowOptions(peerFlowWindow)...)
 		if err != nil {
@@ -76,7 +79,10 @@ func flowOptions(window int32) []grpc.DialOption {
 	}
 }
 
-func (s *Service) askFlows(ctx context.Context, key string, request []byte, receive func([]byte) error, dial func(context.Context) (*link, error)) error {
+func (s *Service) askFlows(
+	ctx context.Context, key string, request []byte, receive func([]byte) error,
+	dial func(context.Context) (*link, error),
+) error {
 	for first := true; ; first = false {
 		conn, reused, err := s.pool.get(ctx, key, dial)
 		if err != nil {

@@ -42,7 +42,9 @@ type flowTarget struct {
 }
 
 // get returns a connection, which must be passed to put.
-func (p *flowPool) get(ctx context.Context, key string, dial func(context.Context) (*link, error)) (t *flowTarget, reused bool, err error) {
+func (p *flowPool) get(
+	ctx context.Context, key string, dial func(context.Context) (*link, error),
+) (t *flowTarget, reused bool, err error) {
 	p.mu.Lock()
 	if p.targets == nil {
 		p.targets, p.dials = map[string]*flowTarget{}, make(chan struct{}, maxFlowDials)

@@ -35,7 +35,8 @@ func (r flowRejecter) Read(_ *FlowRequest, stream grpc.ServerStreamingServer[Flo
 	if _, err := r.identify(tlsStateOf(stream.Context())); err != nil {
 		return err
 	}
-	return refuse(codes.ResourceExhausted, Refusal_UNKNOWN, "too many nodes are reading its flows; try again, or read from fewer nodes")
+	return refuse(codes.ResourceExhausted, Refusal_UNKNOWN,
+		"too many nodes are reading its flows; try again, or read from fewer nodes")
 }
 
 // flowServer serves flows on admitted connections.

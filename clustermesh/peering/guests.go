@@ -49,7 +49,9 @@ func guestKey(secret []byte) []byte {
 }
 
 func putGuest(id string, secret []byte, expires time.Time) kvstore.Op {
-	return kvstore.Op{Kind: kvstore.OpPut, Key: guestsPrefix + id, Value: encode(Guest{id, guestKey(secret), expires.UTC()})}
+	return kvstore.Op{
+		Kind: kvstore.OpPut, Key: guestsPrefix + id, Value: encode(Guest{id, guestKey(secret), expires.UTC()}),
+	}
 }
 
 // TransitGuests returns the guests that the transit port must admit, ordered by ID.

@@ -107,7 +107,8 @@ func (h *Holder) Run(ctx context.Context, listener net.Listener, address string)
 func (h *Holder) serveAgents(ctx context.Context, listener net.Listener, forwarded *connQueue) error {
 	first := newFirstRequests()
 	secure := credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: h.localTLS})
-	g := grpc.NewServer(append(serverLimits(first), grpc.Creds(tunnelDispatcher{secure, h.Service, forwarded}), grpc.WaitForHandlers(true))...)
+	g := grpc.NewServer(append(serverLimits(first), grpc.Creds(tunnelDispatcher{secure, h.Service, forwarded}),
+		grpc.WaitForHandlers(true))...)
 	RegisterLocalServer(g, h.holderMethods())
 	defer g.Stop()
 	defer context.AfterFunc(ctx, g.Stop)()
@@ -186,7 +187,9 @@ func (h *Holder) watchPeers(ctx context.Context) error {
 func (h *Holder) follows(cluster, user string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.ContainsFunc(h.peers, func(p Peer) bool { return p.Name() == cluster && p.User == user && p.State != Left })
+	return slices.ContainsFunc(h.peers, func(p Peer) bool {
+		return p.Name() == cluster && p.User == user && p.State != Left
+	})
 }
 
 // verifyMargin is how much earlier than its caller an agent times out.
@@ -271,7 +274,8 @@ func (h *Holder) Connect(ctx context.Context, token string, o ConnectOptions, re
 		return err
 	}
 	if len(d.Problems) > 0 {
-		return fmt.Errorf("this cluster must be healthy before it can connect to another: %s", plain(strings.Join(d.Problems, "; ")))
+		return fmt.Errorf("this cluster must be healthy before it can connect to another: %s",
+			plain(strings.Join(d.Problems, "; ")))
 	}
 	began := time.Now()
 	timed := func(e Event) {

@@ -126,7 +126,8 @@ func (s *Service) readCluster(ctx context.Context, p Peer) (info identity.Cluste
 	if err != nil {
 		return info, err
 	}
-	if info, err = identity.DecodeCluster(entry.Key, entry.Value); err == nil && (info.Name != p.Name() || info.ID != p.Cluster.ID) {
+	if info, err = identity.DecodeCluster(entry.Key, entry.Value); err == nil &&
+		(info.Name != p.Name() || info.ID != p.Cluster.ID) {
 		err = fmt.Errorf("its etcd belongs to cluster %s with ID %d", info.Name, info.ID)
 	}
 	return info, err
@@ -137,7 +138,9 @@ func (s *Service) readCluster(ctx context.Context, p Peer) (info identity.Cluste
 func (h *Holder) seal(p Peer) string {
 	key := sha256.Sum256(append([]byte("causeway peer record\n"), h.cfg.Authority.KeyPEM()...))
 	mac := hmac.New(sha256.New, key[:])
-	mac.Write(encode([]any{p.Name(), p.Cluster.ID, p.State, p.Authority, p.User, p.FirstUser, p.Isolated, p.Restricted, p.Exposed.IsZero()}))
+	mac.Write(encode([]any{
+		p.Name(), p.Cluster.ID, p.State, p.Authority, p.User, p.FirstUser, p.Isolated, p.Restricted, p.Exposed.IsZero(),
+	}))
 	if p.Path.Indirect() {
 		mac.Write(encode([]any{p.Path, p.StoreNames}))
 	}
@@ -189,7 +192,9 @@ const (
 // HubbleServerName. Any other host could be etcd's.
 func (h *Holder) signServer(ctx context.Context, c signCall, send func(any)) error {
 	hosts := allowedHosts(c.Hosts, remoteAddr(ctx))
-	cert, err := h.cfg.Authority.Sign(c.Request, pki.Request{User: nodeServerUser, Server: true, Hosts: hosts, Validity: nodeServerValidity}, h.Now())
+	cert, err := h.cfg.Authority.Sign(c.Request, pki.Request{
+		User: nodeServerUser, Server: true, Hosts: hosts, Validity: nodeServerValidity,
+	}, h.Now())
 	if err == nil {
 		send(cert)
 	}

@@ -39,7 +39,8 @@ func (s *Service) connectPeersOf(ctx context.Context, c *connect, lock *connectL
 		}
 	}
 	if len(errs) > 0 {
-		return fmt.Errorf("connected with %s, but not with %w; run clustermesh connect again with a token from %s", c.peer.Name(), errors.Join(errs...), strings.Join(failed, " and from "))
+		return fmt.Errorf("connected with %s, but not with %w; run clustermesh connect again with a token from %s",
+			c.peer.Name(), errors.Join(errs...), strings.Join(failed, " and from "))
 	}
 	return nil
 }
@@ -82,7 +83,8 @@ func (s *Service) connectIntroduced(ctx context.Context, by *connect, k known) e
 	}
 	// One of the clusters is behind NAT, so this follows from their setup and
 	// is not a failure.
-	why := fmt.Sprintf("neither it nor %s exposes a transit port: %s, and connect them with a token from that cluster", s.Self.Cluster, howToExpose)
+	why := fmt.Sprintf("neither it nor %s exposes a transit port: %s, and connect them with a token from that cluster",
+		s.Self.Cluster, howToExpose)
 	if !slices.Contains(k.info.Capabilities, CapabilityPaths) {
 		why = tooOldForPaths(k.info)
 	}
@@ -123,7 +125,8 @@ func (v *server) Introduce(ctx context.Context, req *IntroduceRequest) (*Introdu
 	}
 	text, err := v.invitation(ctx, to, caller.Name())
 	if err != nil {
-		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "failed to get a token from cluster %s: %s", to.Name(), err)
+		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "failed to get a token from cluster %s: %s",
+			to.Name(), err)
 	}
 	return &IntroduceResponse{Token: text}, nil
 }
@@ -169,8 +172,10 @@ func (v *server) Invite(ctx context.Context, req *InviteRequest) (*InviteRespons
 	if err := checkClusterName(req.GetCluster()); err != nil {
 		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
 	}
-	if caller.State != Connected || caller.Isolated || req.GetCluster() == v.Self.Cluster || req.GetCluster() == caller.Name() {
-		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "cluster %s is not allowed to introduce cluster %s", caller.Name(), req.GetCluster())
+	if caller.State != Connected || caller.Isolated || req.GetCluster() == v.Self.Cluster ||
+		req.GetCluster() == caller.Name() {
+		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN,
+			"cluster %s is not allowed to introduce cluster %s", caller.Name(), req.GetCluster())
 	}
 	t, err := v.makeToken(ctx, TokenOptions{TTL: introductionTTL}, req.GetCluster())
 	if err != nil {

@@ -110,7 +110,8 @@ func (s *Service) side(ctx context.Context) (side, error) {
 			p.Endpoints = nil // its node IPs need not be unique
 		}
 		me.peers = append(me.peers, known{
-			info: p.Cluster, state: p.State, since: p.Since, replaceable: replaceable(p, s.Now()), authority: pki.FingerprintOf(cert),
+			info: p.Cluster, state: p.State, since: p.Since, replaceable: replaceable(p, s.Now()),
+			authority:  pki.FingerprintOf(cert),
 			introduced: p.State == Connected && !p.Isolated, byTransit: p.ByTransit(), endpoints: p.Endpoints,
 		})
 	}
@@ -122,16 +123,19 @@ func (s *Service) side(ctx context.Context) (side, error) {
 func (v *server) greet(ctx context.Context, c *Credential, m *Side) (t presented, joiner, issuer side, err error) {
 	if m.GetProtocol() != Protocol {
 		name := plain(m.GetCluster().GetName())
-		return t, joiner, issuer, refuse(codes.FailedPrecondition, Refusal_CONFLICT, "%s", protocolConflict(name, m.GetProtocol(), v.Self.Cluster, Protocol))
+		return t, joiner, issuer, refuse(codes.FailedPrecondition, Refusal_CONFLICT, "%s",
+			protocolConflict(name, m.GetProtocol(), v.Self.Cluster, Protocol))
 	}
 	if t, err = v.present(ctx, c, m.GetCluster().GetName()); err != nil {
 		return t, joiner, issuer, err
 	}
 	if joiner, err = parseSide(m); err != nil {
-		return t, joiner, issuer, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster information: %s", plain(err.Error()))
+		return t, joiner, issuer, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster information: %s",
+			plain(err.Error()))
 	}
 	if t.ForAuthority != nil && string(t.ForAuthority) != string(joiner.authority[:]) {
-		return t, joiner, issuer, refuse(codes.PermissionDenied, Refusal_TOKEN, "the token was issued to a cluster with another CA")
+		return t, joiner, issuer, refuse(codes.PermissionDenied, Refusal_TOKEN,
+			"the token was issued to a cluster with another CA")
 	}
 	if v.Service, err = v.describe(ctx); err == nil {
 		issuer, err = v.side(ctx)
@@ -162,7 +166,10 @@ func (v *server) Look(ctx context.Context, req *LookRequest) (*LookResponse, err
 	if err != nil {
 		return nil, v.ownStoreFailed(err)
 	}
-	answer := &LookResponse{Issuer: issuer.message(), Request: request, Conflicts: append(conflicts(joiner, issuer), unnamed...), Isolated: t.Isolated}
+	answer := &LookResponse{
+		Issuer: issuer.message(), Request: request, Conflicts: append(conflicts(joiner, issuer), unnamed...),
+		Isolated: t.Isolated,
+	}
 	if req.GetProbe() {
 		answer.Probes = v.probeJoiner(ctx, joiner)
 	}
@@ -196,11 +203,13 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 	}
 	key, ok := v.pending.key(t.ID)
 	if !ok {
-		return nil, refuse(codes.FailedPrecondition, Refusal_LOOK_AGAIN, "node %s has not seen this token: another node handled the earlier requests", v.Self.Node)
+		return nil, refuse(codes.FailedPrecondition, Refusal_LOOK_AGAIN,
+			"node %s has not seen this token: another node handled the earlier requests", v.Self.Node)
 	}
 	p, err := v.trusted(joiner, req.GetCertificate(), key)
 	if err != nil {
-		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "the certificate issued for cluster %s is invalid: %s", v.Self.Cluster, plain(err.Error()))
+		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN,
+			"the certificate issued for cluster %s is invalid: %s", v.Self.Cluster, plain(err.Error()))
 	}
 	p.Isolated = t.Isolated || req.GetIsolated()
 	linkKey, err := linkKeyOf(joiner.path, req.GetLinkKey())
@@ -252,7 +261,8 @@ func (v *server) trusted(joiner side, cert, key []byte) (Peer, error) {
 	}
 	return Peer{
 		Cluster: joiner.info, State: Joining, Since: v.Now(),
-		Authority: string(joiner.pem), Cert: string(pair.Cert), Key: string(pair.Key), User: pki.PeerUser(joiner.info.Name),
+		Authority: string(joiner.pem), Cert: string(pair.Cert), Key: string(pair.Key),
+		User:       pki.PeerUser(joiner.info.Name),
 		Restricted: joiner.restricted, Access: v.accessAt(joiner),
 	}, nil
 }
@@ -263,7 +273,9 @@ var errBadRequest = errors.New("the CSR was rejected")
 // admit creates the joiner's user and certificate. It writes the peer record
 // and consumes the token in one transaction, so that a token is used if and
 // only if there is a record. It rolls back on failure.
-func (v *server) admit(ctx context.Context, access Administrator, t presented, joiner side, p Peer, request []byte) (cert []byte, err error) {
+func (v *server) admit(
+	ctx context.Context, access Administrator, t presented, joiner side, p Peer, request []byte,
+) (cert []byte, err error) {
 	authority, err := v.Authority(ctx)
 	if err != nil {
 		return nil, err
@@ -285,16 +297,20 @@ func (v *server) admit(ctx context.Context, access Administrator, t presented, j
 		return nil, fmt.Errorf("create user %s in the local etcd: %w", p.User, err)
 	}
 	used, use := t.usedBy(p.Name(), v.Now())
-	err = v.writeNamed(ctx, &p, joiner, []kvstore.Condition{used, {Key: PeerKey(p.Name()), Revision: old.revision}}, use)
+	err = v.writeNamed(ctx, &p, joiner, []kvstore.Condition{
+		used, {Key: PeerKey(p.Name()), Revision: old.revision},
+	}, use)
 	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 	defer cancel()
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("write the record of peer %s: %w", p.Name(), err), access.Revoke(after, p.User))
+		return nil, errors.Join(fmt.Errorf("write the record of peer %s: %w",
+			p.Name(), err), access.Revoke(after, p.User))
 	}
 	v.forgetUsedBy(after, p.Name(), t.ID)
 	if replaces {
 		if err := access.Revoke(after, old.User); err != nil {
-			v.Log.Error("failed to remove the etcd user of an earlier connection; remove it with etcdctl", "user", old.User, "error", err)
+			v.Log.Error("failed to remove the etcd user of an earlier connection; remove it with etcdctl",
+				"user", old.User, "error", err)
 		}
 	}
 	return cert, nil
@@ -311,7 +327,8 @@ func (v *server) joinFailed(ctx context.Context, req *JoinRequest, cluster strin
 	}
 	if errors.Is(err, kvstore.ErrUnsafe) {
 		v.Log.Error("cannot admit another cluster", "cluster", cluster, "error", err)
-		return refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "it cannot accept peers until its etcd is upgraded: %s", plain(err.Error()))
+		return refuse(codes.FailedPrecondition, Refusal_UNKNOWN,
+			"it cannot accept peers until its etcd is upgraded: %s", plain(err.Error()))
 	}
 	if !errors.Is(err, kvstore.ErrConflict) {
 		return v.ownStoreFailed(err)

@@ -51,7 +51,9 @@ func (h *Holder) rotateIfDue(ctx context.Context) []CutOffResult {
 		err = h.rotate(ctx)
 	}
 	if err == nil {
-		err = h.Store.Txn(ctx, []kvstore.Condition{{Key: rotationKey, Revision: entry.Revision}}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: rotationKey}})
+		err = h.Store.Txn(ctx, []kvstore.Condition{{Key: rotationKey, Revision: entry.Revision}}, []kvstore.Op{{
+			Kind: kvstore.OpDelete, Key: rotationKey,
+		}})
 	}
 	if err == nil {
 		h.Log.Info("rotated the gossip keys")
@@ -124,8 +126,12 @@ func (s *Service) spreadRing(ctx context.Context, req *KeyringRequest) error {
 	if err != nil {
 		return err
 	}
-	peers = slices.DeleteFunc(peers, func(p Peer) bool { return slices.Contains(req.GetCovered(), p.Name()) || replaceable(p, s.Now()) })
-	next := &KeyringRequest{At: req.GetAt(), Keys: req.GetKeys(), Covered: append(slices.Clone(req.GetCovered()), s.Self.Cluster)}
+	peers = slices.DeleteFunc(peers, func(p Peer) bool {
+		return slices.Contains(req.GetCovered(), p.Name()) || replaceable(p, s.Now())
+	})
+	next := &KeyringRequest{
+		At: req.GetAt(), Keys: req.GetKeys(), Covered: append(slices.Clone(req.GetCovered()), s.Self.Cluster),
+	}
 	for _, p := range peers {
 		next.Covered = append(next.Covered, p.Name())
 	}
@@ -159,7 +165,8 @@ func (s *Service) sendRing(ctx context.Context, p Peer, req *KeyringRequest) err
 	case errors.Is(err, ErrLeft):
 		return nil
 	case codeOf(err) == codes.Unimplemented:
-		return fmt.Errorf("cluster %s runs an older release, which gets keys only by gossip: upgrade or disconnect it", p.Name())
+		return fmt.Errorf("cluster %s runs an older release, which gets keys only by gossip: upgrade or disconnect it",
+			p.Name())
 	}
 	return err
 }

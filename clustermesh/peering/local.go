@@ -109,7 +109,8 @@ func (l localServer) Call(req *LocalRequest, stream grpc.ServerStreamingServer[L
 	}
 	handle := l.methods[req.GetMethod()]
 	if handle == nil {
-		return refuse(codes.Unimplemented, Refusal_UNKNOWN, "unknown method %.40q: run the same release on all nodes", req.GetMethod())
+		return refuse(codes.Unimplemented, Refusal_UNKNOWN, "unknown method %.40q: run the same release on all nodes",
+			req.GetMethod())
 	}
 	var sending sync.Mutex
 	err := handle(stream.Context(), req.GetJson(), func(item any) {
@@ -217,12 +218,16 @@ func (s *Service) agentMethods() localServer {
 			send(answer)
 			return err
 		}),
-		methodForgotten: method(func(ctx context.Context, peer string, _ func(any)) error { return s.Forgotten(ctx, peer) }),
+		methodForgotten: method(func(ctx context.Context, peer string, _ func(any)) error {
+			return s.Forgotten(ctx, peer)
+		}),
 		methodAdopt: method(func(ctx context.Context, keys [][]byte, send func(any)) error {
 			err := s.Adopt(ctx, keys)
 			send(s.Ring())
 			return err
 		}),
-		methodRingApplied: method(func(ctx context.Context, keys [][]byte, _ func(any)) error { return s.Node.RingApplied(ctx, keys) }),
+		methodRingApplied: method(func(ctx context.Context, keys [][]byte, _ func(any)) error {
+			return s.Node.RingApplied(ctx, keys)
+		}),
 	}}
 }

@@ -59,12 +59,16 @@ func (v *server) Locate(ctx context.Context, req *LocateRequest) (*LocateRespons
 	}
 	// Any node of the peer can make this call, so its addresses are only a hint.
 	if p.Transit != nil && len(except(req.GetTransit(), p.Transit.Addresses)) > 0 {
-		if err := v.hints.once(ctx, "moved "+p.Name(), func(ctx context.Context) error { return v.relocate(ctx, p.Name(), nil) }); err != nil {
-			return nil, refuse(codes.Unavailable, Refusal_UNKNOWN, "it could not query the new transit addresses: %s", plain(err.Error()))
+		if err := v.hints.once(ctx,
+			"moved "+p.Name(), func(ctx context.Context) error { return v.relocate(ctx, p.Name(), nil) }); err != nil {
+			return nil, refuse(codes.Unavailable, Refusal_UNKNOWN, "it could not query the new transit addresses: %s",
+				plain(err.Error()))
 		}
 	}
 	own = own.on(p.Path)
-	return &LocateResponse{StoreEndpoints: own.store, Endpoints: own.endpoints, StoreNames: own.storeNames, Transit: own.exposure.Transit}, nil
+	return &LocateResponse{
+		StoreEndpoints: own.store, Endpoints: own.endpoints, StoreNames: own.storeNames, Transit: own.exposure.Transit,
+	}, nil
 }
 
 // locateOther returns another peer's transit addresses, if the caller may know of it.
@@ -104,7 +108,8 @@ func (s *Service) relocate(ctx context.Context, name string, ownTransit []string
 		}
 		return err
 	}
-	err = errors.Join(checkStoreEndpoints(told.GetStoreEndpoints()), checkEndpoints(told.GetEndpoints()), checkOptionalEndpoints(told.GetTransit()))
+	err = errors.Join(checkStoreEndpoints(told.GetStoreEndpoints()), checkEndpoints(told.GetEndpoints()),
+		checkOptionalEndpoints(told.GetTransit()))
 	if names := len(told.GetStoreNames()); p.Path.Indirect() && (names == 0 || names > maxStoreNames) {
 		err = fmt.Errorf("it sent %d names for its etcd", names)
 	}
@@ -128,7 +133,8 @@ func (s *Service) relocate(ctx context.Context, name string, ownTransit []string
 	} else if err != nil {
 		return err
 	}
-	s.Log.Info("a peer's endpoints changed", "peer", name, "store", p.StoreEndpoints, "api", p.Endpoints, "transit", told.GetTransit())
+	s.Log.Info("a peer's endpoints changed",
+		"peer", name, "store", p.StoreEndpoints, "api", p.Endpoints, "transit", told.GetTransit())
 	return nil
 }
 
@@ -156,7 +162,9 @@ func (s *Service) moveEndpoints(ctx context.Context, p *Peer, told *LocateRespon
 	var probes sync.WaitGroup
 	probes.Go(func() {
 		store = moved(p.StoreEndpoints, told.GetStoreEndpoints(), func(at string) bool {
-			return s.probeStore(ctx, s.Self.Cluster, side{info: p.Cluster, pem: []byte(p.Authority), store: []string{at}, storeNames: p.StoreNames}, untold) == nil
+			return s.probeStore(ctx, s.Self.Cluster, side{
+				info: p.Cluster, pem: []byte(p.Authority), store: []string{at}, storeNames: p.StoreNames,
+			}, untold) == nil
 		})
 	})
 	api := moved(p.Endpoints, told.GetEndpoints(), func(at string) bool {

@@ -42,13 +42,16 @@ func (s *Service) lockConnecting(ctx context.Context) (*connectLock, error) {
 }
 
 func busy(other connecting, now time.Time) error {
-	return fmt.Errorf("node %s has been running a connect for %s: wait for it to finish", plain(other.Node), now.Sub(other.At).Abs().Round(time.Second))
+	return fmt.Errorf("node %s has been running a connect for %s: wait for it to finish",
+		plain(other.Node), now.Sub(other.At).Abs().Round(time.Second))
 }
 
 // refresh acquires or renews the lock.
 func (l *connectLock) refresh(ctx context.Context) error {
 	value := encode(connecting{l.s.Self.Node, l.s.Now().UTC()})
-	err := l.s.Store.Txn(ctx, []kvstore.Condition{{Key: connectingKey, Revision: l.revision}}, []kvstore.Op{{Kind: kvstore.OpPut, Key: connectingKey, Value: value}})
+	err := l.s.Store.Txn(ctx, []kvstore.Condition{{Key: connectingKey, Revision: l.revision}}, []kvstore.Op{{
+		Kind: kvstore.OpPut, Key: connectingKey, Value: value,
+	}})
 	if errors.Is(err, kvstore.ErrConflict) {
 		return errors.New("another connect started at the same time: wait for it to finish")
 	}
@@ -69,8 +72,11 @@ func (l *connectLock) refresh(ctx context.Context) error {
 func (l *connectLock) release(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 	defer cancel()
-	err := l.s.Store.Txn(ctx, []kvstore.Condition{{Key: connectingKey, Revision: l.revision}}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: connectingKey}})
+	err := l.s.Store.Txn(ctx, []kvstore.Condition{{Key: connectingKey, Revision: l.revision}}, []kvstore.Op{{
+		Kind: kvstore.OpDelete, Key: connectingKey,
+	}})
 	if err != nil && !errors.Is(err, kvstore.ErrConflict) {
-		l.s.Log.Warn("failed to release the connect lock; other connects must wait for it to expire", "for", joiningFor, "error", err)
+		l.s.Log.Warn("failed to release the connect lock; other connects must wait for it to expire",
+			"for", joiningFor, "error", err)
 	}
 }

@@ -32,7 +32,8 @@ func (h pathsServer) meet(stream meetStream, run func(context.Context, *connect,
 		return err
 	}
 	if caller.State != Connected || caller.Isolated {
-		return refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "cluster %s is not allowed to introduce clusters", caller.Name())
+		return refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "cluster %s is not allowed to introduce clusters",
+			caller.Name())
 	}
 	s, err := h.v.describe(ctx)
 	if err != nil {
@@ -174,7 +175,8 @@ func (c *connect) introduceOwnPeers(ctx context.Context) error {
 		return receiveMeet(events, err, c.relayed(c.peer.Name()))
 	})
 	if err != nil {
-		return fmt.Errorf("connected with %s, but it is not connected with all of this cluster's peers: %w", c.peer.Name(), err)
+		return fmt.Errorf("connected with %s, but it is not connected with all of this cluster's peers: %w",
+			c.peer.Name(), err)
 	}
 	return nil
 }
@@ -182,5 +184,6 @@ func (c *connect) introduceOwnPeers(ctx context.Context) error {
 // canInvite reports whether c's peer can ask its peer k to dial this cluster.
 func (c *connect) canInvite(k known) bool {
 	return len(c.own.exposure.Transit) > 0 &&
-		slices.Contains(k.info.Capabilities, CapabilityPaths) && slices.Contains(c.peer.Cluster.Capabilities, CapabilityPaths)
+		slices.Contains(k.info.Capabilities, CapabilityPaths) &&
+		slices.Contains(c.peer.Cluster.Capabilities, CapabilityPaths)
 }

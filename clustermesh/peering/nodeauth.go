@@ -121,7 +121,8 @@ func (s *Service) nodeVerifier(cluster string) func(*x509.Certificate) error {
 		name := identity.NodeName{Cluster: cluster, Node: cert.Subject.CommonName}
 		key, isEd25519 := cert.PublicKey.(ed25519.PublicKey)
 		if n, ok := s.lookupNode(name); !ok || !isEd25519 || !key.Equal(ed25519.PublicKey(n.GossipKey)) {
-			return fmt.Errorf("%.80q is not a node of cluster %s: it was revoked, or has not registered yet", name.Node, cluster)
+			return fmt.Errorf("%.80q is not a node of cluster %s: it was revoked, or has not registered yet",
+				name.Node, cluster)
 		}
 		return nil
 	}
@@ -131,7 +132,9 @@ func (s *Service) nodeVerifier(cluster string) func(*x509.Certificate) error {
 func verifyIssued(leaf, ca *x509.Certificate, now time.Time) error {
 	roots := x509.NewCertPool()
 	roots.AddCert(ca)
-	_, err := leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
+	_, err := leaf.Verify(x509.VerifyOptions{
+		Roots: roots, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	})
 	return err
 }
 
@@ -151,7 +154,8 @@ func (nodeCaller) AuthType() string { return "causeway-node" }
 // identify authenticates and authorizes a connection's client. It does not read
 // etcd, so that flows remain readable during an outage.
 func (s *Service) identify(state *tls.ConnectionState) (c nodeCaller, err error) {
-	unknown := refuse(codes.Unauthenticated, Refusal_UNKNOWN, "the request requires a certificate signed by cluster %s", s.Self.Cluster)
+	unknown := refuse(codes.Unauthenticated, Refusal_UNKNOWN, "the request requires a certificate signed by cluster %s",
+		s.Self.Cluster)
 	if len(state.PeerCertificates) == 0 {
 		return c, unknown
 	}
@@ -183,7 +187,8 @@ func (s *Service) authorize(c nodeCaller) error {
 			return refuse(codes.PermissionDenied, Refusal_UNKNOWN, "%s", err)
 		}
 	case !c.hasCAKey && (c.peer == "" || s.Follows == nil || !s.Follows(c.peer, c.user)):
-		return refuse(codes.PermissionDenied, Refusal_UNKNOWN, "it is not connected to this cluster; see clustermesh peers")
+		return refuse(codes.PermissionDenied, Refusal_UNKNOWN,
+			"it is not connected to this cluster; see clustermesh peers")
 	case s.Now().After(c.cert.NotAfter):
 		return refuse(codes.Unauthenticated, Refusal_UNKNOWN, "the connection's client certificate has expired")
 	}

@@ -103,10 +103,14 @@ type nodeServer struct {
 func (s *Service) startNodeServer(address net.Addr) *nodeServer {
 	n := &nodeServer{Service: s, admitted: newConnQueue(address), open: map[string]int{}}
 	n.grpc = grpc.NewServer(
-		grpc.Creds(admittedCredentials{insecure.NewCredentials()}), grpc.ConnectionTimeout(firstRequest), grpc.WaitForHandlers(true),
-		grpc.MaxRecvMsgSize(maxMessage), grpc.MaxSendMsgSize(maxMessage), grpc.MaxConcurrentStreams(maxFlowStreams), grpc.MaxHeaderListSize(8<<10),
+		grpc.Creds(admittedCredentials{insecure.NewCredentials()}), grpc.ConnectionTimeout(firstRequest),
+		grpc.WaitForHandlers(true),
+		grpc.MaxRecvMsgSize(maxMessage), grpc.MaxSendMsgSize(maxMessage), grpc.MaxConcurrentStreams(maxFlowStreams),
+		grpc.MaxHeaderListSize(8<<10),
 		grpc.ReadBufferSize(flowBuffer), grpc.WriteBufferSize(flowBuffer),
-		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: idleAfter, Time: 10 * time.Second, Timeout: 10 * time.Second}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{
+			MaxConnectionIdle: idleAfter, Time: 10 * time.Second, Timeout: 10 * time.Second,
+		}),
 	)
 	RegisterFlowsServer(n.grpc, flowServer{Service: s})
 	if s.Node != nil {

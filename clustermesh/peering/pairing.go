@@ -47,7 +47,8 @@ func pairProofs(secret []byte, conn *tls.ConnectionState, client, server party) 
 	}
 	prove := func(role string) []byte {
 		mac := hmac.New(sha256.New, secret)
-		fmt.Fprintf(mac, "%s\n%x\n%s\n%x\n%s\n%x\n", role, binding, client.cluster, client.authority[:], server.cluster, server.authority[:])
+		fmt.Fprintf(mac, "%s\n%x\n%s\n%x\n%s\n%x\n",
+			role, binding, client.cluster, client.authority[:], server.cluster, server.authority[:])
 		return mac.Sum(nil)
 	}
 	return prove("client"), prove("server"), nil
@@ -114,7 +115,8 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 	if err != nil {
 		return h.ownStoreFailed(err)
 	}
-	token, err := s.makeToken(ctx, TokenOptions{TTL: pairFor, Isolated: true, authority: string(req.GetAuthority())}, req.GetCluster())
+	token, err := s.makeToken(ctx, TokenOptions{TTL: pairFor, Isolated: true, authority: string(req.GetAuthority())},
+		req.GetCluster())
 	if err != nil {
 		return h.ownStoreFailed(err)
 	}
@@ -143,15 +145,19 @@ func (h *Holder) authenticatePair(ctx context.Context, req *PairRequest) (*PairR
 		return nil, refuse(codes.NotFound, Refusal_UNKNOWN, "it has no Peering for this cluster")
 	}
 	if d.Check(h.Self.Cluster) != nil {
-		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "its Peering for this cluster, or that Peering's Secret, is missing or invalid")
+		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN,
+			"its Peering for this cluster, or that Peering's Secret, is missing or invalid")
 	}
-	want, own, err := pairProofs(d.Secret, tlsStateOf(ctx), party{d.Peer, pki.Fingerprint(req.GetAuthority())}, h.party())
+	want, own, err := pairProofs(d.Secret, tlsStateOf(ctx), party{
+		d.Peer, pki.Fingerprint(req.GetAuthority()),
+	}, h.party())
 	if err != nil || !hmac.Equal(req.GetProof(), want) {
 		h.attempts.fail(source, h.Now())
 		h.Log.Warn("rejected a wrong proof of a Peering's secret", "cluster", d.Peer, "from", source)
 		return nil, refuse(codes.PermissionDenied, Refusal_TOKEN, "the proof does not match its secret")
 	}
-	return &PairResponse{Proof: own, Problem: d.Problem, CannotDial: d.passive() || d.Unreachable, Path: string(d.Path)}, nil
+	return &PairResponse{Proof: own, Problem: d.Problem, CannotDial: d.passive() ||
+		d.Unreachable, Path: string(d.Path)}, nil
 }
 
 func (h *Holder) party() party { return party{h.Self.Cluster, h.cfg.Authority.Fingerprint()} }
@@ -186,7 +192,9 @@ func (h *Holder) pair(ctx context.Context, d Declaration, join bool, use func(*P
 	if err != nil {
 		return err
 	}
-	stream, err := NewPairingClient(l.conn).Pair(ctx, &PairRequest{Cluster: client.cluster, Authority: client.authority[:], Proof: own, Join: join})
+	stream, err := NewPairingClient(l.conn).Pair(ctx, &PairRequest{
+		Cluster: client.cluster, Authority: client.authority[:], Proof: own, Join: join,
+	})
 	if err != nil {
 		return fromPeer(d.Peer, err)
 	}
@@ -207,7 +215,8 @@ func (h *Holder) pair(ctx context.Context, d Declaration, join bool, use func(*P
 		if slices.Contains(d.transit(), l.endpoint) {
 			t.setEndpoints(t.Endpoints, nil, merged([]string{l.endpoint}, t.Transit))
 		} else {
-			t.setEndpoints(merged([]string{l.secured.RemoteAddr().String()}, t.Endpoints), nil, merged(d.transit(), t.Transit))
+			t.setEndpoints(merged([]string{l.secured.RemoteAddr().String()}, t.Endpoints), nil,
+				merged(d.transit(), t.Transit))
 		}
 		answer.Token = t.String()
 	}

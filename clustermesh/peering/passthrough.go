@@ -35,7 +35,9 @@ type passthrough struct {
 	running sync.WaitGroup
 }
 
-func newPassthrough(ctx context.Context, s *Service, next credentials.TransportCredentials, first *firstRequests) *passthrough {
+func newPassthrough(
+	ctx context.Context, s *Service, next credentials.TransportCredentials, first *firstRequests,
+) *passthrough {
 	p := &passthrough{TransportCredentials: next, s: s, first: first}
 	p.ctx, p.cancel = context.WithCancel(ctx)
 	return p

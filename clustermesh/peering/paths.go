@@ -31,12 +31,15 @@ const (
 )
 
 // PathChoices lists the valid choices.
-var PathChoices = []PathChoice{ChooseAuto, ChooseDirect, ChoosePublic, ChooseTransit, ChooseTransitUDP, ChooseTransitTCP}
+var PathChoices = []PathChoice{
+	ChooseAuto, ChooseDirect, ChoosePublic, ChooseTransit, ChooseTransitUDP, ChooseTransitTCP,
+}
 
 // Check rejects an unknown choice.
 func (c PathChoice) Check() error {
 	if c != "" && !slices.Contains(PathChoices, c) {
-		return fmt.Errorf("invalid path %.40q: use auto, direct, public, transit, transit-udp or transit-tcp", string(c))
+		return fmt.Errorf("invalid path %.40q: use auto, direct, public, transit, transit-udp or transit-tcp",
+			string(c))
 	}
 	return nil
 }
@@ -119,7 +122,9 @@ func (s *Service) ownExposure(ctx context.Context) (e Exposure) {
 	}
 	for _, list := range []*[]string{&e.LocalStore, &e.PublicStore, &e.PublicEndpoints} {
 		// A peer would reject the whole description, even for the direct path.
-		*list = slices.DeleteFunc(slices.Clone(*list), func(at string) bool { return checkStoreEndpoints([]string{at}) != nil })
+		*list = slices.DeleteFunc(slices.Clone(*list), func(at string) bool {
+			return checkStoreEndpoints([]string{at}) != nil
+		})
 		*list = (*list)[:min(len(*list), maxEndpoints)]
 	}
 	e.Nodes = e.Nodes[:min(len(e.Nodes), MaxExposedNodes)]
@@ -149,7 +154,8 @@ func (e Exposure) message() *Reachability {
 
 func (m *Reachability) exposure() (Exposure, error) {
 	e := Exposure{
-		LocalStore: m.GetLocalStore(), PublicStore: m.GetPublicStore(), PublicEndpoints: m.GetPublicEndpoints(), Transit: m.GetTransit(),
+		LocalStore: m.GetLocalStore(), PublicStore: m.GetPublicStore(), PublicEndpoints: m.GetPublicEndpoints(),
+		Transit:     m.GetTransit(),
 		PublicNodes: int(min(m.GetPublicNodes(), 1<<20)), PrivateNodes: int(min(m.GetPrivateNodes(), 1<<20)),
 	}
 	if len(m.GetNodes()) > MaxExposedNodes {
@@ -162,7 +168,8 @@ func (m *Reachability) exposure() (Exposure, error) {
 		}
 		e.Nodes = append(e.Nodes, a)
 	}
-	return e, errors.Join(checkOptionalEndpoints(storeHostPorts(e.LocalStore)), checkOptionalEndpoints(storeHostPorts(e.PublicStore)),
+	return e, errors.Join(checkOptionalEndpoints(storeHostPorts(e.LocalStore)),
+		checkOptionalEndpoints(storeHostPorts(e.PublicStore)),
 		checkOptionalEndpoints(e.PublicEndpoints), checkOptionalEndpoints(e.Transit))
 }
 
@@ -214,12 +221,16 @@ func pathObstacle(joiner, issuer side, choice PathChoice) string {
 	a, b := joiner.exposure, issuer.exposure
 	switch shared, overlap := sharedNode(a, b); {
 	case choice.byTransit() && len(a.Transit)+len(b.Transit) == 0:
-		return fmt.Sprintf("neither %s nor %s exposes a transit port: %s", joiner.info.Name, issuer.info.Name, howToExpose)
+		return fmt.Sprintf("neither %s nor %s exposes a transit port: %s",
+			joiner.info.Name, issuer.info.Name, howToExpose)
 	case choice.byTransit():
 	case a.PublicNodes+b.PublicNodes == 0:
-		return fmt.Sprintf("no node of %s or %s has a public address: give the Nodes an ExternalIP, or set node.publicAddress", joiner.info.Name, issuer.info.Name)
+		return fmt.Sprintf(
+			"no node of %s or %s has a public address: give the Nodes an ExternalIP, or set node.publicAddress",
+			joiner.info.Name, issuer.info.Name)
 	case overlap && a.PrivateNodes+b.PrivateNodes > 0:
-		return fmt.Sprintf("both %s and %s have a node at %s, so all of their nodes need a public address", joiner.info.Name, issuer.info.Name, shared)
+		return fmt.Sprintf("both %s and %s have a node at %s, so all of their nodes need a public address",
+			joiner.info.Name, issuer.info.Name, shared)
 	}
 	return ""
 }
@@ -227,7 +238,8 @@ func pathObstacle(joiner, issuer side, choice PathChoice) string {
 const howToExpose = "expose one with clustermesh upgrade --transit loadbalancer, or with the setting peering.transitEndpoints"
 
 func tooOldForPaths(c identity.ClusterInfo) string {
-	return fmt.Sprintf("cluster %s (version %s) supports neither public addresses nor transit nodes: upgrade Causeway on all of its nodes", c.Name, c.Version)
+	return fmt.Sprintf("cluster %s (version %s) supports neither public addresses nor transit nodes: upgrade Causeway on all of its nodes",
+		c.Name, c.Version)
 }
 
 // sharedNode returns an IP that a node of each cluster has.
@@ -293,7 +305,8 @@ func tokenAdvice(own side, t Token) string {
 		return fmt.Sprintf("cluster %s exposes no transit port, but this cluster does: create the token here, in %s, and run connect in %[1]s, whose release must support transit nodes",
 			t.Cluster, own.info.Name)
 	}
-	return "if the clusters' nodes cannot reach each other, one cluster needs a transit port: " + howToExpose + ", and create the token in that cluster"
+	return "if the clusters' nodes cannot reach each other, one cluster needs a transit port: " + howToExpose +
+		", and create the token in that cluster"
 }
 
 // pathAdvice returns the fix for when the issuer responds but no path works.
@@ -304,5 +317,6 @@ func pathAdvice(joiner, issuer side, choice PathChoice) string {
 	if obstacle := pathObstacle(joiner, issuer, ChooseTransit); obstacle != "" {
 		return "transit nodes would avoid that, but " + obstacle
 	}
-	return "allow TCP, and if possible UDP, to " + strings.Join(slices.Concat(issuer.exposure.Transit, joiner.exposure.Transit), " or ")
+	return "allow TCP, and if possible UDP, to " + strings.Join(slices.Concat(issuer.exposure.Transit,
+		joiner.exposure.Transit), " or ")
 }

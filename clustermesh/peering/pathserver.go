@@ -30,14 +30,16 @@ func (h pathsServer) Reroute(ctx context.Context, req *RerouteRequest) (*Reroute
 		err = errors.New("it describes another cluster")
 	}
 	if err != nil {
-		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster information: %s", plain(err.Error()))
+		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster information: %s",
+			plain(err.Error()))
 	}
 	key, err := linkKeyOf(joiner.path, req.GetLinkKey())
 	if err != nil {
 		return nil, err
 	}
 	if p.State != Joining {
-		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "the path of an established connection cannot change: disconnect and connect again")
+		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN,
+			"the path of an established connection cannot change: disconnect and connect again")
 	}
 	s, err := h.v.describe(ctx)
 	if err != nil {
@@ -94,7 +96,8 @@ func (h pathsServer) Renumber(ctx context.Context, req *RenumberRequest) (*Renum
 	if len(all) == 0 {
 		return &RenumberResponse{}, nil
 	}
-	if issuer.info.ID = free; !joiner.leads || v.Service.Renumber == nil || free == 0 || len(conflicts(joiner, issuer)) > 0 {
+	if issuer.info.ID = free; !joiner.leads || v.Service.Renumber == nil || free == 0 ||
+		len(conflicts(joiner, issuer)) > 0 {
 		return nil, refuse(codes.FailedPrecondition, Refusal_CONFLICT, "%s", strings.Join(all, "; "))
 	}
 	v.Log.Info("changing the cluster ID to join another cluster's mesh", "cluster", joiner.info.Name, "id", free)
@@ -115,14 +118,17 @@ func (c *connect) renumberIssuer(ctx context.Context, conflicts []string) error 
 	ctx, cancel := context.WithTimeout(ctx, renumberFor)
 	defer cancel()
 	old := c.issuer.info
-	_, err := NewPathsClient(c.link.conn).Renumber(ctx, &RenumberRequest{Token: c.credential(), Joiner: c.own.message()})
+	_, err := NewPathsClient(c.link.conn).Renumber(ctx, &RenumberRequest{
+		Token: c.credential(), Joiner: c.own.message(),
+	})
 	switch err = fromPeer(old.Name, err); {
 	case reasonIn(err) == Refusal_CONFLICT:
 		return &ConflictError{Cluster: old.Name, Conflicts: conflicts}
 	case err != nil && codeOf(err) != codes.Unavailable:
 		return err
 	}
-	c.notice(StagePreflight, "cluster ID %d of %s is already used in the mesh of %s: %[2]s is switching to a free ID and restarting its agents", old.ID, old.Name, c.own.info.Name)
+	c.notice(StagePreflight, "cluster ID %d of %s is already used in the mesh of %s: %[2]s is switching to a free ID and restarting its agents",
+		old.ID, old.Name, c.own.info.Name)
 	for pause(ctx, 200*time.Millisecond) {
 		again := &connect{s: c.s, token: c.token, own: c.own, report: func(Event) {}}
 		if again.dial(ctx) != nil {
@@ -134,7 +140,8 @@ func (c *connect) renumberIssuer(ctx context.Context, conflicts []string) error 
 			return errIssuerRenumbered
 		}
 	}
-	return fmt.Errorf("the agents of cluster %s were restarting with a new cluster ID and were not ready within %s: check their logs, then connect again", old.Name, renumberFor)
+	return fmt.Errorf("the agents of cluster %s were restarting with a new cluster ID and were not ready within %s: check their logs, then connect again",
+		old.Name, renumberFor)
 }
 
 // follow adopts the gossip keys of a joiner that leads. If that fails, it removes
@@ -152,5 +159,6 @@ func (v *server) follow(ctx context.Context, joiner string, keys [][]byte) error
 	if p, found, _ := v.record(ctx, joiner); found { // otherwise the record expires
 		err = errors.Join(err, v.left(ctx, p))
 	}
-	return refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "it cannot switch to the gossip keys of %s's mesh: %s", joiner, plain(err.Error()))
+	return refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "it cannot switch to the gossip keys of %s's mesh: %s",
+		joiner, plain(err.Error()))
 }

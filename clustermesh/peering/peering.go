@@ -347,7 +347,8 @@ func New(cfg Config) *Service {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	return &Service{Config: cfg, shared: &shared{
-		verifying: make(chan struct{}, maxVerifying), dialer: kvstore.NewDialer().DialContext, guestDialer: transit.DialGuest, tellFor: tellFor, rekeyPause: rekeyPause,
+		verifying: make(chan struct{}, maxVerifying), dialer: kvstore.NewDialer().DialContext,
+		guestDialer: transit.DialGuest, tellFor: tellFor, rekeyPause: rekeyPause,
 	}}
 }
 

@@ -62,7 +62,8 @@ func prove(cert *tls.Certificate, state *tls.ConnectionState) (proof, error) {
 // checkProof rejects a request unless it comes from a holder of p's CA key.
 func (s *Service) checkProof(ctx context.Context, p Peer) error {
 	if err := s.verifyProof(ctx, p); err != nil {
-		return refuse(codes.PermissionDenied, Refusal_UNKNOWN, "the request needs the CA key of cluster %s, whose nodes may only read: %s", p.Name(), err)
+		return refuse(codes.PermissionDenied, Refusal_UNKNOWN,
+			"the request needs the CA key of cluster %s, whose nodes may only read: %s", p.Name(), err)
 	}
 	return nil
 }

@@ -72,9 +72,13 @@ func (r *Reconciler) Reconcile(ctx context.Context, all []Declaration, report fu
 	}
 	// One connect per round, to the best candidate. Clusters that start together
 	// thus join the same one, and do not form meshes that cannot merge.
-	candidates := slices.DeleteFunc(slices.Collect(maps.Values(r.tracked)), func(t *tracked) bool { return t.rank == nil })
+	candidates := slices.DeleteFunc(slices.Collect(maps.Values(r.tracked)), func(t *tracked) bool {
+		return t.rank == nil
+	})
 	if len(candidates) > 0 {
-		t := slices.MaxFunc(candidates, func(a, b *tracked) int { return compareRanks(*a.rank, a.Peer, *b.rank, b.Peer) })
+		t := slices.MaxFunc(candidates, func(a, b *tracked) int {
+			return compareRanks(*a.rank, a.Peer, *b.rank, b.Peer)
+		})
 		r.join(ctx, t)
 		report(t.Peer, t.last)
 	}
@@ -140,7 +144,8 @@ func (r *Reconciler) observe(ctx context.Context, t *tracked) {
 	case invalid != nil:
 		t.last = *invalid
 	case !r.h.cfg.NodeCredentials:
-		t.last = *standing(ReasonSharedCredentials, "Peering resources require per-node credentials: migrate this cluster, or use clustermesh connect")
+		t.last = *standing(ReasonSharedCredentials,
+			"Peering resources require per-node credentials: migrate this cluster, or use clustermesh connect")
 	case t.passive():
 		r.await(ctx, t)
 	default:
@@ -152,7 +157,8 @@ func (r *Reconciler) observe(ctx context.Context, t *tracked) {
 func (r *Reconciler) check(ctx context.Context, t *tracked, p Peer) {
 	// A new address in the spec restores a link that has lost all others.
 	if p.Transit != nil && checkEndpoints(t.transit()) == nil && t.Version != t.applied {
-		if fresh := except(t.transit(), p.Transit.Addresses); len(fresh) == 0 || r.h.addTransit(ctx, p, fresh, true) == nil {
+		if fresh := except(t.transit(), p.Transit.Addresses); len(fresh) == 0 ||
+			r.h.addTransit(ctx, p, fresh, true) == nil {
 			t.applied = t.Version
 		}
 	}
@@ -166,7 +172,8 @@ func (r *Reconciler) check(ctx context.Context, t *tracked, p Peer) {
 	case err != nil:
 		t.last = *standing(ReasonPeerUnreachable, "run clustermesh troubleshoot %s: %s", t.Peer, err)
 	case len(theirs.Problems) > 0:
-		t.last = *standing(ReasonDegraded, "run clustermesh troubleshoot %s: that cluster reports: %s", t.Peer, theirs.Problems[0])
+		t.last = *standing(ReasonDegraded, "run clustermesh troubleshoot %s: that cluster reports: %s",
+			t.Peer, theirs.Problems[0])
 	default:
 		t.last = *standing(ReasonConnected, "connected with cluster %s since %s", t.Peer, stamp(p.Since))
 		if t.last.Message += ", path: " + r.h.pathWords(ctx, p); !t.Path.allows(p.Choice()) {
@@ -184,11 +191,16 @@ func (r *Reconciler) await(ctx context.Context, t *tracked) {
 	case err != nil:
 		t.last = *standing(ReasonPending, "this cluster's agents are not ready: %s", err)
 	case t.record == Left:
-		t.last = *standing(ReasonPeerDisconnected, "cluster %s has disconnected this cluster: to reconnect, create the Peering %s there; otherwise delete this one", t.Peer, self)
+		t.last = *standing(ReasonPeerDisconnected, "cluster %s has disconnected this cluster: to reconnect, create the Peering %s there; otherwise delete this one",
+			t.Peer, self)
 	case len(s.OwnTransit()) == 0:
-		t.last = *standing(ReasonWaitingForPeer, "the spec has no endpoints, so cluster %s must dial this one, which has no transit address yet: %s", t.Peer, howToExpose)
+		t.last = *standing(ReasonWaitingForPeer,
+			"the spec has no endpoints, so cluster %s must dial this one, which has no transit address yet: %s",
+			t.Peer, howToExpose)
 	default:
-		t.last = *standing(ReasonWaitingForPeer, "waiting for cluster %s to dial this one: the Peering %s there needs spec.transitEndpoints %s", t.Peer, self, strings.Join(s.OwnTransit(), ", "))
+		t.last = *standing(ReasonWaitingForPeer,
+			"waiting for cluster %s to dial this one: the Peering %s there needs spec.transitEndpoints %s",
+			t.Peer, self, strings.Join(s.OwnTransit(), ", "))
 	}
 }
 
@@ -202,15 +214,18 @@ func (r *Reconciler) meet(ctx context.Context, t *tracked) {
 	}
 	err = r.h.pair(ctx, t.Declaration, false, func(answer *PairResponse) error {
 		switch {
-		case compareRanks(answer.GetRank(), t.Peer, own, self) > 0 || answer.GetCannotDial() && len(t.TransitEndpoints) > 0:
+		case compareRanks(answer.GetRank(), t.Peer, own, self) > 0 ||
+			answer.GetCannotDial() && len(t.TransitEndpoints) > 0:
 			t.rank = new(answer.GetRank())
 			if t.pause == 0 { // a retry keeps showing the last failure
 				t.last = *standing(ReasonConnecting, "joining cluster %s", t.Peer)
 			}
 		case answer.GetProblem() != "":
-			t.last = *standing(ReasonWaitingForPeer, "cluster %s failed to join this one, and reports: %s", t.Peer, answer.GetProblem())
+			t.last = *standing(ReasonWaitingForPeer, "cluster %s failed to join this one, and reports: %s",
+				t.Peer, answer.GetProblem())
 		default:
-			t.last = *standing(ReasonWaitingForPeer, "waiting for cluster %s to join: if it does not, see the status of the Peering %s there", t.Peer, self)
+			t.last = *standing(ReasonWaitingForPeer,
+				"waiting for cluster %s to join: if it does not, see the status of the Peering %s there", t.Peer, self)
 		}
 		return nil
 	})
@@ -236,7 +251,8 @@ func (r *Reconciler) join(ctx context.Context, t *tracked) {
 		path, ok := t.Path.narrowed(PathChoice(answer.GetPath()))
 		if !ok {
 			failure = &ConflictError{Cluster: t.Peer, Conflicts: []string{
-				fmt.Sprintf("spec.path is %s here and %.40s there: use the same path in both Peerings", t.Path, answer.GetPath()),
+				fmt.Sprintf("spec.path is %s here and %.40s there: use the same path in both Peerings",
+					t.Path, answer.GetPath()),
 			}}
 			return nil
 		}

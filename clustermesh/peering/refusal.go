@@ -43,7 +43,8 @@ func (e *remoteError) Error() string {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled:
 		return fmt.Sprintf("cluster %s is not responding: %s", e.cluster, e.message)
 	case codes.Unimplemented:
-		return fmt.Sprintf("cluster %s runs a Causeway version that does not support this request: %s", e.cluster, e.message)
+		return fmt.Sprintf("cluster %s runs a Causeway version that does not support this request: %s",
+			e.cluster, e.message)
 	}
 	return fmt.Sprintf("cluster %s: %s", e.cluster, e.message)
 }

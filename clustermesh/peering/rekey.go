@@ -28,7 +28,9 @@ func newLinkKey(after []LinkKey) LinkKey {
 	for _, k := range after {
 		generation = max(generation, k.ID>>32)
 	}
-	return LinkKey{ID: (generation+1)<<32 | uint64(binary.BigEndian.Uint32(raw[linkKeySize:])), Key: raw[:linkKeySize:linkKeySize]}
+	return LinkKey{
+		ID: (generation+1)<<32 | uint64(binary.BigEndian.Uint32(raw[linkKeySize:])), Key: raw[:linkKeySize:linkKeySize],
+	}
 }
 
 func (k LinkKey) message() *TransitKey { return &TransitKey{Id: k.ID, Key: k.Key} }
@@ -53,7 +55,9 @@ func rekeyed(keys []LinkKey, step RekeyRequest_Step, key LinkKey) []LinkKey {
 	others := append(slices.Clone(keys), key)
 	slices.SortStableFunc(others, func(a, b LinkKey) int { return cmp.Compare(b.ID, a.ID) })
 	others = slices.CompactFunc(others, func(a, b LinkKey) bool { return a.ID == b.ID })
-	others = slices.DeleteFunc(others, func(k LinkKey) bool { return k.ID == used.ID || step == RekeyRequest_ONLY && k.ID < key.ID })
+	others = slices.DeleteFunc(others, func(k LinkKey) bool {
+		return k.ID == used.ID || step == RekeyRequest_ONLY && k.ID < key.ID
+	})
 	if len(others) >= maxLinkKeys {
 		// After failed attempts, the peer may still use the oldest.
 		others = slices.Delete(others, maxLinkKeys-2, len(others)-1)
@@ -83,7 +87,8 @@ func (h pathsServer) Rekey(ctx context.Context, req *RekeyRequest) (*RekeyRespon
 		return nil, err
 	}
 	if _, known := RekeyRequest_Step_name[int32(req.GetStep())]; !known || p.Transit == nil {
-		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "the step is unknown, or the connection does not use transit nodes")
+		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN,
+			"the step is unknown, or the connection does not use transit nodes")
 	}
 	if err := h.v.applyRekey(ctx, p.Peer, req.GetStep(), key); err != nil {
 		return nil, h.v.ownStoreFailed(err)
@@ -120,7 +125,8 @@ func (s *Service) askRekey(ctx context.Context, p Peer, step RekeyRequest_Step, 
 			_, err := NewPathsClient(l.conn).Rekey(ctx, &RekeyRequest{Step: step, Key: key.message()})
 			return err
 		})
-		if code := codeOf(err); err == nil || code != codes.OK && code != codes.Unavailable || !pause(ctx, 200*time.Millisecond) {
+		if code := codeOf(err); err == nil || code != codes.OK && code != codes.Unavailable ||
+			!pause(ctx, 200*time.Millisecond) {
 			return err
 		}
 	}

@@ -85,7 +85,8 @@ func (s *Service) renewDue(ctx context.Context) {
 		}
 		if cert, err := pki.ParseCert([]byte(p.Cert)); err == nil && pki.Due(cert, s.Now()) {
 			if err := s.Renew(ctx, p.Name()); err != nil {
-				s.Log.Warn("failed to renew this cluster's certificate for a peer", "peer", p.Name(), "until", cert.NotAfter, "error", err)
+				s.Log.Warn("failed to renew this cluster's certificate for a peer",
+					"peer", p.Name(), "until", cert.NotAfter, "error", err)
 			}
 		}
 	}

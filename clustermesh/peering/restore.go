@@ -26,7 +26,8 @@ func (s *Service) Restore(ctx context.Context, peers []Peer) error {
 					return fmt.Errorf("recreate user %s in the local etcd: %w", p.User, err)
 				}
 			}
-			if err := s.Store.Create(ctx, PeerKey(p.Name()), EncodePeer(p)); err != nil && !errors.Is(err, kvstore.ErrConflict) {
+			if err := s.Store.Create(ctx, PeerKey(p.Name()), EncodePeer(p)); err != nil &&
+				!errors.Is(err, kvstore.ErrConflict) {
 				return fmt.Errorf("restore the record of peer %s: %w", p.Name(), err)
 			}
 		}

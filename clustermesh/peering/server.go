@@ -28,7 +28,9 @@ type server struct {
 // serve serves the API until ctx is done.
 func (s *Service) serve(ctx context.Context, listener net.Listener) error {
 	first := newFirstRequests()
-	var creds credentials.TransportCredentials = credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: s.selectTLS})
+	var creds credentials.TransportCredentials = credentials.NewTLS(&tls.Config{
+		MinVersion: tls.VersionTLS13, GetConfigForClient: s.selectTLS,
+	})
 	node := s.startNodeServer(listener.Addr())
 	defer node.stop()
 	creds = nodeDispatcher{creds, node}
@@ -76,7 +78,8 @@ func (s *Service) ownStoreFailed(err error) error {
 		return refuse(codes.Unavailable, Refusal_UNKNOWN, "its etcd is unavailable; try again")
 	}
 	if s.holder != nil {
-		return refuse(codes.Internal, Refusal_UNKNOWN, "internal error; see the log of its controller, or of clustermesh kvstore")
+		return refuse(codes.Internal, Refusal_UNKNOWN,
+			"internal error; see the log of its controller, or of clustermesh kvstore")
 	}
 	return refuse(codes.Internal, Refusal_UNKNOWN, "internal error; see its agent's log")
 }
@@ -160,7 +163,8 @@ func (v *server) controller(ctx context.Context) (stored, error) {
 func (v *server) caller(ctx context.Context) (stored, error) {
 	p, err := v.connectionOf(ctx)
 	if err == nil && p.User != userOf(ctx) {
-		return stored{}, refuse(codes.PermissionDenied, Refusal_REPLACED, "this cluster's certificate there was replaced after a node was revoked")
+		return stored{}, refuse(codes.PermissionDenied, Refusal_REPLACED,
+			"this cluster's certificate there was replaced after a node was revoked")
 	}
 	return p, err
 }
@@ -169,9 +173,11 @@ func (v *server) caller(ctx context.Context) (stored, error) {
 func (v *server) connectionOf(ctx context.Context) (stored, error) {
 	user := userOf(ctx)
 	if user == "" {
-		return stored{}, refuse(codes.Unauthenticated, Refusal_UNKNOWN, "the request requires a certificate signed by cluster %s", v.Self.Cluster)
+		return stored{}, refuse(codes.Unauthenticated, Refusal_UNKNOWN,
+			"the request requires a certificate signed by cluster %s", v.Self.Cluster)
 	}
-	left := refuse(codes.PermissionDenied, Refusal_LEFT, "it is no longer connected to this cluster: disconnect it here too, or reconnect with a new token")
+	left := refuse(codes.PermissionDenied, Refusal_LEFT,
+		"it is no longer connected to this cluster: disconnect it here too, or reconnect with a new token")
 	cluster, ok := pki.ClusterOf(user)
 	if !ok {
 		return stored{}, left
@@ -179,7 +185,8 @@ func (v *server) connectionOf(ctx context.Context) (stored, error) {
 	p, found, err := v.record(ctx, cluster)
 	if err == nil && !found {
 		if _, err = v.Store.Get(ctx, newStoreKey); err == nil {
-			return stored{}, refuse(codes.Unavailable, Refusal_UNKNOWN, "its etcd is new and has no record of this cluster: run clustermesh kvstore restore there, or disconnect and reconnect")
+			return stored{}, refuse(codes.Unavailable, Refusal_UNKNOWN,
+				"its etcd is new and has no record of this cluster: run clustermesh kvstore restore there, or disconnect and reconnect")
 		}
 		if errors.Is(err, kvstore.ErrNotFound) { // a restore may just have finished
 			p, found, err = v.record(ctx, cluster)
@@ -189,7 +196,8 @@ func (v *server) connectionOf(ctx context.Context) (stored, error) {
 		return stored{}, v.ownStoreFailed(err)
 	}
 	if !found && v.Follows != nil && v.Follows(cluster, user) {
-		return stored{}, refuse(codes.Unavailable, Refusal_UNKNOWN, "its etcd currently has no record of this cluster; try again")
+		return stored{}, refuse(codes.Unavailable, Refusal_UNKNOWN,
+			"its etcd currently has no record of this cluster; try again")
 	}
 	if !found || p.User != user && p.FirstUser == "" || p.State == Left {
 		return stored{}, left
@@ -266,7 +274,8 @@ func (v *server) Report(ctx context.Context, _ *ReportRequest) (*ReportResponse,
 		return nil, v.ownStoreFailed(err)
 	}
 	return &ReportResponse{
-		At: r.At.UnixMilli(), Cluster: r.Node.Cluster, Node: r.Node.Node, Problems: r.Problems, Rtt: int64(r.RTT), Last: int64(r.Last),
+		At: r.At.UnixMilli(), Cluster: r.Node.Cluster, Node: r.Node.Node, Problems: r.Problems, Rtt: int64(r.RTT),
+		Last: int64(r.Last),
 		Loss: r.Loss, Mtu: int64(r.MTU), State: string(p.State),
 	}, nil
 }
@@ -339,7 +348,9 @@ func (s *Service) left(ctx context.Context, p stored) error {
 	s.Log.Info("a peer disconnected", "cluster", p.Name())
 	if p.State == Joining {
 		key := PeerKey(p.Name())
-		return s.Store.Txn(ctx, []kvstore.Condition{{Key: key, Revision: p.revision}}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: key}, {Kind: kvstore.OpDelete, Key: newStoreKey}})
+		return s.Store.Txn(ctx, []kvstore.Condition{{Key: key, Revision: p.revision}}, []kvstore.Op{
+			{Kind: kvstore.OpDelete, Key: key}, {Kind: kvstore.OpDelete, Key: newStoreKey},
+		})
 	}
 	p.State, p.Since, p.Transit = Left, s.Now(), nil
 	return s.swap(ctx, p)

@@ -58,7 +58,8 @@ func (h *Holder) servedByEtcd(ctx context.Context, endpoints []string) ([]string
 	}
 	kept := slices.DeleteFunc(slices.Clone(endpoints), unknown)
 	if len(kept) == 0 {
-		return nil, fmt.Errorf("etcd's certificate covers none of the endpoints %s: add their hosts to it, or change peering.storeEndpoints", plain(strings.Join(endpoints, ", ")))
+		return nil, fmt.Errorf("etcd's certificate covers none of the endpoints %s: add their hosts to it, or change peering.storeEndpoints",
+			plain(strings.Join(endpoints, ", ")))
 	}
 	return kept, nil
 }
@@ -76,7 +77,10 @@ func (h *Holder) storeCertAt(ctx context.Context, endpoint string) *x509.Certifi
 	defer conn.Close()
 	roots := x509.NewCertPool()
 	roots.AddCert(h.cfg.Authority.Cert)
-	_, state, err := tlsHandshake(ctx, conn, &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: hostOf(endpoint), NextProtos: []string{"h2"}, Time: h.Now})
+	_, state, err := tlsHandshake(ctx, conn, &tls.Config{
+		MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: hostOf(endpoint), NextProtos: []string{"h2"},
+		Time: h.Now,
+	})
 	if err != nil || state.PeerCertificates[0].Subject.CommonName == nodeServerUser {
 		return nil
 	}

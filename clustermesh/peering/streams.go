@@ -40,7 +40,9 @@ func (s *Service) dialerOf(p Peer, service string) DialFunc {
 		case !byTransit:
 			return s.dialer(ctx, "tcp", address)
 		case s.holder != nil:
-			conn, err = s.holder.dialThroughAgent(ctx, &EgressMessage{Cluster: cluster, Service: service, Address: address})
+			conn, err = s.holder.dialThroughAgent(ctx, &EgressMessage{
+				Cluster: cluster, Service: service, Address: address,
+			})
 		case s.DialTransit != nil:
 			conn, err = s.DialTransit(ctx, cluster, service, address)
 		default:
@@ -73,7 +75,8 @@ func verifyStore(authority []byte, names []string, chain []*x509.Certificate, no
 		return err
 	}
 	// A node's certificate has its IP, which may also be an etcd member's.
-	if leaf.Subject.CommonName == nodeServerUser || !slices.ContainsFunc(names, func(name string) bool { return leaf.VerifyHostname(name) == nil }) {
+	if leaf.Subject.CommonName == nodeServerUser ||
+		!slices.ContainsFunc(names, func(name string) bool { return leaf.VerifyHostname(name) == nil }) {
 		return x509.HostnameError{Certificate: leaf, Host: strings.Join(names, " or ")}
 	}
 	return nil

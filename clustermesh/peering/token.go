@@ -114,7 +114,8 @@ func (t Token) String() string {
 		endpoints = slices.Concat(endpoints, []string{transitMark}, t.Transit)
 	}
 	body, err := tokenEncoding.Marshal(encodedToken{
-		Mesh: t.Mesh, Cluster: t.Cluster, ID: id, Secret: t.Secret, Authority: t.Authority[:], Endpoints: endpoints, Expires: t.Expires.Unix(),
+		Mesh: t.Mesh, Cluster: t.Cluster, ID: id, Secret: t.Secret, Authority: t.Authority[:], Endpoints: endpoints,
+		Expires: t.Expires.Unix(),
 	})
 	if err != nil {
 		panic(fmt.Sprintf("peering: a token does not marshal: %v", err)) // strings, bytes and numbers always marshal
@@ -130,10 +131,12 @@ func (t Token) LogValue() slog.Value {
 
 // Errors from ParseToken. None includes any part of the input.
 var (
-	errNoToken  = fmt.Errorf("not a token: expected a single line that begins with %q, as printed by clustermesh token create", TokenPrefix)
-	errNewToken = errors.New("the token is from a newer Causeway version: upgrade this cluster, or create a token with this version")
-	errBroken   = errors.New("the token is truncated or mistyped (checksum mismatch): copy the whole line again")
-	errWrapped  = errors.New("the token contains whitespace: paste it as one line")
+	errNoToken = fmt.Errorf(
+		"not a token: expected a single line that begins with %q, as printed by clustermesh token create", TokenPrefix)
+	errNewToken = errors.New(
+		"the token is from a newer Causeway version: upgrade this cluster, or create a token with this version")
+	errBroken  = errors.New("the token is truncated or mistyped (checksum mismatch): copy the whole line again")
+	errWrapped = errors.New("the token contains whitespace: paste it as one line")
 )
 
 var tokenVersion = regexp.MustCompile(`^cm[0-9]{1,3}\.`)
@@ -148,7 +151,8 @@ func ParseToken(text string) (Token, error) {
 	case !ours:
 		return Token{}, errNoToken
 	case len(text) > maxToken:
-		return Token{}, fmt.Errorf("the token has %d characters, but the maximum is %d: copy only the line printed by clustermesh token create", len(text), maxToken)
+		return Token{}, fmt.Errorf("the token has %d characters, but the maximum is %d: copy only the line printed by clustermesh token create",
+			len(text), maxToken)
 	case strings.ContainsAny(payload, " \t\r\n\v\f"):
 		return Token{}, errWrapped
 	}
@@ -211,7 +215,9 @@ func checkMesh(mesh string) error {
 var (
 	meshName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9._+-]{1,64}$`) })
 	// hostName matches the names that resolvers accept, a superset of RFC 1123.
-	hostName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}$`) })
+	hostName = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}$`)
+	})
 )
 
 // checkEndpoints requires 1 to maxEndpoints endpoints of the form host:port.

@@ -69,7 +69,8 @@ func (s *Service) makeToken(ctx context.Context, o TokenOptions, only string) (T
 	exposure := s.ownExposure(ctx)
 	t.setEndpoints(s.ownEndpoints(), exposure.PublicEndpoints, exposure.Transit)
 	if _, err := ParseToken(t.String()); err != nil {
-		return Token{}, fmt.Errorf("create a token: %w: set peering.endpoints to addresses that other clusters can reach", err)
+		return Token{}, fmt.Errorf(
+			"create a token: %w: set peering.endpoints to addresses that other clusters can reach", err)
 	}
 	record := recordOf(t)
 	record.Created, record.Node, record.Isolated, record.For = now.UTC(), s.Self.Node, o.Isolated, only
@@ -116,7 +117,8 @@ func (s *Service) forgetTokens(ctx context.Context) error {
 		}
 	}
 	if left >= maxTokens {
-		return fmt.Errorf("there are already %d tokens: delete some with clustermesh token delete, or wait for them to expire", left)
+		return fmt.Errorf(
+			"there are already %d tokens: delete some with clustermesh token delete, or wait for them to expire", left)
 	}
 	return s.forgetGuests(ctx, func(g Guest) bool { return s.Now().After(g.Expires) })
 }
@@ -177,7 +179,9 @@ func (s *Service) DeleteToken(ctx context.Context, id string) error {
 		return fmt.Errorf("%w %s: see clustermesh token list", ErrNoToken, id)
 	}
 	if err == nil {
-		err = s.Store.Txn(ctx, nil, []kvstore.Op{{Kind: kvstore.OpDelete, Key: tokenKey(id)}, {Kind: kvstore.OpDelete, Key: guestsPrefix + id}})
+		err = s.Store.Txn(ctx, nil, []kvstore.Op{
+			{Kind: kvstore.OpDelete, Key: tokenKey(id)}, {Kind: kvstore.OpDelete, Key: guestsPrefix + id},
+		})
 	}
 	if err != nil {
 		return fmt.Errorf("delete token %s: %w", id, err)
@@ -236,9 +240,12 @@ func (s *Service) findToken(ctx context.Context, c *Credential) (p presented, wr
 	case subtle.ConstantTimeCompare(sum[:], r.Secret) != 1:
 		return p, unknown, nil // do not reveal that a guessed ID exists
 	case r.UsedBy != "":
-		return p, fmt.Sprintf("the token was already used by cluster %s at %s: tokens are single-use, so create a new one", r.UsedBy, stamp(r.UsedAt)), nil
+		return p, fmt.Sprintf(
+			"the token was already used by cluster %s at %s: tokens are single-use, so create a new one",
+			r.UsedBy, stamp(r.UsedAt)), nil
 	case !now.Before(r.Expires):
-		return p, fmt.Sprintf("the token expired %s ago, at %s: create a new one", now.Sub(r.Expires).Round(time.Second), stamp(r.Expires)), nil
+		return p, fmt.Sprintf("the token expired %s ago, at %s: create a new one",
+			now.Sub(r.Expires).Round(time.Second), stamp(r.Expires)), nil
 	}
 	return presented{r, entry.Revision}, "", nil
 }
@@ -247,7 +254,9 @@ func (s *Service) findToken(ctx context.Context, c *Credential) (p presented, wr
 func (p presented) usedBy(cluster string, now time.Time) (kvstore.Condition, kvstore.Op) {
 	p.UsedBy, p.UsedAt = cluster, now
 	key := tokenKey(p.ID)
-	return kvstore.Condition{Key: key, Revision: p.revision}, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: encodeTokenRecord(p.TokenRecord)}
+	return kvstore.Condition{Key: key, Revision: p.revision}, kvstore.Op{
+		Kind: kvstore.OpPut, Key: key, Value: encodeTokenRecord(p.TokenRecord),
+	}
 }
 
 // checkClusterName validates an untrusted name that becomes part of a key.

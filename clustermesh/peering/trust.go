@@ -44,7 +44,8 @@ func (s *Service) Authority(ctx context.Context) (*pki.Authority, error) {
 	}
 	entry, err := s.Store.Get(ctx, AuthorityKey)
 	if errors.Is(err, kvstore.ErrNotFound) {
-		return nil, errors.New("the local etcd has no CA: it is stored when etcd is initialized, see clustermesh kvstore --help")
+		return nil, errors.New(
+			"the local etcd has no CA: it is stored when etcd is initialized, see clustermesh kvstore --help")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the CA from the local etcd: %w", err)
@@ -86,7 +87,9 @@ func (s *Service) serverTLS(*tls.ClientHelloInfo) (*tls.Config, error) {
 		return t.serving, nil
 	}
 	name := serverName(s.Self.Cluster)
-	pair, err := t.authority.Issue(pki.Request{User: name, Server: true, Hosts: []string{name}, Validity: servingValidity}, s.Now())
+	pair, err := t.authority.Issue(pki.Request{
+		User: name, Server: true, Hosts: []string{name}, Validity: servingValidity,
+	}, s.Now())
 	if err != nil {
 		return nil, fmt.Errorf("issue the peering API's server certificate: %w", err)
 	}
@@ -148,7 +151,9 @@ func (p pinned) tls(endpoint string, now func() time.Time) *tls.Config {
 		// The system roots do not apply. VerifyConnection checks the CA's
 		// fingerprint instead.
 		InsecureSkipVerify: true,
-		VerifyConnection:   func(state tls.ConnectionState) error { return p.verify(endpoint, state.PeerCertificates, now()) },
+		VerifyConnection: func(state tls.ConnectionState) error {
+			return p.verify(endpoint, state.PeerCertificates, now())
+		},
 	}
 	if p.flows {
 		config.ServerName = flowServerName(p.cluster)
@@ -173,7 +178,9 @@ func (p pinned) verify(endpoint string, chain []*x509.Certificate, now time.Time
 		return p.isNode(chain[0])
 	}
 	if len(chain) < 2 {
-		return fmt.Errorf("%s did not present a certificate chain with a CA: another server is listening there; nothing was sent", endpoint)
+		return fmt.Errorf(
+			"%s did not present a certificate chain with a CA: another server is listening there; nothing was sent",
+			endpoint)
 	}
 	authority := chain[len(chain)-1]
 	if pki.FingerprintOf(authority) == p.self {
@@ -186,7 +193,8 @@ func (p pinned) verify(endpoint string, chain []*x509.Certificate, now time.Time
 	roots := x509.NewCertPool()
 	roots.AddCert(authority)
 	if p.anyAuthority && chain[0].VerifyHostname(serverName(p.cluster)) != nil {
-		return fmt.Errorf("the server at %s is not cluster %s: its certificate is for %.100q", endpoint, p.cluster, chain[0].DNSNames)
+		return fmt.Errorf("the server at %s is not cluster %s: its certificate is for %.100q",
+			endpoint, p.cluster, chain[0].DNSNames)
 	}
 	if _, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, DNSName: serverName(p.cluster), CurrentTime: now}); err != nil {
 		return fmt.Errorf("the certificate at %s is signed by cluster %s but is invalid: %w", endpoint, p.cluster, err)

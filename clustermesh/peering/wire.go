@@ -18,7 +18,10 @@ import (
 // other clusters is validated here, and only here.
 
 func clusterMessage(c identity.ClusterInfo) *Cluster {
-	m := &Cluster{Name: c.Name, Id: uint32(c.ID), Encryption: string(c.Encryption), Version: c.Version, Capabilities: c.Capabilities}
+	m := &Cluster{
+		Name: c.Name, Id: uint32(c.ID), Encryption: string(c.Encryption), Version: c.Version,
+		Capabilities: c.Capabilities,
+	}
 	m.VxlanPort = uint32(c.VXLANPort)
 	for _, p := range sentPodCIDRs(c) {
 		m.PodCidrs = append(m.PodCidrs, p.String())
@@ -37,8 +40,9 @@ func (m *Cluster) info() (c identity.ClusterInfo, err error) {
 		return c, fmt.Errorf("invalid VXLAN port %d", m.GetVxlanPort())
 	}
 	c = identity.ClusterInfo{
-		Name: m.GetName(), ID: identity.ClusterID(m.GetId()), Version: m.GetVersion(), Capabilities: m.GetCapabilities(),
-		Encryption: identity.Encryption(m.GetEncryption()), VXLANPort: uint16(m.GetVxlanPort()),
+		Name: m.GetName(), ID: identity.ClusterID(m.GetId()), Version: m.GetVersion(),
+		Capabilities: m.GetCapabilities(),
+		Encryption:   identity.Encryption(m.GetEncryption()), VXLANPort: uint16(m.GetVxlanPort()),
 	}
 	for _, text := range m.GetServiceCidrs() {
 		p, err := netip.ParsePrefix(text)
@@ -60,7 +64,8 @@ func (m *Cluster) info() (c identity.ClusterInfo, err error) {
 
 func (k known) message() *Known {
 	return &Known{
-		Cluster: clusterMessage(k.info), State: string(k.state), Since: k.since.UnixMilli(), Replaceable: k.replaceable, Introduced: k.introduced, Authority: k.authority[:],
+		Cluster: clusterMessage(k.info), State: string(k.state), Since: k.since.UnixMilli(), Replaceable: k.replaceable,
+		Introduced: k.introduced, Authority: k.authority[:],
 		ByTransit: k.byTransit,
 	}
 }
@@ -85,8 +90,10 @@ func (m *Known) known() (k known, err error) {
 
 func (s side) message() *Side {
 	m := &Side{
-		Protocol: s.protocol, Mesh: s.mesh, Cluster: clusterMessage(s.info), Authority: s.pem, StoreEndpoints: s.store, Endpoints: s.endpoints, Ring: s.ring, Requires: s.requires,
-		Restricted: s.restricted, Restricts: s.restricts, Reachability: s.exposure.message(), Path: string(s.path), Leads: s.leads,
+		Protocol: s.protocol, Mesh: s.mesh, Cluster: clusterMessage(s.info), Authority: s.pem, StoreEndpoints: s.store,
+		Endpoints: s.endpoints, Ring: s.ring, Requires: s.requires,
+		Restricted: s.restricted, Restricts: s.restricts, Reachability: s.exposure.message(),
+		Path: string(s.path), Leads: s.leads,
 	}
 	for _, k := range s.peers {
 		m.Peers = append(m.Peers, k.message())
@@ -99,7 +106,10 @@ const maxPeers = 255
 
 // parseSide parses and validates a cluster's description.
 func parseSide(m *Side) (s side, err error) {
-	s = side{protocol: m.GetProtocol(), mesh: m.GetMesh(), store: m.GetStoreEndpoints(), endpoints: m.GetEndpoints(), ring: m.GetRing(), requires: m.GetRequires()}
+	s = side{
+		protocol: m.GetProtocol(), mesh: m.GetMesh(), store: m.GetStoreEndpoints(), endpoints: m.GetEndpoints(),
+		ring: m.GetRing(), requires: m.GetRequires(),
+	}
 	s.restricted, s.restricts = m.GetRestricted(), m.GetRestricts()
 	s.path, s.leads = PathChoice(m.GetPath()), m.GetLeads()
 	if err := s.path.Check(); err != nil {
@@ -166,7 +176,8 @@ func checkKeys(keys [][]byte) error {
 
 func checkMessage(c Check) *CheckResult {
 	return &CheckResult{
-		Name: c.Name, From: c.From, To: c.To, Target: plain(c.Target), Outcome: string(c.Outcome), Detail: plain(c.Detail), Cause: plain(c.Cause), Took: int64(c.Took),
+		Name: c.Name, From: c.From, To: c.To, Target: plain(c.Target), Outcome: string(c.Outcome),
+		Detail: plain(c.Detail), Cause: plain(c.Cause), Took: int64(c.Took),
 	}
 }
 
@@ -174,7 +185,8 @@ func checkMessage(c Check) *CheckResult {
 // of the message.
 func (m *CheckResult) check(by, toward string) Check {
 	c := Check{
-		Name: plain(m.GetName()), From: by, To: toward, Target: plain(m.GetTarget()), Detail: plain(m.GetDetail()), Cause: plain(m.GetCause()),
+		Name: plain(m.GetName()), From: by, To: toward, Target: plain(m.GetTarget()), Detail: plain(m.GetDetail()),
+		Cause:   plain(m.GetCause()),
 		Outcome: Failed, Took: max(0, time.Duration(m.GetTook())),
 	}
 	if o := Outcome(m.GetOutcome()); o == OK || o == Skipped {

@@ -73,8 +73,10 @@ func (o Options) modelOf(n int, loss float64) Measured {
 	w.costs(&row)
 	w.mistakes(&row, wronged)
 	return Measured{
-		Engine: "model", Members: n, Loss: loss, Deaths: o.Trials, Accused: quantiles(first), AccusedByAll: quantiles(last),
-		PacketsPerSecond: row.PacketsPerSecond, BytesPerSecond: row.BytesPerSecond, FalseAccusationsPerHour: row.FalseAccusationsPerHour,
+		Engine: "model", Members: n, Loss: loss, Deaths: o.Trials, Accused: quantiles(first),
+		AccusedByAll:     quantiles(last),
+		PacketsPerSecond: row.PacketsPerSecond, BytesPerSecond: row.BytesPerSecond,
+		FalseAccusationsPerHour: row.FalseAccusationsPerHour,
 	}
 }
 

@@ -154,7 +154,9 @@ func (p *pool) settle(ctx context.Context) error {
 	for _, m := range p.members {
 		for m.NumMembers() < len(p.members) {
 			if time.Since(began) > settling {
-				return fmt.Errorf("%d real members still do not know each other after %v: this machine is too busy for so many", len(p.members), settling)
+				return fmt.Errorf(
+					"%d real members still do not know each other after %v: this machine is too busy for so many",
+					len(p.members), settling)
 			}
 			if err := sleep(ctx, 50*time.Millisecond); err != nil {
 				return err

@@ -152,7 +152,8 @@ func spread(r *rand.Rand, m medium, seeds []seed) *curve {
 	s := newSpreading(r, m)
 	c := &curve{first: seeds[0].at, known: make([]int, 0, 128)}
 	due := 0 // members in the seeds processed so far
-	for at := c.first; (s.unknown > 0 || m.exhaust) && (s.busy() || len(seeds) > 0 && seeds[0].at <= at+patience); at++ {
+	for at := c.first; (s.unknown > 0 || m.exhaust) &&
+		(s.busy() || len(seeds) > 0 && seeds[0].at <= at+patience); at++ {
 		learnt := s.arrive(at)
 		for len(seeds) > 0 && seeds[0].at <= at {
 			// Earlier seeds have the update. Any other member may have it too.
