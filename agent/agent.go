@@ -186,7 +186,8 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	if a.tables, err = table.NewTables(); err != nil {
 		return err
 	}
-	a.roster, a.ownListed = clustermesh.NewRoster(a.tables, identity.NodeName{Cluster: cfg.Cluster.Name, Node: cfg.Node.Name}), make(chan struct{})
+	a.roster, a.ownListed = clustermesh.NewRoster(a.tables,
+		identity.NodeName{Cluster: cfg.Cluster.Name, Node: cfg.Node.Name}), make(chan struct{})
 	if err := a.tables.DB.Start(); err != nil {
 		return err
 	}
@@ -247,7 +248,8 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 		return err
 	}
 	defer func() {
-		err = errors.Join(err, a.upkeep.Close(), a.enc.Close(), a.firewall.Close(), a.locals.Close(), a.kernelRoutes.Close(), a.datapath.Close())
+		err = errors.Join(err, a.upkeep.Close(), a.enc.Close(), a.firewall.Close(), a.locals.Close(),
+			a.kernelRoutes.Close(), a.datapath.Close())
 	}()
 
 	if err := a.setupSources(); err != nil {
@@ -354,11 +356,13 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) (err error) {
 	tasks.Go(func() error { return local.ServeMetrics(ctx, metrics) })
 	if discovery != nil {
 		feed := &proxy.XDS{
-			Tables: a.tables, Cluster: cfg.Cluster.Name, Authority: a.peering.Authority, Sign: a.serverSigner(), Hosts: proxy.XDSHosts(cfg.Node.Address, cfg.XDS.Listen), Now: a.clock.Now,
+			Tables: a.tables, Cluster: cfg.Cluster.Name, Authority: a.peering.Authority, Sign: a.serverSigner(),
+			Hosts: proxy.XDSHosts(cfg.Node.Address, cfg.XDS.Listen), Now: a.clock.Now,
 		}
 		tasks.Go(func() error { return feed.Run(ctx, discovery) })
 	}
-	log.Info("agent started", "node", cfg.Cluster.Name+"/"+cfg.Node.Name, "podMTU", a.device.MTU, "encryption", cfg.Encryption.Mode, "attach", a.datapath.Attach())
+	log.Info("agent started", "node", cfg.Cluster.Name+"/"+cfg.Node.Name, "podMTU", a.device.MTU,
+		"encryption", cfg.Encryption.Mode, "attach", a.datapath.Attach())
 	return tasks.Wait()
 }
 
@@ -374,7 +378,8 @@ func (a *agent) watchCarrier(ctx context.Context) error {
 		if err == nil {
 			return nil
 		}
-		a.log.Warn("failed to configure the underlay; recovery from a link failure may take a second longer", "error", err)
+		a.log.Warn("failed to configure the underlay; recovery from a link failure may take a second longer",
+			"error", err)
 		select {
 		case <-time.After(carrierPause):
 		case <-ctx.Done():
@@ -410,19 +415,24 @@ func (a *agent) setupKernel(ctx context.Context) (err error) {
 		}
 	}
 	device := tunnel.Config{
-		Name: a.vxlanName(), Port: a.cfg.Node.VXLANPort, MTU: mtu.Of(a.cfg.Encryption.Mode), Address: a.cfg.Node.Address,
+		Name: a.vxlanName(), Port: a.cfg.Node.VXLANPort, MTU: mtu.Of(a.cfg.Encryption.Mode),
+		Address: a.cfg.Node.Address,
 		Cluster: self.Cluster, IPv6: self.HasIPv6(),
 	}
 	if a.device, err = tunnel.EnsureVXLAN(device); err != nil {
 		return err
 	}
 	a.datapath, err = datapath.Load(datapath.Config{
-		PinDir: a.cfg.BPFFS, CgroupPath: a.cfg.Cgroup, ClusterID: a.cfg.Cluster.ID, NodeAddress: a.cfg.Node.Address, NodeOther: a.cfg.Node.OtherAddress,
-		VXLANIndex: a.device.Index, VXLANPort: a.cfg.Node.VXLANPort, PodMTU: a.device.MTU, Chained: a.cfg.Cluster.Chained, Log: a.log,
-		PodSide: self.PodSide(), PodSideOther: podSideOther, Tunnel: [identity.TunnelSlots]netip.Addr{self.TunnelAddress(0), self.TunnelAddress(1)}, UnderlayIndex: index,
+		PinDir: a.cfg.BPFFS, CgroupPath: a.cfg.Cgroup, ClusterID: a.cfg.Cluster.ID, NodeAddress: a.cfg.Node.Address,
+		NodeOther:  a.cfg.Node.OtherAddress,
+		VXLANIndex: a.device.Index, VXLANPort: a.cfg.Node.VXLANPort, PodMTU: a.device.MTU,
+		Chained: a.cfg.Cluster.Chained, Log: a.log,
+		PodSide: self.PodSide(), PodSideOther: podSideOther,
+		Tunnel: [identity.TunnelSlots]netip.Addr{self.TunnelAddress(0), self.TunnelAddress(1)}, UnderlayIndex: index,
 		DisableFlows: !a.cfg.Flows.On(), Numbered: self.Numbered(), MapSizes: a.cfg.Maps.sizes(),
-		ChildCgroups: a.cilium.present(), NoTransit: a.noTransit(), BesideCilium: a.cilium.primary, CiliumHostIndex: a.cilium.hostIndex,
-		MeshTunnel: [identity.TunnelSlots]netip.Addr{self.MeshTunnelAddress(0), self.MeshTunnelAddress(1)},
+		ChildCgroups: a.cilium.present(), NoTransit: a.noTransit(), BesideCilium: a.cilium.primary,
+		CiliumHostIndex: a.cilium.hostIndex,
+		MeshTunnel:      [identity.TunnelSlots]netip.Addr{self.MeshTunnelAddress(0), self.MeshTunnelAddress(1)},
 	})
 	if err != nil {
 		return err
@@ -443,7 +453,8 @@ func (a *agent) setupKernel(ctx context.Context) (err error) {
 	}
 	a.tunnels = tunnels.New(a.tables, a.enc)
 	if err := a.setupUpkeep(device, mtu.Underlay, index); err != nil {
-		return errors.Join(err, a.enc.Close(), a.firewall.Close(), a.locals.Close(), a.kernelRoutes.Close(), a.datapath.Close())
+		return errors.Join(err, a.enc.Close(), a.firewall.Close(), a.locals.Close(), a.kernelRoutes.Close(),
+			a.datapath.Close())
 	}
 	return nil
 }
@@ -461,7 +472,8 @@ func (a *agent) underlay() (mtu tunnels.MTUs, index int, err error) {
 			a.cfg.Node.OtherAddress = netip.Addr{}
 		}
 	}
-	mtu.Plain, mtu.Encrypted = tunnel.PodMTU(mtu.Underlay, node), tunnel.EncryptedPodMTU(mtu.Underlay, node, self.TunnelAddress(0))
+	mtu.Plain, mtu.Encrypted = tunnel.PodMTU(mtu.Underlay, node), tunnel.EncryptedPodMTU(mtu.Underlay, node,
+		self.TunnelAddress(0))
 	mtu.Transit = tunnel.EncryptedPodMTU(mtu.Underlay-transit.Overhead, node, self.TunnelAddress(0))
 	return mtu, index, nil
 }
@@ -473,7 +485,8 @@ func (a *agent) dial(ctx context.Context) error {
 		return err
 	}
 	store, err := kvstore.Dial(ctx, kvstore.Config{
-		Endpoints: k.Endpoints, CAFile: k.CAFile, CertFile: k.CertFile, KeyFile: k.KeyFile, Log: a.log.With("store", name), Dial: a.storeDialer(),
+		Endpoints: k.Endpoints, CAFile: k.CAFile, CertFile: k.CertFile, KeyFile: k.KeyFile,
+		Log: a.log.With("store", name), Dial: a.storeDialer(),
 		Inspect: true, Nodes: a.roster.Nodes,
 	})
 	if err != nil {
@@ -502,10 +515,14 @@ func (a *agent) setupSources() (err error) {
 	}
 	a.node = identity.Node{
 		Cluster: a.cfg.Cluster.Name, ClusterID: a.cfg.Cluster.ID, Name: a.cfg.Node.Name, Address: a.cfg.Node.Address,
-		OtherAddress: a.cfg.Node.OtherAddress, PublicAddress: a.cfg.publicAddress(a.cfg.Node.externalIPs), PodCIDRs: a.cfg.Node.PodCIDRs, Instance: instance,
-		GossipKey: publicKey(a.signingKey), TunnelKeys: a.enc.Keys(), Encryption: a.cfg.Encryption.Mode, MTU: a.device.MTU, Chained: a.cfg.Cluster.Chained,
-		VXLANPort: a.cfg.Node.VXLANPort, PeeringPort: a.cfg.Peering.Port, Gateways: true, Subnets: a.datapath.Gateway().Attachment().Subnets(),
-		Number: a.number, Families: a.self().Families, AcceptsNumbered: true, EtcdProxy: true, Transit: a.transitEntry(),
+		OtherAddress: a.cfg.Node.OtherAddress, PublicAddress: a.cfg.publicAddress(a.cfg.Node.externalIPs),
+		PodCIDRs: a.cfg.Node.PodCIDRs, Instance: instance,
+		GossipKey: publicKey(a.signingKey), TunnelKeys: a.enc.Keys(), Encryption: a.cfg.Encryption.Mode,
+		MTU: a.device.MTU, Chained: a.cfg.Cluster.Chained,
+		VXLANPort: a.cfg.Node.VXLANPort, PeeringPort: a.cfg.Peering.Port, Gateways: true,
+		Subnets: a.datapath.Gateway().Attachment().Subnets(),
+		Number:  a.number, Families: a.self().Families, AcceptsNumbered: true, EtcdProxy: true,
+		Transit: a.transitEntry(),
 		Version: identity.Version{Incarnation: incarnation, Sequence: 1},
 	}
 	if a.node.Aliased, err = peers.AliasedBefore(a.cfg.peersDir()); err != nil {
@@ -518,7 +535,8 @@ func (a *agent) setupSources() (err error) {
 	if err != nil {
 		return err
 	}
-	a.balancer = services.New(a.tables, a.node, services.Guard(a.cfg.Cluster.Name, a.tables, a.claims, a.channels.StoreAt), a.refusals)
+	a.balancer = services.New(a.tables, a.node,
+		services.Guard(a.cfg.Cluster.Name, a.tables, a.claims, a.channels.StoreAt), a.refusals)
 	a.setupChainedL7()
 	a.serveLinks() // before frontends are derived, so that existing ones are kept
 	a.alloc = identity.NewAllocator(a.own().Store, a.cfg.Cluster.Name, a.cfg.Cluster.ID, a.cfg.Node.Name, a.log)
@@ -530,15 +548,19 @@ func (a *agent) setupSources() (err error) {
 func (a *agent) setupPods() error {
 	own := a.own().Store
 	cfg := pods.Config{
-		Tables: a.tables, Identities: a.alloc, Node: a.node, File: filepath.Join(a.cfg.StateDir, "endpoints.json"), Admit: a.admitPod,
-		Away: func() bool { return !own.Status().Connected }, Encrypted: a.cfg.Encryption.Mode != identity.EncryptOff, Log: a.log,
+		Tables: a.tables, Identities: a.alloc, Node: a.node, File: filepath.Join(a.cfg.StateDir, "endpoints.json"),
+		Admit:     a.admitPod,
+		Away:      func() bool { return !own.Status().Connected },
+		Encrypted: a.cfg.Encryption.Mode != identity.EncryptOff, Log: a.log,
 	}
 	if a.kubernetes != nil {
 		cfg.Kubernetes = a.kubernetes
 	}
 	cfg.OutsideChain = a.cilium.primary
 	a.pods = pods.New(cfg)
-	a.reconcilers.AskAs(api.ProblemPodNetwork, a.pods.Problems, func() []string { return clustermesh.LostClaims(a.tables, a.node.NodeName()) })
+	a.reconcilers.AskAs(api.ProblemPodNetwork, a.pods.Problems, func() []string {
+		return clustermesh.LostClaims(a.tables, a.node.NodeName())
+	})
 	if a.kubernetes != nil {
 		a.reconcilers.AskAs(api.ProblemKubernetes, a.kubernetes.Problems)
 		a.kubernetes.OnPodLabels(a.pods.Relabel)
@@ -579,13 +601,18 @@ func nextIncarnation(file string, now time.Time) (uint64, error) {
 // etcd.
 func (a *agent) reconcile(ctx context.Context, tasks *errgroup.Group) {
 	d, t := a.datapath, a.tables
-	start(ctx, tasks, a, "tunnels", t.Tunnels, reconcile.Chain[identity.Tunnel]{a.enc, d.Tunnels(), a.kernelRoutes}, tunnels.Moved)
+	start(ctx, tasks, a, "tunnels", t.Tunnels, reconcile.Chain[identity.Tunnel]{a.enc, d.Tunnels(), a.kernelRoutes},
+		tunnels.Moved)
 	start(ctx, tasks, a, "addresses", t.Addresses, d.Addresses(), nil)
 	start(ctx, tasks, a, "endpoints", t.Endpoints, d.Endpoints(), func(old, now identity.Endpoint) bool {
 		return old.Address != now.Address || old.Address6 != now.Address6
 	})
-	start(ctx, tasks, a, "frontends", t.Frontends, reconcile.Chain[lb.Frontend]{services.TargetsFirst{Tables: t}, a.locals, d.Frontends(), a.locals.Unused()}, nil)
-	start(ctx, tasks, a, "targets", t.Targets, reconcile.Chain[lb.Target]{d.Targets(), services.FrontendsFirst{Tables: t, Frontends: d.Frontends()}}, nil)
+	start(ctx, tasks, a, "frontends", t.Frontends, reconcile.Chain[lb.Frontend]{
+		services.TargetsFirst{Tables: t}, a.locals, d.Frontends(), a.locals.Unused(),
+	}, nil)
+	start(ctx, tasks, a, "targets", t.Targets, reconcile.Chain[lb.Target]{
+		d.Targets(), services.FrontendsFirst{Tables: t, Frontends: d.Frontends()},
+	}, nil)
 	start(ctx, tasks, a, "publications", t.Publications, &clustermesh.Publisher{
 		Store: a.own().Store, Node: a.node, Assigned: a.assigned, NumberTaken: func() { wakeUp(a.numberTaken) },
 	}, nil)
@@ -593,7 +620,10 @@ func (a *agent) reconcile(ctx context.Context, tasks *errgroup.Group) {
 
 // start runs a reconciler. It prunes immediately, to remove the state of
 // clusters that are no longer watched, and again whenever a channel has synced.
-func start[T any](ctx context.Context, tasks *errgroup.Group, a *agent, name string, rows table.Table[T], target reconcile.Target[T], moved func(old, now T) bool) {
+func start[T any](
+	ctx context.Context, tasks *errgroup.Group, a *agent, name string, rows table.Table[T], target reconcile.Target[T],
+	moved func(old, now T) bool,
+) {
 	r := reconcile.New(name, a.tables, rows, target, a.channels.IsSynced, a.log)
 	r.Moved = moved
 	r.Prune()
@@ -616,20 +646,27 @@ func (a *agent) api() *server.Server {
 	return server.New(server.Rooms{
 		Node: a.node, Version: Version, Config: a.cfg, Now: a.clock.Now,
 		Tables: a.tables, Refusals: a.refusals, Channels: a.channels, ProblemsByID: a.reconcilers.ProblemsByID,
-		Device: a.device.Name, Datapath: a.datapath, Encryption: a.enc, Gossip: a.life.gossip, Peers: a.peers, Certs: a.peers.Certs, Peering: a.peering, Pods: a.pods, L7: a.l7View(),
+		Device: a.device.Name, Datapath: a.datapath, Encryption: a.enc, Gossip: a.life.gossip, Peers: a.peers,
+		Certs: a.peers.Certs, Peering: a.peering, Pods: a.pods, L7: a.l7View(),
 		Services: &services.Declarer{
-			Tables: a.tables, Store: a.own().Store, Cluster: a.cfg.info(), Guard: services.Guard(a.cfg.Cluster.Name, a.tables, a.claims, a.channels.StoreAt),
+			Tables: a.tables, Store: a.own().Store, Cluster: a.cfg.info(),
+			Guard:    services.Guard(a.cfg.Cluster.Name, a.tables, a.claims, a.channels.StoreAt),
 			Refusals: a.refusals, Kubernetes: a.kubernetes != nil,
 		},
-		Drain: a.life.drain, ClusterDrain: a.drainer, Policies: a.policies, Gateways: a.gatewayAPI(), Observer: a.flows.all,
-		Forget: a.forgetNode, Store: a.backups(), CAHolder: a.caHolderHint(), RecentLog: func() []byte { return recent(a.log) },
-		Kubernetes: func() *api.Kubernetes { return kubernetesStatus(a.kubernetes) }, Exporter: func() *api.Exporter { return exporterStatus(a.exporter) },
-		Repairs: a.upkeep.Repairs, ConntrackDrops: a.firewall.ConntrackDrops, ProxyMetrics: a.proxyMetrics, FlowMetrics: a.gatherFlowMetrics,
-		ProxyLogs: map[string]string{"gateway-log.txt": a.gatewayProxies.LogFile()},
-		Resets:    a.resets.Counts,
-		Workloads: a.workloads, WorkloadIdentity: a.workloadIdentityStatus,
-		Announcements: a.gatewayPath.Announcements, Credentials: a.credentialsStatus, Transit: a.transit.Status, MapUsage: a.mapUsage,
-		BigTCP: a.bigTCPStatus,
+		Drain: a.life.drain, ClusterDrain: a.drainer, Policies: a.policies, Gateways: a.gatewayAPI(),
+		Observer: a.flows.all,
+		Forget:   a.forgetNode, Store: a.backups(), CAHolder: a.caHolderHint(),
+		RecentLog:  func() []byte { return recent(a.log) },
+		Kubernetes: func() *api.Kubernetes { return kubernetesStatus(a.kubernetes) },
+		Exporter:   func() *api.Exporter { return exporterStatus(a.exporter) },
+		Repairs:    a.upkeep.Repairs, ConntrackDrops: a.firewall.ConntrackDrops, ProxyMetrics: a.proxyMetrics,
+		FlowMetrics: a.gatherFlowMetrics,
+		ProxyLogs:   map[string]string{"gateway-log.txt": a.gatewayProxies.LogFile()},
+		Resets:      a.resets.Counts,
+		Workloads:   a.workloads, WorkloadIdentity: a.workloadIdentityStatus,
+		Announcements: a.gatewayPath.Announcements, Credentials: a.credentialsStatus, Transit: a.transit.Status,
+		MapUsage: a.mapUsage,
+		BigTCP:   a.bigTCPStatus,
 	})
 }
 
@@ -647,7 +684,8 @@ func (a *agent) maintainIdentities(ctx context.Context) error {
 		}
 		for _, change := range changes {
 			if err := a.pods.Renumber(change); err != nil {
-				a.log.Error("failed to save the endpoints' new identity; it will be lost on restart", "labels", change.Labels, "error", err)
+				a.log.Error("failed to save the endpoints' new identity; it will be lost on restart",
+					"labels", change.Labels, "error", err)
 			}
 		}
 		select {

@@ -27,7 +27,9 @@ func (a *agent) networks() (all []peering.Network, err error) {
 		}
 		for _, at := range []netip.Addr{n.Address, n.OtherAddress} {
 			if at.IsValid() {
-				all = append(all, peering.Network{Range: netip.PrefixFrom(at, at.BitLen()), Use: "node " + n.NodeName().String() + " has it"})
+				all = append(all, peering.Network{
+					Range: netip.PrefixFrom(at, at.BitLen()), Use: "node " + n.NodeName().String() + " has it",
+				})
 			}
 		}
 	}

@@ -82,5 +82,8 @@ func (a *agent) admitPod(ctx context.Context, ep identity.Endpoint) error {
 
 func (a *agent) bigTCPStatus() api.BigTCP {
 	s := a.bigTCP.State()
-	return api.BigTCP{Mode: cmp.Or(a.cfg.BigTCP, api.BigTCPOff), Enabled: s.Size != 0, IPv4: s.IPv4, IPv6: s.IPv6, MaxSize: s.Size, Reason: s.Reason}
+	return api.BigTCP{
+		Mode: cmp.Or(a.cfg.BigTCP, api.BigTCPOff), Enabled: s.Size != 0, IPv4: s.IPv4, IPv6: s.IPv6, MaxSize: s.Size,
+		Reason: s.Reason,
+	}
 }

@@ -21,7 +21,8 @@ import (
 func (c *Config) checkByAddress() error {
 	switch {
 	case !c.Cluster.Chained:
-		return errors.New("cluster.routeByAddress requires cluster.chained, because another CNI plugin assigns the addresses")
+		return errors.New(
+			"cluster.routeByAddress requires cluster.chained, because another CNI plugin assigns the addresses")
 	case len(c.Node.PodCIDRs) > 0:
 		return errors.New("node.podCIDRs is not used with cluster.routeByAddress; remove it")
 	}

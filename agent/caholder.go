@@ -66,5 +66,8 @@ func (a *agent) serverSigner() pki.Signer {
 }
 
 func (a *agent) backups() caholder.Backups {
-	return caholder.Backups{Cluster: a.cfg.Cluster.Name, Store: a.own().Store, Peering: a.peering, Now: a.clock.Now, CertFile: a.cfg.KVStore.CertFile}
+	return caholder.Backups{
+		Cluster: a.cfg.Cluster.Name, Store: a.own().Store, Peering: a.peering, Now: a.clock.Now,
+		CertFile: a.cfg.KVStore.CertFile,
+	}
 }

@@ -98,7 +98,8 @@ func (c *Config) fitCilium(netkit bool) error {
 		return errors.New("it can give pods any address, including those that Causeway reserves in a node's pod CIDR: " +
 			"set cluster.routeByAddress, or the Helm value routeByAddress, to true")
 	case slices.Contains(e.Ports, cilium.WireGuardPort):
-		return fmt.Errorf("it needs UDP port %d for WireGuard: remove that port from encryption.ports", cilium.WireGuardPort)
+		return fmt.Errorf("it needs UDP port %d for WireGuard: remove that port from encryption.ports",
+			cilium.WireGuardPort)
 	}
 	return nil
 }
@@ -121,8 +122,11 @@ func (a *agent) ciliumProblems() []string {
 	txn := a.tables.DB.ReadTxn()
 	for _, namespace := range []string{"kube-system", "cilium"} {
 		name := lb.Name{Namespace: namespace, Name: cilium.MeshService}
-		if slices.ContainsFunc(a.tables.ServicesNamed(txn, name), func(s lb.Service) bool { return s.Cluster == a.cfg.Cluster.Name }) {
-			return []string{fmt.Sprintf("Cilium's ClusterMesh is enabled (Service %s), and %s", name, cilium.MeshAdvice)}
+		if slices.ContainsFunc(a.tables.ServicesNamed(txn, name), func(s lb.Service) bool {
+			return s.Cluster == a.cfg.Cluster.Name
+		}) {
+			return []string{fmt.Sprintf("Cilium's ClusterMesh is enabled (Service %s), and %s",
+				name, cilium.MeshAdvice)}
 		}
 	}
 	return nil

@@ -27,7 +27,9 @@ func newClock() (clock, error) {
 	}
 	offset, err := time.ParseDuration(text)
 	if err != nil {
-		return clock{}, fmt.Errorf("%s=%q is not a duration: use a value such as 5m or -1h, or leave it unset, as in production", ClockOffsetEnv, text)
+		return clock{}, fmt.Errorf(
+			"%s=%q is not a duration: use a value such as 5m or -1h, or leave it unset, as in production",
+			ClockOffsetEnv, text)
 	}
 	return clock{offset}, nil
 }

@@ -16,7 +16,8 @@ import (
 // setupClusterDrain restores the cluster's drain state before any target is derived.
 func (a *agent) setupClusterDrain() error {
 	a.drainer = &clusterdrain.Drainer{
-		Cluster: a.cfg.Cluster.Name, Tables: a.tables, Store: a.own().Store, File: filepath.Join(a.cfg.StateDir, "cluster-drain.json"),
+		Cluster: a.cfg.Cluster.Name, Tables: a.tables, Store: a.own().Store,
+		File:  filepath.Join(a.cfg.StateDir, "cluster-drain.json"),
 		Peers: func() []api.Peer { return a.peers.List() }, Older: a.ignoresDrains, Log: a.log,
 	}
 	a.releaseDrained = a.balancer.HoldDrained()

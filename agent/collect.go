@@ -45,7 +45,8 @@ func (a *agent) collectFlows(ctx context.Context) error {
 	a.flows.node.SetBehind(false)
 	if err := a.datapath.ReadFlows(ctx, c.AddEvents); err != nil {
 		a.flows.node.SetBehind(true)
-		a.log.Error("failed to read the datapath's flow events; connections and drops are not recorded until the agent restarts", "error", err)
+		a.log.Error("failed to read the datapath's flow events; connections and drops are not recorded until the agent restarts",
+			"error", err)
 	}
 	<-done
 	return nil

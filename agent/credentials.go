@@ -63,20 +63,26 @@ func (c *Config) checkNodeCredentials() error {
 	case kubernetes && (n.JoinTokenFile != "" || len(n.Endpoints) > 0):
 		return errors.New("nodeCredentials: joinTokenFile and endpoints are not used on Kubernetes, where the controller issues certificates")
 	case kubernetes && n.Enabled && c.NodeAPI == NodeAPIConfig{}:
-		return errors.New("nodeCredentials requires the nodeAPI section on Kubernetes, where the controller issues certificates")
+		return errors.New(
+			"nodeCredentials requires the nodeAPI section on Kubernetes, where the controller issues certificates")
 	case !kubernetes && n.Enabled && c.WorkloadIdentity.TTL != "" && !c.credentialFiles().Exist():
-		return errors.New("workloadIdentity.ttl has no effect with nodeCredentials: set --svid-ttl of clustermesh kvstore instead")
+		return errors.New(
+			"workloadIdentity.ttl has no effect with nodeCredentials: set --svid-ttl of clustermesh kvstore instead")
 	}
 	for _, endpoint := range n.Endpoints {
 		if host, port, err := net.SplitHostPort(endpoint); err != nil || host == "" || port == "" {
-			return fmt.Errorf("nodeCredentials.endpoints %q: want host:port, such as 192.0.2.1:%d", endpoint, nodeapi.Port)
+			return fmt.Errorf("nodeCredentials.endpoints %q: want host:port, such as 192.0.2.1:%d",
+				endpoint, nodeapi.Port)
 		}
 	}
 	return nil
 }
 
 func (c *Config) machine() nodecreds.Machine {
-	return nodecreds.Machine{Cluster: c.Cluster.Name, Endpoints: c.NodeCredentials.Endpoints, Files: c.credentialFiles(), TokenFile: c.NodeCredentials.JoinTokenFile}
+	return nodecreds.Machine{
+		Cluster: c.Cluster.Name, Endpoints: c.NodeCredentials.Endpoints, Files: c.credentialFiles(),
+		TokenFile: c.NodeCredentials.JoinTokenFile,
+	}
 }
 
 // checkFirstStart checks that a node without a credential can get one.
@@ -101,14 +107,19 @@ func (c *Config) claims() nodecreds.Claims {
 // setupCredentials waits for this node's first credential, if it needs one.
 func (a *agent) setupCredentials(ctx context.Context) (err error) {
 	c := &a.cfg
-	k := &nodecreds.Keeper{Files: c.credentialFiles(), Cluster: c.Cluster.Name, Node: c.Node.Name, Claims: c.claims(), Now: a.clock.Now, Log: a.log}
+	k := &nodecreds.Keeper{
+		Files: c.credentialFiles(), Cluster: c.Cluster.Name, Node: c.Node.Name, Claims: c.claims(), Now: a.clock.Now,
+		Log: a.log,
+	}
 	switch {
 	case c.nodeCredentials() && c.Kubernetes.Enabled():
 		k.Issuer = nodecreds.Client{API: a.nodeAPI}
 	case c.nodeCredentials():
 		k.Issuer = c.machine()
 	case !c.Kubernetes.Enabled():
-		k.Issuer = nodecreds.Migration{Machine: c.machine(), CAFile: c.KVStore.CAFile, CertFile: c.KVStore.CertFile, KeyFile: c.KVStore.KeyFile}
+		k.Issuer = nodecreds.Migration{
+			Machine: c.machine(), CAFile: c.KVStore.CAFile, CertFile: c.KVStore.CertFile, KeyFile: c.KVStore.KeyFile,
+		}
 	default:
 		return nil
 	}

@@ -78,7 +78,8 @@ func (a *agent) forgetNode(ctx context.Context, name string) error {
 	case a.kubernetes != nil:
 		err = nodecreds.Client{API: a.nodeAPI}.Forget(ctx, name)
 	default:
-		return api.Forbidden("a node cannot remove another node: run this command on a machine that runs clustermesh kvstore")
+		return api.Forbidden(
+			"a node cannot remove another node: run this command on a machine that runs clustermesh kvstore")
 	}
 	if err != nil {
 		return fmt.Errorf("remove node %s: %w", name, err)

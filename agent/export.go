@@ -23,7 +23,8 @@ func (a *agent) setupExporter() {
 		}
 	})
 	a.exporter = clustermesh.NewExporter(clustermesh.ExporterConfig{
-		Cluster: a.cfg.info(), Node: a.cfg.Node.Name, Store: a.own().Store, Tables: a.tables, Synced: a.kubernetes.Synced(), Log: a.log,
+		Cluster: a.cfg.info(), Node: a.cfg.Node.Name, Store: a.own().Store, Tables: a.tables,
+		Synced: a.kubernetes.Synced(), Log: a.log,
 		Tell:      func(n clustermesh.News) { a.life.tell(n) },
 		Meanwhile: a.leading,
 	})
@@ -33,15 +34,21 @@ func (a *agent) setupExporter() {
 // leading runs the leader's tasks other than exporting, until ctx is done.
 func (a *agent) leading(ctx context.Context) {
 	tasks, ctx := errgroup.WithContext(ctx)
-	f := &services.Findings{Tables: a.tables, View: a.balancer.View, Tell: a.kubernetes.Event, Grace: services.FindingGrace}
+	f := &services.Findings{
+		Tables: a.tables, View: a.balancer.View, Tell: a.kubernetes.Event, Grace: services.FindingGrace,
+	}
 	tasks.Go(func() error { return f.Run(ctx) })
 	tasks.Go(func() error { return a.policies.Lead(ctx) })
 	tasks.Go(func() error { return a.forgetDeparted(ctx) })
 	tasks.Go(func() error {
-		return a.kubernetes.Mirror(ctx, k8s.MirrorConfig{View: a.balancer.View, Settled: a.channels.Settled, Changed: a.settledChanged[0]})
+		return a.kubernetes.Mirror(ctx, k8s.MirrorConfig{
+			View: a.balancer.View, Settled: a.channels.Settled, Changed: a.settledChanged[0],
+		})
 	})
 	tasks.Go(func() error {
-		return a.kubernetes.Multicluster(ctx, k8s.MirrorConfig{View: a.balancer.View, Settled: a.channels.Settled, Changed: a.settledChanged[1]})
+		return a.kubernetes.Multicluster(ctx, k8s.MirrorConfig{
+			View: a.balancer.View, Settled: a.channels.Settled, Changed: a.settledChanged[1],
+		})
 	})
 	if err := tasks.Wait(); err != nil {
 		a.log.Error("failed to publish other clusters' state to Kubernetes", "error", err)

@@ -12,7 +12,8 @@ import (
 // newFanout returns the observer of all scopes. store is nil if flows are off.
 func (a *agent) newFanout(store *flow.Store) *fanout.Mesh {
 	return fanout.New(fanout.Config{
-		Self: a.node.NodeName(), Store: store, ShareRequests: a.cfg.Flows.ShareRequests, Cluster: a.claims.Self, Nodes: a.flowNodes,
+		Self: a.node.NodeName(), Store: store, ShareRequests: a.cfg.Flows.ShareRequests, Cluster: a.claims.Self,
+		Nodes: a.flowNodes,
 		Peers: func() (all []peering.Peer) {
 			for _, c := range a.channels.OfPeers() {
 				all = append(all, c.Peer())
@@ -32,14 +33,18 @@ func (a *agent) flowNodes(cluster string) (nodes []fanout.Node) {
 		if n.Cluster != cluster {
 			continue
 		}
-		node := fanout.Node{Name: n.Name, Endpoint: netip.AddrPortFrom(n.OwnAddress(), a.cfg.Peering.Port), OtherAddress: n.OtherAddress}
+		node := fanout.Node{
+			Name: n.Name, Endpoint: netip.AddrPortFrom(n.OwnAddress(), a.cfg.Peering.Port),
+			OtherAddress: n.OtherAddress,
+		}
 		if n.Path.Indirect() {
 			node.StandIn = n.AddressAliases()
 		}
 		if n.Numbered() {
 			node.PodSides = n.PodSides()
 		}
-		if life, _, ok := a.tables.Liveness.Get(txn, a.tables.Liveness.ByKey(n.NodeName().String())); ok && life.Object.State == identity.NodeDead {
+		if life, _, ok := a.tables.Liveness.Get(txn, a.tables.Liveness.ByKey(n.NodeName().String())); ok &&
+			life.Object.State == identity.NodeDead {
 			node.Down = "the node is dead; see clustermesh members"
 		}
 		nodes = append(nodes, node)

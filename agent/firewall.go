@@ -43,11 +43,13 @@ func (a *agent) setupFirewall() (err error) {
 	if !a.cfg.Cluster.Chained {
 		// Never masquerade traffic to the cluster's own CIDRs, even to
 		// addresses that are not known yet.
-		cfg.PodLinks, cfg.Exclude = pods.LinkPrefix, slices.Concat(a.cfg.Cluster.PodCIDRs, a.cfg.Cluster.ServiceCIDRs, a.cfg.Masquerade.Exclude)
+		cfg.PodLinks, cfg.Exclude = pods.LinkPrefix, slices.Concat(a.cfg.Cluster.PodCIDRs, a.cfg.Cluster.ServiceCIDRs,
+			a.cfg.Masquerade.Exclude)
 	} else {
 		self := a.self()
 		cfg.Chained = &tunnel.ChainedRules{
-			Node: self.Address, Ports: append(slices.Clone(a.cfg.Encryption.Ports), a.cfg.Gossip.Port, a.cfg.Gossip.MeshPort), Numbered: self.Numbered(),
+			Node: self.Address, Ports: append(slices.Clone(a.cfg.Encryption.Ports), a.cfg.Gossip.Port,
+				a.cfg.Gossip.MeshPort), Numbered: self.Numbered(),
 			Tunnel: a.device.Name,
 		}
 	}

@@ -21,7 +21,8 @@ func (f FlowsConfig) On() bool { return f.Enabled == nil || *f.Enabled }
 
 func (f FlowsConfig) check() error {
 	if f.Buffer != 0 && (f.Buffer < minFlowBuffer || f.Buffer > maxFlowBuffer) {
-		return fmt.Errorf("flows.buffer %d: want %d to %d records, or set flows.enabled to false", f.Buffer, minFlowBuffer, maxFlowBuffer)
+		return fmt.Errorf("flows.buffer %d: want %d to %d records, or set flows.enabled to false",
+			f.Buffer, minFlowBuffer, maxFlowBuffer)
 	}
 	return nil
 }
@@ -54,7 +55,9 @@ func (a *agent) setupFlows() {
 		a.flows.all, a.flows.mesh = flow.Off(name), a.newFanout(nil)
 		return
 	}
-	a.flows.node = flow.NewStore(flow.StoreConfig{Node: name, Version: Version, Capacity: cmp.Or(a.cfg.Flows.Buffer, defaultFlowBuffer)})
+	a.flows.node = flow.NewStore(flow.StoreConfig{
+		Node: name, Version: Version, Capacity: cmp.Or(a.cfg.Flows.Buffer, defaultFlowBuffer),
+	})
 	a.flows.mesh = a.newFanout(a.flows.node)
 	a.flows.all = a.flows.mesh
 }

@@ -16,7 +16,9 @@ import (
 
 func (f FlowsConfig) export() flowexport.Config {
 	e := f.Export
-	return flowexport.Config{File: flowexport.File(e.File), OTLP: flowexport.OTLP(e.OTLP), Include: e.Include, Exclude: e.Exclude}
+	return flowexport.Config{
+		File: flowexport.File(e.File), OTLP: flowexport.OTLP(e.OTLP), Include: e.Include, Exclude: e.Exclude,
+	}
 }
 
 func (f FlowsConfig) checkSinks() error {

@@ -18,7 +18,8 @@ import (
 // newFollower returns the Follower that applies a channel to the tables.
 func (a *agent) newFollower(ctx context.Context, c *peers.Channel) *clustermesh.Follower {
 	cfg := clustermesh.FollowerConfig{
-		Cluster: c.Cluster, ID: c.ID, Path: c.Peer().Path, Self: identity.NodeName{Cluster: a.cfg.Cluster.Name, Node: a.cfg.Node.Name},
+		Cluster: c.Cluster, ID: c.ID, Path: c.Peer().Path,
+		Self:  identity.NodeName{Cluster: a.cfg.Cluster.Name, Node: a.cfg.Node.Name},
 		Store: c.Store, Tables: a.tables, Refusals: a.refusals, Claims: a.claims, Log: a.log,
 		Synced:   func() { a.storeSynced(ctx, c) },
 		Own:      func(keys []string, complete bool) { a.local.Own(ctx, keys, complete) },
@@ -126,12 +127,14 @@ func (a *agent) rangesChanged() {
 	if slices.ContainsFunc(a.channels.All(), func(c *peers.Channel) bool { return c.Follower.State().Info == nil }) {
 		earlier, err := a.datapath.Blackholes()
 		if err != nil {
-			a.log.Error("failed to update routes; packets to unassigned mesh addresses may follow the default route", "error", err)
+			a.log.Error("failed to update routes; packets to unassigned mesh addresses may follow the default route",
+				"error", err)
 			return
 		}
 		ranges = slices.Concat(ranges, earlier)
 	}
 	if err := a.datapath.SetBlackholes(ranges); err != nil {
-		a.log.Error("failed to update routes; packets to unassigned mesh addresses may follow the default route", "error", err)
+		a.log.Error("failed to update routes; packets to unassigned mesh addresses may follow the default route",
+			"error", err)
 	}
 }

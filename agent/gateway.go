@@ -66,7 +66,9 @@ func (a *agent) serveGatewayFeed(ctx context.Context) error {
 			if wanted, _ := a.gatewayWanted(); !wanted {
 				return nil
 			}
-			return []string{"this node cannot serve Gateways and Ingresses: " + err.Error() + "; fix that and restart the agent"}
+			return []string{
+				"this node cannot serve Gateways and Ingresses: " + err.Error() + "; fix that and restart the agent",
+			}
 		})
 		return nil
 	}

@@ -23,7 +23,8 @@ func (a *agent) setupGatewayObjects() {
 		Chained: a.cfg.Cluster.Chained, Kubernetes: a.cfg.Kubernetes.Enabled(), Log: a.log,
 		Ready: func() bool {
 			peersKnown := a.channels.Settled("")
-			return !unsynced(a.own()) && (peersKnown && !slices.ContainsFunc(a.channels.OfPeers(), unsynced) || time.Since(started) > peerSyncWait)
+			return !unsynced(a.own()) && (peersKnown && !slices.ContainsFunc(a.channels.OfPeers(), unsynced) ||
+				time.Since(started) > peerSyncWait)
 		},
 	})
 }
@@ -31,6 +32,7 @@ func (a *agent) setupGatewayObjects() {
 // gatewayAPI returns the handlers behind "clustermesh gateway".
 func (a *agent) gatewayAPI() []interface{ Handle(*http.ServeMux) } {
 	return []interface{ Handle(*http.ServeMux) }{a.gatewayObjects, gatewayview.View{
-		Tables: a.tables, Listed: a.gatewayRows.Listed, Announcements: a.gatewayPath.Announcements, Problems: a.gatewayObjects.Problems,
+		Tables: a.tables, Listed: a.gatewayRows.Listed, Announcements: a.gatewayPath.Announcements,
+		Problems: a.gatewayObjects.Problems,
 	}}
 }

@@ -18,15 +18,20 @@ func (a *agent) setupGatewayPath() (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
-	rules, err := tunnel.NewGatewayRules(tunnel.GatewayRulesConfig{Chained: a.cfg.Cluster.Chained, Tunnel: a.device.Name, PodLinks: pods.LinkPrefix, NoMasquerade: !a.cfg.Masquerade.enabled()})
+	rules, err := tunnel.NewGatewayRules(tunnel.GatewayRulesConfig{
+		Chained: a.cfg.Cluster.Chained, Tunnel: a.device.Name, PodLinks: pods.LinkPrefix,
+		NoMasquerade: !a.cfg.Masquerade.enabled(),
+	})
 	if err != nil {
 		return nil, err
 	}
 	solicited := new(tunnel.Solicited)
 	a.gatewayPath = gatewaypath.New(gatewaypath.Config{
-		Tables: a.tables, Node: a.node, Gateway: a.datapath.Gateway(), Routes: routes, Rules: rules, Solicited: solicited,
-		Synced: func() bool { return a.channels.IsSynced(a.cfg.Cluster.ID) }, Complete: a.gatewayRows.Complete,
-		Guard: services.Guard(a.cfg.Cluster.Name, a.tables, a.claims, a.channels.StoreAt), SetSubnets: a.local.SetSubnets, Log: a.log,
+		Tables: a.tables, Node: a.node, Gateway: a.datapath.Gateway(), Routes: routes, Rules: rules,
+		Solicited: solicited,
+		Synced:    func() bool { return a.channels.IsSynced(a.cfg.Cluster.ID) }, Complete: a.gatewayRows.Complete,
+		Guard:      services.Guard(a.cfg.Cluster.Name, a.tables, a.claims, a.channels.StoreAt),
+		SetSubnets: a.local.SetSubnets, Log: a.log,
 		Reserved: a.cfg.workloadAPIAddresses(),
 	})
 	a.upkeep.Add(routes.Keep)

@@ -58,7 +58,8 @@ type gossiper struct {
 func (a *agent) setupGossip() error {
 	c := a.cfg.Gossip
 	l := &gossiper{
-		tables: a.tables, self: a.node.NodeName(), exporter: a.exporter, drained: filepath.Join(a.cfg.StateDir, "drained"), complete: make(chan struct{}, 1),
+		tables: a.tables, self: a.node.NodeName(), exporter: a.exporter,
+		drained: filepath.Join(a.cfg.StateDir, "drained"), complete: make(chan struct{}, 1),
 		follower: func(cluster string) *clustermesh.Follower {
 			if c := a.channels.Get(cluster); c != nil {
 				return c.Follower
@@ -77,13 +78,15 @@ func (a *agent) setupGossip() error {
 	}
 	a.echo = echo
 	a.links = links.New(links.Config{
-		Tables: a.tables, Self: a.node.NodeName(), Echo: echo, MTU: a.enc.MTU(), MTUTo: a.enc.MTUTo, LinkDown: a.linkDown,
+		Tables: a.tables, Self: a.node.NodeName(), Echo: echo, MTU: a.enc.MTU(), MTUTo: a.enc.MTUTo,
+		LinkDown: a.linkDown,
 		Narrowed: a.tunnels.SetMTU, Renew: a.enc.Renew, Closed: a.ports.Closed,
 	})
 	l.gossip, err = gossip.New(gossip.Config{
 		Self: l.self, Address: a.cfg.Node.Address, Port: c.Port, MeshPort: c.MeshPort, Mesh: c.Mesh, KeyFile: c.KeyFile,
 		SigningKey: a.signingKey, Incarnation: a.node.Incarnation, Draining: drained,
-		Echo: echo.Send, LinkDown: a.linkDown, Deliver: l.deliver, Settled: l.settled, Known: l.known, Changed: l.changed,
+		Echo: echo.Send, LinkDown: a.linkDown, Deliver: l.deliver, Settled: l.settled, Known: l.known,
+		Changed:     l.changed,
 		RingChanged: func(gossip.Ring) { wakeUp(a.ringChanged) }, Dialer: kvstore.NewDialer(),
 		Refused: a.refusals.AddMessage, Log: a.log.With("from", "gossip"),
 	})
@@ -117,7 +120,8 @@ func loadSigningKey(file string) (ed25519.PrivateKey, error) {
 		return nil, fmt.Errorf("gossip signing key: %w", err)
 	}
 	if len(seed) != ed25519.SeedSize {
-		return nil, fmt.Errorf("%s is damaged: it has %d bytes, not %d; remove it to generate a new key", file, len(seed), ed25519.SeedSize)
+		return nil, fmt.Errorf("%s is damaged: it has %d bytes, not %d; remove it to generate a new key",
+			file, len(seed), ed25519.SeedSize)
 	}
 	return ed25519.NewKeyFromSeed(seed), nil
 }
@@ -187,14 +191,18 @@ func (l *gossiper) publish(p table.Publication, gone bool) {
 
 // tell gossips a cluster-owned slice that this node exports.
 func (l *gossiper) tell(n clustermesh.News) {
-	l.gossip.Publish(gossip.Entry{Node: l.self, Key: strings.TrimPrefix(n.Key, kvstore.Prefix), Version: n.Version, Withdrawn: n.Withdrawn, Value: n.Value})
+	l.gossip.Publish(gossip.Entry{
+		Node: l.self, Key: strings.TrimPrefix(n.Key, kvstore.Prefix), Version: n.Version, Withdrawn: n.Withdrawn,
+		Value: n.Value,
+	})
 }
 
 // entryOf converts a publication to a gossip entry. Only addresses, claims and
 // slices are gossiped.
 func entryOf(p table.Publication) (e gossip.Entry, ok bool) {
 	key := strings.TrimPrefix(p.Key, kvstore.Prefix)
-	if kind, _, _ := strings.Cut(key, "/"); kind != "addresses" && kind != "claims" && kind != "slices" || p.Value == "" {
+	if kind, _, _ := strings.Cut(key, "/"); kind != "addresses" && kind != "claims" && kind != "slices" ||
+		p.Value == "" {
 		return e, false
 	}
 	e.Key, e.Value = key, []byte(p.Value)
@@ -204,7 +212,9 @@ func entryOf(p table.Publication) (e gossip.Entry, ok bool) {
 // deliver passes an update to the follower of its cluster.
 func (l *gossiper) deliver(e gossip.Entry) {
 	if f := l.follower(e.Node.Cluster); f != nil {
-		f.Offer(clustermesh.News{Node: e.Node.Node, Key: kvstore.Prefix + e.Key, Version: e.Version, Withdrawn: e.Withdrawn, Value: e.Value})
+		f.Offer(clustermesh.News{
+			Node: e.Node.Node, Key: kvstore.Prefix + e.Key, Version: e.Version, Withdrawn: e.Withdrawn, Value: e.Value,
+		})
 	}
 }
 
@@ -213,7 +223,8 @@ func (l *gossiper) settled(e gossip.Entry) bool {
 		return l.exporter == nil || l.exporter.Settled(key)
 	}
 	if e.Node == l.self {
-		row, _, ok := l.tables.Publications.Get(l.tables.DB.ReadTxn(), l.tables.Publications.ByKey(kvstore.Prefix+e.Key))
+		row, _, ok := l.tables.Publications.Get(l.tables.DB.ReadTxn(),
+			l.tables.Publications.ByKey(kvstore.Prefix+e.Key))
 		return !ok || row.Status().Kind == table.Done
 	}
 	f := l.follower(e.Node.Cluster)

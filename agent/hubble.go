@@ -29,8 +29,10 @@ const (
 
 func (c *Config) checkHubble() error {
 	h := c.Hubble
-	if h.Socket != "" && h.Socket != noHubbleSocket && (!filepath.IsAbs(h.Socket) || filepath.Clean(h.Socket) == filepath.Clean(c.Socket)) {
-		return fmt.Errorf("hubble.socket %q: want an absolute path other than that of the local API, or %s", h.Socket, noHubbleSocket)
+	if h.Socket != "" && h.Socket != noHubbleSocket &&
+		(!filepath.IsAbs(h.Socket) || filepath.Clean(h.Socket) == filepath.Clean(c.Socket)) {
+		return fmt.Errorf("hubble.socket %q: want an absolute path other than that of the local API, or %s",
+			h.Socket, noHubbleSocket)
 	}
 	if _, err := netip.ParseAddrPort(h.Listen); h.Listen != "" && err != nil {
 		return fmt.Errorf("hubble.listen %q: want an address and port such as 0.0.0.0:7959", h.Listen)
@@ -59,7 +61,8 @@ func (c *Config) hubbleSocket() string {
 func (a *agent) startHubble(ctx context.Context, tasks *errgroup.Group) {
 	s := hubble.Server{Flows: a.flows.all, Name: a.cfg.Cluster.Name + "/" + a.cfg.Node.Name, Version: Version}
 	mtls := &pki.ServerTLS{
-		Authority: a.peering.Authority, Sign: a.serverSigner(), User: "hubble", Clients: []string{pki.UserHubble}, Now: a.clock.Now,
+		Authority: a.peering.Authority, Sign: a.serverSigner(), User: "hubble",
+		Clients: []string{pki.UserHubble}, Now: a.clock.Now,
 		Hosts: append(proxy.XDSHosts(a.cfg.Node.Address, a.cfg.Hubble.Listen), peering.HubbleServerName),
 	}
 	serveTLS := func(ctx context.Context, l net.Listener) error { return s.ServeTLS(ctx, l, mtls.Config) }
@@ -105,7 +108,8 @@ func (h *hubbleListener) run(ctx context.Context, retry time.Duration) {
 
 func (h *hubbleListener) problems() []string {
 	if err := h.failure.Load(); err != nil {
-		return []string{fmt.Sprintf("%s: %v: change the setting, or stop the process that uses the address", h.setting, *err)}
+		return []string{fmt.Sprintf("%s: %v: change the setting, or stop the process that uses the address",
+			h.setting, *err)}
 	}
 	return nil
 }

@@ -21,8 +21,9 @@ func (a *agent) setupKubernetes(ctx context.Context) (err error) {
 	}
 	a.kubernetes, err = k8s.Connect(k8s.Config{
 		Kubeconfig: k.Kubeconfig, Context: k.Context, InCluster: k.InCluster,
-		Node: a.cfg.nodeObject(), Cluster: a.cfg.Cluster.Name, ClusterID: uint8(a.cfg.Cluster.ID), Chained: a.cfg.Cluster.Chained,
-		Tables: a.tables, Refusals: a.refusals, Version: Version, Log: a.log, Cilium: a.cilium.primary,
+		Node: a.cfg.nodeObject(), Cluster: a.cfg.Cluster.Name, ClusterID: uint8(a.cfg.Cluster.ID),
+		Chained: a.cfg.Cluster.Chained,
+		Tables:  a.tables, Refusals: a.refusals, Version: Version, Log: a.log, Cilium: a.cilium.primary,
 	})
 	if err != nil {
 		return err
@@ -48,7 +49,8 @@ func (a *agent) followKubernetes(ctx context.Context, tasks *errgroup.Group) {
 		return // kube-proxy serves load balancers' health checks
 	}
 	last := health.ReadAnswers(a.cfg.Socket, a.log)
-	checks, health := health.New(a.tables, a.node.NodeName(), a.kubernetes.Synced(), last, a.log), health.NewNode(a.cfg.Kubernetes.Healthz, a.tables, a.kubernetes, last, a.log)
+	checks, health := health.New(a.tables, a.node.NodeName(), a.kubernetes.Synced(), last,
+		a.log), health.NewNode(a.cfg.Kubernetes.Healthz, a.tables, a.kubernetes, last, a.log)
 	a.reconcilers.AskAs(api.ProblemListen, checks.Problems, health.Problems)
 	tasks.Go(func() error { return checks.Run(ctx) })
 	tasks.Go(func() error { return health.Run(ctx) })
@@ -101,5 +103,7 @@ func kubernetesStatus(source *k8s.Source) *api.Kubernetes {
 		return nil
 	}
 	s := source.Status()
-	return &api.Kubernetes{Connected: s.Connected, Synced: s.Synced, Server: s.Server, Version: s.Version, LastError: s.LastError}
+	return &api.Kubernetes{
+		Connected: s.Connected, Synced: s.Synced, Server: s.Server, Version: s.Version, LastError: s.LastError,
+	}
 }

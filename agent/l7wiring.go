@@ -59,8 +59,9 @@ func (a *agent) setupProxies() (err error) {
 
 func (a *agent) l7View() *proxy.View {
 	return &proxy.View{
-		Proxies: a.proxies, Fallbacks: a.datapath.Proxy().Fallbacks, Feed: a.l7Feed(time.Now()), Gateway: a.gatewayProxies,
-		Routed: func(name lb.Name) bool { return len(a.tables.RoutedPortsOf(a.tables.DB.ReadTxn(), name)) > 0 },
+		Proxies: a.proxies, Fallbacks: a.datapath.Proxy().Fallbacks, Feed: a.l7Feed(time.Now()),
+		Gateway: a.gatewayProxies,
+		Routed:  func(name lb.Name) bool { return len(a.tables.RoutedPortsOf(a.tables.DB.ReadTxn(), name)) > 0 },
 		Routes: func() (routes []lb.Route) {
 			for row := range a.tables.Routes.All(a.tables.DB.ReadTxn()) {
 				routes = append(routes, row.Object)

@@ -26,7 +26,8 @@ const defaultStateDir = "/var/lib/causeway"
 func LeaveNode() error {
 	if conn, err := net.Dial("unix", api.DefaultSocket); err == nil {
 		_ = conn.Close()
-		return errors.New("an agent is running on this node: stop it first, because it depends on the state to be removed")
+		return errors.New(
+			"an agent is running on this node: stop it first, because it depends on the state to be removed")
 	}
 	if err := errors.Join(datapath.Remove(defaultBPFFS), tunnel.Remove(), bigtcp.Remove()); err != nil {
 		return fmt.Errorf("remove Causeway's kernel state: %w", err)

@@ -190,7 +190,8 @@ func (c *Config) checkChained() error {
 	switch pods := c.Node.PodCIDRs; {
 	case !c.Cluster.Chained:
 	case c.Encryption.Mode == identity.EncryptAll:
-		return fmt.Errorf("encryption.mode %s is not supported because the primary CNI plugin carries traffic within the cluster: want %s or %s", identity.EncryptAll, identity.EncryptInterCluster, identity.EncryptOff)
+		return fmt.Errorf("encryption.mode %s is not supported because the primary CNI plugin carries traffic within the cluster: want %s or %s",
+			identity.EncryptAll, identity.EncryptInterCluster, identity.EncryptOff)
 	case c.Cluster.RouteByAddress:
 	case !c.Kubernetes.Enabled():
 		return errors.New("requires Kubernetes: set kubernetes.kubeconfig or kubernetes.inCluster")
@@ -208,7 +209,9 @@ func (c *Config) checkAddress() error {
 	}
 	if c.Node.OtherAddress.IsValid() {
 		if err := identity.CheckOtherAddress(c.Node.OtherAddress, c.Node.Address); err != nil {
-			return fmt.Errorf("node.otherAddress: %w; want this node's address in the other IP family than node.address, or none", err)
+			return fmt.Errorf(
+				"node.otherAddress: %w; want this node's address in the other IP family than node.address, or none",
+				err)
 		}
 	}
 	if c.Node.PublicAddress.IsValid() {
@@ -218,13 +221,17 @@ func (c *Config) checkAddress() error {
 	}
 	for _, p := range c.exclusiveRanges() {
 		if p.Contains(c.Node.PublicAddress) {
-			return fmt.Errorf("node.publicAddress %s is inside the cluster's CIDR %s; want the public IP that NAT maps to node.address", c.Node.PublicAddress, p)
+			return fmt.Errorf("node.publicAddress %s is inside the cluster's CIDR %s; want the public IP that NAT maps to node.address",
+				c.Node.PublicAddress, p)
 		}
 		if p.Contains(c.Node.Address) {
-			return fmt.Errorf("node.address %s is inside the cluster's CIDR %s; want this node's address on the underlay", c.Node.Address, p)
+			return fmt.Errorf(
+				"node.address %s is inside the cluster's CIDR %s; want this node's address on the underlay",
+				c.Node.Address, p)
 		}
 		if c.Node.OtherAddress.IsValid() && p.Contains(c.Node.OtherAddress) {
-			return fmt.Errorf("node.otherAddress %s is inside the cluster's CIDR %s; want this node's own address", c.Node.OtherAddress, p)
+			return fmt.Errorf("node.otherAddress %s is inside the cluster's CIDR %s; want this node's own address",
+				c.Node.OtherAddress, p)
 		}
 	}
 	return nil
@@ -374,7 +381,9 @@ const (
 // configured ones.
 func (c *Config) requires() []string {
 	all := []string{"ipv4", "vxlan"}
-	used := slices.Concat(c.Cluster.PodCIDRs, c.Cluster.ServiceCIDRs, []netip.Prefix{netip.PrefixFrom(c.Node.Address, c.Node.Address.BitLen())})
+	used := slices.Concat(c.Cluster.PodCIDRs, c.Cluster.ServiceCIDRs, []netip.Prefix{
+		netip.PrefixFrom(c.Node.Address, c.Node.Address.BitLen()),
+	})
 	if slices.ContainsFunc(used, func(p netip.Prefix) bool { return p.Addr().Is6() }) {
 		all = append(all, capabilityIPv6)
 	}
@@ -390,8 +399,9 @@ func (c *Config) requires() []string {
 // info returns the cluster as configured. See also agent.clusterInfo.
 func (c *Config) info() identity.ClusterInfo {
 	info := identity.ClusterInfo{
-		Name: c.Cluster.Name, ID: c.Cluster.ID, PodCIDRs: c.Cluster.PodCIDRs, ServiceCIDRs: c.Cluster.ServiceCIDRs, Encryption: c.Encryption.Mode,
-		Version: Version, Capabilities: capabilities, VXLANPort: c.Node.VXLANPort,
+		Name: c.Cluster.Name, ID: c.Cluster.ID, PodCIDRs: c.Cluster.PodCIDRs, ServiceCIDRs: c.Cluster.ServiceCIDRs,
+		Encryption: c.Encryption.Mode,
+		Version:    Version, Capabilities: capabilities, VXLANPort: c.Node.VXLANPort,
 	}
 	if c.Cluster.RouteByAddress {
 		return identity.ByAddressCluster(info)
@@ -408,7 +418,8 @@ func (c *Config) CheckFiles() error {
 	for _, f := range []struct{ what, path string }{{"caFile", c.KVStore.CAFile}, {"certFile", c.KVStore.CertFile}, {"keyFile", c.KVStore.KeyFile}} {
 		file, err := os.Open(f.path)
 		if err != nil {
-			return fmt.Errorf("kvstore.%s: %w: get the file from the cluster's etcd, or from whoever runs its CA", f.what, err)
+			return fmt.Errorf("kvstore.%s: %w: get the file from the cluster's etcd, or from whoever runs its CA",
+				f.what, err)
 		}
 		_ = file.Close()
 	}

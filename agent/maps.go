@@ -32,7 +32,9 @@ func (a *agent) mapUsage() (usage []api.MapUsage) {
 	waiting := a.reconcilers.Overflow()
 	addresses := a.tables.Addresses.NumObjects(a.tables.DB.ReadTxn()) - waiting["addresses"]
 	for _, m := range a.datapath.MapUsage(max(addresses, 0)) {
-		usage = append(usage, api.MapUsage{Name: m.Name, Entries: m.Entries, Capacity: m.Capacity, Waiting: waiting[m.Name]})
+		usage = append(usage, api.MapUsage{
+			Name: m.Name, Entries: m.Entries, Capacity: m.Capacity, Waiting: waiting[m.Name],
+		})
 		delete(waiting, m.Name)
 	}
 	for _, name := range slices.Sorted(maps.Keys(waiting)) {

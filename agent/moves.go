@@ -14,7 +14,9 @@ func (a *agent) followMoves(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = moves.Run(ctx, moves.Config{Tables: a.tables, Datapath: kernel, Node: a.node, Synced: a.channels.IsSynced, Log: a.log})
+	err = moves.Run(ctx, moves.Config{
+		Tables: a.tables, Datapath: kernel, Node: a.node, Synced: a.channels.IsSynced, Log: a.log,
+	})
 	return errors.Join(err, kernel.Close())
 }
 

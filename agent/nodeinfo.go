@@ -66,7 +66,9 @@ func (c *Config) fillFromNode() error {
 		c.Node.Address = info.Address
 		// Some clouds give nodes an address from their pod CIDR. Ignore such an
 		// address.
-		if !slices.ContainsFunc(c.exclusiveRanges(), func(p netip.Prefix) bool { return p.Contains(info.OtherAddress) }) {
+		if !slices.ContainsFunc(c.exclusiveRanges(), func(p netip.Prefix) bool {
+			return p.Contains(info.OtherAddress)
+		}) {
 			setDefault(&c.Node.OtherAddress, info.OtherAddress)
 		}
 	}

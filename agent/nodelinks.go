@@ -50,7 +50,8 @@ func (a *agent) followLinks(ctx context.Context) error {
 func (a *agent) serveLinks() bool {
 	addresses, err := a.datapath.ServeLinks()
 	if err != nil {
-		a.log.Warn("failed to attach to some interfaces; external clients may get no response until a retry succeeds", "error", err)
+		a.log.Warn("failed to attach to some interfaces; external clients may get no response until a retry succeeds",
+			"error", err)
 	}
 	if len(addresses) > 0 {
 		a.balancer.SetNodeAddresses(append(addresses, loopbacks...))

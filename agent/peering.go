@@ -37,16 +37,19 @@ func (a *agent) setupPeering() error {
 	}
 	a.peering = peering.New(peering.Config{
 		Self: a.node.NodeName(), Mesh: c.Gossip.Mesh, Cluster: a.clusterInfo, Store: a.own().Store,
-		StoreEndpoints: c.Peering.StoreEndpoints, Resolve: a.resolveEndpoints, Address: address, Endpoints: a.peeringEndpoints, Known: a.peeringEndpointsOf,
-		Exposure: a.exposure, TransitEndpoints: c.Peering.TransitEndpoints, DialTransit: a.dialTransit, TransitChanged: a.transit.Kick,
-		Administer: a.administer, Requires: c.requires(), Aliases: c.Peering.Aliases, Networks: a.networks,
+		StoreEndpoints: c.Peering.StoreEndpoints, Resolve: a.resolveEndpoints, Address: address,
+		Endpoints: a.peeringEndpoints, Known: a.peeringEndpointsOf,
+		Exposure: a.exposure, TransitEndpoints: c.Peering.TransitEndpoints, DialTransit: a.dialTransit,
+		TransitChanged: a.transit.Kick,
+		Administer:     a.administer, Requires: c.requires(), Aliases: c.Peering.Aliases, Networks: a.networks,
 		Ring:  a.life.gossip.Ring,
 		Adopt: func(ctx context.Context, keys [][]byte) error { return a.life.gossip.AdoptRing(ctx, keys) },
 		Verify: func(ctx context.Context, peer peering.Peer, wait bool, report func(peering.Check)) error {
 			return a.peers.Verify(ctx, peer, wait, report)
 		},
 		Report:    func(peer string) peering.Report { return a.peers.Word(peer) },
-		Forgotten: a.forgotten, AnswerPolicy: a.policies.Answer, AnswerFlows: a.flows.mesh.Answer, ServeEtcdProxy: a.channels.ServeEtcdProxy,
+		Forgotten: a.forgotten, AnswerPolicy: a.policies.Answer, AnswerFlows: a.flows.mesh.Answer,
+		ServeEtcdProxy: a.channels.ServeEtcdProxy,
 		Follows: func(cluster, user string) bool {
 			c := a.channels.Get(cluster)
 			return c != nil && !c.Local && c.Peer().User == user
@@ -97,7 +100,8 @@ func (a *agent) nodesOf(cluster string) (nodes []identity.Node) {
 		if n.Cluster != cluster {
 			continue
 		}
-		if life, _, ok := a.tables.Liveness.Get(txn, a.tables.Liveness.ByKey(n.NodeName().String())); ok && life.Object.State != identity.NodeAlive {
+		if life, _, ok := a.tables.Liveness.Get(txn, a.tables.Liveness.ByKey(n.NodeName().String())); ok &&
+			life.Object.State != identity.NodeAlive {
 			continue
 		}
 		nodes = append(nodes, n)

@@ -20,8 +20,9 @@ import (
 func (a *agent) setupPolicies() (err error) {
 	a.setupInspection()
 	cfg := policies.Config{
-		Tables: a.tables, Node: a.node, Kernel: a.datapath.Policies(), Sightings: a.datapath.Sightings, Store: a.own().Store,
-		File: filepath.Join(a.cfg.StateDir, "policies.json"), Mesh: a.channels, Log: a.log, Cilium: a.cilium.primary,
+		Tables: a.tables, Node: a.node, Kernel: a.datapath.Policies(), Sightings: a.datapath.Sightings,
+		Store: a.own().Store,
+		File:  filepath.Join(a.cfg.StateDir, "policies.json"), Mesh: a.channels, Log: a.log, Cilium: a.cilium.primary,
 		Keys: a.inspection.keys, Secrets: a.inspection.store,
 		MeshPorts:      append([]uint16{a.cfg.Gossip.Port, a.cfg.Gossip.MeshPort, a.cfg.Peering.Port, a.cfg.Transit.ClusterPort}, a.cfg.Encryption.Ports...),
 		StorePorts:     append(storePorts(a.cfg.KVStore.Endpoints), a.cfg.ControlPorts.ports()...),
@@ -82,7 +83,8 @@ func (c ControlPortsConfig) ports() []uint16 {
 func storePorts(endpoints []string) []uint16 {
 	ports := []uint16{2379, 2380, 7961, 7962}
 	for _, e := range endpoints {
-		if port, err := strconv.ParseUint(strings.TrimSuffix(e[strings.LastIndex(e, ":")+1:], "/"), 10, 16); err == nil {
+		if port, err := strconv.ParseUint(strings.TrimSuffix(e[strings.LastIndex(e, ":")+1:], "/"),
+			10, 16); err == nil {
 			ports = append(ports, uint16(port))
 		}
 	}

@@ -14,7 +14,8 @@ import (
 // the proxies.
 func (a *agent) setupResets() {
 	a.resets = resets.New(resets.Config{
-		Tables: a.tables, Self: a.node.NodeName(), View: a.balancer.View, File: filepath.Join(a.cfg.StateDir, "outages.json"), Log: a.log,
+		Tables: a.tables, Self: a.node.NodeName(), View: a.balancer.View,
+		File: filepath.Join(a.cfg.StateDir, "outages.json"), Log: a.log,
 		Sockets: a.datapath.ResetSockets, External: a.datapath.ResetExternal,
 		Proxies: func(ctx context.Context, outages []state.Outage, counts []int) error {
 			return errors.Join(a.proxies.Reset(ctx, outages, counts), a.gatewayProxies.Reset(ctx, outages, counts))

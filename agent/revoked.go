@@ -18,7 +18,10 @@ func (a *agent) watchRevoked(ctx context.Context) error {
 		var rows []identity.Liveness
 		for _, name := range names {
 			if name != a.cfg.Node.Name {
-				rows = append(rows, identity.Liveness{Cluster: a.cfg.Cluster.Name, Node: name, State: identity.NodeDead, Quarantined: true, Reason: "revoked"})
+				rows = append(rows, identity.Liveness{
+					Cluster: a.cfg.Cluster.Name, Node: name, State: identity.NodeDead, Quarantined: true,
+					Reason: "revoked",
+				})
 			}
 		}
 		a.life.update(func(l *gossiper) { l.revoked = rows })

@@ -112,7 +112,9 @@ func (a *agent) storeRing(ctx context.Context, ring gossip.Ring) {
 		}
 	}
 	if err != nil && ctx.Err() == nil {
-		a.log.Warn("failed to write the changed gossip keys to etcd; nodes that are down now will not get them from there", "error", err)
+		a.log.Warn(
+			"failed to write the changed gossip keys to etcd; nodes that are down now will not get them from there",
+			"error", err)
 	}
 }
 
@@ -146,7 +148,9 @@ func (a *agent) ringApplied(ctx context.Context, keys [][]byte) error {
 		select {
 		case <-time.After(50 * time.Millisecond):
 		case <-ctx.Done():
-			return fmt.Errorf("not all nodes of cluster %s have the new gossip keys: see clustermesh keyring list there", a.cfg.Cluster.Name)
+			return fmt.Errorf(
+				"not all nodes of cluster %s have the new gossip keys: see clustermesh keyring list there",
+				a.cfg.Cluster.Name)
 		}
 	}
 	return nil

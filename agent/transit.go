@@ -26,7 +26,8 @@ func (c *Config) setTransitDefaults() {
 // checkTransit rejects ports that the agent would bind twice.
 func (c *Config) checkTransit() error {
 	used := map[uint16]string{
-		c.Node.VXLANPort: "node.vxlanPort", c.Gossip.Port: "gossip.port", c.Gossip.MeshPort: "gossip.meshPort", c.Peering.Port: "peering.port",
+		c.Node.VXLANPort: "node.vxlanPort", c.Gossip.Port: "gossip.port", c.Gossip.MeshPort: "gossip.meshPort",
+		c.Peering.Port: "peering.port",
 	}
 	for _, port := range c.Encryption.Ports {
 		used[port] = "encryption.ports"
@@ -47,7 +48,8 @@ func (a *agent) setupTransit() (err error) {
 	t := a.cfg.Transit
 	a.transit, err = transit.NewClient(a.cfg.transitDir(), transit.Self{
 		Cluster: a.cfg.Cluster.Name, Node: a.cfg.Node.Name, Address: a.cfg.Node.Address,
-		Port: t.Port, ClusterPort: t.ClusterPort, ForwardPort: t.ForwardPort, WireGuardPorts: [2]uint16(a.cfg.Encryption.Ports),
+		Port: t.Port, ClusterPort: t.ClusterPort, ForwardPort: t.ForwardPort,
+		WireGuardPorts: [2]uint16(a.cfg.Encryption.Ports),
 	})
 	return err
 }
@@ -63,7 +65,9 @@ func (a *agent) transitEntry() identity.NodeTransit {
 	case before != nil && a.cfg.Kubernetes.Enabled():
 		// Keep the previous role until the Node's label is read, so that a
 		// restart moves no links.
-		entry.Preferred = slices.ContainsFunc(before.Relays, func(m transit.Member) bool { return m.Name == a.cfg.Node.Name && m.Preferred })
+		entry.Preferred = slices.ContainsFunc(before.Relays, func(m transit.Member) bool {
+			return m.Name == a.cfg.Node.Name && m.Preferred
+		})
 	}
 	return entry
 }

@@ -93,7 +93,10 @@ func (c *transitConfigurer) peersByTransit() (peers []transit.Peer) {
 		if !record.ByTransit() || record.Transit == nil {
 			continue
 		}
-		peer := transit.Peer{Cluster: channel.Cluster, ID: uint8(channel.ID), Addresses: record.Transit.Addresses, Transport: record.Transit.Transport}
+		peer := transit.Peer{
+			Cluster: channel.Cluster, ID: uint8(channel.ID), Addresses: record.Transit.Addresses,
+			Transport: record.Transit.Transport,
+		}
 		for _, key := range record.Transit.Keys {
 			peer.Keys = append(peer.Keys, key.Key)
 		}
@@ -154,7 +157,8 @@ func (c *transitConfigurer) addCluster(ctx context.Context, cfg *transit.Config)
 	for _, chosen := range transit.Choose(candidates) {
 		n := nodes[chosen.Name]
 		cfg.Relays = append(cfg.Relays, transit.Member{
-			Name: n.Name, Key: n.Transit.Key, Address: netip.AddrPortFrom(n.Address, n.Transit.Port), Preferred: n.Transit.Preferred,
+			Name: n.Name, Key: n.Transit.Key, Address: netip.AddrPortFrom(n.Address, n.Transit.Port),
+			Preferred: n.Transit.Preferred,
 		})
 	}
 	if !slices.ContainsFunc(cfg.Relays, func(m transit.Member) bool { return m.Name == c.cfg.Node.Name }) {

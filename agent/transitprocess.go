@@ -43,8 +43,10 @@ func (a *agent) superviseTransit(ctx context.Context) (p *transitProcess, stop f
 		return nil, nil, err
 	}
 	p = &transitProcess{
-		client: a.transit, command: []string{program, "transit", dir, build}, socket: transit.Socket(dir), cgroup: a.cfg.Transit.Cgroup,
-		output: companion.Log{Path: filepath.Join(dir, "transit.log"), Largest: 1 << 20}, log: a.log, configured: make(chan struct{}, 1),
+		client: a.transit, command: []string{program, "transit", dir, build}, socket: transit.Socket(dir),
+		cgroup: a.cfg.Transit.Cgroup,
+		output: companion.Log{Path: filepath.Join(dir, "transit.log"), Largest: 1 << 20}, log: a.log,
+		configured: make(chan struct{}, 1),
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
@@ -157,7 +159,8 @@ func (p *transitProcess) start(ctx context.Context) (pid int, err error) {
 		case <-exited:
 			return 0, fmt.Errorf("the transit process exited immediately: %s", p.output.LastWords(from))
 		case <-timeout:
-			return 0, errors.Join(fmt.Errorf("the transit process did not start within %s; see %s", transitStart, p.output.Path), cmd.Process.Kill())
+			return 0, errors.Join(fmt.Errorf("the transit process did not start within %s; see %s",
+				transitStart, p.output.Path), cmd.Process.Kill())
 		case <-ctx.Done():
 			return 0, ctx.Err()
 		case <-time.After(5 * time.Millisecond):

@@ -39,9 +39,11 @@ func (a *agent) followUDPSockets(ctx context.Context) error {
 		}
 		if len(left) > 0 {
 			if err := sockets.Reconnect(left); err != nil {
-				a.log.Warn("failed to move UDP sockets off removed backends; applications may have to reconnect", "sockets", len(left), "error", err)
+				a.log.Warn("failed to move UDP sockets off removed backends; applications may have to reconnect",
+					"sockets", len(left), "error", err)
 			} else {
-				a.log.Info("moved connected UDP sockets to another backend", "sockets", len(left), "service", left[0].Service, "before", left[0].Backend)
+				a.log.Info("moved connected UDP sockets to another backend",
+					"sockets", len(left), "service", left[0].Service, "before", left[0].Backend)
 			}
 		}
 		select {
@@ -84,5 +86,6 @@ func (a *agent) stillServed(l datapath.LostSocket) bool {
 	if !ok {
 		return l.Quarantined
 	}
-	return !l.Quarantined && services.IsReady(target.Object) || target.Object.Terminating && !t.Quarantined(txn, identity.NodeName{Cluster: target.Object.Cluster, Node: target.Object.Node})
+	return !l.Quarantined && services.IsReady(target.Object) || target.Object.Terminating &&
+		!t.Quarantined(txn, identity.NodeName{Cluster: target.Object.Cluster, Node: target.Object.Node})
 }

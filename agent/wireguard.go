@@ -46,7 +46,8 @@ func (a *agent) setupEncryption(ctx context.Context, mtu tunnels.MTUs) error {
 	}
 	every, _ := time.ParseDuration(a.cfg.Encryption.RotateEvery) // validated with the configuration
 	a.enc = tunnels.NewEncryption(tunnels.Config{
-		Tables: a.tables, Node: a.self(), Mode: a.cfg.Encryption.Mode, MTU: mtu, Before: before, Every: every, Log: a.log,
+		Tables: a.tables, Node: a.self(), Mode: a.cfg.Encryption.Mode, MTU: mtu, Before: before,
+		Every: every, Log: a.log,
 		Open: func(ctx context.Context) (tunnels.WireGuard, error) {
 			wg, err := tunnel.OpenWireGuard(ctx, cfg)
 			if err != nil {
@@ -58,7 +59,10 @@ func (a *agent) setupEncryption(ctx context.Context, mtu tunnels.MTUs) error {
 		Published: a.keysArePublished, Opened: a.reconcilers.Prune,
 		Remove: func(ctx context.Context) error { return tunnel.RemoveWireGuard(ctx, cfg) },
 	})
-	a.ports = &tunnels.Ports{Tables: a.tables, Cluster: a.cfg.Cluster.Name, Mode: a.cfg.Encryption.Mode, VXLAN: a.cfg.Node.VXLANPort, Renew: a.enc.Renew}
+	a.ports = &tunnels.Ports{
+		Tables: a.tables, Cluster: a.cfg.Cluster.Name, Mode: a.cfg.Encryption.Mode, VXLAN: a.cfg.Node.VXLANPort,
+		Renew: a.enc.Renew,
+	}
 	a.ports.Status = a.enc.WireGuardStatus
 	if a.cfg.Encryption.Mode != identity.EncryptOff || tunnel.HasWireGuard(cfg) {
 		a.enc.Open(ctx)
@@ -90,8 +94,10 @@ func (a *agent) wireGuardConfig(mtu tunnels.MTUs) (tunnel.WireGuardConfig, error
 		return tunnel.WireGuardConfig{}, fmt.Errorf("locate this binary to run userspace WireGuard: %w", err)
 	}
 	cfg := tunnel.WireGuardConfig{
-		StateDir: filepath.Join(a.cfg.StateDir, "wireguard"), Node: a.cfg.Node.Address, Name: c.DeviceName, Kind: c.Kind, Cgroup: c.Cgroup,
-		Command: []string{program, "wireguard"}, MTU: tunnel.WireGuardMTU(mtu.Underlay, a.cfg.Node.Address), VXLANPort: a.cfg.Node.VXLANPort, Log: a.log,
+		StateDir: filepath.Join(a.cfg.StateDir, "wireguard"), Node: a.cfg.Node.Address, Name: c.DeviceName,
+		Kind: c.Kind, Cgroup: c.Cgroup,
+		Command: []string{program, "wireguard"}, MTU: tunnel.WireGuardMTU(mtu.Underlay, a.cfg.Node.Address),
+		VXLANPort: a.cfg.Node.VXLANPort, Log: a.log,
 		Unlisted: a.cfg.Cluster.Chained, TransitDir: a.cfg.transitDir(),
 	}
 	cfg.Keepalive, _ = time.ParseDuration(c.Keepalive) // validated with the configuration
@@ -104,8 +110,9 @@ func (a *agent) wireGuardConfig(mtu tunnels.MTUs) (tunnel.WireGuardConfig, error
 // self returns this node as described by the configuration.
 func (a *agent) self() identity.Node {
 	self := identity.Node{
-		Cluster: a.cfg.Cluster.Name, ClusterID: a.cfg.Cluster.ID, Name: a.cfg.Node.Name, Address: a.cfg.Node.Address, PodCIDRs: a.cfg.Node.PodCIDRs,
-		Chained: a.cfg.Cluster.Chained, Encryption: a.cfg.Encryption.Mode, Number: a.number,
+		Cluster: a.cfg.Cluster.Name, ClusterID: a.cfg.Cluster.ID, Name: a.cfg.Node.Name, Address: a.cfg.Node.Address,
+		PodCIDRs: a.cfg.Node.PodCIDRs,
+		Chained:  a.cfg.Cluster.Chained, Encryption: a.cfg.Encryption.Mode, Number: a.number,
 	}
 	if self.Numbered() {
 		self.Families = a.cfg.info().Families()

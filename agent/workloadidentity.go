@@ -31,7 +31,8 @@ func (c *Config) checkWorkloadIdentity() error {
 	case c.Cluster.Chained:
 		return errors.New("workloadIdentity is not supported in chained mode, where Causeway cannot verify a caller's source IP: remove the section")
 	case c.Kubernetes.Enabled() && c.NodeAPI == NodeAPIConfig{}:
-		return errors.New("workloadIdentity requires the nodeAPI section on Kubernetes, where the controller signs SVIDs")
+		return errors.New(
+			"workloadIdentity requires the nodeAPI section on Kubernetes, where the controller signs SVIDs")
 	case c.Kubernetes.Enabled() && w.TTL != "":
 		return errors.New("workloadIdentity.ttl has no effect on Kubernetes: set the controller's --svid-ttl instead")
 	}

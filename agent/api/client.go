@@ -52,7 +52,9 @@ type Client struct {
 // does not connect yet.
 func NewClient(socket string) *Client {
 	dialer := net.Dialer{Timeout: dialTimeout}
-	return NewDialingClient(socket, func(ctx context.Context) (net.Conn, error) { return dialer.DialContext(ctx, "unix", socket) })
+	return NewDialingClient(socket, func(ctx context.Context) (net.Conn, error) {
+		return dialer.DialContext(ctx, "unix", socket)
+	})
 }
 
 // NewDialingClient returns a client that reaches a remote agent through dial.
@@ -212,7 +214,8 @@ func (c *Client) CNI(ctx context.Context) (*CNI, error) { return get[*CNI](ctx, 
 // DeleteSandbox is the CNI plugin's variant of DeleteEndpoint. It succeeds
 // without effect if the pod does not exist or has a different sandbox.
 func (c *Client) DeleteSandbox(ctx context.Context, namespace, name, sandbox string) error {
-	return c.do(ctx, http.MethodDelete, object(PathEndpoints, namespace, name)+"?"+url.Values{"sandbox": {sandbox}}.Encode(), "", nil, nil)
+	return c.do(ctx, http.MethodDelete,
+		object(PathEndpoints, namespace, name)+"?"+url.Values{"sandbox": {sandbox}}.Encode(), "", nil, nil)
 }
 
 // ApplyServices declares the Services of a YAML stream of Kubernetes manifests in this
@@ -284,7 +287,8 @@ func (c *Client) streamError(ctx context.Context, err error) error {
 
 // hungUp reports whether the agent has closed the connection.
 func hungUp(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) ||
+		errors.Is(err, syscall.EPIPE)
 }
 
 // do sends a request and decodes the response into out, unless that is nil.
@@ -310,7 +314,9 @@ func (c *Client) open(ctx context.Context, method, path, contentType string, bod
 }
 
 // openWith is like open, with the given HTTP client.
-func (c *Client) openWith(ctx context.Context, with *http.Client, method, path, contentType string, body []byte) (*http.Response, error) {
+func (c *Client) openWith(
+	ctx context.Context, with *http.Client, method, path, contentType string, body []byte,
+) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, "http://agent"+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, fmt.Errorf("request to the agent at %s: %w", c.socket, err)

@@ -60,7 +60,9 @@ func (c *Client) Connect(ctx context.Context, req ConnectRequest) iter.Seq2[Conn
 				}
 			}
 			if again.IsZero() || !renumbered.IsZero() {
-				yield(ConnectEvent{}, fmt.Errorf("the agent at %s stopped in the middle of connecting: check clustermesh peers, then connect again", c.socket))
+				yield(ConnectEvent{}, fmt.Errorf(
+					"the agent at %s stopped in the middle of connecting: check clustermesh peers, then connect again",
+					c.socket))
 				return
 			}
 			if err := c.awaitRestart(ctx, again); err != nil {
@@ -81,7 +83,9 @@ const (
 // awaitRestart waits until the agent has restarted after the given time and has
 // synced with its etcd.
 func (c *Client) awaitRestart(ctx context.Context, after time.Time) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, anewTimeout, fmt.Errorf("the agent at %s was restarting with a new cluster ID and was not ready within %s: check its log, then connect again", c.socket, anewTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, anewTimeout, fmt.Errorf(
+		"the agent at %s was restarting with a new cluster ID and was not ready within %s: check its log, then connect again",
+		c.socket, anewTimeout))
 	defer cancel()
 	for {
 		status, err := c.Status(ctx)
@@ -147,7 +151,9 @@ func (c *Client) HubbleCertificate(ctx context.Context, req XDSCertificateReques
 	return c.clientCertificate(ctx, PathHubbleCert, req)
 }
 
-func (c *Client) clientCertificate(ctx context.Context, path string, req XDSCertificateRequest) (*XDSCertificate, error) {
+func (c *Client) clientCertificate(
+	ctx context.Context, path string, req XDSCertificateRequest,
+) (*XDSCertificate, error) {
 	body, err := json.Marshal(req)
 	if err != nil {
 		return nil, fmt.Errorf("encoding the request for %s: %w", path, err)

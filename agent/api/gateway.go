@@ -163,19 +163,26 @@ func (c *Client) ExplainGateway(ctx context.Context, q GatewayQuestion) (answers
 
 // ApplyGatewayObjects stores the objects of a manifest file. If any is rejected,
 // none is stored. namespace is the default for objects without one.
-func (c *Client) ApplyGatewayObjects(ctx context.Context, manifests []byte, namespace string) (results []GatewayObject, err error) {
-	err = c.do(ctx, http.MethodPost, PathGatewayObjects+"?namespace="+url.QueryEscape(namespace), "application/yaml", manifests, &results)
+func (c *Client) ApplyGatewayObjects(
+	ctx context.Context, manifests []byte, namespace string,
+) (results []GatewayObject, err error) {
+	err = c.do(ctx, http.MethodPost, PathGatewayObjects+"?namespace="+url.QueryEscape(namespace), "application/yaml",
+		manifests, &results)
 	return results, err
 }
 
 // DeleteGatewayObjects deletes the objects of a manifest file.
-func (c *Client) DeleteGatewayObjects(ctx context.Context, manifests []byte, namespace string) (results []GatewayObject, err error) {
-	err = c.do(ctx, http.MethodDelete, PathGatewayObjects+"?namespace="+url.QueryEscape(namespace), "application/yaml", manifests, &results)
+func (c *Client) DeleteGatewayObjects(
+	ctx context.Context, manifests []byte, namespace string,
+) (results []GatewayObject, err error) {
+	err = c.do(ctx, http.MethodDelete, PathGatewayObjects+"?namespace="+url.QueryEscape(namespace), "application/yaml",
+		manifests, &results)
 	return results, err
 }
 
 // DeleteGatewayObject deletes the object named KIND/[NAMESPACE/]NAME.
 func (c *Client) DeleteGatewayObject(ctx context.Context, name, namespace string) (results []GatewayObject, err error) {
-	err = c.do(ctx, http.MethodDelete, PathGatewayObjects+"?"+url.Values{"name": {name}, "namespace": {namespace}}.Encode(), "", nil, &results)
+	err = c.do(ctx, http.MethodDelete,
+		PathGatewayObjects+"?"+url.Values{"name": {name}, "namespace": {namespace}}.Encode(), "", nil, &results)
 	return results, err
 }

@@ -84,7 +84,8 @@ func (o observer) Graph(ctx context.Context, scope flow.Scope, window time.Durat
 }
 
 func (o observer) Nodes(ctx context.Context, scope flow.Scope) ([]flow.NodeState, error) {
-	nodes, err := get[[]flow.NodeState](ctx, o.client, PathObserveNodes+"?"+url.Values{"scope": {string(scope)}}.Encode())
+	nodes, err := get[[]flow.NodeState](ctx, o.client,
+		PathObserveNodes+"?"+url.Values{"scope": {string(scope)}}.Encode())
 	return nodes, o.explain(err)
 }
 
@@ -100,7 +101,8 @@ func (o observer) explain(err error) error {
 	case http.StatusNotImplemented:
 		return &flowError{rejected, flow.ErrOff}
 	case http.StatusNotFound:
-		return &flowError{&Error{Status: rejected.Status, Message: fmt.Sprintf("the agent at %s does not support flows; upgrade it", o.client.socket)}, errors.ErrUnsupported}
+		return &flowError{&Error{Status: rejected.Status, Message: fmt.Sprintf(
+			"the agent at %s does not support flows; upgrade it", o.client.socket)}, errors.ErrUnsupported}
 	}
 	return err
 }

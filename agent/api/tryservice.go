@@ -21,7 +21,8 @@ type Try struct {
 // each address and TCP port of a service.
 func (c *Client) TryServiceFrom(ctx context.Context, name lb.Name, pod string) ([]Try, error) {
 	var tries []Try
-	err := c.do(ctx, http.MethodPost, object(PathServices, name.Namespace, name.Name)+"/try?"+url.Values{"from": {pod}}.Encode(), "", nil, &tries)
+	err := c.do(ctx, http.MethodPost,
+		object(PathServices, name.Namespace, name.Name)+"/try?"+url.Values{"from": {pod}}.Encode(), "", nil, &tries)
 	return tries, err
 }
 

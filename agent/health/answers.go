@@ -37,7 +37,9 @@ const nodeAnswer = "node"
 // ReadAnswers loads the responses saved by a previous agent with the same
 // socket.
 func ReadAnswers(socket string, log *slog.Logger) *Answers {
-	l := &Answers{file: filepath.Join(filepath.Dir(socket), "health-checks.json"), log: log, said: map[string]lastAnswer{}}
+	l := &Answers{
+		file: filepath.Join(filepath.Dir(socket), "health-checks.json"), log: log, said: map[string]lastAnswer{},
+	}
 	data, err := os.ReadFile(l.file)
 	if err == nil {
 		err = json.Unmarshal(data, &l.said)
@@ -90,6 +92,7 @@ func (l *Answers) write() {
 		err = statefile.Write(l.file, data)
 	}
 	if err != nil {
-		l.log.Warn("failed to save health check state; checks may fail briefly after an agent restart", "file", l.file, "error", err)
+		l.log.Warn("failed to save health check state; checks may fail briefly after an agent restart",
+			"file", l.file, "error", err)
 	}
 }

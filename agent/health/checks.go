@@ -68,7 +68,9 @@ type healthCheck struct {
 
 // New returns the service health checks. The caller closes synced once the
 // tables hold all services. last holds the previous agent's responses.
-func New(tables *table.Tables, self identity.NodeName, synced <-chan struct{}, last *Answers, log *slog.Logger) *Checks {
+func New(
+	tables *table.Tables, self identity.NodeName, synced <-chan struct{}, last *Answers, log *slog.Logger,
+) *Checks {
 	return &Checks{
 		tables: tables, cluster: self.Cluster, node: self.Node, synced: synced, last: last, log: log,
 		listen: func(port uint16) (net.Listener, error) { return net.Listen("tcp", ":"+strconv.Itoa(int(port))) },
@@ -83,12 +85,13 @@ func (h *Checks) Run(ctx context.Context) error {
 	if !h.resume(ctx) {
 		return nil
 	}
-	follow := table.NewFollow(h.tables, table.Each(h.tables.Services, func(_ statedb.ReadTxn, s lb.Service, gone bool) error {
-		if s.Cluster == h.cluster {
-			h.want(s, gone)
-		}
-		return nil
-	}))
+	follow := table.NewFollow(h.tables,
+		table.Each(h.tables.Services, func(_ statedb.ReadTxn, s lb.Service, gone bool) error {
+			if s.Cluster == h.cluster {
+				h.want(s, gone)
+			}
+			return nil
+		}))
 	return follow.Run(ctx, func(statedb.ReadTxn) (again time.Time, err error) {
 		if !h.step() {
 			again = time.Now().Add(healthCheckRetry)
@@ -155,7 +158,8 @@ func (h *Checks) step() bool {
 		}
 		listener, err := h.listen(port)
 		if err != nil {
-			failed[port] = fmt.Sprintf("cannot serve health checks for service %s, so load balancers will not send it traffic through this node: free port %d: %v", name, port, err)
+			failed[port] = fmt.Sprintf("cannot serve health checks for service %s, so load balancers will not send it traffic through this node: free port %d: %v",
+				name, port, err)
 			continue
 		}
 		h.serve(name, port, listener)
@@ -186,7 +190,8 @@ func (h *Checks) serve(name lb.Name, port uint16, listener net.Listener) {
 	h.open[name] = check
 	h.served.Go(func() {
 		if err := check.server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-			h.log.Error("service health check server stopped; restart the agent", "service", name, "port", port, "error", err)
+			h.log.Error("service health check server stopped; restart the agent",
+				"service", name, "port", port, "error", err)
 		}
 	})
 }

@@ -59,7 +59,9 @@ func CheckAddress(address string) error {
 		_, err = netip.ParseAddr(host)
 	}
 	if number, err2 := strconv.ParseUint(port, 10, 16); err != nil || err2 != nil || number == 0 {
-		return fmt.Errorf("kubernetes.healthz %q: want an address and port such as 172.29.1.11:10256, only a port such as %s, or %s", address, DefaultAddress, healthzOff)
+		return fmt.Errorf(
+			"kubernetes.healthz %q: want an address and port such as 172.29.1.11:10256, only a port such as %s, or %s",
+			address, DefaultAddress, healthzOff)
 	}
 	return nil
 }

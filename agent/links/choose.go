@@ -26,7 +26,8 @@ func (ls *Links) NodesToAsk(cluster string) []identity.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	txn := t.DB.ReadTxn()
-	if now := [2]statedb.Revision{t.Nodes.Revision(txn), t.Liveness.Revision(txn)}; now != c.revisions || c.byCluster == nil {
+	if now := [2]statedb.Revision{t.Nodes.Revision(txn), t.Liveness.Revision(txn)}; now != c.revisions ||
+		c.byCluster == nil {
 		c.revisions, c.byCluster = now, map[string][]identity.Node{}
 	}
 	nodes, ok := c.byCluster[cluster]
@@ -51,8 +52,10 @@ func (ls *Links) choose(txn statedb.ReadTxn, cluster string) []identity.Node {
 		h := fnv.New64a()
 		h.Write([]byte(ls.cfg.Self.String() + " " + row.Object.Name))
 		c := candidate{node: &row.Object, rank: h.Sum64()}
-		if life, _, ok := ls.cfg.Tables.Liveness.Get(txn, ls.cfg.Tables.Liveness.ByKey(row.Object.NodeName().String())); ok {
-			c.dead = life.Object.State == identity.NodeDead || life.Object.State == identity.NodeSuspect || life.Object.State == identity.NodeLeft
+		if life, _, ok := ls.cfg.Tables.Liveness.Get(txn,
+			ls.cfg.Tables.Liveness.ByKey(row.Object.NodeName().String())); ok {
+			c.dead = life.Object.State == identity.NodeDead || life.Object.State == identity.NodeSuspect ||
+				life.Object.State == identity.NodeLeft
 		}
 		all = append(all, c)
 	}

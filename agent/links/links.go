@@ -235,7 +235,9 @@ func (ls *Links) volley(ctx context.Context, node identity.Node, sizes []int, ti
 	var nonces []uint64
 	defer func() { ls.forget(nonces...) }()
 	send := func(index, size int) error {
-		nonce, err := ls.send(&sent{index: index, answered: answered}, func(nonce uint64) error { return ls.cfg.Echo.SendPods(node.PodSide(), nonce, size) })
+		nonce, err := ls.send(&sent{index: index, answered: answered}, func(nonce uint64) error {
+			return ls.cfg.Echo.SendPods(node.PodSide(), nonce, size)
+		})
 		nonces = append(nonces, nonce)
 		return err
 	}

@@ -141,7 +141,9 @@ func (o *Own) Problems() (list []string) {
 				p.node.NodeName(), now.Sub(p.heard).Round(100*time.Millisecond), o.Ports.Closed(p.node, p.heard)))
 		}
 		if p.closed >= ownTries {
-			list = append(list, fmt.Sprintf("gossip: %s does not respond on TCP port %d, which must be open between all nodes of the cluster", p.node.NodeName(), o.Gossip))
+			list = append(list, fmt.Sprintf(
+				"gossip: %s does not respond on TCP port %d, which must be open between all nodes of the cluster",
+				p.node.NodeName(), o.Gossip))
 		}
 	}
 	slices.Sort(list)

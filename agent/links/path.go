@@ -21,7 +21,8 @@ func (ls *Links) Path(cluster string, gossips bool) api.Path {
 		return api.Path{Last: -1, From: ls.cfg.Self.String()} // it has just been closed
 	}
 	s, now := l.snapshot(), time.Now()
-	path := api.Path{Known: !s.last.IsZero() || s.silent(now), Last: -1, RTT: api.Milliseconds(s.rtt), Loss: s.loss(), MTU: s.mtu, From: ls.cfg.Self.String()}
+	path := api.Path{Known: !s.last.IsZero() ||
+		s.silent(now), Last: -1, RTT: api.Milliseconds(s.rtt), Loss: s.loss(), MTU: s.mtu, From: ls.cfg.Self.String()}
 	if !s.last.IsZero() {
 		path.Last = max(0, now.Sub(s.last).Milliseconds())
 	}
@@ -29,7 +30,8 @@ func (ls *Links) Path(cluster string, gossips bool) api.Path {
 	case s.tried.IsZero() && s.silent(now):
 		path.Problem = "data path: no known node of the peer can be probed"
 	case s.silent(now) && ls.cfg.LinkDown != nil && ls.cfg.LinkDown(cluster):
-		path.Problem = fmt.Sprintf("data path: the transit link is down (%s); run clustermesh troubleshoot %s", sinceText(s.last, now), cluster)
+		path.Problem = fmt.Sprintf("data path: the transit link is down (%s); run clustermesh troubleshoot %s",
+			sinceText(s.last, now), cluster)
 	case s.silent(now) && s.node.Path == identity.PathTransit:
 		path.Problem = fmt.Sprintf("data path: no reply through the tunnel from %s (%s), although the transit link is up; run clustermesh status on that node",
 			s.node.NodeName(), sinceText(s.last, now))
@@ -40,7 +42,9 @@ func (ls *Links) Path(cluster string, gossips bool) api.Path {
 			path.Problem += "; other traffic gets through, so it is being filtered"
 		}
 	case s.tooNarrow:
-		path.Problem = fmt.Sprintf("path MTU: %d-byte packets do not reach %s, but small ones do; raise the MTU between the clusters", smallestMTU, s.node.NodeName())
+		path.Problem = fmt.Sprintf(
+			"path MTU: %d-byte packets do not reach %s, but small ones do; raise the MTU between the clusters",
+			smallestMTU, s.node.NodeName())
 	default:
 		path.OK = path.Known
 	}
@@ -58,14 +62,16 @@ const minMTUIPv6 = 1280
 func narrowNote(s linkState, full int) string {
 	switch {
 	case s.limit > 0:
-		note := fmt.Sprintf("path MTU: reduced to %d bytes for this peer because larger packets, up to %d, are dropped (before %s: %d)",
+		note := fmt.Sprintf(
+			"path MTU: reduced to %d bytes for this peer because larger packets, up to %d, are dropped (before %s: %d)",
 			s.limit, full, s.changed.UTC().Format(time.TimeOnly), s.before)
 		if s.limit < minMTUIPv6 {
 			note += fmt.Sprintf("; IPv6 needs %d", minMTUIPv6)
 		}
 		return note
 	case !s.changed.IsZero() && time.Since(s.changed) < newsTime:
-		return fmt.Sprintf("path MTU: restored to the full %d bytes (before %s: %d)", full, s.changed.UTC().Format(time.TimeOnly), s.before)
+		return fmt.Sprintf("path MTU: restored to the full %d bytes (before %s: %d)",
+			full, s.changed.UTC().Format(time.TimeOnly), s.before)
 	}
 	return ""
 }

@@ -133,7 +133,8 @@ func (l *link) widen(ctx context.Context, nodes []identity.Node) {
 	if l.width.tries%widenSearch != 0 {
 		return
 	}
-	if mtu, err := l.search(ctx, node, limit, full, l.ladderTimeout()); err == nil && mtu > limit && mtu < full && l.surely(ctx, node, mtu) {
+	if mtu, err := l.search(ctx, node, limit, full, l.ladderTimeout()); err == nil && mtu > limit && mtu < full &&
+		l.surely(ctx, node, mtu) {
 		l.limit(mtu)
 	}
 }
@@ -160,7 +161,9 @@ const measureTries = 3
 // through is the largest packet size delivered, in bytes. lost is a larger size
 // that should have been delivered but was not, or 0. An error means that no
 // probe got a reply.
-func (ls *Links) Measure(ctx context.Context, nodes []identity.Node, timeout time.Duration) (through, lost int, err error) {
+func (ls *Links) Measure(
+	ctx context.Context, nodes []identity.Node, timeout time.Duration,
+) (through, lost int, err error) {
 	full := ls.mtuTo(nodes[0])
 	for try := range measureTries {
 		if v := ls.volley(ctx, nodes[try%len(nodes)], []int{full}, timeout); v.err == nil && v.through[0] {
@@ -203,7 +206,9 @@ func (ls *Links) search(ctx context.Context, node identity.Node, above, most int
 
 // ladder repeats a volley until its smallest echo is answered, so that the
 // result is evidence about sizes.
-func (ls *Links) ladder(ctx context.Context, node identity.Node, sizes []int, timeout time.Duration) (v volley, err error) {
+func (ls *Links) ladder(
+	ctx context.Context, node identity.Node, sizes []int, timeout time.Duration,
+) (v volley, err error) {
 	for range ladderTries {
 		if v = ls.volley(ctx, node, sizes, timeout); v.err == nil || ctx.Err() != nil {
 			break

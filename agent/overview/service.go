@@ -43,7 +43,9 @@ func Summarize(services []api.Service, detail string) *api.ServiceSummary {
 		for cluster, n := range backendsOf(s) {
 			counts[cluster] = api.BackendCount(n)
 		}
-		summary.Global = append(summary.Global, api.GlobalService{Name: s.Name.String(), Clusters: counts, Problem: Diagnose(s), Serving: ServedFrom(s)})
+		summary.Global = append(summary.Global, api.GlobalService{
+			Name: s.Name.String(), Clusters: counts, Problem: Diagnose(s), Serving: ServedFrom(s),
+		})
 	}
 	return summary
 }
@@ -123,7 +125,9 @@ func Diagnose(s *api.Service) string {
 		return ""
 	}
 	if down := quarantinedClusters(s); len(down) > 0 {
-		return fmt.Sprintf("all backends are on nodes in %s that are unreachable or drained: restore those, or add backends elsewhere", listed(down))
+		return fmt.Sprintf(
+			"all backends are on nodes in %s that are unreachable or drained: restore those, or add backends elsewhere",
+			listed(down))
 	}
 	var offered []string
 	for _, d := range s.Declared {

@@ -32,7 +32,11 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 	steps := []Step{{"declared", len(in) > 0, "in " + listed(in)}}
 	switch {
 	case len(global) > 0 && len(own) > 0:
-		steps = append(steps, Step{"global", false, fmt.Sprintf("in %s, but not in %s: add the annotation service.cilium.io/global: \"true\" there too", listed(global), listed(own))})
+		steps = append(steps, Step{
+			"global", false,
+			fmt.Sprintf("in %s, but not in %s: add the annotation service.cilium.io/global: \"true\" there too",
+				listed(global), listed(own)),
+		})
 	case len(global) > 0:
 		steps = append(steps, Step{"global", true, "in " + listed(global)})
 	default:
@@ -56,11 +60,14 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 	if problem != "" {
 		counts = append(counts, problem)
 	}
-	steps = append(steps, Step{"backends", problem == "" && (serving > 0 || !hasPorts(s.Declared)), strings.Join(counts, ", ")})
+	steps = append(steps, Step{
+		"backends", problem == "" && (serving > 0 || !hasPorts(s.Declared)), strings.Join(counts, ", "),
+	})
 	for _, t := range tries {
 		step := Step{"connection", t.Error == "", fmt.Sprintf("to %s in %s in %.1f ms", t.Address, t.Cluster, t.Took)}
 		if !step.OK {
-			step.Detail = fmt.Sprintf("%s in %s: %s: check that the pod listens on the service's targetPort", t.Address, t.Cluster, t.Error)
+			step.Detail = fmt.Sprintf("%s in %s: %s: check that the pod listens on the service's targetPort",
+				t.Address, t.Cluster, t.Error)
 		}
 		steps = append(steps, step)
 	}

@@ -53,7 +53,8 @@ func (p *Peers) withTrustedAliases(record peering.Peer) peering.Peer {
 	if err != nil {
 		p.cfg.Refusals.Add(p.cfg.Self.Cluster, peering.PeerKey(record.Name()), err)
 	}
-	dropped := err == nil && len(record.Aliases) == 0 && len(known.Aliases) > 0 && slices.Equal(record.Cluster.Ranges(), known.Cluster.Ranges())
+	dropped := err == nil && len(record.Aliases) == 0 && len(known.Aliases) > 0 &&
+		slices.Equal(record.Cluster.Ranges(), known.Cluster.Ranges())
 	if c != nil {
 		c.dropped.Store(dropped)
 	}
@@ -93,9 +94,11 @@ func (p *Peers) settle(ctx context.Context, c *Channel) {
 	case record.Settled(*now, p.cfg.Claims.Self()) && !state.Overlaps && !c.dropped.Load():
 		c.settled = time.Time{}
 		p.cfg.Refusals.Clear(c.Cluster, key)
-	case (time.Since(c.settled) >= settleAgain || !slices.Equal(c.settledFor, now.PodCIDRs)) && p.cfg.Channels.own.Store.Status().Connected:
+	case (time.Since(c.settled) >= settleAgain || !slices.Equal(c.settledFor, now.PodCIDRs)) &&
+		p.cfg.Channels.own.Store.Status().Connected:
 		c.settled, c.settledFor = time.Now(), now.PodCIDRs
-		if err := p.cfg.Peering.Settle(ctx, record, *now); err != nil && ctx.Err() == nil && p.cfg.Refusals.Add(c.Cluster, key, err) {
+		if err := p.cfg.Peering.Settle(ctx, record, *now); err != nil && ctx.Err() == nil &&
+			p.cfg.Refusals.Add(c.Cluster, key, err) {
 			p.cfg.Log.Warn("failed to assign aliases to a peer's new CIDRs", "peer", c.Cluster, "error", err)
 		}
 	}
@@ -113,7 +116,9 @@ func (p *Peers) findHidden(channels []*Channel) (problems []string) {
 	}
 	for _, c := range channels {
 		for _, a := range c.Peer().Aliases {
-			if i := slices.IndexFunc(networks, func(n peering.Network) bool { return n.Range.Overlaps(a.Local) }); i >= 0 {
+			if i := slices.IndexFunc(networks, func(n peering.Network) bool {
+				return n.Range.Overlaps(a.Local)
+			}); i >= 0 {
 				problems = append(problems, fmt.Sprintf("%s, the alias of %s's %s, hides addresses in %s from pods (%s): set peering.aliases to unused CIDRs, then disconnect and reconnect %[2]s",
 					a.Local, c.Cluster, a.Real, networks[i].Range, networks[i].Use))
 			}

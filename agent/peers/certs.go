@@ -80,7 +80,8 @@ func (c *Certs) renewOwn(ctx context.Context, now bool) (err error) {
 		return err
 	}
 	if err := leaf.CheckSignatureFrom(authority.Cert); err != nil {
-		return fmt.Errorf("%s was not issued by the cluster's CA and must be renewed externally: %w", c.cfg.CertFile, err)
+		return fmt.Errorf("%s was not issued by the cluster's CA and must be renewed externally: %w",
+			c.cfg.CertFile, err)
 	}
 	pair, err := authority.Issue(pki.Request{User: leaf.Subject.CommonName}, c.cfg.Now())
 	if err != nil {
@@ -174,8 +175,9 @@ func (c *Certs) List() []api.Cert {
 func (c *Certs) show(name, file string, cert *x509.Certificate, renews bool) api.Cert {
 	now := c.cfg.Now()
 	out := api.Cert{
-		Name: name, User: cert.Subject.CommonName, Issuer: cert.Issuer.CommonName, Fingerprint: pki.FingerprintOf(cert).String(),
-		NotBefore: cert.NotBefore, NotAfter: cert.NotAfter, File: file, State: "valid",
+		Name: name, User: cert.Subject.CommonName, Issuer: cert.Issuer.CommonName,
+		Fingerprint: pki.FingerprintOf(cert).String(),
+		NotBefore:   cert.NotBefore, NotAfter: cert.NotAfter, File: file, State: "valid",
 	}
 	if renews {
 		out.Renews = cert.NotAfter.Add(-cert.NotAfter.Sub(cert.NotBefore) / 3)

@@ -78,7 +78,9 @@ type Channels struct {
 
 // NewChannels returns a set that contains only the local cluster's channel.
 func NewChannels(own *Channel) *Channels {
-	c := &Channels{own: own, peers: map[string]*Channel{}, left: map[string]peering.Peer{}, synced: map[identity.ClusterID]bool{}}
+	c := &Channels{
+		own: own, peers: map[string]*Channel{}, left: map[string]peering.Peer{}, synced: map[identity.ClusterID]bool{},
+	}
 	c.noteStores()
 	return c
 }

@@ -123,7 +123,9 @@ func linkChecks(cfg Config, peer peering.Peer, wait bool) []linkCheck {
 		first = linkCheck{name: peering.CheckTransit, try: l.awaitTransit(wait), patience: linkPatience}
 		link = []string{first.name}
 	}
-	data := []linkCheck{{name: peering.CheckGossipTCP, try: l.gossipTCP}, {name: peering.CheckGossipUDP, try: l.gossipUDP}, tunnel}
+	data := []linkCheck{
+		{name: peering.CheckGossipTCP, try: l.gossipTCP}, {name: peering.CheckGossipUDP, try: l.gossipUDP}, tunnel,
+	}
 	if peer.Path.Indirect() {
 		// WireGuard may have to start first, and then carries gossip too.
 		tunnel.needs, tunnel.patience = link, 2*checkPatience

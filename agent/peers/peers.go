@@ -93,7 +93,8 @@ func readKept(dir string, log *slog.Logger) ([]peering.Peer, error) {
 		}
 		record, err := peering.DecodePeer(peering.PeerKey(d.Name()), data)
 		if err != nil {
-			log.Warn("cannot read a peer's saved state; it will be reloaded from etcd if it is still a peer", "peer", d.Name(), "error", err)
+			log.Warn("cannot read a peer's saved state; it will be reloaded from etcd if it is still a peer",
+				"peer", d.Name(), "error", err)
 			continue
 		}
 		records = append(records, record)
@@ -176,7 +177,8 @@ func (p *Peers) apply(records peering.Peers) {
 	p.cfg.Aliased(aliased(slices.Collect(maps.Values(wanted))))
 	for _, c := range p.cfg.Channels.OfPeers() {
 		record, ok := wanted[c.Cluster]
-		if !ok || record.Cluster.ID != c.ID || anotherStore(c.Peer(), record) || !p.cfg.Claims.SetAliases(c.Cluster, record.Aliases) {
+		if !ok || record.Cluster.ID != c.ID || anotherStore(c.Peer(), record) ||
+			!p.cfg.Claims.SetAliases(c.Cluster, record.Aliases) {
 			p.forget(c)
 		}
 	}
@@ -216,11 +218,15 @@ func (p *Peers) follow(record peering.Peer) error {
 		return p.putRow(record)
 	}
 	conns := &connections{via: p.cfg.dialStore(record)}
-	c := &Channel{Cluster: record.Name(), ID: record.Cluster.ID, conns: conns, sharedAs: sharedName(record), record: record, done: make(chan struct{})}
+	c := &Channel{
+		Cluster: record.Name(), ID: record.Cluster.ID, conns: conns, sharedAs: sharedName(record), record: record,
+		done: make(chan struct{}),
+	}
 	store, err := kvstore.DialShared(p.ctx, kvstore.Config{
-		Endpoints: record.StoreEndpoints, CAFile: files(peerAuthorityFile), CertFile: files(peerCertFile), KeyFile: files(peerKeyFile),
-		Quota: kvstore.Quota{Entries: p.cfg.Quota, Bytes: int64(p.cfg.Quota) * bytesPerEntry},
-		Log:   p.cfg.Log.With("store", record.Name()), Dial: conns.dial, Verify: storeVerifier(c),
+		Endpoints: record.StoreEndpoints, CAFile: files(peerAuthorityFile), CertFile: files(peerCertFile),
+		KeyFile: files(peerKeyFile),
+		Quota:   kvstore.Quota{Entries: p.cfg.Quota, Bytes: int64(p.cfg.Quota) * bytesPerEntry},
+		Log:     p.cfg.Log.With("store", record.Name()), Dial: conns.dial, Verify: storeVerifier(c),
 	}, kvstore.SharedConfig{Name: c.sharedAs, Dial: func(ctx context.Context, to kvstore.Proxy) (net.Conn, error) {
 		return p.cfg.DialProxy(ctx, to.Node, to.Address)
 	}})
@@ -259,7 +265,10 @@ const bytesPerEntry = 2048
 func (p *Peers) putRow(record peering.Peer) error {
 	txn := p.cfg.Tables.DB.WriteTxn(p.cfg.Tables.Peers)
 	defer txn.Abort()
-	row := table.Peer{Name: record.Name(), ID: record.Cluster.ID, Joining: record.State == peering.Joining, Aliases: record.Aliases, Path: record.Path}
+	row := table.Peer{
+		Name: record.Name(), ID: record.Cluster.ID, Joining: record.State == peering.Joining, Aliases: record.Aliases,
+		Path: record.Path,
+	}
 	old, _, had := p.cfg.Tables.Peers.Get(txn, p.cfg.Tables.Peers.ByKey(row.Name))
 	if len(row.Aliases) > 0 && (!had || !slices.Equal(old.Object.Aliases, row.Aliases)) {
 		p.cfg.Log.Info("using alias CIDRs for a peer", "peer", row.Name, "names", row.Aliases.String())

@@ -44,7 +44,10 @@ func (l *linkProbe) names(ctx context.Context) tried {
 	for _, e := range append(l.stores(), l.peer.Endpoints...) {
 		host, _, err := net.SplitHostPort(e)
 		if err != nil {
-			return tried{target: e, err: err, cause: "the peer advertises an invalid endpoint: set peering.storeEndpoints or peering.endpoints there, then reconnect"}
+			return tried{
+				target: e, err: err,
+				cause: "the peer advertises an invalid endpoint: set peering.storeEndpoints or peering.endpoints there, then reconnect",
+			}
 		}
 		if _, err := netip.ParseAddr(host); err == nil {
 			continue
@@ -53,7 +56,10 @@ func (l *linkProbe) names(ctx context.Context) tried {
 		defer cancel()
 		addresses, err := net.DefaultResolver.LookupHost(ctx, host)
 		if err != nil {
-			return tried{target: host, err: err, cause: "the name does not resolve on this node, or DNS is unreachable: check /etc/resolv.conf"}
+			return tried{
+				target: host, err: err,
+				cause: "the name does not resolve on this node, or DNS is unreachable: check /etc/resolv.conf",
+			}
 		}
 		t.target, t.detail = host, strings.Join(addresses, ", ")
 	}
@@ -100,7 +106,8 @@ func dialTCP(ctx context.Context, address string) tried {
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
 		t.cause = "there is no route to that address, or the machine is down"
 	default:
-		t.err, t.cause = fmt.Errorf("%w within %s", errDropped, checkTimeout), "a firewall drops the traffic, or the machine is down: open this port between the clusters"
+		t.err, t.cause = fmt.Errorf("%w within %s", errDropped,
+			checkTimeout), "a firewall drops the traffic, or the machine is down: open this port between the clusters"
 	}
 	return t
 }
@@ -118,7 +125,10 @@ func (l *linkProbe) handshake(ctx context.Context, endpoint string) tried {
 	t := tried{target: endpoint}
 	cert, err := pki.Pair{Cert: []byte(l.peer.Cert), Key: []byte(l.peer.Key)}.TLS()
 	if err != nil {
-		return tried{target: endpoint, err: err, cause: "this cluster's certificate for the peer is corrupt: reconnect with a new token"}
+		return tried{
+			target: endpoint, err: err,
+			cause: "this cluster's certificate for the peer is corrupt: reconnect with a new token",
+		}
 	}
 	leaf, err := pki.ParseCert([]byte(l.peer.Cert))
 	if err != nil {
@@ -133,10 +143,15 @@ func (l *linkProbe) handshake(ctx context.Context, endpoint string) tried {
 	ctx, cancel := context.WithTimeout(ctx, l.streamTimeout())
 	defer cancel()
 	host, _, _ := net.SplitHostPort(endpoint) // the record is valid
-	config := &tls.Config{RootCAs: roots, ServerName: host, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"}, Time: l.cfg.Now}
+	config := &tls.Config{
+		RootCAs: roots, ServerName: host, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12,
+		NextProtos: []string{"h2"}, Time: l.cfg.Now,
+	}
 	if l.peer.Path.Indirect() {
 		config.InsecureSkipVerify = true
-		config.VerifyConnection = func(state tls.ConnectionState) error { return l.peer.VerifyStore(state, l.cfg.Now()) }
+		config.VerifyConnection = func(state tls.ConnectionState) error {
+			return l.peer.VerifyStore(state, l.cfg.Now())
+		}
 	}
 	raw, err := l.cfg.dialStore(l.peer)(ctx, endpoint)
 	conn := tls.Client(raw, config)
@@ -149,7 +164,8 @@ func (l *linkProbe) handshake(ctx context.Context, endpoint string) tried {
 		return t
 	}
 	state := conn.ConnectionState()
-	t.detail = fmt.Sprintf("%s, server certificate valid until %s", tls.VersionName(state.Version), state.PeerCertificates[0].NotAfter.UTC().Format(time.DateOnly))
+	t.detail = fmt.Sprintf("%s, server certificate valid until %s",
+		tls.VersionName(state.Version), state.PeerCertificates[0].NotAfter.UTC().Format(time.DateOnly))
 	return t
 }
 
@@ -184,7 +200,9 @@ func (l *linkProbe) store(ctx context.Context) tried {
 	if _, err := c.Store.Get(ctx, identity.HeartbeatKey); err != nil {
 		t.err = errors.New(cmp.Or(c.Store.Status().LastError, err.Error()))
 		if c.Store.Status().Denied {
-			t.cause = fmt.Sprintf("cluster %s has disconnected this cluster or revoked its etcd user: reconnect with a new token", l.peer.Name())
+			t.cause = fmt.Sprintf(
+				"cluster %s has disconnected this cluster or revoked its etcd user: reconnect with a new token",
+				l.peer.Name())
 		} else {
 			t.cause = "the peer's etcd is stopped, overloaded or has no leader: check it in that cluster"
 		}
@@ -215,7 +233,9 @@ func (l *linkProbe) api(ctx context.Context) tried {
 	took := l.cfg.Now().Sub(begun)
 	switch {
 	case errors.Is(err, peering.ErrLeft):
-		t.err, t.cause = err, fmt.Sprintf("cluster %s has disconnected this cluster; remove it with: clustermesh disconnect %s", l.peer.Name(), l.peer.Name())
+		t.err, t.cause = err, fmt.Sprintf(
+			"cluster %s has disconnected this cluster; remove it with: clustermesh disconnect %s",
+			l.peer.Name(), l.peer.Name())
 	case err != nil && l.peer.ByTransit():
 		t.err, t.cause = err, "the peer's transit nodes reach none of its agents on the peering port, or a certificate is invalid"
 	case err != nil:
@@ -234,7 +254,10 @@ func (l *linkProbe) api(ctx context.Context) tried {
 func (l *linkProbe) clock(context.Context) tried {
 	skew := l.ahead.Abs()
 	if skew > maxSkew {
-		return tried{err: fmt.Errorf("the clocks differ by %s", skew.Round(time.Second)), cause: "one clock is wrong: synchronize them, for example with NTP, because certificates and tokens depend on the time"}
+		return tried{
+			err:   fmt.Errorf("the clocks differ by %s", skew.Round(time.Second)),
+			cause: "one clock is wrong: synchronize them, for example with NTP, because certificates and tokens depend on the time",
+		}
 	}
 	return tried{detail: "differs by " + skew.Round(time.Millisecond).String()}
 }
@@ -282,7 +305,8 @@ func (l *linkProbe) gossipUDP(ctx context.Context) tried {
 		to := netip.AddrPortFrom(n.Address, l.cfg.MeshPort)
 		t := tried{target: to.String() + "/udp"}
 		if rtt, err := l.cfg.Gossip.Probe(ctx, to); err != nil {
-			t.err, t.cause = err, fmt.Sprintf("UDP port %d is dropped between the clusters, or the remote agent is not running", l.cfg.MeshPort)
+			t.err, t.cause = err, fmt.Sprintf(
+				"UDP port %d is dropped between the clusters, or the remote agent is not running", l.cfg.MeshPort)
 		} else {
 			t.detail = "RTT " + rtt.Round(10*time.Microsecond).String()
 		}

@@ -25,7 +25,8 @@ const (
 func (l *linkProbe) awaitTransit(wait bool) func(context.Context) tried {
 	return func(ctx context.Context) tried {
 		status := l.cfg.TransitStatus(l.peer.Name())
-		for begun := time.Now(); wait && lacksUDP(l.peer, status) && time.Since(begun) < udpPatience && ctx.Err() == nil; {
+		for begun := time.Now(); wait && lacksUDP(l.peer, status) && time.Since(begun) < udpPatience &&
+			ctx.Err() == nil; {
 			time.Sleep(checkPause)
 			status = l.cfg.TransitStatus(l.peer.Name())
 		}
@@ -53,7 +54,8 @@ func transitResult(peer peering.Peer, own []string, status transit.PeerStatus) t
 	t := tried{target: cmp.Or(strings.Join(theirs, ","), strings.Join(own, ","))}
 	switch {
 	case status.Up:
-		t.detail = fmt.Sprintf("%s via %s, RTT %s", transportName(status.Transport), strings.Join(status.Via, ", "), status.RTT.Round(10*time.Microsecond))
+		t.detail = fmt.Sprintf("%s via %s, RTT %s", transportName(status.Transport), strings.Join(status.Via, ", "),
+			status.RTT.Round(10*time.Microsecond))
 		if lacksUDP(peer, status) && way != "" {
 			t.detail += "; for more throughput, allow UDP " + way
 		}
@@ -114,7 +116,8 @@ func (l *linkProbe) inTunnel(check func(context.Context) tried) func(context.Con
 	return func(ctx context.Context) tried {
 		t := check(ctx)
 		if t.err != nil && !errors.Is(t.err, errNoNode) {
-			t.cause = fmt.Sprintf("gossip runs inside the tunnel, which works: the remote agent is not running, or a host firewall drops port %d", l.cfg.MeshPort)
+			t.cause = fmt.Sprintf("gossip runs inside the tunnel, which works: the remote agent is not running, or a host firewall drops port %d",
+				l.cfg.MeshPort)
 		}
 		return t
 	}

@@ -45,7 +45,10 @@ func (l *linkProbe) pods(ctx context.Context) tried {
 	})
 }
 
-func (l *linkProbe) echoes(ctx context.Context, ask func(context.Context, identity.Node, time.Duration) (time.Duration, error), cause func(identity.Node) string) tried {
+func (l *linkProbe) echoes(
+	ctx context.Context, ask func(context.Context, identity.Node, time.Duration) (time.Duration, error),
+	cause func(identity.Node) string,
+) tried {
 	nodes := l.nodes()
 	if len(nodes) == 0 {
 		return tried{err: errNoNode, cause: causeNoNode}
@@ -83,7 +86,8 @@ func (l *linkProbe) mtu(ctx context.Context) tried {
 		t.err = fmt.Errorf("%d-byte packets are dropped, but small ones get through", lost)
 		t.cause = "a link between the clusters has a low MTU or drops large packets: raise its MTU"
 	case lost > 0:
-		t.detail = fmt.Sprintf("%d bytes for pods (up to %d with a larger MTU between the clusters); packets to %s are limited to that size", through, lost, l.peer.Name())
+		t.detail = fmt.Sprintf("%d bytes for pods (up to %d with a larger MTU between the clusters); packets to %s are limited to that size",
+			through, lost, l.peer.Name())
 	default:
 		t.detail = fmt.Sprintf("%d bytes for pods", through)
 	}

@@ -52,7 +52,10 @@ func (p *Peers) Troubleshoot(ctx context.Context, c *Channel, send func(peering.
 // checkOwn checks the local etcd, on which everything else depends.
 func (p *Peers) checkOwn() peering.Check {
 	name := p.cfg.Self.Cluster
-	check := peering.Check{Name: peering.CheckStore, From: name, To: name, Target: strings.Join(p.cfg.Endpoints, ","), Outcome: peering.OK, Detail: "the local etcd responds"}
+	check := peering.Check{
+		Name: peering.CheckStore, From: name, To: name, Target: strings.Join(p.cfg.Endpoints, ","), Outcome: peering.OK,
+		Detail: "the local etcd responds",
+	}
 	if _, problems := p.cfg.Channels.own.State(p.cfg.Refusals, time.Time{}); len(problems) > 0 {
 		check.Outcome, check.Detail, check.Cause = peering.Failed, strings.Join(problems, "; "), "fix this cluster's etcd first"
 	}
@@ -62,7 +65,8 @@ func (p *Peers) checkOwn() peering.Check {
 // checkOrder is the order in which failures are reported. Prerequisites come
 // first, and for the same check, this cluster's direction does.
 var checkOrder = []string{
-	peering.CheckTransit, peering.CheckName, peering.CheckTCP, peering.CheckMTU, peering.CheckClock, peering.CheckTLS, peering.CheckStore, peering.CheckAPI,
+	peering.CheckTransit, peering.CheckName, peering.CheckTCP, peering.CheckMTU, peering.CheckClock, peering.CheckTLS,
+	peering.CheckStore, peering.CheckAPI,
 	peering.CheckGossipTCP, peering.CheckGossipUDP, peering.CheckTunnel, peering.CheckWireGuard, peering.CheckPods,
 }
 

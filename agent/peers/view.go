@@ -39,8 +39,11 @@ func (p *Peers) List() []api.Peer {
 // leftPeer describes a peer that has disconnected this cluster.
 func leftPeer(p peering.Peer) api.Peer {
 	return api.Peer{
-		Name: p.Name(), ID: p.Cluster.ID, State: string(peering.Left), Since: p.Since, StoreEndpoints: p.StoreEndpoints, Endpoints: p.Endpoints,
-		Why:     []string{fmt.Sprintf("peer left: cluster %s has disconnected this cluster; remove it with: clustermesh disconnect %s", p.Name(), p.Name())},
+		Name: p.Name(), ID: p.Cluster.ID, State: string(peering.Left), Since: p.Since, StoreEndpoints: p.StoreEndpoints,
+		Endpoints: p.Endpoints,
+		Why: []string{fmt.Sprintf(
+			"peer left: cluster %s has disconnected this cluster; remove it with: clustermesh disconnect %s",
+			p.Name(), p.Name())},
 		SyncLag: -1, Out: api.Path{Last: -1}, In: api.Path{Last: -1}, Version: p.Cluster.Version,
 	}
 }
@@ -50,9 +53,12 @@ func leftPeer(p peering.Peer) api.Peer {
 func (p *Peers) show(c *Channel, overview gossip.Overview, theirs bool) api.Peer {
 	record, store, follower := c.Peer(), c.Store.Status(), c.Follower.State()
 	out := api.Peer{
-		Name: c.Cluster, ID: c.ID, Since: record.Since, Why: []string{}, StoreEndpoints: record.StoreEndpoints, Endpoints: record.Endpoints,
-		PeerCertExpires: record.UserExpires, Entries: follower.Accepted, Quota: p.cfg.Quota, Excess: store.Excess, Refused: p.cfg.Refusals.Total(c.Cluster),
-		Version: record.Cluster.Version, SyncLag: -1, Aliases: record.Aliases, Path: cmp.Or(record.Path, identity.PathDirect),
+		Name: c.Cluster, ID: c.ID, Since: record.Since, Why: []string{}, StoreEndpoints: record.StoreEndpoints,
+		Endpoints:       record.Endpoints,
+		PeerCertExpires: record.UserExpires, Entries: follower.Accepted, Quota: p.cfg.Quota, Excess: store.Excess,
+		Refused: p.cfg.Refusals.Total(c.Cluster),
+		Version: record.Cluster.Version, SyncLag: -1, Aliases: record.Aliases,
+		Path: cmp.Or(record.Path, identity.PathDirect),
 	}
 	out.Drained = p.cfg.Tables.Drained(p.cfg.Tables.DB.ReadTxn(), c.Cluster)
 	if record.Access == peering.AccessFull {
@@ -79,12 +85,15 @@ func (p *Peers) show(c *Channel, overview gossip.Overview, theirs bool) api.Peer
 	cert := p.certProblem(record, &out)
 	problem(cert)
 	control := cmp.Or(cert, p.storeProblem(c))
-	out.Control = api.Plane{OK: control == "", Detail: cmp.Or(control, fmt.Sprintf("etcd synced at revision %d", store.Revision))}
+	out.Control = api.Plane{
+		OK: control == "", Detail: cmp.Or(control, fmt.Sprintf("etcd synced at revision %d", store.Revision)),
+	}
 	if cert == "" {
 		problem(control)
 	}
 	if store.Excess > 0 {
-		problem(fmt.Sprintf("its etcd has %d entries over this node's quota of %d, which are ignored: raise peering.quota, or find out why the peer has so many", store.Excess, p.cfg.Quota))
+		problem(fmt.Sprintf("its etcd has %d entries over this node's quota of %d, which are ignored: raise peering.quota, or find out why the peer has so many",
+			store.Excess, p.cfg.Quota))
 	}
 	problem(p.cfg.vxlanMismatch(c.Cluster))
 	out.Gossip = p.gossipPlane(c.Cluster, overview)
@@ -125,7 +134,8 @@ func (p *Peers) clockProblem(cluster string, skew time.Duration) string {
 	if skew < 0 {
 		which = "behind"
 	}
-	return fmt.Sprintf("clock: cluster %s is %s %s this node; synchronize the clocks, for example with NTP", cluster, skew.Abs().Round(time.Second), which)
+	return fmt.Sprintf("clock: cluster %s is %s %s this node; synchronize the clocks, for example with NTP",
+		cluster, skew.Abs().Round(time.Second), which)
 }
 
 // certProblem describes a problem with this cluster's certificate for a peer,
@@ -138,10 +148,13 @@ func (p *Peers) certProblem(record peering.Peer, out *api.Peer) string {
 	out.CertExpires = cert.NotAfter
 	now := p.cfg.Now()
 	if problem := expired(cert, now); problem != "" {
-		return fmt.Sprintf("certificate: this cluster's certificate for cluster %s %s; reconnect with a new token from that cluster", record.Name(), problem)
+		return fmt.Sprintf(
+			"certificate: this cluster's certificate for cluster %s %s; reconnect with a new token from that cluster",
+			record.Name(), problem)
 	}
 	if !record.UserExpires.IsZero() && now.After(record.UserExpires) {
-		return fmt.Sprintf("certificate: cluster %s's certificate for this cluster expired %s ago and was not renewed; reconnect with a new token", record.Name(), now.Sub(record.UserExpires).Round(time.Second))
+		return fmt.Sprintf("certificate: cluster %s's certificate for this cluster expired %s ago and was not renewed; reconnect with a new token",
+			record.Name(), now.Sub(record.UserExpires).Round(time.Second))
 	}
 	return ""
 }
@@ -152,7 +165,8 @@ func expired(cert *x509.Certificate, now time.Time) string {
 	case now.After(cert.NotAfter):
 		return fmt.Sprintf("expired %s ago", now.Sub(cert.NotAfter).Round(time.Second))
 	case now.Before(cert.NotBefore):
-		return fmt.Sprintf("is not valid before %s, and this node's clock reads %s", cert.NotBefore.Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+		return fmt.Sprintf("is not valid before %s, and this node's clock reads %s",
+			cert.NotBefore.Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
 	return ""
 }
@@ -192,15 +206,23 @@ func (p *Peers) gossipPlane(cluster string, o gossip.Overview) api.Plane {
 	}
 	switch {
 	case reach.State == identity.Unreachable || reach.State == identity.ReachControlPlaneDown:
-		return api.Plane{Detail: fmt.Sprintf("gossip: %s is %s: %s", cluster, reach.State, cmp.Or(reach.Reason, "none of its nodes responds"))}
+		return api.Plane{Detail: fmt.Sprintf("gossip: %s is %s: %s", cluster, reach.State,
+			cmp.Or(reach.Reason, "none of its nodes responds"))}
 	case speaker && len(members) == 0:
-		return api.Plane{Detail: fmt.Sprintf("gossip: no node of %s is in the mesh pool; check that port %d is open between the clusters for UDP and TCP", cluster, p.cfg.MeshPort)}
+		return api.Plane{Detail: fmt.Sprintf("gossip: no node of %s is in the mesh pool; check that port %d is open between the clusters for UDP and TCP",
+			cluster, p.cfg.MeshPort)}
 	case len(members) > 0 && len(blocked) == len(members):
-		return api.Plane{Detail: fmt.Sprintf("gossip: the nodes of %s respond only over TCP; UDP port %d is blocked between the clusters", cluster, p.cfg.MeshPort)}
+		return api.Plane{Detail: fmt.Sprintf(
+			"gossip: the nodes of %s respond only over TCP; UDP port %d is blocked between the clusters",
+			cluster, p.cfg.MeshPort)}
 	case speaker:
-		return api.Plane{OK: true, Detail: fmt.Sprintf("%d speakers, RTT %s", len(members), rtt.Round(10*time.Microsecond))}
+		return api.Plane{
+			OK: true, Detail: fmt.Sprintf("%d speakers, RTT %s", len(members), rtt.Round(10*time.Microsecond)),
+		}
 	case reach.State == identity.Reachable:
-		return api.Plane{OK: true, Detail: fmt.Sprintf("%d speakers, according to this cluster's speakers", len(speakers))}
+		return api.Plane{
+			OK: true, Detail: fmt.Sprintf("%d speakers, according to this cluster's speakers", len(speakers)),
+		}
 	}
 	return api.Plane{OK: true, Detail: "not checked yet"}
 }
@@ -221,7 +243,9 @@ func (p *Peers) in(c *Channel, last report) api.Path {
 		path.Problem = fmt.Sprintf("peer left: cluster %s has disconnected this cluster", c.Cluster)
 		return path
 	case last.stale() && last.err != nil:
-		path.Problem = fmt.Sprintf("control plane: no agent of %s responds on its peering API (%v), so its view of the connection is unknown", c.Cluster, last.err)
+		path.Problem = fmt.Sprintf(
+			"control plane: no agent of %s responds on its peering API (%v), so its view of the connection is unknown",
+			c.Cluster, last.err)
 		return path
 	}
 	w := last.word
@@ -265,7 +289,8 @@ func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store,
 	store, follower := c.Store.Status(), c.Follower.State()
 	s := api.Store{
 		Cluster: c.Cluster, ClusterID: c.ID, Local: c.Local, Endpoints: store.Endpoints, Connected: store.Connected,
-		Synced: follower.Synced && follower.Info != nil, LastContact: store.LastContact, LastError: store.LastError, Revision: store.Revision,
+		Synced: follower.Synced && follower.Info != nil, LastContact: store.LastContact, LastError: store.LastError,
+		Revision:   store.Revision,
 		Reconnects: store.Reconnects, Entries: follower.Accepted, Refused: refusals.Total(c.Cluster), HeartbeatAge: -1,
 		Members: store.Members, MembersAway: store.Silent, Degraded: store.Degraded, Via: store.Via, Space: store.Space,
 	}
@@ -278,16 +303,21 @@ func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store,
 	problems := slices.Clone(s.Findings)
 	switch {
 	case !store.Connected:
-		problems = append(problems, fmt.Sprintf("etcd of cluster %s: %s; using the last known state", c.Cluster, cmp.Or(store.LastError, "not reached yet")+reportedBy(store.Via)))
+		problems = append(problems, fmt.Sprintf("etcd of cluster %s: %s; using the last known state",
+			c.Cluster, cmp.Or(store.LastError, "not reached yet")+reportedBy(store.Via)))
 	case follower.Lost:
-		problems = append(problems, fmt.Sprintf("etcd of cluster %s lost its data: %d entries are kept in memory until their owners republish them", c.Cluster, follower.Held))
+		problems = append(problems, fmt.Sprintf(
+			"etcd of cluster %s lost its data: %d entries are kept in memory until their owners republish them",
+			c.Cluster, follower.Held))
 	case !s.Synced:
 		problems = append(problems, fmt.Sprintf("etcd of cluster %s: connected, but not synced yet", c.Cluster))
 	case s.HeartbeatAge > staleHeartbeat.Milliseconds():
-		problems = append(problems, fmt.Sprintf("etcd of cluster %s: connected, but the last heartbeat was %s ago; it may not be accepting writes",
+		problems = append(problems, fmt.Sprintf(
+			"etcd of cluster %s: connected, but the last heartbeat was %s ago; it may not be accepting writes",
 			c.Cluster, time.Since(follower.Heartbeat).Round(time.Second)))
 	case s.HeartbeatAge < 0 && time.Since(started) > staleHeartbeat:
-		problems = append(problems, fmt.Sprintf("etcd of cluster %s: connected, but no heartbeat has arrived; it may not be accepting writes", c.Cluster))
+		problems = append(problems, fmt.Sprintf(
+			"etcd of cluster %s: connected, but no heartbeat has arrived; it may not be accepting writes", c.Cluster))
 	}
 	if follower.Held > 0 && !follower.Lost {
 		problems = append(problems, fmt.Sprintf("etcd of cluster %s lost %d entries that were never deleted, so they are kept in memory: agents republish node entries and Kubernetes Services automatically; apply any others again",

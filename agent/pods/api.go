@@ -117,7 +117,8 @@ func (p *Pods) delete(ctx context.Context, id string) error {
 
 func checkEndpoint(req api.EndpointRequest) (identity.Endpoint, error) {
 	ep := identity.Endpoint{
-		Namespace: cmp.Or(req.Namespace, "default"), Name: req.Name, NetNS: req.NetNS, State: cmp.Or(req.State, identity.EndpointReady), Labels: identity.Labels{},
+		Namespace: cmp.Or(req.Namespace, "default"), Name: req.Name, NetNS: req.NetNS,
+		State: cmp.Or(req.State, identity.EndpointReady), Labels: identity.Labels{},
 		Sandbox: req.Sandbox, UID: req.UID, Interface: cmp.Or(req.Interface, datapath.DefaultPodInterface),
 	}
 	if !validState(ep.State) {

@@ -98,7 +98,9 @@ func (p *Pods) checkChained(ep identity.Endpoint) error {
 		switch {
 		case !ep.Chained || p.mayHave(a):
 		case p.cfg.Node.Numbered():
-			return api.Invalid("pod %s has address %s, which is reserved or in an IP family that cluster.serviceCIDRs does not have", ep.ID(), a)
+			return api.Invalid(
+				"pod %s has address %s, which is reserved or in an IP family that cluster.serviceCIDRs does not have",
+				ep.ID(), a)
 		default:
 			return api.Invalid("pod %s has address %s, which is outside this node's pod CIDRs and unreachable from other clusters: configure the primary CNI plugin to allocate from node.podCIDRs (by default, the Node's CIDRs)", ep.ID(), a)
 		}

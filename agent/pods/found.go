@@ -48,7 +48,9 @@ func (f *foundPods) problems() (problems []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(f.failed)) {
-		problems = append(problems, fmt.Sprintf("pod %s is not connected to other clusters: the container runtime did not report it, and %v", id, f.failed[id]))
+		problems = append(problems, fmt.Sprintf(
+			"pod %s is not connected to other clusters: the container runtime did not report it, and %v",
+			id, f.failed[id]))
 	}
 	return problems
 }
@@ -66,7 +68,9 @@ func (p *Pods) connectFound(ctx context.Context) error {
 			p.cfg.Log.Warn("failed to remove deleted pods; will retry", "error", err)
 		}
 		missing := p.notConnected(running)
-		failed := p.connectAll(ctx, slices.DeleteFunc(slices.Clone(missing), func(pod k8s.RunningPod) bool { return !before[pod.UID] && !p.cfg.OutsideChain }))
+		failed := p.connectAll(ctx, slices.DeleteFunc(slices.Clone(missing), func(pod k8s.RunningPod) bool {
+			return !before[pod.UID] && !p.cfg.OutsideChain
+		}))
 		p.found.set(failed)
 		before = map[string]bool{}
 		for _, pod := range missing {
@@ -141,7 +145,8 @@ func (p *Pods) connectAll(ctx context.Context, pods []k8s.RunningPod) map[string
 // container runtime adds.
 func (p *Pods) addFound(ctx context.Context, pod k8s.RunningPod, at datapath.PodPlace) error {
 	ep, err := checkEndpoint(api.EndpointRequest{
-		Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID, Sandbox: identity.FoundSandbox(pod.UID), NetNS: at.NetNS, Interface: at.Interface, Addresses: pod.Addresses,
+		Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID, Sandbox: identity.FoundSandbox(pod.UID),
+		NetNS: at.NetNS, Interface: at.Interface, Addresses: pod.Addresses,
 	})
 	if err == nil {
 		err = p.checkChained(ep)
@@ -173,7 +178,9 @@ func (p *Pods) linkFound(ep identity.Endpoint) (identity.Endpoint, error) {
 // container runtime may not report, or whose addresses have changed.
 func (p *Pods) forgetFound(ctx context.Context, running []k8s.RunningPod) error {
 	p.mu.Lock()
-	found := slices.DeleteFunc(slices.Collect(maps.Values(p.byID)), func(ep identity.Endpoint) bool { return !ep.Found() })
+	found := slices.DeleteFunc(slices.Collect(maps.Values(p.byID)), func(ep identity.Endpoint) bool {
+		return !ep.Found()
+	})
 	p.mu.Unlock()
 	var errs []error
 	for _, ep := range found {
@@ -190,6 +197,7 @@ func (p *Pods) forgetFound(ctx context.Context, running []k8s.RunningPod) error 
 // or the same pod at another address.
 func hasMoved(ep identity.Endpoint, running []k8s.RunningPod) bool {
 	return slices.ContainsFunc(running, func(pod k8s.RunningPod) bool {
-		return pod.Namespace == ep.Namespace && pod.Name == ep.Name && (pod.UID != ep.UID || !slices.Contains(pod.Addresses, ep.Address))
+		return pod.Namespace == ep.Namespace && pod.Name == ep.Name &&
+			(pod.UID != ep.UID || !slices.Contains(pod.Addresses, ep.Address))
 	})
 }

@@ -34,8 +34,9 @@ type hostPorts struct {
 
 func newHostPorts(tables *table.Tables, source kubernetes, node identity.Node) *hostPorts {
 	return &hostPorts{
-		tables: tables, source: source, cluster: node.Cluster, clusterID: uint8(node.ClusterID), node: node.Name, complete: make(chan struct{}),
-		others: node.Chained,
+		tables: tables, source: source, cluster: node.Cluster, clusterID: uint8(node.ClusterID), node: node.Name,
+		complete: make(chan struct{}),
+		others:   node.Chained,
 	}
 }
 
@@ -103,7 +104,10 @@ func (h *hostPorts) step(running []k8s.RunningPod) error {
 
 // rows returns the service of a pod, and its only slice.
 func (h *hostPorts) rows(p k8s.RunningPod) (lb.Service, lb.Slice) {
-	service := lb.Service{Cluster: h.cluster, ClusterID: h.clusterID, Name: hostPortService(p), Affinity: lb.AffinityNone, ExternalLocal: true}
+	service := lb.Service{
+		Cluster: h.cluster, ClusterID: h.clusterID, Name: hostPortService(p), Affinity: lb.AffinityNone,
+		ExternalLocal: true,
+	}
 	slice := lb.Slice{Cluster: h.cluster, ClusterID: h.clusterID, Service: service.Name, Slice: h.node, Node: h.node}
 	for _, port := range p.HostPorts {
 		name := fmt.Sprintf("%d-%s", port.Port, port.Protocol)
@@ -111,7 +115,8 @@ func (h *hostPorts) rows(p k8s.RunningPod) (lb.Service, lb.Slice) {
 			name += "-" + port.Address.String()
 		}
 		service.Ports = append(service.Ports, lb.ServicePort{
-			Name: name, Protocol: port.Protocol, Port: port.Port, TargetPort: port.Target, NodePort: port.Port, NodeAddress: port.Address,
+			Name: name, Protocol: port.Protocol, Port: port.Port, TargetPort: port.Target, NodePort: port.Port,
+			NodeAddress: port.Address,
 		})
 		slice.Ports = append(slice.Ports, lb.BackendPort{Name: name, Protocol: port.Protocol, Port: port.Target})
 	}

@@ -45,7 +45,9 @@ func (p *addressPool) next() (netip.Addr, error) {
 			return candidate, nil
 		}
 	}
-	return netip.Addr{}, api.Conflict("this node's pod CIDR %s has no free addresses: delete endpoints, or set a larger CIDR in node.podCIDRs", p.cidr)
+	return netip.Addr{}, api.Conflict(
+		"this node's pod CIDR %s has no free addresses: delete endpoints, or set a larger CIDR in node.podCIDRs",
+		p.cidr)
 }
 
 func (p *addressPool) take(a netip.Addr) { p.used[a], p.last = true, a }

@@ -37,7 +37,8 @@ func (p *Pods) Restore() error {
 	defer p.mu.Unlock()
 	for _, ep := range kept {
 		if !p.mayHave(ep.Address) {
-			p.cfg.Log.Warn("removed an endpoint whose address is no longer in this node's pod CIDRs; recreate the pod", "endpoint", ep.ID(), "address", ep.Address)
+			p.cfg.Log.Warn("removed an endpoint whose address is no longer in this node's pod CIDRs; recreate the pod",
+				"endpoint", ep.ID(), "address", ep.Address)
 			continue
 		}
 		back, err := p.restore(p.claimed(p.withinRanges(ep)))
@@ -67,11 +68,13 @@ func (p *Pods) readopt(ep identity.Endpoint) (identity.Number, error) {
 // single address, because a running pod is not modified.
 func (p *Pods) withinRanges(ep identity.Endpoint) identity.Endpoint {
 	if ep.Address6.IsValid() && !p.mayHave(ep.Address6) {
-		p.cfg.Log.Warn("removed an endpoint address that is no longer in this node's pod CIDRs", "endpoint", ep.ID(), "address", ep.Address6)
+		p.cfg.Log.Warn("removed an endpoint address that is no longer in this node's pod CIDRs",
+			"endpoint", ep.ID(), "address", ep.Address6)
 		ep.Address6 = netip.Addr{}
 	}
 	if len(ep.Addresses()) < len(p.pools) {
-		p.cfg.Log.Info("endpoint has only one IP family; recreate the pod to make it dual-stack", "endpoint", ep.ID(), "address", ep.Address)
+		p.cfg.Log.Info("endpoint has only one IP family; recreate the pod to make it dual-stack",
+			"endpoint", ep.ID(), "address", ep.Address)
 	}
 	return ep
 }

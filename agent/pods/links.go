@@ -51,7 +51,10 @@ func (p *Pods) findLink(ep identity.Endpoint) (datapath.PodLink, bool, error) {
 type kernelLinks struct{}
 
 func podLinkConfig(ep identity.Endpoint) datapath.PodLinkConfig {
-	return datapath.PodLinkConfig{NetNS: ep.NetNS, HostLink: ep.HostLink, Interface: ep.Interface, Address: ep.Address, Address6: ep.Address6, MTU: ep.MTU}
+	return datapath.PodLinkConfig{
+		NetNS: ep.NetNS, HostLink: ep.HostLink, Interface: ep.Interface, Address: ep.Address, Address6: ep.Address6,
+		MTU: ep.MTU,
+	}
 }
 
 func (kernelLinks) Create(ep identity.Endpoint) (datapath.PodLink, error) {
@@ -82,7 +85,9 @@ func (kernelLinks) Keep(pods []identity.Endpoint, repair Repair) error {
 	}
 	wrong, err := datapath.WrongPodLinks(links)
 	for _, i := range wrong {
-		repair("link", "interface "+pods[i].HostLink+" of pod "+pods[i].ID(), func() error { return kernelLinks{}.Repair(pods[i]) })
+		repair("link", "interface "+pods[i].HostLink+" of pod "+pods[i].ID(), func() error {
+			return kernelLinks{}.Repair(pods[i])
+		})
 	}
 	return err
 }

@@ -279,7 +279,8 @@ func (p *Pods) allocate(ctx context.Context, labels identity.Labels) (identity.N
 	if isKnown {
 		return p.cfg.Identities.Adopt(ctx, labels, known)
 	}
-	return 0, fmt.Errorf("cannot allocate an identity for labels %q: %w (only label sets already in use work without etcd)", labels, err)
+	return 0, fmt.Errorf(
+		"cannot allocate an identity for labels %q: %w (only label sets already in use work without etcd)", labels, err)
 }
 
 // Renumber moves endpoints to the new identity of their labels.

@@ -47,7 +47,8 @@ func (p *Pods) relabelAll(ctx context.Context) bool {
 		if err := p.relabel(ctx, id, labels); err != nil && ctx.Err() == nil {
 			all = false
 			if p.relabels.fail(id, labels, err) {
-				p.cfg.Log.Warn("failed to update a pod's identity after a label change; will retry", "endpoint", id, "error", err)
+				p.cfg.Log.Warn("failed to update a pod's identity after a label change; will retry",
+					"endpoint", id, "error", err)
 			}
 		}
 	}
@@ -73,7 +74,9 @@ func (p *Pods) relabel(ctx context.Context, id string, labels identity.Labels) e
 // switchIdentity gives an endpoint new labels and their identity, for which the
 // caller holds a reference. It releases the old identity, or the new one if the
 // endpoint is gone.
-func (p *Pods) switchIdentity(ctx context.Context, old identity.Endpoint, labels identity.Labels, number identity.Number) error {
+func (p *Pods) switchIdentity(
+	ctx context.Context, old identity.Endpoint, labels identity.Labels, number identity.Number,
+) error {
 	p.mu.Lock()
 	ep, ok := p.byID[old.ID()]
 	if !ok || ep.Sandbox != old.Sandbox {
@@ -82,14 +85,16 @@ func (p *Pods) switchIdentity(ctx context.Context, old identity.Endpoint, labels
 		return nil
 	}
 	former := ep.Labels
-	p.cfg.Log.Info("pod labels changed", "endpoint", ep.ID(), "labels", labels.String(), "identity", number, "before", ep.Identity)
+	p.cfg.Log.Info("pod labels changed", "endpoint", ep.ID(), "labels", labels.String(), "identity", number,
+		"before", ep.Identity)
 	ep.Labels, ep.Identity = labels, number
 	p.byID[ep.ID()] = ep
 	p.relabels.done(ep.ID(), labels) // before the row becomes visible
 	err := p.insert(ep)
 	if failed := p.save(); failed != nil {
 		// The source reports the labels again after a restart.
-		p.cfg.Log.Error("failed to save a pod's new labels; they will be lost on restart", "endpoint", ep.ID(), "error", failed)
+		p.cfg.Log.Error("failed to save a pod's new labels; they will be lost on restart",
+			"endpoint", ep.ID(), "error", failed)
 	}
 	p.mu.Unlock()
 	p.release(ctx, former)
@@ -170,7 +175,8 @@ func (r *relabels) problems() (problems []string) {
 	defer r.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(r.wanted)) {
 		if failed := r.wanted[id].err; failed != nil {
-			problems = append(problems, fmt.Sprintf("endpoint %s still has the identity of its old labels: %v", id, failed))
+			problems = append(problems, fmt.Sprintf("endpoint %s still has the identity of its old labels: %v",
+				id, failed))
 		}
 	}
 	return problems

@@ -32,17 +32,23 @@ const podPatience = 5 * time.Second
 
 // containerID matches the CNI specification's format for CNI_CONTAINERID, with
 // a length limit.
-var containerID = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][-A-Za-z0-9_.]{0,255}$`) })
+var containerID = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[A-Za-z0-9][-A-Za-z0-9_.]{0,255}$`)
+})
 
 // checkSandbox validates a request for a Kubernetes pod.
 func checkSandbox(req api.EndpointRequest) error {
 	switch {
 	case !containerID().MatchString(req.Sandbox):
-		return api.Invalid("sandbox %q: want a container ID of 1 to 256 letters, digits, \"-\", \"_\" or \".\"", req.Sandbox)
+		return api.Invalid("sandbox %q: want a container ID of 1 to 256 letters, digits, \"-\", \"_\" or \".\"",
+			req.Sandbox)
 	case len(req.Labels) > 0:
-		return api.Invalid("endpoint %s/%s has both labels and a sandbox: a Kubernetes pod's labels come from the API server", req.Namespace, req.Name)
+		return api.Invalid(
+			"endpoint %s/%s has both labels and a sandbox: a Kubernetes pod's labels come from the API server",
+			req.Namespace, req.Name)
 	case req.State != "" && req.State != identity.EndpointReady:
-		return api.Invalid("state %q cannot be set with a sandbox: a Kubernetes pod's readiness comes from EndpointSlices", req.State)
+		return api.Invalid(
+			"state %q cannot be set with a sandbox: a Kubernetes pod's readiness comes from EndpointSlices", req.State)
 	}
 	return nil
 }
@@ -166,7 +172,9 @@ func withNamespace(labels identity.Labels, namespace string) identity.Labels {
 // interface if that was removed.
 func (p *Pods) addAgain(ctx context.Context, old, ep identity.Endpoint) (identity.Endpoint, error) {
 	if old.NetNS != ep.NetNS || old.Interface != ep.Interface {
-		return ep, api.Conflict("sandbox %s of pod %s is already connected, as %s in %s: a pod can have only one Causeway interface", ep.Sandbox, ep.ID(), old.Interface, old.NetNS)
+		return ep, api.Conflict(
+			"sandbox %s of pod %s is already connected, as %s in %s: a pod can have only one Causeway interface",
+			ep.Sandbox, ep.ID(), old.Interface, old.NetNS)
 	}
 	ep, err := p.connectAgain(old)
 	if err != nil {

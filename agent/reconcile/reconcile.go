@@ -84,10 +84,14 @@ type failure[T any] struct {
 
 // New returns a reconciler for a table. synced reports whether a cluster's
 // target entries that have no row can be treated as stale.
-func New[T any](name string, tables *table.Tables, rows table.Table[T], target Target[T], synced func(identity.ClusterID) bool, log *slog.Logger) *Reconciler[T] {
+func New[T any](
+	name string, tables *table.Tables, rows table.Table[T], target Target[T], synced func(identity.ClusterID) bool,
+	log *slog.Logger,
+) *Reconciler[T] {
 	return &Reconciler[T]{
 		name: name, table: rows, db: tables.DB, target: target, synced: synced,
-		prune: make(chan struct{}, 1), log: log.With("target", name), failed: map[string]*failure[T]{}, applied: map[string]T{},
+		prune: make(chan struct{}, 1), log: log.With("target", name), failed: map[string]*failure[T]{},
+		applied: map[string]T{},
 	}
 }
 
@@ -143,7 +147,9 @@ type outcome[T any] struct {
 	err error
 }
 
-func (r *Reconciler[T]) change(ctx context.Context, change statedb.Change[*table.Row[T]], done []outcome[T]) []outcome[T] {
+func (r *Reconciler[T]) change(
+	ctx context.Context, change statedb.Change[*table.Row[T]], done []outcome[T],
+) []outcome[T] {
 	row := change.Object
 	key := r.table.Key(row.Object)
 	if change.Deleted {

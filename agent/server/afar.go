@@ -83,7 +83,8 @@ func withoutFlows(next http.Handler) http.Handler {
 // nodeOnly reports whether a request refers to files on the node, which only
 // the node's root user may do.
 func nodeOnly(r *http.Request) bool {
-	return r.Method != http.MethodGet && (r.URL.Path == api.PathEndpoints || strings.HasPrefix(r.URL.Path, api.PathEndpoints+"/"))
+	return r.Method != http.MethodGet &&
+		(r.URL.Path == api.PathEndpoints || strings.HasPrefix(r.URL.Path, api.PathEndpoints+"/"))
 }
 
 // readOnly enforces readerRoutes. It uses a ServeMux, like the API itself, so

@@ -63,7 +63,8 @@ func (b *bundle) add(name string, data []byte, err error) {
 	if b.err != nil {
 		return
 	}
-	if b.err = b.tar.WriteHeader(&tar.Header{Name: b.dir + "/" + name, Mode: 0o600, Size: int64(len(data)), ModTime: b.at}); b.err == nil {
+	if b.err = b.tar.WriteHeader(&tar.Header{Name: b.dir +
+		"/" + name, Mode: 0o600, Size: int64(len(data)), ModTime: b.at}); b.err == nil {
 		_, b.err = b.tar.Write(data)
 	}
 }
@@ -92,7 +93,9 @@ func upToLimit[T any](rows int, of listing[T]) listing[T] {
 		return of
 	}
 	return func() (none T, _ []<-chan struct{}, _ error) {
-		return none, nil, fmt.Errorf("omitted: it has %d entries, and the limit is %d; the CLI's list commands can show them", rows, maxBundleRows)
+		return none, nil, fmt.Errorf(
+			"omitted: it has %d entries, and the limit is %d; the CLI's list commands can show them",
+			rows, maxBundleRows)
 	}
 }
 
@@ -161,8 +164,10 @@ func (s *Server) metrics() map[string]any {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return map[string]any{
-		"goroutines": runtime.NumGoroutine(), "heapAllocBytes": m.HeapAlloc, "heapObjects": m.HeapObjects, "sysBytes": m.Sys,
-		"gcCycles": m.NumGC, "gcPauseTotalNs": m.PauseTotalNs, "go": runtime.Version(), "kernel": kernelRelease(), "uptimeSeconds": time.Since(s.started).Seconds(),
+		"goroutines": runtime.NumGoroutine(), "heapAllocBytes": m.HeapAlloc, "heapObjects": m.HeapObjects,
+		"sysBytes": m.Sys,
+		"gcCycles": m.NumGC, "gcPauseTotalNs": m.PauseTotalNs, "go": runtime.Version(), "kernel": kernelRelease(),
+		"uptimeSeconds": time.Since(s.started).Seconds(),
 	}
 }
 

@@ -25,13 +25,17 @@ func addDegraded(s *api.Status) {
 			continue // either reported as a problem, or intended
 		}
 		if p.Out.Loss >= lossy {
-			s.AddDegraded(api.ProblemPacketLoss, fmt.Sprintf("%.0f%% packet loss to cluster %s: check the network between the clusters", p.Out.Loss, p.Name))
+			s.AddDegraded(api.ProblemPacketLoss, fmt.Sprintf(
+				"%.0f%% packet loss to cluster %s: check the network between the clusters", p.Out.Loss, p.Name))
 		}
 		if p.In.Loss >= lossy {
-			s.AddDegraded(api.ProblemPacketLoss, fmt.Sprintf("%.0f%% packet loss from cluster %s: check the network between the clusters", p.In.Loss, p.Name))
+			s.AddDegraded(api.ProblemPacketLoss, fmt.Sprintf(
+				"%.0f%% packet loss from cluster %s: check the network between the clusters", p.In.Loss, p.Name))
 		}
 		if p.Out.Narrowed {
-			s.AddDegraded(api.ProblemPathMTU, fmt.Sprintf("the MTU to cluster %s is reduced to %d bytes because the path drops larger packets", p.Name, p.Out.MTU))
+			s.AddDegraded(api.ProblemPathMTU, fmt.Sprintf(
+				"the MTU to cluster %s is reduced to %d bytes because the path drops larger packets",
+				p.Name, p.Out.MTU))
 		}
 	}
 	for _, d := range s.Drained {
@@ -46,7 +50,8 @@ func addDegraded(s *api.Status) {
 	}
 	slices.Sort(drained)
 	for _, node := range drained {
-		text := fmt.Sprintf("%s is drained: its backends get no new connections until you run clustermesh drain --undo", node)
+		text := fmt.Sprintf("%s is drained: its backends get no new connections until you run clustermesh drain --undo",
+			node)
 		if node == s.Node {
 			text = "this node is drained: its backends get no new connections until you run clustermesh drain --undo"
 		}

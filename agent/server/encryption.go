@@ -10,7 +10,10 @@ import (
 )
 
 // encryptionDrops lists the drop reasons related to encryption.
-var encryptionDrops = []string{datapath.DropNoNode, datapath.DropUnencrypted, datapath.DropCleartext, datapath.DropNotVXLAN, datapath.DropUnknownNode}
+var encryptionDrops = []string{
+	datapath.DropNoNode, datapath.DropUnencrypted, datapath.DropCleartext, datapath.DropNotVXLAN,
+	datapath.DropUnknownNode,
+}
 
 // encryption returns the state of encryption between this node and the others.
 func (s *Server) encryption() (api.Encryption, []<-chan struct{}, error) {
@@ -21,7 +24,9 @@ func (s *Server) encryption() (api.Encryption, []<-chan struct{}, error) {
 	}
 	for _, d := range drops {
 		if slices.Contains(encryptionDrops, d.Reason) {
-			out.Drops = append(out.Drops, api.BPFDrop{Reason: d.Reason, Direction: d.Direction, Packets: d.Packets, Bytes: d.Bytes})
+			out.Drops = append(out.Drops, api.BPFDrop{
+				Reason: d.Reason, Direction: d.Direction, Packets: d.Packets, Bytes: d.Bytes,
+			})
 		}
 	}
 	return out, nil, nil

@@ -24,11 +24,14 @@ func (s *Server) bpfLB() ([]api.BPFFrontend, []<-chan struct{}, error) {
 	out := make([]api.BPFFrontend, 0, len(entries))
 	for _, e := range entries {
 		f := api.BPFFrontend{
-			Address: e.Address.String(), Port: e.Port, Protocol: string(e.Protocol), ServiceID: e.Service, Affinity: string(e.Affinity), Outside: e.Outside, L7: e.L7, SessionAffinity: e.SessionAffinity,
-			Sources:  string(e.Sources),
-			Backends: s.bpfBackends(txn, clusters, e.Backends), Quarantined: s.bpfBackends(txn, clusters, e.Quarantined), FailOpen: e.FailOpen,
+			Address: e.Address.String(), Port: e.Port, Protocol: string(e.Protocol), ServiceID: e.Service,
+			Affinity: string(e.Affinity), Outside: e.Outside, L7: e.L7, SessionAffinity: e.SessionAffinity,
+			Sources:     string(e.Sources),
+			Backends:    s.bpfBackends(txn, clusters, e.Backends),
+			Quarantined: s.bpfBackends(txn, clusters, e.Quarantined), FailOpen: e.FailOpen,
 		}
-		row, _, known := s.Tables.Frontends.Get(txn, s.Tables.Frontends.ByKey(table.FrontendKey(lb.Frontend{FrontendKey: e.FrontendKey})))
+		row, _, known := s.Tables.Frontends.Get(txn,
+			s.Tables.Frontends.ByKey(table.FrontendKey(lb.Frontend{FrontendKey: e.FrontendKey})))
 		if known {
 			f.Service = row.Object.ServicePort.String()
 		}
@@ -38,16 +41,21 @@ func (s *Server) bpfLB() ([]api.BPFFrontend, []<-chan struct{}, error) {
 }
 
 // bpfBackends never returns nil, so that the API has a list instead of null.
-func (s *Server) bpfBackends(txn statedb.ReadTxn, clusters map[identity.ClusterID]string, entries []datapath.BackendEntry) []api.BPFBackend {
+func (s *Server) bpfBackends(
+	txn statedb.ReadTxn, clusters map[identity.ClusterID]string, entries []datapath.BackendEntry,
+) []api.BPFBackend {
 	out := make([]api.BPFBackend, 0, len(entries))
 	for _, b := range entries {
 		backend := api.BPFBackend{
-			ID: b.ID, Slot: b.Slot, Group: "remote", Address: b.Address.Addr().String(), Port: b.Address.Port(), Cluster: clusters[b.Owner],
+			ID: b.ID, Slot: b.Slot, Group: "remote", Address: b.Address.Addr().String(), Port: b.Address.Port(),
+			Cluster: clusters[b.Owner],
 		}
 		if b.Local {
 			backend.Group = "local"
 		}
-		address := identity.Address{Cluster: backend.Cluster, Prefix: netip.PrefixFrom(b.Address.Addr(), b.Address.Addr().BitLen())}
+		address := identity.Address{
+			Cluster: backend.Cluster, Prefix: netip.PrefixFrom(b.Address.Addr(), b.Address.Addr().BitLen()),
+		}
 		if row, _, ok := s.Tables.Addresses.Get(txn, s.Tables.Addresses.ByKey(s.Tables.Addresses.Key(address))); ok {
 			backend.Node, backend.Endpoint = row.Object.Node, row.Object.Endpoint
 		}
@@ -66,12 +74,15 @@ func (s *Server) bpfAddresses() ([]api.BPFAddress, []<-chan struct{}, error) {
 	clusters := s.clusterNames()
 	out := make([]api.BPFAddress, 0, len(entries))
 	for _, e := range entries {
-		a := api.BPFAddress{Prefix: e.Prefix.String(), Identity: e.Identity, Cluster: clusters[e.Owner], Blackhole: e.Blackhole}
+		a := api.BPFAddress{
+			Prefix: e.Prefix.String(), Identity: e.Identity, Cluster: clusters[e.Owner], Blackhole: e.Blackhole,
+		}
 		if e.Tunnel.IsValid() {
 			a.Tunnel = e.Tunnel.String()
 		}
 		row := identity.Address{Cluster: a.Cluster, Prefix: e.Prefix}
-		if row, _, ok := s.Tables.Addresses.Get(txn, s.Tables.Addresses.ByKey(s.Tables.Addresses.Key(row))); ok && !e.Blackhole {
+		if row, _, ok := s.Tables.Addresses.Get(txn,
+			s.Tables.Addresses.ByKey(s.Tables.Addresses.Key(row))); ok && !e.Blackhole {
 			a.Node, a.Endpoint = row.Object.Node, row.Object.Endpoint
 		}
 		id := identity.Identity{Number: e.Identity}
@@ -102,7 +113,8 @@ func (s *Server) explainedDrops() ([]api.BPFDrop, []<-chan struct{}, error) {
 	denied, err := s.Policies.Drops()
 	for i, d := range drops {
 		for _, f := range denied {
-			if d.Reason == datapath.DropPolicy && f.Effect == api.EffectDropped && f.Direction == d.Direction && len(drops[i].Denied) < most {
+			if d.Reason == datapath.DropPolicy && f.Effect == api.EffectDropped && f.Direction == d.Direction &&
+				len(drops[i].Denied) < most {
 				drops[i].Denied = append(drops[i].Denied, f)
 			}
 		}

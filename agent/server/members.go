@@ -30,7 +30,8 @@ func (s *Server) overview() api.Members {
 	}
 	for _, n := range o.Nodes {
 		m.Nodes = append(m.Nodes, api.NodeLiveness{
-			Liveness: n.Liveness, Address: n.Address, Member: n.Member, Speaker: n.Speaker, RTT: api.Milliseconds(n.RTT),
+			Liveness: n.Liveness, Address: n.Address, Member: n.Member, Speaker: n.Speaker,
+			RTT:       api.Milliseconds(n.RTT),
 			Suspicion: n.Suspicion, Key: n.Key, Here: n.NodeName() == self,
 		})
 	}
@@ -47,7 +48,8 @@ func pool(p gossip.PoolView, self identity.NodeName) api.Pool {
 	}
 	for _, m := range p.Members {
 		out.Members = append(out.Members, api.Member{
-			Node: m.Node.String(), Address: m.Address, RTT: api.Milliseconds(m.RTT), LastAck: m.LastAck, UDPBlocked: m.UDPBlocked, Here: m.Node == self,
+			Node: m.Node.String(), Address: m.Address, RTT: api.Milliseconds(m.RTT), LastAck: m.LastAck,
+			UDPBlocked: m.UDPBlocked, Here: m.Node == self,
 		})
 	}
 	return out
@@ -81,7 +83,9 @@ func (s *Server) keyring(w http.ResponseWriter, r *http.Request) {
 	}
 	ring := api.Keyring{Keys: []api.GossipKey{}}
 	for _, k := range s.Gossip.Overview().Keys {
-		ring.Keys = append(ring.Keys, api.GossipKey{Fingerprint: k.Fingerprint, Primary: k.Primary, Held: k.Held, Used: k.Used, Alive: k.Live})
+		ring.Keys = append(ring.Keys, api.GossipKey{
+			Fingerprint: k.Fingerprint, Primary: k.Primary, Held: k.Held, Used: k.Used, Alive: k.Live,
+		})
 	}
 	api.Answer(w, ring, nil)
 }

@@ -17,34 +17,49 @@ import (
 // Metrics. Label cardinality is bounded: nodes and clusters are those of the
 // mesh, and all other values come from fixed sets.
 var (
-	metricInfo         = describe("info", "Agent version and configuration. Always 1.", "cluster", "node", "version", "encryption", "device_kind")
-	metricProblems     = describe("problems", "Number of problems reported by clustermesh status.")
-	metricDrops        = describe("dropped_packets_total", "Packets dropped by the datapath since its BPF maps were created.", "reason", "direction")
-	metricDropBytes    = describe("dropped_bytes_total", "Bytes dropped by the datapath since its BPF maps were created.", "reason", "direction")
-	metricRows         = describe("table_rows", "Table rows by reconciliation status.", "table", "status")
-	metricAlive        = describe("nodes", "Nodes by cluster and liveness state.", "cluster", "state")
-	metricPeers        = describe("peer_connected", "1 if traffic to and from the peer cluster is flowing.", "cluster")
-	metricPathMTU      = describe("path_mtu_bytes", "Measured path MTU for pod traffic to a cluster, in bytes.", "cluster")
-	metricTunnels      = describe("tunnel_mode", "1 for the current mode of the tunnel to a node, 0 for other modes.", "cluster", "node", "mode")
-	metricTunnelMTU    = describe("tunnel_mtu_bytes", "MTU for pod traffic to a node, in bytes.", "cluster", "node")
-	metricHandshake    = describe("wireguard_handshake_age_seconds", "Seconds since the last handshake with a node. Absent until the first.", "cluster", "node")
-	metricSession      = describe("wireguard_session", "1 if there is a session with a node.", "cluster", "node")
-	metricReceived     = describe("wireguard_received_bytes_total", "Bytes received from a node.", "cluster", "node")
-	metricTransmitted  = describe("wireguard_transmitted_bytes_total", "Bytes sent to a node.", "cluster", "node")
-	metricDevices      = describe("wireguard_device", "1 for each WireGuard device. There are two during key rotation.", "device", "kind")
-	metricDeviceDrops  = describe("wireguard_device_dropped_packets_total", "Packets dropped by a WireGuard device.", "device", "direction")
-	metricKeyAge       = describe("wireguard_key_age_seconds", "Age of a device's key, in seconds.", "device")
-	metricRotations    = describe("wireguard_rotations_total", "Completed key rotations.")
-	metricRotating     = describe("wireguard_rotating", "1 while this node's key is being rotated.")
-	metricFallbacks    = describe("l7_fallbacks_total", "Connections to L7 Services balanced at L4 because no proxy was available.")
-	metricRepairs      = describe("wireguard_repairs_total", "Repairs of externally modified WireGuard state.", "what")
-	metricKept         = describe("repairs_total", "Repairs of externally modified network state, excluding WireGuard.", "what")
-	metricResets       = describe("dead_backend_resets_total", "Connections reset because their backend's node or cluster was dead, by path: socket, external or proxy.", "path")
-	metricAnnounced    = describe("address_announced", "1 if this node responds to ARP or NDP for a load balancer address, otherwise 0.", "address")
+	metricInfo = describe("info", "Agent version and configuration. Always 1.",
+		"cluster", "node", "version", "encryption", "device_kind")
+	metricProblems = describe("problems", "Number of problems reported by clustermesh status.")
+	metricDrops    = describe("dropped_packets_total",
+		"Packets dropped by the datapath since its BPF maps were created.", "reason", "direction")
+	metricDropBytes = describe("dropped_bytes_total",
+		"Bytes dropped by the datapath since its BPF maps were created.", "reason", "direction")
+	metricRows    = describe("table_rows", "Table rows by reconciliation status.", "table", "status")
+	metricAlive   = describe("nodes", "Nodes by cluster and liveness state.", "cluster", "state")
+	metricPeers   = describe("peer_connected", "1 if traffic to and from the peer cluster is flowing.", "cluster")
+	metricPathMTU = describe("path_mtu_bytes", "Measured path MTU for pod traffic to a cluster, in bytes.",
+		"cluster")
+	metricTunnels = describe("tunnel_mode", "1 for the current mode of the tunnel to a node, 0 for other modes.",
+		"cluster", "node", "mode")
+	metricTunnelMTU = describe("tunnel_mtu_bytes", "MTU for pod traffic to a node, in bytes.", "cluster", "node")
+	metricHandshake = describe("wireguard_handshake_age_seconds",
+		"Seconds since the last handshake with a node. Absent until the first.", "cluster", "node")
+	metricSession     = describe("wireguard_session", "1 if there is a session with a node.", "cluster", "node")
+	metricReceived    = describe("wireguard_received_bytes_total", "Bytes received from a node.", "cluster", "node")
+	metricTransmitted = describe("wireguard_transmitted_bytes_total", "Bytes sent to a node.", "cluster", "node")
+	metricDevices     = describe("wireguard_device", "1 for each WireGuard device. There are two during key rotation.",
+		"device", "kind")
+	metricDeviceDrops = describe("wireguard_device_dropped_packets_total", "Packets dropped by a WireGuard device.",
+		"device", "direction")
+	metricKeyAge    = describe("wireguard_key_age_seconds", "Age of a device's key, in seconds.", "device")
+	metricRotations = describe("wireguard_rotations_total", "Completed key rotations.")
+	metricRotating  = describe("wireguard_rotating", "1 while this node's key is being rotated.")
+	metricFallbacks = describe("l7_fallbacks_total",
+		"Connections to L7 Services balanced at L4 because no proxy was available.")
+	metricRepairs = describe("wireguard_repairs_total", "Repairs of externally modified WireGuard state.", "what")
+	metricKept    = describe("repairs_total", "Repairs of externally modified network state, excluding WireGuard.",
+		"what")
+	metricResets = describe("dead_backend_resets_total",
+		"Connections reset because their backend's node or cluster was dead, by path: socket, external or proxy.",
+		"path")
+	metricAnnounced = describe("address_announced",
+		"1 if this node responds to ARP or NDP for a load balancer address, otherwise 0.", "address")
 	tunnelModes        = []identity.TunnelMode{identity.TunnelWireGuard, identity.TunnelPlain, identity.TunnelClosed}
 	metricDescriptions = []*prometheus.Desc{
-		metricInfo, metricProblems, metricDrops, metricDropBytes, metricRows, metricAlive, metricPeers, metricPathMTU, metricTunnels, metricTunnelMTU,
-		metricHandshake, metricSession, metricReceived, metricTransmitted, metricDevices, metricDeviceDrops, metricKeyAge, metricRotations, metricRotating,
+		metricInfo, metricProblems, metricDrops, metricDropBytes, metricRows, metricAlive, metricPeers, metricPathMTU,
+		metricTunnels, metricTunnelMTU,
+		metricHandshake, metricSession, metricReceived, metricTransmitted, metricDevices, metricDeviceDrops,
+		metricKeyAge, metricRotations, metricRotating,
 		metricRepairs, metricKept, metricFallbacks, metricResets, metricAnnounced,
 		metricRoundTrip, metricLost, metricLag, metricStores, metricMembers, metricCerts, metricBackends,
 		metricPath, metricTransitUp, metricTransitNodes, metricTransitLinks, metricTransitBytes, metricTransitDenied,
@@ -119,7 +134,8 @@ func (e emitter) flag(d *prometheus.Desc, value bool, labels ...string) {
 }
 
 func (e emitter) agent(s snapshot) {
-	e.gauge(metricInfo, 1, s.status.Cluster, s.status.Node, s.status.Version, string(s.encryption.Mode), s.status.Encryption.Kind)
+	e.gauge(metricInfo, 1, s.status.Cluster, s.status.Node, s.status.Version, string(s.encryption.Mode),
+		s.status.Encryption.Kind)
 	e.gauge(metricProblems, float64(len(s.status.Problems)))
 	for _, d := range s.drops {
 		e.counter(metricDrops, d.Packets, d.Reason, d.Direction)
@@ -187,7 +203,8 @@ func (e emitter) encryption(s snapshot) {
 // the agent's process and those returned by more.
 func metricsHandler(take func() (snapshot, error), more ...func() []*dto.MetricFamily) http.Handler {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collector{take}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(collector{take}, collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	all := prometheus.Gatherers{registry}
 	for _, m := range more {
 		if m == nil {

@@ -8,12 +8,16 @@ import (
 
 // Metrics of workload identity. They are absent while it is disabled.
 var (
-	metricSVIDRequests = describe("svid_requests_total", "Attempts to issue or renew an SVID. The result is issued or failed.", "result")
-	metricSVIDs        = describe("svids", "Pods on this node that have an unexpired SVID.")
-	metricSVIDExpiry   = describe("svid_earliest_expiry_timestamp_seconds", "Earliest expiry of this node's SVIDs, as a Unix timestamp.")
-	metricWorkloadCA   = describe("workload_ca_expiry_timestamp_seconds", "Expiry of the CA that signs SVIDs, as a Unix timestamp.")
+	metricSVIDRequests = describe("svid_requests_total",
+		"Attempts to issue or renew an SVID. The result is issued or failed.", "result")
+	metricSVIDs      = describe("svids", "Pods on this node that have an unexpired SVID.")
+	metricSVIDExpiry = describe("svid_earliest_expiry_timestamp_seconds",
+		"Earliest expiry of this node's SVIDs, as a Unix timestamp.")
+	metricWorkloadCA = describe("workload_ca_expiry_timestamp_seconds",
+		"Expiry of the CA that signs SVIDs, as a Unix timestamp.")
 	metricTrustRoots   = describe("trust_bundle_roots", "Roots in a cluster's trust bundle.", "cluster")
-	metricSVIDRejected = describe("workload_api_rejected_total", "Rejected Workload API connections. The reason is unknown-caller or limit.", "reason")
+	metricSVIDRejected = describe("workload_api_rejected_total",
+		"Rejected Workload API connections. The reason is unknown-caller or limit.", "reason")
 )
 
 func (e emitter) workloadIdentity(w *api.WorkloadIdentity, now time.Time) {

@@ -94,7 +94,8 @@ func (s *Server) handler() http.Handler {
 	mux.HandleFunc("DELETE "+api.PathServices+"/{namespace}/{name}", s.deleteService)
 	mux.HandleFunc("POST "+api.PathServices+"/{namespace}/{name}/try", s.tryService)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		api.Answer(w, nil, api.Missing("%s %s: not supported by this agent; check that the CLI and agent versions match", r.Method, r.URL.Path))
+		api.Answer(w, nil, api.Missing(
+			"%s %s: not supported by this agent; check that the CLI and agent versions match", r.Method, r.URL.Path))
 	})
 	return mux
 }
@@ -221,7 +222,8 @@ func Listen(socket string) (net.Listener, error) {
 	}
 	if conn, err := net.DialTimeout("unix", socket, time.Second); err == nil {
 		conn.Close()
-		return nil, fmt.Errorf("%s: another agent is using this socket; stop it, or configure a different socket", socket)
+		return nil, fmt.Errorf("%s: another agent is using this socket; stop it, or configure a different socket",
+			socket)
 	}
 	if err := os.Remove(socket); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -239,7 +241,8 @@ func Listen(socket string) (net.Listener, error) {
 
 func tooLong(socket string) string {
 	if len(socket) > 107 {
-		return "; a Unix socket path is limited to 107 bytes, and this one has " + fmt.Sprint(len(strings.TrimSpace(socket)))
+		return "; a Unix socket path is limited to 107 bytes, and this one has " +
+			fmt.Sprint(len(strings.TrimSpace(socket)))
 	}
 	return ""
 }

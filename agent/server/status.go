@@ -33,9 +33,11 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 		Problems: []string{}, Version: s.Version,
 		Cluster: s.Node.Cluster, ClusterID: s.Node.ClusterID, Node: s.Node.Name,
 		Address: s.Node.Address.String(), PodCIDR: listed(s.Node.PodCIDRs), Started: s.started,
-		Datapath: api.Datapath{Attach: s.Datapath.Attach(), Device: cmp.Or(s.Device, tunnel.DefaultName), PodMTU: s.Node.MTU},
-		Gossip:   s.overview(),
-		Tables:   map[string]api.Table{},
+		Datapath: api.Datapath{
+			Attach: s.Datapath.Attach(), Device: cmp.Or(s.Device, tunnel.DefaultName), PodMTU: s.Node.MTU,
+		},
+		Gossip: s.overview(),
+		Tables: map[string]api.Table{},
 	}
 	if self, ok := s.Tables.KnownNodes(txn).ByName(s.Node.NodeName()); ok && self.Numbered() {
 		out.NodeNumber, out.PodRanges = self.Number, self.Ranges.RealRanges()
@@ -81,7 +83,9 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	s.addMaps(&out)
 	out.AddProblems(api.ProblemNotApplied, s.count(txn, out.Tables)...)
 	encryption := s.Encryption.State(txn)
-	out.Encryption = api.EncryptionSummary{Mode: encryption.Mode, Nodes: map[identity.TunnelMode]int{}, Rotating: encryption.Rotation != nil}
+	out.Encryption = api.EncryptionSummary{
+		Mode: encryption.Mode, Nodes: map[identity.TunnelMode]int{}, Rotating: encryption.Rotation != nil,
+	}
 	for _, d := range encryption.Devices {
 		out.Encryption.Kind = d.Kind
 	}
@@ -97,13 +101,16 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	out.AddProblems(api.ProblemIPFamily, oneFamily(txn, s.Tables, s.Node.Cluster)...)
 	entries := 0
 	for _, r := range s.Refusals.List() {
-		out.Refusals = append(out.Refusals, api.Refusal{Cluster: r.Cluster, Key: r.Key, Reason: r.Reason, Count: r.Count, Last: r.Last})
+		out.Refusals = append(out.Refusals, api.Refusal{
+			Cluster: r.Cluster, Key: r.Key, Reason: r.Reason, Count: r.Count, Last: r.Last,
+		})
 		if r.Key != services.RefusedApply { // a rejected apply changed nothing in the mesh
 			entries++
 		}
 	}
 	if entries > 0 {
-		out.AddProblems(api.ProblemRejected, fmt.Sprintf("%d entries were rejected: see clustermesh status --verbose", entries))
+		out.AddProblems(api.ProblemRejected, fmt.Sprintf("%d entries were rejected: see clustermesh status --verbose",
+			entries))
 	}
 	for row := range s.Tables.Drains.All(txn) {
 		if row.Object.Drained {
@@ -178,12 +185,14 @@ func countRows[T any](txn statedb.ReadTxn, rows table.Table[T], into map[string]
 	into[rows.Name()] = count
 	var problems []string
 	if stuck != "" {
-		problems = append(problems, fmt.Sprintf("%d of %d %s are waiting to be applied, %s for more than %s", count.Pending, count.Rows, rows.Name(), stuck, stuckPending))
+		problems = append(problems, fmt.Sprintf("%d of %d %s are waiting to be applied, %s for more than %s",
+			count.Pending, count.Rows, rows.Name(), stuck, stuckPending))
 	}
 	if count.Errors == 0 {
 		return problems
 	}
-	return append(problems, fmt.Sprintf("%d of %d %s could not be applied, including %s", count.Errors, count.Rows, rows.Name(), first))
+	return append(problems, fmt.Sprintf("%d of %d %s could not be applied, including %s",
+		count.Errors, count.Rows, rows.Name(), first))
 }
 
 // failOpen describes the services that fail open because all their backends
@@ -197,7 +206,9 @@ func failOpen(txn statedb.ReadTxn, tables *table.Tables) (problems []string) {
 	}
 	for port, n := range out {
 		if countTargets(txn, tables, port, n+1) == n {
-			problems = append(problems, fmt.Sprintf("service %s: all %d backends are on unresponsive or drained nodes, so all of them stay in service", port, n))
+			problems = append(problems, fmt.Sprintf(
+				"service %s: all %d backends are on unresponsive or drained nodes, so all of them stay in service",
+				port, n))
 		}
 	}
 	slices.Sort(problems)
@@ -230,7 +241,8 @@ func oneFamily(txn statedb.ReadTxn, tables *table.Tables, cluster string) (probl
 			other.Family = lb.IPv6
 		}
 		if n := countTargets(txn, tables, other, math.MaxInt); n > 0 {
-			problems = append(problems, fmt.Sprintf("service %s: connections to %s are refused because none of its %d backends has an %s address",
+			problems = append(problems, fmt.Sprintf(
+				"service %s: connections to %s are refused because none of its %d backends has an %s address",
 				f.ServicePort.Service, f.FrontendKey, n, f.ServicePort.Family))
 		}
 	}
@@ -243,7 +255,9 @@ func rowStatus(s table.Status) api.RowStatus {
 }
 
 // collect converts a table's rows to their API form.
-func collect[T, A any](rows table.Table[T], txn statedb.ReadTxn, show func(*table.Row[T]) A) ([]A, []<-chan struct{}, error) {
+func collect[T, A any](
+	rows table.Table[T], txn statedb.ReadTxn, show func(*table.Row[T]) A,
+) ([]A, []<-chan struct{}, error) {
 	answers := rows.Answers()
 	all, changed := rows.AllWatch(txn)
 	out := []A{}
@@ -304,7 +318,9 @@ func (s *Server) services() ([]api.Service, []<-chan struct{}, error) {
 	byName := map[lb.Name]*api.Service{}
 	at := func(name lb.Name) *api.Service {
 		if byName[name] == nil {
-			byName[name] = &api.Service{Name: name, Declared: []lb.Service{}, Frontends: []api.Frontend{}, Backends: []api.Backend{}}
+			byName[name] = &api.Service{
+				Name: name, Declared: []lb.Service{}, Frontends: []api.Frontend{}, Backends: []api.Backend{},
+			}
 		}
 		return byName[name]
 	}
@@ -315,7 +331,9 @@ func (s *Server) services() ([]api.Service, []<-chan struct{}, error) {
 	for row := range frontends {
 		service := at(row.Object.ServicePort.Service)
 		real := s.Tables.RealPodAddress(txn, row.Object.Cluster, row.Object.Address)
-		service.Frontends = append(service.Frontends, api.Frontend{Frontend: row.Object, Real: real, Status: rowStatus(row.Status())})
+		service.Frontends = append(service.Frontends, api.Frontend{
+			Frontend: row.Object, Real: real, Status: rowStatus(row.Status()),
+		})
 	}
 	for row := range targets {
 		service := at(row.Object.Port.Service)

@@ -12,12 +12,19 @@ import (
 )
 
 var (
-	metricPath          = describe("peer_path", "1 for the path to a peer: direct, public or transit.", "cluster", "path")
-	metricTransitUp     = describe("transit_up", "1 if pod traffic to a transit peer uses this transport. Both are 0 while no link works.", "cluster", "transport")
-	metricTransitNodes  = describe("transit_nodes", "The cluster's transit nodes, by whether this node reaches them.", "state")
-	metricTransitLinks  = describe("transit_links", "Working links for pod traffic between this transit node and a peer.", "cluster", "transport")
-	metricTransitBytes  = describe("transit_bytes_total", "Bytes of pod traffic that this transit node relayed.", "cluster", "direction")
-	metricTransitDenied = describe("transit_dropped_total", "Datagrams dropped and connections rejected by the transit process.", "reason")
+	metricPath = describe("peer_path", "1 for the path to a peer: direct, public or transit.",
+		"cluster", "path")
+	metricTransitUp = describe("transit_up",
+		"1 if pod traffic to a transit peer uses this transport. Both are 0 while no link works.",
+		"cluster", "transport")
+	metricTransitNodes = describe("transit_nodes", "The cluster's transit nodes, by whether this node reaches them.",
+		"state")
+	metricTransitLinks = describe("transit_links",
+		"Working links for pod traffic between this transit node and a peer.", "cluster", "transport")
+	metricTransitBytes = describe("transit_bytes_total", "Bytes of pod traffic that this transit node relayed.",
+		"cluster", "direction")
+	metricTransitDenied = describe("transit_dropped_total",
+		"Datagrams dropped and connections rejected by the transit process.", "reason")
 )
 
 // transit returns nil if the node does not use transit.
@@ -45,7 +52,8 @@ func withTransit(peers []api.Peer, status *transit.Status) []api.Peer {
 			continue
 		}
 		// Everything else that fails is a consequence.
-		p.Why = []string{fmt.Sprintf("the transit link is down, so the state of its nodes is unknown: %s", cmp.Or(p.Transit.Error, "no link responds"))}
+		p.Why = []string{fmt.Sprintf("the transit link is down, so the state of its nodes is unknown: %s",
+			cmp.Or(p.Transit.Error, "no link responds"))}
 		if p.State == string(peering.Connected) {
 			p.State = "not connected"
 		}
@@ -70,11 +78,13 @@ func addTransitProblems(s *api.Status) {
 		}
 	}
 	if len(silent) > 0 && len(s.Transit.Peers) > 0 {
-		s.AddDegraded(api.ProblemTransitDegraded, fmt.Sprintf("%d of %d transit nodes do not respond: %s", len(silent), len(s.Transit.Relays), strings.Join(silent, ", ")))
+		s.AddDegraded(api.ProblemTransitDegraded, fmt.Sprintf("%d of %d transit nodes do not respond: %s",
+			len(silent), len(s.Transit.Relays), strings.Join(silent, ", ")))
 	}
 	for _, p := range s.Transit.Peers {
 		if p.Up && p.Transport == transit.TCP && p.Error != "" {
-			s.AddDegraded(api.ProblemTransitDegraded, fmt.Sprintf("traffic to cluster %s uses TCP, which is slower than UDP: %s", p.Cluster, p.Error))
+			s.AddDegraded(api.ProblemTransitDegraded,
+				fmt.Sprintf("traffic to cluster %s uses TCP, which is slower than UDP: %s", p.Cluster, p.Error))
 		}
 	}
 }

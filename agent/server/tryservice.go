@@ -38,7 +38,9 @@ func (s *Server) tryService(w http.ResponseWriter, r *http.Request) {
 		k := kind{t.Cluster, t.Port.Port}
 		if t.Port.Protocol == lb.TCP && !t.Quarantined && !chosen[k] && len(tries) < mostTries {
 			chosen[k] = true
-			tries = append(tries, api.Try{Cluster: t.Cluster, Address: netip.AddrPortFrom(t.Address, t.Number).String()})
+			tries = append(tries, api.Try{
+				Cluster: t.Cluster, Address: netip.AddrPortFrom(t.Address, t.Number).String(),
+			})
 		}
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), tryTimeout)
@@ -68,7 +70,8 @@ func (s *Server) tryFrom(ctx context.Context, name lb.Name, pod string) ([]api.T
 	}
 	tries := []api.Try{}
 	for row := range s.Tables.Frontends.All(txn) {
-		if f := row.Object; f.ServicePort.Service == name && f.Protocol == lb.TCP && !f.Outside && len(tries) < mostTries {
+		if f := row.Object; f.ServicePort.Service == name && f.Protocol == lb.TCP && !f.Outside &&
+			len(tries) < mostTries {
 			tries = append(tries, api.Try{Address: netip.AddrPortFrom(f.Address, f.Port).String()})
 		}
 	}

@@ -140,7 +140,8 @@ func (p *plan) choose(service lb.Service, family lb.Family) (netip.Addr, error) 
 		return taken || p.Guard(p.Cluster.Name, ip) != ""
 	})
 	if err != nil {
-		return ip, api.Conflict("service %s: %w; delete services, or set a larger CIDR in cluster.serviceCIDRs", service.Name, err)
+		return ip, api.Conflict("service %s: %w; delete services, or set a larger CIDR in cluster.serviceCIDRs",
+			service.Name, err)
 	}
 	return ip, nil
 }
@@ -149,10 +150,13 @@ func (p *plan) choose(service lb.Service, family lb.Family) (netip.Addr, error) 
 // requests.
 func (p *plan) checkIP(service lb.Service, ip netip.Addr) error {
 	if reason := p.Guard(service.Cluster, ip); reason != "" {
-		return api.Conflict("service %s: clusterIP %s: %s; choose another, or omit it to get a free one", service.Name, ip, reason)
+		return api.Conflict("service %s: clusterIP %s: %s; choose another, or omit it to get a free one",
+			service.Name, ip, reason)
 	}
 	if r, taken := p.used[ip]; taken && !r.known && r.owner != service.Name.String() {
-		return api.Conflict("service %s: clusterIP %s is used by service %s; choose another, or omit it to get a free one", service.Name, ip, r.owner)
+		return api.Conflict(
+			"service %s: clusterIP %s is used by service %s; choose another, or omit it to get a free one",
+			service.Name, ip, r.owner)
 	}
 	return nil
 }

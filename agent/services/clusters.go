@@ -33,7 +33,8 @@ type clusters struct {
 
 func newClusters() *clusters {
 	return &clusters{
-		peers: map[string]uint8{}, drained: map[string]bool{}, released: make(chan struct{}, 1), rtts: map[string]time.Duration{},
+		peers: map[string]uint8{}, drained: map[string]bool{}, released: make(chan struct{}, 1),
+		rtts:   map[string]time.Duration{},
 		byPeer: map[lb.Name]struct{}{}, byRTT: map[lb.Name]struct{}{},
 	}
 }
@@ -99,7 +100,9 @@ func (b *Deriver) reach(_ statedb.ReadTxn, r identity.Reach, gone bool) error {
 	default:
 		return nil
 	}
-	order := lb.ByRTT(c.nearest, slices.Sorted(maps.Keys(c.rtts)), func(cluster string) time.Duration { return c.rtts[cluster] })
+	order := lb.ByRTT(c.nearest, slices.Sorted(maps.Keys(c.rtts)), func(cluster string) time.Duration {
+		return c.rtts[cluster]
+	})
 	if !slices.Equal(order, c.nearest) {
 		c.nearest = order
 		maps.Copy(b.dirty, c.byRTT)

@@ -94,7 +94,9 @@ func (s *Declarer) tryApply(ctx context.Context, wanted []k8s.Declaration) ([]ap
 	}
 	switch {
 	case len(p.ops) > maxApplyOps:
-		return nil, api.Invalid("%d services need %d writes, but a transaction is limited to %d; split them into several files", len(wanted), len(p.ops), maxApplyOps)
+		return nil, api.Invalid(
+			"%d services need %d writes, but a transaction is limited to %d; split them into several files",
+			len(wanted), len(p.ops), maxApplyOps)
 	case len(p.ops) == 0:
 		return p.results, nil
 	}

@@ -93,8 +93,10 @@ type refusedKey struct{ cluster, key string }
 func New(tables *table.Tables, node identity.Node, guard lb.Guard, refusals *table.Refusals) *Deriver {
 	b := &Deriver{
 		tables: tables, node: node, guard: guard, refusals: refusals,
-		claims: map[lb.FrontendKey][]lb.Frontend{}, claimed: map[lb.Name][]lb.FrontendKey{}, refused: map[lb.Name]map[refusedKey]struct{}{},
-		standings: map[lb.PortKey]*standing{}, hints: map[lb.PortKey]*lb.HintCount{}, near: map[lb.PortKey]lb.Near{}, turned: map[lb.Name]struct{}{},
+		claims: map[lb.FrontendKey][]lb.Frontend{}, claimed: map[lb.Name][]lb.FrontendKey{},
+		refused:   map[lb.Name]map[refusedKey]struct{}{},
+		standings: map[lb.PortKey]*standing{}, hints: map[lb.PortKey]*lb.HintCount{}, near: map[lb.PortKey]lb.Near{},
+		turned:  map[lb.Name]struct{}{},
 		recheck: make(chan struct{}, 1), reguard: make(chan struct{}, 1), down: map[identity.NodeName]struct{}{},
 		dirty: map[lb.Name]struct{}{}, uses: newUses(), udp: newUDPGateways(), clusters: newClusters(),
 	}
@@ -305,7 +307,9 @@ func (b *Deriver) quarantine(txn statedb.WriteTxn, node identity.NodeName) error
 //
 // A local EndpointSlice may list a pod that a peer exports too. The peer's entry
 // wins, because it names the node whose failure takes the pod out of service.
-func (b *Deriver) putTargets(txn statedb.WriteTxn, view lb.ServiceView, backends []lb.Backend) (map[string]struct{}, error) {
+func (b *Deriver) putTargets(
+	txn statedb.WriteTxn, view lb.ServiceView, backends []lb.Backend,
+) (map[string]struct{}, error) {
 	want := map[string]struct{}{}
 	for _, local := range []bool{false, true} {
 		for at := range lb.ByAddress(backends) {
@@ -338,8 +342,9 @@ func (b *Deriver) servicesAt(read statedb.ReadTxn, ip netip.Addr) {
 // View returns this node's view of a service.
 func (b *Deriver) View(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	return lb.ServiceView{
-		Self: b.node.Cluster, SelfID: uint8(b.node.ClusterID), Node: b.node.Name, NodeAddresses: *b.addresses.Load(), GlobalOnly: b.node.Chained,
-		Declared: b.tables.ServicesNamed(txn, name), PolicyFrontends: b.policyFrontends.Load(), GlobalL7: b.globalL7,
+		Self: b.node.Cluster, SelfID: uint8(b.node.ClusterID), Node: b.node.Name, NodeAddresses: *b.addresses.Load(),
+		GlobalOnly: b.node.Chained,
+		Declared:   b.tables.ServicesNamed(txn, name), PolicyFrontends: b.policyFrontends.Load(), GlobalL7: b.globalL7,
 	}
 }
 
@@ -424,7 +429,9 @@ func (b *Deriver) frontends(txn statedb.WriteTxn, name lb.Name, resolved lb.Reso
 	for _, frontend := range resolved.Frontends {
 		key := frontend.FrontendKey
 		if key.Protocol == lb.TCP && slices.Contains(b.reserved, netip.AddrPortFrom(key.Address, key.Port)) {
-			b.refuse(name, lb.Refusal{Frontend: frontend, Reason: "the agent reserves this port on the node's IP; use another port"})
+			b.refuse(name, lb.Refusal{
+				Frontend: frontend, Reason: "the agent reserves this port on the node's IP; use another port",
+			})
 			continue
 		}
 		b.unclaim(key, name)

@@ -92,7 +92,9 @@ func (f *Findings) look(read statedb.ReadTxn, name lb.Name, now time.Time) {
 			wrong[k8s.ReasonConflict], wrong[k8s.ReasonUnsupported] = "", ""
 		}
 	}
-	declared := slices.ContainsFunc(view.Declared, func(s lb.Service) bool { return s.Cluster == view.Self && s.Global })
+	declared := slices.ContainsFunc(view.Declared, func(s lb.Service) bool {
+		return s.Cluster == view.Self && s.Global
+	})
 	for reason, message := range wrong {
 		old := f.standing[name][reason]
 		switch {
@@ -119,7 +121,8 @@ func (f *Findings) over(name lb.Name, old *finding, declared bool) {
 		delete(f.standing, name)
 	}
 	if old.told && old.reason == k8s.ReasonNoHealthyBackend && declared {
-		f.Tell(name, k8s.EventNormal, k8s.ReasonHealthyBackend, "a healthy backend is available again; there had been none since "+moment(old.since))
+		f.Tell(name, k8s.EventNormal, k8s.ReasonHealthyBackend,
+			"a healthy backend is available again; there had been none since "+moment(old.since))
 	}
 }
 

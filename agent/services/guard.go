@@ -16,7 +16,9 @@ var sharedRange = netip.MustParsePrefix("100.64.0.0/10")
 // addresses. A peer's service address must also be in that peer's service CIDR,
 // or be a private address outside every cluster's CIDRs. This prevents a peer
 // from hijacking traffic to another cluster's services or to the internet.
-func Guard(self string, tables *table.Tables, claims *clustermesh.Claims, storeAt func(netip.Addr) (cluster string, ok bool)) lb.Guard {
+func Guard(
+	self string, tables *table.Tables, claims *clustermesh.Claims, storeAt func(netip.Addr) (cluster string, ok bool),
+) lb.Guard {
 	return func(cluster string, ip netip.Addr) string {
 		if owner, prefix, ok := claims.PodRange(ip); ok {
 			return fmt.Sprintf("it is inside the pod CIDR %s of cluster %s", prefix, owner)

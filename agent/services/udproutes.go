@@ -39,8 +39,10 @@ type udpGateways struct {
 
 func newUDPGateways() *udpGateways {
 	return &udpGateways{
-		listeners: map[routing.ID]*routing.Listeners{}, routes: map[routing.ID]*routing.Route{}, backends: map[routing.ID][]lb.Name{},
-		users: map[lb.Name]map[routing.ID]struct{}{}, dirty: map[routing.ID]struct{}{}, starting: time.Now().Add(udpStartup),
+		listeners: map[routing.ID]*routing.Listeners{}, routes: map[routing.ID]*routing.Route{},
+		backends: map[routing.ID][]lb.Name{},
+		users:    map[lb.Name]map[routing.ID]struct{}{}, dirty: map[routing.ID]struct{}{},
+		starting: time.Now().Add(udpStartup),
 	}
 }
 
@@ -126,14 +128,16 @@ func (u *udpGateways) use(id routing.ID, services []lb.Name) {
 func (u *udpGateways) backendsAt(gateway routing.ID, port uint16) []routing.Backend {
 	attached := func(p routing.Parent) bool {
 		list := u.listeners[p.Listener.Of]
-		return list != nil && list.Gateway == gateway && slices.ContainsFunc(list.Listeners, func(l routing.Listener) bool {
-			return l.Name == p.Listener.Name && l.Protocol == routing.UDP && l.Port == port
-		})
+		return list != nil && list.Gateway == gateway &&
+			slices.ContainsFunc(list.Listeners, func(l routing.Listener) bool {
+				return l.Name == p.Listener.Name && l.Protocol == routing.UDP && l.Port == port
+			})
 	}
 	var oldest *routing.Route
 	for _, r := range u.routes {
 		if slices.ContainsFunc(r.Parents, attached) &&
-			(oldest == nil || cmp.Or(cmp.Compare(r.Created, oldest.Created), cmp.Compare(r.ID.String(), oldest.ID.String())) < 0) {
+			(oldest == nil ||
+				cmp.Or(cmp.Compare(r.Created, oldest.Created), cmp.Compare(r.ID.String(), oldest.ID.String())) < 0) {
 			oldest = r
 		}
 	}
@@ -170,14 +174,16 @@ func (b *Deriver) udpGateway(txn statedb.WriteTxn, id routing.ID) error {
 		for _, backend := range backends {
 			used = append(used, backend.Service)
 		}
-		targets = append(targets, lb.WeightedTargets(f.ServicePort, b.udpShares(txn, backends, f.ServicePort.Family))...)
+		targets = append(targets, lb.WeightedTargets(f.ServicePort,
+			b.udpShares(txn, backends, f.ServicePort.Family))...)
 	}
 	b.udp.use(id, used)
 	if err := b.frontends(txn, name, resolved); err != nil {
 		return err
 	}
 	if used != nil && b.node.Chained {
-		b.remember(name, b.node.Cluster, fmt.Sprintf("UDP listeners of %s", id), "they are not available in chained mode; use a Service of type LoadBalancer instead")
+		b.remember(name, b.node.Cluster, fmt.Sprintf("UDP listeners of %s", id),
+			"they are not available in chained mode; use a Service of type LoadBalancer instead")
 	}
 	return b.udpTargets(txn, name, targets)
 }
@@ -187,8 +193,10 @@ func (b *Deriver) udpFrontends(g *routing.Gateway, name lb.Name) (frontends []lb
 	add := func(ip netip.Addr, number uint16, p routing.Port) {
 		f := lb.Frontend{
 			FrontendKey: lb.FrontendKey{Address: ip, Port: number, Protocol: lb.UDP},
-			ServicePort: lb.PortKey{Service: name, Port: strconv.Itoa(int(p.Number)), Protocol: lb.UDP, Family: lb.FamilyOf(ip)},
-			Cluster:     b.node.Cluster, ClusterID: uint8(b.node.ClusterID), Affinity: lb.AffinityNone,
+			ServicePort: lb.PortKey{
+				Service: name, Port: strconv.Itoa(int(p.Number)), Protocol: lb.UDP, Family: lb.FamilyOf(ip),
+			},
+			Cluster: b.node.Cluster, ClusterID: uint8(b.node.ClusterID), Affinity: lb.AffinityNone,
 		}
 		if number == 0 || lb.CheckAddress(ip) != nil {
 			return
@@ -197,7 +205,9 @@ func (b *Deriver) udpFrontends(g *routing.Gateway, name lb.Name) (frontends []lb
 			return
 		}
 		if f.Outside = true; len(g.SourceRanges) > 0 {
-			f.Sources = lb.NewSources(slices.DeleteFunc(slices.Clone(g.SourceRanges), func(r netip.Prefix) bool { return r.Addr().Is4() != ip.Is4() }))
+			f.Sources = lb.NewSources(slices.DeleteFunc(slices.Clone(g.SourceRanges), func(r netip.Prefix) bool {
+				return r.Addr().Is4() != ip.Is4()
+			}))
 		}
 		frontends = append(frontends, f)
 	}

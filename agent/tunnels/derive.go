@@ -70,9 +70,11 @@ const beforeTime = time.Minute
 // New returns a Deriver for the tunnel table.
 func New(tables *table.Tables, enc *Encryption) *Deriver {
 	t := &Deriver{
-		tables: tables, enc: enc, dirty: map[identity.NodeName]struct{}{}, unsettled: map[identity.NodeName]struct{}{}, encrypted: map[identity.NodeName]struct{}{},
-		paths: map[string]int{}, changed: map[string]struct{}{}, turns: map[identity.NodeName]turn{}, turning: map[identity.NodeName]struct{}{},
-		before: maps.Clone(enc.cfg.Before), began: time.Now(),
+		tables: tables, enc: enc, dirty: map[identity.NodeName]struct{}{}, unsettled: map[identity.NodeName]struct{}{},
+		encrypted: map[identity.NodeName]struct{}{},
+		paths:     map[string]int{}, changed: map[string]struct{}{}, turns: map[identity.NodeName]turn{},
+		turning: map[identity.NodeName]struct{}{},
+		before:  maps.Clone(enc.cfg.Before), began: time.Now(),
 	}
 	t.follow = table.NewFollow(tables,
 		table.When(enc.changed, t.allChanged),

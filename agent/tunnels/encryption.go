@@ -93,7 +93,10 @@ type Encryption struct {
 
 // NewEncryption returns an Encryption without opening WireGuard.
 func NewEncryption(cfg Config) *Encryption {
-	return &Encryption{cfg: cfg, missing: errNotOpened, changes: make(chan struct{}), asked: cfg.Mode != identity.EncryptOff, turned: make(chan struct{})}
+	return &Encryption{
+		cfg: cfg, missing: errNotOpened, changes: make(chan struct{}), asked: cfg.Mode != identity.EncryptOff,
+		turned: make(chan struct{}),
+	}
 }
 
 var errNotOpened = errors.New("not created yet")
@@ -106,7 +109,8 @@ func (e *Encryption) Open(ctx context.Context) {
 	defer e.mu.Unlock()
 	if err != nil {
 		if e.missing.Error() != err.Error() {
-			e.cfg.Log.Error("failed to set up WireGuard; traffic that must be encrypted is dropped until it succeeds", "error", err)
+			e.cfg.Log.Error("failed to set up WireGuard; traffic that must be encrypted is dropped until it succeeds",
+				"error", err)
 		}
 		e.missing = err
 		return
@@ -341,7 +345,9 @@ func (e *Encryption) Delete(ctx context.Context, t identity.Tunnel) error {
 }
 
 // Prune implements Target.
-func (e *Encryption) Prune(ctx context.Context, desired iter.Seq[identity.Tunnel], synced func(identity.ClusterID) bool) error {
+func (e *Encryption) Prune(
+	ctx context.Context, desired iter.Seq[identity.Tunnel], synced func(identity.ClusterID) bool,
+) error {
 	if wg, _, _ := e.current(); wg != nil {
 		return wg.Prune(ctx, desired, synced)
 	}
@@ -401,7 +407,8 @@ func (e *Encryption) Rotate(ctx context.Context) (identity.TunnelKey, bool, erro
 		return identity.TunnelKey{}, false, api.Conflict("%w", errOff)
 	}
 	if rotator == nil {
-		return identity.TunnelKey{}, false, api.Conflict("cannot rotate the key because this node's WireGuard device is missing: %w", missing)
+		return identity.TunnelKey{}, false, api.Conflict(
+			"cannot rotate the key because this node's WireGuard device is missing: %w", missing)
 	}
 	return rotator.Rotate(ctx)
 }

@@ -126,11 +126,13 @@ func (p *Ports) WhyNoSession(n identity.Node) string {
 		return row.Object.Why
 	}
 	if len(n.TunnelKeys) == 0 {
-		return fmt.Sprintf("node %s has not published a key because its agent cannot set up WireGuard: run clustermesh encryption status there", n.NodeName())
+		return fmt.Sprintf("node %s has not published a key because its agent cannot set up WireGuard: run clustermesh encryption status there",
+			n.NodeName())
 	}
 	switch {
 	case n.Path == identity.PathTransit:
-		return p.sessionWith(n.NodeName()).text(n.NodeName(), "WireGuard traffic through the transit nodes is dropped", checkTransit)
+		return p.sessionWith(n.NodeName()).text(n.NodeName(), "WireGuard traffic through the transit nodes is dropped",
+			checkTransit)
 	case n.Path == identity.PathPublic && !n.PublicAddress.IsValid():
 		return fmt.Sprintf("node %s has no public address, and does not respond at %s: give its Node an ExternalIP or set its node.publicAddress, and open %s",
 			n.NodeName(), n.Location(), p.Of(n))
@@ -180,7 +182,8 @@ func (s session) text(node identity.NodeName, dropped, open string) string {
 	case !s.known || !s.last.IsZero():
 		return fmt.Sprintf("%s between the clusters: %s", dropped, open)
 	case s.heard:
-		return fmt.Sprintf("%s on the path to %s: its packets arrive here, but the handshake does not complete; %s", dropped, node, open)
+		return fmt.Sprintf("%s on the path to %s: its packets arrive here, but the handshake does not complete; %s",
+			dropped, node, open)
 	}
 	return fmt.Sprintf("%s between the clusters: no packets arrive from %s; %s", dropped, node, open)
 }

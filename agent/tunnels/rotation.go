@@ -158,7 +158,9 @@ func (r *rotator) begin(ctx context.Context) (identity.TunnelKey, error) {
 	}
 	r.mu.Lock()
 	r.wanted = key.Slot
-	r.state = rotationState{step: stepMoving, since: time.Now(), waiting: map[identity.NodeName]waiting{}, done: r.state.done}
+	r.state = rotationState{
+		step: stepMoving, since: time.Now(), waiting: map[identity.NodeName]waiting{}, done: r.state.done,
+	}
 	r.mu.Unlock()
 	r.enc.cfg.Log.Info("WireGuard key rotation started", "slot", key.Slot, "key", key.Key)
 	r.enc.keysChanged(ctx)
@@ -218,7 +220,9 @@ func (r *rotator) ended() {
 }
 
 // continueRotation advances a rotation in which both keys exist.
-func (r *rotator) continueRotation(ctx context.Context, keys []identity.TunnelKey) (rows <-chan struct{}, look time.Duration, err error) {
+func (r *rotator) continueRotation(
+	ctx context.Context, keys []identity.TunnelKey,
+) (rows <-chan struct{}, look time.Duration, err error) {
 	wanted := r.wantedSlot()
 	old := 1 - wanted
 	lag, rows, err := r.lagging(old)
@@ -302,7 +306,8 @@ func (r *rotator) quiet(old uint8) bool {
 	t := r.enc.cfg.Tables
 	for row := range t.Liveness.All(t.DB.ReadTxn()) {
 		name := identity.NodeName{Cluster: row.Object.Cluster, Node: row.Object.Node}
-		if _, _, ok := t.Tunnels.Get(t.DB.ReadTxn(), t.Tunnels.ByKey(name.String())); ok && row.Object.State == identity.NodeAgentDown {
+		if _, _, ok := t.Tunnels.Get(t.DB.ReadTxn(), t.Tunnels.ByKey(name.String())); ok &&
+			row.Object.State == identity.NodeAgentDown {
 			lag[name] = "its agent is down, so it would keep using the old key"
 		}
 	}
@@ -397,15 +402,18 @@ func (r *rotator) status() (rotation *api.Rotation, done uint64, problems []stri
 	}
 	rotation = &api.Rotation{Step: s.step, Since: s.since, Waiting: []api.RotationWait{}, Store: s.store}
 	for name, w := range s.waiting {
-		rotation.Waiting = append(rotation.Waiting, api.RotationWait{Cluster: name.Cluster, Node: name.Node, Why: w.why, Since: w.since})
+		rotation.Waiting = append(rotation.Waiting, api.RotationWait{
+			Cluster: name.Cluster, Node: name.Node, Why: w.why, Since: w.since,
+		})
 	}
 	slices.SortFunc(rotation.Waiting, func(a, b api.RotationWait) int {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Node, b.Node))
 	})
 	if len(rotation.Waiting) > 0 && time.Since(rotation.Waiting[0].Since) > rotationPatience {
 		w := rotation.Waiting[0]
-		problems = append(problems, fmt.Sprintf("this node's WireGuard key rotation is waiting for %d nodes, including %s/%s for %s: %s",
-			len(rotation.Waiting), w.Cluster, w.Node, w.Since.UTC().Format(time.RFC3339), w.Why))
+		problems = append(problems,
+			fmt.Sprintf("this node's WireGuard key rotation is waiting for %d nodes, including %s/%s for %s: %s",
+				len(rotation.Waiting), w.Cluster, w.Node, w.Since.UTC().Format(time.RFC3339), w.Why))
 	}
 	return rotation, s.done, problems
 }

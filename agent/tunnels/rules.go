@@ -59,14 +59,19 @@ func (m MTUs) indirect(n identity.Node) int {
 // derive returns a node's tunnel row. before is its current row, or nil. turned
 // is how long ago encryption was turned on or off. path is the path MTU to its
 // cluster, or 0 if unknown. shaken reports whether two slots have a session.
-func (r *tunnelRules) derive(n identity.Node, before *identity.Tunnel, turned time.Duration, path int, shaken func(pair) bool) identity.Tunnel {
+func (r *tunnelRules) derive(
+	n identity.Node, before *identity.Tunnel, turned time.Duration, path int, shaken func(pair) bool,
+) identity.Tunnel {
 	row := identity.Tunnel{
-		Cluster: n.Cluster, ClusterID: n.ClusterID, Node: n.Name, Mode: identity.TunnelPlain, Address: n.Address, PodCIDRs: n.PodCIDRs, Keys: n.TunnelKeys,
+		Cluster: n.Cluster, ClusterID: n.ClusterID, Node: n.Name, Mode: identity.TunnelPlain, Address: n.Address,
+		PodCIDRs: n.PodCIDRs, Keys: n.TunnelKeys,
 		Local: r.self.Address, Remote: n.Address, MTU: r.mtu.Of(r.mode), Self: n.NodeName() == r.self.NodeName(),
-		Chained: n.Chained, Gateways: n.Gateways, VXLANPort: n.VXLANPort, Unrouted: n.Chained && n.Cluster == r.self.Cluster,
+		Chained: n.Chained, Gateways: n.Gateways, VXLANPort: n.VXLANPort,
+		Unrouted:     n.Chained && n.Cluster == r.self.Cluster,
 		RealPodCIDRs: n.RealPodCIDRs, Mesh: r.self.NeedsMeshTunnel(&n),
-		Number: n.Number, Families: n.Families, Ranges: n.Ranges, AddressAliased: n.AddressAliased, OtherAddress: n.OtherAddress,
-		Path: n.Path, RealAddress: n.RealAddress, PublicAddress: n.PublicAddress,
+		Number: n.Number, Families: n.Families, Ranges: n.Ranges, AddressAliased: n.AddressAliased,
+		OtherAddress: n.OtherAddress,
+		Path:         n.Path, RealAddress: n.RealAddress, PublicAddress: n.PublicAddress,
 	}
 	if row.Self {
 		return row
@@ -132,17 +137,23 @@ func (r *tunnelRules) encrypts(n identity.Node) bool {
 func (r *tunnelRules) closed(n identity.Node, encrypted bool) string {
 	switch {
 	case r.self.Numbered() && !n.Numbered() && !n.AcceptsNumbered:
-		return fmt.Sprintf("node %s runs a release that cannot reach nodes without a pod CIDR: upgrade Causeway on it", n.NodeName())
+		return fmt.Sprintf("node %s runs a release that cannot reach nodes without a pod CIDR: upgrade Causeway on it",
+			n.NodeName())
 	case (!encrypted || n.Path.Indirect()) && n.Address.Is4() != r.self.Address.Is4():
-		return fmt.Sprintf("node %s has address %s and this node has %s: node.address must be in the same IP family on all nodes", n.NodeName(), n.OwnAddress(), r.self.Address)
+		return fmt.Sprintf(
+			"node %s has address %s and this node has %s: node.address must be in the same IP family on all nodes",
+			n.NodeName(), n.OwnAddress(), r.self.Address)
 	case !encrypted:
 		return ""
 	case len(r.slots) == 0:
 		return "this node's WireGuard device is missing: " + r.missing
 	case len(n.TunnelKeys) == 0:
-		return fmt.Sprintf("node %s has not published a WireGuard key: its encryption.mode differs, or its agent is too old", n.NodeName())
+		return fmt.Sprintf(
+			"node %s has not published a WireGuard key: its encryption.mode differs, or its agent is too old",
+			n.NodeName())
 	case !n.TunnelAddress(0).IsValid() || n.TunnelAddress(0).Is4() != r.self.TunnelAddress(0).Is4():
-		return fmt.Sprintf("the first pod CIDR of node %s is in a different IP family than this node's: list podCIDRs in the same order in both clusters", n.NodeName())
+		return fmt.Sprintf("the first pod CIDR of node %s is in a different IP family than this node's: list podCIDRs in the same order in both clusters",
+			n.NodeName())
 	}
 	return ""
 }

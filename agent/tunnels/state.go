@@ -21,7 +21,8 @@ const sessionPatience = 10 * time.Second
 // State returns the encryption state, without the datapath counters.
 func (e *Encryption) State(txn statedb.ReadTxn) api.Encryption {
 	s := api.Encryption{
-		Mode: e.cfg.Mode, Devices: []api.WireGuardDevice{}, RotateEvery: int64(e.cfg.Every.Seconds()), Nodes: []api.EncryptionNode{}, Drops: []api.BPFDrop{},
+		Mode: e.cfg.Mode, Devices: []api.WireGuardDevice{}, RotateEvery: int64(e.cfg.Every.Seconds()),
+		Nodes: []api.EncryptionNode{}, Drops: []api.BPFDrop{},
 		Repairs: map[string]uint64{}, Problems: []string{},
 	}
 	var status tunnel.WireGuardStatus
@@ -29,7 +30,8 @@ func (e *Encryption) State(txn statedb.ReadTxn) api.Encryption {
 	switch {
 	case e.cfg.Mode == identity.EncryptOff && wg == nil:
 	case wg == nil:
-		s.Problems = append(s.Problems, "this node's WireGuard device is missing, so traffic that must be encrypted is dropped: "+missing.Error())
+		s.Problems = append(s.Problems,
+			"this node's WireGuard device is missing, so traffic that must be encrypted is dropped: "+missing.Error())
 	default:
 		var err error
 		if status, err = wg.Status(); err != nil {
@@ -65,7 +67,8 @@ func devicesOf(status tunnel.WireGuardStatus, keys []identity.TunnelKey) []api.W
 	for _, d := range status.Devices {
 		device := api.WireGuardDevice{
 			Slot: d.Slot, Name: d.Name, Kind: d.Kind, PID: d.PID, Key: d.Key, Port: d.Port, MTU: d.MTU, Made: d.Made,
-			Preferred: len(keys) > 0 && keys[0].Slot == d.Slot, DroppedReceive: d.DroppedReceive, DroppedTransmit: d.DroppedTransmit,
+			Preferred: len(keys) > 0 && keys[0].Slot == d.Slot, DroppedReceive: d.DroppedReceive,
+			DroppedTransmit: d.DroppedTransmit,
 		}
 		if d.Address.IsValid() {
 			device.Address = d.Address.String()
@@ -79,11 +82,15 @@ func devicesOf(status tunnel.WireGuardStatus, keys []identity.TunnelKey) []api.W
 // nodeOf combines a node's tunnel row with the state of its WireGuard peers.
 func (e *Encryption) nodeOf(row *table.Row[identity.Tunnel], peers []tunnel.WireGuardPeer) api.EncryptionNode {
 	t, status := row.Object, row.Status()
-	n := api.EncryptionNode{Cluster: t.Cluster, Node: t.Node, Mode: t.Mode, Why: t.Why, MTU: t.MTU, Status: api.RowStatus{Kind: string(status.Kind), Error: status.Error, At: status.At}}
+	n := api.EncryptionNode{
+		Cluster: t.Cluster, Node: t.Node, Mode: t.Mode, Why: t.Why, MTU: t.MTU,
+		Status: api.RowStatus{Kind: string(status.Kind), Error: status.Error, At: status.At},
+	}
 	for _, p := range peers {
 		n.Received += p.Received
 		n.Transmitted += p.Transmitted
-		if t.Mode != identity.TunnelWireGuard || e.cfg.Node.TunnelEnd(p.Slot, t.Mesh) != t.Local || t.TunnelAddress(p.Remote) != t.Remote {
+		if t.Mode != identity.TunnelWireGuard || e.cfg.Node.TunnelEnd(p.Slot, t.Mesh) != t.Local ||
+			t.TunnelAddress(p.Remote) != t.Remote {
 			continue
 		}
 		n.Slot, n.Remote, n.Session, n.Handshake, n.Keepalive = p.Slot, p.Remote, p.Shaken, p.Handshake, int(p.Keepalive.Seconds())
@@ -102,9 +109,11 @@ func (e *Encryption) nodeProblems(txn statedb.ReadTxn, nodes []api.EncryptionNod
 		switch {
 		case n.Mode == identity.TunnelClosed:
 			closed = append(closed, n)
-		case n.Mode == identity.TunnelWireGuard && !n.Session && n.Handshake.IsZero() && n.Status.Kind == string(table.Done) &&
+		case n.Mode == identity.TunnelWireGuard && !n.Session && n.Handshake.IsZero() &&
+			n.Status.Kind == string(table.Done) &&
 			time.Since(n.Status.At) > sessionPatience && e.alive(txn, n):
-			if row, _, ok := e.cfg.Tables.Tunnels.Get(txn, e.cfg.Tables.Tunnels.ByKey(n.Cluster+"/"+n.Node)); ok && row.Object.Path == identity.PathTransit {
+			if row, _, ok := e.cfg.Tables.Tunnels.Get(txn, e.cfg.Tables.Tunnels.ByKey(n.Cluster+"/"+n.Node)); ok &&
+				row.Object.Path == identity.PathTransit {
 				relayed = append(relayed, n)
 			} else {
 				silent = append(silent, n)
@@ -115,7 +124,9 @@ func (e *Encryption) nodeProblems(txn statedb.ReadTxn, nodes []api.EncryptionNod
 		problems = append(problems, fmt.Sprintf("packets to %s are dropped: %s", namedNodes(closed), closed[0].Why))
 	}
 	if len(relayed) > 0 {
-		problems = append(problems, fmt.Sprintf("packets to %s are dropped: the node is alive but has no WireGuard session; %s", namedNodes(relayed), checkTransit))
+		problems = append(problems, fmt.Sprintf(
+			"packets to %s are dropped: the node is alive but has no WireGuard session; %s",
+			namedNodes(relayed), checkTransit))
 	}
 	if len(silent) > 0 {
 		problems = append(problems, fmt.Sprintf("packets to %s are dropped: the node is alive but has no WireGuard session; open the UDP ports in encryption.ports between the nodes, in both directions (endpoint %s)",

@@ -90,7 +90,9 @@ func (d *Drainer) Run(ctx context.Context) error {
 		drain, changed := d.current()
 		if saved == nil || *saved != drain {
 			if err := d.save(drain); err != nil {
-				d.Log.Error("failed to save the cluster's drain state; after a restart it applies only once etcd responds", "error", err)
+				d.Log.Error(
+					"failed to save the cluster's drain state; after a restart it applies only once etcd responds",
+					"error", err)
 			} else {
 				saved = &drain
 			}
@@ -148,7 +150,8 @@ func (d *Drainer) Handle(mux *http.ServeMux) {
 // Set drains or undrains the cluster, which must be the local one.
 func (d *Drainer) Set(ctx context.Context, cluster string, on bool) (*api.ClusterDrainResult, error) {
 	if cluster != d.Cluster {
-		return nil, api.Invalid("this agent is in cluster %s, and a cluster can only drain itself: use --context or --node to select an agent of %q", d.Cluster, cluster)
+		return nil, api.Invalid("this agent is in cluster %s, and a cluster can only drain itself: use --context or --node to select an agent of %q",
+			d.Cluster, cluster)
 	}
 	changed, err := d.store(ctx, on)
 	for errors.Is(err, kv.ErrConflict) {
@@ -176,7 +179,8 @@ func (d *Drainer) store(ctx context.Context, on bool) (changed bool, err error) 
 		return false, nil
 	}
 	before, _ := d.current()
-	return before.Drained != on || entry.Revision != 0, d.write(ctx, identity.Drain{Cluster: d.Cluster, Drained: on, Since: time.Now()}, entry.Revision)
+	return before.Drained != on || entry.Revision != 0, d.write(ctx,
+		identity.Drain{Cluster: d.Cluster, Drained: on, Since: time.Now()}, entry.Revision)
 }
 
 // await returns when this node's table shows the state, or after applyWait.

@@ -118,7 +118,8 @@ func (m *Mesh) answerLocally(ctx context.Context, req request, yield func(messag
 	announce := sync.OnceValue(func() error { return yield(stateMessage(view.state(store.State()))) })
 	if req.Query.Follow {
 		// A reader that has seen the state can rely on getting later records.
-		if q, now := &req.Query, time.Now(); q.Last == 0 && q.Since.IsZero() && (q.Until.IsZero() || q.Until.After(now)) {
+		if q, now := &req.Query, time.Now(); q.Last == 0 && q.Since.IsZero() &&
+			(q.Until.IsZero() || q.Until.After(now)) {
 			q.Since = now
 		}
 		if err := announce(); err != nil {

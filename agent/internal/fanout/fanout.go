@@ -151,9 +151,10 @@ func (m *Mesh) Observe(ctx context.Context, q flow.Query, yield func(flow.Item) 
 func (m *Mesh) replay(ctx context.Context, scope flow.Scope, req request, yield func(flow.Item) error) error {
 	var streams []flow.Stream
 	for _, s := range m.sources(scope) {
-		streams = append(streams, flow.Stream{Node: s.name, Run: func(ctx context.Context, yield func(flow.Item) error) error {
-			return s.ask(ctx, req, items(yield))
-		}})
+		streams = append(streams,
+			flow.Stream{Node: s.name, Run: func(ctx context.Context, yield func(flow.Item) error) error {
+				return s.ask(ctx, req, items(yield))
+			}})
 	}
 	return flow.Merge(ctx, req.Query, streams, nil, yield)
 }

@@ -24,7 +24,10 @@ const (
 
 // follow passes a stream for each of a scope's sources to merge, and one for
 // each source that appears later. A stream outlasts its source's failures.
-func (m *Mesh) follow(ctx context.Context, scope flow.Scope, req request, merge func(context.Context, []flow.Stream, <-chan flow.Stream) error) error {
+func (m *Mesh) follow(
+	ctx context.Context, scope flow.Scope, req request,
+	merge func(context.Context, []flow.Stream, <-chan flow.Stream) error,
+) error {
 	var scanning sync.WaitGroup
 	defer scanning.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -187,7 +190,9 @@ func later(a, b time.Time) time.Time {
 
 // interleave is like a followed [flow.Merge], but yields items as they arrive.
 // It returns when all streams have ended.
-func interleave(ctx context.Context, streams []flow.Stream, joining <-chan flow.Stream, yield func(flow.Item) error) error {
+func interleave(
+	ctx context.Context, streams []flow.Stream, joining <-chan flow.Stream, yield func(flow.Item) error,
+) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	ctx, cancel := context.WithCancel(ctx)

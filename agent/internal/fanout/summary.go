@@ -62,7 +62,10 @@ func (m *Mesh) summarize(ctx context.Context, scope flow.Scope, req request) (*s
 		return nil, err
 	}
 	// Whole seconds bound the number of keys.
-	req = request{Operation: req.Operation, For: req.For, Window: (min(max(req.Window, 0), flow.MaxWindow) + time.Second - 1).Truncate(time.Second)}
+	req = request{
+		Operation: req.Operation, For: req.For,
+		Window: (min(max(req.Window, 0), flow.MaxWindow) + time.Second - 1).Truncate(time.Second),
+	}
 	key := summaryKey{req.Operation, cmp.Or(scope, flow.Mesh), req.Window, req.For}
 	all := &m.summaries
 	all.mu.Lock()
@@ -134,5 +137,7 @@ func gather(ctx context.Context, sources []source, req request) (flow.Graph, []f
 	}
 	asking.Wait()
 	slices.SortStableFunc(nodes, func(a, b flow.NodeState) int { return cmp.Compare(a.Node, b.Node) })
-	return flow.MergeGraphs(merged, pending), slices.CompactFunc(nodes, func(a, b flow.NodeState) bool { return a.Node == b.Node })
+	return flow.MergeGraphs(merged, pending), slices.CompactFunc(nodes, func(a, b flow.NodeState) bool {
+		return a.Node == b.Node
+	})
 }

@@ -82,9 +82,13 @@ type validator struct {
 	reported time.Time
 }
 
-func newValidator(req request, aliases identity.Aliases, self, peer owner, yield func(message) error) (*validator, error) {
+func newValidator(
+	req request, aliases identity.Aliases, self, peer owner, yield func(message) error,
+) (*validator, error) {
 	matcher, err := req.Query.Compile()
-	return &validator{req: req, matcher: matcher, aliases: aliases, self: self, peer: peer, yield: yield, nodes: map[string]bool{}}, err
+	return &validator{
+		req: req, matcher: matcher, aliases: aliases, self: self, peer: peer, yield: yield, nodes: map[string]bool{},
+	}, err
 }
 
 var errTooMuch = errors.New("sent more than was requested")
@@ -94,7 +98,8 @@ func (v *validator) accept(m message) error {
 	q := v.req.Query
 	switch {
 	case m.Record != nil && v.req.Operation == observe:
-		if v.records++; !q.Follow && (q.First > 0 && v.records > q.First || q.Last > 0 && q.Last <= exactLast && v.records > q.Last) {
+		if v.records++; !q.Follow &&
+			(q.First > 0 && v.records > q.First || q.Last > 0 && q.Last <= exactLast && v.records > q.Last) {
 			return errTooMuch
 		}
 		return v.acceptRecord(m.Record)
@@ -204,8 +209,12 @@ func (v *validator) record(r *flow.Record) bool {
 }
 
 func wellFormed(r *flow.Record) bool {
-	return slices.Contains([]flow.Kind{flow.KindConnection, flow.KindDrop, flow.KindPolicy, flow.KindDNS, flow.KindRequest}, r.Kind) &&
-		slices.Contains([]flow.Event{"", flow.Opened, flow.Established, flow.Updated, flow.Closed, flow.Reset}, r.Event) &&
+	return slices.Contains([]flow.Kind{
+		flow.KindConnection, flow.KindDrop, flow.KindPolicy, flow.KindDNS, flow.KindRequest,
+	}, r.Kind) &&
+		slices.Contains([]flow.Event{
+			"", flow.Opened, flow.Established, flow.Updated, flow.Closed, flow.Reset,
+		}, r.Event) &&
 		slices.Contains([]flow.Verdict{flow.Forwarded, flow.Dropped, flow.Audited, flow.Redirected}, r.Verdict) &&
 		(r.Kind == flow.KindRequest) == (r.Request != nil) && (r.Kind == flow.KindDNS) == (r.DNS != nil)
 }
@@ -278,7 +287,8 @@ func cleanCounts(c flow.Counts) flow.Counts {
 func cleanTally(t flow.Tally) flow.Tally {
 	requests, drops := min(t.Requests, maxCount), min(t.Drops, maxCount)
 	return flow.Tally{
-		Counts: cleanCounts(t.Counts), Connections: min(t.Connections, maxCount), Requests: requests, Errors: min(t.Errors, requests),
+		Counts: cleanCounts(t.Counts), Connections: min(t.Connections, maxCount), Requests: requests,
+		Errors:  min(t.Errors, requests),
 		Latency: min(max(t.Latency, 0), maxCount), Drops: drops, Denials: min(t.Denials, drops),
 	}
 }

@@ -34,7 +34,8 @@ const maxAliases = 64 + identity.MaxPodRanges
 
 func checkAliases(aliases identity.Aliases) error {
 	malformed := func(a identity.Alias) bool {
-		return !a.Real.IsValid() || a.Local.IsValid() && (a.Local.Bits() != a.Real.Bits() || a.Local.Addr().BitLen() != a.Real.Addr().BitLen())
+		return !a.Real.IsValid() ||
+			a.Local.IsValid() && (a.Local.Bits() != a.Real.Bits() || a.Local.Addr().BitLen() != a.Real.Addr().BitLen())
 	}
 	if len(aliases) > maxAliases || slices.ContainsFunc(aliases, malformed) {
 		return errors.New("rejected the request: its alias CIDRs are malformed or too many")
@@ -72,7 +73,9 @@ func (v *view) record(r *flow.Record) *flow.Record {
 		*ours = localized(*ours, v.self.Name, v.aliases)
 	case ours.Cluster == "" && ours.Identity.Reserved():
 		// Hide external clients of a gateway or node port from the peer.
-		*ours = flow.End{Identity: identity.World, Who: &flow.Who{Cluster: v.self.Name, Workload: identity.World.String()}}
+		*ours = flow.End{
+			Identity: identity.World, Who: &flow.Who{Cluster: v.self.Name, Workload: identity.World.String()},
+		}
 	default:
 		return nil // a third cluster
 	}
@@ -81,7 +84,9 @@ func (v *view) record(r *flow.Record) *flow.Record {
 		seen.Service = &flow.Service{Name: s.Name}
 	}
 	if q := r.Request; q != nil && !v.shareRequests {
-		seen.Request = &flow.Request{Protocol: q.Protocol, TLS: q.TLS, Method: q.Method, Status: q.Status, GRPC: q.GRPC, Latency: q.Latency}
+		seen.Request = &flow.Request{
+			Protocol: q.Protocol, TLS: q.TLS, Method: q.Method, Status: q.Status, GRPC: q.GRPC, Latency: q.Latency,
+		}
 	}
 	// Gaps in the sequence would reveal how much other traffic there is. The
 	// replacement is unique in practice, and exact as a JavaScript number.

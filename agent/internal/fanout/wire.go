@@ -64,7 +64,10 @@ const (
 var errStalled = errors.New("did not finish its response in time; narrow the query")
 
 // exchange encodes a request and decodes its response.
-func exchange(ctx context.Context, req request, yield func(message) error, ask func(context.Context, []byte, func([]byte) error) error) error {
+func exchange(
+	ctx context.Context, req request, yield func(message) error,
+	ask func(context.Context, []byte, func([]byte) error) error,
+) error {
 	encoded, err := json.Marshal(req)
 	if err != nil {
 		return err

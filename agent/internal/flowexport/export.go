@@ -118,8 +118,10 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 
 var (
 	exportedDesc = desc("records_total", "Flow records exported, by exporter: `file` or `otlp`.", "exporter")
-	lostDesc     = desc("lost_records_total", "Flow records lost because the queue was full (`queue_full`) or the destination rejected them (`rejected`).", "exporter", "reason")
-	queuedDesc   = desc("queued_records", "Flow records that wait in the export queue.", "exporter")
+	lostDesc     = desc("lost_records_total",
+		"Flow records lost because the queue was full (`queue_full`) or the destination rejected them (`rejected`).",
+		"exporter", "reason")
+	queuedDesc = desc("queued_records", "Flow records that wait in the export queue.", "exporter")
 )
 
 // Describe implements prometheus.Collector.
@@ -133,8 +135,10 @@ func (*Exporter) Describe(out chan<- *prometheus.Desc) {
 func (e *Exporter) Collect(out chan<- prometheus.Metric) {
 	for _, q := range e.queues {
 		out <- prometheus.MustNewConstMetric(exportedDesc, prometheus.CounterValue, float64(q.exported.Load()), q.name)
-		out <- prometheus.MustNewConstMetric(lostDesc, prometheus.CounterValue, float64(q.overflowed.Load()), q.name, "queue_full")
-		out <- prometheus.MustNewConstMetric(lostDesc, prometheus.CounterValue, float64(q.rejected.Load()), q.name, "rejected")
+		out <- prometheus.MustNewConstMetric(lostDesc, prometheus.CounterValue, float64(q.overflowed.Load()),
+			q.name, "queue_full")
+		out <- prometheus.MustNewConstMetric(lostDesc, prometheus.CounterValue, float64(q.rejected.Load()),
+			q.name, "rejected")
 		out <- prometheus.MustNewConstMetric(queuedDesc, prometheus.GaugeValue, float64(len(q.records)), q.name)
 	}
 }

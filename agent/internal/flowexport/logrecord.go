@@ -98,7 +98,8 @@ func summary(r *flow.Record) string {
 		}
 		return "unknown"
 	}
-	return fmt.Sprintf("%s %s: %s -> %s", r.Kind, cmp.Or(string(r.Event), string(r.Verdict)), name(r.Source), name(r.Destination))
+	return fmt.Sprintf("%s %s: %s -> %s", r.Kind, cmp.Or(string(r.Event), string(r.Verdict)), name(r.Source),
+		name(r.Destination))
 }
 
 func (a *attributes) flow(r *flow.Record) {

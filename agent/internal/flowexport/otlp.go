@@ -43,7 +43,8 @@ func (o OTLP) check() error {
 		return nil
 	}
 	host, port, err := net.SplitHostPort(o.Endpoint)
-	if n, _ := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || port != strconv.Itoa(int(n)) || host == "" || strings.ContainsAny(host, "/@ ") {
+	if n, _ := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || port != strconv.Itoa(int(n)) || host == "" ||
+		strings.ContainsAny(host, "/@ ") {
 		// The value is not shown, since a URL may hold a password.
 		return errors.New("endpoint: want HOST:PORT, such as collector.example.com:4317")
 	}
@@ -167,7 +168,9 @@ func (o OTLP) tls() (*tls.Config, error) {
 	return config, nil
 }
 
-var headerLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^([-_.0-9A-Za-z]+):[ \t]*([ -~]+)$`) })
+var headerLine = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^([-_.0-9A-Za-z]+):[ \t]*([ -~]+)$`)
+})
 
 // readHeaders runs for every batch, so a rotated token needs no restart.
 func readHeaders(path string) (metadata.MD, error) {

@@ -42,7 +42,10 @@ type queue struct {
 }
 
 func newQueue(name, destination string, w writer, log *slog.Logger) *queue {
-	return &queue{name: name, destination: destination, writer: w, log: log.With("destination", destination), records: make(chan *flow.Record, queueLength)}
+	return &queue{
+		name: name, destination: destination, writer: w, log: log.With("destination", destination),
+		records: make(chan *flow.Record, queueLength),
+	}
 }
 
 func (q *queue) add(r *flow.Record) {
@@ -124,10 +127,12 @@ func (q *queue) write(ctx context.Context, batch []*flow.Record) []*flow.Record 
 func (q *queue) problem() string {
 	lost := q.overflowed.Load() + q.rejected.Load()
 	if err := q.failure.Load(); err != nil {
-		return fmt.Sprintf("flow export to %s is failing (%d records lost since the agent started): %v", q.destination, lost, *err)
+		return fmt.Sprintf("flow export to %s is failing (%d records lost since the agent started): %v",
+			q.destination, lost, *err)
 	}
 	if time.Since(time.Unix(0, q.lastOverflow.Load())).Abs() < lossShown {
-		return fmt.Sprintf("flow export to %s has not kept up in the last minute (%d records lost since the agent started): use a faster destination, or filter with flows.export.include", q.destination, lost)
+		return fmt.Sprintf("flow export to %s has not kept up in the last minute (%d records lost since the agent started): use a faster destination, or filter with flows.export.include",
+			q.destination, lost)
 	}
 	return ""
 }

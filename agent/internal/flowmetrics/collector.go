@@ -63,14 +63,17 @@ func (*Metrics) Describe(chan<- *prometheus.Desc) {}
 // Collect implements prometheus.Collector.
 func (m *Metrics) Collect(out chan<- prometheus.Metric) {
 	for where, source := range map[string]string{
-		flow.InKernel: "perf_event_ring_buffer", flow.InProxy: "observer_events_queue", flow.InReader: "hubble_ring_buffer",
+		flow.InKernel: "perf_event_ring_buffer", flow.InProxy: "observer_events_queue",
+		flow.InReader: "hubble_ring_buffer",
 	} {
 		out <- prometheus.MustNewConstMetric(lostEvents.desc, prometheus.CounterValue, float64(m.losses(where)), source)
 	}
 	for i := range metricCount {
 		samples, overflowed := m.snapshot(i)
-		out <- prometheus.MustNewConstMetric(seriesInUse.desc, prometheus.GaugeValue, float64(len(samples)), metrics[i].name)
-		out <- prometheus.MustNewConstMetric(overflows.desc, prometheus.CounterValue, float64(overflowed), metrics[i].name)
+		out <- prometheus.MustNewConstMetric(seriesInUse.desc, prometheus.GaugeValue, float64(len(samples)),
+			metrics[i].name)
+		out <- prometheus.MustNewConstMetric(overflows.desc, prometheus.CounterValue, float64(overflowed),
+			metrics[i].name)
 		for _, s := range samples {
 			out <- s.metric(i, &metrics[i])
 			if i == httpRequests && s.values[2] != statusLabel(0) {
@@ -124,7 +127,9 @@ func (s *sample) metric(i id, family *metric) prometheus.Metric {
 	var exemplars []prometheus.Exemplar
 	for _, x := range s.exemplars {
 		if x.trace != "" {
-			exemplars = append(exemplars, prometheus.Exemplar{Value: x.value, Timestamp: x.time, Labels: prometheus.Labels{"traceID": x.trace}})
+			exemplars = append(exemplars, prometheus.Exemplar{
+				Value: x.value, Timestamp: x.time, Labels: prometheus.Labels{"traceID": x.trace},
+			})
 		}
 	}
 	if len(exemplars) == 0 {
@@ -155,7 +160,8 @@ func (s *sample) labelValues(i id, family *metric) []string {
 	if family.reversed {
 		from, to = to, from
 	}
-	return append(values, endName(from), from.Namespace, from.Workload, from.Cluster, endName(to), to.Namespace, to.Workload, to.Cluster)
+	return append(values, endName(from), from.Namespace, from.Workload, from.Cluster, endName(to), to.Namespace,
+		to.Workload, to.Cluster)
 }
 
 func endName(v flow.Vertex) string {

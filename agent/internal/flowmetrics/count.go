@@ -259,7 +259,8 @@ func (u *update) dns(d *flow.DNS) {
 	if d.RCode == "" {
 		return
 	}
-	u.add(dnsResponses, &u.forth, 1, values(rcodeLabel(d.RCode), qtype, strconv.Itoa(min(len(d.IPs), maxIPsReturned)), query))
+	u.add(dnsResponses, &u.forth, 1,
+		values(rcodeLabel(d.RCode), qtype, strconv.Itoa(min(len(d.IPs), maxIPsReturned)), query))
 	var v4 uint64
 	for _, ip := range d.IPs {
 		if ip.Is4() {

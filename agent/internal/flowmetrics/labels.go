@@ -43,7 +43,9 @@ func qtypeLabel(qtype string) string {
 }
 
 // rcodeNames are Hubble's, by number.
-var rcodeNames = [...]string{"No Error", "Format Error", "Server Failure", "Non-Existent Domain", "Not Implemented", "Query Refused"}
+var rcodeNames = [...]string{
+	"No Error", "Format Error", "Server Failure", "Non-Existent Domain", "Not Implemented", "Query Refused",
+}
 
 func rcodeLabel(rcode string) string {
 	if n := hubble.RCode(rcode); n < uint32(len(rcodeNames)) {
@@ -55,10 +57,13 @@ func rcodeLabel(rcode string) string {
 // The names of ICMP types are Hubble's, without the code.
 var (
 	icmpv4Types = map[uint8]string{
-		0: "EchoReply", 3: "DestinationUnreachable", 5: "Redirect", 8: "EchoRequest", 11: "TimeExceeded", 12: "ParameterProblem",
+		0: "EchoReply", 3: "DestinationUnreachable", 5: "Redirect", 8: "EchoRequest", 11: "TimeExceeded",
+		12: "ParameterProblem",
 	}
 	icmpv6Types = map[uint8]string{
-		1: "DestinationUnreachable", 2: "PacketTooBig", 3: "TimeExceeded", 4: "ParameterProblem", 128: "EchoRequest", 129: "EchoReply",
-		133: "RouterSolicitation", 134: "RouterAdvertisement", 135: "NeighborSolicitation", 136: "NeighborAdvertisement", 137: "Redirect",
+		1: "DestinationUnreachable", 2: "PacketTooBig", 3: "TimeExceeded", 4: "ParameterProblem",
+		128: "EchoRequest", 129: "EchoReply",
+		133: "RouterSolicitation", 134: "RouterAdvertisement", 135: "NeighborSolicitation",
+		136: "NeighborAdvertisement", 137: "Redirect",
 	}
 )

@@ -82,36 +82,63 @@ const (
 )
 
 var metrics = [metricCount]metric{
-	flowsProcessed:   hubbleMetric("flows_processed_total", "Flows, as Hubble's API returns them.", "protocol", "type", "subtype", "verdict", "ENDS"),
-	drops:            hubbleMetric("drop_total", "Dropped packets, and connections, requests and DNS queries that a policy denied.", "reason", "protocol", "ENDS"),
-	tcpFlags:         hubbleMetric("tcp_flags_total", "SYN, SYN-ACK, FIN and RST flags, without retransmissions.", "flag", "family", "ENDS"),
-	icmp:             hubbleMetric("icmp_total", "ICMP messages.", "family", "type", "ENDS"),
-	ports:            hubbleMetric("port_distribution_total", "Packets to a destination port.", "protocol", "port", "ENDS"),
-	httpRequests:     hubbleMetric("http_requests_total", "Completed HTTP and gRPC requests. The status is 0 if there was no response.", "method", "protocol", "status", "reporter", "ENDS"),
-	httpDuration:     hubbleMetric("http_request_duration_seconds", "Latency of HTTP and gRPC requests.", "method", "reporter", "ENDS"),
-	dnsQueries:       hubbleMetric("dns_queries_total", "DNS queries.", "rcode", "qtypes", "ips_returned", "query", "ENDS"),
-	dnsResponses:     hubbleMetric("dns_responses_total", "DNS responses. The source is the server.", "rcode", "qtypes", "ips_returned", "query", "ENDS").reversing(),
-	dnsResponseTypes: hubbleMetric("dns_response_types_total", "A, AAAA and CNAME records in DNS responses. The source is the server.", "type", "qtypes", "ENDS").reversing(),
-	verdicts:         hubbleMetric("policy_verdicts_total", "Policy verdicts on connections, requests and DNS queries.", "direction", "match", "action", "ENDS"),
+	flowsProcessed: hubbleMetric("flows_processed_total", "Flows, as Hubble's API returns them.",
+		"protocol", "type", "subtype", "verdict", "ENDS"),
+	drops: hubbleMetric("drop_total",
+		"Dropped packets, and connections, requests and DNS queries that a policy denied.",
+		"reason", "protocol", "ENDS"),
+	tcpFlags: hubbleMetric("tcp_flags_total", "SYN, SYN-ACK, FIN and RST flags, without retransmissions.",
+		"flag", "family", "ENDS"),
+	icmp: hubbleMetric("icmp_total", "ICMP messages.", "family", "type", "ENDS"),
+	ports: hubbleMetric("port_distribution_total", "Packets to a destination port.",
+		"protocol", "port", "ENDS"),
+	httpRequests: hubbleMetric("http_requests_total",
+		"Completed HTTP and gRPC requests. The status is 0 if there was no response.",
+		"method", "protocol", "status", "reporter", "ENDS"),
+	httpDuration: hubbleMetric("http_request_duration_seconds", "Latency of HTTP and gRPC requests.",
+		"method", "reporter", "ENDS"),
+	dnsQueries: hubbleMetric("dns_queries_total", "DNS queries.", "rcode", "qtypes", "ips_returned",
+		"query", "ENDS"),
+	dnsResponses: hubbleMetric("dns_responses_total", "DNS responses. The source is the server.",
+		"rcode", "qtypes", "ips_returned", "query", "ENDS").reversing(),
+	dnsResponseTypes: hubbleMetric("dns_response_types_total",
+		"A, AAAA and CNAME records in DNS responses. The source is the server.", "type", "qtypes", "ENDS").reversing(),
+	verdicts: hubbleMetric("policy_verdicts_total", "Policy verdicts on connections, requests and DNS queries.",
+		"direction", "match", "action", "ENDS"),
 
-	policyVerdicts: ownMetric("policy_verdicts_total", "Verdicts by deciding policy, as KIND/NAMESPACE/NAME. A verdict counts for each of its policies.", "policy", "action", "ENDS").joining(3),
+	policyVerdicts: ownMetric("policy_verdicts_total",
+		"Verdicts by deciding policy, as KIND/NAMESPACE/NAME. A verdict counts for each of its policies.",
+		"policy", "action", "ENDS").joining(3),
 
-	clusterConnections: ownMetric("cluster_connections_total", "Connections opened from one cluster to another or the same, counted at the client's node.", "source_cluster", "destination_cluster"),
-	clusterSent:        ownMetric("cluster_sent_bytes_total", "IP bytes from one cluster to another or the same, counted at the sending node.", "source_cluster", "destination_cluster"),
-	clusterReceived:    ownMetric("cluster_received_bytes_total", "IP bytes from one cluster to another or the same, counted at the receiving node.", "source_cluster", "destination_cluster"),
+	clusterConnections: ownMetric("cluster_connections_total",
+		"Connections opened from one cluster to another or the same, counted at the client's node.",
+		"source_cluster", "destination_cluster"),
+	clusterSent: ownMetric("cluster_sent_bytes_total",
+		"IP bytes from one cluster to another or the same, counted at the sending node.",
+		"source_cluster", "destination_cluster"),
+	clusterReceived: ownMetric("cluster_received_bytes_total",
+		"IP bytes from one cluster to another or the same, counted at the receiving node.",
+		"source_cluster", "destination_cluster"),
 
-	serviceConnections: ownMetric("service_connections_total", "Connections to a Service that were balanced at L4.", "service", "ENDS").joining(2),
-	serviceFailures:    ownMetric("service_connection_failures_total", "Connections to a Service that were refused, had no response or were dropped.", "service", "reason", "ENDS").joining(2),
-	serviceSent:        ownMetric("service_sent_bytes_total", "IP bytes from a Service's backends to clients, balanced at L4.", "service", "ENDS").joining(2),
-	serviceReceived:    ownMetric("service_received_bytes_total", "IP bytes from clients to a Service's backends, balanced at L4.", "service", "ENDS").joining(2),
+	serviceConnections: ownMetric("service_connections_total", "Connections to a Service that were balanced at L4.",
+		"service", "ENDS").joining(2),
+	serviceFailures: ownMetric("service_connection_failures_total",
+		"Connections to a Service that were refused, had no response or were dropped.",
+		"service", "reason", "ENDS").joining(2),
+	serviceSent: ownMetric("service_sent_bytes_total",
+		"IP bytes from a Service's backends to clients, balanced at L4.", "service", "ENDS").joining(2),
+	serviceReceived: ownMetric("service_received_bytes_total",
+		"IP bytes from clients to a Service's backends, balanced at L4.", "service", "ENDS").joining(2),
 }
 
 // These have no series in the table.
 var (
-	httpResponses = hubbleMetric("http_responses_total", "HTTP and gRPC responses. The source is the server.", "method", "protocol", "status", "reporter", "ENDS").reversing()
-	lostEvents    = hubbleMetric("lost_events_total", "Flow records lost in the kernel (`perf_event_ring_buffer`), in a proxy (`observer_events_queue`) or by slow readers (`hubble_ring_buffer`).", "source")
-	seriesInUse   = ownMetric("flow_metric_series", "Series of a metric that is derived from flows.", "metric")
-	overflows     = ownMetric("flow_metric_overflows_total", "Updates of a metric in which labels became `other` because of a series limit.", "metric")
+	httpResponses = hubbleMetric("http_responses_total", "HTTP and gRPC responses. The source is the server.",
+		"method", "protocol", "status", "reporter", "ENDS").reversing()
+	lostEvents  = hubbleMetric("lost_events_total", "Flow records lost in the kernel (`perf_event_ring_buffer`), in a proxy (`observer_events_queue`) or by slow readers (`hubble_ring_buffer`).", "source")
+	seriesInUse = ownMetric("flow_metric_series", "Series of a metric that is derived from flows.", "metric")
+	overflows   = ownMetric("flow_metric_overflows_total",
+		"Updates of a metric in which labels became `other` because of a series limit.", "metric")
 )
 
 // latencyBounds are Hubble's buckets and two faster ones, in seconds.

@@ -25,7 +25,9 @@ const (
 // ends are a series' source and destination.
 type ends [2]flow.Vertex
 
-var otherEnds = ends{{Cluster: other, Namespace: other, Workload: other}, {Cluster: other, Namespace: other, Workload: other}}
+var otherEnds = ends{
+	{Cluster: other, Namespace: other, Workload: other}, {Cluster: other, Namespace: other, Workload: other},
+}
 
 // A pair holds the series with the same ends, in a list per metric. The lists are
 // short, so a record costs one map lookup for all its metrics.

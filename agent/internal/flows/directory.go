@@ -46,7 +46,10 @@ func newDirectory(tables *table.Tables, cluster string) (*directory, error) {
 		return nil, fmt.Errorf("watching addresses for flow records: %w", err)
 	}
 	txn.Commit()
-	return &directory{tables: tables, cluster: cluster, read: tables.DB.ReadTxn(), changes: changes, nodes: map[netip.Prefix]*identity.Address{}}, nil
+	return &directory{
+		tables: tables, cluster: cluster, read: tables.DB.ReadTxn(), changes: changes,
+		nodes: map[netip.Prefix]*identity.Address{},
+	}, nil
 }
 
 // refresh moves to the current snapshot of the tables. The channel is closed
@@ -66,7 +69,8 @@ func (d *directory) refresh(now time.Time) <-chan struct{} {
 			d.deleted.put(row.Prefix.Addr(), deletedPod{row, now})
 		case row.Endpoint != "":
 			// A deletion is not reported if the IP is reused before it is read.
-			if old, _, ok := t.Addresses.Get(before, t.Addresses.ByKey(t.Addresses.Key(*row))); ok && old.Object.Endpoint != row.Endpoint && old.Object.Endpoint != "" {
+			if old, _, ok := t.Addresses.Get(before, t.Addresses.ByKey(t.Addresses.Key(*row))); ok &&
+				old.Object.Endpoint != row.Endpoint && old.Object.Endpoint != "" {
 				d.deleted.put(row.Prefix.Addr(), deletedPod{&old.Object, now})
 			}
 		case !change.Deleted:
@@ -103,7 +107,9 @@ func (d *directory) pod(node *identity.Address, ip netip.Addr) *identity.Address
 	if node == nil || node.Prefix.IsSingleIP() {
 		return nil
 	}
-	return get(d, d.tables.Addresses, identity.Address{Cluster: node.Cluster, Prefix: netip.PrefixFrom(ip, ip.BitLen())})
+	return get(d, d.tables.Addresses, identity.Address{
+		Cluster: node.Cluster, Prefix: netip.PrefixFrom(ip, ip.BitLen()),
+	})
 }
 
 // formerPod returns the pod that recently had an IP. Its Address may be nil.

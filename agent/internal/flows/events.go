@@ -30,7 +30,8 @@ func (c *Collector) addEvent(e *datapath.FlowEvent) {
 		c.addDNS(e)
 		return
 	}
-	if e.Kind == datapath.FlowVerdict && e.Verdict == datapath.PolicyAllowed && e.Ingress && e.SourceIdentity == identity.Host {
+	if e.Kind == datapath.FlowVerdict && e.Verdict == datapath.PolicyAllowed && e.Ingress &&
+		e.SourceIdentity == identity.Host {
 		return // No policy decides: a node always reaches its pods.
 	}
 	r := c.observed(e)
@@ -49,7 +50,8 @@ func (c *Collector) addEvent(e *datapath.FlowEvent) {
 			r.Verdict = flow.Redirected
 		}
 	}
-	if e.Redirected && !e.Ingress && r.Destination.WorkloadKind != flow.ServiceKind && (e.Kind == datapath.FlowOpened || e.Kind == datapath.FlowVerdict) {
+	if e.Redirected && !e.Ingress && r.Destination.WorkloadKind != flow.ServiceKind &&
+		(e.Kind == datapath.FlowOpened || e.Kind == datapath.FlowVerdict) {
 		c.redirects.learn(r)
 	}
 	c.batch = append(c.batch, r)
@@ -60,7 +62,8 @@ func (c *Collector) observed(e *datapath.FlowEvent) *flow.Record {
 	ns, protocol := &c.names, policy.Protocol(e.Protocol)
 	r := &flow.Record{
 		Time: e.Time, Verdict: flow.Forwarded, Direction: flow.Egress, Protocol: protocolName(protocol),
-		Total: flow.Counts(e.Total), Added: flow.Counts(e.Added), Flags: e.Flags, ReplyFlags: e.ReplyFlags, Encrypted: e.Encrypted,
+		Total: flow.Counts(e.Total), Added: flow.Counts(e.Added), Flags: e.Flags, ReplyFlags: e.ReplyFlags,
+		Encrypted:     e.Encrypted,
 		Authenticated: e.Authenticated,
 	}
 	if e.Ingress {

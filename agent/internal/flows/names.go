@@ -52,7 +52,8 @@ func (ns *names) end(a netip.AddrPort, n identity.Number, began time.Time) flow.
 	if !cached || r.revision != ns.revision {
 		node := ns.node(key.ip)
 		// External clients are many, and would evict the pods from the cache.
-		if node == nil && key.ip.IsValid() && (n == identity.World || n == identity.Unknown && ns.formerPod(key.ip).Address == nil) {
+		if node == nil && key.ip.IsValid() &&
+			(n == identity.World || n == identity.Unknown && ns.formerPod(key.ip).Address == nil) {
 			return flow.End{IP: key.ip, Port: a.Port(), Identity: identity.World, Who: world}
 		}
 		r = ns.update(key, node, r)

@@ -116,12 +116,16 @@ func (c *Collector) proxied(in *proxyrecord.Record, gateway bool) *flow.Record {
 	}
 	switch {
 	case in.Service.Name != "":
-		service := ns.service(lb.Name{Namespace: printable(in.Service.Namespace), Name: printable(in.Service.Name)}, in.Frontend)
+		service := ns.service(lb.Name{
+			Namespace: printable(in.Service.Namespace), Name: printable(in.Service.Name),
+		}, in.Frontend)
 		if r.Service = service.service; in.Denied || !in.Backend.IsValid() {
 			r.Destination = service.end()
 		}
 	case gateway && !in.Backend.IsValid():
-		r.Destination = flow.End{IP: in.Frontend.Addr(), Port: in.Frontend.Port(), Identity: identity.Ingress, Who: c.gateway}
+		r.Destination = flow.End{
+			IP: in.Frontend.Addr(), Port: in.Frontend.Port(), Identity: identity.Ingress, Who: c.gateway,
+		}
 	}
 	return r
 }

@@ -27,7 +27,9 @@ func (ns *names) service(name lb.Name, address netip.AddrPort) *dialed {
 	if !ok {
 		d = &dialed{
 			service: new(key),
-			who:     &flow.Who{Cluster: ns.cluster, Namespace: name.Namespace, Workload: name.Name, WorkloadKind: flow.ServiceKind},
+			who: &flow.Who{
+				Cluster: ns.cluster, Namespace: name.Namespace, Workload: name.Name, WorkloadKind: flow.ServiceKind,
+			},
 		}
 		ns.services.put(key, d)
 	}
@@ -56,7 +58,10 @@ func (ns *names) serviceAt(address netip.AddrPort, protocol policy.Protocol) *di
 		return f.dialed
 	}
 	for _, outside := range [...]bool{false, true} {
-		like := lb.Frontend{FrontendKey: lb.FrontendKey{Address: address.Addr(), Port: address.Port(), Protocol: lb.Protocol(protocolName(protocol)), Outside: outside}}
+		like := lb.Frontend{FrontendKey: lb.FrontendKey{
+			Address: address.Addr(), Port: address.Port(), Protocol: lb.Protocol(protocolName(protocol)),
+			Outside: outside,
+		}}
 		if row := get(ns.directory, ns.tables.Frontends, like); row != nil {
 			f.dialed = ns.service(row.ServicePort.Service, address)
 			break

@@ -35,7 +35,10 @@ const (
 // Datapath is implemented by *datapath.Moves.
 type Datapath interface {
 	Lease(identity.ClusterID, time.Duration) error
-	Settle(grace time.Duration, synced func(identity.ClusterID) bool, lookup func(identity.ClusterID, netip.Prefix) (identity.Address, bool)) error
+	Settle(
+		grace time.Duration, synced func(identity.ClusterID) bool,
+		lookup func(identity.ClusterID, netip.Prefix) (identity.Address, bool),
+	) error
 	Announce(podSide, pod netip.Addr, id identity.Number) error
 }
 
@@ -67,16 +70,20 @@ type cluster struct {
 
 // Run works until ctx is done. It is idle in a mesh without numbered nodes.
 func Run(ctx context.Context, cfg Config) error {
-	m := &mover{Config: cfg, numbered: map[identity.NodeName]identity.ClusterID{}, clusters: map[identity.ClusterID]cluster{}, pods: newNews()}
+	m := &mover{
+		Config: cfg, numbered: map[identity.NodeName]identity.ClusterID{}, clusters: map[identity.ClusterID]cluster{},
+		pods: newNews(),
+	}
 	inputs := []table.Input{table.Each(cfg.Tables.Nodes, func(_ statedb.ReadTxn, n identity.Node, gone bool) error {
 		m.noteNode(n, gone)
 		return nil
 	})}
 	if cfg.Node.Numbered() {
-		inputs = append(inputs, table.Each(cfg.Tables.Endpoints, func(_ statedb.ReadTxn, ep identity.Endpoint, gone bool) error {
-			m.pods.note(ep, gone, time.Now())
-			return nil
-		}))
+		inputs = append(inputs,
+			table.Each(cfg.Tables.Endpoints, func(_ statedb.ReadTxn, ep identity.Endpoint, gone bool) error {
+				m.pods.note(ep, gone, time.Now())
+				return nil
+			}))
 	}
 	return table.NewFollow(cfg.Tables, inputs...).Run(ctx, m.step)
 }
@@ -114,7 +121,8 @@ func (m *mover) step(read statedb.ReadTxn) (again time.Time, _ error) {
 	}
 	err := errors.Join(errs...)
 	if err != nil && !m.failing {
-		m.Log.Warn("failed to follow moving pod addresses; new pods may be unreachable from nodes whose agent is down", "error", err)
+		m.Log.Warn("failed to follow moving pod addresses; new pods may be unreachable from nodes whose agent is down",
+			"error", err)
 	}
 	m.failing = err != nil
 	if len(m.clusters) == 0 {
@@ -126,7 +134,9 @@ func (m *mover) step(read statedb.ReadTxn) (again time.Time, _ error) {
 // lookup reads the latest row, since the reconciler may be ahead of the step.
 func (m *mover) lookup(id identity.ClusterID, p netip.Prefix) (identity.Address, bool) {
 	rows := m.Tables.Addresses
-	row, _, ok := rows.Get(m.Tables.DB.ReadTxn(), rows.ByKey(rows.Key(identity.Address{Cluster: m.clusters[id].name, Prefix: p})))
+	row, _, ok := rows.Get(m.Tables.DB.ReadTxn(), rows.ByKey(rows.Key(identity.Address{
+		Cluster: m.clusters[id].name, Prefix: p,
+	})))
 	if !ok {
 		return identity.Address{}, false
 	}
@@ -153,7 +163,8 @@ func (m *mover) withoutAgent(read statedb.ReadTxn) (all []netip.Addr) {
 	t := m.Tables
 	down := map[identity.NodeName]netip.Addr{}
 	for row := range t.Liveness.All(read) {
-		if l := row.Object; l.State == identity.NodeAgentDown || l.State == identity.NodeSuspect || l.State == identity.NodeLeft {
+		if l := row.Object; l.State == identity.NodeAgentDown || l.State == identity.NodeSuspect ||
+			l.State == identity.NodeLeft {
 			if node, _, ok := t.Nodes.Get(read, t.Nodes.ByKey(l.NodeName().String())); ok {
 				down[l.NodeName()] = node.Object.PodSide()
 			}

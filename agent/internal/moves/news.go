@@ -22,7 +22,9 @@ type change struct {
 }
 
 func newNews() *news {
-	return &news{pods: map[string]identity.Endpoint{}, owners: map[netip.Addr]string{}, changes: map[netip.Addr]change{}}
+	return &news{
+		pods: map[string]identity.Endpoint{}, owners: map[netip.Addr]string{}, changes: map[netip.Addr]change{},
+	}
 }
 
 func (n *news) note(ep identity.Endpoint, gone bool, now time.Time) {

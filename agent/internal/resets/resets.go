@@ -82,8 +82,9 @@ const pathSocket, pathExternal, pathProxy = "socket", "external", "proxy"
 func New(cfg Config) *Resets {
 	return &Resets{
 		cfg: cfg, file: file{path: cfg.File},
-		outages: map[identity.NodeName]*outage{}, reaches: map[string]identity.ReachState{}, changed: map[identity.NodeName]struct{}{},
-		counts: map[string]uint64{pathSocket: 0, pathExternal: 0, pathProxy: 0},
+		outages: map[identity.NodeName]*outage{}, reaches: map[string]identity.ReachState{},
+		changed: map[identity.NodeName]struct{}{},
+		counts:  map[string]uint64{pathSocket: 0, pathExternal: 0, pathProxy: 0},
 	}
 }
 

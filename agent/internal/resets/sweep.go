@@ -27,7 +27,9 @@ func (r *Resets) sweep(ctx context.Context, read statedb.ReadTxn, now time.Time)
 			index.add(p, o)
 		}
 		list = append(list, o)
-		reports = append(reports, state.Outage{Cluster: o.Node.Cluster, Node: o.Node.Node, Lasted: o.swept, Silence: now.Sub(o.noticed)})
+		reports = append(reports, state.Outage{
+			Cluster: o.Node.Cluster, Node: o.Node.Node, Lasted: o.swept, Silence: now.Sub(o.noticed),
+		})
 	}
 
 	rule := r.rule(read, index)
@@ -95,7 +97,8 @@ func (r *Resets) record(o *outage, sockets, external, proxied int) {
 	if sockets+external+proxied == 0 {
 		return
 	}
-	r.cfg.Log.Warn("reset connections to the backends of a dead node", "deadNode", o.Node.String(), "deadFor", o.swept.Round(100*time.Millisecond),
+	r.cfg.Log.Warn("reset connections to the backends of a dead node",
+		"deadNode", o.Node.String(), "deadFor", o.swept.Round(100*time.Millisecond),
 		pathSocket, sockets, pathExternal, external, pathProxy, proxied)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -109,7 +112,8 @@ func (r *Resets) report(errs ...error) {
 	for _, err := range errs {
 		if err != nil {
 			r.cfg.Log.Error("failed to reset connections to dead backends; will retry", "error", err)
-			problems = append(problems, "connections to dead backends may hang, because they could not be reset: "+err.Error())
+			problems = append(problems,
+				"connections to dead backends may hang, because they could not be reset: "+err.Error())
 		}
 	}
 	r.setProblems(problems)

@@ -28,7 +28,8 @@ func (s *Server) serve(ctx context.Context, address netip.AddrPort) {
 	for ctx.Err() == nil {
 		err := s.serveOnce(ctx, address)
 		if ctx.Err() == nil {
-			s.setProblem("listen "+address.String(), fmt.Sprintf("cannot serve the SPIFFE Workload API: %v; free the port or set workloadIdentity.port", err))
+			s.setProblem("listen "+address.String(), fmt.Sprintf(
+				"cannot serve the SPIFFE Workload API: %v; free the port or set workloadIdentity.port", err))
 			sleep(ctx, listenRetry, nil)
 		}
 	}
@@ -44,7 +45,9 @@ func (s *Server) serveOnce(ctx context.Context, address netip.AddrPort) error {
 		grpc.ConnectionTimeout(5*time.Second), grpc.MaxConcurrentStreams(maxStreamsPerConnection),
 		grpc.MaxRecvMsgSize(maxRequestBytes), grpc.MaxHeaderListSize(8<<10), grpc.WaitForHandlers(true),
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: time.Minute}),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
+			MinTime: 10 * time.Second, PermitWithoutStream: true,
+		}),
 	)
 	workload.RegisterSpiffeWorkloadAPIServer(server, &service{s: s})
 	defer server.Stop()
@@ -107,7 +110,8 @@ func (s *Server) admit(ip netip.Addr) *pod {
 
 // owns checks the table itself, because byIP lags behind it.
 func (s *Server) owns(p *pod, ip netip.Addr) bool {
-	row, _, ok := s.cfg.Tables.Endpoints.Get(s.cfg.Tables.DB.ReadTxn(), s.cfg.Tables.Endpoints.ByKey(p.Namespace+"/"+p.Name))
+	row, _, ok := s.cfg.Tables.Endpoints.Get(s.cfg.Tables.DB.ReadTxn(),
+		s.cfg.Tables.Endpoints.ByKey(p.Namespace+"/"+p.Name))
 	if !ok {
 		return false
 	}

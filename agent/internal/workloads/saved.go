@@ -42,7 +42,8 @@ func (s *Server) save(file string, value any) {
 
 func (s *Server) warn(err error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.cfg.Log.Warn("cannot use the saved SVIDs or trust bundles; a restarted agent must fetch them again", "error", err)
+		s.cfg.Log.Warn("cannot use the saved SVIDs or trust bundles; a restarted agent must fetch them again",
+			"error", err)
 	}
 }
 

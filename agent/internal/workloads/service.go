@@ -26,11 +26,15 @@ type service struct {
 	s *Server
 }
 
-func (w *service) FetchX509SVID(_ *workload.X509SVIDRequest, stream grpc.ServerStreamingServer[workload.X509SVIDResponse]) error {
+func (w *service) FetchX509SVID(
+	_ *workload.X509SVIDRequest, stream grpc.ServerStreamingServer[workload.X509SVIDResponse],
+) error {
 	return w.follow(stream, w.s.svidResponse)
 }
 
-func (w *service) FetchX509Bundles(_ *workload.X509BundlesRequest, stream grpc.ServerStreamingServer[workload.X509BundlesResponse]) error {
+func (w *service) FetchX509Bundles(
+	_ *workload.X509BundlesRequest, stream grpc.ServerStreamingServer[workload.X509BundlesResponse],
+) error {
 	return w.follow(stream, w.s.bundlesResponse)
 }
 
@@ -75,7 +79,8 @@ func (s *Server) svidResponse(p *pod) (proto.Message, time.Duration, error) {
 		return nil, 0, status.Error(codes.PermissionDenied, p.failure.Error())
 	case p.failure != nil:
 		// The cause names Secrets and addresses that the pod must not see.
-		return nil, 0, status.Error(codes.Unavailable, "no SVID can be issued now; see clustermesh status on this pod's node")
+		return nil, 0, status.Error(codes.Unavailable,
+			"no SVID can be issued now; see clustermesh status on this pod's node")
 	default:
 		return nil, time.Hour, nil
 	}
@@ -90,7 +95,8 @@ func (s *Server) svidResponse(p *pod) (proto.Message, time.Duration, error) {
 
 func (s *Server) bundlesResponse(*pod) (proto.Message, time.Duration, error) {
 	if _, known := s.bundles[s.cfg.Cluster]; !known {
-		return nil, 0, status.Error(codes.Unavailable, "the trust bundle is not known yet; see clustermesh status on this pod's node")
+		return nil, 0, status.Error(codes.Unavailable,
+			"the trust bundle is not known yet; see clustermesh status on this pod's node")
 	}
 	return &workload.X509BundlesResponse{Bundles: s.encodedBundles()}, time.Hour, nil
 }

@@ -30,7 +30,9 @@ func (s *Server) problemsLocked() []string {
 		}
 	}
 	if len(failing) > 0 {
-		problems = append(problems, fmt.Sprintf("SVIDs cannot be issued or renewed for %d of this node's pods, such as %s", len(failing), slices.Min(failing)))
+		problems = append(problems, fmt.Sprintf(
+			"SVIDs cannot be issued or renewed for %d of this node's pods, such as %s",
+			len(failing), slices.Min(failing)))
 	}
 	return problems
 }
@@ -41,13 +43,16 @@ func (s *Server) Status() api.WorkloadIdentity {
 	defer s.mu.Unlock()
 	out := api.WorkloadIdentity{
 		TrustDomain: s.domain, CAExpires: s.trust.Expires, Rotating: s.trust.Rotating, NewCASignsFrom: s.trust.Switch,
-		Issued: s.counts.issued, Failed: s.counts.failed, UnknownCallers: s.counts.unknownCallers, OverLimit: s.counts.overLimit,
-		Problems: s.problemsLocked(),
+		Issued: s.counts.issued, Failed: s.counts.failed, UnknownCallers: s.counts.unknownCallers,
+		OverLimit: s.counts.overLimit,
+		Problems:  s.problemsLocked(),
 	}
 	for _, cluster := range slices.Sorted(maps.Keys(s.bundles)) {
 		b := api.TrustBundle{Cluster: cluster, TrustDomain: s.bundles[cluster].Domain}
 		for _, root := range s.bundles[cluster].Roots {
-			b.Roots = append(b.Roots, api.TrustRoot{SHA256: fmt.Sprintf("%x", sha256.Sum256(root.Raw)), Expires: root.NotAfter})
+			b.Roots = append(b.Roots, api.TrustRoot{
+				SHA256: fmt.Sprintf("%x", sha256.Sum256(root.Raw)), Expires: root.NotAfter,
+			})
 		}
 		out.Bundles = append(out.Bundles, b)
 	}

@@ -88,8 +88,10 @@ type pod struct {
 // New returns a server that is idle until Run is called.
 func New(cfg Config) *Server {
 	return &Server{
-		cfg: cfg, domain: svid.TrustDomain(cfg.Cluster, cfg.Mesh), limiter: rate.NewLimiter(issuedPerSecond, issueBurst),
-		changed: make(chan struct{}), pods: map[string]*pod{}, bundles: map[string]svid.Bundle{}, problems: map[string]string{},
+		cfg: cfg, domain: svid.TrustDomain(cfg.Cluster, cfg.Mesh),
+		limiter: rate.NewLimiter(issuedPerSecond, issueBurst),
+		changed: make(chan struct{}), pods: map[string]*pod{}, bundles: map[string]svid.Bundle{},
+		problems: map[string]string{},
 	}
 }
 
