@@ -181,7 +181,10 @@ func (k *kubernetesBuild) build(ctx context.Context, dir string) error {
 		return err
 	}
 	// The module's own programs, and those of its dependencies that its go.mod names as tools; then the tests among these.
-	for _, step := range [][]string{{"build", ".", "./" + agnhostProgram, "./" + networkSuite, "tool"}, {"test", "-c", conformanceSuite}} {
+	for _, step := range [][]string{
+		{"build", ".", "./" + agnhostProgram, "./" + networkSuite, "tool"},
+		{"test", "-vet=off", "-c", conformanceSuite},
+	} {
 		args := slices.Concat(step[:1], k.flags(version), []string{"-o", part + "/"}, step[1:])
 		if _, err := k.goOutput(ctx, args...); err != nil {
 			return fmt.Errorf("building Kubernetes: %w", err)
