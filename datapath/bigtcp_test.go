@@ -239,6 +239,7 @@ func TestBigTCP(t *testing.T) {
 }
 
 func TestBigTCPWithPolicyAndPathMTU(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		n := m.nodes[0]
@@ -264,6 +265,7 @@ func TestBigTCPWithPolicyAndPathMTU(t *testing.T) {
 }
 
 func TestBigTCPWithAliases(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		opts.sameRanges = true
 		m := newMesh(t, opts, 1, 2)
@@ -284,6 +286,7 @@ func TestBigTCPWithAliases(t *testing.T) {
 }
 
 func TestBigTCPWithEncryption(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	m := newEncryptedMesh(t, 1, 2)
 	client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(301)
 	server.ns.serveBulk(t, ":7001")

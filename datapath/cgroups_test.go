@@ -14,6 +14,7 @@ import (
 	"github.com/cilium/ebpf/link"
 
 	"causeway/datapath"
+	"causeway/internal/testenv"
 	"causeway/lb"
 )
 
@@ -45,6 +46,7 @@ func foreignBalancer(t *testing.T, backend netip.Addr) *ebpf.Program {
 // Cilium attaches its socket load balancer to the root cgroup, where the program
 // that was attached first wins.
 func TestChildCgroupsRunBeforeTheRoot(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
 	client, local, remote := n.addPod(300), n.addPod(301).serve(), m.nodes[1].addPod(301).serve()

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"causeway/identity"
+	"causeway/internal/testenv"
 )
 
 // ofFamily returns the address that is of the same family as another.
@@ -16,6 +17,7 @@ func ofFamily(all []netip.Addr, as netip.Addr) netip.Addr {
 // A node that has an address of each family is reached at both: by pods of other nodes, and by
 // clients outside that ask another node. Its own processes reach pods from both.
 func TestNodesWithBothFamilies(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	for name, opts := range map[string]options{"underlay of IPv4": {ranges: []int{4, 6}}, "underlay of IPv6": {underlay6: true, ranges: []int{4, 6}}} {
 		t.Run(name, func(t *testing.T) {
 			opts.dual = true

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/datapath"
+	"causeway/internal/testenv"
 )
 
 // What an echo is on the wire, as bpf/lib/echo.h has it.
@@ -96,6 +97,7 @@ func TestEchoIsAnsweredWithoutAgent(t *testing.T) {
 
 // TestEchoOnTheWire: the answer is the request turned round, with sound headers, to the asker and in the node's name.
 func TestEchoOnTheWire(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		asker, asked := m.nodes[0], m.nodes[1]

@@ -12,6 +12,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/testenv"
 )
 
 // smallestEcho is the IP packet of an echo without padding, in bytes, between addresses of a family.
@@ -29,6 +30,7 @@ func (n *node) podSide() netip.Addr { return n.row.PodSide() }
 
 // TestPodsEchoIsAnsweredWithoutAgent in every size, between clusters and within one.
 func TestPodsEchoIsAnsweredWithoutAgent(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachWay(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 1, 2)
 		e := m.nodes[0].openEcho()
@@ -53,6 +55,7 @@ func TestPodsEchoIsAnsweredWithoutAgent(t *testing.T) {
 
 // TestPodsEchoOnTheWire: from pod side to pod side and back, whole, of the size asked for, and never to be fragmented.
 func TestPodsEchoOnTheWire(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachPods(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2)
 		asker, asked := m.nodes[0], m.nodes[1]
@@ -89,6 +92,7 @@ func longEcho(kind uint8, nonce uint64, from, to *node, padding int) packet {
 
 // TestPodsEchoIsBetweenNodesOnly sends hand-made VXLAN packets, and then a good request: its answer is the only one.
 func TestPodsEchoIsBetweenNodesOnly(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachWay(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2, 3)
 		a, b, c := m.nodes[0], m.nodes[1], m.nodes[2]
@@ -205,6 +209,7 @@ func TestPodsCannotAskForNodes(t *testing.T) {
 // TestPodsEchoFollowsTheAddressMap: who misses the other's pod range, or has it elsewhere, does not reach it, and underlay echoes pass
 // all the same.
 func TestPodsEchoFollowsTheAddressMap(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	m := newPodsMesh(t, options{}, 1, 2, 3)
 	a, b, c := m.nodes[0], m.nodes[1], m.nodes[2]
 	e := a.openEcho()
@@ -232,6 +237,7 @@ func TestPodsEchoFollowsTheAddressMap(t *testing.T) {
 
 // TestPodsEchoShowsAPathsMTU: what is larger than the path carries is lost, whole, and sending it is no error.
 func TestPodsEchoShowsAPathsMTU(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	const size = 1350 // with the tunnel's headers 1400
 	for name, narrow := range map[string]func(m *mesh){
 		"in the middle, silently": func(m *mesh) {
@@ -287,6 +293,7 @@ func (n *node) narrowRoute(to *node, mtu int) {
 }
 
 func TestPodsEchoRefuses(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2)
 		n, other := m.nodes[0], m.nodes[1]

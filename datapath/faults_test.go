@@ -8,10 +8,12 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"causeway/datapath/fault"
+	"causeway/internal/testenv"
 	"causeway/lb"
 )
 
 func TestFaults(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{bare: true}, 1, 2)
 	a, b := m.nodes[0], m.nodes[1]
 	at := netip.AddrPortFrom(b.row.Address, 7000)

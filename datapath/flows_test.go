@@ -15,6 +15,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/testenv"
 	"causeway/lb"
 )
 
@@ -190,6 +191,7 @@ type flowMesh struct {
 }
 
 func TestFlows(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		opts.sameRanges, opts.outside = true, true
 		opts.clsact = opts.underlay6

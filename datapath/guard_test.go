@@ -17,6 +17,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/testenv"
 )
 
 // guard has the node guard the link, as an agent does that starts; "": none.
@@ -324,6 +325,7 @@ func TestGuardIsReplacedWithoutGap(t *testing.T) {
 
 // TestGuardFollowsTheUnderlay: an agent that is told another link guards that one and no longer the former.
 func TestGuardFollowsTheUnderlay(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		a, b := m.nodes[0], m.nodes[1]

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"causeway/internal/testenv"
 	"causeway/lb"
 )
 
@@ -232,6 +233,7 @@ func (c slotsCase) restored(m *Maps) string {
 
 // TestAWriteFailsWithinAChange: whatever change comes next, the agent puts right what one left half done.
 func TestAWriteFailsWithinAChange(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	m := newTestMaps(t, smallMaps)
 	for _, c := range slotsCases() {
 		for writes := 0; ; writes++ {

@@ -9,6 +9,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/testenv"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -16,6 +17,7 @@ import (
 // TestResizeKeepsTraffic grows and shrinks the maps of a node with a policy, and
 // does not write the entries again.
 func TestResizeKeepsTraffic(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
 	client, server := n.addPod(300), m.nodes[1].addPod(300).serve()

@@ -10,6 +10,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/testenv"
 )
 
 const (
@@ -76,6 +78,7 @@ func mssCases(max uint16) []mssCase {
 
 // TestSegmentSizeIsLowered in what a pod sends, and in what it gets, to what fits into the way's packets.
 func TestSegmentSizeIsLowered(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachPods(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		n, far := m.nodes[0], m.nodes[1]
@@ -172,6 +175,7 @@ func (p *pod) listen() func(t *testing.T) []byte {
 
 // TestConnectionsBeginWithSegmentsThatFit, whoever of the two opens them, and though one of the nodes alone knows that the way is narrow.
 func TestConnectionsBeginWithSegmentsThatFit(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachAttachment(t, func(t *testing.T, attachment options) {
 		eachPods(t, func(t *testing.T, opts options) {
 			opts.clsact = attachment.clsact

@@ -12,6 +12,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/testenv"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -69,6 +70,7 @@ func TestNumberedNodes(t *testing.T) {
 }
 
 func TestClientAddressMoves(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachNumbered(t, func(t *testing.T, m *mesh) {
 		first, second, receiver := m.nodes[0], m.nodes[1], m.nodes[2]
 		address, agent := m.options.inSubnet(7), receiver.openMoves()
@@ -134,6 +136,7 @@ func TestClientAddressMoves(t *testing.T) {
 
 // The client's agent is down all the time.
 func TestServerAddressMoves(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachNumbered(t, func(t *testing.T, m *mesh) {
 		first, second, sender := m.nodes[0], m.nodes[1], m.nodes[2]
 		address, client := m.options.inSubnet(7), sender.startPod(m.options.inSubnet(8), 300).publish()
@@ -224,6 +227,7 @@ func (n *node) dialAsProxy(who identity.Number, to netip.AddrPort, timeout time.
 
 // No node has a route to another's pod-side address.
 func TestProxyOfNumberedNode(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachNumbered(t, func(t *testing.T, m *mesh) {
 		here, sibling := m.nodes[0], m.nodes[1]
 		friend := here.startPod(m.options.inSubnet(7), 300).publish()

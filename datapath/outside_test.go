@@ -18,6 +18,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/testenv"
 	"causeway/lb"
 )
 
@@ -306,6 +307,7 @@ func addrPortOf(a net.Addr) netip.AddrPort {
 
 // TestExternalIP: an address that is no node's and that is routed to a node is served there. Without a backend nobody answers, and it is counted.
 func TestExternalIP(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, here, there := newOutsideShop(t, opts)
 		at := netip.MustParseAddrPort("192.0.2.10:80")
@@ -338,6 +340,7 @@ func (c stranger) route(t *testing.T, to, via netip.Addr) {
 
 // TestManyConnectionsFromOutside: a thousand one after the other, and a hundred at a time that all send much.
 func TestManyConnectionsFromOutside(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	n, client, here, there := newOutsideShop(t, options{})
 	by := client.askOften(t, "tcp", n.nodePort(), 1000)
 	if by[here.addr()] < 400 || by[there.addr()] < 400 || by[here.addr()]+by[there.addr()] != 1000 {
@@ -364,6 +367,7 @@ func TestManyConnectionsFromOutside(t *testing.T) {
 
 // TestSessionFromOutside: with session affinity a client outside has one backend, by TCP and by UDP each.
 func TestSessionFromOutside(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, here, there := newOutsideShop(t, opts)
 		for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
@@ -382,6 +386,7 @@ func TestSessionFromOutside(t *testing.T) {
 
 // TestQuarantineFromOutside: a quarantined backend gets no new connections, and keeps those that it has.
 func TestQuarantineFromOutside(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, here, there := newOutsideShop(t, opts)
 		for quarantined, other := range map[*pod]*pod{here: there, there: here} {
@@ -420,6 +425,7 @@ func (stranger) again(t *testing.T, conn net.Conn) asked {
 
 // TestRemovedBackendFromOutside: its connections stay; datagrams of its clients go to another.
 func TestRemovedBackendFromOutside(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, here, there := newOutsideShop(t, opts)
 		for removed, other := range map[*pod]*pod{here: there, there: here} {
@@ -441,6 +447,7 @@ func TestRemovedBackendFromOutside(t *testing.T) {
 
 // TestOutsideWithoutAgent: with nobody there but the kernel, connections go on and new ones are made; so they are when another agent comes.
 func TestOutsideWithoutAgent(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachAttachment(t, func(t *testing.T, opts options) {
 		n, client, here, there := newOutsideShop(t, opts)
 		var kept []net.Conn
@@ -478,6 +485,7 @@ func TestOutsideWithoutAgent(t *testing.T) {
 
 // TestOutsideInWireGuard: what is sent on to another node is encrypted as pods' packets are.
 func TestOutsideInWireGuard(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	m := newEncryptedMesh(t, 1, 2)
 	m.learnRanges()
 	n, client := m.nodes[0], newClient(t, m)
@@ -500,6 +508,7 @@ func TestOutsideInWireGuard(t *testing.T) {
 
 // TestOutsideToNodesThemselves: a backend may be a process of a node, this one or another, as pods are that have their node's network.
 func TestOutsideToNodesThemselves(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1)
 		n, client := m.nodes[0], newClient(t, m)
@@ -524,6 +533,7 @@ func TestOutsideToNodesThemselves(t *testing.T) {
 
 // TestNodePortFromPods: pods of another node are served at this node's address too, by whichever backend.
 func TestNodePortFromPods(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	for name, opts := range map[string]options{"IPv4": {outside: true}, "IPv6": {outside: true, underlay6: true, ranges: []int{6}}} {
 		t.Run(name, func(t *testing.T) {
 			m := newPodsMesh(t, opts, 1, 1, 2)
@@ -567,6 +577,7 @@ func TestNodePortFromPods(t *testing.T) {
 
 // TestErrorsGoOutside: who sends datagrams to a backend that does not listen hears of it.
 func TestErrorsGoOutside(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 2)
 		n, client := m.nodes[0], newClient(t, m)
@@ -586,6 +597,7 @@ func TestErrorsGoOutside(t *testing.T) {
 
 // TestOutsidePathMTU: clients learn how large packets to another node may be, and backends how large those to a client behind a narrow link.
 func TestOutsidePathMTU(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 2)
 		n, router := m.nodes[0], newClient(t, m)
@@ -686,6 +698,7 @@ func (c stranger) behind(t *testing.T, n *node, mtu int) stranger {
 
 // TestPortsForOutsideRunOut: connections that can be told apart no more are refused, and counted; those that there are go on.
 func TestPortsForOutsideRunOut(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	m := newOutsideMesh(t, options{}, 1, 1)
 	n, client := m.nodes[0], newClient(t, m)
 	n.ns.do(t, func() { sysctl(t, "net/ipv4/ip_local_port_range", "1500 64400") }) // It leaves 1135.
@@ -720,6 +733,7 @@ func TestPortsForOutsideRunOut(t *testing.T) {
 
 // TestSecondFamilyFromOutside: a node whose underlay is of IPv4 serves an IPv6 address too, from its second pod range.
 func TestSecondFamilyFromOutside(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	m := newOutsideMesh(t, options{ranges: []int{4, 6}}, 1, 1)
 	for _, n := range m.nodes {
 		for _, owner := range m.nodes {

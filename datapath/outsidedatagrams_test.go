@@ -15,6 +15,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/testenv"
 )
 
 // newEchoShop makes a client outside and a node, and what may be behind its node port, each of which sends back what it gets.
@@ -47,6 +48,7 @@ func (c stranger) dialUDP(t *testing.T, to netip.AddrPort) net.Conn {
 
 // TestDatagramsOfAnySize: those of clients outside, and their answers, may be as large as UDP has them, whoever is the backend.
 func TestDatagramsOfAnySize(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, backends := newEchoShop(t, opts)
 		for where, backend := range backends {
@@ -83,6 +85,7 @@ func TestDatagramsOfAnySize(t *testing.T) {
 
 // TestFragmentsInAnyOrder: a datagram of which the last fragment comes first arrives all the same. What is for nobody's service is left to the node's own processes.
 func TestFragmentsInAnyOrder(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, backends := newEchoShop(t, opts)
 		own := netip.AddrPortFrom(n.row.Address, 7000)

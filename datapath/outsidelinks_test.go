@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/identity"
+	"causeway/internal/testenv"
 	"causeway/lb"
 )
 
@@ -81,6 +82,7 @@ func (n *node) serveLinks(t *testing.T) (addresses []netip.Addr) {
 
 // TestNodePortOnEachLink: clients behind a second link, which comes while the agent runs and is made anew, are answered there by whichever backend, from the address that they named.
 func TestNodePortOnEachLink(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachWay(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1)
 		n := m.nodes[0]
@@ -133,6 +135,7 @@ func TestNodePortOnEachLink(t *testing.T) {
 
 // TestNodePortForTheNodeItself: a node's own processes get to node ports at its loopback address. A pod's loopback address is the pod's.
 func TestNodePortForTheNodeItself(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, local, _ := newShopOf(t, opts)
 		at := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), nodePort)

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/datapath/fault"
+	"causeway/internal/testenv"
 )
 
 // openFaults makes the mesh's underlay subject to faults.
@@ -139,6 +140,7 @@ func TestPathMTU(t *testing.T) {
 
 // TestPathMTUInTheTunnel: pods' packets count with the tunnel's headers, their segments too, and echoes of their size find it.
 func TestPathMTUInTheTunnel(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	m := newPodsMesh(t, options{}, 1, 2)
 	a, b := m.nodes[0], m.nodes[1]
 	client, at := a.addPod(300), b.addPod(300).echo()

@@ -8,6 +8,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/testenv"
 	"causeway/policy"
 )
 
@@ -53,6 +54,7 @@ func TestPolicyIsJudged(t *testing.T) {
 }
 
 func TestFullMapOfIdentitiesIsTold(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	kernel := newMesh(t, options{}, 1).nodes[0].dp.Policies()
 	err := kernel.Open()
 	n := identity.Compose(1, 256)

@@ -17,6 +17,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/testenv"
 	"causeway/lb"
 	"causeway/tunnel"
 )
@@ -160,6 +161,7 @@ func TestProxySeesServiceAndClient(t *testing.T) {
 }
 
 func TestL7PortWithoutBackendsRefuses(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachPods(t, func(t *testing.T, opts options) {
 		n, client, backend, _ := newShopOf(t, opts)
 		n.setFrontend(n.proxied(), n.l7Shop())
@@ -204,6 +206,7 @@ func TestMappedPeersUseTheProxyForIPv4(t *testing.T) {
 
 // TestWithoutAProxyL4Balances: as soon as nobody has the listener, and counted; and the proxy has them again when there is one.
 func TestWithoutAProxyL4Balances(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachPods(t, func(t *testing.T, opts options) {
 		n, client, backend, _ := newShopOf(t, opts)
 		local, proxy := n.proxied(), n.dp.Proxy()

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/datapath"
+	"causeway/internal/testenv"
 	"causeway/lb"
 )
 
@@ -139,6 +140,7 @@ func TestSocketsToDeadBackendsAreReset(t *testing.T) {
 }
 
 func TestExternalClientsOfDeadBackendsAreReset(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1, 2)
 		n, machine := m.nodes[0], newClient(t, m)
@@ -208,6 +210,7 @@ func TestExternalClientsOfDeadBackendsAreReset(t *testing.T) {
 
 // A stateful firewall drops segments outside its window, so the first RST must be right.
 func TestExternalResetNeedsNoReplyFromTheClient(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	m := newOutsideMesh(t, options{}, 1, 2)
 	n, machine := m.nodes[0], newClient(t, m)
 	n.openOutside(n.nodePort(), false, m.nodes[1].addPod(301).tells())

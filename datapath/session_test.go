@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/datapath"
+	"causeway/internal/testenv"
 	"causeway/lb"
 )
 
@@ -150,6 +151,7 @@ func TestFirstConnectionsAtTheSameTime(t *testing.T) {
 
 // TestSessionEndsByItself: time passes in the kernel as users mean it.
 func TestSessionEndsByItself(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	n, client, local, remote := newShop(t)
 	n.openSticky(local, remote)
 	n.setSessionAffinity(time.Second)

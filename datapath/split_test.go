@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/testenv"
 	"causeway/lb"
 )
 
@@ -129,6 +130,7 @@ func TestSessionsAndUDPSocketsFollowASplit(t *testing.T) {
 }
 
 func TestSplitFromOutside(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	n, client, here, there := newOutsideShop(t, options{})
 	for _, maglev := range []bool{false, true} {
 		for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/datapath"
+	"causeway/internal/testenv"
 )
 
 // What the answer to a packet that is too large quotes of it, in bytes.
@@ -135,6 +136,7 @@ func testTooBigIsAnswered(t *testing.T, opts options) {
 
 // TestPodLearnsThePathMTU: after the first datagram that is too large, the pod's kernel refuses such at once, and sends what fits.
 func TestPodLearnsThePathMTU(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachAttachment(t, func(t *testing.T, attachment options) {
 		eachPods(t, func(t *testing.T, opts options) {
 			opts.clsact = attachment.clsact
@@ -242,6 +244,7 @@ func isTimeout(err error) bool {
 
 // TestTCPGoesOnWhenTheWayNarrows, whichever side sends, without a pause that anybody would notice.
 func TestTCPGoesOnWhenTheWayNarrows(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachAttachment(t, func(t *testing.T, attachment options) {
 		eachPods(t, func(t *testing.T, opts options) {
 			opts.clsact = attachment.clsact

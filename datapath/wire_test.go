@@ -9,6 +9,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/testenv"
 )
 
 // outer is what the underlay sees of a VXLAN packet.
@@ -145,6 +147,7 @@ func TestFullSizePacketIsNotFragmented(t *testing.T) {
 
 // TestNodesPathMTU: a node's own processes know what fits into the tunnel.
 func TestNodesPathMTU(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		at := m.nodes[1].addPod(301).echo()

@@ -149,6 +149,7 @@ func awaitSession(t testing.TB, wg *tunnel.WireGuard, with identity.NodeName) {
 // TestLargePacketsReachWireGuard sends a stream from pod to pod: neither the programs nor the routes and the guard on the way make the kernel split it
 // before WireGuard's process has it, nor what the process has put together.
 func TestLargePacketsReachWireGuard(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
 	testenv.Root(t)
 	if !tunTakesLargePackets(t) {
 		testenv.KernelLacks(t, "tunnel GSO on TUN devices (Linux 6.17)")

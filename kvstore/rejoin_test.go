@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"causeway/internal/testenv"
 )
 
 // has fails unless a client reads the value of a key through a member.
@@ -37,6 +39,7 @@ func TestMemberWithoutItsData(t *testing.T) {
 
 // Without a quorum, a member that lost its data changes nothing.
 func TestMemberWaitsForTheMajority(t *testing.T) {
+	testenv.Release(t, testenv.Store)
 	t.Parallel()
 	ctx := t.Context()
 	m := startMembers(t, 3)

@@ -334,6 +334,7 @@ func TestSharedWatchIgnoresOneProxysForgery(t *testing.T) {
 }
 
 func TestSharedWatchThroughAnOutage(t *testing.T) {
+	testenv.Release(t, testenv.Store)
 	t.Parallel()
 	s := startSite(t, 8, func(s *site) { fill(t, s.writer, "old", 10) })
 	s.converge(0)
