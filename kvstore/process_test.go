@@ -133,6 +133,15 @@ func (p *process) signal(t testing.TB, sig os.Signal) {
 	if err := p.cmd.Process.Signal(sig); err != nil {
 		t.Fatal(err)
 	}
+	// The other threads keep serving until one has been scheduled to take the
+	// signal. A write that they applied but did not confirm would be repeated.
+	for sig == syscall.SIGSTOP {
+		_, err := syscall.Wait4(p.cmd.Process.Pid, nil, syscall.WUNTRACED, nil)
+		if err != syscall.EINTR {
+			must(t, err)
+			return
+		}
+	}
 }
 
 // kill is kill -9.
