@@ -64,7 +64,7 @@ func breaks(old, now []*types.Package) (messages []string) {
 var (
 	identifier  = regexp.MustCompile(`\w+`)
 	typeChanged = regexp.MustCompile(`^\S+: changed from (.*) to (.*)$`)
-	typeName    = regexp.MustCompile(`[\w./-]+`)
+	typeName    = regexp.MustCompile(`\w[\w./-]*`)
 )
 
 // onlyMoved reports whether a message is about two types that mention a moved

@@ -30,7 +30,7 @@ func (m module) with(t *testing.T, path, source string) module {
 
 func TestMovedTypesAreStillCompared(t *testing.T) {
 	old := module{}.
-		with(t, exporter, `package kvstore; type Op struct{ Key string }; func Do(Op) {}`).
+		with(t, exporter, `package kvstore; type Op struct{ Key string }; func Do(...Op) {}`).
 		with(t, "causeway/user", `package user; import "causeway/kvstore"; func Use(kvstore.Op) {}`)
 	for _, c := range []struct{ field, export, params, want string }{
 		{"Key string", "type Op = kv.Op", "kv.Op", ""},
@@ -40,7 +40,7 @@ func TestMovedTypesAreStillCompared(t *testing.T) {
 	} {
 		now := module{}.
 			with(t, declarer, `package kv; type Op struct{ `+c.field+` }`).
-			with(t, exporter, `package kvstore; import "causeway/internal/kv"; `+c.export+`; func Do(Op) {}`).
+			with(t, exporter, `package kvstore; import "causeway/internal/kv"; `+c.export+`; func Do(...Op) {}`).
 			with(t, "causeway/user", `package user; import "causeway/internal/kv"; func Use(`+c.params+`) {}`)
 		got := strings.Join(breaks(old, now), "\n")
 		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
