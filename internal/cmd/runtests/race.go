@@ -28,10 +28,11 @@ func (t test) racy() bool {
 
 // concurrent are the packages that CI runs with the race detector: those whose
 // goroutines share the most state. The release area "race" runs all packages.
-// Keep importers of client-go out, since it would be compiled a second time.
+// Keep out importers of client-go, which would be compiled a second time, and
+// simulations such as gossip's, which take ten times as long.
 var concurrent = []string{
 	"agent/internal/flows", "agent/internal/resets", "agent/links", "agent/reconcile",
-	"clustermesh", "clustermesh/gossip", "clustermesh/table", "flow", "internal/hedge", "internal/proxyrecord",
+	"clustermesh", "flow", "internal/hedge", "internal/proxyrecord",
 	"kvstore", "lb/l7/...", "tunnel/transit/...",
 }
 
