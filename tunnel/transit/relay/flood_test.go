@@ -5,9 +5,9 @@ import (
 	"net"
 	"net/netip"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"causeway/testbed/bubble"
 	"causeway/tunnel/transit/internal/wire"
 )
 
@@ -175,7 +175,7 @@ func TestReplayedHellosDisplaceNoSession(t *testing.T) {
 	recent := func() *wire.Handshake { return wire.NewHello(key, 1, wire.Greeting{Node: "node1"}) }
 	// An older release's hello has no valid time either.
 	undated := func() (hello *wire.Handshake) {
-		synctest.Test(t, func(*testing.T) { hello = recent() }) // in the year 2000
+		bubble.Test(t, func(*testing.T) { hello = recent() }) // in the year 2000
 		return hello
 	}
 	overtaken := recent()
