@@ -21,8 +21,8 @@ func (a *agent) setupPolicies() (err error) {
 	a.setupInspection()
 	cfg := policies.Config{
 		Tables: a.tables, Node: a.node, Kernel: a.datapath.Policies(), Sightings: a.datapath.Sightings,
-		Store: a.own().Store,
-		File:  filepath.Join(a.cfg.StateDir, "policies.json"), Mesh: a.channels, Log: a.log, Cilium: a.cilium.primary,
+		Store: a.own().Store, Listed: a.ownListed,
+		File: filepath.Join(a.cfg.StateDir, "policies.json"), Mesh: a.channels, Log: a.log, Cilium: a.cilium.primary,
 		Keys: a.inspection.keys, Secrets: a.inspection.store,
 		MeshPorts:      append([]uint16{a.cfg.Gossip.Port, a.cfg.Gossip.MeshPort, a.cfg.Peering.Port, a.cfg.Transit.ClusterPort}, a.cfg.Encryption.Ports...),
 		StorePorts:     append(storePorts(a.cfg.KVStore.Endpoints), a.cfg.ControlPorts.ports()...),

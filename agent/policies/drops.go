@@ -116,6 +116,9 @@ func (p *Policies) Drops() ([]api.PolicyFlow, error) {
 	v, now, all := p.cfg.view(), p.now.Load(), []api.PolicyFlow{}
 	for _, s := range denied[:min(len(denied), mostDrops)] {
 		flow, _ := now.why(v.seen(s))
+		if !p.synced() {
+			flow.Why = "unknown: " + notSynced
+		}
 		all = append(all, flow)
 	}
 	return all, err

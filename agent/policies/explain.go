@@ -39,7 +39,7 @@ func (p *Policies) explain(ctx context.Context, q api.PolicyQuestion) ([]api.Pol
 	if _, ok := policy.Protocols[q.Protocol]; !ok {
 		return nil, api.Invalid("protocol %.20q must be TCP, UDP, SCTP, ICMP or ICMPV6", q.Protocol)
 	}
-	now, err := p.current(ctx)
+	now, err := p.currentSynced(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -46,6 +46,8 @@ func (p *Policies) Answer(ctx context.Context, cluster string, text []byte) ([]b
 	now, err := p.current(ctx)
 	switch err = errors.Join(err, json.Unmarshal(text, &q)); {
 	case err != nil:
+	case q.Side != nil && !p.synced():
+		err = errors.New(notSynced)
 	case q.Side != nil:
 		a.Side, err = p.newExplainer(ctx, now, cluster).sideForPeer(ctx, *q.Side)
 	default:

@@ -16,7 +16,7 @@ import (
 
 // try says what documents would change of what this node has seen lately.
 func (p *Policies) try(ctx context.Context, documents []policy.Document) ([]api.PolicyFlow, error) {
-	now, err := p.current(ctx)
+	now, err := p.currentSynced(ctx)
 	if err != nil {
 		return nil, err
 	}
