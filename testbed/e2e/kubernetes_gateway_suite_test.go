@@ -49,7 +49,7 @@ var gatewaySample = []string{
 }
 
 func TestKubernetesGatewaySample(t *testing.T) {
-	testenv.Merge(t, testenv.Gateway)
+	testenv.Release(t, testenv.Gateway)
 	t.Parallel()
 	k := kubernetesBed(t)
 	t.Cleanup(func() { // The suite does not wait for its namespaces to go.
