@@ -27,11 +27,11 @@ tasks:
       Other arguments for go test:  go tool task test -- -run TestStore ./kvstore
       Keep the output of go test -json, and failed test-beds' logs:  KEEP=DIRECTORY go tool task test
       Also rerun the unchanged packages:  NOCACHE=1 go tool task test
-    cmd: go run ./internal/cmd/runtests default {{.CLI_ARGS}}
+    cmd: go run ./internal/dev/cmd/runtests default {{.CLI_ARGS}}
 
   test:merge:
     desc: "The tests that CI adds: race detector, compatibility, API server, one Kubernetes test-bed (root)"
-    cmd: go run ./internal/cmd/runtests merge
+    cmd: go run ./internal/dev/cmd/runtests merge
 
   test:release:
     desc: "All tests that CI does not run, or those of some areas (root)"
@@ -43,16 +43,16 @@ tasks:
       The areas that a change affects:   go tool task test:release AREA=changed BASE=origin/main
       Repeat what has passed:            go tool task test:release AGAIN=true
     cmd: >-
-      go run ./internal/cmd/runtests release -base {{.BASE | default "" | q}} -again={{.AGAIN | default "false" | q}}
+      go run ./internal/dev/cmd/runtests release -base {{.BASE | default "" | q}} -again={{.AGAIN | default "false" | q}}
       {{.AREA | default "" | q}}
 
   test:results:
     desc: Print the latest result, commit and duration of each release area
-    cmd: go run ./internal/cmd/runtests results
+    cmd: go run ./internal/dev/cmd/runtests results
 
   test:list:
     desc: List every test with its tier and area
-    cmd: go run ./internal/cmd/runtests list
+    cmd: go run ./internal/dev/cmd/runtests list
 
   test:quick:
     desc: "The default tier of the changed packages and their importers, without test-beds"
@@ -68,7 +68,7 @@ tasks:
           enum: [few, all]
     vars:
       IMPORTERS: '{{.IMPORTERS | default "few"}}'
-    cmd: go run ./internal/cmd/runtests quick -base {{.BASE | default "" | q}} -importers {{.IMPORTERS}}
+    cmd: go run ./internal/dev/cmd/runtests quick -base {{.BASE | default "" | q}} -importers {{.IMPORTERS}}
 
   test:kernels:
     desc: "Datapath and tunnel tests on Linux 6.1 and 6.12, in virtual machines (Debian, amd64)"
@@ -331,7 +331,7 @@ tasks:
 
       Fails if a target is missed; the release area "promises" only reports it. Takes about 15
       minutes.
-    cmd: go run ./internal/cmd/runtests promises
+    cmd: go run ./internal/dev/cmd/runtests promises
 
   bench:
     desc: "Cross-cluster pod throughput, compared with a plain kernel VXLAN device (root)"
@@ -388,12 +388,12 @@ tasks:
     cmd: |
       failed=0
       CAUSEWAY_PROMISES=1 go test -vet=off -count=1 -v -run '^TestFlowsCost$' ./testbed/e2e || failed=1
-      go run ./internal/cmd/bench -rounds {{.ROUNDS | default 7}} -time {{.TIME | default "2s"}} flows flows-packets flows-connections || failed=1
+      go run ./internal/dev/cmd/bench -rounds {{.ROUNDS | default 7}} -time {{.TIME | default "2s"}} flows flows-packets flows-connections || failed=1
       exit $failed
 
   throughput:
     internal: true
-    cmd: go run ./internal/cmd/bench -rounds {{.ROUNDS | default 9}} -time {{.TIME | default "4s"}} {{.COMPARISON}}
+    cmd: go run ./internal/dev/cmd/bench -rounds {{.ROUNDS | default 9}} -time {{.TIME | default "4s"}} {{.COMPARISON}}
 
   bench:wireguard:
     desc: "Encrypted pod throughput and latency, compared with a bare WireGuard tunnel (root)"
@@ -430,7 +430,7 @@ tasks:
 
       More or longer rounds:  go tool task bench:bigtcp ROUNDS=21 TIME=5s
     cmd: >-
-      go run ./internal/cmd/bench -rounds {{.ROUNDS | default 7}} -time {{.TIME | default "3s"}}
+      go run ./internal/dev/cmd/bench -rounds {{.ROUNDS | default 7}} -time {{.TIME | default "3s"}}
       bigtcp-node bigtcp-nodes bigtcp-nodes-ipv6 bigtcp-encrypted bigtcp-narrow bigtcp-forced
 
   bench:peers:
@@ -486,8 +486,8 @@ tasks:
 
       Another size:  go tool task bench:fanin -- -clusters 3 -nodes 200
     cmds:
-      - go run ./internal/cmd/fanin -direct {{.CLI_ARGS}}
-      - go run ./internal/cmd/fanin {{.CLI_ARGS}}
+      - go run ./internal/dev/cmd/fanin -direct {{.CLI_ARGS}}
+      - go run ./internal/dev/cmd/fanin {{.CLI_ARGS}}
 
   bench:l7:
     desc: "The L7 proxy compared with haproxy and nginx, and its cost to L4 Services (root, two CPUs)"
@@ -523,7 +523,7 @@ tasks:
       - defer: rm -rf "$WORK"
       - go build -o "$WORK/clustermesh" ./cmd/clustermesh
       - go build -o "$WORK/l7bench" ./testbed/l7bench
-      - go run ./internal/cmd/bench -rounds {{.ROUNDS}} -time 200ms connect
+      - go run ./internal/dev/cmd/bench -rounds {{.ROUNDS}} -time 200ms connect
       - "\"$WORK/l7bench\" -clustermesh \"$WORK/clustermesh\" -rounds {{.ROUNDS}} -time {{.TIME}} -idle {{.IDLE}} -proxy '{{.PROXY}}'"
 
   bench:gateway:

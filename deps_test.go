@@ -18,7 +18,7 @@ var heavy = []struct {
 		prefix: "go.etcd.io/etcd/server",
 		folders: []string{
 			"agent", "agent/internal/fanout", "agent/peers", "agent/server", "clustermesh/peering", "cmd/clustermesh",
-			"controller", "deploy/chart", "internal/caholder", "internal/cmd/fanin", "internal/nodecreds",
+			"controller", "deploy/chart", "internal/trust/caholder", "internal/dev/cmd/fanin", "internal/trust/nodecreds",
 			"k8s/install", "k8s/peerings", "k8s/probes", "k8s/remote", "kvstore", "testbed",
 		},
 		instead: "import internal/kv instead of kvstore",

@@ -30,17 +30,18 @@ type layer struct {
 // folder needs a line here; a folder's own subfolders are separate and need their own.
 var layers = []layer{
 	{folder: ".", why: "the module's rules stand above all layers"},
+	{folder: "internal/wait", why: "every layer sleeps through it"},
 	{folder: "internal/kv", why: "it is only an interface, so that importing it costs nothing"},
 	{folder: "kvstore", may: []string{"internal/kv", "internal/packed"}, why: "it is about keys and values, whatever they mean, so that another store can take its place",
 		tests: []string{"testbed/port"}},
 	{folder: "lb", why: "it is pure: rows in, rows out, so that whole meshes are table tests"},
-	{folder: "lb/l7", may: []string{"internal/tcpreset", "internal/inspection", "lb/l7/internal/inspect", "internal/unroot", "internal/proxyrecord", "internal/routing/match", "lb/l7/internal/filter", "lb/l7/internal/transport", "lb/l7/internal/routed", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange", "lb/l7/http1", "lb/l7/http2", "lb/l7/translate", "lb/l7/health", "lb/l7/observe", "lb/l7/gate", "lb/l7/dns", "policy"}, why: "it is a process of its own, which an agent only tells what to do",
+	{folder: "lb/l7", may: []string{"internal/tcpreset", "internal/trust/inspection", "lb/l7/internal/inspect", "internal/unroot", "internal/routing/proxyrecord", "internal/routing/match", "lb/l7/internal/filter", "lb/l7/internal/transport", "lb/l7/internal/routed", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange", "lb/l7/http1", "lb/l7/http2", "lb/l7/translate", "lb/l7/health", "lb/l7/observe", "lb/l7/gate", "lb/l7/dns", "policy"}, why: "it is a process of its own, which an agent only tells what to do",
 		tests: []string{"policy/manifest"}},
-	{folder: "lb/l7/state", may: []string{"internal/inspection", "lb", "policy"}, why: "it is what agents and proxies say to each other"},
+	{folder: "lb/l7/state", may: []string{"internal/trust/inspection", "lb", "policy"}, why: "it is what agents and proxies say to each other"},
 	{folder: "lb/l7/balance", may: []string{"lb", "lb/l7/state", "policy"}, why: "it only chooses: whole histories are table tests"},
 	{folder: "lb/l7/exchange", may: []string{"lb", "lb/l7/state", "lb/l7/balance", "policy", "lb/l7/internal/transport"}, why: "it is what all engines have in common"},
 	{folder: "lb/l7/health", may: []string{"lb", "lb/l7/state", "lb/l7/balance"}, why: "it only asks backends, and tells the balancer"},
-	{folder: "lb/l7/observe", may: []string{"internal/proxyrecord", "policy", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange"}, why: "it only counts and shows what the engines did"},
+	{folder: "lb/l7/observe", may: []string{"internal/routing/proxyrecord", "policy", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange"}, why: "it only counts and shows what the engines did"},
 	{folder: "lb/l7/http1", may: []string{"lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange", "lb/l7/internal/transport", "lb/l7/translate"}, why: "it moves requests; whose they are is for others"},
 	{folder: "lb/l7/http2", may: []string{"lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange", "lb/l7/internal/transport", "lb/l7/http1"}, why: "it moves requests; whose they are is for others",
 		tests: []string{"lb/l7/translate"}}, // The two are compared.
@@ -50,11 +51,11 @@ var layers = []layer{
 		tests: []string{"testbed/port", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/internal/transport", "policy"}},
 	{folder: "lb/l7/internal/filter", may: []string{"internal/routing/match", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange", "lb/l7/observe"},
 		why: "it only decides about requests, for every engine alike"},
-	{folder: "lb/l7/internal/inspect", may: []string{"internal/inspection", "lb", "lb/l7/balance", "lb/l7/exchange", "lb/l7/gate", "lb/l7/internal/filter", "policy"},
+	{folder: "lb/l7/internal/inspect", may: []string{"internal/trust/inspection", "lb", "lb/l7/balance", "lb/l7/exchange", "lb/l7/gate", "lb/l7/internal/filter", "policy"},
 		why: "it only holds keys and decides about handshakes and requests"},
 	{folder: "internal/unroot", why: "it only changes the process's credentials"},
 	{folder: "lb/l7/gate", may: []string{"identity", "lb/l7/state", "policy"}, why: "it only judges: what is done about it is for the engines"},
-	{folder: "lb/l7/dns", may: []string{"internal/proxyrecord", "lb/l7/gate", "policy"}, why: "it moves queries; what may be asked is for the gate",
+	{folder: "lb/l7/dns", may: []string{"internal/routing/proxyrecord", "lb/l7/gate", "policy"}, why: "it moves queries; what may be asked is for the gate",
 		tests: []string{"lb/l7/state"}},
 	{folder: "lb/l7/xds", may: []string{"lb"}, why: "it only reads rows: who serves them to whom is the agent's",
 		tests: []string{"identity/pki"}}, // Clients show certificates.
@@ -68,21 +69,21 @@ var layers = []layer{
 	{folder: "clustermesh", may: []string{"internal/kv", "lb", "identity", "clustermesh/table", "policy"}, why: "it only writes tables: it must work the same whatever the data path is",
 		tests: []string{"agent/reconcile", "clustermesh/table/tabletest"}},
 	{folder: "clustermesh/gossip", may: []string{"lb", "identity"}, why: "it says who is alive, and carries what others wrote; the tables are its user's"},
-	{folder: "clustermesh/peering", may: []string{"tunnel/transit", "internal/hedge", "kvstore", "lb", "identity", "identity/pki", "clustermesh/gossip"}, why: "it only writes records: what follows from them is its user's",
+	{folder: "clustermesh/peering", may: []string{"tunnel/transit", "internal/wait/hedge", "kvstore", "lb", "identity", "identity/pki", "clustermesh/gossip"}, why: "it only writes records: what follows from them is its user's",
 		tests: []string{"testbed/port"}},
 	{folder: "clustermesh/gossip/sim", may: []string{"identity", "clustermesh/gossip"}, why: "it only asks how gossip behaves"},
 	{folder: "flow", may: []string{"identity", "lb"}, why: "it is pure: records in, records and graphs out"},
 	{folder: "flow/hubble", may: []string{"flow", "identity"}, why: "it only translates records: who collects them and who may connect is the agent's",
 		tests: []string{"identity/pki", "lb"}},
-	{folder: "internal/flowjoin", may: []string{"flow"}, why: "it reads any flow.Observer", tests: []string{"lb"}},
-	{folder: "ui", may: []string{"agent/api", "agent/overview", "flow", "identity", "internal/flowjoin", "lb", "policy", "ui/internal/servicemap"},
-		why: "it is a client of the agents' API", tests: []string{"internal/testenv/browser"}},
+	{folder: "internal/diagnose/flowjoin", may: []string{"flow"}, why: "it reads any flow.Observer", tests: []string{"lb"}},
+	{folder: "ui", may: []string{"agent/api", "agent/overview", "flow", "identity", "internal/diagnose/flowjoin", "lb", "policy", "ui/internal/servicemap"},
+		why: "it is a client of the agents' API", tests: []string{"internal/dev/testenv/browser"}},
 	{folder: "ui/internal/servicemap", may: []string{"flow"}, why: "it is pure: edges in, positions out"},
-	{folder: "internal/testenv/browser", may: []string{"internal/testenv"}, why: "it drives a browser, whatever the page"},
+	{folder: "internal/dev/testenv/browser", may: []string{"internal/dev/testenv"}, why: "it drives a browser, whatever the page"},
 	{folder: "companion", why: "it keeps processes, whatever they do"},
 	{folder: "tunnel", may: []string{"companion", "identity", "lb", "tunnel/internal/threads", "tunnel/internal/udpbind", "tunnel/tun"}, why: "it only reads rows: it must not care which channel brought them",
 		tests: []string{"testbed/port", "testbed/settle"}},
-	{folder: "tunnel/transit", may: []string{"internal/atomicfile", "internal/hedge", "tunnel/transit/internal/privileged", "tunnel/transit/internal/wire"}, why: "it knows nodes and clusters only by name, so that any process can dial"},
+	{folder: "tunnel/transit", may: []string{"internal/atomicfile", "internal/wait/hedge", "tunnel/transit/internal/privileged", "tunnel/transit/internal/wire"}, why: "it knows nodes and clusters only by name, so that any process can dial"},
 	{folder: "tunnel/transit/internal/privileged", why: "it only operates on sockets"},
 	{folder: "tunnel/transit/internal/wire", why: "it is the protocol: who may send what is for the relay"},
 	{folder: "internal/bigtcp", why: "it only sets limits of interfaces; the agent tells it about pods and tunnels"},
@@ -92,24 +93,24 @@ var layers = []layer{
 	{folder: "tunnel/internal/udpbind", may: []string{"tunnel/internal/nonblock"}, why: "it sends and receives datagrams, whatever they carry"},
 	{folder: "tunnel/transit/relay", may: []string{"internal/unroot", "tunnel/transit", "tunnel/transit/internal/privileged", "tunnel/transit/internal/wire"}, why: "it runs in processes of their own, which know only their configuration file"},
 	{folder: "tunnel/tun", may: []string{"tunnel/internal/nonblock"}, why: "it is a device: what it carries for whom is for others"},
-	{folder: "datapath", may: []string{"internal/maglev", "internal/tcpreset", "identity", "lb", "policy"}, why: "it only reads rows: it must not care which channel brought them",
+	{folder: "datapath", may: []string{"datapath/internal/maglev", "internal/tcpreset", "identity", "lb", "policy"}, why: "it only reads rows: it must not care which channel brought them",
 		tests: []string{"internal/bigtcp", "datapath/fault", "tunnel", "tunnel/tun", "testbed/neighbours", "testbed/settle"}},
 	{folder: "datapath/fault", may: []string{"datapath", "lb"}, why: "it only loses packets of the test-bed's underlay"},
-	{folder: "k8s", may: []string{"internal/inspection", "internal/nodeapi", "identity", "lb", "clustermesh/table", "policy", "policy/manifest", "k8s/internal/crdwatch", "k8s/internal/watch"}, why: "it is a source: it turns Kubernetes' objects into rows, and says in Kubernetes what became of them",
-		tests: []string{"kvstore", "identity/pki", "internal/svid", "testbed/port"}}, // A real API server has an etcd, and certificates.
+	{folder: "k8s", may: []string{"internal/trust/inspection", "internal/trust/nodeapi", "identity", "lb", "clustermesh/table", "policy", "policy/manifest", "k8s/internal/crdwatch", "k8s/internal/watch"}, why: "it is a source: it turns Kubernetes' objects into rows, and says in Kubernetes what became of them",
+		tests: []string{"kvstore", "identity/pki", "internal/trust/svid", "testbed/port"}}, // A real API server has an etcd, and certificates.
 	{folder: "k8s/internal/crdwatch", why: "it only waits for a CRD"},
 	{folder: "k8s/internal/watch", may: []string{"k8s/internal/crdwatch"}, why: "it only lists and watches"},
 	{folder: "k8s/objects", may: []string{"k8s/internal/crdwatch", "k8s/internal/watch"}, why: "it caches and writes objects, whatever they mean"},
 	{folder: "k8s/peerings", may: []string{"clustermesh/peering", "k8s", "k8s/internal/watch"}, why: "it reads Peerings and writes their status; connecting is for others"},
 	{folder: "k8s/relay", may: []string{"identity", "k8s/internal/watch"}, why: "it carries bytes; whose they are is for others"},
-	{folder: "k8s/install", may: []string{"tunnel/transit", "internal/cilium", "k8s/peerings", "flow", "internal/dashboards", "internal/inspection", "internal/svid", "internal/nodeapi", "identity", "identity/pki", "lb", "agent/api", "clustermesh/peering", "k8s", "k8s/relay", "gateway", "controller/pool"}, why: "it makes Kubernetes' objects, of what agents and stores are told by flags and files",
+	{folder: "k8s/install", may: []string{"tunnel/transit", "internal/cilium", "k8s/peerings", "flow", "internal/dashboards", "internal/trust/inspection", "internal/trust/svid", "internal/trust/nodeapi", "identity", "identity/pki", "lb", "agent/api", "clustermesh/peering", "k8s", "k8s/relay", "gateway", "controller/pool"}, why: "it makes Kubernetes' objects, of what agents and stores are told by flags and files",
 		tests: []string{"clustermesh/table", "kvstore", "testbed/port"}}, // An API server has an etcd.
 	{folder: "k8s/remote", may: []string{"identity", "k8s", "k8s/install", "k8s/relay"}, why: "it finds a way to agents; what is asked there is for others"},
 	{folder: "k8s/cni", may: []string{"identity", "agent/api"}, why: "it turns what the CNI specification says into requests to the agent, and its answers back"},
 	{folder: "agent/api", may: []string{"tunnel/transit", "flow", "identity", "lb", "lb/l7/state", "policy"}, why: "clients of the agent must not link what the agent is made of"},
 	{folder: "agent/reconcile", may: []string{"identity", "clustermesh/table"}, why: "it makes any target agree with any table: what is in them is for others",
 		tests: []string{"clustermesh/table/tabletest"}},
-	{folder: "agent/proxy", may: []string{"internal/inspection", "agent/internal/inspectkeys", "internal/proxyrecord", "agent/api", "agent/internal/gatewayrows", "clustermesh/table", "companion", "identity", "identity/pki", "lb", "lb/l7/state", "lb/l7/xds", "policy"}, why: "it only reads rows: which channel brought them is for others",
+	{folder: "agent/proxy", may: []string{"internal/trust/inspection", "agent/internal/inspectkeys", "internal/routing/proxyrecord", "agent/api", "agent/internal/gatewayrows", "clustermesh/table", "companion", "identity", "identity/pki", "lb", "lb/l7/state", "lb/l7/xds", "policy"}, why: "it only reads rows: which channel brought them is for others",
 		tests: []string{"agent/services", "clustermesh/table/tabletest", "kvstore", "lb/l7", "internal/unroot"}},
 	{folder: "agent/internal/gatewayobjects", may: []string{"agent/api", "clustermesh/table", "gateway", "identity", "internal/routing/publish", "k8s", "internal/kv", "lb"},
 		why: "it reaches the agents that serve gateways only through etcd", tests: []string{"clustermesh/table/tabletest"}},
@@ -126,15 +127,15 @@ var layers = []layer{
 		tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/internal/moves", may: []string{"clustermesh/table", "identity"}, why: "it only reads rows, and reaches the kernel through an interface"},
 	{folder: "agent/internal/gatewaypath", may: []string{"agent/api", "clustermesh/gossip", "clustermesh/table", "datapath", "identity", "lb", "tunnel"}, why: "it only applies rows to the kernel"},
-	{folder: "agent/internal/flows", may: []string{"clustermesh/table", "datapath", "flow", "identity", "internal/proxyrecord", "lb", "policy"}, why: "it only reads tables and makes records"},
-	{folder: "internal/proxyrecord", may: []string{"lb"}, why: "it is a wire format between the proxies and the agent"},
+	{folder: "agent/internal/flows", may: []string{"clustermesh/table", "datapath", "flow", "identity", "internal/routing/proxyrecord", "lb", "policy"}, why: "it only reads tables and makes records"},
+	{folder: "internal/routing/proxyrecord", may: []string{"lb"}, why: "it is a wire format between the proxies and the agent"},
 	{folder: "agent/internal/fanout", may: []string{"clustermesh/peering", "flow", "identity"}, why: "it only passes on queries and records; the agent tells it who the nodes and peers are",
 		tests: []string{"identity/pki", "kvstore"}},
-	{folder: "agent/internal/workloads", may: []string{"agent/api", "clustermesh/table", "identity", "internal/svid", "internal/kv", "policy"}, why: "it only serves SVIDs; who signs them is the agent's choice",
+	{folder: "agent/internal/workloads", may: []string{"agent/api", "clustermesh/table", "identity", "internal/trust/svid", "internal/kv", "policy"}, why: "it only serves SVIDs; who signs them is the agent's choice",
 		tests: []string{"clustermesh/table/tabletest", "testbed/port"}},
-	{folder: "agent/internal/inspectkeys", may: []string{"agent/api", "internal/inspection", "k8s", "internal/kv", "policy"}, why: "it holds keys, so it must not know the tables"},
-	{folder: "internal/inspection", may: []string{"policy"}, why: "it decides about keys, in the controller and in agents alike"},
-	{folder: "internal/inspection/keyservice", may: []string{"internal/inspection", "internal/nodeapi"}, why: "it only carries requests and responses"},
+	{folder: "agent/internal/inspectkeys", may: []string{"agent/api", "internal/trust/inspection", "k8s", "internal/kv", "policy"}, why: "it holds keys, so it must not know the tables"},
+	{folder: "internal/trust/inspection", may: []string{"policy"}, why: "it decides about keys, in the controller and in agents alike"},
+	{folder: "internal/trust/inspection/keyservice", may: []string{"internal/trust/inspection", "internal/trust/nodeapi"}, why: "it only carries requests and responses"},
 	{folder: "agent/statefile", why: "it writes files, whatever is in them"},
 	{folder: "agent/health", may: []string{"agent/statefile", "clustermesh/table", "identity", "k8s", "lb"}, why: "it only reads rows, and answers",
 		tests: []string{"clustermesh/table/tabletest"}},
@@ -144,13 +145,13 @@ var layers = []layer{
 		tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/pods", may: []string{"agent/api", "agent/statefile", "clustermesh/table", "datapath", "identity", "k8s", "lb"}, why: "it is a source: who publishes pods, and to whom, is for others",
 		tests: []string{"agent/reconcile", "agent/services", "clustermesh", "clustermesh/table/tabletest", "k8s/cni", "kvstore"}}, // A container runtime stands before it, with the plugin.
-	{folder: "agent/peers", may: []string{"tunnel/transit", "internal/hedge", "agent/api", "agent/statefile", "agent/tunnels", "clustermesh", "clustermesh/gossip", "clustermesh/peering", "clustermesh/table", "identity", "identity/pki", "kvstore"},
+	{folder: "agent/peers", may: []string{"tunnel/transit", "internal/wait/hedge", "agent/api", "agent/statefile", "agent/tunnels", "clustermesh", "clustermesh/gossip", "clustermesh/peering", "clustermesh/table", "identity", "identity/pki", "kvstore"},
 		why: "it follows other clusters' stores, and says how the way there is: what follows from their rows is for others", tests: []string{"clustermesh/table/tabletest"}},
-	{folder: "internal/caholder", may: []string{"internal/nodecreds", "agent/api", "clustermesh/peering", "identity", "identity/pki", "kvstore", "lb", "policy"},
+	{folder: "internal/trust/caholder", may: []string{"internal/trust/nodecreds", "agent/api", "clustermesh/peering", "identity", "identity/pki", "kvstore", "lb", "policy"},
 		why: "it runs what needs the CA key, in the controller, beside etcd and in agents alike"},
-	{folder: "agent/server", may: []string{"tunnel/transit", "internal/caholder", "agent/api", "agent/overview", "agent/peers", "agent/services", "clustermesh/gossip", "clustermesh/peering", "clustermesh/table", "datapath", "flow", "identity", "identity/pki", "lb", "tunnel"},
+	{folder: "agent/server", may: []string{"tunnel/transit", "internal/trust/caholder", "agent/api", "agent/overview", "agent/peers", "agent/services", "clustermesh/gossip", "clustermesh/peering", "clustermesh/table", "datapath", "flow", "identity", "identity/pki", "lb", "tunnel"},
 		why: "it shows what others do, and hands requests to them: what follows from those is for others", tests: []string{"clustermesh", "clustermesh/table/tabletest", "kvstore"}},
-	{folder: "agent/policies", may: []string{"internal/routing/match", "internal/inspection", "agent/internal/inspectkeys", "agent/api", "agent/statefile", "clustermesh/table", "datapath", "identity", "k8s", "internal/kv", "lb", "policy", "policy/manifest"},
+	{folder: "agent/policies", may: []string{"internal/routing/match", "internal/trust/inspection", "agent/internal/inspectkeys", "agent/api", "agent/statefile", "clustermesh/table", "datapath", "identity", "k8s", "internal/kv", "lb", "policy", "policy/manifest"},
 		why: "it puts policies in force; what they mean is for package policy, and how a peer is reached for others"},
 	{folder: "agent/overview", may: []string{"agent/api", "identity", "lb"}, why: "it only puts together what agents say; who asks them is for others"},
 	{folder: "agent/links", may: []string{"agent/api", "agent/tunnels", "clustermesh/table", "datapath", "identity"}, why: "it only reads rows, and measures: who follows a peer is for others",
@@ -170,35 +171,35 @@ var layers = []layer{
 	{folder: "internal/routing", may: []string{"lb"}, why: "every layer passes its rows on"},
 	{folder: "internal/routing/match", may: []string{"lb"}, why: "it only finds rules: proxies and the CLI must agree"},
 	{folder: "internal/routing/publish", may: []string{"internal/kv"}, why: "it stores rows, wherever they come from"},
-	{folder: "controller", may: []string{"identity", "tunnel/transit", "clustermesh/peering", "k8s/peerings", "internal/nodecreds", "internal/caholder", "k8s/relay", "internal/inspection/keyservice", "internal/svid", "internal/nodeapi", "controller/pool", "gateway", "identity/pki", "internal/routing/publish", "k8s", "k8s/objects", "kvstore"}, why: "it reaches agents only through etcd and the node API"},
-	{folder: "internal/nodeapi", why: "it authenticates calls, whatever they are for"},
-	{folder: "internal/nodecreds", may: []string{"agent/api", "identity", "identity/pki", "internal/nodeapi", "kvstore", "lb", "policy"},
+	{folder: "controller", may: []string{"identity", "tunnel/transit", "clustermesh/peering", "k8s/peerings", "internal/trust/nodecreds", "internal/trust/caholder", "k8s/relay", "internal/trust/inspection/keyservice", "internal/trust/svid", "internal/trust/nodeapi", "controller/pool", "gateway", "identity/pki", "internal/routing/publish", "k8s", "k8s/objects", "kvstore"}, why: "it reaches agents only through etcd and the node API"},
+	{folder: "internal/trust/nodeapi", why: "it authenticates calls, whatever they are for"},
+	{folder: "internal/trust/nodecreds", may: []string{"agent/api", "identity", "identity/pki", "internal/trust/nodeapi", "kvstore", "lb", "policy"},
 		why: "it decides about nodes' credentials, in the controller and in etcd's process alike", tests: []string{"clustermesh/peering", "testbed/port"}},
-	{folder: "internal/svid", may: []string{"identity", "internal/nodeapi", "internal/kv"}, why: "it issues SVIDs, in the controller and in agents alike"},
+	{folder: "internal/trust/svid", may: []string{"identity", "internal/trust/nodeapi", "internal/kv"}, why: "it issues SVIDs, in the controller and in agents alike"},
 	{folder: "controller/pool", why: "it is pure: Services in, addresses out"},
-	{folder: "internal/apicheck", why: "it loads packages as data"},
-	{folder: "internal/cmd/runtests", may: []string{"internal/testenv"}, why: "it must build even when the product does not"},
-	{folder: "internal/connectivity", may: []string{"agent/api", "internal/connectivity/probe"}, why: "it decides what to check; k8s/probes creates the pods",
+	{folder: "internal/dev/apicheck", why: "it loads packages as data"},
+	{folder: "internal/dev/cmd/runtests", may: []string{"internal/dev/testenv"}, why: "it must build even when the product does not"},
+	{folder: "internal/diagnose/connectivity", may: []string{"agent/api", "internal/diagnose/connectivity/probe"}, why: "it decides what to check; k8s/probes creates the pods",
 		tests: []string{"identity"}},
-	{folder: "internal/connectivity/probe", why: "it is an application that knows nothing of Causeway", tests: []string{"testbed/port"}},
-	{folder: "k8s/probes", may: []string{"internal/connectivity", "internal/connectivity/probe", "k8s", "k8s/install", "k8s/relay", "k8s/remote", "lb"}, why: "it only manages the connectivity test's objects"},
+	{folder: "internal/diagnose/connectivity/probe", why: "it is an application that knows nothing of Causeway", tests: []string{"testbed/port"}},
+	{folder: "k8s/probes", may: []string{"internal/diagnose/connectivity", "internal/diagnose/connectivity/probe", "k8s", "k8s/install", "k8s/relay", "k8s/remote", "lb"}, why: "it only manages the connectivity test's objects"},
 	{folder: "internal/clustersetdns", why: "it answers from any list of imports"},
 	{folder: "k8s/imports", may: []string{"internal/clustersetdns", "k8s/internal/watch"}, why: "it only reads what agents have written"},
 	{folder: "internal/cilium", why: "the installer and the agent share it"},
 	{folder: "internal/dashboards", why: "it knows metrics only by name"},
 	{folder: "internal/packed", why: "it only stores records"},
-	{folder: "internal/maglev", why: "it only builds a lookup table"},
-	{folder: "internal/hedge", why: "it only schedules attempts"},
-	{folder: "internal/cmd/fanin", may: []string{"clustermesh", "clustermesh/table", "identity", "identity/pki", "kvstore"}, why: "it runs agents' control planes without a datapath"},
-	{folder: "internal/cmd/bench", why: "it runs benchmarks as processes"},
-	{folder: "internal/testenv", why: "the tests of every layer import it"},
+	{folder: "datapath/internal/maglev", why: "it only builds a lookup table"},
+	{folder: "internal/wait/hedge", why: "it only schedules attempts"},
+	{folder: "internal/dev/cmd/fanin", may: []string{"clustermesh", "clustermesh/table", "identity", "identity/pki", "kvstore"}, why: "it runs agents' control planes without a datapath"},
+	{folder: "internal/dev/cmd/bench", why: "it runs benchmarks as processes"},
+	{folder: "internal/dev/testenv", why: "the tests of every layer import it"},
 	{folder: "testbed/neighbours", why: "it is what other software does to a node, which knows nothing of Causeway"},
 	{folder: "testbed/port", why: "it only asks the kernel for ports, for the tests of any layer"},
 	{folder: "testbed/settle", why: "it only waits for the kernel, for tests that make links themselves"},
 	{folder: "testbed/bubble", why: "it only gives a fake clock to the tests of any layer"},
 	{folder: "testbed/spiffeapp", why: "it is an application that knows nothing of Causeway"},
 	{folder: "testbed/vm", why: "it boots a kernel for a test binary, whatever that tests"},
-	{folder: "testbed/l7bench", may: []string{"internal/inspection", "lb/l7", "lb/l7/exchange", "lb/l7/gate", "lb/l7/state", "policy"}, why: "it measures proxies as programs, and the policy proxy without a datapath"},
+	{folder: "testbed/l7bench", may: []string{"internal/trust/inspection", "lb/l7", "lb/l7/exchange", "lb/l7/gate", "lb/l7/state", "policy"}, why: "it measures proxies as programs, and the policy proxy without a datapath"},
 	{folder: "testbed/clients", may: []string{"lb", "lb/l7", "lb/l7/exchange", "lb/l7/state", "testbed/port"}, why: "it runs the proxy alone, with its services in a file"},
 	{folder: "deploy/chart", may: []string{"k8s/install"}, why: "it writes down what the installation is made of"},
 	{folder: "deploy/gatewaycrds", why: "it only copies files from a module"},
@@ -206,6 +207,68 @@ var layers = []layer{
 	{folder: "deploy/image", why: "it packs a program, whatever that does"},
 	{folder: "cmd/clustermesh/heap", why: "it has to be set up before the packages whose garbage it is about"},
 	{folder: "cmd/clustermesh", may: []string{"...", "testbed", "cmd/clustermesh/heap"}, why: "it turns flags into one call of the others"},
+}
+
+// everywhere lists the packages that any folder may import.
+var everywhere = []string{"internal/atomicfile", "internal/routing", "internal/wait"}
+
+// internalLayers lists the layers of internal/, lowest first. A package there is
+// in the layer of the first folder that contains it, or else a leaf. Besides its
+// own line in layers, it is limited to the layers up to its own, and to what those
+// may use from the rest of the module. So importing a low layer never pulls in a
+// high one.
+var internalLayers = []struct {
+	name    string
+	folders []string
+	uses    []string // packages outside internal/; "..." is any
+}{
+	{name: "leaves"},
+	{name: "routing", folders: []string{"internal/routing"}, uses: []string{"lb"}},
+	{
+		name:    "trust protocols",
+		folders: []string{"internal/trust/inspection", "internal/trust/nodeapi", "internal/trust/svid"},
+		uses:    []string{"identity", "policy"},
+	},
+	{name: "diagnosis", folders: []string{"internal/diagnose"}, uses: []string{"agent/api", "flow"}},
+	{
+		name:    "trust services",
+		folders: []string{"internal/trust"},
+		uses:    []string{"clustermesh/peering", "identity/pki", "kvstore"},
+	},
+	{name: "development", folders: []string{"internal/dev"}, uses: []string{"..."}},
+}
+
+// internalLayer returns a package's index in internalLayers.
+func internalLayer(folder string) int {
+	for i, l := range internalLayers {
+		if slices.ContainsFunc(l.folders, func(prefix string) bool { return under(folder, prefix) }) {
+			return i
+		}
+	}
+	return 0
+}
+
+// refuseInternal returns why an import breaks the layers of internal/, or "".
+func refuseInternal(f goFile, imported string) string {
+	from := f.folder()
+	switch {
+	case f.test():
+		return ""
+	case under(imported, "internal/dev") && !under(from, "internal/dev") && !under(from, "testbed"):
+		return "internal/dev is not part of the product"
+	case !under(from, "internal"):
+		return ""
+	}
+	own := internalLayer(from)
+	if under(imported, "internal") && internalLayer(imported) <= own {
+		return ""
+	}
+	for _, l := range internalLayers[:own+1] {
+		if slices.Contains(l.uses, imported) || slices.Contains(l.uses, "...") {
+			return ""
+		}
+	}
+	return fmt.Sprintf("it is above the layer %q of internal/", internalLayers[own].name)
 }
 
 // outside lists modules that belong to one layer.
@@ -227,11 +290,11 @@ var outside = []struct {
 	{"sigs.k8s.io/controller-runtime", nil, "client-go's informers are enough"},
 	{"github.com/hashicorp/memberlist", []string{"clustermesh/gossip", "clustermesh/gossip/sim"}, "gossip is one channel among several"},
 	{"golang.zx2c4.com/wireguard", []string{"tunnel", "tunnel/internal/udpbind", "tunnel/transit/internal/wire", "tunnel/transit/relay", "tunnel/tun"}, "encryption is part of the tunnel"},
-	{"google.golang.org/grpc", []string{"agent/internal/flowexport", "internal/inspection/keyservice", "internal/svid", "agent/internal/workloads", "internal/nodeapi", "internal/nodecreds", "kvstore", "clustermesh/peering", "lb/l7/xds", "flow/hubble", "testbed", "testbed/e2e", "testbed/clients"}, "the API between clusters has one home, and Envoy's; pods of the test-bed speak it, and clients of the proxy"},
+	{"google.golang.org/grpc", []string{"agent/internal/flowexport", "internal/trust/inspection/keyservice", "internal/trust/svid", "agent/internal/workloads", "internal/trust/nodeapi", "internal/trust/nodecreds", "kvstore", "clustermesh/peering", "lb/l7/xds", "flow/hubble", "testbed", "testbed/e2e", "testbed/clients"}, "the API between clusters has one home, and Envoy's; pods of the test-bed speak it, and clients of the proxy"},
 	{"github.com/cilium/cilium/api/v1", []string{"flow/hubble", "testbed/e2e"}, "Hubble's API is a translation at the edge"},
 	{"github.com/cilium/cilium/pkg", nil, "most of its packages import a thousand others"},
 	{"github.com/envoyproxy", []string{"lb/l7/xds"}, "Envoy's protocol has one home"},
-	{"github.com/chromedp", []string{"internal/testenv/browser"}, "only tests need a browser"},
+	{"github.com/chromedp", []string{"internal/dev/testenv/browser"}, "only tests need a browser"},
 	{"github.com/spf13", []string{"cmd/clustermesh"}, "flags end where the program begins"},
 }
 
@@ -292,16 +355,19 @@ func refuse(f goFile, imported string) string {
 }
 
 func refuseOurs(f goFile, imported string) string {
+	if why := refuseInternal(f, imported); why != "" {
+		return why
+	}
 	for _, l := range layers {
 		if l.folder != f.folder() {
 			continue
 		}
 		above := imported == "testbed" || imported == "datapath/fault" || under(imported, "cmd")
 		everything := slices.Contains(l.may, "...") && !above
-		forTest := f.test() && (slices.Contains(l.tests, imported) || imported == "testbed/bubble" || imported == "internal/testenv")
+		forTest := f.test() && (slices.Contains(l.tests, imported) || imported == "testbed/bubble" || imported == "internal/dev/testenv")
 		// Tests use kvstore's implementations of the interface.
 		forTest = forTest || f.test() && imported == "kvstore" && slices.Contains(l.may, "internal/kv")
-		if imported == l.folder || imported == "internal/atomicfile" || imported == "internal/routing" || everything || forTest || slices.Contains(l.may, imported) {
+		if imported == l.folder || slices.Contains(everywhere, imported) || everything || forTest || slices.Contains(l.may, imported) {
 			return ""
 		}
 		return fmt.Sprintf("%s may import %s: %s", l.folder, orNobody(l.may), l.why)
@@ -397,6 +463,9 @@ func TestRulesAreKept(t *testing.T) {
 		{"agent/x_test.go", `import "github.com/cilium/ebpf/link"`, "one writer"},
 		{"agent/x.go", `import "k8s.io/client-go/informers"`, "k8s.io is for k8s, "},
 		{"identity/x.go", `import etcd "go.etcd.io/etcd/client/v3"`, "is for kvstore alone"},
+		{"internal/packed/x.go", `import "causeway/internal/routing"`, `above the layer "leaves"`},
+		{"internal/trust/svid/x.go", `import "causeway/internal/trust/caholder"`, `above the layer "trust protocols"`},
+		{"agent/x.go", `import "causeway/internal/dev/testenv"`, "not part of the product"},
 		{"util/x.go", ``, "no rule says"},
 		{"util/x.go", ``, "name the folder after"},
 		{"lb/x.go", ``, "no file has a package comment"},

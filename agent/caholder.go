@@ -9,7 +9,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/identity/pki"
-	"causeway/internal/caholder"
+	"causeway/internal/trust/caholder"
 )
 
 // peeringNode returns the callbacks through which a CA holder and other nodes

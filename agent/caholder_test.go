@@ -7,7 +7,7 @@ import (
 	"causeway/agent/internal/gatewayobjects"
 	"causeway/agent/internal/inspectkeys"
 	"causeway/agent/policies"
-	"causeway/internal/caholder"
+	"causeway/internal/trust/caholder"
 )
 
 // Package caholder cannot import these constants.

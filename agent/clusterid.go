@@ -14,7 +14,7 @@ import (
 
 	"causeway/agent/statefile"
 	"causeway/identity"
-	"causeway/internal/caholder"
+	"causeway/internal/trust/caholder"
 	"causeway/kvstore"
 )
 

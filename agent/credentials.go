@@ -18,9 +18,10 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/identity/pki"
-	"causeway/internal/nodeapi"
-	"causeway/internal/nodecreds"
-	"causeway/internal/svid"
+	"causeway/internal/trust/nodeapi"
+	"causeway/internal/trust/nodecreds"
+	"causeway/internal/trust/svid"
+	"causeway/internal/wait"
 )
 
 // credentialParts keep this node's etcd credential.
@@ -159,7 +160,7 @@ func (a *agent) keepCredentials(ctx context.Context) (context.Context, func() er
 
 // migrate takes this node's next step away from shared credentials.
 func (a *agent) migrate(ctx context.Context) error {
-	for k := a.credentials.keeper; k != nil && ctx.Err() == nil; pause(ctx, time.Second) {
+	for k := a.credentials.keeper; k != nil && ctx.Err() == nil; wait.Sleep(ctx, time.Second) {
 		if a.cfg.nodeCredentials() {
 			if nodecreds.MarkMigrated(ctx, a.own().Store, a.cfg.Node.Name) == nil {
 				return nil

@@ -7,7 +7,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
-	"causeway/internal/nodecreds"
+	"causeway/internal/trust/nodecreds"
 )
 
 // departedEvery is how often unresponsive nodes are checked.

@@ -10,8 +10,8 @@ import (
 	"causeway/agent/api"
 	"causeway/agent/internal/inspectkeys"
 	"causeway/agent/proxy"
-	"causeway/internal/inspection"
-	"causeway/internal/inspection/keyservice"
+	"causeway/internal/trust/inspection"
+	"causeway/internal/trust/inspection/keyservice"
 )
 
 // inspectionParts get the keys for TLS inspection to the pods' proxy.

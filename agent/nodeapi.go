@@ -3,7 +3,7 @@ package agent
 import (
 	"errors"
 
-	"causeway/internal/nodeapi"
+	"causeway/internal/trust/nodeapi"
 	"causeway/k8s"
 	"causeway/lb"
 )

@@ -13,7 +13,7 @@ import (
 	"causeway/agent/api"
 	"causeway/agent/policies"
 	"causeway/clustermesh/peering"
-	"causeway/internal/nodeapi"
+	"causeway/internal/trust/nodeapi"
 )
 
 // setupPolicies creates the network policy enforcer.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"causeway/identity"
-	"causeway/internal/nodecreds"
+	"causeway/internal/trust/nodecreds"
 )
 
 // watchRevoked quarantines the backends on this cluster's revoked nodes. Kubernetes

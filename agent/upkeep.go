@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"time"
 
 	"causeway/agent/api"
-	"causeway/internal/nodecreds"
+	"causeway/internal/trust/nodecreds"
+	"causeway/internal/wait"
 	"causeway/tunnel"
 )
 
@@ -64,17 +64,9 @@ func (a *agent) keepUp(ctx context.Context) error {
 			return err
 		}
 		a.log.Warn("repair of externally removed state was interrupted; will retry", "error", err)
-		pause(ctx, carrierPause)
+		wait.Sleep(ctx, carrierPause)
 		if ctx.Err() != nil {
 			return nil
 		}
-	}
-}
-
-// pause waits for d, or until ctx is done.
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/agent/internal/workloads"
-	"causeway/internal/svid"
+	"causeway/internal/trust/svid"
 	"causeway/kvstore"
 )
 

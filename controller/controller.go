@@ -18,9 +18,10 @@ import (
 
 	"causeway/controller/pool"
 	"causeway/gateway"
-	"causeway/internal/caholder"
-	"causeway/internal/nodeapi"
 	"causeway/internal/routing/publish"
+	"causeway/internal/trust/caholder"
+	"causeway/internal/trust/nodeapi"
+	"causeway/internal/wait"
 	"causeway/k8s"
 	"causeway/k8s/objects"
 	"causeway/kvstore"
@@ -164,26 +165,19 @@ func (c *controller) awaitCache(ctx context.Context) error {
 			warnAt = time.Now().Add(time.Minute)
 			c.Log.Warn("waiting for the API server; the stored configuration stays in effect", "error", problem)
 		}
-		sleep(ctx, pollInterval)
+		wait.Sleep(ctx, pollInterval)
 	}
 	return errors.Join(c.api.Problem(), ctx.Err())
 }
 
 // awaitStale returns when the watches have failed for maxStale, or ctx ends.
 func (c *controller) awaitStale(ctx context.Context) {
-	for healthy := time.Now(); ctx.Err() == nil; sleep(ctx, time.Second) {
+	for healthy := time.Now(); ctx.Err() == nil; wait.Sleep(ctx, time.Second) {
 		if problem := c.api.Problem(); problem == nil {
 			healthy = time.Now()
 		} else if time.Since(healthy) > maxStale {
 			c.Log.Warn("leaving the election until the API server is available", "error", problem)
 			return
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
 	}
 }

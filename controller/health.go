@@ -9,6 +9,8 @@ import (
 	"net"
 	"os"
 	"time"
+
+	"causeway/internal/wait"
 )
 
 // Readiness is served on a Unix socket, because replicas use the host network
@@ -31,7 +33,7 @@ func serveHealth(ctx context.Context, path string, problem func() error) error {
 	for ctx.Err() == nil {
 		conn, err := listener.Accept()
 		if err != nil {
-			sleep(ctx, pollInterval)
+			wait.Sleep(ctx, pollInterval)
 			continue
 		}
 		text := readyText

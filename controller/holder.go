@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"causeway/internal/caholder"
-	"causeway/internal/nodeapi"
+	"causeway/internal/trust/caholder"
+	"causeway/internal/trust/nodeapi"
 	"causeway/k8s"
 	"causeway/k8s/relay"
 )

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"causeway/internal/inspection/keyservice"
+	"causeway/internal/trust/inspection/keyservice"
 	"causeway/k8s"
 )
 

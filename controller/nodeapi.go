@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"causeway/internal/nodeapi"
+	"causeway/internal/trust/nodeapi"
 	"causeway/k8s"
 )
 

@@ -3,7 +3,7 @@ package controller
 import (
 	"context"
 
-	"causeway/internal/nodecreds"
+	"causeway/internal/trust/nodecreds"
 	"causeway/k8s"
 )
 

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/wait"
 	"causeway/k8s/peerings"
 	"causeway/kvstore"
 )
@@ -31,7 +32,7 @@ func (c *controller) startPeerings(ctx context.Context, tasks *errgroup.Group) e
 	c.holder.Peering.Declarations = client
 	tasks.Go(func() error { client.Run(ctx); return nil })
 	tasks.Go(func() error {
-		for ; ctx.Err() == nil; sleep(ctx, peeringsInterval) {
+		for ; ctx.Err() == nil; wait.Sleep(ctx, peeringsInterval) {
 			// The store logs its own outages.
 			if held, err := c.store.Hold(ctx, peeringsLeaderKey, []byte(c.instance), peeringsLeaderTTL); err == nil {
 				c.leadPeerings(ctx, client, held)
@@ -47,7 +48,7 @@ func (c *controller) leadPeerings(ctx context.Context, client *peerings.Client, 
 	var rounds sync.WaitGroup
 	rounds.Go(func() {
 		reconciler := peering.NewReconciler(c.holder.Peering)
-		for ; ctx.Err() == nil; sleep(ctx, peeringsInterval) {
+		for ; ctx.Err() == nil; wait.Sleep(ctx, peeringsInterval) {
 			c.reconcilePeerings(ctx, client, reconciler)
 		}
 	})
@@ -79,7 +80,7 @@ func (c *controller) reconcilePeerings(ctx context.Context, client *peerings.Cli
 	}
 	watching.Go(func() {
 		for ctx.Err() == nil && !slices.ContainsFunc(all, func(d peering.Declaration) bool { return client.Get(d.Peer) == nil }) {
-			sleep(ctx, time.Second)
+			wait.Sleep(ctx, time.Second)
 		}
 		cancel()
 	})

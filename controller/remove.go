@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/internal/routing/publish"
+	"causeway/internal/wait"
 )
 
 // removeTimeout limits each half of Remove.
@@ -77,7 +78,7 @@ func (c *controller) removeServices(ctx context.Context) error {
 		if failures == nil {
 			return nil
 		}
-		if sleep(ctx, time.Second); ctx.Err() != nil {
+		if wait.Sleep(ctx, time.Second); ctx.Err() != nil {
 			return fmt.Errorf("the Services were not cleaned up: %w", failures)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"causeway/internal/svid"
+	"causeway/internal/trust/svid"
 	"causeway/k8s"
 	"causeway/kvstore"
 )

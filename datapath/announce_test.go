@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"causeway/datapath"
+	"causeway/internal/dev/testenv"
 	"causeway/tunnel"
 )
 
@@ -75,15 +76,15 @@ func TestOneNodeRespondsForAnAddress(t *testing.T) {
 		first.announce(netip.Addr{})
 		all := second.announce(vip.Addr())
 		second.ns.do(t, func() { must(t, second.dp.Gateway().Advertise(all)) })
-		eventually(t, "the client learns the successor's MAC", func() bool { return client.neighbor(t, vip.Addr(), false) == second.mac() })
+		testenv.Eventually(t, "the client learns the successor's MAC", func() bool { return client.neighbor(t, vip.Addr(), false) == second.mac() })
 
 		// The first node announces the address for a moment, unnoticed by the second.
 		all = first.announce(vip.Addr())
 		first.ns.do(t, func() { must(t, first.dp.Gateway().Advertise(all)) })
-		eventually(t, "the client follows the first node", func() bool { return client.neighbor(t, vip.Addr(), false) == first.mac() })
+		testenv.Eventually(t, "the client follows the first node", func() bool { return client.neighbor(t, vip.Addr(), false) == first.mac() })
 		first.announce(netip.Addr{})
 		first.ns.do(t, func() { must(t, first.dp.Gateway().Probe(all)) })
-		eventually(t, "a probe makes the second node advertise", func() bool { return client.neighbor(t, vip.Addr(), false) == second.mac() })
+		testenv.Eventually(t, "a probe makes the second node advertise", func() bool { return client.neighbor(t, vip.Addr(), false) == second.mac() })
 
 		// The first node still serves what is routed to it, and must resolve the
 		// client without claiming the address.

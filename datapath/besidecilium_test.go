@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/dev/testenv"
 	"causeway/testbed/neighbours"
 )
 
@@ -46,7 +47,7 @@ func TestBesideCilium(t *testing.T) {
 	cilium(neighbours.CiliumLetsGo)
 	cilium(attach)
 	end := n.keepFilters()
-	eventually(t, "Causeway's program is back as the first", func() (first bool) {
+	testenv.Eventually(t, "Causeway's program is back as the first", func() (first bool) {
 		cilium(func(link netlink.Link) error {
 			filters, err := netlink.FilterList(link, netlink.HANDLE_MIN_INGRESS)
 			first = len(filters) == 2 && strings.HasPrefix(filters[0].(*netlink.BpfFilter).Name, "causeway-")
@@ -68,7 +69,7 @@ func TestBesideCilium(t *testing.T) {
 		}})
 	})
 	defer n.keepFilters()()
-	eventually(t, "the neighbour is named", func() bool {
+	testenv.Eventually(t, "the neighbour is named", func() bool {
 		p := n.dp.Problems()
 		return len(p) == 1 && strings.Contains(p[0], "on interface "+client.link.Name+", a filter of kind u32 and priority 1 runs before Causeway's BPF program")
 	})

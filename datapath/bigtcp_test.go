@@ -15,7 +15,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/bigtcp"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 )
 

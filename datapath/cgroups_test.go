@@ -14,7 +14,7 @@ import (
 	"github.com/cilium/ebpf/link"
 
 	"causeway/datapath"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 )
 
@@ -111,7 +111,7 @@ func TestChildCgroupsRunBeforeTheRoot(t *testing.T) {
 	defer n.keepFilters()()
 	enter(system)
 	must(t, os.Remove(pods))
-	eventually(t, "a new cgroup gets the programs, and a removed one's links go", func() bool {
+	testenv.Eventually(t, "a new cgroup gets the programs, and a removed one's links go", func() bool {
 		connects, _ := filepath.Glob(filepath.Join(n.config.PinDir, "links", "*connect4"))
 		return len(connects) == 1 && answers(remote) && len(n.dp.Problems()) == 0
 	})

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"causeway/datapath"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 const envCheck = "CAUSEWAY_TEST_CHECK"

@@ -10,6 +10,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/dev/testenv"
 )
 
 // What IPv6 must be able to send, in bytes.
@@ -57,7 +58,7 @@ func TestSmallIPv6PacketsAreCut(t *testing.T) {
 					t.Fatal(err)
 				}
 				if c.told != 0 {
-					eventually(t, "the pod knows the MTU", func() bool { return pathMTU(t, conn) == c.told })
+					testenv.Eventually(t, "the pod knows the MTU", func() bool { return pathMTU(t, conn) == c.told })
 					if got := n.drops(datapath.DropTooBig) - before; got != 1 {
 						t.Errorf("%d packets were too big, want 1", got)
 					}

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // ofFamily returns the address that is of the same family as another.

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/datapath"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // What an echo is on the wire, as bpf/lib/echo.h has it.
@@ -196,7 +196,7 @@ func TestEchoIsBetweenNodesOnly(t *testing.T) {
 				dropsBefore := c.to.drops(c.drop)
 				mustWrite(t, c.from, c.to, vxlan(c.vni, c.frame))
 				if c.drop != "" {
-					eventually(t, "the drop is counted as "+c.drop, func() bool { return c.to.drops(c.drop) == dropsBefore+1 })
+					testenv.Eventually(t, "the drop is counted as "+c.drop, func() bool { return c.to.drops(c.drop) == dropsBefore+1 })
 				}
 				// From the same node, and so behind it.
 				must(t, e.Send(b.row.Address, uint64(nonce)))
@@ -242,7 +242,7 @@ func TestPodsDontEcho(t *testing.T) {
 		lie := echoPacket(echoReply, 666, b.row.Address, a.row.Address)
 		lie.srcMAC, lie.dstMAC = pod.row.MAC, pod.row.HostMAC
 		pod.sendFrame(lie.bytes())
-		eventually(t, "the lie is dropped", func() bool { return b.drops(datapath.DropSpoofedAddress) == 1 })
+		testenv.Eventually(t, "the lie is dropped", func() bool { return b.drops(datapath.DropSpoofedAddress) == 1 })
 		must(t, e.Send(b.row.Address, 1))
 		expectAnswer(t, e, b, 1)
 	})
@@ -312,7 +312,7 @@ func TestEchoNeedsTheDataPath(t *testing.T) {
 			c.off()
 			before := c.arrived()
 			must(t, e.Send(asked.row.Address, 666))
-			eventually(t, c.name+": the request arrives", func() bool { return c.arrived() > before })
+			testenv.Eventually(t, c.name+": the request arrives", func() bool { return c.arrived() > before })
 			c.on()
 			must(t, e.Send(asked.row.Address, uint64(i)))
 			expectAnswer(t, e, asked, uint64(i))
@@ -324,7 +324,7 @@ func TestEchoNeedsTheDataPath(t *testing.T) {
 func (n *node) detachOverlay(link netlink.Link) error {
 	if err := os.Remove(filepath.Join(n.config.PinDir, "links", "overlay-ingress")); !n.mesh.options.clsact {
 		// The kernel does it a little later.
-		eventually(n.mesh.t, "the program is detached", func() bool {
+		testenv.Eventually(n.mesh.t, "the program is detached", func() bool {
 			left, err := bpflink.QueryPrograms(bpflink.QueryOptions{Target: link.Attrs().Index, Attach: ebpf.AttachTCXIngress})
 			return err == nil && len(left.Programs) == 0
 		})
@@ -387,7 +387,7 @@ func TestSlowReaderLosesAnswers(t *testing.T) {
 			must(t, err)
 		}
 	}
-	eventually(t, "answers wait", func() bool { return len(e.Answers()) > 0 })
+	testenv.Eventually(t, "answers wait", func() bool { return len(e.Answers()) > 0 })
 	must(t, e.Close())
 	got := 0
 	for range e.Answers() {
@@ -417,7 +417,7 @@ func TestEchoRefuses(t *testing.T) {
 	// Nobody's address: the node's own program refuses it.
 	before := n.drops(datapath.DropUnusedAddress)
 	must(t, e.Send(netip.MustParseAddr("172.29.200.200"), 3))
-	eventually(t, "the drop is counted", func() bool { return n.drops(datapath.DropUnusedAddress) == before+1 })
+	testenv.Eventually(t, "the drop is counted", func() bool { return n.drops(datapath.DropUnusedAddress) == before+1 })
 
 	n.ns.do(t, func() {
 		link, err := netlink.LinkByIndex(n.device.Index)

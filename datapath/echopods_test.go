@@ -12,7 +12,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // smallestEcho is the IP packet of an echo without padding, in bytes, between addresses of a family.
@@ -154,7 +154,7 @@ func TestPodsEchoIsBetweenNodesOnly(t *testing.T) {
 				dropsBefore := c.to.drops(c.drop)
 				mustWrite(t, c.from, c.to, vxlan(c.vni, c.frame))
 				if c.drop != "" {
-					eventually(t, "the drop is counted as "+c.drop, func() bool { return c.to.drops(c.drop) == dropsBefore+1 })
+					testenv.Eventually(t, "the drop is counted as "+c.drop, func() bool { return c.to.drops(c.drop) == dropsBefore+1 })
 				}
 				must(t, e.SendPods(b.podSide(), uint64(nonce), 0))
 				expectAnswer(t, e, b, uint64(nonce))
@@ -199,7 +199,7 @@ func TestPodsCannotAskForNodes(t *testing.T) {
 			p.srcMAC, p.dstMAC = pod.row.MAC, pod.row.HostMAC
 			before := c.at.drops(c.reason)
 			pod.sendFrame(p.bytes())
-			eventually(t, c.name+": the drop is counted as "+c.reason, func() bool { return c.at.drops(c.reason) == before+1 })
+			testenv.Eventually(t, c.name+": the drop is counted as "+c.reason, func() bool { return c.at.drops(c.reason) == before+1 })
 		}
 		must(t, e.SendPods(b.podSide(), 1, 0))
 		expectAnswer(t, e, b, 1)
@@ -217,7 +217,7 @@ func TestPodsEchoFollowsTheAddressMap(t *testing.T) {
 		t.Helper()
 		before := at.drops(reason)
 		must(t, e.SendPods(b.podSide(), 666, 0))
-		eventually(t, "the drop is counted as "+reason, func() bool { return at.drops(reason) == before+1 })
+		testenv.Eventually(t, "the drop is counted as "+reason, func() bool { return at.drops(reason) == before+1 })
 		must(t, e.Send(b.row.Address, 2))
 		expectAnswer(t, e, b, 2)
 	}
@@ -338,8 +338,8 @@ func TestWithoutPodSide(t *testing.T) {
 	}
 	before := a.drops(datapath.DropForeignIdentity)
 	must(t, with.SendPods(a.podSide(), 1, 0))
-	eventually(t, "the drop is counted", func() bool { return a.drops(datapath.DropForeignIdentity) == before+1 })
+	testenv.Eventually(t, "the drop is counted", func() bool { return a.drops(datapath.DropForeignIdentity) == before+1 })
 	zero := echoPacket(echoRequest, 666, b.podSide(), netip.IPv4Unspecified())
 	mustWrite(t, b.ns, a, vxlan(6, zero.bytes()))
-	eventually(t, "the drop is counted", func() bool { return a.drops(datapath.DropForeignIdentity) == before+2 })
+	testenv.Eventually(t, "the drop is counted", func() bool { return a.drops(datapath.DropForeignIdentity) == before+2 })
 }

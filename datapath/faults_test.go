@@ -8,7 +8,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"causeway/datapath/fault"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 )
 
@@ -346,7 +346,7 @@ func (f flowMesh) testPolicy(t *testing.T) {
 		inbound.Write([]byte("?"))
 		outbound.Write([]byte("?"))
 	}
-	eventually(t, "six packets are denied", func() bool { return f.east.drops(datapath.DropPolicy) == before+6 })
+	testenv.Eventually(t, "six packets are denied", func() bool { return f.east.drops(datapath.DropPolicy) == before+6 })
 
 	all := f.east.allFlowEvents(t)
 	all.expectTCP(t, allowed, wholeLife, 10, 10)

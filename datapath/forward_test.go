@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"causeway/datapath"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 
 	"github.com/cilium/ebpf/features"
 	"github.com/vishvananda/netlink"
@@ -93,7 +93,7 @@ func (n namespace) connects(t testing.TB, to netip.AddrPort) (connected bool) {
 func (n *node) dropsSYN(t *testing.T, what string, from namespace, to netip.AddrPort, reason string) {
 	t.Helper()
 	before, connected := n.drops(reason), false
-	eventually(t, what+": a drop is counted as "+reason, func() bool {
+	testenv.Eventually(t, what+": a drop is counted as "+reason, func() bool {
 		from.do(t, func() {
 			if conn, err := net.DialTimeout("tcp", to.String(), 200*time.Millisecond); err == nil {
 				conn.Close()

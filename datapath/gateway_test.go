@@ -15,6 +15,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/dev/testenv"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/policy"
@@ -171,9 +172,9 @@ func (n *node) closeBeforeBackend(t *testing.T, backend *pod, to netip.AddrPort)
 		t.Fatal(err)
 	}
 	client.Close()
-	eventually(t, "the gateway's FIN is acknowledged", func() bool { return n.ns.hasSocket(t, netlink.TCP_FIN_WAIT2) })
+	testenv.Eventually(t, "the gateway's FIN is acknowledged", func() bool { return n.ns.hasSocket(t, netlink.TCP_FIN_WAIT2) })
 	server.Close()
-	eventually(t, "the backend's FIN is acknowledged", func() bool { return !backend.ns.hasSocket(t, netlink.TCP_LAST_ACK) })
+	testenv.Eventually(t, "the backend's FIN is acknowledged", func() bool { return !backend.ns.hasSocket(t, netlink.TCP_LAST_ACK) })
 }
 
 func TestGatewayConnectsAsIngress(t *testing.T) {
@@ -210,7 +211,7 @@ func TestGatewayConnectsAsIngress(t *testing.T) {
 
 				// A node always reaches its own pods, so local shows that the gateway is not host.
 				backend.node.admit(backend.row, policy.RemoteNode)
-				eventually(t, "the gateway is denied", func() bool {
+				testenv.Eventually(t, "the gateway is denied", func() bool {
 					if conn, err := n.dialAsGateway(t, n.row.Address, to, 50*time.Millisecond); err == nil {
 						conn.Close()
 						t.Fatalf("the gateway reaches %s, which admits only nodes", to)

@@ -17,7 +17,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // guard has the node guard the link, as an agent does that starts; "": none.
@@ -252,7 +252,7 @@ func TestGuardLetsNothingOut(t *testing.T) {
 		// Without the guard they do, so the test would have seen them.
 		a.guard("")
 		leaked = a.listen("marker")
-		eventually(t, "without the guard, fragments get out", func() bool {
+		testenv.Eventually(t, "without the guard, fragments get out", func() bool {
 			vxlan.Write(secret)
 			return leaked() > 0
 		})
@@ -273,7 +273,7 @@ func TestGuardLetsNothingIn(t *testing.T) {
 		b.reaches(a, identity.TunnelWireGuard)
 		clear := mustDial(t, a.ns, b.row.Address)
 		clear.Write([]byte("clear"))
-		eventually(t, "the drop is counted", func() bool { return b.drops(datapath.DropCleartext) == 1 })
+		testenv.Eventually(t, "the drop is counted", func() bool { return b.drops(datapath.DropCleartext) == 1 })
 		plain, err := a.ns.dial(t, "udp4", other)
 		must(t, err)
 		defer plain.Close()
@@ -341,7 +341,7 @@ func TestGuardFollowsTheUnderlay(t *testing.T) {
 		}{{"eth0", 1}, {"eth1", 0}, {"eth0", 1}, {"", 0}} {
 			a.guard(c.link)
 			// The kernel takes a program off a little after its link is gone.
-			eventually(t, fmt.Sprintf("guarding %q, %d packets of 1 are refused on eth0", c.link, c.refused), func() bool {
+			testenv.Eventually(t, fmt.Sprintf("guarding %q, %d packets of 1 are refused on eth0", c.link, c.refused), func() bool {
 				before := a.drops(datapath.DropUnencrypted)
 				vxlan.Write([]byte("x"))
 				return a.drops(datapath.DropUnencrypted)-before == c.refused
@@ -363,7 +363,7 @@ func TestGuardKnowsTags(t *testing.T) {
 	}
 	send(5)
 	send(0)
-	eventually(t, "the drop is counted", func() bool { return b.drops(datapath.DropCleartext) > 0 })
+	testenv.Eventually(t, "the drop is counted", func() bool { return b.drops(datapath.DropCleartext) > 0 })
 	if got := b.drops(datapath.DropCleartext); got != 1 {
 		t.Errorf("%d packets were refused, want the one with the empty tag", got)
 	}
@@ -386,7 +386,7 @@ func TestGuardOfLinkWithoutEthernet(t *testing.T) {
 			t.Errorf("%d drops are counted, want 1", got)
 		}
 		tun.write(t, packet{src: far, dst: netip.MustParseAddr("192.0.2.1"), dstPort: 4789}.bytes()[14:])
-		eventually(t, "the drop is counted", func() bool { return n.drops(datapath.DropCleartext) == 1 })
+		testenv.Eventually(t, "the drop is counted", func() bool { return n.drops(datapath.DropCleartext) == 1 })
 	})
 }
 

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"time"
 
-	lookup "causeway/internal/maglev"
+	lookup "causeway/datapath/internal/maglev"
 )
 
 const (

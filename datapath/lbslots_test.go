@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 )
 

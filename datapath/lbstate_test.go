@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 
 	"github.com/cilium/ebpf"

@@ -17,7 +17,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/bigtcp"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed/settle"
 	"causeway/tunnel"
 

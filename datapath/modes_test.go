@@ -16,6 +16,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/dev/testenv"
 )
 
 // wireGuardTag is what the programs know packets by that came out of WireGuard, as bpf/lib/wireguard.h has it.
@@ -180,7 +181,7 @@ func TestOverlayTakesOnlyWhatCameByItsWay(t *testing.T) {
 						t.Errorf("the pod got %q", got)
 					}
 				} else {
-					eventually(t, "the drop is counted as "+c.drop, func() bool { return receiver.drops(c.drop) == before[c.drop]+1 })
+					testenv.Eventually(t, "the drop is counted as "+c.drop, func() bool { return receiver.drops(c.drop) == before[c.drop]+1 })
 					before[c.drop]++
 				}
 				if after := receiver.dropped(); !sameCounts(before, after) {

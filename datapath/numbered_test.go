@@ -12,7 +12,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -106,7 +106,7 @@ func TestClientAddressMoves(t *testing.T) {
 			before := receiver.drops(datapath.DropPolicy)
 			_, err := ask(foe).Write([]byte("the same ports"))
 			must(t, err)
-			eventually(t, "the next owner cannot continue a flow", func() bool { return receiver.drops(datapath.DropPolicy) > before })
+			testenv.Eventually(t, "the next owner cannot continue a flow", func() bool { return receiver.drops(datapath.DropPolicy) > before })
 			foe.stop()
 			friend = second.startPod(address, 300)
 			friend.ns.reach(t, at)
@@ -155,7 +155,7 @@ func TestServerAddressMoves(t *testing.T) {
 		}
 		announce := func(p *pod, id identity.Number) {
 			must(t, p.node.openMoves().Announce(sender.row.PodSide(), address, id))
-			eventually(t, "the announcement arrives", func() bool {
+			testenv.Eventually(t, "the announcement arrives", func() bool {
 				entry, _, _ := sender.dp.LookupAddress(p.rowAt(sender).Prefix)
 				return entry.Identity == id && (id == identity.Unknown || entry.Tunnel == p.node.row.Address)
 			})
@@ -203,7 +203,7 @@ func TestRepliesStayWithTheClient(t *testing.T) {
 	friend.stop()
 	east.startPod(friend.addr(), 301).publish().inbox(5000)
 	publish()
-	eventually(t, "the datagram is dropped", func() bool { return east.drops(datapath.DropMoved) == 1 })
+	testenv.Eventually(t, "the datagram is dropped", func() bool { return east.drops(datapath.DropMoved) == 1 })
 }
 
 // dialAsProxy connects as lb/l7 does, for a client with an identity.
@@ -241,7 +241,7 @@ func TestProxyOfNumberedNode(t *testing.T) {
 				t.Fatalf("to a pod of %s: %v; dropped: %v", n.row.Name, err, unwantedDrops(m.nodes...))
 			}
 			exchange(t, conn, 1<<20)
-			eventually(t, "a pod of "+n.row.Name+" denies another client", func() bool {
+			testenv.Eventually(t, "a pod of "+n.row.Name+" denies another client", func() bool {
 				if _, err := here.dialAsProxy(friend.row.Identity+1, here.at(server, 7000), 100*time.Millisecond); err == nil {
 					t.Fatalf("another client reaches the pod of %s through the proxy", n.row.Name)
 				}

@@ -18,7 +18,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 )
 
@@ -36,7 +36,7 @@ func newClient(t *testing.T, m *mesh) stranger {
 	t.Helper()
 	c := stranger{ns: newStranger(t, m), addr: m.options.underlayAddress(9, 9)}
 	for _, n := range m.nodes {
-		eventually(t, "the machine outside reaches "+n.row.Name, func() bool {
+		testenv.Eventually(t, "the machine outside reaches "+n.row.Name, func() bool {
 			conn, err := c.ns.dial(t, "tcp", netip.AddrPortFrom(n.row.Address, 9))
 			if err == nil {
 				conn.Close()
@@ -608,7 +608,7 @@ func TestOutsidePathMTU(t *testing.T) {
 			must(t, err)
 			defer conn.Close()
 			onSocket(t, conn, func(fd int) error { return discoverMTU(fd, n.row.Address) })
-			eventually(t, "the client learns that its datagrams are too large", func() bool {
+			testenv.Eventually(t, "the client learns that its datagrams are too large", func() bool {
 				_, err := conn.Write(make([]byte, underlayMTU-headerLen(n.row.Address)-8))
 				return errors.Is(err, unix.EMSGSIZE)
 			})
@@ -689,7 +689,7 @@ func (c stranger) behind(t *testing.T, n *node, mtu int) stranger {
 		must(t, netlink.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Dst: ipNet(netip.PrefixFrom(far, bits).Masked()), Gw: c.addr.AsSlice()}))
 	})
 	settled(t, c.ns, machine.ns)
-	eventually(t, "the machine behind the router reaches the node", func() bool {
+	testenv.Eventually(t, "the machine behind the router reaches the node", func() bool {
 		_, err := machine.ns.dial(t, "tcp", netip.AddrPortFrom(n.row.Address, 9))
 		return errors.Is(err, unix.ECONNREFUSED)
 	})

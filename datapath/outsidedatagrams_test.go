@@ -15,7 +15,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // newEchoShop makes a client outside and a node, and what may be behind its node port, each of which sends back what it gets.
@@ -58,7 +58,7 @@ func TestDatagramsOfAnySize(t *testing.T) {
 				conn := client.dialUDP(t, n.nodePort())
 				defer conn.Close()
 				if opts.underlay6 { // Nobody but the sender may cut a whole packet of IPv6, so it has to learn first what gets there.
-					eventually(t, "a datagram as large as the client's link is answered", func() bool {
+					testenv.Eventually(t, "a datagram as large as the client's link is answered", func() bool {
 						must(t, conn.SetDeadline(time.Now().Add(100*time.Millisecond)))
 						conn.Write(make([]byte, underlayMTU-48))
 						_, err := conn.Read(make([]byte, underlayMTU))

@@ -8,6 +8,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/dev/testenv"
 )
 
 // TestOverlayTakesOnlyWhatTheSenderMaySend sends hand-made VXLAN packets from one node to another.
@@ -69,7 +70,7 @@ func TestOverlayTakesOnlyWhatTheSenderMaySend(t *testing.T) {
 					}
 					return
 				}
-				eventually(t, "the drop is counted as "+c.drop, func() bool { return receiver.drops(c.drop) == before+1 })
+				testenv.Eventually(t, "the drop is counted as "+c.drop, func() bool { return receiver.drops(c.drop) == before+1 })
 				// What is sent after it is all that arrives.
 				last := good
 				last.payload = []byte("good")
@@ -98,15 +99,15 @@ func TestNodeSendsNothingToNobody(t *testing.T) {
 			conn.Write([]byte("x"))
 		}
 		send(m.nodes[1].inRange(200))
-		eventually(t, "the drop is counted", func() bool { return n.drops(datapath.DropUnusedAddress) == 1 })
+		testenv.Eventually(t, "the drop is counted", func() bool { return n.drops(datapath.DropUnusedAddress) == 1 })
 		closed := n.tunnelTo(m.nodes[1])
 		closed.Mode = identity.TunnelClosed
 		must(t, n.dp.Tunnels().Update(t.Context(), closed))
 		send(m.nodes[1].addPod(300).addr())
-		eventually(t, "the drop is counted", func() bool { return n.drops(datapath.DropUnencrypted) == 1 })
+		testenv.Eventually(t, "the drop is counted", func() bool { return n.drops(datapath.DropUnencrypted) == 1 })
 		must(t, n.dp.Tunnels().Delete(t.Context(), closed))
 		send(m.nodes[1].pods[0].addr())
-		eventually(t, "the drop is counted", func() bool { return n.drops(datapath.DropNoNode) == 1 })
+		testenv.Eventually(t, "the drop is counted", func() bool { return n.drops(datapath.DropNoNode) == 1 })
 	})
 }
 
@@ -155,14 +156,4 @@ func (in inbox) next(t *testing.T) string {
 		t.Fatalf("nothing arrived: %v", err)
 	}
 	return string(buf[:n])
-}
-
-// eventually waits for a condition that the kernel reports no change of.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within %v: %s", patience, what)
-		}
-	}
 }

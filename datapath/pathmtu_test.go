@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/datapath/fault"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // openFaults makes the mesh's underlay subject to faults.

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"causeway/datapath"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 
 	"github.com/vishvananda/netlink"
 )

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"causeway/datapath"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"

@@ -8,7 +8,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/policy"
 )
 

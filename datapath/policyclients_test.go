@@ -14,6 +14,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/dev/testenv"
 	"causeway/policy"
 )
 
@@ -70,7 +71,7 @@ func (n namespace) dialer(t *testing.T, network string, to netip.AddrPort) diale
 func (n *node) admits(t *testing.T, dial dialer, size int) (admitted bool) {
 	t.Helper()
 	before, timeout := n.drops(datapath.DropPolicy), 5*time.Millisecond
-	eventually(t, "a connection is answered or denied", func() bool {
+	testenv.Eventually(t, "a connection is answered or denied", func() bool {
 		timeout *= 2
 		conn, err := dial(timeout)
 		if err == nil {
@@ -155,7 +156,7 @@ func TestPolicyChangeReachesRelayedConnections(t *testing.T) {
 
 		backend.enforce(policy.Ingress, denyCIDR(single(client.addr))...)
 		conn.Write([]byte("?"))
-		eventually(t, "the connection is denied", func() bool { return backend.node.drops(datapath.DropPolicy) > 0 })
+		testenv.Eventually(t, "the connection is denied", func() bool { return backend.node.drops(datapath.DropPolicy) > 0 })
 		must(t, conn.SetDeadline(time.Now().Add(10*time.Millisecond)))
 		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("reading from a denied connection: %v", err)

@@ -14,7 +14,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 
 	"github.com/cilium/ebpf"

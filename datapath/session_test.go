@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/datapath"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 )
 
@@ -238,7 +238,7 @@ func TestMaglev(t *testing.T) {
 		must(t, a.dp.Frontends().Update(t.Context(), f))
 		a.setOutsideTarget(pods[1], false)
 		a.setOutsideTarget(pods[0], false)
-		eventually(t, "the table has the new backends", func() bool { return len(client.askOften(t, "tcp", a.nodePort(), 20)) == 2 })
+		testenv.Eventually(t, "the table has the new backends", func() bool { return len(client.askOften(t, "tcp", a.nodePort(), 20)) == 2 })
 
 		if sticky := slices.Compact(append(round(a, 60), round(b, 60)...)); len(sticky) != 1 {
 			t.Errorf("with session affinity, one client gets the backends %v", sticky)

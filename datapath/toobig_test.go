@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/datapath"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // What the answer to a packet that is too large quotes of it, in bytes.
@@ -154,7 +154,7 @@ func TestPodLearnsThePathMTU(t *testing.T) {
 			if _, err := conn.Write(make([]byte, 1302-headers)); err != nil {
 				t.Fatalf("the first datagram: %v", err)
 			}
-			eventually(t, "the pod knows the path's MTU", func() bool { return pathMTU(t, conn) == 1301 })
+			testenv.Eventually(t, "the pod knows the path's MTU", func() bool { return pathMTU(t, conn) == 1301 })
 			// The answer itself is an error of the socket, once.
 			conn.Write(nil)
 			if _, err := conn.Write(make([]byte, 1302-headers)); !errors.Is(err, unix.EMSGSIZE) {

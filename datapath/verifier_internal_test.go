@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"testing"
 
+	"causeway/internal/dev/testenv"
 	"causeway/internal/routing"
-	"causeway/internal/testenv"
 
 	"github.com/cilium/ebpf"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // outer is what the underlay sees of a VXLAN packet.

@@ -15,6 +15,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/dev/testenv"
 )
 
 // farWireGuard has the node send to another one by WireGuard, of which the test is the other end. The data path is loaded anew.
@@ -103,7 +104,7 @@ func testWireGuardLetsIn(t *testing.T, opts options) {
 					t.Errorf("the pod got %d bytes: %.40q", len(got), got)
 				}
 			} else {
-				eventually(t, "the drop is counted as "+c.drop, func() bool { return n.drops(c.drop) == before[c.drop]+1 })
+				testenv.Eventually(t, "the drop is counted as "+c.drop, func() bool { return n.drops(c.drop) == before[c.drop]+1 })
 				before[c.drop]++
 			}
 			if after := n.dropped(); !sameCounts(before, after) {
@@ -114,7 +115,7 @@ func testWireGuardLetsIn(t *testing.T, opts options) {
 	t.Run("neighbour discovery is no sign of trouble", func(t *testing.T) {
 		before, small := n.dropped(), n.drops(datapath.DropIPv6LinkLocal)
 		device.write(t, ipv6Frame("ff02::1")[14:])
-		eventually(t, "the drop is counted", func() bool { return n.drops(datapath.DropIPv6LinkLocal) > small })
+		testenv.Eventually(t, "the drop is counted", func() bool { return n.drops(datapath.DropIPv6LinkLocal) > small })
 		if after := n.dropped(); !sameCounts(before, after) {
 			t.Errorf("drops are %v, want %v", after, before)
 		}
@@ -256,7 +257,7 @@ func TestAttachWireGuardFollowsTheDevice(t *testing.T) {
 		wrong := packet{src: far.row.TunnelAddress(0), dst: n.row.TunnelAddress(0), dstPort: 53}.bytes()[14:]
 		refuses := func(what string, d tun, want bool) {
 			t.Helper()
-			eventually(t, what, func() bool {
+			testenv.Eventually(t, what, func() bool {
 				before := n.drops(datapath.DropNotVXLAN)
 				d.write(t, wrong)
 				return n.drops(datapath.DropNotVXLAN)-before == map[bool]uint64{true: 1}[want]

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/tunnel"
 	causewaytun "causeway/tunnel/tun"
 

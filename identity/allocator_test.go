@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
 )
 

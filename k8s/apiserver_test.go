@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
 	"causeway/testbed/port"
 

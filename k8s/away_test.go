@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 
 	"github.com/cilium/statedb"

@@ -20,7 +20,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/klog/v2"
 
-	"causeway/internal/inspection"
+	"causeway/internal/trust/inspection"
 	"causeway/policy"
 )
 

@@ -18,8 +18,8 @@ import (
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
-	"causeway/internal/inspection"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/trust/inspection"
 )
 
 // keyCluster is an API server with one provider of keys.
@@ -32,12 +32,8 @@ type keyCluster struct {
 
 func (c keyCluster) eventually(what, want string, get func() string) {
 	c.Helper()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(time.Minute); get() != want; <-tick.C {
-		if time.Now().After(deadline) {
-			c.Fatalf("%s:\n got %s\nwant %s", what, get(), want)
-		}
+	if !testenv.Poll(time.Minute, func() bool { return get() == want }) {
+		c.Fatalf("%s:\n got %s\nwant %s", what, get(), want)
 	}
 }
 

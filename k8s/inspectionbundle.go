@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/identity"
-	"causeway/internal/inspection"
+	"causeway/internal/trust/inspection"
 	"causeway/policy"
 )
 

@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 
 	corev1 "k8s.io/api/core/v1"

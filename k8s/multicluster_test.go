@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/table"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 
 	"github.com/cilium/statedb"
@@ -64,16 +64,9 @@ func joinMesh(t *testing.T) *mesh {
 // until returns when f finds nothing missing.
 func (m *mesh) until(t *testing.T, what string, f func() (missing string)) {
 	t.Helper()
-	end := time.Now().Add(patience)
-	for {
-		missing := f()
-		if missing == "" {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatalf("%s: %s", what, missing)
-		}
-		time.Sleep(20 * time.Millisecond) // several kinds of objects are looked at
+	var missing string
+	if !testenv.Poll(patience, func() bool { missing = f(); return missing == "" }) {
+		t.Fatalf("%s: %s", what, missing)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
-	"causeway/internal/nodeapi"
+	"causeway/internal/trust/nodeapi"
 )
 
 // Keys of a bound token's review.

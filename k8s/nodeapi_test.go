@@ -19,9 +19,9 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/internal/nodeapi"
-	"causeway/internal/svid"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/trust/nodeapi"
+	"causeway/internal/trust/svid"
 	"causeway/kvstore"
 )
 
@@ -41,11 +41,7 @@ func (b nodeAPIBed) check(_ any, err error) {
 
 func (b nodeAPIBed) until(what string, done func() bool) {
 	b.Helper()
-	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			b.Fatal("timed out waiting until " + what)
-		}
-	}
+	testenv.Eventually(b, what, done)
 }
 
 func (b nodeAPIBed) pod(name, account, node string, annotations map[string]string) *corev1.Pod {

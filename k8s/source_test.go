@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/table"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 
 	"github.com/cilium/statedb"

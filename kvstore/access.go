@@ -13,6 +13,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
+
+	"causeway/internal/wait"
 )
 
 const (
@@ -82,7 +84,7 @@ func (a *Access) checkRoot(ctx context.Context) error {
 		if cause == nil || errorCode(err) != codes.DeadlineExceeded {
 			cause = err
 		}
-		if !unavailable(err) || !sleep(ctx, 50*time.Millisecond) {
+		if !unavailable(err) || !wait.Sleep(ctx, 50*time.Millisecond) {
 			return a.explain("administer users", rootUser, cause)
 		}
 		a.selector.switchToNext()

@@ -8,20 +8,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
-
-// within is eventually for conditions that take long and are costly to check.
-func within(t *testing.T, limit time.Duration, what string, cond func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(limit); !cond(); <-time.After(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within %s: %s", limit, what)
-		}
-	}
-}
 
 // captureLog collects the warnings of all later starts of a member.
 func (p *process) captureLog(t *testing.T) {
@@ -45,7 +34,7 @@ func (p *process) logged(t *testing.T) string {
 // wantWaiting checks that a member logs a reason to wait and writes no data.
 func (p *process) wantWaiting(t *testing.T, reason string) {
 	t.Helper()
-	eventually(t, p.config.Name+" logs: "+reason, func() bool {
+	testenv.Eventually(t, p.config.Name+" logs: "+reason, func() bool {
 		if _, err := os.Stat(filepath.Join(p.config.DataDir, "member")); err == nil {
 			t.Fatalf("%s started etcd instead of waiting", p.config.Name)
 		}
@@ -166,7 +155,7 @@ func TestFirstStartResumes(t *testing.T) {
 	for _, p := range m {
 		p.begin(t)
 	}
-	eventually(t, "one member starts etcd", func() bool {
+	testenv.Eventually(t, "one member starts etcd", func() bool {
 		conn, err := net.Dial("tcp", m[0].config.ListenHealth)
 		return err == nil && conn.Close() == nil
 	})

@@ -17,7 +17,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/wait"
 )
 
 // TestMembersUnderRandomFaults kills, wipes and partitions three etcd processes
@@ -171,7 +172,7 @@ func (c *chaos) heal() {
 func (c *chaos) converge() {
 	c.heal()
 	for i, p := range c.members {
-		within(c.t, 3*time.Minute, p.config.Name+" serves", func() bool {
+		testenv.Within(c.t, 3*time.Minute, p.config.Name+" serves", func() bool {
 			for _, p := range c.members {
 				if _, trace, found := strings.Cut(p.logged(c.t), "panic: "); found {
 					c.t.Errorf("%s panicked: %.2000s", p.config.Name, trace)
@@ -192,7 +193,7 @@ func (c *chaos) load() (stop func()) {
 	var clients sync.WaitGroup
 	for i := range c.members {
 		clients.Go(func() {
-			for sleep(ctx, 100*time.Millisecond) && !c.t.Failed() {
+			for wait.Sleep(ctx, 100*time.Millisecond) && !c.t.Failed() {
 				// A member without a quorum still serves serializable reads.
 				c.read(ctx, i, c.write(ctx, i))
 			}

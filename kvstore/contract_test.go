@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"causeway/internal/dev/testenv"
 )
 
 // harness is an implementation of Store under the contract test.
@@ -327,7 +329,7 @@ func testLeaseExpiry(t *testing.T, h *harness) {
 		t.Fatal("no lease after leased writes")
 	}
 	h.expire(t, func(Store) {})
-	eventually(t, "leased keys are back", func() bool {
+	testenv.Eventually(t, "leased keys are back", func() bool {
 		entries, err := other.List(ctx, "leased/")
 		return err == nil && len(entries) == 3
 	})
@@ -373,7 +375,7 @@ func testLeaseWiped(t *testing.T, h *harness) {
 	must(t, s.Put(ctx, "leased", []byte("1"), Leased))
 	must(t, s.Put(ctx, "lost", []byte("1")))
 	h.wipe(t)
-	eventually(t, "the leased key is back", func() bool {
+	testenv.Eventually(t, "the leased key is back", func() bool {
 		_, err := other.Get(ctx, "leased")
 		return err == nil
 	})
@@ -392,7 +394,7 @@ func testClose(t *testing.T, h *harness) {
 		t.Fatalf("keys after close: %v", keys)
 	}
 	h.expire(t, func(Store) {})
-	eventually(t, "keys of a closed store expire", func() bool {
+	testenv.Eventually(t, "keys of a closed store expire", func() bool {
 		entries, err := other.List(ctx, "")
 		return err == nil && len(entries) == 1
 	})
@@ -408,7 +410,7 @@ func testClaimed(t *testing.T, h *harness) {
 		must(t, direct.Create(ctx, "claimed", []byte("second")))
 		must(t, direct.Create(ctx, "owned", []byte("second")))
 	})
-	eventually(t, "there is a new lease", func() bool { return s.Status().Lease != lost })
+	testenv.Eventually(t, "there is a new lease", func() bool { return s.Status().Lease != lost })
 	must(t, s.Put(ctx, "done", nil, Leased)) // waits until the keys are written again
 	if claimed, owned := get(t, s, "claimed"), get(t, s, "owned"); string(claimed.Value) != "second" || string(owned.Value) != "first" {
 		t.Fatalf("claimed is of the %s writer, owned of the %s", claimed.Value, owned.Value)

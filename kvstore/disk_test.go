@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 
 	"golang.org/x/sys/unix"
 )
@@ -26,7 +26,7 @@ func TestDiskFillsUp(t *testing.T) {
 	said := func() bool {
 		return slices.ContainsFunc(s.Status().Findings, func(f string) bool { return strings.Contains(f, "MB free") })
 	}
-	eventually(t, "the store answers", func() bool { return s.Status().Connected })
+	testenv.Eventually(t, "the store answers", func() bool { return s.Status().Connected })
 	if said() {
 		t.Errorf("with a large disk: %v", s.Status().Findings)
 	}
@@ -34,9 +34,9 @@ func TestDiskFillsUp(t *testing.T) {
 	if err := os.WriteFile(other, make([]byte, 300<<20), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "it is said that the disk fills up", said)
+	testenv.Eventually(t, "it is said that the disk fills up", said)
 	if err := os.Remove(other); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "it is said no more", func() bool { return !said() })
+	testenv.Eventually(t, "it is said no more", func() bool { return !said() })
 }

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"causeway/internal/dev/testenv"
 )
 
 // notes is a log that is safe to read while it is written.
@@ -34,7 +36,7 @@ func (n *notes) String() string {
 // members, because a slow one may be the leader.
 func follower(t *testing.T, s *etcd, endpoints []string) (endpoint string) {
 	t.Helper()
-	eventually(t, "all members answer", func() bool {
+	testenv.Eventually(t, "all members answer", func() bool {
 		all, _ := members(t.Context(), s.client, endpoints)
 		for _, m := range all {
 			if m.status.GetLeader() != m.status.GetHeader().GetMemberId() {

@@ -10,6 +10,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"causeway/internal/wait"
 )
 
 // requestError maps a failed request to the Store's errors, and adds the action, key
@@ -83,7 +85,7 @@ func denied(err error) bool {
 func retryOnAuthChange[T any](ctx context.Context, request func() (T, error)) (T, error) {
 	for {
 		resp, err := request()
-		if !errors.Is(rpctypes.Error(err), rpctypes.ErrAuthOldRevision) || !sleep(ctx, time.Millisecond) {
+		if !errors.Is(rpctypes.Error(err), rpctypes.ErrAuthOldRevision) || !wait.Sleep(ctx, time.Millisecond) {
 			return resp, err
 		}
 	}

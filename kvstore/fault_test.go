@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed/port"
 )
 
@@ -33,11 +33,11 @@ func TestRestartedServerFlapsNothing(t *testing.T) {
 	lease := s.Status().Lease
 
 	server.kill()
-	eventually(t, "the loss is noticed", func() bool {
+	testenv.Eventually(t, "the loss is noticed", func() bool {
 		return !s.Status().Connected && !observer.Status().Connected
 	})
 	server.start(t)
-	eventually(t, "the server is found again", func() bool {
+	testenv.Eventually(t, "the server is found again", func() bool {
 		return s.Status().Connected && observer.Status().Connected
 	})
 	w.wantNothing(quiet)
@@ -55,7 +55,7 @@ func TestRequestsWaitOutARestart(t *testing.T) {
 	s := server.dial(t, nil)
 	must(t, s.Put(t.Context(), "a", nil))
 	server.kill()
-	eventually(t, "the loss is noticed", func() bool { return !s.Status().Connected })
+	testenv.Eventually(t, "the loss is noticed", func() bool { return !s.Status().Connected })
 	done := make(chan error, 1)
 	go func() { done <- s.Put(context.Background(), "b", nil) }()
 	server.start(t)
@@ -68,7 +68,7 @@ func TestDialWithoutServer(t *testing.T) {
 	server.kill()
 	s := server.dial(t, func(c *Config) { c.RequestTimeout = 300 * time.Millisecond })
 	w := follow(t, s, "p/")
-	eventually(t, "the first try has failed", func() bool { return strings.HasSuffix(s.Status().LastError, "connection refused") })
+	testenv.Eventually(t, "the first try has failed", func() bool { return strings.HasSuffix(s.Status().LastError, "connection refused") })
 	err := s.Put(t.Context(), "p/a", nil, Leased)
 	if !errors.Is(err, ErrUnavailable) {
 		t.Fatalf("put without a server: %v", err)
@@ -85,7 +85,7 @@ func TestDialWithoutServer(t *testing.T) {
 	server.start(t)
 	w.want("listed: ")
 	// A busy machine may miss the short timeout.
-	eventually(t, "it is written", func() bool { return s.Put(t.Context(), "p/a", nil, Leased) == nil })
+	testenv.Eventually(t, "it is written", func() bool { return s.Put(t.Context(), "p/a", nil, Leased) == nil })
 	w.want("put p/a=")
 }
 
@@ -96,12 +96,12 @@ func TestHungServerIsNoticed(t *testing.T) {
 	w := follow(t, s, "p/")
 	w.want("listed: ")
 	server.signal(t, syscall.SIGSTOP)
-	eventually(t, "the silence is noticed", func() bool { return !s.Status().Connected })
+	testenv.Eventually(t, "the silence is noticed", func() bool { return !s.Status().Connected })
 	if status := s.Status(); !strings.Contains(status.LastError, "no response within") || !strings.Contains(status.LastError, server.config.ListenClient) {
 		t.Errorf("last error %q", status.LastError)
 	}
 	server.signal(t, syscall.SIGCONT)
-	eventually(t, "the answer is noticed", func() bool { return s.Status().Connected })
+	testenv.Eventually(t, "the answer is noticed", func() bool { return s.Status().Connected })
 	must(t, s.Put(t.Context(), "p/a", nil))
 	w.want("put p/a=")
 }
@@ -143,7 +143,7 @@ func TestRestoredServer(t *testing.T) {
 		}
 	}
 	must(t, s.Put(ctx, "p/after", []byte("3")))
-	eventually(t, "no lost key", func() bool {
+	testenv.Eventually(t, "no lost key", func() bool {
 		entries, err := observer.List(ctx, "p/")
 		return err == nil && len(entries) == len(want)+1
 	})
@@ -240,7 +240,7 @@ func TestStrangersAreRefused(t *testing.T) {
 		if _, err := s.Get(t.Context(), "a"); !errors.Is(err, ErrUnavailable) {
 			t.Errorf("%s: get returned %v", name, err)
 		}
-		eventually(t, name+": status says why", func() bool { return s.Status().LastError != "" })
+		testenv.Eventually(t, name+": status says why", func() bool { return s.Status().LastError != "" })
 		status := s.Status()
 		if status.Connected {
 			t.Errorf("%s: status %+v", name, status)
@@ -341,11 +341,11 @@ func TestNewCertificateIsUsedForTheNextConnection(t *testing.T) {
 	must(t, os.WriteFile(server.client.CertFile, nil, 0o600))
 	server.kill()
 	server.start(t)
-	eventually(t, "the bad file is told", func() bool {
+	testenv.Eventually(t, "the bad file is told", func() bool {
 		return strings.Contains(s.Status().LastError, server.client.CertFile)
 	})
 	must(t, os.WriteFile(server.client.CertFile, valid, 0o600))
-	eventually(t, "the good file is used", func() bool { return s.Status().Connected })
+	testenv.Eventually(t, "the good file is used", func() bool { return s.Status().Connected })
 }
 
 // As the command's help states, etcd listens only on the client port.
@@ -376,7 +376,7 @@ func TestExpiredCertificates(t *testing.T) {
 	client := p.client
 	client.CertFile, client.KeyFile = p.ca.issueUntil(t, "late", past)
 	late := p.dial(t, func(c *Config) { *c = client })
-	eventually(t, "the client's certificate has expired", func() bool {
+	testenv.Eventually(t, "the client's certificate has expired", func() bool {
 		return strings.Contains(late.Status().LastError, "late.crt expired at "+past.UTC().Format(time.RFC3339))
 	})
 	// The server rejects a client that presents it regardless.
@@ -390,11 +390,11 @@ func TestExpiredCertificates(t *testing.T) {
 		*c = client
 		c.TLS = &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
 	})
-	eventually(t, "the server was asked", func() bool { return shown.Status().LastError != "not reached yet" })
+	testenv.Eventually(t, "the server was asked", func() bool { return shown.Status().LastError != "not reached yet" })
 	// The server also reloads its certificate for the next connection.
 	p.ca.issueUntil(t, "server", past)
 	s := p.dial(t, nil)
-	eventually(t, "the server's certificate has expired", func() bool {
+	testenv.Eventually(t, "the server's certificate has expired", func() bool {
 		return strings.Contains(s.Status().LastError, "x509: certificate has expired or is not yet valid")
 	})
 	for _, status := range []Status{late.Status(), shown.Status(), s.Status()} {
@@ -403,5 +403,5 @@ func TestExpiredCertificates(t *testing.T) {
 		}
 	}
 	p.ca.issue(t, "server")
-	eventually(t, "the server's certificate was renewed", func() bool { return s.Status().Connected })
+	testenv.Eventually(t, "the server's certificate was renewed", func() bool { return s.Status().Connected })
 }

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"causeway/internal/dev/testenv"
 )
 
 func memoryHarness(t *testing.T) *harness {
@@ -54,7 +56,7 @@ func etcdHarness(t *testing.T) *harness {
 		expire: func(t *testing.T, during func(Store)) {
 			link.cut()
 			direct := server.dial(t, nil)
-			eventually(t, "all leases expire", func() bool {
+			testenv.Eventually(t, "all leases expire", func() bool {
 				resp, err := direct.(*etcd).client.Leases(t.Context())
 				return err == nil && len(resp.Leases) == 0
 			})

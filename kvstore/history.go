@@ -16,6 +16,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"causeway/internal/wait"
 )
 
 const (
@@ -144,7 +146,7 @@ func (h *history) run() {
 		if tooLarge(err) {
 			h.restart(h.s.tracker.lastPosition().revision + 1)
 		}
-		sleep(h.ctx, jitter(pause))
+		wait.Sleep(h.ctx, jitter(pause))
 	}
 }
 
@@ -201,7 +203,7 @@ func (h *history) requestProgress(ctx context.Context, stream pb.Watch_WatchClie
 	for {
 		select {
 		case <-h.progress:
-			if stream.Send(req) != nil || !sleep(ctx, minBackoff) {
+			if stream.Send(req) != nil || !wait.Sleep(ctx, minBackoff) {
 				return
 			}
 		case <-ctx.Done():

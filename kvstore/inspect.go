@@ -12,6 +12,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"causeway/internal/wait"
 )
 
 const (
@@ -145,7 +147,7 @@ func (e *etcd) inspect(ctx context.Context) {
 // returns false if ctx ended.
 func (e *etcd) awaitInspection(ctx context.Context, pause time.Duration) bool {
 	least := min(pause, inspectRetry)
-	if !sleep(ctx, least) {
+	if !wait.Sleep(ctx, least) {
 		return false
 	}
 	timer := time.NewTimer(pause - least)

@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"causeway/internal/dev/testenv"
 	"causeway/testbed/port"
 )
 
@@ -142,12 +143,12 @@ func TestFullEtcdIsReportedAndStaysReadable(t *testing.T) {
 	server.start(t)
 	s := server.dial(t, func(c *Config) { c.Inspect = true })
 	put(t, s, Prefix+"kept", []byte("1"))
-	eventually(t, "the first inspection", func() bool { return s.Status().Members == 1 })
+	testenv.Eventually(t, "the first inspection", func() bool { return s.Status().Members == 1 })
 	fillUp(t, s, 1000)
 	// The next periodic inspection is minutes away.
 	// Defragmenting can make room once, so the writes go on.
 	more := 0
-	within(t, 2*time.Minute, "status says that etcd is full", func() bool {
+	testenv.Within(t, 2*time.Minute, "status says that etcd is full", func() bool {
 		if s.Put(t.Context(), fmt.Sprint(Prefix, "more/", more), make([]byte, 256<<10)) == nil {
 			more++
 		}

@@ -12,6 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
+
+	"causeway/internal/dev/testenv"
 )
 
 // rawAs returns a plain etcd client that authenticates as user.
@@ -54,7 +56,7 @@ func TestRevokedUserIsCutOff(t *testing.T) {
 	must(t, agent.Put(ctx, Prefix+"a", []byte("2")))
 	own.want("put causeway/v1/a=2")
 	var status Status
-	eventually(t, "the peer sees that it is denied, by its watch and by its health check", func() bool {
+	testenv.Eventually(t, "the peer sees that it is denied, by its watch and by its health check", func() bool {
 		status = peer.Status()
 		return status.Denied && !status.Connected
 	})
@@ -69,7 +71,7 @@ func TestRevokedUserIsCutOff(t *testing.T) {
 
 	must(t, a.GrantRead(ctx, "peer-west", Prefix))
 	watch.want("put causeway/v1/a=2") // from a relist or an event
-	eventually(t, "the peer sees that it is let in again", func() bool {
+	testenv.Eventually(t, "the peer sees that it is let in again", func() bool {
 		s := peer.Status()
 		return s.Connected && !s.Denied && s.LastError == ""
 	})
@@ -137,7 +139,7 @@ func TestDeniedWatchIsToldInStatus(t *testing.T) {
 	peer := p.dialAs(t, "peer-west")
 	watchCtx, cancel := context.WithCancel(ctx)
 	out := peer.Watch(watchCtx, PrivatePrefix)
-	eventually(t, "status tells of a watch that is denied", func() bool {
+	testenv.Eventually(t, "status tells of a watch that is denied", func() bool {
 		s := peer.Status()
 		return s.Connected && s.Denied && strings.Contains(s.LastError, PrivatePrefix)
 	})
@@ -145,7 +147,7 @@ func TestDeniedWatchIsToldInStatus(t *testing.T) {
 	for range out {
 		t.Error("a watch delivers what is denied")
 	}
-	eventually(t, "the watch is forgotten", func() bool { return !peer.Status().Denied })
+	testenv.Eventually(t, "the watch is forgotten", func() bool { return !peer.Status().Denied })
 }
 
 // TestLimitedUser covers calls that need no etcd permission, or are made before
@@ -243,7 +245,7 @@ func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 	_, err = p.dialAs(t, "peer-west").List(t.Context(), Prefix)
 	must(t, err)
 	cancel()
-	eventually(t, "calls are counted down", func() bool {
+	testenv.Eventually(t, "calls are counted down", func() bool {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		stream, err := watches.Watch(ctx)

@@ -12,7 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sys/unix"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // rawClient returns an etcd client of one member.
@@ -24,7 +24,7 @@ func (p *process) rawClient(t *testing.T, user string) *clientv3.Client {
 func fillUp(t *testing.T, s Store, keys int) {
 	t.Helper()
 	value, i := make([]byte, 256<<10), 0
-	eventually(t, "etcd is full", func() bool {
+	testenv.Eventually(t, "etcd is full", func() bool {
 		i++
 		return errors.Is(s.Put(t.Context(), fmt.Sprint(Prefix, "fill/", i%keys), value), rpctypes.ErrNoSpace)
 	})
@@ -32,7 +32,7 @@ func fillUp(t *testing.T, s Store, keys int) {
 
 func waitWritable(t *testing.T, s Store) {
 	t.Helper()
-	within(t, 3*time.Minute, "etcd accepts writes", func() bool { return s.Put(t.Context(), Prefix+"probe", nil) == nil })
+	testenv.Within(t, 3*time.Minute, "etcd accepts writes", func() bool { return s.Put(t.Context(), Prefix+"probe", nil) == nil })
 }
 
 func TestFullStoreRecovers(t *testing.T) {
@@ -115,7 +115,7 @@ func TestCorruptMemberIsReplaced(t *testing.T) {
 		&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: resp.Header.MemberId, Alarm: pb.AlarmType_CORRUPT})
 	must(t, err)
 	s := m[2].dial(t, func(c *Config) { c.Inspect = true })
-	eventually(t, "status names the member", func() bool {
+	testenv.Eventually(t, "status names the member", func() bool {
 		return strings.Contains(fmt.Sprint(s.Status().Findings), m[2].config.ListenClient+", empty its data directory")
 	})
 	m[2].kill()

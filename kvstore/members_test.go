@@ -13,6 +13,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"causeway/internal/dev/testenv"
 	"causeway/testbed/port"
 )
 
@@ -81,7 +82,7 @@ func TestMembers(t *testing.T) {
 	all := m[0].dial(t, func(c *Config) {
 		c.Endpoints = []string{m[0].config.ListenClient, m[1].config.ListenClient, m[2].config.ListenClient}
 	})
-	eventually(t, "a write without the third member", func() bool { return all.Put(ctx, Prefix+"b", []byte("2")) == nil })
+	testenv.Eventually(t, "a write without the third member", func() bool { return all.Put(ctx, Prefix+"b", []byte("2")) == nil })
 	m[2].start(t)
 	if got, err := m[2].dial(t, nil).Get(ctx, Prefix+"b"); err != nil || string(got.Value) != "2" {
 		t.Errorf("the third member, back again, has %v, %v", got, err)

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"net"
 	"time"
+
+	"causeway/internal/wait"
 )
 
 // All agents of a cluster notice an etcd restart at the same moment. They spread
@@ -44,7 +46,7 @@ type dialFunc = func(ctx context.Context, address string) (net.Conn, error)
 // another member of a working etcd, are not delayed.
 func (c nodeCount) paced(dial dialFunc, lost func() bool) dialFunc {
 	return func(ctx context.Context, address string) (net.Conn, error) {
-		if lost() && !sleep(ctx, c.delay(dialSpread, maxDialSpread)) {
+		if lost() && !wait.Sleep(ctx, c.delay(dialSpread, maxDialSpread)) {
 			return nil, ctx.Err()
 		}
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)

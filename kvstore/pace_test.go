@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"causeway/internal/dev/testenv"
 )
 
 // The clients are a sample of a cluster of 1,000 nodes.
@@ -38,7 +40,7 @@ func TestAgentsReconnectGently(t *testing.T) {
 	converge := func() {
 		want := contents(t, writer)
 		for _, m := range mirrors {
-			eventually(t, "a client has all entries", func() bool { return m.has(want) })
+			testenv.Eventually(t, "a client has all entries", func() bool { return m.has(want) })
 		}
 	}
 	converge()

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"golang.org/x/sync/semaphore"
 
+	"causeway/internal/wait"
 	"causeway/testbed/bubble"
 )
 
@@ -27,8 +28,8 @@ func TestAProxyMayLagButNotFallBehind(t *testing.T) {
 				start := func(node string, delay, pace time.Duration) *feed {
 					f := &feed{node: node, messages: make(chan message, feedMessages), room: semaphore.NewWeighted(feedBytes)}
 					go func() {
-						sleep(t.Context(), delay)
-						for revision := int64(1); revision <= changes && sleep(t.Context(), pace); revision++ {
+						wait.Sleep(t.Context(), delay)
+						for revision := int64(1); revision <= changes && wait.Sleep(t.Context(), pace); revision++ {
 							m := message{&pb.WatchResponse{Events: []*mvccpb.Event{{Kv: &mvccpb.KeyValue{ModRevision: revision}}}}, time.Now()}
 							f.room.TryAcquire(m.weight())
 							f.messages <- m

@@ -18,6 +18,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"causeway/internal/dev/testenv"
 	"causeway/testbed/port"
 )
 
@@ -187,23 +188,11 @@ const patience = 40 * time.Second
 // write may exceed the request timeout.
 func put(t testing.TB, s Store, key string, value []byte) {
 	t.Helper()
-	eventually(t, "written: "+key, func() bool {
+	testenv.Eventually(t, "written: "+key, func() bool {
 		err := s.Put(t.Context(), key, value)
 		if err != nil && !errors.Is(err, ErrUnavailable) {
 			t.Fatal(err)
 		}
 		return err == nil
 	})
-}
-
-// eventually polls until cond is true.
-func eventually(t testing.TB, what string, cond func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(patience)
-	for !cond() {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within %s: %s", patience, what)
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
 }

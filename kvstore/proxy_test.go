@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"causeway/internal/wait"
 	"causeway/testbed/bubble"
 )
 
@@ -195,7 +196,7 @@ func TestWatchProxySurvivesStarvation(t *testing.T) {
 				if err := <-client.ended; !errors.Is(err, c.want) || h.hasClients() {
 					t.Errorf("the watch ended with %v, want %v; still a client: %t", err, c.want, h.hasClients())
 				}
-				sleep(t.Context(), patience)
+				wait.Sleep(t.Context(), patience)
 				if client.next() == nil || client.next() != nil {
 					t.Error("want only the response that was in flight")
 				}
@@ -245,7 +246,7 @@ func TestProxyNotifiesOfProgressIfAsked(t *testing.T) {
 		if h.commit(1); asking.next() != nil {
 			t.Error("got a notification before the pause was over")
 		}
-		sleep(t.Context(), progressPause)
+		wait.Sleep(t.Context(), progressPause)
 		h.commit(1)
 		if resp := asking.next(); resp.GetHeader().GetRevision() != 2 || len(resp.Events) > 0 {
 			t.Errorf("got %v, want a notification of revision 2", resp.GetHeader())

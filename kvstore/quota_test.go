@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // testQuota fills a store beyond what a watch may hold.
@@ -42,7 +42,7 @@ func testQuota(t *testing.T, h *harness) {
 
 func wantExcess(t *testing.T, s Store, want int) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("%d keys are left out", want), func() bool { return s.Status().Excess == want })
+	testenv.Eventually(t, fmt.Sprintf("%d keys are left out", want), func() bool { return s.Status().Excess == want })
 }
 
 // testQuotaBytes has values grow and shrink.

@@ -18,6 +18,8 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.uber.org/zap"
+
+	"causeway/internal/wait"
 )
 
 const (
@@ -54,7 +56,7 @@ func (c *ServerConfig) rejoin(ctx context.Context, ec *embed.Config, s *survey, 
 	a := admission{cfg: c, survey: s}
 	var reason, logged string
 	var loggedAt time.Time
-	for pause := time.Duration(0); sleep(ctx, pause); pause = rejoinPause {
+	for pause := time.Duration(0); wait.Sleep(ctx, pause); pause = rejoinPause {
 		d, err := a.decide(ctx, s.others(ctx))
 		if err != nil {
 			return err

@@ -12,6 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"causeway/internal/wait"
 )
 
 const (
@@ -146,7 +148,7 @@ func (r *router) run(ctx context.Context) {
 		timer.Reset(r.round(ctx))
 		r.retireHistory()
 		if len(r.conns) > 0 {
-			sleep(ctx, minRound)
+			wait.Sleep(ctx, minRound)
 		}
 	}
 }

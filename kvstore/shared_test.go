@@ -21,7 +21,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/wait"
 	"causeway/testbed/port"
 )
 
@@ -115,7 +116,7 @@ func (s *site) start(i int) {
 		to := s.nodes[slices.IndexFunc(s.nodes, func(n *siteNode) bool { return n.proxy.Node == p.Node })]
 		conn, err := new(net.Dialer).DialContext(dial, "tcp", p.Address)
 		return faultyConn{conn, func(data []byte) {
-			for to.hung.Load() && sleep(ctx, 10*time.Millisecond) {
+			for to.hung.Load() && wait.Sleep(ctx, 10*time.Millisecond) {
 			}
 			if to.forging.Load() {
 				copy(data, bytes.ReplaceAll(data, []byte("honest"), []byte("forged")))
@@ -182,7 +183,7 @@ func (m *mirror) record() (listings int, forged bool) {
 
 func contents(t *testing.T, s Store) map[string]string {
 	var entries []Entry
-	eventually(t, "etcd is listed", func() bool {
+	testenv.Eventually(t, "etcd is listed", func() bool {
 		var err error
 		entries, err = s.List(t.Context(), Prefix)
 		return err == nil
@@ -199,13 +200,13 @@ func (s *site) converge(first int) {
 	s.t.Helper()
 	want := contents(s.t, s.writer)
 	for _, n := range s.nodes[first:] {
-		eventually(s.t, n.proxy.Node+" has the etcd's entries", func() bool { return n.has(want) && n.Status().Connected })
+		testenv.Eventually(s.t, n.proxy.Node+" has the etcd's entries", func() bool { return n.has(want) && n.Status().Connected })
 	}
 }
 
 func (s *site) awaitVia(i int, via ...string) {
 	s.t.Helper()
-	eventually(s.t, fmt.Sprintf("node%d watches via %v", i, via), func() bool {
+	testenv.Eventually(s.t, fmt.Sprintf("node%d watches via %v", i, via), func() bool {
 		status := s.nodes[i].Status()
 		return status.Connected && slices.Equal(status.Via, via)
 	})
@@ -213,7 +214,7 @@ func (s *site) awaitVia(i int, via ...string) {
 
 func (s *site) awaitWatchers(want int) {
 	s.t.Helper()
-	eventually(s.t, fmt.Sprintf("etcd has %d watchers", want), func() bool { return s.etcd.metric(s.t, watchersMetric) == want })
+	testenv.Eventually(s.t, fmt.Sprintf("etcd has %d watchers", want), func() bool { return s.etcd.metric(s.t, watchersMetric) == want })
 }
 
 func (s *site) wantListings(first, want int) {
@@ -272,9 +273,9 @@ func TestSharedWatchCrossesTheWANTwice(t *testing.T) {
 
 	// A second, narrower watch shares the same upstream.
 	narrow := startMirror(t, s.nodes[9].Shared, Prefix+"zzz")
-	eventually(t, "the narrow watch lists", func() bool { return narrow.has(map[string]string{Prefix + "zzz": "last"}) })
+	testenv.Eventually(t, "the narrow watch lists", func() bool { return narrow.has(map[string]string{Prefix + "zzz": "last"}) })
 	put(t, s.writer, Prefix+"zzz", []byte("later"))
-	eventually(t, "the narrow watch follows", func() bool { return narrow.has(map[string]string{Prefix + "zzz": "later"}) })
+	testenv.Eventually(t, "the narrow watch follows", func() bool { return narrow.has(map[string]string{Prefix + "zzz": "later"}) })
 	s.awaitWatchers(2)
 }
 
@@ -342,7 +343,7 @@ func TestSharedWatchThroughAnOutage(t *testing.T) {
 
 	s.etcd.kill()
 	for _, n := range s.nodes {
-		eventually(t, n.proxy.Node+" reports the cause", func() bool {
+		testenv.Eventually(t, n.proxy.Node+" reports the cause", func() bool {
 			status := n.Status()
 			return !status.Connected && strings.Contains(status.LastError, "refused")
 		})
@@ -409,7 +410,7 @@ func TestSharedWatchDropsASlowNode(t *testing.T) {
 		put(t, s.writer, Prefix+"large", bytes.Repeat([]byte{byte(i)}, 1<<20))
 	}
 	proxy := s.nodes[0].Shared
-	eventually(t, "the proxy has dropped the stream", func() bool {
+	testenv.Eventually(t, "the proxy has dropped the stream", func() bool {
 		proxy.state.Lock()
 		defer proxy.state.Unlock()
 		h := proxy.history
@@ -429,6 +430,6 @@ func TestSharedListingKeepsTheQuota(t *testing.T) {
 		fill(t, s.writer, "many", 2500)
 		s.etcd.client.Quota = Quota{Entries: 100}
 	})
-	eventually(t, "the excess is counted", func() bool { return s.nodes[2].Status().Excess == 2400 })
+	testenv.Eventually(t, "the excess is counted", func() bool { return s.nodes[2].Status().Excess == 2400 })
 	s.awaitVia(2, "node0", "node1")
 }

@@ -7,6 +7,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"causeway/internal/wait"
 )
 
 // quotaRelistPause is the minimum time between a listing and a relist that only
@@ -90,7 +92,7 @@ func (w *watch) run(ctx context.Context) {
 		}
 		forQuota = w.follow(ctx, generation)
 		// After a restore or a long outage, all nodes have to list at the same time.
-		sleep(ctx, w.nodeCount.delay(listSpread, maxListSpread))
+		wait.Sleep(ctx, w.nodeCount.delay(listSpread, maxListSpread))
 	}
 }
 
@@ -191,17 +193,5 @@ func (w *watch) deliver(b Batch) bool {
 		return true
 	case <-w.ended:
 		return false
-	}
-}
-
-// sleep pauses for d. It returns false if ctx ended first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"causeway/agent"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // offsets returns what the agents that run have in their environment for their clock, by node.

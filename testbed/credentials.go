@@ -13,7 +13,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity/pki"
-	"causeway/internal/nodecreds"
+	"causeway/internal/trust/nodecreds"
 	"causeway/kvstore"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/testbed/internal/host"
+	"causeway/internal/wait"
 )
 
 const (
@@ -229,7 +229,7 @@ func endAll(stops map[string]func() (*LoadResult, error), each func(string, *Loa
 
 // killAndWatch kills the victim and returns when each kernel that is left had nothing of it any more.
 func (f *failover) killAndWatch(ctx context.Context, v Victim, round *FailoverRound) (map[identity.NodeName]time.Time, error) {
-	if err := host.Pause(ctx, leadTime); err != nil {
+	if err := wait.SleepErr(ctx, leadTime); err != nil {
 		return nil, err
 	}
 	gone, err := makeNone(arguments{round.Victim, ""}, &f.world.setup)
@@ -250,7 +250,7 @@ func (f *failover) killAndWatch(ctx context.Context, v Victim, round *FailoverRo
 			round.Late = append(round.Late, n.String())
 		}
 	}
-	return out, host.Pause(ctx, trailTime)
+	return out, wait.SleepErr(ctx, trailTime)
 }
 
 // startAndWatch starts the victim again, and notes when each kernel had all of it back.
@@ -298,7 +298,7 @@ func (f *failover) watch(ctx context.Context, v Victim, c condition, do func() e
 			}
 			return holds
 		})
-		_ = host.Pause(ctx, time.Until(next))
+		_ = wait.SleepErr(ctx, time.Until(next))
 	}
 	return met, <-done
 }

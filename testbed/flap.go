@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/testbed/internal/host"
+	"causeway/internal/wait"
 )
 
 // FlapOptions configures [Bed.Flap].
@@ -55,14 +55,14 @@ func (b *Bed) flapOnce(ctx context.Context, node identity.NodeName, o FlapOption
 	if err := b.setLink(ctx, node, false); err != nil {
 		return err
 	}
-	early := host.Pause(ctx, o.Down)
+	early := wait.SleepErr(ctx, o.Down)
 	if err := b.setLink(context.WithoutCancel(ctx), node, true); err != nil {
 		return errors.Join(early, err)
 	}
 	if early != nil {
 		return early
 	}
-	return host.Pause(ctx, o.Up)
+	return wait.SleepErr(ctx, o.Up)
 }
 
 // setLink sets the link of a node that is not killed. It holds the state's lock, under which a kill is recorded before the

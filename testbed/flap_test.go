@@ -8,8 +8,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/internal/testenv"
-	"causeway/testbed/internal/host"
+	"causeway/internal/dev/testenv"
 )
 
 func TestFlapOptions(t *testing.T) {
@@ -50,7 +49,7 @@ func TestFlap(t *testing.T) {
 			_, err := b.Flap(ctx, node, FlapOptions{Down: time.Hour, Up: time.Hour, Times: 1})
 			ended <- err
 		}()
-		waitFor(t, "the link is up", func() bool { return !linkIsUp(t, b) })
+		testenv.Eventually(t, "the link is up", func() bool { return !linkIsUp(t, b) })
 		cancel()
 		if err := <-ended; !errors.Is(err, context.Canceled) || !linkIsUp(t, b) {
 			t.Errorf("%v, up: %v", err, linkIsUp(t, b))
@@ -65,16 +64,4 @@ func TestFlap(t *testing.T) {
 			t.Errorf("%v, up: %v", err, linkIsUp(t, b))
 		}
 	})
-}
-
-// waitFor polls until holds does.
-func waitFor(t *testing.T, problem string, holds func() bool) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	for !holds() {
-		if host.Pause(ctx, 5*time.Millisecond) != nil {
-			t.Fatal(problem)
-		}
-	}
 }

@@ -20,7 +20,7 @@ import (
 	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/identity/pki"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
 	"causeway/testbed/internal/bedtest"
 

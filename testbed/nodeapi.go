@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"causeway/agent"
-	"causeway/internal/nodeapi"
-	"causeway/internal/svid"
+	"causeway/internal/trust/nodeapi"
+	"causeway/internal/trust/svid"
 	"causeway/k8s/install"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed/internal/host"
 )
 
@@ -143,7 +143,7 @@ func TestListens(t *testing.T) {
 		expect(client.LocalAddr().(*net.TCPAddr).Port, false)
 		l.Close()
 		// A process that another test starts has a copy of the socket until its exec.
-		waitFor(t, "a listener that was closed is still found", func() bool {
+		testenv.Eventually(t, "a listener that was closed is still found", func() bool {
 			found, err := listens(ns, uint16(port))
 			if err != nil {
 				t.Fatal(err)

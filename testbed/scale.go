@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/testbed/internal/host"
+	"causeway/internal/wait"
 	"causeway/testbed/internal/kubeapi"
 	"causeway/testbed/internal/plan"
 
@@ -205,7 +205,7 @@ func (b *Bed) pollScale(ctx context.Context, n identity.NodeName, rows map[strin
 		if err == nil {
 			return nil
 		}
-		if host.Pause(ctx, time.Second+2*time.Since(began)) != nil {
+		if wait.SleepErr(ctx, time.Second+2*time.Since(began)) != nil {
 			return fmt.Errorf("agent %s: %w", n, errors.Join(context.Cause(ctx), err))
 		}
 	}

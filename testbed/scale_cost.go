@@ -15,6 +15,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/atomicfile"
+	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
@@ -166,7 +167,7 @@ func (m *scaleMeasurement) saveBundle(ctx context.Context) error {
 // waitQuiet waits until the agents have done what follows from the filling, but not for ever: what they do all the time is theirs.
 func (m *scaleMeasurement) waitQuiet(ctx context.Context) error {
 	for until := time.Now().Add(quietTimeout); time.Now().Before(until); {
-		used, err := m.during(func() error { return host.Pause(ctx, 3*time.Second) })
+		used, err := m.during(func() error { return wait.SleepErr(ctx, 3*time.Second) })
 		if err != nil {
 			return err
 		}
@@ -224,7 +225,7 @@ func (m *scaleMeasurement) alone(ctx context.Context, result *ScaleResult) (idle
 	with, without := make([][]usage, len(m.agents)), make([][]usage, len(m.agents))
 	times := make([][]time.Duration, len(m.agents))
 	quiet := func() error {
-		used, err := m.during(func() error { return host.Pause(ctx, aloneWindow) })
+		used, err := m.during(func() error { return wait.SleepErr(ctx, aloneWindow) })
 		for i, u := range used {
 			without[i] = append(without[i], u)
 			idle[i] = usage{idle[i].over + u.over, idle[i].cpu + u.cpu, idle[i].sent + u.sent}
@@ -246,7 +247,7 @@ func (m *scaleMeasurement) alone(ctx context.Context, result *ScaleResult) (idle
 			if err != nil {
 				return err
 			}
-			return host.Pause(ctx, time.Until(next))
+			return wait.SleepErr(ctx, time.Until(next))
 		})
 		for i, u := range used {
 			with[i] = append(with[i], u)
@@ -318,7 +319,7 @@ func (m *scaleMeasurement) change(ctx context.Context, endpoint int, ready bool)
 					took[i] = time.Since(began)
 					return nil
 				}
-				if host.Pause(ctx, time.Millisecond) != nil {
+				if wait.SleepErr(ctx, time.Millisecond) != nil {
 					return context.Cause(ctx)
 				}
 			}
@@ -340,14 +341,14 @@ func (m *scaleMeasurement) burst(ctx context.Context) error {
 		all := (m.o.Largest + sliceEndpoints - 1) / sliceEndpoints
 		g.Go(func() error { return m.setReady(writing, n%all*sliceEndpoints, n/all%2 == 1) })
 		next = next.Add(time.Duration(float64(time.Second) / m.o.Rate))
-		if host.Pause(writing, time.Until(next)) != nil {
+		if wait.SleepErr(writing, time.Until(next)) != nil {
 			break
 		}
 	}
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	return host.Pause(ctx, rowTail)
+	return wait.SleepErr(ctx, rowTail)
 }
 
 // row measures a burst.

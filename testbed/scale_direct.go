@@ -12,6 +12,7 @@ import (
 
 	"causeway/agent"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/internal/host"
@@ -167,7 +168,7 @@ func (m *scaleMeasurement) waitInService(ctx context.Context) error {
 		if err != nil || n == m.o.Largest {
 			return err
 		}
-		if host.Pause(ctx, time.Second) != nil {
+		if wait.SleepErr(ctx, time.Second) != nil {
 			return context.Cause(ctx)
 		}
 	}

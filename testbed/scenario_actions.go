@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/testbed/internal/host"
+	"causeway/internal/wait"
 )
 
 // action is something that is done to a bed.
@@ -205,5 +205,5 @@ func makeChurn(a arguments, s *Setup) (action, error) {
 
 func makeWait(a arguments, _ *Setup) (action, error) {
 	d, err := parseDuration(a[0])
-	return simply(false, func(_ *scenarioRun, ctx context.Context) error { return host.Pause(ctx, d) }), err
+	return simply(false, func(_ *scenarioRun, ctx context.Context) error { return wait.SleepErr(ctx, d) }), err
 }

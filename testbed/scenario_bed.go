@@ -13,7 +13,7 @@ import (
 	"causeway/agent/api"
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/testbed/internal/host"
+	"causeway/internal/wait"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -393,7 +393,7 @@ func (w *bedWorld) await(ctx context.Context, text string) error {
 		if problem == "" {
 			return nil
 		}
-		if err := host.Pause(ctx, viewInterval); err != nil {
+		if err := wait.SleepErr(ctx, viewInterval); err != nil {
 			return fmt.Errorf("%s: %w", problem, err)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/testbed/internal/host"
+	"causeway/internal/wait"
 )
 
 // localNames has the aliases of each cluster's peers: by cluster, then by peer.
@@ -46,7 +46,7 @@ func (b *Bed) awaitLocalNames(ctx context.Context, setup Setup) (localNames, err
 		if err != nil || !setup.Network.PerPodAddresses() || !slices.ContainsFunc(pods, names.lack) {
 			return names, err
 		}
-		if err := host.Pause(ctx, 100*time.Millisecond); err != nil {
+		if err := wait.SleepErr(ctx, 100*time.Millisecond); err != nil {
 			return nil, fmt.Errorf("waiting for aliases of all pods, which are %v so far: %w", names, err)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/testbed/internal/host"
+	"causeway/internal/wait"
 )
 
 // world is what a scenario acts on and looks at: a bed, or a fake of one.
@@ -237,7 +237,7 @@ func (r *scenarioRun) now(ctx context.Context, st step) error {
 // lasting looks all the time for the step's duration.
 func (r *scenarioRun) lasting(ctx context.Context, st step) (string, error) {
 	w := r.watch(ctx, st)
-	err := host.Pause(ctx, st.duration)
+	err := wait.SleepErr(ctx, st.duration)
 	detail := w.end()
 	if ctx.Err() != nil {
 		return detail, context.Cause(ctx)
@@ -303,7 +303,7 @@ func (r *scenarioRun) within(ctx context.Context, steps []step) error {
 		if allMet(waiting) {
 			return nil
 		}
-		if err := host.Pause(ctx, time.Until(next)); err != nil {
+		if err := wait.SleepErr(ctx, time.Until(next)); err != nil {
 			return context.Cause(ctx)
 		}
 	}

@@ -13,8 +13,8 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/testbed/bubble"
-	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
 )
 
@@ -71,7 +71,7 @@ func (w *fakeWorld) start(ctx context.Context, v Victim, begun func(time.Time)) 
 	delete(w.killed, identity.NodeName{Cluster: v.Cluster, Node: v.Node})
 	w.mu.Unlock()
 	begun(time.Now())
-	err := errors.Join(host.Pause(ctx, w.startTakes), w.startFails)
+	err := errors.Join(wait.SleepErr(ctx, w.startTakes), w.startFails)
 	w.did("start %v", v)
 	return err
 }
@@ -89,7 +89,7 @@ func (w *fakeWorld) clock(_ context.Context, place string, offset time.Duration)
 func (w *fakeWorld) heal(context.Context) error { w.did("heal"); return nil }
 func (w *fakeWorld) flap(ctx context.Context, n identity.NodeName, o FlapOptions) error {
 	w.did("flap %v %v", n, o)
-	return host.Pause(ctx, o.Duration)
+	return wait.SleepErr(ctx, o.Duration)
 }
 
 func (w *fakeWorld) runServer(_ context.Context, n identity.NodeName, name string) error {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/testbed/internal/host"
+	"causeway/internal/wait"
 )
 
 // startTraffic has clients send requests until stopTraffic.
@@ -72,7 +72,7 @@ func (r *scenarioRun) churnOnce(ctx context.Context, node identity.NodeName, nam
 	if err := r.runServer(ctx, node, name); err != nil {
 		return fmt.Errorf("running server %s on %v: %w", name, node, err)
 	}
-	_ = host.Pause(early, alive)
+	_ = wait.SleepErr(early, alive)
 	if err := r.deleteServer(ctx, node.Cluster+"/"+name); err != nil {
 		return fmt.Errorf("deleting server %s/%s: %w", node.Cluster, name, err)
 	}

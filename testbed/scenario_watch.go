@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/testbed/internal/host"
+	"causeway/internal/wait"
 )
 
 // watch looks again and again whether the conditions of a step hold, and fails the run if one does not.
@@ -67,7 +67,7 @@ func (r *scenarioRun) keepLooking(ctx context.Context, w *watch, list []conditio
 		if ended {
 			return
 		}
-		_ = host.Pause(ctx, time.Until(next))
+		_ = wait.SleepErr(ctx, time.Until(next))
 	}
 }
 

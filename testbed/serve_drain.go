@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/testbed/internal/host"
+	"causeway/internal/wait"
 
 	"golang.org/x/sys/unix"
 )
@@ -60,6 +60,6 @@ func hasBacklog(ln *net.TCPListener) (waiting bool) {
 
 // waitWhile returns when busy says no, or ctx has ended.
 func waitWhile(ctx context.Context, busy func() bool) {
-	for busy() && host.Pause(ctx, time.Millisecond) == nil {
+	for busy() && wait.SleepErr(ctx, time.Millisecond) == nil {
 	}
 }

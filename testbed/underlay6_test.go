@@ -3,7 +3,7 @@ package testbed
 import (
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // An underlay of IPv6 alone has the same faults as one of IPv4, and comes back from them.

@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // TestMountsOfItsOwn: whichever thread makes mounts for another process, this one's stay what they were.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/internal/wait"
 	"causeway/testbed/internal/host"
 )
 
@@ -24,7 +25,7 @@ const (
 // nobody is waited for then.
 func (b *Bed) waitWithdrawn(ctx context.Context, s *State, pod *PodState) (warning string, err error) {
 	if len(s.Partitions) > 0 {
-		return "", host.Pause(ctx, withdrawTime)
+		return "", wait.SleepErr(ctx, withdrawTime)
 	}
 	watching, cancel := context.WithTimeout(ctx, withdrawTimeout)
 	defer cancel()
@@ -35,7 +36,7 @@ func (b *Bed) waitWithdrawn(ctx context.Context, s *State, pod *PodState) (warni
 			}
 		}
 	}
-	return warning, host.Pause(ctx, withdrawTime)
+	return warning, wait.SleepErr(ctx, withdrawTime)
 }
 
 // withdrawnAt waits for one agent, unless that does not run, and closes client.
@@ -46,7 +47,7 @@ func withdrawnAt(ctx context.Context, client *api.Client, pod *PodState) bool {
 		if errors.Is(err, api.ErrNoAgent) || err == nil && !offers(services, pod) {
 			return true
 		}
-		if host.Pause(ctx, host.PollInterval) != nil {
+		if wait.SleepErr(ctx, host.PollInterval) != nil {
 			return false
 		}
 	}

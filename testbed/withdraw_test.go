@@ -8,7 +8,8 @@ import (
 	"time"
 
 	"causeway/agent/api"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/testbed/internal/host"
 )
@@ -32,7 +33,7 @@ func TestDeleteWarnsOfANodeThatHasNotHeard(t *testing.T) {
 	}
 	began, lived := time.Now(), make(chan time.Duration, 1)
 	go func() {
-		for process.alive() && host.Pause(t.Context(), host.PollInterval) == nil {
+		for process.alive() && wait.SleepErr(t.Context(), host.PollInterval) == nil {
 		}
 		lived <- time.Since(began)
 	}()

@@ -19,7 +19,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // street is a pod behind a node, and a machine outside that knows the node alone.

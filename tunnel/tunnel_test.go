@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"

@@ -13,6 +13,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/dev/testenv"
 )
 
 // keptNode is a node of this network namespace that has all that Upkeep looks after.
@@ -64,11 +66,8 @@ func keepNode(t *testing.T) (*keptNode, func()) {
 // waitFor waits until something is so; the bound is for what never is.
 func waitFor(t *testing.T, what string, is func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !is(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Errorf("%s: not so after a minute", what)
-			return
-		}
+	if !testenv.Poll(time.Minute, is) {
+		t.Errorf("%s: not so after a minute", what)
 	}
 }
 

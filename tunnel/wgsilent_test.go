@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 
 	"golang.org/x/sys/unix"
 )

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed/port"
 	"causeway/testbed/settle"
 

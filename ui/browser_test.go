@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"causeway/agent/api"
-	"causeway/internal/testenv"
-	"causeway/internal/testenv/browser"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/dev/testenv/browser"
 )
 
 // open starts a browser whose console must stay empty.

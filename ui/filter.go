@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"causeway/flow"
-	"causeway/internal/flowjoin"
+	"causeway/internal/diagnose/flowjoin"
 )
 
 // filterField is a parameter of the flow table.

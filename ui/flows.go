@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"causeway/flow"
-	"causeway/internal/flowjoin"
+	"causeway/internal/diagnose/flowjoin"
 )
 
 const maxRows = 100

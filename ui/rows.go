@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"causeway/flow"
-	"causeway/internal/flowjoin"
+	"causeway/internal/diagnose/flowjoin"
 )
 
 type stateLabel struct {

@@ -18,7 +18,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/identity/pki"
-	"causeway/internal/hedge"
+	"causeway/internal/wait/hedge"
 )
 
 // linkProbe runs the checks for one peer.

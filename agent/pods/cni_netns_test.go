@@ -14,7 +14,7 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/datapath"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 
 	"github.com/containernetworking/cni/libcni"
 	"github.com/containernetworking/cni/pkg/types"

@@ -9,6 +9,7 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/internal/kv"
+	"causeway/internal/wait"
 	"causeway/policy"
 )
 
@@ -54,7 +55,7 @@ func (s *declared) follow(ctx context.Context) error {
 			first = false
 			close(s.listed)
 		}
-		for !stored[markKey] && s.refill(ctx) != nil && pause(ctx, time.Second) {
+		for !stored[markKey] && s.refill(ctx) != nil && wait.Sleep(ctx, time.Second) {
 		}
 	}
 	return nil

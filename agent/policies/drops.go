@@ -11,6 +11,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/policy"
 )
 
@@ -134,7 +135,7 @@ const (
 // tellPods says at pods what was denied, until ctx ends.
 func (p *Policies) tellPods(ctx context.Context) {
 	told, ofPod, since := map[policy.Sighting]bool{}, map[netip.Addr]int{}, time.Now()
-	for pause(ctx, eventsEvery) {
+	for wait.Sleep(ctx, eventsEvery) {
 		denied, _ := p.denials(since) // Who asks for drops is told of a failure.
 		slices.SortStableFunc(denied, func(a, b policy.Seen) int { return cmp.Compare(ofPod[a.Pod], ofPod[b.Pod]) })
 		v, left := p.cfg.view(), eventsAtOnce

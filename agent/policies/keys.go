@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"causeway/agent/api"
-	"causeway/internal/inspection"
+	"causeway/internal/trust/inspection"
 	"causeway/k8s"
 	"causeway/policy"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"causeway/agent/api"
-	"causeway/internal/inspection"
+	"causeway/internal/trust/inspection"
 	"causeway/policy"
 )
 

@@ -11,6 +11,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/internal/kv"
+	"causeway/internal/wait"
 	"causeway/k8s"
 	"causeway/policy"
 )
@@ -19,7 +20,7 @@ import (
 // until ctx ends. One agent per Kubernetes cluster runs it.
 func (p *Policies) Lead(ctx context.Context) error {
 	for !p.cfg.Kubernetes.Listed() {
-		if !pause(ctx, 10*lookAgain) {
+		if !wait.Sleep(ctx, 10*lookAgain) {
 			return nil
 		}
 	}
@@ -81,7 +82,7 @@ const conditionsFirst, conditionsLast = 250 * time.Millisecond, 10 * time.Second
 
 // tellConditions says at each policy what has become of it.
 func (p *Policies) tellConditions(ctx context.Context) {
-	for wait := conditionsFirst; pause(ctx, conditionsFirst); {
+	for interval := conditionsFirst; wait.Sleep(ctx, conditionsFirst); {
 		now := p.now.Load()
 		all, keysKnown := p.listWithKeys(ctx, now)
 		p.addShares(ctx, now, all)
@@ -95,9 +96,9 @@ func (p *Policies) tellConditions(ctx context.Context) {
 		}
 		select {
 		case <-now.replaced:
-			wait = conditionsFirst
-		case <-time.After(wait):
-			wait = min(2*wait, conditionsLast)
+			interval = conditionsFirst
+		case <-time.After(interval):
+			interval = min(2*interval, conditionsLast)
 		case <-ctx.Done():
 		}
 	}

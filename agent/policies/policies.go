@@ -22,6 +22,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/wait"
 	"causeway/k8s"
 	"causeway/policy"
 )
@@ -182,11 +183,11 @@ func (p *Policies) Admit(ctx context.Context, ep identity.Endpoint) error {
 		return err
 	}
 	if len(now.policies) > 0 {
-		wait, t := spreading, p.cfg.Tables
+		delay, t := spreading, p.cfg.Tables
 		if row, _, ok := t.Identities.Get(t.DB.ReadTxn(), t.Identities.ByKey(t.Identities.Key(identity.Identity{Number: ep.Identity}))); ok {
-			wait -= max(0, time.Since(row.Status().At))
+			delay -= max(0, time.Since(row.Status().At))
 		}
-		pause(ctx, wait)
+		wait.Sleep(ctx, delay)
 	}
 	return now.unjudged[ep.ID()]
 }
@@ -208,15 +209,5 @@ func (p *Policies) current(ctx context.Context) (*inForce, error) {
 		return p.now.Load(), nil
 	case <-ctx.Done():
 		return nil, api.Unavailable("the agent has not read the network policies yet; see clustermesh status for the cause")
-	}
-}
-
-// pause tells whether the time has passed before ctx ended.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

@@ -12,8 +12,9 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
-	"causeway/internal/inspection"
 	"causeway/internal/kv"
+	"causeway/internal/trust/inspection"
+	"causeway/internal/wait"
 	"causeway/policy"
 )
 
@@ -44,11 +45,11 @@ func (p *Policies) report(ctx context.Context) {
 		if now.entries != nil && string(value) != last {
 			if err := p.cfg.Store.Put(ctx, reportsPrefix+p.cfg.Node.Name, value, kv.Leased); err != nil {
 				last = "" // It may have been written.
-				pause(ctx, time.Second)
+				wait.Sleep(ctx, time.Second)
 				continue
 			}
 			last = string(value)
-			pause(ctx, reportPause)
+			wait.Sleep(ctx, reportPause)
 		}
 		select {
 		case <-now.replaced:

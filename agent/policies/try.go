@@ -10,6 +10,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -79,7 +80,7 @@ func (p *Policies) with(ctx context.Context, now *inForce, tried map[policy.Ref]
 		}
 		entries[ref.Key()] = newEntry(d.Cluster, d, true)
 		for k := p.cfg.Kubernetes; k != nil && !k.Follow(entries[ref.Key()].kinds); {
-			if !pause(ctx, lookAgain) {
+			if !wait.Sleep(ctx, lookAgain) {
 				return nil, ctx.Err()
 			}
 		}

@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/clustermesh/table/tabletest"
+	"causeway/internal/dev/testenv"
 	"causeway/internal/routing"
-	"causeway/internal/testenv"
 	"causeway/internal/unroot"
 	"causeway/lb/l7"
 )

@@ -7,7 +7,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
-	"causeway/internal/inspection"
+	"causeway/internal/trust/inspection"
 	"causeway/lb/l7/state"
 )
 

@@ -19,7 +19,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/companion"
-	"causeway/internal/proxyrecord"
+	"causeway/internal/routing/proxyrecord"
 )
 
 // Supervision of proxies.

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"causeway/internal/proxyrecord"
+	"causeway/internal/routing/proxyrecord"
 )
 
 // readRecords passes a process's records to Config.Records until it has exited.

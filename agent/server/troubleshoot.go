@@ -7,7 +7,7 @@ import (
 	"causeway/agent/api"
 	"causeway/agent/peers"
 	"causeway/clustermesh/peering"
-	"causeway/internal/caholder"
+	"causeway/internal/trust/caholder"
 )
 
 // troubleshoot handles requests to check the connection to one peer or to all.

@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"causeway/identity"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed/bubble"
 )
 
@@ -294,16 +295,9 @@ func (m *mesh) restart(name string) {
 // eventually waits until problem returns "".
 func (m *mesh) eventually(what string, problem func() string) {
 	m.Helper()
-	deadline := time.Now().Add(patience)
-	for {
-		p := problem()
-		if p == "" {
-			return
-		}
-		if time.Now().After(deadline) {
-			m.Fatalf("%s: %s", what, p)
-		}
-		time.Sleep(10 * time.Millisecond)
+	var p string
+	if !testenv.Poll(patience, func() bool { p = problem(); return p == "" }) {
+		m.Fatalf("%s: %s", what, p)
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // peersOf tells the nodes of a cluster who its peers are, and of the nodes of these.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
-	"causeway/internal/hedge"
+	"causeway/internal/wait/hedge"
 	"causeway/tunnel/transit"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"causeway/identity/pki"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // TestConnectWithAuthoritiesOfOpenSSL: its default configuration writes no key usage.

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/internal/wait"
 	"causeway/kvstore"
 )
 
@@ -93,7 +94,7 @@ func (h *Holder) locked(ctx context.Context, do func() error) error {
 		if !errors.Is(err, kvstore.ErrConflict) {
 			return fmt.Errorf("lock the peer records: %w", err)
 		}
-		if !pause(ctx, 100*time.Millisecond) {
+		if !wait.Sleep(ctx, 100*time.Millisecond) {
 			return fmt.Errorf("another CA holder is updating the peers: %w", ctx.Err())
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/internal/hedge"
+	"causeway/internal/wait/hedge"
 	"causeway/kvstore"
 )
 

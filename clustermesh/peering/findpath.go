@@ -11,7 +11,8 @@ import (
 	"syscall"
 	"time"
 
-	"causeway/internal/hedge"
+	"causeway/internal/wait"
+	"causeway/internal/wait/hedge"
 	"causeway/tunnel/transit"
 )
 
@@ -120,7 +121,7 @@ func (s *Service) enterAsGuest(ctx context.Context, endpoint string, key []byte)
 			last = err
 		}
 		_, unresolved := errors.AsType[*net.DNSError](err)
-		if silent || unresolved || errors.Is(err, syscall.ENETUNREACH) || !pause(ctx, delay) {
+		if silent || unresolved || errors.Is(err, syscall.ENETUNREACH) || !wait.Sleep(ctx, delay) {
 			return nil, last
 		}
 	}
@@ -460,7 +461,7 @@ func (c *connect) callPeer(ctx context.Context, ask func(*link) error) error {
 			reached = true
 			return ask(l)
 		})
-		if reached || time.Since(began) > linkFor || !pause(ctx, 100*time.Millisecond) {
+		if reached || time.Since(began) > linkFor || !wait.Sleep(ctx, 100*time.Millisecond) {
 			return err
 		}
 	}

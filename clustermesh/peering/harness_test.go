@@ -26,6 +26,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
 	"causeway/testbed/port"
 )
@@ -252,7 +253,7 @@ func (c *cluster) serveOn(listener net.Listener) {
 		}
 	})
 	c.t.Cleanup(c.stop)
-	eventually(c.t, "the authority is known", func() bool { _, err := c.serverTLS(nil); return err == nil })
+	testenv.Eventually(c.t, "the authority is known", func() bool { _, err := c.serverTLS(nil); return err == nil })
 }
 
 // comeBack serves again where it did before.
@@ -409,16 +410,6 @@ func startEtcd(t testing.TB, dir, address string) {
 	})
 	if line, err := bufio.NewReader(stdout).ReadString('\n'); strings.TrimSpace(line) != "ready" {
 		t.Fatalf("etcd did not start: %q, %v", line, err)
-	}
-}
-
-// eventually polls what has no channel to wait for.
-func eventually(t testing.TB, what string, cond func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !cond(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not in time: %s", what)
-		}
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/wait"
 	"causeway/kvstore"
 )
 
@@ -126,7 +127,7 @@ func (h *Holder) announce(ctx context.Context, address string) error {
 	for ctx.Err() == nil {
 		held, err := h.Store.Hold(ctx, replicasPrefix+strings.ToLower(rand.Text()), []byte(address), replicaTTL)
 		if err != nil {
-			pause(ctx, time.Second) // the store logs its outages
+			wait.Sleep(ctx, time.Second) // the store logs its outages
 			continue
 		}
 		select {
@@ -144,16 +145,6 @@ func release(ctx context.Context, held *kvstore.Held) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	_ = held.Release(ctx)
-}
-
-// pause waits for d, and returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // watchPeers keeps a copy of the records, and writes it back if etcd loses them.
@@ -300,7 +291,7 @@ func (h *Holder) awaitNewID(ctx context.Context, old identity.ClusterID) (Descri
 		if err == nil && d.Cluster.ID != old && len(d.Problems) == 0 && d.Ring.At != 0 {
 			return d, nil
 		}
-		if !pause(ctx, 100*time.Millisecond) {
+		if !wait.Sleep(ctx, 100*time.Millisecond) {
 			return d, fmt.Errorf("the agents were restarting with a new cluster ID and were not ready within %s: check their logs, then connect again", renumberFor)
 		}
 	}

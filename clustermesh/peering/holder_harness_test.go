@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"causeway/identity"
+	"causeway/internal/dev/testenv"
 )
 
 // guarded is a cluster with node credentials. Its Service is the CA holder's.
@@ -87,7 +88,7 @@ func (g *guarded) startHolder() {
 	g.holder, g.Service, h.Declarations = h, h.Service, &g.declared
 	listener := mustGet[net.Listener](g.t)(net.Listen("tcp", "127.0.0.1:0"))
 	g.stopHolder = background(g.t, func(ctx context.Context) error { return h.Run(ctx, listener, listener.Addr().String()) })
-	eventually(g.t, "the holder and the agent know each other", func() bool {
+	testenv.Eventually(g.t, "the holder and the agent know each other", func() bool {
 		return len(h.agents.endpoints("")) > 0 && len(g.agent.holders.addresses()) > 0
 	})
 }

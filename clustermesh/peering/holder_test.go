@@ -14,6 +14,7 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/dev/testenv"
 )
 
 func TestHoldersConnectWithEachKindOfCluster(t *testing.T) {
@@ -114,11 +115,11 @@ func TestRevokedNodeIsRejectedInBothClusters(t *testing.T) {
 		"it calls the holder":    func() error { return second.Relocate(ctx, "west") },
 	}
 	for name, call := range calls {
-		eventually(t, name, func() bool { return call() == nil })
+		testenv.Eventually(t, name, func() bool { return call() == nil })
 	}
 	must(t, east.Store.Delete(ctx, identity.NodeKey("east", "node2")))
 	for name, call := range calls {
-		eventually(t, "no longer: "+name, func() bool { return call() != nil })
+		testenv.Eventually(t, "no longer: "+name, func() bool { return call() != nil })
 	}
 }
 
@@ -130,7 +131,7 @@ func TestReportsDoNotNeedTheHolder(t *testing.T) {
 	if r := mustGet[Report](t)(west.agent.Ask(t.Context(), west.peer("east"))); r.Node.Node != "node1" || r.State != Connected {
 		t.Errorf("got %+v", r)
 	}
-	eventually(t, "status reports the holder", func() bool { return strings.Contains(strings.Join(east.agent.Problems(), ""), "is not running") })
+	testenv.Eventually(t, "status reports the holder", func() bool { return strings.Contains(strings.Join(east.agent.Problems(), ""), "is not running") })
 	east.startHolder()
 	if problems := east.agent.Problems(); len(problems) > 0 {
 		t.Error(problems)
@@ -176,7 +177,7 @@ func TestCutOff(t *testing.T) {
 
 	// A backup from before has the replaced user.
 	must(t, east.Store.Put(t.Context(), PeerKey("west"), EncodePeer(stolen)))
-	eventually(t, "the holder gets a working user", func() bool {
+	testenv.Eventually(t, "the holder gets a working user", func() bool {
 		_, err := east.agent.Ask(t.Context(), east.peer("west"))
 		return err == nil
 	})
@@ -188,7 +189,7 @@ func TestCutOffIsRetriedUntilThePeerCanTakePart(t *testing.T) {
 	west.storeRing()
 	stopOld := west.downgrade()
 	east := migrate(shared)
-	eventually(t, "the old peer is noticed", func() bool { return east.peer("west").Access == AccessFull })
+	testenv.Eventually(t, "the old peer is noticed", func() bool { return east.peer("west").Access == AccessFull })
 	stolen, oldKeys := east.peer("west"), east.storedKeys()
 	for _, want := range []string{"older release", "cannot be reached"} {
 		for _, r := range mustGet[[]CutOffResult](t)(east.holder.CutOff(t.Context())) {
@@ -201,12 +202,12 @@ func TestCutOffIsRetriedUntilThePeerCanTakePart(t *testing.T) {
 	if !reflect.DeepEqual(east.storedKeys(), oldKeys) {
 		t.Error("east changed its gossip keys without west")
 	}
-	eventually(t, "status reports the keys", func() bool {
+	testenv.Eventually(t, "status reports the keys", func() bool {
 		return strings.Contains(strings.Join(east.agent.Problems(), ""), "still knows the gossip keys")
 	})
 
 	west.comeBack()
-	eventually(t, "the work is finished", func() bool { return len(east.agent.Problems()) == 0 && east.peer("west").Exposed.IsZero() })
+	testenv.Eventually(t, "the work is finished", func() bool { return len(east.agent.Problems()) == 0 && east.peer("west").Exposed.IsZero() })
 	if p := east.peer("west"); p.Access != AccessRead || slices.Contains(west.readers(), stolen.OwnUser()) || !west.peer("east").Restricted {
 		t.Errorf("access %q; west's users: %v", p.Access, west.readers())
 	}
@@ -217,7 +218,7 @@ func TestMigrationKeepsTheUser(t *testing.T) {
 	shared.mustConnect(west)
 	users := west.readers()
 	east := migrate(shared)
-	eventually(t, "the connection is converted", func() bool { return east.peer("west").Access == AccessRead })
+	testenv.Eventually(t, "the connection is converted", func() bool { return east.peer("west").Access == AccessRead })
 	if !west.peer("east").Restricted || !slices.Equal(west.readers(), users) {
 		t.Errorf("restricted: %t; users %v, before %v", west.peer("east").Restricted, west.readers(), users)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/wait"
 	"causeway/kvstore"
 )
 
@@ -81,7 +82,7 @@ func (h *hints) once(ctx context.Context, key string, do func(context.Context) e
 	if last.began.After(asked) {
 		return last.err
 	}
-	if !pause(ctx, hintPause-time.Since(last.began)) {
+	if !wait.Sleep(ctx, hintPause-time.Since(last.began)) {
 		return ctx.Err()
 	}
 	// A caller that hangs up must not fail the others.

@@ -15,6 +15,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"causeway/internal/dev/testenv"
 )
 
 // closedWithin tells how long it takes until the other side closes a connection, whatever it sends until then.
@@ -94,7 +96,7 @@ func TestConnectionsOfAnAddressAreBounded(t *testing.T) {
 	}
 	open[0].Close()
 	who := pinned{cluster: "west", authority: west.authority.Fingerprint()}
-	eventually(t, "there is room again", func() bool {
+	testenv.Eventually(t, "there is room again", func() bool {
 		conn, err := west.dialTLS(t.Context(), who, west.endpoint)
 		if err == nil {
 			conn.Close()

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"causeway/internal/hedge"
+	"causeway/internal/wait/hedge"
 	"causeway/kvstore"
 )
 

@@ -16,6 +16,7 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/dev/testenv"
 	"causeway/tunnel/transit"
 )
 
@@ -270,7 +271,7 @@ func TestTransitLeavesNothingBehind(t *testing.T) {
 	if err != nil || !done.Told {
 		t.Fatalf("disconnect: %+v, %v", done, err)
 	}
-	eventually(t, "west knows", func() bool { return west.state("east") == Left })
+	testenv.Eventually(t, "west knows", func() bool { return west.state("east") == Left })
 	if wantNoPeers(t, east); west.peer("east").Transit != nil {
 		t.Error("the record of a peer that left has link keys")
 	}
@@ -282,9 +283,9 @@ func TestTransitLeavesNothingBehind(t *testing.T) {
 	admitted := func() bool {
 		return slices.ContainsFunc(east.TransitGuests(), func(g Guest) bool { return g.ID == token.ID })
 	}
-	eventually(t, "the token's guest is admitted", admitted)
+	testenv.Eventually(t, "the token's guest is admitted", admitted)
 	must(t, east.DeleteToken(t.Context(), token.ID))
-	eventually(t, "the deleted token's guest is gone", func() bool { return !admitted() })
+	testenv.Eventually(t, "the deleted token's guest is gone", func() bool { return !admitted() })
 }
 
 func TestOldPeerIsNamed(t *testing.T) {
@@ -492,7 +493,7 @@ func TestPeeringsConnectThroughTransit(t *testing.T) {
 		if s := round(0); s.Reason != ReasonWaitingForPeer || !strings.Contains(s.Message, "spec.transitEndpoints "+cloud.transit[0]) {
 			t.Errorf("a Peering without endpoints: %+v", s)
 		}
-		eventually(t, "both are connected", func() bool { return round(1).PeerID != 0 && round(0).PeerID != 0 })
+		testenv.Eventually(t, "both are connected", func() bool { return round(1).PeerID != 0 && round(0).PeerID != 0 })
 		if wantPath(t, cloud, dc, ChooseTransitTCP); standings[0].Path != ChooseTransitTCP {
 			t.Errorf("standing: %+v", standings[0])
 		}

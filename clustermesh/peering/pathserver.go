@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
+	"causeway/internal/wait"
 	"causeway/kvstore"
 )
 
@@ -71,7 +72,7 @@ func (h pathsServer) Depart(req *LeaveRequest, stream grpc.ServerStreamingServer
 		return err
 	}
 	if stream.Send(&LeaveResponse{}) == nil {
-		pause(stream.Context(), time.Second) // the caller hangs up once it has the response
+		wait.Sleep(stream.Context(), time.Second) // the caller hangs up once it has the response
 	}
 	return h.v.leave(stream.Context(), p, req.GetUndo())
 }
@@ -129,7 +130,7 @@ func (c *connect) renumberIssuer(ctx context.Context, conflicts []string) error 
 	}
 	c.notice(StagePreflight, "cluster ID %d of %s is already used in the mesh of %s: %[2]s is switching to a free ID and restarting its agents",
 		old.ID, old.Name, c.own.info.Name)
-	for pause(ctx, 200*time.Millisecond) {
+	for wait.Sleep(ctx, 200*time.Millisecond) {
 		again := &connect{s: c.s, token: c.token, own: c.own, report: func(Event) {}}
 		if again.dial(ctx) != nil {
 			continue

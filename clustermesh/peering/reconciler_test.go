@@ -19,6 +19,7 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed/port"
 )
 
@@ -228,7 +229,7 @@ func impostor(t *testing.T, name string) (*tls.Config, net.Listener) {
 }
 
 func (c *cluster) awaitServerTLS() (config *tls.Config, err error) {
-	eventually(c.t, "a server certificate", func() bool { config, err = c.serverTLS(nil); return err == nil })
+	testenv.Eventually(c.t, "a server certificate", func() bool { config, err = c.serverTLS(nil); return err == nil })
 	return config, err
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
 	"causeway/testbed/port"
 )
@@ -161,7 +162,7 @@ func TestManInTheMiddle(t *testing.T) {
 	if !strings.Contains(e.String(), "TLS and chain east→west "+listener.Addr().String()+"/tcp failed") {
 		t.Errorf("the check is not shown:\n%s", e)
 	}
-	eventually(t, "the connection has ended", func() bool {
+	testenv.Eventually(t, "the connection has ended", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return connections == 1

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+
+	"causeway/internal/wait"
 )
 
 // Replacing a link key takes three steps, each in both clusters, so that every
@@ -101,7 +103,7 @@ func (h pathsServer) Rekey(ctx context.Context, req *RekeyRequest) (*RekeyRespon
 func (s *Service) rekey(ctx context.Context, p Peer) error {
 	key := newLinkKey(p.Transit.Keys)
 	for _, step := range []RekeyRequest_Step{RekeyRequest_ACCEPT, RekeyRequest_USE, RekeyRequest_ONLY} {
-		if step != RekeyRequest_ACCEPT && !pause(ctx, s.rekeyPause) {
+		if step != RekeyRequest_ACCEPT && !wait.Sleep(ctx, s.rekeyPause) {
 			return ctx.Err()
 		}
 		err := s.askRekey(ctx, p, step, key)
@@ -126,7 +128,7 @@ func (s *Service) askRekey(ctx context.Context, p Peer, step RekeyRequest_Step, 
 			return err
 		})
 		if code := codeOf(err); err == nil || code != codes.OK && code != codes.Unavailable ||
-			!pause(ctx, 200*time.Millisecond) {
+			!wait.Sleep(ctx, 200*time.Millisecond) {
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
+	"causeway/internal/dev/testenv"
 )
 
 func TestRenew(t *testing.T) {
@@ -83,7 +84,7 @@ func TestServingCertificate(t *testing.T) {
 	}
 	authority := mustGet[*pki.Authority](t)(pki.NewAuthority("west", west.Now()))
 	must(t, west.Store.Put(t.Context(), AuthorityKey, EncodeAuthority(authority)))
-	eventually(t, "the new authority is in use", func() bool {
+	testenv.Eventually(t, "the new authority is in use", func() bool {
 		got, err := west.Authority(t.Context())
 		return err == nil && got.Fingerprint() == authority.Fingerprint()
 	})

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/internal/hedge"
+	"causeway/internal/wait/hedge"
 )
 
 // The cluster's CA signs both etcd's certificates and those of the servers on

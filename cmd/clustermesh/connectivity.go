@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"causeway/agent/api"
-	"causeway/internal/connectivity"
-	"causeway/internal/connectivity/probe"
+	"causeway/internal/diagnose/connectivity"
+	"causeway/internal/diagnose/connectivity/probe"
 	"causeway/k8s"
 	"causeway/k8s/probes"
 	"causeway/k8s/remote"

@@ -11,8 +11,8 @@ import (
 	"causeway/controller"
 	"causeway/controller/pool"
 	"causeway/gateway"
-	"causeway/internal/nodeapi"
-	"causeway/internal/svid"
+	"causeway/internal/trust/nodeapi"
+	"causeway/internal/trust/svid"
 	"causeway/k8s/install"
 
 	"github.com/spf13/cobra"

@@ -13,7 +13,7 @@ import (
 
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
-	"causeway/internal/nodecreds"
+	"causeway/internal/trust/nodecreds"
 	"causeway/k8s"
 	"causeway/kvstore"
 

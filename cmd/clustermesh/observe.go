@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"causeway/flow"
-	"causeway/internal/flowjoin"
+	"causeway/internal/diagnose/flowjoin"
 
 	"github.com/spf13/cobra"
 )

@@ -16,7 +16,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/flow"
-	"causeway/internal/flowjoin"
+	"causeway/internal/diagnose/flowjoin"
 	"causeway/lb"
 )
 

@@ -11,7 +11,7 @@ import (
 	"unicode/utf16"
 
 	"causeway/flow"
-	"causeway/internal/flowjoin"
+	"causeway/internal/diagnose/flowjoin"
 )
 
 // flowView prints the items of "observe".

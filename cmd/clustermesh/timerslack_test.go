@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 func TestSetTimerSlack(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"causeway/flow"
-	"causeway/internal/flowjoin"
+	"causeway/internal/diagnose/flowjoin"
 	"causeway/lb"
 
 	"github.com/spf13/cobra"

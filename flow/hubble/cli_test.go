@@ -13,7 +13,7 @@ import (
 	flowpb "github.com/cilium/cilium/api/v1/flow"
 	observerpb "github.com/cilium/cilium/api/v1/observer"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // cli returns a function that runs the real hubble CLI and returns its output.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // openssl makes an authority as people do, with the defaults of the tool.

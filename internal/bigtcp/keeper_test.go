@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // A node is a network namespace with a VXLAN device, and eth0 on a switch port.

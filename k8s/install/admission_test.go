@@ -9,8 +9,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/k8s/relay"
 
 	rbacv1 "k8s.io/api/rbac/v1"
@@ -71,7 +72,7 @@ func TestReaderLimits(t *testing.T) {
 			t.Errorf("%.200s: got %v, want %q", what, err, want)
 		}
 	}
-	eventually(t, "the policy is enforced", func() bool {
+	testenv.Within(t, 2*time.Minute, "the policy is enforced", func() bool {
 		return strings.Contains(fmt.Sprint(create("name: any", "", metav1.DryRunAll)), "ValidatingAdmissionPolicy")
 	})
 
@@ -156,7 +157,7 @@ func TestReaderLimits(t *testing.T) {
 		})
 	}
 	clients.Wait()
-	eventually(t, "all slots are free, including the unanswered one", func() bool {
+	testenv.Within(t, 2*time.Minute, "all slots are free, including the unanswered one", func() bool {
 		list, err := queries("anna").List(ctx, metav1.ListOptions{})
 		return err == nil && len(list.Items) == 0
 	})

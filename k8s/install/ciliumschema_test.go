@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -16,7 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // everyCiliumField has the fields of Cilium 1.20, and those that it has dropped.
@@ -66,7 +67,7 @@ func TestCiliumCRDsRejectTyposWithoutPruning(t *testing.T) {
 	anything, _ := json.Marshal(opaqueSchema)
 	applyCiliumCRDs(t, client, regexp.MustCompile(`[A-Z]+_SCHEMA`).ReplaceAll(ciliumDefinitions, anything))
 	var stored *unstructured.Unstructured
-	eventually(t, "a policy with typos is stored", func() bool { stored, _ = create(cnp, "stored", typos); return stored != nil })
+	testenv.Within(t, 2*time.Minute, "a policy with typos is stored", func() bool { stored, _ = create(cnp, "stored", typos); return stored != nil })
 	applyCiliumCRDs(t, client, withCiliumSchemas(ciliumDefinitions))
 
 	for _, c := range [][2]string{
@@ -76,7 +77,7 @@ func TestCiliumCRDsRejectTyposWithoutPruning(t *testing.T) {
 	} {
 		kind, body := c[0], c[1]
 		try := func(body string) error { _, err := create(kind, "tried", body, metav1.DryRunAll); return err }
-		eventually(t, "the schema is served", func() bool { return apierrors.IsInvalid(try(typos)) })
+		testenv.Within(t, 2*time.Minute, "the schema is served", func() bool { return apierrors.IsInvalid(try(typos)) })
 		if err := try(body); err != nil {
 			t.Errorf("a valid %s is rejected: %v", kind, err)
 		}

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
 	"causeway/testbed/port"
 
@@ -120,7 +120,7 @@ func startControlPlane(t *testing.T) *controlPlane {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the API server is ready", func() bool {
+	testenv.Within(t, 2*time.Minute, "the API server is ready", func() bool {
 		code := 0
 		client.Discovery().RESTClient().Get().AbsPath("/readyz").Do(t.Context()).StatusCode(&code)
 		return code == http.StatusOK
@@ -171,17 +171,5 @@ func write(t *testing.T, file string, content []byte) {
 	t.Helper()
 	if err := os.WriteFile(file, content, 0o600); err != nil {
 		t.Fatal(err)
-	}
-}
-
-// eventually polls what has no channel to wait for.
-func eventually(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(2 * time.Minute)
-	for !cond() {
-		if time.Now().After(deadline) {
-			t.Fatalf("not in time: %s", what)
-		}
-		time.Sleep(50 * time.Millisecond)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/table"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/k8s"
 	"causeway/k8s/relay"
 
@@ -160,13 +160,13 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 			running.Go(func() { server.Run(ctx) })
 		}
 		lastMiss.Store(new(time.Now()))
-		eventually(t, "ten seconds without a 404", func() bool { return policies.Listed() && time.Since(*lastMiss.Load()) > 10*time.Second })
+		testenv.Within(t, 2*time.Minute, "ten seconds without a 404", func() bool { return policies.Listed() && time.Since(*lastMiss.Load()) > 10*time.Second })
 		watched.Clear()
 		must(c.apply(ctx, all, false, false, func(Step) {}))
 		start := time.Now()
 		for _, e := range all {
 			resource, _, _ := strings.Cut(e.GetName(), ".")
-			eventually(t, "a watch of "+resource, func() bool { _, ok := watched.Load("watch " + resource); return ok })
+			testenv.Within(t, 2*time.Minute, "a watch of "+resource, func() bool { _, ok := watched.Load("watch " + resource); return ok })
 		}
 		t.Logf("all kinds watched %s after their CRDs were applied", time.Since(start))
 	}

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
@@ -166,7 +166,7 @@ func TestOnARealAPIServer(t *testing.T) {
 	})
 	t.Run("once, and again", func(t *testing.T) {
 		must(install(o, Settings{})).all(t, Created)
-		eventually(t, "each member's claim has the volume on its node", func() bool {
+		testenv.Within(t, 2*time.Minute, "each member's claim has the volume on its node", func() bool {
 			claims, err := c.CoreV1().PersistentVolumeClaims(o.Namespace).List(ctx, metav1.ListOptions{})
 			return err == nil && len(claims.Items) == 3 && !slices.ContainsFunc(claims.Items, func(claim corev1.PersistentVolumeClaim) bool {
 				return claim.Status.Phase != corev1.ClaimBound || "data-"+claim.Spec.VolumeName != claim.Name
@@ -179,11 +179,11 @@ func TestOnARealAPIServer(t *testing.T) {
 		}
 	})
 	t.Run("the controllers make pods of it", func(t *testing.T) {
-		eventually(t, "the store's three pods", func() bool {
+		testenv.Within(t, 2*time.Minute, "the store's three pods", func() bool {
 			pods, err := c.CoreV1().Pods(o.Namespace).List(ctx, metav1.ListOptions{LabelSelector: labelComponent + "=" + storeComponent})
 			return err == nil && len(pods.Items) == 3
 		})
-		eventually(t, "an agent a node", func() bool {
+		testenv.Within(t, 2*time.Minute, "an agent a node", func() bool {
 			pods, err := c.CoreV1().Pods(o.Namespace).List(ctx, metav1.ListOptions{LabelSelector: labelComponent + "=" + agentComponent})
 			return err == nil && len(pods.Items) == 3
 		})
@@ -315,7 +315,7 @@ func TestOnARealAPIServer(t *testing.T) {
 // prepareCluster makes three nodes and a default StorageClass, as a cluster has them.
 func prepareCluster(t *testing.T, c *testClient) {
 	t.Helper()
-	eventually(t, "pods may be made", func() bool {
+	testenv.Within(t, 2*time.Minute, "pods may be made", func() bool {
 		_, err := c.CoreV1().ServiceAccounts("default").Get(t.Context(), "default", metav1.GetOptions{})
 		return err == nil
 	})

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"causeway/clustermesh/peering"
-	"causeway/internal/nodeapi"
+	"causeway/internal/trust/nodeapi"
 	"causeway/tunnel/transit"
 )
 

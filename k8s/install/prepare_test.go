@@ -14,7 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 func TestChartIsDeterministic(t *testing.T) {

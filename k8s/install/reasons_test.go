@@ -3,10 +3,13 @@ package install
 import (
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+
+	"causeway/internal/dev/testenv"
 )
 
 func TestReasons(t *testing.T) {
@@ -53,7 +56,7 @@ func testNoPods(t *testing.T, c *testClient, o Options) {
 	}
 	all[0].SetAPIVersion("apps/v1")
 	all[0].SetKind("DaemonSet")
-	eventually(t, "the API server's reason", func() bool {
+	testenv.Within(t, 2*time.Minute, "the API server's reason", func() bool {
 		// It may know the quota for half a minute more, and admit new ones.
 		if err := c.CoreV1().Pods(o.Namespace).DeleteCollection(t.Context(), now, agents); err != nil {
 			t.Fatal(err)

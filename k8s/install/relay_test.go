@@ -18,6 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
+	"causeway/internal/dev/testenv"
 	"causeway/k8s/relay"
 )
 
@@ -118,5 +119,5 @@ func checkRelay(t *testing.T, c *testClient, cp *controlPlane, namespace string)
 		}
 		client.CloseIdleConnections()
 	}
-	eventually(t, "nothing is left of the connections", func() bool { return !bytes.Contains(objects(), []byte(`"uid"`)) })
+	testenv.Within(t, 2*time.Minute, "nothing is left of the connections", func() bool { return !bytes.Contains(objects(), []byte(`"uid"`)) })
 }

@@ -5,9 +5,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/internal/dev/testenv"
 )
 
 func TestStoreKeepsItsMajority(t *testing.T) {
@@ -61,7 +64,7 @@ func testMove(t *testing.T, c *testClient, o Options) {
 		if err := c.Install(t.Context(), o, Settings{DryRun: step.dry, Report: func(Step) {}}); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the member's claim has a volume on "+step.node, func() bool {
+		testenv.Within(t, 2*time.Minute, "the member's claim has a volume on "+step.node, func() bool {
 			v, err := c.CoreV1().PersistentVolumes().Get(t.Context(), memberName(2), metav1.GetOptions{})
 			return err == nil && v.Status.Phase == corev1.VolumeBound && v.Spec.NodeAffinity.Required.NodeSelectorTerms[0].MatchExpressions[0].Values[0] == step.node
 		})

@@ -5,7 +5,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"causeway/internal/inspection"
+	"causeway/internal/trust/inspection"
 )
 
 // inspectionRoleName names the roles and bindings that TLS inspection adds.

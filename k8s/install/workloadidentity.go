@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"causeway/internal/svid"
+	"causeway/internal/trust/svid"
 )
 
 // WorkloadCAName names the Secret in which the controller keeps the workload CA.

@@ -16,7 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/sys/unix"
 
-	"causeway/internal/proxyrecord"
+	"causeway/internal/routing/proxyrecord"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/state"

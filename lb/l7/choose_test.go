@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
@@ -191,12 +192,12 @@ func TestAppProtocolChanges(t *testing.T) {
 				t.Fatalf("the backend is asked by %s, want %s", got, tc.now)
 			}
 			if !tc.http2 {
-				await(t, "the client is idle", func() bool { return p.resting() == 1 })
+				testenv.Eventually(t, "the client is idle", func() bool { return p.resting() == 1 })
 			}
 			route := *p.table.Ports()[0].Route()
 			route.App = tc.app
 			p.table.Apply([]state.Update{{Route: &route}})
-			await(t, "the backend is asked by "+tc.then, func() bool {
+			testenv.Eventually(t, "the backend is asked by "+tc.then, func() bool {
 				got := get()
 				if got != tc.now && got != tc.then {
 					t.Fatalf("the client got %q", got)

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/state"

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/state"
@@ -48,16 +49,6 @@ func ask(t *testing.T, c *net.TCPConn) (status int, stays bool) {
 	}
 	io.Copy(io.Discard, a.Body)
 	return a.StatusCode, !a.Close
-}
-
-// await what must come.
-func await(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); !is(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not so after 10 s: %s", what)
-		}
-	}
 }
 
 // resting is how many connections are idle.
@@ -137,7 +128,7 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 				}
 			}
 			connect() // What is made once is there.
-			await(t, "the first connection is idle", func() bool { return p.resting() == 1 })
+			testenv.Eventually(t, "the first connection is idle", func() bool { return p.resting() == 1 })
 			before := memory()
 			for i := range clients {
 				connect()
@@ -145,7 +136,7 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 					memory() // Then buffers are not always the same ones.
 				}
 			}
-			await(t, "all clients are idle", func() bool { return p.resting() == clients+1 })
+			testenv.Eventually(t, "all clients are idle", func() bool { return p.resting() == clients+1 })
 			each := (memory() - before) / clients
 			t.Logf("%d bytes for each idle connection", each)
 			if each > tc.most {
@@ -167,17 +158,17 @@ func memory() int64 {
 func TestIdleConnections(t *testing.T) {
 	p, at := serveWith(t, theEngines, lb.AppHTTP, nil, backend(t, web))
 	c := dial(t, at)
-	await(t, "a client that says nothing is idle", func() bool { return p.resting() == 1 })
+	testenv.Eventually(t, "a client that says nothing is idle", func() bool { return p.resting() == 1 })
 	for range 3 {
 		for range 3 { // With a goroutine that waits, from the second on.
 			if status, stays := ask(t, c); status != 200 || !stays {
 				t.Fatalf("%d, stays %v", status, stays)
 			}
 		}
-		await(t, "the client is idle", func() bool { return p.resting() == 1 })
+		testenv.Eventually(t, "the client is idle", func() bool { return p.resting() == 1 })
 	}
 	c.Close()
-	await(t, "its connection has ended", func() bool { return p.count.Load() == 0 })
+	testenv.Eventually(t, "its connection has ended", func() bool { return p.count.Load() == 0 })
 }
 
 // TestTranslatedConnectionsRest, like others of HTTP/1: they would take 36 KiB each otherwise.
@@ -195,7 +186,7 @@ func TestTranslatedConnectionsRest(t *testing.T) {
 				t.Fatalf("%d, stays %v", status, stays)
 			}
 		}
-		await(t, "the client is idle", func() bool { return p.resting() == 1 })
+		testenv.Eventually(t, "the client is idle", func() bool { return p.resting() == 1 })
 	}
 	// From one engine to another.
 	route := *p.table.Ports()[0].Route()
@@ -205,7 +196,7 @@ func TestTranslatedConnectionsRest(t *testing.T) {
 		t.Errorf("by HTTP/1: %d, stays %v", status, stays)
 	}
 	c.Close()
-	await(t, "its connection has ended", func() bool { return p.count.Load() == 0 })
+	testenv.Eventually(t, "its connection has ended", func() bool { return p.count.Load() == 0 })
 }
 
 // TestIdleTimeout: connections without a request are closed when their time is over, whether they had one before or not.
@@ -222,7 +213,7 @@ func TestIdleTimeout(t *testing.T) {
 	if took := time.Since(began); took < 3*exchange.Pause {
 		t.Errorf("closed after %v", took)
 	}
-	await(t, "both have ended", func() bool { return p.count.Load() == 0 })
+	testenv.Eventually(t, "both have ended", func() bool { return p.count.Load() == 0 })
 }
 
 // TestIdleConnectionsWhenDraining: they stay until their next answer, so that no request is lost, or until the proxy ends.
@@ -233,14 +224,14 @@ func TestIdleConnectionsWhenDraining(t *testing.T) {
 	first, second := dial(t, at), dial(t, at)
 	ask(t, first)
 	ask(t, second)
-	await(t, "both are idle", func() bool { return p.resting() == 2 })
+	testenv.Eventually(t, "both are idle", func() bool { return p.resting() == 2 })
 	p.stop()
 	<-p.draining
 	if status, stays := ask(t, first); status != 200 || stays {
 		t.Errorf("%d, stays %v", status, stays)
 	}
 	first.Close()
-	await(t, "one is left", func() bool { return p.count.Load() == 1 })
+	testenv.Eventually(t, "one is left", func() bool { return p.count.Load() == 1 })
 	p.cut()
 	if err := <-p.done; err != nil {
 		t.Error(err)
@@ -274,13 +265,13 @@ func TestIdleConnectionsOfHTTP2(t *testing.T) {
 				t.Errorf("%s, %v", answer.Status, answer.Header)
 			}
 		}
-		await(t, "both clients are idle", func() bool { return p.resting() == 2 })
+		testenv.Eventually(t, "both clients are idle", func() bool { return p.resting() == 2 })
 	}
 	if n := p.count.Load(); n != 2 {
 		t.Errorf("%d connections", n)
 	}
 	p.stop()
-	await(t, "both have ended", func() bool { return p.count.Load() == 0 })
+	testenv.Eventually(t, "both have ended", func() bool { return p.count.Load() == 0 })
 	if err := <-p.done; err != nil {
 		t.Error(err)
 	}

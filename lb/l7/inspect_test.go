@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/internal/inspection"
+	"causeway/internal/trust/inspection"
 	"causeway/lb/l7/state"
 	"causeway/policy"
 )

@@ -25,7 +25,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"causeway/internal/inspection"
+	"causeway/internal/trust/inspection"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/gate"
 	"causeway/lb/l7/state"

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"testing"
 
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 	"causeway/lb/l7/state"
 )
@@ -93,7 +94,7 @@ func TestAuthenticatedConnectionsArePrivate(t *testing.T) {
 				expect(alice, "alice", "alice")
 				if !tc.http2 {
 					expect(guest, "", "anonymous")
-					await(t, "the clients are idle", func() bool { return p.resting() == 3 })
+					testenv.Eventually(t, "the clients are idle", func() bool { return p.resting() == 3 })
 				}
 				for range 4 {
 					expect(guest, "", "anonymous")
@@ -115,7 +116,7 @@ func TestAuthenticatedConnectionsArePrivate(t *testing.T) {
 				alice.Close()
 				bob.Close()
 				expect(guest, "", "anonymous")
-				await(t, "the logins end with their clients", func() bool {
+				testenv.Eventually(t, "the logins end with their clients", func() bool {
 					for range logins.Range {
 						return false
 					}

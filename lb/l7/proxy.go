@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/internal/inspection"
-	"causeway/internal/proxyrecord"
+	"causeway/internal/routing/proxyrecord"
+	"causeway/internal/trust/inspection"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/dns"
 	"causeway/lb/l7/exchange"

@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"time"
 
-	"causeway/internal/proxyrecord"
+	"causeway/internal/routing/proxyrecord"
 	"causeway/lb/l7/exchange"
 )
 

@@ -7,6 +7,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"causeway/internal/dev/testenv"
 )
 
 const setsToken = "rules: {http: [{method: GET, " +
@@ -68,7 +70,7 @@ func TestOtherProtocolsAtAnInspectedAddress(t *testing.T) {
 
 	// A client that waits until the proxy has connected is still inspected.
 	late := dial(in)
-	await(t, "the proxy connects", func() bool { return in.dials.Load() > 0 })
+	testenv.Eventually(t, "the proxy connects", func() bool { return in.dials.Load() > 0 })
 	if err := tls.Client(late, in.trust("api.example")).Handshake(); err != nil {
 		t.Errorf("a late handshake is not inspected: %v", err)
 	}

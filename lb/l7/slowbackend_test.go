@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/state"
@@ -98,7 +99,7 @@ func TestMaxPendingZeroDisablesQueue(t *testing.T) {
 			p, at := serveWith(t, theEngines, tc.app, nil, addr(t, s.Listener.Addr().String()))
 			c := http.Client{Transport: &http.Transport{Protocols: speaking(tc.http2)}, Timeout: 20 * time.Second}
 			defer c.CloseIdleConnections()
-			await(t, "the proxy has its state", func() bool { return len(p.table.Ports()) > 0 })
+			testenv.Eventually(t, "the proxy has its state", func() bool { return len(p.table.Ports()) > 0 })
 			route := *p.table.Ports()[0].Route()
 			route.Options.MaxConnections, route.Options.MaxPending = 1, 0
 			p.table.Apply([]state.Update{{Route: &route}})

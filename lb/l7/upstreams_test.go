@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 	"causeway/lb/l7/state"
 )
@@ -86,7 +87,7 @@ func TestOutageResetsRelayedConnections(t *testing.T) {
 		say(t, c, "")
 		c.Close()
 	}
-	await(t, "the other connections have ended", func() bool { return p.count.Load() == 1 })
+	testenv.Eventually(t, "the other connections have ended", func() bool { return p.count.Load() == 1 })
 	if n := len(p.upstreams.list); n > 2*pruneSlack {
 		t.Errorf("the proxy lists %d connections, of which one is open", n)
 	}
@@ -161,7 +162,7 @@ func TestOutageFailsWaitingRequests(t *testing.T) {
 				status <- response.StatusCode
 			}
 		}()
-		await(t, "the backend has the POST", func() bool { return posts.Load() == 1 })
+		testenv.Eventually(t, "the backend has the POST", func() bool { return posts.Load() == 1 })
 		p.outage(t, "db", time.Minute, 0)
 		if got := <-status; got != http.StatusBadGateway && got != http.StatusServiceUnavailable {
 			t.Errorf("the POST got status %d, want 502 or 503", got)
@@ -170,7 +171,7 @@ func TestOutageFailsWaitingRequests(t *testing.T) {
 
 		want(t, "next status", send(t, client, "GET http://shop/").StatusCode, http.StatusOK)
 		want(t, "resets of pooled connections", p.outage(t, "db", time.Minute, 0), 1)
-		await(t, "the pool has a new connection", func() bool { return send(t, client, "GET http://shop/").StatusCode == http.StatusOK })
+		testenv.Eventually(t, "the pool has a new connection", func() bool { return send(t, client, "GET http://shop/").StatusCode == http.StatusOK })
 	})
 }
 

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/k8s/install"
 	"causeway/testbed"
 	"causeway/testbed/port"

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/bedtest"
 )

@@ -9,7 +9,7 @@ import (
 	"causeway/agent"
 	"causeway/agent/api"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 )
 

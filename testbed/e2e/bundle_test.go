@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"causeway/agent/api"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 )
 

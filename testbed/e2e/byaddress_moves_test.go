@@ -12,7 +12,8 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/wait"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 )
@@ -148,7 +149,7 @@ func (b policyBed) stream(ctx context.Context, netns, name string, arrived func(
 		}))
 		running.Go(func() {
 			defer conn.Close()
-			for host.Pause(ctx, 10*time.Millisecond) == nil {
+			for wait.SleepErr(ctx, 10*time.Millisecond) == nil {
 				for _, a := range to {
 					conn.WriteToUDPAddrPort([]byte(name), netip.AddrPortFrom(a, port))
 				}

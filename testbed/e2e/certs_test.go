@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
 	"causeway/testbed"
 )

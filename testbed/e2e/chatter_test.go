@@ -15,8 +15,8 @@ import (
 	"sync"
 	"time"
 
+	"causeway/internal/wait"
 	"causeway/testbed"
-	"causeway/testbed/internal/host"
 )
 
 // chatInterval is between two questions of one kind.
@@ -89,7 +89,7 @@ func (c *chatter) ask(ctx context.Context, kind string, once func() error) {
 				kept.err = err
 			}
 			c.mu.Unlock()
-			if host.Pause(ctx, chatInterval) != nil {
+			if wait.SleepErr(ctx, chatInterval) != nil {
 				return
 			}
 		}

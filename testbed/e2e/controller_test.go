@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"causeway/controller"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/k8s/install"
 	"causeway/testbed"
 	"causeway/testbed/internal/plan"

@@ -20,9 +20,9 @@ import (
 	"causeway/agent"
 	"causeway/agent/api"
 	"causeway/identity/pki"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/wait"
 	"causeway/testbed"
-	"causeway/testbed/internal/host"
 )
 
 // monitoredGateway takes the Gateway's address, and a certificate and its key.
@@ -193,7 +193,7 @@ func (b monitoredBed) keepBusy() (stop func()) {
 		func() { b.client.pings(b.far.v6, brief) },
 	} {
 		clients.Go(func() {
-			for send(); host.Pause(ctx, brief) == nil; {
+			for send(); wait.SleepErr(ctx, brief) == nil; {
 				send()
 			}
 		})

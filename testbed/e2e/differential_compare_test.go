@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/internal/wait"
 	"causeway/testbed"
-	"causeway/testbed/internal/host"
 )
 
 // Further kinds that a case counts under: by its client, its content, and the
@@ -208,7 +208,7 @@ func (c *comparison) probe(all []*verdicts) {
 		}
 	}
 	allowed.Wait()
-	_ = host.Pause(ctx, silence/2)
+	_ = wait.SleepErr(ctx, silence/2)
 	stop()
 	denied.Wait()
 }

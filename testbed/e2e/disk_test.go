@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 
 	"golang.org/x/sys/unix"

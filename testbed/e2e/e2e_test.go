@@ -21,7 +21,8 @@ import (
 
 	"causeway/clustermesh/peering"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
@@ -127,15 +128,15 @@ func (m *mesh) eventually(what string, problem func() string) {
 	m.Helper()
 	ctx, cancel := context.WithTimeout(m.Context(), time.Minute)
 	defer cancel()
-	for wait := newPatience(); ; {
+	for backoff := newPatience(); ; {
 		p := problem()
 		if p == "" {
 			return
 		}
 		if measurePromises {
-			wait = newPatience() // how long it took is measured
+			backoff = newPatience() // how long it took is measured
 		}
-		if host.Pause(ctx, min(wait.next(), 200*time.Millisecond)) != nil {
+		if wait.SleepErr(ctx, min(backoff.next(), 200*time.Millisecond)) != nil {
 			m.Fatalf("%s: %s", what, p)
 		}
 	}
@@ -417,7 +418,7 @@ func (m *mesh) keepConnection(cluster, pod string, server netip.Addr) (end func(
 	var failed error
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for failed == nil && host.Pause(ctx, 10*time.Millisecond) == nil {
+		for failed == nil && wait.SleepErr(ctx, 10*time.Millisecond) == nil {
 			failed = ask()
 			requests++
 		}
@@ -442,7 +443,7 @@ func TestStoreAwayUnderTraffic(t *testing.T) {
 		watchCtx, stop := context.WithCancel(ctx)
 		var wg sync.WaitGroup
 		wg.Go(func() {
-			for host.Pause(watchCtx, 5*time.Millisecond) == nil {
+			for wait.SleepErr(watchCtx, 5*time.Millisecond) == nil {
 				if now := strings.Join(m.kernel("east", "node1"), " "); now != before {
 					flapped = now
 				}

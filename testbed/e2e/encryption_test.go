@@ -12,7 +12,7 @@ import (
 	"causeway/agent"
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 
 	"sigs.k8s.io/yaml"

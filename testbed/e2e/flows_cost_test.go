@@ -12,7 +12,7 @@ import (
 	"causeway/agent"
 	"causeway/flow"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 

@@ -14,7 +14,7 @@ import (
 	"causeway/agent"
 	"causeway/flow"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 )
 

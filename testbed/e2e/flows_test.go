@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"causeway/flow"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"causeway/agent"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity/pki"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/bedtest"
 )

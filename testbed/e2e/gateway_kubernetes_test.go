@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/bedtest"
 )

@@ -18,8 +18,8 @@ import (
 	"golang.org/x/net/websocket"
 
 	"causeway/agent/api"
+	"causeway/internal/dev/testenv"
 	"causeway/internal/routing"
-	"causeway/internal/testenv"
 	"causeway/testbed"
 )
 

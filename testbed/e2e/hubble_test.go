@@ -22,7 +22,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/agent"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 )
 

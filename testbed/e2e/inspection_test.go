@@ -15,7 +15,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/flow"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 

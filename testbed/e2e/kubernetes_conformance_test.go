@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 
 	"golang.org/x/sync/errgroup"

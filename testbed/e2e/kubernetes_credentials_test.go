@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"causeway/agent/api"
-	"causeway/internal/nodeapi"
-	"causeway/internal/nodecreds"
-	"causeway/internal/svid"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/trust/nodeapi"
+	"causeway/internal/trust/nodecreds"
+	"causeway/internal/trust/svid"
 	"causeway/k8s/install"
 	"causeway/testbed"
 

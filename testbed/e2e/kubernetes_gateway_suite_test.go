@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"causeway/internal/atomicfile"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 

@@ -18,9 +18,9 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/wait"
 	"causeway/testbed"
-	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/kubeapi"
 	"causeway/testbed/internal/traffic"
 )
@@ -478,7 +478,7 @@ func (p *propagation) change(add bool, address string) (fromWrite, fromWatch tim
 		switch {
 		case err == nil && len(got) == len(endpoints) && slices.Contains(got, backend) == add:
 			there = time.Now()
-		case host.Pause(ctx, time.Millisecond) != nil:
+		case wait.SleepErr(ctx, time.Millisecond) != nil:
 			wg.Wait()
 			p.Fatalf("%s is not as it should be in the kernel of %v after %v: %v, %v, %v", address, p.node, time.Since(began), got, err, failed)
 		}
@@ -530,7 +530,7 @@ func (g *guard) watch() (stop func()) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		told := map[identity.NodeName]bool{}
-		for host.Pause(ctx, 5*time.Millisecond) == nil {
+		for wait.SleepErr(ctx, 5*time.Millisecond) == nil {
 			for _, n := range g.kernels.nodes {
 				problem := g.lost(n)
 				for i := 1; i < 3 && problem != ""; i++ {
@@ -626,7 +626,7 @@ func TestKubernetesFaults(t *testing.T) {
 	var away time.Time
 	m.step("API server killed, for at least 5 s; meanwhile an agent is killed and started",
 		func() error { away = time.Now(); return nil }, fault(kill, "apiserver", ""), fault(kill, "agent", "node1"), fault(start, "agent", "node1"),
-		func() error { return host.Pause(ctx, time.Until(away.Add(5*time.Second))) })
+		func() error { return wait.SleepErr(ctx, time.Until(away.Add(5*time.Second))) })
 	m.step("API server started", fault(start, "apiserver", ""))
 	m.step("controller-manager killed", fault(kill, "controller-manager", ""))
 	m.step("controller-manager started", fault(start, "controller-manager", ""))

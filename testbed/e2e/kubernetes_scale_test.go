@@ -3,7 +3,7 @@ package e2e
 import (
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/plan"
 )

@@ -11,7 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/wait"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 )
@@ -63,7 +64,7 @@ func (m *mesh) transfer(fromNS, toNS string, at netip.AddrPort) *transfer {
 	})
 	m.Cleanup(t.end)
 	wg.Go(func() {
-		for chunk := make([]byte, transferChunk); host.Pause(ctx, transferTick) == nil; {
+		for chunk := make([]byte, transferChunk); wait.SleepErr(ctx, transferTick) == nil; {
 			if _, err := conn.Write(chunk); err != nil {
 				return // the other end tells
 			}

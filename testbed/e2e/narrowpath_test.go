@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // TestNarrowPathIsNoProblem: a smaller MTU between two clusters is seen, and packets between them are kept to it. They stay connected, troubleshoot

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 	"causeway/testbed"
 )

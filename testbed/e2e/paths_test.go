@@ -10,7 +10,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 )
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"causeway/internal/wait"
 	"causeway/testbed/internal/host"
 )
 
@@ -19,4 +20,4 @@ func (p patience) next() time.Duration {
 	return min(max(time.Since(p.since)/4, 2*host.PollInterval), time.Second)
 }
 
-func (p patience) pause(ctx context.Context) error { return host.Pause(ctx, p.next()) }
+func (p patience) pause(ctx context.Context) error { return wait.SleepErr(ctx, p.next()) }

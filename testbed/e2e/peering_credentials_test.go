@@ -12,7 +12,7 @@ import (
 	"causeway/agent/api"
 	"causeway/flow"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
 	"causeway/testbed"
 )

@@ -17,7 +17,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed"

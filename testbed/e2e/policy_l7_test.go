@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/wait"
 	"causeway/testbed"
-	"causeway/testbed/internal/host"
 
 	"github.com/miekg/dns"
 )
@@ -222,7 +222,7 @@ func TestPoliciesOfNames(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	var asking sync.WaitGroup
 	asking.Go(func() {
-		for host.Pause(ctx, 20*time.Millisecond) == nil {
+		for wait.SleepErr(ctx, 20*time.Millisecond) == nil {
 			asking.Go(func() { answers("udp", server.v4, "api.good.example", "NOERROR") })
 		}
 	})

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 )
 

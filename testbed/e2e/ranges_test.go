@@ -11,7 +11,7 @@ import (
 	"causeway/agent"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/tunnel/transit"
 )

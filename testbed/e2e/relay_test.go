@@ -15,7 +15,8 @@ import (
 
 	"causeway/agent/api"
 	"causeway/companion"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/wait"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 	"causeway/tunnel/transit"
@@ -142,7 +143,7 @@ func (m *mesh) echo(a, b *testbed.PodStatus, marker string) *echoes {
 }
 
 func (e *echoes) run(ctx context.Context, i int, conn net.Conn, request []byte) error {
-	for response := make([]byte, len(request)); host.Pause(ctx, 10*time.Millisecond) == nil; {
+	for response := make([]byte, len(request)); wait.SleepErr(ctx, 10*time.Millisecond) == nil; {
 		err := conn.SetDeadline(time.Now().Add(time.Minute))
 		if err == nil {
 			_, err = conn.Write(request)

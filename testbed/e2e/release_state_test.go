@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"causeway/agent/api"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed/internal/bedtest"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 )
 

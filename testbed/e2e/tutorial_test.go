@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // Each command of the tutorial is typed into a shell, in the page's order.

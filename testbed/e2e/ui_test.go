@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/testenv"
-	"causeway/internal/testenv/browser"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/dev/testenv/browser"
 	"causeway/testbed"
 )
 

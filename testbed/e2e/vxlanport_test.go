@@ -9,7 +9,7 @@ import (
 
 	"causeway/agent"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/bedtest"
 )

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"causeway/internal/inspection"
+	"causeway/internal/trust/inspection"
 	"causeway/lb/l7"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/gate"

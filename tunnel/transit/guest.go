@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/internal/hedge"
+	"causeway/internal/wait/hedge"
 	"causeway/tunnel/transit/internal/wire"
 )
 

@@ -5,7 +5,7 @@ import (
 	"runtime"
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/flow"
+	"causeway/internal/wait"
 )
 
 const (
@@ -53,7 +54,7 @@ func (m *Mesh) follow(
 	}
 	streams, joining := scan(false), make(chan flow.Stream)
 	scanning.Go(func() {
-		for pause(ctx, rescanInterval) {
+		for wait.Sleep(ctx, rescanInterval) {
 			for _, s := range scan(true) {
 				select {
 				case joining <- s:
@@ -63,16 +64,6 @@ func (m *Mesh) follow(
 		}
 	})
 	return merge(ctx, streams, joining)
-}
-
-// pause waits for d, and returns false if ctx is done first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // follower follows one source, and resumes without duplicates after a failure.
@@ -124,7 +115,7 @@ func (f *follower) run(caller context.Context, yield func(flow.Item) error) erro
 func (f *follower) retry(ctx context.Context, yield func(flow.Item) error) error {
 	f.latest = map[string]time.Time{}
 	reported := false
-	for wait := minRetry; ; wait = min(2*wait, maxRetry) {
+	for retry := minRetry; ; retry = min(2*retry, maxRetry) {
 		s, responded := f.current(), false
 		err := f.attempt(ctx, s, func(item flow.Item) error {
 			responded = true
@@ -140,7 +131,7 @@ func (f *follower) retry(ctx context.Context, yield func(flow.Item) error) error
 			err = errors.New("ended the stream early")
 		}
 		if responded {
-			reported, wait = false, minRetry
+			reported, retry = false, minRetry
 		}
 		if !reported {
 			reported = true
@@ -148,7 +139,7 @@ func (f *follower) retry(ctx context.Context, yield func(flow.Item) error) error
 				return err
 			}
 		}
-		if f.resumed = true; !pause(ctx, wait) {
+		if f.resumed = true; !wait.Sleep(ctx, retry) {
 			return ctx.Err()
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/flow"
 	"causeway/identity"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // scripted returns a node of east whose peer, west, responds with the items.

@@ -20,7 +20,7 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/flow"
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 const traceID = "4bf92f3577b34da6a3ce929d0e0e4736"

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/flow"
+	"causeway/internal/wait"
 )
 
 const (
@@ -65,7 +66,7 @@ func (q *queue) run(ctx context.Context, stop <-chan struct{}) {
 	for q.await(&batch, stop) {
 		if batch = q.write(ctx, batch); len(batch) == 0 {
 			delay = firstRetry
-		} else if sleep(delay, stop) {
+		} else if wait.SleepUnless(stop, delay) {
 			delay = min(2*delay, longestRetry)
 		}
 	}
@@ -88,22 +89,13 @@ func (q *queue) await(batch *[]*flow.Record, stop <-chan struct{}) bool {
 		}
 	}
 	if len(q.records) < batchLength {
-		sleep(linger, stop)
+		wait.SleepUnless(stop, linger)
 	}
 	select {
 	case <-stop:
 		return false
 	default:
 		return true
-	}
-}
-
-func sleep(d time.Duration, stop <-chan struct{}) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-stop:
-		return false
 	}
 }
 

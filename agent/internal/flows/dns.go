@@ -7,7 +7,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/flow"
-	"causeway/internal/proxyrecord"
+	"causeway/internal/routing/proxyrecord"
 )
 
 const (

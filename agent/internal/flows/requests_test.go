@@ -12,8 +12,8 @@ import (
 	"causeway/datapath"
 	"causeway/flow"
 	"causeway/identity"
-	"causeway/internal/proxyrecord"
 	"causeway/internal/routing"
+	"causeway/internal/routing/proxyrecord"
 	"causeway/lb"
 	"causeway/testbed/bubble"
 )

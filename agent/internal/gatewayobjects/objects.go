@@ -22,6 +22,7 @@ import (
 	"causeway/internal/kv"
 	"causeway/internal/routing"
 	"causeway/internal/routing/publish"
+	"causeway/internal/wait"
 )
 
 const (
@@ -86,22 +87,13 @@ func (o *Objects) Run(ctx context.Context) error {
 			return nil
 		}
 		for !o.cfg.Ready() {
-			if !pause(ctx, 50*time.Millisecond) {
+			if !wait.Sleep(ctx, 50*time.Millisecond) {
 				return nil
 			}
 		}
 		return publish.Lead(ctx, o.cfg.Store, publish.Config{Holder: o.cfg.Node, Log: o.cfg.Log}, o.lead)
 	})
 	return tasks.Wait()
-}
-
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 func keyOf(prefix string, id routing.ID) string {
@@ -139,7 +131,7 @@ func (o *Objects) watch(ctx context.Context) {
 			markInUse()
 			continue
 		}
-		for o.refill(ctx) != nil && pause(ctx, time.Second) {
+		for o.refill(ctx) != nil && wait.Sleep(ctx, time.Second) {
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/internal/inspection"
+	"causeway/internal/trust/inspection"
 	"causeway/policy"
 )
 

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"causeway/internal/inspection"
+	"causeway/internal/trust/inspection"
 	"causeway/kvstore"
 	"causeway/policy"
 	"causeway/testbed/bubble"

@@ -9,7 +9,7 @@ import (
 	"regexp"
 	"slices"
 
-	"causeway/internal/inspection"
+	"causeway/internal/trust/inspection"
 	"causeway/k8s"
 	"causeway/policy"
 )

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/internal/inspection"
+	"causeway/internal/trust/inspection"
 	"causeway/policy"
 )
 

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"causeway/agent/api"
-	"causeway/internal/inspection"
 	"causeway/internal/kv"
+	"causeway/internal/trust/inspection"
 	"causeway/policy"
 )
 

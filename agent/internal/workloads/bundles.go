@@ -6,7 +6,8 @@ import (
 	"time"
 
 	"causeway/internal/kv"
-	"causeway/internal/svid"
+	"causeway/internal/trust/svid"
+	"causeway/internal/wait"
 )
 
 // peersInterval is how soon a connect or disconnect is noticed.
@@ -24,7 +25,7 @@ func (s *Server) followTrust(ctx context.Context) {
 		} else {
 			pause, retry = min(pause, retry), min(retry*2, lastRetry)
 		}
-		sleep(ctx, pause, nil)
+		wait.Sleep(ctx, pause)
 	}
 }
 
@@ -90,7 +91,7 @@ func (s *Server) followPeers(ctx context.Context) {
 		cancel context.CancelFunc
 	}
 	watches := map[string]watch{}
-	for ; ctx.Err() == nil; sleep(ctx, peersInterval, nil) {
+	for ; ctx.Err() == nil; wait.Sleep(ctx, peersInterval) {
 		peers := s.cfg.Peers()
 		for name, w := range watches {
 			if peers[name] != w.etcd {

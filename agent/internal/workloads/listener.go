@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/peer"
+
+	"causeway/internal/wait"
 )
 
 // Limits on the resources that one pod can consume.
@@ -30,7 +32,7 @@ func (s *Server) serve(ctx context.Context, address netip.AddrPort) {
 		if ctx.Err() == nil {
 			s.setProblem("listen "+address.String(), fmt.Sprintf(
 				"cannot serve the SPIFFE Workload API: %v; free the port or set workloadIdentity.port", err))
-			sleep(ctx, listenRetry, nil)
+			wait.Sleep(ctx, listenRetry)
 		}
 	}
 }
@@ -141,15 +143,4 @@ func (c *podConn) RemoteAddr() net.Addr { return podAddr{c.Conn.RemoteAddr(), c.
 func callerOf(ctx context.Context) *pod {
 	from, _ := peer.FromContext(ctx)
 	return from.Addr.(podAddr).pod
-}
-
-// sleep returns early if ctx ends or wake is closed.
-func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-wake:
-	case <-ctx.Done():
-	}
 }

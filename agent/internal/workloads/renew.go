@@ -10,7 +10,8 @@ import (
 	"fmt"
 	"time"
 
-	"causeway/internal/svid"
+	"causeway/internal/trust/svid"
+	"causeway/internal/wait"
 )
 
 const (
@@ -49,16 +50,16 @@ func (s *Server) renew(p *pod) {
 		current, changed := p.credential, s.changed
 		s.mu.Unlock()
 		if current != nil && time.Now().Before(current.RenewAt) {
-			sleep(p.ctx, time.Until(current.RenewAt), changed)
+			wait.SleepOrWake(p.ctx, time.Until(current.RenewAt), changed)
 			continue
 		}
 		next, err := s.issue(p)
 		s.record(p, next, err)
 		if err == nil {
 			retry = firstRetry
-			sleep(p.ctx, minInterval, nil)
+			wait.Sleep(p.ctx, minInterval)
 		} else {
-			sleep(p.ctx, retry, nil)
+			wait.Sleep(p.ctx, retry)
 			retry = min(retry*2, lastRetry)
 		}
 	}

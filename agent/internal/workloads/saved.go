@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 
 	"causeway/internal/atomicfile"
-	"causeway/internal/svid"
+	"causeway/internal/trust/svid"
 )
 
 // Saving is best effort: it matters only if the agent restarts during an outage.

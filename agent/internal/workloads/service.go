@@ -13,7 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"causeway/internal/svid"
+	"causeway/internal/trust/svid"
+	"causeway/internal/wait"
 )
 
 // securityHeader shows that the caller is a SPIFFE client, and not a pod that
@@ -64,7 +65,7 @@ func (w *service) follow(stream grpc.ServerStream, respond responder) error {
 			}
 			sent = response
 		}
-		sleep(ctx, valid, changed)
+		wait.SleepOrWake(ctx, valid, changed)
 	}
 	// Not Canceled, after which go-spiffe would not reconnect.
 	return status.Errorf(codes.Unavailable, "the stream has ended: %v", errors.Join(context.Cause(ctx), p.ctx.Err()))

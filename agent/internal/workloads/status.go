@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"causeway/agent/api"
-	"causeway/internal/svid"
+	"causeway/internal/trust/svid"
 )
 
 // Problems describes failures that keep pods from getting SVIDs or bundles.

@@ -20,7 +20,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/kv"
-	"causeway/internal/svid"
+	"causeway/internal/trust/svid"
 	"causeway/policy"
 )
 

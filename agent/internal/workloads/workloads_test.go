@@ -33,7 +33,8 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/svid"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/trust/svid"
 	"causeway/kvstore"
 	"causeway/policy"
 	"causeway/testbed/port"
@@ -203,13 +204,7 @@ func (n *node) source(ip string) *watcher {
 
 func (n *node) eventually(check func() error) {
 	n.Helper()
-	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(20 * time.Millisecond) {
-		if err := check(); err == nil {
-			return
-		} else if time.Now().After(deadline) {
-			n.Fatal(err)
-		}
-	}
+	testenv.Succeeds(n, "the check", check)
 }
 
 func (n *node) wantProblem(text string) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/gossip"
+	"causeway/internal/wait"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -132,7 +133,7 @@ func (e experiment) runPool(ctx context.Context, out *outcome) error {
 	for range e.deaths {
 		// After a missed probe, Lifeguard makes members probe more slowly for a
 		// while. Space the failures so that they are independent.
-		if err := sleep(ctx, 3*time.Second); err != nil {
+		if err := wait.SleepErr(ctx, 3*time.Second); err != nil {
 			return err
 		}
 		first, last, err := p.kill(ctx)
@@ -149,7 +150,7 @@ func (e experiment) runPool(ctx context.Context, out *outcome) error {
 func (e experiment) watchIdle(ctx context.Context, p *pool, out *outcome) error {
 	packets, bytes := p.traffic()
 	accused := p.log.accusations()
-	if err := sleep(ctx, e.idle); err != nil {
+	if err := wait.SleepErr(ctx, e.idle); err != nil {
 		return err
 	}
 	afterPackets, afterBytes := p.traffic()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/gossip"
+	"causeway/internal/wait"
 
 	"github.com/hashicorp/memberlist"
 )
@@ -101,7 +102,7 @@ func newPool(ctx context.Context, n int, delay time.Duration, profile gossip.Pro
 	for i := range n {
 		// memberlist's tickers start with the member. Stagger them, as they are
 		// on real nodes.
-		err := sleep(ctx, rand.N(profile.GossipInterval))
+		err := wait.SleepErr(ctx, rand.N(profile.GossipInterval))
 		if err == nil {
 			err = p.add(name(i), profile)
 		}
@@ -158,25 +159,14 @@ func (p *pool) settle(ctx context.Context) error {
 					"%d real members still do not know each other after %v: this machine is too busy for so many",
 					len(p.members), settling)
 			}
-			if err := sleep(ctx, 50*time.Millisecond); err != nil {
+			if err := wait.SleepErr(ctx, 50*time.Millisecond); err != nil {
 				return err
 			}
 		}
 	}
 	// Join messages keep circulating after all members have them, and must not
 	// count as idle traffic.
-	return sleep(ctx, 3*time.Second)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return wait.SleepErr(ctx, 3*time.Second)
 }
 
 // unheard is the timeout for the last member to learn of a death. A push/pull

@@ -14,7 +14,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"causeway/internal/proxyrecord"
+	"causeway/internal/routing/proxyrecord"
 	"causeway/lb/l7/gate"
 	"causeway/policy"
 )

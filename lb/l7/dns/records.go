@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"time"
 
-	"causeway/internal/proxyrecord"
+	"causeway/internal/routing/proxyrecord"
 	"causeway/lb/l7/gate"
 	"causeway/policy"
 )

@@ -18,6 +18,7 @@ import (
 	grpchealth "google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/state"
@@ -56,15 +57,6 @@ func watched(t *testing.T, check lb.HealthCheck, address string) (*balance.Endpo
 	return table.Ports()[0].Endpoints()[0], table
 }
 
-func until(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within 10 s: %s", what)
-		}
-	}
-}
-
 func TestHTTP(t *testing.T) {
 	var status, asked atomic.Int64
 	status.Store(http.StatusOK)
@@ -77,7 +69,7 @@ func TestHTTP(t *testing.T) {
 	}))
 	defer server.Close()
 	e, table := watched(t, lb.HealthCheck{Kind: lb.HealthHTTP, Path: "/healthz"}, server.Listener.Addr().String())
-	until(t, "three checks", func() bool { return asked.Load() >= 3 })
+	testenv.Eventually(t, "three checks", func() bool { return asked.Load() >= 3 })
 	if e.Health().Unhealthy {
 		t.Errorf("%+v", e.Health())
 	}
@@ -86,19 +78,19 @@ func TestHTTP(t *testing.T) {
 		sick   bool
 	}{{503, true}, {302, false}, {404, true}, {204, false}} {
 		status.Store(int64(step.status))
-		until(t, http.StatusText(step.status), func() bool { return e.Health().Unhealthy == step.sick })
+		testenv.Eventually(t, http.StatusText(step.status), func() bool { return e.Health().Unhealthy == step.sick })
 	}
 	status.Store(500)
-	until(t, "a sick backend", func() bool { return e.Health().Unhealthy })
+	testenv.Eventually(t, "a sick backend", func() bool { return e.Health().Unhealthy })
 	if reason := e.Health().Reason; reason != "GET /healthz: status 500" {
 		t.Error(reason)
 	}
 	// Who wants no checks any more has no sick backends.
 	table.Apply([]state.Update{route(lb.HealthCheck{})})
-	until(t, "the end of checks", func() bool { return !e.Health().Unhealthy })
+	testenv.Eventually(t, "the end of checks", func() bool { return !e.Health().Unhealthy })
 	// And who wants them again, has.
 	table.Apply([]state.Update{route(lb.HealthCheck{Kind: lb.HealthHTTP, Path: "/healthz"})})
-	until(t, "a sick backend again", func() bool { return e.Health().Unhealthy })
+	testenv.Eventually(t, "a sick backend again", func() bool { return e.Health().Unhealthy })
 	// What is removed is not asked any more.
 	table.Apply([]state.Update{{TargetGone: &e.Target().TargetKey}})
 	<-e.Removed()
@@ -118,15 +110,15 @@ func TestChecksAreWantedAgainAsTheyEnd(t *testing.T) {
 	}
 	t.Cleanup(r.tasks.Wait)
 	r.begin(t.Context(), port)
-	until(t, "a sick backend", sick)
+	testenv.Eventually(t, "a sick backend", sick)
 	func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		table.Apply([]state.Update{route(lb.HealthCheck{})})
-		until(t, "the end of checks", func() bool { return !sick() })
+		testenv.Eventually(t, "the end of checks", func() bool { return !sick() })
 		table.Apply([]state.Update{check})
 	}()
-	until(t, "a sick backend again", sick)
+	testenv.Eventually(t, "a sick backend again", sick)
 }
 
 // TestHTTPOfHTTP2Alone: its port's appProtocol says that clients have to speak HTTP/2.
@@ -142,13 +134,13 @@ func TestHTTPOfHTTP2Alone(t *testing.T) {
 	defer server.Close()
 	check := lb.HealthCheck{Kind: lb.HealthHTTP, Path: "/healthz"}
 	e, table := watched(t, check, server.Listener.Addr().String())
-	until(t, "a backend that does not understand HTTP/1", func() bool { return e.Health().Unhealthy })
+	testenv.Eventually(t, "a backend that does not understand HTTP/1", func() bool { return e.Health().Unhealthy })
 	update := route(check)
 	update.Route.App = lb.AppHTTP2
 	table.Apply([]state.Update{update})
-	until(t, "a check by HTTP/2", func() bool { return !e.Health().Unhealthy })
+	testenv.Eventually(t, "a check by HTTP/2", func() bool { return !e.Health().Unhealthy })
 	status.Store(http.StatusInternalServerError)
-	until(t, "a sick backend", func() bool { return e.Health().Reason == "GET /healthz: status 500" })
+	testenv.Eventually(t, "a sick backend", func() bool { return e.Health().Reason == "GET /healthz: status 500" })
 }
 
 func TestGRPC(t *testing.T) {
@@ -164,13 +156,13 @@ func TestGRPC(t *testing.T) {
 	e, _ := watched(t, lb.HealthCheck{Kind: lb.HealthGRPC, Service: "shop.Cart"}, l.Addr().String())
 	for _, step := range []healthpb.HealthCheckResponse_ServingStatus{healthpb.HealthCheckResponse_NOT_SERVING, healthpb.HealthCheckResponse_SERVING} {
 		says.SetServingStatus("shop.Cart", step)
-		until(t, step.String(), func() bool { return e.Health().Unhealthy == (step != healthpb.HealthCheckResponse_SERVING) })
+		testenv.Eventually(t, step.String(), func() bool { return e.Health().Unhealthy == (step != healthpb.HealthCheckResponse_SERVING) })
 	}
 	other, _ := watched(t, lb.HealthCheck{Kind: lb.HealthGRPC, Service: "shop.Unknown"}, l.Addr().String())
-	until(t, "an unknown service", func() bool { return strings.Contains(other.Health().Reason, `gRPC status "5"`) })
+	testenv.Eventually(t, "an unknown service", func() bool { return strings.Contains(other.Health().Reason, `gRPC status "5"`) })
 	all, _ := watched(t, lb.HealthCheck{Kind: lb.HealthGRPC}, l.Addr().String())
 	says.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
-	until(t, "a server as a whole", func() bool { return strings.HasSuffix(all.Health().Reason, "NOT_SERVING") })
+	testenv.Eventually(t, "a server as a whole", func() bool { return strings.HasSuffix(all.Health().Reason, "NOT_SERVING") })
 }
 
 func TestTCP(t *testing.T) {
@@ -185,12 +177,12 @@ func TestTCP(t *testing.T) {
 	}
 	conn.Close()
 	l.Close()
-	until(t, "a closed port", func() bool { return strings.Contains(e.Health().Reason, "connection refused") })
+	testenv.Eventually(t, "a closed port", func() bool { return strings.Contains(e.Health().Reason, "connection refused") })
 	if l, err = net.Listen("tcp", l.Addr().String()); err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	until(t, "an open port", func() bool { return !e.Health().Unhealthy })
+	testenv.Eventually(t, "an open port", func() bool { return !e.Health().Unhealthy })
 }
 
 func FuzzHealthAnswer(f *testing.F) {

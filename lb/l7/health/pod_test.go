@@ -12,6 +12,7 @@ import (
 	grpchealth "google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/state"
@@ -79,12 +80,12 @@ func TestPortsFollowThePodsHealth(t *testing.T) {
 			other := addPort(table, check, test.app, otherAddress)
 			for range 2 {
 				setHealthy(false)
-				until(t, "unhealthy with the pod", func() bool { return strings.HasPrefix(other.Health().Reason, "port http: ") })
+				testenv.Eventually(t, "unhealthy with the pod", func() bool { return strings.HasPrefix(other.Health().Reason, "port http: ") })
 				setHealthy(true)
-				until(t, "healthy with the pod", func() bool { return !other.Health().Unhealthy })
+				testenv.Eventually(t, "healthy with the pod", func() bool { return !other.Health().Unhealthy })
 			}
 			stop()
-			until(t, "unhealthy when closed", func() bool { return other.Health().Unhealthy })
+			testenv.Eventually(t, "unhealthy when closed", func() bool { return other.Health().Unhealthy })
 		})
 	}
 }
@@ -95,7 +96,7 @@ func TestPortsThatServeTheCheckAreIndependent(t *testing.T) {
 	otherAddress, _, _ := servePort(t, "http")
 	first, table := watched(t, check, address)
 	other := addPort(table, check, lb.AppHTTP2, otherAddress)
-	until(t, "both unhealthy", func() bool { return first.Health().Unhealthy && other.Health().Unhealthy })
+	testenv.Eventually(t, "both unhealthy", func() bool { return first.Health().Unhealthy && other.Health().Unhealthy })
 	setHealthy(true)
-	until(t, "one healthy", func() bool { return !first.Health().Unhealthy && other.Health().Unhealthy })
+	testenv.Eventually(t, "one healthy", func() bool { return !first.Health().Unhealthy && other.Health().Unhealthy })
 }

@@ -49,16 +49,6 @@ func listen(t testing.TB, f func(net.Conn)) netip.AddrPort {
 	return netip.MustParseAddrPort(l.Addr().String())
 }
 
-// waitFor waits for what must come.
-func waitFor(t testing.TB, c <-chan struct{}, what string) {
-	t.Helper()
-	select {
-	case <-c:
-	case <-time.After(patience):
-		t.Fatalf("%s: nothing comes", what)
-	}
-}
-
 // web is a backend of net/http.
 func web(t testing.TB, f http.HandlerFunc) netip.AddrPort {
 	s := httptest.NewServer(f)

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"causeway/internal/dev/testenv"
 )
 
 // TestClientLeaves: a backend learns as soon as without a proxy that nobody waits
@@ -47,7 +49,7 @@ func TestClientLeaves(t *testing.T) {
 			}()
 			<-begun
 			cancel()
-			waitFor(t, left, test.name+", "+way)
+			testenv.Receive(t, test.name+", "+way, left)
 		}
 		requests++
 		p.records.wait(t, requests)
@@ -78,7 +80,7 @@ func TestClientIsReset(t *testing.T) {
 	<-begun
 	c.SetLinger(0)
 	c.Close()
-	waitFor(t, left, "a reset")
+	testenv.Receive(t, "a reset", left)
 	if r := p.records.wait(t, 1)[0]; r.Status != 0 || r.Local != "client gone" {
 		t.Errorf("recorded as %d %q", r.Status, r.Local)
 	}

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"causeway/internal/dev/testenv"
 )
 
 func TestLateBodyIsRetried(t *testing.T) {
@@ -52,11 +54,11 @@ func TestLateBodyIsRetried(t *testing.T) {
 				p := start(t, nil, web(t, handle), web(t, handle))
 				c := p.dial(t)
 				fmt.Fprintf(c, "%s / HTTP/1.1\r\nHost: a\r\n%s\r\n\r\n", tc.method, tc.framing)
-				waitFor(t, arrived, "the first try")
+				testenv.Receive(t, "the first try", arrived)
 				last := tc.before
 				if tc.after != "" {
 					io.WriteString(c, tc.before)
-					waitFor(t, arrived, "the retry")
+					testenv.Receive(t, "the retry", arrived)
 					last = tc.after
 				}
 				io.WriteString(c, last+"POST / HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 4\r\n\r\nnext")
@@ -141,7 +143,7 @@ func TestEarlyChallengeKeepsTheConnection(t *testing.T) {
 		}
 	})).dial(t)
 	io.WriteString(c, "POST / HTTP/1.1\r\nHost: a\r\nAuthorization: NTLM a\r\nContent-Length: 2000000\r\n\r\n")
-	waitFor(t, challenged, "the challenge")
+	testenv.Receive(t, "the challenge", challenged)
 	io.WriteString(c, strings.Repeat("x", 2_000_000)+"GET / HTTP/1.1\r\nHost: a\r\nAuthorization: NTLM b\r\n\r\n")
 	// The backend's Connection: close ends the login, and so the client's connection.
 	if got, err := readAnswers(c); fmt.Sprint(got) != "[401  200 ]" || err != io.EOF {

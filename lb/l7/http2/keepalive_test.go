@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/net/http2"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"causeway/internal/proxyrecord"
 	"causeway/internal/routing"
+	"causeway/internal/routing/proxyrecord"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 )

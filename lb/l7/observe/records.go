@@ -4,7 +4,7 @@ import (
 	"crypto/tls"
 	"net/netip"
 
-	"causeway/internal/proxyrecord"
+	"causeway/internal/routing/proxyrecord"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"

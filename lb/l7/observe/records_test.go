@@ -12,7 +12,7 @@ import (
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
-	"causeway/internal/proxyrecord"
+	"causeway/internal/routing/proxyrecord"
 	"causeway/lb/l7/exchange"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"causeway/internal/proxyrecord"
+	"causeway/internal/routing/proxyrecord"
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/state"

@@ -9,8 +9,8 @@ import (
 	"net/netip"
 	"time"
 
-	"causeway/internal/inspection"
 	"causeway/internal/routing"
+	"causeway/internal/trust/inspection"
 	"causeway/lb"
 	"causeway/policy"
 )

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/dev/testenv"
 	"causeway/testbed/bubble"
 	"causeway/tunnel/transit/internal/wire"
 )
@@ -85,7 +86,7 @@ func TestPeerConnectsWhileAStrangerWithItsKeyIDFloods(t *testing.T) {
 	// A handshake must start after a flood and outlast another. Only a machine
 	// that is too slow for the handshake timeout gets more tries.
 	survives := func(who, source string, handshake func(net.Conn) error) {
-		eventually(t, who+" connects", func() bool {
+		testenv.Eventually(t, who+" connects", func() bool {
 			flood()
 			began, conn := time.Now(), dialFrom(t, source, target)
 			conn.delay = flood
@@ -106,7 +107,7 @@ func TestPeerConnectsWhileAStrangerWithItsKeyIDFloods(t *testing.T) {
 	})
 
 	west.nodes[0].start()
-	eventually(t, "the peer's own process has all links", func() bool {
+	testenv.Eventually(t, "the peer's own process has all links", func() bool {
 		flood()
 		return len(west.nodes[0].client.Status().Peer("east").Links) == 3
 	})

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/dev/testenv"
 	"causeway/tunnel/transit"
 	"causeway/tunnel/transit/internal/wire"
 )
@@ -35,7 +36,7 @@ func exchange(t *testing.T, to netip.AddrPort, datagrams ...[]byte) (responses [
 
 func (n *node) awaitDrops(reason string, least int) {
 	n.t.Helper()
-	eventually(n.t, "drops are counted as "+reason, func() bool { return n.client.Status().Drops[reason] >= uint64(least) })
+	testenv.Eventually(n.t, "drops are counted as "+reason, func() bool { return n.client.Status().Drops[reason] >= uint64(least) })
 }
 
 func TestStrangersGetNoResponse(t *testing.T) {
@@ -87,7 +88,7 @@ func TestReplaysAreNotRelayedAndRedirectNothing(t *testing.T) {
 	var sent []byte
 	var frame captured
 	var all [][]byte
-	eventually(t, "a relayed frame is captured", func() (found bool) {
+	testenv.Eventually(t, "a relayed frame is captured", func() (found bool) {
 		sent, all = datagram(200), nil
 		from.send(0, to, 0, sent)
 		if _, arrived := to.receive(0, sent, time.Second); !arrived {
@@ -126,7 +127,7 @@ func TestReplaysAreNotRelayedAndRedirectNothing(t *testing.T) {
 // openLink opens a TLS link by hand, as a peer that does not follow the rules.
 func openLink(t *testing.T, to *node, key wire.Key, request wire.Request) (conn net.Conn, err error) {
 	t.Helper()
-	eventually(t, "the key is accepted", func() bool {
+	testenv.Eventually(t, "the key is accepted", func() bool {
 		raw, failed := net.Dial("tcp", to.exposed().String())
 		if failed != nil {
 			return false
@@ -153,7 +154,7 @@ func TestPeerCannotPoseAsAnotherOrChooseADestination(t *testing.T) {
 	}
 	victim := p.east.nodes[2]
 	header := wire.Header{Kind: wire.Data, Peer: p.west.id, Src: wire.IDOf("node1"), Dst: wire.IDOf("node3")}
-	eventually(t, "the frame arrives", func() bool {
+	testenv.Eventually(t, "the frame arrives", func() bool {
 		from, arrived := victim.receive(0, send(header), 200*time.Millisecond)
 		if want := victim.client.Endpoint(north.nodes[0].name(), 0); arrived && from != want {
 			t.Errorf("north's frame came from %s, want %s", from, want)
@@ -192,7 +193,7 @@ func TestIdleConnectionsAreBoundedAndLockNobodyOut(t *testing.T) {
 	_, err := openLink(t, target, wire.GuestKey(key), check)
 	must(t, err)
 	var idle []net.Conn
-	eventually(t, "the limit is reached", func() bool { // On a slow machine, some time out first.
+	testenv.Eventually(t, "the limit is reached", func() bool { // On a slow machine, some time out first.
 		for range 300 {
 			conn, err := net.Dial("tcp", target.exposed().String())
 			must(t, err)

@@ -16,7 +16,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 )
 
 // inNamespace runs f on a thread of its own in a network namespace.
@@ -81,7 +81,7 @@ func TestKernelWireGuard(t *testing.T) {
 	a, b := east.nodes[0], west.nodes[0]
 	join(west, east, a.exposed().String())
 	// On an emulated machine, a datagram takes longer than reaches waits.
-	eventually(t, "the link is up", func() bool { return a.client.Up("west") && b.client.Up("east") })
+	testenv.Eventually(t, "the link is up", func() bool { return a.client.Up("west") && b.client.Up("east") })
 	keyA, keyB := wgtypes.Key(datagram(32)), wgtypes.Key(datagram(32))
 	server, client := kernelWireGuard(t, a, b, keyA, keyB, "192.0.2.1"), kernelWireGuard(t, b, a, keyB, keyA, "192.0.2.2")
 

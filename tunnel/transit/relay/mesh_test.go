@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/dev/testenv"
 	"causeway/tunnel/transit"
 	"causeway/tunnel/transit/relay"
 )
@@ -48,15 +49,6 @@ func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-func eventually(t testing.TB, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !holds(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
 	}
 }
 
@@ -202,7 +194,7 @@ func (p pair) awaitLinks(t testing.TB) {
 	t.Helper()
 	for _, ends := range [][2]*cluster{{p.east, p.west}, {p.west, p.east}} {
 		for _, n := range ends[0].nodes[:2] {
-			eventually(t, fmt.Sprint(n.name(), " has six links"), func() bool {
+			testenv.Eventually(t, fmt.Sprint(n.name(), " has six links"), func() bool {
 				up := map[string]bool{}
 				for _, l := range n.client.Status().Peer(ends[1].name).Links {
 					if l.Up {
@@ -212,13 +204,13 @@ func (p pair) awaitLinks(t testing.TB) {
 				return len(up) == 6
 			})
 		}
-		eventually(t, "node3 has two ways", func() bool { return len(ends[0].nodes[2].client.Status().Peer(ends[1].name).Via) == 2 })
+		testenv.Eventually(t, "node3 has two ways", func() bool { return len(ends[0].nodes[2].client.Status().Peer(ends[1].name).Via) == 2 })
 	}
 }
 
 func (p pair) awaitTransport(t testing.TB, transport string) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("the transport is %q", transport), func() bool {
+	testenv.Eventually(t, fmt.Sprintf("the transport is %q", transport), func() bool {
 		return p.west.nodes[2].client.Status().Peer("east").Transport == transport && p.east.nodes[2].client.Status().Peer("west").Transport == transport
 	})
 }
@@ -226,7 +218,7 @@ func (p pair) awaitTransport(t testing.TB, transport string) {
 // awaitTraffic waits until datagrams pass between the plain nodes, both ways.
 func (p pair) awaitTraffic(t testing.TB) {
 	t.Helper()
-	eventually(t, "datagrams pass", func() bool {
+	testenv.Eventually(t, "datagrams pass", func() bool {
 		return p.west.nodes[2].reaches(p.east.nodes[2]) && p.east.nodes[2].reaches(p.west.nodes[2])
 	})
 }

@@ -14,6 +14,7 @@ import (
 
 	"golang.zx2c4.com/wireguard/conn"
 
+	"causeway/internal/dev/testenv"
 	"causeway/tunnel/transit"
 	"causeway/tunnel/transit/relay"
 )
@@ -31,7 +32,7 @@ func TestDatagramsArriveFromTheSendersEndpoint(t *testing.T) {
 					if size == 1424 {
 						from, to = b, a
 					}
-					eventually(t, "a datagram arrives over "+transport, func() bool {
+					testenv.Eventually(t, "a datagram arrives over "+transport, func() bool {
 						sent := datagram(size)
 						from.send(slot, to, toSlot, sent)
 						source, ok := to.receive(toSlot, sent, time.Second)
@@ -44,7 +45,7 @@ func TestDatagramsArriveFromTheSendersEndpoint(t *testing.T) {
 			}
 		}
 		if transport == transit.TCP {
-			eventually(t, "the status says why UDP is not used", func() bool {
+			testenv.Eventually(t, "the status says why UDP is not used", func() bool {
 				return strings.Contains(p.west.nodes[0].client.Status().Peer("east").Error, "no response over UDP")
 			})
 		}
@@ -63,7 +64,7 @@ func TestTrafficSurvivesTheLossOfATransitNode(t *testing.T) {
 		n.stop()
 		p.awaitTraffic(t)
 		n.start()
-		eventually(t, "it is back", func() bool { return n.client.Up("east") || n.client.Up("west") })
+		testenv.Eventually(t, "it is back", func() bool { return n.client.Up("east") || n.client.Up("west") })
 	}
 	p.awaitLinks(t)
 }
@@ -91,7 +92,7 @@ func TestExpiredMappingsAndNewAddressesHeal(t *testing.T) {
 	p := newPair(t)
 	p.west.peers[p.east].Transport = transit.UDP // TCP must not hide a failure.
 	p.west.configure()
-	eventually(t, "the TCP links are closed", func() bool {
+	testenv.Eventually(t, "the TCP links are closed", func() bool {
 		return !slices.ContainsFunc(slices.Concat(p.west.nodes[0].client.Status().Peer("east").Links, p.west.nodes[1].client.Status().Peer("east").Links),
 			func(l transit.LinkStatus) bool { return l.Transport == transit.TCP && !l.Control })
 	})
@@ -115,8 +116,8 @@ func TestStaleTransitNodeHandsOver(t *testing.T) {
 	cfg.Nodes = cfg.Nodes[:2]
 	must(t, stale.client.Configure(cfg))
 	p.balancer.change(func() { p.balancer.silent[p.east.nodes[1].exposed()] = true })
-	eventually(t, "the stale transit node rejects node3", func() bool { return !p.east.nodes[2].client.Status().Relays[0].Up })
-	eventually(t, "a datagram reaches node3", func() bool { return p.west.nodes[2].reaches(p.east.nodes[2]) })
+	testenv.Eventually(t, "the stale transit node rejects node3", func() bool { return !p.east.nodes[2].client.Status().Relays[0].Up })
+	testenv.Eventually(t, "a datagram reaches node3", func() bool { return p.west.nodes[2].reaches(p.east.nodes[2]) })
 }
 
 func TestStreamsReachOnlyConfiguredServices(t *testing.T) {
@@ -149,7 +150,7 @@ func TestStreamsReachOnlyConfiguredServices(t *testing.T) {
 			stream.Close()
 		}
 	}
-	eventually(t, "closed streams are released", func() bool {
+	testenv.Eventually(t, "closed streams are released", func() bool {
 		return !slices.ContainsFunc(p.east.nodes, func(n *node) bool { return n.client.Status().Peer("west").Streams > 0 })
 	})
 	_, err := p.west.nodes[2].client.Dial(t.Context(), transit.Target{Cluster: "east", Service: "ssh", Address: other})
@@ -165,7 +166,7 @@ func TestGuests(t *testing.T) {
 	c.guests = []transit.Guest{{Key: valid, Expires: time.Now().Add(time.Hour)}, {Key: expired, Expires: time.Now().Add(-time.Second)}}
 	c.services = map[transit.Service][]string{transit.PeeringAPI: {serve(t, "api")}}
 	c.configure()
-	eventually(t, "the guest is admitted", func() bool {
+	testenv.Eventually(t, "the guest is admitted", func() bool {
 		tcp, udp := transit.Check(t.Context(), endpoint, valid)
 		return tcp == nil && udp == nil
 	})
@@ -195,7 +196,7 @@ func TestKeysCanBeReplacedAndRemoved(t *testing.T) {
 	east.Keys, west.Keys = keys, keys
 	p.east.configure()
 	p.west.configure()
-	eventually(t, "pod traffic has moved to the new key", func() bool {
+	testenv.Eventually(t, "pod traffic has moved to the new key", func() bool {
 		links := p.west.nodes[0].client.Status().Peer("east").Links
 		return !slices.ContainsFunc(links, func(l transit.LinkStatus) bool { return !l.Control && l.Since.Before(replaced) })
 	})
@@ -203,7 +204,7 @@ func TestKeysCanBeReplacedAndRemoved(t *testing.T) {
 	p.east.configure()
 	p.west.configure()
 	p.awaitTraffic(t)
-	eventually(t, "no link has the old key", func() bool {
+	testenv.Eventually(t, "no link has the old key", func() bool {
 		return !slices.ContainsFunc(slices.Concat(p.west.nodes[0].client.Status().Peer("east").Links, p.west.nodes[1].client.Status().Peer("east").Links),
 			func(l transit.LinkStatus) bool { return l.Since.Before(replaced) })
 	})
@@ -216,7 +217,7 @@ func TestKeysCanBeReplacedAndRemoved(t *testing.T) {
 	if _, err := io.ReadAll(stream); err != nil {
 		t.Errorf("the stream of a disconnected peer did not end: %v", err)
 	}
-	eventually(t, "west is rejected", func() bool {
+	testenv.Eventually(t, "west is rejected", func() bool {
 		status := p.west.nodes[0].client.Status().Peer("east")
 		return !status.Up && strings.Contains(status.Error, transit.ErrRejected.Error())
 	})
@@ -254,7 +255,7 @@ func TestBind(t *testing.T) {
 	}()
 	to, err := bind.ParseEndpoint(a.client.Endpoint(b.name(), 0).String())
 	must(t, err)
-	eventually(t, "the bind receives", func() bool {
+	testenv.Eventually(t, "the bind receives", func() bool {
 		sent := datagram(100)
 		b.send(0, a, 1, sent)
 		select {
@@ -269,7 +270,7 @@ func TestBind(t *testing.T) {
 	for _, size := range slices.Concat(slices.Repeat([]int{1424}, 50), []int{600, 1424, 32, 32, 1424}) {
 		batch = append(batch, datagram(size))
 	}
-	eventually(t, "a whole batch arrives in order", func() bool {
+	testenv.Eventually(t, "a whole batch arrives in order", func() bool {
 		must(t, bind.Send(batch, to))
 		return !slices.ContainsFunc(batch, func(sent []byte) bool {
 			from, ok := b.receive(0, sent, time.Second)

@@ -21,7 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/internal/unroot"
 	"causeway/tunnel/transit"
 	"causeway/tunnel/transit/relay"
@@ -203,7 +203,7 @@ func TestUnprivilegedProcess(t *testing.T) {
 	}
 	wantWorking := func(since time.Time) {
 		t.Helper()
-		eventually(t, "all links are new, and datagrams pass", func() bool {
+		testenv.Eventually(t, "all links are new, and datagrams pass", func() bool {
 			links := a.client.Status().Peer("west").Links
 			outdated := slices.ContainsFunc(links, func(l transit.LinkStatus) bool {
 				return !l.Up || l.Since.Before(since)
@@ -211,7 +211,7 @@ func TestUnprivilegedProcess(t *testing.T) {
 			return len(links) == 6 && !outdated && a.reaches(b) && b.reaches(a)
 		})
 		// The forwarder has two, the hub two, and the dialed link one.
-		eventually(t, "all UDP sockets have large buffers", func() bool { return largeBuffers(t, pid) == 5 })
+		testenv.Eventually(t, "all UDP sockets have large buffers", func() bool { return largeBuffers(t, pid) == 5 })
 		wantUnprivileged(t, pid)
 		wantReadOnlyConfig(t, a.dir)
 	}
@@ -222,7 +222,7 @@ func TestUnprivilegedProcess(t *testing.T) {
 	a.stop()
 	began := time.Now()
 	rejoin()
-	eventually(t, "the process dials without an agent", func() bool {
+	testenv.Eventually(t, "the process dials without an agent", func() bool {
 		return slices.ContainsFunc(b.client.Status().Peer("east").Links, func(l transit.LinkStatus) bool {
 			return l.Up && !l.Dialed && l.Transport == transit.UDP && l.Since.After(began)
 		})
@@ -240,14 +240,14 @@ func TestUnprivilegedProcess(t *testing.T) {
 	began = time.Now()
 	a.follow()
 	rejoin()
-	eventually(t, "the conflict is reported", func() bool {
+	testenv.Eventually(t, "the conflict is reported", func() bool {
 		return strings.Contains(a.client.Status().Error, "address already in use; choose another transit.port")
 	})
 	squatter.Close()
 	wantWorking(began)
 
 	must(t, os.Chmod(transit.ConfigFile(a.dir), 0o600))
-	eventually(t, "an unreadable configuration is reported", func() bool {
+	testenv.Eventually(t, "an unreadable configuration is reported", func() bool {
 		return strings.Contains(a.client.Status().Error, "cannot read its configuration")
 	})
 	must(t, a.client.Configure(nil))

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"causeway/internal/inspection"
+	"causeway/internal/trust/inspection"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"net"
 	"testing"
 
-	"causeway/internal/testenv"
+	"causeway/internal/dev/testenv"
 	"causeway/lb/l7/exchange"
 )
 

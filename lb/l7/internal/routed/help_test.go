@@ -22,6 +22,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
@@ -316,18 +317,7 @@ func (r *rig) eventuallyEvery(interval time.Duration, what string, holds func() 
 	}
 }
 
-func await[T any](r *rig, what string, c <-chan T) T {
-	r.Helper()
-	select {
-	case v := <-c:
-		return v
-	case <-time.After(patience):
-		r.Fatalf("timed out waiting for %s", what)
-		panic("unreachable")
-	}
-}
-
-func (r *rig) record() exchange.Record { return await(r, "a record", r.records) }
+func (r *rig) record() exchange.Record { return testenv.Receive(r, "a record", r.records) }
 
 // echo responds with the request's body once that is complete.
 func echo(w http.ResponseWriter, r *http.Request) {

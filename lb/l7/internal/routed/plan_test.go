@@ -13,6 +13,7 @@ import (
 	"testing"
 	"weak"
 
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/state"
@@ -180,7 +181,7 @@ func TestMirrorsGetTheBodyOnce(t *testing.T) {
 				from = unsized(from)
 			}
 			r.equal("response", r.do(r.request("POST", fmt.Sprint("/", i), from)), "200 "+body)
-			r.equal("mirror", await(r, "the mirror", ended), "true "+body)
+			r.equal("mirror", testenv.Receive(r, "the mirror", ended), "true "+body)
 		}
 		from, to := io.Pipe()
 		go func() {
@@ -191,7 +192,7 @@ func TestMirrorsGetTheBodyOnce(t *testing.T) {
 		if _, err := r.http.RoundTrip(r.request("POST", "/cut", from)); err == nil {
 			r.Error("a request with a broken body has succeeded")
 		}
-		if got := await(r, "the mirror", ended); !strings.HasPrefix(got, "false") {
+		if got := testenv.Receive(r, "the mirror", ended); !strings.HasPrefix(got, "false") {
 			r.Errorf("after a broken body the mirror has %q", got)
 		}
 	})
@@ -214,10 +215,10 @@ func TestAwaitDelaysOnlyItsRequest(t *testing.T) {
 		})
 		done := make(chan response)
 		go func() { done <- r.do(r.request("POST", "/slow", strings.NewReader("body"), "X-Token", "ann")) }()
-		await(r, "Await", waiting)
+		testenv.Receive(r, "Await", waiting)
 		r.equal("another request", r.get("/"), "200 ")
 		close(proceed)
-		got := await(r, "the response", done)
+		got := testenv.Receive(r, "the response", done)
 		r.equal("response", []any{got, got.Header["X-User"], <-mirrored}, "[200 body [ann] true body]")
 	})
 }
@@ -234,7 +235,7 @@ func TestResetEndsAwait(t *testing.T) {
 			}
 		})
 		r.http.RoundTrip(r.request("GET", "/", nil).WithContext(ctx))
-		r.equal("mirror", await(r, "the mirror", mirrored), "false ")
+		r.equal("mirror", testenv.Receive(r, "the mirror", mirrored), "false ")
 		r.equal("reason", r.record().Local, "client gone")
 	})
 }

@@ -16,6 +16,7 @@ import (
 	xhttp2 "golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
+	"causeway/internal/dev/testenv"
 	"causeway/lb/l7/exchange"
 )
 
@@ -118,7 +119,7 @@ func TestClientDisconnectReachesTheBackend(t *testing.T) {
 			close(ended)
 		})
 		r.http.RoundTrip(r.request("GET", "/", nil).WithContext(ctx))
-		await(r, "the end of the backend's request", ended)
+		testenv.Receive(r, "the end of the backend's request", ended)
 	})
 }
 
@@ -134,7 +135,7 @@ func TestClosedBackendConnectionIsNotUsed(t *testing.T) {
 		for range 2 {
 			r.equal("POST", r.do(r.request("POST", "/", strings.NewReader("body"))), "200 ")
 			r.record()
-			await(r, "the connection", conns).Close()
+			testenv.Receive(r, "the connection", conns).Close()
 		}
 	})
 }

@@ -1,0 +1,131 @@
+package main
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"causeway/internal/dev/testenv"
+)
+
+// watched has the directories whose changes each release area is likely to
+// catch. TestEveryPackageBelongsToAnArea requires an area for every package.
+var watched = map[string][]string{
+	"store": {"kvstore", "internal/kv", "clustermesh/peering", "internal/trust/caholder", "internal/trust/nodecreds", "internal/atomicfile"},
+	"mesh": {
+		"agent", "clustermesh", "identity", "cmd", "lb", "companion", "tunnel/transit", "internal/trust/svid", "internal/trust/nodeapi",
+		"internal/trust/nodecreds", "internal/trust/caholder", "internal/wait", "internal/packed", "internal/tcpreset", "internal/unroot",
+	},
+	"datapath": {"datapath", "tunnel", "agent/tunnels", "companion", "internal/bigtcp"},
+	"clsact":   {"datapath"},
+	"l7":       {"lb/l7", "agent/proxy", "companion", "internal/unroot"},
+	"policy": {
+		"policy", "agent/policies", "datapath/bpf", "lb/l7/gate", "lb/l7/dns", "lb/l7/internal/inspect", "internal/unroot",
+		"internal/trust/inspection", "agent/internal/inspectkeys",
+	},
+	"scenarios":    {"clustermesh/gossip", "testbed/testdata"},
+	"compat":       {"identity", "agent/api", "datapath/bpf", "internal/dev/apicheck"},
+	"testbed":      {"testbed", "internal/dev/testenv", "internal/dev/cmd/runtests"},
+	"large":        {"kvstore", "k8s", "clustermesh/gossip", "clustermesh/table", "internal/packed", "tunnel/tun"},
+	"kubernetes":   {"k8s", "agent/pods", "agent/services", "internal/cilium", "internal/diagnose/connectivity"},
+	"controlplane": {"k8s"},
+	"install": {
+		"k8s/install", "k8s/relay", "k8s/remote", "deploy", "controller", "internal/trust/nodeapi", "internal/trust/svid",
+		"internal/trust/nodecreds", "internal/trust/caholder", "internal/cilium", "internal/diagnose/connectivity", "internal/clustersetdns",
+	},
+	"conformance": {"k8s", "agent/services", "internal/clustersetdns"},
+	"gateway": {
+		"gateway", "controller", "internal/routing", "lb/l7", "agent/internal/gatewayrows", "agent/internal/gatewaypath",
+		"agent/internal/gatewayobjects", "agent/internal/gatewayview", "testbed/gatewaysuite",
+	},
+	"flows": {
+		"flow", "ui", "agent/internal/flows", "agent/internal/flowexport", "agent/internal/flowmetrics", "agent/internal/fanout",
+		"datapath/bpf", "lb/l7/observe", "internal/diagnose/flowjoin", "internal/routing/proxyrecord", "internal/dashboards", "testbed/hubblecli",
+	},
+	"portable": {"cmd"},
+	"modules":  {"testbed/kubernetes", "deploy/package"},
+	"clients":  {"testbed/clients"},
+	"promises": {"internal/dev/cmd/bench", "internal/dev/cmd/fanin"},
+}
+
+func affectedAreas(files []string) []string {
+	return filter(areaNames(), func(area string) bool {
+		return slices.ContainsFunc(watched[area], func(dir string) bool {
+			return slices.ContainsFunc(files, func(file string) bool { return strings.HasPrefix(file, dir+"/") })
+		})
+	})
+}
+
+// changedFiles lists the files that differ from base or are not committed.
+func changedFiles(base string) ([]string, error) {
+	if base == "" {
+		base = "origin/main"
+		if _, err := output("git", "rev-parse", "-q", "--verify", base); err != nil {
+			base = "main"
+		}
+	}
+	return filesChangedSince(base)
+}
+
+func filesChangedSince(base string) ([]string, error) {
+	changed, err := output("git", "-c", "core.quotePath=false", "diff", "--name-only", "--merge-base", base)
+	if err != nil {
+		return nil, err
+	}
+	added, err := output("git", "-c", "core.quotePath=false", "ls-files", "--others", "--exclude-standard")
+	return strings.FieldsFunc(changed+"\n"+added, func(r rune) bool { return r == '\n' }), err
+}
+
+// fewImporters is how many importers of a change a quick run compiles.
+const fewImporters = 6
+
+func quickSteps(base string, allImporters bool) ([]step, error) {
+	files, err := changedFiles(base)
+	if err != nil {
+		return nil, err
+	}
+	listing, err := output("go", "list", "-f",
+		`{{.ImportPath}} {{join .Imports " "}} {{join .TestImports " "}} {{join .XTestImports " "}}`, "./...")
+	if err != nil {
+		return nil, err
+	}
+	imports := map[string][]string{}
+	for line := range strings.Lines(listing) {
+		fields := strings.Fields(line)
+		imports[fields[0]] = fields[1:]
+	}
+	changed, importers := affectedPackages(files, imports)
+	if len(changed) == 0 {
+		fmt.Println("nothing has changed")
+		return nil, nil
+	}
+	if !allImporters && len(importers) > fewImporters {
+		fmt.Println("SKIPPED without IMPORTERS=all:", strings.Join(importers, " "))
+		importers = nil
+	}
+	args := slices.Concat([]string{"-short"}, changed, importers)
+	return []step{{name: "changed packages", tier: testenv.TierDefault, args: args}}, nil
+}
+
+// affectedPackages assigns each file to the nearest package above it, and finds
+// the other packages that import one of those.
+func affectedPackages(files []string, imports map[string][]string) (changed, importers []string) {
+	for _, file := range files {
+		for pkg := path.Join("causeway", path.Dir(file)); pkg != "."; pkg = path.Dir(pkg) {
+			if _, ok := imports[pkg]; ok {
+				changed = append(changed, pkg)
+				break
+			}
+		}
+	}
+	isChanged := func(pkg string) bool { return slices.Contains(changed, pkg) }
+	for pkg, imported := range imports {
+		if !isChanged(pkg) && slices.ContainsFunc(imported, isChanged) {
+			importers = append(importers, pkg)
+		}
+	}
+	slices.Sort(changed)
+	slices.Sort(importers)
+	return slices.Compact(changed), importers
+}

@@ -1,0 +1,138 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"causeway/internal/dev/testenv"
+)
+
+type runner struct {
+	results   string // directory
+	gotestsum string // path, so that it also runs in other modules
+	report    report
+}
+
+// execute runs all steps, also after one has failed, and prints the report. It
+// calls finished, unless nil, for each step that was not interrupted.
+func execute(ctx context.Context, steps []step, finished func(step, stepResult) error) (err error) {
+	var r runner
+	if keep := os.Getenv("KEEP"); keep == "" {
+		r.results, err = os.MkdirTemp("", "causeway-test")
+		defer os.RemoveAll(r.results)
+	} else if r.results, err = filepath.Abs(keep); err == nil {
+		err = os.MkdirAll(keep, 0o700)
+	}
+	if err != nil {
+		return fmt.Errorf("creating the directory for results: %w", err)
+	}
+	// Only once it is in Go's cache does -n print a path that lasts.
+	if _, err := output("go", "tool", "gotestsum", "--version"); err != nil {
+		return err
+	}
+	if r.gotestsum, err = output("go", "tool", "-n", "gotestsum"); err != nil {
+		return err
+	}
+	var failures []error
+	for i, s := range steps {
+		fmt.Printf("=== [%d/%d] %s\n", i+1, len(steps), s.name)
+		began, before := time.Now(), r.report
+		err := r.run(ctx, s)
+		if err != nil {
+			failures = append(failures, fmt.Errorf("%s: %w", s.name, err))
+		}
+		if ctx.Err() != nil {
+			return errors.New("interrupted")
+		}
+		took := time.Since(began).Round(time.Second).Seconds()
+		fmt.Printf("--- %s: %.0f s\n", s.name, took)
+		if finished != nil {
+			failures = append(failures, finished(s, stepResult{
+				Name: s.name, Passed: err == nil, Seconds: took, Skipped: r.report.lacking - before.lacking,
+				Missed: missedTargets(r.report.promises[len(before.promises):]),
+			}))
+		}
+	}
+	r.report.print(os.Stdout)
+	if testenv.InCI() && len(r.report.unmet) > 0 {
+		failures = append(failures, errors.New("with CI=true, tests may be skipped only for their tier, a kernel feature or the race detector"))
+	}
+	return errors.Join(failures...)
+}
+
+func (r *runner) run(ctx context.Context, s step) error {
+	if s.task != "" {
+		return command(ctx, "go", "tool", "task", s.task).Run()
+	}
+	events := filepath.Join(r.results, strings.Join(words.FindAllString(s.name, 8), "-")+".json")
+	// The lint task runs vet.
+	args := []string{
+		"--format=pkgname", "--hide-summary=skipped", "--jsonfile", events, "--", "-vet=off", "-timeout=60m",
+	}
+	if !s.cached || os.Getenv("NOCACHE") != "" {
+		args = append(args, "-count=1")
+	}
+	if s.race && hasRaceDetector() {
+		args = append(args, "-race")
+	} else if s.race {
+		r.report.skip("the race detector", testenv.SkipPackage+"gcc libc6-dev")
+	}
+	cmd := command(ctx, r.gotestsum, append(args, s.args...)...)
+	cmd.Dir = s.module
+	cmd.Env = slices.Concat(os.Environ(), s.env, []string{
+		testenv.TierVariable + "=" + string(s.tier),
+		testenv.MachineVariable + "=" + machine(),
+		"RESULTS=" + r.results,
+		"RAPID_SEED=" + cmp.Or(os.Getenv("RAPID_SEED"), "1"),
+		"GORACE=atexit_sleep_ms=0",
+	})
+	if !s.measures() {
+		cmd.Env = append(cmd.Env, "GOGC=400") // memory is cheaper than CPU here
+	}
+	failed := cmd.Run()
+	file, err := os.Open(events)
+	if err != nil {
+		return errors.Join(failed, err)
+	}
+	defer file.Close()
+	// A package that crashed has many tests without a result, which is no news.
+	return cmp.Or(failed, r.report.read(file, s))
+}
+
+var words = regexp.MustCompile(`\w{1,24}`)
+
+// command runs in a process group, so that a signal reaches the test binaries.
+func command(ctx context.Context, name string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, name, args...)
+	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }
+	cmd.WaitDelay = time.Minute
+	return cmd
+}
+
+// hasRaceDetector relies on Go disabling cgo when it finds no C compiler.
+func hasRaceDetector() bool {
+	cgo, _ := output("go", "env", "CGO_ENABLED")
+	return cgo == "1"
+}
+
+func output(name string, args ...string) (string, error) {
+	cmd := exec.Command(name, args...)
+	cmd.Stderr = os.Stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", cmd, err)
+	}
+	return strings.TrimSpace(string(out)), nil
+}

@@ -1,0 +1,127 @@
+package main
+
+import (
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+	"testing/fstest"
+)
+
+func TestEveryTestBelongsToATier(t *testing.T) {
+	all, err := inventory(os.DirFS("../../../.."))
+	if err != nil || len(all) < 500 {
+		t.Fatalf("found %d tests: %v", len(all), err)
+	}
+	first := firstSteps(all)
+	for _, one := range all {
+		if first[one] == "" {
+			t.Errorf("%s %s is in no tier: start it with testenv.Default, Merge or Release", one.dir, one.name)
+		}
+		if one.kubernetesBed() && one.basic() {
+			t.Errorf("%s needs Kubernetes, which the default tier does not build", one.name)
+		}
+	}
+	for _, name := range measuring {
+		if !slices.ContainsFunc(all, func(t test) bool { return t.name == name }) {
+			t.Errorf("the promises area names %s, which does not exist", name)
+		}
+	}
+}
+
+func TestEveryPackageBelongsToAnArea(t *testing.T) {
+	root := os.DirFS("../../../..")
+	err := fs.WalkDir(root, ".", func(name string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && name != "." && (d.Name()[0] == '.' || d.Name() == "node_modules"):
+			return fs.SkipDir
+		case path.Ext(name) == ".go" && path.Dir(name) != "." && len(affectedAreas([]string{name})) == 0:
+			t.Errorf("a change to %s selects no release area: add it to watched", path.Dir(name))
+			return fs.SkipDir
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	dirs := slices.Concat(concurrent, uncached)
+	for area, some := range watched {
+		if dirs = append(dirs, some...); !slices.Contains(areaNames(), area) {
+			t.Errorf("watched has the unknown area %s", area)
+		}
+	}
+	for _, dir := range dirs {
+		if _, err := fs.Stat(root, strings.TrimSuffix(dir, "/...")); err != nil {
+			t.Errorf("a list in this package is out of date: %v", err)
+		}
+	}
+}
+
+func TestOnlyThePromisesTaskFailsForAMissedTarget(t *testing.T) {
+	all := []test{{module: ".", dir: e2e, name: "TestPromises", tag: "promises"}}
+	release, _ := releaseSteps(all, []string{"promises"})
+	task, _ := choose(all, "promises", nil)
+	if !release[0].measures() || slices.Contains(release[0].env, holdPromises) || !slices.Contains(task[0].env, holdPromises) {
+		t.Errorf("the release area sets %q, the task %q", release[0].env, task[0].env)
+	}
+}
+
+func TestPlacement(t *testing.T) {
+	const release = "testenv.Release(t, testenv.Store)"
+	for _, c := range []struct{ dir, header, name, body, want string }{
+		{"lb", "", "TestA", "", "default: unit and kernel tests"},
+		{"lb", "", "FuzzA", "", "default: unit and kernel tests"},
+		{"lb", "", "TestA", release, "release store: ./lb with -race"},
+		{"lb", "", "TestA", release + `; testenv.WithoutRace(t, "slow")`, "release store: ./lb"},
+		{"testbed", "", "TestA", "", "default: tests that run the go command"},
+		{e2e, "", "TestA", "testenv.Default(t)", "default: test-beds"},
+		{e2e, "", "TestKubernetesA", "testenv.Merge(t, testenv.L7)", "merge: Kubernetes test-bed"},
+		{e2e, "//go:build promises\n\n", "TestA", "", "release promises"},
+		{"lb", "//go:build linux && !client\n\n", "TestA", "", "default: unit and kernel tests"},
+		{"lb", "//go:build !linux || client\n\n", "TestA", "", "release portable: the client-only build"},
+		// These would never run.
+		{e2e, "", "TestA", "", ""},
+		{"lb", "//go:build other\n\n", "TestA", "", ""},
+		{"lb", "", "TestA", "testenv.Release(t, testenv.Other)", ""},
+		{"nested", "", "TestA", "", ""},
+		{"lb", "", "helper", release, "error"},
+		{"lb", "", "helper", `testenv.WithoutRace(t, "slow")`, "error"},
+		{"lb", "", "TestA", `t.Run("", func(t *T) {` + release + `})`, "error"},
+	} {
+		all, err := inventory(fstest.MapFS{
+			"nested/go.mod":      {},
+			c.dir + "/a_test.go": {Data: []byte(c.header + "package a\nfunc " + c.name + "(t *T) {" + c.body + "}")},
+		})
+		got := "error"
+		if err == nil {
+			got = firstSteps(all)[all[0]]
+		}
+		if got != c.want {
+			t.Errorf("%+v: got %q (%v)", c, got, err)
+		}
+	}
+}
+
+func TestUnknownAreaIsRejected(t *testing.T) {
+	steps, err := releaseSteps(nil, []string{"kernels", "polciy"})
+	if len(steps) > 0 || err == nil || !strings.Contains(err.Error(), `"polciy"`) {
+		t.Errorf("got %v, %v", steps, err)
+	}
+}
+
+func TestAffected(t *testing.T) {
+	files := []string{"datapath/bpf/lib/drops.h", "deploy/helm/Chart.yaml"}
+	if got, want := affectedAreas(files), []string{"datapath", "policy", "compat", "install", "flows", "clsact"}; !slices.Equal(got, want) {
+		t.Errorf("areas %q, want %q", got, want)
+	}
+	changed, importers := affectedPackages(files, map[string][]string{
+		"causeway": nil, "causeway/lb": nil, "causeway/datapath": {"causeway/lb"}, "causeway/agent": {"causeway/datapath"},
+	})
+	if !slices.Equal(changed, []string{"causeway", "causeway/datapath"}) || !slices.Equal(importers, []string{"causeway/agent"}) {
+		t.Errorf("changed %q, importers %q", changed, importers)
+	}
+}

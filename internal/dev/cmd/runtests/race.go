@@ -1,0 +1,44 @@
+package main
+
+import (
+	"slices"
+	"strings"
+
+	"causeway/internal/dev/testenv"
+)
+
+// The race detector skips these directories and areas, for the given reasons.
+// A single test declares its exemption with testenv.WithoutRace.
+var (
+	dirsWithoutRace = map[string]string{
+		".":                     "it only reads the source",
+		"internal/dev/apicheck": "it only reads the source",
+		e2e:                     "the product runs in other processes",
+	}
+	areasWithoutRace = map[testenv.Area]string{
+		testenv.Large:   "big inputs take ten times as long, and sync.Pool drops objects",
+		testenv.Testbed: "the product runs in other processes",
+	}
+)
+
+// racy reports whether any step runs the test with the race detector.
+func (t test) racy() bool {
+	return !t.noRace && dirsWithoutRace[t.dir] == "" && areasWithoutRace[t.area] == ""
+}
+
+// concurrent are the packages that CI runs with the race detector: those whose
+// goroutines share the most state. The release area "race" runs all packages.
+// Keep out importers of client-go, which would be compiled a second time, and
+// simulations such as gossip's, which take ten times as long.
+var concurrent = []string{
+	"agent/internal/flows", "agent/internal/resets", "agent/links", "agent/reconcile",
+	"clustermesh", "flow", "internal/wait/hedge", "internal/routing/proxyrecord",
+	"kvstore", "lb/l7/...", "tunnel/transit/...",
+}
+
+func (t test) concurrent() bool {
+	return slices.ContainsFunc(concurrent, func(pattern string) bool {
+		tree, ok := strings.CutSuffix(pattern, "/...")
+		return t.dir == tree || ok && strings.HasPrefix(t.dir, tree+"/")
+	})
+}
