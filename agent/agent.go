@@ -24,9 +24,9 @@ import (
 
 	"causeway/agent/api"
 	"causeway/agent/internal/clusterdrain"
-	"causeway/agent/internal/gatewayobjects"
-	"causeway/agent/internal/gatewaypath"
-	"causeway/agent/internal/gatewayrows"
+	gatewayobjects "causeway/agent/internal/gateway/objects"
+	gatewaypath "causeway/agent/internal/gateway/path"
+	gatewayrows "causeway/agent/internal/gateway/rows"
 	"causeway/agent/internal/resets"
 	"causeway/agent/internal/workloads"
 	"causeway/agent/links"

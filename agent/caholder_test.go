@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"causeway/agent/internal/gatewayobjects"
+	gatewayobjects "causeway/agent/internal/gateway/objects"
 	"causeway/agent/internal/inspectkeys"
 	"causeway/agent/policies"
 	"causeway/internal/trust/caholder"

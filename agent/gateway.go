@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/agent/api"
-	"causeway/agent/internal/gatewayrows"
+	gatewayrows "causeway/agent/internal/gateway/rows"
 	"causeway/agent/proxy"
 	"causeway/lb"
 )

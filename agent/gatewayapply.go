@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/internal/gatewayobjects"
-	"causeway/agent/internal/gatewayview"
+	gatewayobjects "causeway/agent/internal/gateway/objects"
+	gatewayview "causeway/agent/internal/gateway/view"
 	"causeway/agent/peers"
 )
 

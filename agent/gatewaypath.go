@@ -4,7 +4,7 @@ import (
 	"io"
 
 	"causeway/agent/api"
-	"causeway/agent/internal/gatewaypath"
+	gatewaypath "causeway/agent/internal/gateway/path"
 	"causeway/agent/pods"
 	"causeway/agent/services"
 	"causeway/tunnel"

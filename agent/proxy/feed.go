@@ -12,7 +12,7 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/internal/gatewayrows"
+	gatewayrows "causeway/agent/internal/gateway/rows"
 	"causeway/agent/internal/inspectkeys"
 	"causeway/clustermesh/table"
 	"causeway/identity"

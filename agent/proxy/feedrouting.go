@@ -6,7 +6,7 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/internal/gatewayrows"
+	gatewayrows "causeway/agent/internal/gateway/rows"
 	"causeway/clustermesh/table"
 	"causeway/internal/routing"
 	"causeway/lb"

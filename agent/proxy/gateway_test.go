@@ -27,7 +27,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"causeway/agent/api"
-	"causeway/agent/internal/gatewayrows"
+	gatewayrows "causeway/agent/internal/gateway/rows"
 	"causeway/agent/services"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"

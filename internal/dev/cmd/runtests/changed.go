@@ -36,8 +36,7 @@ var watched = map[string][]string{
 	},
 	"conformance": {"k8s", "agent/services", "internal/clustersetdns"},
 	"gateway": {
-		"gateway", "controller", "internal/routing", "lb/l7", "agent/internal/gatewayrows", "agent/internal/gatewaypath",
-		"agent/internal/gatewayobjects", "agent/internal/gatewayview", "testbed/gatewaysuite",
+		"gateway", "controller", "internal/routing", "lb/l7", "agent/internal/gateway", "testbed/gatewaysuite",
 	},
 	"flows": {
 		"flow", "ui", "agent/internal/flows", "agent/internal/flowexport", "agent/internal/flowmetrics", "agent/internal/fanout",

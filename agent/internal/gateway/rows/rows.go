@@ -1,9 +1,9 @@
-// Package gatewayrows copies the gateway rows from the cluster's etcd into the
+// Package rows copies the gateway rows from the cluster's etcd into the
 // agent's tables. Certificates stay in this package, because bundles include
 // tables.
 //
 // It must not interpret the rows.
-package gatewayrows
+package rows
 
 import (
 	"context"

@@ -1,9 +1,9 @@
-// Package gatewayview lists a node's gateways and explains how they would serve
+// Package view lists a node's gateways and explains how they would serve
 // a request, from the agent's tables.
 //
 // Readers may use it, so it must not return key material, or the values of
 // headers that a route adds, which may be credentials.
-package gatewayview
+package view
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package gatewayview
+package view
 
 import (
 	"context"

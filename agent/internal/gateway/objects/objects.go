@@ -1,10 +1,10 @@
-// Package gatewayobjects takes the place of Kubernetes and the controller for
+// Package objects takes the place of Kubernetes and the controller for
 // gateways in a cluster without them. It stores applied Gateway API and Ingress
 // objects in etcd. One elected agent translates them, with the Services in its
 // tables, and writes the rows and statuses.
 //
 // It must not serve the rows, or return a Secret's contents.
-package gatewayobjects
+package objects
 
 import (
 	"context"

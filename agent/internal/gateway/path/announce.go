@@ -1,4 +1,4 @@
-package gatewaypath
+package path
 
 import (
 	"cmp"

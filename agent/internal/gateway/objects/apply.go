@@ -1,4 +1,4 @@
-package gatewayobjects
+package objects
 
 import (
 	"bytes"

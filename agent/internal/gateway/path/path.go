@@ -1,10 +1,10 @@
-// Package gatewaypath programs the kernel so that connections to Gateways reach
+// Package path programs the kernel so that connections to Gateways reach
 // the gateway proxy, and elects the node that responds to ARP and NDP for each
 // load balancer address.
 //
 // It reads only tables. It must not depend on the proxy or on where rows come
 // from.
-package gatewaypath
+package path
 
 import (
 	"context"

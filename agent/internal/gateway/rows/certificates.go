@@ -1,4 +1,4 @@
-package gatewayrows
+package rows
 
 import (
 	"sync"
