@@ -12,7 +12,7 @@ import (
 // The data path to a peer is monitored by sending echoes to a few of its nodes,
 // on the same path as pod traffic.
 const (
-	// echoInterval is the time between volleys to a peer, for up to echoPeers
+	// echoInterval is the time between bursts to a peer, for up to echoPeers
 	// peers. With more peers it grows, so that a node's probe traffic does not
 	// grow with the mesh.
 	echoInterval = 300 * time.Millisecond
@@ -21,10 +21,10 @@ const (
 	echoNodes = 2
 	// echoWindow is the number of recent echoes over which loss is computed.
 	echoWindow = 60
-	// echoPatience is how long the data path may go without a reply before it
-	// counts as broken, or echoIntervals intervals if that is longer.
-	echoPatience  = 3 * time.Second
-	echoIntervals = 3
+	// silenceTimeout is how long the data path may go without a reply before it
+	// counts as broken, or silenceIntervals intervals if that is longer.
+	silenceTimeout   = 3 * time.Second
+	silenceIntervals = 3
 	// echoTimeout is the timeout for a reply. Until the first reply, which
 	// callers wait for, firstTimeout and firstInterval make probing faster.
 	echoTimeout   = time.Second
@@ -35,10 +35,10 @@ const (
 // link is the data path to one peer.
 type link struct {
 	*Links
-	cluster string
-	end     context.CancelFunc
-	done    chan struct{}
-	width   width
+	cluster   string
+	cancel    context.CancelFunc
+	done      chan struct{}
+	mtuSearch mtuSearchState
 
 	mu    sync.Mutex
 	state linkState
@@ -48,15 +48,15 @@ type link struct {
 type linkState struct {
 	// opened is when monitoring began.
 	opened time.Time
-	// last is the time of the last reply, and rtt its RTT. tried and node are
-	// the time and target of the last echo.
-	last, tried time.Time
-	rtt         time.Duration
-	node        identity.Node
+	// lastReply is the time of the last reply, and rtt its RTT. lastProbe and
+	// node are the time and target of the last echo.
+	lastReply, lastProbe time.Time
+	rtt                  time.Duration
+	node                 identity.Node
 	// window holds the results of the recent small echoes, newest last.
-	window []echoed
-	// heard lists the probed nodes that have replied at least once.
-	heard    []identity.NodeName
+	window []echoResult
+	// replied lists the probed nodes that have replied at least once.
+	replied  []identity.NodeName
 	interval time.Duration
 
 	// mtu is the largest packet size known to be delivered, in bytes, or 0 if
@@ -65,17 +65,17 @@ type linkState struct {
 	// limit is the size in bytes to which packets to the peer are restricted,
 	// because larger ones are dropped. It is 0 if there is no restriction.
 	limit int
-	// changed is when limit last changed, and before is the size limit until
+	// limitChanged is when limit last changed, and prevLimit is the size limit until
 	// then.
-	changed time.Time
-	before  int
-	// tooNarrow is true if small packets are delivered, but not those of
-	// smallestMTU.
-	tooNarrow bool
+	limitChanged time.Time
+	prevLimit    int
+	// belowMinMTU is true if small packets are delivered, but not those of
+	// minMTU.
+	belowMinMTU bool
 }
 
-// echoed is the result of one echo to a node.
-type echoed struct {
+// echoResult is the result of one echo to a node.
+type echoResult struct {
 	node identity.NodeName
 	ok   bool
 }
@@ -101,11 +101,11 @@ func (s linkState) loss() float64 {
 
 // silent reports whether the data path has gone too long without a reply.
 func (s linkState) silent(now time.Time) bool {
-	since := s.last
+	since := s.lastReply
 	if since.Before(s.opened) {
 		since = s.opened
 	}
-	return now.Sub(since) > max(echoPatience, echoIntervals*s.interval)
+	return now.Sub(since) > max(silenceTimeout, silenceIntervals*s.interval)
 }
 
 // run probes until ctx is done, at a faster rate until the first reply.
@@ -115,12 +115,12 @@ func (l *link) run(ctx context.Context) {
 		interval := l.interval()
 		nodes := l.NodesToAsk(l.cluster)
 		if len(nodes) > 0 {
-			l.askOnly(nodes)
-			l.round(ctx, nodes[n%len(nodes)], interval)
-			l.widen(ctx, nodes)
+			l.retainNodes(nodes)
+			l.probe(ctx, nodes[n%len(nodes)], interval)
+			l.tryRaiseMTU(ctx, nodes)
 			silent = l.renewIfSilent(nodes, silent)
 		}
-		if l.snapshot().last.IsZero() {
+		if l.snapshot().lastReply.IsZero() {
 			interval = firstInterval
 		}
 		select {
@@ -155,64 +155,66 @@ func (l *link) renewIfSilent(nodes []identity.Node, since time.Time) time.Time {
 	return since
 }
 
-// round probes one node with a small echo and one of the largest allowed size.
-func (l *link) round(ctx context.Context, node identity.Node, interval time.Duration) {
-	begun, size, timeout := time.Now(), l.sizeFor(node), echoTimeout
-	if l.snapshot().last.IsZero() {
+// probe probes one node with a small echo and one of the largest allowed size.
+func (l *link) probe(ctx context.Context, node identity.Node, interval time.Duration) {
+	start, size, timeout := time.Now(), l.currentMTU(node), echoTimeout
+	if l.snapshot().lastReply.IsZero() {
 		timeout = firstTimeout
 	}
-	v := l.volley(ctx, node, []int{size}, timeout)
+	v := l.sendBurst(ctx, node, []int{size}, timeout)
 	if ctx.Err() != nil {
 		return
 	}
-	l.note(node, begun, interval, v)
-	if v.err == nil && !v.through[0] {
+	l.record(node, start, interval, v)
+	if v.err == nil && !v.delivered[0] {
 		// Retry once, because any packet may be lost.
-		v = l.volley(ctx, node, []int{size}, timeout)
-		if v.err == nil && !v.through[0] {
-			l.lower(ctx, node, size)
+		v = l.sendBurst(ctx, node, []int{size}, timeout)
+		if v.err == nil && !v.delivered[0] {
+			l.lowerMTU(ctx, node, size)
 		}
 	}
-	if v.through[0] {
-		l.carries(size)
+	if v.delivered[0] {
+		l.recordDelivered(size)
 	}
 }
 
-// note records the result of a volley.
-func (l *link) note(node identity.Node, begun time.Time, interval time.Duration, v volley) {
+// record records the result of a burst.
+func (l *link) record(node identity.Node, start time.Time, interval time.Duration, v burstResult) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := &l.state
-	s.tried, s.node, s.interval = begun, node, interval
+	s.lastProbe, s.node, s.interval = start, node, interval
 	name := node.NodeName()
-	if v.heard() && !slices.Contains(s.heard, name) {
+	if v.anyReply() && !slices.Contains(s.replied, name) {
 		// Echoes sent before a node knew of this one were not lost in transit.
 		// Each node learns of it separately.
-		s.window = slices.DeleteFunc(s.window, func(e echoed) bool { return e.node == name || s.last.IsZero() })
-		s.heard = append(s.heard, name)
+		s.window = slices.DeleteFunc(s.window, func(e echoResult) bool {
+			return e.node == name || s.lastReply.IsZero()
+		})
+		s.replied = append(s.replied, name)
 	}
-	s.window = appendWindow(s.window, echoed{name, v.err == nil && !v.repeated})
+	s.window = appendWindow(s.window, echoResult{name, v.err == nil && !v.repeated})
 	if v.err == nil {
 		s.rtt = v.rtt
 	}
-	if v.heard() {
-		s.last = begun.Add(v.rtt)
+	if v.anyReply() {
+		s.lastReply = start.Add(v.rtt)
 	}
 }
 
-// askOnly discards the results for nodes other than these, because a dead node
+// retainNodes discards the results for nodes other than these, because a dead node
 // is no evidence about the path to its cluster.
-func (l *link) askOnly(nodes []identity.Node) {
+func (l *link) retainNodes(nodes []identity.Node) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	other := func(name identity.NodeName) bool {
 		return !slices.ContainsFunc(nodes, func(n identity.Node) bool { return n.NodeName() == name })
 	}
-	l.state.window = slices.DeleteFunc(slices.Clone(l.state.window), func(e echoed) bool { return other(e.node) })
-	l.state.heard = slices.DeleteFunc(slices.Clone(l.state.heard), other)
+	l.state.window = slices.DeleteFunc(slices.Clone(l.state.window), func(e echoResult) bool { return other(e.node) })
+	l.state.replied = slices.DeleteFunc(slices.Clone(l.state.replied), other)
 }
 
-func appendWindow(window []echoed, e echoed) []echoed {
+func appendWindow(window []echoResult, e echoResult) []echoResult {
 	window = append(window, e)
 	return slices.Clone(window[max(0, len(window)-echoWindow):])
 }

@@ -23,11 +23,11 @@ import (
 )
 
 // echoGrace is how long replies to larger echoes may arrive after the reply to
-// the smallest of a volley, which is sent last.
+// the smallest of a burst, which is sent last.
 const echoGrace = 30 * time.Millisecond
 
-// asker sends echoes. It is implemented by datapath.Echo.
-type asker interface {
+// echoSender sends echoes. It is implemented by datapath.Echo.
+type echoSender interface {
 	Send(node netip.Addr, nonce uint64) error
 	SendPods(podSide netip.Addr, nonce uint64, size int) error
 }
@@ -36,7 +36,7 @@ type asker interface {
 type Config struct {
 	Tables *table.Tables
 	Self   identity.NodeName
-	Echo   asker
+	Echo   echoSender
 	// MTU is the pod MTU, in bytes.
 	MTU int
 	// MTUTo, if non-nil, replaces MTU for a node, whose path may need more headers.
@@ -60,34 +60,34 @@ type Links struct {
 
 	mu      sync.Mutex
 	links   map[string]*link // by cluster
-	waiting map[uint64]*sent
+	pending map[uint64]*pendingEcho
 
-	chosen choices
+	targets targetCache
 }
 
-// sent is an echo that may still be answered.
-type sent struct {
-	at       time.Time
-	index    int            // within its volley
-	answered chan<- arrival // buffered, so that sends never block
+// pendingEcho is an echo that may still be answered.
+type pendingEcho struct {
+	at      time.Time
+	index   int              // within its burst
+	replies chan<- echoReply // buffered, so that sends never block
 }
 
-// arrival is the reply to an echo.
-type arrival struct {
+// echoReply is the reply to an echo.
+type echoReply struct {
 	index int
 	rtt   time.Duration
 }
 
 // New returns a Links that monitors no peers yet.
 func New(cfg Config) *Links {
-	return &Links{cfg: cfg, links: map[string]*link{}, waiting: map[uint64]*sent{}}
+	return &Links{cfg: cfg, links: map[string]*link{}, pending: map[uint64]*pendingEcho{}}
 }
 
 // Open monitors the data path to a peer until Close is called.
 func (ls *Links) Open(cluster string) {
 	l := &link{Links: ls, cluster: cluster, done: make(chan struct{}), state: linkState{opened: time.Now()}}
 	var ctx context.Context
-	ctx, l.end = context.WithCancel(context.Background())
+	ctx, l.cancel = context.WithCancel(context.Background())
 	ls.mu.Lock()
 	ls.links[cluster] = l
 	ls.mu.Unlock()
@@ -107,17 +107,17 @@ func (ls *Links) get(cluster string) *link {
 // Close stops monitoring a peer and discards its measurements.
 func (ls *Links) Close(cluster string) {
 	l := ls.get(cluster)
-	l.end()
+	l.cancel()
 	<-l.done
 	ls.mu.Lock()
 	delete(ls.links, cluster)
 	ls.mu.Unlock()
 	if l.snapshot().limit != 0 {
-		ls.tell(l.cluster, 0)
+		ls.notifyMTU(l.cluster, 0)
 	}
 }
 
-func (ls *Links) tell(cluster string, mtu int) {
+func (ls *Links) notifyMTU(cluster string, mtu int) {
 	if ls.cfg.Narrowed != nil {
 		ls.cfg.Narrowed(cluster, mtu)
 	}
@@ -128,39 +128,38 @@ func (ls *Links) tell(cluster string, mtu int) {
 func (ls *Links) Answered(a datapath.EchoAnswer) bool {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	s, ok := ls.waiting[a.Nonce]
+	s, ok := ls.pending[a.Nonce]
 	if !ok {
 		return false
 	}
-	delete(ls.waiting, a.Nonce)
-	s.answered <- arrival{s.index, a.At.Sub(s.at)}
+	delete(ls.pending, a.Nonce)
+	s.replies <- echoReply{s.index, a.At.Sub(s.at)}
 	return true
 }
 
-// interval returns the time between two volleys to a peer.
+// interval returns the time between two bursts to a peer.
 func (ls *Links) interval() time.Duration {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	return max(echoInterval, echoInterval*time.Duration(len(ls.links))/echoPeers)
 }
 
-// errNoAnswer means that an echo timed out.
-var errNoAnswer error = noAnswer{}
+// errNoReply means that an echo timed out.
+var errNoReply error = noReplyError{}
 
-type noAnswer struct{}
+type noReplyError struct{}
 
-func (noAnswer) Error() string { return "no response" }
+func (noReplyError) Error() string { return "no response" }
 
 // Is matches os.ErrDeadlineExceeded, so that callers can distinguish a timeout
 // from a send error.
-func (noAnswer) Is(target error) bool { return target == os.ErrDeadlineExceeded }
+func (noReplyError) Is(target error) bool { return target == os.ErrDeadlineExceeded }
 
-// send sends an echo. Its reply is delivered on s.answered until forget is
-// called.
-func (ls *Links) send(s *sent, send func(nonce uint64) error) (nonce uint64, err error) {
+// send sends an echo. Its reply is delivered on s.replies until forget is called.
+func (ls *Links) send(s *pendingEcho, send func(nonce uint64) error) (nonce uint64, err error) {
 	nonce, s.at = rand.Uint64(), time.Now()
 	ls.mu.Lock()
-	ls.waiting[nonce] = s
+	ls.pending[nonce] = s
 	ls.mu.Unlock()
 	return nonce, send(nonce)
 }
@@ -169,25 +168,27 @@ func (ls *Links) forget(nonces ...uint64) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	for _, nonce := range nonces {
-		delete(ls.waiting, nonce)
+		delete(ls.pending, nonce)
 	}
 }
 
 // Ask sends a node-to-node probe through the tunnel and returns the RTT. The
 // error matches os.ErrDeadlineExceeded if there is no reply.
 func (ls *Links) Ask(ctx context.Context, n identity.Node, timeout time.Duration) (time.Duration, error) {
-	return ls.ask(ctx, timeout, func(nonce uint64) error { return ls.cfg.Echo.Send(n.Address, nonce) })
+	return ls.ping(ctx, timeout, func(nonce uint64) error { return ls.cfg.Echo.Send(n.Address, nonce) })
 }
 
 // AskPods is like Ask, but probes between pod network addresses.
 func (ls *Links) AskPods(ctx context.Context, n identity.Node, timeout time.Duration) (time.Duration, error) {
-	return ls.ask(ctx, timeout, func(nonce uint64) error { return ls.cfg.Echo.SendPods(n.PodSide(), nonce, 0) })
+	return ls.ping(ctx, timeout, func(nonce uint64) error { return ls.cfg.Echo.SendPods(n.PodSide(), nonce, 0) })
 }
 
-// ask sends an echo and waits for the reply.
-func (ls *Links) ask(ctx context.Context, timeout time.Duration, send func(nonce uint64) error) (time.Duration, error) {
-	answered := make(chan arrival, 1)
-	nonce, err := ls.send(&sent{answered: answered}, send)
+// ping sends an echo and waits for the reply.
+func (ls *Links) ping(
+	ctx context.Context, timeout time.Duration, send func(nonce uint64) error,
+) (time.Duration, error) {
+	replies := make(chan echoReply, 1)
+	nonce, err := ls.send(&pendingEcho{replies: replies}, send)
 	defer ls.forget(nonce)
 	if err != nil {
 		return 0, err
@@ -195,21 +196,21 @@ func (ls *Links) ask(ctx context.Context, timeout time.Duration, send func(nonce
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
-	case a := <-answered:
+	case a := <-replies:
 		return a.rtt, nil
 	case <-timer.C:
-		return 0, fmt.Errorf("%w within %s", errNoAnswer, timeout)
+		return 0, fmt.Errorf("%w within %s", errNoReply, timeout)
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
 }
 
-// volley is the result of echoes that were sent to a node together.
-type volley struct {
-	// through records for each size whether its echo was answered.
-	through []bool
-	// rtt is the RTT of the minimum-size echo that every volley includes. err
-	// is set if it got no reply, in which case the other losses are no evidence
+// burstResult is the result of echoes that were sent to a node together.
+type burstResult struct {
+	// delivered records for each size whether its echo was answered.
+	delivered []bool
+	// rtt is the RTT of the minimum-size echo that every burst includes. err is
+	// set if it got no reply, in which case the other losses are no evidence
 	// about sizes.
 	rtt time.Duration
 	err error
@@ -217,10 +218,10 @@ type volley struct {
 	repeated bool
 }
 
-// heard reports whether any echo was answered.
-func (v volley) heard() bool { return v.err == nil || slices.Contains(v.through, true) }
+// anyReply reports whether any echo was answered.
+func (v burstResult) anyReply() bool { return v.err == nil || slices.Contains(v.delivered, true) }
 
-// volley sends echoes of the given sizes (in bytes, in descending order)
+// sendBurst sends echoes of the given sizes (in bytes, in descending order)
 // between two nodes' pod-side addresses, followed by a minimum-size echo, and
 // waits for the replies. Packets are rarely reordered, so echoes still missing
 // shortly after the smallest were lost, however high the latency.
@@ -228,14 +229,14 @@ func (v volley) heard() bool { return v.err == nil || slices.Contains(v.through,
 // With UDP segmentation offload, a packet may travel in one buffer with a
 // larger one before it, and be dropped with it. So the sizes are sent in
 // ascending order, and the smallest echo is repeated alone if it is overdue.
-func (ls *Links) volley(ctx context.Context, node identity.Node, sizes []int, timeout time.Duration) volley {
-	v := volley{through: make([]bool, len(sizes)), err: fmt.Errorf("%w within %s", errNoAnswer, timeout)}
+func (ls *Links) sendBurst(ctx context.Context, node identity.Node, sizes []int, timeout time.Duration) burstResult {
+	v := burstResult{delivered: make([]bool, len(sizes)), err: fmt.Errorf("%w within %s", errNoReply, timeout)}
 	smallest, repeat := len(sizes), len(sizes)+1 // indexes
-	answered := make(chan arrival, repeat+1)
+	replies := make(chan echoReply, repeat+1)
 	var nonces []uint64
 	defer func() { ls.forget(nonces...) }()
 	send := func(index, size int) error {
-		nonce, err := ls.send(&sent{index: index, answered: answered}, func(nonce uint64) error {
+		nonce, err := ls.send(&pendingEcho{index: index, replies: replies}, func(nonce uint64) error {
 			return ls.cfg.Echo.SendPods(node.PodSide(), nonce, size)
 		})
 		nonces = append(nonces, nonce)
@@ -255,18 +256,18 @@ func (ls *Links) volley(ctx context.Context, node identity.Node, sizes []int, ti
 	timer, overdue := time.NewTimer(timeout), time.NewTimer(timeout/4)
 	defer timer.Stop()
 	defer overdue.Stop()
-	for v.err != nil || slices.Contains(v.through, false) {
+	for v.err != nil || slices.Contains(v.delivered, false) {
 		select {
-		case a := <-answered:
+		case a := <-replies:
 			if a.index < smallest {
-				v.through[a.index] = true
+				v.delivered[a.index] = true
 			} else if v.err != nil {
 				v.rtt, v.err, v.repeated = a.rtt, nil, a.index == repeat
 				overdue.Stop()
 				timer.Reset(max(echoGrace, a.rtt/2))
 			}
 		case <-overdue.C:
-			_ = send(repeat, 0) // on failure, the volley times out
+			_ = send(repeat, 0) // on failure, the burst times out
 		case <-timer.C:
 			return v
 		case <-ctx.Done():

@@ -16,14 +16,14 @@ import (
 	"causeway/testbed/bubble"
 )
 
-// fakePath is a data path that loses what is larger than it carries.
+// fakePath is a data path that drops packets larger than its MTU.
 type fakePath struct {
-	mu      sync.Mutex
-	links   *Links
-	carries int // bytes; 0: nothing gets through
-	rtt     time.Duration
-	// lose is asked for each packet whether it is lost beyond that; it may be nil.
-	lose func(to netip.Addr, size int) bool
+	mu    sync.Mutex
+	links *Links
+	mtu   int // in bytes; 0 drops everything
+	rtt   time.Duration
+	// drop, if non-nil, decides whether to drop a packet that fits the MTU.
+	drop func(to netip.Addr, size int) bool
 	sent map[netip.Addr]int
 }
 
@@ -33,33 +33,33 @@ func (f *fakePath) SendPods(to netip.Addr, nonce uint64, size int) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.sent[to]++
-	if f.carries > 0 && size <= f.carries && (f.lose == nil || !f.lose(to, size)) {
+	if f.mtu > 0 && size <= f.mtu && (f.drop == nil || !f.drop(to, size)) {
 		time.AfterFunc(f.rtt, func() { f.links.Answered(datapath.EchoAnswer{Nonce: nonce, At: time.Now()}) })
 	}
 	return nil
 }
 
-func (f *fakePath) carry(bytes int) {
+func (f *fakePath) setMTU(bytes int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.carries = bytes
+	f.mtu = bytes
 }
 
-// told is what links have said of MTUs.
-type told struct {
+// mtuRecorder records the calls of Config.Narrowed.
+type mtuRecorder struct {
 	mu  sync.Mutex
 	mtu []int
 	at  time.Time
 }
 
-func (x *told) narrowed(cluster string, mtu int) {
+func (x *mtuRecorder) narrowed(cluster string, mtu int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.mtu, x.at = append(x.mtu, mtu), time.Now()
 }
 
-// take returns what was told since, and when last.
-func (x *told) take() ([]int, time.Time) {
+// take returns the MTUs reported since the last call, and the time of the last one.
+func (x *mtuRecorder) take() ([]int, time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	mtu := x.mtu
@@ -67,33 +67,38 @@ func (x *told) take() ([]int, time.Time) {
 	return mtu, x.at
 }
 
-// watched opens a link to west over a fake path that carries 1390 bytes, pods' packets.
-func watched(tables *table.Tables, path *fakePath) (*Links, *link, *told) {
-	path.carries, path.sent = 1390, map[netip.Addr]int{}
+// openLink opens a link to west over a fake path with the full pod MTU of 1390
+// bytes.
+func openLink(tables *table.Tables, path *fakePath) (*Links, *link, *mtuRecorder) {
+	path.mtu, path.sent = 1390, map[netip.Addr]int{}
 	if path.rtt == 0 {
 		path.rtt = 3 * time.Millisecond
 	}
-	x := &told{}
-	path.links = New(Config{Tables: tables, Self: identity.NodeName{Cluster: "east", Node: "node1"}, Echo: path, MTU: 1390, Narrowed: x.narrowed})
+	x := &mtuRecorder{}
+	path.links = New(Config{
+		Tables: tables, Self: identity.NodeName{Cluster: "east", Node: "node1"}, Echo: path, MTU: 1390,
+		Narrowed: x.narrowed,
+	})
 	path.links.Open("west")
 	return path.links, path.links.get("west"), x
 }
 
 func westNode(n int) identity.Node {
 	return identity.Node{
-		Cluster: "west", ClusterID: 2, Name: "node" + string(rune('0'+n)), Address: netip.AddrFrom4([4]byte{172, 29, 2, byte(10 + n)}),
+		Cluster: "west", ClusterID: 2, Name: "node" + string(rune('0'+n)),
+		Address:  netip.AddrFrom4([4]byte{172, 29, 2, byte(10 + n)}),
 		PodCIDRs: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 2, byte(n), 0}), 24)},
 	}
 }
 
-// TestLinkSaysWhatThePathDoes: a link is well while echoes come back, silent soon after they do not, and too narrow when only
-// small ones do.
+// A link is healthy while echoes are answered, silent soon after they stop, and
+// below the minimum MTU when only small ones are answered.
 func TestLinkSaysWhatThePathDoes(t *testing.T) {
 	tables := tabletest.New(t)
 	tabletest.Put(t, tables, tables.Nodes, westNode(1), westNode(2), westNode(3))
 	bubble.Test(t, func(t *testing.T) {
 		path := &fakePath{}
-		ls, l, _ := watched(tables, path)
+		ls, l, _ := openLink(tables, path)
 		defer ls.Close("west")
 
 		time.Sleep(100 * time.Millisecond)
@@ -102,38 +107,42 @@ func TestLinkSaysWhatThePathDoes(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		s := l.snapshot()
-		if s.silent(time.Now()) || s.limit != 0 || s.tooNarrow || s.loss() != 0 || s.rtt != 3*time.Millisecond || s.mtu != 1390 {
+		if s.silent(time.Now()) || s.limit != 0 || s.belowMinMTU || s.loss() != 0 || s.rtt != 3*time.Millisecond ||
+			s.mtu != 1390 {
 			t.Errorf("all is well, and the link is %+v", s)
 		}
 		if len(path.sent) != echoNodes {
 			t.Errorf("%d of 3 nodes are asked, want %d", len(path.sent), echoNodes)
 		}
-		path.carry(500)
+		path.setMTU(500)
 		time.Sleep(2 * time.Second)
-		if s = l.snapshot(); s.silent(time.Now()) || !s.tooNarrow {
+		if s = l.snapshot(); s.silent(time.Now()) || !s.belowMinMTU {
 			t.Errorf("packets above 500 bytes are lost, and the link is %+v", s)
 		}
-		path.carry(0)
+		path.setMTU(0)
 		time.Sleep(6 * time.Second)
 		if s = l.snapshot(); !s.silent(time.Now()) || s.loss() == 0 {
 			t.Errorf("nothing gets through, and the link is %+v", s)
 		}
-		path.carry(1390)
+		path.setMTU(1390)
 		time.Sleep(5 * time.Second)
-		if s = l.snapshot(); s.silent(time.Now()) || s.limit != 0 || s.tooNarrow || s.mtu != 1390 {
+		if s = l.snapshot(); s.silent(time.Now()) || s.limit != 0 || s.belowMinMTU || s.mtu != 1390 {
 			t.Errorf("all is well again, and the link is %+v", s)
 		}
 	})
 }
 
-// TestLinkAsksWhoIsAlive: dead nodes are not asked while there are others, so that their death is not the link's.
+// Dead nodes are not probed while there are live ones, so that a node failure
+// does not look like a link failure.
 func TestLinkAsksWhoIsAlive(t *testing.T) {
 	tables := tabletest.New(t)
 	tabletest.Put(t, tables, tables.Nodes, westNode(1), westNode(2), westNode(3))
 	ls := New(Config{Tables: tables, Self: identity.NodeName{Cluster: "east", Node: "node1"}, MTU: 1450})
 	asked := ls.NodesToAsk("west")
 	tabletest.Put(t, tables, tables.Liveness, tabletest.Dead("west", asked[0].Name, true))
-	tabletest.Until(t, tables, tables.Liveness, "it is dead", func(txn statedb.ReadTxn) bool { return tables.Liveness.NumObjects(txn) == 1 })
+	tabletest.Until(t, tables, tables.Liveness, "it is dead", func(txn statedb.ReadTxn) bool {
+		return tables.Liveness.NumObjects(txn) == 1
+	})
 	for _, n := range ls.NodesToAsk("west") {
 		if n.Name == asked[0].Name {
 			t.Errorf("the dead %s is asked, and two others live", n.Name)
@@ -145,15 +154,17 @@ func TestLinkAsksWhoIsAlive(t *testing.T) {
 	}
 }
 
-// TestJoiningLosesNothing: a peer's nodes learn of this one at different times, and
-// until then they do not answer. Status would call a new peering degraded for it.
+// A peer's nodes learn of this one at different times, and do not reply until
+// then. Counting that as loss would mark a new peering as degraded.
 func TestJoiningLosesNothing(t *testing.T) {
 	tables := tabletest.New(t)
 	tabletest.Put(t, tables, tables.Nodes, westNode(1), westNode(2))
 	bubble.Test(t, func(t *testing.T) {
 		late, knows := westNode(2), time.Now().Add(3*time.Second)
-		path := &fakePath{lose: func(to netip.Addr, _ int) bool { return to == late.PodSide() && time.Now().Before(knows) }}
-		ls, _, _ := watched(tables, path)
+		path := &fakePath{drop: func(to netip.Addr, _ int) bool {
+			return to == late.PodSide() && time.Now().Before(knows)
+		}}
+		ls, _, _ := openLink(tables, path)
 		defer ls.Close("west")
 		time.Sleep(6 * time.Second)
 		if got := ls.Path("west", true).Loss; got != 0 {
@@ -172,7 +183,9 @@ func TestJoiningLosesNothing(t *testing.T) {
 
 func TestOneLostEchoWeighsTheSameOnANewLink(t *testing.T) {
 	loss := func(lost, answered int) float64 {
-		return linkState{window: append(make([]echoed, lost), slices.Repeat([]echoed{{ok: true}}, answered)...)}.loss()
+		return linkState{
+			window: append(make([]echoResult, lost), slices.Repeat([]echoResult{{ok: true}}, answered)...),
+		}.loss()
 	}
 	if young, old := loss(1, 9), loss(1, echoWindow-1); young != old || old == 0 {
 		t.Errorf("%.1f %% among 10, %.1f %% among %d", young, old, echoWindow)

@@ -18,13 +18,13 @@ const (
 	ownInterval = 2 * time.Second
 	// ownTimeout is the timeout for a reply.
 	ownTimeout = time.Second
-	// ownPatience is how long a live node may go without replying to an echo.
-	ownPatience = 6 * time.Second
-	// ownPorts is the number of rounds between probes of gossip's TCP port
-	// while it is open. ownTries is the number of consecutive failures after
-	// which it is reported.
-	ownPorts = 3
-	ownTries = 2
+	// ownSilenceTimeout is how long a live node may go without replying to an echo.
+	ownSilenceTimeout = 6 * time.Second
+	// gossipProbeRounds is the number of rounds between probes of gossip's TCP
+	// port while it is open. gossipFailureThreshold is the number of
+	// consecutive failures after which it is reported.
+	gossipProbeRounds      = 3
+	gossipFailureThreshold = 2
 )
 
 // Own monitors the paths to a few other nodes in the local cluster.
@@ -45,21 +45,21 @@ type Own struct {
 // ownPath is the path to one node.
 type ownPath struct {
 	node identity.Node
-	// heard is the time of the last reply, or when monitoring began. silent is
-	// when the path was found to be unresponsive.
-	heard, silent time.Time
-	// closed counts the consecutive failed probes of gossip's TCP port.
-	closed int
+	// lastReply is the time of the last reply, or when monitoring began.
+	// silentSince is when the path was found to be unresponsive.
+	lastReply, silentSince time.Time
+	// gossipFailures counts the consecutive failed probes of gossip's TCP port.
+	gossipFailures int
 }
 
 // Run watches until ctx is done.
 func (o *Own) Run(ctx context.Context) error {
 	for round := 0; ctx.Err() == nil; round++ {
 		var all sync.WaitGroup
-		for _, p := range o.follow(o.Links.NodesToAsk(o.Cluster)) {
-			all.Go(func() { o.ask(ctx, p) })
-			if round%ownPorts == 0 || o.isInDoubt(p) {
-				all.Go(func() { o.tryGossip(ctx, p) })
+		for _, p := range o.syncPaths(o.Links.NodesToAsk(o.Cluster)) {
+			all.Go(func() { o.probe(ctx, p) })
+			if round%gossipProbeRounds == 0 || o.gossipProbeFailed(p) {
+				all.Go(func() { o.probeGossip(ctx, p) })
 			}
 		}
 		all.Wait()
@@ -71,8 +71,8 @@ func (o *Own) Run(ctx context.Context) error {
 	return nil
 }
 
-// follow keeps the paths to these nodes, and forgets others.
-func (o *Own) follow(nodes []identity.Node) (paths []*ownPath) {
+// syncPaths keeps the paths to these nodes, and forgets others.
+func (o *Own) syncPaths(nodes []identity.Node) (paths []*ownPath) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	old := o.paths
@@ -80,7 +80,7 @@ func (o *Own) follow(nodes []identity.Node) (paths []*ownPath) {
 	for _, n := range nodes {
 		p := old[n.NodeName()]
 		if p == nil {
-			p = &ownPath{heard: time.Now()}
+			p = &ownPath{lastReply: time.Now()}
 		}
 		p.node = n
 		o.paths[n.NodeName()] = p
@@ -89,37 +89,37 @@ func (o *Own) follow(nodes []identity.Node) (paths []*ownPath) {
 	return paths
 }
 
-func (o *Own) ask(ctx context.Context, p *ownPath) {
+func (o *Own) probe(ctx context.Context, p *ownPath) {
 	_, err := o.Links.AskPods(ctx, p.node, ownTimeout)
 	o.mu.Lock()
 	now := time.Now()
 	switch {
 	case err == nil:
-		p.heard, p.silent = now, time.Time{}
-	case p.silent.IsZero() && now.Sub(p.heard) > ownPatience:
-		p.silent = now
+		p.lastReply, p.silentSince = now, time.Time{}
+	case p.silentSince.IsZero() && now.Sub(p.lastReply) > ownSilenceTimeout:
+		p.silentSince = now
 	}
-	silent := p.silent
+	silent := p.silentSince
 	o.mu.Unlock()
 	if !silent.IsZero() && o.Ports.Encrypts(p.node) {
 		o.Ports.Renew(p.node.NodeName(), silent)
 	}
 }
 
-// isInDoubt reports whether the last probe of gossip's port failed.
-func (o *Own) isInDoubt(p *ownPath) bool {
+// gossipProbeFailed reports whether the last probe of gossip's port failed.
+func (o *Own) gossipProbeFailed(p *ownPath) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return p.closed > 0
+	return p.gossipFailures > 0
 }
 
-func (o *Own) tryGossip(ctx context.Context, p *ownPath) {
+func (o *Own) probeGossip(ctx context.Context, p *ownPath) {
 	open := !o.Dropped(ctx, []string{netip.AddrPortFrom(p.node.Address, o.Gossip).String()})
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	p.closed++
+	p.gossipFailures++
 	if open {
-		p.closed = 0
+		p.gossipFailures = 0
 	}
 }
 
@@ -136,11 +136,13 @@ func (o *Own) Problems() (list []string) {
 	o.mu.Unlock()
 	now := time.Now()
 	for _, p := range paths {
-		if now.Sub(p.heard) > ownPatience {
-			list = append(list, fmt.Sprintf("data path: no reply through the tunnel from %s (last reply %s ago); %s must be open between all nodes, in both directions",
-				p.node.NodeName(), now.Sub(p.heard).Round(100*time.Millisecond), o.Ports.Closed(p.node, p.heard)))
+		if now.Sub(p.lastReply) > ownSilenceTimeout {
+			list = append(list, fmt.Sprintf("data path: no reply through the tunnel from %s (last reply %s ago); "+
+				"%s must be open between all nodes, in both directions",
+				p.node.NodeName(), now.Sub(p.lastReply).Round(100*time.Millisecond),
+				o.Ports.Closed(p.node, p.lastReply)))
 		}
-		if p.closed >= ownTries {
+		if p.gossipFailures >= gossipFailureThreshold {
 			list = append(list, fmt.Sprintf(
 				"gossip: %s does not respond on TCP port %d, which must be open between all nodes of the cluster",
 				p.node.NodeName(), o.Gossip))

@@ -9,7 +9,7 @@ import (
 	"causeway/identity"
 )
 
-// linkTo is a link to west in some state, for packets of up to some bytes.
+// linkTo returns Links with the given pod MTU and one link, to west.
 func linkTo(mtu int, state linkState) *Links {
 	return &Links{
 		cfg:   Config{MTU: mtu, Closed: func(identity.Node, time.Time) string { return "UDP port 4789" }},
@@ -17,7 +17,8 @@ func linkTo(mtu int, state linkState) *Links {
 	}
 }
 
-// TestPathSaysWhatIsBroken: the data path is well only if echoes come back, and else says which port or which size it is.
+// The data path is healthy only if echoes are answered. Otherwise the problem
+// names the port or the packet size.
 func TestPathSaysWhatIsBroken(t *testing.T) {
 	now := time.Now()
 	old := now.Add(-time.Minute)
@@ -25,22 +26,23 @@ func TestPathSaysWhatIsBroken(t *testing.T) {
 		name    string
 		state   linkState
 		gossips bool
-		want    string // in the problem; empty: it is well
+		want    string // substring of the problem; empty if healthy
 	}{
-		{"well", linkState{opened: old, tried: now, last: now, mtu: 1450}, true, ""},
-		{"silent", linkState{opened: old, tried: now, last: now.Add(-10 * time.Second)}, false, "UDP port 4789 must be open"},
-		{"dropped", linkState{opened: old, tried: now}, true, "other traffic gets through, so it is being filtered"},
-		{"narrow", linkState{opened: old, tried: now, last: now, limit: 1350, mtu: 1350}, true, ""},
-		{"too narrow", linkState{opened: old, tried: now, last: now, tooNarrow: true}, true, "576-byte packets do not reach"},
+		{"well", linkState{opened: old, lastProbe: now, lastReply: now, mtu: 1450}, true, ""},
+		{"silent", linkState{opened: old, lastProbe: now, lastReply: now.Add(-10 * time.Second)}, false, "UDP port 4789 must be open"},
+		{"dropped", linkState{opened: old, lastProbe: now}, true, "other traffic gets through, so it is being filtered"},
+		{"narrow", linkState{opened: old, lastProbe: now, lastReply: now, limit: 1350, mtu: 1350}, true, ""},
+		{"too narrow", linkState{opened: old, lastProbe: now, lastReply: now, belowMinMTU: true}, true, "576-byte packets do not reach"},
 		{"nobody", linkState{opened: old}, false, "no known node of the peer"},
 	} {
 		path := linkTo(1450, test.state).Path("west", test.gossips)
-		if path.OK != (test.want == "") || !strings.Contains(path.Problem, test.want) || (test.want == "") != (path.Problem == "") {
+		if path.OK != (test.want == "") || !strings.Contains(path.Problem, test.want) ||
+			(test.want == "") != (path.Problem == "") {
 			t.Errorf("%s: %+v, want %q", test.name, path, test.want)
 		}
 	}
-	// Nothing is said of the first moments, in which the other side may not know of this one yet.
-	joined := linkTo(1450, linkState{opened: now, tried: now, window: []echoed{{ok: false}}}).Path("west", true)
+	// No problem is reported at first, when the peer may not know of this node yet.
+	joined := linkTo(1450, linkState{opened: now, lastProbe: now, window: []echoResult{{ok: false}}}).Path("west", true)
 	if joined.OK || joined.Known || joined.Problem != "" {
 		t.Errorf("the first echo is under way, and it says %+v", joined)
 	}
@@ -50,12 +52,13 @@ func TestPathSaysWhatIsBroken(t *testing.T) {
 	}
 }
 
-// TestNarrowedPathIsNews: a peer with a narrow path is connected; the change is news for a while, and a note as long as it stands.
+// A peer with a reduced path MTU is still connected. The note is marked as new
+// for a while, and remains as long as the limit does.
 func TestNarrowedPathIsNews(t *testing.T) {
 	now := time.Now()
-	well := linkState{opened: now.Add(-time.Hour), tried: now, last: now, mtu: 1390}
-	narrow := well
-	narrow.mtu, narrow.limit, narrow.before = 1250, 1250, 1390
+	healthy := linkState{opened: now.Add(-time.Hour), lastProbe: now, lastReply: now, mtu: 1390}
+	narrow := healthy
+	narrow.mtu, narrow.limit, narrow.prevLimit = 1250, 1250, 1390
 	for _, test := range []struct {
 		name  string
 		state linkState
@@ -66,12 +69,13 @@ func TestNarrowedPathIsNews(t *testing.T) {
 		{"just now", narrow, time.Second, "reduced to 1250 bytes for this peer because larger packets, up to 1390, are dropped", true},
 		{"and IPv6 has to know", narrow, time.Second, "IPv6 needs 1280", true},
 		{"long ago", narrow, time.Hour, "reduced to 1250 bytes", false},
-		{"well again", linkState{opened: well.opened, tried: now, last: now, mtu: 1390, before: 1250}, time.Minute, "restored to the full 1390 bytes", true},
-		{"well again long ago", linkState{opened: well.opened, tried: now, last: now, mtu: 1390, before: 1250}, time.Hour, "", false},
+		{"well again", linkState{opened: healthy.opened, lastProbe: now, lastReply: now, mtu: 1390, prevLimit: 1250}, time.Minute, "restored to the full 1390 bytes", true},
+		{"well again long ago", linkState{opened: healthy.opened, lastProbe: now, lastReply: now, mtu: 1390, prevLimit: 1250}, time.Hour, "", false},
 	} {
-		test.state.changed = now.Add(-test.ago)
+		test.state.limitChanged = now.Add(-test.ago)
 		path := linkTo(1390, test.state).Path("west", true)
-		if !path.OK || path.Problem != "" || path.NoteIsNew != test.isNew || path.Narrowed != (test.state.limit > 0) || path.MTU != test.state.mtu {
+		if !path.OK || path.Problem != "" || path.NoteIsNew != test.isNew || path.Narrowed != (test.state.limit > 0) ||
+			path.MTU != test.state.mtu {
 			t.Errorf("%s: %+v", test.name, path)
 		}
 		if !strings.Contains(path.Note, test.note) || test.note == "" && path.Note != "" {
@@ -80,15 +84,16 @@ func TestNarrowedPathIsNews(t *testing.T) {
 	}
 }
 
-// TestWhoHasDiedLosesNothing: a node that is not asked any more says nothing of the way
-// to its cluster.
+// The losses of a node that is no longer probed do not count against the link.
 func TestWhoHasDiedLosesNothing(t *testing.T) {
 	nodes := []identity.Node{{Cluster: "west", Name: "node1"}, {Cluster: "west", Name: "node2"}}
-	l := &link{state: linkState{window: slices.Repeat([]echoed{{nodes[0].NodeName(), true}, {nodes[1].NodeName(), false}}, 2)}}
-	if l.askOnly(nodes); l.snapshot().loss() != 50 {
+	l := &link{state: linkState{window: slices.Repeat([]echoResult{
+		{nodes[0].NodeName(), true}, {nodes[1].NodeName(), false},
+	}, 2)}}
+	if l.retainNodes(nodes); l.snapshot().loss() != 50 {
 		t.Errorf("with both: %v %%", l.snapshot().loss())
 	}
-	if l.askOnly(nodes[:1]); l.snapshot().loss() != 0 {
+	if l.retainNodes(nodes[:1]); l.snapshot().loss() != 0 {
 		t.Errorf("with one: %v %%", l.snapshot().loss())
 	}
 }

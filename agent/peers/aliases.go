@@ -12,25 +12,25 @@ import (
 )
 
 const (
-	// settleEvery is roughly how often records are compared with the peers'
-	// CIDRs, which needs no I/O. settleAgain is the delay before another
+	// aliasCheckInterval is roughly how often records are compared with the peers'
+	// CIDRs, which needs no I/O. aliasRetryDelay is the delay before another
 	// attempt to update an outdated record.
-	settleEvery = time.Second
-	settleAgain = 10 * time.Second
-	// networksEvery is how often this node's routes are checked against the
+	aliasCheckInterval = time.Second
+	aliasRetryDelay    = 10 * time.Second
+	// networkCheckInterval is how often this node's routes are checked against the
 	// aliases.
-	networksEvery = 10 * time.Second
+	networkCheckInterval = 10 * time.Second
 )
 
 // AliasedBefore returns the Node.Aliased value that the previous agent persisted
 // in dir. Starting without it would make the node's tunnels flap.
 func AliasedBefore(dir string) ([]int, error) {
-	records, err := readKept(dir, slog.New(slog.DiscardHandler)) // Restore logs the errors
-	return aliased(records), err
+	records, err := loadRecords(dir, slog.New(slog.DiscardHandler)) // Restore logs the errors
+	return aliasedIDs(records), err
 }
 
-// aliased returns the sorted IDs of the peers whose pods have aliases.
-func aliased(records []peering.Peer) (ids []int) {
+// aliasedIDs returns the sorted IDs of the peers whose pods have aliases.
+func aliasedIDs(records []peering.Peer) (ids []int) {
 	for _, r := range records {
 		if r.State != peering.Left && r.CheckAliases() == nil && r.HasPodAliases() {
 			ids = append(ids, int(r.Cluster.ID))
@@ -46,7 +46,7 @@ func aliased(records []peering.Peer) (ids []int) {
 func (p *Peers) withTrustedAliases(record peering.Peer) peering.Peer {
 	var known peering.Peer
 	c := p.cfg.Channels.Get(record.Name())
-	if c != nil && !anotherStore(c.Peer(), record) {
+	if c != nil && !storeChanged(c.Peer(), record) {
 		known = c.Peer()
 	}
 	err := record.CheckAliases()
@@ -56,7 +56,7 @@ func (p *Peers) withTrustedAliases(record peering.Peer) peering.Peer {
 	dropped := err == nil && len(record.Aliases) == 0 && len(known.Aliases) > 0 &&
 		slices.Equal(record.Cluster.Ranges(), known.Cluster.Ranges())
 	if c != nil {
-		c.dropped.Store(dropped)
+		c.aliasesDropped.Store(dropped)
 	}
 	if err != nil || dropped {
 		record.Aliases, record.AliasesSum = known.Aliases, known.AliasesSum
@@ -64,39 +64,39 @@ func (p *Peers) withTrustedAliases(record peering.Peer) peering.Peer {
 	return record
 }
 
-// keepAliases allocates aliases for peers' new CIDRs, and looks for networks
+// maintainAliases allocates aliases for peers' new CIDRs, and looks for networks
 // that aliases hide, until ctx is done.
-func (p *Peers) keepAliases(ctx context.Context) {
-	var looked time.Time
+func (p *Peers) maintainAliases(ctx context.Context) {
+	var lastNetworkCheck time.Time
 	for {
 		select {
-		case <-time.After(settleEvery/2 + rand.N(settleEvery)): // jitter, so that nodes take turns
+		case <-time.After(aliasCheckInterval/2 + rand.N(aliasCheckInterval)): // jitter, so that nodes take turns
 		case <-ctx.Done():
 			return
 		}
 		channels := p.cfg.Channels.OfPeers()
 		for _, c := range channels {
-			p.settle(ctx, c)
+			p.updateAliases(ctx, c)
 		}
-		if time.Since(looked) >= networksEvery {
-			looked = time.Now()
-			p.hidden.Store(new(p.findHidden(channels)))
+		if time.Since(lastNetworkCheck) >= networkCheckInterval {
+			lastNetworkCheck = time.Now()
+			p.aliasConflicts.Store(new(p.findAliasConflicts(channels)))
 		}
 	}
 }
 
-// settle updates a peer's record with the peer's current CIDRs.
-func (p *Peers) settle(ctx context.Context, c *Channel) {
+// updateAliases updates a peer's record with the peer's current CIDRs.
+func (p *Peers) updateAliases(ctx context.Context, c *Channel) {
 	record, state := c.Peer(), c.Follower.State()
 	key := peering.PeerKey(c.Cluster) + "/aliases"
 	switch now := state.Announced; {
 	case now == nil:
-	case record.Settled(*now, p.cfg.Claims.Self()) && !state.Overlaps && !c.dropped.Load():
-		c.settled = time.Time{}
+	case record.Settled(*now, p.cfg.Claims.Self()) && !state.Overlaps && !c.aliasesDropped.Load():
+		c.lastAliasUpdate = time.Time{}
 		p.cfg.Refusals.Clear(c.Cluster, key)
-	case (time.Since(c.settled) >= settleAgain || !slices.Equal(c.settledFor, now.PodCIDRs)) &&
+	case (time.Since(c.lastAliasUpdate) >= aliasRetryDelay || !slices.Equal(c.lastAliasCIDRs, now.PodCIDRs)) &&
 		p.cfg.Channels.own.Store.Status().Connected:
-		c.settled, c.settledFor = time.Now(), now.PodCIDRs
+		c.lastAliasUpdate, c.lastAliasCIDRs = time.Now(), now.PodCIDRs
 		if err := p.cfg.Peering.Settle(ctx, record, *now); err != nil && ctx.Err() == nil &&
 			p.cfg.Refusals.Add(c.Cluster, key, err) {
 			p.cfg.Log.Warn("failed to assign aliases to a peer's new CIDRs", "peer", c.Cluster, "error", err)
@@ -104,9 +104,9 @@ func (p *Peers) settle(ctx context.Context, c *Channel) {
 	}
 }
 
-// findHidden describes this node's networks that overlap aliases. The node that
+// findAliasConflicts describes this node's networks that overlap aliases. The node that
 // allocated them may have had other routes, and routes can be added later.
-func (p *Peers) findHidden(channels []*Channel) (problems []string) {
+func (p *Peers) findAliasConflicts(channels []*Channel) (problems []string) {
 	if !slices.ContainsFunc(channels, func(c *Channel) bool { return len(c.Peer().Aliases) > 0 }) {
 		return nil
 	}
@@ -119,7 +119,8 @@ func (p *Peers) findHidden(channels []*Channel) (problems []string) {
 			if i := slices.IndexFunc(networks, func(n peering.Network) bool {
 				return n.Range.Overlaps(a.Local)
 			}); i >= 0 {
-				problems = append(problems, fmt.Sprintf("%s, the alias of %s's %s, hides addresses in %s from pods (%s): set peering.aliases to unused CIDRs, then disconnect and reconnect %[2]s",
+				problems = append(problems, fmt.Sprintf("%s, the alias of %s's %s, hides addresses "+
+					"in %s from pods (%s): set peering.aliases to unused CIDRs, then disconnect and reconnect %[2]s",
 					a.Local, c.Cluster, a.Real, networks[i].Range, networks[i].Use))
 			}
 		}
@@ -129,8 +130,8 @@ func (p *Peers) findHidden(channels []*Channel) (problems []string) {
 
 // Problems describes the networks that alias CIDRs shadow.
 func (p *Peers) Problems() []string {
-	if hidden := p.hidden.Load(); hidden != nil {
-		return *hidden
+	if conflicts := p.aliasConflicts.Load(); conflicts != nil {
+		return *conflicts
 	}
 	return nil
 }

@@ -23,10 +23,10 @@ const certInterval = time.Hour
 // Certificate names, as in api.Cert. A certificate for a peer is named "peer
 // NAME".
 const (
-	certAuthority = "authority"
-	certAgent     = "agent"
-	certPeering   = "peering"
-	certPeer      = "peer "
+	certCA      = "authority"
+	certAgent   = "agent"
+	certPeering = "peering"
+	certPeer    = "peer "
 )
 
 // Certs lists the certificates that this node uses and renews the node's own.
@@ -115,37 +115,39 @@ func (c *Certs) Problems() (all []string) {
 		all = append(all, problem)
 	}
 	for _, ch := range c.cfg.Channels.OfPeers() {
-		if text := exposure(ch.Peer(), c.cfg.Now()); text != "" {
+		if text := revocationProblem(ch.Peer(), c.cfg.Now()); text != "" {
 			all = append(all, text)
 		}
 	}
 	return all
 }
 
-// replacing is how long the replacement of a certificate at a peer may take.
-const replacing = 5 * time.Second
+// certReplaceGrace is how long the replacement of a certificate at a peer may take.
+const certReplaceGrace = 5 * time.Second
 
-// exposure reports that a revoked node still has access to a peer.
-func exposure(p peering.Peer, now time.Time) string {
+// revocationProblem reports that a revoked node still has access to a peer.
+func revocationProblem(p peering.Peer, now time.Time) string {
 	switch {
 	case p.Exposed.IsZero():
 		return ""
 	case p.Access == peering.AccessFull:
-		return fmt.Sprintf("peer %[1]s: a revoked node keeps its access, because %[1]s runs an older release: upgrade %[1]s, or disconnect and reconnect it", p.Name())
-	case now.Sub(p.Exposed) < replacing:
+		return fmt.Sprintf("peer %[1]s: a revoked node keeps its access, because %[1]s runs an older release: "+
+			"upgrade %[1]s, or disconnect and reconnect it", p.Name())
+	case now.Sub(p.Exposed) < certReplaceGrace:
 		return ""
 	}
-	return fmt.Sprintf("peer %s: a revoked node keeps its access until the peer has replaced this cluster's certificate, which is retried: see clustermesh troubleshoot", p.Name())
+	return fmt.Sprintf("peer %s: a revoked node keeps its access until the peer has replaced this "+
+		"cluster's certificate, which is retried: see clustermesh troubleshoot", p.Name())
 }
 
 // List returns all certificates.
 func (c *Certs) List() []api.Cert {
 	out := []api.Cert{}
 	add := func(name, file string, cert *x509.Certificate, renews bool) {
-		out = append(out, c.show(name, file, cert, renews))
+		out = append(out, c.describe(name, file, cert, renews))
 	}
 	if ca, err := readCert(c.cfg.CAFile); err == nil {
-		add(certAuthority, c.cfg.CAFile, ca, false)
+		add(certCA, c.cfg.CAFile, ca, false)
 	}
 	if leaf, err := readCert(c.cfg.CertFile); err == nil {
 		add(certAgent, c.cfg.CertFile, leaf, true)
@@ -156,7 +158,7 @@ func (c *Certs) List() []api.Cert {
 	for _, ch := range c.cfg.Channels.OfPeers() {
 		record := ch.Peer()
 		if ca, err := pki.ParseCert([]byte(record.Authority)); err == nil {
-			add("authority of "+ch.Cluster, c.cfg.file(ch.Cluster, peerAuthorityFile), ca, false)
+			add("authority of "+ch.Cluster, c.cfg.file(ch.Cluster, peerCAFile), ca, false)
 		}
 		if leaf, err := pki.ParseCert([]byte(record.Cert)); err == nil {
 			add(certPeer+ch.Cluster, c.cfg.file(ch.Cluster, peerCertFile), leaf, true)
@@ -172,7 +174,7 @@ func (c *Certs) List() []api.Cert {
 	return out
 }
 
-func (c *Certs) show(name, file string, cert *x509.Certificate, renews bool) api.Cert {
+func (c *Certs) describe(name, file string, cert *x509.Certificate, renews bool) api.Cert {
 	now := c.cfg.Now()
 	out := api.Cert{
 		Name: name, User: cert.Subject.CommonName, Issuer: cert.Issuer.CommonName,

@@ -27,18 +27,18 @@ type Channel struct {
 
 	// The remaining fields are set only for a peer. end stops the follower, and
 	// done is closed when it has stopped.
-	end   context.CancelFunc
-	done  chan struct{}
-	conns *connections
+	cancel context.CancelFunc
+	done   chan struct{}
+	conns  *connTracker
 	// sharedAs names the etcd to the nodes that this one forwards it to.
 	sharedAs string
-	// dropped is true if the stored record has lost its aliases. settled, which
-	// only keepAliases uses, is the time of the last attempt to update the
-	// record.
-	dropped atomic.Bool
-	settled time.Time
-	// settledFor are the pod CIDRs of that attempt. New ones need not wait.
-	settledFor []netip.Prefix
+	// aliasesDropped is true if the stored record has lost its aliases.
+	// lastAliasUpdate, which only maintainAliases uses, is the time of the last
+	// attempt to update the record.
+	aliasesDropped  atomic.Bool
+	lastAliasUpdate time.Time
+	// lastAliasCIDRs are the pod CIDRs of that attempt. New ones need not wait.
+	lastAliasCIDRs []netip.Prefix
 
 	mu     sync.Mutex
 	record peering.Peer
@@ -81,7 +81,7 @@ func NewChannels(own *Channel) *Channels {
 	c := &Channels{
 		own: own, peers: map[string]*Channel{}, left: map[string]peering.Peer{}, synced: map[identity.ClusterID]bool{},
 	}
-	c.noteStores()
+	c.indexStores()
 	return c
 }
 
@@ -125,10 +125,10 @@ func (c *Channels) Get(cluster string) *Channel {
 func (c *Channels) Gone(id identity.ClusterID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.gone(id)
+	return c.goneLocked(id)
 }
 
-func (c *Channels) gone(id identity.ClusterID) bool {
+func (c *Channels) goneLocked(id identity.ClusterID) bool {
 	if !c.known || id == 0 || id == c.own.ID {
 		return false
 	}
@@ -146,7 +146,7 @@ func (c *Channels) gone(id identity.ClusterID) bool {
 func (c *Channels) IsSynced(id identity.ClusterID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.synced[id] || c.gone(id)
+	return c.synced[id] || c.goneLocked(id)
 }
 
 // SetSynced records that the tables hold all of a cluster's entries and the rows
@@ -172,28 +172,28 @@ func (c *Channels) put(p *Channel) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.peers[p.Cluster] = p
-	c.noteStores()
+	c.indexStores()
 }
 
 func (c *Channels) remove(cluster string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.peers, cluster)
-	c.noteStores()
+	c.indexStores()
 }
 
-// forgetSynced records that a cluster is no longer watched, so that it must
+// clearSynced records that a cluster is no longer watched, so that it must
 // sync again if it returns.
-func (c *Channels) forgetSynced(id identity.ClusterID) {
+func (c *Channels) clearSynced(id identity.ClusterID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.synced, id)
 }
 
-// noteStores rebuilds c.stores.
-func (c *Channels) noteStores() {
+// indexStores rebuilds c.stores.
+func (c *Channels) indexStores() {
 	c.stores = map[netip.Addr]string{}
-	note := func(ch *Channel) {
+	add := func(ch *Channel) {
 		if t := ch.Peer().Transit; t != nil { // etcd's own IPs are meaningless in this network
 			for _, endpoint := range t.Addresses {
 				if at, err := netip.ParseAddrPort(endpoint); err == nil {
@@ -212,9 +212,9 @@ func (c *Channels) noteStores() {
 			}
 		}
 	}
-	note(c.own)
+	add(c.own)
 	for _, p := range c.peers {
-		note(p)
+		add(p)
 	}
 }
 

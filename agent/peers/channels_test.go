@@ -31,21 +31,27 @@ func TestClustersThatAreFollowedNoMoreAreStale(t *testing.T) {
 
 func TestAChannelSaysWhenItsStoreNeverHadAHeartbeat(t *testing.T) {
 	store, tables := kvstore.NewMemory(), tabletest.New(t)
-	info := identity.ClusterInfo{Name: "west", ID: 2, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.2.0.0/16")}, ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1"}
+	info := identity.ClusterInfo{
+		Name: "west", ID: 2, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.2.0.0/16")},
+		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",
+	}
 	if err := store.Put(t.Context(), identity.ClusterKey, identity.EncodeCluster(info)); err != nil {
 		t.Fatal(err)
 	}
 	refusals, synced := table.NewRefusals(), make(chan struct{})
 	c := Channel{Cluster: "west", ID: 2, Store: store, Follower: clustermesh.NewFollower(clustermesh.FollowerConfig{
-		Cluster: "west", ID: 2, Self: identity.NodeName{Cluster: "east", Node: "node1"}, Store: store, Tables: tables, Refusals: refusals,
-		Claims: clustermesh.NewClaims(identity.ClusterInfo{Name: "east", ID: 1}), Synced: func() { close(synced) }, Log: slog.New(slog.DiscardHandler),
+		Cluster: "west", ID: 2, Self: identity.NodeName{Cluster: "east", Node: "node1"}, Store: store, Tables: tables,
+		Refusals: refusals,
+		Claims:   clustermesh.NewClaims(identity.ClusterInfo{Name: "east", ID: 1}), Synced: func() { close(synced) },
+		Log: slog.New(slog.DiscardHandler),
 	})}
 	tabletest.Run(t, c.Follower.Run)
 	<-synced
 	if _, problems := c.State(refusals, time.Now()); len(problems) != 0 {
 		t.Errorf("an agent that has just started complains: %q", problems)
 	}
-	if _, problems := c.State(refusals, time.Now().Add(-time.Hour)); len(problems) != 1 || !strings.Contains(problems[0], "no heartbeat has arrived") {
+	if _, problems := c.State(refusals, time.Now().Add(-time.Hour)); len(problems) != 1 ||
+		!strings.Contains(problems[0], "no heartbeat has arrived") {
 		t.Errorf("the problems are %q", problems)
 	}
 }

@@ -10,28 +10,28 @@ import (
 	"causeway/identity"
 )
 
-// checkTimeout limits one attempt at a check, checkPause is the delay between
-// attempts, and checkPatience is how long a check is retried.
+// checkTimeout limits one attempt at a check, checkRetryDelay is the delay between
+// attempts, and checkRetryTimeout is how long a check is retried.
 const (
-	checkTimeout  = 1500 * time.Millisecond
-	checkPause    = 50 * time.Millisecond
-	checkPatience = 4 * time.Second
+	checkTimeout      = 1500 * time.Millisecond
+	checkRetryDelay   = 50 * time.Millisecond
+	checkRetryTimeout = 4 * time.Second
 )
 
 // linkCheck is one connectivity check between this cluster and a peer. try
 // makes one attempt.
 type linkCheck struct {
 	name string
-	try  func(ctx context.Context) tried
+	try  func(ctx context.Context) checkResult
 	// needs lists the checks that must pass first.
 	needs []string
-	// patience replaces checkPatience if it is longer.
-	patience time.Duration
+	// retryTimeout replaces checkRetryTimeout if it is longer.
+	retryTimeout time.Duration
 }
 
-// tried is the result of one attempt: its target and detail, or the error and
+// checkResult is the result of one attempt: its target and detail, or the error and
 // its likely cause.
-type tried struct {
+type checkResult struct {
 	target, detail string
 	err            error
 	cause          string
@@ -39,9 +39,9 @@ type tried struct {
 	node *identity.Node
 	// skipped is true if the check does not apply.
 	skipped bool
-	// going is true if the check fails but is making progress. It is then
-	// retried beyond its patience.
-	going bool
+	// progressing is true if the check fails but is making progress. It is then
+	// retried beyond its retry timeout.
+	progressing bool
 }
 
 // Verify runs all connectivity checks from this node to a peer and reports each
@@ -52,21 +52,22 @@ func (p *Peers) Verify(ctx context.Context, peer peering.Peer, wait bool, report
 	var first error
 	for _, c := range linkChecks(p.cfg, peer, wait) {
 		check := peering.Check{Name: c.name, From: p.cfg.Self.Cluster, To: peer.Name(), Outcome: peering.Skipped}
-		if lacking := slices.IndexFunc(c.needs, func(n string) bool { return failed[n] }); lacking >= 0 {
-			check.Detail = "skipped because an earlier check failed: " + c.needs[lacking]
+		if i := slices.IndexFunc(c.needs, func(n string) bool { return failed[n] }); i >= 0 {
+			check.Detail = "skipped because an earlier check failed: " + c.needs[i]
 			failed[c.name] = true
 			report(check)
 			continue
 		}
-		begun := time.Now()
-		t := attempt(ctx, c, wait)
-		check.Took, check.Target, check.Detail = time.Since(begun), t.target, t.detail
+		start := time.Now()
+		t := runCheck(ctx, c, wait)
+		check.Took, check.Target, check.Detail = time.Since(start), t.target, t.detail
 		switch {
 		case t.err != nil:
 			check.Outcome, check.Detail, check.Cause = peering.Failed, t.err.Error(), t.cause
 			failed[c.name] = true
 			if first == nil {
-				first = fmt.Errorf("%s from %s to %s%s: %w", c.name, check.From, check.To, inBrackets(t.target), t.err)
+				first = fmt.Errorf("%s from %s to %s%s: %w", c.name, check.From, check.To,
+					parenthesize(t.target), t.err)
 				if t.cause != "" {
 					first = fmt.Errorf("%w; %s", first, t.cause)
 				}
@@ -79,30 +80,30 @@ func (p *Peers) Verify(ctx context.Context, peer peering.Peer, wait bool, report
 	return first
 }
 
-func inBrackets(target string) string {
+func parenthesize(target string) string {
 	if target == "" {
 		return ""
 	}
 	return " (" + target + ")"
 }
 
-// attempt runs a check. With wait, it retries until the check passes or its
-// patience runs out.
-func attempt(ctx context.Context, c linkCheck, wait bool) tried {
-	patience := time.NewTimer(max(checkPatience, c.patience))
-	defer patience.Stop()
+// runCheck runs a check. With wait, it retries until the check passes or its
+// retry timeout passes.
+func runCheck(ctx context.Context, c linkCheck, wait bool) checkResult {
+	deadline := time.NewTimer(max(checkRetryTimeout, c.retryTimeout))
+	defer deadline.Stop()
 	for {
 		t := c.try(ctx)
 		if t.err == nil || !wait {
 			return t
 		}
-		impatient := patience.C
-		if t.going {
-			impatient = nil
+		timeout := deadline.C
+		if t.progressing {
+			timeout = nil
 		}
 		select {
-		case <-time.After(checkPause):
-		case <-impatient:
+		case <-time.After(checkRetryDelay):
+		case <-timeout:
 			return t
 		case <-ctx.Done():
 			return t
@@ -117,10 +118,10 @@ func linkChecks(cfg Config, peer peering.Peer, wait bool) []linkCheck {
 	if peer.Path.Indirect() || cfg.Ports.Mode.Covers(false) || peer.Cluster.EncryptionMode().Covers(false) {
 		tunnel = linkCheck{name: peering.CheckWireGuard, try: l.wireGuard}
 	}
-	first := linkCheck{name: peering.CheckName, try: l.names}
+	first := linkCheck{name: peering.CheckName, try: l.resolveNames}
 	var link []string
 	if peer.ByTransit() {
-		first = linkCheck{name: peering.CheckTransit, try: l.awaitTransit(wait), patience: linkPatience}
+		first = linkCheck{name: peering.CheckTransit, try: l.awaitTransit(wait), retryTimeout: transitLinkTimeout}
 		link = []string{first.name}
 	}
 	data := []linkCheck{
@@ -128,7 +129,7 @@ func linkChecks(cfg Config, peer peering.Peer, wait bool) []linkCheck {
 	}
 	if peer.Path.Indirect() {
 		// WireGuard may have to start first, and then carries gossip too.
-		tunnel.needs, tunnel.patience = link, 2*checkPatience
+		tunnel.needs, tunnel.retryTimeout = link, 2*checkRetryTimeout
 		data = []linkCheck{
 			tunnel,
 			{name: peering.CheckGossipTCP, try: l.inTunnel(l.gossipTCP), needs: []string{tunnel.name}},

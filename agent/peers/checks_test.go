@@ -9,11 +9,12 @@ import (
 	"causeway/identity"
 )
 
-// TestTunnelCheckIsOfWhatIsOnTheUnderlay: VXLAN's port is not, if the clusters
-// encrypt.
+// If either cluster encrypts, the check covers WireGuard, because VXLAN is then
+// not on the underlay.
 func TestTunnelCheckIsOfWhatIsOnTheUnderlay(t *testing.T) {
 	for mode, want := range map[identity.Encryption]string{
-		identity.EncryptOff: peering.CheckTunnel, identity.EncryptAll: peering.CheckWireGuard, identity.EncryptInterCluster: peering.CheckWireGuard,
+		identity.EncryptOff: peering.CheckTunnel, identity.EncryptAll: peering.CheckWireGuard,
+		identity.EncryptInterCluster: peering.CheckWireGuard,
 	} {
 		var names []string
 		for _, c := range linkChecks(Config{Ports: &tunnels.Ports{Mode: mode}}, peering.Peer{}, false) {

@@ -11,23 +11,23 @@ import (
 	"causeway/kvstore"
 )
 
-// connections tracks the TCP connections to a peer's etcd. Closing them makes the
+// connTracker tracks the TCP connections to a peer's etcd. Closing them makes the
 // client reconnect with the current certificate, and resume its watches.
-type connections struct {
-	via  peering.DialFunc
-	open sync.Map
+type connTracker struct {
+	dialer peering.DialFunc
+	open   sync.Map
 }
 
 func dialDirect(ctx context.Context, address string) (net.Conn, error) {
 	return kvstore.NewDialer().DialContext(ctx, "tcp", address)
 }
 
-func (c *connections) dial(ctx context.Context, address string) (net.Conn, error) {
-	conn, err := c.via(ctx, address)
+func (c *connTracker) dial(ctx context.Context, address string) (net.Conn, error) {
+	conn, err := c.dialer(ctx, address)
 	if err != nil {
 		return nil, err
 	}
-	tracked := &connection{conn, c}
+	tracked := &trackedConn{conn, c}
 	c.open.Store(tracked, nil)
 	return tracked, nil
 }
@@ -44,18 +44,18 @@ func storeVerifier(c *Channel) func(tls.ConnectionState) error {
 	}
 }
 
-func (c *connections) closeAll() {
+func (c *connTracker) closeAll() {
 	for conn := range c.open.Range {
-		conn.(*connection).Close()
+		conn.(*trackedConn).Close()
 	}
 }
 
-type connection struct {
+type trackedConn struct {
 	net.Conn
-	of *connections
+	tracker *connTracker
 }
 
-func (c *connection) Close() error {
-	c.of.open.Delete(c)
+func (c *trackedConn) Close() error {
+	c.tracker.open.Delete(c)
 	return c.Conn.Close()
 }

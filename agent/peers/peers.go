@@ -35,20 +35,19 @@ import (
 type Peers struct {
 	cfg   Config
 	Certs *Certs
-	// ctx is canceled when the agent stops. asking tracks the background
-	// queries.
-	ctx    context.Context
-	asking sync.WaitGroup
-	// hidden describes this node's networks that overlap aliases.
-	hidden atomic.Pointer[[]string]
+	// ctx is canceled when the agent stops. queries tracks the background queries.
+	ctx     context.Context
+	queries sync.WaitGroup
+	// aliasConflicts describes this node's networks that overlap aliases.
+	aliasConflicts atomic.Pointer[[]string]
 
-	// sharing guards roster, which is nil until Share is called.
-	sharing sync.Mutex
-	roster  *clustermesh.Roster
+	// rosterMu guards roster, which is nil until Share is called.
+	rosterMu sync.Mutex
+	roster   *clustermesh.Roster
 
 	mu      sync.Mutex
 	reports map[string]*report
-	ended   bool // no new queries may start
+	stopped bool // no new queries may start
 }
 
 // New returns an empty Peers whose watches last until ctx is done.
@@ -58,23 +57,23 @@ func New(ctx context.Context, cfg Config) *Peers {
 
 // The files in a peer's directory.
 const (
-	peerRecordFile    = "record.json"
-	peerAuthorityFile = "ca.crt"
-	peerCertFile      = "client.crt"
-	peerKeyFile       = "client.key"
+	peerRecordFile = "record.json"
+	peerCAFile     = "ca.crt"
+	peerCertFile   = "client.crt"
+	peerKeyFile    = "client.key"
 )
 
 // Restore starts watching the peers persisted on disk.
 func (p *Peers) Restore() error {
-	records, err := readKept(p.cfg.Dir, p.cfg.Log)
+	records, err := loadRecords(p.cfg.Dir, p.cfg.Log)
 	if records != nil {
 		p.apply(peering.Peers{List: records})
 	}
 	return err
 }
 
-// readKept returns the records saved on disk, or nil if none were ever saved.
-func readKept(dir string, log *slog.Logger) ([]peering.Peer, error) {
+// loadRecords returns the records saved on disk, or nil if none were ever saved.
+func loadRecords(dir string, log *slog.Logger) ([]peering.Peer, error) {
 	dirs, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -102,26 +101,26 @@ func readKept(dir string, log *slog.Logger) ([]peering.Peer, error) {
 	return records, nil
 }
 
-// restorePause is the delay between attempts to restore the records that the
+// restoreRetryDelay is the delay between attempts to restore the records that the
 // local etcd has lost.
-const restorePause = 2 * time.Second
+const restoreRetryDelay = 2 * time.Second
 
 // Run watches the peer records until ctx is done, then closes the channels and
 // waits for in-flight queries.
 func (p *Peers) Run(ctx context.Context) error {
-	var beside sync.WaitGroup
-	beside.Go(func() { p.watchDenied(ctx) })
-	beside.Go(func() { p.keepAliases(ctx) })
-	p.followRecords(ctx)
-	beside.Wait()
-	p.wait()
+	var wg sync.WaitGroup
+	wg.Go(func() { p.watchDenied(ctx) })
+	wg.Go(func() { p.maintainAliases(ctx) })
+	p.watchRecords(ctx)
+	wg.Wait()
+	p.waitForQueries()
 	return nil
 }
 
-func (p *Peers) followRecords(ctx context.Context) {
+func (p *Peers) watchRecords(ctx context.Context) {
 	lists := peering.WatchPeers(ctx, p.cfg.Channels.own.Store)
-	again := time.NewTimer(0)
-	<-again.C
+	retry := time.NewTimer(0)
+	<-retry.C
 	var lost []peering.Peer // records to restore to etcd
 	var damaged map[string]error
 	for open := true; open; {
@@ -132,25 +131,25 @@ func (p *Peers) followRecords(ctx context.Context) {
 			}
 			if records.Lost {
 				lost = records.List
-				again.Reset(0)
+				retry.Reset(0)
 			}
-			p.showDamaged(damaged, records.Damaged)
+			p.reportDamaged(damaged, records.Damaged)
 			damaged = records.Damaged
 			p.apply(records)
-		case <-again.C:
+		case <-retry.C:
 			if err := p.cfg.Peering.Restore(ctx, lost); err != nil {
 				p.cfg.Log.Warn("the local etcd lost its data, and the peers have not been restored yet", "error", err)
-				again.Reset(restorePause)
+				retry.Reset(restoreRetryDelay)
 			}
 		}
 	}
 	for _, c := range p.cfg.Channels.OfPeers() {
-		p.stop(c)
+		p.closeChannel(c)
 	}
 }
 
-// showDamaged updates the list of unreadable records in status.
-func (p *Peers) showDamaged(before, now map[string]error) {
+// reportDamaged updates the list of unreadable records in status.
+func (p *Peers) reportDamaged(before, now map[string]error) {
 	for key := range before {
 		if now[key] == nil {
 			p.cfg.Refusals.Clear(p.cfg.Self.Cluster, key)
@@ -174,16 +173,16 @@ func (p *Peers) apply(records peering.Peers) {
 			wanted[record.Name()] = p.withTrustedAliases(record)
 		}
 	}
-	p.cfg.Aliased(aliased(slices.Collect(maps.Values(wanted))))
+	p.cfg.Aliased(aliasedIDs(slices.Collect(maps.Values(wanted))))
 	for _, c := range p.cfg.Channels.OfPeers() {
 		record, ok := wanted[c.Cluster]
-		if !ok || record.Cluster.ID != c.ID || anotherStore(c.Peer(), record) ||
+		if !ok || record.Cluster.ID != c.ID || storeChanged(c.Peer(), record) ||
 			!p.cfg.Claims.SetAliases(c.Cluster, record.Aliases) {
-			p.forget(c)
+			p.removePeer(c)
 		}
 	}
 	for name, record := range wanted {
-		if err := p.follow(record); err != nil {
+		if err := p.ensureChannel(record); err != nil {
 			p.cfg.Refusals.Add(name, peering.PeerKey(name), fmt.Errorf("cannot watch the peer: %w", err))
 		}
 	}
@@ -193,13 +192,13 @@ func (p *Peers) apply(records peering.Peers) {
 	p.cfg.Changed()
 }
 
-// anotherStore reports whether a peer was reconnected or has changed its path.
-func anotherStore(old, now peering.Peer) bool {
+// storeChanged reports whether a peer was reconnected or has changed its path.
+func storeChanged(old, now peering.Peer) bool {
 	return old.Authority != now.Authority || old.Connection() != now.Connection() || old.Path != now.Path
 }
 
-// follow starts watching a peer, or applies the changes in its record.
-func (p *Peers) follow(record peering.Peer) error {
+// ensureChannel starts watching a peer, or applies the changes in its record.
+func (p *Peers) ensureChannel(record peering.Peer) error {
 	files, err := p.writeFiles(record)
 	if err != nil {
 		return err
@@ -217,13 +216,13 @@ func (p *Peers) follow(record peering.Peer) error {
 		p.cfg.Channels.put(c) // refreshes the etcd addresses
 		return p.putRow(record)
 	}
-	conns := &connections{via: p.cfg.dialStore(record)}
+	conns := &connTracker{dialer: p.cfg.dialStore(record)}
 	c := &Channel{
 		Cluster: record.Name(), ID: record.Cluster.ID, conns: conns, sharedAs: sharedName(record), record: record,
 		done: make(chan struct{}),
 	}
 	store, err := kvstore.DialShared(p.ctx, kvstore.Config{
-		Endpoints: record.StoreEndpoints, CAFile: files(peerAuthorityFile), CertFile: files(peerCertFile),
+		Endpoints: record.StoreEndpoints, CAFile: files(peerCAFile), CertFile: files(peerCertFile),
 		KeyFile: files(peerKeyFile),
 		Quota:   kvstore.Quota{Entries: p.cfg.Quota, Bytes: int64(p.cfg.Quota) * bytesPerEntry},
 		Log:     p.cfg.Log.With("store", record.Name()), Dial: conns.dial, Verify: storeVerifier(c),
@@ -241,14 +240,14 @@ func (p *Peers) follow(record peering.Peer) error {
 	c.Follower = p.cfg.Follow(p.ctx, c)
 	p.cfg.Links.Open(c.Cluster)
 	var ctx context.Context
-	ctx, c.end = context.WithCancel(p.ctx)
+	ctx, c.cancel = context.WithCancel(p.ctx)
 	p.cfg.Channels.put(c)
 	p.share(c)
 	go func() {
 		defer close(c.done)
-		var beside sync.WaitGroup
-		defer beside.Wait()
-		beside.Go(func() { p.followMoves(ctx, c) })
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		wg.Go(func() { p.trackEndpoints(ctx, c) })
 		if err := c.Follower.Run(ctx); err != nil {
 			p.cfg.Log.Error("stopped watching a peer's etcd", "peer", c.Cluster, "error", err)
 		}
@@ -280,9 +279,9 @@ func (p *Peers) putRow(record peering.Peer) error {
 	return nil
 }
 
-// stop closes a channel and keeps its rows.
-func (p *Peers) stop(c *Channel) {
-	c.end()
+// closeChannel closes a channel and keeps its rows.
+func (p *Peers) closeChannel(c *Channel) {
+	c.cancel()
 	<-c.done
 	p.cfg.Links.Close(c.Cluster)
 	if err := c.Store.Close(); err != nil {
@@ -290,10 +289,10 @@ func (p *Peers) stop(c *Channel) {
 	}
 }
 
-// forget closes a channel, and removes its rows and the kernel and gossip state
+// removePeer closes a channel, and removes its rows and the kernel and gossip state
 // derived from them.
-func (p *Peers) forget(c *Channel) {
-	p.stop(c)
+func (p *Peers) removePeer(c *Channel) {
+	p.closeChannel(c)
 	p.cfg.Channels.remove(c.Cluster)
 	p.cfg.Gossip.SetPeers(p.cfg.Channels.Names()) // first, so that gossip does not report the removed nodes as failed
 	if err := clustermesh.Forget(p.cfg.Tables, c.Cluster); err != nil {
@@ -301,7 +300,7 @@ func (p *Peers) forget(c *Channel) {
 	}
 	p.cfg.Claims.Release(c.Cluster)
 	p.cfg.Refusals.Forget(c.Cluster)
-	p.cfg.Channels.forgetSynced(c.ID)
+	p.cfg.Channels.clearSynced(c.ID)
 	p.cfg.Log.Info("stopped watching a cluster", "cluster", c.Cluster)
 }
 
@@ -314,7 +313,7 @@ func (p *Peers) writeFiles(record peering.Peer) (path func(file string) string, 
 	path = func(file string) string { return p.cfg.file(record.Name(), file) }
 	// Write the record last, so that its presence implies the other files.
 	for _, f := range []struct{ name, text string }{
-		{peerAuthorityFile, record.Authority}, {peerKeyFile, record.Key}, {peerCertFile, record.Cert},
+		{peerCAFile, record.Authority}, {peerKeyFile, record.Key}, {peerCertFile, record.Cert},
 		{peerRecordFile, string(peering.EncodePeer(record))},
 	} {
 		if old, err := os.ReadFile(path(f.name)); err == nil && string(old) == f.text {

@@ -25,45 +25,45 @@ import (
 	"causeway/kvstore"
 )
 
-// around is what Peers tells the rest of the agent.
-type around struct {
-	Links // which are opened and closed, and not asked
+// fakeAgent records the calls that Peers makes to the links and to gossip.
+type fakeAgent struct {
+	Links // only Open and Close are implemented
 
 	mu     sync.Mutex
-	open   []string // links
-	gossip []string // peers of gossip
+	open   []string // clusters with an open link
+	gossip []string // gossip's peers
 }
 
-func (a *around) Open(cluster string) {
+func (a *fakeAgent) Open(cluster string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.open = append(a.open, cluster)
 }
 
-func (a *around) Close(cluster string) {
+func (a *fakeAgent) Close(cluster string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.open = slices.DeleteFunc(a.open, func(c string) bool { return c == cluster })
 }
 
-func (a *around) SetPeers(clusters []string) {
+func (a *fakeAgent) SetPeers(clusters []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.gossip = clusters
 }
 
-func (a *around) Overview() gossip.Overview { return gossip.Overview{} }
+func (a *fakeAgent) Overview() gossip.Overview { return gossip.Overview{} }
 
-func (a *around) Probe(context.Context, netip.AddrPort) (time.Duration, error) { return 0, nil }
+func (a *fakeAgent) Probe(context.Context, netip.AddrPort) (time.Duration, error) { return 0, nil }
 
-func (a *around) knows(cluster string) bool {
+func (a *fakeAgent) knows(cluster string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.Contains(a.open, cluster) && slices.Contains(a.gossip, cluster)
 }
 
-// silentStore listens where nobody answers: a store that is away.
-func silentStore(t *testing.T) string {
+// unresponsiveStore returns the address of a listener that never responds.
+func unresponsiveStore(t *testing.T) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -88,43 +88,52 @@ func peerRecord(t *testing.T, store string) peering.Peer {
 			ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",
 		},
 		State: peering.Connected, Since: now, StoreEndpoints: []string{"https://" + store}, Endpoints: []string{store},
-		Authority: string(authority.CertPEM()), Cert: string(pair.Cert), Key: string(pair.Key), User: pki.PeerUser("west"), UserExpires: now.Add(time.Hour),
+		Authority: string(authority.CertPEM()), Cert: string(pair.Cert), Key: string(pair.Key),
+		User: pki.PeerUser("west"), UserExpires: now.Add(time.Hour),
 	}
 }
 
-// TestPeersAreFollowedAsTheRecordsHaveThem: a record is enough, also while the
-// own store is away after a restart; and without it nothing of the peer stays.
+// A record is enough to watch a peer, even after a restart while the local etcd
+// is unavailable. Deleting the record removes all of the peer's state.
 func TestPeersAreFollowedAsTheRecordsHaveThem(t *testing.T) {
 	own, tables, dir := kvstore.NewMemory(), tabletest.New(t), filepath.Join(t.TempDir(), "peers")
-	start := func(ctx context.Context) (*Peers, *around, chan error) {
-		world, refusals, claims := &around{}, table.NewRefusals(), clustermesh.NewClaims(identity.ClusterInfo{Name: "east", ID: 1})
+	start := func(ctx context.Context) (*Peers, *fakeAgent, chan error) {
+		agent := &fakeAgent{}
+		refusals := table.NewRefusals()
+		claims := clustermesh.NewClaims(identity.ClusterInfo{Name: "east", ID: 1})
 		log := slog.New(slog.DiscardHandler)
 		p := New(ctx, Config{
-			Self: identity.NodeName{Cluster: "east", Node: "node1"}, Channels: NewChannels(&Channel{Cluster: "east", ID: 1, Local: true, Store: own}),
-			Tables: tables, Refusals: refusals, Claims: claims, Dir: dir, Quota: 1000, Changed: func() {}, Aliased: func([]int) {},
+			Self:     identity.NodeName{Cluster: "east", Node: "node1"},
+			Channels: NewChannels(&Channel{Cluster: "east", ID: 1, Local: true, Store: own}),
+			Tables:   tables, Refusals: refusals, Claims: claims, Dir: dir, Quota: 1000, Changed: func() {},
+			Aliased: func([]int) {},
 			Follow: func(_ context.Context, c *Channel) *clustermesh.Follower {
 				return clustermesh.NewFollower(clustermesh.FollowerConfig{
-					Cluster: c.Cluster, ID: c.ID, Self: identity.NodeName{Cluster: "east", Node: "node1"}, Store: c.Store, Tables: tables,
+					Cluster: c.Cluster, ID: c.ID, Self: identity.NodeName{Cluster: "east", Node: "node1"},
+					Store: c.Store, Tables: tables,
 					Refusals: refusals, Claims: claims, Synced: func() {}, Changed: func() {}, Log: log,
 				})
 			},
-			Gossip: world, Links: world, Now: time.Now, Log: log,
+			Gossip: agent, Links: agent, Now: time.Now, Log: log,
 		})
 		if err := p.Restore(); err != nil {
 			t.Fatal(err)
 		}
 		done := make(chan error, 1)
 		go func() { done <- p.Run(ctx) }()
-		return p, world, done
+		return p, agent, done
 	}
 
 	ctx, stop := context.WithCancel(t.Context())
-	_, world, done := start(ctx)
-	if err := own.Put(ctx, peering.PeerKey("west"), peering.EncodePeer(peerRecord(t, silentStore(t)))); err != nil {
+	_, agent, done := start(ctx)
+	if err := own.Put(ctx, peering.PeerKey("west"),
+		peering.EncodePeer(peerRecord(t, unresponsiveStore(t)))); err != nil {
 		t.Fatal(err)
 	}
-	tabletest.Until(t, tables, tables.Peers, "west is a peer", func(txn statedb.ReadTxn) bool { return tabletest.Keys(txn, tables.Peers) == "west" })
-	tabletest.Eventually(t, "links and gossip know it", func() bool { return world.knows("west") })
+	tabletest.Until(t, tables, tables.Peers, "west is a peer", func(txn statedb.ReadTxn) bool {
+		return tabletest.Keys(txn, tables.Peers) == "west"
+	})
+	tabletest.Eventually(t, "links and gossip know it", func() bool { return agent.knows("west") })
 	if key, err := os.Stat(filepath.Join(dir, "west", peerKeyFile)); err != nil || key.Mode().Perm() != 0o600 {
 		t.Errorf("the key for its store is not kept for root alone: %v (%v)", key, err)
 	}
@@ -136,21 +145,23 @@ func TestPeersAreFollowedAsTheRecordsHaveThem(t *testing.T) {
 	own.Disconnect()
 	ctx, stop = context.WithCancel(t.Context())
 	defer stop()
-	p, world, done := start(ctx)
-	if !world.knows("west") {
+	p, agent, done := start(ctx)
+	if !agent.knows("west") {
 		t.Error("after a restart without its store the node does not follow whom it followed before")
 	}
-	if shown := p.cfg.Channels.Names(); strings.Join(shown, " ") != "west" {
-		t.Errorf("it follows %q", shown)
+	if status := p.cfg.Channels.Names(); strings.Join(status, " ") != "west" {
+		t.Errorf("it follows %q", status)
 	}
 	own.Reconnect()
 	if err := own.Delete(ctx, peering.PeerKey("west")); err != nil {
 		t.Fatal(err)
 	}
-	tabletest.Until(t, tables, tables.Peers, "nobody is a peer", func(txn statedb.ReadTxn) bool { return tabletest.Keys(txn, tables.Peers) == "" })
+	tabletest.Until(t, tables, tables.Peers, "nobody is a peer", func(txn statedb.ReadTxn) bool {
+		return tabletest.Keys(txn, tables.Peers) == ""
+	})
 	tabletest.Eventually(t, "nothing of it is kept", func() bool {
 		_, err := os.Stat(filepath.Join(dir, "west"))
-		return os.IsNotExist(err) && !world.knows("west")
+		return os.IsNotExist(err) && !agent.knows("west")
 	})
 	stop()
 	if err := <-done; err != nil {

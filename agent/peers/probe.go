@@ -23,9 +23,9 @@ import (
 
 // linkProbe runs the checks for one peer.
 type linkProbe struct {
-	cfg   Config
-	peer  peering.Peer
-	ahead time.Duration // the peer's clock offset, measured by api
+	cfg         Config
+	peer        peering.Peer
+	clockOffset time.Duration // the peer's clock offset, measured by api
 }
 
 // stores returns the peer's etcd endpoints as host:port.
@@ -39,14 +39,15 @@ func (l *linkProbe) stores() (hosts []string) {
 	return hosts
 }
 
-func (l *linkProbe) names(ctx context.Context) tried {
-	var t tried
+func (l *linkProbe) resolveNames(ctx context.Context) checkResult {
+	var t checkResult
 	for _, e := range append(l.stores(), l.peer.Endpoints...) {
 		host, _, err := net.SplitHostPort(e)
 		if err != nil {
-			return tried{
+			return checkResult{
 				target: e, err: err,
-				cause: "the peer advertises an invalid endpoint: set peering.storeEndpoints or peering.endpoints there, then reconnect",
+				cause: "the peer advertises an invalid endpoint: " +
+					"set peering.storeEndpoints or peering.endpoints there, then reconnect",
 			}
 		}
 		if _, err := netip.ParseAddr(host); err == nil {
@@ -56,7 +57,7 @@ func (l *linkProbe) names(ctx context.Context) tried {
 		defer cancel()
 		addresses, err := net.DefaultResolver.LookupHost(ctx, host)
 		if err != nil {
-			return tried{
+			return checkResult{
 				target: host, err: err,
 				cause: "the name does not resolve on this node, or DNS is unreachable: check /etc/resolv.conf",
 			}
@@ -70,7 +71,7 @@ func (l *linkProbe) names(ctx context.Context) tried {
 }
 
 // tcp connects to an endpoint of the peer's etcd.
-func (l *linkProbe) tcp(ctx context.Context) tried {
+func (l *linkProbe) tcp(ctx context.Context) checkResult {
 	if l.peer.ByTransit() {
 		return tryAny(ctx, l.stores(), l.storeStream)
 	}
@@ -79,19 +80,19 @@ func (l *linkProbe) tcp(ctx context.Context) tried {
 
 // tryAny returns the first success among redundant targets, or the failure of
 // the last one.
-func tryAny[T any](ctx context.Context, targets []T, try func(context.Context, T) tried) tried {
-	results, _ := hedge.First(ctx, targets, func(ctx context.Context, target T) (tried, bool) {
+func tryAny[T any](ctx context.Context, targets []T, try func(context.Context, T) checkResult) checkResult {
+	results, _ := hedge.First(ctx, targets, func(ctx context.Context, target T) (checkResult, bool) {
 		t := try(ctx, target)
 		return t, t.err == nil
 	}, nil)
 	if len(results) == 0 {
-		return tried{}
+		return checkResult{}
 	}
 	return results[len(results)-1]
 }
 
-func dialTCP(ctx context.Context, address string) tried {
-	t := tried{target: address + "/tcp"}
+func dialTCP(ctx context.Context, address string) checkResult {
+	t := checkResult{target: address + "/tcp"}
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	conn, err := dialDirect(ctx, address)
@@ -117,25 +118,26 @@ var errDropped = errors.New("no response")
 
 // tls runs a handshake with the peer's etcd, using this cluster's client
 // certificate.
-func (l *linkProbe) tls(ctx context.Context) tried {
+func (l *linkProbe) tls(ctx context.Context) checkResult {
 	return tryAny(ctx, l.stores(), l.handshake)
 }
 
-func (l *linkProbe) handshake(ctx context.Context, endpoint string) tried {
-	t := tried{target: endpoint}
+func (l *linkProbe) handshake(ctx context.Context, endpoint string) checkResult {
+	t := checkResult{target: endpoint}
 	cert, err := pki.Pair{Cert: []byte(l.peer.Cert), Key: []byte(l.peer.Key)}.TLS()
 	if err != nil {
-		return tried{
+		return checkResult{
 			target: endpoint, err: err,
 			cause: "this cluster's certificate for the peer is corrupt: reconnect with a new token",
 		}
 	}
 	leaf, err := pki.ParseCert([]byte(l.peer.Cert))
 	if err != nil {
-		return tried{target: endpoint, err: err}
+		return checkResult{target: endpoint, err: err}
 	}
-	if problem := expired(leaf, l.cfg.Now()); problem != "" {
-		return tried{target: endpoint, err: fmt.Errorf("this cluster's certificate for %s %s", l.peer.Name(), problem),
+	if problem := validityProblem(leaf, l.cfg.Now()); problem != "" {
+		return checkResult{target: endpoint,
+			err:   fmt.Errorf("this cluster's certificate for %s %s", l.peer.Name(), problem),
 			cause: "it was not renewed in time, or a clock is wrong: reconnect with a new token from " + l.peer.Name()}
 	}
 	roots := x509.NewCertPool()
@@ -175,28 +177,32 @@ func tlsCause(err error) string {
 	var name x509.HostnameError
 	switch {
 	case errors.As(err, &unknown):
-		return "the server's certificate is not from the CA seen at connect time: the connection is intercepted, or the peer has a new CA and must be reconnected"
+		return "the server's certificate is not from the CA seen at connect time: " +
+			"the connection is intercepted, or the peer has a new CA and must be reconnected"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return "the server certificate has expired, or a clock is wrong: renew it in the peer (clustermesh kvstore does so automatically)"
+		return "the server certificate has expired, or a clock is wrong: " +
+			"renew it in the peer (clustermesh kvstore does so automatically)"
 	case errors.As(err, &name):
 		return "the server certificate does not cover this name: issue one for the address that peers use"
 	case errors.Is(err, context.DeadlineExceeded):
-		return "TCP connects but the server does not respond: the process hangs, or full-size packets are dropped (path MTU)"
+		return "TCP connects but the server does not respond: " +
+			"the process hangs, or full-size packets are dropped (path MTU)"
 	}
 	return ""
 }
 
 // store reads from the peer's etcd, as the follower does.
-func (l *linkProbe) store(ctx context.Context) tried {
-	t := tried{target: strings.Join(l.stores(), ",")}
+func (l *linkProbe) store(ctx context.Context) checkResult {
+	t := checkResult{target: strings.Join(l.stores(), ",")}
 	c := l.cfg.Channels.Get(l.peer.Name())
 	if c == nil || c.Local || c.Peer().Path != l.peer.Path {
-		t.err, t.cause = errors.New("this node is not watching the peer yet"), "the peer's record has not reached this node: check the agent's log"
+		t.err = errors.New("this node is not watching the peer yet")
+		t.cause = "the peer's record has not reached this node: check the agent's log"
 		return t
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	begun := time.Now()
+	start := time.Now()
 	if _, err := c.Store.Get(ctx, identity.HeartbeatKey); err != nil {
 		t.err = errors.New(cmp.Or(c.Store.Status().LastError, err.Error()))
 		if c.Store.Status().Denied {
@@ -210,10 +216,12 @@ func (l *linkProbe) store(ctx context.Context) tried {
 	}
 	state, store := c.Follower.State(), c.Store.Status()
 	if !state.Synced || state.Info == nil {
-		t.err, t.cause, t.going = errors.New("it responds but has not finished syncing"), "a large number of entries, or a slow network", store.Connected && !store.Denied
+		t.err = errors.New("it responds but has not finished syncing")
+		t.cause = "a large number of entries, or a slow network"
+		t.progressing = store.Connected && !store.Denied
 		return t
 	}
-	t.detail = fmt.Sprintf("%d entries, read in %s", state.Accepted, time.Since(begun).Round(10*time.Microsecond))
+	t.detail = fmt.Sprintf("%d entries, read in %s", state.Accepted, time.Since(start).Round(10*time.Microsecond))
 	if len(store.Via) > 0 {
 		t.detail += ", watched through " + strings.Join(store.Via, " and ")
 	}
@@ -221,45 +229,47 @@ func (l *linkProbe) store(ctx context.Context) tried {
 }
 
 // api requests the peer's view of the connection from its agents.
-func (l *linkProbe) api(ctx context.Context) tried {
-	t := tried{target: strings.Join(l.peer.Endpoints, ",")}
+func (l *linkProbe) api(ctx context.Context) checkResult {
+	t := checkResult{target: strings.Join(l.peer.Endpoints, ",")}
 	if l.peer.ByTransit() {
 		t.target = "through transit"
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.streamTimeout())
 	defer cancel()
-	begun := l.cfg.Now()
-	word, err := l.cfg.Peering.Ask(ctx, l.peer)
-	took := l.cfg.Now().Sub(begun)
+	start := l.cfg.Now()
+	remote, err := l.cfg.Peering.Ask(ctx, l.peer)
+	took := l.cfg.Now().Sub(start)
 	switch {
 	case errors.Is(err, peering.ErrLeft):
 		t.err, t.cause = err, fmt.Sprintf(
 			"cluster %s has disconnected this cluster; remove it with: clustermesh disconnect %s",
 			l.peer.Name(), l.peer.Name())
 	case err != nil && l.peer.ByTransit():
-		t.err, t.cause = err, "the peer's transit nodes reach none of its agents on the peering port, or a certificate is invalid"
+		t.err = err
+		t.cause = "the peer's transit nodes reach none of its agents on the peering port, or a certificate is invalid"
 	case err != nil:
 		t.err, t.cause = err, "none of the peer's agents is reachable on these TCP ports, or a certificate is invalid"
 		if Dropped(context.WithoutCancel(ctx), l.peer.Endpoints) {
 			t.cause = "a firewall drops the traffic, or the machines are down: open this TCP port between the clusters"
 		}
 	default:
-		l.ahead = word.At.Sub(begun.Add(took / 2))
+		l.clockOffset = remote.At.Sub(start.Add(took / 2))
 		t.detail = "responded in " + took.Round(10*time.Microsecond).String()
 	}
 	return t
 }
 
 // clock checks the clock offset that api has measured.
-func (l *linkProbe) clock(context.Context) tried {
-	skew := l.ahead.Abs()
+func (l *linkProbe) clock(context.Context) checkResult {
+	skew := l.clockOffset.Abs()
 	if skew > maxSkew {
-		return tried{
-			err:   fmt.Errorf("the clocks differ by %s", skew.Round(time.Second)),
-			cause: "one clock is wrong: synchronize them, for example with NTP, because certificates and tokens depend on the time",
+		return checkResult{
+			err: fmt.Errorf("the clocks differ by %s", skew.Round(time.Second)),
+			cause: "one clock is wrong: " +
+				"synchronize them, for example with NTP, because certificates and tokens depend on the time",
 		}
 	}
-	return tried{detail: "differs by " + skew.Round(time.Millisecond).String()}
+	return checkResult{detail: "differs by " + skew.Round(time.Millisecond).String()}
 }
 
 // speakers returns the peer's probed nodes that are known to be in the mesh
@@ -284,26 +294,26 @@ var errNoNode = errors.New("no node of the peer is known")
 
 const causeNoNode = "the peer's etcd has not synced, or none of its agents has registered yet"
 
-func (l *linkProbe) gossipTCP(ctx context.Context) tried {
+func (l *linkProbe) gossipTCP(ctx context.Context) checkResult {
 	nodes := l.speakers()
 	if len(nodes) == 0 {
-		return tried{err: errNoNode, cause: causeNoNode}
+		return checkResult{err: errNoNode, cause: causeNoNode}
 	}
-	return tryAny(ctx, nodes, func(ctx context.Context, n identity.Node) tried {
+	return tryAny(ctx, nodes, func(ctx context.Context, n identity.Node) checkResult {
 		return dialTCP(ctx, netip.AddrPortFrom(n.Address, l.cfg.MeshPort).String())
 	})
 }
 
-func (l *linkProbe) gossipUDP(ctx context.Context) tried {
+func (l *linkProbe) gossipUDP(ctx context.Context) checkResult {
 	nodes := l.speakers()
 	if len(nodes) == 0 {
-		return tried{err: errNoNode, cause: causeNoNode}
+		return checkResult{err: errNoNode, cause: causeNoNode}
 	}
-	return tryAny(ctx, nodes, func(ctx context.Context, n identity.Node) tried {
+	return tryAny(ctx, nodes, func(ctx context.Context, n identity.Node) checkResult {
 		ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 		defer cancel()
 		to := netip.AddrPortFrom(n.Address, l.cfg.MeshPort)
-		t := tried{target: to.String() + "/udp"}
+		t := checkResult{target: to.String() + "/udp"}
 		if rtt, err := l.cfg.Gossip.Probe(ctx, to); err != nil {
 			t.err, t.cause = err, fmt.Sprintf(
 				"UDP port %d is dropped between the clusters, or the remote agent is not running", l.cfg.MeshPort)
@@ -314,9 +324,9 @@ func (l *linkProbe) gossipUDP(ctx context.Context) tried {
 	})
 }
 
-// closedTCP names the peer's TCP ports on which no node responds, not even with
+// blockedTCPPorts names the peer's TCP ports on which no node responds, not even with
 // a reset.
-func (l *linkProbe) closedTCP(ctx context.Context) (ports []string) {
+func (l *linkProbe) blockedTCPPorts(ctx context.Context) (ports []string) {
 	if l.peer.ByTransit() {
 		return nil
 	}

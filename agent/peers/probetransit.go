@@ -14,20 +14,20 @@ import (
 )
 
 const (
-	// linkPatience covers the start of both clusters' transit processes.
-	linkPatience = 15 * time.Second
-	// udpPatience is how long a connect waits for UDP once a link works over TCP.
-	udpPatience = 1500 * time.Millisecond
+	// transitLinkTimeout covers the start of both clusters' transit processes.
+	transitLinkTimeout = 15 * time.Second
+	// transitUDPTimeout is how long a connect waits for UDP once a link works over TCP.
+	transitUDPTimeout = 1500 * time.Millisecond
 )
 
 // awaitTransit is the check of the transit link. With wait, it gives UDP time to
 // come up, so that connect reports the transport that will be used.
-func (l *linkProbe) awaitTransit(wait bool) func(context.Context) tried {
-	return func(ctx context.Context) tried {
+func (l *linkProbe) awaitTransit(wait bool) func(context.Context) checkResult {
+	return func(ctx context.Context) checkResult {
 		status := l.cfg.TransitStatus(l.peer.Name())
-		for begun := time.Now(); wait && lacksUDP(l.peer, status) && time.Since(begun) < udpPatience &&
+		for start := time.Now(); wait && lacksUDP(l.peer, status) && time.Since(start) < transitUDPTimeout &&
 			ctx.Err() == nil; {
-			time.Sleep(checkPause)
+			time.Sleep(checkRetryDelay)
 			status = l.cfg.TransitStatus(l.peer.Name())
 		}
 		return transitResult(l.peer, l.cfg.OwnTransit(), status)
@@ -39,33 +39,35 @@ func lacksUDP(peer peering.Peer, status transit.PeerStatus) bool {
 }
 
 // transitResult describes the link to a peer. own lists this cluster's transit port.
-func transitResult(peer peering.Peer, own []string, status transit.PeerStatus) tried {
-	var theirs, ways []string
+func transitResult(peer peering.Peer, own []string, status transit.PeerStatus) checkResult {
+	var theirs, directions []string
 	if peer.Transit != nil {
 		theirs = peer.Transit.Addresses
 	}
 	if len(theirs) > 0 {
-		ways = append(ways, "from this cluster's transit nodes to "+strings.Join(theirs, " or "))
+		directions = append(directions, "from this cluster's transit nodes to "+strings.Join(theirs, " or "))
 	}
 	if len(own) > 0 {
-		ways = append(ways, fmt.Sprintf("from the transit nodes of %s to %s", peer.Name(), strings.Join(own, " or ")))
+		directions = append(directions, fmt.Sprintf("from the transit nodes of %s to %s",
+			peer.Name(), strings.Join(own, " or ")))
 	}
-	way := strings.Join(ways, ", or ")
-	t := tried{target: cmp.Or(strings.Join(theirs, ","), strings.Join(own, ","))}
+	direction := strings.Join(directions, ", or ")
+	t := checkResult{target: cmp.Or(strings.Join(theirs, ","), strings.Join(own, ","))}
 	switch {
 	case status.Up:
 		t.detail = fmt.Sprintf("%s via %s, RTT %s", transportName(status.Transport), strings.Join(status.Via, ", "),
 			status.RTT.Round(10*time.Microsecond))
-		if lacksUDP(peer, status) && way != "" {
-			t.detail += "; for more throughput, allow UDP " + way
+		if lacksUDP(peer, status) && direction != "" {
+			t.detail += "; for more throughput, allow UDP " + direction
 		}
 		return t
-	case way == "":
-		t.cause = "neither cluster advertises a transit address: check the Service causeway-transit, or peering.transitEndpoints"
+	case direction == "":
+		t.cause = "neither cluster advertises a transit address: " +
+			"check the Service causeway-transit, or peering.transitEndpoints"
 	case peer.Choice() == peering.ChooseTransitUDP:
-		t.cause = "the path is forced to UDP: allow TCP and UDP " + way
+		t.cause = "the path is forced to UDP: allow TCP and UDP " + direction
 	default:
-		t.cause = "allow TCP, and if possible UDP, " + way
+		t.cause = "allow TCP, and if possible UDP, " + direction
 	}
 	t.err = errors.New(cmp.Or(status.Error, "no link is up"))
 	return t
@@ -96,13 +98,14 @@ func (l *linkProbe) streamTimeout() time.Duration {
 }
 
 // storeStream is the TCP check through transit.
-func (l *linkProbe) storeStream(ctx context.Context, address string) tried {
+func (l *linkProbe) storeStream(ctx context.Context, address string) checkResult {
 	ctx, cancel := context.WithTimeout(ctx, l.streamTimeout())
 	defer cancel()
-	t := tried{target: address + "/tcp through transit"}
+	t := checkResult{target: address + "/tcp through transit"}
 	var conn net.Conn
 	if conn, t.err = l.cfg.dialStore(l.peer)(ctx, address); t.err != nil {
-		t.cause = fmt.Sprintf("the transit nodes of %s cannot reach its etcd, or this node cannot reach TCP transit.clusterPort (default %d) of its own transit nodes",
+		t.cause = fmt.Sprintf("the transit nodes of %s cannot reach its etcd, "+
+			"or this node cannot reach TCP transit.clusterPort (default %d) of its own transit nodes",
 			l.peer.Name(), transit.DefaultClusterPort)
 		return t
 	}
@@ -112,11 +115,12 @@ func (l *linkProbe) storeStream(ctx context.Context, address string) tried {
 
 // inTunnel corrects the cause of a failed gossip check on an indirect path, where
 // gossip is carried by WireGuard.
-func (l *linkProbe) inTunnel(check func(context.Context) tried) func(context.Context) tried {
-	return func(ctx context.Context) tried {
+func (l *linkProbe) inTunnel(check func(context.Context) checkResult) func(context.Context) checkResult {
+	return func(ctx context.Context) checkResult {
 		t := check(ctx)
 		if t.err != nil && !errors.Is(t.err, errNoNode) {
-			t.cause = fmt.Sprintf("gossip runs inside the tunnel, which works: the remote agent is not running, or a host firewall drops port %d",
+			t.cause = fmt.Sprintf("gossip runs inside the tunnel, which works: "+
+				"the remote agent is not running, or a host firewall drops port %d",
 				l.cfg.MeshPort)
 		}
 		return t

@@ -14,12 +14,12 @@ import (
 // The data path to a peer is checked with echoes, because a filtered UDP port
 // gives no response, and WireGuard responds only to senders with a key.
 
-// tunnelTries is the number of failed echoes after which the tunnel counts as
+// tunnelAttempts is the number of failed echoes after which the tunnel counts as
 // blocked.
-const tunnelTries = 3
+const tunnelAttempts = 3
 
 // tunnel sends echoes between node addresses through the tunnel.
-func (l *linkProbe) tunnel(ctx context.Context) tried {
+func (l *linkProbe) tunnel(ctx context.Context) checkResult {
 	return l.echoes(ctx, l.cfg.Links.Ask, func(n identity.Node) string {
 		return l.cfg.Ports.Of(n) + " is dropped between the clusters: open it between all nodes, in both directions"
 	})
@@ -27,40 +27,42 @@ func (l *linkProbe) tunnel(ctx context.Context) tried {
 
 // wireGuard is like tunnel, for an encrypted tunnel. A reply needs a session,
 // and a host firewall that admits the decrypted packets.
-func (l *linkProbe) wireGuard(ctx context.Context) tried {
+func (l *linkProbe) wireGuard(ctx context.Context) checkResult {
 	t := l.echoes(ctx, l.cfg.Links.Ask, l.cfg.Ports.WhyNoSession)
 	if !errors.Is(t.err, os.ErrDeadlineExceeded) || t.node == nil || !l.cfg.Ports.TryWireGuard(ctx, *t.node) {
 		return t
 	}
 	port := l.cfg.Ports.VXLAN
 	t.target = netip.AddrPortFrom(t.node.Address, port).String() + "/udp"
-	t.cause = fmt.Sprintf("WireGuard works, but a host firewall on either node drops the decrypted traffic to UDP port %d (VXLAN): allow each cluster's VXLAN port inbound on its nodes", port)
+	t.cause = fmt.Sprintf("WireGuard works, but a host firewall on either node drops the decrypted "+
+		"traffic to UDP port %d (VXLAN): allow each cluster's VXLAN port inbound on its nodes", port)
 	return t
 }
 
 // pods sends echoes between pod-side addresses.
-func (l *linkProbe) pods(ctx context.Context) tried {
+func (l *linkProbe) pods(ctx context.Context) checkResult {
 	return l.echoes(ctx, l.cfg.Links.AskPods, func(identity.Node) string {
-		return "the tunnel carries node traffic but not pod traffic: the pod CIDRs may not be applied yet; check clustermesh bpf drops on both sides"
+		return "the tunnel carries node traffic but not pod traffic: the pod CIDRs may not be applied yet; " +
+			"check clustermesh bpf drops on both sides"
 	})
 }
 
 func (l *linkProbe) echoes(
 	ctx context.Context, ask func(context.Context, identity.Node, time.Duration) (time.Duration, error),
 	cause func(identity.Node) string,
-) tried {
+) checkResult {
 	nodes := l.nodes()
 	if len(nodes) == 0 {
-		return tried{err: errNoNode, cause: causeNoNode}
+		return checkResult{err: errNoNode, cause: causeNoNode}
 	}
 	if mismatch := l.cfg.vxlanMismatch(l.peer.Name()); mismatch != "" {
-		return tried{err: errors.New("the VXLAN ports differ"), cause: mismatch}
+		return checkResult{err: errors.New("the VXLAN ports differ"), cause: mismatch}
 	}
-	var t tried
-	for try := range tunnelTries {
+	var t checkResult
+	for try := range tunnelAttempts {
 		n := nodes[try%len(nodes)]
-		t = tried{target: l.cfg.Ports.Target(n)}
-		rtt, err := ask(ctx, n, checkTimeout/tunnelTries)
+		t = checkResult{target: l.cfg.Ports.Target(n)}
+		rtt, err := ask(ctx, n, checkTimeout/tunnelAttempts)
 		if err == nil {
 			t.detail = fmt.Sprintf("%s replied in %s", n.NodeName(), rtt.Round(10*time.Microsecond))
 			return t
@@ -72,13 +74,13 @@ func (l *linkProbe) echoes(
 
 // mtu sends packets of the full pod MTU. A smaller path MTU passes, because
 // packets to the peer are limited to it.
-func (l *linkProbe) mtu(ctx context.Context) tried {
+func (l *linkProbe) mtu(ctx context.Context) checkResult {
 	nodes := l.nodes()
 	if len(nodes) == 0 {
-		return tried{err: errNoNode, cause: causeNoNode}
+		return checkResult{err: errNoNode, cause: causeNoNode}
 	}
-	t := tried{target: nodes[0].Address.String()}
-	through, lost, err := l.cfg.Links.Measure(ctx, nodes, checkTimeout/tunnelTries)
+	t := checkResult{target: nodes[0].Address.String()}
+	through, lost, err := l.cfg.Links.Measure(ctx, nodes, checkTimeout/tunnelAttempts)
 	switch {
 	case err != nil:
 		t.err, t.cause = err, "packets of all sizes are being lost"
@@ -86,7 +88,8 @@ func (l *linkProbe) mtu(ctx context.Context) tried {
 		t.err = fmt.Errorf("%d-byte packets are dropped, but small ones get through", lost)
 		t.cause = "a link between the clusters has a low MTU or drops large packets: raise its MTU"
 	case lost > 0:
-		t.detail = fmt.Sprintf("%d bytes for pods (up to %d with a larger MTU between the clusters); packets to %s are limited to that size",
+		t.detail = fmt.Sprintf("%d bytes for pods (up to %d with a larger MTU between the clusters); "+
+			"packets to %s are limited to that size",
 			through, lost, l.peer.Name())
 	default:
 		t.detail = fmt.Sprintf("%d bytes for pods", through)
@@ -105,5 +108,8 @@ func (cfg *Config) vxlanMismatch(cluster string) string {
 	if peer == nil {
 		return ""
 	}
-	return identity.ClusterInfo{Name: cfg.Self.Cluster, VXLANPort: cfg.Ports.VXLAN, Capabilities: []string{identity.CapabilityNodeVXLANPort}}.VXLANMismatch(*peer)
+	return identity.ClusterInfo{
+		Name: cfg.Self.Cluster, VXLANPort: cfg.Ports.VXLAN,
+		Capabilities: []string{identity.CapabilityNodeVXLANPort},
+	}.VXLANMismatch(*peer)
 }

@@ -9,10 +9,10 @@ import (
 
 // A peer's report on the connection is fetched on demand.
 const (
-	// reportFresh is the age up to which a report is reused, and reportStale
+	// reportCacheTTL is the age up to which a report is reused, and reportMaxAge
 	// the age at which it is ignored.
-	reportFresh = 2 * time.Second
-	reportStale = 10 * time.Second
+	reportCacheTTL = 2 * time.Second
+	reportMaxAge   = 10 * time.Second
 	// reportWait limits how long status waits for a report to replace a missing
 	// or stale one. reportTimeout limits the request.
 	reportWait    = 800 * time.Millisecond
@@ -21,28 +21,28 @@ const (
 
 // report is a peer's latest report on the connection.
 type report struct {
-	of    string // the peer's user, which identifies the connection
-	word  peering.Report
-	err   error
-	began time.Time // the start of the last query
-	asked time.Time // the last response or failure
-	heard time.Time // the last response
-	ahead time.Duration
-	// closed counts the consecutive failed probes of each TCP port, by its
+	user         string // the peer's user, which identifies the connection
+	remote       peering.Report
+	err          error
+	queryStart   time.Time // the start of the last query
+	queryEnd     time.Time // the last response or failure
+	lastResponse time.Time // the last response
+	clockOffset  time.Duration
+	// portFailures counts the consecutive failed probes of each TCP port, by its
 	// description.
-	closed  map[string]int
-	running chan struct{} // closed when the query in progress ends; nil if there is none
+	portFailures map[string]int
+	running      chan struct{} // closed when the query in progress ends; nil if there is none
 }
 
 // stale reports whether the last response is too old to use.
-func (r *report) stale() bool { return time.Since(r.heard) > reportStale }
+func (r *report) stale() bool { return time.Since(r.lastResponse) > reportMaxAge }
 
-// refresh queries the peers whose last report is old, and waits briefly for the
+// refreshReports queries the peers whose last report is old, and waits briefly for the
 // responses. All queries start before the wait, which a dead peer uses up.
-func (p *Peers) refresh(all []*Channel) {
+func (p *Peers) refreshReports(all []*Channel) {
 	var pending []chan struct{}
 	for _, c := range all {
-		if running, needed := p.start(c); needed {
+		if running, needed := p.startQuery(c); needed {
 			pending = append(pending, running)
 		}
 	}
@@ -57,56 +57,56 @@ func (p *Peers) refresh(all []*Channel) {
 	}
 }
 
-// start queries a peer unless it was queried just now. It returns a channel
+// startQuery queries a peer unless it was queried just now. It returns a channel
 // that is closed when the query ends, and whether that is worth waiting for:
 // either the last report is stale, or the last query succeeded, so this one
 // should be quick.
-func (p *Peers) start(c *Channel) (running chan struct{}, needed bool) {
+func (p *Peers) startQuery(c *Channel) (running chan struct{}, needed bool) {
 	peer := c.Peer()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r := p.reports[c.Cluster]
-	if r == nil || r.of != peer.User {
-		r = &report{of: peer.User}
+	if r == nil || r.user != peer.User {
+		r = &report{user: peer.User}
 		p.reports[c.Cluster] = r
 	}
 	if r.running != nil {
 		// A peer that has just died must not delay every status until the timeout.
-		return r.running, (r.stale() || r.err == nil) && time.Since(r.began) < reportWait
+		return r.running, (r.stale() || r.err == nil) && time.Since(r.queryStart) < reportWait
 	}
-	if time.Since(r.asked) < reportFresh || p.ended {
+	if time.Since(r.queryEnd) < reportCacheTTL || p.stopped {
 		return nil, false
 	}
-	r.running, r.began = make(chan struct{}), time.Now()
-	p.asking.Go(func() { p.fetch(peer, r) })
+	r.running, r.queryStart = make(chan struct{}), time.Now()
+	p.queries.Go(func() { p.fetchReport(peer, r) })
 	return r.running, r.stale() || r.err == nil
 }
 
-// fetch queries a peer and probes its TCP ports.
-func (p *Peers) fetch(peer peering.Peer, r *report) {
+// fetchReport queries a peer and probes its TCP ports.
+func (p *Peers) fetchReport(peer peering.Peer, r *report) {
 	ctx, cancel := context.WithTimeout(p.ctx, reportTimeout)
 	defer cancel()
-	begun := p.cfg.Now()
-	tried := make(chan []string, 1)
-	go func() { tried <- (&linkProbe{cfg: p.cfg, peer: peer}).closedTCP(ctx) }()
-	word, err := p.cfg.Peering.Ask(ctx, peer)
-	took := p.cfg.Now().Sub(begun)
+	start := p.cfg.Now()
+	blocked := make(chan []string, 1)
+	go func() { blocked <- (&linkProbe{cfg: p.cfg, peer: peer}).blockedTCPPorts(ctx) }()
+	remote, err := p.cfg.Peering.Ask(ctx, peer)
+	took := p.cfg.Now().Sub(start)
 
 	// Publish the response now: the port probes may take until their timeout.
 	p.mu.Lock()
 	r.err = err
 	if err == nil {
-		r.word, r.heard, r.ahead = word, time.Now(), word.At.Sub(begun.Add(took/2))
+		r.remote, r.lastResponse, r.clockOffset = remote, time.Now(), remote.At.Sub(start.Add(took/2))
 	}
 	p.mu.Unlock()
 
-	closed := map[string]int{}
-	for _, port := range <-tried {
-		closed[port] = r.closed[port] + 1 // only this goroutine writes it
+	failures := map[string]int{}
+	for _, port := range <-blocked {
+		failures[port] = r.portFailures[port] + 1 // only this goroutine writes it
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	r.asked, r.closed = time.Now(), closed
+	r.queryEnd, r.portFailures = time.Now(), failures
 	close(r.running)
 	r.running = nil
 }
@@ -115,7 +115,7 @@ func (p *Peers) fetch(peer peering.Peer, r *report) {
 func (p *Peers) lastReport(peer peering.Peer) report {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if r := p.reports[peer.Name()]; r != nil && r.of == peer.User {
+	if r := p.reports[peer.Name()]; r != nil && r.user == peer.User {
 		return *r
 	}
 	return report{}
@@ -130,14 +130,16 @@ func (p *Peers) Word(cluster string) peering.Report {
 		return out
 	}
 	p.recheckPorts(c)
-	shown := p.show(c, p.cfg.Gossip.Overview(), false)
-	out.State, out.Problems = c.Peer().State, shown.Why
-	out.RTT, out.Loss, out.MTU = time.Duration(shown.Out.RTT*float64(time.Millisecond)), shown.Out.Loss, shown.Out.MTU
+	status := p.describe(c, p.cfg.Gossip.Overview(), false)
+	out.State, out.Problems = c.Peer().State, status.Why
+	out.RTT = time.Duration(status.Out.RTT * float64(time.Millisecond))
+	out.Loss = status.Out.Loss
+	out.MTU = status.Out.MTU
 	if c.Peer().Transit != nil {
 		out.Transport = p.cfg.TransitStatus(cluster).Transport
 	}
-	out.Last = time.Duration(shown.Out.Last) * time.Millisecond
-	if shown.Out.Last < 0 {
+	out.Last = time.Duration(status.Out.Last) * time.Millisecond
+	if status.Out.Last < 0 {
 		out.Last = -1
 	}
 	return out
@@ -146,15 +148,15 @@ func (p *Peers) Word(cluster string) peering.Report {
 // recheckPorts probes a peer again if its ports were closed. Probes run on
 // demand, so the peer would otherwise hear of an outage long after its end.
 func (p *Peers) recheckPorts(c *Channel) {
-	if len(p.lastReport(c.Peer()).closed) > 0 {
-		p.start(c)
+	if len(p.lastReport(c.Peer()).portFailures) > 0 {
+		p.startQuery(c)
 	}
 }
 
 // watchDenied asks peers whose etcds deny access whether they have disconnected
 // this cluster, until ctx is done. The query itself updates the record.
 func (p *Peers) watchDenied(ctx context.Context) {
-	tick := time.NewTicker(reportFresh)
+	tick := time.NewTicker(reportCacheTTL)
 	defer tick.Stop()
 	for {
 		select {
@@ -164,16 +166,16 @@ func (p *Peers) watchDenied(ctx context.Context) {
 		}
 		for _, c := range p.cfg.Channels.OfPeers() {
 			if c.Store.Status().Denied && !c.proxied() {
-				p.start(c)
+				p.startQuery(c)
 			}
 		}
 	}
 }
 
-// wait waits for the queries in progress, after ctx is done.
-func (p *Peers) wait() {
+// waitForQueries waits for the queries in progress, after ctx is done.
+func (p *Peers) waitForQueries() {
 	p.mu.Lock()
-	p.ended = true
+	p.stopped = true
 	p.mu.Unlock()
-	p.asking.Wait()
+	p.queries.Wait()
 }

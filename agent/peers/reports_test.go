@@ -43,21 +43,24 @@ func meshWithADeadPeer() Config {
 	for name := range latency {
 		channels.peers[name] = &Channel{Cluster: name, record: peering.Peer{Cluster: identity.ClusterInfo{Name: name}}}
 	}
-	return Config{Channels: channels, Peering: delayedPeers{latency: latency}, Links: noNodes{}, Gossip: &around{}, Now: time.Now}
+	return Config{
+		Channels: channels, Peering: delayedPeers{latency: latency}, Links: noNodes{}, Gossip: &fakeAgent{},
+		Now: time.Now,
+	}
 }
 
 func TestDeadPeerDoesNotAffectOtherReports(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := New(t.Context(), meshWithADeadPeer())
-		defer p.wait()
+		defer p.waitForQueries()
 		all := p.cfg.Channels.OfPeers()
 		slices.SortFunc(all, func(a, b *Channel) int { return strings.Compare(a.Cluster, b.Cluster) })
-		p.refresh(all)
+		p.refreshReports(all)
 		for scrape := range 3 {
 			time.Sleep(15 * time.Second)
-			p.refresh(all)
+			p.refreshReports(all)
 			for _, c := range all {
-				path := p.in(c, p.lastReport(c.Peer()))
+				path := p.inboundPath(c, p.lastReport(c.Peer()))
 				if (path.Problem != "") != (c.Cluster == "dead") || c.Cluster == "near" && !path.OK {
 					t.Errorf("scrape %d, peer %s: %+v", scrape, c.Cluster, path)
 				}
@@ -71,7 +74,8 @@ func TestDeadPeerDoesNotAffectOtherRenewals(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		err := (&Certs{cfg: meshWithADeadPeer()}).Rotate(ctx, "")
-		if err == nil || !strings.Contains(err.Error(), "at cluster dead") || strings.Count(err.Error(), "at cluster") != 1 {
+		if err == nil || !strings.Contains(err.Error(), "at cluster dead") ||
+			strings.Count(err.Error(), "at cluster") != 1 {
 			t.Errorf("got %v, want a failure at the dead peer only", err)
 		}
 	})
@@ -80,10 +84,10 @@ func TestDeadPeerDoesNotAffectOtherRenewals(t *testing.T) {
 func TestDeadPeerDelaysOneStatusPerQuery(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := New(t.Context(), meshWithADeadPeer())
-		defer p.wait()
+		defer p.waitForQueries()
 		began := time.Now()
 		for range 3 {
-			p.refresh(p.cfg.Channels.OfPeers())
+			p.refreshReports(p.cfg.Channels.OfPeers())
 		}
 		if took := time.Since(began); took != reportWait {
 			t.Errorf("three statuses took %v, want %v", took, reportWait)
@@ -95,10 +99,10 @@ func TestClosedPortsAreProbedAgainForThePeer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := New(t.Context(), meshWithADeadPeer())
 		near := p.cfg.Channels.Get("near")
-		p.reports["near"] = &report{closed: map[string]int{"TCP port 7957": closedTries}}
+		p.reports["near"] = &report{portFailures: map[string]int{"TCP port 7957": portFailureThreshold}}
 		p.recheckPorts(near)
-		p.wait()
-		if closed := p.lastReport(near.Peer()).closed; len(closed) > 0 {
+		p.waitForQueries()
+		if closed := p.lastReport(near.Peer()).portFailures; len(closed) > 0 {
 			t.Errorf("still closed: %v", closed)
 		}
 	})

@@ -22,17 +22,17 @@ func sharedName(record peering.Peer) string {
 // Share chooses the nodes that watch each peer's etcd for the others. Call it
 // whenever the roster changes. Peers are not watched before the first call.
 func (p *Peers) Share(roster *clustermesh.Roster) {
-	p.sharing.Lock()
+	p.rosterMu.Lock()
 	p.roster = roster
-	p.sharing.Unlock()
+	p.rosterMu.Unlock()
 	for _, c := range p.cfg.Channels.OfPeers() {
 		p.share(c)
 	}
 }
 
 func (p *Peers) share(c *Channel) {
-	p.sharing.Lock()
-	defer p.sharing.Unlock()
+	p.rosterMu.Lock()
+	defer p.rosterMu.Unlock()
 	if store, ok := c.Store.(*kvstore.Shared); ok && p.roster != nil {
 		store.SetProxies(p.roster.Proxies(c.Cluster), p.roster.Nodes())
 	}

@@ -28,36 +28,39 @@ func (p *Peers) Troubleshoot(ctx context.Context, c *Channel, send func(peering.
 		checks[check.From] = append(checks[check.From], check)
 		send(check)
 	}
-	report(p.checkOwn())
-	var back error
-	var both sync.WaitGroup
-	both.Go(func() { _ = p.Verify(ctx, record, false, report) })
-	both.Go(func() { back = p.cfg.Peering.AskChecks(ctx, record, report) })
-	p.refresh([]*Channel{c})
-	both.Wait()
-	verdict = firstBroken(append(checks[p.cfg.Self.Cluster], checks[c.Cluster]...))
-	if verdict == "" && back != nil {
-		verdict = "the return path is unknown because no agent of " + c.Cluster + " could be queried: " + back.Error()
+	report(p.checkLocalStore())
+	var reverseErr error
+	var wg sync.WaitGroup
+	wg.Go(func() { _ = p.Verify(ctx, record, false, report) })
+	wg.Go(func() { reverseErr = p.cfg.Peering.AskChecks(ctx, record, report) })
+	p.refreshReports([]*Channel{c})
+	wg.Wait()
+	verdict = firstFailure(append(checks[p.cfg.Self.Cluster], checks[c.Cluster]...))
+	if verdict == "" && reverseErr != nil {
+		verdict = "the return path is unknown because no agent of " + c.Cluster +
+			" could be queried: " + reverseErr.Error()
 	}
 	if verdict == "" {
 		// Include problems that the checks do not cover, such as rejected
 		// entries.
-		if shown := p.show(c, p.cfg.Gossip.Overview(), true); len(shown.Why) > 0 {
-			verdict = shown.Why[0]
+		if status := p.describe(c, p.cfg.Gossip.Overview(), true); len(status.Why) > 0 {
+			verdict = status.Why[0]
 		}
 	}
 	return verdict
 }
 
-// checkOwn checks the local etcd, on which everything else depends.
-func (p *Peers) checkOwn() peering.Check {
+// checkLocalStore checks the local etcd, on which everything else depends.
+func (p *Peers) checkLocalStore() peering.Check {
 	name := p.cfg.Self.Cluster
 	check := peering.Check{
 		Name: peering.CheckStore, From: name, To: name, Target: strings.Join(p.cfg.Endpoints, ","), Outcome: peering.OK,
 		Detail: "the local etcd responds",
 	}
 	if _, problems := p.cfg.Channels.own.State(p.cfg.Refusals, time.Time{}); len(problems) > 0 {
-		check.Outcome, check.Detail, check.Cause = peering.Failed, strings.Join(problems, "; "), "fix this cluster's etcd first"
+		check.Outcome = peering.Failed
+		check.Detail = strings.Join(problems, "; ")
+		check.Cause = "fix this cluster's etcd first"
 	}
 	return check
 }
@@ -70,15 +73,15 @@ var checkOrder = []string{
 	peering.CheckGossipTCP, peering.CheckGossipUDP, peering.CheckTunnel, peering.CheckWireGuard, peering.CheckPods,
 }
 
-// firstBroken describes the first failure and its cause in one sentence, or
+// firstFailure describes the first failure and its cause in one sentence, or
 // returns "". A wrong clock makes certificates look expired, so it is reported
 // before them.
-func firstBroken(checks []peering.Check) string {
-	slices.SortStableFunc(checks, func(a, b peering.Check) int { return distance(a) - distance(b) })
+func firstFailure(checks []peering.Check) string {
+	slices.SortStableFunc(checks, func(a, b peering.Check) int { return checkScope(a) - checkScope(b) })
 	for _, name := range checkOrder {
 		for _, c := range checks {
 			if c.Outcome == peering.Failed && (c.Name == name || c.From == c.To) {
-				verdict := c.Name + " from " + c.From + " to " + c.To + inBrackets(c.Target) + ": " + c.Detail
+				verdict := c.Name + " from " + c.From + " to " + c.To + parenthesize(c.Target) + ": " + c.Detail
 				if c.Cause != "" {
 					verdict += "; likely cause: " + c.Cause
 				}
@@ -89,8 +92,8 @@ func firstBroken(checks []peering.Check) string {
 	return ""
 }
 
-// distance is 0 for a check within a cluster, on which all others depend.
-func distance(c peering.Check) int {
+// checkScope is 0 for a check within a cluster, on which all others depend.
+func checkScope(c peering.Check) int {
 	if c.From == c.To {
 		return 0
 	}

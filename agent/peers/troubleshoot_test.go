@@ -7,7 +7,7 @@ import (
 	"causeway/clustermesh/peering"
 )
 
-// TestFirstBroken: of all that fails, what the rest follows from is named.
+// The verdict names the failure that causes the others.
 func TestFirstBroken(t *testing.T) {
 	failed := func(name, from, to string) peering.Check {
 		return peering.Check{Name: name, From: from, To: to, Outcome: peering.Failed, Detail: "x", Cause: "y"}
@@ -24,7 +24,7 @@ func TestFirstBroken(t *testing.T) {
 		{[]peering.Check{failed(peering.CheckTLS, "east", "west"), failed(peering.CheckMTU, "west", "east")}, "path MTU from west"},
 		{[]peering.Check{failed(peering.CheckTCP, "east", "west"), failed(peering.CheckStore, "east", "east")}, "etcd read from east to east"},
 	} {
-		if got := firstBroken(test.checks); !strings.HasPrefix(got, test.want) || test.want == "" && got != "" {
+		if got := firstFailure(test.checks); !strings.HasPrefix(got, test.want) || test.want == "" && got != "" {
 			t.Errorf("%v: %q, want %q", test.checks, got, test.want)
 		}
 	}

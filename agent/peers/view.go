@@ -26,10 +26,10 @@ const maxSkew = 30 * time.Second
 func (p *Peers) List() []api.Peer {
 	out := []api.Peer{}
 	all := p.cfg.Channels.OfPeers()
-	p.refresh(all)
+	p.refreshReports(all)
 	overview := p.cfg.Gossip.Overview()
 	for _, c := range all {
-		out = append(out, p.show(c, overview, true))
+		out = append(out, p.describe(c, overview, true))
 	}
 	out = append(out, p.cfg.Channels.Left()...)
 	slices.SortFunc(out, func(a, b api.Peer) int { return strings.Compare(a.Name, b.Name) })
@@ -48,9 +48,9 @@ func leftPeer(p peering.Peer) api.Peer {
 	}
 }
 
-// show describes a peer, with its problems in dependency order. If theirs is
-// true, it includes the peer's own report.
-func (p *Peers) show(c *Channel, overview gossip.Overview, theirs bool) api.Peer {
+// describe returns a peer's status, with its problems in dependency order. If
+// includeRemote is true, it includes the peer's own report.
+func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote bool) api.Peer {
 	record, store, follower := c.Peer(), c.Store.Status(), c.Follower.State()
 	out := api.Peer{
 		Name: c.Cluster, ID: c.ID, Since: record.Since, Why: []string{}, StoreEndpoints: record.StoreEndpoints,
@@ -73,7 +73,7 @@ func (p *Peers) show(c *Channel, overview gossip.Overview, theirs bool) api.Peer
 	last := p.lastReport(record)
 	skew := follower.Ahead
 	if !last.stale() {
-		skew = last.ahead
+		skew = last.clockOffset
 	}
 	out.ClockSkew = skew.Milliseconds()
 	problem := func(text string) {
@@ -92,7 +92,8 @@ func (p *Peers) show(c *Channel, overview gossip.Overview, theirs bool) api.Peer
 		problem(control)
 	}
 	if store.Excess > 0 {
-		problem(fmt.Sprintf("its etcd has %d entries over this node's quota of %d, which are ignored: raise peering.quota, or find out why the peer has so many",
+		problem(fmt.Sprintf("its etcd has %d entries over this node's quota of %d, which are ignored: "+
+			"raise peering.quota, or find out why the peer has so many",
 			store.Excess, p.cfg.Quota))
 	}
 	problem(p.cfg.vxlanMismatch(c.Cluster))
@@ -102,13 +103,14 @@ func (p *Peers) show(c *Channel, overview gossip.Overview, theirs bool) api.Peer
 	if !out.Gossip.OK {
 		problem(out.Gossip.Detail)
 	}
-	for _, port := range slices.Sorted(maps.Keys(last.closed)) {
-		if last.closed[port] >= closedTries {
-			problem(port + " must be open between all nodes of both clusters, in both directions, but no node of " + c.Cluster + " responds on it")
+	for _, port := range slices.Sorted(maps.Keys(last.portFailures)) {
+		if last.portFailures[port] >= portFailureThreshold {
+			problem(port + " must be open between all nodes of both clusters, in both directions, " +
+				"but no node of " + c.Cluster + " responds on it")
 		}
 	}
-	if theirs {
-		out.In = p.in(c, last)
+	if includeRemote {
+		out.In = p.inboundPath(c, last)
 		problem(out.In.Problem)
 	}
 	out.Nodes = len(overviewNodes(overview, c.Cluster))
@@ -147,20 +149,21 @@ func (p *Peers) certProblem(record peering.Peer, out *api.Peer) string {
 	}
 	out.CertExpires = cert.NotAfter
 	now := p.cfg.Now()
-	if problem := expired(cert, now); problem != "" {
+	if problem := validityProblem(cert, now); problem != "" {
 		return fmt.Sprintf(
 			"certificate: this cluster's certificate for cluster %s %s; reconnect with a new token from that cluster",
 			record.Name(), problem)
 	}
 	if !record.UserExpires.IsZero() && now.After(record.UserExpires) {
-		return fmt.Sprintf("certificate: cluster %s's certificate for this cluster expired %s ago and was not renewed; reconnect with a new token",
+		return fmt.Sprintf("certificate: cluster %s's certificate for this cluster expired %s ago "+
+			"and was not renewed; reconnect with a new token",
 			record.Name(), now.Sub(record.UserExpires).Round(time.Second))
 	}
 	return ""
 }
 
-// expired explains why a certificate is not valid now, or returns "".
-func expired(cert *x509.Certificate, now time.Time) string {
+// validityProblem explains why a certificate is not valid now, or returns "".
+func validityProblem(cert *x509.Certificate, now time.Time) string {
 	switch {
 	case now.After(cert.NotAfter):
 		return fmt.Sprintf("expired %s ago", now.Sub(cert.NotAfter).Round(time.Second))
@@ -209,7 +212,8 @@ func (p *Peers) gossipPlane(cluster string, o gossip.Overview) api.Plane {
 		return api.Plane{Detail: fmt.Sprintf("gossip: %s is %s: %s", cluster, reach.State,
 			cmp.Or(reach.Reason, "none of its nodes responds"))}
 	case speaker && len(members) == 0:
-		return api.Plane{Detail: fmt.Sprintf("gossip: no node of %s is in the mesh pool; check that port %d is open between the clusters for UDP and TCP",
+		return api.Plane{Detail: fmt.Sprintf("gossip: no node of %s is in the mesh pool; "+
+			"check that port %d is open between the clusters for UDP and TCP",
 			cluster, p.cfg.MeshPort)}
 	case len(members) > 0 && len(blocked) == len(members):
 		return api.Plane{Detail: fmt.Sprintf(
@@ -227,15 +231,15 @@ func (p *Peers) gossipPlane(cluster string, o gossip.Overview) api.Plane {
 	return api.Plane{OK: true, Detail: "not checked yet"}
 }
 
-// closedTries is the number of consecutive timeouts after which a TCP port
+// portFailureThreshold is the number of consecutive timeouts after which a TCP port
 // counts as blocked. A single response may be lost or late.
-const closedTries = 2
+const portFailureThreshold = 2
 
-// in returns the state of the data path from a peer, as the peer reports it.
-func (p *Peers) in(c *Channel, last report) api.Path {
+// inboundPath returns the state of the data path from a peer, as the peer reports it.
+func (p *Peers) inboundPath(c *Channel, last report) api.Path {
 	path := api.Path{Last: -1}
 	switch {
-	case last.stale() && last.err == nil && len(last.word.Problems) == 0:
+	case last.stale() && last.err == nil && len(last.remote.Problems) == 0:
 		// Reports are fetched on demand, so age alone is no failure: the
 		// response of a distant peer may still be on its way.
 		return path
@@ -248,13 +252,13 @@ func (p *Peers) in(c *Channel, last report) api.Path {
 			c.Cluster, last.err)
 		return path
 	}
-	w := last.word
+	w := last.remote
 	if w.RTT == 0 && len(w.Problems) == 0 {
 		return path // the peer has only just started probing
 	}
 	path.Known, path.RTT, path.Loss, path.MTU, path.From = true, api.Milliseconds(w.RTT), w.Loss, w.MTU, w.Node.String()
 	if w.RTT > 0 {
-		path.Last = (w.Last + time.Since(last.heard)).Milliseconds()
+		path.Last = (w.Last + time.Since(last.lastResponse)).Milliseconds()
 	}
 	path.OK = len(w.Problems) == 0
 	if !path.OK {
@@ -320,7 +324,9 @@ func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store,
 			"etcd of cluster %s: connected, but no heartbeat has arrived; it may not be accepting writes", c.Cluster))
 	}
 	if follower.Held > 0 && !follower.Lost {
-		problems = append(problems, fmt.Sprintf("etcd of cluster %s lost %d entries that were never deleted, so they are kept in memory: agents republish node entries and Kubernetes Services automatically; apply any others again",
+		problems = append(problems, fmt.Sprintf("etcd of cluster %s lost %d entries that were never deleted, so "+
+			"they are kept in memory: agents republish node entries and Kubernetes Services automatically; "+
+			"apply any others again",
 			c.Cluster, follower.Held))
 	}
 	return s, problems

@@ -13,8 +13,8 @@ import (
 	"causeway/identity/pki"
 )
 
-// TestInIsThePeersWord: the other direction is what the peer says lately, and
-// no word is no good news.
+// The inbound path comes from the peer's recent report. Without one, it is not
+// reported as healthy.
 func TestInIsThePeersWord(t *testing.T) {
 	p, c, now := &Peers{}, &Channel{Cluster: "west"}, time.Now()
 	node := identity.NodeName{Cluster: "west", Node: "node2"}
@@ -25,13 +25,13 @@ func TestInIsThePeersWord(t *testing.T) {
 		want string
 	}{
 		{"not asked yet", report{}, false, ""},
-		{"it has no echo yet", report{heard: now, word: peering.Report{Node: node, Last: -1, Loss: 100}}, false, ""},
-		{"well", report{heard: now, word: peering.Report{Node: node, RTT: time.Millisecond}}, true, ""},
-		{"it sees nothing", report{heard: now, word: peering.Report{Node: node, Last: -1, Problems: []string{"data path: no packet"}}}, false, "reported by west/node2: data path: no packet"},
-		{"silent", report{heard: now.Add(-time.Minute), err: errors.New("no route")}, false, "no agent of west responds"},
-		{"left", report{heard: now.Add(-time.Minute), err: peering.ErrLeft}, false, "peer left"},
+		{"it has no echo yet", report{lastResponse: now, remote: peering.Report{Node: node, Last: -1, Loss: 100}}, false, ""},
+		{"well", report{lastResponse: now, remote: peering.Report{Node: node, RTT: time.Millisecond}}, true, ""},
+		{"it sees nothing", report{lastResponse: now, remote: peering.Report{Node: node, Last: -1, Problems: []string{"data path: no packet"}}}, false, "reported by west/node2: data path: no packet"},
+		{"silent", report{lastResponse: now.Add(-time.Minute), err: errors.New("no route")}, false, "no agent of west responds"},
+		{"left", report{lastResponse: now.Add(-time.Minute), err: peering.ErrLeft}, false, "peer left"},
 	} {
-		path := p.in(c, test.last)
+		path := p.inboundPath(c, test.last)
 		if path.OK != test.ok || !strings.Contains(path.Problem, test.want) || test.want == "" && path.Problem != "" {
 			t.Errorf("%s: %+v, want %q", test.name, path, test.want)
 		}
@@ -47,7 +47,9 @@ func TestGossipPlane(t *testing.T) {
 		return []gossip.PoolView{{Name: "cluster"}, {Name: "mesh", Members: members}}
 	}
 	member := func(blocked bool) gossip.MemberView {
-		return gossip.MemberView{Node: identity.NodeName{Cluster: "west", Node: "node1"}, RTT: time.Millisecond, UDPBlocked: blocked}
+		return gossip.MemberView{
+			Node: identity.NodeName{Cluster: "west", Node: "node1"}, RTT: time.Millisecond, UDPBlocked: blocked,
+		}
 	}
 	reach := func(s identity.ReachState) []identity.Reach { return []identity.Reach{{Cluster: "west", State: s}} }
 	for _, test := range []struct {
@@ -70,8 +72,7 @@ func TestGossipPlane(t *testing.T) {
 	}
 }
 
-// TestCertificatesEnd: one that has expired is told, at whichever side, before
-// it shows as anything else.
+// An expired certificate on either side is reported ahead of its symptoms.
 func TestCertificatesEnd(t *testing.T) {
 	now := time.Now()
 	authority, err := pki.NewAuthority("west", now)
@@ -82,7 +83,9 @@ func TestCertificatesEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	record := peering.Peer{Cluster: identity.ClusterInfo{Name: "west"}, Cert: string(pair.Cert), UserExpires: now.Add(time.Hour)}
+	record := peering.Peer{
+		Cluster: identity.ClusterInfo{Name: "west"}, Cert: string(pair.Cert), UserExpires: now.Add(time.Hour),
+	}
 	for _, test := range []struct {
 		after time.Duration
 		want  string
@@ -92,13 +95,15 @@ func TestCertificatesEnd(t *testing.T) {
 		{-3 * time.Hour, "is not valid before"},
 	} {
 		p := &Peers{cfg: Config{Now: func() time.Time { return now.Add(test.after) }}}
-		if got := p.certProblem(record, &api.Peer{}); !strings.Contains(got, test.want) || test.want == "" && got != "" {
+		if got := p.certProblem(record, &api.Peer{}); !strings.Contains(got, test.want) ||
+			test.want == "" && got != "" {
 			t.Errorf("after %s: %q, want %q", test.after, got, test.want)
 		}
 	}
 	record.UserExpires = now.Add(-time.Minute)
 	p := &Peers{cfg: Config{Now: func() time.Time { return now }}}
-	if got := p.certProblem(record, &api.Peer{}); !strings.Contains(got, "cluster west's certificate for this cluster expired 1m0s ago") {
+	if got := p.certProblem(record, &api.Peer{}); !strings.Contains(got,
+		"cluster west's certificate for this cluster expired 1m0s ago") {
 		t.Errorf("the peer's certificate has ended: %q", got)
 	}
 	if got := p.clockProblem("west", 5*time.Minute); !strings.Contains(got, "5m0s ahead of") {

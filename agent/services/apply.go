@@ -29,23 +29,23 @@ type reservation struct {
 	owner string // "namespace/name"
 	// revision is that of the reservation's key, or 0 if etcd has none.
 	revision int64
-	// known is true if only the tables show a service with the address. Either
+	// tablesOnly is true if only the tables show a service with the address. Either
 	// etcd lost the reservation or the service was just deleted, so the address
 	// is given out only on explicit request.
-	known bool
+	tablesOnly bool
 }
 
 // add adds one service to the plan.
 func (p *plan) add(ctx context.Context, wanted k8s.Declaration) error {
 	service := wanted.Service
 	key := lb.ServiceKey(service.Cluster, service.Name)
-	held, err := p.Store.Get(ctx, key)
+	entry, err := p.Store.Get(ctx, key)
 	if err != nil && !errors.Is(err, kv.ErrNotFound) {
 		return err
 	}
-	old, oldErr := lb.DecodeService(key, held.Value)
+	old, oldErr := lb.DecodeService(key, entry.Value)
 	exists := err == nil && oldErr == nil // an unreadable entry is overwritten
-	p.conds = append(p.conds, kv.Condition{Key: key, Revision: held.Revision})
+	p.conds = append(p.conds, kv.Condition{Key: key, Revision: entry.Revision})
 	if service.ClusterIPs, err = p.addresses(ctx, wanted, old.ClusterIPs); err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func (p *plan) add(ctx context.Context, wanted k8s.Declaration) error {
 	}
 	value := lb.EncodeService(service)
 	switch {
-	case exists && string(value) == string(held.Value):
+	case exists && string(value) == string(entry.Value):
 		result.Action = "unchanged"
 	case exists:
 		result.Action = "configured"
@@ -72,11 +72,11 @@ func (p *plan) add(ctx context.Context, wanted k8s.Declaration) error {
 // the requested address, else its previous one, else a free one from the
 // cluster's CIDR. It plans their reservations, and the release of the service's
 // other addresses.
-func (p *plan) addresses(ctx context.Context, wanted k8s.Declaration, had []netip.Addr) ([]netip.Addr, error) {
+func (p *plan) addresses(ctx context.Context, wanted k8s.Declaration, previous []netip.Addr) ([]netip.Addr, error) {
 	request := wanted.Families
-	if len(request.Families) == 0 && len(had) > 0 {
+	if len(request.Families) == 0 && len(previous) > 0 {
 		// Keep the primary family even if the cluster's CIDRs change.
-		request.Families = []lb.Family{lb.FamilyOf(had[0])}
+		request.Families = []lb.Family{lb.FamilyOf(previous[0])}
 		if _, err := request.Resolve(p.Cluster.ServiceCIDRs); err != nil {
 			request.Families = nil
 		}
@@ -90,25 +90,25 @@ func (p *plan) addresses(ctx context.Context, wanted k8s.Declaration, had []neti
 		of := func(ip netip.Addr) bool { return lb.FamilyOf(ip) == family }
 		if j := slices.IndexFunc(wanted.ClusterIPs, of); j >= 0 {
 			ips[i] = wanted.ClusterIPs[j]
-		} else if j := slices.IndexFunc(had, of); j >= 0 {
-			ips[i] = had[j]
+		} else if j := slices.IndexFunc(previous, of); j >= 0 {
+			ips[i] = previous[j]
 		}
 	}
-	if slices.Equal(ips, had) {
+	if slices.Equal(ips, previous) {
 		return ips, nil
 	}
-	if err := p.read(ctx); err != nil {
+	if err := p.loadReservations(ctx); err != nil {
 		return nil, err
 	}
 	for i, ip := range ips {
-		if ip.IsValid() && slices.Contains(had, ip) {
+		if ip.IsValid() && slices.Contains(previous, ip) {
 			continue
 		}
 		if ips[i], err = p.reserve(wanted.Service, families[i], ip); err != nil {
 			return nil, err
 		}
 	}
-	p.free(wanted.Name, ips)
+	p.release(wanted.Name, ips)
 	return ips, nil
 }
 
@@ -119,7 +119,7 @@ func (p *plan) reserve(service lb.Service, family lb.Family, ip netip.Addr) (net
 	if ip.IsValid() {
 		err = p.checkIP(service, ip)
 	} else {
-		ip, err = p.choose(service, family)
+		ip, err = p.allocate(service, family)
 	}
 	if err != nil {
 		return ip, err
@@ -131,9 +131,9 @@ func (p *plan) reserve(service lb.Service, family lb.Family, ip netip.Addr) (net
 	return ip, nil
 }
 
-// choose returns a free address from the cluster's CIDR for a family, which
+// allocate returns a free address from the cluster's CIDR for a family, which
 // must exist.
-func (p *plan) choose(service lb.Service, family lb.Family) (netip.Addr, error) {
+func (p *plan) allocate(service lb.Service, family lb.Family) (netip.Addr, error) {
 	i := slices.IndexFunc(p.Cluster.ServiceCIDRs, func(r netip.Prefix) bool { return lb.FamilyOf(r.Addr()) == family })
 	ip, err := lb.AllocateClusterIP(p.Cluster.ServiceCIDRs[i], service.Name, func(ip netip.Addr) bool {
 		_, taken := p.used[ip]
@@ -153,7 +153,7 @@ func (p *plan) checkIP(service lb.Service, ip netip.Addr) error {
 		return api.Conflict("service %s: clusterIP %s: %s; choose another, or omit it to get a free one",
 			service.Name, ip, reason)
 	}
-	if r, taken := p.used[ip]; taken && !r.known && r.owner != service.Name.String() {
+	if r, taken := p.used[ip]; taken && !r.tablesOnly && r.owner != service.Name.String() {
 		return api.Conflict(
 			"service %s: clusterIP %s is used by service %s; choose another, or omit it to get a free one",
 			service.Name, ip, r.owner)
@@ -161,9 +161,9 @@ func (p *plan) checkIP(service lb.Service, ip netip.Addr) error {
 	return nil
 }
 
-// free plans the release of a service's reserved addresses, except those in
+// release plans the release of a service's reserved addresses, except those in
 // keep. They are not reused within the same plan.
-func (p *plan) free(name lb.Name, keep []netip.Addr) {
+func (p *plan) release(name lb.Name, keep []netip.Addr) {
 	for ip, r := range p.used {
 		if r.owner == name.String() && r.revision != 0 && !slices.Contains(keep, ip) {
 			p.ops = append(p.ops, kv.Op{Kind: kv.OpDelete, Key: reservationKey(p.Cluster.Name, ip)})
@@ -171,9 +171,9 @@ func (p *plan) free(name lb.Name, keep []netip.Addr) {
 	}
 }
 
-// read loads the addresses in use: those reserved in etcd, and those of the
+// loadReservations loads the addresses in use: those reserved in etcd, and those of the
 // services in the tables.
-func (p *plan) read(ctx context.Context) error {
+func (p *plan) loadReservations(ctx context.Context) error {
 	if p.used != nil {
 		return nil
 	}
@@ -185,7 +185,7 @@ func (p *plan) read(ctx context.Context) error {
 	p.used = map[netip.Addr]reservation{}
 	for row := range p.Tables.Services.Prefix(p.Tables.DB.ReadTxn(), p.Tables.Services.ByKey(p.Cluster.Name+"/")) {
 		for _, ip := range row.Object.ClusterIPs {
-			p.used[ip] = reservation{owner: row.Object.Name.String(), known: true}
+			p.used[ip] = reservation{owner: row.Object.Name.String(), tablesOnly: true}
 		}
 	}
 	for _, entry := range entries {

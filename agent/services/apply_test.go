@@ -35,7 +35,8 @@ func TestAFileIsAppliedInFullOrNotAtAll(t *testing.T) {
 	store := kvstore.NewMemory()
 	s := newServices(t, store)
 	const ip = ", clusterIP: 192.0.2.7"
-	if _, err := s.Apply(t.Context(), file(named("a", ip), named("b", ip))); err == nil || !strings.Contains(err.Error(), "is used by service default/a") {
+	if _, err := s.Apply(t.Context(), file(named("a", ip), named("b", ip))); err == nil ||
+		!strings.Contains(err.Error(), "is used by service default/a") {
 		t.Errorf("two services of a file have one address: %v", err)
 	}
 	if n := stored(t, store); n != 0 {
@@ -76,7 +77,8 @@ func TestAServiceThatCannotBeReadIsWrittenOver(t *testing.T) {
 		t.Errorf("a service does not get the address that is reserved for it: %v", err)
 	}
 	spoil()
-	if err := s.Delete(context.Background(), lb.Name{Namespace: "default", Name: "shop"}); err != nil || stored(t, store) != 0 {
+	if err := s.Delete(context.Background(), lb.Name{Namespace: "default", Name: "shop"}); err != nil ||
+		stored(t, store) != 0 {
 		t.Errorf("%d entries remain of a deleted service (%v)", stored(t, store), err)
 	}
 }
@@ -87,21 +89,22 @@ func TestAnAddressThatAServiceIsKnownByIsNotGivenAway(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.Store = kvstore.NewMemory() // it lost everything, but the service is held
-	tabletest.Put(t, s.Tables, s.Tables.Services, tabletest.Shop("east", 1, results[0].ClusterIPs[0], func(s *lb.Service) { s.Name.Name = "held" }))
+	s.Store = kvstore.NewMemory() // etcd lost its data, but the tables have the service
+	tabletest.Put(t, s.Tables, s.Tables.Services,
+		tabletest.Shop("east", 1, results[0].ClusterIPs[0], func(s *lb.Service) { s.Name.Name = "held" }))
 	results2, err := s.Apply(t.Context(), manifest(""))
 	if err != nil || results2[0].ClusterIPs[0] == results[0].ClusterIPs[0] {
 		t.Errorf("the address of a service that is held from memory was given away: %+v %v", results2, err)
 	}
 }
 
-// rushed is a store in which somebody else is always faster.
-type rushed struct {
+// conflictingStore fails transactions as if another writer had been faster.
+type conflictingStore struct {
 	*kvstore.Memory
 	left int
 }
 
-func (r *rushed) Txn(ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op) error {
+func (r *conflictingStore) Txn(ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op) error {
 	if r.left > 0 {
 		r.left--
 		entry, err := r.Get(ctx, conds[0].Key)
@@ -122,17 +125,18 @@ func TestADeletionThatLostARaceIsTriedAgain(t *testing.T) {
 	if _, err := s.Apply(t.Context(), manifest("")); err != nil {
 		t.Fatal(err)
 	}
-	s.Store = &rushed{store, 1000}
+	s.Store = &conflictingStore{store, 1000}
 	if err := s.Delete(context.Background(), name); err == nil || api.StatusOf(err) != http.StatusConflict {
 		t.Errorf("a deletion that always loses says %v, want a conflict", err)
 	}
-	s.Store = &rushed{store, 2}
+	s.Store = &conflictingStore{store, 2}
 	if err := s.Delete(context.Background(), name); err != nil {
 		t.Error(err)
 	}
 }
 
-// newDualStackServices are those of a cluster that has service addresses of both families.
+// newDualStackServices returns a Declarer for a cluster with service CIDRs of
+// both families.
 func newDualStackServices(t *testing.T, store kvstore.Store) *Declarer {
 	s := newServices(t, store)
 	s.Cluster.ServiceCIDRs = append(s.Cluster.ServiceCIDRs, netip.MustParsePrefix("fd00:1::/112"))
@@ -157,7 +161,8 @@ func TestAServiceHasAnAddressOfEachFamilyThatItAsksFor(t *testing.T) {
 	store := kvstore.NewMemory()
 	s := newDualStackServices(t, store)
 	var had []string
-	// Each is applied after the one before. "4" and "6" are an address that was chosen, "=4" and "=6" the one that it has had.
+	// The cases are applied in order. "4" and "6" stand for a newly allocated
+	// address, and "=4" and "=6" for the previous one.
 	for _, test := range []struct{ extra, action, want string }{
 		{"", "created", "4"},
 		{", ipFamilyPolicy: PreferDualStack", "configured", "=4 6"},
@@ -223,14 +228,16 @@ func TestAServiceThatAsksForAFamilyInVain(t *testing.T) {
 		{both, ", clusterIPs: [192.0.2.8, 'fd00:1::7']", "clusterIP fd00:1::7 is used by service default/other"},
 	} {
 		_, err := test.s.Apply(t.Context(), manifest(test.extra))
-		if err == nil || !strings.Contains(err.Error(), test.want) || api.StatusOf(err) >= http.StatusInternalServerError {
+		if err == nil || !strings.Contains(err.Error(), test.want) ||
+			api.StatusOf(err) >= http.StatusInternalServerError {
 			t.Errorf("%s: %v, want %q", test.extra, err, test.want)
 		}
 		if now := stored(t, store); now != before {
 			t.Errorf("%s: refused, and yet %d entries became %d", test.extra, before, now)
 		}
 	}
-	if results, err := single.Apply(t.Context(), manifest(", ipFamilyPolicy: PreferDualStack")); err != nil || len(results[0].ClusterIPs) != 1 {
+	if results, err := single.Apply(t.Context(), manifest(", ipFamilyPolicy: PreferDualStack")); err != nil ||
+		len(results[0].ClusterIPs) != 1 {
 		t.Errorf("both families are preferred in a cluster of one: %+v, %v", results, err)
 	}
 }

@@ -16,8 +16,8 @@ import (
 // clusters jitter is as large as the RTT, and a new order moves UDP sockets.
 const rttFloor = time.Millisecond
 
-// clusters holds the facts about whole clusters that affect load balancing.
-type clusters struct {
+// clusterState holds the facts about whole clusters that affect load balancing.
+type clusterState struct {
 	peers   map[string]uint8 // IDs by name
 	drained map[string]bool
 	// held keeps drained targets quarantined until released is signaled.
@@ -31,8 +31,8 @@ type clusters struct {
 	byPeer, byRTT map[lb.Name]struct{}
 }
 
-func newClusters() *clusters {
-	return &clusters{
+func newClusterState() *clusterState {
+	return &clusterState{
 		peers: map[string]uint8{}, drained: map[string]bool{}, released: make(chan struct{}, 1),
 		rtts:   map[string]time.Duration{},
 		byPeer: map[lb.Name]struct{}{}, byRTT: map[lb.Name]struct{}{},
@@ -47,7 +47,7 @@ func (b *Deriver) HoldDrained() (release func()) {
 	return func() { b.clusters.released <- struct{}{} }
 }
 
-func (b *Deriver) release(read statedb.ReadTxn) error {
+func (b *Deriver) releaseDrained(read statedb.ReadTxn) error {
 	b.clusters.held = false
 	for cluster := range b.clusters.drained {
 		b.markGlobal(read, cluster)
@@ -55,8 +55,8 @@ func (b *Deriver) release(read statedb.ReadTxn) error {
 	return nil
 }
 
-// drain marks a cluster's global services if it was drained or undrained.
-func (b *Deriver) drain(read statedb.ReadTxn, d identity.Drain, gone bool) error {
+// onDrain marks a cluster's global services if it was drained or undrained.
+func (b *Deriver) onDrain(read statedb.ReadTxn, d identity.Drain, gone bool) error {
 	drained := d.Drained && !gone
 	if drained == b.clusters.drained[d.Cluster] {
 		return nil
@@ -76,8 +76,8 @@ func (b *Deriver) markGlobal(read statedb.ReadTxn, cluster string) {
 	}
 }
 
-// peer marks the services that list clusters if a peer has come or gone.
-func (b *Deriver) peer(p table.Peer, gone bool) {
+// onPeer marks the services that list clusters if a peer has come or gone.
+func (b *Deriver) onPeer(p table.Peer, gone bool) {
 	c := b.clusters
 	before := c.peers[p.Name]
 	if c.peers[p.Name] = uint8(p.ID); gone {
@@ -88,9 +88,9 @@ func (b *Deriver) peer(p table.Peer, gone bool) {
 	}
 }
 
-// reach notes a peer's RTT, and marks the services that prefer the nearest
+// onReach notes a peer's RTT, and marks the services that prefer the nearest
 // cluster if the order changes. An unreachable peer keeps its last RTT.
-func (b *Deriver) reach(_ statedb.ReadTxn, r identity.Reach, gone bool) error {
+func (b *Deriver) onReach(_ statedb.ReadTxn, r identity.Reach, gone bool) error {
 	c := b.clusters
 	switch {
 	case gone:
@@ -110,8 +110,8 @@ func (b *Deriver) reach(_ statedb.ReadTxn, r identity.Reach, gone bool) error {
 	return nil
 }
 
-// follow records which facts a service depends on.
-func (c *clusters) follow(name lb.Name, r lb.Resolution) {
+// trackDependencies records which facts a service depends on.
+func (c *clusterState) trackDependencies(name lb.Name, r lb.Resolution) {
 	delete(c.byPeer, name)
 	delete(c.byRTT, name)
 	if r.ByCluster {

@@ -13,7 +13,7 @@ import (
 
 // activeClusters lists the clusters that have a target which is not quarantined.
 func activeClusters(t *testing.T, b *Deriver) string {
-	derived(t, b)
+	waitDerived(t, b)
 	var clusters []string
 	for row := range b.tables.Targets.All(b.tables.DB.ReadTxn()) {
 		if !row.Object.Quarantined {
@@ -30,7 +30,9 @@ func TestDrainedClusterIsTheLastResort(t *testing.T) {
 	release := b.HoldDrained()
 	tabletest.Run(t, b.Run)
 	tabletest.Put(t, tables, tables.Drains, identity.Drain{Cluster: "east", Drained: true})
-	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9"), tabletest.Shop("west", 2, "100.64.128.9"))
+	tabletest.Put(t, tables, tables.Services,
+		tabletest.Shop("east", 1, "100.64.64.9"),
+		tabletest.Shop("west", 2, "100.64.128.9"))
 	tabletest.Put(t, tables, tables.Backends, tabletest.Backend("east", 1, "10.1.1.2"))
 	for _, step := range []struct {
 		what   string
@@ -46,13 +48,15 @@ func TestDrainedClusterIsTheLastResort(t *testing.T) {
 		{"east is undrained", func() { tabletest.Put(t, tables, tables.Drains, identity.Drain{Cluster: "east"}) }, "east"},
 	} {
 		step.change()
-		tabletest.Eventually(t, step.what+": new connections go to "+step.want, func() bool { return activeClusters(t, b) == step.want })
+		tabletest.Eventually(t, step.what+": new connections go to "+step.want, func() bool {
+			return activeClusters(t, b) == step.want
+		})
 	}
 }
 
 func TestNearestFollowsRTTsButNotJitter(t *testing.T) {
 	tables := tabletest.New(t)
-	b, _ := startBalance(t, tables, nil)
+	b, _ := startDeriver(t, tables, nil)
 	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) {
 		s.Annotations = map[string]string{lb.AnnotationAffinity: "nearest"}
 	}))
@@ -69,8 +73,10 @@ func TestNearestFollowsRTTsButNotJitter(t *testing.T) {
 		{0.3, 0.3, "east>north>west"},
 		{0.15, 0.3, "east>north>west"},
 	} {
-		tabletest.Put(t, tables, tables.Reaches, identity.Reach{Cluster: "north", RTT: step.north}, identity.Reach{Cluster: "west", RTT: step.west})
-		derived(t, b)
+		tabletest.Put(t, tables, tables.Reaches,
+			identity.Reach{Cluster: "north", RTT: step.north},
+			identity.Reach{Cluster: "west", RTT: step.west})
+		waitDerived(t, b)
 		frontends := tables.FrontendsOf(tables.DB.ReadTxn(), lb.Name{Namespace: "default", Name: "shop"})
 		if got := frontends[0].Object.Split.String(); got != step.want {
 			t.Errorf("west %v ms, north %v ms: the order is %s, want %s", step.west, step.north, got, step.want)

@@ -23,9 +23,9 @@ const applyAttempts = 8
 // is applied atomically; see kv.Store.Txn.
 const maxApplyOps = 128
 
-// programmed is how long an apply waits for this node's kernel before it
+// programTimeout is how long an apply waits for this node's kernel before it
 // responds.
-var programmed = 2 * time.Second
+var programTimeout = 2 * time.Second
 
 // Declarer applies and deletes this cluster's services. Services are
 // cluster-wide: they are written to etcd, and every node, including this one,
@@ -120,7 +120,7 @@ func (s *Declarer) Delete(ctx context.Context, name lb.Name) error {
 
 func (s *Declarer) tryDelete(ctx context.Context, name lb.Name) error {
 	key := lb.ServiceKey(s.Cluster.Name, name)
-	held, err := s.Store.Get(ctx, key)
+	entry, err := s.Store.Get(ctx, key)
 	if errors.Is(err, kv.ErrNotFound) {
 		return api.Missing("service %s is not declared in cluster %s", name, s.Cluster.Name)
 	}
@@ -128,12 +128,12 @@ func (s *Declarer) tryDelete(ctx context.Context, name lb.Name) error {
 		return err
 	}
 	p := &plan{Declarer: s}
-	if err := p.read(ctx); err != nil {
+	if err := p.loadReservations(ctx); err != nil {
 		return err
 	}
-	p.conds = []kv.Condition{{Key: key, Revision: held.Revision}}
+	p.conds = []kv.Condition{{Key: key, Revision: entry.Revision}}
 	p.ops = []kv.Op{{Kind: kv.OpDelete, Key: key}}
-	p.free(name, nil)
+	p.release(name, nil)
 	return s.Store.Txn(ctx, p.conds, p.ops)
 }
 
@@ -141,7 +141,7 @@ func (s *Declarer) tryDelete(ctx context.Context, name lb.Name) error {
 // until a timeout. The service is declared either way, and its status shows any
 // missing part.
 func (s *Declarer) waitProgrammed(ctx context.Context, name lb.Name) {
-	ctx, cancel := context.WithTimeout(ctx, programmed)
+	ctx, cancel := context.WithTimeout(ctx, programTimeout)
 	defer cancel()
 	for {
 		answers := s.Tables.Frontends.Answers()

@@ -19,7 +19,7 @@ import (
 	"causeway/lb"
 )
 
-func startBalance(t *testing.T, tables *table.Tables, guard lb.Guard) (*Deriver, *table.Refusals) {
+func startDeriver(t *testing.T, tables *table.Tables, guard lb.Guard) (*Deriver, *table.Refusals) {
 	b := New(tables, eastNode, guard, table.NewRefusals())
 	tabletest.Run(t, b.Run)
 	return b, b.refusals
@@ -27,24 +27,32 @@ func startBalance(t *testing.T, tables *table.Tables, guard lb.Guard) (*Deriver,
 
 func TestBalanceFollowsServicesAndBackends(t *testing.T) {
 	tables := tabletest.New(t)
-	startBalance(t, tables, nil)
+	startDeriver(t, tables, nil)
 	frontends := func(want string) {
 		t.Helper()
-		tabletest.Until(t, tables, tables.Frontends, "frontends are "+want, func(txn statedb.ReadTxn) bool { return tabletest.Keys(txn, tables.Frontends) == want })
+		tabletest.Until(t, tables, tables.Frontends, "frontends are "+want, func(txn statedb.ReadTxn) bool {
+			return tabletest.Keys(txn, tables.Frontends) == want
+		})
 	}
 	targets := func(want string) {
 		t.Helper()
-		tabletest.Until(t, tables, tables.Targets, "targets are "+want, func(txn statedb.ReadTxn) bool { return tabletest.Keys(txn, tables.Targets) == want })
+		tabletest.Until(t, tables, tables.Targets, "targets are "+want, func(txn statedb.ReadTxn) bool {
+			return tabletest.Keys(txn, tables.Targets) == want
+		})
 	}
 	const east, west = "default/shop|10.1.1.2|80/TCP|8080", "default/shop|10.2.1.2|80/TCP|8080"
-	tabletest.Put(t, tables, tables.Backends, tabletest.Backend("east", 1, "10.1.1.2"), tabletest.Backend("west", 2, "10.2.1.2"))
+	tabletest.Put(t, tables, tables.Backends,
+		tabletest.Backend("east", 1, "10.1.1.2"),
+		tabletest.Backend("west", 2, "10.2.1.2"))
 	tabletest.Put(t, tables, tables.Services, tabletest.Shop("west", 2, "100.64.128.9"))
 	frontends("100.64.128.9:80/TCP")
 	targets(west)
 	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9"))
 	frontends("100.64.128.9:80/TCP 100.64.64.9:80/TCP")
 	targets(east + " " + west)
-	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) { s.Global, s.Shared = false, false }))
+	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) {
+		s.Global, s.Shared = false, false
+	}))
 	frontends("100.64.64.9:80/TCP")
 	targets(east)
 	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9"))
@@ -58,7 +66,7 @@ func TestBalanceFollowsServicesAndBackends(t *testing.T) {
 
 func TestTwoServicesWithOneAddress(t *testing.T) {
 	tables := tabletest.New(t)
-	_, refusals := startBalance(t, tables, nil)
+	_, refusals := startDeriver(t, tables, nil)
 	other := tabletest.Shop("west", 2, "100.64.64.9", func(s *lb.Service) { s.Name.Name = "other" })
 	tabletest.Put(t, tables, tables.Services, other)
 	owner := func(want string) {
@@ -70,8 +78,9 @@ func TestTwoServicesWithOneAddress(t *testing.T) {
 	}
 	owner("other")
 	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9"))
-	owner("shop") // the own cluster's comes first
-	if list := refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "is taken by service default/shop of cluster east") {
+	owner("shop") // the local cluster's service wins
+	if list := refusals.List(); len(list) != 1 ||
+		!strings.Contains(list[0].Reason, "is taken by service default/shop of cluster east") {
 		t.Errorf("refusals are %+v, want the remote service's address", list)
 	}
 	tabletest.Remove(t, tables, tables.Services, "east/default/shop")
@@ -83,37 +92,49 @@ func TestTwoServicesWithOneAddress(t *testing.T) {
 
 func TestRemoteServicesMayNotHavePodsAddresses(t *testing.T) {
 	tables := tabletest.New(t)
-	claims := clustermesh.NewClaims(identity.ClusterInfo{Name: "east", ID: 1, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")}})
-	b, refusals := startBalance(t, tables, Guard("east", tables, claims, eastStore))
-	tabletest.Put(t, tables, tables.Services, tabletest.Shop("west", 2, "10.1.1.2"), tabletest.Shop("west", 2, "100.64.128.9", func(s *lb.Service) { s.Name.Name = "fine" }))
+	claims := clustermesh.NewClaims(identity.ClusterInfo{
+		Name: "east", ID: 1, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")},
+	})
+	b, refusals := startDeriver(t, tables, Guard("east", tables, claims, eastStore))
+	tabletest.Put(t, tables, tables.Services,
+		tabletest.Shop("west", 2, "10.1.1.2"),
+		tabletest.Shop("west", 2, "100.64.128.9", func(s *lb.Service) { s.Name.Name = "fine" }))
 	tabletest.Until(t, tables, tables.Frontends, "the good one is there alone", func(txn statedb.ReadTxn) bool {
 		return tabletest.Keys(txn, tables.Frontends) == "100.64.128.9:80/TCP"
 	})
-	if list := refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "pod CIDR 10.1.0.0/16 of cluster east") {
+	if list := refusals.List(); len(list) != 1 ||
+		!strings.Contains(list[0].Reason, "pod CIDR 10.1.0.0/16 of cluster east") {
 		t.Errorf("refusals are %+v", list)
 	}
 
-	// A cluster that announces its pod range later has it all the same.
-	if err := claims.Claim(identity.ClusterInfo{Name: "north", ID: 3, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/24")}}); err != nil {
+	// A pod CIDR is protected even if its cluster announces it later.
+	if err := claims.Claim(identity.ClusterInfo{
+		Name: "north", ID: 3, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/24")},
+	}); err != nil {
 		t.Fatal(err)
 	}
 	b.RecheckAddresses()
-	tabletest.Until(t, tables, tables.Frontends, "none is left", func(txn statedb.ReadTxn) bool { return tabletest.Keys(txn, tables.Frontends) == "" })
+	tabletest.Until(t, tables, tables.Frontends, "none is left", func(txn statedb.ReadTxn) bool {
+		return tabletest.Keys(txn, tables.Frontends) == ""
+	})
 }
 
-// manifest is a Service as a user writes it.
+// manifest returns the YAML of a Service.
 func manifest(extra string) []byte {
 	return []byte("apiVersion: v1\nkind: Service\nmetadata: {name: shop, annotations: {service.cilium.io/global: \"true\"}}\n" +
 		"spec: {selector: {app: shop}, ports: [{port: 80, targetPort: 8080}]" + extra + "}\n")
 }
 
 func newServices(t *testing.T, store kvstore.Store) *Declarer {
-	before := programmed
-	programmed = 0 // there is no kernel to wait for
-	t.Cleanup(func() { programmed = before })
+	before := programTimeout
+	programTimeout = 0 // there is no kernel to wait for
+	t.Cleanup(func() { programTimeout = before })
 	return &Declarer{
-		Tables: tabletest.New(t), Store: store, Guard: func(string, netip.Addr) string { return "" }, Refusals: table.NewRefusals(),
-		Cluster: identity.ClusterInfo{Name: "east", ID: 1, ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/29")}},
+		Tables: tabletest.New(t), Store: store, Guard: func(string, netip.Addr) string { return "" },
+		Refusals: table.NewRefusals(),
+		Cluster: identity.ClusterInfo{
+			Name: "east", ID: 1, ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/29")},
+		},
 	}
 }
 
@@ -146,7 +167,8 @@ func TestApplyAllocatesHonoursAndKeepsAddresses(t *testing.T) {
 	}
 
 	stranger := strings.Replace(string(manifest(", clusterIP: 192.0.2.7")), "name: shop", "name: other", 1)
-	if _, err := s.Apply(t.Context(), []byte(stranger)); err == nil || !strings.Contains(err.Error(), "is used by service default/shop") {
+	if _, err := s.Apply(t.Context(), []byte(stranger)); err == nil ||
+		!strings.Contains(err.Error(), "is used by service default/shop") {
 		t.Errorf("another service's address was given away: %v", err)
 	}
 	if err := s.Delete(context.Background(), lb.Name{Namespace: "default", Name: "shop"}); err != nil {
@@ -177,7 +199,9 @@ func TestServicesOfKubernetesAreDeclaredThereAlone(t *testing.T) {
 	s := newServices(t, store)
 	s.Kubernetes = true
 	_, applied := s.Apply(t.Context(), manifest(""))
-	for what, err := range map[string]error{"apply": applied, "delete": s.Delete(t.Context(), lb.Name{Namespace: "default", Name: "shop"})} {
+	for what, err := range map[string]error{
+		"apply": applied, "delete": s.Delete(t.Context(), lb.Name{Namespace: "default", Name: "shop"}),
+	} {
 		if err == nil || api.StatusOf(err) != http.StatusConflict || !strings.Contains(err.Error(), "kubectl") {
 			t.Errorf("%s: %v", what, err)
 		}

@@ -42,16 +42,16 @@ type Deriver struct {
 	claims map[lb.FrontendKey][]lb.Frontend
 	// claimed holds the frontends that each service claims, and refused its
 	// rejections.
-	claimed map[lb.Name][]lb.FrontendKey
-	refused map[lb.Name]map[refusedKey]struct{}
-	// standings covers the ports that have a target that is not down.
-	standings map[lb.PortKey]*standing
+	claimed  map[lb.Name][]lb.FrontendKey
+	rejected map[lb.Name]map[rejectionID]struct{}
+	// tiers covers the ports that have a target that is not down.
+	tiers map[lb.PortKey]*tierCounts
 	// hints counts the topology hints of the local cluster's ready targets, by
-	// port. near holds the ports for which hints select a subset, and turned
-	// the services for which that selection has changed.
-	hints  map[lb.PortKey]*lb.HintCount
-	near   map[lb.PortKey]lb.Near
-	turned map[lb.Name]struct{}
+	// port. near holds the ports for which hints select a subset, and
+	// hintsChanged the services for which that selection has changed.
+	hints        map[lb.PortKey]*lb.HintCount
+	near         map[lb.PortKey]lb.Near
+	hintsChanged map[lb.Name]struct{}
 	// zone is the node's topology zone.
 	zone atomic.Pointer[string]
 
@@ -66,27 +66,27 @@ type Deriver struct {
 	shadowL7        bool
 
 	// uses and udp track how gateway rows use services.
-	uses *uses
+	uses *portUses
 	udp  *udpGateways
 
-	clusters *clusters
+	clusters *clusterState
 
 	follow *table.Follow
-	// recheck is signaled to derive all services again, and reguard to derive
-	// only their frontends. unguarded is set until the latter is done.
-	recheck, reguard chan struct{}
-	unguarded        bool
+	// recheck is signaled to derive all services again, and recheckAddrs to
+	// derive only their frontends. addrsDirty is set until the latter is done.
+	recheck, recheckAddrs chan struct{}
+	addrsDirty            bool
 	// down has the nodes that may have a target with NodeDown.
 	down map[identity.NodeName]struct{}
 	// Changes since the last step: whole services, single backends, and nodes
 	// whose quarantine may have changed.
-	dirty map[lb.Name]struct{}
-	moved []lb.Backend
-	lives []identity.NodeName
+	dirty         map[lb.Name]struct{}
+	dirtyBackends []lb.Backend
+	dirtyNodes    []identity.NodeName
 }
 
-// refusedKey identifies one of a service's rejections in refusals.
-type refusedKey struct{ cluster, key string }
+// rejectionID identifies one of a service's rejections in refusals.
+type rejectionID struct{ cluster, key string }
 
 // New returns a Deriver for a node. guard rejects addresses that services must
 // not use, and refusals records the rejections.
@@ -94,11 +94,12 @@ func New(tables *table.Tables, node identity.Node, guard lb.Guard, refusals *tab
 	b := &Deriver{
 		tables: tables, node: node, guard: guard, refusals: refusals,
 		claims: map[lb.FrontendKey][]lb.Frontend{}, claimed: map[lb.Name][]lb.FrontendKey{},
-		refused:   map[lb.Name]map[refusedKey]struct{}{},
-		standings: map[lb.PortKey]*standing{}, hints: map[lb.PortKey]*lb.HintCount{}, near: map[lb.PortKey]lb.Near{},
-		turned:  map[lb.Name]struct{}{},
-		recheck: make(chan struct{}, 1), reguard: make(chan struct{}, 1), down: map[identity.NodeName]struct{}{},
-		dirty: map[lb.Name]struct{}{}, uses: newUses(), udp: newUDPGateways(), clusters: newClusters(),
+		rejected: map[lb.Name]map[rejectionID]struct{}{},
+		tiers:    map[lb.PortKey]*tierCounts{}, hints: map[lb.PortKey]*lb.HintCount{}, near: map[lb.PortKey]lb.Near{},
+		hintsChanged: map[lb.Name]struct{}{},
+		recheck:      make(chan struct{}, 1), recheckAddrs: make(chan struct{}, 1),
+		down:  map[identity.NodeName]struct{}{},
+		dirty: map[lb.Name]struct{}{}, uses: newPortUses(), udp: newUDPGateways(), clusters: newClusterState(),
 	}
 	b.addresses.Store(&[]netip.Addr{node.Address})
 	b.follow = b.inputs()
@@ -136,11 +137,11 @@ func (b *Deriver) Recheck() { signal(b.recheck) }
 
 // RecheckAddresses schedules re-evaluation of all frontends after the guard's
 // inputs change. Its cost does not depend on the backends. It never blocks.
-func (b *Deriver) RecheckAddresses() { signal(b.reguard) }
+func (b *Deriver) RecheckAddresses() { signal(b.recheckAddrs) }
 
-func signal(tokens chan struct{}) {
+func signal(ch chan struct{}) {
 	select {
-	case tokens <- struct{}{}:
+	case ch <- struct{}{}:
 	default:
 	}
 }
@@ -155,41 +156,41 @@ func (b *Deriver) inputs() *table.Follow {
 			for row := range t.Services.All(read) {
 				b.dirty[row.Object.Name] = struct{}{}
 			}
-			b.udp.all()
+			b.udp.markAll()
 			return nil
 		}),
-		table.When(func() <-chan struct{} { return b.reguard }, func(statedb.ReadTxn) error {
-			b.unguarded = true
-			b.udp.all()
+		table.When(func() <-chan struct{} { return b.recheckAddrs }, func(statedb.ReadTxn) error {
+			b.addrsDirty = true
+			b.udp.markAll()
 			return nil
 		}),
-		table.Each(t.Gateways, b.udp.gateway),
-		table.Each(t.GatewayListeners, b.udp.listenerList),
-		table.Each(t.GatewayRoutes, b.gatewayRoute),
+		table.Each(t.Gateways, b.udp.onGateway),
+		table.Each(t.GatewayListeners, b.udp.onListeners),
+		table.Each(t.GatewayRoutes, b.onGatewayRoute),
 		table.Each(t.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error {
 			b.dirty[s.Name] = struct{}{}
 			return nil
 		}),
-		table.Each(t.Drains, b.drain),
-		table.When(func() <-chan struct{} { return b.clusters.released }, b.release),
-		table.Each(t.Reaches, b.reach),
+		table.Each(t.Drains, b.onDrain),
+		table.When(func() <-chan struct{} { return b.clusters.released }, b.releaseDrained),
+		table.Each(t.Reaches, b.onReach),
 		table.Each(t.Nodes, func(read statedb.ReadTxn, n identity.Node, _ bool) error {
-			b.servicesAt(read, n.Address)
+			b.markServicesAt(read, n.Address)
 			return nil
 		}),
 		table.Each(t.Backends, func(_ statedb.ReadTxn, backend lb.Backend, _ bool) error {
 			if _, whole := b.dirty[backend.Service]; !whole {
-				b.moved = append(b.moved, backend)
+				b.dirtyBackends = append(b.dirtyBackends, backend)
 			}
 			return nil
 		}),
 		table.Each(t.Liveness, func(_ statedb.ReadTxn, l identity.Liveness, _ bool) error {
-			b.lives = append(b.lives, l.NodeName())
+			b.dirtyNodes = append(b.dirtyNodes, l.NodeName())
 			return nil
 		}),
 		table.Each(t.Peers, func(read statedb.ReadTxn, p table.Peer, gone bool) error {
-			b.peer(p, gone)
-			b.lives = b.nodesOf(read, p.Name, b.lives)
+			b.onPeer(p, gone)
+			b.dirtyNodes = b.nodesOf(read, p.Name, b.dirtyNodes)
 			return nil
 		}),
 	)
@@ -199,67 +200,68 @@ func (b *Deriver) inputs() *table.Follow {
 func (b *Deriver) Run(ctx context.Context) error { return b.follow.Run(ctx, b.step) }
 
 // step updates the derived tables after a batch of changes.
-func (b *Deriver) step(read statedb.ReadTxn) (again time.Time, err error) {
+func (b *Deriver) step(read statedb.ReadTxn) (wakeAt time.Time, err error) {
 	now := time.Now()
-	again = b.uses.expire(now, b.dirty)
-	if next := b.udp.expire(now); again.IsZero() || !next.IsZero() && next.Before(again) {
-		again = next
+	wakeAt = b.uses.expire(now, b.dirty)
+	if next := b.udp.expire(now); wakeAt.IsZero() || !next.IsZero() && next.Before(wakeAt) {
+		wakeAt = next
 	}
-	if len(b.dirty) == 0 && len(b.moved) == 0 && len(b.lives) == 0 && len(b.udp.dirty) == 0 && !b.unguarded {
-		return again, nil
+	if len(b.dirty) == 0 && len(b.dirtyBackends) == 0 && len(b.dirtyNodes) == 0 && len(b.udp.dirty) == 0 &&
+		!b.addrsDirty {
+		return wakeAt, nil
 	}
 	t := b.tables
 	txn := t.DB.WriteTxn(t.Frontends, t.Routes, t.RoutedPorts, t.Targets)
 	defer txn.Abort()
 	// In key order, which fills the tables' pages in a full sync.
 	for _, name := range slices.SortedFunc(maps.Keys(b.dirty), compareNames) {
-		if err := b.service(txn, name); err != nil {
-			return again, err
+		if err := b.syncService(txn, name); err != nil {
+			return wakeAt, err
 		}
 	}
-	if err := b.guardAgain(read, txn); err != nil {
-		return again, err
+	if err := b.recheckFrontends(read, txn); err != nil {
+		return wakeAt, err
 	}
-	for _, backend := range b.moved {
-		if err := b.backend(txn, backend); err != nil {
-			return again, err
+	for _, backend := range b.dirtyBackends {
+		if err := b.syncBackend(txn, backend); err != nil {
+			return wakeAt, err
 		}
 	}
-	for _, node := range b.lives {
-		if err := b.quarantine(txn, node); err != nil {
-			return again, err
+	for _, node := range b.dirtyNodes {
+		if err := b.syncQuarantine(txn, node); err != nil {
+			return wakeAt, err
 		}
 	}
-	if err := b.turn(txn); err != nil {
-		return again, err
+	if err := b.applyHintChanges(txn); err != nil {
+		return wakeAt, err
 	}
 	for id := range b.udp.dirty {
-		if err := b.udpGateway(txn, id); err != nil {
-			return again, err
+		if err := b.syncUDPGateway(txn, id); err != nil {
+			return wakeAt, err
 		}
 	}
 	txn.Commit()
 	b.dirty = map[lb.Name]struct{}{} // a cleared map would keep the size of a full sync
 	clear(b.udp.dirty)
-	b.moved, b.lives = nil, nil
-	return again, nil
+	b.dirtyBackends, b.dirtyNodes = nil, nil
+	return wakeAt, nil
 }
 
-// guardAgain updates the frontends of the services that step has not derived, if
+// recheckFrontends updates the frontends of the services that step has not derived, if
 // RecheckAddresses was called. It uses the inputs' snapshot, because txn may have
 // a newer service, whose frontends must not come before its targets.
-func (b *Deriver) guardAgain(read statedb.ReadTxn, txn statedb.WriteTxn) error {
-	if !b.unguarded {
+func (b *Deriver) recheckFrontends(read statedb.ReadTxn, txn statedb.WriteTxn) error {
+	if !b.addrsDirty {
 		return nil
 	}
-	b.unguarded = false
+	b.addrsDirty = false
 	done := maps.Clone(b.dirty)
 	for service := range b.tables.Services.Objects(read) {
 		if _, ok := done[service.Name]; ok {
 			continue
 		}
 		done[service.Name] = struct{}{}
-		if err := b.lead(txn, service.Name, b.nearView(read, service.Name)); err != nil {
+		if err := b.syncFrontendsAndRoutes(txn, service.Name, b.fullView(read, service.Name)); err != nil {
 			return err
 		}
 	}
@@ -280,10 +282,10 @@ func (b *Deriver) nodesOf(read statedb.ReadTxn, cluster string, nodes []identity
 	return nodes
 }
 
-// quarantine updates the targets on a node to match its liveness. Its cost is
+// syncQuarantine updates the targets on a node to match its liveness. Its cost is
 // proportional to the node's backends, regardless of the size of their
 // services.
-func (b *Deriver) quarantine(txn statedb.WriteTxn, node identity.NodeName) error {
+func (b *Deriver) syncQuarantine(txn statedb.WriteTxn, node identity.NodeName) error {
 	down := b.tables.Quarantined(txn, node)
 	if _, was := b.down[node]; !down && !was {
 		return nil
@@ -332,8 +334,8 @@ func (b *Deriver) putTargets(
 	return want, nil
 }
 
-// servicesAt marks the services that claim an address as dirty.
-func (b *Deriver) servicesAt(read statedb.ReadTxn, ip netip.Addr) {
+// markServicesAt marks the services that claim an address as dirty.
+func (b *Deriver) markServicesAt(read statedb.ReadTxn, ip netip.Addr) {
 	for service := range b.tables.ServicesAt(read, ip) {
 		b.dirty[service.Name] = struct{}{}
 	}
@@ -348,41 +350,41 @@ func (b *Deriver) View(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	}
 }
 
-// service updates all derived rows of a service.
-func (b *Deriver) service(txn statedb.WriteTxn, name lb.Name) error {
+// syncService updates all derived rows of a service.
+func (b *Deriver) syncService(txn statedb.WriteTxn, name lb.Name) error {
 	t := b.tables
-	view := b.nearView(txn, name)
-	if err := b.lead(txn, name, view); err != nil {
+	view := b.fullView(txn, name)
+	if err := b.syncFrontendsAndRoutes(txn, name, view); err != nil {
 		return err
 	}
 	want, err := b.putTargets(txn, view, t.BackendsOf(txn, name))
 	if err != nil {
 		return err
 	}
-	return b.dropTargets(txn, t.TargetsOf(txn, name), want)
+	return b.pruneTargets(txn, t.TargetsOf(txn, name), want)
 }
 
-// lead updates the rows that lead to a service's targets: frontends, routed
-// ports and routes.
-func (b *Deriver) lead(txn statedb.WriteTxn, name lb.Name, view lb.ServiceView) error {
+// syncFrontendsAndRoutes updates the rows that lead to a service's targets:
+// frontends, routed ports and routes.
+func (b *Deriver) syncFrontendsAndRoutes(txn statedb.WriteTxn, name lb.Name, view lb.ServiceView) error {
 	resolved := lb.Resolve(view, b.guard)
-	b.clusters.follow(name, resolved)
+	b.clusters.trackDependencies(name, resolved)
 	if b.shadowL7 {
 		resolved.Frontends = withShadows(resolved.Frontends)
 	}
-	if err := b.frontends(txn, name, resolved); err != nil {
+	if err := b.syncFrontends(txn, name, resolved); err != nil {
 		return err
 	}
-	if err := b.routedPorts(txn, name, resolved.Routed); err != nil {
+	if err := b.syncRoutedPorts(txn, name, resolved.Routed); err != nil {
 		return err
 	}
-	return b.routes(txn, name, resolved)
+	return b.syncRoutes(txn, name, resolved)
 }
 
-// backend updates the targets at the address of a changed or deleted backend.
-func (b *Deriver) backend(txn statedb.WriteTxn, backend lb.Backend) error {
+// syncBackend updates the targets at the address of a changed or deleted backend.
+func (b *Deriver) syncBackend(txn statedb.WriteTxn, backend lb.Backend) error {
 	t := b.tables
-	view := b.nearView(txn, backend.Service)
+	view := b.fullView(txn, backend.Service)
 	var all []lb.Backend
 	for _, declared := range view.Declared {
 		in := backend
@@ -393,29 +395,29 @@ func (b *Deriver) backend(txn statedb.WriteTxn, backend lb.Backend) error {
 	if err != nil {
 		return err
 	}
-	return b.dropTargets(txn, t.TargetsOfBackend(txn, backend), want)
+	return b.pruneTargets(txn, t.TargetsOfBackend(txn, backend), want)
 }
 
-// dropTargets deletes the targets that are not wanted.
-func (b *Deriver) dropTargets(txn statedb.WriteTxn, have []*table.Row[lb.Target], want map[string]struct{}) error {
+// pruneTargets deletes the targets that are not wanted.
+func (b *Deriver) pruneTargets(txn statedb.WriteTxn, have []*table.Row[lb.Target], want map[string]struct{}) error {
 	for _, row := range have {
 		if _, ok := want[table.TargetKey(row.Object)]; ok {
 			continue
 		}
-		if err := b.dropTarget(txn, row); err != nil {
+		if err := b.deleteTarget(txn, row); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// frontends updates a service's frontends. If several services claim an
+// syncFrontends updates a service's frontends. If several services claim an
 // address, lb.Elect chooses one, and another takes over when that one is gone.
-func (b *Deriver) frontends(txn statedb.WriteTxn, name lb.Name, resolved lb.Resolution) error {
-	for r := range b.refused[name] {
+func (b *Deriver) syncFrontends(txn statedb.WriteTxn, name lb.Name, resolved lb.Resolution) error {
+	for r := range b.rejected[name] {
 		b.refusals.Clear(r.cluster, r.key)
 	}
-	delete(b.refused, name)
+	delete(b.rejected, name)
 	touched := map[lb.FrontendKey]struct{}{}
 	for _, key := range b.claimed[name] {
 		b.unclaim(key, name)
@@ -424,12 +426,12 @@ func (b *Deriver) frontends(txn statedb.WriteTxn, name lb.Name, resolved lb.Reso
 	delete(b.claimed, name)
 
 	for _, r := range resolved.Refused {
-		b.refuse(name, r)
+		b.rejectFrontend(name, r)
 	}
 	for _, frontend := range resolved.Frontends {
 		key := frontend.FrontendKey
 		if key.Protocol == lb.TCP && slices.Contains(b.reserved, netip.AddrPortFrom(key.Address, key.Port)) {
-			b.refuse(name, lb.Refusal{
+			b.rejectFrontend(name, lb.Refusal{
 				Frontend: frontend, Reason: "the agent reserves this port on the node's IP; use another port",
 			})
 			continue
@@ -451,13 +453,13 @@ func (b *Deriver) unclaim(key lb.FrontendKey, name lb.Name) {
 	b.claims[key] = slices.DeleteFunc(b.claims[key], func(f lb.Frontend) bool { return f.ServicePort.Service == name })
 }
 
-// routes updates the L7 routes of a service's ports.
-func (b *Deriver) routes(txn statedb.WriteTxn, name lb.Name, resolved lb.Resolution) error {
+// syncRoutes updates the L7 routes of a service's ports.
+func (b *Deriver) syncRoutes(txn statedb.WriteTxn, name lb.Name, resolved lb.Resolution) error {
 	t := b.tables
 	want := map[string]struct{}{}
 	for _, route := range resolved.Routes {
 		want[t.Routes.Key(route)] = struct{}{}
-		if _, err := table.Put(txn, t.Routes, route, sameRoute); err != nil {
+		if _, err := table.Put(txn, t.Routes, route, equalRoutes); err != nil {
 			return err
 		}
 	}
@@ -470,12 +472,12 @@ func (b *Deriver) routes(txn statedb.WriteTxn, name lb.Name, resolved lb.Resolut
 		}
 	}
 	for _, problem := range resolved.Problems {
-		b.remember(name, problem.Cluster, problem.What+" of service "+name.String(), problem.Reason)
+		b.recordRejection(name, problem.Cluster, problem.What+" of service "+name.String(), problem.Reason)
 	}
 	return nil
 }
 
-func sameRoute(a, b lb.Route) bool { return reflect.DeepEqual(a, b) }
+func equalRoutes(a, b lb.Route) bool { return reflect.DeepEqual(a, b) }
 
 // elect assigns a frontend to one of the services that claim it.
 func (b *Deriver) elect(txn statedb.WriteTxn, key lb.FrontendKey) error {
@@ -484,31 +486,31 @@ func (b *Deriver) elect(txn statedb.WriteTxn, key lb.FrontendKey) error {
 		return table.Remove(txn, b.tables.Frontends, table.FrontendKey(lb.Frontend{FrontendKey: key}))
 	}
 	winner, losers := lb.Elect(b.node.Cluster, b.claims[key])
-	b.refusals.Clear(winner.Cluster, refusalKey(winner))
-	delete(b.refused[winner.ServicePort.Service], refusedKey{winner.Cluster, refusalKey(winner)})
+	b.refusals.Clear(winner.Cluster, rejectionKey(winner))
+	delete(b.rejected[winner.ServicePort.Service], rejectionID{winner.Cluster, rejectionKey(winner)})
 	for _, r := range losers {
-		b.refuse(r.ServicePort.Service, r)
+		b.rejectFrontend(r.ServicePort.Service, r)
 	}
 	_, err := table.Put(txn, b.tables.Frontends, winner, table.Equal)
 	return err
 }
 
-func (b *Deriver) refuse(name lb.Name, r lb.Refusal) {
-	b.remember(name, r.Cluster, refusalKey(r.Frontend), r.Reason)
+func (b *Deriver) rejectFrontend(name lb.Name, r lb.Refusal) {
+	b.recordRejection(name, r.Cluster, rejectionKey(r.Frontend), r.Reason)
 }
 
-// remember records a rejection for a service, until the service is derived
+// recordRejection records a rejection for a service, until the service is derived
 // again.
-func (b *Deriver) remember(name lb.Name, cluster, key, reason string) {
+func (b *Deriver) recordRejection(name lb.Name, cluster, key, reason string) {
 	b.refusals.Add(cluster, key, errors.New(reason))
-	if b.refused[name] == nil {
-		b.refused[name] = map[refusedKey]struct{}{}
+	if b.rejected[name] == nil {
+		b.rejected[name] = map[rejectionID]struct{}{}
 	}
-	b.refused[name][refusedKey{cluster, key}] = struct{}{}
+	b.rejected[name][rejectionID{cluster, key}] = struct{}{}
 }
 
-func refusalKey(f lb.Frontend) string {
+func rejectionKey(f lb.Frontend) string {
 	return fmt.Sprintf("frontend %s of service %s", f.FrontendKey, f.ServicePort.Service)
 }
 
-func same[T comparable](a, b T) bool { return a == b }
+func equal[T comparable](a, b T) bool { return a == b }

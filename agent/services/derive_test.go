@@ -19,26 +19,42 @@ import (
 
 func TestAServiceGivesWayToANodeThatComesLater(t *testing.T) {
 	tables := tabletest.New(t)
-	_, refusals := startBalance(t, tables, Guard("east", tables, clustermesh.NewClaims(identity.ClusterInfo{Name: "east", ID: 1}), eastStore))
+	_, refusals := startDeriver(t, tables,
+		Guard("east", tables, clustermesh.NewClaims(identity.ClusterInfo{Name: "east", ID: 1}), eastStore))
 	tabletest.Put(t, tables, tables.Services, tabletest.Shop("west", 2, "172.29.3.11"))
-	tabletest.Until(t, tables, tables.Frontends, "the service has its address", func(txn statedb.ReadTxn) bool { return tabletest.Keys(txn, tables.Frontends) != "" })
-	tabletest.Put(t, tables, tables.Nodes, identity.Node{Cluster: "north", ClusterID: 3, Name: "node1", Address: netip.MustParseAddr("172.29.3.11")})
-	tabletest.Until(t, tables, tables.Frontends, "the node has it", func(txn statedb.ReadTxn) bool { return tabletest.Keys(txn, tables.Frontends) == "" })
+	tabletest.Until(t, tables, tables.Frontends, "the service has its address", func(txn statedb.ReadTxn) bool {
+		return tabletest.Keys(txn, tables.Frontends) != ""
+	})
+	tabletest.Put(t, tables, tables.Nodes, identity.Node{
+		Cluster: "north", ClusterID: 3, Name: "node1", Address: netip.MustParseAddr("172.29.3.11"),
+	})
+	tabletest.Until(t, tables, tables.Frontends, "the node has it", func(txn statedb.ReadTxn) bool {
+		return tabletest.Keys(txn, tables.Frontends) == ""
+	})
 	if list := refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "node north/node1") {
 		t.Errorf("refusals are %+v", list)
 	}
 	tabletest.Remove(t, tables, tables.Nodes, "north/node1")
-	tabletest.Until(t, tables, tables.Frontends, "the service has it again", func(txn statedb.ReadTxn) bool { return tabletest.Keys(txn, tables.Frontends) != "" })
+	tabletest.Until(t, tables, tables.Frontends, "the service has it again", func(txn statedb.ReadTxn) bool {
+		return tabletest.Keys(txn, tables.Frontends) != ""
+	})
 }
 
-// TestJoiningPeersGetNothingNew: backends of a cluster that is being joined are out of service until packets went both ways.
+// The backends of a joining cluster are quarantined until traffic has been
+// verified in both directions.
 func TestJoiningPeersGetNothingNew(t *testing.T) {
 	tables := tabletest.New(t)
-	startBalance(t, tables, nil)
+	startDeriver(t, tables, nil)
 	tabletest.Put(t, tables, tables.Peers, table.Peer{Name: "west", ID: 2, Joining: true})
-	tabletest.Put(t, tables, tables.Nodes, identity.Node{Cluster: "west", ClusterID: 2, Name: "node1", Address: netip.MustParseAddr("172.29.2.11")})
-	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9"), tabletest.Shop("west", 2, "100.64.128.9"))
-	tabletest.Put(t, tables, tables.Backends, tabletest.At(tabletest.Backend("east", 1, "10.1.1.2"), "node1"), tabletest.At(tabletest.Backend("west", 2, "10.2.1.2"), "node1"))
+	tabletest.Put(t, tables, tables.Nodes, identity.Node{
+		Cluster: "west", ClusterID: 2, Name: "node1", Address: netip.MustParseAddr("172.29.2.11"),
+	})
+	tabletest.Put(t, tables, tables.Services,
+		tabletest.Shop("east", 1, "100.64.64.9"),
+		tabletest.Shop("west", 2, "100.64.128.9"))
+	tabletest.Put(t, tables, tables.Backends,
+		tabletest.At(tabletest.Backend("east", 1, "10.1.1.2"), "node1"),
+		tabletest.At(tabletest.Backend("west", 2, "10.2.1.2"), "node1"))
 	quarantined := func(want int) func(statedb.ReadTxn) bool {
 		return func(txn statedb.ReadTxn) bool {
 			n := 0
@@ -57,7 +73,7 @@ func TestJoiningPeersGetNothingNew(t *testing.T) {
 
 func TestRoutesFollowTheServices(t *testing.T) {
 	tables := tabletest.New(t)
-	_, refusals := startBalance(t, tables, nil)
+	_, refusals := startDeriver(t, tables, nil)
 	say := func(retries string) {
 		t.Helper()
 		tabletest.Put(t, tables, tables.Services, tabletest.Shop("west", 2, "100.64.64.9", func(s *lb.Service) {
@@ -84,7 +100,8 @@ func TestRoutesFollowTheServices(t *testing.T) {
 	tabletest.Until(t, tables, tables.Routes, "it is balanced as it says now", routed(4))
 	say("lots")
 	tabletest.Until(t, tables, tables.Routes, "what can't be followed is balanced at L4", routed(-1))
-	if list := refusals.List(); tabletest.Keys(tables.DB.ReadTxn(), tables.Frontends) == "" || len(list) != 1 || list[0].Cluster != "west" || !strings.Contains(list[0].Reason, `has the value "lots"`) {
+	if list := refusals.List(); tabletest.Keys(tables.DB.ReadTxn(), tables.Frontends) == "" || len(list) != 1 ||
+		list[0].Cluster != "west" || !strings.Contains(list[0].Reason, `has the value "lots"`) {
 		t.Errorf("refusals are %+v", list)
 	}
 	say("5")
@@ -105,21 +122,20 @@ func TestRefusedFrontendsAreRememberedOnce(t *testing.T) {
 	defer txn.Abort()
 	for range 1000 {
 		for _, name := range []lb.Name{loser.Name, {Namespace: "default", Name: "shop"}} {
-			if err := b.service(txn, name); err != nil {
+			if err := b.syncService(txn, name); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	if n := len(b.refused[loser.Name]); n != 1 {
+	if n := len(b.rejected[loser.Name]); n != 1 {
 		t.Errorf("one refusal is remembered %d times", n)
 	}
 }
 
-// eastNode is a node in east.
 var eastNode = identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11")}
 
-// derived returns when the deriver has done what follows from the tables.
-func derived(t *testing.T, b *Deriver) {
+// waitDerived waits until the deriver has processed the current tables.
+func waitDerived(t *testing.T, b *Deriver) {
 	t.Helper()
 	done := make(chan struct{})
 	b.After(t.Context(), func() { close(done) })
@@ -130,21 +146,27 @@ func derived(t *testing.T, b *Deriver) {
 	}
 }
 
-// TestWhoGetsConnections: ready backends, then those that terminate on living nodes, then those of dead nodes.
+// Ready backends are preferred, then terminating ones on live nodes, then those
+// on dead nodes.
 func TestWhoGetsConnections(t *testing.T) {
 	tables := tabletest.New(t)
-	b, _ := startBalance(t, tables, nil)
+	b, _ := startDeriver(t, tables, nil)
 	at := func(ip, node string, terminating bool) lb.Backend {
 		backend := tabletest.Backend("east", 1, ip)
 		backend.Node, backend.Terminating = node, terminating
 		return backend
 	}
-	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) { s.ExternalLocal = true }))
-	tabletest.Put(t, tables, tables.Backends, at("10.1.1.1", "node1", false), at("10.1.2.2", "node2", false), at("10.1.3.3", "", false))
+	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) {
+		s.ExternalLocal = true
+	}))
+	tabletest.Put(t, tables, tables.Backends,
+		at("10.1.1.1", "node1", false),
+		at("10.1.2.2", "node2", false),
+		at("10.1.3.3", "", false))
 	for _, step := range []struct {
 		what   string
 		change func()
-		want   string // the active targets: of all backends, and of the node's own
+		want   string // the active targets among all backends, and among the node's own
 	}{
 		{"all are ready", func() {}, "10.1.1.1 10.1.2.2 10.1.3.3, 10.1.1.1"},
 		{"one terminates", func() { tabletest.Put(t, tables, tables.Backends, at("10.1.1.1", "node1", true)) }, "10.1.2.2 10.1.3.3, 10.1.1.1"},
@@ -158,11 +180,13 @@ func TestWhoGetsConnections(t *testing.T) {
 		{"the dead node is back", func() { tabletest.Put(t, tables, tables.Liveness, tabletest.Dead("east", "node2", false)) }, "10.1.2.2, 10.1.1.1"},
 		{"its backend is gone", func() { tabletest.Remove(t, tables, tables.Backends, table.BackendKey(at("10.1.2.2", "", false))) }, "10.1.1.1 10.1.3.3, 10.1.1.1"},
 		{"all nodes are dead", func() {
-			tabletest.Put(t, tables, tables.Liveness, tabletest.Dead("east", "node1", true), tabletest.Dead("east", "", true))
+			tabletest.Put(t, tables, tables.Liveness,
+				tabletest.Dead("east", "node1", true),
+				tabletest.Dead("east", "", true))
 		}, ", "},
 	} {
 		step.change()
-		derived(t, b)
+		waitDerived(t, b)
 		var all, own []string
 		for _, row := range tables.TargetsOf(tables.DB.ReadTxn(), lb.Name{Namespace: "default", Name: "shop"}) {
 			switch x := row.Object; {
@@ -181,22 +205,29 @@ func TestWhoGetsConnections(t *testing.T) {
 	}
 }
 
-// TestStandingsFollowAnyHistory compares who gets connections, after random changes of backends, nodes, peers and drains, with the rule as it is written down.
+// TestStandingsFollowAnyHistory compares the active targets with a reference
+// implementation after random changes to backends, nodes, peers and drains.
 func TestStandingsFollowAnyHistory(t *testing.T) {
 	random := rand.New(rand.NewPCG(5, 6))
 	tables := tabletest.New(t)
-	b, _ := startBalance(t, tables, nil)
+	b, _ := startDeriver(t, tables, nil)
 	clusters, nodes := []string{"east", "west"}, []string{"node1", "node2", ""}
 	zone, zones := "a", []string{"a", "b"}
 	b.SetZone(zone)
 	down := map[identity.NodeName]bool{}
-	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) { s.InternalLocal = true }), tabletest.Shop("west", 2, "100.64.128.9"))
-	tabletest.Put(t, tables, tables.Nodes, identity.Node{Cluster: "west", ClusterID: 2, Name: "node1"}, identity.Node{Cluster: "west", ClusterID: 2, Name: "node2"})
+	tabletest.Put(t, tables, tables.Services,
+		tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) { s.InternalLocal = true }),
+		tabletest.Shop("west", 2, "100.64.128.9"))
+	tabletest.Put(t, tables, tables.Nodes,
+		identity.Node{Cluster: "west", ClusterID: 2, Name: "node1"},
+		identity.Node{Cluster: "west", ClusterID: 2, Name: "node2"})
 	joining, drained := false, map[string]bool{}
 	for step := range 2000 {
 		id := 1 + random.IntN(2)
 		cluster, node := clusters[id-1], nodes[random.IntN(3)]
-		x := tabletest.Backend(cluster, uint8(id), netip.AddrFrom4([4]byte{10, byte(id), 1, byte(random.IntN(4))}).String())
+		x := tabletest.Backend(cluster, uint8(id), netip.AddrFrom4([4]byte{
+			10, byte(id), 1, byte(random.IntN(4)),
+		}).String())
 		switch what := random.IntN(14); {
 		case what < 5:
 			x.Node, x.Terminating = node, random.IntN(3) == 0
@@ -222,14 +253,16 @@ func TestStandingsFollowAnyHistory(t *testing.T) {
 		case what > 11:
 			drained[cluster] = !drained[cluster]
 			tabletest.Put(t, tables, tables.Drains, identity.Drain{Cluster: cluster, Drained: drained[cluster]})
-		default: // All of the service is looked at again.
+		default: // Derive the whole service again.
 			global := random.IntN(3) > 0
-			tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) { s.InternalLocal, s.Global, s.Shared = random.IntN(2) == 0, global, global }))
+			tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) {
+				s.InternalLocal, s.Global, s.Shared = random.IntN(2) == 0, global, global
+			}))
 		}
 		if random.IntN(3) > 0 {
-			continue // Several changes at once.
+			continue // Batch several changes.
 		}
-		derived(t, b)
+		waitDerived(t, b)
 		txn := tables.DB.ReadTxn()
 		isDown := func(x lb.Target) bool {
 			return down[identity.NodeName{Cluster: x.Cluster, Node: x.Node}] || joining && x.Cluster == "west"
@@ -245,11 +278,12 @@ func TestStandingsFollowAnyHistory(t *testing.T) {
 		}
 		for row := range tables.Targets.All(txn) {
 			x := row.Object
-			if want := isDown(x) || x.Terminating && ready[x.Port] || isDrained(x) && undrained[x.Port]; x.Quarantined != want || x.NodeDown != isDown(x) || x.Drained != isDrained(x) {
+			want := isDown(x) || x.Terminating && ready[x.Port] || isDrained(x) && undrained[x.Port]
+			if x.Quarantined != want || x.NodeDown != isDown(x) || x.Drained != isDrained(x) {
 				t.Fatalf("step %d: %+v, want quarantined: %v", step, x, want)
 			}
 		}
-		near := nearByRule(tables, func(x lb.Backend) bool {
+		near := kubeProxyNear(tables, func(x lb.Backend) bool {
 			return !x.Terminating && !down[identity.NodeName{Cluster: x.Cluster, Node: x.Node}]
 		}, zone)
 		for row := range tables.Frontends.All(txn) {
@@ -261,14 +295,15 @@ func TestStandingsFollowAnyHistory(t *testing.T) {
 	for row := range tables.Services.All(tables.DB.ReadTxn()) {
 		tabletest.Remove(t, tables, tables.Services, tables.Services.Key(row.Object))
 	}
-	derived(t, b)
-	if len(b.standings)+len(b.hints)+len(b.near) != 0 {
-		t.Errorf("remembered of ports without targets: %v, %v, %v", b.standings, b.hints, b.near)
+	waitDerived(t, b)
+	if len(b.tiers)+len(b.hints)+len(b.near) != 0 {
+		t.Errorf("remembered of ports without targets: %v, %v, %v", b.tiers, b.hints, b.near)
 	}
 }
 
-// nearByRule is what kube-proxy makes of all backends of the own cluster, seen from eastNode.
-func nearByRule(tables *table.Tables, ready func(lb.Backend) bool, zone string) lb.Near {
+// kubeProxyNear applies kube-proxy's topology rule to the local cluster's
+// backends, as seen from eastNode.
+func kubeProxyNear(tables *table.Tables, ready func(lb.Backend) bool, zone string) lb.Near {
 	all, some := map[lb.Near]bool{lb.SameNode: true, lb.SameZone: true}, map[lb.Near]bool{}
 	for row := range tables.Backends.All(tables.DB.ReadTxn()) {
 		if x := row.Object; x.Cluster == "east" && ready(x) {
@@ -289,21 +324,21 @@ func nearByRule(tables *table.Tables, ready func(lb.Backend) bool, zone string) 
 	return lb.Anywhere
 }
 
-// TestATerminatingBackendChangesItsOwnTargetAlone, whatever the size of its service.
+// The cost does not depend on the size of the service.
 func TestATerminatingBackendChangesItsOwnTargetAlone(t *testing.T) {
 	tables := tabletest.New(t)
-	b, _ := startBalance(t, tables, nil)
+	b, _ := startDeriver(t, tables, nil)
 	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9"))
 	var all []lb.Backend
 	for i := range 1000 {
 		all = append(all, tabletest.Backend("east", 1, netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}).String()))
 	}
 	tabletest.Put(t, tables, tables.Backends, all...)
-	derived(t, b)
+	waitDerived(t, b)
 	before := tables.Targets.Revision(tables.DB.ReadTxn())
 	all[7].Terminating = true
 	tabletest.Put(t, tables, tables.Backends, all[7])
-	derived(t, b)
+	waitDerived(t, b)
 	changed := 0
 	for _, revision := range tables.Targets.All(tables.DB.ReadTxn()) {
 		if revision > before {
@@ -317,27 +352,33 @@ func TestATerminatingBackendChangesItsOwnTargetAlone(t *testing.T) {
 
 func TestProblemsOfAServiceAreShown(t *testing.T) {
 	tables := tabletest.New(t)
-	b, refusals := startBalance(t, tables, nil)
+	b, refusals := startDeriver(t, tables, nil)
 	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) {
 		s.SessionAffinity, s.Annotations = 60, map[string]string{lb.AnnotationL7: "enabled"}
 	}))
-	derived(t, b)
-	if list := refusals.List(); len(list) != 1 || !strings.Contains(list[0].Key, "session affinity of service default/shop") || !strings.Contains(list[0].Reason, lb.AnnotationL7Hash) {
+	waitDerived(t, b)
+	if list := refusals.List(); len(list) != 1 || !strings.Contains(list[0].Key,
+		"session affinity of service default/shop") || !strings.Contains(list[0].Reason, lb.AnnotationL7Hash) {
 		t.Errorf("refusals are %+v", list)
 	}
-	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) { s.SessionAffinity = 60 }))
-	derived(t, b)
+	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) {
+		s.SessionAffinity = 60
+	}))
+	waitDerived(t, b)
 	if list := refusals.List(); len(list) != 0 {
 		t.Errorf("refusals are %+v", list)
 	}
 }
 
-// TestNodePortsAreThisNodes: they are answered at its address, and the table has a row for clients on the node and one for those outside.
+// Node ports are served on the node's address, with one row for local clients
+// and one for external ones.
 func TestNodePortsAreThisNodes(t *testing.T) {
 	tables := tabletest.New(t)
-	b, _ := startBalance(t, tables, nil)
-	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) { s.Ports[0].NodePort = 30080 }))
-	derived(t, b)
+	b, _ := startDeriver(t, tables, nil)
+	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) {
+		s.Ports[0].NodePort = 30080
+	}))
+	waitDerived(t, b)
 	want := "100.64.64.9:80/TCP 172.29.1.11:30080/TCP 172.29.1.11:30080/TCP/outside"
 	if got := tabletest.Keys(tables.DB.ReadTxn(), tables.Frontends); got != want {
 		t.Errorf("frontends are %s, want %s", got, want)
@@ -348,8 +389,10 @@ func TestNodePortsAreThisNodes(t *testing.T) {
 func TestAddressListedByTwoClusters(t *testing.T) {
 	for _, peer := range []string{"asia", "west"} { // sorts before and after east
 		tables := tabletest.New(t)
-		b, _ := startBalance(t, tables, nil)
-		tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9"), tabletest.Shop(peer, 2, "100.64.128.9"))
+		b, _ := startDeriver(t, tables, nil)
+		tabletest.Put(t, tables, tables.Services,
+			tabletest.Shop("east", 1, "100.64.64.9"),
+			tabletest.Shop(peer, 2, "100.64.128.9"))
 		backends := []lb.Backend{tabletest.Backend("east", 1, "10.2.1.2"), tabletest.Backend(peer, 2, "10.2.1.2")}
 		var listed [2]bool
 		random := rand.New(rand.NewPCG(1, 2))
@@ -363,7 +406,7 @@ func TestAddressListedByTwoClusters(t *testing.T) {
 			if random.IntN(4) == 0 {
 				b.Recheck()
 			}
-			derived(t, b)
+			waitDerived(t, b)
 			var got, want string
 			for i, backend := range backends {
 				if listed[i] {
@@ -374,13 +417,14 @@ func TestAddressListedByTwoClusters(t *testing.T) {
 				got += row.Object.Cluster
 			}
 			if got != want {
-				t.Fatalf("step %d, listed by east and %s: %v: the target belongs to %q, want %q", step, peer, listed, got, want)
+				t.Fatalf("step %d, listed by east and %s: %v: the target belongs to %q, want %q",
+					step, peer, listed, got, want)
 			}
 		}
 	}
 }
 
-// Host ports are node ports to the deriver.
+// The deriver treats host ports as node ports.
 func TestServicesCannotTakeOverReservedPorts(t *testing.T) {
 	for name, claim := range map[string]func(*lb.Service){
 		"external IP": func(s *lb.Service) { s.ExternalIPs, s.Ports[0].Port = []netip.Addr{eastNode.Address}, 7967 },
@@ -392,10 +436,12 @@ func TestServicesCannotTakeOverReservedPorts(t *testing.T) {
 			b.Reserve([]netip.AddrPort{netip.AddrPortFrom(eastNode.Address, port)})
 			tabletest.Run(t, b.Run)
 			tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", claim))
-			derived(t, b)
+			waitDerived(t, b)
 			frontends, rejected := tabletest.Keys(tables.DB.ReadTxn(), tables.Frontends), port == 7967
-			if strings.Contains(frontends, "172.29.1.11:7967") == rejected || !strings.Contains(frontends, "100.64.64.9") || (len(b.refusals.List()) > 0) != rejected {
-				t.Errorf("%s, with port %d reserved: frontends %s; rejections %+v", name, port, frontends, b.refusals.List())
+			if strings.Contains(frontends, "172.29.1.11:7967") == rejected ||
+				!strings.Contains(frontends, "100.64.64.9") || (len(b.refusals.List()) > 0) != rejected {
+				t.Errorf("%s, with port %d reserved: frontends %s; rejections %+v",
+					name, port, frontends, b.refusals.List())
 			}
 		}
 	}

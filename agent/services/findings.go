@@ -28,24 +28,24 @@ type Findings struct {
 	Tell   func(service lb.Name, kind k8s.EventKind, reason, message string)
 	Grace  time.Duration
 
-	// standing holds the current problems, by service and reason. due holds
-	// those that have not been reported yet.
-	standing map[lb.Name]map[string]*finding
-	due      map[*finding]lb.Name
+	// active holds the current problems, by service and reason. unreported
+	// holds those that have not been reported yet.
+	active     map[lb.Name]map[string]*finding
+	unreported map[*finding]lb.Name
 }
 
 // finding is a problem with a service.
 type finding struct {
 	reason, message string
 	since           time.Time
-	// told is true once the problem has been reported, even with another
+	// reported is true once the problem has been reported, even with another
 	// message.
-	told bool
+	reported bool
 }
 
 // Run watches the tables until ctx is done.
 func (f *Findings) Run(ctx context.Context) error {
-	f.standing, f.due = map[lb.Name]map[string]*finding{}, map[*finding]lb.Name{}
+	f.active, f.unreported = map[lb.Name]map[string]*finding{}, map[*finding]lb.Name{}
 	dirty := map[lb.Name]struct{}{}
 	follow := table.NewFollow(f.Tables,
 		table.Each(f.Tables.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error {
@@ -57,18 +57,18 @@ func (f *Findings) Run(ctx context.Context) error {
 			return nil
 		}),
 	)
-	return follow.Run(ctx, func(read statedb.ReadTxn) (again time.Time, err error) {
+	return follow.Run(ctx, func(read statedb.ReadTxn) (wakeAt time.Time, err error) {
 		now := time.Now()
 		for name := range dirty {
-			f.look(read, name, now)
+			f.update(read, name, now)
 		}
 		clear(dirty)
-		return f.tellDue(now), nil
+		return f.reportDue(now), nil
 	})
 }
 
-// look updates a service's problems.
-func (f *Findings) look(read statedb.ReadTxn, name lb.Name, now time.Time) {
+// update updates a service's problems.
+func (f *Findings) update(read statedb.ReadTxn, name lb.Name, now time.Time) {
 	view := f.View(read, name)
 	resolved := lb.Resolve(view, nil) // no guard: node-specific problems are in each node's status
 	for i, r := range resolved.Refused {
@@ -82,54 +82,54 @@ func (f *Findings) look(read statedb.ReadTxn, name lb.Name, now time.Time) {
 			problems = append(problems, p.Reason)
 		}
 	}
-	wrong := map[string]string{
+	messages := map[string]string{
 		k8s.ReasonNoHealthyBackend: lb.NoHealthyBackend(view, f.Tables.EachTargetOf(read, name)),
 		k8s.ReasonConflict:         strings.Join(lb.Conflicts(view, resolved.Refused), "; "),
 		k8s.ReasonUnsupported:      strings.Join(problems, "; "),
 	}
 	if own := view.Of(view.Self); own != nil {
 		if _, derived := own.DerivedOf(); derived { // its ServiceExport's conditions report these
-			wrong[k8s.ReasonConflict], wrong[k8s.ReasonUnsupported] = "", ""
+			messages[k8s.ReasonConflict], messages[k8s.ReasonUnsupported] = "", ""
 		}
 	}
 	declared := slices.ContainsFunc(view.Declared, func(s lb.Service) bool {
 		return s.Cluster == view.Self && s.Global
 	})
-	for reason, message := range wrong {
-		old := f.standing[name][reason]
+	for reason, message := range messages {
+		old := f.active[name][reason]
 		switch {
 		case message == "" && old != nil:
-			f.over(name, old, declared)
+			f.resolve(name, old, declared)
 		case message != "" && old == nil:
-			if f.standing[name] == nil {
-				f.standing[name] = map[string]*finding{}
+			if f.active[name] == nil {
+				f.active[name] = map[string]*finding{}
 			}
 			found := &finding{reason: reason, message: message, since: now}
-			f.standing[name][reason], f.due[found] = found, name
+			f.active[name][reason], f.unreported[found] = found, name
 		case message != "" && old.message != message:
 			old.message = message
-			f.due[old] = name
+			f.unreported[old] = name
 		}
 	}
 }
 
-// over removes a resolved problem, and reports a recovery if needed.
-func (f *Findings) over(name lb.Name, old *finding, declared bool) {
-	delete(f.due, old)
-	delete(f.standing[name], old.reason)
-	if len(f.standing[name]) == 0 {
-		delete(f.standing, name)
+// resolve removes a resolved problem, and reports a recovery if needed.
+func (f *Findings) resolve(name lb.Name, old *finding, declared bool) {
+	delete(f.unreported, old)
+	delete(f.active[name], old.reason)
+	if len(f.active[name]) == 0 {
+		delete(f.active, name)
 	}
-	if old.told && old.reason == k8s.ReasonNoHealthyBackend && declared {
+	if old.reported && old.reason == k8s.ReasonNoHealthyBackend && declared {
 		f.Tell(name, k8s.EventNormal, k8s.ReasonHealthyBackend,
-			"a healthy backend is available again; there had been none since "+moment(old.since))
+			"a healthy backend is available again; there had been none since "+formatTime(old.since))
 	}
 }
 
-// tellDue reports the problems that have lasted for Grace. It returns when the
+// reportDue reports the problems that have lasted for Grace. It returns when the
 // next one is due, or the zero time.
-func (f *Findings) tellDue(now time.Time) (next time.Time) {
-	for found, name := range f.due {
+func (f *Findings) reportDue(now time.Time) (next time.Time) {
+	for found, name := range f.unreported {
 		if due := found.since.Add(f.Grace); due.After(now) {
 			if next.IsZero() || due.Before(next) {
 				next = due
@@ -138,13 +138,13 @@ func (f *Findings) tellDue(now time.Time) (next time.Time) {
 		}
 		message := found.message
 		if found.reason == k8s.ReasonNoHealthyBackend { // the time makes each outage a separate Event
-			message = fmt.Sprintf("%s since %s", message, moment(found.since))
+			message = fmt.Sprintf("%s since %s", message, formatTime(found.since))
 		}
 		f.Tell(name, k8s.EventWarning, found.reason, message)
-		found.told = true
-		delete(f.due, found)
+		found.reported = true
+		delete(f.unreported, found)
 	}
 	return next
 }
 
-func moment(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }

@@ -15,16 +15,18 @@ import (
 	"causeway/testbed/bubble"
 )
 
-// TestAuthorsAreToldWhatIsWrongAcrossClusters: once each time, not of what passes, and by who leads alone.
+// Each problem is reported once, by the leader only. Transient ones are not
+// reported.
 func TestAuthorsAreToldWhatIsWrongAcrossClusters(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tables := tabletest.New(t)
-		b, _ := startBalance(t, tables, nil)
-		var told []string
+		b, _ := startDeriver(t, tables, nil)
+		var reported []string
 		lead := func() (end func()) {
-			f := &Findings{Tables: tables, View: b.View, Grace: FindingGrace, Tell: func(service lb.Name, kind k8s.EventKind, reason, message string) {
-				told = append(told, fmt.Sprintf("%s %s %s: %s", service.Name, kind, reason, message))
-			}}
+			f := &Findings{Tables: tables, View: b.View, Grace: FindingGrace,
+				Tell: func(service lb.Name, kind k8s.EventKind, reason, message string) {
+					reported = append(reported, fmt.Sprintf("%s %s %s: %s", service.Name, kind, reason, message))
+				}}
 			ctx, cancel := context.WithCancel(t.Context())
 			done := make(chan error, 1)
 			go func() { done <- f.Run(ctx) }()
@@ -38,27 +40,31 @@ func TestAuthorsAreToldWhatIsWrongAcrossClusters(t *testing.T) {
 		want := func(when string, events ...string) {
 			t.Helper()
 			synctest.Wait()
-			ok := len(told) == len(events)
-			for i := range min(len(told), len(events)) {
-				ok = ok && strings.HasPrefix(told[i], events[i])
+			ok := len(reported) == len(events)
+			for i := range min(len(reported), len(events)) {
+				ok = ok && strings.HasPrefix(reported[i], events[i])
 			}
 			if !ok {
-				t.Fatalf("%s: told %q, want %q", when, told, events)
+				t.Fatalf("%s: told %q, want %q", when, reported, events)
 			}
-			told = nil
+			reported = nil
 		}
-		const none, again, conflict = "shop Warning NoHealthyBackend: none of the clusters east, west has a healthy backend since ", "shop Normal HealthyBackend: ", "shop Warning ConflictBetweenClusters: "
-		well := tabletest.Backend("west", 2, "10.2.0.5")
-		ends := well
+		const none = "shop Warning NoHealthyBackend: none of the clusters east, west has a healthy backend since "
+		const again = "shop Normal HealthyBackend: "
+		const conflict = "shop Warning ConflictBetweenClusters: "
+		healthy := tabletest.Backend("west", 2, "10.2.0.5")
+		ends := healthy
 		ends.Terminating = true
-		tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.0.9"), tabletest.Shop("west", 2, "100.64.64.9"))
-		tabletest.Put(t, tables, tables.Backends, well)
+		tabletest.Put(t, tables, tables.Services,
+			tabletest.Shop("east", 1, "100.64.0.9"),
+			tabletest.Shop("west", 2, "100.64.64.9"))
+		tabletest.Put(t, tables, tables.Backends, healthy)
 		end := lead()
 		time.Sleep(time.Minute)
 		want("all is well")
 		tabletest.Put(t, tables, tables.Backends, ends)
 		time.Sleep(FindingGrace - time.Millisecond)
-		tabletest.Put(t, tables, tables.Backends, well)
+		tabletest.Put(t, tables, tables.Backends, healthy)
 		time.Sleep(time.Minute)
 		want("it has passed")
 		tabletest.Put(t, tables, tables.Backends, ends)
@@ -67,21 +73,25 @@ func TestAuthorsAreToldWhatIsWrongAcrossClusters(t *testing.T) {
 		tabletest.Remove(t, tables, tables.Backends, table.BackendKey(ends))
 		time.Sleep(time.Minute)
 		want("it is gone")
-		tabletest.Put(t, tables, tables.Backends, well)
+		tabletest.Put(t, tables, tables.Backends, healthy)
 		want("it is back", again)
-		tabletest.Remove(t, tables, tables.Backends, table.BackendKey(well))
+		tabletest.Remove(t, tables, tables.Backends, table.BackendKey(healthy))
 		time.Sleep(FindingGrace)
 		want("gone another time", none)
 
 		end()
-		tabletest.Put(t, tables, tables.Services, tabletest.Shop("west", 2, "100.64.64.9", func(s *lb.Service) { s.Ports[0].Protocol = lb.UDP }))
+		tabletest.Put(t, tables, tables.Services, tabletest.Shop("west", 2, "100.64.64.9", func(s *lb.Service) {
+			s.Ports[0].Protocol = lb.UDP
+		}))
 		time.Sleep(time.Minute)
 		want("nobody leads")
 		end = lead()
 		tabletest.Remove(t, tables, tables.Services, "west/default/shop")
 		time.Sleep(FindingGrace)
 		want("another leads", "shop Warning NoHealthyBackend: cluster east has no healthy backend")
-		tabletest.Put(t, tables, tables.Services, tabletest.Shop("west", 2, "100.64.64.9", func(s *lb.Service) { s.Ports[0].Port = 81 }))
+		tabletest.Put(t, tables, tables.Services, tabletest.Shop("west", 2, "100.64.64.9", func(s *lb.Service) {
+			s.Ports[0].Port = 81
+		}))
 		time.Sleep(FindingGrace)
 		want("the ports differ", none, conflict+"the unnamed port is 80/TCP in cluster east and 81/TCP in cluster west")
 		tabletest.Remove(t, tables, tables.Services, "east/default/shop")
@@ -92,9 +102,12 @@ func TestAuthorsAreToldWhatIsWrongAcrossClusters(t *testing.T) {
 		derived := func(s *lb.Service) {
 			s.Name, s.Annotations = lb.DerivedName(s.Name), map[string]string{lb.AnnotationImport: s.Name.Name}
 		}
-		tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.0.9", derived), tabletest.Shop("west", 2, "100.64.64.9", derived, func(s *lb.Service) { s.Ports[0].Port = 81 }))
+		tabletest.Put(t, tables, tables.Services,
+			tabletest.Shop("east", 1, "100.64.0.9", derived),
+			tabletest.Shop("west", 2, "100.64.64.9", derived, func(s *lb.Service) { s.Ports[0].Port = 81 }))
 		time.Sleep(time.Minute)
-		want("the conflicts of a derived one are its ServiceExport's", lb.DerivedName(lb.Name{Namespace: "default", Name: "shop"}).Name+" Warning NoHealthyBackend: ")
+		want("the conflicts of a derived one are its ServiceExport's",
+			lb.DerivedName(lb.Name{Namespace: "default", Name: "shop"}).Name+" Warning NoHealthyBackend: ")
 		end()
 	})
 }

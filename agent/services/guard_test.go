@@ -10,15 +10,19 @@ import (
 	"causeway/identity"
 )
 
-// eastStore is what the node knows of stores: its own.
+// eastStore is a storeAt function that knows only the local etcd.
 func eastStore(ip netip.Addr) (string, bool) {
 	return "east", ip == netip.MustParseAddr("172.29.1.2")
 }
 
 func TestWhatAServicesAddressMayBe(t *testing.T) {
 	tables := tabletest.New(t)
-	tabletest.Put(t, tables, tables.Nodes, identity.Node{Cluster: "west", ClusterID: 2, Name: "node1", Address: netip.MustParseAddr("172.29.2.11")})
-	tabletest.Put(t, tables, tables.Nodes, identity.Node{Cluster: "west", ClusterID: 2, Name: "node2", Address: netip.MustParseAddr("2001:db8:2::12")})
+	tabletest.Put(t, tables, tables.Nodes, identity.Node{
+		Cluster: "west", ClusterID: 2, Name: "node1", Address: netip.MustParseAddr("172.29.2.11"),
+	})
+	tabletest.Put(t, tables, tables.Nodes, identity.Node{
+		Cluster: "west", ClusterID: 2, Name: "node2", Address: netip.MustParseAddr("2001:db8:2::12"),
+	})
 	ranges := func(list string) (prefixes []netip.Prefix) {
 		for _, p := range strings.Fields(list) {
 			prefixes = append(prefixes, netip.MustParsePrefix(p))
@@ -30,7 +34,8 @@ func TestWhatAServicesAddressMayBe(t *testing.T) {
 	}
 	claims := clustermesh.NewClaims(info("east", 1, "10.1.0.0/16 fd00:10:1::/48", "100.64.64.0/18 fd00:1::/112"))
 	for _, peer := range []identity.ClusterInfo{
-		info("west", 2, "10.2.0.0/16 fd00:10:2::/48", "100.64.128.0/18 fd00:2::/112"), info("north", 3, "10.3.0.0/16", "198.51.100.0/24 2001:db8:3::/112"),
+		info("west", 2, "10.2.0.0/16 fd00:10:2::/48", "100.64.128.0/18 fd00:2::/112"),
+		info("north", 3, "10.3.0.0/16", "198.51.100.0/24 2001:db8:3::/112"),
 	} {
 		if err := claims.Claim(peer); err != nil {
 			t.Fatal(err)

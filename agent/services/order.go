@@ -75,17 +75,17 @@ func (w FrontendsFirst) Delete(ctx context.Context, t lb.Target) error {
 		return nil
 	}
 	for _, row := range frontends {
-		if err := w.turn(ctx, row, t.Port); err != nil {
+		if err := w.repoint(ctx, row, t.Port); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// turn applies a frontend that no longer leads to the port from. The frontend's
-// own reconciler may do the same, or have a newer row by now, so turn repeats
-// until it has applied the newest.
-func (w FrontendsFirst) turn(ctx context.Context, row *table.Row[lb.Frontend], from lb.PortKey) error {
+// repoint applies a frontend that no longer leads to the port from. The frontend's
+// own reconciler may do the same, or have a newer row by now, so repoint
+// repeats until it has applied the newest.
+func (w FrontendsFirst) repoint(ctx context.Context, row *table.Row[lb.Frontend], from lb.PortKey) error {
 	if row.Object.ServicePort == from || !w.Frontends.LeadsTo(row.Object.FrontendKey, from) {
 		return nil
 	}

@@ -16,7 +16,8 @@ import (
 	"causeway/testbed/bubble"
 )
 
-// TestFrontendsWaitForTargets: an address is balanced when the first of its own backends can be chosen, and at once if there is none.
+// A frontend is programmed after the first of its own backends, or immediately
+// if it has none.
 func TestFrontendsWaitForTargets(t *testing.T) {
 	shop := lb.Name{Namespace: "default", Name: "shop"}
 	port := func(number uint16) lb.PortKey {
@@ -33,7 +34,9 @@ func TestFrontendsWaitForTargets(t *testing.T) {
 			address string
 			port    uint16
 		}{{"10.1.0.1", 80}, {"10.1.0.2", 80}, {"10.1.0.1", 443}} {
-			row := table.NewRow(lb.Target{TargetKey: lb.TargetKey{Port: port(at.port), Address: netip.MustParseAddr(at.address), Number: 8080}})
+			row := table.NewRow(lb.Target{TargetKey: lb.TargetKey{
+				Port: port(at.port), Address: netip.MustParseAddr(at.address), Number: 8080,
+			}})
 			if _, _, err := tables.Targets.Insert(txn, row); err != nil {
 				t.Fatal(err)
 			}
@@ -43,7 +46,8 @@ func TestFrontendsWaitForTargets(t *testing.T) {
 		var came [3]atomic.Bool
 		for i, number := range []uint16{80, 443, 8443} {
 			go func() {
-				if err := (TargetsFirst{tables}).Update(t.Context(), lb.Frontend{ServicePort: port(number)}); err != nil {
+				if err := (TargetsFirst{tables}).Update(t.Context(),
+					lb.Frontend{ServicePort: port(number)}); err != nil {
 					t.Error(err)
 				}
 				came[i].Store(true)
@@ -70,44 +74,50 @@ func TestFrontendsWaitForTargets(t *testing.T) {
 	})
 }
 
-// leading are the ports that frontends of the kernel lead to, by address.
-type leading map[string]lb.PortKey
+// fakeFrontends maps the addresses of the kernel's frontends to their ports.
+type fakeFrontends map[string]lb.PortKey
 
-func (l leading) LeadsTo(f lb.FrontendKey, port lb.PortKey) bool {
+func (l fakeFrontends) LeadsTo(f lb.FrontendKey, port lb.PortKey) bool {
 	return l[f.Address.String()] == port
 }
 
-func (l leading) Update(_ context.Context, f lb.Frontend) error {
+func (l fakeFrontends) Update(_ context.Context, f lb.Frontend) error {
 	l[f.Address.String()] = f.ServicePort
 	return nil
 }
 
-func (l leading) Delete(_ context.Context, f lb.Frontend) error {
+func (l fakeFrontends) Delete(_ context.Context, f lb.Frontend) error {
 	delete(l, f.Address.String())
 	return nil
 }
 
-func (l leading) Prune(context.Context, iter.Seq[lb.Frontend], func(identity.ClusterID) bool) error {
+func (l fakeFrontends) Prune(context.Context, iter.Seq[lb.Frontend], func(identity.ClusterID) bool) error {
 	return nil
 }
 
-func (l leading) DeleteTo(port lb.PortKey) error {
+func (l fakeFrontends) DeleteTo(port lb.PortKey) error {
 	maps.DeleteFunc(l, func(_ string, to lb.PortKey) bool { return to == port })
 	return nil
 }
 
-// TestFrontendsGoBeforeTargets: when a target goes, so has each address that leads to its port, if its service has none any more. If it has, addresses may only move to another port,
-// which those do first that led to a part of one.
+// If a service has no frontends left, those in the kernel are removed before
+// its targets. Otherwise they are only repointed, which must happen first if
+// they used a topology subset.
 func TestFrontendsGoBeforeTargets(t *testing.T) {
 	tables, err := table.NewTables()
 	if err != nil {
 		t.Fatal(err)
 	}
 	port := func(service, name string) lb.PortKey {
-		return lb.PortKey{Service: lb.Name{Namespace: "default", Name: service}, Port: name, Protocol: lb.TCP, Family: lb.IPv4}
+		return lb.PortKey{
+			Service: lb.Name{Namespace: "default", Name: service}, Port: name, Protocol: lb.TCP, Family: lb.IPv4,
+		}
 	}
 	txn := tables.DB.WriteTxn(tables.Frontends)
-	renamed := lb.Frontend{FrontendKey: lb.FrontendKey{Address: netip.MustParseAddr("10.96.0.1"), Port: 80, Protocol: lb.TCP}, ServicePort: port("renamed", "new")}
+	renamed := lb.Frontend{
+		FrontendKey: lb.FrontendKey{Address: netip.MustParseAddr("10.96.0.1"), Port: 80, Protocol: lb.TCP},
+		ServicePort: port("renamed", "new"),
+	}
 	turned, near := renamed, port("turned", "http")
 	turned.Address, turned.ServicePort, near.Near = netip.MustParseAddr("10.96.0.2"), near, lb.SameZone
 	for _, f := range []lb.Frontend{renamed, turned} {
@@ -116,13 +126,19 @@ func TestFrontendsGoBeforeTargets(t *testing.T) {
 		}
 	}
 	txn.Commit()
-	kernel := leading{"10.96.0.1": port("renamed", "old"), "10.96.0.2": near, "10.96.0.3": port("unwanted", "http"), "10.96.0.4": port("other", "http")}
+	kernel := fakeFrontends{
+		"10.96.0.1": port("renamed", "old"), "10.96.0.2": near, "10.96.0.3": port("unwanted", "http"),
+		"10.96.0.4": port("other", "http"),
+	}
 	for _, gone := range []lb.PortKey{port("renamed", "old"), port("unwanted", "http"), near} {
-		if err := (FrontendsFirst{tables, kernel}).Delete(t.Context(), lb.Target{TargetKey: lb.TargetKey{Port: gone}}); err != nil {
+		if err := (FrontendsFirst{tables, kernel}).Delete(t.Context(),
+			lb.Target{TargetKey: lb.TargetKey{Port: gone}}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if want := (leading{"10.96.0.1": port("renamed", "old"), "10.96.0.2": turned.ServicePort, "10.96.0.4": port("other", "http")}); !maps.Equal(kernel, want) {
+	if want := (fakeFrontends{
+		"10.96.0.1": port("renamed", "old"), "10.96.0.2": turned.ServicePort, "10.96.0.4": port("other", "http"),
+	}); !maps.Equal(kernel, want) {
 		t.Errorf("the kernel's frontends lead to %v, want %v", kernel, want)
 	}
 }

@@ -28,22 +28,22 @@ type usage struct {
 	until  time.Time // when the role ends, if there are no routes
 }
 
-// uses tracks the roles that routes give to service ports. A change costs as
+// portUses tracks the roles that routes give to service ports. A change costs as
 // much as its route has backends.
-type uses struct {
+type portUses struct {
 	byRoute   map[routing.ID][]portUse
 	byService map[lb.Name]map[portUse]*usage
-	// ending lists roles in the order in which they lost their last route.
-	ending []endingUse
+	// expiring lists roles in the order in which they lost their last route.
+	expiring []expiringUse
 }
 
-type endingUse struct {
+type expiringUse struct {
 	portUse
 	at time.Time
 }
 
-func newUses() *uses {
-	return &uses{byRoute: map[routing.ID][]portUse{}, byService: map[lb.Name]map[portUse]*usage{}}
+func newPortUses() *portUses {
+	return &portUses{byRoute: map[routing.ID][]portUse{}, byService: map[lb.Name]map[portUse]*usage{}}
 }
 
 // usesOf returns the roles that a route gives to ports. It may repeat one.
@@ -71,7 +71,7 @@ func usesOf(r *routing.Route) (all []portUse) {
 }
 
 // set replaces a route's roles, and adds the services that gain one to dirty.
-func (u *uses) set(id routing.ID, now time.Time, roles []portUse, dirty map[lb.Name]struct{}) {
+func (u *portUses) set(id routing.ID, now time.Time, roles []portUse, dirty map[lb.Name]struct{}) {
 	for _, role := range roles {
 		if u.byService[role.Service] == nil {
 			u.byService[role.Service] = map[portUse]*usage{}
@@ -86,7 +86,7 @@ func (u *uses) set(id routing.ID, now time.Time, roles []portUse, dirty map[lb.N
 		count := u.byService[role.Service][role]
 		if count.routes--; count.routes == 0 {
 			count.until = now.Add(useGrace)
-			u.ending = append(u.ending, endingUse{role, count.until})
+			u.expiring = append(u.expiring, expiringUse{role, count.until})
 		}
 	}
 	if u.byRoute[id] = roles; len(roles) == 0 {
@@ -96,9 +96,9 @@ func (u *uses) set(id routing.ID, now time.Time, roles []portUse, dirty map[lb.N
 
 // expire ends the roles whose grace period is over and adds their services to
 // dirty. It returns when to call it again, or the zero time.
-func (u *uses) expire(now time.Time, dirty map[lb.Name]struct{}) time.Time {
-	for ; len(u.ending) > 0; u.ending = u.ending[1:] {
-		role := u.ending[0]
+func (u *portUses) expire(now time.Time, dirty map[lb.Name]struct{}) time.Time {
+	for ; len(u.expiring) > 0; u.expiring = u.expiring[1:] {
+		role := u.expiring[0]
 		if role.at.After(now) {
 			return role.at
 		}
@@ -115,7 +115,7 @@ func (u *uses) expire(now time.Time, dirty map[lb.Name]struct{}) time.Time {
 }
 
 // of returns lb.ServiceView.Uses.
-func (u *uses) of(service lb.Name) (ports map[string]lb.Use) {
+func (u *portUses) of(service lb.Name) (ports map[string]lb.Use) {
 	for role := range u.byService[service] {
 		if ports == nil {
 			ports = map[string]lb.Use{}
@@ -125,19 +125,19 @@ func (u *uses) of(service lb.Name) (ports map[string]lb.Use) {
 	return ports
 }
 
-// gatewayRoute notes a route that has changed.
-func (b *Deriver) gatewayRoute(_ statedb.ReadTxn, r *routing.Route, gone bool) error {
+// onGatewayRoute notes a route that has changed.
+func (b *Deriver) onGatewayRoute(_ statedb.ReadTxn, r *routing.Route, gone bool) error {
 	var roles []portUse
 	if !gone {
 		roles = usesOf(r)
 	}
 	b.uses.set(r.ID, time.Now(), roles, b.dirty)
-	b.udp.route(r, gone)
+	b.udp.onRoute(r, gone)
 	return nil
 }
 
-// routedPorts writes a service's rows of the routed-ports table.
-func (b *Deriver) routedPorts(txn statedb.WriteTxn, name lb.Name, want []lb.RoutedPort) error {
+// syncRoutedPorts writes a service's rows of the routed-ports table.
+func (b *Deriver) syncRoutedPorts(txn statedb.WriteTxn, name lb.Name, want []lb.RoutedPort) error {
 	t := b.tables
 	for _, port := range want {
 		if _, err := table.Put(txn, t.RoutedPorts, port, table.Equal); err != nil {

@@ -22,24 +22,29 @@ var (
 )
 
 func routeTo(kind, name string, parent routing.Parent, backends ...routing.Backend) *routing.Route {
-	return &routing.Route{ID: routing.ID{Kind: kind, Namespace: "default", Name: name}, Parents: []routing.Parent{parent}, Rules: []routing.Rule{{Backends: backends}}}
+	return &routing.Route{
+		ID: routing.ID{Kind: kind, Namespace: "default", Name: name}, Parents: []routing.Parent{parent},
+		Rules: []routing.Rule{{Backends: backends}},
+	}
 }
 
 func TestRolesOutliveTheirRouteForAWhile(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tables := tabletest.New(t)
-		startBalance(t, tables, nil)
+		startDeriver(t, tables, nil)
 		expect := func(when string, after time.Duration, want bool) {
 			t.Helper()
 			time.Sleep(after)
 			synctest.Wait()
 			txn := tables.DB.ReadTxn()
-			routed, l7 := len(tables.RoutedPortsOf(txn, shopPort.Service)) > 0, tables.FrontendsOf(txn, shopPort.Service)[0].Object.L7
+			routed := len(tables.RoutedPortsOf(txn, shopPort.Service)) > 0
+			l7 := tables.FrontendsOf(txn, shopPort.Service)[0].Object.L7
 			if routed != want || l7 != want {
 				t.Fatalf("%s: routed port %v and L7 frontend %v, want %v", when, routed, l7, want)
 			}
 		}
-		route := routeTo(routing.KindHTTPRoute, "a", routing.Parent{Service: shopPort}, routing.Backend{ServicePort: shopPort, Weight: 1})
+		route := routeTo(routing.KindHTTPRoute, "a", routing.Parent{Service: shopPort},
+			routing.Backend{ServicePort: shopPort, Weight: 1})
 		tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9"))
 		expect("without a route", 0, false)
 		for range 2 {
@@ -61,15 +66,21 @@ func udpEdge(t *testing.T, tables *table.Tables) {
 	udp := func(s *lb.Service) { s.Ports[0].Protocol = lb.UDP }
 	east, west := tabletest.Backend("east", 1, "10.1.1.2"), tabletest.Backend("west", 2, "10.2.1.2")
 	east.Ports[0].Protocol, west.Ports[0].Protocol = lb.UDP, lb.UDP
-	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", udp), tabletest.Shop("west", 2, "100.64.128.9", udp))
+	tabletest.Put(t, tables, tables.Services,
+		tabletest.Shop("east", 1, "100.64.64.9", udp),
+		tabletest.Shop("west", 2, "100.64.128.9", udp))
 	tabletest.Put(t, tables, tables.Backends, east, west)
 	clusterIP := netip.MustParseAddr("100.64.64.53")
 	tabletest.Put(t, tables, tables.Gateways, &routing.Gateway{
-		ID: edge, Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1"), clusterIP}, ClusterIPs: []netip.Addr{clusterIP},
+		ID:           edge,
+		Addresses:    []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1"), clusterIP},
+		ClusterIPs:   []netip.Addr{clusterIP},
 		Ports:        []routing.Port{{Protocol: lb.UDP, Number: 53, NodePort: 30053}, {Protocol: lb.TCP, Number: 80}},
 		SourceRanges: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")},
 	})
-	tabletest.Put(t, tables, tables.GatewayListeners, &routing.Listeners{ID: edge, Gateway: edge, Listeners: []routing.Listener{{Name: "main", Protocol: routing.UDP, Port: 53}}})
+	tabletest.Put(t, tables, tables.GatewayListeners, &routing.Listeners{
+		ID: edge, Gateway: edge, Listeners: []routing.Listener{{Name: "main", Protocol: routing.UDP, Port: 53}},
+	})
 }
 
 var edgeService = lb.Name{Namespace: "default", Name: "gateway:edge"}
@@ -77,7 +88,7 @@ var edgeService = lb.Name{Namespace: "default", Name: "gateway:edge"}
 func TestUDPRoute(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tables := tabletest.New(t)
-		b, _ := startBalance(t, tables, nil)
+		b, _ := startDeriver(t, tables, nil)
 		b.SetNodeAddresses([]netip.Addr{netip.MustParseAddr("172.29.1.11"), netip.MustParseAddr("127.0.0.1")})
 		udpEdge(t, tables)
 		expect := func(when string, want ...string) {
@@ -96,12 +107,14 @@ func TestUDPRoute(t *testing.T) {
 		expect("without a route")
 		var frontends []string
 		for _, row := range tables.FrontendsOf(tables.DB.ReadTxn(), edgeService) {
-			frontends = append(frontends, strings.TrimSpace(row.Object.FrontendKey.String()+" "+string(row.Object.Sources)))
+			frontends = append(frontends,
+				strings.TrimSpace(row.Object.FrontendKey.String()+" "+string(row.Object.Sources)))
 		}
 		slices.Sort(frontends)
 		if want := []string{
 			"100.64.64.53:53/UDP", "172.29.1.11:30053/UDP", "172.29.1.11:30053/UDP/outside 198.51.100.0/24",
-			"192.0.2.1:53/UDP", "192.0.2.1:53/UDP/outside 198.51.100.0/24", "[2001:db8::1]:53/UDP", "[2001:db8::1]:53/UDP/outside none",
+			"192.0.2.1:53/UDP", "192.0.2.1:53/UDP/outside 198.51.100.0/24", "[2001:db8::1]:53/UDP",
+			"[2001:db8::1]:53/UDP/outside none",
 		}; !slices.Equal(frontends, want) {
 			t.Errorf("frontends are %q, want %q", frontends, want)
 		}
@@ -131,8 +144,9 @@ func TestUDPListenersAreRejectedInChainedMode(t *testing.T) {
 	b := New(tables, node, nil, table.NewRefusals())
 	tabletest.Run(t, b.Run)
 	udpEdge(t, tables)
-	derived(t, b)
-	if list := b.refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "chained mode") || len(tables.FrontendsOf(tables.DB.ReadTxn(), edgeService)) > 0 {
+	waitDerived(t, b)
+	if list := b.refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "chained mode") ||
+		len(tables.FrontendsOf(tables.DB.ReadTxn(), edgeService)) > 0 {
 		t.Errorf("rejections: %+v", list)
 	}
 }

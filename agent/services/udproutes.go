@@ -20,9 +20,9 @@ const (
 	// udpPrefix starts the name of the synthetic service that serves a Gateway's
 	// UDP listeners. No Service can have such a name.
 	udpPrefix = "gateway:"
-	// udpStartup is how long after the agent's start a backend without targets
+	// udpStartupGrace is how long after the agent's start a backend without targets
 	// may just not have been read yet, so that its share is not rejected.
-	udpStartup = 15 * time.Second
+	udpStartupGrace = 15 * time.Second
 )
 
 // udpGateways tracks the dependencies of Gateways' UDP listeners.
@@ -33,8 +33,8 @@ type udpGateways struct {
 	backends map[routing.ID][]lb.Name
 	users    map[lb.Name]map[routing.ID]struct{} // the inverse
 	dirty    map[routing.ID]struct{}
-	// starting is the end of udpStartup, and zero afterwards.
-	starting time.Time
+	// startupEnd is the end of udpStartupGrace, and zero afterwards.
+	startupEnd time.Time
 }
 
 func newUDPGateways() *udpGateways {
@@ -42,18 +42,18 @@ func newUDPGateways() *udpGateways {
 		listeners: map[routing.ID]*routing.Listeners{}, routes: map[routing.ID]*routing.Route{},
 		backends: map[routing.ID][]lb.Name{},
 		users:    map[lb.Name]map[routing.ID]struct{}{}, dirty: map[routing.ID]struct{}{},
-		starting: time.Now().Add(udpStartup),
+		startupEnd: time.Now().Add(udpStartupGrace),
 	}
 }
 
-func (u *udpGateways) gateway(_ statedb.ReadTxn, g *routing.Gateway, _ bool) error {
+func (u *udpGateways) onGateway(_ statedb.ReadTxn, g *routing.Gateway, _ bool) error {
 	if _, known := u.backends[g.ID]; known || g.Serves(lb.UDP) {
 		u.dirty[g.ID] = struct{}{}
 	}
 	return nil
 }
 
-func (u *udpGateways) listenerList(_ statedb.ReadTxn, l *routing.Listeners, gone bool) error {
+func (u *udpGateways) onListeners(_ statedb.ReadTxn, l *routing.Listeners, gone bool) error {
 	if old := u.listeners[l.ID]; old != nil {
 		u.dirty[old.Gateway] = struct{}{}
 		delete(u.listeners, l.ID)
@@ -64,7 +64,7 @@ func (u *udpGateways) listenerList(_ statedb.ReadTxn, l *routing.Listeners, gone
 	return nil
 }
 
-func (u *udpGateways) route(r *routing.Route, gone bool) {
+func (u *udpGateways) onRoute(r *routing.Route, gone bool) {
 	if r.Protocol() != lb.UDP {
 		return
 	}
@@ -80,8 +80,8 @@ func (u *udpGateways) route(r *routing.Route, gone bool) {
 	}
 }
 
-// target notes a change to one of a port's targets.
-func (u *udpGateways) target(port lb.PortKey) {
+// onTarget notes a change to one of a port's targets.
+func (u *udpGateways) onTarget(port lb.PortKey) {
 	if port.Protocol != lb.UDP {
 		return
 	}
@@ -90,24 +90,24 @@ func (u *udpGateways) target(port lb.PortKey) {
 	}
 }
 
-// all marks every Gateway with a UDP port.
-func (u *udpGateways) all() {
+// markAll marks every Gateway with a UDP port.
+func (u *udpGateways) markAll() {
 	for id := range u.backends {
 		u.dirty[id] = struct{}{}
 	}
 }
 
-// expire ends udpStartup. It returns when to call it again, or the zero time.
+// expire ends udpStartupGrace. It returns when to call it again, or the zero time.
 func (u *udpGateways) expire(now time.Time) time.Time {
-	if !u.starting.IsZero() && !u.starting.After(now) {
-		u.starting = time.Time{}
-		u.all()
+	if !u.startupEnd.IsZero() && !u.startupEnd.After(now) {
+		u.startupEnd = time.Time{}
+		u.markAll()
 	}
-	return u.starting
+	return u.startupEnd
 }
 
-// use replaces the services that a Gateway uses. Nil forgets the Gateway.
-func (u *udpGateways) use(id routing.ID, services []lb.Name) {
+// setBackends replaces the services that a Gateway uses. Nil forgets the Gateway.
+func (u *udpGateways) setBackends(id routing.ID, services []lb.Name) {
 	for _, name := range u.backends[id] {
 		if delete(u.users[name], id); len(u.users[name]) == 0 {
 			delete(u.users, name)
@@ -149,9 +149,9 @@ func (u *udpGateways) backendsAt(gateway routing.ID, port uint16) []routing.Back
 
 func isUDPGateway(service lb.Name) bool { return strings.HasPrefix(service.Name, udpPrefix) }
 
-// udpGateway writes the frontends and targets of a Gateway's UDP ports. It
+// syncUDPGateway writes the frontends and targets of a Gateway's UDP ports. It
 // costs as much as their backends have targets.
-func (b *Deriver) udpGateway(txn statedb.WriteTxn, id routing.ID) error {
+func (b *Deriver) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 	t, name := b.tables, lb.Name{Namespace: id.Namespace, Name: udpPrefix + id.Name}
 	var resolved lb.Resolution
 	var targets []lb.Target
@@ -177,15 +177,15 @@ func (b *Deriver) udpGateway(txn statedb.WriteTxn, id routing.ID) error {
 		targets = append(targets, lb.WeightedTargets(f.ServicePort,
 			b.udpShares(txn, backends, f.ServicePort.Family))...)
 	}
-	b.udp.use(id, used)
-	if err := b.frontends(txn, name, resolved); err != nil {
+	b.udp.setBackends(id, used)
+	if err := b.syncFrontends(txn, name, resolved); err != nil {
 		return err
 	}
 	if used != nil && b.node.Chained {
-		b.remember(name, b.node.Cluster, fmt.Sprintf("UDP listeners of %s", id),
+		b.recordRejection(name, b.node.Cluster, fmt.Sprintf("UDP listeners of %s", id),
 			"they are not available in chained mode; use a Service of type LoadBalancer instead")
 	}
-	return b.udpTargets(txn, name, targets)
+	return b.syncUDPTargets(txn, name, targets)
 }
 
 // udpFrontends returns the frontends of a Gateway's UDP ports.
@@ -232,7 +232,7 @@ func (b *Deriver) udpShares(txn statedb.ReadTxn, backends []routing.Backend, fam
 	for _, backend := range backends {
 		share := lb.Share{Weight: backend.Weight}
 		if backend.Invalid == "" {
-			view := b.nearView(txn, backend.Service)
+			view := b.fullView(txn, backend.Service)
 			share.Affinity, share.Split = view.RoutedAffinity(), view.RoutedSplit()
 			for target := range b.tables.EachTargetOf(txn, backend.Service) {
 				if target.Port == backend.Key(lb.UDP, family) {
@@ -240,7 +240,7 @@ func (b *Deriver) udpShares(txn statedb.ReadTxn, backends []routing.Backend, fam
 				}
 			}
 		}
-		if len(share.Targets) == 0 && backend.Invalid == "" && !b.udp.starting.IsZero() {
+		if len(share.Targets) == 0 && backend.Invalid == "" && !b.udp.startupEnd.IsZero() {
 			continue
 		}
 		shares = append(shares, share)
@@ -248,16 +248,16 @@ func (b *Deriver) udpShares(txn statedb.ReadTxn, backends []routing.Backend, fam
 	return shares
 }
 
-// udpTargets replaces a synthetic service's targets. Their quarantine follows
+// syncUDPTargets replaces a synthetic service's targets. Their quarantine follows
 // from their sources', so they bypass putTarget.
-func (b *Deriver) udpTargets(txn statedb.WriteTxn, name lb.Name, targets []lb.Target) error {
+func (b *Deriver) syncUDPTargets(txn statedb.WriteTxn, name lb.Name, targets []lb.Target) error {
 	t, want := b.tables, map[lb.TargetKey]bool{}
 	for _, target := range targets {
 		if target.Cluster == "" {
 			target.Cluster, target.ClusterID = b.node.Cluster, uint8(b.node.ClusterID)
 		}
 		want[target.TargetKey] = true
-		if _, err := table.Put(txn, t.Targets, target, same); err != nil {
+		if _, err := table.Put(txn, t.Targets, target, equal); err != nil {
 			return err
 		}
 	}

@@ -14,16 +14,16 @@ import (
 )
 
 const (
-	// refreshFile is how often the file's modification time is updated. After
-	// staleFile the file is ignored, because its nodes may have recovered since.
-	refreshFile = 10 * time.Second
-	staleFile   = 2 * time.Minute
+	// fileRefreshInterval is how often the file's modification time is updated. After
+	// fileMaxAge the file is ignored, because its nodes may have recovered since.
+	fileRefreshInterval = 10 * time.Second
+	fileMaxAge          = 2 * time.Minute
 )
 
-// file keeps the outages across a restart, and exists only while there are any. A
+// outageFile keeps the outages across a restart, and exists only while there are any. A
 // new agent would otherwise start the timeouts again, and it cannot even learn the
 // nodes of a cluster whose etcd is dead.
-type file struct {
+type outageFile struct {
 	path      string
 	dirty     bool
 	refreshed time.Time
@@ -31,8 +31,8 @@ type file struct {
 	failed bool
 }
 
-func (f *file) save(outages map[identity.NodeName]*outage, now time.Time) (err error) {
-	if !f.dirty && (len(outages) == 0 || now.Sub(f.refreshed) < refreshFile) {
+func (f *outageFile) save(outages map[identity.NodeName]*outage, now time.Time) (err error) {
+	if !f.dirty && (len(outages) == 0 || now.Sub(f.refreshed) < fileRefreshInterval) {
 		return nil
 	}
 	dirty := f.dirty || f.failed
@@ -56,13 +56,13 @@ func (f *file) save(outages map[identity.NodeName]*outage, now time.Time) (err e
 	return os.Chtimes(f.path, now, now)
 }
 
-func (f *file) load(now time.Time) (outages []outage, err error) {
+func (f *outageFile) load(now time.Time) (outages []outage, err error) {
 	info, err := os.Stat(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	f.dirty = true
-	if err != nil || now.Sub(info.ModTime()).Abs() > staleFile {
+	if err != nil || now.Sub(info.ModTime()).Abs() > fileMaxAge {
 		return nil, err
 	}
 	data, err := os.ReadFile(f.path)
@@ -86,6 +86,6 @@ func (r *Resets) restore(now time.Time) {
 		o.Since = now.Add(-max(now.Sub(o.Since), 0)) // back to the monotonic clock
 		o.noticed, o.restored = now, true
 		r.outages[o.Node], r.changed[o.Node] = &o, struct{}{}
-		r.hold = now.Add(settleTime)
+		r.holdUntil = now.Add(settleTime)
 	}
 }

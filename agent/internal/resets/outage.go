@@ -38,7 +38,7 @@ type outage struct {
 
 // collect adds the node's addresses and timeouts from the tables. Its cost is
 // proportional to the node's backends.
-func (o *outage) collect(read statedb.ReadTxn, t *table.Tables, views *views) {
+func (o *outage) collect(read statedb.ReadTxn, t *table.Tables, views *viewCache) {
 	prefixes := newPrefixIndex()
 	for _, p := range o.Prefixes {
 		prefixes.add(p, o)
@@ -90,15 +90,15 @@ func (o *outage) collect(read statedb.ReadTxn, t *table.Tables, views *views) {
 	o.Timeouts = slices.Clone(slices.Compact(o.Timeouts))
 }
 
-// views caches the services of one snapshot. When a cluster dies, each of its
+// viewCache caches the services of one snapshot. When a cluster dies, each of its
 // services is needed for many nodes.
-type views struct {
+type viewCache struct {
 	read   statedb.ReadTxn
 	lookup func(statedb.ReadTxn, lb.Name) lb.ServiceView
 	known  map[lb.Name]lb.ServiceView
 }
 
-func (v *views) of(name lb.Name) lb.ServiceView {
+func (v *viewCache) of(name lb.Name) lb.ServiceView {
 	view, ok := v.known[name]
 	if !ok {
 		view = v.lookup(v.read, name)
@@ -107,8 +107,8 @@ func (v *views) of(name lb.Name) lb.ServiceView {
 	return view
 }
 
-func (r *Resets) views(read statedb.ReadTxn) *views {
-	return &views{read: read, lookup: r.cfg.View, known: map[lb.Name]lb.ServiceView{}}
+func (r *Resets) newViewCache(read statedb.ReadTxn) *viewCache {
+	return &viewCache{read: read, lookup: r.cfg.View, known: map[lb.Name]lb.ServiceView{}}
 }
 
 // never is longer than any outage.

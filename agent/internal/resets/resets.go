@@ -27,13 +27,13 @@ const (
 	// settleTime is how long gossip needs to catch up after the agent has started or
 	// was suspended. Until then, the liveness tables may be stale.
 	settleTime = 3 * time.Second
-	// suspended is how late a timer must be for the agent to count as suspended.
-	suspended = 2 * time.Second
+	// suspendThreshold is how late a timer must be for the agent to count as suspended.
+	suspendThreshold = 2 * time.Second
 	// sweepGap batches the sweeps for nodes that die at almost the same time.
 	sweepGap = 250 * time.Millisecond
 	// While an outage lasts, sweeps repeat at intervals between these two. They find
 	// connection attempts to services that have only dead backends.
-	firstRepeat, slowestRepeat = 5 * time.Second, time.Minute
+	minRepeatInterval, maxRepeatInterval = 5 * time.Second, time.Minute
 	// repeatCost keeps repeated sweeps to a hundredth of the time on a busy node.
 	repeatCost = 100
 )
@@ -65,10 +65,10 @@ type Resets struct {
 	outages map[identity.NodeName]*outage
 	reaches map[string]identity.ReachState
 	changed map[identity.NodeName]struct{}
-	// wake is when step asked to be called again. No sweep starts before hold, and
-	// repeat is when one is due even if no timeout has passed.
-	wake, hold, repeat time.Time
-	file               file
+	// wakeAt is when step asked to be called again. No sweep starts before
+	// holdUntil, and repeatAt is when one is due even if no timeout has passed.
+	wakeAt, holdUntil, repeatAt time.Time
+	file                        outageFile
 
 	mu       sync.Mutex
 	counts   map[string]uint64
@@ -81,7 +81,7 @@ const pathSocket, pathExternal, pathProxy = "socket", "external", "proxy"
 // New returns a Resets that does nothing until it is run.
 func New(cfg Config) *Resets {
 	return &Resets{
-		cfg: cfg, file: file{path: cfg.File},
+		cfg: cfg, file: outageFile{path: cfg.File},
 		outages: map[identity.NodeName]*outage{}, reaches: map[string]identity.ReachState{},
 		changed: map[identity.NodeName]struct{}{},
 		counts:  map[string]uint64{pathSocket: 0, pathExternal: 0, pathProxy: 0},
@@ -120,8 +120,8 @@ func (r *Resets) Run(ctx context.Context) error {
 		table.Each(t.Reaches, r.reachChanged),
 	)
 	return follow.Run(ctx, func(read statedb.ReadTxn) (time.Time, error) {
-		r.wake = r.step(ctx, read, time.Now())
-		return r.wake, nil
+		r.wakeAt = r.step(ctx, read, time.Now())
+		return r.wakeAt, nil
 	})
 }
 
@@ -143,8 +143,8 @@ func (r *Resets) reachChanged(read statedb.ReadTxn, reach identity.Reach, gone b
 
 // step updates the outages, sweeps if that is due, and returns when to be called again.
 func (r *Resets) step(ctx context.Context, read statedb.ReadTxn, now time.Time) time.Time {
-	if !r.wake.IsZero() && now.Sub(r.wake) > suspended {
-		r.hold = now.Add(settleTime)
+	if !r.wakeAt.IsZero() && now.Sub(r.wakeAt) > suspendThreshold {
+		r.holdUntil = now.Add(settleTime)
 	}
 	r.update(read, now)
 	if next := r.nextSweep(); !next.IsZero() && !now.Before(next) {
@@ -154,21 +154,21 @@ func (r *Resets) step(ctx context.Context, read statedb.ReadTxn, now time.Time) 
 		r.cfg.Log.Warn("failed to save the list of dead nodes; a restart would delay connection resets", "error", err)
 	}
 	if len(r.outages) == 0 {
-		r.repeat = time.Time{}
+		r.repeatAt = time.Time{}
 		r.setProblems(nil)
 		return time.Time{}
 	}
 	// Never in the past, or a slow sweep would look like a suspension.
 	now = time.Now()
-	return latest(now, earliest(r.nextSweep(), now.Add(refreshFile)))
+	return latest(now, earliest(r.nextSweep(), now.Add(fileRefreshInterval)))
 }
 
 // update starts and ends outages.
 func (r *Resets) update(read statedb.ReadTxn, now time.Time) {
-	t, views := r.cfg.Tables, r.views(read)
+	t, views := r.cfg.Tables, r.newViewCache(read)
 	for node := range r.changed {
 		o := r.outages[node]
-		if o != nil && o.restored && now.Before(r.hold) {
+		if o != nil && o.restored && now.Before(r.holdUntil) {
 			continue // Gossip reports all nodes alive at first.
 		}
 		delete(r.changed, node)
@@ -181,7 +181,7 @@ func (r *Resets) update(read statedb.ReadTxn, now time.Time) {
 			r.outages[node], r.file.dirty = o, true
 		case o == nil:
 		case known && !dead:
-			r.end(o)
+			r.endOutage(o)
 		default:
 			// Removing a dead node from its cluster does not help its clients.
 			o.removed, o.restored = !known, false
@@ -189,7 +189,7 @@ func (r *Resets) update(read statedb.ReadTxn, now time.Time) {
 	}
 }
 
-func (r *Resets) end(o *outage) {
+func (r *Resets) endOutage(o *outage) {
 	delete(r.outages, o.Node)
 	r.file.dirty = true
 }
@@ -209,14 +209,14 @@ func isDead(node identity.Liveness, cluster identity.ReachState) bool {
 
 // nextSweep returns when the next sweep is due, or the zero time.
 func (r *Resets) nextSweep() time.Time {
-	next := r.repeat
+	next := r.repeatAt
 	for _, o := range r.outages {
 		next = earliest(next, o.nextTimeout())
 	}
 	if next.IsZero() {
 		return next
 	}
-	return latest(next, r.hold)
+	return latest(next, r.holdUntil)
 }
 
 // earliest ignores zero times.

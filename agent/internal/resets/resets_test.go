@@ -36,8 +36,8 @@ type connection struct {
 	backend netip.AddrPort
 }
 
-// bed has services with one backend on victim, and a connection to each.
-type bed struct {
+// fixture has services with one backend on victim, and a connection to each.
+type fixture struct {
 	*testing.T
 	tables *table.Tables
 	resets *Resets
@@ -53,10 +53,15 @@ type bed struct {
 	reported []state.Outage
 }
 
-func inBed(t *testing.T, test func(b *bed)) {
+func withFixture(t *testing.T, test func(b *fixture)) {
 	bubble.Test(t, func(t *testing.T) {
-		b := &bed{T: t, tables: tabletest.New(t), file: filepath.Join(t.TempDir(), "outages.json"), began: time.Now(), open: map[string]connection{}, ended: map[string]time.Duration{}}
-		tabletest.Put(t, b.tables, b.tables.Nodes, identity.Node{Cluster: "west", Name: "node1", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.2.1.0/24")}})
+		b := &fixture{
+			T: t, tables: tabletest.New(t), file: filepath.Join(t.TempDir(), "outages.json"), began: time.Now(),
+			open: map[string]connection{}, ended: map[string]time.Duration{},
+		}
+		tabletest.Put(t, b.tables, b.tables.Nodes, identity.Node{
+			Cluster: "west", Name: "node1", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.2.1.0/24")},
+		})
 		b.service("default", "", backend)
 		b.set(identity.NodeAlive)
 		b.start()
@@ -65,7 +70,7 @@ func inBed(t *testing.T, test func(b *bed)) {
 	})
 }
 
-func (b *bed) start() {
+func (b *fixture) start() {
 	b.resets = New(Config{
 		Tables: b.tables, Self: self, File: b.file, Log: slog.New(slog.DiscardHandler),
 		View: func(read statedb.ReadTxn, name lb.Name) lb.ServiceView {
@@ -92,7 +97,7 @@ func (b *bed) start() {
 	synctest.Wait()
 }
 
-func (b *bed) sweep(rule Rule) (backends []netip.Addr, err error) {
+func (b *fixture) sweep(rule Rule) (backends []netip.Addr, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.sweeps++; b.failure != nil {
@@ -108,7 +113,7 @@ func (b *bed) sweep(rule Rule) (backends []netip.Addr, err error) {
 	return backends, nil
 }
 
-func (b *bed) locked(f func()) {
+func (b *fixture) locked(f func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	f()
@@ -116,24 +121,36 @@ func (b *bed) locked(f func()) {
 
 // service declares a service and connects to it. A name that begins with
 // "headless" makes it headless.
-func (b *bed) service(name, timeout string, at netip.AddrPort) {
-	s := lb.Service{Cluster: "west", Name: lb.Name{Namespace: "shop", Name: name}, Global: true, Headless: strings.HasPrefix(name, "headless")}
+func (b *fixture) service(name, timeout string, at netip.AddrPort) {
+	s := lb.Service{
+		Cluster: "west", Name: lb.Name{Namespace: "shop", Name: name}, Global: true,
+		Headless: strings.HasPrefix(name, "headless"),
+	}
 	if timeout != "" {
 		s.Annotations = map[string]string{lb.AnnotationDeadTimeout: timeout}
 	}
 	port := lb.PortKey{Service: s.Name, Port: "db", Protocol: lb.TCP}
 	tabletest.Put(b.T, b.tables, b.tables.Services, s)
-	tabletest.Put(b.T, b.tables, b.tables.Targets, lb.Target{TargetKey: lb.TargetKey{Port: port, Address: at.Addr(), Number: at.Port()}, Cluster: victim.Cluster, Node: victim.Node})
+	tabletest.Put(b.T, b.tables, b.tables.Targets, lb.Target{
+		TargetKey: lb.TargetKey{Port: port, Address: at.Addr(), Number: at.Port()}, Cluster: victim.Cluster,
+		Node: victim.Node,
+	})
 	c := connection{backend: at}
 	if !s.Headless {
-		c.service = lb.FrontendKey{Address: netip.MustParseAddr("100.64.0.1"), Port: uint16(1 + b.tables.Frontends.NumObjects(b.tables.DB.ReadTxn())), Protocol: lb.TCP}
+		c.service = lb.FrontendKey{
+			Address: netip.MustParseAddr("100.64.0.1"),
+			Port:    uint16(1 + b.tables.Frontends.NumObjects(b.tables.DB.ReadTxn())), Protocol: lb.TCP,
+		}
 		tabletest.Put(b.T, b.tables, b.tables.Frontends, lb.Frontend{FrontendKey: c.service, ServicePort: port})
 	}
 	b.locked(func() { b.open[name] = c })
 }
 
-func (b *bed) set(s identity.LivenessState, change ...func(*identity.Liveness)) {
-	row := identity.Liveness{Cluster: victim.Cluster, Node: victim.Node, State: s, Quarantined: s == identity.NodeSuspect || s == identity.NodeDead}
+func (b *fixture) set(s identity.LivenessState, change ...func(*identity.Liveness)) {
+	row := identity.Liveness{
+		Cluster: victim.Cluster, Node: victim.Node, State: s,
+		Quarantined: s == identity.NodeSuspect || s == identity.NodeDead,
+	}
 	for _, f := range change {
 		f(&row)
 	}
@@ -141,13 +158,13 @@ func (b *bed) set(s identity.LivenessState, change ...func(*identity.Liveness)) 
 	synctest.Wait()
 }
 
-func (b *bed) reach(s identity.ReachState) {
+func (b *fixture) reach(s identity.ReachState) {
 	tabletest.Put(b.T, b.tables, b.tables.Reaches, identity.Reach{Cluster: victim.Cluster, State: s})
 	synctest.Wait()
 }
 
 // forget removes the victim and its backends from the tables.
-func (b *bed) forget() {
+func (b *fixture) forget() {
 	for row := range b.tables.Targets.All(b.tables.DB.ReadTxn()) {
 		tabletest.Remove(b.T, b.tables, b.tables.Targets, table.TargetKey(row.Object))
 	}
@@ -157,7 +174,7 @@ func (b *bed) forget() {
 }
 
 // want lets two hours pass, and checks in which second each connection was reset.
-func (b *bed) want(seconds map[string]int) {
+func (b *fixture) want(seconds map[string]int) {
 	b.Helper()
 	time.Sleep(2 * time.Hour)
 	got := map[string]int{}
@@ -172,7 +189,7 @@ func (b *bed) want(seconds map[string]int) {
 }
 
 func TestEachServiceHasItsOwnTimeout(t *testing.T) {
-	inBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		b.service("quick", "2s", backend)
 		b.service("patient", "1h", backend)
 		b.service("never", "0s", backend)
@@ -187,7 +204,10 @@ func TestEachServiceHasItsOwnTimeout(t *testing.T) {
 		b.set(identity.NodeSuspect)
 		time.Sleep(5 * time.Second)
 		b.set(identity.NodeDead)
-		b.want(map[string]int{"quick": 2, "headless": 3, "default": 10, "outside the pod CIDR": 10, "removed earlier": 10, "patient": 3600})
+		b.want(map[string]int{
+			"quick": 2, "headless": 3, "default": 10, "outside the pod CIDR": 10, "removed earlier": 10,
+			"patient": 3600,
+		})
 		if got := b.resets.Counts()[pathSocket]; got != 6 {
 			b.Errorf("%d resets were counted, want 6", got)
 		}
@@ -198,19 +218,19 @@ func TestWhatCountsAsDead(t *testing.T) {
 	drained := func(l *identity.Liveness) { l.Draining, l.Quarantined = true, true }
 	quarantined := func(l *identity.Liveness) { l.Quarantined = true }
 	for name, c := range map[string]struct {
-		fault func(*bed)
+		fault func(*fixture)
 		dead  bool
 	}{
-		"unreachable cluster":    {func(b *bed) { b.reach(identity.Unreachable) }, true},
-		"drained, then dead":     {func(b *bed) { b.set(identity.NodeDead, drained) }, true},
-		"silent without agents":  {func(b *bed) { b.reach(identity.ReachControlPlaneDown); b.set(identity.NodeAlive, quarantined) }, true},
-		"dead agent":             {func(b *bed) { b.set(identity.NodeAgentDown) }, false},
-		"all agents dead":        {func(b *bed) { b.reach(identity.ReachControlPlaneDown) }, false},
-		"drained":                {func(b *bed) { b.set(identity.NodeAlive, drained) }, false},
-		"drained without agents": {func(b *bed) { b.reach(identity.ReachControlPlaneDown); b.set(identity.NodeAlive, drained) }, false},
-		"drained and stopped":    {func(b *bed) { b.set(identity.NodeLeft, drained) }, false},
-		"removed while alive":    {(*bed).forget, false},
-		"repeated short partitions": {func(b *bed) {
+		"unreachable cluster":    {func(b *fixture) { b.reach(identity.Unreachable) }, true},
+		"drained, then dead":     {func(b *fixture) { b.set(identity.NodeDead, drained) }, true},
+		"silent without agents":  {func(b *fixture) { b.reach(identity.ReachControlPlaneDown); b.set(identity.NodeAlive, quarantined) }, true},
+		"dead agent":             {func(b *fixture) { b.set(identity.NodeAgentDown) }, false},
+		"all agents dead":        {func(b *fixture) { b.reach(identity.ReachControlPlaneDown) }, false},
+		"drained":                {func(b *fixture) { b.set(identity.NodeAlive, drained) }, false},
+		"drained without agents": {func(b *fixture) { b.reach(identity.ReachControlPlaneDown); b.set(identity.NodeAlive, drained) }, false},
+		"drained and stopped":    {func(b *fixture) { b.set(identity.NodeLeft, drained) }, false},
+		"removed while alive":    {(*fixture).forget, false},
+		"repeated short partitions": {func(b *fixture) {
 			for range 3 {
 				b.reach(identity.Unreachable)
 				time.Sleep(9 * time.Second)
@@ -219,7 +239,7 @@ func TestWhatCountsAsDead(t *testing.T) {
 		}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBed(t, func(b *bed) {
+			withFixture(t, func(b *fixture) {
 				c.fault(b)
 				if c.dead {
 					b.want(map[string]int{"default": 10})
@@ -235,13 +255,15 @@ func TestWhatCountsAsDead(t *testing.T) {
 }
 
 func TestNodeRemovedBeforeTheTimeout(t *testing.T) {
-	inBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		b.service("patient", "1m", netip.MustParseAddrPort("192.168.0.5:5432"))
 		b.set(identity.NodeDead)
 		time.Sleep(time.Second)
 		b.forget()
 		b.want(map[string]int{"default": 10, "patient": 60})
-		if want := []state.Outage{{Cluster: "west", Node: "node1", Lasted: time.Minute, Silence: time.Minute}}; !slices.Equal(b.reported, want) {
+		if want := []state.Outage{
+			{Cluster: "west", Node: "node1", Lasted: time.Minute, Silence: time.Minute},
+		}; !slices.Equal(b.reported, want) {
 			b.Errorf("the proxies were last told %v, want %v", b.reported, want)
 		}
 	})
@@ -249,7 +271,7 @@ func TestNodeRemovedBeforeTheTimeout(t *testing.T) {
 
 // With only dead backends, a service still gets connection attempts.
 func TestSweepsRepeatWhileTheNodeIsDead(t *testing.T) {
-	inBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		b.set(identity.NodeDead)
 		time.Sleep(12 * time.Second)
 		b.service("late", "", backend)
@@ -265,17 +287,17 @@ func TestSweepsRepeatWhileTheNodeIsDead(t *testing.T) {
 func TestRestartDuringTheTimeout(t *testing.T) {
 	for name, c := range map[string]struct {
 		down  time.Duration
-		after func(*bed)
+		after func(*fixture)
 		want  map[string]int
 	}{
-		"still dead":               {time.Second, func(b *bed) { b.set(identity.NodeDead) }, map[string]int{"default": 10}},
-		"its etcd is dead too":     {time.Second, (*bed).forget, map[string]int{"default": 10}},
-		"down past the timeout":    {20 * time.Second, func(b *bed) { b.set(identity.NodeDead) }, map[string]int{"default": 26}},
-		"recovered":                {20 * time.Second, func(*bed) {}, nil},
-		"down for too long to say": {10 * time.Minute, func(b *bed) { b.set(identity.NodeDead) }, map[string]int{"default": 614}},
+		"still dead":               {time.Second, func(b *fixture) { b.set(identity.NodeDead) }, map[string]int{"default": 10}},
+		"its etcd is dead too":     {time.Second, (*fixture).forget, map[string]int{"default": 10}},
+		"down past the timeout":    {20 * time.Second, func(b *fixture) { b.set(identity.NodeDead) }, map[string]int{"default": 26}},
+		"recovered":                {20 * time.Second, func(*fixture) {}, nil},
+		"down for too long to say": {10 * time.Minute, func(b *fixture) { b.set(identity.NodeDead) }, map[string]int{"default": 614}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBed(t, func(b *bed) {
+			withFixture(t, func(b *fixture) {
 				b.set(identity.NodeSuspect)
 				time.Sleep(3 * time.Second)
 				b.stop()
@@ -292,22 +314,23 @@ func TestRestartDuringTheTimeout(t *testing.T) {
 
 // The node may have recovered while the agent was stopped by a signal or frozen.
 func TestSuspendedAgentWaitsForGossip(t *testing.T) {
-	inBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		b.stop()
 		b.stop = func() {}
 		b.set(identity.NodeDead)
 		r, read := b.resets, b.tables.DB.ReadTxn()
 		r.changed[victim] = struct{}{}
-		r.wake = r.step(b.Context(), read, time.Now())
+		r.wakeAt = r.step(b.Context(), read, time.Now())
 		time.Sleep(time.Minute)
 		if next := r.step(b.Context(), read, time.Now()); b.sweeps > 0 || time.Until(next) != settleTime {
-			b.Errorf("%d sweeps on resuming, and the next in %s; want none for %s", b.sweeps, time.Until(next), settleTime)
+			b.Errorf("%d sweeps on resuming, and the next in %s; want none for %s",
+				b.sweeps, time.Until(next), settleTime)
 		}
 	})
 }
 
 func TestFailedSweepIsReportedAndRetried(t *testing.T) {
-	inBed(t, func(b *bed) {
+	withFixture(t, func(b *fixture) {
 		b.locked(func() { b.failure = errors.New("no sock_diag") })
 		b.set(identity.NodeDead)
 		time.Sleep(11 * time.Second)

@@ -16,7 +16,7 @@ import (
 func (r *Resets) sweep(ctx context.Context, read statedb.ReadTxn, now time.Time) {
 	var list []*outage
 	var reports []state.Outage
-	index, youngest, views := newPrefixIndex(), never, r.views(read)
+	index, youngest, views := newPrefixIndex(), never, r.newViewCache(read)
 	for _, o := range r.outages {
 		if next := o.nextTimeout(); !next.IsZero() && !now.Before(next) {
 			o.collect(read, r.cfg.Tables, views) // Annotations and backends may have changed.
@@ -42,18 +42,18 @@ func (r *Resets) sweep(ctx context.Context, read statedb.ReadTxn, now time.Time)
 	if ctx.Err() != nil {
 		return
 	}
-	r.report(proxyErr, socketErr, externalErr)
+	r.reportErrors(proxyErr, socketErr, externalErr)
 
 	bySocket, byExternal := index.count(sockets), index.count(external)
 	for i, o := range list {
 		r.record(o, bySocket[o], byExternal[o], proxied[i])
 		if o.removed && o.nextTimeout().IsZero() {
-			r.end(o)
+			r.endOutage(o)
 		}
 	}
 	now = time.Now()
-	r.hold = now.Add(sweepGap)
-	r.repeat = now.Add(max(min(max(youngest/10, firstRepeat), slowestRepeat), repeatCost*cost))
+	r.holdUntil = now.Add(sweepGap)
+	r.repeatAt = now.Add(max(min(max(youngest/10, minRepeatInterval), maxRepeatInterval), repeatCost*cost))
 }
 
 // rule selects the connections whose own service's timeout has passed.
@@ -107,7 +107,7 @@ func (r *Resets) record(o *outage, sockets, external, proxied int) {
 	r.counts[pathProxy] += uint64(proxied)
 }
 
-func (r *Resets) report(errs ...error) {
+func (r *Resets) reportErrors(errs ...error) {
 	var problems []string
 	for _, err := range errs {
 		if err != nil {

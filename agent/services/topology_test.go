@@ -8,15 +8,15 @@ import (
 	"causeway/lb"
 )
 
-// A step writes from tables that are newer than the changes that it was told of.
-// The steps are made by hand here, to put a backend into that gap.
+// A step may read tables that are newer than the changes it was notified of.
+// The test runs the steps itself, to add a backend in that gap.
 func TestHintsFollowABackendThatComesDuringAStep(t *testing.T) {
 	tables := tabletest.New(t)
 	b := New(tables, eastNode, nil, table.NewRefusals())
 	b.SetZone("a")
 	step := func(told ...lb.Backend) {
 		t.Helper()
-		b.moved = told
+		b.dirtyBackends = told
 		if _, err := b.step(tables.DB.ReadTxn()); err != nil {
 			t.Fatal(err)
 		}
@@ -32,7 +32,7 @@ func TestHintsFollowABackendThatComesDuringAStep(t *testing.T) {
 	step(hinted)
 	step(plain)
 
-	// Hints count only if every ready backend has them.
+	// Hints apply only if every ready backend has them.
 	txn := tables.DB.ReadTxn()
 	if n := tables.Frontends.NumObjects(txn); n != 2 {
 		t.Fatalf("%d frontends, want 2", n)

@@ -11,9 +11,9 @@ import (
 	"causeway/identity"
 )
 
-// choices caches the results of NodesToAsk while the tables do not change. It is
+// targetCache caches the results of NodesToAsk while the tables do not change. It is
 // called several times a second, and choosing reads all of a cluster's nodes.
-type choices struct {
+type targetCache struct {
 	mu        sync.Mutex
 	revisions [2]statedb.Revision
 	byCluster map[string][]identity.Node
@@ -22,7 +22,7 @@ type choices struct {
 // NodesToAsk returns the nodes to probe in a cluster, excluding this node. It
 // prefers live nodes, and the selection differs for each probing node.
 func (ls *Links) NodesToAsk(cluster string) []identity.Node {
-	c, t := &ls.chosen, ls.cfg.Tables
+	c, t := &ls.targets, ls.cfg.Tables
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	txn := t.DB.ReadTxn()
@@ -32,13 +32,13 @@ func (ls *Links) NodesToAsk(cluster string) []identity.Node {
 	}
 	nodes, ok := c.byCluster[cluster]
 	if !ok {
-		nodes = ls.choose(txn, cluster)
+		nodes = ls.selectNodes(txn, cluster)
 		c.byCluster[cluster] = nodes
 	}
 	return slices.Clone(nodes)
 }
 
-func (ls *Links) choose(txn statedb.ReadTxn, cluster string) []identity.Node {
+func (ls *Links) selectNodes(txn statedb.ReadTxn, cluster string) []identity.Node {
 	type candidate struct {
 		node *identity.Node
 		dead bool
@@ -52,10 +52,10 @@ func (ls *Links) choose(txn statedb.ReadTxn, cluster string) []identity.Node {
 		h := fnv.New64a()
 		h.Write([]byte(ls.cfg.Self.String() + " " + row.Object.Name))
 		c := candidate{node: &row.Object, rank: h.Sum64()}
-		if life, _, ok := ls.cfg.Tables.Liveness.Get(txn,
+		if liveness, _, ok := ls.cfg.Tables.Liveness.Get(txn,
 			ls.cfg.Tables.Liveness.ByKey(row.Object.NodeName().String())); ok {
-			c.dead = life.Object.State == identity.NodeDead || life.Object.State == identity.NodeSuspect ||
-				life.Object.State == identity.NodeLeft
+			c.dead = liveness.Object.State == identity.NodeDead || liveness.Object.State == identity.NodeSuspect ||
+				liveness.Object.State == identity.NodeLeft
 		}
 		all = append(all, c)
 	}

@@ -32,14 +32,14 @@ func tierOf(t lb.Target) tier {
 	return tierReady
 }
 
-// standing tallies a port's targets by tier, so that one of them can change
+// tierCounts tallies a port's targets by tier, so that one of them can change
 // without visiting the others.
-type standing struct {
+type tierCounts struct {
 	ready, drained int
 	terminating    map[lb.TargetKey]lb.Target
 }
 
-func (s *standing) best() tier {
+func (s *tierCounts) best() tier {
 	switch {
 	case s.ready > 0:
 		return tierReady
@@ -51,8 +51,8 @@ func (s *standing) best() tier {
 	return tierDown
 }
 
-// count adds a target if n is 1, and removes it if n is -1.
-func (s *standing) count(t lb.Target, n int) {
+// add adds a target if n is 1, and removes it if n is -1.
+func (s *tierCounts) add(t lb.Target, n int) {
 	switch of := tierOf(t); {
 	case of == tierReady:
 		s.ready += n
@@ -68,26 +68,26 @@ func (s *standing) count(t lb.Target, n int) {
 	}
 }
 
-// hintsCount reports whether a target's topology hints count. A cluster drain
+// hintsApply reports whether a target's topology hints count. A cluster drain
 // does not change that.
-func hintsCount(t lb.Target) bool { return tierOf(t) <= tierDrained }
+func hintsApply(t lb.Target) bool { return tierOf(t) <= tierDrained }
 
 // putTarget writes a target whose node is down or not, and updates the port's
 // other targets if its best tier changes.
 func (b *Deriver) putTarget(txn statedb.WriteTxn, target lb.Target, down bool) error {
-	b.udp.target(target.Port)
-	s := b.standings[target.Port]
+	b.udp.onTarget(target.Port)
+	s := b.tiers[target.Port]
 	if s == nil {
-		s = &standing{}
-		b.standings[target.Port] = s
+		s = &tierCounts{}
+		b.tiers[target.Port] = s
 	}
-	defer b.tidy(target.Port)
+	defer b.pruneTiers(target.Port)
 	before := s.best()
 	old, _, had := b.tables.Targets.Get(txn, b.tables.Targets.ByKey(table.TargetKey(target)))
 	if target.NodeDown = down; down {
 		b.down[identity.NodeName{Cluster: target.Cluster, Node: target.Node}] = struct{}{}
 	}
-	was, is := had && hintsCount(old.Object), hintsCount(target)
+	was, is := had && hintsApply(old.Object), hintsApply(target)
 	if !was || !is || old.Object.Hinted != target.Hinted || old.Object.Local != target.Local {
 		if was {
 			b.countHints(old.Object, -1)
@@ -97,9 +97,9 @@ func (b *Deriver) putTarget(txn statedb.WriteTxn, target lb.Target, down bool) e
 		}
 	}
 	if had {
-		s.count(old.Object, -1)
+		s.add(old.Object, -1)
 	}
-	s.count(target, 1)
+	s.add(target, 1)
 	// Targets that become active are written first. Otherwise the kernel would
 	// briefly have none, and use those whose node is down.
 	after := s.best()
@@ -109,24 +109,24 @@ func (b *Deriver) putTarget(txn statedb.WriteTxn, target lb.Target, down bool) e
 		}
 	}
 	target.Quarantined = down || tierOf(target) > after || tierOf(target) == tierDrained && b.clusters.held
-	if _, err := table.Put(txn, b.tables.Targets, target, same); err != nil || after >= before {
+	if _, err := table.Put(txn, b.tables.Targets, target, equal); err != nil || after >= before {
 		return err
 	}
 	return b.quarantineTier(txn, target.Port, before, true)
 }
 
-// dropTarget deletes a target, after activating the next tier if it was the last
+// deleteTarget deletes a target, after activating the next tier if it was the last
 // of the best one.
-func (b *Deriver) dropTarget(txn statedb.WriteTxn, row *table.Row[lb.Target]) error {
+func (b *Deriver) deleteTarget(txn statedb.WriteTxn, row *table.Row[lb.Target]) error {
 	target := row.Object
-	b.udp.target(target.Port)
-	if s := b.standings[target.Port]; s != nil {
-		defer b.tidy(target.Port)
-		if hintsCount(target) {
+	b.udp.onTarget(target.Port)
+	if s := b.tiers[target.Port]; s != nil {
+		defer b.pruneTiers(target.Port)
+		if hintsApply(target) {
 			b.countHints(target, -1)
 		}
 		before := s.best()
-		if s.count(target, -1); s.best() > before {
+		if s.add(target, -1); s.best() > before {
 			if err := b.quarantineTier(txn, target.Port, s.best(), false); err != nil {
 				return err
 			}
@@ -142,10 +142,10 @@ func (b *Deriver) quarantineTier(txn statedb.WriteTxn, port lb.PortKey, of tier,
 	var targets []lb.Target
 	switch of {
 	case tierTerminating:
-		for _, t := range b.standings[port].terminating {
+		for _, t := range b.tiers[port].terminating {
 			targets = append(targets, t)
 		}
-	case tierDrained: // possibly a whole cluster's, so standing does not copy them
+	case tierDrained: // possibly a whole cluster's, so tierCounts does not copy them
 		if b.clusters.held {
 			return nil
 		}
@@ -157,17 +157,17 @@ func (b *Deriver) quarantineTier(txn statedb.WriteTxn, port lb.PortKey, of tier,
 	}
 	for _, t := range targets {
 		t.Quarantined = quarantined
-		if _, err := table.Put(txn, b.tables.Targets, t, same); err != nil {
+		if _, err := table.Put(txn, b.tables.Targets, t, equal); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// tidy forgets a port that has no target on a live node.
-func (b *Deriver) tidy(port lb.PortKey) {
-	if b.standings[port].best() == tierDown {
-		delete(b.standings, port)
+// pruneTiers forgets a port that has no target on a live node.
+func (b *Deriver) pruneTiers(port lb.PortKey) {
+	if b.tiers[port].best() == tierDown {
+		delete(b.tiers, port)
 	}
 }
 

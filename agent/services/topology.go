@@ -17,9 +17,9 @@ func (b *Deriver) SetZone(zone string) {
 	}
 }
 
-// nearView is View with the state that only Run's goroutine may read: topology
+// fullView is View with the state that only Run's goroutine may read: topology
 // hints, routes' roles, and the clusters' RTTs and drains.
-func (b *Deriver) nearView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
+func (b *Deriver) fullView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	view := b.View(txn, name)
 	view.Near, view.Uses = b.near, b.uses.of(name)
 	view.Peers, view.Nearest, view.Drained = b.clusters.peers, b.clusters.nearest, b.clusters.drained
@@ -30,8 +30,8 @@ func (b *Deriver) nearView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 }
 
 // countHints adds (n = 1) or removes (n = -1) a ready local target from its
-// port's hint count. If that changes the subset of targets to use, it marks the
-// service as turned.
+// port's hint count. If that changes the subset of targets to use, it adds the
+// service to hintsChanged.
 func (b *Deriver) countHints(t lb.Target, n int) {
 	if !t.Local || !t.Port.Whole() {
 		return
@@ -52,32 +52,33 @@ func (b *Deriver) countHints(t lb.Target, n int) {
 	if b.near[t.Port] = near; near == lb.Anywhere {
 		delete(b.near, t.Port)
 	}
-	b.turned[t.Port.Service] = struct{}{}
+	b.hintsChanged[t.Port.Service] = struct{}{}
 }
 
-// turn points the frontends of turned services at the subset of targets that is
-// now in use. The subsets already exist, except for other clusters' backends.
+// applyHintChanges points the frontends of the services in hintsChanged at the
+// subset of targets that is now in use. The subsets already exist, except for
+// other clusters' backends.
 //
-// Writing those may turn the service again, because txn can have backends that
-// this step was not notified of. No later step would notice, because it finds
-// their targets already written. After one pass all of txn's backends are
-// counted, so a second pass is enough.
-func (b *Deriver) turn(txn statedb.WriteTxn) error {
+// Writing those may change the service's subset again, because txn can have
+// backends that this step was not notified of. No later step would notice,
+// because it finds their targets already written. After one pass all of txn's
+// backends are counted, so a second pass is enough.
+func (b *Deriver) applyHintChanges(txn statedb.WriteTxn) error {
 	for range 2 {
-		names := slices.Collect(maps.Keys(b.turned))
-		clear(b.turned)
+		names := slices.Collect(maps.Keys(b.hintsChanged))
+		clear(b.hintsChanged)
 		for _, name := range names {
 			var err error
-			if view := b.nearView(txn, name); len(view.Declared) > 1 {
-				err = b.service(txn, name)
+			if view := b.fullView(txn, name); len(view.Declared) > 1 {
+				err = b.syncService(txn, name)
 			} else {
-				err = b.lead(txn, name, view)
+				err = b.syncFrontendsAndRoutes(txn, name, view)
 			}
 			if err != nil {
 				return err
 			}
 		}
 	}
-	clear(b.turned)
+	clear(b.hintsChanged)
 	return nil
 }

@@ -1,0 +1,58 @@
+package peers
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"causeway/clustermesh/peering"
+)
+
+const (
+	// relocateInterval is how often the endpoints of a peer with a working etcd are
+	// queried, so that members that move one by one are learned before the last
+	// has gone.
+	relocateInterval = 5 * time.Minute
+	// A peer whose etcd is unreachable is queried after relocateMinBackoff, and then
+	// with backoff, because several nodes do so.
+	relocateMinBackoff = 2 * time.Second
+	relocateMaxBackoff = 30 * time.Second
+)
+
+// trackEndpoints keeps the endpoints in a peer's record up to date, until ctx is
+// done.
+func (p *Peers) trackEndpoints(ctx context.Context, c *Channel) {
+	lastQuery, backoff := time.Now(), relocateMinBackoff
+	var announced []string // this cluster's transit addresses, as last sent
+	var announceBackoff time.Duration
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(relocateMinBackoff + rand.N(relocateMinBackoff)):
+		}
+		due := backoff
+		if c.Store.Status().Connected {
+			due, backoff = relocateInterval, relocateMinBackoff
+		}
+		var own []string
+		if c.Peer().Transit != nil && c.Peer().State == peering.Connected {
+			// The peer must learn a new address while the old one still works.
+			if own = p.cfg.OwnTransit(); !slices.Equal(own, announced) {
+				due = min(due, announceBackoff)
+			}
+		}
+		if time.Since(lastQuery) < due || c.proxied() {
+			continue
+		}
+		if err := p.cfg.Peering.Relocate(ctx, c.Cluster); err != nil {
+			// Status already reports an unresponsive peer.
+			p.cfg.Log.Debug("failed to query a peer's endpoints", "peer", c.Cluster, "error", err)
+			announceBackoff = min(max(2*announceBackoff, relocateMinBackoff), relocateMaxBackoff)
+		} else {
+			announced, announceBackoff = own, 0
+		}
+		lastQuery, backoff = time.Now(), min(2*backoff, relocateMaxBackoff)
+	}
+}
