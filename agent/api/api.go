@@ -27,22 +27,26 @@ const DefaultAdminSocket = "/run/causeway/admin.sock"
 
 // Paths of the API.
 const (
-	PathStatus     = "/v1/status"
-	PathNodes      = "/v1/nodes" // DELETE …/NAME: local cluster only
-	PathFlows      = "/v1/flows"
-	PathBackup     = "/v1/store/backup"  // POST
-	PathRestore    = "/v1/store/restore" // POST Backup[?overwrite=true]
-	PathEndpoints  = "/v1/endpoints"     // POST EndpointRequest; PATCH …/NAMESPACE/NAME; DELETE …/NAMESPACE/NAME[?sandbox=ID]
+	PathStatus  = "/v1/status"
+	PathNodes   = "/v1/nodes" // DELETE …/NAME: local cluster only
+	PathFlows   = "/v1/flows"
+	PathBackup  = "/v1/store/backup"  // POST
+	PathRestore = "/v1/store/restore" // POST Backup[?overwrite=true]
+	// PathEndpoints: POST EndpointRequest; PATCH …/NAMESPACE/NAME;
+	// DELETE …/NAMESPACE/NAME[?sandbox=ID]
+	PathEndpoints  = "/v1/endpoints"
 	PathCNI        = "/v1/cni"
 	PathIdentities = "/v1/identities"
 	PathAddresses  = "/v1/addresses"
-	PathServices   = "/v1/services" // POST: Kubernetes manifests as YAML; DELETE …/NAMESPACE/NAME; POST …/NAMESPACE/NAME/try
-	PathBPFLB      = "/v1/bpf/lb"
-	PathBPFAddr    = "/v1/bpf/addresses"
-	PathBPFDrops   = "/v1/bpf/drops"
-	PathMembers    = "/v1/members"
-	PathDrain      = "/v1/drain"   // POST: drain this node; DELETE: undrain it
-	PathKeyring    = "/v1/keyring" // POST KeyringRequest
+	// PathServices: POST Kubernetes manifests as YAML; DELETE …/NAMESPACE/NAME;
+	// POST …/NAMESPACE/NAME/try
+	PathServices = "/v1/services"
+	PathBPFLB    = "/v1/bpf/lb"
+	PathBPFAddr  = "/v1/bpf/addresses"
+	PathBPFDrops = "/v1/bpf/drops"
+	PathMembers  = "/v1/members"
+	PathDrain    = "/v1/drain"   // POST: drain this node; DELETE: undrain it
+	PathKeyring  = "/v1/keyring" // POST KeyringRequest
 )
 
 // Error is the body of every non-2xx response.

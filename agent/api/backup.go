@@ -41,7 +41,7 @@ type Restored struct {
 // Backup returns a backup of the cluster's etcd.
 func (c *Client) Backup(ctx context.Context) (*Backup, error) {
 	out := new(Backup)
-	return out, c.patiently(ctx, PathBackup, nil, out)
+	return out, c.postSlow(ctx, PathBackup, nil, out)
 }
 
 // Restore writes the backup's entries that are missing from etcd. If overwrite
@@ -52,24 +52,24 @@ func (c *Client) Restore(ctx context.Context, b *Backup, overwrite bool) (*Resto
 		path += "?overwrite=true"
 	}
 	out := new(Restored)
-	return out, c.patiently(ctx, path, b, out)
+	return out, c.postSlow(ctx, path, b, out)
 }
 
-// patiently posts a request without a response timeout, for operations that
+// postSlow posts a request without a response timeout, for operations that
 // wait for etcd.
-func (c *Client) patiently(ctx context.Context, path string, in, out any) error {
+func (c *Client) postSlow(ctx context.Context, path string, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {
 		return fmt.Errorf("encoding the request for %s: %w", path, err)
 	}
-	resp, err := c.openWith(ctx, c.patient, http.MethodPost, path, "application/json", body)
+	resp, err := c.openWith(ctx, c.slowHTTP, http.MethodPost, path, "application/json", body)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 	data, err := io.ReadAll(resp.Body)
 	if err != nil {
-		return c.cutOff(ctx, err, "answering")
+		return c.truncatedError(ctx, err, "answering")
 	}
 	if err := json.Unmarshal(data, out); err != nil {
 		return fmt.Errorf("read the response from the agent at %s to %s: %w", c.socket, path, err)

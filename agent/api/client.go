@@ -26,10 +26,10 @@ func OptionalMarker(socket string) string { return socket + ".optional" }
 
 const (
 	dialTimeout = 2 * time.Second
-	// answerTimeout limits the wait for response headers. Adding an endpoint
+	// responseHeaderTimeout limits the wait for response headers. Adding an endpoint
 	// waits for etcd and the kernel, so it is well above the agent's own
 	// timeouts.
-	answerTimeout = 30 * time.Second
+	responseHeaderTimeout = 30 * time.Second
 	// maxErrorBody limits the bytes read from an error response.
 	maxErrorBody = 64 << 10
 )
@@ -43,9 +43,9 @@ const (
 type Client struct {
 	socket string
 	http   *http.Client
-	// patient is like http without answerTimeout, for requests that wait for
+	// slowHTTP is like http without responseHeaderTimeout, for requests that wait for
 	// other clusters. Only the caller's context limits them.
-	patient *http.Client
+	slowHTTP *http.Client
 }
 
 // NewClient returns a client for the agent that listens on the unix socket. It
@@ -60,12 +60,12 @@ func NewClient(socket string) *Client {
 // NewDialingClient returns a client that reaches a remote agent through dial.
 // The where argument identifies the agent in messages.
 func NewDialingClient(where string, dial func(context.Context) (net.Conn, error)) *Client {
-	return &Client{socket: where, http: dialing(dial, answerTimeout), patient: dialing(dial, 0)}
+	return &Client{socket: where, http: newHTTPClient(dial, responseHeaderTimeout), slowHTTP: newHTTPClient(dial, 0)}
 }
 
-// dialing returns an HTTP client that connects with dial, regardless of the
+// newHTTPClient returns an HTTP client that connects with dial, regardless of the
 // address. timeout limits the wait for response headers; 0 means no limit.
-func dialing(dial func(context.Context) (net.Conn, error), timeout time.Duration) *http.Client {
+func newHTTPClient(dial func(context.Context) (net.Conn, error), timeout time.Duration) *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		DialContext:           func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 		ResponseHeaderTimeout: timeout,
@@ -80,7 +80,7 @@ func (c *Client) Socket() string { return c.socket }
 // Close drops idle connections.
 func (c *Client) Close() {
 	c.http.CloseIdleConnections()
-	c.patient.CloseIdleConnections()
+	c.slowHTTP.CloseIdleConnections()
 }
 
 // Status returns the agent's status.
@@ -200,12 +200,12 @@ func (c *Client) AddEndpoint(ctx context.Context, req EndpointRequest) (*Endpoin
 
 // PatchEndpoint changes an endpoint's state.
 func (c *Client) PatchEndpoint(ctx context.Context, namespace, name string, patch EndpointPatch) error {
-	return c.send(ctx, http.MethodPatch, object(PathEndpoints, namespace, name), patch, nil)
+	return c.send(ctx, http.MethodPatch, objectPath(PathEndpoints, namespace, name), patch, nil)
 }
 
 // DeleteEndpoint disconnects a pod without deleting its network namespace.
 func (c *Client) DeleteEndpoint(ctx context.Context, namespace, name string) error {
-	return c.do(ctx, http.MethodDelete, object(PathEndpoints, namespace, name), "", nil, nil)
+	return c.do(ctx, http.MethodDelete, objectPath(PathEndpoints, namespace, name), "", nil, nil)
 }
 
 // CNI reports whether the agent is ready for the CNI plugin to add pods.
@@ -215,7 +215,7 @@ func (c *Client) CNI(ctx context.Context) (*CNI, error) { return get[*CNI](ctx, 
 // without effect if the pod does not exist or has a different sandbox.
 func (c *Client) DeleteSandbox(ctx context.Context, namespace, name, sandbox string) error {
 	return c.do(ctx, http.MethodDelete,
-		object(PathEndpoints, namespace, name)+"?"+url.Values{"sandbox": {sandbox}}.Encode(), "", nil, nil)
+		objectPath(PathEndpoints, namespace, name)+"?"+url.Values{"sandbox": {sandbox}}.Encode(), "", nil, nil)
 }
 
 // ApplyServices declares the Services of a YAML stream of Kubernetes manifests in this
@@ -228,11 +228,11 @@ func (c *Client) ApplyServices(ctx context.Context, manifests []byte) ([]Service
 
 // DeleteService removes the local cluster's declaration of a service.
 func (c *Client) DeleteService(ctx context.Context, namespace, name string) error {
-	return c.do(ctx, http.MethodDelete, object(PathServices, namespace, name), "", nil, nil)
+	return c.do(ctx, http.MethodDelete, objectPath(PathServices, namespace, name), "", nil, nil)
 }
 
-// object returns the path of one object of a collection.
-func object(collection, namespace, name string) string {
+// objectPath returns the path of one object of a collection.
+func objectPath(collection, namespace, name string) string {
 	return collection + "/" + url.PathEscape(namespace) + "/" + url.PathEscape(name)
 }
 
@@ -279,14 +279,14 @@ func (c *Client) streamError(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case hungUp(err):
+	case isConnClosed(err):
 		return fmt.Errorf("the agent at %s closed the watch because it stopped or restarted: try again", c.socket)
 	}
 	return fmt.Errorf("reading from the agent at %s: %w", c.socket, err)
 }
 
-// hungUp reports whether the agent has closed the connection.
-func hungUp(err error) bool {
+// isConnClosed reports whether the agent has closed the connection.
+func isConnClosed(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) ||
 		errors.Is(err, syscall.EPIPE)
 }
@@ -315,7 +315,7 @@ func (c *Client) open(ctx context.Context, method, path, contentType string, bod
 
 // openWith is like open, with the given HTTP client.
 func (c *Client) openWith(
-	ctx context.Context, with *http.Client, method, path, contentType string, body []byte,
+	ctx context.Context, client *http.Client, method, path, contentType string, body []byte,
 ) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, "http://agent"+path, bytes.NewReader(body))
 	if err != nil {
@@ -324,13 +324,13 @@ func (c *Client) openWith(
 	if contentType != "" {
 		req.Header.Set("Content-Type", contentType)
 	}
-	resp, err := with.Do(req)
+	resp, err := client.Do(req)
 	if err != nil {
 		return nil, c.sendError(ctx, err)
 	}
 	if resp.StatusCode/100 != 2 {
 		defer resp.Body.Close()
-		return nil, refusal(resp)
+		return nil, decodeError(resp)
 	}
 	return resp, nil
 }
@@ -342,7 +342,7 @@ func (c *Client) sendError(ctx context.Context, err error) error {
 		return ctx.Err()
 	case errors.Is(err, os.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
 		return fmt.Errorf("%w at %s: start it, or specify the socket of a running agent", ErrNoAgent, c.socket)
-	case hungUp(err):
+	case isConnClosed(err):
 		return fmt.Errorf("the agent at %s stopped before it responded: try again", c.socket)
 	case errors.Is(err, os.ErrPermission):
 		return fmt.Errorf("cannot open the agent socket %s: run as root: %w", c.socket, syscall.EACCES)
@@ -354,8 +354,8 @@ func (c *Client) sendError(ctx context.Context, err error) error {
 	return fmt.Errorf("query the agent at %s: %w", c.socket, err)
 }
 
-// refusal decodes the *Error from a non-2xx response.
-func refusal(resp *http.Response) error {
+// decodeError decodes the *Error from a non-2xx response.
+func decodeError(resp *http.Response) error {
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
 	e := &Error{Status: resp.StatusCode}
 	if json.Unmarshal(body, e) != nil || e.Message == "" {

@@ -28,7 +28,7 @@ func (c *Client) Tokens(ctx context.Context) ([]TokenInfo, error) {
 // DeleteToken revokes a token. The error matches [ErrNotFound] if the token does
 // not exist.
 func (c *Client) DeleteToken(ctx context.Context, id string) error {
-	err := c.do(ctx, http.MethodDelete, named(PathTokens, id), "", nil, nil)
+	err := c.do(ctx, http.MethodDelete, namedPath(PathTokens, id), "", nil, nil)
 	// Older agents respond with status 500 and this text instead of 404.
 	if e := (*Error)(nil); errors.As(err, &e) && strings.HasPrefix(e.Message, "there is no token ") {
 		e.Status = http.StatusNotFound
@@ -46,46 +46,47 @@ func (c *Client) DeleteToken(ctx context.Context, id string) error {
 func (c *Client) Connect(ctx context.Context, req ConnectRequest) iter.Seq2[ConnectEvent, error] {
 	return func(yield func(ConnectEvent, error) bool) {
 		for renumbered := (time.Time{}); ; {
-			again := time.Time{}
+			restarting := time.Time{}
 			for event, err := range stream[ConnectEvent](ctx, c, PathConnect, req) {
-				if err != nil && !again.IsZero() && ctx.Err() == nil {
+				if err != nil && !restarting.IsZero() && ctx.Err() == nil {
 					break // the agent is restarting, as announced
 				}
 				if err == nil && event.Stage == StageRenumber && event.Error == "" {
-					again = time.Now()
+					restarting = time.Now()
 				}
 				last := err == nil && (event.Stage == StageDone || event.Error != "")
 				if !yield(event, err) || last || err != nil {
 					return
 				}
 			}
-			if again.IsZero() || !renumbered.IsZero() {
+			if restarting.IsZero() || !renumbered.IsZero() {
 				yield(ConnectEvent{}, fmt.Errorf(
 					"the agent at %s stopped in the middle of connecting: check clustermesh peers, then connect again",
 					c.socket))
 				return
 			}
-			if err := c.awaitRestart(ctx, again); err != nil {
+			if err := c.awaitRestart(ctx, restarting); err != nil {
 				yield(ConnectEvent{}, err)
 				return
 			}
-			renumbered = again
+			renumbered = restarting
 		}
 	}
 }
 
 // The timeout and polling interval for a restarting agent.
 const (
-	anewTimeout = 20 * time.Second
-	anewPause   = 50 * time.Millisecond
+	restartTimeout      = 20 * time.Second
+	restartPollInterval = 50 * time.Millisecond
 )
 
 // awaitRestart waits until the agent has restarted after the given time and has
 // synced with its etcd.
 func (c *Client) awaitRestart(ctx context.Context, after time.Time) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, anewTimeout, fmt.Errorf(
-		"the agent at %s was restarting with a new cluster ID and was not ready within %s: check its log, then connect again",
-		c.socket, anewTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, restartTimeout, fmt.Errorf(
+		"the agent at %s was restarting with a new cluster ID and was not ready within %s: "+
+			"check its log, then connect again",
+		c.socket, restartTimeout))
 	defer cancel()
 	for {
 		status, err := c.Status(ctx)
@@ -93,7 +94,7 @@ func (c *Client) awaitRestart(ctx context.Context, after time.Time) error {
 			return nil
 		}
 		select {
-		case <-time.After(anewPause):
+		case <-time.After(restartPollInterval):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -111,7 +112,7 @@ func (c *Client) WatchPeers(ctx context.Context) iter.Seq2[[]Peer, error] {
 // Disconnect disconnects a peer. An unknown peer is not an error; see
 // DisconnectResult. If force is set, the peer is not notified.
 func (c *Client) Disconnect(ctx context.Context, name string, force bool) (*DisconnectResult, error) {
-	path := named(PathPeers, name)
+	path := namedPath(PathPeers, name)
 	if force {
 		path += "?force=true"
 	}
@@ -129,14 +130,14 @@ func (c *Client) RotateCerts(ctx context.Context, req CertsRequest) ([]Cert, err
 	if err != nil {
 		return nil, fmt.Errorf("encoding the request for %s: %w", PathCerts, err)
 	}
-	resp, err := c.openWith(ctx, c.patient, http.MethodPost, PathCerts, "application/json", body)
+	resp, err := c.openWith(ctx, c.slowHTTP, http.MethodPost, PathCerts, "application/json", body)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
 	var certs []Cert
 	if err := json.NewDecoder(resp.Body).Decode(&certs); err != nil {
-		return nil, c.cutOff(ctx, err, "renewing certificates")
+		return nil, c.truncatedError(ctx, err, "renewing certificates")
 	}
 	return certs, nil
 }
@@ -188,27 +189,27 @@ func (c *Client) BundleWithProfile(ctx context.Context, w io.Writer, cpu time.Du
 	if cpu != DefaultCPUProfile {
 		path += "?cpuProfile=" + url.QueryEscape(cpu.String())
 	}
-	resp, err := c.openWith(ctx, c.patient, http.MethodGet, path, "", nil)
+	resp, err := c.openWith(ctx, c.slowHTTP, http.MethodGet, path, "", nil)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	from := &failing{Reader: resp.Body}
+	from := &errorReader{Reader: resp.Body}
 	if _, err := io.Copy(w, from); err != nil && from.err != nil {
-		return c.cutOff(ctx, err, "sending the bundle")
+		return c.truncatedError(ctx, err, "sending the bundle")
 	} else if err != nil {
 		return fmt.Errorf("writing the bundle: %w", err)
 	}
 	return nil
 }
 
-// failing records a reader's error, to distinguish it from the writer's.
-type failing struct {
+// errorReader records a reader's error, to distinguish it from the writer's.
+type errorReader struct {
 	io.Reader
 	err error
 }
 
-func (f *failing) Read(p []byte) (int, error) {
+func (f *errorReader) Read(p []byte) (int, error) {
 	n, err := f.Reader.Read(p)
 	if err != nil && err != io.EOF {
 		f.err = err
@@ -216,8 +217,8 @@ func (f *failing) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// named returns the path of an object that has no namespace.
-func named(collection, name string) string { return collection + "/" + url.PathEscape(name) }
+// namedPath returns the path of an object that has no namespace.
+func namedPath(collection, name string) string { return collection + "/" + url.PathEscape(name) }
 
 // stream posts in, and yields each document of the response. Unlike a watch,
 // the response ends by itself.
@@ -229,7 +230,7 @@ func stream[T any](ctx context.Context, c *Client, path string, in any) iter.Seq
 			yield(zero, fmt.Errorf("encoding the request for %s: %w", path, err))
 			return
 		}
-		resp, err := c.openWith(ctx, c.patient, http.MethodPost, path, "application/json", body)
+		resp, err := c.openWith(ctx, c.slowHTTP, http.MethodPost, path, "application/json", body)
 		if err != nil {
 			yield(zero, err)
 			return
@@ -241,7 +242,7 @@ func stream[T any](ctx context.Context, c *Client, path string, in any) iter.Seq
 			case errors.Is(err, io.EOF):
 				return
 			case err != nil:
-				yield(zero, c.cutOff(ctx, err, "answering"))
+				yield(zero, c.truncatedError(ctx, err, "answering"))
 				return
 			}
 			if !yield(doc, nil) {
@@ -251,12 +252,12 @@ func stream[T any](ctx context.Context, c *Client, path string, in any) iter.Seq
 	}
 }
 
-// cutOff explains why a response was truncated.
-func (c *Client) cutOff(ctx context.Context, err error, doing string) error {
+// truncatedError explains why a response was truncated.
+func (c *Client) truncatedError(ctx context.Context, err error, doing string) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case hungUp(err):
+	case isConnClosed(err):
 		return fmt.Errorf("the agent at %s stopped while %s: try again", c.socket, doing)
 	}
 	return fmt.Errorf("reading from the agent at %s: %w", c.socket, err)

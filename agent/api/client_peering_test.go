@@ -14,11 +14,11 @@ import (
 
 func TestPeeringCallsSendWhatTheAgentExpects(t *testing.T) {
 	for _, tc := range []struct {
-		name   string
-		call   func(context.Context, *Client) (any, error)
-		asked  string // METHOD path?query body
-		answer string
-		want   string
+		name     string
+		call     func(context.Context, *Client) (any, error)
+		requests string // METHOD path?query body
+		answer   string
+		want     string
 	}{
 		{"create token", func(ctx context.Context, c *Client) (any, error) {
 			r, err := c.CreateToken(ctx, TokenRequest{TTL: 60, Isolated: true})
@@ -52,8 +52,11 @@ func TestPeeringCallsSendWhatTheAgentExpects(t *testing.T) {
 			return r[0].State, err
 		}, `POST /v1/certs {"name":"agent"}`, `[{"name":"agent","state":"valid"}]`, "valid"},
 		{"troubleshoot", func(ctx context.Context, c *Client) (any, error) {
-			return collect(t, c.Troubleshoot(ctx, TroubleshootRequest{Peer: "west"}), func(e TroubleshootEvent) string { return e.Verdict }), nil
-		}, `POST /v1/troubleshoot {"peer":"west"}`, `{"peer":"west","check":{"name":"TCP"}}` + "\n" + `{"peer":"west","verdict":"all is well","ok":true}` + "\n", "[ all is well]"},
+			return collect(t, c.Troubleshoot(ctx, TroubleshootRequest{Peer: "west"}), func(e TroubleshootEvent) string {
+				return e.Verdict
+			}), nil
+		}, `POST /v1/troubleshoot {"peer":"west"}`, `{"peer":"west","check":{"name":"TCP"}}` + "\n" +
+			`{"peer":"west","verdict":"all is well","ok":true}` + "\n", "[ all is well]"},
 		{"bundle", func(ctx context.Context, c *Client) (any, error) {
 			var b bytes.Buffer
 			err := c.Bundle(ctx, &b)
@@ -63,12 +66,12 @@ func TestPeeringCallsSendWhatTheAgentExpects(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			c := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				body, _ := io.ReadAll(r.Body)
-				asked := r.Method + " " + r.URL.EscapedPath()
+				requests := r.Method + " " + r.URL.EscapedPath()
 				if r.URL.RawQuery != "" {
-					asked += "?" + r.URL.RawQuery
+					requests += "?" + r.URL.RawQuery
 				}
-				if asked += " " + string(body); asked != tc.asked {
-					t.Errorf("got %q, want %q", asked, tc.asked)
+				if requests += " " + string(body); requests != tc.requests {
+					t.Errorf("got %q, want %q", requests, tc.requests)
 				}
 				io.WriteString(w, tc.answer)
 			}))
@@ -80,7 +83,8 @@ func TestPeeringCallsSendWhatTheAgentExpects(t *testing.T) {
 	}
 }
 
-// collect returns what a stream yields, and fails the test if it ends with an error.
+// collect returns the values that a stream yields, and fails the test if it
+// ends with an error.
 func collect[T any](t *testing.T, events func(func(T, error) bool), word func(T) string) (words []string) {
 	t.Helper()
 	for e, err := range events {
@@ -98,10 +102,10 @@ func TestConnectYieldsEventsAsTheyHappen(t *testing.T) {
 	c := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		io.WriteString(w, `{"stage":"preflight","check":{"name":"TCP","outcome":"ok"},"atMs":1}`+"\n")
 		w.(http.Flusher).Flush()
-		<-seen // the second one comes after the first one has been read
+		<-seen // the second event is sent after the first has been read
 		io.WriteString(w, `{"stage":"done","peer":"west","atMs":2100}`+"\n")
 		w.(http.Flusher).Flush()
-		<-r.Context().Done() // that the client has left after the last one
+		<-r.Context().Done() // the client disconnects after the last event
 	}))
 	var stages []string
 	for e, err := range c.Connect(t.Context(), ConnectRequest{Token: "cm1.x"}) {
@@ -184,7 +188,8 @@ func TestLeavingAConnectEndsItsRequest(t *testing.T) {
 	<-ended
 }
 
-// What takes as long as another cluster takes is not given up when an ordinary answer would be.
+// Requests that wait for another cluster are not subject to the response header
+// timeout.
 func TestSlowStreamsOutliveTheAnswerTimeout(t *testing.T) {
 	gaveUp := make(chan struct{})
 	c := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -20,7 +20,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// serve answers on a fresh unix socket with h and returns a client for it.
+// serve serves h on a new Unix socket and returns a client for it.
 func serve(t *testing.T, h http.Handler) *Client {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "agent.sock")
@@ -61,7 +61,7 @@ func TestMembersAreWhatTheAgentSays(t *testing.T) {
 		}
 		io.WriteString(w, answer)
 	}))
-	asked, err := c.Members(t.Context())
+	requests, err := c.Members(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,8 +72,9 @@ func TestMembersAreWhatTheAgentSays(t *testing.T) {
 		}
 		break
 	}
-	for _, m := range []*Members{asked, watched} {
-		if !m.Enabled || len(m.Nodes) != 1 || m.Nodes[0].NodeName().String() != "west/node2" || m.Nodes[0].State != identity.NodeDead ||
+	for _, m := range []*Members{requests, watched} {
+		if !m.Enabled || len(m.Nodes) != 1 || m.Nodes[0].NodeName().String() != "west/node2" ||
+			m.Nodes[0].State != identity.NodeDead ||
 			!m.Nodes[0].Quarantined || m.Clusters[0].State != identity.Reachable || m.Transitions[0].To != "dead" {
 			t.Errorf("got %+v", m)
 		}
@@ -90,7 +91,8 @@ func TestRequestsAsTheAgentSeesThem(t *testing.T) {
 		{"add endpoint", func(ctx context.Context, c *Client) error {
 			_, err := c.AddEndpoint(ctx, EndpointRequest{Namespace: "default", Name: "shop-1", NetNS: "/run/netns/x"})
 			return err
-		}, "POST", "/v1/endpoints", `{"namespace":"default","name":"shop-1","labels":null,"netns":"/run/netns/x"}`, `{"name":"shop-1"}`},
+		}, "POST", "/v1/endpoints", `{"namespace":"default","name":"shop-1","labels":null,"netns":"/run/netns/x"}`,
+			`{"name":"shop-1"}`},
 		{"patch endpoint", func(ctx context.Context, c *Client) error {
 			return c.PatchEndpoint(ctx, "default", "shop-1", EndpointPatch{State: identity.EndpointTerminating})
 		}, "PATCH", "/v1/endpoints/default/shop-1", `{"state":"terminating"}`, ``},
@@ -112,7 +114,8 @@ func TestRequestsAsTheAgentSeesThem(t *testing.T) {
 			c := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				body, _ := io.ReadAll(r.Body)
 				if r.Method != tc.method || r.URL.EscapedPath() != tc.path || string(body) != tc.body {
-					t.Errorf("got %s %s %q, want %s %s %q", r.Method, r.URL.EscapedPath(), body, tc.method, tc.path, tc.body)
+					t.Errorf("got %s %s %q, want %s %s %q",
+						r.Method, r.URL.EscapedPath(), body, tc.method, tc.path, tc.body)
 				}
 				io.WriteString(w, tc.answer)
 			}))
@@ -187,7 +190,7 @@ func TestRefusalIsAnError(t *testing.T) {
 
 func TestNoAgentSaysWhere(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "agent.sock")
-	left := filepath.Join(t.TempDir(), "left.sock") // what a killed agent leaves
+	left := filepath.Join(t.TempDir(), "left.sock") // the stale socket of a killed agent
 	l, err := net.Listen("unix", left)
 	if err != nil {
 		t.Fatal(err)

@@ -91,13 +91,13 @@ func (c *Client) Credentials(ctx context.Context) (out *Credentials, err error) 
 
 // RevokeNode cuts a node off from all clusters.
 func (c *Client) RevokeNode(ctx context.Context, name string) (out NodeCredential, err error) {
-	err = c.patiently(ctx, named(PathRevocations, name), nil, &out)
+	err = c.postSlow(ctx, namedPath(PathRevocations, name), nil, &out)
 	return out, err
 }
 
 // ReadmitNode lets a revoked node get new credentials.
 func (c *Client) ReadmitNode(ctx context.Context, name string) error {
-	return c.do(ctx, http.MethodDelete, named(PathRevocations, name), "", nil, nil)
+	return c.do(ctx, http.MethodDelete, namedPath(PathRevocations, name), "", nil, nil)
 }
 
 // CreateJoinToken returns a single-use token for a machine without Kubernetes.

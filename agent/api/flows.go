@@ -38,5 +38,5 @@ func (c *Client) Flows(ctx context.Context) ([]Flow, error) { return get[[]Flow]
 // ForgetNode removes a decommissioned node of the local cluster from the whole
 // mesh.
 func (c *Client) ForgetNode(ctx context.Context, name string) error {
-	return c.do(ctx, http.MethodDelete, named(PathNodes, name), "", nil, nil)
+	return c.do(ctx, http.MethodDelete, namedPath(PathNodes, name), "", nil, nil)
 }

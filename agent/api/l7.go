@@ -84,7 +84,7 @@ func (c *Client) UpgradeL7(ctx context.Context) (*L7Upgraded, error) {
 func (c *Client) TapL7(ctx context.Context, service lb.Name, percent float64) iter.Seq2[state.TapRecord, error] {
 	return func(yield func(state.TapRecord, error) bool) {
 		query := url.Values{"service": {service.String()}, "sample": {strconv.FormatFloat(percent, 'f', -1, 64)}}
-		resp, err := c.openWith(ctx, c.patient, http.MethodGet, PathL7Tap+"?"+query.Encode(), "", nil)
+		resp, err := c.openWith(ctx, c.slowHTTP, http.MethodGet, PathL7Tap+"?"+query.Encode(), "", nil)
 		if err != nil {
 			yield(state.TapRecord{}, err)
 			return

@@ -43,7 +43,7 @@ func (o observer) Observe(ctx context.Context, q flow.Query, yield func(flow.Ite
 		return fmt.Errorf("%w: %w", flow.ErrInvalid, err)
 	}
 	c := o.client
-	resp, err := c.openWith(ctx, c.patient, http.MethodPost, PathObserve, "application/json", body)
+	resp, err := c.openWith(ctx, c.slowHTTP, http.MethodPost, PathObserve, "application/json", body)
 	if err != nil {
 		return o.explain(err)
 	}

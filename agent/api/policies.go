@@ -201,7 +201,7 @@ func (c *Client) AcceptPolicies(ctx context.Context, cluster string, accept bool
 	if !accept {
 		method = http.MethodDelete
 	}
-	return c.do(ctx, method, named(PathPolicyConsent, cluster), "", nil, nil)
+	return c.do(ctx, method, namedPath(PathPolicyConsent, cluster), "", nil, nil)
 }
 
 // ExplainPolicy explains whether policy allows the connection described by q.

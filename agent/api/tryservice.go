@@ -22,7 +22,7 @@ type Try struct {
 func (c *Client) TryServiceFrom(ctx context.Context, name lb.Name, pod string) ([]Try, error) {
 	var tries []Try
 	err := c.do(ctx, http.MethodPost,
-		object(PathServices, name.Namespace, name.Name)+"/try?"+url.Values{"from": {pod}}.Encode(), "", nil, &tries)
+		objectPath(PathServices, name.Namespace, name.Name)+"/try?"+url.Values{"from": {pod}}.Encode(), "", nil, &tries)
 	return tries, err
 }
 
@@ -30,6 +30,6 @@ func (c *Client) TryServiceFrom(ctx context.Context, name lb.Name, pod string) (
 // and TCP port of a service.
 func (c *Client) TryService(ctx context.Context, name lb.Name) ([]Try, error) {
 	var tries []Try
-	err := c.do(ctx, http.MethodPost, object(PathServices, name.Namespace, name.Name)+"/try", "", nil, &tries)
+	err := c.do(ctx, http.MethodPost, objectPath(PathServices, name.Namespace, name.Name)+"/try", "", nil, &tries)
 	return tries, err
 }

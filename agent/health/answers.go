@@ -18,61 +18,62 @@ import (
 // responses until it has synced with Kubernetes. Like the BPF maps, the file
 // does not survive a reboot.
 type Answers struct {
-	file string
-	log  *slog.Logger
-	mu   sync.Mutex
-	said map[string]lastAnswer
+	file      string
+	log       *slog.Logger
+	mu        sync.Mutex
+	responses map[string]savedResponse
 }
 
-// lastAnswer is the last response on one port.
-type lastAnswer struct {
+// savedResponse is the last response on one port.
+type savedResponse struct {
 	Port      uint16 `json:"port,omitempty"`
 	Endpoints int    `json:"endpoints"`
 }
 
-// nodeAnswer is the key of the node's own response. The other keys are service
+// nodeKey is the key of the node's own response. The other keys are service
 // names.
-const nodeAnswer = "node"
+const nodeKey = "node"
 
 // ReadAnswers loads the responses saved by a previous agent with the same
 // socket.
 func ReadAnswers(socket string, log *slog.Logger) *Answers {
 	l := &Answers{
-		file: filepath.Join(filepath.Dir(socket), "health-checks.json"), log: log, said: map[string]lastAnswer{},
+		file: filepath.Join(filepath.Dir(socket), "health-checks.json"), log: log,
+		responses: map[string]savedResponse{},
 	}
 	data, err := os.ReadFile(l.file)
 	if err == nil {
-		err = json.Unmarshal(data, &l.said)
+		err = json.Unmarshal(data, &l.responses)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		log.Warn("load balancer health checks are not served until Kubernetes has synced", "file", l.file, "error", err)
 	}
-	if l.said == nil { // the file contains null
-		l.said = map[string]lastAnswer{}
+	if l.responses == nil { // the file contains null
+		l.responses = map[string]savedResponse{}
 	}
 	return l
 }
 
-func (l *Answers) all() map[string]lastAnswer {
+func (l *Answers) all() map[string]savedResponse {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return maps.Clone(l.said)
+	return maps.Clone(l.responses)
 }
 
-func (l *Answers) get(key string) (lastAnswer, bool) {
+func (l *Answers) get(key string) (savedResponse, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a, ok := l.said[key]
+	a, ok := l.responses[key]
 	return a, ok
 }
 
 // set records a response, and forget removes one. Both write the file only
 // after a change.
-func (l *Answers) set(key string, a lastAnswer) {
+func (l *Answers) set(key string, a savedResponse) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if old, ok := l.said[key]; !ok || old != a {
-		l.said[key] = a
+	if old, ok := l.responses[key]; !ok || old != a {
+		l.responses[key] = a
 		l.write()
 	}
 }
@@ -80,14 +81,14 @@ func (l *Answers) set(key string, a lastAnswer) {
 func (l *Answers) forget(key string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, ok := l.said[key]; ok {
-		delete(l.said, key)
+	if _, ok := l.responses[key]; ok {
+		delete(l.responses, key)
 		l.write()
 	}
 }
 
 func (l *Answers) write() {
-	data, err := json.Marshal(l.said)
+	data, err := json.Marshal(l.responses)
 	if err == nil {
 		err = statefile.Write(l.file, data)
 	}

@@ -47,13 +47,13 @@ type Checks struct {
 	// synced is closed when the tables have all services and backends. Until
 	// then, the previous agent's ports and responses are served.
 	synced <-chan struct{}
-	last   *Answers
+	saved  *Answers
 	log    *slog.Logger
 
 	// wanted holds each service's port, and open the running servers.
-	wanted map[lb.Name]uint16
-	open   map[lb.Name]*healthCheck
-	served sync.WaitGroup
+	wanted  map[lb.Name]uint16
+	open    map[lb.Name]*healthCheck
+	servers sync.WaitGroup
 
 	mu sync.Mutex
 	// failed explains why ports could not be opened.
@@ -67,12 +67,12 @@ type healthCheck struct {
 }
 
 // New returns the service health checks. The caller closes synced once the
-// tables hold all services. last holds the previous agent's responses.
+// tables hold all services. saved holds the previous agent's responses.
 func New(
-	tables *table.Tables, self identity.NodeName, synced <-chan struct{}, last *Answers, log *slog.Logger,
+	tables *table.Tables, self identity.NodeName, synced <-chan struct{}, saved *Answers, log *slog.Logger,
 ) *Checks {
 	return &Checks{
-		tables: tables, cluster: self.Cluster, node: self.Node, synced: synced, last: last, log: log,
+		tables: tables, cluster: self.Cluster, node: self.Node, synced: synced, saved: saved, log: log,
 		listen: func(port uint16) (net.Listener, error) { return net.Listen("tcp", ":"+strconv.Itoa(int(port))) },
 		wanted: map[lb.Name]uint16{}, open: map[lb.Name]*healthCheck{}, failed: map[uint16]string{},
 	}
@@ -80,7 +80,7 @@ func New(
 
 // Run serves until ctx is done.
 func (h *Checks) Run(ctx context.Context) error {
-	defer h.served.Wait()
+	defer h.servers.Wait()
 	defer h.close()
 	if !h.resume(ctx) {
 		return nil
@@ -88,24 +88,24 @@ func (h *Checks) Run(ctx context.Context) error {
 	follow := table.NewFollow(h.tables,
 		table.Each(h.tables.Services, func(_ statedb.ReadTxn, s lb.Service, gone bool) error {
 			if s.Cluster == h.cluster {
-				h.want(s, gone)
+				h.setWanted(s, gone)
 			}
 			return nil
 		}))
-	return follow.Run(ctx, func(statedb.ReadTxn) (again time.Time, err error) {
+	return follow.Run(ctx, func(statedb.ReadTxn) (retryAt time.Time, err error) {
 		if !h.step() {
-			again = time.Now().Add(healthCheckRetry)
+			retryAt = time.Now().Add(healthCheckRetry)
 		}
-		return again, nil
+		return retryAt, nil
 	})
 }
 
 // resume serves the previous agent's ports until the tables are synced. It
 // returns false if ctx is done first.
 func (h *Checks) resume(ctx context.Context) bool {
-	for key, said := range h.last.all() {
-		if namespace, name, ok := strings.Cut(key, "/"); ok && said.Port != 0 {
-			h.wanted[lb.Name{Namespace: namespace, Name: name}] = said.Port
+	for key, saved := range h.saved.all() {
+		if namespace, name, ok := strings.Cut(key, "/"); ok && saved.Port != 0 {
+			h.wanted[lb.Name{Namespace: namespace, Name: name}] = saved.Port
 		}
 	}
 	h.step()
@@ -118,7 +118,7 @@ func (h *Checks) resume(ctx context.Context) bool {
 	for name := range h.wanted {
 		if _, _, ok := h.tables.Services.Get(read, h.tables.Services.ByKey(h.cluster+"/"+name.String())); !ok {
 			delete(h.wanted, name)
-			h.last.forget(name.String())
+			h.saved.forget(name.String())
 		}
 	}
 	return true
@@ -131,11 +131,11 @@ func (h *Checks) close() {
 	}
 }
 
-// want records the service's desired port.
-func (h *Checks) want(s lb.Service, deleted bool) {
+// setWanted records the service's desired port.
+func (h *Checks) setWanted(s lb.Service, deleted bool) {
 	if deleted || s.HealthCheckNodePort == 0 {
 		delete(h.wanted, s.Name)
-		h.last.forget(s.Name.String())
+		h.saved.forget(s.Name.String())
 		return
 	}
 	h.wanted[s.Name] = s.HealthCheckNodePort
@@ -158,7 +158,8 @@ func (h *Checks) step() bool {
 		}
 		listener, err := h.listen(port)
 		if err != nil {
-			failed[port] = fmt.Sprintf("cannot serve health checks for service %s, so load balancers will not send it traffic through this node: free port %d: %v",
+			failed[port] = fmt.Sprintf("cannot serve health checks for service %s, "+
+				"so load balancers will not send it traffic through this node: free port %d: %v",
 				name, port, err)
 			continue
 		}
@@ -184,11 +185,11 @@ func (h *Checks) Problems() []string {
 
 func (h *Checks) serve(name lb.Name, port uint16, listener net.Listener) {
 	check := &healthCheck{port: port, server: &http.Server{
-		Handler:     http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { h.answer(w, name, port) }),
+		Handler:     http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { h.respond(w, name, port) }),
 		ReadTimeout: healthCheckTimeout, WriteTimeout: healthCheckTimeout,
 	}}
 	h.open[name] = check
-	h.served.Go(func() {
+	h.servers.Go(func() {
 		if err := check.server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 			h.log.Error("service health check server stopped; restart the agent",
 				"service", name, "port", port, "error", err)
@@ -196,21 +197,21 @@ func (h *Checks) serve(name lb.Name, port uint16, listener net.Listener) {
 	})
 }
 
-// healthCheckAnswer has the same format as kube-proxy's response.
-type healthCheckAnswer struct {
+// healthCheckResponse has the same format as kube-proxy's response.
+type healthCheckResponse struct {
 	Service             lb.Name `json:"service"`
 	LocalEndpoints      int     `json:"localEndpoints"`
 	ServiceProxyHealthy bool    `json:"serviceProxyHealthy"`
 }
 
-// answer responds to any request with 200 if the node has a backend that
+// respond responds to any request with 200 if the node has a backend that
 // accepts new connections, and otherwise with 503.
-func (h *Checks) answer(w http.ResponseWriter, name lb.Name, port uint16) {
-	said, _ := h.last.get(name.String())
-	n := said.Endpoints
+func (h *Checks) respond(w http.ResponseWriter, name lb.Name, port uint16) {
+	saved, _ := h.saved.get(name.String())
+	n := saved.Endpoints
 	if isClosed(h.synced) {
 		n = localBackends(h.tables.BackendsOf(h.tables.DB.ReadTxn(), name), h.cluster, h.node)
-		h.last.set(name.String(), lastAnswer{Port: port, Endpoints: n})
+		h.saved.set(name.String(), savedResponse{Port: port, Endpoints: n})
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -219,7 +220,7 @@ func (h *Checks) answer(w http.ResponseWriter, name lb.Name, port uint16) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	// Encode fails only if the client is gone.
-	_ = json.NewEncoder(w).Encode(healthCheckAnswer{Service: name, LocalEndpoints: n, ServiceProxyHealthy: true})
+	_ = json.NewEncoder(w).Encode(healthCheckResponse{Service: name, LocalEndpoints: n, ServiceProxyHealthy: true})
 }
 
 func isClosed(c <-chan struct{}) bool {

@@ -20,7 +20,7 @@ import (
 	"causeway/lb"
 )
 
-// checkPorts are the ports of a machine, each of which is really one of loopback.
+// checkPorts fakes a machine's ports by mapping each to a loopback port.
 type checkPorts struct {
 	mu      sync.Mutex
 	taken   map[uint16]bool
@@ -39,12 +39,12 @@ func (p *checkPorts) listen(port uint16) (net.Listener, error) {
 		return nil, err
 	}
 	p.at[port] = l.Addr().String()
-	p.tell()
+	p.notify()
 	return checkListener{l, p, port}, nil
 }
 
-// tell lets a test look again.
-func (p *checkPorts) tell() {
+// notify wakes a test that is waiting for a port.
+func (p *checkPorts) notify() {
 	select {
 	case p.changed <- struct{}{}:
 	default:
@@ -61,11 +61,11 @@ func (l checkListener) Close() error {
 	l.ports.mu.Lock()
 	delete(l.ports.at, l.port)
 	l.ports.mu.Unlock()
-	l.ports.tell()
+	l.ports.notify()
 	return l.Listener.Close()
 }
 
-// await waits until the port is open, or not, and returns where.
+// await waits until the port is open or closed, and returns its real address.
 func (p *checkPorts) await(t *testing.T, port uint16, open bool) string {
 	t.Helper()
 	deadline := time.After(tabletest.Patience)
@@ -86,14 +86,16 @@ func (p *checkPorts) await(t *testing.T, port uint16, open bool) string {
 
 func checkedService(name string, port uint16) lb.Service {
 	return lb.Service{
-		Cluster: "east", ClusterID: 1, Name: lb.Name{Namespace: "default", Name: name}, HealthCheckNodePort: port, ExternalLocal: true,
-		Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: 80, TargetPort: 8080}},
+		Cluster: "east", ClusterID: 1, Name: lb.Name{Namespace: "default", Name: name}, HealthCheckNodePort: port,
+		ExternalLocal: true,
+		Ports:         []lb.ServicePort{{Protocol: lb.TCP, Port: 80, TargetPort: 8080}},
 	}
 }
 
 func checkedBackend(cluster, node, address, endpoint string, terminating bool) lb.Backend {
 	return lb.Backend{
-		Cluster: cluster, Service: lb.Name{Namespace: "default", Name: "shop"}, Node: node, Address: netip.MustParseAddr(address), Endpoint: endpoint,
+		Cluster: cluster, Service: lb.Name{Namespace: "default", Name: "shop"}, Node: node,
+		Address: netip.MustParseAddr(address), Endpoint: endpoint,
 		Terminating: terminating,
 	}
 }
@@ -120,7 +122,7 @@ func closedChannel() chan struct{} {
 	return c
 }
 
-func askHealth(t *testing.T, at string) (status int, answer healthCheckAnswer, weight string) {
+func getHealth(t *testing.T, at string) (status int, answer healthCheckResponse, weight string) {
 	t.Helper()
 	client := http.Client{Timeout: tabletest.Patience, Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := client.Get("http://" + at + "/healthz")
@@ -138,7 +140,7 @@ func askHealth(t *testing.T, at string) (status int, answer healthCheckAnswer, w
 	return resp.StatusCode, answer, resp.Header.Get("X-Load-Balancing-Endpoint-Weight")
 }
 
-// TestHealthCheckCountsTheNodesPods: those that take new connections, each once, of the own cluster's node alone.
+// Only this node's pods that accept new connections count, each once.
 func TestHealthCheckCountsTheNodesPods(t *testing.T) {
 	tables, ports := runHealthChecks(t)
 	tabletest.Put(t, tables, tables.Services, checkedService("shop", 30300))
@@ -158,19 +160,23 @@ func TestHealthCheckCountsTheNodesPods(t *testing.T) {
 		{"it begins to terminate", checkedBackend("east", "node1", "10.1.1.7", "", true), 2},
 	} {
 		tabletest.Put(t, tables, tables.Backends, step.backend)
-		status, got, weight := askHealth(t, at)
+		status, got, weight := getHealth(t, at)
 		wantStatus := http.StatusOK
 		if step.want == 0 {
 			wantStatus = http.StatusServiceUnavailable
 		}
-		want := healthCheckAnswer{Service: lb.Name{Namespace: "default", Name: "shop"}, LocalEndpoints: step.want, ServiceProxyHealthy: true}
+		want := healthCheckResponse{
+			Service: lb.Name{Namespace: "default", Name: "shop"}, LocalEndpoints: step.want, ServiceProxyHealthy: true,
+		}
 		if status != wantStatus || got != want || weight != string(rune('0'+step.want)) {
-			t.Errorf("%s: the answer is %d %+v, weight %s; want %d %+v", step.name, status, got, weight, wantStatus, want)
+			t.Errorf("%s: the answer is %d %+v, weight %s; want %d %+v",
+				step.name, status, got, weight, wantStatus, want)
 		}
 	}
 }
 
-// TestHealthChecksSurviveAgents: the next agent says what the former one said until it has read Kubernetes, and forgets what is gone.
+// A new agent serves the previous agent's responses until it has synced with
+// Kubernetes, and then forgets deleted services.
 func TestHealthChecksSurviveAgents(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "agent.sock")
 	ctx, stop := context.WithCancel(t.Context())
@@ -178,9 +184,10 @@ func TestHealthChecksSurviveAgents(t *testing.T) {
 	ended := make(chan error)
 	go func() { ended <- first.Run(ctx) }()
 	tabletest.Put(t, first.tables, first.tables.Services, checkedService("shop", 30300), checkedService("other", 30301))
-	tabletest.Put(t, first.tables, first.tables.Backends, checkedBackend("east", "node1", "10.1.1.5", "default/b", false))
+	tabletest.Put(t, first.tables, first.tables.Backends,
+		checkedBackend("east", "node1", "10.1.1.5", "default/b", false))
 	for _, port := range []uint16{30300, 30301} {
-		askHealth(t, ports.await(t, port, true))
+		getHealth(t, ports.await(t, port, true))
 	}
 	stop()
 	if err := <-ended; err != nil {
@@ -190,16 +197,16 @@ func TestHealthChecksSurviveAgents(t *testing.T) {
 	synced := make(chan struct{})
 	next, ports := newTestHealthChecks(t, socket, synced)
 	tabletest.Run(t, next.Run)
-	if status, got, _ := askHealth(t, ports.await(t, 30300, true)); status != http.StatusOK || got.LocalEndpoints != 1 {
+	if status, got, _ := getHealth(t, ports.await(t, 30300, true)); status != http.StatusOK || got.LocalEndpoints != 1 {
 		t.Errorf("before the next agent knows of any service it answers %d %+v", status, got)
 	}
-	if status, _, _ := askHealth(t, ports.await(t, 30301, true)); status != http.StatusServiceUnavailable {
+	if status, _, _ := getHealth(t, ports.await(t, 30301, true)); status != http.StatusServiceUnavailable {
 		t.Errorf("of a service without backends on the node it answers %d", status)
 	}
 	tabletest.Put(t, next.tables, next.tables.Services, checkedService("shop", 30300))
 	close(synced)
 	ports.await(t, 30301, false)
-	if status, got, _ := askHealth(t, ports.await(t, 30300, true)); status != http.StatusServiceUnavailable {
+	if status, got, _ := getHealth(t, ports.await(t, 30300, true)); status != http.StatusServiceUnavailable {
 		t.Errorf("when the backend is known to be gone it answers %d %+v", status, got)
 	}
 	if _, kept := ReadAnswers(socket, next.log).get("default/other"); kept {
@@ -207,13 +214,18 @@ func TestHealthChecksSurviveAgents(t *testing.T) {
 	}
 }
 
-// TestHealthCheckPorts come, move and go with the own cluster's services, and one that is taken waits until it is free.
+// Ports are opened, moved and closed with the local cluster's services. A port
+// that is in use is retried until it is free.
 func TestHealthCheckPorts(t *testing.T) {
 	tables, ports := runHealthChecks(t)
 	ports.taken[30301] = true
 	foreign := checkedService("shop", 30309)
 	foreign.Cluster = "west"
-	tabletest.Put(t, tables, tables.Services, foreign, checkedService("taken", 30301), checkedService("plain", 0), checkedService("shop", 30300))
+	tabletest.Put(t, tables, tables.Services,
+		foreign,
+		checkedService("taken", 30301),
+		checkedService("plain", 0),
+		checkedService("shop", 30300))
 	ports.await(t, 30300, true)
 	tabletest.Put(t, tables, tables.Services, checkedService("shop", 30302))
 	ports.await(t, 30300, false)
@@ -223,11 +235,13 @@ func TestHealthCheckPorts(t *testing.T) {
 	ports.mu.Lock()
 	ports.taken[30301] = false
 	ports.mu.Unlock()
-	tabletest.Put(t, tables, tables.Services, checkedService("plain", 0)) // It looks again at any change, and else after some time.
+	// Any change triggers a retry, without waiting for the timer.
+	tabletest.Put(t, tables, tables.Services, checkedService("plain", 0))
 	ports.await(t, 30301, true)
 	tabletest.Remove(t, tables, tables.Services, "east/default/shop")
 	ports.await(t, 30302, false)
-	if status, got, _ := askHealth(t, ports.await(t, 30301, true)); status != http.StatusServiceUnavailable || got.Service.Name != "taken" {
+	if status, got, _ := getHealth(t, ports.await(t, 30301, true)); status != http.StatusServiceUnavailable ||
+		got.Service.Name != "taken" {
 		t.Errorf("the other service answers %d %+v", status, got)
 	}
 }

@@ -22,9 +22,9 @@ const (
 	DefaultAddress = ":10256"
 	// healthzOff is the setting that disables the endpoint.
 	healthzOff = "off"
-	// healthzPatience is how long a change may remain unapplied before the node
+	// healthzTimeout is how long a change may remain unapplied before the node
 	// is unhealthy, as in kube-proxy.
-	healthzPatience = time.Minute
+	healthzTimeout = time.Minute
 )
 
 // Node replaces kube-proxy's health endpoint, which reports whether the node
@@ -37,7 +37,7 @@ type Node struct {
 	// node's state in Kubernetes.
 	synced <-chan struct{}
 	node   func() (k8s.OwnNode, bool)
-	last   *Answers
+	saved  *Answers
 	log    *slog.Logger
 
 	mu     sync.Mutex
@@ -45,8 +45,10 @@ type Node struct {
 }
 
 // NewNode returns a node health server for the given address.
-func NewNode(address string, tables *table.Tables, source *k8s.Source, last *Answers, log *slog.Logger) *Node {
-	return &Node{address: address, tables: tables, synced: source.Synced(), node: source.OwnNode, last: last, log: log}
+func NewNode(address string, tables *table.Tables, source *k8s.Source, saved *Answers, log *slog.Logger) *Node {
+	return &Node{
+		address: address, tables: tables, synced: source.Synced(), node: source.OwnNode, saved: saved, log: log,
+	}
 }
 
 // CheckAddress validates the kubernetes.healthz setting.
@@ -73,7 +75,7 @@ func (p *Node) Run(ctx context.Context) error {
 	}
 	for {
 		listener, err := net.Listen("tcp", p.address)
-		p.fail(err)
+		p.setListenError(err)
 		if err == nil {
 			return p.serve(ctx, listener)
 		}
@@ -94,15 +96,16 @@ func (p *Node) serve(ctx context.Context, listener net.Listener) error {
 	return nil
 }
 
-// fail records a listen error, or clears it if err is nil.
-func (p *Node) fail(err error) {
+// setListenError records a listen error, or clears it if err is nil.
+func (p *Node) setListenError(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	was := p.failed
 	if p.failed = ""; err == nil {
 		return
 	}
-	p.failed = fmt.Sprintf("cannot serve load balancer health checks on %s: %v; remove kube-proxy if it still runs on this node, "+
+	p.failed = fmt.Sprintf("cannot serve load balancer health checks on %s: %v; "+
+		"remove kube-proxy if it still runs on this node, "+
 		"free the port, or set kubernetes.healthz to another address or to %s", p.address, err, healthzOff)
 	if p.failed != was {
 		p.log.Error(p.failed)
@@ -119,8 +122,8 @@ func (p *Node) Problems() []string {
 	return []string{p.failed}
 }
 
-// proxyHealthAnswer has the same format as kube-proxy's response.
-type proxyHealthAnswer struct {
+// proxyHealthResponse has the same format as kube-proxy's response.
+type proxyHealthResponse struct {
 	LastUpdated  time.Time `json:"lastUpdated"`
 	CurrentTime  time.Time `json:"currentTime"`
 	NodeEligible *bool     `json:"nodeEligible,omitempty"`
@@ -131,33 +134,33 @@ func (p *Node) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/livez", func(w http.ResponseWriter, _ *http.Request) {
 		health := p.health()
-		p.answer(w, health, health.Healthy)
+		p.respond(w, health, health.Healthy)
 	})
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) {
 		health, eligible := p.health(), p.eligible()
 		health.NodeEligible = &eligible
-		p.answer(w, health, health.Healthy && eligible)
+		p.respond(w, health, health.Healthy && eligible)
 	})
 	return mux
 }
 
-func (p *Node) answer(w http.ResponseWriter, health proxyHealthAnswer, well bool) {
+func (p *Node) respond(w http.ResponseWriter, health proxyHealthResponse, healthy bool) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	if !well {
+	if !healthy {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	_ = json.NewEncoder(w).Encode(health) // fails only if the client is gone
 }
 
 // health reports whether the kernel is up to date with the services, within
-// healthzPatience. Before they are synced, the node is healthy if a previous
+// healthzTimeout. Before they are synced, the node is healthy if a previous
 // agent left it so.
-func (p *Node) health() proxyHealthAnswer {
+func (p *Node) health() proxyHealthResponse {
 	now := time.Now()
-	health := proxyHealthAnswer{LastUpdated: now, CurrentTime: now, Healthy: true}
+	health := proxyHealthResponse{LastUpdated: now, CurrentTime: now, Healthy: true}
 	if !isClosed(p.synced) {
-		_, health.Healthy = p.last.get(nodeAnswer)
+		_, health.Healthy = p.saved.get(nodeKey)
 		return health
 	}
 	for row := range p.tables.Frontends.Unapplied(p.tables.DB.ReadTxn()) {
@@ -165,9 +168,9 @@ func (p *Node) health() proxyHealthAnswer {
 			health.LastUpdated = s.At
 		}
 	}
-	if health.Healthy = now.Sub(health.LastUpdated) < healthzPatience; health.Healthy {
+	if health.Healthy = now.Sub(health.LastUpdated) < healthzTimeout; health.Healthy {
 		health.LastUpdated = now
-		p.last.set(nodeAnswer, lastAnswer{})
+		p.saved.set(nodeKey, savedResponse{})
 	}
 	return health
 }

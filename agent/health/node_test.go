@@ -17,12 +17,12 @@ import (
 	"causeway/lb"
 )
 
-// TestProxyHealth: load balancers get kube-proxy's answers.
+// Load balancers get the same responses as from kube-proxy.
 func TestProxyHealth(t *testing.T) {
 	tables, synced := tabletest.New(t), make(chan struct{})
 	node, known := k8s.OwnNode{}, false
 	last := ReadAnswers(filepath.Join(t.TempDir(), "agent.sock"), slog.New(slog.DiscardHandler))
-	p := &Node{tables: tables, synced: synced, last: last, node: func() (k8s.OwnNode, bool) { return node, known }}
+	p := &Node{tables: tables, synced: synced, saved: last, node: func() (k8s.OwnNode, bool) { return node, known }}
 	pending := table.NewRow(lb.Frontend{})
 	for _, step := range []struct {
 		name           string
@@ -30,7 +30,7 @@ func TestProxyHealth(t *testing.T) {
 		healthz, livez int
 	}{
 		{"nothing is known, and nobody was here before", func() {}, 503, 503},
-		{"what a former agent left", func() { last.set(nodeAnswer, lastAnswer{}) }, 200, 200},
+		{"what a former agent left", func() { last.set(nodeKey, savedResponse{}) }, 200, 200},
 		{"all is known", func() { node.There, known = true, true; close(synced) }, 200, 200},
 		{"the node is to be deleted", func() { node.Leaving = true }, 503, 200},
 		{"it has no Node any more", func() { node = k8s.OwnNode{} }, 503, 200},
@@ -38,7 +38,7 @@ func TestProxyHealth(t *testing.T) {
 		{"for too long", func() {
 			txn := tables.DB.WriteTxn(tables.Frontends)
 			defer txn.Commit()
-			pending.Answer(&table.Status{Kind: table.Pending, At: time.Now().Add(-2 * healthzPatience)})
+			pending.Answer(&table.Status{Kind: table.Pending, At: time.Now().Add(-2 * healthzTimeout)})
 			if _, _, err := tables.Frontends.Insert(txn, pending); err != nil {
 				t.Fatal(err)
 			}
@@ -49,18 +49,19 @@ func TestProxyHealth(t *testing.T) {
 		for path, want := range map[string]int{"/healthz": step.healthz, "/livez": step.livez} {
 			answer := httptest.NewRecorder()
 			p.handler().ServeHTTP(answer, httptest.NewRequest(http.MethodGet, path, nil))
-			var says map[string]any
-			if err := json.Unmarshal(answer.Body.Bytes(), &says); err != nil || says["currentTime"] == nil || says["lastUpdated"] == nil || says["healthy"] != (step.livez == 200) {
+			var expect map[string]any
+			if err := json.Unmarshal(answer.Body.Bytes(), &expect); err != nil || expect["currentTime"] == nil ||
+				expect["lastUpdated"] == nil || expect["healthy"] != (step.livez == 200) {
 				t.Errorf("%s: %s says %s, %v", step.name, path, answer.Body, err)
 			}
-			if answer.Code != want || (says["nodeEligible"] != nil) != (path == "/healthz") {
+			if answer.Code != want || (expect["nodeEligible"] != nil) != (path == "/healthz") {
 				t.Errorf("%s: %s answers %d %s, want %d", step.name, path, answer.Code, answer.Body, want)
 			}
 		}
 	}
 }
 
-// TestHealthzPortTaken: somebody else's port is a problem that names the way out, and ends no agent.
+// A port conflict is reported with its fix, and does not stop the agent.
 func TestHealthzPortTaken(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

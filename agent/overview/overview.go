@@ -75,13 +75,13 @@ func Of(views []View) *Mesh {
 	// A cluster's own report takes precedence over its peers'.
 	for _, v := range views {
 		if v.Status != nil {
-			b.takeOwn(v.Status)
+			b.addOwnReport(v.Status)
 		}
 	}
 	var services []api.GlobalService
 	for _, v := range views {
 		if v.Status != nil {
-			b.takeOthers(v.Status)
+			b.addPeerReports(v.Status)
 			services = slices.Concat(services, v.Summary, Summarize(v.Services, "").Global)
 		}
 	}
@@ -106,7 +106,7 @@ func (b *builder) cluster(name string) *Cluster {
 	return b.clusters[name]
 }
 
-func (b *builder) takeOwn(s *api.Status) {
+func (b *builder) addOwnReport(s *api.Status) {
 	b.own[s.Cluster] = true
 	c := b.cluster(s.Cluster)
 	c.Version, c.Encrypted = s.Version, s.Encryption.Mode
@@ -129,7 +129,7 @@ func (b *builder) takeOwn(s *api.Status) {
 	}
 }
 
-func (b *builder) takeOthers(s *api.Status) {
+func (b *builder) addPeerReports(s *api.Status) {
 	// A cluster that fails as a whole has no node left to report the others.
 	unreachable := map[string]bool{}
 	for _, r := range s.Gossip.Clusters {
@@ -168,8 +168,8 @@ func linkOf(p *api.Peer, path *api.Path) Link {
 	return link
 }
 
-// listed joins names for display: "a, b and c".
-func listed(names []string) string {
+// joinNames joins names for display: "a, b and c".
+func joinNames(names []string) string {
 	if len(names) < 2 {
 		return strings.Join(names, "")
 	}

@@ -15,18 +15,24 @@ import (
 func nodes(of map[string]string) (m api.Members) {
 	for name, state := range of {
 		cluster, node, _ := strings.Cut(name, "/")
-		m.Nodes = append(m.Nodes, api.NodeLiveness{Liveness: identity.Liveness{Cluster: cluster, Node: node, State: identity.LivenessState(state)}})
+		m.Nodes = append(m.Nodes, api.NodeLiveness{Liveness: identity.Liveness{
+			Cluster: cluster, Node: node, State: identity.LivenessState(state),
+		}})
 	}
 	return m
 }
 
 func TestMeshOfOneView(t *testing.T) {
 	east := &api.Status{
-		Cluster: "east", Version: "2", Problems: []string{"something"}, Encryption: api.EncryptionSummary{Mode: identity.EncryptAll},
-		Stores: []api.Store{{Cluster: "east", Local: true, Members: 3, MembersAway: 1}, {Cluster: "west", Members: 5}},
+		Cluster: "east", Version: "2", Problems: []string{"something"},
+		Encryption: api.EncryptionSummary{Mode: identity.EncryptAll},
+		Stores: []api.Store{
+			{Cluster: "east", Local: true, Members: 3, MembersAway: 1}, {Cluster: "west", Members: 5},
+		},
 		Gossip: nodes(map[string]string{"east/1": "alive", "east/2": "dead", "west/1": "alive"}),
 		Peers: []api.Peer{{Name: "west", State: "connected", Version: "1",
-			Out: api.Path{OK: true, Known: true, RTT: 1, Loss: 5, MTU: 1390}, In: api.Path{OK: true, Known: true, RTT: 2}}},
+			Out: api.Path{OK: true, Known: true, RTT: 1, Loss: 5, MTU: 1390},
+			In:  api.Path{OK: true, Known: true, RTT: 2}}},
 	}
 	got := Of([]View{{From: "east", Status: east}, {From: "north", Err: errors.New("no answer")}})
 	want := []Cluster{
@@ -39,9 +45,10 @@ func TestMeshOfOneView(t *testing.T) {
 	if !reflect.DeepEqual(got.Problems, []string{"north: no answer", "east: something"}) {
 		t.Errorf("problems: %q", got.Problems)
 	}
-	// West's own word counts, not east's.
-	west := &api.Status{Cluster: "west", Version: "3", Gossip: nodes(map[string]string{"west/1": "alive", "west/2": "alive"}),
-		Peers: []api.Peer{{Name: "east", State: "not connected", Out: api.Path{OK: true, Known: true, RTT: 3}}}}
+	// West's own report takes precedence over east's.
+	west := &api.Status{Cluster: "west", Version: "3",
+		Gossip: nodes(map[string]string{"west/1": "alive", "west/2": "alive"}),
+		Peers:  []api.Peer{{Name: "east", State: "not connected", Out: api.Path{OK: true, Known: true, RTT: 3}}}}
 	got = Of([]View{{Status: east}, {Status: west}})
 	if w := got.Clusters[1]; w.Nodes != 2 || w.Version != "3" || w.Links["east"] != (Link{RTT: 3}) {
 		t.Errorf("west, which was asked too: %+v", w)
@@ -49,7 +56,10 @@ func TestMeshOfOneView(t *testing.T) {
 }
 
 func declared(cluster, port string, global bool) lb.Service {
-	return lb.Service{Cluster: cluster, Global: global, Shared: global, Ports: []lb.ServicePort{{Name: port, Protocol: lb.TCP, Port: 80}}}
+	return lb.Service{
+		Cluster: cluster, Global: global, Shared: global,
+		Ports: []lb.ServicePort{{Name: port, Protocol: lb.TCP, Port: 80}},
+	}
 }
 
 func backend(cluster, address, port string, quarantined bool) (b api.Backend) {
@@ -66,21 +76,26 @@ func TestServices(t *testing.T) {
 		"served": {api.Service{
 			Declared: []lb.Service{declared("east", "http", true), declared("west", "http", true)},
 			Backends: []api.Backend{
-				backend("east", "10.1.0.1", "http", false), backend("east", "10.1.0.1", "grpc", false), backend("east", "fd00::1", "http", false),
+				backend("east", "10.1.0.1", "http", false), backend("east", "10.1.0.1", "grpc", false),
+				backend("east", "fd00::1", "http", false),
 				backend("west", "10.2.0.1", "http", false), backend("west", "10.2.0.2", "http", true),
 			},
 		}, map[string]Backends{"east": {1, 1}, "west": {1, 2}}, ""},
 		"a port named differently": {api.Service{
-			Declared: []lb.Service{declared("east", "80-8080", true), declared("west", "", true)}, Backends: []api.Backend{backend("east", "10.1.0.1", "http", false)},
-		}, map[string]Backends{"east": {1, 1}, "west": {}}, `port 80 is named "80-8080" in east and has no name in west`},
+			Declared: []lb.Service{declared("east", "80-8080", true), declared("west", "", true)},
+			Backends: []api.Backend{backend("east", "10.1.0.1", "http", false)},
+		}, map[string]Backends{"east": {1, 1}, "west": {}},
+			`port 80 is named "80-8080" in east and has no name in west`},
 		"only one is global": {api.Service{
-			Declared: []lb.Service{declared("east", "http", true), declared("west", "", false)}, Backends: []api.Backend{backend("east", "10.1.0.1", "http", false)},
+			Declared: []lb.Service{declared("east", "http", true), declared("west", "", false)},
+			Backends: []api.Backend{backend("east", "10.1.0.1", "http", false)},
 		}, map[string]Backends{"east": {1, 1}, "west": {}}, ""},
 		"no backends": {api.Service{Declared: []lb.Service{declared("east", "http", true), declared("west", "http", true)}},
 			map[string]Backends{"east": {}, "west": {}}, "no backend is ready in east and west"},
 	} {
 		got := Of([]View{{Status: &api.Status{Cluster: "east"}, Services: []api.Service{c.service}}}).Services
-		if len(got) != 1 || !reflect.DeepEqual(got[0].Clusters, c.want) || !strings.HasPrefix(got[0].Problem, c.problem) || (c.problem == "") != (got[0].Problem == "") {
+		if len(got) != 1 || !reflect.DeepEqual(got[0].Clusters, c.want) ||
+			!strings.HasPrefix(got[0].Problem, c.problem) || (c.problem == "") != (got[0].Problem == "") {
 			t.Errorf("%s: got %+v, want %v and %q", name, got, c.want, c.problem)
 		}
 	}
@@ -106,7 +121,8 @@ func TestWalk(t *testing.T) {
 	if got := broken(s, api.Try{Cluster: "east", Address: "10.1.0.1:80"}); got != "" {
 		t.Errorf("a service that is well: %s", got)
 	}
-	if got := broken(s, api.Try{Cluster: "east", Address: "10.1.0.1:80", Error: "connection refused"}); !strings.HasPrefix(got, "connection: 10.1.0.1:80 in east: connection refused") {
+	refused := api.Try{Cluster: "east", Address: "10.1.0.1:80", Error: "connection refused"}
+	if got := broken(s, refused); !strings.HasPrefix(got, "connection: 10.1.0.1:80 in east: connection refused") {
 		t.Errorf("a wrong targetPort: %s", got)
 	}
 	own := s
@@ -115,7 +131,8 @@ func TestWalk(t *testing.T) {
 		t.Errorf("global in one cluster: %s", got)
 	}
 	s.Backends = nil
-	if got := broken(s); !strings.HasPrefix(got, "backends: ") || !strings.Contains(got, "no backend is ready in east and west") {
+	if got := broken(s); !strings.HasPrefix(got, "backends: ") ||
+		!strings.Contains(got, "no backend is ready in east and west") {
 		t.Errorf("no backends: %s", got)
 	}
 }

@@ -81,24 +81,24 @@ func backendsOf(s *api.Service) map[string]Backends {
 		a := address{b.Cluster, b.Address}
 		serving[a] = serving[a] || !b.Quarantined && b.Status.Error == ""
 	}
-	six := map[string]Backends{}
+	ipv6 := map[string]Backends{}
 	out := map[string]Backends{}
 	for _, d := range s.Declared {
 		out[d.Cluster] = Backends{}
 	}
 	for a, serves := range serving {
-		of := out
+		counts := out
 		if a.at.Is6() {
-			of = six
+			counts = ipv6
 		}
-		n := of[a.cluster]
+		n := counts[a.cluster]
 		n.All++
 		if serves {
 			n.Serving++
 		}
-		of[a.cluster] = n
+		counts[a.cluster] = n
 	}
-	for cluster, n := range six {
+	for cluster, n := range ipv6 {
 		if n.All > out[cluster].All {
 			out[cluster] = n
 		}
@@ -127,7 +127,7 @@ func Diagnose(s *api.Service) string {
 	if down := quarantinedClusters(s); len(down) > 0 {
 		return fmt.Sprintf(
 			"all backends are on nodes in %s that are unreachable or drained: restore those, or add backends elsewhere",
-			listed(down))
+			joinNames(down))
 	}
 	var offered []string
 	for _, d := range s.Declared {
@@ -138,7 +138,7 @@ func Diagnose(s *api.Service) string {
 	if len(offered) == 0 {
 		return "no cluster shares its backends: remove the shared: \"false\" annotation in at least one cluster"
 	}
-	return fmt.Sprintf("no backend is ready in %s: check the pods that match its selector", listed(offered))
+	return fmt.Sprintf("no backend is ready in %s: check the pods that match its selector", joinNames(offered))
 }
 
 // quarantinedClusters returns the clusters with backends whose node is down.

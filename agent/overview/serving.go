@@ -98,7 +98,7 @@ func prefer(usable []string, local string, o lb.L7Options) (clusters []string, r
 	case first == 0:
 		return []string{o.Failover[0]}, "first in the failover order"
 	case first > 0:
-		return []string{o.Failover[first]}, "failover: no ready backend in " + listed(o.Failover[:first])
+		return []string{o.Failover[first]}, "failover: no ready backend in " + joinNames(o.Failover[:first])
 	case len(o.Weights)+len(o.Failover) > 0:
 		return usable, "failover: no ready backend in the preferred clusters"
 	case (o.Affinity == lb.AffinityLocal || o.Affinity == lb.AffinityNearest) && local != "":

@@ -33,7 +33,9 @@ func TestServedFrom(t *testing.T) {
 		s := &api.Service{Frontends: []api.Frontend{{Frontend: lb.Frontend{Affinity: c.affinity}}}}
 		for name := range strings.FieldsSeq(c.backends) {
 			cluster, quarantined := strings.CutPrefix(name, "!")
-			s.Backends = append(s.Backends, api.Backend{Target: lb.Target{Cluster: cluster, Local: cluster == "east", Quarantined: quarantined}})
+			s.Backends = append(s.Backends, api.Backend{Target: lb.Target{
+				Cluster: cluster, Local: cluster == "east", Quarantined: quarantined,
+			}})
 		}
 		if c.l7 != nil {
 			s.Routes = []lb.Route{{Options: *c.l7}}

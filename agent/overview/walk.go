@@ -29,16 +29,16 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 			own = append(own, d.Cluster)
 		}
 	}
-	steps := []Step{{"declared", len(in) > 0, "in " + listed(in)}}
+	steps := []Step{{"declared", len(in) > 0, "in " + joinNames(in)}}
 	switch {
 	case len(global) > 0 && len(own) > 0:
 		steps = append(steps, Step{
 			"global", false,
 			fmt.Sprintf("in %s, but not in %s: add the annotation service.cilium.io/global: \"true\" there too",
-				listed(global), listed(own)),
+				joinNames(global), joinNames(own)),
 		})
 	case len(global) > 0:
-		steps = append(steps, Step{"global", true, "in " + listed(global)})
+		steps = append(steps, Step{"global", true, "in " + joinNames(global)})
 	default:
 		steps = append(steps, Step{"global", true, "no: the service is local to its cluster"})
 	}

@@ -17,20 +17,22 @@ import (
 // Handle registers the local API's policy routes.
 func (p *Policies) Handle(mux *http.ServeMux) {
 	for route, call := range map[string]func(*http.Request) (any, error){
-		"GET " + api.PathPolicies:                        func(r *http.Request) (any, error) { return p.status(r.Context()) },
+		"GET " + api.PathPolicies: func(r *http.Request) (any, error) {
+			return p.status(r.Context())
+		},
 		"GET " + api.PathPolicyDrops:                     func(*http.Request) (any, error) { return p.Drops() },
 		"GET " + api.PathPolicyRules:                     p.getRules,
-		"GET " + api.PathPolicyCA:                        p.bundle,
-		"POST " + api.PathPolicies:                       p.post,
-		"DELETE " + api.PathPolicies:                     p.del,
+		"GET " + api.PathPolicyCA:                        p.getCABundle,
+		"POST " + api.PathPolicies:                       p.postPolicies,
+		"DELETE " + api.PathPolicies:                     p.deletePolicies,
 		"POST " + api.PathPolicyExplain:                  p.postExplain,
 		"POST " + api.PathPolicyTry:                      p.postTry,
-		"PUT " + api.PathPolicyConsent + "/{cluster}":    p.consent,
-		"DELETE " + api.PathPolicyConsent + "/{cluster}": p.consent,
+		"PUT " + api.PathPolicyConsent + "/{cluster}":    p.setConsent,
+		"DELETE " + api.PathPolicyConsent + "/{cluster}": p.setConsent,
 	} {
-		mux.HandleFunc(route, func(w http.ResponseWriter, r *http.Request) {
+		mux.HandleFunc(route, func(tr http.ResponseWriter, r *http.Request) {
 			body, err := call(r)
-			api.Answer(w, body, err)
+			api.Answer(tr, body, err)
 		})
 	}
 }
@@ -53,7 +55,7 @@ func (p *Policies) readFile(r *http.Request) (documents []policy.Document, keys 
 	return documents, keys, nil
 }
 
-func (p *Policies) post(r *http.Request) (any, error) {
+func (p *Policies) postPolicies(r *http.Request) (any, error) {
 	if p.cfg.Kubernetes != nil {
 		return nil, errKubernetes
 	}
@@ -70,7 +72,7 @@ func (p *Policies) post(r *http.Request) (any, error) {
 	return append(stored, results...), err
 }
 
-func (p *Policies) del(r *http.Request) (any, error) {
+func (p *Policies) deletePolicies(r *http.Request) (any, error) {
 	if p.cfg.Kubernetes != nil {
 		return nil, errKubernetes
 	}
@@ -92,7 +94,9 @@ func (p *Policies) del(r *http.Request) (any, error) {
 }
 
 // deleteAll deletes nothing if one of the documents or keys does not exist.
-func (p *Policies) deleteAll(ctx context.Context, names []string, keys []inspectkeys.Object) ([]api.PolicyResult, error) {
+func (p *Policies) deleteAll(
+	ctx context.Context, names []string, keys []inspectkeys.Object,
+) ([]api.PolicyResult, error) {
 	if err := p.cfg.Secrets.Find(ctx, keys); err != nil {
 		return nil, err
 	}
@@ -120,13 +124,14 @@ func (p *Policies) postTry(r *http.Request) (any, error) {
 	return p.try(r.Context(), documents)
 }
 
-func (p *Policies) consent(r *http.Request) (any, error) {
+func (p *Policies) setConsent(r *http.Request) (any, error) {
 	ref := policy.Ref{Cluster: p.cfg.Node.Cluster, Kind: policy.KindConsent, Name: r.PathValue("cluster")}
 	if r.Method == http.MethodDelete {
 		return p.declared.delete(r.Context(), namesOf(ref)[0])
 	}
 	if peers := p.cfg.Mesh.Names(); !slices.Contains(peers, ref.Name) {
-		return nil, api.Missing("cluster %s is not connected with %.100q; its peers are: %s", ref.Cluster, ref.Name, strings.Join(peers, ", "))
+		return nil, api.Missing("cluster %s is not connected with %.100q; its peers are: %s",
+			ref.Cluster, ref.Name, strings.Join(peers, ", "))
 	}
 	return p.declared.apply(r.Context(), policy.Document{Ref: ref})
 }

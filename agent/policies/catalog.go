@@ -13,39 +13,41 @@ import (
 	"causeway/policy/manifest"
 )
 
-// entry is a policy that this cluster has or is offered. It is replaced, and never changed.
+// entry is a policy of this cluster, or one that a peer shares with it. It is
+// immutable once published.
 type entry struct {
 	document policy.Document
 	version  policy.ID
-	// written is nil while its cluster is not accepted: what does not count is not even read.
-	written, resolved *policy.Policy
-	refused           error
-	// What it asks for: the kinds of objects, and the keys of labels.
-	kinds, keys map[string]bool
-	ofNodes     bool
+	// parsed is nil if this cluster does not accept the owner's policies, which
+	// are then not even parsed.
+	parsed, resolved *policy.Policy
+	parseErr         error
+	// The object kinds and label keys that the policy refers to.
+	kinds, labelKeys map[string]bool
+	selectsNodes     bool
 }
 
 func newEntry(cluster string, d policy.Document, accepted bool) *entry {
-	e := &entry{document: d, version: d.Version(), kinds: map[string]bool{}, keys: map[string]bool{}}
+	e := &entry{document: d, version: d.Version(), kinds: map[string]bool{}, labelKeys: map[string]bool{}}
 	if !accepted {
 		return e
 	}
-	e.written, e.refused = manifest.ParseIn(cluster, &d)
-	note := func(s policy.Selector) {
+	e.parsed, e.parseErr = manifest.ParseIn(cluster, &d)
+	addKeys := func(s policy.Selector) {
 		for _, r := range s {
-			e.keys[r.Key] = true
+			e.labelKeys[r.Key] = true
 		}
 	}
-	for _, spec := range e.written.Specs {
-		if note(spec.Subject); spec.Nodes != nil {
-			e.kinds[policy.KindNode], e.ofNodes = true, true
+	for _, spec := range e.parsed.Specs {
+		if addKeys(spec.Subject); spec.Nodes != nil {
+			e.kinds[policy.KindNode], e.selectsNodes = true, true
 		}
 	}
-	for peer := range e.written.Peers() {
+	for peer := range e.parsed.Peers() {
 		if peer.Outside || peer.Kind == policy.World || peer.Kind == policy.Host || peer.Kind == policy.RemoteNode {
 			e.kinds[policy.KindNode] = true // Node objects list the addresses that are not world.
 		}
-		if note(peer.Pods); peer.Of != nil {
+		if addKeys(peer.Pods); peer.Of != nil {
 			// The API servers are known without following Services.
 			e.kinds[peer.Of.Kind] = e.kinds[peer.Of.Kind] || peer.Of != manifest.APIServer
 		}
@@ -53,29 +55,31 @@ func newEntry(cluster string, d policy.Document, accepted bool) *entry {
 	return e
 }
 
-// catalog has all entries, by the keys of their documents.
+// catalog holds all entries, by document key.
 type catalog struct {
 	entries map[string]*entry
-	// found is what references have stood for last, and byAddress the Services among that
-	// whose backends are matched by address.
-	found     map[string][]policy.Document
-	byAddress map[lb.Name]bool
-	// lifelines are resolved while a policy is about nodes.
-	lifelines      entry
+	// references holds the last result of each reference. byAddress marks the
+	// referenced Services whose backends are matched by address.
+	references map[string][]policy.Document
+	byAddress  map[lb.Name]bool
+	// exemptions are the host firewall's built-in rules. They are resolved only
+	// while a policy selects nodes.
+	exemptions     entry
 	wireGuardPorts []uint16
 
 	mesh   Mesh
 	remote remoteState
-	// draining are the remote backends that have left their Service, and drained
-	// is when the first of them expires.
-	draining map[netip.Addr]bool
-	drained  time.Time
+	// draining are the remote backends that have left their Service, and
+	// nextExpiry is when the first of them expires.
+	draining   map[netip.Addr]bool
+	nextExpiry time.Time
 }
 
-// read takes documents that have changed.
-func (c *catalog) read(v view, changed map[policy.Ref]bool) {
+// update reloads the changed documents, and those whose cluster has gained or
+// lost consent.
+func (c *catalog) update(v view, changed map[policy.Ref]bool) {
 	for _, e := range c.entries {
-		if ref := e.document.Ref; ref.Cluster != v.cluster && v.accepts(ref.Cluster) != (e.written != nil) {
+		if ref := e.document.Ref; ref.Cluster != v.cluster && v.accepts(ref.Cluster) != (e.parsed != nil) {
 			changed[ref] = true
 		}
 	}
@@ -88,7 +92,7 @@ func (c *catalog) read(v view, changed map[policy.Ref]bool) {
 	}
 }
 
-// refersTo tells whether any policy does to a kind of objects.
+// refersTo reports whether any policy refers to objects of a kind.
 func (c *catalog) refersTo(kind string) bool {
 	for _, e := range c.entries {
 		if _, ok := e.kinds[kind]; ok {
@@ -98,56 +102,59 @@ func (c *catalog) refersTo(kind string) bool {
 	return false
 }
 
-// resolve brings references up to date. While the tables are not whole, those that were
-// known stand for what they did. Policies that say the same stay the same objects.
-func (c *catalog) resolve(v view, isWhole bool) {
-	before, backends := c.found, c.remote.Backends
-	realiased := c.remote.readAliases(v, c.mesh)
+// resolve updates the policies' references. Until the tables are synced, known
+// references keep their previous results. Unchanged policies keep their pointers.
+func (c *catalog) resolve(v view, synced bool) {
+	before, backends := c.references, c.remote.Backends
+	aliasesChanged := c.remote.readAliases(v, c.mesh)
 	aliases := c.remote.allAliases()
 	c.remote.Backends = map[string]map[netip.Addr]remoteBackend{}
-	c.found, c.byAddress = map[string][]policy.Document{}, map[lb.Name]bool{}
+	c.references, c.byAddress = map[string][]policy.Document{}, map[lb.Name]bool{}
 	find := func(r *policy.Reference) []policy.Document {
 		key := fmt.Sprint(r.Kind, " ", r.Select)
-		found, ok := c.found[key]
-		if !ok && !isWhole {
+		found, ok := c.references[key]
+		if !ok && !synced {
 			found, ok = before[key]
 		}
 		if !ok {
 			found = v.find(r)
 		}
-		c.found[key] = found
+		c.references[key] = found
 		if r.Kind == policy.KindService {
 			return c.addRemoteBackends(v, found, backends)
 		}
 		return found
 	}
-	lifelines := c.lifelines.resolved
-	c.lifelines.resolved = nil
+	exemptions := c.exemptions.resolved
+	c.exemptions.resolved = nil
 	for key, e := range c.entries {
-		if e.ofNodes && c.lifelines.resolved == nil {
-			c.lifelines.resolved = withPublicPeers(v, c.lifelines.written, c.wireGuardPorts).Resolve(v.cluster, find)
-			if reflect.DeepEqual(lifelines, c.lifelines.resolved) {
-				c.lifelines.resolved = lifelines
+		if e.selectsNodes && c.exemptions.resolved == nil {
+			c.exemptions.resolved = withPublicPeers(v, c.exemptions.parsed, c.wireGuardPorts).Resolve(v.cluster, find)
+			if reflect.DeepEqual(exemptions, c.exemptions.resolved) {
+				c.exemptions.resolved = exemptions
 			}
 		}
-		if e.written == nil || e.resolved != nil && len(e.kinds) == 0 && !realiased {
+		if e.parsed == nil || e.resolved != nil && len(e.kinds) == 0 && !aliasesChanged {
 			continue
 		}
-		if resolved := e.written.WithAliases(aliases).Resolve(v.cluster, find); !reflect.DeepEqual(resolved, e.resolved) {
+		resolved := e.parsed.WithAliases(aliases).Resolve(v.cluster, find)
+		if !reflect.DeepEqual(resolved, e.resolved) {
 			now := *e
 			now.resolved, c.entries[key] = resolved, &now
 		}
 	}
-	c.draining, c.drained = c.remote.draining()
+	c.draining, c.nextExpiry = c.remote.draining()
 }
 
 // addRemoteBackends returns Services with their backends in other clusters, and
 // records which Services to watch.
-func (c *catalog) addRemoteBackends(v view, services []policy.Document, before map[string]map[netip.Addr]remoteBackend) []policy.Document {
+func (c *catalog) addRemoteBackends(
+	v view, services []policy.Document, before map[string]map[netip.Addr]remoteBackend,
+) []policy.Document {
 	services = slices.Clone(services)
 	for i, d := range services {
 		name := lb.Name{Namespace: d.Namespace, Name: d.Name}
-		c.byAddress[name] = len(d.Selector) == 0 || len(v.sharing(name)) > 0
+		c.byAddress[name] = len(d.Selector) == 0 || len(v.sharingClusters(name)) > 0
 		if backends := v.remoteBackends(name, before[name.String()], c.mesh); len(backends) > 0 {
 			c.remote.Backends[name.String()], services[i].Addresses = backends, withBackends(d.Addresses, backends)
 		}
@@ -155,18 +162,18 @@ func (c *catalog) addRemoteBackends(v view, services []policy.Document, before m
 	return services
 }
 
-// counting returns the policies that do, and a number that is the same on all nodes that
-// have the same.
-func (c *catalog) counting(v view) (all []*policy.Policy, digest policy.ID) {
+// active returns the policies in effect, and a digest that is equal on all
+// nodes with the same policies.
+func (c *catalog) active(v view) (all []*policy.Policy, digest policy.ID) {
 	for _, key := range slices.Sorted(maps.Keys(c.entries)) {
 		if e := c.entries[key]; e.resolved != nil {
 			all, digest = append(all, e.resolved), digest+e.version
 		}
 	}
-	if c.lifelines.resolved != nil {
-		all = append(all, c.lifelines.resolved)
+	if c.exemptions.resolved != nil {
+		all = append(all, c.exemptions.resolved)
 	}
-	for group := range v.own(policy.KindCIDRGroup) {
+	for group := range v.localDocuments(policy.KindCIDRGroup) {
 		digest += group.Version()
 	}
 	return all, digest

@@ -26,7 +26,7 @@ func findPrimary(v view, chained bool, kernel kernelMaps) primaryCNI {
 		return noPrimary
 	}
 	hasPods := false
-	for ep := range below(v, v.Endpoints, "") {
+	for ep := range withPrefix(v, v.Endpoints, "") {
 		if !strings.HasPrefix(ep.HostLink, "lxc") {
 			return otherPrimary
 		}
@@ -38,9 +38,9 @@ func findPrimary(v view, chained bool, kernel kernelMaps) primaryCNI {
 	return otherPrimary
 }
 
-// reads reports whether the plugin is responsible for a policy. It never sees
+// handles reports whether the plugin is responsible for a policy. It never sees
 // one that another cluster shares.
-func (c primaryCNI) reads(p *policy.Policy) bool {
+func (c primaryCNI) handles(p *policy.Policy) bool {
 	standard := p.Ref.Kind == policy.KindNetworkPolicy || p.Ref.Kind == policy.KindClusterNetworkPolicy
 	return c != noPrimary && !p.Guest && (standard || c == ciliumPrimary)
 }
@@ -51,7 +51,7 @@ func (c primaryCNI) reads(p *policy.Policy) bool {
 func (c primaryCNI) uncovered(policies []*policy.Policy, subject *policy.End) (directions [2]bool) {
 	for _, p := range policies {
 		for _, spec := range p.Specs {
-			if c.reads(p) || !spec.About(subject) {
+			if c.handles(p) || !spec.About(subject) {
 				continue
 			}
 			for d, isolates := range spec.Isolates {
@@ -70,34 +70,40 @@ func (c primaryCNI) scope(policies []*policy.Policy, subject policy.End) datapat
 		return datapath.PolicyScope{}
 	}
 	all := policy.Selecting(policies, &subject)
-	return datapath.PolicyScope{Enforced: c.uncovered(policy.Enforced(all), &subject), Audited: c.uncovered(all, &subject)}
+	return datapath.PolicyScope{
+		Enforced: c.uncovered(policy.Enforced(all), &subject), Audited: c.uncovered(all, &subject),
+	}
 }
 
 // decides reports whether one side of a connection is left to the plugin.
-func (c primaryCNI) decides(policies []*policy.Policy, d policy.Direction, subject, peer *place) bool {
+func (c primaryCNI) decides(policies []*policy.Policy, d policy.Direction, subject, peer *namedEnd) bool {
 	carried := peer.Kind == policy.World || peer.Kind == policy.Host || peer.node.Cluster == subject.Cluster
 	return c != noPrimary && carried && !c.uncovered(policies, &subject.End)[d]
 }
 
-// warnings lists what a resolved policy's enforcement depends on.
+// warnings lists the limitations of chained mode that affect a resolved policy.
 func (c primaryCNI) warnings(p *policy.Policy) (all []string) {
 	switch {
 	case c == noPrimary:
 		return nil
-	case c.reads(p):
-		return []string{"in chained mode Causeway enforces it between clusters; other traffic is restricted only if the primary CNI plugin enforces " + p.Ref.Kind}
+	case c.handles(p):
+		return []string{"in chained mode Causeway enforces it between clusters; " +
+			"other traffic is restricted only if the primary CNI plugin enforces " + p.Ref.Kind}
 	}
 	podOrNode := func(p policy.Peer) bool { return p.Kind == policy.Pod || p.Kind == policy.RemoteNode }
 	if hasRule(p, func(r *policy.Rule) bool {
 		return r.Direction == policy.Ingress && slices.ContainsFunc(r.Peers, podOrNode)
 	}) {
-		all = append(all, "in chained mode ingress rules identify this cluster's pods by source IP: a pod whose traffic the primary CNI plugin masquerades counts as remote-node")
+		all = append(all, "in chained mode ingress rules identify this cluster's pods by source IP: "+
+			"a pod whose traffic the primary CNI plugin masquerades counts as remote-node")
 	}
 	if slices.ContainsFunc(p.Specs, func(s policy.Spec) bool { return s.Nodes != nil }) {
-		all = append(all, "in chained mode a host firewall also covers kube-proxy's node ports, and does not filter inside the primary CNI plugin's IP-in-IP or WireGuard tunnels")
+		all = append(all, "in chained mode a host firewall also covers kube-proxy's node ports, "+
+			"and does not filter inside the primary CNI plugin's IP-in-IP or WireGuard tunnels")
 	}
 	if authenticates(p) {
-		all = append(all, "in chained mode rules that require authentication drop traffic between this cluster's nodes, which Causeway does not encrypt")
+		all = append(all, "in chained mode rules that require authentication drop traffic between "+
+			"this cluster's nodes, which Causeway does not encrypt")
 	}
 	return all
 }
@@ -115,14 +121,19 @@ func hasRule(p *policy.Policy, matches func(*policy.Rule) bool) bool {
 
 // allowPrimaryOverlay extends the node firewall's exemptions, so that it does
 // not cut the primary plugin's pod network.
-func allowPrimaryOverlay(lifelines *policy.Policy) {
+func allowPrimaryOverlay(exemptions *policy.Policy) {
 	const ipInIP, bgp, typha = 4, 179, 5473
-	ports := []policy.Port{{Protocol: ipInIP}, {Protocol: policy.TCP, First: bgp, Last: bgp}, {Protocol: policy.TCP, First: typha, Last: typha}}
+	ports := []policy.Port{
+		{Protocol: ipInIP}, {Protocol: policy.TCP, First: bgp, Last: bgp},
+		{Protocol: policy.TCP, First: typha, Last: typha},
+	}
 	for _, n := range []uint16{4789, 8472, 6081, 51820, 51821} { // VXLAN, Geneve, WireGuard
 		ports = append(ports, policy.Port{Protocol: policy.UDP, First: n, Last: n})
 	}
-	spec := &lifelines.Specs[0]
+	spec := &exemptions.Specs[0]
 	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
-		spec.Rules = append(spec.Rules, policy.Rule{Name: "rule pod network", Direction: d, Peers: []policy.Peer{{Kind: policy.RemoteNode}}, Ports: ports})
+		spec.Rules = append(spec.Rules, policy.Rule{
+			Name: "rule pod network", Direction: d, Peers: []policy.Peer{{Kind: policy.RemoteNode}}, Ports: ports,
+		})
 	}
 }

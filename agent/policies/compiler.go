@@ -11,47 +11,50 @@ import (
 	"causeway/policy"
 )
 
-// compiler makes the sets of pods, each once however many pods have it.
+// compiler compiles rule sets. Pods with the same rules share one set.
 type compiler struct {
 	v view
-	// made are the sets of this round and before those of the last, by all that they depend on.
-	made, before map[string]compiled
-	// ports are the values of the labels of ports that rules have asked for, and held those
-	// that the last agent knew, while the tables are not whole.
-	ports, held map[string][]string
-	// byAddress: a set has the addresses of pods in it.
+	// current and previous cache the sets of this round and the last, keyed by
+	// all of their inputs.
+	current, previous map[string]compiledSet
+	// ports holds the values of the named-port labels that rules use.
+	// savedPorts holds the previous agent's values until the tables are synced.
+	ports, savedPorts map[string][]string
+	// byAddress is true if a set contains pod addresses.
 	byAddress bool
-	asked     bool
+	usedPorts bool
 }
 
-type compiled struct {
+type compiledSet struct {
 	set *policy.Set
-	// of keeps the policies alive, whose places in memory are in the key.
-	of []*policy.Policy
-	// byOthers: it depends on what other pods call their ports.
-	byOthers bool
+	// policies keeps the policies alive, because the cache key contains their
+	// addresses.
+	policies []*policy.Policy
+	// usesPeerPorts is true if the set depends on other pods' named ports.
+	usesPeerPorts bool
 }
 
-// begin a round. What it does not ask for is forgotten with the next.
+// begin starts a round. Sets that it does not use are evicted by the next one.
 func (c *compiler) begin(v view, portsChanged bool) {
-	c.v, c.before, c.made = v, c.made, map[string]compiled{}
+	c.v, c.previous, c.current = v, c.current, map[string]compiledSet{}
 	if portsChanged || c.ports == nil {
 		c.ports, c.byAddress = map[string][]string{}, false
-		maps.DeleteFunc(c.before, func(_ string, one compiled) bool { return one.byOthers })
+		maps.DeleteFunc(c.previous, func(_ string, cs compiledSet) bool { return cs.usesPeerPorts })
 	}
 }
 
-// setsOf returns a pod's set, and that with the audited policies if there are some. Either may be nil.
+// setsOf returns a pod's enforced set and, if audit policies select it, the set
+// that includes those. Either may be nil.
 func (c *compiler) setsOf(policies []*policy.Policy, subject policy.End) (enforced, audited *policy.Set) {
 	all := policy.Selecting(policies, &subject)
-	counting := policy.Enforced(all)
-	if len(counting) < len(all) {
-		audited = c.set(all, &subject)
+	active := policy.Enforced(all)
+	if len(active) < len(all) {
+		audited = c.compile(all, &subject)
 	}
-	return c.set(counting, &subject), audited
+	return c.compile(active, &subject), audited
 }
 
-func (c *compiler) set(policies []*policy.Policy, subject *policy.End) *policy.Set {
+func (c *compiler) compile(policies []*policy.Policy, subject *policy.End) *policy.Set {
 	if len(policies) == 0 {
 		return nil
 	}
@@ -65,23 +68,24 @@ func (c *compiler) set(policies []*policy.Policy, subject *policy.End) *policy.S
 			}
 		}
 	}
-	one, ok := c.made[string(key)]
+	cs, ok := c.current[string(key)]
 	if !ok {
-		one, ok = c.before[string(key)]
+		cs, ok = c.previous[string(key)]
 	}
 	if !ok {
-		c.asked = false
-		one = compiled{set: policy.Compile(policies, subject, c), of: policies}
-		one.byOthers = c.asked
+		c.usedPorts = false
+		cs = compiledSet{set: policy.Compile(policies, subject, c), policies: policies}
+		cs.usesPeerPorts = c.usedPorts
 	}
-	c.made[string(key)] = one
-	return one.set
+	c.current[string(key)] = cs
+	return cs.set
 }
 
-// isNewPort tells whether labels have a number for a port's name that no set has.
+// isNewPort reports whether labels give a named port a number that the sets do
+// not cover yet.
 func (c *compiler) isNewPort(labels identity.Labels) bool {
 	for key, value := range labels {
-		if values, asked := c.ports[key]; asked && (c.byAddress || !slices.Contains(values, value)) {
+		if values, tracked := c.ports[key]; tracked && (c.byAddress || !slices.Contains(values, value)) {
 			return true
 		}
 	}
@@ -90,10 +94,10 @@ func (c *compiler) isNewPort(labels identity.Labels) bool {
 
 // PortValues implements policy.Receivers.
 func (c *compiler) PortValues(label string) []string {
-	c.asked = true
+	c.usedPorts = true
 	if _, ok := c.ports[label]; !ok {
-		values := slices.Clone(c.held[label])
-		for id := range below(c.v, c.v.Identities, "") {
+		values := slices.Clone(c.savedPorts[label])
+		for id := range withPrefix(c.v, c.v.Identities, "") {
 			if value, has := id.Labels[label]; has {
 				values = append(values, value)
 			}

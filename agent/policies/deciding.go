@@ -12,7 +12,7 @@ import (
 // pod. denial is 0 for an allowed connection, and names are the DNS names of
 // its destination. The result is empty if no policy applied.
 func (p *Policies) Deciding(s policy.Sighting, denial policy.Denial, names []string, at time.Time) []policy.Ref {
-	now := p.now.Load()
+	now := p.applied.Load()
 	revisions := now.history.at(at)
 	if len(revisions) == 0 {
 		revisions = []revision{{policies: now.policies}}
@@ -20,7 +20,7 @@ func (p *Policies) Deciding(s policy.Sighting, denial policy.Denial, names []str
 	if !slices.ContainsFunc(revisions, func(r revision) bool { return len(r.policies) > 0 }) {
 		return nil
 	}
-	c := p.cfg.view().seen(policy.Seen{Sighting: s}).Connection
+	c := p.cfg.view().resolveFlow(policy.Seen{Sighting: s}).Connection
 	c.To.Names = names
 	if denial == policy.Refused || denial == policy.WouldRefuse {
 		c.Said = &policy.Said{TLS: true} // content that no rule allows
@@ -31,13 +31,13 @@ func (p *Policies) Deciding(s policy.Sighting, denial policy.Denial, names []str
 			policies = policy.Enforced(policies)
 		}
 		if v := policy.Decide(policies, s.Direction, &c); v.Allowed == (denial == 0) {
-			return cited(v)
+			return decidingRefs(v)
 		}
 	}
 	return nil
 }
 
-func cited(v policy.Verdict) (refs []policy.Ref) {
+func decidingRefs(v policy.Verdict) (refs []policy.Ref) {
 	for _, rule := range v.By {
 		if !slices.Contains(refs, rule.Policy.Ref) {
 			refs = append(refs, rule.Policy.Ref)
@@ -52,7 +52,7 @@ func cited(v policy.Verdict) (refs []policy.Ref) {
 // Changed returns when the policies in the kernel last changed. Results of
 // Deciding for later times stay valid until it returns another time.
 func (p *Policies) Changed() time.Time {
-	if h := p.now.Load().history; len(h) > 0 {
+	if h := p.applied.Load().history; len(h) > 0 {
 		return h[len(h)-1].from
 	}
 	return time.Time{}

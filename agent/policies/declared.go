@@ -17,20 +17,21 @@ import (
 // API.
 const DeclaredPrefix = kv.PrivatePrefix + "policy/declared/"
 
-// markKey is written after the first of them. A store without it has lost them, and
-// nobody has deleted them: to take it so would open every pod.
-const markKey = DeclaredPrefix + "mark"
+// markerKey is written with the first document. Its absence means that etcd has
+// lost the documents. Treating that as a deletion would leave every pod
+// unprotected.
+const markerKey = DeclaredPrefix + "mark"
 
-// What etcd takes in one transaction, with some room.
-const mostOps, mostBytes = 128, 1400 << 10
+// etcd's transaction limits, with some headroom.
+const maxTxnOps, maxTxnBytes = 128, 1400 << 10
 
-// isDeclared tells whether a document comes from the own store.
+// isDeclared reports whether a document was applied through the local API.
 func (v view) isDeclared(ref policy.Ref) bool {
 	return ref.Cluster == v.cluster && (!v.kubernetes || ref.Kind == policy.KindConsent)
 }
 
 func (v view) declared() (all []*policy.Document) {
-	for d := range below(v, v.Documents, v.cluster+"/") {
+	for d := range withPrefix(v, v.Documents, v.cluster+"/") {
 		if v.isDeclared(d.Ref) {
 			all = append(all, d)
 		}
@@ -38,30 +39,30 @@ func (v view) declared() (all []*policy.Document) {
 	return all
 }
 
-// declared is those documents, in the store.
-type declared struct {
+// declaredStore keeps the documents applied through the local API in etcd.
+type declaredStore struct {
 	cfg    Config
 	listed chan struct{}
 }
 
-// follow has the table agree with the store until ctx ends.
-func (s *declared) follow(ctx context.Context) error {
+// watch syncs the table with etcd until ctx is done.
+func (s *declaredStore) watch(ctx context.Context) error {
 	stored, first := map[string]bool{}, true
 	for batch := range s.cfg.Store.Watch(ctx, DeclaredPrefix) {
-		if err := s.take(batch, stored); err != nil {
+		if err := s.applyBatch(batch, stored); err != nil {
 			return err
 		}
 		if first && batch.Listed {
 			first = false
 			close(s.listed)
 		}
-		for !stored[markKey] && s.refill(ctx) != nil && wait.Sleep(ctx, time.Second) {
+		for !stored[markerKey] && s.restoreLost(ctx) != nil && wait.Sleep(ctx, time.Second) {
 		}
 	}
 	return nil
 }
 
-func (s *declared) take(batch kv.Batch, stored map[string]bool) error {
+func (s *declaredStore) applyBatch(batch kv.Batch, stored map[string]bool) error {
 	v := s.cfg.view()
 	txn := v.DB.WriteTxn(v.Documents)
 	defer txn.Commit()
@@ -70,7 +71,7 @@ func (s *declared) take(batch kv.Batch, stored map[string]bool) error {
 			delete(stored, e.Key)
 			continue
 		}
-		if stored[e.Key] = true; e.Key == markKey {
+		if stored[e.Key] = true; e.Key == markerKey {
 			continue
 		}
 		d, err := policy.DecodeDocument(v.cluster, strings.TrimPrefix(e.Key, DeclaredPrefix), e.Value)
@@ -82,7 +83,7 @@ func (s *declared) take(batch kv.Batch, stored map[string]bool) error {
 	}
 	v.read = txn
 	for _, d := range v.declared() {
-		if stored[markKey] && !stored[DeclaredPrefix+d.Path()] {
+		if stored[markerKey] && !stored[DeclaredPrefix+d.Path()] {
 			if err := table.Remove(txn, v.Documents, d.Key()); err != nil {
 				return err
 			}
@@ -91,26 +92,26 @@ func (s *declared) take(batch kv.Batch, stored map[string]bool) error {
 	return nil
 }
 
-// refill gives a store that has lost the documents those that this node has.
-func (s *declared) refill(ctx context.Context) error {
+// restoreLost writes this node's documents back to an etcd that has lost them.
+func (s *declaredStore) restoreLost(ctx context.Context) error {
 	var ops []kv.Op
 	for _, d := range s.cfg.view().declared() {
-		ops = append(ops, puts(d)...)
+		ops = append(ops, putOps(d)...)
 	}
 	if len(ops) == 0 {
 		return nil
 	}
-	err := commit(ctx, s.cfg.Store, []kv.Condition{{Key: markKey}}, append(ops, mark))
+	err := commit(ctx, s.cfg.Store, []kv.Condition{{Key: markerKey}}, append(ops, putMarker))
 	if errors.Is(err, kv.ErrConflict) {
-		return nil // Another node has.
+		return nil // Another node has restored them.
 	}
 	return err
 }
 
-var mark = kv.Op{Kind: kv.OpPut, Key: markKey, Value: []byte("{}")}
+var putMarker = kv.Op{Kind: kv.OpPut, Key: markerKey, Value: []byte("{}")}
 
-func puts(d *policy.Document) []kv.Op {
-	ops := deletes(d.Ref)
+func putOps(d *policy.Document) []kv.Op {
+	ops := deleteOps(d.Ref)
 	ops[1].Kind, ops[1].Value = kv.OpPut, d.Encode()
 	if d.Exported() {
 		ops[0].Kind, ops[0].Value = kv.OpPut, ops[1].Value
@@ -118,20 +119,21 @@ func puts(d *policy.Document) []kv.Op {
 	return ops
 }
 
-// deletes has what other clusters read first: if only that is done, it is done again.
-func deletes(ref policy.Ref) []kv.Op {
+// deleteOps deletes the exported copy first. After a partial failure the
+// document still exists, so the deletion can be retried.
+func deleteOps(ref policy.Ref) []kv.Op {
 	return []kv.Op{
 		{Kind: kv.OpDelete, Key: policy.ExportPrefix(ref.Cluster) + ref.Path()},
 		{Kind: kv.OpDelete, Key: DeclaredPrefix + ref.Path()},
 	}
 }
 
-// commit does ops in as few transactions as etcd takes.
+// commit runs ops in as few transactions as etcd's limits allow.
 func commit(ctx context.Context, store kv.Store, conditions []kv.Condition, ops []kv.Op) error {
 	for len(ops) > 0 {
 		n := 1
-		for size := len(ops[0].Value); n < min(len(ops), mostOps); n++ {
-			if size += len(ops[n].Value); size > mostBytes {
+		for size := len(ops[0].Value); n < min(len(ops), maxTxnOps); n++ {
+			if size += len(ops[n].Value); size > maxTxnBytes {
 				break
 			}
 		}
@@ -143,16 +145,17 @@ func commit(ctx context.Context, store kv.Store, conditions []kv.Condition, ops 
 	return nil
 }
 
-// list returns what the store has now.
-func (s *declared) list(ctx context.Context) (map[policy.Ref]policy.Document, error) {
+// list returns the documents that are currently in etcd.
+func (s *declaredStore) list(ctx context.Context) (map[policy.Ref]policy.Document, error) {
 	entries, err := s.cfg.Store.List(ctx, DeclaredPrefix)
 	if err != nil {
 		return nil, err
 	}
 	all, marked := map[policy.Ref]policy.Document{}, false
 	for _, e := range entries {
-		marked = marked || e.Key == markKey
-		if d, err := policy.DecodeDocument(s.cfg.Node.Cluster, strings.TrimPrefix(e.Key, DeclaredPrefix), e.Value); err == nil {
+		marked = marked || e.Key == markerKey
+		path := strings.TrimPrefix(e.Key, DeclaredPrefix)
+		if d, err := policy.DecodeDocument(s.cfg.Node.Cluster, path, e.Value); err == nil {
 			all[d.Ref] = d
 		}
 	}
@@ -164,58 +167,65 @@ func (s *declared) list(ctx context.Context) (map[policy.Ref]policy.Document, er
 
 func checkSizes(documents []policy.Document) error {
 	for _, d := range documents {
-		if size := len(d.Encode()); size > mostBytes {
-			return api.Invalid("%s has %d bytes, but the limit is %d: split it into several policies", d.Ref, size, mostBytes)
+		if size := len(d.Encode()); size > maxTxnBytes {
+			return api.Invalid("%s has %d bytes, but the limit is %d: split it into several policies",
+				d.Ref, size, maxTxnBytes)
 		}
 	}
 	return nil
 }
 
-func (s *declared) apply(ctx context.Context, documents ...policy.Document) (results []api.PolicyResult, err error) {
-	there, err := s.list(ctx)
+func (s *declaredStore) apply(
+	ctx context.Context, documents ...policy.Document,
+) (results []api.PolicyResult, err error) {
+	existing, err := s.list(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var ops []kv.Op
 	for _, d := range documents {
 		action := "created"
-		if old, ok := there[d.Ref]; ok && old.Version() == d.Version() {
+		if old, ok := existing[d.Ref]; ok && old.Version() == d.Version() {
 			action = "unchanged"
-		} else if ops = append(ops, puts(&d)...); ok {
+		} else if ops = append(ops, putOps(&d)...); ok {
 			action = "configured"
 		}
 		results = append(results, api.PolicyResult{Ref: d.Ref, Action: action})
 	}
-	return results, commit(ctx, s.cfg.Store, nil, append([]kv.Op{mark}, ops...))
+	return results, commit(ctx, s.cfg.Store, nil, append([]kv.Op{putMarker}, ops...))
 }
 
-// delete removes the one document that each name means: [KIND/][NAMESPACE/]NAME.
-func (s *declared) delete(ctx context.Context, names ...string) (results []api.PolicyResult, err error) {
-	there, err := s.list(ctx)
+// delete removes documents by name. Each [KIND/][NAMESPACE/]NAME must match
+// exactly one.
+func (s *declaredStore) delete(ctx context.Context, names ...string) (results []api.PolicyResult, err error) {
+	existing, err := s.list(ctx)
 	if err != nil {
 		return nil, err
 	}
-	meant := map[string][]policy.Ref{}
-	for ref := range there {
+	refsByName := map[string][]policy.Ref{}
+	for ref := range existing {
 		for _, name := range namesOf(ref) {
-			meant[strings.ToLower(name)] = append(meant[strings.ToLower(name)], ref)
+			refsByName[strings.ToLower(name)] = append(refsByName[strings.ToLower(name)], ref)
 		}
 	}
 	var ops []kv.Op
 	for _, name := range names {
-		switch refs := meant[strings.ToLower(name)]; len(refs) {
+		switch refs := refsByName[strings.ToLower(name)]; len(refs) {
 		case 0:
 			return nil, api.Missing("%.300q not found; see clustermesh policy status", name)
 		case 1:
-			ops, results = append(ops, deletes(refs[0])...), append(results, api.PolicyResult{Ref: refs[0], Action: "deleted"})
+			ops = append(ops, deleteOps(refs[0])...)
+			results = append(results, api.PolicyResult{Ref: refs[0], Action: "deleted"})
 		default:
-			return nil, api.Conflict("%s is ambiguous: specify %s or %s", name, namesOf(refs[0])[0], namesOf(refs[1])[0])
+			return nil, api.Conflict("%s is ambiguous: specify %s or %s",
+				name, namesOf(refs[0])[0], namesOf(refs[1])[0])
 		}
 	}
 	return results, commit(ctx, s.cfg.Store, nil, ops)
 }
 
-// namesOf returns what people may call a document, its full name first.
+// namesOf returns the names by which users may refer to a document, with the
+// full name first.
 func namesOf(ref policy.Ref) []string {
 	short := strings.TrimPrefix(ref.Namespace+"/"+ref.Name, "/")
 	names := []string{ref.Kind + "/" + short, short}

@@ -62,9 +62,9 @@ func (v view) examplesOf(peers []policy.Peer) (ends []policy.End) {
 	for _, p := range peers {
 		switch {
 		case p.Block.IsValid():
-			ends = append(ends, v.at(p.Block.Addr()).End)
+			ends = append(ends, v.endAt(p.Block.Addr()).End)
 		case p.Kind == policy.Pod || p.Any:
-			for id := range below(v, v.Identities, "") {
+			for id := range withPrefix(v, v.Identities, "") {
 				if end := v.pod(id.Cluster, id.Labels); p.Matches(&end) {
 					ends = append(ends, end)
 					break
@@ -87,7 +87,7 @@ func (v view) lacksDNSRule(p *policy.Policy, policies []*policy.Policy) bool {
 		intercepts := hasRule(other, isDNSRule) || other.Tier != policy.Network && hasRule(other, isFQDNRule)
 		return !intercepts || other.Audit && !p.Audit
 	})
-	for id := range below(v, v.Identities, "") {
+	for id := range withPrefix(v, v.Identities, "") {
 		pod := v.pod(id.Cluster, id.Labels)
 		selects := func(s policy.Spec) bool {
 			return s.About(&pod) && slices.ContainsFunc(s.Rules, func(r policy.Rule) bool { return isFQDNRule(&r) })

@@ -15,31 +15,37 @@ import (
 	"causeway/policy"
 )
 
-// recent is how far back drops are shown, and connections are tried.
-const recent = time.Hour
+// historyWindow is how far back drops are listed and policy try looks for
+// connections.
+const historyWindow = time.Hour
 
-// seenFlow is what the kernel has seen, with who the ends are.
+// seenFlow is a connection that the kernel has recorded, with its ends resolved.
 type seenFlow struct {
 	policy.Seen
 	policy.Connection
-	from, to place
+	from, to namedEnd
 }
 
-func (v view) seen(s policy.Seen) *seenFlow {
-	f := &seenFlow{Seen: s, from: v.was(s.PodIdentity, s.Pod), to: v.was(s.PeerIdentity, s.Peer)}
+func (v view) resolveFlow(s policy.Seen) *seenFlow {
+	f := &seenFlow{Seen: s, from: v.identifyEnd(s.PodIdentity, s.Pod), to: v.identifyEnd(s.PeerIdentity, s.Peer)}
 	if s.Direction == policy.Ingress {
 		f.from, f.to = f.to, f.from
-		f.from.Within = v.hiddenWithin(&f.from.End)
+		f.from.Within = v.sourceRange(&f.from.End)
 	}
-	f.Connection = policy.Connection{From: f.from.End, To: f.to.End, Protocol: s.Protocol, Port: s.Port, Authenticated: v.authenticated(&f.from, &f.to)}
+	f.Connection = policy.Connection{
+		From: f.from.End, To: f.to.End, Protocol: s.Protocol, Port: s.Port,
+		Authenticated: v.authenticated(&f.from, &f.to),
+	}
 	return f
 }
 
-// was returns who an identity was at an address, which may be a proxy's, or another's by now.
-func (v view) was(n identity.Number, a netip.Addr) place {
-	p := v.at(a)
+// identifyEnd returns the end with a recorded identity and address. The address
+// may be a proxy's, or may have been reused since.
+func (v view) identifyEnd(n identity.Number, a netip.Addr) namedEnd {
+	p := v.endAt(a)
 	if p.End = v.end(n, a); p.Kind == policy.Pod && p.identity != n {
-		p.name, p.node.Cluster = fmt.Sprintf("%s/%s/(identity %d)", p.Cluster, p.Labels[identity.NamespaceLabel], n), p.Cluster
+		p.name = fmt.Sprintf("%s/%s/(identity %d)", p.Cluster, p.Labels[identity.NamespaceLabel], n)
+		p.node.Cluster = p.Cluster
 	}
 	if p.Kind == policy.Gateway {
 		p.name = fmt.Sprintf("%s (%s)", policy.Gateway, a)
@@ -47,14 +53,14 @@ func (v view) was(n identity.Number, a netip.Addr) place {
 	return p
 }
 
-func (f *seenFlow) show(d policy.Direction, effect, why string) api.PolicyFlow {
+func (f *seenFlow) toAPI(d policy.Direction, effect, why string) api.PolicyFlow {
 	return api.PolicyFlow{
 		From: f.from.name, To: f.to.name, Port: f.Seen.Port, Protocol: f.Seen.Protocol.String(), Direction: d.String(),
 		Effect: effect, Why: why, Count: f.Count, Last: f.Last,
 	}
 }
 
-// denials returns those since a time, the latest first.
+// denials returns the denials since a time, newest first.
 func (p *Policies) denials(since time.Time) ([]policy.Seen, error) {
 	maps := p.cfg.Kernel.View()
 	if maps == nil {
@@ -66,9 +72,9 @@ func (p *Policies) denials(since time.Time) ([]policy.Seen, error) {
 	return all, err
 }
 
-// why names the policy that denied a flow when it was last seen. still is false
-// if the current policies allow it.
-func (f *inForce) why(s *seenFlow) (flow api.PolicyFlow, still bool) {
+// explainDenial names the policy that denied a flow when it was last seen.
+// stillDenied is false if the current policies allow it.
+func (f *snapshot) explainDenial(s *seenFlow) (flow api.PolicyFlow, stillDenied bool) {
 	effect := api.EffectDropped
 	if s.Denial == policy.Refused || s.Denial == policy.WouldRefuse {
 		s.Said, effect = &policy.Said{}, api.EffectRefused
@@ -76,14 +82,14 @@ func (f *inForce) why(s *seenFlow) (flow api.PolicyFlow, still bool) {
 	if s.Denial.Audited() {
 		effect = api.EffectAudited
 	}
-	now, still := s.deniedBy(f.policies)
+	now, stillDenied := s.deniedBy(f.policies)
 	why, revisions := now, f.history.at(s.Last)
-	if len(revisions) == 0 && still {
+	if len(revisions) == 0 && stillDenied {
 		why = "the policies of that time are no longer known; currently " + now
 	}
 	for _, r := range revisions {
 		if then, denied := s.deniedBy(r.policies); denied {
-			if why = then; !still {
+			if why = then; !stillDenied {
 				why += "; " + now
 			} else if then != now {
 				why += " (the policies have changed since)"
@@ -91,7 +97,7 @@ func (f *inForce) why(s *seenFlow) (flow api.PolicyFlow, still bool) {
 			break
 		}
 	}
-	return s.show(s.Direction, effect, why), still
+	return s.toAPI(s.Direction, effect, why), stillDenied
 }
 
 func (f *seenFlow) deniedBy(policies []*policy.Policy) (why string, denied bool) {
@@ -108,63 +114,64 @@ func (f *seenFlow) deniedBy(policies []*policy.Policy) (why string, denied bool)
 	}
 }
 
-// mostDrops are explained at once.
-const mostDrops = 500
+// maxDrops limits the drops that are explained at once.
+const maxDrops = 500
 
 // Drops returns this node's recent policy denials, newest first.
 func (p *Policies) Drops() ([]api.PolicyFlow, error) {
-	denied, err := p.denials(time.Now().Add(-recent))
-	v, now, all := p.cfg.view(), p.now.Load(), []api.PolicyFlow{}
-	for _, s := range denied[:min(len(denied), mostDrops)] {
-		flow, _ := now.why(v.seen(s))
+	denied, err := p.denials(time.Now().Add(-historyWindow))
+	v, now, all := p.cfg.view(), p.applied.Load(), []api.PolicyFlow{}
+	for _, s := range denied[:min(len(denied), maxDrops)] {
+		flow, _ := now.explainDenial(v.resolveFlow(s))
 		if !p.synced() {
-			flow.Why = "unknown: " + notSynced
+			flow.Why = "unknown: " + notSyncedMessage
 		}
 		all = append(all, flow)
 	}
 	return all, err
 }
 
-// A node writes an Event a second, and others than these need their turn. Each pod has
-// at most eventsOfPod in eventsWithin.
+// A node writes at most one Event per second, and other Events need a share of
+// that. Each pod gets at most maxEventsPerPod per eventWindow.
 const (
-	eventsEvery, eventsAtOnce = 3 * time.Second, 2
-	eventsWithin, eventsOfPod = 5 * time.Minute, 4
+	eventInterval, eventsPerInterval = 3 * time.Second, 2
+	eventWindow, maxEventsPerPod     = 5 * time.Minute, 4
 )
 
-// tellPods says at pods what was denied, until ctx ends.
-func (p *Policies) tellPods(ctx context.Context) {
-	told, ofPod, since := map[policy.Sighting]bool{}, map[netip.Addr]int{}, time.Now()
-	for wait.Sleep(ctx, eventsEvery) {
-		denied, _ := p.denials(since) // Who asks for drops is told of a failure.
-		slices.SortStableFunc(denied, func(a, b policy.Seen) int { return cmp.Compare(ofPod[a.Pod], ofPod[b.Pod]) })
-		v, left := p.cfg.view(), eventsAtOnce
-		for _, s := range denied[:min(len(denied), mostDrops)] {
-			if left == 0 || told[s.Sighting] || ofPod[s.Pod] >= eventsOfPod {
+// emitDenialEvents reports denials as Events on pods, until ctx is done.
+func (p *Policies) emitDenialEvents(ctx context.Context) {
+	emitted, perPod, since := map[policy.Sighting]bool{}, map[netip.Addr]int{}, time.Now()
+	for wait.Sleep(ctx, eventInterval) {
+		denied, _ := p.denials(since) // Drops reports the error.
+		slices.SortStableFunc(denied, func(a, b policy.Seen) int { return cmp.Compare(perPod[a.Pod], perPod[b.Pod]) })
+		v, left := p.cfg.view(), eventsPerInterval
+		for _, s := range denied[:min(len(denied), maxDrops)] {
+			if left == 0 || emitted[s.Sighting] || perPod[s.Pod] >= maxEventsPerPod {
 				continue
 			}
-			if told[s.Sighting] = true; p.tellPod(v, s) {
-				left, ofPod[s.Pod] = left-1, ofPod[s.Pod]+1
+			if emitted[s.Sighting] = true; p.emitDenialEvent(v, s) {
+				left, perPod[s.Pod] = left-1, perPod[s.Pod]+1
 			}
 		}
-		if time.Since(since) > eventsWithin {
-			told, ofPod, since = map[policy.Sighting]bool{}, map[netip.Addr]int{}, time.Now()
+		if time.Since(since) > eventWindow {
+			emitted, perPod, since = map[policy.Sighting]bool{}, map[netip.Addr]int{}, time.Now()
 		}
 	}
 }
 
-func (p *Policies) tellPod(v view, s policy.Seen) bool {
-	pod, ok := get(v, v.Addresses, identity.Address{Cluster: v.cluster, Prefix: whole(s.Pod)})
+func (p *Policies) emitDenialEvent(v view, s policy.Seen) bool {
+	pod, ok := get(v, v.Addresses, identity.Address{Cluster: v.cluster, Prefix: hostPrefix(s.Pod)})
 	if !ok || pod.Endpoint == "" || pod.Identity != s.PodIdentity {
 		return false
 	}
-	f, still := p.now.Load().why(v.seen(s))
-	reason, did := "PolicyDenied", "was "+f.Effect
+	f, stillDenied := p.applied.Load().explainDenial(v.resolveFlow(s))
+	reason, outcome := "PolicyDenied", "was "+f.Effect
 	if s.Denial.Audited() {
-		reason, did = "PolicyWouldDeny", "would be denied"
+		reason, outcome = "PolicyWouldDeny", "would be denied"
 	}
-	if namespace, name, _ := strings.Cut(pod.Endpoint, "/"); still {
-		p.cfg.Kubernetes.TellPod(namespace, name, reason, fmt.Sprintf("%s from %s to %s, %d/%s, %s: %s", f.Direction, f.From, f.To, f.Port, f.Protocol, did, f.Why))
+	if namespace, name, _ := strings.Cut(pod.Endpoint, "/"); stillDenied {
+		p.cfg.Kubernetes.TellPod(namespace, name, reason, fmt.Sprintf("%s from %s to %s, %d/%s, %s: %s",
+			f.Direction, f.From, f.To, f.Port, f.Protocol, outcome, f.Why))
 	}
-	return still
+	return stillDenied
 }

@@ -17,78 +17,90 @@ import (
 )
 
 const (
-	// storePatience is how long a start waits for stores before it goes by what was kept.
-	storePatience = 3 * time.Second
-	// lookAgain is how often it is looked whether policies have been read, and tryAgain how
-	// often what has failed is tried.
-	lookAgain, tryAgain = 10 * time.Millisecond, 5 * time.Second
+	// storeSyncTimeout is how long a starting agent waits for etcd before it
+	// uses the saved state.
+	storeSyncTimeout = 3 * time.Second
+	// pollInterval is the time between checks of whether policies have been
+	// read, and retryInterval the time between retries of failed writes.
+	pollInterval, retryInterval = 10 * time.Millisecond, 5 * time.Second
 )
 
-// enforcer follows the tables into the kernel. All but settling is its loop's.
+// enforcer syncs the kernel with the tables. Except for syncChanged, its fields
+// belong to its loop.
 type enforcer struct {
-	cfg      Config
-	follow   *table.Follow
-	settling atomic.Bool
-	listed   <-chan struct{} // closed when the own store's documents have been read
-	publish  func(*inForce)
-	started  time.Time
+	cfg         Config
+	follow      *table.Follow
+	syncChanged atomic.Bool
+	listed      <-chan struct{} // closed when the local etcd's documents have been read
+	publish     func(*snapshot)
+	started     time.Time
 
-	kept     *kept
+	saved    *savedState
 	catalog  catalog
 	compiler compiler
-	kernel   kernel
-	now      inForce
+	kernel   kernelSync
+	state    snapshot
 	changed  changes
-	retry    time.Time
+	retryAt  time.Time
 }
 
-// changes are what has happened since the last step.
+// changes accumulates the table changes since the last step.
 type changes struct {
 	policies, namespaces map[policy.Ref]bool
 	identities           map[identity.Number]bool
-	// referred are the kinds of which an object has changed that policies may refer to.
+	// referred holds the kinds of changed objects that policies may refer to.
 	referred             map[string]bool
 	catalog, pods, ports bool
 }
 
-func noChanges() changes {
-	return changes{policies: map[policy.Ref]bool{}, namespaces: map[policy.Ref]bool{}, identities: map[identity.Number]bool{}, referred: map[string]bool{}}
+func newChanges() changes {
+	return changes{
+		policies: map[policy.Ref]bool{}, namespaces: map[policy.Ref]bool{}, identities: map[identity.Number]bool{},
+		referred: map[string]bool{},
+	}
 }
 
-func newEnforcer(cfg Config, m kernelMaps, kept *kept, listed <-chan struct{}, publish func(*inForce)) *enforcer {
-	e := &enforcer{cfg: cfg, kept: kept, listed: listed, publish: publish, started: time.Now(), changed: noChanges(), kernel: newKernel(cfg, m)}
-	e.kernel.requestFrontends() // before those of the previous agent are pruned
-	e.catalog = catalog{entries: map[string]*entry{}, found: kept.Found, remote: kept.Remote, mesh: cfg.Mesh}
-	e.catalog.lifelines.written = manifest.Lifelines(cfg.Node.Cluster, cfg.MeshPorts, cfg.StorePorts)
-	e.catalog.wireGuardPorts = cfg.WireGuardPorts
-	allowTransit(e.catalog.lifelines.written, cfg.TransitPort)
-	if cfg.Node.Chained {
-		allowPrimaryOverlay(e.catalog.lifelines.written)
+func newEnforcer(
+	cfg Config, m kernelMaps, saved *savedState, listed <-chan struct{}, publish func(*snapshot),
+) *enforcer {
+	e := &enforcer{
+		cfg: cfg, saved: saved, listed: listed, publish: publish, started: time.Now(), changed: newChanges(),
+		kernel: newKernelSync(cfg, m),
 	}
-	e.compiler.held, e.changed.catalog = kept.Ports, true
+	e.kernel.requestFrontends() // before those of the previous agent are pruned
+	e.catalog = catalog{entries: map[string]*entry{}, references: saved.Found, remote: saved.Remote, mesh: cfg.Mesh}
+	e.catalog.exemptions.parsed = manifest.Lifelines(cfg.Node.Cluster, cfg.MeshPorts, cfg.StorePorts)
+	e.catalog.wireGuardPorts = cfg.WireGuardPorts
+	allowTransit(e.catalog.exemptions.parsed, cfg.TransitPort)
+	if cfg.Node.Chained {
+		allowPrimaryOverlay(e.catalog.exemptions.parsed)
+	}
+	e.compiler.savedPorts, e.changed.catalog = saved.Ports, true
 	t, c := cfg.Tables, &e.changed
 	e.follow = table.NewFollow(t,
-		on(t.Documents, e.noteDocument),
-		on(t.Endpoints, func(identity.Endpoint) { c.pods = true }),
-		on(t.Identities, func(id identity.Identity) {
+		onChange(t.Documents, e.onDocument),
+		onChange(t.Endpoints, func(identity.Endpoint) { c.pods = true }),
+		onChange(t.Identities, func(id identity.Identity) {
 			c.identities[id.Number], c.ports = true, c.ports || e.compiler.isNewPort(id.Labels)
 		}),
-		on(t.Addresses, func(a identity.Address) {
+		onChange(t.Addresses, func(a identity.Address) {
 			c.ports, c.catalog = c.ports || e.compiler.byAddress, c.catalog || e.catalog.draining[a.Prefix.Addr()]
 		}),
-		on(t.Peers, func(table.Peer) { c.catalog = true }),
-		on(t.Backends, func(b lb.Backend) { c.catalog = c.catalog || e.catalog.byAddress[b.Service] }),
-		on(t.Services, func(lb.Service) { c.referred[policy.KindService] = true }),
-		on(t.Nodes, func(identity.Node) { c.referred[policy.KindNode], c.pods = true, c.pods || cfg.Node.Chained }),
+		onChange(t.Peers, func(table.Peer) { c.catalog = true }),
+		onChange(t.Backends, func(b lb.Backend) { c.catalog = c.catalog || e.catalog.byAddress[b.Service] }),
+		onChange(t.Services, func(lb.Service) { c.referred[policy.KindService] = true }),
+		onChange(t.Nodes, func(identity.Node) {
+			c.referred[policy.KindNode], c.pods = true, c.pods || cfg.Node.Chained
+		}),
 	)
 	return e
 }
 
-func on[T any](rows table.Table[T], note func(T)) table.Input {
-	return table.Each(rows, func(_ statedb.ReadTxn, row T, _ bool) error { note(row); return nil })
+func onChange[T any](rows table.Table[T], handle func(T)) table.Input {
+	return table.Each(rows, func(_ statedb.ReadTxn, row T, _ bool) error { handle(row); return nil })
 }
 
-func (e *enforcer) noteDocument(d policy.Document) {
+func (e *enforcer) onDocument(d policy.Document) {
 	switch c := &e.changed; {
 	case d.IsPolicy():
 		c.policies[d.Ref], c.catalog = true, true
@@ -101,93 +113,94 @@ func (e *enforcer) noteDocument(d policy.Document) {
 	}
 }
 
-// settled tells whether the tables have all that the stores of all clusters do.
-func (e *enforcer) settled() bool {
+// allSynced reports whether the tables are synced with every cluster's etcd.
+func (e *enforcer) allSynced() bool {
 	all := append(e.cfg.Mesh.Names(), e.cfg.Node.Cluster)
 	return !slices.ContainsFunc(all, func(cluster string) bool { return !e.cfg.Mesh.Settled(cluster) })
 }
 
-// informed tells whether enough has been read for the kernel to be told anything. Until
-// then it keeps what it has.
-func (e *enforcer) informed() bool {
-	k, waited := e.cfg.Kubernetes, time.Since(e.started) > storePatience
+// readyToApply reports whether enough has been read to update the kernel. Until
+// then, the kernel keeps the previous agent's state.
+func (e *enforcer) readyToApply() bool {
+	k, waited := e.cfg.Kubernetes, time.Since(e.started) > storeSyncTimeout
 	if k != nil && !k.Listed() {
 		return false
 	}
 	select {
 	case <-e.listed:
-		return waited || e.settled() || !e.kernel.maps.Loaded() && !e.expectsGuests()
+		return waited || e.allSynced() || !e.kernel.maps.Loaded() && !e.acceptsSharedPolicies()
 	default:
-		return waited && (e.kept.existed || k != nil)
+		return waited && (e.saved.existed || k != nil)
 	}
 }
 
-func (e *enforcer) expectsGuests() bool {
-	return len(slices.Collect(e.cfg.view().own(policy.KindConsent))) > 0
+func (e *enforcer) acceptsSharedPolicies() bool {
+	return len(slices.Collect(e.cfg.view().localDocuments(policy.KindConsent))) > 0
 }
 
 func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
-	v, c, first := e.cfg.view(), &e.changed, e.now.entries == nil
-	// What has been read may have come after this step's look at the tables.
-	if first && (!e.informed() || v.Documents.Revision(read) != v.Documents.Revision(v.DB.ReadTxn())) {
-		return time.Now().Add(max(lookAgain, min(time.Since(e.started)/20, time.Second))), nil
+	v, c, first := e.cfg.view(), &e.changed, e.state.entries == nil
+	// The listing may have arrived after this step's snapshot was taken.
+	if first && (!e.readyToApply() || v.Documents.Revision(read) != v.Documents.Revision(v.DB.ReadTxn())) {
+		return time.Now().Add(max(pollInterval, min(time.Since(e.started)/20, time.Second))), nil
 	}
-	isWhole := v.kubernetes || e.cfg.Mesh.Settled(v.cluster)
-	if e.settling.Swap(false) {
-		if e.settled() {
-			e.compiler.held = nil
+	synced := v.kubernetes || e.cfg.Mesh.Settled(v.cluster)
+	if e.syncChanged.Swap(false) {
+		if e.allSynced() {
+			e.compiler.savedPorts = nil
 		}
-		if err := e.kept.dropStale(); err != nil {
+		if err := e.saved.dropStale(); err != nil {
 			return time.Time{}, err
 		}
-		c.catalog, c.ports, e.kernel.untidy = true, true, true
+		c.catalog, c.ports, e.kernel.needsGC = true, true, true
 	}
 	for kind := range c.referred {
 		c.catalog = c.catalog || e.catalog.refersTo(kind)
 	}
-	began, primary := time.Now(), e.now.primary
-	if due := e.catalog.drained; !due.IsZero() && !began.Before(due) {
+	began, primary := time.Now(), e.state.primary
+	if due := e.catalog.nextExpiry; !due.IsZero() && !began.Before(due) {
 		c.catalog = true
 	}
-	if v = e.cfg.view(); c.catalog && !e.readCatalog(v, isWhole) {
-		return time.Now().Add(lookAgain), nil
+	if v = e.cfg.view(); c.catalog && !e.readCatalog(v, synced) {
+		return time.Now().Add(pollInterval), nil
 	}
-	again := len(e.kernel.problems) > 0 && !time.Now().Before(e.retry)
-	if c.catalog || c.pods || c.ports || again {
+	retry := len(e.kernel.problems) > 0 && !time.Now().Before(e.retryAt)
+	if c.catalog || c.pods || c.ports || retry {
 		e.compiler.begin(v, c.ports)
-		if e.now.primary = ciliumPrimary; !e.cfg.Cilium {
-			e.now.primary = findPrimary(v, e.cfg.Node.Chained, e.kernel.maps)
+		if e.state.primary = ciliumPrimary; !e.cfg.Cilium {
+			e.state.primary = findPrimary(v, e.cfg.Node.Chained, e.kernel.maps)
 		}
 		e.markOptional()
-		e.kernel.apply(v, e.wanted(v))
+		e.kernel.apply(v, e.desiredSubjects(v))
 		e.needKeys(v)
-		e.now.history = e.now.history.with(e.now.policies, began, time.Now())
-		e.retry = time.Now().Add(tryAgain)
+		e.state.history = e.state.history.with(e.state.policies, began, time.Now())
+		e.retryAt = time.Now().Add(retryInterval)
 	}
 	if c.referred[policy.KindNode] {
 		e.kernel.updatePodCIDRs(v)
 	}
-	e.kernel.identify(v, c.identities, c.namespaces)
-	e.tell(c.catalog || primary != e.now.primary)
+	e.kernel.updateIdentities(v, c.identities, c.namespaces)
+	e.publishSnapshot(c.catalog || primary != e.state.primary)
 	if c.catalog || c.pods || c.ports {
-		e.kept.save(v, e.catalog.found, e.compiler.ports, e.catalog.remote)
+		e.saved.save(v, e.catalog.references, e.compiler.ports, e.catalog.remote)
 	}
-	e.changed = noChanges()
-	next := e.kernel.tidy(v)
+	e.changed = newChanges()
+	next := e.kernel.gc(v)
 	if len(e.kernel.problems) > 0 && next.IsZero() {
-		next = e.retry
+		next = e.retryAt
 	}
-	return earliest(next, e.catalog.drained), nil
+	return earliest(next, e.catalog.nextExpiry), nil
 }
 
-// readCatalog returns false while objects are being listed that a policy refers to.
-func (e *enforcer) readCatalog(v view, isWhole bool) bool {
-	e.catalog.read(v, e.changed.policies)
+// readCatalog returns false while objects that a policy refers to are still
+// being listed.
+func (e *enforcer) readCatalog(v view, synced bool) bool {
+	e.catalog.update(v, e.changed.policies)
 	clear(e.changed.policies)
 	if k := e.cfg.Kubernetes; k != nil {
 		keys, kinds := map[string]bool{}, map[string]bool{}
 		for _, one := range e.catalog.entries {
-			maps.Copy(keys, one.keys)
+			maps.Copy(keys, one.labelKeys)
 			for kind, needed := range one.kinds {
 				kinds[kind] = kinds[kind] || needed
 			}
@@ -197,40 +210,45 @@ func (e *enforcer) readCatalog(v view, isWhole bool) bool {
 		}
 		k.UseLabels(keys)
 	}
-	e.catalog.resolve(e.cfg.view(), isWhole)
-	e.now.entries, e.now.remote = maps.Clone(e.catalog.entries), e.catalog.remote
-	e.now.policies, e.now.digest = e.catalog.counting(v)
+	e.catalog.resolve(e.cfg.view(), synced)
+	e.state.entries, e.state.remote = maps.Clone(e.catalog.entries), e.catalog.remote
+	e.state.policies, e.state.digest = e.catalog.active(v)
 	return true
 }
 
-// wanted returns the node and all its pods with their sets.
-func (e *enforcer) wanted(v view) (all []wanted) {
-	node, end := wanted{Endpoint: identity.Endpoint{IfIndex: datapath.NodeLink, Identity: identity.Host}}, policy.Node(v.cluster, v.node, e.cfg.Node.Address)
-	if slices.ContainsFunc(policy.Selecting(e.now.policies, &end), func(p *policy.Policy) bool { return p != e.catalog.lifelines.resolved }) {
-		node.enforced, node.audited = e.compiler.setsOf(e.now.policies, end)
-		node.scope = e.now.primary.scope(e.now.policies, end)
+// desiredSubjects returns the node and all of its pods, with their sets.
+func (e *enforcer) desiredSubjects(v view) (all []desiredSubject) {
+	node := desiredSubject{Endpoint: identity.Endpoint{IfIndex: datapath.NodeLink, Identity: identity.Host}}
+	end := policy.Node(v.cluster, v.node, e.cfg.Node.Address)
+	if slices.ContainsFunc(policy.Selecting(e.state.policies, &end), func(p *policy.Policy) bool {
+		return p != e.catalog.exemptions.resolved
+	}) {
+		node.enforced, node.audited = e.compiler.setsOf(e.state.policies, end)
+		node.scope = e.state.primary.scope(e.state.policies, end)
 	}
 	all = append(all, node)
-	for ep := range below(v, v.Endpoints, "") {
+	for ep := range withPrefix(v, v.Endpoints, "") {
 		pod := v.pod(v.cluster, ep.Labels)
-		w := wanted{Endpoint: *ep, scope: e.now.primary.scope(e.now.policies, pod)}
-		w.enforced, w.audited = e.compiler.setsOf(e.now.policies, pod)
-		all = append(all, w)
+		tr := desiredSubject{Endpoint: *ep, scope: e.state.primary.scope(e.state.policies, pod)}
+		tr.enforced, tr.audited = e.compiler.setsOf(e.state.policies, pod)
+		all = append(all, tr)
 	}
 	return all
 }
 
-// tell shows others what is in force, if that has changed.
-func (e *enforcer) tell(changed bool) {
-	if !changed && maps.Equal(e.now.problems, e.kernel.problems) {
+// publishSnapshot publishes the applied state if it has changed.
+func (e *enforcer) publishSnapshot(changed bool) {
+	if !changed && maps.Equal(e.state.problems, e.kernel.problems) {
 		return
 	}
 	for key, problem := range e.kernel.problems {
-		if e.now.problems[key] != problem {
+		if e.state.problems[key] != problem {
 			e.cfg.Log.Error(problem)
 		}
 	}
-	e.now.problems, e.now.unjudged, e.now.replaced = maps.Clone(e.kernel.problems), maps.Clone(e.kernel.unjudged), make(chan struct{})
-	now := e.now
+	e.state.problems = maps.Clone(e.kernel.problems)
+	e.state.unenforced = maps.Clone(e.kernel.unenforced)
+	e.state.replaced = make(chan struct{})
+	now := e.state
 	e.publish(&now)
 }

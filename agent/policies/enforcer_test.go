@@ -36,11 +36,12 @@ func TestUpdatesHaveNoGap(t *testing.T) {
 				"egress: [{toEntities: [all]}], egressDeny: [{toEndpoints: [{matchExpressions: [{key: app, operator: In, values: [foe, x%d]}]}]}]",
 			}[random.IntN(2)]
 			n.apply(cnp("client", fmt.Sprintf(rules, random.IntN(3))))
-			if n.pass(time.Duration(random.IntN(3)) * tidyEvery); i%10 == 0 {
+			if n.advance(time.Duration(random.IntN(3)) * gcInterval); i%10 == 0 {
 				n.restart(client, friend, foe)
 			}
 		}
-		if n.pass(5 * tidyEvery); len(n.kernel.sets) != 1 || len(n.kernel.identities[friend.Identity])+len(n.kernel.identities[foe.Identity]) != 1 {
+		if n.advance(5 * gcInterval); len(n.kernel.sets) != 1 ||
+			len(n.kernel.identities[friend.Identity])+len(n.kernel.identities[foe.Identity]) != 1 {
 			n.Errorf("stale entries remain: %d sets, peers %v", len(n.kernel.sets), n.kernel.identities)
 		}
 	})
@@ -54,14 +55,15 @@ func TestFullMapsFailClosedAndRecover(t *testing.T) {
 				n.apply(cnp("foe", "egress: [{toEndpoints: [{}]}]"))
 				n.kernel.full = method
 				n.apply(cnp("client", toFriend))
-				n.pass(2 * tryAgain)
+				n.advance(2 * retryInterval)
 				n.want(client, foe, false)
 				n.want(foe, friend, true)
-				if got := fmt.Sprint(n.Problems()); !strings.Contains(got, "default/client") || !strings.Contains(got, "map is full") {
+				if got := fmt.Sprint(n.Problems()); !strings.Contains(got, "default/client") ||
+					!strings.Contains(got, "map is full") {
 					n.Errorf("problems: %s", got)
 				}
 				n.kernel.full = ""
-				n.pass(2 * tryAgain)
+				n.advance(2 * retryInterval)
 				if n.want(client, friend, true); len(n.Problems()) > 0 {
 					n.Errorf("problems remain: %q", n.Problems())
 				}
@@ -81,17 +83,17 @@ func TestUnprotectedPodIsNotAdmitted(t *testing.T) {
 					n.Error("the pod starts without its policy")
 				}
 				n.kernel.full = ""
-				n.pass(2 * tryAgain)
+				n.advance(2 * retryInterval)
 				n.must(n.Admit(n.Context(), client))
 			})
 		})
 	}
 }
 
-// silentStore is an etcd that never answers a watch.
-type silentStore struct{ kvstore.Store }
+// unresponsiveStore is an etcd that never responds to a watch.
+type unresponsiveStore struct{ kvstore.Store }
 
-func (silentStore) Watch(ctx context.Context, _ string) <-chan kvstore.Batch {
+func (unresponsiveStore) Watch(ctx context.Context, _ string) <-chan kvstore.Batch {
 	batches := make(chan kvstore.Batch)
 	context.AfterFunc(ctx, func() { close(batches) })
 	return batches
@@ -103,7 +105,7 @@ func TestRestartWithoutEtcd(t *testing.T) {
 		n.apply(cnp("client", toFriend))
 		n.apply(cnp("late", toFriend))
 		n.kernel.afterWrite = func() { n.want(client, friend, true); n.want(client, foe, false) }
-		n.config.Store = silentStore{n.config.Store}
+		n.config.Store = unresponsiveStore{n.config.Store}
 		n.restart(client, friend, foe)
 		late := n.pod("east", "late", "10.1.1.5")
 		n.want(late, friend, true)
@@ -127,13 +129,13 @@ func TestSharedPolicy(t *testing.T) {
 		n.config.Mesh = fakeMesh{westDown: true}
 		n.restart(client, friend, foe)
 		n.Settle()
-		n.pass(time.Minute)
+		n.advance(time.Minute)
 		n.want(client, foe, false)
 
 		n.config.Mesh = fakeMesh{} // West is back, and has deleted it.
 		n.restart(client, friend, foe)
 		n.Settle()
-		n.pass(time.Minute)
+		n.advance(time.Minute)
 		n.want(client, foe, true)
 	})
 }
@@ -155,9 +157,13 @@ func TestRestrictionsCoverRealAddresses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			onNode(t, func(n *testNode) {
-				client, first, second := n.pod("east", "client", "10.1.1.2"), n.pod("west", "first", "100.104.1.5"), n.pod("west", "second", "100.104.2.5")
+				client := n.pod("east", "client", "10.1.1.2")
+				first := n.pod("west", "first", "100.104.1.5")
+				second := n.pod("west", "second", "100.104.2.5")
 				n.apply(c.manifest)
-				alias := identity.Alias{Real: netip.MustParsePrefix("10.1.0.0/16"), Local: netip.MustParsePrefix("100.104.0.0/16")}
+				alias := identity.Alias{
+					Real: netip.MustParsePrefix("10.1.0.0/16"), Local: netip.MustParsePrefix("100.104.0.0/16"),
+				}
 				put(n, n.tables.Peers, table.Peer{Name: "west", ID: 2, Aliases: identity.Aliases{alias}})
 				n.config.Mesh = fakeMesh{westDown: true}
 				for range 2 {
@@ -193,7 +199,7 @@ func TestToServicesAllowsRemoteBackends(t *testing.T) {
 
 		remove(n, n.tables.Backends, backend)
 		n.want(client, remote, true) // draining
-		n.pass(drainPeriod)
+		n.advance(drainPeriod)
 		n.want(client, remote, false)
 
 		put(n, n.tables.Backends, backend)
@@ -204,7 +210,7 @@ func TestToServicesAllowsRemoteBackends(t *testing.T) {
 		n.config.Mesh = fakeMesh{westDown: true}
 		n.seed = func() { put(n, n.tables.Services, ours) }
 		n.restart(client)
-		n.pass(2 * drainPeriod)
+		n.advance(2 * drainPeriod)
 		n.want(client, remote, true)
 	})
 }
@@ -221,7 +227,9 @@ func TestChainedScope(t *testing.T) {
 		"Cilium underneath": {"east", denyWorld, "lxc1", "only if the primary CNI plugin", datapath.PolicyScope{}},
 		"NetworkPolicy":     {"east", closed, "veth1", "only if the primary CNI plugin", datapath.PolicyScope{}},
 		"shared":            {"west", closed, "lxc1", "", datapath.PolicyScope{Enforced: both, Audited: both}},
-		"audited":           {"east", strings.Replace(denyWorld, "metadata: {", `metadata: {annotations: {causeway.io/audit: "true"}, `, 1), "veth1", "", datapath.PolicyScope{Audited: egress}},
+		"audited": {"east", strings.Replace(denyWorld, "metadata: {",
+			`metadata: {annotations: {causeway.io/audit: "true"}, `, 1), "veth1", "",
+			datapath.PolicyScope{Audited: egress}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onNode(t, func(n *testNode) {
@@ -276,8 +284,9 @@ func TestFirewallWithInvalidAllowRuleKeepsAccess(t *testing.T) {
 			`{"fromRequires": [{"matchLabels": {"env": "prod"}}]}`,
 		} {
 			put(n, n.tables.Documents, policy.Document{
-				Ref:  policy.Ref{Cluster: "east", Kind: policy.KindCiliumClusterwide, Name: "firewall"},
-				Body: []byte(`{"spec": {"nodeSelector": {}, "ingress": [{"fromCIDR": ["198.51.100.10/32"]}, ` + rule + `]}}`),
+				Ref: policy.Ref{Cluster: "east", Kind: policy.KindCiliumClusterwide, Name: "firewall"},
+				Body: []byte(`{"spec": {"nodeSelector": {}, "ingress": [{"fromCIDR": ["198.51.100.10/32"]}, ` +
+					rule + `]}}`),
 			})
 			n.explains("198.51.100.10", n.kernel.host[0].String(), true)
 			n.explains("198.51.100.11", n.kernel.host[0].String(), false)

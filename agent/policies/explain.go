@@ -12,26 +12,26 @@ import (
 	"causeway/policy"
 )
 
-// explainer answers one question from one snapshot. It follows the connection
-// through frontends, gateways and routes (ways.go), and then has each check on
-// the way judged by the cluster of its subject (judge.go).
+// explainer answers one question from one snapshot. It traces the connection
+// through frontends, gateways and routes (trace.go). Each check along the path
+// is then evaluated by its subject's cluster (evaluate.go).
 type explainer struct {
 	*Policies
 	view
-	now *inForce
+	snapshot *snapshot
 	// peer is the cluster that asks, or empty for a user.
 	peer string
 	// These are computed on first use.
 	routes      func() *match.Index
-	nodeReports func() map[string]report
+	nodeReports func() map[string]nodeReport
 }
 
-func (p *Policies) newExplainer(ctx context.Context, now *inForce, peer string) *explainer {
+func (p *Policies) newExplainer(ctx context.Context, now *snapshot, peer string) *explainer {
 	v := p.cfg.view()
 	return &explainer{
-		Policies: p, view: v, now: now, peer: peer,
+		Policies: p, view: v, snapshot: now, peer: peer,
 		routes:      sync.OnceValue(v.index),
-		nodeReports: sync.OnceValue(func() map[string]report { return p.addressReports(ctx) }),
+		nodeReports: sync.OnceValue(func() map[string]nodeReport { return p.addressReports(ctx) }),
 	}
 }
 
@@ -53,23 +53,24 @@ func (p *Policies) explain(ctx context.Context, q api.PolicyQuestion) ([]api.Pol
 	if err != nil {
 		return nil, err
 	}
-	ways, err := e.ways(q, from)
+	traces, err := e.traces(q, from)
 	if err != nil {
 		return nil, err
 	}
-	return e.answers(ctx, from, ways)
+	return e.answers(ctx, from, traces)
 }
 
-// answers omits a way that differs from an earlier one only in its steps.
-func (e *explainer) answers(ctx context.Context, from place, ways []way) (all []api.PolicyAnswer, err error) {
-	for _, w := range ways[:min(len(ways), mostWays)] {
-		a, err := e.answer(ctx, from, w)
+// answers evaluates traces, omitting those that differ from an earlier one only
+// in their steps.
+func (e *explainer) answers(ctx context.Context, from namedEnd, traces []trace) (all []api.PolicyAnswer, err error) {
+	for _, tr := range traces[:min(len(traces), maxTraces)] {
+		a, err := e.answer(ctx, from, tr)
 		if err != nil {
 			return nil, err
 		}
-		if !slices.ContainsFunc(all, func(had api.PolicyAnswer) bool {
-			return had.To == a.To && had.Port == a.Port && had.Allowed == a.Allowed &&
-				had.Egress.Why == a.Egress.Why && had.Ingress.Why == a.Ingress.Why
+		if !slices.ContainsFunc(all, func(other api.PolicyAnswer) bool {
+			return other.To == a.To && other.Port == a.Port && other.Allowed == a.Allowed &&
+				other.Egress.Why == a.Egress.Why && other.Ingress.Why == a.Ingress.Why
 		}) {
 			all = append(all, a)
 		}
@@ -78,31 +79,31 @@ func (e *explainer) answers(ctx context.Context, from place, ways []way) (all []
 }
 
 // answer shows the first denial in each direction, or else the last verdict.
-func (e *explainer) answer(ctx context.Context, from place, w way) (api.PolicyAnswer, error) {
+func (e *explainer) answer(ctx context.Context, from namedEnd, tr trace) (api.PolicyAnswer, error) {
 	unchecked := api.PolicySide{Allowed: true, Why: "no backend gets the connection"}
 	a := api.PolicyAnswer{
-		From: from.name, To: w.to, Port: w.port, Protocol: w.leg.Protocol,
-		Via: w.via, AskNode: w.askNode, Egress: unchecked, Ingress: unchecked,
+		From: from.name, To: tr.to, Port: tr.port, Protocol: tr.leg.Protocol,
+		Via: tr.via, AskNode: tr.askNode, Egress: unchecked, Ingress: unchecked,
 	}
-	for _, c := range w.checks {
-		shown := &a.Egress
+	for _, c := range tr.checks {
+		side := &a.Egress
 		if c.Direction == policy.Ingress {
-			shown = &a.Ingress
+			side = &a.Ingress
 		}
-		if !shown.Allowed {
+		if !side.Allowed {
 			continue
 		}
-		s, err := e.side(ctx, c)
+		s, err := e.evaluateSide(ctx, c)
 		if err != nil {
 			return a, err
 		}
 		if s.Allowed && s.Audit == "" {
-			s.Audit = shown.Audit
+			s.Audit = side.Audit
 		}
-		*shown = s
+		*side = s
 	}
-	if a.Egress.Allowed && len(w.oneOf) > 0 {
-		s, err := e.anySide(ctx, w.oneOf)
+	if a.Egress.Allowed && len(tr.oneOf) > 0 {
+		s, err := e.evaluateAny(ctx, tr.oneOf)
 		if err != nil {
 			return a, err
 		}
@@ -111,36 +112,36 @@ func (e *explainer) answer(ctx context.Context, from place, w way) (api.PolicyAn
 			a.Egress = s
 		}
 	}
-	if a.Ingress.Allowed && w.rejected != "" {
-		a.Ingress = api.PolicySide{Why: w.rejected}
+	if a.Ingress.Allowed && tr.rejected != "" {
+		a.Ingress = api.PolicySide{Why: tr.rejected}
 	}
 	a.Allowed = a.Egress.Allowed && a.Ingress.Allowed
 	return a, nil
 }
 
-// anySide returns the first verdict that allows, or else the last.
-func (e *explainer) anySide(ctx context.Context, checks []check) (s api.PolicySide, err error) {
+// evaluateAny returns the first verdict that allows, or else the last.
+func (e *explainer) evaluateAny(ctx context.Context, checks []check) (s api.PolicySide, err error) {
 	for _, c := range checks {
-		if s, err = e.side(ctx, c); err != nil || s.Allowed {
+		if s, err = e.evaluateSide(ctx, c); err != nil || s.Allowed {
 			break
 		}
 	}
 	return s, err
 }
 
-// side has a check judged by the cluster that its subject is in.
-func (e *explainer) side(ctx context.Context, c check) (api.PolicySide, error) {
+// evaluateSide evaluates a check, in its subject's cluster.
+func (e *explainer) evaluateSide(ctx context.Context, c check) (api.PolicySide, error) {
 	cluster := c.subject.Cluster
 	if c.subject.Kind == policy.RemoteNode {
 		cluster = c.subject.node.Cluster
 	}
 	switch {
 	case cluster == "" || cluster == e.cluster:
-		return e.judge(c.sideQuestion)
+		return e.evaluate(c.sideQuestion)
 	case e.peer != "" && cluster != e.peer: // A peer must not learn a third cluster's policies from this one.
 		return api.PolicySide{Allowed: true, Why: "a third cluster decides this: ask cluster " + e.cluster}, nil
 	}
-	a, err := e.ask(ctx, cluster, question{Side: &c.sideQuestion})
+	a, err := e.queryPeer(ctx, cluster, peerRequest{Side: &c.sideQuestion})
 	switch {
 	case errors.Is(err, errors.ErrUnsupported):
 		return api.PolicySide{Allowed: true, Why: err.Error()}, nil
@@ -160,13 +161,13 @@ func (e *explainer) sideForPeer(ctx context.Context, q sideQuestion) (api.Policy
 	}
 	firstLeg := !q.Proxied && q.Relay == "" && from.Kind != policy.Gateway
 	if !firstLeg || q.Direction != policy.Ingress || to.Kind != policy.RemoteNode || to.node.Cluster != e.cluster {
-		return e.judge(q)
+		return e.evaluate(q)
 	}
-	ways, err := e.toAddress(way{leg: q, from: from, sent: true}, to)
+	traces, err := e.toAddress(trace{leg: q, from: from, egressChecked: true}, to)
 	if err != nil {
 		return api.PolicySide{Why: err.Error()}, nil
 	}
-	all, err := e.answers(ctx, from, ways)
+	all, err := e.answers(ctx, from, traces)
 	if err != nil {
 		return api.PolicySide{}, err
 	}

@@ -51,14 +51,19 @@ func TestExplainClusterDNSNames(t *testing.T) {
 		} {
 			s.Cluster, s.Ports = "east", []lb.ServicePort{{Protocol: lb.TCP, Port: 80}}
 			put(n, n.tables.Services, s)
-			put(n, n.tables.Backends, lb.Backend{Cluster: "east", Service: s.Name, Address: friend.Address, Hostname: "db-0", Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}}})
+			put(n, n.tables.Backends, lb.Backend{
+				Cluster: "east", Service: s.Name, Address: friend.Address, Hostname: "db-0",
+				Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}},
+			})
 		}
 		const byName = `egress: [{toFQDNs: [{matchPattern: "*"}]}, {toEndpoints: [{}], toPorts: [{ports: [{port: "53"}], rules: {dns: [{matchPattern: "*"}]}}]}]`
 		for rules, allowed := range map[string]bool{toFriend: true, byName: false} {
 			n.apply(cnp("client", rules))
 			for _, name := range []string{
-				"shop.default.svc.cluster.local", "Shop.default.svc.corp.", "shop.default.svc", "shop.default", "service/shop", "10.96.0.5",
-				"shop.default.svc.clusterset.local", "db.default.svc.cluster.local", "db-0.db.default.svc.cluster.local", "10-1-1-3.default.pod.cluster.local",
+				"shop.default.svc.cluster.local", "Shop.default.svc.corp.", "shop.default.svc", "shop.default",
+				"service/shop", "10.96.0.5",
+				"shop.default.svc.clusterset.local", "db.default.svc.cluster.local",
+				"db-0.db.default.svc.cluster.local", "10-1-1-3.default.pod.cluster.local",
 			} {
 				n.explains("client", name, allowed)
 			}
@@ -73,8 +78,13 @@ func TestSecondaryNodeAddresses(t *testing.T) {
 		external := netip.MustParseAddr("198.18.1.12")
 		n.apply(cnp("client", "egress: [{toEntities: [world]}]"))
 		n.apply(cnp("friend", "egress: [{toEntities: [host, remote-node]}]"))
-		put(n, n.tables.Nodes, identity.Node{Cluster: "east", Name: "node2", Address: netip.MustParseAddr("172.29.1.12")})
-		n.declare(policy.Document{Ref: policy.Ref{Cluster: "east", Kind: policy.KindNode, Name: "node2"}, Addresses: []netip.Prefix{whole(external)}})
+		put(n, n.tables.Nodes, identity.Node{
+			Cluster: "east", Name: "node2", Address: netip.MustParseAddr("172.29.1.12"),
+		})
+		n.declare(policy.Document{
+			Ref:       policy.Ref{Cluster: "east", Kind: policy.KindNode, Name: "node2"},
+			Addresses: []netip.Prefix{hostPrefix(external)},
+		})
 		if got := n.kernel.nodes[external]; got != identity.RemoteNode {
 			n.Errorf("the kernel has identity %d for an ExternalIP", got)
 		}
@@ -98,20 +108,22 @@ func TestDropsNameThePolicyOfTheirTime(t *testing.T) {
 		}
 		blames := func(at time.Time, want, not string) {
 			n.Helper()
-			flow, _ := n.now.Load().why(n.cfg.view().seen(policy.Seen{Denial: policy.Dropped, Last: at, Sighting: policy.Sighting{
-				Pod: client.Address, PodIdentity: client.Identity, Peer: foe.Address, PeerIdentity: foe.Identity, Protocol: policy.TCP, Port: 80,
-			}}))
+			flow, _ := n.applied.Load().explainDenial(n.cfg.view().resolveFlow(policy.Seen{
+				Denial: policy.Dropped, Last: at, Sighting: policy.Sighting{
+					Pod: client.Address, PodIdentity: client.Identity, Peer: foe.Address, PeerIdentity: foe.Identity,
+					Protocol: policy.TCP, Port: 80,
+				}}))
 			if !strings.Contains(flow.Why, want) || strings.Contains(flow.Why, not) {
 				n.Errorf("reason %q, want %q and not %q", flow.Why, want, not)
 			}
 		}
 		n.apply(named("first"))
 		early := time.Now()
-		n.pass(time.Second)
+		n.advance(time.Second)
 		n.apply(named("second"))
 		_, err := n.declared.delete(n.Context(), "first")
 		n.must(err)
-		n.pass(time.Second)
+		n.advance(time.Second)
 		blames(early, "default/first", "second")
 		blames(time.Now(), "default/second", "first")
 		n.restart(client, friend, foe)
@@ -122,7 +134,9 @@ func TestDropsNameThePolicyOfTheirTime(t *testing.T) {
 func TestEncryptionWarningIgnoresOwnNode(t *testing.T) {
 	onNode(t, func(n *testNode) {
 		n.apply(cnp("client", "ingress: [{fromEndpoints: [{}], authentication: {mode: required}}]"))
-		put(n, n.tables.Tunnels, identity.Tunnel{Cluster: "east", Node: "node1", Mode: identity.TunnelPlain, Self: true})
+		put(n, n.tables.Tunnels, identity.Tunnel{
+			Cluster: "east", Node: "node1", Mode: identity.TunnelPlain, Self: true,
+		})
 		n.warns("")
 		put(n, n.tables.Tunnels, identity.Tunnel{Cluster: "east", Node: "node2", Mode: identity.TunnelPlain})
 		n.warns("east/node2")

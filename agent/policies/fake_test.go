@@ -89,9 +89,9 @@ func (k *fakeKernel) PutPodCIDRs(_ *policy.Index, cidrs []netip.Prefix, _ func(p
 	return nil
 }
 
-func (k *fakeKernel) PutIdentity(n identity.Number, peers []policy.ID, stays func(policy.ID) bool) error {
+func (k *fakeKernel) PutIdentity(n identity.Number, peers []policy.ID, keep func(policy.ID) bool) error {
 	for _, id := range k.identities[n] {
-		if stays != nil && stays(id) {
+		if keep != nil && keep(id) {
 			peers = append(peers, id)
 		}
 	}
@@ -129,7 +129,7 @@ func (k *fakeKernel) allows(from, to identity.Endpoint) bool {
 	if k.sets[id] == nil {
 		return id == policy.NoSet
 	}
-	peers := slices.Concat(k.identities[to.Identity], k.ranges.At(whole(to.Address)))
+	peers := slices.Concat(k.identities[to.Identity], k.ranges.At(hostPrefix(to.Address)))
 	return k.sets[id].Judge(policy.Egress, peers, policy.TCP, 80, true).Allowed
 }
 
@@ -155,11 +155,14 @@ type testNode struct {
 func onNode(t *testing.T, test func(*testNode)) {
 	bubble.Test(t, func(t *testing.T) {
 		n := &testNode{T: t, stop: func() {}, kernel: &fakeKernel{
-			sets: map[policy.ID]*policy.Set{}, subjects: map[int]datapath.Subject{}, identities: map[identity.Number][]policy.ID{},
-			host: []netip.Addr{netip.MustParseAddr("198.18.1.11")},
+			sets: map[policy.ID]*policy.Set{}, subjects: map[int]datapath.Subject{},
+			identities: map[identity.Number][]policy.ID{},
+			host:       []netip.Addr{netip.MustParseAddr("198.18.1.11")},
 		}}
 		n.config = Config{
-			Node:  identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), Local: true},
+			Node: identity.Node{
+				Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), Local: true,
+			},
 			Store: kvstore.NewMemory().Client(), File: filepath.Join(t.TempDir(), "policies.json"),
 			Mesh: fakeMesh{}, AwaitProxy: func() {}, Log: slog.New(slog.DiscardHandler),
 		}
@@ -189,11 +192,11 @@ func (n *testNode) restart(pods ...identity.Endpoint) {
 	done := make(chan error)
 	go func() { done <- n.Policies.Run(ctx) }()
 	n.stop = func() { cancel(); n.must(<-done) }
-	n.pass(2 * storePatience)
+	n.advance(2 * storeSyncTimeout)
 }
 
-// pass advances the fake clock.
-func (n *testNode) pass(d time.Duration) {
+// advance advances the fake clock.
+func (n *testNode) advance(d time.Duration) {
 	n.kernel.locked(func() {})
 	time.Sleep(d)
 	synctest.Wait()
@@ -222,7 +225,7 @@ func remove[T any](n *testNode, rows table.Table[T], row T) {
 	synctest.Wait()
 }
 
-// pod adds one with the label app=NAME. Those of east run on this node.
+// pod adds a pod with the label app=NAME. Those of east run on this node.
 func (n *testNode) pod(cluster, name, address string) identity.Endpoint {
 	n.pods++
 	ep := identity.Endpoint{
@@ -236,7 +239,9 @@ func (n *testNode) pod(cluster, name, address string) identity.Endpoint {
 
 func (n *testNode) announce(cluster string, ep identity.Endpoint) {
 	put(n, n.tables.Identities, identity.Identity{Cluster: cluster, Number: ep.Identity, Labels: ep.Labels})
-	put(n, n.tables.Addresses, identity.Address{Cluster: cluster, Prefix: whole(ep.Address), Identity: ep.Identity, Node: "node1", Endpoint: ep.ID()})
+	put(n, n.tables.Addresses, identity.Address{
+		Cluster: cluster, Prefix: hostPrefix(ep.Address), Identity: ep.Identity, Node: "node1", Endpoint: ep.ID(),
+	})
 	if cluster == "east" {
 		put(n, n.tables.Endpoints, ep)
 	}
@@ -289,7 +294,7 @@ func (n *testNode) explains(from, to string, allowed bool) {
 func (n *testNode) warns(want string) {
 	n.Helper()
 	var got string
-	for _, p := range n.now.Load().list(n.cfg.view()) {
+	for _, p := range n.applied.Load().list(n.cfg.view()) {
 		got += p.Warning
 	}
 	if !strings.Contains(got, want) || want == "" && got != "" {

@@ -11,7 +11,7 @@ import (
 // rules of the pods whose sets are about to change. It is called before the
 // change, so that no packet of a connection that stays allowed is dropped, and
 // after it, for the answers that the proxy matched against the old sets meanwhile.
-func (k *kernel) readmitter(pods []wanted) func() {
+func (k *kernelSync) readmitter(pods []desiredSubject) func() {
 	patterns, proxiesDNS := map[int]map[policy.ID]policy.Pattern{}, false
 	for _, p := range pods {
 		old, names, changed := k.pods[p.IfIndex], map[policy.ID]policy.Pattern{}, false

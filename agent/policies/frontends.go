@@ -11,8 +11,8 @@ import (
 	"causeway/policy"
 )
 
-// frontend returns the one at a question's address or, if byName is set, at a
-// Service's cluster IP. It returns nil if this node has none.
+// frontend returns the frontend at a question's address or, if byName is set,
+// at a Service's cluster IP. It returns nil if this node has none.
 func (v view) frontend(q api.PolicyQuestion, service lb.Name, byName bool) (found *lb.Frontend) {
 	if a, err := netip.ParseAddr(q.To); err == nil {
 		if f := v.frontendWith(a, q, false); f != nil {
@@ -45,10 +45,10 @@ func (v view) isExternalIP(f *lb.Frontend) bool {
 	return slices.Contains(s.ExternalIPs, f.Address)
 }
 
-// frontendAt returns the frontend that serves a client at a place, or nil. The
-// cluster's own clients are balanced by their node, except at the node ports of
-// other nodes.
-func (e *explainer) frontendAt(to, from place, q api.PolicyQuestion) *lb.Frontend {
+// frontendAt returns the frontend that serves a client at a destination, or
+// nil. The cluster's own clients are balanced by their node, except at the node
+// ports of other nodes.
+func (e *explainer) frontendAt(to, from namedEnd, q api.PolicyQuestion) *lb.Frontend {
 	inside, ofNode := from.node.Cluster == e.cluster, to.Kind == policy.RemoteNode && to.node.Cluster == e.cluster
 	f := e.frontendWith(to.Address, q, false)
 	if f != nil && (!ofNode || e.isExternalIP(f)) {

@@ -20,9 +20,12 @@ const gatewayName = "reserved:ingress"
 
 // gateway returns a cluster's gateway proxy as a client. Its address is that of
 // this node's proxy or, in another cluster, of any node's.
-func (v view) gateway(cluster string, ipv6 bool) place {
-	p := place{End: policy.End{Kind: policy.Gateway}, name: gatewayName + "/" + cluster, node: identity.NodeName{Cluster: cluster}, identity: identity.Ingress}
-	for n := range below(v, v.Nodes, cluster+"/") {
+func (v view) gateway(cluster string, ipv6 bool) namedEnd {
+	p := namedEnd{
+		End: policy.End{Kind: policy.Gateway}, name: gatewayName + "/" + cluster,
+		node: identity.NodeName{Cluster: cluster}, identity: identity.Ingress,
+	}
+	for n := range withPrefix(v, v.Nodes, cluster+"/") {
 		for _, a := range n.PodSides() {
 			if a.Is6() == ipv6 && (n.Local || !p.Address.IsValid()) {
 				p.Address = a
@@ -33,7 +36,7 @@ func (v view) gateway(cluster string, ipv6 bool) place {
 }
 
 // gatewayAt returns the Gateway whose proxy takes a connection, or nil.
-func (v view) gatewayAt(to place, q api.PolicyQuestion) *routing.Gateway {
+func (v view) gatewayAt(to namedEnd, q api.PolicyQuestion) *routing.Gateway {
 	ofNode := to.Kind == policy.RemoteNode && to.node.Cluster == v.cluster
 	if q.Protocol != string(lb.TCP) || to.Kind != policy.World && !ofNode {
 		return nil
@@ -53,43 +56,43 @@ func (v view) gatewayAt(to place, q api.PolicyQuestion) *routing.Gateway {
 
 // toGateway follows a connection to a Gateway, and on from its proxy. owner is
 // the node that has the address, if one does.
-func (e *explainer) toGateway(w way, g *routing.Gateway, to, owner place) []way {
-	port := w.port
-	nodes := e.gatewayNodes(w.from, owner, w.leg.IPv6)
-	if w.from.Kind == policy.RemoteNode && len(nodes) == 1 && nodes[0].node == w.from.node {
-		to = w.from // The packets stay on the node.
+func (e *explainer) toGateway(tr trace, g *routing.Gateway, to, owner namedEnd) []trace {
+	port := tr.port
+	nodes := e.gatewayNodes(tr.from, owner, tr.leg.IPv6)
+	if tr.from.Kind == policy.RemoteNode && len(nodes) == 1 && nodes[0].node == tr.from.node {
+		to = tr.from // The packets stay on the node.
 	}
-	w = w.leaving(to, port).through("%s proxies it", g.ID)
-	if from, err := e.asReceived(w.from, owner); err == nil {
-		w.from = from
+	tr = tr.withEgress(to, port).withStep("%s proxies it", g.ID)
+	if from, err := e.asReceived(tr.from, owner); err == nil {
+		tr.from = from
 	}
 	for _, node := range nodes {
-		w = w.entering(node, port)
+		tr = tr.withIngress(node, port)
 	}
 	if len(g.SourceRanges) > 0 && !slices.Contains(g.ClusterIPs, owner.Address) &&
-		!routing.Contains(g.SourceRanges, w.from.Address) {
-		return []way{w.rejecting("%s is not in the source ranges of %s", w.from.Address, g.ID)}
+		!routing.Contains(g.SourceRanges, tr.from.Address) {
+		return []trace{tr.rejectedBy("%s is not in the source ranges of %s", tr.from.Address, g.ID)}
 	}
-	w = w.forwarding(owner.Address)
+	tr = tr.forwarding(owner.Address)
 	if len(nodes) > 0 {
-		w.gatewayNode = &nodes[0]
+		tr.gatewayNode = &nodes[0]
 	}
-	w.from = e.gateway(e.cluster, w.leg.IPv6)
+	tr.from = e.gateway(e.cluster, tr.leg.IPv6)
 	at, _ := e.routes().Frontend(netip.AddrPortFrom(owner.Address, port))
-	return e.byListener(w, at.Port)
+	return e.byListener(tr, at.Port)
 }
 
 // gatewayNodes returns the nodes whose gateway proxy a client may reach.
-func (e *explainer) gatewayNodes(from, owner place, ipv6 bool) (nodes []place) {
+func (e *explainer) gatewayNodes(from, owner namedEnd, ipv6 bool) (nodes []namedEnd) {
 	if owner.Kind == policy.RemoteNode {
-		return []place{owner}
+		return []namedEnd{owner}
 	}
 	name, known := e.receiver(owner)
 	if from.node.Cluster == e.cluster && from.node.Node != "" {
 		name, known = from.node.Node, true // Every node serves a virtual IP.
 	}
-	for n := range below(e.view, e.Nodes, e.cluster+"/") {
-		if known && n.Name != name || len(nodes) == mostBackends {
+	for n := range withPrefix(e.view, e.Nodes, e.cluster+"/") {
+		if known && n.Name != name || len(nodes) == maxBackends {
 			continue
 		}
 		if node, err := e.locate("node/"+n.Cluster+"/"+n.Name, ipv6); err == nil {
@@ -99,29 +102,29 @@ func (e *explainer) gatewayNodes(from, owner place, ipv6 bool) (nodes []place) {
 	return nodes
 }
 
-// byListener follows what a client sends to a Gateway's port.
-func (e *explainer) byListener(w way, at match.Port) []way {
-	q, x := &w.leg, e.routes()
+// byListener traces a client's traffic to a Gateway's port.
+func (e *explainer) byListener(tr trace, at match.Port) []trace {
+	q, x := &tr.leg, e.routes()
 	host, _ := match.Hostname([]byte(cmp.Or(q.ServerName, string(q.request().Host()), q.host)))
 	if len(host) == 0 {
-		return e.byEveryRule(w, lb.IPv4, e.listenersAt(at))
+		return e.byEveryRule(tr, lb.IPv4, e.listenersAt(at))
 	}
 	l := x.Listener(at, host)
 	switch {
 	case l == nil:
-		return []way{w.through("no listener of port %d has the name %s", at.Number, host)}
+		return []trace{tr.withStep("no listener of port %d has the name %s", at.Number, host)}
 	case l.Protocol == routing.HTTP && q.ServerName != "":
-		return []way{w.through("listener %s does not accept TLS", l.Name)}
+		return []trace{tr.withStep("listener %s does not accept TLS", l.Name)}
 	case l.Passthrough:
 		q.ServerName = string(host)
 	case l.Protocol != routing.TCP:
 		q.ServerName, q.origin.HTTPS = "", l.Protocol != routing.HTTP
 	}
 	if l.Protocol == routing.TCP || l.Protocol == routing.TLS {
-		return e.byStreamRule(w, x.FindStream(l, host))
+		return e.byStreamRule(tr, x.FindStream(l, host))
 	}
 	if q.Request == "" {
-		return e.byEveryRule(w, lb.IPv4, func(p routing.Parent) bool {
+		return e.byEveryRule(tr, lb.IPv4, func(p routing.Parent) bool {
 			return p.Listener == l.Key && (len(p.Hostnames) == 0 || hasHostname(p.Hostnames, string(host)))
 		})
 	}
@@ -131,19 +134,19 @@ func (e *explainer) byListener(w way, at match.Port) []way {
 	if r.Plain = !q.origin.HTTPS; err == nil {
 		found, err = x.Find(l, &r)
 	}
-	return e.byResult(w, lb.IPv4, &r, found, err)
+	return e.byResult(tr, lb.IPv4, &r, found, err)
 }
 
-func (e *explainer) byStreamRule(w way, rule *match.Rule) (all []way) {
+func (e *explainer) byStreamRule(tr trace, rule *match.Rule) (all []trace) {
 	if rule != nil && rule.Closed == nil {
 		for _, b := range rule.Backends {
 			if serves(b) {
-				all = append(all, e.toRouteBackend(w, lb.IPv4, rule.Route.ID, b)...)
+				all = append(all, e.toRouteBackend(tr, lb.IPv4, rule.Route.ID, b)...)
 			}
 		}
 	}
 	if len(all) == 0 {
-		return []way{w.through("no route has a backend")}
+		return []trace{tr.withStep("no route has a backend")}
 	}
 	return all
 }
@@ -161,7 +164,8 @@ func (v view) listenersAt(at match.Port) func(routing.Parent) bool {
 	return func(p routing.Parent) bool { return keys[p.Listener] }
 }
 
-// hasHostname takes names and "*.SUFFIX".
+// hasHostname reports whether name matches one of hostnames, which may be
+// wildcards such as "*.SUFFIX".
 func hasHostname(hostnames []string, name string) bool {
 	return slices.ContainsFunc(hostnames, func(h string) bool {
 		suffix, wildcard := strings.CutPrefix(h, "*")

@@ -8,9 +8,9 @@ import (
 	"causeway/policy"
 )
 
-// podCIDRs returns those of all nodes in the mesh, with aliases applied.
+// podCIDRs returns the pod CIDRs of all nodes in the mesh, with aliases applied.
 func (v view) podCIDRs() (all []netip.Prefix) {
-	for n := range below(v, v.Nodes, "") {
+	for n := range withPrefix(v, v.Nodes, "") {
 		for _, cidr := range n.PodCIDRs {
 			all = append(all, cidr.Masked())
 		}
@@ -18,8 +18,8 @@ func (v view) podCIDRs() (all []netip.Prefix) {
 	return all
 }
 
-// updatePodCIDRs tells the kernel of nodes that have come or gone.
-func (k *kernel) updatePodCIDRs(v view) {
+// updatePodCIDRs updates the kernel after nodes were added or removed.
+func (k *kernelSync) updatePodCIDRs(v view) {
 	if k.index == nil {
 		return
 	}
@@ -28,16 +28,16 @@ func (k *kernel) updatePodCIDRs(v view) {
 		return
 	}
 	k.podCIDRs = cidrs
-	if err := k.maps.PutPodCIDRs(k.index, cidrs, k.stays); err != nil {
+	if err := k.maps.PutPodCIDRs(k.index, cidrs, k.keepPeer); err != nil {
 		k.problems[""] = "no ipBlock allows some pods at L7 Services: " + err.Error()
 	}
 }
 
-// hiddenWithin returns policy.End.Within for a client that the kernel has seen,
+// sourceRange returns policy.End.Within for a client that the kernel has seen,
 // as source_is_hidden in datapath/bpf/lib/connections.h decides.
-func (v view) hiddenWithin(client *policy.End) netip.Prefix {
+func (v view) sourceRange(client *policy.End) netip.Prefix {
 	a, clusters := client.Address, []string{v.cluster}
-	for peer := range below(v, v.Peers, "") {
+	for peer := range withPrefix(v, v.Peers, "") {
 		clusters = append(clusters, peer.Name)
 	}
 	for bits := a.BitLen(); bits > 0; bits-- {

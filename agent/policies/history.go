@@ -18,7 +18,7 @@ type revision struct {
 type history []revision
 
 const (
-	mostRevisions = 128
+	maxRevisions = 128
 	// clockSlack is how far the kernel's coarse clock may lag: two ticks at 100 Hz.
 	clockSlack = 20 * time.Millisecond
 )
@@ -29,9 +29,9 @@ func (h history) with(policies []*policy.Policy, began, done time.Time) history 
 		if slices.Equal(h[len(h)-1].policies, policies) {
 			return h
 		}
-		h = slices.Clone(h[max(0, len(h)+1-mostRevisions):])
+		h = slices.Clone(h[max(0, len(h)+1-maxRevisions):])
 		h[len(h)-1].until = done
-		h = slices.DeleteFunc(h, func(r revision) bool { return done.Sub(r.until) > recent })
+		h = slices.DeleteFunc(h, func(r revision) bool { return done.Sub(r.until) > historyWindow })
 	}
 	return append(h, revision{policies: policies, from: began})
 }

@@ -16,61 +16,63 @@ import (
 	"causeway/policy"
 )
 
-// kernel writes sets in the order that leaves each pod with its old policies or its new
-// ones: rules and peers are added, then pods are moved, and later what is left is removed.
-type kernel struct {
+// kernelSync writes sets in an order that leaves each pod with either its old
+// policies or its new ones: it adds rules and peers, switches the pods, and
+// later removes unused entries.
+type kernelSync struct {
 	cfg   Config
 	maps  kernelMaps
 	nodes map[netip.Addr]identity.Number // as last written
 	sets  map[policy.ID]*policy.Set
-	index *policy.Index // of the peers of all sets; nil: the kernel has not got them
-	pods  map[int]placed
+	index *policy.Index // of the peers of all sets; nil if not written yet
+	pods  map[int]installedSubject
 	// podCIDRs are those of all nodes, as last written.
 	podCIDRs []netip.Prefix
-	// told: the table has had all sets. Others read it.
-	told atomic.Bool
+	// setsPublished is true once the table has all sets. Other goroutines read it.
+	setsPublished atomic.Bool
 
-	// problems are by the pod that they concern, or "".
-	problems map[string]string
-	unjudged map[string]error
+	// problems is keyed by pod, or by "" for node-wide problems.
+	problems   map[string]string
+	unenforced map[string]error
 
-	untidy, peersUntidy bool
-	written, tidied     time.Time
+	needsGC, peersNeedGC   bool
+	lastWrite, gcRequested time.Time
 }
 
-type wanted struct {
+type desiredSubject struct {
 	identity.Endpoint
 	enforced, audited *policy.Set
 	scope             datapath.PolicyScope
 }
 
-func (w wanted) isNode() bool { return w.IfIndex == datapath.NodeLink }
+func (tr desiredSubject) isNode() bool { return tr.IfIndex == datapath.NodeLink }
 
-func (w wanted) String() string {
-	if w.isNode() {
+func (tr desiredSubject) String() string {
+	if tr.isNode() {
 		return "the node"
 	}
-	return "pod " + w.ID()
+	return "pod " + tr.ID()
 }
 
-// placed is what the kernel has of a pod.
-type placed struct {
+// installedSubject is a pod's state in the kernel.
+type installedSubject struct {
 	identity     identity.Number
 	set, audited policy.ID
 	scope        datapath.PolicyScope
 }
 
-func newKernel(cfg Config, m kernelMaps) kernel {
-	return kernel{cfg: cfg, maps: m, problems: map[string]string{}, unjudged: map[string]error{}}
+func newKernelSync(cfg Config, m kernelMaps) kernelSync {
+	return kernelSync{cfg: cfg, maps: m, problems: map[string]string{}, unenforced: map[string]error{}}
 }
 
-// apply gives all pods their sets. One whose set finds no room is closed.
-func (k *kernel) apply(v view, pods []wanted) {
+// apply installs the pods' sets. A pod whose set does not fit in the maps has
+// all of its traffic denied.
+func (k *kernelSync) apply(v view, pods []desiredSubject) {
 	if k.problems[""] != "" {
 		k.index = nil
 	}
 	clear(k.problems)
-	clear(k.unjudged)
+	clear(k.unenforced)
 	sets := map[policy.ID]*policy.Set{}
 	for _, p := range pods {
 		for _, s := range []*policy.Set{p.enforced, p.audited} {
@@ -85,18 +87,18 @@ func (k *kernel) apply(v view, pods []wanted) {
 	if err := k.maps.Open(); err != nil {
 		for _, p := range pods {
 			if p.enforced != nil {
-				k.leaveOpen(p, err)
+				k.markUnenforced(p, err)
 			}
 		}
 		return
 	}
 	k.putNodes(v)
-	k.move(v, pods, k.putSets(v, sets))
+	k.switchPods(v, pods, k.putSets(v, sets))
 	k.requestFrontends()
-	k.untidy, k.written = true, time.Now()
+	k.needsGC, k.lastWrite = true, time.Now()
 }
 
-func (k *kernel) putNodes(v view) {
+func (k *kernelSync) putNodes(v view) {
 	nodes := v.nodeIdentities()
 	if k.nodes != nil && maps.Equal(nodes, k.nodes) {
 		return
@@ -107,29 +109,29 @@ func (k *kernel) putNodes(v view) {
 	}
 }
 
-func (k *kernel) requestFrontends() {
+func (k *kernelSync) requestFrontends() {
 	if k.cfg.SetPolicyFrontends != nil {
 		k.cfg.SetPolicyFrontends(k.maps.NeedsFrontends())
 	}
 }
 
-func (k *kernel) leaveOpen(p wanted, err error) {
+func (k *kernelSync) markUnenforced(p desiredSubject, err error) {
 	err = fmt.Errorf("the policies of %s are not enforced: %w", p, err)
-	k.unjudged[p.ID()], k.problems[p.ID()] = err, err.Error()
+	k.unenforced[p.ID()], k.problems[p.ID()] = err, err.Error()
 }
 
-// putSets returns why some are not there.
-func (k *kernel) putSets(v view, sets map[policy.ID]*policy.Set) (failed map[policy.ID]error) {
+// putSets writes sets and their peers, and returns the errors by set.
+func (k *kernelSync) putSets(v view, sets map[policy.ID]*policy.Set) (failed map[policy.ID]error) {
 	failed = map[policy.ID]error{}
 	txn := v.DB.WriteTxn(v.Sets)
 	for id, s := range sets {
 		failed[id] = k.maps.PutSet(s)
-		if _, told := get(v, v.Sets, s); !told && failed[id] == nil {
+		if _, published := get(v, v.Sets, s); !published && failed[id] == nil {
 			_, _, failed[id] = v.Sets.Insert(txn, table.NewRow(s))
 		}
 	}
 	txn.Commit()
-	k.told.Store(true)
+	k.setsPublished.Store(true)
 	maps.DeleteFunc(sets, func(id policy.ID, _ *policy.Set) bool { return failed[id] != nil })
 	if err := k.putPeers(v, sets); err != nil {
 		k.problems[""] = "policies select more peers than the BPF maps can hold: " + err.Error()
@@ -144,85 +146,88 @@ func (k *kernel) putSets(v view, sets map[policy.ID]*policy.Set) (failed map[pol
 	return failed
 }
 
-// putPeers tells the kernel who the peers of sets are, if some are new to it.
-func (k *kernel) putPeers(v view, sets map[policy.ID]*policy.Set) error {
+// putPeers writes the peers of sets to the kernel, if any of them is new.
+func (k *kernelSync) putPeers(v view, sets map[policy.ID]*policy.Set) error {
 	before := k.index
 	if before != nil && maps.EqualFunc(sets, k.sets, func(_, _ *policy.Set) bool { return true }) {
 		return nil
 	}
-	peers, news := map[policy.ID]policy.Peer{}, before == nil
+	peers, hasNew := map[policy.ID]policy.Peer{}, before == nil
 	for _, s := range sets {
 		for id, peer := range s.Peers {
-			peers[id], news = peer, news || !before.Has(id)
+			peers[id], hasNew = peer, hasNew || !before.Has(id)
 		}
 	}
-	k.index, k.peersUntidy = policy.NewIndex(peers), true
-	if !news {
+	k.index, k.peersNeedGC = policy.NewIndex(peers), true
+	if !hasNew {
 		return nil
 	}
-	return k.putAll(v, k.stays)
+	return k.putAll(v, k.keepPeer)
 }
 
-// stays tells whether a peer is of sets that pods are leaving.
-func (k *kernel) stays(id policy.ID) bool { return !k.index.Has(id) }
+// keepPeer reports whether a peer belongs only to old sets, which pods may
+// still be using.
+func (k *kernelSync) keepPeer(id policy.ID) bool { return !k.index.Has(id) }
 
-func (k *kernel) putAll(v view, stays func(policy.ID) bool) error {
+func (k *kernelSync) putAll(v view, keep func(policy.ID) bool) error {
 	k.podCIDRs = v.podCIDRs()
-	err := cmp.Or(k.maps.PutRanges(k.index, stays), k.maps.PutPodCIDRs(k.index, k.podCIDRs, stays))
+	err := cmp.Or(k.maps.PutRanges(k.index, keep), k.maps.PutPodCIDRs(k.index, k.podCIDRs, keep))
 	for n, kind := range reserved {
-		err = cmp.Or(err, k.maps.PutIdentity(n, k.index.Of(&policy.End{Kind: kind}), stays))
+		err = cmp.Or(err, k.maps.PutIdentity(n, k.index.Of(&policy.End{Kind: kind}), keep))
 	}
-	for ep := range below(v, v.Endpoints, "") { // They are known without the store.
-		k.putIdentity(v, identity.Identity{Cluster: v.cluster, Number: ep.Identity, Labels: ep.Labels}, stays)
+	for ep := range withPrefix(v, v.Endpoints, "") { // Local pods are known even without etcd.
+		k.putIdentity(v, identity.Identity{Cluster: v.cluster, Number: ep.Identity, Labels: ep.Labels}, keep)
 	}
-	for id := range below(v, v.Identities, "") {
-		k.putIdentity(v, *id, stays)
+	for id := range withPrefix(v, v.Identities, "") {
+		k.putIdentity(v, *id, keep)
 	}
 	return err
 }
 
-func (k *kernel) putIdentity(v view, id identity.Identity, stays func(policy.ID) bool) {
+func (k *kernelSync) putIdentity(v view, id identity.Identity, keep func(policy.ID) bool) {
 	end := v.pod(id.Cluster, id.Labels)
-	if err := k.maps.PutIdentity(id.Number, k.index.Of(&end), stays); err != nil {
+	if err := k.maps.PutIdentity(id.Number, k.index.Of(&end), keep); err != nil {
 		k.problems[""] = "no selector allows the pods of some identities: " + err.Error()
 	}
 }
 
-func (k *kernel) move(v view, pods []wanted, failed map[policy.ID]error) {
+func (k *kernelSync) switchPods(v view, pods []desiredSubject, failed map[policy.ID]error) {
 	readmit := k.readmitter(pods)
 	readmit()
 	defer readmit()
 	before := k.pods
-	k.pods = map[int]placed{}
-	var moved []wanted
+	k.pods = map[int]installedSubject{}
+	var switched []desiredSubject
 	awaitProxy := sync.OnceFunc(k.cfg.AwaitProxy)
 	for _, p := range pods {
 		s := k.subject(p, failed)
-		now := placed{p.Identity, s.Set, s.Audited, s.Scope}
+		now := installedSubject{p.Identity, s.Set, s.Audited, s.Scope}
 		if before[p.IfIndex] != now {
 			if !p.isNode() {
-				k.putIdentity(v, identity.Identity{Cluster: v.cluster, Number: p.Identity, Labels: p.Labels}, k.stays)
+				k.putIdentity(v, identity.Identity{
+					Cluster: v.cluster, Number: p.Identity, Labels: p.Labels,
+				}, k.keepPeer)
 			}
 			if s.Proxied {
-				awaitProxy() // The first such rule has it started.
+				awaitProxy() // The first rule that needs the proxy starts it.
 			}
 			if err := k.maps.Move(s); err != nil {
-				k.leaveOpen(p, err)
+				k.markUnenforced(p, err)
 				continue
 			}
-			moved = append(moved, p)
+			switched = append(switched, p)
 		}
 		k.pods[p.IfIndex] = now
 	}
-	for _, p := range moved {
+	for _, p := range switched {
 		if err := k.maps.Attach(p.IfIndex); err != nil {
-			k.leaveOpen(p, err)
+			k.markUnenforced(p, err)
 			delete(k.pods, p.IfIndex)
 		}
 	}
 }
 
-func (k *kernel) subject(p wanted, failed map[policy.ID]error) datapath.Subject {
+func (k *kernelSync) subject(p desiredSubject, failed map[policy.ID]error) datapath.Subject {
 	s := datapath.Subject{Endpoint: p.Endpoint, Scope: p.scope}
 	if set := p.audited; set != nil && failed[set.ID] != nil {
 		k.problems[p.ID()] = fmt.Sprintf("%s is not audited: %v", p, failed[set.ID])
@@ -230,7 +235,7 @@ func (k *kernel) subject(p wanted, failed map[policy.ID]error) datapath.Subject 
 		s.Audited, s.Proxied = set.ID, set.NeedsProxy()
 	}
 	if set := p.enforced; set != nil && failed[set.ID] != nil && p.isNode() {
-		k.leaveOpen(p, failed[set.ID]) // Closed, it would never hear of fewer rules.
+		k.markUnenforced(p, failed[set.ID]) // A node that was cut off would never receive a smaller policy.
 	} else if set != nil && failed[set.ID] != nil {
 		s.Set = policy.ClosedSet
 		k.problems[p.ID()] = fmt.Sprintf("pod %s is cut off until it has fewer rules: %v", p.ID(), failed[set.ID])
@@ -240,13 +245,14 @@ func (k *kernel) subject(p wanted, failed map[policy.ID]error) datapath.Subject 
 	return s
 }
 
-// identify tells the kernel of identities that have changed, or whose namespaces have.
-func (k *kernel) identify(v view, numbers map[identity.Number]bool, namespaces map[policy.Ref]bool) {
+// updateIdentities writes the identities that have changed, or whose namespaces
+// have.
+func (k *kernelSync) updateIdentities(v view, numbers map[identity.Number]bool, namespaces map[policy.Ref]bool) {
 	if k.index == nil {
 		return
 	}
 	if len(namespaces) > 0 {
-		for id := range below(v, v.Identities, "") {
+		for id := range withPrefix(v, v.Identities, "") {
 			if namespaces[namespaceOf(id.Cluster, id.Labels)] {
 				numbers[id.Number] = true
 			}
@@ -254,67 +260,68 @@ func (k *kernel) identify(v view, numbers map[identity.Number]bool, namespaces m
 	}
 	for n := range numbers {
 		if id, ok := get(v, v.Identities, identity.Identity{Number: n}); ok {
-			k.putIdentity(v, id, k.stays)
-			k.written = time.Now()
+			k.putIdentity(v, id, k.keepPeer)
+			k.lastWrite = time.Now()
 		} else {
-			k.untidy = true
+			k.needsGC = true
 		}
 	}
 }
 
 const (
-	// tidyEvery bounds how often all that the kernel has is gone over.
-	tidyEvery = time.Second
-	// inFlight is longer than the kernel takes for a packet.
-	inFlight = 5 * time.Millisecond
+	// gcInterval is the minimum time between scans of the maps.
+	gcInterval = time.Second
+	// packetGrace is longer than the kernel takes to process a packet.
+	packetGrace = 5 * time.Millisecond
 )
 
-// tidy removes what is not needed any more, and returns when it wants to be called again.
-func (k *kernel) tidy(v view) time.Time {
-	if !k.untidy || k.index == nil {
+// gc removes unused entries from the maps. It returns when to call it again, or
+// the zero time.
+func (k *kernelSync) gc(v view) time.Time {
+	if !k.needsGC || k.index == nil {
 		return time.Time{}
 	}
-	if k.tidied.IsZero() {
-		k.tidied = time.Now()
+	if k.gcRequested.IsZero() {
+		k.gcRequested = time.Now()
 	}
-	if due := k.tidied.Add(tidyEvery); time.Now().Before(due) {
+	if due := k.gcRequested.Add(gcInterval); time.Now().Before(due) {
 		return due
 	}
-	time.Sleep(time.Until(k.written.Add(inFlight)))
+	time.Sleep(time.Until(k.lastWrite.Add(packetGrace)))
 	err := errors.Join(k.pruneIdentities(v), k.pruneSets(v))
 	k.requestFrontends()
-	// That leaves classes, for the next time.
-	if k.untidy = k.peersUntidy; k.peersUntidy {
-		k.peersUntidy, err = false, errors.Join(err, k.putAll(v, nil))
+	// Rewriting the peers leaves unused classes, which the next run removes.
+	if k.needsGC = k.peersNeedGC; k.peersNeedGC {
+		k.peersNeedGC, err = false, errors.Join(err, k.putAll(v, nil))
 	}
 	if err != nil {
 		k.cfg.Log.Warn("failed to remove unused policy state from the kernel", "error", err)
 	}
-	k.tidied = time.Time{}
-	return k.tidy(v)
+	k.gcRequested = time.Time{}
+	return k.gc(v)
 }
 
-func (k *kernel) pruneIdentities(v view) error {
+func (k *kernelSync) pruneIdentities(v view) error {
 	synced := map[identity.ClusterID]bool{}
-	for id := range 256 { // before the look at the tables, which have all of these then
+	for id := range 256 { // before the snapshot, so that it has all rows of the synced clusters
 		synced[identity.ClusterID(id)] = id != 0 && k.cfg.Mesh.IsSynced(identity.ClusterID(id))
 	}
 	v.read = v.DB.ReadTxn()
-	there := map[identity.Number]bool{}
-	for id := range below(v, v.Identities, "") {
-		there[id.Number] = true
+	inUse := map[identity.Number]bool{}
+	for id := range withPrefix(v, v.Identities, "") {
+		inUse[id.Number] = true
 	}
 	for _, p := range k.pods {
-		there[p.identity] = true
+		inUse[p.identity] = true
 	}
-	return k.maps.PruneIdentities(func(n identity.Number) bool { return synced[n.Cluster()] && !there[n] })
+	return k.maps.PruneIdentities(func(n identity.Number) bool { return synced[n.Cluster()] && !inUse[n] })
 }
 
-func (k *kernel) pruneSets(v view) error {
+func (k *kernelSync) pruneSets(v view) error {
 	err := k.maps.Prune(func(ifindex int) bool { _, is := k.pods[ifindex]; return is })
 	txn := v.DB.WriteTxn(v.Sets)
 	defer txn.Commit()
-	for s := range below(v, v.Sets, "") {
+	for s := range withPrefix(v, v.Sets, "") {
 		if k.sets[(*s).ID] == nil {
 			err = errors.Join(err, table.Remove(txn, v.Sets, v.Sets.Key(*s)))
 		}

@@ -8,17 +8,18 @@ import (
 	"causeway/policy"
 )
 
-// kernelMaps is what the enforcer uses of datapath.Policies, which documents the
-// methods. Tests substitute one that checks each write and injects failures.
+// kernelMaps is the part of datapath.Policies that the enforcer uses; the
+// methods are documented there. Tests substitute a fake that checks each write
+// and injects failures.
 type kernelMaps interface {
 	// Loaded reports whether this agent or an earlier one has called Open.
 	Loaded() bool
 	Open() error
 
 	PutSet(*policy.Set) error
-	PutRanges(index *policy.Index, stays func(policy.ID) bool) error
-	PutPodCIDRs(index *policy.Index, cidrs []netip.Prefix, stays func(policy.ID) bool) error
-	PutIdentity(n identity.Number, peers []policy.ID, stays func(policy.ID) bool) error
+	PutRanges(index *policy.Index, keep func(policy.ID) bool) error
+	PutPodCIDRs(index *policy.Index, cidrs []netip.Prefix, keep func(policy.ID) bool) error
+	PutIdentity(n identity.Number, peers []policy.ID, keep func(policy.ID) bool) error
 	PutNodeAddresses(map[netip.Addr]identity.Number) error
 	CacheAnswers() error
 	Readmit(map[int]map[policy.ID]policy.Pattern) error

@@ -12,16 +12,17 @@ import (
 	"causeway/policy"
 )
 
-// needKeys tells the keeper which rules apply to this node's pods.
+// needKeys passes the inspection rules that apply to this node's pods to the
+// key keeper.
 func (e *enforcer) needKeys(v view) {
 	needs := map[policy.Ref][]*policy.Inspection{}
 	var pods []policy.End
-	for _, p := range e.now.policies {
+	for _, p := range e.state.policies {
 		if !p.NeedsKeys() {
 			continue
 		}
 		if pods == nil {
-			for ep := range below(v, v.Endpoints, "") {
+			for ep := range withPrefix(v, v.Endpoints, "") {
 				pods = append(pods, v.pod(v.cluster, ep.Labels))
 			}
 		}
@@ -32,8 +33,8 @@ func (e *enforcer) needKeys(v view) {
 	e.cfg.Keys.Need(needs)
 }
 
-// awaitReport marks the keys as pending, because a node has other policies.
-func awaitReport(policies []api.Policy, node string) {
+// markKeysPending marks the keys as pending, because a node has other policies.
+func markKeysPending(policies []api.Policy, node string) {
 	for i := range policies {
 		if one := &policies[i]; one.NeedsKeys && one.AwaitsKey == "" {
 			one.AwaitsKey = "node " + node + " does not have the current policies"
@@ -45,14 +46,14 @@ func awaitReport(policies []api.Policy, node string) {
 // left to its status: a tenant's missing Secret must not make nodes unhealthy.
 func (p *Policies) keyProblems() []string {
 	if failure := p.cfg.Keys.Status().Failure; failure != "" {
-		return []string{staleKeys + failure}
+		return []string{staleKeysMessage + failure}
 	}
 	return nil
 }
 
-const staleKeys = "TLS inspection uses the keys that it has, but cannot renew them: "
+const staleKeysMessage = "TLS inspection uses the keys that it has, but cannot renew them: "
 
-// addKeyStatus adds what live nodes report about their keys to s.
+// addKeyStatus adds a node's report about its keys to s.
 func addKeyStatus(s *api.PolicyStatus, node string, keys *inspection.Status) {
 	if keys == nil {
 		keys = &inspection.Status{Problems: map[string]string{}}
@@ -74,13 +75,13 @@ func addKeyStatus(s *api.PolicyStatus, node string, keys *inspection.Status) {
 		}
 	}
 	if keys.Failure != "" {
-		s.Problems = append(s.Problems, "node "+node+": "+staleKeys+keys.Failure)
+		s.Problems = append(s.Problems, "node "+node+": "+staleKeysMessage+keys.Failure)
 	}
 }
 
 // listWithKeys is now.list with the state of the keys. It reads the nodes' reports
 // only if a policy needs keys. ok is false if that has failed.
-func (p *Policies) listWithKeys(ctx context.Context, now *inForce) (all []api.Policy, ok bool) {
+func (p *Policies) listWithKeys(ctx context.Context, now *snapshot) (all []api.Policy, ok bool) {
 	if !slices.ContainsFunc(now.policies, (*policy.Policy).NeedsKeys) {
 		return now.list(p.cfg.view()), true
 	}
@@ -95,12 +96,17 @@ func keysCondition(p api.Policy) k8s.Condition {
 	case p.AwaitsKey != "":
 		return k8s.Condition{Type: k8s.KeysCondition, Reason: "Pending", Message: p.AwaitsKey}
 	}
-	return k8s.Condition{Type: k8s.KeysCondition, True: true, Reason: "Available", Message: "every node with a selected pod has the keys"}
+	return k8s.Condition{
+		Type: k8s.KeysCondition, True: true, Reason: "Available",
+		Message: "every node with a selected pod has the keys",
+	}
 }
 
-func (p *Policies) bundle(r *http.Request) (any, error) {
+func (p *Policies) getCABundle(r *http.Request) (any, error) {
 	if p.cfg.Secrets == nil {
-		return nil, api.Conflict("in Kubernetes the bundle is the ConfigMap %s, in each namespace with an annotated policy: use kubectl", inspection.BundleName)
+		return nil, api.Conflict(
+			"in Kubernetes the bundle is the ConfigMap %s, in each namespace with an annotated policy: use kubectl",
+			inspection.BundleName)
 	}
 	root, err := p.cfg.Secrets.Root(r.Context())
 	if err != nil {

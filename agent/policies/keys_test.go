@@ -22,7 +22,8 @@ func TestKeysCondition(t *testing.T) {
 		addKeyStatus(&s, "a", new(inspection.Status))
 		addKeyStatus(&s, "b", keys)
 		c := conditionsOf(s.Policies[0])[1]
-		if got := c.Reason + ": " + c.Message; !strings.HasPrefix(got, want) || c.True != (len(s.Problems)+len(s.Waiting) == 0) {
+		if got := c.Reason + ": " + c.Message; !strings.HasPrefix(got, want) ||
+			c.True != (len(s.Problems)+len(s.Waiting) == 0) {
 			t.Errorf("got %q with the status %+v, want %q", got, s, want)
 		}
 		if other := s.Policies[1]; len(conditionsOf(other)) != 1 || other.KeyProblem != "" {

@@ -20,23 +20,23 @@ import (
 // until ctx ends. One agent per Kubernetes cluster runs it.
 func (p *Policies) Lead(ctx context.Context) error {
 	for !p.cfg.Kubernetes.Listed() {
-		if !wait.Sleep(ctx, 10*lookAgain) {
+		if !wait.Sleep(ctx, 10*pollInterval) {
 			return nil
 		}
 	}
 	var tasks errgroup.Group
 	tasks.Go(func() error { p.export(ctx); return nil })
-	tasks.Go(func() error { p.tellConditions(ctx); return nil })
+	tasks.Go(func() error { p.syncConditions(ctx); return nil })
 	return tasks.Wait()
 }
 
-// export keeps in the store what other clusters need: the labels of namespaces, and the
-// policies that are shared.
+// export publishes the documents that other clusters need to etcd: namespace
+// labels and shared policies.
 func (p *Policies) export(ctx context.Context) {
 	t, prefix := p.cfg.Tables, policy.ExportPrefix(p.cfg.Node.Cluster)
 	watch, stored := p.cfg.Store.Watch(ctx, prefix), map[string][]byte{}
 	var changed <-chan struct{}
-	var again <-chan time.Time
+	var retry <-chan time.Time
 	for {
 		select {
 		case batch, ok := <-watch:
@@ -49,41 +49,41 @@ func (p *Policies) export(ctx context.Context) {
 				}
 			}
 		case <-changed:
-		case <-again:
+		case <-retry:
 		}
 		v := p.cfg.view()
 		_, changed = t.Documents.AllWatch(v.read)
 		if err := commit(ctx, p.cfg.Store, nil, exportOps(v, prefix, stored)); err != nil {
 			p.cfg.Log.Debug("failed to publish namespaces and shared policies; will retry", "error", err)
-			again = time.After(time.Second)
+			retry = time.After(time.Second)
 		}
 	}
 }
 
 func exportOps(v view, prefix string, stored map[string][]byte) (ops []kv.Op) {
-	left := maps.Clone(stored)
-	for d := range below(v, v.Documents, v.cluster+"/") {
+	stale := maps.Clone(stored)
+	for d := range withPrefix(v, v.Documents, v.cluster+"/") {
 		if !d.Exported() {
 			continue
 		}
 		key, value := prefix+d.Path(), d.Encode()
-		if delete(left, key); !bytes.Equal(stored[key], value) && len(value) <= mostBytes {
+		if delete(stale, key); !bytes.Equal(stored[key], value) && len(value) <= maxTxnBytes {
 			ops = append(ops, kv.Op{Kind: kv.OpPut, Key: key, Value: value})
 		}
 	}
-	for key := range left {
+	for key := range stale {
 		ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: key})
 	}
 	return ops
 }
 
-// Conditions are looked at soon after a change, and then ever more rarely.
-const conditionsFirst, conditionsLast = 250 * time.Millisecond, 10 * time.Second
+// Conditions are updated soon after a change, and then with exponential backoff.
+const minConditionsInterval, maxConditionsInterval = 250 * time.Millisecond, 10 * time.Second
 
-// tellConditions says at each policy what has become of it.
-func (p *Policies) tellConditions(ctx context.Context) {
-	for interval := conditionsFirst; wait.Sleep(ctx, conditionsFirst); {
-		now := p.now.Load()
+// syncConditions writes each policy's status conditions, until ctx is done.
+func (p *Policies) syncConditions(ctx context.Context) {
+	for interval := minConditionsInterval; wait.Sleep(ctx, minConditionsInterval); {
+		now := p.applied.Load()
 		all, keysKnown := p.listWithKeys(ctx, now)
 		p.addShares(ctx, now, all)
 		for _, one := range all {
@@ -96,16 +96,19 @@ func (p *Policies) tellConditions(ctx context.Context) {
 		}
 		select {
 		case <-now.replaced:
-			interval = conditionsFirst
+			interval = minConditionsInterval
 		case <-time.After(interval):
-			interval = min(2*interval, conditionsLast)
+			interval = min(2*interval, maxConditionsInterval)
 		case <-ctx.Done():
 		}
 	}
 }
 
 func conditionsOf(p api.Policy) []k8s.Condition {
-	valid := k8s.Condition{Type: "Valid", True: true, Reason: "Accepted", Message: cmp.Or(p.Warning, "the policy is fully supported"), Warn: p.Warning != ""}
+	valid := k8s.Condition{
+		Type: "Valid", True: true, Reason: "Accepted", Message: cmp.Or(p.Warning, "the policy is fully supported"),
+		Warn: p.Warning != "",
+	}
 	if p.Refused != "" {
 		valid = k8s.Condition{Type: "Valid", Reason: "Refused", Message: p.Refused, Warn: true}
 	}
@@ -116,7 +119,8 @@ func conditionsOf(p api.Policy) []k8s.Condition {
 	for _, s := range p.Shared {
 		all = append(all, k8s.Condition{
 			Type: k8s.SharedCondition + s.Cluster, True: s.State == api.ShareInForce, Reason: s.State,
-			Message: "in " + s.Cluster + ": " + cmp.Or(s.Why, "enforced on all nodes"), Warn: s.State == api.ShareNotAccepted || s.State == api.ShareFailed,
+			Message: "in " + s.Cluster + ": " + cmp.Or(s.Why, "enforced on all nodes"),
+			Warn:    s.State == api.ShareNotAccepted || s.State == api.ShareFailed,
 		})
 	}
 	return all

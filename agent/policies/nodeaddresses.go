@@ -14,14 +14,14 @@ import (
 // secondary addresses are left out: nothing proves that a peer owns them.
 func (v view) nodeAddresses() map[netip.Addr]string {
 	all := map[netip.Addr]string{}
-	for d := range v.own(policy.KindNode) {
+	for d := range v.localDocuments(policy.KindNode) {
 		for _, a := range d.Addresses {
 			if all[a.Addr()] != v.node { // Nodes behind one NAT share an ExternalIP.
 				all[a.Addr()] = d.Name
 			}
 		}
 	}
-	for n := range below(v, v.Nodes, v.cluster+"/") {
+	for n := range withPrefix(v, v.Nodes, v.cluster+"/") {
 		for _, cidr := range n.PodCIDRs {
 			if n.Chained { // The primary plugin's tunnel interface and bridge.
 				all[cidr.Addr()], all[cidr.Addr().Next()] = n.Name, n.Name
@@ -46,18 +46,18 @@ func (v view) nodeIdentities() map[netip.Addr]identity.Number {
 const reportsTimeout = 2 * time.Second
 
 // addressReports returns the nodes' reports, for their addresses.
-func (p *Policies) addressReports(ctx context.Context) map[string]report {
+func (p *Policies) addressReports(ctx context.Context) map[string]nodeReport {
 	ctx, cancel := context.WithTimeout(ctx, reportsTimeout)
 	defer cancel()
-	reports, _ := p.reports(ctx) // Without etcd, this node's addresses are still known.
-	reports[p.cfg.Node.Name] = report{Addresses: p.hostAddresses()}
+	reports, _ := p.listReports(ctx) // Without etcd, this node's addresses are still known.
+	reports[p.cfg.Node.Name] = nodeReport{Addresses: p.hostAddresses()}
 	return reports
 }
 
 // resolveHostAddress recognizes an end at an interface address that its Node
 // object does not list. Only that node treats the address as its own, so the
 // result depends on the subject whose policies are evaluated.
-func (e *explainer) resolveHostAddress(end, subject *place) {
+func (e *explainer) resolveHostAddress(end, subject *namedEnd) {
 	if end.Kind != policy.World || end.Address.IsUnspecified() {
 		return
 	}
@@ -72,13 +72,13 @@ func (e *explainer) resolveHostAddress(end, subject *place) {
 	}
 }
 
-// mostHostAddresses bounds the size of a node's report.
-const mostHostAddresses = 64
+// maxHostAddresses bounds the size of a node's report.
+const maxHostAddresses = 64
 
 func (p *Policies) hostAddresses() []netip.Addr {
 	all, err := p.enforcer.kernel.maps.HostAddresses()
 	if err != nil {
 		p.cfg.Log.Debug("cannot list the node's addresses", "error", err)
 	}
-	return all[:min(len(all), mostHostAddresses)]
+	return all[:min(len(all), maxHostAddresses)]
 }

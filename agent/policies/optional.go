@@ -16,8 +16,8 @@ func (e *enforcer) markOptional() {
 	if e.cfg.OptionalMarker == "" {
 		return
 	}
-	needed := slices.ContainsFunc(policy.Enforced(e.now.policies), func(p *policy.Policy) bool {
-		return p != e.catalog.lifelines.resolved && !e.now.primary.reads(p)
+	needed := slices.ContainsFunc(policy.Enforced(e.state.policies), func(p *policy.Policy) bool {
+		return p != e.catalog.exemptions.resolved && !e.state.primary.handles(p)
 	})
 	if err := setMarker(e.cfg.OptionalMarker, e.cfg.NoTransit && !needed); err != nil {
 		e.cfg.Log.Error("failed to record whether pods may start without the agent", "error", err)

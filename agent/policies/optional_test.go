@@ -19,7 +19,7 @@ func TestOptionalMarker(t *testing.T) {
 		step.policy.Specs = []policy.Spec{{Isolates: [2]bool{true, true}}}
 		e := &enforcer{}
 		e.cfg.OptionalMarker, e.cfg.NoTransit = path, step.noTransit
-		e.now.primary, e.now.policies = otherPrimary, []*policy.Policy{step.policy}
+		e.state.primary, e.state.policies = otherPrimary, []*policy.Policy{step.policy}
 		e.markOptional()
 		if _, err := os.Stat(path); (err == nil) != step.want {
 			t.Errorf("step %d: want marker %t, got %v", i, step.want, err)

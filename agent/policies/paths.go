@@ -7,8 +7,8 @@ import (
 	"causeway/policy"
 )
 
-// A peer behind NAT reaches a node from addresses that are not the mesh's. The
-// host firewall exempts the two kinds of ports that are made to face strangers.
+// A peer behind NAT reaches a node from addresses outside the mesh. The host
+// firewall exempts the two kinds of ports that are designed for untrusted networks.
 
 // anyAddress returns a rule for ports of one protocol, with any peer.
 func anyAddress(name string, d policy.Direction, protocol policy.Protocol, numbers ...uint16) policy.Rule {
@@ -20,26 +20,28 @@ func anyAddress(name string, d policy.Direction, protocol policy.Protocol, numbe
 }
 
 // allowTransit exempts the exposed transit port, if there is one.
-func allowTransit(lifelines *policy.Policy, port uint16) {
+func allowTransit(exemptions *policy.Policy, port uint16) {
 	if port == 0 {
 		return
 	}
-	spec := &lifelines.Specs[0]
-	spec.Rules = append(spec.Rules, anyAddress("rule transit", policy.Ingress, policy.TCP, port), anyAddress("rule transit", policy.Ingress, policy.UDP, port))
+	spec := &exemptions.Specs[0]
+	spec.Rules = append(spec.Rules, anyAddress("rule transit", policy.Ingress, policy.TCP, port),
+		anyAddress("rule transit", policy.Ingress, policy.UDP, port))
 }
 
-// withPublicPeers returns lifelines that also exempt WireGuard's ports, if a
-// peer is on the public path.
-func withPublicPeers(v view, lifelines *policy.Policy, ports []uint16) *policy.Policy {
-	for peer := range below(v, v.Peers, "") {
+// withPublicPeers adds WireGuard's ports to the exemptions if a peer is on the
+// public path.
+func withPublicPeers(v view, exemptions *policy.Policy, ports []uint16) *policy.Policy {
+	for peer := range withPrefix(v, v.Peers, "") {
 		if peer.Path != identity.PathPublic || len(ports) == 0 {
 			continue
 		}
-		more, spec := *lifelines, lifelines.Specs[0]
+		more, spec := *exemptions, exemptions.Specs[0]
 		spec.Rules = append(slices.Clip(spec.Rules),
-			anyAddress("rule WireGuard", policy.Ingress, policy.UDP, ports...), anyAddress("rule WireGuard", policy.Egress, policy.UDP, ports...))
+			anyAddress("rule WireGuard", policy.Ingress, policy.UDP, ports...),
+			anyAddress("rule WireGuard", policy.Egress, policy.UDP, ports...))
 		more.Specs = []policy.Spec{spec}
 		return &more
 	}
-	return lifelines
+	return exemptions
 }

@@ -13,19 +13,19 @@ import (
 	"causeway/policy"
 )
 
-// question is what one cluster asks another: about one side of a connection, or else how
-// the policies are there that it shares.
-type question struct {
+// peerRequest is a query from one cluster to another. It asks about one side of a
+// connection or, if Side is nil, for the status of the sender's shared policies.
+type peerRequest struct {
 	Side *sideQuestion `json:"side,omitempty"`
 }
 
-type answer struct {
+type peerResponse struct {
 	Side   api.PolicySide   `json:"side,omitzero"`
 	Status api.PolicyStatus `json:"status,omitzero"`
 	Error  string           `json:"error,omitempty"`
 }
 
-func (p *Policies) ask(ctx context.Context, cluster string, q question) (a answer, err error) {
+func (p *Policies) queryPeer(ctx context.Context, cluster string, q peerRequest) (a peerResponse, err error) {
 	text, err := json.Marshal(q)
 	if err == nil {
 		text, err = p.cfg.Ask(ctx, cluster, text)
@@ -41,13 +41,13 @@ func (p *Policies) ask(ctx context.Context, cluster string, q question) (a answe
 
 // Answer handles a status or explain request from another cluster.
 func (p *Policies) Answer(ctx context.Context, cluster string, text []byte) ([]byte, error) {
-	var q question
-	var a answer
+	var q peerRequest
+	var a peerResponse
 	now, err := p.current(ctx)
 	switch err = errors.Join(err, json.Unmarshal(text, &q)); {
 	case err != nil:
 	case q.Side != nil && !p.synced():
-		err = errors.New(notSynced)
+		err = errors.New(notSyncedMessage)
 	case q.Side != nil:
 		a.Side, err = p.newExplainer(ctx, now, cluster).sideForPeer(ctx, *q.Side)
 	default:
@@ -59,14 +59,14 @@ func (p *Policies) Answer(ctx context.Context, cluster string, text []byte) ([]b
 		}
 	}
 	if err != nil {
-		a = answer{Error: err.Error()}
+		a = peerResponse{Error: err.Error()}
 	}
 	return json.Marshal(a)
 }
 
-// addShares asks the clusters that policies are shared with.
-func (p *Policies) addShares(ctx context.Context, now *inForce, policies []api.Policy) {
-	asking := map[string]func() (answer, error){}
+// addShares adds each policy's status in the clusters that it is shared with.
+func (p *Policies) addShares(ctx context.Context, now *snapshot, policies []api.Policy) {
+	queries := map[string]func() (peerResponse, error){}
 	var all sync.WaitGroup
 	defer all.Wait()
 	for i := range policies {
@@ -74,13 +74,15 @@ func (p *Policies) addShares(ctx context.Context, now *inForce, policies []api.P
 		clusters := p.sharedWith(&now.entries[one.Key()].document)
 		for _, cluster := range clusters {
 			one.Shared = append(one.Shared, api.PolicyShare{Cluster: cluster})
-			if asking[cluster] == nil {
-				asking[cluster] = sync.OnceValues(func() (answer, error) { return p.ask(ctx, cluster, question{}) })
+			if queries[cluster] == nil {
+				queries[cluster] = sync.OnceValues(func() (peerResponse, error) {
+					return p.queryPeer(ctx, cluster, peerRequest{})
+				})
 			}
 		}
 		for j, cluster := range clusters {
-			ask := asking[cluster]
-			all.Go(func() { one.Shared[j].State, one.Shared[j].Why = shareOf(one, ask) })
+			query := queries[cluster]
+			all.Go(func() { one.Shared[j].State, one.Shared[j].Why = shareOf(one, query) })
 		}
 	}
 }
@@ -97,23 +99,25 @@ func (p *Policies) sharedWith(d *policy.Document) []string {
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == d.Cluster })
 }
 
-func shareOf(ours *api.Policy, ask func() (answer, error)) (state, why string) {
-	a, err := ask()
-	there := a.Status
-	i := slices.IndexFunc(there.Policies, func(one api.Policy) bool { return one.Ref == ours.Ref && one.Version == ours.Version })
+func shareOf(ours *api.Policy, query func() (peerResponse, error)) (state, why string) {
+	a, err := query()
+	remote := a.Status
+	i := slices.IndexFunc(remote.Policies, func(one api.Policy) bool {
+		return one.Ref == ours.Ref && one.Version == ours.Version
+	})
 	switch {
 	case err != nil:
 		return api.SharePending, err.Error()
 	case i < 0:
 		return api.SharePending, "it has not arrived yet"
-	case there.Policies[i].Offered:
+	case remote.Policies[i].Offered:
 		return api.ShareNotAccepted, "that cluster must accept it: clustermesh policy accept " + ours.Cluster
-	case there.Policies[i].Refused != "":
-		return api.ShareFailed, there.Policies[i].Refused
-	case len(there.Problems) > 0:
-		return api.ShareFailed, there.Problems[0]
-	case len(there.Waiting) > 0:
-		return api.SharePending, there.Waiting[0]
+	case remote.Policies[i].Refused != "":
+		return api.ShareFailed, remote.Policies[i].Refused
+	case len(remote.Problems) > 0:
+		return api.ShareFailed, remote.Problems[0]
+	case len(remote.Waiting) > 0:
+		return api.SharePending, remote.Waiting[0]
 	}
 	return api.ShareInForce, ""
 }

@@ -61,8 +61,8 @@ type Config struct {
 	TransitPort    uint16
 	// AwaitProxy blocks until the node's proxy is ready, or gives up waiting.
 	AwaitProxy func()
-	// SetPolicyFrontends, if set, is told whether policies need a frontend for every
-	// cluster IP in chained mode; see lb.Frontend.PolicyOnly.
+	// SetPolicyFrontends, if set, is called with whether policies need a frontend
+	// for every cluster IP in chained mode; see lb.Frontend.PolicyOnly.
 	SetPolicyFrontends func(needed bool)
 	// Masquerades reports whether pods reach an address outside the mesh with their
 	// node's source address; nil means never.
@@ -85,13 +85,14 @@ type Mesh interface {
 // Policies manages a node's network policies.
 type Policies struct {
 	cfg      Config
-	declared *declared
+	declared *declaredStore
 	enforcer *enforcer
-	now      atomic.Pointer[inForce]
+	applied  atomic.Pointer[snapshot]
 }
 
-// inForce is what the kernel was given last. It is replaced, and never changed.
-type inForce struct {
+// snapshot is the state that was last applied to the kernel. It is immutable
+// once published.
+type snapshot struct {
 	// entries is nil until policies have been read.
 	entries  map[string]*entry
 	policies []*policy.Policy
@@ -99,10 +100,11 @@ type inForce struct {
 	history  history
 	primary  primaryCNI
 	remote   remoteState
-	// problems are by the pod that they concern, and unjudged the pods that are open for them.
-	problems map[string]string
-	unjudged map[string]error
-	replaced chan struct{}
+	// problems is keyed by pod. unenforced holds the pods whose policies a
+	// problem has left unenforced.
+	problems   map[string]string
+	unenforced map[string]error
+	replaced   chan struct{}
 }
 
 // New returns a Policies. The BPF maps stay unchanged until Run has loaded the
@@ -114,65 +116,69 @@ func newPolicies(cfg Config, kernel kernelMaps) (*Policies, error) {
 		cfg.Keys = inspectkeys.New(nil, cfg.Log)
 	}
 	p := &Policies{cfg: cfg}
-	p.now.Store(&inForce{replaced: make(chan struct{})})
-	kept, err := restore(cfg)
+	p.applied.Store(&snapshot{replaced: make(chan struct{})})
+	saved, err := restore(cfg)
 	if err != nil {
 		return nil, err
 	}
-	p.declared = &declared{cfg: cfg, listed: make(chan struct{})}
-	p.enforcer = newEnforcer(cfg, kernel, kept, p.declared.listed, func(now *inForce) { close(p.now.Swap(now).replaced) })
+	p.declared = &declaredStore{cfg: cfg, listed: make(chan struct{})}
+	p.enforcer = newEnforcer(cfg, kernel, saved, p.declared.listed, func(now *snapshot) {
+		close(p.applied.Swap(now).replaced)
+	})
 	return p, nil
 }
 
 // Run keeps the BPF maps in sync with the policies until ctx ends.
 func (p *Policies) Run(ctx context.Context) error {
 	tasks, ctx := errgroup.WithContext(ctx)
-	tasks.Go(func() error { return p.declared.follow(ctx) })
+	tasks.Go(func() error { return p.declared.watch(ctx) })
 	tasks.Go(func() error { return p.enforcer.follow.Run(ctx, p.enforcer.step) })
-	tasks.Go(func() error { p.report(ctx); return nil })
+	tasks.Go(func() error { p.publishReports(ctx); return nil })
 	if p.cfg.Kubernetes != nil {
-		tasks.Go(func() error { p.tellPods(ctx); return nil })
+		tasks.Go(func() error { p.emitDenialEvents(ctx); return nil })
 	}
 	return tasks.Wait()
 }
 
 // Settle must be called whenever a cluster may have finished syncing.
 func (p *Policies) Settle() {
-	p.enforcer.settling.Store(true)
+	p.enforcer.syncChanged.Store(true)
 	p.enforcer.follow.Again()
 }
 
 // Whole reports whether the table of rule sets has every set that the kernel uses.
 func (p *Policies) Whole() bool {
-	return p.enforcer.kernel.told.Load() || !p.enforcer.kernel.maps.Loaded()
+	return p.enforcer.kernel.setsPublished.Load() || !p.enforcer.kernel.maps.Loaded()
 }
 
 // Problems describes this node's failures to enforce policies as written.
 func (p *Policies) Problems() []string {
-	return append(p.now.Load().listProblems(), p.keyProblems()...)
+	return append(p.applied.Load().listProblems(), p.keyProblems()...)
 }
 
-func (f *inForce) listProblems() []string {
-	const most = 5
+func (f *snapshot) listProblems() []string {
+	const maxProblems = 5
 	all := slices.Sorted(maps.Values(f.problems))
-	return all[:min(len(all), most)]
+	return all[:min(len(all), maxProblems)]
 }
 
 const (
-	// admitPatience is how long a pod waits for policies. A CNI plugin asks again.
-	admitPatience = 10 * time.Second
-	// spreading is given to a new identity to get to all nodes, which drop its packets before.
-	spreading = 100 * time.Millisecond
+	// admitTimeout is how long a new pod waits for its policies. The CNI plugin
+	// retries.
+	admitTimeout = 10 * time.Second
+	// identityPropagationDelay lets a new identity reach all nodes, which drop
+	// its packets until then.
+	identityPropagationDelay = 100 * time.Millisecond
 )
 
 // Admit blocks until a new pod's policies are enforced.
 func (p *Policies) Admit(ctx context.Context, ep identity.Endpoint) error {
-	ctx, cancel := context.WithTimeout(ctx, admitPatience)
+	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
 	defer cancel()
 	if k := p.cfg.Kubernetes; k != nil {
 		err := k.Await(ctx, ep.Namespace, ep.Sandbox != "")
 		if errors.Is(err, k8s.ErrForbidden) && !p.enforcer.kernel.maps.Loaded() {
-			return nil // The agent has the rights of a release without policies, which status says.
+			return nil // The RBAC rules are from a release without policies; status reports that.
 		}
 		if err != nil {
 			return api.Unavailable("pod %s is waiting for its network policies: %w", ep.ID(), err)
@@ -183,20 +189,22 @@ func (p *Policies) Admit(ctx context.Context, ep identity.Endpoint) error {
 		return err
 	}
 	if len(now.policies) > 0 {
-		delay, t := spreading, p.cfg.Tables
-		if row, _, ok := t.Identities.Get(t.DB.ReadTxn(), t.Identities.ByKey(t.Identities.Key(identity.Identity{Number: ep.Identity}))); ok {
+		delay, t := identityPropagationDelay, p.cfg.Tables
+		key := t.Identities.Key(identity.Identity{Number: ep.Identity})
+		if row, _, ok := t.Identities.Get(t.DB.ReadTxn(), t.Identities.ByKey(key)); ok {
 			delay -= max(0, time.Since(row.Status().At))
 		}
 		wait.Sleep(ctx, delay)
 	}
-	return now.unjudged[ep.ID()]
+	return now.unenforced[ep.ID()]
 }
 
-// current returns what is in force once all that the tables have now is.
-func (p *Policies) current(ctx context.Context) (*inForce, error) {
-	ctx, cancel := context.WithTimeout(ctx, admitPatience)
+// current waits until the tables' current contents are applied, and returns the
+// result.
+func (p *Policies) current(ctx context.Context) (*snapshot, error) {
+	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
 	defer cancel()
-	if now := p.now.Load(); now.entries == nil {
+	if now := p.applied.Load(); now.entries == nil {
 		select {
 		case <-now.replaced:
 		case <-ctx.Done():
@@ -206,8 +214,9 @@ func (p *Policies) current(ctx context.Context) (*inForce, error) {
 	p.enforcer.follow.After(ctx, func() { close(done) })
 	select {
 	case <-done:
-		return p.now.Load(), nil
+		return p.applied.Load(), nil
 	case <-ctx.Done():
-		return nil, api.Unavailable("the agent has not read the network policies yet; see clustermesh status for the cause")
+		return nil, api.Unavailable(
+			"the agent has not read the network policies yet; see clustermesh status for the cause")
 	}
 }

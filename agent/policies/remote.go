@@ -10,9 +10,9 @@ import (
 	"causeway/lb"
 )
 
-// remoteState is what rules depend on in other clusters. It is persisted: after
-// a restart the kernel still routes to a peer whose etcd has not been read yet.
-// Its maps are replaced, never modified once published.
+// remoteState is the state of other clusters that rules depend on. It is
+// persisted: after a restart the kernel still routes to a peer whose etcd has
+// not been read yet. Its maps are replaced, never modified once published.
 type remoteState struct {
 	// Aliases are keyed by cluster.
 	Aliases map[string]identity.Aliases `json:"aliases,omitempty"`
@@ -40,7 +40,7 @@ func (s *remoteState) readAliases(v view, mesh Mesh) bool {
 			s.Aliases[cluster] = aliases
 		}
 	}
-	for peer := range below(v, v.Peers, "") {
+	for peer := range withPrefix(v, v.Peers, "") {
 		if len(peer.Aliases) > 0 {
 			s.Aliases[peer.Name] = peer.Aliases
 		}
@@ -48,7 +48,7 @@ func (s *remoteState) readAliases(v view, mesh Mesh) bool {
 	return !maps.EqualFunc(before, s.Aliases, slices.Equal)
 }
 
-// allAliases returns them in a stable order, because set IDs depend on it.
+// allAliases returns the aliases in a stable order, because set IDs depend on it.
 func (s *remoteState) allAliases() (all []identity.Alias) {
 	for _, cluster := range slices.Sorted(maps.Keys(s.Aliases)) {
 		all = append(all, s.Aliases[cluster]...)
@@ -78,8 +78,8 @@ func earliest(a, b time.Time) time.Time {
 	return a
 }
 
-// sharing returns the other clusters to which a local Service is balanced.
-func (v view) sharing(name lb.Name) (clusters []string) {
+// sharingClusters returns the other clusters to which a local Service is balanced.
+func (v view) sharingClusters(name lb.Name) (clusters []string) {
 	if local, _ := get(v, v.Services, lb.Service{Cluster: v.cluster, Name: name}); !local.Global {
 		return nil
 	}
@@ -94,12 +94,14 @@ func (v view) sharing(name lb.Name) (clusters []string) {
 // remoteBackends returns a Service's backends in other clusters, including those
 // of before that still apply. They are matched by address because a peer's
 // selector is not published and may differ from the local one.
-func (v view) remoteBackends(name lb.Name, before map[netip.Addr]remoteBackend, mesh Mesh) map[netip.Addr]remoteBackend {
+func (v view) remoteBackends(
+	name lb.Name, before map[netip.Addr]remoteBackend, mesh Mesh,
+) map[netip.Addr]remoteBackend {
 	identityAt := func(cluster string, a netip.Addr) identity.Number {
-		row, _ := get(v, v.Addresses, identity.Address{Cluster: cluster, Prefix: whole(a)})
+		row, _ := get(v, v.Addresses, identity.Address{Cluster: cluster, Prefix: hostPrefix(a)})
 		return row.Identity
 	}
-	all, sharing, now := map[netip.Addr]remoteBackend{}, v.sharing(name), time.Now()
+	all, sharing, now := map[netip.Addr]remoteBackend{}, v.sharingClusters(name), time.Now()
 	for a, b := range before {
 		if b.Until.IsZero() && !mesh.Settled(b.Cluster) {
 			all[a] = b
@@ -125,7 +127,7 @@ func (v view) remoteBackends(name lb.Name, before map[netip.Addr]remoteBackend, 
 func withBackends(addresses []netip.Prefix, backends map[netip.Addr]remoteBackend) []netip.Prefix {
 	addresses = slices.Clip(addresses)
 	for _, a := range slices.SortedFunc(maps.Keys(backends), netip.Addr.Compare) {
-		addresses = append(addresses, whole(a))
+		addresses = append(addresses, hostPrefix(a))
 	}
 	return addresses
 }

@@ -11,8 +11,8 @@ import (
 	"causeway/policy"
 )
 
-// said returns the content that a side's L7 rules see, or nil for none.
-func (q sideQuestion) said() *policy.Said {
+// l7Content returns the content that a side's L7 rules see, or nil for none.
+func (q sideQuestion) l7Content() *policy.Said {
 	// A Service's proxy neither terminates TLS nor changes requests for a policy.
 	inspects := !q.Proxied || q.Direction == policy.Ingress
 	switch {
@@ -61,7 +61,7 @@ func (q *sideQuestion) setPath(path, query []byte) {
 	}
 }
 
-// editHeaders does not modify the old list, which other ways share.
+// editHeaders does not modify the old list, which other traces share.
 func (q *sideQuestion) editHeaders(edit *routing.HeaderEdit) {
 	q.Headers = slices.DeleteFunc(slices.Clone(q.Headers), func(line string) bool {
 		name, _, _ := strings.Cut(line, ":")
@@ -96,7 +96,7 @@ func (q *sideQuestion) forwardInMesh() {
 	}
 }
 
-// assumedKeys takes any given header for the right one. Comparing it with the
+// assumedKeys treats any given header value as correct. Comparing it with the
 // Secret would let readers guess the value.
 type assumedKeys struct{ request request }
 
@@ -106,7 +106,7 @@ func (k assumedKeys) HeaderValue(c *policy.HeaderCheck) (string, bool) {
 	return string(k.request.Field(c.Name)), true
 }
 
-// request is one that people ask about.
+// request is an HTTP request in an explain query.
 type request struct {
 	method, path string
 	headers      []string
@@ -119,7 +119,7 @@ func (r request) Host() []byte   { return r.Field("host") }
 // Field joins a header's lines, as the proxy does.
 func (r request) Field(name string) (joined []byte) {
 	for _, line := range r.headers {
-		if called, value, _ := strings.Cut(line, ":"); strings.EqualFold(called, name) {
+		if field, value, _ := strings.Cut(line, ":"); strings.EqualFold(field, name) {
 			joined = routing.JoinField(name, joined, []byte(strings.TrimSpace(value)))
 		}
 	}

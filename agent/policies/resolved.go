@@ -13,21 +13,21 @@ import (
 // FQDN rules apply to addresses, so a verdict depends on the DNS responses that
 // the client has received. Only its own node has them.
 
-// resolved returns the names that the client has resolved, by address. If another
-// node may know some, the way refers to it.
-func (e *explainer) resolved(w way) (way, map[netip.Addr][]string, error) {
-	switch from := &w.from; {
+// resolved returns the names that the client has resolved, by address. If
+// another node may know some, the trace refers to that node.
+func (e *explainer) resolved(tr trace) (trace, map[netip.Addr][]string, error) {
+	switch from := &tr.from; {
 	case from.Kind != policy.Pod || e.peer != "":
 	case from.node == e.self():
 		names, err := e.enforcer.kernel.maps.Resolved(from.Address)
 		if err != nil {
-			return w, nil, api.Unavailable("read the DNS responses of %s: %w", from.name, err)
+			return tr, nil, api.Unavailable("read the DNS responses of %s: %w", from.name, err)
 		}
-		return w, names, nil
-	case w.leg.host != "" || from.Cluster != e.cluster || hasFQDNRule(e.now.policies, &from.End):
-		w.askNode = from.node.String() // Its responses outlast the DNS rule.
+		return tr, names, nil
+	case tr.leg.host != "" || from.Cluster != e.cluster || hasFQDNRule(e.snapshot.policies, &from.End):
+		tr.askNode = from.node.String() // Its responses outlast the DNS rule.
 	}
-	return w, nil, nil
+	return tr, nil, nil
 }
 
 func hasFQDNRule(policies []*policy.Policy, pod *policy.End) bool {
@@ -36,38 +36,38 @@ func hasFQDNRule(policies []*policy.Policy, pod *policy.End) bool {
 	})
 }
 
-func (e *explainer) withResolvedNames(w way, a netip.Addr) (way, error) {
-	w, names, err := e.resolved(w)
-	w.leg.resolved = names[a]
-	return w, err
+func (e *explainer) withResolvedNames(tr trace, a netip.Addr) (trace, error) {
+	tr, names, err := e.resolved(tr)
+	tr.leg.resolved = names[a]
+	return tr, err
 }
 
 // toName follows a connection to each address that the client has for a name.
-func (e *explainer) toName(w way, to place) (all []way, err error) {
+func (e *explainer) toName(tr trace, to namedEnd) (all []trace, err error) {
 	name := strings.ToLower(strings.TrimSuffix(to.name, "."))
-	w.leg.host = name
-	w, names, err := e.resolved(w)
+	tr.leg.host = name
+	tr, names, err := e.resolved(tr)
 	if err != nil {
 		return nil, err
 	}
 	addresses := slices.DeleteFunc(slices.SortedFunc(maps.Keys(names), netip.Addr.Compare), func(a netip.Addr) bool {
-		return a.Is6() != w.leg.IPv6 || !slices.Contains(names[a], name+".")
+		return a.Is6() != tr.leg.IPv6 || !slices.Contains(names[a], name+".")
 	})
-	how := "the pod has resolved %s to %s"
+	format := "the pod has resolved %s to %s"
 	if len(addresses) == 0 {
-		all = []way{w.arriving(to, w.port)}
-		addresses, how = e.gatewaysServing(name, w.leg.PolicyQuestion), "if %s resolves to %s"
+		all = []trace{tr.deliveredTo(to, tr.port)}
+		addresses, format = e.gatewaysServing(name, tr.leg.PolicyQuestion), "if %s resolves to %s"
 	}
-	for _, a := range addresses[:min(len(addresses), mostBackends)] {
-		at, err := e.locate(a.String(), w.leg.IPv6)
+	for _, a := range addresses[:min(len(addresses), maxBackends)] {
+		at, err := e.locate(a.String(), tr.leg.IPv6)
 		if err != nil {
 			return nil, err
 		}
-		ways, err := e.toAddress(w.through(how, name, a), at)
+		traces, err := e.toAddress(tr.withStep(format, name, a), at)
 		if err != nil {
 			return nil, err
 		}
-		for _, one := range ways {
+		for _, one := range traces {
 			if one.to == a.String() {
 				one.to = to.name
 			}

@@ -14,17 +14,23 @@ func (p *Policies) getRules(r *http.Request) (any, error) {
 		return nil, err
 	}
 	q := r.URL.Query()
-	ref := policy.Ref{Cluster: cmp.Or(q.Get("cluster"), p.cfg.Node.Cluster), Kind: q.Get("kind"), Namespace: q.Get("namespace"), Name: q.Get("name")}
+	ref := policy.Ref{
+		Cluster: cmp.Or(q.Get("cluster"), p.cfg.Node.Cluster), Kind: q.Get("kind"), Namespace: q.Get("namespace"),
+		Name: q.Get("name"),
+	}
 	e := now.entries[ref.Key()]
 	if e == nil {
-		return nil, api.Missing("cluster %s has no policy %.300q; clustermesh policy status lists its policies", p.cfg.Node.Cluster, ref.Key())
+		return nil, api.Missing("cluster %s has no policy %.300q; clustermesh policy status lists its policies",
+			p.cfg.Node.Cluster, ref.Key())
 	}
-	rules := api.PolicyRules{Ref: ref, Audit: e.document.Audit == "true", Offered: e.written == nil, Specs: []api.PolicySpec{}}
-	if e.refused != nil {
-		rules.Refused = e.refused.Error()
+	rules := api.PolicyRules{
+		Ref: ref, Audit: e.document.Audit == "true", Offered: e.parsed == nil, Specs: []api.PolicySpec{},
 	}
-	if e.written != nil {
-		for _, spec := range e.written.Specs {
+	if e.parseErr != nil {
+		rules.Refused = e.parseErr.Error()
+	}
+	if e.parsed != nil {
+		for _, spec := range e.parsed.Specs {
 			rules.Specs = append(rules.Specs, describeSpec(spec))
 		}
 	}
@@ -42,7 +48,10 @@ func describeSpec(spec policy.Spec) api.PolicySpec {
 		}
 	}
 	for _, r := range spec.Rules {
-		rule := api.PolicyRule{Name: r.Name, Direction: r.Direction.String(), Action: actionNames[r.Action], Authenticated: r.Authenticated}
+		rule := api.PolicyRule{
+			Name: r.Name, Direction: r.Direction.String(), Action: actionNames[r.Action],
+			Authenticated: r.Authenticated,
+		}
 		for _, peer := range r.Peers {
 			rule.Peers = append(rule.Peers, describePeer(peer))
 		}

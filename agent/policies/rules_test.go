@@ -12,17 +12,21 @@ import (
 func TestRulesOfAPolicy(t *testing.T) {
 	onNode(t, func(n *testNode) {
 		n.threePods()
-		n.apply(cnp("client", `egress: [{toEndpoints: [{matchLabels: {app: friend}}], toPorts: [{ports: [{port: "80", protocol: TCP}],
+		n.apply(cnp("client",
+			`egress: [{toEndpoints: [{matchLabels: {app: friend}}], toPorts: [{ports: [{port: "80", protocol: TCP}],
 			rules: {http: [{method: GET, headers: ["X-Key: secret"]}]}}]}, {toServices: [{k8sService: {serviceName: shop}}]}]`))
 		get := func(name string) (any, error) {
-			return n.getRules(httptest.NewRequestWithContext(n.Context(), "GET", "/?kind=CiliumNetworkPolicy&namespace=default&name="+name, nil))
+			return n.getRules(httptest.NewRequestWithContext(n.Context(), "GET",
+				"/?kind=CiliumNetworkPolicy&namespace=default&name="+name, nil))
 		}
 		rules, err := get("client")
 		if err != nil {
 			n.Fatal(err)
 		}
 		got := fmt.Sprintf("%+v", rules.(api.PolicyRules).Specs)
-		for _, want := range []string{"app=client", "DefaultDeny:[egress]", "Action:allow", "app=friend", "80/TCP", "GET", "Services with"} {
+		for _, want := range []string{
+			"app=client", "DefaultDeny:[egress]", "Action:allow", "app=friend", "80/TCP", "GET", "Services with",
+		} {
 			if !strings.Contains(got, want) || strings.Contains(got, "secret") {
 				n.Errorf("want %q and no header value: %s", want, got)
 			}

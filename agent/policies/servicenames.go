@@ -13,7 +13,7 @@ import (
 // a cluster IP, or a name in cluster DNS. host selects one backend of a headless Service.
 func (v view) serviceNamed(text string) (name lb.Name, host string, ok bool) {
 	if a, err := netip.ParseAddr(text); err == nil {
-		for s := range below(v, v.Services, v.cluster+"/") {
+		for s := range withPrefix(v, v.Services, v.cluster+"/") {
 			if slices.Contains(s.ClusterIPs, a) {
 				return s.Name, "", true
 			}
@@ -62,11 +62,14 @@ func dashedAddress(label string) (netip.Addr, bool) {
 // balance: a headless one, or one of kube-proxy's in chained mode.
 func (v view) directTargets(name lb.Name, host string, q api.PolicyQuestion) (all []netip.AddrPort, err error) {
 	s, _ := get(v, v.Services, lb.Service{Cluster: v.cluster, Name: name})
-	i := slices.IndexFunc(s.Ports, func(p lb.ServicePort) bool { return p.Port == q.Port && string(p.Protocol) == q.Protocol })
+	i := slices.IndexFunc(s.Ports, func(p lb.ServicePort) bool {
+		return p.Port == q.Port && string(p.Protocol) == q.Protocol
+	})
 	if i < 0 && !s.Headless && host == "" {
-		return nil, api.Missing("service %.300q with port %d/%s not found; see clustermesh service list", name.String(), q.Port, q.Protocol)
+		return nil, api.Missing("service %.300q with port %d/%s not found; see clustermesh service list",
+			name.String(), q.Port, q.Protocol)
 	}
-	clusters := append(v.sharing(name), v.cluster)
+	clusters := append(v.sharingClusters(name), v.cluster)
 	address, _ := dashedAddress(host)
 	for _, b := range v.BackendsOf(v.read, name) {
 		named := host == "" || host == b.Hostname || host == b.Hostname+"."+b.Cluster || address == b.Address

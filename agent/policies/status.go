@@ -18,11 +18,11 @@ import (
 	"causeway/policy"
 )
 
-// reportsPrefix begins the keys at which nodes say what their kernels have. Nobody watches
-// them, so a change costs the store one write a node.
+// reportsPrefix is the etcd key prefix under which nodes report their applied
+// policies. Nothing watches it, so a change costs etcd one write per node.
 const reportsPrefix = kv.PrivatePrefix + "policy/nodes/"
 
-type report struct {
+type nodeReport struct {
 	Digest   policy.ID `json:"digest,string"`
 	Problems []string  `json:"problems,omitempty"`
 	// Addresses are those of the node's interfaces, for explain.
@@ -31,17 +31,18 @@ type report struct {
 	Keys *inspection.Status `json:"keys,omitempty"`
 }
 
-// reportPause is the least time between two reports of a node.
-const reportPause = 50 * time.Millisecond
+// minReportInterval is the minimum time between two reports of a node.
+const minReportInterval = 50 * time.Millisecond
 
-// addressesEvery is how often the node's addresses are checked for changes.
-const addressesEvery = 2 * time.Second
+// addressCheckInterval is how often the node's addresses are checked for changes.
+const addressCheckInterval = 2 * time.Second
 
-// report keeps this node's up to date until ctx ends.
-func (p *Policies) report(ctx context.Context) {
+// publishReports keeps this node's report up to date until ctx is done.
+func (p *Policies) publishReports(ctx context.Context) {
 	for last := ""; ctx.Err() == nil; {
-		now, keys := p.now.Load(), p.cfg.Keys.Changed()
-		value, _ := json.Marshal(report{now.digest, now.listProblems(), p.hostAddresses(), new(p.cfg.Keys.Status())}) // of texts and a number
+		now, keys := p.applied.Load(), p.cfg.Keys.Changed()
+		report := nodeReport{now.digest, now.listProblems(), p.hostAddresses(), new(p.cfg.Keys.Status())}
+		value, _ := json.Marshal(report) // cannot fail
 		if now.entries != nil && string(value) != last {
 			if err := p.cfg.Store.Put(ctx, reportsPrefix+p.cfg.Node.Name, value, kv.Leased); err != nil {
 				last = "" // It may have been written.
@@ -49,18 +50,18 @@ func (p *Policies) report(ctx context.Context) {
 				continue
 			}
 			last = string(value)
-			wait.Sleep(ctx, reportPause)
+			wait.Sleep(ctx, minReportInterval)
 		}
 		select {
 		case <-now.replaced:
 		case <-keys:
-		case <-time.After(addressesEvery):
+		case <-time.After(addressCheckInterval):
 		case <-ctx.Done():
 		}
 	}
 }
 
-// status is for people, who may have changed a policy a moment ago.
+// status returns the status for a user, who may just have changed a policy.
 func (p *Policies) status(ctx context.Context) (api.PolicyStatus, error) {
 	behind, err := p.isBehind(ctx)
 	if err != nil {
@@ -80,41 +81,44 @@ func (p *Policies) status(ctx context.Context) (api.PolicyStatus, error) {
 			s.Problems = append(s.Problems, fmt.Sprintf("%s: %s", one.Ref, one.Refused))
 		}
 		for _, share := range one.Shared {
-			switch said := fmt.Sprintf("%s in %s: %s", one.Ref, share.Cluster, share.Why); {
+			switch message := fmt.Sprintf("%s in %s: %s", one.Ref, share.Cluster, share.Why); {
 			case share.State == api.SharePending:
-				s.Waiting = append(s.Waiting, said)
-			case share.State == api.ShareFailed, share.State == api.ShareNotAccepted && now.entries[one.Key()].document.Share != "*":
-				s.Problems = append(s.Problems, said)
+				s.Waiting = append(s.Waiting, message)
+			case share.State == api.ShareFailed,
+				share.State == api.ShareNotAccepted && now.entries[one.Key()].document.Share != "*":
+				s.Problems = append(s.Problems, message)
 			}
 		}
 	}
 	return s, err
 }
 
-// isBehind asks store and API server whether they have something that the table has not.
+// isBehind reports whether etcd or the API server has changes that the table lacks.
 func (p *Policies) isBehind(ctx context.Context) (bool, error) {
 	stored, err := p.declared.list(ctx)
 	if err != nil {
 		return false, err
 	}
 	have := p.cfg.view().declared()
-	differs := func(d *policy.Document) bool { there := stored[d.Ref]; return there.Version() != d.Version() }
+	differs := func(d *policy.Document) bool { inStore := stored[d.Ref]; return inStore.Version() != d.Version() }
 	if behind := len(have) != len(stored) || slices.ContainsFunc(have, differs); behind || p.cfg.Kubernetes == nil {
 		return behind, nil
 	}
 	return p.cfg.Kubernetes.IsBehind(ctx)
 }
 
-// statusOf says which of the cluster's nodes have what this one has.
-func (p *Policies) statusOf(ctx context.Context, now *inForce) (api.PolicyStatus, error) {
+// statusOf reports which of the cluster's nodes have applied the same policies
+// as this one.
+func (p *Policies) statusOf(ctx context.Context, now *snapshot) (api.PolicyStatus, error) {
 	v := p.cfg.view()
 	s := api.PolicyStatus{Cluster: v.cluster, Policies: now.list(v)}
-	for consent := range v.own(policy.KindConsent) {
+	for consent := range v.localDocuments(policy.KindConsent) {
 		s.Accepted = append(s.Accepted, consent.Name)
 	}
-	reports, err := p.reports(ctx)
-	for n := range below(v, v.Nodes, v.cluster+"/") {
-		if life, _ := get(v, v.Liveness, identity.Liveness{Cluster: n.Cluster, Node: n.Name}); life.State == identity.NodeDead {
+	reports, err := p.listReports(ctx)
+	for n := range withPrefix(v, v.Nodes, v.cluster+"/") {
+		liveness, _ := get(v, v.Liveness, identity.Liveness{Cluster: n.Cluster, Node: n.Name})
+		if liveness.State == identity.NodeDead {
 			continue
 		}
 		s.Nodes++
@@ -125,47 +129,52 @@ func (p *Policies) statusOf(ctx context.Context, now *inForce) (api.PolicyStatus
 			}
 			addKeyStatus(&s, n.Name, r.Keys)
 		case ok:
-			awaitReport(s.Policies, n.Name)
+			markKeysPending(s.Policies, n.Name)
 			s.Waiting = append(s.Waiting, "node "+n.Name+" has different policies")
 		default:
-			s.Waiting = append(s.Waiting, "node "+n.Name+" has no policies: its agent is starting, or its release does not support them")
+			s.Waiting = append(s.Waiting,
+				"node "+n.Name+" has no policies: its agent is starting, or its release does not support them")
 		}
 	}
 	return s, err
 }
 
-func (f *inForce) list(v view) []api.Policy {
+func (f *snapshot) list(v view) []api.Policy {
 	all, plain := []api.Policy{}, ""
-	for t := range below(v, v.Tunnels, "") {
+	for t := range withPrefix(v, v.Tunnels, "") {
 		if t.Mode == identity.TunnelPlain && !t.Self {
 			plain = t.Cluster + "/" + t.Node
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(f.entries)) {
 		e := f.entries[key]
-		one := api.Policy{Ref: e.document.Ref, Version: e.version, Audit: e.document.Audit == "true", Offered: e.written == nil}
-		if e.refused != nil {
-			one.Refused = e.refused.Error()
+		one := api.Policy{
+			Ref: e.document.Ref, Version: e.version, Audit: e.document.Audit == "true", Offered: e.parsed == nil,
 		}
-		if e.written != nil {
-			notes := slices.Concat(warnings(e.written, v.cluster, plain), v.clusterWarnings(e.written), f.primary.warnings(e.resolved))
+		if e.parseErr != nil {
+			one.Refused = e.parseErr.Error()
+		}
+		if e.parsed != nil {
+			notes := slices.Concat(warnings(e.parsed, v.cluster, plain), v.clusterWarnings(e.parsed),
+				f.primary.warnings(e.resolved))
 			if v.lacksDNSRule(e.resolved, f.policies) {
-				notes = append(notes, "toFQDNs matches nothing for pods without a DNS rule: add rules.dns to the rule that allows port 53")
+				notes = append(notes, "toFQDNs matches nothing for pods without a DNS rule: "+
+					"add rules.dns to the rule that allows port 53")
 			}
-			one.NeedsKeys = !one.Audit && e.written.NeedsKeys()
-			one.Warning, one.BetweenClusters = strings.Join(notes, "; "), f.primary.reads(e.resolved)
+			one.NeedsKeys = !one.Audit && e.parsed.NeedsKeys()
+			one.Warning, one.BetweenClusters = strings.Join(notes, "; "), f.primary.handles(e.resolved)
 		}
 		all = append(all, one)
 	}
 	return all
 }
 
-// reports returns the nodes' reports by node name. The map is never nil.
-func (p *Policies) reports(ctx context.Context) (map[string]report, error) {
+// listReports returns the nodes' reports by node name. The map is never nil.
+func (p *Policies) listReports(ctx context.Context) (map[string]nodeReport, error) {
 	entries, err := p.cfg.Store.List(ctx, reportsPrefix)
-	reports := map[string]report{}
+	reports := map[string]nodeReport{}
 	for _, e := range entries {
-		var r report
+		var r nodeReport
 		if json.Unmarshal(e.Value, &r) == nil {
 			reports[strings.TrimPrefix(e.Key, reportsPrefix)] = r
 		}

@@ -15,24 +15,26 @@ import (
 	"causeway/policy"
 )
 
-// try says what documents would change of what this node has seen lately.
+// try reports how documents would change the verdicts of this node's recent
+// connections.
 func (p *Policies) try(ctx context.Context, documents []policy.Document) ([]api.PolicyFlow, error) {
 	now, err := p.currentSynced(ctx)
 	if err != nil {
 		return nil, err
 	}
-	tried := map[policy.Ref]policy.Document{}
+	candidates := map[policy.Ref]policy.Document{}
 	for _, d := range documents {
-		if d.IsPolicy() && newEntry(d.Cluster, d, true).ofNodes {
-			return nil, api.Invalid(`%s selects nodes, whose connections are not recorded; apply it with causeway.io/audit: "true", and see clustermesh policy drops`, d.Ref)
+		if d.IsPolicy() && newEntry(d.Cluster, d, true).selectsNodes {
+			return nil, api.Invalid(`%s selects nodes, whose connections are not recorded; `+
+				`apply it with causeway.io/audit: "true", and see clustermesh policy drops`, d.Ref)
 		}
-		d.Audit = "" // What it would do is what is asked.
-		tried[d.Ref] = d
+		d.Audit = "" // Evaluate it as if it were enforced.
+		candidates[d.Ref] = d
 	}
-	then, err := p.with(ctx, now, tried)
-	since := time.Now().Add(-recent)
+	after, err := p.candidatePolicies(ctx, now, candidates)
+	since := time.Now().Add(-historyWindow)
 	var pods []identity.Endpoint
-	for ep := range below(p.cfg.view(), p.cfg.Tables.Endpoints, "") {
+	for ep := range withPrefix(p.cfg.view(), p.cfg.Tables.Endpoints, "") {
 		pods = append(pods, *ep)
 	}
 	seen, errSeen := p.cfg.Sightings(pods)
@@ -51,7 +53,7 @@ func (p *Policies) try(ctx context.Context, documents []policy.Document) ([]api.
 		if n, ok := nodes[s.Peer]; ok && s.Direction == policy.Egress {
 			s.PeerIdentity = n // Flow records know only the primary addresses of nodes.
 		}
-		f := v.seen(s)
+		f := v.resolveFlow(s)
 		if s.Direction == policy.Egress {
 			f.To.Names = resolved(s.Pod, s.Peer)
 		}
@@ -60,35 +62,40 @@ func (p *Policies) try(ctx context.Context, documents []policy.Document) ([]api.
 			f.To.Names = []string{} // With no cached answer, no new FQDN rule covers it.
 		}
 		for _, end := range []*policy.End{&f.From, &f.To} {
-			if namespace, ok := tried[namespaceOf(end.Cluster, end.Labels)]; ok {
+			if namespace, ok := candidates[namespaceOf(end.Cluster, end.Labels)]; ok {
 				end.Namespace = namespace.Labels
 			}
 		}
-		if would, d, verdict := p.effect(then, f); would != was && f.From.Kind != policy.Stranger && f.To.Kind != policy.Stranger {
-			changes = append(changes, f.show(d, would, verdict))
+		if would, d, verdict := p.effect(after, f); would != was && f.From.Kind != policy.Stranger &&
+			f.To.Kind != policy.Stranger {
+			changes = append(changes, f.toAPI(d, would, verdict))
 		}
 	}
 	return changes, errors.Join(err, errSeen, errDenied, errNames, ctx.Err())
 }
 
-// with returns the policies that there would be with some documents.
-func (p *Policies) with(ctx context.Context, now *inForce, tried map[policy.Ref]policy.Document) (all []*policy.Policy, err error) {
+// candidatePolicies returns the policies that would be enforced if candidates
+// were applied.
+func (p *Policies) candidatePolicies(
+	ctx context.Context, now *snapshot, candidates map[policy.Ref]policy.Document,
+) (all []*policy.Policy, err error) {
 	entries := maps.Clone(now.entries)
-	for ref, d := range tried {
+	for ref, d := range candidates {
 		if !ref.IsPolicy() {
 			continue
 		}
 		entries[ref.Key()] = newEntry(d.Cluster, d, true)
 		for k := p.cfg.Kubernetes; k != nil && !k.Follow(entries[ref.Key()].kinds); {
-			if !wait.Sleep(ctx, lookAgain) {
+			if !wait.Sleep(ctx, pollInterval) {
 				return nil, ctx.Err()
 			}
 		}
 	}
 	v := p.cfg.view()
 	find := func(r *policy.Reference) []policy.Document {
-		found := slices.DeleteFunc(v.find(r), func(d policy.Document) bool { _, replaced := tried[d.Ref]; return replaced })
-		for _, d := range tried {
+		found := slices.DeleteFunc(v.find(r),
+			func(d policy.Document) bool { _, replaced := candidates[d.Ref]; return replaced })
+		for _, d := range candidates {
 			if d.Kind == r.Kind && r.Selects(&d) {
 				found = append(found, d)
 			}
@@ -96,20 +103,22 @@ func (p *Policies) with(ctx context.Context, now *inForce, tried map[policy.Ref]
 		for i, d := range found {
 			if d.Kind == policy.KindService {
 				name := lb.Name{Namespace: d.Namespace, Name: d.Name}
-				found[i].Addresses = withBackends(d.Addresses, v.remoteBackends(name, now.remote.Backends[name.String()], p.cfg.Mesh))
+				found[i].Addresses = withBackends(d.Addresses,
+					v.remoteBackends(name, now.remote.Backends[name.String()], p.cfg.Mesh))
 			}
 		}
 		return found
 	}
 	for _, e := range entries {
-		if e.written != nil && !e.written.Audit {
-			all = append(all, e.written.WithAliases(now.remote.allAliases()).Resolve(v.cluster, find))
+		if e.parsed != nil && !e.parsed.Audit {
+			all = append(all, e.parsed.WithAliases(now.remote.allAliases()).Resolve(v.cluster, find))
 		}
 	}
 	return all, nil
 }
 
-// effect judges the sides of a connection that are this cluster's, and returns the worse.
+// effect evaluates the sides of a connection that are in this cluster, and
+// returns the more restrictive result.
 func (p *Policies) effect(policies []*policy.Policy, f *seenFlow) (effect string, side policy.Direction, why string) {
 	effect = api.EffectOpened
 	for _, d := range []policy.Direction{f.Direction, 1 - f.Direction} {
@@ -117,11 +126,12 @@ func (p *Policies) effect(policies []*policy.Policy, f *seenFlow) (effect string
 		if d == policy.Ingress {
 			subject, peer = peer, subject
 		}
-		if subject.Cluster != p.cfg.Node.Cluster || p.now.Load().primary.decides(policies, d, subject, peer) {
+		if subject.Cluster != p.cfg.Node.Cluster || p.applied.Load().primary.decides(policies, d, subject, peer) {
 			continue
 		}
 		switch v := policy.Decide(policies, d, &f.Connection); {
-		case !v.Allowed && peer.Kind == policy.World && f.To.Names == nil && slices.ContainsFunc(v.Near, policy.Miss.ByName):
+		case !v.Allowed && peer.Kind == policy.World && f.To.Names == nil &&
+			slices.ContainsFunc(v.Near, policy.Miss.ByName):
 			effect, side, why = api.EffectNarrowed, d, v.Near[slices.IndexFunc(v.Near, policy.Miss.ByName)].String()
 		case !v.Allowed:
 			return api.EffectCut, d, v.String()

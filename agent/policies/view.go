@@ -14,7 +14,8 @@ import (
 	"causeway/policy/manifest"
 )
 
-// view is the tables at one moment, in the words of package policy.
+// view is a snapshot of the tables, with lookups that return package policy's
+// types.
 type view struct {
 	*table.Tables
 	read          statedb.ReadTxn
@@ -30,7 +31,7 @@ func (v view) document(ref policy.Ref) (policy.Document, bool) {
 	return get(v, v.Documents, policy.Document{Ref: ref})
 }
 
-// get returns the row that has the key of another.
+// get returns the object that has the same key as like.
 func get[T any](v view, rows table.Table[T], like T) (object T, ok bool) {
 	row, _, ok := rows.Get(v.read, rows.ByKey(rows.Key(like)))
 	if ok {
@@ -39,8 +40,8 @@ func get[T any](v view, rows table.Table[T], like T) (object T, ok bool) {
 	return object, ok
 }
 
-// below goes over the rows whose keys begin so.
-func below[T any](v view, rows table.Table[T], prefix string) iter.Seq[*T] {
+// withPrefix iterates over the objects whose keys have a prefix.
+func withPrefix[T any](v view, rows table.Table[T], prefix string) iter.Seq[*T] {
 	return func(yield func(*T) bool) {
 		for row := range rows.Prefix(v.read, rows.ByKey(prefix)) {
 			if !yield(&row.Object) {
@@ -50,12 +51,12 @@ func below[T any](v view, rows table.Table[T], prefix string) iter.Seq[*T] {
 	}
 }
 
-// own goes over the cluster's documents of a kind.
-func (v view) own(kind string) iter.Seq[*policy.Document] {
-	return below(v, v.Documents, v.cluster+"/"+kind+"/")
+// localDocuments iterates over this cluster's documents of a kind.
+func (v view) localDocuments(kind string) iter.Seq[*policy.Document] {
+	return withPrefix(v, v.Documents, v.cluster+"/"+kind+"/")
 }
 
-// accepts tells whether the policies of a cluster count here.
+// accepts reports whether a cluster's policies apply in this cluster.
 func (v view) accepts(cluster string) bool {
 	_, ok := v.document(policy.Ref{Cluster: v.cluster, Kind: policy.KindConsent, Name: cluster})
 	return ok || cluster == v.cluster
@@ -70,10 +71,11 @@ func (v view) pod(cluster string, labels identity.Labels) policy.End {
 	return policy.End{Kind: policy.Pod, Cluster: cluster, Labels: labels, Namespace: namespace.Labels}
 }
 
-// reserved are the identities that are no known pod's.
+// reserved maps the reserved identities to their kinds.
 var reserved = map[identity.Number]policy.Kind{
-	identity.Unknown: policy.Stranger, identity.Host: policy.Host, identity.World: policy.World, identity.RemoteNode: policy.RemoteNode,
-	identity.Ingress: policy.Gateway,
+	identity.Unknown: policy.Stranger, identity.Host: policy.Host, identity.World: policy.World,
+	identity.RemoteNode: policy.RemoteNode,
+	identity.Ingress:    policy.Gateway,
 }
 
 func (v view) end(n identity.Number, a netip.Addr) policy.End {
@@ -90,7 +92,7 @@ func (v view) end(n identity.Number, a netip.Addr) policy.End {
 	return e
 }
 
-// find returns what a reference stands for.
+// find returns the objects that a reference selects.
 func (v view) find(r *policy.Reference) (found []policy.Document) {
 	for d := range v.candidates(r) {
 		if !r.Selects(d) {
@@ -99,7 +101,7 @@ func (v view) find(r *policy.Reference) (found []policy.Document) {
 		one := policy.Document{Ref: d.Ref, Selector: d.Selector, Addresses: d.Addresses, Incomplete: d.Incomplete}
 		if d.Kind == policy.KindService && len(d.Selector) == 0 {
 			for _, b := range v.BackendsFrom(v.read, v.cluster, lb.Name{Namespace: d.Namespace, Name: d.Name}) {
-				one.Addresses = append(one.Addresses, whole(b.Address))
+				one.Addresses = append(one.Addresses, hostPrefix(b.Address))
 			}
 		}
 		found = append(found, one)
@@ -107,25 +109,31 @@ func (v view) find(r *policy.Reference) (found []policy.Document) {
 	return found
 }
 
-func whole(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
-// candidates are Kubernetes' objects, or else what the mesh knows of their like.
+// candidates returns the objects that a reference may select. Without
+// Kubernetes, they are synthesized from the mesh's Services and nodes.
 func (v view) candidates(r *policy.Reference) iter.Seq[*policy.Document] {
 	var all []*policy.Document
 	switch {
 	case r == manifest.APIServer:
 		all = append(all, &policy.Document{Ref: policy.Ref{Kind: r.Kind, Namespace: "default", Name: "kubernetes"}})
 	case v.kubernetes || r.Kind == policy.KindCIDRGroup:
-		return v.own(r.Kind)
+		return v.localDocuments(r.Kind)
 	case r.Kind == policy.KindService:
-		for s := range below(v, v.Services, v.cluster+"/") {
-			all = append(all, &policy.Document{Ref: policy.Ref{Kind: r.Kind, Namespace: s.Name.Namespace, Name: s.Name.Name}, Selector: s.Selector})
+		for s := range withPrefix(v, v.Services, v.cluster+"/") {
+			all = append(all, &policy.Document{
+				Ref: policy.Ref{Kind: r.Kind, Namespace: s.Name.Namespace, Name: s.Name.Name}, Selector: s.Selector,
+			})
 		}
 	default:
-		for n := range below(v, v.Nodes, v.cluster+"/") {
-			d := &policy.Document{Ref: policy.Ref{Kind: r.Kind, Name: n.Name}, Labels: map[string]string{"kubernetes.io/hostname": n.Name}}
-			if d.Addresses = []netip.Prefix{whole(n.Address)}; n.OtherAddress.IsValid() {
-				d.Addresses = append(d.Addresses, whole(n.OtherAddress))
+		for n := range withPrefix(v, v.Nodes, v.cluster+"/") {
+			d := &policy.Document{
+				Ref:    policy.Ref{Kind: r.Kind, Name: n.Name},
+				Labels: map[string]string{"kubernetes.io/hostname": n.Name},
+			}
+			if d.Addresses = []netip.Prefix{hostPrefix(n.Address)}; n.OtherAddress.IsValid() {
+				d.Addresses = append(d.Addresses, hostPrefix(n.OtherAddress))
 			}
 			all = append(all, d)
 		}

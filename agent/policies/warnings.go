@@ -9,15 +9,17 @@ import (
 	"causeway/policy"
 )
 
-// warnings say why a policy may do less in a cluster than it seems to. plain is a
-// node whose packets are not encrypted, if there is one.
+// warnings explains why a policy may have less effect in a cluster than its author
+// expects. plain names a node whose packets are not encrypted, if there is one.
 func warnings(p *policy.Policy, cluster, plain string) (all []string) {
 	all = slices.Clone(p.Warnings)
 	if plain != "" && authenticates(p) {
-		all = append(all, "it requires authentication, but packets of some nodes, such as "+plain+", are not encrypted and will be dropped")
+		all = append(all, "it requires authentication, but packets of some nodes, such as "+plain+
+			", are not encrypted and will be dropped")
 	}
-	if key := passingElsewhere(p, cluster); key != "" {
-		all = append(all, "it selects pods of other clusters by "+key+", which a cluster publishes only while one of its own policies uses that label: select by another label")
+	if key := unpublishedLabel(p, cluster); key != "" {
+		all = append(all, "it selects pods of other clusters by "+key+
+			", which a cluster publishes only while one of its own policies uses that label: select by another label")
 	}
 	return all
 }
@@ -25,7 +27,7 @@ func warnings(p *policy.Policy, cluster, plain string) (all []string) {
 // clusterWarnings reports a selector for a cluster that is not in the mesh.
 func (v view) clusterWarnings(p *policy.Policy) []string {
 	name := unknownCluster(p, func(name string) bool {
-		for range below(v, v.Nodes, name+"/") {
+		for range withPrefix(v, v.Nodes, name+"/") {
 			return true
 		}
 		_, peered := get(v, v.Peers, table.Peer{Name: name})
@@ -34,7 +36,8 @@ func (v view) clusterWarnings(p *policy.Policy) []string {
 	if name == "" {
 		return nil
 	}
-	return []string{fmt.Sprintf("%s=%.80s matches no pod: no such cluster is connected, and this one is named %s", policy.ClusterLabel, name, v.cluster)}
+	return []string{fmt.Sprintf("%s=%.80s matches no pod: no such cluster is connected, and this one is named %s",
+		policy.ClusterLabel, name, v.cluster)}
 }
 
 func unknownCluster(p *policy.Policy, known func(string) bool) string {
@@ -61,9 +64,9 @@ func authenticates(p *policy.Policy) bool {
 	})
 }
 
-// passingElsewhere returns a label that a peer in other clusters is selected by,
-// and that their identities lack by default.
-func passingElsewhere(p *policy.Policy, cluster string) string {
+// unpublishedLabel returns a label by which the policy selects other clusters'
+// pods, but which their identities omit by default.
+func unpublishedLabel(p *policy.Policy, cluster string) string {
 	onlyHere := func(r policy.Requirement) bool {
 		return r.Key == policy.ClusterLabel && !r.Not && slices.Equal(r.Values, []string{cluster})
 	}

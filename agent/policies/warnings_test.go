@@ -14,12 +14,13 @@ func TestLabelsThatOtherClustersDoNotTell(t *testing.T) {
 		"job-name: nightly, io.cilium.k8s.policy.cluster: west": true,
 		"app: nightly, io.cilium.k8s.policy.cluster: west":      false,
 	} {
-		documents, err := k8s.ParsePolicies("east", "", []byte(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: jobs},
+		documents, err := k8s.ParsePolicies("east", "",
+			[]byte(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: jobs},
   spec: {ingress: [{from: [{podSelector: {matchLabels: {`+labels+`}}}]}]}}`))
 		if err != nil {
 			t.Fatal(err)
 		}
-		said := strings.Join(warnings(newEntry("east", documents[0], true).written, "east", ""), "")
+		said := strings.Join(warnings(newEntry("east", documents[0], true).parsed, "east", ""), "")
 		if strings.Contains(said, "other clusters by job-name") != warned || !warned && said != "" {
 			t.Errorf("%s: it says %q", labels, said)
 		}
@@ -32,11 +33,13 @@ func TestWarningAboutUnknownClusters(t *testing.T) {
 		"podSelector: {matchLabels: {io.cilium.k8s.policy.cluster: east, app: a}}":                "",
 		"ingress: [{from: [{podSelector: {matchLabels: {io.cilium.k8s.policy.cluster: wset}}}]}]": "wset",
 	} {
-		documents, err := k8s.ParsePolicies("east", "", []byte("{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a}, spec: {"+spec+"}}"))
+		documents, err := k8s.ParsePolicies("east", "",
+			[]byte("{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a}, spec: {"+spec+"}}"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := unknownCluster(newEntry("east", documents[0], true).written, func(name string) bool { return name == "east" }); got != want {
+		known := func(name string) bool { return name == "east" }
+		if got := unknownCluster(newEntry("east", documents[0], true).parsed, known); got != want {
 			t.Errorf("%s: got %q, want %q", spec, got, want)
 		}
 	}

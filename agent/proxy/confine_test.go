@@ -49,7 +49,8 @@ func enterPod() error {
 	}
 	modes := map[string]os.FileMode{accountToken: 0o644, nodeAPIToken: 0o644, collectorKey: 0o600, privateCA: 0o600}
 	for path, mode := range modes {
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(path), mode)); err != nil {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755),
+			os.WriteFile(path, []byte(path), mode)); err != nil {
 			return err
 		}
 	}
@@ -57,8 +58,8 @@ func enterPod() error {
 	return syscall.Exec("/proc/self/exe", os.Args, os.Environ())
 }
 
-// runConfinedProxy does what "clustermesh proxy" does, and logs which files the
-// running proxy can read.
+// runConfinedProxy runs the proxy as "clustermesh proxy" does, and logs which
+// files it can read.
 func runConfinedProxy() error {
 	var cfg l7.Config
 	flags := flag.NewFlagSet("proxy", flag.ExitOnError)
@@ -69,7 +70,7 @@ func runConfinedProxy() error {
 	listeners := flags.Int("listeners", 0, "")
 	flags.Parse(os.Args[2:])
 	if !unroot.Restarted() {
-		cfg.Version = os.Getenv(beProxy)
+		cfg.Version = os.Getenv(envProxyVersion)
 		for i := range *listeners {
 			l, err := listenerOf(3 + i)
 			if err != nil {

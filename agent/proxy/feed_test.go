@@ -23,20 +23,30 @@ import (
 )
 
 var (
-	feedPort  = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
-	otherPort = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "81", Protocol: lb.TCP, Family: lb.IPv4}
+	feedPort = lb.PortKey{
+		Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: lb.TCP, Family: lb.IPv4,
+	}
+	otherPort = lb.PortKey{
+		Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "81", Protocol: lb.TCP, Family: lb.IPv4,
+	}
 )
 
 func feedTarget(port lb.PortKey, address string) lb.Target {
-	return lb.Target{TargetKey: lb.TargetKey{Port: port, Address: netip.MustParseAddr(address), Number: 8080}, Cluster: "east", Node: "node1"}
+	return lb.Target{
+		TargetKey: lb.TargetKey{Port: port, Address: netip.MustParseAddr(address), Number: 8080}, Cluster: "east",
+		Node: "node1",
+	}
 }
 
 func feedFrontend(port lb.PortKey, address string, l7 bool) lb.Frontend {
-	return lb.Frontend{FrontendKey: lb.FrontendKey{Address: netip.MustParseAddr(address), Port: 80, Protocol: lb.TCP}, ServicePort: port, Cluster: "east", L7: l7}
+	return lb.Frontend{
+		FrontendKey: lb.FrontendKey{Address: netip.MustParseAddr(address), Port: 80, Protocol: lb.TCP},
+		ServicePort: port, Cluster: "east", L7: l7,
+	}
 }
 
-// fed is a feed, and one reader of it.
-type fed struct {
+// feedReader is a feed with one reader.
+type feedReader struct {
 	*table.Tables
 	feed  *Feed
 	ready atomic.Bool
@@ -44,21 +54,26 @@ type fed struct {
 	lines *bufio.Scanner
 }
 
-// feed serves tables' updates to a reader.
-func feed(t *testing.T, tables *table.Tables, ready bool) *fed {
+// startFeed serves the tables' updates to a reader.
+func startFeed(t *testing.T, tables *table.Tables, ready bool) *feedReader {
 	t.Helper()
-	return feedTo(t, tables, ready, "?"+state.Knows)
+	return startFeedWithQuery(t, tables, ready, "?"+state.Knows)
 }
 
-// feedTo serves a reader that asks with a query.
-func feedTo(t *testing.T, tables *table.Tables, ready bool, query string) *fed {
+// startFeedWithQuery is like startFeed, but the reader's request has a query
+// string.
+func startFeedWithQuery(t *testing.T, tables *table.Tables, ready bool, query string) *feedReader {
 	t.Helper()
-	f := &fed{Tables: tables}
+	f := &feedReader{Tables: tables}
 	f.ready.Store(ready)
 	f.rtt.Store(int64(10 * time.Millisecond))
 	f.feed = &Feed{
-		Tables: tables, Ready: func(knows bool) bool { return !knows || f.ready.Load() }, RTTs: func() map[string]time.Duration { return map[string]time.Duration{"west": time.Duration(f.rtt.Load())} },
-		Self: SelfOf(identity.Node{Cluster: "east", Name: "node1", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24"), netip.MustParsePrefix("fd00:10:1:1::/64")}}),
+		Tables: tables, Ready: func(hasState bool) bool { return !hasState || f.ready.Load() },
+		RTTs: func() map[string]time.Duration { return map[string]time.Duration{"west": time.Duration(f.rtt.Load())} },
+		Self: SelfOf(identity.Node{
+			Cluster: "east", Name: "node1",
+			PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24"), netip.MustParsePrefix("fd00:10:1:1::/64")},
+		}),
 	}
 	server := httptest.NewServer(f.feed)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -77,8 +92,8 @@ func feedTo(t *testing.T, tables *table.Tables, ready bool, query string) *fed {
 	return f
 }
 
-// line returns the next one, its updates as JSON each.
-func (f *fed) line(t *testing.T) []string {
+// line returns the updates of the next line, each as JSON.
+func (f *feedReader) line(t *testing.T) []string {
 	t.Helper()
 	if !f.lines.Scan() {
 		t.Fatalf("the stream ended: %v", f.lines.Err())
@@ -103,8 +118,8 @@ func updateText(t *testing.T, u state.Update) string {
 	return string(text)
 }
 
-// expect wants the next line to be of just these updates, in any order.
-func (f *fed) expect(t *testing.T, what string, updates ...state.Update) {
+// expect checks that the next line has exactly these updates, in any order.
+func (f *feedReader) expect(t *testing.T, what string, updates ...state.Update) {
 	t.Helper()
 	got := f.line(t)
 	var want []string
@@ -126,18 +141,25 @@ func TestFeed(t *testing.T) {
 	tabletest.Put(t, tables, tables.Routes, route)
 	tabletest.Put(t, tables, tables.Targets, target, hidden)
 	tabletest.Put(t, tables, tables.Frontends, frontend, feedFrontend(otherPort, "100.64.0.2", false))
-	pod := identity.Endpoint{Namespace: "shop", Name: "a", Identity: 65792, Address: netip.MustParseAddr("10.1.1.9"), Address6: netip.MustParseAddr("fd00:10:1:1::9")}
+	pod := identity.Endpoint{
+		Namespace: "shop", Name: "a", Identity: 65792, Address: netip.MustParseAddr("10.1.1.9"),
+		Address6: netip.MustParseAddr("fd00:10:1:1::9"),
+	}
 	tabletest.Put(t, tables, tables.Endpoints, pod)
 	client4 := state.Client{Address: pod.Address, Identity: 65792, Endpoint: "shop/a"}
 	client6 := state.Client{Address: pod.Address6, Identity: 65792, Endpoint: "shop/a"}
-	f := feed(t, tables, true)
+	f := startFeed(t, tables, true)
 	self := &state.Self{
-		Cluster: "east", Node: "node1", Sources: []netip.Addr{netip.MustParseAddr("10.1.1.1"), netip.MustParseAddr("fd00:10:1:1::1")}, Priority: 0xcb000000, Mark: 0xcb000000, HostIdentity: 1,
-		WorldIdentity: 2, Pods: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24"), netip.MustParsePrefix("fd00:10:1:1::/64")},
+		Cluster: "east", Node: "node1",
+		Sources:  []netip.Addr{netip.MustParseAddr("10.1.1.1"), netip.MustParseAddr("fd00:10:1:1::1")},
+		Priority: 0xcb000000, Mark: 0xcb000000, HostIdentity: 1,
+		WorldIdentity: 2,
+		Pods:          []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24"), netip.MustParsePrefix("fd00:10:1:1::/64")},
 	}
 
 	first := f.line(t)
-	if first[0] != updateText(t, state.Update{Reset: true}) || first[1] != updateText(t, state.Update{Self: self}) || first[len(first)-1] != updateText(t, state.Update{Synced: true}) {
+	if first[0] != updateText(t, state.Update{Reset: true}) || first[1] != updateText(t, state.Update{Self: self}) ||
+		first[len(first)-1] != updateText(t, state.Update{Synced: true}) {
 		t.Errorf("the state begins and ends with\n%s", strings.Join(first, "\n"))
 	}
 	got := first[2 : len(first)-1]
@@ -154,7 +176,7 @@ func TestFeed(t *testing.T) {
 		t.Errorf("the whole state is\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 
-	// The kernel's answers change rows, and tell nothing.
+	// Rewriting a row unchanged, as a reconciliation does, sends no update.
 	tabletest.Put(t, tables, tables.Targets, target)
 	more := feedTarget(feedPort, "10.1.1.6")
 	tabletest.Put(t, tables, tables.Targets, more)
@@ -167,7 +189,8 @@ func TestFeed(t *testing.T) {
 
 	other := lb.Route{Port: otherPort, Number: 81, Options: lb.DefaultL7Options()}
 	tabletest.Put(t, tables, tables.Routes, other)
-	f.expect(t, "a route comes, with the backends that were there", state.Update{Route: &other}, state.Update{Target: &hidden})
+	f.expect(t, "a route comes, with the backends that were there",
+		state.Update{Route: &other}, state.Update{Target: &hidden})
 	tabletest.Remove(t, tables, tables.Routes, otherPort.String())
 	f.expect(t, "a route goes", state.Update{RouteGone: &otherPort}, state.Update{TargetGone: &hidden.TargetKey})
 	tabletest.Put(t, tables, tables.Routes, other)
@@ -183,17 +206,17 @@ func TestFeed(t *testing.T) {
 	tabletest.Remove(t, tables, tables.Endpoints, "shop/a")
 	f.expect(t, "a pod goes", state.Update{ClientGone: &client4.Address}, state.Update{ClientGone: &client6.Address})
 
-	f.rtt.Store(int64(11 * time.Millisecond)) // too little to be told
+	f.rtt.Store(int64(11 * time.Millisecond)) // below the threshold
 	tabletest.Put(t, tables, tables.Targets, more)
 	f.expect(t, "a backend comes", state.Update{Target: &more})
 	f.rtt.Store(int64(13 * time.Millisecond))
 	f.expect(t, "west is farther", state.Update{Cluster: &state.Cluster{Name: "west", RTT: 13 * time.Millisecond}})
 }
 
-// TestFeedWaitsForWholeTables, because a proxy takes what comes before Synced for all that there is.
+// A proxy treats the updates before Synced as the complete state.
 func TestFeedWaitsForWholeTables(t *testing.T) {
 	tables := tabletest.New(t)
-	f := feed(t, tables, false)
+	f := startFeed(t, tables, false)
 	if got := f.line(t); len(got) != 2 || got[0] != `{"reset":true}` {
 		t.Fatalf("the stream begins with %s", got)
 	}
@@ -206,7 +229,7 @@ func TestFeedWaitsForWholeTables(t *testing.T) {
 	}
 }
 
-// stuckWriter is a reader that does not read: writes fail at their deadline.
+// stuckWriter simulates a client that does not read: writes fail at their deadline.
 type stuckWriter struct {
 	http.ResponseWriter
 	deadline time.Time
@@ -223,26 +246,30 @@ func (s *stuckWriter) Write([]byte) (int, error) {
 
 func TestFeedCutsSlowReaders(t *testing.T) {
 	tables := tabletest.New(t)
-	f := &Feed{Tables: tables, Ready: func(bool) bool { return true }, RTTs: func() map[string]time.Duration { return nil }}
+	f := &Feed{Tables: tables, Ready: func(bool) bool { return true }, RTTs: func() map[string]time.Duration {
+		return nil
+	}}
 	w := &stuckWriter{}
 	defer func() {
 		if r := recover(); r != http.ErrAbortHandler {
 			t.Errorf("the handler ended with %v, want that it cuts the connection", r)
 		}
-		if left := time.Until(w.deadline); left <= 0 || left > feedPatience {
+		if left := time.Until(w.deadline); left <= 0 || left > feedTimeout {
 			t.Errorf("the write's deadline is in %s", left)
 		}
 	}()
 	f.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
 }
 
-// TestFeedToAProxyThatKnowsNothing: it does not wait until the tables are surely whole, which takes half a minute when a cluster is new.
+// A proxy without state does not wait until the tables are known to be
+// complete, which takes half a minute in a new cluster.
 func TestFeedToAProxyThatKnowsNothing(t *testing.T) {
 	tables := tabletest.New(t)
 	route := lb.Route{Port: feedPort, Number: 80, Options: lb.DefaultL7Options()}
 	tabletest.Put(t, tables, tables.Routes, route)
-	f := feedTo(t, tables, false, "")
-	if got := f.line(t); !slices.Contains(got, updateText(t, state.Update{Route: &route})) || !slices.Contains(got, updateText(t, state.Update{Synced: true})) {
+	f := startFeedWithQuery(t, tables, false, "")
+	if got := f.line(t); !slices.Contains(got, updateText(t, state.Update{Route: &route})) ||
+		!slices.Contains(got, updateText(t, state.Update{Synced: true})) {
 		t.Errorf("got\n%s", strings.Join(got, "\n"))
 	}
 }

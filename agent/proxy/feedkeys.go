@@ -23,7 +23,7 @@ func ListenPodsFeed(dir string) (socket string, _ net.Listener, _ error) {
 // keyChanges sends the keys for TLS inspection whenever they have changed.
 type keyChanges struct {
 	feed *Feed
-	told *inspection.Keys
+	sent *inspection.Keys
 }
 
 func (c *keyChanges) inputs() []table.Input {
@@ -38,9 +38,9 @@ func (c *keyChanges) take() []state.Update {
 		return nil
 	}
 	keys := c.feed.Keys.Keys()
-	if keys == nil || reflect.DeepEqual(keys, c.told) {
+	if keys == nil || reflect.DeepEqual(keys, c.sent) {
 		return nil
 	}
-	c.told = keys
+	c.sent = keys
 	return []state.Update{{Keys: keys}}
 }

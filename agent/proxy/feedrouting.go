@@ -18,7 +18,7 @@ import (
 type routingChanges struct {
 	feed         *Feed
 	certificates *gatewayrows.Watch // nil for the pods' proxy
-	toldRoutes   map[routing.ID]struct{}
+	sentRoutes   map[routing.ID]struct{}
 	// puts and deletes are this round's rows, and due are the last round's.
 	puts, deletes, due []routing.Change
 	// expired holds deleted certificates for one more round: the tables may have
@@ -26,8 +26,8 @@ type routingChanges struct {
 	expired map[routing.Key]struct{}
 }
 
-func (f *Feed) routingChanges() *routingChanges {
-	c := &routingChanges{feed: f, toldRoutes: map[routing.ID]struct{}{}}
+func (f *Feed) newRoutingChanges() *routingChanges {
+	c := &routingChanges{feed: f, sentRoutes: map[routing.ID]struct{}{}}
 	if f.Gateway {
 		c.certificates = f.Certificates.Watch()
 	}
@@ -49,34 +49,34 @@ func (c *routingChanges) inputs() []table.Input {
 	return []table.Input{
 		table.When(c.certificates.Changed, func(statedb.ReadTxn) error { return nil }),
 		table.Each(t.Gateways, func(_ statedb.ReadTxn, g *routing.Gateway, gone bool) error {
-			c.note(routing.Change{Gateway: g}, gone)
+			c.queue(routing.Change{Gateway: g}, gone)
 			return nil
 		}),
 		table.Each(t.GatewayListeners, func(_ statedb.ReadTxn, l *routing.Listeners, gone bool) error {
-			c.note(routing.Change{Listeners: l}, gone)
+			c.queue(routing.Change{Listeners: l}, gone)
 			return nil
 		}),
 		routes,
 	}
 }
 
-// route notes a route if the reader serves it, or did.
+// route queues a route if the reader serves it, or did until now.
 func (c *routingChanges) route(_ statedb.ReadTxn, r *routing.Route, gone bool) error {
 	served := r.InMesh()
 	if c.feed.Gateway {
 		served = r.OnListener()
 	}
 	if !gone && served && r.Protocol() == lb.TCP {
-		c.toldRoutes[r.ID] = struct{}{}
-		c.note(routing.Change{Route: r}, false)
-	} else if _, told := c.toldRoutes[r.ID]; told {
-		delete(c.toldRoutes, r.ID)
-		c.note(routing.Change{Route: r}, true)
+		c.sentRoutes[r.ID] = struct{}{}
+		c.queue(routing.Change{Route: r}, false)
+	} else if _, sent := c.sentRoutes[r.ID]; sent {
+		delete(c.sentRoutes, r.ID)
+		c.queue(routing.Change{Route: r}, true)
 	}
 	return nil
 }
 
-func (c *routingChanges) note(row routing.Change, gone bool) {
+func (c *routingChanges) queue(row routing.Change, gone bool) {
 	if !gone {
 		c.puts = append(c.puts, row)
 		return
@@ -117,11 +117,11 @@ func (c *routingChanges) certificateChanges() (renewed, expired []routing.Change
 	return renewed, expired
 }
 
-// held reports whether rows are waiting for another round.
-func (c *routingChanges) held() bool { return len(c.due) > 0 || len(c.expired) > 0 }
+// hasPending reports whether rows are waiting for another round.
+func (c *routingChanges) hasPending() bool { return len(c.due) > 0 || len(c.expired) > 0 }
 
-// settle waits until the ports of the held routes are in the tables.
-func (c *routingChanges) settle(ctx context.Context) {
+// waitDerived waits until the ports of the pending routes are in the tables.
+func (c *routingChanges) waitDerived(ctx context.Context) {
 	if c.feed.Derived == nil || !slices.ContainsFunc(c.due, func(c routing.Change) bool { return c.Route != nil }) {
 		return
 	}

@@ -23,35 +23,39 @@ import (
 // draining process has one.
 const maxGatewayFeeds = 32
 
-// role is what differs between the supervision of the two proxies.
+// role holds the settings that differ between the supervisors of the two proxies.
 type role struct {
 	name string
-	// without says what happens to connections while no proxy serves.
-	without string
-	// silence is how long a proxy may not respond before it is killed, syncWithin
-	// how long it may take to start, and wait how long connections wait for it.
-	silence, syncWithin, wait time.Duration
-	// metrics is the prefix of the metrics that it may export.
-	metrics string
+	// outageEffect describes the effect on connections while no proxy serves.
+	outageEffect string
+	// responseTimeout is how long a proxy may be unresponsive before it is
+	// killed. syncTimeout is how long it may take to start, and backlogTimeout
+	// how long connections wait for it.
+	responseTimeout, syncTimeout, backlogTimeout time.Duration
+	// metricsPrefix is the prefix of the metrics that it may export.
+	metricsPrefix string
 }
 
 var (
 	podsRole = role{
-		name: "L7 proxy", without: "L7 services are balanced by connection, at L4",
-		silence: proxySilence, syncWithin: proxySyncWithin, wait: proxyWithout,
+		name: "L7 proxy", outageEffect: "L7 services are balanced by connection, at L4",
+		responseTimeout: proxyResponseTimeout, syncTimeout: proxySyncTimeout, backlogTimeout: proxyBacklogTimeout,
 	}
-	// The gateway has no fallback, so its supervision is more patient: a flood of
+	// The gateway has no fallback, so its timeouts are longer: a flood of
 	// requests must not get it killed.
 	gatewayRole = role{
-		name: "gateway proxy", without: "connections to Gateways and Ingresses on this node fail",
-		silence: 10 * time.Second, syncWithin: 15 * time.Second, wait: 15 * time.Second, metrics: "causeway_gateway_",
+		name: "gateway proxy", outageEffect: "connections to Gateways and Ingresses on this node fail",
+		responseTimeout: 10 * time.Second, syncTimeout: 15 * time.Second, backlogTimeout: 15 * time.Second,
+		metricsPrefix: "causeway_gateway_",
 	}
 )
 
 // GatewaySelf returns the description of a node that is sent to the gateway
 // proxy. It has no socket tags, because the datapath tags that proxy's sockets.
 func GatewaySelf(n identity.Node) state.Self {
-	return state.Self{Cluster: n.Cluster, Node: n.Name, Sources: SelfOf(n).Sources, HostIdentity: uint32(identity.Ingress)}
+	return state.Self{
+		Cluster: n.Cluster, Node: n.Name, Sources: SelfOf(n).Sources, HostIdentity: uint32(identity.Ingress),
+	}
 }
 
 // GatewayFeedSocket returns the socket of the gateway proxy's feed, given the
@@ -65,10 +69,10 @@ func ListenGatewayFeed(socket string) (net.Listener, error) {
 	return listenFeed(gatewayRole, socket, routing.ProxyUID)
 }
 
-func listenFeed(of role, socket string, group int) (_ net.Listener, err error) {
+func listenFeed(r role, socket string, group int) (_ net.Listener, err error) {
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("opening the %s's socket: %w", of.name, err)
+			err = fmt.Errorf("opening the %s's socket: %w", r.name, err)
 		}
 	}()
 	dir := filepath.Dir(socket)
@@ -82,7 +86,8 @@ func listenFeed(of role, socket string, group int) (_ net.Listener, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(os.Chown(socket, -1, group), os.Chmod(socket, 0o660), os.Chown(dir, -1, group), os.Chmod(dir, 0o710)); err != nil {
+	if err := errors.Join(os.Chown(socket, -1, group), os.Chmod(socket, 0o660), os.Chown(dir, -1, group),
+		os.Chmod(dir, 0o710)); err != nil {
 		listener.Close()
 		return nil, err
 	}
@@ -94,7 +99,7 @@ func (f *Feed) Serve(ctx context.Context, listener net.Listener) error {
 	mux := http.NewServeMux()
 	mux.Handle("GET "+api.PathL7Updates, f)
 	server := &http.Server{
-		Handler: mux, ReadHeaderTimeout: feedPatience, IdleTimeout: feedPatience, MaxHeaderBytes: 4 << 10,
+		Handler: mux, ReadHeaderTimeout: feedTimeout, IdleTimeout: feedTimeout, MaxHeaderBytes: 4 << 10,
 		BaseContext: func(net.Listener) context.Context { return ctx },
 	}
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })()

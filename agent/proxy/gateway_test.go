@@ -86,7 +86,8 @@ func TestRoutingFeeds(t *testing.T) {
 		tables, store := tabletest.New(t), kvstore.NewMemory()
 		t.Cleanup(func() { store.Close() })
 		rows := gatewayrows.New(gatewayrows.Config{Tables: tables, Store: store, Log: slog.New(slog.DiscardHandler)})
-		deriver := services.New(tables, identity.Node{Cluster: "east", ClusterID: 1, Name: "node1"}, nil, table.NewRefusals())
+		deriver := services.New(tables, identity.Node{Cluster: "east", ClusterID: 1, Name: "node1"}, nil,
+			table.NewRefusals())
 		tabletest.Run(t, rows.Run)
 		commit := func(changes ...routing.Change) {
 			ops := []kvstore.Op{{Kind: kvstore.OpPut, Key: routing.SyncedKey}}
@@ -107,18 +108,24 @@ func TestRoutingFeeds(t *testing.T) {
 		shop := routing.ServicePort{Service: lb.Name{Namespace: "default", Name: "shop"}, Port: "80"}
 		route := func(name string, parent routing.Parent) routing.Change {
 			return routing.Change{Route: &routing.Route{
-				ID: id(routing.KindHTTPRoute, name), Parents: []routing.Parent{parent}, Rules: []routing.Rule{{Backends: []routing.Backend{{ServicePort: shop, Weight: 1}}}},
+				ID: id(routing.KindHTTPRoute, name), Parents: []routing.Parent{parent},
+				Rules: []routing.Rule{{Backends: []routing.Backend{{ServicePort: shop, Weight: 1}}}},
 			}}
 		}
-		web, key := route("web", routing.Parent{}), routing.Change{Certificate: &routing.Certificate{ID: id(routing.KindSecret, "key")}}
+		web := route("web", routing.Parent{})
+		key := routing.Change{Certificate: &routing.Certificate{ID: id(routing.KindSecret, "key")}}
 		listeners := routing.Change{Listeners: &routing.Listeners{ID: id(routing.KindGateway, "listeners")}}
 		tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9"))
 		tabletest.Put(t, tables, tables.Backends, tabletest.Backend("east", 1, "10.1.1.2"))
-		tabletest.Put(t, tables, tables.Endpoints, identity.Endpoint{Namespace: "default", Name: "a", Address: netip.MustParseAddr("10.1.1.9")})
+		tabletest.Put(t, tables, tables.Endpoints, identity.Endpoint{
+			Namespace: "default", Name: "a", Address: netip.MustParseAddr("10.1.1.9"),
+		})
 		commit(web, listeners, key, routing.Change{Gateway: &routing.Gateway{ID: id(routing.KindGateway, "edge")}})
 		synctest.Wait()
 
-		gateway := recorded(t, &Feed{Tables: tables, Derived: deriver.After, Gateway: true, Certificates: rows.Certificates()})
+		gateway := recorded(t, &Feed{
+			Tables: tables, Derived: deriver.After, Gateway: true, Certificates: rows.Certificates(),
+		})
 		pods := recorded(t, &Feed{Tables: tables, Derived: deriver.After})
 		expect := func(when, toGateway, toPods string) {
 			t.Helper()
@@ -141,7 +148,9 @@ func TestRoutingFeeds(t *testing.T) {
 }
 
 func TestFeedLinesAreLimitedBySize(t *testing.T) {
-	large := state.Update{Routing: &routing.Change{Certificate: &routing.Certificate{Chain: strings.Repeat("x", routing.MaxRow)}}}
+	large := state.Update{
+		Routing: &routing.Change{Certificate: &routing.Certificate{Chain: strings.Repeat("x", routing.MaxRow)}},
+	}
 	line, n, err := encodeLine(slices.Repeat([]state.Update{large}, 20))
 	var got []state.Update
 	if err != nil || json.Unmarshal(line, &got) != nil || len(got) != n || len(line) > 2*routing.MaxRow {
@@ -161,14 +170,15 @@ func TestGatewaySocketServesOnlyTheFeed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if owner := info.Sys().(*syscall.Stat_t); info.Mode().Perm() != want || owner.Uid != 0 || owner.Gid != routing.ProxyUID {
+		if owner := info.Sys().(*syscall.Stat_t); info.Mode().Perm() != want || owner.Uid != 0 ||
+			owner.Gid != routing.ProxyUID {
 			t.Errorf("%s has mode %v and belongs to %d:%d", path, info.Mode(), owner.Uid, owner.Gid)
 		}
 	}
 	f := &Feed{Gateway: true, Ready: func(bool) bool { return false }}
 	tabletest.Run(t, func(ctx context.Context) error { return f.Serve(ctx, listener) })
 	for _, path := range []string{api.PathL7Updates, api.PathStatus, api.PathL7} {
-		body, err := admin{socket}.open(t.Context(), http.MethodGet, path)
+		body, err := adminClient{socket}.open(t.Context(), http.MethodGet, path)
 		if (err == nil) != (path == api.PathL7Updates) {
 			t.Errorf("GET %s: %v", path, err)
 		}
@@ -191,10 +201,13 @@ func misbehaving(t *testing.T, write func(io.Writer)) *Proxies {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { write(w) })}}
+	server := &httptest.Server{
+		Listener: listener,
+		Config:   &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { write(w) })},
+	}
 	server.Start()
 	t.Cleanup(server.Close)
-	p.view.current = &process{admin: admin{p.sockets.path(1)}}
+	p.view.current = &process{admin: adminClient{p.sockets.path(1)}}
 	return p
 }
 
@@ -204,7 +217,9 @@ func TestGatewayProxyIsNotTrusted(t *testing.T) {
 			for name, m := range map[string]*dto.Metric{
 				"causeway_gateway_good": {Gauge: &dto.Gauge{Value: proto.Float64(1)}}, "causeway_gateway_bad": {Counter: &dto.Counter{}}, "causeway_problems": {Gauge: &dto.Gauge{}},
 			} {
-				protodelim.MarshalTo(w, &dto.MetricFamily{Name: &name, Type: dto.MetricType_GAUGE.Enum(), Metric: []*dto.Metric{m}})
+				protodelim.MarshalTo(w, &dto.MetricFamily{
+					Name: &name, Type: dto.MetricType_GAUGE.Enum(), Metric: []*dto.Metric{m},
+				})
 			}
 		}).Metrics()
 		if len(got) != 1 || got[0].GetName() != "causeway_gateway_good" {
@@ -212,15 +227,19 @@ func TestGatewayProxyIsNotTrusted(t *testing.T) {
 		}
 	})
 	t.Run("huge metric", func(t *testing.T) {
-		if got := misbehaving(t, func(w io.Writer) { w.Write(binary.AppendUvarint(nil, 1<<50)) }).Metrics(); len(got) > 0 {
+		hugeLength := func(w io.Writer) { w.Write(binary.AppendUvarint(nil, 1<<50)) }
+		if got := misbehaving(t, hugeLength).Metrics(); len(got) > 0 {
 			t.Errorf("got %v", got)
 		}
 	})
 	t.Run("many problems", func(t *testing.T) {
 		s, err := misbehaving(t, func(w io.Writer) {
-			json.NewEncoder(w).Encode(state.ProxyStatus{Problems: slices.Repeat([]string{"\x1b[2J" + strings.Repeat("x", 5000)}, 100)})
+			json.NewEncoder(w).Encode(state.ProxyStatus{
+				Problems: slices.Repeat([]string{"\x1b[2J" + strings.Repeat("x", 5000)}, 100),
+			})
 		}).view.current.admin.status(t.Context())
-		if text := fmt.Sprint(s.Problems); err != nil || len(text) > 2*maxProblems*maxTextBytes || strings.Contains(text, "\x1b") {
+		if text := fmt.Sprint(s.Problems); err != nil || len(text) > 2*maxProblems*maxTextBytes ||
+			strings.Contains(text, "\x1b") {
 			t.Errorf("got %d bytes of problems, %v", len(text), err)
 		}
 	})
@@ -236,15 +255,16 @@ func TestGatewayProxyIsNotTrusted(t *testing.T) {
 
 func TestMissingGatewayProxyIsNotCalledAFallback(t *testing.T) {
 	p := misbehaving(t, nil)
-	p.failure = "it ended"
+	p.lastFailure = "it ended"
 	p.publish(true)
-	if got := strings.Join(p.snapshot().problems, ""); !strings.Contains(got, "Gateways and Ingresses on this node fail") || strings.Contains(got, "L4") {
+	if got := strings.Join(p.snapshot().problems, ""); !strings.Contains(got,
+		"Gateways and Ingresses on this node fail") || strings.Contains(got, "L4") {
 		t.Errorf("status says %q", got)
 	}
 }
 
-// BenchmarkRouteChange measures one route's way from the tables to the feed's
-// reader. The time must not depend on the number of routes.
+// BenchmarkRouteChange measures the latency of a route change from the tables
+// to the feed's reader. The time must not depend on the number of routes.
 func BenchmarkRouteChange(b *testing.B) {
 	for _, routes := range []int{10, 5000} {
 		b.Run(fmt.Sprint(routes), func(b *testing.B) {
@@ -256,20 +276,26 @@ func BenchmarkRouteChange(b *testing.B) {
 				name := lb.Name{Namespace: "default", Name: fmt.Sprint("shop", i)}
 				txn := tables.DB.WriteTxn(tables.Services, tables.GatewayRoutes)
 				defer txn.Commit()
-				table.Put(txn, tables.Services, tabletest.Shop("east", 1, fmt.Sprintf("100.64.%d.%d", i>>8, i&255), func(s *lb.Service) { s.Name = name }), table.Equal)
+				table.Put(txn, tables.Services, tabletest.Shop("east", 1, fmt.Sprintf("100.64.%d.%d", i>>8, i&255),
+					func(s *lb.Service) { s.Name = name }), table.Equal)
 				table.Put(txn, tables.GatewayRoutes, &routing.Route{
 					ID: routing.ID{Name: name.Name}, Created: version, Parents: []routing.Parent{{}},
-					Rules: []routing.Rule{{Backends: []routing.Backend{{ServicePort: routing.ServicePort{Service: name, Port: "80"}}}}},
+					Rules: []routing.Rule{
+						{Backends: []routing.Backend{{ServicePort: routing.ServicePort{Service: name, Port: "80"}}}},
+					},
 				}, table.Equal)
 			}
 			for i := range routes {
 				put(i, 0)
 			}
 			deriver := services.New(tables, identity.Node{Cluster: "east", ClusterID: 1}, nil, table.NewRefusals())
-			f := &Feed{Tables: tables, Derived: deriver.After, Gateway: true, Certificates: new(gatewayrows.Certificates), RTTs: func() map[string]time.Duration { return nil }}
+			f := &Feed{
+				Tables: tables, Derived: deriver.After, Gateway: true, Certificates: new(gatewayrows.Certificates),
+				RTTs: func() map[string]time.Duration { return nil },
+			}
 			sent := make(chan struct{})
 			go deriver.Run(b.Context())
-			go f.follow(b.Context(), nil, func(updates []state.Update) error {
+			go f.stream(b.Context(), nil, func(updates []state.Update) error {
 				if slices.ContainsFunc(updates, func(u state.Update) bool { return u.Routing != nil }) {
 					sent <- struct{}{}
 				}

@@ -8,10 +8,10 @@ import (
 	"go.uber.org/goleak"
 )
 
-// The test's own binary is the proxy that tests of its supervision start.
+// The test binary doubles as the proxy that the supervisor tests start.
 func TestMain(m *testing.M) {
 	var err error
-	switch version := os.Getenv(beProxy); {
+	switch version := os.Getenv(envProxyVersion); {
 	case len(os.Args) > 1 && os.Args[1] == inPod:
 		err = enterPod()
 	case len(os.Args) > 1 && os.Args[1] == confined:

@@ -17,7 +17,8 @@ import (
 	"google.golang.org/protobuf/encoding/protodelim"
 )
 
-// proxyMetricsTimeout bounds the question for a proxy's metrics: one that does not answer costs its own metrics, and not the agent's.
+// proxyMetricsTimeout limits a scrape of one proxy, so that an unresponsive
+// proxy does not fail the scrape of the agent's own metrics.
 const proxyMetricsTimeout = 2 * time.Second
 
 // Metrics returns metrics aggregated over all of the node's proxies.
@@ -30,7 +31,7 @@ func (p *Proxies) Metrics() []*dto.MetricFamily {
 			continue
 		}
 		for _, f := range got {
-			if !strings.HasPrefix(f.GetName(), p.role.metrics) {
+			if !strings.HasPrefix(f.GetName(), p.role.metricsPrefix) {
 				continue
 			}
 			if known := families[f.GetName()]; known != nil {
@@ -46,14 +47,16 @@ func (p *Proxies) Metrics() []*dto.MetricFamily {
 	}
 	// One inconsistent metric would fail the agent's whole response. Gather
 	// returns the others.
-	all, err := prometheus.Gatherers{prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return all, nil })}.Gather()
+	all, err := prometheus.Gatherers{
+		prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return all, nil }),
+	}.Gather()
 	if err != nil {
 		p.log.Debug("some of a proxy's metrics are invalid", "error", sanitize(err.Error()))
 	}
 	return all
 }
 
-func (a admin) metrics() (families []*dto.MetricFamily, err error) {
+func (a adminClient) metrics() (families []*dto.MetricFamily, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), proxyMetricsTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://proxy/metrics", http.NoBody)
@@ -83,7 +86,7 @@ func (a admin) metrics() (families []*dto.MetricFamily, err error) {
 	}
 }
 
-// addMetrics adds what another proxy says to what one says.
+// addMetrics adds one proxy's samples to another's.
 func addMetrics(to, from *dto.MetricFamily) {
 	byLabels := map[string]*dto.Metric{}
 	for _, m := range to.Metric {
@@ -107,7 +110,7 @@ func addMetrics(to, from *dto.MetricFamily) {
 	}
 }
 
-// addHistogram adds one of the same buckets.
+// addHistogram adds one histogram to another with the same buckets.
 func addHistogram(to, from *dto.Histogram) {
 	if len(to.Bucket) != len(from.Bucket) || to.SampleCount == nil || to.SampleSum == nil {
 		return

@@ -20,29 +20,30 @@ import (
 )
 
 const (
-	// proxyAsk is the time between two questions how a proxy is; until it is ready they follow each other faster.
-	proxyAsk, proxyAskFirst = 250 * time.Millisecond, 10 * time.Millisecond
-	// largestProxyLog is where a log begins anew with the next process, in bytes.
-	largestProxyLog = 16 << 20
+	// statusInterval is the time between status requests to a proxy.
+	// startupStatusInterval applies while it is starting.
+	statusInterval, startupStatusInterval = 250 * time.Millisecond, 10 * time.Millisecond
+	// maxLogBytes is the size above which the log is truncated.
+	maxLogBytes = 16 << 20
 )
 
-// process is a proxy that runs, or has run: this agent's child, or one that an earlier agent has started.
+// process is a running or exited proxy, started by this agent or an earlier one.
 type process struct {
-	number  int
-	pid     int
-	started time.Time
-	admin   admin
-	pidfd   *os.File
-	logFrom int64         // where in the log its words begin
-	exited  chan struct{} // closed at its end
+	number    int
+	pid       int
+	started   time.Time
+	admin     adminClient
+	pidfd     *os.File
+	logOffset int64         // where its output begins in the log
+	exited    chan struct{} // closed when it has exited
 
-	mu     sync.Mutex
-	status state.ProxyStatus
-	heard  time.Time // when it answered last
-	spoken bool      // it has answered ever
+	mu           sync.Mutex
+	status       state.ProxyStatus
+	lastResponse time.Time
+	responded    bool // it has responded at least once
 }
 
-// arguments that the process with a number has after its command.
+// arguments returns the flags for proxy number n.
 func (p *Proxies) arguments(n int, listeners int) []string {
 	args := []string{"--agent", p.cfg.Agent, "--admin", p.sockets.path(n), "--listeners", strconv.Itoa(listeners)}
 	if p.cfg.Gateway {
@@ -70,21 +71,27 @@ func (p *Proxies) hasArguments(proc *process, listeners int) bool {
 	return slices.Equal(args[min(len(p.cfg.Command), len(args)):], p.arguments(proc.number, listeners))
 }
 
-// isOurs tells whether a process was started as the proxy with a number, by this agent or one before it.
+// isOurs reports whether a process was started as proxy number n, by this agent
+// or an earlier one.
 func (p *Proxies) isOurs(pid, n int) bool {
 	args := companion.Command(pid)
 	i := slices.Index(args, "--admin")
 	return i > 0 && i+1 < len(args) && args[i+1] == p.sockets.path(n)
 }
 
-// start starts a process with copies of the listeners. It is a session of its own and outlives the agent.
+// start starts a proxy with duplicates of the listeners. It runs in its own
+// session and outlives the agent.
 func (p *Proxies) start(ctx context.Context, listeners []*net.TCPListener) (*process, error) {
 	p.number++
-	proc := &process{number: p.number, started: time.Now(), heard: time.Now(), admin: admin{p.sockets.path(p.number)}, exited: make(chan struct{})}
+	proc := &process{
+		number: p.number, started: time.Now(), lastResponse: time.Now(), admin: adminClient{p.sockets.path(p.number)},
+		exited: make(chan struct{}),
+	}
 	p.sockets.remove(proc.number)
-	cmd := exec.Command(p.cfg.Command[0], append(slices.Clone(p.cfg.Command[1:]), p.arguments(proc.number, len(listeners))...)...)
+	cmd := exec.Command(p.cfg.Command[0],
+		append(slices.Clone(p.cfg.Command[1:]), p.arguments(proc.number, len(listeners))...)...)
 	if _, err := os.Stat(cmd.Path); err != nil {
-		cmd.Path, cmd.Err = "/proc/self/exe", nil // The program was removed; this one is still there.
+		cmd.Path, cmd.Err = "/proc/self/exe", nil // The binary was deleted; use the running one.
 	}
 	cmd.Env = append(os.Environ(), p.cfg.env...)
 	for _, l := range listeners {
@@ -96,7 +103,7 @@ func (p *Proxies) start(ctx context.Context, listeners []*net.TCPListener) (*pro
 		cmd.ExtraFiles = append(cmd.ExtraFiles, f)
 	}
 	var err error
-	if proc.logFrom, err = p.startConfined(cmd); err != nil {
+	if proc.logOffset, err = p.startConfined(cmd); err != nil {
 		return nil, fmt.Errorf("starting the proxy: %w", err)
 	}
 	proc.pid = cmd.Process.Pid
@@ -106,7 +113,7 @@ func (p *Proxies) start(ctx context.Context, listeners []*net.TCPListener) (*pro
 
 // startConfined starts cmd with no_new_privs. The flag belongs to a thread, so
 // only inheritance gives it to all threads of a Go program.
-func (p *Proxies) startConfined(cmd *exec.Cmd) (logFrom int64, err error) {
+func (p *Proxies) startConfined(cmd *exec.Cmd) (logOffset int64, err error) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -115,37 +122,39 @@ func (p *Proxies) startConfined(cmd *exec.Cmd) (logFrom int64, err error) {
 			err = fmt.Errorf("setting no_new_privs: %w", err)
 			return
 		}
-		logFrom, err = companion.Start(cmd, p.words(), p.cfg.Cgroup)
+		logOffset, err = companion.Start(cmd, p.processLog(), p.cfg.Cgroup)
 	}()
 	<-done
-	return logFrom, err
+	return logOffset, err
 }
 
-// watch asks a process how it is, and notes its end, until ctx ends.
+// watch polls a process's status and waits for its exit in the background,
+// until ctx is done.
 func (p *Proxies) watch(ctx context.Context, proc *process) error {
 	fd, err := unix.PidfdOpen(proc.pid, unix.PIDFD_NONBLOCK)
 	if err != nil {
 		return fmt.Errorf("watching the proxy, process %d: %w", proc.pid, err)
 	}
 	proc.pidfd = os.NewFile(uintptr(fd), "pidfd")
-	end := context.AfterFunc(ctx, func() { proc.pidfd.Close() })
-	p.watching.Go(func() {
-		defer end()
-		if proc.waitEnd() {
-			_, _ = unix.Wait4(proc.pid, nil, unix.WNOHANG, nil) // If it is this one's child, nobody else reaps it.
+	stop := context.AfterFunc(ctx, func() { proc.pidfd.Close() })
+	p.watchers.Go(func() {
+		defer stop()
+		if proc.waitExit() {
+			_, _ = unix.Wait4(proc.pid, nil, unix.WNOHANG, nil) // Reap it, if it is this agent's child.
 			close(proc.exited)
-			p.nudge()
+			p.wakeUp()
 		}
 	})
-	p.watching.Go(func() { p.ask(ctx, proc) })
+	p.watchers.Go(func() { p.pollStatus(ctx, proc) })
 	if p.cfg.Records != nil {
-		p.watching.Go(func() { p.readRecords(ctx, proc) })
+		p.watchers.Go(func() { p.readRecords(ctx, proc) })
 	}
 	return nil
 }
 
-// waitEnd returns true when the process has ended, false if its pidfd was closed before.
-func (proc *process) waitEnd() bool {
+// waitExit returns true when the process has exited, or false if its pidfd was
+// closed first.
+func (proc *process) waitExit() bool {
 	raw, err := proc.pidfd.SyscallConn()
 	if err != nil {
 		return false
@@ -157,25 +166,25 @@ func (proc *process) waitEnd() bool {
 	}) == nil
 }
 
-// ask asks how the process is until it has ended.
-func (p *Proxies) ask(ctx context.Context, proc *process) {
+// pollStatus polls the process's status until it exits.
+func (p *Proxies) pollStatus(ctx context.Context, proc *process) {
 	for {
 		s, err := proc.admin.status(ctx)
 		proc.mu.Lock()
-		news := err == nil && s.Synced != proc.status.Synced
+		changed := err == nil && s.Synced != proc.status.Synced
 		if err == nil {
-			proc.status, proc.heard, proc.spoken = s, time.Now(), true
+			proc.status, proc.lastResponse, proc.responded = s, time.Now(), true
 		}
-		pause := proxyAsk
-		if !proc.status.Synced && time.Since(proc.started) < proxyWithout {
-			pause = proxyAskFirst
+		delay := statusInterval
+		if !proc.status.Synced && time.Since(proc.started) < proxyBacklogTimeout {
+			delay = startupStatusInterval
 		}
 		proc.mu.Unlock()
-		if news {
-			p.nudge()
+		if changed {
+			p.wakeUp()
 		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(delay):
 		case <-proc.exited:
 			return
 		case <-ctx.Done():
@@ -193,18 +202,18 @@ func (proc *process) hasExited() bool {
 	}
 }
 
-// ready tells whether it can be given connections.
+// ready reports whether the process can serve connections.
 func (proc *process) ready() bool {
 	proc.mu.Lock()
 	defer proc.mu.Unlock()
 	return proc.status.Synced && !proc.hasExited()
 }
 
-// silence is how long it has not answered.
-func (proc *process) silence() time.Duration {
+// sinceResponse returns the time since the last status response.
+func (proc *process) sinceResponse() time.Duration {
 	proc.mu.Lock()
 	defer proc.mu.Unlock()
-	return time.Since(proc.heard)
+	return time.Since(proc.lastResponse)
 }
 
 func (proc *process) snapshot() state.ProxyStatus {
@@ -215,24 +224,26 @@ func (proc *process) snapshot() state.ProxyStatus {
 	return s
 }
 
-// kill ends a process at once, and waits for its end, which releases its listeners.
+// kill sends SIGKILL and waits for the process to exit, which releases its
+// listeners.
 func (p *Proxies) kill(proc *process) error {
 	if proc.hasExited() {
 		return nil
 	}
 	if !p.isOurs(proc.pid, proc.number) {
-		return nil // It has ended, and its number is another's.
+		return nil // It has exited, and its PID was reused.
 	}
 	raw, err := proc.pidfd.SyscallConn()
 	if err != nil {
 		return err
 	}
-	var killed error
-	if err := raw.Control(func(fd uintptr) { killed = unix.PidfdSendSignal(int(fd), unix.SIGKILL, nil, 0) }); err != nil {
+	var killErr error
+	sendKill := func(fd uintptr) { killErr = unix.PidfdSendSignal(int(fd), unix.SIGKILL, nil, 0) }
+	if err := raw.Control(sendKill); err != nil {
 		return err
 	}
-	if killed != nil && !errors.Is(killed, unix.ESRCH) {
-		return fmt.Errorf("killing the proxy, process %d: %w", proc.pid, killed)
+	if killErr != nil && !errors.Is(killErr, unix.ESRCH) {
+		return fmt.Errorf("killing the proxy, process %d: %w", proc.pid, killErr)
 	}
 	select {
 	case <-proc.exited:

@@ -24,21 +24,25 @@ import (
 
 // Supervision of proxies.
 const (
-	// proxySilence is how long a proxy may not answer before it is killed, proxyFirstWord how long after its start.
-	proxySilence, proxyFirstWord = 3 * time.Second, 5 * time.Second
-	// proxySyncWithin is how long a proxy may take from its start to having read all services.
-	proxySyncWithin = 6 * time.Second
-	// proxyWithout is how long connections wait for a proxy before they are balanced at L4, and proxyFailures how many failed starts in a row they wait for.
-	proxyWithout, proxyFailures = 2 * time.Second, 3
-	// A proxy that has lived for proxySteady has not failed to start.
-	proxySteady = 3 * time.Second
-	proxyTick   = 100 * time.Millisecond
+	// proxyResponseTimeout is how long a proxy may be unresponsive before it is
+	// killed. firstResponseTimeout applies until its first response.
+	proxyResponseTimeout, firstResponseTimeout = 3 * time.Second, 5 * time.Second
+	// proxySyncTimeout is how long a new proxy may take to load all services.
+	proxySyncTimeout = 6 * time.Second
+	// proxyBacklogTimeout is how long connections wait for a proxy before they
+	// are balanced at L4. They stop waiting earlier after maxStartFailures
+	// consecutive failed starts.
+	proxyBacklogTimeout, maxStartFailures = 2 * time.Second, 3
+	// A proxy that has run for minStableUptime counts as started successfully.
+	minStableUptime   = 3 * time.Second
+	superviseInterval = 100 * time.Millisecond
 )
 
-// proxyBackoff has the pauses between starts that fail.
+// proxyBackoff is the backoff between failed starts.
 var proxyBackoff = companion.Backoff{First: 100 * time.Millisecond, Longest: 10 * time.Second}
 
-var errUnwanted = api.Conflict("no service is balanced at L7 and no Gateway has a TCP port, so no proxy runs that could be replaced")
+var errNoProxyNeeded = api.Conflict(
+	"no service is balanced at L7 and no Gateway has a TCP port, so no proxy runs that could be replaced")
 
 // Path redirects connections to the proxy. See datapath.Proxy.
 type Path interface {
@@ -51,7 +55,7 @@ type Config struct {
 	Dir     string   // directory for admin sockets and the log
 	Agent   string   // socket from which proxies read state
 	Command []string // proxy command, without flags
-	env     []string // more of the environment
+	env     []string // additional environment variables
 	Version string   // this binary's version; proxies of other versions are replaced
 	// Cgroup is the proxies' cgroup. Empty means the agent's cgroup.
 	Cgroup    string
@@ -68,7 +72,8 @@ type Config struct {
 	// are off. No record is read before RecordsAfter is closed.
 	Records      func(gateway bool) proxyrecord.Sink
 	RecordsAfter <-chan struct{}
-	// slack is added to proxyWithout, by tests: a busy machine starts programs late.
+	// slack is added to the backlog timeout by tests, because a busy machine
+	// starts processes late.
 	slack time.Duration
 }
 
@@ -85,36 +90,38 @@ type Proxies struct {
 	role    role
 	sockets sockets
 	path    Path
-	// wanted tells whether anything is balanced at L7, with a channel that closes when that may have changed.
+	// wanted reports whether a proxy is needed. Its channel is closed when that
+	// may have changed.
 	wanted func() (bool, <-chan struct{})
 	log    *slog.Logger
 
-	wake     chan struct{}
-	asked    chan chan error // upgrades by hand
-	watching sync.WaitGroup
+	wake            chan struct{}
+	upgradeRequests chan chan error // manual upgrades
+	watchers        sync.WaitGroup
 
-	// What follows is Run's own.
-	number    int
-	listeners []*net.TCPListener
-	set       bool     // connections are handed to the listeners
-	current   *process // in service
-	next      *process // started, and not ready yet
-	retiring  []*process
-	// outdated: the current one has another binary or other settings than the agent. waiting are those who want an upgrade.
-	outdated bool
-	waiting  []chan error
-	upgraded bool
-	failures int
-	retryAt  time.Time
-	without  time.Time // since when there is none that is ready; zero: there is one, or none is wanted
-	failure  string    // why the last one failed
-	pathErr  error
+	// These belong to Run.
+	number      int
+	listeners   []*net.TCPListener
+	redirecting bool     // connections are redirected to the listeners
+	current     *process // serving
+	next        *process // started, but not ready yet
+	retiring    []*process
+	// outdated is true if current has a different binary or settings than the
+	// agent. upgradeWaiters are the callers waiting for an upgrade.
+	outdated         bool
+	upgradeWaiters   []chan error
+	upgraded         bool
+	failures         int
+	retryAt          time.Time
+	unavailableSince time.Time // zero if a proxy is ready or none is needed
+	lastFailure      string
+	pathErr          error
 
 	mu   sync.Mutex
 	view proxiesView
 }
 
-// proxiesView is what others see of proxies.
+// proxiesView is the snapshot of the supervisor's state that other goroutines read.
 type proxiesView struct {
 	current  *process
 	next     *process
@@ -125,7 +132,10 @@ type proxiesView struct {
 // New returns a supervisor that runs a proxy while wanted returns true. wanted
 // also returns a channel that is closed when its result may have changed.
 func New(cfg Config, path Path, wanted func() (bool, <-chan struct{}), log *slog.Logger) (*Proxies, error) {
-	p := &Proxies{cfg: cfg, role: podsRole, sockets: sockets{cfg.Dir}, path: path, wanted: wanted, log: log, wake: make(chan struct{}, 1), asked: make(chan chan error)}
+	p := &Proxies{
+		cfg: cfg, role: podsRole, sockets: sockets{cfg.Dir}, path: path, wanted: wanted, log: log,
+		wake: make(chan struct{}, 1), upgradeRequests: make(chan chan error),
+	}
 	if cfg.Gateway {
 		p.role, p.log = gatewayRole, log.With("proxy", "gateway")
 	}
@@ -135,18 +145,18 @@ func New(cfg Config, path Path, wanted func() (bool, <-chan struct{}), log *slog
 	return p, nil
 }
 
-// words is the log of all proxies.
-func (p *Proxies) words() companion.Log {
-	return companion.Log{Path: filepath.Join(p.cfg.Dir, "proxy.log"), Largest: largestProxyLog}
+// processLog returns the log that all proxy processes share.
+func (p *Proxies) processLog() companion.Log {
+	return companion.Log{Path: filepath.Join(p.cfg.Dir, "proxy.log"), Largest: maxLogBytes}
 }
 
 // LogFile returns the path of the proxies' log.
-func (p *Proxies) LogFile() string { return p.words().Path }
+func (p *Proxies) LogFile() string { return p.processLog().Path }
 
 // Serving reports whether a proxy takes connections.
 func (p *Proxies) Serving() bool { return p.snapshot().current != nil }
 
-func (p *Proxies) nudge() {
+func (p *Proxies) wakeUp() {
 	select {
 	case p.wake <- struct{}{}:
 	default:
@@ -156,29 +166,29 @@ func (p *Proxies) nudge() {
 // Run supervises the proxies until ctx is done, and leaves them running.
 func (p *Proxies) Run(ctx context.Context) error {
 	watch, stop := context.WithCancel(ctx)
-	defer p.watching.Wait()
+	defer p.watchers.Wait()
 	defer stop()
 	defer func() {
-		closeAll(p.listeners) // The proxy has its own.
-		p.answerUpgrades(errors.New("the agent is shutting down"))
+		closeAll(p.listeners) // The proxy has its own duplicates.
+		p.finishUpgrades(errors.New("the agent is shutting down"))
 	}()
 	p.adopt(watch)
-	tick := time.NewTicker(proxyTick)
+	tick := time.NewTicker(superviseInterval)
 	defer tick.Stop()
 	for {
 		wanted, changed := p.wanted()
 		p.step(watch, time.Now(), wanted)
 		p.publish(wanted)
-		if p.upgraded { // Those who are told look at what is shown.
+		if p.upgraded { // After publish, because the callers read the view next.
 			p.upgraded = false
-			p.answerUpgrades(nil)
+			p.finishUpgrades(nil)
 		}
 		select {
 		case <-p.wake:
 		case <-changed:
 		case <-tick.C:
-		case answer := <-p.asked:
-			p.waiting = append(p.waiting, answer)
+		case result := <-p.upgradeRequests:
+			p.upgradeWaiters = append(p.upgradeWaiters, result)
 			p.retryAt = time.Time{}
 		case <-ctx.Done():
 			return nil
@@ -186,11 +196,11 @@ func (p *Proxies) Run(ctx context.Context) error {
 	}
 }
 
-// Await waits up to proxySyncWithin for a newly required proxy to start serving
+// Await waits up to proxySyncTimeout for a newly required proxy to start serving
 // or fail to start.
 func (p *Proxies) Await() {
-	p.nudge()
-	for until := time.Now().Add(proxySyncWithin); time.Now().Before(until); time.Sleep(proxyAskFirst) {
+	p.wakeUp()
+	for until := time.Now().Add(proxySyncTimeout); time.Now().Before(until); time.Sleep(startupStatusInterval) {
 		if v := p.snapshot(); v.current != nil || v.next == nil && len(v.problems) > 0 {
 			return
 		}
@@ -200,28 +210,28 @@ func (p *Proxies) Await() {
 // Upgrade replaces the proxy using the binary currently on disk. It returns once
 // the new proxy is serving.
 func (p *Proxies) Upgrade(ctx context.Context) error {
-	answer := make(chan error, 1)
+	result := make(chan error, 1)
 	select {
-	case p.asked <- answer:
+	case p.upgradeRequests <- result:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	select {
-	case err := <-answer:
+	case err := <-result:
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-func (p *Proxies) answerUpgrades(err error) {
-	for _, answer := range p.waiting {
-		answer <- err
+func (p *Proxies) finishUpgrades(err error) {
+	for _, result := range p.upgradeWaiters {
+		result <- err
 	}
-	p.waiting = nil
+	p.upgradeWaiters = nil
 }
 
-// adopt takes over what an earlier agent has left.
+// adopt takes over the proxies that an earlier agent has left running.
 func (p *Proxies) adopt(ctx context.Context) {
 	var newest *process
 	for _, n := range p.sockets.list() {
@@ -235,19 +245,23 @@ func (p *Proxies) adopt(ctx context.Context) {
 			p.sockets.remove(n)
 			continue
 		case !p.isOurs(pid, n):
-			p.log.Warn("ignoring a proxy socket served by a process that no agent started", "socket", p.sockets.path(n), "pid", pid)
+			p.log.Warn("ignoring a proxy socket served by a process that no agent started",
+				"socket", p.sockets.path(n), "pid", pid)
 			continue
 		}
-		proc := &process{number: n, pid: pid, started: time.Now(), heard: time.Now(), admin: admin{p.sockets.path(n)}, exited: make(chan struct{})}
+		proc := &process{
+			number: n, pid: pid, started: time.Now(), lastResponse: time.Now(), admin: adminClient{p.sockets.path(n)},
+			exited: make(chan struct{}),
+		}
 		s, err := proc.admin.status(ctx)
 		if err == nil {
-			proc.started, proc.spoken, proc.status = s.Started, true, s
+			proc.started, proc.responded, proc.status = s.Started, true, s
 		}
 		if p.watch(ctx, proc) != nil {
-			continue // It has ended just now.
+			continue // It has just exited.
 		}
 		if err != nil || s.Draining {
-			p.retire(ctx, proc) // One that does not answer is killed when it has not for too long.
+			p.retire(ctx, proc) // If it stays unresponsive, it is killed.
 			continue
 		}
 		if newest != nil {
@@ -274,65 +288,66 @@ func (p *Proxies) adopt(ctx context.Context) {
 	p.log.Info("adopted the running proxy", "pid", newest.pid)
 }
 
-// step brings what is closer to what should be.
+// step reconciles the running proxies with the desired state.
 func (p *Proxies) step(ctx context.Context, now time.Time, wanted bool) {
-	p.lookAfter(ctx, now)
+	p.checkProcesses(ctx, now)
 	if p.current != nil || !wanted && p.next == nil {
-		p.without = time.Time{}
-	} else if p.without.IsZero() {
-		p.without = now
+		p.unavailableSince = time.Time{}
+	} else if p.unavailableSince.IsZero() {
+		p.unavailableSince = now
 	}
-	noneComes := p.next == nil && (!wanted || p.failures >= proxyFailures)
-	late := p.set && now.Sub(p.without) > p.role.wait+p.cfg.slack
-	if p.current == nil && p.listeners != nil && (noneComes || late) {
-		p.giveUp()
+	noneStarting := p.next == nil && (!wanted || p.failures >= maxStartFailures)
+	late := p.redirecting && now.Sub(p.unavailableSince) > p.role.backlogTimeout+p.cfg.slack
+	if p.current == nil && p.listeners != nil && (noneStarting || late) {
+		p.stopRedirecting()
 	}
-	if p.next == nil && !now.Before(p.retryAt) && (p.current == nil && wanted || p.current != nil && (p.outdated || len(p.waiting) > 0 && !p.upgraded)) {
+	if p.next == nil && !now.Before(p.retryAt) &&
+		(p.current == nil && wanted || p.current != nil && (p.outdated || len(p.upgradeWaiters) > 0 && !p.upgraded)) {
 		p.startNext(ctx)
 	}
 	if p.current == nil && p.next == nil && !wanted {
-		p.answerUpgrades(errUnwanted)
+		p.finishUpgrades(errNoProxyNeeded)
 	}
-	p.handOver()
+	p.startRedirecting()
 }
 
-// lookAfter notes who has ended, is stuck, or has become ready.
-func (p *Proxies) lookAfter(ctx context.Context, now time.Time) {
+// checkProcesses handles the processes that have exited, hung or become ready.
+func (p *Proxies) checkProcesses(ctx context.Context, now time.Time) {
 	if c := p.current; c != nil {
-		if why := p.gone(c); why != "" {
-			p.log.Warn("the "+p.role.name+" has stopped; starting a new one", "pid", c.pid, "why", why)
-			p.current, p.outdated, p.without = nil, false, now
-			p.failed(c, why, now)
-		} else if p.failures > 0 && now.Sub(c.started) > proxySteady && p.next == nil && !p.outdated {
+		if reason := p.reapIfDead(c); reason != "" {
+			p.log.Warn("the "+p.role.name+" has stopped; starting a new one", "pid", c.pid, "why", reason)
+			p.current, p.outdated, p.unavailableSince = nil, false, now
+			p.recordExit(c, reason, now)
+		} else if p.failures > 0 && now.Sub(c.started) > minStableUptime && p.next == nil && !p.outdated {
 			p.failures = 0
 		}
 	}
 	if n := p.next; n != nil {
-		if why := p.gone(n); why != "" {
+		if reason := p.reapIfDead(n); reason != "" {
 			p.next = nil
-			p.failed(n, why, now)
-			p.answerUpgrades(fmt.Errorf("the new proxy failed, so the old one keeps running: %s", why))
+			p.recordExit(n, reason, now)
+			p.finishUpgrades(fmt.Errorf("the new proxy failed, so the old one keeps running: %s", reason))
 		} else if n.ready() {
 			if p.current != nil {
 				p.retire(ctx, p.current)
-				p.outdated = false // It is of the program on disk, whichever that is.
+				p.outdated = false // It runs the binary on disk, whichever version that is.
 			}
-			p.current, p.next, p.failure = n, nil, ""
+			p.current, p.next, p.lastFailure = n, nil, ""
 			p.upgraded = true
 			p.log.Info("the "+p.role.name+" is serving", "pid", n.pid)
-		} else if now.Sub(n.started) > p.role.syncWithin {
-			why := fmt.Sprintf("it was killed because it had not synced after %s", p.role.syncWithin)
-			p.log.Warn("the "+p.role.name+" did not become ready; starting a new one", "pid", n.pid, "why", why)
+		} else if now.Sub(n.started) > p.role.syncTimeout {
+			reason := fmt.Sprintf("it was killed because it had not synced after %s", p.role.syncTimeout)
+			p.log.Warn("the "+p.role.name+" did not become ready; starting a new one", "pid", n.pid, "why", reason)
 			if err := p.kill(n); err != nil {
 				p.log.Error("failed to stop a proxy that did not become ready", "error", err)
 			}
 			p.next = nil
-			p.failed(n, why, now)
-			p.answerUpgrades(fmt.Errorf("the new proxy failed, so the old one keeps running: %s", why))
+			p.recordExit(n, reason, now)
+			p.finishUpgrades(fmt.Errorf("the new proxy failed, so the old one keeps running: %s", reason))
 		}
 	}
 	p.retiring = slices.DeleteFunc(p.retiring, func(r *process) bool {
-		if p.gone(r) == "" {
+		if p.reapIfDead(r) == "" {
 			if s := r.snapshot(); s.Version != "" && !s.Draining {
 				p.drain(ctx, r)
 			}
@@ -341,99 +356,103 @@ func (p *Proxies) lookAfter(ctx context.Context, now time.Time) {
 		p.sockets.remove(r.number)
 		return true
 	})
-	p.words().Trim()
+	p.processLog().Trim()
 }
 
-// gone says why a process is of no use any more, and ends it if it has not ended; empty: it is well.
-func (p *Proxies) gone(proc *process) string {
+// reapIfDead returns why a process is unusable, or "" if it is healthy. It
+// kills an unresponsive one.
+func (p *Proxies) reapIfDead(proc *process) string {
 	if proc.hasExited() {
-		return "it exited: " + sanitize(p.words().LastWords(proc.logFrom))
+		return "it exited: " + sanitize(p.processLog().LastWords(proc.logOffset))
 	}
-	patience := p.role.silence
+	timeout := p.role.responseTimeout
 	proc.mu.Lock()
-	if !proc.spoken {
-		patience = max(patience, proxyFirstWord)
+	if !proc.responded {
+		timeout = max(timeout, firstResponseTimeout)
 	}
 	proc.mu.Unlock()
-	if proc.silence() < patience {
+	if proc.sinceResponse() < timeout {
 		return ""
 	}
 	if err := p.kill(proc); err != nil {
 		p.log.Error("failed to stop an unresponsive proxy", "error", err)
 	}
-	return fmt.Sprintf("it was killed because it did not respond for %s", patience)
+	return fmt.Sprintf("it was killed because it did not respond for %s", timeout)
 }
 
-// failed counts a process that has ended or was ended. One that has lived for long is followed at once.
-func (p *Proxies) failed(proc *process, why string, now time.Time) {
+// recordExit records that a process has exited or was killed. One that had been
+// stable is replaced without backoff.
+func (p *Proxies) recordExit(proc *process, reason string, now time.Time) {
 	p.sockets.remove(proc.number)
-	p.failure = why
-	if now.Sub(proc.started) > proxySteady && proc.snapshot().Synced {
+	p.lastFailure = reason
+	if now.Sub(proc.started) > minStableUptime && proc.snapshot().Synced {
 		p.failures, p.retryAt = 0, now
 		return
 	}
-	p.fail(now)
+	p.backOff(now)
 }
 
-func (p *Proxies) fail(now time.Time) {
+func (p *Proxies) backOff(now time.Time) {
 	p.failures++
 	p.retryAt = now.Add(proxyBackoff.After(p.failures))
 }
 
-// startNext starts a process, with listeners that there are or new ones.
+// startNext starts a process, and first opens the listeners if there are none.
 func (p *Proxies) startNext(ctx context.Context) {
 	if p.listeners == nil {
 		listeners, err := openProxyListeners(ctx)
 		if err != nil {
-			p.failure = err.Error()
-			p.fail(time.Now())
+			p.lastFailure = err.Error()
+			p.backOff(time.Now())
 			return
 		}
 		p.listeners = listeners
-		p.handOver()
+		p.startRedirecting()
 	}
 	next, err := p.start(ctx, p.listeners)
 	if err != nil {
 		p.log.Error("failed to start the "+p.role.name, "error", err)
-		p.failure = err.Error()
-		p.fail(time.Now())
-		p.answerUpgrades(err)
+		p.lastFailure = err.Error()
+		p.backOff(time.Now())
+		p.finishUpgrades(err)
 		return
 	}
 	p.next = next
 }
 
-// handOver has connections come to the listeners. Those that come while the first proxy starts wait for it, or the clients of a service that has just been
-// annotated would stay at L4 for as long as their connections last; after a failure they come when there is a proxy that takes them.
-func (p *Proxies) handOver() {
-	if p.set || p.listeners == nil || p.current == nil && p.failures > 0 {
+// startRedirecting redirects connections to the listeners. While the first
+// proxy starts, connections wait for it. Otherwise the clients of a newly
+// annotated service would stay at L4 for the lifetime of their connections.
+// After a failure, redirection resumes only when a proxy is ready.
+func (p *Proxies) startRedirecting() {
+	if p.redirecting || p.listeners == nil || p.current == nil && p.failures > 0 {
 		return
 	}
 	if p.pathErr = p.path.Set(p.listeners); p.pathErr == nil {
-		p.set = true
+		p.redirecting = true
 	}
 }
 
-// giveUp stops sending connections to the listeners, and resets their backlog.
-func (p *Proxies) giveUp() {
-	if p.set {
-		p.log.Warn("there is no "+p.role.name+": "+p.role.without, "why", p.failure)
+// stopRedirecting stops sending connections to the listeners, and resets their backlog.
+func (p *Proxies) stopRedirecting() {
+	if p.redirecting {
+		p.log.Warn("there is no "+p.role.name+": "+p.role.outageEffect, "why", p.lastFailure)
 	}
 	if p.pathErr = p.path.Clear(); p.pathErr == nil {
-		p.set = false
+		p.redirecting = false
 	}
-	if p.next != nil { // It has the listeners, too.
+	if p.next != nil { // It holds the listeners too.
 		if err := p.kill(p.next); err != nil {
 			p.log.Error("failed to stop a proxy that is not ready", "error", err)
 		}
-		p.failed(p.next, "it was not ready in time", time.Now())
+		p.recordExit(p.next, "it was not ready in time", time.Now())
 		p.next = nil
 	}
 	closeAll(p.listeners)
 	p.listeners = nil
 }
 
-// retire has a process finish what it has.
+// retire drains a process.
 func (p *Proxies) retire(ctx context.Context, proc *process) {
 	p.retiring = append(p.retiring, proc)
 	p.drain(ctx, proc)
@@ -445,20 +464,23 @@ func (p *Proxies) drain(ctx context.Context, proc *process) {
 	}
 }
 
-// publish shows others how things are.
+// publish updates the view that other goroutines read.
 func (p *Proxies) publish(wanted bool) {
 	v := proxiesView{current: p.current, next: p.next, retiring: slices.Clone(p.retiring)}
 	problem := func(format string, args ...any) { v.problems = append(v.problems, fmt.Sprintf(format, args...)) }
 	switch {
-	case p.current == nil && wanted && p.failure != "":
-		problem("the %s does not run (%s); until it does, %s; see %s", p.role.name, p.failure, p.role.without, p.words().Path)
-	case p.current == nil && wanted && time.Since(p.without) > proxyWithout:
-		problem("the %s is not ready yet; until it is, %s; see %s", p.role.name, p.role.without, p.words().Path)
-	case p.current != nil && p.failure != "" && p.failures > 0:
-		problem("the %s could not be replaced, or has failed before (%s); see %s", p.role.name, p.failure, p.words().Path)
+	case p.current == nil && wanted && p.lastFailure != "":
+		problem("the %s does not run (%s); until it does, %s; see %s",
+			p.role.name, p.lastFailure, p.role.outageEffect, p.processLog().Path)
+	case p.current == nil && wanted && time.Since(p.unavailableSince) > proxyBacklogTimeout:
+		problem("the %s is not ready yet; until it is, %s; see %s",
+			p.role.name, p.role.outageEffect, p.processLog().Path)
+	case p.current != nil && p.lastFailure != "" && p.failures > 0:
+		problem("the %s could not be replaced, or has failed before (%s); see %s",
+			p.role.name, p.lastFailure, p.processLog().Path)
 	}
 	if p.pathErr != nil {
-		problem("connections cannot be redirected to the %s, so %s: %v", p.role.name, p.role.without, p.pathErr)
+		problem("connections cannot be redirected to the %s, so %s: %v", p.role.name, p.role.outageEffect, p.pathErr)
 	}
 	if p.current != nil {
 		for _, s := range p.current.snapshot().Problems {

@@ -31,22 +31,23 @@ import (
 	"causeway/lb/l7/state"
 )
 
-// Variables of the environment that have the test's binary be a proxy.
+// Environment variables that make the test binary run as a proxy.
 const (
-	beProxy      = "CAUSEWAY_TEST_PROXY"         // its version
-	beProxyBlock = "CAUSEWAY_TEST_PROXY_BLOCKED" // while there is this file, it fails to start
+	envProxyVersion   = "CAUSEWAY_TEST_PROXY"         // the proxy's version
+	envProxyBlockFile = "CAUSEWAY_TEST_PROXY_BLOCKED" // the proxy fails to start while this file exists
 )
 
-// neverReady is the version of a proxy that starts and says nothing.
+// neverReady is the version of a proxy that starts but never responds.
 const neverReady = "never ready"
 
-// runTestProxy is the real proxy with one service, behind whatever it listens on. Its backend says the process's number.
+// runTestProxy runs the real proxy with one service on its listeners. The
+// backend responds with the proxy's PID.
 func runTestProxy(version string) error {
 	if version == neverReady {
 		time.Sleep(10 * time.Minute) // Its test kills it.
 		return errors.New("nobody has ended this proxy")
 	}
-	if _, err := os.Stat(os.Getenv(beProxyBlock)); err == nil {
+	if _, err := os.Stat(os.Getenv(envProxyBlockFile)); err == nil {
 		return errors.New("there is no room")
 	}
 	flags := flag.NewFlagSet("proxy", flag.ContinueOnError)
@@ -89,7 +90,10 @@ func runTestProxy(version string) error {
 			return err
 		}
 		a := netip.MustParseAddrPort(l.Addr().String())
-		updates = append(updates, state.Update{Frontend: &lb.Frontend{FrontendKey: lb.FrontendKey{Address: a.Addr(), Port: a.Port(), Protocol: lb.TCP}, ServicePort: port, L7: true}})
+		updates = append(updates, state.Update{Frontend: &lb.Frontend{
+			FrontendKey: lb.FrontendKey{Address: a.Addr(), Port: a.Port(), Protocol: lb.TCP}, ServicePort: port,
+			L7: true,
+		}})
 		listeners = append(listeners, l)
 	}
 	line, err := json.Marshal(append(updates, state.Update{Synced: true}))
@@ -103,7 +107,7 @@ func runTestProxy(version string) error {
 	return l7.Run(ctx, l7.Config{Listeners: listeners, Admin: *admin, File: file, Version: version})
 }
 
-// fakeProxyPath notes what is done to the data path.
+// fakeProxyPath records the changes to the datapath.
 type fakeProxyPath struct {
 	mu        sync.Mutex
 	addresses []string // of the listeners that are set
@@ -128,7 +132,8 @@ func (f *fakeProxyPath) Clear() error {
 	return nil
 }
 
-// address that connections are handed to; empty: they are balanced at L4.
+// address returns where connections are redirected to, or "" if they are
+// balanced at L4.
 func (f *fakeProxyPath) address() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -138,7 +143,7 @@ func (f *fakeProxyPath) address() string {
 	return f.addresses[0]
 }
 
-// supervised is a supervisor that runs, and can be restarted.
+// supervised is a running supervisor that can be restarted.
 type supervised struct {
 	*Proxies
 	path  *fakeProxyPath
@@ -150,14 +155,16 @@ func supervise(t *testing.T, dir, version string, changes ...func(*Config)) *sup
 	t.Helper()
 	s := &supervised{path: &fakeProxyPath{}, block: filepath.Join(dir, "blocked")}
 	cfg := Config{
-		Dir: dir, Agent: "none", Command: []string{os.Args[0]}, Version: version, env: []string{beProxy + "=" + version, beProxyBlock + "=" + s.block},
+		Dir: dir, Agent: "none", Command: []string{os.Args[0]}, Version: version,
+		env:   []string{envProxyVersion + "=" + version, envProxyBlockFile + "=" + s.block},
 		slack: tabletest.Patience,
 	}
 	for _, change := range changes {
 		change(&cfg)
 	}
 	var err error
-	s.Proxies, err = New(cfg, s.path, func() (bool, <-chan struct{}) { return true, nil }, slog.New(slog.DiscardHandler))
+	s.Proxies, err = New(cfg, s.path, func() (bool, <-chan struct{}) { return true, nil },
+		slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -176,14 +183,15 @@ func supervise(t *testing.T, dir, version string, changes ...func(*Config)) *sup
 			if pid, err := companion.Serving(s.sockets.path(n)); err == nil && pid != 0 && s.isOurs(pid, n) {
 				unix.Kill(pid, unix.SIGKILL)
 				alive := func() bool { return unix.Kill(pid, 0) == nil }
-				tabletest.Eventually(t, "a proxy ends", func() bool { unix.Wait4(pid, nil, unix.WNOHANG, nil); return !alive() })
+				tabletest.Eventually(t, "a proxy ends",
+					func() bool { unix.Wait4(pid, nil, unix.WNOHANG, nil); return !alive() })
 			}
 		}
 	})
 	return s
 }
 
-// current waits for a proxy in service that is none of some others.
+// serving waits for an active proxy whose PID is not in not.
 func (s *supervised) serving(t *testing.T, not ...int) int {
 	t.Helper()
 	pid := 0
@@ -203,7 +211,8 @@ func (s *supervised) serving(t *testing.T, not ...int) int {
 	return pid
 }
 
-// connect returns a connection to the proxy, and the number of the process that serves it.
+// connect returns a connection to the proxy, and the PID of the process that
+// serves it.
 func connect(t *testing.T, to string) (net.Conn, int, error) {
 	t.Helper()
 	c, err := net.DialTimeout("tcp", to, tabletest.Patience)
@@ -217,7 +226,7 @@ func connect(t *testing.T, to string) (net.Conn, int, error) {
 	return c, pid, err
 }
 
-// TestFirstConnectionsWaitForTheProxy: a service's first connections after its annotation are as good as later ones.
+// The first connections after a service is annotated are proxied like later ones.
 func TestFirstConnectionsWaitForTheProxy(t *testing.T) {
 	s := supervise(t, t.TempDir(), "v1")
 	tabletest.Eventually(t, "connections are handed over", func() bool { return s.path.address() != "" })
@@ -240,7 +249,7 @@ func TestKilledProxyIsFollowedByAnother(t *testing.T) {
 	if err := unix.Kill(first, unix.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	// These may come while there is no proxy: they wait for the next one.
+	// Connections that arrive while there is no proxy wait for the next one.
 	for range 3 {
 		if _, pid, err := connect(t, at); err != nil || pid == first {
 			t.Errorf("served by %d, %v", pid, err)
@@ -309,7 +318,9 @@ func TestProxyThatCannotStart(t *testing.T) {
 	if err := <-waiting; err == nil {
 		t.Error("who waited was served, by nobody")
 	}
-	tabletest.Eventually(t, "the problem is shown", func() bool { return strings.Contains(strings.Join(s.snapshot().problems, "\n"), "there is no room") })
+	tabletest.Eventually(t, "the problem is shown", func() bool {
+		return strings.Contains(strings.Join(s.snapshot().problems, "\n"), "there is no room")
+	})
 	if err := os.Remove(s.block); err != nil {
 		t.Fatal(err)
 	}
@@ -344,7 +355,7 @@ func TestLivingProxyIsTakenOver(t *testing.T) {
 	if _, err := long.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("a long connection ended: %v", err)
 	}
-	// The listeners that were taken over are as good as new ones.
+	// The adopted listeners work like new ones.
 	if err := unix.Kill(first, unix.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
@@ -379,7 +390,8 @@ func TestResizedAddressMapReplacesTheProxy(t *testing.T) {
 	}
 }
 
-// TestUpgrade has a new agent find a proxy of an older program, and then replaces the proxy by hand, while clients come all the time.
+// TestUpgrade has a new agent adopt a proxy of an older version, and then
+// upgrades the proxy manually, while clients keep connecting.
 func TestUpgrade(t *testing.T) {
 	dir := t.TempDir()
 	s := supervise(t, dir, "v1")
@@ -440,7 +452,7 @@ func TestUpgrade(t *testing.T) {
 	if got := next.sockets.list(); len(got) != 1 {
 		t.Errorf("sockets that are left: %v", got)
 	}
-	// A new one that fails changes nothing.
+	// A new proxy that fails leaves the old one serving.
 	if err := os.WriteFile(next.block, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ func (p *Proxies) readRecords(ctx context.Context, proc *process) {
 		return
 	}
 	sink := p.cfg.Records(p.cfg.Gateway)
-	for pause := proxyAskFirst; ; pause = min(2*pause, time.Second) {
+	for delay := startupStatusInterval; ; delay = min(2*delay, time.Second) {
 		// This fails until the proxy listens, and always with an earlier release.
 		if body, err := proc.admin.open(ctx, http.MethodGet, proxyrecord.Path); err == nil {
 			err = proxyrecord.Read(body, sink)
@@ -27,7 +27,7 @@ func (p *Proxies) readRecords(ctx context.Context, proc *process) {
 			}
 		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(delay):
 		case <-proc.exited:
 			return
 		case <-ctx.Done():

@@ -33,7 +33,7 @@ func (p *Proxies) Reset(ctx context.Context, outages []state.Outage, counts []in
 	return errors.Join(errs...)
 }
 
-func (a admin) reset(ctx context.Context, request []byte) (counts []int, err error) {
+func (a adminClient) reset(ctx context.Context, request []byte) (counts []int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
 	body, err := a.send(ctx, http.MethodPost, state.ResetPath, bytes.NewReader(request))

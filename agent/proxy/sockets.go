@@ -26,8 +26,8 @@ import (
 // one for all of its ports.
 const adminTimeout, reportTimeout = time.Second, 3 * time.Second
 
-// Limits on what is read from a proxy. The gateway proxy faces the internet, so
-// it is not trusted.
+// Limits on a proxy's responses. The gateway proxy faces the internet, so it is
+// not trusted.
 const (
 	maxStatusBytes, maxReportBytes = 1 << 20, 32 << 20
 	maxPorts                       = 1 << 16
@@ -44,10 +44,12 @@ func sanitize(text string) string {
 	}, text[:min(len(text), maxTextBytes)])
 }
 
-// maxListeners that a proxy hands on; it has one of each family.
+// maxListeners limits the listeners that a proxy may pass. It has one per IP
+// family.
 const maxListeners = 16
 
-// sockets are the admin sockets of this node's proxies: DIR/N.sock, a higher N for a later one. They are how proxies are found, also by the next agent.
+// sockets are the admin sockets of this node's proxies: DIR/N.sock, where N
+// increases with each start. The next agent finds the proxies through them.
 type sockets struct{ dir string }
 
 func (s sockets) path(n int) string { return filepath.Join(s.dir, strconv.Itoa(n)+".sock") }
@@ -55,15 +57,17 @@ func (s sockets) path(n int) string { return filepath.Join(s.dir, strconv.Itoa(n
 // CheckDir rejects a directory whose path is too long to hold Unix sockets.
 func CheckDir(dir string) error {
 	if longest := (sockets{dir}).path(9999) + listenersSuffix; len(longest) > 107 {
-		return fmt.Errorf("stateDir: the proxy's socket path %s would exceed the 107-byte limit for Unix sockets: choose a shorter directory", longest)
+		return fmt.Errorf("stateDir: the proxy's socket path %s would exceed the 107-byte limit for Unix sockets: "+
+			"choose a shorter directory", longest)
 	}
 	return nil
 }
 
-// listenersSuffix is what the path of a proxy's socket that hands on listeners ends with; see state/report.go.
+// listenersSuffix is appended to the admin socket's path to name the socket
+// over which a proxy passes its listeners; see state/report.go.
 const listenersSuffix = ".fds"
 
-// list returns the numbers of the sockets that there are, in order.
+// list returns the numbers of the existing sockets, in ascending order.
 func (s sockets) list() []int {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {
@@ -81,16 +85,17 @@ func (s sockets) list() []int {
 	return all
 }
 
-// remove removes what a proxy that is no more has left.
+// remove deletes the sockets of a proxy that has exited.
 func (s sockets) remove(n int) {
 	os.Remove(s.path(n))
 	os.Remove(s.path(n) + listenersSuffix)
 }
 
-// admin asks one proxy. Each question has a connection of its own: there are few, and none is left behind.
-type admin struct{ socket string }
+// adminClient is a client of one proxy's admin socket. Requests are rare, so
+// each uses a new connection, and none is left open.
+type adminClient struct{ socket string }
 
-func (a admin) client() *http.Client {
+func (a adminClient) client() *http.Client {
 	dialer := net.Dialer{Timeout: adminTimeout}
 	return &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: 16 << 10,
@@ -100,13 +105,14 @@ func (a admin) client() *http.Client {
 	}}
 }
 
-// open sends a request and returns the answer's body if it is 2xx; the caller closes it.
-func (a admin) open(ctx context.Context, method, path string) (io.ReadCloser, error) {
+// open sends a request and returns the body of a 2xx response, which the caller
+// must close.
+func (a adminClient) open(ctx context.Context, method, path string) (io.ReadCloser, error) {
 	return a.send(ctx, method, path, http.NoBody)
 }
 
 // send is open for a request with a body.
-func (a admin) send(ctx context.Context, method, path string, body io.Reader) (io.ReadCloser, error) {
+func (a adminClient) send(ctx context.Context, method, path string, body io.Reader) (io.ReadCloser, error) {
 	req, err := http.NewRequestWithContext(ctx, method, "http://proxy"+path, body)
 	if err != nil {
 		return nil, err
@@ -118,12 +124,13 @@ func (a admin) send(ctx context.Context, method, path string, body io.Reader) (i
 	if resp.StatusCode/100 != 2 {
 		defer resp.Body.Close()
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4096))
-		return nil, fmt.Errorf("the proxy at %s responded with %s: %s", a.socket, sanitize(resp.Status), sanitize(string(bytes.TrimSpace(text))))
+		return nil, fmt.Errorf("the proxy at %s responded with %s: %s",
+			a.socket, sanitize(resp.Status), sanitize(string(bytes.TrimSpace(text))))
 	}
 	return resp.Body, nil
 }
 
-func (a admin) ask(ctx context.Context, method, path string, into any) error {
+func (a adminClient) call(ctx context.Context, method, path string, into any) error {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
 	body, err := a.open(ctx, method, path)
@@ -137,8 +144,8 @@ func (a admin) ask(ctx context.Context, method, path string, into any) error {
 	return nil
 }
 
-func (a admin) status(ctx context.Context) (s state.ProxyStatus, err error) {
-	err = a.ask(ctx, http.MethodGet, "/v1/proxy", &s)
+func (a adminClient) status(ctx context.Context) (s state.ProxyStatus, err error) {
+	err = a.call(ctx, http.MethodGet, "/v1/proxy", &s)
 	if more := len(s.Problems) - maxProblems; more > 0 {
 		s.Problems = append(s.Problems[:maxProblems:maxProblems], fmt.Sprintf("%d more problems", more))
 	}
@@ -149,7 +156,7 @@ func (a admin) status(ctx context.Context) (s state.ProxyStatus, err error) {
 	return s, err
 }
 
-func (a admin) ports(ctx context.Context) (ports []state.PortStatus, err error) {
+func (a adminClient) ports(ctx context.Context) (ports []state.PortStatus, err error) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	body, err := a.open(ctx, http.MethodGet, "/v1/ports")
@@ -169,13 +176,13 @@ func (a admin) ports(ctx context.Context) (ports []state.PortStatus, err error) 
 	return ports, nil
 }
 
-func (a admin) drain(ctx context.Context) error {
+func (a adminClient) drain(ctx context.Context) error {
 	var s state.ProxyStatus
-	return a.ask(ctx, http.MethodPost, "/v1/drain", &s)
+	return a.call(ctx, http.MethodPost, "/v1/drain", &s)
 }
 
-// listeners takes the proxy's listeners over, which it keeps, too.
-func (a admin) listeners() (_ []*net.TCPListener, err error) {
+// listeners receives duplicates of the proxy's listeners.
+func (a adminClient) listeners() (_ []*net.TCPListener, err error) {
 	conn, err := net.DialTimeout("unix", a.socket+listenersSuffix, adminTimeout)
 	if err != nil {
 		return nil, fmt.Errorf("asking the proxy for its listeners: %w", err)
@@ -212,17 +219,17 @@ func (a admin) listeners() (_ []*net.TCPListener, err error) {
 		closeAll(all)
 		return nil, err
 	}
-	// IPv4's first, as they were opened.
+	// IPv4 first, in the order in which they were opened.
 	slices.SortFunc(all, func(a, b *net.TCPListener) int {
 		return a.Addr().(*net.TCPAddr).AddrPort().Compare(b.Addr().(*net.TCPAddr).AddrPort())
 	})
 	return all, nil
 }
 
-// listenerOf makes a listener of a descriptor, which it closes.
+// listenerOf returns a listener for a descriptor, and closes the descriptor.
 func listenerOf(fd int) (*net.TCPListener, error) {
 	unix.CloseOnExec(fd)
-	f := os.NewFile(uintptr(fd), "listener") // A descriptor that does not block stays one that does not.
+	f := os.NewFile(uintptr(fd), "listener") // This preserves non-blocking mode.
 	defer f.Close()
 	l, err := net.FileListener(f)
 	if err != nil {
@@ -236,15 +243,17 @@ func listenerOf(fd int) (*net.TCPListener, error) {
 	return tcp, nil
 }
 
-// listenerFile returns a file of a listener for another process. TCPListener.File would have the socket block, for all who have it, as soon as a process is
-// started with it.
+// listenerFile duplicates a listener for another process. With
+// TCPListener.File, starting that process would put the socket into blocking
+// mode for all that share it.
 func listenerFile(l *net.TCPListener) (*os.File, error) {
 	raw, err := l.SyscallConn()
 	if err != nil {
 		return nil, err
 	}
 	dup := -1
-	if e := raw.Control(func(fd uintptr) { dup, err = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0) }); e != nil || err != nil {
+	e := raw.Control(func(fd uintptr) { dup, err = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0) })
+	if e != nil || err != nil {
 		return nil, errors.Join(e, err)
 	}
 	return os.NewFile(uintptr(dup), "listener"), nil
@@ -256,10 +265,11 @@ func closeAll(listeners []*net.TCPListener) {
 	}
 }
 
-// openProxyListeners opens a listener of each family that there is, on the loopback: connections get there by the data path alone.
+// openProxyListeners opens a listener for each available IP family. They are on the
+// loopback interface, because connections arrive only by the datapath's redirect.
 func openProxyListeners(ctx context.Context) ([]*net.TCPListener, error) {
 	var config net.ListenConfig
-	config.SetMultipathTCP(false) // The data path can hand connections to listeners of plain TCP alone.
+	config.SetMultipathTCP(false) // The datapath can redirect only to plain TCP listeners.
 	v4, err := config.Listen(ctx, "tcp4", "127.0.0.1:0")
 	if err != nil {
 		return nil, fmt.Errorf("opening the proxy's listener: %w", err)

@@ -12,8 +12,8 @@ import (
 	"causeway/clustermesh/table/tabletest"
 )
 
-// stepped is a supervisor that the test steps, so that it says what time it is.
-// Its proxies are processes that never get ready.
+// stepped is a supervisor that the test steps with times of its choice. Its
+// proxies never become ready.
 type stepped struct {
 	*Proxies
 	t    *testing.T
@@ -26,35 +26,37 @@ func newStepped(t *testing.T) *stepped {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &stepped{t: t, ctx: ctx, path: &fakeProxyPath{}}
 	var err error
-	s.Proxies, err = New(Config{Dir: t.TempDir(), Command: []string{"/proc/self/exe"}, env: []string{beProxy + "=" + neverReady}},
+	s.Proxies, err = New(Config{
+		Dir: t.TempDir(), Command: []string{"/proc/self/exe"}, env: []string{envProxyVersion + "=" + neverReady},
+	},
 		s.path, nil, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		if s.next != nil {
-			s.end(s.next)
+			s.killAndWait(s.next)
 		}
 		cancel()
-		s.watching.Wait()
+		s.watchers.Wait()
 		closeAll(s.listeners)
 	})
 	return s
 }
 
-// at steps at a time, and tells whether connections wait for a proxy then.
+// at runs a step at a time, and reports whether connections then wait for a proxy.
 func (s *stepped) at(now time.Time, wanted bool) (waiting bool) {
-	if s.next != nil { // Its silence goes by the machine's clock.
+	if s.next != nil { // Unresponsiveness is measured on the real clock.
 		s.next.mu.Lock()
-		s.next.heard = time.Now().Add(time.Hour)
+		s.next.lastResponse = time.Now().Add(time.Hour)
 		s.next.mu.Unlock()
 	}
 	s.step(s.ctx, now, wanted)
 	return s.path.address() != ""
 }
 
-// end kills a proxy, and waits until the supervisor can know.
-func (s *stepped) end(proc *process) {
+// killAndWait kills a proxy and waits until the supervisor can observe the exit.
+func (s *stepped) killAndWait(proc *process) {
 	s.t.Helper()
 	if proc == nil {
 		s.t.Fatal("no proxy was started")
@@ -74,15 +76,15 @@ func TestConnectionsWaitTwoSecondsForAProxy(t *testing.T) {
 		t.Fatal("connections do not wait for the proxy that starts")
 	}
 	late := s.next
-	// Until then the kernel does not show its command, by which it is known.
+	// Until then /proc does not show the command line that identifies it.
 	tabletest.Eventually(t, "the proxy runs", func() bool { return s.isOurs(late.pid, late.number) })
-	if s.at(began.Add(2*time.Second+proxyTick), true) {
+	if s.at(began.Add(2*time.Second+superviseInterval), true) {
 		t.Error("connections wait for longer than 2 s")
 	}
 	tabletest.Eventually(t, "the late proxy ends, which has the listeners", late.hasExited)
 }
 
-// A proxy ends while no service needs it. The next one has its own 2 s.
+// A proxy exits while no service needs it. The next one gets the full 2 s.
 func TestTimeWithoutNeedOfAProxyDoesNotCount(t *testing.T) {
 	s, began := newStepped(t), longAgo()
 	s.at(began, true)
@@ -94,7 +96,7 @@ func TestTimeWithoutNeedOfAProxyDoesNotCount(t *testing.T) {
 	if s.current != first {
 		t.Fatal("the first proxy does not serve")
 	}
-	s.end(first)
+	s.killAndWait(first)
 	if s.at(began.Add(time.Minute), false) {
 		t.Fatal("connections wait for a proxy that is not started")
 	}
@@ -110,10 +112,10 @@ func TestPausesGrowBetweenProxiesThatFail(t *testing.T) {
 	s.at(now, true)
 	var pauses []time.Duration
 	for range 9 {
-		s.end(s.next)
+		s.killAndWait(s.next)
 		failed := now
 		for s.at(now, true); s.next == nil && now.Sub(failed) < time.Minute; s.at(now, true) {
-			now = now.Add(proxyTick)
+			now = now.Add(superviseInterval)
 		}
 		pauses = append(pauses, now.Sub(failed)/time.Millisecond)
 		if started := s.next; s.at(now, true) && len(pauses) >= 3 || s.next != started {

@@ -18,8 +18,8 @@ import (
 	"causeway/lb/l7/state"
 )
 
-// upgradePatience bounds an upgrade by hand.
-const upgradePatience = 30 * time.Second
+// upgradeTimeout limits a manual upgrade.
+const upgradeTimeout = 30 * time.Second
 
 // View implements the L7 part of the local API.
 type View struct {
@@ -48,7 +48,10 @@ func (v *View) Summary() (api.L7Summary, []string) {
 		services[r.Port.Service] = struct{}{}
 	}
 	pods, gateway := v.Proxies.snapshot(), v.gateway()
-	s := api.L7Summary{Services: len(services), PID: pods.pid(), Draining: len(pods.retiring), GatewayPID: gateway.pid(), GatewayDraining: len(gateway.retiring)}
+	s := api.L7Summary{
+		Services: len(services), PID: pods.pid(), Draining: len(pods.retiring), GatewayPID: gateway.pid(),
+		GatewayDraining: len(gateway.retiring),
+	}
 	problems := slices.Concat(pods.problems, gateway.problems)
 	var err error
 	if s.Fallbacks, err = v.Fallbacks(); err != nil {
@@ -57,8 +60,8 @@ func (v *View) Summary() (api.L7Summary, []string) {
 	return s, problems
 }
 
-// show asks all proxies.
-func (v *View) show(ctx context.Context) (out api.L7, err error) {
+// describeAll queries all proxies.
+func (v *View) describeAll(ctx context.Context) (out api.L7, err error) {
 	if out.Routes = v.Routes(); out.Routes == nil {
 		out.Routes = []lb.Route{}
 	}
@@ -69,9 +72,9 @@ func (v *View) show(ctx context.Context) (out api.L7, err error) {
 
 func describe(ctx context.Context, all []*process) []api.L7Proxy {
 	out := make([]api.L7Proxy, len(all))
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, proc := range all {
-		asking.Go(func() {
+		wg.Go(func() {
 			p := &out[i]
 			p.ProxyStatus = proc.snapshot()
 			ports, err := proc.admin.ports(ctx)
@@ -83,7 +86,7 @@ func describe(ctx context.Context, all []*process) []api.L7Proxy {
 			}
 		})
 	}
-	asking.Wait()
+	wg.Wait()
 	return out
 }
 
@@ -91,7 +94,7 @@ func describe(ctx context.Context, all []*process) []api.L7Proxy {
 func (v *View) Handle(mux *http.ServeMux) {
 	mux.Handle("GET "+api.PathL7Updates, v.Feed)
 	mux.HandleFunc("GET "+api.PathL7, func(w http.ResponseWriter, r *http.Request) {
-		all, err := v.show(r.Context())
+		all, err := v.describeAll(r.Context())
 		api.Answer(w, all, err)
 	})
 	mux.HandleFunc("GET "+api.PathL7Tap, v.tap)
@@ -99,14 +102,14 @@ func (v *View) Handle(mux *http.ServeMux) {
 }
 
 func (v *View) upgrade(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), upgradePatience)
+	ctx, cancel := context.WithTimeout(r.Context(), upgradeTimeout)
 	defer cancel()
 	done := api.L7Upgraded{Before: v.Proxies.snapshot().pid(), GatewayBefore: v.gateway().pid()}
 	err := v.Proxies.Upgrade(ctx)
-	if v.Gateway != nil && (err == nil || errors.Is(err, errUnwanted)) {
+	if v.Gateway != nil && (err == nil || errors.Is(err, errNoProxyNeeded)) {
 		if gatewayErr := v.Gateway.Upgrade(ctx); gatewayErr == nil {
 			err = nil
-		} else if !errors.Is(gatewayErr, errUnwanted) {
+		} else if !errors.Is(gatewayErr, errNoProxyNeeded) {
 			err = fmt.Errorf("replacing the gateway proxy: %w", gatewayErr)
 		}
 	}
@@ -114,7 +117,7 @@ func (v *View) upgrade(w http.ResponseWriter, r *http.Request) {
 	api.Answer(w, done, err)
 }
 
-// tap passes on the requests that each proxy sees, until who asked goes or the last proxy ends.
+// tap streams the requests that the proxies see, until the client disconnects.
 func (v *View) tap(w http.ResponseWriter, r *http.Request) {
 	service, sample := r.FormValue("service"), r.FormValue("sample")
 	namespace, name, ok := strings.Cut(service, "/")
@@ -131,7 +134,8 @@ func (v *View) tap(w http.ResponseWriter, r *http.Request) {
 		known = known || route.Port.Service.String() == service
 	}
 	if !known {
-		api.Answer(w, nil, api.Missing("service %s does not use L7 load balancing on this node; see clustermesh l7 list", service))
+		api.Answer(w, nil,
+			api.Missing("service %s does not use L7 load balancing on this node; see clustermesh l7 list", service))
 		return
 	}
 	w.Header().Set("Content-Type", "application/x-ndjson")
@@ -140,7 +144,7 @@ func (v *View) tap(w http.ResponseWriter, r *http.Request) {
 	if out.Flush() != nil {
 		return
 	}
-	v.follow(r.Context(), "/v1/tap?service="+service+"&sample="+sample, func(record *state.TapRecord) error {
+	v.mergeTaps(r.Context(), "/v1/tap?service="+service+"&sample="+sample, func(record *state.TapRecord) error {
 		if err := json.NewEncoder(w).Encode(record); err != nil {
 			return err
 		}
@@ -148,37 +152,38 @@ func (v *View) tap(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// follow hands what all proxies say to got, one at a time, also those that are started meanwhile, until ctx ends or got fails.
-func (v *View) follow(ctx context.Context, path string, got func(*state.TapRecord) error) {
+// mergeTaps calls handle for the records of all proxies, one at a time, including
+// proxies that start later. It returns when ctx is done or handle fails.
+func (v *View) mergeTaps(ctx context.Context, path string, handle func(*state.TapRecord) error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var readers sync.WaitGroup
 	defer readers.Wait()
 	defer cancel()
 	records := make(chan *state.TapRecord)
-	followed := map[*process]bool{}
-	look := time.NewTicker(proxyAsk)
-	defer look.Stop()
+	tapped := map[*process]bool{}
+	tick := time.NewTicker(statusInterval)
+	defer tick.Stop()
 	for {
 		for _, proc := range append(v.Proxies.snapshot().all(), v.gateway().all()...) {
-			if followed[proc] {
+			if tapped[proc] {
 				continue
 			}
-			followed[proc] = true
-			readers.Go(func() { proc.records(ctx, path, records) })
+			tapped[proc] = true
+			readers.Go(func() { proc.readTap(ctx, path, records) })
 		}
 		select {
 		case r := <-records:
-			if got(r) != nil {
+			if handle(r) != nil {
 				return
 			}
-		case <-look.C:
+		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-func (proc *process) records(ctx context.Context, path string, to chan<- *state.TapRecord) {
+func (proc *process) readTap(ctx context.Context, path string, to chan<- *state.TapRecord) {
 	body, err := proc.admin.open(ctx, http.MethodGet, path)
 	if err != nil {
 		return

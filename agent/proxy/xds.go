@@ -15,8 +15,9 @@ import (
 	"causeway/lb/l7/xds"
 )
 
-// xdsPause is the least time between two rounds of news to clients: in a rolling update many rows change at once.
-const xdsPause = 100 * time.Millisecond
+// xdsBatchInterval is the minimum time between pushes to clients. A rolling
+// update changes many rows at once.
+const xdsBatchInterval = 100 * time.Millisecond
 
 // XDS serves L7 load balancing configuration to Envoy and gRPC clients.
 type XDS struct {
@@ -46,13 +47,17 @@ func (x *XDS) Run(ctx context.Context, listener net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		defer cancel()
-		failed <- x.follow(ctx, server)
+		failed <- x.syncResources(ctx, server)
 	}()
-	// Peers are not among the clients: they may know only what is exported.
-	mtls := &pki.ServerTLS{Authority: x.Authority, Sign: x.Sign, User: "xds", Hosts: x.Hosts, Clients: []string{pki.UserXDS, pki.UserAgent}, Now: x.Now}
-	err := server.Serve(ctx, listener, &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		return mtls.Config(hello.Context())
-	}})
+	// Peers are not allowed as clients, because they may see only exported state.
+	mtls := &pki.ServerTLS{
+		Authority: x.Authority, Sign: x.Sign, User: "xds", Hosts: x.Hosts,
+		Clients: []string{pki.UserXDS, pki.UserAgent}, Now: x.Now,
+	}
+	err := server.Serve(ctx, listener, &tls.Config{MinVersion: tls.VersionTLS13,
+		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+			return mtls.Config(hello.Context())
+		}})
 	cancel()
 	if err != nil {
 		return fmt.Errorf("serving xDS: %w", err)
@@ -60,21 +65,22 @@ func (x *XDS) Run(ctx context.Context, listener net.Listener) error {
 	return <-failed
 }
 
-// follow keeps the server in step with the tables until ctx ends.
-func (x *XDS) follow(ctx context.Context, server *xds.Server) error {
+// syncResources keeps the server's resources in sync with the tables until ctx
+// is done.
+func (x *XDS) syncResources(ctx context.Context, server *xds.Server) error {
 	for {
 		rows, changed := x.rows()
 		if err := server.Set(xds.Resources(rows)); err != nil {
 			return fmt.Errorf("xDS: %w", err)
 		}
-		// Changes that come close after one another are told together.
-		if _, err := changed.Wait(ctx, xdsPause); err != nil {
-			return nil // ctx has ended
+		// Batch changes that arrive close together.
+		if _, err := changed.Wait(ctx, xdsBatchInterval); err != nil {
+			return nil // ctx is done
 		}
 	}
 }
 
-// rows takes what resources are made of, and what tells when it changes.
+// rows returns the inputs of the xDS resources, and a watch set for their changes.
 func (x *XDS) rows() (rows xds.Rows, changed *statedb.WatchSet) {
 	t := x.Tables
 	txn := t.DB.ReadTxn()

@@ -24,12 +24,20 @@ func TestXDSTellsOfL7ServicesAlone(t *testing.T) {
 	tabletest.Put(t, tables, tables.Routes, lb.Route{Port: port, Number: 80, Options: lb.DefaultL7Options()})
 	_, changed := x.rows()
 	tabletest.Put(t, tables, tables.Targets,
-		lb.Target{TargetKey: lb.TargetKey{Port: port, Address: netip.MustParseAddr("10.1.1.5"), Number: 8080}, Cluster: "east", Node: "node1"},
-		lb.Target{TargetKey: lb.TargetKey{Port: other, Address: netip.MustParseAddr("10.1.1.5"), Number: 8081}, Cluster: "east", Node: "node1"})
+		lb.Target{
+			TargetKey: lb.TargetKey{Port: port, Address: netip.MustParseAddr("10.1.1.5"), Number: 8080},
+			Cluster:   "east", Node: "node1",
+		},
+		lb.Target{
+			TargetKey: lb.TargetKey{Port: other, Address: netip.MustParseAddr("10.1.1.5"), Number: 8081},
+			Cluster:   "east", Node: "node1",
+		})
 	if _, err := changed.Wait(t.Context(), 0); err != nil {
 		t.Fatal(err)
 	}
-	tabletest.Put(t, tables, tables.Reaches, identity.Reach{Cluster: "west", RTT: 1.5}, identity.Reach{Cluster: "north"})
+	tabletest.Put(t, tables, tables.Reaches,
+		identity.Reach{Cluster: "west", RTT: 1.5},
+		identity.Reach{Cluster: "north"})
 	rows, _ := x.rows()
 	if rows.Self != "east" || len(rows.Routes) != 1 || len(rows.Targets) != 1 || rows.Targets[0].Port != port {
 		t.Errorf("rows are %+v", rows)
@@ -81,7 +89,8 @@ func TestXDSWantsACertificateOfTheCluster(t *testing.T) {
 			}
 			config.Certificates = []tls.Certificate{cert}
 		}
-		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: tabletest.Patience}, "tcp", listener.Addr().String(), config)
+		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: tabletest.Patience}, "tcp",
+			listener.Addr().String(), config)
 		if err == nil {
 			_ = conn.SetReadDeadline(time.Now().Add(tabletest.Patience))
 			_, err = conn.Read(make([]byte, 9)) // the server's settings, or its refusal of the certificate

@@ -8,11 +8,12 @@ import (
 )
 
 const (
-	// roomRetry is the interval at which rows that found no room are retried.
-	roomRetry = 500 * time.Millisecond
-	// roomProbes is the number of failures that ends a retry round. There may
+	// overflowRetryInterval is the interval at which rows that found no room
+	// are retried.
+	overflowRetryInterval = 500 * time.Millisecond
+	// maxOverflowFailures is the number of failures that ends a retry round. There may
 	// be a million rows, and most fail for the same reason as the first.
-	roomProbes = 16
+	maxOverflowFailures = 16
 )
 
 // fullError is an error of a target that has no room for a row.
@@ -37,9 +38,9 @@ func (r *Reconciler[T]) Overflow() map[string]int {
 	return maps.Clone(r.overflowing)
 }
 
-// noteRoom records whether a row's latest result, which may be nil, is a lack of
+// recordOverflow records whether a row's latest result, which may be nil, is a lack of
 // room, and reports that.
-func (r *Reconciler[T]) noteRoom(key string, err error) bool {
+func (r *Reconciler[T]) recordOverflow(key string, err error) bool {
 	was := r.overflow.keys[key]
 	is := ""
 	if full, ok := errors.AsType[fullError](err); ok {
@@ -64,7 +65,8 @@ func (r *Reconciler[T]) noteRoom(key string, err error) bool {
 		return false
 	}
 	if r.overflow.keys == nil {
-		r.overflow, r.overflowing = overflow{map[string]string{}, time.Now().Add(roomRetry)}, map[string]int{}
+		r.overflow = overflow{map[string]string{}, time.Now().Add(overflowRetryInterval)}
+		r.overflowing = map[string]int{}
 	}
 	r.overflow.keys[key] = is
 	if r.overflowing[is]++; r.overflowing[is] == 1 {
@@ -79,7 +81,7 @@ func (r *Reconciler[T]) retryOverflow(ctx context.Context) (done []outcome[T]) {
 	if len(r.overflow.keys) == 0 || now.Before(r.overflow.due) {
 		return nil
 	}
-	r.overflow.due = now.Add(roomRetry)
+	r.overflow.due = now.Add(overflowRetryInterval)
 	read, failures := r.db.ReadTxn(), 0
 	for key := range r.overflow.keys {
 		row, _, ok := r.table.Get(read, r.table.ByKey(key))
@@ -90,10 +92,10 @@ func (r *Reconciler[T]) retryOverflow(ctx context.Context) (done []outcome[T]) {
 		if done[len(done)-1].err != nil {
 			failures++
 		}
-		if len(done) == answerBatch {
+		if len(done) == statusBatchSize {
 			r.overflow.due = now // continue after the pending changes
 		}
-		if failures == roomProbes || len(done) == answerBatch {
+		if failures == maxOverflowFailures || len(done) == statusBatchSize {
 			break
 		}
 	}

@@ -37,7 +37,8 @@ func (s *smallTarget) Update(ctx context.Context, a identity.Address) error {
 func TestOverflowIsCheapAndRecovers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tables, target := tabletest.New(t), &smallTarget{fakeTarget: newFakeTarget()}
-		r := New("test", tables, tables.Addresses, target, func(identity.ClusterID) bool { return true }, slog.New(slog.DiscardHandler))
+		r := New("test", tables, tables.Addresses, target, func(identity.ClusterID) bool { return true },
+			slog.New(slog.DiscardHandler))
 		var all []identity.Address
 		for i := range 1000 {
 			all = append(all, testAddress(fmt.Sprintf("10.1.%d.%d/32", i/100, i%100), 1))

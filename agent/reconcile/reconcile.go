@@ -23,13 +23,13 @@ import (
 
 // Bounds of the retry backoff for failed rows. The delay doubles each time.
 const (
-	firstRetry   = 50 * time.Millisecond
+	minBackoff   = 50 * time.Millisecond
 	LongestRetry = 2 * time.Second
 )
 
-// answerBatch limits the rows whose status has not been written yet. After the
+// statusBatchSize limits the rows whose status has not been written yet. After the
 // first listing a table may have a million changes.
-const answerBatch = 4096
+const statusBatchSize = 4096
 
 // Target is the state that a reconciler syncs with a table, such as a BPF map,
 // routes or etcd. Its methods are called from one goroutine and must be
@@ -67,9 +67,9 @@ type Reconciler[T any] struct {
 	overflow overflow
 
 	mu sync.Mutex
-	// undone and unpruned describe failed deletions and prunes, which leave
+	// deleteProblem and pruneProblem describe failed deletions and prunes, which leave
 	// entries in the target that no row shows.
-	undone, unpruned string
+	deleteProblem, pruneProblem string
 	// overflowing counts the rows in overflow, by map name.
 	overflowing map[string]int
 }
@@ -78,7 +78,7 @@ type Reconciler[T any] struct {
 type failure[T any] struct {
 	object  T
 	deleted bool
-	pause   time.Duration
+	backoff time.Duration
 	next    time.Time
 }
 
@@ -117,22 +117,22 @@ func (r *Reconciler[T]) Run(ctx context.Context) error {
 	retry := time.NewTimer(time.Hour)
 	defer retry.Stop()
 	for {
-		news, more := changes.Next(r.db.ReadTxn())
+		batch, more := changes.Next(r.db.ReadTxn())
 		var done []outcome[T]
-		for change := range news {
-			if done = r.change(ctx, change, done); len(done) == answerBatch {
-				r.answer(done)
+		for change := range batch {
+			if done = r.applyChange(ctx, change, done); len(done) == statusBatchSize {
+				r.setStatuses(done)
 				done = done[:0]
 			}
 		}
-		r.answer(done)
-		r.noteUndone()
+		r.setStatuses(done)
+		r.recordFailedDeletes()
 		retry.Reset(r.untilRetry())
 		select {
 		case <-more:
 		case <-retry.C:
-			r.answer(r.retry(ctx))
-			r.answer(r.retryOverflow(ctx))
+			r.setStatuses(r.retry(ctx))
+			r.setStatuses(r.retryOverflow(ctx))
 		case <-r.prune:
 			r.runPrune(ctx)
 		case <-ctx.Done():
@@ -147,14 +147,14 @@ type outcome[T any] struct {
 	err error
 }
 
-func (r *Reconciler[T]) change(
+func (r *Reconciler[T]) applyChange(
 	ctx context.Context, change statedb.Change[*table.Row[T]], done []outcome[T],
 ) []outcome[T] {
 	row := change.Object
 	key := r.table.Key(row.Object)
 	if change.Deleted {
 		delete(r.failed, key)
-		r.noteRoom(key, nil)
+		r.recordOverflow(key, nil)
 		r.remove(ctx, key, row.Object)
 		return done
 	}
@@ -168,11 +168,11 @@ func (r *Reconciler[T]) change(
 
 func (r *Reconciler[T]) update(ctx context.Context, row *table.Row[T]) outcome[T] {
 	key := r.table.Key(row.Object)
-	err := r.leave(ctx, key, row.Object)
+	err := r.deleteIfMoved(ctx, key, row.Object)
 	if err == nil {
 		err = r.target.Update(ctx, row.Object)
 	}
-	if full := r.noteRoom(key, err); err != nil && !full {
+	if full := r.recordOverflow(key, err); err != nil && !full {
 		r.fail(key, row.Object, false, err)
 	} else {
 		delete(r.failed, key)
@@ -182,7 +182,7 @@ func (r *Reconciler[T]) update(ctx context.Context, row *table.Row[T]) outcome[T
 
 // remove deletes a row's entry, and schedules a retry on failure.
 func (r *Reconciler[T]) remove(ctx context.Context, key string, object T) {
-	err := r.leave(ctx, key, object)
+	err := r.deleteIfMoved(ctx, key, object)
 	if err == nil {
 		err = r.target.Delete(ctx, object)
 	}
@@ -194,10 +194,10 @@ func (r *Reconciler[T]) remove(ctx context.Context, key string, object T) {
 	delete(r.applied, key)
 }
 
-// leave deletes a row's previous entry if the row has moved, and records the
+// deleteIfMoved deletes a row's previous entry if the row has moved, and records the
 // current one. The change stream does not show moves: a row that was deleted
 // and reinserted appears as one change.
-func (r *Reconciler[T]) leave(ctx context.Context, key string, now T) error {
+func (r *Reconciler[T]) deleteIfMoved(ctx context.Context, key string, now T) error {
 	if r.Moved == nil {
 		return nil
 	}
@@ -213,17 +213,17 @@ func (r *Reconciler[T]) leave(ctx context.Context, key string, now T) error {
 func (r *Reconciler[T]) fail(key string, object T, deleted bool, err error) {
 	f := r.failed[key]
 	if f == nil {
-		f = &failure[T]{pause: firstRetry}
+		f = &failure[T]{backoff: minBackoff}
 		r.failed[key] = f
 		r.log.Warn("reconciliation failed; will retry", "key", key, "error", err)
 	}
 	f.object, f.deleted = object, deleted
-	f.next = time.Now().Add(f.pause)
-	f.pause = min(2*f.pause, LongestRetry)
+	f.next = time.Now().Add(f.backoff)
+	f.backoff = min(2*f.backoff, LongestRetry)
 }
 
-// noteUndone records the failed deletions for status.
-func (r *Reconciler[T]) noteUndone() {
+// recordFailedDeletes records the failed deletions for status.
+func (r *Reconciler[T]) recordFailedDeletes() {
 	count, first := 0, ""
 	for key, f := range r.failed {
 		if f.deleted {
@@ -237,7 +237,7 @@ func (r *Reconciler[T]) noteUndone() {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.undone = text
+	r.deleteProblem = text
 }
 
 // Problems describes failures to remove target entries that no longer have a
@@ -245,11 +245,11 @@ func (r *Reconciler[T]) noteUndone() {
 func (r *Reconciler[T]) Problems() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.DeleteFunc([]string{r.undone, r.unpruned}, func(s string) bool { return s == "" })
+	return slices.DeleteFunc([]string{r.deleteProblem, r.pruneProblem}, func(s string) bool { return s == "" })
 }
 
 // untilRetry returns the time until the next retry. Retries are batched, at
-// most one pass per firstRetry, because each pass visits all failures.
+// most one pass per minBackoff, because each pass visits all failures.
 func (r *Reconciler[T]) untilRetry() time.Duration {
 	wait := time.Hour
 	if len(r.overflow.keys) > 0 {
@@ -258,7 +258,7 @@ func (r *Reconciler[T]) untilRetry() time.Duration {
 	for _, f := range r.failed {
 		wait = min(wait, time.Until(f.next))
 	}
-	return max(wait, time.Until(r.retried.Add(firstRetry)), 0)
+	return max(wait, time.Until(r.retried.Add(minBackoff)), 0)
 }
 
 func (r *Reconciler[T]) retry(ctx context.Context) []outcome[T] {
@@ -292,22 +292,22 @@ func (r *Reconciler[T]) retry(ctx context.Context) []outcome[T] {
 // shared cause, such as an etcd outage or an unclaimed node name, is resolved.
 func (r *Reconciler[T]) retrySoon(now time.Time) {
 	for _, f := range r.failed {
-		f.next, f.pause = now, firstRetry
+		f.next, f.backoff = now, minBackoff
 	}
 }
 
-// answer sets the rows' statuses. A row that a source has rewritten since is a
+// setStatuses sets the rows' statuses. A row that a source has rewritten since is a
 // different Row, and is unaffected.
-func (r *Reconciler[T]) answer(done []outcome[T]) {
+func (r *Reconciler[T]) setStatuses(done []outcome[T]) {
 	if len(done) == 0 {
 		return
 	}
 	now := time.Now()
-	inForce := &table.Status{Kind: table.Done, At: now}
+	applied := &table.Status{Kind: table.Done, At: now}
 	var failed *table.Status // shared by consecutive rows with the same error
 	for _, o := range done {
 		if o.err == nil {
-			o.row.Answer(inForce)
+			o.row.Answer(applied)
 			continue
 		}
 		if text := o.err.Error(); failed == nil || failed.Error != text {
@@ -337,5 +337,5 @@ func (r *Reconciler[T]) runPrune(ctx context.Context) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.unpruned = text
+	r.pruneProblem = text
 }

@@ -20,7 +20,7 @@ import (
 	"causeway/identity"
 )
 
-// nodeTarget holds nodes by their address, as the kernel does.
+// nodeTarget keys nodes by address, as the kernel does.
 type nodeTarget struct {
 	mu      sync.Mutex
 	held    map[netip.Addr]string
@@ -29,7 +29,9 @@ type nodeTarget struct {
 }
 
 func newNodeTarget() *nodeTarget {
-	return &nodeTarget{held: map[netip.Addr]string{}, failing: func(string) error { return nil }, changed: make(chan struct{}, 100000)}
+	return &nodeTarget{
+		held: map[netip.Addr]string{}, failing: func(string) error { return nil }, changed: make(chan struct{}, 100000),
+	}
 }
 
 func (n *nodeTarget) do(what string, f func()) error {
@@ -81,7 +83,8 @@ func (n *nodeTarget) until(t *testing.T, what string, condition func() bool) {
 
 func startNodes(t *testing.T) (*table.Tables, *nodeTarget, *Reconciler[identity.Node]) {
 	tables, target := tabletest.New(t), newNodeTarget()
-	r := New("nodes", tables, tables.Nodes, target, func(identity.ClusterID) bool { return true }, slog.New(slog.DiscardHandler))
+	r := New("nodes", tables, tables.Nodes, target, func(identity.ClusterID) bool { return true },
+		slog.New(slog.DiscardHandler))
 	r.Moved = func(old, now identity.Node) bool { return old.Address != now.Address }
 	tabletest.Run(t, r.Run)
 	return tables, target, r
@@ -100,7 +103,7 @@ func TestWhatMovesLeavesItsFormerPlace(t *testing.T) {
 		return len(target.held) == 1 && target.held[netip.MustParseAddr("172.29.2.21")] == "node1"
 	})
 
-	// A deletion that fails is not forgotten when the row comes back elsewhere.
+	// A failed deletion is still retried when the row returns with another address.
 	target.fail(func(what string) error { return errors.New("busy") })
 	tabletest.Remove(t, tables, tables.Nodes, "west/node1")
 	tabletest.Put(t, tables, tables.Nodes, testNode("node1", "172.29.2.31"))
@@ -110,14 +113,16 @@ func TestWhatMovesLeavesItsFormerPlace(t *testing.T) {
 	})
 }
 
-// syncingTarget is a target that takes as long to prune as a cluster takes to sync.
+// syncingTarget is a target during whose Prune a cluster finishes syncing.
 type syncingTarget struct {
 	*nodeTarget
 	sync  func()
 	stale chan bool
 }
 
-func (s syncingTarget) Prune(_ context.Context, desired iter.Seq[identity.Node], synced func(identity.ClusterID) bool) error {
+func (s syncingTarget) Prune(
+	_ context.Context, desired iter.Seq[identity.Node], synced func(identity.ClusterID) bool,
+) error {
 	rows := 0
 	for range desired {
 		rows++
@@ -134,7 +139,8 @@ func TestAClusterThatSyncsDuringAPruningLosesNothing(t *testing.T) {
 		tabletest.Put(t, tables, tables.Nodes, testNode("node1", "172.29.2.11"))
 		synced.Store(true)
 	}, make(chan bool, 1)}
-	r := New("nodes", tables, tables.Nodes, target, func(identity.ClusterID) bool { return synced.Load() }, slog.New(slog.DiscardHandler))
+	r := New("nodes", tables, tables.Nodes, target, func(identity.ClusterID) bool { return synced.Load() },
+		slog.New(slog.DiscardHandler))
 	r.Prune()
 	tabletest.Run(t, r.Run)
 	if <-target.stale {
@@ -180,9 +186,13 @@ func TestTenThousandFailingRowsAreRetriedTogether(t *testing.T) {
 	}
 	start := time.Now()
 	tabletest.Put(t, tables, tables.Nodes, nodes...)
-	tabletest.Until(t, tables, tables.Nodes, "all have failed", func(txn statedb.ReadTxn) bool { return count(txn, tables, table.Failed) == rows })
+	tabletest.Until(t, tables, tables.Nodes, "all have failed", func(txn statedb.ReadTxn) bool {
+		return count(txn, tables, table.Failed) == rows
+	})
 	target.fail(func(string) error { return nil })
-	tabletest.Until(t, tables, tables.Nodes, "all are in force", func(txn statedb.ReadTxn) bool { return count(txn, tables, table.Done) == rows })
+	tabletest.Until(t, tables, tables.Nodes, "all are in force", func(txn statedb.ReadTxn) bool {
+		return count(txn, tables, table.Done) == rows
+	})
 	t.Logf("%d rows failed and recovered in %s", rows, time.Since(start))
 }
 

@@ -17,12 +17,12 @@ import (
 	"causeway/identity"
 )
 
-// fakeTarget is a target that can be told to fail.
+// fakeTarget is a target with injectable failures.
 type fakeTarget struct {
 	mu   sync.Mutex
 	fail error
 	held map[netip.Prefix]identity.ClusterID
-	// changed gets a token for every call that was made.
+	// changed is signaled on every call.
 	changed chan struct{}
 }
 
@@ -62,7 +62,9 @@ func (f *fakeTarget) Delete(_ context.Context, a identity.Address) error {
 	return f.do(func() { delete(f.held, a.Prefix) })
 }
 
-func (f *fakeTarget) Prune(_ context.Context, desired iter.Seq[identity.Address], synced func(identity.ClusterID) bool) error {
+func (f *fakeTarget) Prune(
+	_ context.Context, desired iter.Seq[identity.Address], synced func(identity.ClusterID) bool,
+) error {
 	keep := map[netip.Prefix]bool{}
 	for a := range desired {
 		keep[a.Prefix] = true
@@ -76,7 +78,7 @@ func (f *fakeTarget) Prune(_ context.Context, desired iter.Seq[identity.Address]
 	})
 }
 
-// until waits for a condition on what the target holds.
+// until waits for a condition on the target's entries.
 func (f *fakeTarget) until(t *testing.T, what string, condition func() bool) {
 	t.Helper()
 	deadline := time.After(tabletest.Patience)
@@ -90,13 +92,17 @@ func (f *fakeTarget) until(t *testing.T, what string, condition func() bool) {
 }
 
 func testAddress(prefix string, cluster identity.ClusterID) identity.Address {
-	return identity.Address{Cluster: map[identity.ClusterID]string{1: "east", 2: "west"}[cluster], ClusterID: cluster, Prefix: netip.MustParsePrefix(prefix)}
+	return identity.Address{
+		Cluster: map[identity.ClusterID]string{1: "east", 2: "west"}[cluster], ClusterID: cluster,
+		Prefix: netip.MustParsePrefix(prefix),
+	}
 }
 
 func TestReconcilerRetriesUntilTheTargetAgrees(t *testing.T) {
 	tables, target := tabletest.New(t), newFakeTarget()
 	target.set(errors.New("no memory left"))
-	r := New("test", tables, tables.Addresses, target, func(identity.ClusterID) bool { return true }, slog.New(slog.DiscardHandler))
+	r := New("test", tables, tables.Addresses, target, func(identity.ClusterID) bool { return true },
+		slog.New(slog.DiscardHandler))
 	tabletest.Run(t, r.Run)
 	a := testAddress("10.1.1.2/32", 1)
 	tabletest.Put(t, tables, tables.Addresses, a)
@@ -112,11 +118,15 @@ func TestReconcilerRetriesUntilTheTargetAgrees(t *testing.T) {
 		return s.Kind == table.Failed && s.Error == "no memory left"
 	})
 	target.set(nil)
-	tabletest.Until(t, tables, tables.Addresses, "the row says that it is in force", func(txn statedb.ReadTxn) bool { return status(txn).Kind == table.Done })
+	tabletest.Until(t, tables, tables.Addresses, "the row says that it is in force", func(txn statedb.ReadTxn) bool {
+		return status(txn).Kind == table.Done
+	})
 
 	target.set(errors.New("busy"))
 	tabletest.Remove(t, tables, tables.Addresses, tables.Addresses.Key(a))
-	target.until(t, "the deletion is tried", func() bool { return len(target.changed) > 0 || target.has("10.1.1.2/32") })
+	target.until(t, "the deletion is tried", func() bool {
+		return len(target.changed) > 0 || target.has("10.1.1.2/32")
+	})
 	target.set(nil)
 	target.until(t, "the deletion is tried again", func() bool { return !target.has("10.1.1.2/32") })
 }
@@ -125,11 +135,14 @@ func TestPruneSparesClustersThatHaveNotSynced(t *testing.T) {
 	tables, target := tabletest.New(t), newFakeTarget()
 	target.held[netip.MustParsePrefix("10.1.1.9/32")] = 1
 	target.held[netip.MustParsePrefix("10.2.1.9/32")] = 2
-	r := New("test", tables, tables.Addresses, target, func(id identity.ClusterID) bool { return id == 1 }, slog.New(slog.DiscardHandler))
+	r := New("test", tables, tables.Addresses, target, func(id identity.ClusterID) bool { return id == 1 },
+		slog.New(slog.DiscardHandler))
 	tabletest.Put(t, tables, tables.Addresses, testAddress("10.1.1.2/32", 1))
 	tabletest.Run(t, r.Run)
 	r.Prune()
-	target.until(t, "what is stale goes", func() bool { return !target.has("10.1.1.9/32") && target.has("10.1.1.2/32") })
+	target.until(t, "what is stale goes", func() bool {
+		return !target.has("10.1.1.9/32") && target.has("10.1.1.2/32")
+	})
 	if !target.has("10.2.1.9/32") {
 		t.Error("an entry of a cluster that was not heard yet was pruned")
 	}

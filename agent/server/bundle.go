@@ -40,7 +40,7 @@ func (s *Server) bundle(w http.ResponseWriter, r *http.Request) {
 	packed := gzip.NewWriter(w)
 	b := &bundle{tar: tar.NewWriter(packed), dir: name, at: time.Now()}
 	b.addProfiles(r.Context(), cpu)
-	s.fill(b)
+	s.fillBundle(b)
 	// An error now can only truncate the archive, which the reader detects.
 	if err := b.tar.Close(); err != nil || b.err != nil {
 		return
@@ -78,8 +78,8 @@ func (b *bundle) addJSON(name string, v any, err error) {
 }
 
 // addList adds the result of an API listing.
-func addList[T any](b *bundle, name string, of listing[T]) {
-	v, _, err := of()
+func addList[T any](b *bundle, name string, list listing[T]) {
+	v, _, err := list()
 	b.addJSON(name, v, err)
 }
 
@@ -87,10 +87,10 @@ func addList[T any](b *bundle, name string, of listing[T]) {
 // the memory of the table, and a bundle must not get an agent OOM-killed.
 const maxBundleRows = 50_000
 
-// upToLimit returns of, or a listing that fails if there are too many rows.
-func upToLimit[T any](rows int, of listing[T]) listing[T] {
+// upToLimit returns list, or a listing that fails if there are too many rows.
+func upToLimit[T any](rows int, list listing[T]) listing[T] {
 	if rows <= maxBundleRows {
-		return of
+		return list
 	}
 	return func() (none T, _ []<-chan struct{}, _ error) {
 		return none, nil, fmt.Errorf(
@@ -99,7 +99,7 @@ func upToLimit[T any](rows int, of listing[T]) listing[T] {
 	}
 }
 
-func (s *Server) fill(b *bundle) {
+func (s *Server) fillBundle(b *bundle) {
 	b.add("README", []byte(bundleReadme), nil)
 	b.addJSON("config", s.Config, nil)
 	addList(b, "status", s.status)
@@ -128,7 +128,8 @@ func (s *Server) fill(b *bundle) {
 	}
 }
 
-const bundleReadme = `The state of one node's agent, for a bug report. It contains pod names, labels and addresses, but no private keys
+const bundleReadme = `The state of one node's agent, for a bug report. It contains pod names, ` +
+	`labels and addresses, but no private keys
 or tokens.
 
 config.json      the agent's effective configuration
@@ -188,7 +189,9 @@ func goroutines() []byte {
 // secrets matches tokens and keys in a log. Causeway logs none, but bundles are
 // shared with others.
 var secrets = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`cm1\.[A-Za-z0-9_-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*-----END [A-Z ]*PRIVATE KEY-----|\b[A-Za-z0-9+/]{43}=`)
+	return regexp.MustCompile(`cm1\.[A-Za-z0-9_-]+|` +
+		`-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*-----END [A-Z ]*PRIVATE KEY-----|` +
+		`\b[A-Za-z0-9+/]{43}=`)
 })
 
 // addLog adds the tail of the agent's log: from its file, which includes
@@ -203,8 +206,8 @@ func (s *Server) addLog(b *bundle) {
 	b.add("log.txt", secrets().ReplaceAll(data, []byte("[removed]")), err)
 }
 
-// tailOf returns up to most bytes from the end of a file.
-func tailOf(path string, most int64) ([]byte, error) {
+// tailOf returns up to limit bytes from the end of a file.
+func tailOf(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -217,10 +220,10 @@ func tailOf(path string, most int64) ([]byte, error) {
 	if !info.Mode().IsRegular() {
 		return []byte("the agent does not log to a file: use journalctl or kubectl logs\n"), nil
 	}
-	if size := info.Size(); size > most {
-		if _, err := f.Seek(size-most, io.SeekStart); err != nil {
+	if size := info.Size(); size > limit {
+		if _, err := f.Seek(size-limit, io.SeekStart); err != nil {
 			return nil, err
 		}
 	}
-	return io.ReadAll(io.LimitReader(f, most))
+	return io.ReadAll(io.LimitReader(f, limit))
 }

@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// TestLogsOfBundlesHoldNoSecrets: nothing of ours logs any; should it happen
-// all the same, it does not travel.
+// Causeway logs no secrets, but any that reach the log are redacted from bundles.
 func TestLogsOfBundlesHoldNoSecrets(t *testing.T) {
 	log := "token=cm1.AbC_-9 key=c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0MTI= -----BEGIN PRIVATE KEY-----\nMIG\n-----END PRIVATE KEY----- node=east/node1"
 	got := string(secrets().ReplaceAll([]byte(log), []byte("[removed]")))

@@ -8,9 +8,9 @@ import (
 	"causeway/clustermesh/peering"
 )
 
-// lossy is the packet loss to or from a peer at which it is reported, in
+// lossThresholdPercent is the packet loss to or from a peer at which it is reported, in
 // percent.
-const lossy = 2
+const lossThresholdPercent = 2
 
 // addDegraded adds the impairments that do not count as problems.
 func addDegraded(s *api.Status) {
@@ -24,11 +24,11 @@ func addDegraded(s *api.Status) {
 		if p.State != string(peering.Connected) {
 			continue // either reported as a problem, or intended
 		}
-		if p.Out.Loss >= lossy {
+		if p.Out.Loss >= lossThresholdPercent {
 			s.AddDegraded(api.ProblemPacketLoss, fmt.Sprintf(
 				"%.0f%% packet loss to cluster %s: check the network between the clusters", p.Out.Loss, p.Name))
 		}
-		if p.In.Loss >= lossy {
+		if p.In.Loss >= lossThresholdPercent {
 			s.AddDegraded(api.ProblemPacketLoss, fmt.Sprintf(
 				"%.0f%% packet loss from cluster %s: check the network between the clusters", p.In.Loss, p.Name))
 		}
@@ -39,7 +39,8 @@ func addDegraded(s *api.Status) {
 		}
 	}
 	for _, d := range s.Drained {
-		s.AddDegraded(api.ProblemClusterDrained, fmt.Sprintf("cluster %s has been drained since %s: other clusters serve its global Services until you run clustermesh drain --undo --cluster %[1]s",
+		s.AddDegraded(api.ProblemClusterDrained, fmt.Sprintf("cluster %s has been drained since %s: "+
+			"other clusters serve its global Services until you run clustermesh drain --undo --cluster %[1]s",
 			d.Cluster, d.Since.Format("2006-01-02 15:04 MST")))
 	}
 	var drained []string

@@ -105,7 +105,7 @@ const (
 // explainedDrops returns the non-zero drop counters, including conntrack's,
 // which have no byte counts. It adds the flows most recently denied by policy.
 func (s *Server) explainedDrops() ([]api.BPFDrop, []<-chan struct{}, error) {
-	const most = 20
+	const maxDenied = 20
 	drops, _, err := s.bpfDrops()
 	if err != nil || s.Policies == nil {
 		return drops, nil, err
@@ -114,7 +114,7 @@ func (s *Server) explainedDrops() ([]api.BPFDrop, []<-chan struct{}, error) {
 	for i, d := range drops {
 		for _, f := range denied {
 			if d.Reason == datapath.DropPolicy && f.Effect == api.EffectDropped && f.Direction == d.Direction &&
-				len(drops[i].Denied) < most {
+				len(drops[i].Denied) < maxDenied {
 				drops[i].Denied = append(drops[i].Denied, f)
 			}
 		}

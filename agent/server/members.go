@@ -58,14 +58,14 @@ func pool(p gossip.PoolView, self identity.NodeName) api.Pool {
 // drain handles requests to drain or undrain this node.
 func (s *Server) drain(on bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
-		told, err := s.Drain(on)
+		notified, err := s.Drain(on)
 		backends := 0
 		for _, row := range s.Tables.TargetsAt(s.read(), s.Node.NodeName()) {
 			if row.Object.Port.Whole() { // the other targets duplicate these
 				backends++
 			}
 		}
-		api.Answer(w, api.DrainResult{Draining: on, Told: told, Backends: backends}, err)
+		api.Answer(w, api.DrainResult{Draining: on, Told: notified, Backends: backends}, err)
 	}
 }
 

@@ -46,8 +46,10 @@ var (
 	metricRotating  = describe("wireguard_rotating", "1 while this node's key is being rotated.")
 	metricFallbacks = describe("l7_fallbacks_total",
 		"Connections to L7 Services balanced at L4 because no proxy was available.")
-	metricRepairs = describe("wireguard_repairs_total", "Repairs of externally modified WireGuard state.", "what")
-	metricKept    = describe("repairs_total", "Repairs of externally modified network state, excluding WireGuard.",
+	metricWireGuardRepairs = describe("wireguard_repairs_total", "Repairs of externally modified WireGuard state.",
+		"what")
+	metricNetworkRepairs = describe("repairs_total",
+		"Repairs of externally modified network state, excluding WireGuard.",
 		"what")
 	metricResets = describe("dead_backend_resets_total",
 		"Connections reset because their backend's node or cluster was dead, by path: socket, external or proxy.",
@@ -60,7 +62,7 @@ var (
 		metricTunnels, metricTunnelMTU,
 		metricHandshake, metricSession, metricReceived, metricTransmitted, metricDevices, metricDeviceDrops,
 		metricKeyAge, metricRotations, metricRotating,
-		metricRepairs, metricKept, metricFallbacks, metricResets, metricAnnounced,
+		metricWireGuardRepairs, metricNetworkRepairs, metricFallbacks, metricResets, metricAnnounced,
 		metricRoundTrip, metricLost, metricLag, metricStores, metricMembers, metricCerts, metricBackends,
 		metricPath, metricTransitUp, metricTransitNodes, metricTransitLinks, metricTransitBytes, metricTransitDenied,
 		metricMapEntries, metricMapCapacity, metricMapWaiting,
@@ -80,13 +82,13 @@ type snapshot struct {
 	repairs    map[string]uint64
 	resets     map[string]uint64
 	certs      []api.Cert
-	backends   map[servedFrom]int
+	backends   map[serviceCluster]int
 	now        time.Time
 	workloads  *api.WorkloadIdentity
 }
 
 // collector derives metrics from a new snapshot on each scrape.
-type collector struct{ take func() (snapshot, error) }
+type collector struct{ snapshot func() (snapshot, error) }
 
 // Describe implements prometheus.Collector.
 func (c collector) Describe(out chan<- *prometheus.Desc) {
@@ -97,7 +99,7 @@ func (c collector) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(out chan<- prometheus.Metric) {
-	s, err := c.take()
+	s, err := c.snapshot()
 	if err != nil {
 		out <- prometheus.NewInvalidMetric(metricInfo, err)
 		return
@@ -192,18 +194,18 @@ func (e emitter) encryption(s snapshot) {
 	e.counter(metricRotations, s.encryption.Rotations)
 	e.flag(metricRotating, s.encryption.Rotation != nil)
 	for what, n := range s.encryption.Repairs {
-		e.counter(metricRepairs, n, what)
+		e.counter(metricWireGuardRepairs, n, what)
 	}
 	for what, n := range s.repairs {
-		e.counter(metricKept, n, what)
+		e.counter(metricNetworkRepairs, n, what)
 	}
 }
 
 // metricsHandler serves metrics in Prometheus' text format, including those of
 // the agent's process and those returned by more.
-func metricsHandler(take func() (snapshot, error), more ...func() []*dto.MetricFamily) http.Handler {
+func metricsHandler(collect func() (snapshot, error), more ...func() []*dto.MetricFamily) http.Handler {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collector{take}, collectors.NewGoCollector(),
+	registry.MustRegister(collector{collect}, collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	all := prometheus.Gatherers{registry}
 	for _, m := range more {
@@ -229,7 +231,7 @@ func (s *Server) snapshot() (out snapshot, err error) {
 	}
 	out.repairs, out.certs = s.Repairs(), s.Certs.List()
 	if x := out.status.Exporter; x == nil || x.Self {
-		out.backends = inService(s.read(), s.Tables)
+		out.backends = countActiveBackends(s.read(), s.Tables)
 	}
 	if s.Resets != nil {
 		out.resets = s.Resets()

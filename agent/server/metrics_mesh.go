@@ -31,15 +31,16 @@ var (
 		"service", "cluster")
 )
 
-// servedFrom is a global service in one of the clusters that declare it.
-type servedFrom struct{ service, cluster string }
+// serviceCluster is a global service in one of the clusters that declare it.
+type serviceCluster struct{ service, cluster string }
 
-// inService counts the backends of each global service that get new connections.
-func inService(txn statedb.ReadTxn, tables *table.Tables) map[servedFrom]int {
-	counts := map[servedFrom]int{}
+// countActiveBackends counts the backends of each global service that get new
+// connections.
+func countActiveBackends(txn statedb.ReadTxn, tables *table.Tables) map[serviceCluster]int {
+	counts := map[serviceCluster]int{}
 	for row := range tables.Services.All(txn) {
 		if row.Object.Global {
-			counts[servedFrom{row.Object.Name.String(), row.Object.Cluster}] = 0
+			counts[serviceCluster{row.Object.Name.String(), row.Object.Cluster}] = 0
 		}
 	}
 	if len(counts) == 0 {
@@ -48,7 +49,7 @@ func inService(txn statedb.ReadTxn, tables *table.Tables) map[servedFrom]int {
 	// A backend counts once, even with several ports or an address in each
 	// family.
 	type family struct {
-		of servedFrom
+		of serviceCluster
 		is lb.Family
 	}
 	each := map[family]int{}
@@ -66,7 +67,7 @@ func inService(txn statedb.ReadTxn, tables *table.Tables) map[servedFrom]int {
 		if t.Address != address {
 			address, seen = t.Address, seen[:0]
 		}
-		of := servedFrom{name, t.Cluster}
+		of := serviceCluster{name, t.Cluster}
 		if _, global := counts[of]; !global || t.Quarantined || slices.Contains(seen, t.Cluster) {
 			continue
 		}

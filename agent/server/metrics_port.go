@@ -14,8 +14,8 @@ import (
 // metricsTimeout limits reading a scrape request and writing its response.
 const metricsTimeout = 10 * time.Second
 
-// portRetry is the retry interval for a port that is in use.
-const portRetry = 5 * time.Second
+// portRetryInterval is the retry interval for a port that is in use.
+const portRetryInterval = 5 * time.Second
 
 // MetricsPort is the Prometheus metrics listener. A port conflict is not fatal,
 // because on Kubernetes all nodes use the same port and it is not checked on
@@ -72,7 +72,7 @@ func (p *MetricsPort) Close() {
 
 // ServeMetrics serves metrics on p until ctx is done.
 func (s *Server) ServeMetrics(ctx context.Context, p *MetricsPort) error {
-	return p.serve(ctx, metricsHandler(s.snapshot, s.ProxyMetrics, s.FlowMetrics), portRetry)
+	return p.serve(ctx, metricsHandler(s.snapshot, s.ProxyMetrics, s.FlowMetrics), portRetryInterval)
 }
 
 func (p *MetricsPort) serve(ctx context.Context, handler http.Handler, retry time.Duration) error {

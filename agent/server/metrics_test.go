@@ -22,15 +22,23 @@ import (
 	"causeway/lb"
 )
 
-// testSnapshot is a node that knows two others.
+// testSnapshot returns the snapshot of a node that knows two others.
 func testSnapshot() (snapshot, error) {
 	now := time.Now()
 	return snapshot{
 		status: api.Status{
-			Cluster: "east", Node: "node1", Version: "1", Problems: []string{"one"}, Tables: map[string]api.Table{"tunnels": {Rows: 3, Pending: 1}},
-			Peers:  []api.Peer{{Name: "west", State: "connected", Out: api.Path{Known: true, MTU: 1390, RTT: 12, Loss: 5}, SyncLag: 250}},
-			Stores: []api.Store{{Cluster: "east", Local: true, Connected: true, Members: 3, MembersAway: 1, Space: 0.9}, {Cluster: "west"}},
-			Gossip: api.Members{Nodes: []api.NodeLiveness{{Liveness: identity.Liveness{Cluster: "west", Node: "node1", State: identity.NodeAlive}}}},
+			Cluster: "east", Node: "node1", Version: "1", Problems: []string{"one"},
+			Tables: map[string]api.Table{"tunnels": {Rows: 3, Pending: 1}},
+			Peers: []api.Peer{{
+				Name: "west", State: "connected", Out: api.Path{Known: true, MTU: 1390, RTT: 12, Loss: 5}, SyncLag: 250,
+			}},
+			Stores: []api.Store{
+				{Cluster: "east", Local: true, Connected: true, Members: 3, MembersAway: 1, Space: 0.9},
+				{Cluster: "west"},
+			},
+			Gossip: api.Members{Nodes: []api.NodeLiveness{{Liveness: identity.Liveness{
+				Cluster: "west", Node: "node1", State: identity.NodeAlive,
+			}}}},
 		},
 		encryption: api.Encryption{
 			Mode: identity.EncryptAll, Rotations: 3, Repairs: map[string]uint64{"route": 2},
@@ -42,7 +50,7 @@ func testSnapshot() (snapshot, error) {
 		},
 		drops:    []api.BPFDrop{{Reason: "came without encryption", Direction: "ingress", Packets: 3, Bytes: 300}},
 		certs:    []api.Cert{{Name: "peer west", NotAfter: time.Unix(2000000000, 0)}},
-		backends: map[servedFrom]int{{"shop/cart", "west"}: 2},
+		backends: map[serviceCluster]int{{"shop/cart", "west"}: 2},
 		now:      now,
 	}, nil
 }
@@ -89,16 +97,21 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// TestBackendsInService counts those that get connections, each once.
+// Only backends that get new connections count, each once.
 func TestBackendsInService(t *testing.T) {
 	tables := tabletest.New(t)
 	shop := lb.Name{Namespace: "shop", Name: "cart"}
-	for _, s := range []lb.Service{{Cluster: "east", Name: shop, Global: true}, {Cluster: "west", Name: shop, Global: true}, {Cluster: "east", Name: lb.Name{Namespace: "shop", Name: "own"}}} {
+	for _, s := range []lb.Service{
+		{Cluster: "east", Name: shop, Global: true}, {Cluster: "west", Name: shop, Global: true}, {Cluster: "east", Name: lb.Name{Namespace: "shop", Name: "own"}},
+	} {
 		tabletest.Put(t, tables, tables.Services, s)
 	}
 	backend := func(cluster, port, address string, quarantined bool) {
 		a := netip.MustParseAddr(address)
-		key := lb.TargetKey{Port: lb.PortKey{Service: shop, Port: port, Protocol: lb.TCP, Family: lb.FamilyOf(a)}, Address: a, Number: 80}
+		key := lb.TargetKey{
+			Port: lb.PortKey{Service: shop, Port: port, Protocol: lb.TCP, Family: lb.FamilyOf(a)}, Address: a,
+			Number: 80,
+		}
 		tabletest.Put(t, tables, tables.Targets, lb.Target{TargetKey: key, Cluster: cluster, Quarantined: quarantined})
 	}
 	backend("west", "http", "10.2.0.1", false)
@@ -106,21 +119,24 @@ func TestBackendsInService(t *testing.T) {
 	backend("west", "http", "fd00::1", false)
 	backend("west", "http", "10.2.0.2", false)
 	backend("west", "http", "10.2.0.3", true)
-	want := map[servedFrom]int{{"shop/cart", "east"}: 0, {"shop/cart", "west"}: 2}
-	if got := inService(tables.DB.ReadTxn(), tables); !maps.Equal(got, want) {
+	want := map[serviceCluster]int{{"shop/cart", "east"}: 0, {"shop/cart", "west"}: 2}
+	if got := countActiveBackends(tables.DB.ReadTxn(), tables); !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
-// TestExemplarsReachPrometheus asks as Prometheus does by default.
+// The scrape sends Prometheus' default Accept header.
 func TestExemplarsReachPrometheus(t *testing.T) {
-	took := prometheus.NewHistogram(prometheus.HistogramOpts{Name: "took_seconds", Help: "Of a proxy.", Buckets: []float64{1}})
+	took := prometheus.NewHistogram(prometheus.HistogramOpts{
+		Name: "took_seconds", Help: "Of a proxy.", Buckets: []float64{1},
+	})
 	took.(prometheus.ExemplarObserver).ObserveWithExemplar(0.5, prometheus.Labels{"trace_id": "abc"})
 	proxy := prometheus.NewRegistry()
 	proxy.MustRegister(took)
 	r := httptest.NewRequest("GET", "/metrics", nil)
-	r.Header.Set("Accept", "application/openmetrics-text;version=1.0.0;q=0.5,application/openmetrics-text;version=0.0.1;q=0.4,"+
-		"text/plain;version=1.0.0;q=0.3,text/plain;version=0.0.4;q=0.2,*/*;q=0.1")
+	r.Header.Set("Accept",
+		"application/openmetrics-text;version=1.0.0;q=0.5,application/openmetrics-text;version=0.0.1;q=0.4,"+
+			"text/plain;version=1.0.0;q=0.3,text/plain;version=0.0.4;q=0.2,*/*;q=0.1")
 	w := httptest.NewRecorder()
 	metricsHandler(testSnapshot, func() []*dto.MetricFamily {
 		families, err := proxy.Gather()
@@ -136,7 +152,8 @@ func TestExemplarsReachPrometheus(t *testing.T) {
 
 func TestMetricsThatCannotBeTakenAreAnError(t *testing.T) {
 	w := httptest.NewRecorder()
-	metricsHandler(func() (snapshot, error) { return snapshot{}, errors.New("no maps") }).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
+	metricsHandler(func() (snapshot, error) { return snapshot{}, errors.New("no maps") }).ServeHTTP(w,
+		httptest.NewRequest("GET", "/metrics", nil))
 	if w.Code != http.StatusInternalServerError || !strings.Contains(w.Body.String(), "no maps") {
 		t.Errorf("got %d %s", w.Code, w.Body)
 	}
@@ -148,13 +165,15 @@ func TestMetricsAreServedWhereConfigured(t *testing.T) {
 		t.Fatal(err)
 	}
 	at := first.listener.Addr().String()
-	// Another program has the port: that is a problem until it has gone, and no more.
+	// A port conflict is a problem only while the other program holds the port.
 	p, err := OpenMetrics(at)
 	if err != nil || len(p.Problems()) != 1 || !strings.Contains(p.Problems()[0], "metrics.listen") {
 		t.Errorf("a port that is taken: %v, %q", err, p.Problems())
 	}
 	first.Close()
-	tabletest.Run(t, func(ctx context.Context) error { return p.serve(ctx, metricsHandler(testSnapshot), time.Millisecond) })
+	tabletest.Run(t, func(ctx context.Context) error {
+		return p.serve(ctx, metricsHandler(testSnapshot), time.Millisecond)
+	})
 	for len(p.Problems()) > 0 {
 		time.Sleep(time.Millisecond)
 	}

@@ -29,8 +29,8 @@ import (
 // agent stops.
 const shutdownGrace = 3 * time.Second
 
-// watchPause is the minimum interval between updates of a watched list.
-const watchPause = 100 * time.Millisecond
+// watchBatchInterval is the minimum interval between updates of a watched list.
+const watchBatchInterval = 100 * time.Millisecond
 
 // Server serves the local API. Anyone who can open the socket has full access,
 // so the socket's mode is 0600.
@@ -105,25 +105,25 @@ func (s *Server) handler() http.Handler {
 type listing[T any] func() (T, []<-chan struct{}, error)
 
 // list serves a listing: once, or with ?watch=true again whenever it changes.
-func list[T any](mux *http.ServeMux, path string, of listing[T]) {
+func list[T any](mux *http.ServeMux, path string, source listing[T]) {
 	mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Get("watch") == "true" {
-			stream(w, r, of)
+			stream(w, r, source)
 			return
 		}
-		state, _, err := of()
+		state, _, err := source()
 		api.Answer(w, state, err)
 	})
 }
 
-func stream[T any](w http.ResponseWriter, r *http.Request, of listing[T]) {
+func stream[T any](w http.ResponseWriter, r *http.Request, source listing[T]) {
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	out := http.NewResponseController(w)
 	// A client that has stopped reading must not delay shutdown.
 	defer context.AfterFunc(r.Context(), func() { _ = out.SetWriteDeadline(time.Now()) })()
 	var last []byte
 	for {
-		state, changed, err := of()
+		state, changed, err := source()
 		if err != nil {
 			return
 		}
@@ -150,16 +150,16 @@ func waitChange(ctx context.Context, changed []<-chan struct{}) bool {
 	if len(changed) > 0 {
 		longest = time.Minute
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, longest, errTick)
+	ctx, cancel := context.WithTimeoutCause(ctx, longest, errPollTimeout)
 	defer cancel()
 	set := statedb.NewWatchSet()
 	set.Add(changed...)
-	// Wait coalesces changes for watchPause, so that a burst is sent once.
-	_, _ = set.Wait(ctx, watchPause)
-	return ctx.Err() == nil || errors.Is(context.Cause(ctx), errTick)
+	// Wait coalesces changes for watchBatchInterval, so that a burst is sent once.
+	_, _ = set.Wait(ctx, watchBatchInterval)
+	return ctx.Err() == nil || errors.Is(context.Cause(ctx), errPollTimeout)
 }
 
-var errTick = errors.New("time to look again")
+var errPollTimeout = errors.New("time to look again")
 
 func (s *Server) serviceSummary(w http.ResponseWriter, r *http.Request) {
 	services, _, err := s.services()
@@ -230,7 +230,7 @@ func Listen(socket string) (net.Listener, error) {
 	}
 	listener, err := net.Listen("unix", socket)
 	if err != nil {
-		return nil, fmt.Errorf("local API: %w%s", err, tooLong(socket))
+		return nil, fmt.Errorf("local API: %w%s", err, pathLengthHint(socket))
 	}
 	if err := os.Chmod(socket, 0o600); err != nil {
 		listener.Close()
@@ -239,7 +239,7 @@ func Listen(socket string) (net.Listener, error) {
 	return listener, nil
 }
 
-func tooLong(socket string) string {
+func pathLengthHint(socket string) string {
 	if len(socket) > 107 {
 		return "; a Unix socket path is limited to 107 bytes, and this one has " +
 			fmt.Sprint(len(strings.TrimSpace(socket)))

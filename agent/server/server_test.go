@@ -26,12 +26,13 @@ func TestServeEndsAfterItsRequests(t *testing.T) {
 	mux.HandleFunc("/slow", func(w http.ResponseWriter, r *http.Request) {
 		close(begun)
 		<-r.Context().Done()
-		time.Sleep(50 * time.Millisecond) // takes a moment to let go
+		time.Sleep(50 * time.Millisecond) // a handler that is slow to return
 		close(ended)
 	})
 	full := strings.Repeat("x", 1<<20)
 	n := 0
-	list(mux, "/watched", func() (string, []<-chan struct{}, error) { // always something new, for one who does not read
+	// This always changes, so a client that does not read blocks the writer.
+	list(mux, "/watched", func() (string, []<-chan struct{}, error) {
 		n++
 		return full + string(rune('a'+n%26)), nil, nil
 	})

@@ -21,9 +21,9 @@ import (
 	"causeway/tunnel"
 )
 
-// stuckPending is how long a row may stay pending before it is reported as a
+// maxPendingTime is how long a row may stay pending before it is reported as a
 // problem.
-const stuckPending = 20 * time.Second
+const maxPendingTime = 20 * time.Second
 
 func (s *Server) read() statedb.ReadTxn { return s.Tables.DB.ReadTxn() }
 
@@ -32,7 +32,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	out := api.Status{
 		Problems: []string{}, Version: s.Version,
 		Cluster: s.Node.Cluster, ClusterID: s.Node.ClusterID, Node: s.Node.Name,
-		Address: s.Node.Address.String(), PodCIDR: listed(s.Node.PodCIDRs), Started: s.started,
+		Address: s.Node.Address.String(), PodCIDR: joinCommas(s.Node.PodCIDRs), Started: s.started,
 		Datapath: api.Datapath{
 			Attach: s.Datapath.Attach(), Device: cmp.Or(s.Device, tunnel.DefaultName), PodMTU: s.Node.MTU,
 		},
@@ -81,7 +81,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 		}
 	}
 	s.addMaps(&out)
-	out.AddProblems(api.ProblemNotApplied, s.count(txn, out.Tables)...)
+	out.AddProblems(api.ProblemNotApplied, s.countTables(txn, out.Tables)...)
 	encryption := s.Encryption.State(txn)
 	out.Encryption = api.EncryptionSummary{
 		Mode: encryption.Mode, Nodes: map[identity.TunnelMode]int{}, Rotating: encryption.Rotation != nil,
@@ -97,8 +97,8 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	out.L7, l7Problems = s.L7.Summary()
 	out.AddProblems(api.ProblemL7Proxy, l7Problems...)
 	s.componentProblems(&out)
-	out.AddProblems(api.ProblemFailOpen, failOpen(txn, s.Tables)...)
-	out.AddProblems(api.ProblemIPFamily, oneFamily(txn, s.Tables, s.Node.Cluster)...)
+	out.AddProblems(api.ProblemFailOpen, failOpenProblems(txn, s.Tables)...)
+	out.AddProblems(api.ProblemIPFamily, ipFamilyProblems(txn, s.Tables, s.Node.Cluster)...)
 	entries := 0
 	for _, r := range s.Refusals.List() {
 		out.Refusals = append(out.Refusals, api.Refusal{
@@ -134,9 +134,9 @@ func (s *Server) componentProblems(out *api.Status) {
 	}
 }
 
-// count counts the tables' rows, and describes those that are stuck or have
+// countTables counts the tables' rows, and describes those that are stuck or have
 // failed.
-func (s *Server) count(txn statedb.ReadTxn, into map[string]api.Table) []string {
+func (s *Server) countTables(txn statedb.ReadTxn, into map[string]api.Table) []string {
 	t := s.Tables
 	var problems []string
 	problems = append(problems, countRows(txn, t.Nodes, into, false)...)
@@ -172,7 +172,7 @@ func countRows[T any](txn statedb.ReadTxn, rows table.Table[T], into map[string]
 		switch status := row.Status(); status.Kind {
 		case table.Pending:
 			count.Pending++
-			if stuck == "" && time.Since(status.At) > stuckPending {
+			if stuck == "" && time.Since(status.At) > maxPendingTime {
 				stuck = rows.Key(row.Object)
 			}
 		case table.Failed:
@@ -186,7 +186,7 @@ func countRows[T any](txn statedb.ReadTxn, rows table.Table[T], into map[string]
 	var problems []string
 	if stuck != "" {
 		problems = append(problems, fmt.Sprintf("%d of %d %s are waiting to be applied, %s for more than %s",
-			count.Pending, count.Rows, rows.Name(), stuck, stuckPending))
+			count.Pending, count.Rows, rows.Name(), stuck, maxPendingTime))
 	}
 	if count.Errors == 0 {
 		return problems
@@ -195,9 +195,9 @@ func countRows[T any](txn statedb.ReadTxn, rows table.Table[T], into map[string]
 		count.Errors, count.Rows, rows.Name(), first))
 }
 
-// failOpen describes the services that fail open because all their backends
+// failOpenProblems describes the services that fail open because all their backends
 // would be quarantined.
-func failOpen(txn statedb.ReadTxn, tables *table.Tables) (problems []string) {
+func failOpenProblems(txn statedb.ReadTxn, tables *table.Tables) (problems []string) {
 	out := map[lb.PortKey]int{}
 	for t := range tables.Targets.Objects(txn) {
 		if t.Quarantined {
@@ -227,11 +227,11 @@ func countTargets(txn statedb.ReadTxn, tables *table.Tables, port lb.PortKey, li
 	return n
 }
 
-// oneFamily describes the local services' addresses that have no backend in
+// ipFamilyProblems describes the local services' addresses that have no backend in
 // their IP family, although the other family has some. Connections to them are
 // refused while the service looks healthy. Other clusters report their own
 // addresses.
-func oneFamily(txn statedb.ReadTxn, tables *table.Tables, cluster string) (problems []string) {
+func ipFamilyProblems(txn statedb.ReadTxn, tables *table.Tables, cluster string) (problems []string) {
 	for f := range tables.Frontends.Objects(txn) {
 		if f.Cluster != cluster || f.Outside || countTargets(txn, tables, f.ServicePort, 1) > 0 {
 			continue
@@ -256,13 +256,13 @@ func rowStatus(s table.Status) api.RowStatus {
 
 // collect converts a table's rows to their API form.
 func collect[T, A any](
-	rows table.Table[T], txn statedb.ReadTxn, show func(*table.Row[T]) A,
+	rows table.Table[T], txn statedb.ReadTxn, convert func(*table.Row[T]) A,
 ) ([]A, []<-chan struct{}, error) {
 	answers := rows.Answers()
 	all, changed := rows.AllWatch(txn)
 	out := []A{}
 	for row := range all {
-		out = append(out, show(row))
+		out = append(out, convert(row))
 	}
 	return out, []<-chan struct{}{answers, changed}, nil
 }
@@ -309,7 +309,7 @@ func (s *Server) addresses() ([]api.Address, []<-chan struct{}, error) {
 }
 
 func (s *Server) services() ([]api.Service, []<-chan struct{}, error) {
-	answered := []<-chan struct{}{s.Tables.Frontends.Answers(), s.Tables.Targets.Answers()}
+	applied := []<-chan struct{}{s.Tables.Frontends.Answers(), s.Tables.Targets.Answers()}
 	txn := s.read()
 	declared, c1 := s.Tables.Services.AllWatch(txn)
 	frontends, c2 := s.Tables.Frontends.AllWatch(txn)
@@ -348,11 +348,11 @@ func (s *Server) services() ([]api.Service, []<-chan struct{}, error) {
 		out = append(out, *service)
 	}
 	slices.SortFunc(out, func(a, b api.Service) int { return cmp.Compare(a.Name.String(), b.Name.String()) })
-	return out, append(answered, c1, c2, c3, c4), nil
+	return out, append(applied, c1, c2, c3, c4), nil
 }
 
-// listed formats addresses or prefixes as a comma-separated list.
-func listed[T fmt.Stringer](list []T) string {
+// joinCommas formats addresses or prefixes as a comma-separated list.
+func joinCommas[T fmt.Stringer](list []T) string {
 	texts := make([]string, len(list))
 	for i, v := range list {
 		texts[i] = v.String()

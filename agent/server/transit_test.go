@@ -28,14 +28,18 @@ func TestTransitInStatus(t *testing.T) {
 	for _, p := range s.Peers {
 		paths = append(paths, p.State+": "+p.PathText())
 	}
-	if want := []string{"connected: direct", "not connected: transit", "connected: transit/tcp"}; !slices.Equal(paths, want) {
+	if want := []string{
+		"connected: direct", "not connected: transit", "connected: transit/tcp",
+	}; !slices.Equal(paths, want) {
 		t.Errorf("peers are %q, want %q", paths, want)
 	}
-	if why := s.Peers[1].Why; len(why) != 1 || !strings.Contains(why[0], "link is down") || !strings.Contains(why[0], "203.0.113.1:443") {
+	if why := s.Peers[1].Why; len(why) != 1 || !strings.Contains(why[0], "link is down") ||
+		!strings.Contains(why[0], "203.0.113.1:443") {
 		t.Errorf("a lost link is explained as %q", why)
 	}
 	addTransitProblems(&s)
-	if len(s.Problems) > 0 || len(s.Degraded) != 2 || !strings.Contains(s.Degraded[0], "node2") || !strings.Contains(s.Degraded[1], "slow uses TCP") {
+	if len(s.Problems) > 0 || len(s.Degraded) != 2 || !strings.Contains(s.Degraded[0], "node2") ||
+		!strings.Contains(s.Degraded[1], "slow uses TCP") {
 		t.Errorf("problems %q, degraded %q", s.Problems, s.Degraded)
 	}
 }

@@ -17,10 +17,10 @@ func (s *Server) troubleshoot(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, err)
 		return
 	}
-	var walk []*peers.Channel
+	var channels []*peers.Channel
 	for _, c := range s.Channels.OfPeers() {
 		if req.Peer == "" || c.Cluster == req.Peer {
-			walk = append(walk, c)
+			channels = append(channels, c)
 		}
 	}
 	for _, p := range s.Channels.Left() {
@@ -29,13 +29,13 @@ func (s *Server) troubleshoot(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	if req.Peer != "" && len(walk) == 0 {
+	if req.Peer != "" && len(channels) == 0 {
 		api.Answer(w, nil, api.Missing("unknown peer %s: see clustermesh peers", req.Peer))
 		return
 	}
 	out := api.NewEvents(w)
 	var all sync.WaitGroup
-	for _, c := range walk {
+	for _, c := range channels {
 		all.Go(func() {
 			verdict := s.Peers.Troubleshoot(r.Context(), c, func(check peering.Check) {
 				out.Send(api.TroubleshootEvent{Peer: c.Cluster, Check: caholder.APICheck(check)})

@@ -19,8 +19,8 @@ import (
 const (
 	// tryTimeout is how long a backend may take to accept a connection.
 	tryTimeout = 2 * time.Second
-	// mostTries bounds the connections of one request.
-	mostTries = 32
+	// maxTries bounds the connections of one request.
+	maxTries = 32
 )
 
 // tryService connects to backends of a service, one of each cluster and port.
@@ -36,7 +36,7 @@ func (s *Server) tryService(w http.ResponseWriter, r *http.Request) {
 	tries := []api.Try{}
 	for t := range s.Tables.EachTargetOf(s.read(), name) {
 		k := kind{t.Cluster, t.Port.Port}
-		if t.Port.Protocol == lb.TCP && !t.Quarantined && !chosen[k] && len(tries) < mostTries {
+		if t.Port.Protocol == lb.TCP && !t.Quarantined && !chosen[k] && len(tries) < maxTries {
 			chosen[k] = true
 			tries = append(tries, api.Try{
 				Cluster: t.Cluster, Address: netip.AddrPortFrom(t.Address, t.Number).String(),
@@ -71,7 +71,7 @@ func (s *Server) tryFrom(ctx context.Context, name lb.Name, pod string) ([]api.T
 	tries := []api.Try{}
 	for row := range s.Tables.Frontends.All(txn) {
 		if f := row.Object; f.ServicePort.Service == name && f.Protocol == lb.TCP && !f.Outside &&
-			len(tries) < mostTries {
+			len(tries) < maxTries {
 			tries = append(tries, api.Try{Address: netip.AddrPortFrom(f.Address, f.Port).String()})
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	"causeway/identity"
 )
 
-// sessionPause coalesces session changes. A returning node causes many at once.
-const sessionPause = 20 * time.Millisecond
+// sessionBatchDelay coalesces session changes. A returning node causes many at once.
+const sessionBatchDelay = 20 * time.Millisecond
 
 // Deriver derives the tunnel table from the node table, this node's keys, the
 // sessions and path measurements, using tunnelRules. It is incremental: a node
@@ -27,21 +27,21 @@ type Deriver struct {
 	follow *table.Follow
 	// dirty holds the nodes whose rows must be derived again.
 	dirty map[identity.NodeName]struct{}
-	// unsettled holds the nodes whose tunnel may switch keys when a session is
-	// established or lost. settle is when they are next derived, or zero if no
-	// session has changed.
-	unsettled map[identity.NodeName]struct{}
+	// sessionDependent holds the nodes whose tunnel may switch keys when a session is
+	// established or lost. recheckAt is when they are next derived, or zero if
+	// no session has changed.
+	sessionDependent map[identity.NodeName]struct{}
 	// encrypted holds the nodes to which traffic is, or should be, encrypted.
 	encrypted map[identity.NodeName]struct{}
-	settle    time.Time
-	// turns records for each node whether traffic must be encrypted, and since
-	// when. turning holds the nodes for which that changed recently.
-	turns   map[identity.NodeName]turn
-	turning map[identity.NodeName]struct{}
-	// before holds the tunnel modes at the agent's start, for the nodes that it
+	recheckAt time.Time
+	// modeChanges records for each node whether traffic must be encrypted, and since
+	// when. transitioning holds the nodes for which that changed recently.
+	modeChanges   map[identity.NodeName]modeChange
+	transitioning map[identity.NodeName]struct{}
+	// startupModes holds the tunnel modes at the agent's start, for the nodes that it
 	// has not seen since.
-	before map[netip.Addr]identity.TunnelMode
-	began  time.Time
+	startupModes map[netip.Addr]identity.TunnelMode
+	started      time.Time
 	// aliased is Node.Aliased of this node.
 	aliased []int
 
@@ -52,35 +52,37 @@ type Deriver struct {
 	changed map[string]struct{}
 }
 
-// turn records when encryption was last turned on or off for a node. The time
+// modeChange records when encryption was last turned on or off for a node. The time
 // is zero if it never was.
-type turn struct {
+type modeChange struct {
 	encrypted bool
 	at        time.Time
 }
 
-// turnPause is the interval for rechecking a node for which encryption was just
-// turned on or off.
-const turnPause = 500 * time.Millisecond
+// transitionCheckInterval is the interval for rechecking a node for which
+// encryption was just turned on or off.
+const transitionCheckInterval = 500 * time.Millisecond
 
-// beforeTime is how long after its start an agent uses the previous tunnel
+// startupModesTTL is how long after its start an agent uses the previous tunnel
 // modes.
-const beforeTime = time.Minute
+const startupModesTTL = time.Minute
 
 // New returns a Deriver for the tunnel table.
 func New(tables *table.Tables, enc *Encryption) *Deriver {
 	t := &Deriver{
-		tables: tables, enc: enc, dirty: map[identity.NodeName]struct{}{}, unsettled: map[identity.NodeName]struct{}{},
-		encrypted: map[identity.NodeName]struct{}{},
-		paths:     map[string]int{}, changed: map[string]struct{}{}, turns: map[identity.NodeName]turn{},
-		turning: map[identity.NodeName]struct{}{},
-		before:  maps.Clone(enc.cfg.Before), began: time.Now(),
+		tables: tables, enc: enc, dirty: map[identity.NodeName]struct{}{},
+		sessionDependent: map[identity.NodeName]struct{}{},
+		encrypted:        map[identity.NodeName]struct{}{},
+		paths:            map[string]int{}, changed: map[string]struct{}{},
+		modeChanges:   map[identity.NodeName]modeChange{},
+		transitioning: map[identity.NodeName]struct{}{},
+		startupModes:  maps.Clone(enc.cfg.Before), started: time.Now(),
 	}
 	t.follow = table.NewFollow(tables,
-		table.When(enc.changed, t.allChanged),
+		table.When(enc.changed, t.markAll),
 		table.When(enc.sessionsChanged, func(statedb.ReadTxn) error {
-			if t.settle.IsZero() && len(t.unsettled) > 0 {
-				t.settle = time.Now().Add(sessionPause)
+			if t.recheckAt.IsZero() && len(t.sessionDependent) > 0 {
+				t.recheckAt = time.Now().Add(sessionBatchDelay)
 			}
 			return nil
 		}),
@@ -88,7 +90,7 @@ func New(tables *table.Tables, enc *Encryption) *Deriver {
 			t.dirty[n.NodeName()] = struct{}{}
 			if n.Local && !slices.Equal(n.Aliased, t.aliased) {
 				t.aliased = n.Aliased
-				return t.allChanged(read)
+				return t.markAll(read)
 			}
 			return nil
 		}),
@@ -96,8 +98,8 @@ func New(tables *table.Tables, enc *Encryption) *Deriver {
 	return t
 }
 
-// allChanged marks all nodes as dirty.
-func (t *Deriver) allChanged(read statedb.ReadTxn) error {
+// markAll marks all nodes as dirty.
+func (t *Deriver) markAll(read statedb.ReadTxn) error {
 	for row := range t.tables.Nodes.All(read) {
 		t.dirty[row.Object.NodeName()] = struct{}{}
 	}
@@ -127,41 +129,41 @@ func (t *Deriver) After(ctx context.Context, f func()) { t.follow.After(ctx, f) 
 func (t *Deriver) Run(ctx context.Context) error { return t.follow.Run(ctx, t.step) }
 
 // step derives the rows of the nodes that are dirty.
-func (t *Deriver) step(read statedb.ReadTxn) (again time.Time, err error) {
-	t.pathsChanged(read)
-	if !t.settle.IsZero() && !time.Now().Before(t.settle) {
-		maps.Copy(t.dirty, t.unsettled)
-		t.settle = time.Time{}
+func (t *Deriver) step(read statedb.ReadTxn) (wakeAt time.Time, err error) {
+	t.markChangedPaths(read)
+	if !t.recheckAt.IsZero() && !time.Now().Before(t.recheckAt) {
+		maps.Copy(t.dirty, t.sessionDependent)
+		t.recheckAt = time.Time{}
 	}
 	if len(t.dirty) == 0 {
-		return t.settle, nil
+		return t.recheckAt, nil
 	}
 	txn := t.tables.DB.WriteTxn(t.tables.Tunnels)
 	defer txn.Abort()
 	rules := t.enc.rules()
 	rules.self.Aliased = t.aliased
 	for name := range t.dirty {
-		row, _, there := t.tables.Nodes.Get(txn, t.tables.Nodes.ByKey(name.String()))
-		if there {
+		row, _, exists := t.tables.Nodes.Get(txn, t.tables.Nodes.ByKey(name.String()))
+		if exists {
 			err = t.put(txn, rules, row.Object)
 		} else {
-			delete(t.unsettled, name)
+			delete(t.sessionDependent, name)
 			delete(t.encrypted, name)
-			delete(t.turns, name)
-			delete(t.turning, name)
+			delete(t.modeChanges, name)
+			delete(t.transitioning, name)
 			err = table.Remove(txn, t.tables.Tunnels, name.String())
 		}
 		if err != nil {
-			return t.settle, err
+			return t.recheckAt, err
 		}
 	}
 	txn.Commit()
 	clear(t.dirty)
-	t.enc.ask(len(t.encrypted) > 0)
-	if t.settle.IsZero() && len(t.turning) > 0 {
-		t.settle = time.Now().Add(turnPause)
+	t.enc.setNeeded(len(t.encrypted) > 0)
+	if t.recheckAt.IsZero() && len(t.transitioning) > 0 {
+		t.recheckAt = time.Now().Add(transitionCheckInterval)
 	}
-	return t.settle, nil
+	return t.recheckAt, nil
 }
 
 // put writes a node's row.
@@ -174,45 +176,47 @@ func (t *Deriver) put(txn statedb.WriteTxn, rules tunnelRules, n identity.Node) 
 	t.mu.Lock()
 	path := t.paths[n.Cluster]
 	t.mu.Unlock()
-	row := rules.derive(n, before, t.turned(rules, n), path, func(p pair) bool { return t.enc.shaken(name, p) })
-	delete(t.unsettled, name)
+	row := rules.derive(n, before, t.sinceModeChange(rules, n), path, func(p slotPair) bool {
+		return t.enc.hasSession(name, p)
+	})
+	delete(t.sessionDependent, name)
 	delete(t.encrypted, name)
 	if !row.Self && rules.encrypts(n) {
 		t.encrypted[name] = struct{}{}
 	}
-	delete(t.turning, name)
+	delete(t.transitioning, name)
 	if row.Either {
-		t.turning[name] = struct{}{}
+		t.transitioning[name] = struct{}{}
 	}
 	if row.Either || row.Mode == identity.TunnelWireGuard && len(rules.slots)*len(n.TunnelKeys) > 1 {
-		t.unsettled[name] = struct{}{}
+		t.sessionDependent[name] = struct{}{}
 	}
 	_, err := table.Put(txn, t.tables.Tunnels, row, identity.Tunnel.Equal)
 	return err
 }
 
-// turned returns how long ago encryption was turned on or off for a node. For a
-// node seen for the first time, the kernel state at the agent's start shows
-// whether it changed.
-func (t *Deriver) turned(rules tunnelRules, n identity.Node) time.Duration {
+// sinceModeChange returns how long ago encryption was turned on or off for a
+// node. For a node seen for the first time, the kernel state at the agent's
+// start shows whether it changed.
+func (t *Deriver) sinceModeChange(rules tunnelRules, n identity.Node) time.Duration {
 	name, encrypts := n.NodeName(), rules.encrypts(n)
-	last, known := t.turns[name]
+	last, known := t.modeChanges[name]
 	if !known {
 		last.encrypted = encrypts
-		if was, there := t.before[n.Address]; there && time.Since(t.began) < beforeTime {
+		if was, exists := t.startupModes[n.Address]; exists && time.Since(t.started) < startupModesTTL {
 			last.encrypted = was == identity.TunnelWireGuard
 		}
-		delete(t.before, n.Address) // a node that leaves and returns counts as new
+		delete(t.startupModes, n.Address) // a node that leaves and returns counts as new
 	}
 	if last.encrypted != encrypts {
-		last = turn{encrypts, time.Now()}
+		last = modeChange{encrypts, time.Now()}
 	}
-	t.turns[name] = last
+	t.modeChanges[name] = last
 	return time.Since(last.at)
 }
 
-// pathsChanged marks the nodes of clusters whose path MTU has changed as dirty.
-func (t *Deriver) pathsChanged(read statedb.ReadTxn) {
+// markChangedPaths marks the nodes of clusters whose path MTU has changed as dirty.
+func (t *Deriver) markChangedPaths(read statedb.ReadTxn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for cluster := range t.changed {

@@ -17,25 +17,28 @@ import (
 	"causeway/identity"
 )
 
-// tunnelNode is a node CLUSTER/NAME with keys in slots, the preferred one first.
+// tunnelNode returns a node with keys in the given slots, the preferred one first.
 func tunnelNode(cluster string, number int, slots ...uint8) identity.Node {
 	id := map[string]identity.ClusterID{"east": 1, "west": 2, "north": 3}[cluster]
 	n := identity.Node{
-		Cluster: cluster, ClusterID: id, Name: fmt.Sprintf("node%d", number), Address: netip.AddrFrom4([4]byte{172, 29, byte(id), byte(10 + number)}),
+		Cluster: cluster, ClusterID: id, Name: fmt.Sprintf("node%d", number),
+		Address:  netip.AddrFrom4([4]byte{172, 29, byte(id), byte(10 + number)}),
 		PodCIDRs: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(id), byte(number), 0}), 24)},
 	}
 	for _, slot := range slots {
-		n.TunnelKeys = append(n.TunnelKeys, identity.TunnelKey{Slot: slot, Key: identity.WireGuardKey{byte(id), byte(number), slot}, Port: 51871 + uint16(slot)})
+		n.TunnelKeys = append(n.TunnelKeys, identity.TunnelKey{
+			Slot: slot, Key: identity.WireGuardKey{byte(id), byte(number), slot}, Port: 51871 + uint16(slot),
+		})
 	}
 	return n
 }
 
 var testMTUs = MTUs{Underlay: 1500, Plain: 1450, Encrypted: 1390}
 
-func none(pair) bool { return false }
+func none(slotPair) bool { return false }
 
-func only(pairs ...pair) func(pair) bool {
-	return func(p pair) bool {
+func only(pairs ...slotPair) func(slotPair) bool {
+	return func(p slotPair) bool {
 		for _, q := range pairs {
 			if p == q {
 				return true
@@ -46,13 +49,13 @@ func only(pairs ...pair) func(pair) bool {
 }
 
 func TestWhichKeysATunnelUses(t *testing.T) {
-	old, next, theirs, both := pair{0, 0}, pair{1, 0}, pair{0, 1}, pair{1, 1}
+	old, next, theirs, both := slotPair{0, 0}, slotPair{1, 0}, slotPair{0, 1}, slotPair{1, 1}
 	for _, tc := range []struct {
 		name            string
 		locals, remotes []uint8
-		current         *pair
-		shaken          func(pair) bool
-		want            pair
+		current         *slotPair
+		shaken          func(slotPair) bool
+		want            slotPair
 	}{
 		{"at first, without any session", []uint8{0}, []uint8{0}, nil, none, old},
 		{"only one pair", []uint8{1}, []uint8{0}, &next, only(next), next},
@@ -68,7 +71,7 @@ func TestWhichKeysATunnelUses(t *testing.T) {
 		{"all sessions are lost", []uint8{1, 0}, []uint8{0}, &old, none, old},
 		{"an agent that begins anew amid a change", []uint8{1, 0}, []uint8{0}, nil, only(old), old},
 	} {
-		if got := choose(tc.locals, tc.remotes, tc.current, tc.shaken); got != tc.want {
+		if got := chooseSlots(tc.locals, tc.remotes, tc.current, tc.shaken); got != tc.want {
 			t.Errorf("%s: got %v, want %v", tc.name, got, tc.want)
 		}
 	}
@@ -102,9 +105,9 @@ func TestHowPacketsGetToANode(t *testing.T) {
 		{"off, another cluster that is off too", off, tunnelNode("west", 1), nil, 0, identity.TunnelPlain, "172.29.1.11>172.29.2.11", 1450, ""},
 		{"off, another cluster that encrypts", off, tunnelNode("west", 1, 0), []uint8{0}, 0, identity.TunnelWireGuard, "10.1.1.2>10.2.1.2", 1390, ""},
 		{"off, and no device yet for one that encrypts", off, tunnelNode("west", 1, 0), nil, 0, identity.TunnelClosed, "", 1390, "this node's WireGuard device is missing"},
-		{"off, another node that is not yet", off, wanting("east", all), []uint8{0}, 0, identity.TunnelWireGuard, "10.1.1.2>10.1.2.2", 1390, ""},
-		{"off, another that encrypts between clusters", off, wanting("east", inter), []uint8{0}, 0, identity.TunnelPlain, "172.29.1.11>172.29.1.12", 1450, ""},
-		{"all, another node that is off already", all, wanting("east", off), []uint8{0}, 0, identity.TunnelWireGuard, "10.1.1.2>10.1.2.2", 1390, ""},
+		{"off, another node that is not yet", off, nodeWithMode("east", all), []uint8{0}, 0, identity.TunnelWireGuard, "10.1.1.2>10.1.2.2", 1390, ""},
+		{"off, another that encrypts between clusters", off, nodeWithMode("east", inter), []uint8{0}, 0, identity.TunnelPlain, "172.29.1.11>172.29.1.12", 1450, ""},
+		{"all, another node that is off already", all, nodeWithMode("east", off), []uint8{0}, 0, identity.TunnelWireGuard, "10.1.1.2>10.1.2.2", 1390, ""},
 		{"the other has no key", all, tunnelNode("west", 1), []uint8{0}, 0, identity.TunnelClosed, "", 1390, "node west/node1 has not published a WireGuard key"},
 		{"this node has no device", all, tunnelNode("west", 1, 0), nil, 0, identity.TunnelClosed, "", 1390, "this node's WireGuard device is missing: no TUN here"},
 		{"pod ranges of different families", all, six, []uint8{0}, 0, identity.TunnelClosed, "", 1390, "IP family"},
@@ -114,12 +117,13 @@ func TestHowPacketsGetToANode(t *testing.T) {
 		{"the path takes more", all, tunnelNode("west", 1, 0), []uint8{0}, 1400, identity.TunnelWireGuard, "10.1.1.2>10.2.1.2", 1390, ""},
 	} {
 		rules := tunnelRules{self: self, mode: tc.mode, slots: tc.slots, missing: "no TUN here", mtu: testMTUs}
-		row := rules.derive(tc.node, nil, turnTime, tc.path, none)
+		row := rules.derive(tc.node, nil, transitionPeriod, tc.path, none)
 		outer := ""
 		if row.Local.IsValid() || row.Remote.IsValid() {
 			outer = row.Local.String() + ">" + row.Remote.String()
 		}
-		if row.Mode != tc.want || outer != tc.outer || row.MTU != tc.mtu || !strings.Contains(row.Why, tc.whyContains) || (row.Why == "") != (tc.whyContains == "") {
+		if row.Mode != tc.want || outer != tc.outer || row.MTU != tc.mtu ||
+			!strings.Contains(row.Why, tc.whyContains) || (row.Why == "") != (tc.whyContains == "") {
 			t.Errorf("%s: got %s %s MTU %d %q", tc.name, row.Mode, outer, row.MTU, row.Why)
 		}
 		if row.Self != (tc.node.NodeName() == self.NodeName()) || row.Address != tc.node.Address {
@@ -128,8 +132,8 @@ func TestHowPacketsGetToANode(t *testing.T) {
 	}
 }
 
-// wanting is another node that says what it wants encrypted.
-func wanting(cluster string, mode identity.Encryption) identity.Node {
+// nodeWithMode returns a remote node that advertises an encryption mode.
+func nodeWithMode(cluster string, mode identity.Encryption) identity.Node {
 	n := tunnelNode(cluster, 2, 0)
 	n.Encryption = mode
 	return n
@@ -141,12 +145,14 @@ func tunnelNodeAt(cluster, address string) identity.Node {
 	return n
 }
 
-// newTestEncryption is node east/node1's, with this WireGuard.
+// newTestEncryption returns the Encryption of east/node1 with a fake WireGuard.
 func newTestEncryption(tables *table.Tables, wg *fakeWireGuard) *Encryption {
 	return NewEncryption(Config{
-		Tables: tables, Node: tunnelNode("east", 1), Mode: identity.EncryptAll, MTU: testMTUs, Log: slog.New(slog.DiscardHandler),
+		Tables: tables, Node: tunnelNode("east", 1), Mode: identity.EncryptAll, MTU: testMTUs,
+		Log:     slog.New(slog.DiscardHandler),
 		Open:    func(context.Context) (WireGuard, error) { return wg, nil },
-		Publish: func(context.Context, []identity.TunnelKey) {}, Published: func() bool { return true }, Opened: func() {},
+		Publish: func(context.Context, []identity.TunnelKey) {}, Published: func() bool { return true },
+		Opened: func() {},
 	})
 }
 
@@ -166,22 +172,31 @@ func TestTunnelsFollowNodesKeysSessionsAndPaths(t *testing.T) {
 	const west = "west/node1"
 	is := func(what string, condition func(identity.Tunnel) bool) {
 		t.Helper()
-		tabletest.Until(t, tables, tables.Tunnels, what, func(txn statedb.ReadTxn) bool { return condition(tunnelRow(txn, tables, west)) })
+		tabletest.Until(t, tables, tables.Tunnels, what, func(txn statedb.ReadTxn) bool {
+			return condition(tunnelRow(txn, tables, west))
+		})
 	}
 	uses := func(outer string) func(identity.Tunnel) bool {
 		return func(row identity.Tunnel) bool { return row.Local.String()+">"+row.Remote.String() == outer }
 	}
-	tabletest.Put(t, tables, tables.Nodes, tunnelNode("west", 1, 0), tunnelNode("west", 2, 0), tunnelNode("north", 1, 0))
+	tabletest.Put(t, tables, tables.Nodes,
+		tunnelNode("west", 1, 0),
+		tunnelNode("west", 2, 0),
+		tunnelNode("north", 1, 0))
 	is("there is a tunnel", uses("10.1.1.2>10.2.1.2"))
 
 	name := identity.NodeName{Cluster: "west", Node: "node1"}
-	wg.shake(name, true, pair{0, 0})
+	wg.setSessions(name, true, slotPair{0, 0})
 	tabletest.Put(t, tables, tables.Nodes, tunnelNode("west", 1, 1, 0))
-	is("the other's new key is known, and not used without a session", func(row identity.Tunnel) bool { return len(row.Keys) == 2 && uses("10.1.1.2>10.2.1.2")(row) })
-	wg.shake(name, true, pair{0, 1})
+	is("the other's new key is known, and not used without a session", func(row identity.Tunnel) bool {
+		return len(row.Keys) == 2 && uses("10.1.1.2>10.2.1.2")(row)
+	})
+	wg.setSessions(name, true, slotPair{0, 1})
 	is("it is used as soon as there is one", uses("10.1.1.2>10.2.1.3"))
 	tabletest.Put(t, tables, tables.Nodes, tunnelNode("west", 1, 1))
-	is("the old key is gone", func(row identity.Tunnel) bool { return len(row.Keys) == 1 && uses("10.1.1.2>10.2.1.3")(row) })
+	is("the old key is gone", func(row identity.Tunnel) bool {
+		return len(row.Keys) == 1 && uses("10.1.1.2>10.2.1.3")(row)
+	})
 
 	tunnels.SetMTU("west", 1290)
 	is("the path is narrower", func(row identity.Tunnel) bool { return row.MTU == 1290 })
@@ -219,18 +234,19 @@ func TestTunnelsAreClosedUntilThereIsADevice(t *testing.T) {
 	})
 }
 
-// TestOneNodesChangeLooksAtThatNodeAlone counts, among many nodes.
+// A change to one of many nodes derives only that node's row.
 func TestOneNodesChangeLooksAtThatNodeAlone(t *testing.T) {
 	tables, wg := tabletest.New(t), newFakeWireGuard(0, 1)
 	e := newTestEncryption(tables, wg)
 	e.Open(t.Context())
 	tunnels := New(tables, e)
 	tabletest.Run(t, tunnels.Run)
-	// asked counts the questions until all that is in the table has been looked at.
-	asked := func() (n int) {
+	// sessionChecks waits until the table has been processed, and returns the
+	// number of session lookups.
+	sessionChecks := func() (n int) {
 		done := make(chan struct{})
 		tunnels.After(t.Context(), func() {
-			n, wg.asked = wg.asked, 0
+			n, wg.sessionChecks = wg.sessionChecks, 0
 			close(done)
 		})
 		<-done
@@ -239,14 +255,14 @@ func TestOneNodesChangeLooksAtThatNodeAlone(t *testing.T) {
 	for i := range 200 {
 		tabletest.Put(t, tables, tables.Nodes, tunnelNode("west", i, 0))
 	}
-	asked()
+	sessionChecks()
 	tabletest.Put(t, tables, tables.Nodes, tunnelNode("west", 7, 1, 0))
-	if n := asked(); n == 0 || n > 8 {
+	if n := sessionChecks(); n == 0 || n > 8 {
 		t.Errorf("%d sessions were asked for, because one node of 200 has changed", n)
 	}
 }
 
-// renewals counts how often sessions are made anew.
+// renewals counts the calls of Renew.
 type renewals struct {
 	*fakeWireGuard
 	count int
@@ -254,8 +270,8 @@ type renewals struct {
 
 func (r *renewals) Renew(identity.NodeName, time.Time) { r.count++ }
 
-// TestSessionsOutliveOutages: sessions are made anew with nodes that gossip reaches, and
-// stay where nothing gets through.
+// Sessions are renewed with nodes that gossip reaches, and kept during a full
+// partition.
 func TestSessionsOutliveOutages(t *testing.T) {
 	tables, wg := tabletest.New(t), &renewals{fakeWireGuard: newFakeWireGuard(0)}
 	e := NewEncryption(Config{Tables: tables, Mode: identity.EncryptAll})
@@ -278,19 +294,19 @@ func TestSessionsOutliveOutages(t *testing.T) {
 	expect("it is dead", 3)
 }
 
-// TestTheModeTurns follows what is sent to a node after encryption was turned on or off: nothing
-// that the other one does not take yet.
+// After encryption is turned on or off, a node is never sent packets in a mode
+// that it does not accept yet.
 func TestTheModeTurns(t *testing.T) {
-	self, both := tunnelNode("east", 1), only(pair{0, 0})
-	keyless := wanting("east", identity.EncryptAll)
+	self, both := tunnelNode("east", 1), only(slotPair{0, 0})
+	keyless := nodeWithMode("east", identity.EncryptAll)
 	keyless.TunnelKeys = nil
-	on, off := wanting("east", identity.EncryptAll), wanting("east", identity.EncryptOff)
+	on, off := nodeWithMode("east", identity.EncryptAll), nodeWithMode("east", identity.EncryptOff)
 	for _, tc := range []struct {
 		name   string
 		mode   identity.Encryption
 		node   identity.Node
 		after  time.Duration
-		shaken func(pair) bool
+		shaken func(slotPair) bool
 		want   identity.TunnelMode
 		either bool
 	}{
@@ -298,11 +314,11 @@ func TestTheModeTurns(t *testing.T) {
 		{"on, without a session", identity.EncryptAll, off, time.Second, none, identity.TunnelPlain, true},
 		{"on, with one", identity.EncryptAll, off, time.Second, both, identity.TunnelWireGuard, true},
 		{"on by the other, without a session", identity.EncryptOff, on, time.Second, none, identity.TunnelPlain, true},
-		{"on, and there never was a session", identity.EncryptAll, off, turnTime, none, identity.TunnelWireGuard, false},
-		{"on, and there never was a key", identity.EncryptAll, keyless, turnTime, none, identity.TunnelClosed, false},
+		{"on, and there never was a session", identity.EncryptAll, off, transitionPeriod, none, identity.TunnelWireGuard, false},
+		{"on, and there never was a key", identity.EncryptAll, keyless, transitionPeriod, none, identity.TunnelClosed, false},
 		{"off, and the other may not know", identity.EncryptOff, off, time.Second, both, identity.TunnelWireGuard, true},
-		{"off, and it knows", identity.EncryptOff, off, tellTime, both, identity.TunnelPlain, true},
-		{"off for long", identity.EncryptOff, off, turnTime, both, identity.TunnelPlain, false},
+		{"off, and it knows", identity.EncryptOff, off, propagationDelay, both, identity.TunnelPlain, true},
+		{"off for long", identity.EncryptOff, off, transitionPeriod, both, identity.TunnelPlain, false},
 	} {
 		rules := tunnelRules{self: self, mode: tc.mode, slots: []uint8{0}, mtu: testMTUs}
 		if row := rules.derive(tc.node, nil, tc.after, 0, tc.shaken); row.Mode != tc.want || row.Either != tc.either {
@@ -311,24 +327,27 @@ func TestTheModeTurns(t *testing.T) {
 	}
 }
 
-// TestOnlyAChangeTurns: packets go on unencrypted only to nodes that they went to like that before.
+// During a transition, plain packets are sent only to nodes that were getting
+// plain packets before.
 func TestOnlyAChangeTurns(t *testing.T) {
 	tables := tabletest.New(t)
 	enc := newTestEncryption(tables, &fakeWireGuard{})
 	was, wasNot, closed := tunnelNode("east", 2), tunnelNode("east", 3), tunnelNode("east", 4)
-	enc.cfg.Before = map[netip.Addr]identity.TunnelMode{was.Address: identity.TunnelPlain, wasNot.Address: identity.TunnelWireGuard}
+	enc.cfg.Before = map[netip.Addr]identity.TunnelMode{
+		was.Address: identity.TunnelPlain, wasNot.Address: identity.TunnelWireGuard,
+	}
 	d := New(tables, enc)
-	turns := func(n identity.Node) bool { return d.turned(enc.rules(), n) < turnTime }
+	turns := func(n identity.Node) bool { return d.sinceModeChange(enc.rules(), n) < transitionPeriod }
 	if !turns(was) || turns(wasNot) || turns(closed) {
 		t.Error("encryption was turned on for one node, and not for the others")
 	}
-	delete(d.turns, was.NodeName())
+	delete(d.modeChanges, was.NodeName())
 	if turns(was) {
 		t.Error("a node that has gone and come again is sent packets without encryption")
 	}
 	late := New(tables, enc)
-	late.began = late.began.Add(-beforeTime)
-	if late.turned(enc.rules(), was) < turnTime {
+	late.started = late.started.Add(-startupModesTTL)
+	if late.sinceModeChange(enc.rules(), was) < transitionPeriod {
 		t.Error("a node that comes late is sent packets without encryption")
 	}
 }

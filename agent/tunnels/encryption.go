@@ -43,9 +43,9 @@ type WireGuard interface {
 
 var _ WireGuard = (*tunnel.WireGuard)(nil)
 
-// reopenPause is the delay before WireGuard is reopened, or its upkeep
+// reopenDelay is the delay before WireGuard is reopened, or its reconciler
 // restarted, after a failure. A fixed problem clears within 5 s.
-const reopenPause = 2 * time.Second
+const reopenDelay = 2 * time.Second
 
 // Config configures encryption on this node.
 type Config struct {
@@ -80,22 +80,22 @@ type Encryption struct {
 	cfg Config
 
 	mu sync.Mutex
-	// wg is nil while WireGuard is not open. missing explains why.
+	// wg is nil while WireGuard is not open. openErr explains why.
 	wg      WireGuard
-	missing error
+	openErr error
 	rotator *rotator
 	changes chan struct{}
-	// asked is true if this node or another requires encryption. turned is
-	// closed when that changes.
-	asked  bool
-	turned chan struct{}
+	// needed is true if this node or another requires encryption. neededChanged
+	// is closed when that changes.
+	needed        bool
+	neededChanged chan struct{}
 }
 
 // NewEncryption returns an Encryption without opening WireGuard.
 func NewEncryption(cfg Config) *Encryption {
 	return &Encryption{
-		cfg: cfg, missing: errNotOpened, changes: make(chan struct{}), asked: cfg.Mode != identity.EncryptOff,
-		turned: make(chan struct{}),
+		cfg: cfg, openErr: errNotOpened, changes: make(chan struct{}), needed: cfg.Mode != identity.EncryptOff,
+		neededChanged: make(chan struct{}),
 	}
 }
 
@@ -108,35 +108,35 @@ func (e *Encryption) Open(ctx context.Context) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if err != nil {
-		if e.missing.Error() != err.Error() {
+		if e.openErr.Error() != err.Error() {
 			e.cfg.Log.Error("failed to set up WireGuard; traffic that must be encrypted is dropped until it succeeds",
 				"error", err)
 		}
-		e.missing = err
+		e.openErr = err
 		return
 	}
-	e.wg, e.missing = wg, nil
+	e.wg, e.openErr = wg, nil
 	e.rotator = newRotator(e, wg)
 	e.notify()
 }
 
-// ask records whether traffic to any node must be encrypted.
-func (e *Encryption) ask(asked bool) {
+// setNeeded records whether traffic to any node must be encrypted.
+func (e *Encryption) setNeeded(needed bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if asked = asked || e.cfg.Mode != identity.EncryptOff; asked != e.asked {
-		e.asked = asked
-		close(e.turned)
-		e.turned = make(chan struct{})
+	if needed = needed || e.cfg.Mode != identity.EncryptOff; needed != e.needed {
+		e.needed = needed
+		close(e.neededChanged)
+		e.neededChanged = make(chan struct{})
 	}
 }
 
-// isAsked reports whether WireGuard is needed. The channel is closed when that
+// isNeeded reports whether WireGuard is needed. The channel is closed when that
 // changes.
-func (e *Encryption) isAsked() (bool, <-chan struct{}) {
+func (e *Encryption) isNeeded() (bool, <-chan struct{}) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.asked, e.turned
+	return e.needed, e.neededChanged
 }
 
 // notify signals that this node's keys have changed. The caller must hold e.mu.
@@ -173,10 +173,10 @@ func (e *Encryption) sessionsChanged() <-chan struct{} {
 func (e *Encryption) current() (WireGuard, *rotator, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.wg, e.rotator, e.missing
+	return e.wg, e.rotator, e.openErr
 }
 
-func (e *Encryption) shaken(node identity.NodeName, p pair) bool {
+func (e *Encryption) hasSession(node identity.NodeName, p slotPair) bool {
 	wg, _, _ := e.current()
 	return wg != nil && wg.Shaken(node, p.local, p.remote)
 }
@@ -192,10 +192,10 @@ func (e *Encryption) Keys() []identity.TunnelKey {
 
 // rules returns the current inputs for deriving tunnels.
 func (e *Encryption) rules() tunnelRules {
-	wg, rotator, missing := e.current()
+	wg, rotator, openErr := e.current()
 	r := tunnelRules{self: e.cfg.Node, mode: e.cfg.Mode, mtu: e.cfg.MTU}
-	if missing != nil {
-		r.missing = missing.Error()
+	if openErr != nil {
+		r.missing = openErr.Error()
 	}
 	if wg != nil {
 		r.slots = slotsOf(wg.Keys())
@@ -218,9 +218,9 @@ func (e *Encryption) MTUTo(n identity.Node) int {
 	return e.MTU()
 }
 
-// unneededTime is how long WireGuard is kept once no node needs it. After a
+// idleTimeout is how long WireGuard is kept once no node needs it. After a
 // restart, the nodes that require it become known a moment later.
-const unneededTime = time.Minute
+const idleTimeout = time.Minute
 
 // Run maintains WireGuard and rotates its key until ctx is done. If encryption
 // is off on this node, WireGuard exists only while another node requires it.
@@ -228,16 +228,16 @@ func (e *Encryption) Run(ctx context.Context) error {
 	for tried := e.cfg.Mode != identity.EncryptOff; ctx.Err() == nil; {
 		wg, rotator, _ := e.current()
 		if wg != nil {
-			e.whileNeeded(ctx, func(ctx context.Context) { e.upkeep(ctx, wg, rotator) })
+			e.whileNeeded(ctx, func(ctx context.Context) { e.maintain(ctx, wg, rotator) })
 			if ctx.Err() == nil {
-				e.end(ctx, wg)
+				e.tearDown(ctx, wg)
 				tried = false
 			}
 			continue
 		}
-		if asked, turned := e.isAsked(); !asked {
+		if needed, changed := e.isNeeded(); !needed {
 			select {
-			case <-turned:
+			case <-changed:
 			case <-ctx.Done():
 			}
 			continue
@@ -254,7 +254,7 @@ func (e *Encryption) Run(ctx context.Context) error {
 	return nil
 }
 
-// whileNeeded runs do until WireGuard has been unneeded for unneededTime.
+// whileNeeded runs do until WireGuard has been unneeded for idleTimeout.
 func (e *Encryption) whileNeeded(ctx context.Context, do func(context.Context)) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -264,15 +264,15 @@ func (e *Encryption) whileNeeded(ctx context.Context, do func(context.Context)) 
 		do(ctx)
 	}()
 	for {
-		asked, turned := e.isAsked()
-		var over <-chan time.Time
-		if !asked {
-			over = time.After(unneededTime)
+		needed, changed := e.isNeeded()
+		var idle <-chan time.Time
+		if !needed {
+			idle = time.After(idleTimeout)
 		}
 		select {
-		case <-turned:
+		case <-changed:
 			continue
-		case <-over:
+		case <-idle:
 			cancel()
 		case <-done:
 		}
@@ -281,10 +281,10 @@ func (e *Encryption) whileNeeded(ctx context.Context, do func(context.Context)) 
 	}
 }
 
-// end tears down WireGuard.
-func (e *Encryption) end(ctx context.Context, wg WireGuard) {
+// tearDown tears down WireGuard.
+func (e *Encryption) tearDown(ctx context.Context, wg WireGuard) {
 	e.mu.Lock()
-	e.wg, e.rotator, e.missing = nil, nil, errNotOpened
+	e.wg, e.rotator, e.openErr = nil, nil, errNotOpened
 	e.notify()
 	e.mu.Unlock()
 	e.cfg.Publish(ctx, nil)
@@ -293,8 +293,8 @@ func (e *Encryption) end(ctx context.Context, wg WireGuard) {
 	}
 }
 
-// upkeep runs WireGuard's reconciler and the key rotator until ctx is done.
-func (e *Encryption) upkeep(ctx context.Context, wg WireGuard, rotator *rotator) {
+// maintain runs WireGuard's reconciler and the key rotator until ctx is done.
+func (e *Encryption) maintain(ctx context.Context, wg WireGuard, rotator *rotator) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -311,7 +311,7 @@ func (e *Encryption) upkeep(ctx context.Context, wg WireGuard, rotator *rotator)
 
 func waitToReopen(ctx context.Context) {
 	select {
-	case <-time.After(reopenPause):
+	case <-time.After(reopenDelay):
 	case <-ctx.Done():
 	}
 }
@@ -326,12 +326,12 @@ func (e *Encryption) Close() error {
 
 // Update implements Target.
 func (e *Encryption) Update(ctx context.Context, t identity.Tunnel) error {
-	wg, _, missing := e.current()
+	wg, _, openErr := e.current()
 	switch {
 	case wg != nil:
 		return wg.Update(ctx, t)
 	case t.Mode == identity.TunnelWireGuard:
-		return fmt.Errorf("WireGuard: %w", cmp.Or(missing, errNotOpened))
+		return fmt.Errorf("WireGuard: %w", cmp.Or(openErr, errNotOpened))
 	}
 	return nil
 }
@@ -358,7 +358,7 @@ func (e *Encryption) Prune(
 // reach it. During a full partition the old sessions are kept, because they
 // resume as soon as connectivity returns.
 func (e *Encryption) Renew(node identity.NodeName, since time.Time) {
-	if wg, _, _ := e.current(); wg != nil && e.isReached(node) {
+	if wg, _, _ := e.current(); wg != nil && e.isReachable(node) {
 		wg.Renew(node, since)
 	}
 }
@@ -376,12 +376,12 @@ func (e *Encryption) Retry(cluster string) {
 	}
 }
 
-// isReached reports whether neither a node nor the path to its cluster is known
+// isReachable reports whether neither a node nor the path to its cluster is known
 // to be down.
-func (e *Encryption) isReached(node identity.NodeName) bool {
+func (e *Encryption) isReachable(node identity.NodeName) bool {
 	t, txn := e.cfg.Tables, e.cfg.Tables.DB.ReadTxn()
-	life, _, known := t.Liveness.Get(txn, t.Liveness.ByKey(node.String()))
-	if known && life.Object.State != identity.NodeAlive {
+	liveness, _, known := t.Liveness.Get(txn, t.Liveness.ByKey(node.String()))
+	if known && liveness.Object.State != identity.NodeAlive {
 		return false
 	}
 	reach, _, known := t.Reaches.Get(txn, t.Reaches.ByKey(node.Cluster))
@@ -390,9 +390,9 @@ func (e *Encryption) isReached(node identity.NodeName) bool {
 
 // WireGuardStatus reads the current WireGuard state.
 func (e *Encryption) WireGuardStatus() (tunnel.WireGuardStatus, error) {
-	wg, _, missing := e.current()
+	wg, _, openErr := e.current()
 	if wg == nil {
-		return tunnel.WireGuardStatus{}, missing
+		return tunnel.WireGuardStatus{}, openErr
 	}
 	return wg.Status()
 }
@@ -402,13 +402,13 @@ var errOff = errors.New("there is no key to rotate: encryption.mode is off in th
 
 // Rotate starts rotating this node's key, or joins a rotation in progress.
 func (e *Encryption) Rotate(ctx context.Context) (identity.TunnelKey, bool, error) {
-	_, rotator, missing := e.current()
+	_, rotator, openErr := e.current()
 	if rotator == nil && e.cfg.Mode == identity.EncryptOff {
 		return identity.TunnelKey{}, false, api.Conflict("%w", errOff)
 	}
 	if rotator == nil {
 		return identity.TunnelKey{}, false, api.Conflict(
-			"cannot rotate the key because this node's WireGuard device is missing: %w", missing)
+			"cannot rotate the key because this node's WireGuard device is missing: %w", openErr)
 	}
 	return rotator.Rotate(ctx)
 }

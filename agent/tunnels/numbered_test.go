@@ -12,14 +12,16 @@ func TestTunnelsOfANumberedNode(t *testing.T) {
 	self.PodCIDRs, self.Number, self.Families = nil, 3, []identity.Family{identity.IPv4}
 	derive := func(from, to identity.Node) identity.Tunnel {
 		rules := tunnelRules{self: from, mode: identity.EncryptInterCluster, slots: []uint8{0}, mtu: testMTUs}
-		return rules.derive(to, nil, turnTime, 0, none)
+		return rules.derive(to, nil, transitionPeriod, 0, none)
 	}
-	if row := derive(self, peer); row.Mode != identity.TunnelClosed || !strings.Contains(row.Why, "upgrade Causeway on it") {
+	if row := derive(self, peer); row.Mode != identity.TunnelClosed ||
+		!strings.Contains(row.Why, "upgrade Causeway on it") {
 		t.Errorf("to a node of an older release: %s, %q", row.Mode, row.Why)
 	}
 	peer.AcceptsNumbered = true
 	there, back := derive(self, peer), derive(peer, self)
-	if there.Mode != identity.TunnelWireGuard || there.Local.String() != "254.0.0.6" || there.Local != back.Remote || there.Remote != back.Local {
+	if there.Mode != identity.TunnelWireGuard || there.Local.String() != "254.0.0.6" || there.Local != back.Remote ||
+		there.Remote != back.Local {
 		t.Errorf("the two ends disagree: %+v and %+v", there, back)
 	}
 }

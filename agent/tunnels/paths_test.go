@@ -9,7 +9,10 @@ import (
 
 // Neither cluster encrypts, and the tunnel has only just appeared.
 func TestIndirectTunnelsAreNeverPlain(t *testing.T) {
-	rules := tunnelRules{self: tunnelNode("east", 1, 0), mode: identity.EncryptOff, slots: []uint8{0}, mtu: MTUs{Underlay: 1500, Plain: 1450, Encrypted: 1390, Transit: 1342}}
+	rules := tunnelRules{
+		self: tunnelNode("east", 1, 0), mode: identity.EncryptOff, slots: []uint8{0},
+		mtu: MTUs{Underlay: 1500, Plain: 1450, Encrypted: 1390, Transit: 1342},
+	}
 	for _, c := range []struct {
 		what   string
 		path   identity.Path

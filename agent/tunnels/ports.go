@@ -29,15 +29,15 @@ type Ports struct {
 	Renew func(node identity.NodeName, since time.Time)
 }
 
-// renewPatience is how long a check waits for a handshake, and renewPause is
-// its polling interval.
+// handshakeTimeout is how long a check waits for a handshake, and
+// handshakePollInterval is its polling interval.
 const (
-	renewPatience = 3 * time.Second
-	renewPause    = 100 * time.Millisecond
+	handshakeTimeout      = 3 * time.Second
+	handshakePollInterval = 100 * time.Millisecond
 )
 
-// checkTransit is the advice if a node on the transit path has no session.
-const checkTransit = "run clustermesh status on both nodes to check their transit links"
+// transitAdvice is the advice if a node on the transit path has no session.
+const transitAdvice = "run clustermesh status on both nodes to check their transit links"
 
 // Encrypts reports whether packets to a node are encrypted.
 func (p *Ports) Encrypts(n identity.Node) bool {
@@ -84,18 +84,18 @@ func (p *Ports) Target(n identity.Node) string {
 }
 
 // Closed describes the UDP ports of a node that are likely blocked. A handshake
-// after heard, the time of the last reply on the pod network, rules out the
+// after lastReply, the time of the last reply on the pod network, rules out the
 // WireGuard port.
-func (p *Ports) Closed(n identity.Node, heard time.Time) string {
-	if p.passWireGuard(n, heard) {
+func (p *Ports) Closed(n identity.Node, lastReply time.Time) string {
+	if p.handshakeSince(n, lastReply) {
 		return fmt.Sprintf("UDP port %d (VXLAN inside WireGuard)", p.VXLAN)
 	}
 	return p.Of(n)
 }
 
-// passWireGuard reports whether there was a handshake with a node after since.
-func (p *Ports) passWireGuard(n identity.Node, since time.Time) bool {
-	return p.Encrypts(n) && p.sessionWith(n.NodeName()).last.After(since)
+// handshakeSince reports whether there was a handshake with a node after since.
+func (p *Ports) handshakeSince(n identity.Node, since time.Time) bool {
+	return p.Encrypts(n) && p.sessionWith(n.NodeName()).lastHandshake.After(since)
 }
 
 // TryWireGuard attempts a handshake with a node that does not respond to probes,
@@ -104,14 +104,14 @@ func (p *Ports) TryWireGuard(ctx context.Context, n identity.Node) bool {
 	if !p.Encrypts(n) {
 		return false
 	}
-	begun := time.Now()
-	for time.Since(begun) < renewPatience && ctx.Err() == nil {
-		p.Renew(n.NodeName(), begun)
+	start := time.Now()
+	for time.Since(start) < handshakeTimeout && ctx.Err() == nil {
+		p.Renew(n.NodeName(), start)
 		select {
-		case <-time.After(renewPause):
+		case <-time.After(handshakePollInterval):
 		case <-ctx.Done():
 		}
-		if p.passWireGuard(n, begun) {
+		if p.handshakeSince(n, start) {
 			return true
 		}
 	}
@@ -126,22 +126,25 @@ func (p *Ports) WhyNoSession(n identity.Node) string {
 		return row.Object.Why
 	}
 	if len(n.TunnelKeys) == 0 {
-		return fmt.Sprintf("node %s has not published a key because its agent cannot set up WireGuard: run clustermesh encryption status there",
+		return fmt.Sprintf("node %s has not published a key because its agent cannot set up WireGuard: "+
+			"run clustermesh encryption status there",
 			n.NodeName())
 	}
 	switch {
 	case n.Path == identity.PathTransit:
-		return p.sessionWith(n.NodeName()).text(n.NodeName(), "WireGuard traffic through the transit nodes is dropped",
-			checkTransit)
+		return p.sessionWith(n.NodeName()).explain(n.NodeName(),
+			"WireGuard traffic through the transit nodes is dropped",
+			transitAdvice)
 	case n.Path == identity.PathPublic && !n.PublicAddress.IsValid():
-		return fmt.Sprintf("node %s has no public address, and does not respond at %s: give its Node an ExternalIP or set its node.publicAddress, and open %s",
+		return fmt.Sprintf("node %s has no public address, and does not respond at %s: "+
+			"give its Node an ExternalIP or set its node.publicAddress, and open %s",
 			n.NodeName(), n.Location(), p.Of(n))
 	}
 	are, open := " is dropped", "open it between all nodes, in both directions"
 	if len(n.TunnelKeys) > 1 {
 		are, open = " are dropped", "open them between all nodes, in both directions"
 	}
-	return p.sessionWith(n.NodeName()).text(n.NodeName(), p.Of(n)+are, open)
+	return p.sessionWith(n.NodeName()).explain(n.NodeName(), p.Of(n)+are, open)
 }
 
 // sessionWith returns the state of the WireGuard session with a node.
@@ -156,9 +159,9 @@ func (p *Ports) sessionWith(node identity.NodeName) (s session) {
 	s.known, s.problems = true, status.Problems
 	for _, p := range status.Peers {
 		if p.Node == node {
-			s.heard = s.heard || p.Received > 0
-			if p.Handshake.After(s.last) {
-				s.last = p.Handshake
+			s.received = s.received || p.Received > 0
+			if p.Handshake.After(s.lastHandshake) {
+				s.lastHandshake = p.Handshake
 			}
 		}
 	}
@@ -167,21 +170,21 @@ func (p *Ports) sessionWith(node identity.NodeName) (s session) {
 
 // session is WireGuard's state for another node.
 type session struct {
-	known    bool
-	problems []string  // with this node's WireGuard
-	last     time.Time // last handshake
-	heard    bool      // whether any packet has arrived from the node
+	known         bool
+	problems      []string  // with this node's WireGuard
+	lastHandshake time.Time // last handshake
+	received      bool      // whether any packet has arrived from the node
 }
 
-// text explains why packets do not make the round trip. dropped describes the
+// explain explains why packets do not make the round trip. dropped describes the
 // dropped traffic, and open gives the fix.
-func (s session) text(node identity.NodeName, dropped, open string) string {
+func (s session) explain(node identity.NodeName, dropped, open string) string {
 	switch {
 	case len(s.problems) > 0:
 		return s.problems[0]
-	case !s.known || !s.last.IsZero():
+	case !s.known || !s.lastHandshake.IsZero():
 		return fmt.Sprintf("%s between the clusters: %s", dropped, open)
-	case s.heard:
+	case s.received:
 		return fmt.Sprintf("%s on the path to %s: its packets arrive here, but the handshake does not complete; %s",
 			dropped, node, open)
 	}

@@ -11,8 +11,7 @@ import (
 	"causeway/tunnel"
 )
 
-// TestClosedPorts: a handshake after the last packet of pods shows that it is not
-// WireGuard's port that is closed.
+// A handshake after the last pod packet rules out the WireGuard port.
 func TestClosedPorts(t *testing.T) {
 	heard, node := time.Now(), tunnelNode("west", 1, 0)
 	for _, test := range []struct {
@@ -28,10 +27,13 @@ func TestClosedPorts(t *testing.T) {
 		node := node
 		node.Encryption = test.mode
 		p := Ports{Cluster: "east", Mode: test.mode, VXLAN: 4789, Status: func() (tunnel.WireGuardStatus, error) {
-			return tunnel.WireGuardStatus{Peers: []tunnel.WireGuardPeer{{Node: node.NodeName(), Handshake: test.handshake}}}, nil
+			return tunnel.WireGuardStatus{Peers: []tunnel.WireGuardPeer{{
+				Node: node.NodeName(), Handshake: test.handshake,
+			}}}, nil
 		}}
 		if got := p.Closed(node, heard); !strings.HasPrefix(got, test.want) {
-			t.Errorf("%s, handshake %s after the last packet: %q, want %q", test.mode, test.handshake.Sub(heard), got, test.want)
+			t.Errorf("%s, handshake %s after the last packet: %q, want %q",
+				test.mode, test.handshake.Sub(heard), got, test.want)
 		}
 	}
 }
@@ -53,8 +55,7 @@ func TestPortsInWords(t *testing.T) {
 	}
 }
 
-// TestWhyThereIsNoSession names the port to open, and the direction as far as
-// that can be known.
+// The message names the port to open and, if it is known, the direction.
 func TestWhyThereIsNoSession(t *testing.T) {
 	tables := tabletest.New(t)
 	node, other := tunnelNode("west", 1, 0), identity.NodeName{Cluster: "west", Node: "node2"}
@@ -80,7 +81,9 @@ func TestWhyThereIsNoSession(t *testing.T) {
 	why("is another process's")
 	node.TunnelKeys = nil
 	why("west/node1 has not published a key")
-	tabletest.Put(t, tables, tables.Tunnels, identity.Tunnel{Cluster: "west", Node: "node1", Mode: identity.TunnelClosed, Why: "this node has no key yet"})
+	tabletest.Put(t, tables, tables.Tunnels, identity.Tunnel{
+		Cluster: "west", Node: "node1", Mode: identity.TunnelClosed, Why: "this node has no key yet",
+	})
 	why("this node has no key yet")
 
 	node = tunnelNode("west", 1, 1, 0)

@@ -16,16 +16,16 @@ import (
 
 // Timing of key rotation.
 const (
-	// rotationQuiet is how long the old key must receive no traffic before it
+	// oldKeyIdleTime is how long the old key must receive no traffic before it
 	// counts as unused.
-	rotationQuiet = 3 * time.Second
-	// rotationLook is how often the old key's traffic is checked.
-	rotationLook = 500 * time.Millisecond
+	oldKeyIdleTime = 3 * time.Second
+	// rotationPollInterval is how often the old key's traffic is checked.
+	rotationPollInterval = 500 * time.Millisecond
 	// rotationRetry is the retry interval after a failure.
 	rotationRetry = 5 * time.Second
-	// rotationPatience is how long a rotation may wait for other nodes before
+	// rotationStuckAfter is how long a rotation may wait for other nodes before
 	// it is reported as a problem.
-	rotationPatience = 5 * time.Minute
+	rotationStuckAfter = 5 * time.Minute
 	// rotationJitter is the share of the rotation interval by which a rotation
 	// may be early or late, so that a mesh's nodes do not rotate together.
 	rotationJitter = 10 // percent
@@ -49,8 +49,8 @@ type rotator struct {
 	enc *Encryption
 	wg  WireGuard
 
-	// acting serializes key changes.
-	acting sync.Mutex
+	// changeMu serializes key changes.
+	changeMu sync.Mutex
 
 	mu     sync.Mutex
 	wanted uint8 // slot of the key that tunnels are to use
@@ -64,20 +64,20 @@ type rotationState struct {
 	step  string
 	since time.Time
 	// waiting holds the nodes that the rotation waits for, and since when.
-	waiting map[identity.NodeName]waiting
+	waiting map[identity.NodeName]waitReason
 	store   bool // waiting for the keys to be written to etcd
-	// received is the old slot's receive counter, which last changed at quiet.
-	// byPeer holds the counter for each peer.
-	received uint64
-	quiet    time.Time
-	byPeer   map[identity.NodeName]uint64
-	// problem describes the last failure, which is retried at retry.
-	problem string
-	retry   time.Time
-	done    uint64
+	// received is the old slot's receive counter, which last changed at
+	// idleSince. byPeer holds the counter for each peer.
+	received  uint64
+	idleSince time.Time
+	byPeer    map[identity.NodeName]uint64
+	// problem describes the last failure, which is retried at retryAt.
+	problem   string
+	retryAt   time.Time
+	completed uint64
 }
 
-type waiting struct {
+type waitReason struct {
 	why   string
 	since time.Time
 }
@@ -89,25 +89,27 @@ func newRotator(enc *Encryption, wg WireGuard) *rotator {
 		return r
 	}
 	r.wanted = keys[0].Slot
-	if made := r.made(); len(keys) > 1 {
-		newest := slices.MaxFunc(keys, func(a, b identity.TunnelKey) int { return made[a.Slot].Compare(made[b.Slot]) })
+	if created := r.creationTimes(); len(keys) > 1 {
+		newest := slices.MaxFunc(keys, func(a, b identity.TunnelKey) int {
+			return created[a.Slot].Compare(created[b.Slot])
+		})
 		r.wanted = newest.Slot
-		r.state.step, r.state.since = stepMoving, cmp.Or(made[newest.Slot], time.Now())
+		r.state.step, r.state.since = stepMoving, cmp.Or(created[newest.Slot], time.Now())
 	}
 	return r
 }
 
-// made returns the creation time of each slot's key.
-func (r *rotator) made() map[uint8]time.Time {
-	made := map[uint8]time.Time{}
+// creationTimes returns the creation time of each slot's key.
+func (r *rotator) creationTimes() map[uint8]time.Time {
+	created := map[uint8]time.Time{}
 	status, err := r.wg.Status()
 	if err != nil {
-		return made
+		return created
 	}
 	for _, d := range status.Devices {
-		made[d.Slot] = d.Made
+		created[d.Slot] = d.Made
 	}
-	return made
+	return created
 }
 
 func (r *rotator) wantedSlot() uint8 {
@@ -120,11 +122,11 @@ func (r *rotator) wantedSlot() uint8 {
 // ctx is done.
 func (r *rotator) Run(ctx context.Context) {
 	for ctx.Err() == nil {
-		rows, look := r.advance(ctx)
+		rows, delay := r.advance(ctx)
 		select {
 		case <-r.wake:
 		case <-rows:
-		case <-time.After(look):
+		case <-time.After(delay):
 		case <-ctx.Done():
 		}
 	}
@@ -132,8 +134,8 @@ func (r *rotator) Run(ctx context.Context) {
 
 // Rotate starts a rotation, or joins one in progress, and returns the new key.
 func (r *rotator) Rotate(ctx context.Context) (key identity.TunnelKey, joined bool, err error) {
-	r.acting.Lock()
-	defer r.acting.Unlock()
+	r.changeMu.Lock()
+	defer r.changeMu.Unlock()
 	for _, k := range r.wg.Keys() {
 		if k.Slot == r.wantedSlot() {
 			key = k
@@ -150,7 +152,7 @@ func (r *rotator) Rotate(ctx context.Context) (key identity.TunnelKey, joined bo
 	return key, false, err
 }
 
-// begin creates the new key. The caller must hold acting.
+// begin creates the new key. The caller must hold changeMu.
 func (r *rotator) begin(ctx context.Context) (identity.TunnelKey, error) {
 	key, err := r.wg.Begin(ctx)
 	if err != nil {
@@ -159,7 +161,7 @@ func (r *rotator) begin(ctx context.Context) (identity.TunnelKey, error) {
 	r.mu.Lock()
 	r.wanted = key.Slot
 	r.state = rotationState{
-		step: stepMoving, since: time.Now(), waiting: map[identity.NodeName]waiting{}, done: r.state.done,
+		step: stepMoving, since: time.Now(), waiting: map[identity.NodeName]waitReason{}, completed: r.state.completed,
 	}
 	r.mu.Unlock()
 	r.enc.cfg.Log.Info("WireGuard key rotation started", "slot", key.Slot, "key", key.Key)
@@ -170,11 +172,11 @@ func (r *rotator) begin(ctx context.Context) (identity.TunnelKey, error) {
 // advance takes the next possible step. It returns a channel that is closed
 // when tunnel rows have been applied, if that matters, and the maximum delay
 // until the next call.
-func (r *rotator) advance(ctx context.Context) (rows <-chan struct{}, look time.Duration) {
-	r.acting.Lock()
-	defer r.acting.Unlock()
+func (r *rotator) advance(ctx context.Context) (rows <-chan struct{}, delay time.Duration) {
+	r.changeMu.Lock()
+	defer r.changeMu.Unlock()
 	r.mu.Lock()
-	retry := time.Until(r.state.retry)
+	retry := time.Until(r.state.retryAt)
 	r.mu.Unlock()
 	if retry > 0 {
 		return nil, retry
@@ -185,49 +187,49 @@ func (r *rotator) advance(ctx context.Context) (rows <-chan struct{}, look time.
 		return nil, rotationRetry
 	case 1:
 		if due := r.due(keys[0]); due.IsZero() || time.Until(due) > 0 {
-			r.ended()
+			r.resetState()
 			if due.IsZero() {
 				return nil, time.Hour
 			}
 			return nil, min(time.Until(due), time.Hour)
 		}
 		_, err = r.begin(ctx)
-		look = rotationLook
+		delay = rotationPollInterval
 	default:
-		rows, look, err = r.continueRotation(ctx, keys)
+		rows, delay, err = r.continueRotation(ctx, keys)
 	}
-	r.note(err)
-	return rows, look
+	r.recordError(err)
+	return rows, delay
 }
 
-// note records a failure for status, or clears it.
-func (r *rotator) note(err error) {
+// recordError records a failure for status, or clears it.
+func (r *rotator) recordError(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.state.problem, r.state.retry = "", time.Time{}
+	r.state.problem, r.state.retryAt = "", time.Time{}
 	if err != nil {
 		r.enc.cfg.Log.Error("WireGuard key rotation failed; will retry", "error", err)
-		r.state.problem, r.state.retry = "WireGuard key rotation: "+err.Error(), time.Now().Add(rotationRetry)
+		r.state.problem, r.state.retryAt = "WireGuard key rotation: "+err.Error(), time.Now().Add(rotationRetry)
 	}
 }
 
-func (r *rotator) ended() {
+func (r *rotator) resetState() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.state.step != "" || r.state.problem != "" {
-		r.state = rotationState{done: r.state.done}
+		r.state = rotationState{completed: r.state.completed}
 	}
 }
 
 // continueRotation advances a rotation in which both keys exist.
 func (r *rotator) continueRotation(
 	ctx context.Context, keys []identity.TunnelKey,
-) (rows <-chan struct{}, look time.Duration, err error) {
+) (rows <-chan struct{}, delay time.Duration, err error) {
 	wanted := r.wantedSlot()
 	old := 1 - wanted
 	lag, rows, err := r.lagging(old)
 	if store := !r.enc.cfg.Published(); err != nil || store || len(lag) > 0 {
-		r.wait(stepMoving, lag, store)
+		r.recordWaiting(stepMoving, lag, store)
 		return rows, time.Second, err
 	}
 	if keys[0].Slot != wanted {
@@ -236,18 +238,18 @@ func (r *rotator) continueRotation(
 		}
 		r.enc.keysChanged(ctx)
 	}
-	if !r.quiet(old) {
-		return rows, rotationLook, nil
+	if !r.oldKeyIdle(old) {
+		return rows, rotationPollInterval, nil
 	}
 	if err := r.wg.End(ctx, old); err != nil {
 		return nil, 0, fmt.Errorf("remove the old key: %w", err)
 	}
 	r.mu.Lock()
-	r.state = rotationState{done: r.state.done + 1}
+	r.state = rotationState{completed: r.state.completed + 1}
 	r.mu.Unlock()
 	r.enc.cfg.Log.Info("WireGuard key rotation finished", "slot", wanted)
 	r.enc.keysChanged(ctx)
-	return nil, rotationLook, nil
+	return nil, rotationPollInterval, nil
 }
 
 // lagging returns the nodes to which this node still sends with the old key,
@@ -283,7 +285,8 @@ func (r *rotator) lagging(old uint8) (map[identity.NodeName]string, <-chan struc
 		case moved:
 			lag[name] = "the tunnel for the new key is not applied yet"
 		default:
-			lag[name] = "no session with the new key yet: its agent must read the key from this cluster's etcd, and the key slot's UDP port must be open"
+			lag[name] = "no session with the new key yet: " +
+				"its agent must read the key from this cluster's etcd, and the key slot's UDP port must be open"
 		}
 	}
 	return lag, answers, nil
@@ -291,17 +294,17 @@ func (r *rotator) lagging(old uint8) (map[identity.NodeName]string, <-chan struc
 
 func (r *rotator) dead(name identity.NodeName, keys []identity.TunnelKey, old uint8) bool {
 	t := r.enc.cfg.Tables
-	if life, _, ok := t.Liveness.Get(t.DB.ReadTxn(), t.Liveness.ByKey(name.String())); ok {
-		if s := life.Object.State; s == identity.NodeDead || s == identity.NodeLeft {
+	if liveness, _, ok := t.Liveness.Get(t.DB.ReadTxn(), t.Liveness.ByKey(name.String())); ok {
+		if s := liveness.Object.State; s == identity.NodeDead || s == identity.NodeLeft {
 			return true
 		}
 	}
 	return !slices.ContainsFunc(keys, func(k identity.TunnelKey) bool { return r.wg.Shaken(name, old, k.Slot) })
 }
 
-// quiet reports whether the old key has received nothing for rotationQuiet,
+// oldKeyIdle reports whether the old key has received nothing for oldKeyIdleTime,
 // counted from when other nodes could know that the new key is preferred.
-func (r *rotator) quiet(old uint8) bool {
+func (r *rotator) oldKeyIdle(old uint8) bool {
 	lag := map[identity.NodeName]string{}
 	t := r.enc.cfg.Tables
 	for row := range t.Liveness.All(t.DB.ReadTxn()) {
@@ -315,18 +318,18 @@ func (r *rotator) quiet(old uint8) bool {
 	now := time.Now()
 	store := !r.enc.cfg.Published()
 	r.mu.Lock()
-	if err != nil || store || len(lag) > 0 || received != r.state.received || r.state.quiet.IsZero() {
-		r.state.received, r.state.quiet = received, now
+	if err != nil || store || len(lag) > 0 || received != r.state.received || r.state.idleSince.IsZero() {
+		r.state.received, r.state.idleSince = received, now
 	}
-	calm := now.Sub(r.state.quiet)
+	idle := now.Sub(r.state.idleSince)
 	r.mu.Unlock()
-	if calm < rotationQuiet {
+	if idle < oldKeyIdleTime {
 		for name := range r.senders(old) {
 			lag[name] = cmp.Or(lag[name], "it still sends with the old key")
 		}
 	}
-	r.wait(stepQuieting, lag, store)
-	return calm >= rotationQuiet
+	r.recordWaiting(stepQuieting, lag, store)
+	return idle >= oldKeyIdleTime
 }
 
 // senders returns the nodes from which a slot has received traffic since the
@@ -353,39 +356,39 @@ func (r *rotator) senders(slot uint8) map[identity.NodeName]struct{} {
 	return out
 }
 
-// wait records the nodes that the rotation waits for, keeping the start times
+// recordWaiting records the nodes that the rotation waits for, keeping the start times
 // of those it already waited for.
-func (r *rotator) wait(step string, lag map[identity.NodeName]string, store bool) {
+func (r *rotator) recordWaiting(step string, lag map[identity.NodeName]string, store bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
-	next := make(map[identity.NodeName]waiting, len(lag))
+	next := make(map[identity.NodeName]waitReason, len(lag))
 	for name, why := range lag {
 		since := now
 		if before, ok := r.state.waiting[name]; ok {
 			since = before.since
 		}
-		next[name] = waiting{why, since}
+		next[name] = waitReason{why, since}
 	}
 	r.state.step, r.state.waiting, r.state.store = step, next, store
 	if r.state.since.IsZero() {
 		r.state.since = now
 	}
 	if step == stepMoving {
-		r.state.quiet = time.Time{}
+		r.state.idleSince = time.Time{}
 	}
 }
 
 // due returns when a key must be rotated, or the zero time for never. The
 // jitter derives from the key, so it is the same after a restart.
 func (r *rotator) due(key identity.TunnelKey) time.Time {
-	made := r.made()[key.Slot]
-	if r.enc.cfg.Every == 0 || made.IsZero() {
+	created := r.creationTimes()[key.Slot]
+	if r.enc.cfg.Every == 0 || created.IsZero() {
 		return time.Time{}
 	}
 	span := r.enc.cfg.Every * 2 * rotationJitter / 100
 	part := time.Duration(float64(span) * float64(binary.BigEndian.Uint32(key.Key[:])) / (1 << 32))
-	return made.Add(r.enc.cfg.Every - span/2 + part)
+	return created.Add(r.enc.cfg.Every - span/2 + part)
 }
 
 // status returns the rotation in progress or nil, the number of completed
@@ -398,7 +401,7 @@ func (r *rotator) status() (rotation *api.Rotation, done uint64, problems []stri
 		problems = append(problems, s.problem)
 	}
 	if s.step == "" {
-		return nil, s.done, problems
+		return nil, s.completed, problems
 	}
 	rotation = &api.Rotation{Step: s.step, Since: s.since, Waiting: []api.RotationWait{}, Store: s.store}
 	for name, w := range s.waiting {
@@ -409,11 +412,11 @@ func (r *rotator) status() (rotation *api.Rotation, done uint64, problems []stri
 	slices.SortFunc(rotation.Waiting, func(a, b api.RotationWait) int {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Node, b.Node))
 	})
-	if len(rotation.Waiting) > 0 && time.Since(rotation.Waiting[0].Since) > rotationPatience {
+	if len(rotation.Waiting) > 0 && time.Since(rotation.Waiting[0].Since) > rotationStuckAfter {
 		w := rotation.Waiting[0]
 		problems = append(problems,
 			fmt.Sprintf("this node's WireGuard key rotation is waiting for %d nodes, including %s/%s for %s: %s",
 				len(rotation.Waiting), w.Cluster, w.Node, w.Since.UTC().Format(time.RFC3339), w.Why))
 	}
-	return rotation, s.done, problems
+	return rotation, s.completed, problems
 }

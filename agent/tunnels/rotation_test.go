@@ -19,26 +19,30 @@ import (
 	"causeway/testbed/bubble"
 )
 
-// keyLife is one life of an agent, as far as keys are concerned: the tunnels table with its reconciler, and what changes the key. WireGuard
-// outlives it.
-type keyLife struct {
+// testAgent is one run of an agent's key handling: the tunnel table, its
+// reconciler and the rotator. WireGuard outlives it.
+type testAgent struct {
 	t         *testing.T
 	tables    *table.Tables
 	enc       *Encryption
-	published [][]uint8 // the slots of the keys, each time
+	published [][]uint8 // the key slots of each publication
 	noStore   atomic.Bool
 	stop      func()
 }
 
-// startLife starts one with nodes as neighbours, and waits until nothing moves any more.
-func startLife(t *testing.T, wg *fakeWireGuard, every time.Duration, nodes ...identity.Node) *keyLife {
-	l := &keyLife{t: t, tables: tabletest.New(t)}
+// startAgent starts an agent that knows the given nodes, and waits until it is
+// idle.
+func startAgent(t *testing.T, wg *fakeWireGuard, every time.Duration, nodes ...identity.Node) *testAgent {
+	l := &testAgent{t: t, tables: tabletest.New(t)}
 	l.enc = newTestEncryption(l.tables, wg)
 	l.enc.cfg.Every = every
-	l.enc.cfg.Publish = func(_ context.Context, keys []identity.TunnelKey) { l.published = append(l.published, slotsOf(keys)) }
+	l.enc.cfg.Publish = func(_ context.Context, keys []identity.TunnelKey) {
+		l.published = append(l.published, slotsOf(keys))
+	}
 	l.enc.cfg.Published = func() bool { return !l.noStore.Load() }
 	l.enc.Open(t.Context())
-	r := reconcile.New("tunnels", l.tables, l.tables.Tunnels, l.enc, func(identity.ClusterID) bool { return true }, slog.New(slog.DiscardHandler))
+	r := reconcile.New("tunnels", l.tables, l.tables.Tunnels, l.enc, func(identity.ClusterID) bool { return true },
+		slog.New(slog.DiscardHandler))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 3)
 	for _, task := range []func(context.Context) error{New(l.tables, l.enc).Run, r.Run, l.enc.Run} {
@@ -57,7 +61,7 @@ func startLife(t *testing.T, wg *fakeWireGuard, every time.Duration, nodes ...id
 	return l
 }
 
-func (l *keyLife) rotate() (identity.TunnelKey, bool) {
+func (l *testAgent) rotate() (identity.TunnelKey, bool) {
 	l.t.Helper()
 	key, joined, err := l.enc.Rotate(l.t.Context())
 	if err != nil {
@@ -67,36 +71,36 @@ func (l *keyLife) rotate() (identity.TunnelKey, bool) {
 	return key, joined
 }
 
-func (l *keyLife) status() (*api.Rotation, []string) {
+func (l *testAgent) status() (*api.Rotation, []string) {
 	_, rotator, _ := l.enc.current()
 	rotation, _, problems := rotator.status()
 	return rotation, problems
 }
 
-// uses returns the slot that this node sends to a node from.
-func (l *keyLife) uses(node identity.NodeName) uint8 {
+// uses returns the local slot with which packets to a node are sent.
+func (l *testAgent) uses(node identity.NodeName) uint8 {
 	row := tunnelRow(l.tables.DB.ReadTxn(), l.tables, node.String())
 	return uint8(slices.Index([]string{"10.1.1.2", "10.1.1.3"}, row.Local.String()))
 }
 
-// after lets time pass.
-func after(d time.Duration) {
+// advance advances the fake clock.
+func advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
 var (
 	west1, west2 = identity.NodeName{Cluster: "west", Node: "node1"}, identity.NodeName{Cluster: "west", Node: "node2"}
-	oldPair      = pair{0, 0}
-	newPair      = pair{1, 0}
+	oldPair      = slotPair{0, 0}
+	newPair      = slotPair{1, 0}
 )
 
 func TestAKeyChangesWithoutLoss(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		wg := newFakeWireGuard(0)
-		wg.shake(west1, true, oldPair)
-		wg.shake(west2, true, oldPair)
-		l := startLife(t, wg, 0, tunnelNode("west", 1, 0), tunnelNode("west", 2, 0))
+		wg.setSessions(west1, true, oldPair)
+		wg.setSessions(west2, true, oldPair)
+		l := startAgent(t, wg, 0, tunnelNode("west", 1, 0), tunnelNode("west", 2, 0))
 		defer l.stop()
 		key, joined := l.rotate()
 		if key.Slot != 1 || joined || !slices.Equal(l.published[len(l.published)-1], []uint8{0, 1}) {
@@ -105,30 +109,32 @@ func TestAKeyChangesWithoutLoss(t *testing.T) {
 		if again, joined := l.rotate(); again != key || !joined || len(wg.done()) != 1 {
 			t.Errorf("a second change did not join the first: %v %v %v", again, joined, wg.done())
 		}
-		wg.shake(west1, true, newPair)
-		after(10 * time.Second)
+		wg.setSessions(west1, true, newPair)
+		advance(10 * time.Second)
 		if l.uses(west1) != 1 || l.uses(west2) != 0 {
 			t.Errorf("of the two only the one with a session may have moved: %d %d", l.uses(west1), l.uses(west2))
 		}
 		rotation, _ := l.status()
-		if rotation == nil || rotation.Step != stepMoving || len(rotation.Waiting) != 1 || rotation.Waiting[0].Node != "node2" ||
+		if rotation == nil || rotation.Step != stepMoving || len(rotation.Waiting) != 1 ||
+			rotation.Waiting[0].Node != "node2" ||
 			time.Since(rotation.Waiting[0].Since) < 10*time.Second || !slices.Equal(wg.done(), []string{"begin"}) {
 			t.Fatalf("it does not wait for west/node2 alone: %+v, done %v", rotation, wg.done())
 		}
-		wg.shake(west2, true, newPair)
-		after(time.Second)
+		wg.setSessions(west2, true, newPair)
+		advance(time.Second)
 		if l.uses(west2) != 1 || !slices.Equal(l.published[len(l.published)-1], []uint8{1, 0}) {
 			t.Fatalf("all have a session by the new key, and published were %v", l.published)
 		}
-		for range 10 { // some still send by the old key
+		for range 10 { // some nodes still send with the old key
 			wg.receive(0, 100)
-			after(time.Second)
+			advance(time.Second)
 		}
 		if !slices.Equal(wg.done(), []string{"begin", "prefer"}) {
 			t.Fatalf("the old key ended while packets came in by it: %v", wg.done())
 		}
-		after(rotationQuiet + 2*rotationLook)
-		if !slices.Equal(wg.done(), []string{"begin", "prefer", "end"}) || !slices.Equal(l.published[len(l.published)-1], []uint8{1}) {
+		advance(oldKeyIdleTime + 2*rotationPollInterval)
+		if !slices.Equal(wg.done(), []string{"begin", "prefer", "end"}) ||
+			!slices.Equal(l.published[len(l.published)-1], []uint8{1}) {
 			t.Fatalf("done %v, published were %v", wg.done(), l.published)
 		}
 		if rotation, problems := l.status(); rotation != nil || len(problems) != 0 {
@@ -137,44 +143,44 @@ func TestAKeyChangesWithoutLoss(t *testing.T) {
 	})
 }
 
-// TestAKeyChangesOverRestarts begins the agent anew at every step.
+// TestAKeyChangesOverRestarts restarts the agent at every step of a rotation.
 func TestAKeyChangesOverRestarts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		wg := newFakeWireGuard(0)
-		wg.shake(west1, true, oldPair)
+		wg.setSessions(west1, true, oldPair)
 		nodes := []identity.Node{tunnelNode("west", 1, 0)}
-		l := startLife(t, wg, 0, nodes...)
+		l := startAgent(t, wg, 0, nodes...)
 		restart := func(step string, slot uint8, done ...string) {
 			t.Helper()
-			after(time.Second)
+			advance(time.Second)
 			l.stop()
-			l = startLife(t, wg, 0, nodes...)
-			after(time.Second)
+			l = startAgent(t, wg, 0, nodes...)
+			advance(time.Second)
 			if l.uses(west1) != slot || !slices.Equal(wg.done(), done) {
 				t.Errorf("%s: sent from slot %d, done %v", step, l.uses(west1), wg.done())
 			}
 		}
-		after(time.Hour) // so that the keys' ages differ
+		advance(time.Hour) // so that the keys' ages differ
 		key, _ := l.rotate()
 		restart("begun", 0, "begin")
 		if again, joined := l.rotate(); !joined || again != key {
 			t.Errorf("after a restart the change was not joined: %v", again)
 		}
-		wg.shake(west1, true, newPair)
+		wg.setSessions(west1, true, newPair)
 		restart("moved", 1, "begin", "prefer")
 		wg.receive(0, 1)
 		restart("preferred", 1, "begin", "prefer")
-		after(rotationQuiet + 2*rotationLook)
+		advance(oldKeyIdleTime + 2*rotationPollInterval)
 		restart("ended", 1, "begin", "prefer", "end")
 		if keys := wg.Keys(); len(keys) != 1 || keys[0] != key {
 			t.Errorf("the keys are %v, want %v", keys, key)
 		}
-		// The next one goes back to the other slot.
-		wg.shake(west1, true, oldPair)
+		// The next rotation goes back to the other slot.
+		wg.setSessions(west1, true, oldPair)
 		if key, joined := l.rotate(); key.Slot != 0 || joined {
 			t.Errorf("the next key is %v", key)
 		}
-		after(rotationQuiet + 3*time.Second)
+		advance(oldKeyIdleTime + 3*time.Second)
 		if l.uses(west1) != 0 || len(wg.Keys()) != 1 {
 			t.Errorf("the next change did not end: slot %d, keys %v", l.uses(west1), wg.Keys())
 		}
@@ -182,12 +188,13 @@ func TestAKeyChangesOverRestarts(t *testing.T) {
 	})
 }
 
-// TestAKeyChangesThoughNobodyWasTold has the agent die after each call that changes keys, before it has said so.
+// The agent dies after each call that changes keys, before it has published the
+// change.
 func TestAKeyChangesThoughNobodyWasTold(t *testing.T) {
 	for _, calls := range [][]string{{"begin"}, {"begin", "prefer"}, {"begin", "prefer", "end"}} {
 		bubble.Test(t, func(t *testing.T) {
 			wg := newFakeWireGuard(0)
-			wg.shake(west1, true, oldPair, newPair)
+			wg.setSessions(west1, true, oldPair, newPair)
 			time.Sleep(time.Hour)
 			for _, call := range calls {
 				var err error
@@ -203,9 +210,9 @@ func TestAKeyChangesThoughNobodyWasTold(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			l := startLife(t, wg, 0, tunnelNode("west", 1, 0))
+			l := startAgent(t, wg, 0, tunnelNode("west", 1, 0))
 			defer l.stop()
-			after(rotationQuiet + 3*time.Second)
+			advance(oldKeyIdleTime + 3*time.Second)
 			if keys := wg.Keys(); len(keys) != 1 || keys[0].Slot != 1 || l.uses(west1) != 1 {
 				t.Errorf("after %v: keys %v, sent from slot %d", calls, keys, l.uses(west1))
 			}
@@ -219,22 +226,22 @@ func TestWhoHoldsUpAChangeOfTheKey(t *testing.T) {
 	}
 	for _, tc := range []struct {
 		name    string
-		prepare func(*keyLife, *fakeWireGuard)
+		prepare func(*testAgent, *fakeWireGuard)
 		done    string // calls after a minute
 		waits   string
 	}{
-		{"a dead node, without any session", func(_ *keyLife, wg *fakeWireGuard) { wg.shake(west1, false, oldPair) }, "begin prefer end", ""},
-		{"a dead node, as gossip says", func(l *keyLife, _ *fakeWireGuard) {
+		{"a dead node, without any session", func(_ *testAgent, wg *fakeWireGuard) { wg.setSessions(west1, false, oldPair) }, "begin prefer end", ""},
+		{"a dead node, as gossip says", func(l *testAgent, _ *fakeWireGuard) {
 			tabletest.Put(t, l.tables, l.tables.Liveness, live(identity.NodeDead))
 		}, "begin prefer end", ""},
-		{"a live one that gets no session", func(*keyLife, *fakeWireGuard) {}, "begin", "no session with the new key"},
-		{"a node whose agent is down", func(l *keyLife, wg *fakeWireGuard) {
-			wg.shake(west1, true, newPair)
+		{"a live one that gets no session", func(*testAgent, *fakeWireGuard) {}, "begin", "no session with the new key"},
+		{"a node whose agent is down", func(l *testAgent, wg *fakeWireGuard) {
+			wg.setSessions(west1, true, newPair)
 			tabletest.Put(t, l.tables, l.tables.Liveness, live(identity.NodeAgentDown))
 		}, "begin prefer", "its agent is down"},
-		{"etcd", func(l *keyLife, wg *fakeWireGuard) { wg.shake(west1, true, newPair); l.noStore.Store(true) }, "begin", "store"},
-		{"a target that fails", func(_ *keyLife, wg *fakeWireGuard) {
-			wg.shake(west1, true, newPair)
+		{"etcd", func(l *testAgent, wg *fakeWireGuard) { wg.setSessions(west1, true, newPair); l.noStore.Store(true) }, "begin", "store"},
+		{"a target that fails", func(_ *testAgent, wg *fakeWireGuard) {
+			wg.setSessions(west1, true, newPair)
 			wg.mu.Lock()
 			wg.failUpdate = errors.New("no memory")
 			wg.mu.Unlock()
@@ -243,12 +250,12 @@ func TestWhoHoldsUpAChangeOfTheKey(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				wg := newFakeWireGuard(0)
-				wg.shake(west1, true, oldPair)
-				l := startLife(t, wg, 0, tunnelNode("west", 1, 0))
+				wg.setSessions(west1, true, oldPair)
+				l := startAgent(t, wg, 0, tunnelNode("west", 1, 0))
 				defer l.stop()
 				l.rotate()
 				tc.prepare(l, wg)
-				after(time.Minute)
+				advance(time.Minute)
 				if got := strings.Join(wg.done(), " "); got != tc.done {
 					t.Errorf("done is %q, want %q", got, tc.done)
 				}
@@ -256,16 +263,17 @@ func TestWhoHoldsUpAChangeOfTheKey(t *testing.T) {
 				switch {
 				case tc.waits == "" && rotation == nil:
 				case tc.waits == "store" && rotation != nil && rotation.Store:
-				case rotation != nil && len(rotation.Waiting) == 1 && strings.Contains(rotation.Waiting[0].Why, tc.waits):
+				case rotation != nil && len(rotation.Waiting) == 1 &&
+					strings.Contains(rotation.Waiting[0].Why, tc.waits):
 				default:
 					t.Errorf("it says %+v", rotation)
 				}
 				if len(problems) != 0 {
 					t.Errorf("after a minute that is a problem already: %v", problems)
 				}
-				after(rotationPatience)
+				advance(rotationStuckAfter)
 				if _, problems := l.status(); (len(problems) != 0) != (tc.waits != "" && tc.waits != "store") {
-					t.Errorf("after %s the problems are %v", rotationPatience, problems)
+					t.Errorf("after %s the problems are %v", rotationStuckAfter, problems)
 				}
 			})
 		})
@@ -276,15 +284,15 @@ func TestTheKeyChangesWhenItIsTime(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const every = 100 * time.Hour
 		wg := newFakeWireGuard(0)
-		wg.shake(west1, true, oldPair, newPair)
-		l := startLife(t, wg, every, tunnelNode("west", 1, 0))
-		after(every * 89 / 100)
+		wg.setSessions(west1, true, oldPair, newPair)
+		l := startAgent(t, wg, every, tunnelNode("west", 1, 0))
+		advance(every * 89 / 100)
 		if done := wg.done(); len(done) != 0 {
 			t.Errorf("changed after 0.89 of the time: %v", done)
 		}
-		l.stop() // that the agent begins anew does not put it off
-		l = startLife(t, wg, every, tunnelNode("west", 1, 0))
-		after(every*22/100 + time.Minute)
+		l.stop() // a restart does not postpone the rotation
+		l = startAgent(t, wg, every, tunnelNode("west", 1, 0))
+		advance(every*22/100 + time.Minute)
 		if done := wg.done(); len(done) != 3 {
 			t.Errorf("after 1.11 of the time: %v", done)
 		}
@@ -295,8 +303,8 @@ func TestTheKeyChangesWhenItIsTime(t *testing.T) {
 func TestAFailedChangeIsToldAndTriedAgain(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		wg := newFakeWireGuard(0)
-		wg.shake(west1, true, oldPair, newPair)
-		l := startLife(t, wg, 0, tunnelNode("west", 1, 0))
+		wg.setSessions(west1, true, oldPair, newPair)
+		l := startAgent(t, wg, 0, tunnelNode("west", 1, 0))
 		defer l.stop()
 		wg.failWith(errors.New("the disk is full"))
 		if _, _, err := l.enc.Rotate(t.Context()); err == nil || !strings.Contains(err.Error(), "the disk is full") {
@@ -305,12 +313,12 @@ func TestAFailedChangeIsToldAndTriedAgain(t *testing.T) {
 		wg.failWith(nil)
 		l.rotate()
 		wg.failWith(errors.New("the disk is full"))
-		after(time.Minute)
+		advance(time.Minute)
 		if _, problems := l.status(); len(problems) != 1 || !strings.Contains(problems[0], "the disk is full") {
 			t.Errorf("the problems are %v", problems)
 		}
 		wg.failWith(nil)
-		after(rotationRetry + rotationQuiet + 2*time.Second)
+		advance(rotationRetry + oldKeyIdleTime + 2*time.Second)
 		if keys := wg.Keys(); len(keys) != 1 || keys[0].Slot != 1 {
 			t.Errorf("the keys are %v", keys)
 		}

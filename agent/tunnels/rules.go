@@ -10,8 +10,8 @@ import (
 	"causeway/identity"
 )
 
-// pair holds the key slots at the two ends of a tunnel.
-type pair struct{ local, remote uint8 }
+// slotPair holds the key slots at the two ends of a tunnel.
+type slotPair struct{ local, remote uint8 }
 
 // tunnelRules holds the inputs for deriving all tunnels. It is a value with
 // pure methods.
@@ -56,11 +56,12 @@ func (m MTUs) indirect(n identity.Node) int {
 	return min(m.Encrypted, cmp.Or(n.MTU, m.Encrypted)) - (m.Encrypted - m.Transit)
 }
 
-// derive returns a node's tunnel row. before is its current row, or nil. turned
-// is how long ago encryption was turned on or off. path is the path MTU to its
-// cluster, or 0 if unknown. shaken reports whether two slots have a session.
+// derive returns a node's tunnel row. before is its current row, or nil.
+// sinceChange is how long ago encryption was turned on or off. path is the path
+// MTU to its cluster, or 0 if unknown. hasSession reports whether two slots
+// have a session.
 func (r *tunnelRules) derive(
-	n identity.Node, before *identity.Tunnel, turned time.Duration, path int, shaken func(pair) bool,
+	n identity.Node, before *identity.Tunnel, sinceChange time.Duration, path int, hasSession func(slotPair) bool,
 ) identity.Tunnel {
 	row := identity.Tunnel{
 		Cluster: n.Cluster, ClusterID: n.ClusterID, Node: n.Name, Mode: identity.TunnelPlain, Address: n.Address,
@@ -77,7 +78,8 @@ func (r *tunnelRules) derive(
 		return row
 	}
 	encrypted := r.encrypts(n)
-	if row.Either = turned < turnTime && !n.Path.Indirect(); row.Either && r.waits(n, encrypted, turned, shaken) {
+	if row.Either = sinceChange < transitionPeriod && !n.Path.Indirect(); row.Either &&
+		r.keepsOldMode(n, encrypted, sinceChange, hasSession) {
 		encrypted = !encrypted
 	}
 	row.MTU = r.mtu.Plain
@@ -92,39 +94,41 @@ func (r *tunnelRules) derive(
 			row.MTU = min(row.MTU, limit)
 		}
 	}
-	if row.Why = r.closed(n, encrypted); row.Why != "" {
+	if row.Why = r.closedReason(n, encrypted); row.Why != "" {
 		row.Mode, row.Local, row.Remote = identity.TunnelClosed, netip.Addr{}, netip.Addr{}
 	} else if encrypted {
-		p := choose(r.slots, slotsOf(n.TunnelKeys), r.pairOf(n, before), shaken)
+		p := chooseSlots(r.slots, slotsOf(n.TunnelKeys), r.pairOf(n, before), hasSession)
 		row.Local, row.Remote = r.self.TunnelEnd(p.local, row.Mesh), row.TunnelAddress(p.remote)
 	}
 	return row
 }
 
-// turnTime is how long both encrypted and plain packets are accepted from a
+// transitionPeriod is how long both encrypted and plain packets are accepted from a
 // node after encryption is turned on or off. It also limits how long packets
 // are still sent in the previous mode.
-const turnTime = 10 * time.Second
+const transitionPeriod = 10 * time.Second
 
-// tellTime is the maximum time for the other node to learn that encryption is
+// propagationDelay is the maximum time for the other node to learn that encryption is
 // no longer required, and to accept plain packets.
-const tellTime = 3 * time.Second
+const propagationDelay = 3 * time.Second
 
-// waits reports whether to keep sending in the previous mode after encryption
+// keepsOldMode reports whether to keep sending in the previous mode after encryption
 // was turned on or off: until there is a session, or until the other node
 // knows.
-func (r *tunnelRules) waits(n identity.Node, encrypted bool, turned time.Duration, shaken func(pair) bool) bool {
+func (r *tunnelRules) keepsOldMode(
+	n identity.Node, encrypted bool, sinceChange time.Duration, hasSession func(slotPair) bool,
+) bool {
 	if !encrypted {
-		return turned < tellTime && r.closed(n, true) == ""
+		return sinceChange < propagationDelay && r.closedReason(n, true) == ""
 	}
 	for _, local := range r.slots {
 		for _, remote := range slotsOf(n.TunnelKeys) {
-			if shaken(pair{local, remote}) {
+			if hasSession(slotPair{local, remote}) {
 				return false
 			}
 		}
 	}
-	return r.closed(n, false) == ""
+	return r.closedReason(n, false) == ""
 }
 
 // encrypts reports whether traffic between this node and n is encrypted, which
@@ -133,8 +137,8 @@ func (r *tunnelRules) encrypts(n identity.Node) bool {
 	return r.mode.Covers(n.Cluster == r.self.Cluster) || n.Wants(r.self.Cluster, r.mode)
 }
 
-// closed explains why nothing may be sent to a node, or returns "".
-func (r *tunnelRules) closed(n identity.Node, encrypted bool) string {
+// closedReason explains why nothing may be sent to a node, or returns "".
+func (r *tunnelRules) closedReason(n identity.Node, encrypted bool) string {
 	switch {
 	case r.self.Numbered() && !n.Numbered() && !n.AcceptsNumbered:
 		return fmt.Sprintf("node %s runs a release that cannot reach nodes without a pod CIDR: upgrade Causeway on it",
@@ -152,45 +156,46 @@ func (r *tunnelRules) closed(n identity.Node, encrypted bool) string {
 			"node %s has not published a WireGuard key: its encryption.mode differs, or its agent is too old",
 			n.NodeName())
 	case !n.TunnelAddress(0).IsValid() || n.TunnelAddress(0).Is4() != r.self.TunnelAddress(0).Is4():
-		return fmt.Sprintf("the first pod CIDR of node %s is in a different IP family than this node's: list podCIDRs in the same order in both clusters",
+		return fmt.Sprintf("the first pod CIDR of node %s is in a different IP family than this node's: "+
+			"list podCIDRs in the same order in both clusters",
 			n.NodeName())
 	}
 	return ""
 }
 
 // pairOf returns the slots that a node's row uses, or nil.
-func (r *tunnelRules) pairOf(n identity.Node, row *identity.Tunnel) *pair {
+func (r *tunnelRules) pairOf(n identity.Node, row *identity.Tunnel) *slotPair {
 	if row == nil || row.Mode != identity.TunnelWireGuard {
 		return nil
 	}
 	for local := range uint8(identity.TunnelSlots) {
 		for remote := range uint8(identity.TunnelSlots) {
 			if row.Local == r.self.TunnelEnd(local, row.Mesh) && row.Remote == n.TunnelEnd(remote, row.Mesh) {
-				return &pair{local, remote}
+				return &slotPair{local, remote}
 			}
 		}
 	}
 	return nil
 }
 
-// choose returns the slots to use. In order of preference, that is the pair
+// chooseSlots returns the slots to use. In order of preference, that is the pair
 // that both sides prefer (their first slots), the current pair, or any other,
 // as long as it has a session. Without any session the current pair is kept, so
 // that a tunnel that waits for one does not flap.
-func choose(locals, remotes []uint8, current *pair, shaken func(pair) bool) pair {
-	preferred := pair{locals[0], remotes[0]}
+func chooseSlots(locals, remotes []uint8, current *slotPair, hasSession func(slotPair) bool) slotPair {
+	preferred := slotPair{locals[0], remotes[0]}
 	if current != nil && !(slices.Contains(locals, current.local) && slices.Contains(remotes, current.remote)) {
 		current = nil // one of its keys is gone
 	}
 	switch {
-	case current == nil && len(locals) == 1 && len(remotes) == 1, shaken(preferred):
+	case current == nil && len(locals) == 1 && len(remotes) == 1, hasSession(preferred):
 		return preferred
-	case current != nil && shaken(*current):
+	case current != nil && hasSession(*current):
 		return *current
 	}
 	for _, local := range locals {
 		for _, remote := range remotes {
-			if p := (pair{local, remote}); shaken(p) {
+			if p := (slotPair{local, remote}); hasSession(p) {
 				return p
 			}
 		}

@@ -14,9 +14,9 @@ import (
 	"causeway/tunnel"
 )
 
-// sessionPatience is how long an applied tunnel may go without a first
+// firstHandshakeTimeout is how long an applied tunnel may go without a first
 // handshake before it is reported as a problem.
-const sessionPatience = 10 * time.Second
+const firstHandshakeTimeout = 10 * time.Second
 
 // State returns the encryption state, without the datapath counters.
 func (e *Encryption) State(txn statedb.ReadTxn) api.Encryption {
@@ -26,12 +26,12 @@ func (e *Encryption) State(txn statedb.ReadTxn) api.Encryption {
 		Repairs: map[string]uint64{}, Problems: []string{},
 	}
 	var status tunnel.WireGuardStatus
-	wg, rotator, missing := e.current()
+	wg, rotator, openErr := e.current()
 	switch {
 	case e.cfg.Mode == identity.EncryptOff && wg == nil:
 	case wg == nil:
 		s.Problems = append(s.Problems,
-			"this node's WireGuard device is missing, so traffic that must be encrypted is dropped: "+missing.Error())
+			"this node's WireGuard device is missing, so traffic that must be encrypted is dropped: "+openErr.Error())
 	default:
 		var err error
 		if status, err = wg.Status(); err != nil {
@@ -93,7 +93,11 @@ func (e *Encryption) nodeOf(row *table.Row[identity.Tunnel], peers []tunnel.Wire
 			t.TunnelAddress(p.Remote) != t.Remote {
 			continue
 		}
-		n.Slot, n.Remote, n.Session, n.Handshake, n.Keepalive = p.Slot, p.Remote, p.Shaken, p.Handshake, int(p.Keepalive.Seconds())
+		n.Slot = p.Slot
+		n.Remote = p.Remote
+		n.Session = p.Shaken
+		n.Handshake = p.Handshake
+		n.Keepalive = int(p.Keepalive.Seconds())
 		if p.Endpoint.IsValid() {
 			n.Endpoint = p.Endpoint.String()
 		}
@@ -111,7 +115,7 @@ func (e *Encryption) nodeProblems(txn statedb.ReadTxn, nodes []api.EncryptionNod
 			closed = append(closed, n)
 		case n.Mode == identity.TunnelWireGuard && !n.Session && n.Handshake.IsZero() &&
 			n.Status.Kind == string(table.Done) &&
-			time.Since(n.Status.At) > sessionPatience && e.alive(txn, n):
+			time.Since(n.Status.At) > firstHandshakeTimeout && e.alive(txn, n):
 			if row, _, ok := e.cfg.Tables.Tunnels.Get(txn, e.cfg.Tables.Tunnels.ByKey(n.Cluster+"/"+n.Node)); ok &&
 				row.Object.Path == identity.PathTransit {
 				relayed = append(relayed, n)
@@ -126,10 +130,11 @@ func (e *Encryption) nodeProblems(txn statedb.ReadTxn, nodes []api.EncryptionNod
 	if len(relayed) > 0 {
 		problems = append(problems, fmt.Sprintf(
 			"packets to %s are dropped: the node is alive but has no WireGuard session; %s",
-			namedNodes(relayed), checkTransit))
+			namedNodes(relayed), transitAdvice))
 	}
 	if len(silent) > 0 {
-		problems = append(problems, fmt.Sprintf("packets to %s are dropped: the node is alive but has no WireGuard session; open the UDP ports in encryption.ports between the nodes, in both directions (endpoint %s)",
+		problems = append(problems, fmt.Sprintf("packets to %s are dropped: the node is alive but has no WireGuard "+
+			"session; open the UDP ports in encryption.ports between the nodes, in both directions (endpoint %s)",
 			namedNodes(silent), cmp.Or(silent[0].Endpoint, "unknown")))
 	}
 	return problems
@@ -150,6 +155,6 @@ func namedNodes(nodes []api.EncryptionNode) string {
 // alive reports whether a node is known to be up. Nodes are marked dead by their
 // own cluster, so their state is out of date once all of its agents are silent.
 func (e *Encryption) alive(txn statedb.ReadTxn, n api.EncryptionNode) bool {
-	life, _, ok := e.cfg.Tables.Liveness.Get(txn, e.cfg.Tables.Liveness.ByKey(n.Cluster+"/"+n.Node))
-	return ok && life.Object.State == identity.NodeAlive && e.isReached(life.Object.NodeName())
+	liveness, _, ok := e.cfg.Tables.Liveness.Get(txn, e.cfg.Tables.Liveness.ByKey(n.Cluster+"/"+n.Node))
+	return ok && liveness.Object.State == identity.NodeAlive && e.isReachable(liveness.Object.NodeName())
 }

@@ -11,28 +11,32 @@ import (
 	"causeway/tunnel"
 )
 
-// fakeWireGuard is a node's WireGuard without devices. A test says which sessions there are, and can have each call fail.
+// fakeWireGuard is a WireGuard without devices. Tests set its sessions and can
+// make its calls fail.
 type fakeWireGuard struct {
 	mu       sync.Mutex
 	keys     []identity.TunnelKey
 	made     [identity.TunnelSlots]time.Time
 	received [identity.TunnelSlots]uint64
-	sessions map[identity.NodeName]map[pair]bool
+	sessions map[identity.NodeName]map[slotPair]bool
 	changed  chan struct{}
 	// fail is returned by Begin, Prefer and End, failUpdate by Update.
 	fail, failUpdate error
-	// calls are those that change keys, in order.
+	// calls lists the calls that change keys, in order.
 	calls []string
 	rows  map[identity.NodeName]identity.Tunnel
 	peers []tunnel.WireGuardPeer
-	// problems of Status.
+	// problems is returned by Status.
 	problems []string
-	// asked counts Shaken.
-	asked int
+	// sessionChecks counts the calls of Shaken.
+	sessionChecks int
 }
 
 func newFakeWireGuard(slots ...uint8) *fakeWireGuard {
-	f := &fakeWireGuard{sessions: map[identity.NodeName]map[pair]bool{}, changed: make(chan struct{}), rows: map[identity.NodeName]identity.Tunnel{}}
+	f := &fakeWireGuard{
+		sessions: map[identity.NodeName]map[slotPair]bool{}, changed: make(chan struct{}),
+		rows: map[identity.NodeName]identity.Tunnel{},
+	}
 	for _, slot := range slots {
 		f.keys = append(f.keys, f.key(slot))
 	}
@@ -41,15 +45,18 @@ func newFakeWireGuard(slots ...uint8) *fakeWireGuard {
 
 func (f *fakeWireGuard) key(slot uint8) identity.TunnelKey {
 	f.made[slot] = time.Now()
-	return identity.TunnelKey{Slot: slot, Key: identity.WireGuardKey{slot + 1, byte(len(f.calls))}, Port: tunnel.DefaultWireGuardPort + uint16(slot)}
+	return identity.TunnelKey{
+		Slot: slot, Key: identity.WireGuardKey{slot + 1, byte(len(f.calls))},
+		Port: tunnel.DefaultWireGuardPort + uint16(slot),
+	}
 }
 
-// shake makes sessions come, or go.
-func (f *fakeWireGuard) shake(node identity.NodeName, there bool, pairs ...pair) {
+// setSessions establishes or removes sessions.
+func (f *fakeWireGuard) setSessions(node identity.NodeName, there bool, pairs ...slotPair) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.sessions[node] == nil {
-		f.sessions[node] = map[pair]bool{}
+		f.sessions[node] = map[slotPair]bool{}
 	}
 	for _, p := range pairs {
 		f.sessions[node][p] = there
@@ -91,8 +98,8 @@ func (f *fakeWireGuard) Changed() <-chan struct{} {
 func (f *fakeWireGuard) Shaken(node identity.NodeName, local, remote uint8) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.asked++
-	return f.sessions[node][pair{local, remote}]
+	f.sessionChecks++
+	return f.sessions[node][slotPair{local, remote}]
 }
 
 func (f *fakeWireGuard) Begin(context.Context) (identity.TunnelKey, error) {
@@ -157,7 +164,8 @@ func (f *fakeWireGuard) Status() (tunnel.WireGuardStatus, error) {
 	}
 	for _, k := range f.keys {
 		s.Devices = append(s.Devices, tunnel.WireGuardDevice{
-			Slot: k.Slot, Name: tunnel.DefaultWireGuardName + string('0'+rune(k.Slot)), Kind: tunnel.KindKernel, Key: k.Key, Port: k.Port, Made: f.made[k.Slot],
+			Slot: k.Slot, Name: tunnel.DefaultWireGuardName + string('0'+rune(k.Slot)), Kind: tunnel.KindKernel,
+			Key: k.Key, Port: k.Port, Made: f.made[k.Slot],
 		})
 	}
 	return s, nil

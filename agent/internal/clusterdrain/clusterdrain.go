@@ -150,7 +150,8 @@ func (d *Drainer) Handle(mux *http.ServeMux) {
 // Set drains or undrains the cluster, which must be the local one.
 func (d *Drainer) Set(ctx context.Context, cluster string, on bool) (*api.ClusterDrainResult, error) {
 	if cluster != d.Cluster {
-		return nil, api.Invalid("this agent is in cluster %s, and a cluster can only drain itself: use --context or --node to select an agent of %q",
+		return nil, api.Invalid("this agent is in cluster %s, and a cluster can only drain itself: "+
+			"use --context or --node to select an agent of %q",
 			d.Cluster, cluster)
 	}
 	changed, err := d.store(ctx, on)

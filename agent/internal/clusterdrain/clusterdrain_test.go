@@ -25,7 +25,8 @@ import (
 var (
 	east = identity.ClusterInfo{
 		Name: "east", ID: 1, Version: "v1",
-		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")}, ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")},
+		PodCIDRs:     []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")},
+		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")},
 	}
 	discard = slog.New(slog.DiscardHandler)
 )
@@ -50,7 +51,8 @@ func newDrainer(t *testing.T, store kvstore.Store, file string) *Drainer {
 // follow copies east's etcd to the tables of an agent in a cluster.
 func follow(t *testing.T, tables *table.Tables, store kvstore.Store, self identity.ClusterInfo) {
 	tabletest.Run(t, clustermesh.NewFollower(clustermesh.FollowerConfig{
-		Cluster: "east", ID: 1, Self: identity.NodeName{Cluster: self.Name, Node: "node1"}, Store: store, Tables: tables,
+		Cluster: "east", ID: 1, Self: identity.NodeName{Cluster: self.Name, Node: "node1"},
+		Store: store, Tables: tables,
 		Refusals: table.NewRefusals(), Claims: clustermesh.NewClaims(self), Log: discard,
 	}).Run)
 }
@@ -93,7 +95,8 @@ func TestDrainLastsUntilItIsUndone(t *testing.T) {
 		joined := newDrainer(t, store, filepath.Join(t.TempDir(), "drain"))
 		follow(t, joined.Tables, store, east)
 		if !drained(joined.Tables) || !drained(peer) {
-			t.Errorf("after etcd lost its data: drained on a new node: %v, in the peer: %v", drained(joined.Tables), drained(peer))
+			t.Errorf("after etcd lost its data: drained on a new node: %v, in the peer: %v",
+				drained(joined.Tables), drained(peer))
 		}
 
 		set(false, true)
@@ -113,18 +116,22 @@ func TestDrainLastsUntilItIsUndone(t *testing.T) {
 func TestRejectedDrainChangesNothing(t *testing.T) {
 	store := kvstore.NewMemory()
 	d := newDrainer(t, store, filepath.Join(t.TempDir(), "drain"))
-	if _, err := d.Set(t.Context(), "west", true); err == nil || !strings.Contains(err.Error(), "this agent is in cluster east") {
+	if _, err := d.Set(t.Context(), "west", true); err == nil ||
+		!strings.Contains(err.Error(), "this agent is in cluster east") {
 		t.Errorf("draining another cluster: %v", err)
 	}
 	store.Fail(kvstore.ErrUnavailable)
-	if _, err := d.Set(t.Context(), "east", true); err == nil || !strings.Contains(err.Error(), "etcd of cluster east") {
+	if _, err := d.Set(t.Context(), "east", true); err == nil ||
+		!strings.Contains(err.Error(), "etcd of cluster east") {
 		t.Errorf("without etcd: %v", err)
 	}
 	store.Fail(nil)
 	if _, err := store.Get(t.Context(), d.key()); !errors.Is(err, kvstore.ErrNotFound) {
 		t.Errorf("the entry exists: %v", err)
 	}
-	if _, err := identity.DecodeDrain(d.key(), identity.EncodeDrain(identity.Drain{Cluster: "west", Drained: true, Since: time.Now()})); err == nil {
+	if _, err := identity.DecodeDrain(d.key(), identity.EncodeDrain(identity.Drain{
+		Cluster: "west", Drained: true, Since: time.Now(),
+	})); err == nil {
 		t.Error("east's etcd can drain west")
 	}
 }
@@ -132,18 +139,29 @@ func TestRejectedDrainChangesNothing(t *testing.T) {
 func TestResultNamesWhatDoesNotMove(t *testing.T) {
 	d := newDrainer(t, kvstore.NewMemory(), filepath.Join(t.TempDir(), "drain"))
 	d.Peers = func() []api.Peer {
-		return []api.Peer{{Name: "new", State: "connected"}, {Name: "old", State: "connected"}, {Name: "far", State: "not connected"}}
+		return []api.Peer{
+			{Name: "new", State: "connected"}, {Name: "old", State: "connected"}, {Name: "far", State: "not connected"},
+		}
 	}
 	d.Older = func(peer string) bool { return peer == "old" }
-	for name, remote := range map[string]lb.Target{"moves": {}, "dead": {NodeDown: true}, "drained": {Drained: true}, "private": {}} {
-		service := tabletest.Shop("east", 1, "100.64.64.1", func(s *lb.Service) { s.Name.Name, s.Global = name, name != "private" })
+	for name, remote := range map[string]lb.Target{
+		"moves": {}, "dead": {NodeDown: true}, "drained": {Drained: true}, "private": {},
+	} {
+		service := tabletest.Shop("east", 1, "100.64.64.1", func(s *lb.Service) {
+			s.Name.Name, s.Global = name, name != "private"
+		})
 		port := lb.PortKey{Service: service.Name, Port: "80", Protocol: lb.TCP}
 		remote.TargetKey = lb.TargetKey{Port: port, Address: netip.MustParseAddr("10.2.1.5"), Number: 80}
 		tabletest.Put(t, d.Tables, d.Tables.Services, service)
-		tabletest.Put(t, d.Tables, d.Tables.Targets, remote, lb.Target{TargetKey: lb.TargetKey{Port: port, Address: netip.MustParseAddr("10.1.1.5"), Number: 80}, Local: true})
+		tabletest.Put(t, d.Tables, d.Tables.Targets,
+			remote,
+			lb.Target{
+				TargetKey: lb.TargetKey{Port: port, Address: netip.MustParseAddr("10.1.1.5"), Number: 80}, Local: true,
+			})
 	}
 	want := &api.ClusterDrainResult{
-		Cluster: "east", Services: 3, Remaining: []string{"default/dead", "default/drained"}, OlderPeers: []string{"old"}, UnreachablePeers: []string{"far"},
+		Cluster: "east", Services: 3, Remaining: []string{"default/dead", "default/drained"},
+		OlderPeers: []string{"old"}, UnreachablePeers: []string{"far"},
 	}
 	if got := d.describe(); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)

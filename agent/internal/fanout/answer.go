@@ -39,9 +39,9 @@ func (m *Mesh) Answer(ctx context.Context, peer string, encoded []byte, send fun
 		return send(item)
 	}
 	if peer == "" {
-		return m.answerLocally(ctx, req, yield)
+		return m.respondLocally(ctx, req, yield)
 	}
-	return m.answerForCluster(ctx, req, yield)
+	return m.respondForCluster(ctx, req, yield)
 }
 
 // readRequest decodes and validates a request, and sets For from the caller.
@@ -74,9 +74,9 @@ func (m *Mesh) readRequest(peer string, encoded []byte) (req request, err error)
 	return req, nil
 }
 
-// answerForCluster responds to a peer with the data of all of this cluster's
+// respondForCluster responds to a peer with the data of all of this cluster's
 // nodes.
-func (m *Mesh) answerForCluster(ctx context.Context, req request, yield func(message) error) error {
+func (m *Mesh) respondForCluster(ctx context.Context, req request, yield func(message) error) error {
 	if req.Operation != observe {
 		summary, err := m.summarize(ctx, flow.Cluster, req)
 		if err != nil {
@@ -92,13 +92,14 @@ func (m *Mesh) answerForCluster(ctx context.Context, req request, yield func(mes
 		return m.replay(ctx, flow.Cluster, req, yieldItem)
 	}
 	// The reader sorts. Sorting here too would delay the records twice.
-	return m.follow(ctx, flow.Cluster, req, func(ctx context.Context, streams []flow.Stream, joining <-chan flow.Stream) error {
-		return interleave(ctx, streams, joining, yieldItem)
-	})
+	return m.follow(ctx, flow.Cluster, req,
+		func(ctx context.Context, streams []flow.Stream, joining <-chan flow.Stream) error {
+			return interleave(ctx, streams, joining, yieldItem)
+		})
 }
 
-// answerLocally responds with this node's data, as req.For may see it.
-func (m *Mesh) answerLocally(ctx context.Context, req request, yield func(message) error) error {
+// respondLocally responds with this node's data, as req.For may see it.
+func (m *Mesh) respondLocally(ctx context.Context, req request, yield func(message) error) error {
 	store, view := m.cfg.Store, m.viewOf(req)
 	if store == nil {
 		return flow.ErrOff

@@ -69,31 +69,31 @@ func New(cfg Config) *Mesh { return &Mesh{cfg: cfg, seed: maphash.MakeSeed()} }
 
 // source is a node of this cluster, or a peer.
 type source struct {
-	name string // CLUSTER/NODE or CLUSTER/
-	ask  func(ctx context.Context, req request, yield func(message) error) error
+	name  string // CLUSTER/NODE or CLUSTER/
+	query func(ctx context.Context, req request, yield func(message) error) error
 }
 
 // sources returns those of a scope, this node first.
 func (m *Mesh) sources(scope flow.Scope) []source {
-	all := []source{{m.cfg.Self.String(), m.answerLocally}}
+	all := []source{{m.cfg.Self.String(), m.respondLocally}}
 	if scope == flow.Node {
 		return all
 	}
 	for _, n := range m.cfg.Nodes(m.cfg.Self.Cluster) {
 		if n.Name != m.cfg.Self.Node {
-			all = append(all, source{m.cfg.Self.Cluster + "/" + n.Name, m.askNode(n)})
+			all = append(all, source{m.cfg.Self.Cluster + "/" + n.Name, m.nodeQuery(n)})
 		}
 	}
 	if scope == flow.Cluster {
 		return all
 	}
 	for _, p := range m.cfg.Peers() {
-		all = append(all, source{p.Name() + "/", m.askPeer(p)})
+		all = append(all, source{p.Name() + "/", m.peerQuery(p)})
 	}
 	return all
 }
 
-func (m *Mesh) askNode(n Node) func(context.Context, request, func(message) error) error {
+func (m *Mesh) nodeQuery(n Node) func(context.Context, request, func(message) error) error {
 	return func(ctx context.Context, req request, yield func(message) error) error {
 		if n.Down != "" {
 			return errors.New("not responding: " + n.Down)
@@ -105,7 +105,7 @@ func (m *Mesh) askNode(n Node) func(context.Context, request, func(message) erro
 	}
 }
 
-func (m *Mesh) askPeer(p peering.Peer) func(context.Context, request, func(message) error) error {
+func (m *Mesh) peerQuery(p peering.Peer) func(context.Context, request, func(message) error) error {
 	return func(ctx context.Context, req request, yield func(message) error) error {
 		nodes := m.cfg.Nodes(p.Name())
 		if len(nodes) > 0 && !slices.ContainsFunc(nodes, func(n Node) bool { return n.Down == "" }) {
@@ -139,13 +139,14 @@ func (m *Mesh) Observe(ctx context.Context, q flow.Query, yield func(flow.Item) 
 	req := request{Operation: observe, Query: q}
 	switch {
 	case q.Scope == flow.Node:
-		return m.answerLocally(ctx, req, items(yield))
+		return m.respondLocally(ctx, req, items(yield))
 	case !q.Follow:
 		return m.replay(ctx, q.Scope, req, yield)
 	}
-	return m.follow(ctx, q.Scope, req, func(ctx context.Context, streams []flow.Stream, joining <-chan flow.Stream) error {
-		return flow.Merge(ctx, q, streams, joining, yield)
-	})
+	return m.follow(ctx, q.Scope, req,
+		func(ctx context.Context, streams []flow.Stream, joining <-chan flow.Stream) error {
+			return flow.Merge(ctx, q, streams, joining, yield)
+		})
 }
 
 func (m *Mesh) replay(ctx context.Context, scope flow.Scope, req request, yield func(flow.Item) error) error {
@@ -153,7 +154,7 @@ func (m *Mesh) replay(ctx context.Context, scope flow.Scope, req request, yield 
 	for _, s := range m.sources(scope) {
 		streams = append(streams,
 			flow.Stream{Node: s.name, Run: func(ctx context.Context, yield func(flow.Item) error) error {
-				return s.ask(ctx, req, items(yield))
+				return s.query(ctx, req, items(yield))
 			}})
 	}
 	return flow.Merge(ctx, req.Query, streams, nil, yield)

@@ -46,7 +46,10 @@ func TestScopes(t *testing.T) {
 
 func TestMissingNodesAreNamed(t *testing.T) {
 	t.Parallel()
-	east, west, north, south := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16"), newCluster(t, "north", 3, "10.3.0.0/16"), newCluster(t, "south", 4, "10.4.0.0/16")
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
+	north := newCluster(t, "north", 3, "10.3.0.0/16")
+	south := newCluster(t, "south", 4, "10.4.0.0/16")
 	e1, hung := east.addNode("e1"), east.addNode("hung")
 	east.addNode("off", func(c *Config, _ *peering.Config) { c.Store = nil })
 	entry := west.addNode("w1")
@@ -68,13 +71,17 @@ func TestMissingNodesAreNamed(t *testing.T) {
 	got := e1.query(flow.Query{})
 	g, err := e1.Graph(t.Context(), flow.Mesh, 0)
 	must(t, err)
-	want := map[string]string{"east/hung": "not responding", "east/off": "turned off", "west/w1": "not responding", "north/": "does not support flows; upgrade", "south/": "not responding"}
+	want := map[string]string{
+		"east/hung": "not responding", "east/off": "turned off", "west/w1": "not responding",
+		"north/": "does not support flows; upgrade", "south/": "not responding",
+	}
 	for name, reason := range want {
 		if !strings.Contains(got.nodes[name].Error, reason) {
 			t.Errorf("%s: %+v, want %q", name, got.nodes[name], reason)
 		}
 	}
-	if s, ok := got.nodes["west/w2"]; !ok || s.Error != "" || len(got.records) != 1 || len(g.Missing) != len(want) || len(g.Edges) != 1 {
+	if s, ok := got.nodes["west/w2"]; !ok || s.Error != "" || len(got.records) != 1 || len(g.Missing) != len(want) ||
+		len(g.Edges) != 1 {
 		t.Errorf("got %s from %v, and the graph %+v", got, got.nodes, g)
 	}
 }
@@ -149,7 +156,9 @@ func TestSlowReaderIsToldWhatItLost(t *testing.T) {
 
 func TestPeerStreamsAreBounded(t *testing.T) {
 	t.Parallel()
-	east, west, north := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16"), newCluster(t, "north", 3, "10.3.0.0/16")
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
+	north := newCluster(t, "north", 3, "10.3.0.0/16")
 	e1, w1, n1 := east.addNode("e1"), west.addNode("w1"), north.addNode("n1")
 	connect(east, west)
 	connect(north, west)
@@ -173,13 +182,15 @@ func TestFlowConnectionsLeaveRoomForThePeeringAPI(t *testing.T) {
 	target := east.addNode("target")
 	for i := range 20 {
 		request := []byte(`{"operation":"nodes","node":"target"}`)
-		must(t, east.addNode(fmt.Sprint("n", i)).service.AskNodeFlows(t.Context(), target.endpoint.String(), request, func([]byte) error { return nil }))
+		must(t, east.addNode(fmt.Sprint("n", i)).service.AskNodeFlows(t.Context(), target.endpoint.String(), request,
+			func([]byte) error { return nil }))
 	}
 	stranger := east.credentials("stranger")
 	stranger.Endpoints = stranger.Endpoints[:1]
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
-	if _, err := target.service.AskPolicy(ctx, stranger, nil); err == nil || !strings.Contains(err.Error(), "no longer connected") {
+	if _, err := target.service.AskPolicy(ctx, stranger, nil); err == nil ||
+		!strings.Contains(err.Error(), "no longer connected") {
 		t.Errorf("the peering API responded with %v, want its rejection of the certificate", err)
 	}
 }

@@ -158,7 +158,7 @@ func (f *follower) attempt(ctx context.Context, s source, yield func(flow.Item) 
 			q.Since = q.Until
 		}
 	}
-	return s.ask(ctx, req, items(func(item flow.Item) error {
+	return s.query(ctx, req, items(func(item flow.Item) error {
 		if r := item.Record; r != nil {
 			if !r.Time.After(seen[r.Node]) {
 				return nil

@@ -70,7 +70,9 @@ func (c *cluster) addNode(name string, change ...func(*Config, *peering.Config))
 	served := peering.Config{
 		Self: self, Store: c.etcd,
 		Follows: func(cluster, user string) bool {
-			return slices.ContainsFunc(c.listPeers(), func(p peering.Peer) bool { return p.Name() == cluster && p.User == user })
+			return slices.ContainsFunc(c.listPeers(), func(p peering.Peer) bool {
+				return p.Name() == cluster && p.User == user
+			})
 		},
 		AnswerFlows: func(ctx context.Context, peer string, request []byte, send func([]byte) error) error {
 			return n.Answer(ctx, peer, request, send)
@@ -97,7 +99,7 @@ func (n *node) start() {
 	go func() { ended <- n.service.Run(ctx, listener) }()
 	n.stop = sync.OnceFunc(func() { cancel(); must(t, <-ended) })
 	t.Cleanup(n.stop)
-	for deadline := time.Now().Add(patience); n.service.ServingCert() == nil; {
+	for deadline := time.Now().Add(waitTimeout); n.service.ServingCert() == nil; {
 		_ = n.service.AskNodeFlows(ctx, listener.Addr().String(), nil, func([]byte) error { return nil })
 		if time.Now().After(deadline) {
 			t.Fatal("the agent has not loaded its CA")
@@ -147,7 +149,10 @@ func (c *cluster) changePeer(name string, change func(*peering.Peer)) {
 func (c *cluster) credentials(user string) peering.Peer {
 	pair, err := c.authority.Issue(pki.Request{User: user}, time.Now())
 	must(c.t, err)
-	p := peering.Peer{Cluster: c.info, State: peering.Connected, Authority: string(c.authority.CertPEM()), Cert: string(pair.Cert), Key: string(pair.Key), User: user}
+	p := peering.Peer{
+		Cluster: c.info, State: peering.Connected, Authority: string(c.authority.CertPEM()), Cert: string(pair.Cert),
+		Key: string(pair.Key), User: user,
+	}
 	for _, n := range c.listNodes(c.info.Name) {
 		p.Endpoints = append(p.Endpoints, n.Endpoint.String())
 	}
@@ -168,11 +173,17 @@ func (c *cluster) pod(name string, host byte) flow.End {
 	raw := c.info.PodCIDRs[0].Addr().AsSlice()
 	raw[len(raw)-1] = host
 	ip, _ := netip.AddrFromSlice(raw)
-	return flow.End{IP: ip, Port: 80, Identity: identity.Compose(c.info.ID, 256+uint16(host)), Who: &flow.Who{Cluster: c.info.Name, Namespace: "default", Pod: name, Workload: name}}
+	return flow.End{
+		IP: ip, Port: 80, Identity: identity.Compose(c.info.ID, 256+uint16(host)),
+		Who: &flow.Who{Cluster: c.info.Name, Namespace: "default", Pod: name, Workload: name},
+	}
 }
 
 func opened(from, to flow.End, at flow.Direction) *flow.Record {
-	return &flow.Record{Time: time.Now(), Kind: flow.KindConnection, Event: flow.Opened, Verdict: flow.Forwarded, Direction: at, Protocol: "TCP", Source: from, Destination: to}
+	return &flow.Record{
+		Time: time.Now(), Kind: flow.KindConnection, Event: flow.Opened, Verdict: flow.Forwarded, Direction: at,
+		Protocol: "TCP", Source: from, Destination: to,
+	}
 }
 
 // response is what a query has yielded.
@@ -212,7 +223,7 @@ func (n *node) query(q flow.Query) *response {
 	return r
 }
 
-const patience = 30 * time.Second
+const waitTimeout = 30 * time.Second
 
 // following is a followed query that advances only while the test waits.
 type following struct {
@@ -242,12 +253,13 @@ func (n *node) following(q flow.Query) *following {
 
 func (f *following) until(what string, done func() bool) {
 	f.t.Helper()
-	for timeout := time.After(patience); !done(); {
+	for timeout := time.After(waitTimeout); !done(); {
 		select {
 		case item := <-f.items:
 			_ = f.add(item)
 		case <-timeout:
-			f.t.Fatalf("waiting for %s: got %d records %.300s, nodes %v, lost %v", what, len(f.records), &f.response, f.nodes, f.lost)
+			f.t.Fatalf("waiting for %s: got %d records %.300s, nodes %v, lost %v",
+				what, len(f.records), &f.response, f.nodes, f.lost)
 		}
 	}
 }

@@ -104,11 +104,11 @@ func (m *Mesh) complete(ctx context.Context, s *summary, key summaryKey, req req
 	}
 }
 
-// gather asks all sources at once. It merges graphs as they arrive, so that its
-// memory does not grow with the number of nodes.
+// gather queries all sources at once. It merges graphs as they arrive, so that
+// its memory does not grow with the number of nodes.
 func gather(ctx context.Context, sources []source, req request) (flow.Graph, []flow.NodeState) {
 	var (
-		asking  sync.WaitGroup
+		wg      sync.WaitGroup
 		mu      sync.Mutex
 		merged  flow.Graph
 		pending flow.Graph
@@ -129,13 +129,13 @@ func gather(ctx context.Context, sources []source, req request) (flow.Graph, []f
 		return nil
 	}
 	for _, s := range sources {
-		asking.Go(func() {
-			if err := s.ask(ctx, req, add); err != nil {
+		wg.Go(func() {
+			if err := s.query(ctx, req, add); err != nil {
 				_ = add(stateMessage(flow.NodeState{Node: s.name, Error: err.Error()}))
 			}
 		})
 	}
-	asking.Wait()
+	wg.Wait()
 	slices.SortStableFunc(nodes, func(a, b flow.NodeState) int { return cmp.Compare(a.Node, b.Node) })
 	return flow.MergeGraphs(merged, pending), slices.CompactFunc(nodes, func(a, b flow.NodeState) bool {
 		return a.Node == b.Node

@@ -18,7 +18,7 @@ import (
 const (
 	maxNodes      = 5000 // Kubernetes' own limit
 	maxName       = 253
-	maxSentence   = 1024
+	maxText       = 1024
 	maxLabelBytes = 4096 // for each end
 	maxList       = 16
 	maxCount      = 1 << 53
@@ -91,7 +91,7 @@ func newValidator(
 	}, err
 }
 
-var errTooMuch = errors.New("sent more than was requested")
+var errExcessData = errors.New("sent more than was requested")
 
 // accept takes one field of a message, and ignores those it does not know.
 func (v *validator) accept(m message) error {
@@ -100,12 +100,12 @@ func (v *validator) accept(m message) error {
 	case m.Record != nil && v.req.Operation == observe:
 		if v.records++; !q.Follow &&
 			(q.First > 0 && v.records > q.First || q.Last > 0 && q.Last <= exactLast && v.records > q.Last) {
-			return errTooMuch
+			return errExcessData
 		}
 		return v.acceptRecord(m.Record)
 	case m.Edge != nil && v.req.Operation == graph:
 		if v.edges++; v.edges > flow.MaxEdges {
-			return errTooMuch
+			return errExcessData
 		}
 		if !v.edge(m.Edge) {
 			return nil
@@ -113,7 +113,7 @@ func (v *validator) accept(m message) error {
 		return v.yield(message{Edge: m.Edge})
 	}
 	if v.notices++; len(m.Nodes) > 1 || !q.Follow && v.notices > 8*maxNodes {
-		return errTooMuch
+		return errExcessData
 	}
 	switch {
 	case len(m.Nodes) == 1:
@@ -169,7 +169,7 @@ func (v *validator) node(name *string) bool {
 func plausible(t time.Time) bool { return t.After(oldest) && time.Until(t) <= maxAhead }
 
 func stateOf(s flow.NodeState) flow.NodeState {
-	state := flow.NodeState{Node: s.Node, Error: text(s.Error, maxSentence), Version: text(s.Version, maxName)}
+	state := flow.NodeState{Node: s.Node, Error: text(s.Error, maxText), Version: text(s.Version, maxName)}
 	if plausible(s.Started) && plausible(s.Complete) {
 		state.Started, state.Complete = s.Started.UTC(), s.Complete.UTC()
 	}
@@ -244,16 +244,19 @@ func cleanEnd(e flow.End, of owner, aliases identity.Aliases) flow.End {
 func cleanL7(r *flow.Record) {
 	if q := r.Request; q != nil {
 		cleanAll(maxName, &q.Protocol, &q.Method, &q.Host, &q.Local, &q.TraceID)
-		cleanAll(maxSentence, &q.Path, &q.Parent, &q.Route)
+		cleanAll(maxText, &q.Path, &q.Parent, &q.Route)
 		q.Path, _, _ = strings.Cut(q.Path, "?")
-		q.Status, q.Retries, q.Latency = min(max(q.Status, 0), 999), min(max(q.Retries, 0), 999), min(max(q.Latency, 0), maxCount)
+		q.Status = min(max(q.Status, 0), 999)
+		q.Retries = min(max(q.Retries, 0), 999)
+		q.Latency = min(max(q.Latency, 0), maxCount)
 		if q.GRPC != nil {
 			*q.GRPC = min(max(*q.GRPC, 0), 255)
 		}
 	}
 	if d := r.DNS; d != nil {
 		cleanAll(maxName, &d.Query, &d.Type, &d.RCode)
-		d.IPs, d.CNAMEs = slices.Clone(d.IPs[:min(len(d.IPs), maxList)]), slices.Clone(d.CNAMEs[:min(len(d.CNAMEs), maxList)])
+		d.IPs = slices.Clone(d.IPs[:min(len(d.IPs), maxList)])
+		d.CNAMEs = slices.Clone(d.CNAMEs[:min(len(d.CNAMEs), maxList)])
 		for i, ip := range d.IPs {
 			d.IPs[i] = ip.WithZone("") // a zone is arbitrary text
 		}

@@ -72,7 +72,8 @@ func TestPeerRecordsAreValidated(t *testing.T) {
 		t.Fatalf("got %s and %v, want one record and 8 rejected", got, got.lost)
 	}
 	r := got.records[0]
-	if r.Node != "west/e1" || r.Direction != flow.Ingress || r.Destination.IP != (netip.Addr{}) || r.Total.Bytes != maxCount ||
+	if r.Node != "west/e1" || r.Direction != flow.Ingress || r.Destination.IP != (netip.Addr{}) ||
+		r.Total.Bytes != maxCount ||
 		len(r.Destination.Workload) > maxName || !strings.HasPrefix(r.Destination.Workload, `\x1b[2J\u202ex`) {
 		t.Errorf("the record became %s", encoded(t, r))
 	}
@@ -93,7 +94,8 @@ func TestPeerItemsCanBePassedOn(t *testing.T) {
 			`{"nodes":[{"node":"west/w1","started":` + odd + `,"complete":` + odd + `}]}`,
 		}
 	}).query(flow.Query{})
-	if _, err := json.Marshal([]any{got.records, got.nodes}); err != nil || len(got.records) != 1 || got.records[0].Policies[0].Cluster != "west" {
+	if _, err := json.Marshal([]any{got.records, got.nodes}); err != nil || len(got.records) != 1 ||
+		got.records[0].Policies[0].Cluster != "west" {
 		t.Errorf("got %+v from %v: %v", got.records, got.nodes, err)
 	}
 }
@@ -124,13 +126,20 @@ func TestPeerThatNeverFinishes(t *testing.T) {
 func TestPeerEdgesAreValidated(t *testing.T) {
 	t.Parallel()
 	edge := func(from, to string) message {
-		key := flow.EdgeKey{From: flow.Vertex{Cluster: from, Workload: "a\n"}, To: flow.Vertex{Cluster: to, Workload: "b"}}
-		return message{Edge: &flow.Edge{EdgeKey: key, Egress: flow.Tally{Connections: 9}, Ingress: flow.Tally{Connections: 2}}}
+		key := flow.EdgeKey{
+			From: flow.Vertex{Cluster: from, Workload: "a\n"}, To: flow.Vertex{Cluster: to, Workload: "b"},
+		}
+		return message{Edge: &flow.Edge{
+			EdgeKey: key, Egress: flow.Tally{Connections: 9}, Ingress: flow.Tally{Connections: 2},
+		}}
 	}
 	g, err := scripted(t, func(_, _ *cluster) []any {
-		return []any{edge("east", "east"), edge("west", "north"), edge("east", "west"), message{Window: time.Hour, Omitted: -1}}
+		return []any{
+			edge("east", "east"), edge("west", "north"), edge("east", "west"), message{Window: time.Hour, Omitted: -1},
+		}
 	}).Graph(t.Context(), flow.Mesh, time.Minute)
-	if err != nil || len(g.Edges) != 1 || g.Edges[0].Connections != 2 || g.Edges[0].From.Workload != `a\n` || g.Window >= time.Hour || g.Omitted != 0 {
+	if err != nil || len(g.Edges) != 1 || g.Edges[0].Connections != 2 || g.Edges[0].From.Workload != `a\n` ||
+		g.Window >= time.Hour || g.Omitted != 0 {
 		t.Errorf("got %+v, %v", g, err)
 	}
 }

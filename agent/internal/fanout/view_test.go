@@ -20,26 +20,40 @@ func encoded(t *testing.T, v any) string {
 
 func TestPeerSeesOnlyItsOwnTraffic(t *testing.T) {
 	t.Parallel()
-	east, west, north := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16"), newCluster(t, "north", 3, "10.3.0.0/16")
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
+	north := newCluster(t, "north", 3, "10.3.0.0/16")
 	e1, w1, w2 := east.addNode("e1"), west.addNode("w1"), west.addNode("w2")
 	connect(east, west)
 	client, server, secret := east.pod("client", 1), west.pod("server", 2), north.pod("secret", 3)
 	spoofed := secret
 	spoofed.IP, spoofed.Who = client.IP, &flow.Who{Cluster: "east", Workload: "unknown"}
-	visitor := flow.End{IP: netip.MustParseAddr("192.0.2.7"), Identity: identity.World, Who: &flow.Who{Workload: "world", Names: []string{"secret.example"}}}
+	visitor := flow.End{
+		IP: netip.MustParseAddr("192.0.2.7"), Identity: identity.World,
+		Who: &flow.Who{Workload: "world", Names: []string{"secret.example"}},
+	}
 	for _, n := range []*node{w1, w2} {
 		denied := opened(client, server, flow.Ingress)
-		denied.Kind, denied.Event, denied.Verdict, denied.Policies = flow.KindPolicy, "", flow.Dropped, []flow.Policy{{Kind: "NetworkPolicy", Name: "deny"}}
+		denied.Kind = flow.KindPolicy
+		denied.Event = ""
+		denied.Verdict = flow.Dropped
+		denied.Policies = []flow.Policy{{Kind: "NetworkPolicy", Name: "deny"}}
 		request := opened(visitor, client, flow.Ingress)
-		request.Kind, request.Request = flow.KindRequest, &flow.Request{Method: "GET", Status: 200, Host: "secret", Path: "/secret", TraceID: "secret", Route: "secret"}
+		request.Kind = flow.KindRequest
+		request.Request = &flow.Request{
+			Method: "GET", Status: 200, Host: "secret", Path: "/secret", TraceID: "secret", Route: "secret",
+		}
 		lookup := opened(server, client, flow.Egress)
 		lookup.Kind, lookup.DNS = flow.KindDNS, &flow.DNS{Query: "secret"}
-		n.store.Add(denied, request, lookup, opened(server, secret, flow.Egress), opened(server, west.pod("secret", 4), flow.Egress),
-			opened(server, visitor, flow.Egress), opened(client, secret, flow.Ingress), opened(spoofed, server, flow.Ingress))
+		n.store.Add(denied, request, lookup, opened(server, secret, flow.Egress),
+			opened(server, west.pod("secret", 4), flow.Egress),
+			opened(server, visitor, flow.Egress), opened(client, secret, flow.Ingress),
+			opened(spoofed, server, flow.Ingress))
 	}
 	const visible = "west/w1:client>server west/w1:world>client west/w2:client>server west/w2:world>client"
 	got := e1.query(flow.Query{})
-	if got.String() != visible || len(got.lost) > 0 || got.records[0].Policies[0].Name != "deny" || got.records[1].Request.Status != 200 {
+	if got.String() != visible || len(got.lost) > 0 || got.records[0].Policies[0].Name != "deny" ||
+		got.records[1].Request.Status != 200 {
 		t.Fatalf("got %s and %v, want %s", got, got.lost, visible)
 	}
 	if got := e1.query(flow.Query{Last: 1}).String(); got != "west/w2:world>client" {
@@ -47,7 +61,8 @@ func TestPeerSeesOnlyItsOwnTraffic(t *testing.T) {
 	}
 	// This is read below the reader's validation, which would hide a leak.
 	raw := func(request string) (all string, err error) {
-		err = e1.service.AskPeerFlows(t.Context(), east.listPeers()[0], []byte(request), func(item []byte) error { all += string(item); return nil })
+		err = e1.service.AskPeerFlows(t.Context(), east.listPeers()[0], []byte(request),
+			func(item []byte) error { all += string(item); return nil })
 		return all, err
 	}
 	for _, request := range []string{`{"operation":"observe"}`, `{"operation":"graph"}`, `{"operation":"nodes"}`} {
@@ -55,7 +70,9 @@ func TestPeerSeesOnlyItsOwnTraffic(t *testing.T) {
 		if err != nil || all == "" {
 			t.Fatalf("%s: %q, %v", request, all, err)
 		}
-		for _, hidden := range []string{"secret", "north", "192.0.2.7", `"seen"`, `"buffered"`, `"rate"`, `"sequence":1,`} {
+		for _, hidden := range []string{
+			"secret", "north", "192.0.2.7", `"seen"`, `"buffered"`, `"rate"`, `"sequence":1,`,
+		} {
 			if strings.Contains(all, hidden) {
 				t.Errorf("%s reveals %s: %s", request, hidden, all)
 			}
@@ -65,7 +82,8 @@ func TestPeerSeesOnlyItsOwnTraffic(t *testing.T) {
 		{Paths: []string{"secret"}}, {TraceIDs: []string{"secret"}}, {Queries: []string{"secret"}}, {Source: flow.EndFilter{IPs: []string{"192.0.2.0/24"}}},
 		{Source: flow.EndFilter{Names: []string{"secret.*"}}}, {Destination: flow.EndFilter{Clusters: []string{"north"}}},
 	} {
-		if all, err := raw(encoded(t, request{Operation: observe, Query: flow.Query{Include: []flow.Filter{probe}}})); err != nil || strings.Contains(all, `"record"`) {
+		req := request{Operation: observe, Query: flow.Query{Include: []flow.Filter{probe}}}
+		if all, err := raw(encoded(t, req)); err != nil || strings.Contains(all, `"record"`) {
 			t.Errorf("the filter %+v matches hidden data: %s, %v", probe, all, err)
 		}
 	}
@@ -92,7 +110,10 @@ func TestOnlyAgentsAndPeersAreServed(t *testing.T) {
 	foreign := east.credentials("peering.west.causeway") // the agents' name, from the wrong CA
 	forged := west.credentials("forged")
 	forged.Cert, forged.Key = foreign.Cert, foreign.Key
-	for _, p := range []peering.Peer{west.credentials(pki.UserXDS), west.credentials(pki.PeerUser("east")), west.credentials("peering.east.causeway"), forged} {
+	for _, p := range []peering.Peer{
+		west.credentials(pki.UserXDS), west.credentials(pki.PeerUser("east")),
+		west.credentials("peering.east.causeway"), forged,
+	} {
 		for _, request := range []string{`{"operation":"nodes"}`, `{"operation":"nodes","node":"w1"}`} {
 			err := e1.service.AskPeerFlows(t.Context(), p, []byte(request), func(item []byte) error {
 				t.Errorf("%s got %s", p.User, item)
@@ -115,14 +136,17 @@ func TestSharedRequests(t *testing.T) {
 		r.Kind, r.Request = flow.KindRequest, &flow.Request{Path: "/cart"}
 		w1.store.Add(r)
 	}
-	if got := e1.query(flow.Query{Include: []flow.Filter{{Paths: []string{"^/cart$"}}}}).String(); got != "west/w1:client>shared" {
+	byPath := flow.Query{Include: []flow.Filter{{Paths: []string{"^/cart$"}}}}
+	if got := e1.query(byPath).String(); got != "west/w1:client>shared" {
 		t.Errorf("got %q", got)
 	}
 }
 
 func TestOverlappingCIDRs(t *testing.T) {
 	t.Parallel()
-	for real, alias := range map[string][2]string{"10.244.0.0/16": {"100.64.0.0/16", "100.99.0.0/16"}, "fd00::/56": {"fd01::/56", "fd02::/56"}} {
+	for real, alias := range map[string][2]string{
+		"10.244.0.0/16": {"100.64.0.0/16", "100.99.0.0/16"}, "fd00::/56": {"fd01::/56", "fd02::/56"},
+	} {
 		east, west := newCluster(t, "east", 1, real), newCluster(t, "west", 2, real)
 		e1, w1 := east.addNode("e1"), west.addNode("w1")
 		connect(east, west)
@@ -135,11 +159,14 @@ func TestOverlappingCIDRs(t *testing.T) {
 		e1.store.Add(opened(client, inEast, flow.Egress))
 		w1.store.Add(opened(inWest, server, flow.Ingress), opened(inWest, west.pod("other", 8), flow.Ingress))
 
-		got := e1.query(flow.Query{Last: 2, Include: []flow.Filter{{Destination: flow.EndFilter{IPs: []string{inEast.IP.String()}}}}})
+		got := e1.query(flow.Query{
+			Last: 2, Include: []flow.Filter{{Destination: flow.EndFilter{IPs: []string{inEast.IP.String()}}}},
+		})
 		if got.String() != "east/e1:client>server west/w1:client>server" {
 			t.Fatalf("%s: got %s", real, got)
 		}
-		if r := got.records[1]; r.Source.IP != client.IP || r.Source.Real.IsValid() || r.Destination.IP != inEast.IP || r.Destination.Real != server.IP {
+		if r := got.records[1]; r.Source.IP != client.IP || r.Source.Real.IsValid() || r.Destination.IP != inEast.IP ||
+			r.Destination.Real != server.IP {
 			t.Errorf("%s: west's record is %s", real, encoded(t, r))
 		}
 		if joined := flow.Join(got.records, nil, got.records[1].Time); len(joined) != 1 {

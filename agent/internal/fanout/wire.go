@@ -66,7 +66,7 @@ var errStalled = errors.New("did not finish its response in time; narrow the que
 // exchange encodes a request and decodes its response.
 func exchange(
 	ctx context.Context, req request, yield func(message) error,
-	ask func(context.Context, []byte, func([]byte) error) error,
+	call func(context.Context, []byte, func([]byte) error) error,
 ) error {
 	encoded, err := json.Marshal(req)
 	if err != nil {
@@ -80,7 +80,7 @@ func exchange(
 		stalled.Stop()
 	}
 	resumed, stall, total := time.Now(), maxStall, maxWaiting
-	err = ask(ctx, encoded, func(item []byte) error {
+	err = call(ctx, encoded, func(item []byte) error {
 		m, err := decode(item)
 		if err != nil {
 			return err

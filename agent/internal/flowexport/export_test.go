@@ -27,12 +27,18 @@ const traceID = "4bf92f3577b34da6a3ce929d0e0e4736"
 
 func request(sequence int) *flow.Record {
 	end := func(cluster, pod string) flow.End {
-		return flow.End{IP: netip.MustParseAddr("10.0.0.1"), Port: 80, Who: &flow.Who{Cluster: cluster, Namespace: "shop", Pod: pod}}
+		return flow.End{
+			IP: netip.MustParseAddr("10.0.0.1"), Port: 80,
+			Who: &flow.Who{Cluster: cluster, Namespace: "shop", Pod: pod},
+		}
 	}
 	return &flow.Record{
-		Time: time.Now(), Node: "east/node1", Sequence: uint64(sequence), Kind: flow.KindRequest, Verdict: flow.Forwarded, Protocol: "TCP",
+		Time: time.Now(), Node: "east/node1", Sequence: uint64(sequence), Kind: flow.KindRequest,
+		Verdict: flow.Forwarded, Protocol: "TCP",
 		Source: end("east", "client"), Destination: end("west", "web\n\xff"), Added: flow.Counts{Bytes: 12},
-		Request: &flow.Request{Protocol: "http/1.1", Method: "GET", Path: "/cart", Status: 200, TraceID: traceID, Sampled: true},
+		Request: &flow.Request{
+			Protocol: "http/1.1", Method: "GET", Path: "/cart", Status: 200, TraceID: traceID, Sampled: true,
+		},
 	}
 }
 
@@ -77,7 +83,9 @@ func (r *running) waitExported(t *testing.T, n int) {
 
 func (r *running) waitProblem(t *testing.T, text string) {
 	t.Helper()
-	tabletest.Eventually(t, "a problem has "+text, func() bool { return strings.Contains(strings.Join(r.Problems(), ""), text) })
+	tabletest.Eventually(t, "a problem has "+text, func() bool {
+		return strings.Contains(strings.Join(r.Problems(), ""), text)
+	})
 }
 
 // sequences reads files of records, and fails for a line that is not one.
@@ -118,7 +126,8 @@ func TestFileIsInHubblesFormatAndFlushedOnShutdown(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "new", "flows.json")
 	e := start(t, Config{
 		File:    File{Path: path},
-		Include: []flow.Filter{{Kinds: []flow.Kind{flow.KindRequest}}}, Exclude: []flow.Filter{{Statuses: []string{"5+"}}},
+		Include: []flow.Filter{{Kinds: []flow.Kind{flow.KindRequest}}},
+		Exclude: []flow.Filter{{Statuses: []string{"5+"}}},
 	})
 	failed := request(7)
 	failed.Request.Status = 503
@@ -133,7 +142,8 @@ func TestFileIsInHubblesFormatAndFlushedOnShutdown(t *testing.T) {
 	var types []string
 	for line := range bytes.Lines(data) {
 		var response observerpb.GetFlowsResponse
-		if err := json.Unmarshal(line, &response); err != nil || response.GetFlow().GetTraceContext().GetParent().GetTraceId() != traceID {
+		if err := json.Unmarshal(line, &response); err != nil ||
+			response.GetFlow().GetTraceContext().GetParent().GetTraceId() != traceID {
 			t.Fatalf("%s: %v", line, err)
 		}
 		types = append(types, response.GetFlow().GetL7().GetType().String())
@@ -217,7 +227,8 @@ func TestBadConfigurationIsRejected(t *testing.T) {
 		"otlp.certFile":       {OTLP: OTLP{Endpoint: at, CertFile: "/cert"}},
 		`verdict "forbidden"`: {Exclude: []flow.Filter{{Verdicts: []flow.Verdict{"forbidden"}}}},
 	} {
-		if err := cfg.Check(); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
+		if err := cfg.Check(); err == nil || !strings.Contains(err.Error(), want) ||
+			strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("got %v, want an error about %s", err, want)
 		}
 	}

@@ -32,7 +32,9 @@ type receiver struct {
 	check func(context.Context) error
 }
 
-func (r *receiver) Export(ctx context.Context, request *collectorpb.ExportLogsServiceRequest) (*collectorpb.ExportLogsServiceResponse, error) {
+func (r *receiver) Export(
+	ctx context.Context, request *collectorpb.ExportLogsServiceRequest,
+) (*collectorpb.ExportLogsServiceResponse, error) {
 	if err := r.check(ctx); err != nil {
 		return nil, err
 	}
@@ -77,7 +79,8 @@ func TestOTLPWithMutualTLSAndAToken(t *testing.T) {
 	roots.AddCert(ca.Cert)
 	pair := must(ca.Issue(pki.Request{User: "test", Server: true, Hosts: []string{"127.0.0.1"}}, time.Now()))
 	cfg := OTLP{
-		Endpoint: port.Reserve(t), CAFile: filepath.Join(dir, "ca"), CertFile: filepath.Join(dir, "cert"), KeyFile: filepath.Join(dir, "key"),
+		Endpoint: port.Reserve(t), CAFile: filepath.Join(dir, "ca"), CertFile: filepath.Join(dir, "cert"),
+		KeyFile:     filepath.Join(dir, "key"),
 		HeadersFile: filepath.Join(dir, "headers"),
 	}
 	r := receive(t, cfg.Endpoint, func(ctx context.Context) error {
@@ -85,7 +88,9 @@ func TestOTLPWithMutualTLSAndAToken(t *testing.T) {
 			return status.Errorf(codes.Unauthenticated, "unknown token %s", strings.TrimPrefix(got, "Bearer "))
 		}
 		return nil
-	}, grpc.Creds(credentials.NewTLS(&tls.Config{Certificates: []tls.Certificate{must(pair.TLS())}, ClientCAs: roots, ClientAuth: tls.RequireAndVerifyClientCert})))
+	}, grpc.Creds(credentials.NewTLS(&tls.Config{
+		Certificates: []tls.Certificate{must(pair.TLS())}, ClientCAs: roots, ClientAuth: tls.RequireAndVerifyClientCert,
+	})))
 	if err := pki.WriteFiles(cfg.CertFile, cfg.KeyFile, pair); err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +127,8 @@ func TestOTLPWithMutualTLSAndAToken(t *testing.T) {
 		t.Errorf("the log record is %v", got)
 	}
 	for name, want := range map[string]any{
-		"source.address": "10.0.0.1", "destination.port": 80, "network.transport": "tcp", "url.path": "/cart", "http.response.status_code": 200,
+		"source.address": "10.0.0.1", "destination.port": 80, "network.transport": "tcp", "url.path": "/cart",
+		"http.response.status_code":    200,
 		"causeway.destination.cluster": "west", "causeway.destination.pod": "web\n\uFFFD", "causeway.bytes": 12,
 	} {
 		if attributes[name] != want {

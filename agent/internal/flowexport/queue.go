@@ -18,9 +18,9 @@ const (
 	// linger is how long a batch waits for more records.
 	linger = 100 * time.Millisecond
 	// Failed writes are retried after a delay that doubles.
-	firstRetry, longestRetry = 100 * time.Millisecond, 5 * time.Second
-	// lossShown is how long a loss stays a problem.
-	lossShown = time.Minute
+	minBackoff, maxBackoff = 100 * time.Millisecond, 5 * time.Second
+	// lossReportWindow is how long a loss stays a problem.
+	lossReportWindow = time.Minute
 )
 
 // A writer is a destination. Only its queue's goroutine calls it.
@@ -62,12 +62,12 @@ func (q *queue) add(r *flow.Record) {
 // retries.
 func (q *queue) run(ctx context.Context, stop <-chan struct{}) {
 	defer q.writer.close()
-	batch, delay := make([]*flow.Record, 0, batchLength), firstRetry
+	batch, delay := make([]*flow.Record, 0, batchLength), minBackoff
 	for q.await(&batch, stop) {
 		if batch = q.write(ctx, batch); len(batch) == 0 {
-			delay = firstRetry
+			delay = minBackoff
 		} else if wait.SleepUnless(stop, delay) {
-			delay = min(2*delay, longestRetry)
+			delay = min(2*delay, maxBackoff)
 		}
 	}
 	for len(batch)+len(q.records) > 0 {
@@ -122,8 +122,9 @@ func (q *queue) problem() string {
 		return fmt.Sprintf("flow export to %s is failing (%d records lost since the agent started): %v",
 			q.destination, lost, *err)
 	}
-	if time.Since(time.Unix(0, q.lastOverflow.Load())).Abs() < lossShown {
-		return fmt.Sprintf("flow export to %s has not kept up in the last minute (%d records lost since the agent started): use a faster destination, or filter with flows.export.include",
+	if time.Since(time.Unix(0, q.lastOverflow.Load())).Abs() < lossReportWindow {
+		return fmt.Sprintf("flow export to %s has not kept up in the last minute (%d records lost "+
+			"since the agent started): use a faster destination, or filter with flows.export.include",
 			q.destination, lost)
 	}
 	return ""

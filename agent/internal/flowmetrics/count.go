@@ -16,8 +16,9 @@ import (
 type update struct {
 	*table
 	r *flow.Record
-	// forth is from the record's source to its destination, and back the reverse.
-	forth, back path
+	// forward is from the record's source to its destination, and reverse the
+	// opposite.
+	forward, reverse path
 }
 
 func values(a, b, c, d string) labels { return labels{values: [4]string{a, b, c, d}} }
@@ -26,8 +27,8 @@ func (t *table) count(r *flow.Record) {
 	from, to := r.Source.Vertex(), r.Destination.Vertex()
 	u := update{
 		table: t, r: r,
-		forth: path{ends: ends{from, to}, who: [2]*flow.Who{r.Source.Who, r.Destination.Who}},
-		back:  path{ends: ends{to, from}, who: [2]*flow.Who{r.Destination.Who, r.Source.Who}},
+		forward: path{ends: ends{from, to}, who: [2]*flow.Who{r.Source.Who, r.Destination.Who}},
+		reverse: path{ends: ends{to, from}, who: [2]*flow.Who{r.Destination.Who, r.Source.Who}},
 	}
 	for e := range hubble.Events(r) {
 		u.event(e)
@@ -47,9 +48,9 @@ func (t *table) count(r *flow.Record) {
 }
 
 func (u *update) event(e hubble.Event) {
-	p := &u.forth
+	p := &u.forward
 	if e.Reply {
-		p = &u.back
+		p = &u.reverse
 	}
 	kind, subtype := e.Type()
 	u.add(flowsProcessed, p, 1, values(e.Protocol(), kind, subtype, e.Verdict().String()))
@@ -57,7 +58,7 @@ func (u *update) event(e hubble.Event) {
 
 func (u *update) drop() {
 	r, e := u.r, hubble.Event{Record: u.r}
-	u.add(drops, &u.forth, 1, values(e.DropReason().String(), e.Protocol(), "", ""))
+	u.add(drops, &u.forward, 1, values(e.DropReason().String(), e.Protocol(), "", ""))
 	if r.Service != nil && r.Request == nil && r.DNS == nil {
 		u.service(serviceFailures, 1, e.DropReason().String())
 	}
@@ -71,7 +72,7 @@ func (u *update) connection() {
 	case "ICMPv4", "ICMPv6":
 		u.icmp()
 	}
-	u.add(ports, &u.forth, r.Added.Packets, labels{values: [4]string{r.Protocol}, port: int32(r.Destination.Port)})
+	u.add(ports, &u.forward, r.Added.Packets, labels{values: [4]string{r.Protocol}, port: int32(r.Destination.Port)})
 	// Of a proxied connection, only the leg from the proxy to the backend counts.
 	if who := r.Destination.Who; r.Verdict != flow.Redirected && (who == nil || who.WorkloadKind != flow.ServiceKind) {
 		u.clusters()
@@ -91,14 +92,14 @@ func (u *update) flags() {
 	}
 	switch r.Event {
 	case flow.Opened:
-		flag("SYN", &u.forth, r.Flags&hubble.SYN)
+		flag("SYN", &u.forward, r.Flags&hubble.SYN)
 	case flow.Established:
-		flag("SYN-ACK", &u.back, r.ReplyFlags&hubble.SYN)
+		flag("SYN-ACK", &u.reverse, r.ReplyFlags&hubble.SYN)
 	case flow.Closed, flow.Reset:
-		flag("FIN", &u.forth, r.Flags&hubble.FIN)
-		flag("FIN", &u.back, r.ReplyFlags&hubble.FIN)
-		flag("RST", &u.forth, r.Flags&hubble.RST)
-		flag("RST", &u.back, r.ReplyFlags&hubble.RST)
+		flag("FIN", &u.forward, r.Flags&hubble.FIN)
+		flag("FIN", &u.reverse, r.ReplyFlags&hubble.FIN)
+		flag("RST", &u.forward, r.Flags&hubble.RST)
+		flag("RST", &u.reverse, r.ReplyFlags&hubble.RST)
 	}
 }
 
@@ -111,9 +112,9 @@ func (u *update) icmp() {
 	if r.Protocol == "ICMPv6" {
 		family, name = "IPv6", icmpv6Types[r.ICMP.Type]
 	}
-	u.add(icmp, &u.forth, r.Added.Packets, values(family, cmp.Or(name, other), "", ""))
+	u.add(icmp, &u.forward, r.Added.Packets, values(family, cmp.Or(name, other), "", ""))
 	if name == "EchoRequest" {
-		u.add(icmp, &u.back, r.Added.ReplyPackets, values(family, "EchoReply", "", ""))
+		u.add(icmp, &u.reverse, r.Added.ReplyPackets, values(family, "EchoReply", "", ""))
 	}
 }
 
@@ -121,12 +122,12 @@ func (u *update) icmp() {
 // Both ends see a connection, so a sum over all nodes has each byte once per
 // metric.
 func (u *update) clusters() {
-	r, client, server := u.r, u.forth.ends[0].Cluster, u.forth.ends[1].Cluster
+	r, client, server := u.r, u.forward.ends[0].Cluster, u.forward.ends[1].Cluster
 	if client == "" || server == "" {
 		return
 	}
 	none := path{pair: u.none}
-	forth, back := values(client, server, "", ""), values(server, client, "", "")
+	forward, reverse := values(client, server, "", ""), values(server, client, "", "")
 	forSource, forDestination := r.Direction == flow.Egress, r.Direction == flow.Ingress
 	// Within a node only pods have records, and not the proxies or other host
 	// processes. So one record counts for both ends.
@@ -138,14 +139,14 @@ func (u *update) clusters() {
 	}
 	if forSource {
 		if r.Event == flow.Opened {
-			u.add(clusterConnections, &none, 1, forth)
+			u.add(clusterConnections, &none, 1, forward)
 		}
-		u.add(clusterSent, &none, r.Added.Bytes, forth)
-		u.add(clusterReceived, &none, r.Added.ReplyBytes, back)
+		u.add(clusterSent, &none, r.Added.Bytes, forward)
+		u.add(clusterReceived, &none, r.Added.ReplyBytes, reverse)
 	}
 	if forDestination {
-		u.add(clusterReceived, &none, r.Added.Bytes, forth)
-		u.add(clusterSent, &none, r.Added.ReplyBytes, back)
+		u.add(clusterReceived, &none, r.Added.Bytes, forward)
+		u.add(clusterSent, &none, r.Added.ReplyBytes, reverse)
 	}
 }
 
@@ -171,8 +172,8 @@ func (u *update) balanced() {
 // service counts at the client's end, or at the server's if the client is
 // outside the mesh.
 func (u *update) service(m id, n uint64, reason string) {
-	if r := u.r; r.Direction != flow.Ingress || u.forth.ends[0].Cluster == "" {
-		u.add(m, &u.forth, n, values(r.Service.Namespace, r.Service.Name.Name, reason, ""))
+	if r := u.r; r.Direction != flow.Ingress || u.forward.ends[0].Cluster == "" {
+		u.add(m, &u.forward, n, values(r.Service.Namespace, r.Service.Name.Name, reason, ""))
 	}
 }
 
@@ -198,9 +199,9 @@ func (u *update) verdict() {
 	if r.Verdict == flow.Audited {
 		action = "audit"
 	}
-	u.add(verdicts, &u.forth, 1, values(string(r.Direction), match, action, ""))
+	u.add(verdicts, &u.forward, 1, values(string(r.Direction), match, action, ""))
 	for _, p := range r.Policies {
-		u.add(policyVerdicts, &u.forth, 1, values(p.Kind, p.Namespace, p.Name, action))
+		u.add(policyVerdicts, &u.forward, 1, values(p.Kind, p.Namespace, p.Name, action))
 	}
 }
 
@@ -223,8 +224,9 @@ func (u *update) request(q *flow.Request) {
 	if u.r.Direction == flow.Ingress {
 		reporter = "server"
 	}
-	counter := u.add(httpRequests, &u.forth, 1, values(method, hubble.HTTPProtocol(q), statusLabel(q.Status), reporter))
-	histogram := u.add(httpDuration, &u.forth, 1, values(method, reporter, "", ""))
+	counter := u.add(httpRequests, &u.forward, 1,
+		values(method, hubble.HTTPProtocol(q), statusLabel(q.Status), reporter))
+	histogram := u.add(httpDuration, &u.forward, 1, values(method, reporter, "", ""))
 	if histogram.http == nil {
 		histogram.http = &httpSeries{buckets: make([]uint64, len(latencyBounds)+1)}
 	}
@@ -252,14 +254,14 @@ const maxIPsReturned = 16
 func (u *update) dns(d *flow.DNS) {
 	query, qtype := strings.ToLower(strings.TrimSuffix(d.Query, ".")), qtypeLabel(d.Type)
 	if u.r.Verdict == flow.Dropped {
-		u.add(dnsQueries, &u.forth, 1, values("Policy denied", qtype, "0", query))
+		u.add(dnsQueries, &u.forward, 1, values("Policy denied", qtype, "0", query))
 		return
 	}
-	u.add(dnsQueries, &u.forth, 1, values("", qtype, "0", query))
+	u.add(dnsQueries, &u.forward, 1, values("", qtype, "0", query))
 	if d.RCode == "" {
 		return
 	}
-	u.add(dnsResponses, &u.forth, 1,
+	u.add(dnsResponses, &u.forward, 1,
 		values(rcodeLabel(d.RCode), qtype, strconv.Itoa(min(len(d.IPs), maxIPsReturned)), query))
 	var v4 uint64
 	for _, ip := range d.IPs {
@@ -267,7 +269,7 @@ func (u *update) dns(d *flow.DNS) {
 			v4++
 		}
 	}
-	u.add(dnsResponseTypes, &u.forth, v4, values("A", qtype, "", ""))
-	u.add(dnsResponseTypes, &u.forth, uint64(len(d.IPs))-v4, values("AAAA", qtype, "", ""))
-	u.add(dnsResponseTypes, &u.forth, uint64(len(d.CNAMEs)), values("CNAME", qtype, "", ""))
+	u.add(dnsResponseTypes, &u.forward, v4, values("A", qtype, "", ""))
+	u.add(dnsResponseTypes, &u.forward, uint64(len(d.IPs))-v4, values("AAAA", qtype, "", ""))
+	u.add(dnsResponseTypes, &u.forward, uint64(len(d.CNAMEs)), values("CNAME", qtype, "", ""))
 }

@@ -135,7 +135,9 @@ var metrics = [metricCount]metric{
 var (
 	httpResponses = hubbleMetric("http_responses_total", "HTTP and gRPC responses. The source is the server.",
 		"method", "protocol", "status", "reporter", "ENDS").reversing()
-	lostEvents  = hubbleMetric("lost_events_total", "Flow records lost in the kernel (`perf_event_ring_buffer`), in a proxy (`observer_events_queue`) or by slow readers (`hubble_ring_buffer`).", "source")
+	lostEvents = hubbleMetric("lost_events_total",
+		"Flow records lost in the kernel (`perf_event_ring_buffer`), in a proxy (`observer_events_queue`) or by slow readers (`hubble_ring_buffer`).",
+		"source")
 	seriesInUse = ownMetric("flow_metric_series", "Series of a metric that is derived from flows.", "metric")
 	overflows   = ownMetric("flow_metric_overflows_total",
 		"Updates of a metric in which labels became `other` because of a series limit.", "metric")

@@ -22,7 +22,10 @@ import (
 const traceID = "4bf92f3577b34da6a3ce929d0e0e4736"
 
 func end(cluster, namespace, workload string) flow.End {
-	return flow.End{IP: netip.MustParseAddr("10.0.0.1"), Port: 80, Who: &flow.Who{Cluster: cluster, Namespace: namespace, Workload: workload}}
+	return flow.End{
+		IP: netip.MustParseAddr("10.0.0.1"), Port: 80,
+		Who: &flow.Who{Cluster: cluster, Namespace: namespace, Workload: workload},
+	}
 }
 
 func record(kind flow.Kind, change func(*flow.Record)) *flow.Record {
@@ -56,12 +59,17 @@ func connection(d flow.Direction) (all []*flow.Record) {
 
 func request(method string, status int, sampled bool) *flow.Record {
 	return record(flow.KindRequest, func(r *flow.Record) {
-		r.Request = &flow.Request{Protocol: "http/1.1", Method: method, Status: status, Latency: 7 * time.Millisecond, TraceID: traceID, Sampled: sampled}
+		r.Request = &flow.Request{
+			Protocol: "http/1.1", Method: method, Status: status, Latency: 7 * time.Millisecond, TraceID: traceID,
+			Sampled: sampled,
+		}
 	})
 }
 
 func query(name, rcode string, ips ...netip.Addr) *flow.Record {
-	return record(flow.KindDNS, func(r *flow.Record) { r.DNS = &flow.DNS{Query: name, Type: "A", RCode: rcode, IPs: ips} })
+	return record(flow.KindDNS, func(r *flow.Record) {
+		r.DNS = &flow.DNS{Query: name, Type: "A", RCode: rcode, IPs: ips}
+	})
 }
 
 func counted(limit int, records ...*flow.Record) *Metrics {
@@ -141,7 +149,8 @@ func TestConnectionWithinANodeCountsOnce(t *testing.T) {
 				r.Source.Who, r.Destination.Who = c.from, c.to
 			}
 			expect(t, counted(DefaultSeries, records...), map[string]float64{
-				"causeway_cluster_connections_total": 1, "causeway_cluster_sent_bytes_total": 1100, "causeway_cluster_received_bytes_total": 1100,
+				"causeway_cluster_connections_total": 1, "causeway_cluster_sent_bytes_total": 1100,
+				"causeway_cluster_received_bytes_total": 1100,
 			})
 		})
 	}
@@ -151,17 +160,18 @@ func TestBothEndsOfAConnectionCountItsBytesOnce(t *testing.T) {
 	proxied := record(flow.KindConnection, func(r *flow.Record) {
 		r.Event, r.Added.Bytes, r.Destination.WorkloadKind = flow.Opened, 7, flow.ServiceKind
 	})
-	expect(t, counted(DefaultSeries, append(append(connection(flow.Egress), connection(flow.Ingress)...), proxied)...), map[string]float64{
-		"causeway_cluster_connections_total":                                                 1,
-		"causeway_cluster_sent_bytes_total,source_cluster=east,destination_cluster=west":     100,
-		"causeway_cluster_sent_bytes_total,source_cluster=west,destination_cluster=east":     1000,
-		"causeway_cluster_received_bytes_total,source_cluster=east,destination_cluster=west": 100,
-		"causeway_cluster_received_bytes_total,source_cluster=west,destination_cluster=east": 1000,
-		"causeway_service_connections_total,service=shop/web,destination_cluster=west":       1,
-		"causeway_service_received_bytes_total":                                              100,
-		"causeway_service_sent_bytes_total":                                                  1000,
-		"causeway_service_connection_failures_total":                                         0,
-	})
+	expect(t, counted(DefaultSeries, append(append(connection(flow.Egress), connection(flow.Ingress)...), proxied)...),
+		map[string]float64{
+			"causeway_cluster_connections_total":                                                 1,
+			"causeway_cluster_sent_bytes_total,source_cluster=east,destination_cluster=west":     100,
+			"causeway_cluster_sent_bytes_total,source_cluster=west,destination_cluster=east":     1000,
+			"causeway_cluster_received_bytes_total,source_cluster=east,destination_cluster=west": 100,
+			"causeway_cluster_received_bytes_total,source_cluster=west,destination_cluster=east": 1000,
+			"causeway_service_connections_total,service=shop/web,destination_cluster=west":       1,
+			"causeway_service_received_bytes_total":                                              100,
+			"causeway_service_sent_bytes_total":                                                  1000,
+			"causeway_service_connection_failures_total":                                         0,
+		})
 }
 
 func TestHubblesLabels(t *testing.T) {
@@ -170,14 +180,20 @@ func TestHubblesLabels(t *testing.T) {
 		return r
 	}
 	m := counted(DefaultSeries, append(connection(flow.Egress),
-		record(flow.KindConnection, func(r *flow.Record) { r.Event, r.Flags, r.ReplyFlags = flow.Reset, hubble.SYN, hubble.RST }),
 		record(flow.KindConnection, func(r *flow.Record) {
-			r.Protocol, r.ICMP, r.Service, r.Added = "ICMPv6", &flow.ICMP{Type: 128}, nil, flow.Counts{Packets: 3, ReplyPackets: 2}
+			r.Event, r.Flags, r.ReplyFlags = flow.Reset, hubble.SYN, hubble.RST
+		}),
+		record(flow.KindConnection, func(r *flow.Record) {
+			r.Protocol = "ICMPv6"
+			r.ICMP = &flow.ICMP{Type: 128}
+			r.Service = nil
+			r.Added = flow.Counts{Packets: 3, ReplyPackets: 2}
 			r.Source, r.Destination.Port = end("", "", "world"), 0
 		}),
 		deny(record(flow.KindPolicy, func(*flow.Record) {})),
 		request("GET", 503, false), request("BREW", 599, false), request("GET", 0, false),
-		query("Example.COM.", "NOERROR", netip.MustParseAddr("192.0.2.1")), query("nope.test", "NXDOMAIN"), query("silent.test", ""),
+		query("Example.COM.", "NOERROR", netip.MustParseAddr("192.0.2.1")), query("nope.test", "NXDOMAIN"),
+		query("silent.test", ""),
 		deny(query("denied.test", "REFUSED")),
 	)...)
 	expect(t, m, map[string]float64{
@@ -223,7 +239,8 @@ func TestSampledTracesAreExemplars(t *testing.T) {
 			if got := strings.Count(w.Body.String(), traceID); got != want {
 				t.Errorf("%s, sampled %t: %d exemplars, want %d", expfmt.NewFormat(format), sampled, got, want)
 			}
-			if line := `le="0.01"} 2 # {traceID="` + traceID + `"} 0.007`; sampled && format == expfmt.TypeOpenMetrics && !strings.Contains(w.Body.String(), line) {
+			if line := `le="0.01"} 2 # {traceID="` + traceID + `"} 0.007`; sampled &&
+				format == expfmt.TypeOpenMetrics && !strings.Contains(w.Body.String(), line) {
 				t.Errorf("no %s in:\n%s", line, w.Body)
 			}
 		}
@@ -283,7 +300,9 @@ func TestSeriesAreBoundedAndExpire(t *testing.T) {
 		m.Add(active)
 		m.table.sweep()
 	}
-	expect(t, m, map[string]float64{"hubble_http_requests_total,source=shop/client": 2 * idleSweeps, "hubble_dns_queries_total": 0})
+	expect(t, m, map[string]float64{
+		"hubble_http_requests_total,source=shop/client": 2 * idleSweeps, "hubble_dns_queries_total": 0,
+	})
 	if len(m.table.pairs) != 2 || len(m.table.tenants) != 4 {
 		t.Errorf("%d pairs and %d tenants are left", len(m.table.pairs), len(m.table.tenants))
 	}
@@ -339,8 +358,11 @@ func BenchmarkFull(b *testing.B) {
 		runtime.ReadMemStats(&before)
 		m := counted(DefaultSeries)
 		for i := range 2 * DefaultSeries {
-			denial := record(flow.KindPolicy, func(r *flow.Record) { r.Verdict, r.Policies = flow.Dropped, []flow.Policy{{Name: "lock"}} })
-			for _, r := range append(connection(flow.Egress), denial, request("GET", 200, true), query("a.test", "NOERROR", netip.IPv6Loopback())) {
+			denial := record(flow.KindPolicy, func(r *flow.Record) {
+				r.Verdict, r.Policies = flow.Dropped, []flow.Policy{{Name: "lock"}}
+			})
+			for _, r := range append(connection(flow.Egress), denial, request("GET", 200, true),
+				query("a.test", "NOERROR", netip.IPv6Loopback())) {
 				r.Source.Namespace = fmt.Sprint("n", i)
 				m.Add(r)
 			}

@@ -117,7 +117,7 @@ func (t *table) add(m id, p *path, n uint64, l labels) *series {
 	}
 	s, siblings := p.pair.find(m, &l)
 	if s == nil {
-		s = t.place(m, p, l, siblings)
+		s = t.createOrCoarsen(m, p, l, siblings)
 	}
 	s.count += n
 	s.sweep = t.sweeps
@@ -138,8 +138,8 @@ func (t *table) lookUp(p *path) *pair {
 	return found
 }
 
-// place creates a series, or returns the one that stands in for it.
-func (t *table) place(m id, p *path, l labels, siblings int) *series {
+// createOrCoarsen creates a series, or returns the one that stands in for it.
+func (t *table) createOrCoarsen(m id, p *path, l labels, siblings int) *series {
 	if (siblings < maxPerPair || p.pair == t.none) && t.admits(m, p, &l) {
 		return t.create(m, p, l)
 	}

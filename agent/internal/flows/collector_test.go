@@ -35,7 +35,7 @@ type node struct {
 	records  []*flow.Record
 }
 
-// fakePolicies names a policy after the question.
+// fakePolicies returns a policy that is named after the query.
 type fakePolicies struct {
 	calls   int
 	changed time.Time
@@ -45,7 +45,8 @@ func (p *fakePolicies) Changed() time.Time { return p.changed }
 
 func (p *fakePolicies) Deciding(s policy.Sighting, denial policy.Denial, names []string, _ time.Time) []policy.Ref {
 	p.calls++
-	return []policy.Ref{{Name: fmt.Sprintf("%s-%d-%d-%d-%d%s", s.Direction, s.PodIdentity, s.PeerIdentity, s.Port, denial, strings.Join(names, ""))}}
+	return []policy.Ref{{Name: fmt.Sprintf("%s-%d-%d-%d-%d%s", s.Direction, s.PodIdentity, s.PeerIdentity, s.Port,
+		denial, strings.Join(names, ""))}}
 }
 
 func newNode(t testing.TB) *node {
@@ -54,7 +55,10 @@ func newNode(t testing.TB) *node {
 		t.Fatal(err)
 	}
 	n := &node{TB: t}
-	self := identity.Node{Cluster: "east", Name: "n1", Address: netip.MustParseAddr("172.29.1.11"), PodCIDRs: prefixes("10.1.1.0/24", "fd00:1::/64"), Local: true}
+	self := identity.Node{
+		Cluster: "east", Name: "n1", Address: netip.MustParseAddr("172.29.1.11"),
+		PodCIDRs: prefixes("10.1.1.0/24", "fd00:1::/64"), Local: true,
+	}
 	n.Collector, err = New(Config{
 		Tables: tables, Node: self, Policies: &n.policies, Store: flow.NewStore(flow.StoreConfig{Capacity: 8192}),
 		Sink: func(r *flow.Record) { n.records = append(n.records, r) },
@@ -64,12 +68,18 @@ func newNode(t testing.TB) *node {
 	}
 	txn := tables.DB.WriteTxn(tables.Addresses)
 	table.PutNodeAddresses(txn, tables, self)
-	table.PutNodeAddresses(txn, tables, identity.Node{Cluster: "west", Name: "n2", Address: netip.MustParseAddr("172.29.2.11"), PodCIDRs: prefixes("240.2.1.0/24")})
+	table.PutNodeAddresses(txn, tables, identity.Node{
+		Cluster: "west", Name: "n2", Address: netip.MustParseAddr("172.29.2.11"), PodCIDRs: prefixes("240.2.1.0/24"),
+	})
 	txn.Commit()
-	put(n, tables.Peers, table.Peer{Name: "west", Aliases: identity.Aliases{{Real: prefixes("10.1.0.0/16")[0], Local: prefixes("240.2.0.0/16")[0]}}})
+	put(n, tables.Peers, table.Peer{
+		Name: "west", Aliases: identity.Aliases{{Real: prefixes("10.1.0.0/16")[0], Local: prefixes("240.2.0.0/16")[0]}},
+	})
 	for number, app := range map[identity.Number]string{clientID: "client", otherID: "other", shopID: "shop"} {
 		cluster := map[identity.ClusterID]string{1: "east", 2: "west"}[number.Cluster()]
-		put(n, tables.Identities, identity.Identity{Cluster: cluster, Number: number, Labels: identity.Labels{"app": app, identity.NamespaceLabel: "default"}})
+		put(n, tables.Identities, identity.Identity{
+			Cluster: cluster, Number: number, Labels: identity.Labels{"app": app, identity.NamespaceLabel: "default"},
+		})
 	}
 	put(n, tables.Addresses, pod("10.1.1.5", clientID, "client-1", ""))
 	put(n, tables.Addresses, pod("fd00:1::5", clientID, "client-1", ""))
@@ -95,7 +105,10 @@ func prefixes(texts ...string) (all []netip.Prefix) {
 
 func pod(ip string, n identity.Number, name, workload string) identity.Address {
 	a := netip.MustParseAddr(ip)
-	row := identity.Address{Cluster: "east", Node: "n1", Prefix: netip.PrefixFrom(a, a.BitLen()), Identity: n, Endpoint: "default/" + name, Workload: workload}
+	row := identity.Address{
+		Cluster: "east", Node: "n1", Prefix: netip.PrefixFrom(a, a.BitLen()), Identity: n, Endpoint: "default/" + name,
+		Workload: workload,
+	}
 	if n.Cluster() == 2 {
 		row.Cluster, row.Node = "west", "n2"
 	}
@@ -134,7 +147,8 @@ func address(text string) netip.AddrPort {
 // opened is the client's connection to shop.
 func opened() datapath.FlowEvent {
 	return datapath.FlowEvent{
-		Time: time.Now(), Kind: datapath.FlowOpened, Protocol: 6, Source: address(clientAt), Destination: address(shopAt),
+		Time: time.Now(), Kind: datapath.FlowOpened, Protocol: 6, Source: address(clientAt),
+		Destination:    address(shopAt),
 		SourceIdentity: clientID, DestinationIdentity: shopID, Service: address(serviceAt),
 	}
 }
@@ -176,7 +190,8 @@ func (n *node) expect(got any, want string) {
 }
 
 func describe(e flow.End) string {
-	text := fmt.Sprintf("%s/%s %s/%s %s/%s %s", e.Cluster, e.Node, e.Namespace, e.Pod, e.WorkloadKind, e.Workload, e.Identity)
+	text := fmt.Sprintf("%s/%s %s/%s %s/%s %s", e.Cluster, e.Node, e.Namespace, e.Pod, e.WorkloadKind,
+		e.Workload, e.Identity)
 	if e.Real.IsValid() {
 		text += " real " + e.Real.String()
 	}
@@ -184,7 +199,9 @@ func describe(e flow.End) string {
 }
 
 func (n *node) source(at string, id identity.Number, began time.Time) string {
-	return describe(n.record(func(e *datapath.FlowEvent) { e.Source, e.SourceIdentity, e.Began = address(at), id, began }).Source)
+	return describe(n.record(func(e *datapath.FlowEvent) {
+		e.Source, e.SourceIdentity, e.Began = address(at), id, began
+	}).Source)
 }
 
 func TestEndsAreNamed(t *testing.T) {
@@ -255,7 +272,8 @@ func TestDialedService(t *testing.T) {
 	n.expect(n.record(func(e *datapath.FlowEvent) { e.Service = address(nodePort) }).Service.Address, nodePort)
 	n.expect(n.record(func(e *datapath.FlowEvent) { e.Protocol = 17 }).Service == nil, "true")
 	proxied := n.record(func(e *datapath.FlowEvent) { e.Destination, e.Redirected = e.Service, true })
-	n.expect(describe(proxied.Destination)+" "+string(proxied.Verdict), "east/ default/ Service/shop unknown redirected")
+	n.expect(describe(proxied.Destination)+" "+string(proxied.Verdict),
+		"east/ default/ Service/shop unknown redirected")
 	remove(n, n.cfg.Tables.Frontends, frontendAt(serviceAt, false))
 	n.expect(n.record(func(e *datapath.FlowEvent) { e.Kind = datapath.FlowClosed }).Service.Name, "default/shop")
 }
@@ -268,9 +286,12 @@ func TestVerdictsAreCachedUntilPoliciesChange(t *testing.T) {
 	}
 	same := func(*datapath.FlowEvent) {}
 	n.expect(verdict(datapath.PolicyDenied, same), "dropped egress-65800-131400-8080-1 1")
-	n.expect(verdict(datapath.PolicyDenied, func(e *datapath.FlowEvent) { e.Destination = address("240.2.1.10:8080") }), "dropped egress-65800-131400-8080-1 1")
-	n.expect(verdict(datapath.PolicyAudited, func(e *datapath.FlowEvent) { e.Ingress = true }), "audited ingress-131400-65800-8080-2 2")
-	n.expect(verdict(datapath.PolicyAllowed, func(e *datapath.FlowEvent) { e.Protocol, e.ICMPType = 1, 8 }), "forwarded egress-65800-131400-8-0 3")
+	n.expect(verdict(datapath.PolicyDenied, func(e *datapath.FlowEvent) { e.Destination = address("240.2.1.10:8080") }),
+		"dropped egress-65800-131400-8080-1 1")
+	n.expect(verdict(datapath.PolicyAudited, func(e *datapath.FlowEvent) { e.Ingress = true }),
+		"audited ingress-131400-65800-8080-2 2")
+	n.expect(verdict(datapath.PolicyAllowed, func(e *datapath.FlowEvent) { e.Protocol, e.ICMPType = 1, 8 }),
+		"forwarded egress-65800-131400-8-0 3")
 	n.expect(fmt.Sprint(*n.first().ICMP, n.first().Destination.Port), "{8 0 40000} 0")
 	n.policies.changed = time.Now()
 	n.expect(verdict(datapath.PolicyDenied, same), "dropped egress-65800-131400-8080-1 4")
@@ -297,8 +318,11 @@ func TestMemoryStaysLevel(t *testing.T) {
 			for i := range events {
 				e, peer := &events[i], round*50_000+batch*1000+i
 				*e = opened()
-				e.Source = netip.AddrPortFrom(netip.AddrFrom4([4]byte{11, byte(peer >> 16), byte(peer >> 8), byte(peer)}), 1)
-				e.SourceIdentity, e.Destination = identity.Compose(3, 256)+identity.Number(peer), netip.AddrPortFrom(e.Destination.Addr(), uint16(peer))
+				e.Source = netip.AddrPortFrom(netip.AddrFrom4([4]byte{
+					11, byte(peer >> 16), byte(peer >> 8), byte(peer),
+				}), 1)
+				e.SourceIdentity = identity.Compose(3, 256) + identity.Number(peer)
+				e.Destination = netip.AddrPortFrom(e.Destination.Addr(), uint16(peer))
 				if i%2 == 0 {
 					e.Kind, e.Verdict = datapath.FlowVerdict, datapath.PolicyDenied
 				}
@@ -336,7 +360,7 @@ func TestOneAllocationPerRecord(t *testing.T) {
 	}
 }
 
-// BenchmarkEvent measures an event's way to the store, the graph and a sink.
+// BenchmarkEvent measures an event's path to the store, the graph and a sink.
 func BenchmarkEvent(b *testing.B) {
 	n, events := newNode(b), connections()
 	n.cfg.Sink = func(*flow.Record) {}

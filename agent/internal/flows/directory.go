@@ -12,9 +12,9 @@ import (
 	"causeway/identity"
 )
 
-// keepDeleted is how long a deleted pod's IP keeps its name. Connections close
+// deletedPodTTL is how long a deleted pod's IP keeps its name. Connections close
 // and expire after their pod is gone.
-const keepDeleted = 10 * time.Minute
+const deletedPodTTL = 10 * time.Minute
 
 // directory finds the address row for an IP of any cluster.
 type directory struct {
@@ -114,7 +114,7 @@ func (d *directory) pod(node *identity.Address, ip netip.Addr) *identity.Address
 
 // formerPod returns the pod that recently had an IP. Its Address may be nil.
 func (d *directory) formerPod(ip netip.Addr) deletedPod {
-	if old, ok := d.deleted.get(ip); ok && d.now.Sub(old.at) < keepDeleted {
+	if old, ok := d.deleted.get(ip); ok && d.now.Sub(old.at) < deletedPodTTL {
 		return old
 	}
 	return deletedPod{}

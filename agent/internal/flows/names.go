@@ -20,7 +20,7 @@ type names struct {
 
 	ends      cache[endKey, *resolved]
 	frontends cache[frontendKey, frontend]
-	services  cache[flow.Service, *dialed]
+	services  cache[flow.Service, *dialedService]
 	// answers has the external hosts whose names a local pod has resolved.
 	answers cache[[2]netip.Addr, *flow.Who]
 }

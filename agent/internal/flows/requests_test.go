@@ -20,8 +20,10 @@ import (
 
 func get200() proxyrecord.Record {
 	return proxyrecord.Record{
-		Protocol: proxyrecord.HTTP1, End: time.Now(), Client: address(clientAt), Backend: address(shopAt), Frontend: address(serviceAt),
-		Service: lb.Name{Namespace: "default", Name: "shop"}, Method: []byte("GET"), Host: []byte("shop"), Path: []byte("/"), Status: 200, GRPC: -1,
+		Protocol: proxyrecord.HTTP1, End: time.Now(), Client: address(clientAt), Backend: address(shopAt),
+		Frontend: address(serviceAt),
+		Service:  lb.Name{Namespace: "default", Name: "shop"}, Method: []byte("GET"), Host: []byte("shop"),
+		Path: []byte("/"), Status: 200, GRPC: -1,
 	}
 }
 
@@ -46,20 +48,24 @@ func TestGatewayIsNotTrusted(t *testing.T) {
 	n.expect(fmt.Sprintf("%+v", *r.Request), fmt.Sprintf("%+v", flow.Request{
 		Protocol: "http/1.1", Method: "G%1B[2J", Host: "shop", Path: "/%FF%E2%80%AE", Route: "HTTPRoute/web/a%0A",
 	}))
-	n.expect(fmt.Sprint(r.Source.Workload, " ", r.Direction, " ", r.Total.Bytes, r.Time.After(time.Now())), "world ingress 0 false")
-	if r := n.fromProxy(true, func(in *proxyrecord.Record) { in.Protocol = proxyrecord.DNSOverUDP }); r != nil || n.cfg.Store.Losses(flow.InProxy) != 1 {
+	n.expect(fmt.Sprint(r.Source.Workload, " ", r.Direction, " ", r.Total.Bytes, r.Time.After(time.Now())),
+		"world ingress 0 false")
+	if r := n.fromProxy(true, func(in *proxyrecord.Record) { in.Protocol = proxyrecord.DNSOverUDP }); r != nil ||
+		n.cfg.Store.Losses(flow.InProxy) != 1 {
 		t.Errorf("the gateway has reported a DNS query: %+v", r)
 	}
 	rejected := n.fromProxy(true, func(in *proxyrecord.Record) {
 		*in = proxyrecord.Record{End: in.End, Client: in.Client, Frontend: in.Frontend, Local: "source not allowed"}
 	})
-	n.expect(fmt.Sprint(rejected.Kind, " ", rejected.Reason, " ", describe(rejected.Destination)), "drop source not allowed east/n1 / /ingress ingress")
+	n.expect(fmt.Sprint(rejected.Kind, " ", rejected.Reason, " ", describe(rejected.Destination)),
+		"drop source not allowed east/n1 / /ingress ingress")
 }
 
 func TestDeniedRequestNamesTheServiceAndTheBackendsPolicy(t *testing.T) {
 	n := newNode(t)
 	r := n.fromProxy(false, func(in *proxyrecord.Record) { in.Denied = true })
-	n.expect(fmt.Sprint(r.Verdict, " ", r.Destination.WorkloadKind, " ", r.Policies[0].Name), "dropped Service egress-65800-131400-8080-3")
+	n.expect(fmt.Sprint(r.Verdict, " ", r.Destination.WorkloadKind, " ", r.Policies[0].Name),
+		"dropped Service egress-65800-131400-8080-3")
 }
 
 func TestClosedPortBehindAPolicyIsNoMissingBackend(t *testing.T) {
@@ -100,7 +106,9 @@ func TestCopiedDNSMessagesArePaired(t *testing.T) {
 		see := func(id uint16, name, answer string) *flow.Record {
 			m := new(dns.Msg).SetQuestion(name, dns.TypeA)
 			if m.Id, m.Response = id, answer != ""; m.Response {
-				m.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeA}, A: netip.MustParseAddr(answer).AsSlice()}}
+				m.Answer = []dns.RR{&dns.A{
+					Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeA}, A: netip.MustParseAddr(answer).AsSlice(),
+				}}
 			}
 			packed, _ := m.Pack()
 			return n.record(func(e *datapath.FlowEvent) {
@@ -112,13 +120,18 @@ func TestCopiedDNSMessagesArePaired(t *testing.T) {
 				e.Source, e.Destination, e.DestinationIdentity = address(from), address(to), identity.World
 			}).Destination.Names
 		}
-		for _, r := range []*flow.Record{see(1, "API.example.", ""), see(2, "lost.example.", ""), see(2, "lost.example.", ""), see(3, "unasked.example.", "192.0.2.2")} {
+		for _, r := range []*flow.Record{
+			see(1, "API.example.", ""), see(2, "lost.example.", ""), see(2, "lost.example.", ""),
+			see(3, "unasked.example.", "192.0.2.2"),
+		} {
 			if r != nil {
 				t.Errorf("recorded: %+v", r.DNS)
 			}
 		}
 		n.expect(*see(1, "API.example.", "192.0.2.1").DNS, "{API.example. A NOERROR [192.0.2.1] [] 0}")
-		n.expect([][]string{names(clientAt, "192.0.2.1:443"), names("10.1.1.6:1", "192.0.2.1:443"), names(clientAt, "192.0.2.2:443")}, "[[api.example] [] []]")
+		n.expect([][]string{
+			names(clientAt, "192.0.2.1:443"), names("10.1.1.6:1", "192.0.2.1:443"), names(clientAt, "192.0.2.2:443"),
+		}, "[[api.example] [] []]")
 
 		n.forget()
 		time.Sleep(2 * responseWait)

@@ -10,22 +10,22 @@ import (
 	"causeway/policy"
 )
 
-// dialed is a Service at one of its addresses.
-type dialed struct {
+// dialedService is a Service at one of its addresses.
+type dialedService struct {
 	service *flow.Service
 	who     *flow.Who
 }
 
 // end is the destination of connections that get no backend, or end at the proxy.
-func (d *dialed) end() flow.End {
+func (d *dialedService) end() flow.End {
 	return flow.End{IP: d.service.Address.Addr(), Port: d.service.Address.Port(), Who: d.who}
 }
 
-func (ns *names) service(name lb.Name, address netip.AddrPort) *dialed {
+func (ns *names) service(name lb.Name, address netip.AddrPort) *dialedService {
 	key := flow.Service{Name: name, Address: address}
 	d, ok := ns.services.get(key)
 	if !ok {
-		d = &dialed{
+		d = &dialedService{
 			service: new(key),
 			who: &flow.Who{
 				Cluster: ns.cluster, Namespace: name.Namespace, Workload: name.Name, WorkloadKind: flow.ServiceKind,
@@ -42,20 +42,20 @@ type frontendKey struct {
 }
 
 type frontend struct {
-	*dialed
+	*dialedService
 	revision statedb.Revision
 }
 
 // serviceAt returns the Service at an address, or nil. A deleted Service keeps
 // its name for the connections that outlive it.
-func (ns *names) serviceAt(address netip.AddrPort, protocol policy.Protocol) *dialed {
+func (ns *names) serviceAt(address netip.AddrPort, protocol policy.Protocol) *dialedService {
 	if !address.IsValid() {
 		return nil
 	}
 	key := frontendKey{address, protocol}
 	f, cached := ns.frontends.get(key)
 	if cached && f.revision == ns.frontendRevision {
-		return f.dialed
+		return f.dialedService
 	}
 	for _, outside := range [...]bool{false, true} {
 		like := lb.Frontend{FrontendKey: lb.FrontendKey{
@@ -63,11 +63,11 @@ func (ns *names) serviceAt(address netip.AddrPort, protocol policy.Protocol) *di
 			Outside: outside,
 		}}
 		if row := get(ns.directory, ns.tables.Frontends, like); row != nil {
-			f.dialed = ns.service(row.ServicePort.Service, address)
+			f.dialedService = ns.service(row.ServicePort.Service, address)
 			break
 		}
 	}
 	f.revision = ns.frontendRevision
 	ns.frontends.put(key, f)
-	return f.dialed
+	return f.dialedService
 }

@@ -18,9 +18,9 @@ type Policies interface {
 const (
 	// verdictLifetime bounds how long a change of a namespace's labels is missed.
 	verdictLifetime = 10 * time.Second
-	// verdictTime is the time per second that may be spent evaluating policies.
+	// verdictBudget is the time per second that may be spent evaluating policies.
 	// A scan can make every verdict a cache miss; its records then name no policy.
-	verdictTime = 20 * time.Millisecond
+	verdictBudget = 20 * time.Millisecond
 	// minVerdicts are evaluated per second however long they take.
 	minVerdicts = 50
 	// maxPolicies bounds the policies that one record names.
@@ -81,7 +81,7 @@ func (v *verdicts) deciding(r *flow.Record, to flow.End, protocol policy.Protoco
 		}
 	}
 	named, ok := v.known.get(key)
-	if ok || v.spent > verdictTime && v.evaluated >= minVerdicts {
+	if ok || v.spent > verdictBudget && v.evaluated >= minVerdicts {
 		return named
 	}
 	began := time.Now()

@@ -22,11 +22,11 @@ import (
 )
 
 const (
-	// refreshEvery is how long a renewed or deleted Secret takes to arrive.
-	refreshEvery = 15 * time.Second
+	// refreshInterval is how long a renewed or deleted Secret takes to arrive.
+	refreshInterval = 15 * time.Second
 	// While a key is missing, attempts back off within these bounds.
-	firstRetry, lastRetry = 100 * time.Millisecond, 5 * time.Second
-	requestTimeout        = 10 * time.Second
+	minBackoff, maxBackoff = 100 * time.Millisecond, 5 * time.Second
+	requestTimeout         = 10 * time.Second
 	// startWait is how long a new proxy waits for the first attempt.
 	startWait = 3 * time.Second
 )
@@ -39,14 +39,14 @@ type Keeper struct {
 
 	mu sync.Mutex
 	// needs is nil until the policies are known, and rules has all of its values.
-	needs map[policy.Ref][]*policy.Inspection
-	rules []*policy.Inspection
-	known time.Time // when needs was first set
-	// held is the last response, which is nil before the first.
-	held *inspection.Response
-	ca   *x509.Certificate
-	key  []byte
-	// failure is that of the last attempt, if there was one.
+	needs      map[policy.Ref][]*policy.Inspection
+	rules      []*policy.Inspection
+	needsSince time.Time // when needs was first set
+	// response is the last response, or nil before the first.
+	response *inspection.Response
+	ca       *x509.Certificate
+	key      []byte
+	// failure is the error of the last attempt.
 	failure error
 	changed chan struct{}
 }
@@ -61,7 +61,7 @@ func (k *Keeper) Need(needs map[policy.Ref][]*policy.Inspection) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.needs == nil {
-		k.known = time.Now()
+		k.needsSince = time.Now()
 	} else if reflect.DeepEqual(needs, k.needs) {
 		return
 	}
@@ -70,7 +70,7 @@ func (k *Keeper) Need(needs map[policy.Ref][]*policy.Inspection) {
 		k.rules = append(k.rules, needs[ref]...)
 	}
 	if len(needs) == 0 {
-		k.held, k.ca, k.key, k.failure = nil, nil, nil, nil
+		k.response, k.ca, k.key, k.failure = nil, nil, nil, nil
 	}
 	k.notify()
 	k.Refresh()
@@ -107,10 +107,10 @@ func (k *Keeper) notify() {
 // needs any.
 func (k *Keeper) Run(ctx context.Context) {
 	var next <-chan time.Time
-	for retry := firstRetry; ; {
+	for retry := minBackoff; ; {
 		select {
 		case <-k.wake:
-			retry = firstRetry
+			retry = minBackoff
 		case <-next:
 		case <-ctx.Done():
 			return
@@ -120,9 +120,9 @@ func (k *Keeper) Run(ctx context.Context) {
 		}
 		k.fetch(ctx)
 		if s := k.Status(); s.Failure == "" && len(s.Waiting)+len(s.Problems) == 0 {
-			next, retry = time.After(refreshEvery), firstRetry
+			next, retry = time.After(refreshInterval), minBackoff
 		} else {
-			next, retry = time.After(retry), min(2*retry, lastRetry)
+			next, retry = time.After(retry), min(2*retry, maxBackoff)
 		}
 	}
 }
@@ -135,7 +135,7 @@ func (k *Keeper) fetch(ctx context.Context) {
 	}
 	key := k.key
 	k.mu.Unlock()
-	response, newKey, err := k.ask(ctx, request)
+	response, newKey, err := k.request(ctx, request)
 	var ca *x509.Certificate
 	if err == nil && len(response.Certificate) > 0 {
 		ca, err = x509.ParseCertificate(response.Certificate)
@@ -152,15 +152,17 @@ func (k *Keeper) fetch(ctx context.Context) {
 		k.log.Warn("cannot get the keys for TLS inspection; will retry", "error", err)
 	}
 	if k.failure = err; err == nil {
-		k.held, k.ca, k.key = &response, ca, key
+		k.response, k.ca, k.key = &response, ca, key
 	} else if errors.Is(err, inspection.ErrDisabled) {
-		k.held, k.ca, k.key = nil, nil, nil
+		k.response, k.ca, k.key = nil, nil, nil
 	}
 	k.notify()
 }
 
-// ask offers a new key, which is only used if the source issues a certificate.
-func (k *Keeper) ask(ctx context.Context, request inspection.Request) (_ inspection.Response, key []byte, err error) {
+// request offers a new key, which is only used if the source issues a certificate.
+func (k *Keeper) request(
+	ctx context.Context, request inspection.Request,
+) (_ inspection.Response, key []byte, err error) {
 	if k.source == nil {
 		return inspection.Response{}, nil, inspection.ErrDisabled
 	}
@@ -184,7 +186,7 @@ func (k *Keeper) ask(ctx context.Context, request inspection.Request) (_ inspect
 func (k *Keeper) Ready() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return len(k.needs) == 0 || k.held != nil || time.Since(k.known) > startWait
+	return len(k.needs) == 0 || k.response != nil || time.Since(k.needsSince) > startWait
 }
 
 // Keys returns the proxy's keys, or nil while the policies are not known. Only
@@ -196,13 +198,13 @@ func (k *Keeper) Keys() *inspection.Keys {
 	switch {
 	case k.needs == nil:
 		return nil
-	case k.held == nil && errors.Is(k.failure, inspection.ErrDisabled):
+	case k.response == nil && errors.Is(k.failure, inspection.ErrDisabled):
 		return &inspection.Keys{}
-	case k.held == nil:
+	case k.response == nil:
 		return &inspection.Keys{Keep: uses, KeepIssuer: issues}
 	}
 	keys := new(inspection.Keys)
-	for _, s := range k.held.Secrets {
+	for _, s := range k.response.Secrets {
 		if slices.Contains(uses, s.Use) {
 			keys.Secrets = append(keys.Secrets, s)
 		}

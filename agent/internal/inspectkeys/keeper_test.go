@@ -23,7 +23,8 @@ var (
 	shop  = policy.Ref{Cluster: "east", Kind: policy.KindCilium, Namespace: "shop", Name: "api"}
 	token = policy.SecretUse{From: "shop", Purpose: policy.ForHeader, Namespace: "shop", Name: "token"}
 	needs = map[policy.Ref][]*policy.Inspection{shop: {{
-		Issue: true, ServerNames: []policy.Pattern{"api.example"}, HTTP: []policy.HTTP{{Checks: []policy.HeaderCheck{{Secret: token}}}},
+		Issue: true, ServerNames: []policy.Pattern{"api.example"},
+		HTTP: []policy.HTTP{{Checks: []policy.HeaderCheck{{Secret: token}}}},
 	}}}
 )
 
@@ -44,7 +45,8 @@ func (o *outage) Keys(ctx context.Context, r inspection.Request) (inspection.Res
 }
 
 func (o *outage) apply(t *testing.T, value string) {
-	objects, _, err := Split([]byte("{apiVersion: v1, kind: Secret, metadata: {name: token}, stringData: {a: "+value+"}}"), "shop")
+	objects, _, err := Split([]byte("{apiVersion: v1, kind: Secret, metadata: {name: token}, stringData: {a: "+value+
+		"}}"), "shop")
 	if err == nil {
 		_, err = o.Apply(t.Context(), objects)
 	}
@@ -64,8 +66,8 @@ func start(t *testing.T, source inspection.Source) *Keeper {
 	return k
 }
 
-// after lets fake time pass.
-func after(d time.Duration) {
+// advance advances the fake clock.
+func advance(d time.Duration) {
 	<-time.After(d)
 	synctest.Wait()
 }
@@ -87,7 +89,8 @@ func TestKeeper(t *testing.T) {
 			keys := k.Keys()
 			ca, _ := x509.ParseCertificate(keys.Issuer.Certificate)
 			key, _ := x509.ParsePKCS8PrivateKey(keys.Issuer.Key)
-			if got := string(keys.Secrets[0].Value); got != want || !key.(*ecdsa.PrivateKey).PublicKey.Equal(ca.PublicKey) {
+			if got := string(keys.Secrets[0].Value); got != want ||
+				!key.(*ecdsa.PrivateKey).PublicKey.Equal(ca.PublicKey) {
 				t.Errorf("got the value %q, want %q, and a CA with its own key", got, want)
 			}
 		}
@@ -97,14 +100,14 @@ func TestKeeper(t *testing.T) {
 		synctest.Wait()
 		for _, value := range []string{"first", "renewed"} {
 			source.apply(t, value)
-			after(refreshEvery)
+			advance(refreshInterval)
 			wantValue(value)
 			wantProblem(k, "")
 		}
 		// Run would make thousands of attempts in these hours.
 		stop()
 		attemptAfter := func(d time.Duration) {
-			after(d)
+			advance(d)
 			k.fetch(t.Context())
 		}
 		attemptAfter(20 * time.Hour)
@@ -121,12 +124,12 @@ func TestKeeper(t *testing.T) {
 		if keys := restarted.Keys(); len(keys.Keep) != 1 || !keys.KeepIssuer {
 			t.Errorf("after a restart the proxy is sent %+v, want it to keep its keys", keys)
 		}
-		after(10 * time.Hour)
+		advance(10 * time.Hour)
 		wantProblem(k, "inspection CA expired")
 
 		restarted.Need(map[policy.Ref][]*policy.Inspection{})
 		source.disabled.Store(true)
-		attemptAfter(lastRetry)
+		attemptAfter(maxBackoff)
 		wantProblem(k, "TLS inspection is not enabled")
 		for _, keys := range []*inspection.Keys{restarted.Keys(), k.Keys(), start(t, nil).Keys()} {
 			if !keys.Empty() || keys.Keep != nil || keys.KeepIssuer {

@@ -20,23 +20,23 @@ func sortedRefs(needs map[policy.Ref][]*policy.Inspection) []policy.Ref {
 func (k *Keeper) Status() (s inspection.Status) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.failure != nil && k.held != nil {
+	if k.failure != nil && k.response != nil {
 		s.Failure = k.failure.Error()
 	}
 	for ref, rules := range k.needs {
 		switch problem, missing := k.check(rules, time.Now()); {
 		case problem != "":
-			s.Problems = with(s.Problems, ref, problem)
+			s.Problems = withEntry(s.Problems, ref, problem)
 		case missing != "" && k.failure != nil:
-			s.Problems = with(s.Problems, ref, fmt.Sprintf("%s: %v", missing, k.failure))
+			s.Problems = withEntry(s.Problems, ref, fmt.Sprintf("%s: %v", missing, k.failure))
 		case missing != "":
-			s.Waiting = with(s.Waiting, ref, missing)
+			s.Waiting = withEntry(s.Waiting, ref, missing)
 		}
 	}
 	return s
 }
 
-func with(texts map[string]string, ref policy.Ref, text string) map[string]string {
+func withEntry(texts map[string]string, ref policy.Ref, text string) map[string]string {
 	if texts == nil {
 		texts = map[string]string{}
 	}
@@ -47,7 +47,7 @@ func with(texts map[string]string, ref policy.Ref, text string) map[string]strin
 // check returns the first key of rules that cannot be used, and one that has not
 // arrived.
 func (k *Keeper) check(rules []*policy.Inspection, now time.Time) (problem, missing string) {
-	held := cmp.Or(k.held, new(inspection.Response))
+	held := cmp.Or(k.response, new(inspection.Response))
 	for _, rule := range rules {
 		for use := range rule.Secrets() {
 			i := slices.IndexFunc(held.Secrets, func(s inspection.Secret) bool { return s.Use == use })

@@ -58,7 +58,7 @@ type mover struct {
 	// the names of those clusters.
 	numbered map[identity.NodeName]identity.ClusterID
 	clusters map[identity.ClusterID]cluster
-	pods     *news
+	pods     *ownerChanges
 	due      time.Time
 	failing  bool
 }
@@ -72,23 +72,23 @@ type cluster struct {
 func Run(ctx context.Context, cfg Config) error {
 	m := &mover{
 		Config: cfg, numbered: map[identity.NodeName]identity.ClusterID{}, clusters: map[identity.ClusterID]cluster{},
-		pods: newNews(),
+		pods: newOwnerChanges(),
 	}
 	inputs := []table.Input{table.Each(cfg.Tables.Nodes, func(_ statedb.ReadTxn, n identity.Node, gone bool) error {
-		m.noteNode(n, gone)
+		m.onNode(n, gone)
 		return nil
 	})}
 	if cfg.Node.Numbered() {
 		inputs = append(inputs,
 			table.Each(cfg.Tables.Endpoints, func(_ statedb.ReadTxn, ep identity.Endpoint, gone bool) error {
-				m.pods.note(ep, gone, time.Now())
+				m.pods.record(ep, gone, time.Now())
 				return nil
 			}))
 	}
 	return table.NewFollow(cfg.Tables, inputs...).Run(ctx, m.step)
 }
 
-func (m *mover) noteNode(n identity.Node, gone bool) {
+func (m *mover) onNode(n identity.Node, gone bool) {
 	if id, ok := m.numbered[n.NodeName()]; ok {
 		delete(m.numbered, n.NodeName())
 		if m.clusters[id] = (cluster{n.Cluster, m.clusters[id].nodes - 1}); m.clusters[id].nodes == 0 {
@@ -102,7 +102,7 @@ func (m *mover) noteNode(n identity.Node, gone bool) {
 	}
 }
 
-func (m *mover) step(read statedb.ReadTxn) (again time.Time, _ error) {
+func (m *mover) step(read statedb.ReadTxn) (wakeAt time.Time, _ error) {
 	now := time.Now()
 	periodic := !now.Before(m.due)
 	errs := []error{m.announce(read, m.pods.take(now, periodic))}

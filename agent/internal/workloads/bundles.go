@@ -13,17 +13,17 @@ import (
 // peersInterval is how soon a connect or disconnect is noticed.
 const peersInterval = time.Second
 
-// followTrust polls this cluster's bundle until ctx ends.
-func (s *Server) followTrust(ctx context.Context) {
-	for retry := firstRetry; ctx.Err() == nil; {
+// pollTrust polls this cluster's bundle until ctx ends.
+func (s *Server) pollTrust(ctx context.Context) {
+	for retry := minBackoff; ctx.Err() == nil; {
 		healthy := s.refreshTrust(ctx)
 		s.mu.Lock()
 		pause := svid.PollInterval(s.trust.TTL)
 		s.mu.Unlock()
 		if healthy {
-			retry = firstRetry
+			retry = minBackoff
 		} else {
-			pause, retry = min(pause, retry), min(retry*2, lastRetry)
+			pause, retry = min(pause, retry), min(retry*2, maxBackoff)
 		}
 		wait.Sleep(ctx, pause)
 	}
@@ -84,8 +84,8 @@ func (s *Server) dropUntrusted() {
 	}
 }
 
-// followPeers watches each peer's bundle for as long as the peer is connected.
-func (s *Server) followPeers(ctx context.Context) {
+// watchPeers watches each peer's bundle for as long as the peer is connected.
+func (s *Server) watchPeers(ctx context.Context) {
 	type watch struct {
 		etcd   kv.Store
 		cancel context.CancelFunc
@@ -103,7 +103,7 @@ func (s *Server) followPeers(ctx context.Context) {
 		if ctx.Err() != nil { // A stopping agent closes its peers' connections.
 			return
 		}
-		s.keepOnly(peers)
+		s.pruneBundles(peers)
 		for name, etcd := range peers {
 			if _, ok := watches[name]; !ok {
 				watching, cancel := context.WithCancel(ctx)
@@ -114,7 +114,7 @@ func (s *Server) followPeers(ctx context.Context) {
 	}
 }
 
-func (s *Server) keepOnly(peers map[string]kv.Store) {
+func (s *Server) pruneBundles(peers map[string]kv.Store) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for cluster := range s.bundles {

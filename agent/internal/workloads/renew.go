@@ -17,7 +17,7 @@ import (
 const (
 	callTimeout = 10 * time.Second
 	// The pause after a failure doubles within these bounds.
-	firstRetry, lastRetry = 250 * time.Millisecond, 15 * time.Second
+	minBackoff, maxBackoff = 250 * time.Millisecond, 15 * time.Second
 	// minInterval limits a pod's issuance when its SVIDs are very short, as they
 	// are just before the CA expires.
 	minInterval = time.Second
@@ -45,7 +45,7 @@ func (s *Server) startRenewing(p *pod) {
 }
 
 func (s *Server) renew(p *pod) {
-	for retry := firstRetry; p.ctx.Err() == nil; {
+	for retry := minBackoff; p.ctx.Err() == nil; {
 		s.mu.Lock()
 		current, changed := p.credential, s.changed
 		s.mu.Unlock()
@@ -56,11 +56,11 @@ func (s *Server) renew(p *pod) {
 		next, err := s.issue(p)
 		s.record(p, next, err)
 		if err == nil {
-			retry = firstRetry
+			retry = minBackoff
 			wait.Sleep(p.ctx, minInterval)
 		} else {
 			wait.Sleep(p.ctx, retry)
-			retry = min(retry*2, lastRetry)
+			retry = min(retry*2, maxBackoff)
 		}
 	}
 }

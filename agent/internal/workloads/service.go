@@ -30,21 +30,21 @@ type service struct {
 func (w *service) FetchX509SVID(
 	_ *workload.X509SVIDRequest, stream grpc.ServerStreamingServer[workload.X509SVIDResponse],
 ) error {
-	return w.follow(stream, w.s.svidResponse)
+	return w.streamResponses(stream, w.s.svidResponse)
 }
 
 func (w *service) FetchX509Bundles(
 	_ *workload.X509BundlesRequest, stream grpc.ServerStreamingServer[workload.X509BundlesResponse],
 ) error {
-	return w.follow(stream, w.s.bundlesResponse)
+	return w.streamResponses(stream, w.s.bundlesResponse)
 }
 
 // A responder returns the current response, or nil if there is none yet, and how
 // long it is valid. It is called with Server.mu held.
 type responder func(*pod) (proto.Message, time.Duration, error)
 
-// follow sends the response whenever it changes.
-func (w *service) follow(stream grpc.ServerStream, respond responder) error {
+// streamResponses sends the response whenever it changes.
+func (w *service) streamResponses(stream grpc.ServerStream, respond responder) error {
 	ctx := stream.Context()
 	if !slices.Equal(metadata.ValueFromIncomingContext(ctx, securityHeader), []string{"true"}) {
 		return status.Error(codes.InvalidArgument, "the security header "+securityHeader+": true is missing")

@@ -75,7 +75,8 @@ func (s *Server) Status() api.WorkloadIdentity {
 // Handle registers the handlers of "clustermesh svid". s is nil if workload
 // identity is disabled.
 func (s *Server) Handle(mux *http.ServeMux) {
-	disabled := api.Unsupported("workload identity is not enabled: run clustermesh upgrade --workload-identity, or set workloadIdentity.enabled in the agent configuration")
+	disabled := api.Unsupported("workload identity is not enabled: " +
+		"run clustermesh upgrade --workload-identity, or set workloadIdentity.enabled in the agent configuration")
 	mux.HandleFunc("GET "+api.PathWorkloadIdentity, func(w http.ResponseWriter, _ *http.Request) {
 		if s == nil {
 			api.Answer(w, nil, disabled)
@@ -88,7 +89,8 @@ func (s *Server) Handle(mux *http.ServeMux) {
 		case s == nil:
 			api.Answer(w, nil, disabled)
 		case s.cfg.Rotate == nil:
-			api.Answer(w, nil, api.Unsupported("on Kubernetes, agents cannot rotate the workload CA: set the annotation causeway.io/rotate of the Secret causeway-workload-ca to a new value"))
+			api.Answer(w, nil, api.Unsupported("on Kubernetes, agents cannot rotate the workload CA: "+
+				"set the annotation causeway.io/rotate of the Secret causeway-workload-ca to a new value"))
 		default:
 			err := s.cfg.Rotate(r.Context())
 			s.refreshTrust(r.Context())

@@ -102,8 +102,8 @@ func (s *Server) Run(ctx context.Context) error {
 	s.restoreBundles()
 	changed := s.syncPods(ctx)
 	s.restoreCredentials()
-	s.tasks.Go(func() { s.followTrust(ctx) })
-	s.tasks.Go(func() { s.followPeers(ctx) })
+	s.tasks.Go(func() { s.pollTrust(ctx) })
+	s.tasks.Go(func() { s.watchPeers(ctx) })
 	for _, address := range s.cfg.Listen {
 		s.tasks.Go(func() { s.serve(ctx, address) })
 	}

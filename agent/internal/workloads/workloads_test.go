@@ -76,7 +76,8 @@ func newNode(t *testing.T, cluster string, ttl time.Duration) *node {
 	t.Cleanup(func() { n.etcd.Close() })
 	var err error
 	n.Issuer, err = svid.NewIssuer(svid.Config{
-		TrustDomain: cluster + ".mesh", TTL: ttl, Store: &svid.EtcdStore{Etcd: n.etcd, Cluster: cluster}, Etcd: n.etcd, Log: log,
+		TrustDomain: cluster + ".mesh", TTL: ttl, Store: &svid.EtcdStore{Etcd: n.etcd, Cluster: cluster},
+		Etcd: n.etcd, Log: log,
 	})
 	n.check(err)
 	n.check(n.Sync(t.Context()))
@@ -128,7 +129,8 @@ func (n *node) setPeers(peers map[string]kvstore.Store) {
 // addPod adds a pod whose service account has its name.
 func (n *node) addPod(name, ip string) {
 	tabletest.Put(n.T, n.cfg.Tables, n.cfg.Tables.Endpoints, identity.Endpoint{
-		Namespace: "shop", Name: name, Address: netip.MustParseAddr(ip), Created: time.Now(), Labels: identity.Labels{policy.ServiceAccountLabel: name},
+		Namespace: "shop", Name: name, Address: netip.MustParseAddr(ip), Created: time.Now(),
+		Labels: identity.Labels{policy.ServiceAccountLabel: name},
 	})
 }
 
@@ -149,7 +151,8 @@ func from(ip string) grpc.DialOption {
 }
 
 func (n *node) client(ip string) *workloadapi.Client {
-	c, err := workloadapi.New(n.Context(), workloadapi.WithAddr("tcp://"+n.cfg.Listen[0].String()), workloadapi.WithDialOptions(from(ip)))
+	c, err := workloadapi.New(n.Context(), workloadapi.WithAddr("tcp://"+n.cfg.Listen[0].String()),
+		workloadapi.WithDialOptions(from(ip)))
 	n.check(err)
 	n.Cleanup(func() { c.Close() })
 	return c
@@ -221,7 +224,8 @@ func TestCallerIsIdentifiedByItsIP(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "east", time.Hour)
 	first := n.mustFetch("127.0.0.2")
-	if first.ID.String() != "spiffe://east.mesh/ns/shop/sa/web" || !n.mustFetch("127.0.0.2").Certificates[0].Equal(first.Certificates[0]) {
+	if first.ID.String() != "spiffe://east.mesh/ns/shop/sa/web" ||
+		!n.mustFetch("127.0.0.2").Certificates[0].Equal(first.Certificates[0]) {
 		t.Errorf("ID %s, or a second request was signed again", first.ID)
 	}
 	for _, ip := range []string{"127.0.0.1", "127.0.0.3"} {
@@ -251,10 +255,12 @@ func TestCallerIsIdentifiedByItsIP(t *testing.T) {
 func TestUnsupportedRequests(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "east", time.Hour)
-	if _, err := n.client("127.0.0.2").FetchJWTSVID(t.Context(), jwtsvid.Params{Audience: "a"}); status.Code(err) != codes.Unimplemented {
+	if _, err := n.client("127.0.0.2").FetchJWTSVID(t.Context(),
+		jwtsvid.Params{Audience: "a"}); status.Code(err) != codes.Unimplemented {
 		t.Errorf("JWT: %v", err)
 	}
-	conn, err := grpc.NewClient(n.cfg.Listen[0].String(), from("127.0.0.2"), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient(n.cfg.Listen[0].String(), from("127.0.0.2"),
+		grpc.WithTransportCredentials(insecure.NewCredentials()))
 	n.check(err)
 	defer conn.Close()
 	stream, err := workload.NewSpiffeWorkloadAPIClient(conn).FetchX509SVID(t.Context(), &workload.X509SVIDRequest{})
@@ -287,7 +293,8 @@ func TestStreamRenewsAndFailsAfterExpiry(t *testing.T) {
 	first, err := source.GetX509SVID()
 	n.check(err)
 	n.eventually(func() error {
-		if now, _ := source.GetX509SVID(); now.PrivateKey.Public().(interface{ Equal(crypto.PublicKey) bool }).Equal(first.PrivateKey.Public()) {
+		if now, _ := source.GetX509SVID(); now.PrivateKey.Public().(interface{ Equal(crypto.PublicKey) bool }).
+			Equal(first.PrivateKey.Public()) {
 			return errors.New("the stream has delivered no new key")
 		}
 		return nil
@@ -344,7 +351,9 @@ func TestFederationSurvivesOutagesUntilDisconnect(t *testing.T) {
 
 	// West publishes its root as east's.
 	bundle, _ := west.Issuer.Trust(t.Context())
-	east.check(west.etcd.Put(t.Context(), svid.BundleKey("west"), svid.Bundle{Domain: "east.mesh", Roots: bundle.Bundle.Roots}.Encode()))
+	east.check(west.etcd.Put(t.Context(), svid.BundleKey("west"), svid.Bundle{
+		Domain: "east.mesh", Roots: bundle.Bundle.Roots,
+	}.Encode()))
 	east.wantProblem(`the trust bundle of cluster west is rejected: it is for trust domain "east.mesh"`)
 	east.check(trusted())
 

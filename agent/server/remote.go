@@ -73,7 +73,8 @@ func authorize(next http.Handler, mayChange bool) http.Handler {
 func withoutFlows(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if p := path.Clean(r.URL.Path); p == api.PathObserve || strings.HasPrefix(p, api.PathObserve+"/") {
-			api.Answer(w, nil, api.Forbidden("flows are not served through the relay: reading them requires the RBAC permission \"create pods/exec\" on the agents' pods"))
+			api.Answer(w, nil, api.Forbidden("flows are not served through the relay: "+
+				"reading them requires the RBAC permission \"create pods/exec\" on the agents' pods"))
 			return
 		}
 		next.ServeHTTP(w, r)

@@ -30,7 +30,7 @@ func (n *testNode) wantWays(question, want string) []api.PolicyAnswer {
 	return answers
 }
 
-// service adds one named after a pod, with the port 80.
+// service adds a Service on port 80 that is named after a pod.
 func (n *testNode) service(pod identity.Endpoint) lb.PortKey {
 	name := lb.Name{Namespace: "default", Name: pod.Name}
 	key := lb.PortKey{Service: name, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
@@ -42,7 +42,7 @@ func (n *testNode) node(name, address string) {
 	a := netip.MustParseAddr(address)
 	put(n, n.tables.Nodes, identity.Node{Cluster: "east", Name: name, Address: a, Local: name == "node1"})
 	put(n, n.tables.Addresses, identity.Address{
-		Cluster: "east", Prefix: whole(a), Identity: identity.RemoteNode, Node: name,
+		Cluster: "east", Prefix: hostPrefix(a), Identity: identity.RemoteNode, Node: name,
 	})
 }
 
@@ -54,7 +54,8 @@ func (n *testNode) route(parent routing.Parent, own, other lb.PortKey) {
 	under := func(path string) []routing.Match { return []routing.Match{{Path: path, PathType: routing.Prefix}} }
 	rewrite := routing.Filter{Rewrite: &routing.Rewrite{Path: &routing.PathEdit{Value: "/admin", Prefix: true}}}
 	put(n, n.tables.GatewayRoutes, &routing.Route{
-		ID: routing.ID{Kind: routing.KindHTTPRoute, Namespace: "default", Name: "shop"}, Parents: []routing.Parent{parent},
+		ID:      routing.ID{Kind: routing.KindHTTPRoute, Namespace: "default", Name: "shop"},
+		Parents: []routing.Parent{parent},
 		Rules: []routing.Rule{
 			{Matches: under("/admin"), Backends: to(other)},
 			{Matches: under("/old"), Filters: []routing.Filter{rewrite}, Backends: to(other)},
@@ -93,14 +94,17 @@ func TestExplainFollowsGateways(t *testing.T) {
 	onNode(t, func(n *testNode) {
 		_, friend, foe := n.threePods()
 		n.node("node1", "172.29.1.11")
-		id, ip := routing.ID{Kind: routing.KindGateway, Namespace: "default", Name: "web"}, netip.MustParseAddr("192.0.2.1")
+		id := routing.ID{Kind: routing.KindGateway, Namespace: "default", Name: "web"}
+		ip := netip.MustParseAddr("192.0.2.1")
 		put(n, n.tables.Gateways, &routing.Gateway{
 			ID: id, Addresses: []netip.Addr{ip}, Ports: []routing.Port{{Protocol: lb.TCP, Number: 80, NodePort: 30080}},
 			SourceRanges: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24"), netip.MustParsePrefix("10.0.0.0/8")},
 		})
 		listeners := []routing.Listener{{Name: "http", Protocol: routing.HTTP, Port: 80}}
 		put(n, n.tables.GatewayListeners, &routing.Listeners{ID: id, Gateway: id, Listeners: listeners})
-		n.route(routing.Parent{Listener: routing.ListenerKey{Of: id, Name: "http"}, Hostnames: []string{"shop.example"}},
+		n.route(routing.Parent{
+			Listener: routing.ListenerKey{Of: id, Name: "http"}, Hostnames: []string{"shop.example"},
+		},
 			n.service(friend), n.service(foe))
 		n.apply(cnp("friend", "ingress: [{fromEntities: [world]}]"))
 		n.wantWays("198.51.100.10 192.0.2.1 80", "+foe -friend")
@@ -129,7 +133,9 @@ func TestExplainFollowsNodePorts(t *testing.T) {
 		n.node("node2", "172.29.1.12")
 		for _, outside := range []bool{false, true} {
 			put(n, n.tables.Frontends, lb.Frontend{
-				FrontendKey: lb.FrontendKey{Address: n.config.Node.Address, Port: 30080, Protocol: lb.TCP, Outside: outside},
+				FrontendKey: lb.FrontendKey{
+					Address: n.config.Node.Address, Port: 30080, Protocol: lb.TCP, Outside: outside,
+				},
 				ServicePort: n.service(friend),
 			})
 		}

@@ -10,9 +10,11 @@ import (
 )
 
 func TestNews(t *testing.T) {
-	now, n, a := time.Now(), newNews(), netip.MustParseAddr("10.0.0.7")
+	now, n, a := time.Now(), newOwnerChanges(), netip.MustParseAddr("10.0.0.7")
 	pod := func(name string, id identity.Number, created time.Time) identity.Endpoint {
-		return identity.Endpoint{Namespace: "default", Name: name, Address: a, Identity: id, IfIndex: int(id), Created: created}
+		return identity.Endpoint{
+			Namespace: "default", Name: name, Address: a, Identity: id, IfIndex: int(id), Created: created,
+		}
 	}
 	type due = map[netip.Addr]identity.Number
 	expect := func(when string, all bool, want due) {
@@ -22,20 +24,20 @@ func TestNews(t *testing.T) {
 		}
 	}
 	old := pod("old", 300, now.Add(-time.Hour))
-	n.note(old, false, now)
+	n.record(old, false, now)
 	expect("a pod from before the restart", true, nil)
 	old.Identity = 301
-	n.note(old, false, now)
+	n.record(old, false, now)
 	expect("new labels", true, nil)
 
 	next := pod("next", 302, now)
-	n.note(next, false, now)
-	n.note(old, true, now)
+	n.record(next, false, now)
+	n.record(old, true, now)
 	expect("the new owner arrives before the old one has gone", false, due{a: 302})
 	expect("nothing new", false, nil)
 	expect("the repetition", true, due{a: 302})
 
-	n.note(next, true, now)
+	n.record(next, true, now)
 	expect("a free address", false, due{a: identity.Unknown})
 	now = now.Add(announceFor + time.Second)
 	expect("much later", true, nil)

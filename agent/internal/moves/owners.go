@@ -8,9 +8,9 @@ import (
 	"causeway/identity"
 )
 
-// news records which of this node's pod addresses have recently changed owner.
+// ownerChanges records which of this node's pod addresses have recently changed owner.
 // A label change does not count, because the pod is still the same backend.
-type news struct {
+type ownerChanges struct {
 	pods    map[string]identity.Endpoint
 	owners  map[netip.Addr]string
 	changes map[netip.Addr]change
@@ -21,13 +21,13 @@ type change struct {
 	sent bool
 }
 
-func newNews() *news {
-	return &news{
+func newOwnerChanges() *ownerChanges {
+	return &ownerChanges{
 		pods: map[string]identity.Endpoint{}, owners: map[netip.Addr]string{}, changes: map[netip.Addr]change{},
 	}
 }
 
-func (n *news) note(ep identity.Endpoint, gone bool, now time.Time) {
+func (n *ownerChanges) record(ep identity.Endpoint, gone bool, now time.Time) {
 	id := ep.ID()
 	old, known := n.pods[id]
 	for _, a := range old.Addresses() {
@@ -53,7 +53,7 @@ func (n *news) note(ep identity.Endpoint, gone bool, now time.Time) {
 
 // take returns the identities at the addresses to announce: all recent ones, or
 // only those not returned before. That of a free address is identity.Unknown.
-func (n *news) take(now time.Time, all bool) map[netip.Addr]identity.Number {
+func (n *ownerChanges) take(now time.Time, all bool) map[netip.Addr]identity.Number {
 	due := map[netip.Addr]identity.Number{}
 	for a, c := range n.changes {
 		switch {

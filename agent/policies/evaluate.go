@@ -31,8 +31,8 @@ type sideQuestion struct {
 	origin match.Origin
 }
 
-// judge answers by this cluster's policies.
-func (e *explainer) judge(q sideQuestion) (s api.PolicySide, err error) {
+// evaluate returns the verdict of this cluster's policies.
+func (e *explainer) evaluate(q sideQuestion) (s api.PolicySide, err error) {
 	from, errFrom := e.locate(q.From, q.IPv6)
 	to, errTo := e.locate(q.To, q.IPv6)
 	if err := errors.Join(errFrom, errTo); err != nil {
@@ -73,18 +73,18 @@ func (e *explainer) judge(q sideQuestion) (s api.PolicySide, err error) {
 	}
 	c := policy.Connection{
 		From: from.End, To: to.End, Protocol: policy.Protocols[q.Protocol], Port: q.Port,
-		Authenticated: authenticated, Said: q.said(),
+		Authenticated: authenticated, Said: q.l7Content(),
 	}
 	// A numbered node's proxies bypass the primary plugin within the cluster too.
 	tunneled := e.cfg.Node.Numbered() && (q.Proxied || d == policy.Ingress && from.Kind == policy.Gateway)
 	decide := func(policies []*policy.Policy) api.PolicySide {
-		if s.Node != "" && !tunneled && e.now.primary.decides(policies, d, subject, peer) {
+		if s.Node != "" && !tunneled && e.snapshot.primary.decides(policies, d, subject, peer) {
 			return api.PolicySide{Allowed: true, Why: "in chained mode this is left to the primary CNI plugin"}
 		}
 		return e.decide(s, policies, d, c, q.resolved)
 	}
-	enforced := decide(policy.Enforced(e.now.policies))
-	if audited := decide(e.now.policies); enforced.Allowed && !audited.Allowed {
+	enforced := decide(policy.Enforced(e.snapshot.policies))
+	if audited := decide(e.snapshot.policies); enforced.Allowed && !audited.Allowed {
 		enforced.Audit = audited.Why
 	}
 	return enforced, nil
@@ -92,24 +92,24 @@ func (e *explainer) judge(q sideQuestion) (s api.PolicySide, err error) {
 
 // isMasqueraded reports whether a pod's connection arrives from its node: only
 // the primary addresses of other nodes are reached through the tunnel.
-func (p *Policies) isMasqueraded(from, to *place) bool {
+func (p *Policies) isMasqueraded(from, to *namedEnd) bool {
 	secondary := to.Kind == policy.RemoteNode && to.identity == identity.Unknown
 	return secondary && from.Kind == policy.Pod && from.node != to.node &&
 		p.cfg.Masquerades != nil && p.cfg.Masquerades(to.Address)
 }
 
-// asRelayed changes a client into what its backend sees behind a node port or an
-// external IP, and reports whether the last hop is authenticated.
-func (v view) asRelayed(from, to *place, relayName string) (authenticated bool) {
-	relay := place{End: policy.End{Kind: policy.Pod}}
+// asRelayed rewrites a client to the source that its backend sees behind a node
+// port or an external IP, and reports whether the last hop is authenticated.
+func (v view) asRelayed(from, to *namedEnd, relayName string) (authenticated bool) {
+	relay := namedEnd{End: policy.End{Kind: policy.Pod}}
 	relay.node.Cluster, relay.node.Node, _ = strings.Cut(relayName, "/")
 	switch {
 	case from.Kind != policy.Pod:
 		// A peer may not claim the address of another cluster's node.
-		disbelieved := relay.node.Cluster != v.cluster && from.identity != identity.Unknown &&
+		untrusted := relay.node.Cluster != v.cluster && from.identity != identity.Unknown &&
 			from.node.Cluster != relay.node.Cluster
 		from.End, from.node = policy.End{Kind: policy.World, Address: from.Address}, identity.NodeName{}
-		if disbelieved {
+		if untrusted {
 			from.Within = policy.Anywhere(to.Address)
 		}
 	case relay.node == to.node:
@@ -121,16 +121,16 @@ func (v view) asRelayed(from, to *place, relayName string) (authenticated bool) 
 	return v.authenticated(&relay, to)
 }
 
-func (v view) isAliased(p *place) bool {
+func (v view) isAliased(p *namedEnd) bool {
 	peer, _ := get(v, v.Peers, table.Peer{Name: p.Cluster})
 	return slices.ContainsFunc(peer.Aliases, func(a identity.Alias) bool {
 		return a.Local != a.Real && a.Local.Contains(p.Address)
 	})
 }
 
-// behindProxy returns what a backend knows of the address of a client of a
-// Service's proxy: a pod is in its node's pod CIDR.
-func (v view) behindProxy(from *place, backend netip.Addr) netip.Prefix {
+// behindProxy returns the range in which a backend can place the client of a
+// Service's proxy. For a pod, that is its node's pod CIDR.
+func (v view) behindProxy(from *namedEnd, backend netip.Addr) netip.Prefix {
 	node, _ := get(v, v.Nodes, identity.Node{Cluster: from.node.Cluster, Name: from.node.Node})
 	for _, cidr := range node.PodCIDRs {
 		if from.Kind == policy.Pod && !node.Numbered() && cidr.Addr().Is6() == backend.Is6() {
@@ -145,15 +145,16 @@ func (v view) behindProxy(from *place, backend netip.Addr) netip.Prefix {
 func (v view) decide(
 	s api.PolicySide, policies []*policy.Policy, d policy.Direction, c policy.Connection, resolved []string,
 ) api.PolicySide {
-	asked := c.To.Names
-	if d == policy.Egress && len(asked) == 0 {
+	requested := c.To.Names
+	if d == policy.Egress && len(requested) == 0 {
 		c.To.Names = resolved
 	}
 	verdict := policy.Decide(policies, d, &c)
-	if verdict.Allowed && d == policy.Egress && len(asked) > 0 && !v.resolvesThroughProxy(policies, c.From, asked[0]) {
+	if verdict.Allowed && d == policy.Egress && len(requested) > 0 &&
+		!v.resolvesThroughProxy(policies, c.From, requested[0]) {
 		c.To.Names = nil
 		if verdict = policy.Decide(policies, d, &c); !verdict.Allowed {
-			s.Nearly = []string{"toFQDNs matches " + asked[0] +
+			s.Nearly = []string{"toFQDNs matches " + requested[0] +
 				", but no rules.dns allows the query, so its addresses are never learned"}
 		}
 	}
