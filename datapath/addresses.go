@@ -16,11 +16,11 @@ import (
 type AddressMap struct {
 	mu sync.Mutex
 	t  *table[bpfAddressKey, bpfAddress]
-	// node is this node's address, owner its cluster.
+	// node is this node's address, and owner is its cluster.
 	node  netip.Addr
 	owner identity.ClusterID
-	// blackholes as last set, or as found in the map; nil until either. Where an
-	// address has the same prefix, the address wins.
+	// blackholes is nil until it has been set or read from the map. An address
+	// takes precedence over a blackhole with the same prefix.
 	blackholes map[bpfAddressKey]bool
 }
 
@@ -45,7 +45,8 @@ func (m *AddressMap) Update(_ context.Context, a identity.Address) error {
 
 func (m *AddressMap) entry(a identity.Address) (bpfAddress, error) {
 	if !a.Prefix.IsValid() {
-		return bpfAddress{}, fmt.Errorf("address of endpoint %q of cluster %s has no valid prefix", a.Endpoint, a.Cluster)
+		return bpfAddress{}, fmt.Errorf("address of endpoint %q of cluster %s has no valid prefix",
+			a.Endpoint, a.Cluster)
 	}
 	key := toPrefixKey(a.Prefix)
 	value := bpfAddress{Identity: uint32(a.Identity), Owner: uint8(a.ClusterID), PrefixLen: uint8(key.PrefixLen)}
@@ -55,7 +56,8 @@ func (m *AddressMap) entry(a identity.Address) (bpfAddress, error) {
 	case a.NodeAddress.IsValid():
 		value.Kind, value.Tunnel = uint8(bpfAddressKindADDRESS_REMOTE), toIP(a.NodeAddress)
 	default:
-		return bpfAddress{}, fmt.Errorf("address %s is behind node %s/%s, which has no address", a.Prefix, a.Cluster, a.Node)
+		return bpfAddress{}, fmt.Errorf("address %s is behind node %s/%s, which has no address",
+			a.Prefix, a.Cluster, a.Node)
 	}
 	return value, nil
 }
@@ -73,7 +75,9 @@ func (m *AddressMap) Delete(_ context.Context, a identity.Address) error {
 }
 
 // Prune removes stale prefixes of synced clusters. It keeps blackholes.
-func (m *AddressMap) Prune(_ context.Context, desired iter.Seq[identity.Address], synced func(identity.ClusterID) bool) error {
+func (m *AddressMap) Prune(
+	_ context.Context, desired iter.Seq[identity.Address], synced func(identity.ClusterID) bool,
+) error {
 	keep := make(map[bpfAddressKey]bool)
 	for a := range desired {
 		keep[toPrefixKey(a.Prefix)] = true
@@ -146,14 +150,14 @@ func (m *AddressMap) setBlackholes(prefixes []netip.Prefix) error {
 			err = m.t.del(key)
 		}
 		if err != nil {
-			m.blackholes[key] = true // for the next call
+			m.blackholes[key] = true // Retry on the next call.
 			errs = append(errs, err)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// taken reports whether an address has exactly this prefix.
+// taken reports whether an address entry has exactly this prefix.
 func (m *AddressMap) taken(key bpfAddressKey) (bool, error) {
 	value, ok, err := m.t.get(key)
 	return ok && uint32(value.PrefixLen) == key.PrefixLen && !value.blackhole(), err
@@ -182,7 +186,9 @@ func (m *AddressMap) remove(key bpfAddressKey) error {
 }
 
 func (m *AddressMap) blackhole(key bpfAddressKey) bpfAddress {
-	return bpfAddress{Owner: uint8(m.owner), Kind: uint8(bpfAddressKindADDRESS_BLACKHOLE), PrefixLen: uint8(key.PrefixLen)}
+	return bpfAddress{
+		Owner: uint8(m.owner), Kind: uint8(bpfAddressKindADDRESS_BLACKHOLE), PrefixLen: uint8(key.PrefixLen),
+	}
 }
 
 func (a bpfAddress) blackhole() bool {

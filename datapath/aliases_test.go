@@ -14,26 +14,32 @@ import (
 	"causeway/identity"
 )
 
-// aliasesOf are the node's local names for another node's ranges. No two nodes have
-// the same ones, so that a wrong checksum on the way out is not made good on the way in.
+// aliasesOf returns the node's aliases for another node's ranges. They differ on
+// every node, so that a checksum error on egress cannot cancel out on ingress.
 func (n *node) aliasesOf(other *node) identity.Aliases {
 	if !n.mesh.options.sameRanges || n == other {
 		return nil
 	}
 	by, of := n.row.ClusterID, other.row.ClusterID
 	return identity.Aliases{
-		{Real: netip.MustParsePrefix("10.1.0.0/20"), Local: netip.MustParsePrefix(fmt.Sprintf("100.%d.%d.0/20", 64+by, 16*of))},
-		{Real: netip.MustParsePrefix("fd00:10:1::/60"), Local: netip.MustParsePrefix(fmt.Sprintf("fdca:%d:0:%d0::/60", by, of))},
+		{
+			Real:  netip.MustParsePrefix("10.1.0.0/20"),
+			Local: netip.MustParsePrefix(fmt.Sprintf("100.%d.%d.0/20", 64+by, 16*of)),
+		},
+		{
+			Real:  netip.MustParsePrefix("fd00:10:1::/60"),
+			Local: netip.MustParsePrefix(fmt.Sprintf("fdca:%d:0:%d0::/60", by, of)),
+		},
 	}
 }
 
-// calls returns what the pod's cluster calls an address of another pod.
-func (p *pod) calls(other *pod, at netip.AddrPort) netip.AddrPort {
+// aliasAddr returns another pod's address as this pod's cluster sees it.
+func (p *pod) aliasAddr(other *pod, at netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(p.node.aliasesOf(other.node).Local(at.Addr()), at.Port())
 }
 
-// computeChecksums has the node's link put checksums into packets, as a real one
-// does. A veth leaves them out, and nobody looks at them then.
+// computeChecksums makes the node's link fill in checksums, like a real NIC. A
+// veth omits them, and then nothing verifies them.
 func (n *node) computeChecksums() {
 	t := n.mesh.t
 	n.ns.do(t, func() {
@@ -46,16 +52,18 @@ func (n *node) computeChecksums() {
 			_     [16]byte
 		}{value: &[2]uint32{unix.ETHTOOL_STXCSUM, 0}}
 		copy(request.name[:], "eth0")
-		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(socket), unix.SIOCETHTOOL, uintptr(unsafe.Pointer(&request))); errno != 0 {
+		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(socket), unix.SIOCETHTOOL,
+			uintptr(unsafe.Pointer(&request))); errno != 0 {
 			t.Errorf("turning off the offload of checksums: %v", errno)
 		}
 	})
 }
 
-// Two pods that have one address talk by their local names.
+// Two pods with the same address communicate through their aliases.
 func TestAliases(t *testing.T) {
 	for name, opts := range map[string]options{
-		"IPv4": {}, "IPv6": allIPv6, "IPv4 over IPv6": {underlay6: true, dual: true}, "IPv6 over IPv4": {ranges: []int{6}, dual: true},
+		"IPv4": {}, "IPv6": allIPv6, "IPv4 over IPv6": {underlay6: true, dual: true},
+		"IPv6 over IPv4": {ranges: []int{6}, dual: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -65,20 +73,22 @@ func TestAliases(t *testing.T) {
 			if client.addr() != server.addr() {
 				t.Fatalf("the pods have %s and %s", client.addr(), server.addr())
 			}
-			at := client.calls(server, server.echo())
+			at := client.aliasAddr(server, server.echo())
 			client.ns.reach(t, at)
 			for _, n := range m.nodes {
 				n.computeChecksums()
 			}
 			client.ns.reach(t, at)
 			client.node.ns.reach(t, at)
-			for _, option := range []func(socket int) error{func(int) error { return nil }, withHeaderOptions(at.Addr()), withoutChecksum} {
+			for _, option := range []func(socket int) error{
+				func(int) error { return nil }, withHeaderOptions(at.Addr()), withoutChecksum,
+			} {
 				conn := dialUDPWith(t, client, at, option)
-				for _, size := range []int{1, 1000, 9000} { // the last one in fragments
+				for _, size := range []int{1, 1000, 9000} { // The last is fragmented.
 					exchange(t, conn, size)
 				}
 			}
-			// The socket hears of the error only if the quoted packet is its own.
+			// The socket gets the error only if the quoted packet is its own.
 			closed := dialUDPWith(t, client, netip.AddrPortFrom(at.Addr(), 9), withHeaderOptions(at.Addr()))
 			_, err := closed.Write([]byte("anybody?"))
 			must(t, err)
@@ -105,7 +115,7 @@ func dialUDPWith(t *testing.T, from *pod, to netip.AddrPort, option func(socket 
 	return conn
 }
 
-// withHeaderOptions puts padding between IP's header and UDP's.
+// withHeaderOptions inserts padding between the IP and UDP headers.
 func withHeaderOptions(family netip.Addr) func(int) error {
 	return func(socket int) error {
 		if family.Is4() {
@@ -119,18 +129,18 @@ func withoutChecksum(socket int) error {
 	return unix.SetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_NO_CHECK, 1)
 }
 
-// A node sends from what the receiver calls a third cluster's pod.
+// A node sends from the receiver's alias for a third cluster's pod.
 func TestNodeCannotSendFromAnotherLocalName(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{sameRanges: true}, 1, 2, 3)
 	server, third := m.nodes[0].addPod(300), m.nodes[2].addPod(300)
-	liar := m.nodes[1]
-	liar.row.PodCIDRs = server.node.aliasesOf(third.node).LocalRanges(third.node.row.PodCIDRs)
-	forged := liar.addPod(300)
-	third.tell(server.node) // Agents refuse what the liar tells.
+	spoofer := m.nodes[1]
+	spoofer.row.PodCIDRs = server.node.aliasesOf(third.node).LocalRanges(third.node.row.PodCIDRs)
+	forged := spoofer.addPod(300)
+	third.publishTo(server.node) // Agents would reject the sender's claim.
 	at := server.echo()
-	if forged.ns.connects(t, forged.calls(server, at)) || server.node.drops(datapath.DropForeignIdentity) == 0 {
+	if forged.ns.connects(t, forged.aliasAddr(server, at)) || server.node.drops(datapath.DropForeignIdentity) == 0 {
 		t.Errorf("packets from %s were taken; dropped: %v", forged.addr(), unwantedDrops(server.node))
 	}
-	third.ns.reach(t, third.calls(server, at))
+	third.ns.reach(t, third.aliasAddr(server, at))
 }

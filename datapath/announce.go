@@ -13,7 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Announcement is an address that this node responds for on one interface.
+// Announcement is an address for which this node answers ARP or NDP on one
+// interface.
 type Announcement struct {
 	Address netip.Addr
 	Link    int // interface index
@@ -37,7 +38,7 @@ func (g *Gateway) Announce(all []Announcement) error {
 	for _, a := range all {
 		entries[bpfAnnouncedKey{Address: toIP(a.Address), Ifindex: uint32(a.Link)}] = bpfAnnounced{Mac: a.MAC}
 	}
-	return errors.Join(retain(&g.d.Maps.announced, entries), putAll(&g.d.Maps.announced, entries), g.noteUse())
+	return errors.Join(retain(&g.d.Maps.announced, entries), putAll(&g.d.Maps.announced, entries), g.updateUsedFlag())
 }
 
 // Advertise sends a gratuitous ARP request or an unsolicited neighbor
@@ -68,7 +69,9 @@ func send(all []Announcement, build func(Announcement) (ethernet.Frame, error)) 
 			data, err = frame.MarshalBinary()
 		}
 		if err == nil {
-			err = unix.Sendto(fd, data, 0, &unix.SockaddrLinklayer{Ifindex: a.Link, Protocol: toBE16(uint16(frame.EtherType))})
+			err = unix.Sendto(fd, data, 0, &unix.SockaddrLinklayer{
+				Ifindex: a.Link, Protocol: toBE16(uint16(frame.EtherType)),
+			})
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("sending ARP or NDP for %s on interface %d: %w", a.Address, a.Link, err))
@@ -83,7 +86,8 @@ func (a Announcement) advertisement() (ethernet.Frame, error) {
 		return a.arpFrom(a.Address)
 	}
 	return a.ndpFrame(a.Address, netip.IPv6LinkLocalAllNodes(), &ndp.NeighborAdvertisement{
-		Override: true, TargetAddress: a.Address, Options: []ndp.Option{&ndp.LinkLayerAddress{Direction: ndp.Target, Addr: a.MAC[:]}},
+		Override: true, TargetAddress: a.Address,
+		Options: []ndp.Option{&ndp.LinkLayerAddress{Direction: ndp.Target, Addr: a.MAC[:]}},
 	})
 }
 
@@ -113,7 +117,8 @@ func (a Announcement) ndpFrame(from, group netip.Addr, m ndp.Message) (ethernet.
 	message, err := ndp.MarshalMessageChecksum(m, from, group)
 	header := []byte{version, 0, 0, 0, 0, byte(len(message)), unix.IPPROTO_ICMPV6, hopLimit}
 	return ethernet.Frame{
-		Source: a.MAC[:], Destination: append(net.HardwareAddr{0x33, 0x33}, group.AsSlice()[12:]...), EtherType: ethernet.EtherTypeIPv6,
-		Payload: slices.Concat(header, from.AsSlice(), group.AsSlice(), message),
+		Source: a.MAC[:], Destination: append(net.HardwareAddr{0x33, 0x33}, group.AsSlice()[12:]...),
+		EtherType: ethernet.EtherTypeIPv6,
+		Payload:   slices.Concat(header, from.AsSlice(), group.AsSlice(), message),
 	}, err
 }

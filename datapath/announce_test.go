@@ -33,7 +33,7 @@ func (n *node) mac() string {
 }
 
 // neighbor returns the MAC that the client has learned for an address, or "".
-func (c stranger) neighbor(t *testing.T, a netip.Addr, forget bool) (mac string) {
+func (c externalHost) neighbor(t *testing.T, a netip.Addr, forget bool) (mac string) {
 	c.ns.do(t, func() {
 		all, err := netlink.NeighList(0, netlink.FAMILY_ALL)
 		must(t, err)
@@ -76,21 +76,27 @@ func TestOneNodeRespondsForAnAddress(t *testing.T) {
 		first.announce(netip.Addr{})
 		all := second.announce(vip.Addr())
 		second.ns.do(t, func() { must(t, second.dp.Gateway().Advertise(all)) })
-		testenv.Eventually(t, "the client learns the successor's MAC", func() bool { return client.neighbor(t, vip.Addr(), false) == second.mac() })
+		testenv.Eventually(t, "the client learns the successor's MAC", func() bool {
+			return client.neighbor(t, vip.Addr(), false) == second.mac()
+		})
 
-		// The first node announces the address for a moment, unnoticed by the second.
+		// The first node briefly announces the address, unnoticed by the second.
 		all = first.announce(vip.Addr())
 		first.ns.do(t, func() { must(t, first.dp.Gateway().Advertise(all)) })
-		testenv.Eventually(t, "the client follows the first node", func() bool { return client.neighbor(t, vip.Addr(), false) == first.mac() })
+		testenv.Eventually(t, "the client follows the first node", func() bool {
+			return client.neighbor(t, vip.Addr(), false) == first.mac()
+		})
 		first.announce(netip.Addr{})
 		first.ns.do(t, func() { must(t, first.dp.Gateway().Probe(all)) })
-		testenv.Eventually(t, "a probe makes the second node advertise", func() bool { return client.neighbor(t, vip.Addr(), false) == second.mac() })
+		testenv.Eventually(t, "a probe makes the second node advertise", func() bool {
+			return client.neighbor(t, vip.Addr(), false) == second.mac()
+		})
 
-		// The first node still serves what is routed to it, and must resolve the
-		// client without claiming the address.
+		// The first node still serves traffic that is routed to it, and must
+		// resolve the client without claiming the address.
 		client.route(t, vip.Addr(), first.row.Address)
 		client.ns.do(t, func() { sysctl(t, "net/ipv4/neigh/eth0/locktime", "0") })
-		stranger{ns: first.ns}.neighbor(t, client.addr, true)
+		externalHost{ns: first.ns}.neighbor(t, client.addr, true)
 		seen(t, client.ns.ask(t, vip))
 		if got := client.neighbor(t, vip.Addr(), false); got != second.mac() {
 			t.Errorf("a response from another node changed the client's entry to %q, want %s", got, second.mac())
@@ -104,7 +110,7 @@ func TestServiceAddressIsAnnounced(t *testing.T) {
 		t.Parallel()
 		m := newOutsideMesh(t, opts, 1)
 		n, vip, client := m.nodes[0], m.virtualIP(), newClient(t, m)
-		backend := n.addPod(300).tells()
+		backend := n.addPod(300).serveIdentify()
 		n.openOutside(vip, false, backend)
 		n.announce(vip.Addr())
 		got, conn := client.ask(t, "tcp", vip)

@@ -25,7 +25,7 @@ const (
 	AttachClsact = "clsact"
 )
 
-// hook is the place of a device where a program sees its packets.
+// hook is a tc attach point: ingress or egress.
 type hook uint8
 
 const (
@@ -33,13 +33,15 @@ const (
 	egress
 )
 
-// attacher attaches programs in a way that outlives the process: as links pinned in dir, or
-// as filters. Where a program is attached already it is replaced, and no packet is missed.
+// attacher attaches programs so that they outlive the process, either as BPF
+// links pinned in dir or as tc filters. It replaces an attached program
+// atomically, so no packet is missed.
 type attacher struct {
 	dir  string
 	mode string
 
-	// mu orders changes of filters. filters has those that are to stay by name, problems what is wrong with which.
+	// mu serializes filter changes. filters holds the desired filters and
+	// problems their current faults, both by name.
 	mu       sync.Mutex
 	filters  map[string]filter
 	problems map[string]string
@@ -57,8 +59,8 @@ func AttachIngress(dir, name string, ifindex int, prog *ebpf.Program) error {
 	return a.device(name, ifindex, ingress, prog)
 }
 
-// device attaches prog to a network device of the calling thread's namespace. The name tells this attachment
-// from all others of the node.
+// device attaches prog to a network device in the calling thread's namespace.
+// name must be unique on the node.
 func (a *attacher) device(name string, ifindex int, at hook, prog *ebpf.Program) error {
 	if a.mode == AttachTCX {
 		err := a.tcx(name, ifindex, at, prog)
@@ -76,7 +78,7 @@ func (a *attacher) device(name string, ifindex int, at hook, prog *ebpf.Program)
 	return a.remove(name)
 }
 
-// move attaches prog as device does, and takes it off the device that it was attached to by this name before.
+// move is like device, but also detaches name from its previous device.
 func (a *attacher) move(name string, ifindex int, at hook, prog *ebpf.Program) error {
 	if err := a.device(name, ifindex, at, prog); err != nil {
 		return err
@@ -84,7 +86,7 @@ func (a *attacher) move(name string, ifindex int, at hook, prog *ebpf.Program) e
 	return removeNamedFilters(name, at, ifindex)
 }
 
-// detach takes the program of that name off whichever device it is attached to; none is no error.
+// detach removes the named program from its device, if it is attached.
 func (a *attacher) detach(name string, at hook) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -103,7 +105,7 @@ func (a *attacher) tcx(name string, ifindex int, at hook, prog *ebpf.Program) er
 	if at == egress {
 		attach = ebpf.AttachTCXEgress
 	}
-	// Before other people's programs, whose verdict may be the last.
+	// Run first, because another program's verdict may end the chain.
 	l, err := link.AttachTCX(link.TCXOptions{Interface: ifindex, Program: prog, Attach: attach, Anchor: link.Head()})
 	if err != nil {
 		return fmt.Errorf("attaching %s to device %d: %w", name, ifindex, err)
@@ -111,7 +113,7 @@ func (a *attacher) tcx(name string, ifindex int, at hook, prog *ebpf.Program) er
 	return a.pin(l, name)
 }
 
-// cgroup attaches prog to the cgroup of the path.
+// cgroup attaches prog to the cgroup at path.
 func (a *attacher) cgroup(name, path string, attach ebpf.AttachType, prog *ebpf.Program) error {
 	var st syscall.Stat_t
 	if err := syscall.Stat(path, &st); err != nil {
@@ -155,8 +157,9 @@ func (a *attacher) namespace(name string, prog *ebpf.Program) error {
 	return a.pin(l, name)
 }
 
-// replace puts prog into the pinned link of that name, if there is one and it is at the right place. One
-// that is elsewhere, or whose device is gone, is removed.
+// replace updates the named pinned link to prog, and reports whether the link
+// exists and satisfies inPlace. It removes a link that is attached elsewhere or
+// whose device is gone.
 func (a *attacher) replace(name string, prog *ebpf.Program, inPlace func(*link.Info) bool) (bool, error) {
 	l, err := link.LoadPinnedLink(a.path(name), nil)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -189,7 +192,7 @@ func (a *attacher) pin(l link.Link, name string) error {
 	return nil
 }
 
-// remove takes the pinned link away, and with it the program off its device.
+// remove unpins a link, which detaches its program.
 func (a *attacher) remove(name string) error {
 	if err := os.Remove(a.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("removing the pinned link: %w", err)
@@ -213,3 +216,14 @@ func (a *attacher) names(prefix string) ([]string, error) {
 }
 
 func (a *attacher) path(name string) string { return filepath.Join(a.dir, name) }
+
+// hasDevice reports whether the device of a pinned link still exists.
+func (a *attacher) hasDevice(name string) bool {
+	l, err := link.LoadPinnedLink(a.path(name), nil)
+	if err != nil {
+		return false
+	}
+	defer l.Close()
+	info, err := l.Info()
+	return err == nil && info.TCX() != nil && info.TCX().Ifindex != 0
+}

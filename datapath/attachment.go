@@ -30,7 +30,7 @@ type Link struct {
 	Subnets []netip.Prefix
 }
 
-// Attachment returns what [Datapath.ServeLinks] last found. It is immutable.
+// Attachment returns the result of the last [Datapath.ServeLinks]. It is immutable.
 func (g *Gateway) Attachment() *Attachment { return g.d.attachment.Load() }
 
 // Subnets returns the links' networks as identity.Node publishes them.
@@ -52,7 +52,9 @@ func attachmentOf(links []nodeLink, served []int, addresses []netip.Addr) *Attac
 		if !slices.Contains(served, attrs.Index) || overlay || len(attrs.HardwareAddr) != len(Link{}.MAC) {
 			continue
 		}
-		link := Link{Index: attrs.Index, MAC: [6]byte(attrs.HardwareAddr), Running: attrs.RawFlags&unix.IFF_LOWER_UP != 0}
+		link := Link{
+			Index: attrs.Index, MAC: [6]byte(attrs.HardwareAddr), Running: attrs.RawFlags&unix.IFF_LOWER_UP != 0,
+		}
 		for _, p := range l.addresses {
 			if p.Addr().IsGlobalUnicast() && !p.IsSingleIP() {
 				link.Subnets = append(link.Subnets, p.Masked())
@@ -76,7 +78,8 @@ const (
 func ListeningPorts() (map[uint16]bool, error) {
 	ports := map[uint16]bool{}
 	for family, size := range map[byte]int{unix.AF_INET: 4, unix.AF_INET6: 16} {
-		// The library would list every connection too.
+		// The netlink library cannot filter by state, and would dump every
+		// connection.
 		query := make([]byte, diagRequestLen)
 		query[0], query[1] = family, unix.IPPROTO_TCP
 		binary.NativeEndian.PutUint32(query[diagStates:], 1<<netlink.TCP_LISTEN)

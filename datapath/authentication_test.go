@@ -26,8 +26,8 @@ const (
 	bystander
 )
 
-// moment is how long to wait for a packet whose drop is also checked for.
-const moment = 50 * time.Millisecond
+// dropWait is how long to wait for a packet whose drop is also checked for.
+const dropWait = 50 * time.Millisecond
 
 // requireAuthentication gives the pod those rules, for identities of the peer's cluster.
 func (p *pod) requireAuthentication(t *testing.T, d policy.Direction, peer *pod, l7 *policy.L7) {
@@ -35,12 +35,15 @@ func (p *pod) requireAuthentication(t *testing.T, d policy.Direction, peer *pod,
 		return policy.Rule{
 			Direction: d, Authenticated: required, L7: l7,
 			Peers: []policy.Peer{{Kind: policy.Pod, Pods: policy.Selector{policy.Is("app", app)}}},
-			Ports: []policy.Port{{Protocol: policy.TCP, First: 1, Last: 9999}, {Protocol: policy.UDP, First: 1, Last: 9999}},
+			Ports: []policy.Port{
+				{Protocol: policy.TCP, First: 1, Last: 9999}, {Protocol: policy.UDP, First: 1, Last: 9999},
+			},
 		}
 	}
 	spec := policy.Spec{Rules: []policy.Rule{rule("trusted", true), rule("bystander", false)}}
 	spec.Isolates[d] = true
-	set := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}}, &policy.End{Kind: policy.Pod}, nil)
+	set := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}},
+		&policy.End{Kind: policy.Pod}, nil)
 	kernel := p.node.dp.Policies()
 	p.node.ns.do(t, func() {
 		must(t, kernel.Open())
@@ -54,9 +57,9 @@ func (p *pod) requireAuthentication(t *testing.T, d policy.Direction, peer *pod,
 	})
 }
 
-// become changes the pod's identity on its own node only, so that other nodes'
-// address maps are stale, as after another pod has taken over the address.
-func (p *pod) become(t *testing.T, local uint16) {
+// setLocalIdentity changes the pod's identity on its own node only, so that other
+// nodes' address maps are stale, as after another pod has taken over the address.
+func (p *pod) setLocalIdentity(t *testing.T, local uint16) {
 	p.row.Identity = identity.Compose(p.node.row.ClusterID, local)
 	p.node.ns.do(t, func() { must(t, p.node.dp.Endpoints().Update(t.Context(), p.row)) })
 }
@@ -72,7 +75,7 @@ func (n *node) denied(t *testing.T, sender identity.Number, protocol policy.Prot
 
 func (n *node) awaitDenial(t *testing.T, sender identity.Number, protocol policy.Protocol, port uint16) {
 	t.Helper()
-	for end := time.Now().Add(patience); !n.denied(t, sender, protocol, port); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(packetTimeout); !n.denied(t, sender, protocol, port); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("no %s packet of identity %d was denied on port %d", protocol, sender, port)
 		}
@@ -106,17 +109,17 @@ func testAuthentication(t *testing.T, opts options) {
 			}
 			at := server.echoAt(t, 7001+uint16(d))
 			for network, protocol := range map[string]policy.Protocol{"tcp": policy.TCP, "udp": policy.UDP} {
-				peer.become(t, trusted)
+				peer.setLocalIdentity(t, trusted)
 				conn := client.ns.mustDial(t, network, at)
 				exchange(t, conn, 100)
-				peer.become(t, relabeled)
+				peer.setLocalIdentity(t, relabeled)
 				exchange(t, conn, 100)
 
-				peer.become(t, bystander)
+				peer.setLocalIdentity(t, bystander)
 				_, err := conn.Write([]byte("x"))
 				must(t, err)
 				east.awaitDenial(t, peer.row.Identity, protocol, at.Port())
-				must(t, conn.SetReadDeadline(time.Now().Add(moment)))
+				must(t, conn.SetReadDeadline(time.Now().Add(dropWait)))
 				if n, _ := conn.Read(make([]byte, 1)); n != 0 {
 					t.Errorf("%s: a packet of the other identity was delivered", network)
 				}
@@ -124,10 +127,13 @@ func testAuthentication(t *testing.T, opts options) {
 				events := east.allFlowEvents(t)
 				kinds := events.authenticated(conn)
 				// The client's node has verified nothing before the first reply.
-				if !slices.Contains(kinds, "established") || slices.Contains(kinds, "denied") || slices.Contains(kinds, "opened") != (d == policy.Ingress) {
+				if !slices.Contains(kinds, "established") || slices.Contains(kinds, "denied") ||
+					slices.Contains(kinds, "opened") != (d == policy.Ingress) {
 					t.Errorf("%s: authenticated are %q of\n%s", network, kinds, events)
 				}
-				if !slices.ContainsFunc(events, func(e datapath.FlowEvent) bool { return e.Verdict == datapath.PolicyDenied }) {
+				if !slices.ContainsFunc(events, func(e datapath.FlowEvent) bool {
+					return e.Verdict == datapath.PolicyDenied
+				}) {
 					t.Errorf("%s: the drop is not among\n%s", network, events)
 				}
 				if kinds := west.allFlowEvents(t).authenticated(conn); kinds != nil {
@@ -141,9 +147,9 @@ func testAuthentication(t *testing.T, opts options) {
 		client, server := east.addPod(310), west.addPod(trusted)
 		client.requireAuthentication(t, policy.Egress, server, nil)
 		at := server.echoAt(t, 7005)
-		server.become(t, bystander)
+		server.setLocalIdentity(t, bystander)
 		client.ns.do(t, func() {
-			if conn, err := net.DialTimeout("tcp", at.String(), 4*moment); err == nil {
+			if conn, err := net.DialTimeout("tcp", at.String(), 4*dropWait); err == nil {
 				conn.Close()
 				t.Error("the client has connected to the other identity")
 			}
@@ -151,8 +157,8 @@ func testAuthentication(t *testing.T, opts options) {
 		east.awaitDenial(t, server.row.Identity, policy.TCP, at.Port())
 
 		// Once the node knows, the rule without the requirement applies.
-		server.tell(east)
-		conn := client.ns.talk(t, "tcp", at, 100)
+		server.publishTo(east)
+		conn := client.ns.dialAndExchange(t, "tcp", at, 100)
 		if kinds := east.allFlowEvents(t).authenticated(conn); kinds != nil {
 			t.Errorf("%q are authenticated without a check", kinds)
 		}
@@ -168,13 +174,15 @@ func testAuthenticationOfFarLeg(t *testing.T, client, server *pod) {
 	n.ns.do(t, func() {
 		lo, err := netlink.LinkByName("lo")
 		must(t, err)
-		must(t, netlink.AddrAdd(lo, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(n.podSide(), n.podSide().BitLen())), Flags: unix.IFA_F_NODAD}))
+		must(t, netlink.AddrAdd(lo, &netlink.Addr{
+			IPNet: ipNet(netip.PrefixFrom(n.podSide(), n.podSide().BitLen())), Flags: unix.IFA_F_NODAD,
+		}))
 		var cfg net.ListenConfig
 		cfg.SetMultipathTCP(false)
 		listener, err = cfg.Listen(t.Context(), "tcp", netip.AddrPortFrom(n.podSide(), policy.DetourPort).String())
 		must(t, err)
 	})
-	settled(t, n.ns)
+	awaitReady(t, n.ns)
 	if t.Failed() {
 		return
 	}
@@ -188,18 +196,20 @@ func testAuthenticationOfFarLeg(t *testing.T, client, server *pod) {
 	defer near.Close()
 	var far net.Conn
 	n.ns.do(t, func() {
-		dialer := net.Dialer{Timeout: patience, LocalAddr: &net.TCPAddr{IP: n.podSide().AsSlice()}, Control: onward}
+		dialer := net.Dialer{
+			Timeout: packetTimeout, LocalAddr: &net.TCPAddr{IP: n.podSide().AsSlice()}, Control: onward,
+		}
 		far, err = dialer.Dial("tcp", near.RemoteAddr().String())
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer far.Close()
-	must(t, far.SetDeadline(time.Now().Add(patience)))
+	must(t, far.SetDeadline(time.Now().Add(packetTimeout)))
 	exchange(t, far, 100)
-	server.become(t, relabeled)
+	server.setLocalIdentity(t, relabeled)
 	exchange(t, far, 100)
-	server.become(t, bystander)
+	server.setLocalIdentity(t, bystander)
 	_, err = far.Write([]byte("x"))
 	must(t, err)
 	n.awaitDenial(t, server.row.Identity, policy.TCP, at.Port())
@@ -223,7 +233,10 @@ func TestAuthenticationOnOneNode(t *testing.T) {
 		conn := client.ns.mustDial(t, "udp", at)
 		exchange(t, conn, 100)
 
-		reply := packet{src: at.Addr(), srcPort: at.Port(), dst: client.addr(), dstPort: addrPortOf(conn.LocalAddr()).Port(), payload: []byte("x")}
+		reply := packet{
+			src: at.Addr(), srcPort: at.Port(), dst: client.addr(), dstPort: addrPortOf(conn.LocalAddr()).Port(),
+			payload: []byte("x"),
+		}
 		reply.srcMAC, reply.dstMAC = client.row.HostMAC, client.row.MAC
 		n.ns.do(t, func() {
 			fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)

@@ -15,14 +15,14 @@ import (
 	stocktun "golang.zx2c4.com/wireguard/tun"
 )
 
-// bareArgument makes the test's program be a WireGuard device with nothing of Causeway.
+// bareArgument makes the test binary run plain wireguard-go, without Causeway.
 const bareArgument = "serve-bare-wireguard"
 
-// bareReady is what the process says when its device works.
+// bareReady is printed by that process once its device works.
 const bareReady = "ready"
 
-// serveBare is WireGuard on the TUN device that comes with it. Its configuration (https://www.wireguard.com/xplatform/) is read from standard input, at whose end
-// it ends.
+// serveBare runs wireguard-go on its own TUN device. It reads the configuration
+// (https://www.wireguard.com/xplatform/) from standard input, and exits at EOF.
 func serveBare(name string) error {
 	tun, err := stocktun.CreateTUN(name, wireGuardMTU)
 	if err != nil {
@@ -41,14 +41,14 @@ func serveBare(name string) error {
 	return err
 }
 
-// startBare starts a process that is a WireGuard device in the namespace until the test ends.
+// startBare runs a plain WireGuard process in the namespace until the test ends.
 func startBare(t testing.TB, in namespace, name, config string) {
 	t.Helper()
 	program, err := os.Executable()
 	must(t, err)
 	cmd := exec.Command(program, bareArgument, name)
 	cmd.Stderr = os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // as Causeway's, since the scheduler may tell sessions apart
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // like Causeway's: the scheduler may group by session
 	stdin, err := cmd.StdinPipe()
 	must(t, err)
 	stdout, err := cmd.StdoutPipe()
@@ -61,7 +61,7 @@ func startBare(t testing.TB, in namespace, name, config string) {
 		must(t, stdin.Close())
 		must(t, cmd.Wait())
 	})
-	_, err = io.WriteString(stdin, config+"\n") // An empty line ends it.
+	_, err = io.WriteString(stdin, config+"\n") // An empty line ends the configuration.
 	line, e := bufio.NewReader(stdout).ReadString('\n')
 	if err := errors.Join(err, e); err != nil || line != bareReady+"\n" {
 		t.Fatalf("the bare WireGuard device %s said %q: %v", name, line, err)

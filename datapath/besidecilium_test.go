@@ -15,14 +15,18 @@ import (
 	"causeway/testbed/neighbours"
 )
 
-// TestBesideCilium: on kernels without tcx Cilium's filter, whose verdict is the last, comes before ours, or takes ours away. Pods reach other clusters all the same.
+// Without tcx, Cilium's filter, whose verdict is final, can preempt or remove
+// ours. Pods must still reach other clusters.
 func TestBesideCilium(t *testing.T) {
 	m := newMesh(t, options{chained: true, clsact: true}, 1, 2)
 	n := m.nodes[0]
 	client, remote := n.addChainedPod(300), m.nodes[1].addChainedPod(300)
 	at := netip.AddrPortFrom(remote.addr(), 7000)
 	remote.ns.do(t, func() { serveEcho(t, at) })
-	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, License: "MIT", Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, 0), asm.Return()}}) // TC_ACT_OK
+	// TC_ACT_OK
+	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{
+		Type: ebpf.SchedCLS, License: "MIT", Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, 0), asm.Return()},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,11 +41,11 @@ func TestBesideCilium(t *testing.T) {
 	}
 	attach := func(link netlink.Link) error { return neighbours.Cilium(link, program.FD()) }
 
-	// Cilium was first: the runtime calls its plugin before ours.
+	// Cilium attaches first, because the runtime calls its plugin before ours.
 	cilium(attach)
 	n.ns.do(t, func() { must(t, n.dp.Endpoints().Update(t.Context(), client.row)) })
 	client.ns.reach(t, at)
-	cilium(attach) // its program is made anew
+	cilium(attach) // Cilium reloads its program.
 	client.ns.reach(t, at)
 
 	cilium(neighbours.CiliumLetsGo)
@@ -60,7 +64,7 @@ func TestBesideCilium(t *testing.T) {
 		t.Errorf("problems are left: %q", p)
 	}
 
-	// Where a filter of another kind has the first priority, no program can come before it.
+	// No BPF program can precede a non-BPF filter at the highest priority.
 	end()
 	cilium(neighbours.CiliumLetsGo)
 	cilium(func(link netlink.Link) error {
@@ -71,11 +75,12 @@ func TestBesideCilium(t *testing.T) {
 	defer n.keepFilters()()
 	testenv.Eventually(t, "the neighbour is named", func() bool {
 		p := n.dp.Problems()
-		return len(p) == 1 && strings.Contains(p[0], "on interface "+client.link.Name+", a filter of kind u32 and priority 1 runs before Causeway's BPF program")
+		return len(p) == 1 && strings.Contains(p[0],
+			"on interface "+client.link.Name+", a filter of kind u32 and priority 1 runs before Causeway's BPF program")
 	})
 }
 
-// keepFilters does what an agent does beside its other work, until it is ended.
+// keepFilters runs KeepFilters, as an agent does, until end is called.
 func (n *node) keepFilters() (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})

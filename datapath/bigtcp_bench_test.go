@@ -9,8 +9,8 @@ import (
 	"causeway/internal/bigtcp"
 )
 
-// BenchmarkBigTCP sends TCP between the same two pods with a mode and with off,
-// in turns, and reports the Gbit/s of each.
+// BenchmarkBigTCP alternates between a mode and off for TCP between the same
+// two pods, and reports the Gbit/s of each.
 func BenchmarkBigTCP(b *testing.B) {
 	for _, c := range []struct {
 		name                 string
@@ -41,7 +41,7 @@ func BenchmarkBigTCP(b *testing.B) {
 			if state := m.setBigTCP(c.mode); c.on && state.Size == 0 {
 				b.Fatalf("BIG TCP is off: %s", state.Reason)
 			}
-			path, took := course{from.ns, to.ns, to.addr()}, map[bigtcp.Mode]time.Duration{}
+			path, took := benchPath{from.ns, to.ns, to.addr()}, map[bigtcp.Mode]time.Duration{}
 			// Without encryption, turnMiB take 25 ms, much of it in TCP's slow start.
 			// Where both sides should be equal, short turns keep the noise low.
 			mib := 4 * turnMiB
@@ -51,7 +51,7 @@ func BenchmarkBigTCP(b *testing.B) {
 			case c.opts.encrypted:
 				mib = turnMiB
 			}
-			path.turn(b) // The first one would pay for warming up.
+			path.turn(b) // warm-up
 			for b.Loop() {
 				for _, mode := range []bigtcp.Mode{c.mode, bigtcp.Off, bigtcp.Off, c.mode} {
 					m.setBigTCP(mode)

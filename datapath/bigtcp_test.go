@@ -50,7 +50,7 @@ func (m *mesh) forceBigTCP(t *testing.T) (throughTunnels bool) {
 // A bigWatch reports whether a packet above 64 KiB has passed since the last call.
 type bigWatch func() bool
 
-// watchBig watches what a namespace's eth0 sends, or what it receives.
+// watchBig watches the packets that a namespace's eth0 sends, or receives.
 func (n namespace) watchBig(t *testing.T, sent bool) bigWatch {
 	const packetType = 0xfffff000 + 4 // SKF_AD_OFF + SKF_AD_PKTTYPE
 	want := uint32(unix.PACKET_HOST)
@@ -71,8 +71,11 @@ func (n namespace) watchBig(t *testing.T, sent bool) bigWatch {
 		must(t, err)
 		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 		must(t, err)
-		must(t, unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}))
-		must(t, unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: 0x0300, Ifindex: link.Attrs().Index})) // ETH_P_ALL, in network order
+		must(t, unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{
+			Len: uint16(len(filter)), Filter: &filter[0],
+		}))
+		// ETH_P_ALL, in network order
+		must(t, unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: 0x0300, Ifindex: link.Attrs().Index}))
 	})
 	t.Cleanup(func() { unix.Close(fd) })
 	return func() (seen bool) {
@@ -89,7 +92,9 @@ const bulkSize = 2 << 20
 
 // useReno makes packet sizes independent of the rate, which BBR's are not.
 func useReno(t *testing.T, conn net.Conn) {
-	onSocket(t, conn, func(fd int) error { return unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno") })
+	onSocket(t, conn, func(fd int) error {
+		return unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno")
+	})
 }
 
 // serveBulk echoes blocks of bulkSize, each in one write.
@@ -163,7 +168,8 @@ func bulk(t *testing.T, conn net.Conn, watches ...bigWatch) (total int) {
 	return total
 }
 
-// watchEnds watches what two pods receive or, if the path segments it, send.
+// watchEnds watches the packets that two pods receive or, if the path segments
+// them, send.
 func watchEnds(t *testing.T, whole bool, a, b namespace) []bigWatch {
 	return []bigWatch{a.watchBig(t, !whole), b.watchBig(t, !whole)}
 }
@@ -229,7 +235,9 @@ func TestBigTCP(t *testing.T) {
 			local := n.proxied()
 			n.openShop(lb.AffinityNone, far)
 			n.setFrontend(local, n.l7Shop())
-			must(t, n.dp.Proxy().Set([]*net.TCPListener{n.ns.serveBulk(t, "127.0.0.1:0"), n.ns.serveBulk(t, "[::1]:0")}))
+			must(t, n.dp.Proxy().Set([]*net.TCPListener{
+				n.ns.serveBulk(t, "127.0.0.1:0"), n.ns.serveBulk(t, "[::1]:0"),
+			}))
 			bulk(t, client.ns.dialBulk(t, n.shop()), client.ns.watchBig(t, true), client.ns.watchBig(t, false))
 		})
 		if tooBig := n.drops(datapath.DropTooBig) + far.node.drops(datapath.DropTooBig); tooBig != 0 {
@@ -256,7 +264,8 @@ func TestBigTCPWithPolicyAndPathMTU(t *testing.T) {
 		m.narrow(1300)
 		bulk(t, conn, watches...)
 		if mtu := pathMTU(t, conn); mtu != 1300 || n.drops(datapath.DropTooBig) == 0 {
-			t.Errorf("the path MTU is %d after %d packets that were too big, want 1300", mtu, n.drops(datapath.DropTooBig))
+			t.Errorf("the path MTU is %d after %d packets that were too big, want 1300",
+				mtu, n.drops(datapath.DropTooBig))
 		}
 		if denied := n.drops(datapath.DropPolicy); denied != 0 {
 			t.Errorf("policy dropped %d packets or errors about them", denied)
@@ -272,7 +281,7 @@ func TestBigTCPWithAliases(t *testing.T) {
 		client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(301)
 		server.ns.serveBulk(t, ":7001")
 		whole := m.forceBigTCP(t)
-		conn := client.ns.dialBulk(t, client.calls(server, netip.AddrPortFrom(server.addr(), 7001)))
+		conn := client.ns.dialBulk(t, client.aliasAddr(server, netip.AddrPortFrom(server.addr(), 7001)))
 		bulk(t, conn, watchEnds(t, whole, client.ns, server.ns)...)
 		// Now the underlay segments, and receivers verify the translated checksums.
 		for _, n := range m.nodes {
@@ -291,5 +300,6 @@ func TestBigTCPWithEncryption(t *testing.T) {
 	client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(301)
 	server.ns.serveBulk(t, ":7001")
 	m.forceBigTCP(t)
-	bulk(t, client.ns.dialBulk(t, netip.AddrPortFrom(server.addr(), 7001)), watchEnds(t, false, client.ns, server.ns)...)
+	bulk(t, client.ns.dialBulk(t, netip.AddrPortFrom(server.addr(), 7001)),
+		watchEnds(t, false, client.ns, server.ns)...)
 }

@@ -24,76 +24,78 @@ type socketHook struct {
 
 // socketHooks returns the programs in the order of attachment: those that undo
 // or clean up a translation come before those that make one.
-func (d *Datapath) socketHooks() []socketHook {
+func socketHooks(p *socketPrograms) []socketHook {
 	return []socketHook{
-		{"sock-release", ebpf.AttachCgroupInetSockRelease, d.socket.SockRelease},
-		{"recvmsg4", ebpf.AttachCGroupUDP4Recvmsg, d.socket.Recvmsg4},
-		{"recvmsg6", ebpf.AttachCGroupUDP6Recvmsg, d.socket.Recvmsg6},
-		{"getpeername4", ebpf.AttachCgroupInet4GetPeername, d.socket.Getpeername4},
-		{"getpeername6", ebpf.AttachCgroupInet6GetPeername, d.socket.Getpeername6},
-		{"sendmsg4", ebpf.AttachCGroupUDP4Sendmsg, d.socket.Sendmsg4},
-		{"sendmsg6", ebpf.AttachCGroupUDP6Sendmsg, d.socket.Sendmsg6},
-		{"connect4", ebpf.AttachCGroupInet4Connect, d.socket.Connect4},
-		{"connect6", ebpf.AttachCGroupInet6Connect, d.socket.Connect6},
+		{"sock-release", ebpf.AttachCgroupInetSockRelease, p.SockRelease},
+		{"recvmsg4", ebpf.AttachCGroupUDP4Recvmsg, p.Recvmsg4},
+		{"recvmsg6", ebpf.AttachCGroupUDP6Recvmsg, p.Recvmsg6},
+		{"getpeername4", ebpf.AttachCgroupInet4GetPeername, p.Getpeername4},
+		{"getpeername6", ebpf.AttachCgroupInet6GetPeername, p.Getpeername6},
+		{"sendmsg4", ebpf.AttachCGroupUDP4Sendmsg, p.Sendmsg4},
+		{"sendmsg6", ebpf.AttachCGroupUDP6Sendmsg, p.Sendmsg6},
+		{"connect4", ebpf.AttachCGroupInet4Connect, p.Connect4},
+		{"connect6", ebpf.AttachCGroupInet6Connect, p.Connect6},
 	}
 }
 
-// childPrefix begins the names of the links to child cgroups. The cgroup's ID
-// follows, because bpffs does not allow the dot in kubepods.slice.
+// childPrefix starts the names of links to child cgroups. The cgroup's ID follows
+// rather than its name, because bpffs rejects the dot in kubepods.slice.
 const childPrefix = "cgroup-"
 
-// childCgroups is the state of [Config.ChildCgroups].
-type childCgroups struct {
-	enabled bool
+// socketAttacher attaches the socket programs to a cgroup or, with
+// [Config.ChildCgroups], to each of its children.
+type socketAttacher struct {
+	attacher *attacher
+	hooks    []socketHook
+	cgroup   string
+	perChild bool
 
 	mu       sync.Mutex
-	attached map[uint64]bool // by cgroup ID
+	attached map[uint64]bool // children, by cgroup ID
 	problems []string
 }
 
-// attachSockets attaches the socket programs to the cgroup or to its children,
-// and then detaches them from the other place.
-func (d *Datapath) attachSockets() error {
-	hooks := d.socketHooks()
-	if !d.children.enabled {
-		for _, h := range hooks {
-			if err := d.attacher.cgroup(h.name, d.cgroup, h.attach, h.prog); err != nil {
+// attach attaches the programs to the cgroup or to its children, and then
+// removes the links of the other mode.
+func (s *socketAttacher) attach() error {
+	if !s.perChild {
+		for _, h := range s.hooks {
+			if err := s.attacher.cgroup(h.name, s.cgroup, h.attach, h.prog); err != nil {
 				return err
 			}
 		}
-		return d.detachChildren(nil)
+		return s.detachChildren(nil)
 	}
-	if attached, err := d.attachChildren(); err != nil && attached == 0 {
+	if attached, err := s.attachChildren(); err != nil && attached == 0 {
 		return err
 	}
 	var errs []error
-	for _, h := range slices.Backward(hooks) {
-		errs = append(errs, d.attacher.remove(h.name))
+	for _, h := range slices.Backward(s.hooks) {
+		errs = append(errs, s.attacher.remove(h.name))
 	}
 	return errors.Join(errs...)
 }
 
-// attachChildren attaches the socket programs to child cgroups that lack them,
-// and returns how many have them. Failures are also kept for Problems.
-func (d *Datapath) attachChildren() (attached int, err error) {
-	c := &d.children
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// attachChildren attaches the programs to child cgroups that lack them, and
+// returns how many children have them. It records failures for listProblems.
+func (s *socketAttacher) attachChildren() (attached int, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	defer func() {
-		if c.problems = nil; err != nil {
-			c.problems = strings.Split(err.Error(), "\n")
+		if s.problems = nil; err != nil {
+			s.problems = strings.Split(err.Error(), "\n")
 		}
 	}()
-	paths, err := childrenOf(d.cgroup)
+	paths, err := childrenOf(s.cgroup)
 	if err != nil {
 		return 0, err
 	}
 	var errs []error
 	now := map[uint64]bool{}
 	for id, path := range paths {
-		if !c.attached[id] {
-			if err := d.attachChild(id, path); err != nil {
-				if !errors.Is(err, fs.ErrNotExist) { // else it was just removed
+		if !s.attached[id] {
+			if err := s.attachChild(id, path); err != nil {
+				if !errors.Is(err, fs.ErrNotExist) { // The cgroup may just have been removed.
 					errs = append(errs, err)
 				}
 				continue
@@ -101,15 +103,16 @@ func (d *Datapath) attachChildren() (attached int, err error) {
 		}
 		now[id] = true
 	}
-	c.attached = now
-	return len(now), errors.Join(append(errs, d.detachChildren(paths), checkOutside(d.cgroup))...)
+	s.attached = now
+	return len(now), errors.Join(append(errs, s.detachChildren(paths), checkOutside(s.cgroup))...)
 }
 
-func (d *Datapath) attachChild(id uint64, path string) error {
-	for _, h := range d.socketHooks() {
-		err := d.attacher.cgroup(fmt.Sprint(childPrefix, id, "-", h.name), path, h.attach, h.prog)
+func (s *socketAttacher) attachChild(id uint64, path string) error {
+	for _, h := range s.hooks {
+		err := s.attacher.cgroup(fmt.Sprint(childPrefix, id, "-", h.name), path, h.attach, h.prog)
 		if errors.Is(err, syscall.EPERM) {
-			return fmt.Errorf("%w: another program holds this hook exclusively; Cilium does on nodes that have run since a release before 1.14, until they reboot", err)
+			return fmt.Errorf("%w: another program holds this hook exclusively; "+
+				"Cilium does on nodes that have run since a release before 1.14, until they reboot", err)
 		} else if err != nil {
 			return err
 		}
@@ -118,13 +121,13 @@ func (d *Datapath) attachChild(id uint64, path string) error {
 }
 
 // detachChildren removes the links to all child cgroups except those in keep.
-func (d *Datapath) detachChildren(keep map[uint64]string) error {
-	names, err := d.attacher.names(childPrefix)
+func (s *socketAttacher) detachChildren(keep map[uint64]string) error {
+	names, err := s.attacher.names(childPrefix)
 	errs := []error{err}
 	for _, name := range names {
 		number, _, _ := strings.Cut(strings.TrimPrefix(name, childPrefix), "-")
 		if id, _ := strconv.ParseUint(number, 10, 64); keep[id] == "" {
-			errs = append(errs, d.attacher.remove(name))
+			errs = append(errs, s.attacher.remove(name))
 		}
 	}
 	return errors.Join(errs...)
@@ -146,28 +149,30 @@ func childrenOf(cgroup string) (map[uint64]string, error) {
 	return paths, nil
 }
 
-// checkOutside fails if this process is in the cgroup itself. The agent runs in
-// a pod, so other pods are there too, where the children's programs do not run.
+// checkOutside fails if this process is a direct member of the cgroup. The
+// agent runs in a pod, so other pods would be too, and the children's programs
+// would not apply to them.
 func checkOutside(cgroup string) error {
 	members, err := os.ReadFile(filepath.Join(cgroup, "cgroup.procs"))
 	if err != nil {
 		return fmt.Errorf("listing the processes of cgroup %s: %w", cgroup, err)
 	}
 	if slices.Contains(strings.Fields(string(members)), strconv.Itoa(os.Getpid())) {
-		return fmt.Errorf("pods run directly in the cgroup %s, where Cilium translates Services first, so global Services use only local backends: switch the node to cgroup v2", cgroup)
+		return fmt.Errorf("pods run directly in the cgroup %s, where Cilium translates Services first, "+
+			"so global Services use only local backends: switch the node to cgroup v2", cgroup)
 	}
 	return nil
 }
 
-// keepChildren attaches the socket programs to new child cgroups.
-func (d *Datapath) keepChildren() {
-	if d.children.enabled {
-		_, _ = d.attachChildren() // Problems reports the error.
+// refresh attaches the programs to new child cgroups.
+func (s *socketAttacher) refresh() {
+	if s.perChild {
+		_, _ = s.attachChildren() // Problems reports the error.
 	}
 }
 
-func (c *childCgroups) listProblems() []string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return slices.Sorted(slices.Values(c.problems))
+func (s *socketAttacher) listProblems() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Sorted(slices.Values(s.problems))
 }

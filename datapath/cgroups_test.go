@@ -71,7 +71,9 @@ func TestChildCgroupsRunBeforeTheRoot(t *testing.T) {
 	answers := func(p *pod) bool { return client.answers(t, 3)[p.addr().String()] == 3 }
 	foreign := foreignBalancer(t, local.addr())
 	startCilium := func() link.Link {
-		l, err := link.AttachCgroup(link.CgroupOptions{Path: n.cgroups, Attach: ebpf.AttachCGroupInet4Connect, Program: foreign})
+		l, err := link.AttachCgroup(link.CgroupOptions{
+			Path: n.cgroups, Attach: ebpf.AttachCGroupInet4Connect, Program: foreign,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -82,8 +84,11 @@ func TestChildCgroupsRunBeforeTheRoot(t *testing.T) {
 
 	restart(true)
 	// Before 1.20, Cilium fails to start if it finds a program that it cannot detach.
-	for _, hook := range []ebpf.AttachType{ebpf.AttachCGroupInet4Connect, ebpf.AttachCGroupUDP6Recvmsg, ebpf.AttachCgroupInetSockRelease} {
-		if found, err := link.QueryPrograms(link.QueryOptions{Target: int(root.Fd()), Attach: hook}); err != nil || len(found.Programs) != 0 {
+	for _, hook := range []ebpf.AttachType{
+		ebpf.AttachCGroupInet4Connect, ebpf.AttachCGroupUDP6Recvmsg, ebpf.AttachCgroupInetSockRelease,
+	} {
+		if found, err := link.QueryPrograms(link.QueryOptions{Target: int(root.Fd()), Attach: hook}); err != nil ||
+			len(found.Programs) != 0 {
 			t.Errorf("the root cgroup has %v programs: %v, %v", hook, found, err)
 		}
 	}
@@ -136,9 +141,12 @@ func TestChildCgroupsExplainFailures(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer root.Close()
-	must(t, link.RawAttachProgram(link.RawAttachProgramOptions{Target: int(root.Fd()), Attach: ebpf.AttachCGroupInet4Connect, Program: foreignBalancer(t, shop.Addr())}))
+	must(t, link.RawAttachProgram(link.RawAttachProgramOptions{
+		Target: int(root.Fd()), Attach: ebpf.AttachCGroupInet4Connect, Program: foreignBalancer(t, shop.Addr()),
+	}))
 	n.ns.do(t, func() {
-		if _, err := datapath.Load(n.config); err == nil || !strings.Contains(err.Error(), "holds this hook exclusively") {
+		if _, err := datapath.Load(n.config); err == nil ||
+			!strings.Contains(err.Error(), "holds this hook exclusively") {
 			t.Errorf("below an exclusive program, Load returned %v", err)
 		}
 	})

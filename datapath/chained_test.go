@@ -13,14 +13,16 @@ import (
 	"causeway/identity"
 )
 
-// addChainedPod connects a pod as the CNI plugin bridge does: to a bridge that has the gateway's addresses, with an MTU of the underlay.
+// addChainedPod connects a pod as the CNI bridge plugin does: to a bridge that
+// has the gateway addresses, with the underlay's MTU.
 func (n *node) addChainedPod(local uint16) *pod {
 	t := n.mesh.t
 	t.Helper()
 	p := &pod{node: n, ns: newNamespace(t)}
 	number := byte(2 + len(n.pods))
 	p.row = identity.Endpoint{
-		Namespace: "default", Name: fmt.Sprintf("pod%d", len(n.pods)), Address: n.inRange(number), Identity: identity.Compose(n.row.ClusterID, local), Interface: "eth0", Chained: true,
+		Namespace: "default", Name: fmt.Sprintf("pod%d", len(n.pods)), Address: n.inRange(number),
+		Identity: identity.Compose(n.row.ClusterID, local), Interface: "eth0", Chained: true,
 	}
 	if len(n.row.PodCIDRs) > 1 {
 		p.row.Address6 = inRange(n.row.PodCIDRs[1], number)
@@ -35,11 +37,15 @@ func (n *node) addChainedPod(local uint16) *pod {
 			must(t, err)
 			sysctl(t, "net/ipv6/conf/pods/disable_ipv6", "0")
 			for i, r := range n.row.PodCIDRs {
-				must(t, netlink.AddrAdd(bridge, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(n.row.PodSides()[i], r.Bits())), Flags: unix.IFA_F_NODAD}))
+				must(t, netlink.AddrAdd(bridge, &netlink.Addr{
+					IPNet: ipNet(netip.PrefixFrom(n.row.PodSides()[i], r.Bits())), Flags: unix.IFA_F_NODAD,
+				}))
 			}
 			up(t, "pods")
 		}
-		must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs(host), PeerName: "eth0", PeerNamespace: netlink.NsFd(int(p.ns.handle))}))
+		must(t, netlink.LinkAdd(&netlink.Veth{
+			LinkAttrs: attrs(host), PeerName: "eth0", PeerNamespace: netlink.NsFd(int(p.ns.handle)),
+		}))
 		port, err := netlink.LinkByName(host)
 		must(t, err)
 		must(t, netlink.LinkSetMaster(port, bridge))
@@ -52,11 +58,13 @@ func (n *node) addChainedPod(local uint16) *pod {
 		eth0, err := netlink.LinkByName("eth0")
 		must(t, err)
 		for i, a := range p.row.Addresses() {
-			must(t, netlink.AddrAdd(eth0, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(a, n.row.PodCIDRs[i].Bits())), Flags: unix.IFA_F_NODAD}))
+			must(t, netlink.AddrAdd(eth0, &netlink.Addr{
+				IPNet: ipNet(netip.PrefixFrom(a, n.row.PodCIDRs[i].Bits())), Flags: unix.IFA_F_NODAD,
+			}))
 			must(t, netlink.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Gw: n.row.PodSides()[i].AsSlice()}))
 		}
 	})
-	settled(t, p.ns, n.ns)
+	awaitReady(t, p.ns, n.ns)
 	n.ns.do(t, func() {
 		var err error
 		p.link, err = datapath.FindChainedLink(p.ns.path(), "eth0")
@@ -64,16 +72,20 @@ func (n *node) addChainedPod(local uint16) *pod {
 		if p.link.Name != host || p.link.MTU != underlayMTU {
 			t.Errorf("the pod's link is %+v, want %s", p.link, host)
 		}
-		p.row.IfIndex, p.row.MAC, p.row.HostMAC, p.row.HostLink = p.link.IfIndex, p.link.MAC, p.link.HostMAC, p.link.Name
+		p.row.IfIndex = p.link.IfIndex
+		p.row.MAC = p.link.MAC
+		p.row.HostMAC = p.link.HostMAC
+		p.row.HostLink = p.link.Name
 		must(t, n.dp.Endpoints().Update(context.Background(), p.row))
 	})
 	for _, other := range n.mesh.nodes {
-		p.tell(other)
+		p.publishTo(other)
 	}
 	return p
 }
 
-// TestChainedPods: behind a bridge, pods reach those of another cluster through the tunnel, whatever their size, and each other and the node without it.
+// Pods behind a bridge reach another cluster's pods through the tunnel with
+// packets of any size, and reach each other and the node without it.
 func TestChainedPods(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, opts options) {
 		opts.chained, opts.ranges = true, []int{4, 6}
@@ -101,7 +113,8 @@ func TestChainedPods(t *testing.T) {
 		conn.Close()
 		must(t, east.dp.Endpoints().Delete(t.Context(), client.row))
 		east.ns.do(t, func() {
-			if link, there, err := datapath.ChainedLinkExists(client.link.Name); !there || err != nil || link.IfIndex != client.link.IfIndex {
+			if link, there, err := datapath.ChainedLinkExists(client.link.Name); !there || err != nil ||
+				link.IfIndex != client.link.IfIndex {
 				t.Errorf("after the endpoint is gone its link is %+v, %v, %v", link, there, err)
 			}
 		})
@@ -112,7 +125,7 @@ func TestChainedPods(t *testing.T) {
 	})
 }
 
-// TestChainedProgram runs the program on single packets: only what goes to another cluster is looked at.
+// The program must handle only the packets to other clusters.
 func TestChainedProgram(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		opts.chained = true
@@ -134,7 +147,8 @@ func TestChainedProgram(t *testing.T) {
 			"one byte too big":                       {sized(m.options.podMTU() + 1), verdictRedirect, datapath.DropTooBig},
 			"to another cluster, in another's name":  {with(func(p *packet) { p.src = n.inRange(77) }), verdictDrop, datapath.DropSpoofedAddress},
 			"to another cluster, with another's MAC": {with(func(p *packet) { p.srcMAC = "02:00:00:00:00:99" }), verdictDrop, datapath.DropSpoofedMAC},
-			"to a pod address there that nobody has": {with(func(p *packet) { p.dst = m.nodes[2].inRange(200) }), verdictRedirect, ""}, // that node says so
+			// The remote node drops it.
+			"to a pod address there that nobody has": {with(func(p *packet) { p.dst = m.nodes[2].inRange(200) }), verdictRedirect, ""},
 			"to another node's pod of the cluster":   {with(func(p *packet) { p.dst = sibling.addr() }), verdictPass, ""},
 			"in another's name within the cluster":   {with(func(p *packet) { p.src, p.dst = n.inRange(77), sibling.addr() }), verdictPass, ""},
 			"larger than the tunnel, in the cluster": {with(func(p *packet) { p.dst, p.payload = sibling.addr(), make([]byte, 1440) }), verdictPass, ""},
@@ -149,7 +163,8 @@ func TestChainedProgram(t *testing.T) {
 				before[c.drop]++
 			}
 			if after := n.dropped(); verdict != c.verdict || !sameCounts(before, after) {
-				t.Errorf("%s: verdict %d and drops %v, want %d and %v", name, int32(verdict), after, int32(c.verdict), before)
+				t.Errorf("%s: verdict %d and drops %v, want %d and %v",
+					name, int32(verdict), after, int32(c.verdict), before)
 			}
 		}
 	})

@@ -23,10 +23,13 @@ func FindChainedLink(path, name string) (PodLink, error) {
 	}
 	defer pod.Close()
 	if inner.Type() != "veth" {
-		return PodLink{}, fmt.Errorf("%s in %s is a %s and not a veth: chained mode requires a CNI plugin that creates veth pairs", name, path, inner.Type())
+		return PodLink{}, fmt.Errorf(
+			"%s in %s is a %s and not a veth: chained mode requires a CNI plugin that creates veth pairs",
+			name, path, inner.Type())
 	}
 	host, err := netlink.LinkByIndex(inner.Attrs().ParentIndex)
-	if err != nil || host.Type() != "veth" || host.Attrs().ParentIndex != inner.Attrs().Index || !leadsTo(host, path) {
+	if err != nil || host.Type() != "veth" || host.Attrs().ParentIndex != inner.Attrs().Index ||
+		!peerInNamespace(host, path) {
 		return PodLink{}, fmt.Errorf("the other end of %s in %s is not in the node's network namespace", name, path)
 	}
 	link := podLinkOf(host)
@@ -40,7 +43,7 @@ type PodPlace struct {
 	NetNS string
 	// Interface is the interface name in that namespace.
 	Interface string
-	// UID is the pod's according to the process's cgroup, or empty if that has none.
+	// UID is the pod UID in the process's cgroup path, or empty if it has none.
 	UID string
 }
 
@@ -48,7 +51,7 @@ type PodPlace struct {
 // systemd driver, the UID has underscores.
 var podCgroup = regexp.MustCompile(`pod([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12})`)
 
-// podUID returns the innermost pod in the contents of /proc/PID/cgroup.
+// podUID returns the UID of the innermost pod in the contents of /proc/PID/cgroup.
 func podUID(cgroups string) string {
 	all := podCgroup.FindAllStringSubmatch(cgroups, -1)
 	if len(all) == 0 {
@@ -72,7 +75,7 @@ func FindPods(wanted []netip.Addr) (map[netip.Addr]PodPlace, error) {
 	found, seen := map[netip.Addr]PodPlace{}, map[string]bool{own: true}
 	for _, path := range paths {
 		ns, err := os.Readlink(path)
-		if err != nil || seen[ns] { // the process has ended, or others are there too
+		if err != nil || seen[ns] { // The process exited, or its namespace is done.
 			continue
 		}
 		seen[ns] = true
@@ -80,7 +83,7 @@ func FindPods(wanted []netip.Addr) (map[netip.Addr]PodPlace, error) {
 			if !slices.Contains(wanted, a) {
 				continue
 			}
-			if _, err := FindChainedLink(path, name); err == nil { // else it is another node's on this machine, or is connected in another way
+			if _, err := FindChainedLink(path, name); err == nil {
 				cgroups, _ := os.ReadFile(strings.TrimSuffix(path, "ns/net") + "cgroup")
 				found[a] = PodPlace{NetNS: path, Interface: name, UID: podUID(string(cgroups))}
 			}
@@ -89,7 +92,8 @@ func FindPods(wanted []netip.Addr) (map[netip.Addr]PodPlace, error) {
 	return found, nil
 }
 
-// addressesIn returns the addresses in a network namespace, with their interfaces; none if it is gone.
+// addressesIn maps the addresses in a network namespace to their interface
+// names. It returns nil if the namespace is gone.
 func addressesIn(path string) map[netip.Addr]string {
 	ns, err := netns.GetFromPath(path)
 	if err != nil {
@@ -120,8 +124,9 @@ func addressesIn(path string) map[netip.Addr]string {
 	return found
 }
 
-// leadsTo tells whether a veth of the calling thread's network namespace has its other end in that of a path.
-func leadsTo(veth netlink.Link, path string) bool {
+// peerInNamespace reports whether the peer of a veth in the calling thread's
+// network namespace is in the namespace at path.
+func peerInNamespace(veth netlink.Link, path string) bool {
 	ns, err := netns.GetFromPath(path)
 	if err != nil {
 		return false

@@ -39,7 +39,8 @@ func CgroupRoot() (string, error) {
 			return fields[4], nil
 		}
 	}
-	return "", errors.New("no cgroup v2 hierarchy is mounted: mount one with \"mount -t cgroup2 none /sys/fs/cgroup/unified\"")
+	return "", errors.New(
+		"no cgroup v2 hierarchy is mounted: mount one with \"mount -t cgroup2 none /sys/fs/cgroup/unified\"")
 }
 
 func checkCapabilities() error {
@@ -56,12 +57,14 @@ func checkCapabilities() error {
 			}
 		}
 	}
-	return errors.New("not enough privileges: run as root (CAP_SYS_ADMIN and CAP_NET_ADMIN are needed for namespaces, eBPF and network devices)")
+	return errors.New("not enough privileges: " +
+		"run as root (CAP_SYS_ADMIN and CAP_NET_ADMIN are needed for namespaces, eBPF and network devices)")
 }
 
 func checkBTF() error {
 	if _, err := os.Stat("/sys/kernel/btf/vmlinux"); err != nil {
-		return fmt.Errorf("the kernel has no BTF: use one built with CONFIG_DEBUG_INFO_BTF=y, as distribution kernels are: %w", err)
+		return fmt.Errorf(
+			"the kernel has no BTF: use one built with CONFIG_DEBUG_INFO_BTF=y, as distribution kernels are: %w", err)
 	}
 	return nil
 }
@@ -82,7 +85,8 @@ func checkHelpers(probe func(ebpf.ProgramType, asm.BuiltinFunc) error) error {
 		{ebpf.SkLookup, asm.FnSkAssign},
 	} {
 		if err := probe(h.program, h.helper); errors.Is(err, ebpf.ErrNotSupported) {
-			errs = append(errs, fmt.Errorf("the kernel lacks %s for %s programs: use Linux 6.1 or later: %w", h.helper, h.program, err))
+			errs = append(errs, fmt.Errorf("the kernel lacks %s for %s programs: use Linux 6.1 or later: %w",
+				h.helper, h.program, err))
 		}
 	}
 	return errors.Join(errs...)

@@ -8,12 +8,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// checkDevices makes the kinds of device that Causeway uses in a network namespace of their
-// own, which goes when its thread has left it.
+// checkDevices creates each device type that Causeway uses in a temporary
+// network namespace, which disappears when the thread leaves it.
 func checkDevices() error {
-	return awayAndBack(func() error {
+	return withNamespaceRestored(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			return fmt.Errorf("create a network namespace: this requires CONFIG_NET_NS=y and, in a container, CAP_SYS_ADMIN: %w", err)
+			return fmt.Errorf(
+				"create a network namespace: this requires CONFIG_NET_NS=y and, in a container, CAP_SYS_ADMIN: %w", err)
 		}
 		var errs []error
 		for _, link := range []netlink.Link{
@@ -21,7 +22,8 @@ func checkDevices() error {
 			&netlink.Veth{LinkAttrs: checkAttrs("chk-veth"), PeerName: "chk-peer"},
 		} {
 			if err := netlink.LinkAdd(link); err != nil {
-				errs = append(errs, fmt.Errorf("the kernel cannot create %s devices: load the module %s: %w", link.Type(), link.Type(), err))
+				errs = append(errs, fmt.Errorf("the kernel cannot create %s devices: load the module %s: %w",
+					link.Type(), link.Type(), err))
 			}
 		}
 		return errors.Join(errs...)

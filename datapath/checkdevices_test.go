@@ -12,12 +12,13 @@ import (
 
 const envCheck = "CAUSEWAY_TEST_CHECK"
 
-// checkIfAsked does what an agent does at its start, and prints where it is then.
+// checkIfAsked runs the agent's startup check, and then prints the process's
+// network namespace.
 func checkIfAsked() {
 	if os.Getenv(envCheck) == "" {
 		return
 	}
-	for range 5 { // which thread does it is a matter of luck
+	for range 5 { // The scheduler picks the thread.
 		if err := datapath.Check(); err != nil {
 			fmt.Println(err)
 		}
@@ -27,8 +28,8 @@ func checkIfAsked() {
 	os.Exit(0)
 }
 
-// TestCheckLeavesTheProcessWhereItWas: nsenter and /proc/PID/net go by the
-// namespace of its first thread, which does not end with its goroutine.
+// nsenter and /proc/PID/net use the namespace of the main thread, which
+// outlives its goroutine.
 func TestCheckLeavesTheProcessWhereItWas(t *testing.T) {
 	testenv.Root(t)
 	newNamespace(t).do(t, func() {

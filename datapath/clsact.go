@@ -10,42 +10,53 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Our filters have the first priority that there is, as Cilium's have, whose verdict is the last: it does not return to those that follow. Within a priority the kernel
-// asks the newest filter first, and one that is replaced keeps its place (net/sched/cls_bpf.c). So a filter comes to the front by being added with another handle, and no packet is
-// missed. Each name has two handles for that, which nobody else has: Cilium's is 1.
+// filterPriority is the highest tc priority. Cilium's filters use it too, and
+// their verdict ends the chain. Within a priority, the kernel runs the newest
+// filter first, and a replaced filter keeps its position (net/sched/cls_bpf.c).
+// To move to the front without missing a packet, a filter is therefore added
+// again under another handle. Each name has two handles for this, which no
+// other software uses: Cilium's is 1.
 const filterPriority = 1
 
-// latePriority is for a device where a filter of another kind has the first priority, which then takes no programs: ours comes after it, and
-// Problems tells. Filters of the release before are there too. The programs for clients outside come after the guard.
+// fallbackPriority is used if a non-BPF filter holds filterPriority, which then
+// accepts no BPF filter. Ours runs after it, and Problems reports that. The
+// previous release's filters also have this priority. The programs for external
+// clients run after the guard.
 const (
-	latePriority        = 0xca
-	latePriorityOutside = 0xcb
+	fallbackPriority        = 0xca
+	fallbackPriorityOutside = 0xcb
 )
 
-// filterPlace is where a filter is among those of a device and direction.
-type filterPlace struct {
+// filterPosition identifies a filter among those of one device and direction.
+type filterPosition struct {
 	priority uint16
 	handle   uint32
 }
 
-func placeOf(f netlink.Filter) filterPlace {
-	return filterPlace{f.Attrs().Priority, f.Attrs().Handle}
+func positionOf(f netlink.Filter) filterPosition {
+	return filterPosition{f.Attrs().Priority, f.Attrs().Handle}
 }
 
-// filterPlaces returns the two places of a name at the front, and the one behind other kinds.
-func filterPlaces(name string) (first, second, late filterPlace) {
+// filterPositions returns a name's two positions at filterPriority, and its
+// fallback position.
+func filterPositions(name string) (first, second, late filterPosition) {
 	if strings.HasPrefix(name, outsidePrefix) {
-		return filterPlace{filterPriority, 0xcb05}, filterPlace{filterPriority, 0xcb06}, filterPlace{latePriorityOutside, 0xca05}
+		return filterPosition{filterPriority, 0xcb05}, filterPosition{filterPriority, 0xcb06},
+			filterPosition{fallbackPriorityOutside, 0xca05}
 	}
-	if strings.HasPrefix(name, flowLinkPrefix) { // beside the policy's program
-		return filterPlace{filterPriority, 0xcc05}, filterPlace{filterPriority, 0xcc06}, filterPlace{latePriorityOutside, 0xca05}
+	if strings.HasPrefix(name, flowLinkPrefix) { // shares its hook with the policy program
+		return filterPosition{filterPriority, 0xcc05}, filterPosition{filterPriority, 0xcc06},
+			filterPosition{fallbackPriorityOutside, 0xca05}
 	}
-	return filterPlace{filterPriority, 0xca05}, filterPlace{filterPriority, 0xca06}, filterPlace{latePriority, 0xca05}
+	return filterPosition{filterPriority, 0xca05}, filterPosition{filterPriority, 0xca06},
+		filterPosition{fallbackPriority, 0xca05}
 }
 
-// choosePlace returns where the filter of a name belongs, among those that the kernel asks in this order: where it is, if nobody else's comes before it.
-func choosePlace(name string, filters []netlink.Filter) filterPlace {
-	first, second, late := filterPlaces(name)
+// choosePosition returns the position for the named filter, given the device's
+// filters in execution order. The filter stays in place unless a foreign one
+// precedes it.
+func choosePosition(name string, filters []netlink.Filter) filterPosition {
+	first, second, late := filterPositions(name)
 	others := false
 	for _, f := range filters {
 		attrs := f.Attrs()
@@ -56,15 +67,16 @@ func choosePlace(name string, filters []netlink.Filter) filterPlace {
 		case !isOurs(f):
 			others = true
 		case isNamed(f, name) && !others:
-			return placeOf(f)
-		case isNamed(f, name) && placeOf(f) == first:
+			return positionOf(f)
+		case isNamed(f, name) && positionOf(f) == first:
 			return second
 		}
 	}
 	return first
 }
 
-// setFilter puts prog into the device's clsact qdisc, in place of the one that was there, and before other people's.
+// setFilter installs prog in the device's clsact qdisc, ahead of foreign
+// filters and replacing our previous one.
 func setFilter(name string, ifindex int, at hook, prog *ebpf.Program) error {
 	if err := netlink.QdiscAdd(clsactOf(ifindex)); err != nil && !errors.Is(err, unix.EEXIST) {
 		return fmt.Errorf("adding a clsact qdisc to device %d: %w", ifindex, err)
@@ -73,23 +85,30 @@ func setFilter(name string, ifindex int, at hook, prog *ebpf.Program) error {
 	if err != nil {
 		return err
 	}
-	place := choosePlace(name, filters)
-	attrs := netlink.FilterAttrs{LinkIndex: ifindex, Parent: at.parent(), Priority: place.priority, Handle: place.handle, Protocol: unix.ETH_P_ALL}
-	if err := netlink.FilterReplace(&netlink.BpfFilter{FilterAttrs: attrs, Fd: prog.FD(), Name: filterName(name), DirectAction: true}); err != nil {
+	place := choosePosition(name, filters)
+	attrs := netlink.FilterAttrs{
+		LinkIndex: ifindex, Parent: at.parent(), Priority: place.priority, Handle: place.handle,
+		Protocol: unix.ETH_P_ALL,
+	}
+	ours := &netlink.BpfFilter{FilterAttrs: attrs, Fd: prog.FD(), Name: filterName(name), DirectAction: true}
+	if err := netlink.FilterReplace(ours); err != nil {
 		return fmt.Errorf("attaching %s to device %d as a filter: %w", name, ifindex, err)
 	}
-	return removeFilters(filters, func(f netlink.Filter) bool { return isNamed(f, name) && placeOf(f) != place })
+	return removeFilters(filters, func(f netlink.Filter) bool { return isNamed(f, name) && positionOf(f) != place })
 }
 
-// clsactOf is the qdisc of a device that has programs for both directions.
+// clsactOf returns a device's clsact qdisc, which holds the filters of both
+// directions.
 func clsactOf(ifindex int) *netlink.GenericQdisc {
 	return &netlink.GenericQdisc{
-		QdiscAttrs: netlink.QdiscAttrs{LinkIndex: ifindex, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT},
-		QdiscType:  "clsact",
+		QdiscAttrs: netlink.QdiscAttrs{
+			LinkIndex: ifindex, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT,
+		},
+		QdiscType: "clsact",
 	}
 }
 
-// removeClsact removes that qdisc with all of its filters; none there is no error.
+// removeClsact removes the qdisc and all of its filters, if it exists.
 func removeClsact(ifindex int) error {
 	err := netlink.QdiscDel(clsactOf(ifindex))
 	if err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENODEV) {
@@ -98,7 +117,7 @@ func removeClsact(ifindex int) error {
 	return nil
 }
 
-// removeFilter takes our filter of that name off the device; none there is no error.
+// removeFilter removes our named filter from the device, if it exists.
 func removeFilter(name string, ifindex int, at hook) error {
 	filters, err := listFilters(ifindex, at)
 	if err != nil {
@@ -107,7 +126,8 @@ func removeFilter(name string, ifindex int, at hook) error {
 	return removeFilters(filters, func(f netlink.Filter) bool { return isNamed(f, name) })
 }
 
-// removeNamedFilters takes our filter of that name off all devices but one; 0: off all.
+// removeNamedFilters removes our named filter from every device but except,
+// which may be 0.
 func removeNamedFilters(name string, at hook, except int) error {
 	links, err := Dump(netlink.LinkList)
 	if err != nil {
@@ -122,7 +142,8 @@ func removeNamedFilters(name string, at hook, except int) error {
 	return errors.Join(errs...)
 }
 
-// listFilters returns the filters of a device in the order in which the kernel asks them. A device that is gone, or has no clsact qdisc, has none.
+// listFilters returns a device's filters in execution order. It returns none if
+// the device or its clsact qdisc is missing.
 func listFilters(ifindex int, at hook) ([]netlink.Filter, error) {
 	device := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: ifindex}}
 	filters, err := Dump(func() ([]netlink.Filter, error) { return netlink.FilterList(device, at.parent()) })
@@ -135,7 +156,8 @@ func listFilters(ifindex int, at hook) ([]netlink.Filter, error) {
 	return filters, nil
 }
 
-// removeFilters removes those of the filters that are unwanted. One that is gone already, alone or with its device, is no error.
+// removeFilters removes the unwanted filters. It ignores those that are already
+// gone, with or without their device.
 func removeFilters(filters []netlink.Filter, unwanted func(netlink.Filter) bool) error {
 	var errs []error
 	for _, f := range filters {
@@ -152,7 +174,7 @@ func removeFilters(filters []netlink.Filter, unwanted func(netlink.Filter) bool)
 
 func filterName(name string) string { return "causeway-" + name }
 
-// isOurs tells whether a filter is one of ours, of whichever name.
+// isOurs reports whether Causeway installed the filter, under any name.
 func isOurs(f netlink.Filter) bool {
 	bpf, ok := f.(*netlink.BpfFilter)
 	return ok && strings.HasPrefix(bpf.Name, filterName(""))
@@ -163,7 +185,7 @@ func isNamed(f netlink.Filter, name string) bool {
 	return ok && bpf.Name == filterName(name)
 }
 
-// parent is the part of a clsact qdisc that has the filters of a place.
+// parent returns the hook's parent handle in a clsact qdisc.
 func (h hook) parent() uint32 {
 	if h == egress {
 		return netlink.HANDLE_MIN_EGRESS

@@ -11,17 +11,19 @@ import (
 	"causeway/lb"
 )
 
-// addressSpace is the one that all clusters share; see CLUSTER_MESH in bpf/lib/net.h.
+// addressSpace is the address space that all clusters share; see CLUSTER_MESH
+// in bpf/lib/net.h.
 const addressSpace = 0
 
-// keyPrefixBits precede the address in an address key; see bpf/lib/addresses.h.
+// keyPrefixBits is the number of bits before the address in an address key; see
+// bpf/lib/addresses.h.
 const keyPrefixBits = 32
 
 func toIP(a netip.Addr) bpfIpAddr { return bpfIpAddr{Bytes: a.As16()} }
 
 func (a bpfIpAddr) addr() netip.Addr { return netip.AddrFrom16(a.Bytes).Unmap() }
 
-// toBE16 returns n as it must be in memory for its bytes to be in network order.
+// toBE16 converts between host and network byte order.
 func toBE16(n uint16) uint16 { return bits.ReverseBytes16(n) }
 
 func toBE32(n uint32) uint32 { return bits.ReverseBytes32(n) }

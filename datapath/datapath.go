@@ -18,8 +18,8 @@ import (
 	"causeway/internal/routing"
 )
 
-// layoutVersion counts up when a map changes in a way that its sizes don't
-// show; see the map "layout" in bpf/maps.c.
+// layoutVersion must be incremented when a map's format changes but its sizes
+// do not; see the map "layout" in bpf/maps.c.
 const layoutVersion = 2
 
 // Config configures a node's datapath.
@@ -92,7 +92,7 @@ type Datapath struct {
 	log      *slog.Logger
 	attacher attacher
 	pod      podPrograms
-	chained  chainedPrograms // if Config.Chained, in place of pod
+	chained  chainedPrograms // replaces pod if Config.Chained is set
 	overlay  overlayPrograms
 	socket   socketPrograms
 	guard    underlayPrograms
@@ -103,23 +103,26 @@ type Datapath struct {
 	wireguardMu sync.Mutex
 	wireguard   [identity.TunnelSlots]wireguardPrograms
 
-	// node is this node's address, podSide that on the pods' side, tunnel the interface index of its tunnel device.
+	// node and podSide are this node's underlay and pod network addresses.
+	// tunnel is the interface index of its tunnel device.
 	node    netip.Addr
 	podSide netip.Addr
 	tunnel  int
-	// podSideOther is that of the other family, if any.
+	// podSideOther is podSide's counterpart in the other IP family, if any.
 	podSideOther netip.Addr
-	// underlay is the interface index of the underlay's link if clients outside can be answered there, else 0.
+	// underlay is the index of the underlay interface, or 0 if external clients
+	// cannot be served on it.
 	underlay int
-	// serving are the interface indexes of other links where they are; nil: not known yet.
+	// serving holds the indexes of the other interfaces that serve external
+	// clients. It is nil until they are known.
 	serving []int
-	// attachment is what ServeLinks last found.
+	// attachment is the result of the last ServeLinks.
 	attachment atomic.Pointer[Attachment]
-	// isChained: another CNI plugin connects the pods.
+	// isChained means that another CNI plugin connects the pods.
 	isChained   bool
 	podMTU      int
-	cgroup      string // whose processes get service translation
-	children    childCgroups
+	cgroup      string // Its processes get service translation.
+	sockets     *socketAttacher
 	echoAnswers *ebpf.Map
 
 	tunnels   *TunnelMap
@@ -184,27 +187,35 @@ func (d *Datapath) load(cfg Config) error {
 	d.Maps = newMaps(maps)
 	d.node, d.podSide = cfg.NodeAddress.Unmap(), cfg.PodSide.Unmap()
 	d.isChained, d.podSideOther = cfg.Chained, cfg.PodSideOther.Unmap()
-	d.children.enabled = cfg.ChildCgroups
 	d.tunnel, d.podMTU, d.cgroup, d.echoAnswers = cfg.VXLANIndex, cfg.PodMTU, cfg.CgroupPath, maps.EchoAnswers
 	if d.balancer, err = newBalancer(d.Maps); err != nil {
 		return fmt.Errorf("adopt the previous agent's services: %w", err)
 	}
 	d.tunnels = newTunnelMap(d.Maps, d.node, cfg.PodMTU)
 	d.addresses = &AddressMap{t: &d.Maps.addresses, node: d.node, owner: cfg.ClusterID}
-	d.endpoints = &EndpointMap{t: &d.Maps.endpoints, former: &d.Maps.former, owner: cfg.ClusterID, attach: d.attachPod, detach: d.detachPod, judged: d.policies.judges, connected: d.tracker.rememberPod}
+	d.endpoints = &EndpointMap{
+		t: &d.Maps.endpoints, former: &d.Maps.former, owner: cfg.ClusterID, attach: d.attachPod, detach: d.detachPod,
+		hasPolicy: d.policies.hasSubject, connected: d.tracker.rememberPod,
+	}
 	if err := d.loadPrograms(cfg, maps); err != nil {
 		return err
+	}
+	d.sockets = &socketAttacher{
+		attacher: &d.attacher, hooks: socketHooks(&d.socket), cgroup: cfg.CgroupPath, perChild: cfg.ChildCgroups,
 	}
 	return d.attachAll(cfg)
 }
 
-// loadMaps opens the pinned maps; those that aren't there are made.
+// loadMaps opens the pinned maps, and creates any that are missing.
 func loadMaps(pinDir string, flows bool, sizes MapSizes, log *slog.Logger) (*bpfMaps, error) {
 	spec, err := loadBpf()
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(configureFlows(spec, flows), unpinOtherFlowMaps(spec, pinDir), resizeMaps(spec, pinDir, sizes, log)); err != nil {
+	err = errors.Join(
+		configureFlows(spec, flows), unpinOtherFlowMaps(spec, pinDir), resizeMaps(spec, pinDir, sizes, log),
+	)
+	if err != nil {
 		return nil, err
 	}
 	var maps bpfMaps
@@ -230,7 +241,8 @@ func loadMaps(pinDir string, flows bool, sizes MapSizes, log *slog.Logger) (*bpf
 }
 
 func errIncompatible(pinDir string, err error) error {
-	return fmt.Errorf("the maps pinned in %s are from another version of Causeway: drain the node, remove that directory and restart the agent; "+
+	return fmt.Errorf("the maps pinned in %s are from another version of Causeway: "+
+		"drain the node, remove that directory and restart the agent; "+
 		"pods have no connectivity until it has synced: %w", pinDir, err)
 }
 
@@ -240,7 +252,8 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 		return err
 	}
 	if ports.overlap {
-		d.log.Warn("NAT ports for external connections may collide with this node's ephemeral ports: narrow the sysctl net.ipv4.ip_local_port_range",
+		d.log.Warn("NAT ports for external connections may collide with this node's ephemeral ports: "+
+			"narrow the sysctl net.ipv4.ip_local_port_range",
 			"first", ports.first, "count", ports.count)
 	}
 	namespace, err := namespaceCookie()
@@ -297,26 +310,26 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 			return err
 		}
 	}
-	return l.forget()
+	return l.pruneUnused()
 }
 
 func (d *Datapath) attachAll(cfg Config) error {
-	if err := d.attachGuard(cfg); err != nil { // Before anything can be sent.
+	if err := d.attachGuard(cfg); err != nil { // before anything can be sent
 		return err
 	}
 	if err := d.AttachTunnel(); err != nil {
 		return err
 	}
-	if err := d.attacher.namespace("proxy", d.proxy.ToProxy); err != nil { // Before sockets leave connections to it.
+	if err := d.attacher.namespace("proxy", d.proxy.ToProxy); err != nil { // before sockets rely on it
 		return err
 	}
 	if err := d.attachCiliumHost(cfg); err != nil {
 		return err
 	}
-	if err := d.attachSockets(); err != nil {
+	if err := d.sockets.attach(); err != nil {
 		return err
 	}
-	// The pods' program undoes what the one on the underlay's link does.
+	// The pod program reverses the NAT of the underlay's program, so it goes first.
 	return errors.Join(d.reattachPods(), d.policies.reattach(), d.attachOutside(cfg))
 }
 
@@ -342,9 +355,14 @@ func (d *Datapath) AttachTunnel() error {
 
 // Close releases all file descriptors. Pinned objects remain and keep forwarding.
 func (d *Datapath) Close() error {
-	d.balancer.stopMaglevs()
+	if d.balancer != nil {
+		d.balancer.maglevs.stop()
+	}
 	errs := []error{d.policies.close()}
-	for _, c := range []interface{ Close() error }{&d.pod, &d.chained, &d.overlay, &d.socket, &d.guard, &d.proxy, &d.outside, &d.tracker.programs, &d.wireguard[0], &d.wireguard[1]} {
+	for _, c := range []interface{ Close() error }{
+		&d.pod, &d.chained, &d.overlay, &d.socket, &d.guard, &d.proxy, &d.outside, &d.tracker.programs,
+		&d.wireguard[0], &d.wireguard[1],
+	} {
 		errs = append(errs, c.Close())
 	}
 	if d.Maps != nil {
@@ -356,19 +374,19 @@ func (d *Datapath) Close() error {
 // Attach returns the attach mode: [AttachTCX] or [AttachClsact].
 func (d *Datapath) Attach() string { return d.attacher.mode }
 
-// Addresses returns the map of addresses.
+// Addresses returns the address map.
 func (d *Datapath) Addresses() *AddressMap { return d.addresses }
 
-// Endpoints returns the map of this node's pods.
+// Endpoints returns the map of local pods.
 func (d *Datapath) Endpoints() *EndpointMap { return d.endpoints }
 
-// Frontends returns the map of services' addresses.
+// Frontends returns the map of service addresses.
 func (d *Datapath) Frontends() *FrontendMap { return &FrontendMap{d.balancer} }
 
-// Targets returns the map of services' backends.
+// Targets returns the map of service backends.
 func (d *Datapath) Targets() *TargetMap { return &TargetMap{d.balancer} }
 
-// makePinDir makes the directory, which must be on a bpf file system.
+// makePinDir creates the directory, which must be on a bpffs mount.
 func makePinDir(dir string) error {
 	parent := dir
 	var st unix.Statfs_t
@@ -378,7 +396,8 @@ func makePinDir(dir string) error {
 		err = unix.Statfs(parent, &st)
 	}
 	if err == nil && uint32(st.Type) != unix.BPF_FS_MAGIC {
-		return fmt.Errorf("%s is not on a bpf file system: mount one first, as in \"mount -t bpf bpf /sys/fs/bpf\"", dir)
+		return fmt.Errorf("%s is not on a bpf file system: mount one first, as in \"mount -t bpf bpf /sys/fs/bpf\"",
+			dir)
 	}
 	if err == nil {
 		err = os.MkdirAll(dir, 0o700)

@@ -12,8 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// visitSockets shows the sockets that a process has: a copy of each one's descriptor, which is closed when visit returns, and its cookie. Inodes, unless nil, are those of the
-// only ones to copy. What the process closes meanwhile, or all if it has ended, is no error.
+// visitSockets calls visit with the cookie and a duplicate descriptor of each
+// of a process's sockets, and closes the descriptor afterwards. If inodes is
+// not nil, it visits only those sockets. It ignores sockets that are closed
+// meanwhile, and a process that has exited.
 func visitSockets(process int, inodes map[uint64]bool, visit func(fd int, cookie uint64)) error {
 	dir := fmt.Sprintf("/proc/%d/fd/", process)
 	entries, err := os.ReadDir(dir)
@@ -49,7 +51,8 @@ func visitSockets(process int, inodes map[uint64]bool, visit func(fd int, cookie
 	return nil
 }
 
-// socketInode returns the inode of the socket that a descriptor in /proc leads to, as "socket:[4711]"; false if it is another file.
+// socketInode parses the inode from a /proc descriptor link such as
+// "socket:[4711]". It returns false for other files.
 func socketInode(descriptor string) (uint64, bool) {
 	file, err := os.Readlink(descriptor)
 	if err != nil {
@@ -60,15 +63,15 @@ func socketInode(descriptor string) (uint64, bool) {
 	return inode, isSocket && err == nil
 }
 
-// processesIn lists the processes of a cgroup and of those below it.
+// processesIn lists the processes of a cgroup and its descendants.
 func processesIn(cgroup string) (all []int, err error) {
 	err = filepath.WalkDir(cgroup, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.IsDir() {
-			return nil // A cgroup may go meanwhile.
+			return nil // The cgroup may just have been removed.
 		}
 		members, err := os.ReadFile(filepath.Join(path, "cgroup.procs"))
 		if err != nil {
-			return nil // So it may here; and one of threads names no processes.
+			return nil // It was removed, or is a threaded cgroup, which lists no processes.
 		}
 		for member := range strings.FieldsSeq(string(members)) {
 			if process, err := strconv.Atoi(member); err == nil && process != 0 {

@@ -83,7 +83,10 @@ func (m *Maps) Drops() ([]Drop, error) {
 				return nil, err
 			}
 			if sum.Packets != 0 {
-				all = append(all, Drop{Reason: dropReasons[reason], Direction: directions[direction], Packets: sum.Packets, Bytes: sum.Bytes})
+				all = append(all, Drop{
+					Reason: dropReasons[reason], Direction: directions[direction], Packets: sum.Packets,
+					Bytes: sum.Bytes,
+				})
 			}
 		}
 	}

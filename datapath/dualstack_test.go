@@ -14,13 +14,15 @@ import (
 	"causeway/lb"
 )
 
-// dualStack is an IPv6 socket that names IPv4 peers as ::ffff:a.b.c.d, as the sockets of Java programs do.
+// dualStack is an IPv6 socket that addresses IPv4 peers as ::ffff:a.b.c.d, as
+// Java's sockets do.
 type dualStack struct {
 	t  *testing.T
 	fd int
 }
 
-// dualStack makes a socket in the namespace, which has patience to connect and to receive.
+// dualStack opens such a socket in the namespace, with connect and receive
+// timeouts.
 func (n namespace) dualStack(t *testing.T, kind int) dualStack {
 	t.Helper()
 	s := dualStack{t: t, fd: -1}
@@ -34,7 +36,7 @@ func (n namespace) dualStack(t *testing.T, kind int) dualStack {
 	}
 	t.Cleanup(func() { unix.Close(s.fd) })
 	must(t, unix.SetsockoptInt(s.fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY, 0))
-	timeout := unix.NsecToTimeval(patience.Nanoseconds())
+	timeout := unix.NsecToTimeval(packetTimeout.Nanoseconds())
 	must(t, unix.SetsockoptTimeval(s.fd, unix.SOL_SOCKET, unix.SO_SNDTIMEO, &timeout))
 	must(t, unix.SetsockoptTimeval(s.fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &timeout))
 	return s
@@ -46,7 +48,7 @@ func (s dualStack) sendTo(to netip.AddrPort) error {
 	return unix.Sendto(s.fd, []byte("?"), 0, sockaddr6(to))
 }
 
-// receive returns what came and, of a datagram, from where.
+// receive returns the data and, for a datagram, its source.
 func (s dualStack) receive() (string, netip.AddrPort) {
 	s.t.Helper()
 	buf := make([]byte, 64)
@@ -80,13 +82,13 @@ func addrPort(sa unix.Sockaddr) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// mapped is the address in IPv6's notation: ::ffff:a.b.c.d.
+// mapped returns the IPv4-mapped IPv6 form of the address.
 func mapped(a netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom16(a.Addr().As16()), a.Port())
 }
 
-// TestDualStackSocketsUseServices: an IPv6 socket reaches a service by its mapped address, and
-// neither getpeername nor recvmsg shows which backend it is.
+// An IPv6 socket reaches a service by its mapped address, and neither
+// getpeername nor recvmsg reveals the backend.
 func TestDualStackSocketsUseServices(t *testing.T) {
 	n, client, local, remote := newShop(t)
 	n.openShop(lb.AffinityNone, local, remote)
@@ -157,8 +159,8 @@ func TestServiceWithoutBackendRefusesDualStackSockets(t *testing.T) {
 	}
 }
 
-// TestIPv6PeersAreLeftAlone: a socket that talks to an IPv6 address gets there and hears of it, even if
-// a service has its last four bytes.
+// Traffic to and from an IPv6 address is not translated, even if its last four
+// bytes are a service's address.
 func TestIPv6PeersAreLeftAlone(t *testing.T) {
 	n, _, local, _ := newShop(t)
 	at := netip.MustParseAddrPort("[::1]:80")
@@ -197,7 +199,7 @@ func TestIPv6PeersAreLeftAlone(t *testing.T) {
 	}
 }
 
-// TestBackendOfTheOtherFamilyIsNone: what it would make of a socket's address is nobody's.
+// A backend of the other family cannot be written into the socket's address.
 func TestBackendOfTheOtherFamilyIsNone(t *testing.T) {
 	for name, opts := range map[string]options{"IPv4 service": allIPv6, "IPv6 service": {}} {
 		t.Run(name, func(t *testing.T) {
@@ -224,7 +226,7 @@ func TestBackendOfTheOtherFamilyIsNone(t *testing.T) {
 	}
 }
 
-// TestUpgradeAttachesWhatIsMissing: the pins may be of a version that attached fewer hooks.
+// The pins may come from a version that attached fewer hooks.
 func TestUpgradeAttachesWhatIsMissing(t *testing.T) {
 	n, client, local, _ := newShop(t)
 	links, err := filepath.Glob(filepath.Join(n.config.PinDir, "links", "*6"))
@@ -235,7 +237,7 @@ func TestUpgradeAttachesWhatIsMissing(t *testing.T) {
 		must(t, os.Remove(l))
 	}
 	n.openShop(lb.AffinityNone, local)
-	// Twice: what is missing is attached, then what is there is replaced.
+	// The first pass attaches the missing hooks, and the second replaces them.
 	for range 2 {
 		n.restart()
 		n.openShop(lb.AffinityNone, local)

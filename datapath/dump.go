@@ -6,7 +6,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// dumpTries is how often the kernel is asked for a list that changes while it is told.
+// dumpTries limits the attempts at an interrupted netlink dump.
 const dumpTries = 10
 
 // Dump runs a netlink dump, and retries if a concurrent change may have left it

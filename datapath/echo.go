@@ -14,8 +14,9 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// answersBuffered is how many answers wait for a slow reader; a mesh's nodes are asked a few at a time.
-const answersBuffered = 256
+// answerBufferSize is the number of responses buffered for a slow reader. Only
+// a few nodes are probed at a time.
+const answerBufferSize = 256
 
 // EchoAnswer is a probe response, which shows that a node's datapath is alive.
 type EchoAnswer struct {
@@ -29,7 +30,8 @@ type EchoAnswer struct {
 // without involving userspace; see bpf/lib/echo.h. It is safe for concurrent
 // use.
 type Echo struct {
-	// nodes asks from the node's address on the underlay, pods from that on the pods' side; nil without one.
+	// nodes sends from the node's underlay address, and pods from its pod
+	// network address. pods is nil if there is none.
 	nodes, pods *echoSocket
 	// podMTU is the largest packet that pods send, in bytes.
 	podMTU  int
@@ -48,7 +50,9 @@ type Echo struct {
 // is deleted, Send fails even if another takes its name; reload the datapath to
 // recover.
 func (d *Datapath) OpenEcho() (*Echo, error) {
-	e := &Echo{podMTU: d.podMTU, answers: make(chan EchoAnswer, answersBuffered), done: make(chan struct{}), log: d.log}
+	e := &Echo{
+		podMTU: d.podMTU, answers: make(chan EchoAnswer, answerBufferSize), done: make(chan struct{}), log: d.log,
+	}
 	if err := e.open(d); err != nil {
 		return nil, errors.Join(fmt.Errorf("set up datapath probes: %w", err), e.release())
 	}
@@ -57,7 +61,7 @@ func (d *Datapath) OpenEcho() (*Echo, error) {
 }
 
 func (e *Echo) open(d *Datapath) (err error) {
-	// A socket can be bound to the index of a device that is gone.
+	// A socket can be bound to the index of a deleted device without an error.
 	if _, err := netlink.LinkByIndex(d.tunnel); err != nil {
 		return fmt.Errorf("finding the tunnel device: %w", err)
 	}
@@ -69,20 +73,21 @@ func (e *Echo) open(d *Datapath) (err error) {
 			return fmt.Errorf("from the pod network address: %w", err)
 		}
 	}
-	// A map of its own: the data path may be closed first.
+	// Clone the map, because the datapath may be closed first.
 	if e.ring, err = d.echoAnswers.Clone(); err != nil {
 		return err
 	}
 	if e.reader, err = ringbuf.NewReader(e.ring); err != nil {
 		return err
 	}
-	return e.forget()
+	return e.discardStale()
 }
 
-// forget takes out of the ring what was sent to an agent that is gone.
-func (e *Echo) forget() error {
+// discardStale drains the responses to a previous agent's probes from the ring.
+func (e *Echo) discardStale() error {
 	e.reader.SetDeadline(time.Now())
-	// As often as records fit, in case that they come faster than they are taken.
+	// Stop after one ring's worth, in case records arrive faster than they are
+	// read.
 	for range e.reader.BufferSize() / binary.Size(bpfEchoAnswer{}) {
 		_, err := e.reader.Read()
 		if errors.Is(err, os.ErrDeadlineExceeded) {
@@ -102,10 +107,10 @@ func (e *Echo) forget() error {
 // packet left the node.
 func (e *Echo) Send(node netip.Addr, nonce uint64) error {
 	node = node.Unmap()
-	if err := e.nodes.mayAsk(node); err != nil {
+	if err := e.nodes.checkTarget(node); err != nil {
 		return fmt.Errorf("probe the datapath of %q: %w", node, err)
 	}
-	if err := e.nodes.send(node, nonce, e.nodes.smallest()); err != nil {
+	if err := e.nodes.send(node, nonce, e.nodes.minSize()); err != nil {
 		return fmt.Errorf("probe the datapath of %s: %w", node, err)
 	}
 	return nil
@@ -122,9 +127,9 @@ func (e *Echo) Send(node netip.Addr, nonce uint64) error {
 func (e *Echo) SendPods(podSide netip.Addr, nonce uint64, size int) error {
 	podSide = podSide.Unmap()
 	if e.pods != nil && size == 0 {
-		size = e.pods.smallest()
+		size = e.pods.minSize()
 	}
-	if err := e.maySendPods(podSide, size); err != nil {
+	if err := e.checkPodProbe(podSide, size); err != nil {
 		return fmt.Errorf("probe the datapath at pod network address %q: %w", podSide, err)
 	}
 	if err := e.pods.send(podSide, nonce, size); err != nil {
@@ -133,14 +138,14 @@ func (e *Echo) SendPods(podSide netip.Addr, nonce uint64, size int) error {
 	return nil
 }
 
-func (e *Echo) maySendPods(podSide netip.Addr, size int) error {
+func (e *Echo) checkPodProbe(podSide netip.Addr, size int) error {
 	if e.pods == nil {
 		return errors.New("this node has no pod network address to probe from: the datapath was loaded without one")
 	}
-	if smallest := e.pods.smallest(); size < smallest || size > e.podMTU {
+	if smallest := e.pods.minSize(); size < smallest || size > e.podMTU {
 		return fmt.Errorf("invalid probe size %d: want 0, or %d to %d (the pod MTU)", size, smallest, e.podMTU)
 	}
-	return e.pods.mayAsk(podSide)
+	return e.pods.checkTarget(podSide)
 }
 
 // Answers returns the channel of responses, which Close closes. Responses are
@@ -162,7 +167,7 @@ func (e *Echo) release() error {
 	return errors.Join(append(errs, e.ring.Close())...)
 }
 
-// read passes answers on until the reader is closed.
+// read forwards responses until the reader is closed.
 func (e *Echo) read() {
 	defer close(e.done)
 	defer close(e.answers)
@@ -176,10 +181,11 @@ func (e *Echo) read() {
 		}
 		var answer bpfEchoAnswer
 		if _, err := binary.Decode(record.RawSample, binary.NativeEndian, &answer); err != nil {
-			continue // Shorter than this version's: from a program that is about to be replaced.
+			continue // A short record comes from an older program that is about to be replaced.
 		}
+		received := EchoAnswer{Node: netip.AddrFrom16(answer.Node.Bytes).Unmap(), Nonce: answer.Nonce, At: time.Now()}
 		select {
-		case e.answers <- EchoAnswer{Node: netip.AddrFrom16(answer.Node.Bytes).Unmap(), Nonce: answer.Nonce, At: time.Now()}:
+		case e.answers <- received:
 		default:
 		}
 	}

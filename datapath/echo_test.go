@@ -22,7 +22,7 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// What an echo is on the wire, as bpf/lib/echo.h has it.
+// The probe wire format, as in bpf/lib/echo.h.
 const (
 	echoPort    = 8473
 	echoRequest = 1
@@ -53,24 +53,27 @@ func expectAnswer(t testing.TB, e *datapath.Echo, from *node, nonce uint64) {
 		if a.Node != from.row.Address || a.Nonce != nonce {
 			t.Fatalf("%s answers with nonce %d, want %s with %d", a.Node, a.Nonce, from.row.Address, nonce)
 		}
-	case <-time.After(patience):
+	case <-time.After(packetTimeout):
 		t.Fatalf("%s doesn't answer nonce %d", from.row.Address, nonce)
 	}
 }
 
-// echoPacket is an echo as a node sends it to another.
+// echoPacket returns a probe as one node sends it to another.
 func echoPacket(kind uint8, nonce uint64, from, to netip.Addr) packet {
 	payload := append([]byte("causeway"), kind, 0, echoRequest+echoReply-kind, 0, 0, 0, 0, 0)
-	p := packet{src: from, dst: to, srcPort: 40000, dstPort: echoPort, payload: binary.NativeEndian.AppendUint64(payload, nonce)}
+	p := packet{
+		src: from, dst: to, srcPort: 40000, dstPort: echoPort,
+		payload: binary.NativeEndian.AppendUint64(payload, nonce),
+	}
 	if kind == echoReply {
 		p.srcPort, p.dstPort = echoPort, 40000
 	}
 	return p
 }
 
-// TestEchoIsAnsweredWithoutAgent: maps, programs and devices are all that it takes.
+// Responding needs only the maps, programs and devices.
 func TestEchoIsAnsweredWithoutAgent(t *testing.T) {
-	eachWay(t, func(t *testing.T, opts options) {
+	eachVariant(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 1, 2)
 		asker := m.nodes[0]
 		e := asker.openEcho()
@@ -81,7 +84,7 @@ func TestEchoIsAnsweredWithoutAgent(t *testing.T) {
 				start := time.Now()
 				must(t, e.Send(n.row.Address, nonce<<56|nonce))
 				expectAnswer(t, e, n, nonce<<56|nonce)
-				if took := time.Since(start); took > patience {
+				if took := time.Since(start); took > packetTimeout {
 					t.Errorf("the answer took %v", took)
 				}
 			}
@@ -95,7 +98,8 @@ func TestEchoIsAnsweredWithoutAgent(t *testing.T) {
 	})
 }
 
-// TestEchoOnTheWire: the answer is the request turned round, with sound headers, to the asker and in the node's name.
+// The response is the reflected request with valid headers, sent from the
+// probed node to the prober.
 func TestEchoOnTheWire(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
@@ -107,21 +111,23 @@ func TestEchoOnTheWire(t *testing.T) {
 		expectAnswer(t, e, asked, 1<<63|7)
 		q, ok1 := question()
 		a, ok2 := answer()
-		if !ok1 || !ok2 || q.dst != asked.row.Address || a.dst != asker.row.Address || q.vni != 6 || a.vni != 6 || a.length != q.length {
+		if !ok1 || !ok2 || q.dst != asked.row.Address || a.dst != asker.row.Address || q.vni != 6 || a.vni != 6 ||
+			a.length != q.length {
 			t.Fatalf("on the wire are %+v and %+v", q, a)
 		}
-		expectTurnedRound(t, q.inner, a.inner, asker.row.Address, asked.row.Address)
+		expectReflected(t, q.inner, a.inner, asker.row.Address, asked.row.Address)
 	})
 }
 
-// expectTurnedRound checks that one echo is the other turned round, between the addresses, and that both have sound checksums.
-func expectTurnedRound(t *testing.T, question, answer []byte, asker, asked netip.Addr) {
+// expectReflected checks that answer is question with its addresses swapped,
+// and that both have valid checksums.
+func expectReflected(t *testing.T, question, answer []byte, asker, asked netip.Addr) {
 	t.Helper()
 	udp, size := 14+headerLen(asker), asker.BitLen()/8
 	addresses := udp - 2*size
 	want := bytes.Clone(question)
 	copy(want[0:12], append(bytes.Clone(question[6:12]), question[6:12]...))
-	want[11] ^= 1 // The asker's device drops what comes from its own address.
+	want[11] ^= 1 // The prober's device drops frames from its own MAC.
 	copy(want[addresses:], append(asked.AsSlice(), asker.AsSlice()...))
 	copy(want[udp:], append(bytes.Clone(question[udp+2:udp+4]), question[udp:udp+2]...))
 	want[udp+8+8], want[udp+8+10] = echoReply, echoRequest
@@ -140,14 +146,15 @@ func expectTurnedRound(t *testing.T, question, answer []byte, asker, asked netip
 	}
 }
 
-// TestEchoIsBetweenNodesOnly sends hand-made VXLAN packets, and then a good request: its answer is the only one.
+// TestEchoIsBetweenNodesOnly sends crafted VXLAN packets and then a valid
+// request, which must be the only one answered.
 func TestEchoIsBetweenNodesOnly(t *testing.T) {
-	eachWay(t, func(t *testing.T, opts options) {
+	eachVariant(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		a, b := m.nodes[0], m.nodes[1]
 		e := a.openEcho()
 		pod := b.addPod(300)
-		stranger := newStranger(t, m)
+		external := newExternalNamespace(t, m)
 		toB := echoPacket(echoRequest, 666, a.row.Address, b.row.Address)
 		toA := echoPacket(echoReply, 666, b.row.Address, a.row.Address)
 		with := func(p packet, change func(*packet)) []byte {
@@ -156,18 +163,30 @@ func TestEchoIsBetweenNodesOnly(t *testing.T) {
 			return p.bytes()
 		}
 		cases := []echoCase{
-			{"a stranger asks", stranger, b, 6, with(toB, func(p *packet) { p.src = outsider(p.src) }), datapath.DropUnknownNode},
-			{"a stranger asks in a node's name", stranger, b, 6, toB.bytes(), datapath.DropUnknownNode},
-			{"a stranger answers", stranger, a, 6, toA.bytes(), datapath.DropUnknownNode},
-			{"in another node's name", a.ns, b, 6, with(toB, func(p *packet) { p.src = b.row.Address }), datapath.DropForeignIdentity},
-			{"in a pod's name", b.ns, a, 6, with(toA, func(p *packet) { p.src = pod.addr() }), datapath.DropForeignIdentity},
+			{
+				"a stranger asks", external, b, 6, with(toB, func(p *packet) { p.src = outsider(p.src) }),
+				datapath.DropUnknownNode,
+			},
+			{"a stranger asks in a node's name", external, b, 6, toB.bytes(), datapath.DropUnknownNode},
+			{"a stranger answers", external, a, 6, toA.bytes(), datapath.DropUnknownNode},
+			{
+				"in another node's name", a.ns, b, 6, with(toB, func(p *packet) { p.src = b.row.Address }),
+				datapath.DropForeignIdentity,
+			},
+			{
+				"in a pod's name", b.ns, a, 6, with(toA, func(p *packet) { p.src = pod.addr() }),
+				datapath.DropForeignIdentity,
+			},
 			{"as another cluster's pod", a.ns, b, 2<<16 | 300, toB.bytes(), datapath.DropForeignIdentity},
 			{"answered as another cluster's pod", b.ns, a, 1<<16 | 300, toA.bytes(), datapath.DropForeignIdentity},
 			{"without identity", a.ns, b, 0, toB.bytes(), datapath.DropForeignIdentity},
 			{"as a pod", a.ns, b, 1<<16 | 300, toB.bytes(), ""},
 			{"answered as a pod", b.ns, a, 2<<16 | 300, toA.bytes(), ""},
 			{"as the host", a.ns, b, 1, toB.bytes(), ""},
-			{"to another node", a.ns, b, 6, with(toB, func(p *packet) { p.dst = a.row.Address }), datapath.DropNoEndpoint},
+			{
+				"to another node", a.ns, b, 6, with(toB, func(p *packet) { p.dst = a.row.Address }),
+				datapath.DropNoEndpoint,
+			},
 			{"to a pod", a.ns, b, 6, with(toB, func(p *packet) { p.dst = pod.addr() }), ""},
 			{"to another port", a.ns, b, 6, with(toB, func(p *packet) { p.dstPort++ }), ""},
 			{"answered from another port", b.ns, a, 6, with(toA, func(p *packet) { p.srcPort++ }), ""},
@@ -196,9 +215,11 @@ func TestEchoIsBetweenNodesOnly(t *testing.T) {
 				dropsBefore := c.to.drops(c.drop)
 				mustWrite(t, c.from, c.to, vxlan(c.vni, c.frame))
 				if c.drop != "" {
-					testenv.Eventually(t, "the drop is counted as "+c.drop, func() bool { return c.to.drops(c.drop) == dropsBefore+1 })
+					testenv.Eventually(t, "the drop is counted as "+c.drop, func() bool {
+						return c.to.drops(c.drop) == dropsBefore+1
+					})
 				}
-				// From the same node, and so behind it.
+				// This is sent from the same node, so it arrives afterwards.
 				must(t, e.Send(b.row.Address, uint64(nonce)))
 				expectAnswer(t, e, b, uint64(nonce))
 			})
@@ -206,14 +227,14 @@ func TestEchoIsBetweenNodesOnly(t *testing.T) {
 	})
 }
 
-// echoCase is a frame that is hidden among echoes.
+// echoCase is a frame that is sent among valid probes.
 type echoCase struct {
 	name  string
 	from  namespace
 	to    *node
 	vni   uint32
 	frame []byte
-	drop  string // empty: a stack gets it, or refuses it
+	drop  string // empty if it reaches the stack
 }
 
 func mustWrite(t *testing.T, from namespace, to *node, datagram []byte) {
@@ -223,7 +244,7 @@ func mustWrite(t *testing.T, from namespace, to *node, datagram []byte) {
 	}
 }
 
-// TestPodsDontEcho: what a pod sends from its own address reaches the nodes' stacks, in which nobody listens.
+// A probe from a pod's own address reaches the node's stack, where nothing listens.
 func TestPodsDontEcho(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
@@ -248,7 +269,7 @@ func TestPodsDontEcho(t *testing.T) {
 	})
 }
 
-// sendEcho sends an echo by a socket, and returns what comes back as an error.
+// sendEcho sends a probe from a socket, and returns the result as an error.
 func sendEcho(from, to netip.Addr, kind uint8) error {
 	p := echoPacket(kind, 666, from, to)
 	family := unix.AF_INET
@@ -260,9 +281,9 @@ func sendEcho(from, to netip.Addr, kind uint8) error {
 		return err
 	}
 	defer unix.Close(fd)
-	timeout := unix.NsecToTimeval(patience.Nanoseconds())
+	timeout := unix.NsecToTimeval(packetTimeout.Nanoseconds())
 	err = errors.Join(
-		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_NO_CHECK, 1), // of IPv4
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_NO_CHECK, 1), // IPv4 only
 		unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &timeout),
 		unix.Bind(fd, sockaddr(netip.AddrPortFrom(from, p.srcPort))),
 		unix.Connect(fd, sockaddr(netip.AddrPortFrom(to, p.dstPort))),
@@ -274,7 +295,7 @@ func sendEcho(from, to netip.Addr, kind uint8) error {
 	return err
 }
 
-// sockaddr is the address in its family's own form.
+// sockaddr converts the address to its family's socket address.
 func sockaddr(a netip.AddrPort) unix.Sockaddr {
 	if a.Addr().Is6() {
 		return sockaddr6(a)
@@ -282,7 +303,7 @@ func sockaddr(a netip.AddrPort) unix.Sockaddr {
 	return &unix.SockaddrInet4{Port: int(a.Port()), Addr: a.Addr().As4()}
 }
 
-// TestEchoNeedsTheDataPath: nothing else of a node answers, and once the data path is back it does.
+// Only the datapath responds, and it does so again once it is restored.
 func TestEchoNeedsTheDataPath(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
@@ -296,7 +317,8 @@ func TestEchoNeedsTheDataPath(t *testing.T) {
 				must(t, f(link))
 			})
 		}
-		// A request has come to nothing when the device has it, or, without one, when nobody listens at the tunnel's port.
+		// A request is known to be lost once the device has received it or,
+		// without a device, once it has hit the closed tunnel port.
 		received := func() (packets int) {
 			tunnel(func(l netlink.Link) error { packets = int(l.Attrs().Statistics.RxPackets); return nil })
 			return packets
@@ -306,7 +328,7 @@ func TestEchoNeedsTheDataPath(t *testing.T) {
 			off, on func()
 			arrived func() int
 		}{
-			{"link down", func() { tunnel(netlink.LinkSetDown) }, func() { tunnel(netlink.LinkSetUp) }, asked.unheard},
+			{"link down", func() { tunnel(netlink.LinkSetDown) }, func() { tunnel(netlink.LinkSetUp) }, asked.udpNoPorts},
 			{"programs detached", func() { tunnel(asked.detachOverlay) }, asked.restart, received},
 		} {
 			c.off()
@@ -320,12 +342,14 @@ func TestEchoNeedsTheDataPath(t *testing.T) {
 	})
 }
 
-// detachOverlay takes the program off the tunnel device's ingress.
+// detachOverlay detaches the program from the tunnel device's ingress.
 func (n *node) detachOverlay(link netlink.Link) error {
 	if err := os.Remove(filepath.Join(n.config.PinDir, "links", "overlay-ingress")); !n.mesh.options.clsact {
-		// The kernel does it a little later.
+		// The kernel detaches it asynchronously.
 		testenv.Eventually(n.mesh.t, "the program is detached", func() bool {
-			left, err := bpflink.QueryPrograms(bpflink.QueryOptions{Target: link.Attrs().Index, Attach: ebpf.AttachTCXIngress})
+			left, err := bpflink.QueryPrograms(bpflink.QueryOptions{
+				Target: link.Attrs().Index, Attach: ebpf.AttachTCXIngress,
+			})
 			return err == nil && len(left.Programs) == 0
 		})
 		return err
@@ -335,15 +359,17 @@ func (n *node) detachOverlay(link netlink.Link) error {
 	}})
 }
 
-// unheard is how many datagrams came to the node for ports that nobody listens at.
-func (n *node) unheard() (count int) {
+// udpNoPorts returns the number of datagrams that the node received on closed
+// ports.
+func (n *node) udpNoPorts() (count int) {
 	t := n.mesh.t
 	t.Helper()
 	n.ns.do(t, func() {
 		stats, err := os.ReadFile("/proc/thread-self/net/snmp")
 		must(t, err)
 		for line := range strings.Lines(string(stats)) {
-			// "Udp: InDatagrams NoPorts …" has the names, the next line of that kind the numbers.
+			// The first "Udp:" line has the names (InDatagrams NoPorts …), and
+			// the second the values.
 			if fields := strings.Fields(line); len(fields) > 2 && fields[0] == "Udp:" && fields[2] != "NoPorts" {
 				count, err = strconv.Atoi(fields[2])
 				must(t, err)
@@ -353,7 +379,7 @@ func (n *node) unheard() (count int) {
 	return count
 }
 
-// TestAnswersThatNobodyReads do no harm, and aren't taken for answers to an agent that comes later.
+// Unread responses are harmless, and are not delivered to a later agent.
 func TestAnswersThatNobodyReads(t *testing.T) {
 	m := newMesh(t, options{}, 1, 2)
 	asker, asked := m.nodes[0], m.nodes[1]
@@ -375,7 +401,7 @@ func TestAnswersThatNobodyReads(t *testing.T) {
 	}
 }
 
-// TestSlowReaderLosesAnswers: neither the kernel nor Close waits for it.
+// Neither the kernel nor Close waits for a slow reader.
 func TestSlowReaderLosesAnswers(t *testing.T) {
 	m := newMesh(t, options{}, 1, 2)
 	known := goleak.IgnoreCurrent()
@@ -414,7 +440,7 @@ func TestEchoRefuses(t *testing.T) {
 	must(t, e.Send(netip.AddrFrom16(m.nodes[1].row.Address.As16()), 2))
 	expectAnswer(t, e, m.nodes[1], 2)
 
-	// Nobody's address: the node's own program refuses it.
+	// The address is unassigned, so the node's own program drops the probe.
 	before := n.drops(datapath.DropUnusedAddress)
 	must(t, e.Send(netip.MustParseAddr("172.29.200.200"), 3))
 	testenv.Eventually(t, "the drop is counted", func() bool { return n.drops(datapath.DropUnusedAddress) == before+1 })
@@ -434,7 +460,7 @@ func TestEchoRefuses(t *testing.T) {
 	})
 }
 
-// TestEchoOutlivesItsDatapath: in which order an agent closes the two doesn't matter.
+// An agent may close the two in either order.
 func TestEchoOutlivesItsDatapath(t *testing.T) {
 	m := newMesh(t, options{}, 1, 2)
 	e := m.nodes[0].openEcho()
@@ -443,7 +469,7 @@ func TestEchoOutlivesItsDatapath(t *testing.T) {
 	expectAnswer(t, e, m.nodes[1], 1)
 }
 
-// TestUpgradeMakesTheRing: the pins may be of a version that had no echoes.
+// The pins may come from a version without probes.
 func TestUpgradeMakesTheRing(t *testing.T) {
 	m := newMesh(t, options{}, 1, 2)
 	for _, n := range m.nodes {
@@ -455,7 +481,7 @@ func TestUpgradeMakesTheRing(t *testing.T) {
 	expectAnswer(t, e, m.nodes[1], 1)
 }
 
-// BenchmarkEcho asks another node's data path and awaits the answer.
+// BenchmarkEcho measures the round trip of a probe to another node's datapath.
 func BenchmarkEcho(b *testing.B) {
 	m := newMesh(b, options{}, 1, 2)
 	e := m.nodes[0].openEcho()

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// echoMessageSize is that of an echo's message, in bytes.
+// echoMessageSize is the size of a probe message in bytes.
 var echoMessageSize = binary.Size(bpfEchoMessage{})
 
 const (
@@ -17,11 +17,11 @@ const (
 	echoHops  = 64 // TTL or hop limit of requests
 )
 
-// family is what is different between echoes of the two address families.
+// family holds the probe parameters that depend on the IP family.
 type family struct {
 	name      string
 	etherType uint16
-	headers   int // what precedes the message in the IP packet, in bytes: IP without options, and UDP
+	headers   int // bytes before the message: the IP header without options, and the UDP header
 }
 
 func echoFamily(a netip.Addr) family {
@@ -31,14 +31,16 @@ func echoFamily(a netip.Addr) family {
 	return family{"IPv6", unix.ETH_P_IPV6, 40 + udpHeader}
 }
 
-// echoRequest makes the IP packet of a request, with so many bytes, as bpf/lib/echo.h has it. What follows the message is zeros.
+// echoRequest builds a request as defined in bpf/lib/echo.h, zero-padded to an
+// IP packet of size bytes.
 func echoRequest(from netip.AddrPort, to netip.Addr, nonce uint64, size int) ([]byte, error) {
 	f := echoFamily(to)
 	if size < f.headers+echoMessageSize || size > math.MaxUint16 {
 		return nil, fmt.Errorf("invalid probe size %d", size)
 	}
 	message, err := binary.Append(nil, binary.NativeEndian, bpfEchoMessage{
-		Magic: [8]uint8([]byte("causeway")), Type: uint8(bpfEchoTypeECHO_REQUEST), OtherType: uint8(bpfEchoTypeECHO_REPLY), Nonce: nonce,
+		Magic: [8]uint8([]byte("causeway")), Type: uint8(bpfEchoTypeECHO_REQUEST),
+		OtherType: uint8(bpfEchoTypeECHO_REPLY), Nonce: nonce,
 	})
 	if err != nil {
 		return nil, err
@@ -46,7 +48,7 @@ func echoRequest(from netip.AddrPort, to netip.Addr, nonce uint64, size int) ([]
 	return echoDatagram(from, to, append(message, make([]byte, size-f.headers-len(message))...)), nil
 }
 
-// echoDatagram makes an IP packet to the UDP port of echoes.
+// echoDatagram builds an IP packet addressed to the probe UDP port.
 func echoDatagram(from netip.AddrPort, to netip.Addr, payload []byte) []byte {
 	size := echoFamily(to).headers + len(payload)
 	packet := echoHeader(from.Addr(), to, size)
@@ -55,13 +57,14 @@ func echoDatagram(from netip.AddrPort, to netip.Addr, payload []byte) []byte {
 	packet = binary.BigEndian.AppendUint16(packet, uint16(bpfEchoPortECHO_PORT))
 	packet = binary.BigEndian.AppendUint16(packet, uint16(size-udp))
 	packet = append(append(packet, 0, 0), payload...)
-	if to.Is6() { // Without it over IPv4, as RFC 768 allows.
+	if to.Is6() { // The checksum is optional over IPv4 (RFC 768).
 		binary.BigEndian.PutUint16(packet[udp+6:], udpChecksum(from.Addr(), to, packet[udp:]))
 	}
 	return packet
 }
 
-// echoHeader makes the IP header (RFC 791, RFC 8200) of a packet of UDP that is never to be fragmented.
+// echoHeader builds the IP header (RFC 791, RFC 8200) of a UDP packet that must
+// not be fragmented.
 func echoHeader(from, to netip.Addr, size int) []byte {
 	if to.Is6() {
 		h := []byte{0x60, 0, 0, 0, byte((size - 40) >> 8), byte(size - 40), unix.IPPROTO_UDP, echoHops}
@@ -73,7 +76,7 @@ func echoHeader(from, to netip.Addr, size int) []byte {
 	return h
 }
 
-// udpChecksum is that of RFC 8200, section 8.1: a result of 0 is sent as 0xffff.
+// udpChecksum follows RFC 8200, section 8.1: a result of 0 is sent as 0xffff.
 func udpChecksum(from, to netip.Addr, udp []byte) uint16 {
 	pseudo := append(from.AsSlice(), to.AsSlice()...)
 	pseudo = binary.BigEndian.AppendUint32(pseudo, uint32(len(udp)))
@@ -84,7 +87,7 @@ func udpChecksum(from, to netip.Addr, udp []byte) uint16 {
 	return 0xffff
 }
 
-// onesComplement is the checksum of RFC 1071.
+// onesComplement returns the Internet checksum (RFC 1071).
 func onesComplement(b []byte) uint16 {
 	if len(b)%2 != 0 {
 		b = append(b[:len(b):len(b)], 0)

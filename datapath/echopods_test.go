@@ -15,10 +15,10 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// smallestEcho is the IP packet of an echo without padding, in bytes, between addresses of a family.
+// smallestEcho returns the size in bytes of an unpadded probe packet of the family.
 func smallestEcho(family netip.Addr) int { return headerLen(family) + 8 + 24 }
 
-// newPodsMesh makes nodes that know each other's pod ranges.
+// newPodsMesh creates nodes that know each other's pod ranges.
 func newPodsMesh(t testing.TB, opts options, clusters ...identity.ClusterID) *mesh {
 	t.Helper()
 	m := newMesh(t, opts, clusters...)
@@ -28,10 +28,10 @@ func newPodsMesh(t testing.TB, opts options, clusters ...identity.ClusterID) *me
 
 func (n *node) podSide() netip.Addr { return n.row.PodSide() }
 
-// TestPodsEchoIsAnsweredWithoutAgent in every size, between clusters and within one.
+// Probes of every size are answered, between clusters and within one.
 func TestPodsEchoIsAnsweredWithoutAgent(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
-	eachWay(t, func(t *testing.T, opts options) {
+	eachVariant(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 1, 2)
 		e := m.nodes[0].openEcho()
 		before := []map[string]uint64{m.nodes[0].dropped(), m.nodes[1].dropped(), m.nodes[2].dropped()}
@@ -53,7 +53,8 @@ func TestPodsEchoIsAnsweredWithoutAgent(t *testing.T) {
 	})
 }
 
-// TestPodsEchoOnTheWire: from pod side to pod side and back, whole, of the size asked for, and never to be fragmented.
+// Probes travel between the pod-side addresses unfragmented, with the requested
+// size and with fragmentation forbidden.
 func TestPodsEchoOnTheWire(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachPods(t, func(t *testing.T, opts options) {
@@ -72,10 +73,11 @@ func TestPodsEchoOnTheWire(t *testing.T) {
 			}
 			for _, p := range []outer{q, a} {
 				if p.length != size+outerHeaders || len(p.inner) != size+14 || p.fragment || !p.dontFragment {
-					t.Errorf("size %d: on the wire are %d bytes, %d in the tunnel, fragment %v, don't fragment %v", size, p.length, len(p.inner), p.fragment, p.dontFragment)
+					t.Errorf("size %d: on the wire are %d bytes, %d in the tunnel, fragment %v, don't fragment %v",
+						size, p.length, len(p.inner), p.fragment, p.dontFragment)
 				}
 			}
-			expectTurnedRound(t, q.inner, a.inner, asker.podSide(), asked.podSide())
+			expectReflected(t, q.inner, a.inner, asker.podSide(), asked.podSide())
 			if padding := q.inner[14+smallest:]; !bytes.Equal(padding, make([]byte, size-smallest)) {
 				t.Errorf("size %d: the padding is %x", size, padding)
 			}
@@ -83,22 +85,23 @@ func TestPodsEchoOnTheWire(t *testing.T) {
 	})
 }
 
-// longEcho is an echo between two nodes' pod sides with so many bytes behind the message.
+// longEcho returns a padded probe between two nodes' pod-side addresses.
 func longEcho(kind uint8, nonce uint64, from, to *node, padding int) packet {
 	p := echoPacket(kind, nonce, from.podSide(), to.podSide())
 	p.payload = append(p.payload, make([]byte, padding)...)
 	return p
 }
 
-// TestPodsEchoIsBetweenNodesOnly sends hand-made VXLAN packets, and then a good request: its answer is the only one.
+// TestPodsEchoIsBetweenNodesOnly sends crafted VXLAN packets and then a valid
+// request, which must be the only one answered.
 func TestPodsEchoIsBetweenNodesOnly(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
-	eachWay(t, func(t *testing.T, opts options) {
+	eachVariant(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2, 3)
 		a, b, c := m.nodes[0], m.nodes[1], m.nodes[2]
 		e := a.openEcho()
 		pod := a.addPod(300)
-		stranger := newStranger(t, m)
+		external := newExternalNamespace(t, m)
 		toB := longEcho(echoRequest, 666, a, b, 100)
 		toA := longEcho(echoReply, 666, b, a, 100)
 		with := func(p packet, change func(*packet)) []byte {
@@ -108,31 +111,58 @@ func TestPodsEchoIsBetweenNodesOnly(t *testing.T) {
 		}
 		udp := 14 + headerLen(a.podSide())
 		cases := []echoCase{
-			{"a stranger asks in a node's name", stranger, b, 6, toB.bytes(), datapath.DropUnknownNode},
-			{"a stranger answers in a node's name", stranger, a, 6, toA.bytes(), datapath.DropUnknownNode},
+			{"a stranger asks in a node's name", external, b, 6, toB.bytes(), datapath.DropUnknownNode},
+			{"a stranger answers in a node's name", external, a, 6, toA.bytes(), datapath.DropUnknownNode},
 			{"another node asks in its name", c.ns, b, 6, toB.bytes(), datapath.DropForeignIdentity},
 			{"another node answers in its name", c.ns, a, 6, toA.bytes(), datapath.DropForeignIdentity},
-			{"in the name of the asked", a.ns, b, 6, longEcho(echoRequest, 666, b, b, 0).bytes(), datapath.DropForeignIdentity},
-			{"in nobody's name", a.ns, b, 6, with(toB, func(p *packet) { p.src = outsider(p.src) }), datapath.DropForeignIdentity},
-			{"from a node's underlay address", a.ns, b, 6, with(toB, func(p *packet) { p.src = a.row.Address }), datapath.DropNoEndpoint},
-			{"to a node's underlay address", a.ns, b, 6, with(toB, func(p *packet) { p.dst = b.row.Address }), datapath.DropForeignIdentity},
+			{
+				"in the name of the asked", a.ns, b, 6, longEcho(echoRequest, 666, b, b, 0).bytes(),
+				datapath.DropForeignIdentity,
+			},
+			{
+				"in nobody's name", a.ns, b, 6, with(toB, func(p *packet) { p.src = outsider(p.src) }),
+				datapath.DropForeignIdentity,
+			},
+			{
+				"from a node's underlay address", a.ns, b, 6, with(toB, func(p *packet) { p.src = a.row.Address }),
+				datapath.DropNoEndpoint,
+			},
+			{
+				"to a node's underlay address", a.ns, b, 6, with(toB, func(p *packet) { p.dst = b.row.Address }),
+				datapath.DropForeignIdentity,
+			},
 			{"as the host", a.ns, b, 1, toB.bytes(), datapath.DropForeignIdentity},
 			{"without identity", a.ns, b, 0, toB.bytes(), datapath.DropForeignIdentity},
 			{"as a pod", a.ns, b, 1<<16 | 300, toB.bytes(), datapath.DropNoEndpoint},
-			{"as a pod, from its address", a.ns, b, 1<<16 | 300, with(toB, func(p *packet) { p.src = pod.addr() }), datapath.DropNoEndpoint},
+			{
+				"as a pod, from its address", a.ns, b, 1<<16 | 300, with(toB, func(p *packet) { p.src = pod.addr() }),
+				datapath.DropNoEndpoint,
+			},
 			{"answered as a pod", b.ns, a, 2<<16 | 300, toA.bytes(), datapath.DropNoEndpoint},
 			{"as another cluster's pod", a.ns, b, 2<<16 | 300, toB.bytes(), datapath.DropForeignIdentity},
-			{"to another address of the range", a.ns, b, 6, with(toB, func(p *packet) { p.dst = p.dst.Next() }), datapath.DropForeignIdentity},
+			{
+				"to another address of the range", a.ns, b, 6, with(toB, func(p *packet) { p.dst = p.dst.Next() }),
+				datapath.DropForeignIdentity,
+			},
 			{"to another port", a.ns, b, 6, with(toB, func(p *packet) { p.dstPort++ }), datapath.DropNoEndpoint},
-			{"answered from another port", b.ns, a, 6, with(toA, func(p *packet) { p.srcPort++ }), datapath.DropNoEndpoint},
+			{
+				"answered from another port", b.ns, a, 6, with(toA, func(p *packet) { p.srcPort++ }),
+				datapath.DropNoEndpoint,
+			},
 			{"of no type", a.ns, b, 6, with(toB, func(p *packet) { p.payload[8] = 3 }), datapath.DropNoEndpoint},
 			{"with another magic", a.ns, b, 6, with(toB, func(p *packet) { p.payload[0]++ }), datapath.DropNoEndpoint},
-			{"too short", a.ns, b, 6, with(toB, func(p *packet) { p.payload = p.payload[:23] }), datapath.DropNoEndpoint},
+			{
+				"too short", a.ns, b, 6, with(toB, func(p *packet) { p.payload = p.payload[:23] }),
+				datapath.DropNoEndpoint,
+			},
 			{"headers alone", a.ns, b, 6, with(toB, func(p *packet) { p.payload = nil }), datapath.DropNoEndpoint},
 			{"less than a header", a.ns, b, 6, toB.bytes()[:udp-4], ""},
 			{"a byte behind the packet", a.ns, b, 6, append(toB.bytes(), 0), datapath.DropNoEndpoint},
 			{"a byte less than it says", a.ns, b, 6, toB.bytes()[:udp+131], datapath.DropNoEndpoint},
-			{"the smallest says that it is larger", a.ns, b, 6, withLength(longEcho(echoRequest, 666, a, b, 0).bytes(), 1450), datapath.DropNoEndpoint},
+			{
+				"the smallest says that it is larger", a.ns, b, 6,
+				withLength(longEcho(echoRequest, 666, a, b, 0).bytes(), 1450), datapath.DropNoEndpoint,
+			},
 			{"says that it is smaller", a.ns, b, 6, withLength(toB.bytes(), 52), datapath.DropNoEndpoint},
 			{"says that it is nothing", a.ns, b, 6, withLength(toB.bytes(), 0), datapath.DropNoEndpoint},
 			{"UDP says that it is smaller", a.ns, b, 6, withByte(toB.bytes(), udp+5, 32), datapath.DropNoEndpoint},
@@ -147,14 +177,18 @@ func TestPodsEchoIsBetweenNodesOnly(t *testing.T) {
 		} else {
 			cases = append(cases,
 				echoCase{"a fragment", a.ns, b, 6, withByte(toB.bytes(), 20, 44), datapath.DropNoEndpoint},
-				echoCase{"with an extension header", a.ns, b, 6, withByte(toB.bytes(), 20, 60), datapath.DropNoEndpoint})
+				echoCase{
+					"with an extension header", a.ns, b, 6, withByte(toB.bytes(), 20, 60), datapath.DropNoEndpoint,
+				})
 		}
 		for nonce, c := range cases {
 			t.Run(c.name, func(t *testing.T) {
 				dropsBefore := c.to.drops(c.drop)
 				mustWrite(t, c.from, c.to, vxlan(c.vni, c.frame))
 				if c.drop != "" {
-					testenv.Eventually(t, "the drop is counted as "+c.drop, func() bool { return c.to.drops(c.drop) == dropsBefore+1 })
+					testenv.Eventually(t, "the drop is counted as "+c.drop, func() bool {
+						return c.to.drops(c.drop) == dropsBefore+1
+					})
 				}
 				must(t, e.SendPods(b.podSide(), uint64(nonce), 0))
 				expectAnswer(t, e, b, uint64(nonce))
@@ -163,7 +197,7 @@ func TestPodsEchoIsBetweenNodesOnly(t *testing.T) {
 	})
 }
 
-// withLength changes the length that the IP header says: IPv6's is without the header.
+// withLength sets the IP header's length field, which in IPv6 excludes the header.
 func withLength(frame []byte, length uint16) []byte {
 	at := 16
 	if frame[14]>>4 == 6 {
@@ -173,9 +207,9 @@ func withLength(frame []byte, length uint16) []byte {
 	return frame
 }
 
-// TestPodsCannotAskForNodes: what a pod sends to a pod-side address comes to nothing, whatever it says that it is.
+// A pod's probe to a pod-side address gets no response, whatever it claims to be.
 func TestPodsCannotAskForNodes(t *testing.T) {
-	eachWay(t, func(t *testing.T, opts options) {
+	eachVariant(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2)
 		a, b := m.nodes[0], m.nodes[1]
 		pod := b.addPod(300)
@@ -199,15 +233,17 @@ func TestPodsCannotAskForNodes(t *testing.T) {
 			p.srcMAC, p.dstMAC = pod.row.MAC, pod.row.HostMAC
 			before := c.at.drops(c.reason)
 			pod.sendFrame(p.bytes())
-			testenv.Eventually(t, c.name+": the drop is counted as "+c.reason, func() bool { return c.at.drops(c.reason) == before+1 })
+			testenv.Eventually(t, c.name+": the drop is counted as "+c.reason, func() bool {
+				return c.at.drops(c.reason) == before+1
+			})
 		}
 		must(t, e.SendPods(b.podSide(), 1, 0))
 		expectAnswer(t, e, b, 1)
 	})
 }
 
-// TestPodsEchoFollowsTheAddressMap: who misses the other's pod range, or has it elsewhere, does not reach it, and underlay echoes pass
-// all the same.
+// Pod probes fail if a node lacks the other's pod range or maps it to another
+// node, while underlay probes still pass.
 func TestPodsEchoFollowsTheAddressMap(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newPodsMesh(t, options{}, 1, 2, 3)
@@ -235,10 +271,10 @@ func TestPodsEchoFollowsTheAddressMap(t *testing.T) {
 	expectAnswer(t, e, b, 3)
 }
 
-// TestPodsEchoShowsAPathsMTU: what is larger than the path carries is lost, whole, and sending it is no error.
+// A probe above the path MTU is lost, not fragmented, and sending it is no error.
 func TestPodsEchoShowsAPathsMTU(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
-	const size = 1350 // with the tunnel's headers 1400
+	const size = 1350 // 1400 with the tunnel's headers
 	for name, narrow := range map[string]func(m *mesh){
 		"in the middle, silently": func(m *mesh) {
 			m.underlay.do(m.t, func() {
@@ -280,7 +316,8 @@ func TestPodsEchoShowsAPathsMTU(t *testing.T) {
 	}
 }
 
-// narrowRoute has the node's kernel believe that the way to another has an MTU, as it does when a router has said so.
+// narrowRoute lowers the node's path MTU to another node, as an ICMP error from
+// a router would.
 func (n *node) narrowRoute(to *node, mtu int) {
 	n.ns.do(n.mesh.t, func() {
 		link, err := netlink.LinkByName("eth0")
@@ -326,7 +363,7 @@ func TestPodsEchoRefuses(t *testing.T) {
 	})
 }
 
-// TestWithoutPodSide: a data path without such an address neither asks nor answers.
+// A datapath without a pod-side address neither sends nor answers pod probes.
 func TestWithoutPodSide(t *testing.T) {
 	m := newPodsMesh(t, options{}, 1, 2)
 	a, b := m.nodes[0], m.nodes[1]
@@ -338,8 +375,12 @@ func TestWithoutPodSide(t *testing.T) {
 	}
 	before := a.drops(datapath.DropForeignIdentity)
 	must(t, with.SendPods(a.podSide(), 1, 0))
-	testenv.Eventually(t, "the drop is counted", func() bool { return a.drops(datapath.DropForeignIdentity) == before+1 })
+	testenv.Eventually(t, "the drop is counted", func() bool {
+		return a.drops(datapath.DropForeignIdentity) == before+1
+	})
 	zero := echoPacket(echoRequest, 666, b.podSide(), netip.IPv4Unspecified())
 	mustWrite(t, b.ns, a, vxlan(6, zero.bytes()))
-	testenv.Eventually(t, "the drop is counted", func() bool { return a.drops(datapath.DropForeignIdentity) == before+2 })
+	testenv.Eventually(t, "the drop is counted", func() bool {
+		return a.drops(datapath.DropForeignIdentity) == before+2
+	})
 }

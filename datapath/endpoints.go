@@ -15,13 +15,13 @@ import (
 // veths and recording them in the endpoint map. Its methods are safe for
 // concurrent use, and act on the calling thread's network namespace.
 type EndpointMap struct {
-	mu     sync.Mutex
-	t      *table[bpfEndpointKey, bpfEndpoint]
-	former *table[uint32, bpfFormer]
-	owner  identity.ClusterID
-	attach func(ifindex int) error
-	detach func(ifindex int) error
-	judged func(ifindex uint32) (bool, error)
+	mu        sync.Mutex
+	t         *table[bpfEndpointKey, bpfEndpoint]
+	former    *table[uint32, bpfFormer]
+	owner     identity.ClusterID
+	attach    func(ifindex int) error
+	detach    func(ifindex int) error
+	hasPolicy func(ifindex uint32) (bool, error)
 	// connected is called once an endpoint is in the map.
 	connected func(identity.Endpoint)
 }
@@ -42,7 +42,7 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 	for _, key := range endpointKeys(ep) {
 		old, existed, err := m.t.get(key)
 		if err == nil && old.Ifindex == value.Ifindex && old.Identity != value.Identity {
-			err = m.remember(old)
+			err = m.saveFormerIdentity(old)
 		}
 		if err == nil {
 			err = m.put(key, value)
@@ -58,9 +58,9 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 	return m.detachAll(replaced)
 }
 
-// remember keeps a pod reachable by its previous identity, for senders that
-// have not heard of the change; see bpf/lib/addressee.h.
-func (m *EndpointMap) remember(old bpfEndpoint) error {
+// saveFormerIdentity keeps a pod reachable by its previous identity, for
+// senders that have not seen the change yet; see bpf/lib/addressee.h.
+func (m *EndpointMap) saveFormerIdentity(old bpfEndpoint) error {
 	former, _, err := m.former.get(old.Ifindex)
 	if err != nil || former.Identities[0] == old.Identity {
 		return err
@@ -70,20 +70,20 @@ func (m *EndpointMap) remember(old bpfEndpoint) error {
 	return m.former.write(old.Ifindex, former)
 }
 
-// put writes an entry, with the flag of a pod that has a policy. Needs mu.
+// put writes an entry, and flags it if the pod has a policy. The caller holds mu.
 func (m *EndpointMap) put(key bpfEndpointKey, value bpfEndpoint) error {
-	judged, err := m.judged(value.Ifindex)
+	enforced, err := m.hasPolicy(value.Ifindex)
 	if err != nil {
 		return err
 	}
-	if value.Flags = 0; judged {
+	if value.Flags = 0; enforced {
 		value.Flags = uint8(bpfEndpointFlagENDPOINT_POLICY)
 	}
 	return m.t.put(key, value)
 }
 
-// flag brings that flag up to date, if the pod is connected yet.
-func (m *EndpointMap) flag(ep identity.Endpoint) error {
+// updatePolicyFlag refreshes that flag if the pod is already connected.
+func (m *EndpointMap) updatePolicyFlag(ep identity.Endpoint) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, key := range endpointKeys(ep) {
@@ -120,7 +120,9 @@ func (m *EndpointMap) Delete(_ context.Context, ep identity.Endpoint) error {
 }
 
 // Prune disconnects stale endpoints once the local cluster has synced.
-func (m *EndpointMap) Prune(_ context.Context, desired iter.Seq[identity.Endpoint], synced func(identity.ClusterID) bool) error {
+func (m *EndpointMap) Prune(
+	_ context.Context, desired iter.Seq[identity.Endpoint], synced func(identity.ClusterID) bool,
+) error {
 	keep := make(map[bpfEndpointKey]bool)
 	for ep := range desired {
 		for _, key := range endpointKeys(ep) {
@@ -140,12 +142,13 @@ func (m *EndpointMap) Prune(_ context.Context, desired iter.Seq[identity.Endpoin
 		stale = append(stale, k)
 		unused[v.Ifindex] = true
 	}
-	// A pod may have lost one address of two.
+	// A dual-stack pod may have lost only one of its addresses.
 	maps.DeleteFunc(unused, func(ifindex uint32, _ bool) bool { return used[ifindex] })
 	return errors.Join(err, m.remove(stale, unused))
 }
 
-// remove takes the entries away first: what the pods send until their links are down is dropped as spoofed.
+// remove deletes the entries first, so that anything the pods send before their
+// links are down is dropped as spoofed.
 func (m *EndpointMap) remove(keys []bpfEndpointKey, ifindexes map[uint32]bool) error {
 	var errs []error
 	for _, key := range keys {

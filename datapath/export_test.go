@@ -10,27 +10,29 @@ import (
 	"github.com/cilium/ebpf"
 )
 
-// PodProgram is for running the program on packets without a network.
+// PodProgram returns the pod program, for test runs without a network.
 func (d *Datapath) PodProgram() *ebpf.Program { return d.pod.FromPod }
 
-// ChainedProgram is the same for pods that another CNI plugin has connected.
+// ChainedProgram is PodProgram for chained mode.
 func (d *Datapath) ChainedProgram() *ebpf.Program { return d.chained.FromChainedPod }
 
 // Writes counts the changes that this process has made to maps.
 func (d *Datapath) Writes() uint64 {
 	m := d.Maps
-	return m.addresses.writes.Load() + m.l7Addresses.writes.Load() + m.endpoints.writes.Load() + m.nodes.writes.Load() + m.frontends.writes.Load() +
-		m.services.writes.Load() + m.slots.writes.Load() + m.outsideFrontends.writes.Load() + m.outsideUsed.writes.Load() + m.sources.writes.Load() + m.backends.writes.Load() +
+	return m.addresses.writes.Load() + m.l7Addresses.writes.Load() + m.endpoints.writes.Load() +
+		m.nodes.writes.Load() + m.frontends.writes.Load() +
+		m.services.writes.Load() + m.slots.writes.Load() + m.outsideFrontends.writes.Load() +
+		m.outsideUsed.writes.Load() + m.sources.writes.Load() + m.backends.writes.Load() +
 		m.splits.writes.Load() + m.clusterSlots.writes.Load() + m.maglev.writes.Load()
 }
 
-// GuardPrograms are what the underlay's packets meet, egress first.
+// GuardPrograms returns the underlay's egress and ingress programs.
 func (d *Datapath) GuardPrograms() [2]*ebpf.Program {
 	return [2]*ebpf.Program{d.guard.ToUnderlay, d.guard.FromUnderlay}
 }
 
-// EditSightings changes when connections were last seen, in nanoseconds since boot.
-// It forgets those that edit returns false for.
+// EditSightings changes when connections were last seen, in nanoseconds since
+// boot. It deletes those for which edit returns false.
 func (d *Datapath) EditSightings(edit func(last *uint64) (keep bool)) (err error) {
 	for key, flow := range maps.Collect(d.sightings.all(&err)) {
 		if edit(&flow.Last) {
@@ -42,8 +44,9 @@ func (d *Datapath) EditSightings(edit func(last *uint64) (keep bool)) (err error
 	return err
 }
 
-// EditSessions changes what a node remembers of its clients: when each last connected, in nanoseconds since boot, and the number of its backend. It
-// forgets those that edit returns false for.
+// EditSessions edits a node's affinity entries: the time of each client's last
+// connection, in nanoseconds since boot, and its backend ID. It deletes those
+// for which edit returns false.
 func EditSessions(pinDir string, edit func(used *uint64, backend *uint32) (keep bool)) (n int, err error) {
 	pinned, err := ebpf.LoadPinnedMap(filepath.Join(pinDir, bpfMapSessions), nil)
 	if err != nil {
@@ -61,8 +64,8 @@ func EditSessions(pinDir string, edit func(used *uint64, backend *uint32) (keep 
 	return n, err
 }
 
-// CollectFlows delivers the pending flow events, after a sweep as if so much time
-// had passed without packets. If that is 0, there is no sweep.
+// CollectFlows delivers the pending flow events, after a sweep as if later had
+// passed without packets. If later is 0, there is no sweep.
 func (d *Datapath) CollectFlows(later time.Duration, deliver func([]FlowEvent, uint64)) error {
 	r, err := d.tracker.newReader(deliver)
 	if err != nil {

@@ -32,7 +32,7 @@ func TestFaults(t *testing.T) {
 		}
 	})
 	must(t, faults.Close())
-	// As another command does, later.
+	// Reopen the faults, as a later command would.
 	if faults, err = fault.Open(dir); err != nil {
 		t.Fatal(err)
 	}
@@ -50,30 +50,30 @@ func TestFaults(t *testing.T) {
 	}
 
 	must(t, faults.SetLoss(there, 30))
-	if lost := lostOf(t, a.ns, at, 500, time.Second/2); lost < 50 || lost > 300 {
+	if lost := countLost(t, a.ns, at, 500, time.Second/2); lost < 50 || lost > 300 {
 		t.Errorf("%d of 500 were lost at 30%%", lost)
 	}
 	must(t, faults.Clear())
-	if lost := lostOf(t, a.ns, at, 500, patience); lost != 0 {
+	if lost := countLost(t, a.ns, at, 500, packetTimeout); lost != 0 {
 		t.Errorf("%d of 500 were lost after clearing", lost)
 	}
 
-	// Everywhere, in each direction.
+	// Loss on all paths, in both directions.
 	must(t, faults.SetLoss(fault.Flow{}, 20))
-	if lost := lostOf(t, a.ns, at, 500, time.Second/2); lost < 100 || lost > 280 {
+	if lost := countLost(t, a.ns, at, 500, time.Second/2); lost < 100 || lost > 280 {
 		t.Errorf("%d of 500 were lost at 20%% each way", lost)
 	}
-	// The worst counts, and it alone.
+	// Only the highest matching loss applies.
 	must(t, faults.SetLoss(there, 100))
-	if lost := lostOf(t, a.ns, at, 20, time.Second/2); lost != 20 {
+	if lost := countLost(t, a.ns, at, 20, time.Second/2); lost != 20 {
 		t.Errorf("%d of 20 were lost where all should be", lost)
 	}
 	must(t, faults.Clear())
 
-	// One port of one protocol, whichever side has it.
+	// A fault on one protocol and port matches the source or the destination port.
 	back := fault.Flow{From: b.row.Address, To: a.row.Address, Protocol: lb.UDP, Port: at.Port()}
 	must(t, faults.SetLoss(back, 100))
-	if lost := lostOf(t, a.ns, at, 20, time.Second/2); lost != 20 {
+	if lost := countLost(t, a.ns, at, 20, time.Second/2); lost != 20 {
 		t.Errorf("%d of 20 answers from a blocked port were lost", lost)
 	}
 	if conn, err := a.ns.dial(t, "tcp", at); err != nil {
@@ -87,7 +87,7 @@ func TestFaults(t *testing.T) {
 	if a.ns.connects(t, at) {
 		t.Error("connected to a blocked port")
 	}
-	if lost := lostOf(t, a.ns, at, 20, patience); lost != 0 {
+	if lost := countLost(t, a.ns, at, 20, packetTimeout); lost != 0 {
 		t.Errorf("%d of 20 were lost over UDP with TCP blocked", lost)
 	}
 	if list, err = faults.List(); err != nil || len(list) != 1 || list[0].Flow != towards {
@@ -99,7 +99,11 @@ func TestFaults(t *testing.T) {
 			t.Errorf("a loss of %v%% was accepted", percent)
 		}
 	}
-	for _, flow := range []fault.Flow{{From: a.row.Address}, {Protocol: lb.UDP, Port: 1}, {From: a.row.Address, To: b.row.Address, Protocol: lb.UDP}, {From: a.row.Address, To: b.row.Address, Port: 1}} {
+	for _, flow := range []fault.Flow{
+		{From: a.row.Address}, {Protocol: lb.UDP, Port: 1},
+		{From: a.row.Address, To: b.row.Address, Protocol: lb.UDP},
+		{From: a.row.Address, To: b.row.Address, Port: 1},
+	} {
 		if err := faults.SetLoss(flow, 1); err == nil {
 			t.Errorf("%+v was accepted", flow)
 		}

@@ -7,7 +7,7 @@ import (
 	"causeway/identity"
 )
 
-// FlowKind is what a [FlowEvent] reports.
+// FlowKind is the type of a [FlowEvent].
 type FlowKind uint8
 
 // Kinds of flow events. Each end of a connection reports FlowOpened, then

@@ -21,10 +21,10 @@ var ErrFlowsDisabled = errors.New("flows are disabled on this node")
 const (
 	// The programs never wake the reader. It polls, and faster while the ring fills
 	// by more than an eighth between polls.
-	flowPoll     = 100 * time.Millisecond
-	flowBusyPoll = 20 * time.Millisecond
-	sweepEvery   = time.Second
-	flowBatch    = 256
+	flowPoll      = 100 * time.Millisecond
+	flowBusyPoll  = 20 * time.Millisecond
+	sweepInterval = time.Second
+	flowBatch     = 256
 	// dnsBytes is DNS_BYTES_MAX of bpf/lib/flowdns.h.
 	dnsBytes = 512
 )
@@ -56,7 +56,7 @@ func (d *Datapath) ReadFlows(ctx context.Context, deliver func(events []FlowEven
 			pause = flowBusyPoll
 		}
 		timer.Reset(pause)
-		if now := uptime(); now-swept >= sweepEvery {
+		if now := uptime(); now-swept >= sweepInterval {
 			swept, err = now, r.sweep(now)
 		} else {
 			err = r.drain()
@@ -103,8 +103,8 @@ func (r *flowReader) close() {
 	r.reading.Store(false)
 }
 
-// drain delivers what is in the ring. It ignores newer events, so that a flood
-// delays neither the sweep nor the end of ReadFlows.
+// drain delivers the events that are in the ring. It ignores newer ones, so
+// that a flood delays neither the sweep nor the return of ReadFlows.
 func (r *flowReader) drain() error {
 	lost, err := r.count(bpfFlowCounterCOUNTER_LOST)
 	if err != nil {
@@ -138,7 +138,7 @@ func (r *flowReader) flush() {
 	r.batch, r.messages, r.pending = r.batch[:0], r.messages[:0], 0
 }
 
-// add appends a record of the ring to the batch.
+// add appends a ring record to the batch.
 func (r *flowReader) add(sample []byte, boot time.Time) {
 	var raw bpfFlowEvent
 	size := int(unsafe.Sizeof(raw))
@@ -158,8 +158,8 @@ func (r *flowReader) add(sample []byte, boot time.Time) {
 	}
 }
 
-// sweep has the kernel report long-lived and idle connections, and delivers all
-// events. now is the time since boot.
+// sweep makes the kernel report long-lived and idle connections, and delivers
+// all events. now is the time since boot.
 func (r *flowReader) sweep(now time.Duration) error {
 	started, err := r.count(bpfFlowCounterCOUNTER_STARTED)
 	if err != nil {
@@ -190,14 +190,14 @@ func (r *flowReader) sweep(now time.Duration) error {
 // evictions counts the open connections that the table has evicted, each of which
 // has lost its last event. The kernel does not report them.
 type evictions struct {
-	// inherited means that the next figure is from before this agent started.
+	// inherited means that the next count predates this agent.
 	inherited          bool
 	previous, reported int64
 }
 
 // update takes the number of connections that started before a sweep and that
-// neither ended nor were found by it, and returns the new evictions. A sweep can
-// miss an entry that moves, so two in a row have to agree.
+// neither ended nor were found by it, and returns the new evictions. A sweep
+// can miss an entry that moves, so two consecutive sweeps must agree.
 func (v *evictions) update(missing int64) uint64 {
 	if v.inherited {
 		v.inherited, v.reported = false, max(missing, 0)
@@ -213,7 +213,8 @@ func (v *evictions) update(missing int64) uint64 {
 func (raw *bpfFlowEvent) decode(boot time.Time) FlowEvent {
 	state, tuple, info := bpfFlowState(raw.State), &raw.Tuple, &raw.Info
 	e := FlowEvent{
-		Time: boot.Add(time.Duration(raw.Time)), Kind: FlowKind(raw.Kind), Ingress: state&bpfFlowStateSTATE_INBOUND != 0,
+		Time: boot.Add(time.Duration(raw.Time)), Kind: FlowKind(raw.Kind),
+		Ingress:  state&bpfFlowStateSTATE_INBOUND != 0,
 		Protocol: tuple.Protocol, ICMPType: info.IcmpType, ICMPCode: info.IcmpCode,
 		SourceIdentity: identity.Number(info.LocalIdentity), DestinationIdentity: identity.Number(info.RemoteIdentity),
 		Flags: uint8(state >> 8), ReplyFlags: uint8(state),

@@ -10,28 +10,29 @@ import (
 	"causeway/datapath"
 )
 
-// flowCourse is a way between two clusters' pods, on which one thread makes all system
-// calls. The kernel forwards a packet during the call that sends it, so nothing waits.
-type flowCourse struct {
-	course
+// flowPath is a path between two clusters' pods, on which one thread makes all
+// system calls. The kernel forwards a packet during the call that sends it, so
+// nothing waits.
+type flowPath struct {
+	benchPath
 	nodes []*node
 }
 
-// compareFlows runs turns with flows on and off, and returns the time of each side.
-func compareFlows(b *testing.B, prepare func(flowCourse) (turn func() time.Duration)) (on, off time.Duration) {
-	var courses [2]flowCourse
+// compareFlows alternates between flows on and off, and returns the time of each.
+func compareFlows(b *testing.B, prepare func(flowPath) (turn func() time.Duration)) (on, off time.Duration) {
+	var paths [2]flowPath
 	var turns [2]func() time.Duration
-	for i := range courses {
+	for i := range paths {
 		m := benchmarkMesh(b, newMesh(b, options{noFlows: i == 1}, 1, 2), false)
 		from, to := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
-		courses[i] = flowCourse{course{from.ns, to.ns, to.addr()}, m.nodes}
-		turns[i] = prepare(courses[i])
+		paths[i] = flowPath{benchPath{from.ns, to.ns, to.addr()}, m.nodes}
+		turns[i] = prepare(paths[i])
 	}
 	var took [2]time.Duration
 	for !b.Failed() && b.Loop() {
 		for _, i := range []int{0, 1, 1, 0} {
 			took[i] += turns[i]()
-			for _, n := range courses[0].nodes { // A full ring would make events cheaper.
+			for _, n := range paths[0].nodes { // A full ring would make events cheaper.
 				must(b, n.dp.CollectFlows(0, func([]datapath.FlowEvent, uint64) {}))
 			}
 		}
@@ -39,14 +40,14 @@ func compareFlows(b *testing.B, prepare func(flowCourse) (turn func() time.Durat
 	return took[0], took[1]
 }
 
-func (s flowCourse) socket(b *testing.B, in namespace, kind int) (fd int) {
+func (s flowPath) socket(b *testing.B, in namespace, kind int) (fd int) {
 	in.do(b, func() {
 		var err error
 		fd, err = unix.Socket(unix.AF_INET, kind|unix.SOCK_CLOEXEC, 0)
 		must(b, err)
 	})
 	b.Cleanup(func() { unix.Close(fd) })
-	timeout := unix.NsecToTimeval(int64(patience))
+	timeout := unix.NsecToTimeval(int64(packetTimeout))
 	must(b, unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &timeout))
 	return fd
 }
@@ -58,7 +59,7 @@ func sockaddr4(at netip.AddrPort) *unix.SockaddrInet4 {
 // BenchmarkFlowsPackets reports millions of 64-byte UDP packets per second.
 func BenchmarkFlowsPackets(b *testing.B) {
 	const bursts, burst = 64, 32
-	on, off := compareFlows(b, func(s flowCourse) func() time.Duration {
+	on, off := compareFlows(b, func(s flowPath) func() time.Duration {
 		at := sockaddr4(netip.AddrPortFrom(s.addr, 7001))
 		sender, receiver := s.socket(b, s.from, unix.SOCK_DGRAM), s.socket(b, s.to, unix.SOCK_DGRAM)
 		must(b, unix.Bind(receiver, at))
@@ -86,11 +87,11 @@ func BenchmarkFlowsPackets(b *testing.B) {
 	b.ReportMetric(packets/float64(off.Microseconds()), "no-flows")
 }
 
-// BenchmarkFlowsConnections reports the microseconds of a TCP connection that
-// carries nothing, on both nodes together.
+// BenchmarkFlowsConnections reports the microseconds that an empty TCP
+// connection takes on both nodes together.
 func BenchmarkFlowsConnections(b *testing.B) {
 	const connections = 200
-	on, off := compareFlows(b, func(s flowCourse) func() time.Duration {
+	on, off := compareFlows(b, func(s flowPath) func() time.Duration {
 		at := sockaddr4(netip.AddrPortFrom(s.addr, 7001))
 		listener := s.socket(b, s.to, unix.SOCK_STREAM)
 		must(b, unix.Bind(listener, at))

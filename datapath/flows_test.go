@@ -24,7 +24,7 @@ const forever = time.Hour
 
 type flowEvents []datapath.FlowEvent
 
-// flowEvents returns the node's new events, after a sweep as if so much time had passed.
+// flowEvents returns the node's new events, after a sweep as if later had passed.
 func (n *node) flowEvents(later time.Duration) (all flowEvents, lost uint64) {
 	n.mesh.t.Helper()
 	must(n.mesh.t, n.dp.CollectFlows(later, func(events []datapath.FlowEvent, more uint64) {
@@ -47,7 +47,7 @@ func (n *node) allFlowEvents(t *testing.T) flowEvents {
 	return all
 }
 
-// flowEnd is what the events of one end of a connection have in common.
+// flowEnd holds the fields that all events from one end of a connection share.
 type flowEnd struct {
 	ingress               bool
 	protocol              uint8
@@ -58,7 +58,10 @@ type flowEnd struct {
 }
 
 func endOf(e datapath.FlowEvent) flowEnd {
-	return flowEnd{e.Ingress, e.Protocol, e.Source, e.Destination, e.SourceIdentity, e.DestinationIdentity, e.Service, e.Encrypted, e.Redirected}
+	return flowEnd{
+		e.Ingress, e.Protocol, e.Source, e.Destination, e.SourceIdentity, e.DestinationIdentity, e.Service, e.Encrypted,
+		e.Redirected,
+	}
 }
 
 func (e flowEnd) String() string {
@@ -66,7 +69,7 @@ func (e flowEnd) String() string {
 		e.ingress, e.protocol, e.source, e.from, e.destination, e.to, e.service, e.encrypted, e.redirected)
 }
 
-// arrived is the same connection at its destination's end.
+// arrived returns the destination's end of the same connection.
 func (e flowEnd) arrived() flowEnd {
 	e.ingress = true
 	return e
@@ -74,7 +77,9 @@ func (e flowEnd) arrived() flowEnd {
 
 // connection returns the source's end of a socket's connection.
 func connection(conn net.Conn, from identity.Number, at netip.AddrPort, to identity.Number) flowEnd {
-	end := flowEnd{protocol: unix.IPPROTO_TCP, source: addrPortOf(conn.LocalAddr()), destination: at, from: from, to: to}
+	end := flowEnd{
+		protocol: unix.IPPROTO_TCP, source: addrPortOf(conn.LocalAddr()), destination: at, from: from, to: to,
+	}
 	if _, udp := conn.(*net.UDPConn); udp {
 		end.protocol = unix.IPPROTO_UDP
 	}
@@ -114,20 +119,21 @@ func (all flowEvents) expectCounts(t *testing.T, end flowEnd, kinds string, want
 	}
 }
 
-// expectTCP checks an end of a connection that has carried so much payload. A late
-// segment may add an update, and the kernel chooses how many segments there are.
+// expectTCP checks one end of a connection against its payload sizes. A late
+// segment may add an update, and the kernel chooses the number of segments.
 func (all flowEvents) expectTCP(t *testing.T, end flowEnd, kinds string, sent, received int) {
 	t.Helper()
-	settled := slices.Clone(all)
+	awaitReady := slices.Clone(all)
 	var late datapath.FlowCounts
-	settled = slices.DeleteFunc(settled, func(e datapath.FlowEvent) bool {
+	awaitReady = slices.DeleteFunc(awaitReady, func(e datapath.FlowEvent) bool {
 		if e.Kind == datapath.FlowUpdated && endOf(e) == end {
 			late.Packets, late.Bytes = late.Packets+e.Added.Packets, late.Bytes+e.Added.Bytes
-			late.ReplyPackets, late.ReplyBytes = late.ReplyPackets+e.Added.ReplyPackets, late.ReplyBytes+e.Added.ReplyBytes
+			late.ReplyPackets = late.ReplyPackets + e.Added.ReplyPackets
+			late.ReplyBytes = late.ReplyBytes + e.Added.ReplyBytes
 		}
 		return e.Kind == datapath.FlowUpdated
 	})
-	sum := settled.expect(t, end, kinds)
+	sum := awaitReady.expect(t, end, kinds)
 	// A header has timestamps, and a SYN 8 more bytes of options.
 	header := headerLen(end.source.Addr()) + 32
 	there := int(sum.Bytes+late.Bytes) - header*int(sum.Packets+late.Packets) - 8
@@ -145,8 +151,9 @@ func (all flowEvents) String() string {
 	return b.String()
 }
 
-// talk has size bytes echoed, and closes the connection.
-func talk(t *testing.T, conn net.Conn, size int) net.Conn {
+// exchangeAndClose exchanges size bytes with an echo server, and closes the
+// connection.
+func exchangeAndClose(t *testing.T, conn net.Conn, size int) net.Conn {
 	t.Helper()
 	defer conn.Close()
 	exchange(t, conn, size)
@@ -169,9 +176,9 @@ func (n namespace) mustDial(t *testing.T, network string, to netip.AddrPort) net
 	return conn
 }
 
-func (n namespace) talk(t *testing.T, network string, to netip.AddrPort, size int) net.Conn {
+func (n namespace) dialAndExchange(t *testing.T, network string, to netip.AddrPort, size int) net.Conn {
 	t.Helper()
-	return talk(t, n.mustDial(t, network, to), size)
+	return exchangeAndClose(t, n.mustDial(t, network, to), size)
 }
 
 func (p *pod) echoAt(t *testing.T, port uint16) netip.AddrPort {
@@ -180,7 +187,7 @@ func (p *pod) echoAt(t *testing.T, port uint16) netip.AddrPort {
 	return at
 }
 
-const wholeLife = "opened established closed"
+const fullLifecycle = "opened established closed"
 
 // flowMesh has two clusters with the same pod CIDR, so far has an alias IP.
 type flowMesh struct {
@@ -198,10 +205,10 @@ func TestFlows(t *testing.T) {
 		m := newMesh(t, opts, 1, 2)
 		f := flowMesh{east: m.nodes[0], west: m.nodes[1]}
 		f.client, f.near, f.far = f.east.addPod(300), f.east.addPod(301), f.west.addPod(302)
-		f.nearAt, f.farAt = f.near.echoAt(t, 7080), f.client.calls(f.far, f.far.echoAt(t, 7080))
+		f.nearAt, f.farAt = f.near.echoAt(t, 7080), f.client.aliasAddr(f.far, f.far.echoAt(t, 7080))
 		f.client.row.NetNS = f.client.ns.path()
 		f.east.restart() // An agent learns a pod's network namespace once.
-		f.east.refill(f.client, f.near)
+		f.east.resync(f.client, f.near)
 		f.east.join()
 		for _, c := range []struct {
 			name string
@@ -224,27 +231,32 @@ func (f flowMesh) testServices(t *testing.T) {
 		t.Fatal("a Service without backends accepts a connection")
 	}
 	rejected := f.east.allFlowEvents(t)
-	rejected.expect(t, flowEnd{protocol: unix.IPPROTO_TCP, source: netip.AddrPortFrom(f.client.addr(), 0), from: me, destination: service, service: service}, "dropped")
+	rejected.expect(t, flowEnd{
+		protocol: unix.IPPROTO_TCP, source: netip.AddrPortFrom(f.client.addr(), 0), from: me, destination: service,
+		service: service,
+	}, "dropped")
 	if len(rejected) != 1 || rejected[0].Reason != datapath.DropNoBackend {
 		t.Errorf("the rejected connect() has the events\n%s", rejected)
 	}
 
 	f.east.openShop(lb.AffinityRemote, f.near)
-	local := connection(f.client.ns.talk(t, "tcp", service, 500), me, f.nearAt, f.near.row.Identity)
+	local := connection(f.client.ns.dialAndExchange(t, "tcp", service, 500), me, f.nearAt, f.near.row.Identity)
 	target := f.east.shopTarget(f.far, lb.TCP)
 	target.Address = f.farAt.Addr()
 	must(t, f.east.dp.Targets().Update(t.Context(), target))
-	remote := connection(f.client.ns.talk(t, "tcp", service, 700), me, f.farAt, f.far.row.Identity)
+	remote := connection(f.client.ns.dialAndExchange(t, "tcp", service, 700), me, f.farAt, f.far.row.Identity)
 	arrived := remote.arrived()
-	arrived.source, arrived.destination = f.far.calls(f.client, remote.source), netip.AddrPortFrom(f.far.addr(), 7080)
+	arrived.source = f.far.aliasAddr(f.client, remote.source)
+	arrived.destination = netip.AddrPortFrom(f.far.addr(), 7080)
 	local.service, remote.service = service, service
 
 	east, west := f.east.allFlowEvents(t), f.west.allFlowEvents(t)
-	east.expectTCP(t, local, wholeLife, 500, 500)
-	east.expectTCP(t, local.arrived(), wholeLife, 500, 500)
-	east.expectTCP(t, remote, wholeLife, 700, 700)
-	west.expectTCP(t, arrived, wholeLife, 700, 700)
-	if first := east[0]; time.Since(first.Time).Abs() > patience || first.Time.Sub(first.Began).Abs() > patience {
+	east.expectTCP(t, local, fullLifecycle, 500, 500)
+	east.expectTCP(t, local.arrived(), fullLifecycle, 500, 500)
+	east.expectTCP(t, remote, fullLifecycle, 700, 700)
+	west.expectTCP(t, arrived, fullLifecycle, 700, 700)
+	if first := east[0]; time.Since(first.Time).Abs() > packetTimeout ||
+		first.Time.Sub(first.Began).Abs() > packetTimeout {
 		t.Errorf("an event is from %s, and its connection from %s", first.Time, first.Began)
 	}
 
@@ -258,18 +270,20 @@ func (f flowMesh) testServices(t *testing.T) {
 		}
 	}
 	if len(got) != 2 || got[local.to] != 1 || got[remote.to] != 1 {
-		t.Errorf("the client's connections by destination are %v, want one to %d and one to %d", got, local.to, remote.to)
+		t.Errorf("the client's connections by destination are %v, want one to %d and one to %d",
+			got, local.to, remote.to)
 	}
 }
 
 func (f flowMesh) testFragments(t *testing.T) {
-	conn := f.client.ns.talk(t, "udp", f.farAt, 4000)
+	conn := f.client.ns.dialAndExchange(t, "udp", f.farAt, 4000)
 	header := headerLen(f.client.addr())
 	if f.client.addr().Is6() {
 		header += 8
 	}
 	size := uint64(3*header + 8 + 4000)
-	f.east.allFlowEvents(t).expectCounts(t, connection(conn, f.client.row.Identity, f.farAt, f.far.row.Identity), wholeLife,
+	f.east.allFlowEvents(t).expectCounts(t, connection(conn, f.client.row.Identity, f.farAt, f.far.row.Identity),
+		fullLifecycle,
 		datapath.FlowCounts{Packets: 3, Bytes: size, ReplyPackets: 3, ReplyBytes: size})
 }
 
@@ -286,14 +300,15 @@ func (f flowMesh) testDNS(t *testing.T) {
 	end := connection(conn, f.client.row.Identity, at, f.near.row.Identity)
 	all := f.east.allFlowEvents(t)
 	all.expect(t, end, "opened dns established dns dns dns closed")
-	all.expect(t, end.arrived(), wholeLife)
+	all.expect(t, end.arrived(), fullLifecycle)
 	var got []string
 	for _, e := range all {
 		if e.Kind == datapath.FlowDNS {
 			got = append(got, fmt.Sprint(e.Response, " ", string(e.DNS)))
 		}
 	}
-	if want := []string{"false first", "true first", "false " + long[:512], "true " + long[:512]}; !slices.Equal(got, want) {
+	if want := []string{"false first", "true first", "false " + long[:512], "true " +
+		long[:512]}; !slices.Equal(got, want) {
 		t.Errorf("the messages are %q, want %q", got, want)
 	}
 }
@@ -301,13 +316,14 @@ func (f flowMesh) testDNS(t *testing.T) {
 func (f flowMesh) testHost(t *testing.T) {
 	host := netip.AddrPortFrom(f.east.row.Address, 7001)
 	f.east.ns.do(t, func() { serveEcho(t, host) })
-	toHost := connection(f.client.ns.talk(t, "tcp", host, 10), f.client.row.Identity, host, identity.Host)
-	toNear := connection(f.east.ns.talk(t, "tcp", f.nearAt, 20), identity.Host, f.nearAt, f.near.row.Identity)
-	toFar := connection(f.east.ns.talk(t, "tcp", f.farAt, 30), identity.Host, f.farAt, f.far.row.Identity)
+	toHost := connection(f.client.ns.dialAndExchange(t, "tcp", host, 10), f.client.row.Identity, host, identity.Host)
+	toNear := connection(f.east.ns.dialAndExchange(t, "tcp", f.nearAt, 20), identity.Host, f.nearAt,
+		f.near.row.Identity)
+	toFar := connection(f.east.ns.dialAndExchange(t, "tcp", f.farAt, 30), identity.Host, f.farAt, f.far.row.Identity)
 	all := f.east.allFlowEvents(t)
-	all.expectTCP(t, toHost, wholeLife, 10, 10)
-	all.expectTCP(t, toNear.arrived(), wholeLife, 20, 20)
-	all.expectTCP(t, toFar, wholeLife, 30, 30)
+	all.expectTCP(t, toHost, fullLifecycle, 10, 10)
+	all.expectTCP(t, toNear.arrived(), fullLifecycle, 20, 20)
+	all.expectTCP(t, toFar, fullLifecycle, 30, 30)
 }
 
 // testOlder turns flows off, connects, and turns them on.
@@ -328,8 +344,10 @@ func (f flowMesh) testOlder(t *testing.T) {
 	}
 	f.east.config.DisableFlows = false
 	f.east.restart()
-	talk(t, conn, 100)
-	all := slices.DeleteFunc(f.east.allFlowEvents(t), func(e datapath.FlowEvent) bool { return e.Kind == datapath.FlowUpdated })
+	exchangeAndClose(t, conn, 100)
+	all := slices.DeleteFunc(f.east.allFlowEvents(t), func(e datapath.FlowEvent) bool {
+		return e.Kind == datapath.FlowUpdated
+	})
 	end := connection(conn, f.client.row.Identity, f.nearAt, f.near.row.Identity)
 	all.expect(t, end, "closed")
 	all.expect(t, end.arrived(), "closed")
@@ -338,20 +356,22 @@ func (f flowMesh) testOlder(t *testing.T) {
 func (f flowMesh) testPolicy(t *testing.T) {
 	f.near.restrict(t, f.client, 2) // to TCP ports 7001 and 7002
 	at, me, server := f.near.echoAt(t, 7002), f.client.row.Identity, f.near.row.Identity
-	allowed := connection(f.client.ns.talk(t, "tcp", at, 10), me, at, server)
-	probe := connection(f.east.ns.talk(t, "tcp", f.nearAt, 20), identity.Host, f.nearAt, server)
+	allowed := connection(f.client.ns.dialAndExchange(t, "tcp", at, 10), me, at, server)
+	probe := connection(f.east.ns.dialAndExchange(t, "tcp", f.nearAt, 20), identity.Host, f.nearAt, server)
 	inbound, outbound := f.client.ns.mustDial(t, "udp", f.nearAt), f.near.ns.mustDial(t, "udp", f.farAt)
 	before := f.east.drops(datapath.DropPolicy)
 	for range 3 {
 		inbound.Write([]byte("?"))
 		outbound.Write([]byte("?"))
 	}
-	testenv.Eventually(t, "six packets are denied", func() bool { return f.east.drops(datapath.DropPolicy) == before+6 })
+	testenv.Eventually(t, "six packets are denied", func() bool {
+		return f.east.drops(datapath.DropPolicy) == before+6
+	})
 
 	all := f.east.allFlowEvents(t)
-	all.expectTCP(t, allowed, wholeLife, 10, 10)
-	all.expectTCP(t, allowed.arrived(), "allowed "+wholeLife, 10, 10)
-	all.expectTCP(t, probe.arrived(), "allowed "+wholeLife, 20, 20)
+	all.expectTCP(t, allowed, fullLifecycle, 10, 10)
+	all.expectTCP(t, allowed.arrived(), "allowed "+fullLifecycle, 10, 10)
+	all.expectTCP(t, probe.arrived(), "allowed "+fullLifecycle, 20, 20)
 	denied := connection(inbound, me, f.nearAt, server)
 	all.expect(t, denied, "opened closed")
 	all.expect(t, denied.arrived(), "denied")
@@ -368,34 +388,37 @@ func TestFlowsFromOutsideAndThroughTheProxy(t *testing.T) {
 	t.Run("probes", n.testProbesAreNoDrops)
 
 	n.openOutside(n.nodePort(), true, near)
-	local := connection(outsider.ns.talk(t, "tcp", n.nodePort(), 10), identity.World, nearAt, near.row.Identity).arrived()
+	local := connection(outsider.ns.dialAndExchange(t, "tcp", n.nodePort(), 10), identity.World, nearAt,
+		near.row.Identity).arrived()
 	local.service = n.nodePort()
-	n.allFlowEvents(t).expectTCP(t, local, wholeLife, 10, 10)
+	n.allFlowEvents(t).expectTCP(t, local, fullLifecycle, 10, 10)
 
 	other := netip.AddrPortFrom(n.row.Address, nodePort+1)
 	n.openOutside(other, false, far)
-	front := connection(outsider.ns.talk(t, "tcp", other, 20), identity.World, other, identity.Host).arrived()
+	front := connection(outsider.ns.dialAndExchange(t, "tcp", other, 20), identity.World, other,
+		identity.Host).arrived()
 	front.service = other
 	there := m.nodes[1].allFlowEvents(t)
 	if len(there) == 0 {
 		t.Fatal("the backend's node has no events")
 	}
 	back := flowEnd{
-		protocol: unix.IPPROTO_TCP, source: netip.AddrPortFrom(n.podSide(), there[0].Source.Port()), from: identity.World,
+		protocol: unix.IPPROTO_TCP, source: netip.AddrPortFrom(n.podSide(), there[0].Source.Port()),
+		from:        identity.World,
 		destination: farAt, to: far.row.Identity, encrypted: true,
 	}
-	there.expectTCP(t, back.arrived(), wholeLife, 20, 20)
+	there.expectTCP(t, back.arrived(), fullLifecycle, 20, 20)
 	back.service = other
 	all := n.allFlowEvents(t)
-	all.expectTCP(t, front, wholeLife, 20, 20)
-	all.expectTCP(t, back, wholeLife, 20, 20)
+	all.expectTCP(t, front, fullLifecycle, 20, 20)
+	all.expectTCP(t, back, fullLifecycle, 20, 20)
 
 	addresses := n.proxied()
 	n.openShop(lb.AffinityNone, far)
 	n.setFrontend(addresses, n.l7Shop())
 	must(t, n.dp.Proxy().Set(n.listenL7()))
 	conn := client.ns.mustDial(t, "tcp", n.shop())
-	said, err := io.ReadAll(conn)
+	greeting, err := io.ReadAll(conn)
 	must(t, err)
 	conn.Close()
 	proxied := connection(conn, client.row.Identity, n.shop(), identity.Unknown)
@@ -406,14 +429,14 @@ func TestFlowsFromOutsideAndThroughTheProxy(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		end := connection(talk(t, conn, 30), client.row.Identity, at, backend.row.Identity)
+		end := connection(exchangeAndClose(t, conn, 30), client.row.Identity, at, backend.row.Identity)
 		end.ingress, end.encrypted = backend == near, backend == far
 		upstream = append(upstream, end)
 	}
 	all = n.allFlowEvents(t)
-	all.expectTCP(t, proxied, wholeLife, 0, len(said))
+	all.expectTCP(t, proxied, fullLifecycle, 0, len(greeting))
 	for _, end := range upstream {
-		all.expectTCP(t, end, wholeLife, 30, 30)
+		all.expectTCP(t, end, fullLifecycle, 30, 30)
 	}
 }
 
@@ -426,7 +449,8 @@ func (n *node) testProbesAreNoDrops(t *testing.T) {
 		n.run(n.dp.GuardPrograms()[1], outer.bytes(), skBuff{})
 	}
 	all := n.allFlowEvents(t)
-	if dropped := n.drops(datapath.DropCleartext) - before; dropped != 2 || len(all) != 1 || all[0].Reason != datapath.DropCleartext {
+	if dropped := n.drops(datapath.DropCleartext) - before; dropped != 2 || len(all) != 1 ||
+		all[0].Reason != datapath.DropCleartext {
 		t.Errorf("%d packets are dropped, want 2 with one event:\n%s", dropped, all)
 	}
 }
@@ -436,11 +460,11 @@ func TestChainedFlows(t *testing.T) {
 	n := m.nodes[0]
 	client, near, far := n.addChainedPod(300), n.addChainedPod(301), m.nodes[1].addChainedPod(302)
 	nearAt, farAt := near.echo(), far.echo()
-	local := connection(client.ns.talk(t, "tcp", nearAt, 10), client.row.Identity, nearAt, near.row.Identity)
-	remote := connection(client.ns.talk(t, "tcp", farAt, 20), client.row.Identity, farAt, far.row.Identity)
+	local := connection(client.ns.dialAndExchange(t, "tcp", nearAt, 10), client.row.Identity, nearAt, near.row.Identity)
+	remote := connection(client.ns.dialAndExchange(t, "tcp", farAt, 20), client.row.Identity, farAt, far.row.Identity)
 	all := n.allFlowEvents(t)
-	all.expectTCP(t, local, wholeLife, 10, 10)
-	all.expectTCP(t, local.arrived(), wholeLife, 10, 10)
-	all.expectTCP(t, remote, wholeLife, 20, 20)
-	m.nodes[1].allFlowEvents(t).expectTCP(t, remote.arrived(), wholeLife, 20, 20)
+	all.expectTCP(t, local, fullLifecycle, 10, 10)
+	all.expectTCP(t, local.arrived(), fullLifecycle, 10, 10)
+	all.expectTCP(t, remote, fullLifecycle, 20, 20)
+	m.nodes[1].allFlowEvents(t).expectTCP(t, remote.arrived(), fullLifecycle, 20, 20)
 }

@@ -20,8 +20,8 @@ const (
 	tcpRST = 0x04
 )
 
-// script runs the pod program on made-up packets between two pods of one node, so
-// that their number and order are exact.
+// script runs the pod program on synthetic packets between two pods of one
+// node, so that their number and order are exact.
 type script struct {
 	n              *node
 	client, server *pod
@@ -59,8 +59,9 @@ func (s script) handshake(port uint16, sequence uint32) {
 
 func (s script) end(protocol uint8, port, to uint16) flowEnd {
 	return flowEnd{
-		protocol: protocol, source: netip.AddrPortFrom(s.client.addr(), port), destination: netip.AddrPortFrom(s.server.addr(), to),
-		from: s.client.row.Identity, to: s.server.row.Identity,
+		protocol: protocol, source: netip.AddrPortFrom(s.client.addr(), port),
+		destination: netip.AddrPortFrom(s.server.addr(), to),
+		from:        s.client.row.Identity, to: s.server.row.Identity,
 	}
 }
 
@@ -77,7 +78,9 @@ func (s script) flood(t *testing.T, p packet, n int) {
 	s.n.ns.do(t, func() {
 		for i := range n {
 			p.srcPort = uint16(2000 + i)
-			_, err := s.n.dp.PodProgram().Run(&ebpf.RunOptions{Data: p.bytes(), Context: skBuff{Ifindex: uint32(s.client.row.IfIndex)}})
+			_, err := s.n.dp.PodProgram().Run(&ebpf.RunOptions{
+				Data: p.bytes(), Context: skBuff{Ifindex: uint32(s.client.row.IfIndex)},
+			})
 			must(t, err)
 		}
 	})
@@ -121,12 +124,14 @@ func (s script) testTCP(t *testing.T) {
 
 	all := s.n.allFlowEvents(t)
 	s.expect(t, all, retransmitted, "opened closed", 3, 0)
-	s.expect(t, all, reused, wholeLife+" "+wholeLife, 6, 6)
+	s.expect(t, all, reused, fullLifecycle+" "+fullLifecycle, 6, 6)
 	s.expect(t, all, rejected, "opened reset", 1, 1)
-	s.expect(t, all, abandoned, wholeLife+" "+wholeLife, 4, 2)
+	s.expect(t, all, abandoned, fullLifecycle+" "+fullLifecycle, 4, 2)
 	s.expect(t, all, old, "updated closed", 0, 1)
-	s.expect(t, all, late, wholeLife+" updated", 3, 4)
-	reset := all[slices.IndexFunc(all, func(e datapath.FlowEvent) bool { return e.Kind == datapath.FlowReset && e.Ingress })]
+	s.expect(t, all, late, fullLifecycle+" updated", 3, 4)
+	reset := all[slices.IndexFunc(all, func(e datapath.FlowEvent) bool {
+		return e.Kind == datapath.FlowReset && e.Ingress
+	})]
 	if reset.Flags != tcpSYN || reset.ReplyFlags != tcpRST|tcpACK {
 		t.Errorf("the rejected connection has the flags %#x and %#x", reset.Flags, reset.ReplyFlags)
 	}
@@ -144,11 +149,12 @@ func (s script) testLongLived(t *testing.T) {
 		s.segment(s.client, port, tcpACK, 2)
 	}
 	s.n.restart()
-	s.n.refill(s.client, s.server)
+	s.n.resync(s.client, s.server)
 	s.segment(s.server, port, tcpRST, 2)
 	all = s.n.allFlowEvents(t)
 	s.expect(t, all, port, "reset", 10, 1)
-	if want := (datapath.FlowCounts{Packets: 12, Bytes: 480, ReplyPackets: 2, ReplyBytes: 80}); len(all) == 0 || all[0].Total != want {
+	if want := (datapath.FlowCounts{Packets: 12, Bytes: 480, ReplyPackets: 2, ReplyBytes: 80}); len(all) == 0 ||
+		all[0].Total != want {
 		t.Errorf("the total is not %+v:\n%s", want, all)
 	}
 }
@@ -165,7 +171,9 @@ func (s script) testICMP(t *testing.T) {
 	}
 	send(s.client, s.server, 3, 4)
 	all := s.n.allFlowEvents(t)
-	all.expectCounts(t, s.end(unix.IPPROTO_ICMP, 77, 77), wholeLife, datapath.FlowCounts{Packets: 2, Bytes: 80, ReplyPackets: 2, ReplyBytes: 80})
+	all.expectCounts(t, s.end(unix.IPPROTO_ICMP, 77, 77), fullLifecycle, datapath.FlowCounts{
+		Packets: 2, Bytes: 80, ReplyPackets: 2, ReplyBytes: 80,
+	})
 	all.expect(t, s.end(unix.IPPROTO_ICMP, 0, 0), "opened closed")
 	for _, e := range all {
 		if got := [2]uint8{e.ICMPType, e.ICMPCode}; got != map[uint16][2]uint8{77: {8, 0}, 0: {3, 4}}[e.Source.Port()] {
@@ -198,7 +206,8 @@ func (s script) testDrops(t *testing.T) {
 	most := 1000*(int(time.Since(began).Seconds())+2) + 1
 	all, lost := s.n.flowEvents(0)
 	if len(all)+int(lost) != sent+1 || len(all) > most || all[len(all)-1].Reason != datapath.DropNotIP {
-		t.Errorf("of %d drops and one for another reason, %d are reported and %d lost; the limit is %d", sent, len(all), lost, most)
+		t.Errorf("of %d drops and one for another reason, %d are reported and %d lost; the limit is %d",
+			sent, len(all), lost, most)
 	}
 }
 
@@ -217,7 +226,7 @@ func (s script) testOverload(t *testing.T) {
 
 func (s script) testReader(t *testing.T) {
 	s.segment(s.client, 40020, tcpSYN, 1)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), packetTimeout)
 	defer cancel()
 	var all flowEvents
 	must(t, s.n.dp.ReadFlows(ctx, func(events []datapath.FlowEvent, _ uint64) {
@@ -238,7 +247,8 @@ func (s script) testReader(t *testing.T) {
 func (s script) rule(t *testing.T, audit bool, rules ...policy.Rule) {
 	spec := policy.Spec{Isolates: [2]bool{policy.Ingress: true}, Rules: rules}
 	end := &policy.End{Kind: policy.Pod}
-	set, kernel := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}}, end, nil), s.n.dp.Policies()
+	set, kernel := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}},
+		end, nil), s.n.dp.Policies()
 	subject := datapath.Subject{Endpoint: s.server.row, Set: set.ID, Proxied: true}
 	if audit {
 		subject.Set, subject.Audited = policy.NoSet, set.ID
@@ -264,8 +274,9 @@ func (s script) testVerdicts(t *testing.T) {
 	}
 	s.run(s.server, s.frame(s.server, s.client, unix.IPPROTO_UDP, 5000, 4000).bytes())
 	s.rule(t, false, policy.Rule{
-		Direction: policy.Ingress, Peers: []policy.Peer{{Kind: policy.Pod}}, Ports: []policy.Port{{Protocol: policy.TCP, First: 80, Last: 80}},
-		L7: &policy.L7{HTTP: []policy.HTTP{{}}},
+		Direction: policy.Ingress, Peers: []policy.Peer{{Kind: policy.Pod}},
+		Ports: []policy.Port{{Protocol: policy.TCP, First: 80, Last: 80}},
+		L7:    &policy.L7{HTTP: []policy.HTTP{{}}},
 	})
 	s.segment(s.client, proxied, tcpSYN, 1)
 	s.segment(s.client, proxied, tcpACK, 2)
@@ -273,14 +284,17 @@ func (s script) testVerdicts(t *testing.T) {
 	all := s.n.allFlowEvents(t)
 	at := func(port uint16) flowEnd { return s.end(unix.IPPROTO_TCP, port, 80).arrived() }
 	all.expect(t, at(denied), "denied denied") // one for each attempt
-	all.expectCounts(t, at(audited), "audited "+wholeLife, datapath.FlowCounts{Packets: 3, Bytes: 120, ReplyPackets: 1, ReplyBytes: 40})
+	all.expectCounts(t, at(audited), "audited "+fullLifecycle, datapath.FlowCounts{
+		Packets: 3, Bytes: 120, ReplyPackets: 1, ReplyBytes: 40,
+	})
 	all.expect(t, at(cut), "audited opened established denied closed")
 	redirected := at(proxied)
 	redirected.redirected = true
 	all.expectCounts(t, redirected, "allowed opened closed", datapath.FlowCounts{Packets: 2, Bytes: 80})
 	// No policy applies to the server's egress.
 	all.expect(t, flowEnd{
-		protocol: unix.IPPROTO_UDP, source: netip.AddrPortFrom(s.server.addr(), 5000), destination: netip.AddrPortFrom(s.client.addr(), 4000),
-		from: s.server.row.Identity, to: s.client.row.Identity,
+		protocol: unix.IPPROTO_UDP, source: netip.AddrPortFrom(s.server.addr(), 5000),
+		destination: netip.AddrPortFrom(s.client.addr(), 4000),
+		from:        s.server.row.Identity, to: s.client.row.Identity,
 	}, "opened closed")
 }

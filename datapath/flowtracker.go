@@ -18,7 +18,8 @@ import (
 	"causeway/identity"
 )
 
-// tracker is the kernel's side of flows; see bpf/lib/flowtable.h.
+// tracker manages connection tracking for flows in the kernel; see
+// bpf/lib/flowtable.h.
 type tracker struct {
 	enabled  bool
 	log      *slog.Logger
@@ -49,8 +50,8 @@ type sender struct {
 // flowMaps hold nothing that forwarding needs, so they can be replaced.
 var flowMaps = []string{bpfMapFlowTable, bpfMapFlowEvents, bpfMapFlowCounters, bpfMapFlowLimits, bpfMapFlowDatagrams}
 
-// configureFlows removes flows from an object's programs and shrinks their maps,
-// unless they are enabled.
+// configureFlows compiles flow tracking out of an object's programs and shrinks
+// its maps, unless it is enabled.
 func configureFlows(spec *ebpf.CollectionSpec, enabled bool) error {
 	if enabled {
 		return nil
@@ -73,7 +74,7 @@ func configureFlows(spec *ebpf.CollectionSpec, enabled bool) error {
 }
 
 // unpinOtherFlowMaps removes the pinned flow maps if one differs from the spec,
-// because flows were turned on or off or another release made them.
+// because flows were turned on or off or another release created them.
 func unpinOtherFlowMaps(spec *ebpf.CollectionSpec, pinDir string) error {
 	fit := true
 	for _, name := range flowMaps {
@@ -92,7 +93,9 @@ func unpinOtherFlowMaps(spec *ebpf.CollectionSpec, pinDir string) error {
 	return nil
 }
 
-func (d *Datapath) loadTracker(cfg Config, maps *bpfMaps, namespace uint64, variables map[string]any, l *loader) (err error) {
+func (d *Datapath) loadTracker(
+	cfg Config, maps *bpfMaps, namespace uint64, variables map[string]any, l *loader,
+) (err error) {
 	if cfg.DisableFlows {
 		return nil
 	}
@@ -100,7 +103,7 @@ func (d *Datapath) loadTracker(cfg Config, maps *bpfMaps, namespace uint64, vari
 	t.enabled, t.log, t.events, t.counters = true, d.log, maps.FlowEvents, maps.FlowCounters
 	node := sender{identity: identity.Host, addresses: []netip.Addr{cfg.NodeAddress.Unmap(), cfg.NodeOther.Unmap()}}
 	t.byNamespace, t.byLink = map[uint64]sender{namespace: node}, map[int]sender{}
-	// What was lost before now is no loss of this agent's records.
+	// Do not report events that were lost before this agent started.
 	if t.lost, err = t.count(bpfFlowCounterCOUNTER_LOST); err != nil {
 		return err
 	}
@@ -130,8 +133,9 @@ const flowLinkPrefix = toPodPrefix + "flows-"
 
 func flowLinkName(ifindex int) string { return flowLinkPrefix + strconv.Itoa(ifindex) }
 
-// attachFlows has packets from the node's stack to a pod counted, or no longer. A
-// failure is only logged, since the pod works without.
+// attachFlows attaches the program that counts packets from the node's stack to
+// a pod, or detaches it if flows are disabled. A failure is only logged,
+// because the pod works without it.
 func (d *Datapath) attachFlows(ifindex int) {
 	var err error
 	if d.tracker.enabled {
@@ -149,7 +153,8 @@ func (d *Datapath) attachFlows(ifindex int) {
 
 func (d *Datapath) detachFlows(ifindex int) error {
 	d.tracker.forgetPod(ifindex)
-	return errors.Join(d.attacher.remove(flowLinkName(ifindex)), d.attacher.removeFilter(flowLinkName(ifindex), ifindex, egress))
+	return errors.Join(d.attacher.remove(flowLinkName(ifindex)),
+		d.attacher.removeFilter(flowLinkName(ifindex), ifindex, egress))
 }
 
 // rememberPod records a connected pod. Calls are serialized by [EndpointMap].
@@ -163,7 +168,8 @@ func (t *tracker) rememberPod(ep identity.Endpoint) {
 	if !known && ep.NetNS != "" {
 		var err error
 		if pod.namespace, err = podCookie(ep); err != nil {
-			t.log.Debug("flows cannot name a pod's connections to Services without backends", "endpoint", ep.ID(), "error", err)
+			t.log.Debug("flows cannot name a pod's connections to Services without backends",
+				"endpoint", ep.ID(), "error", err)
 		}
 	}
 	pod.identity, pod.addresses = ep.Identity, ep.Addresses()

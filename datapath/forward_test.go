@@ -18,7 +18,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// echo answers TCP connections and UDP datagrams at the pod's port 7000 with what they send, until the test ends.
+// echo runs a TCP and UDP echo server on the pod's port 7000 until the test ends.
 func (p *pod) echo() netip.AddrPort {
 	t := p.node.mesh.t
 	t.Helper()
@@ -58,28 +58,30 @@ func serveEcho(t testing.TB, at netip.AddrPort) {
 	}()
 }
 
-// patience is for what has to come, silence for what must not: enough for a second SYN.
+// packetTimeout bounds the wait for an expected packet. silenceTimeout is the
+// wait for one that must not arrive, and covers a SYN retransmission.
 const (
-	patience = 30 * time.Second
-	silence  = 2 * time.Second
+	packetTimeout  = 30 * time.Second
+	silenceTimeout = 2 * time.Second
 )
 
 // dial connects from the namespace.
 func (n namespace) dial(t testing.TB, network string, to netip.AddrPort) (conn net.Conn, err error) {
 	t.Helper()
 	n.do(t, func() {
-		if conn, err = net.DialTimeout(network, to.String(), patience); err == nil {
-			conn.SetDeadline(time.Now().Add(patience))
+		if conn, err = net.DialTimeout(network, to.String(), packetTimeout); err == nil {
+			conn.SetDeadline(time.Now().Add(packetTimeout))
 		}
 	})
 	return conn, err
 }
 
-// connects tells whether a server is reached that must not be.
+// connects reports whether a server that should be unreachable accepts a
+// connection.
 func (n namespace) connects(t testing.TB, to netip.AddrPort) (connected bool) {
 	t.Helper()
 	n.do(t, func() {
-		if conn, err := net.DialTimeout("tcp", to.String(), silence); err == nil {
+		if conn, err := net.DialTimeout("tcp", to.String(), silenceTimeout); err == nil {
 			conn.Close()
 			connected = true
 		}
@@ -132,8 +134,8 @@ func (n namespace) reach(t testing.TB, to netip.AddrPort) {
 		}
 		exchange(t, conn, size)
 		if tcp, ok := conn.(*net.TCPConn); ok {
-			// Both ends are done before the test goes on: a late FIN would be counted
-			// among the drops of whatever it turns on next.
+			// Wait for both ends to close: a late FIN would count as a drop
+			// under whichever rules the test enables next.
 			must(t, tcp.CloseWrite())
 			if _, err := tcp.Read(make([]byte, 1)); err != io.EOF {
 				t.Errorf("%s has not ended the connection: %v", to, err)
@@ -143,7 +145,7 @@ func (n namespace) reach(t testing.TB, to netip.AddrPort) {
 	}
 }
 
-// hasTCX tells whether the kernel is 6.6 or later.
+// hasTCX reports whether the kernel is 6.6 or later.
 func hasTCX() bool {
 	version, err := features.LinuxVersionCode()
 	return err == nil && version >= 6<<16|6<<8
@@ -162,10 +164,12 @@ func eachAttachment(t *testing.T, test func(t *testing.T, opts options)) {
 }
 
 func TestPodsReachPods(t *testing.T) {
-	eachWay(t, func(t *testing.T, opts options) {
+	eachVariant(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 1, 2)
 		client := m.nodes[0].addPod(300)
-		for name, n := range map[string]*node{"same node": m.nodes[0], "same cluster": m.nodes[1], "other cluster": m.nodes[2]} {
+		for name, n := range map[string]*node{
+			"same node": m.nodes[0], "same cluster": m.nodes[1], "other cluster": m.nodes[2],
+		} {
 			t.Run(name, func(t *testing.T) { client.ns.reach(t, n.addPod(301).echo()) })
 		}
 		if want, got := map[bool]string{false: "tcx", true: "clsact"}[opts.clsact], m.nodes[0].dp.Attach(); got != want {
@@ -184,12 +188,16 @@ func TestNodesAndPodsReachEachOther(t *testing.T) {
 			t.Run("node to own pod", func(t *testing.T) { n.ns.reach(t, pods[i].echo()) })
 			t.Run("pod to own node", func(t *testing.T) { pods[i].ns.reach(t, at) })
 		}
-		t.Run("node to remote pod", func(t *testing.T) { m.nodes[0].ns.reach(t, netip.AddrPortFrom(pods[1].addr(), 7000)) })
-		t.Run("pod to remote node", func(t *testing.T) { pods[0].ns.reach(t, netip.AddrPortFrom(m.nodes[1].row.Address, 7000)) })
+		t.Run("node to remote pod", func(t *testing.T) {
+			m.nodes[0].ns.reach(t, netip.AddrPortFrom(pods[1].addr(), 7000))
+		})
+		t.Run("pod to remote node", func(t *testing.T) {
+			pods[0].ns.reach(t, netip.AddrPortFrom(m.nodes[1].row.Address, 7000))
+		})
 	})
 }
 
-// TestDualStackPods: pods with an address of each family reach each other by both, over an underlay of either.
+// Dual-stack pods reach each other over both families, on an underlay of either.
 func TestDualStackPods(t *testing.T) {
 	for name, opts := range map[string]options{
 		"IPv4 underlay": {ranges: []int{4, 6}},
@@ -213,7 +221,8 @@ func TestDualStackPods(t *testing.T) {
 	}
 }
 
-// TestPodWithIPv6Alone: a node may have an IPv6 pod range only, whatever the underlay is of, and its pods have no IPv4.
+// A node may have only an IPv6 pod range on an underlay of either family. Its
+// pods then have no IPv4.
 func TestPodWithIPv6Alone(t *testing.T) {
 	m := newMesh(t, options{ranges: []int{6}}, 1, 2)
 	client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(301)
@@ -234,7 +243,8 @@ func TestPodWithIPv6Alone(t *testing.T) {
 	}
 }
 
-// unwantedDrops are the nodes' but for what kernels send on their own.
+// unwantedDrops returns the nodes' drops, excluding packets that kernels send
+// on their own.
 func unwantedDrops(nodes ...*node) map[string]uint64 {
 	unwanted := make(map[string]uint64)
 	for _, n := range nodes {
@@ -247,16 +257,16 @@ func unwantedDrops(nodes ...*node) map[string]uint64 {
 	return unwanted
 }
 
-// lostOf sends n datagrams, one after the other, and counts the answers that don't come. On a slow machine they come
-// late, and are waited for so long.
-func lostOf(t *testing.T, from namespace, to netip.AddrPort, n int, wait time.Duration) int {
+// countLost sends n datagrams in sequence, and counts the missing responses. It
+// allows wait for late ones on a slow machine.
+func countLost(t *testing.T, from namespace, to netip.AddrPort, n int, wait time.Duration) int {
 	t.Helper()
 	conn, err := from.dial(t, "udp", to)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	// A datagram that is not sent for a deadline would count as lost.
+	// A datagram that misses the write deadline would count as lost.
 	must(t, conn.SetWriteDeadline(time.Time{}))
 	answers, buf := 0, make([]byte, 8)
 	for range n {

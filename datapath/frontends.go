@@ -51,23 +51,25 @@ func (m *FrontendMap) Update(_ context.Context, f lb.Frontend) error {
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
 	if !f.Outside {
-		return m.b.setChoosing(key, policy, f)
+		return m.b.applyFrontend(key, policy, f)
 	}
 	if f.Sources != "" {
 		policy.Flags |= uint8(bpfFrontendFlagFRONTEND_SOURCES)
 	}
-	// In this order nobody is let in, or kept out, who neither was before nor shall be. Where a range could not be written, its clients are kept out.
-	err = m.b.admit(key.bpfFrontendKey, sources)
-	err = errors.Join(err, m.b.setChoosing(key, policy, f))
+	// Adding ranges first and removing them last never admits or rejects a
+	// client that both the old and the new configuration treat otherwise. If a
+	// range cannot be written, its clients are rejected.
+	err = m.b.sources.add(key.bpfFrontendKey, sources)
+	err = errors.Join(err, m.b.applyFrontend(key, policy, f))
 	if now, ok := m.b.frontends[key]; !ok || now.Flags != policy.Flags {
-		return err // It was not written.
+		return err // The frontend was not written.
 	}
-	return errors.Join(err, m.b.retain(key.bpfFrontendKey, sources))
+	return errors.Join(err, m.b.sources.retain(key.bpfFrontendKey, sources))
 }
 
-// setChoosing writes a frontend after the split and the Maglev table that it uses.
-// If those do not fit into their maps, the frontend still works without them.
-func (b *balancer) setChoosing(key frontendID, policy bpfFrontend, f lb.Frontend) error {
+// applyFrontend writes a frontend after the split and the Maglev table that it
+// uses. If those do not fit into their maps, the frontend still works without them.
+func (b *balancer) applyFrontend(key frontendID, policy bpfFrontend, f lb.Frontend) error {
 	port := newPortID(f.ServicePort)
 	svc, err := b.serviceOf(port)
 	if err != nil {
@@ -76,13 +78,13 @@ func (b *balancer) setChoosing(key frontendID, policy bpfFrontend, f lb.Frontend
 	old := b.frontends[key].Service
 	errs := []error{b.setSplit(svc, f.Split)}
 	if policy.maglev() {
-		errs = append(errs, b.enterMaglev(key, svc, policy.Affinity))
+		errs = append(errs, b.maglevs.addFrontend(key, svc, policy.Affinity))
 	}
 	errs = append(errs, b.setFrontend(key, policy, port))
 	now := b.frontends[key]
 	for _, id := range []uint32{old, svc.id} {
 		if !now.maglev() || now.Service != id {
-			errs = append(errs, b.leaveMaglev(key, id))
+			errs = append(errs, b.maglevs.removeFrontend(key, id))
 		}
 	}
 	return errors.Join(errs...)
@@ -92,7 +94,7 @@ func (b *balancer) setChoosing(key frontendID, policy bpfFrontend, f lb.Frontend
 func (m *FrontendMap) Delete(_ context.Context, f lb.Frontend) error {
 	key, err := frontendKey(f.FrontendKey)
 	if err != nil {
-		return nil // It can't have been written.
+		return nil // An invalid key was never written.
 	}
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
@@ -129,7 +131,9 @@ func (m *FrontendMap) DeleteTo(port lb.PortKey) error {
 }
 
 // Prune deletes stale frontends of synced clusters.
-func (m *FrontendMap) Prune(_ context.Context, desired iter.Seq[lb.Frontend], synced func(identity.ClusterID) bool) error {
+func (m *FrontendMap) Prune(
+	_ context.Context, desired iter.Seq[lb.Frontend], synced func(identity.ClusterID) bool,
+) error {
 	keep := make(map[frontendID]bool)
 	for f := range desired {
 		if key, err := frontendKey(f.FrontendKey); err == nil {

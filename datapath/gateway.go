@@ -36,7 +36,7 @@ func (g *Gateway) Listening() bool {
 	return false
 }
 
-// GatewayPaths describes what leads to the gateway proxy.
+// GatewayPaths describes the traffic that is redirected to the gateway proxy.
 type GatewayPaths struct {
 	// Virtual are IPs that no node owns. They need a local route, and only
 	// Ports are open on them.
@@ -72,7 +72,7 @@ func (p GatewayPaths) entries() (map[bpfIpAddr]uint8, map[bpfGatewayPort]uint8) 
 func (g *Gateway) Add(p GatewayPaths) error {
 	m := g.d.Maps
 	ips, ports := p.entries()
-	return errors.Join(putAll(&m.gatewayPorts, ports), putAll(&m.gatewayIPs, ips), g.noteUse())
+	return errors.Join(putAll(&m.gatewayPorts, ports), putAll(&m.gatewayIPs, ips), g.updateUsedFlag())
 }
 
 // Retain removes all other paths, including an earlier agent's. Call it after
@@ -80,13 +80,15 @@ func (g *Gateway) Add(p GatewayPaths) error {
 func (g *Gateway) Retain(p GatewayPaths) error {
 	m := g.d.Maps
 	ips, ports := p.entries()
-	return errors.Join(retain(&m.gatewayPorts, ports), retain(&m.gatewayIPs, ips), g.noteUse())
+	return errors.Join(retain(&m.gatewayPorts, ports), retain(&m.gatewayIPs, ips), g.updateUsedFlag())
 }
 
-// noteUse tells the programs whether they need to consult the maps.
-func (g *Gateway) noteUse() (err error) {
+// updateUsedFlag sets the flag that lets the programs skip the gateway maps
+// while they are empty.
+func (g *Gateway) updateUsedFlag() (err error) {
 	m, used := g.d.Maps, uint32(0)
-	if hasEntries(&m.gatewayPorts, &err) || hasEntries(&m.gatewayIPs, &err) || hasEntries(&m.announced, &err) || err != nil {
+	if hasEntries(&m.gatewayPorts, &err) || hasEntries(&m.gatewayIPs, &err) ||
+		hasEntries(&m.announced, &err) || err != nil {
 		used = 1
 	}
 	return errors.Join(err, m.gatewayUsed.put(0, used))
@@ -108,7 +110,7 @@ func putAll[K, V comparable](t *table[K, V], entries map[K]V) error {
 	return nil
 }
 
-// retain deletes the keys that entries does not have.
+// retain deletes the keys that are not in entries.
 func retain[K, V comparable](t *table[K, V], entries map[K]V) (err error) {
 	var stale []K
 	for key := range t.all(&err) {

@@ -37,7 +37,9 @@ func (n *node) serveGateway() (clusterIP netip.AddrPort, routes *tunnel.VirtualI
 	clusterIP = netip.AddrPortFrom(n.shop().Addr().Next(), 80)
 	paths := datapath.GatewayPaths{
 		Virtual: map[netip.Addr]bool{vip.Addr(): true, clusterIP.Addr(): true},
-		Ports:   map[netip.AddrPort]bool{vip: true, clusterIP: true, netip.AddrPortFrom(netip.Addr{}, gatewayNodePort): true},
+		Ports: map[netip.AddrPort]bool{
+			vip: true, clusterIP: true, netip.AddrPortFrom(netip.Addr{}, gatewayNodePort): true,
+		},
 	}
 	routes, err := tunnel.NewVirtualIPs(n.proxied())
 	must(t, errors.Join(err, n.dp.Gateway().Add(paths), routes.Add(paths.Virtual)))
@@ -99,7 +101,7 @@ func TestGatewaySeesDestinationAndClient(t *testing.T) {
 		client.ns.reach(t, netip.AddrPortFrom(n.row.Address, 80))
 		client.ns.refuses(t, "a node port at a virtual IP", netip.AddrPortFrom(vip.Addr(), gatewayNodePort))
 
-		n.openOutside(vip, false, local.tells())
+		n.openOutside(vip, false, local.serveIdentify())
 		must(t, n.dp.Frontends().Delete(t.Context(), n.outsideFrontend(vip, lb.TCP, false)))
 		if got, _ := client.ask(t, "udp", vip); got.by != local.addr() {
 			t.Errorf("UDP on the Gateway's address and port is served by %s, want %s", got.by, local.addr())
@@ -113,7 +115,9 @@ func TestGatewaySeesDestinationAndClient(t *testing.T) {
 
 // dialAsGateway connects from source as the gateway proxy's user. It also tries
 // to shed the identity by the one tag that it may change.
-func (n *node) dialAsGateway(t *testing.T, source netip.Addr, to netip.AddrPort, timeout time.Duration) (conn net.Conn, err error) {
+func (n *node) dialAsGateway(
+	t *testing.T, source netip.Addr, to netip.AddrPort, timeout time.Duration,
+) (conn net.Conn, err error) {
 	d := net.Dialer{Timeout: timeout, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0))}
 	d.Control = func(_, _ string, raw syscall.RawConn) error {
 		return raw.Control(func(fd uintptr) {
@@ -129,7 +133,7 @@ func (n *node) dialAsGateway(t *testing.T, source netip.Addr, to netip.AddrPort,
 		}
 		defer unix.RawSyscall(unix.SYS_SETRESUID, 0, 0, 0)
 		if conn, err = d.Dial("tcp", to.String()); err == nil {
-			conn.SetDeadline(time.Now().Add(patience))
+			conn.SetDeadline(time.Now().Add(packetTimeout))
 		}
 	})
 	return conn, err
@@ -138,13 +142,19 @@ func (n *node) dialAsGateway(t *testing.T, source netip.Addr, to netip.AddrPort,
 // admit isolates a subject except for one kind of peer.
 func (n *node) admit(subject identity.Endpoint, kind policy.Kind) {
 	peers := []policy.Peer{{Kind: kind}}
-	spec := policy.Spec{Isolates: [2]bool{true, true}, Rules: []policy.Rule{{Direction: policy.Egress, Peers: peers}, {Direction: policy.Ingress, Peers: peers}}}
-	set := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}}, &policy.End{Kind: policy.Pod}, nil)
+	spec := policy.Spec{
+		Isolates: [2]bool{true, true},
+		Rules:    []policy.Rule{{Direction: policy.Egress, Peers: peers}, {Direction: policy.Ingress, Peers: peers}},
+	}
+	set := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}},
+		&policy.End{Kind: policy.Pod}, nil)
 	t, kernel, index := n.mesh.t, n.dp.Policies(), policy.NewIndex(set.Peers)
 	n.ns.do(t, func() {
 		must(t, kernel.Open())
 		must(t, kernel.PutSet(set))
-		for number, kind := range map[identity.Number]policy.Kind{identity.Ingress: policy.Gateway, identity.World: policy.World, identity.RemoteNode: policy.RemoteNode} {
+		for number, kind := range map[identity.Number]policy.Kind{
+			identity.Ingress: policy.Gateway, identity.World: policy.World, identity.RemoteNode: policy.RemoteNode,
+		} {
 			must(t, kernel.PutIdentity(number, index.Of(&policy.End{Kind: kind}), nil))
 		}
 		must(t, kernel.Move(datapath.Subject{Endpoint: subject, Set: set.ID, Scope: everywhere}))
@@ -163,7 +173,7 @@ func (n *node) closeBeforeBackend(t *testing.T, backend *pod, to netip.AddrPort)
 		t.Fatal(err)
 	}
 	defer l.Close()
-	client, err := n.dialAsGateway(t, n.row.PodSide(), to, patience)
+	client, err := n.dialAsGateway(t, n.row.PodSide(), to, packetTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,9 +182,13 @@ func (n *node) closeBeforeBackend(t *testing.T, backend *pod, to netip.AddrPort)
 		t.Fatal(err)
 	}
 	client.Close()
-	testenv.Eventually(t, "the gateway's FIN is acknowledged", func() bool { return n.ns.hasSocket(t, netlink.TCP_FIN_WAIT2) })
+	testenv.Eventually(t, "the gateway's FIN is acknowledged", func() bool {
+		return n.ns.hasSocket(t, netlink.TCP_FIN_WAIT2)
+	})
 	server.Close()
-	testenv.Eventually(t, "the backend's FIN is acknowledged", func() bool { return !backend.ns.hasSocket(t, netlink.TCP_LAST_ACK) })
+	testenv.Eventually(t, "the backend's FIN is acknowledged", func() bool {
+		return !backend.ns.hasSocket(t, netlink.TCP_LAST_ACK)
+	})
 }
 
 func TestGatewayConnectsAsIngress(t *testing.T) {
@@ -194,10 +208,10 @@ func TestGatewayConnectsAsIngress(t *testing.T) {
 			for _, backend := range []*pod{local, remote} {
 				at := netip.AddrPortFrom(backend.addr(), 7080)
 				backend.ns.do(t, func() { serveEcho(t, at) })
-				to := local.calls(backend, at)
+				to := local.aliasAddr(backend, at)
 				backend.node.admit(backend.row, policy.Gateway)
 				for _, source := range []netip.Addr{n.row.PodSide(), n.row.Address} {
-					conn, err := n.dialAsGateway(t, source, to, patience)
+					conn, err := n.dialAsGateway(t, source, to, packetTimeout)
 					if err != nil {
 						t.Fatalf("from %s to a backend that admits ingress: %v", source, err)
 					}
@@ -223,7 +237,8 @@ func TestGatewayConnectsAsIngress(t *testing.T) {
 			// The previous release drops the identity.
 			must(t, n.dp.Tunnels().Update(t.Context(), n.tunnelTo(other)))
 			other.admit(remote.row, policy.World)
-			conn, err := n.dialAsGateway(t, n.row.PodSide(), local.calls(remote, netip.AddrPortFrom(remote.addr(), 7080)), patience)
+			conn, err := n.dialAsGateway(t, n.row.PodSide(),
+				local.aliasAddr(remote, netip.AddrPortFrom(remote.addr(), 7080)), packetTimeout)
 			if err != nil {
 				t.Fatalf("a node that does not accept ingress must see world: %v", err)
 			}
@@ -259,7 +274,7 @@ func TestGatewayBypassesThePodsProxy(t *testing.T) {
 	must(t, n.dp.Proxy().Set(n.listenL7()))
 	proxied := n.ns.ask(t, n.shop())
 	seen(t, proxied)
-	conn, err := n.dialAsGateway(t, n.row.PodSide(), n.shop(), patience)
+	conn, err := n.dialAsGateway(t, n.row.PodSide(), n.shop(), packetTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -307,7 +322,7 @@ func TestChainedGatewayOfAnotherNodeIsIngress(t *testing.T) {
 	backend.ns.do(t, func() { serveEcho(t, at) })
 	must(t, other.dp.Gateway().Add(datapath.GatewayPaths{Sources: map[netip.Addr]bool{n.row.PodSide(): true}}))
 	other.admit(backend.row, policy.Gateway)
-	conn, err := n.dialAsGateway(t, n.row.PodSide(), at, patience)
+	conn, err := n.dialAsGateway(t, n.row.PodSide(), at, packetTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -319,13 +334,15 @@ func TestChainedGatewayOfAnotherNodeIsIngress(t *testing.T) {
 func TestListeningPorts(t *testing.T) {
 	n := newMesh(t, options{bare: true}, 1).nodes[0]
 	n.ns.do(t, func() {
-		for _, at := range []string{"0.0.0.0:22", "[::]:80", n.row.Address.String() + ":443", "127.0.0.1:8080", "[::1]:8081"} {
+		for _, at := range []string{"0.0.0.0:22", "[::]:80", n.row.Address.String() +
+			":443", "127.0.0.1:8080", "[::1]:8081"} {
 			l, err := net.Listen("tcp", at)
 			if must(t, err); err == nil {
 				defer l.Close()
 			}
 		}
-		if ports, err := datapath.ListeningPorts(); err != nil || len(ports) != 3 || !ports[22] || !ports[80] || !ports[443] {
+		if ports, err := datapath.ListeningPorts(); err != nil || len(ports) != 3 || !ports[22] ||
+			!ports[80] || !ports[443] {
 			t.Errorf("got %v, %v; want 22, 80 and 443", ports, err)
 		}
 	})

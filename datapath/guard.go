@@ -13,19 +13,20 @@ const (
 	guardIngressName = "underlay-ingress"
 )
 
-// Lengths of the headers that links put before IP's, in bytes.
+// Link-layer header lengths in bytes.
 const (
 	ethernetHeader = 14
 	noHeader       = 0
 )
 
-// linkHeaders is by the kernel's kind of link, as "ip link" shows it. Other kinds have headers that the programs can't skip.
+// linkHeaders maps a link type, as "ip link" shows it, to its header length.
+// The programs cannot skip the headers of other types.
 var linkHeaders = map[string]uint32{
 	"ether": ethernetHeader, "loopback": ethernetHeader,
 	"none": noHeader, "rawip": noHeader, "ppp": noHeader, "ipip": noHeader, "sit": noHeader, "tunnel6": noHeader,
 }
 
-// loadGuard loads the guard for the underlay's link.
+// loadGuard loads the guard for the underlay interface.
 func (d *Datapath) loadGuard(cfg Config, l *loader) error {
 	if cfg.UnderlayIndex == 0 {
 		return nil
@@ -37,14 +38,16 @@ func (d *Datapath) loadGuard(cfg Config, l *loader) error {
 	header, ok := linkHeaders[link.Attrs().EncapType]
 	if !ok {
 		return fmt.Errorf("the underlay interface %s has type %s, on which unencrypted packets cannot be filtered: "+
-			"put the node's address on another interface, or turn encryption off", link.Attrs().Name, link.Attrs().EncapType)
+			"put the node's address on another interface, or turn encryption off", link.Attrs().Name,
+			link.Attrs().EncapType)
 	}
 	return l.load(&d.guard, _UnderlayBytes, map[string]any{
 		"link_header_len": header, "vxlan_port": cfg.vxlanPort(), "node_address": cfg.NodeAddress.As16(),
 	})
 }
 
-// attachGuard puts the guard on the underlay's link, and takes a former agent's off another one.
+// attachGuard attaches the guard to the underlay interface, and detaches it
+// from any interface that a previous agent used.
 func (d *Datapath) attachGuard(cfg Config) error {
 	if cfg.UnderlayIndex == 0 {
 		return d.attacher.detachGuard()
@@ -66,7 +69,6 @@ func (a *attacher) detachGuard() error {
 	return errors.Join(a.detach(guardEgressName, egress), a.detach(guardIngressName, ingress))
 }
 
-// vxlanPort is the UDP port of VXLAN.
 func (cfg *Config) vxlanPort() uint16 {
 	if cfg.VXLANPort == 0 {
 		return defaultVXLANPort
@@ -74,5 +76,5 @@ func (cfg *Config) vxlanPort() uint16 {
 	return cfg.VXLANPort
 }
 
-// defaultVXLANPort is that of RFC 7348.
+// defaultVXLANPort is the port assigned in RFC 7348.
 const defaultVXLANPort = 4789

@@ -20,7 +20,7 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// guard has the node guard the link, as an agent does that starts; "": none.
+// guard restarts the node's datapath with the guard on link, or with none for "".
 func (n *node) guard(link string) {
 	t := n.mesh.t
 	t.Helper()
@@ -42,8 +42,8 @@ func (n *node) linkIndex(name string) (index int) {
 	return index
 }
 
-// reaches makes the node know the way to another one.
-func (n *node) reaches(other *node, mode identity.TunnelMode) {
+// setTunnel programs the node's path to another node.
+func (n *node) setTunnel(other *node, mode identity.TunnelMode) {
 	t := n.mesh.t
 	t.Helper()
 	row := identity.Tunnel{
@@ -69,7 +69,8 @@ const (
 	nextDestination = 60
 )
 
-// ipv6Packet is an IPv6 packet without an Ethernet header. Extension headers are of the kinds given, and 8 bytes long.
+// ipv6Packet builds an IPv6 packet without an Ethernet header, with an 8-byte
+// extension header for each of kinds.
 func ipv6Packet(src, dst netip.Addr, payload []byte, kinds ...uint8) []byte {
 	next, kinds := kinds[0], kinds[1:]
 	b := []byte{0x60, 0, 0, 0, 0, 0, next, 64}
@@ -99,10 +100,10 @@ func TestGuardProgram(t *testing.T) {
 	n := m.nodes[0]
 	plain, secret, closed := m.nodes[1], m.nodes[2], m.nodes[3]
 	n.guard("eth0")
-	n.reaches(plain, identity.TunnelPlain)
-	n.reaches(secret, identity.TunnelWireGuard)
-	n.reaches(closed, identity.TunnelClosed)
-	stranger := netip.MustParseAddr("172.29.9.9")
+	n.setTunnel(plain, identity.TunnelPlain)
+	n.setTunnel(secret, identity.TunnelWireGuard)
+	n.setTunnel(closed, identity.TunnelClosed)
+	foreign := netip.MustParseAddr("172.29.9.9")
 	own6, other6 := netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("2001:db8::2")
 
 	to := func(dst netip.Addr) packet {
@@ -127,12 +128,16 @@ func TestGuardProgram(t *testing.T) {
 		{"to a node in mode wireguard", to(secret.row.Address).bytes(), true},
 		{"to its tunnel address", to(secret.row.TunnelAddress(0)).bytes(), true},
 		{"to a closed node", to(closed.row.Address).bytes(), true},
-		{"to nobody", to(stranger).bytes(), true},
-		{"from a tunnel address", with(to(plain.row.Address), func(p *packet) { p.src = n.row.TunnelAddress(0) }), true},
-		{"from somebody else", with(to(plain.row.Address), func(p *packet) { p.src = stranger }), true},
+		{"to nobody", to(foreign).bytes(), true},
+		{"from a tunnel address", with(to(plain.row.Address), func(p *packet) {
+			p.src = n.row.TunnelAddress(0)
+		}), true},
+		{"from somebody else", with(to(plain.row.Address), func(p *packet) { p.src = foreign }), true},
 		{"another port", with(to(secret.row.Address), func(p *packet) { p.dstPort = 4790 }), false},
 		{"WireGuard", with(to(secret.row.Address), func(p *packet) { p.srcPort, p.dstPort = 51871, 51871 }), false},
-		{"from the port, to another", with(to(secret.row.Address), func(p *packet) { p.srcPort, p.dstPort = 4789, 50000 }), false},
+		{"from the port, to another", with(to(secret.row.Address), func(p *packet) {
+			p.srcPort, p.dstPort = 4789, 50000
+		}), false},
 		{"TCP", with(to(secret.row.Address), func(p *packet) { p.protocol = nextTCP }), false},
 		{"ARP", with(to(secret.row.Address), func(p *packet) { p.etherType = 0x0806 }), false},
 		{"half a UDP header", to(secret.row.Address).bytes()[:14+20+4], false},
@@ -147,10 +152,12 @@ func TestGuardProgram(t *testing.T) {
 		{"IPv6, another port", v6(udpHeader(4789, 53, nil), nextUDP), false},
 		{"IPv6, TCP", v6(vxlan6, nextTCP), false},
 		{"IPv6, behind options", v6(vxlan6, nextHopByHop, nextUDP), true},
-		{"IPv6, behind options, routing and more options", v6(vxlan6, nextDestination, nextRouting, nextDestination, nextUDP), true},
+		{"IPv6, behind options, routing and more options", v6(vxlan6, nextDestination, nextRouting, nextDestination,
+			nextUDP), true},
 		{"IPv6, TCP behind options", v6(vxlan6, nextDestination, nextTCP), false},
 		{"IPv6, behind a fragment header", v6(vxlan6, nextFragment, nextUDP), true},
-		{"IPv6, too deep to be seen", v6(vxlan6, append(slices.Repeat([]uint8{nextDestination}, 20), nextUDP)...), true},
+		{"IPv6, too deep to be seen", v6(vxlan6,
+			append(slices.Repeat([]uint8{nextDestination}, 20), nextUDP)...), true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			before := n.dropped()
@@ -178,16 +185,18 @@ func TestGuardProgram(t *testing.T) {
 		in      []byte
 		refused bool
 	}{
-		"from a node in mode plain":            {from(plain.row.Address).bytes(), false},
-		"from a node in mode wireguard":        {from(secret.row.Address).bytes(), true},
-		"from its tunnel address":              {from(secret.row.TunnelAddress(0)).bytes(), true},
-		"from a closed node":                   {from(closed.row.Address).bytes(), true},
-		"from nobody":                          {from(stranger).bytes(), true},
-		"from a plain node to another address": {with(from(plain.row.Address), func(p *packet) { p.dst = stranger }), true},
-		"from nobody, another port":            {with(from(stranger), func(p *packet) { p.dstPort = 53 }), false},
-		"first fragment":                       {fragment(from(secret.row.Address).bytes(), 0x2000), true},
-		"later fragment":                       {fragment(from(secret.row.Address).bytes(), 0x0100), false},
-		"IPv6 behind options":                  {v6(vxlan6, nextHopByHop, nextUDP), true},
+		"from a node in mode plain":     {from(plain.row.Address).bytes(), false},
+		"from a node in mode wireguard": {from(secret.row.Address).bytes(), true},
+		"from its tunnel address":       {from(secret.row.TunnelAddress(0)).bytes(), true},
+		"from a closed node":            {from(closed.row.Address).bytes(), true},
+		"from nobody":                   {from(foreign).bytes(), true},
+		"from a plain node to another address": {with(from(plain.row.Address), func(p *packet) {
+			p.dst = foreign
+		}), true},
+		"from nobody, another port": {with(from(foreign), func(p *packet) { p.dstPort = 53 }), false},
+		"first fragment":            {fragment(from(secret.row.Address).bytes(), 0x2000), true},
+		"later fragment":            {fragment(from(secret.row.Address).bytes(), 0x0100), false},
+		"IPv6 behind options":       {v6(vxlan6, nextHopByHop, nextUDP), true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			before := n.dropped()
@@ -206,19 +215,20 @@ func TestGuardProgram(t *testing.T) {
 	}
 }
 
-// TestGuardLetsNothingOut: VXLAN that should be encrypted doesn't get onto the underlay, its fragments neither, and everything else does.
+// VXLAN that should be encrypted does not reach the underlay, even as
+// fragments. All other traffic does.
 func TestGuardLetsNothingOut(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		a, b := m.nodes[0], m.nodes[1]
 		a.guard("eth0")
-		a.reaches(b, identity.TunnelPlain)
+		a.setTunnel(b, identity.TunnelPlain)
 		at := b.addPod(300).echo()
 		a.addPod(300).ns.reach(t, at)
 		other := netip.AddrPortFrom(b.row.Address, 7000)
 		b.ns.do(t, func() { serveEcho(t, other) })
 
-		a.reaches(b, identity.TunnelClosed)
+		a.setTunnel(b, identity.TunnelClosed)
 		leaked := a.listen("marker")
 		secret := bytes.Repeat([]byte("marker"), 1000)
 		vxlan, err := a.ns.dial(t, "udp4", netip.AddrPortFrom(b.row.Address, 4789))
@@ -229,27 +239,28 @@ func TestGuardLetsNothingOut(t *testing.T) {
 		if got := a.drops(datapath.DropUnencrypted) - before; got != 1 {
 			t.Errorf("%d drops are counted of one datagram", got)
 		}
-		a.mayFragment(vxlan)
+		a.allowFragmentation(vxlan)
 		vxlan.Write(secret)
-		// While a neighbour isn't known, the kernel has all fragments wait, and then sends each for itself.
-		nobody := netip.MustParseAddr("172.29.9.9")
-		lost := mustDial(t, a.ns, nobody)
-		a.mayFragment(lost)
+		// While a neighbour is unresolved, the kernel queues all fragments, and
+		// later sends them one by one.
+		unassigned := netip.MustParseAddr("172.29.9.9")
+		lost := mustDial(t, a.ns, unassigned)
+		a.allowFragmentation(lost)
 		lost.Write(secret)
 		before = a.drops(datapath.DropUnencrypted)
-		a.neighbour(nobody)
+		a.addNeighbour(unassigned)
 		if got := a.drops(datapath.DropUnencrypted) - before; got != 5 {
 			t.Errorf("%d drops are counted of 5 fragments that had to wait", got)
 		}
 		plain, err := a.ns.dial(t, "udp4", other)
 		must(t, err)
 		defer plain.Close()
-		a.mayFragment(plain)
+		a.allowFragmentation(plain)
 		exchange(t, plain, 6000)
 		if n := leaked(); n != 0 {
 			t.Errorf("%d packets got out", n)
 		}
-		// Without the guard they do, so the test would have seen them.
+		// Control: without the guard, the test sees the packets.
 		a.guard("")
 		leaked = a.listen("marker")
 		testenv.Eventually(t, "without the guard, fragments get out", func() bool {
@@ -259,18 +270,18 @@ func TestGuardLetsNothingOut(t *testing.T) {
 	})
 }
 
-// TestGuardLetsNothingIn: VXLAN in the clear doesn't reach the node, and everything else does.
+// Unencrypted VXLAN does not reach the node. All other traffic does.
 func TestGuardLetsNothingIn(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		a, b := m.nodes[0], m.nodes[1]
 		b.guard("eth0")
-		b.reaches(a, identity.TunnelPlain)
+		b.setTunnel(a, identity.TunnelPlain)
 		a.addPod(300).ns.reach(t, b.addPod(300).echo())
 		other := netip.AddrPortFrom(b.row.Address, 7000)
 		b.ns.do(t, func() { serveEcho(t, other) })
 
-		b.reaches(a, identity.TunnelWireGuard)
+		b.setTunnel(a, identity.TunnelWireGuard)
 		clear := mustDial(t, a.ns, b.row.Address)
 		clear.Write([]byte("clear"))
 		testenv.Eventually(t, "the drop is counted", func() bool { return b.drops(datapath.DropCleartext) == 1 })
@@ -283,7 +294,7 @@ func TestGuardLetsNothingIn(t *testing.T) {
 		}
 
 		turned := b.encryptedTo(a, 0, 0)
-		turned.Either = true // encryption was just turned on, which the other node may not know
+		turned.Either = true // The other node may not know yet that encryption is on.
 		must(t, b.dp.Tunnels().Update(t.Context(), turned))
 		client, pod := a.addPod(301), b.addPod(302)
 		inbox := pod.inbox(7002)
@@ -295,13 +306,13 @@ func TestGuardLetsNothingIn(t *testing.T) {
 	})
 }
 
-// TestGuardIsReplacedWithoutGap: while agents start one after the other, nothing slips through.
+// No packet slips through while agents restart.
 func TestGuardIsReplacedWithoutGap(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		a, b := m.nodes[0], m.nodes[1]
 		a.guard("eth0")
-		a.reaches(b, identity.TunnelClosed)
+		a.setTunnel(b, identity.TunnelClosed)
 		leaked := a.listen("marker")
 		vxlan := mustDial(t, a.ns, b.row.Address)
 		ctx, stop := context.WithCancel(t.Context())
@@ -323,7 +334,7 @@ func TestGuardIsReplacedWithoutGap(t *testing.T) {
 	})
 }
 
-// TestGuardFollowsTheUnderlay: an agent that is told another link guards that one and no longer the former.
+// An agent that is configured with another link moves the guard there.
 func TestGuardFollowsTheUnderlay(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachAttachment(t, func(t *testing.T, opts options) {
@@ -334,14 +345,15 @@ func TestGuardFollowsTheUnderlay(t *testing.T) {
 		})
 		vxlan := mustDial(t, a.ns, b.row.Address)
 		must(t, vxlan.SetDeadline(time.Time{})) // Four agents start meanwhile.
-		a.reaches(b, identity.TunnelClosed)
+		a.setTunnel(b, identity.TunnelClosed)
 		for _, c := range []struct {
 			link    string
 			refused uint64
 		}{{"eth0", 1}, {"eth1", 0}, {"eth0", 1}, {"", 0}} {
 			a.guard(c.link)
-			// The kernel takes a program off a little after its link is gone.
-			testenv.Eventually(t, fmt.Sprintf("guarding %q, %d packets of 1 are refused on eth0", c.link, c.refused), func() bool {
+			// The kernel detaches a program shortly after its BPF link is removed.
+			testenv.Eventually(t, fmt.Sprintf("guarding %q, %d packets of 1 are refused on eth0",
+				c.link, c.refused), func() bool {
 				before := a.drops(datapath.DropUnencrypted)
 				vxlan.Write([]byte("x"))
 				return a.drops(datapath.DropUnencrypted)-before == c.refused
@@ -350,14 +362,16 @@ func TestGuardFollowsTheUnderlay(t *testing.T) {
 	})
 }
 
-// TestGuardKnowsTags: frames of VLANs are another network's, and those with the empty tag are not.
+// VLAN frames belong to another network, but those with VLAN ID 0 do not.
 func TestGuardKnowsTags(t *testing.T) {
 	m := newMesh(t, options{}, 1, 2)
 	a, b := m.nodes[0], m.nodes[1]
 	b.guard("eth0")
-	b.reaches(a, identity.TunnelClosed)
+	b.setTunnel(a, identity.TunnelClosed)
 	send := func(tag uint16) {
-		p := packet{src: a.row.Address, dst: b.row.Address, srcPort: 1, dstPort: 4789, dstMAC: "ff:ff:ff:ff:ff:ff"}.bytes()
+		p := packet{
+			src: a.row.Address, dst: b.row.Address, srcPort: 1, dstPort: 4789, dstMAC: "ff:ff:ff:ff:ff:ff",
+		}.bytes()
 		tagged := append(bytes.Clone(p[:12]), 0x81, 0x00, byte(tag>>8), byte(tag))
 		a.ns.do(t, func() { sendFrame(t, "eth0", append(tagged, p[12:]...)) })
 	}
@@ -369,7 +383,7 @@ func TestGuardKnowsTags(t *testing.T) {
 	}
 }
 
-// TestGuardOfLinkWithoutEthernet: an underlay may be another tunnel, whose packets begin with IP's header.
+// The underlay may itself be a tunnel, whose packets start with the IP header.
 func TestGuardOfLinkWithoutEthernet(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, opts options) {
 		n := newMesh(t, opts, 1).nodes[0]
@@ -390,7 +404,7 @@ func TestGuardOfLinkWithoutEthernet(t *testing.T) {
 	})
 }
 
-// TestGuardRefusesLinks: what is no link to the underlay.
+// Load rejects links that cannot be the underlay.
 func TestGuardRefusesLinks(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
 	for name, index := range map[string]int{"none": 9999, "the tunnel": n.config.VXLANIndex, "negative": -1} {
@@ -407,7 +421,8 @@ func TestGuardRefusesLinks(t *testing.T) {
 	}
 }
 
-// listen returns a function that tells how many packets with the marker the node has sent to the underlay, from now on.
+// listen returns a function that counts the packets with the marker that the
+// node has since sent to the underlay.
 func (n *node) listen(marker string) (count func() int) {
 	t := n.mesh.t
 	t.Helper()
@@ -418,7 +433,8 @@ func (n *node) listen(marker string) (count func() int) {
 		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 		must(t, err)
 		must(t, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 64<<20))
-		must(t, unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: 0x0300, Ifindex: link.Attrs().Index})) // ETH_P_ALL, in network order
+		// ETH_P_ALL, in network order
+		must(t, unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: 0x0300, Ifindex: link.Attrs().Index}))
 	})
 	t.Cleanup(func() { unix.Close(fd) })
 	found := 0
@@ -429,25 +445,28 @@ func (n *node) listen(marker string) (count func() int) {
 			if err != nil {
 				return found
 			}
-			if ll, ok := from.(*unix.SockaddrLinklayer); ok && ll.Pkttype != unix.PACKET_OUTGOING && bytes.Contains(buf[:size], []byte(marker)) {
+			if ll, ok := from.(*unix.SockaddrLinklayer); ok && ll.Pkttype != unix.PACKET_OUTGOING &&
+				bytes.Contains(buf[:size], []byte(marker)) {
 				found++
 			}
 		}
 	}
 }
 
-// neighbour tells the node where on the underlay an address is.
-func (n *node) neighbour(at netip.Addr) {
+// addNeighbour adds a static neighbour entry for an underlay address.
+func (n *node) addNeighbour(at netip.Addr) {
 	t := n.mesh.t
 	t.Helper()
 	index := n.linkIndex("eth0")
 	n.ns.do(t, func() {
-		must(t, netlink.NeighSet(&netlink.Neigh{LinkIndex: index, State: netlink.NUD_PERMANENT, IP: at.AsSlice(), HardwareAddr: mac("")}))
+		must(t, netlink.NeighSet(&netlink.Neigh{
+			LinkIndex: index, State: netlink.NUD_PERMANENT, IP: at.AsSlice(), HardwareAddr: mac(""),
+		}))
 	})
 }
 
-// mayFragment makes the kernel cut what is too large for the underlay.
-func (n *node) mayFragment(conn net.Conn) {
+// allowFragmentation makes the kernel fragment packets above the underlay's MTU.
+func (n *node) allowFragmentation(conn net.Conn) {
 	t := n.mesh.t
 	t.Helper()
 	raw, err := conn.(*net.UDPConn).SyscallConn()
@@ -467,7 +486,7 @@ func mustDialPort(t *testing.T, from namespace, to netip.Addr, port uint16) net.
 	return conn
 }
 
-// sendFrame sends an Ethernet frame as it is out of a link of the thread's namespace.
+// sendFrame sends a raw Ethernet frame on a link in the thread's namespace.
 func sendFrame(t testing.TB, link string, frame []byte) {
 	t.Helper()
 	l, err := netlink.LinkByName(link)
@@ -478,10 +497,10 @@ func sendFrame(t testing.TB, link string, frame []byte) {
 	must(t, unix.Sendto(fd, frame, 0, &unix.SockaddrLinklayer{Ifindex: l.Attrs().Index}))
 }
 
-// tun is a device without Ethernet headers, whose other end is this test.
+// tun is a TUN device whose other end is this test.
 type tun struct{ fd int }
 
-// tun makes the device in the node's namespace, with an address, and a route to another one.
+// tun creates the device in the node's namespace, with an address and a route.
 func (n *node) tun(name string, address, route netip.Addr) tun {
 	t := n.mesh.t
 	t.Helper()
@@ -498,23 +517,28 @@ func (n *node) tun(name string, address, route netip.Addr) tun {
 		must(t, unix.IoctlIfreq(d.fd, unix.TUNSETIFF, req))
 		link, err := netlink.LinkByName(name)
 		must(t, err)
-		must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(address, address.BitLen())), Flags: unix.IFA_F_NODAD}))
+		must(t, netlink.AddrAdd(link, &netlink.Addr{
+			IPNet: ipNet(netip.PrefixFrom(address, address.BitLen())), Flags: unix.IFA_F_NODAD,
+		}))
 		must(t, netlink.LinkSetUp(link))
-		must(t, netlink.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: ipNet(netip.PrefixFrom(route, route.BitLen()))}))
+		must(t, netlink.RouteReplace(&netlink.Route{
+			LinkIndex: link.Attrs().Index, Dst: ipNet(netip.PrefixFrom(route, route.BitLen())),
+		}))
 	})
 	if t.Failed() {
 		t.FailNow()
 	}
 	t.Cleanup(func() { unix.Close(d.fd) })
-	settled(t, n.ns)
+	awaitReady(t, n.ns)
 	return d
 }
 
-// next returns the next packet that was sent out of the device, but for what the kernel sends by itself.
+// next returns the next packet sent through the device, skipping those that the
+// kernel sends on its own.
 func (d tun) next(t testing.TB) []byte {
 	t.Helper()
 	buf := make([]byte, 65536)
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); {
+	for deadline := time.Now().Add(packetTimeout); time.Now().Before(deadline); {
 		wait := []unix.PollFd{{Fd: int32(d.fd), Events: unix.POLLIN}}
 		if n, err := unix.Poll(wait, 100); err != nil || n == 0 {
 			continue
@@ -531,7 +555,7 @@ func (d tun) next(t testing.TB) []byte {
 	return nil
 }
 
-// write has the device receive a packet.
+// write injects a packet into the device.
 func (d tun) write(t testing.TB, packet []byte) {
 	t.Helper()
 	if _, err := unix.Write(d.fd, packet); err != nil {

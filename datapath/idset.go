@@ -1,7 +1,7 @@
 package datapath
 
-// idSet is a set of numbers that are mostly consecutive. It takes a few bits for
-// each. The zero value is empty.
+// idSet is a bitmap for mostly consecutive IDs, which takes a few bits per ID.
+// The zero value is empty.
 type idSet struct {
 	words map[uint32]uint64
 	len   int

@@ -31,7 +31,9 @@ func TestCopiesWeightATarget(t *testing.T) {
 	expect("at first", [2]int{7, 1})
 
 	_, targets = newTestBalancer(t, m)
-	must(t, targets.Prune(t.Context(), slices.Values([]lb.Target{heavy, light}), func(identity.ClusterID) bool { return true }))
+	must(t, targets.Prune(t.Context(), slices.Values([]lb.Target{heavy, light}), func(identity.ClusterID) bool {
+		return true
+	}))
 	expect("after a restart", [2]int{7, 1})
 	heavy.Copies = 3
 	must(t, targets.Update(t.Context(), heavy))

@@ -2,56 +2,69 @@ package datapath
 
 import "errors"
 
-// l7 tells whether the frontend's connections are the proxy's.
+// l7 reports whether the frontend's connections go to the proxy.
 func (f bpfFrontend) l7() bool { return f.Flags&uint8(bpfFrontendFlagFRONTEND_L7) != 0 }
 
 func (k bpfFrontendKey) l7Address() bpfL7AddressKey {
 	return bpfL7AddressKey{Address: k.Address, Cluster: k.Cluster}
 }
 
-// countL7 counts a frontend that was or is one of L7. Its address is the proxy's no longer when it was the last one there. An error
-// leaves the address with the proxy, which refuses what it has no frontend for.
-func (b *balancer) countL7(key frontendID, was, is bool) error {
+// l7Addresses maintains the map of the addresses that have an L7 frontend. The
+// balancer's lock guards it.
+type l7Addresses struct {
+	t *table[bpfL7AddressKey, uint8]
+	// refs counts the L7 frontends at each address.
+	refs map[bpfL7AddressKey]int
+}
+
+// claim writes a frontend's address to the map. Follow it with count, or with
+// release if the frontend cannot be written.
+func (l *l7Addresses) claim(key frontendID) error { return l.t.put(key.l7Address(), 1) }
+
+// count records that a frontend's L7 flag changed from was to is, and releases
+// its address if no L7 frontend remains there. After an error the address stays
+// with the proxy, which rejects connections that match no frontend.
+func (l *l7Addresses) count(key frontendID, was, is bool) error {
 	switch {
 	case is && !was:
-		b.l7[key.l7Address()]++
+		l.refs[key.l7Address()]++
 	case was && !is:
-		b.l7[key.l7Address()]--
-		return b.releaseL7(key)
+		l.refs[key.l7Address()]--
+		return l.release(key)
 	}
 	return nil
 }
 
-// releaseL7 takes the address of a frontend from the proxy if no L7 frontend has it.
-func (b *balancer) releaseL7(key frontendID) error {
+// release removes a frontend's address from the map unless an L7 frontend uses it.
+func (l *l7Addresses) release(key frontendID) error {
 	address := key.l7Address()
-	if b.l7[address] > 0 {
+	if l.refs[address] > 0 {
 		return nil
 	}
-	delete(b.l7, address)
-	return b.maps.l7Addresses.del(address)
+	delete(l.refs, address)
+	return l.t.del(address)
 }
 
-// restoreL7 makes the addresses of L7 frontends those of the frontends that are in the kernel.
-func (b *balancer) restoreL7() error {
-	for key, value := range b.frontends {
+// restore syncs the map with the L7 frontends that are in the kernel.
+func (l *l7Addresses) restore(frontends map[frontendID]bpfFrontend) error {
+	for key, value := range frontends {
 		if value.l7() {
-			b.l7[key.l7Address()]++
+			l.refs[key.l7Address()]++
 		}
 	}
 	var err error
 	var stale []bpfL7AddressKey
-	for address := range b.maps.l7Addresses.all(&err) {
-		if b.l7[address] == 0 {
+	for address := range l.t.all(&err) {
+		if l.refs[address] == 0 {
 			stale = append(stale, address)
 		}
 	}
 	errs := []error{err}
 	for _, address := range stale {
-		errs = append(errs, b.maps.l7Addresses.del(address))
+		errs = append(errs, l.t.del(address))
 	}
-	for address := range b.l7 {
-		errs = append(errs, b.maps.l7Addresses.put(address, 1))
+	for address := range l.refs {
+		errs = append(errs, l.t.put(address, 1))
 	}
 	return errors.Join(errs...)
 }

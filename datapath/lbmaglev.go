@@ -3,6 +3,7 @@ package datapath
 import (
 	"errors"
 	"net/netip"
+	"sync"
 	"time"
 
 	lookup "causeway/datapath/internal/maglev"
@@ -14,7 +15,7 @@ const (
 	// maglevDelay is how long changes to a service's backends are collected before
 	// its table is rebuilt. Meanwhile the programs skip entries that are unusable.
 	maglevDelay = 20 * time.Millisecond
-	// maglevRetry is the time after which a table that could not be written is retried.
+	// maglevRetry is the delay before a failed table write is retried.
 	maglevRetry = 5 * time.Second
 )
 
@@ -23,118 +24,126 @@ const (
 type maglev struct {
 	frontends map[frontendID]struct{}
 	affinity  uint8
-	// due is set while the table is out of date.
-	due *time.Timer
+	// rebuild is set while the table is out of date.
+	rebuild *time.Timer
 }
 
 func (f bpfFrontend) maglev() bool { return f.Algorithm == uint8(bpfAlgorithmALGORITHM_MAGLEV) }
 
-// enterMaglev makes a frontend a user of the service's table, which is up to date
-// on return.
-func (b *balancer) enterMaglev(key frontendID, svc *service, affinity uint8) error {
-	m, exists := b.maglevs[svc.id]
+// maglevTables maintains the Maglev tables of the services that have one.
+type maglevTables struct {
+	// mu is the balancer's lock, because a rebuild reads the service's backends
+	// and split. Callers hold it unless noted; the rebuild timers take it.
+	mu        *sync.Mutex
+	pages     *table[bpfSlotKey, bpfMaglevPage]
+	splits    *splitTables
+	byService map[uint32]*maglev
+}
+
+// addFrontend makes a frontend a user of the service's table, which is up to
+// date on return.
+func (t *maglevTables) addFrontend(key frontendID, svc *service, affinity uint8) error {
+	m, exists := t.byService[svc.id]
 	if !exists {
 		m = &maglev{frontends: map[frontendID]struct{}{}}
-		b.maglevs[svc.id] = m
+		t.byService[svc.id] = m
 	}
 	m.frontends[key] = struct{}{}
-	if exists && m.due == nil && m.affinity == affinity {
+	if exists && m.rebuild == nil && m.affinity == affinity {
 		return nil
 	}
 	m.affinity = affinity
-	return b.writeMaglev(svc, m)
+	return t.write(svc, m)
 }
 
-// leaveMaglev deletes a service's table when its last user leaves.
-func (b *balancer) leaveMaglev(key frontendID, service uint32) error {
-	m := b.maglevs[service]
+// removeFrontend deletes a service's table when its last frontend is removed.
+func (t *maglevTables) removeFrontend(key frontendID, service uint32) error {
+	m := t.byService[service]
 	if m == nil {
 		return nil
 	}
 	if delete(m.frontends, key); len(m.frontends) > 0 {
 		return nil
 	}
-	return b.dropMaglev(service)
+	return t.drop(service)
 }
 
-func (b *balancer) dropMaglev(service uint32) error {
-	m := b.maglevs[service]
+func (t *maglevTables) drop(service uint32) error {
+	m := t.byService[service]
 	if m == nil {
 		return nil
 	}
 	m.cancel()
-	delete(b.maglevs, service)
-	return b.deleteMaglevPages(service)
+	delete(t.byService, service)
+	return t.deletePages(service)
 }
 
-func (b *balancer) deleteMaglevPages(service uint32) error {
+func (t *maglevTables) deletePages(service uint32) error {
 	var errs []error
 	for page := range maglevPages {
-		errs = append(errs, b.maps.maglev.del(slotKey(service, 0, page)))
+		errs = append(errs, t.pages.del(slotKey(service, 0, page)))
 	}
 	return errors.Join(errs...)
 }
 
 func (m *maglev) cancel() {
-	if m.due != nil {
-		m.due.Stop()
-		m.due = nil
+	if m.rebuild != nil {
+		m.rebuild.Stop()
+		m.rebuild = nil
 	}
 }
 
-// stopMaglevs cancels the pending rebuilds before the maps are closed. b may be nil.
-func (b *balancer) stopMaglevs() {
-	if b == nil {
-		return
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, m := range b.maglevs {
+// stop cancels the pending rebuilds before the maps are closed. It takes mu.
+func (t *maglevTables) stop() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, m := range t.byService {
 		m.cancel()
 	}
 }
 
-// maglevChanged schedules a rebuild if the service has a table. A dead cluster's
-// backends change one at a time, and must not each pay for one.
-func (b *balancer) maglevChanged(svc *service) {
-	if m := b.maglevs[svc.id]; m != nil && m.due == nil {
-		b.scheduleMaglev(svc, m, maglevDelay)
+// invalidate schedules a rebuild if the service has a table. A dead cluster's
+// backends change one at a time, and must not cause a rebuild each.
+func (t *maglevTables) invalidate(svc *service) {
+	if m := t.byService[svc.id]; m != nil && m.rebuild == nil {
+		t.schedule(svc, m, maglevDelay)
 	}
 }
 
-func (b *balancer) scheduleMaglev(svc *service, m *maglev, after time.Duration) {
+func (t *maglevTables) schedule(svc *service, m *maglev, after time.Duration) {
 	var timer *time.Timer
 	timer = time.AfterFunc(after, func() {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		if m.due == timer {
-			// It is retried. A full map fails the frontend's update too, which reports it.
-			_ = b.writeMaglev(svc, m)
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if m.rebuild == timer {
+			// A failed write is retried. A full map also fails the frontend's
+			// update, which reports it.
+			_ = t.write(svc, m)
 		}
 	})
-	m.due = timer
+	m.rebuild = timer
 }
 
-// writeMaglev rebuilds a table. If it does not fit, the service has none, and its
+// write rebuilds a table. If it does not fit, the service has none, and its
 // backends are chosen at random.
-func (b *balancer) writeMaglev(svc *service, m *maglev) error {
+func (t *maglevTables) write(svc *service, m *maglev) error {
 	m.cancel()
-	table := lookup.Table(maglevEntries, b.maglevGroups(svc, m.affinity))
+	table := lookup.Table(maglevEntries, maglevGroups(svc, t.splits.of(svc), m.affinity))
 	for i := range maglevPages {
 		var page bpfMaglevPage
 		table = table[copy(page.Backends[:], table):]
-		if err := b.maps.maglev.put(slotKey(svc.id, 0, i), page); err != nil {
-			b.scheduleMaglev(svc, m, maglevRetry)
-			return errors.Join(err, b.deleteMaglevPages(svc.id))
+		if err := t.pages.put(slotKey(svc.id, 0, i), page); err != nil {
+			t.schedule(svc, m, maglevRetry)
+			return errors.Join(err, t.deletePages(svc.id))
 		}
 	}
 	return nil
 }
 
-// maglevGroups returns the backends that a random choice could select, with the
-// clusters' weights.
-func (b *balancer) maglevGroups(svc *service, affinity uint8) []lookup.Group {
-	candidates := b.splits[svc.id].candidates()
+// maglevGroups returns the backends that a random choice could select, grouped
+// by the clusters of the split, which may be nil.
+func maglevGroups(svc *service, s *split, affinity uint8) []lookup.Group {
+	candidates := s.candidates()
 	weighted := make([]lookup.Group, max(1, len(candidates)))
 	weighted[0].Weight = 1
 	var position [256]int // by cluster ID, from 1
@@ -148,7 +157,9 @@ func (b *balancer) maglevGroups(svc *service, affinity uint8) []lookup.Group {
 				at = 0
 			}
 			if key := be.value.key(); at >= 0 {
-				weighted[at].Backends = append(weighted[at].Backends, lookup.Backend{Address: netip.AddrPortFrom(key.address.addr(), key.port), ID: be.id})
+				weighted[at].Backends = append(weighted[at].Backends, lookup.Backend{
+					Address: netip.AddrPortFrom(key.address.addr(), key.port), ID: be.id,
+				})
 			}
 		}
 	}
@@ -171,32 +182,33 @@ func (s *service) preferred(affinity uint8) [groups][]*backend {
 	return slots
 }
 
-// restoreMaglevs adopts the tables that frontends use, and deletes the others.
-// The previous agent may have stopped before a rebuild, so all are due.
-func (b *balancer) restoreMaglevs() (err error) {
-	for key, f := range b.frontends {
-		if !f.maglev() || b.byID[f.Service] == nil {
+// restore adopts the tables that frontends use, and deletes the others. It
+// schedules a rebuild of each, because the previous agent may have stopped
+// before one. It takes mu.
+func (t *maglevTables) restore(frontends map[frontendID]bpfFrontend, services map[uint32]*service) (err error) {
+	for key, f := range frontends {
+		if !f.maglev() || services[f.Service] == nil {
 			continue
 		}
-		if b.maglevs[f.Service] == nil {
-			b.maglevs[f.Service] = &maglev{frontends: map[frontendID]struct{}{}, affinity: f.Affinity}
+		if t.byService[f.Service] == nil {
+			t.byService[f.Service] = &maglev{frontends: map[frontendID]struct{}{}, affinity: f.Affinity}
 		}
-		b.maglevs[f.Service].frontends[key] = struct{}{}
+		t.byService[f.Service].frontends[key] = struct{}{}
 	}
 	var unused []bpfSlotKey
-	for key := range b.maps.maglev.all(&err) {
-		if b.maglevs[key.Service] == nil {
+	for key := range t.pages.all(&err) {
+		if t.byService[key.Service] == nil {
 			unused = append(unused, key)
 		}
 	}
 	errs := []error{err}
 	for _, key := range unused {
-		errs = append(errs, b.maps.maglev.del(key))
+		errs = append(errs, t.pages.del(key))
 	}
-	b.mu.Lock() // for the timers
-	defer b.mu.Unlock()
-	for id := range b.maglevs {
-		b.maglevChanged(b.byID[id])
+	t.mu.Lock() // The timers can fire at once.
+	defer t.mu.Unlock()
+	for id := range t.byService {
+		t.invalidate(services[id])
 	}
 	return errors.Join(errs...)
 }

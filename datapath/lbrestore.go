@@ -5,9 +5,9 @@ import (
 	"net/netip"
 )
 
-// newBalancer takes over what a former agent left in the kernel, and puts right what it left
-// half done: a slot beyond the count, a backend in no slot or in two, a service without a frontend.
-// Whatever was whole stays as it is.
+// newBalancer adopts the previous agent's maps and repairs its incomplete
+// changes: a slot beyond the count, a backend in no slot or in two, or a
+// service without a frontend. Consistent state is left untouched.
 func newBalancer(maps *Maps) (*balancer, error) {
 	b := &balancer{
 		maps:       maps,
@@ -15,12 +15,12 @@ func newBalancer(maps *Maps) (*balancer, error) {
 		services:   make(map[portID]*service),
 		byID:       make(map[uint32]*service),
 		wanted:     make(map[portID]map[backendKey]target),
-		l7:         make(map[bpfL7AddressKey]int),
-		sources:    make(map[bpfFrontendKey][]netip.Prefix),
 		udpChanged: make(chan struct{}, 1),
-		splits:     make(map[uint32]*split),
-		maglevs:    make(map[uint32]*maglev),
+		l7:         l7Addresses{t: &maps.l7Addresses, refs: make(map[bpfL7AddressKey]int)},
+		sources:    sourceRanges{t: &maps.sources, allowed: make(map[bpfFrontendKey][]netip.Prefix)},
+		splits:     splitTables{lists: &maps.splits, slots: &maps.clusterSlots, byService: make(map[uint32]*split)},
 	}
+	b.maglevs = maglevTables{mu: &b.mu, pages: &maps.maglev, splits: &b.splits, byService: make(map[uint32]*maglev)}
 	return b, b.restore()
 }
 
@@ -50,12 +50,22 @@ func (b *balancer) restore() (err error) {
 	for id, record := range records {
 		b.restoreService(id, record, slots, values)
 	}
-	return errors.Join(b.restoreFrontends(), b.restoreSources(), b.restoreL7(), b.repair(records, slots, values), b.restoreSplits(), b.restoreMaglevs())
+	return errors.Join(
+		b.restoreFrontends(),
+		b.sources.restore(b.frontends),
+		b.l7.restore(b.frontends),
+		b.repair(records, slots, values),
+		b.splits.restore(b.frontends, b.byID),
+		b.maglevs.restore(b.frontends, b.byID),
+	)
 }
 
-// restoreService collects the service's backends, each once. The active ones come first: where a backend is in two
-// slots, a change that was half done had yet to overwrite the quarantined one.
-func (b *balancer) restoreService(id uint32, record bpfService, slots map[bpfSlotKey]uint32, values map[uint32]bpfBackend) {
+// restoreService collects the service's backends without duplicates. Active
+// slots go first: if a backend is in two slots, an interrupted change had yet
+// to overwrite the quarantined one.
+func (b *balancer) restoreService(
+	id uint32, record bpfService, slots map[bpfSlotKey]uint32, values map[uint32]bpfBackend,
+) {
 	svc := &service{id: id, port: portID(record.PortId), backends: make(map[backendKey]*backend)}
 	collect := func(group int, first, n uint32) {
 		for i := range n {
@@ -95,8 +105,11 @@ func (b *balancer) restoreFrontends() error {
 	return errors.Join(errs...)
 }
 
-// repair makes the kernel's maps hold what the services hold, and nothing else.
-func (b *balancer) repair(records map[uint32]bpfService, slots map[bpfSlotKey]uint32, values map[uint32]bpfBackend) error {
+// repair syncs the kernel's maps with the restored services, and deletes all
+// other entries.
+func (b *balancer) repair(
+	records map[uint32]bpfService, slots map[bpfSlotKey]uint32, values map[uint32]bpfBackend,
+) error {
 	var errs []error
 	used := make(map[bpfSlotKey]bool)
 	for id := range records {

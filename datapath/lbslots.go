@@ -5,21 +5,24 @@ import (
 	"slices"
 )
 
-// A service's slots are numbered from 0 in each group: first those of the active backends, then those of the
-// quarantined ones. How many there are of each is in the service's record, which programs see change at once. One change
-// costs the same few writes however large the service is, and they are ordered so that
+// A service's slots are numbered from 0 in each group, active backends first
+// and quarantined ones after them. The service's record holds both counts, and
+// programs see it change atomically. A change takes a constant number of writes
+// regardless of the service's size. Their order guarantees two things:
 //
-//   - a connection made between any two of them finds a backend, and none that is quarantined while there is an
-//     active one (but for a program that read the record just before);
-//   - an agent that dies between any two of them leaves every backend but the one that the change is about in a
-//     slot of its kind. Another slot may have it too: the first one counts, active before quarantined. That is what
-//     restore goes by; the one backend that may be in none comes again with the agent's targets.
+//   - A connection made between any two writes finds a backend, and never a
+//     quarantined one while an active one exists (unless the program read the
+//     record just before).
+//   - If the agent dies between any two writes, every backend except the one
+//     being changed is in a slot of the right kind. It may also be in a second
+//     slot, in which case restore uses the first, active before quarantined.
+//     The one backend that may be missing returns with the agent's targets.
 
 func slotKey[G int | uint8](service uint32, group G, index int) bpfSlotKey {
 	return bpfSlotKey{Service: service, Group: uint8(group), Index: uint32(index)}
 }
 
-// record is what the kernel shall know of the service.
+// record returns the service's entry in the kernel.
 func (s *service) record() bpfService {
 	r := bpfService{PortId: uint64(s.port)}
 	for group, slots := range s.slots {
@@ -38,42 +41,45 @@ func (s *service) swap(x, y *backend) {
 	slots[x.index], slots[y.index] = x, y
 }
 
-// changeBackend runs do, which makes the backend with the key what next says, or
-// removes it if next is nil. The service's split and Maglev table follow.
+// changeBackend runs do, which updates the backend with this key to next, or
+// removes it if next is nil. It keeps the service's split and Maglev table in sync.
 func (b *balancer) changeBackend(svc *service, key backendKey, next *target, do func() error) error {
 	var errs []error
 	be := svc.backends[key]
-	changes := be == nil || next == nil || next.quarantined == svc.isActive(be) || next.group != be.group || next.value.Owner != be.value.Owner
+	changes := be == nil || next == nil || next.quarantined == svc.isActive(be) || next.group != be.group ||
+		next.value.Owner != be.value.Owner
 	if be != nil && changes {
-		errs = append(errs, b.leaveSplit(svc, be))
+		errs = append(errs, b.splits.removeBackend(svc, be))
 	}
 	errs = append(errs, b.change(svc, do))
 	if be = svc.backends[key]; be != nil && svc.isActive(be) {
-		errs = append(errs, b.enterSplit(svc, be))
+		errs = append(errs, b.splits.addBackend(svc, be))
 	}
 	if changes {
-		b.maglevChanged(svc)
+		b.maglevs.invalidate(svc)
 	}
 	return errors.Join(errs...)
 }
 
-// change makes one change to a service's slots. What an earlier one has left half done is put right first: the
-// change that comes next need not be the same one again.
+// change applies one change to a service's slots. It first repairs an earlier
+// change that failed halfway, because this one need not be its retry.
 func (b *balancer) change(svc *service, do func() error) error {
-	if svc.torn {
-		if err := b.mend(svc); err != nil {
+	if svc.dirty {
+		if err := b.resync(svc); err != nil {
 			return err
 		}
 	}
 	err := do()
-	// An unwrapped FullError is from the first write of add, so nothing is half done.
+	// An unwrapped FullError comes from the first write of add, so nothing has
+	// changed.
 	_, full := err.(*FullError)
-	svc.torn = err != nil && !full
+	svc.dirty = err != nil && !full
 	return err
 }
 
-// mend makes the kernel hold what the service holds, and removes a backend that has been added to the other group.
-func (b *balancer) mend(svc *service) error {
+// resync rewrites the service in the kernel, and removes the old slot of a
+// backend that has moved to the other group.
+func (b *balancer) resync(svc *service) error {
 	if err := b.write(svc); err != nil {
 		return err
 	}
@@ -90,7 +96,7 @@ func (b *balancer) mend(svc *service) error {
 	return nil
 }
 
-// write makes the kernel hold the service as it is here. It looks at every slot.
+// write syncs the kernel with the service. It visits every slot.
 func (b *balancer) write(svc *service) error {
 	var errs []error
 	for group, slots := range svc.slots {
@@ -100,13 +106,13 @@ func (b *balancer) write(svc *service) error {
 	}
 	errs = append(errs, b.maps.services.put(svc.id, svc.record()))
 	for group, slots := range svc.slots {
-		// No change leaves more than one slot too many.
+		// A failed change leaves at most one extra slot.
 		errs = append(errs, b.maps.slots.del(slotKey(svc.id, group, len(slots))))
 	}
 	return errors.Join(errs...)
 }
 
-// add gives the target a slot of its kind, and counts it in.
+// add creates a backend for the target and gives it a slot.
 func (b *balancer) add(svc *service, t target) error {
 	be := &backend{id: b.newBackendID(), group: t.group, value: t.value, wanted: true}
 	if err := b.maps.backends.put(be.id, be.value); err != nil {
@@ -114,17 +120,18 @@ func (b *balancer) add(svc *service, t target) error {
 	}
 	if err := b.addSlot(svc, be, t.quarantined); err != nil {
 		if undo := b.write(svc); undo != nil {
-			return errors.Join(err, undo) // A slot may still name the backend.
+			return errors.Join(err, undo) // A slot may still refer to the backend.
 		}
 		return errors.Join(err, b.maps.backends.del(be.id))
 	}
 	svc.backends[be.value.key()] = be
 	b.backendIDs.add(be.id)
-	b.noteUDP(be.value.Protocol)
+	b.notifyUDP(be.value.Protocol)
 	return nil
 }
 
-// addSlot puts a quarantined backend behind all others. For an active one the first that is quarantined makes room.
+// addSlot appends a quarantined backend. An active one takes the slot of the
+// first quarantined backend, which moves to the end.
 func (b *balancer) addSlot(svc *service, be *backend, quarantined bool) error {
 	slots := svc.slots[be.group]
 	record, at := svc.record(), len(slots)
@@ -135,7 +142,7 @@ func (b *balancer) addSlot(svc *service, be *backend, quarantined bool) error {
 		at = svc.active[be.group]
 	}
 	if at < len(slots) {
-		if err := b.repeatSlot(svc, slots[at]); err != nil {
+		if err := b.duplicateSlot(svc, slots[at]); err != nil {
 			return err
 		}
 	}
@@ -152,9 +159,9 @@ func (b *balancer) addSlot(svc *service, be *backend, quarantined bool) error {
 	return nil
 }
 
-// repeatSlot gives a quarantined backend a second slot, behind all others, and counts that in, so that its first one can
-// be used for another.
-func (b *balancer) repeatSlot(svc *service, be *backend) error {
+// duplicateSlot appends a second slot for a quarantined backend and updates the
+// count, so that its first slot can be reused.
+func (b *balancer) duplicateSlot(svc *service, be *backend) error {
 	if err := b.maps.slots.put(slotKey(svc.id, be.group, len(svc.slots[be.group])), be.id); err != nil {
 		return err
 	}
@@ -168,12 +175,12 @@ func (b *balancer) quarantine(svc *service, be *backend) error {
 	if err := b.demote(svc, be); err != nil {
 		return err
 	}
-	b.noteUDP(be.value.Protocol)
+	b.notifyUDP(be.value.Protocol)
 	return b.maps.slots.put(slotKey(svc.id, be.group, be.index), be.id)
 }
 
-// demote puts the last active backend into the slot of another one, and counts its former slot as quarantined. That
-// one still names it, unless the two are the same.
+// demote copies the last active backend into be's slot, and counts the last
+// active slot as quarantined. That slot still refers to the copied backend.
 func (b *balancer) demote(svc *service, be *backend) error {
 	group := be.group
 	last := svc.slots[group][svc.active[group]-1]
@@ -191,7 +198,8 @@ func (b *balancer) demote(svc *service, be *backend) error {
 	return nil
 }
 
-// readmit moves a quarantined backend to the active ones: to the first quarantined slot, which then counts as active.
+// readmit activates a quarantined backend by moving it to the first quarantined
+// slot, and counting that slot as active.
 func (b *balancer) readmit(svc *service, be *backend) error {
 	group := be.group
 	first := svc.slots[group][svc.active[group]]
@@ -209,12 +217,13 @@ func (b *balancer) readmit(svc *service, be *backend) error {
 	}
 	svc.swap(be, first)
 	svc.active[group]++
-	b.noteUDP(be.value.Protocol)
+	b.notifyUDP(be.value.Protocol)
 	return nil
 }
 
-// remove moves the last slot into the backend's, then counts it out. An active backend that quarantined ones follow
-// is first demoted, so that the last slot is one of its kind.
+// remove copies the last slot into the backend's, and then decrements the
+// count. If quarantined backends follow an active one, it is demoted first, so
+// that the last slot is of the same kind.
 func (b *balancer) remove(svc *service, be *backend) error {
 	group := be.group
 	if svc.isActive(be) && svc.active[group] < len(svc.slots[group]) {
@@ -242,7 +251,7 @@ func (b *balancer) remove(svc *service, be *backend) error {
 		delete(svc.backends, be.value.key())
 	}
 	b.backendIDs.remove(be.id)
-	b.noteUDP(be.value.Protocol)
+	b.notifyUDP(be.value.Protocol)
 	return errors.Join(
 		b.maps.slots.del(slotKey(svc.id, group, len(slots)-1)),
 		b.maps.backends.del(be.id))

@@ -13,50 +13,58 @@ import (
 
 var errWrite = errors.New("no more writes")
 
-// frail is a map whose writes fail after a number of them, which several maps share: one fails, or all that follow.
-type frail struct {
+// failingMap is a map whose writes fail once a budget, which several maps
+// share, is spent. Either one write fails, or all later ones do.
+type failingMap struct {
 	kernelMap
-	fuse *fuse
+	budget *writeBudget
 }
 
-type fuse struct {
+type writeBudget struct {
 	left int  // writes that still succeed
-	once bool // only the next one fails then
+	once bool // only one write fails
 }
 
-func (f *fuse) burn() error {
+func (f *writeBudget) spend() error {
 	if f.left--; f.left == -1 || f.left < -1 && !f.once {
 		return errWrite
 	}
 	return nil
 }
 
-func (m frail) Put(key, value any) error {
-	if err := m.fuse.burn(); err != nil {
+func (m failingMap) Put(key, value any) error {
+	if err := m.budget.spend(); err != nil {
 		return err
 	}
 	return m.kernelMap.Put(key, value)
 }
 
-func (m frail) Delete(key any) error {
-	if err := m.fuse.burn(); err != nil {
+func (m failingMap) Delete(key any) error {
+	if err := m.budget.spend(); err != nil {
 		return err
 	}
 	return m.kernelMap.Delete(key)
 }
 
-// breaking returns the same maps, written to until the fuse burns.
-func (m *Maps) breaking(f *fuse) *Maps {
+// withFailures returns the same maps, with writes that fail once the budget is
+// spent.
+func (m *Maps) withFailures(f *writeBudget) *Maps {
 	broken := &Maps{}
-	broken.frontends.m, broken.outsideFrontends.m, broken.outsideUsed.m, broken.sources.m = m.frontends.m, m.outsideFrontends.m, m.outsideUsed.m, m.sources.m
-	broken.l7Addresses.m, broken.splits.m, broken.clusterSlots.m, broken.maglev.m = m.l7Addresses.m, m.splits.m, m.clusterSlots.m, m.maglev.m
-	broken.services.m = frail{m.services.m, f}
-	broken.slots.m = frail{m.slots.m, f}
-	broken.backends.m = frail{m.backends.m, f}
+	broken.frontends.m = m.frontends.m
+	broken.outsideFrontends.m = m.outsideFrontends.m
+	broken.outsideUsed.m = m.outsideUsed.m
+	broken.sources.m = m.sources.m
+	broken.l7Addresses.m = m.l7Addresses.m
+	broken.splits.m = m.splits.m
+	broken.clusterSlots.m = m.clusterSlots.m
+	broken.maglev.m = m.maglev.m
+	broken.services.m = failingMap{m.services.m, f}
+	broken.slots.m = failingMap{m.slots.m, f}
+	broken.backends.m = failingMap{m.backends.m, f}
 	return broken
 }
 
-// slotsCase is a service's backends, and a change of one.
+// slotsCase is a service's backends, and a change to one of them.
 type slotsCase struct {
 	name   string
 	before []lb.Target
@@ -72,20 +80,24 @@ func (c slotsCase) apply(t *testing.T, targets *TargetMap) error {
 }
 
 func (c slotsCase) after() []lb.Target {
-	after := slices.DeleteFunc(slices.Clone(c.before), func(t lb.Target) bool { return t.TargetKey == c.change.TargetKey })
+	after := slices.DeleteFunc(slices.Clone(c.before), func(t lb.Target) bool {
+		return t.TargetKey == c.change.TargetKey
+	})
 	if !c.remove {
 		after = append(after, c.change)
 	}
 	return after
 }
 
-// others are the backends that the change isn't about.
+// others returns the backends that the change does not affect.
 func (c slotsCase) others() []lb.Target {
-	return slices.DeleteFunc(slices.Clone(c.before), func(t lb.Target) bool { return t.TargetKey == c.change.TargetKey })
+	return slices.DeleteFunc(slices.Clone(c.before), func(t lb.Target) bool {
+		return t.TargetKey == c.change.TargetKey
+	})
 }
 
-// slotsCases has every change to every service of up to two active and two quarantined local backends, with a
-// remote one of either kind or none.
+// slotsCases returns every change to every service with up to two active and two
+// quarantined local backends, and at most one remote backend of either kind.
 func slotsCases() (cases []slotsCase) {
 	for active := range 3 {
 		for inQuarantine := range 3 {
@@ -139,8 +151,9 @@ func byKey(targets []lb.Target) map[lb.TargetKey]lb.Target {
 
 var oneFrontend = map[lb.FrontendKey]lb.Frontend{testFrontend(1, 1).FrontendKey: testFrontend(1, 1)}
 
-// fill makes the maps hold the service alone, and returns the state of an agent that works on broken.
-func (c slotsCase) fill(t *testing.T, m, broken *Maps, f *fuse) *TargetMap {
+// fill resets the maps to hold only the service, and returns an agent's state
+// on top of broken.
+func (c slotsCase) fill(t *testing.T, m, broken *Maps, f *writeBudget) *TargetMap {
 	frontends, _ := newTestBalancer(t, m)
 	must(t, frontends.Delete(t.Context(), testFrontend(1, 1)))
 	writesLeft := f.left
@@ -154,14 +167,14 @@ func (c slotsCase) fill(t *testing.T, m, broken *Maps, f *fuse) *TargetMap {
 	return targets
 }
 
-// TestAgentDiesWithinAChange: after every write of every change connections find whom they should, and
-// the next agent finds every backend but the changed one as it was.
+// After every write of every change, connections find the right backends, and
+// the next agent finds all but the changed one intact.
 func TestAgentDiesWithinAChange(t *testing.T) {
 	m := newTestMaps(t, smallMaps)
 	for _, c := range slotsCases() {
 		for writes := 0; ; writes++ {
-			f := &fuse{left: writes}
-			err := c.apply(t, c.fill(t, m, m.breaking(f), f))
+			f := &writeBudget{left: writes}
+			err := c.apply(t, c.fill(t, m, m.withFailures(f), f))
 			where := fmt.Sprintf("%s, died after %d writes", c.name, writes)
 			if diff := c.chosen(m); diff != "" {
 				t.Fatalf("%s: %s", where, diff)
@@ -186,7 +199,8 @@ func TestAgentDiesWithinAChange(t *testing.T) {
 	}
 }
 
-// chosen returns what is wrong with what connections choose from, as the kernel does, whatever is in the slots.
+// chosen selects backends as the kernel does, whatever the slots hold, and
+// describes any error in the result.
 func (c slotsCase) chosen(m *Maps) string {
 	frontends, err := m.ListFrontends()
 	if err != nil || len(frontends) != 1 {
@@ -194,7 +208,9 @@ func (c slotsCase) chosen(m *Maps) string {
 	}
 	before, after := byKey(c.before), byKey(c.after())
 	hasActive := func(targets map[lb.TargetKey]lb.Target) bool {
-		return slices.ContainsFunc(slices.Collect(maps.Values(targets)), func(t lb.Target) bool { return !t.Quarantined })
+		return slices.ContainsFunc(slices.Collect(maps.Values(targets)), func(t lb.Target) bool {
+			return !t.Quarantined
+		})
 	}
 	if len(before) > 0 && len(after) > 0 && len(frontends[0].Backends) == 0 {
 		return "connections find no backend"
@@ -211,7 +227,8 @@ func (c slotsCase) chosen(m *Maps) string {
 	return ""
 }
 
-// restored returns what is wrong with what an agent found that started after the death of another.
+// restored describes any error in the state that a new agent restores after a
+// crash.
 func (c slotsCase) restored(m *Maps) string {
 	changed := c.change
 	may := [][]lb.Target{c.others(), c.before, c.after(), append(c.others(), quarantined(changed))}
@@ -231,14 +248,14 @@ func (c slotsCase) restored(m *Maps) string {
 	return diffs[0]
 }
 
-// TestAWriteFailsWithinAChange: whatever change comes next, the agent puts right what one left half done.
+// The agent repairs an incomplete change, whichever change comes next.
 func TestAWriteFailsWithinAChange(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newTestMaps(t, smallMaps)
 	for _, c := range slotsCases() {
 		for writes := 0; ; writes++ {
-			f := &fuse{left: writes, once: true}
-			targets := c.fill(t, m, m.breaking(f), f)
+			f := &writeBudget{left: writes, once: true}
+			targets := c.fill(t, m, m.withFailures(f), f)
 			err := c.apply(t, targets)
 			f.left = 1 << 30
 			want := append(c.after(), testTarget(1, 101, true), quarantined(testTarget(1, 102, true)))

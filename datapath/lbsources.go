@@ -8,65 +8,77 @@ import (
 	"causeway/lb"
 )
 
-// sourceKeyBits precede the client's address in a source's key; see bpf/lib/sources.h.
+// sourceKeyBits is the number of bits before the client address in a source
+// key; see bpf/lib/sources.h.
 const sourceKeyBits = 160
 
 func toSourceKey(frontend bpfFrontendKey, p netip.Prefix) bpfSourceKey {
 	like := toPrefixKey(p)
-	return bpfSourceKey{PrefixLen: like.PrefixLen - keyPrefixBits + sourceKeyBits, Frontend: frontend, Client: like.Address}
+	return bpfSourceKey{
+		PrefixLen: like.PrefixLen - keyPrefixBits + sourceKeyBits, Frontend: frontend, Client: like.Address,
+	}
 }
 
 func (k bpfSourceKey) client() netip.Prefix {
 	return bpfAddressKey{PrefixLen: k.PrefixLen - sourceKeyBits + keyPrefixBits, Address: k.Client}.prefix()
 }
 
-// admit lets clients of the ranges use a frontend, besides those that may already. Ranges of the other family than the frontend's are no client's.
-func (b *balancer) admit(key bpfFrontendKey, ranges []netip.Prefix) error {
+// sourceRanges maintains the client CIDRs that may use each external frontend.
+// The balancer's lock guards it.
+type sourceRanges struct {
+	t *table[bpfSourceKey, uint32]
+	// allowed mirrors the kernel.
+	allowed map[bpfFrontendKey][]netip.Prefix
+}
+
+// add allows more client CIDRs to use a frontend. It skips CIDRs of the other
+// IP family, which can match no client.
+func (s *sourceRanges) add(key bpfFrontendKey, ranges []netip.Prefix) error {
 	for _, r := range ranges {
-		if r = r.Masked(); r.Addr().Is4() != key.Address.addr().Is4() || slices.Contains(b.sources[key], r) {
+		if r = r.Masked(); r.Addr().Is4() != key.Address.addr().Is4() || slices.Contains(s.allowed[key], r) {
 			continue
 		}
 		source := toSourceKey(key, r)
-		if err := b.maps.sources.put(source, source.PrefixLen); err != nil {
+		if err := s.t.put(source, source.PrefixLen); err != nil {
 			return err
 		}
-		b.sources[key] = append(b.sources[key], r)
+		s.allowed[key] = append(s.allowed[key], r)
 	}
 	return nil
 }
 
-// retain takes a frontend from clients that are in none of the ranges.
-func (b *balancer) retain(key bpfFrontendKey, ranges []netip.Prefix) error {
+// retain removes a frontend's CIDRs that are not in ranges.
+func (s *sourceRanges) retain(key bpfFrontendKey, ranges []netip.Prefix) error {
 	var errs []error
-	b.sources[key] = slices.DeleteFunc(b.sources[key], func(have netip.Prefix) bool {
+	s.allowed[key] = slices.DeleteFunc(s.allowed[key], func(have netip.Prefix) bool {
 		if slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Masked() == have }) {
 			return false
 		}
-		err := b.maps.sources.del(toSourceKey(key, have))
+		err := s.t.del(toSourceKey(key, have))
 		errs = append(errs, err)
 		return err == nil
 	})
-	if len(b.sources[key]) == 0 {
-		delete(b.sources, key)
+	if len(s.allowed[key]) == 0 {
+		delete(s.allowed, key)
 	}
 	return errors.Join(errs...)
 }
 
-// restoreSources drops the ranges of frontends that are not there.
-func (b *balancer) restoreSources() (err error) {
-	for key := range b.maps.sources.all(&err) {
-		b.sources[key.Frontend] = append(b.sources[key.Frontend], key.client())
+// restore adopts the CIDRs in the kernel, and deletes those of missing frontends.
+func (s *sourceRanges) restore(frontends map[frontendID]bpfFrontend) (err error) {
+	for key := range s.t.all(&err) {
+		s.allowed[key.Frontend] = append(s.allowed[key.Frontend], key.client())
 	}
 	errs := []error{err}
-	for key := range b.sources {
-		if _, there := b.frontends[frontendID{key, true}]; !there {
-			errs = append(errs, b.retain(key, nil))
+	for key := range s.allowed {
+		if _, there := frontends[frontendID{key, true}]; !there {
+			errs = append(errs, s.retain(key, nil))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// addSources reads who may use those frontends that not everybody may.
+// addSources fills in the allowed client CIDRs of the frontends that have them.
 func (m *Maps) addSources(entries []FrontendEntry) (err error) {
 	if !slices.ContainsFunc(entries, func(e FrontendEntry) bool { return e.Sources != "" }) {
 		return nil
@@ -77,7 +89,7 @@ func (m *Maps) addSources(entries []FrontendEntry) (err error) {
 	}
 	for i := range entries {
 		if e := &entries[i]; e.Sources != "" {
-			key, _ := frontendKey(e.FrontendKey) // It is one of the kernel's.
+			key, _ := frontendKey(e.FrontendKey) // A key from the kernel is valid.
 			own := ranges[key.bpfFrontendKey]
 			slices.SortFunc(own, netip.Prefix.Compare)
 			e.Sources = lb.NewSources(own)

@@ -4,8 +4,6 @@ import (
 	"errors"
 	"slices"
 
-	"golang.org/x/sys/unix"
-
 	"causeway/lb"
 )
 
@@ -13,15 +11,15 @@ import (
 // to one backend costs at most three writes.
 type split struct {
 	clusters []*splitCluster
-	// torn means that a write failed, so the kernel may differ from this.
-	torn bool
+	// dirty means that a write failed, so the kernel may differ from this state.
+	dirty bool
 }
 
 // splitCluster is a listed cluster with its active backends.
 type splitCluster struct {
 	owner  uint8
 	weight uint32
-	// slots holds the backends' numbers, and index is its inverse.
+	// slots holds the backend IDs, and index is its inverse.
 	slots []uint32
 	index map[uint32]int
 }
@@ -63,27 +61,41 @@ func (s *split) candidates() (clusters []*splitCluster) {
 // admits reports whether a cluster's active backends get new connections.
 func (s *split) admits(owner uint8) bool {
 	candidates := s.candidates()
-	return len(candidates) == 0 || slices.ContainsFunc(candidates, func(c *splitCluster) bool { return c.owner == owner })
+	return len(candidates) == 0 ||
+		slices.ContainsFunc(candidates, func(c *splitCluster) bool { return c.owner == owner })
 }
 
-func (s *split) is(want []lb.SplitCluster) bool {
-	return !s.torn && slices.EqualFunc(s.clusters, want, func(c *splitCluster, w lb.SplitCluster) bool { return c.owner == w.ID && c.weight == w.Weight })
+func (s *split) equal(want []lb.SplitCluster) bool {
+	return !s.dirty && slices.EqualFunc(s.clusters, want, func(c *splitCluster, w lb.SplitCluster) bool {
+		return c.owner == w.ID && c.weight == w.Weight
+	})
 }
 
-// setSplit replaces a service's split; nil removes it. It visits the service's
-// backends unless the split is unchanged.
-func (b *balancer) setSplit(svc *service, to *lb.Split) error {
+// splitTables maintains the splits of the services that have one. The
+// balancer's lock guards it.
+type splitTables struct {
+	lists     *table[bpfSlotKey, bpfSplit]
+	slots     *table[bpfSlotKey, uint32]
+	byService map[uint32]*split
+}
+
+// of returns a service's split, or nil.
+func (t *splitTables) of(svc *service) *split { return t.byService[svc.id] }
+
+// set replaces a service's split, and reports whether that was a change; nil
+// removes it. A change visits all of the service's backends.
+func (t *splitTables) set(svc *service, to *lb.Split) (changed bool, err error) {
 	var want []lb.SplitCluster
 	if to != nil {
 		want = to.Clusters
 	}
-	s := b.splits[svc.id]
-	if s == nil && len(want) == 0 || s != nil && s.is(want) {
-		return nil
+	s := t.of(svc)
+	if s == nil && len(want) == 0 || s != nil && s.equal(want) {
+		return false, nil
 	}
 	if s == nil {
 		s = &split{}
-		b.splits[svc.id] = s
+		t.byService[svc.id] = s
 	}
 	old := *s
 	s.clusters = make([]*splitCluster, len(want))
@@ -94,72 +106,72 @@ func (b *balancer) setSplit(svc *service, to *lb.Split) error {
 		}
 		c.weight, s.clusters[i] = w.Weight, c
 	}
-	err := b.writeSplit(svc, s, old.clusters)
-	if s.torn = err != nil; len(want) == 0 && err == nil {
-		delete(b.splits, svc.id)
+	err = t.write(svc, s, old.clusters)
+	if s.dirty = err != nil; len(want) == 0 && err == nil {
+		delete(t.byService, svc.id)
 	}
-	b.noteUDP(unix.IPPROTO_UDP)
-	b.maglevChanged(svc)
-	return err
+	return true, err
 }
 
-// writeSplit writes the clusters' missing slots, then the list, and then deletes
-// what only the old list used. Each intermediate list leads to active backends.
-func (b *balancer) writeSplit(svc *service, s *split, old []*splitCluster) error {
+// write writes the clusters' missing slots, then the list, and then deletes the
+// entries that only the old list used. Each intermediate list leads to active
+// backends.
+func (t *splitTables) write(svc *service, s *split, old []*splitCluster) error {
 	var errs []error
 	for group, slots := range svc.slots {
 		for _, be := range slots[:svc.active[group]] {
 			if c, _ := s.find(be.value.Owner); c != nil && len(errs) == 0 {
-				if err := b.appendClusterSlot(svc, c, be); err != nil {
+				if err := t.appendSlot(svc, c, be); err != nil {
 					errs = append(errs, err)
 				}
 			}
 		}
 	}
 	for i, c := range s.clusters {
-		errs = append(errs, b.maps.splits.put(slotKey(svc.id, 0, i), c.record(len(c.slots))))
+		errs = append(errs, t.lists.put(slotKey(svc.id, 0, i), c.record(len(c.slots))))
 	}
 	for i := len(s.clusters); i < len(old); i++ {
-		errs = append(errs, b.maps.splits.del(slotKey(svc.id, 0, i)))
+		errs = append(errs, t.lists.del(slotKey(svc.id, 0, i)))
 	}
 	for _, c := range old {
 		if slices.Contains(s.clusters, c) {
 			continue
 		}
 		for i := range c.slots {
-			errs = append(errs, b.maps.clusterSlots.del(slotKey(svc.id, int(c.owner), i)))
+			errs = append(errs, t.slots.del(slotKey(svc.id, int(c.owner), i)))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// appendClusterSlot gives a backend the cluster's next slot, unless it has one.
-func (b *balancer) appendClusterSlot(svc *service, c *splitCluster, be *backend) error {
+// appendSlot gives a backend the cluster's next slot, unless it has one.
+func (t *splitTables) appendSlot(svc *service, c *splitCluster, be *backend) error {
 	if _, has := c.index[be.id]; has {
 		return nil
 	}
-	if err := b.maps.clusterSlots.put(slotKey(svc.id, int(c.owner), len(c.slots)), be.id); err != nil {
+	if err := t.slots.put(slotKey(svc.id, int(c.owner), len(c.slots)), be.id); err != nil {
 		return err
 	}
 	c.index[be.id], c.slots = len(c.slots), append(c.slots, be.id)
 	return nil
 }
 
-// enterSplit adds an active backend to its cluster, if that is listed.
-func (b *balancer) enterSplit(svc *service, be *backend) error {
-	c, position := b.splits[svc.id].find(be.value.Owner)
+// addBackend adds an active backend to its cluster, if the split lists that.
+func (t *splitTables) addBackend(svc *service, be *backend) error {
+	c, position := t.of(svc).find(be.value.Owner)
 	if c == nil {
 		return nil
 	}
-	if err := b.appendClusterSlot(svc, c, be); err != nil {
+	if err := t.appendSlot(svc, c, be); err != nil {
 		return err
 	}
-	return b.maps.splits.put(slotKey(svc.id, 0, position), c.record(len(c.slots)))
+	return t.lists.put(slotKey(svc.id, 0, position), c.record(len(c.slots)))
 }
 
-// leaveSplit removes a backend from its cluster by moving the last one into its slot.
-func (b *balancer) leaveSplit(svc *service, be *backend) error {
-	c, position := b.splits[svc.id].find(be.value.Owner)
+// removeBackend removes a backend from its cluster by moving the last one into
+// its slot.
+func (t *splitTables) removeBackend(svc *service, be *backend) error {
+	c, position := t.of(svc).find(be.value.Owner)
 	if c == nil {
 		return nil
 	}
@@ -173,54 +185,54 @@ func (b *balancer) leaveSplit(svc *service, be *backend) error {
 	c.slots = c.slots[:last]
 	delete(c.index, be.id)
 	return errors.Join(
-		b.maps.clusterSlots.put(slotKey(svc.id, int(c.owner), at), moved),
-		b.maps.splits.put(slotKey(svc.id, 0, position), c.record(last)),
-		b.maps.clusterSlots.del(slotKey(svc.id, int(c.owner), last)))
+		t.slots.put(slotKey(svc.id, int(c.owner), at), moved),
+		t.lists.put(slotKey(svc.id, 0, position), c.record(last)),
+		t.slots.del(slotKey(svc.id, int(c.owner), last)))
 }
 
-// restoreSplits adopts the previous agent's splits, completes any change that it
-// left half done, and deletes the entries that no frontend uses. An earlier
-// release, which does not know these maps, may have run in between.
-func (b *balancer) restoreSplits() (err error) {
+// restore adopts the previous agent's splits, completes any interrupted change,
+// and deletes the entries that no frontend uses. An earlier release, which does
+// not know these maps, may have run in between.
+func (t *splitTables) restore(frontends map[frontendID]bpfFrontend, services map[uint32]*service) (err error) {
 	used := map[uint32]bool{}
-	for _, f := range b.frontends {
+	for _, f := range frontends {
 		if f.Flags&uint8(bpfFrontendFlagFRONTEND_SPLIT) != 0 {
 			used[f.Service] = true
 		}
 	}
 	var errs []error
 	for id := range used {
-		if svc := b.byID[id]; svc != nil {
-			errs = append(errs, b.restoreSplit(svc))
+		if svc := services[id]; svc != nil {
+			errs = append(errs, t.restoreService(svc))
 		}
 	}
 	// A full map must not keep the agent from starting. The frontends report it.
-	for id, s := range b.splits {
-		s.torn = b.writeSplit(b.byID[id], s, nil) != nil
+	for id, s := range t.byService {
+		s.dirty = t.write(services[id], s, nil) != nil
 	}
 	var positions, slots []bpfSlotKey
-	for key := range b.maps.splits.all(&err) {
-		if s := b.splits[key.Service]; s == nil || int(key.Index) >= len(s.clusters) {
+	for key := range t.lists.all(&err) {
+		if s := t.byService[key.Service]; s == nil || int(key.Index) >= len(s.clusters) {
 			positions = append(positions, key)
 		}
 	}
-	for key := range b.maps.clusterSlots.all(&err) {
-		if c, _ := b.splits[key.Service].find(key.Group); c == nil || int(key.Index) >= len(c.slots) {
+	for key := range t.slots.all(&err) {
+		if c, _ := t.byService[key.Service].find(key.Group); c == nil || int(key.Index) >= len(c.slots) {
 			slots = append(slots, key)
 		}
 	}
 	for _, key := range positions {
-		errs = append(errs, b.maps.splits.del(key))
+		errs = append(errs, t.lists.del(key))
 	}
 	for _, key := range slots {
-		errs = append(errs, b.maps.clusterSlots.del(key))
+		errs = append(errs, t.slots.del(key))
 	}
 	return errors.Join(append(errs, err)...)
 }
 
-// restoreSplit reads a service's list, and keeps each cluster's slots up to the
-// first one that does not hold another of its active backends.
-func (b *balancer) restoreSplit(svc *service) error {
+// restoreService reads a service's list. It keeps each cluster's slots up to the
+// first one that is a duplicate or is not an active backend of that cluster.
+func (t *splitTables) restoreService(svc *service) error {
 	owners := map[uint32]uint8{}
 	for group, slots := range svc.slots {
 		for _, be := range slots[:svc.active[group]] {
@@ -229,10 +241,10 @@ func (b *balancer) restoreSplit(svc *service) error {
 	}
 	s := &split{}
 	for position := 0; ; position++ {
-		record, ok, err := b.maps.splits.get(slotKey(svc.id, 0, position))
+		record, ok, err := t.lists.get(slotKey(svc.id, 0, position))
 		if !ok {
 			if position > 0 {
-				b.splits[svc.id] = s
+				t.byService[svc.id] = s
 			}
 			return err
 		}
@@ -241,7 +253,7 @@ func (b *balancer) restoreSplit(svc *service) error {
 		}
 		c := &splitCluster{owner: record.Owner, weight: record.Weight, index: map[uint32]int{}}
 		for i := range int(record.Backends) {
-			id, _, err := b.maps.clusterSlots.get(slotKey(svc.id, int(c.owner), i))
+			id, _, err := t.slots.get(slotKey(svc.id, int(c.owner), i))
 			if err != nil {
 				return err
 			}

@@ -47,7 +47,8 @@ func compareSplit(m *Maps, f *lb.Frontend, targets map[lb.TargetKey]lb.Target) e
 	}
 	for key, id := range m.clusterSlots.all(&err) {
 		be, _, _ := m.backends.get(id)
-		got = append(got, fmt.Sprint("backend ", key.Group, be.Address.addr()), fmt.Sprint("slot ", key.Group, key.Index))
+		got = append(got, fmt.Sprint("backend ", key.Group, be.Address.addr()),
+			fmt.Sprint("slot ", key.Group, key.Index))
 	}
 	slices.Sort(want)
 	if slices.Sort(got); err == nil && !slices.Equal(got, want) {
@@ -79,7 +80,9 @@ func TestSplitsFollowAnyHistory(t *testing.T) {
 			var clusters []lb.SplitCluster
 			weighted := uint32(random.IntN(2))
 			for _, i := range random.Perm(4)[:random.IntN(5)] {
-				clusters = append(clusters, lb.SplitCluster{ID: uint8(i + 1), Weight: weighted * uint32(1+random.IntN(3))})
+				clusters = append(clusters, lb.SplitCluster{
+					ID: uint8(i + 1), Weight: weighted * uint32(1+random.IntN(3)),
+				})
 			}
 			frontend = new(splitFrontend(clusters...))
 			must(t, frontends.Update(t.Context(), *frontend))
@@ -129,7 +132,8 @@ func TestChangeInASplitCostsTheSameInEveryService(t *testing.T) {
 		cost(targets.Update, quarantined(targetIn(2, 4002)))
 		cost(targets.Update, targetIn(2, 4002))
 		clusters[1].Weight = 90
-		cost(func(ctx context.Context, _ lb.Target) error { return frontends.Update(ctx, splitFrontend(clusters...)) }, lb.Target{})
+		cost(func(ctx context.Context, _ lb.Target) error { return frontends.Update(ctx, splitFrontend(clusters...)) },
+			lb.Target{})
 		if first == nil {
 			first = costs
 		}
@@ -149,7 +153,8 @@ func TestFullSplitMapIsReportedAndBlocksNothing(t *testing.T) {
 	a, b, c := targetIn(2, 1), targetIn(2, 2), targetIn(2, 3)
 	must(t, targets.Update(t.Context(), a))
 	must(t, targets.Update(t.Context(), b))
-	if err := targets.Update(t.Context(), c); err == nil || !strings.Contains(err.Error(), "cluster_slots: it is full") {
+	if err := targets.Update(t.Context(), c); err == nil ||
+		!strings.Contains(err.Error(), "cluster_slots: it is full") {
 		t.Errorf("the third backend: %v", err)
 	}
 	_, targets = newTestBalancer(t, m)
@@ -205,7 +210,8 @@ func TestMaglevTablesAreSharedAndBounded(t *testing.T) {
 	must(t, frontends.Update(t.Context(), hashed(1, 1)))
 	must(t, frontends.Update(t.Context(), hashed(2, 1)))
 	expect("two frontends of one port", 1)
-	if err := frontends.Update(t.Context(), hashed(3, 2)); err == nil || !strings.Contains(err.Error(), "maglev: it is full") {
+	if err := frontends.Update(t.Context(), hashed(3, 2)); err == nil ||
+		!strings.Contains(err.Error(), "maglev: it is full") {
 		t.Errorf("a second table: %v", err)
 	}
 	if !frontends.LeadsTo(hashed(3, 2).FrontendKey, testPort(2)) {

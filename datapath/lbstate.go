@@ -5,17 +5,18 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"net/netip"
 	"sync"
+
+	"golang.org/x/sys/unix"
 
 	"causeway/lb"
 )
 
-// groups is how many groups of backends a service has: local and remote.
+// groups is the number of backend groups in a service: local and remote.
 const groups = int(bpfBackendGroupGROUPS)
 
-// portID names a service's port in the kernel: the first 8 bytes of the SHA-256 of its
-// String. It is how a restarted agent finds out which service is whose.
+// portID identifies a service port in the kernel: the first 8 bytes of the
+// SHA-256 of its String. A restarted agent uses it to match services to ports.
 type portID uint64
 
 func newPortID(k lb.PortKey) portID {
@@ -23,35 +24,38 @@ func newPortID(k lb.PortKey) portID {
 	return portID(binary.BigEndian.Uint64(sum[:8]))
 }
 
-// balancer is the state of the load balancer: what is in the kernel, and the targets that wait for a frontend.
-// lbslots.go has the writes that change a service's backends.
+// balancer holds the load balancer's state: a mirror of the kernel's maps, and
+// the targets that wait for a frontend. lbslots.go has the writes that change a
+// service's backends.
 type balancer struct {
 	mu   sync.Mutex
 	maps *Maps
-	// frontends as they are in the kernel; services by what they are of, and by number.
+	// frontends mirrors the kernel. services and byID index the same services
+	// by port and by ID.
 	frontends map[frontendID]bpfFrontend
 	services  map[portID]*service
 	byID      map[uint32]*service
-	// wanted has the targets of ports without a frontend, which are not in the kernel.
+	// wanted holds the targets of ports without a frontend. They are not in the
+	// kernel.
 	wanted map[portID]map[backendKey]target
-	// The last numbers given; freed ones come again only after all others.
+	// The last IDs allocated. A freed ID is reused only after the counter wraps.
 	lastService, lastBackend uint32
-	// l7 counts the L7 frontends at each address.
-	l7         map[bpfL7AddressKey]int
-	backendIDs idSet
-	// sources are the ranges of clients in the kernel, of frontends for packets from outside.
-	sources map[bpfFrontendKey][]netip.Prefix
-	// udpChanged gets a token when a backend of UDP has come or gone: see udpsockets.go.
+	backendIDs               idSet
+	// udpChanged is signaled when a UDP backend changes; see udpsockets.go.
 	udpChanged chan struct{}
-	// splits and maglevs hold the services that use them, by number.
-	splits  map[uint32]*split
-	maglevs map[uint32]*maglev
+
+	// Each optional feature has its own maps.
+	l7      l7Addresses
+	sources sourceRanges
+	splits  splitTables
+	maglevs maglevTables
 }
 
-// frontendID is a frontend of one of two kinds, each with a map of its own.
+// frontendID identifies a frontend and the map that holds it.
 type frontendID struct {
 	bpfFrontendKey
-	// outside: for packets from outside of the cluster, as against sockets on the node.
+	// outside selects the map for external clients instead of the one for local
+	// sockets.
 	outside bool
 }
 
@@ -60,16 +64,17 @@ type service struct {
 	id        uint32
 	port      portID
 	frontends int
-	// slots by group: first those that are active, then those that are quarantined.
+	// slots holds each group's active backends, followed by its quarantined ones.
 	slots    [groups][]*backend
 	active   [groups]int
 	backends map[backendKey]*backend
-	// torn: a change failed half way, so the kernel may differ from this.
-	torn bool
+	// dirty means that a change failed halfway, so the kernel may differ from
+	// this state.
+	dirty bool
 }
 
 type backendKey struct {
-	address bpfIpAddr // has no pointer for the garbage collector to follow
+	address bpfIpAddr // unlike netip.Addr, has no pointer for the GC to scan
 	port    uint16
 	// copy counts the slots of a weighted target from 0, without gaps.
 	copy uint16
@@ -96,7 +101,7 @@ func (b bpfBackend) key() backendKey {
 	return backendKey{address: b.Address, port: toBE16(b.Port), copy: b.Copy}
 }
 
-// setFrontend makes the frontend choose among the targets of port.
+// setFrontend points the frontend at the targets of port.
 func (b *balancer) setFrontend(key frontendID, policy bpfFrontend, port portID) error {
 	svc, err := b.serviceOf(port)
 	if err != nil {
@@ -108,17 +113,17 @@ func (b *balancer) setFrontend(key frontendID, policy bpfFrontend, port portID) 
 		return nil
 	}
 	if policy.l7() {
-		// First: no connection shall come to an address that is not known to be the proxy's.
-		if err := b.maps.l7Addresses.put(key.l7Address(), 1); err != nil {
+		// Mark the address as the proxy's before any connection is sent to it.
+		if err := b.l7.claim(key); err != nil {
 			return errors.Join(err, b.destroyUnused(svc))
 		}
 	}
 	if err := b.putFrontend(key, policy); err != nil {
-		return errors.Join(err, b.releaseL7(key), b.destroyUnused(svc))
+		return errors.Join(err, b.l7.release(key), b.destroyUnused(svc))
 	}
 	b.frontends[key] = policy
-	b.noteUDP(key.Protocol)
-	err = b.countL7(key, old.l7(), policy.l7())
+	b.notifyUDP(key.Protocol)
+	err = b.l7.count(key, old.l7(), policy.l7())
 	if existed && old.Service == svc.id {
 		return err
 	}
@@ -129,7 +134,8 @@ func (b *balancer) setFrontend(key frontendID, policy bpfFrontend, port portID) 
 	return err
 }
 
-// putFrontend writes a frontend. The first one that is for packets from outside makes the programs look at them.
+// putFrontend writes a frontend. The first external frontend enables the
+// programs' lookups for external packets.
 func (b *balancer) putFrontend(key frontendID, policy bpfFrontend) error {
 	if err := b.maps.frontendsOf(key.outside).put(key.bpfFrontendKey, policy); err != nil || !key.outside {
 		return err
@@ -146,15 +152,17 @@ func (b *balancer) deleteFrontend(key frontendID) error {
 		return err
 	}
 	delete(b.frontends, key)
-	errs := []error{b.leaveMaglev(key, old.Service), b.countL7(key, old.l7(), false), b.release(old.Service)}
+	errs := []error{
+		b.maglevs.removeFrontend(key, old.Service), b.l7.count(key, old.l7(), false), b.release(old.Service),
+	}
 	if key.outside {
-		errs = append(errs, b.retain(key.bpfFrontendKey, nil))
+		errs = append(errs, b.sources.retain(key.bpfFrontendKey, nil))
 	}
 	return errors.Join(errs...)
 }
 
-// serviceOf returns the service of port; a new one gets all targets wanted so far, so that
-// its first frontend finds them there.
+// serviceOf returns the service of port, creating it if necessary. A new service
+// gets all waiting targets, so that they are in place before its first frontend.
 func (b *balancer) serviceOf(port portID) (*service, error) {
 	if svc := b.services[port]; svc != nil {
 		return svc, nil
@@ -173,7 +181,8 @@ func (b *balancer) serviceOf(port portID) (*service, error) {
 	return svc, nil
 }
 
-// release takes one frontend from the service, which goes with the last one.
+// release drops a frontend's reference to the service, and destroys it with the
+// last one.
 func (b *balancer) release(id uint32) error {
 	svc := b.byID[id]
 	if svc == nil {
@@ -191,10 +200,13 @@ func (b *balancer) destroyUnused(svc *service) error {
 	delete(b.byID, svc.id)
 	for _, be := range svc.backends {
 		if be.wanted {
-			b.want(svc.port, target{group: be.group, quarantined: be.value.State == uint8(bpfBackendStateBACKEND_QUARANTINED), value: be.value})
+			b.want(svc.port, target{
+				group: be.group, quarantined: be.value.State == uint8(bpfBackendStateBACKEND_QUARANTINED),
+				value: be.value,
+			})
 		}
 	}
-	errs := []error{b.maps.services.del(svc.id), b.setSplit(svc, nil), b.dropMaglev(svc.id)}
+	errs := []error{b.maps.services.del(svc.id), b.setSplit(svc, nil), b.maglevs.drop(svc.id)}
 	for group, slots := range svc.slots {
 		for i, be := range slots {
 			errs = append(errs, b.maps.slots.del(slotKey(svc.id, group, i)), b.maps.backends.del(be.id))
@@ -202,6 +214,17 @@ func (b *balancer) destroyUnused(svc *service) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// setSplit replaces a service's split; nil removes it. A change can displace
+// UDP sockets, and alters the weights in the Maglev table.
+func (b *balancer) setSplit(svc *service, to *lb.Split) error {
+	changed, err := b.splits.set(svc, to)
+	if changed {
+		b.notifyUDP(unix.IPPROTO_UDP)
+		b.maglevs.invalidate(svc)
+	}
+	return err
 }
 
 // want keeps a target until its port has a frontend.
@@ -221,7 +244,7 @@ func (b *balancer) setTarget(port portID, t target) error {
 	return b.changeBackend(svc, t.value.key(), &t, func() error { return b.put(svc, t) })
 }
 
-// put makes the service have the target, in its group and as quarantined as it is.
+// put adds the target to the service, or updates its group and quarantine state.
 func (b *balancer) put(svc *service, t target) error {
 	t.value.Service = svc.id
 	be := svc.backends[t.value.key()]
@@ -290,7 +313,7 @@ func (b *balancer) newBackendID() uint32 {
 	return b.lastBackend
 }
 
-// nextFree returns the number after last that isn't used; 0 is nobody's.
+// nextFree returns the next unused ID after last. It never returns 0.
 func nextFree(last uint32, used func(uint32) bool) uint32 {
 	for {
 		if last++; last != 0 && !used(last) {
@@ -316,6 +339,7 @@ func newTarget(t lb.Target) (target, error) {
 		state = bpfBackendStateBACKEND_QUARANTINED
 	}
 	return target{group: group, quarantined: t.Quarantined, value: bpfBackend{
-		Address: toIP(t.Address), Port: toBE16(t.Number), Protocol: protocol, Cluster: addressSpace, Owner: t.ClusterID, State: uint8(state),
+		Address: toIP(t.Address), Port: toBE16(t.Number), Protocol: protocol, Cluster: addressSpace, Owner: t.ClusterID,
+		State: uint8(state),
 	}}, nil
 }

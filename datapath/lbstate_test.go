@@ -19,11 +19,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// smallMaps are listed faster: the kernel looks into every bucket, of which there are as many as entries fit.
-var smallMaps = map[string]uint32{"frontends": 64, "outside_frontends": 64, "sources": 64, "services": 64, "slots": 128, "backends": 128,
+// smallMaps are faster to list, because the kernel scans one bucket per entry
+// of capacity.
+var smallMaps = map[string]uint32{"frontends": 64, "outside_frontends": 64, "sources": 64, "services": 64,
+	"slots": 128, "backends": 128,
 	"splits": 64, "cluster_slots": 128, "maglev": 128}
 
-// newTestMaps makes a node's maps without pinning them. The sizes are those of the maps named.
+// newTestMaps creates a node's maps without pinning them. sizes overrides their
+// capacities by name.
 func newTestMaps(t testing.TB, sizes map[string]uint32) *Maps {
 	t.Helper()
 	testenv.Root(t)
@@ -52,44 +55,50 @@ func newTestBalancer(t testing.TB, m *Maps) (*FrontendMap, *TargetMap) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(b.stopMaglevs)
+	t.Cleanup(b.maglevs.stop)
 	return &FrontendMap{b}, &TargetMap{b}
 }
 
 func testPort(n int) lb.PortKey {
-	return lb.PortKey{Service: lb.Name{Namespace: "default", Name: fmt.Sprintf("svc%d", n)}, Port: "http", Protocol: lb.TCP}
+	return lb.PortKey{
+		Service: lb.Name{Namespace: "default", Name: fmt.Sprintf("svc%d", n)}, Port: "http", Protocol: lb.TCP,
+	}
 }
 
 func testFrontend(address, service int) lb.Frontend {
 	return lb.Frontend{
-		FrontendKey: lb.FrontendKey{Address: netip.AddrFrom4([4]byte{100, 64, 64, byte(address)}), Port: 80, Protocol: lb.TCP},
+		FrontendKey: lb.FrontendKey{
+			Address: netip.AddrFrom4([4]byte{100, 64, 64, byte(address)}), Port: 80, Protocol: lb.TCP,
+		},
 		ServicePort: testPort(service), ClusterID: 1, Affinity: lb.AffinityNone,
 	}
 }
 
 func testTarget(service, n int, local bool) lb.Target {
 	return lb.Target{
-		TargetKey: lb.TargetKey{Port: testPort(service), Address: netip.AddrFrom4([4]byte{10, 1, byte(n >> 8), byte(n)}), Number: 8080},
+		TargetKey: lb.TargetKey{
+			Port: testPort(service), Address: netip.AddrFrom4([4]byte{10, 1, byte(n >> 8), byte(n)}), Number: 8080,
+		},
 		ClusterID: 1, Local: local,
 	}
 }
 
-// testSources are ordered as ListFrontends does it.
+// testSources are sorted as ListFrontends sorts them.
 var testSources = []lb.Sources{"", "none", "10.0.0.0/8", "10.0.0.0/8,10.1.0.0/16", "0.0.0.0/0,10.1.0.0/16,192.0.2.7/32"}
 
 func writesOf(m *Maps) uint64 { return (&Datapath{Maps: m}).Writes() }
 
-// quarantined returns the target as one that shall get no new connections.
+// quarantined returns a quarantined copy of the target.
 func quarantined(t lb.Target) lb.Target {
 	t.Quarantined = true
 	return t
 }
 
-// TestChangeCostsTheSameInEveryService: a change is the same number of writes whether there are ten backends or ten thousand.
+// A change takes the same number of writes with ten backends as with ten thousand.
 func TestChangeCostsTheSameInEveryService(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		first int // so many of the backends are quarantined at first
+		first int // backends that start out quarantined
 		want  []uint64
 	}{
 		{"none is quarantined", 0, []uint64{3, 4, 4, 4, 3}},
@@ -125,7 +134,8 @@ func TestChangeCostsTheSameInEveryService(t *testing.T) {
 	}
 }
 
-// TestLoadBalancerAgainstModel does random things, restarts among them, and compares the kernel with what is wanted.
+// TestLoadBalancerAgainstModel applies random operations, including restarts,
+// and compares the kernel with the desired state.
 func TestLoadBalancerAgainstModel(t *testing.T) {
 	const seed = 1
 	random := rand.New(rand.NewPCG(seed, seed))
@@ -151,7 +161,9 @@ func TestLoadBalancerAgainstModel(t *testing.T) {
 			delete(wantFrontends, f.FrontendKey)
 		case what < 25:
 			must(t, frontends.DeleteTo(f.ServicePort))
-			maps.DeleteFunc(wantFrontends, func(_ lb.FrontendKey, have lb.Frontend) bool { return have.ServicePort == f.ServicePort })
+			maps.DeleteFunc(wantFrontends, func(_ lb.FrontendKey, have lb.Frontend) bool {
+				return have.ServicePort == f.ServicePort
+			})
 		case what < 70:
 			must(t, targets.Update(t.Context(), target))
 			wantTargets[target.TargetKey] = target
@@ -175,7 +187,9 @@ func TestLoadBalancerAgainstModel(t *testing.T) {
 			t.Fatalf("step %d of seed %d: %s", step, seed, diff)
 		}
 	}
-	must(t, frontends.Prune(t.Context(), func(func(lb.Frontend) bool) {}, func(identity.ClusterID) bool { return true }))
+	must(t, frontends.Prune(t.Context(), func(func(lb.Frontend) bool) {}, func(identity.ClusterID) bool {
+		return true
+	}))
 	if left := entries(m); left != [4]int{} {
 		t.Errorf("frontends, services, slots, backends: %v are left", left)
 	}
@@ -189,7 +203,8 @@ func TestLoadBalancerAgainstModel(t *testing.T) {
 	}
 }
 
-// TestRangesThatDoNotFitLetNobodyIn: a frontend that was for everybody is so no longer, although not all that may use it could be written.
+// An unrestricted frontend becomes restricted even if some of its allowed
+// ranges cannot be written.
 func TestRangesThatDoNotFitLetNobodyIn(t *testing.T) {
 	m := newTestMaps(t, map[string]uint32{"sources": 1})
 	frontends, _ := newTestBalancer(t, m)
@@ -207,7 +222,7 @@ func TestRangesThatDoNotFitLetNobodyIn(t *testing.T) {
 	}
 }
 
-// compareLB returns the first difference between the kernel and what is wanted.
+// compareLB returns the first difference between the kernel and the desired state.
 func compareLB(m *Maps, frontends map[lb.FrontendKey]lb.Frontend, targets map[lb.TargetKey]lb.Target) string {
 	if diff := compareFrontends(m, frontends, targets); diff != "" {
 		return diff
@@ -228,7 +243,7 @@ func compareLB(m *Maps, frontends map[lb.FrontendKey]lb.Frontend, targets map[lb
 	return ""
 }
 
-// compareFrontends compares what connections find.
+// compareFrontends compares the backends that connections would find.
 func compareFrontends(m *Maps, frontends map[lb.FrontendKey]lb.Frontend, targets map[lb.TargetKey]lb.Target) string {
 	have, err := m.ListFrontends()
 	if err != nil {
@@ -242,7 +257,8 @@ func compareFrontends(m *Maps, frontends map[lb.FrontendKey]lb.Frontend, targets
 			return fmt.Sprintf("%s port %d is balanced at L7: %v", f.Address, f.Port, f.L7)
 		}
 		if want := frontends[f.FrontendKey].SessionAffinity; f.SessionAffinity != want {
-			return fmt.Sprintf("%s port %d has a session affinity of %d s, want %d", f.Address, f.Port, f.SessionAffinity, want)
+			return fmt.Sprintf("%s port %d has a session affinity of %d s, want %d",
+				f.Address, f.Port, f.SessionAffinity, want)
 		}
 		if want := frontends[f.FrontendKey].Sources; f.Sources != want {
 			return fmt.Sprintf("%s port %d is for clients in %q, want %q", f.Address, f.Port, f.Sources, want)
@@ -254,7 +270,7 @@ func compareFrontends(m *Maps, frontends map[lb.FrontendKey]lb.Frontend, targets
 	return compareL7Addresses(m, frontends)
 }
 
-// compareL7Addresses compares which addresses are the proxy's.
+// compareL7Addresses compares the addresses that are redirected to the proxy.
 func compareL7Addresses(m *Maps, frontends map[lb.FrontendKey]lb.Frontend) string {
 	want := make(map[bpfL7AddressKey]bool)
 	for key, f := range frontends {
@@ -304,7 +320,8 @@ func compareBackends(f FrontendEntry, port lb.PortKey, targets map[lb.TargetKey]
 		slices.Sort(got)
 		slices.Sort(c.want)
 		if !slices.Equal(got, c.want) {
-			return fmt.Sprintf("%s has as %s\n%s, want\n%s", f.Address, c.kind, strings.Join(got, " "), strings.Join(c.want, " "))
+			return fmt.Sprintf("%s has as %s\n%s, want\n%s",
+				f.Address, c.kind, strings.Join(got, " "), strings.Join(c.want, " "))
 		}
 	}
 	if f.FailOpen != failOpen {
@@ -333,18 +350,21 @@ func entries(m *Maps) (n [4]int) {
 	return n
 }
 
-// TestRestoreFinishesWhatWasHalfDone: an agent may die between any two writes.
+// An agent may die between any two writes.
 func TestRestoreFinishesWhatWasHalfDone(t *testing.T) {
 	slot := func(i int) bpfSlotKey { return slotKey(1, 0, i) }
 	for name, c := range map[string]struct {
 		crash func(*Maps) error
-		want  []int // targets that are left
+		want  []int // remaining targets
 	}{
 		"backend in no slot":          {func(m *Maps) error { return m.backends.put(9, bpfBackend{Port: 1}) }, []int{0, 1, 2}},
 		"slot not counted in":         {func(m *Maps) error { return putBoth(m, slot(3), 9) }, []int{0, 1, 2}},
 		"hole filled, not counted":    {func(m *Maps) error { return m.slots.put(slot(0), 3) }, []int{1, 2}},
 		"counted out, slot not freed": {func(m *Maps) error { return m.services.put(1, countOf(m, 2)) }, []int{0, 1}},
-		"slot freed, backend not":     {func(m *Maps) error { return errors.Join(m.services.put(1, countOf(m, 2)), m.slots.del(slot(2))) }, []int{0, 1}},
+		"slot freed, backend not": {func(m *Maps) error {
+			return errors.Join(m.services.put(1, countOf(m, 2)),
+				m.slots.del(slot(2)))
+		}, []int{0, 1}},
 		"service without a frontend": {func(m *Maps) error {
 			return errors.Join(m.services.put(7, bpfService{PortId: 7}), putBoth(m, slotKey(7, 0, 0), 9))
 		}, []int{0, 1, 2}},
@@ -389,7 +409,8 @@ func countOf(m *Maps, n uint32) bpfService {
 	return record
 }
 
-// TestFullMap: what doesn't fit is refused with a reason, disturbs nothing, and fits once there is room.
+// An entry that does not fit is rejected with a reason, affects no other, and
+// is accepted once there is room.
 func TestFullMap(t *testing.T) {
 	for name, size := range map[string]uint32{"slots": 2, "backends": 2} {
 		t.Run(name, func(t *testing.T) {

@@ -30,7 +30,7 @@ type Maps struct {
 	drops     *ebpf.Map
 	flows     table[bpfFlowKey, bpfFlow]
 	sightings table[bpfSightingKey, bpfFlow]
-	// For resetting connections: see resetsockets.go and resetexternal.go.
+	// For resetting connections; see resetsockets.go and resetexternal.go.
 	tcpPeers     *ebpf.Map
 	translations table[bpfTranslationKey, bpfTranslation]
 	nat          table[bpfNatTuple, bpfNat]
@@ -38,12 +38,12 @@ type Maps struct {
 	splits       table[bpfSlotKey, bpfSplit]
 	clusterSlots table[bpfSlotKey, uint32]
 	maglev       table[bpfSlotKey, bpfMaglevPage]
-	// Of clients outside of the cluster: see bpf/lib/outside.h.
+	// For external clients; see bpf/lib/outside.h.
 	outsideFrontends table[bpfFrontendKey, bpfFrontend]
 	outsideUsed      table[uint32, uint32]
 	sources          table[bpfSourceKey, uint32]
 	ownAddresses     table[bpfOwnAddress, uint8]
-	// Of services that are balanced at L7: see bpf/lib/l7.h.
+	// For L7 services; see bpf/lib/l7.h.
 	l7Addresses table[bpfL7AddressKey, uint8]
 	l7Listeners *ebpf.Map
 	l7Fallbacks *ebpf.Map
@@ -53,7 +53,7 @@ type Maps struct {
 	gatewayIPs       table[bpfIpAddr, uint8]
 	gatewayPorts     table[bpfGatewayPort, uint8]
 	announced        table[bpfAnnouncedKey, bpfAnnounced]
-	// Of clusters that are routed by address: see bpf/lib/moves.h.
+	// For clusters that are routed by address; see bpf/lib/moves.h.
 	ranges        table[bpfRangeKey, bpfRange]
 	learned       table[bpfIpAddr, bpfLearned]
 	learnedCounts table[uint32, uint32]
@@ -78,7 +78,9 @@ func OpenMaps(pinDir string) (*Maps, error) {
 		if *m, err = ebpf.LoadPinnedMap(filepath.Join(pinDir, name), opts); err != nil {
 			_ = all.Close()
 			if errors.Is(err, fs.ErrNotExist) {
-				return nil, fmt.Errorf("no map %q in %s: no agent has run with this directory since the node started: %w", name, pinDir, err)
+				return nil, fmt.Errorf(
+					"no map %q in %s: no agent has run with this directory since the node started: %w",
+					name, pinDir, err)
 			}
 			return nil, fmt.Errorf("opening map %s in %s: %w", name, pinDir, err)
 		}
@@ -90,19 +92,31 @@ func newMaps(all *bpfMaps) *Maps {
 	m := &Maps{drops: all.Drops, l7Listeners: all.L7Listeners, l7Fallbacks: all.L7Fallbacks}
 	m.l7Addresses.m = all.L7Addresses
 	m.gatewayListeners = all.GatewayListeners
-	m.gatewayUsed.m, m.gatewayIPs.m, m.gatewayPorts.m, m.announced.m = all.GatewayUsed, all.GatewayIps, all.GatewayPorts, all.GatewayAnnounced
+	m.gatewayUsed.m = all.GatewayUsed
+	m.gatewayIPs.m = all.GatewayIps
+	m.gatewayPorts.m = all.GatewayPorts
+	m.announced.m = all.GatewayAnnounced
 	m.udpPeers = all.UdpPeers
 	m.tcpPeers, m.translations.m, m.nat.m = all.TcpPeers, all.Translations, all.Nat
-	m.ranges.m, m.learned.m, m.learnedCounts.m, m.leases.m, m.former.m = all.AliasRanges, all.Learned, all.LearnedCounts, all.AddressLeases, all.FormerIdentities
+	m.ranges.m = all.AliasRanges
+	m.learned.m = all.Learned
+	m.learnedCounts.m = all.LearnedCounts
+	m.leases.m = all.AddressLeases
+	m.former.m = all.FormerIdentities
 	m.flows.m, m.sightings.m, m.aliases.m = all.Flows, all.Sightings, all.Aliases
-	m.outsideFrontends.m, m.outsideUsed.m, m.sources.m, m.ownAddresses.m = all.OutsideFrontends, all.OutsideUsed, all.Sources, all.OwnAddresses
+	m.outsideFrontends.m = all.OutsideFrontends
+	m.outsideUsed.m = all.OutsideUsed
+	m.sources.m = all.Sources
+	m.ownAddresses.m = all.OwnAddresses
 	m.addresses.m, m.endpoints.m, m.nodes.m = all.Addresses, all.Endpoints, all.Nodes
 	m.frontends.m, m.services.m, m.slots.m, m.backends.m = all.Frontends, all.Services, all.Slots, all.Backends
 	m.splits.m, m.clusterSlots.m, m.maglev.m = all.Splits, all.ClusterSlots, all.Maglev
 	m.close = []*ebpf.Map{all.Addresses, all.Endpoints, all.Nodes, all.Frontends, all.Services, all.Slots,
 		all.Backends, all.Drops, all.Flows, all.Layout, all.Translations, all.UdpPeers, all.Sessions, all.EchoAnswers,
-		all.L7Addresses, all.L7Listeners, all.L7Fallbacks, all.OutsideFrontends, all.OutsideUsed, all.Sources, all.Nat, all.OwnAddresses, all.Aliases,
-		all.TcpPeers, all.Sightings, all.PolicyPrograms, all.GatewayListeners, all.GatewayUsed, all.GatewayIps, all.GatewayPorts, all.GatewayAnnounced,
+		all.L7Addresses, all.L7Listeners, all.L7Fallbacks, all.OutsideFrontends, all.OutsideUsed, all.Sources, all.Nat,
+		all.OwnAddresses, all.Aliases,
+		all.TcpPeers, all.Sightings, all.PolicyPrograms, all.GatewayListeners, all.GatewayUsed, all.GatewayIps,
+		all.GatewayPorts, all.GatewayAnnounced,
 		all.FlowTable, all.FlowEvents, all.FlowCounters, all.FlowLimits, all.FlowDatagrams,
 		all.AliasRanges, all.Learned, all.LearnedCounts, all.AddressLeases, all.FormerIdentities,
 		all.Splits, all.ClusterSlots, all.Maglev}
@@ -195,7 +209,7 @@ type BackendEntry struct {
 	Owner   identity.ClusterID
 }
 
-// frontendsOf returns the map of the frontends for clients outside of the cluster, or for sockets on the node.
+// frontendsOf returns the frontend map for external clients or for local sockets.
 func (m *Maps) frontendsOf(outside bool) *table[bpfFrontendKey, bpfFrontend] {
 	if outside {
 		return &m.outsideFrontends
@@ -208,7 +222,9 @@ func (m *Maps) frontendsOf(outside bool) *table[bpfFrontendKey, bpfFrontend] {
 func (m *Maps) ListFrontends() (entries []FrontendEntry, err error) {
 	for _, outside := range []bool{false, true} {
 		for k, v := range m.frontendsOf(outside).all(&err) {
-			key := lb.FrontendKey{Address: k.Address.addr(), Port: toBE16(k.Port), Protocol: fromProtocol(k.Protocol), Outside: outside}
+			key := lb.FrontendKey{
+				Address: k.Address.addr(), Port: toBE16(k.Port), Protocol: fromProtocol(k.Protocol), Outside: outside,
+			}
 			entries = append(entries, frontendEntry(key, v))
 		}
 	}
@@ -245,21 +261,26 @@ func (m *Maps) FindFrontends(keys ...lb.FrontendKey) (entries []FrontendEntry, e
 
 func frontendEntry(key lb.FrontendKey, v bpfFrontend) FrontendEntry {
 	e := FrontendEntry{
-		FrontendKey: key, Service: v.Service, Owner: identity.ClusterID(v.Owner), Affinity: fromAffinity(v.Affinity), L7: v.l7(), SessionAffinity: v.SessionSeconds,
+		FrontendKey: key, Service: v.Service, Owner: identity.ClusterID(v.Owner), Affinity: fromAffinity(v.Affinity),
+		L7: v.l7(), SessionAffinity: v.SessionSeconds,
 	}
 	if v.Flags&uint8(bpfFrontendFlagFRONTEND_SOURCES) != 0 {
-		e.Sources = lb.NewSources(nil) // until addSources has looked
+		e.Sources = lb.NewSources(nil) // addSources fills it in.
 	}
 	return e
 }
 
-// addAllBackends reads those of each service once: each cluster's address of a service is a frontend, and they have the same backends.
+// addAllBackends fills in the entries' backends. It reads each service once,
+// because a service has a frontend for each cluster's address, all with the
+// same backends.
 func (m *Maps) addAllBackends(entries []FrontendEntry) error {
 	read := map[uint32]*FrontendEntry{}
 	for i := range entries {
 		e := &entries[i]
 		if like := read[e.Service]; like != nil {
-			e.Backends, e.Quarantined, e.FailOpen = slices.Clone(like.Backends), slices.Clone(like.Quarantined), like.FailOpen
+			e.Backends = slices.Clone(like.Backends)
+			e.Quarantined = slices.Clone(like.Quarantined)
+			e.FailOpen = like.FailOpen
 			continue
 		}
 		if err := m.addBackends(e); err != nil {
@@ -293,7 +314,7 @@ func (m *Maps) CountBackends(key lb.FrontendKey) (n int, err error) {
 func (m *Maps) Memory() (bytes uint64, err error) {
 	for _, bm := range m.close {
 		if bm == nil {
-			continue // not among those that are opened for reading
+			continue // OpenMaps does not open every map.
 		}
 		info, err := bm.Info()
 		if err != nil {
@@ -305,7 +326,7 @@ func (m *Maps) Memory() (bytes uint64, err error) {
 	return bytes, nil
 }
 
-// addBackends chooses as service_pick_slot in bpf/lib/services.h does.
+// addBackends mirrors the selection of service_pick_slot in bpf/lib/services.h.
 func (m *Maps) addBackends(e *FrontendEntry) error {
 	record, _, err := m.services.get(e.Service)
 	if err != nil {
@@ -328,7 +349,7 @@ func (m *Maps) addBackends(e *FrontendEntry) error {
 	return nil
 }
 
-// listSlots returns the backends of n slots from first.
+// listSlots returns the backends in n slots, starting at first.
 func (m *Maps) listSlots(service uint32, group int, first, n uint32) (entries []BackendEntry, err error) {
 	for i := range n {
 		entry, ok, err := m.backendAt(slotKey(service, group, int(first+i)))

@@ -28,7 +28,8 @@ type MapSizes struct {
 var sizedMaps = map[string]string{
 	bpfMapAddresses: "addresses",
 	bpfMapBackends:  "backends", bpfMapSlots: "backends", bpfMapClusterSlots: "backends",
-	bpfMapFrontends: "frontends", bpfMapOutsideFrontends: "frontends", bpfMapServices: "frontends", bpfMapSplits: "frontends",
+	bpfMapFrontends: "frontends", bpfMapOutsideFrontends: "frontends", bpfMapServices: "frontends",
+	bpfMapSplits: "frontends",
 }
 
 func (s MapSizes) of(size string) int {
@@ -63,15 +64,15 @@ func (e *FullError) Full() string {
 
 func isFull(err error) bool { return errors.Is(err, unix.E2BIG) || errors.Is(err, unix.ENOSPC) }
 
-// MapUsage is the use of one of the [MapSizes].
+// MapUsage is the occupancy of one of the [MapSizes].
 type MapUsage struct {
 	// Name is "addresses", "backends" or "frontends".
 	Name              string
 	Entries, Capacity int
 }
 
-// MapUsage returns the use of each of the [MapSizes]. The caller supplies the
-// number of addresses, which the datapath does not track.
+// MapUsage returns the occupancy of each of the [MapSizes]. The caller supplies
+// the number of addresses, which the datapath does not track.
 func (d *Datapath) MapUsage(addresses int) []MapUsage {
 	b := d.balancer
 	b.mu.Lock()
@@ -105,8 +106,8 @@ func resizeMaps(spec *ebpf.CollectionSpec, pinDir string, sizes MapSizes, log *s
 }
 
 // resizeMap replaces a pinned map with a copy of the wanted size. The attached
-// programs keep using the original until they are replaced, and both maps have
-// the same entries until then. So no packet notices, even if the agent dies.
+// programs keep using the original until they are replaced, and both maps have the
+// same entries until then. So traffic is unaffected, even if the agent dies.
 func resizeMap(want *ebpf.MapSpec, path string, log *slog.Logger) error {
 	old, err := ebpf.LoadPinnedMap(path, nil)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -128,7 +129,8 @@ func resizeMap(want *ebpf.MapSpec, path string, log *slog.Logger) error {
 	defer resized.Close()
 	entries, err := copyMap(resized, old)
 	if isFull(err) {
-		log.Warn("a BPF map has too many entries to shrink; it keeps its size until a later restart", "map", want.Name, "size", old.MaxEntries(), "configured", want.MaxEntries)
+		log.Warn("a BPF map has too many entries to shrink; it keeps its size until a later restart",
+			"map", want.Name, "size", old.MaxEntries(), "configured", want.MaxEntries)
 		want.MaxEntries = old.MaxEntries()
 		return nil
 	}

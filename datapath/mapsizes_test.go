@@ -43,7 +43,8 @@ func TestResizeKeepsTraffic(t *testing.T) {
 		n.config.MapSizes = step.sizes
 		n.restart()
 		usage := n.dp.MapUsage(0)
-		if got := [3]int{usage[0].Capacity, usage[1].Capacity, usage[2].Capacity}; got != step.want || usage[1].Entries != 2 {
+		if got := [3]int{usage[0].Capacity, usage[1].Capacity, usage[2].Capacity}; got != step.want ||
+			usage[1].Entries != 2 {
 			t.Errorf("with %+v: %+v, want capacities %v and 2 backends", step.sizes, usage, step.want)
 		}
 		conn, err := client.ns.dial(t, "tcp", n.shop())
@@ -58,7 +59,7 @@ func TestResizeKeepsTraffic(t *testing.T) {
 	if sent, n := lost(); n != 0 || sent == 0 {
 		t.Errorf("%d of %d datagrams were lost", n, sent)
 	}
-	must(t, established.SetDeadline(time.Now().Add(patience)))
+	must(t, established.SetDeadline(time.Now().Add(packetTimeout)))
 	exchange(t, established, 1<<16)
 
 	// The programs must use the new maps, not the ones that were copied.
@@ -69,13 +70,16 @@ func TestResizeKeepsTraffic(t *testing.T) {
 	}
 }
 
-// TestFullAddressMap: existing entries can still change.
+// Existing entries can still change in a full map.
 func TestFullAddressMap(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
 	n.config.MapSizes.Addresses = 64
 	n.restart()
 	address := func(i int, id identity.Number) identity.Address {
-		return identity.Address{Prefix: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 99, 0, byte(i)}), 32), ClusterID: 1, Identity: id, Local: true}
+		return identity.Address{
+			Prefix: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 99, 0, byte(i)}), 32), ClusterID: 1, Identity: id,
+			Local: true,
+		}
 	}
 	var err error
 	for i := 0; i <= 64 && err == nil; i++ {

@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// namespace is a network namespace without a name, which goes when it is closed.
+// namespace is an anonymous network namespace, which disappears when it is closed.
 type namespace struct{ handle netns.NsHandle }
 
 func newNamespace(t testing.TB) namespace {
@@ -53,7 +53,7 @@ func newNamespace(t testing.TB) namespace {
 	return ns
 }
 
-// do runs f on a thread that is in the namespace.
+// do runs f on a thread in the namespace.
 func (n namespace) do(t testing.TB, f func()) {
 	t.Helper()
 	onThread(func() {
@@ -65,10 +65,10 @@ func (n namespace) do(t testing.TB, f func()) {
 	})
 }
 
-// path names the namespace for this process.
+// path returns a path to the namespace that is valid in this process.
 func (n namespace) path() string { return fmt.Sprintf("/proc/self/fd/%d", int(n.handle)) }
 
-// onThread runs f on a thread of its own, which ends with f.
+// onThread runs f on a dedicated thread, which exits with f.
 func onThread(f func()) {
 	done := make(chan struct{})
 	go func() {
@@ -79,7 +79,7 @@ func onThread(f func()) {
 	<-done
 }
 
-// mesh is a few nodes on one underlay, with real devices in namespaces of their own.
+// mesh is a few nodes on one underlay, each with real devices in its own namespace.
 type mesh struct {
 	t        testing.TB
 	underlay namespace
@@ -89,29 +89,29 @@ type mesh struct {
 
 type options struct {
 	clsact bool
-	// bare leaves out the data path.
+	// bare omits the datapath.
 	bare bool
-	// encrypted: nodes and pods are made for WireGuard between all nodes; see newEncryptedMesh.
+	// encrypted prepares nodes and pods for WireGuard; see newEncryptedMesh.
 	encrypted bool
-	// outside: nodes take what comes to services from outside of the mesh; see outside_test.go.
+	// outside makes nodes serve external clients; see outside_test.go.
 	outside bool
-	// underlay6: the underlay is of IPv6.
+	// underlay6 selects an IPv6 underlay.
 	underlay6 bool
-	// chained: another CNI plugin connects the nodes' pods.
+	// chained means that another CNI plugin connects the pods.
 	chained bool
-	// numbered: clusters are routed by address; see numberedmesh_test.go.
+	// numbered routes clusters by address; see numberedmesh_test.go.
 	numbered bool
-	// sameRanges: all nodes have one pod range, and local names for the others'.
+	// sameRanges gives all nodes the same pod range, and aliases for the others'.
 	sameRanges bool
-	// noFlows: flows are disabled.
+	// noFlows disables flows.
 	noFlows bool
-	// dual: nodes have an address of the other family too.
+	// dual gives nodes an address in the other family too.
 	dual bool
-	// ranges are the address families of the nodes' pod ranges, in their order; none: IPv4.
+	// ranges lists the IP families of the nodes' pod ranges. The default is IPv4.
 	ranges []int
 }
 
-// eachFamily runs a test in a mesh that is of IPv4 throughout, and in one of IPv6.
+// eachFamily runs a test in an IPv4-only and an IPv6-only mesh.
 func eachFamily(t *testing.T, test func(t *testing.T, opts options)) {
 	t.Run("IPv4", func(t *testing.T) { test(t, options{}) })
 	t.Run("IPv6", func(t *testing.T) { test(t, allIPv6) })
@@ -119,8 +119,8 @@ func eachFamily(t *testing.T, test func(t *testing.T, opts options)) {
 
 var allIPv6 = options{underlay6: true, ranges: []int{6}}
 
-// eachWay runs a test for each attachment and address family.
-func eachWay(t *testing.T, test func(t *testing.T, opts options)) {
+// eachVariant runs a test for each attach mode and IP family.
+func eachVariant(t *testing.T, test func(t *testing.T, opts options)) {
 	eachAttachment(t, func(t *testing.T, attachment options) {
 		eachFamily(t, func(t *testing.T, opts options) {
 			opts.clsact = attachment.clsact
@@ -129,7 +129,7 @@ func eachWay(t *testing.T, test func(t *testing.T, opts options)) {
 	})
 }
 
-// underlayAddress is that of a node, by its cluster and number.
+// underlayAddress returns the address of a cluster's ith node.
 func (o options) underlayAddress(id identity.ClusterID, i int) netip.Addr {
 	if o.underlay6 {
 		return netip.MustParseAddr(fmt.Sprintf("fd00:29::%x:%x", int(id), 10+i))
@@ -137,7 +137,7 @@ func (o options) underlayAddress(id identity.ClusterID, i int) netip.Addr {
 	return netip.AddrFrom4([4]byte{172, 29, byte(id), byte(10 + i)})
 }
 
-// podRanges are those of a node, by its cluster and number.
+// podRanges returns the pod ranges of a cluster's ith node.
 func (o options) podRanges(id identity.ClusterID, i int) (ranges []netip.Prefix) {
 	if o.sameRanges {
 		id, i = 1, 1
@@ -163,7 +163,8 @@ type node struct {
 	routes  *tunnel.Routes
 	pods    []*pod
 	cgroups string
-	// wireGuard is the name of the node's WireGuard devices, less the slot's number; empty: it has none.
+	// wireGuard is the name of the node's WireGuard devices without the slot
+	// number, or empty if it has none.
 	wireGuard string
 }
 
@@ -176,13 +177,13 @@ type pod struct {
 
 func (p *pod) addr() netip.Addr { return p.row.Address }
 
-// underlayMTU is that of the links between the nodes, in bytes.
+// underlayMTU is the MTU of the links between the nodes, in bytes.
 const underlayMTU = 1500
 
-// podMTU is what an underlay of IPv4 leaves to pods.
+// podMTU is the pod MTU on an IPv4 underlay.
 const podMTU = 1450
 
-// podMTU is what the underlay leaves to pods, whether tunnels end at its addresses or at tunnel addresses.
+// podMTU returns the pod MTU, for tunnels between underlay or tunnel addresses.
 func (o options) podMTU() int {
 	if o.encrypted {
 		return tunnel.EncryptedPodMTU(underlayMTU, o.underlayAddress(1, 1), o.podRanges(1, 1)[0].Addr())
@@ -193,7 +194,7 @@ func (o options) podMTU() int {
 	return podMTU
 }
 
-// newMesh makes a node for each cluster ID, on an underlay with an MTU of 1500.
+// newMesh creates a node for each cluster ID, on an underlay with an MTU of 1500.
 func newMesh(t testing.TB, opts options, clusters ...identity.ClusterID) *mesh {
 	t.Helper()
 	testenv.Root(t)
@@ -209,7 +210,7 @@ func newMesh(t testing.TB, opts options, clusters ...identity.ClusterID) *mesh {
 		m.addNode(i, id)
 	}
 	for _, n := range m.nodes {
-		settled(t, n.ns) // for the address of the other family, which is not asked for
+		awaitReady(t, n.ns) // awaitUnderlay does not probe the other family.
 		n.awaitUnderlay()
 		if opts.numbered {
 			n.learnNumbered()
@@ -220,8 +221,8 @@ func newMesh(t testing.TB, opts options, clusters ...identity.ClusterID) *mesh {
 	return m
 }
 
-// settled waits until what was just set up in the namespaces takes packets.
-func settled(t testing.TB, spaces ...namespace) {
+// awaitReady waits until the namespaces' new links and addresses accept packets.
+func awaitReady(t testing.TB, spaces ...namespace) {
 	t.Helper()
 	for _, ns := range spaces {
 		ns.do(t, func() { settle.Links(t) })
@@ -236,8 +237,10 @@ func (n *node) awaitUnderlay() {
 		to := netip.AddrPortFrom(other.row.Address, 9)
 		n.ns.do(t, func() {
 			for range 200 {
-				// Nobody listens there; that it is refused says that it got there.
-				if _, err := net.DialTimeout("tcp", to.String(), 20*time.Millisecond); errors.Is(err, unix.ECONNREFUSED) {
+				// Nothing listens there, so a refusal proves that the packet
+				// arrived.
+				if _, err := net.DialTimeout("tcp", to.String(),
+					20*time.Millisecond); errors.Is(err, unix.ECONNREFUSED) {
 					return
 				}
 			}
@@ -255,7 +258,9 @@ func (m *mesh) addNode(i int, id identity.ClusterID) {
 		PodCIDRs: m.options.podRanges(id, i),
 	}}
 	if m.options.numbered && id != ordinaryCluster {
-		n.row.PodCIDRs, n.row.Number, n.row.Families = nil, uint16(i+1), []identity.Family{identity.FamilyOf(n.row.Address)}
+		n.row.PodCIDRs = nil
+		n.row.Number = uint16(i + 1)
+		n.row.Families = []identity.Family{identity.FamilyOf(n.row.Address)}
 	}
 	if m.options.dual {
 		other := m.options
@@ -267,7 +272,9 @@ func (m *mesh) addNode(i int, id identity.ClusterID) {
 		// A real network sees only segments, so it does not limit BIG TCP.
 		wide := attrs(n.port)
 		wide.GSOMaxSize, wide.GSOIPv4MaxSize = bigtcp.MaxSize, bigtcp.MaxSize
-		must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: wide, PeerName: "eth0", PeerNamespace: netlink.NsFd(int(n.ns.handle))}))
+		must(t, netlink.LinkAdd(&netlink.Veth{
+			LinkAttrs: wide, PeerName: "eth0", PeerNamespace: netlink.NsFd(int(n.ns.handle)),
+		}))
 		br, err := netlink.LinkByName("br0")
 		must(t, err)
 		port, err := netlink.LinkByName(n.port)
@@ -286,7 +293,9 @@ func (m *mesh) addNode(i int, id identity.ClusterID) {
 				bits = 64
 			}
 			if a.IsValid() {
-				must(t, netlink.AddrAdd(eth0, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(a, bits)), Flags: unix.IFA_F_NODAD}))
+				must(t, netlink.AddrAdd(eth0, &netlink.Addr{
+					IPNet: ipNet(netip.PrefixFrom(a, bits)), Flags: unix.IFA_F_NODAD,
+				}))
 			}
 		}
 	})
@@ -309,8 +318,10 @@ func (m *mesh) addNode(i int, id identity.ClusterID) {
 	t.Cleanup(func() { n.routes.Close() })
 	n.cgroups = newCgroup(t)
 	n.config = datapath.Config{
-		PinDir: filepath.Join(mountBPF(t), "causeway"), CgroupPath: n.cgroups, ClusterID: id, NodeAddress: n.row.Address, NodeOther: n.row.OtherAddress, PodSide: n.row.PodSide(),
-		VXLANIndex: n.device.Index, PodMTU: m.options.podMTU(), ForceClsact: m.options.clsact, Chained: m.options.chained || n.row.Numbered(),
+		PinDir: filepath.Join(mountBPF(t), "causeway"), CgroupPath: n.cgroups, ClusterID: id,
+		NodeAddress: n.row.Address, NodeOther: n.row.OtherAddress, PodSide: n.row.PodSide(),
+		VXLANIndex: n.device.Index, PodMTU: m.options.podMTU(), ForceClsact: m.options.clsact,
+		Chained:      m.options.chained || n.row.Numbered(),
 		DisableFlows: m.options.noFlows, Numbered: n.row.Numbered(),
 	}
 	if sides := n.row.PodSides(); len(sides) > 1 {
@@ -326,7 +337,7 @@ func (m *mesh) addNode(i int, id identity.ClusterID) {
 	t.Cleanup(func() { must(t, n.dp.Close()) })
 }
 
-// load loads the data path, as an agent does that starts.
+// load loads the datapath, as a starting agent does.
 func (n *node) load() {
 	t := n.mesh.t
 	t.Helper()
@@ -340,7 +351,7 @@ func (n *node) load() {
 	}
 }
 
-// learn tells the node of all others.
+// learn programs all other nodes on this one.
 func (n *node) learn() {
 	ctx := context.Background()
 	for _, other := range n.mesh.nodes {
@@ -359,7 +370,8 @@ func (n *node) learn() {
 	}
 }
 
-// ownRoutes is tunnelTo with the ranges that the node's own processes reach, which are of its addresses' families.
+// ownRoutes is tunnelTo with only the ranges that the node's own processes can
+// reach: those in the families of its addresses.
 func (n *node) ownRoutes(other *node) identity.Tunnel {
 	row := n.tunnelTo(other)
 	row.PodCIDRs = slices.DeleteFunc(slices.Clone(row.PodCIDRs), func(p netip.Prefix) bool {
@@ -372,22 +384,26 @@ func (n *node) ownRoutes(other *node) identity.Tunnel {
 func (n *node) routeIPv6(other *node) {
 	for _, p := range n.tunnelTo(other).PodCIDRs {
 		if p.Addr().Is6() && n.row.Address.Is6() {
-			must(n.mesh.t, netlink.RouteReplace(&netlink.Route{LinkIndex: n.device.Index, Dst: ipNet(p), Src: n.row.Address.AsSlice()}))
+			must(n.mesh.t, netlink.RouteReplace(&netlink.Route{
+				LinkIndex: n.device.Index, Dst: ipNet(p), Src: n.row.Address.AsSlice(),
+			}))
 		}
 	}
 }
 
-// tunnelTo is the row of the way to another node, on the underlay.
+// tunnelTo returns the row for an unencrypted tunnel to another node.
 func (n *node) tunnelTo(other *node) identity.Tunnel {
 	named, err := n.aliasesOf(other).LocalNode(other.row)
 	must(n.mesh.t, err)
 	return identity.Tunnel{
-		Cluster: other.row.Cluster, ClusterID: other.row.ClusterID, Node: other.row.Name, Mode: identity.TunnelPlain, Address: other.row.Address,
-		PodCIDRs: named.PodCIDRs, RealPodCIDRs: named.RealPodCIDRs, Local: n.row.Address, Remote: other.row.Address, MTU: n.mesh.options.podMTU(),
+		Cluster: other.row.Cluster, ClusterID: other.row.ClusterID, Node: other.row.Name, Mode: identity.TunnelPlain,
+		Address:  other.row.Address,
+		PodCIDRs: named.PodCIDRs, RealPodCIDRs: named.RealPodCIDRs, Local: n.row.Address, Remote: other.row.Address,
+		MTU: n.mesh.options.podMTU(),
 	}
 }
 
-// learnRanges tells every node whose the pod ranges are, its own included.
+// learnRanges programs every node's pod ranges on every node, including itself.
 func (m *mesh) learnRanges() {
 	m.t.Helper()
 	for _, n := range m.nodes {
@@ -399,10 +415,10 @@ func (m *mesh) learnRanges() {
 	}
 }
 
-// podRange is the row of the node's first pod range.
+// podRange returns the row of the node's first pod range.
 func (n *node) podRange() identity.Address { return n.podRanges()[0] }
 
-// podRanges are the rows of the node's pod ranges.
+// podRanges returns the rows of the node's pod ranges.
 func (n *node) podRanges() (rows []identity.Address) {
 	for _, p := range n.row.PodCIDRs {
 		a := n.address()
@@ -422,7 +438,8 @@ func inRange(p netip.Prefix, last byte) netip.Addr {
 	return a
 }
 
-// addPod connects a pod to the node, with an address of each of its ranges, and makes all nodes know it.
+// addPod connects a pod to the node, with an address from each of its ranges,
+// and publishes it to all nodes.
 func (n *node) addPod(local uint16) *pod {
 	t := n.mesh.t
 	t.Helper()
@@ -430,7 +447,8 @@ func (n *node) addPod(local uint16) *pod {
 	number := byte(10 + len(n.pods))
 	p.row = identity.Endpoint{
 		Namespace: "default", Name: fmt.Sprintf("pod%d", len(n.pods)), Address: n.inRange(number),
-		Identity: identity.Compose(n.row.ClusterID, local), HostLink: fmt.Sprintf("cw%d", len(n.pods)), MTU: n.mesh.options.podMTU(),
+		Identity: identity.Compose(n.row.ClusterID, local), HostLink: fmt.Sprintf("cw%d", len(n.pods)),
+		MTU: n.mesh.options.podMTU(),
 	}
 	if len(n.row.PodCIDRs) > 1 {
 		p.row.Address6 = inRange(n.row.PodCIDRs[1], number)
@@ -439,21 +457,22 @@ func (n *node) addPod(local uint16) *pod {
 	n.ns.do(t, func() {
 		var err error
 		p.link, err = datapath.CreatePodLink(datapath.PodLinkConfig{
-			NetNS: p.ns.path(), HostLink: p.row.HostLink, Address: p.row.Address, Address6: p.row.Address6, MTU: p.row.MTU,
+			NetNS: p.ns.path(), HostLink: p.row.HostLink, Address: p.row.Address,
+			Address6: p.row.Address6, MTU: p.row.MTU,
 		})
 		must(t, err)
 		p.row.IfIndex, p.row.MAC, p.row.HostMAC = p.link.IfIndex, p.link.MAC, p.link.HostMAC
 		must(t, n.dp.Endpoints().Update(context.Background(), p.row))
 	})
-	settled(t, p.ns)
+	awaitReady(t, p.ns)
 	for _, other := range n.mesh.nodes {
-		p.tell(other)
+		p.publishTo(other)
 	}
 	return p
 }
 
-// tell makes a node know the pod's addresses.
-func (p *pod) tell(n *node) {
+// publishTo programs the pod's addresses on a node.
+func (p *pod) publishTo(n *node) {
 	for _, a := range p.row.Addresses() {
 		row := p.address()
 		row.Prefix = netip.PrefixFrom(n.aliasesOf(p.node).Local(a), a.BitLen())
@@ -461,18 +480,20 @@ func (p *pod) tell(n *node) {
 	}
 }
 
-// address is the row of the node's own address.
+// address returns the row of the node's own address.
 func (n *node) address() identity.Address {
 	return identity.Address{
-		Cluster: n.row.Cluster, ClusterID: n.row.ClusterID, Prefix: netip.PrefixFrom(n.row.Address, n.row.Address.BitLen()),
+		Cluster: n.row.Cluster, ClusterID: n.row.ClusterID,
+		Prefix:   netip.PrefixFrom(n.row.Address, n.row.Address.BitLen()),
 		Identity: identity.RemoteNode, Node: n.row.Name, NodeAddress: n.row.Address,
 	}
 }
 
-// address is the pod's row of the addresses table, of its first address.
+// address returns the row of the pod's first address.
 func (p *pod) address() identity.Address {
 	return identity.Address{
-		Cluster: p.node.row.Cluster, ClusterID: p.node.row.ClusterID, Prefix: netip.PrefixFrom(p.row.Address, p.row.Address.BitLen()),
+		Cluster: p.node.row.Cluster, ClusterID: p.node.row.ClusterID,
+		Prefix:   netip.PrefixFrom(p.row.Address, p.row.Address.BitLen()),
 		Identity: p.row.Identity, Node: p.node.row.Name, NodeAddress: p.node.row.Address, Endpoint: p.row.ID(),
 	}
 }
@@ -506,7 +527,7 @@ func up(t testing.TB, name string) {
 	must(t, netlink.LinkSetUp(link))
 }
 
-// mountBPF mounts a bpf file system for the test.
+// mountBPF mounts a bpffs for the test.
 func mountBPF(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -19,7 +19,7 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// wireGuardTag is what the programs know packets by that came out of WireGuard, as bpf/lib/wireguard.h has it.
+// wireGuardTag marks decrypted packets, as in bpf/lib/wireguard.h.
 const wireGuardTag = 0xca5e0000
 
 // tunnelAddresses puts the nodes' tunnel addresses on the underlay itself, which stands in for WireGuard.
@@ -29,32 +29,37 @@ func (m *mesh) tunnelAddresses() {
 			eth0, err := netlink.LinkByName("eth0")
 			must(m.t, err)
 			for slot := range uint8(identity.TunnelSlots) {
-				must(m.t, netlink.AddrAdd(eth0, &netlink.Addr{IPNet: host(n.row.TunnelAddress(slot)), Flags: unix.IFA_F_NODAD}))
+				must(m.t, netlink.AddrAdd(eth0, &netlink.Addr{
+					IPNet: host(n.row.TunnelAddress(slot)), Flags: unix.IFA_F_NODAD,
+				}))
 			}
 			for _, other := range m.nodes {
 				for slot := range uint8(identity.TunnelSlots) {
 					if other != n {
 						must(m.t, netlink.RouteAdd(&netlink.Route{
-							LinkIndex: eth0.Attrs().Index, Dst: host(other.row.TunnelAddress(slot)), Scope: netlink.SCOPE_LINK,
+							LinkIndex: eth0.Attrs().Index, Dst: host(other.row.TunnelAddress(slot)),
+							Scope: netlink.SCOPE_LINK,
 						}))
 					}
 				}
 			}
 		})
-		settled(m.t, n.ns)
+		awaitReady(m.t, n.ns)
 	}
 }
 
 func host(a netip.Addr) *net.IPNet { return ipNet(netip.PrefixFrom(a, a.BitLen())) }
 
-// tag gives what the node receives from the underlay a priority, as it has when it comes out of WireGuard, and a mark; 0 ends it.
+// tag sets a priority and a mark on packets that the node receives from the
+// underlay, as if WireGuard had decrypted them. 0 turns it off.
 func (n *node) tag(priority, mark uint32) {
 	t := n.mesh.t
 	t.Helper()
 	const markOffset, priorityOffset = 8, 32 // in struct __sk_buff
 	prog, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, License: "MIT", Instructions: asm.Instructions{
 		asm.Mov.Imm32(asm.R2, int32(mark)), asm.StoreMem(asm.R1, markOffset, asm.R2, asm.Word),
-		asm.Mov.Imm32(asm.R2, int32(priority)), asm.StoreMem(asm.R1, priorityOffset, asm.R2, asm.Word), asm.Mov.Imm(asm.R0, -1), asm.Return(),
+		asm.Mov.Imm32(asm.R2, int32(priority)), asm.StoreMem(asm.R1, priorityOffset, asm.R2, asm.Word),
+		asm.Mov.Imm(asm.R0, -1), asm.Return(),
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -64,18 +69,22 @@ func (n *node) tag(priority, mark uint32) {
 		eth0, err := netlink.LinkByName("eth0")
 		must(t, err)
 		index := eth0.Attrs().Index
-		qdisc := &netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{LinkIndex: index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT}}
+		qdisc := &netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{
+			LinkIndex: index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT,
+		}}
 		if err := netlink.QdiscAdd(qdisc); !errors.Is(err, unix.EEXIST) {
 			must(t, err)
 		}
 		must(t, netlink.FilterReplace(&netlink.BpfFilter{
-			FilterAttrs: netlink.FilterAttrs{LinkIndex: index, Parent: netlink.HANDLE_MIN_INGRESS, Priority: 1, Handle: 1, Protocol: unix.ETH_P_ALL},
-			Fd:          prog.FD(), Name: "tag", DirectAction: true,
+			FilterAttrs: netlink.FilterAttrs{
+				LinkIndex: index, Parent: netlink.HANDLE_MIN_INGRESS, Priority: 1, Handle: 1, Protocol: unix.ETH_P_ALL,
+			},
+			Fd: prog.FD(), Name: "tag", DirectAction: true,
 		}))
 	})
 }
 
-// encryptedTo is the row of the way to another node inside of WireGuard.
+// encryptedTo returns the row for a WireGuard tunnel to another node.
 func (n *node) encryptedTo(other *node, local, remote uint8) identity.Tunnel {
 	row := n.tunnelTo(other)
 	row.Mode, row.Keys = identity.TunnelWireGuard, []identity.TunnelKey{{Slot: remote}}
@@ -89,7 +98,8 @@ func eachPods(t *testing.T, test func(t *testing.T, opts options)) {
 	t.Run("IPv6 on IPv4", func(t *testing.T) { test(t, options{ranges: []int{6}}) })
 }
 
-// TestPodsReachPodsInWireGuard: between tunnel addresses, by any pair of slots, and while a node has two keys.
+// Pods connect between tunnel addresses, for every pair of slots and while a
+// node has two keys.
 func TestPodsReachPodsInWireGuard(t *testing.T) {
 	eachPods(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2)
@@ -102,7 +112,7 @@ func TestPodsReachPodsInWireGuard(t *testing.T) {
 		b.tag(wireGuardTag+1, 0)
 		for nonce, pair := range [][2]uint8{{0, 0}, {0, 1}, {1, 0}, {1, 1}} {
 			there, back := a.encryptedTo(b, pair[0], pair[1]), b.encryptedTo(a, pair[1], pair[0])
-			if nonce == 1 { // A key is added before the other one goes.
+			if nonce == 1 { // A key is added before the old one is removed.
 				there.Keys = []identity.TunnelKey{{Slot: 1}, {Slot: 0}}
 			}
 			must(t, a.dp.Tunnels().Update(t.Context(), there))
@@ -125,7 +135,8 @@ func TestPodsReachPodsInWireGuard(t *testing.T) {
 	})
 }
 
-// TestOverlayTakesOnlyWhatCameByItsWay sends hand-made VXLAN packets from each address of a node, marked as out of WireGuard or not.
+// TestOverlayTakesOnlyWhatCameByItsWay sends crafted VXLAN packets from each of
+// a node's addresses, with and without the WireGuard tag.
 func TestOverlayTakesOnlyWhatCameByItsWay(t *testing.T) {
 	eachPods(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
@@ -145,7 +156,7 @@ func TestOverlayTakesOnlyWhatCameByItsWay(t *testing.T) {
 			from netip.Addr
 			tag  uint32
 			mark uint32
-			drop string // empty: it arrives
+			drop string // empty if it arrives
 		}{
 			{"plain", plain, underlay, 0, 0, ""},
 			{"plain, with somebody's mark and priority", plain, underlay, 0x1234, 0x1234, ""},
@@ -181,7 +192,9 @@ func TestOverlayTakesOnlyWhatCameByItsWay(t *testing.T) {
 						t.Errorf("the pod got %q", got)
 					}
 				} else {
-					testenv.Eventually(t, "the drop is counted as "+c.drop, func() bool { return receiver.drops(c.drop) == before[c.drop]+1 })
+					testenv.Eventually(t, "the drop is counted as "+c.drop, func() bool {
+						return receiver.drops(c.drop) == before[c.drop]+1
+					})
 					before[c.drop]++
 				}
 				if after := receiver.dropped(); !sameCounts(before, after) {
@@ -201,7 +214,8 @@ func (n *node) sendFrom(from, to netip.Addr, datagram []byte) {
 	t := n.mesh.t
 	t.Helper()
 	n.ns.do(t, func() {
-		// An address of the other family can't send there, so it goes to the receiver's address of its own.
+		// The source cannot reach the other family, so use the receiver's
+		// address in its own.
 		dialer := net.Dialer{LocalAddr: net.UDPAddrFromAddrPort(netip.AddrPortFrom(from, 0))}
 		for _, other := range n.mesh.nodes {
 			if other.row.Address == to && from.Is4() != to.Is4() {
@@ -219,7 +233,7 @@ func (n *node) sendFrom(from, to netip.Addr, datagram []byte) {
 	})
 }
 
-// TestMarkEndsInTheOverlay: neither pods' nor the node's own sockets see that a packet came out of WireGuard.
+// Neither pods' nor the node's sockets see the WireGuard mark.
 func TestMarkEndsInTheOverlay(t *testing.T) {
 	m := newMesh(t, options{}, 1, 2)
 	a, b := m.nodes[0], m.nodes[1]
@@ -229,7 +243,9 @@ func TestMarkEndsInTheOverlay(t *testing.T) {
 	var conn net.PacketConn
 	b.ns.do(t, func() {
 		cfg := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) (failed error) {
-			err := raw.Control(func(fd uintptr) { failed = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVMARK, 1) })
+			err := raw.Control(func(fd uintptr) {
+				failed = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVMARK, 1)
+			})
 			return errors.Join(err, failed)
 		}}
 		var err error
@@ -240,7 +256,7 @@ func TestMarkEndsInTheOverlay(t *testing.T) {
 		t.FailNow()
 	}
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(packetTimeout))
 	client := a.addPod(300)
 	inner := packet{src: client.addr(), dst: b.row.Address, dstPort: 7002, payload: []byte("x")}
 	a.sendFrom(a.row.TunnelAddress(0), b.row.Address, vxlan(uint32(client.row.Identity), inner.bytes()))

@@ -13,7 +13,7 @@ import (
 	"causeway/identity"
 )
 
-// Moves is the agent's part in following pod addresses that move between nodes;
+// Moves is the agent's side of tracking pod addresses that move between nodes;
 // see bpf/lib/moves.h. It is not safe for concurrent use.
 type Moves struct {
 	d *Datapath
@@ -69,15 +69,17 @@ func monotonic() time.Duration {
 // Settle returns the addresses that the programs have learned to the agent's
 // control, if their cluster has synced. An entry that the agent has not
 // rewritten within grace is reset to the row that lookup returns, or removed.
-func (m *Moves) Settle(grace time.Duration, synced func(identity.ClusterID) bool, lookup func(identity.ClusterID, netip.Prefix) (identity.Address, bool)) (err error) {
+func (m *Moves) Settle(
+	grace time.Duration, synced func(identity.ClusterID) bool,
+	lookup func(identity.ClusterID, netip.Prefix) (identity.Address, bool),
+) (err error) {
 	counts, now := make(map[uint8]uint32), monotonic()
 	for key, note := range maps.Collect(m.d.learned.all(&err)) {
 		cluster, settled, n := identity.ClusterID(note.Cluster), false, counts[note.Cluster]
 		if synced(cluster) {
 			var settleErr error
-			settled, settleErr = m.d.addresses.settle(key.addr(), now-time.Duration(note.At) >= grace, func(p netip.Prefix) (identity.Address, bool) {
-				return lookup(cluster, p)
-			})
+			row := func(p netip.Prefix) (identity.Address, bool) { return lookup(cluster, p) }
+			settled, settleErr = m.d.addresses.settle(key.addr(), now-time.Duration(note.At) >= grace, row)
 			err = errors.Join(err, settleErr)
 		}
 		if settled {
@@ -93,10 +95,12 @@ func (m *Moves) Settle(grace time.Duration, synced func(identity.ClusterID) bool
 	return err
 }
 
-// settle reports whether the entry of an address is the agent's again. If force
-// is set, it makes it so. It looks up the row under the lock, so that it cannot
-// overwrite a newer one.
-func (m *AddressMap) settle(a netip.Addr, force bool, lookup func(netip.Prefix) (identity.Address, bool)) (bool, error) {
+// settle reports whether the agent owns the address's entry again. With force,
+// it overwrites a learned entry. It looks up the row under the lock, so that it
+// cannot overwrite a newer one.
+func (m *AddressMap) settle(
+	a netip.Addr, force bool, lookup func(netip.Prefix) (identity.Address, bool),
+) (bool, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	prefix := netip.PrefixFrom(a, a.BitLen())
@@ -120,9 +124,9 @@ func (m *AddressMap) settle(a netip.Addr, force bool, lookup func(netip.Prefix) 
 	return err == nil, err
 }
 
-// Announce tells the datapath of another node, at its first pod-side address,
-// that a new pod of this node has an address and an identity. identity.Unknown
-// means that the pod is gone. The message may be lost.
+// Announce notifies another node's datapath, at its first pod-side address, of
+// the address and identity of a new local pod. identity.Unknown means that the
+// pod is gone. The message may be lost.
 func (m *Moves) Announce(podSide, pod netip.Addr, id identity.Number) error {
 	message := bpfMoveMessage{Magic: [8]uint8([]byte("causemov")), Identity: toBE32(uint32(id))}
 	message.Address.Bytes = pod.As16()

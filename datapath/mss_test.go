@@ -19,12 +19,14 @@ const (
 	tcpACK = 0x10
 )
 
-// tcpFrame is a TCP segment in an Ethernet frame, with options padded to whole words with their end.
+// tcpFrame builds a TCP segment in an Ethernet frame. It pads the options to
+// whole words with end-of-list.
 func tcpFrame(p packet, flags byte, options []byte) []byte {
 	for len(options)%4 != 0 {
 		options = append(options, 0)
 	}
-	// UDP's ports are where TCP's are; the rest replaces the payload of a packet made for this.
+	// TCP and UDP have their ports at the same offset, so build a UDP packet
+	// and overwrite the rest.
 	tcp := binary.BigEndian.AppendUint16(nil, p.srcPort)
 	tcp = binary.BigEndian.AppendUint16(tcp, p.dstPort)
 	tcp = append(tcp, 0, 0, 0, 1, 0, 0, 0, 0, byte(5+len(options)/4)<<4, flags, 0xff, 0xff, 0, 0, 0, 0)
@@ -37,7 +39,8 @@ func tcpFrame(p packet, flags byte, options []byte) []byte {
 	return frame
 }
 
-// tcpSum is what the checksum is over; with a right one it is 0.
+// tcpSum returns the bytes that the TCP checksum covers. Their checksum is 0 if
+// it is valid.
 func tcpSum(src, dst netip.Addr, tcp []byte) []byte {
 	b := pseudoHeader(src, dst, tcp)
 	b[len(src.AsSlice())*2+7] = nextTCP
@@ -48,10 +51,10 @@ type mssCase struct {
 	name    string
 	flags   byte
 	options []byte
-	want    []byte // nil: as they are
+	want    []byte // nil if unchanged
 }
 
-// mssCases are for a largest segment of max bytes.
+// mssCases returns the cases for an MSS limit of max bytes.
 func mssCases(max uint16) []mssCase {
 	hi, lo := byte(max>>8), byte(max)
 	return []mssCase{
@@ -65,8 +68,14 @@ func mssCases(max uint16) []mssCase {
 		{"no options", tcpSYN, nil, nil},
 		{"no SYN", tcpACK, []byte{2, 4, 0x05, 0xb4}, nil},
 		{"at an odd place", tcpSYN, []byte{1, 2, 4, 0x05, 0xb4}, []byte{1, 2, 4, hi, lo}},
-		{"behind others", tcpSYN, []byte{4, 2, 8, 10, 0, 0, 0, 1, 0, 0, 0, 0, 1, 3, 3, 7, 2, 4, 0x05, 0xb4}, []byte{4, 2, 8, 10, 0, 0, 0, 1, 0, 0, 0, 0, 1, 3, 3, 7, 2, 4, hi, lo}},
-		{"at the end of the most options", tcpSYN, append(bytes.Repeat([]byte{1}, 36), 2, 4, 0x05, 0xb4), append(bytes.Repeat([]byte{1}, 36), 2, 4, hi, lo)},
+		{
+			"behind others", tcpSYN, []byte{4, 2, 8, 10, 0, 0, 0, 1, 0, 0, 0, 0, 1, 3, 3, 7, 2, 4, 0x05, 0xb4},
+			[]byte{4, 2, 8, 10, 0, 0, 0, 1, 0, 0, 0, 0, 1, 3, 3, 7, 2, 4, hi, lo},
+		},
+		{
+			"at the end of the most options", tcpSYN, append(bytes.Repeat([]byte{1}, 36), 2, 4, 0x05, 0xb4),
+			append(bytes.Repeat([]byte{1}, 36), 2, 4, hi, lo),
+		},
 		{"behind the end", tcpSYN, []byte{0, 2, 4, 0x05, 0xb4}, nil},
 		{"of another length", tcpSYN, []byte{2, 6, 0x05, 0xb4, 0x05, 0xb4}, nil},
 		{"behind an option without length", tcpSYN, []byte{8, 0, 2, 4, 0x05, 0xb4}, nil},
@@ -76,7 +85,7 @@ func mssCases(max uint16) []mssCase {
 	}
 }
 
-// TestSegmentSizeIsLowered in what a pod sends, and in what it gets, to what fits into the way's packets.
+// The MSS is clamped to the path MTU in segments that a pod sends and receives.
 func TestSegmentSizeIsLowered(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachPods(t, func(t *testing.T, opts options) {
@@ -87,7 +96,10 @@ func TestSegmentSizeIsLowered(t *testing.T) {
 		max := uint16(1301 - 20 - headerLen(pod.addr()))
 		arrived := pod.listen()
 		for _, c := range mssCases(max) {
-			out := packet{srcMAC: pod.row.MAC, dstMAC: pod.row.HostMAC, src: pod.addr(), dst: remote.addr(), srcPort: 5000, dstPort: 7000, payload: []byte("odd")}
+			out := packet{
+				srcMAC: pod.row.MAC, dstMAC: pod.row.HostMAC, src: pod.addr(), dst: remote.addr(), srcPort: 5000,
+				dstPort: 7000, payload: []byte("odd"),
+			}
 			in := packet{src: remote.addr(), dst: pod.addr(), srcPort: 7000, dstPort: 5000, payload: []byte("odd")}
 			t.Run(c.name, func(t *testing.T) {
 				frame := tcpFrame(out, c.flags, c.options)
@@ -109,14 +121,16 @@ func TestSegmentSizeIsLowered(t *testing.T) {
 			expectHop(t, frame, sent, pod.addr())
 		})
 		t.Run("a header that is cut off", func(t *testing.T) {
-			frame := tcpFrame(packet{srcMAC: pod.row.MAC, src: pod.addr(), dst: remote.addr()}, tcpSYN, nil)[:14+headerLen(pod.addr())+13]
+			frame := tcpFrame(packet{srcMAC: pod.row.MAC, src: pod.addr(), dst: remote.addr()},
+				tcpSYN, nil)[:14+headerLen(pod.addr())+13]
 			_, sent := n.run(n.dp.PodProgram(), frame, skBuff{Ifindex: uint32(pod.row.IfIndex)})
 			expectHop(t, frame, sent, pod.addr())
 		})
 	})
 }
 
-// expect checks that a frame came out with the options that are wanted, a right checksum, one hop less, and no other change.
+// expect checks that the output frame has the wanted options, a valid checksum,
+// a decremented hop count and no other change.
 func (c mssCase) expect(t *testing.T, in, out []byte) {
 	t.Helper()
 	family := netip.AddrFrom4([4]byte{})
@@ -141,7 +155,8 @@ func (c mssCase) expect(t *testing.T, in, out []byte) {
 	}
 }
 
-// listen returns a function that returns the next TCP segment that the pod gets, from now on, as a frame.
+// listen starts capturing, and returns a function that reads the next TCP frame
+// that the pod receives.
 func (p *pod) listen() func(t *testing.T) []byte {
 	t := p.node.mesh.t
 	t.Helper()
@@ -151,15 +166,16 @@ func (p *pod) listen() func(t *testing.T) []byte {
 		must(t, err)
 		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 		must(t, err)
-		must(t, unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: 0x0300, Ifindex: link.Attrs().Index})) // ETH_P_ALL, in network order
-		wait := unix.NsecToTimeval(int64(patience))
+		// ETH_P_ALL, in network order
+		must(t, unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: 0x0300, Ifindex: link.Attrs().Index}))
+		wait := unix.NsecToTimeval(int64(packetTimeout))
 		must(t, unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &wait))
 	})
 	t.Cleanup(func() { unix.Close(fd) })
 	return func(t *testing.T) []byte {
 		t.Helper()
 		buf := make([]byte, 65536)
-		for deadline := time.Now().Add(patience); time.Now().Before(deadline); {
+		for deadline := time.Now().Add(packetTimeout); time.Now().Before(deadline); {
 			size, from, err := unix.Recvfrom(fd, buf, 0)
 			if ll, ok := from.(*unix.SockaddrLinklayer); err != nil || !ok || ll.Pkttype == unix.PACKET_OUTGOING {
 				continue
@@ -173,7 +189,7 @@ func (p *pod) listen() func(t *testing.T) []byte {
 	}
 }
 
-// TestConnectionsBeginWithSegmentsThatFit, whoever of the two opens them, and though one of the nodes alone knows that the way is narrow.
+// The MSS fits whichever side connects, even if only one node knows the path MTU.
 func TestConnectionsBeginWithSegmentsThatFit(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachAttachment(t, func(t *testing.T, attachment options) {
@@ -207,7 +223,7 @@ func TestConnectionsBeginWithSegmentsThatFit(t *testing.T) {
 	})
 }
 
-// segmentSize is what the kernel puts into a segment at most, in bytes.
+// segmentSize returns the connection's MSS in bytes.
 func segmentSize(t *testing.T, conn net.Conn) (size int) {
 	t.Helper()
 	onSocket(t, conn, func(fd int) (err error) {

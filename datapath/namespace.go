@@ -8,9 +8,9 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// inNamespace runs do on a thread that is in the network namespace meanwhile.
+// inNamespace runs do on a thread in the network namespace.
 func inNamespace(ns netns.NsHandle, do func() error) error {
-	return awayAndBack(func() error {
+	return withNamespaceRestored(func() error {
 		if err := netns.Set(ns); err != nil {
 			return fmt.Errorf("entering the network namespace: %w", err)
 		}
@@ -18,11 +18,11 @@ func inNamespace(ns netns.NsHandle, do func() error) error {
 	})
 }
 
-// awayAndBack runs do on a thread that it may take to another network namespace.
-// The thread is brought back: the process's first one does not end with its
-// goroutine, and would keep that namespace alive, and be what /proc/PID/ns/net
-// shows.
-func awayAndBack(do func() error) error {
+// withNamespaceRestored runs do on a locked thread, and then restores that
+// thread's network namespace. Exiting the goroutine would not suffice: the main
+// thread survives it, and would keep the other namespace alive and show it as
+// /proc/PID/ns/net.
+func withNamespaceRestored(do func() error) error {
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread()
@@ -36,7 +36,7 @@ func awayAndBack(do func() error) error {
 		err = do()
 		if back := netns.Set(own); back != nil {
 			done <- cmp.Or(err, fmt.Errorf("returning from the network namespace: %w", back))
-			return // still locked, so nothing else gets to run on the thread
+			return // Stay locked, so that no other goroutine runs on this thread.
 		}
 		runtime.UnlockOSThread()
 		done <- err

@@ -23,14 +23,16 @@ type NodeEntry struct {
 }
 
 var nodeModes = map[bpfNodeMode]identity.TunnelMode{
-	bpfNodeModeNODE_PLAIN: identity.TunnelPlain, bpfNodeModeNODE_WIREGUARD: identity.TunnelWireGuard, bpfNodeModeNODE_CLOSED: identity.TunnelClosed,
+	bpfNodeModeNODE_PLAIN: identity.TunnelPlain, bpfNodeModeNODE_WIREGUARD: identity.TunnelWireGuard,
+	bpfNodeModeNODE_CLOSED: identity.TunnelClosed,
 }
 
 // ListNodes returns all node entries, sorted by address.
 func (m *Maps) ListNodes() (entries []NodeEntry, err error) {
 	for k, v := range m.nodes.all(&err) {
 		e := NodeEntry{
-			At: k.Address.addr(), Node: v.Address.addr(), Owner: identity.ClusterID(v.Cluster), Mode: nodeModes[bpfNodeMode(v.Mode)], MTU: int(v.Mtu),
+			At: k.Address.addr(), Node: v.Address.addr(), Owner: identity.ClusterID(v.Cluster),
+			Mode: nodeModes[bpfNodeMode(v.Mode)], MTU: int(v.Mtu),
 		}
 		if v.Remote != (bpfIpAddr{}) {
 			e.Local, e.Remote = v.Local.addr(), v.Remote.addr()

@@ -21,15 +21,16 @@ import (
 type TunnelMap struct {
 	mu sync.Mutex
 	t  *table[bpfNodeKey, bpfNode]
-	// aliases gets a node's entry before t says that it has one.
+	// An entry in aliases is written before the flag in t that refers to it.
 	aliases *table[bpfNodeKey, bpfNodeAliases]
 	ranges  *rangeMap
-	// node is this node's address, mtu that of its pods.
+	// node is this node's address, and mtu is the pod MTU.
 	node netip.Addr
 	mtu  int
-	// owners has whose the entries are that were set since the start. Those of former agents are told by their cluster alone.
+	// owners maps the keys that this agent has written to their nodes. For a
+	// previous agent's entries, only the cluster is known.
 	owners map[bpfNodeKey]identity.NodeName
-	// nodes has the keys of each node that were set since the start.
+	// nodes is the inverse of owners.
 	nodes map[identity.NodeName][]bpfNodeKey
 }
 
@@ -73,7 +74,8 @@ func (m *TunnelMap) Update(_ context.Context, t identity.Tunnel) error {
 			return err
 		}
 	}
-	// The last key is that of the underlay address, by which packets are sent: before that, their answers can come.
+	// The underlay address comes last. Its entry enables sending, so responses
+	// are already accepted by then.
 	for _, key := range keys {
 		if err := m.t.put(key, value); err != nil {
 			return err
@@ -83,7 +85,7 @@ func (m *TunnelMap) Update(_ context.Context, t identity.Tunnel) error {
 			m.nodes[name] = append(m.nodes[name], key)
 		}
 	}
-	return m.keep(name, t.ClusterID, keys)
+	return m.retain(name, t.ClusterID, keys)
 }
 
 // Delete blocks traffic to and from the node. Addresses reassigned to another
@@ -91,7 +93,7 @@ func (m *TunnelMap) Update(_ context.Context, t identity.Tunnel) error {
 func (m *TunnelMap) Delete(_ context.Context, t identity.Tunnel) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	errs := []error{m.keep(t.NodeName(), t.ClusterID, nil)}
+	errs := []error{m.retain(t.NodeName(), t.ClusterID, nil)}
 	for _, key := range tunnelKeys(t) {
 		errs = append(errs, m.remove(key, t.NodeName(), t.ClusterID))
 	}
@@ -99,7 +101,9 @@ func (m *TunnelMap) Delete(_ context.Context, t identity.Tunnel) error {
 }
 
 // Prune removes stale nodes of synced clusters.
-func (m *TunnelMap) Prune(_ context.Context, desired iter.Seq[identity.Tunnel], synced func(identity.ClusterID) bool) error {
+func (m *TunnelMap) Prune(
+	_ context.Context, desired iter.Seq[identity.Tunnel], synced func(identity.ClusterID) bool,
+) error {
 	keep := make(map[bpfNodeKey]bool)
 	var ranges []nodeRanges
 	for t := range desired {
@@ -125,8 +129,8 @@ func (m *TunnelMap) Prune(_ context.Context, desired iter.Seq[identity.Tunnel], 
 	return errors.Join(errs...)
 }
 
-// keep removes all keys of a node but those given.
-func (m *TunnelMap) keep(name identity.NodeName, cluster identity.ClusterID, keys []bpfNodeKey) error {
+// retain removes all of a node's entries except keys.
+func (m *TunnelMap) retain(name identity.NodeName, cluster identity.ClusterID, keys []bpfNodeKey) error {
 	wanted := make(map[bpfNodeKey]bool)
 	for _, key := range keys {
 		wanted[key] = true
@@ -135,7 +139,7 @@ func (m *TunnelMap) keep(name identity.NodeName, cluster identity.ClusterID, key
 	var errs []error
 	for _, key := range m.nodes[name] {
 		if m.owners[key] != name || slices.Contains(left, key) {
-			continue // Another node has taken it over, or has had it for a time.
+			continue // Another node owns the key, or owned it temporarily and left a duplicate.
 		}
 		if wanted[key] {
 			left = append(left, key)
@@ -150,7 +154,7 @@ func (m *TunnelMap) keep(name identity.NodeName, cluster identity.ClusterID, key
 	return errors.Join(errs...)
 }
 
-// remove takes a node's entry away, unless it is another's by now.
+// remove deletes a node's entry, unless another node now owns it.
 func (m *TunnelMap) remove(key bpfNodeKey, name identity.NodeName, cluster identity.ClusterID) error {
 	if owner, ok := m.owners[key]; ok && owner != name {
 		return nil
@@ -176,7 +180,7 @@ func (m *TunnelMap) del(key bpfNodeKey) error {
 	return m.aliases.del(key)
 }
 
-// entry returns what the kernel shall know of the node.
+// entry returns the node's map value.
 func (m *TunnelMap) entry(t identity.Tunnel) (bpfNode, error) {
 	if !t.Address.IsValid() {
 		return bpfNode{}, errors.New("it has no address on the underlay")
@@ -210,7 +214,8 @@ func (m *TunnelMap) entry(t identity.Tunnel) (bpfNode, error) {
 		return bpfNode{}, fmt.Errorf("mode %q must be plain, wireguard or closed", t.Mode)
 	}
 	if !t.Local.IsValid() || !t.Remote.IsValid() || t.Local.Unmap().Is4() != t.Remote.Unmap().Is4() {
-		return bpfNode{}, fmt.Errorf("its outer addresses must be in the same IP family, not %q and %q", t.Local, t.Remote)
+		return bpfNode{}, fmt.Errorf("its outer addresses must be in the same IP family, not %q and %q",
+			t.Local, t.Remote)
 	}
 	value.Local, value.Remote = toIP(t.Local), toIP(t.Remote)
 	return value, nil
@@ -223,7 +228,8 @@ func orElse(a, b netip.Addr) netip.Addr {
 	return b
 }
 
-// tunnelKeys returns the keys of a node: its tunnel addresses if anything comes from them, and at last its underlay address.
+// tunnelKeys returns a node's keys: its tunnel addresses if they are in use,
+// and then its underlay address.
 func tunnelKeys(t identity.Tunnel) (keys []bpfNodeKey) {
 	if !t.Address.IsValid() {
 		return nil

@@ -58,7 +58,8 @@ func TestNumberedNodes(t *testing.T) {
 		}
 		for _, machine := range []netip.Addr{west.row.Address, ordinary.row.Address, m.options.inSubnet(99)} {
 			out := packet{srcMAC: pods[0].row.MAC, dstMAC: pods[0].row.HostMAC, src: pods[0].addr(), dst: machine}
-			if verdict, _ := east.run(east.dp.ChainedProgram(), out.bytes(), skBuff{Ifindex: uint32(pods[0].row.IfIndex)}); verdict != verdictPass {
+			if verdict, _ := east.run(east.dp.ChainedProgram(), out.bytes(),
+				skBuff{Ifindex: uint32(pods[0].row.IfIndex)}); verdict != verdictPass {
 				t.Errorf("the mesh takes a packet to %s, a machine in the subnet", machine)
 			}
 		}
@@ -96,7 +97,7 @@ func TestClientAddressMoves(t *testing.T) {
 					must(t, err)
 				})
 				t.Cleanup(func() { conn.Close() })
-				must(t, conn.SetDeadline(time.Now().Add(patience)))
+				must(t, conn.SetDeadline(time.Now().Add(packetTimeout)))
 				return conn
 			}
 			exchange(t, ask(friend), 100)
@@ -106,7 +107,9 @@ func TestClientAddressMoves(t *testing.T) {
 			before := receiver.drops(datapath.DropPolicy)
 			_, err := ask(foe).Write([]byte("the same ports"))
 			must(t, err)
-			testenv.Eventually(t, "the next owner cannot continue a flow", func() bool { return receiver.drops(datapath.DropPolicy) > before })
+			testenv.Eventually(t, "the next owner cannot continue a flow", func() bool {
+				return receiver.drops(datapath.DropPolicy) > before
+			})
 			foe.stop()
 			friend = second.startPod(address, 300)
 			friend.ns.reach(t, at)
@@ -119,22 +122,25 @@ func TestClientAddressMoves(t *testing.T) {
 			grace time.Duration
 			want  *node
 		}{{time.Hour, second}, {0, first}} {
-			must(t, agent.Settle(c.grace, all, func(identity.ClusterID, netip.Prefix) (identity.Address, bool) { return row, true }))
+			must(t, agent.Settle(c.grace, all, func(identity.ClusterID, netip.Prefix) (identity.Address, bool) {
+				return row, true
+			}))
 			if entry, _, err := receiver.dp.LookupAddress(row.Prefix); entry.Tunnel != c.want.row.Address {
-				t.Errorf("with a grace period of %v the entry is %+v, %v; want one of %s", c.grace, entry, err, c.want.row.Name)
+				t.Errorf("with a grace period of %v the entry is %+v, %v; want one of %s",
+					c.grace, entry, err, c.want.row.Name)
 			}
 		}
 
 		outside := first.startPod(outsider(address), 300)
 		receiver.dropsSYN(t, "an address outside of the cluster's ranges", outside.ns, at, datapath.DropForeignIdentity)
-		liar := first.startPod(m.options.inSubnet(9), 300)
-		liar.row.Identity = server.row.Identity
-		first.ns.do(t, func() { must(t, first.dp.Endpoints().Update(t.Context(), liar.row)) })
-		receiver.dropsSYN(t, "another cluster's identity", liar.ns, at, datapath.DropForeignIdentity)
+		spoofer := first.startPod(m.options.inSubnet(9), 300)
+		spoofer.row.Identity = server.row.Identity
+		first.ns.do(t, func() { must(t, first.dp.Endpoints().Update(t.Context(), spoofer.row)) })
+		receiver.dropsSYN(t, "another cluster's identity", spoofer.ns, at, datapath.DropForeignIdentity)
 	}, 1, 1, 2)
 }
 
-// The client's agent is down all the time.
+// The client's agent is down throughout.
 func TestServerAddressMoves(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachNumbered(t, func(t *testing.T, m *mesh) {
@@ -184,11 +190,12 @@ func TestServerAddressMoves(t *testing.T) {
 	}, 1, 1, 2)
 }
 
-// A server goes on sending to a client whose address has passed to another pod.
+// A server keeps sending to a client whose address has passed to another pod.
 func TestRepliesStayWithTheClient(t *testing.T) {
 	m := newMesh(t, options{numbered: true}, 1, 2)
 	east, west := m.nodes[0], m.nodes[1]
-	friend, server := east.startPod(m.options.inSubnet(7), 300).publish(), west.startPod(m.options.inSubnet(8), 300).publish()
+	friend := east.startPod(m.options.inSubnet(7), 300).publish()
+	server := west.startPod(m.options.inSubnet(8), 300).publish()
 	west.isolate(server.row, datapath.PolicyScope{}, policy.Pod, friend)
 	serving, in := server.inbox(7000), friend.inbox(5000)
 	_, err := in.conn.WriteToUDPAddrPort([]byte("subscribe"), east.at(server, 7000))
@@ -214,13 +221,14 @@ func (n *node) dialAsProxy(who identity.Number, to netip.AddrPort, timeout time.
 		return raw.Control(func(fd uintptr) {
 			must(t, unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1))
 			must(t, unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1))
-			must(t, unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PRIORITY, int(int32(uint32(identity.ProxyTag|uint32(who))))))
+			must(t, unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PRIORITY,
+				int(int32(uint32(identity.ProxyTag|uint32(who))))))
 		})
 	}
 	n.ns.do(t, func() { conn, err = d.Dial("tcp", to.String()) })
 	if err == nil {
 		t.Cleanup(func() { conn.Close() })
-		must(t, conn.SetDeadline(time.Now().Add(patience)))
+		must(t, conn.SetDeadline(time.Now().Add(packetTimeout)))
 	}
 	return conn, err
 }
@@ -236,13 +244,14 @@ func TestProxyOfNumberedNode(t *testing.T) {
 			server := n.startPod(m.options.inSubnet(byte(8+i)), 400).publish()
 			server.echo()
 			n.isolate(server.row, datapath.PolicyScope{}, policy.Pod, friend) // as by a NetworkPolicy
-			conn, err := here.dialAsProxy(friend.row.Identity, here.at(server, 7000), patience)
+			conn, err := here.dialAsProxy(friend.row.Identity, here.at(server, 7000), packetTimeout)
 			if err != nil {
 				t.Fatalf("to a pod of %s: %v; dropped: %v", n.row.Name, err, unwantedDrops(m.nodes...))
 			}
 			exchange(t, conn, 1<<20)
 			testenv.Eventually(t, "a pod of "+n.row.Name+" denies another client", func() bool {
-				if _, err := here.dialAsProxy(friend.row.Identity+1, here.at(server, 7000), 100*time.Millisecond); err == nil {
+				if _, err := here.dialAsProxy(friend.row.Identity+1, here.at(server, 7000),
+					100*time.Millisecond); err == nil {
 					t.Fatalf("another client reaches the pod of %s through the proxy", n.row.Name)
 				}
 				return n.drops(datapath.DropPolicy) > 0
@@ -250,7 +259,7 @@ func TestProxyOfNumberedNode(t *testing.T) {
 		}
 		machine := netip.AddrPortFrom(sibling.row.Address, 7000)
 		sibling.ns.do(t, func() { serveEcho(t, machine) })
-		conn, err := here.dialAsProxy(friend.row.Identity, machine, patience)
+		conn, err := here.dialAsProxy(friend.row.Identity, machine, packetTimeout)
 		if err != nil || addrPortOf(conn.LocalAddr()).Addr() != here.row.Address {
 			t.Errorf("to a backend that is no pod: %v, %v", conn, err)
 		}

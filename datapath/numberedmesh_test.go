@@ -27,7 +27,7 @@ func (o options) subnet() netip.Prefix {
 // inSubnet returns an address that no node has.
 func (o options) inSubnet(number byte) netip.Addr { return inRange(o.subnet(), number) }
 
-// rangesOf returns the pod range of another node's cluster by both of its names.
+// rangesOf returns the real and the alias pod range of another node's cluster.
 func (n *node) rangesOf(other *node) identity.Aliases {
 	id, a := other.row.ClusterID, identity.Alias{Real: n.mesh.options.subnet()}
 	if !other.row.Numbered() {
@@ -47,7 +47,8 @@ func (n *node) rangesOf(other *node) identity.Aliases {
 func (n *node) numberedTunnelTo(other *node) identity.Tunnel {
 	r, peer := other.row, other.row.ClusterID != n.row.ClusterID
 	row := identity.Tunnel{
-		Cluster: r.Cluster, ClusterID: r.ClusterID, Node: r.Name, Mode: identity.TunnelPlain, Address: r.Address, MTU: n.mesh.options.podMTU(),
+		Cluster: r.Cluster, ClusterID: r.ClusterID, Node: r.Name, Mode: identity.TunnelPlain, Address: r.Address,
+		MTU:    n.mesh.options.podMTU(),
 		Number: r.Number, Families: r.Families, AddressAliased: peer, Unrouted: !peer, Gateways: true,
 	}
 	if r.Numbered() {
@@ -89,19 +90,22 @@ func (n *node) learnNumbered() {
 	must(t, n.dp.SetBlackholes(blackholes))
 }
 
-// startPod connects a pod by a routed veth, and has the cluster's other nodes
+// startPod connects a pod by a routed veth, and makes the cluster's other nodes
 // route to it as a VPC would. No other node's datapath knows it yet.
 func (n *node) startPod(address netip.Addr, local uint16) *pod {
 	t := n.mesh.t
 	t.Helper()
 	p := &pod{node: n, ns: newNamespace(t), row: identity.Endpoint{
-		Namespace: "default", Name: fmt.Sprintf("pod%d", len(n.pods)), Address: address, Identity: identity.Compose(n.row.ClusterID, local),
+		Namespace: "default", Name: fmt.Sprintf("pod%d", len(n.pods)), Address: address,
+		Identity: identity.Compose(n.row.ClusterID, local),
 		HostLink: fmt.Sprintf("eni%d", len(n.pods)), MTU: underlayMTU,
 	}}
 	n.pods, p.row.NetNS = append(n.pods, p), p.ns.path()
 	n.ns.do(t, func() {
 		var err error
-		p.link, err = datapath.CreatePodLink(datapath.PodLinkConfig{NetNS: p.ns.path(), HostLink: p.row.HostLink, Address: address, MTU: p.row.MTU})
+		p.link, err = datapath.CreatePodLink(datapath.PodLinkConfig{
+			NetNS: p.ns.path(), HostLink: p.row.HostLink, Address: address, MTU: p.row.MTU,
+		})
 		must(t, err)
 		p.row.IfIndex, p.row.MAC, p.row.HostMAC = p.link.IfIndex, p.link.MAC, p.link.HostMAC
 		must(t, n.dp.Endpoints().Update(t.Context(), p.row))
@@ -114,12 +118,14 @@ func (p *pod) siblingRoutes(change func(*netlink.Route) error) {
 	t := p.node.mesh.t
 	for _, n := range p.node.mesh.nodes {
 		if n != p.node && n.row.ClusterID == p.node.row.ClusterID {
-			n.ns.do(t, func() { must(t, change(&netlink.Route{Dst: host(p.addr()), Gw: p.node.row.Address.AsSlice()})) })
+			n.ns.do(t, func() {
+				must(t, change(&netlink.Route{Dst: host(p.addr()), Gw: p.node.row.Address.AsSlice()}))
+			})
 		}
 	}
 }
 
-// stop removes the pod without telling other nodes.
+// stop removes the pod without notifying other nodes.
 func (p *pod) stop() {
 	t := p.node.mesh.t
 	p.node.ns.do(t, func() {
@@ -129,14 +135,14 @@ func (p *pod) stop() {
 	p.siblingRoutes(netlink.RouteDel)
 }
 
-// rowAt is the pod's address row on a node.
+// rowAt returns the pod's address row on a node.
 func (p *pod) rowAt(n *node) identity.Address {
 	row := p.address()
 	row.Prefix = netip.PrefixFrom(n.rangesOf(p.node).Local(p.addr()), p.addr().BitLen())
 	return row
 }
 
-// publish makes all nodes know the pod.
+// publish programs the pod on all nodes.
 func (p *pod) publish() *pod {
 	t := p.node.mesh.t
 	for _, n := range p.node.mesh.nodes {
@@ -145,12 +151,12 @@ func (p *pod) publish() *pod {
 	return p
 }
 
-// at returns a port of a pod as the node's cluster calls it.
+// at returns a pod's address and port as the node's cluster sees it.
 func (n *node) at(p *pod, port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(p.rowAt(n).Prefix.Addr(), port)
 }
 
-// openMoves starts the node's agent, as far as leases go.
+// openMoves starts the part of the node's agent that holds leases.
 func (n *node) openMoves() (moves *datapath.Moves) {
 	t := n.mesh.t
 	n.ns.do(t, func() {

@@ -20,7 +20,8 @@ const (
 	outsidePrefix      = "outside-"
 )
 
-// loadOutside loads the programs that take what clients outside of the cluster send, if there is an underlay's link.
+// loadOutside loads the programs for external clients, if there is an underlay
+// interface.
 func (d *Datapath) loadOutside(cfg Config, variables map[string]any, l *loader) error {
 	if cfg.UnderlayIndex == 0 {
 		return nil
@@ -32,12 +33,14 @@ func (d *Datapath) loadOutside(cfg Config, variables map[string]any, l *loader) 
 	if linkHeaders[link.Attrs().EncapType] == ethernetHeader {
 		d.underlay = cfg.UnderlayIndex
 	} else {
-		d.log.Warn("external clients are not served on this interface because it is not Ethernet", "link", link.Attrs().Name, "kind", link.Attrs().EncapType)
+		d.log.Warn("external clients are not served on this interface because it is not Ethernet",
+			"link", link.Attrs().Name, "kind", link.Attrs().EncapType)
 	}
 	return l.load(&d.outside, _OutsideBytes, variables)
 }
 
-// attachOutside puts the programs on the underlay's link, and takes a former agent's off another one. Then it serves the other links.
+// attachOutside attaches the programs to the underlay interface, detaches them
+// from any that a previous agent used, and then serves the other interfaces.
 func (d *Datapath) attachOutside(cfg Config) error {
 	var err error
 	if d.underlay == 0 {
@@ -68,7 +71,7 @@ func (d *Datapath) ServeLinks() ([]netip.Addr, error) {
 	addresses := []netip.Addr{d.node}
 	if d.outside.FromOutside != nil {
 		serve = uplinks(links)
-		if d.isChained { // The programs balance nothing there, and serve the node firewall.
+		if d.isChained { // There the programs only enforce the node firewall.
 			serve = append(serve, foreignOverlays(links)...)
 		}
 		serve = slices.DeleteFunc(serve, func(index int) bool { return index == d.underlay || index == d.tunnel })
@@ -77,11 +80,13 @@ func (d *Datapath) ServeLinks() ([]netip.Addr, error) {
 		}
 	}
 	d.attachment.Store(attachmentOf(links, append([]int{d.underlay}, serve...), addresses))
-	// Addresses first: what is sent to one that is not known is taken for another machine's.
+	// Write the addresses first: a packet to an unknown address is treated as
+	// another machine's.
 	return addresses, errors.Join(d.setOwnAddresses(addresses), d.serveOnly(serve))
 }
 
-// serveOnly attaches the programs to the links, and takes them off all others but the underlay's. A link that goes meanwhile needs none.
+// serveOnly attaches the programs to the links, and detaches them from all
+// others except the underlay. It ignores links that disappear meanwhile.
 func (d *Datapath) serveOnly(links []int) error {
 	var errs []error
 	for _, index := range links {
@@ -94,20 +99,22 @@ func (d *Datapath) serveOnly(links []int) error {
 		}
 	}
 	if d.serving == nil {
-		d.serving = d.servedBefore()
+		d.serving = d.previouslyServed()
 	}
 	for _, index := range d.serving {
 		if slices.Contains(links, index) {
 			continue
 		}
-		errs = append(errs, d.attacher.detach(outsideName(outsideEgressName, index), egress), d.attacher.detach(outsideName(outsideIngressName, index), ingress))
+		errs = append(errs, d.attacher.detach(outsideName(outsideEgressName, index), egress),
+			d.attacher.detach(outsideName(outsideIngressName, index), ingress))
 	}
 	d.serving = append([]int{}, links...)
 	return errors.Join(errs...)
 }
 
-// servedBefore returns the links, besides the underlay's, that have programs of a former agent.
-func (d *Datapath) servedBefore() (links []int) {
+// previouslyServed returns the links, other than the underlay, to which a
+// previous agent attached programs.
+func (d *Datapath) previouslyServed() (links []int) {
 	names, _ := d.attacher.names(outsidePrefix)
 	names = append(names, filterNames(outsidePrefix)...)
 	for _, name := range names {
@@ -119,9 +126,10 @@ func (d *Datapath) servedBefore() (links []int) {
 	return links
 }
 
-// filterNames returns the names, less that of filters, of ours that start with prefix, on all devices.
+// filterNames returns the attachment names that start with prefix among our
+// filters on all devices.
 func filterNames(prefix string) (names []string) {
-	links, _ := netlink.LinkList() // A link that is gone has no filter.
+	links, _ := netlink.LinkList() // A deleted link has no filters.
 	for _, link := range links {
 		for _, parent := range []uint32{netlink.HANDLE_MIN_INGRESS, netlink.HANDLE_MIN_EGRESS} {
 			filters, _ := netlink.FilterList(link, parent)
@@ -135,10 +143,10 @@ func filterNames(prefix string) (names []string) {
 	return names
 }
 
-// outsideName is how a program is attached to a link other than the underlay's.
+// outsideName returns the attachment name for a link other than the underlay.
 func outsideName(name string, index int) string { return name + "-" + strconv.Itoa(index) }
 
-// setOwnAddresses tells the programs what the node's addresses are.
+// setOwnAddresses replaces the map of the node's addresses.
 func (d *Datapath) setOwnAddresses(addresses []netip.Addr) error {
 	var errs []error
 	keep := map[bpfOwnAddress]bool{}
@@ -156,22 +164,25 @@ func (d *Datapath) setOwnAddresses(addresses []netip.Addr) error {
 	return errors.Join(append(errs, err)...)
 }
 
-// portRange is which ports of its address on the pods' side a node gives to connections from outside.
+// portRange is the range of source ports, on the node's pod network address,
+// for the NAT of external connections.
 type portRange struct {
 	first, count uint16
-	// overlap: the kernel may give them to sockets too.
+	// overlap means that the range overlaps the kernel's ephemeral ports.
 	overlap bool
 }
 
 const (
-	// firstUserPort is the first that needs no privilege to be bound to.
+	// firstUserPort is the first unprivileged port.
 	firstUserPort = 1024
-	// minNATPorts are the fewest that are worth having: so many connections to one backend can be open.
+	// minNATPorts is the smallest useful range. Its size limits the concurrent
+	// connections to one backend.
 	minNATPorts = 1024
 )
 
-// portsBeside returns the larger of the two ranges that are left by the one from which the kernel gives ports to sockets, low to high. If it leaves
-// too few, they are the last ones all the same.
+// portsBeside returns the larger of the ranges below and above the ephemeral
+// ports, low to high. If both are too small, it returns the highest ports
+// despite the overlap.
 func portsBeside(low, high uint16) portRange {
 	below, above := int(low)-firstUserPort, math.MaxUint16-int(high)
 	switch {
@@ -183,7 +194,8 @@ func portsBeside(low, high uint16) portRange {
 	return portRange{first: high + 1, count: uint16(above)}
 }
 
-// freePorts reads the kernel's range, which is that of both families, in the calling thread's network namespace.
+// freePorts returns the NAT ports for the calling thread's network namespace.
+// The IPv4 sysctl applies to both families.
 func freePorts() (portRange, error) {
 	const path = "/proc/sys/net/ipv4/ip_local_port_range"
 	text, err := os.ReadFile(path)
@@ -197,7 +209,8 @@ func freePorts() (portRange, error) {
 	return portsBeside(low, high), nil
 }
 
-// namespaceCookie returns the number by which programs know the calling thread's network namespace.
+// namespaceCookie returns the cookie by which BPF programs identify the calling
+// thread's network namespace.
 func namespaceCookie() (uint64, error) {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// TestPortsBeside: connections from outside get none that a socket gets, and as many as there are.
+// The NAT ports avoid the ephemeral range, and are as many as possible.
 func TestPortsBeside(t *testing.T) {
 	for _, c := range []struct {
 		low, high uint16
@@ -30,7 +30,7 @@ func TestPortsBeside(t *testing.T) {
 	}
 }
 
-// TestUplinks: of a node's links those are served that clients outside come by.
+// Only the links on which external clients can arrive are served.
 func TestUplinks(t *testing.T) {
 	link := func(kind string, index, master int, name, address string) nodeLink {
 		attrs := netlink.LinkAttrs{Name: name, Index: index, MasterIndex: master, EncapType: "ether"}
@@ -48,13 +48,17 @@ func TestUplinks(t *testing.T) {
 	}
 	links := []nodeLink{
 		link("device", 2, 0, "eth0", "172.29.1.11/16"), link("device", 3, 0, "eth1", ""),
-		link("device", 4, 5, "eth2", ""), link("bond", 5, 0, "bond0", ""), link("vlan", 6, 0, "bond0.7", "198.51.100.1/24"),
+		link("device", 4, 5, "eth2", ""), link("bond", 5, 0, "bond0", ""),
+		link("vlan", 6, 0, "bond0.7", "198.51.100.1/24"),
 		link("device", 7, 8, "eth3", ""), link("bridge", 8, 0, "br0", "192.0.2.1/24"),
-		link("bridge", 9, 0, "docker0", "172.17.0.1/16"), link("bridge", 10, 0, "br-0123456789ab", "172.18.0.1/16"), link("bridge", 11, 0, "cni0", "10.0.0.1/24"),
-		link("veth", 12, 0, "veth1", "fe80::1/64"), link("veth", 13, 0, "veth2", "10.0.0.1/32"), link("veth", 14, 0, "eth4", "10.7.0.1/24"),
+		link("bridge", 9, 0, "docker0", "172.17.0.1/16"), link("bridge", 10, 0, "br-0123456789ab", "172.18.0.1/16"),
+		link("bridge", 11, 0, "cni0", "10.0.0.1/24"),
+		link("veth", 12, 0, "veth1", "fe80::1/64"), link("veth", 13, 0, "veth2", "10.0.0.1/32"),
+		link("veth", 14, 0, "eth4", "10.7.0.1/24"),
 		link("vrf", 15, 0, "blue", ""), link("device", 16, 15, "eth5", "203.0.113.1/24"),
 		link("vxlan", 17, 0, "flannel.1", "10.244.0.0/32"), link("dummy", 18, 0, "kube-ipvs0", "100.64.0.1/32"),
-		link("wireguard", 19, 0, "wg0", "10.8.0.1/24"), link("tuntap", 20, 0, "tun0", "10.9.0.1/24"), link("ipip", 21, 0, "tunl0", "fe80::1/64"),
+		link("wireguard", 19, 0, "wg0", "10.8.0.1/24"), link("tuntap", 20, 0, "tun0", "10.9.0.1/24"),
+		link("ipip", 21, 0, "tunl0", "fe80::1/64"),
 	}
 	if got, want := uplinks(links), []int{2, 3, 5, 6, 8, 14, 16}; !slices.Equal(got, want) {
 		t.Errorf("served are %v, want %v", got, want)

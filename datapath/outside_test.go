@@ -22,19 +22,19 @@ import (
 	"causeway/lb"
 )
 
-// nodePort is the shop's, at each node's address.
+// nodePort is the shop's node port.
 const nodePort = 30080
 
-// stranger is a machine on the underlay that is no node.
-type stranger struct {
+// externalHost is a machine on the underlay that is not a node.
+type externalHost struct {
 	ns   namespace
 	addr netip.Addr
 }
 
-// newClient connects a machine to the underlay, which reaches every node.
-func newClient(t *testing.T, m *mesh) stranger {
+// newClient connects a machine to the underlay, from where it reaches every node.
+func newClient(t *testing.T, m *mesh) externalHost {
 	t.Helper()
-	c := stranger{ns: newStranger(t, m), addr: m.options.underlayAddress(9, 9)}
+	c := externalHost{ns: newExternalNamespace(t, m), addr: m.options.underlayAddress(9, 9)}
 	for _, n := range m.nodes {
 		testenv.Eventually(t, "the machine outside reaches "+n.row.Name, func() bool {
 			conn, err := c.ns.dial(t, "tcp", netip.AddrPortFrom(n.row.Address, 9))
@@ -47,10 +47,10 @@ func newClient(t *testing.T, m *mesh) stranger {
 	return c
 }
 
-// nodePort is the node's address with the shop's node port.
+// nodePort returns the node's address with the shop's node port.
 func (n *node) nodePort() netip.AddrPort { return netip.AddrPortFrom(n.row.Address, nodePort) }
 
-// outsideFrontend is the shop's at an address and port for clients outside.
+// outsideFrontend returns an external frontend for the shop.
 func (n *node) outsideFrontend(at netip.AddrPort, p lb.Protocol, nodeLocal bool) lb.Frontend {
 	f := shopFrontend(p, lb.AffinityNone)
 	f.Address, f.Port, f.Outside = at.Addr(), at.Port(), true
@@ -59,7 +59,8 @@ func (n *node) outsideFrontend(at netip.AddrPort, p lb.Protocol, nodeLocal bool)
 	return f
 }
 
-// openOutside opens the shop at an address for clients outside, with the pods as backends; with nodeLocal with those that are on the node.
+// openOutside exposes the shop to external clients, with the pods as backends.
+// With nodeLocal, it uses only the pods on the node.
 func (n *node) openOutside(at netip.AddrPort, nodeLocal bool, pods ...*pod) {
 	t := n.mesh.t
 	t.Helper()
@@ -77,15 +78,16 @@ func (n *node) openOutside(at netip.AddrPort, nodeLocal bool, pods ...*pod) {
 	}
 }
 
-// tells serves port 7080: a connection gets a line that says who answers whom, and then what it sends; a datagram gets that line.
-func (p *pod) tells() *pod {
+// serveIdentify serves port 7080. It responds to a connection or datagram with a
+// line that names the server and the client, and then echoes a connection's data.
+func (p *pod) serveIdentify() *pod {
 	t := p.node.mesh.t
 	t.Helper()
-	p.ns.do(t, func() { serveTelling(t, netip.AddrPortFrom(p.addr(), 7080)) })
+	p.ns.do(t, func() { serveIdentifyOn(t, netip.AddrPortFrom(p.addr(), 7080)) })
 	return p
 }
 
-func serveTelling(t testing.TB, at netip.AddrPort) {
+func serveIdentifyOn(t testing.TB, at netip.AddrPort) {
 	t.Helper()
 	tcp, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at))
 	must(t, err)
@@ -123,13 +125,13 @@ func serveTelling(t testing.TB, at netip.AddrPort) {
 	}()
 }
 
-// asked is who has answered a client, and whom it saw.
-type asked struct {
+// servedBy holds the server that responded, and the client address that it saw.
+type servedBy struct {
 	by   netip.Addr
 	from netip.AddrPort
 }
 
-func parseAsked(line string) (a asked, err error) {
+func parseServedBy(line string) (a servedBy, err error) {
 	by, from, ok := strings.Cut(strings.TrimSpace(line), " ")
 	if !ok {
 		return a, fmt.Errorf("the answer is %q", line)
@@ -140,8 +142,9 @@ func parseAsked(line string) (a asked, err error) {
 	return a, err
 }
 
-// ask connects, or sends a datagram, and returns who answers whom. A connection stays open with its reader.
-func (c stranger) ask(t testing.TB, network string, to netip.AddrPort) (asked, net.Conn) {
+// ask connects or sends a datagram, and parses the response. It leaves the
+// connection open.
+func (c externalHost) ask(t testing.TB, network string, to netip.AddrPort) (servedBy, net.Conn) {
 	t.Helper()
 	conn, err := c.ns.dial(t, network, to)
 	if err != nil {
@@ -150,16 +153,16 @@ func (c stranger) ask(t testing.TB, network string, to netip.AddrPort) (asked, n
 	if network == "udp" {
 		conn.Write([]byte("?"))
 	}
-	a, err := hear(conn)
+	a, err := readServedBy(conn)
 	if err != nil {
 		t.Fatalf("%s %s → %s: %v", network, conn.LocalAddr(), to, err)
 	}
-	must(t, conn.SetDeadline(time.Now().Add(10*patience))) // What comes next may be much.
+	must(t, conn.SetDeadline(time.Now().Add(10*packetTimeout))) // A bulk transfer may follow.
 	return a, conn
 }
 
-// hear reads a line that says who answers whom.
-func hear(conn net.Conn) (asked, error) {
+// readServedBy reads and parses a line from serveIdentify.
+func readServedBy(conn net.Conn) (servedBy, error) {
 	buf := make([]byte, 1)
 	var line []byte
 	if _, ok := conn.(*net.UDPConn); ok {
@@ -168,35 +171,40 @@ func hear(conn net.Conn) (asked, error) {
 	for !bytes.HasSuffix(line, []byte("\n")) {
 		n, err := conn.Read(buf)
 		if err != nil {
-			return asked{}, err
+			return servedBy{}, err
 		}
 		line = append(line, buf[:n]...)
 	}
-	return parseAsked(string(line))
+	return parseServedBy(string(line))
 }
 
-// newOutsideMesh makes a mesh whose nodes take what comes from outside.
+// newOutsideMesh creates a mesh whose nodes serve external clients.
 func newOutsideMesh(t *testing.T, opts options, clusters ...identity.ClusterID) *mesh {
 	t.Helper()
 	opts.outside = true
 	return newPodsMesh(t, opts, clusters...)
 }
 
-var outsideWays = []string{"tcp", "udp"}
+var outsideVariants = []string{"tcp", "udp"}
 
-// TestNodePort: a client outside is served at a node's address by a pod of that node, which sees the client, and by one of another node or
-// cluster, which sees the node.
+// At a node port, a local backend sees the external client's address. A backend
+// on another node or cluster sees the node's.
 func TestNodePort(t *testing.T) {
-	eachWay(t, func(t *testing.T, opts options) {
+	eachVariant(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1, 2)
 		client := newClient(t, m)
 		n := m.nodes[0]
-		here, there, abroad := n.addPod(300).tells(), m.nodes[1].addPod(301).tells(), m.nodes[2].addPod(301).tells()
+		here := n.addPod(300).serveIdentify()
+		there := m.nodes[1].addPod(301).serveIdentify()
+		abroad := m.nodes[2].addPod(301).serveIdentify()
 		for i, c := range []struct {
 			name string
 			pod  *pod
 			from netip.Addr
-		}{{"same node", here, client.addr}, {"same cluster", there, n.podSide()}, {"other cluster", abroad, n.podSide()}} {
+		}{
+			{"same node", here, client.addr}, {"same cluster", there, n.podSide()},
+			{"other cluster", abroad, n.podSide()},
+		} {
 			t.Run(c.name, func(t *testing.T) {
 				at := netip.AddrPortFrom(n.row.Address, uint16(nodePort+i))
 				for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
@@ -207,10 +215,11 @@ func TestNodePort(t *testing.T) {
 					must(t, n.dp.Targets().Update(t.Context(), target))
 					must(t, n.dp.Frontends().Update(t.Context(), f))
 				}
-				for _, network := range outsideWays {
+				for _, network := range outsideVariants {
 					got, conn := client.ask(t, network, at)
 					if got.by != c.pod.addr() || got.from.Addr() != c.from {
-						t.Errorf("%s: answered by %s, which saw %s; want %s and %s", network, got.by, got.from.Addr(), c.pod.addr(), c.from)
+						t.Errorf("%s: answered by %s, which saw %s; want %s and %s",
+							network, got.by, got.from.Addr(), c.pod.addr(), c.from)
 					}
 					if network == "tcp" {
 						exchange(t, conn, 8<<20)
@@ -225,17 +234,18 @@ func TestNodePort(t *testing.T) {
 	})
 }
 
-// newOutsideShop makes a client outside and the shop at the first node's node port, with a backend on it and one in another cluster.
-func newOutsideShop(t *testing.T, opts options) (n *node, client stranger, here, there *pod) {
+// newOutsideShop creates an external client, and the shop at the first node's
+// node port with one local backend and one in another cluster.
+func newOutsideShop(t *testing.T, opts options) (n *node, client externalHost, here, there *pod) {
 	t.Helper()
 	m := newOutsideMesh(t, opts, 1, 2)
 	n, client = m.nodes[0], newClient(t, m)
-	here, there = n.addPod(300).tells(), m.nodes[1].addPod(301).tells()
+	here, there = n.addPod(300).serveIdentify(), m.nodes[1].addPod(301).serveIdentify()
 	n.openOutside(n.nodePort(), false, here, there)
 	return n, client, here, there
 }
 
-// setOutsideTarget makes a pod a backend of the shop that is quarantined or not.
+// setOutsideTarget makes a pod an active or quarantined backend of the shop.
 func (n *node) setOutsideTarget(p *pod, quarantined bool) {
 	t := n.mesh.t
 	t.Helper()
@@ -254,14 +264,14 @@ func (n *node) deleteOutsideTarget(p *pod) {
 	}
 }
 
-// askOften asks so many times, one after the other, and counts who answers.
-func (c stranger) askOften(t *testing.T, network string, to netip.AddrPort, times int) map[netip.Addr]int {
+// askMany sends requests in sequence, and counts the responses by server.
+func (c externalHost) askMany(t *testing.T, network string, to netip.AddrPort, times int) map[netip.Addr]int {
 	t.Helper()
 	by := make(map[netip.Addr]int)
 	for range times {
 		got, conn := c.ask(t, network, to)
 		if network == "udp" {
-			// A later socket with the same port would go on with this one's backend.
+			// A later socket with the same port would inherit this one's backend.
 			t.Cleanup(func() { conn.Close() })
 		} else {
 			conn.Close()
@@ -271,21 +281,23 @@ func (c stranger) askOften(t *testing.T, network string, to netip.AddrPort, time
 	return by
 }
 
-// TestNodePortLocal: with the policy Local only backends of the node that was asked answer, and see the client. A node without one refuses.
+// With the policy Local, only the node's own backends respond, and they see the
+// client's address. A node without any rejects the connection.
 func TestNodePortLocal(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1)
 		client, a, b := newClient(t, m), m.nodes[0], m.nodes[1]
-		here, there := a.addPod(300).tells(), b.addPod(301).tells()
+		here, there := a.addPod(300).serveIdentify(), b.addPod(301).serveIdentify()
 		for _, n := range m.nodes {
 			n.openOutside(n.nodePort(), true, here, there)
 		}
 		for n, p := range map[*node]*pod{a: here, b: there} {
-			for _, network := range outsideWays {
+			for _, network := range outsideVariants {
 				for range 10 {
 					got, conn := client.ask(t, network, n.nodePort())
 					if own := addrPortOf(conn.LocalAddr()); got.by != p.addr() || got.from != own {
-						t.Errorf("%s: answered by %s, which saw %s; want %s and %s", network, got.by, got.from, p.addr(), own)
+						t.Errorf("%s: answered by %s, which saw %s; want %s and %s",
+							network, got.by, got.from, p.addr(), own)
 					}
 					conn.Close()
 				}
@@ -305,7 +317,8 @@ func addrPortOf(a net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
 }
 
-// TestExternalIP: an address that is no node's and that is routed to a node is served there. Without a backend nobody answers, and it is counted.
+// A node serves an external IP that is routed to it. Without a backend, packets
+// are dropped and counted.
 func TestExternalIP(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
@@ -316,8 +329,8 @@ func TestExternalIP(t *testing.T) {
 		}
 		client.route(t, at.Addr(), n.row.Address)
 		n.openOutside(at, false, here, there)
-		for _, network := range outsideWays {
-			by := client.askOften(t, network, at, 40)
+		for _, network := range outsideVariants {
+			by := client.askMany(t, network, at, 40)
 			if by[here.addr()]+by[there.addr()] != 40 || by[here.addr()] == 0 || by[there.addr()] == 0 {
 				t.Errorf("%s: answered by %v, want both", network, by)
 			}
@@ -328,8 +341,8 @@ func TestExternalIP(t *testing.T) {
 	})
 }
 
-// route has the machine send what is for an address to a node.
-func (c stranger) route(t *testing.T, to, via netip.Addr) {
+// route makes the machine route an address through a node.
+func (c externalHost) route(t *testing.T, to, via netip.Addr) {
 	t.Helper()
 	c.ns.do(t, func() {
 		eth0, err := netlink.LinkByName("eth0")
@@ -338,11 +351,11 @@ func (c stranger) route(t *testing.T, to, via netip.Addr) {
 	})
 }
 
-// TestManyConnectionsFromOutside: a thousand one after the other, and a hundred at a time that all send much.
+// A thousand sequential connections, and a hundred concurrent bulk transfers.
 func TestManyConnectionsFromOutside(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	n, client, here, there := newOutsideShop(t, options{})
-	by := client.askOften(t, "tcp", n.nodePort(), 1000)
+	by := client.askMany(t, "tcp", n.nodePort(), 1000)
 	if by[here.addr()] < 400 || by[there.addr()] < 400 || by[here.addr()]+by[there.addr()] != 1000 {
 		t.Errorf("answered by %v, want about half by each of two", by)
 	}
@@ -365,7 +378,8 @@ func TestManyConnectionsFromOutside(t *testing.T) {
 	}
 }
 
-// TestSessionFromOutside: with session affinity a client outside has one backend, by TCP and by UDP each.
+// With session affinity, an external client keeps one backend for TCP and one
+// for UDP.
 func TestSessionFromOutside(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
@@ -375,8 +389,8 @@ func TestSessionFromOutside(t *testing.T) {
 			f.SessionAffinity = 3600
 			must(t, n.dp.Frontends().Update(t.Context(), f))
 		}
-		for _, network := range outsideWays {
-			by := client.askOften(t, network, n.nodePort(), 40)
+		for _, network := range outsideVariants {
+			by := client.askMany(t, network, n.nodePort(), 40)
 			if by[here.addr()] != 40 && by[there.addr()] != 40 {
 				t.Errorf("%s: answered by %v, want one only", network, by)
 			}
@@ -384,7 +398,7 @@ func TestSessionFromOutside(t *testing.T) {
 	})
 }
 
-// TestQuarantineFromOutside: a quarantined backend gets no new connections, and keeps those that it has.
+// A quarantined backend gets no new connections, and keeps its existing ones.
 func TestQuarantineFromOutside(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
@@ -396,8 +410,8 @@ func TestQuarantineFromOutside(t *testing.T) {
 			_, keptUDP := client.ask(t, "udp", n.nodePort())
 			n.setOutsideTarget(other, false)
 			n.setOutsideTarget(quarantined, true)
-			for _, network := range outsideWays {
-				if by := client.askOften(t, network, n.nodePort(), 40); by[other.addr()] != 40 {
+			for _, network := range outsideVariants {
+				if by := client.askMany(t, network, n.nodePort(), 40); by[other.addr()] != 40 {
 					t.Errorf("%s: answered by %v, want %s only", network, by, other.addr())
 				}
 			}
@@ -412,18 +426,18 @@ func TestQuarantineFromOutside(t *testing.T) {
 }
 
 // again sends another datagram.
-func (stranger) again(t *testing.T, conn net.Conn) asked {
+func (externalHost) again(t *testing.T, conn net.Conn) servedBy {
 	t.Helper()
-	must(t, conn.SetDeadline(time.Now().Add(patience)))
+	must(t, conn.SetDeadline(time.Now().Add(packetTimeout)))
 	conn.Write([]byte("?"))
-	got, err := hear(conn)
+	got, err := readServedBy(conn)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return got
 }
 
-// TestRemovedBackendFromOutside: its connections stay; datagrams of its clients go to another.
+// A removed backend keeps its TCP connections, and its UDP clients move to another.
 func TestRemovedBackendFromOutside(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
@@ -445,7 +459,7 @@ func TestRemovedBackendFromOutside(t *testing.T) {
 	})
 }
 
-// TestOutsideWithoutAgent: with nobody there but the kernel, connections go on and new ones are made; so they are when another agent comes.
+// Existing and new connections work without an agent, and when the next one starts.
 func TestOutsideWithoutAgent(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachAttachment(t, func(t *testing.T, opts options) {
@@ -459,11 +473,11 @@ func TestOutsideWithoutAgent(t *testing.T) {
 		expect := func() {
 			t.Helper()
 			for _, conn := range kept {
-				must(t, conn.SetDeadline(time.Now().Add(patience)))
+				must(t, conn.SetDeadline(time.Now().Add(packetTimeout)))
 				exchange(t, conn, 1<<16)
 			}
-			for _, network := range outsideWays {
-				if by := client.askOften(t, network, n.nodePort(), 40); by[here.addr()] == 0 || by[there.addr()] == 0 {
+			for _, network := range outsideVariants {
+				if by := client.askMany(t, network, n.nodePort(), 40); by[here.addr()] == 0 || by[there.addr()] == 0 {
 					t.Errorf("%s: answered by %v, want both", network, by)
 				}
 			}
@@ -483,15 +497,15 @@ func TestOutsideWithoutAgent(t *testing.T) {
 	})
 }
 
-// TestOutsideInWireGuard: what is sent on to another node is encrypted as pods' packets are.
+// Traffic that is forwarded to another node is encrypted like pod traffic.
 func TestOutsideInWireGuard(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newEncryptedMesh(t, 1, 2)
 	m.learnRanges()
 	n, client := m.nodes[0], newClient(t, m)
-	there := m.nodes[1].addPod(301).tells()
+	there := m.nodes[1].addPod(301).serveIdentify()
 	n.openOutside(n.nodePort(), false, there)
-	for _, network := range outsideWays {
+	for _, network := range outsideVariants {
 		got, conn := client.ask(t, network, n.nodePort())
 		if got.by != there.addr() || got.from.Addr() != n.podSide() {
 			t.Errorf("%s: answered by %s, which saw %s", network, got.by, got.from)
@@ -506,17 +520,17 @@ func TestOutsideInWireGuard(t *testing.T) {
 	}
 }
 
-// TestOutsideToNodesThemselves: a backend may be a process of a node, this one or another, as pods are that have their node's network.
+// A backend may be a process on this or another node, such as a host-network pod.
 func TestOutsideToNodesThemselves(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1)
 		n, client := m.nodes[0], newClient(t, m)
 		for _, other := range m.nodes {
-			other.ns.do(t, func() { serveTelling(t, netip.AddrPortFrom(other.row.Address, 7080)) })
+			other.ns.do(t, func() { serveIdentifyOn(t, netip.AddrPortFrom(other.row.Address, 7080)) })
 			backend := &pod{node: other, row: identity.Endpoint{Address: other.row.Address}}
 			n.openOutside(n.nodePort(), false, backend)
-			for _, network := range outsideWays {
+			for _, network := range outsideVariants {
 				got, conn := client.ask(t, network, n.nodePort())
 				if got.by != other.row.Address {
 					t.Errorf("%s: answered by %s, want %s", network, got.by, other.row.Address)
@@ -531,32 +545,36 @@ func TestOutsideToNodesThemselves(t *testing.T) {
 	})
 }
 
-// TestNodePortFromPods: pods of another node are served at this node's address too, by whichever backend.
+// Another node's pods can use this node's node port too, with any backend.
 func TestNodePortFromPods(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
-	for name, opts := range map[string]options{"IPv4": {outside: true}, "IPv6": {outside: true, underlay6: true, ranges: []int{6}}} {
+	for name, opts := range map[string]options{
+		"IPv4": {outside: true},
+		"IPv6": {outside: true, underlay6: true, ranges: []int{6}},
+	} {
 		t.Run(name, func(t *testing.T) {
 			m := newPodsMesh(t, opts, 1, 1, 2)
 			n, clients := m.nodes[0], m.nodes[1].addPod(300)
-			client := stranger{ns: clients.ns, addr: clients.addr()}
+			client := externalHost{ns: clients.ns, addr: clients.addr()}
 			for _, served := range m.nodes[:2] {
-				served.ns.do(t, func() { serveTelling(t, netip.AddrPortFrom(served.row.Address, 7080)) })
+				served.ns.do(t, func() { serveIdentifyOn(t, netip.AddrPortFrom(served.row.Address, 7080)) })
 			}
 			for where, c := range map[string]struct {
 				backend *pod
 				from    netip.Addr
 			}{
-				"the node that is asked":   {n.addPod(301).tells(), client.addr},
-				"the client's node":        {m.nodes[1].addPod(301).tells(), n.podSide()},
-				"a third node":             {m.nodes[2].addPod(301).tells(), n.podSide()},
+				"the node that is asked":   {n.addPod(301).serveIdentify(), client.addr},
+				"the client's node":        {m.nodes[1].addPod(301).serveIdentify(), n.podSide()},
+				"a third node":             {m.nodes[2].addPod(301).serveIdentify(), n.podSide()},
 				"a node itself":            {&pod{node: n, row: identity.Endpoint{Address: n.row.Address}}, client.addr},
 				"the client's node itself": {&pod{node: m.nodes[1], row: identity.Endpoint{Address: m.nodes[1].row.Address}}, n.podSide()},
 			} {
 				n.openOutside(n.nodePort(), false, c.backend)
-				for _, network := range outsideWays {
+				for _, network := range outsideVariants {
 					got, conn := client.ask(t, network, n.nodePort())
 					if got.by != c.backend.addr() || got.from.Addr() != c.from {
-						t.Errorf("backend on %s, %s: answered by %s, which saw %s; want %s and %s", where, network, got.by, got.from.Addr(), c.backend.addr(), c.from)
+						t.Errorf("backend on %s, %s: answered by %s, which saw %s; want %s and %s",
+							where, network, got.by, got.from.Addr(), c.backend.addr(), c.from)
 					}
 					if network == "tcp" {
 						exchange(t, conn, 1<<20)
@@ -575,7 +593,7 @@ func TestNodePortFromPods(t *testing.T) {
 	}
 }
 
-// TestErrorsGoOutside: who sends datagrams to a backend that does not listen hears of it.
+// A client that sends datagrams to a closed backend port gets the ICMP error.
 func TestErrorsGoOutside(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
@@ -595,13 +613,16 @@ func TestErrorsGoOutside(t *testing.T) {
 	})
 }
 
-// TestOutsidePathMTU: clients learn how large packets to another node may be, and backends how large those to a client behind a narrow link.
+// Clients learn the path MTU to another node, and backends learn that to a
+// client behind a narrow link.
 func TestOutsidePathMTU(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 2)
 		n, router := m.nodes[0], newClient(t, m)
-		backends := map[string]*pod{"same node": n.addPod(300).tells(), "other node": m.nodes[1].addPod(300).tells()}
+		backends := map[string]*pod{
+			"same node": n.addPod(300).serveIdentify(), "other node": m.nodes[1].addPod(300).serveIdentify(),
+		}
 		t.Run("to another node", func(t *testing.T) {
 			n.openOutside(n.nodePort(), false, backends["other node"])
 			conn, err := router.ns.dial(t, "udp", n.nodePort())
@@ -631,7 +652,7 @@ func TestOutsidePathMTU(t *testing.T) {
 	})
 }
 
-// mtuTo is how large packets to an address may be as far as the pod has found out, in bytes.
+// mtuTo returns the pod's current path MTU to an address, in bytes.
 func (p *pod) mtuTo(a netip.Addr) (mtu int) {
 	t := p.node.mesh.t
 	t.Helper()
@@ -645,7 +666,7 @@ func (p *pod) mtuTo(a netip.Addr) (mtu int) {
 	return mtu
 }
 
-// discoverMTU has datagrams of a socket never be cut.
+// discoverMTU forbids fragmentation of a socket's datagrams.
 func discoverMTU(fd int, family netip.Addr) error {
 	if family.Is6() {
 		return unix.SetsockoptInt(fd, unix.SOL_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_DO)
@@ -653,8 +674,9 @@ func discoverMTU(fd int, family netip.Addr) error {
 	return unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DO)
 }
 
-// behind connects a machine to this one, which becomes a router, by a link of an MTU in bytes that the machine does not know of.
-func (c stranger) behind(t *testing.T, n *node, mtu int) stranger {
+// behind turns this machine into a router and connects a new one to it, by a
+// link whose MTU the new machine does not know.
+func (c externalHost) behind(t *testing.T, n *node, mtu int) externalHost {
 	t.Helper()
 	near, far, bits := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), 24
 	everything := netip.MustParsePrefix("0.0.0.0/0")
@@ -662,7 +684,7 @@ func (c stranger) behind(t *testing.T, n *node, mtu int) stranger {
 		near, far, bits = netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("2001:db8::2"), 64
 		everything = netip.MustParsePrefix("::/0")
 	}
-	machine := stranger{ns: newNamespace(t), addr: far}
+	machine := externalHost{ns: newNamespace(t), addr: far}
 	address := func(link string, a netip.Addr) netlink.Link {
 		l, err := netlink.LinkByName(link)
 		must(t, err)
@@ -672,7 +694,9 @@ func (c stranger) behind(t *testing.T, n *node, mtu int) stranger {
 	c.ns.do(t, func() {
 		sysctl(t, "net/ipv4/ip_forward", "1")
 		sysctl(t, "net/ipv6/conf/all/forwarding", "1")
-		must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs("narrow"), PeerName: "eth0", PeerNamespace: netlink.NsFd(int(machine.ns.handle))}))
+		must(t, netlink.LinkAdd(&netlink.Veth{
+			LinkAttrs: attrs("narrow"), PeerName: "eth0", PeerNamespace: netlink.NsFd(int(machine.ns.handle)),
+		}))
 		must(t, netlink.LinkSetMTU(address("narrow", near), mtu))
 		up(t, "narrow")
 	})
@@ -680,15 +704,18 @@ func (c stranger) behind(t *testing.T, n *node, mtu int) stranger {
 		up(t, "lo")
 		up(t, "eth0")
 		must(t, netlink.RouteAdd(&netlink.Route{
-			LinkIndex: address("eth0", far).Attrs().Index, Dst: ipNet(everything), Gw: near.AsSlice(), MTU: mtu, AdvMSS: underlayMTU - headerLen(far) - 20,
+			LinkIndex: address("eth0", far).Attrs().Index, Dst: ipNet(everything), Gw: near.AsSlice(), MTU: mtu,
+			AdvMSS: underlayMTU - headerLen(far) - 20,
 		}))
 	})
 	n.ns.do(t, func() {
 		eth0, err := netlink.LinkByName("eth0")
 		must(t, err)
-		must(t, netlink.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Dst: ipNet(netip.PrefixFrom(far, bits).Masked()), Gw: c.addr.AsSlice()}))
+		must(t, netlink.RouteAdd(&netlink.Route{
+			LinkIndex: eth0.Attrs().Index, Dst: ipNet(netip.PrefixFrom(far, bits).Masked()), Gw: c.addr.AsSlice(),
+		}))
 	})
-	settled(t, c.ns, machine.ns)
+	awaitReady(t, c.ns, machine.ns)
 	testenv.Eventually(t, "the machine behind the router reaches the node", func() bool {
 		_, err := machine.ns.dial(t, "tcp", netip.AddrPortFrom(n.row.Address, 9))
 		return errors.Is(err, unix.ECONNREFUSED)
@@ -696,14 +723,15 @@ func (c stranger) behind(t *testing.T, n *node, mtu int) stranger {
 	return machine
 }
 
-// TestPortsForOutsideRunOut: connections that can be told apart no more are refused, and counted; those that there are go on.
+// When the NAT ports run out, new connections are dropped and counted, and
+// existing ones continue.
 func TestPortsForOutsideRunOut(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newOutsideMesh(t, options{}, 1, 1)
 	n, client := m.nodes[0], newClient(t, m)
-	n.ns.do(t, func() { sysctl(t, "net/ipv4/ip_local_port_range", "1500 64400") }) // It leaves 1135.
+	n.ns.do(t, func() { sysctl(t, "net/ipv4/ip_local_port_range", "1500 64400") }) // leaves 1135
 	n.restart()
-	n.openOutside(n.nodePort(), false, m.nodes[1].addPod(300).tells())
+	n.openOutside(n.nodePort(), false, m.nodes[1].addPod(300).serveIdentify())
 	_, kept := client.ask(t, "tcp", n.nodePort())
 	defer kept.Close()
 	ports := make(map[uint16]bool)
@@ -716,7 +744,7 @@ func TestPortsForOutsideRunOut(t *testing.T) {
 		if conn == nil {
 			break
 		}
-		got, err := hear(conn)
+		got, err := readServedBy(conn)
 		must(t, err)
 		// It stays open, because the port of a closed connection may be reused.
 		t.Cleanup(func() { conn.Close() })
@@ -726,12 +754,14 @@ func TestPortsForOutsideRunOut(t *testing.T) {
 		ports[got.from.Port()] = true
 	}
 	if len(ports) < 500 || n.drops(datapath.DropNoNATPort) == 0 {
-		t.Errorf("%d connections got through, and then %d packets were dropped for want of a port", len(ports), n.drops(datapath.DropNoNATPort))
+		t.Errorf("%d connections got through, and then %d packets were dropped for want of a port",
+			len(ports), n.drops(datapath.DropNoNATPort))
 	}
 	exchange(t, kept, 1<<20)
 }
 
-// TestSecondFamilyFromOutside: a node whose underlay is of IPv4 serves an IPv6 address too, from its second pod range.
+// A node on an IPv4 underlay also serves an IPv6 address, using its second pod
+// range.
 func TestSecondFamilyFromOutside(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newOutsideMesh(t, options{ranges: []int{4, 6}}, 1, 1)
@@ -749,21 +779,24 @@ func TestSecondFamilyFromOutside(t *testing.T) {
 			sysctl(t, "net/ipv6/conf/eth0/disable_ipv6", "0")
 			eth0, err := netlink.LinkByName("eth0")
 			must(t, err)
-			must(t, netlink.AddrAdd(eth0, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(a, 64)), Flags: unix.IFA_F_NODAD}))
+			must(t, netlink.AddrAdd(eth0, &netlink.Addr{
+				IPNet: ipNet(netip.PrefixFrom(a, 64)), Flags: unix.IFA_F_NODAD,
+			}))
 		})
-		settled(t, ns)
+		awaitReady(t, ns)
 	}
 	for _, c := range []struct {
 		pod  *pod
 		from netip.Addr
 	}{{n.addPod(300), own}, {m.nodes[1].addPod(300), n.row.PodSides()[1]}} {
 		c.pod.row.Address = c.pod.row.Address6
-		c.pod.tells()
+		c.pod.serveIdentify()
 		n.openOutside(at, false, c.pod)
-		for _, network := range outsideWays {
+		for _, network := range outsideVariants {
 			got, conn := client.ask(t, network, at)
 			if got.by != c.pod.addr() || got.from.Addr() != c.from {
-				t.Errorf("%s: answered by %s, which saw %s; want %s and %s", network, got.by, got.from.Addr(), c.pod.addr(), c.from)
+				t.Errorf("%s: answered by %s, which saw %s; want %s and %s",
+					network, got.by, got.from.Addr(), c.pod.addr(), c.from)
 			}
 			if network == "tcp" {
 				exchange(t, conn, 1<<20)
@@ -774,19 +807,20 @@ func TestSecondFamilyFromOutside(t *testing.T) {
 	}
 }
 
-// A node asks from a port that is a service's for clients outside too, as the kernel knows of no such ports: the answer is the node's, and clients are served.
+// The kernel does not know about node ports, so a node may use one as a source
+// port. It must get its response, and external clients must still be served.
 func TestAnswersToAPortOfAService(t *testing.T) {
-	eachWay(t, func(t *testing.T, opts options) {
+	eachVariant(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1)
 		n, client := m.nodes[0], newClient(t, m)
-		client.ns.do(t, func() { serveTelling(t, netip.AddrPortFrom(client.addr, 53)) })
+		client.ns.do(t, func() { serveIdentifyOn(t, netip.AddrPortFrom(client.addr, 53)) })
 		at := netip.AddrPortFrom(n.row.Address, 40000)
-		served := n.addPod(300).tells()
+		served := n.addPod(300).serveIdentify()
 		n.openOutside(at, false, served)
-		for _, network := range outsideWays {
+		for _, network := range outsideVariants {
 			var own net.Conn
 			n.ns.do(t, func() {
-				d := net.Dialer{LocalAddr: net.UDPAddrFromAddrPort(at), Timeout: patience}
+				d := net.Dialer{LocalAddr: net.UDPAddrFromAddrPort(at), Timeout: packetTimeout}
 				if network == "tcp" {
 					d.LocalAddr = net.TCPAddrFromAddrPort(at)
 				}
@@ -800,9 +834,9 @@ func TestAnswersToAPortOfAService(t *testing.T) {
 			for range 2 {
 				if network == "udp" {
 					own.Write([]byte("?"))
-					must(t, own.SetReadDeadline(time.Now().Add(patience)))
+					must(t, own.SetReadDeadline(time.Now().Add(packetTimeout)))
 				}
-				if got, err := hear(own); err != nil || got.from != at {
+				if got, err := readServedBy(own); err != nil || got.from != at {
 					t.Errorf("%s: the machine outside answered %+v, %v; want that it saw %s", network, got, err, at)
 				}
 				if network == "tcp" {

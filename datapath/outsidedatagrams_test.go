@@ -18,14 +18,17 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// newEchoShop makes a client outside and a node, and what may be behind its node port, each of which sends back what it gets.
-func newEchoShop(t *testing.T, opts options) (n *node, client stranger, backends map[string]*pod) {
+// newEchoShop creates an external client, a node, and an echo server of each
+// kind that can back its node port.
+func newEchoShop(t *testing.T, opts options) (n *node, client externalHost, backends map[string]*pod) {
 	t.Helper()
 	m := newOutsideMesh(t, opts, 1, 2)
 	n, client = m.nodes[0], newClient(t, m)
 	backends = map[string]*pod{"a pod here": n.addPod(300), "a pod there": m.nodes[1].addPod(300)}
 	for i, where := range []string{"the node itself", "the other node itself"} {
-		backends[where] = &pod{node: m.nodes[i], ns: m.nodes[i].ns, row: identity.Endpoint{Address: m.nodes[i].row.Address}}
+		backends[where] = &pod{
+			node: m.nodes[i], ns: m.nodes[i].ns, row: identity.Endpoint{Address: m.nodes[i].row.Address},
+		}
 	}
 	for _, b := range backends {
 		b.ns.do(t, func() { serveEcho(t, netip.AddrPortFrom(b.addr(), 7080)) })
@@ -33,8 +36,9 @@ func newEchoShop(t *testing.T, opts options) (n *node, client stranger, backends
 	return n, client, backends
 }
 
-// dialUDP opens a socket whose datagrams may be cut on their way, as resolvers and servers of DNS have them.
-func (c stranger) dialUDP(t *testing.T, to netip.AddrPort) net.Conn {
+// dialUDP opens a socket that allows fragmentation, as DNS resolvers and
+// servers do.
+func (c externalHost) dialUDP(t *testing.T, to netip.AddrPort) net.Conn {
 	t.Helper()
 	conn, err := c.ns.dial(t, "udp", to)
 	must(t, err)
@@ -46,7 +50,8 @@ func (c stranger) dialUDP(t *testing.T, to netip.AddrPort) net.Conn {
 	return conn
 }
 
-// TestDatagramsOfAnySize: those of clients outside, and their answers, may be as large as UDP has them, whoever is the backend.
+// External clients' datagrams and their responses may have any size, with any
+// backend.
 func TestDatagramsOfAnySize(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
@@ -57,7 +62,7 @@ func TestDatagramsOfAnySize(t *testing.T) {
 				defer n.deleteOutsideTarget(backend)
 				conn := client.dialUDP(t, n.nodePort())
 				defer conn.Close()
-				if opts.underlay6 { // Nobody but the sender may cut a whole packet of IPv6, so it has to learn first what gets there.
+				if opts.underlay6 { // Only the sender may fragment IPv6, so it must learn the path MTU first.
 					testenv.Eventually(t, "a datagram as large as the client's link is answered", func() bool {
 						must(t, conn.SetDeadline(time.Now().Add(100*time.Millisecond)))
 						conn.Write(make([]byte, underlayMTU-48))
@@ -66,7 +71,7 @@ func TestDatagramsOfAnySize(t *testing.T) {
 					})
 				}
 				for _, size := range []int{1, 1363, 1400, 1452, 1472, 1473, 3000, 9000, 65000} {
-					must(t, conn.SetDeadline(time.Now().Add(patience)))
+					must(t, conn.SetDeadline(time.Now().Add(packetTimeout)))
 					sent, got := make([]byte, size), make([]byte, 65536)
 					rand.Read(sent)
 					conn.Write(sent)
@@ -83,7 +88,8 @@ func TestDatagramsOfAnySize(t *testing.T) {
 	})
 }
 
-// TestFragmentsInAnyOrder: a datagram of which the last fragment comes first arrives all the same. What is for nobody's service is left to the node's own processes.
+// A datagram arrives even if its last fragment is first. Fragments that are not
+// for a service are left to the node's stack.
 func TestFragmentsInAnyOrder(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
@@ -113,8 +119,8 @@ func TestFragmentsInAnyOrder(t *testing.T) {
 	})
 }
 
-// sendBackwards sends a datagram in fragments, of which the last one is the first.
-func (c stranger) sendBackwards(t *testing.T, from, to netip.AddrPort, id uint16, payload []byte) {
+// sendBackwards sends a datagram's fragments in reverse order.
+func (c externalHost) sendBackwards(t *testing.T, from, to netip.AddrPort, id uint16, payload []byte) {
 	t.Helper()
 	udp := binary.BigEndian.AppendUint16(nil, from.Port())
 	udp = binary.BigEndian.AppendUint16(udp, to.Port())
@@ -141,7 +147,8 @@ func (c stranger) sendBackwards(t *testing.T, from, to netip.AddrPort, id uint16
 	})
 }
 
-// fragment is an IP packet with a part of UDP's, at an offset in bytes.
+// fragment builds an IP fragment with part of a UDP datagram, at an offset in
+// bytes.
 func fragment(from, to netip.Addr, id uint16, at int, more bool, part []byte) []byte {
 	if from.Is4() {
 		ip := []byte{0x45, 0, 0, 0, byte(id >> 8), byte(id), 0, 0, 64, unix.IPPROTO_UDP, 0, 0}

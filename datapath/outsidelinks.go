@@ -14,24 +14,28 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nodeLink is what matters of a link to clients outside of the cluster.
+// nodeLink is an interface with its usable addresses.
 type nodeLink struct {
 	netlink.Link
 	addresses []netip.Prefix
 }
 
-// containerBridges are the names of bridges that only containers and virtual machines of this node are on: of Docker, of CNI's bridge plugin, kubenet, kube-router, Weave, libvirt,
-// LXC and LXD.
-var containerBridges = regexp.MustCompile(`^(docker\d+|br-[0-9a-f]{12}|cni\d+|cbr\d+|kube-bridge|weave|virbr\d+|lxcbr\d+|lxdbr\d+|incusbr\d+)$`)
+// containerBridges matches the bridges that connect only local containers and
+// VMs: those of Docker, the CNI bridge plugin, kubenet, kube-router, Weave,
+// libvirt, LXC and LXD.
+var containerBridges = regexp.MustCompile(
+	`^(docker\d+|br-[0-9a-f]{12}|cni\d+|cbr\d+|kube-bridge|weave|virbr\d+|lxcbr\d+|lxdbr\d+|incusbr\d+)$`)
 
-// ownAlias begins the alias of each link that agents make.
+// ownAlias starts the alias of every link that an agent creates.
 const ownAlias = "causeway "
 
-// isUplink tells whether packets of clients outside come by a link: by one that leads out of the node, and is no part of another. What leads to a container has no address on the
-// node, or one that is alone in its network.
+// isUplink reports whether a link leads out of the node, so that external
+// clients can arrive on it. A link to a container has either no address on the
+// node or only a host address.
 func isUplink(l nodeLink) bool {
 	a := l.Attrs()
-	if linkHeaders[a.EncapType] != ethernetHeader || a.RawFlags&unix.IFF_LOOPBACK != 0 || strings.HasPrefix(a.Alias, ownAlias) {
+	if linkHeaders[a.EncapType] != ethernetHeader || a.RawFlags&unix.IFF_LOOPBACK != 0 ||
+		strings.HasPrefix(a.Alias, ownAlias) {
 		return false
 	}
 	switch l.Type() {
@@ -47,7 +51,8 @@ func isUplink(l nodeLink) bool {
 	})
 }
 
-// uplinks returns those of the links that clients outside come by, besides the underlay's. What is received by a part of a bridge, or of a bond, is the whole's.
+// uplinks returns the indexes of the links on which external clients can
+// arrive. It skips bridge and bond members, whose packets arrive on the master.
 func uplinks(links []nodeLink) (indexes []int) {
 	vrfs := map[int]bool{0: true}
 	for _, l := range links {
@@ -76,8 +81,10 @@ func foreignOverlays(links []nodeLink) (indexes []int) {
 	return indexes
 }
 
-// nodeAddresses returns those at which a node port is answered: all that processes could listen at for others, as kube-proxy does it. Those of an agent's own links are between
-// agents, and those of kube-ipvs0 are services', which kube-proxy has left.
+// nodeAddresses returns the addresses that serve node ports. As with
+// kube-proxy, these are all externally reachable addresses. It excludes the
+// agent's own links, which only agents use, and kube-ipvs0, which holds Service
+// IPs that kube-proxy left behind.
 func nodeAddresses(links []nodeLink) (addresses []netip.Addr) {
 	for _, l := range links {
 		if strings.HasPrefix(l.Attrs().Alias, ownAlias) || l.Attrs().Name == "kube-ipvs0" {
@@ -93,7 +100,8 @@ func nodeAddresses(links []nodeLink) (addresses []netip.Addr) {
 	return slices.Compact(addresses)
 }
 
-// listNodeLinks lists the links of the calling thread's network namespace, with the addresses that can be used already.
+// listNodeLinks lists the links in the calling thread's network namespace,
+// without their tentative addresses.
 func listNodeLinks() ([]nodeLink, error) {
 	all, err := netlink.LinkList()
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
@@ -122,7 +130,8 @@ func listNodeLinks() ([]nodeLink, error) {
 // netlink subscription fails. The first call follows the subscription, so no
 // change is missed.
 func WatchLinks(ctx context.Context, changed func()) error {
-	socket, err := nl.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV6_IFADDR)
+	socket, err := nl.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR,
+		unix.RTNLGRP_IPV6_IFADDR)
 	if err != nil {
 		return fmt.Errorf("watching links and addresses: %w", err)
 	}
@@ -132,7 +141,7 @@ func WatchLinks(ctx context.Context, changed func()) error {
 		changed()
 		if _, _, err := socket.Receive(); ctx.Err() != nil {
 			return nil
-		} else if err != nil && !errors.Is(err, unix.ENOBUFS) { // Then there was more than fits.
+		} else if err != nil && !errors.Is(err, unix.ENOBUFS) { // ENOBUFS: events were lost.
 			return fmt.Errorf("watching links and addresses: %w", err)
 		}
 	}

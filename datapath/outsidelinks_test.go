@@ -16,11 +16,12 @@ import (
 	"causeway/lb"
 )
 
-// publicLink connects a node by a second link, eth1, to a machine that is behind it: the node gets near, and far is reached by a default route that counts only for what the node
-// sends as near. The node's other default route leads nowhere.
-func (n *node) publicLink(t *testing.T, near, far netip.Addr) stranger {
+// publicLink connects a node to a machine by a second link, eth1. The node gets
+// the address near, and reaches far by a default route that applies only to
+// packets from near. Its other default route leads nowhere.
+func (n *node) publicLink(t *testing.T, near, far netip.Addr) externalHost {
 	t.Helper()
-	client := stranger{ns: newNamespace(t), addr: far}
+	client := externalHost{ns: newNamespace(t), addr: far}
 	bits, gateway := 24, near.Next()
 	if near.Is6() {
 		bits = 64
@@ -33,13 +34,22 @@ func (n *node) publicLink(t *testing.T, near, far netip.Addr) stranger {
 		return l.Attrs().Index
 	}
 	n.ns.do(t, func() {
-		must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs("eth1"), PeerName: "eth0", PeerNamespace: netlink.NsFd(int(client.ns.handle))}))
+		must(t, netlink.LinkAdd(&netlink.Veth{
+			LinkAttrs: attrs("eth1"), PeerName: "eth0", PeerNamespace: netlink.NsFd(int(client.ns.handle)),
+		}))
 		up(t, "eth1")
 		sysctl(t, "net/ipv4/conf/eth1/rp_filter", "1")
-		must(t, netlink.RouteReplace(&netlink.Route{LinkIndex: n.linkIndexHere("eth0"), Dst: everything, Gw: n.mesh.nodes[1].row.Address.AsSlice()}))
-		must(t, netlink.RouteReplace(&netlink.Route{LinkIndex: address("eth1", near, bits), Dst: everything, Gw: gateway.AsSlice(), Table: 100}))
+		must(t, netlink.RouteReplace(&netlink.Route{
+			LinkIndex: n.linkIndexHere("eth0"), Dst: everything, Gw: n.mesh.nodes[1].row.Address.AsSlice(),
+		}))
+		must(t, netlink.RouteReplace(&netlink.Route{
+			LinkIndex: address("eth1", near, bits), Dst: everything, Gw: gateway.AsSlice(), Table: 100,
+		}))
 		rule := netlink.NewRule()
-		rule.Src, rule.Table, rule.Priority, rule.Family = ipNet(netip.PrefixFrom(near, near.BitLen())), 100, 1000, familyOf(near)
+		rule.Src = ipNet(netip.PrefixFrom(near, near.BitLen()))
+		rule.Table = 100
+		rule.Priority = 1000
+		rule.Family = familyOf(near)
 		if err := netlink.RuleAdd(rule); err != nil && !os.IsExist(err) {
 			t.Fatal(err)
 		}
@@ -49,9 +59,11 @@ func (n *node) publicLink(t *testing.T, near, far netip.Addr) stranger {
 		up(t, "eth0")
 		address("lo", far, far.BitLen())
 		link := address("eth0", gateway, bits)
-		must(t, netlink.RouteAdd(&netlink.Route{LinkIndex: link, Dst: everything, Gw: near.AsSlice(), Src: far.AsSlice()}))
+		must(t, netlink.RouteAdd(&netlink.Route{
+			LinkIndex: link, Dst: everything, Gw: near.AsSlice(), Src: far.AsSlice(),
+		}))
 	})
-	settled(t, client.ns, n.ns)
+	awaitReady(t, client.ns, n.ns)
 	return client
 }
 
@@ -62,14 +74,14 @@ func familyOf(a netip.Addr) int {
 	return unix.AF_INET
 }
 
-// linkIndexHere is linkIndex for who is in the node's namespace already.
+// linkIndexHere is linkIndex for a caller that is already in the node's namespace.
 func (n *node) linkIndexHere(name string) int {
 	l, err := netlink.LinkByName(name)
 	must(n.mesh.t, err)
 	return l.Attrs().Index
 }
 
-// serveLinks has the node look at its links, and returns the addresses that it answers at.
+// serveLinks rescans the node's links, and returns the addresses that it serves.
 func (n *node) serveLinks(t *testing.T) (addresses []netip.Addr) {
 	t.Helper()
 	n.ns.do(t, func() {
@@ -80,10 +92,11 @@ func (n *node) serveLinks(t *testing.T) (addresses []netip.Addr) {
 	return addresses
 }
 
-// TestNodePortOnEachLink: clients behind a second link, which comes while the agent runs and is made anew, are answered there by whichever backend, from the address that they named.
+// A second link is added and recreated while the agent runs. Clients behind it get
+// responses from any backend on that link, from the address that they dialed.
 func TestNodePortOnEachLink(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
-	eachWay(t, func(t *testing.T, opts options) {
+	eachVariant(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1)
 		n := m.nodes[0]
 		near, far := netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("192.0.2.9")
@@ -91,9 +104,9 @@ func TestNodePortOnEachLink(t *testing.T) {
 			near, far = netip.MustParseAddr("2001:db8:1::1"), netip.MustParseAddr("2001:db8:9::9")
 		}
 		at := netip.AddrPortFrom(near, nodePort)
-		backends := []*pod{n.addPod(300).tells(), m.nodes[1].addPod(301).tells()}
+		backends := []*pod{n.addPod(300).serveIdentify(), m.nodes[1].addPod(301).serveIdentify()}
 		for _, node := range m.nodes {
-			node.ns.do(t, func() { serveTelling(t, netip.AddrPortFrom(node.row.Address, 7080)) })
+			node.ns.do(t, func() { serveIdentifyOn(t, netip.AddrPortFrom(node.row.Address, 7080)) })
 			backends = append(backends, &pod{node: node, row: identity.Endpoint{Address: node.row.Address}})
 		}
 		for _, life := range []string{"a new link", "the link made anew"} {
@@ -103,7 +116,7 @@ func TestNodePortOnEachLink(t *testing.T) {
 			}
 			for _, backend := range backends {
 				n.openOutside(at, false, backend)
-				for _, network := range outsideWays {
+				for _, network := range outsideVariants {
 					got, conn := client.ask(t, network, at)
 					if got.by != backend.addr() {
 						t.Errorf("%s, %s: answered by %s, want %s", life, network, got.by, backend.addr())
@@ -133,7 +146,8 @@ func TestNodePortOnEachLink(t *testing.T) {
 	})
 }
 
-// TestNodePortForTheNodeItself: a node's own processes get to node ports at its loopback address. A pod's loopback address is the pod's.
+// A node's own processes reach node ports at its loopback address. A pod's
+// loopback address is not affected.
 func TestNodePortForTheNodeItself(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
@@ -148,7 +162,7 @@ func TestNodePortForTheNodeItself(t *testing.T) {
 			f.Address, f.Port = at.Addr(), at.Port()
 			must(t, n.dp.Frontends().Update(t.Context(), f))
 		}
-		for _, network := range outsideWays {
+		for _, network := range outsideVariants {
 			conn, err := n.ns.dial(t, network, at)
 			if err != nil {
 				t.Fatal(err)
@@ -156,7 +170,8 @@ func TestNodePortForTheNodeItself(t *testing.T) {
 			conn.Write([]byte("?"))
 			who := make([]byte, 64)
 			if length, err := conn.Read(who); string(who[:length]) != local.addr().String() {
-				t.Errorf("%s: a process of the node is answered by %q, want %s: %v", network, who[:length], local.addr(), err)
+				t.Errorf("%s: a process of the node is answered by %q, want %s: %v",
+					network, who[:length], local.addr(), err)
 			}
 			conn.Close()
 		}

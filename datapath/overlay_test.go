@@ -11,13 +11,14 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// TestOverlayTakesOnlyWhatTheSenderMaySend sends hand-made VXLAN packets from one node to another.
+// TestOverlayTakesOnlyWhatTheSenderMaySend sends crafted VXLAN packets from one
+// node to another.
 func TestOverlayTakesOnlyWhatTheSenderMaySend(t *testing.T) {
-	eachWay(t, func(t *testing.T, opts options) {
+	eachVariant(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2, 1)
 		sender, receiver, third := m.nodes[0], m.nodes[1], m.nodes[2]
 		client, pod := sender.addPod(300), receiver.addPod(300)
-		stranger := newStranger(t, m)
+		external := newExternalNamespace(t, m)
 		inbox := pod.inbox(7002)
 		own, foreign := uint32(client.row.Identity), uint32(pod.row.Identity)
 
@@ -28,7 +29,7 @@ func TestOverlayTakesOnlyWhatTheSenderMaySend(t *testing.T) {
 			from   namespace
 			vni    uint32
 			packet packet
-			drop   string // empty: it arrives
+			drop   string // empty if it arrives
 		}{
 			{"its own identity", sender.ns, own, good, ""},
 			{"a pod that is not known yet", sender.ns, own, with(func(p *packet) { p.src = sender.inRange(200) }), ""},
@@ -46,7 +47,7 @@ func TestOverlayTakesOnlyWhatTheSenderMaySend(t *testing.T) {
 			{"itself as the host", sender.ns, 1, with(func(p *packet) { p.src = sender.row.Address }), ""},
 			{"itself with a pod's address", sender.ns, 6, good, datapath.DropForeignIdentity},
 			{"itself with another node's address", sender.ns, 6, with(func(p *packet) { p.src = receiver.row.Address }), datapath.DropForeignIdentity},
-			{"from a stranger", stranger, own, good, datapath.DropUnknownNode},
+			{"from a stranger", external, own, good, datapath.DropUnknownNode},
 			{"to nobody", sender.ns, own, with(func(p *packet) { p.dst = receiver.inRange(200) }), datapath.DropNoEndpoint},
 			{"to the world", sender.ns, own, with(func(p *packet) { p.dst = outsider(p.dst) }), datapath.DropNoEndpoint},
 			{"last hop", sender.ns, own, with(func(p *packet) { p.ttl = 1 }), datapath.DropTTLExpired},
@@ -70,8 +71,10 @@ func TestOverlayTakesOnlyWhatTheSenderMaySend(t *testing.T) {
 					}
 					return
 				}
-				testenv.Eventually(t, "the drop is counted as "+c.drop, func() bool { return receiver.drops(c.drop) == before+1 })
-				// What is sent after it is all that arrives.
+				testenv.Eventually(t, "the drop is counted as "+c.drop, func() bool {
+					return receiver.drops(c.drop) == before+1
+				})
+				// Only the packet that follows it may arrive.
 				last := good
 				last.payload = []byte("good")
 				if _, err := mustDial(t, sender.ns, receiver.row.Address).Write(vxlan(own, last.bytes())); err != nil {
@@ -85,7 +88,7 @@ func TestOverlayTakesOnlyWhatTheSenderMaySend(t *testing.T) {
 	})
 }
 
-// TestNodeSendsNothingToNobody: the node's own packets into the tunnel need a known address.
+// The node's own packets enter the tunnel only for a known address.
 func TestNodeSendsNothingToNobody(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
@@ -111,14 +114,14 @@ func TestNodeSendsNothingToNobody(t *testing.T) {
 	})
 }
 
-// newStranger is a machine on the underlay that is no node.
-func newStranger(t *testing.T, m *mesh) namespace {
+// newExternalNamespace creates a machine on the underlay that is not a node.
+func newExternalNamespace(t *testing.T, m *mesh) namespace {
 	t.Helper()
 	bare := &mesh{t: t, underlay: m.underlay, options: m.options}
 	bare.options.bare = true
 	bare.nodes = make([]*node, 9)
 	bare.addNode(9, 9)
-	settled(t, m.underlay, bare.nodes[9].ns)
+	awaitReady(t, m.underlay, bare.nodes[9].ns)
 	return bare.nodes[9].ns
 }
 
@@ -150,7 +153,7 @@ func (p *pod) inbox(port uint16) (in inbox) {
 func (in inbox) next(t *testing.T) string {
 	t.Helper()
 	buf := make([]byte, 65536)
-	in.conn.SetReadDeadline(time.Now().Add(patience))
+	in.conn.SetReadDeadline(time.Now().Add(packetTimeout))
 	n, _, err := in.conn.ReadFromUDP(buf)
 	if err != nil {
 		t.Fatalf("nothing arrived: %v", err)

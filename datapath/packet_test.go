@@ -6,7 +6,8 @@ import (
 	"net/netip"
 )
 
-// packet is an Ethernet frame with IPv4 or IPv6, as its source is, and UDP, whose zero fields are filled in with what a well-behaved sender writes.
+// packet is an Ethernet frame with UDP over the IP family of its source. Zero
+// fields get valid defaults.
 type packet struct {
 	srcMAC, dstMAC string
 	etherType      uint16
@@ -44,7 +45,7 @@ func (p packet) ipv4() []byte {
 	b = append(b, p.src.AsSlice()...)
 	b = append(b, p.dst.AsSlice()...)
 	binary.BigEndian.PutUint16(b[10:], checksum(b))
-	return append(b, p.udp()...) // The checksum may be left out over IPv4.
+	return append(b, p.udp()...) // The checksum is optional over IPv4.
 }
 
 func (p packet) ipv6() []byte {
@@ -64,7 +65,8 @@ func (p packet) udp() []byte {
 	return append(b, p.payload...)
 }
 
-// pseudoHeader is what the checksum of UDP is over (RFC 8200, section 8.1); with a right one it is 0.
+// pseudoHeader returns the bytes that the UDP checksum covers (RFC 8200,
+// section 8.1). Their checksum is 0 if it is valid.
 func pseudoHeader(src, dst netip.Addr, udp []byte) []byte {
 	b := append(src.AsSlice(), dst.AsSlice()...)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(udp)))
@@ -75,7 +77,7 @@ func pseudoHeader(src, dst netip.Addr, udp []byte) []byte {
 	return b
 }
 
-// etherType is that of the address's family.
+// etherType returns the EtherType of the address's family.
 func etherType(a netip.Addr) uint16 {
 	if a.Is6() {
 		return 0x86dd
@@ -83,7 +85,7 @@ func etherType(a netip.Addr) uint16 {
 	return 0x0800
 }
 
-// headerLen is the length of an IP header of the address's family, in bytes.
+// headerLen returns the IP header length of the address's family, in bytes.
 func headerLen(a netip.Addr) int {
 	if a.Is6() {
 		return 40
@@ -91,7 +93,8 @@ func headerLen(a netip.Addr) int {
 	return 20
 }
 
-// hopsAt is where the TTL or hop limit is in a frame of the address's family.
+// hopsAt returns the offset of the TTL or hop limit in a frame of the address's
+// family.
 func hopsAt(a netip.Addr) int {
 	if a.Is6() {
 		return 14 + 7
@@ -110,7 +113,8 @@ func mac(s string) net.HardwareAddr {
 	return hw
 }
 
-// checksum is that of RFC 1071; over a header with a right one it is 0.
+// checksum returns the Internet checksum (RFC 1071), which is 0 over a valid
+// header.
 func checksum(b []byte) uint16 {
 	sum := uint32(0)
 	for i := 0; i+1 < len(b); i += 2 {
@@ -127,7 +131,8 @@ func vxlan(vni uint32, frame []byte) []byte {
 	return append([]byte{8, 0, 0, 0, byte(vni >> 16), byte(vni >> 8), byte(vni), 0}, frame...)
 }
 
-// fragments cuts an IP packet without Ethernet header, each piece but the last with so many bytes of it, a multiple of 8.
+// fragments splits an IP packet that has no Ethernet header. Each fragment but
+// the last carries size bytes, a multiple of 8.
 func fragments(ip []byte, size int) (pieces [][]byte) {
 	header := 20
 	if ip[0]>>4 == 6 {

@@ -18,7 +18,7 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// openFaults makes the mesh's underlay subject to faults.
+// openFaults enables fault injection on the mesh's underlay.
 func (m *mesh) openFaults() *fault.Faults {
 	m.t.Helper()
 	faults, err := fault.Open(mountBPF(m.t))
@@ -36,7 +36,8 @@ func (m *mesh) openFaults() *fault.Faults {
 	return faults
 }
 
-// answered tells whether a datagram of so many bytes comes back. It is sent three times, and the last is waited for so long.
+// answered reports whether a datagram of size bytes is echoed. It tries three
+// times, and last is the timeout of the final attempt.
 func answered(t *testing.T, from namespace, to netip.AddrPort, size int, last time.Duration) bool {
 	t.Helper()
 	conn, err := from.dial(t, "udp", to)
@@ -56,13 +57,16 @@ func answered(t *testing.T, from namespace, to netip.AddrPort, size int, last ti
 	return false
 }
 
-// stream sends bytes in segments of at most so many and reads them back. An error says that they don't come for so long.
+// stream sends data in segments of at most segment bytes, and reads it back. It
+// fails if that takes longer than wait.
 func stream(t *testing.T, from namespace, to netip.AddrPort, segment int, wait time.Duration) (err error) {
 	t.Helper()
 	from.do(t, func() {
-		dialer := net.Dialer{Timeout: patience, Control: func(_, _ string, raw syscall.RawConn) error {
+		dialer := net.Dialer{Timeout: packetTimeout, Control: func(_, _ string, raw syscall.RawConn) error {
 			var failed error
-			err := raw.Control(func(fd uintptr) { failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, segment) })
+			err := raw.Control(func(fd uintptr) {
+				failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, segment)
+			})
 			return errors.Join(err, failed)
 		}}
 		var conn net.Conn
@@ -79,7 +83,7 @@ func stream(t *testing.T, from namespace, to netip.AddrPort, segment int, wait t
 	return err
 }
 
-// TestPathMTU: what is larger is lost without a word, and it alone.
+// Exactly the packets above the MTU are dropped, silently.
 func TestPathMTU(t *testing.T) {
 	m := newMesh(t, options{bare: true}, 1, 2)
 	a, b := m.nodes[0], m.nodes[1]
@@ -96,32 +100,34 @@ func TestPathMTU(t *testing.T) {
 		{"back", b.row.Address, a.row.Address},
 	} {
 		must(t, faults.SetMTU(c.from, c.to, 1400))
-		if !answered(t, a.ns, at, 1400-headers, patience) {
+		if !answered(t, a.ns, at, 1400-headers, packetTimeout) {
 			t.Errorf("%s: what fits is lost", c.name)
 		}
 		if answered(t, a.ns, at, 1400-headers+1, 100*time.Millisecond) {
 			t.Errorf("%s: what is too large is carried", c.name)
 		}
 		// TCP hands the kernel more than a segment at once.
-		if err := stream(t, a.ns, at, 1360, patience); err != nil {
+		if err := stream(t, a.ns, at, 1360, packetTimeout); err != nil {
 			t.Errorf("%s: segments that fit don't arrive: %v", c.name, err)
 		}
 		if err := stream(t, a.ns, at, 1361, time.Second); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("%s: segments that don't fit: %v", c.name, err)
 		}
 		list, err := faults.ListMTUs()
-		if err != nil || len(list) != 1 || list[0].From != c.from || list[0].To != c.to || list[0].MTU != 1400 || list[0].Lost < 3 {
+		if err != nil || len(list) != 1 || list[0].From != c.from || list[0].To != c.to || list[0].MTU != 1400 ||
+			list[0].Lost < 3 {
 			t.Errorf("%s: the list is %+v, %v", c.name, list, err)
 		}
 		must(t, faults.SetMTU(c.from, c.to, 0))
-		if !answered(t, a.ns, at, 1500-headers, patience) {
+		if !answered(t, a.ns, at, 1500-headers, packetTimeout) {
 			t.Errorf("%s: still lost", c.name)
 		}
 	}
 
 	must(t, faults.SetMTU(b.row.Address, a.row.Address, 1300))
 	must(t, faults.SetMTU(a.row.Address, b.row.Address, fault.MaxMTU))
-	if list, err := faults.ListMTUs(); err != nil || len(list) != 2 || !slices.IsSortedFunc(list, func(a, b fault.PathMTU) int { return a.From.Compare(b.From) }) {
+	if list, err := faults.ListMTUs(); err != nil || len(list) != 2 ||
+		!slices.IsSortedFunc(list, func(a, b fault.PathMTU) int { return a.From.Compare(b.From) }) {
 		t.Errorf("the list is %+v, %v", list, err)
 	}
 	must(t, faults.Clear())
@@ -138,7 +144,8 @@ func TestPathMTU(t *testing.T) {
 	}
 }
 
-// TestPathMTUInTheTunnel: pods' packets count with the tunnel's headers, their segments too, and echoes of their size find it.
+// The limit applies to pod packets and GSO segments including the tunnel
+// headers, and probes of the same size detect it.
 func TestPathMTUInTheTunnel(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newPodsMesh(t, options{}, 1, 2)
@@ -149,8 +156,8 @@ func TestPathMTUInTheTunnel(t *testing.T) {
 	must(t, faults.SetMTU(a.row.Address, b.row.Address, 1400))
 	must(t, faults.SetMTU(b.row.Address, a.row.Address, 1390))
 
-	const segment = 1390 - 50 - 40 // TCP's options are part of it
-	if err := stream(t, client.ns, at, segment, patience); err != nil {
+	const segment = 1390 - 50 - 40 // includes the TCP options
+	if err := stream(t, client.ns, at, segment, packetTimeout); err != nil {
 		t.Errorf("segments that fit don't arrive: %v", err)
 	}
 	if err := stream(t, client.ns, at, segment+1, time.Second); !errors.Is(err, os.ErrDeadlineExceeded) {

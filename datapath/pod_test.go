@@ -28,7 +28,7 @@ type skBuff struct {
 	_       uint64
 }
 
-// outsider is an address outside of the mesh, of the family of a.
+// outsider returns an address outside the mesh, in the family of a.
 func outsider(a netip.Addr) netip.Addr {
 	if a.Is6() {
 		return netip.MustParseAddr("2001:db8::1")
@@ -36,7 +36,7 @@ func outsider(a netip.Addr) netip.Addr {
 	return netip.MustParseAddr("192.0.2.1")
 }
 
-// serviceAddress is an address of a range for services, of the family of a.
+// serviceAddress returns an address in a service CIDR, in the family of a.
 func serviceAddress(a netip.Addr) netip.Addr {
 	if a.Is6() {
 		return netip.MustParseAddr("fd00:64::1:1")
@@ -55,13 +55,17 @@ func testPodProgram(t *testing.T, opts options) {
 	n := m.nodes[0]
 	pod, neighbour, remote := n.addPod(300), n.addPod(301), m.nodes[1].addPod(300)
 	must(t, n.dp.SetBlackholes([]netip.Prefix{
-		netip.MustParsePrefix("10.1.0.0/16"), netip.MustParsePrefix("10.2.0.0/16"), netip.MustParsePrefix("100.64.0.0/10"),
-		netip.MustParsePrefix("fd00:10:1::/48"), netip.MustParsePrefix("fd00:10:2::/48"), netip.MustParsePrefix("fd00:64::/96"),
+		netip.MustParsePrefix("10.1.0.0/16"), netip.MustParsePrefix("10.2.0.0/16"),
+		netip.MustParsePrefix("100.64.0.0/10"),
+		netip.MustParsePrefix("fd00:10:1::/48"), netip.MustParsePrefix("fd00:10:2::/48"),
+		netip.MustParsePrefix("fd00:64::/96"),
 	}))
 	host := func(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
-	gone := identity.Address{ClusterID: 1, Prefix: host(n.inRange(99)), Identity: 1<<16 | 300, NodeAddress: n.row.Address}
+	gone := identity.Address{
+		ClusterID: 1, Prefix: host(n.inRange(99)), Identity: 1<<16 | 300, NodeAddress: n.row.Address,
+	}
 	must(t, n.dp.Addresses().Update(t.Context(), gone))
-	// Nodes to which there is no way, a narrow one, and one that the map does not have.
+	// One node is unreachable, one has a low MTU, and one is missing from the map.
 	way := n.tunnelTo(m.nodes[2])
 	way.Mode = identity.TunnelClosed
 	must(t, n.dp.Tunnels().Update(t.Context(), way))
@@ -69,7 +73,9 @@ func testPodProgram(t *testing.T, opts options) {
 	way.MTU = 1300
 	must(t, n.dp.Tunnels().Update(t.Context(), way))
 	closed, narrow := m.nodes[2].addPod(300), m.nodes[3].addPod(300)
-	lost := identity.Address{ClusterID: 2, Prefix: host(m.nodes[1].inRange(98)), Identity: 2<<16 | 300, NodeAddress: outsider(n.row.Address)}
+	lost := identity.Address{
+		ClusterID: 2, Prefix: host(m.nodes[1].inRange(98)), Identity: 2<<16 | 300, NodeAddress: outsider(n.row.Address),
+	}
 	must(t, n.dp.Addresses().Update(t.Context(), lost))
 
 	headers, mtu := headerLen(pod.addr())+8, m.options.podMTU()
@@ -84,46 +90,109 @@ func testPodProgram(t *testing.T, opts options) {
 		gso     uint32
 		verdict uint32
 		drop    string
-		hop     bool // the packet comes out with one hop less
+		hop     bool // the hop count is decremented
 	}{
-		"to a pod of another node":      {packet: good, verdict: verdictRedirect, hop: true},
-		"to a pod of this node":         {packet: to(neighbour.addr()), verdict: verdictRedirect, hop: true},
-		"to this node":                  {packet: with(func(p *packet) { p.dst = n.row.Address }), verdict: verdictPass},
-		"to the world":                  {packet: to(outsider(pod.addr())), verdict: verdictPass},
-		"ARP":                           {packet: with(func(p *packet) { p.etherType = 0x0806 }), verdict: verdictPass},
-		"another pod's address":         {packet: with(func(p *packet) { p.src = neighbour.addr() }), verdict: verdictDrop, drop: datapath.DropSpoofedAddress},
-		"nobody's address":              {packet: with(func(p *packet) { p.src = outsider(p.src) }), verdict: verdictDrop, drop: datapath.DropSpoofedAddress},
-		"a remote pod's address":        {packet: with(func(p *packet) { p.src = remote.addr() }), verdict: verdictDrop, drop: datapath.DropSpoofedAddress},
-		"another MAC":                   {packet: with(func(p *packet) { p.srcMAC = "02:00:00:00:00:99" }), verdict: verdictDrop, drop: datapath.DropSpoofedMAC},
-		"last hop, to another node":     {packet: with(func(p *packet) { p.ttl = 1 }), verdict: verdictDrop, drop: datapath.DropTTLExpired},
-		"last hop, on this node":        {packet: with(func(p *packet) { p.ttl, p.dst = 1, neighbour.addr() }), verdict: verdictDrop, drop: datapath.DropTTLExpired},
-		"to a pod address of nobody":    {packet: to(m.nodes[1].inRange(200)), verdict: verdictDrop, drop: datapath.DropUnusedAddress},
-		"to no service":                 {packet: to(serviceAddress(pod.addr())), verdict: verdictDrop, drop: datapath.DropUnusedAddress},
-		"to a pod that is just leaving": {packet: to(n.inRange(99)), verdict: verdictDrop, drop: datapath.DropNoEndpoint},
-		"to a node that must be sent to encrypted and cannot be": {packet: to(closed.addr()), verdict: verdictDrop, drop: datapath.DropUnencrypted},
-		"to a node that there is not":                            {packet: to(m.nodes[1].inRange(98)), verdict: verdictDrop, drop: datapath.DropNoNode},
-		"full size":                                              {packet: sized(mtu), verdict: verdictRedirect, hop: true},
-		"one byte too big":                                       {packet: sized(mtu + 1), verdict: verdictRedirect, drop: datapath.DropTooBig},
-		"big, but segmented":                                     {packet: sized(3000), gso: uint32(mtu - headers), verdict: verdictRedirect, hop: true},
-		"segments too big":                                       {packet: sized(3000), gso: uint32(mtu - headers + 1), verdict: verdictRedirect, drop: datapath.DropTooBig},
-		"full size of a narrow way":                              {packet: narrowed(1300), verdict: verdictRedirect, hop: true},
-		"too big for a narrow way":                               {packet: narrowed(1301), verdict: verdictRedirect, drop: datapath.DropTooBig},
-		"segments too big for the way":                           {packet: narrowed(3000), gso: uint32(1300 - headers + 1), verdict: verdictRedirect, drop: datapath.DropTooBig},
-		"with what nobody reads":                                 {packet: with(func(p *packet) { p.protocol = 60 }), verdict: verdictRedirect, hop: true}, // IPv6's destination options
-		"IPv6 from nobody's address":                             {raw: ipv6Frame("2001:db8::1"), verdict: verdictDrop, drop: datapath.DropSpoofedAddress},
-		"IPv6 router solicitation":                               {raw: ipv6Frame("ff02::2"), verdict: verdictDrop, drop: datapath.DropIPv6LinkLocal},
-		"IPv6 neighbour solicitation":                            {raw: ipv6Frame("ff02::1:ff00:1"), verdict: verdictDrop, drop: datapath.DropIPv6LinkLocal},
-		"IPv6 to a neighbour":                                    {raw: ipv6Frame("fe80::7"), verdict: verdictDrop, drop: datapath.DropIPv6LinkLocal},
-		"a protocol nobody knows":                                {packet: with(func(p *packet) { p.etherType = 0x88b5 }), verdict: verdictDrop, drop: datapath.DropNotIP},
-		"with half a header":                                     {raw: withByte(good.bytes(), 14, 0x44), verdict: verdictDrop, drop: datapath.DropMalformed},
-		"of version 5":                                           {raw: withByte(good.bytes(), 14, 0x55), verdict: verdictDrop, drop: datapath.DropMalformed},
-		"of the other version":                                   {raw: withByte(good.bytes(), 14, good.bytes()[14]^0x20), verdict: verdictDrop, drop: datapath.DropMalformed},
+		"to a pod of another node": {packet: good, verdict: verdictRedirect, hop: true},
+		"to a pod of this node":    {packet: to(neighbour.addr()), verdict: verdictRedirect, hop: true},
+		"to this node": {
+			packet: with(func(p *packet) { p.dst = n.row.Address }), verdict: verdictPass,
+		},
+		"to the world": {packet: to(outsider(pod.addr())), verdict: verdictPass},
+		"ARP":          {packet: with(func(p *packet) { p.etherType = 0x0806 }), verdict: verdictPass},
+		"another pod's address": {
+			packet: with(func(p *packet) { p.src = neighbour.addr() }), verdict: verdictDrop,
+			drop: datapath.DropSpoofedAddress,
+		},
+		"nobody's address": {
+			packet: with(func(p *packet) { p.src = outsider(p.src) }), verdict: verdictDrop,
+			drop: datapath.DropSpoofedAddress,
+		},
+		"a remote pod's address": {
+			packet: with(func(p *packet) { p.src = remote.addr() }), verdict: verdictDrop,
+			drop: datapath.DropSpoofedAddress,
+		},
+		"another MAC": {
+			packet: with(func(p *packet) { p.srcMAC = "02:00:00:00:00:99" }), verdict: verdictDrop,
+			drop: datapath.DropSpoofedMAC,
+		},
+		"last hop, to another node": {
+			packet: with(func(p *packet) { p.ttl = 1 }), verdict: verdictDrop, drop: datapath.DropTTLExpired,
+		},
+		"last hop, on this node": {
+			packet: with(func(p *packet) { p.ttl, p.dst = 1, neighbour.addr() }), verdict: verdictDrop,
+			drop: datapath.DropTTLExpired,
+		},
+		"to a pod address of nobody": {
+			packet: to(m.nodes[1].inRange(200)), verdict: verdictDrop, drop: datapath.DropUnusedAddress,
+		},
+		"to no service": {
+			packet: to(serviceAddress(pod.addr())), verdict: verdictDrop, drop: datapath.DropUnusedAddress,
+		},
+		"to a pod that is just leaving": {
+			packet: to(n.inRange(99)), verdict: verdictDrop, drop: datapath.DropNoEndpoint,
+		},
+		"to a node that must be sent to encrypted and cannot be": {
+			packet: to(closed.addr()), verdict: verdictDrop, drop: datapath.DropUnencrypted,
+		},
+		"to a node that there is not": {
+			packet: to(m.nodes[1].inRange(98)), verdict: verdictDrop, drop: datapath.DropNoNode,
+		},
+		"full size": {
+			packet: sized(mtu), verdict: verdictRedirect, hop: true,
+		},
+		"one byte too big": {
+			packet: sized(mtu + 1), verdict: verdictRedirect, drop: datapath.DropTooBig,
+		},
+		"big, but segmented": {
+			packet: sized(3000), gso: uint32(mtu - headers), verdict: verdictRedirect, hop: true,
+		},
+		"segments too big": {
+			packet: sized(3000), gso: uint32(mtu - headers + 1), verdict: verdictRedirect, drop: datapath.DropTooBig,
+		},
+		"full size of a narrow way": {
+			packet: narrowed(1300), verdict: verdictRedirect, hop: true,
+		},
+		"too big for a narrow way": {
+			packet: narrowed(1301), verdict: verdictRedirect, drop: datapath.DropTooBig,
+		},
+		"segments too big for the way": {
+			packet: narrowed(3000), gso: uint32(1300 - headers + 1), verdict: verdictRedirect,
+			drop: datapath.DropTooBig,
+		},
+		// IPv6 destination options
+		"with what nobody reads": {
+			packet: with(func(p *packet) { p.protocol = 60 }), verdict: verdictRedirect, hop: true,
+		},
+		"IPv6 from nobody's address": {
+			raw: ipv6Frame("2001:db8::1"), verdict: verdictDrop, drop: datapath.DropSpoofedAddress,
+		},
+		"IPv6 router solicitation": {
+			raw: ipv6Frame("ff02::2"), verdict: verdictDrop, drop: datapath.DropIPv6LinkLocal,
+		},
+		"IPv6 neighbour solicitation": {
+			raw: ipv6Frame("ff02::1:ff00:1"), verdict: verdictDrop, drop: datapath.DropIPv6LinkLocal,
+		},
+		"IPv6 to a neighbour": {
+			raw: ipv6Frame("fe80::7"), verdict: verdictDrop, drop: datapath.DropIPv6LinkLocal,
+		},
+		"a protocol nobody knows": {
+			packet: with(func(p *packet) { p.etherType = 0x88b5 }), verdict: verdictDrop, drop: datapath.DropNotIP,
+		},
+		"with half a header": {
+			raw: withByte(good.bytes(), 14, 0x44), verdict: verdictDrop, drop: datapath.DropMalformed,
+		},
+		"of version 5": {
+			raw: withByte(good.bytes(), 14, 0x55), verdict: verdictDrop, drop: datapath.DropMalformed,
+		},
+		"of the other version": {
+			raw: withByte(good.bytes(), 14, good.bytes()[14]^0x20), verdict: verdictDrop, drop: datapath.DropMalformed,
+		},
 	}
 	if pod.addr().Is6() {
-		delete(cases, "with half a header") // IPv6's has one length alone.
+		delete(cases, "with half a header") // The IPv6 header has a fixed length.
 	}
 	if pod.addr().Is6() != n.row.Address.Is6() {
-		delete(cases, "to this node") // It has no address of the pod's family.
+		delete(cases, "to this node") // The node has no address in the pod's family.
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
@@ -153,7 +222,8 @@ func testPodProgram(t *testing.T, opts options) {
 	}
 }
 
-// expectHop checks that the IP packet of the address's family has come out with one hop less, and is the same otherwise.
+// expectHop checks that the IP packet is unchanged except for a decremented hop
+// count.
 func expectHop(t *testing.T, in, out []byte, family netip.Addr) {
 	t.Helper()
 	at := hopsAt(family)
@@ -172,7 +242,7 @@ func expectHop(t *testing.T, in, out []byte, family netip.Addr) {
 	}
 }
 
-// TestPodProgramMAC: a pod gets packets as if from the gateway.
+// A pod receives packets with the gateway's MAC as the source.
 func TestPodProgramMAC(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
 	from, to := n.addPod(300), n.addPod(301)
@@ -208,7 +278,7 @@ func (n *node) dropped() map[string]uint64 {
 	return counts
 }
 
-// sameCounts leaves out what kernels send on their own.
+// sameCounts compares drop counts, ignoring packets that kernels send on their own.
 func sameCounts(a, b map[string]uint64) bool {
 	for reason := range allKeys(a, b) {
 		if a[reason] != b[reason] && reason != datapath.DropIPv6LinkLocal {

@@ -30,7 +30,9 @@ func LookAtPodEnd(path, name string) (PodEnd, error) {
 		return PodEnd{}, err
 	}
 	defer pod.Close()
-	end := PodEnd{MAC: link.Attrs().HardwareAddr.String(), MTU: link.Attrs().MTU, Up: link.Attrs().OperState == netlink.OperUp}
+	end := PodEnd{
+		MAC: link.Attrs().HardwareAddr.String(), MTU: link.Attrs().MTU, Up: link.Attrs().OperState == netlink.OperUp,
+	}
 	addresses, err := Dump(func() ([]netlink.Addr, error) { return pod.AddrList(link, netlink.FAMILY_ALL) })
 	if err != nil {
 		return PodEnd{}, fmt.Errorf("listing the addresses of %s in %s: %w", name, path, err)
@@ -80,7 +82,8 @@ func DeletePodEnd(path, name string) error {
 	return nil
 }
 
-// openPodEnd returns a handle in a network namespace, which the caller closes, and an interface there.
+// openPodEnd returns a netlink handle for a network namespace, and an interface
+// in it. The caller must close the handle.
 func openPodEnd(path, name string) (*netlink.Handle, netlink.Link, error) {
 	ns, err := netns.GetFromPath(path)
 	if err != nil {

@@ -15,12 +15,14 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// TestPodEnd: the pod's end has the name that was asked for, is seen as it was made, and takes the node's end with it.
+// The pod side has the requested name and settings, and deleting it deletes the
+// host side too.
 func TestPodEnd(t *testing.T) {
 	testenv.Root(t)
 	host, pod := newNamespace(t), newNamespace(t)
 	cfg := datapath.PodLinkConfig{
-		NetNS: pod.path(), HostLink: "cw-pod", Interface: "net1.5", Address: netip.MustParseAddr("10.1.0.10"), Address6: netip.MustParseAddr("fd00:10::a"), MTU: 1450,
+		NetNS: pod.path(), HostLink: "cw-pod", Interface: "net1.5", Address: netip.MustParseAddr("10.1.0.10"),
+		Address6: netip.MustParseAddr("fd00:10::a"), MTU: 1450,
 	}
 	look := func(path, name string) (end datapath.PodEnd, err error) {
 		host.do(t, func() { end, err = datapath.LookAtPodEnd(path, name) })
@@ -70,7 +72,8 @@ func TestPodEnd(t *testing.T) {
 func TestInterfaceNames(t *testing.T) {
 	for name, good := range map[string]bool{
 		"eth0": true, "net1.5": true, "a@b": true, "123456789012345": true,
-		"": false, "1234567890123456": false, "lo": false, "all": false, "default": false, ".": false, "..": false, "a/b": false, "a b": false, "a:1": false, "eth%d": false, "é": false,
+		"": false, "1234567890123456": false, "lo": false, "all": false, "default": false, ".": false, "..": false,
+		"a/b": false, "a b": false, "a:1": false, "eth%d": false, "é": false,
 	} {
 		if err := datapath.CheckInterfaceName(name); (err == nil) != good {
 			t.Errorf("%q: %v", name, err)
@@ -78,14 +81,17 @@ func TestInterfaceNames(t *testing.T) {
 	}
 }
 
-// TestNoThreadStaysInAPodsNamespace: a namespace that a thread of the agent's is in goes on living when its pod has gone, and the pod's link with it.
+// A thread left in a pod's namespace would keep it and the pod's link alive
+// after the pod is gone.
 func TestNoThreadStaysInAPodsNamespace(t *testing.T) {
 	testenv.Root(t)
 	host, pod := newNamespace(t), newNamespace(t)
-	cfg := datapath.PodLinkConfig{NetNS: pod.path(), HostLink: "cw-pod", Address: netip.MustParseAddr("fd00:10::a"), MTU: 1450}
+	cfg := datapath.PodLinkConfig{
+		NetNS: pod.path(), HostLink: "cw-pod", Address: netip.MustParseAddr("fd00:10::a"), MTU: 1450,
+	}
 	theirs, err := os.Readlink(pod.path())
 	must(t, err)
-	for range 50 { // which thread does it is a matter of luck
+	for range 50 { // The scheduler picks the thread.
 		host.do(t, func() {
 			_, err := datapath.CreatePodLink(cfg)
 			must(t, err)

@@ -18,15 +18,16 @@ import (
 const (
 	// DefaultPodInterface is the default name of the pod side of a veth.
 	DefaultPodInterface = "eth0"
-	// podLinkAlias starts the alias of every veth of ours; the pod's addresses follow.
+	// podLinkAlias starts the alias of every veth that Causeway creates. The
+	// pod's addresses follow.
 	podLinkAlias = "causeway pod "
 )
 
 // upTimeout bounds how long a link may take to come up; it usually takes under a millisecond.
 const upTimeout = 5 * time.Second
 
-// Gateways, which are the same in every pod. Nobody has the addresses: the pod's neighbour table
-// says that the node's end of the veth is it.
+// Every pod has the same gateways. No interface has these addresses: the pod's
+// neighbour table maps them to the host side of the veth.
 var (
 	podGateway4 = netip.AddrFrom4([4]byte{169, 254, 1, 1})
 	podGateway6 = netip.MustParseAddr("fe80::1")
@@ -40,7 +41,8 @@ func PodGateway(address netip.Addr) netip.Addr {
 	return podGateway4
 }
 
-// minIPv6MTU is what every link of IPv6 has to carry, in bytes (RFC 8200): the kernel has no IPv6 on a link that carries less.
+// minIPv6MTU is the IPv6 minimum MTU in bytes (RFC 8200). The kernel disables
+// IPv6 on links below it.
 const minIPv6MTU = 1280
 
 // PodLinkConfig configures a pod's veth.
@@ -55,14 +57,14 @@ type PodLinkConfig struct {
 	// dual-stack pod.
 	Address  netip.Addr
 	Address6 netip.Addr
-	// MTU in bytes, of both ends.
+	// MTU is the MTU of both sides, in bytes.
 	MTU int
 	// HostMAC is the host-side MAC that [RepairPodLink] restores, because the
 	// pod's neighbour entry refers to it. Empty leaves the MAC unchanged.
 	HostMAC string
 }
 
-// addresses returns the pod's, each of a family of its own.
+// addresses returns the pod's addresses, at most one per family.
 func (cfg *PodLinkConfig) addresses() []netip.Addr {
 	if cfg.Address6.IsValid() {
 		return []netip.Addr{cfg.Address, cfg.Address6}
@@ -70,12 +72,13 @@ func (cfg *PodLinkConfig) addresses() []netip.Addr {
 	return []netip.Addr{cfg.Address}
 }
 
-// podInterface names the pod's end of the veth.
+// podInterface returns the name of the pod side of the veth.
 func (cfg *PodLinkConfig) podInterface() string { return cmp.Or(cfg.Interface, DefaultPodInterface) }
 
 func (cfg *PodLinkConfig) hasIPv6() bool { return cfg.Address.Is6() || cfg.Address6.IsValid() }
 
-// alias marks the veth as ours, of these addresses.
+// alias returns the link alias, which marks the veth as Causeway's and lists
+// its addresses.
 func (cfg *PodLinkConfig) alias() string {
 	alias := podLinkAlias + cfg.Address.String()
 	if cfg.Address6.IsValid() {
@@ -102,8 +105,11 @@ func (cfg *PodLinkConfig) validate() error {
 // It also rejects "lo", which every pod already has.
 func CheckInterfaceName(name string) error {
 	reserved := name == "." || name == ".." || name == "lo" || name == "all" || name == "default"
-	if reserved || len(name) == 0 || len(name) >= unix.IFNAMSIZ || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' || r == '/' || r == ':' || r == '%' }) {
-		return fmt.Errorf("interface name %q: want 1 to %d ASCII characters without spaces, \"/\", \":\" and \"%%\", and not the reserved names lo, all or default", name, unix.IFNAMSIZ-1)
+	invalid := func(r rune) bool { return r <= ' ' || r > '~' || r == '/' || r == ':' || r == '%' }
+	if reserved || len(name) == 0 || len(name) >= unix.IFNAMSIZ || strings.ContainsFunc(name, invalid) {
+		return fmt.Errorf("interface name %q: want 1 to %d ASCII characters without spaces, \"/\", \":\" and \"%%\", "+
+			"and not the reserved names lo, all or default",
+			name, unix.IFNAMSIZ-1)
 	}
 	return nil
 }
@@ -144,7 +150,7 @@ func createPodLink(cfg PodLinkConfig) (PodLink, error) {
 		return PodLink{}, fmt.Errorf("opening the network namespace: %w", err)
 	}
 	defer ns.Close()
-	if err := refuseOwn(ns); err != nil {
+	if err := rejectNodeNamespace(ns); err != nil {
 		return PodLink{}, err
 	}
 	pod, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
@@ -184,8 +190,10 @@ func createPodLink(cfg PodLinkConfig) (PodLink, error) {
 	return made, nil
 }
 
-// refuseOwn refuses the network namespace of the calling thread, which is the node's: a pod with the node's network needs no connection, and one would cut the node off.
-func refuseOwn(ns netns.NsHandle) error {
+// rejectNodeNamespace fails if ns is the calling thread's, and thus the node's,
+// network namespace. A host-network pod needs no veth, and its default route
+// would disconnect the node.
+func rejectNodeNamespace(ns netns.NsHandle) error {
 	own, err := netns.Get()
 	if err != nil {
 		return fmt.Errorf("opening the node's network namespace: %w", err)
@@ -197,8 +205,8 @@ func refuseOwn(ns netns.NsHandle) error {
 	return nil
 }
 
-// awaitUp waits until a link that was set up works, which the kernel brings about a little later: until
-// then it drops what is sent, the pod's first packet among it.
+// awaitUp waits until a link is operational. The kernel does this asynchronously
+// after the link is set up, and would drop the pod's first packets until then.
 func awaitUp(in *netlink.Handle, index int) error {
 	for deadline := time.Now().Add(upTimeout); ; time.Sleep(time.Millisecond) {
 		link, err := in.LinkByIndex(index)
@@ -209,13 +217,15 @@ func awaitUp(in *netlink.Handle, index int) error {
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("link %s is still %s %s after it was set up", link.Attrs().Name, link.Attrs().OperState, upTimeout)
+			return fmt.Errorf("link %s is still %s %s after it was set up",
+				link.Attrs().Name, link.Attrs().OperState, upTimeout)
 		}
 	}
 }
 
-// awaitAddresses waits until the kernel takes packets to the addresses, which for IPv6 it does a little after it was given them, also if
-// it need not ask whether somebody else has them: until then it drops what comes.
+// awaitAddresses waits until the addresses have local routes. For IPv6 the
+// kernel adds them asynchronously, even without duplicate address detection,
+// and drops incoming packets until then.
 func awaitAddresses(in *netlink.Handle, addresses []netip.Addr) error {
 	for _, a := range addresses {
 		for deadline := time.Now().Add(upTimeout); ; time.Sleep(time.Millisecond) {
@@ -234,14 +244,14 @@ func awaitAddresses(in *netlink.Handle, addresses []netip.Addr) error {
 	return nil
 }
 
-// ensureVeth returns the node's end of the pod's veth.
+// ensureVeth creates or reuses the pod's veth, and returns its host side.
 func ensureVeth(cfg PodLinkConfig, ns netns.NsHandle, pod *netlink.Handle) (netlink.Link, error) {
 	old, err := netlink.LinkByName(cfg.HostLink)
 	if err == nil {
 		if !isPodLink(old) {
 			return nil, fmt.Errorf("link %s exists and is not Causeway's: remove or rename it", cfg.HostLink)
 		}
-		if podLinkIsRight(old, pod, cfg) {
+		if podLinkMatches(old, pod, cfg) {
 			return old, nil
 		}
 		if err := netlink.LinkDel(old); err != nil {
@@ -256,8 +266,9 @@ func ensureVeth(cfg PodLinkConfig, ns netns.NsHandle, pod *netlink.Handle) (netl
 	return addVeth(cfg, ns)
 }
 
-// podLinkIsRight tells whether host is a veth to the pod's interface, made for the same addresses.
-func podLinkIsRight(host netlink.Link, pod *netlink.Handle, cfg PodLinkConfig) bool {
+// podLinkMatches reports whether host is the peer of the pod's interface, and
+// was created for the same addresses.
+func podLinkMatches(host netlink.Link, pod *netlink.Handle, cfg PodLinkConfig) bool {
 	inner, err := pod.LinkByName(cfg.podInterface())
 	return err == nil && host.Attrs().Alias == cfg.alias() &&
 		inner.Type() == "veth" && inner.Attrs().ParentIndex == host.Attrs().Index &&
@@ -268,7 +279,8 @@ func addVeth(cfg PodLinkConfig, ns netns.NsHandle) (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.MTU, attrs.HardwareAddr = cfg.HostLink, cfg.MTU, randomMAC()
 	veth := &netlink.Veth{
-		LinkAttrs: attrs, PeerName: cfg.podInterface(), PeerNamespace: netlink.NsFd(int(ns)), PeerMTU: uint32(cfg.MTU), PeerHardwareAddr: randomMAC(),
+		LinkAttrs: attrs, PeerName: cfg.podInterface(), PeerNamespace: netlink.NsFd(int(ns)), PeerMTU: uint32(cfg.MTU),
+		PeerHardwareAddr: randomMAC(),
 	}
 	if err := netlink.LinkAdd(veth); err != nil {
 		return nil, fmt.Errorf("adding veth %s: %w", cfg.HostLink, err)
@@ -283,8 +295,9 @@ func addVeth(cfg PodLinkConfig, ns netns.NsHandle) (netlink.Link, error) {
 	return link, nil
 }
 
-// randomMAC returns an address for one end of a link. The kernel would choose one too, but systemd-udevd gives every link whose address the kernel has
-// chosen another one, some milliseconds after it was made (MACAddressPolicy=persistent, its default), when the other end knows the first one.
+// randomMAC returns a MAC for one side of a veth. If the kernel chose it,
+// systemd-udevd would replace it a few milliseconds later (its default is
+// MACAddressPolicy=persistent), after the other side has recorded it.
 func randomMAC() net.HardwareAddr {
 	mac := make(net.HardwareAddr, 6)
 	_, _ = rand.Read(mac) // never fails
@@ -293,9 +306,9 @@ func randomMAC() net.HardwareAddr {
 	return mac
 }
 
-// step is one of several that configure a link.
+// step is one operation in the configuration of a link.
 type step struct {
-	what string
+	name string
 	do   func() error
 }
 
@@ -316,20 +329,23 @@ func configurePodEnd(pod *netlink.Handle, inner netlink.Link, gatewayMAC net.Har
 			everything = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 		}
 		steps = append(steps,
-			// Nobody else can have the address, so it need not be asked for.
+			// The address is unique, so skip duplicate address detection.
 			step{"setting the address", func() error {
 				return pod.AddrReplace(inner, &netlink.Addr{IPNet: hostNet(a), Flags: unix.IFA_F_NODAD})
 			}},
-			step{"setting the gateway's MAC", func() error { return pod.NeighSet(neighbour(index, gateway, gatewayMAC)) }},
+			step{"setting the gateway's MAC", func() error {
+				return pod.NeighSet(neighbour(index, gateway, gatewayMAC))
+			}},
 			step{"setting the default route", func() error {
 				return pod.RouteReplace(&netlink.Route{
-					LinkIndex: index, Dst: prefixNet(everything), Gw: gateway.AsSlice(), Flags: int(netlink.FLAG_ONLINK),
+					LinkIndex: index, Dst: prefixNet(everything), Gw: gateway.AsSlice(),
+					Flags: int(netlink.FLAG_ONLINK),
 				})
 			}})
 	}
 	for _, s := range steps {
 		if err := s.do(); err != nil {
-			return fmt.Errorf("%s in the pod: %w", s.what, err)
+			return fmt.Errorf("%s in the pod: %w", s.name, err)
 		}
 	}
 	return nil
@@ -338,7 +354,8 @@ func configurePodEnd(pod *netlink.Handle, inner netlink.Link, gatewayMAC net.Har
 func configureHostEnd(host netlink.Link, podMAC net.HardwareAddr, cfg PodLinkConfig) error {
 	index := host.Attrs().Index
 	steps := []step{
-		{"setting its MAC", func() error { return restoreMAC(host, cfg.HostMAC) }}, // First, as the kernel forgets the link's neighbours then.
+		// The MAC goes first, because changing it flushes the link's neighbours.
+		{"setting its MAC", func() error { return restoreMAC(host, cfg.HostMAC) }},
 		{"setting the MTU", func() error { return netlink.LinkSetMTU(host, cfg.MTU) }},
 		{"configuring IPv6", func() error { return setHostSysctls(cfg) }},
 		{"setting the link up", func() error { return netlink.LinkSetUp(host) }},
@@ -347,12 +364,14 @@ func configureHostEnd(host netlink.Link, podMAC net.HardwareAddr, cfg PodLinkCon
 		steps = append(steps,
 			step{"setting the pod's MAC", func() error { return netlink.NeighSet(neighbour(index, a, podMAC)) }},
 			step{"setting the route", func() error {
-				return netlink.RouteReplace(&netlink.Route{LinkIndex: index, Dst: hostNet(a), Scope: netlink.SCOPE_LINK})
+				return netlink.RouteReplace(&netlink.Route{
+					LinkIndex: index, Dst: hostNet(a), Scope: netlink.SCOPE_LINK,
+				})
 			}})
 	}
 	for _, s := range steps {
 		if err := s.do(); err != nil {
-			return fmt.Errorf("%s of %s: %w", s.what, cfg.HostLink, err)
+			return fmt.Errorf("%s of %s: %w", s.name, cfg.HostLink, err)
 		}
 	}
 	return nil
@@ -422,7 +441,7 @@ func RepairPodLink(cfg PodLinkConfig, podMAC string) error {
 	return configureHostEnd(link, mac, cfg)
 }
 
-// podLinkOf returns what is to be seen of a pod's veth on the node.
+// podLinkOf describes the host side of a pod's veth.
 func podLinkOf(host netlink.Link) PodLink {
 	return PodLink{Name: host.Attrs().Name, IfIndex: host.Attrs().Index, HostMAC: host.Attrs().HardwareAddr.String()}
 }
@@ -444,5 +463,7 @@ func neighbour(index int, ip netip.Addr, mac net.HardwareAddr) *netlink.Neigh {
 	if ip.Is6() {
 		family = unix.AF_INET6
 	}
-	return &netlink.Neigh{LinkIndex: index, Family: family, State: netlink.NUD_PERMANENT, IP: ip.AsSlice(), HardwareAddr: mac}
+	return &netlink.Neigh{
+		LinkIndex: index, Family: family, State: netlink.NUD_PERMANENT, IP: ip.AsSlice(), HardwareAddr: mac,
+	}
 }

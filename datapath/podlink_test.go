@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestPodReachesItsNodeWhateverItsLinksAddress: others may change that of the node's end, which the pod knows from before.
+// Other software may change the host-side MAC after the pod has recorded it.
 func TestPodReachesItsNodeWhateverItsLinksAddress(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		n := newMesh(t, opts, 1).nodes[0]
@@ -24,8 +24,11 @@ func TestPodReachesItsNodeWhateverItsLinksAddress(t *testing.T) {
 			link, err := netlink.LinkByName(pod.link.Name)
 			must(t, err)
 			must(t, netlink.LinkSetHardwareAddr(link, mac("02:11:22:33:44:55")))
-			// As an agent does that starts, and knows no other address of the link.
-			must(t, datapath.RepairPodLink(datapath.PodLinkConfig{HostLink: pod.link.Name, Address: pod.addr(), MTU: pod.row.MTU}, pod.link.MAC))
+			// Repair the link as a starting agent does that does not know its
+			// previous MAC.
+			must(t, datapath.RepairPodLink(datapath.PodLinkConfig{
+				HostLink: pod.link.Name, Address: pod.addr(), MTU: pod.row.MTU,
+			}, pod.link.MAC))
 		})
 		pod.ns.reach(t, at)
 	})
@@ -34,7 +37,9 @@ func TestPodReachesItsNodeWhateverItsLinksAddress(t *testing.T) {
 func TestCreatePodLink(t *testing.T) {
 	testenv.Root(t)
 	host, pod := newNamespace(t), newNamespace(t)
-	cfg := datapath.PodLinkConfig{NetNS: pod.path(), HostLink: "cw-pod", Address: netip.MustParseAddr("10.1.0.10"), MTU: 1450}
+	cfg := datapath.PodLinkConfig{
+		NetNS: pod.path(), HostLink: "cw-pod", Address: netip.MustParseAddr("10.1.0.10"), MTU: 1450,
+	}
 	create := func() (link datapath.PodLink, err error) {
 		host.do(t, func() { link, err = datapath.CreatePodLink(cfg) })
 		return link, err
@@ -77,11 +82,12 @@ func TestCreatePodLink(t *testing.T) {
 		host.do(t, func() {
 			link, err := netlink.LinkByName("cw-pod")
 			must(t, err)
-			must(t, netlink.LinkSetDown(link)) // takes the route along
+			must(t, netlink.LinkSetDown(link)) // deletes the route
 			must(t, netlink.LinkSetHardwareAddr(link, mac("02:11:22:33:44:55")))
 			cfg.HostMAC = first.HostMAC
 			must(t, datapath.RepairPodLink(cfg, first.MAC))
-			if link, err = netlink.LinkByName("cw-pod"); err != nil || link.Attrs().HardwareAddr.String() != first.HostMAC {
+			if link, err = netlink.LinkByName("cw-pod"); err != nil ||
+				link.Attrs().HardwareAddr.String() != first.HostMAC {
 				t.Errorf("the node's end has the MAC %s, %v, want %s", link.Attrs().HardwareAddr, err, first.HostMAC)
 			}
 			routes, err := netlink.RouteGet(cfg.Address.AsSlice())
@@ -137,13 +143,15 @@ func TestCreatePodLink(t *testing.T) {
 	})
 }
 
-// TestCreateDualStackPodLink: both addresses are usable at once, and go with the link; the node's end has none of its own.
+// Both addresses are usable immediately and are removed with the link. The host
+// side has no address.
 func TestCreateDualStackPodLink(t *testing.T) {
 	testenv.Root(t)
 	host, pod := newNamespace(t), newNamespace(t)
 	pod.do(t, func() { sysctl(t, "net/ipv6/conf/default/disable_ipv6", "1") })
 	cfg := datapath.PodLinkConfig{
-		NetNS: pod.path(), HostLink: "cw-pod", Address: netip.MustParseAddr("10.1.0.10"), Address6: netip.MustParseAddr("fd00:10::a"), MTU: 1450,
+		NetNS: pod.path(), HostLink: "cw-pod", Address: netip.MustParseAddr("10.1.0.10"),
+		Address6: netip.MustParseAddr("fd00:10::a"), MTU: 1450,
 	}
 	create := func(cfg datapath.PodLinkConfig) (link datapath.PodLink, err error) {
 		host.do(t, func() { link, err = datapath.CreatePodLink(cfg) })
@@ -156,14 +164,18 @@ func TestCreateDualStackPodLink(t *testing.T) {
 	pod.do(t, func() {
 		eth0, err := netlink.LinkByName("eth0")
 		must(t, err)
-		for family, want := range map[int]string{netlink.FAMILY_V4: "10.1.0.10/32", netlink.FAMILY_V6: "fd00:10::a/128"} {
+		for family, want := range map[int]string{
+			netlink.FAMILY_V4: "10.1.0.10/32", netlink.FAMILY_V6: "fd00:10::a/128",
+		} {
 			addrs, err := netlink.AddrList(eth0, family)
 			must(t, err)
 			addrs = slices.DeleteFunc(addrs, func(a netlink.Addr) bool { return a.IP.IsLinkLocalUnicast() })
 			if len(addrs) != 1 || addrs[0].IPNet.String() != want || addrs[0].Flags&unix.IFA_F_TENTATIVE != 0 {
 				t.Errorf("the pod has addresses %v, want %s", addrs, want)
 			}
-			routes, err := netlink.RouteGet(net.ParseIP(map[int]string{netlink.FAMILY_V4: "192.0.2.1", netlink.FAMILY_V6: "2001:db8::1"}[family]))
+			routes, err := netlink.RouteGet(net.ParseIP(map[int]string{
+				netlink.FAMILY_V4: "192.0.2.1", netlink.FAMILY_V6: "2001:db8::1",
+			}[family]))
 			if err != nil || len(routes) != 1 || routes[0].Src.String() != addrs[0].IP.String() {
 				t.Errorf("the pod reaches the world by %v, %v; want it from %s", routes, err, addrs[0].IP)
 			}
@@ -175,7 +187,7 @@ func TestCreateDualStackPodLink(t *testing.T) {
 		if addrs, err := netlink.AddrList(link, netlink.FAMILY_ALL); err != nil || len(addrs) != 0 {
 			t.Errorf("the node's end has addresses %v, %v", addrs, err)
 		}
-		must(t, netlink.LinkSetDown(link)) // takes the routes along
+		must(t, netlink.LinkSetDown(link)) // deletes the routes
 		must(t, datapath.RepairPodLink(cfg, first.MAC))
 		for _, a := range []netip.Addr{cfg.Address, cfg.Address6} {
 			routes, err := netlink.RouteGet(a.AsSlice())
@@ -193,11 +205,13 @@ func TestCreateDualStackPodLink(t *testing.T) {
 		t.Errorf("with another address it is %+v, %v; want another than %+v", second, err, first)
 	}
 	for what, change := range map[string]func(*datapath.PodLinkConfig){
-		"without an address":     func(c *datapath.PodLinkConfig) { c.Address = netip.Addr{} },
-		"with two of IPv4":       func(c *datapath.PodLinkConfig) { c.Address6 = netip.MustParseAddr("10.1.0.11") },
-		"with two of IPv6":       func(c *datapath.PodLinkConfig) { c.Address = netip.MustParseAddr("fd00:10::c") },
-		"with an MTU of 1279":    func(c *datapath.PodLinkConfig) { c.MTU = 1279 },
-		"with IPv4 in IPv6":      func(c *datapath.PodLinkConfig) { c.Address = netip.MustParseAddr("::ffff:10.1.0.10") },
+		"without an address":  func(c *datapath.PodLinkConfig) { c.Address = netip.Addr{} },
+		"with two of IPv4":    func(c *datapath.PodLinkConfig) { c.Address6 = netip.MustParseAddr("10.1.0.11") },
+		"with two of IPv6":    func(c *datapath.PodLinkConfig) { c.Address = netip.MustParseAddr("fd00:10::c") },
+		"with an MTU of 1279": func(c *datapath.PodLinkConfig) { c.MTU = 1279 },
+		"with IPv4 in IPv6": func(c *datapath.PodLinkConfig) {
+			c.Address = netip.MustParseAddr("::ffff:10.1.0.10")
+		},
 		"with a name of 16 byte": func(c *datapath.PodLinkConfig) { c.HostLink = "0123456789abcdef" },
 	} {
 		bad := other

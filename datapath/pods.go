@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/cilium/ebpf"
-	"github.com/cilium/ebpf/link"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
@@ -27,11 +26,12 @@ func (d *Datapath) attachPod(ifindex int) error {
 	return nil
 }
 
-// detachPod takes the pod program off a device, after setting the device down: what the pod
-// may still send shall not pass unchecked.
+// detachPod detaches the programs from a pod's veth. It first sets the veth
+// down, so that no packet from the pod passes unchecked.
 func (d *Datapath) detachPod(ifindex int) error {
 	if l, err := netlink.LinkByIndex(ifindex); err == nil && l.Type() == "veth" && isPodLink(l) {
-		if err := netlink.LinkSetDown(l); err != nil && !errors.Is(err, unix.ENODEV) { // gone meanwhile, with its namespace
+		// ENODEV means that the veth was just deleted with its namespace.
+		if err := netlink.LinkSetDown(l); err != nil && !errors.Is(err, unix.ENODEV) {
 			return fmt.Errorf("setting %s down: %w", l.Attrs().Name, err)
 		}
 	}
@@ -42,7 +42,8 @@ func (d *Datapath) detachPod(ifindex int) error {
 	)
 }
 
-// reattachPods gives the pods that a former agent connected this version's program.
+// reattachPods attaches this version's program to the pods that a previous
+// agent connected.
 func (d *Datapath) reattachPods() error {
 	indexes, err := d.podDevices()
 	if err != nil {
@@ -51,7 +52,7 @@ func (d *Datapath) reattachPods() error {
 	var errs []error
 	for ifindex := range indexes {
 		if _, err := netlink.LinkByIndex(ifindex); err != nil {
-			errs = append(errs, d.attacher.remove(podLinkName(ifindex))) // The pod went while no agent ran.
+			errs = append(errs, d.attacher.remove(podLinkName(ifindex))) // The pod was deleted while no agent ran.
 			continue
 		}
 		if err := d.attachPod(ifindex); err != nil {
@@ -64,13 +65,14 @@ func (d *Datapath) reattachPods() error {
 	return errors.Join(errs...)
 }
 
-// podDevices returns the devices that the endpoints map or a pinned link knows of.
+// podDevices returns the interface indexes found in the endpoint map or in
+// pinned links.
 func (d *Datapath) podDevices() (map[int]bool, error) {
 	indexes := make(map[int]bool)
 	names, err := d.attacher.names(podLinkPrefix)
 	for _, name := range names {
 		ifindex, convErr := strconv.Atoi(strings.TrimPrefix(name, podLinkPrefix))
-		if convErr != nil || !d.attached(name) {
+		if convErr != nil || !d.attacher.hasDevice(name) {
 			err = errors.Join(err, d.attacher.remove(name))
 			continue
 		}
@@ -80,15 +82,4 @@ func (d *Datapath) podDevices() (map[int]bool, error) {
 		indexes[int(v.Ifindex)] = true
 	}
 	return indexes, err
-}
-
-// attached tells whether the pinned link's device still exists.
-func (d *Datapath) attached(name string) bool {
-	l, err := link.LoadPinnedLink(d.attacher.path(name), nil)
-	if err != nil {
-		return false
-	}
-	defer l.Close()
-	info, err := l.Info()
-	return err == nil && info.TCX() != nil && info.TCX().Ifindex != 0
 }

@@ -10,11 +10,12 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// addrGenNone is the addr_gen_mode of a link that makes no IPv6 addresses by itself.
+// addrGenNone is the addr_gen_mode that generates no IPv6 addresses.
 const addrGenNone = "1"
 
-// setHostSysctls keeps the node's end of a veth from having an IPv6 address of its own, by which a pod could reach the node around
-// the pod program. Without IPv6 addresses of the pod, it needs no IPv6 at all.
+// setHostSysctls keeps the host side of a veth from getting an IPv6 address,
+// through which a pod could reach the node and bypass the pod program. For an
+// IPv4-only pod, it disables IPv6 altogether.
 func setHostSysctls(cfg PodLinkConfig) error {
 	link := "ipv6/conf/" + cfg.HostLink + "/"
 	if !cfg.hasIPv6() {
@@ -31,8 +32,9 @@ func setHostSysctls(cfg PodLinkConfig) error {
 	})
 }
 
-// setPodSysctls makes the pod's end of a veth have the IPv6 address that it is given, and at once, whatever the machine's
-// defaults are; nobody sends advertisements there that it could listen to.
+// setPodSysctls makes the pod's IPv6 address usable immediately, regardless of
+// the machine's defaults. It also disables router advertisements, since none
+// are sent on the veth.
 func setPodSysctls(pod netns.NsHandle, cfg PodLinkConfig) error {
 	if !cfg.hasIPv6() {
 		return nil
@@ -63,7 +65,9 @@ func setSysctls(all [][2]string) error {
 	for _, s := range all {
 		if err := setSysctl(s[0], s[1]); err != nil {
 			if errors.Is(err, fs.ErrNotExist) {
-				return fmt.Errorf("the kernel has no IPv6: boot it without ipv6.disable=1, or remove the node's IPv6 pod CIDR: %w", err)
+				return fmt.Errorf(
+					"the kernel has no IPv6: boot it without ipv6.disable=1, or remove the node's IPv6 pod CIDR: %w",
+					err)
 			}
 			return err
 		}
@@ -71,12 +75,12 @@ func setSysctls(all [][2]string) error {
 	return nil
 }
 
-// setSysctl sets net/path, which /proc/sys shows as it is in the calling thread's network namespace.
+// setSysctl sets /proc/sys/net/path in the calling thread's network namespace.
 func setSysctl(path, value string) error {
 	file := "/proc/sys/net/" + path
 	old, err := os.ReadFile(file)
 	if err == nil && strings.TrimSpace(string(old)) == value {
-		return nil // Also where /proc/sys is read-only.
+		return nil // This also succeeds if /proc/sys is read-only.
 	}
 	if err == nil {
 		err = os.WriteFile(file, []byte(value), 0o644)

@@ -29,7 +29,7 @@ type Policies struct {
 	programs  judgePrograms
 	view      atomic.Pointer[PolicyView]
 
-	// What the kernel has:
+	// The remaining fields mirror the kernel.
 	subjects map[uint32]judgeSubject
 	sets     map[policy.ID]*ruleSet
 	sockets  table[uint64, uint32]
@@ -43,7 +43,7 @@ func (d *Datapath) Policies() *Policies { return d.policies }
 // View returns the maps, or nil if no pod has had a policy since the node started.
 func (p *Policies) View() *PolicyView { return p.view.Load() }
 
-// resume takes over what an earlier agent has put in force.
+// resume adopts the policies that a previous agent enforced.
 func (p *Policies) resume() error {
 	if _, err := os.Stat(filepath.Join(p.pinDir, judgeMapPolicySubjects)); err != nil {
 		return nil
@@ -112,14 +112,15 @@ func (p *Policies) load(v *PolicyView) error {
 		return err
 	}
 	for slot, program := range map[bpfPolicyProgram]*ebpf.Program{
-		bpfPolicyProgramPROGRAM_EGRESS: p.programs.JudgeEgress, bpfPolicyProgramPROGRAM_INGRESS: p.programs.JudgeIngress,
-		bpfPolicyProgramPROGRAM_POD: p.d.podProgram(),
+		bpfPolicyProgramPROGRAM_EGRESS:  p.programs.JudgeEgress,
+		bpfPolicyProgramPROGRAM_INGRESS: p.programs.JudgeIngress,
+		bpfPolicyProgramPROGRAM_POD:     p.d.podProgram(),
 	} {
 		if err := p.calls.Put(uint32(slot), program); err != nil {
 			return fmt.Errorf("enable the policy programs: %w", err)
 		}
 	}
-	return p.callForNode()
+	return p.updateNodeCalls()
 }
 
 func (p *Policies) close() error {
@@ -129,8 +130,8 @@ func (p *Policies) close() error {
 	return nil
 }
 
-// judges tells whether the packets of a link are to be judged.
-func (p *Policies) judges(link uint32) (bool, error) {
+// hasSubject reports whether a policy applies to a link's packets.
+func (p *Policies) hasSubject(link uint32) (bool, error) {
 	v := p.View()
 	if v == nil {
 		return false, nil
@@ -157,10 +158,10 @@ func (p *Policies) Move(s Subject) error {
 	now.Set, now.Audited, now.Identity = uint64(s.Set), uint64(s.Audited), uint32(s.Identity)
 	now.Scope = s.Scope.bits() | p.ruleBits(s.Set) | p.ruleBits(s.Audited)
 	if s.Proxied {
-		now.Detours = 1 // for good: connections that go through the proxy outlive the rule
+		now.Detours = 1 // Never cleared: proxied connections outlive the rule.
 	}
 	if s.Set == policy.NoSet && s.Audited == policy.NoSet && now.Detours == 0 {
-		return errors.Join(p.forget(link), p.lead(s))
+		return errors.Join(p.removeSubject(link), p.updateEnforcement(s))
 	}
 	if !had {
 		if now.Netns = noNetns; link == NodeLink {
@@ -173,18 +174,18 @@ func (p *Policies) Move(s Subject) error {
 		return err
 	}
 	p.subjects[link] = now
-	return errors.Join(p.translateSockets(s), p.lead(s))
+	return errors.Join(p.translateSockets(s), p.updateEnforcement(s))
 }
 
-// lead has a subject's packets judged, or no longer.
-func (p *Policies) lead(s Subject) error {
+// updateEnforcement turns policy evaluation for a subject's packets on or off.
+func (p *Policies) updateEnforcement(s Subject) error {
 	if s.IfIndex == NodeLink {
-		return p.callForNode()
+		return p.updateNodeCalls()
 	}
-	return p.d.endpoints.flag(s.Endpoint)
+	return p.d.endpoints.updatePolicyFlag(s.Endpoint)
 }
 
-func (p *Policies) forget(link uint32) error {
+func (p *Policies) removeSubject(link uint32) error {
 	delete(p.subjects, link)
 	return errors.Join(p.releaseSockets(link), p.View().subjects.del(link))
 }
@@ -197,7 +198,7 @@ func toPodName(ifindex int) string { return toPodPrefix + strconv.Itoa(ifindex) 
 // first call for a pod takes milliseconds, so move all pods beforehand. The
 // program stays attached for the pod's lifetime.
 func (p *Policies) Attach(ifindex int) error {
-	if _, ok := p.subjects[uint32(ifindex)]; !ok && !p.judgesNode() {
+	if _, ok := p.subjects[uint32(ifindex)]; !ok && !p.hasNodePolicy() {
 		return nil
 	}
 	if ifindex == NodeLink {
@@ -216,17 +217,18 @@ func (p *Policies) attachPod(ifindex int) error {
 	return err
 }
 
-// reattach gives pods this version's program, and removes the pins of those that are gone.
+// reattach attaches this version's program to pods, and unpins the links of
+// deleted pods.
 func (p *Policies) reattach() error {
 	names, err := p.d.attacher.names(toPodPrefix)
 	errs := []error{err}
 	for _, name := range names {
-		if !p.d.attached(name) {
+		if !p.d.attacher.hasDevice(name) {
 			errs = append(errs, p.d.attacher.remove(name))
 		}
 	}
 	for link := range p.subjects {
-		if link != NodeLink { // Its turn is when it is moved.
+		if link != NodeLink { // The node is attached after its next Move.
 			errs = append(errs, p.attachPod(int(link)))
 		}
 	}
@@ -249,7 +251,7 @@ func (p *Policies) Prune(isPod func(ifindex int) bool) (err error) {
 		if connected[link] || isPod(int(link)) {
 			used[policy.ID(s.Set)], used[policy.ID(s.Audited)] = true, true
 		} else {
-			err = errors.Join(err, p.forget(link))
+			err = errors.Join(err, p.removeSubject(link))
 		}
 	}
 	for id := range p.sets {

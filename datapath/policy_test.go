@@ -12,17 +12,20 @@ import (
 	"causeway/policy"
 )
 
-// restrict lets a pod talk to another alone, beside rules that are about others.
+// restrict allows a pod to reach only one other pod, and adds rules for
+// unrelated peers.
 func (p *pod) restrict(t testing.TB, to *pod, rules int) {
 	spec := policy.Spec{Isolates: [2]bool{true, true}}
 	for i := range rules {
 		spec.Rules = append(spec.Rules, policy.Rule{
-			Direction: policy.Direction(i % 2), Peers: []policy.Peer{{Kind: policy.Pod, Pods: policy.Selector{policy.Is("app", fmt.Sprint(i/2))}}},
-			Ports: []policy.Port{{Protocol: policy.TCP, First: 7001, Last: uint16(7001 + i)}},
+			Direction: policy.Direction(i % 2),
+			Peers:     []policy.Peer{{Kind: policy.Pod, Pods: policy.Selector{policy.Is("app", fmt.Sprint(i/2))}}},
+			Ports:     []policy.Port{{Protocol: policy.TCP, First: 7001, Last: uint16(7001 + i)}},
 		})
 	}
 	end := &policy.End{Kind: policy.Pod, Labels: map[string]string{"app": "0"}}
-	set, kernel := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}}, end, nil), p.node.dp.Policies()
+	set, kernel := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}},
+		end, nil), p.node.dp.Policies()
 	p.node.ns.do(t, func() {
 		must(t, kernel.Open())
 		must(t, kernel.PutSet(set))
@@ -32,7 +35,8 @@ func (p *pod) restrict(t testing.TB, to *pod, rules int) {
 	})
 }
 
-// The test-bed has all about policies. This is for the kernels that it does not run on.
+// The test-bed covers policies in full. This test is for the kernels that it
+// does not run on.
 func TestPolicyIsJudged(t *testing.T) {
 	m := newMesh(t, options{}, 1, 2)
 	client, other, server := m.nodes[0].addPod(300), m.nodes[0].addPod(301), m.nodes[1].addPod(300)
@@ -48,7 +52,8 @@ func TestPolicyIsJudged(t *testing.T) {
 	if other.ns.connects(t, at) {
 		t.Error("another pod connects too")
 	}
-	if denied, err := server.node.dp.Policies().View().Denials(); len(denied) != 1 || denied[0].PeerIdentity != other.row.Identity || denied[0].Port != at.Port() {
+	if denied, err := server.node.dp.Policies().View().Denials(); len(denied) != 1 ||
+		denied[0].PeerIdentity != other.row.Identity || denied[0].Port != at.Port() {
 		t.Errorf("denied: %+v, %v", denied, err)
 	}
 }

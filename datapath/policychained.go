@@ -56,7 +56,8 @@ func (p *Policies) translateSockets(s Subject) (err error) {
 	if link != NodeLink { // The node's entry is 0, for all namespaces.
 		if cookie, err = podCookie(s.Endpoint); err != nil {
 			// The policy still holds: see cluster_ip_judge in bpf/lib/connections.h.
-			p.d.log.Warn("pod can only reach Services whose backends its policies all allow", "endpoint", s.ID(), "error", err)
+			p.d.log.Warn("pod can only reach Services whose backends its policies all allow",
+				"endpoint", s.ID(), "error", err)
 			cookie = ^uint64(link) // matches no namespace, but keeps the frontends
 		}
 	}
@@ -83,7 +84,7 @@ func podCookie(ep identity.Endpoint) (cookie uint64, err error) {
 		return 0, fmt.Errorf("find interface %s: %w", ep.HostLink, err)
 	}
 	path := ep.NetNS
-	if !leadsTo(veth, path) { // A path below /proc is only valid while its process runs.
+	if !peerInNamespace(veth, path) { // A path below /proc is only valid while its process runs.
 		found, err := FindPods(ep.Addresses())
 		if path = found[ep.Address].NetNS; path == "" {
 			return 0, errors.Join(fmt.Errorf("network namespace %s no longer exists", ep.NetNS), err)

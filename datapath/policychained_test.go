@@ -15,13 +15,19 @@ var everywhere = datapath.PolicyScope{Enforced: [2]bool{true, true}}
 // isolate limits a subject to one kind of peer. Of the pods, only friend matches.
 func (n *node) isolate(subject identity.Endpoint, scope datapath.PolicyScope, kind policy.Kind, friend *pod) {
 	t, peers := n.mesh.t, []policy.Peer{{Kind: kind}}
-	spec := policy.Spec{Isolates: [2]bool{true, true}, Rules: []policy.Rule{{Direction: policy.Egress, Peers: peers}, {Direction: policy.Ingress, Peers: peers}}}
-	set := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}}, &policy.End{Kind: policy.Pod}, nil)
+	spec := policy.Spec{
+		Isolates: [2]bool{true, true},
+		Rules:    []policy.Rule{{Direction: policy.Egress, Peers: peers}, {Direction: policy.Ingress, Peers: peers}},
+	}
+	set := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}},
+		&policy.End{Kind: policy.Pod}, nil)
 	kernel := n.dp.Policies()
 	n.ns.do(t, func() {
 		must(t, kernel.Open())
 		must(t, kernel.PutSet(set))
-		for number, kind := range map[identity.Number]policy.Kind{friend.row.Identity: policy.Pod, identity.World: policy.World} {
+		for number, kind := range map[identity.Number]policy.Kind{
+			friend.row.Identity: policy.Pod, identity.World: policy.World,
+		} {
 			must(t, kernel.PutIdentity(number, policy.NewIndex(set.Peers).Of(&policy.End{Kind: kind}), nil))
 		}
 		must(t, kernel.Move(datapath.Subject{Endpoint: subject, Set: set.ID, Scope: scope}))
@@ -74,7 +80,8 @@ func TestChainedPolicy(t *testing.T) {
 			"a VLAN tag":               {vault, packet{src: vault.addr(), dst: foe.addr(), etherType: 0x8100}},
 		} {
 			c.packet.srcMAC, c.packet.dstMAC = c.from.row.MAC, c.from.row.HostMAC
-			if verdict, _ := n.run(n.dp.ChainedProgram(), c.packet.bytes(), skBuff{Ifindex: uint32(c.from.row.IfIndex)}); verdict != verdictDrop {
+			if verdict, _ := n.run(n.dp.ChainedProgram(), c.packet.bytes(),
+				skBuff{Ifindex: uint32(c.from.row.IfIndex)}); verdict != verdictDrop {
 				t.Errorf("%s evades the policy", name)
 			}
 		}
@@ -84,7 +91,8 @@ func TestChainedPolicy(t *testing.T) {
 		n.isolate(vault.row, datapath.PolicyScope{}, policy.Pod, friend)
 		vault.ns.reach(t, at(foe))
 
-		n.isolate(identity.Endpoint{IfIndex: datapath.NodeLink, Identity: identity.Host}, everywhere, policy.Pod, friend)
+		n.isolate(identity.Endpoint{IfIndex: datapath.NodeLink, Identity: identity.Host}, everywhere,
+			policy.Pod, friend)
 		gateway := netip.AddrPortFrom(n.row.PodSides()[0], 7080)
 		n.ns.do(t, func() { serveEcho(t, gateway) })
 		friend.ns.reach(t, gateway)
@@ -112,7 +120,9 @@ func TestSecondaryNodeAddressIsNotWorld(t *testing.T) {
 		n := newMesh(t, opts, 1).nodes[0]
 		client := n.addPod(300)
 		n.isolate(client.row, datapath.PolicyScope{}, policy.World, client)
-		p := packet{srcMAC: client.row.MAC, dstMAC: client.row.HostMAC, src: client.addr(), dst: outsider(client.addr())}
+		p := packet{
+			srcMAC: client.row.MAC, dstMAC: client.row.HostMAC, src: client.addr(), dst: outsider(client.addr()),
+		}
 		for _, nodes := range []map[netip.Addr]identity.Number{{p.dst: identity.RemoteNode}, nil} {
 			must(t, n.dp.Policies().PutNodeAddresses(nodes))
 			verdict, _ := n.run(n.dp.PodProgram(), p.bytes(), skBuff{Ifindex: uint32(client.row.IfIndex)})

@@ -117,7 +117,7 @@ func TestPolicySeesOutsideClient(t *testing.T) {
 				"a deny for its neighbor": {denyCIDR(single(client.addr.Next())), true},
 			} {
 				backend.enforce(policy.Ingress, c.rules...)
-				for _, network := range outsideWays {
+				for _, network := range outsideVariants {
 					if got := backend.node.admits(t, client.ns.dialer(t, network, at), 101); got != c.want {
 						t.Errorf("%s to %s under %s: admitted = %v", network, backend.addr(), name, got)
 					}
@@ -151,12 +151,14 @@ func TestPolicyChangeReachesRelayedConnections(t *testing.T) {
 		}
 		defer conn.Close()
 		backend.enforce(policy.Ingress, allowCIDR(single(client.addr))...)
-		must(t, conn.SetDeadline(time.Now().Add(10*patience)))
+		must(t, conn.SetDeadline(time.Now().Add(10*packetTimeout)))
 		exchange(t, conn, 100)
 
 		backend.enforce(policy.Ingress, denyCIDR(single(client.addr))...)
 		conn.Write([]byte("?"))
-		testenv.Eventually(t, "the connection is denied", func() bool { return backend.node.drops(datapath.DropPolicy) > 0 })
+		testenv.Eventually(t, "the connection is denied", func() bool {
+			return backend.node.drops(datapath.DropPolicy) > 0
+		})
 		must(t, conn.SetDeadline(time.Now().Add(10*time.Millisecond)))
 		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("reading from a denied connection: %v", err)
@@ -223,7 +225,8 @@ func TestHiddenClientsFailClosed(t *testing.T) {
 				got = append(got, backend.node.admits(t, dial, 1))
 			}
 			if fmt.Sprint(got) != c.want {
-				t.Errorf("%s under %s admits a pod, world and a gateway: %v, want %s", backend.addr(), name, got, c.want)
+				t.Errorf("%s under %s admits a pod, world and a gateway: %v, want %s",
+					backend.addr(), name, got, c.want)
 			}
 		}
 	}

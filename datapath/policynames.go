@@ -20,8 +20,8 @@ import (
 
 // answersMap caches the DNS answers that pods have received, so that a new FQDN
 // rule also covers addresses that were resolved earlier. No BPF program reads
-// it. It is a pinned map because the proxy writes it, the agent reads it, and it
-// has to outlive both. The value is the expiry in seconds since boot.
+// it. It is a pinned map because the proxy writes it, the agent reads it, and
+// it has to outlive both. The value is the expiry in seconds since boot.
 const answersMap = "policy_answers"
 
 type answerKey struct {
@@ -121,7 +121,7 @@ func (v *PolicyView) ResolvedNames() (func(pod, address netip.Addr) []string, er
 	names := map[judgeNamedKey][]string{}
 	err := v.eachAnswer(func(peer judgeNamedKey, name string, _ uint32) { names[peer] = append(names[peer], name) })
 	return func(pod, address netip.Addr) []string {
-		ep, _, _ := v.endpoint(pod) // No answer has the interface 0.
+		ep, _, _ := v.endpoint(pod) // On failure the index is 0, which matches no answer.
 		return names[judgeNamedKey{Link: ep.Ifindex, Address: toIP(address)}]
 	}, err
 }
@@ -164,8 +164,8 @@ func (v *PolicyView) Admit(pod, address netip.Addr, peers []policy.ID, lasting t
 }
 
 func (v *PolicyView) admit(key judgeNamedKey, expiries map[policy.ID]uint32) error {
-	v.writing.Lock()
-	defer v.writing.Unlock()
+	v.writeMu.Lock()
+	defer v.writeMu.Unlock()
 	before, _, err := v.named.get(key)
 	if err != nil {
 		return err

@@ -27,7 +27,9 @@ func TestCachedAnswersKeepTheirExpiry(t *testing.T) {
 	must(t, view.RecordAnswer(client.addr(), "a.example.", addresses, time.Second))
 	for id := policy.ID(100); id <= 400; id += 10 { // more edits than an address has slots
 		patterns := map[policy.ID]policy.Pattern{id: "*.example", id + 2: "a.example", id + 4: "b.example"}
-		must(t, view.Readmit(map[int]map[policy.ID]policy.Pattern{client.row.IfIndex: patterns, other.row.IfIndex: patterns}))
+		must(t, view.Readmit(map[int]map[policy.ID]policy.Pattern{
+			client.row.IfIndex: patterns, other.row.IfIndex: patterns,
+		}))
 	}
 	var now unix.Timespec
 	must(t, unix.ClockGettime(unix.CLOCK_MONOTONIC, &now))
@@ -36,11 +38,15 @@ func TestCachedAnswersKeepTheirExpiry(t *testing.T) {
 		id      policy.ID
 		minutes uint32
 		want    bool
-	}{{client, 400, 30, true}, {client, 402, 30, true}, {client, 400, 61, false}, {client, 404, 0, false}, {other, 400, 0, false}} {
+	}{
+		{client, 400, 30, true}, {client, 402, 30, true}, {client, 400, 61, false}, {client, 404, 0, false},
+		{other, 400, 0, false},
+	} {
 		for _, a := range addresses {
 			s, err := view.Standing(&policy.Sighting{Pod: c.pod.addr(), Peer: a, Began: uint32(now.Sec) + 60*c.minutes})
 			if err != nil || slices.Contains(s.Peers, c.id) != c.want {
-				t.Fatalf("%s to %s in %d minutes: peers %v, %v; want %d among them: %v", c.pod.addr(), a, c.minutes, s.Peers, err, c.id, c.want)
+				t.Fatalf("%s to %s in %d minutes: peers %v, %v; want %d among them: %v",
+					c.pod.addr(), a, c.minutes, s.Peers, err, c.id, c.want)
 			}
 		}
 	}

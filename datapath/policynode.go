@@ -16,21 +16,22 @@ import (
 // NodeLink is the IfIndex of the node's own Subject: the loopback interface.
 const NodeLink = 1
 
-// Numbers of network namespaces that are no pod's; see lib/rules.h.
+// Network namespace IDs that belong to no pod; see bpf/lib/rules.h.
 const noNetns, ownNetns = -1, -2
 
-func (p *Policies) judgesNode() bool {
+func (p *Policies) hasNodePolicy() bool {
 	_, is := p.subjects[NodeLink]
 	return is
 }
 
-// callForNode has the node's packets handed to their judges while it has a policy.
-func (p *Policies) callForNode() error {
+// updateNodeCalls installs the tail calls that evaluate the node's packets
+// while it has a policy, and removes them otherwise.
+func (p *Policies) updateNodeCalls() error {
 	for slot, program := range map[bpfPolicyProgram]*ebpf.Program{
 		bpfPolicyProgramPROGRAM_FROM_NODE: p.programs.FromNode, bpfPolicyProgramPROGRAM_TO_NODE: p.programs.ToNode,
 	} {
 		var err error
-		if p.judgesNode() {
+		if p.hasNodePolicy() {
 			err = p.calls.Put(uint32(slot), program)
 		} else {
 			err = p.calls.Delete(uint32(slot))
@@ -42,11 +43,13 @@ func (p *Policies) callForNode() error {
 	return nil
 }
 
-// attachNode has what the node sends to its pods judged. Other links have programs anyway.
+// attachNode extends enforcement to packets from the node to its pods. The
+// other links already have programs.
 func (p *Policies) attachNode() (err error) {
 	var errs []error
 	if p.d.underlay == 0 {
-		errs = append(errs, errors.New("the interface with its address is not Ethernet, so policies are not enforced on its traffic"))
+		errs = append(errs,
+			errors.New("the interface with its address is not Ethernet, so policies are not enforced on its traffic"))
 	}
 	for _, ep := range p.View().endpoints.all(&err) {
 		errs = append(errs, p.attachPod(int(ep.Ifindex)))

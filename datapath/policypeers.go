@@ -12,11 +12,13 @@ import (
 	"causeway/policy"
 )
 
-// classes says in the kernel which peers an identity or an address is.
+// classes maintains the maps from identities and addresses to the policy peers
+// that they match.
 //
-// While pods move from sets to others, an end has to be the peers of both. So writers say
-// by "stays" which peers are to be left as the kernel has them: those of sets that are on
-// their way out, and that a new agent knows nothing of. With nil none is.
+// While pods switch rule sets, an endpoint must match the peers of both the old
+// and the new sets. The writers' stays function therefore selects the peers to
+// leave as they are in the kernel: those of outgoing sets, which a restarted
+// agent does not know. A nil stays selects none.
 type classes struct {
 	v          *PolicyView
 	members    map[uint64][]policy.ID
@@ -41,7 +43,8 @@ func (c *classes) read(v *PolicyView) (err error) {
 	return err
 }
 
-// class returns the number of a list of peers, with those that stay of a former class.
+// class returns the ID of the class that holds peers and the members of the
+// former class that stay. It writes the class if necessary.
 func (c *classes) class(peers []policy.ID, former uint64, stays func(policy.ID) bool) (uint64, error) {
 	for _, id := range c.members[former] {
 		if stays != nil && stays(id) {
@@ -130,7 +133,7 @@ func (c *classes) PutRanges(index *policy.Index, stays func(policy.ID) bool) err
 
 func (c *classes) putRange(prefix netip.Prefix, peers []policy.ID, stays func(policy.ID) bool) (err error) {
 	former, had := c.ranges[prefix]
-	if !had { // Its addresses were of the longest prefix around it.
+	if !had { // Its addresses matched the longest enclosing prefix until now.
 		if former, _, err = c.v.ranges.get(toPrefixKey(prefix)); err != nil {
 			return err
 		}
@@ -187,7 +190,8 @@ func (c *classes) prune() error {
 		delete(unused, class)
 	}
 	for class, members := range unused {
-		// From the end, so that what a crash leaves is a beginning, which class goes on with.
+		// Delete from the end, so that a crash leaves a prefix that class can
+		// complete.
 		for i := range slices.Backward(members) {
 			if err := c.v.classes.del(judgeClassKey{Id: class, Index: uint64(i)}); err != nil {
 				return err

@@ -6,16 +6,19 @@ import (
 	"causeway/policy"
 )
 
-// ruleSet is what the kernel has of a set.
+// ruleSet mirrors a set's entries in the kernel.
 type ruleSet struct {
 	keys []judgeRuleKey
-	// whole: this process has written all of it. Another may have ended in the midst.
-	whole bool
-	// ruled has the bit SCOPE_HAS_RULES of bpf/lib/scope.h for each direction with rules.
-	ruled uint32
+	// complete means that this process has written or counted every entry. A
+	// previous one may have died halfway.
+	complete bool
+	// scopeBits has SCOPE_HAS_RULES of bpf/lib/scope.h set for each direction
+	// with rules.
+	scopeBits uint32
 }
 
-// rulePrefixBits precede the protocol in a rule's key; see bpf/lib/rules.h.
+// rulePrefixBits is the number of bits before the protocol in a rule key; see
+// bpf/lib/rules.h.
 const rulePrefixBits = 32 + 64 + 64
 
 func (p *Policies) set(id policy.ID) *ruleSet {
@@ -28,7 +31,7 @@ func (p *Policies) set(id policy.ID) *ruleSet {
 // ruleBits returns a set's part of subject.scope.
 func (p *Policies) ruleBits(id policy.ID) uint32 {
 	if set := p.sets[id]; set != nil {
-		return set.ruled
+		return set.scopeBits
 	}
 	return 0
 }
@@ -36,30 +39,32 @@ func (p *Policies) ruleBits(id policy.ID) uint32 {
 // PutSet writes a rule set. If it does not fit, none of its rules remain.
 func (p *Policies) PutSet(s *policy.Set) error {
 	has := p.set(s.ID)
-	if has.whole {
+	if has.complete {
 		return nil
 	}
 	for _, m := range s.Matches {
-		has.ruled |= 16 << m.Direction
+		has.scopeBits |= 16 << m.Direction
 	}
 	entries, err := s.Entries()
 	if err != nil {
 		return err
 	}
-	if has.whole = len(has.keys) == len(entries); has.whole {
+	if has.complete = len(has.keys) == len(entries); has.complete {
 		return nil
 	}
 	for e, effect := range entries {
 		key := judgeRuleKey{
-			PrefixLen: rulePrefixBits + uint32(e.Bits), Direction: uint32(e.Direction), Set: uint64(s.ID), Peer: uint64(e.Peer),
+			PrefixLen: rulePrefixBits + uint32(e.Bits), Direction: uint32(e.Direction), Set: uint64(s.ID),
+			Peer:     uint64(e.Peer),
 			Protocol: uint8(e.Protocol), Port: [2]uint8{uint8(e.Port >> 8), uint8(e.Port)},
 		}
-		if err := p.View().rules.write(key, judgeEffect{Admin: effect.Admin, Baseline: effect.Baseline, Flags: effect.Flags}); err != nil {
+		value := judgeEffect{Admin: effect.Admin, Baseline: effect.Baseline, Flags: effect.Flags}
+		if err := p.View().rules.write(key, value); err != nil {
 			return errors.Join(err, p.removeSet(s.ID))
 		}
 		has.keys = append(has.keys, key)
 	}
-	has.whole = true
+	has.complete = true
 	return nil
 }
 

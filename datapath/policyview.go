@@ -40,7 +40,7 @@ type PolicyView struct {
 	pinDir  string
 	answers atomic.Pointer[ebpf.Map] // see openAnswers
 
-	writing sync.Mutex
+	writeMu sync.Mutex
 }
 
 // OpenPolicyView opens the maps that an agent has pinned.
@@ -55,7 +55,7 @@ func OpenPolicyView(pinDir string) (*PolicyView, error) {
 	} {
 		m, err := ebpf.LoadPinnedMap(filepath.Join(pinDir, name), nil)
 		if (name == judgeMapPolicyNodes || name == judgeMapPolicyPodCidrs) && errors.Is(err, fs.ErrNotExist) {
-			continue // The agent is of an older release.
+			continue // The agent runs an older release.
 		}
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("opening map %s in %s: %w", name, pinDir, err), v.Close())
@@ -82,12 +82,17 @@ func (v *PolicyView) endpoint(a netip.Addr) (bpfEndpoint, bool, error) {
 
 // Detour returns the original connection behind one that was redirected to the
 // proxy. from is its source, and at the node's pod network IP that received it.
-func (v *PolicyView) Detour(from netip.AddrPort, at netip.Addr, protocol policy.Protocol) (s policy.Sighting, err error) {
+func (v *PolicyView) Detour(
+	from netip.AddrPort, at netip.Addr, protocol policy.Protocol,
+) (s policy.Sighting, err error) {
 	ep, _, err := v.endpoint(from.Addr())
 	if err != nil {
 		return s, err
 	}
-	answers := judgeNatTuple{Src: toIP(at), Sport: toBE16(policy.DetourPort), Dst: toIP(from.Addr()), Dport: toBE16(from.Port()), Protocol: uint8(protocol)}
+	answers := judgeNatTuple{
+		Src: toIP(at), Sport: toBE16(policy.DetourPort), Dst: toIP(from.Addr()), Dport: toBE16(from.Port()),
+		Protocol: uint8(protocol),
+	}
 	d, ok, err := v.detours.get(judgeLinkTuple{Tuple: answers, Link: ep.Ifindex})
 	if !ok {
 		return s, cmp.Or(err, fmt.Errorf("no policy redirected %s to the proxy", from))
@@ -107,7 +112,10 @@ func (v *PolicyView) isDetoured(from, to netip.AddrPort) bool {
 		return false
 	}
 	ep, _, _ := v.endpoint(from.Addr())
-	sent := judgeNatTuple{Src: toIP(from.Addr()), Sport: toBE16(from.Port()), Dst: toIP(to.Addr()), Dport: toBE16(to.Port()), Protocol: unix.IPPROTO_TCP}
+	sent := judgeNatTuple{
+		Src: toIP(from.Addr()), Sport: toBE16(from.Port()), Dst: toIP(to.Addr()), Dport: toBE16(to.Port()),
+		Protocol: unix.IPPROTO_TCP,
+	}
 	_, ok, _ := v.detours.get(judgeLinkTuple{Tuple: sent, Link: ep.Ifindex})
 	return ok
 }
@@ -141,11 +149,11 @@ func (v *PolicyView) Standing(s *policy.Sighting) (st policy.Standing, err error
 	return st, err
 }
 
-func wholeAddress(a netip.Addr) bpfAddressKey { return toPrefixKey(netip.PrefixFrom(a, a.BitLen())) }
+func hostPrefixKey(a netip.Addr) bpfAddressKey { return toPrefixKey(netip.PrefixFrom(a, a.BitLen())) }
 
-// locate finds out who a peer is, and whether nobody else can be taken for it.
+// locate fills in a peer's identity, and reports whether that is authenticated.
 func (v *PolicyView) locate(s *policy.Sighting) (authenticated bool, err error) {
-	address, inMesh, err := v.addresses.get(wholeAddress(s.Peer))
+	address, inMesh, err := v.addresses.get(hostPrefixKey(s.Peer))
 	if !inMesh && err == nil && v.nodeAddresses.m != nil {
 		var node uint32
 		node, _, err = v.nodeAddresses.get(toIP(s.Peer))
@@ -211,11 +219,11 @@ func (v *PolicyView) addressPeers(s *policy.Sighting, set uint64) (peers []polic
 		}
 	}
 	if !hidden {
-		class, _, err = v.ranges.get(wholeAddress(s.Peer))
+		class, _, err = v.ranges.get(hostPrefixKey(s.Peer))
 		return nil, class, err
 	}
 	if !s.PeerIdentity.Reserved() && s.Source&sourceRelayed == 0 && v.podCIDRs.m != nil {
-		class, _, err = v.podCIDRs.get(wholeAddress(s.Peer))
+		class, _, err = v.podCIDRs.get(hostPrefixKey(s.Peer))
 	}
 	return []policy.ID{id, id | policy.Outside}, class, err
 }
@@ -226,8 +234,8 @@ func (v *PolicyView) Deny(s policy.Sighting, how policy.Denial) error {
 		Pod: toIP(s.Pod), Peer: toIP(s.Peer), PodIdentity: uint32(s.PodIdentity), PeerIdentity: uint32(s.PeerIdentity),
 		Port: s.Port, Protocol: uint8(s.Protocol), Direction: uint8(s.Direction), Denial: uint32(how),
 	}
-	v.writing.Lock()
-	defer v.writing.Unlock()
+	v.writeMu.Lock()
+	defer v.writeMu.Unlock()
 	before, _, err := v.denials.get(key)
 	if err != nil {
 		return err
@@ -236,25 +244,29 @@ func (v *PolicyView) Deny(s policy.Sighting, how policy.Denial) error {
 }
 
 // Denials returns recent denials in no particular order.
-func (v *PolicyView) Denials() ([]policy.Seen, error) { return listSeen(&v.denials) }
+func (v *PolicyView) Denials() ([]policy.Seen, error) { return listSightings(&v.denials) }
 
-func listSeen(t *table[bpfSightingKey, bpfFlow]) (all []policy.Seen, err error) {
+func listSightings(t *table[bpfSightingKey, bpfFlow]) (all []policy.Seen, err error) {
 	start := time.Now().Add(-uptime())
 	for k, v := range t.all(&err) {
-		all = append(all, policy.Seen{Denial: policy.Denial(k.Denial), Count: v.Count, Last: start.Add(time.Duration(v.Last)), Sighting: policy.Sighting{
-			Direction: policy.Direction(k.Direction), Pod: k.Pod.addr(), Peer: k.Peer.addr(), PodIdentity: identity.Number(k.PodIdentity),
-			PeerIdentity: identity.Number(k.PeerIdentity), Protocol: policy.Protocol(k.Protocol), Port: k.Port,
-		}})
+		all = append(all, policy.Seen{
+			Denial: policy.Denial(k.Denial), Count: v.Count, Last: start.Add(time.Duration(v.Last)),
+			Sighting: policy.Sighting{
+				Direction: policy.Direction(k.Direction), Pod: k.Pod.addr(), Peer: k.Peer.addr(),
+				PodIdentity:  identity.Number(k.PodIdentity),
+				PeerIdentity: identity.Number(k.PeerIdentity), Protocol: policy.Protocol(k.Protocol), Port: k.Port,
+			},
+		})
 	}
 	if errors.Is(err, ebpf.ErrIterationAborted) {
-		err = nil // Entries come and go faster than they are read.
+		err = nil // Entries change faster than they can be read.
 	}
 	return all, err
 }
 
-// uptime is the programs' clock, which nobody sets.
+// uptime returns the BPF programs' monotonic clock.
 func uptime() time.Duration {
 	var up unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &up) // Every kernel has it.
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &up) // fails only for an unknown clock
 	return time.Duration(up.Nano())
 }

@@ -13,40 +13,72 @@ import (
 	"github.com/cilium/ebpf"
 )
 
-// loader loads programs, or takes over those that an earlier process has loaded from the same object with the same variables and maps: the kernel
-// verifies each instruction of theirs, which is half of what the start of an agent costs.
+// loader loads programs, or reuses those that an earlier process loaded from
+// the same object with the same variables and maps. Reuse skips the verifier,
+// which accounts for half of an agent's startup cost.
 type loader struct {
-	// dir holds a directory for each object that is loaded, with its programs.
+	// dir has a subdirectory of pinned programs for each loaded object.
 	dir  string
 	maps map[string]*ebpf.Map
-	// identity of the maps, since programs keep those that they were loaded with.
+	// identity lists the map IDs, because programs are bound to the maps that
+	// they were loaded with.
 	identity string
 	used     map[string]bool
 	flows    bool
 }
 
 func newLoader(pinDir string, maps *bpfMaps, flows bool) (*loader, error) {
-	l := &loader{dir: filepath.Join(pinDir, "programs"), used: map[string]bool{}, flows: flows, maps: map[string]*ebpf.Map{
-		bpfMapAddresses: maps.Addresses, bpfMapEndpoints: maps.Endpoints, bpfMapNodes: maps.Nodes,
-		bpfMapFrontends: maps.Frontends, bpfMapServices: maps.Services, bpfMapSlots: maps.Slots,
-		bpfMapBackends: maps.Backends, bpfMapDrops: maps.Drops, bpfMapFlows: maps.Flows, bpfMapTranslations: maps.Translations, bpfMapUdpPeers: maps.UdpPeers,
-		bpfMapTcpPeers: maps.TcpPeers,
-		bpfMapSessions: maps.Sessions, bpfMapEchoAnswers: maps.EchoAnswers,
-		bpfMapOutsideFrontends: maps.OutsideFrontends, bpfMapOutsideUsed: maps.OutsideUsed, bpfMapSources: maps.Sources, bpfMapNat: maps.Nat,
-		bpfMapOwnAddresses: maps.OwnAddresses, bpfMapAliases: maps.Aliases, bpfMapSightings: maps.Sightings, bpfMapPolicyPrograms: maps.PolicyPrograms,
-		bpfMapL7Listeners: maps.L7Listeners, bpfMapL7Addresses: maps.L7Addresses, bpfMapL7Fallbacks: maps.L7Fallbacks, bpfMapPolicySockets: maps.PolicySockets,
-		bpfMapGatewayListeners: maps.GatewayListeners, bpfMapGatewayUsed: maps.GatewayUsed, bpfMapGatewayIps: maps.GatewayIps,
-		bpfMapGatewayPorts: maps.GatewayPorts, bpfMapGatewayAnnounced: maps.GatewayAnnounced,
-		bpfMapFlowTable: maps.FlowTable, bpfMapFlowEvents: maps.FlowEvents, bpfMapFlowCounters: maps.FlowCounters,
-		bpfMapFlowLimits: maps.FlowLimits, bpfMapFlowDatagrams: maps.FlowDatagrams,
-		bpfMapAliasRanges: maps.AliasRanges, bpfMapLearned: maps.Learned, bpfMapLearnedCounts: maps.LearnedCounts,
-		bpfMapAddressLeases: maps.AddressLeases, bpfMapFormerIdentities: maps.FormerIdentities,
-		bpfMapSplits: maps.Splits, bpfMapClusterSlots: maps.ClusterSlots, bpfMapMaglev: maps.Maglev,
-	}}
+	l := &loader{dir: filepath.Join(pinDir, "programs"), used: map[string]bool{}, flows: flows}
+	l.maps = map[string]*ebpf.Map{
+		bpfMapAddresses:        maps.Addresses,
+		bpfMapEndpoints:        maps.Endpoints,
+		bpfMapNodes:            maps.Nodes,
+		bpfMapFrontends:        maps.Frontends,
+		bpfMapServices:         maps.Services,
+		bpfMapSlots:            maps.Slots,
+		bpfMapBackends:         maps.Backends,
+		bpfMapDrops:            maps.Drops,
+		bpfMapFlows:            maps.Flows,
+		bpfMapTranslations:     maps.Translations,
+		bpfMapUdpPeers:         maps.UdpPeers,
+		bpfMapTcpPeers:         maps.TcpPeers,
+		bpfMapSessions:         maps.Sessions,
+		bpfMapEchoAnswers:      maps.EchoAnswers,
+		bpfMapOutsideFrontends: maps.OutsideFrontends,
+		bpfMapOutsideUsed:      maps.OutsideUsed,
+		bpfMapSources:          maps.Sources,
+		bpfMapNat:              maps.Nat,
+		bpfMapOwnAddresses:     maps.OwnAddresses,
+		bpfMapAliases:          maps.Aliases,
+		bpfMapSightings:        maps.Sightings,
+		bpfMapPolicyPrograms:   maps.PolicyPrograms,
+		bpfMapL7Listeners:      maps.L7Listeners,
+		bpfMapL7Addresses:      maps.L7Addresses,
+		bpfMapL7Fallbacks:      maps.L7Fallbacks,
+		bpfMapPolicySockets:    maps.PolicySockets,
+		bpfMapGatewayListeners: maps.GatewayListeners,
+		bpfMapGatewayUsed:      maps.GatewayUsed,
+		bpfMapGatewayIps:       maps.GatewayIps,
+		bpfMapGatewayPorts:     maps.GatewayPorts,
+		bpfMapGatewayAnnounced: maps.GatewayAnnounced,
+		bpfMapFlowTable:        maps.FlowTable,
+		bpfMapFlowEvents:       maps.FlowEvents,
+		bpfMapFlowCounters:     maps.FlowCounters,
+		bpfMapFlowLimits:       maps.FlowLimits,
+		bpfMapFlowDatagrams:    maps.FlowDatagrams,
+		bpfMapAliasRanges:      maps.AliasRanges,
+		bpfMapLearned:          maps.Learned,
+		bpfMapLearnedCounts:    maps.LearnedCounts,
+		bpfMapAddressLeases:    maps.AddressLeases,
+		bpfMapFormerIdentities: maps.FormerIdentities,
+		bpfMapSplits:           maps.Splits,
+		bpfMapClusterSlots:     maps.ClusterSlots,
+		bpfMapMaglev:           maps.Maglev,
+	}
 	return l.with(nil)
 }
 
-// with returns a loader that has more maps.
+// with returns a copy of the loader with additional maps.
 func (l loader) with(more map[string]*ebpf.Map) (*loader, error) {
 	l.maps = maps.Clone(l.maps)
 	maps.Copy(l.maps, more)
@@ -69,17 +101,18 @@ func (l loader) with(more map[string]*ebpf.Map) (*loader, error) {
 	return &l, nil
 }
 
-// load fills programs, a pointer to a struct of an object file's, with those of the variables that the file has.
+// load fills in programs, which points to the object's generated struct. It
+// ignores variables that the object does not declare.
 func (l *loader) load(programs any, object []byte, variables map[string]any) error {
 	sum := sha256.New()
 	sum.Write(object)
-	fmt.Fprintf(sum, "%v %s %t", variables, l.identity, l.flows) // Printed maps are sorted by their keys.
+	fmt.Fprintf(sum, "%v %s %t", variables, l.identity, l.flows) // fmt sorts map keys.
 	name := hex.EncodeToString(sum.Sum(nil)[:16])
 	l.used[name] = true
-	if l.takeOver(programs, name) {
+	if l.loadPinned(programs, name) {
 		return nil
 	}
-	c, err := l.anew(name, object, variables)
+	c, err := l.loadObject(name, object, variables)
 	if err != nil {
 		return err
 	}
@@ -90,8 +123,9 @@ func (l *loader) load(programs any, object []byte, variables map[string]any) err
 	return nil
 }
 
-// takeOver fills programs with those that were loaded under a name. If one of them is missing or can't be opened, all are to be loaded anew.
-func (l *loader) takeOver(programs any, name string) bool {
+// loadPinned fills in programs from the pins under name. It returns false if
+// any is missing or cannot be opened, in which case all must be reloaded.
+func (l *loader) loadPinned(programs any, name string) bool {
 	entries, err := os.ReadDir(filepath.Join(l.dir, name))
 	if err != nil {
 		return false
@@ -108,8 +142,8 @@ func (l *loader) takeOver(programs any, name string) bool {
 	return c.Assign(programs) == nil
 }
 
-// anew loads an object and pins its programs under a name.
-func (l *loader) anew(name string, object []byte, variables map[string]any) (*ebpf.Collection, error) {
+// loadObject loads an object and pins its programs under name.
+func (l *loader) loadObject(name string, object []byte, variables map[string]any) (*ebpf.Collection, error) {
 	spec, err := ebpf.LoadCollectionSpecFromReader(bytes.NewReader(object))
 	if err != nil {
 		return nil, fmt.Errorf("reading the programs: %w", err)
@@ -145,7 +179,7 @@ func (l *loader) anew(name string, object []byte, variables map[string]any) (*eb
 	return c, nil
 }
 
-// pin pins all programs or, for who looks for them later, none.
+// pin pins the programs atomically: a later process finds all of them or none.
 func (l *loader) pin(name string, c *ebpf.Collection) error {
 	dir, unfinished := filepath.Join(l.dir, name), filepath.Join(l.dir, "unfinished")
 	if err := errors.Join(os.RemoveAll(dir), os.RemoveAll(unfinished), os.Mkdir(unfinished, 0o700)); err != nil {
@@ -162,8 +196,9 @@ func (l *loader) pin(name string, c *ebpf.Collection) error {
 	return nil
 }
 
-// forget removes the programs of earlier processes that this one did not load. Where they are attached they stay until they are replaced.
-func (l *loader) forget() error {
+// pruneUnused unpins the programs of earlier processes that this one did not
+// load. Attached programs keep running until they are replaced.
+func (l *loader) pruneUnused() error {
 	entries, err := os.ReadDir(l.dir)
 	errs := []error{err}
 	for _, e := range entries {

@@ -38,7 +38,8 @@ func (p listenerMap) set(listeners []*net.TCPListener) error {
 			return err
 		}
 		if files[family] != nil {
-			return fmt.Errorf("listeners %s and %s of %s are of the same address family", files[family].Addr(), l.Addr(), p.proxy)
+			return fmt.Errorf("listeners %s and %s of %s are of the same address family",
+				files[family].Addr(), l.Addr(), p.proxy)
 		}
 		files[family] = l
 	}
@@ -79,7 +80,7 @@ func (p listenerMap) put(family bpfL7Family, l *net.TCPListener) error {
 
 func (p listenerMap) remove(family bpfL7Family) error {
 	err := p.m.Delete(uint32(family))
-	// The kernel has no better word for an empty place in such a map.
+	// A sockmap returns EINVAL for an empty slot.
 	if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) && !errors.Is(err, unix.EINVAL) {
 		return fmt.Errorf("remove %s's listener: %w", p.proxy, err)
 	}
@@ -88,8 +89,10 @@ func (p listenerMap) remove(family bpfL7Family) error {
 
 func (p listenerMap) family(l *net.TCPListener) (family bpfL7Family, err error) {
 	err = control(l, func(fd int) error {
-		if protocol, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL); err == nil && protocol == unix.IPPROTO_MPTCP {
-			return errors.New("it uses Multipath TCP, which cannot receive redirected connections: open it with net.ListenConfig.SetMultipathTCP(false)")
+		protocol, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL)
+		if err == nil && protocol == unix.IPPROTO_MPTCP {
+			return errors.New("it uses Multipath TCP, which cannot receive redirected connections: " +
+				"open it with net.ListenConfig.SetMultipathTCP(false)")
 		}
 		domain, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
 		if domain == unix.AF_INET6 {
@@ -103,7 +106,7 @@ func (p listenerMap) family(l *net.TCPListener) (family bpfL7Family, err error) 
 	return family, nil
 }
 
-// control calls f with the listener's file.
+// control calls f with the listener's file descriptor.
 func control(l *net.TCPListener, f func(fd int) error) error {
 	raw, err := l.SyscallConn()
 	if err != nil {

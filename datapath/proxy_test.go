@@ -22,7 +22,8 @@ import (
 	"causeway/tunnel"
 )
 
-// proxied prepares the node for an L7 proxy, as an agent does: addresses, routes, blackholes.
+// proxied prepares the node for an L7 proxy as an agent does, with addresses,
+// routes and blackholes.
 func (n *node) proxied() *tunnel.LocalAddresses {
 	t := n.mesh.t
 	t.Helper()
@@ -46,11 +47,14 @@ func (n *node) proxied() *tunnel.LocalAddresses {
 			must(t, n.routes.Update(ctx, n.tunnelTo(owner)))
 		}
 	}
-	must(t, n.dp.SetBlackholes([]netip.Prefix{netip.MustParsePrefix("100.64.64.0/24"), netip.MustParsePrefix("fd00:64::/64")}))
+	must(t, n.dp.SetBlackholes([]netip.Prefix{
+		netip.MustParsePrefix("100.64.64.0/24"), netip.MustParsePrefix("fd00:64::/64"),
+	}))
 	return local
 }
 
-// listenL7 is a proxy that tells each client how it sees the connection, "local remote".
+// listenL7 starts a proxy that sends each client its view of the connection, as
+// "local remote".
 func (n *node) listenL7() (listeners []*net.TCPListener) {
 	t := n.mesh.t
 	t.Helper()
@@ -82,21 +86,21 @@ func (n *node) listenL7() (listeners []*net.TCPListener) {
 	return listeners
 }
 
-// l7Shop is the shop's TCP frontend, balanced at L7.
+// l7Shop returns the shop's TCP frontend, balanced at L7.
 func (n *node) l7Shop() lb.Frontend {
 	f := shopFrontend(lb.TCP, lb.AffinityNone)
 	f.Address, f.L7 = n.shop().Addr(), true
 	return f
 }
 
-// setFrontend does what an agent's reconciler does.
+// setFrontend applies a frontend as an agent's reconciler does.
 func (n *node) setFrontend(local *tunnel.LocalAddresses, f lb.Frontend) {
 	must(n.mesh.t, local.Update(context.Background(), f))
 	must(n.mesh.t, n.dp.Frontends().Update(context.Background(), f))
 	must(n.mesh.t, local.Unused().Update(context.Background(), f))
 }
 
-// ask connects and returns what the other end says.
+// ask connects and returns the server's greeting.
 func (n namespace) ask(t testing.TB, to netip.AddrPort) string {
 	t.Helper()
 	conn, err := n.dial(t, "tcp", to)
@@ -105,28 +109,29 @@ func (n namespace) ask(t testing.TB, to netip.AddrPort) string {
 		return ""
 	}
 	defer conn.Close()
-	said, err := io.ReadAll(conn)
+	greeting, err := io.ReadAll(conn)
 	if err != nil {
 		t.Errorf("reading from %s: %v", to, err)
 	}
-	return string(said)
+	return string(greeting)
 }
 
-// seen reads what listenL7 says.
-func seen(t *testing.T, said string) (local, remote netip.AddrPort) {
+// seen parses the greeting of listenL7.
+func seen(t *testing.T, greeting string) (local, remote netip.AddrPort) {
 	t.Helper()
-	l, r, _ := strings.Cut(said, " ")
+	l, r, _ := strings.Cut(greeting, " ")
 	local, err := netip.ParseAddrPort(l)
 	if err == nil {
 		remote, err = netip.ParseAddrPort(r)
 	}
 	if err != nil {
-		t.Fatalf("the proxy does not answer, but %q: %v", said, err)
+		t.Fatalf("the proxy does not answer, but %q: %v", greeting, err)
 	}
 	return local, remote
 }
 
-// TestProxySeesServiceAndClient: a connection to an L7 frontend reaches the proxy as the client made it, from a pod and from the node itself.
+// A connection to an L7 frontend reaches the proxy with its original addresses,
+// from a pod and from the node itself.
 func TestProxySeesServiceAndClient(t *testing.T) {
 	eachPods(t, func(t *testing.T, opts options) {
 		n, client, backend, _ := newShopOf(t, opts)
@@ -188,7 +193,7 @@ func TestL7PortWithoutBackendsRefuses(t *testing.T) {
 	})
 }
 
-// TestMappedPeersUseTheProxyForIPv4: an IPv6 socket that names an IPv4 service.
+// An IPv6 socket connects to the mapped address of an IPv4 service.
 func TestMappedPeersUseTheProxyForIPv4(t *testing.T) {
 	n, client, backend, _ := newShop(t)
 	must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(backend, lb.TCP)))
@@ -198,13 +203,14 @@ func TestMappedPeersUseTheProxyForIPv4(t *testing.T) {
 	if err := s.connect(mapped(shop)); err != nil {
 		t.Fatal(err)
 	}
-	said, _ := s.receive()
-	if at, from := seen(t, said); at != shop || from.Addr() != client.addr() {
+	greeting, _ := s.receive()
+	if at, from := seen(t, greeting); at != shop || from.Addr() != client.addr() {
 		t.Errorf("the proxy sees %s → %s, want %s → %s", from, at, client.addr(), shop)
 	}
 }
 
-// TestWithoutAProxyL4Balances: as soon as nobody has the listener, and counted; and the proxy has them again when there is one.
+// Connections fall back to L4, and are counted, as soon as the listener is
+// closed. They return to the proxy when there is one again.
 func TestWithoutAProxyL4Balances(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachPods(t, func(t *testing.T, opts options) {
@@ -235,7 +241,7 @@ func TestWithoutAProxyL4Balances(t *testing.T) {
 		must(t, proxy.Clear())
 		fallbacks(3)
 
-		// At L4 on purpose is no fallback.
+		// A frontend that is configured for L4 does not count as a fallback.
 		must(t, proxy.Set(n.listenL7()))
 		l4 := n.l7Shop()
 		l4.L7 = false
@@ -246,7 +252,7 @@ func TestWithoutAProxyL4Balances(t *testing.T) {
 	})
 }
 
-// TestProxyOutlivesTheAgent: a data path that is loaded again goes on with the listeners of the one before.
+// A reloaded datapath keeps using the previous one's listeners.
 func TestProxyOutlivesTheAgent(t *testing.T) {
 	n, client, backend, _ := newShop(t)
 	must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(backend, lb.TCP)))
@@ -262,16 +268,18 @@ func TestProxyOutlivesTheAgent(t *testing.T) {
 	}
 }
 
-// TestProxyRefusesTwoOfAFamily: it would be chance which of them has the connections.
+// With two listeners of one family, the choice between them would be arbitrary.
 func TestProxyRefusesTwoOfAFamily(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
 	l := n.listenL7()
-	if err := n.dp.Proxy().Set([]*net.TCPListener{l[0], l[0]}); err == nil || !strings.Contains(err.Error(), "same address family") {
+	if err := n.dp.Proxy().Set([]*net.TCPListener{l[0], l[0]}); err == nil ||
+		!strings.Contains(err.Error(), "same address family") {
 		t.Errorf("two listeners of a family give %v", err)
 	}
 }
 
-// TestProxysListenersAreOfTCPAlone: Go's own choice is Multipath TCP, which the kernel takes into no such map; the error says so.
+// Go defaults to Multipath TCP, which a sockmap rejects. The error must explain
+// that.
 func TestProxysListenersAreOfTCPAlone(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
 	var cfg net.ListenConfig
@@ -281,12 +289,13 @@ func TestProxysListenersAreOfTCPAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	if err := n.dp.Proxy().Set([]*net.TCPListener{l.(*net.TCPListener)}); err == nil || !strings.Contains(err.Error(), "SetMultipathTCP(false)") {
+	if err := n.dp.Proxy().Set([]*net.TCPListener{l.(*net.TCPListener)}); err == nil ||
+		!strings.Contains(err.Error(), "SetMultipathTCP(false)") {
 		t.Errorf("a listener of Multipath TCP gives %v", err)
 	}
 }
 
-// TestNodeIsNotReachableAtAService: what listens at all of a node's addresses does not at an L7 service's.
+// A wildcard listener on the node is not reachable at an L7 service's address.
 func TestNodeIsNotReachableAtAService(t *testing.T) {
 	eachPods(t, func(t *testing.T, opts options) {
 		n, client, _, _ := newShopOf(t, opts)
@@ -304,7 +313,8 @@ func TestNodeIsNotReachableAtAService(t *testing.T) {
 				t.Fatal(err)
 			}
 			conn.Write([]byte("?"))
-			// Without an address of the family the node can't tell the pod.
+			// Without an address in the family, the node cannot send the pod an
+			// error.
 			silent := n.row.Address.Is4() != n.shop().Addr().Is4()
 			if silent {
 				conn.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
@@ -314,8 +324,9 @@ func TestNodeIsNotReachableAtAService(t *testing.T) {
 			}
 			conn.Close()
 		}
-		// Its own addresses are as before.
-		if conn, err := client.ns.dial(t, "tcp", netip.AddrPortFrom(n.row.Address, 7000)); n.row.Address.Is4() == client.addr().Is4() && err != nil {
+		// The node's own addresses still work.
+		if conn, err := client.ns.dial(t, "tcp",
+			netip.AddrPortFrom(n.row.Address, 7000)); n.row.Address.Is4() == client.addr().Is4() && err != nil {
 			t.Errorf("the node's own address: %v", err)
 		} else if err == nil {
 			conn.Close()
@@ -323,10 +334,11 @@ func TestNodeIsNotReachableAtAService(t *testing.T) {
 	})
 }
 
-// dialAs connects as the node's proxy does in the name of an identity, which a socket's option says; 0: without it.
+// dialAs connects as the node's proxy does on behalf of an identity, which it
+// sets with a socket option unless it is 0.
 func (n *node) dialAs(t *testing.T, who identity.Number, option int, to netip.AddrPort) (net.Conn, error) {
 	t.Helper()
-	return n.dialAsWithin(t, who, option, to, patience)
+	return n.dialAsWithin(t, who, option, to, packetTimeout)
 }
 
 func (n *node) dialAsWithin(
@@ -346,7 +358,8 @@ func (n *node) dialAsWithin(
 				must(t, unix.SetsockoptInt(int(fd), unix.SOL_IPV6, unix.IPV6_FREEBIND, 1))
 			}
 			if who != 0 {
-				must(t, unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, option, int(int32(uint32(identity.ProxyTag|uint32(who))))))
+				must(t, unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, option,
+					int(int32(uint32(identity.ProxyTag|uint32(who))))))
 			}
 		})
 	}
@@ -354,12 +367,12 @@ func (n *node) dialAsWithin(
 	var err error
 	n.ns.do(t, func() { conn, err = d.Dial("tcp", to.String()) })
 	if err == nil {
-		conn.SetDeadline(time.Now().Add(patience))
+		conn.SetDeadline(time.Now().Add(packetTimeout))
 	}
 	return conn, err
 }
 
-// sourcePort is that of the TCP or UDP packet inside.
+// sourcePort returns the source port of the inner TCP or UDP packet.
 func sourcePort(p outer) int {
 	const ethernet = 14
 	at := ethernet + 20
@@ -372,7 +385,8 @@ func sourcePort(p outer) int {
 	return int(binary.BigEndian.Uint16(p.inner[at:]))
 }
 
-// TestProxyConnectsInTheClientsName: to a pod of another node, with the client's identity on the wire, and to a pod of its own node.
+// The proxy reaches a pod on another node, with the client's identity on the
+// wire, and a pod on its own node.
 func TestProxyConnectsInTheClientsName(t *testing.T) {
 	proxied := func(t *testing.T, opts options, second bool) {
 		m := newPodsMesh(t, opts, 1, 2)
@@ -393,8 +407,9 @@ func TestProxyConnectsInTheClientsName(t *testing.T) {
 			as, vni identity.Number
 			option  int
 		}{
-			{client.row.Identity, client.row.Identity, unix.SO_PRIORITY}, {0, identity.RemoteNode, 0}, {identity.Host, identity.RemoteNode, unix.SO_PRIORITY},
-			{client.row.Identity, client.row.Identity, unix.SO_MARK}, // a proxy of the release before
+			{client.row.Identity, client.row.Identity, unix.SO_PRIORITY}, {0, identity.RemoteNode, 0},
+			{identity.Host, identity.RemoteNode, unix.SO_PRIORITY},
+			{client.row.Identity, client.row.Identity, unix.SO_MARK}, // as in the previous release
 		} {
 			next := a.capture()
 			conn, err := a.dialAs(t, c.as, c.option, farAt)
@@ -405,7 +420,7 @@ func TestProxyConnectsInTheClientsName(t *testing.T) {
 			exchange(t, conn, 1<<20)
 			conn.Close()
 			p, ok := next()
-			for ok && sourcePort(p) != conn.LocalAddr().(*net.TCPAddr).Port { // of the connection before
+			for ok && sourcePort(p) != conn.LocalAddr().(*net.TCPAddr).Port { // from the previous connection
 				p, ok = next()
 			}
 			if !ok || identity.Number(p.vni) != c.vni {
@@ -423,7 +438,7 @@ func TestProxyConnectsInTheClientsName(t *testing.T) {
 	t.Run("second range, IPv6", func(t *testing.T) { proxied(t, options{ranges: []int{4, 6}}, true) })
 }
 
-// TestNodeIsNotReachableOnThePodsSide: what its proxy connects from takes no connections.
+// The proxy's source address accepts no connections.
 func TestNodeIsNotReachableOnThePodsSide(t *testing.T) {
 	eachPods(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
@@ -438,7 +453,8 @@ func TestNodeIsNotReachableOnThePodsSide(t *testing.T) {
 	})
 }
 
-// TestAnswersPassToThePodsSide: of what a pod sends to the node's address there, TCP that opens nothing.
+// A pod can send the node's pod-side address only TCP segments that open no
+// connection.
 func TestAnswersPassToThePodsSide(t *testing.T) {
 	eachPods(t, func(t *testing.T, opts options) {
 		n := newMesh(t, opts, 1).nodes[0]
@@ -448,13 +464,18 @@ func TestAnswersPassToThePodsSide(t *testing.T) {
 			protocol, flags uint8
 			want            uint32
 		}{
-			"SYN": {unix.IPPROTO_TCP, 0x02, verdictDrop}, "SYN and ECN": {unix.IPPROTO_TCP, 0xc2, verdictDrop}, "SYN, FIN": {unix.IPPROTO_TCP, 0x03, verdictDrop},
-			"SYN, ACK": {unix.IPPROTO_TCP, 0x12, verdictPass}, "ACK": {unix.IPPROTO_TCP, 0x10, verdictPass}, "RST": {unix.IPPROTO_TCP, 0x04, verdictPass},
+			"SYN": {unix.IPPROTO_TCP, 0x02, verdictDrop}, "SYN and ECN": {unix.IPPROTO_TCP, 0xc2, verdictDrop},
+			"SYN, FIN": {unix.IPPROTO_TCP, 0x03, verdictDrop},
+			"SYN, ACK": {unix.IPPROTO_TCP, 0x12, verdictPass}, "ACK": {unix.IPPROTO_TCP, 0x10, verdictPass},
+			"RST": {unix.IPPROTO_TCP, 0x04, verdictPass},
 			"UDP": {unix.IPPROTO_UDP, 0x10, verdictDrop},
 		} {
 			payload := make([]byte, 20)
-			payload[5] = c.flags // Byte 13 behind the IP header.
-			sent := packet{srcMAC: p.link.MAC, dstMAC: p.link.HostMAC, src: p.addr(), dst: n.podSide(), protocol: c.protocol, payload: payload}
+			payload[5] = c.flags // byte 13 after the IP header
+			sent := packet{
+				srcMAC: p.link.MAC, dstMAC: p.link.HostMAC, src: p.addr(), dst: n.podSide(), protocol: c.protocol,
+				payload: payload,
+			}
 			if got, _ := n.run(n.dp.PodProgram(), sent.bytes(), skBuff{Ifindex: uint32(p.row.IfIndex)}); got != c.want {
 				t.Errorf("%s: the verdict is %#x, want %#x", name, got, c.want)
 			}
@@ -462,7 +483,7 @@ func TestAnswersPassToThePodsSide(t *testing.T) {
 	})
 }
 
-// TestPodCannotForgeTheProxysTag: what a pod sends with it is sent as its own all the same.
+// A pod's packet with the proxy's tag still carries the pod's own identity.
 func TestPodCannotForgeTheProxysTag(t *testing.T) {
 	eachPods(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
@@ -470,10 +491,11 @@ func TestPodCannotForgeTheProxysTag(t *testing.T) {
 		client, server := a.addPod(300), m.nodes[1].addPod(301)
 		at := server.echo()
 		next := a.capture()
-		d := net.Dialer{Timeout: patience, Control: func(_, _ string, raw syscall.RawConn) error {
+		d := net.Dialer{Timeout: packetTimeout, Control: func(_, _ string, raw syscall.RawConn) error {
 			return raw.Control(func(fd uintptr) {
 				for _, option := range []int{unix.SO_PRIORITY, unix.SO_MARK} {
-					must(t, unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, option, int(int32(uint32(identity.ProxyTag|identity.Compose(1, 999))))))
+					must(t, unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, option,
+						int(int32(uint32(identity.ProxyTag|identity.Compose(1, 999))))))
 				}
 			})
 		}}
@@ -490,7 +512,8 @@ func TestPodCannotForgeTheProxysTag(t *testing.T) {
 	})
 }
 
-// BenchmarkConnect connects from a pod to a service that is balanced at L4, without services of L7 and beside a thousand of them.
+// BenchmarkConnect connects from a pod to an L4 service, with no L7 services
+// and with a thousand.
 func BenchmarkConnect(b *testing.B) {
 	for _, beside := range []int{0, 1000} {
 		b.Run(fmt.Sprintf("beside-%d-at-L7", beside), func(b *testing.B) {
@@ -502,7 +525,9 @@ func BenchmarkConnect(b *testing.B) {
 			n.openShop(lb.AffinityNone, backend)
 			for i := range beside {
 				f := n.l7Shop()
-				f.Address, f.ServicePort.Port = netip.AddrFrom4([4]byte{100, 64, byte(65 + i/250), byte(1 + i%250)}), fmt.Sprint(i)
+				f.Address, f.ServicePort.Port = netip.AddrFrom4([4]byte{
+					100, 64, byte(65 + i/250), byte(1 + i%250),
+				}), fmt.Sprint(i)
 				n.setFrontend(local, f)
 			}
 			if beside > 0 {

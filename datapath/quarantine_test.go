@@ -11,7 +11,7 @@ import (
 	"causeway/lb"
 )
 
-// setQuarantine quarantines the shop's pods, or ends that.
+// setQuarantine quarantines or readmits the shop's pods.
 func (n *node) setQuarantine(quarantined bool, pods ...*pod) {
 	t := n.mesh.t
 	t.Helper()
@@ -21,7 +21,8 @@ func (n *node) setQuarantine(quarantined bool, pods ...*pod) {
 	}
 }
 
-// datagrams sends n datagrams to the shop from one socket, and counts who answers.
+// datagrams sends n datagrams to the shop from one socket, and counts the
+// responses by server.
 func (p *pod) datagrams(t *testing.T, n int) map[string]int {
 	t.Helper()
 	var conn *net.UDPConn
@@ -35,7 +36,7 @@ func (p *pod) datagrams(t *testing.T, n int) map[string]int {
 	for range n {
 		buf := make([]byte, 64)
 		conn.WriteToUDPAddrPort([]byte("?"), p.node.shop())
-		conn.SetReadDeadline(time.Now().Add(patience))
+		conn.SetReadDeadline(time.Now().Add(packetTimeout))
 		size, _, err := conn.ReadFromUDPAddrPort(buf)
 		if err != nil {
 			t.Fatal(err)
@@ -65,23 +66,26 @@ func TestQuarantinedBackendsGetNoNewConnections(t *testing.T) {
 			{lb.AffinityRemote, []*pod{remote}, []*pod{local}},
 			{lb.AffinityRemote, both, []*pod{remote}},
 		} {
-			n.openShop(c.affinity, both...) // None is quarantined any more.
+			n.openShop(c.affinity, both...) // clears all quarantines
 			n.setQuarantine(true, c.quarantined...)
 			var want []string
 			for _, p := range c.by {
 				want = append(want, p.addr().String())
 			}
 			slices.Sort(want)
-			for protocol, by := range map[string]map[string]int{"TCP": client.answers(t, 40), "UDP": client.datagrams(t, 40)} {
+			for protocol, by := range map[string]map[string]int{
+				"TCP": client.answers(t, 40), "UDP": client.datagrams(t, 40),
+			} {
 				if got := slices.Sorted(maps.Keys(by)); !slices.Equal(got, want) {
-					t.Errorf("affinity %s, %d quarantined, %s: answered by %v, want %v", c.affinity, len(c.quarantined), protocol, by, want)
+					t.Errorf("affinity %s, %d quarantined, %s: answered by %v, want %v",
+						c.affinity, len(c.quarantined), protocol, by, want)
 				}
 			}
 		}
 	})
 }
 
-// TestQuarantinedBackendKeepsItsConnections: they go on, and so they do after the end of quarantine.
+// Connections continue during the quarantine and after it.
 func TestQuarantinedBackendKeepsItsConnections(t *testing.T) {
 	n, client, local, _ := newShop(t)
 	suspect := n.addPod(301)
@@ -106,7 +110,7 @@ func TestQuarantinedBackendKeepsItsConnections(t *testing.T) {
 	} {
 		step()
 		for _, conn := range established {
-			must(t, conn.SetDeadline(time.Now().Add(patience)))
+			must(t, conn.SetDeadline(time.Now().Add(packetTimeout)))
 			exchange(t, conn, 1000)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"causeway/identity"
 )
 
-// nodeRanges is what a node contributes to its cluster's ranges; see
+// nodeRanges is a node's contribution to its cluster's ranges; see
 // bpf/lib/ranges.h.
 type nodeRanges struct {
 	cluster identity.ClusterID

@@ -20,7 +20,7 @@ func Remove(pinDir string) error {
 		return fmt.Errorf("listing pinned links: %w", err)
 	}
 	errs := []error{removeAllFilters()}
-	for _, e := range entries { // first, so that no program looks for what is gone
+	for _, e := range entries { // first, so that no program runs against deleted state
 		errs = append(errs, os.Remove(filepath.Join(links, e.Name())))
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -32,8 +32,8 @@ func Remove(pinDir string) error {
 	return nil
 }
 
-// removeAllFilters takes all of our filters off all devices, where the kernel has no TCX. A qdisc
-// that has none after that goes too.
+// removeAllFilters removes our tc filters, which are used without tcx, from all
+// devices. It also removes any qdisc that this leaves empty.
 func removeAllFilters() error {
 	links, err := Dump(netlink.LinkList)
 	if err != nil {

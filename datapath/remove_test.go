@@ -10,7 +10,7 @@ import (
 	"causeway/datapath"
 )
 
-// TestRemove: on kernels without tcx nothing of ours is left on a node's devices, and all of others'.
+// Without tcx, Remove deletes all of our filters and keeps all others.
 func TestRemove(t *testing.T) {
 	m := newMesh(t, options{clsact: true}, 1, 2)
 	n := m.nodes[0]
@@ -31,7 +31,7 @@ func TestRemove(t *testing.T) {
 	}
 }
 
-// clsactDevices returns the names of the devices with such a qdisc.
+// clsactDevices returns the names of the devices with a clsact qdisc.
 func clsactDevices(t *testing.T) (names []string) {
 	t.Helper()
 	links, err := netlink.LinkList()

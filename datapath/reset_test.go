@@ -27,8 +27,8 @@ func (n *node) unplug(t *testing.T) {
 	})
 }
 
-// inhabit runs a process in the namespace, by which the agent finds it.
-func (n namespace) inhabit(t *testing.T) {
+// startProcess runs a process in the namespace, through which the agent finds it.
+func (n namespace) startProcess(t *testing.T) {
 	cmd := exec.Command("sleep", "600")
 	n.do(t, func() { must(t, cmd.Start()) })
 	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
@@ -41,8 +41,8 @@ func deadAt(at netip.AddrPort, outside bool, since time.Time) datapath.ResetRule
 	}
 }
 
-// blockedReader connects a blocking socket, reads the greeting, and waits in read(2).
-// An IPv6 socket names an IPv4 peer as ::ffff:a.b.c.d.
+// blockedReader connects a blocking socket, reads the greeting, and waits in
+// read(2). An IPv6 socket addresses an IPv4 peer as ::ffff:a.b.c.d.
 func (n namespace) blockedReader(t *testing.T, family int, to netip.AddrPort) (fd int, result <-chan error) {
 	var peer unix.Sockaddr = sockaddr6(to)
 	if family == unix.AF_INET {
@@ -74,14 +74,14 @@ func TestSocketsToDeadBackendsAreReset(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2)
 		n := m.nodes[0]
-		client, backend := n.addPod(300), m.nodes[1].addPod(301).tells()
+		client, backend := n.addPod(300), m.nodes[1].addPod(301).serveIdentify()
 		n.openShop(lb.AffinityNone, backend)
 		other := shopFrontend(lb.TCP, lb.AffinityNone)
 		other.Address, other.Port = n.shop().Addr(), 81
 		must(t, n.dp.Frontends().Update(t.Context(), other))
 		n.join()
-		client.ns.inhabit(t)
-		n.ns.inhabit(t)
+		client.ns.startProcess(t)
+		n.ns.startProcess(t)
 		families := []int{unix.AF_INET6, unix.AF_INET}
 		if n.shop().Addr().Is6() {
 			families = families[:1]
@@ -96,7 +96,10 @@ func TestSocketsToDeadBackendsAreReset(t *testing.T) {
 			readers []<-chan error
 		}{
 			{name: "SOCK_DESTROY", at: n.shop(), reset: n.dp.ResetSockets},
-			{name: "fallback", at: netip.AddrPortFrom(other.Address, other.Port), reset: n.dp.ResetSocketsWithoutDestroy},
+			{
+				name: "fallback", at: netip.AddrPortFrom(other.Address, other.Port),
+				reset: n.dp.ResetSocketsWithoutDestroy,
+			},
 		}
 		before := time.Now().Add(-jiffies)
 		for i := range ways {
@@ -119,7 +122,8 @@ func TestSocketsToDeadBackendsAreReset(t *testing.T) {
 			_, err := unix.Write(w.fds[0], []byte("busy"))
 			must(t, err)
 			got, err := w.reset(deadAt(w.at, false, time.Now().Add(jiffies)))
-			if want := slices.Repeat([]netip.Addr{backend.addr()}, len(w.readers)); err != nil || !slices.Equal(got, want) {
+			if want := slices.Repeat([]netip.Addr{backend.addr()}, len(w.readers)); err != nil ||
+				!slices.Equal(got, want) {
 				t.Errorf("%s: reset %v, error %v; want %v", w.name, got, err, want)
 			}
 			for i, reader := range w.readers {
@@ -128,7 +132,7 @@ func TestSocketsToDeadBackendsAreReset(t *testing.T) {
 					if err == nil {
 						t.Errorf("%s: reader %d got EOF, want an error", w.name, i)
 					}
-				case <-time.After(patience):
+				case <-time.After(packetTimeout):
 					t.Errorf("%s: reader %d is still blocked", w.name, i)
 				}
 			}
@@ -144,7 +148,7 @@ func TestExternalClientsOfDeadBackendsAreReset(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1, 2)
 		n, machine := m.nodes[0], newClient(t, m)
-		neighbor, backend := m.nodes[1].addPod(300), m.nodes[2].addPod(301).tells()
+		neighbor, backend := m.nodes[1].addPod(300), m.nodes[2].addPod(301).serveIdentify()
 		externalIP := netip.MustParseAddrPort("192.0.2.10:80")
 		if n.row.Address.Is6() {
 			externalIP = netip.MustParseAddrPort("[2001:db8::10]:80")
@@ -153,14 +157,14 @@ func TestExternalClientsOfDeadBackendsAreReset(t *testing.T) {
 		port := func(i uint16) netip.AddrPort { return netip.AddrPortFrom(n.row.Address, nodePort+i) }
 		cases := []struct {
 			name       string
-			client     stranger
+			client     externalHost
 			at         netip.AddrPort
 			prepare    func() error
 			idle, busy net.Conn
 		}{
 			{name: "node port", client: machine, at: port(0)},
 			{name: "external IP", client: machine, at: externalIP},
-			{name: "pod of another node", client: stranger{ns: neighbor.ns, addr: neighbor.addr()}, at: port(1)},
+			{name: "pod of another node", client: externalHost{ns: neighbor.ns, addr: neighbor.addr()}, at: port(1)},
 			{name: "connected before an upgrade", client: machine, at: port(2), prepare: n.dp.ForgetSequenceNumbers},
 		}
 		reset := func(at netip.AddrPort, since time.Time) (got []netip.Addr) {
@@ -196,7 +200,7 @@ func TestExternalClientsOfDeadBackendsAreReset(t *testing.T) {
 				t.Errorf("%s: reset %v, want two connections to %s", c.name, got, backend.addr())
 			}
 			for what, conn := range map[string]net.Conn{"idle": c.idle, "busy": c.busy} {
-				must(t, conn.SetDeadline(time.Now().Add(patience)))
+				must(t, conn.SetDeadline(time.Now().Add(packetTimeout)))
 				if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNRESET) {
 					t.Errorf("%s: the %s client got %v, want a reset", c.name, what, err)
 				}
@@ -213,7 +217,7 @@ func TestExternalResetNeedsNoReplyFromTheClient(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newOutsideMesh(t, options{}, 1, 2)
 	n, machine := m.nodes[0], newClient(t, m)
-	n.openOutside(n.nodePort(), false, m.nodes[1].addPod(301).tells())
+	n.openOutside(n.nodePort(), false, m.nodes[1].addPod(301).serveIdentify())
 	_, conn := machine.ask(t, "tcp", n.nodePort())
 	defer conn.Close()
 	exchange(t, conn, 1<<20)
@@ -230,12 +234,13 @@ func TestExternalResetNeedsNoReplyFromTheClient(t *testing.T) {
 	})
 	n.ns.do(t, func() {
 		for _, want := range []int{1, 0} {
-			if got, err := n.dp.ResetExternal(t.Context(), deadAt(n.nodePort(), true, time.Now())); len(got) != want || err != nil {
+			if got, err := n.dp.ResetExternal(t.Context(), deadAt(n.nodePort(), true, time.Now())); len(got) != want ||
+				err != nil {
 				t.Errorf("reset %v, error %v; want %d connections", got, err, want)
 			}
 		}
 	})
-	must(t, conn.SetDeadline(time.Now().Add(patience)))
+	must(t, conn.SetDeadline(time.Now().Add(packetTimeout)))
 	if _, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("the client got %v, want a reset", err)
 	}

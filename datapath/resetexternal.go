@@ -17,8 +17,10 @@ import (
 // NAT_FLAG_BITS and NAT_HEARD_UNIT_BITS of bpf/lib/nat.h.
 const natFlagBits, natHeardUnitBits = 8, 30
 
-// resetWaits are the times that a client has to confirm each attempt.
-var resetWaits = []time.Duration{50 * time.Millisecond, 150 * time.Millisecond, 300 * time.Millisecond, 600 * time.Millisecond}
+// resetWaits holds how long a client has to confirm each attempt.
+var resetWaits = []time.Duration{
+	50 * time.Millisecond, 150 * time.Millisecond, 300 * time.Millisecond, 600 * time.Millisecond,
+}
 
 // ResetExternal resets the TCP connections at node ports and external IPs that
 // the rule selects, and returns their backends. It may take a second. It acts on
@@ -33,15 +35,16 @@ func (d *Datapath) ResetExternal(ctx context.Context, rule ResetRule) (backends 
 	if used, _, err := d.outsideUsed.get(0); err != nil || used == 0 {
 		return nil, err
 	}
-	open, err := d.stalledExternal(rule)
+	nat := natTable{&d.nat}
+	open, err := nat.stalled(rule)
 	for _, c := range open {
-		backends = append(backends, c.answers.Src.addr())
+		backends = append(backends, c.reply.Src.addr())
 	}
 	var sender segmentSender
 	defer sender.close()
 	for attempt, wait := range resetWaits {
 		open = slices.DeleteFunc(open, func(c natConnection) bool {
-			segments, link := d.resetSegments(c)
+			segments, link := nat.resetSegments(c)
 			if attempt%2 == 1 {
 				link = 0 // No route may lead back by the interface that the client uses.
 			}
@@ -63,33 +66,37 @@ func (d *Datapath) ResetExternal(ctx context.Context, rule ResetRule) (backends 
 	}
 	// A stateful firewall drops the probe once it has seen the RST.
 	for _, c := range open {
-		err = errors.Join(err, d.closeNAT(c))
+		err = errors.Join(err, nat.close(c))
 	}
 	return backends, err
 }
 
-// natConnection has the keys of a connection's two entries in the map nat.
-type natConnection struct{ client, answers bpfNatTuple }
+// natTable finds and closes the NAT entries of external connections.
+type natTable struct{ t *table[bpfNatTuple, bpfNat] }
 
-// stalledExternal returns the established connections that are to be reset. It
-// only closes the entries of unanswered ones: the client's next SYN then gets
-// another backend.
-func (d *Datapath) stalledExternal(rule ResetRule) (stalled []natConnection, err error) {
+// natConnection holds the keys of a connection's two entries in the NAT map.
+type natConnection struct{ client, reply bpfNatTuple }
+
+// stalled returns the established connections to reset. For unanswered ones it
+// only closes the entries, so that the client's next SYN gets another backend.
+func (n natTable) stalled(rule ResetRule) (stalled []natConnection, err error) {
 	var closeErr error
 	seen := map[natConnection]bool{} // Iteration restarts if the current key is evicted.
-	for key, entry := range d.nat.all(&err) {
+	for key, entry := range n.t.all(&err) {
 		if key.Protocol != unix.IPPROTO_TCP || entry.has(bpfNatStateNAT_RESET|bpfNatStateNAT_BACKEND_CLOSED) {
 			continue
 		}
 		// A client's entry has no frontend in this place, so the rule rejects it.
-		frontend := lb.FrontendKey{Address: entry.To.Src.addr(), Port: toBE16(entry.To.Sport), Protocol: lb.TCP, Outside: true}
+		frontend := lb.FrontendKey{
+			Address: entry.To.Src.addr(), Port: toBE16(entry.To.Sport), Protocol: lb.TCP, Outside: true,
+		}
 		since, due := rule(frontend, netip.AddrPortFrom(key.Src.addr(), toBE16(key.Sport)))
-		c := natConnection{client: entry.To.reversed(), answers: key}
+		c := natConnection{client: entry.To.reversed(), reply: key}
 		switch {
 		case !due || seen[c]:
 		case !entry.has(bpfNatStateNAT_ANSWERED):
-			closeErr = d.closeNAT(c)
-		case entry.silence(uptime()) >= time.Since(since):
+			closeErr = n.close(c)
+		case entry.idleTime(uptime()) >= time.Since(since):
 			stalled, seen[c] = append(stalled, c), true
 		}
 	}
@@ -98,9 +105,9 @@ func (d *Datapath) stalledExternal(rule ResetRule) (stalled []natConnection, err
 
 func (n bpfNat) has(flags bpfNatState) bool { return n.State&uint32(flags) != 0 }
 
-// silence is the time since the backend's last packet, rounded up by at most a
-// second.
-func (n bpfNat) silence(now time.Duration) time.Duration {
+// idleTime returns the time since the backend's last packet, rounded up by at
+// most a second.
+func (n bpfNat) idleTime(now time.Duration) time.Duration {
 	units := (uint32(now>>natHeardUnitBits) - n.State>>natFlagBits) & (1<<(32-natFlagBits) - 1)
 	return time.Duration(units)<<natHeardUnitBits + now&(1<<natHeardUnitBits-1)
 }
@@ -110,27 +117,29 @@ func (t bpfNatTuple) reversed() bpfNatTuple {
 	return t
 }
 
-// openNAT returns a connection's entries, unless it was reset or they were evicted
-// or reused.
-func (d *Datapath) openNAT(c natConnection) (client, answers bpfNat, ok bool) {
-	client, hasClient, _ := d.nat.get(c.client)
-	answers, hasAnswers, _ := d.nat.get(c.answers)
-	return client, answers, hasClient && hasAnswers && client.To == c.answers.reversed() && answers.To == c.client.reversed() && !answers.has(bpfNatStateNAT_RESET)
+// lookup returns a connection's entries, unless it was reset or they were
+// evicted or reused.
+func (n natTable) lookup(c natConnection) (client, answers bpfNat, ok bool) {
+	client, hasClient, _ := n.t.get(c.client)
+	answers, hasAnswers, _ := n.t.get(c.reply)
+	return client, answers, hasClient && hasAnswers && client.To == c.reply.reversed() &&
+		answers.To == c.client.reversed() && !answers.has(bpfNatStateNAT_RESET)
 }
 
-func (d *Datapath) closeNAT(c natConnection) error {
-	_, answers, ok := d.openNAT(c)
+func (n natTable) close(c natConnection) error {
+	_, answers, ok := n.lookup(c)
 	if !ok {
 		return nil
 	}
 	answers.State |= uint32(bpfNatStateNAT_RESET)
-	return d.nat.write(c.answers, answers)
+	return n.t.write(c.reply, answers)
 }
 
-// resetSegments returns what to send to a client, and the interface that its
-// packets arrive on. It returns nothing once the client has confirmed the reset.
-func (d *Datapath) resetSegments(c natConnection) (segments []tcpSegment, link uint32) {
-	client, answers, ok := d.openNAT(c)
+// resetSegments returns the segments to send to a client, and the interface
+// that its packets arrive on. It returns nothing once the client has confirmed
+// the reset.
+func (n natTable) resetSegments(c natConnection) (segments []tcpSegment, link uint32) {
+	client, answers, ok := n.lookup(c)
 	if !ok {
 		return nil, 0
 	}
@@ -166,9 +175,11 @@ func (s tcpSegment) packet() []byte {
 	tcp[12], tcp[13] = tcpLen/4<<4, s.flags
 	addresses := append(s.from.Addr().AsSlice(), s.to.Addr().AsSlice()...)
 	// Both families' pseudo-headers have the same sum.
-	binary.BigEndian.PutUint16(tcp[16:], onesComplement(slices.Concat(addresses, []byte{0, unix.IPPROTO_TCP, 0, tcpLen}, tcp)))
+	binary.BigEndian.PutUint16(tcp[16:],
+		onesComplement(slices.Concat(addresses, []byte{0, unix.IPPROTO_TCP, 0, tcpLen}, tcp)))
 	if s.to.Addr().Is4() {
-		return slices.Concat([]byte{0x45, 0, 0, 20 + tcpLen, 0, 0, 0x40, 0, hops, unix.IPPROTO_TCP, 0, 0}, addresses, tcp)
+		return slices.Concat([]byte{0x45, 0, 0, 20 + tcpLen, 0, 0, 0x40, 0, hops, unix.IPPROTO_TCP, 0, 0},
+			addresses, tcp)
 	}
 	return slices.Concat([]byte{0x60, 0, 0, 0, 0, tcpLen, unix.IPPROTO_TCP, hops}, addresses, tcp)
 }

@@ -31,7 +31,7 @@ type socketReset struct {
 	d       *Datapath
 	rule    ResetRule
 	destroy func(tcpSocket) error
-	// left has the sockets that the kernel could not destroy, by cookie.
+	// left holds the sockets that the kernel could not destroy, by cookie.
 	left map[uint64]tcpSocket
 	done []netip.Addr
 }
@@ -42,7 +42,7 @@ func (d *Datapath) resetSockets(rule ResetRule, destroy func(tcpSocket) error) (
 		return nil, fmt.Errorf("list processes: %w", err)
 	}
 	r := socketReset{d: d, rule: rule, destroy: destroy, left: map[uint64]tcpSocket{}}
-	var first error // The namespaces would all repeat it.
+	var first error // Every namespace would report the same error.
 	seen := map[uint64]bool{}
 	for _, process := range processes {
 		var st syscall.Stat_t
@@ -74,7 +74,7 @@ func (r *socketReset) namespace() error {
 		switch failed := r.destroy(s); {
 		case failed == nil:
 			r.done = append(r.done, s.remote.Addr())
-		case !errors.Is(failed, unix.ENOENT) && !errors.Is(failed, unix.ESTALE): // else it was just closed
+		case !errors.Is(failed, unix.ENOENT) && !errors.Is(failed, unix.ESTALE): // These mean that it was just closed.
 			r.left[s.cookie] = s
 		}
 	}
@@ -83,7 +83,7 @@ func (r *socketReset) namespace() error {
 
 func (r *socketReset) isStalled(s *tcpSocket) bool {
 	if s.inode == 0 {
-		return false // No application has it.
+		return false // The socket is orphaned.
 	}
 	since, due := r.rule(r.serviceOf(s), s.remote)
 	if !due {
@@ -92,7 +92,8 @@ func (r *socketReset) isStalled(s *tcpSocket) bool {
 	if tcpreset.Stalled(&s.info, time.Since(since)) {
 		return true
 	}
-	// Behind a policy's proxy, it is the proxy that the socket hears from.
+	// Behind a policy's proxy, the socket receives from the proxy and not from
+	// the backend.
 	return tcpreset.Stalled(&s.info, 0) && r.d.policies.View().isDetoured(s.local, s.remote)
 }
 
@@ -104,7 +105,9 @@ func (r *socketReset) serviceOf(s *tcpSocket) lb.FrontendKey {
 		return lb.FrontendKey{Address: s.peer.Service.addr(), Port: toBE16(s.peer.ServicePort), Protocol: lb.TCP}
 	}
 	// The programs of earlier releases stored nothing in the socket.
-	key := bpfTranslationKey{Cookie: s.cookie, Address: backend, Port: port, Protocol: unix.IPPROTO_TCP, Cluster: addressSpace}
+	key := bpfTranslationKey{
+		Cookie: s.cookie, Address: backend, Port: port, Protocol: unix.IPPROTO_TCP, Cluster: addressSpace,
+	}
 	if t, ok, _ := r.d.translations.get(key); ok {
 		return lb.FrontendKey{Address: t.Address.addr(), Port: toBE16(t.Port), Protocol: lb.TCP}
 	}

@@ -21,35 +21,35 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// restart ends the node's data path as a dying agent does, and loads it again.
+// restart closes the node's datapath as a dying agent does, and loads it again.
 func (n *node) restart() {
 	n.mesh.t.Helper()
 	must(n.mesh.t, n.dp.Close())
 	n.load()
 }
 
-// upgrade is a restart into a version whose programs are others.
+// upgrade is a restart into a version with different programs.
 func (n *node) upgrade() {
 	n.mesh.t.Helper()
 	must(n.mesh.t, os.RemoveAll(filepath.Join(n.config.PinDir, "programs")))
 	n.restart()
 }
 
-// refill tells the node everything again, as an agent does after a start.
-func (n *node) refill(pods ...*pod) {
+// resync writes all state again, as an agent does after it starts.
+func (n *node) resync(pods ...*pod) {
 	t := n.mesh.t
 	t.Helper()
 	n.learn()
 	for _, p := range pods {
-		p.tell(n)
+		p.publishTo(n)
 		if p.node == n {
 			n.ns.do(t, func() { must(t, n.dp.Endpoints().Update(context.Background(), p.row)) })
 		}
 	}
 }
 
-// TestRestartKeepsTraffic: while the agent is down and comes up again, no datagram is lost and an established
-// connection goes on.
+// Across an agent restart, no datagram is lost and an established connection
+// continues.
 func TestRestartKeepsTraffic(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
@@ -70,13 +70,13 @@ func TestRestartKeepsTraffic(t *testing.T) {
 				} else {
 					n.restart()
 				}
-				n.refill(client, server)
+				n.resync(client, server)
 			}
 		}
 		if sent, n := lost(); n != 0 || sent == 0 {
 			t.Errorf("%d of %d datagrams were lost over the restarts", n, sent)
 		}
-		must(t, established.SetDeadline(time.Now().Add(patience)))
+		must(t, established.SetDeadline(time.Now().Add(packetTimeout)))
 		exchange(t, established, 1<<20)
 	})
 }
@@ -94,7 +94,7 @@ func startPings(t *testing.T, from namespace, to netip.AddrPort) (stop func() (s
 	wg.Go(func() {
 		buf := make([]byte, 16)
 		for ; ctx.Err() == nil; sent++ {
-			conn.SetDeadline(time.Now().Add(patience))
+			conn.SetDeadline(time.Now().Add(packetTimeout))
 			conn.Write([]byte("ping"))
 			if _, err := conn.Read(buf); err != nil {
 				lost++
@@ -109,8 +109,8 @@ func startPings(t *testing.T, from namespace, to netip.AddrPort) (stop func() (s
 	}
 }
 
-// TestRestartKeepsPrograms: an agent that comes up takes over the programs that are loaded, but loads them anew if their maps, what they are told or their
-// code are others, and then leaves nothing of the old ones.
+// A starting agent reuses the loaded programs. If their maps, variables or code
+// differ, it reloads them and removes the old ones.
 func TestRestartKeepsPrograms(t *testing.T) {
 	m := newMesh(t, options{outside: true}, 1, 1)
 	n := m.nodes[0]
@@ -139,12 +139,15 @@ func TestRestartKeepsPrograms(t *testing.T) {
 	for _, change := range []struct {
 		name string
 		make func()
-		// others tells which of the programs change.
+		// others marks the programs that change.
 		others [3]bool
 	}{
 		{"another port of VXLAN", func() { n.config.VXLANPort = 4790 }, [3]bool{false, true, true}},
 		{"another cluster ID", func() { n.config.ClusterID++ }, [3]bool{true, false, false}},
-		{"a map that was removed", func() { must(t, os.Remove(filepath.Join(n.config.PinDir, "drops"))) }, [3]bool{true, true, true}},
+		{"a map that was removed", func() {
+			must(t,
+				os.Remove(filepath.Join(n.config.PinDir, "drops")))
+		}, [3]bool{true, true, true}},
 		{"a program that was removed", func() {
 			files, err := filepath.Glob(filepath.Join(n.config.PinDir, "programs/*/from_pod"))
 			if err != nil || len(files) != 1 {
@@ -168,8 +171,8 @@ func TestRestartKeepsPrograms(t *testing.T) {
 	}
 }
 
-// TestRestartWritesNothing: an agent that comes up and is told what it knew changes no map, and new
-// entries get numbers of their own.
+// A restarted agent with the same desired state writes no map, and gives new
+// entries fresh IDs.
 func TestRestartWritesNothing(t *testing.T) {
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
@@ -181,16 +184,18 @@ func TestRestartWritesNothing(t *testing.T) {
 	must(t, err)
 
 	n.restart()
-	// In another order, and the targets first.
+	// Use another order, with the targets first.
 	slices.Reverse(pods)
 	for _, p := range pods[:3] {
 		must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(p, lb.TCP)))
 	}
 	n.openShop(lb.AffinityLocal, pods[:3]...)
 	must(t, n.dp.SetBlackholes(ranges))
-	n.refill(pods...)
+	n.resync(pods...)
 	must(t, n.dp.Targets().Prune(t.Context(), values(n.shopTargets(pods[:3]...)), all))
-	must(t, n.dp.Frontends().Prune(t.Context(), values([]lb.Frontend{shopFrontend(lb.TCP, ""), shopFrontend(lb.UDP, "")}), all))
+	must(t, n.dp.Frontends().Prune(t.Context(), values([]lb.Frontend{
+		shopFrontend(lb.TCP, ""), shopFrontend(lb.UDP, ""),
+	}), all))
 	if writes := n.dp.Writes(); writes != 0 {
 		t.Errorf("the restart wrote to maps %d times", writes)
 	}
@@ -218,8 +223,9 @@ func TestRestartWritesNothing(t *testing.T) {
 	}
 }
 
-// TestRestartWithOtherAttachment: an agent may come up on a kernel that has another way, or be told to use it. The
-// kernel loses a packet while a device's qdisc is made, so this is no matter of a plain restart.
+// An agent may start in another attach mode, on a new kernel or by
+// configuration. Unlike a plain restart this may lose a packet, while the
+// kernel creates a device's qdisc.
 func TestRestartWithOtherAttachment(t *testing.T) {
 	if !hasTCX() {
 		testenv.KernelLacks(t, "tcx")
@@ -249,7 +255,7 @@ func TestRestartWithOtherAttachment(t *testing.T) {
 
 func TestLoadRefusesMapsOfAnotherVersion(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
-	// A map in the place of another one.
+	// Pin a map under another one's name.
 	pinned := func(name string) string { return filepath.Join(n.config.PinDir, name) }
 	must(t, os.Rename(pinned("nodes"), pinned("was-nodes")))
 	must(t, os.Rename(pinned("endpoints"), pinned("nodes")))
@@ -278,7 +284,7 @@ func TestLoadNeedsBPFFileSystem(t *testing.T) {
 	})
 }
 
-// TestPrune: only what nobody wants goes, and only of clusters that have synced.
+// Prune removes only stale entries, and only those of synced clusters.
 func TestPrune(t *testing.T) {
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
@@ -358,11 +364,13 @@ func TestMapsShowWhatIsInTheKernel(t *testing.T) {
 	}
 }
 
-// TestBlackholeGivesWay: a prefix that is somebody's is no blackhole, until it is nobody's again.
+// An address overrides a blackhole with the same prefix until it is deleted.
 func TestBlackholeGivesWay(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
 	hole := netip.MustParsePrefix("10.2.0.0/16")
-	row := identity.Address{ClusterID: 2, Prefix: hole, Identity: 2<<16 | 300, NodeAddress: netip.MustParseAddr("172.29.2.10")}
+	row := identity.Address{
+		ClusterID: 2, Prefix: hole, Identity: 2<<16 | 300, NodeAddress: netip.MustParseAddr("172.29.2.10"),
+	}
 	isHole := func() bool {
 		entry, ok, err := n.dp.LookupAddress(hole)
 		return ok && err == nil && entry.Blackhole
@@ -407,7 +415,9 @@ func TestNextAgentFindsStaleAddressesAndBlackholes(t *testing.T) {
 	rows := make([]identity.Address, 2500)
 	for i := range rows {
 		prefix := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)}), 32)
-		rows[i] = identity.Address{ClusterID: 2, Prefix: prefix, Identity: 2<<16 | 300, NodeAddress: netip.MustParseAddr("172.29.2.10")}
+		rows[i] = identity.Address{
+			ClusterID: 2, Prefix: prefix, Identity: 2<<16 | 300, NodeAddress: netip.MustParseAddr("172.29.2.10"),
+		}
 		must(t, n.dp.Addresses().Update(t.Context(), rows[i]))
 	}
 
@@ -420,6 +430,7 @@ func TestNextAgentFindsStaleAddressesAndBlackholes(t *testing.T) {
 	must(t, n.dp.Addresses().Prune(t.Context(), slices.Values(rows[1500:1501]), all))
 	entries, err := n.dp.ListAddresses()
 	if err != nil || len(entries) != 2 || entries[0].Prefix != kept || entries[1].Prefix != rows[1500].Prefix {
-		t.Errorf("%d entries remain (%v), want %s and %s: %v", len(entries), err, kept, rows[1500].Prefix, entries[:min(len(entries), 5)])
+		t.Errorf("%d entries remain (%v), want %s and %s: %v",
+			len(entries), err, kept, rows[1500].Prefix, entries[:min(len(entries), 5)])
 	}
 }

@@ -22,7 +22,7 @@ var (
 	shop6 = netip.MustParseAddrPort("[fd00:64::10]:80")
 )
 
-// shop is the service's address of the family that the node's pods have.
+// shop returns the service's address in the family of the node's pods.
 func (n *node) shop() netip.AddrPort {
 	if n.row.PodCIDRs[0].Addr().Is6() {
 		return shop6
@@ -30,7 +30,7 @@ func (n *node) shop() netip.AddrPort {
 	return shop
 }
 
-// udp is the network of that family.
+// udp returns the UDP network name of that family.
 func (n *node) udp() string {
 	if n.row.PodCIDRs[0].Addr().Is6() {
 		return "udp6"
@@ -49,7 +49,7 @@ func shopFrontend(p lb.Protocol, affinity lb.Affinity) lb.Frontend {
 	}
 }
 
-// shopTarget is the pod as the node sees it.
+// shopTarget returns the pod as a target on the node.
 func (n *node) shopTarget(p *pod, protocol lb.Protocol) lb.Target {
 	return lb.Target{
 		TargetKey: lb.TargetKey{Port: shopPort(protocol), Address: p.addr(), Number: 7080},
@@ -106,7 +106,7 @@ func (p *pod) serve() *pod {
 	return p
 }
 
-// answers connects n times to the shop and counts who answers.
+// answers connects n times to the shop, and counts the responses by server.
 func (p *pod) answers(t *testing.T, n int) map[string]int {
 	t.Helper()
 	by := make(map[string]int)
@@ -125,7 +125,7 @@ func (p *pod) answers(t *testing.T, n int) map[string]int {
 	return by
 }
 
-// newShop makes a client in cluster 1, and a backend in each cluster that serves.
+// newShop creates a client in cluster 1, and a running backend in each cluster.
 func newShop(t *testing.T) (n *node, client, local, remote *pod) { return newShopOf(t, options{}) }
 
 func newShopOf(t *testing.T, opts options) (n *node, client, local, remote *pod) {
@@ -157,7 +157,7 @@ func TestAffinity(t *testing.T) {
 				must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(p, lb.TCP)))
 			}
 			n.openShop(c.affinity, c.targets...)
-			by := client.answers(t, 40) // All from one of two by chance: once in 2⁴⁰.
+			by := client.answers(t, 40) // The chance that one of two gets all is 1 in 2⁴⁰.
 			for _, who := range c.by {
 				if by[who] == 0 {
 					t.Errorf("affinity %s, %d targets: %s never answered: %v", c.affinity, len(c.targets), who, by)
@@ -171,7 +171,7 @@ func TestAffinity(t *testing.T) {
 	})
 }
 
-// TestClientsHearOfTheServiceOnly: neither getpeername nor recvmsg shows which backend it is.
+// Neither getpeername nor recvmsg reveals the backend.
 func TestClientsHearOfTheServiceOnly(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, local, remote := newShopOf(t, opts)
@@ -214,7 +214,7 @@ func TestClientsHearOfTheServiceOnly(t *testing.T) {
 			for range 40 {
 				buf := make([]byte, 64)
 				conn.WriteToUDPAddrPort([]byte("?"), n.shop())
-				conn.SetReadDeadline(time.Now().Add(patience))
+				conn.SetReadDeadline(time.Now().Add(packetTimeout))
 				size, from, err := conn.ReadFromUDPAddrPort(buf)
 				if err != nil || from != n.shop() {
 					t.Fatalf("the answer is from %s, want %s: %v", from, n.shop(), err)
@@ -252,7 +252,6 @@ func TestServiceWithoutBackendRefuses(t *testing.T) {
 	})
 }
 
-// TestNodesOwnProcessesUseServices: not only pods do.
 func TestNodesOwnProcessesUseServices(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, _, _, remote := newShopOf(t, opts)
@@ -268,7 +267,7 @@ func TestNodesOwnProcessesUseServices(t *testing.T) {
 	})
 }
 
-// peerName asks the kernel, not Go.
+// peerName calls getpeername, because Go caches the address.
 func peerName(t *testing.T, conn syscall.Conn) (peer netip.AddrPort) {
 	t.Helper()
 	raw, err := conn.SyscallConn()

@@ -16,15 +16,15 @@ import (
 	"causeway/lb"
 )
 
-// stay is the session affinity of the shop in these tests.
-const stay = 3 * time.Hour
+// sessionTimeout is the shop's session affinity in these tests.
+const sessionTimeout = 3 * time.Hour
 
 // openSticky opens the shop with session affinity.
 func (n *node) openSticky(pods ...*pod) {
 	t := n.mesh.t
 	t.Helper()
 	n.openShop(lb.AffinityNone, pods...)
-	n.setSessionAffinity(stay)
+	n.setSessionAffinity(sessionTimeout)
 }
 
 func (n *node) setSessionAffinity(d time.Duration) {
@@ -37,11 +37,12 @@ func (n *node) setSessionAffinity(d time.Duration) {
 	}
 }
 
-// age makes the last connections of the node's clients older.
+// age backdates the last connections of the node's clients.
 func (n *node) age(by time.Duration) {
 	t := n.mesh.t
 	t.Helper()
-	count, err := datapath.EditSessions(n.config.PinDir, func(used *uint64, _ *uint32) bool { *used -= uint64(by); return true })
+	count, err := datapath.EditSessions(n.config.PinDir,
+		func(used *uint64, _ *uint32) bool { *used -= uint64(by); return true })
 	must(t, err)
 	if count == 0 {
 		t.Error("no client is remembered")
@@ -58,7 +59,7 @@ func (p *pod) stays(t *testing.T, what string, at *pod) {
 	}
 }
 
-// choose makes the client's next choice be a pod, by keeping the other one out of service meanwhile.
+// choose pins the client to this pod, by removing the other one temporarily.
 func (p *pod) choose(t *testing.T, this, other *pod) {
 	t.Helper()
 	p.node.setQuarantine(true, other)
@@ -83,12 +84,12 @@ func TestSessionAffinity(t *testing.T) {
 		n.openSticky(local, remote)
 		client.stays(t, "after that", local)
 
-		n.age(stay - time.Minute)
+		n.age(sessionTimeout - time.Minute)
 		client.stays(t, "away for less than the time", local)
 		for _, p := range []*pod{client, another} {
 			by, udp := map[string]int{}, map[string]int{}
-			for range 40 { // All to one of two by chance: once in 2³⁹.
-				n.age(stay)
+			for range 40 { // The chance that one of two gets all is 1 in 2³⁹.
+				n.age(sessionTimeout)
 				maps.Copy(by, p.answers(t, 1))
 				maps.Copy(udp, p.datagrams(t, 1))
 			}
@@ -119,7 +120,7 @@ func TestSessionAffinity(t *testing.T) {
 	})
 }
 
-// TestFirstConnectionsAtTheSameTime: they get the same backend, too.
+// A client's concurrent first connections also get the same backend.
 func TestFirstConnectionsAtTheSameTime(t *testing.T) {
 	n, client, local, remote := newShop(t)
 	n.openSticky(local, remote)
@@ -149,15 +150,15 @@ func TestFirstConnectionsAtTheSameTime(t *testing.T) {
 	}
 }
 
-// TestSessionEndsByItself: time passes in the kernel as users mean it.
+// The timeout elapses in real time.
 func TestSessionEndsByItself(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	n, client, local, remote := newShop(t)
 	n.openSticky(local, remote)
 	n.setSessionAffinity(time.Second)
 	client.choose(t, local, remote)
-	for range 20 { // To the same one by chance each time: once in a million.
-		<-time.After(1100 * time.Millisecond) // Nothing is to be watched: a look would begin the time anew.
+	for range 20 { // The chance of the same backend each time is one in a million.
+		<-time.After(1100 * time.Millisecond) // Polling would restart the timeout.
 		if client.answers(t, 1)[remote.addr().String()] == 1 {
 			return
 		}
@@ -165,7 +166,7 @@ func TestSessionEndsByItself(t *testing.T) {
 	t.Error("it is not forgotten")
 }
 
-// TestTheNodeIsAClientOfItsOwn: its processes are none of its pods'.
+// The node's processes do not share a session with any of its pods.
 func TestTheNodeIsAClientOfItsOwn(t *testing.T) {
 	n, client, local, remote := newShop(t)
 	n.openSticky(local, remote)
@@ -190,7 +191,7 @@ func TestTheNodeIsAClientOfItsOwn(t *testing.T) {
 	client.stays(t, "the node has another backend", local)
 }
 
-// TestNumberOfABackendThatHasGone: another service's backend may have it now.
+// A removed backend's ID may now belong to another service's backend.
 func TestNumberOfABackendThatHasGone(t *testing.T) {
 	n, client, local, remote := newShop(t)
 	n.openSticky(local)
@@ -205,14 +206,16 @@ func TestNumberOfABackendThatHasGone(t *testing.T) {
 	must(t, err)
 	for _, f := range frontends {
 		if f.Port == 81 {
-			_, err = datapath.EditSessions(n.config.PinDir, func(_ *uint64, backend *uint32) bool { *backend = f.Backends[0].ID; return true })
+			_, err = datapath.EditSessions(n.config.PinDir,
+				func(_ *uint64, backend *uint32) bool { *backend = f.Backends[0].ID; return true })
 			must(t, err)
 		}
 	}
 	client.stays(t, "it had another service's", local)
 }
 
-// TestNodeLocalPortIsAServiceOfItsOwn: without a backend of its own it refuses, whatever the port has.
+// A node-local port without backends rejects connections, even if the regular
+// port has some.
 func TestNodeLocalPortIsAServiceOfItsOwn(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, local, remote := newShopOf(t, opts)
@@ -241,7 +244,7 @@ func TestNodeLocalPortIsAServiceOfItsOwn(t *testing.T) {
 	})
 }
 
-// TestFrontendsForPacketsAreNotForSockets, though they have the same address and port.
+// Sockets ignore external frontends, even with the same address and port.
 func TestFrontendsForPacketsAreNotForSockets(t *testing.T) {
 	m := newMesh(t, options{}, 1)
 	n, frontends := m.nodes[0], m.nodes[0].dp.Frontends()
@@ -256,7 +259,10 @@ func TestFrontendsForPacketsAreNotForSockets(t *testing.T) {
 		{func() error { return frontends.Update(t.Context(), inside) }, " /outside"},
 		{func() error { return frontends.Delete(t.Context(), outside) }, ""},
 		{func() error { return frontends.Update(t.Context(), outside) }, " /outside"},
-		{func() error { return frontends.Prune(t.Context(), values([]lb.Frontend{inside, outside}), all) }, " /outside"},
+		{func() error {
+			return frontends.Prune(t.Context(),
+				values([]lb.Frontend{inside, outside}), all)
+		}, " /outside"},
 		{func() error { return frontends.Delete(t.Context(), inside) }, "/outside"},
 		{func() error { return frontends.Update(t.Context(), inside) }, " /outside"},
 		{func() error { return frontends.Prune(t.Context(), values([]lb.Frontend{inside}), all) }, ""},

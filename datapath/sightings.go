@@ -22,7 +22,7 @@ import (
 // weeks ago for a database. Open connections are therefore reported as just
 // seen.
 func (m *Maps) Sightings(pods []identity.Endpoint) ([]policy.Seen, error) {
-	all, err := listSeen(&m.sightings)
+	all, err := listSightings(&m.sightings)
 	open := map[policy.Sighting]uint64{}
 	for _, pod := range pods {
 		err = errors.Join(err, countOpen(pod, open))
@@ -30,7 +30,7 @@ func (m *Maps) Sightings(pods []identity.Endpoint) ([]policy.Seen, error) {
 	now, noted := time.Now(), map[policy.Sighting]bool{}
 	for i, seen := range all {
 		noted[seen.Sighting] = true
-		// Only the programs know for whom a proxy has connected.
+		// Only the programs know the identity behind a proxied connection.
 		if seen.PeerIdentity = 0; open[seen.Sighting] > 0 {
 			all[i].Last = now
 		}
@@ -47,12 +47,13 @@ func (m *Maps) Sightings(pods []identity.Endpoint) ([]policy.Seen, error) {
 	return all, err
 }
 
-// identityAt returns who has an address, as identity_at in bpf/lib/connections.h does.
+// identityAt returns the identity of an address, as identity_at in
+// bpf/lib/connections.h does.
 func (m *Maps) identityAt(a netip.Addr) (identity.Number, error) {
 	if _, own, err := m.ownAddresses.get(bpfOwnAddress{Address: toIP(a)}); own || err != nil {
 		return identity.Host, err
 	}
-	address, inMesh, err := m.addresses.get(wholeAddress(a))
+	address, inMesh, err := m.addresses.get(hostPrefixKey(a))
 	if !inMesh {
 		return identity.World, err
 	}
@@ -62,7 +63,7 @@ func (m *Maps) identityAt(a netip.Addr) (identity.Number, error) {
 // firstEphemeralPort is Linux's default, as in bpf/lib/connections.h.
 const firstEphemeralPort = 32768
 
-// countOpen adds a pod's connections of TCP, without their peers' identities.
+// countOpen adds a pod's TCP connections to open, without peer identities.
 func countOpen(pod identity.Endpoint, open map[policy.Sighting]uint64) error {
 	sockets, err := tcpSockets(pod.NetNS)
 	if err != nil {
@@ -75,10 +76,14 @@ func countOpen(pod identity.Endpoint, open map[policy.Sighting]uint64) error {
 	for _, s := range sockets {
 		own, _ := netip.AddrFromSlice(s.ID.Source)
 		peer, _ := netip.AddrFromSlice(s.ID.Destination)
-		if own, peer = own.Unmap(), peer.Unmap(); s.State != netlink.TCP_ESTABLISHED || own == peer || own != pod.Address && own != pod.Address6 {
+		if own, peer = own.Unmap(), peer.Unmap(); s.State != netlink.TCP_ESTABLISHED || own == peer ||
+			own != pod.Address && own != pod.Address6 {
 			continue
 		}
-		c := policy.Sighting{Direction: policy.Egress, Pod: own, Peer: peer, PodIdentity: pod.Identity, Protocol: policy.TCP, Port: s.ID.DestinationPort}
+		c := policy.Sighting{
+			Direction: policy.Egress, Pod: own, Peer: peer, PodIdentity: pod.Identity, Protocol: policy.TCP,
+			Port: s.ID.DestinationPort,
+		}
 		if port := s.ID.SourcePort; listens[port] || port < firstEphemeralPort && port <= c.Port {
 			c.Direction, c.Port = policy.Ingress, port
 		}
@@ -87,7 +92,7 @@ func countOpen(pod identity.Endpoint, open map[policy.Sighting]uint64) error {
 	return nil
 }
 
-// tcpSockets returns those of a network namespace; none if that is gone.
+// tcpSockets lists the TCP sockets of a network namespace, or none if it is gone.
 func tcpSockets(path string) (all []*netlink.Socket, err error) {
 	ns, err := netns.GetFromPath(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -107,7 +112,7 @@ func tcpSockets(path string) (all []*netlink.Socket, err error) {
 		return nil
 	})
 	if errors.Is(err, unix.EINVAL) {
-		return nil, nil // A runtime has unmounted it, and is about to remove its file.
+		return nil, nil // The runtime has unmounted the namespace and is about to remove its file.
 	}
 	return all, err
 }

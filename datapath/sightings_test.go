@@ -11,7 +11,7 @@ import (
 	"causeway/identity"
 )
 
-// A policy that is tried has to meet the connections that last, however old they are.
+// A policy dry run must see open connections, however old they are.
 func TestOpenConnectionsAreSeen(t *testing.T) {
 	m := newMesh(t, options{}, 1, 2)
 	server, near, far := m.nodes[0].addPod(300), m.nodes[0].addPod(301), m.nodes[1].addPod(300)
@@ -20,7 +20,7 @@ func TestOpenConnectionsAreSeen(t *testing.T) {
 		var listener net.Listener
 		to.ns.do(t, func() {
 			var err error
-			listener, err = net.Listen("tcp", fmt.Sprint(":", port)) // of both families, as most are
+			listener, err = net.Listen("tcp", fmt.Sprint(":", port)) // dual-stack, like most listeners
 			must(t, err)
 		})
 		t.Cleanup(func() { listener.Close() })

@@ -12,16 +12,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// findUDPSockets returns the wanted sockets, by their cookies, of the network namespaces that the processes are in, as the kernel describes them. The process is one of
-// that namespace.
+// findUDPSockets looks up the wanted sockets, by cookie, in the network
+// namespaces of the processes.
 func findUDPSockets(processes []int, wanted map[uint64]LostSocket) (map[uint64]foundSocket, error) {
-	found, looked := map[uint64]foundSocket{}, map[uint64]bool{}
+	found, visited := map[uint64]foundSocket{}, map[uint64]bool{}
 	for _, process := range processes {
 		var st syscall.Stat_t
-		if syscall.Stat(netnsOf(process), &st) != nil || looked[st.Ino] {
+		if syscall.Stat(netnsOf(process), &st) != nil || visited[st.Ino] {
 			continue
 		}
-		looked[st.Ino] = true
+		visited[st.Ino] = true
 		err := inNamespaceOf(process, func() error {
 			for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
 				sockets, err := netlink.SocketDiagUDP(family)
@@ -46,7 +46,8 @@ func findUDPSockets(processes []int, wanted map[uint64]LostSocket) (map[uint64]f
 
 func netnsOf(process int) string { return fmt.Sprintf("/proc/%d/ns/net", process) }
 
-// inNamespaceOf runs do in the network namespace of a process, unless that has ended.
+// inNamespaceOf runs do in a process's network namespace, unless the process
+// has exited.
 func inNamespaceOf(process int, do func() error) error {
 	ns, err := netns.GetFromPath(netnsOf(process))
 	if err != nil {
@@ -56,14 +57,15 @@ func inNamespaceOf(process int, do func() error) error {
 	return inNamespace(ns, do)
 }
 
-// foundSocket is a UDP socket in the network namespace of a process.
+// foundSocket is a UDP socket, with any process in its network namespace.
 type foundSocket struct {
 	*netlink.Socket
 	process int
 }
 
-// end takes the socket's connection away. A program that waits at it, or uses it next, gets ECONNABORTED.
-func (s foundSocket) end() error {
+// destroy disconnects the socket. A pending or later call on it fails with
+// ECONNABORTED.
+func (s foundSocket) destroy() error {
 	return inNamespaceOf(s.process, func() error {
 		req := nl.NewNetlinkRequest(nl.SOCK_DESTROY, unix.NLM_F_ACK)
 		req.AddData(s)

@@ -8,7 +8,7 @@ import (
 	"causeway/lb"
 )
 
-// restrict lets only clients of the ranges use the shop at an address.
+// restrict allows only clients in the ranges to use the shop at an address.
 func (n *node) restrict(at netip.AddrPort, ranges ...netip.Prefix) {
 	t := n.mesh.t
 	t.Helper()
@@ -19,14 +19,17 @@ func (n *node) restrict(at netip.AddrPort, ranges ...netip.Prefix) {
 	}
 }
 
-// TestSourceRanges: a client outside that is in none of a service's ranges gets no answer; others do, and so do pods.
+// An external client outside a service's source ranges gets no response. Other
+// clients and pods do.
 func TestSourceRanges(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, here, there := newOutsideShop(t, opts)
 		within, beside := netip.MustParsePrefix("172.29.0.0/16"), netip.MustParsePrefix("172.30.0.0/16")
 		other := netip.MustParsePrefix("::/0")
 		if n.row.Address.Is6() {
-			within, beside, other = netip.MustParsePrefix("fd00:29::/32"), netip.MustParsePrefix("fd00:30::/32"), netip.MustParsePrefix("0.0.0.0/0")
+			within = netip.MustParsePrefix("fd00:29::/32")
+			beside = netip.MustParsePrefix("fd00:30::/32")
+			other = netip.MustParsePrefix("0.0.0.0/0")
 		}
 		if !within.Contains(client.addr) {
 			t.Fatalf("the client %s is not in %s", client.addr, within)
@@ -37,8 +40,8 @@ func TestSourceRanges(t *testing.T) {
 		}
 		answered := func(why string) {
 			t.Helper()
-			for _, network := range outsideWays {
-				if by := client.askOften(t, network, n.nodePort(), 20); by[here.addr()]+by[there.addr()] != 20 {
+			for _, network := range outsideVariants {
+				if by := client.askMany(t, network, n.nodePort(), 20); by[here.addr()]+by[there.addr()] != 20 {
 					t.Errorf("%s, %s: answered by %v", why, network, by)
 				}
 			}
@@ -48,7 +51,7 @@ func TestSourceRanges(t *testing.T) {
 
 		n.restrict(n.nodePort(), beside)
 		refused("in no range")
-		exchange(t, conn, 1<<20) // A connection that was let in stays.
+		exchange(t, conn, 1<<20) // An established connection continues.
 		n.restrict(n.nodePort(), beside, within)
 		answered("in one of two")
 		n.restrict(n.nodePort(), netip.PrefixFrom(client.addr, client.addr.BitLen()))
@@ -59,7 +62,7 @@ func TestSourceRanges(t *testing.T) {
 		refused("no range at all")
 
 		pod := n.mesh.nodes[1].addPod(310)
-		inside := stranger{ns: pod.ns, addr: pod.addr()}
+		inside := externalHost{ns: pod.ns, addr: pod.addr()}
 		if got, conn := inside.ask(t, "tcp", n.nodePort()); got.by != here.addr() && got.by != there.addr() {
 			t.Errorf("a pod is answered by %s", got.by)
 		} else {

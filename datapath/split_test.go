@@ -33,7 +33,7 @@ func ordered(ids ...uint8) *lb.Split {
 	return s
 }
 
-// setSplit gives the shop's frontends for sockets a split.
+// setSplit applies a split to the shop's socket frontends.
 func (n *node) setSplit(split *lb.Split, sessionSeconds uint32) {
 	for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
 		f := shopFrontend(protocol, lb.AffinityNone)
@@ -65,7 +65,9 @@ func TestSplit(t *testing.T) {
 		m := newMesh(t, opts, 1, 2, 3)
 		n := m.nodes[0]
 		client, east := n.addPod(300), n.addPod(301).serve()
-		west1, west2, north := m.nodes[1].addPod(301).serve(), m.nodes[1].addPod(301).serve(), m.nodes[2].addPod(301).serve()
+		west1 := m.nodes[1].addPod(301).serve()
+		west2 := m.nodes[1].addPod(301).serve()
+		north := m.nodes[2].addPod(301).serve()
 		all := []*pod{east, west1, west2, north}
 		n.join()
 		n.openShop(lb.AffinityNone, all...)
@@ -138,9 +140,9 @@ func TestSplitFromOutside(t *testing.T) {
 			f.Split, f.Maglev = weighted(1, 9), maglev
 			must(t, n.dp.Frontends().Update(t.Context(), f))
 		}
-		for _, network := range outsideWays {
+		for _, network := range outsideVariants {
 			by := map[string]int{}
-			for address, count := range client.askOften(t, network, n.nodePort(), 250) {
+			for address, count := range client.askMany(t, network, n.nodePort(), 250) {
 				by[address.String()] = count
 			}
 			expectShares(t, network, by, map[*pod]float64{here: .1, there: .9})
@@ -166,8 +168,9 @@ func TestUDPFlowFromOutsideFailsBack(t *testing.T) {
 	}
 }
 
-// askFrom sends a datagram from each of 200 fixed ports, and returns who answers.
-func (c stranger) askFrom(t *testing.T, to netip.AddrPort) (by []netip.Addr) {
+// askFrom sends a datagram from each of 200 fixed ports, and returns the
+// responding servers.
+func (c externalHost) askFrom(t *testing.T, to netip.AddrPort) (by []netip.Addr) {
 	t.Helper()
 	for port := range 200 {
 		var conn *net.UDPConn
@@ -176,9 +179,9 @@ func (c stranger) askFrom(t *testing.T, to netip.AddrPort) (by []netip.Addr) {
 			conn, err = net.DialUDP("udp", &net.UDPAddr{Port: 20000 + port}, net.UDPAddrFromAddrPort(to))
 			must(t, err)
 		})
-		conn.SetDeadline(time.Now().Add(patience))
+		conn.SetDeadline(time.Now().Add(packetTimeout))
 		conn.Write([]byte("?"))
-		got, err := hear(conn)
+		got, err := readServedBy(conn)
 		conn.Close()
 		must(t, err)
 		by = append(by, got.by)
@@ -192,7 +195,7 @@ func TestMaglev(t *testing.T) {
 		client, a, b := newClient(t, m), m.nodes[0], m.nodes[1]
 		var pods []*pod
 		for range 4 {
-			pods = append(pods, m.nodes[2].addPod(301).tells())
+			pods = append(pods, m.nodes[2].addPod(301).serveIdentify())
 		}
 		// Each round has its own node port, because a known flow keeps its backend.
 		port := uint16(nodePort)
@@ -238,7 +241,9 @@ func TestMaglev(t *testing.T) {
 		must(t, a.dp.Frontends().Update(t.Context(), f))
 		a.setOutsideTarget(pods[1], false)
 		a.setOutsideTarget(pods[0], false)
-		testenv.Eventually(t, "the table has the new backends", func() bool { return len(client.askOften(t, "tcp", a.nodePort(), 20)) == 2 })
+		testenv.Eventually(t, "the table has the new backends", func() bool {
+			return len(client.askMany(t, "tcp", a.nodePort(), 20)) == 2
+		})
 
 		if sticky := slices.Compact(append(round(a, 60), round(b, 60)...)); len(sticky) != 1 {
 			t.Errorf("with session affinity, one client gets the backends %v", sticky)

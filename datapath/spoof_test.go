@@ -11,14 +11,17 @@ import (
 	"causeway/datapath"
 )
 
-// TestPodCannotSpoof: a pod that writes its own headers is heard only as itself.
+// A pod that writes its own headers can send only as itself.
 func TestPodCannotSpoof(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		n := m.nodes[0]
 		pod, victim, target := n.addPod(300), n.addPod(301), m.nodes[1].addPod(300)
 		inbox := target.inbox(7003)
-		honest := packet{srcMAC: pod.row.MAC, dstMAC: pod.row.HostMAC, src: pod.addr(), dst: target.addr(), dstPort: 7003, payload: []byte("honest")}
+		honest := packet{
+			srcMAC: pod.row.MAC, dstMAC: pod.row.HostMAC, src: pod.addr(), dst: target.addr(), dstPort: 7003,
+			payload: []byte("honest"),
+		}
 
 		lie := honest
 		lie.src, lie.payload = victim.addr(), []byte("lie")
@@ -39,7 +42,7 @@ func TestPodCannotSpoof(t *testing.T) {
 	})
 }
 
-// TestDisconnectedPodIsSilent: what an endpoint still sends after its deletion goes nowhere.
+// Packets that an endpoint sends after its deletion are dropped.
 func TestDisconnectedPodIsSilent(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
 	pod := n.addPod(300)
@@ -52,7 +55,7 @@ func TestDisconnectedPodIsSilent(t *testing.T) {
 	}
 }
 
-// sendFrame sends an Ethernet frame as it is out of the pod's eth0.
+// sendFrame sends a raw Ethernet frame on the pod's eth0.
 func (p *pod) sendFrame(frame []byte) {
 	t := p.node.mesh.t
 	t.Helper()
@@ -66,7 +69,7 @@ func (p *pod) sendFrame(frame []byte) {
 	})
 }
 
-// TestDeletingAnEndpointWhoseLinkIsGone: the order in which a pod's parts go doesn't matter, and nothing of it stays.
+// A pod's parts may be deleted in any order, and nothing is left behind.
 func TestDeletingAnEndpointWhoseLinkIsGone(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, opts options) {
 		n := newMesh(t, opts, 1).nodes[0]
@@ -76,10 +79,11 @@ func TestDeletingAnEndpointWhoseLinkIsGone(t *testing.T) {
 			must(t, n.dp.Endpoints().Delete(t.Context(), pod.row))
 			must(t, n.dp.Endpoints().Delete(t.Context(), pod.row))
 		})
-		if links, err := filepath.Glob(filepath.Join(n.config.PinDir, "links", "pod-*")); err != nil || len(links) != 0 {
+		if links, err := filepath.Glob(filepath.Join(n.config.PinDir, "links", "pod-*")); err != nil ||
+			len(links) != 0 {
 			t.Errorf("links are left: %v, %v", links, err)
 		}
-		// The same address comes again, on another link.
+		// The address is reused on another link.
 		again := pod.row
 		n.pods = nil
 		if next := n.addPod(300); next.addr() != again.Address || next.row.IfIndex == again.IfIndex {

@@ -9,7 +9,8 @@ import (
 	"github.com/cilium/ebpf"
 )
 
-// kernelMap is what a table needs of an *ebpf.Map. Tests have one that fails.
+// kernelMap is the part of *ebpf.Map that a table uses, so that tests can
+// inject failures.
 type kernelMap interface {
 	Lookup(key, valueOut any) error
 	Put(key, value any) error
@@ -21,8 +22,7 @@ type kernelMap interface {
 	String() string
 }
 
-// table is a map in the kernel with typed keys and values. It reads before it
-// writes, so that what is there already is not written again.
+// table is a BPF map with typed keys and values.
 type table[K, V comparable] struct {
 	m kernelMap
 	// writes counts the changes made through this table.
@@ -42,7 +42,7 @@ func (t *table[K, V]) get(key K) (value V, ok bool, err error) {
 	return value, true, nil
 }
 
-// put makes key have value; equal values are not written.
+// put sets key to value. It reads first, and skips the write if nothing changes.
 func (t *table[K, V]) put(key K, value V) error {
 	old, ok, err := t.get(key)
 	if err != nil {
@@ -54,7 +54,7 @@ func (t *table[K, V]) put(key K, value V) error {
 	return t.write(key, value)
 }
 
-// write is put without a look, which in a map of prefixes may find a wider one.
+// write is put without the read, which in an LPM trie may match a shorter prefix.
 func (t *table[K, V]) write(key K, value V) error {
 	if err := t.m.Put(&key, &value); isFull(err) {
 		if t.full.Load() == nil {
@@ -68,7 +68,7 @@ func (t *table[K, V]) write(key K, value V) error {
 	return nil
 }
 
-// del removes key; a key that isn't there is no error.
+// del removes key if it exists.
 func (t *table[K, V]) del(key K) error {
 	err := t.m.Delete(&key)
 	if errors.Is(err, ebpf.ErrKeyNotExist) {
@@ -81,8 +81,8 @@ func (t *table[K, V]) del(key K) error {
 	return nil
 }
 
-// all iterates over the map as it is. The map must not be written by others meanwhile,
-// or entries are seen twice or not at all; *err tells after the loop whether it went through.
+// all iterates over the map, and sets *err if that fails. Concurrent writes can
+// make it repeat or miss entries.
 func (t *table[K, V]) all(err *error) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {
 		var key K
@@ -99,8 +99,8 @@ func (t *table[K, V]) all(err *error) iter.Seq2[K, V] {
 	}
 }
 
-// scan is all for a large map. It needs one system call per thousand entries
-// instead of two per entry.
+// scan is like all, for large maps. It needs one system call per thousand
+// entries instead of two per entry.
 func (t *table[K, V]) scan(err *error) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {
 		const batch = 1024
@@ -121,7 +121,7 @@ func (t *table[K, V]) scan(err *error) iter.Seq2[K, V] {
 	}
 }
 
-// name is for errors; the kernel keeps 15 bytes of it.
+// name returns the map's name for errors. The kernel truncates it to 15 bytes.
 func (t *table[K, V]) name() string {
 	if info, err := t.m.Info(); err == nil {
 		return info.Name

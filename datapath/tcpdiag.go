@@ -25,8 +25,10 @@ const (
 	diagStorage         = 1  // SK_DIAG_BPF_STORAGE
 	diagStorageValue    = 3  // SK_DIAG_BPF_STORAGE_MAP_VALUE
 
-	// openStates are those in which an application can be waiting for its peer.
-	openStates = 1<<unix.BPF_TCP_SYN_SENT | 1<<unix.BPF_TCP_ESTABLISHED | 1<<unix.BPF_TCP_FIN_WAIT1 | 1<<unix.BPF_TCP_FIN_WAIT2 | 1<<unix.BPF_TCP_CLOSE_WAIT
+	// openStates are the TCP states in which an application can be waiting for
+	// its peer.
+	openStates = 1<<unix.BPF_TCP_SYN_SENT | 1<<unix.BPF_TCP_ESTABLISHED | 1<<unix.BPF_TCP_FIN_WAIT1 |
+		1<<unix.BPF_TCP_FIN_WAIT2 | 1<<unix.BPF_TCP_CLOSE_WAIT
 )
 
 // tcpSocket is a TCP socket as sock_diag(7) describes it.
@@ -62,7 +64,9 @@ func listTCPSockets(peers int, visit func(*tcpSocket)) error {
 }
 
 func parseTCPSocket(message []byte) *tcpSocket {
-	s := &tcpSocket{family: message[0], id: [diagIDLen]byte(message[4:]), inode: uint64(binary.NativeEndian.Uint32(message[68:]))}
+	s := &tcpSocket{
+		family: message[0], id: [diagIDLen]byte(message[4:]), inode: uint64(binary.NativeEndian.Uint32(message[68:])),
+	}
 	end := func(port, address []byte) netip.AddrPort {
 		a := netip.AddrFrom16([16]byte(address)).Unmap()
 		if s.family == unix.AF_INET {
@@ -75,7 +79,8 @@ func parseTCPSocket(message []byte) *tcpSocket {
 	attributes := message[diagMessageLen:]
 	// Kernels differ in the length of tcp_info.
 	copy(unsafe.Slice((*byte)(unsafe.Pointer(&s.info)), unsafe.Sizeof(s.info)), netlinkAttribute(attributes, diagInfo))
-	copy(unsafe.Slice((*byte)(unsafe.Pointer(&s.peer)), unsafe.Sizeof(s.peer)), netlinkAttribute(attributes, diagStorages, diagStorage, diagStorageValue))
+	copy(unsafe.Slice((*byte)(unsafe.Pointer(&s.peer)), unsafe.Sizeof(s.peer)),
+		netlinkAttribute(attributes, diagStorages, diagStorage, diagStorageValue))
 	return s
 }
 

@@ -15,7 +15,8 @@ import (
 	"causeway/tunnel"
 )
 
-// benchmarkMesh is newMesh on nodes as people have them: with the rules of Calico and kube-proxy, and Causeway's own where it is.
+// benchmarkMesh makes the nodes realistic, with the netfilter rules of Calico
+// and kube-proxy, and Causeway's own unless bare is set.
 func benchmarkMesh(b *testing.B, m *mesh, bare bool) *mesh {
 	for _, n := range m.nodes {
 		n.ns.do(b, func() {
@@ -36,15 +37,16 @@ func benchmarkMesh(b *testing.B, m *mesh, bare bool) *mesh {
 	return m
 }
 
-// course is where TCP is sent.
-type course struct {
+// benchPath is a network path for a TCP benchmark.
+type benchPath struct {
 	from, to namespace
 	addr     netip.Addr
 }
 
-// newCourse sets up a way from pod to pod across nodes: one of Causeway's, or over the same
-// underlay a plain VXLAN device with the kernel's routing, or a bare WireGuard tunnel.
-func newCourse(b *testing.B, way string) course {
+// newBenchPath sets up a path between pods on two nodes: through Causeway or,
+// over the same underlay, through a plain VXLAN device with kernel routing or a
+// bare WireGuard tunnel.
+func newBenchPath(b *testing.B, way string) benchPath {
 	switch way {
 	case "encrypted":
 		return encryptedPods(b)
@@ -52,43 +54,47 @@ func newCourse(b *testing.B, way string) course {
 		return bareTunnel(b)
 	case "by-address":
 		m := benchmarkMesh(b, newMesh(b, options{numbered: true}, 1, 2), false)
-		from, to := m.nodes[0].startPod(m.options.inSubnet(7), 300).publish(), m.nodes[1].startPod(m.options.inSubnet(8), 300).publish()
-		return course{from.ns, to.ns, from.node.at(to, 0).Addr()}
+		from := m.nodes[0].startPod(m.options.inSubnet(7), 300).publish()
+		to := m.nodes[1].startPod(m.options.inSubnet(8), 300).publish()
+		return benchPath{from.ns, to.ns, from.node.at(to, 0).Addr()}
 	case "chained":
 		m := benchmarkMesh(b, newMesh(b, options{chained: true}, 1, 2), false)
 		from, to := m.nodes[0].addChainedPod(300), m.nodes[1].addChainedPod(300)
-		return course{from.ns, to.ns, to.addr()}
+		return benchPath{from.ns, to.ns, to.addr()}
 	}
 	o := options{bare: way == "plain-vxlan", sameRanges: way == "same-ranges", noFlows: way == "no-flows"}
 	m := benchmarkMesh(b, newMesh(b, o, 1, 2), o.bare)
 	if o.bare {
-		return course{m.nodes[0].addPlainPod(m.nodes[1]), m.nodes[1].addPlainPod(m.nodes[0]), m.nodes[1].plainAddr()}
+		return benchPath{m.nodes[0].addPlainPod(m.nodes[1]), m.nodes[1].addPlainPod(m.nodes[0]), m.nodes[1].plainAddr()}
 	}
 	from, to := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
 	if o.sameRanges {
-		return course{from.ns, to.ns, from.node.aliasesOf(to.node).Local(to.addr())}
+		return benchPath{from.ns, to.ns, from.node.aliasesOf(to.node).Local(to.addr())}
 	}
 	if way == "policy" {
 		from.restrict(b, to, 1000)
 		to.restrict(b, from, 1000)
 	}
-	return course{from.ns, to.ns, to.addr()}
+	return benchPath{from.ns, to.ns, to.addr()}
 }
 
-// turnMiB are sent in a turn: few enough for both ways to meet the same machine.
+// turnMiB is the amount sent per turn. It is small, so that both paths see the
+// same machine load.
 const turnMiB = 64
 
-// BenchmarkThroughput sends TCP by two ways in turns, and reports the Gbit/s of each.
+// BenchmarkThroughput alternates TCP between two paths, and reports the Gbit/s
+// of each.
 func BenchmarkThroughput(b *testing.B) {
 	for _, ways := range [][2]string{
-		{"causeway", "plain-vxlan"}, {"same-ranges", "causeway"}, {"policy", "causeway"}, {"encrypted", "bare-wireguard"}, {"flows", "no-flows"},
+		{"causeway", "plain-vxlan"}, {"same-ranges", "causeway"}, {"policy", "causeway"},
+		{"encrypted", "bare-wireguard"}, {"flows", "no-flows"},
 		{"by-address", "chained"},
 	} {
 		b.Run(ways[0], func(b *testing.B) {
-			courses, took := [2]course{newCourse(b, ways[0]), newCourse(b, ways[1])}, [2]time.Duration{}
+			paths, took := [2]benchPath{newBenchPath(b, ways[0]), newBenchPath(b, ways[1])}, [2]time.Duration{}
 			for b.Loop() {
 				for _, i := range []int{0, 1, 1, 0} {
-					took[i] += courses[i].turn(b)
+					took[i] += paths[i].turn(b)
 				}
 			}
 			for i, way := range ways {
@@ -100,10 +106,10 @@ func BenchmarkThroughput(b *testing.B) {
 
 var chunk = make([]byte, 1<<20)
 
-// turn returns how long it has taken until all had arrived.
-func (s course) turn(b *testing.B) time.Duration { return s.send(b, turnMiB) }
+// turn returns the time until all data of one turn has arrived.
+func (s benchPath) turn(b *testing.B) time.Duration { return s.send(b, turnMiB) }
 
-func (s course) send(b *testing.B, mib int) time.Duration {
+func (s benchPath) send(b *testing.B, mib int) time.Duration {
 	at := netip.AddrPortFrom(s.addr, 7001)
 	received := s.to.receive(b, netip.AddrPortFrom(netip.IPv4Unspecified(), at.Port()))
 	conn, err := s.from.dial(b, "tcp", at)
@@ -124,7 +130,7 @@ func (s course) send(b *testing.B, mib int) time.Duration {
 	return time.Since(began)
 }
 
-// receive takes one connection, and tells how many bytes it has brought when it ends.
+// receive accepts one connection, and delivers its byte count when it ends.
 func (n namespace) receive(t testing.TB, at netip.AddrPort) <-chan int64 {
 	var listener net.Listener
 	n.do(t, func() {
@@ -144,7 +150,7 @@ func (n namespace) receive(t testing.TB, at netip.AddrPort) <-chan int64 {
 			return
 		}
 		defer conn.Close()
-		// Not io.Copy, which would splice: here data shall be received as programs do.
+		// io.Copy would splice, unlike an ordinary application.
 		buf, sum := make([]byte, 1<<20), int64(0)
 		for {
 			n, err := conn.Read(buf)
@@ -159,22 +165,26 @@ func (n namespace) receive(t testing.TB, at netip.AddrPort) <-chan int64 {
 
 func (n *node) plainAddr() netip.Addr { return n.row.PodCIDRs[0].Addr().Next() }
 
-// addPlainPod connects a pod with nothing of Causeway: a veth, and a route to the other node's pods through a VXLAN
-// device between the two.
+// addPlainPod connects a pod without Causeway: a veth, and a route to the other
+// node's pods through a point-to-point VXLAN device.
 func (n *node) addPlainPod(other *node) namespace {
 	t := n.mesh.t
 	pod := newNamespace(t)
 	n.ns.do(t, func() {
 		must(t, netlink.LinkAdd(&netlink.Vxlan{
-			LinkAttrs: attrs("vxlan0"), VxlanId: 42, Port: 4789, Group: other.row.Address.AsSlice(), SrcAddr: n.row.Address.AsSlice(),
+			LinkAttrs: attrs("vxlan0"), VxlanId: 42, Port: 4789, Group: other.row.Address.AsSlice(),
+			SrcAddr: n.row.Address.AsSlice(),
 		}))
 		up(t, "vxlan0")
 		vxlan, err := netlink.LinkByName("vxlan0")
 		must(t, err)
 		must(t, netlink.LinkSetMTU(vxlan, podMTU))
-		_, err = datapath.CreatePodLink(datapath.PodLinkConfig{NetNS: pod.path(), HostLink: "cw0", Address: n.plainAddr(), MTU: podMTU})
+		_, err = datapath.CreatePodLink(datapath.PodLinkConfig{
+			NetNS: pod.path(), HostLink: "cw0", Address: n.plainAddr(), MTU: podMTU,
+		})
 		must(t, err)
-		// The tunnel has addresses of its own, by which the kernel finds the other end's MAC.
+		// The tunnel has its own addresses, by which the kernel resolves the
+		// remote MAC.
 		tunnel := func(of *node) netip.Addr {
 			a := of.row.Address.As4()
 			return netip.AddrFrom4([4]byte{192, 168, a[2], a[3]})

@@ -17,10 +17,10 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// What the answer to a packet that is too large quotes of it, in bytes.
+// quoted is the number of bytes of an oversized packet that the ICMP error quotes.
 const quoted = 504
 
-// tooBig is the ICMP answer in an Ethernet frame, of either family.
+// tooBig is a parsed ICMP or ICMPv6 "too big" frame.
 type tooBig struct {
 	srcMAC, dstMAC net.HardwareAddr
 	src, dst       netip.Addr
@@ -28,7 +28,7 @@ type tooBig struct {
 	quote          []byte
 }
 
-// parseTooBig checks all that a receiver checks, checksums included.
+// parseTooBig validates the frame as a receiver would, including checksums.
 func parseTooBig(t *testing.T, b []byte, family netip.Addr) (a tooBig) {
 	t.Helper()
 	header, kind, code := headerLen(family), byte(3), byte(4)
@@ -47,7 +47,8 @@ func parseTooBig(t *testing.T, b []byte, family netip.Addr) (a tooBig) {
 		}
 	} else {
 		a.src, a.dst = netip.AddrFrom4([4]byte(ip[12:])), netip.AddrFrom4([4]byte(ip[16:]))
-		if ip[0] != 0x45 || ip[8] != 64 || ip[9] != 1 || int(binary.BigEndian.Uint16(ip[2:])) != len(b)-14 || checksum(ip) != 0 {
+		if ip[0] != 0x45 || ip[8] != 64 || ip[9] != 1 || int(binary.BigEndian.Uint16(ip[2:])) != len(b)-14 ||
+			checksum(ip) != 0 {
 			t.Errorf("the IPv4 header is %x, checksum %x", ip, checksum(ip))
 		}
 	}
@@ -59,7 +60,7 @@ func parseTooBig(t *testing.T, b []byte, family netip.Addr) (a tooBig) {
 	return a
 }
 
-// TestTooBigIsAnswered runs the pod program on packets that are larger than what gets to the node.
+// TestTooBigIsAnswered runs the pod program on packets above the path MTU.
 func TestTooBigIsAnswered(t *testing.T) {
 	eachPods(t, testTooBigIsAnswered)
 }
@@ -70,11 +71,12 @@ func testTooBigIsAnswered(t *testing.T, opts options) {
 	pod, remote := n.addPod(300), far.addPod(300)
 	from := n.row.Address
 	if from.Is6() != pod.addr().Is6() {
-		from = remote.addr() // The node has no address of the family.
+		from = remote.addr() // The node has no address in the family.
 	}
 	is6 := pod.addr().Is6()
 	good := packet{
-		srcMAC: pod.row.MAC, dstMAC: pod.row.HostMAC, src: pod.addr(), dst: remote.addr(), srcPort: 5, dstPort: 7, payload: bytes.Repeat([]byte("0123456789a"), 128),
+		srcMAC: pod.row.MAC, dstMAC: pod.row.HostMAC, src: pod.addr(), dst: remote.addr(), srcPort: 5, dstPort: 7,
+		payload: bytes.Repeat([]byte("0123456789a"), 128),
 	}
 	icmp := func(kind byte) packet {
 		p := good
@@ -85,13 +87,13 @@ func testTooBigIsAnswered(t *testing.T, opts options) {
 		return p
 	}
 	later := good.bytes()
-	later[21] = 1 // IPv4's fragment offset
+	later[21] = 1 // IPv4 fragment offset
 	for _, c := range []struct {
-		name     string
-		mtu      int
-		packet   []byte
-		told     int // 0: nothing
-		families string
+		name        string
+		mtu         int
+		packet      []byte
+		reportedMTU int // 0 if no error is sent
+		families    string
 	}{
 		{"an odd size", 1301, good.bytes(), 1301, "46"},
 		{"smaller than IPv6 can do with", 1000, good.bytes(), 1000, "4"},
@@ -114,7 +116,7 @@ func testTooBigIsAnswered(t *testing.T, opts options) {
 			if after := n.dropped(); !sameCounts(before, after) {
 				t.Errorf("drops are %v, want %v", after, before)
 			}
-			if c.told == 0 {
+			if c.reportedMTU == 0 {
 				if verdict != verdictDrop || !bytes.Equal(out, c.packet) {
 					t.Errorf("verdict %d, and the packet is %x", int32(verdict), out)
 				}
@@ -124,8 +126,10 @@ func testTooBigIsAnswered(t *testing.T, opts options) {
 				t.Fatalf("verdict %d", int32(verdict))
 			}
 			a := parseTooBig(t, out, pod.addr())
-			if a.src != from || a.dst != pod.addr() || a.srcMAC.String() != pod.row.HostMAC || a.dstMAC.String() != pod.row.MAC || a.mtu != c.told {
-				t.Errorf("the answer is from %s %s to %s %s and says %d; want it from %s, saying %d", a.srcMAC, a.src, a.dstMAC, a.dst, a.mtu, from, c.told)
+			if a.src != from || a.dst != pod.addr() || a.srcMAC.String() != pod.row.HostMAC ||
+				a.dstMAC.String() != pod.row.MAC || a.mtu != c.reportedMTU {
+				t.Errorf("the answer is from %s %s to %s %s and says %d; want it from %s, saying %d",
+					a.srcMAC, a.src, a.dstMAC, a.dst, a.mtu, from, c.reportedMTU)
 			}
 			if !bytes.Equal(a.quote, c.packet[14:][:quoted]) {
 				t.Errorf("it quotes\n%x of\n%x", a.quote, c.packet[14:])
@@ -134,7 +138,8 @@ func testTooBigIsAnswered(t *testing.T, opts options) {
 	}
 }
 
-// TestPodLearnsThePathMTU: after the first datagram that is too large, the pod's kernel refuses such at once, and sends what fits.
+// After the first oversized datagram, the pod's kernel rejects such datagrams
+// locally, and sends those that fit.
 func TestPodLearnsThePathMTU(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachAttachment(t, func(t *testing.T, attachment options) {
@@ -155,7 +160,7 @@ func TestPodLearnsThePathMTU(t *testing.T) {
 				t.Fatalf("the first datagram: %v", err)
 			}
 			testenv.Eventually(t, "the pod knows the path's MTU", func() bool { return pathMTU(t, conn) == 1301 })
-			// The answer itself is an error of the socket, once.
+			// The ICMP error is reported on the socket once.
 			conn.Write(nil)
 			if _, err := conn.Write(make([]byte, 1302-headers)); !errors.Is(err, unix.EMSGSIZE) {
 				t.Errorf("a datagram of one byte more than fits gives %v, want %v", err, unix.EMSGSIZE)
@@ -166,15 +171,16 @@ func TestPodLearnsThePathMTU(t *testing.T) {
 			if got := n.drops(datapath.DropTooBig) - before; got != 0 {
 				t.Errorf("%d packets were too big", got)
 			}
-			// A socket that has no such wish has its pieces fit. So has the other side, once it knows.
-			if !answered(t, client.ns, at, 4000, patience) {
+			// A socket that allows fragmentation gets fragments that fit. So
+			// does the other side, once it has learned the MTU.
+			if !answered(t, client.ns, at, 4000, packetTimeout) {
 				t.Error("a datagram in pieces is lost")
 			}
 		})
 	})
 }
 
-// narrow lowers the MTU of the ways between all nodes, of mode plain.
+// narrow lowers the MTU of the plain tunnels between all nodes.
 func (m *mesh) narrow(mtu int) {
 	m.t.Helper()
 	for _, n := range m.nodes {
@@ -188,7 +194,6 @@ func (m *mesh) narrow(mtu int) {
 	}
 }
 
-// isIPv6 tells whether a connection is of IPv6.
 func isIPv6(conn net.Conn) bool {
 	return netip.MustParseAddrPort(conn.LocalAddr().String()).Addr().Is6()
 }
@@ -203,7 +208,7 @@ func onSocket(t testing.TB, conn net.Conn, f func(fd int) error) {
 	must(t, raw.Control(func(fd uintptr) { must(t, f(int(fd))) }))
 }
 
-// neverFragment has datagrams that are too large refused.
+// neverFragment makes the socket reject oversized datagrams.
 func neverFragment(t testing.TB, conn net.Conn) {
 	t.Helper()
 	onSocket(t, conn, func(fd int) error {
@@ -214,7 +219,7 @@ func neverFragment(t testing.TB, conn net.Conn) {
 	})
 }
 
-// pathMTU is what the kernel knows of the way to a connection's peer, in bytes.
+// pathMTU returns the kernel's path MTU to a connection's peer, in bytes.
 func pathMTU(t testing.TB, conn net.Conn) (mtu int) {
 	t.Helper()
 	onSocket(t, conn, func(fd int) (err error) {
@@ -228,13 +233,13 @@ func pathMTU(t testing.TB, conn net.Conn) (mtu int) {
 	return mtu
 }
 
-// discard reads what has come.
+// discard drains the connection's pending data.
 func discard(conn net.Conn) {
 	conn.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
 	for err := error(nil); !errors.Is(err, unix.EAGAIN) && !isTimeout(err); {
 		_, err = conn.Read(make([]byte, 65536))
 	}
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(packetTimeout))
 }
 
 func isTimeout(err error) bool {
@@ -242,7 +247,7 @@ func isTimeout(err error) bool {
 	return errors.As(err, &timeout) && timeout.Timeout()
 }
 
-// TestTCPGoesOnWhenTheWayNarrows, whichever side sends, without a pause that anybody would notice.
+// TCP continues without a noticeable pause, whichever side sends.
 func TestTCPGoesOnWhenTheWayNarrows(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachAttachment(t, func(t *testing.T, attachment options) {
@@ -263,7 +268,7 @@ func TestTCPGoesOnWhenTheWayNarrows(t *testing.T) {
 			for _, mtu := range slices.Backward([]int{1280, 1350, m.options.podMTU()}) {
 				m.narrow(mtu)
 				for _, conn := range []net.Conn{up, down} {
-					conn.SetDeadline(time.Now().Add(patience))
+					conn.SetDeadline(time.Now().Add(packetTimeout))
 					exchange(t, conn, 1<<20)
 				}
 			}

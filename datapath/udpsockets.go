@@ -16,7 +16,7 @@ import (
 type UDPSockets struct {
 	b     *balancer
 	peers *ebpf.Map
-	// cgroup whose processes get service translation.
+	// cgroup holds the processes that get service translation.
 	cgroup string
 }
 
@@ -32,7 +32,7 @@ type LostSocket struct {
 	Displaced bool
 
 	cookie uint64
-	// process is the one that connected it.
+	// process is the PID that connected the socket.
 	process int
 }
 
@@ -62,7 +62,8 @@ func (s *UDPSockets) Lost() (lost []LostSocket, err error) {
 	}
 }
 
-// udpBatch is how many sockets are read at a time: more than any bucket of the map has.
+// udpBatch is the number of sockets read at a time. It must exceed the size of
+// any hash bucket.
 const udpBatch = 1024
 
 func (b *balancer) lostSockets(cookies []uint64, peers []bpfUdpPeer) (lost []LostSocket) {
@@ -71,7 +72,8 @@ func (b *balancer) lostSockets(cookies []uint64, peers []bpfUdpPeer) (lost []Los
 	for i, p := range peers {
 		if quarantined, displaced, is := b.lostBackend(p); is {
 			lost = append(lost, LostSocket{
-				Service: netip.AddrPortFrom(p.Service.addr(), toBE16(p.ServicePort)), Backend: netip.AddrPortFrom(p.Backend.addr(), toBE16(p.BackendPort)),
+				Service:     netip.AddrPortFrom(p.Service.addr(), toBE16(p.ServicePort)),
+				Backend:     netip.AddrPortFrom(p.Backend.addr(), toBE16(p.BackendPort)),
 				Quarantined: quarantined, Displaced: displaced, cookie: cookies[i], process: int(p.Process),
 			})
 		}
@@ -79,7 +81,8 @@ func (b *balancer) lostSockets(cookies []uint64, peers []bpfUdpPeer) (lost []Los
 	return lost
 }
 
-// lostBackend tells whether a socket should have another backend, and why if its own still exists.
+// lostBackend reports whether a socket needs another backend, and why if its
+// current one still exists.
 func (b *balancer) lostBackend(p bpfUdpPeer) (quarantined, displaced, lost bool) {
 	key := bpfFrontendKey{Address: p.Service, Port: p.ServicePort, Protocol: unix.IPPROTO_UDP, Cluster: addressSpace}
 	svc := b.byID[b.frontends[frontendID{bpfFrontendKey: key}].Service]
@@ -91,14 +94,14 @@ func (b *balancer) lostBackend(p bpfUdpPeer) (quarantined, displaced, lost bool)
 		return false, false, len(svc.backends) > 0
 	}
 	if svc.isActive(be) {
-		displaced = !b.splits[svc.id].admits(be.value.Owner)
+		displaced = !b.splits.of(svc).admits(be.value.Owner)
 		return false, displaced, displaced
 	}
 	return true, false, svc.active != [groups]int{}
 }
 
-// noteUDP gives who looks after UDP sockets a token if what has changed is of that protocol.
-func (b *balancer) noteUDP(protocol uint8) {
+// notifyUDP signals udpChanged without blocking, if protocol is UDP.
+func (b *balancer) notifyUDP(protocol uint8) {
 	if protocol != unix.IPPROTO_UDP {
 		return
 	}
@@ -120,7 +123,7 @@ func (s *UDPSockets) Reconnect(lost []LostSocket) error {
 	}
 	var errs []error
 	for process := range processes {
-		errs = append(errs, reconnectOf(process, nil, left))
+		errs = append(errs, reconnectInProcess(process, nil, left))
 	}
 	if len(left) == 0 {
 		return nil
@@ -128,14 +131,15 @@ func (s *UDPSockets) Reconnect(lost []LostSocket) error {
 	return s.search(left, errs)
 }
 
-// reconnectOf connects those of the sockets that a process has, and takes them out of left.
-func reconnectOf(process int, inodes map[uint64]bool, left map[uint64]LostSocket) error {
+// reconnectInProcess reconnects the sockets in left that a process holds, and
+// removes them from left.
+func reconnectInProcess(process int, inodes map[uint64]bool, left map[uint64]LostSocket) error {
 	var errs []error
 	err := visitSockets(process, inodes, func(fd int, cookie uint64) {
 		if _, ok := left[cookie]; !ok {
 			return
 		}
-		if err := connectAgain(fd); err != nil {
+		if err := reconnectSocket(fd); err != nil {
 			errs = append(errs, err)
 			return
 		}
@@ -144,8 +148,10 @@ func reconnectOf(process int, inodes map[uint64]bool, left map[uint64]LostSocket
 	return errors.Join(append(errs, err)...)
 }
 
-// search looks for sockets that the processes have no more which connected them: others may have got them. What nobody has is ended, and what is closed forgotten. Only those
-// processes are looked at whose sockets are translated.
+// search handles the sockets that their connecting process no longer holds,
+// because they may have been passed to another. It searches only processes that
+// get service translation. It destroys the sockets that it cannot reconnect,
+// and deletes the entries of closed ones.
 func (s *UDPSockets) search(left map[uint64]LostSocket, errs []error) error {
 	processes, err := processesIn(s.cgroup)
 	if err != nil {
@@ -171,16 +177,19 @@ func (s *UDPSockets) search(left map[uint64]LostSocket, errs []error) error {
 		if len(left) == 0 {
 			return nil
 		}
-		errs = append(errs, reconnectOf(process, inodes, left))
+		errs = append(errs, reconnectInProcess(process, inodes, left))
 	}
 	for cookie, l := range left {
-		errs = append(errs, fmt.Errorf("closed a UDP socket of process %d connected to %s because its backend %s is gone and it could not be moved to another", l.process, l.Service, l.Backend), found[cookie].end())
+		errs = append(errs, fmt.Errorf("closed a UDP socket of process %d connected to %s because its backend %s is "+
+			"gone and it could not be moved to another",
+			l.process, l.Service, l.Backend), found[cookie].destroy())
 	}
 	return errors.Join(errs...)
 }
 
-// connectAgain has the program at the socket's cgroup choose a backend: see UDP_AGAIN_ADDRESS in bpf/lib/udppeers.h.
-func connectAgain(fd int) error {
+// reconnectSocket makes the cgroup's BPF program choose a new backend; see
+// UDP_AGAIN_ADDRESS in bpf/lib/udppeers.h.
+func reconnectSocket(fd int) error {
 	family, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
 	if err != nil {
 		return fmt.Errorf("get the socket's family: %w", err)
@@ -192,12 +201,12 @@ func connectAgain(fd int) error {
 	}
 	err = unix.Connect(fd, to)
 	if errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNREFUSED) {
-		return nil // The program has connected it elsewhere meanwhile, or the last backend is gone.
+		return nil // The application connected it elsewhere meanwhile, or the last backend is gone.
 	}
 	if err != nil {
 		return fmt.Errorf("reconnect it: %w", err)
 	}
-	// What the former backend's node has refused since is of no interest any more.
+	// Clear any pending error from the previous backend's node.
 	_, err = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ERROR)
 	return err
 }

@@ -15,7 +15,8 @@ import (
 	"causeway/lb"
 )
 
-// connectedUDP is a UDP socket whose program has connected it once, and only sends and receives from then on.
+// connectedUDP is a UDP socket that its application connects once, and then
+// only sends and receives on.
 type connectedUDP struct {
 	fd      int
 	from    string
@@ -23,7 +24,8 @@ type connectedUDP struct {
 	local   netip.AddrPort
 }
 
-// connectUDP connects a socket in the namespace. One of IPv6 names an IPv4 service as ::ffff:a.b.c.d.
+// connectUDP connects a socket in the namespace. An IPv6 socket addresses an
+// IPv4 service as ::ffff:a.b.c.d.
 func (ns namespace) connectUDP(t *testing.T, from string, family int, to netip.AddrPort) connectedUDP {
 	t.Helper()
 	s := connectedUDP{from: from, service: to}
@@ -39,7 +41,7 @@ func (ns namespace) connectUDP(t *testing.T, from string, family int, to netip.A
 		s.fd, err = unix.Socket(family, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 		must(t, err)
 		must(t, unix.Connect(s.fd, peer))
-		timeout := unix.NsecToTimeval(patience.Nanoseconds())
+		timeout := unix.NsecToTimeval(packetTimeout.Nanoseconds())
 		must(t, unix.SetsockoptTimeval(s.fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &timeout))
 	})
 	t.Cleanup(func() { unix.Close(s.fd) })
@@ -53,7 +55,7 @@ func (s connectedUDP) name(t *testing.T) netip.AddrPort {
 	return addrPort(sa)
 }
 
-// ask returns who answers.
+// ask returns the responding server.
 func (s connectedUDP) ask(t *testing.T) string {
 	t.Helper()
 	must(t, unix.Send(s.fd, []byte("?"), 0))
@@ -65,13 +67,14 @@ func (s connectedUDP) ask(t *testing.T) string {
 	return string(buf[:n])
 }
 
-// reconnect does what an agent does when a backend of UDP has come or gone, and returns how many sockets got another one.
+// reconnect acts as an agent does after a UDP backend change, and returns the
+// number of reconnected sockets.
 func (n *node) reconnect(t *testing.T) int {
 	t.Helper()
 	sockets := n.dp.UDPSockets()
 	select {
 	case <-sockets.Changed():
-	case <-time.After(patience):
+	case <-time.After(packetTimeout):
 		t.Fatal("nobody is told that backends of UDP have changed")
 	}
 	lost, err := sockets.Lost()
@@ -80,7 +83,8 @@ func (n *node) reconnect(t *testing.T) int {
 	return len(lost)
 }
 
-// TestConnectedUDPSocketsGetAnotherBackend: their programs do nothing for it, and see neither another peer nor another address of their own.
+// Reconnection is transparent: the application sees the same peer and local
+// address.
 func TestConnectedUDPSocketsGetAnotherBackend(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, local, remote := newShopOf(t, opts)
@@ -91,7 +95,8 @@ func TestConnectedUDPSocketsGetAnotherBackend(t *testing.T) {
 		}
 		var sockets []connectedUDP
 		for _, family := range families {
-			sockets = append(sockets, client.ns.connectUDP(t, "pod", family, n.shop()), n.ns.connectUDP(t, "process of the node", family, n.shop()))
+			sockets = append(sockets, client.ns.connectUDP(t, "pod", family, n.shop()),
+				n.ns.connectUDP(t, "process of the node", family, n.shop()))
 		}
 		direct := client.ns.connectUDP(t, "pod", families[len(families)-1], netip.AddrPortFrom(local.addr(), 7080))
 		deleteLocal := func() { must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(local, lb.UDP))) }
@@ -125,11 +130,13 @@ func TestConnectedUDPSocketsGetAnotherBackend(t *testing.T) {
 					continue
 				}
 				if who := s.ask(t); who != step.by.addr().String() {
-					t.Errorf("%s: a %s's socket of %s is answered by %s, want %s", step.what, s.from, s.service, who, step.by.addr())
+					t.Errorf("%s: a %s's socket of %s is answered by %s, want %s",
+						step.what, s.from, s.service, who, step.by.addr())
 				}
 				peer, err := unix.Getpeername(s.fd)
 				if err != nil || addrPort(peer) != s.service || s.name(t) != s.local {
-					t.Errorf("%s: a %s's socket goes from %s to %s, %v; want %s, %s", step.what, s.from, s.name(t), addrPort(peer), err, s.local, s.service)
+					t.Errorf("%s: a %s's socket goes from %s to %s, %v; want %s, %s",
+						step.what, s.from, s.name(t), addrPort(peer), err, s.local, s.service)
 				}
 			}
 		}
@@ -139,8 +146,9 @@ func TestConnectedUDPSocketsGetAnotherBackend(t *testing.T) {
 	})
 }
 
-// giveAway closes the socket here, after somebody else has got its descriptor. The number stays in use, for the clean-up.
-func (s connectedUDP) giveAway(t *testing.T) {
+// closeAfterHandoff closes the socket here, after another process has received
+// it. The descriptor number stays in use for the cleanup.
+func (s connectedUDP) closeAfterHandoff(t *testing.T) {
 	t.Helper()
 	null, err := unix.Open("/dev/null", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	must(t, err)
@@ -148,7 +156,7 @@ func (s connectedUDP) giveAway(t *testing.T) {
 	must(t, unix.Close(null))
 }
 
-// TestInheritedUDPSocketsGetAnotherBackend: the process that has a socket is not the one that connected it.
+// The process that holds a socket is not the one that connected it.
 func TestInheritedUDPSocketsGetAnotherBackend(t *testing.T) {
 	n, client, local, remote := newShop(t)
 	n.openShop(lb.AffinityNone, local)
@@ -156,7 +164,8 @@ func TestInheritedUDPSocketsGetAnotherBackend(t *testing.T) {
 	copied, err := unix.Dup(s.fd)
 	must(t, err)
 	inherited := os.NewFile(uintptr(copied), "socket")
-	heir := exec.CommandContext(t.Context(), "bash", "-c", `read && printf "?" >&3 && timeout 5 dd bs=64 count=1 <&3 2>/dev/null`)
+	heir := exec.CommandContext(t.Context(), "bash", "-c",
+		`read && printf "?" >&3 && timeout 5 dd bs=64 count=1 <&3 2>/dev/null`)
 	heir.ExtraFiles = []*os.File{inherited}
 	var answer strings.Builder
 	heir.Stdout = &answer
@@ -164,7 +173,7 @@ func TestInheritedUDPSocketsGetAnotherBackend(t *testing.T) {
 	must(t, err)
 	client.ns.do(t, func() { must(t, heir.Start()) })
 	must(t, inherited.Close())
-	s.giveAway(t)
+	s.closeAfterHandoff(t)
 
 	n.openShop(lb.AffinityNone, remote)
 	must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(local, lb.UDP)))
@@ -176,12 +185,12 @@ func TestInheritedUDPSocketsGetAnotherBackend(t *testing.T) {
 	}
 }
 
-// TestUDPSocketThatNobodyHasIsEnded: its descriptor is on the way from one process to another, so it can't be connected again. Who gets it hears of
-// that, instead of waiting for ever.
+// A socket whose descriptor is in transit between processes cannot be
+// reconnected. Its recipient gets an error instead of waiting forever.
 func TestUDPSocketThatNobodyHasIsEnded(t *testing.T) {
 	n, client, local, remote := newShop(t)
 	n.openShop(lb.AffinityNone, local)
-	process := exec.CommandContext(t.Context(), "sleep", "infinity") // A pod's namespace has one.
+	process := exec.CommandContext(t.Context(), "sleep", "infinity") // A pod's namespace always has a process.
 	client.ns.do(t, func() { must(t, process.Start()) })
 	defer func() { process.Process.Kill(); process.Wait() }()
 	s := client.ns.connectUDP(t, "pod", unix.AF_INET, n.shop())
@@ -190,7 +199,7 @@ func TestUDPSocketThatNobodyHasIsEnded(t *testing.T) {
 	defer unix.Close(pair[0])
 	defer unix.Close(pair[1])
 	must(t, unix.Sendmsg(pair[0], []byte{0}, unix.UnixRights(s.fd), nil, 0))
-	s.giveAway(t)
+	s.closeAfterHandoff(t)
 
 	n.openShop(lb.AffinityNone, remote)
 	must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(local, lb.UDP)))
@@ -213,7 +222,7 @@ func TestUDPSocketThatNobodyHasIsEnded(t *testing.T) {
 	}
 }
 
-// TestClosedUDPSocketsAreForgotten: a node that asks for many names has no more in the kernel's memory than one that asks for few.
+// Closed sockets are removed from the map, so many DNS lookups do not grow it.
 func TestClosedUDPSocketsAreForgotten(t *testing.T) {
 	n, client, local, remote := newShop(t)
 	n.openShop(lb.AffinityNone, local)

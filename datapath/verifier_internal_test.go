@@ -12,14 +12,15 @@ import (
 	"github.com/cilium/ebpf"
 )
 
-// TestProgramsLoad has the kernel look at all programs. It gives up one after a million
-// instructions, and older kernels look at more of them for the same program.
+// TestProgramsLoad runs the verifier on all programs. It gives up after a
+// million instructions, and older kernels process more for the same program.
 func TestProgramsLoad(t *testing.T) {
 	testenv.Root(t)
 	const most = 250_000
 	for name, load := range map[string]func() (*ebpf.CollectionSpec, error){
 		"chained": loadChained, "policy": loadJudge, "outside": loadOutside, "overlay": loadOverlay, "pod": loadPod,
-		"proxy": loadProxy, "socket": loadSocket, "underlay": loadUnderlay, "wireguard": loadWireguard, "flows": loadTracker,
+		"proxy": loadProxy, "socket": loadSocket, "underlay": loadUnderlay, "wireguard": loadWireguard,
+		"flows": loadTracker,
 		// The verifier skips the branches that a constant rules out.
 		"policy in chained mode": with(loadJudge, "chained_cluster"),
 		"numbered policy":        with(loadJudge, "chained_cluster", "numbered_cluster"),
@@ -50,7 +51,7 @@ func TestProgramsLoad(t *testing.T) {
 			}
 			loaded, err := ebpf.NewCollection(spec)
 			if refused := (*ebpf.VerifierError)(nil); errors.As(err, &refused) {
-				t.Fatal(lastOf(fmt.Sprintf("%+v", refused), 8000))
+				t.Fatal(tail(fmt.Sprintf("%+v", refused), 8000))
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -61,11 +62,11 @@ func TestProgramsLoad(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				looked, ok := info.VerifiedInstructions()
-				if !ok || looked > most {
-					t.Errorf("the verifier looks at %d instructions of %s, want at most %d", looked, program, most)
+				verified, ok := info.VerifiedInstructions()
+				if !ok || verified > most {
+					t.Errorf("the verifier looks at %d instructions of %s, want at most %d", verified, program, most)
 				}
-				t.Logf("%s: %d instructions", program, looked)
+				t.Logf("%s: %d instructions", program, verified)
 			}
 		})
 	}
@@ -82,5 +83,5 @@ func with(load func() (*ebpf.CollectionSpec, error), names ...string) func() (*e
 	}
 }
 
-// lastOf returns the end of a text, where the verifier says what is wrong.
-func lastOf(text string, n int) string { return text[max(0, len(text)-n):] }
+// tail returns the end of a verifier log, which has the error.
+func tail(text string, n int) string { return text[max(0, len(text)-n):] }

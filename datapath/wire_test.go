@@ -13,7 +13,7 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// outer is what the underlay sees of a VXLAN packet.
+// outer holds the outer headers of a VXLAN packet.
 type outer struct {
 	src, dst     netip.Addr
 	length       int // of the IP packet
@@ -23,7 +23,8 @@ type outer struct {
 	inner        []byte
 }
 
-// capture returns a function that reads the VXLAN packets (and fragments) that the node sends, from now on.
+// capture starts capturing, and returns a function that reads the VXLAN packets
+// and fragments that the node sends.
 func (n *node) capture() func() (outer, bool) {
 	t := n.mesh.t
 	t.Helper()
@@ -33,15 +34,16 @@ func (n *node) capture() func() (outer, bool) {
 		must(t, err)
 		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 		must(t, err)
-		must(t, unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: 0x0300, Ifindex: link.Attrs().Index})) // ETH_P_ALL, in network order
-		tv := unix.NsecToTimeval(int64(patience))
+		// ETH_P_ALL, in network order
+		must(t, unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: 0x0300, Ifindex: link.Attrs().Index}))
+		tv := unix.NsecToTimeval(int64(packetTimeout))
 		must(t, unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &tv))
 	})
 	t.Cleanup(func() { unix.Close(fd) })
 	own := []netip.Addr{n.row.Address, n.row.TunnelAddress(0), n.row.TunnelAddress(1)}
 	return func() (outer, bool) {
 		buf := make([]byte, 65536)
-		for deadline := time.Now().Add(patience); time.Now().Before(deadline); {
+		for deadline := time.Now().Add(packetTimeout); time.Now().Before(deadline); {
 			size, from, err := unix.Recvfrom(fd, buf, 0)
 			ll, ok := from.(*unix.SockaddrLinklayer)
 			if err != nil || !ok || ll.Pkttype == unix.PACKET_OUTGOING {
@@ -63,13 +65,15 @@ func parseOuter(b []byte) (p outer, ok bool) {
 	if b[0]>>4 == 6 {
 		protocol, header = b[6], 40
 		p = outer{
-			src: netip.AddrFrom16([16]byte(b[8:])), dst: netip.AddrFrom16([16]byte(b[24:])), length: 40 + int(binary.BigEndian.Uint16(b[4:])),
+			src: netip.AddrFrom16([16]byte(b[8:])), dst: netip.AddrFrom16([16]byte(b[24:])),
+			length:       40 + int(binary.BigEndian.Uint16(b[4:])),
 			dontFragment: true, fragment: protocol == unix.IPPROTO_FRAGMENT, // No router fragments IPv6.
 		}
 	} else {
 		flags := binary.BigEndian.Uint16(b[6:])
 		p = outer{
-			src: netip.AddrFrom4([4]byte(b[12:])), dst: netip.AddrFrom4([4]byte(b[16:])), length: int(binary.BigEndian.Uint16(b[2:])),
+			src: netip.AddrFrom4([4]byte(b[12:])), dst: netip.AddrFrom4([4]byte(b[16:])),
+			length:       int(binary.BigEndian.Uint16(b[2:])),
 			dontFragment: flags&0x4000 != 0, fragment: flags&0x3fff != 0,
 		}
 	}
@@ -84,7 +88,7 @@ func parseOuter(b []byte) (p outer, ok bool) {
 	return p, true
 }
 
-// TestWireCarriesIdentity: the VNI is the source's identity, and the outer addresses are the nodes'.
+// The VNI is the source's identity, and the outer addresses are the nodes'.
 func TestWireCarriesIdentity(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
@@ -118,7 +122,7 @@ func TestWireCarriesIdentity(t *testing.T) {
 	})
 }
 
-// TestFullSizePacketIsNotFragmented: a pod's largest packet fills the underlay's MTU of 1500 and travels whole.
+// A pod's largest packet fills the underlay's MTU of 1500 without fragmentation.
 func TestFullSizePacketIsNotFragmented(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
@@ -132,10 +136,11 @@ func TestFullSizePacketIsNotFragmented(t *testing.T) {
 		defer conn.Close()
 		exchange(t, conn, m.options.podMTU()-headerLen(client.addr())-8)
 		if p, ok := next(); !ok || p.fragment || !p.dontFragment || p.length != 1500 {
-			t.Errorf("on the wire is a packet of %d bytes, fragment %v, don't fragment %v", p.length, p.fragment, p.dontFragment)
+			t.Errorf("on the wire is a packet of %d bytes, fragment %v, don't fragment %v",
+				p.length, p.fragment, p.dontFragment)
 		}
 
-		// A datagram that the pod itself has to cut arrives too: the pieces fit.
+		// A datagram that the pod fragments arrives too, because the fragments fit.
 		exchange(t, conn, 4000)
 		for range 3 {
 			if p, ok := next(); !ok || p.fragment || p.length > 1500 {
@@ -145,7 +150,7 @@ func TestFullSizePacketIsNotFragmented(t *testing.T) {
 	})
 }
 
-// TestNodesPathMTU: a node's own processes know what fits into the tunnel.
+// A node's own processes know the tunnel's MTU.
 func TestNodesPathMTU(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {

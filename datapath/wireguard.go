@@ -9,14 +9,15 @@ import (
 	"causeway/identity"
 )
 
-// loadWireGuard loads the programs for the devices of the slots that have a tunnel address.
+// loadWireGuard loads the programs for each slot that has a tunnel address.
 func (d *Datapath) loadWireGuard(cfg Config, l *loader) error {
 	for slot, address := range cfg.Tunnel {
 		if !address.IsValid() {
 			continue
 		}
 		variables := map[string]any{
-			"tunnel_address": toIP(address), "wireguard_tag": wireGuardTag | uint32(slot), "vxlan_port": cfg.vxlanPort(),
+			"tunnel_address": toIP(address), "wireguard_tag": wireGuardTag | uint32(slot),
+			"vxlan_port": cfg.vxlanPort(),
 		}
 		if mesh := cfg.MeshTunnel[slot]; mesh.IsValid() {
 			variables["mesh_tunnel_address"] = toIP(mesh)
@@ -45,7 +46,8 @@ func (d *Datapath) AttachWireGuard(slot uint8, ifindex int) error {
 		return fmt.Errorf("finding WireGuard's device %d of slot %d: %w", ifindex, slot, err)
 	}
 	if header, ok := linkHeaders[link.Attrs().EncapType]; !ok || header != noHeader {
-		return fmt.Errorf("device %s of slot %d has type %s instead of WireGuard: remove or rename it", link.Attrs().Name, slot, link.Attrs().EncapType)
+		return fmt.Errorf("device %s of slot %d has type %s instead of WireGuard: remove or rename it",
+			link.Attrs().Name, slot, link.Attrs().EncapType)
 	}
 	d.wireguardMu.Lock()
 	defer d.wireguardMu.Unlock()

@@ -16,28 +16,30 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// wireGuardMTU is what an underlay of IPv4 leaves to packets in WireGuard, in bytes: the same as Causeway's devices have.
+// wireGuardMTU is the MTU inside WireGuard on an IPv4 underlay, in bytes, as on
+// Causeway's devices.
 const wireGuardMTU = 1440
 
-// BenchmarkWireGuard measures round trips of a small packet: from pod to pod by
-// Causeway's programs, VXLAN in WireGuard, and from node to node through a WireGuard
-// tunnel of the same kind with the TUN device that comes with it, and nothing of
-// Causeway. BenchmarkThroughput has both too.
+// BenchmarkWireGuard measures the round trip of a small packet: between pods
+// through Causeway's VXLAN in WireGuard, and between nodes through plain
+// wireguard-go with its own TUN device. BenchmarkThroughput also covers both.
 func BenchmarkWireGuard(b *testing.B) {
 	b.Run("causeway", func(b *testing.B) { benchmarkRoundTrips(b, encryptedPods(b)) })
 	b.Run("bare", func(b *testing.B) { benchmarkRoundTrips(b, bareTunnel(b)) })
 }
 
-// encryptedPods are pods of two nodes that are set up as agents do it that encrypt all.
-func encryptedPods(b *testing.B) course {
+// encryptedPods returns the path between pods on two nodes that encrypt all
+// traffic.
+func encryptedPods(b *testing.B) benchPath {
 	m := newEncryptedMesh(b, 1, 2)
 	benchmarkMesh(b, m, false)
 	from, to := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
-	return course{from.ns, to.ns, to.addr()}
+	return benchPath{from.ns, to.ns, to.addr()}
 }
 
-// bareTunnel is WireGuard between two nodes, in a process for each as Causeway's.
-func bareTunnel(b *testing.B) course {
+// bareTunnel sets up plain WireGuard between two nodes, with one process each
+// like Causeway's.
+func bareTunnel(b *testing.B) benchPath {
 	m := benchmarkMesh(b, newMesh(b, options{bare: true}, 1, 2), true)
 	keys := map[*node]*ecdh.PrivateKey{}
 	for _, n := range m.nodes {
@@ -46,14 +48,16 @@ func bareTunnel(b *testing.B) course {
 		must(b, err)
 	}
 	for i, n := range slices.Backward(m.nodes) {
-		// The first node alone knows where the other is, and is there last: handshakes of both at once would destroy each other, and one
-		// that meets nobody is repeated only seconds later.
+		// Only the first node knows the other's endpoint, and it starts last.
+		// Simultaneous handshakes would cancel each other, and an unanswered
+		// one is retried only seconds later.
 		other, endpoint := m.nodes[1-i], ""
 		if i == 0 {
 			endpoint = fmt.Sprintf("endpoint=%s\n", netip.AddrPortFrom(other.row.Address, wireGuardPorts[0]))
 		}
 		startBare(b, n.ns, "wg0", fmt.Sprintf("private_key=%s\nlisten_port=%d\npublic_key=%s\n%sallowed_ip=%s/32\n",
-			hex.EncodeToString(keys[n].Bytes()), wireGuardPorts[0], hex.EncodeToString(keys[other].PublicKey().Bytes()), endpoint, other.plainAddr()))
+			hex.EncodeToString(keys[n].Bytes()), wireGuardPorts[0], hex.EncodeToString(keys[other].PublicKey().Bytes()),
+			endpoint, other.plainAddr()))
 		n.ns.do(b, func() {
 			addAddr(b, "wg0", netip.PrefixFrom(n.plainAddr(), 8))
 			up(b, "wg0")
@@ -63,10 +67,10 @@ func bareTunnel(b *testing.B) course {
 	if b.Failed() {
 		b.FailNow()
 	}
-	return course{m.nodes[0].ns, m.nodes[1].ns, m.nodes[1].plainAddr()}
+	return benchPath{m.nodes[0].ns, m.nodes[1].ns, m.nodes[1].plainAddr()}
 }
 
-// awaitTunnel waits until an address is reached through WireGuard, where nobody listens.
+// awaitTunnel waits until a closed port is reachable through WireGuard.
 func awaitTunnel(b *testing.B, from namespace, to netip.AddrPort) {
 	from.do(b, func() {
 		for begin := time.Now(); time.Since(begin) < 30*time.Second; {
@@ -81,11 +85,14 @@ func awaitTunnel(b *testing.B, from namespace, to netip.AddrPort) {
 func addAddr(b *testing.B, name string, addr netip.Prefix) {
 	link, err := netlink.LinkByName(name)
 	must(b, err)
-	must(b, netlink.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{IP: addr.Addr().AsSlice(), Mask: net.CIDRMask(addr.Bits(), addr.Addr().BitLen())}}))
+	must(b, netlink.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{
+		IP: addr.Addr().AsSlice(), Mask: net.CIDRMask(addr.Bits(), addr.Addr().BitLen()),
+	}}))
 }
 
-// benchmarkRoundTrips sends a small packet of UDP there and back, one after the other, and reports the median and the 99th percentile.
-func benchmarkRoundTrips(b *testing.B, on course) {
+// benchmarkRoundTrips measures sequential round trips of a small UDP packet,
+// and reports the median and the 99th percentile.
+func benchmarkRoundTrips(b *testing.B, on benchPath) {
 	at := netip.AddrPortFrom(on.addr, 7002)
 	var server *net.UDPConn
 	on.to.do(b, func() {

@@ -18,7 +18,8 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// farWireGuard has the node send to another one by WireGuard, of which the test is the other end. The data path is loaded anew.
+// farWireGuard reloads the node's datapath with a WireGuard tunnel to another
+// node, whose far end is the test.
 func (n *node) farWireGuard(other *node) tun {
 	t := n.mesh.t
 	t.Helper()
@@ -36,7 +37,8 @@ func (n *node) attachWireGuard(slot uint8, name string) (err error) {
 	return err
 }
 
-// TestWireGuardLetsIn: out of WireGuard comes only the tunnel, between nodes' tunnel addresses, whole or in pieces.
+// Only VXLAN between nodes' tunnel addresses is accepted from WireGuard, whole
+// or fragmented.
 func TestWireGuardLetsIn(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, attachment options) {
 		eachPods(t, func(t *testing.T, opts options) {
@@ -57,7 +59,7 @@ func testWireGuardLetsIn(t *testing.T, opts options) {
 		return vxlan(uint32(client.row.Identity), p.bytes())
 	}
 	good := packet{src: far.row.TunnelAddress(0), dst: n.row.TunnelAddress(0), srcPort: 50000, dstPort: 4789}
-	// Each payload is its case's name, followed by enough to be cut.
+	// Each payload is its case's name, padded so that it is fragmented.
 	long := string(bytes.Repeat([]byte("."), 2000))
 	whole := func(change func(*packet)) func(name string) [][]byte {
 		return func(name string) [][]byte {
@@ -79,7 +81,7 @@ func testWireGuardLetsIn(t *testing.T, opts options) {
 	for _, c := range []struct {
 		name string
 		send func(name string) [][]byte
-		drop string // empty: it arrives
+		drop string // empty if it arrives
 	}{
 		{"the tunnel's", whole(asIs), ""},
 		{"in pieces", cut(asIs, inOrder), ""},
@@ -104,7 +106,9 @@ func testWireGuardLetsIn(t *testing.T, opts options) {
 					t.Errorf("the pod got %d bytes: %.40q", len(got), got)
 				}
 			} else {
-				testenv.Eventually(t, "the drop is counted as "+c.drop, func() bool { return n.drops(c.drop) == before[c.drop]+1 })
+				testenv.Eventually(t, "the drop is counted as "+c.drop, func() bool {
+					return n.drops(c.drop) == before[c.drop]+1
+				})
 				before[c.drop]++
 			}
 			if after := n.dropped(); !sameCounts(before, after) {
@@ -122,7 +126,7 @@ func testWireGuardLetsIn(t *testing.T, opts options) {
 	})
 }
 
-// TestWireGuardMarksBySlot: what comes out of a slot's device bears its mark, also when it had to be put together.
+// Packets from a slot's device carry its mark, even after reassembly.
 func TestWireGuardMarksBySlot(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
@@ -131,7 +135,10 @@ func TestWireGuardMarksBySlot(t *testing.T) {
 		must(t, n.attachWireGuard(1, "causeway-wg1"))
 		marks := n.readMarks()
 		for slot, device := range devices {
-			p := packet{src: far.row.TunnelAddress(0), dst: n.row.TunnelAddress(uint8(slot)), dstPort: 4789, payload: make([]byte, 2000)}
+			p := packet{
+				src: far.row.TunnelAddress(0), dst: n.row.TunnelAddress(uint8(slot)), dstPort: 4789,
+				payload: make([]byte, 2000),
+			}
 			ip := p.bytes()[14:]
 			for name, pieces := range map[string][][]byte{"whole": {ip}, "in pieces": fragments(ip, 1024)} {
 				for _, b := range pieces {
@@ -145,14 +152,17 @@ func TestWireGuardMarksBySlot(t *testing.T) {
 	})
 }
 
-// readMarks returns a function that returns the mark of the next datagram that the node receives, whatever its port.
+// readMarks returns a function that reads the mark of the next datagram that
+// the node receives on any port.
 func (n *node) readMarks() func() uint32 {
 	t := n.mesh.t
 	t.Helper()
 	var conn net.PacketConn
 	n.ns.do(t, func() {
 		cfg := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) (failed error) {
-			err := raw.Control(func(fd uintptr) { failed = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVMARK, 1) })
+			err := raw.Control(func(fd uintptr) {
+				failed = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVMARK, 1)
+			})
 			return errors.Join(err, failed)
 		}}
 		var err error
@@ -165,7 +175,7 @@ func (n *node) readMarks() func() uint32 {
 	}
 	t.Cleanup(func() { conn.Close() })
 	return func() uint32 {
-		conn.SetDeadline(time.Now().Add(patience))
+		conn.SetDeadline(time.Now().Add(packetTimeout))
 		control := make([]byte, 64)
 		_, size, _, _, err := conn.(*net.IPConn).ReadMsgIP(make([]byte, 4096), control)
 		if err != nil {
@@ -175,11 +185,13 @@ func (n *node) readMarks() func() uint32 {
 		if err != nil || len(messages) != 1 || messages[0].Header.Type != unix.SO_MARK {
 			t.Fatalf("with the packet came %v, %v", messages, err)
 		}
-		return uint32(messages[0].Data[0]) | uint32(messages[0].Data[1])<<8 | uint32(messages[0].Data[2])<<16 | uint32(messages[0].Data[3])<<24
+		return uint32(messages[0].Data[0]) | uint32(messages[0].Data[1])<<8 |
+			uint32(messages[0].Data[2])<<16 | uint32(messages[0].Data[3])<<24
 	}
 }
 
-// TestWireGuardLetsOut: into WireGuard goes only the tunnel, from the slot's address to nodes' tunnel addresses.
+// Only VXLAN from the slot's address to nodes' tunnel addresses may enter
+// WireGuard.
 func TestWireGuardLetsOut(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, attachment options) {
 		eachPods(t, func(t *testing.T, opts options) {
@@ -187,14 +199,18 @@ func TestWireGuardLetsOut(t *testing.T) {
 			m := newMesh(t, opts, 1, 2)
 			n, far := m.nodes[0], m.nodes[1]
 			device := n.farWireGuard(far)
-			own, remote, nobody := n.row.TunnelAddress(0), far.row.TunnelAddress(0), outsider(n.row.TunnelAddress(0))
+			own := n.row.TunnelAddress(0)
+			remote := far.row.TunnelAddress(0)
+			unassigned := outsider(n.row.TunnelAddress(0))
 			n.ns.do(t, func() {
 				link, err := netlink.LinkByName("causeway-wg0")
 				must(t, err)
-				must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: host(n.row.TunnelAddress(1)), Flags: unix.IFA_F_NODAD}))
-				must(t, netlink.RouteAdd(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: host(nobody)}))
+				must(t, netlink.AddrAdd(link, &netlink.Addr{
+					IPNet: host(n.row.TunnelAddress(1)), Flags: unix.IFA_F_NODAD,
+				}))
+				must(t, netlink.RouteAdd(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: host(unassigned)}))
 			})
-			settled(t, n.ns)
+			awaitReady(t, n.ns)
 			for _, c := range []struct {
 				name     string
 				from, to netip.Addr
@@ -206,14 +222,15 @@ func TestWireGuardLetsOut(t *testing.T) {
 				{"in pieces", own, remote, 4789, 2000, true},
 				{"another port", own, remote, 53, 100, false},
 				{"from the other slot", n.row.TunnelAddress(1), remote, 4789, 100, false},
-				{"to nobody", own, nobody, 4789, 100, false},
+				{"to nobody", own, unassigned, 4789, 100, false},
 			} {
 				t.Run(c.name, func(t *testing.T) {
 					before := n.dropped()
 					n.datagram(c.from, netip.AddrPortFrom(c.to, c.port), bytes.Repeat([]byte{1}, c.size))
 					if !c.passes {
 						before[datapath.DropNotVXLAN]++
-					} else if got := device.next(t); !bytes.Contains(got, c.from.AsSlice()) || !bytes.Contains(got, c.to.AsSlice()) {
+					} else if got := device.next(t); !bytes.Contains(got, c.from.AsSlice()) ||
+						!bytes.Contains(got, c.to.AsSlice()) {
 						t.Errorf("what left is %x", got)
 					} else if c.size > 1500 {
 						device.next(t)
@@ -223,7 +240,7 @@ func TestWireGuardLetsOut(t *testing.T) {
 					}
 				})
 			}
-			// What was refused has not left: this is all that does.
+			// The rejected packets were not sent, so this must be the next one.
 			n.datagram(own, netip.AddrPortFrom(remote, 4789), []byte("last"))
 			if got := device.next(t); !bytes.HasSuffix(got, []byte("last")) {
 				t.Errorf("what left is %x", got)
@@ -232,7 +249,8 @@ func TestWireGuardLetsOut(t *testing.T) {
 	})
 }
 
-// datagram sends a datagram, which the kernel may cut and the programs may refuse, from an address of the node.
+// datagram sends a datagram from one of the node's addresses. The kernel may
+// fragment it, and the programs may drop it.
 func (n *node) datagram(from netip.Addr, to netip.AddrPort, payload []byte) {
 	t := n.mesh.t
 	t.Helper()
@@ -248,7 +266,7 @@ func (n *node) datagram(from netip.Addr, to netip.AddrPort, payload []byte) {
 	})
 }
 
-// TestAttachWireGuardFollowsTheDevice: it may be said again, and a device that replaces another one takes its place.
+// AttachWireGuard is idempotent, and a new device replaces the slot's previous one.
 func TestAttachWireGuardFollowsTheDevice(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
@@ -289,7 +307,7 @@ func TestAttachWireGuardFollowsTheDevice(t *testing.T) {
 	})
 }
 
-// TestAttachWireGuardRefuses says why a device can't be a slot's.
+// The error explains why a device cannot be used for a slot.
 func TestAttachWireGuardRefuses(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
 	n.tun("tun0", netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"))

@@ -23,10 +23,11 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// serveArgument makes the test's program be WireGuard's process in user space.
+// serveArgument makes the test binary run as the userspace WireGuard process.
 const serveArgument = "serve-wireguard"
 
-// serveIfAsked never returns in a process that was started as WireGuard's, of Causeway or bare.
+// serveIfAsked never returns in a process that was started to run WireGuard,
+// Causeway's or bare.
 func serveIfAsked() {
 	if len(os.Args) == 3 && os.Args[1] == bareArgument {
 		exit(serveBare(os.Args[2]))
@@ -50,14 +51,16 @@ func exit(err error) {
 	os.Exit(0)
 }
 
-// deviceNumber makes the names of devices differ between nodes: their sockets are in one directory.
+// deviceNumber makes device names unique across nodes, whose sockets share a
+// directory.
 var deviceNumber atomic.Uint32
 
 // wireGuardPorts are the nodes' UDP ports, by slot.
 var wireGuardPorts = [identity.TunnelSlots]uint16{tunnel.DefaultWireGuardPort, tunnel.DefaultWireGuardPort + 1}
 
-// newEncryptedMesh is newMesh with WireGuard in user space between all nodes, a process for each, set up as an agent does that
-// encrypts all. All sessions are there.
+// newEncryptedMesh is newMesh with userspace WireGuard between all nodes, one
+// process each, as agents set it up to encrypt all traffic. It waits for all
+// sessions.
 func newEncryptedMesh(t testing.TB, clusters ...identity.ClusterID) *mesh {
 	t.Helper()
 	return newEncryptedMeshWith(t, options{}, clusters...)
@@ -71,7 +74,7 @@ func newEncryptedMeshWith(t testing.TB, opts options, clusters ...identity.Clust
 	for _, n := range m.nodes {
 		wgs[n] = n.openWireGuard()
 	}
-	// A row for each pair of nodes, which goes to its targets in their order.
+	// Each pair of nodes has a row, which is applied to its targets in order.
 	rows := map[[2]*node]identity.Tunnel{}
 	for _, n := range m.nodes {
 		for _, other := range m.nodes {
@@ -93,7 +96,8 @@ func newEncryptedMeshWith(t testing.TB, opts options, clusters ...identity.Clust
 	return m
 }
 
-// openWireGuard makes the node's WireGuard, as an agent does that starts, and keeps it until the test ends.
+// openWireGuard starts the node's WireGuard as an agent does, and runs it until
+// the test ends.
 func (n *node) openWireGuard() *tunnel.WireGuard {
 	t := n.mesh.t
 	t.Helper()
@@ -101,9 +105,11 @@ func (n *node) openWireGuard() *tunnel.WireGuard {
 	must(t, err)
 	n.wireGuard = fmt.Sprintf("wgd%d-%d-", os.Getpid()%100000, deviceNumber.Add(1))
 	cfg := tunnel.WireGuardConfig{
-		StateDir: filepath.Join(t.TempDir(), "state"), Node: n.row.Address, Tunnel: n.config.Tunnel, Ports: wireGuardPorts, Name: n.wireGuard,
-		Kind: tunnel.KindUserspace, MTU: tunnel.WireGuardMTU(underlayMTU, n.row.Address), Command: []string{program, serveArgument},
-		Log: slog.New(slog.DiscardHandler),
+		StateDir: filepath.Join(t.TempDir(), "state"), Node: n.row.Address, Tunnel: n.config.Tunnel,
+		Ports: wireGuardPorts, Name: n.wireGuard,
+		Kind: tunnel.KindUserspace, MTU: tunnel.WireGuardMTU(underlayMTU, n.row.Address),
+		Command: []string{program, serveArgument},
+		Log:     slog.New(slog.DiscardHandler),
 		OnDevice: func(slot uint8, index int) (err error) {
 			n.ns.do(t, func() { err = n.dp.AttachWireGuard(slot, index) })
 			return err
@@ -128,7 +134,7 @@ func (n *node) openWireGuard() *tunnel.WireGuard {
 	return wg
 }
 
-// awaitSession waits until there is a session with a node, both ends in slot 0.
+// awaitSession waits for a session with a node, in slot 0 at both ends.
 func awaitSession(t testing.TB, wg *tunnel.WireGuard, with identity.NodeName) {
 	t.Helper()
 	deadline := time.After(30 * time.Second)
@@ -146,8 +152,9 @@ func awaitSession(t testing.TB, wg *tunnel.WireGuard, with identity.NodeName) {
 	}
 }
 
-// TestLargePacketsReachWireGuard sends a stream from pod to pod: neither the programs nor the routes and the guard on the way make the kernel split it
-// before WireGuard's process has it, nor what the process has put together.
+// TestLargePacketsReachWireGuard sends a stream between pods. The programs,
+// routes and guard must not make the kernel segment GSO packets on their way to
+// the WireGuard process, or coalesced ones on their way from it.
 func TestLargePacketsReachWireGuard(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	testenv.Root(t)
@@ -187,7 +194,8 @@ func TestLargePacketsReachWireGuard(t *testing.T) {
 
 func mean(bytes, packets uint64) uint64 { return bytes / max(packets, 1) }
 
-// tunTakesLargePackets tells whether this kernel hands VXLAN to a TUN device as large packets.
+// tunTakesLargePackets reports whether this kernel passes VXLAN GSO packets to
+// a TUN device unsegmented.
 func tunTakesLargePackets(t testing.TB) (takes bool) {
 	newNamespace(t).do(t, func() {
 		device, err := causewaytun.Open("probe", 1440, tunnel.DefaultPort)
@@ -201,7 +209,8 @@ func tunTakesLargePackets(t testing.TB) (takes bool) {
 	return takes
 }
 
-// wireGuardStatistics are those of the device of slot 0, which counts a packet that crosses as a large one once.
+// wireGuardStatistics returns the counters of slot 0's device, where a GSO
+// packet counts once.
 func (n *node) wireGuardStatistics() (s netlink.LinkStatistics) {
 	n.ns.do(n.mesh.t, func() {
 		link, err := netlink.LinkByName(n.wireGuard + "0")

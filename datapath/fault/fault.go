@@ -23,7 +23,7 @@ import (
 // Faults is a set of injected faults. They are pinned and persist until cleared.
 type Faults struct {
 	objects faultObjects
-	links   string // the directory of the program's links
+	links   string // directory of the pinned links
 }
 
 // Flow selects the packets that a fault affects. If several match, the highest
@@ -86,7 +86,8 @@ func Open(pinDir string) (*Faults, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := spec.LoadAndAssign(&f.objects, &ebpf.CollectionOptions{Maps: ebpf.MapOptions{PinPath: pinDir}}); err != nil {
+	opts := &ebpf.CollectionOptions{Maps: ebpf.MapOptions{PinPath: pinDir}}
+	if err := spec.LoadAndAssign(&f.objects, opts); err != nil {
 		return nil, fmt.Errorf("loading the fault program with the maps in %s: %w", pinDir, err)
 	}
 	return f, nil
@@ -133,7 +134,7 @@ func (f *Faults) SetMTU(from, to netip.Addr, mtu int) error {
 	return put(f.objects.Paths, key, faultPath{Mtu: uint32(mtu)})
 }
 
-// checkPair tells what is wrong about two addresses that packets should go between.
+// checkPair validates the source and destination of a fault.
 func checkPair(from, to netip.Addr) error {
 	if !from.IsValid() || !to.IsValid() || from.Unmap().Is4() != to.Unmap().Is4() {
 		return fmt.Errorf("between two addresses of one family, not %q and %q", from, to)
@@ -202,10 +203,13 @@ func (f *Faults) ListMTUs() (list []PathMTU, err error) {
 // List returns the faults, ordered by address, protocol and port.
 func (f *Faults) List() (list []Fault, err error) {
 	for key, value := range all[faultFaultKey, faultFault](f.objects.Faults, &err) {
-		list = append(list, Fault{Flow: key.flow(), Percent: float64(value.Loss) / math.MaxUint32 * 100, Lost: value.Lost})
+		list = append(list, Fault{
+			Flow: key.flow(), Percent: float64(value.Loss) / math.MaxUint32 * 100, Lost: value.Lost,
+		})
 	}
 	slices.SortFunc(list, func(a, b Fault) int {
-		return cmp.Or(a.From.Compare(b.From), a.To.Compare(b.To), cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port))
+		return cmp.Or(a.From.Compare(b.From), a.To.Compare(b.To), cmp.Compare(a.Protocol, b.Protocol),
+			cmp.Compare(a.Port, b.Port))
 	})
 	return list, err
 }

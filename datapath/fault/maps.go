@@ -20,7 +20,7 @@ func put[K, V any](m *ebpf.Map, key K, value V) error {
 	return nil
 }
 
-// remove removes a key; one that isn't there is no error.
+// remove deletes key if it exists.
 func remove[K any](m *ebpf.Map, key K) error {
 	if err := m.Delete(&key); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
 		return fmt.Errorf("deleting from %s: %w", m, err)
@@ -28,8 +28,8 @@ func remove[K any](m *ebpf.Map, key K) error {
 	return nil
 }
 
-// all iterates over a map, which must not be written meanwhile; *err tells after
-// the loop whether it went through.
+// all iterates over a map, and sets *err if that fails. The map must not be
+// written concurrently.
 func all[K, V any](m *ebpf.Map, err *error) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {
 		var key K
@@ -50,11 +50,10 @@ func toIP(a netip.Addr) faultIpAddr { return faultIpAddr{Bytes: a.As16()} }
 
 func (a faultIpAddr) addr() netip.Addr { return netip.AddrFrom16(a.Bytes).Unmap() }
 
-// toBE16 returns n as it must be in memory for its bytes to be in network order,
-// and back.
+// toBE16 converts between host and network byte order.
 func toBE16(n uint16) uint16 { return bits.ReverseBytes16(n) }
 
-// protocols by their numbers in IP.
+// protocols is indexed by IP protocol number.
 var protocols = map[uint8]lb.Protocol{unix.IPPROTO_TCP: lb.TCP, unix.IPPROTO_UDP: lb.UDP}
 
 func toProtocol(p lb.Protocol) (uint8, error) {

@@ -32,64 +32,69 @@ type Group struct {
 // size must be a prime. The order of a group's backends does not matter. If there
 // are more backends than entries, some get none.
 func Table(size int, groups []Group) []uint32 {
-	var teams []team
+	var rotations []rotation
 	var heaviest uint64
 	for _, g := range groups {
 		if g.Weight > 0 && len(g.Backends) > 0 {
-			teams = append(teams, team{weight: uint64(g.Weight), walks: walks(size, g.Backends)})
+			rotations = append(rotations, rotation{
+				weight: uint64(g.Weight), permutations: permutations(size, g.Backends),
+			})
 			heaviest = max(heaviest, uint64(g.Weight))
 		}
 	}
-	if len(teams) == 0 {
+	if len(rotations) == 0 {
 		return nil
 	}
 	table := make([]uint32, size)
-	for filled, i := 0, 0; filled < size; i = (i + 1) % len(teams) {
+	for filled, i := 0, 0; filled < size; i = (i + 1) % len(rotations) {
 		// The heaviest group has a turn in every round, the others in proportion.
-		t := &teams[i]
-		if t.credit += t.weight; t.credit < heaviest {
+		r := &rotations[i]
+		if r.credit += r.weight; r.credit < heaviest {
 			continue
 		}
-		t.credit -= heaviest
-		t.walks[t.turns%len(t.walks)].claim(table)
-		t.turns++
+		r.credit -= heaviest
+		r.permutations[r.turns%len(r.permutations)].claim(table)
+		r.turns++
 		filled++
 	}
 	return table
 }
 
-// team is a group whose backends take turns.
-type team struct {
+// rotation is a group whose backends take turns.
+type rotation struct {
 	weight, credit uint64
-	walks          []walk
+	permutations   []permutation
 	turns          int
 }
 
-// walk is a backend's own permutation of the entries.
-type walk struct {
+// permutation is a backend's preference order over the entries.
+type permutation struct {
 	hash     uint64
 	at, skip int
 	id       uint32
 }
 
-// walks returns the backends' permutations in an order that all nodes agree on.
-func walks(size int, backends []Backend) []walk {
-	all := make([]walk, len(backends))
+// permutations returns the backends' permutations in an order that all nodes
+// agree on.
+func permutations(size int, backends []Backend) []permutation {
+	all := make([]permutation, len(backends))
 	for i, b := range backends {
 		address := b.Address.Addr().As16()
 		hash := xxhash.Sum64(binary.BigEndian.AppendUint16(address[:], b.Address.Port()))
-		all[i] = walk{hash: hash, at: int(uint32(hash) % uint32(size)), skip: int(uint32(hash>>32)%uint32(size-1)) + 1, id: b.ID}
+		all[i] = permutation{
+			hash: hash, at: int(uint32(hash) % uint32(size)), skip: int(uint32(hash>>32)%uint32(size-1)) + 1, id: b.ID,
+		}
 	}
-	slices.SortFunc(all, func(a, b walk) int { return cmp.Compare(a.hash, b.hash) })
+	slices.SortFunc(all, func(a, b permutation) int { return cmp.Compare(a.hash, b.hash) })
 	return all
 }
 
 // claim takes the backend's next free entry.
-func (w *walk) claim(table []uint32) {
-	for table[w.at] != 0 {
-		if w.at += w.skip; w.at >= len(table) {
-			w.at -= len(table)
+func (p *permutation) claim(table []uint32) {
+	for table[p.at] != 0 {
+		if p.at += p.skip; p.at >= len(table) {
+			p.at -= len(table)
 		}
 	}
-	table[w.at] = w.id
+	table[p.at] = p.id
 }

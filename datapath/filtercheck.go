@@ -12,12 +12,14 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// Without tcx anybody may remove a device's filters, or come before them: Cilium removes all of a device that it lets go, ours included. So they are looked at.
+// Without tcx, other software can remove or preempt a device's filters. Cilium,
+// for example, removes every filter from a device that it releases, including
+// ours. So they are checked periodically.
 
-// keepPause is the time between two looks. A look costs some 20 µs for each pod.
-const keepPause = 2 * time.Second
+// filterCheckInterval is the time between checks. One costs about 20 µs per pod.
+const filterCheckInterval = 2 * time.Second
 
-// filter is one of ours that is to be there.
+// filter is a tc filter that must stay attached.
 type filter struct {
 	ifindex int
 	at      hook
@@ -30,12 +32,13 @@ type filter struct {
 // [Config.ChildCgroups].
 func (d *Datapath) KeepFilters(ctx context.Context) error {
 	for {
-		d.attacher.keep(func(link, neighbour string) {
-			d.log.Warn("reattached a BPF program that another program removed or displaced", "link", link, "neighbour", neighbour)
+		d.attacher.restoreFilters(func(link, neighbour string) {
+			d.log.Warn("reattached a BPF program that another program removed or displaced",
+				"link", link, "neighbour", neighbour)
 		})
-		d.keepChildren()
+		d.sockets.refresh()
 		select {
-		case <-time.After(keepPause):
+		case <-time.After(filterCheckInterval):
 		case <-ctx.Done():
 			return nil
 		}
@@ -45,13 +48,13 @@ func (d *Datapath) KeepFilters(ctx context.Context) error {
 // Problems describes foreign tc filters that keep packets from reaching ours, and
 // cgroups without the socket programs.
 func (d *Datapath) Problems() []string {
-	cgroups := d.children.listProblems()
+	cgroups := d.sockets.listProblems()
 	d.attacher.mu.Lock()
 	defer d.attacher.mu.Unlock()
 	return append(slices.Sorted(maps.Values(d.attacher.problems)), cgroups...)
 }
 
-// setFilter is the function of that name, and remembers what is to stay.
+// setFilter installs a filter and records it for restoreFilters.
 func (a *attacher) setFilter(name string, f filter) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -59,7 +62,7 @@ func (a *attacher) setFilter(name string, f filter) error {
 	return setFilter(name, f.ifindex, f.at, f.prog)
 }
 
-// removeFilter takes our filter off a device for good.
+// removeFilter removes our filter from a device and stops restoring it.
 func (a *attacher) removeFilter(name string, ifindex int, at hook) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -67,31 +70,33 @@ func (a *attacher) removeFilter(name string, ifindex int, at hook) error {
 	return removeFilter(name, ifindex, at)
 }
 
-// forget needs mu.
+// forget stops restoring a filter. The caller holds mu.
 func (a *attacher) forget(name string) {
 	delete(a.filters, name)
 	delete(a.problems, name)
 }
 
-// keep looks at all filters once. Those that had to be put back are told, with who has come before them, or "".
-func (a *attacher) keep(told func(link, neighbour string)) {
+// restoreFilters checks all filters once. For each one that it reinstalls, it
+// calls restored with the interface name and a description of the filter that
+// preempted ours, or "".
+func (a *attacher) restoreFilters(restored func(link, neighbour string)) {
 	a.mu.Lock()
 	names := slices.Sorted(maps.Keys(a.filters))
 	a.mu.Unlock()
 	for _, name := range names {
-		a.keepOne(name, told)
+		a.restoreFilter(name, restored)
 	}
 }
 
-func (a *attacher) keepOne(name string, told func(link, neighbour string)) {
+func (a *attacher) restoreFilter(name string, restored func(link, neighbour string)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	f, ok := a.filters[name]
-	if !ok { // removed meanwhile
+	if !ok { // removed concurrently
 		return
 	}
 	filters, err := listFilters(f.ifindex, f.at)
-	there, before := standing(name, filters)
+	there, before := locateFilter(name, filters)
 	if err == nil && there && before == nil {
 		delete(a.problems, name)
 		return
@@ -104,26 +109,29 @@ func (a *attacher) keepOne(name string, told func(link, neighbour string)) {
 	if err == nil {
 		err = linkErr
 	}
-	if late := there && before != nil && choosePlace(name, filters).priority != filterPriority; err == nil && !late {
+	if late := there && before != nil && choosePosition(name, filters).priority != filterPriority; err == nil && !late {
 		if err = setFilter(name, f.ifindex, f.at, f.prog); err == nil {
-			told(link.Attrs().Name, filterOwner(before))
+			restored(link.Attrs().Name, filterOwner(before))
 			filters, err = listFilters(f.ifindex, f.at)
-			_, before = standing(name, filters)
+			_, before = locateFilter(name, filters)
 		}
 	}
 	switch {
 	case err != nil:
-		a.problems[name] = fmt.Sprintf("Causeway's BPF program on interface %d may be missing or not first: %v", f.ifindex, err)
+		a.problems[name] = fmt.Sprintf("Causeway's BPF program on interface %d may be missing or not first: %v",
+			f.ifindex, err)
 	case before != nil:
-		a.problems[name] = fmt.Sprintf("on interface %s, %s runs before Causeway's BPF program and can hide packets from it: give it a priority of 2 or more",
+		a.problems[name] = fmt.Sprintf("on interface %s, %s runs before Causeway's BPF program and can hide packets "+
+			"from it: give it a priority of 2 or more",
 			link.Attrs().Name, filterOwner(before))
 	default:
 		delete(a.problems, name)
 	}
 }
 
-// standing tells whether the filter of a name is there, and which one of somebody else comes before it.
-func standing(name string, filters []netlink.Filter) (there bool, before netlink.Filter) {
+// locateFilter reports whether the named filter exists, and returns the first
+// foreign filter ahead of it.
+func locateFilter(name string, filters []netlink.Filter) (there bool, before netlink.Filter) {
 	for _, f := range filters {
 		if isNamed(f, name) {
 			return true, before
@@ -135,7 +143,7 @@ func standing(name string, filters []netlink.Filter) (there bool, before netlink
 	return false, before
 }
 
-// filterOwner names a filter of somebody else for people.
+// filterOwner describes a foreign filter for messages.
 func filterOwner(f netlink.Filter) string {
 	if f == nil {
 		return ""

@@ -13,14 +13,14 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// What IPv6 must be able to send, in bytes.
+// ipv6MinMTU is the packet size that every IPv6 path must carry, in bytes.
 const ipv6MinMTU = 1280
 
-// TestSmallIPv6PacketsAreCut: of what IPv6 must be able to send, the tunnel's packet inside of WireGuard may be cut if the way is too narrow, and
-// no other packet may.
+// If the path is narrower than the IPv6 minimum MTU, the tunnel packet inside
+// WireGuard may be fragmented. No other packet may.
 func TestSmallIPv6PacketsAreCut(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, opts options) {
-		opts.ranges = []int{4, 6} // The tunnel addresses are of the first one's family.
+		opts.ranges = []int{4, 6} // The tunnel addresses use the first range's family.
 		m := newMesh(t, opts, 1, 2)
 		n, far := m.nodes[0], m.nodes[1]
 		pod, remote := n.addPod(300), far.addPod(300)
@@ -30,12 +30,12 @@ func TestSmallIPv6PacketsAreCut(t *testing.T) {
 		wide := narrow
 		wide.MTU = ipv6MinMTU
 		for _, c := range []struct {
-			name     string
-			way      identity.Tunnel
-			from, to netip.Addr
-			size     int
-			cut      bool
-			told     int // 0: it is sent
+			name        string
+			way         identity.Tunnel
+			from, to    netip.Addr
+			size        int
+			cut         bool
+			reportedMTU int // 0 if the packet is sent
 		}{
 			{"IPv6 that fits", narrow, pod.row.Address6, remote.row.Address6, 1200, false, 0},
 			{"IPv6, one byte larger", narrow, pod.row.Address6, remote.row.Address6, 1201, true, 0},
@@ -57,8 +57,10 @@ func TestSmallIPv6PacketsAreCut(t *testing.T) {
 				if _, err := conn.Write(make([]byte, c.size-headerLen(c.to)-8)); err != nil {
 					t.Fatal(err)
 				}
-				if c.told != 0 {
-					testenv.Eventually(t, "the pod knows the MTU", func() bool { return pathMTU(t, conn) == c.told })
+				if c.reportedMTU != 0 {
+					testenv.Eventually(t, "the pod knows the MTU", func() bool {
+						return pathMTU(t, conn) == c.reportedMTU
+					})
 					if got := n.drops(datapath.DropTooBig) - before; got != 1 {
 						t.Errorf("%d packets were too big, want 1", got)
 					}
@@ -66,7 +68,8 @@ func TestSmallIPv6PacketsAreCut(t *testing.T) {
 				}
 				ip := device.next(t)
 				p, ok := parseOuter(ip)
-				if !ok || p.length != c.size+50 || p.src != narrow.Local || p.dst != narrow.Remote || p.dontFragment == c.cut || p.fragment {
+				if !ok || p.length != c.size+50 || p.src != narrow.Local || p.dst != narrow.Remote ||
+					p.dontFragment == c.cut || p.fragment {
 					t.Errorf("what left is %+v", p)
 				}
 				if want := map[bool]byte{true: 0x10}[c.cut]; ip[1] != want {
@@ -81,7 +84,8 @@ func TestSmallIPv6PacketsAreCut(t *testing.T) {
 	})
 }
 
-// TestNothingElseIsCut runs the pod program on a packet of IPv6's least MTU where the way is in the clear, or of IPv6 itself.
+// TestNothingElseIsCut runs the pod program on a packet of the IPv6 minimum
+// MTU, where the tunnel is unencrypted or is itself IPv6.
 func TestNothingElseIsCut(t *testing.T) {
 	for name, c := range map[string]struct {
 		opts      options
@@ -104,10 +108,13 @@ func TestNothingElseIsCut(t *testing.T) {
 			}
 			way.MTU = 1200
 			must(t, n.dp.Tunnels().Update(t.Context(), way))
-			in := packet{srcMAC: pod.row.MAC, dstMAC: pod.row.HostMAC, src: from, dst: to, payload: make([]byte, ipv6MinMTU-48)}.bytes()
+			in := packet{
+				srcMAC: pod.row.MAC, dstMAC: pod.row.HostMAC, src: from, dst: to, payload: make([]byte, ipv6MinMTU-48),
+			}.bytes()
 			_, out := n.run(n.dp.PodProgram(), in, skBuff{Ifindex: uint32(pod.row.IfIndex)})
-			if told := binary.BigEndian.Uint32(out[14+40+4:]); n.drops(datapath.DropTooBig) != 1 || told != ipv6MinMTU {
-				t.Errorf("%d packets were too big, and %d was told", n.drops(datapath.DropTooBig), told)
+			if reportedMTU := binary.BigEndian.Uint32(out[14+40+4:]); n.drops(datapath.DropTooBig) != 1 ||
+				reportedMTU != ipv6MinMTU {
+				t.Errorf("%d packets were too big, and %d was told", n.drops(datapath.DropTooBig), reportedMTU)
 			}
 		})
 	}

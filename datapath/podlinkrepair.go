@@ -14,7 +14,7 @@ import (
 // the route to the pod, or have the wrong MTU or HostMAC. It skips missing
 // veths, whose pods have been deleted.
 func WrongPodLinks(links []PodLinkConfig) (wrong []int, err error) {
-	list, err := listAll(netlink.LinkList)
+	list, err := Dump(netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("listing links: %w", err)
 	}
@@ -44,11 +44,11 @@ func WrongPodLinks(links []PodLinkConfig) (wrong []int, err error) {
 	return wrong, nil
 }
 
-// podRoutes returns the link of each route to a single address.
+// podRoutes maps the destination of each host route to its interface index.
 func podRoutes() (map[netip.Addr]int, error) {
 	to := map[netip.Addr]int{}
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		list, err := listAll(func() ([]netlink.Route, error) { return netlink.RouteList(nil, family) })
+		list, err := Dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, family) })
 		if family == netlink.FAMILY_V6 && errors.Is(err, unix.EOPNOTSUPP) {
 			continue // The kernel has no IPv6.
 		}
@@ -66,15 +66,4 @@ func podRoutes() (map[netip.Addr]int, error) {
 		}
 	}
 	return to, nil
-}
-
-// listAll asks the kernel again if a list has changed while it was told, since
-// something may be missing in it then.
-func listAll[T any](list func() ([]T, error)) (got []T, err error) {
-	for range 5 {
-		if got, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
-			break
-		}
-	}
-	return got, err
 }
