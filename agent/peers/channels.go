@@ -25,7 +25,7 @@ type Channel struct {
 	Store    kvstore.Store
 	Follower *clustermesh.Follower
 
-	// The remaining fields are set only for a peer. end stops the follower, and
+	// The remaining fields are set only for a peer. cancel stops the follower, and
 	// done is closed when it has stopped.
 	cancel context.CancelFunc
 	done   chan struct{}
