@@ -85,8 +85,8 @@ func (d *Delta) subject() (identity.NodeName, bool) {
 	return identity.NodeName{Cluster: parts[1], Node: parts[2]}, true
 }
 
-// about returns the cluster in the key, or "" for a mesh-wide key.
-func (d *Delta) about() string {
+// keyCluster returns the cluster in the key, or "" for a mesh-wide key.
+func (d *Delta) keyCluster() string {
 	parts := strings.SplitN(d.Key, "/", 3)
 	if len(parts) < 3 {
 		return ""
@@ -97,46 +97,46 @@ func (d *Delta) about() string {
 // signingContext provides domain separation for delta signatures.
 const signingContext = "causeway gossip delta v1\x00"
 
-func (d *Delta) signed() []byte {
+func (d *Delta) signedBytes() []byte {
 	unsigned := *d
 	unsigned.Signature = nil
 	return append([]byte(signingContext), encode(&unsigned)...)
 }
 
-func (d *Delta) sign(key ed25519.PrivateKey) { d.Signature = ed25519.Sign(key, d.signed()) }
+func (d *Delta) sign(key ed25519.PrivateKey) { d.Signature = ed25519.Sign(key, d.signedBytes()) }
 
 // ErrForged means that a message was not signed by its claimed sender.
 var ErrForged = errors.New("signature does not match the node's key")
 
 func (d *Delta) verify(key ed25519.PublicKey) error {
-	if len(key) != ed25519.PublicKeySize || !ed25519.Verify(key, d.signed(), d.Signature) {
+	if len(key) != ed25519.PublicKeySize || !ed25519.Verify(key, d.signedBytes(), d.Signature) {
 		return fmt.Errorf("%s: %w %s", d.Key, ErrForged, d.Signer())
 	}
 	return nil
 }
 
-// may returns an error if the signer may not publish d. A node may publish its
+// authorize returns an error if the signer may not publish d. A node may publish its
 // own entries, and verdicts on the nodes of its cluster.
-func (d *Delta) may() error {
+func (d *Delta) authorize() error {
 	if len(d.Key) > maxKey || len(d.Value) > maxValue {
 		return fmt.Errorf("%.60q: too long (key %d bytes, value %d)", d.Key, len(d.Key), len(d.Value))
 	}
 	if kind := d.kind(); kind == kindKeyring && d.Key == kindKeyring {
 		return nil
 	}
-	if d.about() != d.Cluster {
+	if d.keyCluster() != d.Cluster {
 		return fmt.Errorf("%s: node %s may not publish for another cluster", d.Key, d.Signer())
 	}
 	switch d.kind() {
 	case kindAddress:
-		return nil // ownership depends on the signer's pod CIDRs; see mayBeAt
+		return nil // ownership depends on the signer's pod CIDRs; see authorizeAddress
 	case kindClaim:
 		if !strings.HasPrefix(d.Key, kindClaim+"/"+d.Signer().String()+"/") {
 			return fmt.Errorf("%.100q: node %s may only publish its own entries", d.Key, d.Signer())
 		}
 		return nil
 	case kindSlice:
-		return d.maySlice()
+		return d.authorizeSlice()
 	case kindVerdict:
 		_, ok := d.subject()
 		if !ok {
@@ -152,9 +152,9 @@ func (d *Delta) may() error {
 	return fmt.Errorf("%.60q: unknown kind, from a newer version", d.Key)
 }
 
-// mayBeAt returns an error if d is an address outside ranges, the signer's pod
+// authorizeAddress returns an error if d is an address outside ranges, the signer's pod
 // CIDRs. It accepts all other kinds.
-func (d *Delta) mayBeAt(ranges []netip.Prefix) error {
+func (d *Delta) authorizeAddress(ranges []netip.Prefix) error {
 	if d.kind() != kindAddress {
 		return nil
 	}
@@ -165,14 +165,14 @@ func (d *Delta) mayBeAt(ranges []netip.Prefix) error {
 	return nil
 }
 
-// ofCluster reports whether d is a cluster-owned slice, whose signer may differ
+// clusterOwned reports whether d is a cluster-owned slice, whose signer may differ
 // between versions.
-func (d *Delta) ofCluster() bool {
+func (d *Delta) clusterOwned() bool {
 	return d.kind() == kindSlice && strings.HasPrefix(d.Key[strings.LastIndex(d.Key, "/")+1:], "_")
 }
 
-func (d *Delta) maySlice() error {
-	if d.ofCluster() {
+func (d *Delta) authorizeSlice() error {
+	if d.clusterOwned() {
 		return nil // any node of its cluster may be elected to publish it
 	}
 	name := d.Key[strings.LastIndex(d.Key, "/")+1:]

@@ -25,11 +25,11 @@ func TestDeltaSignature(t *testing.T) {
 	key := newKey(t)
 	d := Delta{Cluster: "east", Node: "n1", Key: "addresses/east/10.1.1.5", Incarnation: 7, Sequence: 3, Value: []byte("x")}
 	d.sign(key)
-	var back Delta
-	if err := decode(encode(&d), &back); err != nil {
+	var decoded Delta
+	if err := decode(encode(&d), &decoded); err != nil {
 		t.Fatal(err)
 	}
-	if err := back.verify(publicOf(key)); err != nil {
+	if err := decoded.verify(publicOf(key)); err != nil {
 		t.Error(err)
 	}
 	for name, change := range map[string]func(*Delta){
@@ -84,7 +84,7 @@ func TestDeltaMay(t *testing.T) {
 		{"east", "n1", "addresses/east/" + strings.Repeat("1", 1000), "too long"},
 	} {
 		d := Delta{Cluster: c.cluster, Node: c.node, Key: c.key}
-		err := d.may()
+		err := d.authorize()
 		if (err == nil) != (c.refused == "") || err != nil && !strings.Contains(err.Error(), c.refused) {
 			t.Errorf("%s/%s on %.60q: %v, want %q", c.cluster, c.node, c.key, err, c.refused)
 		}
@@ -96,7 +96,7 @@ func TestNewest(t *testing.T) {
 	now := time.Now()
 	put := func(incarnation, sequence uint64, withdrawn bool) bool {
 		d := Delta{Cluster: "east", Node: "n1", Key: "addresses/east/10.1.1.5", Incarnation: incarnation, Sequence: sequence, Withdrawn: withdrawn}
-		if !l.news(&d) {
+		if !l.isNew(&d) {
 			return false
 		}
 		if err := l.put(d, now); err != nil {
@@ -134,15 +134,15 @@ func TestExchange(t *testing.T) {
 		_ = b.put(d, time.Now())
 	}
 	pull := func(to, from *ledger) {
-		for _, d := range from.of(to.lacking(from.digests(all), all), all) {
-			if to.news(&d) {
+		for _, d := range from.bySigners(to.differing(from.digests(all), all), all) {
+			if to.isNew(&d) {
 				_ = to.put(d, time.Now())
 			}
 		}
 	}
 	pull(a, b)
 	pull(b, a)
-	if got := a.lacking(b.digests(all), all); len(got) != 0 || len(b.entries) != 4 || len(a.entries) != 4 || b.get("b").Sequence != 3 {
+	if got := a.differing(b.digests(all), all); len(got) != 0 || len(b.entries) != 4 || len(a.entries) != 4 || b.get("b").Sequence != 3 {
 		t.Errorf("still different: %v; %d and %d entries", got, len(a.entries), len(b.entries))
 	}
 }
@@ -186,19 +186,19 @@ func FuzzMessage(f *testing.F) {
 	d := Delta{Cluster: "east", Node: "n1", Key: "facts/east/n1", Incarnation: 1, Sequence: 1, Value: encode(&facts{Speaker: true})}
 	d.sign(key)
 	f.Add(message(msgDeltas, []Delta{d}))
-	f.Add(message(msgAsk, &ask{From: identity.NodeName{Cluster: "east", Node: "n1"}, Subject: identity.NodeName{Cluster: "east", Node: "n2"}, Back: "127.0.0.1:7956"}))
+	f.Add(message(msgProbeRequest, &probeRequest{From: identity.NodeName{Cluster: "east", Node: "n1"}, Subject: identity.NodeName{Cluster: "east", Node: "n2"}, ReplyTo: "127.0.0.1:7956"}))
 	f.Add(message(msgObservation, &observation{Subject: identity.NodeName{Cluster: "east", Node: "n2"}}))
-	f.Add(message(msgPull, &pull{Back: "127.0.0.1:7956"}))
-	f.Add(encode(&state{Back: "x", Digests: []digest{{Count: 1}}}))
+	f.Add(message(msgPull, &pull{ReplyTo: "127.0.0.1:7956"}))
+	f.Add(encode(&state{ReplyTo: "x", Digests: []digest{{Count: 1}}}))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		g := newQuiet(t)
+		g := newUnstarted(t)
 		g.SetNodes([]identity.Node{{Cluster: "east", Name: "n1", GossipKey: publicOf(newKey(t))}, {Cluster: "east", Name: "n2", GossipKey: publicOf(newKey(t))}})
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.handle(event{pool: clusterPool, kind: evMessage, payload: data, at: time.Now()})
 		g.handle(event{pool: clusterPool, kind: evState, payload: data, at: time.Now()})
 		g.handle(event{pool: clusterPool, kind: evAcked, payload: data, at: time.Now()})
-		if len(g.ledger.entries) > 0 || len(g.facts) > 0 {
+		if len(g.deltas.ledger.entries) > 0 || len(g.facts.byNode) > 0 {
 			t.Errorf("%q had an effect", data)
 		}
 	})

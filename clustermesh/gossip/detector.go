@@ -21,7 +21,7 @@ type detector struct {
 	// targets holds the nodes, of any cluster, that this node has probed or
 	// that others may ask about.
 	targets  map[identity.NodeName]*target
-	clusters map[string]*remote
+	clusters map[string]*remoteCluster
 	// nonce counts echoes. It starts at a random value, so that replies to a
 	// previous agent are ignored.
 	nonce uint64
@@ -30,28 +30,28 @@ type detector struct {
 // target is a monitored node.
 type target struct {
 	address netip.Addr
-	// member is true if the node is in the cluster pool. Otherwise missing is
+	// member is true if the node is in the cluster pool. Otherwise missingSince is
 	// when it left.
-	member  bool
-	missing time.Time
-	// silent is the time of the first unanswered probe or echo, not of the last
+	member       bool
+	missingSince time.Time
+	// silentSince is the time of the first unanswered probe or echo, not of the last
 	// reply, and is zero if all were answered. echoes counts the unanswered
 	// echoes since then.
-	silent   time.Time
-	echoes   uint32
-	answered time.Time
-	sent     time.Time
-	nonces   [32]sentEcho
-	rtt      time.Duration
-	// watched is how long to monitor the node on behalf of other nodes. askers
+	silentSince time.Time
+	echoes      uint32
+	lastReply   time.Time
+	lastSent    time.Time
+	nonces      [32]sentEcho
+	rtt         time.Duration
+	// probeUntil is when monitoring on behalf of other nodes ends. requesters
 	// holds their reply addresses.
-	watched time.Time
-	askers  map[string]time.Time
-	told    time.Time
-	// others holds other nodes' latest observations. asked is when they were
+	probeUntil   time.Time
+	requesters   map[string]time.Time
+	lastReported time.Time
+	// observations holds other nodes' latest observations. lastRequested is when they were
 	// last requested.
-	others map[identity.NodeName]report
-	asked  time.Time
+	observations  map[identity.NodeName]receivedObservation
+	lastRequested time.Time
 }
 
 type sentEcho struct {
@@ -59,35 +59,35 @@ type sentEcho struct {
 	at    time.Time
 }
 
-// report is an observation with its arrival time.
-type report struct {
+// receivedObservation is an observation with its arrival time.
+type receivedObservation struct {
 	observation
 	at time.Time
 }
 
-// remote is a speaker's view of another cluster.
-type remote struct {
-	// life is the time of the last reply, or when monitoring began. silent is
+// remoteCluster is a speaker's view of another cluster.
+type remoteCluster struct {
+	// lastReply is the time of the last reply, or when monitoring began. silentSince is
 	// as in target.
-	life    time.Time
-	heard   bool
-	silent  time.Time
-	echoes  uint32
-	sent    time.Time
-	members int
-	missing time.Time // when members dropped to 0
-	// examined is the end of the close monitoring that follows a member's
+	lastReply    time.Time
+	heard        bool
+	silentSince  time.Time
+	echoes       uint32
+	lastSent     time.Time
+	members      int
+	missingSince time.Time // when members dropped to 0
+	// probeUntil is the end of the close monitoring that follows a member's
 	// death.
-	examined time.Time
-	vote     identity.ReachState
-	rtt      time.Duration
-	// lost lists the nodes that ignore echoes while others in the cluster
+	probeUntil time.Time
+	vote       identity.ReachState
+	rtt        time.Duration
+	// unresponsive lists the nodes that ignore echoes while others in the cluster
 	// reply, if the cluster has no agent left to report that.
-	lost []string
+	unresponsive []string
 }
 
-// world is the external state that the detector receives on each tick.
-type world struct {
+// detectorInput is the external state that the detector receives on each tick.
+type detectorInput struct {
 	// nodes holds the local cluster's nodes, from etcd.
 	nodes map[identity.NodeName]nodeInfo
 	// live lists the members of the cluster pool, including this node.
@@ -98,9 +98,9 @@ type world struct {
 	// samples holds the nodes in other clusters to which a speaker sends
 	// echoes. It is nil if this node is not a speaker.
 	samples map[string]map[identity.NodeName]netip.Addr
-	// cutOff are the unreachable clusters whose transit link is down. No echo can
+	// linkDown are the unreachable clusters whose transit link is down. No echo can
 	// reach them before it is back.
-	cutOff []string
+	linkDown []string
 }
 
 // nodeInfo is a node with its current verdict.
@@ -122,30 +122,30 @@ type (
 		to    netip.Addr
 		nonce uint64
 	}
-	askFor struct{ of, about identity.NodeName }
-	tell   struct {
-		back string
+	sendRequest     struct{ to, subject identity.NodeName }
+	sendObservation struct {
+		replyTo string
 		observation
 	}
-	// issue reports a changed verdict. If alone is true, no other node could be
+	// issueVerdict reports a changed verdict. If private is true, no other node could be
 	// asked, and the verdict is private to this node.
-	issue struct {
+	issueVerdict struct {
 		subject identity.NodeName
 		state   identity.LivenessState
 		reason  string
-		alone   bool
+		private bool
 	}
-	// voteOn reports that a speaker's vote on a cluster has changed.
-	voteOn struct {
-		cluster string
-		state   identity.ReachState
-		lost    []string
+	// castVote reports that a speaker's vote on a cluster has changed.
+	castVote struct {
+		cluster      string
+		state        identity.ReachState
+		unresponsive []string
 	}
 )
 
 func newDetector(self identity.NodeName, timing Timing) *detector {
 	return &detector{
-		self: self, timing: timing, targets: map[identity.NodeName]*target{}, clusters: map[string]*remote{},
+		self: self, timing: timing, targets: map[identity.NodeName]*target{}, clusters: map[string]*remoteCluster{},
 		nonce: rand.Uint64() >> 1,
 	}
 }
@@ -153,7 +153,7 @@ func newDetector(self identity.NodeName, timing Timing) *detector {
 func (d *detector) target(name identity.NodeName, now time.Time) *target {
 	t := d.targets[name]
 	if t == nil {
-		t = &target{missing: now, askers: map[string]time.Time{}, others: map[identity.NodeName]report{}}
+		t = &target{missingSince: now, requesters: map[string]time.Time{}, observations: map[identity.NodeName]receivedObservation{}}
 		d.targets[name] = t
 	}
 	return t
@@ -163,25 +163,25 @@ func (d *detector) target(name identity.NodeName, now time.Time) *target {
 func (d *detector) joined(name identity.NodeName, now time.Time) {
 	t := d.target(name, now)
 	t.member = true
-	t.alive()
+	t.markAlive()
 }
 
-// gone handles a member's departure from the cluster pool. One that left
+// left handles a member's departure from the cluster pool. One that left
 // unannounced has already been silent for the duration accused.
-func (d *detector) gone(name identity.NodeName, accused time.Duration, now time.Time) {
+func (d *detector) left(name identity.NodeName, accused time.Duration, now time.Time) {
 	t := d.target(name, now)
 	if t.member {
-		t.silent, t.echoes = now.Add(-accused), 0
+		t.silentSince, t.echoes = now.Add(-accused), 0
 	}
-	t.member, t.missing = false, now
+	t.member, t.missingSince = false, now
 }
 
-// alive records a sign of life.
-func (t *target) alive() { t.silent, t.echoes = time.Time{}, 0 }
+// markAlive records a sign of life.
+func (t *target) markAlive() { t.silentSince, t.echoes = time.Time{}, 0 }
 
-// silence returns the time since the first unanswered probe, or 0 if there is
+// silenceSince returns the time since the first unanswered probe, or 0 if there is
 // none.
-func silence(since, now time.Time) time.Duration {
+func silenceSince(since, now time.Time) time.Duration {
 	if since.IsZero() {
 		return 0
 	}
@@ -191,32 +191,32 @@ func silence(since, now time.Time) time.Duration {
 // meshMembers records the number of another cluster's members in the mesh pool.
 // died is true if one has just left.
 func (d *detector) meshMembers(cluster string, members int, died bool, now time.Time) {
-	r := d.remote(cluster, now)
+	r := d.cluster(cluster, now)
 	if members == 0 && r.members > 0 {
-		r.missing = now
+		r.missingSince = now
 	}
 	r.members = members
 	if died {
-		r.examined = now.Add(5 * time.Second)
+		r.probeUntil = now.Add(5 * time.Second)
 	}
 }
 
 // meshAlive records that a node in another cluster has answered a probe.
 func (d *detector) meshAlive(cluster string, rtt time.Duration, now time.Time) {
-	d.remote(cluster, now).alive(rtt, now)
+	d.cluster(cluster, now).markAlive(rtt, now)
 }
 
-func (d *detector) remote(cluster string, now time.Time) *remote {
+func (d *detector) cluster(cluster string, now time.Time) *remoteCluster {
 	r := d.clusters[cluster]
 	if r == nil {
-		r = &remote{life: now, missing: now}
+		r = &remoteCluster{lastReply: now, missingSince: now}
 		d.clusters[cluster] = r
 	}
 	return r
 }
 
-func (r *remote) alive(rtt time.Duration, now time.Time) {
-	r.life, r.silent, r.echoes, r.heard = now, time.Time{}, 0, true
+func (r *remoteCluster) markAlive(rtt time.Duration, now time.Time) {
+	r.lastReply, r.silentSince, r.echoes, r.heard = now, time.Time{}, 0, true
 	r.rtt = smooth(r.rtt, rtt)
 }
 
@@ -229,8 +229,8 @@ func smooth(old, measured time.Duration) time.Duration {
 	return old + (measured-old)/8
 }
 
-// answer records an echo reply. It ignores replies that match no sent echo.
-func (d *detector) answer(from netip.Addr, nonce uint64, now time.Time) {
+// echoReplied records an echo reply. It ignores replies that match no sent echo.
+func (d *detector) echoReplied(from netip.Addr, nonce uint64, now time.Time) {
 	for name, t := range d.targets {
 		if t.address != from {
 			continue
@@ -239,32 +239,32 @@ func (d *detector) answer(from netip.Addr, nonce uint64, now time.Time) {
 			if s.nonce != nonce || nonce == 0 {
 				continue
 			}
-			t.alive()
-			t.answered = now
+			t.markAlive()
+			t.lastReply = now
 			t.rtt = smooth(t.rtt, now.Sub(s.at))
 			if name.Cluster != d.self.Cluster {
-				d.remote(name.Cluster, now).alive(now.Sub(s.at), now)
+				d.cluster(name.Cluster, now).markAlive(now.Sub(s.at), now)
 			}
 			return
 		}
 	}
 }
 
-// askedAbout starts monitoring a node on behalf of another node.
-func (d *detector) askedAbout(subject identity.NodeName, address netip.Addr, back string, now time.Time) {
+// probeRequested starts monitoring a node on behalf of another node.
+func (d *detector) probeRequested(subject identity.NodeName, address netip.Addr, replyTo string, now time.Time) {
 	t := d.target(subject, now)
-	if now.Sub(t.sent) > time.Second {
+	if now.Sub(t.lastSent) > time.Second {
 		t.echoes = 0 // monitoring starts now
 	}
-	t.address, t.watched = address, now.Add(time.Second)
-	t.askers[back] = now.Add(time.Second)
+	t.address, t.probeUntil = address, now.Add(time.Second)
+	t.requesters[replyTo] = now.Add(time.Second)
 }
 
 // observed records another node's observation.
 func (d *detector) observed(o observation, now time.Time) {
 	t := d.target(o.Subject, now)
-	if old, ok := t.others[o.From]; !ok || o.Stamp > old.Stamp {
-		t.others[o.From] = report{o, now}
+	if old, ok := t.observations[o.From]; !ok || o.Stamp > old.Stamp {
+		t.observations[o.From] = receivedObservation{o, now}
 	}
 }
 
@@ -272,33 +272,33 @@ func (d *detector) observed(o observation, now time.Time) {
 // requests about local nodes.
 func (d *detector) forget(cluster string, now time.Time) {
 	delete(d.clusters, cluster)
-	dropOf(d.targets, cluster)
+	deleteCluster(d.targets, cluster)
 	for _, t := range d.targets {
-		dropOf(t.others, cluster)
-		maps.DeleteFunc(t.askers, func(_ string, until time.Time) bool { return now.After(until) })
+		deleteCluster(t.observations, cluster)
+		maps.DeleteFunc(t.requesters, func(_ string, until time.Time) bool { return now.After(until) })
 	}
 }
 
-// forgetAfter is how long another cluster's node is remembered after the last
+// targetTTL is how long another cluster's node is remembered after the last
 // echo to it.
-const forgetAfter = time.Minute
+const targetTTL = time.Minute
 
 // tick returns the actions that are due.
-func (d *detector) tick(w world, now time.Time) (actions []any) {
-	for _, name := range d.unwell(w) {
-		actions = d.node(name, w, now, actions)
+func (d *detector) tick(w detectorInput, now time.Time) (actions []any) {
+	for _, name := range d.unhealthy(w) {
+		actions = d.evaluateNode(name, w, now, actions)
 	}
 	for name, t := range d.targets {
 		_, own := w.nodes[name]
-		if now.Before(t.watched) {
-			actions = d.echo(name, t, d.timing.Urgent, now, actions)
-			actions = d.report(name, t, now, actions)
-		} else if !own && !t.member && now.Sub(t.sent) > forgetAfter {
+		if now.Before(t.probeUntil) {
+			actions = d.sendEchoIfDue(name, t, d.timing.Urgent, now, actions)
+			actions = d.sendObservations(name, t, now, actions)
+		} else if !own && !t.member && now.Sub(t.lastSent) > targetTTL {
 			delete(d.targets, name)
 		}
 	}
 	for _, cluster := range slices.Sorted(maps.Keys(w.samples)) {
-		actions = d.cluster(cluster, w, now, actions)
+		actions = d.evaluateCluster(cluster, w, now, actions)
 	}
 	return actions
 }
@@ -307,9 +307,9 @@ func compareNames(a, b identity.NodeName) int {
 	return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Node, b.Node))
 }
 
-// unwell returns, sorted, the nodes that are not members or not considered
+// unhealthy returns, sorted, the nodes that are not members or not considered
 // alive.
-func (d *detector) unwell(w world) (names []identity.NodeName) {
+func (d *detector) unhealthy(w detectorInput) (names []identity.NodeName) {
 	for name, info := range w.nodes {
 		t := d.targets[name]
 		if name != d.self && (t == nil || !t.member || info.verdict != identity.NodeAlive || info.private != "") {
@@ -321,24 +321,24 @@ func (d *detector) unwell(w world) (names []identity.NodeName) {
 }
 
 // busy reports whether any node or cluster needs close monitoring.
-func (d *detector) busy(w world, now time.Time) bool {
+func (d *detector) busy(w detectorInput, now time.Time) bool {
 	for _, t := range d.targets {
-		if now.Before(t.watched) {
+		if now.Before(t.probeUntil) {
 			return true
 		}
 	}
 	for cluster := range w.samples {
-		if r := d.clusters[cluster]; r != nil && (r.examine(now) || r.stale(len(w.samples), now, d.timing)) {
+		if r := d.clusters[cluster]; r != nil && (r.needsEchoes(now) || r.stale(len(w.samples), now, d.timing)) {
 			return true
 		}
 	}
-	return len(d.unwell(w)) > 0
+	return len(d.unhealthy(w)) > 0
 }
 
-// examine reports whether memberlist's probes are insufficient to determine the
+// needsEchoes reports whether memberlist's probes are insufficient to determine the
 // cluster's state.
-func (r *remote) examine(now time.Time) bool {
-	return r.members == 0 || now.Before(r.examined) || r.vote == identity.Unreachable ||
+func (r *remoteCluster) needsEchoes(now time.Time) bool {
+	return r.members == 0 || now.Before(r.probeUntil) || r.vote == identity.Unreachable ||
 		r.vote == identity.ReachControlPlaneDown
 }
 
@@ -347,56 +347,56 @@ func (r *remote) examine(now time.Time) bool {
 // prove nothing about this node's own path. With many clusters, each is probed
 // less often, so the threshold grows to keep speakers from sending echoes
 // constantly.
-func (r *remote) stale(clusters int, now time.Time, timing Timing) bool {
-	return now.Sub(r.life) > timing.ClusterStale*time.Duration(max(clusters, staleClusters))/staleClusters
+func (r *remoteCluster) stale(clusters int, now time.Time, timing Timing) bool {
+	return now.Sub(r.lastReply) > timing.ClusterStale*time.Duration(max(clusters, staleClusters))/staleClusters
 }
 
 // staleClusters is the number of peers above which Timing.ClusterStale is
 // scaled up.
 const staleClusters = 64
 
-// node evaluates one node of the local cluster, if this node is one of its
+// evaluateNode evaluates one node of the local cluster, if this node is one of its
 // watchers.
-func (d *detector) node(name identity.NodeName, w world, now time.Time, actions []any) []any {
+func (d *detector) evaluateNode(name identity.NodeName, w detectorInput, now time.Time, actions []any) []any {
 	info, t := w.nodes[name], d.target(name, now)
 	t.address = info.address
 	if !slices.Contains(watchersOf(name, w.live), d.self) {
 		if t.member && info.private != "" { // no watcher knows this private verdict, so none would correct it
-			actions = append(actions, issue{subject: name, state: info.verdict, alone: true})
+			actions = append(actions, issueVerdict{subject: name, state: info.verdict, private: true})
 		}
 		return actions
 	}
 	if t.member {
-		return append(actions, issue{subject: name, state: identity.NodeAlive})
+		return append(actions, issueVerdict{subject: name, state: identity.NodeAlive})
 	}
-	actions = d.echo(name, t, d.pace(info.verdict, t), now, actions)
-	others, available := d.askOthers(name, t, w, now, &actions)
+	actions = d.sendEchoIfDue(name, t, d.echoInterval(info.verdict, t), now, actions)
+	others, available := d.requestObservations(name, t, w, now, &actions)
 	in := info.verdict
 	switch {
 	case info.private != "" && available == 0:
 		in = info.private
 	case info.private != "":
 		// Others can be asked now, so drop the private verdict.
-		actions = append(actions, issue{subject: name, state: in, alone: true})
+		actions = append(actions, issueVerdict{subject: name, state: in, private: true})
 	}
-	state, reason := judge(findings{
-		Missing: now.Sub(t.missing), Announced: info.stopping, Draining: info.draining,
-		Silence: silence(t.silent, now), Echoes: t.echoes, Answers: t.answers(d.timing, now),
+	state, reason := decideNode(evidence{
+		Missing: now.Sub(t.missingSince), Announced: info.stopping, Draining: info.draining,
+		Silence: silenceSince(t.silentSince, now), Echoes: t.echoes, Answers: t.responds(d.timing, now),
 		Others: others, Available: available, Now: in, For: now.Sub(info.since),
 	}, d.timing)
 	if state != in {
-		actions = append(actions, issue{subject: name, state: state, reason: reason, alone: available == 0})
+		actions = append(actions, issueVerdict{subject: name, state: state, reason: reason, private: available == 0})
 	}
 	return actions
 }
 
-// answers reports whether the target replies to echoes.
-func (t *target) answers(timing Timing, now time.Time) bool {
-	return !t.answered.IsZero() && t.echoes < timing.Echoes && now.Sub(t.answered) < timing.Silence
+// responds reports whether the target replies to echoes.
+func (t *target) responds(timing Timing, now time.Time) bool {
+	return !t.lastReply.IsZero() && t.echoes < timing.Echoes && now.Sub(t.lastReply) < timing.Silence
 }
 
-// pace returns the interval between echoes to a node of the local cluster.
-func (d *detector) pace(verdict identity.LivenessState, t *target) time.Duration {
+// echoInterval returns the interval between echoes to a node of the local cluster.
+func (d *detector) echoInterval(verdict identity.LivenessState, t *target) time.Duration {
 	switch {
 	case verdict == identity.NodeSuspect, verdict == identity.NodeDead, verdict == identity.NodeLeft:
 		return d.timing.Slow
@@ -406,36 +406,36 @@ func (d *detector) pace(verdict identity.LivenessState, t *target) time.Duration
 	return d.timing.Urgent
 }
 
-// echo sends an echo if one is due.
-func (d *detector) echo(name identity.NodeName, t *target, pace time.Duration, now time.Time, actions []any) []any {
-	if now.Sub(t.sent) < pace || !t.address.IsValid() {
+// sendEchoIfDue sends an echo if one is due.
+func (d *detector) sendEchoIfDue(name identity.NodeName, t *target, interval time.Duration, now time.Time, actions []any) []any {
+	if now.Sub(t.lastSent) < interval || !t.address.IsValid() {
 		return actions
 	}
 	d.nonce++
 	t.nonces[d.nonce%uint64(len(t.nonces))] = sentEcho{d.nonce, now}
-	t.sent = now
-	t.count(now)
+	t.lastSent = now
+	t.countEcho(now)
 	if name.Cluster != d.self.Cluster {
-		r := d.remote(name.Cluster, now)
-		if r.echoes++; r.silent.IsZero() {
-			r.silent = now
+		r := d.cluster(name.Cluster, now)
+		if r.echoes++; r.silentSince.IsZero() {
+			r.silentSince = now
 		}
 	}
 	return append(actions, sendEcho{t.address, d.nonce})
 }
 
-// count records an unanswered echo.
-func (t *target) count(now time.Time) {
-	if t.echoes++; t.silent.IsZero() {
-		t.silent = now
+// countEcho records an unanswered echo.
+func (t *target) countEcho(now time.Time) {
+	if t.echoes++; t.silentSince.IsZero() {
+		t.silentSince = now
 	}
 }
 
-// askOthers asks other nodes to probe the target while a verdict is possible,
+// requestObservations asks other nodes to probe the target while a verdict is possible,
 // and returns their recent observations.
-func (d *detector) askOthers(
-	name identity.NodeName, t *target, w world, now time.Time, actions *[]any,
-) (fresh []otherFinding, available int) {
+func (d *detector) requestObservations(
+	name identity.NodeName, t *target, w detectorInput, now time.Time, actions *[]any,
+) (fresh []remoteEvidence, available int) {
 	candidates := slices.DeleteFunc(slices.Clone(w.live), func(n identity.NodeName) bool {
 		return n == d.self || n == name
 	})
@@ -445,94 +445,94 @@ func (d *detector) askOthers(
 	asked := watchersOf(name, candidates)
 	verdict := w.nodes[name].verdict
 	open := verdict != identity.NodeDead && verdict != identity.NodeLeft
-	if open && t.echoes > 1 && now.Sub(t.asked) >= d.pace(verdict, t) {
-		t.asked = now
+	if open && t.echoes > 1 && now.Sub(t.lastRequested) >= d.echoInterval(verdict, t) {
+		t.lastRequested = now
 		for _, other := range asked {
-			*actions = append(*actions, askFor{other, name})
+			*actions = append(*actions, sendRequest{other, name})
 		}
 	}
-	for from, r := range t.others {
+	for from, r := range t.observations {
 		switch {
 		case now.Sub(r.at) > d.timing.Fresh:
-			delete(t.others, from)
+			delete(t.observations, from)
 		case slices.Contains(candidates, from):
-			fresh = append(fresh, otherFinding{Answers: r.Answered, Echoes: r.Probes})
+			fresh = append(fresh, remoteEvidence{Answers: r.Answered, Echoes: r.Probes})
 		}
 	}
 	return fresh, len(asked)
 }
 
-// report sends this node's observation to the nodes that asked for it.
-func (d *detector) report(name identity.NodeName, t *target, now time.Time, actions []any) []any {
-	if now.Sub(t.told) < d.timing.Urgent {
+// sendObservations sends this node's observation to the nodes that asked for it.
+func (d *detector) sendObservations(name identity.NodeName, t *target, now time.Time, actions []any) []any {
+	if now.Sub(t.lastReported) < d.timing.Urgent {
 		return actions
 	}
-	t.told = now
-	for back, until := range t.askers {
+	t.lastReported = now
+	for replyTo, until := range t.requesters {
 		if now.After(until) {
-			delete(t.askers, back)
+			delete(t.requesters, replyTo)
 			continue
 		}
-		actions = append(actions, tell{back, observation{
-			From: d.self, Subject: name, Answered: t.answers(d.timing, now), Probes: t.echoes, Stamp: now.UnixNano(),
+		actions = append(actions, sendObservation{replyTo, observation{
+			From: d.self, Subject: name, Answered: t.responds(d.timing, now), Probes: t.echoes, Stamp: now.UnixNano(),
 		}})
 	}
 	return actions
 }
 
-// soonBack is how long a cluster without members in the mesh pool gets echoes
+// fastRecoveryTime is how long a cluster without members in the mesh pool gets echoes
 // at the urgent interval, so that it returns to service as soon as it recovers.
-const soonBack = time.Minute
+const fastRecoveryTime = time.Minute
 
-// cluster evaluates another cluster, on a speaker. While all its members are
+// evaluateCluster evaluates another cluster, on a speaker. While all its members are
 // healthy, memberlist's probes suffice.
-func (d *detector) cluster(name string, w world, now time.Time, actions []any) []any {
-	r, samples := d.remote(name, now), w.samples[name]
-	examine, stale := r.examine(now), r.stale(len(w.samples), now, d.timing)
-	pace := d.timing.Slow / 2
-	if (now.Before(r.examined) || r.members == 0 && now.Sub(r.missing) < soonBack) && !slices.Contains(w.cutOff, name) {
-		pace = d.timing.Urgent
+func (d *detector) evaluateCluster(name string, w detectorInput, now time.Time, actions []any) []any {
+	r, samples := d.cluster(name, now), w.samples[name]
+	needed, stale := r.needsEchoes(now), r.stale(len(w.samples), now, d.timing)
+	interval := d.timing.Slow / 2
+	if (now.Before(r.probeUntil) || r.members == 0 && now.Sub(r.missingSince) < fastRecoveryTime) && !slices.Contains(w.linkDown, name) {
+		interval = d.timing.Urgent
 	}
-	if (examine || stale) && now.Sub(r.sent) >= pace {
-		r.sent = now
+	if (needed || stale) && now.Sub(r.lastSent) >= interval {
+		r.lastSent = now
 		asked := slices.SortedFunc(maps.Keys(samples), compareNames)
-		if !examine && r.echoes == 0 && len(asked) > 0 {
+		if !needed && r.echoes == 0 && len(asked) > 0 {
 			asked = asked[rand.IntN(len(asked)):][:1] // memberlist has probably just not probed it yet
 		}
 		for _, node := range asked {
 			t := d.target(node, now)
 			t.address = samples[node]
-			actions = d.echo(node, t, 0, now, actions)
+			actions = d.sendEchoIfDue(node, t, 0, now, actions)
 		}
 	}
 	if len(samples) == 0 {
 		return actions // it has no known node that could be in service
 	}
-	state := judgeCluster(reachability{
-		Members: r.members, Missing: now.Sub(r.missing), Silence: silence(r.silent, now), Echoes: r.echoes,
+	state := decideCluster(reachability{
+		Members: r.members, Missing: now.Sub(r.missingSince), Silence: silenceSince(r.silentSince, now), Echoes: r.echoes,
 		Heard: r.heard, Now: r.vote,
 	}, d.timing)
-	if !examine && !stale && r.members > 0 && r.heard {
+	if !needed && !stale && r.members > 0 && r.heard {
 		state = identity.Reachable
 	}
-	lost := d.lostIn(samples, state, now)
-	if state != "" && (state != r.vote || !slices.Equal(lost, r.lost)) {
-		r.vote, r.lost = state, lost
-		actions = append(actions, voteOn{name, state, lost})
+	lost := d.unresponsiveNodes(samples, state, now)
+	if state != "" && (state != r.vote || !slices.Equal(lost, r.unresponsive)) {
+		r.vote, r.unresponsive = state, lost
+		actions = append(actions, castVote{name, state, lost})
 	}
 	return actions
 }
 
-// lostIn returns the unresponsive nodes of a cluster without running agents.
+// unresponsiveNodes returns the unresponsive nodes of a cluster without running agents.
 // Only its peers can detect them.
-func (d *detector) lostIn(
+func (d *detector) unresponsiveNodes(
 	samples map[identity.NodeName]netip.Addr, state identity.ReachState, now time.Time,
 ) (lost []string) {
 	if state != identity.ReachControlPlaneDown {
 		return nil
 	}
 	for name := range samples {
-		if t := d.targets[name]; t != nil && silence(t.silent, now) >= d.timing.ClusterSilence &&
+		if t := d.targets[name]; t != nil && silenceSince(t.silentSince, now) >= d.timing.ClusterSilence &&
 			t.echoes >= d.timing.Echoes {
 			lost = append(lost, name.Node)
 		}
@@ -544,12 +544,12 @@ func (d *detector) lostIn(
 // suspicion describes why a node is under suspicion, for status output.
 func (d *detector) suspicion(name identity.NodeName, now time.Time) string {
 	t := d.targets[name]
-	if t == nil || t.member || name.Cluster != d.self.Cluster || t.sent.Before(now.Add(-2*d.timing.Slow)) {
+	if t == nil || t.member || name.Cluster != d.self.Cluster || t.lastSent.Before(now.Add(-2*d.timing.Slow)) {
 		return ""
 	}
-	if t.answers(d.timing, now) {
-		return fmt.Sprintf("not in the pool for %.1f s; its datapath responds", now.Sub(t.missing).Seconds())
+	if t.responds(d.timing, now) {
+		return fmt.Sprintf("not in the pool for %.1f s; its datapath responds", now.Sub(t.missingSince).Seconds())
 	}
 	return fmt.Sprintf("not in the pool for %.1f s; no reply to this node's last %d probes",
-		now.Sub(t.missing).Seconds(), t.echoes)
+		now.Sub(t.missingSince).Seconds(), t.echoes)
 }

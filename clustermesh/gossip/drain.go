@@ -8,31 +8,31 @@ import (
 // Drain takes this node's backends out of service across the mesh, or restores
 // them if on is false. It returns the number of members notified directly. The
 // rest learn by gossip.
-func (g *Gossip) Drain(on bool) (told int) {
+func (g *Gossip) Drain(on bool) (notified int) {
 	g.mu.Lock()
 	now := time.Now()
-	g.own.Draining = on
-	g.own.Shared = g.own.Shared || on
-	g.tellFacts(now)
-	d := *g.ledger.get(factsKey(g.Self))
-	pools := maps.Clone(g.pools)
+	g.facts.own.Draining = on
+	g.facts.own.Shared = g.facts.own.Shared || on
+	g.facts.publish(now)
+	d := *g.deltas.ledger.get(factsKey(g.Self))
+	pools := maps.Clone(g.pools.active)
 	g.mu.Unlock()
-	g.wakeUp()
+	g.wake()
 	msg := message(msgDeltas, []Delta{d})
-	took := make(chan bool)
+	delivered := make(chan bool)
 	sent := 0
 	for _, p := range pools {
-		for _, address := range p.some(drainMembers) {
+		for _, address := range p.randomMembers(drainMembers) {
 			sent++
-			p.busy.Go(func() { took <- p.reliable(address, msg) })
+			p.wg.Go(func() { delivered <- p.sendReliable(address, msg) })
 		}
 	}
 	for range sent {
-		if <-took {
-			told++
+		if <-delivered {
+			notified++
 		}
 	}
-	return told
+	return notified
 }
 
 // drainMembers limits the members of each pool that are notified of a drain

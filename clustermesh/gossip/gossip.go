@@ -5,17 +5,14 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
-	stdlog "log"
 	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/hashicorp/serf/coordinate"
 
 	"causeway/identity"
 )
@@ -72,7 +69,7 @@ type Config struct {
 	Dialer *net.Dialer
 	Log    *slog.Logger
 	// transport replaces the network in tests.
-	transport func(netip.AddrPort, answerFunc) memberlist.Transport
+	transport func(netip.AddrPort, respondFunc) memberlist.Transport
 }
 
 // Entry is a delta without its signature.
@@ -95,22 +92,19 @@ const (
 	// unresponsive, and idleInterval while none is.
 	stepInterval = 30 * time.Millisecond
 	idleInterval = 200 * time.Millisecond
-	// choresInterval is the time between runs of chores.
-	choresInterval = time.Second
-	// newsTime is the minimum time that an entry stays available to pulls, even
-	// if etcd has it. aliveTime is the same for an alive verdict.
-	newsTime  = time.Minute
-	aliveTime = 10 * time.Minute
-	// settleTime is how long entries from a node's previous incarnation are
+	// maintenanceInterval is the time between runs of maintain.
+	maintenanceInterval = time.Second
+	// entryRetention is the minimum time that an entry stays available to pulls, even
+	// if etcd has it. aliveRetention is the same for an alive verdict.
+	entryRetention = time.Minute
+	aliveRetention = 10 * time.Minute
+	// incarnationGrace is how long entries from a node's previous incarnation are
 	// kept after it announces that its new entries are complete.
-	settleTime = 3 * time.Second
-	// startTime is how long a new agent waits for its pool to form before it
+	incarnationGrace = 3 * time.Second
+	// startupGrace is how long a new agent waits for its pool to form before it
 	// acts as a watcher or speaker.
-	startTime = 500 * time.Millisecond
+	startupGrace = 500 * time.Millisecond
 )
-
-// maxTransitions limits the history of state changes.
-const maxTransitions = 20
 
 // urgentMembers is the number of members that get an urgent update immediately,
 // ahead of the gossip rounds.
@@ -120,76 +114,36 @@ const urgentMembers = 16
 // speaker, in the mesh pool.
 type Gossip struct {
 	Config
-	inbox *inbox
-	work  chan struct{} // wakes the loop
-	ring  *memberlist.Keyring
-	// admitted holds the nodes allowed in the pools, and ack the payload of
-	// probe responses. Both are read with memberlist's locks held.
-	admitted atomic.Pointer[admission]
-	ack      atomic.Pointer[[]byte]
-	coord    *coordinate.Client
-	answers  answers
+	inbox  *inbox
+	wakeCh chan struct{} // wakes the loop
 
-	// mu guards Peers and the fields below. It is taken before any memberlist
-	// lock, so callbacks that memberlist makes with its locks held (admit,
-	// joins and leaves) must not take it. Nothing is sent while it is held; see
-	// Gossip.later.
-	mu       sync.Mutex
-	pools    map[string]*pool
-	ledger   *ledger
-	detector *detector
-	// nodes holds all nodes known from etcd, and book those of the local
-	// cluster and its peers.
-	nodes    []identity.Node
-	book     map[identity.NodeName]identity.Node
-	ownNodes []identity.NodeName // those in book that are in this cluster
-	facts    map[identity.NodeName]factsOf
-	verdicts map[identity.NodeName]verdict
-	// private holds verdicts that no other node could confirm.
-	private map[identity.NodeName]verdict
-	// early holds deltas whose signer is not in book yet.
+	// mu guards Peers, the fields below and the state of the parts. It is taken
+	// before any memberlist lock, so callbacks that memberlist makes with its
+	// locks held (admit, joins and leaves) must not take it. Nothing is sent
+	// while it is held; see callQueue.
+	mu sync.Mutex
+
+	// The parts. Each uses only those before it.
+	deferred *callQueue
+	dir      *directory
+	coords   *coordinates
+	pools    *poolSet
+	deltas   *replicator
+	facts    *factStore
+	verdicts *verdictStore
+	keys     *keyManager
+	monitor  *monitor
+	joiner   *joiner
+	speaker  *speakerRole
+	reporter *reporter
+
+	// early holds deltas whose signer is not in the directory yet.
 	early map[string]Delta
-	// keys is the keyring as of ringAt (see Ring). ringNews is closed and
-	// replaced when another node's keys may have changed.
-	keys     [][]byte
-	ringAt   uint64
-	ringNews chan struct{}
-	own      facts
-	sequence uint64
-	problem  map[string]string // by pool
-	started  time.Time
-	stepped  time.Time
-	chored   time.Time
-	hurried  time.Time // chores run more often until then, after a peer was added
-	measured time.Time // when the mesh pool's timeouts last matched the RTT
-	told     time.Time // when RTTs were last published
-	dirty    bool
-	forgot   bool // rows were removed since the last review
-	rows     map[identity.NodeName]identity.Liveness
-	reaches  map[string]identity.Reach
-	// unvoted records since when no speaker has had a vote on a previously
-	// reachable cluster.
-	unvoted  map[string]time.Time
-	history  []Transition
-	complete map[identity.NodeName]completed
-	// sampled caches the result of samples for each cluster.
-	sampled map[string]map[identity.NodeName]netip.Addr
-	// closing holds the pools that are being left, which may take a second.
-	// Their ports cannot be reused meanwhile.
-	closing map[string]bool
-	closers sync.WaitGroup
-	// out holds calls to make after releasing mu.
-	out []func()
-}
-
-type factsOf struct {
-	facts
-	incarnation uint64
-}
-
-type completed struct {
-	incarnation uint64
-	at          time.Time
+	// dirty is true if the rows must be recomputed.
+	dirty bool
+	// lastMaintenance is when maintenance last ran. It runs more often until fastJoinUntil,
+	// after a peer was added.
+	lastMaintenance, fastJoinUntil time.Time
 }
 
 // Transition records a state change of a node (CLUSTER/NODE) or a cluster.
@@ -208,36 +162,73 @@ func New(cfg Config) (*Gossip, error) {
 	if cfg.Dialer == nil {
 		cfg.Dialer = &net.Dialer{}
 	}
-	had, err := keyFile(cfg.KeyFile).readOrMake()
+	keys, err := keyFile(cfg.KeyFile).readOrCreate()
 	if err != nil {
 		return nil, err
 	}
 	cfg.Peers = slices.Clone(cfg.Peers)
-	ring, err := memberlist.NewKeyring(had.Keys, had.Keys[0])
+	ring, err := memberlist.NewKeyring(keys.Keys, keys.Keys[0])
 	if err != nil {
 		return nil, fmt.Errorf("gossip keys of %s: %w", cfg.KeyFile, err)
 	}
-	coord, err := coordinate.NewClient(coordinate.DefaultConfig())
+	coords, err := newCoordinates()
 	if err != nil {
 		return nil, err
 	}
 	g := &Gossip{
-		Config: cfg, inbox: newInbox(), work: make(chan struct{}, 1), ring: ring, coord: coord, keys: had.Keys,
-		ringAt: had.At, ringNews: make(chan struct{}),
-		pools: map[string]*pool{}, ledger: newLedger(), detector: newDetector(cfg.Self, cfg.Timing),
-		book: map[identity.NodeName]identity.Node{}, facts: map[identity.NodeName]factsOf{},
-		verdicts: map[identity.NodeName]verdict{}, private: map[identity.NodeName]verdict{}, early: map[string]Delta{},
-		problem: map[string]string{}, rows: map[identity.NodeName]identity.Liveness{},
-		reaches: map[string]identity.Reach{}, unvoted: map[string]time.Time{},
-		complete: map[identity.NodeName]completed{}, closing: map[string]bool{}, dirty: true,
+		Config: cfg, inbox: newInbox(), wakeCh: make(chan struct{}, 1), coords: coords,
+		early: map[string]Delta{}, dirty: true,
 	}
-	g.own = facts{
-		Draining: cfg.Draining, Shared: cfg.Draining, Votes: map[string]identity.ReachState{},
-		RTTs: map[string]uint32{}, Silent: map[string][]string{},
-	}
-	g.knowNodes()
-	g.setAck()
+	g.wire(keys, ring)
+	g.dir.rebuild()
 	return g, nil
+}
+
+// wire creates the parts.
+func (g *Gossip) wire(keys Ring, ring *memberlist.Keyring) {
+	cfg, markDirty := &g.Config, func() { g.dirty = true }
+	g.deferred = &callQueue{}
+	g.dir = &directory{cfg: cfg, nodes: map[identity.NodeName]identity.Node{}}
+	g.pools = &poolSet{
+		cfg: cfg, dir: g.dir, deferred: g.deferred, prober: &probeResponder{dir: g.dir}, onClosed: g.poolClosed,
+		common: poolConfig{ring: ring, inbox: g.inbox, state: g.syncState, payload: g.coords.ackPayload},
+		active: map[string]*pool{}, closing: map[string]bool{},
+	}
+	g.deltas = &replicator{cfg: cfg, dir: g.dir, pools: g.pools, deferred: g.deferred, ledger: newLedger()}
+	g.facts = &factStore{
+		cfg: cfg, deltas: g.deltas, onChange: markDirty,
+		byNode: map[identity.NodeName]facts{}, complete: map[identity.NodeName]completed{},
+		own: facts{
+			Draining: cfg.Draining, Shared: cfg.Draining, Votes: map[string]identity.ReachState{},
+			RTTs: map[string]uint32{}, Silent: map[string][]string{},
+		},
+	}
+	g.verdicts = &verdictStore{
+		deltas: g.deltas, onChange: markDirty,
+		public: map[identity.NodeName]verdict{}, private: map[identity.NodeName]verdict{},
+	}
+	g.keys = &keyManager{
+		cfg: cfg, mu: &g.mu, pools: g.pools, deltas: g.deltas, facts: g.facts, verdicts: g.verdicts,
+		keys: keys.Keys, at: keys.At, ring: ring, updated: make(chan struct{}),
+		onChange: func() {
+			g.refreshFacts(time.Now())
+			g.wake()
+		},
+	}
+	g.monitor = &monitor{
+		cfg: cfg, dir: g.dir, pools: g.pools, facts: g.facts, verdicts: g.verdicts, deferred: g.deferred,
+		detector: newDetector(cfg.Self, cfg.Timing),
+	}
+	g.joiner = &joiner{cfg: cfg, dir: g.dir, pools: g.pools, facts: g.facts, verdicts: g.verdicts, deferred: g.deferred}
+	g.speaker = &speakerRole{
+		cfg: cfg, dir: g.dir, pools: g.pools, facts: g.facts, verdicts: g.verdicts,
+		detector: g.monitor.detector, coords: g.coords, joiner: g.joiner,
+	}
+	g.reporter = &reporter{
+		cfg: cfg, dir: g.dir, pools: g.pools, facts: g.facts, verdicts: g.verdicts, ledger: g.deltas.ledger,
+		rows: map[identity.NodeName]identity.Liveness{}, reaches: map[string]identity.Reach{},
+		unvoted: map[string]time.Time{},
+	}
 }
 
 // Run gossips until ctx is done and then leaves gracefully, so that a planned
@@ -251,109 +242,71 @@ func (g *Gossip) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-g.inbox.wake:
-		case <-g.work:
+		case <-g.wakeCh:
 		case <-timer.C:
 		case <-ctx.Done():
 			return g.stop()
 		}
-		timer.Reset(g.once(time.Now()))
+		timer.Reset(g.runOnce(time.Now()))
 	}
 }
 
 func (g *Gossip) start() error {
-	p, err := g.open(clusterPool, g.Port, ClusterProfile())
+	p, err := g.pools.open(clusterPool, g.Port, ClusterProfile())
 	if err != nil {
 		return err
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.pools[clusterPool], g.started = p, time.Now()
-	g.own.Keys = fingerprints(g.keys)
-	g.tellFacts(g.started)
+	g.pools.active[clusterPool], g.pools.started = p, time.Now()
+	g.facts.own.Keys = fingerprints(g.keys.keys)
+	g.facts.publish(g.pools.started)
 	return nil
-}
-
-func (g *Gossip) open(name string, port uint16, profile Profile) (*pool, error) {
-	label := g.Mesh + "/" + name
-	if name == clusterPool {
-		label += "/" + g.Self.Cluster
-	}
-	return openPool(poolConfig{
-		name: name, label: label, self: g.Self, address: g.Address, port: port, profile: profile, ring: g.ring,
-		admit: g.admit(name), locate: g.locate, state: g.state, payload: func() []byte { return *g.ack.Load() },
-		inbox: g.inbox, transport: g.listen, log: g.Log,
-	})
-}
-
-// listen opens a gossip port, which also responds to Probe.
-func (g *Gossip) listen(at netip.AddrPort, log *stdlog.Logger) (memberlist.Transport, error) {
-	if g.transport != nil {
-		return g.transport(at, g.answerProbe), nil
-	}
-	return listenAt(at, g.answerProbe, g.Dialer, log)
-}
-
-// admit accepts only nodes listed in their cluster's etcd, at the listed
-// address.
-func (g *Gossip) admit(pool string) func(identity.NodeName, netip.Addr) error {
-	return func(name identity.NodeName, address netip.Addr) error {
-		if pool == clusterPool && name.Cluster != g.Self.Cluster {
-			return fmt.Errorf("node %s belongs to another cluster", name)
-		}
-		known, ok := g.admitted.Load().nodes[name]
-		if !ok {
-			return fmt.Errorf("node %s is not in its cluster's etcd, or its cluster is not a peer", name)
-		}
-		if known != address {
-			return fmt.Errorf("node %s is at %s, not at %s", name, known, address)
-		}
-		return nil
-	}
 }
 
 // stop announces a graceful shutdown and leaves the pools.
 func (g *Gossip) stop() error {
 	g.mu.Lock()
-	g.own.Stopping = true
-	g.tellFacts(time.Now())
-	out := g.takeOut()
-	pools := g.pools
-	g.pools = map[string]*pool{}
+	g.facts.own.Stopping = true
+	g.facts.publish(time.Now())
+	out := g.deferred.take()
+	pools := g.pools.active
+	g.pools.active = map[string]*pool{}
 	g.mu.Unlock()
 	for _, f := range out {
 		f()
 	}
-	g.closers.Wait()
+	g.pools.closers.Wait()
 	var errs []error
 	for _, name := range []string{meshPool, clusterPool} {
 		if p := pools[name]; p != nil {
 			errs = append(errs, p.close(true))
-			p.busy.Wait()
+			p.wg.Wait()
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// once runs one iteration of the loop, and returns the maximum delay until the
+// runOnce runs one iteration of the loop, and returns the maximum delay until the
 // next.
-func (g *Gossip) once(now time.Time) time.Duration {
+func (g *Gossip) runOnce(now time.Time) time.Duration {
 	g.mu.Lock()
 	for _, e := range g.inbox.take() {
 		g.handle(e)
 	}
-	busy := g.step(now)
-	if now.Sub(g.chored) >= choresInterval || now.Before(g.hurried) && now.Sub(g.chored) >= idleInterval {
-		g.chored = now
-		g.chores(now)
+	busy := g.monitor.step(now)
+	if now.Sub(g.lastMaintenance) >= maintenanceInterval || now.Before(g.fastJoinUntil) && now.Sub(g.lastMaintenance) >= idleInterval {
+		g.lastMaintenance = now
+		g.maintain(now)
 	}
 	var rows []identity.Liveness
 	var reaches []identity.Reach
-	changed := (g.dirty || len(g.unvoted) > 0) && g.review(now)
+	changed := (g.dirty || len(g.reporter.unvoted) > 0) && g.reporter.refresh(now)
 	if changed {
-		rows, reaches = g.snapshot()
+		rows, reaches = g.reporter.snapshot()
 	}
 	g.dirty = false
-	out := g.takeOut()
+	out := g.deferred.take()
 	g.mu.Unlock()
 	for _, f := range out {
 		f()
@@ -367,19 +320,26 @@ func (g *Gossip) once(now time.Time) time.Duration {
 	return idleInterval
 }
 
-func (g *Gossip) takeOut() []func() {
-	out := g.out
-	g.out = nil
-	return out
+// poolClosed allows a new pool to use the port.
+func (g *Gossip) poolClosed(pool string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	delete(g.pools.closing, pool)
+	g.lastMaintenance = time.Time{}
+	g.wake()
 }
 
-// later queues f to be called after mu is released.
-func (g *Gossip) later(f func()) { g.out = append(g.out, f) }
+// syncState returns this node's side of a push/pull sync, for memberlist.
+func (g *Gossip) syncState(pool string) []byte {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.deltas.localState(pool)
+}
 
-// wakeUp wakes the loop without blocking.
-func (g *Gossip) wakeUp() {
+// wake wakes the loop without blocking.
+func (g *Gossip) wake() {
 	select {
-	case g.work <- struct{}{}:
+	case g.wakeCh <- struct{}{}:
 	default:
 	}
 }
@@ -394,23 +354,24 @@ func (g *Gossip) LinksChanged() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.dirty = true
-	g.wakeUp()
+	g.wake()
 }
 
 // SetNodes replaces the list of nodes known from etcd, across all clusters.
 func (g *Gossip) SetNodes(nodes []identity.Node) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.nodes = slices.Clone(nodes)
-	g.knowNodes()
+	g.dir.all = slices.Clone(nodes)
+	g.dir.rebuild()
+	g.monitor.resetSamples()
 	early := g.early
 	g.early = map[string]Delta{}
 	for _, d := range early {
 		g.receive(d, "", time.Now())
 	}
-	g.chored = time.Time{} // there may be new nodes to join
+	g.lastMaintenance = time.Time{} // there may be new nodes to join
 	g.dirty = true
-	g.wakeUp()
+	g.wake()
 }
 
 // Publish gossips an entry that this node has written or withdrawn. It must
@@ -418,16 +379,16 @@ func (g *Gossip) SetNodes(nodes []identity.Node) {
 func (g *Gossip) Publish(e Entry) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.tell(Delta{Key: e.Key, Incarnation: e.Incarnation, Sequence: e.Sequence, Withdrawn: e.Withdrawn, Value: e.Value},
+	g.deltas.publish(Delta{Key: e.Key, Incarnation: e.Incarnation, Sequence: e.Sequence, Withdrawn: e.Withdrawn, Value: e.Value},
 		false, time.Now())
-	g.wakeUp()
+	g.wake()
 }
 
 // Complete announces that this node has published all its current entries.
 func (g *Gossip) Complete() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.own.Complete = true
-	g.tellFacts(time.Now())
-	g.wakeUp()
+	g.facts.own.Complete = true
+	g.facts.publish(time.Now())
+	g.wake()
 }

@@ -22,8 +22,8 @@ import (
 	"causeway/testbed/bubble"
 )
 
-// patience bounds every wait, in fake time; a wait that needs it has failed.
-const patience = 30 * time.Second
+// waitTimeout bounds every wait, in fake time; a wait that needs it has failed.
+const waitTimeout = 30 * time.Second
 
 // inFakeTime runs a test whose time passes when nothing else is left to do.
 func inFakeTime(t *testing.T, test func(*testing.T)) {
@@ -46,25 +46,25 @@ type mesh struct {
 
 type node struct {
 	*Gossip
-	mesh *mesh
-	row  identity.Node
-	dir  string
-	stop context.CancelFunc
-	done chan error
+	mesh   *mesh
+	row    identity.Node
+	keyDir string
+	stop   context.CancelFunc
+	done   chan error
 	// drained before the agent was started.
 	drained bool
 
-	mu      sync.Mutex
-	entries map[string]Entry
-	owned   map[string]bool
-	lives   map[string]identity.Liveness
-	reaches map[string]identity.Reach
-	refused []string
+	mu         sync.Mutex
+	entries    map[string]Entry
+	owned      map[string]bool
+	livenesses map[string]identity.Liveness
+	reaches    map[string]identity.Reach
+	refused    []string
 	// rings are what commands on this node have made; onRing is called with each.
 	rings  []Ring
 	onRing func(Ring)
-	// ever are the states that were seen of each node.
-	ever map[string][]identity.LivenessState
+	// seenStates are the states that were seen of each node.
+	seenStates map[string][]identity.LivenessState
 }
 
 func newMesh(t *testing.T) *mesh {
@@ -79,8 +79,8 @@ func (m *mesh) add(name string) *node {
 		m.Fatal(err)
 	}
 	key := newKey(m.T)
-	n := &node{mesh: m, dir: m.TempDir(), entries: map[string]Entry{}, owned: map[string]bool{},
-		lives: map[string]identity.Liveness{}, reaches: map[string]identity.Reach{}, ever: map[string][]identity.LivenessState{}}
+	n := &node{mesh: m, keyDir: m.TempDir(), entries: map[string]Entry{}, owned: map[string]bool{},
+		livenesses: map[string]identity.Liveness{}, reaches: map[string]identity.Reach{}, seenStates: map[string][]identity.LivenessState{}}
 	n.row = identity.Node{Cluster: parsed.Cluster, Name: parsed.Node, Address: netip.AddrFrom4([4]byte{192, 0, 2, byte(len(m.nodes) + 1)}), GossipKey: publicOf(key)}
 	n.row.PodCIDRs = []netip.Prefix{podRange(parsed)}
 	m.nodes[name] = n
@@ -91,7 +91,7 @@ func (m *mesh) add(name string) *node {
 func (n *node) make(key ed25519.PrivateKey) {
 	m := n.mesh
 	m.Helper()
-	keys := filepath.Join(n.dir, "gossip.key")
+	keys := filepath.Join(n.keyDir, "gossip.key")
 	if _, err := os.Stat(keys); err != nil {
 		if err := os.WriteFile(keys, []byte(base64.StdEncoding.EncodeToString(m.key)), 0o600); err != nil {
 			m.Fatal(err)
@@ -107,7 +107,7 @@ func (n *node) make(key ed25519.PrivateKey) {
 		Self: n.row.NodeName(), Address: n.row.Address, Port: 7956, MeshPort: 7957, Mesh: "test", Peers: peers, KeyFile: keys,
 		SigningKey: key, Incarnation: uint64(time.Now().UnixNano()), Draining: n.drained, Log: slog.New(slog.DiscardHandler),
 		Echo: n.echo, Deliver: n.deliver, Settled: func(Entry) bool { return false }, Known: n.known, Changed: n.changed, RingChanged: n.ringChanged,
-		transport: func(a netip.AddrPort, answer answerFunc) memberlist.Transport { return m.net.open(a, answer) },
+		transport: func(a netip.AddrPort, answer respondFunc) memberlist.Transport { return m.net.open(a, answer) },
 		Refused: func(cluster, key string, reason error) {
 			n.mu.Lock()
 			defer n.mu.Unlock()
@@ -152,12 +152,12 @@ func (n *node) known(e Entry) (known, gone bool) {
 func (n *node) changed(rows []identity.Liveness, reaches []identity.Reach) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	clear(n.lives)
+	clear(n.livenesses)
 	for _, r := range rows {
 		name := r.NodeName().String()
-		n.lives[name] = r
-		if seen := n.ever[name]; len(seen) == 0 || seen[len(seen)-1] != r.State {
-			n.ever[name] = append(seen, r.State)
+		n.livenesses[name] = r
+		if seen := n.seenStates[name]; len(seen) == 0 || seen[len(seen)-1] != r.State {
+			n.seenStates[name] = append(seen, r.State)
 		}
 	}
 	clear(n.reaches)
@@ -176,10 +176,10 @@ func (n *node) ringChanged(r Ring) {
 	}
 }
 
-func (n *node) life(of string) identity.Liveness {
+func (n *node) liveness(of string) identity.Liveness {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.lives[of]
+	return n.livenesses[of]
 }
 
 func (n *node) reachOf(cluster string) identity.Reach {
@@ -296,17 +296,17 @@ func (m *mesh) restart(name string) {
 func (m *mesh) eventually(what string, problem func() string) {
 	m.Helper()
 	var p string
-	if !testenv.Poll(patience, func() bool { p = problem(); return p == "" }) {
+	if !testenv.Poll(waitTimeout, func() bool { p = problem(); return p == "" }) {
 		m.Fatalf("%s: %s", what, p)
 	}
 }
 
-// all waits until every node that runs, but the named ones, sees a state of a node.
-func (m *mesh) all(of string, state identity.LivenessState, but ...string) {
+// waitState waits until every node that runs, but the named ones, sees a state of a node.
+func (m *mesh) waitState(of string, state identity.LivenessState, but ...string) {
 	m.Helper()
 	m.eventually(fmt.Sprintf("%s is %s", of, state), func() string {
 		for name, n := range m.nodes {
-			if got := n.life(of); !slices.Contains(but, name) && (got.State != state) {
+			if got := n.liveness(of); !slices.Contains(but, name) && (got.State != state) {
 				return fmt.Sprintf("%s says %q (%s)", name, got.State, got.Reason)
 			}
 		}
@@ -314,8 +314,8 @@ func (m *mesh) all(of string, state identity.LivenessState, but ...string) {
 	})
 }
 
-// newQuiet is a node that is not started.
-func newQuiet(t *testing.T) *Gossip {
+// newUnstarted is a node that is not started.
+func newUnstarted(t *testing.T) *Gossip {
 	m := newMesh(t)
 	return m.add("east/self").Gossip
 }
@@ -337,19 +337,19 @@ func TestNodeDies(t *testing.T) {
 		m := threeByThree(t)
 		killed := time.Now()
 		m.killNode("west/n2")
-		m.all("west/n2", identity.NodeSuspect, "west/n2")
+		m.waitState("west/n2", identity.NodeSuspect, "west/n2")
 		t.Logf("known everywhere after %v", time.Since(killed).Round(time.Millisecond))
 		for name, n := range m.nodes {
-			if life := n.life("west/n2"); name != "west/n2" && (!life.Quarantined || life.Reason == "" || !strings.HasPrefix(life.By, "west/")) {
+			if life := n.liveness("west/n2"); name != "west/n2" && (!life.Quarantined || life.Reason == "" || !strings.HasPrefix(life.By, "west/")) {
 				t.Errorf("%s: %+v", name, life)
 			}
 		}
-		m.all("west/n2", identity.NodeDead, "west/n2")
+		m.waitState("west/n2", identity.NodeDead, "west/n2")
 
 		m.net.power(m.nodes["west/n2"].row.Address, true)
-		m.all("west/n2", identity.NodeAgentDown, "west/n2")
+		m.waitState("west/n2", identity.NodeAgentDown, "west/n2")
 		m.restart("west/n2")
-		m.all("west/n2", identity.NodeAlive)
+		m.waitState("west/n2", identity.NodeAlive)
 	})
 }
 
@@ -358,16 +358,16 @@ func TestAgentDies(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := threeByThree(t)
 		m.killAgent("west/n2")
-		m.all("west/n2", identity.NodeAgentDown, "west/n2")
+		m.waitState("west/n2", identity.NodeAgentDown, "west/n2")
 		for name, n := range m.nodes {
 			n.mu.Lock()
-			if name != "west/n2" && (n.lives["west/n2"].Quarantined || slices.Contains(n.ever["west/n2"], identity.NodeSuspect)) {
-				t.Errorf("%s took its backends out of service: %v", name, n.ever["west/n2"])
+			if name != "west/n2" && (n.livenesses["west/n2"].Quarantined || slices.Contains(n.seenStates["west/n2"], identity.NodeSuspect)) {
+				t.Errorf("%s took its backends out of service: %v", name, n.seenStates["west/n2"])
 			}
 			n.mu.Unlock()
 		}
 		m.net.power(m.nodes["west/n2"].row.Address, false)
-		m.all("west/n2", identity.NodeSuspect, "west/n2")
+		m.waitState("west/n2", identity.NodeSuspect, "west/n2")
 	})
 }
 
@@ -376,8 +376,8 @@ func TestAgentStops(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := threeByThree(t)
 		m.nodes["west/n2"].end()
-		m.all("west/n2", identity.NodeAgentDown, "west/n2")
-		if life := m.nodes["east/n1"].life("west/n2"); !strings.Contains(life.Reason, "shut down cleanly") || life.Quarantined {
+		m.waitState("west/n2", identity.NodeAgentDown, "west/n2")
+		if life := m.nodes["east/n1"].liveness("west/n2"); !strings.Contains(life.Reason, "shut down cleanly") || life.Quarantined {
 			t.Errorf("%+v", life)
 		}
 	})
@@ -394,7 +394,7 @@ func TestDrain(t *testing.T) {
 			t.Helper()
 			m.eventually("drained", func() string {
 				for name, n := range m.nodes {
-					if life := n.life("west/n2"); life.Quarantined != want || life.Draining != want {
+					if life := n.liveness("west/n2"); life.Quarantined != want || life.Draining != want {
 						return fmt.Sprintf("%s: %+v", name, life)
 					}
 				}
@@ -407,7 +407,7 @@ func TestDrain(t *testing.T) {
 		m.nodes["west/n2"].Drain(true)
 		quarantined(true)
 		m.nodes["west/n2"].end()
-		m.all("west/n2", identity.NodeLeft, "west/n2")
+		m.waitState("west/n2", identity.NodeLeft, "west/n2")
 	})
 }
 
@@ -436,7 +436,7 @@ func TestClusterDies(t *testing.T) {
 		}
 		reach(identity.Unreachable)
 		t.Logf("known everywhere after %v", time.Since(killed).Round(time.Millisecond))
-		if life := m.nodes["north/n1"].life("west/n1"); !life.Quarantined {
+		if life := m.nodes["north/n1"].liveness("west/n1"); !life.Quarantined {
 			t.Errorf("%+v", life)
 		}
 		time.Sleep(20 * time.Second) // no speaker looks as closely any more as right after a death
@@ -446,7 +446,7 @@ func TestClusterDies(t *testing.T) {
 		}
 		m.eventually("west's nodes are in service", func() string {
 			for name, n := range m.nodes {
-				if life := n.life("west/n1"); !slices.Contains(west, name) && life.Quarantined {
+				if life := n.liveness("west/n1"); !slices.Contains(west, name) && life.Quarantined {
 					return fmt.Sprintf("%s says %q", name, life.Reason)
 				}
 			}
@@ -461,7 +461,7 @@ func TestClusterDies(t *testing.T) {
 			m.restart(name)
 		}
 		reach(identity.Reachable)
-		if took := time.Since(started); took >= startTime {
+		if took := time.Since(started); took >= startupGrace {
 			t.Errorf("its agents are in the mesh after %v", took)
 		}
 	})
@@ -482,7 +482,7 @@ func TestNodeDiesInAClusterWithoutAgents(t *testing.T) {
 			t.Helper()
 			m.eventually("west/n3 is out of service", func() string {
 				for _, viewer := range []string{"east/n1", "east/n2", "north/n3"} {
-					if life := m.nodes[viewer].life("west/n3"); life.Quarantined != want {
+					if life := m.nodes[viewer].liveness("west/n3"); life.Quarantined != want {
 						return fmt.Sprintf("%s: %+v", viewer, life)
 					}
 				}
@@ -495,8 +495,8 @@ func TestNodeDiesInAClusterWithoutAgents(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		out(true)
 		for _, viewer := range []string{"east/n1", "east/n3", "north/n1"} {
-			if life := m.nodes[viewer].life("west/n3"); !life.Quarantined || m.nodes[viewer].life("west/n1").Quarantined {
-				t.Errorf("%s says after two minutes: %+v, %+v", viewer, life, m.nodes[viewer].life("west/n1"))
+			if life := m.nodes[viewer].liveness("west/n3"); !life.Quarantined || m.nodes[viewer].liveness("west/n1").Quarantined {
+				t.Errorf("%s says after two minutes: %+v, %+v", viewer, life, m.nodes[viewer].liveness("west/n1"))
 			}
 		}
 		m.net.power(m.nodes["west/n3"].row.Address, true)
@@ -645,7 +645,7 @@ func TestKeyring(t *testing.T) {
 		})
 		for name, n := range m.nodes {
 			n.mu.Lock()
-			for of, ever := range n.ever {
+			for of, ever := range n.seenStates {
 				if len(ever) > 1 {
 					t.Errorf("%s saw %s as %v", name, of, ever)
 				}

@@ -91,9 +91,9 @@ func (f keyFile) read() (ring Ring, err error) {
 // it.
 const changedLine = "# changed "
 
-// readOrMake reads the keyring, creating the file with one new key if it is
+// readOrCreate reads the keyring, creating the file with one new key if it is
 // missing.
-func (f keyFile) readOrMake() (Ring, error) {
+func (f keyFile) readOrCreate() (Ring, error) {
 	ring, err := f.read()
 	if !errors.Is(err, fs.ErrNotExist) {
 		return ring, err

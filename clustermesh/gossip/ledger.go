@@ -42,8 +42,8 @@ func (l *ledger) get(key string) *Delta {
 	return nil
 }
 
-// news reports whether d is newer than the stored delta.
-func (l *ledger) news(d *Delta) bool {
+// isNew reports whether d is newer than the stored delta.
+func (l *ledger) isNew(d *Delta) bool {
 	old := l.get(d.Key)
 	return old == nil || d.newer(old)
 }
@@ -83,9 +83,9 @@ func (l *ledger) forget(cluster string) {
 	}
 }
 
-// retire drops the entries that arrived before the given time and for which
+// expire drops the entries that arrived before the given time and for which
 // done returns true.
-func (l *ledger) retire(before time.Time, done func(*Delta) bool) {
+func (l *ledger) expire(before time.Time, done func(*Delta) bool) {
 	for key, e := range l.entries {
 		if e.at.Before(before) && done(&e.Delta) {
 			l.drop(key)
@@ -116,9 +116,9 @@ func (l *ledger) digests(share func(*Delta) bool) []digest {
 	return out
 }
 
-// lacking returns the signers for which another member's digest differs from
+// differing returns the signers for which another member's digest differs from
 // this node's.
-func (l *ledger) lacking(theirs []digest, share func(*Delta) bool) (signers []identity.NodeName) {
+func (l *ledger) differing(theirs []digest, share func(*Delta) bool) (signers []identity.NodeName) {
 	ours := map[identity.NodeName]digest{}
 	for _, d := range l.digests(share) {
 		ours[d.Signer] = d
@@ -131,8 +131,8 @@ func (l *ledger) lacking(theirs []digest, share func(*Delta) bool) (signers []id
 	return signers
 }
 
-// of returns the entries of these signers that may be shared, ordered by key.
-func (l *ledger) of(signers []identity.NodeName, share func(*Delta) bool) (out []Delta) {
+// bySigners returns the entries of these signers that may be shared, ordered by key.
+func (l *ledger) bySigners(signers []identity.NodeName, share func(*Delta) bool) (out []Delta) {
 	for _, e := range l.entries {
 		if slices.Contains(signers, e.Signer()) && share(&e.Delta) {
 			out = append(out, e.Delta)

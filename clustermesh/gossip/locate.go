@@ -32,13 +32,13 @@ func (a *admission) locate(name identity.NodeName, advertised string) (string, e
 	return netip.AddrPortFrom(standIn, at.Port()).String(), nil
 }
 
-func (g *Gossip) locate(name identity.NodeName, advertised string) (string, error) {
-	return g.admitted.Load().locate(name, advertised)
+func (dir *directory) locate(name identity.NodeName, advertised string) (string, error) {
+	return dir.admitted.Load().locate(name, advertised)
 }
 
-// backOf returns where to send the response to a node's message with this Back.
-func (g *Gossip) backOf(from identity.NodeName, back string) string {
-	at, _ := g.locate(from, back) // an empty address gets no response
+// replyAddress returns where to send the response to a node's message with this ReplyTo.
+func (dir *directory) replyAddress(from identity.NodeName, replyTo string) string {
+	at, _ := dir.locate(from, replyTo) // an empty address gets no response
 	return at
 }
 
@@ -52,30 +52,30 @@ func (s *state) sender() identity.NodeName {
 	return s.Digests[0].Signer
 }
 
-// pullBack returns the Back of a pull. A node on an indirect path gets this
+// pullReplyTo returns the ReplyTo of a pull. A node on an indirect path gets this
 // node's name, because it cannot identify the sender by address.
-func (g *Gossip) pullBack(pool string, to identity.NodeName) string {
-	if g.admitted.Load().indirect[to.Cluster] {
-		return g.Self.String()
+func (dir *directory) pullReplyTo(pool string, to identity.NodeName) string {
+	if dir.admitted.Load().indirect[to.Cluster] {
+		return dir.cfg.Self.String()
 	}
-	return g.back(pool)
+	return dir.ownAddress(pool)
 }
 
-// pulledBy returns where to send the response to a pull.
-func (g *Gossip) pulledBy(p pull) string {
-	if name, err := parseName(p.Back); err == nil {
-		return netip.AddrPortFrom(g.book[name].Address, g.MeshPort).String()
+// pullerAddress returns where to send the response to a pull.
+func (dir *directory) pullerAddress(p pull) string {
+	if name, err := parseName(p.ReplyTo); err == nil {
+		return netip.AddrPortFrom(dir.nodes[name].Address, dir.cfg.MeshPort).String()
 	}
-	return p.Back
+	return p.ReplyTo
 }
 
-// byName is a transport that resolves members by their memberlist names.
-type byName struct {
+// nameTransport is a transport that resolves members by their memberlist names.
+type nameTransport struct {
 	memberlist.Transport
 	locate func(identity.NodeName, string) (string, error)
 }
 
-func (t byName) address(a memberlist.Address) (string, error) {
+func (t nameTransport) address(a memberlist.Address) (string, error) {
 	if name, err := parseName(a.Name); err == nil {
 		return t.locate(name, a.Addr)
 	}
@@ -83,7 +83,7 @@ func (t byName) address(a memberlist.Address) (string, error) {
 }
 
 // WriteToAddress sends a packet to a member.
-func (t byName) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
+func (t nameTransport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	to, err := t.address(a)
 	if err != nil {
 		return time.Time{}, err
@@ -92,7 +92,7 @@ func (t byName) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error
 }
 
 // DialAddressTimeout connects to a member.
-func (t byName) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
+func (t nameTransport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	to, err := t.address(a)
 	if err != nil {
 		return nil, err

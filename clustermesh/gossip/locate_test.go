@@ -63,7 +63,7 @@ func equalAddresses(t *testing.T, linkDown *atomic.Bool) *mesh {
 		for _, name := range []string{"n1", "n2", "n3"} {
 			n := m.add(c + "/" + name)
 			n.Address, n.LinkDown = privateAddress(n), func(string) bool { return linkDown.Load() }
-			n.transport = func(at netip.AddrPort, answer answerFunc) memberlist.Transport {
+			n.transport = func(at netip.AddrPort, answer respondFunc) memberlist.Transport {
 				return privatePort{m.net.open(netip.AddrPortFrom(n.row.Address, at.Port()), answer), n, at}
 			}
 			n.Echo = func(to netip.Addr, nonce uint64) error {
@@ -112,12 +112,12 @@ func TestNodeDiesAmongEqualAddresses(t *testing.T) {
 		}
 		killed := time.Now()
 		m.killNode("west/n2")
-		m.all("west/n2", identity.NodeSuspect, "west/n2")
+		m.waitState("west/n2", identity.NodeSuspect, "west/n2")
 		if took := time.Since(killed); took > 2*time.Second {
 			t.Errorf("known everywhere after %v", took)
 		}
 		for _, twin := range []string{"east/n2", "north/n2"} {
-			if life := m.nodes["east/n1"].life(twin); life.Quarantined {
+			if life := m.nodes["east/n1"].liveness(twin); life.Quarantined {
 				t.Errorf("%s has the same address, and is %+v", twin, life)
 			}
 		}
@@ -133,7 +133,7 @@ func TestLostLinkIsNotDeadNodes(t *testing.T) {
 		linkDown.Store(true)
 		m.cut(1)
 		m.eventually("the link is reported", func() string {
-			if r := east.reachOf("west"); r.State != identity.Unreachable || !r.LinkDown || !east.life("west/n2").Quarantined {
+			if r := east.reachOf("west"); r.State != identity.Unreachable || !r.LinkDown || !east.liveness("west/n2").Quarantined {
 				return fmt.Sprintf("%+v", r)
 			}
 			return ""
@@ -165,7 +165,7 @@ func TestLostLinkIsNotDeadNodes(t *testing.T) {
 		})
 		for name, n := range m.nodes {
 			n.mu.Lock()
-			for of, states := range n.ever {
+			for of, states := range n.seenStates {
 				if !slices.Equal(states, []identity.LivenessState{identity.NodeAlive}) {
 					t.Errorf("%s has seen %s as %v", name, of, states)
 				}

@@ -9,19 +9,19 @@ import (
 // Types of the messages that members exchange besides memberlist's own. The
 // type is the first byte, and the rest is CBOR.
 const (
-	msgDeltas      = 'd' // []Delta: updates
-	msgAsk         = 'a' // ask: a request to probe a node
-	msgObservation = 'o' // observation: the response to an ask
-	msgPull        = 'p' // pull: a request for some signers' entries
+	msgDeltas       = 'd' // []Delta: updates
+	msgProbeRequest = 'a' // probeRequest: a request to probe a node
+	msgObservation  = 'o' // observation: the response to a probeRequest
+	msgPull         = 'p' // pull: a request for some signers' entries
 )
 
-// ask requests that another node probe the subject's datapath for a while.
-type ask struct {
+// probeRequest asks another node to probe the subject's datapath for a while.
+type probeRequest struct {
 	_       struct{} `cbor:",toarray"`
 	From    identity.NodeName
 	Subject identity.NodeName
-	// Back is the reply address, in the pool through which the request arrived.
-	Back string
+	// ReplyTo is the reply address, in the pool through which the request arrived.
+	ReplyTo string
 }
 
 // observation is the result of a node's echoes to another node. It does not
@@ -42,16 +42,16 @@ type observation struct {
 
 const observationContext = "causeway gossip observation v1\x00"
 
-func (o *observation) signed() []byte {
+func (o *observation) signedBytes() []byte {
 	unsigned := *o
 	unsigned.Signature = nil
 	return append([]byte(observationContext), encode(&unsigned)...)
 }
 
-func (o *observation) sign(key ed25519.PrivateKey) { o.Signature = ed25519.Sign(key, o.signed()) }
+func (o *observation) sign(key ed25519.PrivateKey) { o.Signature = ed25519.Sign(key, o.signedBytes()) }
 
 func (o *observation) verify(key ed25519.PublicKey) error {
-	if len(key) != ed25519.PublicKeySize || !ed25519.Verify(key, o.signed(), o.Signature) {
+	if len(key) != ed25519.PublicKeySize || !ed25519.Verify(key, o.signedBytes(), o.Signature) {
 		return ErrForged
 	}
 	return nil
@@ -60,8 +60,8 @@ func (o *observation) verify(key ed25519.PublicKey) error {
 // pull requests the entries of the signers whose digests differ.
 type pull struct {
 	_ struct{} `cbor:",toarray"`
-	// Back is the reply address or, on an indirect path, CLUSTER/NODE.
-	Back    string
+	// ReplyTo is the reply address or, on an indirect path, CLUSTER/NODE.
+	ReplyTo string
 	Signers []identity.NodeName
 }
 
@@ -78,7 +78,7 @@ type digest struct {
 // state is exchanged in a push/pull sync, to find updates that gossip missed.
 type state struct {
 	_       struct{} `cbor:",toarray"`
-	Back    string
+	ReplyTo string
 	Digests []digest
 }
 

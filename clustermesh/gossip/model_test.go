@@ -204,10 +204,10 @@ func (m *model) problem() string {
 			continue
 		}
 		for _, name := range modelNodes {
-			if p := m.judged(viewer, name); p != "" {
+			if p := m.checkLiveness(viewer, name); p != "" {
 				return p
 			}
-			if p := m.told(viewer, name); p != "" {
+			if p := m.checkEntries(viewer, name); p != "" {
 				return p
 			}
 		}
@@ -215,9 +215,9 @@ func (m *model) problem() string {
 	return ""
 }
 
-// judged compares what a node says of another's life with the truth.
-func (m *model) judged(viewer, name string) string {
-	life := m.nodes[viewer].life(name)
+// checkLiveness compares what a node says of another's life with the truth.
+func (m *model) checkLiveness(viewer, name string) string {
+	life := m.nodes[viewer].liveness(name)
 	say := func(want string) string {
 		return fmt.Sprintf("%s says of %s, which is %s: %+v; of its cluster: %+v", viewer, name, want, life, m.nodes[viewer].reachOf(life.Cluster))
 	}
@@ -236,8 +236,8 @@ func (m *model) judged(viewer, name string) string {
 	return ""
 }
 
-// told compares the entries that a node has of another with what that one said last.
-func (m *model) told(viewer, owner string) string {
+// checkEntries compares the entries that a node has of another with what that one said last.
+func (m *model) checkEntries(viewer, owner string) string {
 	n := m.nodes[viewer]
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -25,7 +25,7 @@ type network struct {
 type port struct {
 	net     *network
 	address netip.AddrPort
-	answer  answerFunc // nil takes nothing
+	answer  respondFunc // nil takes nothing
 	packets chan *memberlist.Packet
 	streams chan net.Conn
 	done    chan struct{}
@@ -38,7 +38,7 @@ func newNetwork() *network {
 	return &network{ports: map[string]*port{}, cut: map[[2]netip.Addr]float64{}, down: map[netip.Addr]bool{}}
 }
 
-func (n *network) open(a netip.AddrPort, answer answerFunc) *port {
+func (n *network) open(a netip.AddrPort, answer respondFunc) *port {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	p := &port{net: n, address: a, answer: answer, packets: make(chan *memberlist.Packet, 4096), streams: make(chan net.Conn, 256), done: make(chan struct{})}

@@ -45,7 +45,7 @@ func (m *mesh) reachable(from, to string) time.Duration {
 	began := time.Now()
 	m.eventually(from+" reaches "+to, func() string {
 		for name, n := range m.nodes {
-			if r := n.reachOf(to); n.row.Cluster == from && (r.State != identity.Reachable || n.life(to+"/n1").State != identity.NodeAlive) {
+			if r := n.reachOf(to); n.row.Cluster == from && (r.State != identity.Reachable || n.liveness(to+"/n1").State != identity.NodeAlive) {
 				return fmt.Sprintf("%s finds it %q", name, r.State)
 			}
 		}
@@ -54,8 +54,8 @@ func (m *mesh) reachable(from, to string) time.Duration {
 	return time.Since(began)
 }
 
-// left lists what a node still knows of a cluster.
-func (n *node) left(cluster string) (left []string) {
+// remnants lists what a node still knows of a cluster.
+func (n *node) remnants(cluster string) (left []string) {
 	for _, p := range n.Overview().Pools {
 		for _, member := range p.Members {
 			if member.Node.Cluster == cluster {
@@ -84,13 +84,13 @@ func (n *node) left(cluster string) (left []string) {
 	}
 	n.Gossip.mu.Lock()
 	defer n.Gossip.mu.Unlock()
-	left = append(left, namesOf(cluster, "book", n.book)...)
-	left = append(left, namesOf(cluster, "facts", n.facts)...)
-	left = append(left, namesOf(cluster, "verdict", n.verdicts)...)
-	left = append(left, namesOf(cluster, "private", n.private)...)
-	left = append(left, namesOf(cluster, "complete", n.complete)...)
-	left = append(left, namesOf(cluster, "target", n.detector.targets)...)
-	for key, e := range n.ledger.entries {
+	left = append(left, namesOf(cluster, "book", n.dir.nodes)...)
+	left = append(left, namesOf(cluster, "facts", n.facts.byNode)...)
+	left = append(left, namesOf(cluster, "verdict", n.verdicts.public)...)
+	left = append(left, namesOf(cluster, "private", n.verdicts.private)...)
+	left = append(left, namesOf(cluster, "complete", n.facts.complete)...)
+	left = append(left, namesOf(cluster, "target", n.monitor.detector.targets)...)
+	for key, e := range n.deltas.ledger.entries {
 		if e.Cluster == cluster {
 			left = append(left, "ledger "+key)
 		}
@@ -100,13 +100,13 @@ func (n *node) left(cluster string) (left []string) {
 			left = append(left, "early "+key)
 		}
 	}
-	if n.detector.clusters[cluster] != nil {
+	if n.monitor.detector.clusters[cluster] != nil {
 		left = append(left, "watcher")
 	}
-	if n.own.Votes[cluster] != "" || n.own.RTTs[cluster] != 0 {
+	if n.facts.own.Votes[cluster] != "" || n.facts.own.RTTs[cluster] != 0 {
 		left = append(left, "vote")
 	}
-	if p := n.pools[meshPool]; p != nil {
+	if p := n.pools.active[meshPool]; p != nil {
 		for _, member := range p.list.Members() {
 			if strings.HasPrefix(member.Name, cluster+"/") {
 				left = append(left, "memberlist "+member.Name)
@@ -125,17 +125,17 @@ func namesOf[V any](cluster, what string, m map[identity.NodeName]V) (names []st
 	return names
 }
 
-// gone waits until nothing of a cluster is left with the nodes of another.
-func (m *mesh) gone(from, cluster string) time.Duration {
+// waitForgotten waits until nothing of a cluster is left with the nodes of another.
+func (m *mesh) waitForgotten(from, cluster string) time.Duration {
 	m.Helper()
 	began := time.Now()
 	m.eventually("nothing of "+cluster+" is left in "+from, func() string {
 		for name, n := range m.nodes {
-			if left := n.left(cluster); n.row.Cluster == from && len(left) > 0 {
+			if left := n.remnants(cluster); n.row.Cluster == from && len(left) > 0 {
 				return fmt.Sprintf("%s has %v", name, left)
 			}
 			n.mu.Lock()
-			told := len(n.reaches) > 0 && n.reaches[cluster].Cluster != "" || n.lives[cluster+"/n1"].Node != ""
+			told := len(n.reaches) > 0 && n.reaches[cluster].Cluster != "" || n.livenesses[cluster+"/n1"].Node != ""
 			n.mu.Unlock()
 			if n.row.Cluster == from && told {
 				return name + " has not told of it"
@@ -146,12 +146,12 @@ func (m *mesh) gone(from, cluster string) time.Duration {
 	return time.Since(began)
 }
 
-// quiet fails if anybody ever found a node other than alive, or another cluster out of reach.
-func (m *mesh) quiet() {
+// checkNoFailures fails if anybody ever found a node other than alive, or another cluster out of reach.
+func (m *mesh) checkNoFailures() {
 	m.Helper()
 	for name, n := range m.nodes {
 		n.mu.Lock()
-		for of, ever := range n.ever {
+		for of, ever := range n.seenStates {
 			if slices.ContainsFunc(ever, func(s identity.LivenessState) bool { return s != identity.NodeAlive }) {
 				m.Errorf("%s saw %s as %v", name, of, ever)
 			}
@@ -189,7 +189,7 @@ func TestPeerComes(t *testing.T) {
 				if took > 600*time.Millisecond {
 					t.Errorf("it took %v", took)
 				}
-				m.quiet()
+				m.checkNoFailures()
 			})
 		})
 	}
@@ -205,7 +205,7 @@ func TestPeerGoes(t *testing.T) {
 				n.SetPeers([]string{"north"}) // the store's nodes go later
 			}
 		}
-		if took := max(m.gone("east", "west"), m.gone("west", "east")); took > 600*time.Millisecond {
+		if took := max(m.waitForgotten("east", "west"), m.waitForgotten("west", "east")); took > 600*time.Millisecond {
 			t.Errorf("it took %v", took)
 		}
 		m.peersOf("east", "north")
@@ -213,7 +213,7 @@ func TestPeerGoes(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			for name, n := range m.nodes {
 				for from, to := range map[string]string{"east": "west", "west": "east"} {
-					if left := n.left(to); n.row.Cluster == from && len(left) > 0 {
+					if left := n.remnants(to); n.row.Cluster == from && len(left) > 0 {
 						t.Fatalf("%s has again %v", name, left)
 					}
 				}
@@ -227,7 +227,7 @@ func TestPeerGoes(t *testing.T) {
 				t.Errorf("north has %d members in the mesh's pool", len(p.Members))
 			}
 		}
-		m.quiet()
+		m.checkNoFailures()
 	})
 }
 
@@ -245,7 +245,7 @@ func TestPeerIsReplaced(t *testing.T) {
 				}
 			}
 		}
-		m.quiet()
+		m.checkNoFailures()
 	})
 }
 
@@ -270,8 +270,8 @@ func TestPeerComesBack(t *testing.T) {
 			})
 			m.peersOf("east", "north")
 			m.peersOf("west", "north")
-			m.gone("east", "west")
-			m.gone("west", "east")
+			m.waitForgotten("east", "west")
+			m.waitForgotten("west", "east")
 			for _, n := range m.nodes {
 				n.mu.Lock()
 				if n.row.Cluster == "east" {
@@ -297,7 +297,7 @@ func TestPeerComesBack(t *testing.T) {
 				before = after
 			}
 		}
-		m.quiet()
+		m.checkNoFailures()
 	})
 }
 
@@ -312,12 +312,12 @@ func (m *mesh) sizes() string {
 		n := m.nodes[name]
 		n.Gossip.mu.Lock()
 		askers, others := 0, 0
-		for _, t := range n.detector.targets {
-			askers, others = askers+len(t.askers), others+len(t.others)
+		for _, t := range n.monitor.detector.targets {
+			askers, others = askers+len(t.requesters), others+len(t.observations)
 		}
 		out += fmt.Sprintf("; %s: %d pools, %d closing, ledger %d %d, targets bounded %v (%d, %d), clusters %d, book %d, facts %d, verdicts %d %d, early %d, rows %d %d, history %v, complete %d, own %d %d",
-			name, len(n.pools), len(n.closing), len(n.ledger.entries), len(n.ledger.count), len(n.detector.targets) <= len(m.nodes), askers, others, len(n.detector.clusters), len(n.book), len(n.facts),
-			len(n.verdicts), len(n.private), len(n.early), len(n.rows), len(n.reaches), len(n.history) <= maxTransitions, len(n.complete), len(n.own.Votes), len(n.own.Silent))
+			name, len(n.pools.active), len(n.pools.closing), len(n.deltas.ledger.entries), len(n.deltas.ledger.count), len(n.monitor.detector.targets) <= len(m.nodes), askers, others, len(n.monitor.detector.clusters), len(n.dir.nodes), len(n.facts.byNode),
+			len(n.verdicts.public), len(n.verdicts.private), len(n.early), len(n.reporter.rows), len(n.reaches), len(n.reporter.history) <= maxTransitions, len(n.facts.complete), len(n.facts.own.Votes), len(n.facts.own.Silent))
 		n.Gossip.mu.Unlock()
 	}
 	return out

@@ -55,12 +55,12 @@ type pool struct {
 	list  *memberlist.Memberlist
 	queue *memberlist.TransmitLimitedQueue
 
-	mu      sync.Mutex
-	members map[identity.NodeName]member
-	met     map[string]bool      // clusters that have had members in memberlist
-	stale   bool                 // memberlist has members that were removed from members
-	joining map[string]time.Time // addresses with a Join in progress
-	busy    sync.WaitGroup
+	mu           sync.Mutex
+	members      map[identity.NodeName]member
+	seenClusters map[string]bool      // clusters that have had members in memberlist
+	stale        bool                 // memberlist has members that were removed from members
+	joining      map[string]time.Time // addresses with a Join in progress
+	wg           sync.WaitGroup
 }
 
 // member is the state of one pool member.
@@ -104,10 +104,10 @@ const maxInbox = 8192
 // inbox queues events for the gossip loop. It never blocks, because memberlist
 // calls it with its locks held.
 type inbox struct {
-	mu     sync.Mutex
-	events []event
-	lost   uint64
-	wake   chan struct{}
+	mu      sync.Mutex
+	events  []event
+	dropped uint64
+	wake    chan struct{}
 }
 
 func newInbox() *inbox { return &inbox{wake: make(chan struct{}, 1)} }
@@ -115,7 +115,7 @@ func newInbox() *inbox { return &inbox{wake: make(chan struct{}, 1)} }
 func (b *inbox) push(e event) {
 	b.mu.Lock()
 	if len(b.events) >= maxInbox && e.kind >= evAcked {
-		b.lost++
+		b.dropped++
 	} else {
 		b.events = append(b.events, e)
 	}
@@ -139,7 +139,7 @@ func (b *inbox) take() []event {
 
 func openPool(cfg poolConfig) (*pool, error) {
 	p := &pool{
-		poolConfig: cfg, members: map[identity.NodeName]member{}, met: map[string]bool{},
+		poolConfig: cfg, members: map[identity.NodeName]member{}, seenClusters: map[string]bool{},
 		joining: map[string]time.Time{},
 	}
 	p.queue = &memberlist.TransmitLimitedQueue{NumNodes: p.size, RetransmitMult: cfg.profile.RetransmitMult}
@@ -158,7 +158,7 @@ func openPool(cfg poolConfig) (*pool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip pool %s at %s: %w", cfg.name, at, err)
 	}
-	c.Transport = byName{t, cfg.locate}
+	c.Transport = nameTransport{t, cfg.locate}
 	if p.list, err = memberlist.Create(c); err != nil {
 		return nil, errors.Join(fmt.Errorf("gossip pool %s at %s: %w", cfg.name, at, err), t.Shutdown())
 	}
@@ -166,7 +166,7 @@ func openPool(cfg poolConfig) (*pool, error) {
 }
 
 // close leaves the pool, either gracefully or as if the agent had been killed.
-// The port is free when it returns. Use busy to wait for sends in progress.
+// The port is free when it returns. Use wg to wait for sends in progress.
 func (p *pool) close(announce bool) error {
 	if announce && p.size() > 1 {
 		if err := p.list.Leave(time.Second); err != nil {
@@ -177,7 +177,7 @@ func (p *pool) close(announce bool) error {
 }
 
 // forget removes and returns a cluster's members. memberlist still has them;
-// see holds.
+// see hasStaleMembers.
 func (p *pool) forget(cluster string) (names []identity.NodeName) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -187,21 +187,21 @@ func (p *pool) forget(cluster string) (names []identity.NodeName) {
 			delete(p.members, name)
 		}
 	}
-	p.stale = p.stale || p.met[cluster]
+	p.stale = p.stale || p.seenClusters[cluster]
 	return names
 }
 
-// holds reports whether memberlist may have members of a cluster for which than
+// hasStaleMembers reports whether memberlist may have members of a cluster for which wanted
 // returns false, or members that were forgotten. memberlist would not report
 // those as joining if their cluster became a peer again.
-func (p *pool) holds(than func(cluster string) bool) bool {
+func (p *pool) hasStaleMembers(wanted func(cluster string) bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.stale {
 		return true
 	}
-	for cluster := range p.met {
-		if !than(cluster) {
+	for cluster := range p.seenClusters {
+		if !wanted(cluster) {
 			return true
 		}
 	}
@@ -242,7 +242,7 @@ func (p *pool) join(address netip.Addr, port uint16) {
 		return
 	}
 	p.joining[at] = time.Now()
-	p.busy.Go(func() {
+	p.wg.Go(func() {
 		defer func() {
 			p.mu.Lock()
 			defer p.mu.Unlock()
@@ -275,8 +275,8 @@ func (p *pool) broadcast(name string, msg []byte) {
 		p.queue.QueueBroadcast(&broadcast{name, msg})
 		return
 	}
-	for _, address := range p.some(p.profile.GossipNodes) {
-		p.busy.Go(func() { p.reliable(address, msg) })
+	for _, address := range p.randomMembers(p.profile.GossipNodes) {
+		p.wg.Go(func() { p.sendReliable(address, msg) })
 	}
 }
 
@@ -285,13 +285,13 @@ func (p *pool) push(msg []byte, members int) {
 	if len(msg) > maxPacket {
 		return
 	}
-	for _, address := range p.some(members) {
+	for _, address := range p.randomMembers(members) {
 		p.send(address, msg)
 	}
 }
 
-// some returns the addresses of up to k other members at random.
-func (p *pool) some(k int) (addresses []string) {
+// randomMembers returns the addresses of up to k other members at random.
+func (p *pool) randomMembers(k int) (addresses []string) {
 	for name, m := range p.snapshot() {
 		if name != p.self {
 			addresses = append(addresses, m.address)
@@ -308,9 +308,9 @@ func (p *pool) send(address string, msg []byte) {
 	}
 }
 
-// reliable sends a message by TCP and reports whether it succeeded. A member
+// sendReliable sends a message by TCP and reports whether it succeeded. A member
 // that misses it catches up in the next push/pull sync.
-func (p *pool) reliable(address string, msg []byte) bool {
+func (p *pool) sendReliable(address string, msg []byte) bool {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return false
@@ -331,13 +331,13 @@ func (p *pool) reliable(address string, msg []byte) bool {
 // probes.
 func (p *pool) udpBlocked(now time.Time) (blocked []identity.NodeName) {
 	members := p.snapshot()
-	patience := max(4*time.Second, 5*time.Duration(len(members))*p.profile.ProbeInterval)
+	timeout := max(4*time.Second, 5*time.Duration(len(members))*p.profile.ProbeInterval)
 	for name, m := range members {
 		heard := m.lastAck
 		if m.joined.After(heard) {
 			heard = m.joined
 		}
-		if name != p.self && now.Sub(heard) > patience {
+		if name != p.self && now.Sub(heard) > timeout {
 			blocked = append(blocked, name)
 		}
 	}
@@ -400,7 +400,7 @@ func (p *pool) NotifyJoin(n *memberlist.Node) {
 	address, err := p.locate(name, n.Address())
 	gone := err != nil || p.NotifyAlive(n) != nil // its cluster has just been removed
 	p.mu.Lock()
-	p.met[name.Cluster] = true
+	p.seenClusters[name.Cluster] = true
 	p.stale = p.stale || gone
 	p.mu.Unlock()
 	if gone {

@@ -21,10 +21,10 @@ import (
 // cannot be confused with memberlist's packets, which are labeled and so begin
 // with the byte 244.
 const (
-	probeMagic    = "cwprobe\x01"
-	probeSize     = 32
-	probeQuestion = 'q'
-	probeAnswer   = 'a'
+	probeMagic        = "cwprobe\x01"
+	probeSize         = 32
+	probeKindRequest  = 'q'
+	probeKindResponse = 'a'
 )
 
 // ErrNobodyListens means that a probed node is reachable, but no agent is
@@ -35,8 +35,8 @@ var ErrNobodyListens = errors.New("the port is reachable but nothing is listenin
 // one.
 const (
 	probeAttempts = 3
-	probePause    = 200 * time.Millisecond
-	probePatience = 5 * time.Second
+	probeInterval = 200 * time.Millisecond
+	probeTimeout  = 5 * time.Second
 )
 
 // Probe tests a node's UDP gossip port without joining its pool, and returns
@@ -56,14 +56,14 @@ func (g *Gossip) Probe(ctx context.Context, to netip.AddrPort) (time.Duration, e
 	var sent [probeAttempts]time.Time
 	for n := range sent {
 		sent[n] = time.Now()
-		if _, err := conn.Write(probePacket(probeQuestion, byte(n), nonce)); err != nil {
+		if _, err := conn.Write(probePacket(probeKindRequest, byte(n), nonce)); err != nil {
 			return 0, probeFailed(to, err)
 		}
-		wait := probePause
+		wait := probeInterval
 		if n == len(sent)-1 {
-			wait = probePatience
+			wait = probeTimeout
 		}
-		at, answered, err := g.awaitAnswer(ctx, conn, nonce, sent[n].Add(wait))
+		at, answered, err := awaitResponse(ctx, conn, nonce, sent[n].Add(wait))
 		switch {
 		case err == nil && int(answered) <= n:
 			return max(at.Sub(sent[answered]), 1), nil
@@ -89,9 +89,9 @@ func probeFailed(to netip.AddrPort, err error) error {
 	return fmt.Errorf("gossip probe of %s: %w", to, err)
 }
 
-// awaitAnswer waits for a response, and returns its arrival time and the
+// awaitResponse waits for a response, and returns its arrival time and the
 // attempt that it belongs to.
-func (g *Gossip) awaitAnswer(
+func awaitResponse(
 	ctx context.Context, conn net.Conn, nonce []byte, until time.Time,
 ) (time.Time, byte, error) {
 	if err := conn.SetReadDeadline(until); err != nil {
@@ -104,43 +104,46 @@ func (g *Gossip) awaitAnswer(
 			return time.Time{}, 0, err
 		}
 		attempt := buf[len(probeMagic)+1]
-		if attempt < probeAttempts && bytes.Equal(buf[:n], probePacket(probeAnswer, attempt, nonce)) {
+		if attempt < probeAttempts && bytes.Equal(buf[:n], probePacket(probeKindResponse, attempt, nonce)) {
 			return time.Now(), attempt, nil
 		}
 	}
 	return time.Time{}, 0, ctx.Err()
 }
 
-// answers rate-limits probe responses across all of this node's ports.
-type answers struct {
+// probeResponder responds to probes from known nodes, with one rate limit across
+// all of this node's ports. It is safe for concurrent use.
+type probeResponder struct {
+	dir *directory
+
 	mu   sync.Mutex
-	last [maxAnswers]time.Time
+	last [maxProbeResponses]time.Time
 	next int
 }
 
-// maxAnswers is the maximum number of probe responses in any second.
-const maxAnswers = 100
+// maxProbeResponses is the maximum number of probe responses in any second.
+const maxProbeResponses = 100
 
-func (a *answers) allow(now time.Time) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if now.Sub(a.last[a.next]) < time.Second {
+func (r *probeResponder) allow(now time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if now.Sub(r.last[r.next]) < time.Second {
 		return false
 	}
-	a.last[a.next] = now
-	a.next = (a.next + 1) % maxAnswers
+	r.last[r.next] = now
+	r.next = (r.next + 1) % maxProbeResponses
 	return true
 }
 
-// answerProbe reports whether packet is a probe. If it should be answered, the
+// respond reports whether packet is a probe. If it should be answered, the
 // response overwrites packet and is returned.
-func (g *Gossip) answerProbe(packet []byte, from netip.Addr) (answer []byte, probe bool) {
+func (r *probeResponder) respond(packet []byte, from netip.Addr) (response []byte, probe bool) {
 	if len(packet) != probeSize || !bytes.HasPrefix(packet, []byte(probeMagic)) {
 		return nil, false
 	}
-	if packet[len(probeMagic)] != probeQuestion || !g.admitted.Load().addresses[from] || !g.answers.allow(time.Now()) {
+	if packet[len(probeMagic)] != probeKindRequest || !r.dir.admitted.Load().addresses[from] || !r.allow(time.Now()) {
 		return nil, true
 	}
-	packet[len(probeMagic)] = probeAnswer
+	packet[len(probeMagic)] = probeKindResponse
 	return packet, true
 }

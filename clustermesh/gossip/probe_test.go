@@ -33,7 +33,7 @@ func TestProbeAnswers(t *testing.T) {
 			for {
 				select {
 				case p := <-socket.packets:
-					if string(p.Buf) != string(probePacket(probeAnswer, packet[9], packet[10:])) {
+					if string(p.Buf) != string(probePacket(probeKindResponse, packet[9], packet[10:])) {
 						t.Errorf("answer %q", p.Buf)
 					}
 					answers++
@@ -43,7 +43,7 @@ func TestProbeAnswers(t *testing.T) {
 			}
 		}
 		nonce := []byte("0123456789012345678901")
-		question := probePacket(probeQuestion, 1, nonce)
+		question := probePacket(probeKindRequest, 1, nonce)
 		for _, c := range []struct {
 			what    string
 			from    netip.Addr
@@ -55,7 +55,7 @@ func TestProbeAnswers(t *testing.T) {
 			{"a node", friend, 7956, question, 1, 1},
 			{"the mesh's port", friend, 7957, question, 1, 1},
 			{"a stranger", stranger, 7956, question, 3, 0},
-			{"an answer", friend, 7956, probePacket(probeAnswer, 1, nonce), 1, 0},
+			{"an answer", friend, 7956, probePacket(probeKindResponse, 1, nonce), 1, 0},
 			{"too long", friend, 7956, append(question, 0), 1, 0},
 			{"too short", friend, 7956, question[:31], 1, 0},
 			{"many", friend, 7956, question, 500, 98}, // two have been answered in this second
@@ -68,7 +68,7 @@ func TestProbeAnswers(t *testing.T) {
 		if ask(friend, 7957, 1, question) != 1 {
 			t.Error("no answer a second later")
 		}
-		m.quiet()
+		m.checkNoFailures()
 	})
 }
 

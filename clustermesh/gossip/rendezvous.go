@@ -14,11 +14,11 @@ import (
 // tolerates one failed and one slow speaker.
 const Speakers = 3
 
-// choose returns the k candidates that rank highest for a purpose, by
+// rendezvous returns the k candidates that rank highest for a purpose, by
 // rendezvous hashing (Thaler and Ravishankar, 1998). Nodes with the same
 // candidates get the same result, and adding or removing a candidate changes it
 // minimally.
-func choose(purpose string, candidates []identity.NodeName, k int) []identity.NodeName {
+func rendezvous(purpose string, candidates []identity.NodeName, k int) []identity.NodeName {
 	type ranked struct {
 		name  identity.NodeName
 		score uint64
@@ -39,17 +39,17 @@ func choose(purpose string, candidates []identity.NodeName, k int) []identity.No
 
 // speakersOf chooses a cluster's speakers among its live nodes.
 func speakersOf(live []identity.NodeName) []identity.NodeName {
-	return choose("speaker", live, Speakers)
+	return rendezvous("speaker", live, Speakers)
 }
 
 // watchersOf chooses the live nodes that monitor an unresponsive node in their
 // cluster.
 func watchersOf(subject identity.NodeName, live []identity.NodeName) []identity.NodeName {
-	return choose("watcher of "+subject.String(), live, 2)
+	return rendezvous("watcher of "+subject.String(), live, 2)
 }
 
 // AnnouncerOf chooses the node that responds to ARP or NDP for an address. There
 // must be at least one candidate.
 func AnnouncerOf(address netip.Addr, candidates []identity.NodeName) identity.NodeName {
-	return choose("announcer of "+address.String(), candidates, 1)[0]
+	return rendezvous("announcer of "+address.String(), candidates, 1)[0]
 }

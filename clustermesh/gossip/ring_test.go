@@ -38,18 +38,18 @@ func (m *mesh) haveRing(keys [][]byte) {
 // TestFirstKey: a node without a key file makes one, and keeps it.
 func TestFirstKey(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "gossip.keys")
-	ring, err := keyFile(path).readOrMake()
+	ring, err := keyFile(path).readOrCreate()
 	if err != nil || ring.At != 0 || len(ring.Keys) != 1 {
 		t.Fatalf("%d keys of %d, %v", len(ring.Keys), ring.At, err)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("%v, %v", info.Mode(), err)
 	}
-	again, err := keyFile(path).readOrMake()
+	again, err := keyFile(path).readOrCreate()
 	if err != nil || !equalKeys(again.Keys, ring.Keys) {
 		t.Errorf("another one: %v", err)
 	}
-	if _, err := keyFile(filepath.Join(t.TempDir(), "no", "keys")).readOrMake(); err == nil || !strings.Contains(err.Error(), "gossip.keyFile") {
+	if _, err := keyFile(filepath.Join(t.TempDir(), "no", "keys")).readOrCreate(); err == nil || !strings.Contains(err.Error(), "gossip.keyFile") {
 		t.Errorf("%v", err)
 	}
 }
@@ -97,7 +97,7 @@ func TestLearnRing(t *testing.T) {
 		m := east(t)
 		away := m.nodes["east/n3"]
 		away.end()
-		m.all("east/n3", "agent-down", "east/n3")
+		m.waitState("east/n3", "agent-down", "east/n3")
 		fresh := NewKey()
 		n := m.nodes["east/n1"]
 		if err := n.AdoptRing(t.Context(), [][]byte{fresh}); err != nil {
@@ -112,7 +112,7 @@ func TestLearnRing(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.haveRing([][]byte{fresh})
-		m.all("east/n3", "alive")
+		m.waitState("east/n3", "alive")
 		if len(away.rings) != 0 {
 			t.Error("it said that it changed the ring itself")
 		}
@@ -161,7 +161,7 @@ func TestAdoptRing(t *testing.T) {
 		}
 		m.haveRing(theirs)
 		time.Sleep(5 * time.Second)
-		m.quiet()
+		m.checkNoFailures()
 		if len(n.rings) != 3 || len(m.nodes["east/n1"].rings) != 0 || n.rings[2].At != n.Ring().At {
 			t.Errorf("told of %d changes, the others of %d", len(n.rings), len(m.nodes["east/n1"].rings))
 		}
@@ -221,7 +221,7 @@ func TestAdoptRingFails(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.haveRing([][]byte{theirs})
-		m.quiet()
+		m.checkNoFailures()
 		if slices.ContainsFunc(n.rings, func(r Ring) bool { return len(r.Keys) == 0 }) {
 			t.Error("an empty ring was told of")
 		}
@@ -230,10 +230,10 @@ func TestAdoptRingFails(t *testing.T) {
 
 // Keys dated in the future would block every later rotation.
 func TestFutureRingByGossip(t *testing.T) {
-	g := &Gossip{ringAt: 100}
+	k := &keyManager{at: 100}
 	at := uint64(time.Now().Add(2 * maxRingSkew).UnixMilli())
-	err := g.acceptKeys(Delta{Key: kindKeyring, Incarnation: at, Value: encode([][]byte{NewKey()})})
-	if err == nil || !strings.Contains(err.Error(), "in the future") || g.ringAt != 100 {
-		t.Errorf("the ring is dated %d, error %v", g.ringAt, err)
+	_, err := k.accept(Delta{Key: kindKeyring, Incarnation: at, Value: encode([][]byte{NewKey()})})
+	if err == nil || !strings.Contains(err.Error(), "in the future") || k.at != 100 {
+		t.Errorf("the ring is dated %d, error %v", k.at, err)
 	}
 }

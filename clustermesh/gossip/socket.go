@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	// largestPacket is an upper bound on a UDP payload, in bytes.
-	largestPacket = 1 << 16
+	// maxUDPPayload is an upper bound on a UDP payload, in bytes.
+	maxUDPPayload = 1 << 16
 	// receiveBuffer is the socket's receive buffer size, in bytes. It absorbs
 	// bursts while the node is busy.
 	receiveBuffer = 2 << 20
-	// firstPause and longestPause bound the backoff after a failed read or
+	// minBackoff and maxBackoff bound the backoff after a failed read or
 	// accept, whose cause may persist.
-	firstPause, longestPause = 5 * time.Millisecond, time.Second
+	minBackoff, maxBackoff = 5 * time.Millisecond, time.Second
 )
 
 // socket is a memberlist transport on a UDP and TCP port. It reads into one
@@ -31,14 +31,14 @@ type socket struct {
 	at      netip.AddrPort
 	udp     packetConn
 	tcp     net.Listener
-	answer  answerFunc
+	respond respondFunc
 	dialer  *net.Dialer
 	packets chan *memberlist.Packet
 	streams chan net.Conn
 	log     *stdlog.Logger
 	done    chan struct{}
 	once    sync.Once
-	ended   sync.WaitGroup
+	wg      sync.WaitGroup
 }
 
 // packetConn is the subset of [net.UDPConn] that a socket uses.
@@ -48,13 +48,13 @@ type packetConn interface {
 	Close() error
 }
 
-// answerFunc returns the response to a packet, if any, and whether it has
+// respondFunc returns the response to a packet, if any, and whether it has
 // consumed the packet, which memberlist then does not see. It may modify the
 // packet.
-type answerFunc func(packet []byte, from netip.Addr) (answer []byte, taken bool)
+type respondFunc func(packet []byte, from netip.Addr) (response []byte, taken bool)
 
 // listenAt opens the port at an address of this node.
-func listenAt(at netip.AddrPort, answer answerFunc, dialer *net.Dialer, log *stdlog.Logger) (*socket, error) {
+func listenAt(at netip.AddrPort, respond respondFunc, dialer *net.Dialer, log *stdlog.Logger) (*socket, error) {
 	tcp, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at))
 	if err != nil {
 		return nil, err
@@ -66,32 +66,32 @@ func listenAt(at netip.AddrPort, answer answerFunc, dialer *net.Dialer, log *std
 	if err := udp.SetReadBuffer(receiveBuffer); err != nil {
 		return nil, errors.Join(err, tcp.Close(), udp.Close())
 	}
-	return newSocket(at, udp, tcp, answer, dialer, log), nil
+	return newSocket(at, udp, tcp, respond, dialer, log), nil
 }
 
 func newSocket(
-	at netip.AddrPort, udp packetConn, tcp net.Listener, answer answerFunc, dialer *net.Dialer, log *stdlog.Logger,
+	at netip.AddrPort, udp packetConn, tcp net.Listener, respond respondFunc, dialer *net.Dialer, log *stdlog.Logger,
 ) *socket {
 	s := &socket{
-		at: at, udp: udp, tcp: tcp, answer: answer, dialer: dialer, log: log,
+		at: at, udp: udp, tcp: tcp, respond: respond, dialer: dialer, log: log,
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), done: make(chan struct{}),
 	}
-	s.ended.Go(s.readPackets)
-	s.ended.Go(s.acceptStreams)
+	s.wg.Go(s.readPackets)
+	s.wg.Go(s.acceptStreams)
 	return s
 }
 
 func (s *socket) readPackets() {
-	buf := make([]byte, largestPacket)
+	buf := make([]byte, maxUDPPayload)
 	s.untilClosed("reading packets", func() error {
 		n, from, err := s.udp.ReadFromUDPAddrPort(buf)
 		if err != nil {
 			return err
 		}
 		at := time.Now()
-		if answer, taken := s.answer(buf[:n], from.Addr().Unmap()); taken {
-			if answer != nil {
-				_, _ = s.udp.WriteToUDPAddrPort(answer, from) // equivalent to packet loss
+		if response, taken := s.respond(buf[:n], from.Addr().Unmap()); taken {
+			if response != nil {
+				_, _ = s.udp.WriteToUDPAddrPort(response, from) // equivalent to packet loss
 			}
 			return nil
 		}
@@ -125,7 +125,7 @@ func (s *socket) acceptStreams() {
 
 // untilClosed repeats step until Shutdown, with exponential backoff after
 // failures.
-func (s *socket) untilClosed(what string, step func() error) {
+func (s *socket) untilClosed(activity string, step func() error) {
 	var pause time.Duration
 	for {
 		err := step()
@@ -138,8 +138,8 @@ func (s *socket) untilClosed(what string, step func() error) {
 			pause = 0
 			continue
 		}
-		pause = min(max(2*pause, firstPause), longestPause)
-		s.log.Printf("[ERR] %s at %s failed, retrying in %v: %v", what, s.at, pause, err)
+		pause = min(max(2*pause, minBackoff), maxBackoff)
+		s.log.Printf("[ERR] %s at %s failed, retrying in %v: %v", activity, s.at, pause, err)
 		select {
 		case <-time.After(pause):
 		case <-s.done:
@@ -183,7 +183,7 @@ func (s *socket) Shutdown() (err error) {
 	s.once.Do(func() {
 		close(s.done)
 		err = errors.Join(s.udp.Close(), s.tcp.Close())
-		s.ended.Wait()
+		s.wg.Wait()
 	})
 	return err
 }

@@ -91,13 +91,13 @@ func TestSocketMakesLittleGarbage(t *testing.T) {
 // brokenConn fails until it is mended, and counts how often it was read.
 type brokenConn struct {
 	reads  atomic.Int64
-	mended atomic.Bool
+	fixed  atomic.Bool
 	closed chan struct{}
 }
 
 func (c *brokenConn) ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error) {
 	c.reads.Add(1)
-	if c.mended.CompareAndSwap(true, false) {
+	if c.fixed.CompareAndSwap(true, false) {
 		return copy(b, "hello"), netip.MustParseAddrPort("192.0.2.1:7956"), nil
 	}
 	return 0, netip.AddrPort{}, errors.New("no buffer space available")
@@ -121,7 +121,7 @@ func TestSocketWaitsAfterAFailure(t *testing.T) {
 		if n := conn.reads.Load(); n < 30 || n > 100 {
 			t.Errorf("read %d times in a minute in which it always failed", n)
 		}
-		conn.mended.Store(true)
+		conn.fixed.Store(true)
 		if p := <-s.PacketCh(); string(p.Buf) != "hello" {
 			t.Errorf("got %q", p.Buf)
 		}

@@ -65,14 +65,14 @@ func (o Options) modelOf(n int, loss float64) Measured {
 	w := o.mesh(&row)
 	r := rand.New(rand.NewPCG(o.Seed, uint64(n)))
 	var first, last []int
-	wronged := 0.0
+	lateRefutations := 0.0
 	for range o.Trials {
 		a := accuse(r, w.pool(0, 1), 1)
 		first, last = append(first, a.first()), append(last, a.dead.last())
-		wronged += w.pool(0, 0).wronged(r)
+		lateRefutations += w.pool(0, 0).lateRefutation(r)
 	}
 	w.costs(&row)
-	w.mistakes(&row, wronged)
+	w.falsePositives(&row, lateRefutations)
 	return Measured{
 		Engine: "model", Members: n, Loss: loss, Deaths: o.Trials, Accused: quantiles(first),
 		AccusedByAll:     quantiles(last),
@@ -111,7 +111,7 @@ func (e experiment) run(ctx context.Context) (Measured, error) {
 	seconds := e.idle.Seconds() * float64(e.members*e.pools)
 	return Measured{
 		Engine: "real", Members: e.members, Loss: e.loss, Deaths: len(out.first),
-		Accused: measured(out.first), AccusedByAll: measured(out.last),
+		Accused: durationQuantiles(out.first), AccusedByAll: durationQuantiles(out.last),
 		PacketsPerSecond: float64(out.packets) / seconds, BytesPerSecond: float64(out.bytes) / seconds,
 		FalseAccusationsPerHour: float64(out.accusations) / seconds * hour,
 	}, nil
@@ -123,10 +123,10 @@ func (e experiment) runPool(ctx context.Context, out *outcome) error {
 		return err
 	}
 	defer p.close()
-	if err := p.settle(ctx); err != nil {
+	if err := p.awaitConvergence(ctx); err != nil {
 		return err
 	}
-	p.net.lose(e.loss)
+	p.net.setLoss(e.loss)
 	if err := e.watchIdle(ctx, p, out); err != nil {
 		return err
 	}
@@ -162,8 +162,8 @@ func (e experiment) watchIdle(ctx context.Context, p *pool, out *outcome) error 
 	return nil
 }
 
-// measured returns the quantiles of durations.
-func measured(took []time.Duration) Quantiles {
+// durationQuantiles returns the quantiles of durations.
+func durationQuantiles(took []time.Duration) Quantiles {
 	at := make([]float64, len(took))
 	for i, d := range took {
 		at[i] = float64(d) / float64(time.Millisecond)

@@ -15,7 +15,7 @@ const (
 	ackBytes      = 195                           // with a network coordinate
 	stateBytes    = 123                           // per member in a push/pull sync
 	exchangeBytes = 40                            // overhead per side of a push/pull sync
-	newsBytes     = 100                           // one verdict or delta, not counting a signature
+	updateBytes   = 100                           // one verdict or delta, not counting a signature
 	packetBytes   = headerBytes + 1 + 12 + 16 + 6 // overhead of an update sent alone: version, nonce, tag, label
 	tcpPingBytes  = 300
 	echoBytes     = 50 + 20 + 8 + 24 // in the tunnel, with its headers
@@ -25,7 +25,7 @@ const (
 type traffic struct{ packets, bytes float64 }
 
 // idle returns a member's traffic in one pool.
-func (m medium) idle() traffic {
+func (m poolModel) idle() traffic {
 	probes := 1 / m.ProbeInterval.Seconds()
 	got := 1 - m.loss
 	indirect := probes * (1 - got*got) // after a failed direct probe
@@ -43,15 +43,15 @@ func (m medium) idle() traffic {
 }
 
 // perChange returns how many bytes a member sends for one change that reaches everyone.
-func (m medium) perChange() float64 {
-	alone := float64(m.fan()) / m.perTick() // fraction of copies; the rest piggyback on probes and acks
-	return float64(m.copies()) * (newsBytes + alone*packetBytes)
+func (m poolModel) perChange() float64 {
+	alone := float64(m.fanout()) / m.perTick() // fraction of copies; the rest piggyback on probes and acks
+	return float64(m.retransmitLimit()) * (updateBytes + alone*packetBytes)
 }
 
 // suspicions returns how often a live member is suspected, per second. It
 // receives as many probes as one member sends. A probe fails if the direct
 // probe, all indirect probes and the TCP probe fail.
-func (m medium) suspicions() float64 {
+func (m poolModel) suspicions() float64 {
 	got := 1 - m.loss
 	direct := 1 - math.Pow(got, 2)
 	helped := math.Pow(1-math.Pow(got, 4), float64(min(indirectChecks, max(0, m.members-2))))
@@ -59,9 +59,9 @@ func (m medium) suspicions() float64 {
 	return direct * helped * tcp / m.ProbeInterval.Seconds()
 }
 
-// wronged returns the probability that some member declares a live suspect dead
+// lateRefutation returns the probability that some member declares a live suspect dead
 // before it receives the refutation.
-func (m medium) wronged(r *rand.Rand) float64 {
+func (m poolModel) lateRefutation(r *rand.Rand) float64 {
 	heard := spread(r, m, []seed{{0, 1}})
 	victim := 1
 	if m.live > 2 {
@@ -71,7 +71,7 @@ func (m medium) wronged(r *rand.Rand) float64 {
 	m.exhaust = true
 	refuted := spread(r, m, []seed{{at, 1}})
 	right := 1.0
-	for _, s := range heard.later(steps(m.suspicion())) {
+	for _, s := range heard.delayed(steps(m.suspicion())) {
 		right *= math.Pow(1-refuted.unaware(s.at, m.live), float64(s.members))
 	}
 	return 1 - right
@@ -80,7 +80,7 @@ func (m medium) wronged(r *rand.Rand) float64 {
 // unanswered returns the probability of losing the minimum number of echoes
 // that a verdict on a live node requires. The two watchers' round trips are
 // lost independently.
-func (m medium) unanswered(t gossip.Timing) float64 {
+func (m poolModel) unanswered(t gossip.Timing) float64 {
 	echoes := t.Echoes
 	if m.live > 2 {
 		echoes += t.OtherEchoes

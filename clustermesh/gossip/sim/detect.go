@@ -18,8 +18,8 @@ const (
 
 // accusation models how a pool declares failed members dead.
 type accusation struct {
-	heard *curve // spread of the suspicion
-	dead  *curve // spread of the declaration of death
+	suspected *curve // spread of the suspicion
+	dead      *curve // spread of the declaration of death
 }
 
 // first returns the step of the first declaration of death, by the first member
@@ -28,20 +28,20 @@ func (a *accusation) first() int { return a.dead.first }
 
 // accuse simulates the failure of some pool members at step 0. m.live must
 // exclude them.
-func accuse(r *rand.Rand, m medium, dead int) *accusation {
-	failed := missed(r, m, dead)
+func accuse(r *rand.Rand, m poolModel, dead int) *accusation {
+	failed := failedProbes(r, m, dead)
 	a := &accusation{}
 	for i := range failed {
 		failed[i].at += steps(m.ProbeInterval) // an indirect or TCP probe may succeed until then
 	}
-	a.heard = spread(r, m, failed)
-	a.dead = spread(r, m, a.heard.later(steps(m.suspicion())))
+	a.suspected = spread(r, m, failed)
+	a.dead = spread(r, m, a.suspected.delayed(steps(m.suspicion())))
 	return a
 }
 
-// later returns the curve as seeds delayed by the given steps, because each
+// delayed returns the curve as seeds delayed by the given steps, because each
 // member's suspicion times out independently.
-func (c *curve) later(by int) (seeds []seed) {
+func (c *curve) delayed(by int) (seeds []seed) {
 	before := 0
 	for i, known := range c.known {
 		if known > before {
@@ -52,15 +52,15 @@ func (c *curve) later(by int) (seeds []seed) {
 	return seeds
 }
 
-// few is the largest pool for which each member's probes are sampled. For
+// maxSampledPool is the largest pool for which each member's probes are sampled. For
 // larger pools, only the number of probes to dead members is.
-const few = 2000
+const maxSampledPool = 2000
 
-// missed returns the times of the probes to dead members that start a
+// failedProbes returns the times of the probes to dead members that start a
 // suspicion: the first, and those sent before news of its failure has spread.
-func missed(r *rand.Rand, m medium, dead int) []seed {
+func failedProbes(r *rand.Rand, m poolModel, dead int) []seed {
 	interval := steps(m.ProbeInterval)
-	if m.live <= few {
+	if m.live <= maxSampledPool {
 		return merge(firstProbes(r, m, dead, interval), 2*interval)
 	}
 	var found []seed
@@ -74,12 +74,12 @@ func missed(r *rand.Rand, m medium, dead int) []seed {
 }
 
 // firstProbes returns for each live member when it first probes a dead one.
-func firstProbes(r *rand.Rand, m medium, dead, interval int) []int {
+func firstProbes(r *rand.Rand, m poolModel, dead, interval int) []int {
 	out := make([]int, m.live)
 	for i := range out {
-		wait := turns(r, m.members-1)
+		wait := probesBefore(r, m.members-1)
 		for range dead - 1 {
-			wait = min(wait, turns(r, m.members-1))
+			wait = min(wait, probesBefore(r, m.members-1))
 		}
 		out[i] = r.IntN(interval) + wait*interval
 	}
@@ -87,9 +87,9 @@ func firstProbes(r *rand.Rand, m medium, dead, interval int) []int {
 	return out
 }
 
-// turns returns the number of probes that precede the one to a given member.
+// probesBefore returns the number of probes that precede the one to a given member.
 // The other members are probed in an order that is shuffled after each round.
-func turns(r *rand.Rand, others int) int {
+func probesBefore(r *rand.Rand, others int) int {
 	next, victim := r.IntN(others), r.IntN(others)
 	if victim >= next {
 		return victim - next
@@ -115,7 +115,7 @@ func merge(at []int, window int) (seeds []seed) {
 // verdict returns the step at which a node's failure is confirmed: the first of
 // its watchers has known of the accusation for the required datapath silence,
 // and the other has reported no response either.
-func verdict(r *rand.Rand, m medium, t gossip.Timing, a *accusation) int {
+func verdict(r *rand.Rand, m poolModel, t gossip.Timing, a *accusation) int {
 	heard := m.live
 	for _, rank := range distinct(r, watchers, m.live) {
 		heard = min(heard, rank)

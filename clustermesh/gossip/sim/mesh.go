@@ -14,19 +14,19 @@ import (
 const (
 	speakersPerCluster = 3 // nodes that are in the mesh pool
 	sampleSize         = 5 // nodes of another cluster that a speaker sends echoes to
-	// lookInterval is the longest time between an idle speaker's steps. Any
+	// idleStepInterval is the longest time between an idle speaker's steps. Any
 	// incoming event, such as a probe response, triggers one.
-	lookInterval = 100 * time.Millisecond
+	idleStepInterval = 100 * time.Millisecond
 )
 
 // mesh models clusters that are identical, except that their sizes may differ
 // by one node.
 type mesh struct {
-	nodes, clusters int
-	loss            float64
-	delay, far      int // one way within a cluster and between clusters, in steps
-	cluster, mesh   gossip.Profile
-	timing          gossip.Timing
+	nodes, clusters  int
+	loss             float64
+	delay, meshDelay int // one way within a cluster and between clusters, in steps
+	cluster, mesh    gossip.Profile
+	timing           gossip.Timing
 }
 
 // size returns how many nodes a cluster has.
@@ -38,22 +38,22 @@ func (w mesh) size(cluster int) int {
 	return n
 }
 
-func (w mesh) pool(cluster, dead int) medium {
+func (w mesh) pool(cluster, dead int) poolModel {
 	n := w.size(cluster)
-	return medium{Profile: w.cluster, members: n, live: n - dead, loss: w.loss, delay: w.delay}
+	return poolModel{Profile: w.cluster, members: n, live: n - dead, loss: w.loss, delay: w.delay}
 }
 
-// news returns the medium for Causeway's own updates.
-func (m medium) news() medium {
+// forUpdates returns the model for Causeway's own updates.
+func (m poolModel) forUpdates() poolModel {
 	m.urgent = urgentMembers
 	return m
 }
 
 func (w mesh) speakers() int { return min(speakersPerCluster, w.nodes/w.clusters) }
 
-func (w mesh) speakerPool(dead int) medium {
+func (w mesh) speakerPool(dead int) poolModel {
 	n := w.clusters * w.speakers()
-	return medium{Profile: w.mesh, members: n, live: n - dead, loss: w.loss, delay: w.far}
+	return poolModel{Profile: w.mesh, members: n, live: n - dead, loss: w.loss, delay: w.meshDelay}
 }
 
 // nodeDeath is the result of a node in the first cluster failing at step 0.
@@ -68,10 +68,10 @@ func (w mesh) killNode(r *rand.Rand) nodeDeath {
 	m := w.pool(0, 1)
 	a := accuse(r, m, 1)
 	d := nodeDeath{accused: a.first(), accusedAll: a.dead.last(), verdict: verdict(r, m, w.timing, a)}
-	own := spread(r, m.news(), []seed{{d.verdict, 1}})
+	own := spread(r, m.forUpdates(), []seed{{d.verdict, 1}})
 	d.reach(own)
 	if w.clusters > 1 {
-		w.toOthers(r, own, &d)
+		w.spreadToPeers(r, own, &d)
 	}
 	return d
 }
@@ -81,11 +81,11 @@ func (d *nodeDeath) reach(c *curve) {
 	d.missed = d.missed || len(c.late) > 0
 }
 
-// toOthers propagates an update from the first cluster to all nodes of the
+// spreadToPeers propagates an update from the first cluster to all nodes of the
 // others.
-func (w mesh) toOthers(r *rand.Rand, own *curve, d *nodeDeath) {
+func (w mesh) spreadToPeers(r *rand.Rand, own *curve, d *nodeDeath) {
 	k := w.speakers()
-	between := spread(r, w.speakerPool(0).news(), seedsOf(own, distinct(r, k, w.size(0)-1)))
+	between := spread(r, w.speakerPool(0).forUpdates(), seedsOf(own, distinct(r, k, w.size(0)-1)))
 	// The first mesh pool member to learn it is always in the first cluster.
 	ranks := r.Perm(w.clusters*k - 1)
 	for i := range ranks {
@@ -93,7 +93,7 @@ func (w mesh) toOthers(r *rand.Rand, own *curve, d *nodeDeath) {
 	}
 	for c := 1; c < w.clusters; c++ {
 		its := ranks[(c-1)*k : c*k]
-		d.reach(spread(r, w.pool(c, 0).news(), seedsOf(between, its)))
+		d.reach(spread(r, w.pool(c, 0).forUpdates(), seedsOf(between, its)))
 	}
 }
 
@@ -133,7 +133,7 @@ func (w mesh) killCluster(r *rand.Rand) clusterDeath {
 		if c == 1 || at < d.verdict {
 			d.verdict = at
 		}
-		d.everywhere = max(d.everywhere, spread(r, w.pool(c, 0).news(), []seed{{at, 1}}).last())
+		d.everywhere = max(d.everywhere, spread(r, w.pool(c, 0).forUpdates(), []seed{{at, 1}}).last())
 	}
 	return d
 }
@@ -141,16 +141,16 @@ func (w mesh) killCluster(r *rand.Rand) clusterDeath {
 // stale returns when a speaker first sends an echo to a cluster that fails at
 // step 0, because no member has answered its probes for ClusterStale. If the
 // members had not been probed for a long time, echo replies count instead.
-func (w mesh) stale(r *rand.Rand, m medium) int {
+func (w mesh) stale(r *rand.Rand, m poolModel) int {
 	interval, after := steps(m.ProbeInterval), steps(w.timing.ClusterStale)
-	look := r.IntN(steps(lookInterval))
+	look := r.IntN(steps(idleStepInterval))
 	ago := r.IntN(interval) + interval*geometric(r, w.answered(m))
-	return w.far - ago%(after+look+2*w.far) + after + look // replies sent before the failure arrive after it
+	return w.meshDelay - ago%(after+look+2*w.meshDelay) + after + look // replies sent before the failure arrive after it
 }
 
 // answered returns the fraction of a speaker's probes that are answered by
 // members of one given other cluster.
-func (w mesh) answered(m medium) float64 {
+func (w mesh) answered(m poolModel) float64 {
 	return float64(w.speakers()) / float64(m.members-1) * (1 - w.loss) * (1 - w.loss)
 }
 
@@ -160,7 +160,7 @@ func (w mesh) answered(m medium) float64 {
 // loss.
 func (w mesh) echoes() float64 {
 	m := w.speakerPool(0)
-	period := w.timing.ClusterStale + lookInterval/2 + 2*time.Duration(w.far)*step
+	period := w.timing.ClusterStale + idleStepInterval/2 + 2*time.Duration(w.meshDelay)*step
 	turn, often := w.answered(m), 0.0 // often: per answered probe
 	for n := 1.0; n <= 1000; n++ {    // with 255 clusters, terms are negligible after a few hundred
 		often += math.Pow(1-turn, math.Floor(n*float64(period)/float64(m.ProbeInterval)))

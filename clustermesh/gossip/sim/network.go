@@ -44,7 +44,7 @@ func newNetwork(delay time.Duration) *network {
 	return &network{delay: delay, nodes: map[string]*transport{}}
 }
 
-func (n *network) lose(share float64) { n.loss.Store(math.Float64bits(share)) }
+func (n *network) setLoss(share float64) { n.loss.Store(math.Float64bits(share)) }
 
 // transport is one member's end of a network. It counts the member's outgoing
 // traffic.
@@ -119,8 +119,8 @@ func (t *transport) kill() {
 	}
 }
 
-// own registers a connection to be closed when the member is killed.
-func (t *transport) own(c net.Conn) *stream {
+// track registers a connection to be closed when the member is killed.
+func (t *transport) track(c net.Conn) *stream {
 	s := &stream{Conn: c, end: t}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -139,7 +139,7 @@ func (s *stream) Close() error {
 	return s.Conn.Close()
 }
 
-func (t *transport) silent() bool {
+func (t *transport) isDead() bool {
 	select {
 	case <-t.done:
 		return true
@@ -168,7 +168,7 @@ func (t *transport) count(b int)                                         { t.sen
 func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	to, err := t.net.find(a)
 	now := time.Now()
-	if err != nil || t.silent() {
+	if err != nil || t.isDead() {
 		return now, err
 	}
 	t.count(len(b))
@@ -181,7 +181,7 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 }
 
 func (t *transport) receive(b []byte, from net.Addr) {
-	if t.silent() {
+	if t.isDead() {
 		return
 	}
 	select {
@@ -202,15 +202,15 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	for t.net.losesRoundTrip() {
 		wait += lostSYN
 	}
-	if to.silent() || wait > timeout {
+	if to.isDead() || wait > timeout {
 		t.sleep(timeout)
 		return nil, fmt.Errorf("%s: %w", a.Name, os.ErrDeadlineExceeded)
 	}
 	t.sleep(wait)
 	here, there := net.Pipe()
 	select {
-	case to.streams <- to.own(there):
-		return t.own(here), nil
+	case to.streams <- to.track(there):
+		return t.track(here), nil
 	default:
 		return nil, errors.New("too many connections wait at " + a.Name)
 	}

@@ -18,16 +18,16 @@ func binomial(r *rand.Rand, n int, p float64) int {
 	case p > 0.5:
 		return n - binomial(r, n, 1-p)
 	case float64(n)*p < 16:
-		return byWaiting(r, n, p)
+		return binomialByGaps(r, n, p)
 	}
 	mean := float64(n) * p
 	x := math.Round(mean + math.Sqrt(mean*(1-p))*r.NormFloat64())
 	return int(min(max(x, 0), float64(n)))
 }
 
-// byWaiting counts successes by sampling the geometrically distributed gaps
+// binomialByGaps counts successes by sampling the geometrically distributed gaps
 // between them.
-func byWaiting(r *rand.Rand, n int, p float64) (successes int) {
+func binomialByGaps(r *rand.Rand, n int, p float64) (successes int) {
 	scale := 1 / math.Log1p(-p)
 	for at := 0.0; ; successes++ {
 		at += math.Floor(math.Log(1-r.Float64())*scale) + 1

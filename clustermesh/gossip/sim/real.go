@@ -24,7 +24,7 @@ const (
 type pool struct {
 	net     *network
 	members []*member
-	log     *deaths
+	log     *deathLog
 }
 
 type member struct {
@@ -32,35 +32,35 @@ type member struct {
 	transport *transport
 }
 
-// deaths records which members were declared dead, by which others, and when.
-type deaths struct {
+// deathLog records which members were declared dead, by which others, and when.
+type deathLog struct {
 	mu       sync.Mutex
-	told     map[string]map[string]time.Time // accused → accuser → when
+	declared map[string]map[string]time.Time // accused → accuser → when
 	last     map[string]time.Time            // accused → when
 	episodes int                             // declarations about one member in quick succession count once
-	news     chan struct{}                   // capacity 1; signals a change in told
+	changed  chan struct{}                   // capacity 1; signals a change in declared
 }
 
-// together is the longest gap between declarations in the same episode.
-const together = 2 * time.Second
+// episodeGap is the longest gap between declarations in the same episode.
+const episodeGap = 2 * time.Second
 
-func newDeaths() *deaths {
-	return &deaths{told: map[string]map[string]time.Time{}, last: map[string]time.Time{}, news: make(chan struct{}, 1)}
+func newDeathLog() *deathLog {
+	return &deathLog{declared: map[string]map[string]time.Time{}, last: map[string]time.Time{}, changed: make(chan struct{}, 1)}
 }
 
-func (d *deaths) note(accused, by string) {
+func (d *deathLog) record(accused, by string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.told[accused] == nil {
-		d.told[accused] = map[string]time.Time{}
+	if d.declared[accused] == nil {
+		d.declared[accused] = map[string]time.Time{}
 	}
 	now := time.Now()
-	if now.Sub(d.last[accused]) > together {
+	if now.Sub(d.last[accused]) > episodeGap {
 		d.episodes++
 	}
-	d.told[accused][by], d.last[accused] = now, now
+	d.declared[accused][by], d.last[accused] = now, now
 	select {
-	case d.news <- struct{}{}:
+	case d.changed <- struct{}{}:
 	default:
 	}
 }
@@ -68,18 +68,18 @@ func (d *deaths) note(accused, by string) {
 // events receives one member's memberlist events.
 type events struct {
 	of  string
-	log *deaths
+	log *deathLog
 }
 
 func (e events) NotifyJoin(*memberlist.Node)    {}
 func (e events) NotifyUpdate(*memberlist.Node)  {}
-func (e events) NotifyLeave(n *memberlist.Node) { e.log.note(n.Name, e.of) }
+func (e events) NotifyLeave(n *memberlist.Node) { e.log.record(n.Name, e.of) }
 
-// load simulates Causeway's payloads with incompressible bytes.
-type load struct{}
+// payloadDelegate simulates Causeway's payloads with incompressible bytes.
+type payloadDelegate struct{}
 
-// noise returns n random bytes.
-func noise(n int) []byte {
+// randomBytes returns n random bytes.
+func randomBytes(n int) []byte {
 	b := make([]byte, n)
 	for i := range b {
 		b[i] = byte(rand.Uint32())
@@ -87,18 +87,18 @@ func noise(n int) []byte {
 	return b
 }
 
-func (load) AckPayload() []byte                                         { return noise(ackPayload) }
-func (load) NotifyPingComplete(*memberlist.Node, time.Duration, []byte) {}
-func (load) NodeMeta(int) []byte                                        { return noise(metaBytes) }
-func (load) NotifyMsg([]byte)                                           {}
-func (load) GetBroadcasts(int, int) [][]byte                            { return nil }
-func (load) LocalState(bool) []byte                                     { return nil }
-func (load) MergeRemoteState([]byte, bool)                              {}
+func (payloadDelegate) AckPayload() []byte                                         { return randomBytes(ackPayload) }
+func (payloadDelegate) NotifyPingComplete(*memberlist.Node, time.Duration, []byte) {}
+func (payloadDelegate) NodeMeta(int) []byte                                        { return randomBytes(metaBytes) }
+func (payloadDelegate) NotifyMsg([]byte)                                           {}
+func (payloadDelegate) GetBroadcasts(int, int) [][]byte                            { return nil }
+func (payloadDelegate) LocalState(bool) []byte                                     { return nil }
+func (payloadDelegate) MergeRemoteState([]byte, bool)                              {}
 
 // newPool starts n members that know each other, on a network that loses
 // nothing yet. It must be closed.
 func newPool(ctx context.Context, n int, delay time.Duration, profile gossip.Profile) (*pool, error) {
-	p := &pool{net: newNetwork(delay), log: newDeaths()}
+	p := &pool{net: newNetwork(delay), log: newDeathLog()}
 	for i := range n {
 		// memberlist's tickers start with the member. Stagger them, as they are
 		// on real nodes.
@@ -120,7 +120,7 @@ func (p *pool) add(name string, profile gossip.Profile) error {
 	c := memberlist.DefaultLANConfig()
 	profile.Apply(c)
 	c.Name, c.Label, c.Transport, c.LogOutput = name, "mesh", t, io.Discard
-	c.Events, c.Ping, c.Delegate, c.RequireNodeNames = events{name, p.log}, load{}, load{}, true
+	c.Events, c.Ping, c.Delegate, c.RequireNodeNames = events{name, p.log}, payloadDelegate{}, payloadDelegate{}, true
 	c.SecretKey = make([]byte, 32) // enables encryption; the value is irrelevant
 	m, err := memberlist.Create(c)
 	if err != nil {
@@ -145,19 +145,19 @@ func (p *pool) joinAny(m *memberlist.Memberlist, name string) (err error) {
 	return fmt.Errorf("join member %s: %w", name, err)
 }
 
-// settling is the timeout for members to discover each other, which normally
+// convergeTimeout is the timeout for members to discover each other, which normally
 // takes a second.
-const settling = time.Minute
+const convergeTimeout = time.Minute
 
-// settle waits until every member knows all of them.
-func (p *pool) settle(ctx context.Context) error {
+// awaitConvergence waits until every member knows all of them.
+func (p *pool) awaitConvergence(ctx context.Context) error {
 	began := time.Now()
 	for _, m := range p.members {
 		for m.NumMembers() < len(p.members) {
-			if time.Since(began) > settling {
+			if time.Since(began) > convergeTimeout {
 				return fmt.Errorf(
 					"%d real members still do not know each other after %v: this machine is too busy for so many",
-					len(p.members), settling)
+					len(p.members), convergeTimeout)
 			}
 			if err := wait.SleepErr(ctx, 50*time.Millisecond); err != nil {
 				return err
@@ -169,9 +169,9 @@ func (p *pool) settle(ctx context.Context) error {
 	return wait.SleepErr(ctx, 3*time.Second)
 }
 
-// unheard is the timeout for the last member to learn of a death. A push/pull
+// propagationTimeout is the timeout for the last member to learn of a death. A push/pull
 // sync has happened by then.
-const unheard = 30 * time.Second
+const propagationTimeout = 30 * time.Second
 
 // kill kills the last member, and returns how long the first and the last of
 // the others took to declare it dead.
@@ -184,7 +184,7 @@ func (p *pool) kill(ctx context.Context) (first, all time.Duration, err error) {
 	if err := victim.Shutdown(); err != nil {
 		return 0, 0, err
 	}
-	deadline := time.NewTimer(unheard)
+	deadline := time.NewTimer(propagationTimeout)
 	defer deadline.Stop()
 	for {
 		first, all, known := p.log.since(victim.transport.name, at)
@@ -192,7 +192,7 @@ func (p *pool) kill(ctx context.Context) (first, all time.Duration, err error) {
 			return first, all, nil
 		}
 		select {
-		case <-p.log.news:
+		case <-p.log.changed:
 		case <-deadline.C: // a member that had just wrongly declared it dead does not do so again
 			return first, all, nil
 		case <-ctx.Done():
@@ -203,10 +203,10 @@ func (p *pool) kill(ctx context.Context) (first, all time.Duration, err error) {
 
 // since returns how long after at the accused was first and last declared dead,
 // and by how many others.
-func (d *deaths) since(accused string, at time.Time) (first, last time.Duration, known int) {
+func (d *deathLog) since(accused string, at time.Time) (first, last time.Duration, known int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for by, when := range d.told[accused] {
+	for by, when := range d.declared[accused] {
 		took := when.Sub(at)
 		if by == accused || took < 0 {
 			continue
@@ -221,7 +221,7 @@ func (d *deaths) since(accused string, at time.Time) (first, last time.Duration,
 
 // accusations returns the number of episodes in which a member was declared
 // dead.
-func (d *deaths) accusations() int {
+func (d *deathLog) accusations() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.episodes

@@ -198,7 +198,7 @@ func Run(ctx context.Context, o Options) ([]Row, error) {
 func (o Options) mesh(row *Row) mesh {
 	return mesh{
 		nodes: row.Nodes, clusters: row.Clusters, loss: row.Loss,
-		delay: max(1, steps(o.RTT/2)), far: max(1, steps(o.MeshRTT/2)),
+		delay: max(1, steps(o.RTT/2)), meshDelay: max(1, steps(o.MeshRTT/2)),
 		cluster: o.Cluster, mesh: o.Mesh, timing: o.Timing,
 	}
 }
@@ -209,7 +209,7 @@ func (o Options) simulate(ctx context.Context, row *Row) error {
 	r := rand.New(rand.NewPCG(o.Seed, uint64(row.Nodes)<<32|uint64(row.Clusters)<<16|uint64(row.Loss*10_000)))
 	w := o.mesh(row)
 	var accused, detected, everywhere, cluster []int
-	wronged, missed := 0.0, 0
+	lateRefutations, missed := 0.0, 0
 	for range o.Trials {
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -219,7 +219,7 @@ func (o Options) simulate(ctx context.Context, row *Row) error {
 		if d.missed {
 			missed++
 		}
-		wronged += w.pool(0, 0).wronged(r)
+		lateRefutations += w.pool(0, 0).lateRefutation(r)
 		if w.clusters > 1 {
 			cluster = append(cluster, w.killCluster(r).everywhere)
 		}
@@ -231,7 +231,7 @@ func (o Options) simulate(ctx context.Context, row *Row) error {
 		row.ClusterEverywhere = &q
 	}
 	w.costs(row)
-	w.mistakes(row, wronged)
+	w.falsePositives(row, lateRefutations)
 	return nil
 }
 
@@ -243,14 +243,14 @@ func (w mesh) costs(row *Row) {
 	if w.clusters > 1 {
 		row.SpeakerBytesPerSecond += w.speakerPool(0).idle().bytes + w.echoes()*echoBytes
 	}
-	row.BytesPerChange = m.news().perChange()
+	row.BytesPerChange = m.forUpdates().perChange()
 }
 
-// mistakes fills in the false positive rates. wronged is the sum, over all
+// falsePositives fills in the false positive rates. lateRefutations is the sum, over all
 // trials, of the probability that a live suspect is declared dead.
-func (w mesh) mistakes(row *Row, wronged float64) {
+func (w mesh) falsePositives(row *Row, lateRefutations float64) {
 	m := w.pool(0, 0)
-	perSecond := m.suspicions() * wronged / float64(row.Trials)
+	perSecond := m.suspicions() * lateRefutations / float64(row.Trials)
 	row.FalseAccusationsPerHour = perSecond * hour
 	row.FalseQuarantinesPerDay = perSecond * m.unanswered(w.timing) * day
 }

@@ -155,7 +155,7 @@ func TestCurve(t *testing.T) {
 			t.Errorf("rank %d learns at %d, want %d", rank, got, want)
 		}
 	}
-	if got, want := c.later(5), []seed{{15, 1}, {17, 2}}; !reflect.DeepEqual(got, want) {
+	if got, want := c.delayed(5), []seed{{15, 1}, {17, 2}}; !reflect.DeepEqual(got, want) {
 		t.Errorf("later: got %v, want %v", got, want)
 	}
 	if c.last() != 50 {
@@ -167,7 +167,7 @@ func TestEachMemberIsProbedOncePerRound(t *testing.T) {
 	const others, draws = 9, 20_000
 	r, longest := random(), 0
 	for range draws {
-		longest = max(longest, turns(r, others))
+		longest = max(longest, probesBefore(r, others))
 	}
 	if want := 2*others - 2; longest > want+1 || longest < want-2 {
 		t.Errorf("the longest wait was %d probes of others, want about %d", longest, want)

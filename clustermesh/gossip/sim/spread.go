@@ -22,8 +22,8 @@ const (
 	pushPullThreshold = 32 // pool size above which push/pull syncs become less frequent
 )
 
-// medium describes a pool through which an update spreads.
-type medium struct {
+// poolModel describes a pool through which an update spreads.
+type poolModel struct {
 	gossip.Profile
 	members int     // as counted by memberlist, including recently failed members
 	live    int     // members that can receive and forward updates
@@ -36,22 +36,22 @@ type medium struct {
 	exhaust bool
 }
 
-// copies returns how many times a member sends an update: memberlist's
+// retransmitLimit returns how many times a member sends an update: memberlist's
 // retransmitLimit.
-func (m medium) copies() int {
+func (m poolModel) retransmitLimit() int {
 	return m.RetransmitMult * int(math.Ceil(math.Log10(float64(m.members+1))))
 }
 
 // suspicion is how long a suspect has to refute: memberlist's suspicionTimeout,
 // the minimum of which applies from the start while SuspicionMult is 2 or less.
-func (m medium) suspicion() time.Duration {
+func (m poolModel) suspicion() time.Duration {
 	scale := math.Max(1, math.Log10(math.Max(1, float64(m.members))))
 	return time.Duration(float64(m.SuspicionMult) * scale * float64(m.ProbeInterval))
 }
 
 // pushPull returns the interval between a member's push/pull syncs:
 // memberlist's pushPullScale.
-func (m medium) pushPull() time.Duration {
+func (m poolModel) pushPull() time.Duration {
 	if m.members <= pushPullThreshold {
 		return m.PushPullInterval
 	}
@@ -127,20 +127,20 @@ func (s *sends) total() (packets int) {
 	return packets
 }
 
-// spreading simulates one update's propagation through a pool, step by step. It
+// propagation simulates one update's propagation through a pool, step by step. It
 // counts members instead of tracking each, so a million cost the same as a
 // hundred.
 //
 // It follows memberlist's rules. Every GossipInterval, at its own phase, a
 // member with the update sends it to GossipNodes members. Probes and acks carry
-// it too. The member stops after copies() transmissions.
-type spreading struct {
-	m        medium
+// it too. The member stops after retransmitLimit() transmissions.
+type propagation struct {
+	m        poolModel
 	r        *rand.Rand
 	unknown  int
 	cohorts  [][]int // member counts, by [gossip tick phase][ticks since learning]
 	active   int     // members in cohorts
-	flying   []sends // ring buffer, by step of arrival
+	arrivals []sends // ring buffer, by step of arrival
 	inFlight int
 	hit      []uint64 // bitmap of members first reached in this step; small pools only
 	missing  float64  // log probability that a given member has not been reached
@@ -148,16 +148,16 @@ type spreading struct {
 
 // spread simulates the propagation of an update from seeds, which must be in
 // ascending order of time. A seed that already has the update has no effect.
-func spread(r *rand.Rand, m medium, seeds []seed) *curve {
-	s := newSpreading(r, m)
+func spread(r *rand.Rand, m poolModel, seeds []seed) *curve {
+	s := newPropagation(r, m)
 	c := &curve{first: seeds[0].at, known: make([]int, 0, 128)}
 	due := 0 // members in the seeds processed so far
 	for at := c.first; (s.unknown > 0 || m.exhaust) &&
-		(s.busy() || len(seeds) > 0 && seeds[0].at <= at+patience); at++ {
+		(s.busy() || len(seeds) > 0 && seeds[0].at <= at+maxStallSteps); at++ {
 		learnt := s.arrive(at)
 		for len(seeds) > 0 && seeds[0].at <= at {
 			// Earlier seeds have the update. Any other member may have it too.
-			fresh := s.still(seeds[0].members, due)
+			fresh := s.uninformed(seeds[0].members, due)
 			s.unknown -= fresh
 			due += seeds[0].members
 			learnt += fresh
@@ -165,7 +165,7 @@ func spread(r *rand.Rand, m medium, seeds []seed) *curve {
 			seeds = seeds[1:]
 		}
 		s.send(at)
-		s.begin(learnt)
+		s.assignPhases(learnt)
 		c.known = append(c.known, m.live-s.unknown)
 		c.missing = append(c.missing, s.missing)
 	}
@@ -173,47 +173,47 @@ func spread(r *rand.Rand, m medium, seeds []seed) *curve {
 	return c
 }
 
-// patience is the number of steps that a stalled simulation waits for its next
+// maxStallSteps is the number of steps that a stalled simulation waits for its next
 // seed. A later seed learned the update by a push/pull sync, which reaches all
 // other members just as soon.
-const patience = 200
+const maxStallSteps = 200
 
-// bitmapped is the largest pool for which the members reached in a step are
+// maxBitmapPool is the largest pool for which the members reached in a step are
 // tracked individually. In larger pools, duplicates are rare.
-const bitmapped = 4096
+const maxBitmapPool = 4096
 
-func newSpreading(r *rand.Rand, m medium) *spreading {
-	s := &spreading{m: m, r: r, unknown: m.live, cohorts: make([][]int, m.phases()), flying: make([]sends, m.delay+1)}
+func newPropagation(r *rand.Rand, m poolModel) *propagation {
+	s := &propagation{m: m, r: r, unknown: m.live, cohorts: make([][]int, m.phases()), arrivals: make([]sends, m.delay+1)}
 	ticks := m.ticks()
 	counts := make([]int, ticks*len(s.cohorts))
 	for i := range s.cohorts {
 		s.cohorts[i] = counts[i*ticks : (i+1)*ticks]
 	}
-	if m.members <= bitmapped {
+	if m.members <= maxBitmapPool {
 		s.hit = make([]uint64, (m.members+63)/64)
 	}
 	return s
 }
 
 // busy reports whether the update is still spreading.
-func (s *spreading) busy() bool { return s.active > 0 || s.inFlight > 0 }
+func (s *propagation) busy() bool { return s.active > 0 || s.inFlight > 0 }
 
 // phases returns the number of steps at which a gossip tick can fall.
-func (m medium) phases() int { return max(1, int(m.GossipInterval/step)) }
+func (m poolModel) phases() int { return max(1, int(m.GossipInterval/step)) }
 
 // perTick returns the copies that a member sends per GossipInterval, in its
 // gossip tick and with its probes and acks.
-func (m medium) perTick() float64 {
-	return float64(m.fan()) + 2*float64(m.GossipInterval)/float64(m.ProbeInterval)
+func (m poolModel) perTick() float64 {
+	return float64(m.fanout()) + 2*float64(m.GossipInterval)/float64(m.ProbeInterval)
 }
 
-func (m medium) fan() int { return min(m.GossipNodes, m.members-1, maxFan) }
+func (m poolModel) fanout() int { return min(m.GossipNodes, m.members-1, maxFan) }
 
 // ticks returns the number of ticks for which a member retransmits an update.
-func (m medium) ticks() int { return int(math.Ceil(float64(m.copies()) / m.perTick())) }
+func (m poolModel) ticks() int { return int(math.Ceil(float64(m.retransmitLimit()) / m.perTick())) }
 
-// still returns how many members of a new seed do not have the update yet.
-func (s *spreading) still(members, due int) int {
+// uninformed returns how many members of a new seed do not have the update yet.
+func (s *propagation) uninformed(members, due int) int {
 	others := s.m.live - due
 	if others <= 0 {
 		return 0
@@ -223,10 +223,10 @@ func (s *spreading) still(members, due int) int {
 
 // arrive delivers this step's packets, and returns the number of members that
 // learn the update from them.
-func (s *spreading) arrive(at int) (learnt int) {
-	slot := at % len(s.flying)
-	packets := s.flying[slot]
-	s.flying[slot] = sends{}
+func (s *propagation) arrive(at int) (learnt int) {
+	slot := at % len(s.arrivals)
+	packets := s.arrivals[slot]
+	s.arrivals[slot] = sends{}
 	total := packets.total()
 	if total == 0 {
 		return 0
@@ -246,7 +246,7 @@ func (s *spreading) arrive(at int) (learnt int) {
 
 // missed returns the log probability that none of the packets reaches a given
 // member.
-func (s *spreading) missed(packets sends) (log float64) {
+func (s *propagation) missed(packets sends) (log float64) {
 	for b, n := range packets {
 		if n > 0 {
 			log += float64(n) * math.Log1p(-min(1-1e-12, float64(b)*(1-s.m.loss)/float64(s.m.members-1)))
@@ -257,7 +257,7 @@ func (s *spreading) missed(packets sends) (log float64) {
 
 // hits samples the packets' targets, and returns the number of members reached
 // for the first time.
-func (s *spreading) hits(packets sends) (learnt int) {
+func (s *propagation) hits(packets sends) (learnt int) {
 	clear(s.hit)
 	for b, n := range packets {
 		for range n {
@@ -269,7 +269,7 @@ func (s *spreading) hits(packets sends) (learnt int) {
 
 // sendTo samples distinct targets for one member's packets, and returns the
 // number reached for the first time.
-func (s *spreading) sendTo(packets int) (learnt int) {
+func (s *propagation) sendTo(packets int) (learnt int) {
 	var targets [maxFan]int
 	for i := 0; i < packets; {
 		target := s.r.IntN(s.m.members - 1)
@@ -291,7 +291,7 @@ func (s *spreading) sendTo(packets int) (learnt int) {
 
 // send simulates the gossip of members whose tick is due, and the probes and
 // acks of some others.
-func (s *spreading) send(at int) {
+func (s *propagation) send(at int) {
 	var out sends
 	out[1] = binomial(s.r, s.active, 2*float64(step)/float64(s.m.ProbeInterval))
 	cohort := s.cohorts[at%len(s.cohorts)]
@@ -305,33 +305,33 @@ func (s *spreading) send(at int) {
 	cohort[0] = 0
 	// The oldest cohort has sent its last copies, and the others have advanced
 	// by one tick.
-	s.fly(at, out)
+	s.enqueue(at, out)
 }
 
 // push simulates members sending an urgent update immediately.
-func (s *spreading) push(at, members int) {
+func (s *propagation) push(at, members int) {
 	if s.m.urgent > 0 {
 		var out sends
 		out[min(s.m.urgent, s.m.members-1, maxFan)] = members
-		s.fly(at, out)
+		s.enqueue(at, out)
 	}
 }
 
-func (s *spreading) fly(at int, out sends) {
+func (s *propagation) enqueue(at int, out sends) {
 	s.inFlight += out.total()
-	s.flying[(at+s.m.delay)%len(s.flying)].add(out)
+	s.arrivals[(at+s.m.delay)%len(s.arrivals)].add(out)
 }
 
 // tick returns the packets that members send in their k-th tick, counting from
 // 0.
-func (s *spreading) tick(k, members int) (out sends) {
+func (s *propagation) tick(k, members int) (out sends) {
 	if members == 0 {
 		return out
 	}
-	left := float64(s.m.copies()) - float64(k)*s.m.perTick()
-	whole := min(int(left), s.m.fan())
+	left := float64(s.m.retransmitLimit()) - float64(k)*s.m.perTick()
+	whole := min(int(left), s.m.fanout())
 	more := 0
-	if whole < s.m.fan() {
+	if whole < s.m.fanout() {
 		more = binomial(s.r, members, left-float64(int(left)))
 		out[whole+1] += more
 	}
@@ -339,9 +339,9 @@ func (s *spreading) tick(k, members int) (out sends) {
 	return out
 }
 
-// begin assigns random tick phases to members that have just learned the
+// assignPhases assigns random tick phases to members that have just learned the
 // update.
-func (s *spreading) begin(members int) {
+func (s *propagation) assignPhases(members int) {
 	s.active += members
 	left := len(s.cohorts) // phases
 	for ; left > 1 && members > 20*left; left-- {
@@ -357,7 +357,7 @@ func (s *spreading) begin(members int) {
 // exchange returns the steps at which members missed by gossip learn the
 // update, by their own next push/pull sync or one that another member starts
 // with them.
-func (s *spreading) exchange(from int) (late []int) {
+func (s *propagation) exchange(from int) (late []int) {
 	interval := float64(s.m.pushPull()) / float64(step)
 	for range s.unknown {
 		own, chosen := s.r.Float64()*interval, s.r.ExpFloat64()*interval

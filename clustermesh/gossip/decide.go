@@ -51,9 +51,9 @@ func DefaultTiming() Timing {
 	}
 }
 
-// findings holds all inputs to a verdict on a node: its memberlist state, local
+// evidence holds all inputs to a verdict on a node: its memberlist state, local
 // and remote echo results, and the current verdict.
-type findings struct {
+type evidence struct {
 	// Member is true if the node is in the cluster pool. Otherwise Missing is
 	// how long it has been absent, and Announced is true if it left gracefully.
 	Member    bool
@@ -68,47 +68,47 @@ type findings struct {
 	Answers bool
 	// Others holds recent observations from other nodes. Available is the
 	// number of nodes that could be queried.
-	Others    []otherFinding
+	Others    []remoteEvidence
 	Available int
 	// Now is the current verdict, and For is its age.
 	Now identity.LivenessState
 	For time.Duration
 }
 
-type otherFinding struct {
+type remoteEvidence struct {
 	Answers bool
 	Echoes  uint32
 }
 
-// judge returns the verdict for findings and its reason, or f.Now if nothing
+// decideNode returns the verdict for findings and its reason, or f.Now if nothing
 // changes. It is the only place that decides a node's liveness. An agent
 // failure is not a node failure: the node stays in service as long as any node
 // gets an echo reply from its datapath.
-func judge(f findings, t Timing) (identity.LivenessState, string) {
+func decideNode(f evidence, t Timing) (identity.LivenessState, string) {
 	switch {
 	case f.Member:
 		return identity.NodeAlive, ""
 	case f.Announced && f.Draining:
 		return identity.NodeLeft, "drained, and its agent was stopped"
 	case f.Answers:
-		return judgeAgent(f, t)
+		return decideAgent(f, t)
 	case f.Silence < t.Silence || f.Echoes < t.Echoes || !f.confirmed(t):
 		return f.Now, ""
 	}
 	switch f.Now {
 	case identity.NodeAlive, identity.NodeAgentDown:
-		return identity.NodeSuspect, f.silence()
+		return identity.NodeSuspect, f.silenceReason()
 	case identity.NodeSuspect:
 		if f.For >= t.Dead {
-			return identity.NodeDead, f.silence()
+			return identity.NodeDead, f.silenceReason()
 		}
 	}
 	return f.Now, ""
 }
 
-// judgeAgent decides on a node that is not in its pool but whose datapath
+// decideAgent decides on a node that is not in its pool but whose datapath
 // responds.
-func judgeAgent(f findings, t Timing) (identity.LivenessState, string) {
+func decideAgent(f evidence, t Timing) (identity.LivenessState, string) {
 	if f.Now == identity.NodeAlive && !f.Announced && f.Missing < t.Patience {
 		return f.Now, ""
 	}
@@ -120,7 +120,7 @@ func judgeAgent(f findings, t Timing) (identity.LivenessState, string) {
 
 // confirmed reports whether another node also gets no response, and none gets
 // one. It is also true if no other node is available.
-func (f findings) confirmed(t Timing) bool {
+func (f evidence) confirmed(t Timing) bool {
 	agree := 0
 	for _, o := range f.Others {
 		if o.Answers {
@@ -133,7 +133,7 @@ func (f findings) confirmed(t Timing) bool {
 	return agree > 0 || f.Available == 0
 }
 
-func (f findings) silence() string {
+func (f evidence) silenceReason() string {
 	others := "no other node could check"
 	if f.Available > 0 {
 		others = fmt.Sprintf("%d more got no response either", len(f.Others))
@@ -156,15 +156,15 @@ type reachability struct {
 	Now     identity.ReachState
 }
 
-// judgeCluster returns a speaker's vote on a cluster. The state of the
+// decideCluster returns a speaker's vote on a cluster. The state of the
 // cluster's etcd and API is irrelevant.
-func judgeCluster(r reachability, t Timing) identity.ReachState {
-	patience := t.ClusterSilence
+func decideCluster(r reachability, t Timing) identity.ReachState {
+	timeout := t.ClusterSilence
 	if !r.Heard {
-		patience = t.ClusterStart
+		timeout = t.ClusterStart
 	}
 	switch {
-	case r.Silence >= patience && r.Echoes >= t.Echoes:
+	case r.Silence >= timeout && r.Echoes >= t.Echoes:
 		return identity.Unreachable
 	case !r.Heard || r.Silence >= t.ClusterSilence:
 		return r.Now

@@ -13,11 +13,11 @@ import (
 // TestJudge: an agent's death is not its node's, and nobody is given up by one witness, too early, or against an answer.
 func TestJudge(t *testing.T) {
 	timing := DefaultTiming()
-	silent := findings{
+	silent := evidence{
 		Missing: time.Second, Silence: 1200 * time.Millisecond, Echoes: 8, Available: 2,
-		Others: []otherFinding{{Echoes: 5}}, Now: identity.NodeAlive,
+		Others: []remoteEvidence{{Echoes: 5}}, Now: identity.NodeAlive,
 	}
-	with := func(change func(*findings)) findings {
+	with := func(change func(*evidence)) evidence {
 		f := silent
 		f.Others = slices.Clone(f.Others)
 		change(&f)
@@ -25,31 +25,31 @@ func TestJudge(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name string
-		in   findings
+		in   evidence
 		want identity.LivenessState
 	}{
 		{"silent in every way, as another one says too", silent, identity.NodeSuspect},
-		{"silent for less than a second", with(func(f *findings) { f.Silence = time.Second }), identity.NodeAlive},
-		{"silent, but hardly asked", with(func(f *findings) { f.Echoes = 3 }), identity.NodeAlive},
-		{"nobody else has said anything yet", with(func(f *findings) { f.Others = nil }), identity.NodeAlive},
-		{"the other one has hardly asked", with(func(f *findings) { f.Others[0].Echoes = 2 }), identity.NodeAlive},
-		{"another one gets answers", with(func(f *findings) { f.Others = []otherFinding{{Echoes: 9}, {Answers: true}} }), identity.NodeAlive},
-		{"nobody is there to ask", with(func(f *findings) { f.Others, f.Available = nil, 0 }), identity.NodeSuspect},
-		{"its agent was down, and now the node is", with(func(f *findings) { f.Now = identity.NodeAgentDown }), identity.NodeSuspect},
-		{"its agent was stopped as announced, and then the node went", with(func(f *findings) { f.Now, f.Announced = identity.NodeAgentDown, true }), identity.NodeSuspect},
-		{"suspect for a while", with(func(f *findings) { f.Now, f.For = identity.NodeSuspect, timing.Dead }), identity.NodeDead},
-		{"suspect for a moment", with(func(f *findings) { f.Now, f.For = identity.NodeSuspect, time.Second }), identity.NodeSuspect},
-		{"dead stays dead", with(func(f *findings) { f.Now, f.For = identity.NodeDead, time.Hour }), identity.NodeDead},
-		{"echoes come back at once", findings{Missing: time.Second, Answers: true, Now: identity.NodeAlive, Available: 2}, identity.NodeAlive},
-		{"echoes come back for long", findings{Missing: 2 * time.Second, Answers: true, Now: identity.NodeAlive, Available: 2}, identity.NodeAgentDown},
-		{"stopped as announced", findings{Announced: true, Answers: true, Now: identity.NodeAlive}, identity.NodeAgentDown},
-		{"a dead one answers again", findings{Missing: time.Hour, Answers: true, Now: identity.NodeDead}, identity.NodeAgentDown},
-		{"drained and stopped", findings{Announced: true, Draining: true, Silence: time.Hour, Now: identity.NodeAlive}, identity.NodeLeft},
-		{"left, and started again", findings{Answers: true, Now: identity.NodeLeft}, identity.NodeAgentDown},
-		{"back in the pool", findings{Member: true, Now: identity.NodeDead, Silence: time.Hour}, identity.NodeAlive},
+		{"silent for less than a second", with(func(f *evidence) { f.Silence = time.Second }), identity.NodeAlive},
+		{"silent, but hardly asked", with(func(f *evidence) { f.Echoes = 3 }), identity.NodeAlive},
+		{"nobody else has said anything yet", with(func(f *evidence) { f.Others = nil }), identity.NodeAlive},
+		{"the other one has hardly asked", with(func(f *evidence) { f.Others[0].Echoes = 2 }), identity.NodeAlive},
+		{"another one gets answers", with(func(f *evidence) { f.Others = []remoteEvidence{{Echoes: 9}, {Answers: true}} }), identity.NodeAlive},
+		{"nobody is there to ask", with(func(f *evidence) { f.Others, f.Available = nil, 0 }), identity.NodeSuspect},
+		{"its agent was down, and now the node is", with(func(f *evidence) { f.Now = identity.NodeAgentDown }), identity.NodeSuspect},
+		{"its agent was stopped as announced, and then the node went", with(func(f *evidence) { f.Now, f.Announced = identity.NodeAgentDown, true }), identity.NodeSuspect},
+		{"suspect for a while", with(func(f *evidence) { f.Now, f.For = identity.NodeSuspect, timing.Dead }), identity.NodeDead},
+		{"suspect for a moment", with(func(f *evidence) { f.Now, f.For = identity.NodeSuspect, time.Second }), identity.NodeSuspect},
+		{"dead stays dead", with(func(f *evidence) { f.Now, f.For = identity.NodeDead, time.Hour }), identity.NodeDead},
+		{"echoes come back at once", evidence{Missing: time.Second, Answers: true, Now: identity.NodeAlive, Available: 2}, identity.NodeAlive},
+		{"echoes come back for long", evidence{Missing: 2 * time.Second, Answers: true, Now: identity.NodeAlive, Available: 2}, identity.NodeAgentDown},
+		{"stopped as announced", evidence{Announced: true, Answers: true, Now: identity.NodeAlive}, identity.NodeAgentDown},
+		{"a dead one answers again", evidence{Missing: time.Hour, Answers: true, Now: identity.NodeDead}, identity.NodeAgentDown},
+		{"drained and stopped", evidence{Announced: true, Draining: true, Silence: time.Hour, Now: identity.NodeAlive}, identity.NodeLeft},
+		{"left, and started again", evidence{Answers: true, Now: identity.NodeLeft}, identity.NodeAgentDown},
+		{"back in the pool", evidence{Member: true, Now: identity.NodeDead, Silence: time.Hour}, identity.NodeAlive},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got, why := judge(c.in, timing); got != c.want {
+			if got, why := decideNode(c.in, timing); got != c.want {
 				t.Errorf("%s (%s), want %s", got, why, c.want)
 			}
 		})
@@ -74,7 +74,7 @@ func TestJudgeCluster(t *testing.T) {
 		{"never heard of", reachability{Silence: 6 * time.Second, Missing: 6 * time.Second, Echoes: 40}, identity.Unreachable},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got := judgeCluster(c.in, timing); got != c.want {
+			if got := decideCluster(c.in, timing); got != c.want {
 				t.Errorf("%q, want %q", got, c.want)
 			}
 		})

@@ -1,0 +1,62 @@
+package gossip
+
+import (
+	"time"
+
+	"causeway/identity"
+)
+
+// maintain does the periodic work that is not urgent.
+func (g *Gossip) maintain(now time.Time) {
+	g.joiner.joinMissing()
+	g.speaker.update(now)
+	g.dropOldIncarnations(now)
+	g.deltas.ledger.expire(now.Add(-entryRetention), func(d *Delta) bool { return g.canExpire(d, now) })
+	g.verdicts.prune(g.dir.nodes)
+	g.facts.prune(g.dir.nodes)
+	g.refreshFacts(now)
+}
+
+func (g *Gossip) canExpire(d *Delta, now time.Time) bool {
+	switch d.kind() {
+	case kindKeyring:
+		return false
+	case kindFacts, kindVerdict:
+		subject, _ := d.subject()
+		_, known := g.dir.nodes[subject]
+		alive := d.kind() == kindVerdict && d.Sequence == 0 && now.Sub(time.UnixMilli(int64(d.Incarnation))) > aliveRetention
+		return (!known || alive) && subject != g.Self
+	}
+	return g.Settled(d.entry())
+}
+
+// dropOldIncarnations withdraws entries from a node's earlier incarnations that
+// its restarted agent has not published again.
+func (g *Gossip) dropOldIncarnations(now time.Time) {
+	for name, c := range g.facts.complete {
+		if now.Sub(c.at) < incarnationGrace {
+			continue
+		}
+		for _, d := range g.deltas.ledger.bySigners([]identity.NodeName{name}, func(d *Delta) bool {
+			return (d.kind() == kindAddress || d.kind() == kindClaim || d.kind() == kindSlice && !d.clusterOwned()) &&
+				d.Incarnation < c.incarnation
+		}) {
+			g.deltas.ledger.drop(d.Key)
+			if e := d.entry(); !d.Withdrawn && !g.Settled(e) {
+				e.Withdrawn, e.Value = true, nil
+				g.deferred.add(func() { g.Deliver(e) })
+			}
+		}
+	}
+}
+
+// refreshFacts publishes the keys in use and, on a speaker, its measurements.
+func (g *Gossip) refreshFacts(now time.Time) {
+	g.facts.own.Keys = fingerprints(g.keys.keys)
+	if g.facts.own.Speaker {
+		g.facts.own.ClusterKeys = g.keys.heldByAll()
+		g.facts.own.Blocked = g.pools.blockedClusters(now)
+		g.speaker.updateRTTs(now)
+	}
+	g.facts.publish(now)
+}

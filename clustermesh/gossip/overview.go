@@ -1,0 +1,203 @@
+package gossip
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"causeway/identity"
+)
+
+// Overview is a snapshot of the gossip state.
+type Overview struct {
+	Pools    []PoolView
+	Nodes    []NodeOverview
+	Clusters []identity.Reach
+	// Speakers lists, by cluster, the names of the nodes that announce
+	// themselves as speakers.
+	Speakers map[string][]string
+	// Blocked lists, by peer, the local speakers that get no UDP response from
+	// any of that peer's mesh pool members. Speakers that have a vote in
+	// Clusters and are not listed here do reach the peer over UDP.
+	Blocked     map[string][]string
+	Transitions []Transition
+	// Keys lists the gossip keys by fingerprint, primary key first, with the
+	// number of live nodes that hold and use each.
+	Keys []KeyView
+	// Problems describes current problems, one sentence each.
+	Problems []string
+}
+
+// PoolView is a pool that this node is in.
+type PoolView struct {
+	Name, Label string
+	Profile     Profile
+	Health      int
+	Members     []MemberView
+}
+
+// MemberView is a member of a pool.
+type MemberView struct {
+	Node       identity.NodeName
+	Address    string
+	RTT        time.Duration
+	LastAck    time.Time
+	UDPBlocked bool
+}
+
+// NodeOverview is a node's liveness row with additional gossip details.
+type NodeOverview struct {
+	identity.Liveness
+	Address   string
+	Member    bool
+	Speaker   bool
+	RTT       time.Duration
+	Suspicion string
+	Key       string
+}
+
+// KeyView describes a key in the keyring.
+type KeyView struct {
+	Fingerprint      string
+	Primary          bool
+	Held, Used, Live int
+}
+
+// Overview returns a snapshot of the current state.
+func (g *Gossip) Overview() Overview {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := time.Now()
+	o := Overview{Speakers: map[string][]string{}, Transitions: slices.Clone(g.reporter.history)}
+	for _, name := range []string{clusterPool, meshPool} {
+		if p := g.pools.active[name]; p != nil {
+			view, problems := p.view(now)
+			o.Pools = append(o.Pools, view)
+			o.Problems = append(o.Problems, problems...)
+		}
+	}
+	for _, err := range []error{g.keys.err, g.speaker.err} {
+		if err != nil {
+			o.Problems = append(o.Problems, "gossip: "+err.Error())
+		}
+	}
+	rows, reaches := g.reporter.snapshot()
+	o.Clusters = reaches
+	members := g.pools.allMembers()
+	for _, row := range rows {
+		node := g.overviewOf(row, members, now)
+		o.Nodes = append(o.Nodes, node)
+		if node.Speaker {
+			o.Speakers[row.Cluster] = append(o.Speakers[row.Cluster], row.Node)
+		}
+	}
+	o.Blocked = g.blockedBy()
+	for _, cluster := range slices.Sorted(maps.Keys(o.Blocked)) {
+		// This node's own blocked members were reported above.
+		if others := slices.DeleteFunc(slices.Clone(o.Blocked[cluster]), func(n string) bool { return n == g.Self.Node }); len(others) > 0 {
+			o.Problems = append(o.Problems, fmt.Sprintf(
+				"gossip with cluster %s works only over TCP, according to %s: allow UDP port %d in both directions",
+				cluster, strings.Join(others, ", "), g.MeshPort))
+		}
+	}
+	o.Keys = g.keys.views()
+	o.Problems = append(o.Problems, livenessProblems(rows, reaches)...)
+	return o
+}
+
+func (p *pool) view(now time.Time) (PoolView, []string) {
+	v := PoolView{Name: p.name, Label: p.label, Profile: p.profile, Health: p.list.GetHealthScore()}
+	members, blocked := p.snapshot(), p.udpBlocked(now)
+	var problems []string
+	for _, name := range slices.SortedFunc(maps.Keys(members), compareNames) {
+		m := members[name]
+		is := slices.Contains(blocked, name)
+		v.Members = append(v.Members, MemberView{
+			Node: name, Address: m.address, RTT: m.rtt, LastAck: m.lastAck, UDPBlocked: is,
+		})
+		if is {
+			problems = append(problems, fmt.Sprintf("gossip with %s works only over TCP: allow UDP to and from %s",
+				name, m.address))
+		}
+	}
+	return v, problems
+}
+
+func (g *Gossip) overviewOf(row identity.Liveness, members map[identity.NodeName]member, now time.Time) NodeOverview {
+	name := row.NodeName()
+	f, n := g.facts.byNode[name], g.dir.nodes[name]
+	o := NodeOverview{
+		Liveness: row, Address: n.OwnAddress().String(), Speaker: f.Speaker,
+		Suspicion: g.monitor.detector.suspicion(name, now), RTT: g.rtt(name, members),
+	}
+	if len(f.Keys) > 0 {
+		o.Key = f.Keys[0]
+	}
+	_, o.Member = members[name]
+	return o
+}
+
+// rtt returns the RTT to a node, measured by probes or echoes, or estimated
+// from coordinates.
+func (g *Gossip) rtt(name identity.NodeName, members map[identity.NodeName]member) time.Duration {
+	if name == g.Self {
+		return 0
+	}
+	if m := members[name]; m.rtt > 0 {
+		return m.rtt
+	}
+	if t := g.monitor.detector.targets[name]; t != nil && t.rtt > 0 {
+		return t.rtt
+	}
+	if c := g.facts.byNode[name].Coordinate; c != nil && c.coordinate().IsValid() {
+		return g.coords.client.DistanceTo(c.coordinate())
+	}
+	return 0
+}
+
+// blockedBy returns, by peer, the local speakers that cannot reach it over UDP.
+func (g *Gossip) blockedBy() map[string][]string {
+	by := map[string][]string{}
+	for _, name := range g.pools.live() {
+		f := g.facts.byNode[name]
+		if !f.Speaker {
+			continue
+		}
+		for _, cluster := range f.Blocked {
+			if g.dir.isPeer(cluster) {
+				by[cluster] = append(by[cluster], name.Node)
+			}
+		}
+	}
+	for _, speakers := range by {
+		slices.Sort(speakers)
+	}
+	return by
+}
+
+// livenessProblems describes the unhealthy nodes and clusters.
+func livenessProblems(rows []identity.Liveness, reaches []identity.Reach) (problems []string) {
+	for _, r := range reaches {
+		switch r.State {
+		case identity.Unreachable:
+			problems = append(problems,
+				fmt.Sprintf("cluster %s is unreachable: %s; its backends get no new connections", r.Cluster, r.Reason))
+		case identity.ReachControlPlaneDown:
+			problems = append(problems, fmt.Sprintf("cluster %s: %s, so its backends stay in service",
+				r.Cluster, r.Reason))
+		}
+	}
+	for _, row := range rows {
+		switch row.State {
+		case identity.NodeSuspect, identity.NodeDead:
+			problems = append(problems, fmt.Sprintf("node %s is %s: %s; its backends get no new connections",
+				row.NodeName(), row.State, row.Reason))
+		case identity.NodeAgentDown:
+			problems = append(problems, fmt.Sprintf("node %s: agent-down, %s, so its backends stay in service",
+				row.NodeName(), row.Reason))
+		}
+	}
+	return problems
+}
