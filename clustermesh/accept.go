@@ -22,45 +22,29 @@ import (
 // put validates an entry and writes its rows, or records why it was not
 // accepted.
 func (f *Follower) put(txn statedb.WriteTxn, key string, value []byte) {
-	f.forgetWaiting(key)
-	if f.isOwn(key, value) {
-		f.own[key] = struct{}{}
+	f.waiting.remove(key)
+	if f.scope.isOwn(key, value) {
+		f.own.keys[key] = struct{}{}
 		return
 	}
-	delete(f.own, key)
+	delete(f.own.keys, key)
 	err := f.accept(txn, key, value)
 	switch {
 	case err == nil:
 		f.accepted.add(key)
 		f.Refusals.Clear(f.Cluster, key)
-	case errors.Is(err, errWaits):
-		f.wait(key, value, err)
+	case errors.Is(err, errMissingDependency):
+		f.waiting.add(key, value, err)
 	default:
-		if as := f.aliases(); len(as) > 0 {
+		if as := f.scope.aliases(); len(as) > 0 {
 			err = fmt.Errorf("%w (locally %v)", err, as)
 		}
 		if f.Refusals.Add(f.Cluster, key, err) {
 			f.Log.Warn("entry rejected", "cluster", f.Cluster, "key", key, "reason", err)
 		}
 		// An invalid update does not remove the owner's earlier, valid entry.
-		f.wait(key, value, nil)
+		f.waiting.add(key, value, nil)
 	}
-}
-
-// isOwn reports whether an entry belongs to this node, which is the source of
-// truth for its own entries. An address belongs to the node named in its value,
-// so that a node with a wrong pod CIDR does not take over other nodes'
-// addresses.
-func (f *Follower) isOwn(key string, value []byte) bool {
-	if !f.local {
-		return false
-	}
-	if strings.HasPrefix(key, identity.AddressesPrefix(f.Cluster)) {
-		address, err := identity.DecodeAddress(key, value)
-		return err == nil && address.Node == f.Self.Node
-	}
-	node, ok := f.ownerNode(key)
-	return ok && node == f.Self.Node
 }
 
 // accept writes an entry's rows if the channel may publish it.
@@ -72,8 +56,8 @@ func (f *Follower) accept(txn statedb.WriteTxn, key string, value []byte) error 
 	case "heartbeat":
 		return f.acceptHeartbeat(key, value)
 	case "nodes", "identities", "addresses", "claims", "services", "slices":
-		if f.info == nil {
-			return fmt.Errorf("%w: the cluster entry of %s, key %s", errWaits, f.Cluster, identity.ClusterKey)
+		if f.scope.info == nil {
+			return fmt.Errorf("%w: the cluster entry of %s, key %s", errMissingDependency, f.Cluster, identity.ClusterKey)
 		}
 	}
 	switch kind {
@@ -90,8 +74,8 @@ func (f *Follower) accept(txn statedb.WriteTxn, key string, value []byte) error 
 	case "slices":
 		return f.acceptSlice(txn, key, value)
 	case "synced":
-		if node, ok := f.ownerNode(key); ok {
-			f.marks[node] = time.Now()
+		if node, ok := f.scope.ownerNode(key); ok {
+			f.markers[node] = time.Now()
 		}
 		return nil
 	case "numbers":
@@ -110,11 +94,11 @@ func (f *Follower) acceptCluster(txn statedb.WriteTxn, key string, value []byte)
 	if err := (identity.Channel{Cluster: f.Cluster, ID: f.ID}).CheckCluster(info); err != nil {
 		return fmt.Errorf("%w; check the etcd endpoints configured for cluster %s", err, f.Cluster)
 	}
-	if err := f.checkNoForeignNodes(txn, info); err != nil {
+	if err := f.scope.checkNoForeignNodes(txn, info); err != nil {
 		return err
 	}
 	usable, pending := info, error(nil)
-	if !f.local && info.ByAddress() {
+	if !f.scope.local && info.ByAddress() {
 		usable, pending = aliasedPart(info, f.Claims.aliasesOf(f.Cluster))
 	}
 	err = f.Claims.Claim(usable)
@@ -125,68 +109,15 @@ func (f *Follower) acceptCluster(txn statedb.WriteTxn, key string, value []byte)
 		return err
 	}
 	aliases := f.Claims.aliasesOf(f.Cluster)
-	if pending != nil && reflect.DeepEqual(f.info, &usable) && slices.Equal(aliases, f.aliases()) {
+	if pending != nil && reflect.DeepEqual(f.scope.info, &usable) && slices.Equal(aliases, f.scope.aliases()) {
 		return pending // still waiting, with nothing new for other entries
 	}
-	f.renaming.Store(&aliases)
-	f.info, f.pods, f.changed = &usable, aliases.LocalRanges(usable.PodCIDRs), true
+	f.scope.set(&usable, aliases)
+	f.changed = true
 	if !usable.ByAddress() {
 		return nil
 	}
-	f.ranges = aliases.Pairs(usable.PodCIDRs)
-	return cmp.Or(f.updateRanges(txn), pending)
-}
-
-// checkNoForeignNodes rejects CIDRs that contain another cluster's node, whose
-// traffic would otherwise be routed into the tunnel.
-func (f *Follower) checkNoForeignNodes(txn statedb.ReadTxn, info identity.ClusterInfo) error {
-	if f.Claims.Self().AliasesAll(info) {
-		return nil // only aliases of its CIDRs are routed
-	}
-	ranges := f.routedRanges(info)
-	for row := range f.Tables.Nodes.All(txn) {
-		node := row.Object
-		if node.Cluster == f.Cluster || node.Path.Indirect() {
-			continue
-		}
-		for _, p := range ranges {
-			if p.Contains(node.Address) {
-				return fmt.Errorf(
-					"cluster %s: CIDR %s contains the address %s of node %s; give the cluster a different CIDR",
-					info.Name, p, node.Address, node.NodeName())
-			}
-		}
-	}
-	return nil
-}
-
-// channel returns the scope that this etcd is authorized for, given the nodes
-// accepted so far.
-func (f *Follower) channel(txn statedb.ReadTxn) identity.Channel {
-	return identity.Channel{
-		Cluster: f.Cluster, ID: f.ID, PodCIDRs: f.pods, ByAddress: f.info.ByAddress(), Nodes: f.Tables.KnownNodes(txn),
-	}
-}
-
-// owner returns the node that owns an entry, or errWaits if the entry has
-// arrived before its node.
-func (f *Follower) owner(txn statedb.ReadTxn, node string) (identity.Node, error) {
-	row, _, ok := f.Tables.Nodes.Get(txn, f.Tables.Nodes.ByKey(f.Cluster+"/"+node))
-	if !ok {
-		return identity.Node{}, fmt.Errorf("%w: the entry of its node %s/%s", errWaits, f.Cluster, node)
-	}
-	return row.Object, nil
-}
-
-// mayHave reports whether a node may have other as its second address. A peer's
-// node may not, because nothing proves ownership. Pod and service addresses are
-// excluded too, because their traffic would go to the node.
-func (f *Follower) mayHave(other netip.Addr) bool {
-	if !f.local || !other.IsValid() {
-		return false
-	}
-	_, _, foreign := f.Claims.Foreign(f.Cluster, other)
-	return !foreign && !inRanges(exclusive(*f.info), other)
+	return cmp.Or(f.scope.updateRanges(txn), pending)
 }
 
 func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) error {
@@ -194,11 +125,11 @@ func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) er
 	if err != nil {
 		return err
 	}
-	if node, err = f.renameNode(node); err != nil {
+	if node, err = f.scope.translateNode(node); err != nil {
 		return err
 	}
-	node.AddressAliased = f.fullyAliased()
-	if node, err = f.locateNode(txn, node); err != nil {
+	node.AddressAliased = f.scope.fullyAliased()
+	if node, err = f.scope.locateNode(txn, node); err != nil {
 		return err
 	}
 	if other, prefix, ok := f.Claims.Foreign(f.Cluster, node.Address); ok {
@@ -206,11 +137,11 @@ func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) er
 			"node entry %s: address %s is in CIDR %s of cluster %s: node addresses must be unique in the mesh",
 			node.NodeName(), node.Address, prefix, other)
 	}
-	if !f.mayHave(node.OtherAddress) {
+	if !f.scope.allowsOtherAddress(node.OtherAddress) {
 		node.OtherAddress = netip.Addr{}
 	}
 	if node.Numbered() {
-		node.Ranges = f.ranges
+		node.Ranges = f.scope.ranges
 	}
 	old, _, had := f.Tables.Nodes.Get(txn, f.Tables.Nodes.ByKey(f.Tables.Nodes.Key(node)))
 	if had && f.listing && old.Object.Instance != node.Instance && node.Newer(old.Object.Version) {
@@ -221,7 +152,7 @@ func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) er
 		}
 		had = false
 	}
-	if err := f.channel(txn).CheckNode(node); err != nil {
+	if err := f.scope.channel(txn).CheckNode(node); err != nil {
 		return err
 	}
 	if had && old.Object.Newer(node.Version) {
@@ -248,7 +179,7 @@ func (f *Follower) acceptIdentity(txn statedb.WriteTxn, key string, value []byte
 	if err != nil {
 		return err
 	}
-	if err := f.channel(txn).CheckIdentity(id); err != nil {
+	if err := f.scope.channel(txn).CheckIdentity(id); err != nil {
 		return err
 	}
 	_, err = table.Put(txn, f.Tables.Identities, id, table.Equal)
@@ -260,11 +191,11 @@ func (f *Follower) acceptAddress(txn statedb.WriteTxn, key string, value []byte)
 	if err != nil {
 		return err
 	}
-	if f.info.ByAddress() {
+	if f.scope.info.ByAddress() {
 		return fmt.Errorf("address entry %s: cluster %s is routed by address, so its nodes must publish claims",
 			address.Prefix.Addr(), f.Cluster)
 	}
-	if err := f.admitAddress(txn, &address); err != nil {
+	if err := f.scope.admitAddress(txn, &address); err != nil {
 		return err
 	}
 	old, _, had := f.Tables.Addresses.Get(txn, f.Tables.Addresses.ByKey(f.Tables.Addresses.Key(address)))
@@ -275,18 +206,24 @@ func (f *Follower) acceptAddress(txn statedb.WriteTxn, key string, value []byte)
 	return err
 }
 
-// admitAddress translates a decoded address entry or claim into a row, and checks
-// that its node may publish it.
-func (f *Follower) admitAddress(txn statedb.ReadTxn, address *identity.Address) error {
-	owner, err := f.owner(txn, address.Node)
+func (f *Follower) acceptClaim(txn statedb.WriteTxn, key string, value []byte) error {
+	claim, err := identity.DecodeClaim(key, value)
 	if err != nil {
 		return err
 	}
-	if err := f.renameAddress(address); err != nil {
+	if !f.scope.info.ByAddress() {
+		return fmt.Errorf("address claim %s: cluster %s is not routed by address", claim.Prefix.Addr(), f.Cluster)
+	}
+	if err := f.scope.awaitRange(claim.Prefix.Addr()); err != nil {
 		return err
 	}
-	address.NodeAddress = owner.Address
-	return f.channel(txn).CheckAddress(*address, owner)
+	if err := f.scope.admitAddress(txn, &claim); err != nil {
+		return err
+	}
+	if !f.versions.advance(key, claim.Version) {
+		return nil
+	}
+	return table.PutClaim(txn, f.Tables, claim)
 }
 
 func (f *Follower) acceptService(txn statedb.WriteTxn, key string, value []byte) error {
@@ -294,17 +231,17 @@ func (f *Follower) acceptService(txn statedb.WriteTxn, key string, value []byte)
 	if err != nil {
 		return err
 	}
-	if err := f.channel(txn).CheckService(service); err != nil {
+	if err := f.scope.channel(txn).CheckService(service); err != nil {
 		return err
 	}
-	if f.elsewhere(key) {
+	if f.scope.isExported(key) {
 		return nil
 	}
-	if !f.local && !service.Global {
+	if !f.scope.local && !service.Global {
 		// The service is local to the peer.
 		return table.Remove(txn, f.Tables.Services, f.Tables.Services.Key(service))
 	}
-	if err := f.renameService(&service); err != nil {
+	if err := f.scope.translateService(&service); err != nil {
 		return err
 	}
 	_, err = table.Put(txn, f.Tables.Services, service, table.Equal)
@@ -312,7 +249,7 @@ func (f *Follower) acceptService(txn statedb.WriteTxn, key string, value []byte)
 }
 
 func (f *Follower) acceptSlice(txn statedb.WriteTxn, key string, value []byte) error {
-	if f.elsewhere(key) {
+	if f.scope.isExported(key) {
 		return f.acceptVersion(key, value)
 	}
 	slice, err := lb.DecodeSlice(key, value)
@@ -321,21 +258,21 @@ func (f *Follower) acceptSlice(txn statedb.WriteTxn, key string, value []byte) e
 	}
 	var owner identity.Node
 	if !slice.OfCluster() {
-		if owner, err = f.owner(txn, slice.Node); err != nil {
+		if owner, err = f.scope.owner(txn, slice.Node); err != nil {
 			return err
 		}
 	}
-	unroutable := f.withoutUnroutable(txn, &slice)
-	if err := f.renameSlice(&slice); err != nil {
+	unroutable := f.scope.withoutUnroutable(txn, &slice)
+	if err := f.scope.translateSlice(&slice); err != nil {
 		return err
 	}
-	if err := f.channel(txn).CheckSlice(slice, owner); err != nil {
+	if err := f.scope.channel(txn).CheckSlice(slice, owner); err != nil {
 		return err
 	}
-	if !f.noteVersion(key, identity.Version{Incarnation: slice.Incarnation, Sequence: slice.Sequence}) {
+	if !f.versions.advance(key, identity.Version{Incarnation: slice.Incarnation, Sequence: slice.Sequence}) {
 		return nil
 	}
-	early := cmp.Or(f.withoutUnknown(txn, &slice), unroutable)
+	early := cmp.Or(f.scope.withoutUnknown(txn, &slice), unroutable)
 	if err := table.PutSlice(txn, f.Tables, slice); err != nil {
 		return err
 	}
@@ -352,45 +289,11 @@ func (f *Follower) acceptVersion(key string, value []byte) error {
 	if !ok {
 		return fmt.Errorf("slice entry %s has no valid version", key)
 	}
-	f.noteVersion(key, version)
+	f.versions.advance(key, version)
 	return nil
 }
 
-// noteVersion records the version of an accepted slice or claim. It returns
-// false if a newer version is already known.
-func (f *Follower) noteVersion(key string, version identity.Version) bool {
-	if f.slices[key].Newer(version) {
-		return false
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.slices[key] = version
-	return true
-}
-
-// withoutUnknown removes the backends whose nodes are not known yet from a
-// cluster-owned slice, so that one node without an agent does not take the
-// other nodes' pods out of service. If it removes any, it returns the reason to
-// wait.
-func (f *Follower) withoutUnknown(txn statedb.ReadTxn, slice *lb.Slice) (early error) {
-	if !slice.OfCluster() {
-		return nil
-	}
-	known := slice.Backends[:0]
-	for _, b := range slice.Backends {
-		if b.Node != "" {
-			if _, err := f.owner(txn, b.Node); err != nil {
-				early = fmt.Errorf("%w, for its backend %s", err, b.Address)
-				continue
-			}
-		}
-		known = append(known, b)
-	}
-	slice.Backends = known
-	return early
-}
-
-func (f *Follower) write() statedb.WriteTxn {
+func (f *Follower) writeTxn() statedb.WriteTxn {
 	t := f.Tables
 	return t.DB.WriteTxn(t.Nodes, t.Identities, t.Addresses, t.Claims, t.Services, t.Backends, t.Documents, t.Drains)
 }

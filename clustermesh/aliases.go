@@ -13,61 +13,61 @@ import (
 // existing rows.
 
 // aliases returns the aliases with which the cluster entry was accepted.
-func (f *Follower) aliases() identity.Aliases {
-	if as := f.renaming.Load(); as != nil {
+func (sc *clusterScope) aliases() identity.Aliases {
+	if as := sc.aliasList.Load(); as != nil {
 		return *as
 	}
 	return nil
 }
 
-// localName translates an address in an entry to the address used locally. It
+// localAddress translates an address in an entry to the address used locally. It
 // rejects an address that is itself an alias, because two entries would then
 // map to one row.
-func (f *Follower) localName(real netip.Addr) (netip.Addr, error) {
-	as := f.aliases()
+func (sc *clusterScope) localAddress(real netip.Addr) (netip.Addr, error) {
+	as := sc.aliases()
 	local := as.Local(real)
 	if of, taken := as.Real(real); taken && local == real {
 		return local, fmt.Errorf("address %s does not belong to cluster %s: it is the alias of that cluster's %s",
-			real, f.Cluster, of)
+			real, sc.cfg.Cluster, of)
 	}
 	return local, nil
 }
 
-// addressRow returns the addresses table's key for an IP from an etcd key.
-func (f *Follower) addressRow(text string) (string, error) {
+// addressKey returns the addresses table's key for an IP from an etcd key.
+func (sc *clusterScope) addressKey(text string) (string, error) {
 	ip, err := netip.ParseAddr(text)
 	if err == nil {
-		ip, err = f.localName(ip)
+		ip, err = sc.localAddress(ip)
 	}
-	return f.Tables.Addresses.Key(identity.Address{Cluster: f.Cluster, Prefix: netip.PrefixFrom(ip, ip.BitLen())}), err
+	return sc.cfg.Tables.Addresses.Key(identity.Address{Cluster: sc.cfg.Cluster, Prefix: netip.PrefixFrom(ip, ip.BitLen())}), err
 }
 
-func (f *Follower) renameNode(n identity.Node) (identity.Node, error) {
-	real := identity.Channel{Cluster: f.Cluster, ID: f.ID, PodCIDRs: f.info.PodCIDRs, ByAddress: f.info.ByAddress()}
+func (sc *clusterScope) translateNode(n identity.Node) (identity.Node, error) {
+	real := identity.Channel{Cluster: sc.cfg.Cluster, ID: sc.cfg.ID, PodCIDRs: sc.info.PodCIDRs, ByAddress: sc.info.ByAddress()}
 	if err := real.CheckNode(n); err != nil {
 		return n, err
 	}
-	return f.aliases().LocalNode(n)
+	return sc.aliases().LocalNode(n)
 }
 
-func (f *Follower) renameAddress(a *identity.Address) error {
-	local, err := f.localName(a.Prefix.Addr())
+func (sc *clusterScope) translateAddress(a *identity.Address) error {
+	local, err := sc.localAddress(a.Prefix.Addr())
 	a.Prefix = netip.PrefixFrom(local, a.Prefix.Bits())
 	return err
 }
 
-// renameService translates cluster IPs, and omits those without a local
+// translateService translates cluster IPs, and omits those without a local
 // equivalent. For a peer that is fully aliased or in another network, it also
 // omits those outside the peer's service CIDRs, which may be other machines'
 // addresses.
-func (f *Follower) renameService(s *lb.Service) error {
+func (sc *clusterScope) translateService(s *lb.Service) error {
 	kept := s.ClusterIPs[:0]
 	for _, ip := range s.ClusterIPs {
-		local, err := f.localName(ip)
+		local, err := sc.localAddress(ip)
 		if err != nil {
 			return err
 		}
-		if local.IsValid() && (!f.fullyAliased() && !f.Path.Indirect() || inRanges(f.info.ServiceCIDRs, ip)) {
+		if local.IsValid() && (!sc.fullyAliased() && !sc.cfg.Path.Indirect() || inRanges(sc.info.ServiceCIDRs, ip)) {
 			kept = append(kept, local)
 		}
 	}
@@ -75,10 +75,10 @@ func (f *Follower) renameService(s *lb.Service) error {
 	return nil
 }
 
-func (f *Follower) renameSlice(s *lb.Slice) error {
+func (sc *clusterScope) translateSlice(s *lb.Slice) error {
 	for i := range s.Backends {
 		b := &s.Backends[i]
-		local, err := f.localName(b.Address)
+		local, err := sc.localAddress(b.Address)
 		if err != nil {
 			return err
 		}

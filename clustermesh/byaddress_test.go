@@ -115,7 +115,7 @@ func TestLatestClaimWinsInAnyOrder(t *testing.T) {
 			} else {
 				history = append(history, fmt.Sprintf("gossip: %s %v, withdrawn: %t", gossiped[0].Key, gossiped[0].Version, gossiped[0].Withdrawn))
 				m.follower.Offer(gossiped[0])
-				m.follower.applyNews(time.Now())
+				m.follower.applyGossip(time.Now())
 				gossiped = gossiped[1:]
 			}
 		}
@@ -138,7 +138,7 @@ func TestNodeCannotTouchAnotherNodesClaim(t *testing.T) {
 	forged.Sequence = 9
 	m.follower.Offer(News{Node: "node2", Key: keyOf(claim), Version: forged.Version, Withdrawn: true})
 	m.follower.Offer(News{Node: "node2", Key: keyOf(claim), Version: forged.Version, Value: identity.EncodeAddress(forged)})
-	m.follower.applyNews(time.Now())
+	m.follower.applyGossip(time.Now())
 	m.apply(7, false, gone(keyOf(forged)), wroteAddress(forged))
 	if got := m.ownerOf("100.104.1.7"); got != "node1" {
 		t.Errorf("the owner is %q", got)
@@ -213,8 +213,8 @@ func TestNewRangeWaitsAloneForItsAlias(t *testing.T) {
 		t.Fatal("a new alias would cut off the peer")
 	}
 	m.follower.retryConflicts()
-	if m.ownerOf("100.106.1.7") != "node1" || len(m.backends()) != 2 || len(m.follower.waiting) > 0 || m.follower.State().Overlaps {
-		t.Errorf("after the alias: backends %v, %d entries wait", m.backends(), len(m.follower.waiting))
+	if m.ownerOf("100.106.1.7") != "node1" || len(m.backends()) != 2 || len(m.follower.waiting.entries) > 0 || m.follower.State().Overlaps {
+		t.Errorf("after the alias: backends %v, %d entries wait", m.backends(), len(m.follower.waiting.entries))
 	}
 	node, _ := m.tables.KnownNodes(m.tables.DB.ReadTxn()).ByName(identity.NodeName{Cluster: "west", Node: "node1"})
 	if got := node.Ranges.String(); got != "10.0.0.0/16 is 100.104.0.0/16, 10.8.0.0/16 is 100.106.0.0/16" {

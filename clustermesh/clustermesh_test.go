@@ -353,7 +353,7 @@ func TestOnlyWhatANodeDidNotPublishAgainGoesAfterALoss(t *testing.T) {
 			}
 		}
 		has("at once", map[string]bool{"10.2.1.5": true, "10.2.1.6": true, "10.2.2.5": true})
-		time.Sleep(orphanGrace + waitPatience)
+		time.Sleep(orphanGrace + waitGrace)
 		has("after the grace", map[string]bool{"10.2.1.5": true, "10.2.1.6": false, "10.2.2.5": true})
 	})
 }

@@ -102,7 +102,7 @@ func TestOneNodeThatIsNotKnownHoldsUpNobodyElse(t *testing.T) {
 	if got := m.backends(); !slices.Equal(got, []string{"10.2.1.5@node1"}) {
 		t.Errorf("before it has come the backends are %v", got)
 	}
-	m.follower.showWaiting(time.Now().Add(waitPatience))
+	m.follower.waiting.reportOverdue(time.Now().Add(waitGrace))
 	if list := m.refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "the entry of its node west/node3, for its backend 10.2.3.7") {
 		t.Errorf("it is not said what is waited for: %+v", list)
 	}
@@ -243,7 +243,7 @@ func TestNewsOfAClustersSlice(t *testing.T) {
 			n.Value = lb.EncodeSlice(s)
 		}
 		m.follower.Offer(n)
-		m.follower.applyNews(time.Now())
+		m.follower.applyGossip(time.Now())
 	}
 	is := func(when string, want ...string) {
 		t.Helper()
@@ -266,7 +266,7 @@ func TestNewsOfAClustersSlice(t *testing.T) {
 	is("node1 has told something newer", "10.2.1.7@node1")
 	tell("node1", ofWest(3), true)
 	is("node1 has withdrawn it")
-	if _, ok := m.follower.version(m.tables.DB.ReadTxn(), shopA); ok {
+	if _, ok := m.follower.versions.version(m.tables.DB.ReadTxn(), shopA); ok {
 		t.Error("it is still known")
 	}
 }

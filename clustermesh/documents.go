@@ -10,7 +10,7 @@ import (
 // acceptDocument stores a peer's namespace labels, or a policy that the peer
 // shares with this cluster. The policy enforcer decides whether it applies.
 func (f *Follower) acceptDocument(txn statedb.WriteTxn, path string, value []byte) error {
-	if f.local {
+	if f.scope.local {
 		return nil // local documents come from where they were declared
 	}
 	d, err := policy.DecodeDocument(f.Cluster, path, value)
@@ -27,7 +27,7 @@ func (f *Follower) acceptDocument(txn statedb.WriteTxn, path string, value []byt
 }
 
 func (f *Follower) deleteDocument(txn statedb.WriteTxn, path string) error {
-	if f.local {
+	if f.scope.local {
 		return nil
 	}
 	return table.Remove(txn, f.Tables.Documents, f.Cluster+"/"+path)

@@ -20,7 +20,7 @@ func (f *Follower) acceptDrain(txn statedb.WriteTxn, key string, value []byte) e
 // deleteDrain forgets a peer's drain. The local cluster's row stays, because its
 // agents restore a lost entry from it.
 func (f *Follower) deleteDrain(txn statedb.WriteTxn) error {
-	if f.local {
+	if f.scope.local {
 		return nil
 	}
 	return table.Remove(txn, f.Tables.Drains, f.Cluster)

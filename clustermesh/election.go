@@ -34,9 +34,9 @@ const (
 	// others try. maxCampaignSpread limits the window.
 	campaignSpread    = 2 * time.Millisecond
 	maxCampaignSpread = 2 * time.Second
-	// campaignPause is the delay between one agent's campaigns. It also lets
+	// campaignInterval is the delay between one agent's campaigns. It also lets
 	// other agents go first after a leader is replaced.
-	campaignPause = 2 * time.Second
+	campaignInterval = 2 * time.Second
 )
 
 // errElectionEnded means that the store was closed.
@@ -80,8 +80,8 @@ type election struct {
 	term   uint64     // highest term seen, even if etcd has since lost its data
 }
 
-// see applies watch events for the election keys.
-func (e *election) see(batch kv.Batch) {
+// apply applies watch events for the election keys.
+func (e *election) apply(batch kv.Batch) {
 	e.known = e.known || batch.Listed
 	for _, ev := range batch.Events {
 		l := leadership{}
@@ -106,22 +106,22 @@ func (e *Exporter) Run(ctx context.Context) error {
 	candidate := false // whether the timer is set
 	var notBefore time.Time
 	for {
-		open, changed := e.open()
+		open, changed := e.mayCampaign()
 		switch {
 		case !open || synced != nil:
 			timer.Stop()
 			candidate = false
 		case !candidate:
-			timer.Reset(max(time.Until(notBefore), 0) + rand.N(e.spread()))
+			timer.Reset(max(time.Until(notBefore), 0) + rand.N(e.campaignWindow()))
 			candidate = true
 		}
-		e.showLeader()
+		e.updateLeaderState()
 		select {
 		case batch, ok := <-elections:
 			if !ok && ctx.Err() == nil {
 				return errElectionEnded
 			}
-			e.election.see(batch)
+			e.election.apply(batch)
 		case <-synced:
 			synced = nil
 		case <-changed:
@@ -138,17 +138,17 @@ func (e *Exporter) Run(ctx context.Context) error {
 			case err != nil:
 				e.setError(err)
 			}
-			candidate, notBefore = false, time.Now().Add(campaignPause)
+			candidate, notBefore = false, time.Now().Add(campaignInterval)
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-// open reports whether this agent may campaign: there is no leader, the
+// mayCampaign reports whether this agent may campaign: there is no leader, the
 // leader's node is dead or has left, its agent is down, or it is this agent's
 // previous run. The channel is closed when the leader's liveness changes.
-func (e *Exporter) open() (open bool, changed <-chan struct{}) {
+func (e *Exporter) mayCampaign() (open bool, changed <-chan struct{}) {
 	t, leader := e.Tables, e.election.leader
 	row, _, changed, ok := t.Liveness.GetWatch(t.DB.ReadTxn(), t.Liveness.ByKey(identity.NodeName{
 		Cluster: e.Cluster.Name, Node: leader.Node,
@@ -168,9 +168,9 @@ func (e *Exporter) open() (open bool, changed <-chan struct{}) {
 	return false, changed
 }
 
-// spread returns the window in which the cluster's agents start their
+// campaignWindow returns the window in which the cluster's agents start their
 // campaigns.
-func (e *Exporter) spread() time.Duration {
+func (e *Exporter) campaignWindow() time.Duration {
 	t := e.Tables
 	nodes := 1
 	for range t.Nodes.Prefix(t.DB.ReadTxn(), t.Nodes.ByKey(e.Cluster.Name+"/")) {
@@ -179,7 +179,7 @@ func (e *Exporter) spread() time.Duration {
 	return min(time.Duration(nodes)*campaignSpread, maxCampaignSpread)
 }
 
-func (e *Exporter) showLeader() {
+func (e *Exporter) updateLeaderState() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	l := e.election.leader
@@ -275,5 +275,5 @@ func (e *Exporter) checkStore(ctx context.Context) error {
 func (e *Exporter) setState(s ExporterState) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.state, e.seen, e.relisted = s, nil, false
+	e.state, e.observations, e.relisted = s, nil, false
 }

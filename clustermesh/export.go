@@ -70,24 +70,24 @@ func itemOf(cluster, key string) (item, bool) {
 	return item{lb.Name{Namespace: parts[0], Name: parts[1]}, slice}, ok && slice != ""
 }
 
-// sighting is an item's value as observed in etcd, hashed by sightOf.
-type sighting struct {
+// observation is an item's value as observed in etcd, hashed by hashValue.
+type observation struct {
 	item
 	value uint64
 }
 
-// Special hashes: absent stands for a missing key, and unknown for content that
+// Special hashes: hashAbsent stands for a missing key, and hashUnknown for content that
 // must be rewritten in any case.
 const (
-	absent  uint64 = 0
-	unknown uint64 = math.MaxUint64
+	hashAbsent  uint64 = 0
+	hashUnknown uint64 = math.MaxUint64
 )
 
-func sightOf(there bool, value []byte) uint64 {
+func hashValue(there bool, value []byte) uint64 {
 	if !there {
-		return absent
+		return hashAbsent
 	}
-	return min(max(xxhash.Sum64(value), absent+1), unknown-1)
+	return min(max(xxhash.Sum64(value), hashAbsent+1), hashUnknown-1)
 }
 
 // export is the leader's publishing state for one term. It is owned by one
@@ -113,14 +113,14 @@ type export struct {
 	written map[item][]uint64
 	// problems explains why items are unpublished or incomplete.
 	problems map[item]error
-	// told holds the content hash of slices sent by gossip, or unknown if
+	// gossiped holds the content hash of slices sent by gossip, or hashUnknown if
 	// another agent sent them. etcd does not have them yet, so a newer version
 	// is written in any case.
-	told map[item]uint64
-	// compared is true if stored reflects a current listing of etcd, and read
+	gossiped map[item]uint64
+	// compared is true if stored reflects a current listing of etcd, and everListed
 	// if etcd was ever listed. marked is true if the sync marker was written
 	// after the last listing.
-	compared, read, marked bool
+	compared, everListed, marked bool
 }
 
 // maxWritten limits the hashes in export.written per item. A write whose hash
@@ -132,10 +132,10 @@ func newExport(e *Exporter, revision int64, term uint64) (*export, error) {
 		Exporter: e, fence: kv.Condition{Key: leaderKey, Revision: revision}, term: term,
 		limit:  rate.NewLimiter(exportRate, exportBurst),
 		shared: map[lb.Name]map[string]struct{}{}, dirty: map[item]struct{}{}, stored: map[item]uint64{},
-		written: map[item][]uint64{}, told: map[item]uint64{}, problems: map[item]error{},
+		written: map[item][]uint64{}, gossiped: map[item]uint64{}, problems: map[item]error{},
 	}
 	for _, it := range e.unsettled() {
-		x.told[it] = unknown
+		x.gossiped[it] = hashUnknown
 		x.dirty[it] = struct{}{}
 	}
 	t := e.Tables
@@ -157,22 +157,22 @@ func (x *export) close() {
 	x.backends.Close()
 }
 
-// changed holds channels that are closed when the tables change.
-type changed struct{ services, backends <-chan struct{} }
+// tableWatches holds channels that are closed when the tables change.
+type tableWatches struct{ services, backends <-chan struct{} }
 
 // step updates etcd to match the tables. It returns channels that are closed
 // when the tables change again.
-func (x *export) step(ctx context.Context) (more changed, err error) {
-	seen, relisted := x.observed()
+func (x *export) step(ctx context.Context) (more tableWatches, err error) {
+	seen, relisted := x.takeObservations()
 	if relisted {
 		x.compared = false
 	}
 	for _, s := range seen {
-		x.see(s)
+		x.observe(s)
 	}
-	more = x.gather()
+	more = x.collectChanges()
 	if err := available(x.Store); err != nil {
-		return more, errors.Join(err, x.tellNews(ctx))
+		return more, errors.Join(err, x.gossipSlices(ctx))
 	}
 	if !x.compared {
 		if err := x.compare(ctx); err != nil {
@@ -193,33 +193,33 @@ func (x *export) step(ctx context.Context) (more changed, err error) {
 	return more, err
 }
 
-// gather marks the items that have changed in the tables as dirty.
-func (x *export) gather() changed {
+// collectChanges marks the items that have changed in the tables as dirty.
+func (x *export) collectChanges() tableWatches {
 	read := x.Tables.DB.ReadTxn()
 	services, moreServices := x.services.Next(read)
 	for change := range services {
 		if s := change.Object.Object; s.Cluster == x.Cluster.Name {
 			x.dirty[item{service: s.Name}] = struct{}{}
-			x.share(read, s.Name, !change.Deleted && s.Global && s.Shared)
+			x.setShared(read, s.Name, !change.Deleted && s.Global && s.Shared)
 		}
 	}
 	backends, moreBackends := x.backends.Next(read)
 	for change := range backends {
 		if b := change.Object.Object; b.Cluster == x.Cluster.Name {
-			x.moved(read, b)
+			x.markMoved(read, b)
 		}
 	}
-	return changed{moreServices, moreBackends}
+	return tableWatches{moreServices, moreBackends}
 }
 
-// share starts or stops publishing a service's backends.
-func (x *export) share(read statedb.ReadTxn, name lb.Name, shared bool) {
+// setShared starts or stops publishing a service's backends.
+func (x *export) setShared(read statedb.ReadTxn, name lb.Name, shared bool) {
 	were, was := x.shared[name]
 	switch {
 	case shared && !was:
 		x.shared[name] = map[string]struct{}{}
 		for _, b := range x.Tables.BackendsFrom(read, x.Cluster.Name, name) {
-			x.touch(b)
+			x.markDirty(b)
 		}
 	case !shared && was:
 		for slice := range were {
@@ -229,37 +229,37 @@ func (x *export) share(read statedb.ReadTxn, name lb.Name, shared bool) {
 	}
 }
 
-// moved marks a changed backend's slice as dirty, along with other slices that
+// markMoved marks a changed backend's slice as dirty, along with other slices that
 // contain its address, because a different one may now export it.
-func (x *export) moved(read statedb.ReadTxn, b lb.Backend) {
+func (x *export) markMoved(read statedb.ReadTxn, b lb.Backend) {
 	if _, shared := x.shared[b.Service]; !shared {
 		return
 	}
-	x.touch(b)
+	x.markDirty(b)
 	for _, other := range x.Tables.BackendsAt(read, b) {
-		x.touch(other)
+		x.markDirty(other)
 	}
 }
 
-// touch marks a slice of a shared service as dirty.
-func (x *export) touch(b lb.Backend) {
+// markDirty marks a slice of a shared service as dirty.
+func (x *export) markDirty(b lb.Backend) {
 	x.shared[b.Service][b.Slice] = struct{}{}
 	x.dirty[item{b.Service, b.Slice}] = struct{}{}
 }
 
-// see handles an item observed in etcd. A value that this agent did not write
+// observe handles an item observed in etcd. A value that this agent did not write
 // is marked dirty, so that it is restored.
-func (x *export) see(s sighting) {
+func (x *export) observe(s observation) {
 	if i := slices.Index(x.written[s.item], s.value); i >= 0 {
 		if x.written[s.item] = x.written[s.item][i+1:]; len(x.written[s.item]) == 0 {
 			delete(x.written, s.item)
 		}
 		return
 	}
-	if s.value == absent {
+	if s.value == hashAbsent {
 		delete(x.stored, s.item)
 	} else {
-		x.stored[s.item] = unknown
+		x.stored[s.item] = hashUnknown
 	}
 	x.dirty[s.item] = struct{}{}
 	if x.compared {
@@ -290,18 +290,18 @@ func (x *export) compare(ctx context.Context) error {
 			x.dirty[item{name, slice}] = struct{}{}
 		}
 	}
-	x.stored, x.compared, x.read, x.marked = stored, true, true, false
+	x.stored, x.compared, x.everListed, x.marked = stored, true, true, false
 	return nil
 }
 
 // contentOf returns the content hash of a stored entry.
 func contentOf(e kv.Entry) uint64 {
 	if !lb.OfClusterKey(e.Key) {
-		return sightOf(true, e.Value)
+		return hashValue(true, e.Value)
 	}
 	slice, err := lb.DecodeSlice(e.Key, e.Value)
 	if err != nil {
-		return unknown
+		return hashUnknown
 	}
 	return contentOfSlice(slice)
 }
@@ -312,7 +312,7 @@ func contentOfSlice(s lb.Slice) uint64 {
 	if err != nil {
 		panic("clustermesh: a slice does not marshal: " + err.Error())
 	}
-	return sightOf(true, value)
+	return hashValue(true, value)
 }
 
 // flush writes the dirty items that differ from etcd. Puts come first, services
@@ -343,9 +343,9 @@ func (x *export) flush(ctx context.Context) error {
 	return x.writeBatch(ctx, &batch)
 }
 
-// tellNews sends the dirty slices by gossip while etcd is unavailable.
-func (x *export) tellNews(ctx context.Context) error {
-	if !x.read {
+// gossipSlices sends the dirty slices by gossip while etcd is unavailable.
+func (x *export) gossipSlices(ctx context.Context) error {
+	if !x.everListed {
 		return nil // without a listing, every slice would look new
 	}
 	read := x.Tables.DB.ReadTxn()
@@ -354,7 +354,7 @@ func (x *export) tellNews(ctx context.Context) error {
 			continue // gossip does not carry services
 		}
 		value, content, _ := x.build(read, it)
-		if last, told := x.told[it]; told && last == content || !told && x.holds(it, content) {
+		if last, gossiped := x.gossiped[it]; gossiped && last == content || !gossiped && x.isStored(it, content) {
 			continue
 		}
 		if err := x.limit.Wait(ctx); err != nil {
@@ -363,8 +363,8 @@ func (x *export) tellNews(ctx context.Context) error {
 		if value == nil {
 			x.sequence++
 		}
-		x.told[it] = content
-		x.tell(it, News{
+		x.gossiped[it] = content
+		x.gossip(it, News{
 			Node: x.Node, Key: it.key(x.Cluster.Name),
 			Version: identity.Version{Incarnation: x.term, Sequence: x.sequence}, Withdrawn: value == nil, Value: value,
 		})
@@ -372,9 +372,9 @@ func (x *export) tellNews(ctx context.Context) error {
 	return nil
 }
 
-// holds reports whether etcd has the given content for an item.
-func (x *export) holds(it item, content uint64) bool {
-	return x.stored[it] == content // a missing item yields absent
+// isStored reports whether etcd has the given content for an item.
+func (x *export) isStored(it item, content uint64) bool {
+	return x.stored[it] == content // a missing item yields hashAbsent
 }
 
 // wanted reports whether an item should be published.
@@ -410,7 +410,7 @@ func (x *export) add(read statedb.ReadTxn, it item, batch *exportBatch) {
 	} else {
 		delete(x.problems, it)
 	}
-	if _, told := x.told[it]; !told && x.holds(it, content) {
+	if _, gossiped := x.gossiped[it]; !gossiped && x.isStored(it, content) {
 		delete(x.dirty, it)
 		return
 	}
@@ -426,7 +426,7 @@ func (x *export) add(read statedb.ReadTxn, it item, batch *exportBatch) {
 // should not be stored. The error explains any omission.
 func (x *export) build(read statedb.ReadTxn, it item) (value []byte, content uint64, err error) {
 	if !x.wanted(read, it) {
-		return nil, absent, nil
+		return nil, hashAbsent, nil
 	}
 	t := x.Tables
 	if it.slice != "" {
@@ -435,10 +435,10 @@ func (x *export) build(read statedb.ReadTxn, it item) (value []byte, content uin
 	row, _, _ := t.Services.Get(read, t.Services.ByKey(x.Cluster.Name+"/"+it.service.String()))
 	service := row.Object.Exported()
 	if err := lb.CheckService(service); err != nil {
-		return nil, absent, fmt.Errorf("cannot export service %s: %w", it.service, err)
+		return nil, hashAbsent, fmt.Errorf("cannot export service %s: %w", it.service, err)
 	}
 	value = lb.EncodeService(service)
-	return value, sightOf(true, value), nil
+	return value, hashValue(true, value), nil
 }
 
 // buildSlice omits backends that would make peers reject the whole slice.
@@ -463,7 +463,7 @@ func (x *export) buildSlice(read statedb.ReadTxn, it item) (value []byte, conten
 		backends = append(backends, b)
 	}
 	if len(backends) == 0 {
-		return nil, absent, left
+		return nil, hashAbsent, left
 	}
 	slice, err := lb.ClusterSlice(backends)
 	if err == nil {
@@ -473,7 +473,7 @@ func (x *export) buildSlice(read statedb.ReadTxn, it item) (value []byte, conten
 		err = lb.CheckSlice(slice)
 	}
 	if err != nil {
-		return nil, absent, fmt.Errorf("cannot export the backends of service %s: %w", it.service, err)
+		return nil, hashAbsent, fmt.Errorf("cannot export the backends of service %s: %w", it.service, err)
 	}
 	return lb.EncodeSlice(slice), content, left
 }
@@ -487,14 +487,14 @@ func (x *export) writeBatch(ctx context.Context, batch *exportBatch) error {
 		return err
 	}
 	for i, it := range batch.items {
-		sights := append(x.written[it], sightOf(batch.ops[i].Kind == kv.OpPut, batch.ops[i].Value))
+		sights := append(x.written[it], hashValue(batch.ops[i].Kind == kv.OpPut, batch.ops[i].Value))
 		x.written[it] = sights[max(0, len(sights)-maxWritten):]
 	}
 	err := x.write(ctx, batch.ops)
 	for i, it := range batch.items {
 		switch {
 		case err != nil:
-			x.stored[it] = unknown // it may have been written
+			x.stored[it] = hashUnknown // it may have been written
 		case batch.ops[i].Kind == kv.OpPut:
 			x.stored[it] = batch.contents[i]
 		default:
@@ -502,8 +502,8 @@ func (x *export) writeBatch(ctx context.Context, batch *exportBatch) error {
 		}
 		if err == nil {
 			delete(x.dirty, it)
-			delete(x.told, it)
-			x.settle(it)
+			delete(x.gossiped, it)
+			x.markSettled(it)
 		}
 	}
 	*batch = exportBatch{}

@@ -50,13 +50,13 @@ type Exporter struct {
 
 	mu    sync.Mutex
 	state ExporterState
-	// seen holds the unprocessed etcd changes observed while this agent leads.
+	// observations holds the unprocessed etcd changes observed while this agent leads.
 	// relisted is true if a listing may have hidden some changes.
-	seen     []sighting
-	relisted bool
-	// news holds the slices for which gossip, from any agent, has a newer
+	observations []observation
+	relisted     bool
+	// gossiped holds the slices for which gossip, from any agent, has a newer
 	// version than etcd. The next leader rewrites them.
-	news map[item]identity.Version
+	gossiped map[item]identity.Version
 }
 
 // ExporterState is an Exporter's state, for status output.
@@ -77,7 +77,7 @@ type ExporterState struct {
 
 // NewExporter returns an Exporter. Call Run to start it.
 func NewExporter(cfg ExporterConfig) *Exporter {
-	return &Exporter{ExporterConfig: cfg, wake: make(chan struct{}, 1), news: map[item]identity.Version{}}
+	return &Exporter{ExporterConfig: cfg, wake: make(chan struct{}, 1), gossiped: map[item]identity.Version{}}
 }
 
 // State returns the exporter's current state.
@@ -93,14 +93,14 @@ func (e *Exporter) State() ExporterState {
 func (e *Exporter) Observe(batch kv.Batch) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.noteNews(batch)
+	e.trackGossiped(batch)
 	if !e.state.Self {
 		return
 	}
 	e.relisted = e.relisted || batch.Listed
 	for _, ev := range batch.Events {
 		if it, ok := itemOf(e.Cluster.Name, ev.Key); ok {
-			e.seen = append(e.seen, sighting{it, sightOf(ev.Kind == kv.EventPut, ev.Value)})
+			e.observations = append(e.observations, observation{it, hashValue(ev.Kind == kv.EventPut, ev.Value)})
 		}
 	}
 	select {
@@ -109,12 +109,12 @@ func (e *Exporter) Observe(batch kv.Batch) {
 	}
 }
 
-// observed returns and clears the changes observed since the last call.
-func (e *Exporter) observed() (seen []sighting, relisted bool) {
+// takeObservations returns and clears the changes observed since the last call.
+func (e *Exporter) takeObservations() (seen []observation, relisted bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	seen, relisted = e.seen, e.relisted
-	e.seen, e.relisted = nil, false
+	seen, relisted = e.observations, e.relisted
+	e.observations, e.relisted = nil, false
 	return seen, relisted
 }
 
@@ -124,53 +124,53 @@ func (e *Exporter) Settled(key string) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	it, _ := itemOf(e.Cluster.Name, key)
-	_, news := e.news[it]
-	return !news
+	_, pending := e.gossiped[it]
+	return !pending
 }
 
-// maxNews limits Exporter.news. Further slices reach etcd with their next
+// maxGossiped limits Exporter.gossiped. Further slices reach etcd with their next
 // change.
-const maxNews = 8192
+const maxGossiped = 8192
 
-// noteNews records the slices that gossip has but etcd lacks, and clears those
+// trackGossiped records the slices that gossip has but etcd lacks, and clears those
 // that etcd has received. Only batches from etcd have a revision. The caller
 // must hold mu.
-func (e *Exporter) noteNews(batch kv.Batch) {
+func (e *Exporter) trackGossiped(batch kv.Batch) {
 	for _, ev := range batch.Events {
 		it, ok := itemOf(e.Cluster.Name, ev.Key)
-		if _, pending := e.news[it]; !ok || it.slice == "" || batch.Revision != 0 && !pending {
+		if _, pending := e.gossiped[it]; !ok || it.slice == "" || batch.Revision != 0 && !pending {
 			continue
 		}
 		v, _ := identity.VersionOf(ev.Value)
 		switch {
-		case batch.Revision == 0 && len(e.news) < maxNews:
-			e.news[it] = v
-		case batch.Revision != 0 && (ev.Kind == kv.EventDelete || !e.news[it].Newer(v)):
-			delete(e.news, it)
+		case batch.Revision == 0 && len(e.gossiped) < maxGossiped:
+			e.gossiped[it] = v
+		case batch.Revision != 0 && (ev.Kind == kv.EventDelete || !e.gossiped[it].Newer(v)):
+			delete(e.gossiped, it)
 		}
 	}
 }
 
-// tell sends a slice update by gossip, and records that etcd lacks it.
-func (e *Exporter) tell(it item, n News) {
+// gossip sends a slice update by gossip, and records that etcd lacks it.
+func (e *Exporter) gossip(it item, n News) {
 	e.mu.Lock()
-	e.news[it] = n.Version
+	e.gossiped[it] = n.Version
 	e.mu.Unlock()
 	e.Tell(n)
 }
 
-// settle records that etcd has the gossiped version or a newer one.
-func (e *Exporter) settle(it item) {
+// markSettled records that etcd has the gossiped version or a newer one.
+func (e *Exporter) markSettled(it item) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	delete(e.news, it)
+	delete(e.gossiped, it)
 }
 
 // unsettled returns the slices for which gossip and etcd differ.
 func (e *Exporter) unsettled() []item {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return slices.Collect(maps.Keys(e.news))
+	return slices.Collect(maps.Keys(e.gossiped))
 }
 
 func (e *Exporter) setError(err error) {
@@ -196,8 +196,8 @@ const (
 
 // Bounds of the exponential backoff between failed writes.
 const (
-	firstExportPause   = 50 * time.Millisecond
-	longestExportPause = 2 * time.Second
+	minExportBackoff = 50 * time.Millisecond
+	maxExportBackoff = 2 * time.Second
 )
 
 // lead publishes until another agent takes over or ctx is done.
@@ -212,7 +212,7 @@ func (e *Exporter) lead(ctx context.Context, held *kv.Held, term uint64, electio
 	defer compare.Stop()
 	retry := time.NewTimer(time.Hour)
 	defer retry.Stop()
-	pause, lost := firstExportPause, held.Lost
+	pause, lost := minExportBackoff, held.Lost
 	for {
 		more, err := x.step(ctx)
 		switch {
@@ -222,9 +222,9 @@ func (e *Exporter) lead(ctx context.Context, held *kv.Held, term uint64, electio
 			return err
 		case err != nil:
 			retry.Reset(pause)
-			pause = min(2*pause, longestExportPause)
+			pause = min(2*pause, maxExportBackoff)
 		default:
-			pause = firstExportPause
+			pause = minExportBackoff
 		}
 		e.report(x, err)
 		select {
@@ -242,7 +242,7 @@ func (e *Exporter) lead(ctx context.Context, held *kv.Held, term uint64, electio
 			if !ok {
 				return errElectionEnded
 			}
-			if e.election.see(batch); e.election.leader.revision != held.Revision {
+			if e.election.apply(batch); e.election.leader.revision != held.Revision {
 				return errDeposed
 			}
 		case <-lost:

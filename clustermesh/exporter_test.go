@@ -189,7 +189,7 @@ func putEast(t testing.TB, s kvstore.Store) {
 
 // soon lets everything happen that does without a store failing.
 func soon() {
-	time.Sleep(campaignPause + maxCampaignSpread)
+	time.Sleep(campaignInterval + maxCampaignSpread)
 	synctest.Wait()
 }
 

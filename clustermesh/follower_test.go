@@ -86,7 +86,7 @@ func TestWhichSecondAddressANodeMayHave(t *testing.T) {
 		{"a pod's of another cluster", "10.1.7.7", true, false},
 	} {
 		m := stopped(t)
-		m.follower.local = c.own
+		m.follower.scope.local = c.own
 		n := node("node2", "2001:db8::11", "10.2.1.0/24")
 		n.OtherAddress = netip.MustParseAddr(c.address)
 		m.apply(5, true, wroteCluster(), wroteNode(n))
@@ -127,7 +127,7 @@ func TestWhatAnotherClusterStoodAgainstIsJudgedAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		tabletest.Put(t, m.tables, m.tables.Nodes, identity.Node{Cluster: "north", ClusterID: 3, Name: "node1", Address: netip.MustParseAddr("172.29.3.11"), PodCIDRs: prefixes("10.3.1.0/24")})
-		time.Sleep(2 * waitPatience)
+		time.Sleep(2 * waitGrace)
 		synctest.Wait()
 		if list := m.refusals.List(); len(list) != 0 || !m.follower.State().Synced {
 			t.Errorf("west is refused after its rival has gone: %+v", list)
@@ -227,7 +227,7 @@ func TestNothingIsPrunedForAStoreThatHasJustBegun(t *testing.T) {
 		if synced.Load() {
 			t.Error("a store that was empty a moment ago counts as read in full: what its owners are still writing would be pruned")
 		}
-		time.Sleep(orphanGrace + waitPatience)
+		time.Sleep(orphanGrace + waitGrace)
 		synctest.Wait()
 		if !synced.Load() {
 			t.Error("it never counts as read in full")
@@ -322,7 +322,7 @@ func TestAnEndpointThatCameBackElsewhereLeavesNothingBehind(t *testing.T) {
 	}
 	dirty := map[lb.Name]struct{}{}
 	for _, ip := range []string{"10.1.1.5", "10.1.1.6"} { // deleted and added again before Local looked
-		if err := l.endpoint(tables.DB.ReadTxn(), pod("a", ip, identity.EndpointReady), false, dirty); err != nil {
+		if err := l.syncEndpoint(tables.DB.ReadTxn(), pod("a", ip, identity.EndpointReady), false, dirty); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -81,7 +81,7 @@ func TestNodesAreNotIntroducedByGossip(t *testing.T) {
 	m := withNews(t)
 	n := withKeys(node("node3", "172.29.2.13", "10.2.3.0/24"), 1, 20)
 	m.follower.Offer(News{Node: "node3", Key: identity.NodeKey("west", "node3"), Version: n.Version, Value: identity.EncodeNode(n)})
-	m.follower.applyNews(time.Now())
+	m.follower.applyGossip(time.Now())
 	if list := m.refusals.List(); len(list) != 1 || m.keysOf(m.tables.DB.ReadTxn(), "node3") != nil {
 		t.Errorf("refused are %+v", list)
 	}

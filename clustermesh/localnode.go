@@ -17,7 +17,7 @@ func (l *Own) SetTunnelKeys(ctx context.Context, keys []identity.TunnelKey) {
 		if slices.Equal(l.Node.TunnelKeys, keys) {
 			return
 		}
-		l.Node.TunnelKeys, l.Node.Version = keys, l.next()
+		l.Node.TunnelKeys, l.Node.Version = keys, l.nextVersion()
 		if err := l.putNode(); err != nil {
 			l.Log.Error("failed to publish this node's new keys", "error", err)
 		}
@@ -31,7 +31,7 @@ func (l *Own) SetTransitPreferred(ctx context.Context, preferred bool) {
 		if l.Node.Transit.Preferred == preferred {
 			return
 		}
-		l.Node.Transit.Preferred, l.Node.Version = preferred, l.next()
+		l.Node.Transit.Preferred, l.Node.Version = preferred, l.nextVersion()
 		if err := l.putNode(); err != nil {
 			l.Log.Error("failed to publish this node's transit role", "error", err)
 		}
@@ -45,7 +45,7 @@ func (l *Own) SetAliased(ctx context.Context, ids []int) {
 		if slices.Equal(l.Node.Aliased, ids) {
 			return
 		}
-		l.Node.Aliased, l.Node.Version = ids, l.next()
+		l.Node.Aliased, l.Node.Version = ids, l.nextVersion()
 		if err := l.putNode(); err != nil {
 			l.Log.Error("failed to publish this node's tunnel addresses", "error", err)
 		}
@@ -59,7 +59,7 @@ func (l *Own) SetPublicAddress(ctx context.Context, ip netip.Addr) {
 		if l.Node.PublicAddress == ip {
 			return
 		}
-		l.Node.PublicAddress, l.Node.Version = ip, l.next()
+		l.Node.PublicAddress, l.Node.Version = ip, l.nextVersion()
 		if err := l.putNode(); err != nil {
 			l.Log.Error("failed to publish this node's public address", "error", err)
 		}
@@ -73,7 +73,7 @@ func (l *Own) SetSubnets(ctx context.Context, subnets []netip.Prefix) {
 		if slices.Equal(l.Node.Subnets, subnets) {
 			return
 		}
-		l.Node.Subnets, l.Node.Version = subnets, l.next()
+		l.Node.Subnets, l.Node.Version = subnets, l.nextVersion()
 		if err := l.putNode(); err != nil {
 			l.Log.Error("cannot publish this node's subnets", "error", err)
 		}

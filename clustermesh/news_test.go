@@ -18,7 +18,7 @@ func (m *mesh) heard(a identity.Address, withdrawn bool) {
 		n.Value = identity.EncodeAddress(a)
 	}
 	m.follower.Offer(n)
-	m.follower.applyNews(time.Now())
+	m.follower.applyGossip(time.Now())
 }
 
 // withNews is a mesh whose follower has synced with a store that names two nodes.
@@ -118,7 +118,7 @@ func TestNewsOfOthersAreRefused(t *testing.T) {
 	liar := func(n News) {
 		n.Node, n.Key, n.Version = "node2", key, identity.Version{Incarnation: 9, Sequence: 9}
 		m.follower.Offer(n)
-		m.follower.applyNews(time.Now())
+		m.follower.applyGossip(time.Now())
 	}
 	liar(News{Withdrawn: true})
 	liar(News{Value: identity.EncodeAddress(version(pod, 9))})
@@ -155,7 +155,7 @@ func TestSlicesByGossip(t *testing.T) {
 			n.Value = lb.EncodeSlice(slice)
 		}
 		m.follower.Offer(n)
-		m.follower.applyNews(time.Now())
+		m.follower.applyGossip(time.Now())
 	}
 	count := func() int { return len(m.tables.BackendsOf(m.tables.DB.ReadTxn(), slice.Service)) }
 	tell(false)

@@ -55,7 +55,7 @@ func NewOwn(cfg OwnConfig) (*Own, error) {
 	}
 	l.follow = table.NewFollow(cfg.Tables,
 		table.Each(cfg.Tables.Endpoints, func(read statedb.ReadTxn, ep identity.Endpoint, gone bool) error {
-			return l.endpoint(read, ep, gone, l.dirty)
+			return l.syncEndpoint(read, ep, gone, l.dirty)
 		}),
 		table.Each(cfg.Tables.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error {
 			if s.Cluster == l.Node.Cluster && !l.Kubernetes {
@@ -111,13 +111,13 @@ func (l *Own) Own(ctx context.Context, keys []string, complete bool) {
 // the name; see Publisher.
 func (l *Own) Disputed(ctx context.Context, keys []string) {
 	l.After(ctx, func() {
-		if err := l.publishAgain(keys); err != nil {
+		if err := l.republish(keys); err != nil {
 			l.Log.Error("failed to repair this node's entries in etcd", "keys", keys, "error", err)
 		}
 	})
 }
 
-func (l *Own) publishAgain(keys []string) error {
+func (l *Own) republish(keys []string) error {
 	t := l.Tables
 	txn := t.DB.WriteTxn(t.Publications)
 	defer txn.Abort()
@@ -143,7 +143,7 @@ func (l *Own) After(ctx context.Context, f func()) { l.follow.After(ctx, f) }
 func (l *Own) Run(ctx context.Context) error {
 	return l.follow.Run(ctx, func(read statedb.ReadTxn) (again time.Time, err error) {
 		for name := range l.dirty {
-			if err := l.service(read, name); err != nil {
+			if err := l.syncService(read, name); err != nil {
 				return again, err
 			}
 		}
@@ -152,9 +152,9 @@ func (l *Own) Run(ctx context.Context) error {
 	})
 }
 
-// endpoint updates one endpoint's address rows and publications, and marks the
+// syncEndpoint updates one endpoint's address rows and publications, and marks the
 // affected services as dirty.
-func (l *Own) endpoint(read statedb.ReadTxn, ep identity.Endpoint, gone bool, dirty map[lb.Name]struct{}) error {
+func (l *Own) syncEndpoint(read statedb.ReadTxn, ep identity.Endpoint, gone bool, dirty map[lb.Name]struct{}) error {
 	former, now := l.addresses[ep.ID()], validAddresses(ep)
 	for name, held := range l.slices {
 		if name.Namespace == ep.Namespace && (holdsBackend(held, former) || holdsBackend(held, now)) {
@@ -162,7 +162,7 @@ func (l *Own) endpoint(read statedb.ReadTxn, ep identity.Endpoint, gone bool, di
 		}
 	}
 	if !l.Kubernetes {
-		l.noteMatching(read, ep, dirty)
+		l.markMatching(read, ep, dirty)
 	}
 	if gone {
 		delete(l.addresses, ep.ID())
@@ -177,13 +177,13 @@ func (l *Own) endpoint(read statedb.ReadTxn, ep identity.Endpoint, gone bool, di
 		}
 		// This includes former addresses, in case the endpoint was deleted and
 		// added again between two passes.
-		if err := l.withdraw(txn, ep, a); err != nil {
+		if err := l.withdrawAddress(txn, ep, a); err != nil {
 			return err
 		}
 	}
 	if !gone {
 		for _, a := range now {
-			if err := l.offer(txn, ep, a); err != nil {
+			if err := l.publishAddress(txn, ep, a); err != nil {
 				return err
 			}
 		}
@@ -192,8 +192,8 @@ func (l *Own) endpoint(read statedb.ReadTxn, ep identity.Endpoint, gone bool, di
 	return nil
 }
 
-// noteMatching marks the services that select ep as dirty.
-func (l *Own) noteMatching(read statedb.ReadTxn, ep identity.Endpoint, dirty map[lb.Name]struct{}) {
+// markMatching marks the services that select ep as dirty.
+func (l *Own) markMatching(read statedb.ReadTxn, ep identity.Endpoint, dirty map[lb.Name]struct{}) {
 	for row := range l.Tables.Services.Prefix(read, l.Tables.Services.ByKey(l.Node.Cluster+"/"+ep.Namespace+"/")) {
 		if ep.Labels.Matches(row.Object.Selector) {
 			dirty[row.Object.Name] = struct{}{}
@@ -205,9 +205,9 @@ func validAddresses(ep identity.Endpoint) []netip.Addr {
 	return slices.DeleteFunc(ep.Addresses(), func(a netip.Addr) bool { return !a.IsValid() })
 }
 
-// offer writes the row and the publication for an endpoint's address, unless
+// publishAddress writes the row and the publication for an endpoint's address, unless
 // they are up to date, as when only the endpoint's status has changed.
-func (l *Own) offer(txn statedb.WriteTxn, ep identity.Endpoint, a netip.Addr) error {
+func (l *Own) publishAddress(txn statedb.WriteTxn, ep identity.Endpoint, a netip.Addr) error {
 	t := l.Tables
 	row := identity.Address{
 		Cluster: l.Node.Cluster, ClusterID: l.Node.ClusterID,
@@ -217,7 +217,7 @@ func (l *Own) offer(txn statedb.WriteTxn, ep identity.Endpoint, a netip.Addr) er
 	}
 	if l.Node.Numbered() {
 		row.Claimed = ep.Claimed
-		return l.offerClaim(txn, row)
+		return l.publishClaim(txn, row)
 	}
 	if old, _, had := t.Addresses.Get(txn, t.Addresses.ByKey(t.Addresses.Key(row))); had {
 		row.Version = old.Object.Version
@@ -225,15 +225,15 @@ func (l *Own) offer(txn statedb.WriteTxn, ep identity.Endpoint, a netip.Addr) er
 			return nil
 		}
 	}
-	row.Version = l.next()
+	row.Version = l.nextVersion()
 	if _, err := table.Put(txn, t.Addresses, row, table.Equal); err != nil {
 		return err
 	}
 	return l.publish(txn, identity.AddressKey(l.Node.Cluster, a), identity.EncodeAddress(row), true)
 }
 
-// withdraw undoes offer, unless the address now belongs to another endpoint.
-func (l *Own) withdraw(txn statedb.WriteTxn, ep identity.Endpoint, a netip.Addr) error {
+// withdrawAddress undoes publishAddress, unless the address now belongs to another endpoint.
+func (l *Own) withdrawAddress(txn statedb.WriteTxn, ep identity.Endpoint, a netip.Addr) error {
 	if l.Node.Numbered() {
 		return l.withdrawClaim(txn, ep, a)
 	}
@@ -260,8 +260,8 @@ func holdsBackend(held []lb.Slice, addresses []netip.Addr) bool {
 	return false
 }
 
-// service brings this node's slices of one service up to date.
-func (l *Own) service(read statedb.ReadTxn, name lb.Name) error {
+// syncService brings this node's slices of one service up to date.
+func (l *Own) syncService(read statedb.ReadTxn, name lb.Name) error {
 	t := l.Tables
 	var want []lb.Slice
 	if row, _, ok := t.Services.Get(read, t.Services.ByKey(l.Node.Cluster+"/"+name.String())); ok {
@@ -278,7 +278,7 @@ func (l *Own) service(read statedb.ReadTxn, name lb.Name) error {
 		if slice.Incarnation != 0 {
 			continue // unchanged
 		}
-		version := l.next()
+		version := l.nextVersion()
 		slice.Incarnation, slice.Sequence = version.Incarnation, version.Sequence
 		want[i] = slice
 		if err := table.PutSlice(txn, t, slice); err != nil {
@@ -327,7 +327,7 @@ func (l *Own) repair(keys []string, complete bool) error {
 	for _, key := range keys {
 		stored[key] = struct{}{}
 	}
-	for _, row := range inOrder(statedb.Collect(t.Publications.All(txn))) {
+	for _, row := range sortPublications(statedb.Collect(t.Publications.All(txn))) {
 		if _, ok := stored[row.Object.Key]; !ok && row.Status().Kind == table.Done {
 			if _, _, err := t.Publications.Insert(txn, table.NewRow(row.Object)); err != nil {
 				return err
@@ -358,10 +358,10 @@ func (l *Own) repair(keys []string, complete bool) error {
 	return nil
 }
 
-// inOrder sorts the cluster entry first, so that nothing else is written to
+// sortPublications sorts the cluster entry first, so that nothing else is written to
 // another cluster's etcd, and the node's sync marker last, because it announces
 // that all entries are present.
-func inOrder(publications []*table.Row[table.Publication]) []*table.Row[table.Publication] {
+func sortPublications(publications []*table.Row[table.Publication]) []*table.Row[table.Publication] {
 	slices.SortStableFunc(publications, func(a, b *table.Row[table.Publication]) int {
 		return rankKey(a.Object.Key) - rankKey(b.Object.Key)
 	})
@@ -375,8 +375,8 @@ func (l *Own) publish(txn statedb.WriteTxn, key string, value []byte, leased boo
 	return err
 }
 
-// next returns the version for the node's next write.
-func (l *Own) next() identity.Version {
+// nextVersion returns the version for the node's next write.
+func (l *Own) nextVersion() identity.Version {
 	l.sequence++
 	return identity.Version{Incarnation: l.Node.Incarnation, Sequence: l.sequence}
 }

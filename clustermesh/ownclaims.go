@@ -24,22 +24,22 @@ func (l *Own) ownClaim(txn statedb.ReadTxn, ip netip.Addr) (identity.Address, bo
 	return identity.Address{}, false
 }
 
-// offerClaim is offer for a numbered node.
-func (l *Own) offerClaim(txn statedb.WriteTxn, claim identity.Address) error {
+// publishClaim is publishAddress for a numbered node.
+func (l *Own) publishClaim(txn statedb.WriteTxn, claim identity.Address) error {
 	ip := claim.Prefix.Addr()
 	if old, had := l.ownClaim(txn, ip); had {
 		if claim.Version = old.Version; table.Equal(old, claim) {
 			return nil
 		}
 	}
-	claim.Version = l.next()
+	claim.Version = l.nextVersion()
 	if err := table.PutClaim(txn, l.Tables, claim); err != nil {
 		return err
 	}
 	return l.publish(txn, identity.ClaimKey(l.Node.Cluster, l.Node.Name, ip), identity.EncodeAddress(claim), true)
 }
 
-// withdrawClaim is withdraw for a numbered node.
+// withdrawClaim is withdrawAddress for a numbered node.
 func (l *Own) withdrawClaim(txn statedb.WriteTxn, ep identity.Endpoint, ip netip.Addr) error {
 	if claim, ok := l.ownClaim(txn, ip); !ok || claim.Endpoint != ep.ID() {
 		return nil
@@ -61,7 +61,7 @@ func (l *Own) SetRanges(ctx context.Context, stored []netip.Prefix) {
 		l.Node.Ranges = identity.Aliases(nil).Pairs(l.Cluster.PodCIDRs)
 		err := l.putNode()
 		if err == nil && !slices.Equal(l.Cluster.PodCIDRs, stored) {
-			err = l.publishAgain([]string{identity.ClusterKey})
+			err = l.republish([]string{identity.ClusterKey})
 		}
 		if err != nil {
 			l.Log.Error("failed to publish the cluster's pod CIDRs", "error", err)

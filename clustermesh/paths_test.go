@@ -92,7 +92,7 @@ func TestIndirectPeerHasClusterIPsOnlyInItsCIDR(t *testing.T) {
 	m.apply(5, true, wroteCluster())
 	inside := netip.MustParseAddr("100.64.128.9")
 	s := lb.Service{ClusterIPs: []netip.Addr{netip.MustParseAddr("192.168.1.1"), inside}}
-	if err := m.follower.renameService(&s); err != nil || !slices.Equal(s.ClusterIPs, []netip.Addr{inside}) {
+	if err := m.follower.scope.translateService(&s); err != nil || !slices.Equal(s.ClusterIPs, []netip.Addr{inside}) {
 		t.Errorf("its cluster IPs are %v, %v", s.ClusterIPs, err)
 	}
 }

@@ -33,9 +33,9 @@ type Publisher struct {
 	// number. It must not block.
 	NumberTaken func()
 
-	// ours is true if the etcd belongs to this cluster, and claimed if this
+	// verified is true if the etcd belongs to this cluster, and claimed if this
 	// machine owns the node's name in it.
-	ours, claimed bool
+	verified, claimed bool
 	// reserved is true once this machine owns the node's number. ranges holds
 	// the pod CIDRs that the cluster entry is known to have.
 	reserved bool
@@ -53,9 +53,9 @@ func (p *Publisher) Update(ctx context.Context, pub table.Publication) error {
 	case pub.Key == identity.ClusterKey:
 		err := p.updateCluster(ctx, pub)
 		// Losing a race to add a range does not make the etcd another cluster's.
-		p.ours, p.ranges = err == nil || p.ours && errors.Is(err, kv.ErrConflict), nil
+		p.verified, p.ranges = err == nil || p.verified && errors.Is(err, kv.ErrConflict), nil
 		return err
-	case !p.ours:
+	case !p.verified:
 		return errUnclaimed
 	case pub.Key == identity.NumberKey(p.Node.Cluster, p.Node.Number):
 		return p.reserve(ctx, pub)
@@ -67,7 +67,7 @@ func (p *Publisher) Update(ctx context.Context, pub table.Publication) error {
 		return errUnclaimed
 	}
 	if _, ip, ok := identity.ParseClaimKey(pub.Key); ok {
-		if err := p.cover(ctx, ip); err != nil {
+		if err := p.ensureRange(ctx, ip); err != nil {
 			return err
 		}
 	}

@@ -26,8 +26,8 @@ func withStoredRanges(value string, stored identity.ClusterInfo) string {
 	return string(identity.EncodeCluster(own.WithPodRanges(stored.PodCIDRs).WithPodRanges(ranges)))
 }
 
-// cover adds a pod range for ip to the cluster entry, unless it has one.
-func (p *Publisher) cover(ctx context.Context, ip netip.Addr) error {
+// ensureRange adds a pod range for ip to the cluster entry, unless it has one.
+func (p *Publisher) ensureRange(ctx context.Context, ip netip.Addr) error {
 	for !inRanges(p.ranges, ip) {
 		held, err := p.Store.Get(ctx, identity.ClusterKey)
 		if err != nil {

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// rosterPause is the minimum interval between updates of a Roster.
-	rosterPause = 200 * time.Millisecond
+	// rosterInterval is the minimum interval between updates of a Roster.
+	rosterInterval = 200 * time.Millisecond
 	// minShared is the minimum number of nodes for sharing watches on peers.
 	// With fewer, each node would be its own proxy.
 	minShared = 3
@@ -53,7 +53,7 @@ func (r *Roster) Run(ctx context.Context, changed func()) {
 			changed()
 		}
 		select {
-		case <-time.After(rosterPause):
+		case <-time.After(rosterInterval):
 		case <-ctx.Done():
 			return
 		}

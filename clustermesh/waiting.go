@@ -15,51 +15,68 @@ import (
 // accepted.
 const maxWaiting = 16 << 20
 
-// waitPatience is how long an entry may wait before it is reported as rejected.
+// waitGrace is how long an entry may wait before it is reported as rejected.
 // Entries that are written together may arrive in any order.
-const waitPatience = 2 * time.Second
+const waitGrace = 2 * time.Second
 
-// errWaits means that an entry cannot be validated yet, because an entry that
+// errMissingDependency means that an entry cannot be validated yet, because an entry that
 // it depends on has not arrived.
-var errWaits = errors.New("waiting for a missing entry")
+var errMissingDependency = errors.New("waiting for a missing entry")
 
 // waitingEntry is an entry that was not accepted.
 type waitingEntry struct {
 	value []byte
-	// reason is reported if an early entry still waits after waitPatience. It
+	// reason is reported if an early entry still waits after waitGrace. It
 	// is nil once reported.
 	reason error
 	since  time.Time
 }
 
-// wait keeps an unaccepted entry, to validate it again later.
-func (f *Follower) wait(key string, value []byte, reason error) {
-	if f.waitingBytes+len(key)+len(value) > maxWaiting {
-		f.Refusals.Add(f.Cluster, key, fmt.Errorf("more than %d MiB of this cluster's entries are rejected or waiting; this one is re-evaluated when it changes",
+// waitList holds rejected entries and those that arrived too early, so that they
+// can be validated again when their dependencies change.
+type waitList struct {
+	cfg     *FollowerConfig
+	entries map[string]waitingEntry
+	bytes   int // of the keys and values
+}
+
+// add keeps an unaccepted entry, to validate it again later.
+func (l *waitList) add(key string, value []byte, reason error) {
+	if l.bytes+len(key)+len(value) > maxWaiting {
+		l.cfg.Refusals.Add(l.cfg.Cluster, key, fmt.Errorf("more than %d MiB of this cluster's entries are rejected or waiting; this one is re-evaluated when it changes",
 			maxWaiting>>20))
 		return
 	}
-	f.waiting[key] = waitingEntry{value: value, reason: reason, since: time.Now()}
-	f.waitingBytes += len(key) + len(value)
+	l.entries[key] = waitingEntry{value: value, reason: reason, since: time.Now()}
+	l.bytes += len(key) + len(value)
 }
 
-// showWaiting reports the entries that have waited for at least waitPatience.
-func (f *Follower) showWaiting(now time.Time) {
-	for key, w := range f.waiting {
-		if w.reason == nil || now.Sub(w.since) < waitPatience {
+// reportOverdue reports the entries that have waited for at least waitGrace.
+func (l *waitList) reportOverdue(now time.Time) {
+	for key, w := range l.entries {
+		if w.reason == nil || now.Sub(w.since) < waitGrace {
 			continue
 		}
-		f.Refusals.Add(f.Cluster, key, w.reason)
+		l.cfg.Refusals.Add(l.cfg.Cluster, key, w.reason)
 		w.reason = nil
-		f.waiting[key] = w
+		l.entries[key] = w
 	}
 }
 
-func (f *Follower) forgetWaiting(key string) {
-	if w, ok := f.waiting[key]; ok {
-		f.waitingBytes -= len(key) + len(w.value)
-		delete(f.waiting, key)
+func (l *waitList) remove(key string) {
+	if w, ok := l.entries[key]; ok {
+		l.bytes -= len(key) + len(w.value)
+		delete(l.entries, key)
 	}
+}
+
+// changes returns the waiting entries as puts, in dependency order.
+func (l *waitList) changes() []change {
+	events := make([]kv.Event, 0, len(l.entries))
+	for key, w := range l.entries {
+		events = append(events, kv.Event{Kind: kv.EventPut, Entry: kv.Entry{Key: key, Value: w.value}})
+	}
+	return coalesce(events)
 }
 
 // retryWaiting retries the waiting entries if a dependency may have changed.
@@ -69,11 +86,7 @@ func (f *Follower) retryWaiting(txn statedb.WriteTxn) {
 		return
 	}
 	f.changed = false
-	events := make([]kv.Event, 0, len(f.waiting))
-	for key, w := range f.waiting {
-		events = append(events, kv.Event{Kind: kv.EventPut, Entry: kv.Entry{Key: key, Value: w.value}})
-	}
-	for _, c := range newest(events) {
+	for _, c := range f.waiting.changes() {
 		f.put(txn, c.Key, c.Value)
 	}
 }
@@ -81,24 +94,24 @@ func (f *Follower) retryWaiting(txn statedb.WriteTxn) {
 // retryConflicts retries the waiting entries if any cluster's nodes or CIDRs
 // have changed, which may have resolved a conflict.
 func (f *Follower) retryConflicts() {
-	seen := others{nodes: f.Tables.Nodes.Revision(f.Tables.DB.ReadTxn()), claims: f.Claims.Changes()}
-	if seen == f.others && !f.changed {
+	seen := sharedVersion{nodes: f.Tables.Nodes.Revision(f.Tables.DB.ReadTxn()), claims: f.Claims.Changes()}
+	if seen == f.lastShared && !f.changed {
 		return
 	}
-	f.others, f.changed = seen, true
-	if len(f.waiting) == 0 {
+	f.lastShared, f.changed = seen, true
+	if len(f.waiting.entries) == 0 {
 		f.changed = false
 		return
 	}
-	txn := f.write()
+	txn := f.writeTxn()
 	defer txn.Abort()
 	f.retryWaiting(txn)
 	txn.Commit()
 	f.report(kv.Batch{})
 }
 
-// others is the version of the state that all clusters' channels share.
-type others struct {
+// sharedVersion is the version of the state that all clusters' channels share.
+type sharedVersion struct {
 	nodes  statedb.Revision
 	claims int
 }

@@ -15,12 +15,10 @@ import (
 
 // delete removes the rows of a key that its owner withdrew.
 func (f *Follower) delete(txn statedb.WriteTxn, key string) {
-	f.forgetWaiting(key)
+	f.waiting.remove(key)
 	f.Refusals.Clear(f.Cluster, key)
-	delete(f.own, key)
-	f.mu.Lock()
-	delete(f.slices, key)
-	f.mu.Unlock()
+	delete(f.own.keys, key)
+	f.versions.remove(key)
 	held := f.accepted.has(key)
 	f.accepted.remove(key)
 	if !held {
@@ -44,7 +42,7 @@ func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 		err = f.deleteAddress(txn, parts[2])
 	case parts[0] == "claims":
 		err = f.deleteClaim(txn, key)
-	case f.elsewhere(key):
+	case f.scope.isExported(key):
 	case parts[0] == "services" && len(parts) == 4:
 		err = table.Remove(txn, f.Tables.Services, f.Cluster+"/"+parts[2]+"/"+parts[3])
 	case parts[0] == "slices" && len(parts) == 5:
@@ -52,7 +50,7 @@ func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 			Cluster: f.Cluster, Service: lb.Name{Namespace: parts[2], Name: parts[3]}, Slice: parts[4],
 		})
 	case parts[0] == "synced" && len(parts) == 3:
-		delete(f.marks, parts[2])
+		delete(f.markers, parts[2])
 	}
 	if err != nil {
 		f.Log.Error("failed to remove the rows of a deleted entry", "cluster", f.Cluster, "key", key, "error", err)
@@ -63,7 +61,7 @@ func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 // are separate entries.
 func (f *Follower) deleteNode(txn statedb.WriteTxn, node string) error {
 	f.changed = true
-	f.dropNews(txn, node)
+	f.dropPending(txn, node)
 	for _, row := range f.Tables.AddressesOf(txn, identity.NodeName{Cluster: f.Cluster, Node: node}) {
 		if !row.Object.Identity.Reserved() {
 			continue
@@ -76,66 +74,17 @@ func (f *Follower) deleteNode(txn statedb.WriteTxn, node string) error {
 }
 
 func (f *Follower) deleteAddress(txn statedb.WriteTxn, text string) error {
-	key, err := f.addressRow(text)
+	key, err := f.scope.addressKey(text)
 	if err != nil {
 		return err
 	}
 	return table.Remove(txn, f.Tables.Addresses, key)
 }
 
-// ownerNode returns the node that owns a node entry, address, claim, node-owned
-// slice or sync marker. An address key does not contain the node, so it is
-// looked up in the table.
-func (f *Follower) ownerNode(key string) (string, bool) {
-	parts := strings.Split(strings.TrimPrefix(key, kv.Prefix), "/")
-	switch {
-	case (parts[0] == "nodes" || parts[0] == "synced") && len(parts) == 3 && parts[1] == f.Cluster:
-		return parts[2], true
-	case parts[0] == "claims" && len(parts) == 4 && parts[1] == f.Cluster:
-		return parts[2], true
-	case lb.OfClusterKey(key):
-		return "", false
-	case parts[0] == "slices" && len(parts) == 5 && parts[1] == f.Cluster:
-		node, _, _ := strings.Cut(parts[4], ".")
-		return node, true
-	case parts[0] == "addresses" && len(parts) == 3 && parts[1] == f.Cluster:
-		return f.addressOwner(parts[2])
-	}
-	return "", false
-}
-
-// markOf returns the name of the sync marker that covers key: its owning node,
-// or identity.ServicesMark.
-func (f *Follower) markOf(key string) (string, bool) {
-	if lb.OfClusterKey(key) || strings.HasPrefix(key, lb.ServicesPrefix(f.Cluster)) ||
-		strings.HasPrefix(key, policy.ExportPrefix(f.Cluster)) ||
-		key == identity.DrainKey(f.Cluster) {
-		return identity.ServicesMark, true
-	}
-	return f.ownerNode(key)
-}
-
-// elsewhere reports whether the key's rows come from a source other than etcd.
-func (f *Follower) elsewhere(key string) bool {
-	return f.Exported != nil && exported(f.Cluster, key)
-}
-
-// exported reports whether a key is one that a Kubernetes cluster exports to
-// its peers: a service or a cluster-owned slice.
-func exported(cluster, key string) bool {
-	return strings.HasPrefix(key, lb.ServicesPrefix(cluster)) ||
-		strings.HasPrefix(key, lb.SlicesPrefix(cluster)) && lb.OfClusterKey(key)
-}
-
-// addressOwner returns the node that an accepted address belongs to.
-func (f *Follower) addressOwner(text string) (string, bool) {
-	key, err := f.addressRow(text)
-	if err != nil {
-		return "", false
-	}
-	row, _, ok := f.Tables.Addresses.Get(f.Tables.DB.ReadTxn(), f.Tables.Addresses.ByKey(key))
+func (f *Follower) deleteClaim(txn statedb.WriteTxn, key string) error {
+	node, real, ok := identity.ParseClaimKey(key)
 	if !ok {
-		return "", false
+		return nil
 	}
-	return row.Object.Node, true
+	return table.DropClaim(txn, f.Tables, node, f.scope.aliases().Local(real))
 }

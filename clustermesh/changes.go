@@ -1,0 +1,101 @@
+package clustermesh
+
+import (
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+
+	"causeway/internal/kv"
+)
+
+// change is a batch's net effect on one key.
+type change struct {
+	kv.Event
+	// renewed is true if a node's entry was deleted and then written again.
+	renewed bool
+	// skipped is the last value that the batch wrote to such an entry, if it then
+	// deleted the entry.
+	skipped []byte
+}
+
+// changesOf yields a batch's changes in the same order as coalesce. A listing has
+// each key once and may have a million keys, so it is sorted without copying
+// the events. Each event is cleared after use, so that its memory can be freed
+// while the tables grow.
+func changesOf(batch kv.Batch) iter.Seq[change] {
+	if !batch.Listed {
+		return slices.Values(coalesce(batch.Events))
+	}
+	return func(yield func(change) bool) {
+		byRank := map[int][]int32{}
+		for i, ev := range batch.Events {
+			r := rank(ev)
+			byRank[r] = append(byRank[r], int32(i))
+		}
+		for _, r := range slices.Sorted(maps.Keys(byRank)) {
+			for _, i := range byRank[r] {
+				if !yield(change{Event: batch.Events[i]}) {
+					return
+				}
+				batch.Events[i] = kv.Event{}
+			}
+		}
+	}
+}
+
+// coalesce returns the last event of each key, in dependency order: the cluster,
+// its nodes, then the rest.
+func coalesce(events []kv.Event) []change {
+	last := make(map[string]int, len(events))
+	deleted, written := map[string]bool{}, map[string][]byte{}
+	for i, ev := range events {
+		if ev.Kind == kv.EventDelete {
+			deleted[ev.Key] = true
+			if before, ok := last[ev.Key]; ok && isVersioned(ev.Key) && events[before].Kind == kv.EventPut {
+				written[ev.Key] = events[before].Value
+			}
+		} else {
+			delete(written, ev.Key)
+		}
+		last[ev.Key] = i
+	}
+	out := make([]change, 0, len(last))
+	for i, ev := range events {
+		if last[ev.Key] == i {
+			out = append(out, change{Event: ev, renewed: deleted[ev.Key] && isVersioned(ev.Key), skipped: written[ev.Key]})
+		}
+	}
+	slices.SortStableFunc(out, func(a, b change) int { return rank(a.Event) - rank(b.Event) })
+	return out
+}
+
+// isVersioned reports whether key is of a kind that has versioned entries.
+func isVersioned(key string) bool {
+	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kv.Prefix), "/")
+	return kind == "nodes" || kind == "addresses" || kind == "claims" || kind == "slices"
+}
+
+// rank orders puts before deletions. Puts are in dependency order, and
+// deletions in reverse.
+func rank(ev kv.Event) int {
+	if ev.Kind == kv.EventDelete {
+		return 20 - rankKey(ev.Key)
+	}
+	return rankKey(ev.Key)
+}
+
+var kindRanks = map[string]int{
+	"cluster": 0, "numbers": 1, "nodes": 2, "identities": 3, "services": 4, "addresses": 5, "claims": 5, "slices": 6,
+	"synced": 7,
+}
+
+// rankKey ranks a key after the keys that it depends on.
+func rankKey(key string) int {
+	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kv.Prefix), "/")
+	r, ok := kindRanks[kind]
+	if !ok {
+		return 8
+	}
+	return r
+}
